@@ -6,6 +6,7 @@ import (
 	"slices"
 	"time"
 
+	"go.etcd.io/raft/v3"
 	"go.etcd.io/raft/v3/raftpb"
 	"google.golang.org/protobuf/proto"
 
@@ -189,14 +190,41 @@ func (n *Node) maybeEnd() {
 	} else if !n.state.Members.Find(n.cfg.ID.Member).GetLearner() || n.heardWithin(n.lead, n.cfg.ElectionTicks) {
 		return
 	}
+	// The last change is committed; see learnCommit. Term 0, of an entry that is not
+	// here, matches nothing.
+	index := min(n.state.Index, n.delivered)
+	term, _ := n.deps.Storage.Term(index)
 	var out []*raftpb.Message
 	for _, m := range n.state.Members {
 		if m.Id != n.cfg.ID.Member {
 			// An answer that nobody waits for, which is nothing to raft.
-			out = append(out, &raftpb.Message{Type: raftpb.MsgHeartbeatResp.Enum(), From: &n.cfg.ID.Member, To: &m.Id})
+			out = append(out, &raftpb.Message{Type: raftpb.MsgHeartbeatResp.Enum(), From: &n.cfg.ID.Member, To: &m.Id, Commit: &index, LogTerm: &term})
 		}
 	}
 	n.deps.Sender.Send(out)
+}
+
+// learnCommit takes the word of a member that cannot lead that an entry is committed.
+// A removed member may be the only one to know that of its removal, and have the longest
+// log: whoever still counts it in would ask for its vote for ever. (TiKV's raft-rs sends
+// the same with votes, "commit by vote".)
+//
+// Raft takes a commit index from a leader only, so it gets an empty append of the present
+// term and forgets its sender at once. That is safe whoever says it: a log that has the
+// entry has everything before it.
+func (n *Node) learnCommit(from, index, term uint64) {
+	s := n.raw.BasicStatus()
+	if s.Lead != raft.None || index <= s.GetCommit() {
+		return
+	}
+	if have, err := n.deps.Storage.Term(index); err != nil || have != term {
+		return
+	}
+	n.step(&raftpb.Message{
+		Type: raftpb.MsgApp.Enum(), From: &from, To: &n.cfg.ID.Member, Term: new(s.GetTerm()),
+		Index: &index, LogTerm: &term, Commit: &index,
+	})
+	n.step(&raftpb.Message{Type: raftpb.MsgForgetLeader.Enum()})
 }
 
 // self is how this member wants to be listed.

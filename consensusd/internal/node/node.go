@@ -469,6 +469,9 @@ func (n *Node) onPeer(b peerBatch) {
 		case m.GetType() == raftpb.MsgHeartbeat && m.GetCommit() > n.last:
 			// It names what this member has acknowledged, and no more than that.
 			n.Expelled(errs.ErrLogLost)
+		case m.GetType() == raftpb.MsgHeartbeatResp && m.GetLogTerm() != 0:
+			n.learnCommit(b.from, m.GetCommit(), m.GetLogTerm())
+			n.step(m)
 		case m.GetType() == raftpb.MsgPreVote:
 			n.preVotes++
 			n.step(m)
