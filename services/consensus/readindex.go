@@ -15,6 +15,7 @@ import (
 	"github.com/quartet-kv/quartet/services/cluster"
 	"github.com/quartet-kv/quartet/services/errs"
 	"github.com/quartet-kv/quartet/services/logid"
+	"github.com/quartet-kv/quartet/services/pace"
 	"github.com/quartet-kv/quartet/services/planted"
 )
 
@@ -38,6 +39,7 @@ type ReadIndexer struct {
 	log       *slog.Logger
 	wake      chan struct{}
 	slow      atomic.Int64
+	pacer     pace.Pacer // Run's own
 
 	mu struct {
 		sync.Mutex
@@ -118,8 +120,19 @@ func (r *ReadIndexer) Run(ctx context.Context) error {
 		}
 		// Let those who are about to read join, as in a session's sender.
 		runtime.Gosched()
+		r.pacer.Wait(ctx, r.waiters)
 		r.answer(ctx)
 	}
+}
+
+// waiters counts those who wait for the next question.
+func (r *ReadIndexer) waiters() int {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.mu.next == nil {
+		return 0
+	}
+	return r.mu.next.waiters
 }
 
 // answer asks until the rounds that wait are answered, abandoned by all their
@@ -165,6 +178,7 @@ func (r *ReadIndexer) gather(rounds []*round) []*round {
 		}
 	}
 	if w := r.mu.next; w != nil && w.waiters > 0 {
+		r.pacer.Sent(w.waiters)
 		kept = append(kept, w)
 	}
 	r.mu.next = nil

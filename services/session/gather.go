@@ -18,6 +18,13 @@ func (w *window) begin() uint64 {
 	return w.mu.stream
 }
 
+// queued is how many commands wait to be sent for the first time.
+func (w *window) queued() int {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return w.mu.queue.len()
+}
+
 // gather takes what is to be sent next on the stream, as one encoded
 // logpb.Batch. Nil says that there is nothing to send now; wake tells when to
 // look again. False says that the stream is no longer the current one.

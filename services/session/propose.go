@@ -13,6 +13,7 @@ import (
 	"github.com/quartet-kv/quartet/proto/logpb"
 	"github.com/quartet-kv/quartet/services/cluster"
 	"github.com/quartet-kv/quartet/services/errs"
+	"github.com/quartet-kv/quartet/services/pace"
 )
 
 // proposeLoop keeps one Propose stream to the leader, for as long as there is
@@ -126,16 +127,19 @@ func marks(b *logpb.Batch) (all [][]byte) {
 // send sends what gathers, one payload at a time, until the stream ends.
 func (s *Session) send(ctx context.Context, stream consensuspb.Consensus_ProposeClient, number uint64) {
 	var scratch logpb.Batch
+	var pacer pace.Pacer
 	epoch := s.epoch.Load() // before anything is gathered that may be of a later one
 	for ctx.Err() == nil {
 		// Let those who are about to propose do it now: under load this makes
 		// batches, and without load it returns at once.
 		runtime.Gosched()
+		pacer.Wait(ctx, s.window.queued)
 		payload, current := s.window.gather(number, &scratch)
 		if !current {
 			return
 		}
 		if payload != nil {
+			pacer.Sent(len(scratch.Commands))
 			if stream.Send(&consensuspb.ProposeRequest{Payloads: [][]byte{payload}, Traces: marks(&scratch), Epoch: epoch}) != nil {
 				return // the receiver knows why
 			}

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"log/slog"
+	"runtime"
 	"sync/atomic"
 	"time"
 
@@ -12,12 +13,12 @@ import (
 
 	"github.com/quartet-kv/quartet/proto/leasepb"
 	"github.com/quartet-kv/quartet/services/errs"
+	"github.com/quartet-kv/quartet/services/pace"
 )
 
 // Limits of the one stream to the primary lessor.
 const (
 	batchRenewalsMax    = 4096
-	inflightBatchesMax  = 4
 	queuedRenewalsMax   = 65536
 	stalledBatchMax     = 2 * time.Second
 	stalledBatchChecked = 500 * time.Millisecond
@@ -130,12 +131,9 @@ func (r *Renewer) Run(ctx context.Context) error {
 type upstream struct {
 	*Renewer
 	waiting  []*renewal
-	inflight []batch
-}
-
-type batch struct {
-	renewals []*renewal
+	inflight []*renewal // one batch
 	sent     time.Time
+	pacer    pace.Pacer
 }
 
 // pass tries each lessor once, and stays with the one that answers until it
@@ -182,13 +180,16 @@ func (u *upstream) serve(ctx context.Context, member uint64) (answered bool, err
 	stall := time.NewTicker(stalledBatchChecked)
 	defer stall.Stop()
 	for {
-		if err := u.send(stream); err != nil {
+		if err := u.maybeSend(ctx, stream); err != nil {
 			return answered, <-ended // Recv knows why
 		}
+		queue := u.queue
+		if len(u.inflight) > 0 {
+			queue = nil // the next batch gathers there
+		}
 		select {
-		case n := <-u.queue:
+		case n := <-queue:
 			u.waiting = append(u.waiting, n)
-			u.gather()
 		case res := <-results:
 			if err := u.onResults(res); err != nil {
 				return answered, err
@@ -220,64 +221,55 @@ func receive(ctx context.Context, stream leasepb.Lessor_KeepAliveClient, results
 	}
 }
 
-// gather takes what else is queued, without waiting.
-func (u *upstream) gather() {
+// gather takes what else is queued, without waiting, and returns how many wait.
+func (u *upstream) gather() int {
 	for len(u.waiting) < queuedRenewalsMax {
 		select {
 		case n := <-u.queue:
 			u.waiting = append(u.waiting, n)
 		default:
-			return
+			return len(u.waiting)
 		}
 	}
+	return len(u.waiting)
 }
 
-// send sends what waits, as far as batches may be under way.
-func (u *upstream) send(stream leasepb.Lessor_KeepAliveClient) error {
-	for len(u.waiting) > 0 && len(u.inflight) < inflightBatchesMax {
-		n := min(len(u.waiting), batchRenewalsMax)
-		b := batch{renewals: u.waiting[:n:n], sent: time.Now()}
-		u.waiting = u.waiting[n:]
-		ids := make([]int64, n)
-		for i, r := range b.renewals {
-			ids[i] = r.id
-		}
-		u.inflight = append(u.inflight, b)
-		u.batches.Add(1)
-		if err := stream.Send(&leasepb.KeepAliveBatch{Ids: ids}); err != nil {
-			return err
-		}
+// maybeSend sends what waits, unless a batch is under way: each costs a read index.
+func (u *upstream) maybeSend(ctx context.Context, stream leasepb.Lessor_KeepAliveClient) error {
+	if len(u.waiting) == 0 || len(u.inflight) > 0 {
+		return nil
 	}
-	return nil
+	runtime.Gosched() // let those who are about to renew do it now
+	u.pacer.Wait(ctx, u.gather)
+	n := min(u.gather(), batchRenewalsMax)
+	u.inflight, u.waiting, u.sent = u.waiting[:n:n], u.waiting[n:], time.Now()
+	ids := make([]int64, n)
+	for i, r := range u.inflight {
+		ids[i] = r.id
+	}
+	u.pacer.Sent(n)
+	u.batches.Add(1)
+	return stream.Send(&leasepb.KeepAliveBatch{Ids: ids})
 }
 
 func (u *upstream) onResults(res *leasepb.KeepAliveResults) error {
-	if len(u.inflight) == 0 || len(res.Ttls) != len(u.inflight[0].renewals) {
+	if len(u.inflight) == 0 || len(res.Ttls) != len(u.inflight) {
 		return status.Errorf(codes.Unavailable, "lessor answered %d keep-alives that nobody asked", len(res.Ttls))
 	}
-	for i, r := range u.inflight[0].renewals {
+	for i, r := range u.inflight {
 		r.ttl, r.revision, r.term = res.Ttls[i], res.Revision, res.RaftTerm
 		r.answered <- r
 	}
-	u.inflight = u.inflight[1:]
+	u.inflight = nil
 	return nil
 }
 
 func (u *upstream) stalled(now time.Time) bool {
-	return len(u.inflight) > 0 && now.Sub(u.inflight[0].sent) > stalledBatchMax
+	return len(u.inflight) > 0 && now.Sub(u.sent) > stalledBatchMax
 }
 
 // takeBack puts unanswered keep-alives before those that wait.
-func (u *upstream) takeBack() {
-	if len(u.inflight) == 0 {
-		return
-	}
-	var all []*renewal
-	for _, b := range u.inflight {
-		all = append(all, b.renewals...)
-	}
-	u.waiting, u.inflight = append(all, u.waiting...), nil
-}
+func (u *upstream) takeBack() { u.waiting, u.inflight = append(u.inflight, u.waiting...), nil }
 
 // expire answers those that have waited too long.
 func (u *upstream) expire(now time.Time) {

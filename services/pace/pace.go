@@ -1,0 +1,58 @@
+// Package pace keeps batches large while there are many callers.
+//
+// A batch is what gathered while the one before it was under way. That costs a few callers
+// nothing. Hundreds of them, though, come back one by one from a large batch, and the first few
+// begin the next: a trickle of small batches, each of which wakes every member. So while
+// batches have lately been large, a small one is held back until most callers have
+// returned. (PostgreSQL's group commit does the same with commit_delay and
+// commit_siblings.)
+package pace
+
+import (
+	"context"
+	"time"
+
+	"github.com/quartet-kv/quartet/services/clock"
+)
+
+// Limits of holding back.
+const (
+	// crowdMin is the size of batches below which nobody is held back.
+	crowdMin = 48
+	// perCaller is about what a call costs its client and a gateway.
+	perCaller = 50 * time.Microsecond
+	// holdMax bounds the time from one batch to one that is held back.
+	holdMax = 15 * time.Millisecond
+	// lookEvery is how often a batch that is held back is counted again.
+	lookEvery = time.Millisecond
+)
+
+// Pacer spaces the batches of one sender. The zero value is ready. It is not safe for
+// concurrent use.
+type Pacer struct {
+	crowd int // the size of the late batches: rises at once, falls slowly
+	last  time.Time
+}
+
+// Wait returns when the next batch should go: at once without a crowd, else when most of
+// the crowd has gathered, 15 ms after the last batch at the latest, or when ctx ends.
+// Gathered counts those who wait for the batch.
+func (p *Pacer) Wait(ctx context.Context, gathered func() int) {
+	if p.crowd < crowdMin {
+		return
+	}
+	until := p.last.Add(min(time.Duration(p.crowd)*perCaller, holdMax))
+	for gathered() < p.crowd*3/4 && time.Now().Before(until) {
+		if clock.Sleep(ctx, min(time.Until(until), lookEvery)) != nil {
+			return
+		}
+	}
+}
+
+// Sent notes that a batch of n callers has gone.
+func (p *Pacer) Sent(n int) {
+	if n <= p.crowd/32 {
+		p.crowd /= 2 // they have left
+	}
+	p.crowd, p.last = max(n, (31*p.crowd+n)/32), time.Now()
+}
