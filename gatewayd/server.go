@@ -22,6 +22,10 @@ const (
 	requestOverheadBytes = 512 << 10
 	responseBytesMax     = math.MaxInt32
 
+	// streamWorkers are goroutines that serve one call after another. A new goroutine grows
+	// its stack first, which is a tenth of what a get costs; calls beyond them get one.
+	streamWorkers = 512
+
 	bufferBytes = 32 << 10
 	// A client may have so much under way that was not read. The windows are fixed: gRPC
 	// else finds its own by a ping behind every request.
@@ -41,6 +45,7 @@ func newServer(c Config, e *edge.Edge, codec wire.Codec) *grpc.Server {
 		grpc.ForceServerCodecV2(codec),
 		grpc.UnaryInterceptor(e.Unary),
 		grpc.StreamInterceptor(e.Stream),
+		grpc.NumStreamWorkers(streamWorkers),
 		grpc.ConnectionTimeout(greetingMax),
 		grpc.MaxRecvMsgSize(c.RequestBytesMax+requestOverheadBytes),
 		grpc.MaxSendMsgSize(responseBytesMax),

@@ -133,7 +133,7 @@ func Command(name, short string, cfg Config, build func(Env) (Service, error)) *
 
 // Main runs a command as a process and exits.
 func Main(cmd *cobra.Command) {
-	if err := cmd.ExecuteContext(context.Background()); err != nil {
+	if err := withBallast(cmd.Execute); err != nil {
 		fmt.Fprintf(os.Stderr, "%s: %v\n", cmd.Name(), err)
 		os.Exit(1)
 	}
