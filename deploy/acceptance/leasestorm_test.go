@@ -23,10 +23,11 @@ func TestLeaseStorm(t *testing.T) {
 		s := &storm{t: t, cl: tg.client, prefix: fmt.Sprintf("storm-%d/", time.Now().UnixNano()), leases: make(map[string]*stormLease)}
 		ctx, cancel := context.WithTimeout(t.Context(), testWithin+time.Duration(n)*10*time.Millisecond)
 		defer cancel()
-		end := time.Now().Add(5*time.Second + time.Duration(n)*time.Millisecond)
+		end := time.Now().Add(5*time.Second + time.Duration(n)*time.Millisecond/3)
 		ended := s.watch(ctx, n)
 		s.grant(ctx, n, end)
 		time.Sleep(time.Until(end.Add(-2 * time.Second))) // what is measured is a time of rest
+		t.Log("granted; measuring puts at rest")
 		rest := s.puts(ctx, time.After(2*time.Second))
 		meanwhile := s.puts(ctx, ended)
 		if ctx.Err() != nil {
@@ -58,7 +59,7 @@ type stormLease struct {
 
 // grant makes n leases that end within the second after end.
 func (s *storm) grant(ctx context.Context, n int, end time.Time) {
-	const workers = 64
+	const workers = 512
 	var wg sync.WaitGroup
 	for w := range workers {
 		wg.Go(func() {

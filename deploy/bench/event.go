@@ -159,10 +159,10 @@ const leasePrefix = "leased/"
 // grant makes leases with a key each that end within the same second, and waits
 // until shortly before.
 func grant(ctx context.Context, s *scene) error {
-	const perLease, spare = time.Millisecond, 5 * time.Second
+	const perLease, spare = time.Millisecond / 4, 2 * time.Second
 	end := time.Now().Add(time.Duration(s.cfg.Leases)*perLease + s.cfg.Rest + spare)
 	l := s.load()
-	l.cfg.Total = s.cfg.Leases
+	l.cfg.Total, l.cfg.Clients = s.cfg.Leases, 512
 	l.left.Store(int64(s.cfg.Leases))
 	_, err := each(ctx, l, func(ctx context.Context, w, n int) error {
 		lease, err := s.client.Grant(ctx, int64(time.Until(end)/time.Second)+1)
@@ -174,6 +174,9 @@ func grant(ctx context.Context, s *scene) error {
 	})
 	if err != nil {
 		return err
+	}
+	if late := time.Since(end); late > 0 {
+		return fmt.Errorf("granting went on for %v after the first leases had ended; give a longer --rest", late)
 	}
 	s.gone = s.watchGone(ctx)
 	return clock.Sleep(ctx, time.Until(end.Add(-s.cfg.Rest)))

@@ -115,8 +115,9 @@ func (o *order) insert(e *entry) {
 
 // remove takes an entry out that is there.
 func (o *order) remove(e *entry) {
-	p := o.find(e.key)
-	if o.at(p) != e {
+	// By its address: a search by key would fetch nine other entries from memory.
+	p := place{block: blockOf(o.firsts, e.key)}
+	if p.index = slices.Index(o.blocks[p.block], e); p.index < 0 {
 		panic("keyspace: remove of an entry that is not in order")
 	}
 	o.n--

@@ -5,6 +5,7 @@ import (
 	"math"
 	"math/rand/v2"
 	"slices"
+	"sync/atomic"
 	"time"
 
 	"google.golang.org/protobuf/proto"
@@ -53,12 +54,17 @@ type Server struct {
 	Deps
 	etcdserverpb.UnsafeLeaseServer
 	ttlMin int64
+	// lastID counts up from a random start, as etcd's ids count up: leases of the same
+	// time are neighbours in the engine, which makes them cheaper to write and to end.
+	lastID atomic.Int64
 }
 
 // New returns the service. The election timeout bounds TTLs from below: a lease
 // must outlive the choice of a new leader.
 func New(d Deps, electionTimeout time.Duration) *Server {
-	return &Server{Deps: d, ttlMin: ttlMin(electionTimeout)}
+	s := &Server{Deps: d, ttlMin: ttlMin(electionTimeout)}
+	s.lastID.Store(rand.Int64N(1 << 62))
+	return s
 }
 
 // ttlMin is one and a half election timeouts, in whole seconds, rounded up.
@@ -73,8 +79,8 @@ func (s *Server) LeaseGrant(ctx context.Context, r *etcdserverpb.LeaseGrantReque
 		return nil, rpctypes.ErrGRPCLeaseTTLTooLarge
 	}
 	grant := &etcdserverpb.LeaseGrantRequest{ID: r.ID, TTL: max(r.TTL, s.ttlMin)}
-	for grant.ID == 0 {
-		grant.ID = rand.Int64()
+	if grant.ID == 0 {
+		grant.ID = s.lastID.Add(1)
 	}
 	outcome, err := s.propose(ctx, logpb.Command_LEASE_GRANT, grant)
 	if err != nil {

@@ -22,6 +22,9 @@ import (
 // rowOverheadBytes is what a row costs in memory beside its bytes.
 const rowOverheadBytes = 96
 
+// spareRowsMax bounds the room for rows that is kept from one batch for another.
+const spareRowsMax = 1 << 14
+
 // Machine is the state machine of one store.
 type Machine struct {
 	state *mvcc.State
@@ -43,6 +46,7 @@ type Machine struct {
 	payload payload
 	put     putRequest
 	write   write
+	spare   []engine.Row // for the next batch
 }
 
 // Batch is what one commit gives to the engine.
@@ -180,11 +184,16 @@ func (m *Machine) Take() *Batch {
 	return b
 }
 
-// Committed says that the oldest batch that was taken is in the engine.
+// Committed says that the oldest batch that was taken is in the engine. Its Rows are taken
+// back.
 func (m *Machine) Committed(b *Batch) {
 	invariant.Check(len(m.uncommitted) > 0 && m.uncommitted[0] == b, "batches committed out of order")
 	m.uncommitted = m.uncommitted[1:]
 	m.forgetRevoked(b)
+	if cap(b.Rows) <= spareRowsMax {
+		clear(b.Rows)
+		m.spare, b.Rows = b.Rows[:0], nil
+	}
 }
 
 // finish adds the rows that are written once per batch.
@@ -200,7 +209,9 @@ func (m *Machine) finish(b *Batch) {
 }
 
 func (m *Machine) newBatch() *Batch {
-	return &Batch{Position: m.pos, Revision: m.meta.Revision, sessions: make(map[uint64]struct{})}
+	rows := m.spare
+	m.spare = nil
+	return &Batch{Rows: rows, Position: m.pos, Revision: m.meta.Revision, sessions: make(map[uint64]struct{})}
 }
 
 // row adds a row at the present stamp; an empty value is a tombstone.

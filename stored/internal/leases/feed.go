@@ -9,7 +9,9 @@
 package leases
 
 import (
+	"context"
 	"sync"
+	"time"
 
 	"google.golang.org/grpc"
 
@@ -27,6 +29,9 @@ const (
 	pendingMax = 1 << 20
 	// messageChangesMax bounds the changes in one message.
 	messageChangesMax = 4096
+	// positionEvery spaces the messages that tell of nothing but the position, or each put
+	// would wake every lessor. A keep-alive beside writes waits that long at most.
+	positionEvery = 10 * time.Millisecond
 )
 
 // Feed is where lessors hear of leases.
@@ -41,7 +46,8 @@ type Feed struct {
 }
 
 type subscriber struct {
-	wake chan struct{}
+	// One token each: leases or the claim have changed; only the position has.
+	changed, moved chan struct{}
 	// pending and behind are guarded by the feed.
 	pending []*storepb.LeaseChange
 	behind  bool
@@ -65,8 +71,12 @@ func (f *Feed) Add(e *apply.Effects, v *mvcc.View) {
 		if len(s.pending) > pendingMax {
 			s.pending, s.behind = nil, true
 		}
+		wake := s.moved
+		if len(e.Leases) > 0 || e.Claimed {
+			wake = s.changed
+		}
 		select {
-		case s.wake <- struct{}{}:
+		case wake <- struct{}{}:
 		default:
 		}
 	}
@@ -80,10 +90,8 @@ func (f *Feed) Serve(g grpc.ServerStreamingServer[storepb.LeaseChanges]) error {
 		return err
 	}
 	for {
-		select {
-		case <-s.wake:
-		case <-g.Context().Done():
-			return g.Context().Err()
+		if err := s.wait(g.Context()); err != nil {
+			return err
 		}
 		changes, next, behind := f.take(s)
 		if behind {
@@ -105,10 +113,27 @@ func (f *Feed) Serve(g grpc.ServerStreamingServer[storepb.LeaseChanges]) error {
 	}
 }
 
+// wait returns when there is something to tell, after a message was sent.
+func (s *subscriber) wait(ctx context.Context) error {
+	sent := time.Now()
+	for moved, due := s.moved, (<-chan time.Time)(nil); ; {
+		select {
+		case <-moved:
+			moved, due = nil, time.After(positionEvery-time.Since(sent))
+		case <-due:
+			return nil
+		case <-s.changed:
+			return nil
+		case <-ctx.Done():
+			return ctx.Err()
+		}
+	}
+}
+
 func (f *Feed) subscribe() (*subscriber, mvcc.View) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	s := &subscriber{wake: make(chan struct{}, 1)}
+	s := &subscriber{changed: make(chan struct{}, 1), moved: make(chan struct{}, 1)}
 	f.mu.subscribers[s] = struct{}{}
 	return s, f.mu.view
 }

@@ -42,6 +42,7 @@ type State struct {
 	Keyspace *keyspace.Keyspace
 	Engine   engine.Engine
 
+	wanted    chan struct{} // one token: somebody waits for the engine
 	view      atomic.Pointer[View]
 	committed atomic.Pointer[Committed]
 	purging   atomic.Int64 // revisions below it may be gone
@@ -52,7 +53,7 @@ type State struct {
 
 // New returns the state as the engine holds it at the position it stands at.
 func New(ks *keyspace.Keyspace, e engine.Engine, start View) *State {
-	s := &State{Keyspace: ks, Engine: e}
+	s := &State{Keyspace: ks, Engine: e, wanted: make(chan struct{}, 1)}
 	s.auth.Store(auth.New())
 	s.SetGateways(nil)
 	start.next = make(chan struct{})
@@ -147,12 +148,19 @@ func (s *State) waitCommitted(ctx context.Context, reached func(*Committed) bool
 			return nil
 		}
 		select {
+		case s.wanted <- struct{}{}:
+		default:
+		}
+		select {
 		case <-c.next:
 		case <-ctx.Done():
 			return errs.ErrNotReady
 		}
 	}
 }
+
+// Wanted yields when a reader has begun to wait for the engine. The apply loop listens.
+func (s *State) Wanted() <-chan struct{} { return s.wanted }
 
 // Changed is closed when there is a view after v.
 func (v *View) Changed() <-chan struct{} { return v.next }

@@ -9,7 +9,8 @@
 // Nothing waits for anything that it does not need. What was applied is told at
 // once: the log is the truth, and the keyspace can be read. Meanwhile its rows go
 // to the engine; whatever is applied while one batch is being committed is the
-// next batch. The engine is synced every SyncEvery or SyncBytes, which bounds
+// next batch, and a small one that no reader waits for lingers for more.
+// The engine is synced every SyncEvery or SyncBytes, which bounds
 // what a start replays.
 //
 // # Invariants

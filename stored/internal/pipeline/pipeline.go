@@ -27,6 +27,13 @@ import (
 // receivedMax is how many responses of Deliver wait to be applied.
 const receivedMax = 4
 
+// A commit costs an engine as much as dozens of rows, so a small batch lingers, unless a
+// reader waits for it.
+const (
+	lingerMax      = 20 * time.Millisecond
+	lingerBytesMax = 32 << 10
+)
+
 // Config of a Pipeline.
 type Config struct {
 	// Consensus are the addresses to follow, the own member's first.
@@ -111,6 +118,9 @@ func (p *Pipeline) Member() uint64 { return p.member.Load() }
 
 // WaitSynced waits until a stamp is synced.
 func (p *Pipeline) WaitSynced(ctx context.Context, stamp engine.Stamp) error {
+	if p.State.WaitStamp(ctx, stamp) != nil {
+		return ctx.Err()
+	}
 	for {
 		s := p.synced.Load()
 		if s.Stamp >= stamp {
@@ -149,12 +159,17 @@ func (p *Pipeline) Run(ctx context.Context) error {
 // apply is the apply loop.
 func (p *Pipeline) apply(ctx context.Context) error {
 	var committing *apply.Batch
+	var lingered <-chan time.Time // of the open batch
+	due := false
 	for {
 		bytes, pending := p.Machine.Pending()
-		if pending && committing == nil {
-			committing = p.Machine.Take()
+		if pending && committing == nil && (due || bytes >= lingerBytesMax) {
+			committing, lingered, due = p.Machine.Take(), nil, false
 			p.commits <- committing
 			continue
+		}
+		if pending && lingered == nil {
+			lingered = time.After(lingerMax)
 		}
 		received := p.received
 		if bytes >= p.BatchBytesMax {
@@ -165,6 +180,10 @@ func (p *Pipeline) apply(ctx context.Context) error {
 			if err := p.applyResponse(r); err != nil {
 				return err
 			}
+		case <-lingered:
+			due = true
+		case <-p.State.Wanted():
+			due = true
 		case err := <-p.done:
 			if err != nil {
 				return fmt.Errorf("commit to the engine: %w", err)
