@@ -91,6 +91,8 @@ type Config struct {
 	// CacheBytes bounds the memory for keys that reads are answered from without
 	// asking a store; 0 is none.
 	CacheBytes int64
+	// CachePrefixes are those of the keys that are cached; none is all keys.
+	CachePrefixes []string
 }
 
 // DefaultConfig returns etcd's defaults.
@@ -147,6 +149,7 @@ func (c *Config) AddFlags(fs *pflag.FlagSet) {
 	fs.DurationVar(&c.WatchProgressInterval, "watch-progress-notify-interval", c.WatchProgressInterval, "time between progress notifications of a watch")
 	fs.IntVar(&c.WatchRingBytesMax, "watch-ring-bytes", c.WatchRingBytesMax, "memory for recent events")
 	fs.Int64Var(&c.CacheBytes, "cache-bytes", c.CacheBytes, "memory for keys, to answer reads without asking a store; 0 is none")
+	fs.StringSliceVar(&c.CachePrefixes, "cache-prefixes", c.CachePrefixes, "prefixes of the keys that are cached (default: all keys)")
 }
 
 // Validate implements daemon.Config.

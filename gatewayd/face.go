@@ -52,6 +52,7 @@ type face struct {
 	// found.
 	identify func(ctx context.Context) (edge.Identity, error)
 	moved    chan struct{}
+	chooses  bool // no member was configured
 
 	session *session.Session
 	// proposals is the session as clients' writes use it.
@@ -82,7 +83,7 @@ type face struct {
 
 func (g *Gatewayd) newFace(id edge.Identity) (_ *face, err error) {
 	c := g.config
-	f := &face{log: g.log, directory: g.directory, election: c.ElectionTimeout, identify: g.identifyAnew, moved: make(chan struct{}, 1), fronts: g.fronts, row: g.self, listed: make(chan struct{})}
+	f := &face{log: g.log, directory: g.directory, election: c.ElectionTimeout, identify: g.identifyAnew, moved: make(chan struct{}, 1), chooses: c.Member == "", fronts: g.fronts, row: g.self, listed: make(chan struct{})}
 	calls := edge.NewMetrics(g.deps.Metrics, c.ExtensiveMetrics)
 	f.edge = edge.New(edge.Config{
 		Identity: id, Directory: g.directory,
@@ -103,7 +104,7 @@ func (g *Gatewayd) newFace(id edge.Identity) (_ *face, err error) {
 	f.edge.Admit = f.guard.Admit
 	f.renewer = lease.NewRenewer(g.directory, c.requestTimeout(), g.log)
 	if c.CacheBytes > 0 {
-		f.cache = cache.New(c.CacheBytes, cache.Deps{Scan: f.reader.Scan, MayRead: f.guard.MayRead, Log: g.log})
+		f.cache = cache.New(cache.Config{Bytes: c.CacheBytes, Prefixes: c.CachePrefixes}, cache.Deps{Scan: f.reader.Scan, MayRead: f.guard.MayRead, Log: g.log})
 	}
 	if err := f.newWatch(g, id); err != nil {
 		return nil, err

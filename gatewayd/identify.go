@@ -8,6 +8,7 @@ import (
 	"github.com/quartet-kv/quartet/gatewayd/internal/edge"
 	"github.com/quartet-kv/quartet/gatewayd/internal/members"
 	"github.com/quartet-kv/quartet/proto/logpb"
+	"github.com/quartet-kv/quartet/services/clock"
 )
 
 // identifyRetry is the pause before the member is looked for again.
@@ -76,8 +77,11 @@ func (g *Gatewayd) otherGateways(ctx context.Context, leader uint64) []*logpb.Ga
 }
 
 // followMember finds another member to speak for when the one that the gateway
-// speaks for was removed.
+// speaks for was removed, and in its first moments one that nobody speaks for.
 func (f *face) followMember(ctx context.Context) error {
+	if f.chooses {
+		f.settle(ctx)
+	}
 	for {
 		changed := f.directory.Changed()
 		view := f.directory.View()
@@ -87,17 +91,52 @@ func (f *face) followMember(ctx context.Context) error {
 				return err
 			}
 			f.log.Warn("the member was removed; speaking for another", "peer", fmt.Sprintf("%x", f.member()), "member", fmt.Sprintf("%x", id.MemberID))
-			f.edge.SpeakFor(id)
-			f.reader.Prefer(id.MemberID)
-			select {
-			case f.moved <- struct{}{}:
-			default:
-			}
+			f.speakFor(id)
 		}
 		select {
 		case <-changed:
 		case <-ctx.Done():
 			return ctx.Err()
 		}
+	}
+}
+
+// How long a gateway that has started may choose again.
+const (
+	settleLooks = 6
+	settlePause = 500 * time.Millisecond
+)
+
+// settle gives way to gateways that chose the same member at the same time; see
+// members.Neglected.
+func (f *face) settle(ctx context.Context) {
+	select {
+	case <-f.listed:
+	case <-ctx.Done():
+	}
+	for range settleLooks {
+		if clock.Sleep(ctx, settlePause) != nil {
+			return
+		}
+		id := f.edge.Identity()
+		status, err := members.StoreStatus(ctx, f.directory, id.MemberID)
+		if err != nil {
+			continue
+		}
+		if to := members.Neglected(f.directory.View(), status.Gateways, f.row(id.MemberID).Name); to != 0 && to != id.MemberID {
+			f.log.Info("speaking for a member that has no gateway", "member", fmt.Sprintf("%x", to))
+			id.MemberID = to
+			f.speakFor(id)
+		}
+	}
+}
+
+// speakFor changes headers, the store that is read and the gateway's row.
+func (f *face) speakFor(id edge.Identity) {
+	f.edge.SpeakFor(id)
+	f.reader.Prefer(id.MemberID)
+	select {
+	case f.moved <- struct{}{}:
+	default:
 	}
 }

@@ -25,6 +25,8 @@ const (
 	// callWithin is longer than any change of leader.
 	callWithin = 15 * time.Second
 	callPause  = 4 * time.Millisecond
+	// backMax bounds how many revisions a read of the past goes back.
+	backMax = 100
 )
 
 // load is the clients and what they noted.
@@ -77,7 +79,7 @@ func (l *load) choose(r *rand.Rand, value string) call {
 	case n < 5:
 		c.kind = get
 	case n < 6:
-		c.kind = look
+		c.kind, c.back = look, r.Int64N(2)*r.Int64N(backMax)
 	case n < 9:
 		c.kind, c.value = put, value
 	case n < 10:
@@ -188,6 +190,12 @@ func read(ctx context.Context, cl *clientv3.Client, c call) (answer, error) {
 	resp, err := cl.Get(ctx, c.key, how...)
 	if err != nil {
 		return answer{}, err
+	}
+	if at := resp.Header.Revision - c.back; c.back > 0 && at > 0 {
+		// It may be compacted, or in the future of the gateway that is asked next.
+		if past, err := cl.Get(ctx, c.key, append(how, clientv3.WithRev(at))...); err == nil {
+			return saw(past.Kvs, at), nil
+		}
 	}
 	return saw(resp.Kvs, resp.Header.Revision), nil
 }

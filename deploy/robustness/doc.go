@@ -15,8 +15,8 @@
 //     than one that was seen before it began.
 //   - Every acknowledged write is in the history once, at the revision that the
 //     client was told, and every other one at most once.
-//   - Every read, a serializable one too, saw the state of the revision that it
-//     named.
+//   - Every read, a serializable one and one of the past too, saw the state of the
+//     revision that it named.
 //   - Every watcher got the whole history, once, in order, one revision at a time,
 //     with true previous values; progress never ran ahead.
 //   - No lease ended before the time that its client was told, and none is left.

@@ -24,6 +24,8 @@ type call struct {
 	value, expect string // an empty value is none: nobody writes it
 	also          string // another key: put gives it the value at the same revision, get reads both at one
 	saw           answer // look
+	// back is how many revisions a look goes into the past.
+	back int64
 }
 
 // answer is what it was told. Unless known, the call may have been done or not.

@@ -1,16 +1,17 @@
-// Package cache keeps the present generation of all keys in a gateway's memory,
-// within a budget, and answers reads from it: serializable ones at once, linearizable
+// Package cache keeps the present generation of all keys, or of those with some prefixes, and
+// their last changes in a gateway's memory, within a budget,
+// and answers reads from it: serializable ones at once, linearizable
 // ones when it has reached the read index that was asked for them.
 //
 // # Stages
 //
 //  1. Accept: each batch from the bus changes the keyspace, in order. It is the same
 //     keyspace that a store has, fed by the same news.
-//  2. Load: what was there before comes from a store, by one scan at one revision,
-//     while batches go on. Answers begin when the batches have reached that revision.
+//  2. Load: what was there before comes from a store, by one scan for each prefix,
+//     while batches go on. Answers begin when the batches have reached the last scan's revision.
 //  3. Reset: after a gap that no store can fill, everything begins anew.
-//  4. Range answers, or says that a store must: for want of the budget, the order or
-//     the time, or because the cache is behind.
+//  4. Range answers, or says that a store must: for keys or revisions that are not
+//     here, for a large answer, or because the cache is behind.
 //
 // # Invariants
 //
@@ -29,14 +30,11 @@ import (
 	"sync/atomic"
 	"time"
 
-	"google.golang.org/protobuf/proto"
-
-	"go.etcd.io/etcd/api/v3/mvccpb"
-
 	"github.com/quartet-kv/quartet/proto/buspb"
 	"github.com/quartet-kv/quartet/proto/storepb"
 	"github.com/quartet-kv/quartet/services/bus"
 	"github.com/quartet-kv/quartet/services/keyspace"
+	"github.com/quartet-kv/quartet/services/kv"
 	"github.com/quartet-kv/quartet/services/logid"
 )
 
@@ -53,7 +51,9 @@ type Deps struct {
 // Cache is safe for concurrent use.
 type Cache struct {
 	Deps
-	keys *keyspace.Keyspace
+	spans  spans
+	keys   *keyspace.Keyspace
+	recent recent
 
 	// auth is the version of users and roles that goes with what can be read. It
 	// is set before the keys of its batch change.
@@ -61,20 +61,19 @@ type Cache struct {
 	position atomic.Pointer[position]
 	reload   chan struct{}
 
-	// loading guards against a scan that outlives a Reset.
-	loading struct {
-		sync.Mutex
-		life uint64
-	}
+	// loading guards changes of the position, and against a scan that outlives a Reset.
+	loading sync.Mutex
 
 	hits, misses atomic.Int64
 }
 
 // position is how far the cache has come. It is immutable.
 type position struct {
+	life     uint64 // counts Resets
 	at       logid.ID
 	term     uint64
 	revision int64
+	compact  int64
 	// loaded is the revision from which on everything is here; 0 is not yet.
 	loaded int64
 	// partial is the revision that the parts of an unfinished load hold from.
@@ -82,9 +81,19 @@ type position struct {
 	next    chan struct{} // closed when there is a later one
 }
 
+// Config says what is cached.
+type Config struct {
+	// Bytes bounds the memory, of which an eighth is for the last revisions.
+	Bytes int64
+	// Prefixes of the keys that are kept; none is all keys.
+	Prefixes []string
+}
+
 // New returns an empty Cache; Run must run beside it.
-func New(bytes int64, d Deps) *Cache {
-	c := &Cache{Deps: d, keys: keyspace.New(keyspace.Config{BudgetBytes: bytes}), reload: make(chan struct{}, 1)}
+func New(cfg Config, d Deps) *Cache {
+	c := &Cache{Deps: d, spans: spansOf(cfg.Prefixes), reload: make(chan struct{}, 1)}
+	c.recent.bytesMax = cfg.Bytes / 8
+	c.keys = keyspace.New(keyspace.Config{BudgetBytes: cfg.Bytes - c.recent.bytesMax})
 	c.position.Store(&position{next: make(chan struct{})})
 	return c
 }
@@ -110,23 +119,27 @@ func (c *Cache) Accept(b *buspb.Batch) error {
 	c.loading.Lock()
 	defer c.loading.Unlock()
 	c.moveLocked(func(p *position) {
-		p.at, p.term, p.revision = logid.FromProto(b.At), b.RaftTerm, b.Revision
+		p.at, p.term, p.revision, p.compact = logid.FromProto(b.At), b.RaftTerm, b.Revision, b.CompactRevision
 	})
 	return nil
 }
 
 func (c *Cache) apply(r *buspb.Revision) error {
-	items := make([]keyspace.Item, len(r.Events))
-	for i, e := range r.Events {
-		if e.Delete {
-			items[i].Key = e.Key
+	items := make([]keyspace.Item, 0, len(r.Events))
+	for _, e := range r.Events {
+		if !c.spans.cover(e.Key, nil) {
 			continue
 		}
-		var err error
-		if items[i], err = parse(e.Kv); err != nil {
-			return err
+		it := keyspace.Item{Key: e.Key}
+		if !e.Delete {
+			var err error
+			if it, err = kv.Parse(e.Kv); err != nil {
+				return err
+			}
 		}
+		items = append(items, it)
 	}
+	c.recent.add(r)
 	w := c.keys.Begin()
 	for i := range items {
 		if items[i].Exists() {
@@ -140,29 +153,17 @@ func (c *Cache) apply(r *buspb.Revision) error {
 	return nil
 }
 
-func parse(encoded []byte) (keyspace.Item, error) {
-	var kv mvccpb.KeyValue
-	err := proto.Unmarshal(encoded, &kv)
-	return itemOf(&kv), err
-}
-
-func itemOf(kv *mvccpb.KeyValue) keyspace.Item {
-	return keyspace.Item{Key: kv.Key, Value: kv.Value, Create: kv.CreateRevision, Mod: kv.ModRevision, Version: kv.Version, Lease: kv.Lease}
-}
-
 // Reset forgets everything: what lies between here and p cannot be had as batches.
 func (c *Cache) Reset(p bus.Position) {
 	c.loading.Lock()
 	defer c.loading.Unlock()
-	c.loading.life++
-	c.auth.Store(p.AuthRevision)
-	c.keys.Reset()
-	w := c.keys.Begin()
-	w.Commit(p.Revision)
-	c.moveLocked(func(now *position) {
-		now.at, now.term, now.revision = p.At, uint64(p.Term), p.Revision
-		now.loaded, now.partial = 0, 0
+	c.moveLocked(func(now *position) { // first, for those who are reading
+		*now = position{life: now.life + 1, at: p.At, term: uint64(p.Term), revision: p.Revision, next: now.next}
 	})
+	c.auth.Store(p.AuthRevision)
+	c.recent.reset(p.Revision)
+	c.keys.Reset()
+	c.keys.Begin().Commit(p.Revision)
 	select {
 	case c.reload <- struct{}{}:
 	default:
@@ -205,5 +206,5 @@ type Stats struct {
 // Stats are those of now.
 func (c *Cache) Stats() Stats {
 	p := c.position.Load()
-	return Stats{Hits: c.hits.Load(), Misses: c.misses.Load(), Bytes: c.keys.Bytes(), Revision: p.revision, Ready: p.loaded != 0}
+	return Stats{Hits: c.hits.Load(), Misses: c.misses.Load(), Bytes: c.keys.Bytes() + c.recent.bytes(), Revision: p.revision, Ready: p.loaded != 0}
 }

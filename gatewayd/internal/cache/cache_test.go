@@ -1,6 +1,7 @@
 package cache
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -41,6 +42,7 @@ func (m *model) write(key string, del bool) {
 	after := maps.Clone(before)
 	e := &buspb.Event{Key: []byte(key)}
 	old := before[key]
+	e.PrevKv, _ = proto.Marshal(old)
 	switch {
 	case del && old == nil:
 		return
@@ -74,8 +76,15 @@ func (m *model) tell(c *Cache) error {
 // answer is what a store says at a revision.
 func (m *model) answer(r *etcdserverpb.RangeRequest, revision int64) *etcdserverpb.RangeResponse {
 	resp := &etcdserverpb.RangeResponse{}
-	state := m.states[revision]
-	for _, key := range slices.Sorted(maps.Keys(state)) {
+	state := m.states[cmp.Or(r.Revision, revision)]
+	keys := slices.Sorted(maps.Keys(state))
+	if r.SortTarget == etcdserverpb.RangeRequest_MOD {
+		slices.SortFunc(keys, func(a, b string) int { return cmp.Compare(state[a].ModRevision, state[b].ModRevision) })
+	}
+	if r.SortOrder == etcdserverpb.RangeRequest_DESCEND {
+		slices.Reverse(keys)
+	}
+	for _, key := range keys {
 		in := key == string(r.Key)
 		if len(r.RangeEnd) > 0 {
 			in = key >= string(r.Key) && (string(r.RangeEnd) == "\x00" || key < string(r.RangeEnd))
@@ -139,7 +148,10 @@ func TestAnswersAreAStores(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		c = New(rapid.SampledFrom([]int64{1 << 20, 600}).Draw(t, "budget"), Deps{
+		c = New(Config{
+			Bytes:    rapid.SampledFrom([]int64{1 << 20, 6000, 600}).Draw(t, "budget"),
+			Prefixes: rapid.SliceOfN(key, 0, 3).Draw(t, "prefixes"),
+		}, Deps{
 			Log:     slog.New(slog.DiscardHandler),
 			MayRead: func(context.Context, uint64, []byte, []byte) (bool, error) { return true, nil },
 			Scan: func(_ context.Context, r *storepb.ScanRequest, each func(*storepb.ScanChunk) error) error {
@@ -168,6 +180,9 @@ func TestAnswersAreAStores(t *testing.T) {
 				r := &etcdserverpb.RangeRequest{
 					Key: []byte(key.Draw(t, "from")), RangeEnd: []byte(rapid.SampledFrom([]string{"", "\x00", "c", "f"}).Draw(t, "end")),
 					Limit: rapid.Int64Range(0, 3).Draw(t, "limit"), CountOnly: rapid.Bool().Draw(t, "count"), KeysOnly: rapid.Bool().Draw(t, "keys only"),
+					Revision:   max(0, m.revision()-rapid.SampledFrom([]int64{m.revision(), 0, 1, 2, 5}).Draw(t, "back")),
+					SortOrder:  etcdserverpb.RangeRequest_SortOrder(rapid.Int32Range(0, 2).Draw(t, "order")),
+					SortTarget: rapid.SampledFrom([]etcdserverpb.RangeRequest_SortTarget{etcdserverpb.RangeRequest_KEY, etcdserverpb.RangeRequest_MOD}).Draw(t, "target"),
 				}
 				at := c.position.Load()
 				floor := store.Floor{Index: at.at.Index, Epoch: 1, Revision: at.revision}
@@ -193,10 +208,9 @@ func TestAnswersAreAStores(t *testing.T) {
 	})
 }
 
-// TestReadsBesideNews runs with the race detector.
-func TestReadsBesideNews(t *testing.T) {
-	m := newModel()
-	c := New(1<<20, Deps{
+// loaded is the cache of an empty store.
+func loaded(t *testing.T, cfg Config) *Cache {
+	c := New(cfg, Deps{
 		Log:     slog.New(slog.DiscardHandler),
 		MayRead: func(context.Context, uint64, []byte, []byte) (bool, error) { return true, nil },
 		Scan: func(_ context.Context, _ *storepb.ScanRequest, each func(*storepb.ScanChunk) error) error {
@@ -207,6 +221,66 @@ func TestReadsBesideNews(t *testing.T) {
 	if err := c.load(t.Context()); err != nil {
 		t.Fatal(err)
 	}
+	return c
+}
+
+// TestWhatIsAnsweredFromMemory: a cache that left everything to stores would be right, too.
+func TestWhatIsAnsweredFromMemory(t *testing.T) {
+	m, c := newModel(), loaded(t, Config{Bytes: 1 << 20, Prefixes: []string{"a/", "c/"}})
+	for i := range 1000 {
+		m.write(fmt.Sprint("a/", i), false)
+	}
+	past := m.revision()
+	for i := range 90 {
+		m.write(fmt.Sprint("a/", 970+i%60), i%4 == 0)
+	}
+	m.write("b/1", false)
+	for range m.news {
+		if err := m.tell(c); err != nil {
+			t.Fatal(err)
+		}
+	}
+	if it, _, _ := c.keys.Get([]byte("b/1")); it.Exists() {
+		t.Error("a key without one of the prefixes is kept")
+	}
+	type request = etcdserverpb.RangeRequest
+	check := func(hit bool, r *request) {
+		t.Helper()
+		got, err := c.Range(t.Context(), r, store.Floor{})
+		if err != nil || hit != (got != nil) {
+			t.Fatalf("%v: answered %t, want %t; %v", r, got != nil, hit, err)
+		}
+		var resp etcdserverpb.RangeResponse
+		if hit && (proto.Unmarshal(got.Body, &resp) != nil || got.Revision != m.revision() || !proto.Equal(&resp, m.answer(r, got.Revision))) {
+			t.Errorf("%v: at %d %v", r, got.Revision, &resp)
+		}
+	}
+	from, to := []byte("a/"), []byte("a0")
+	for _, revision := range []int64{0, past, past + 40} {
+		check(true, &request{Key: from, RangeEnd: to, Revision: revision})
+		check(true, &request{Key: from, RangeEnd: to, Revision: revision, Limit: 500, KeysOnly: true})
+		check(true, &request{Key: from, RangeEnd: to, Revision: revision, CountOnly: true})
+		check(true, &request{Key: from, RangeEnd: to, Revision: revision, Limit: 3, SortTarget: etcdserverpb.RangeRequest_MOD, SortOrder: etcdserverpb.RangeRequest_DESCEND})
+		for _, key := range []string{"a/1", "a/970", "a/971", "a/1001", "c/never"} {
+			check(true, &request{Key: []byte(key), Revision: revision})
+		}
+	}
+	check(false, &request{Key: []byte("b/1")})
+	check(false, &request{Key: from, RangeEnd: []byte("c0")})
+	check(false, &request{Key: from, RangeEnd: []byte{0}})
+	check(false, &request{Key: from, RangeEnd: to, Revision: 2}) // beyond the ring
+	check(false, &request{Key: from, Revision: m.revision() + 1})
+	if err := c.Accept(&buspb.Batch{Revision: m.revision(), CompactRevision: past + 1}); err != nil {
+		t.Fatal(err)
+	}
+	check(false, &request{Key: from, Revision: past})
+	check(true, &request{Key: from, Revision: past + 1})
+}
+
+// TestReadsBesideNews runs with the race detector.
+func TestReadsBesideNews(t *testing.T) {
+	m := newModel()
+	c := loaded(t, Config{Bytes: 1 << 20})
 	const writes = 2000
 	for i := range writes {
 		m.write(fmt.Sprint(i%7), i%11 == 0)

@@ -1,6 +1,7 @@
 package cache
 
 import (
+	"bytes"
 	"context"
 	"errors"
 
@@ -15,45 +16,52 @@ import (
 // errSuperseded ends a load that a Reset overtook; another is due.
 var errSuperseded = errors.New("cache: everything began anew")
 
-// load reads all keys at one revision of a store.
+// load reads the keys from a store, one span after the other.
 func (c *Cache) load(ctx context.Context) error {
 	c.loading.Lock()
-	life, now := c.loading.life, c.position.Load()
 	// A load that broke off left a part: begin at its end.
-	begin := c.keys.Cursor()
+	now, begin := c.position.Load(), c.keys.Cursor()
 	c.loading.Unlock()
 	if now.loaded != 0 {
 		return nil // the last load was for two Resets
 	}
-	if len(begin) == 0 {
-		begin = []byte{0}
+	for i, s := range c.spans {
+		if bytes.Compare(begin, s.key) > 0 {
+			s.key = begin // beyond its end that leaves nothing
+		}
+		switch err := c.loadSpan(ctx, now, s, i == len(c.spans)-1); {
+		case errors.Is(err, errSuperseded):
+			return nil
+		case err != nil:
+			return err
+		}
 	}
-	all, err := proto.Marshal(&etcdserverpb.RangeRequest{Key: begin, RangeEnd: []byte{0}, Serializable: true})
+	return nil
+}
+
+func (c *Cache) loadSpan(ctx context.Context, now *position, s span, last bool) error {
+	all, err := proto.Marshal(&etcdserverpb.RangeRequest{Key: s.key, RangeEnd: s.end, Serializable: true})
 	if err != nil {
 		return err
 	}
-	err = c.Scan(ctx, &storepb.ScanRequest{Range: all, MinRevision: now.revision}, func(chunk *storepb.ScanChunk) error {
+	return c.Scan(ctx, &storepb.ScanRequest{Range: all, MinRevision: now.revision}, func(chunk *storepb.ScanChunk) error {
 		var r etcdserverpb.RangeResponse
 		if err := proto.Unmarshal(chunk.Kvs, &r); err != nil {
 			return err
 		}
 		items := make([]keyspace.Item, len(r.Kvs))
 		for i, kv := range r.Kvs {
-			items[i] = itemOf(kv)
+			items[i] = keyspace.Item{Key: kv.Key, Value: kv.Value, Create: kv.CreateRevision, Mod: kv.ModRevision, Version: kv.Version, Lease: kv.Lease}
 		}
-		return c.fill(life, items, chunk.Revision, chunk.Last)
+		return c.fill(now.life, items, chunk.Revision, last && chunk.Last)
 	})
-	if errors.Is(err, errSuperseded) {
-		return nil
-	}
-	return err
 }
 
 // fill takes a chunk, unless the load is not the current one any more.
 func (c *Cache) fill(life uint64, items []keyspace.Item, revision int64, last bool) error {
 	c.loading.Lock()
 	defer c.loading.Unlock()
-	if life != c.loading.life {
+	if life != c.position.Load().life {
 		return errSuperseded
 	}
 	if len(items) > 0 && !c.keys.Fill(items, revision) || last && !c.keys.Filled(revision) {

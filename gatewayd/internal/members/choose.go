@@ -43,6 +43,31 @@ func Choose(v cluster.View, gateways []*logpb.Gateway, name, wanted string) (uin
 	return least[ordinal(name)%uint64(len(least))], nil
 }
 
+// Neglected returns the voter that a gateway should speak for instead, or 0. Gateways that
+// start together choose without knowing of each other. Of those that chose the same member
+// the first stays, and the others take the voters that nobody chose, in order; so all who
+// see the same list, which is in the order of names, come to different members.
+func Neglected(v cluster.View, gateways []*logpb.Gateway, name string) uint64 {
+	spoken := make(map[uint64]bool)
+	var spare []string
+	for _, g := range gateways {
+		if spoken[g.Member] {
+			spare = append(spare, g.Name)
+		}
+		spoken[g.Member] = true
+	}
+	for _, m := range v.Members {
+		if m.Learner || spoken[m.Id] || len(spare) == 0 {
+			continue
+		}
+		if spare[0] == name {
+			return m.Id
+		}
+		spare = spare[1:]
+	}
+	return 0
+}
+
 // ordinal is the number that a name ends with, less one; any number for a name
 // without.
 func ordinal(name string) uint64 {

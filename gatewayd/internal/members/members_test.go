@@ -1,6 +1,7 @@
 package members_test
 
 import (
+	"cmp"
 	"testing"
 
 	"github.com/quartet-kv/quartet/gatewayd/internal/members"
@@ -58,5 +59,29 @@ func TestChooseMember(t *testing.T) {
 	}
 	if _, err := members.Choose(cluster.View{}, nil, "g", ""); err == nil {
 		t.Error("chosen from no members")
+	}
+}
+
+// TestEveryMemberIsSpokenFor whatever four gateways chose at first, and no more of them move
+// than that takes.
+func TestEveryMemberIsSpokenFor(t *testing.T) {
+	three := view("m1", "m2", "m3")
+	for choices := range uint64(3 * 3 * 3 * 3) {
+		var all []*logpb.Gateway
+		before, after, moved := map[uint64]bool{}, map[uint64]bool{}, 0
+		for _, name := range []string{"a", "b", "c", "d"} {
+			all = append(all, &logpb.Gateway{Name: name, Member: 0xa0 + choices%3})
+			choices /= 3
+		}
+		for _, g := range all {
+			to := members.Neglected(three, all, g.Name)
+			before[g.Member], after[cmp.Or(to, g.Member)] = true, true
+			if to != 0 {
+				moved++
+			}
+		}
+		if len(after) != 3 || moved != 3-len(before) {
+			t.Errorf("%v: %d move, and then %v are spoken for", all, moved, after)
+		}
 	}
 }

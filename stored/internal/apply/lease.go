@@ -12,7 +12,7 @@ import (
 	"github.com/quartet-kv/quartet/proto/storepb"
 	"github.com/quartet-kv/quartet/services/errs"
 	"github.com/quartet-kv/quartet/services/keyspace"
-	"github.com/quartet-kv/quartet/stored/internal/kv"
+	"github.com/quartet-kv/quartet/services/kv"
 	"github.com/quartet-kv/quartet/stored/internal/row"
 )
 
@@ -103,7 +103,7 @@ func (m *Machine) applyExpire(body []byte) (result, error) {
 		return refused(errs.ErrStaleClaim)
 	}
 	// Leases that end together share revisions: each costs rows and news of its own.
-	var keys []keyspace.Item
+	keys := make([]keyspace.Item, 0, len(req.Leases))
 	size := 0
 	for _, fence := range req.Leases {
 		l, ok, err := m.fenced(fence)

@@ -15,8 +15,8 @@ import (
 	"go.etcd.io/etcd/api/v3/mvccpb"
 
 	"github.com/quartet-kv/quartet/proto/logpb"
+	"github.com/quartet-kv/quartet/services/kv"
 	"github.com/quartet-kv/quartet/stored/internal/apply"
-	"github.com/quartet-kv/quartet/stored/internal/mvcc"
 )
 
 // model is the plainest store: the whole key space at every revision.
@@ -167,7 +167,7 @@ func (w *world) check(t *rapid.T, m *model, r *etcdserverpb.RangeRequest) {
 	// What is not in memory is waited for, so it must be in the engine.
 	w.commit()
 	snapshot := w.state.At(context.Background(), r.Revision)
-	answer, err := mvcc.Range(snapshot, r, 0)
+	answer, err := kv.Range(snapshot, r, 0)
 	if err != nil {
 		t.Fatal(err)
 	}

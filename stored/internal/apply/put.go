@@ -8,8 +8,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/quartet-kv/quartet/services/keyspace"
-	"github.com/quartet-kv/quartet/stored/internal/kv"
-	"github.com/quartet-kv/quartet/stored/internal/mvcc"
+	"github.com/quartet-kv/quartet/services/kv"
 )
 
 // What an entry is refused for that no gateway proposes.
@@ -38,7 +37,7 @@ func (m *Machine) applyPut(body []byte) (result, error) {
 }
 
 // checkPut returns the key as it was, or why the put is refused.
-func (m *Machine) checkPut(src mvcc.Source, r *putRequest) (prev keyspace.Item, reason, err error) {
+func (m *Machine) checkPut(src kv.Source, r *putRequest) (prev keyspace.Item, reason, err error) {
 	switch {
 	case len(r.key) == 0:
 		return prev, rpctypes.ErrGRPCEmptyKey, nil
@@ -93,8 +92,8 @@ func (m *Machine) applyDeleteRange(body []byte) (result, error) {
 }
 
 // gatherDelete adds the delete of every key of the range.
-func (m *Machine) gatherDelete(src mvcc.Source, req *etcdserverpb.DeleteRangeRequest) error {
-	lo, hi, single := mvcc.Bounds(req.Key, req.RangeEnd)
+func (m *Machine) gatherDelete(src kv.Source, req *etcdserverpb.DeleteRangeRequest) error {
+	lo, hi, single := kv.Bounds(req.Key, req.RangeEnd)
 	if single {
 		prev, err := src.Get(lo)
 		if err == nil && prev.Exists() {

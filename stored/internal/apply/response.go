@@ -7,7 +7,7 @@ import (
 	"google.golang.org/protobuf/encoding/protowire"
 
 	"github.com/quartet-kv/quartet/services/keyspace"
-	"github.com/quartet-kv/quartet/stored/internal/kv"
+	"github.com/quartet-kv/quartet/services/kv"
 	"github.com/quartet-kv/quartet/stored/internal/mvcc"
 )
 
@@ -56,7 +56,7 @@ type pendingRange struct {
 	req      *etcdserverpb.RangeRequest
 	revision int64
 	over     []change
-	answer   *mvcc.Ranged // set when it could be answered at no cost
+	answer   *kv.Ranged // set when it could be answered at no cost
 }
 
 // deleted is the response to a delete of the changes.

@@ -5,16 +5,16 @@ import (
 	"slices"
 
 	"github.com/quartet-kv/quartet/services/keyspace"
-	"github.com/quartet-kv/quartet/stored/internal/kv"
+	"github.com/quartet-kv/quartet/services/kv"
 	"github.com/quartet-kv/quartet/stored/internal/mvcc"
 	"github.com/quartet-kv/quartet/stored/internal/row"
 )
 
-// present is the mvcc.Source of the state that the command being applied sees,
+// present is the kv.Source of the state that the command being applied sees,
 // without its own writes.
 type present struct{ m *Machine }
 
-// Get implements mvcc.Source. What the keyspace does not know was not written
+// Get implements kv.Source. What the keyspace does not know was not written
 // since the engine was committed to, so the engine's answer is present.
 func (p present) Get(key []byte) (keyspace.Item, error) {
 	m := p.m
@@ -32,7 +32,7 @@ func (p present) Get(key []byte) (keyspace.Item, error) {
 	return it, err
 }
 
-// Ascend implements mvcc.Source.
+// Ascend implements kv.Source.
 func (p present) Ascend(lo, hi []byte, want int, each func(*keyspace.Item) bool) error {
 	m := p.m
 	if want <= 0 || want > keyspace.ChunkMax {
@@ -70,7 +70,7 @@ func (p present) ascendEngine(lo, hi []byte, each func(*keyspace.Item) bool) err
 	return mvcc.Overlay(base, over, each)
 }
 
-// Count implements mvcc.Source.
+// Count implements kv.Source.
 func (p present) Count(lo, hi []byte) (int64, error) {
 	return mvcc.CountRest(p.m.state.Keyspace.Count(lo, hi, 0), lo, hi, func(lo, hi []byte) (n int64, err error) {
 		err = p.Ascend(lo, hi, 0, func(*keyspace.Item) bool { n++; return true })

@@ -10,6 +10,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/quartet-kv/quartet/services/keyspace"
+	"github.com/quartet-kv/quartet/services/kv"
 	"github.com/quartet-kv/quartet/stored/internal/mvcc"
 )
 
@@ -19,8 +20,8 @@ const opOverheadBytes = 96
 // txn is a transaction being applied.
 type txn struct {
 	m     *Machine
-	src   mvcc.Source // the state before it
-	bytes int         // what keeping its response costs
+	src   kv.Source // the state before it
+	bytes int       // what keeping its response costs
 }
 
 func (m *Machine) applyTxn(body []byte) (result, error) {
@@ -55,7 +56,7 @@ func (t *txn) check(req *etcdserverpb.TxnRequest, c *mvcc.Choices) (reason, err 
 	for _, op := range c.Branch(req) {
 		switch r := op.GetRequest().(type) {
 		case *etcdserverpb.RequestOp_RequestRange:
-			if reason = mvcc.CheckRange(r.RequestRange); reason == nil {
+			if reason = kv.CheckRange(r.RequestRange); reason == nil {
 				reason = mvcc.CheckRevision(r.RequestRange.Revision, t.m.meta.Revision, t.m.meta.Compact)
 			}
 		case *etcdserverpb.RequestOp_RequestPut:
@@ -149,7 +150,7 @@ func (t *txn) gatherDelete(req *etcdserverpb.DeleteRangeRequest) (reason, err er
 	if before == 0 {
 		return nil, t.m.gatherDelete(t.src, req)
 	}
-	lo, hi, single := mvcc.Bounds(req.Key, req.RangeEnd)
+	lo, hi, single := kv.Bounds(req.Key, req.RangeEnd)
 	for i := range w.changes {
 		key, put := w.changes[i].key, w.changes[i].item.Exists()
 		if put && (single && bytes.Equal(key, lo) || !single && mvcc.Within(key, lo, hi)) {
@@ -174,7 +175,7 @@ func (t *txn) gatherRange(o *opResponse, req *etcdserverpb.RangeRequest) error {
 		return nil
 	}
 	var err error
-	p.answer, err = mvcc.Range(&overlaid{base: t.src, over: p.over}, req, 0)
+	p.answer, err = kv.Range(&overlaid{base: t.src, over: p.over}, req, 0)
 	if err == nil {
 		t.keep(p.answer.Items)
 	}
@@ -182,8 +183,8 @@ func (t *txn) gatherRange(o *opResponse, req *etcdserverpb.RangeRequest) error {
 }
 
 // evaluate reads the range, after the transaction was applied.
-func (p *pendingRange) evaluate(ctx context.Context, state *mvcc.State) (*mvcc.Ranged, error) {
-	r, err := mvcc.Range(&overlaid{base: state.At(ctx, p.revision), over: p.over}, p.req, 0)
+func (p *pendingRange) evaluate(ctx context.Context, state *mvcc.State) (*kv.Ranged, error) {
+	r, err := kv.Range(&overlaid{base: state.At(ctx, p.revision), over: p.over}, p.req, 0)
 	if err == nil {
 		err = state.Intact(p.revision)
 	}
@@ -192,12 +193,12 @@ func (p *pendingRange) evaluate(ctx context.Context, state *mvcc.State) (*mvcc.R
 
 // overlaid is a Source with a transaction's changes laid over it.
 type overlaid struct {
-	base   mvcc.Source
+	base   kv.Source
 	over   []change
 	sorted []keyspace.Item
 }
 
-// Get implements mvcc.Source.
+// Get implements kv.Source.
 func (s *overlaid) Get(key []byte) (keyspace.Item, error) {
 	for i := range s.over {
 		if bytes.Equal(s.over[i].key, key) {
@@ -207,7 +208,7 @@ func (s *overlaid) Get(key []byte) (keyspace.Item, error) {
 	return s.base.Get(key)
 }
 
-// Ascend implements mvcc.Source.
+// Ascend implements kv.Source.
 func (s *overlaid) Ascend(lo, hi []byte, want int, each func(*keyspace.Item) bool) error {
 	over := s.sortedWithin(lo, hi)
 	if len(over) == 0 {
@@ -217,7 +218,7 @@ func (s *overlaid) Ascend(lo, hi []byte, want int, each func(*keyspace.Item) boo
 	return mvcc.Overlay(base, over, each)
 }
 
-// Count implements mvcc.Source.
+// Count implements kv.Source.
 func (s *overlaid) Count(lo, hi []byte) (int64, error) {
 	n, err := s.base.Count(lo, hi)
 	for i := range s.over {

@@ -17,7 +17,7 @@ import (
 
 	"github.com/quartet-kv/quartet/services/auth"
 	"github.com/quartet-kv/quartet/services/keyspace"
-	"github.com/quartet-kv/quartet/stored/internal/kv"
+	"github.com/quartet-kv/quartet/services/kv"
 )
 
 // File is a snapshot that is open for reading.

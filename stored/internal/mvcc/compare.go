@@ -7,6 +7,7 @@ import (
 	"go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"github.com/quartet-kv/quartet/services/keyspace"
+	"github.com/quartet-kv/quartet/services/kv"
 )
 
 // Choices are the outcomes of a transaction's compares: its own, and those of
@@ -27,7 +28,7 @@ func (c *Choices) Branch(txn *etcdserverpb.TxnRequest) []*etcdserverpb.RequestOp
 
 // Choose evaluates the compares of a transaction and of those nested in it,
 // against the state before it.
-func Choose(src Source, txn *etcdserverpb.TxnRequest) (*Choices, error) {
+func Choose(src kv.Source, txn *etcdserverpb.TxnRequest) (*Choices, error) {
 	c := &Choices{Succeeded: true}
 	for _, compare := range txn.GetCompare() {
 		ok, err := holds(src, compare)
@@ -55,8 +56,8 @@ func Choose(src Source, txn *etcdserverpb.TxnRequest) (*Choices, error) {
 
 // holds tells whether a compare is true: for every key of its range, or for a
 // missing key if there is none.
-func holds(src Source, c *etcdserverpb.Compare) (bool, error) {
-	lo, hi, single := Bounds(c.GetKey(), c.GetRangeEnd())
+func holds(src kv.Source, c *etcdserverpb.Compare) (bool, error) {
+	lo, hi, single := kv.Bounds(c.GetKey(), c.GetRangeEnd())
 	if single {
 		it, err := src.Get(lo)
 		return err == nil && holdsFor(c, &it), err

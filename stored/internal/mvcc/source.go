@@ -8,36 +8,10 @@ import (
 
 	"github.com/quartet-kv/quartet/services/invariant"
 	"github.com/quartet-kv/quartet/services/keyspace"
+	"github.com/quartet-kv/quartet/services/kv"
 	"github.com/quartet-kv/quartet/stored/internal/engine"
-	"github.com/quartet-kv/quartet/stored/internal/kv"
 	"github.com/quartet-kv/quartet/stored/internal/row"
 )
-
-// Source is the keys as of one moment: a revision, or the state that a command
-// being applied sees.
-type Source interface {
-	// Get returns the key; one that does not exist has Version 0.
-	Get(key []byte) (keyspace.Item, error)
-	// Ascend calls each with the existing items of [lo, hi) in order until it
-	// returns false. A nil hi is no bound. Want is how many items the caller
-	// expects to take, 0 if all.
-	Ascend(lo, hi []byte, want int, each func(*keyspace.Item) bool) error
-	// Count is the number of existing keys in [lo, hi).
-	Count(lo, hi []byte) (int64, error)
-}
-
-// Bounds are the range of keys that etcd's key and range_end name. For a single
-// key, single is true and [lo, hi) is not used.
-func Bounds(key, end []byte) (lo, hi []byte, single bool) {
-	switch {
-	case len(end) == 0:
-		return key, nil, true
-	case len(end) == 1 && end[0] == 0:
-		return key, nil, false
-	default:
-		return key, end, false
-	}
-}
 
 // Snapshot is the Source of one revision. One that was made for the present
 // takes the revision of whatever it reads first. It is used by one goroutine

@@ -11,7 +11,7 @@ import (
 
 	"github.com/quartet-kv/quartet/proto/storepb"
 	"github.com/quartet-kv/quartet/services/errs"
-	"github.com/quartet-kv/quartet/stored/internal/kv"
+	"github.com/quartet-kv/quartet/services/kv"
 	"github.com/quartet-kv/quartet/stored/internal/mvcc"
 )
 
@@ -78,9 +78,9 @@ func (s *Server) evaluateRange(ctx context.Context, body []byte, result *storepb
 }
 
 // ranged answers a range, and says the store's revision at that time.
-func (s *Server) ranged(ctx context.Context, req *etcdserverpb.RangeRequest, bytesMax int) (*mvcc.Ranged, int64, error) {
+func (s *Server) ranged(ctx context.Context, req *etcdserverpb.RangeRequest, bytesMax int) (*kv.Ranged, int64, error) {
 	view := s.state.View()
-	if err := mvcc.CheckRange(req); err != nil {
+	if err := kv.CheckRange(req); err != nil {
 		return nil, view.Revision, err
 	}
 	asked := max(0, req.Revision)
@@ -92,7 +92,7 @@ func (s *Server) ranged(ctx context.Context, req *etcdserverpb.RangeRequest, byt
 		return nil, view.Revision, err
 	}
 	snapshot := s.state.At(ctx, asked)
-	answer, err := mvcc.Range(snapshot, req, bytesMax)
+	answer, err := kv.Range(snapshot, req, bytesMax)
 	if err == nil {
 		err = s.state.Intact(snapshot.Revision())
 	}
@@ -141,7 +141,7 @@ func (s *Server) evaluateTxn(ctx context.Context, body []byte, result *storepb.R
 		if r.Revision > 0 {
 			src = s.state.At(ctx, r.Revision)
 		}
-		answer, err := mvcc.Range(src, r, SmallBytesMax)
+		answer, err := kv.Range(src, r, SmallBytesMax)
 		if err == nil {
 			err = s.state.Intact(src.Revision())
 		}
@@ -164,7 +164,7 @@ func (s *Server) checkRanges(ops []*etcdserverpb.RequestOp, revision int64) ([]*
 		if r == nil {
 			return nil, errNotARead
 		}
-		if err := mvcc.CheckRange(r); err != nil {
+		if err := kv.CheckRange(r); err != nil {
 			return nil, err
 		}
 		if err := mvcc.CheckRevision(r.Revision, revision, s.state.View().Compact); err != nil {

@@ -11,8 +11,8 @@ import (
 
 	"github.com/quartet-kv/quartet/proto/buspb"
 	"github.com/quartet-kv/quartet/proto/storepb"
+	"github.com/quartet-kv/quartet/services/kv"
 	"github.com/quartet-kv/quartet/stored/internal/engine"
-	"github.com/quartet-kv/quartet/stored/internal/kv"
 	"github.com/quartet-kv/quartet/stored/internal/mvcc"
 	"github.com/quartet-kv/quartet/stored/internal/row"
 )
@@ -112,7 +112,7 @@ func (h *historian) chunk(from, to int64) (*storepb.HistoryChunk, error) {
 
 // events are a revision's changes within the range.
 func (h *historian) events(revision int64, record *row.History) (events []*buspb.Event, size int, err error) {
-	lo, hi, single := mvcc.Bounds(h.request.Key, h.request.RangeEnd)
+	lo, hi, single := kv.Bounds(h.request.Key, h.request.RangeEnd)
 	e := h.server.state.Engine
 	for _, c := range record.Changes {
 		if single && string(c.Key) != string(lo) || !single && !mvcc.Within(c.Key, lo, hi) {

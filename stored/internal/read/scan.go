@@ -12,6 +12,7 @@ import (
 	"github.com/quartet-kv/quartet/services/auth"
 	"github.com/quartet-kv/quartet/services/clock"
 	"github.com/quartet-kv/quartet/services/keyspace"
+	"github.com/quartet-kv/quartet/services/kv"
 	"github.com/quartet-kv/quartet/services/logid"
 	"github.com/quartet-kv/quartet/stored/internal/mvcc"
 )
@@ -28,7 +29,7 @@ func (s *Server) Scan(req *storepb.ScanRequest, g grpc.ServerStreamingServer[sto
 	if err != nil {
 		return err
 	}
-	if err := mvcc.CheckRange(&r); err != nil {
+	if err := kv.CheckRange(&r); err != nil {
 		return err
 	}
 	if err := view.CheckRevision(r.Revision); err != nil {
@@ -67,7 +68,7 @@ type chunker struct {
 	revision int64 // the store's when the scan began
 
 	auth  *auth.State // as of which the caller may read
-	shape mvcc.Ranged // how an item is shown
+	shape kv.Ranged   // how an item is shown
 	chunk []byte
 	keys  uint32
 	sent  int64 // keys of earlier chunks
@@ -79,11 +80,11 @@ func (c *chunker) run(r *etcdserverpb.RangeRequest) error {
 	if r.Revision <= 0 {
 		c.revision = c.src.Revision()
 	}
-	lo, hi, single := mvcc.Bounds(r.Key, r.RangeEnd)
-	if single || r.CountOnly || !mvcc.InKeyOrder(r) {
+	lo, hi, single := kv.Bounds(r.Key, r.RangeEnd)
+	if single || r.CountOnly || !kv.InKeyOrder(r) {
 		return c.gathered(r)
 	}
-	c.shape = mvcc.Ranged{KeysOnly: r.KeysOnly, NoLease: true}
+	c.shape = kv.Ranged{KeysOnly: r.KeysOnly, NoLease: true}
 	return c.streamed(lo, hi, r.Limit)
 }
 
@@ -100,7 +101,7 @@ func (c *chunker) permitted() error {
 
 // gathered sends an answer that had to be put together first.
 func (c *chunker) gathered(r *etcdserverpb.RangeRequest) error {
-	answer, err := mvcc.Range(c.src, r, 0)
+	answer, err := kv.Range(c.src, r, 0)
 	if err != nil {
 		return err
 	}

@@ -1,4 +1,4 @@
-package mvcc
+package kv
 
 import (
 	"bytes"
@@ -9,8 +9,33 @@ import (
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 
 	"github.com/quartet-kv/quartet/services/keyspace"
-	"github.com/quartet-kv/quartet/stored/internal/kv"
 )
+
+// Source is the keys as of one moment: a revision, or the state that a command
+// being applied sees.
+type Source interface {
+	// Get returns the key; one that does not exist has Version 0.
+	Get(key []byte) (keyspace.Item, error)
+	// Ascend calls each with the existing items of [lo, hi) in order until it
+	// returns false. A nil hi is no bound. Want is how many items the caller
+	// expects to take, 0 if all.
+	Ascend(lo, hi []byte, want int, each func(*keyspace.Item) bool) error
+	// Count is the number of existing keys in [lo, hi).
+	Count(lo, hi []byte) (int64, error)
+}
+
+// Bounds are the range of keys that etcd's key and range_end name. For a single
+// key, single is true and [lo, hi) is not used.
+func Bounds(key, end []byte) (lo, hi []byte, single bool) {
+	switch {
+	case len(end) == 0:
+		return key, nil, true
+	case len(end) == 1 && end[0] == 0:
+		return key, nil, false
+	default:
+		return key, end, false
+	}
+}
 
 // Ranged is the answer to a range.
 type Ranged struct {
@@ -176,13 +201,13 @@ func (r *Ranged) shown(it *keyspace.Item) keyspace.Item {
 
 func (r *Ranged) size(it *keyspace.Item) int {
 	shown := r.shown(it)
-	return kv.FieldSize(&shown)
+	return FieldSize(&shown)
 }
 
 // AppendItem appends one item as a RangeResponse's field.
 func (r *Ranged) AppendItem(b []byte, it *keyspace.Item) []byte {
 	shown := r.shown(it)
-	return kv.AppendField(b, FieldKvs, &shown)
+	return AppendField(b, FieldKvs, &shown)
 }
 
 // AppendBody appends the encoded RangeResponse, without header.
@@ -196,7 +221,7 @@ func (r *Ranged) AppendBody(b []byte) []byte {
 		b = r.AppendItem(b, &r.Items[i])
 	}
 	if r.More {
-		b = kv.AppendInt(b, fieldMore, 1)
+		b = AppendInt(b, fieldMore, 1)
 	}
-	return kv.AppendInt(b, fieldCount, r.Count)
+	return AppendInt(b, fieldCount, r.Count)
 }

@@ -5,6 +5,9 @@
 // In memory a key-value is a keyspace.Item. Equal items have equal bytes: zero
 // fields are left out and fields stand in the order of their numbers, as the
 // protobuf library writes them.
+//
+// Range evaluates etcd's range request over any Source of key-values, so that stores and
+// the gateways' caches answer alike.
 package kv
 
 import (
