@@ -37,8 +37,13 @@ func Convert(dataDir, from, to string, log *slog.Logger) (info StoreInfo, err er
 	}
 	source := home{config: &Config{DataDir: dataDir, Engine: from}, log: log}
 	target := home{config: &Config{DataDir: dataDir, Engine: to}, log: log}
+	release, err := source.hold()
+	if err != nil {
+		return info, err
+	}
+	defer release()
 	if _, err := os.Stat(target.dir("")); err == nil { // the last try came so far
-		if info, err = Verify(dataDir, to, log); err != nil {
+		if info, err = target.verify(); err != nil {
 			return info, err
 		}
 		return info, os.RemoveAll(source.dir(""))
@@ -81,6 +86,15 @@ func Convert(dataDir, from, to string, log *slog.Logger) (info StoreInfo, err er
 // it.
 func Verify(dataDir, kind string, log *slog.Logger) (info StoreInfo, err error) {
 	h := home{config: &Config{DataDir: dataDir, Engine: kind}, log: log}
+	release, err := h.hold()
+	if err != nil {
+		return info, err
+	}
+	defer release()
+	return h.verify()
+}
+
+func (h home) verify() (info StoreInfo, err error) {
 	if _, err := os.Stat(h.dir("")); err != nil {
 		return info, err
 	}

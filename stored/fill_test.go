@@ -21,6 +21,7 @@ import (
 	"github.com/quartet-kv/quartet/proto/consensuspb"
 	"github.com/quartet-kv/quartet/proto/logpb"
 	"github.com/quartet-kv/quartet/proto/storepb"
+	"github.com/quartet-kv/quartet/services/clock"
 	"github.com/quartet-kv/quartet/services/errs"
 	"github.com/quartet-kv/quartet/services/inproc"
 	"github.com/quartet-kv/quartet/services/store/storetest"
@@ -311,6 +312,30 @@ func TestStopWhileFillingLeavesNothingHalf(t *testing.T) {
 	left, err := filepath.Glob(filepath.Join(cfg.DataDir, "*.*"))
 	if err != nil || len(left) > 0 {
 		t.Errorf("left behind: %v, %v", left, err)
+	}
+}
+
+// TestDirectoryIsHeldWhileFilling: no engine is open on the store's own directory then,
+// whose lock would keep others out.
+func TestDirectoryIsHeldWhileFilling(t *testing.T) {
+	c := newCluster(t)
+	c.spoil = func(s storepb.StoreServer) storepb.StoreServer { return stuck{s, make(chan struct{}, 100)} }
+	c.write(c.start("source", config(stored.EngineMemory, "")).client)
+	c.log.SetMembers(0, member(2, "source"))
+	c.log.Truncate(uint64(c.log.Last().Index))
+	cfg := config(stored.EngineBadger, t.TempDir())
+	c.start("filled", cfg)
+	filling := filepath.Join(cfg.DataDir, "badger.filling")
+	for _, err := os.Stat(filling); err != nil; _, err = os.Stat(filling) {
+		if clock.Sleep(c.ctx, time.Millisecond) != nil {
+			t.Fatal(err)
+		}
+	}
+	if _, err := stored.New(cfg, stored.Deps{Dialer: c.fabric}); err == nil || !strings.Contains(err.Error(), "in use") {
+		t.Errorf("a second store on the directory: %v", err)
+	}
+	if _, err := os.Stat(filling); err != nil {
+		t.Errorf("what the first one had copied: %v", err)
 	}
 }
 

@@ -8,6 +8,7 @@ import (
 	"os"
 	"path/filepath"
 
+	"github.com/quartet-kv/quartet/stored/internal/dirlock"
 	"github.com/quartet-kv/quartet/stored/internal/engine"
 	"github.com/quartet-kv/quartet/stored/internal/engine/badger"
 	"github.com/quartet-kv/quartet/stored/internal/engine/memory"
@@ -42,6 +43,28 @@ const (
 
 func (h home) dir(suffix string) string {
 	return filepath.Join(h.config.DataDir, h.config.Engine+suffix)
+}
+
+// hold keeps every other store and tool out of the data directory until release is
+// called. An engine's own lock is not enough: none is open while the store is filled
+// or fenced.
+func (h home) hold() (release func(), err error) {
+	held, err := dirlock.Lock(h.config.DataDir)
+	if err != nil {
+		return nil, err
+	}
+	return func() { held.Close() }, nil
+}
+
+// create is hold for a data directory that may not be there yet.
+func (h home) create() (release func(), err error) {
+	if h.config.Engine == EngineMemory {
+		return func() {}, nil
+	}
+	if err := os.MkdirAll(h.config.DataDir, 0o700); err != nil {
+		return nil, err
+	}
+	return h.hold()
 }
 
 // open returns the engine on what the store has.
@@ -80,9 +103,6 @@ func (h home) refuseOther() error {
 }
 
 func (h home) openDir(dir string) (engine.Engine, error) {
-	if err := os.MkdirAll(h.config.DataDir, 0o700); err != nil {
-		return nil, err
-	}
 	small := h.config.EngineProfile == ProfileSmall
 	if h.config.Engine == EnginePebble {
 		profile := pebble.DefaultConfig()

@@ -54,11 +54,13 @@ func Restore(c RestoreConfig, log *slog.Logger) (err error) {
 	if c.Engine == EngineMemory {
 		return errors.New("the memory engine keeps nothing")
 	}
+	release, err := h.create()
+	if err != nil {
+		return err
+	}
+	defer release()
 	if _, err := os.Stat(h.dir("")); !errors.Is(err, os.ErrNotExist) {
 		return errors.Join(fmt.Errorf("%s holds a store already: name another directory", c.DataDir), err)
-	}
-	if err := os.MkdirAll(c.DataDir, 0o700); err != nil {
-		return err
 	}
 	if err := h.makeRoom(info.Bytes); err != nil {
 		return err

@@ -82,6 +82,11 @@ func (l *life) writeSnapshot(g grpc.ServerStreamingServer[storepb.SnapshotChunk]
 // the directory.
 func SaveSnapshot(dataDir, kind, path string, log *slog.Logger) (info StoreInfo, err error) {
 	h := home{config: &Config{DataDir: dataDir, Engine: kind}, log: log}
+	release, err := h.hold()
+	if err != nil {
+		return info, err
+	}
+	defer release()
 	if _, err := os.Stat(h.dir("")); err != nil {
 		return info, err
 	}

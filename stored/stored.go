@@ -64,6 +64,7 @@ type Stored struct {
 	metrics  *metrics
 	filler   *fill.Filler
 	closeBus func() // nil unless the store made the bus
+	release  func() // of the data directory; nil before it is held
 
 	snapshotting atomic.Bool
 
@@ -99,16 +100,17 @@ func New(cfg Config, deps Deps) (*Stored, error) {
 	}
 	s.deps = deps
 	if err := s.begin(); err != nil {
-		if s.closeBus != nil {
-			s.closeBus()
-		}
+		s.close()
 		return nil, err
 	}
 	return s, nil
 }
 
 // begin starts the first life, or finds that the store is to be fenced.
-func (s *Stored) begin() error {
+func (s *Stored) begin() (err error) {
+	if s.release, err = s.home.create(); err != nil {
+		return err
+	}
 	before, err := s.home.fenced()
 	if before != nil {
 		s.broken = fmt.Errorf("%w: %s", engine.ErrCorrupt, before.Reason)
@@ -150,9 +152,7 @@ func (s *Stored) Register(r grpc.ServiceRegistrar) { storepb.RegisterStoreServer
 // go on, and returns why. It syncs and closes the engine before it returns; calls
 // that still need it fail.
 func (s *Stored) Run(ctx context.Context) error {
-	if s.closeBus != nil {
-		defer s.closeBus()
-	}
+	defer s.close()
 	for {
 		e, err := s.live(ctx)
 		if err != nil || e == nil {
@@ -161,6 +161,15 @@ func (s *Stored) Run(ctx context.Context) error {
 		if err := s.beginWith(e); err != nil {
 			return err
 		}
+	}
+}
+
+func (s *Stored) close() {
+	if s.closeBus != nil {
+		s.closeBus()
+	}
+	if s.release != nil {
+		s.release()
 	}
 }
 

@@ -44,6 +44,7 @@ import (
 
 	"github.com/dgraph-io/badger/v4"
 
+	"github.com/quartet-kv/quartet/stored/internal/dirlock"
 	"github.com/quartet-kv/quartet/stored/internal/engine"
 )
 
@@ -106,7 +107,7 @@ func Open(dir string, c Config, log *slog.Logger) (e *Engine, err error) {
 		return nil, fmt.Errorf("badger: create directory: %w", err)
 	}
 	// Before anything is looked at: what follows cuts files that another process may use.
-	held, err := lock(dir)
+	held, err := dirlock.Lock(dir)
 	if err != nil {
 		return nil, fmt.Errorf("badger: lock: %w", err)
 	}

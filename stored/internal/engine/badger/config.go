@@ -6,6 +6,8 @@ import (
 
 	"github.com/dgraph-io/badger/v4"
 	"github.com/dgraph-io/badger/v4/options"
+
+	"github.com/quartet-kv/quartet/stored/internal/dirlock"
 )
 
 // Config is the memory profile. DefaultConfig is right for a member of its
@@ -93,6 +95,6 @@ func (c Config) options(dir string, log badger.Logger) badger.Options {
 		WithValueThreshold(valueLogThreshold).
 		WithValueLogFileSize(4 << 20)
 	o.LmaxCompaction = true
-	o.BypassLockGuard = locks
+	o.BypassLockGuard = dirlock.Works
 	return o
 }

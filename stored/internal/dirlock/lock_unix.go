@@ -1,6 +1,6 @@
 //go:build unix
 
-package badger
+package dirlock
 
 import (
 	"fmt"
@@ -8,11 +8,11 @@ import (
 	"syscall"
 )
 
-// locks says that lock does what Badger's own lock would do later.
-const locks = true
+// Works says that Lock keeps others out on this system.
+const Works = true
 
-// lock holds a directory until the file is closed or the process ends.
-func lock(dir string) (*os.File, error) {
+// Lock holds a directory until the file is closed or the process ends.
+func Lock(dir string) (*os.File, error) {
 	f, err := os.Open(dir)
 	if err != nil {
 		return nil, err
