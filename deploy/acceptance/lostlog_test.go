@@ -17,13 +17,14 @@ import (
 
 // TestLostLog: a member that comes back without its log has no say, and one command puts a
 // new one in its place, at the same address and under the same name. Ended half-way it
-// goes on, and done it does nothing.
+// goes on, and done it does nothing, even while the new one is down.
 func TestLostLog(t *testing.T) {
 	onFresh(t, harness.Options{}, func(t *testing.T, tg *target) {
 		w := startWriter(t, tg, tg.Endpoints()[:2]...)
 		w.more(t, 100)
 		before := membersOf(t, tg)
 		first, lost := before["m1"], before["m3"]
+		lostID := fmt.Sprintf("%x", lost.ID)
 		replace := func(ctx context.Context, old, name string, url string) (string, error) {
 			return tg.Quartet(ctx, "member", "replace", old, "--with", name, "--peer-urls", url, "--endpoints", strings.Join(tg.Endpoints()[:2], ","))
 		}
@@ -37,7 +38,7 @@ func TestLostLog(t *testing.T) {
 
 		half, end := context.WithCancel(testContext(t))
 		ended := make(chan error, 1)
-		go func() { _, err := replace(half, "m3", "m3", lost.PeerURLs[0]); ended <- err }()
+		go func() { _, err := replace(half, lostID, "m3", lost.PeerURLs[0]); ended <- err }()
 		fresh := waitMemberAt(t, tg, lost)
 		end()
 		if err := <-ended; err == nil {
@@ -45,18 +46,18 @@ func TestLostLog(t *testing.T) {
 		}
 		done := make(chan string, 1)
 		go func() {
-			out, err := replace(testContext(t), "m3", "m3", lost.PeerURLs[0])
+			out, err := replace(testContext(t), lostID, "m3", lost.PeerURLs[0])
 			if err != nil {
 				out += err.Error()
 			}
 			done <- out
 		}()
 		startAnew(t, tg, pieces)
-		if out := <-done; !strings.Contains(out, "has taken the place of m3") {
+		if out := <-done; !strings.Contains(out, "has taken the place of "+lostID) {
 			t.Errorf("replace says %s", out)
 		}
 		w.more(t, 100)
-		for _, old := range []string{"m3", fmt.Sprintf("%x", lost.ID)} {
+		for _, old := range []string{"m3", lostID} {
 			if out, err := replace(testContext(t), old, "m3", lost.PeerURLs[0]); err != nil {
 				t.Errorf("again: %v\n%s", err, out)
 			}
@@ -71,6 +72,16 @@ func TestLostLog(t *testing.T) {
 		}
 		w.stop()
 		waitHas(t, tg, tg.Members()[2].Endpoint, w.wrote.Load())
+
+		if err := tg.Kill(testContext(t), pieces[0]); err != nil {
+			t.Fatal(err)
+		}
+		if out, err := replace(testContext(t), "m3", "m3", lost.PeerURLs[0]); err == nil || !strings.Contains(err.Error(), fmt.Sprintf("member replace %x", fresh)) {
+			t.Errorf("again by name, while the new one is down: %v\n%s", err, out)
+		}
+		if now := membersOf(t, tg); len(now) != 3 || !slices.Equal(now["m3"].GetPeerURLs(), lost.PeerURLs) {
+			t.Errorf("members are %v: the new one was replaced", now)
+		}
 	}, harness.Compact, harness.Split)
 }
 

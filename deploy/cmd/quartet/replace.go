@@ -37,8 +37,9 @@ func (t *memberTool) replaceCommand() *cobra.Command {
 	})
 	cmd.Long = `Adds a new member, says how to start it, waits until it has everything and votes, and
 then removes the old one: at no moment are fewer voters there than before. It may have
-the old one's name and address; then the old one must be stopped, and the leader is asked
-whether it is. Whenever this is ended, the same command goes on from there, or says that
+the old one's address; then the old one must be stopped, and the leader is asked whether
+it is. If it has the old one's name too, give the old one's ID: nothing else tells the
+two apart. Whenever this is ended, the same command goes on from there, or says that
 all is done.`
 	cmd.Flags().StringVar(&r.name, "with", "", "name of the new member")
 	cmd.Flags().StringSliceVar(&r.urls, "peer-urls", nil, "where the other members will reach it")
@@ -72,7 +73,10 @@ func (r *replacement) run(ctx context.Context) error {
 	case leaves == nil && comes == nil:
 		return fmt.Errorf("there is no member %s", r.old)
 	case leaves != nil && comes != nil && leaves.ID == comes.ID:
-		if stopped, err := r.stopped(ctx, leaves); !stopped {
+		if r.old == r.name {
+			return r.ambiguous(ctx, leaves)
+		}
+		if err := r.waitStopped(ctx, leaves); err != nil {
 			return err
 		}
 		if err := r.setAside(ctx, leaves); err != nil {
@@ -126,10 +130,20 @@ func (r *replacement) isAt(m *pb.Member) bool {
 	return slices.ContainsFunc(m.PeerURLs, func(u string) bool { return slices.Contains(r.urls, u) })
 }
 
-// stopped finds whether a member that is to give up its address has stopped. The leader
-// knows: from here it may only be out of reach. One that runs is not replaced; by its
-// name alone it may well be the new one.
-func (r *replacement) stopped(ctx context.Context, m *pb.Member) (bool, error) {
+// ambiguous answers a command that fits the member it would leave behind as well as the
+// one it is to replace. It changes nothing: this may be the same command once more.
+func (r *replacement) ambiguous(ctx context.Context, m *pb.Member) error {
+	byID := fmt.Sprintf("quartet member replace %x --with %s --peer-urls %s", m.ID, r.name, strings.Join(r.urls, ","))
+	if row, err := r.status(ctx, m.ID); err == nil && row.Commit > 0 { // its consensusd answers
+		fmt.Fprintf(r.out, "nothing to do: %s runs as member %x; to replace that one, stop it and run\n  %s\n", m.Name, m.ID, byID)
+		return nil
+	}
+	return fmt.Errorf("%s is down, and may be the old member or already the new one: they have one name and address. If its data is lost, name it by its ID:\n  %s", m.Name, byID)
+}
+
+// waitStopped returns nil once a member that is to give up its address has stopped. The
+// leader knows: from here it may only be out of reach. One that runs is not replaced.
+func (r *replacement) waitStopped(ctx context.Context, m *pb.Member) error {
 	fmt.Fprintf(r.out, "asking the leader whether member %x has stopped\n", m.ID)
 	for begun, heard := time.Now(), time.Now(); time.Since(heard) < silentMin; {
 		row, err := r.status(ctx, m.ID)
@@ -137,20 +151,16 @@ func (r *replacement) stopped(ctx context.Context, m *pb.Member) (bool, error) {
 		case err != nil || row.Waits == "":
 			heard = time.Now()
 		case row.Role != "follower":
-			return false, fmt.Errorf("member %x does not vote: remove it, and add another one", m.ID)
+			return fmt.Errorf("member %x does not vote: remove it, and add another one", m.ID)
 		}
 		if heard.Sub(begun) > silentWithin {
-			if err == nil && r.old == m.Name {
-				fmt.Fprintf(r.out, "nothing to do: %s runs as member %x at %s; to replace that one, stop it first\n", m.Name, m.ID, strings.Join(m.PeerURLs, ","))
-				return false, nil
-			}
-			return false, errors.Join(err, fmt.Errorf("member %x has not stopped: stop it first, or give the new one another address", m.ID))
+			return errors.Join(err, fmt.Errorf("member %x has not stopped: stop it first, or give the new one another address", m.ID))
 		}
 		if err := clock.Sleep(ctx, replacePause); err != nil {
-			return false, err
+			return err
 		}
 	}
-	return true, nil
+	return nil
 }
 
 // status is how the cluster, and first its leader, sees a member.
