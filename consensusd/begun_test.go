@@ -88,11 +88,11 @@ func TestLostLogGoesOnFromTheStore(t *testing.T) {
 			t.Fatal(err)
 		}
 		m.clear()
-		if r, err := consensusd.RepairLog(m.cfg.DataDir, logid.ID{}, discard); err == nil {
+		if r, err := consensusd.RepairLog(m.cfg.DataDir, logid.ID{}, discard, nil); err == nil {
 			t.Fatalf("repaired without a store: %+v", r)
 		}
 		at := m.store.position()
-		if r, err := consensusd.RepairLog(m.cfg.DataDir, at, discard); err != nil || r.Damage == nil || r.Last != uint64(at.Index) {
+		if r, err := consensusd.RepairLog(m.cfg.DataDir, at, discard, nil); err != nil || r.Damage == nil || r.Last != uint64(at.Index) {
 			t.Fatalf("%+v, %v; the store is at %v", r, err, at)
 		}
 		m.start()

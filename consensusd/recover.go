@@ -15,6 +15,7 @@ import (
 	"github.com/quartet-kv/quartet/consensusd/internal/raftlog"
 	"github.com/quartet-kv/quartet/proto/consensuspb"
 	"github.com/quartet-kv/quartet/services/logid"
+	"github.com/quartet-kv/quartet/services/progress"
 )
 
 // Recovered is what ForceNewCluster has made.
@@ -65,8 +66,8 @@ type Repaired struct {
 // anew after the store's position, which is the zero ID without a store. What was
 // acknowledged and is in neither is lost. As with ForceNewCluster a later epoch
 // begins, and other members are none any more.
-func RepairLog(dataDir string, store logid.ID, log *slog.Logger) (r Repaired, err error) {
-	o, whole := raftlog.Options{Dir: dataDir, Log: log}, dataDir+".repaired"
+func RepairLog(dataDir string, store logid.ID, log *slog.Logger, report progress.Func) (r Repaired, err error) {
+	o, whole := raftlog.Options{Dir: dataDir, Log: log, FS: reportingFS{report: report}}, dataDir+".repaired"
 	if err := os.RemoveAll(whole); err != nil { // of a repair that was ended
 		return r, err
 	}
@@ -156,8 +157,8 @@ type LogInfo struct {
 
 // InspectLog reads every entry of the log in dataDir and checks it. The member must
 // be stopped. The error names the file and the offset of what is damaged.
-func InspectLog(dataDir string, log *slog.Logger) (info LogInfo, err error) {
-	l, err := raftlog.Open(raftlog.Options{Dir: dataDir, Log: log})
+func InspectLog(dataDir string, log *slog.Logger, report progress.Func) (info LogInfo, err error) {
+	l, err := raftlog.Open(raftlog.Options{Dir: dataDir, Log: log, FS: reportingFS{report: report}})
 	if err != nil {
 		return info, err
 	}

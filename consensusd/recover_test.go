@@ -37,7 +37,7 @@ func TestForceNewCluster(t *testing.T) {
 	if st := left.status(); st.Epoch != 2 || len(st.Members) != 1 {
 		t.Errorf("%v", st)
 	}
-	info, err := consensusd.InspectLog(c.members[1].cfg.DataDir, discard)
+	info, err := consensusd.InspectLog(c.members[1].cfg.DataDir, discard, nil)
 	if err != nil || info.Payloads != 2 || info.Status.Epoch != 1 || len(info.Status.Members) != 3 {
 		t.Errorf("another's log: %+v, %v", info, err)
 	}
@@ -62,7 +62,7 @@ func TestRepairedLogGoesOn(t *testing.T) {
 		propose(t, m, fmt.Sprint(i, payload))
 	}
 	m.halt()
-	if r, err := consensusd.RepairLog(m.cfg.DataDir, m.store.position(), discard); err != nil || r.Damage != nil || r.Aside != "" {
+	if r, err := consensusd.RepairLog(m.cfg.DataDir, m.store.position(), discard, nil); err != nil || r.Damage != nil || r.Aside != "" {
 		t.Fatalf("a whole log: %+v, %v", r, err)
 	}
 	files, err := filepath.Glob(filepath.Join(m.cfg.DataDir, "*.seg"))
@@ -77,10 +77,10 @@ func TestRepairedLogGoesOn(t *testing.T) {
 		t.Fatal(err)
 	}
 	f.Close()
-	if _, err := consensusd.InspectLog(m.cfg.DataDir, discard); err == nil || !strings.Contains(err.Error(), "log repair") {
+	if _, err := consensusd.InspectLog(m.cfg.DataDir, discard, nil); err == nil || !strings.Contains(err.Error(), "log repair") {
 		t.Errorf("the damage was seen as %v", err)
 	}
-	r, err := consensusd.RepairLog(m.cfg.DataDir, m.store.position(), discard)
+	r, err := consensusd.RepairLog(m.cfg.DataDir, m.store.position(), discard, nil)
 	if err != nil || r.Damage == nil || r.Last != uint64(m.store.position().Index) {
 		t.Fatalf("%+v, %v; the store is at %v", r, err, m.store.position())
 	}
@@ -93,7 +93,7 @@ func TestRepairedLogGoesOn(t *testing.T) {
 	// Without a store there is what was whole.
 	m.halt()
 	m.cfg.DataDir = r.Aside
-	if r, err = consensusd.RepairLog(m.cfg.DataDir, logid.ID{}, discard); err != nil || r.Last < 10 {
+	if r, err = consensusd.RepairLog(m.cfg.DataDir, logid.ID{}, discard, nil); err != nil || r.Last < 10 {
 		t.Fatalf("%+v, %v", r, err)
 	}
 	m.store = newStore(m)

@@ -1,6 +1,7 @@
 package stored
 
 import (
+	"bytes"
 	"errors"
 	"fmt"
 	"io"
@@ -8,6 +9,7 @@ import (
 	"os"
 
 	"github.com/quartet-kv/quartet/services/logid"
+	"github.com/quartet-kv/quartet/services/progress"
 	"github.com/quartet-kv/quartet/stored/internal/apply"
 	"github.com/quartet-kv/quartet/stored/internal/engine"
 	"github.com/quartet-kv/quartet/stored/internal/export"
@@ -31,7 +33,7 @@ type StoreInfo struct {
 // Convert makes a store of another engine of the one in a data directory, and then
 // removes that. No store may run on it. Stopped at any moment, one of the two is whole,
 // and converting again goes on from there.
-func Convert(dataDir, from, to string, log *slog.Logger) (info StoreInfo, err error) {
+func Convert(dataDir, from, to string, log *slog.Logger, report progress.Func) (info StoreInfo, err error) {
 	if from == to || from == EngineMemory || to == EngineMemory {
 		return info, fmt.Errorf("convert from %s to %s: name two of %s and %s", from, to, EngineBadger, EnginePebble)
 	}
@@ -43,7 +45,7 @@ func Convert(dataDir, from, to string, log *slog.Logger) (info StoreInfo, err er
 	}
 	defer release()
 	if _, err := os.Stat(target.dir("")); err == nil { // the last try came so far
-		if info, err = target.verify(); err != nil {
+		if info, err = target.verify(report); err != nil {
 			return info, err
 		}
 		return info, os.RemoveAll(source.dir(""))
@@ -72,7 +74,7 @@ func Convert(dataDir, from, to string, log *slog.Logger) (info StoreInfo, err er
 	if err != nil {
 		return info, err
 	}
-	err = errors.Join(engine.Load(into, e.Synced(), inRuns(rows, &info)), into.Close())
+	err = errors.Join(engine.Load(into, e.Synced(), inRuns(rows, &info, report.Begin("converting the store", info.work()))), into.Close())
 	if err == nil {
 		err = os.Rename(target.dir(fillingSuffix), target.dir(""))
 	}
@@ -84,17 +86,17 @@ func Convert(dataDir, from, to string, log *slog.Logger) (info StoreInfo, err er
 
 // Verify reads a whole store and checks what it says of itself. No store may run on
 // it.
-func Verify(dataDir, kind string, log *slog.Logger) (info StoreInfo, err error) {
+func Verify(dataDir, kind string, log *slog.Logger, report progress.Func) (info StoreInfo, err error) {
 	h := home{config: &Config{DataDir: dataDir, Engine: kind}, log: log}
 	release, err := h.hold()
 	if err != nil {
 		return info, err
 	}
 	defer release()
-	return h.verify()
+	return h.verify(report)
 }
 
-func (h home) verify() (info StoreInfo, err error) {
+func (h home) verify(report progress.Func) (info StoreInfo, err error) {
 	if _, err := os.Stat(h.dir("")); err != nil {
 		return info, err
 	}
@@ -110,7 +112,7 @@ func (h home) verify() (info StoreInfo, err error) {
 	defer rows.Close()
 	want := info
 	info.Keys, info.LiveBytes = 0, 0
-	next := inRuns(rows, &info)
+	next := inRuns(rows, &info, report.Begin("verifying the store", want.work()))
 	var last engine.Row
 	for {
 		run, err := next()
@@ -182,13 +184,21 @@ func standing(e engine.Engine) (view mvcc.View, floor engine.Stamp, err error) {
 	return view, engine.Stamp(h.Stamp), nil
 }
 
+// work is what inRuns counts up to, or nearly: the kept revisions and the present keys.
+// How many rows there are is not known before they are read.
+func (i *StoreInfo) work() int64 { return i.Revision - max(i.Compact, 0) + i.Keys }
+
 // inRuns hands out rows as engine.Load takes them, and counts them.
-func inRuns(rows *export.Rows, info *StoreInfo) engine.Rows {
+func inRuns(rows *export.Rows, info *StoreInfo, step *progress.Step) engine.Rows {
+	var last []byte
 	return func() ([]engine.Row, error) {
 		var run []engine.Row
 		for size := 0; size < export.ChunkBytes && rows.Next(); {
 			r := rows.Row()
-			run = append(run, r)
+			if len(r.Value) > 0 && !bytes.Equal(r.Key, last) && (r.Key[0] == row.PrefixHistory || r.Key[0] == row.PrefixKey) {
+				step.Add(1)
+			}
+			run, last = append(run, r), r.Key
 			size += len(r.Key) + len(r.Value)
 		}
 		if err := rows.Err(); err != nil {

@@ -41,11 +41,15 @@ func TestConvertThereAndBack(t *testing.T) {
 		if _, err := stored.New(cfg, stored.Deps{Dialer: c.fabric}); err == nil {
 			t.Errorf("%s began beside a store of %s", to, was)
 		}
-		info, err := stored.Convert(cfg.DataDir, was, to, log)
+		info, err := stored.Convert(cfg.DataDir, was, to, log, nil)
 		if err != nil {
 			t.Fatal(err)
 		}
-		again, err := stored.Verify(cfg.DataDir, to, log)
+		var part float64
+		again, err := stored.Verify(cfg.DataDir, to, log, func(_ string, done, total int64) { part = float64(done) / float64(total) })
+		if part < 0.99 || part > 1.01 {
+			t.Errorf("progress ends at %.2f of the whole", part)
+		}
 		if err != nil || again.Revision != info.Revision || again.Keys != info.Keys || again.Rows != info.Rows || again.Keys == 0 {
 			t.Errorf("converted %+v, verified %+v, %v", info, again, err)
 		}
@@ -72,19 +76,19 @@ func TestSnapshotOfAStoppedStore(t *testing.T) {
 			c.write(r.client)
 			revision := c.revision(r.client)
 			file := filepath.Join(t.TempDir(), "snapshot.db")
-			if _, err := stored.SaveSnapshot(cfg.DataDir, engine, file, log); err == nil {
+			if _, err := stored.SaveSnapshot(cfg.DataDir, engine, file, log, nil); err == nil {
 				t.Error("saved a store that runs")
 			}
 			r.stop()
-			saved, err := stored.SaveSnapshot(cfg.DataDir, engine, file, log)
+			saved, err := stored.SaveSnapshot(cfg.DataDir, engine, file, log, nil)
 			if err != nil || saved.Revision != revision || saved.Keys == 0 {
 				t.Fatalf("saved %+v, %v; want revision %d", saved, err, revision)
 			}
 			to := stored.RestoreConfig{File: file, DataDir: t.TempDir(), Engine: engine, Epoch: 2}
-			if err := stored.Restore(to, log); err != nil {
+			if err := stored.Restore(to, log, nil); err != nil {
 				t.Fatal(err)
 			}
-			got, err := stored.Verify(to.DataDir, engine, log)
+			got, err := stored.Verify(to.DataDir, engine, log, nil)
 			if err != nil || got.Revision != saved.Revision || got.Compact != saved.Compact || got.Keys != saved.Keys || got.LiveBytes != saved.LiveBytes {
 				t.Errorf("restored %+v, %v; want %+v", got, err, saved)
 			}
@@ -99,7 +103,7 @@ const convertDir = "QUARTET_CONVERT_DIR"
 func TestConvertKilled(t *testing.T) {
 	log := slog.New(slog.DiscardHandler)
 	if dir := os.Getenv(convertDir); dir != "" {
-		if _, err := stored.Convert(dir, stored.EngineBadger, stored.EnginePebble, log); err != nil {
+		if _, err := stored.Convert(dir, stored.EngineBadger, stored.EnginePebble, log, nil); err != nil {
 			t.Fatal(err)
 		}
 		return

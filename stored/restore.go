@@ -6,6 +6,7 @@ import (
 	"log/slog"
 	"os"
 
+	"github.com/quartet-kv/quartet/services/progress"
 	"github.com/quartet-kv/quartet/stored/internal/etcdfile"
 )
 
@@ -29,8 +30,8 @@ type RestoreConfig struct {
 type SnapshotInfo = etcdfile.Info
 
 // InspectSnapshot reads a whole snapshot.
-func InspectSnapshot(path string, unchecked bool) (SnapshotInfo, error) {
-	f, err := etcdfile.Open(path, unchecked)
+func InspectSnapshot(path string, unchecked bool, report progress.Func) (SnapshotInfo, error) {
+	f, err := etcdfile.Open(path, unchecked, report)
 	if err != nil {
 		return SnapshotInfo{}, err
 	}
@@ -40,8 +41,8 @@ func InspectSnapshot(path string, unchecked bool) (SnapshotInfo, error) {
 
 // Restore makes the store of a new cluster of a snapshot. What it leaves behind on
 // an error is no store: the next try, or a start, removes it.
-func Restore(c RestoreConfig, log *slog.Logger) (err error) {
-	f, err := etcdfile.Open(c.File, c.Unchecked)
+func Restore(c RestoreConfig, log *slog.Logger, report progress.Func) (err error) {
+	f, err := etcdfile.Open(c.File, c.Unchecked, report)
 	if err != nil {
 		return err
 	}

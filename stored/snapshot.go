@@ -13,6 +13,7 @@ import (
 	"github.com/quartet-kv/quartet/proto/storepb"
 	"github.com/quartet-kv/quartet/services/clock"
 	"github.com/quartet-kv/quartet/services/errs"
+	"github.com/quartet-kv/quartet/services/progress"
 	"github.com/quartet-kv/quartet/stored/internal/engine"
 	"github.com/quartet-kv/quartet/stored/internal/etcdfile"
 )
@@ -80,7 +81,7 @@ func (l *life) writeSnapshot(g grpc.ServerStreamingServer[storepb.SnapshotChunk]
 // SaveSnapshot writes what a stopped store has to a file, which is replaced: the state at
 // the store's last sync, with which a store that was not killed ends. No store may run on
 // the directory.
-func SaveSnapshot(dataDir, kind, path string, log *slog.Logger) (info StoreInfo, err error) {
+func SaveSnapshot(dataDir, kind, path string, log *slog.Logger, report progress.Func) (info StoreInfo, err error) {
 	h := home{config: &Config{DataDir: dataDir, Engine: kind}, log: log}
 	release, err := h.hold()
 	if err != nil {
@@ -110,6 +111,7 @@ func SaveSnapshot(dataDir, kind, path string, log *slog.Logger) (info StoreInfo,
 	if err := os.RemoveAll(part); err != nil { // of a try that was killed
 		return info, err
 	}
+	report.Report("writing the snapshot", 0, 0)
 	err = etcdfile.Write(part, etcdfile.Source{Engine: e, At: view.Stamp, Floor: floor, Meta: view.Meta, Proceed: func() error { return nil }})
 	if err == nil {
 		err = etcdfile.Seal(part)

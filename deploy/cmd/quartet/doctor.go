@@ -9,6 +9,8 @@ import (
 	"time"
 
 	"github.com/spf13/cobra"
+
+	"github.com/quartet-kv/quartet/deploy/bar"
 )
 
 // finding is what one check of the doctor came to.
@@ -42,7 +44,12 @@ machine of the cluster, with the endpoints of all gateways. It fails if somethin
 			if format != "table" && format != "json" {
 				return fmt.Errorf("--write-out=%s: use table or json", format)
 			}
-			findings := append(checkMachine(dir, heartbeat), checkCluster(cmd.Context(), flags)...)
+			b := bar.New(cmd.ErrOrStderr())
+			b.Report("timing the disk", 0, 0)
+			findings := checkMachine(dir, heartbeat)
+			b.Report("asking the cluster", 0, 0)
+			findings = append(findings, checkCluster(cmd.Context(), flags)...)
+			b.Clear()
 			if err := writeFindings(cmd.OutOrStdout(), findings, format); err != nil {
 				return err
 			}

@@ -10,6 +10,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/quartet-kv/quartet/consensusd"
+	"github.com/quartet-kv/quartet/deploy/bar"
 	"github.com/quartet-kv/quartet/services/daemon"
 	"github.com/quartet-kv/quartet/services/logid"
 	"github.com/quartet-kv/quartet/stored"
@@ -29,7 +30,9 @@ func logInspect() *cobra.Command {
 		Short: "Read every entry of a log, check it, and show whose it is",
 		Args:  cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			info, err := consensusd.InspectLog(consensusDir(dir), daemon.NewLog("warn"))
+			b := bar.New(cmd.ErrOrStderr())
+			info, err := consensusd.InspectLog(consensusDir(dir), daemon.NewLog("warn"), b.Report)
+			b.Clear()
 			if err != nil {
 				return err
 			}
@@ -75,15 +78,18 @@ one.`,
 				return errors.New("--accept-loss: say that writes may be lost")
 			}
 			log := daemon.NewLog("warn")
+			b := bar.New(cmd.ErrOrStderr())
+			defer b.Clear()
 			var at logid.ID
 			if own := filepath.Join(dir, "store"); isDir(own) {
-				info, err := stored.Verify(own, engine, log)
+				info, err := stored.Verify(own, engine, log, b.Report)
 				if err != nil {
 					return fmt.Errorf("the store is damaged, too: %w", err)
 				}
 				at = info.Log
 			}
-			r, err := consensusd.RepairLog(consensusDir(dir), at, log)
+			r, err := consensusd.RepairLog(consensusDir(dir), at, log, b.Report)
+			b.Clear()
 			switch {
 			case err != nil:
 				return err

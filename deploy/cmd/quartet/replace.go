@@ -13,6 +13,7 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
+	"github.com/quartet-kv/quartet/deploy/bar"
 	"github.com/quartet-kv/quartet/proto/gatewaypb"
 	"github.com/quartet-kv/quartet/services/clock"
 )
@@ -32,7 +33,7 @@ const (
 func (t *memberTool) replaceCommand() *cobra.Command {
 	r := &replacement{tool: t, wait: 30 * time.Minute}
 	cmd := t.command("replace NAME|ID", "Put a new member in the place of one whose disks are lost or suspect", 1, func(cmd *cobra.Command, args []string) error {
-		r.old, r.out = args[0], cmd.OutOrStdout()
+		r.old, r.out, r.bar = args[0], cmd.OutOrStdout(), bar.New(cmd.ErrOrStderr())
 		return r.run(cmd.Context())
 	})
 	cmd.Long = `Adds a new member, says how to start it, waits until it has everything and votes, and
@@ -52,6 +53,7 @@ all is done.`
 type replacement struct {
 	tool *memberTool
 	out  io.Writer
+	bar  *bar.Bar
 	old  string // name, or ID in hex, of the one that leaves
 	name string // of the one that comes
 	urls []string
@@ -145,7 +147,9 @@ func (r *replacement) ambiguous(ctx context.Context, m *pb.Member) error {
 // leader knows: from here it may only be out of reach. One that runs is not replaced.
 func (r *replacement) waitStopped(ctx context.Context, m *pb.Member) error {
 	fmt.Fprintf(r.out, "asking the leader whether member %x has stopped\n", m.ID)
+	defer r.bar.Clear()
 	for begun, heard := time.Now(), time.Now(); time.Since(heard) < silentMin; {
+		r.bar.Report("listening for it", time.Since(heard).Milliseconds(), silentMin.Milliseconds())
 		row, err := r.status(ctx, m.ID)
 		switch {
 		case err != nil || row.Waits == "":
@@ -190,19 +194,34 @@ func (r *replacement) setAside(ctx context.Context, m *pb.Member) error {
 // waitVotes returns the new member once it votes, and says meanwhile what it waits for.
 func (r *replacement) waitVotes(ctx context.Context) (*pb.Member, error) {
 	fmt.Fprintln(r.out, "waiting until it votes")
+	defer r.bar.Clear()
 	for said := ""; ; {
 		members, err := r.tool.members(ctx)
 		if m := r.coming(members); m != nil {
 			if m.Name != "" && !m.IsLearner {
 				return m, nil
 			}
-			if row, err := r.status(ctx, m.ID); err == nil && row.Waits != "" && row.Waits != said {
-				said = row.Waits
-				fmt.Fprintln(r.out, " ", said)
+			if row, err := r.status(ctx, m.ID); err == nil {
+				said = r.show(row, said)
 			}
 		}
 		if clock.Sleep(ctx, replacePause) != nil {
 			return nil, errors.Join(err, errors.New("the new member does not vote yet, and the old one is still there: start the new one, and run this again"))
 		}
 	}
+}
+
+// show says how far the new member is and, unless that was said last, what it waits for.
+func (r *replacement) show(m *gatewaypb.Member, said string) string {
+	if m.Waits != "" && m.Waits != said {
+		said = m.Waits
+		r.bar.Clear()
+		fmt.Fprintln(r.out, " ", said)
+	}
+	if m.Applied == 0 {
+		r.bar.Report("waiting for its store", 0, 0)
+	} else {
+		r.bar.Report("catching up", int64(m.Applied), int64(m.Applied+m.Behind))
+	}
+	return said
 }

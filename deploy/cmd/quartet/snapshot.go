@@ -1,6 +1,7 @@
 package main
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"os"
@@ -9,10 +10,13 @@ import (
 
 	"github.com/spf13/cobra"
 	"go.uber.org/zap"
+	"google.golang.org/grpc"
 
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/client/v3/snapshot"
 
 	"github.com/quartet-kv/quartet/consensusd"
+	"github.com/quartet-kv/quartet/deploy/bar"
 	"github.com/quartet-kv/quartet/services/daemon"
 	"github.com/quartet-kv/quartet/stored"
 )
@@ -51,7 +55,12 @@ func snapshotSave() *cobra.Command {
 				return err
 			}
 			c.Endpoints = []string{endpoint} // a snapshot is one member's
-			if _, err := snapshot.SaveWithVersion(cmd.Context(), zap.NewNop(), c, args[0]); err != nil {
+			b := bar.New(cmd.ErrOrStderr())
+			b.Report("the member writes the snapshot", 0, 0)
+			c.DialOptions = append(c.DialOptions, grpc.WithChainStreamInterceptor(reportDownload(b)))
+			_, err = snapshot.SaveWithVersion(cmd.Context(), zap.NewNop(), c, args[0])
+			b.Clear()
+			if err != nil {
 				return err
 			}
 			fmt.Fprintln(cmd.OutOrStdout(), "Snapshot saved at", args[0])
@@ -62,6 +71,33 @@ func snapshotSave() *cobra.Command {
 	return cmd
 }
 
+// reportDownload shows how far a snapshot has come. Its messages say how much remains,
+// which etcd's client keeps to itself.
+func reportDownload(b *bar.Bar) grpc.StreamClientInterceptor {
+	return func(ctx context.Context, desc *grpc.StreamDesc, conn *grpc.ClientConn, method string, open grpc.Streamer, opts ...grpc.CallOption) (grpc.ClientStream, error) {
+		stream, err := open(ctx, desc, conn, method, opts...)
+		if err != nil {
+			return nil, err
+		}
+		return &download{ClientStream: stream, bar: b}, nil
+	}
+}
+
+type download struct {
+	grpc.ClientStream
+	bar   *bar.Bar
+	bytes int64
+}
+
+func (d *download) RecvMsg(m any) error {
+	err := d.ClientStream.RecvMsg(m)
+	if chunk, ok := m.(*pb.SnapshotResponse); ok && err == nil {
+		d.bytes += int64(len(chunk.Blob))
+		d.bar.Report("saving", d.bytes, d.bytes+int64(chunk.RemainingBytes))
+	}
+	return err
+}
+
 func snapshotInspect() *cobra.Command {
 	unchecked := false
 	cmd := &cobra.Command{
@@ -69,7 +105,9 @@ func snapshotInspect() *cobra.Command {
 		Short: "Check a file and show what is in it",
 		Args:  cobra.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			info, err := stored.InspectSnapshot(args[0], unchecked)
+			b := bar.New(cmd.ErrOrStderr())
+			info, err := stored.InspectSnapshot(args[0], unchecked, b.Report)
+			b.Clear()
 			if err != nil {
 				return err
 			}
@@ -120,7 +158,7 @@ until auth is disabled and enabled once.`,
 				}
 			}
 			for _, d := range dirs {
-				if err := restoreMember(c, d); err != nil {
+				if err := restoreMember(c, d, bar.New(cmd.ErrOrStderr())); err != nil {
 					return err
 				}
 				fmt.Fprintln(cmd.OutOrStdout(), "restored", d)
@@ -138,7 +176,8 @@ until auth is disabled and enabled once.`,
 }
 
 // restoreMember makes one member's directory, of which nothing may be there.
-func restoreMember(c stored.RestoreConfig, dir string) error {
+func restoreMember(c stored.RestoreConfig, dir string, b *bar.Bar) error {
+	defer b.Clear()
 	if c.Bump < 0 {
 		return fmt.Errorf("--bump-revision=%d: revisions do not move back", c.Bump)
 	}
@@ -148,7 +187,7 @@ func restoreMember(c stored.RestoreConfig, dir string) error {
 		return err
 	}
 	c.DataDir = filepath.Join(dir, "store")
-	if err := stored.Restore(c, daemon.NewLog("warn")); err != nil {
+	if err := stored.Restore(c, daemon.NewLog("warn"), b.Report); err != nil {
 		return err
 	}
 	return consensusd.SetEpoch(filepath.Join(dir, "consensus"), c.Epoch)

@@ -5,6 +5,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/quartet-kv/quartet/deploy/bar"
 	"github.com/quartet-kv/quartet/services/daemon"
 	"github.com/quartet-kv/quartet/stored"
 )
@@ -22,7 +23,9 @@ func storeCommand() *cobra.Command {
 		Short: "Read every row of a store and check it",
 		Args:  cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			info, err := stored.Verify(dir, from, daemon.NewLog("warn"))
+			b := bar.New(cmd.ErrOrStderr())
+			info, err := stored.Verify(dir, from, daemon.NewLog("warn"), b.Report)
+			b.Clear()
 			if err == nil {
 				show(cmd, "intact", info)
 			}
@@ -34,7 +37,9 @@ func storeCommand() *cobra.Command {
 		Short: "Move a store to another engine, in its place",
 		Args:  cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			info, err := stored.Convert(dir, from, to, daemon.NewLog("warn"))
+			b := bar.New(cmd.ErrOrStderr())
+			info, err := stored.Convert(dir, from, to, daemon.NewLog("warn"), b.Report)
+			b.Clear()
 			if err == nil {
 				show(cmd, "converted", info)
 			}
@@ -48,7 +53,9 @@ func storeCommand() *cobra.Command {
 store had applied when it was stopped. One that was killed may lack the last seconds: the log has them, not the store.`,
 		Args: cobra.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			info, err := stored.SaveSnapshot(dir, from, args[0], daemon.NewLog("warn"))
+			b := bar.New(cmd.ErrOrStderr())
+			info, err := stored.SaveSnapshot(dir, from, args[0], daemon.NewLog("warn"), b.Report)
+			b.Clear()
 			if err == nil {
 				fmt.Fprintf(cmd.OutOrStdout(), "Snapshot saved at %s: %d keys at revision %d, index %d\n", args[0], info.Keys, info.Revision, info.Index)
 			}

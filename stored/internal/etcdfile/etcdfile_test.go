@@ -51,7 +51,7 @@ func TestAuthStaysEnabled(t *testing.T) {
 	path := save(t)
 	var secrets [][]byte
 	for range 2 { // two members restore the same file
-		f, err := Open(path, false)
+		f, err := Open(path, false, nil)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -91,7 +91,7 @@ func TestDamageIsFound(t *testing.T) {
 		if err := os.WriteFile(path, raw, 0o600); err != nil {
 			t.Fatal(err)
 		}
-		if _, err := Open(path, false); !errors.Is(err, ErrNotASnapshot) {
+		if _, err := Open(path, false, nil); !errors.Is(err, ErrNotASnapshot) {
 			t.Fatalf("byte %d changed: %v", at, err)
 		}
 		raw[at] ^= 1

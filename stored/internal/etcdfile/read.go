@@ -17,6 +17,7 @@ import (
 
 	"github.com/quartet-kv/quartet/services/auth"
 	"github.com/quartet-kv/quartet/services/keyspace"
+	"github.com/quartet-kv/quartet/services/progress"
 	"github.com/quartet-kv/quartet/stored/internal/kv"
 )
 
@@ -26,6 +27,7 @@ type File struct {
 	sum []byte
 	// secret is as hard to find as the whole file is to have.
 	secret []byte
+	report progress.Func
 }
 
 // Info is what a snapshot is about.
@@ -43,8 +45,9 @@ type Info struct {
 
 // Open checks a file against the checksum behind it and opens it. A database that
 // was copied out of etcd's data directory has none: unchecked takes such files.
-func Open(path string, unchecked bool) (*File, error) {
-	sum, secret, err := checksum(path, unchecked)
+// report hears how far this is, and Restore.
+func Open(path string, unchecked bool, report progress.Func) (*File, error) {
+	sum, secret, err := checksum(path, unchecked, report)
 	if err != nil {
 		return nil, err
 	}
@@ -52,12 +55,12 @@ func Open(path string, unchecked bool) (*File, error) {
 	if err != nil {
 		return nil, fmt.Errorf("%w: %w", ErrNotASnapshot, err)
 	}
-	return &File{db: db, sum: sum, secret: secret}, nil
+	return &File{db: db, sum: sum, secret: secret, report: report}, nil
 }
 
 // checksum is the SHA-256 of the database in a file, and a second one that the
 // first does not give away.
-func checksum(path string, unchecked bool) (sum, secret []byte, err error) {
+func checksum(path string, unchecked bool, report progress.Func) (sum, secret []byte, err error) {
 	f, err := os.Open(path)
 	if err != nil {
 		return nil, nil, err
@@ -76,7 +79,7 @@ func checksum(path string, unchecked bool) (sum, secret []byte, err error) {
 		return nil, nil, fmt.Errorf("%w: %s has no checksum behind it", ErrNotASnapshot, path)
 	}
 	h, other := sha256.New(), hmac.New(sha256.New, []byte("quartet tokens"))
-	if _, err := io.CopyN(io.MultiWriter(h, other), f, size); err != nil {
+	if _, err := io.CopyN(io.MultiWriter(h, other, report.Begin("checking the file", size)), f, size); err != nil {
 		return nil, nil, err
 	}
 	sum = h.Sum(nil)

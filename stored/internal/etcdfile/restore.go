@@ -27,7 +27,9 @@ func (f *File) Restore(e engine.Engine, epoch uint64, bump int64) error {
 		return err
 	}
 	r := &restorer{engine: e}
+	step := f.report.Begin("restoring", int64(info.Versions))
 	err = f.Versions(func(v Version) error {
+		step.Add(1)
 		r.compact = r.compact || v.Revision == info.Compact
 		return r.add(v)
 	})
@@ -65,6 +67,7 @@ func (f *File) Restore(e engine.Engine, epoch uint64, bump int64) error {
 		err = r.flush()
 	}
 	if err == nil {
+		f.report.Report("counting the keys", 0, 0)
 		err = r.present(&m, at)
 	}
 	if err != nil {

@@ -73,7 +73,7 @@ func TestFileIsCompact(t *testing.T) {
 	if err := Write(path, Source{Engine: e, At: 2, Floor: 2, Meta: meta, Proceed: func() error { return nil }}); err != nil {
 		t.Fatal(err)
 	}
-	f, err := Open(path, true)
+	f, err := Open(path, true, nil)
 	if err != nil {
 		t.Fatal(err)
 	}
