@@ -30,7 +30,7 @@ func (f *face) announce(ctx context.Context) error {
 	ctx = auth.WithCaller(ctx, auth.Caller{})
 	for ctx.Err() == nil {
 		lease := rand.Int64N(1<<62) + 1
-		if err := f.list(ctx, lease); err != nil {
+		if err := f.list(ctx, lease, 0); err != nil {
 			f.log.Debug("not listed yet", "err", err)
 			select {
 			case <-time.After(announceRetry):
@@ -45,9 +45,9 @@ func (f *face) announce(ctx context.Context) error {
 	return ctx.Err()
 }
 
-func (f *face) list(ctx context.Context, lease int64) error {
+func (f *face) list(ctx context.Context, lease, watchers int64) error {
 	g := f.row(f.member())
-	g.Lease, g.Ttl = lease, int64(listedTTL/time.Second)
+	g.Lease, g.Ttl, g.Watchers = lease, int64(listedTTL/time.Second), watchers
 	return f.proposeOwn(ctx, logpb.Command_GATEWAY, g)
 }
 
@@ -63,11 +63,12 @@ func (f *face) proposeOwn(ctx context.Context, kind logpb.Command_Kind, m proto.
 }
 
 // stayListed keeps the lease alive until it is gone, the gateway speaks for another
-// member, or ctx ends.
+// member, or ctx ends. Gateways do not reach each other, so the row also tells the number
+// of watchers: at most one log entry a renewal, and none while the number stays.
 func (f *face) stayListed(ctx context.Context, lease int64) {
 	tick := time.NewTicker(listedTTL / 3)
 	defer tick.Stop()
-	for {
+	for told := int64(0); ; {
 		select {
 		case <-tick.C:
 		case <-f.moved:
@@ -77,6 +78,9 @@ func (f *face) stayListed(ctx context.Context, lease int64) {
 		}
 		if ttl, err := f.renewer.Renew(ctx, lease); err == nil && ttl == 0 {
 			return
+		}
+		if now := int64(sum(f.watchMetrics, "quartet_gatewayd_watch_watchers")); now != told && f.list(ctx, lease, now) == nil {
+			told = now
 		}
 	}
 }

@@ -9,6 +9,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/prometheus/client_golang/prometheus"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/health"
 	healthpb "google.golang.org/grpc/health/grpc_health_v1"
@@ -78,6 +79,9 @@ type face struct {
 	fronts     []*front
 	health     *health.Server
 	quorate    atomic.Bool // what health says
+
+	// watchMetrics are the hub's alone, and so cheap to read.
+	watchMetrics *prometheus.Registry
 }
 
 func (g *Gatewayd) newFace(id edge.Identity) (_ *face, err error) {
@@ -125,9 +129,10 @@ func (f *face) newWatch(g *Gatewayd, id edge.Identity) (err error) {
 	c.RingBytesMax = g.config.WatchRingBytesMax
 	c.ProgressInterval = g.config.WatchProgressInterval
 	c.RequestBytesMax = g.config.RequestBytesMax
+	f.watchMetrics = prometheus.NewRegistry()
 	f.hub, err = watch.New(c, watch.Deps{
 		Log:       g.log,
-		Metrics:   g.deps.Metrics,
+		Metrics:   f.watchMetrics,
 		Header:    func(revision int64) *etcdserverpb.ResponseHeader { return f.edge.Header(revision, 0) },
 		Floor:     f.edge.Floor.Revision,
 		History:   f.history,
@@ -136,6 +141,7 @@ func (f *face) newWatch(g *Gatewayd, id edge.Identity) (err error) {
 	if err != nil {
 		return err
 	}
+	g.deps.Metrics.MustRegister(f.watchMetrics)
 	subscriber := g.deps.Bus
 	if subscriber == nil {
 		subscriber = follow.New(f.follow, bus.QueueLimits{})

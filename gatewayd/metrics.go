@@ -67,3 +67,17 @@ func (m *healthMetrics) count(kind, name string, ok bool) {
 	m.last.WithLabelValues(kind, name).Set(value)
 	m.checks.WithLabelValues(kind, name, status).Inc()
 }
+
+// sum adds up every series of a counter or a gauge.
+func sum(g prometheus.Gatherer, name string) (total float64) {
+	families, _ := g.Gather() // what could be gathered is there in any case
+	for _, family := range families {
+		if family.GetName() != name {
+			continue
+		}
+		for _, m := range family.Metric {
+			total += m.GetCounter().GetValue() + m.GetGauge().GetValue()
+		}
+	}
+	return total
+}

@@ -82,7 +82,11 @@ func (f *face) newWeb(g *Gatewayd) error {
 			handler = web.NewMetrics(deps)
 		case front.console:
 			if f.console == nil {
-				f.console = console.New(console.Deps{Overview: f.overview, Conn: f.self.conn})
+				f.console = console.New(console.Deps{
+					Overview: f.overview, Conn: f.self.conn,
+					Requests: func() float64 { return sum(gatherer, "grpc_server_started_total") },
+					Read:     func(ctx context.Context) error { return f.read(ctx, false) },
+				})
 			}
 			handler = f.console
 		}

@@ -39,6 +39,8 @@ type Options struct {
 	// etcd's clients add. LearnerWatches lets clients watch at this member while it is
 	// one.
 	PromoteLearners, LearnerWatches bool
+	// ConsoleListen are addresses for the page that shows the cluster.
+	ConsoleListen []string
 }
 
 // DefaultOptions are the daemons' own.
@@ -159,6 +161,7 @@ func (m *member) daemons() ([]daemon.Service, error) {
 func (m *member) gateway() (*gatewayd.Gatewayd, error) {
 	cfg := m.Gateway
 	cfg.Name, cfg.Member, cfg.LearnerWatches = m.Name, m.Name, m.LearnerWatches
+	cfg.ConsoleListen = m.ConsoleListen
 	cfg.CacheBytes = 0 // the store's own memory is as near
 	for _, row := range m.Members {
 		addr := etcdflags.Address(row.PeerURLs[0])

@@ -194,7 +194,9 @@ type Member struct {
 	Trouble string `protobuf:"bytes,14,opt,name=trouble,proto3" json:"trouble,omitempty"`
 	Waits   string `protobuf:"bytes,15,opt,name=waits,proto3" json:"waits,omitempty"`
 	// Release that the member runs.
-	Release       string `protobuf:"bytes,16,opt,name=release,proto3" json:"release,omitempty"`
+	Release string `protobuf:"bytes,16,opt,name=release,proto3" json:"release,omitempty"`
+	// Term that the member is in.
+	Term          uint64 `protobuf:"varint,17,opt,name=term,proto3" json:"term,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -341,12 +343,21 @@ func (x *Member) GetRelease() string {
 	return ""
 }
 
+func (x *Member) GetTerm() uint64 {
+	if x != nil {
+		return x.Term
+	}
+	return 0
+}
+
 type Gateway struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Name  string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
 	// Member that it speaks for.
-	Member        string   `protobuf:"bytes,2,opt,name=member,proto3" json:"member,omitempty"`
-	ClientUrls    []string `protobuf:"bytes,3,rep,name=client_urls,json=clientUrls,proto3" json:"client_urls,omitempty"`
+	Member     string   `protobuf:"bytes,2,opt,name=member,proto3" json:"member,omitempty"`
+	ClientUrls []string `protobuf:"bytes,3,rep,name=client_urls,json=clientUrls,proto3" json:"client_urls,omitempty"`
+	// Watchers that it has, as of a few seconds ago.
+	Watchers      int64 `protobuf:"varint,4,opt,name=watchers,proto3" json:"watchers,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -402,6 +413,13 @@ func (x *Gateway) GetClientUrls() []string {
 	return nil
 }
 
+func (x *Gateway) GetWatchers() int64 {
+	if x != nil {
+		return x.Watchers
+	}
+	return 0
+}
+
 var File_gatewaypb_gateway_proto protoreflect.FileDescriptor
 
 const file_gatewaypb_gateway_proto_rawDesc = "" +
@@ -418,7 +436,7 @@ const file_gatewaypb_gateway_proto_rawDesc = "" +
 	"\x06leases\x18\x06 \x01(\x03R\x06leases\x124\n" +
 	"\amembers\x18\a \x03(\v2\x1a.quartet.gateway.v1.MemberR\amembers\x127\n" +
 	"\bgateways\x18\b \x03(\v2\x1b.quartet.gateway.v1.GatewayR\bgateways\x12\x16\n" +
-	"\x06alarms\x18\t \x03(\tR\x06alarms\"\x9f\x03\n" +
+	"\x06alarms\x18\t \x03(\tR\x06alarms\"\xb3\x03\n" +
 	"\x06Member\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x12\n" +
@@ -440,12 +458,14 @@ const file_gatewaypb_gateway_proto_rawDesc = "" +
 	"\x06lessor\x18\r \x01(\bR\x06lessor\x12\x18\n" +
 	"\atrouble\x18\x0e \x01(\tR\atrouble\x12\x14\n" +
 	"\x05waits\x18\x0f \x01(\tR\x05waits\x12\x18\n" +
-	"\arelease\x18\x10 \x01(\tR\arelease\"V\n" +
+	"\arelease\x18\x10 \x01(\tR\arelease\x12\x12\n" +
+	"\x04term\x18\x11 \x01(\x04R\x04term\"r\n" +
 	"\aGateway\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x16\n" +
 	"\x06member\x18\x02 \x01(\tR\x06member\x12\x1f\n" +
 	"\vclient_urls\x18\x03 \x03(\tR\n" +
-	"clientUrls2N\n" +
+	"clientUrls\x12\x1a\n" +
+	"\bwatchers\x18\x04 \x01(\x03R\bwatchers2N\n" +
 	"\bOverview\x12B\n" +
 	"\x03Get\x12\x1e.quartet.gateway.v1.GetRequest\x1a\x1b.quartet.gateway.v1.ClusterB/Z-github.com/quartet-kv/quartet/proto/gatewaypbb\x06proto3"
 

@@ -610,7 +610,9 @@ type Gateway struct {
 	ClientUrls []string `protobuf:"bytes,3,rep,name=client_urls,json=clientUrls,proto3" json:"client_urls,omitempty"`
 	Lease      int64    `protobuf:"varint,4,opt,name=lease,proto3" json:"lease,omitempty"`
 	// Ttl of the lease, in seconds.
-	Ttl           int64 `protobuf:"varint,5,opt,name=ttl,proto3" json:"ttl,omitempty"`
+	Ttl int64 `protobuf:"varint,5,opt,name=ttl,proto3" json:"ttl,omitempty"`
+	// Watchers that it had when it said this; for people.
+	Watchers      int64 `protobuf:"varint,6,opt,name=watchers,proto3" json:"watchers,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -676,6 +678,13 @@ func (x *Gateway) GetLease() int64 {
 func (x *Gateway) GetTtl() int64 {
 	if x != nil {
 		return x.Ttl
+	}
+	return 0
+}
+
+func (x *Gateway) GetWatchers() int64 {
+	if x != nil {
+		return x.Watchers
 	}
 	return 0
 }
@@ -1008,14 +1017,15 @@ const file_logpb_log_proto_rawDesc = "" +
 	"generation\"E\n" +
 	"\vSessionOpen\x12\x14\n" +
 	"\x05nonce\x18\x01 \x01(\fR\x05nonce\x12\x14\n" +
-	"\x05owner\x18\x02 \x01(\tR\x05ownerJ\x04\b\x03\x10\x04J\x04\b\x04\x10\x05\"~\n" +
+	"\x05owner\x18\x02 \x01(\tR\x05ownerJ\x04\b\x03\x10\x04J\x04\b\x04\x10\x05\"\x9a\x01\n" +
 	"\aGateway\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x16\n" +
 	"\x06member\x18\x02 \x01(\x04R\x06member\x12\x1f\n" +
 	"\vclient_urls\x18\x03 \x03(\tR\n" +
 	"clientUrls\x12\x14\n" +
 	"\x05lease\x18\x04 \x01(\x03R\x05lease\x12\x10\n" +
-	"\x03ttl\x18\x05 \x01(\x03R\x03ttl\"=\n" +
+	"\x03ttl\x18\x05 \x01(\x03R\x03ttl\x12\x1a\n" +
+	"\bwatchers\x18\x06 \x01(\x03R\bwatchers\"=\n" +
 	"\n" +
 	"LeaseFence\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x03R\x02id\x12\x1f\n" +

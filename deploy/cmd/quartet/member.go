@@ -78,5 +78,6 @@ there yet are refused. Quartet's own flags have QUARTET_MEMBER_* variables.`,
 	cmd.Flags().Int64Var(&own.DiskReserveBytes, "disk-reserve-bytes", own.DiskReserveBytes, "least bytes left on the disk before the NOSPACE alarm; 0 does not look (Quartet's own flag)")
 	cmd.Flags().BoolVar(&own.PromoteLearners, "promote-learners", own.PromoteLearners, "learners become voters by themselves once they are ready; give it to all members (Quartet's own flag)")
 	cmd.Flags().BoolVar(&own.LearnerWatches, "learner-watches", own.LearnerWatches, "serve watches also as a learner, which may be behind (Quartet's own flag)")
+	cmd.Flags().StringSliceVar(&own.ConsoleListen, "console-listen", nil, "addresses for a page that shows the cluster, its keys and events (Quartet's own flag)")
 	return cmd
 }

@@ -48,7 +48,7 @@ member that joins waits for. While the cluster has users it takes one with the r
 				switch {
 				case err != nil && !watch:
 					return err
-				case watch:
+				case watch && format == "table":
 					fmt.Fprint(cmd.OutOrStdout(), clearScreen)
 				}
 				if err != nil {
@@ -100,12 +100,12 @@ func writeStatus(to io.Writer, c *gatewaypb.Cluster, format string) error {
 		fmt.Fprintf(w, "%s\t%s\t%s\t%d\t%d\t%s\t%s\t%s\t%s\t%s\n", cmp.Or(m.Name, m.Id), cmp.Or(m.Release, "-"), m.Role, m.Commit, m.Behind, cmp.Or(m.Engine, "-"),
 			size(m.LiveBytes), size(m.DataBytes-min(m.DataBytes, m.LiveBytes)), size(m.DiskBytes), state)
 	}
-	fmt.Fprintln(w, "\nGATEWAY\tSPEAKS FOR\tCLIENTS")
+	fmt.Fprintln(w, "\nGATEWAY\tSPEAKS FOR\tWATCHERS\tCLIENTS")
 	for _, g := range c.Gateways {
-		fmt.Fprintf(w, "%s\t%s\t%s\n", g.Name, g.Member, strings.Join(g.ClientUrls, " "))
+		fmt.Fprintf(w, "%s\t%s\t%d\t%s\n", g.Name, g.Member, g.Watchers, strings.Join(g.ClientUrls, " "))
 	}
 	for _, a := range c.Alarms {
-		fmt.Fprintf(w, "\nALARM %s", a)
+		fmt.Fprintf(w, "\nALARM %s\n", a)
 	}
 	return w.Flush()
 }

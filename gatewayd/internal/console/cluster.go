@@ -5,8 +5,6 @@ import (
 	"encoding/json"
 	"net/http"
 
-	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/encoding/protojson"
 
 	"github.com/quartet-kv/quartet/proto/gatewaypb"
@@ -25,16 +23,4 @@ func (c *Console) cluster(ctx context.Context, _ *http.Request) (clusterState, e
 	}
 	encoded, err := protojson.MarshalOptions{EmitUnpopulated: true, UseProtoNames: true}.Marshal(now)
 	return clusterState{encoded, c.samples.all()}, err
-}
-
-// needsUser tells errors that signing in may mend.
-func needsUser(err error) bool {
-	switch status.Code(err) {
-	case codes.PermissionDenied, codes.Unauthenticated:
-		return true
-	case codes.InvalidArgument: // etcd's codes for a missing name and a token that ran out
-		return true
-	default:
-		return false
-	}
 }

@@ -7,14 +7,16 @@
 package console
 
 import (
+	"cmp"
 	"context"
-	_ "embed"
+	"embed"
 	"encoding/json"
 	"errors"
 	"net/http"
 	"time"
 
 	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
 
@@ -23,16 +25,19 @@ import (
 	"github.com/quartet-kv/quartet/proto/gatewaypb"
 )
 
-//go:embed page.html
-var page []byte
+//go:embed page
+var page embed.FS
 
 // askMax bounds one request of the page, but for events.
 const askMax = 5 * time.Second
 
 // Deps is what the console asks.
 type Deps struct {
-	// Overview is sampled for the plots.
+	// Overview is sampled for the plots, with the number of Requests that the gateway
+	// has taken and the time of one linearizable Read.
 	Overview gatewaypb.OverviewServer
+	Requests func() float64
+	Read     func(context.Context) error
 	// Conn leads to the gateway's own gRPC server.
 	Conn grpc.ClientConnInterface
 }
@@ -48,11 +53,8 @@ type Console struct {
 func New(d Deps) *Console {
 	c := &Console{Deps: d}
 	mux := http.NewServeMux()
-	mux.HandleFunc("GET /{$}", func(w http.ResponseWriter, _ *http.Request) {
-		w.Header().Set("Content-Type", "text/html; charset=utf-8")
-		w.Header().Set("Content-Security-Policy", "default-src 'none'; style-src 'unsafe-inline'; script-src 'unsafe-inline'; connect-src 'self'; img-src data:; frame-ancestors 'none'; base-uri 'none'; form-action 'self'")
-		w.Write(page)
-	})
+	mux.HandleFunc("GET /{$}", serveFile)
+	mux.HandleFunc("GET /{file}", serveFile)
 	mux.HandleFunc("GET /api/cluster", answer(c.cluster))
 	mux.HandleFunc("GET /api/keys", answer(c.keys))
 	mux.HandleFunc("GET /api/key", answer(c.key))
@@ -60,6 +62,11 @@ func New(d Deps) *Console {
 	mux.HandleFunc("POST /api/login", answer(c.login))
 	c.Handler = mux
 	return c
+}
+
+func serveFile(w http.ResponseWriter, r *http.Request) {
+	w.Header().Set("Content-Security-Policy", "default-src 'self'; img-src data:; frame-ancestors 'none'; base-uri 'none'; form-action 'none'")
+	http.ServeFileFS(w, r, page, "page/"+cmp.Or(r.PathValue("file"), "index.html"))
 }
 
 // answer makes a handler of a question whose answer is JSON. The caller's token
@@ -89,8 +96,11 @@ func caller(r *http.Request) context.Context {
 // refuse tells the page what the API said; the page asks to sign in for 401.
 func refuse(w http.ResponseWriter, err error) {
 	code := http.StatusBadGateway
-	if needsUser(err) {
+	switch status.Code(err) {
+	case codes.Unauthenticated, codes.InvalidArgument: // the latter is etcd's for a missing name
 		code = http.StatusUnauthorized
+	case codes.PermissionDenied:
+		code = http.StatusForbidden
 	}
 	http.Error(w, status.Convert(err).Message(), code)
 }

@@ -4,6 +4,8 @@ import (
 	"context"
 	"encoding/json"
 	"net/http"
+	"net/url"
+	"strconv"
 	"unicode/utf8"
 
 	"go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -20,6 +22,8 @@ const (
 // keyState is one version of a key. What is no text is shown as the page can.
 type keyState struct {
 	Key       string
+	Query     string // the key, exactly, as a part of a URL
+	Lease     string // in hex; empty is none
 	Value     string
 	ValueSize int
 	Created   int64
@@ -29,7 +33,13 @@ type keyState struct {
 }
 
 func shown(kv *mvccpb.KeyValue) keyState {
-	k := keyState{Key: string(kv.Key), ValueSize: len(kv.Value), Created: kv.CreateRevision, Modified: kv.ModRevision, Version: kv.Version}
+	k := keyState{Key: string(kv.Key), Query: url.QueryEscape(string(kv.Key)), ValueSize: len(kv.Value), Created: kv.CreateRevision, Modified: kv.ModRevision, Version: kv.Version}
+	if !utf8.Valid(kv.Key) {
+		k.Key = strconv.Quote(k.Key)
+	}
+	if kv.Lease != 0 {
+		k.Lease = strconv.FormatInt(kv.Lease, 16)
+	}
 	value := kv.Value[:min(len(kv.Value), valueMax)]
 	for cut := 0; len(kv.Value) > valueMax && cut < utf8.UTFMax && !utf8.Valid(value); cut++ {
 		value = value[:len(value)-1] // a letter may have been cut in two
@@ -126,7 +136,9 @@ func (c *Console) events(w http.ResponseWriter, r *http.Request) {
 			return
 		}
 		if resp.Canceled {
-			_ = lines.Encode(map[string]string{"Error": resp.CancelReason})
+			if resp.Created { // refused at once, so nothing is sent yet
+				http.Error(w, resp.CancelReason, http.StatusForbidden)
+			}
 			return
 		}
 		for _, e := range resp.Events {

@@ -2,33 +2,46 @@ package console
 
 import (
 	"context"
+	"slices"
 	"sync"
 	"time"
 
 	"github.com/quartet-kv/quartet/proto/gatewaypb"
+	"github.com/quartet-kv/quartet/services/clock"
 )
 
-// An hour of samples.
+// Samples are kept for an hour. The first come faster, so that plots have a line soon
+// after the start.
 const (
+	sampleFirst = 500 * time.Millisecond
 	sampleEvery = 10 * time.Second
-	samplesMax  = int(time.Hour / sampleEvery)
+	samplesKept = time.Hour
 )
 
 // sample is one point of the plots.
 type sample struct {
 	Unix int64
-	// Writes are revisions a second since the sample before; Behind is how many
-	// entries the slowest store lags.
-	Writes float64
+	// Writes are the cluster's revisions a second since the sample before, Requests the
+	// gateway's calls.
+	Writes, Requests float64
+	// ReadMillis is how long a linearizable read took.
+	ReadMillis float64
+	// Behind is how many entries the slowest store lags.
 	Behind uint64
-	Bytes  int64 // of keys and their history
+}
+
+// reading is what is seen at one moment; two in a row make a sample.
+type reading struct {
+	at       time.Time
+	cluster  *gatewaypb.Cluster
+	requests float64
+	read     time.Duration
 }
 
 type samples struct {
-	mu       sync.Mutex
-	list     []sample
-	revision int64
-	at       time.Time
+	mu   sync.Mutex
+	list []sample
+	last reading
 }
 
 func (s *samples) all() []sample {
@@ -39,39 +52,45 @@ func (s *samples) all() []sample {
 
 // Run samples until ctx ends, and returns ctx's error.
 func (c *Console) Run(ctx context.Context) error {
-	tick := time.NewTicker(sampleEvery)
-	defer tick.Stop()
-	for {
-		c.sample(ctx)
-		select {
-		case <-tick.C:
-		case <-ctx.Done():
-			return ctx.Err()
+	for pause := sampleFirst; clock.Sleep(ctx, pause) == nil; pause = min(2*pause, sampleEvery) {
+		read := c.timeRead(ctx)
+		if now, err := c.Overview.Get(ctx, &gatewaypb.GetRequest{}); err == nil && now.Revision > 0 {
+			c.samples.add(reading{time.Now(), now, c.Requests(), read})
 		}
 	}
+	return ctx.Err()
 }
 
-func (c *Console) sample(ctx context.Context) {
-	if now, err := c.Overview.Get(ctx, &gatewaypb.GetRequest{}); err == nil && now.Revision > 0 {
-		c.samples.add(now, time.Now())
+// timeRead is askMax for a read that fails: that must not look like a fast one.
+func (c *Console) timeRead(ctx context.Context) time.Duration {
+	ctx, cancel := context.WithTimeout(ctx, askMax)
+	defer cancel()
+	begun := time.Now()
+	if c.Read(ctx) != nil {
+		return askMax
 	}
+	return time.Since(begun)
 }
 
-func (s *samples) add(c *gatewaypb.Cluster, now time.Time) {
+func (s *samples) add(now reading) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	one := sample{Unix: now.Unix()}
-	for _, m := range c.Members {
+	before := s.last
+	if s.last = now; before.cluster == nil {
+		return
+	}
+	seconds := now.at.Sub(before.at).Seconds()
+	one := sample{
+		Unix:       now.at.Unix(),
+		Writes:     float64(max(0, now.cluster.Revision-before.cluster.Revision)) / seconds,
+		Requests:   (now.requests - before.requests) / seconds,
+		ReadMillis: now.read.Seconds() * 1000,
+	}
+	for _, m := range now.cluster.Members {
 		if m.Applied > 0 { // its store answers
 			one.Behind = max(one.Behind, m.Behind)
 		}
-		one.Bytes = max(one.Bytes, m.DataBytes)
 	}
-	if !s.at.IsZero() && c.Revision >= s.revision {
-		one.Writes = float64(c.Revision-s.revision) / now.Sub(s.at).Seconds()
-	}
-	s.revision, s.at = c.Revision, now
-	if s.list = append(s.list, one); len(s.list) > samplesMax {
-		s.list = s.list[1:]
-	}
+	oldest := now.at.Add(-samplesKept).Unix()
+	s.list = slices.DeleteFunc(append(s.list, one), func(x sample) bool { return x.Unix < oldest })
 }

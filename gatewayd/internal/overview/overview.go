@@ -104,7 +104,7 @@ func summarize(view cluster.View, all []answers) *gatewaypb.Cluster {
 	c.Revision, c.CompactRevision, c.Keys = furthest.Revision, max(furthest.CompactRevision, 0), furthest.Keys
 	c.Leases = max(0, c.Leases-int64(len(furthest.Gateways))) // those that gateways are listed under
 	for _, g := range furthest.Gateways {
-		c.Gateways = append(c.Gateways, &gatewaypb.Gateway{Name: g.Name, Member: names[g.Member], ClientUrls: g.ClientUrls})
+		c.Gateways = append(c.Gateways, &gatewaypb.Gateway{Name: g.Name, Member: names[g.Member], ClientUrls: g.ClientUrls, Watchers: g.Watchers})
 	}
 	for _, a := range furthest.Alarms {
 		c.Alarms = append(c.Alarms, fmt.Sprintf("%v on %s", etcdserverpb.AlarmType(a.Type), names[a.Member]))
@@ -115,7 +115,7 @@ func summarize(view cluster.View, all []answers) *gatewaypb.Cluster {
 func member(m *consensuspb.Member, a answers) *gatewaypb.Member {
 	return &gatewaypb.Member{
 		Id: hex(m.Id), Name: m.Name, PeerUrls: m.PeerUrls, Release: m.Release,
-		Commit: a.ordered.GetCommit(), Applied: a.kept.GetApplied().GetIndex(),
+		Term: a.ordered.GetTerm(), Commit: a.ordered.GetCommit(), Applied: a.kept.GetApplied().GetIndex(),
 		LogEntries: a.ordered.GetLast() - min(a.ordered.GetFirst(), a.ordered.GetLast()),
 		Engine:     a.kept.GetEngine(), LiveBytes: a.kept.GetLiveBytes(), DataBytes: a.kept.GetDataBytes(), DiskBytes: a.kept.GetDiskBytes(),
 		Lessor: a.lent.GetPrimary(), Trouble: trouble(m, a),

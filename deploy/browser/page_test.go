@@ -1,0 +1,126 @@
+package browser
+
+import (
+	"context"
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/chromedp/cdproto/emulation"
+	"github.com/chromedp/chromedp"
+
+	"github.com/quartet-kv/quartet/services/clock"
+)
+
+const (
+	testWithin = 10 * time.Minute // includes building the program
+	stepWithin = time.Minute
+)
+
+// page is a tab of Chromium. Whatever fails in it ends the test.
+type page struct {
+	t   *testing.T
+	ctx context.Context
+}
+
+func newPage(t *testing.T) *page {
+	program, err := exec.LookPath("chromium")
+	if err != nil && os.Getenv("CI") != "true" {
+		t.Skip(err)
+	} else if err != nil {
+		t.Fatal(err)
+	}
+	ctx, cancel := context.WithTimeout(t.Context(), testWithin)
+	t.Cleanup(cancel)
+	ctx, cancel = chromedp.NewExecAllocator(ctx, append(chromedp.DefaultExecAllocatorOptions[:],
+		chromedp.ExecPath(program), chromedp.NoSandbox, chromedp.DisableGPU, chromedp.StartTimeout(stepWithin),
+		chromedp.Flag("no-proxy-server", true), chromedp.Flag("host-resolver-rules", "MAP * ~NOTFOUND, EXCLUDE 127.0.0.1"))...)
+	t.Cleanup(cancel)
+	ctx, cancel = chromedp.NewContext(ctx)
+	messages, ended := chromedp.Console(ctx), make(chan struct{})
+	t.Cleanup(func() { cancel(); <-ended })
+	go func() {
+		defer close(ended)
+		for m, err := range messages {
+			// Refused requests are logged as errors, and are meant here.
+			if err == nil && (m.IsException() || m.Type == "error" && m.Source != "network") {
+				t.Errorf("the page: %v", m)
+			}
+		}
+	}()
+	return &page{t, ctx}
+}
+
+func (p *page) must(_ any, err error) {
+	p.t.Helper()
+	if err != nil {
+		p.t.Fatal(err)
+	}
+}
+
+func run[T any](p *page, action chromedp.Action[T]) T {
+	p.t.Helper()
+	ctx, cancel := context.WithTimeout(p.ctx, stepWithin)
+	defer cancel()
+	result, err := chromedp.Run(ctx, action)
+	p.must(result, err)
+	return result
+}
+
+func (p *page) do(steps ...chromedp.Action[chromedp.Void]) {
+	p.t.Helper()
+	run(p, chromedp.Steps(steps...))
+}
+
+func (p *page) click(element chromedp.CSS) {
+	p.t.Helper()
+	p.do(chromedp.Click(element))
+}
+
+// write replaces what a field holds, at once as pasting does.
+func (p *page) write(field chromedp.CSS, text string) {
+	p.t.Helper()
+	p.click(field)
+	run(p, chromedp.Evaluate[bool](fmt.Sprintf("document.activeElement.select(), document.execCommand('insertText', false, %q)", text)))
+}
+
+// sees waits until an element is visible and its words match a pattern.
+func (p *page) sees(element, pattern string) {
+	p.t.Helper()
+	ctx, cancel := context.WithTimeout(p.ctx, stepWithin)
+	defer cancel()
+	read := chromedp.Evaluate[string](fmt.Sprintf("(e => e?.checkVisibility() ? e.innerText : '')(document.querySelector(%q))", element))
+	for want := regexp.MustCompile(pattern); ; {
+		text := strings.Join(strings.Fields(run(p, read)), " ")
+		if want.MatchString(text) {
+			return
+		}
+		if clock.Sleep(ctx, 50*time.Millisecond) != nil {
+			p.t.Fatalf("%s shows %q, want %s", element, text, pattern)
+		}
+	}
+}
+
+// look takes screenshots, and finds whether the page fits each screen. It ends on the
+// phone's.
+func (p *page) look(name string) {
+	p.t.Helper()
+	for _, s := range []struct {
+		name, scheme string
+		width        int64
+	}{{"desk", "light", 1280}, {"phone", "dark", 375}} {
+		p.do(chromedp.EmulateViewport(s.width, 800))
+		p.must(chromedp.Call(p.ctx, emulation.SetEmulatedMedia, emulation.SetEmulatedMediaParams{
+			Features: []*emulation.MediaFeature{{Name: "prefers-color-scheme", Value: s.scheme}},
+		}))
+		if width := run(p, chromedp.Evaluate[int64]("document.documentElement.scrollWidth")); width > s.width {
+			p.t.Errorf("%s is %d pixels wide on a %s of %d", name, width, s.name, s.width)
+		}
+		p.must(nil, os.WriteFile(filepath.Join(p.t.ArtifactDir(), name+"-"+s.name+".png"), run(p, chromedp.FullScreenshot(100)), 0o644))
+	}
+}
