@@ -4,8 +4,7 @@
 #   etcdctl --endpoints=127.0.0.1:2379 put /hello world
 #   docker-compose up --detach --scale gatewayd=3     more of them, on the next ports
 #
-# QUARTET_IMAGE, QUARTET_LOG_LEVEL, QUARTET_PORTS (2379-2388) and QUARTET_ENGINE_1 to _3 (badger, pebble) choose what their names say.
-# Profiles: single (one member in one container, on port 2389), observability (Prometheus on 9090, Grafana on 3000).
+# Variables, the console, and the profiles single and observability: deploy/docs/getting-started.md.
 
 x-daemon: &daemon
   image: ${QUARTET_IMAGE:-quartet:latest}
@@ -24,15 +23,18 @@ services:
   # Certificates for the daemons, each with its role. For development: whoever has the volume has the authority.
   certs:
     image: ${QUARTET_IMAGE:-quartet:latest}
-    build: {context: ., dockerfile: deploy/docker/Dockerfile}
+    build: &build {context: ., dockerfile: deploy/docker/Dockerfile}
     command: [certs, --dir=/certs, "--hosts=127.0.0.1,localhost,nats,consensusd-1,consensusd-2,consensusd-3,stored-1,stored-2,stored-3,leased-1,leased-2,leased-3"]
     volumes: ["certs:/certs"]
+    read_only: true
     network_mode: none
 
   nats:
     <<: *daemon
-    command: [nats, "--listen=0.0.0.0:4222"]
+    command: [nats, "--listen=0.0.0.0:4222", --tls-cert=/certs/nats.crt, --tls-key=/certs/nats.key, --tls-ca=/certs/ca.crt]
+    volumes: ["certs:/certs:ro"]
     networks: [bus]
+    depends_on: {certs: {condition: service_completed_successfully}}
     healthcheck: {<<: *health, test: [CMD, /quartet, health, "tcp://127.0.0.1:4222"]}
 
   consensusd-1:
@@ -127,10 +129,10 @@ services:
 
   gatewayd:
     <<: *daemon
-    command: [gatewayd, "--client-listen=0.0.0.0:2379", "--log-level=${QUARTET_LOG_LEVEL:-info}",
+    command: [gatewayd, "--client-listen=0.0.0.0:2379", "--console-listen=0.0.0.0:2378", "--log-level=${QUARTET_LOG_LEVEL:-info}",
       "--consensus=consensusd-1:2480,consensusd-2:2480,consensusd-3:2480", "--nats=nats://nats:4222",
       --tls-cert=/certs/gatewayd.crt, --tls-key=/certs/gatewayd.key, --tls-ca=/certs/ca.crt]
-    ports: ["127.0.0.1:${QUARTET_PORTS:-2379-2388}:2379"]
+    ports: ["127.0.0.1:${QUARTET_PORTS:-2379-2388}:2379", "127.0.0.1::2378"]
     volumes: ["certs:/certs:ro"]
     networks: [daemons, bus, clients]
     depends_on:
@@ -142,9 +144,10 @@ services:
   single:
     <<: *daemon
     profiles: [single]
-    command: [member, --data-dir=/data, "--listen-client-urls=http://0.0.0.0:2379", "--advertise-client-urls=http://127.0.0.1:2389",
-      "--log-level=${QUARTET_LOG_LEVEL:-info}"]
-    ports: ["127.0.0.1:2389:2379"]
+    build: *build
+    command: [member, --data-dir=/data, "--listen-client-urls=http://0.0.0.0:2379", "--advertise-client-urls=http://127.0.0.1:${QUARTET_SINGLE_PORT:-2389}",
+      "--console-listen=0.0.0.0:2378", "--engine=${QUARTET_ENGINE_1:-badger}", "--log-level=${QUARTET_LOG_LEVEL:-info}"]
+    ports: ["127.0.0.1:${QUARTET_SINGLE_PORT:-2389}:2379", "127.0.0.1::2378"]
     volumes: ["single:/data"]
     networks: [clients]
     healthcheck: {<<: *health, test: [CMD, /quartet, health, "127.0.0.1:2379"]}

@@ -6,6 +6,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net/http"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -52,8 +53,13 @@ func TestCompose(t *testing.T) {
 		}
 	}
 	c := start(t)
-	cl := c.client(gatewaysMax)
+	cl := c.client(c.endpoints(gatewaysMax)...)
 	c.put(cl, "started")
+	c.hasConsole("gatewayd")
+	// Gateways do without the bus, so nothing else would show it.
+	if logs := c.compose("logs", "--no-color"); strings.Contains(logs, "nats: connection closed") {
+		t.Errorf("stores have given up on NATS:\n%s", logs)
+	}
 	kept := c.promises()
 
 	for _, step := range []struct{ what, do, undo string }{
@@ -84,6 +90,26 @@ func TestCompose(t *testing.T) {
 	}
 	kept()
 	c.accept()
+	c.single()
+}
+
+// single starts the profile of that name, on the port after the gateways'.
+func (c *composed) single() {
+	c.compose("up", "--detach", "single")
+	c.put(c.client(ports.Loopback(c.first+gatewaysMax)), "the single member started")
+	c.hasConsole("single")
+}
+
+func (c *composed) hasConsole(service string) {
+	c.t.Helper()
+	c.waitHealthy(service)
+	resp, err := http.Get("http://" + strings.TrimSpace(c.compose("port", service, "2378")) + "/api/cluster")
+	if err != nil {
+		c.t.Fatal(err)
+	}
+	if resp.Body.Close(); resp.StatusCode != http.StatusOK {
+		c.t.Errorf("the console of %s: %s", service, resp.Status)
+	}
 }
 
 // promises has clients write, watch and hold leases from now on. What it returns ends
@@ -175,20 +201,21 @@ func (c *composed) accept() {
 func start(t *testing.T) *composed {
 	ctx, cancel := context.WithTimeout(t.Context(), 4*startWithin)
 	t.Cleanup(cancel)
-	first, err := ports.Free(gatewaysMax)
+	first, err := ports.Free(gatewaysMax + 1)
 	if err != nil {
 		t.Fatal(err)
 	}
 	c := &composed{t: t, ctx: ctx, name: fmt.Sprintf("quartet%d", first), first: first}
 	image := "quartet-test:" + c.name
-	c.env = append(os.Environ(), "QUARTET_IMAGE="+image, fmt.Sprintf("QUARTET_PORTS=%d-%d", first, first+gatewaysMax-1), "QUARTET_ENGINE_3=pebble")
+	c.env = append(os.Environ(), "QUARTET_IMAGE="+image, fmt.Sprintf("QUARTET_PORTS=%d-%d", first, first+gatewaysMax-1),
+		fmt.Sprintf("QUARTET_SINGLE_PORT=%d", first+gatewaysMax), "QUARTET_ENGINE_3=pebble")
 	c.run("deploy/docker/build.sh", image)
 	t.Cleanup(func() {
 		c.ctx = context.Background() // the test's has ended
 		if t.Failed() {
 			t.Logf("%s", c.compose("logs", "--tail=15", "--no-color"))
 		}
-		c.compose("down", "--volumes", "--timeout", "5")
+		c.compose("--profile", "single", "down", "--volumes", "--timeout", "5")
 		c.docker("rmi", image)
 	})
 	c.compose("up", "--detach", "--scale", fmt.Sprintf("gatewayd=%d", gatewaysMax))
@@ -221,8 +248,8 @@ func (c *composed) endpoints(gateways int) (all []string) {
 	return all
 }
 
-func (c *composed) client(gateways int) *clientv3.Client {
-	cl, err := clientv3.New(clientv3.Config{Endpoints: c.endpoints(gateways), Logger: zap.NewNop(), DialKeepAliveTime: 2 * time.Second, DialKeepAliveTimeout: 2 * time.Second})
+func (c *composed) client(endpoints ...string) *clientv3.Client {
+	cl, err := clientv3.New(clientv3.Config{Endpoints: endpoints, Logger: zap.NewNop(), DialKeepAliveTime: 2 * time.Second, DialKeepAliveTimeout: 2 * time.Second})
 	if err != nil {
 		c.t.Fatal(err)
 	}

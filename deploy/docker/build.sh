@@ -6,14 +6,8 @@ cd "$(dirname "$0")/../.."
 image=${1:-quartet:latest}
 context=$(mktemp -d)
 trap 'rm -rf "$context"' EXIT
-mkdir "$context/data" "$context/certs"
-CGO_ENABLED=0 go build -trimpath -ldflags=-s -o "$context/quartet" ./deploy/cmd/quartet
-cat >"$context/Dockerfile" <<'DOCKERFILE'
-FROM scratch
-COPY quartet /quartet
-COPY --chown=65532:65532 data /data
-COPY --chown=65532:65532 certs /certs
-USER 65532:65532
-ENTRYPOINT ["/quartet"]
-DOCKERFILE
+mkdir -p "$context"/image/{data,certs}
+CGO_ENABLED=0 GOOS=linux go build -trimpath -ldflags=-s -o "$context/image/quartet" ./deploy/cmd/quartet
+# The Dockerfile's last stage, with this directory in place of the first one.
+sed -n '/^FROM scratch/,$p' deploy/docker/Dockerfile | sed 's/--from=build //' >"$context/Dockerfile"
 DOCKER_BUILDKIT=0 docker build --quiet --tag "$image" "$context"

@@ -22,7 +22,7 @@ func certsCommand() *cobra.Command {
 
   server      for gateways, towards clients (--cert-file, --key-file)
   peer        for the members of compact clusters (--peer-cert-file, --peer-key-file)
-  consensusd, stored, leased, gatewayd
+  consensusd, stored, leased, gatewayd, nats
               for the daemons of split clusters, each with its role (--tls-cert, --tls-key)
   user-NAME   for clients; the common name is the user
 
@@ -49,7 +49,7 @@ func makeCerts(out io.Writer, dir string, hosts, users []string) error {
 		return err
 	}
 	all := []certs.Request{{File: "server", CommonName: "quartet", Hosts: hosts}, {File: "peer", CommonName: "quartet-member", Hosts: hosts}}
-	for _, role := range []string{daemon.RoleConsensusd, daemon.RoleStored, daemon.RoleLeased, daemon.RoleGatewayd} {
+	for _, role := range []string{daemon.RoleConsensusd, daemon.RoleStored, daemon.RoleLeased, daemon.RoleGatewayd, "nats"} {
 		all = append(all, certs.Request{File: role, CommonName: role, Roles: []string{role}, Hosts: hosts})
 	}
 	for _, user := range users {
