@@ -50,7 +50,7 @@ func Convert(dataDir, from, to string, log *slog.Logger, report progress.Func) (
 		}
 		return info, os.RemoveAll(source.dir(""))
 	}
-	if _, err := os.Stat(source.dir("")); err != nil {
+	if err := source.find(); err != nil {
 		return info, err
 	}
 	e, err := source.openDir(source.dir(""))
@@ -97,7 +97,7 @@ func Verify(dataDir, kind string, log *slog.Logger, report progress.Func) (info 
 }
 
 func (h home) verify(report progress.Func) (info StoreInfo, err error) {
-	if _, err := os.Stat(h.dir("")); err != nil {
+	if err := h.find(); err != nil {
 		return info, err
 	}
 	e, err := h.openDir(h.dir(""))

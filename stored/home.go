@@ -67,6 +67,14 @@ func (h home) create() (release func(), err error) {
 	return h.hold()
 }
 
+// find is for tools, which make no store where there is none.
+func (h home) find() error {
+	if _, err := os.Stat(h.dir("")); err != nil {
+		return fmt.Errorf("%w: give the store's own directory as --data-dir, such as default.etcd/store, and name its engine", err)
+	}
+	return nil
+}
+
 // open returns the engine on what the store has.
 func (h home) open() (engine.Engine, error) {
 	if h.config.Engine == EngineMemory {

@@ -88,7 +88,7 @@ func SaveSnapshot(dataDir, kind, path string, log *slog.Logger, report progress.
 		return info, err
 	}
 	defer release()
-	if _, err := os.Stat(h.dir("")); err != nil {
+	if err := h.find(); err != nil {
 		return info, err
 	}
 	note, err := h.fenced()

@@ -109,8 +109,13 @@ func Command(name, short string, cfg Config, build func(Env) (Service, error)) *
 	var p process
 	var source *settings.Source
 	cmd := &cobra.Command{
-		Use:           name,
-		Short:         short,
+		Use:   name,
+		Short: short,
+		Long: short + `.
+
+Runs this daemon as a process of its own, until SIGTERM. A flag that is not given is read from
+the environment (--log-level from QUARTET_` + strings.ToUpper(name) + `_LOG_LEVEL), then from --config-file.
+SIGHUP reads the log level from that file again.`,
 		Args:          cobra.NoArgs,
 		SilenceUsage:  true,
 		SilenceErrors: true,

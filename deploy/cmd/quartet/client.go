@@ -1,14 +1,19 @@
 package main
 
 import (
+	"context"
 	"errors"
 	"fmt"
+	"os"
 	"strings"
 	"time"
 
 	"github.com/spf13/pflag"
 	"go.uber.org/zap"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
 
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"go.etcd.io/etcd/client/pkg/v3/transport"
 	clientv3 "go.etcd.io/etcd/client/v3"
 )
@@ -21,6 +26,13 @@ type clientFlags struct {
 	endpoints []string
 	tls       transport.TLSInfo
 	user      string
+	fs        *pflag.FlagSet
+}
+
+// clientVariables stand in for flags that are not given, and keep a password out of the
+// list of processes.
+var clientVariables = map[string]string{
+	"endpoints": "QUARTET_ENDPOINTS", "cacert": "QUARTET_CACERT", "cert": "QUARTET_CERT", "key": "QUARTET_KEY", "user": "QUARTET_USER",
 }
 
 func addClientFlags(fs *pflag.FlagSet) *clientFlags {
@@ -30,11 +42,22 @@ func addClientFlags(fs *pflag.FlagSet) *clientFlags {
 	fs.StringVar(&f.tls.CertFile, "cert", "", "certificate to show")
 	fs.StringVar(&f.tls.KeyFile, "key", "", "key of --cert")
 	fs.StringVar(&f.user, "user", "", "name:password of a user")
+	f.fs = fs
+	for name, variable := range clientVariables {
+		fs.Lookup(name).Usage += " ($" + variable + ")"
+	}
 	return f
 }
 
 // config is for a client that connects when it is first used.
 func (f *clientFlags) config() (clientv3.Config, error) {
+	for name, variable := range clientVariables {
+		if value := os.Getenv(variable); value != "" && !f.fs.Changed(name) {
+			if err := f.fs.Set(name, value); err != nil {
+				return clientv3.Config{}, fmt.Errorf("%s: %w", variable, err)
+			}
+		}
+	}
 	c := clientv3.Config{Endpoints: f.endpoints, DialTimeout: askMax, Logger: zap.NewNop()}
 	if len(f.endpoints) == 0 {
 		return c, errors.New("--endpoints is empty: name an address of the cluster for clients")
@@ -67,7 +90,18 @@ func (f *clientFlags) connect() (*clientv3.Client, error) {
 	}
 	client, err := clientv3.New(c)
 	if err != nil {
-		return nil, fmt.Errorf("connect to %s: %w", strings.Join(f.endpoints, ","), err)
+		return nil, fmt.Errorf("connect to %s: %w", strings.Join(f.endpoints, ","), withRemedy(err))
 	}
 	return client, nil
+}
+
+// withRemedy names the flags that mend a failed call, if any do.
+func withRemedy(err error) error {
+	switch known := rpctypes.Error(err); {
+	case errors.Is(known, rpctypes.ErrUserEmpty), errors.Is(known, rpctypes.ErrPermissionDenied), errors.Is(known, rpctypes.ErrAuthFailed):
+		return fmt.Errorf("%w: give --user, or --cert and --key, of a user with the role root", known)
+	case errors.Is(err, context.DeadlineExceeded), status.Code(err) == codes.DeadlineExceeded, status.Code(err) == codes.Unavailable:
+		return fmt.Errorf("%w: check --endpoints, and with TLS --cacert, --cert and --key; quartet doctor says more", err)
+	}
+	return err
 }

@@ -87,6 +87,8 @@ func TestJudgements(t *testing.T) {
 		"well":       {judgeCluster(&gatewaypb.Cluster{Members: []*gatewaypb.Member{member("a", "h1", ""), member("b", "h2", ""), member("c", "h3", "")}}), nil},
 		"one host":   {judgeCluster(&gatewaypb.Cluster{Members: []*gatewaypb.Member{member("a", "h1", ""), member("b", "h1", "")}}), []string{"placement"}},
 		"a trial":    {judgeCluster(&gatewaypb.Cluster{Members: []*gatewaypb.Member{member("a", "127.0.0.1", ""), member("b", "127.0.0.1", "")}}), nil},
+		"unheard":    {judgeCluster(&gatewaypb.Cluster{Members: []*gatewaypb.Member{{Name: "a", Role: "follower", Waits: "the leader does not hear it"}}}), []string{"network to a"}},
+		"upgrading":  {[]finding{judgeReleases([]*gatewaypb.Member{{Release: "0.1.0"}, {Release: "0.2.0"}})}, []string{"releases"}},
 		"in trouble": {judgeCluster(&gatewaypb.Cluster{Members: []*gatewaypb.Member{member("a", "h1", "lost")}, Alarms: []string{"NOSPACE"}}), []string{"member a", "alarm"}},
 	} {
 		var wrong []string

@@ -9,6 +9,7 @@ import (
 	"net"
 	"net/http"
 	"net/url"
+	"slices"
 	"strings"
 	"time"
 
@@ -34,7 +35,7 @@ func answering(ctx context.Context, client *clientv3.Client) (string, error) {
 		if err == nil {
 			return endpoint, nil
 		}
-		failed = errors.Join(failed, fmt.Errorf("%s: %w", endpoint, err))
+		failed = errors.Join(failed, fmt.Errorf("%s: %w", endpoint, withRemedy(err)))
 	}
 	return "", failed
 }
@@ -124,11 +125,15 @@ func judgeCluster(c *gatewaypb.Cluster) (all []finding) {
 		all = append(all, f.or(m.Trouble != "", "see its log and `quartet status`; when its disk is lost, quartet member replace"))
 		if m.Role != "learner" && m.Role != "joining" {
 			voters++
+			if m.Trouble == "" && m.Waits != "" {
+				all = append(all, finding{Check: "network to " + name, Wrong: true, Result: m.Waits, Remedy: "open the way between the members' peer URLs, in both directions"})
+			}
 		}
 		if u, err := url.Parse(strings.Join(m.PeerUrls[:min(1, len(m.PeerUrls))], "")); err == nil {
 			hosts[u.Hostname()] = append(hosts[u.Hostname()], name)
 		}
 	}
+	all = append(all, judgeReleases(c.Members))
 	for _, alarm := range c.Alarms {
 		all = append(all, finding{Check: "alarm", Wrong: true, Result: alarm, Remedy: "for NOSPACE compact, or raise the quota or the disk: it ends by itself; for CORRUPT replace the member"})
 	}
@@ -143,4 +148,15 @@ func judgeCluster(c *gatewaypb.Cluster) (all []finding) {
 		}
 	}
 	return all
+}
+
+func judgeReleases(members []*gatewaypb.Member) finding {
+	var releases []string
+	for _, m := range members {
+		if m.Release != "" && !slices.Contains(releases, m.Release) {
+			releases = append(releases, m.Release)
+		}
+	}
+	return finding{Check: "releases", Result: strings.Join(releases, " and ")}.
+		or(len(releases) > 1, "finish the upgrade, one member after another; quartet status shows which are left")
 }

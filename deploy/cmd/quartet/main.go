@@ -26,6 +26,7 @@ func command() *cobra.Command {
 	}
 	root.SetVersionTemplate("{{.Version}}")
 	root.AddCommand(commands()...)
+	addExamples(root)
 	return root
 }
 

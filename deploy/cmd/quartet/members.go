@@ -36,6 +36,7 @@ func memberTools() []*cobra.Command {
 		return t.add(cmd.Context(), cmd.OutOrStdout(), args[0], urls, learner, promote)
 	})
 	add.Flags().StringSliceVar(&urls, "peer-urls", nil, "where the other members will reach it")
+	_ = add.MarkFlagRequired("peer-urls") // it was just added
 	add.Flags().BoolVar(&learner, "learner", false, "add a learner, which needs no quorum and may lag")
 	add.Flags().BoolVar(&promote, "auto-promote", promote, "the learner becomes a voter by itself once it is ready")
 	list := t.command("list", "Show the members", 0, func(cmd *cobra.Command, _ []string) error { return t.list(cmd) })
@@ -70,7 +71,7 @@ func (t *memberTool) members(ctx context.Context) ([]*pb.Member, error) {
 	defer cancel()
 	resp, err := t.client.MemberList(ctx)
 	if err != nil {
-		return nil, fmt.Errorf("ask %s for the members: %w", strings.Join(t.client.Endpoints(), ","), err)
+		return nil, fmt.Errorf("ask %s for the members: %w", strings.Join(t.client.Endpoints(), ","), withRemedy(err))
 	}
 	return resp.Members, nil
 }
@@ -83,7 +84,7 @@ func find(members []*pb.Member, wanted string) (*pb.Member, error) {
 			return m, nil
 		}
 	}
-	return nil, fmt.Errorf("there is no member %s", wanted)
+	return nil, fmt.Errorf("there is no member %s: quartet member list shows names and IDs", wanted)
 }
 
 func (t *memberTool) each(cmd *cobra.Command, wanted string, do func(context.Context, uint64) error) error {

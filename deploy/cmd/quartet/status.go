@@ -75,7 +75,7 @@ func askStatus(ctx context.Context, client *clientv3.Client) (*gatewaypb.Cluster
 	defer cancel()
 	now, err := gatewaypb.NewOverviewClient(client.ActiveConnection()).Get(ctx, &gatewaypb.GetRequest{})
 	if err != nil {
-		return nil, fmt.Errorf("ask %s: %w", strings.Join(client.Endpoints(), ","), err)
+		return nil, fmt.Errorf("ask %s: %w", strings.Join(client.Endpoints(), ","), withRemedy(err))
 	}
 	return now, nil
 }

@@ -84,7 +84,8 @@ function state(className, textContent) {
 async function refresh(signal = latest('cluster')) {
   try {
     const { Cluster, Samples } = await askJSON('cluster', { signal })
-    showCluster(Cluster)
+    const selection = getSelection() // an id that is being copied stays
+    if (selection.isCollapsed || !$('members').contains(selection.anchorNode)) showCluster(Cluster)
     showPlots(Samples ?? [])
     Object.assign($('cluster'), { hidden: false, className: '' })
   } catch (err) {
