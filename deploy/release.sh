@@ -10,11 +10,13 @@ cd "$(dirname "$0")/.."
 mkdir -p "$dir"
 tools=$(mktemp -d)
 trap 'rm -rf "$tools"' EXIT
+# The list names the hash of the tool that made it, so that is built reproducibly too.
+export CGO_ENABLED=0 GOFLAGS=-trimpath
 GOBIN="$tools" go install github.com/CycloneDX/cyclonedx-gomod/cmd/cyclonedx-gomod@v1.9.0
 committed=$(git log -1 --format=%cI)
 for arch in "${arches[@]}"; do
   program=$dir/quartet-linux-$arch
-  CGO_ENABLED=0 GOOS=linux GOARCH=$arch go build -trimpath -buildvcs=false -ldflags='-s -buildid=' -o "$program" ./deploy/cmd/quartet
+  GOOS=linux GOARCH=$arch go build -buildvcs=false -ldflags='-s -buildid=' -o "$program" ./deploy/cmd/quartet
   "$tools/cyclonedx-gomod" bin -json -noserial -output "$program.cdx.json" "$program" 2>/dev/null
   sed -i "s/\"timestamp\": \"[^\"]*\"/\"timestamp\": \"$committed\"/" "$program.cdx.json"
 done

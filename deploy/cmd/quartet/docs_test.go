@@ -6,146 +6,161 @@ import (
 	"os/exec"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strings"
 	"testing"
 	"time"
 
 	"github.com/quartet-kv/quartet/deploy/harness"
-	"github.com/quartet-kv/quartet/deploy/ports"
+)
+
+const (
+	repository = "../../.."
+	walkWithin = 3 * time.Minute
 )
 
 var (
-	fence      = regexp.MustCompile("(?ms)^```\n(.*?)^```$")
-	invocation = regexp.MustCompile(`(?m)(?:^|/)quartet ([a-z]+[^&|;>\n]*)`)
+	fence = regexp.MustCompile("(?ms)^```[a-z]*\n(.*?)\n```$")
+	// quotation is {{page: words}} in a walk: the one block of that page with these words.
+	quotation = regexp.MustCompile(`\{\{(\S+): (.+?)\}\}`)
+	// notWalked are blocks that tests of their own stand for (deploy/containers, kubernetes,
+	// bench and simulate), and those that run tests.
+	notWalked  = regexp.MustCompile(`docker-compose |kubectl |quartet bench|deploy/simulate|go test `)
+	invocation = regexp.MustCompile(`(?m)(?:^|/)quartet ([a-z]+[^&|;>#\n]*)`)
+	link       = regexp.MustCompile(`\]\(([^):#]*)(?:#([^)]+))?\)`)
+	sourcePath = regexp.MustCompile("`((?:consensusd|stored|leased|gatewayd|services|deploy)/[a-z0-9_/]+(?:\\.go)?)`")
 )
 
-// TestDocsNameWhatIsThere reads every command line of the docs as the program
-// would, so that none has a command or flag that is not there.
-func TestDocsNameWhatIsThere(t *testing.T) {
-	files := []string{"../../../README.md", "../../kubernetes/README.md"}
-	more, err := filepath.Glob("../../docs/*.md")
+// pages are the paths of the docs.
+func pages() []string {
+	guides, _ := filepath.Glob(repository + "/deploy/docs/*.md") // the pattern is well formed
+	return append(guides, repository+"/README.md", repository+"/deploy/kubernetes/README.md")
+}
+
+func readText(t *testing.T, path string) string {
+	t.Helper()
+	text, err := os.ReadFile(path)
 	if err != nil {
 		t.Fatal(err)
 	}
-	read := 0
-	for _, file := range append(files, more...) {
-		text, err := os.ReadFile(file)
-		if err != nil {
-			t.Fatal(err)
-		}
-		for _, block := range fence.FindAllStringSubmatch(string(text), -1) {
-			for _, line := range invocation.FindAllStringSubmatch(strings.ReplaceAll(block[1], "\\\n", " "), -1) {
-				read++
-				if err := readLine(line[1]); err != nil {
-					t.Errorf("%s: quartet %s: %v", file, line[1], err)
-				}
-			}
+	return string(text)
+}
+
+// block is what stands between two fences of a page.
+type block struct {
+	page, text string
+	walked     bool
+}
+
+func readBlocks(t *testing.T) (all []*block) {
+	for _, path := range pages() {
+		for _, m := range fence.FindAllStringSubmatch(readText(t, path), -1) {
+			all = append(all, &block{page: strings.TrimSuffix(filepath.Base(path), ".md"), text: m[1]})
 		}
 	}
-	if read < 20 {
-		t.Errorf("found %d command lines: did their form change?", read)
+	return all
+}
+
+// TestDocs runs the commands of the docs. Each script in testdata/walks quotes blocks, and
+// does between them what the prose tells a reader to do.
+func TestDocs(t *testing.T) {
+	const probe = "type etcd etcdctl ip curl script && unshare --map-root-user --net --pid --fork --mount-proc true"
+	if out, err := exec.Command("bash", "-c", probe).CombinedOutput(); err != nil && os.Getenv("CI") != "true" {
+		t.Skipf("%v: %s", err, out)
+	}
+	program, err := harness.NewBinaries(t.TempDir()).Of(t.Context(), harness.Compact)
+	if err != nil {
+		t.Fatal(err)
+	}
+	blocks := readBlocks(t)
+	walks, _ := filepath.Glob("testdata/walks/*.sh") // the pattern is well formed
+	for _, path := range walks {
+		script := readText(t, "testdata/prelude.sh") + quote(t, readText(t, path), blocks)
+		t.Run(filepath.Base(path), func(t *testing.T) {
+			t.Parallel()
+			runApart(t, program, script)
+		})
+	}
+	for _, b := range blocks {
+		if !b.walked && !notWalked.MatchString(b.text) {
+			t.Errorf("%s: no script in testdata/walks runs\n%s", b.page, b.text)
+		}
 	}
 }
 
-func readLine(line string) error {
-	line = strings.ReplaceAll(line, " ...", "") // and so on
-	words := strings.Fields(os.Expand(line, func(name string) string {
-		if name == "cluster" {
-			return "--endpoints=127.0.0.1:2379"
+// adapt is all that differs from what a reader types: the program is built already, machines
+// share a disk, and a script must be told to wait for a server and to mind a "!".
+var adapt = strings.NewReplacer(
+	"go run ./deploy/cmd/quartet", "quartet", "go build -o bin/quartet ./deploy/cmd/quartet", "",
+	"/var/lib/quartet", "disks/$HOST", " &\ncat ", " & ready\ncat ", " &\netcdctl ", " & ready\netcdctl ", "\n! ", "\nfails ",
+)
+
+func quote(t *testing.T, walk string, blocks []*block) string {
+	return quotation.ReplaceAllStringFunc(walk, func(q string) string {
+		m := quotation.FindStringSubmatch(q)
+		found := slices.DeleteFunc(slices.Clone(blocks), func(b *block) bool { return b.page != m[1] || !strings.Contains(b.text, m[2]) })
+		if len(found) != 1 {
+			t.Fatalf("%s fits %d blocks, want one", q, len(found))
 		}
-		return name
-	}))
-	cmd, args, err := command().Find(words)
-	if err != nil {
-		return err
-	}
-	if err := cmd.ParseFlags(args); err != nil {
-		return err
-	}
-	return cmd.ValidateArgs(cmd.Flags().Args())
+		found[0].walked = true
+		return adapt.Replace(found[0].text)
+	})
 }
 
-// TestOperations goes through deploy/docs/operations.md with one member: certificates,
-// start, looks, backup, loss of the disk and restore.
-func TestOperations(t *testing.T) {
-	t.Chdir(t.TempDir())
-	quartet := func(line string) string {
-		t.Helper()
-		var out strings.Builder
-		cmd := command()
-		cmd.SetArgs(strings.Fields(line))
-		cmd.SetOut(&out)
-		if err := cmd.ExecuteContext(t.Context()); err != nil {
-			t.Fatalf("quartet %s: %v\n%s", line, err, out.String())
-		}
-		return out.String()
-	}
-	first, err := ports.Free(3)
-	if err != nil {
-		t.Fatal(err)
-	}
-	client, peer := "https://"+ports.Loopback(first), "https://"+ports.Loopback(first+1)
-	quartet("certs --dir certs --hosts db1,127.0.0.1")
-	start := func() func() {
-		return startMember(t, t.Context(), strings.Fields("--name db1 --data-dir data --initial-cluster db1="+peer+
-			" --listen-peer-urls "+peer+" --initial-advertise-peer-urls "+peer+" --listen-client-urls "+client+" --advertise-client-urls "+client+
-			" --cert-file certs/server.crt --key-file certs/server.key --trusted-ca-file certs/ca.crt --client-cert-auth"+
-			" --peer-cert-file certs/peer.crt --peer-key-file certs/peer.key --peer-trusted-ca-file certs/ca.crt --peer-client-cert-auth")...)
-	}
-	cluster := " --endpoints=" + client + " --cacert=certs/ca.crt --cert=certs/user-root.crt --key=certs/user-root.key"
-
-	stop := start()
-	// The first one is down, which is when a backup is wanted.
-	quartet("snapshot save backup.db --endpoints=https://" + ports.Loopback(first+2) + cluster)
-	quartet("snapshot inspect backup.db")
-	if out := quartet("status" + cluster); !strings.Contains(out, "well") {
-		t.Errorf("status:\n%s", out)
-	}
-	stop()
-	quartet("log inspect --data-dir data")
-	quartet("store verify --data-dir data/store")
-	quartet("store snapshot backup.db --data-dir data/store")
-	if err := os.RemoveAll("data"); err != nil {
-		t.Fatal(err)
-	}
-	quartet("snapshot restore backup.db --data-dir data")
-	stop = start()
-	quartet("member list" + cluster)
-	stop()
-}
-
-// TestSecurity runs deploy/docs/security.md as it stands, on ports of its own.
-func TestSecurity(t *testing.T) {
-	if _, err := exec.LookPath("etcdctl"); err != nil && os.Getenv("CI") != "true" {
-		t.Skip(err)
-	}
-	text, err := os.ReadFile("../../docs/security.md")
-	if err != nil {
-		t.Fatal(err)
-	}
-	first, err := ports.Free(2)
-	if err != nil {
-		t.Fatal(err)
-	}
-	dir := t.TempDir()
-	program, err := harness.NewBinaries(dir).Of(t.Context(), harness.Compact)
-	if err != nil {
-		t.Fatal(err)
-	}
-	script := "set -e\ntrap 'kill $(jobs -p); wait' EXIT\nmkdir bin; ln -s " + program + " bin/quartet; PATH=$PWD/bin:$PATH\n"
-	for i, block := range fence.FindAllStringSubmatch(string(text), -1) {
-		script += block[1]
-		if i == 0 {
-			script += "until quartet status --endpoints=https://127.0.0.1:2379 --cacert=certs/ca.crt --cert=certs/user-root.crt --key=certs/user-root.key; do sleep 0.1; done\n"
-		}
-	}
-	script = strings.NewReplacer("127.0.0.1:2379", ports.Loopback(first), "127.0.0.1:2380", ports.Loopback(first+1)).Replace(script)
-	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+// runApart runs a script with a network, mounts and processes of its own: the usual ports are
+// free, and nothing outlives it.
+func runApart(t *testing.T, program, script string) {
+	ctx, cancel := context.WithTimeout(t.Context(), walkWithin)
 	defer cancel()
-	cmd := exec.CommandContext(ctx, "bash", "-c", script)
-	cmd.Dir = dir
+	cmd := exec.CommandContext(ctx, "unshare", "--map-root-user", "--net", "--pid", "--kill-child", "--mount-proc", "bash", "-c", script, "walk", program)
+	cmd.Dir, cmd.Env = t.TempDir(), []string{"PATH=" + os.Getenv("PATH")}
 	cmd.WaitDelay = time.Second
 	if out, err := cmd.CombinedOutput(); err != nil {
 		t.Errorf("%v\n%s", err, out)
+	}
+}
+
+// TestCommandLinesParse reads what no walk runs, and the examples of the help, as the
+// program would.
+func TestCommandLinesParse(t *testing.T) {
+	text := examples
+	for _, b := range readBlocks(t) {
+		if notWalked.MatchString(b.text) {
+			text += strings.ReplaceAll(b.text, "\\\n", " ") + "\n"
+		}
+	}
+	for _, line := range invocation.FindAllStringSubmatch(text, -1) {
+		cmd, args, err := command().Find(strings.Fields(line[1]))
+		if err == nil {
+			err = cmd.ParseFlags(args)
+		}
+		if err == nil {
+			err = cmd.ValidateArgs(cmd.Flags().Args())
+		}
+		if err != nil {
+			t.Errorf("quartet %s: %v", line[1], err)
+		}
+	}
+}
+
+// TestLinksLeadSomewhere finds the files, headings and sources that the docs name.
+func TestLinksLeadSomewhere(t *testing.T) {
+	for _, page := range pages() {
+		text := readText(t, page)
+		for _, m := range sourcePath.FindAllStringSubmatch(text, -1) {
+			if _, err := os.Stat(filepath.Join(repository, m[1])); err != nil {
+				t.Errorf("%s: %v", page, err)
+			}
+		}
+		for _, m := range link.FindAllStringSubmatch(text, -1) {
+			target := page
+			if m[1] != "" {
+				target = filepath.Join(filepath.Dir(page), m[1])
+			}
+			heading := regexp.MustCompile(`(?mi)^#+ ` + strings.ReplaceAll(m[2], "-", `\W+`) + `$`)
+			if _, err := os.Stat(target); err != nil || m[2] != "" && !heading.MatchString(readText(t, target)) {
+				t.Errorf("%s: nothing at %s#%s", page, m[1], m[2])
+			}
+		}
 	}
 }

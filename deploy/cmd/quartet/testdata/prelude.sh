@@ -1,0 +1,18 @@
+# What every walk begins with; $1 is the program. See TestDocs.
+set -eE
+trap 'echo "FAILED: $BASH_COMMAND"' ERR
+ip link set lo up
+# The docs listen on ports that the kernel would else give to outgoing connections.
+echo 50000 60999 >/proc/sys/net/ipv4/ip_local_port_range
+mkdir bin
+ln -s "$1" bin/quartet
+PATH=$PWD/bin:$PATH
+
+eventually() { until "$@" >/dev/null 2>&1; do sleep 0.1; done; }
+fails() { ! "$@"; }
+# ready waits until a read works; $cluster has the flags for the way in.
+ready() { eventually etcdctl $cluster --dial-timeout=500ms --command-timeout=500ms get k; }
+holds() { test "$(etcdctl $cluster get "$1" --print-value-only)" = "$2"; }
+# over stops all that runs.
+over() { kill $(jobs -p) 2>/dev/null || true; wait; }
+tls() { echo "--cacert=$1/ca.crt --cert=$1/user-root.crt --key=$1/user-root.key"; }

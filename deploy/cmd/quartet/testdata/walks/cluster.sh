@@ -1,0 +1,55 @@
+# The machines db1 to db5 are addresses of the loopback.
+for n in 1 2 3 4 5; do echo "127.0.0.1$n db$n"; done >hosts
+mount --bind hosts /etc/hosts
+on() { HOST=db$1 IP=127.0.0.1$1; }
+start() {
+  on $1
+  {{operations: member --name}} "${@:2}" &
+}
+serves() { cluster="--endpoints=https://$1 $(tls certs)" ready; }
+voters() { test "$(quartet status $cluster | grep -cE '(leader|follower) .* well')" = $1; }
+
+{{operations: quartet certs}}
+for n in 1 2 3; do start $n; done
+for n in 1 2 3; do serves db$n:2379; done
+{{operations: quartet status}}
+etcdctl $cluster put kept yes
+{{operations: quartet doctor}} | grep '3 voters' # this machine's disk may well be too slow for it
+{{operations: snapshot save}}
+{{scale: quartet gatewayd}} &
+serves db3:3379
+
+{{operations: member add}}
+members=$members,db4=https://db4:2380 start 4 --initial-cluster-state existing
+eventually voters 4
+cluster=${cluster/https:\/\/db1:2379,/}
+{{operations: member remove}}
+eventually voters 3
+{{operations: member replace db4}} >said &
+replacing=$!
+eventually grep -e --initial-cluster said
+start 5 $(grep -o -e '--initial-cluster-state.*' said)
+wait $replacing
+over
+
+on 2
+{{operations: log inspect}}
+{{operations: store snapshot}}
+{{operations: log repair}}
+{{operations: member recover}}
+{{operations: store convert}}
+start 2 --engine pebble
+ready
+holds kept yes
+over
+
+rm -r disks
+for n in 1 2 3; do
+  on $n
+  {{operations: snapshot restore}}
+  start $n
+done
+ready
+holds kept yes
+
+{{operations: quartet help}}

@@ -1,0 +1,7 @@
+exec 2> >(tee daemons.log)
+{{configuration: cat >}}
+ready
+eventually quartet health 127.0.0.1:2482
+{{configuration: -HUP}}
+reloaded() { test "$(grep -c 'log level taken.*DEBUG' daemons.log)" = 4; }
+eventually reloaded
