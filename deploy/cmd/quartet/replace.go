@@ -13,6 +13,7 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
+	"github.com/quartet-kv/quartet/deploy/bar"
 	"github.com/quartet-kv/quartet/proto/gatewaypb"
 	"github.com/quartet-kv/quartet/services/clock"
 )
@@ -32,13 +33,14 @@ const (
 func (t *memberTool) replaceCommand() *cobra.Command {
 	r := &replacement{tool: t, wait: 30 * time.Minute}
 	cmd := t.command("replace NAME|ID", "Put a new member in the place of one whose disks are lost or suspect", 1, func(cmd *cobra.Command, args []string) error {
-		r.old, r.out = args[0], cmd.OutOrStdout()
+		r.old, r.out, r.bar = args[0], cmd.OutOrStdout(), bar.New(cmd.ErrOrStderr())
 		return r.run(cmd.Context())
 	})
 	cmd.Long = `Adds a new member, says how to start it, waits until it has everything and votes, and
 then removes the old one: at no moment are fewer voters there than before. It may have
-the old one's name and address; then the old one must be stopped, and the leader is asked
-whether it is. Whenever this is ended, the same command goes on from there, or says that
+the old one's address; then the old one must be stopped, and the leader is asked whether
+it is. If it has the old one's name too, give the old one's ID: nothing else tells the
+two apart. Whenever this is ended, the same command goes on from there, or says that
 all is done.`
 	cmd.Flags().StringVar(&r.name, "with", "", "name of the new member")
 	cmd.Flags().StringSliceVar(&r.urls, "peer-urls", nil, "where the other members will reach it")
@@ -51,6 +53,7 @@ all is done.`
 type replacement struct {
 	tool *memberTool
 	out  io.Writer
+	bar  *bar.Bar
 	old  string // name, or ID in hex, of the one that leaves
 	name string // of the one that comes
 	urls []string
@@ -72,7 +75,10 @@ func (r *replacement) run(ctx context.Context) error {
 	case leaves == nil && comes == nil:
 		return fmt.Errorf("there is no member %s", r.old)
 	case leaves != nil && comes != nil && leaves.ID == comes.ID:
-		if stopped, err := r.stopped(ctx, leaves); !stopped {
+		if r.old == r.name {
+			return r.ambiguous(ctx, leaves)
+		}
+		if err := r.waitStopped(ctx, leaves); err != nil {
 			return err
 		}
 		if err := r.setAside(ctx, leaves); err != nil {
@@ -126,31 +132,39 @@ func (r *replacement) isAt(m *pb.Member) bool {
 	return slices.ContainsFunc(m.PeerURLs, func(u string) bool { return slices.Contains(r.urls, u) })
 }
 
-// stopped finds whether a member that is to give up its address has stopped. The leader
-// knows: from here it may only be out of reach. One that runs is not replaced; by its
-// name alone it may well be the new one.
-func (r *replacement) stopped(ctx context.Context, m *pb.Member) (bool, error) {
+// ambiguous answers a command that fits the member it would leave behind as well as the
+// one it is to replace. It changes nothing: this may be the same command once more.
+func (r *replacement) ambiguous(ctx context.Context, m *pb.Member) error {
+	byID := fmt.Sprintf("quartet member replace %x --with %s --peer-urls %s", m.ID, r.name, strings.Join(r.urls, ","))
+	if row, err := r.status(ctx, m.ID); err == nil && row.Commit > 0 { // its consensusd answers
+		fmt.Fprintf(r.out, "nothing to do: %s runs as member %x; to replace that one, stop it and run\n  %s\n", m.Name, m.ID, byID)
+		return nil
+	}
+	return fmt.Errorf("%s is down, and may be the old member or already the new one: they have one name and address. If its data is lost, name it by its ID:\n  %s", m.Name, byID)
+}
+
+// waitStopped returns nil once a member that is to give up its address has stopped. The
+// leader knows: from here it may only be out of reach. One that runs is not replaced.
+func (r *replacement) waitStopped(ctx context.Context, m *pb.Member) error {
 	fmt.Fprintf(r.out, "asking the leader whether member %x has stopped\n", m.ID)
+	defer r.bar.Clear()
 	for begun, heard := time.Now(), time.Now(); time.Since(heard) < silentMin; {
+		r.bar.Report("listening for it", time.Since(heard).Milliseconds(), silentMin.Milliseconds())
 		row, err := r.status(ctx, m.ID)
 		switch {
 		case err != nil || row.Waits == "":
 			heard = time.Now()
 		case row.Role != "follower":
-			return false, fmt.Errorf("member %x does not vote: remove it, and add another one", m.ID)
+			return fmt.Errorf("member %x does not vote: remove it, and add another one", m.ID)
 		}
 		if heard.Sub(begun) > silentWithin {
-			if err == nil && r.old == m.Name {
-				fmt.Fprintf(r.out, "nothing to do: %s runs as member %x at %s; to replace that one, stop it first\n", m.Name, m.ID, strings.Join(m.PeerURLs, ","))
-				return false, nil
-			}
-			return false, errors.Join(err, fmt.Errorf("member %x has not stopped: stop it first, or give the new one another address", m.ID))
+			return errors.Join(err, fmt.Errorf("member %x has not stopped: stop it first, or give the new one another address", m.ID))
 		}
 		if err := clock.Sleep(ctx, replacePause); err != nil {
-			return false, err
+			return err
 		}
 	}
-	return true, nil
+	return nil
 }
 
 // status is how the cluster, and first its leader, sees a member.
@@ -180,19 +194,34 @@ func (r *replacement) setAside(ctx context.Context, m *pb.Member) error {
 // waitVotes returns the new member once it votes, and says meanwhile what it waits for.
 func (r *replacement) waitVotes(ctx context.Context) (*pb.Member, error) {
 	fmt.Fprintln(r.out, "waiting until it votes")
+	defer r.bar.Clear()
 	for said := ""; ; {
 		members, err := r.tool.members(ctx)
 		if m := r.coming(members); m != nil {
 			if m.Name != "" && !m.IsLearner {
 				return m, nil
 			}
-			if row, err := r.status(ctx, m.ID); err == nil && row.Waits != "" && row.Waits != said {
-				said = row.Waits
-				fmt.Fprintln(r.out, " ", said)
+			if row, err := r.status(ctx, m.ID); err == nil {
+				said = r.show(row, said)
 			}
 		}
 		if clock.Sleep(ctx, replacePause) != nil {
 			return nil, errors.Join(err, errors.New("the new member does not vote yet, and the old one is still there: start the new one, and run this again"))
 		}
 	}
+}
+
+// show says how far the new member is and, unless that was said last, what it waits for.
+func (r *replacement) show(m *gatewaypb.Member, said string) string {
+	if m.Waits != "" && m.Waits != said {
+		said = m.Waits
+		r.bar.Clear()
+		fmt.Fprintln(r.out, " ", said)
+	}
+	if m.Applied == 0 {
+		r.bar.Report("waiting for its store", 0, 0)
+	} else {
+		r.bar.Report("catching up", int64(m.Applied), int64(m.Applied+m.Behind))
+	}
+	return said
 }
