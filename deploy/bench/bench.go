@@ -19,14 +19,17 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"math"
 	"os"
 	"slices"
+	"strconv"
 	"sync"
 	"sync/atomic"
 	"time"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.uber.org/zap"
+	"golang.org/x/sync/errgroup"
 
 	"github.com/quartet-kv/quartet/deploy/harness"
 )
@@ -39,6 +42,7 @@ type load struct {
 	left    atomic.Int64  // operations that nobody has begun
 	begun   atomic.Int64  // operations that have had their turn
 	leases  []clientv3.LeaseID
+	watches []clientv3.WatchChan
 	past    int64 // first revision of writePast
 }
 
@@ -81,12 +85,13 @@ type target struct {
 
 // sample is the outcome of one round of a workload on a target.
 type sample struct {
-	ops        int64
-	took       time.Duration
-	p50, p99   time.Duration
-	serverCPU  time.Duration // 0 if unknown
-	clientCPU  time.Duration
-	serverPeak int64 // bytes, 0 if unknown
+	ops            int64
+	took           time.Duration
+	p50, p99, p999 time.Duration
+	serverCPU      time.Duration // 0 if unknown
+	leaderCPU      time.Duration // a part of serverCPU
+	clientCPU      time.Duration
+	serverPeak     int64 // bytes, 0 if unknown
 }
 
 // Run measures and returns a row for every workload and target.
@@ -101,23 +106,40 @@ func Run(ctx context.Context, cfg Config, log *slog.Logger) ([]Row, error) {
 	}
 	var rows []Row
 	for _, name := range cfg.Workloads {
-		w := workloads[name]
-		samples := map[string][]sample{}
-		for round := range cfg.Rounds {
-			for _, tg := range targets {
-				s, err := measure(ctx, cfg, tg, w)
-				if err != nil {
-					return rows, fmt.Errorf("%s on %s: %w", name, tg.name, err)
-				}
-				log.Info("measured", "workload", name, "target", tg.name, "round", round+1, "ops", s.ops, "took", s.took)
-				samples[tg.name] = append(samples[tg.name], s)
-			}
+		more, err := compare(ctx, cfg, targets, name, log)
+		if err != nil {
+			return rows, err
 		}
-		for _, tg := range targets {
-			rows = append(rows, newRow(name, tg.name, samples[tg.name]))
-		}
+		rows = append(rows, more...)
 	}
 	addRatios(rows)
+	return rows, nil
+}
+
+// compare measures one workload on the targets in turn, and returns a row for each.
+func compare(ctx context.Context, cfg Config, targets []*target, name string, log *slog.Logger) (rows []Row, err error) {
+	first := 1
+	if cfg.WarmUp {
+		first = 0
+	}
+	step := cfg.Progress.Begin(name, int64((cfg.Rounds+1-first)*len(targets)))
+	samples := map[string][]sample{}
+	for round := first; round <= cfg.Rounds; round++ {
+		for _, tg := range targets {
+			s, err := measure(ctx, cfg, tg, workloads[name])
+			if err != nil {
+				return nil, fmt.Errorf("%s on %s: %w", name, tg.name, err)
+			}
+			if round > 0 {
+				log.Info("measured", "workload", name, "target", tg.name, "round", round, "ops", s.ops, "took", s.took)
+				samples[tg.name] = append(samples[tg.name], s)
+			}
+			step.Add(1)
+		}
+	}
+	for _, tg := range targets {
+		rows = append(rows, newRow(name, tg.name, samples[tg.name]))
+	}
 	return rows, nil
 }
 
@@ -144,7 +166,7 @@ func openTargets(ctx context.Context, cfg Config, log *slog.Logger) (targets []*
 	}
 	bins := cfg.binaries(dir)
 	for _, kind := range cfg.Targets {
-		c, err := harness.Start(ctx, harness.Options{Kind: kind, Members: cfg.Members, Binaries: bins, Engine: cfg.Engine})
+		c, err := harness.Start(ctx, cfg.options(kind, bins))
 		if err != nil {
 			return targets, stop, err
 		}
@@ -200,7 +222,13 @@ func measure(ctx context.Context, cfg Config, tg *target, w workload) (sample, e
 			return sample{}, fmt.Errorf("prepare: %w", err)
 		}
 	}
-	before, err := usage(tg)
+	leader := 0
+	if tg.cluster != nil {
+		if leader, _, err = tg.cluster.Leader(ctx); err != nil {
+			return sample{}, err
+		}
+	}
+	before, err := usage(tg, leader)
 	if err != nil {
 		return sample{}, err
 	}
@@ -215,30 +243,58 @@ func measure(ctx context.Context, cfg Config, tg *target, w workload) (sample, e
 		return sample{}, err
 	}
 	s := sample{ops: int64(len(latencies)), took: time.Since(began), clientCPU: ownCPU() - clientBefore}
-	after, err := usage(tg)
+	after, err := usage(tg, leader)
 	if err != nil {
 		return sample{}, err
 	}
 	if s.ops == 0 {
 		return s, errors.New("no operation was done")
 	}
-	s.serverCPU, s.serverPeak = after.CPU-before.CPU, after.PeakRSS
+	s.serverCPU, s.leaderCPU, s.serverPeak = after.CPU-before.CPU, after.leader-before.leader, after.PeakRSS
 	slices.Sort(latencies)
-	s.p50, s.p99 = percentile(latencies, 50), percentile(latencies, 99)
+	s.p50, s.p99, s.p999 = percentile(latencies, 50), percentile(latencies, 99), percentile(latencies, 99.9)
 	return s, nil
 }
 
-func usage(tg *target) (harness.Usage, error) {
+// used is what a target's processes have used; nothing if they are not ours.
+type used struct {
+	harness.Usage
+	leader time.Duration // CPU of the member that leads: in split its three daemons
+}
+
+func usage(tg *target, leader int) (u used, err error) {
 	if tg.cluster == nil {
-		return harness.Usage{}, nil
+		return u, nil
 	}
-	return tg.cluster.Usage()
+	cpu, err := tg.cluster.CPU()
+	if err != nil {
+		return u, err
+	}
+	for _, process := range []string{"m", "consensusd-", "stored-", "leased-"} {
+		u.leader += cpu[process+strconv.Itoa(leader)]
+	}
+	u.Usage, err = tg.cluster.Usage()
+	return u, err
 }
 
 // percentile of sorted values, by nearest rank.
-func percentile(sorted []time.Duration, p int) time.Duration {
-	rank := (len(sorted)*p + 99) / 100
+func percentile(sorted []time.Duration, p float64) time.Duration {
+	rank := int(math.Ceil(float64(len(sorted)) * p / 100))
 	return sorted[max(rank, 1)-1]
+}
+
+// times calls op with 0 to n-1, some at a time. The first error ends it.
+func times(ctx context.Context, n, callers int, op func(ctx context.Context, n int) error) error {
+	g, ctx := errgroup.WithContext(ctx)
+	for caller := range min(callers, n) {
+		g.Go(func() (err error) {
+			for i := caller; i < n && err == nil; i += callers {
+				err = op(ctx, i)
+			}
+			return err
+		})
+	}
+	return g.Wait()
 }
 
 // each runs op from cfg.Clients callers until nothing is left to take, and

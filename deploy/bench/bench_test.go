@@ -3,9 +3,11 @@ package bench
 import (
 	"bytes"
 	"context"
+	"encoding/xml"
 	"errors"
 	"log/slog"
 	"os"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -41,9 +43,9 @@ func TestValidateReportsEveryViolation(t *testing.T) {
 
 func TestPercentileIsNearestRank(t *testing.T) {
 	values := []time.Duration{1, 2, 3, 4, 5, 6, 7, 8, 9, 10}
-	for p, want := range map[int]time.Duration{1: 1, 50: 5, 99: 10, 100: 10} {
+	for p, want := range map[float64]time.Duration{1: 1, 50: 5, 99: 10, 100: 10} {
 		if got := percentile(values, p); got != want {
-			t.Errorf("p%d: %d, want %d", p, got, want)
+			t.Errorf("p%v: %d, want %d", p, got, want)
 		}
 	}
 }
@@ -80,7 +82,7 @@ func TestEveryWorkloadRuns(t *testing.T) {
 		t.Fatalf("%d rows, want %d", len(rows), len(workloadNames()))
 	}
 	for _, r := range rows {
-		if r.PerSecond <= 0 || r.P50 <= 0 || r.P99 < r.P50 || r.PeakRSS <= 0 {
+		if r.PerSecond <= 0 || r.P50 <= 0 || r.P99 < r.P50 || r.P999 < r.P99 || r.PeakRSS <= 0 {
 			t.Errorf("%+v", r)
 		}
 	}
@@ -145,4 +147,26 @@ func TestGateways(t *testing.T) {
 		t.Fatal(err)
 	}
 	t.Log(md.String())
+}
+
+func TestGrowthIsMeasuredAndDrawn(t *testing.T) {
+	cfg := DefaultGrowth()
+	cfg.Targets, cfg.Of, cfg.Sizes, cfg.Last = []harness.Kind{harness.Compact}, []string{"leases", "revisions"}, []int{77}, 300*time.Millisecond
+	points, err := RunGrowth(t.Context(), cfg, slog.New(slog.DiscardHandler))
+	if err != nil || len(points) != 2 {
+		t.Fatalf("%+v, %v", points, err)
+	}
+	var svg bytes.Buffer
+	must(t, PlotGrowth(&svg, points))
+	var drawn struct {
+		Texts []string `xml:"text"`
+	}
+	must(t, xml.Unmarshal(svg.Bytes(), &drawn))
+	for _, p := range points {
+		for _, want := range []string{"77", figure(p.PerSecond), figure(p.Restart.Seconds()), figure(micros(p.Page) / 1000)} {
+			if !slices.Contains(drawn.Texts, want) {
+				t.Errorf("%s of %+v is not among %q", want, p, drawn.Texts)
+			}
+		}
+	}
 }

@@ -1,6 +1,8 @@
 package bench
 
 import (
+	"context"
+	"errors"
 	"io"
 	"log/slog"
 	"os"
@@ -8,13 +10,15 @@ import (
 	"time"
 
 	"github.com/spf13/cobra"
+
+	"github.com/quartet-kv/quartet/deploy/bar"
 )
 
 // Command is `quartet bench`. The clusters that it starts are of the program
 // that it is part of.
 func Command() *cobra.Command {
 	cfg := DefaultConfig()
-	var markdown, csvPath string
+	var markdown, csvPath, svg string
 	cmd := &cobra.Command{
 		Use:   "bench",
 		Short: "Measure a running cluster, or Quartet and etcd in turn",
@@ -24,36 +28,47 @@ func Command() *cobra.Command {
 			"  quartet bench --targets compact,split,etcd37,etcd34 --rounds 3 --csv bench.csv",
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			if err := cfg.useSelf(); err != nil {
-				return err
-			}
-			log := slog.New(slog.NewTextHandler(cmd.ErrOrStderr(), nil))
-			rows, err := Run(cmd.Context(), cfg, log)
+			rows, err := run(cmd, &cfg, &cfg.Clusters, Run)
 			if err != nil {
 				return err
 			}
-			if err := writeTo(markdown, cmd.OutOrStdout(), func(w io.Writer) error { return WriteMarkdown(w, cfg, rows) }); err != nil {
-				return err
-			}
-			if csvPath == "" {
-				return nil
-			}
-			return writeTo(csvPath, nil, func(w io.Writer) error { return WriteCSV(w, rows) })
+			return errors.Join(
+				writeTo(markdown, cmd.OutOrStdout(), func(w io.Writer) error { return WriteMarkdown(w, cfg, rows) }),
+				writeTo(csvPath, io.Discard, func(w io.Writer) error { return WriteCSV(w, rows) }),
+				writeTo(svg, io.Discard, func(w io.Writer) error { return Plot(w, rows) }))
 		},
 	}
 	cfg.AddFlags(cmd.Flags())
 	cmd.Flags().StringVar(&markdown, "markdown", "", "file for the table (default: standard output)")
 	cmd.Flags().StringVar(&csvPath, "csv", "", "file for the same figures as CSV")
-	cmd.AddCommand(meanwhileCommand(), gatewaysCommand())
+	cmd.Flags().StringVar(&svg, "svg", "", "file for plots of throughput, CPU and latency")
+	cmd.AddCommand(meanwhileCommand(), gatewaysCommand(), growthCommand())
 	return cmd
 }
 
-// useSelf makes the running program the one to measure, unless another is named.
-func (c *Clusters) useSelf() (err error) {
+// run measures for a command: the running program unless another is named, with a log and a
+// bar on standard error. Clusters is the part of cfg.
+func run[C, R any](cmd *cobra.Command, cfg *C, c *Clusters, measure func(context.Context, C, *slog.Logger) ([]R, error)) (_ []R, err error) {
 	if c.Quartet == "" {
-		c.Quartet, err = os.Executable()
+		if c.Quartet, err = os.Executable(); err != nil {
+			return nil, err
+		}
 	}
-	return err
+	b := bar.New(cmd.ErrOrStderr())
+	defer b.Clear()
+	c.Progress = b.Report
+	return measure(cmd.Context(), *cfg, slog.New(slog.NewTextHandler(overBar{cmd.ErrOrStderr(), b}, nil)))
+}
+
+// overBar writes lines where a bar stood.
+type overBar struct {
+	io.Writer
+	bar *bar.Bar
+}
+
+func (o overBar) Write(line []byte) (int, error) {
+	o.bar.Clear()
+	return o.Writer.Write(line)
 }
 
 // writeTo writes to the named file, or to fallback without a name.

@@ -11,6 +11,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/quartet-kv/quartet/deploy/harness"
+	"github.com/quartet-kv/quartet/services/progress"
 )
 
 const dialWithin = 5 * time.Second
@@ -33,6 +34,7 @@ type Config struct {
 	Total          int           // operations per round; 0: only Duration counts
 	Duration       time.Duration // of a round; 0: only Total counts
 	Rounds         int           // of each workload on each target
+	WarmUp         bool          // one more round comes first, and does not count
 	Keys           int           // keys that reads and ranges work on
 	KeySize        int           // bytes
 	ValueSize      int           // bytes
@@ -45,6 +47,7 @@ type Clusters struct {
 	Members         int            // of each cluster
 	Engine          string         // of Quartet
 	Quartet, Oracle string         // programs to use; empty: built from source
+	Progress        progress.Func  // may be nil
 	targets         string
 }
 
@@ -66,6 +69,15 @@ func (c *Clusters) validate() error {
 	}
 	c.Targets = kinds
 	return nil
+}
+
+// options start a cluster of one kind.
+func (c *Clusters) options(kind harness.Kind, bins *harness.Binaries) harness.Options {
+	opts := harness.Options{Kind: kind, Members: c.Members, Binaries: bins, Engine: c.Engine}
+	if !kind.Quartet() {
+		opts.Args = []string{"--quota-backend-bytes=8589934592"} // etcd's own default is 2 GiB
+	}
+	return opts
 }
 
 // withBinaries calls a function with the programs, and then removes what had to be built.
@@ -113,6 +125,7 @@ func (c *Config) AddFlags(f *pflag.FlagSet) {
 	f.IntVar(&c.Total, "total", c.Total, "operations per round (0: until --duration is over)")
 	f.DurationVar(&c.Duration, "duration", c.Duration, "longest time of a round (0: until --total is done)")
 	f.IntVar(&c.Rounds, "rounds", c.Rounds, "rounds of each workload; the median is reported")
+	f.BoolVar(&c.WarmUp, "warm-up", c.WarmUp, "begin with a round that does not count, in which processes get their memory")
 	f.IntVar(&c.Keys, "keys", c.Keys, "keys that reads work on")
 	f.IntVar(&c.KeySize, "key-size", c.KeySize, "bytes of a key")
 	f.IntVar(&c.ValueSize, "value-size", c.ValueSize, "bytes of a value")

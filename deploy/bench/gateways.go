@@ -78,7 +78,8 @@ func RunGateways(ctx context.Context, cfg Gateways, log *slog.Logger) ([]Work, e
 	}
 	var all []Work
 	err := cfg.withBinaries(func(bins *harness.Binaries) error {
-		for _, n := range cfg.Counts {
+		for i, n := range cfg.Counts {
+			cfg.Progress.Report("gateways", int64(i), int64(len(cfg.Counts)))
 			w, err := spread(ctx, cfg, harness.Options{Kind: harness.Split, Members: cfg.Members, Gateways: n, Binaries: bins, Engine: cfg.Engine})
 			if err != nil {
 				return fmt.Errorf("%d gateways: %w", n, err)
@@ -183,10 +184,7 @@ func gatewaysCommand() *cobra.Command {
 		Long:  "Starts split clusters with more and more gateways, with as many watchers on each, and measures what\neach kind of daemon does while a client writes.",
 		Args:  cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			if err := cfg.useSelf(); err != nil {
-				return err
-			}
-			all, err := RunGateways(cmd.Context(), cfg, slog.New(slog.NewTextHandler(cmd.ErrOrStderr(), nil)))
+			all, err := run(cmd, &cfg, &cfg.Clusters, RunGateways)
 			return errors.Join(WriteGateways(cmd.OutOrStdout(), cfg, all), err)
 		},
 	}

@@ -97,11 +97,8 @@ func RunMeanwhile(ctx context.Context, cfg Meanwhile, log *slog.Logger) ([]Inter
 		for round := range cfg.Rounds {
 			for i := range rows {
 				name, kind := cfg.Events[i/len(cfg.Targets)], cfg.Targets[i%len(cfg.Targets)]
-				opts := harness.Options{Kind: kind, Members: cfg.Members, Binaries: bins, Engine: cfg.Engine}
-				if kind != harness.Up && kind != harness.Split {
-					opts.Args = []string{"--quota-backend-bytes=8589934592"} // etcd's own default is 2 GiB
-				}
-				got, err := interfere(ctx, cfg, opts, events[name], log)
+				cfg.Progress.Report("events", int64(round*len(rows)+i), int64(cfg.Rounds*len(rows)))
+				got, err := interfere(ctx, cfg, cfg.options(kind, bins), events[name], log)
 				if err != nil {
 					return fmt.Errorf("%s on %s: %w", name, kind, err)
 				}
@@ -138,7 +135,6 @@ func interfere(ctx context.Context, cfg Meanwhile, opts harness.Options, e event
 	}
 	defer cl.Close()
 	s := &scene{cfg: cfg, bins: opts.Binaries, cluster: cluster, client: cl}
-	log.Info("preparing", "target", opts.Kind)
 	if err := e.prepare(ctx, s); err != nil {
 		return Interference{}, fmt.Errorf("prepare: %w", err)
 	}
@@ -272,10 +268,7 @@ func meanwhileCommand() *cobra.Command {
 		Example: "  quartet bench meanwhile --targets compact,etcd37 --events join,list",
 		Args:    cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			if err := cfg.useSelf(); err != nil {
-				return err
-			}
-			rows, err := RunMeanwhile(cmd.Context(), cfg, slog.New(slog.NewTextHandler(cmd.ErrOrStderr(), nil)))
+			rows, err := run(cmd, &cfg, &cfg.Clusters, RunMeanwhile)
 			return errors.Join(WriteMeanwhile(cmd.OutOrStdout(), cfg, rows), err)
 		},
 	}

@@ -18,14 +18,17 @@ type Row struct {
 	Workload, Target string
 	PerSecond        float64       // operations
 	Lowest, Highest  float64       // of PerSecond over the rounds
-	P50, P99         time.Duration // latency
+	P50, P99, P999   time.Duration // latency
 	ServerCPU        time.Duration // per operation, all server processes; 0: unknown
+	LeaderCPU        time.Duration // per operation, the member that leads; 0: unknown
 	ClientCPU        time.Duration // per operation
 	PeakRSS          int64         // bytes, all server processes; 0: unknown
 
 	// Ratios to the better etcd of the run, 0 without one: above 1 is faster, and
 	// below 1 cheaper.
 	SpeedRatio, CPURatio float64
+	// LowestRatio and HighestRatio are those of speed between the rounds furthest apart.
+	LowestRatio, HighestRatio float64
 }
 
 func newRow(workload, target string, samples []sample) Row {
@@ -38,6 +41,8 @@ func newRow(workload, target string, samples []sample) Row {
 	}
 	r.P50 = median(samples, func(s sample) time.Duration { return s.p50 })
 	r.P99 = median(samples, func(s sample) time.Duration { return s.p99 })
+	r.P999 = median(samples, func(s sample) time.Duration { return s.p999 })
+	r.LeaderCPU = median(samples, func(s sample) time.Duration { return s.leaderCPU / time.Duration(s.ops) })
 	r.ServerCPU = median(samples, func(s sample) time.Duration { return s.serverCPU / time.Duration(s.ops) })
 	r.ClientCPU = median(samples, func(s sample) time.Duration { return s.clientCPU / time.Duration(s.ops) })
 	return r
@@ -59,19 +64,22 @@ func median[S any, T cmp.Ordered](samples []S, of func(S) T) T {
 func addRatios(rows []Row) {
 	for i := range rows {
 		r := &rows[i]
-		var speed float64
+		var fastest Row
 		var cpu time.Duration
 		for _, o := range rows {
 			if o.Workload != r.Workload || (o.Target != string(harness.Etcd37) && o.Target != string(harness.Etcd34)) {
 				continue
 			}
-			speed = max(speed, o.PerSecond)
+			if o.PerSecond > fastest.PerSecond {
+				fastest = o
+			}
 			if cpu == 0 || (o.ServerCPU > 0 && o.ServerCPU < cpu) {
 				cpu = o.ServerCPU
 			}
 		}
-		if speed > 0 {
-			r.SpeedRatio = r.PerSecond / speed
+		if fastest.PerSecond > 0 {
+			r.SpeedRatio = r.PerSecond / fastest.PerSecond
+			r.LowestRatio, r.HighestRatio = r.Lowest/fastest.Highest, r.Highest/fastest.Lowest
 		}
 		if cpu > 0 {
 			r.CPURatio = float64(r.ServerCPU) / float64(cpu)
@@ -84,12 +92,13 @@ func WriteMarkdown(w io.Writer, cfg Config, rows []Row) error {
 	var b strings.Builder
 	fmt.Fprintf(&b, "%d members, %d connections, %d clients, at %s, %d B keys, %d B values, median of %d\n\n",
 		cfg.Members, cfg.Conns, cfg.Clients, cfg.At, cfg.KeySize, cfg.ValueSize, cfg.Rounds)
-	b.WriteString("| workload | target | ops/s (spread) | × etcd | p50 | p99 | server CPU µs/op | × etcd | client CPU µs/op | servers' peak MB |\n")
-	b.WriteString("|---|---|---|---|---|---|---|---|---|---|\n")
+	b.WriteString("| workload | target | ops/s (spread) | × etcd (spread) | p50 | p99 | p99.9 | server CPU µs/op | × etcd | leader's CPU µs/op | client CPU µs/op | servers' peak MB |\n")
+	b.WriteString("|---|---|---|---|---|---|---|---|---|---|---|---|\n")
 	for _, r := range rows {
-		fmt.Fprintf(&b, "| %s | %s | %.0f (%.0f–%.0f) | %s | %s | %s | %s | %s | %.1f | %s |\n",
-			workloads[r.Workload].title, r.Target, r.PerSecond, r.Lowest, r.Highest, ratio(r.SpeedRatio),
-			latency(r.P50), latency(r.P99), known(micros(r.ServerCPU), 1), ratio(r.CPURatio), micros(r.ClientCPU), known(float64(r.PeakRSS)/(1<<20), 0))
+		fmt.Fprintf(&b, "| %s | %s | %.0f (%.0f–%.0f) | %s | %s | %s | %s | %s | %s | %s | %.1f | %s |\n",
+			workloads[r.Workload].title, r.Target, r.PerSecond, r.Lowest, r.Highest, r.speedRatios(),
+			latency(r.P50), latency(r.P99), latency(r.P999), known(micros(r.ServerCPU), 1), ratio(r.CPURatio),
+			known(micros(r.LeaderCPU), 1), micros(r.ClientCPU), known(float64(r.PeakRSS)/(1<<20), 0))
 	}
 	_, err := io.WriteString(w, b.String())
 	return err
@@ -100,14 +109,38 @@ func WriteMarkdown(w io.Writer, cfg Config, rows []Row) error {
 func WriteCSV(w io.Writer, rows []Row) error {
 	out := csv.NewWriter(w)
 	records := [][]string{{"workload", "target", "ops_per_second", "lowest", "highest", "speed_ratio", "p50_us", "p99_us",
-		"server_cpu_us_per_op", "cpu_ratio", "client_cpu_us_per_op", "peak_rss_bytes"}}
+		"server_cpu_us_per_op", "cpu_ratio", "client_cpu_us_per_op", "peak_rss_bytes", "p999_us", "leader_cpu_us_per_op"}}
 	number := func(f float64) string { return strconv.FormatFloat(f, 'f', 2, 64) }
 	for _, r := range rows {
 		records = append(records, []string{r.Workload, r.Target, number(r.PerSecond), number(r.Lowest), number(r.Highest), number(r.SpeedRatio),
 			number(micros(r.P50)), number(micros(r.P99)), number(micros(r.ServerCPU)), number(r.CPURatio), number(micros(r.ClientCPU)),
-			strconv.FormatInt(r.PeakRSS, 10)})
+			strconv.FormatInt(r.PeakRSS, 10), number(micros(r.P999)), number(micros(r.LeaderCPU))})
 	}
 	return out.WriteAll(records)
+}
+
+// Plot draws the rows as SVG. Workloads differ too much for one scale, so each has its own.
+func Plot(w io.Writer, rows []Row) error {
+	var panels [][]panel
+	var targets []string
+	for i, r := range rows {
+		if i == 0 || r.Workload != rows[i-1].Workload {
+			panels = append(panels, []panel{{title: workloads[r.Workload].title}, {}, {}})
+		}
+		targets = appendNew(targets, r.Target)
+		row := panels[len(panels)-1]
+		row[0].add("ops/s", r.Target, r.PerSecond)
+		row[1].add("CPU, µs/op", r.Target, micros(r.ServerCPU))
+		row[2].add("p99, ms", r.Target, micros(r.P99)/1000)
+	}
+	return writeSVG(w, targets, panels)
+}
+
+func (r Row) speedRatios() string {
+	if r.SpeedRatio == 0 {
+		return ratio(0)
+	}
+	return fmt.Sprintf("%.2f (%.2f–%.2f)", r.SpeedRatio, r.LowestRatio, r.HighestRatio)
 }
 
 func micros(d time.Duration) float64 { return float64(d) / float64(time.Microsecond) }

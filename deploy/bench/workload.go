@@ -29,7 +29,7 @@ var workloads = map[string]workload{
 	"range-1000":       {"range of 1000 keys", fill, runRange(1000)},
 	"range-all":        {"range of all keys", fill, runRange(0)},
 	"txn-mixed":        {"txn, half read, half compare and put", fill, runTxnMixed},
-	"watch":            {"watch, one writer, events delivered", nil, runWatch},
+	"watch":            {"watch, one writer, events delivered", openWatches, runWatch},
 	"watch-past":       {"watch of past events with prev_kv, events delivered", writePast, runWatchPast},
 	"keep-alive":       {"lease keep-alive", grantLeases, runKeepAlive},
 }
@@ -45,7 +45,12 @@ func usualWorkloads() []string {
 
 const (
 	keyPrefix  = "b/"
-	putsPerTxn = 100 // when filling
+	watchedKey = "b-watched"
+	leaseTTL   = 3600
+	// When filling:
+	putsPerTxn  = 100
+	bytesPerTxn = 512 << 10
+	fillers     = 8
 )
 
 // key is the nth key, of the configured size.
@@ -64,16 +69,15 @@ func fill(ctx context.Context, l *load) error {
 	if err != nil || have.Count >= int64(l.cfg.Keys) {
 		return err
 	}
-	for i := 0; i < l.cfg.Keys; i += putsPerTxn {
+	value, perTxn := l.value(), min(putsPerTxn, 1+bytesPerTxn/l.cfg.ValueSize)
+	return times(ctx, (l.cfg.Keys+perTxn-1)/perTxn, fillers, func(ctx context.Context, i int) error {
 		var puts []clientv3.Op
-		for n := i; n < min(i+putsPerTxn, l.cfg.Keys); n++ {
-			puts = append(puts, clientv3.OpPut(l.key(n), l.value()))
+		for n := i * perTxn; n < min((i+1)*perTxn, l.cfg.Keys); n++ {
+			puts = append(puts, clientv3.OpPut(l.key(n), value))
 		}
-		if _, err := cl.Txn(ctx).Then(puts...).Commit(); err != nil {
-			return err
-		}
-	}
-	return nil
+		_, err := cl.Txn(ctx).Then(puts...).Commit()
+		return err
+	})
 }
 
 func runPut(ctx context.Context, l *load) ([]time.Duration, error) {
@@ -121,30 +125,37 @@ func runTxnMixed(ctx context.Context, l *load) ([]time.Duration, error) {
 	})
 }
 
-// runWatch lets one writer put a key that all watchers watch. An operation is an
-// event delivered; its latency runs from before the put.
-func runWatch(ctx context.Context, l *load) ([]time.Duration, error) {
-	ctx, cancel := context.WithCancel(ctx)
-	defer cancel()
-	key := fmt.Sprintf("%swatched-%d", keyPrefix, rand.Int64())
-	puts := max(1, l.cfg.Total/l.cfg.Watchers)
-	perWatcher := make([][]time.Duration, l.cfg.Watchers)
-	var wg sync.WaitGroup
-	for i := range l.cfg.Watchers {
-		ch := l.client(i).Watch(ctx, key, clientv3.WithCreatedNotify())
-		if resp := <-ch; resp.Err() != nil || !resp.Created {
-			return nil, fmt.Errorf("create watch: %v", resp.Err())
+// openWatches of one key; they end with their clients.
+func openWatches(ctx context.Context, l *load) error {
+	l.watches = make([]clientv3.WatchChan, l.cfg.Watchers)
+	return times(ctx, l.cfg.Watchers, l.cfg.Conns, func(_ context.Context, i int) error {
+		l.watches[i] = l.client(i).Watch(ctx, watchedKey, clientv3.WithCreatedNotify())
+		if resp := <-l.watches[i]; resp.Err() != nil || !resp.Created {
+			return fmt.Errorf("create watch: %v", resp.Err())
 		}
-		wg.Go(func() { perWatcher[i] = takeEvents(ch, puts) })
-	}
+		return nil
+	})
+}
+
+// runWatch lets one writer put the key that all watchers watch, and in the end delete it. An
+// operation is a put's event delivered; its latency runs from before the put.
+func runWatch(ctx context.Context, l *load) ([]time.Duration, error) {
+	l.left.Store(int64(max(1, l.cfg.Total/l.cfg.Watchers)))
+	perWatcher := make([][]time.Duration, l.cfg.Watchers)
 	began := time.Now()
-	value := []byte(l.value())
-	for range puts {
+	var wg sync.WaitGroup
+	for i, ch := range l.watches {
+		wg.Go(func() { perWatcher[i] = takeEvents(ch, began) })
+	}
+	value, puts := []byte(l.value()), 0
+	for ; l.take(); puts++ {
 		binary.BigEndian.PutUint64(value, uint64(time.Since(began)))
-		binary.BigEndian.PutUint64(value[8:], uint64(began.UnixNano()))
-		if _, err := l.client(0).Put(ctx, key, string(value)); err != nil {
+		if _, err := l.client(0).Put(ctx, watchedKey, string(value)); err != nil {
 			return nil, err
 		}
+	}
+	if _, err := l.client(0).Delete(ctx, watchedKey); err != nil || puts == 0 {
+		return nil, err
 	}
 	wg.Wait()
 	latencies := slices.Concat(perWatcher...)
@@ -154,16 +165,13 @@ func runWatch(ctx context.Context, l *load) ([]time.Duration, error) {
 	return latencies, ctx.Err()
 }
 
-func takeEvents(ch clientv3.WatchChan, n int) []time.Duration {
-	var latencies []time.Duration
+func takeEvents(ch clientv3.WatchChan, began time.Time) (latencies []time.Duration) {
 	for resp := range ch {
 		for _, ev := range resp.Events {
-			value := ev.Kv.Value
-			put := time.Unix(0, int64(binary.BigEndian.Uint64(value[8:]))).Add(time.Duration(binary.BigEndian.Uint64(value)))
-			latencies = append(latencies, time.Since(put))
-		}
-		if len(latencies) >= n || resp.Canceled {
-			break
+			if ev.Type == clientv3.EventTypeDelete {
+				return latencies
+			}
+			latencies = append(latencies, time.Since(began)-time.Duration(binary.BigEndian.Uint64(ev.Kv.Value)))
 		}
 	}
 	return latencies
@@ -178,18 +186,10 @@ func writePast(ctx context.Context, l *load) error {
 	}
 	l.past = before.Header.Revision + 1
 	value := l.value()
-	g, ctx := errgroup.WithContext(ctx)
-	for w := range writers {
-		g.Go(func() error {
-			for n := w; n < l.cfg.Total; n += writers {
-				if _, err := l.client(w).Put(ctx, l.key(n%l.cfg.Keys), value); err != nil {
-					return err
-				}
-			}
-			return nil
-		})
-	}
-	return g.Wait()
+	return times(ctx, l.cfg.Total, writers, func(ctx context.Context, n int) error {
+		_, err := l.client(n).Put(ctx, l.key(n%l.cfg.Keys), value)
+		return err
+	})
 }
 
 // runWatchPast has all watchers begin at once where writePast did, as after a restart of
@@ -222,15 +222,14 @@ func runWatchPast(ctx context.Context, l *load) ([]time.Duration, error) {
 
 // grantLeases gives every caller a lease.
 func grantLeases(ctx context.Context, l *load) error {
-	const ttl = 600
-	for w := range l.cfg.Clients {
-		lease, err := l.client(w).Grant(ctx, ttl)
-		if err != nil {
-			return err
+	l.leases = make([]clientv3.LeaseID, l.cfg.Clients)
+	return times(ctx, l.cfg.Clients, l.cfg.Conns, func(ctx context.Context, w int) error {
+		lease, err := l.client(w).Grant(ctx, leaseTTL)
+		if err == nil {
+			l.leases[w] = lease.ID
 		}
-		l.leases = append(l.leases, lease.ID)
-	}
-	return nil
+		return err
+	})
 }
 
 // runKeepAlive renews a lease per caller as etcd's own benchmark does: each time

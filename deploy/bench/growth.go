@@ -1,0 +1,272 @@
+package bench
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"log/slog"
+	"net/http"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"github.com/quartet-kv/quartet/deploy/harness"
+	"github.com/quartet-kv/quartet/services/clock"
+)
+
+// shape is how much a cluster has of everything.
+type shape struct{ keys, valueSize, watchers, gateways, leases, members, revisions int }
+
+// dimension is one way to grow, and the workload that feels it.
+type dimension struct {
+	name, workload string
+	sizes          []int
+	set            func(*shape, int)
+}
+
+var dimensions = []dimension{
+	{"keys", "get", []int{1e4, 1e5, 1e6, 1e7}, func(s *shape, n int) { s.keys = n }},
+	{"value-size", "put", []int{256, 4 << 10, 64 << 10}, func(s *shape, n int) { s.valueSize = n }},
+	{"watchers", "watch", []int{100, 1000, 1e4}, func(s *shape, n int) { s.watchers = n }},
+	{"gateways", "get", []int{1, 2, 4, 8}, func(s *shape, n int) { s.gateways = n }},
+	{"leases", "keep-alive", []int{1000, 1e4, 1e5}, func(s *shape, n int) { s.leases = n }},
+	{"members", "put", []int{1, 3, 5}, func(s *shape, n int) { s.members = n }},
+	{"revisions", "get", []int{1000, 3e4, 3e5}, func(s *shape, n int) { s.revisions = n }},
+}
+
+// Growth says in which dimensions clusters grow, one at a time.
+type Growth struct {
+	Clusters
+	Of    []string
+	Sizes []int         // in place of each dimension's own
+	Last  time.Duration // of a workload, and of its warm-up
+}
+
+// DefaultGrowth is every dimension, on one member.
+func DefaultGrowth() Growth {
+	c := Growth{Clusters: Clusters{Members: 1, Engine: "badger"}, Last: 2 * time.Second}
+	for _, d := range dimensions {
+		c.Of = append(c.Of, d.name)
+	}
+	return c
+}
+
+// Validate reports every violation at once, and reads the list of targets.
+func (c *Growth) Validate() error {
+	errs := []error{c.validate()}
+	if len(c.Targets) == 0 {
+		errs = append(errs, errors.New("nothing to measure: give --targets to start"))
+	}
+	for _, name := range c.Of {
+		if all := DefaultGrowth().Of; !slices.Contains(all, name) {
+			errs = append(errs, fmt.Errorf("--of %q: unknown; one of %s", name, strings.Join(all, ", ")))
+		}
+	}
+	for flag, n := range map[string]int{"members": c.Members, "last": int(c.Last), "sizes": slices.Min(append([]int{1}, c.Sizes...))} {
+		if n < 1 {
+			errs = append(errs, fmt.Errorf("--%s: give more than nothing", flag))
+		}
+	}
+	return errors.Join(errs...)
+}
+
+// Point is what a target costs at one size.
+type Point struct {
+	Row
+	Of      string
+	Size    int
+	Page    time.Duration // of pageKeys keys, with the count of all
+	Restart time.Duration // from the start after a kill of everything to a linearizable read
+}
+
+// RunGrowth measures each size in a cluster of its own. It goes on when one fails, and
+// returns the other points with the errors.
+func RunGrowth(ctx context.Context, cfg Growth, log *slog.Logger) (points []Point, err error) {
+	if err := cfg.Validate(); err != nil {
+		return nil, err
+	}
+	err = cfg.withBinaries(func(bins *harness.Binaries) (failed error) {
+		for _, d := range dimensions {
+			if !slices.Contains(cfg.Of, d.name) {
+				continue
+			}
+			kinds := cfg.Targets
+			if d.name == "gateways" {
+				kinds = []harness.Kind{harness.Split} // nothing else has any to add
+			}
+			if len(cfg.Sizes) > 0 {
+				d.sizes = cfg.Sizes
+			}
+			for i := 0; i < len(d.sizes)*len(kinds) && ctx.Err() == nil; i++ {
+				size, kind := d.sizes[i/len(kinds)], kinds[i%len(kinds)]
+				cfg.Progress.Report(d.name, int64(i), int64(len(d.sizes)*len(kinds)))
+				p, err := cfg.measure(ctx, cfg.options(kind, bins), d, size)
+				if err != nil {
+					failed = errors.Join(failed, fmt.Errorf("%s %d on %s: %w", d.name, size, kind, err))
+					continue
+				}
+				log.Info("measured", "of", d.name, "size", size, "target", kind)
+				points = append(points, p)
+			}
+		}
+		return failed
+	})
+	return points, err
+}
+
+const (
+	pageKeys = 500
+	// inflightBytesMax bounds the values that callers have under way together.
+	inflightBytesMax = 8 << 20
+)
+
+func (c *Growth) measure(ctx context.Context, opts harness.Options, d dimension, size int) (p Point, err error) {
+	s := shape{keys: 1000, valueSize: 256, watchers: 1, members: c.Members}
+	d.set(&s, size)
+	opts.Members, opts.Gateways = s.members, s.gateways
+	cluster, err := harness.Start(ctx, opts)
+	if err != nil {
+		return p, err
+	}
+	defer func() { err = errors.Join(err, cluster.Close()) }()
+	cl, err := cluster.Client()
+	if err != nil {
+		return p, err
+	}
+	defer cl.Close()
+	cfg := DefaultConfig()
+	cfg.Keys, cfg.KeySize, cfg.ValueSize, cfg.Watchers = s.keys, 16, max(s.valueSize, 16), s.watchers
+	cfg.Clients = min(cfg.Clients, 1+inflightBytesMax/cfg.ValueSize)
+	cfg.Total, cfg.Duration, cfg.WarmUp = 0, c.Last, true
+	if err := s.grow(ctx, &load{cfg: cfg, clients: []*clientv3.Client{cl}}); err != nil {
+		return p, fmt.Errorf("grow: %w", err)
+	}
+	rows, err := compare(ctx, cfg, []*target{{string(opts.Kind), cluster.Endpoints(), cluster}}, d.workload, slog.New(slog.DiscardHandler))
+	if err != nil {
+		return p, err
+	}
+	p = Point{Row: rows[0], Of: d.name, Size: size}
+	if p.Page, err = timePage(ctx, cl); err != nil {
+		return p, err
+	}
+	p.Restart, err = timeRestart(ctx, cluster)
+	return p, err
+}
+
+// grow gives a new cluster its keys, revisions and leases.
+func (s shape) grow(ctx context.Context, l *load) error {
+	if err := fill(ctx, l); err != nil {
+		return err
+	}
+	value := l.value()
+	return errors.Join(
+		times(ctx, s.revisions, l.cfg.Clients, func(ctx context.Context, n int) error {
+			_, err := l.client(n).Put(ctx, l.key(n%s.keys), value)
+			return err
+		}),
+		times(ctx, s.leases, l.cfg.Clients, func(ctx context.Context, n int) error {
+			_, err := l.client(n).Grant(ctx, leaseTTL)
+			return err
+		}))
+}
+
+// timePage is the median of three.
+func timePage(ctx context.Context, cl *clientv3.Client) (time.Duration, error) {
+	var took [3]time.Duration
+	for i := range took {
+		began := time.Now()
+		if _, err := cl.Get(ctx, keyPrefix, clientv3.WithPrefix(), clientv3.WithLimit(pageKeys)); err != nil {
+			return 0, fmt.Errorf("page: %w", err)
+		}
+		took[i] = time.Since(began)
+	}
+	slices.Sort(took[:])
+	return took[1], nil
+}
+
+// timeRestart asks /health, which reads linearizably: a gRPC client would add its own
+// pauses between tries to connect.
+func timeRestart(ctx context.Context, c *harness.Cluster) (time.Duration, error) {
+	const within, askEvery = 5 * time.Minute, 10 * time.Millisecond
+	ctx, cancel := context.WithTimeout(ctx, within)
+	defer cancel()
+	servers := slices.DeleteFunc(c.Processes(), func(p harness.Process) bool {
+		return c.Kind() == harness.Split && p.Address == "" // the supervisor
+	})
+	ask, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+c.Endpoints()[0]+"/health", nil)
+	for _, p := range servers {
+		err = errors.Join(err, c.Kill(ctx, p.Name))
+	}
+	began := time.Now()
+	for _, p := range servers {
+		err = errors.Join(err, c.Restart(p.Name))
+	}
+	for ; err == nil; err = clock.Sleep(ctx, askEvery) {
+		if resp, err := http.DefaultClient.Do(ask); err == nil {
+			if resp.Body.Close(); resp.StatusCode == http.StatusOK {
+				return time.Since(began), nil
+			}
+		}
+	}
+	return 0, fmt.Errorf("restart: %w", err)
+}
+
+// WriteGrowth writes a table.
+func WriteGrowth(w io.Writer, points []Point) error {
+	var b strings.Builder
+	fmt.Fprintf(&b, "| of | size | target | workload | ops/s | server CPU µs/op | peak MB | restart, s | page of %d, ms |\n|---|---|---|---|---|---|---|---|---|\n", pageKeys)
+	for _, p := range points {
+		fmt.Fprintf(&b, "| %s | %d | %s | %s | %.0f | %s | %d | %s | %s |\n", p.Of, p.Size, p.Target, p.Workload, p.PerSecond,
+			figure(micros(p.ServerCPU)), p.PeakRSS>>20, figure(p.Restart.Seconds()), figure(micros(p.Page)/1000))
+	}
+	_, err := io.WriteString(w, b.String())
+	return err
+}
+
+// PlotGrowth draws a row of plots for each dimension, as SVG.
+func PlotGrowth(w io.Writer, points []Point) error {
+	var rows [][]panel
+	var targets []string
+	for i, p := range points {
+		if i == 0 || p.Of != points[i-1].Of {
+			rows = append(rows, []panel{{title: p.Of + ": " + p.Workload + ", ops/s"}, {title: "peak memory, MB"}, {title: "restart, s"}, {title: "page, ms"}})
+		}
+		targets = appendNew(targets, p.Target)
+		for at, v := range []float64{p.PerSecond, float64(p.PeakRSS >> 20), p.Restart.Seconds(), micros(p.Page) / 1000} {
+			rows[len(rows)-1][at].add(strconv.Itoa(p.Size), p.Target, v)
+		}
+	}
+	return writeSVG(w, targets, rows)
+}
+
+func growthCommand() *cobra.Command {
+	cfg := DefaultGrowth()
+	var svg string
+	cmd := &cobra.Command{
+		Use:   "growth",
+		Short: "Measure how cost grows with keys, values, watchers and more",
+		Long: "Starts a cluster for each size of each dimension, and measures throughput, peak memory, a page of keys and a\n" +
+			"restart after a kill. Gateways are always those of a split cluster. 10,000,000 keys take 10 GB of disk.",
+		Example: "  quartet bench growth --targets compact,etcd37 --of keys --sizes 10000,1000000 --svg growth.svg",
+		Args:    cobra.NoArgs,
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			points, err := run(cmd, &cfg, &cfg.Clusters, RunGrowth)
+			if len(points) == 0 {
+				return err
+			}
+			return errors.Join(err, WriteGrowth(cmd.OutOrStdout(), points), writeTo(svg, io.Discard, func(w io.Writer) error { return PlotGrowth(w, points) }))
+		},
+	}
+	f := cmd.Flags()
+	cfg.addFlags(f)
+	f.StringSliceVar(&cfg.Of, "of", cfg.Of, "what grows, one at a time")
+	f.IntSliceVar(&cfg.Sizes, "sizes", nil, "sizes to measure (default: each dimension's own)")
+	f.DurationVar(&cfg.Last, "last", cfg.Last, "time that a workload is measured, after as long a warm-up")
+	f.StringVar(&svg, "svg", "", "file for plots of the figures")
+	return cmd
+}
