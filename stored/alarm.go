@@ -30,7 +30,7 @@ func (s *Stored) monitor(l *life) *space.Monitor {
 		Config: c, Clock: s.deps.Clock, Log: s.log, Data: l.state.DataBytes,
 		Delay: l.hub.SetDelay,
 		Free:  func() (int64, error) { return freeBytes(s.config.DataDir) },
-		Ready: func() bool { return l.pipeline.Member() != 0 },
+		Ready: func() bool { return l.pipeline.Member() != 0 && l.pipeline.CaughtUp() },
 		Raised: func() bool {
 			return l.raised(row.Alarm{Member: l.pipeline.Member(), Type: int32(etcdserverpb.AlarmType_NOSPACE)})
 		},

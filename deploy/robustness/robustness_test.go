@@ -112,8 +112,8 @@ func run(t *testing.T, trial trial) (findings []string) {
 		t.Fatal(err)
 	}
 	defer func() {
-		if t.Failed() {
-			t.Log(s.LogTails(10))
+		if t.Failed() || len(findings) > 0 {
+			t.Log(s.LogTails(25))
 		}
 		if err := s.close(); err != nil {
 			t.Error(err)

@@ -88,7 +88,9 @@ type Pipeline struct {
 	wakeSync chan struct{}
 	progress chan struct{} // one token: there is progress to report
 	member   atomic.Uint64
-	synced   atomic.Pointer[syncPoint]
+	// backlog is the commit index that was heard first.
+	backlog atomic.Uint64
+	synced  atomic.Pointer[syncPoint]
 }
 
 // syncPoint is the last sync; next is closed when there is a later one.
@@ -115,6 +117,12 @@ func New(c Config, d Deps) *Pipeline {
 // Member is the id of the member whose log is followed first; 0 until it is
 // known.
 func (p *Pipeline) Member() uint64 { return p.member.Load() }
+
+// CaughtUp tells whether what was committed at the store's start has been applied.
+func (p *Pipeline) CaughtUp() bool {
+	backlog := p.backlog.Load()
+	return backlog != 0 && uint64(p.State.View().Log.Index) >= backlog
+}
 
 // WaitSynced waits until a stamp is synced.
 func (p *Pipeline) WaitSynced(ctx context.Context, stamp engine.Stamp) error {
@@ -223,6 +231,7 @@ func (p *Pipeline) applyResponse(r *consensuspb.DeliverResponse) error {
 	}
 	view := p.Machine.View()
 	p.State.Publish(view)
+	p.backlog.CompareAndSwap(0, r.Commit)
 	p.Hub.Apply(effects.Outcomes, view.Term)
 	p.Ring.Add(batchOf(effects, &view, p.State.Auth().Version), effects.Bytes, r.Publish)
 	p.Leases.Add(effects, &view)

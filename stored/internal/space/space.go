@@ -49,8 +49,8 @@ type Monitor struct {
 	Free func() (int64, error)
 	// Delay is told how long writers should wait.
 	Delay func(time.Duration)
-	// Ready tells whether this member is known: whose alarm it is. Raised tells whether
-	// it is raised.
+	// Ready tells whether this member is known, whose alarm it is, and the store has replayed
+	// what an earlier process may have announced. Raised tells whether it is raised.
 	Ready, Raised func() bool
 	// Announce raises or lowers it, for everybody.
 	Announce func(ctx context.Context, raise bool) error
@@ -110,7 +110,8 @@ func (m *Monitor) look(ctx context.Context) error {
 			return m.Announce(ctx, true)
 		}
 	case m.short && m.ample(data, free):
-		if raised && !m.KeepAlarm {
+		// Whether it looks raised or not: this store may not have applied it yet.
+		if !m.KeepAlarm {
 			m.Log.Info("there is space again", "data", data, "quota", m.QuotaBytes, "free", free)
 			if err := m.Announce(ctx, false); err != nil {
 				return err

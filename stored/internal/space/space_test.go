@@ -83,6 +83,27 @@ func TestAlarmOfAnEarlierProcess(t *testing.T) {
 	}
 }
 
+// TestAlarmOfAStoreThatIsBehind: there is space again before the store has applied the alarm
+// that it raised for everybody.
+func TestAlarmOfAStoreThatIsBehind(t *testing.T) {
+	data, inLog, applied := int64(0), false, false
+	m := &Monitor{
+		Config: Config{QuotaBytes: 100}, Clock: &clock.Manual{}, Log: slog.New(slog.DiscardHandler),
+		Data: func() int64 { return data }, Delay: func(time.Duration) {}, Ready: func() bool { return true }, Raised: func() bool { return applied },
+		Announce: func(_ context.Context, raise bool) error { inLog = raise; return nil },
+	}
+	for _, data = range []int64{101, 10, 10} {
+		before := inLog
+		if err := m.look(context.Background()); err != nil {
+			t.Fatal(err)
+		}
+		applied = before
+	}
+	if inLog {
+		t.Error("the alarm stays, though there is space")
+	}
+}
+
 func TestWritersSlowDownBeforeTheQuota(t *testing.T) {
 	m := &Monitor{Config: Config{QuotaBytes: 1000}}
 	for data, want := range map[int64]time.Duration{0: 0, 900: 0, 950: delayMax / 2, 1000: delayMax, 5000: delayMax} {
