@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"os"
+	"path/filepath"
 	"sync/atomic"
 	"syscall"
 	"time"
@@ -18,6 +19,8 @@ type DiskFault struct {
 	Slow time.Duration
 	// SyncFails lets every sync fail.
 	SyncFails bool
+	// OnFailedSync, if not nil, is told the file's path on the disk.
+	OnFailedSync func(path string)
 	// Left, if not 0, is how many bytes the disk says that it has left. It takes
 	// more, as one does of which others use the rest.
 	Left uint64
@@ -97,7 +100,7 @@ func (n *node) Statfs(ctx context.Context, out *fuse.StatfsOut) syscall.Errno {
 
 func (n *node) Open(ctx context.Context, flags uint32) (fs.FileHandle, uint32, syscall.Errno) {
 	f, fuseFlags, errno := n.LoopbackNode.Open(ctx, flags)
-	return n.disk.open(f), fuseFlags, errno
+	return n.disk.open(f, n.Path(nil)), fuseFlags, errno
 }
 
 func (n *node) Create(ctx context.Context, name string, flags, mode uint32, out *fuse.EntryOut) (*fs.Inode, fs.FileHandle, uint32, syscall.Errno) {
@@ -105,12 +108,12 @@ func (n *node) Create(ctx context.Context, name string, flags, mode uint32, out 
 		return nil, nil, 0, errno
 	}
 	inode, f, fuseFlags, errno := n.LoopbackNode.Create(ctx, name, flags, mode, out)
-	return inode, n.disk.open(f), fuseFlags, errno
+	return inode, n.disk.open(f, filepath.Join(n.Path(nil), name)), fuseFlags, errno
 }
 
-func (d *Disk) open(f fs.FileHandle) fs.FileHandle {
+func (d *Disk) open(f fs.FileHandle, path string) fs.FileHandle {
 	if f, ok := f.(*fs.LoopbackFile); ok {
-		return &file{LoopbackFile: f, disk: d}
+		return &file{LoopbackFile: f, disk: d, path: path}
 	}
 	return f
 }
@@ -119,6 +122,7 @@ func (d *Disk) open(f fs.FileHandle) fs.FileHandle {
 type file struct {
 	*fs.LoopbackFile
 	disk *Disk
+	path string
 }
 
 // PassthroughFd keeps the kernel from going round us.
@@ -142,6 +146,9 @@ func (f *file) Fsync(ctx context.Context, flags uint32) syscall.Errno {
 	fault := f.disk.fault.Load()
 	time.Sleep(fault.Slow)
 	if fault.SyncFails {
+		if fault.OnFailedSync != nil {
+			fault.OnFailedSync(f.path)
+		}
 		return syscall.EIO
 	}
 	return f.LoopbackFile.Fsync(ctx, flags)

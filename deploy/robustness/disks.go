@@ -5,6 +5,8 @@ import (
 	"errors"
 	"fmt"
 	"math/rand/v2"
+	"strings"
+	"sync/atomic"
 	"time"
 
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
@@ -15,6 +17,8 @@ import (
 const (
 	// slowWrite is longer than a leader may take for one.
 	slowWrite = 3 * time.Second
+	// syncWithin is longer than a store leaves anything unsynced.
+	syncWithin = 15 * time.Second
 	// spaceLeft is less than a store wants to have left.
 	spaceLeft = 1 << 20
 )
@@ -44,8 +48,21 @@ func failingSync(_ context.Context, s *scene, r *rand.Rand, say func(string, ...
 	host := fmt.Sprintf("m%d", n+1)
 	say("of %s", host)
 	names := s.keepers(host)
-	s.disks[n].Set(machines.DiskFault{SyncFails: true})
-	err := until(ctx, fmt.Sprintf("the end of %v", names), func() bool { return len(s.keepers(host)) == 0 })
+	var storeAsked atomic.Bool
+	s.disks[n].Set(machines.DiskFault{SyncFails: true, OnFailedSync: func(path string) {
+		if strings.HasPrefix(path, "store/") {
+			storeAsked.Store(true)
+		}
+	}})
+	began := time.Now()
+	err := until(ctx, fmt.Sprintf("the end of %v", names), func() bool {
+		left := s.keepers(host)
+		if len(left) == 1 && left[0] != names[0] && time.Since(began) > syncWithin && !storeAsked.Load() {
+			say("%s had nothing to sync", left[0]) // its log ended before it was sent anything
+			return s.Kill(ctx, left[0]) == nil
+		}
+		return len(left) == 0
+	})
 	s.disks[n].Set(machines.DiskFault{})
 	if err != nil {
 		return err
