@@ -7,6 +7,7 @@ import (
 	"net"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"go.uber.org/goleak"
@@ -390,6 +391,33 @@ func TestKeepAlivesShareBatches(t *testing.T) {
 	if got := len(g.lessors[0].batches); got >= n {
 		t.Errorf("%d batches for %d keep-alives that waited together", got, n)
 	}
+}
+
+// TestKeepAlivesFollowASlowBatch: while nobody leads a lessor answers nothing, but holds the
+// leases whose keep-alives have reached it. The clock is the test's.
+func TestKeepAlivesFollowASlowBatch(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		m := newMembers(1)
+		defer m.stop()
+		l := m.lessors[0]
+		l.primary, l.hold = true, make(chan struct{})
+		r := lease.NewRenewer(m, time.Minute, slog.New(slog.DiscardHandler))
+		go r.Run(t.Context())
+		var clients sync.WaitGroup
+		for id := int64(1); id <= 3; id++ {
+			clients.Go(func() {
+				if ttl, err := r.Renew(t.Context(), id); err != nil || ttl != 10*id {
+					t.Errorf("lease %d: TTL %d, %v", id, ttl, err)
+				}
+			})
+			time.Sleep(600 * time.Millisecond)
+			if r.Batches() != id {
+				t.Errorf("the keep-alive of lease %d is still in the gateway", id)
+			}
+		}
+		close(l.hold)
+		clients.Wait()
+	})
 }
 
 func TestKeepAliveFollowsThePrimary(t *testing.T) {

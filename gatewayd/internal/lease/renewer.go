@@ -5,6 +5,7 @@ import (
 	"errors"
 	"log/slog"
 	"runtime"
+	"slices"
 	"sync/atomic"
 	"time"
 
@@ -131,9 +132,13 @@ func (r *Renewer) Run(ctx context.Context) error {
 type upstream struct {
 	*Renewer
 	waiting  []*renewal
-	inflight []*renewal // one batch
-	sent     time.Time
+	inflight []batch // one, and one more each stalledBatchChecked
 	pacer    pace.Pacer
+}
+
+type batch struct {
+	renewals []*renewal
+	sent     time.Time
 }
 
 // pass tries each lessor once, and stays with the one that answers until it
@@ -180,8 +185,8 @@ func (u *upstream) serve(ctx context.Context, member uint64) (answered bool, err
 	stall := time.NewTicker(stalledBatchChecked)
 	defer stall.Stop()
 	for {
-		if err := u.maybeSend(ctx, stream); err != nil {
-			return answered, <-ended // Recv knows why
+		if len(u.inflight) == 0 { // each batch costs a read index
+			u.maybeSend(ctx, stream)
 		}
 		queue := u.queue
 		if len(u.inflight) > 0 {
@@ -202,6 +207,8 @@ func (u *upstream) serve(ctx context.Context, member uint64) (answered bool, err
 			if u.stalled(now) {
 				return answered, context.DeadlineExceeded
 			}
+			// A lessor that waits for a leader holds only the leases that it was asked for.
+			u.maybeSend(ctx, stream)
 		}
 	}
 }
@@ -234,42 +241,48 @@ func (u *upstream) gather() int {
 	return len(u.waiting)
 }
 
-// maybeSend sends what waits, unless a batch is under way: each costs a read index.
-func (u *upstream) maybeSend(ctx context.Context, stream leasepb.Lessor_KeepAliveClient) error {
-	if len(u.waiting) == 0 || len(u.inflight) > 0 {
-		return nil
+// maybeSend sends what waits, if anything.
+func (u *upstream) maybeSend(ctx context.Context, stream leasepb.Lessor_KeepAliveClient) {
+	if u.gather() == 0 {
+		return
 	}
 	runtime.Gosched() // let those who are about to renew do it now
 	u.pacer.Wait(ctx, u.gather)
 	n := min(u.gather(), batchRenewalsMax)
-	u.inflight, u.waiting, u.sent = u.waiting[:n:n], u.waiting[n:], time.Now()
+	b := batch{u.waiting[:n:n], time.Now()}
+	u.inflight, u.waiting = append(u.inflight, b), u.waiting[n:]
 	ids := make([]int64, n)
-	for i, r := range u.inflight {
+	for i, r := range b.renewals {
 		ids[i] = r.id
 	}
 	u.pacer.Sent(n)
 	u.batches.Add(1)
-	return stream.Send(&leasepb.KeepAliveBatch{Ids: ids})
+	_ = stream.Send(&leasepb.KeepAliveBatch{Ids: ids}) // Recv fails too, and knows why
 }
 
 func (u *upstream) onResults(res *leasepb.KeepAliveResults) error {
-	if len(u.inflight) == 0 || len(res.Ttls) != len(u.inflight) {
+	if len(u.inflight) == 0 || len(res.Ttls) != len(u.inflight[0].renewals) {
 		return status.Errorf(codes.Unavailable, "lessor answered %d keep-alives that nobody asked", len(res.Ttls))
 	}
-	for i, r := range u.inflight {
+	for i, r := range u.inflight[0].renewals {
 		r.ttl, r.revision, r.term = res.Ttls[i], res.Revision, res.RaftTerm
 		r.answered <- r
 	}
-	u.inflight = nil
+	u.inflight = slices.Delete(u.inflight, 0, 1)
 	return nil
 }
 
 func (u *upstream) stalled(now time.Time) bool {
-	return len(u.inflight) > 0 && now.Sub(u.sent) > stalledBatchMax
+	return len(u.inflight) > 0 && now.Sub(u.inflight[0].sent) > stalledBatchMax
 }
 
 // takeBack puts unanswered keep-alives before those that wait.
-func (u *upstream) takeBack() { u.waiting, u.inflight = append(u.inflight, u.waiting...), nil }
+func (u *upstream) takeBack() {
+	for _, b := range slices.Backward(u.inflight) {
+		u.waiting = append(b.renewals, u.waiting...)
+	}
+	u.inflight = nil
+}
 
 // expire answers those that have waited too long.
 func (u *upstream) expire(now time.Time) {
