@@ -119,7 +119,7 @@ func (c *Cache) Accept(b *buspb.Batch) error {
 	c.loading.Lock()
 	defer c.loading.Unlock()
 	c.moveLocked(func(p *position) {
-		p.at, p.term, p.revision, p.compact = logid.FromProto(b.At), b.RaftTerm, b.Revision, b.CompactRevision
+		p.at, p.term, p.revision, p.compact = logid.FromProto(b.At), b.RaftTerm, b.Revision, max(p.compact, b.CompactRevision)
 	})
 	return nil
 }
@@ -151,6 +151,14 @@ func (c *Cache) apply(r *buspb.Revision) error {
 	w.Commit(r.Revision)
 	c.keys.Committed(r.Revision) // stores have it
 	return nil
+}
+
+// Compacted tells of a compaction ahead of its batch. It makes no revision, so no floor
+// would keep the client that asked for it from reading what is gone.
+func (c *Cache) Compacted(revision int64) {
+	c.loading.Lock()
+	defer c.loading.Unlock()
+	c.moveLocked(func(p *position) { p.compact = max(p.compact, revision) })
 }
 
 // Reset forgets everything: what lies between here and p cannot be had as batches.

@@ -277,6 +277,43 @@ func TestWhatIsAnsweredFromMemory(t *testing.T) {
 	check(true, &request{Key: from, Revision: past + 1})
 }
 
+// TestFarPastIsLeftToAStore: one get must not cost a walk over all of a large ring.
+func TestFarPastIsLeftToAStore(t *testing.T) {
+	m, c := newModel(), loaded(t, Config{Bytes: 1 << 30})
+	for range walkKeysMax + 1 {
+		m.write("busy", false)
+		if err := m.tell(c); err != nil {
+			t.Fatal(err)
+		}
+	}
+	for revision, hit := range map[int64]bool{1: false, 2: true} {
+		got, err := c.Range(t.Context(), &etcdserverpb.RangeRequest{Key: []byte("absent"), Revision: revision}, store.Floor{})
+		if err != nil || hit != (got != nil) {
+			t.Errorf("at %d: answered %t, want %t; %v", revision, got != nil, hit, err)
+		}
+	}
+}
+
+// TestNoAnswerWithoutPermission, by the users and roles of the last news.
+func TestNoAnswerWithoutPermission(t *testing.T) {
+	c := loaded(t, Config{Bytes: 1 << 20})
+	if err := c.Accept(&buspb.Batch{Revision: 1, AuthRevision: 7}); err != nil {
+		t.Fatal(err)
+	}
+	for known, want := range map[bool]error{true: errors.New("denied"), false: nil} {
+		c.MayRead = func(_ context.Context, version uint64, key, end []byte) (bool, error) {
+			if version != 7 || string(key) != "a" || string(end) != "b" {
+				t.Errorf("asked for [%s, %s) as of %d", key, end, version)
+			}
+			return known, want
+		}
+		got, err := c.Range(t.Context(), &etcdserverpb.RangeRequest{Key: []byte("a"), RangeEnd: []byte("b")}, store.Floor{})
+		if got != nil || !errors.Is(err, want) {
+			t.Errorf("users known %t: %v, %v", known, got, err)
+		}
+	}
+}
+
 // TestReadsBesideNews runs with the race detector.
 func TestReadsBesideNews(t *testing.T) {
 	m := newModel()

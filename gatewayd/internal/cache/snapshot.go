@@ -13,7 +13,8 @@ import (
 // errUnknown ends a read that a store must answer.
 var errUnknown = errors.New("cache: not known")
 
-// walkKeysMax bounds the keys that one read looks at, and so what a sort holds.
+// walkKeysMax bounds the keys that one read looks at, and so what a sort holds; and
+// likewise the changes that it takes back.
 const walkKeysMax = 10_000
 
 // snapshot is the kv.Source of one revision: the keyspace, with what changed since taken
@@ -25,6 +26,7 @@ type snapshot struct {
 	// undone revisions changed.
 	before map[string][]byte
 	undone int64
+	events int // of those revisions
 }
 
 // Get implements kv.Source.
@@ -101,6 +103,9 @@ func (s *snapshot) undo(key []byte) (keyspace.Item, error) {
 		r, err := s.cache.recent.at(s.revision + s.undone + 1)
 		if r == nil {
 			return keyspace.Item{}, err
+		}
+		if s.events += len(r.Events); s.events > walkKeysMax {
+			return keyspace.Item{}, errUnknown
 		}
 		s.undone++
 		for _, e := range r.Events {

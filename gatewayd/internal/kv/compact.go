@@ -12,6 +12,9 @@ import (
 // client does, until the space can be reclaimed.
 func (s *Server) compact(ctx context.Context, r *compactRequest) (*wire.Response, error) {
 	resp, err := s.propose(ctx, logpb.Command_COMPACT, r.Raw)
+	if err == nil && s.Cache != nil {
+		s.Cache.Compacted(r.Msg.Revision)
+	}
 	if err != nil || !r.Msg.Physical {
 		return resp, err
 	}

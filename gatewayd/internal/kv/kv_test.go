@@ -8,6 +8,7 @@ import (
 	"io"
 	"math"
 	"net"
+	"runtime"
 	"sync"
 	"testing"
 	"time"
@@ -23,11 +24,14 @@ import (
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
+	"github.com/quartet-kv/quartet/gatewayd/internal/cache"
 	"github.com/quartet-kv/quartet/gatewayd/internal/edge"
 	"github.com/quartet-kv/quartet/gatewayd/internal/kv"
 	"github.com/quartet-kv/quartet/gatewayd/internal/wire"
+	"github.com/quartet-kv/quartet/proto/buspb"
 	"github.com/quartet-kv/quartet/proto/logpb"
 	"github.com/quartet-kv/quartet/proto/storepb"
+	"github.com/quartet-kv/quartet/services/bus"
 	"github.com/quartet-kv/quartet/services/cluster"
 	"github.com/quartet-kv/quartet/services/errs"
 	"github.com/quartet-kv/quartet/services/logid"
@@ -75,8 +79,9 @@ func (directory) Changed() <-chan struct{} { return nil }
 
 type gateway struct {
 	*circle
-	edge *edge.Edge
-	addr string
+	edge  *edge.Edge
+	addr  string
+	cache *cache.Cache // answers nothing until a test runs it
 }
 
 const requestBytesMax = 4096
@@ -88,10 +93,13 @@ func start(t *testing.T, requestTimeout time.Duration) *gateway {
 		Identity:  edge.Identity{ClusterID: 0xc1, MemberID: 0xe1},
 		Directory: directory{}, RequestTimeout: requestTimeout, ElectionTimeout: time.Second, Metrics: edge.NewMetrics(nil, false),
 	})
+	g.cache = cache.New(cache.Config{Bytes: 1 << 20}, cache.Deps{
+		Scan: g.Scan, MayRead: func(context.Context, uint64, []byte, []byte) (bool, error) { return true, nil },
+	})
 	server := grpc.NewServer(grpc.ForceServerCodecV2(wire.NewCodec()), grpc.UnaryInterceptor(g.edge.Unary), grpc.StreamInterceptor(g.edge.Stream),
 		grpc.MaxSendMsgSize(math.MaxInt32))
 	kv.New(kv.Config{RequestBytesMax: requestBytesMax, TxnOpsMax: 8}, kv.Deps{
-		Edge: g.edge, Session: g.circle, Index: g.circle, Reader: g.circle,
+		Edge: g.edge, Session: g.circle, Index: g.circle, Reader: g.circle, Cache: g.cache,
 		WaitCompacted: func(ctx context.Context, revision int64) error { return g.compacted(ctx, revision) },
 	}).Register(server)
 	lis, err := net.Listen("tcp", "127.0.0.1:0")
@@ -240,6 +248,43 @@ func TestPhysicalCompactionWaits(t *testing.T) {
 	resp, err := g.client(t).Compact(t.Context(), 5, clientv3.WithCompactPhysical())
 	if err != nil || waited != 5 || resp.Header.Revision != 9 {
 		t.Errorf("waited for %d: %v %v", waited, resp, err)
+	}
+}
+
+// TestCacheKnowsOfACompactionBeforeItsNews: a compaction makes no revision, so the floor does
+// not make a serializable read wait for it.
+func TestCacheKnowsOfACompactionBeforeItsNews(t *testing.T) {
+	g := start(t, time.Minute)
+	g.propose = func(context.Context, logpb.Command_Kind, []byte) (*storepb.Outcome, error) {
+		return &storepb.Outcome{Revision: 2}, nil
+	}
+	g.read = func(*storepb.ReadRequest, store.Floor) (store.Result, error) {
+		return store.Result{}, rpctypes.ErrGRPCCompacted
+	}
+	g.scan = func(_ *storepb.ScanRequest, each func(*storepb.ScanChunk) error) error {
+		return each(&storepb.ScanChunk{Revision: 1, Last: true})
+	}
+	g.cache.Reset(bus.Position{Revision: 1})
+	go g.cache.Run(t.Context())
+	for !g.cache.Stats().Ready {
+		runtime.Gosched()
+	}
+	c := g.client(t)
+	readAfter := func(news ...*buspb.Revision) error {
+		if err := g.cache.Accept(&buspb.Batch{Revision: 2, Revisions: news}); err != nil {
+			t.Fatal(err)
+		}
+		_, err := c.Get(t.Context(), "k", clientv3.WithRev(1), clientv3.WithSerializable())
+		return err
+	}
+	if err := readAfter(&buspb.Revision{Revision: 2}); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := c.Compact(t.Context(), 2); err != nil {
+		t.Fatal(err)
+	}
+	if err := readAfter(); !errors.Is(err, rpctypes.ErrCompacted) {
+		t.Errorf("a read of what was compacted: %v", err)
 	}
 }
 
