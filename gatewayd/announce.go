@@ -24,10 +24,12 @@ const (
 )
 
 // announce keeps the gateway listed, under a lease of its own, until ctx ends; then
-// it takes it off the list.
+// it takes it off the list. A new row replaces the one before and ends its lease, so a gateway
+// that turns to another member is never missing.
 func (f *face) announce(ctx context.Context) error {
 	// The gateway's own commands are nobody's.
 	ctx = auth.WithCaller(ctx, auth.Caller{})
+	var listed int64
 	for ctx.Err() == nil {
 		lease := rand.Int64N(1<<62) + 1
 		if err := f.list(ctx, lease); err != nil {
@@ -39,8 +41,11 @@ func (f *face) announce(ctx context.Context) error {
 			continue
 		}
 		f.listedOnce.Do(func() { close(f.listed) })
+		listed = lease
 		f.stayListed(ctx, lease)
-		f.withdraw(ctx, lease)
+	}
+	if listed != 0 {
+		f.withdraw(ctx, listed)
 	}
 	return ctx.Err()
 }

@@ -5,6 +5,7 @@ import (
 	"strings"
 
 	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
 
 	"github.com/quartet-kv/quartet/services/bus/nats"
 	"github.com/quartet-kv/quartet/services/daemon"
@@ -13,7 +14,7 @@ import (
 // Command is a gateway's command line.
 func Command() *cobra.Command {
 	cfg := DefaultConfig()
-	return daemon.Command("gatewayd", "the etcd face of a cluster", &cfg, func(env daemon.Env) (daemon.Service, error) {
+	cmd := daemon.Command("gatewayd", "the etcd face of a cluster", &cfg, func(env daemon.Env) (daemon.Service, error) {
 		deps := Deps{Log: env.Log, Metrics: env.Metrics, Gatherer: env.Gatherer, Dialer: env.Dialer}
 		if cfg.NATS != "" {
 			// Open as long as the process.
@@ -25,4 +26,12 @@ func Command() *cobra.Command {
 		}
 		return New(cfg, deps)
 	})
+	// Whoever adds a gateway names a cluster, and need not know which daemon answers for it.
+	cmd.Flags().SetNormalizeFunc(func(_ *pflag.FlagSet, name string) pflag.NormalizedName {
+		if name == "cluster" {
+			name = "consensus"
+		}
+		return pflag.NormalizedName(name)
+	})
+	return cmd
 }

@@ -3,6 +3,7 @@ package gatewayd_test
 import (
 	"bytes"
 	"context"
+	"os"
 	"runtime"
 	"sync"
 	"testing"
@@ -154,5 +155,17 @@ func TestOldConnectionsAreSentAway(t *testing.T) {
 		if _, ok := f.(*http2.GoAwayFrame); ok {
 			return
 		}
+	}
+}
+
+// TestHalfOpenConnectionsAreClosed: a client that has vanished answers no ping.
+func TestHalfOpenConnectionsAreClosed(t *testing.T) {
+	g := newWorld(t, 1).gateway(t, func(c *gatewayd.Config) { c.KeepaliveInterval, c.KeepaliveTimeout = time.Second, time.Second })
+	var err error
+	for framer := greet(t, g); err == nil; {
+		_, err = framer.ReadFrame()
+	}
+	if os.IsTimeout(err) {
+		t.Error("the connection is kept")
 	}
 }

@@ -163,6 +163,46 @@ func TestMembersAreListedWithTheirGateways(t *testing.T) {
 	}
 }
 
+// TestGatewaysThatChoseAlikeSpread, and stay listed meanwhile: each counts the others to
+// find its place.
+func TestGatewaysThatChoseAlikeSpread(t *testing.T) {
+	w, ctx := newWorld(t, 3), soon(t)
+	w.elect(0) // so nobody is listed before all have chosen
+	var gateways []*gateway
+	for _, name := range []string{"a-1", "b-1", "c-1"} {
+		gateways = append(gateways, w.gateway(t, func(c *gatewayd.Config) { c.Name = name }))
+	}
+	wantHeaders := func(members ...uint64) {
+		t.Helper()
+		for i, g := range gateways {
+			if r, err := g.client(t).Get(ctx, "k", clientv3.WithSerializable()); err != nil || r.Header.MemberId != members[i] {
+				t.Fatalf("gateway %d: %v, %v; want member %d", i, r, err, members[i])
+			}
+		}
+	}
+	wantHeaders(1, 1, 1)
+	w.elect(1)
+	spread := errors.New("each member has a gateway")
+	var listed []uint64
+	var revokes int
+	err := w.each(ctx, func() error {
+		w.mu.Lock()
+		defer w.mu.Unlock()
+		listed, revokes = nil, w.mu.revokes
+		for _, g := range w.mu.gateways {
+			listed = append(listed, g.Member)
+		}
+		if slices.Equal(slices.Sorted(slices.Values(listed)), []uint64{1, 2, 3}) {
+			return spread
+		}
+		return nil
+	})
+	if !errors.Is(err, spread) || revokes > 0 {
+		t.Fatalf("listed for %v, %d left the list: %v", listed, revokes, err)
+	}
+	wantHeaders(listed...)
+}
+
 func TestGatewayOutlivesItsMember(t *testing.T) {
 	w := newWorld(t, 3)
 	g := w.gateway(t, func(c *gatewayd.Config) { c.Member, c.AdvertiseClientURLs = "m2", []string{"http://one:2379"} })
@@ -320,5 +360,13 @@ func TestConfigNamesEveryViolation(t *testing.T) {
 	c.Consensus = []string{"127.0.0.1:2380"}
 	if err := c.Validate(); err != nil {
 		t.Errorf("the defaults: %v", err)
+	}
+}
+
+func TestClusterIsAnotherNameForConsensus(t *testing.T) {
+	cmd := gatewayd.Command()
+	err := cmd.ParseFlags([]string{"--cluster=a:1,b:1"})
+	if got := cmd.Flag("consensus").Value.String(); err != nil || got != "[a:1,b:1]" {
+		t.Errorf("%s, %v", got, err)
 	}
 }

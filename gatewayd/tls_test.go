@@ -2,6 +2,7 @@ package gatewayd_test
 
 import (
 	"context"
+	"crypto/tls"
 	"crypto/x509"
 	"path/filepath"
 	"strings"
@@ -109,6 +110,32 @@ func TestClientCertificates(t *testing.T) {
 				if err := a.put(t, g, user); (err == nil) != accepted {
 					t.Errorf("user %q: %v, want accepted %t", user, err, accepted)
 				}
+			}
+		})
+	}
+}
+
+func TestVersionsAndCipherSuites(t *testing.T) {
+	const offered, other = tls.TLS_ECDHE_ECDSA_WITH_AES_128_GCM_SHA256, tls.TLS_ECDHE_ECDSA_WITH_AES_256_GCM_SHA384
+	a, w := newAuthority(t), newWorld(t, 1)
+	client, err := a.files("alice").ClientConfig()
+	if err != nil {
+		t.Fatal(err)
+	}
+	client.ServerName, client.MaxVersion, client.CipherSuites = "127.0.0.1", tls.VersionTLS12, []uint16{offered}
+	for name, c := range map[string]struct {
+		server   gatewayd.TLS
+		accepted bool
+	}{
+		"the client's suite": {gatewayd.TLS{CipherSuites: []string{tls.CipherSuiteName(offered)}}, true},
+		"another suite":      {gatewayd.TLS{CipherSuites: []string{tls.CipherSuiteName(other)}}, false},
+		"a later version":    {gatewayd.TLS{MinVersion: "TLS1.3"}, false},
+	} {
+		t.Run(name, func(t *testing.T) {
+			c.server.TLSInfo = a.files("server")
+			g := w.gateway(t, func(cfg *gatewayd.Config) { cfg.TLS = c.server })
+			if err := tls.Client(rawConn(t, g.Addrs()[0]), client).HandshakeContext(t.Context()); (err == nil) != c.accepted {
+				t.Errorf("%v, want accepted %t", err, c.accepted)
 			}
 		})
 	}

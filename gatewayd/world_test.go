@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"slices"
+	"strings"
 	"sync"
 	"testing"
 	"time"
@@ -44,6 +45,7 @@ type world struct {
 		keys     map[string]*mvccpb.KeyValue
 		revision int64
 		gateways []*logpb.Gateway
+		revokes  int
 		news     []*buspb.Batch
 	}
 }
@@ -134,7 +136,11 @@ func (w *world) commandsLocked(s *sessionState, b *logpb.Batch) (made []*buspb.R
 			if err := proto.Unmarshal(c.Body, &g); err != nil {
 				panic(err)
 			}
-			w.mu.gateways = append(w.mu.gateways, &g)
+			w.mu.gateways = append(slices.DeleteFunc(w.mu.gateways, func(old *logpb.Gateway) bool { return old.Name == g.Name }), &g)
+			slices.SortFunc(w.mu.gateways, func(a, b *logpb.Gateway) int { return strings.Compare(a.Name, b.Name) })
+		}
+		if c.Kind == logpb.Command_LEASE_REVOKE {
+			w.mu.revokes++
 		}
 		if c.Kind == logpb.Command_PUT {
 			made = append(made, w.putLocked(c.Body))

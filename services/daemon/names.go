@@ -18,6 +18,9 @@ var etcdNames = map[string]string{
 
 	"quartet_consensusd_lost_heartbeats_total": "etcd_server_heartbeat_send_failures_total",
 
+	"quartet_gatewayd_cache_hits_total":   "etcd_grpc_proxy_cache_hits_total",
+	"quartet_gatewayd_cache_misses_total": "etcd_grpc_proxy_cache_misses_total",
+
 	"quartet_leased_granted_leases_total": "etcd_debugging_lease_granted_total",
 	"quartet_leased_revoked_leases_total": "etcd_debugging_lease_revoked_total",
 	"quartet_leased_renewals_total":       "etcd_debugging_lease_renewed_total",
