@@ -1,0 +1,37 @@
+package leases
+
+import (
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/quartet-kv/quartet/proto/storepb"
+	"github.com/quartet-kv/quartet/stored/internal/apply"
+	"github.com/quartet-kv/quartet/stored/internal/mvcc"
+)
+
+// TestOnlyBarePositionsLinger. The clock is the test's.
+func TestOnlyBarePositionsLinger(t *testing.T) {
+	for name, c := range map[string]struct {
+		effects     apply.Effects
+		comes, told time.Duration // after the last message
+	}{
+		"a position":        {told: positionEvery},
+		"one after a pause": {comes: time.Second, told: time.Second},
+		"a lease":           {effects: apply.Effects{Leases: []*storepb.LeaseChange{{Id: 1}}}},
+		"a claim":           {effects: apply.Effects{Claimed: true}},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			f := NewFeed(mvcc.New(nil, nil, mvcc.View{}))
+			s, view := f.subscribe()
+			began := time.Now()
+			time.AfterFunc(c.comes, func() {
+				f.Add(&apply.Effects{}, &view)
+				f.Add(&c.effects, &view)
+			})
+			if err := s.wait(t.Context()); err != nil || time.Since(began) != c.told {
+				t.Errorf("%s is told after %v, want %v; %v", name, time.Since(began), c.told, err)
+			}
+		})
+	}
+}
