@@ -4,6 +4,8 @@ import (
 	"context"
 	"errors"
 	"io"
+	"os"
+	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
@@ -437,6 +439,53 @@ func TestTokensHoldOnEveryEndpoint(t *testing.T) {
 			}
 		}
 	}, harness.Up, harness.Compact)
+}
+
+// TestJWTEndsWithItsAuthRevision, unlike a simple token.
+func TestJWTEndsWithItsAuthRevision(t *testing.T) {
+	secret := filepath.Join(t.TempDir(), "secret")
+	if err := os.WriteFile(secret, []byte(strings.Repeat("s", 32)), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	onFresh(t, harness.Options{Members: 1, Args: []string{"--auth-token=jwt,sign-method=HS256,priv-key=" + secret}}, func(t *testing.T, tg *target) {
+		u := newUsers(t, tg)
+		u.enable()
+		kv, put := pb.NewKVClient(tg.conn), &pb.PutRequest{Key: []byte("a")}
+		u.must(kv.Put(u.ctx, put))
+		u.must(u.auth.RoleAdd(u.ctx, &pb.AuthRoleAddRequest{Name: "new"}))
+		if _, err := kv.Put(u.ctx, put); outcome(err) != "InvalidArgument: etcdserver: revision of auth store is old" {
+			t.Errorf("a token from before the change: %v", err)
+		}
+		u.must(kv.Put(u.as("root"), put))
+	}, harness.Compact, harness.Etcd37)
+}
+
+// TestCachedReadsAskForPermission: only gateways that are processes of their own have a
+// cache. This one is started again, after the token was given and while auth is on.
+func TestCachedReadsAskForPermission(t *testing.T) {
+	onFresh(t, one, func(t *testing.T, tg *target) {
+		u := newUsers(t, tg)
+		u.add("alice", perm(authpb.Permission_READ, "a", "b"))
+		u.enable()
+		alice := u.as("alice")
+		u.must(nil, errors.Join(tg.Kill(u.ctx, "gatewayd-1"), tg.Restart("gatewayd-1"), tg.WaitHealthy(slowContext(t), "gatewayd-1")))
+		want := func(ctx context.Context, key, want string) {
+			t.Helper()
+			for _, serializable := range []bool{true, false} {
+				_, err := pb.NewKVClient(tg.conn).Range(ctx, &pb.RangeRequest{Key: []byte(key), Serializable: serializable}, grpc.WaitForReady(true))
+				if outcome(err) != want {
+					t.Fatalf("%s, serializable %t: %s, want %s", key, serializable, outcome(err), want)
+				}
+			}
+		}
+		for hits := 0.0; hits == 0; hits = series(t, tg.Endpoints()[0], "etcd_grpc_proxy_cache_hits_total") {
+			want(alice, "a", "ok")
+		}
+		want(alice, "b", noAccess)
+		want(slowContext(t), "a", noUser)
+		u.must(u.auth.UserRevokeRole(u.ctx, &pb.AuthUserRevokeRoleRequest{Name: "alice", Role: "alice"}))
+		want(alice, "a", noAccess)
+	}, harness.Split)
 }
 
 // TestLocksAskForPermission: what a lock or an election does is its caller's doing.

@@ -5,6 +5,8 @@ import (
 	"testing"
 	"time"
 
+	clientv3 "go.etcd.io/etcd/client/v3"
+
 	"github.com/quartet-kv/quartet/deploy/harness"
 )
 
@@ -26,6 +28,14 @@ func TestDeadGatewaysLeaveTheList(t *testing.T) {
 		}
 		if urls := listed(); len(urls) != 2 {
 			t.Fatalf("listed %v", urls)
+		}
+		found, err := clientv3.NewFromURL(tg.Endpoints()[0])
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer found.Close()
+		if err := found.Sync(ctx); err != nil || len(found.Endpoints()) != 2 {
+			t.Fatalf("a client of one gateway finds %v, %v", found.Endpoints(), err)
 		}
 		if err := tg.Kill(ctx, "gatewayd-2"); err != nil {
 			t.Fatal(err)

@@ -103,6 +103,17 @@ func TestLeaseKeysAndRevoke(t *testing.T) {
 		if got := keys(three); got != "map[t2:true]" {
 			t.Errorf("keys attached in a txn: %s", got)
 		}
+		four := s.grant(600)
+		s.must(with("detached", three), with("deleted", three), with("kept", three), &pb.TxnRequest{
+			Compare: []*pb.Compare{s.ifLease("t2", equal, four)},
+			Success: ops(with("not taken", four)),
+			Failure: ops(s.put("detached", ""), &pb.TxnRequest{
+				Success: ops(with("t2", four), s.del("deleted"), &pb.PutRequest{Key: s.k("kept"), IgnoreLease: true}),
+			}),
+		})
+		if got := keys(three) + keys(four); got != "map[kept:true]map[t2:true]" {
+			t.Errorf("keys moved and detached in a failure branch and a nested txn: %s", got)
+		}
 	})
 }
 

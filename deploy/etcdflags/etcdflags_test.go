@@ -111,6 +111,13 @@ func TestClusterStateIsNewOrExisting(t *testing.T) {
 	}
 }
 
+func TestHTTPHasURLsOfItsOwn(t *testing.T) {
+	c, err := parse(t, nil, "--listen-client-http-urls=http://127.0.0.1:2381")
+	if err != nil || !slices.Equal(c.Gateway.ClientHTTPListen, []string{"http://127.0.0.1:2381"}) {
+		t.Errorf("%v, %v", c.Gateway.ClientHTTPListen, err)
+	}
+}
+
 func TestSecurityFlags(t *testing.T) {
 	const peers = "--listen-peer-urls=https://127.0.0.1:2380"
 	c, err := parse(t, nil, "--listen-client-urls=https://127.0.0.1:2379", "--cert-file=a", "--key-file=b", "--client-cert-auth", "--tls-min-version=TLS1.3",
