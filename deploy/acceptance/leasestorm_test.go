@@ -10,6 +10,8 @@ import (
 	"time"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"github.com/quartet-kv/quartet/deploy/harness"
 )
 
 var stormFlag = flag.Int("storm", 500, "leases that end together; 100000 is what is promised for")
@@ -27,7 +29,6 @@ func TestLeaseStorm(t *testing.T) {
 		ended := s.watch(ctx, n)
 		s.grant(ctx, n, end)
 		time.Sleep(time.Until(end.Add(-2 * time.Second))) // what is measured is a time of rest
-		t.Log("granted; measuring puts at rest")
 		rest := s.puts(ctx, time.After(2*time.Second))
 		meanwhile := s.puts(ctx, ended)
 		if ctx.Err() != nil {
@@ -166,4 +167,47 @@ func quantile(sorted []time.Duration, q float64) time.Duration {
 		return 0
 	}
 	return sorted[int(q*float64(len(sorted)-1))]
+}
+
+// TestLeasesEndUnderAFloodOfWrites: writers keep the cluster as busy as they can until one
+// lease is revoked and another has expired.
+func TestLeasesEndUnderAFloodOfWrites(t *testing.T) {
+	onFresh(t, harness.Options{Members: 1}, func(t *testing.T, tg *target) {
+		const writers, lateMax = 2000, 5 * time.Second
+		ctx, stop := context.WithCancel(testContext(t))
+		var flood sync.WaitGroup
+		defer flood.Wait()
+		defer stop()
+		gone := tg.client.Watch(ctx, "leased/", clientv3.WithPrefix(), clientv3.WithFilterPut())
+		var last clientv3.LeaseID
+		for _, ttl := range []int64{2, 600} {
+			lease, err := tg.client.Grant(ctx, ttl)
+			if err == nil {
+				last = lease.ID
+				_, err = tg.client.Put(ctx, fmt.Sprint("leased/", ttl), "", clientv3.WithLease(last))
+			}
+			if err != nil {
+				t.Fatal(err)
+			}
+		}
+		due := time.Now().Add(2 * time.Second)
+		for w := range writers {
+			flood.Go(func() {
+				for ctx.Err() == nil {
+					_, _ = tg.client.Put(ctx, fmt.Sprint("flood/", w), "x") // the revision below counts them
+				}
+			})
+		}
+		expired := <-gone
+		_, err := tg.client.Revoke(ctx, last)
+		revoked := <-gone
+		late := time.Since(due)
+		if err != nil || len(expired.Events) != 1 || len(revoked.Events) != 1 || late > lateMax {
+			t.Fatalf("after %v: %v, %v, %v", late, expired.Events, revoked.Events, err)
+		}
+		t.Logf("both are gone %v after the first was due, at revision %d", late, revoked.Header.Revision)
+		if revoked.Header.Revision < writers {
+			t.Error("there was no flood")
+		}
+	}, harness.Compact)
 }

@@ -35,7 +35,7 @@ type Config struct {
 	QueueBytesMax    int
 
 	// StallAfter is how long commands in flight may be without any outcome
-	// before the next store is asked; default 1 s. After stallRenewals times
+	// before the next store is asked; default 750 ms. After stallRenewals times
 	// that they are proposed again, on a new stream, and then at doubled
 	// pauses.
 	StallAfter time.Duration
@@ -72,7 +72,7 @@ func (c *Config) setDefaults() {
 		value   *time.Duration
 		initial time.Duration
 	}{
-		{&c.StallAfter, time.Second},
+		{&c.StallAfter, 750 * time.Millisecond},
 		{&c.RetryMin, 10 * time.Millisecond},
 		{&c.RetryMax, 500 * time.Millisecond},
 		{&c.CloseTimeout, time.Second},

@@ -33,7 +33,7 @@ type ReaderConfig struct {
 	PendingReadsMax int
 	// SlowAfter is how long a store may take before another one is asked the
 	// same, to a quarter; it is then avoided for as long, and for longer each time
-	// that it does not answer at all. Default 1 s.
+	// that it does not answer at all. Default 750 ms, so that it is left within a second.
 	SlowAfter time.Duration
 	// BrokenPause is how long a store is avoided after its stream broke; default
 	// 100 ms.
@@ -50,7 +50,7 @@ func (c *ReaderConfig) setDefaults() {
 		}
 	}
 	if c.SlowAfter <= 0 {
-		c.SlowAfter = time.Second
+		c.SlowAfter = 750 * time.Millisecond
 	}
 	if c.BrokenPause <= 0 {
 		c.BrokenPause = 100 * time.Millisecond

@@ -28,7 +28,7 @@ func (e *Edge) Header(revision int64, term uint64) *etcdserverpb.ResponseHeader 
 
 // Answer puts a complete header in front of an encoded response without one.
 func (e *Edge) Answer(revision int64, term uint64, body []byte) *wire.Response {
-	return wire.Join(e.AppendHeader(make([]byte, 0, headerBytesMax+min(len(body), headerBytesMax)), revision, term), body)
+	return wire.Join(e.AppendHeader(make([]byte, 0, headerBytesMax+min(len(body), wire.JoinBytesMax)), revision, term), body)
 }
 
 // headerBytesMax is the size of the largest encoded header field: tag, length

@@ -15,7 +15,8 @@
 // The lessor that answered last is asked first, then the one beside the raft
 // leader, then the others. One that is not primary says so and the next one is
 // asked, with pauses, for as long as the request may take: somebody is about to
-// claim. When not a single lessor can be reached the answer is Unavailable at
+// claim. One that is stuck is left within a second (doubt).
+// When not a single lessor can be reached the answer is Unavailable at
 // once, so that the client tries another endpoint.
 //
 // # Invariants

@@ -420,6 +420,45 @@ func TestKeepAlivesFollowASlowBatch(t *testing.T) {
 	})
 }
 
+// stuck is a lessor that says nothing at all.
+type stuck struct{ *lessor }
+
+func (stuck) GetStatus(ctx context.Context, _ *leasepb.GetStatusRequest) (*leasepb.Status, error) {
+	<-ctx.Done()
+	return nil, ctx.Err()
+}
+
+func (stuck) TimeToLive(ctx context.Context, _ *leasepb.TimeToLiveRequest) (*leasepb.TimeToLiveResponse, error) {
+	<-ctx.Done()
+	return nil, ctx.Err()
+}
+
+func TestStuckLessorIsLeftWithinASecond(t *testing.T) {
+	for name, ask := range map[string]func(context.Context, *lease.Renewer) error{
+		"keep-alive":   func(ctx context.Context, r *lease.Renewer) error { _, err := r.Renew(ctx, 1); return err },
+		"time to live": func(ctx context.Context, r *lease.Renewer) error { _, err := r.TimeToLive(ctx, 1); return err },
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			m, last := newMembers(1), &lessor{primary: true}
+			defer m.stop()
+			m.leader, m.lessors, m.servers = 2, append(m.lessors, last), append(m.servers, m.Server("lease2"))
+			leasepb.RegisterLessorServer(m.servers[1], stuck{last})
+			r := lease.NewRenewer(m, time.Minute, slog.New(slog.DiscardHandler))
+			go r.Run(t.Context())
+			if _, err := r.Renew(t.Context(), 1); err != nil {
+				t.Fatal(err)
+			}
+			synctest.Wait()
+			last.hold = make(chan struct{})
+			m.lessors[0].set(true)
+			began := time.Now()
+			if err := ask(t.Context(), r); err != nil || time.Since(began) > time.Second {
+				t.Errorf("%s: answered after %v: %v", name, time.Since(began), err)
+			}
+		})
+	}
+}
+
 func TestKeepAliveFollowsThePrimary(t *testing.T) {
 	g := start(t, 3, 5*time.Second)
 	g.lessors[0].set(true)

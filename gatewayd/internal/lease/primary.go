@@ -1,6 +1,7 @@
 package lease
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"time"
@@ -27,6 +28,10 @@ const (
 	passPause = 50 * time.Millisecond
 	// askMax is how long one lessor may take before the next one is asked.
 	askMax = 2 * time.Second
+	// A lessor without an answer is asked for its status after probeAfter, and left if it has
+	// told neither after stuckAfter.
+	probeAfter = 200 * time.Millisecond
+	stuckAfter = 900 * time.Millisecond
 )
 
 // candidates are the members whose lessors may be primary, likeliest first.
@@ -77,7 +82,26 @@ func (r *Renewer) askOne(ctx context.Context, member uint64, call func(context.C
 	}
 	ctx, cancel := context.WithTimeout(ctx, askMax)
 	defer cancel()
-	return call(ctx, client)
+	ctx, leave := context.WithCancelCause(ctx)
+	defer leave(nil)
+	defer doubt(ctx, client, leave)()
+	if err := call(ctx, client); err != nil {
+		return cmp.Or(context.Cause(ctx), err)
+	}
+	return nil
+}
+
+// doubt calls leave if a lessor that was asked something is stuck, unless answered is called
+// first. One that only waits for a leader is slow too, but tells its status at once.
+func doubt(ctx context.Context, client leasepb.LessorClient, leave context.CancelCauseFunc) (answered func()) {
+	ctx, cancel := context.WithTimeout(ctx, stuckAfter)
+	probe := time.AfterFunc(probeAfter, func() {
+		_, err := client.GetStatus(ctx, &leasepb.GetStatusRequest{})
+		if status.Code(err) == codes.DeadlineExceeded {
+			leave(context.DeadlineExceeded)
+		}
+	})
+	return func() { probe.Stop(); cancel() }
 }
 
 // TimeToLive is what remains of a lease, -1 when the primary does not know it.

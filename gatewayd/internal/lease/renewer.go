@@ -1,6 +1,7 @@
 package lease
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"log/slog"
@@ -150,7 +151,7 @@ func (u *upstream) pass(ctx context.Context) error {
 		if ctx.Err() != nil {
 			return ctx.Err()
 		}
-		if answered {
+		if answered && !errors.Is(err, context.DeadlineExceeded) { // else it would be asked first again
 			u.log.Debug("keep-alive stream ended", "member", member, "err", err)
 			return nil
 		}
@@ -172,8 +173,8 @@ func (u *upstream) serve(ctx context.Context, member uint64) (answered bool, err
 	if err != nil {
 		return false, err
 	}
-	ctx, cancel := context.WithCancel(ctx)
-	defer cancel()
+	ctx, leave := context.WithCancelCause(ctx)
+	defer leave(nil)
 	defer u.takeBack()
 	stream, err := client.KeepAlive(ctx)
 	if err != nil {
@@ -184,6 +185,7 @@ func (u *upstream) serve(ctx context.Context, member uint64) (answered bool, err
 	go func() { ended <- receive(ctx, stream, results) }()
 	stall := time.NewTicker(stalledBatchChecked)
 	defer stall.Stop()
+	var trust func() // ends the doubt about the oldest batch; nil without one
 	for {
 		if len(u.inflight) == 0 { // each batch costs a read index
 			u.maybeSend(ctx, stream)
@@ -191,6 +193,9 @@ func (u *upstream) serve(ctx context.Context, member uint64) (answered bool, err
 		queue := u.queue
 		if len(u.inflight) > 0 {
 			queue = nil // the next batch gathers there
+			if trust == nil {
+				trust = doubt(ctx, client, leave)
+			}
 		}
 		select {
 		case n := <-queue:
@@ -199,10 +204,11 @@ func (u *upstream) serve(ctx context.Context, member uint64) (answered bool, err
 			if err := u.onResults(res); err != nil {
 				return answered, err
 			}
-			answered = true
+			trust()
+			answered, trust = true, nil
 			u.primary.Store(member)
 		case err := <-ended:
-			return answered, err
+			return answered, cmp.Or(context.Cause(ctx), err)
 		case now := <-stall.C:
 			if u.stalled(now) {
 				return answered, context.DeadlineExceeded

@@ -115,12 +115,12 @@ func (r *Response) Buffers() mem.BufferSlice {
 	return out
 }
 
-// joinBytesMax is the size up to which copying is cheaper than one more buffer.
-const joinBytesMax = 1 << 10
+// JoinBytesMax is the size up to which copying is cheaper than one more buffer.
+const JoinBytesMax = 1 << 10
 
 // Join makes a Response of a head, which it may append to, and a body.
 func Join(head, body []byte) *Response {
-	if len(body) <= joinBytesMax {
+	if len(body) <= JoinBytesMax {
 		return &Response{Parts: [][]byte{append(head, body...)}}
 	}
 	return &Response{Parts: [][]byte{head, body}}

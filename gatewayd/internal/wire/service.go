@@ -9,11 +9,11 @@ import (
 // Unary describes a method whose request keeps its bytes. Its interceptor, if
 // any, sees the *Request as the request.
 func Unary[M any, P Message[M]](service, method string, handle func(context.Context, *Request[M, P]) (*Response, error)) grpc.MethodDesc {
-	full := "/" + service + "/" + method
 	call := func(ctx context.Context, req any) (any, error) { return handle(ctx, req.(*Request[M, P])) }
+	info := &grpc.UnaryServerInfo{FullMethod: "/" + service + "/" + method}
 	return grpc.MethodDesc{
 		MethodName: method,
-		Handler: func(srv any, ctx context.Context, decode func(any) error, intercept grpc.UnaryServerInterceptor) (any, error) {
+		Handler: func(_ any, ctx context.Context, decode func(any) error, intercept grpc.UnaryServerInterceptor) (any, error) {
 			req := new(Request[M, P])
 			if err := decode(req); err != nil {
 				return nil, err
@@ -21,7 +21,7 @@ func Unary[M any, P Message[M]](service, method string, handle func(context.Cont
 			if intercept == nil {
 				return call(ctx, req)
 			}
-			return intercept(ctx, req, &grpc.UnaryServerInfo{Server: srv, FullMethod: full}, call)
+			return intercept(ctx, req, info, call)
 		},
 	}
 }
