@@ -44,8 +44,13 @@ func defragment(_ context.Context, s *scene, r *rand.Rand, say func(string, ...a
 	endpoint := s.Endpoints()[r.IntN(len(s.Endpoints()))]
 	say("of %s", endpoint)
 	return s.operate(func(ctx context.Context, cl *clientv3.Client) error {
-		_, err := cl.Defragment(ctx, endpoint)
-		return err
+		var err error
+		// It is for one store, which may be back a moment before the gateway has connected again.
+		reached := until(ctx, "the store of "+endpoint, func() bool {
+			_, err = cl.Defragment(ctx, endpoint)
+			return !errors.Is(err, rpctypes.ErrUnhealthy)
+		})
+		return errors.Join(reached, err)
 	})
 }
 
