@@ -35,7 +35,7 @@ services:
     volumes: ["certs:/certs:ro"]
     networks: [bus]
     depends_on: {certs: {condition: service_completed_successfully}}
-    healthcheck: {<<: *health, test: [CMD, /quartet, health, "tcp://127.0.0.1:4222"]}
+    healthcheck: {<<: *health, test: [CMD, /quartet, health, "nats://127.0.0.1:4222", --tls-cert=/certs/nats.crt, --tls-key=/certs/nats.key, --tls-ca=/certs/ca.crt]}
 
   consensusd-1:
     <<: *daemon

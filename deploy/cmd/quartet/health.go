@@ -2,12 +2,13 @@ package main
 
 import (
 	"context"
+	"crypto/tls"
 	"errors"
 	"fmt"
-	"net"
 	"strings"
 	"time"
 
+	"github.com/nats-io/nats.go"
 	"github.com/spf13/cobra"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials"
@@ -20,44 +21,51 @@ import (
 // healthCommand is what a container's health check runs, in an image that has
 // nothing else.
 func healthCommand() *cobra.Command {
-	var tls transport.TLSInfo
+	var files transport.TLSInfo
 	timeout := 3 * time.Second
 	cmd := &cobra.Command{
 		Use:   "health ADDRESS",
 		Short: "Ask a daemon whether it serves",
 		Long: `Asks the daemon at ADDRESS (host:port) by grpc.health.v1, and fails if it does
-not serve. With tcp://host:port it is enough that somebody listens.`,
+not serve. With nats://host:port it connects to a NATS server as a daemon does.`,
 		Args:          cobra.ExactArgs(1),
 		SilenceUsage:  true,
 		SilenceErrors: true,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			ctx, cancel := context.WithTimeout(cmd.Context(), timeout)
 			defer cancel()
-			if addr, plain := strings.CutPrefix(args[0], "tcp://"); plain {
-				conn, err := (&net.Dialer{}).DialContext(ctx, "tcp", addr)
-				if err != nil {
-					return err
+			var secure *tls.Config
+			if !files.Empty() {
+				var err error
+				if secure, err = files.ClientConfig(); err != nil {
+					return fmt.Errorf("--tls-cert=%s: %w", files.CertFile, err)
 				}
-				return conn.Close()
 			}
-			return checkHealth(ctx, args[0], tls)
+			if strings.HasPrefix(args[0], "nats://") {
+				return checkNATS(args[0], secure, timeout)
+			}
+			return checkHealth(ctx, args[0], secure)
 		},
 	}
 	cmd.Flags().DurationVar(&timeout, "timeout", timeout, "how long to wait for an answer")
-	cmd.Flags().StringVar(&tls.CertFile, "tls-cert", "", "certificate to show; empty is plaintext")
-	cmd.Flags().StringVar(&tls.KeyFile, "tls-key", "", "key of --tls-cert")
-	cmd.Flags().StringVar(&tls.TrustedCAFile, "tls-ca", "", "authority that the daemon's certificate is from")
+	cmd.Flags().StringVar(&files.CertFile, "tls-cert", "", "certificate to show; empty is plaintext")
+	cmd.Flags().StringVar(&files.KeyFile, "tls-key", "", "key of --tls-cert")
+	cmd.Flags().StringVar(&files.TrustedCAFile, "tls-ca", "", "authority that the daemon's certificate is from")
 	return cmd
 }
 
-func checkHealth(ctx context.Context, addr string, tls transport.TLSInfo) error {
+func checkNATS(url string, secure *tls.Config, timeout time.Duration) error {
+	conn, err := nats.Options{Url: url, Secure: secure != nil, TLSConfig: secure, Timeout: timeout}.Connect()
+	if err == nil {
+		conn.Close()
+	}
+	return err
+}
+
+func checkHealth(ctx context.Context, addr string, secure *tls.Config) error {
 	creds := insecure.NewCredentials()
-	if !tls.Empty() {
-		config, err := tls.ClientConfig()
-		if err != nil {
-			return fmt.Errorf("--tls-cert=%s: %w", tls.CertFile, err)
-		}
-		creds = credentials.NewTLS(config)
+	if secure != nil {
+		creds = credentials.NewTLS(secure)
 	}
 	conn, err := grpc.NewClient(addr, grpc.WithTransportCredentials(creds))
 	if err != nil {
