@@ -74,7 +74,7 @@ func Convert(dataDir, from, to string, log *slog.Logger, report progress.Func) (
 	if err != nil {
 		return info, err
 	}
-	err = errors.Join(engine.Load(into, e.Synced(), inRuns(rows, &info, report.Begin("converting the store", info.work()))), into.Close())
+	err = errors.Join(engine.Load(into, e.Synced(), inRuns(rows, &info, report.Begin("converting the store", info.Keys))), into.Close())
 	if err == nil {
 		err = os.Rename(target.dir(fillingSuffix), target.dir(""))
 	}
@@ -112,7 +112,7 @@ func (h home) verify(report progress.Func) (info StoreInfo, err error) {
 	defer rows.Close()
 	want := info
 	info.Keys, info.LiveBytes = 0, 0
-	next := inRuns(rows, &info, report.Begin("verifying the store", want.work()))
+	next := inRuns(rows, &info, report.Begin("verifying the store", want.Keys))
 	var last engine.Row
 	for {
 		run, err := next()
@@ -184,18 +184,15 @@ func standing(e engine.Engine) (view mvcc.View, floor engine.Stamp, err error) {
 	return view, engine.Stamp(h.Stamp), nil
 }
 
-// work is what inRuns counts up to, or nearly: the kept revisions and the present keys.
-// How many rows there are is not known before they are read.
-func (i *StoreInfo) work() int64 { return i.Revision - max(i.Compact, 0) + i.Keys }
-
-// inRuns hands out rows as engine.Load takes them, and counts them.
+// inRuns hands out rows as engine.Load takes them, and counts them. step counts the present
+// keys: their number is known beforehand, and their rows take nearly all the time.
 func inRuns(rows *export.Rows, info *StoreInfo, step *progress.Step) engine.Rows {
 	var last []byte
 	return func() ([]engine.Row, error) {
 		var run []engine.Row
 		for size := 0; size < export.ChunkBytes && rows.Next(); {
 			r := rows.Row()
-			if len(r.Value) > 0 && !bytes.Equal(r.Key, last) && (r.Key[0] == row.PrefixHistory || r.Key[0] == row.PrefixKey) {
+			if len(r.Value) > 0 && !bytes.Equal(r.Key, last) && r.Key[0] == row.PrefixKey {
 				step.Add(1)
 			}
 			run, last = append(run, r), r.Key
