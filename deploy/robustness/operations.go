@@ -44,13 +44,8 @@ func defragment(_ context.Context, s *scene, r *rand.Rand, say func(string, ...a
 	endpoint := s.Endpoints()[r.IntN(len(s.Endpoints()))]
 	say("of %s", endpoint)
 	return s.operate(func(ctx context.Context, cl *clientv3.Client) error {
-		var err error
-		// It is for one store, which may be back a moment before the gateway has connected again.
-		reached := until(ctx, "the store of "+endpoint, func() bool {
-			_, err = cl.Defragment(ctx, endpoint)
-			return !errors.Is(err, rpctypes.ErrUnhealthy)
-		})
-		return errors.Join(reached, err)
+		_, err := cl.Defragment(ctx, endpoint)
+		return err
 	})
 }
 
@@ -74,7 +69,12 @@ func (s *scene) operate(do func(context.Context, *clientv3.Client) error) error 
 		return err
 	}
 	defer cl.Close()
-	return do(ctx, cl)
+	// A store is back a moment before gateways have connected to it again.
+	reached := until(ctx, "a store", func() bool {
+		err = do(ctx, cl)
+		return !errors.Is(rpctypes.Error(err), rpctypes.ErrUnhealthy)
+	})
+	return errors.Join(reached, err)
 }
 
 // swapEngine lets a store begin anew on another engine, and fill itself from the

@@ -19,7 +19,8 @@ type conn struct {
 	lookup func() (*Server, error)
 }
 
-// Invoke runs a unary handler on the caller's goroutine.
+// Invoke runs a unary handler on a goroutine of the Server's, so that the call ends with its
+// context whatever the handler waits for.
 func (c conn) Invoke(ctx context.Context, method string, args, reply any, _ ...grpc.CallOption) error {
 	s, err := c.lookup()
 	if err != nil {
@@ -29,21 +30,40 @@ func (c conn) Invoke(ctx context.Context, method string, args, reply any, _ ...g
 	if err != nil {
 		return err
 	}
-	defer s.handlers.Done()
+	var out any
+	ended := make(chan error, 1)
+	go func() {
+		defer s.handlers.Done()
+		var err error
+		out, err = s.handle(ctx, svc, name, args)
+		ended <- err
+	}()
+	select {
+	case err := <-ended:
+		if err != nil {
+			return err
+		}
+		return assign(reply, out)
+	case <-ctx.Done():
+		return toStatus(ctx.Err())
+	}
+}
+
+func (s *Server) handle(ctx context.Context, svc service, name string, args any) (any, error) {
 	desc, ok := svc.methods[name]
 	if !ok {
-		return status.Errorf(codes.Unimplemented, "unknown method %v", name)
+		return nil, status.Errorf(codes.Unimplemented, "unknown method %v", name)
 	}
 	if err := ctx.Err(); err != nil {
-		return toStatus(err)
+		return nil, toStatus(err)
 	}
 	sctx, cancel := s.serverContext(ctx)
 	defer cancel(nil)
 	out, err := desc.Handler(svc.impl, sctx, func(in any) error { return assign(in, args) }, nil)
 	if err != nil {
-		return endError(sctx, err)
+		return nil, endError(sctx, err)
 	}
-	return assign(reply, out)
+	return out, nil
 }
 
 // NewStream starts a stream's handler on a goroutine of the Server's.

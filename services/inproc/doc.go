@@ -14,8 +14,6 @@
 //  2. There is no window in bytes. Each direction of a stream holds at most
 //     streamDepth messages; SendMsg blocks beyond that until the other end
 //     receives, the stream ends or its context does.
-//  3. A unary call runs on the caller's goroutine. A stream's handler runs on
-//     one goroutine of its own, which the Server owns.
 //
 // # What does not differ
 //
@@ -26,4 +24,6 @@
 //  5. A stopped Server answers Unavailable and ends its streams with it; an
 //     address can be served again by a new Server, and clients that dialled
 //     before reach the new one.
+//  6. Each handler runs on a goroutine of its own, which the Server owns, so a
+//     call ends with its context even if the handler does not.
 package inproc

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"go.uber.org/goleak"
@@ -143,6 +144,29 @@ func TestUnaryCarriesMetadataAndDeadline(t *testing.T) {
 	if _, err := c.GetStatus(context.Background(), &consensuspb.GetStatusRequest{}); status.Code(err) != codes.Unimplemented {
 		t.Fatalf("got %v, want Unimplemented", err)
 	}
+}
+
+// stalled minds no context, as a handler that waits for a disk.
+type stalled struct{ echo }
+
+func (*stalled) GetStatus(context.Context, *consensuspb.GetStatusRequest) (*consensuspb.Status, error) {
+	<-time.After(time.Hour)
+	return &consensuspb.Status{}, nil
+}
+
+func TestDeadlineEndsACallWhoseHandlerStalls(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := inproc.NewServer()
+		defer s.Stop()
+		consensuspb.RegisterConsensusServer(s, &stalled{})
+		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+		defer cancel()
+		began := time.Now()
+		_, err := consensuspb.NewConsensusClient(s.Conn()).GetStatus(ctx, &consensuspb.GetStatusRequest{})
+		if status.Code(err) != codes.DeadlineExceeded || time.Since(began) != time.Second {
+			t.Errorf("after %v: %v", time.Since(began), err)
+		}
+	})
 }
 
 func TestStopIsUnavailableAndAddressReturns(t *testing.T) {
