@@ -15,6 +15,9 @@ import (
 // refillPause is how long a store waits before it looks for a source again.
 const refillPause = time.Second
 
+// errDisk ends a store where a failing source would be left for another.
+var errDisk = errors.New("write the store")
+
 // refill returns an engine that the next life can begin with, after the log has
 // refused the position of the last one: the state of another store, or nothing,
 // if the log is a new one that is there from its beginning.
@@ -41,7 +44,7 @@ func (s *Stored) refill(ctx context.Context, last *life, refused error) (engine.
 			return s.home.open()
 		}
 		e, err := s.fillOnce(ctx)
-		if err == nil || errors.Is(err, errNoRoom) {
+		if err == nil || errors.Is(err, errDisk) {
 			return e, err
 		}
 		s.log.Warn("fill the store", "err", err)
@@ -59,6 +62,9 @@ func (s *Stored) fillOnce(ctx context.Context) (engine.Engine, error) {
 	start := s.deps.Clock.Now()
 	s.log.Info("filling the store", "from", c.From, "index", uint64(c.Position.Log.Index), "bytes", c.Bytes)
 	e, err := s.home.load(c)
+	if err != nil && !c.Broken {
+		return nil, fmt.Errorf("%w: %w", errDisk, err)
+	}
 	if err != nil {
 		return nil, err
 	}

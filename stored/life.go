@@ -3,6 +3,7 @@ package stored
 import (
 	"context"
 	"errors"
+	"fmt"
 	"log/slog"
 
 	"github.com/quartet-kv/quartet/proto/buspb"
@@ -128,5 +129,8 @@ func (l *life) run(ctx context.Context) error {
 		daemon.Stage{l.publish.Run, l.compact.Run, l.space.Run, l.compare.Run, l.engine.Watch, func(ctx context.Context) error { return l.state.Keep(ctx, l.log) }},
 	)
 	l.end()
-	return errors.Join(err, l.engine.Close())
+	if closed := l.engine.Close(); closed != nil {
+		return errors.Join(err, fmt.Errorf("%w: %w", errDisk, closed))
+	}
+	return err
 }

@@ -33,6 +33,8 @@ type Copy struct {
 	Bytes    int64
 	// From is the source's name.
 	From string
+	// Broken tells that Rows has failed.
+	Broken bool
 
 	ctx     context.Context
 	cancel  context.CancelFunc
@@ -92,6 +94,7 @@ func (c *Copy) Rows() ([]engine.Row, error) {
 	}
 	chunk, err := c.receive()
 	if err != nil {
+		c.Broken = true
 		return nil, fmt.Errorf("export of member %s: %w", c.From, err)
 	}
 	c.resumes = 0
