@@ -22,7 +22,7 @@ func (e *Edge) Header(revision int64, term uint64) *etcdserverpb.ResponseHeader 
 		ClusterId: id.ClusterID,
 		MemberId:  id.MemberID,
 		Revision:  revision,
-		RaftTerm:  e.Floor.Raise(revision, term),
+		RaftTerm:  e.raise(revision, term),
 	}
 }
 
@@ -37,7 +37,7 @@ const headerBytesMax = 2 + 4*11
 
 // AppendHeader appends field 1 of an etcd response, the header, complete.
 func (e *Edge) AppendHeader(b []byte, revision int64, term uint64) []byte {
-	term = e.Floor.Raise(revision, term)
+	term = e.raise(revision, term)
 	b = protowire.AppendTag(b, 1, protowire.BytesType)
 	at := len(b)
 	b = append(b, 0) // the length, below 128
@@ -52,6 +52,15 @@ func (e *Edge) AppendHeader(b []byte, revision int64, term uint64) []byte {
 	}
 	b[at] = byte(len(b) - at - 1)
 	return b
+}
+
+// raise returns the term of a header. Writes bring none; the directory has that of the leader
+// which took them, a moment before Watch has told the floor.
+func (e *Edge) raise(revision int64, term uint64) uint64 {
+	if term == 0 {
+		term = uint64(e.directory.View().Term)
+	}
+	return e.Floor.Raise(revision, term)
 }
 
 // headerPrefix is the part of a header that never changes.
