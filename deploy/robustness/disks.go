@@ -12,6 +12,8 @@ import (
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 
 	"github.com/quartet-kv/quartet/deploy/machines"
+	"github.com/quartet-kv/quartet/proto/storepb"
+	"github.com/quartet-kv/quartet/services/dial"
 )
 
 const (
@@ -86,9 +88,32 @@ func fullDisk(_ context.Context, s *scene, r *rand.Rand, say func(string, ...any
 		return err
 	}
 	defer cl.Close()
+	if err := s.waitFilled(ctx, n+1); err != nil { // else it ends, saying that its disk is too small
+		return err
+	}
 	put := func() error { _, err := cl.Put(ctx, "full", "no"); return err }
 	s.disks[n].Set(machines.DiskFault{Left: spaceLeft})
 	err = until(ctx, "a refusal", func() bool { return errors.Is(put(), rpctypes.ErrNoSpace) })
 	s.disks[n].Set(machines.DiskFault{})
 	return errors.Join(err, until(ctx, "a write", func() bool { return put() == nil }))
+}
+
+// waitFilled waits until a member's store has a state, if it is a process of its own.
+func (s *scene) waitFilled(ctx context.Context, member int) error {
+	dialer := dial.NewGRPC()
+	defer dialer.Close()
+	for _, p := range s.Processes() {
+		if p.Name != fmt.Sprintf("stored-%d", member) {
+			continue
+		}
+		conn, err := dialer.Dial(p.Address, dial.Control)
+		if err != nil {
+			return err
+		}
+		return until(ctx, "the state of "+p.Name, func() bool {
+			status, err := storepb.NewStoreClient(conn).GetStatus(ctx, &storepb.GetStatusRequest{})
+			return err == nil && status.GetApplied().GetIndex() > 0
+		})
+	}
+	return nil
 }
