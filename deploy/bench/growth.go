@@ -30,7 +30,7 @@ type dimension struct {
 }
 
 var dimensions = []dimension{
-	{"keys", "get", []int{1e4, 1e5, 1e6, 1e7}, func(s *shape, n int) { s.keys = n }},
+	{"keys", "get", []int{1e4, 1e5, 1e6}, func(s *shape, n int) { s.keys = n }},
 	{"value-size", "put", []int{256, 4 << 10, 64 << 10}, func(s *shape, n int) { s.valueSize = n }},
 	{"watchers", "watch", []int{100, 1000, 1e4}, func(s *shape, n int) { s.watchers = n }},
 	{"gateways", "get", []int{1, 2, 4, 8}, func(s *shape, n int) { s.gateways = n }},
@@ -251,8 +251,8 @@ func growthCommand() *cobra.Command {
 		Use:   "growth",
 		Short: "Measure how cost grows with keys, values, watchers and more",
 		Long: "Starts a cluster for each size of each dimension, and measures throughput, peak memory, a page of keys and a\n" +
-			"restart after a kill. Gateways are always those of a split cluster. 10,000,000 keys take 10 GB of disk.",
-		Example: "  quartet bench growth --targets compact,etcd37 --of keys --sizes 10000,1000000 --svg growth.svg",
+			"restart after a kill. Gateways are always those of a split cluster.",
+		Example: "  quartet bench growth --targets compact,etcd37 --of keys --sizes 10000,10000000 --svg growth.svg",
 		Args:    cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			points, err := run(cmd, &cfg, &cfg.Clusters, RunGrowth)
