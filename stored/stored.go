@@ -184,7 +184,7 @@ func (s *Stored) live(ctx context.Context) (engine.Engine, error) {
 	case errors.Is(err, engine.ErrCorrupt), errors.Is(err, compare.ErrDiverged):
 		s.life.Store(nil)
 		return s.fence(ctx, err)
-	case errors.Is(err, errDisk):
+	case errors.Is(err, errDisk): // whatever else ended it: this disk is not to be filled
 	case errors.Is(err, errs.ErrLogTruncated), errors.Is(err, errs.ErrLogMismatch):
 		s.life.Store(nil)
 		return s.refill(ctx, l, err)

@@ -12,8 +12,8 @@ import (
 const ballastBytes = 32 << 20
 
 // withBallast calls run with a heap that looks larger by ballastBytes. The ballast is never
-// touched, so it takes addresses and no memory. An operator who sets GOGC or GOMEMLIMIT
-// gets just that.
+// touched, so it takes addresses only; the garbage that it allows does take memory. An
+// operator who sets GOGC or GOMEMLIMIT gets just that.
 func withBallast(run func() error) error {
 	if os.Getenv("GOGC") == "" && os.Getenv("GOMEMLIMIT") == "" {
 		defer runtime.KeepAlive(make([]byte, ballastBytes))

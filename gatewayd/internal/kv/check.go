@@ -6,26 +6,15 @@ import (
 
 	"go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
-)
 
-func checkRange(r *etcdserverpb.RangeRequest) error {
-	if len(r.Key) == 0 {
-		return rpctypes.ErrGRPCEmptyKey
-	}
-	if _, ok := etcdserverpb.RangeRequest_SortOrder_name[int32(r.SortOrder)]; !ok {
-		return rpctypes.ErrGRPCInvalidSortOption
-	}
-	if _, ok := etcdserverpb.RangeRequest_SortTarget_name[int32(r.SortTarget)]; !ok {
-		return rpctypes.ErrGRPCInvalidSortOption
-	}
-	return nil
-}
+	"github.com/quartet-kv/quartet/services/kv"
+)
 
 // checkRangeStream refuses what a stream in key order cannot do; clients fall
 // back to Range on Unimplemented. A sort target without an order sorts a Range,
 // so it is refused here: etcd takes it and sorts each chunk for itself.
 func checkRangeStream(r *etcdserverpb.RangeRequest) error {
-	if err := checkRange(r); err != nil {
+	if err := kv.CheckRange(r); err != nil {
 		return err
 	}
 	if !inKeyOrder(r) {
@@ -85,7 +74,7 @@ func checkTxn(r *etcdserverpb.TxnRequest, opsMax int) error {
 func checkOp(op *etcdserverpb.RequestOp, opsMax int) error {
 	switch op := op.Request.(type) {
 	case *etcdserverpb.RequestOp_RequestRange:
-		return checkRange(op.RequestRange)
+		return kv.CheckRange(op.RequestRange)
 	case *etcdserverpb.RequestOp_RequestPut:
 		return checkPut(op.RequestPut)
 	case *etcdserverpb.RequestOp_RequestDeleteRange:

@@ -9,6 +9,8 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+
+	"github.com/quartet-kv/quartet/services/kv"
 )
 
 func put(key string) *pb.RequestOp {
@@ -52,13 +54,13 @@ func TestChecksOfSingleRequests(t *testing.T) {
 		got  error
 		want error
 	}{
-		{"range", checkRange(&pb.RangeRequest{Key: key}), nil},
-		{"range without key", checkRange(&pb.RangeRequest{RangeEnd: []byte{0}}), rpctypes.ErrGRPCEmptyKey},
-		{"range with the last sort options", checkRange(&pb.RangeRequest{Key: key, SortOrder: pb.RangeRequest_DESCEND, SortTarget: pb.RangeRequest_VALUE}), nil},
-		{"range with unknown order", checkRange(&pb.RangeRequest{Key: key, SortOrder: 3}), rpctypes.ErrGRPCInvalidSortOption},
-		{"range with negative target", checkRange(&pb.RangeRequest{Key: key, SortTarget: -1}), rpctypes.ErrGRPCInvalidSortOption},
-		{"range with unknown target and no key", checkRange(&pb.RangeRequest{SortTarget: 9}), rpctypes.ErrGRPCEmptyKey},
-		{"range with odd limit and revision", checkRange(&pb.RangeRequest{Key: key, Limit: -1, Revision: -5}), nil},
+		{"range", kv.CheckRange(&pb.RangeRequest{Key: key}), nil},
+		{"range without key", kv.CheckRange(&pb.RangeRequest{RangeEnd: []byte{0}}), rpctypes.ErrGRPCEmptyKey},
+		{"range with the last sort options", kv.CheckRange(&pb.RangeRequest{Key: key, SortOrder: pb.RangeRequest_DESCEND, SortTarget: pb.RangeRequest_VALUE}), nil},
+		{"range with unknown order", kv.CheckRange(&pb.RangeRequest{Key: key, SortOrder: 3}), rpctypes.ErrGRPCInvalidSortOption},
+		{"range with negative target", kv.CheckRange(&pb.RangeRequest{Key: key, SortTarget: -1}), rpctypes.ErrGRPCInvalidSortOption},
+		{"range with unknown target and no key", kv.CheckRange(&pb.RangeRequest{SortTarget: 9}), rpctypes.ErrGRPCEmptyKey},
+		{"range with odd limit and revision", kv.CheckRange(&pb.RangeRequest{Key: key, Limit: -1, Revision: -5}), nil},
 		{"put", checkPut(&pb.PutRequest{Key: key}), nil},
 		{"put without key", checkPut(&pb.PutRequest{IgnoreValue: true, Value: key}), rpctypes.ErrGRPCEmptyKey},
 		{"put with value to ignore", checkPut(&pb.PutRequest{Key: key, Value: key, IgnoreValue: true, IgnoreLease: true, Lease: 1}), rpctypes.ErrGRPCValueProvided},

@@ -9,11 +9,12 @@ import (
 	"github.com/quartet-kv/quartet/gatewayd/internal/wire"
 	"github.com/quartet-kv/quartet/proto/storepb"
 	"github.com/quartet-kv/quartet/services/auth"
+	"github.com/quartet-kv/quartet/services/kv"
 	"github.com/quartet-kv/quartet/services/store"
 )
 
 func (s *Server) rangeKeys(ctx context.Context, r *rangeRequest) (*wire.Response, error) {
-	if err := checkRange(&r.Msg); err != nil {
+	if err := kv.CheckRange(&r.Msg); err != nil {
 		return nil, err
 	}
 	limited, cancel := s.Edge.Limit(ctx)
