@@ -27,6 +27,7 @@ import (
 
 	"github.com/quartet-kv/quartet/services/dial"
 	"github.com/quartet-kv/quartet/services/settings"
+	"github.com/quartet-kv/quartet/services/socket"
 	"github.com/quartet-kv/quartet/services/trace"
 )
 
@@ -246,11 +247,7 @@ func onlyHere(a net.Addr) bool {
 
 // Listen opens host:port or unix:path.
 func Listen(addr string) (net.Listener, error) {
-	network := "tcp"
-	if path, ok := strings.CutPrefix(addr, "unix:"); ok {
-		network, addr = "unix", path
-	}
-	lis, err := net.Listen(network, addr)
+	lis, err := socket.Listen(addr)
 	if err != nil {
 		return nil, fmt.Errorf("listen on %s: %w", addr, err)
 	}

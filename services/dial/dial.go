@@ -6,6 +6,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net"
 	"strconv"
 	"strings"
 	"sync"
@@ -17,6 +18,7 @@ import (
 	"google.golang.org/grpc/keepalive"
 	"google.golang.org/grpc/metadata"
 
+	"github.com/quartet-kv/quartet/services/socket"
 	"github.com/quartet-kv/quartet/services/version"
 )
 
@@ -126,6 +128,9 @@ func NewGRPC(extra ...grpc.DialOption) *GRPC {
 		grpc.WithStaticConnWindowSize(ConnectionWindowBytes),
 		grpc.WithDisableServiceConfig(),
 		grpc.WithNoProxy(),
+		grpc.WithContextDialer(func(ctx context.Context, addr string) (net.Conn, error) {
+			return socket.Dial(ctx, addr, keepaliveTimeout)
+		}),
 		grpc.WithUserAgent(userAgent + strconv.Itoa(int(version.Protocol()))),
 	}, extra...)}
 	g.mu.conns = make(map[connKey]*grpc.ClientConn)

@@ -14,6 +14,7 @@ import (
 	"crypto/tls"
 	"fmt"
 	"log/slog"
+	"net"
 	"sync"
 	"time"
 
@@ -22,6 +23,7 @@ import (
 
 	"github.com/quartet-kv/quartet/proto/buspb"
 	"github.com/quartet-kv/quartet/services/bus"
+	"github.com/quartet-kv/quartet/services/socket"
 )
 
 // Limits of a connection.
@@ -90,6 +92,7 @@ func Connect(c Config) (*Bus, error) {
 	o.PingInterval = pingEvery
 	o.MaxPingsOut = pingsMissedMax
 	o.Timeout = connectTimeout
+	o.CustomDialer = dialer{}
 	o.FlusherTimeout = flushTimeout
 	o.DisconnectedErrCB = func(_ *natsgo.Conn, err error) { b.onLapse("bus disconnected", err) }
 	o.ReconnectedCB = func(*natsgo.Conn) { b.onLapse("bus connected again", nil) }
@@ -101,6 +104,14 @@ func Connect(c Config) (*Bus, error) {
 	}
 	b.conn = conn
 	return b, nil
+}
+
+type dialer struct{}
+
+func (dialer) Dial(_, addr string) (net.Conn, error) {
+	ctx, cancel := context.WithTimeout(context.Background(), connectTimeout)
+	defer cancel()
+	return socket.Dial(ctx, addr, 0)
 }
 
 // Publish implements bus.Publisher. A batch that is larger than the server takes

@@ -1,0 +1,54 @@
+// Package socket makes connections whose reads and writes stay out of the scheduler's way.
+//
+// Go takes every system call for one that may block. The first one of an idle process wakes the
+// runtime's monitor thread, which then looks every 20 µs, and gives the processor of a call that
+// lasts as long to another thread. A daemon that passes a message on and is idle again pays
+// that for each message, and it is more than the message costs. But Go's sockets never block,
+// so on Linux they are read and written without telling the scheduler; waiting, deadlines and
+// errors stay those of package net. Elsewhere connections are left as they are.
+package socket
+
+import (
+	"context"
+	"net"
+	"strings"
+	"time"
+)
+
+// Listen opens host:port or unix:path.
+func Listen(addr string) (net.Listener, error) {
+	l, err := net.Listen(split(addr))
+	if err != nil {
+		return nil, err
+	}
+	return listener{l}, nil
+}
+
+type listener struct{ net.Listener }
+
+// Accept implements net.Listener.
+func (l listener) Accept() (net.Conn, error) {
+	c, err := l.Listener.Accept()
+	if err != nil {
+		return nil, err
+	}
+	return direct(c, 0), nil
+}
+
+// Dial connects to host:port or unix:path. On Linux a TCP connection breaks when what was
+// sent stays unacknowledged for unacknowledgedMax (RFC 5482); 0 leaves that to the system.
+func Dial(ctx context.Context, addr string, unacknowledgedMax time.Duration) (net.Conn, error) {
+	network, addr := split(addr)
+	c, err := new(net.Dialer).DialContext(ctx, network, addr)
+	if err != nil {
+		return nil, err
+	}
+	return direct(c, unacknowledgedMax), nil
+}
+
+func split(addr string) (network, address string) {
+	if path, ok := strings.CutPrefix(addr, "unix:"); ok {
+		return "unix", path
+	}
+	return "tcp", addr
+}
