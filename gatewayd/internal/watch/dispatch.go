@@ -42,7 +42,7 @@ func (h *Hub) dispatchEntry(e *entry) {
 func (h *Hub) dispatchOne(e *entry, b *bucket[*watcher]) {
 	for _, w := range b.items {
 		if w.next <= e.revision && w.want.takes(e.events[0]) {
-			h.give(w, e, e.buffers(w.want.prev))
+			h.give(w, e, e.buffers(w.want.prev), len(b.items) >= crowdMin)
 		}
 	}
 }
@@ -65,14 +65,14 @@ func (h *Hub) dispatchMany(e *entry) {
 		})
 	}
 	for _, w := range d.touched {
-		h.give(w, e, w.matched)
+		h.give(w, e, w.matched, false)
 		clear(w.matched)
 		w.matched = w.matched[:0]
 	}
 }
 
 // give offers a synced watcher its events of one revision.
-func (h *Hub) give(w *watcher, e *entry, events []mem.Buffer) {
+func (h *Hub) give(w *watcher, e *entry, events []mem.Buffer, crowd bool) {
 	d := &h.dispatch
 	if w.stream.full {
 		d.refused = append(d.refused, w)
@@ -81,7 +81,9 @@ func (h *Hub) give(w *watcher, e *entry, events []mem.Buffer) {
 	if d.header == nil {
 		d.header = headerField(h.deps.Header(e.revision))
 	}
-	if !h.offer(w.stream, h.responseOf(w, e, events)) {
+	r := h.responseOf(w, e, events)
+	r.crowd, r.id = crowd, w.id
+	if !h.offer(w.stream, r) {
 		w.stream.full = true
 		d.refused = append(d.refused, w)
 		return

@@ -17,7 +17,8 @@
 //  3. offer (outbox.go): the response goes to the bounded outbox of the client's
 //     stream. If it does not fit, the watcher becomes a victim.
 //  4. wake (wake.go): after some entries the senders are woken, those of one
-//     connection together, so that what they write leaves in few pieces.
+//     connection together, so that what they write leaves in few pieces. Hundreds
+//     who watch one busy key get several revisions at a time (crowd.go).
 //  5. send (stream.go): the stream's own goroutine writes to the client.
 //
 // Beside that path, catch-up (catchup.go): unsynced watchers of similar position
@@ -42,7 +43,8 @@
 //     everything below is in its stream's outbox or sent, nothing at or above.
 //     Of a synced watcher it is current+1, or its start where that is higher.
 //  2. The ring holds every revision from its first up to current.
-//  3. A stream's responses leave in the order in which the hub gave them: created
+//  3. A stream's responses leave in the order in which the hub gave them, but for
+//     the events of a crowd's different watchers among each other: created
 //     before any event, no event after canceled, progress at R after every event
 //     up to R, nothing between the pieces of a response.
 //  4. A progress response is made only of current, and only for watchers that are

@@ -159,6 +159,9 @@ type response struct {
 	rest    []*Message
 	bytes   int
 	events  int
+	// crowd: it may wait for more of its watcher's, whose id that is; see crowd.go.
+	crowd bool
+	id    int64
 }
 
 // respond makes a response of encoded events, in pieces if they may be cut and

@@ -96,6 +96,7 @@ type Hub struct {
 	rand        *rand.Rand             // jitter of progress
 	connections map[string]*connection // by the client's address
 	toWake      []*connection          // have senders to wake
+	crowds      crowds                 // have senders to wake later
 	dispatch    dispatchState          // memory that dispatch reuses
 	runCtx      context.Context        // of the readers
 }
@@ -207,9 +208,11 @@ func (h *Hub) Run(ctx context.Context) error {
 			h.onResult(r)
 		case <-ticker.C():
 			h.onTick(h.deps.Clock.Now())
+		case <-h.crowds.due:
 		case <-ctx.Done():
 		}
 		h.maybeRead()
+		h.maybeRelease()
 		h.wake()
 		h.metrics.observe(h)
 		if invariant.On {

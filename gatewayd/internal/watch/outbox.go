@@ -18,6 +18,7 @@ type outbox struct {
 		// refused is the size of a response that did not fit; the hub is to be
 		// told when it would. 0: none was refused since.
 		refused int
+		woken   bool // the sender is, or is about to be, for what waits
 		ended   bool
 		err     error
 	}
@@ -65,7 +66,11 @@ func (o *outbox) putLocked(r response) (wake bool) {
 	}
 	o.mu.waiting = append(o.mu.waiting, r)
 	o.mu.bytes += r.bytes
-	return len(o.mu.waiting) == 1
+	if o.mu.woken || r.crowd && o.mu.bytes < min(wakeBytesMax, o.bytesMax/2) {
+		return false
+	}
+	o.mu.woken = true
+	return true
 }
 
 // wake lets take return what was put in.
@@ -84,7 +89,7 @@ func (o *outbox) take(spent []response) ([]response, error) {
 		return nil, o.mu.err
 	}
 	taken := o.mu.waiting
-	o.mu.waiting = spent[:0]
+	o.mu.waiting, o.mu.woken = spent[:0], false
 	return taken, nil
 }
 

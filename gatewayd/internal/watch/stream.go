@@ -23,6 +23,7 @@ type stream struct {
 	watchers   map[int64]*watcher
 	nextID     int64 // where to look for the next automatic id
 	closed     bool
+	held       bool // among the hub's crowds
 	// full: a response was refused and the outbox has not drained since.
 	full bool
 	// progressAt is when the periodic progress is due; 0 while no watcher of the
@@ -112,6 +113,7 @@ func (s *stream) send(h *Hub) error {
 		if taken, err = s.out.take(taken); err != nil {
 			return err
 		}
+		taken = coalesce(taken)
 		for _, r := range taken {
 			if err := s.write(r); err != nil {
 				return s.writeEnd(err)
