@@ -22,9 +22,6 @@ type Config struct {
 	// TableBytes is the size of a table of the last level, and of a file of values.
 	// Writing a table takes twice that, and several are written at a time.
 	TableBytes int64
-	// BlockCacheBytes bounds the blocks known to be sound. Blocks are not
-	// compressed, so that their bytes are the kernel's page cache, not ours.
-	BlockCacheBytes int64
 	// Compactors work in the background; at least 3, since one minds level 0
 	// and one is needed to rewrite the last level, or purged rows stay for ever.
 	Compactors int
@@ -40,12 +37,12 @@ const (
 
 // DefaultConfig is the profile of a member's own store.
 func DefaultConfig() Config {
-	return Config{MemtableBytes: 32 << 20, Memtables: 3, TableBytes: 64 << 20, BlockCacheBytes: 32 << 20, Compactors: 3}
+	return Config{MemtableBytes: 32 << 20, Memtables: 3, TableBytes: 64 << 20, Compactors: 3}
 }
 
 // SmallConfig is the profile of a store that shares its machine.
 func SmallConfig() Config {
-	return Config{MemtableBytes: 8 << 20, Memtables: 2, TableBytes: 16 << 20, BlockCacheBytes: 8 << 20, Compactors: 3}
+	return Config{MemtableBytes: 8 << 20, Memtables: 2, TableBytes: 16 << 20, Compactors: 3}
 }
 
 // Validate reports every violation.
@@ -59,9 +56,6 @@ func (c Config) Validate() error {
 	}
 	if c.TableBytes < tableBytesMin {
 		errs = append(errs, fmt.Errorf("badger tables of %d bytes: must be at least %d", c.TableBytes, tableBytesMin))
-	}
-	if c.BlockCacheBytes < 1<<20 {
-		errs = append(errs, fmt.Errorf("badger block cache of %d bytes: must be at least 1 MiB", c.BlockCacheBytes))
 	}
 	if c.Compactors < compactorsMin {
 		errs = append(errs, fmt.Errorf("badger compactors %d: must be at least %d, or purged rows are never reclaimed", c.Compactors, compactorsMin))
@@ -79,7 +73,9 @@ func (c Config) options(dir string, log badger.Logger) badger.Options {
 		WithNumMemtables(c.Memtables).
 		WithBaseTableSize(c.TableBytes >> 5). // it doubles with each of the levels below
 		WithNumCompactors(c.Compactors).
-		WithBlockCacheSize(c.BlockCacheBytes).
+		// Blocks are the kernel's pages. The cache would charge each with all of its table
+		// that follows it, hold a few dozen, and cost every read an eviction.
+		WithBlockCacheSize(0).
 		WithIndexCacheSize(0). // indexes stay mapped; the cache serves encryption only
 		WithCompression(options.None).
 		// A block is verified whenever it is read from its file. Compressed blocks
