@@ -11,6 +11,7 @@ import (
 	"time"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
+	"go.etcd.io/etcd/client/v3/concurrency"
 	"golang.org/x/sync/errgroup"
 )
 
@@ -29,18 +30,21 @@ var workloads = map[string]workload{
 	"range-1000":       {"range of 1000 keys", fill, runRange(1000)},
 	"range-all":        {"range of all keys", fill, runRange(0)},
 	"txn-mixed":        {"txn, half read, half compare and put", fill, runTxnMixed},
+	"txn-put":          {"txn of one put", nil, runTxnPut(1)},
+	"txn-64":           {"txn of 64 puts", nil, runTxnPut(64)},
+	"stm":              {"stm, read and write of one key", fill, runSTM},
 	"watch":            {"watch, one writer, events delivered", openWatches, runWatch},
 	"watch-past":       {"watch of past events with prev_kv, events delivered", writePast, runWatchPast},
 	"keep-alive":       {"lease keep-alive", grantLeases, runKeepAlive},
 }
 
 func workloadNames() []string {
-	return []string{"put", "get", "get-serializable", "range-1000", "range-all", "txn-mixed", "watch", "watch-past", "keep-alive"}
+	return []string{"put", "get", "get-serializable", "range-1000", "range-all", "txn-mixed", "txn-put", "txn-64", "stm", "watch", "watch-past", "keep-alive"}
 }
 
 // usualWorkloads are all but those that want numbers of their own.
 func usualWorkloads() []string {
-	return slices.DeleteFunc(workloadNames(), func(name string) bool { return name == "watch-past" })
+	return slices.DeleteFunc(workloadNames(), func(name string) bool { return name == "watch-past" || name == "txn-64" || name == "stm" })
 }
 
 const (
@@ -121,6 +125,32 @@ func runTxnMixed(ctx context.Context, l *load) ([]time.Duration, error) {
 			return err
 		}
 		_, err := txn.If(clientv3.Compare(clientv3.Version(key), ">", 0)).Then(clientv3.OpPut(key, value)).Commit()
+		return err
+	})
+}
+
+// runTxnPut puts so many neighbouring keys with each transaction.
+func runTxnPut(keys int) func(context.Context, *load) ([]time.Duration, error) {
+	return func(ctx context.Context, l *load) ([]time.Duration, error) {
+		value := l.value()
+		return each(ctx, l, func(ctx context.Context, w, _ int) error {
+			puts, first := make([]clientv3.Op, keys), rand.IntN(max(1, l.cfg.Keys-keys))
+			for i := range puts {
+				puts[i] = clientv3.OpPut(l.key(first+i), value)
+			}
+			_, err := l.client(w).Txn(ctx).Then(puts...).Commit()
+			return err
+		})
+	}
+}
+
+func runSTM(ctx context.Context, l *load) ([]time.Duration, error) {
+	return each(ctx, l, func(ctx context.Context, w, _ int) error {
+		key := l.anyKey()
+		_, err := concurrency.NewSTM(l.client(w), func(s concurrency.STM) error {
+			s.Put(key, s.Get(key))
+			return nil
+		}, concurrency.WithAbortContext(ctx))
 		return err
 	})
 }
