@@ -8,22 +8,36 @@ import (
 	"github.com/quartet-kv/quartet/services/errs"
 )
 
-// expirations is what is under way of LEASE_EXPIRE. Between two commands there
-// is a rest as long as the first one took, so that of many leases that end
-// together the writes of clients notice little. Leases that are late get no such
-// manners.
+// expirations is what is under way of LEASE_EXPIRE. Many leases that are due together end
+// at a steady pace, in commands so small that the writes of clients between them notice
+// little. Leases that are late get no such manners.
 type expirations struct {
 	underWay bool
-	late     time.Duration // of the first lease that the last command names
+	storm    bool          // the last command was full
+	late     time.Duration // of the first lease that it names
 	sent     time.Duration // by the clock, as resume
 	resume   time.Duration // no command before
 }
 
-// Limits of the rest.
+// Limits of a storm. At this pace the last of 100,000 leases that are due within a second
+// is a second and a half late.
 const (
-	restMax       = 50 * time.Millisecond
-	restLatestMax = time.Second
+	expireEvery     = 25 * time.Microsecond
+	expireLeasesMin = 64
+	expireLeasesMax = 1024
+	pacedLateMax    = 1700 * time.Millisecond
 )
+
+// room is how many leases the next command may name: the slower the log, the more.
+func (e *expirations) room(real time.Duration) int {
+	switch {
+	case !e.storm:
+		return expireLeasesMin
+	case e.late >= pacedLateMax:
+		return expireLeasesMax
+	}
+	return int(min(max((real-e.sent)/expireEvery, expireLeasesMin), expireLeasesMax))
+}
 
 // maybeExpire proposes the leases that are due, many at once, one command at a
 // time. Each comes due again after retryPause, in case that nothing comes of it.
@@ -33,9 +47,12 @@ func (m *machine) maybeExpire() {
 	}
 	command := &logpb.LeaseExpire{Claim: m.mine}
 	var named []*lease
-	for range expireLeasesMax {
+	room := m.expire.room(m.real)
+	m.expire.storm = true
+	for range room {
 		it := m.due.Pop(m.now)
 		if it == nil {
+			m.expire.storm = false
 			break
 		}
 		l := it.Value
@@ -73,8 +90,8 @@ func (m *machine) maybeExpire() {
 // that, may be renewed again.
 func (m *machine) onExpired(named []*lease, err error) {
 	m.expire.underWay = false
-	if m.expire.late < restLatestMax {
-		m.expire.resume = m.real + min(m.real-m.expire.sent, restMax)
+	if m.expire.late < pacedLateMax {
+		m.expire.resume = m.expire.sent + time.Duration(min(len(named), expireLeasesMin))*expireEvery
 	}
 	if errors.Is(err, errs.ErrTooManyRequests) || errors.Is(err, errs.ErrPayloadTooLarge) {
 		for _, l := range named {

@@ -44,8 +44,7 @@ const (
 	retryPause = time.Second
 	// staggerStep keeps claimants of different rank apart.
 	staggerStep = 250 * time.Millisecond
-	// expireLeasesMax and checkpointLeasesMax bound one command.
-	expireLeasesMax     = 256
+	// checkpointLeasesMax bounds one command.
 	checkpointLeasesMax = 4096
 	// startLeasesMax bounds how many leases a pass gives their time.
 	startLeasesMax = 8192

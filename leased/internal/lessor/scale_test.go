@@ -39,6 +39,38 @@ func TestPromotionBlocksNobody(t *testing.T) {
 	}
 }
 
+// TestStormIsPacedAndInTime: 100,000 leases that are due within a second end in small
+// commands, larger ones where the log is slow, and none two seconds late.
+func TestStormIsPacedAndInTime(t *testing.T) {
+	const leases, ttl = 100_000, 5
+	for took, largest := range map[time.Duration]int{200 * time.Microsecond: 64, 2 * time.Millisecond: 80, 20 * time.Millisecond: 800} {
+		m := newMachine(testConfig(), testMetrics())
+		m.feed.attached, m.view.led, m.primary, m.mine = true, true, true, 1
+		grantedAt := func(id int64) time.Duration { return time.Duration(id) * time.Second / leases }
+		for id := range int64(leases) {
+			m.advance(grantedAt(id))
+			m.onChange(granted(id, ttl))
+		}
+		for len(m.leases) > 0 && m.now < time.Minute {
+			m.maybeExpire()
+			m.advance(m.real + took)
+			for _, e := range m.take() {
+				named := e.(propose).body.(*logpb.LeaseExpire).Leases
+				if late := m.now - grantedAt(named[0].Id) - seconds(ttl); late < 0 || late > 2*time.Second || len(named) > largest {
+					t.Fatalf("commands that take %v: %d leases in one, %v late", took, len(named), late)
+				}
+				for _, l := range named {
+					m.onChange(&storepb.LeaseChange{Op: storepb.LeaseChange_REVOKED, Id: l.Id})
+				}
+				e.(propose).done(m, 1, nil)
+			}
+		}
+		if lasted := m.now - seconds(ttl); lasted < 2*time.Second || lasted > 3*time.Second {
+			t.Errorf("commands that take %v: the storm lasted %v", took, lasted)
+		}
+	}
+}
+
 // BenchmarkRenew renews some of many leases, 1000 with a request.
 func BenchmarkRenew(b *testing.B) {
 	m := newMachine(testConfig(), testMetrics())
@@ -145,7 +177,7 @@ func BenchmarkExpire(b *testing.B) {
 	b.ReportAllocs()
 	b.ResetTimer()
 	for n := 0; n < b.N; {
-		m.real += restMax
+		m.real += expireLeasesMax * expireEvery
 		m.now += 10 * time.Millisecond
 		m.step()
 		for _, e := range m.take() {
