@@ -11,6 +11,7 @@ import (
 
 	"github.com/quartet-kv/quartet/leased/internal/lessor"
 	"github.com/quartet-kv/quartet/proto/leasepb"
+	"github.com/quartet-kv/quartet/services/trace"
 )
 
 // Limits of the service.
@@ -27,11 +28,18 @@ type server struct {
 	lessor *lessor.Lessor
 }
 
+// renewing is a message of keep-alives that waits for its answer.
+type renewing struct {
+	lessor.Pending
+	traces [][]byte
+	began  time.Time
+}
+
 // KeepAlive answers each message by one, in order.
 func (s *server) KeepAlive(stream leasepb.Lessor_KeepAliveServer) error {
 	ctx, cancel := context.WithCancel(stream.Context())
 	defer cancel()
-	asked := make(chan lessor.Pending, streamRequestsMax)
+	asked := make(chan renewing, streamRequestsMax)
 	ended := make(chan error, 1)
 	go func() {
 		defer close(asked)
@@ -40,6 +48,9 @@ func (s *server) KeepAlive(stream leasepb.Lessor_KeepAliveServer) error {
 	for p := range asked {
 		res, err := p.Wait(ctx)
 		if err == nil {
+			for _, mark := range p.traces {
+				trace.Part(mark, "leased", "renew", p.began)
+			}
 			err = stream.Send(&leasepb.KeepAliveResults{Ttls: res.TTLs, Revision: res.Revision, RaftTerm: uint64(res.Term)})
 		}
 		if err != nil {
@@ -50,7 +61,7 @@ func (s *server) KeepAlive(stream leasepb.Lessor_KeepAliveServer) error {
 }
 
 // receive hands the stream's messages to the lessor until there are no more.
-func (s *server) receive(ctx context.Context, stream leasepb.Lessor_KeepAliveServer, asked chan<- lessor.Pending) error {
+func (s *server) receive(ctx context.Context, stream leasepb.Lessor_KeepAliveServer, asked chan<- renewing) error {
 	for {
 		batch, err := stream.Recv()
 		if errors.Is(err, io.EOF) {
@@ -59,12 +70,13 @@ func (s *server) receive(ctx context.Context, stream leasepb.Lessor_KeepAliveSer
 		if err != nil {
 			return err
 		}
+		began := time.Now()
 		p, err := s.ask(ctx, lessor.Renew, batch.Ids)
 		if err != nil {
 			return err
 		}
 		select {
-		case asked <- p:
+		case asked <- renewing{p, batch.Traces, began}:
 		case <-ctx.Done():
 			return ctx.Err()
 		}

@@ -13,6 +13,8 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/metadata"
 
+	clientv3 "go.etcd.io/etcd/client/v3"
+
 	"github.com/quartet-kv/quartet/deploy/harness"
 )
 
@@ -21,9 +23,12 @@ type collected struct {
 	collector.UnimplementedTraceServiceServer
 	mu struct {
 		sync.Mutex
-		parts map[string][]string // "daemon: name", by trace id in hex
+		parts map[string][]part // by trace id in hex
 	}
 }
+
+// part is a span; its name is "daemon: name".
+type part struct{ id, parent, name string }
 
 func (c *collected) Export(_ context.Context, r *collector.ExportTraceServiceRequest) (*collector.ExportTraceServiceResponse, error) {
 	c.mu.Lock()
@@ -38,28 +43,36 @@ func (c *collected) Export(_ context.Context, r *collector.ExportTraceServiceReq
 					}
 				}
 				id := hex.EncodeToString(span.TraceId)
-				c.mu.parts[id] = append(c.mu.parts[id], daemon+": "+span.Name)
+				c.mu.parts[id] = append(c.mu.parts[id], part{string(span.SpanId), string(span.ParentSpanId), daemon + ": " + span.Name})
 			}
 		}
 	}
 	return &collector.ExportTraceServiceResponse{}, nil
 }
 
-func (c *collected) of(trace string) []string {
+// of is "parent > child" for the spans of a trace.
+func (c *collected) of(trace string) (all []string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return slices.Clone(c.mu.parts[trace])
+	for _, parent := range c.mu.parts[trace] {
+		for _, child := range c.mu.parts[trace] {
+			if child.parent == parent.id {
+				all = append(all, parent.name+" > "+child.name)
+			}
+		}
+	}
+	return all
 }
 
-// TestTraces follows a put that its client has marked through every daemon on its way, and no
-// other one.
+// TestTraces follows a grant, a put with that lease and a keep-alive, which their client has
+// marked, through all four daemons, and no other request.
 func TestTraces(t *testing.T) {
 	lis, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
 	}
 	c := &collected{}
-	c.mu.parts = make(map[string][]string)
+	c.mu.parts = make(map[string][]part)
 	server := grpc.NewServer()
 	collector.RegisterTraceServiceServer(server, c)
 	go server.Serve(lis) //nolint:errcheck // ends with Stop
@@ -70,11 +83,24 @@ func TestTraces(t *testing.T) {
 		ctx := testContext(t)
 		marked := metadata.AppendToOutgoingContext(ctx, "traceparent", "00-"+id+"-00f067aa0ba902b7-01")
 		for _, ctx := range []context.Context{ctx, marked, ctx} {
-			if _, err := tg.client.Put(ctx, "k", "v"); err != nil {
+			lease, err := tg.client.Grant(ctx, 60)
+			if err != nil {
+				t.Fatal(err)
+			}
+			if _, err := tg.client.Put(ctx, "k", "v", clientv3.WithLease(lease.ID)); err != nil {
+				t.Fatal(err)
+			}
+			if _, err := tg.client.KeepAliveOnce(ctx, lease.ID); err != nil {
 				t.Fatal(err)
 			}
 		}
-		want := []string{"consensusd: order", "gatewayd: /etcdserverpb.KV/Put", "stored: apply"}
+		want := []string{
+			"gatewayd: /etcdserverpb.KV/Put > consensusd: order",
+			"gatewayd: /etcdserverpb.KV/Put > stored: apply",
+			"gatewayd: /etcdserverpb.Lease/LeaseGrant > consensusd: order",
+			"gatewayd: /etcdserverpb.Lease/LeaseGrant > stored: apply",
+			"gatewayd: /etcdserverpb.Lease/LeaseKeepAlive > leased: renew",
+		}
 		for {
 			got := c.of(id)
 			slices.Sort(got)
@@ -84,7 +110,7 @@ func TestTraces(t *testing.T) {
 			select {
 			case <-time.After(20 * time.Millisecond):
 			case <-ctx.Done():
-				t.Fatalf("reported of a put: %v", got)
+				t.Fatalf("reported: %v", got)
 			}
 		}
 		c.mu.Lock()

@@ -25,8 +25,10 @@ const (
 )
 
 type KeepAliveBatch struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Ids           []int64                `protobuf:"varint,1,rep,packed,name=ids,proto3" json:"ids,omitempty"`
+	state protoimpl.MessageState `protogen:"open.v1"`
+	Ids   []int64                `protobuf:"varint,1,rep,packed,name=ids,proto3" json:"ids,omitempty"`
+	// Traces are the marks of keep-alives among them that are followed.
+	Traces        [][]byte `protobuf:"bytes,2,rep,name=traces,proto3" json:"traces,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -64,6 +66,13 @@ func (*KeepAliveBatch) Descriptor() ([]byte, []int) {
 func (x *KeepAliveBatch) GetIds() []int64 {
 	if x != nil {
 		return x.Ids
+	}
+	return nil
+}
+
+func (x *KeepAliveBatch) GetTraces() [][]byte {
+	if x != nil {
+		return x.Traces
 	}
 	return nil
 }
@@ -433,9 +442,10 @@ var File_leasepb_lease_proto protoreflect.FileDescriptor
 
 const file_leasepb_lease_proto_rawDesc = "" +
 	"\n" +
-	"\x13leasepb/lease.proto\x12\x10quartet.lease.v1\"\"\n" +
+	"\x13leasepb/lease.proto\x12\x10quartet.lease.v1\":\n" +
 	"\x0eKeepAliveBatch\x12\x10\n" +
-	"\x03ids\x18\x01 \x03(\x03R\x03ids\"_\n" +
+	"\x03ids\x18\x01 \x03(\x03R\x03ids\x12\x16\n" +
+	"\x06traces\x18\x02 \x03(\fR\x06traces\"_\n" +
 	"\x10KeepAliveResults\x12\x12\n" +
 	"\x04ttls\x18\x01 \x03(\x03R\x04ttls\x12\x1a\n" +
 	"\brevision\x18\x02 \x01(\x03R\brevision\x12\x1b\n" +

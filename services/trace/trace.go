@@ -2,8 +2,8 @@
 //
 // A request is followed when the client says so (W3C Trace Context in the call's metadata) or
 // when it is one of those sampled. Its mark then goes along with its command, through the log,
-// and each daemon reports its part when that is over. Nothing is reported unless Start was
-// called, and an unmarked request costs a comparison at each stage.
+// or with its keep-alive to the lessor, and each daemon reports its part when that is over. Nothing is
+// reported unless Start was called, and an unmarked request costs a comparison at each stage.
 package trace
 
 import (

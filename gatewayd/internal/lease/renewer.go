@@ -13,9 +13,12 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"go.etcd.io/etcd/api/v3/etcdserverpb"
+
 	"github.com/quartet-kv/quartet/proto/leasepb"
 	"github.com/quartet-kv/quartet/services/errs"
 	"github.com/quartet-kv/quartet/services/pace"
+	"github.com/quartet-kv/quartet/services/trace"
 )
 
 // Limits of the one stream to the primary lessor.
@@ -48,6 +51,8 @@ func (r *Renewer) Batches() int64 { return r.batches.Load() }
 type renewal struct {
 	id       int64
 	until    time.Time
+	mark     []byte // trace.Mark's
+	reported func(error)
 	answered chan<- *renewal
 
 	ttl      int64
@@ -56,7 +61,8 @@ type renewal struct {
 	err      error
 }
 
-func (r *renewal) fail(err error) {
+func (r *renewal) end(err error) {
+	r.reported(err)
 	r.err = err
 	r.answered <- r
 }
@@ -90,15 +96,18 @@ func (r *Renewer) renewOne(ctx context.Context, id int64) (*renewal, error) {
 }
 
 // renew queues a keep-alive, to be answered in the order of the queue. It blocks
-// while the queue is full.
+// while the queue is full. Each is a span of its own, since a stream may last for days.
 func (r *Renewer) renew(ctx context.Context, id int64, answered chan<- *renewal) error {
-	n := &renewal{id: id, until: time.Now().Add(r.patience), answered: answered}
+	ctx, reported := trace.Request(ctx, etcdserverpb.Lease_LeaseKeepAlive_FullMethodName)
+	n := &renewal{id: id, until: time.Now().Add(r.patience), mark: trace.Mark(ctx), reported: reported, answered: answered}
 	select {
 	case r.queue <- n:
 		return nil
 	case <-ctx.Done():
+		reported(ctx.Err())
 		return ctx.Err()
 	case <-r.stopped:
+		reported(errs.ErrStopped)
 		return errs.ErrStopped
 	}
 }
@@ -257,13 +266,16 @@ func (u *upstream) maybeSend(ctx context.Context, stream leasepb.Lessor_KeepAliv
 	n := min(u.gather(), batchRenewalsMax)
 	b := batch{u.waiting[:n:n], time.Now()}
 	u.inflight, u.waiting = append(u.inflight, b), u.waiting[n:]
-	ids := make([]int64, n)
+	message := &leasepb.KeepAliveBatch{Ids: make([]int64, n)}
 	for i, r := range b.renewals {
-		ids[i] = r.id
+		message.Ids[i] = r.id
+		if r.mark != nil {
+			message.Traces = append(message.Traces, r.mark)
+		}
 	}
 	u.pacer.Sent(n)
 	u.batches.Add(1)
-	_ = stream.Send(&leasepb.KeepAliveBatch{Ids: ids}) // Recv fails too, and knows why
+	_ = stream.Send(message) // Recv fails too, and knows why
 }
 
 func (u *upstream) onResults(res *leasepb.KeepAliveResults) error {
@@ -272,7 +284,7 @@ func (u *upstream) onResults(res *leasepb.KeepAliveResults) error {
 	}
 	for i, r := range u.inflight[0].renewals {
 		r.ttl, r.revision, r.term = res.Ttls[i], res.Revision, res.RaftTerm
-		r.answered <- r
+		r.end(nil)
 	}
 	u.inflight = slices.Delete(u.inflight, 0, 1)
 	return nil
@@ -295,7 +307,7 @@ func (u *upstream) expire(now time.Time) {
 	kept := u.waiting[:0]
 	for _, r := range u.waiting {
 		if now.After(r.until) {
-			r.fail(context.DeadlineExceeded)
+			r.end(context.DeadlineExceeded)
 		} else {
 			kept = append(kept, r)
 		}
@@ -310,7 +322,7 @@ func (u *upstream) failAll(err error) {
 	}
 	u.gather()
 	for _, r := range u.waiting {
-		r.fail(err)
+		r.end(err)
 	}
 	u.waiting = nil
 }
