@@ -85,6 +85,8 @@ type proposals struct {
 	quorum  *quorum
 	pending atomic.Int64
 	failed  atomic.Int64 // without an outcome
+	// ended counts them with an outcome or without; took is their nanoseconds together.
+	ended, took atomic.Int64
 }
 
 // Propose is Session's, after the time that writers should wait.
@@ -93,7 +95,7 @@ func (p *proposals) Propose(ctx context.Context, kind logpb.Command_Kind, body [
 		return nil, err
 	}
 	p.pending.Add(1)
-	defer p.pending.Add(-1)
+	defer p.end(time.Now())
 	if d := p.Session.Delay(); d > 0 && (kind == logpb.Command_PUT || kind == logpb.Command_TXN) {
 		if err := clock.Sleep(ctx, d); err != nil {
 			return nil, err
@@ -104,6 +106,12 @@ func (p *proposals) Propose(ctx context.Context, kind logpb.Command_Kind, body [
 		p.failed.Add(1)
 	}
 	return outcome, err
+}
+
+func (p *proposals) end(begun time.Time) {
+	p.pending.Add(-1)
+	p.took.Add(int64(time.Since(begun)))
+	p.ended.Add(1)
 }
 
 // indexes is the ReadIndexer for clients.

@@ -86,6 +86,9 @@ func (f *face) newWeb(g *Gatewayd) error {
 					Overview: f.overview, Conn: f.self.conn,
 					Requests: func() float64 { return sum(gatherer, "grpc_server_started_total") },
 					Read:     func(ctx context.Context) error { return f.read(ctx, false) },
+					Written: func() console.Written {
+						return console.Written{Count: f.proposals.ended.Load(), Took: time.Duration(f.proposals.took.Load())}
+					},
 				})
 			}
 			handler = f.console

@@ -34,6 +34,12 @@ func TestConsole(t *testing.T) {
 	p.do(chromedp.Navigate("http://" + addr))
 	browseKeys(p, c)
 	seeCluster(p)
+	here, err := cluster.Client(cluster.Endpoints()[0])
+	p.must(here, err)
+	defer here.Close()
+	seeLeases(p, here)
+	p.sees("#plots > :nth-child(3)", `^Write latency .* peak (0\.)?[1-9]`)
+	p.look("well")
 	seeTrouble(p, c)
 	addUsers(p, c)
 	refusesStrangers(t, addr)
@@ -80,8 +86,24 @@ func seeCluster(p *page) {
 	p.sees("#figures", "^123 keys .*B live .*B history .*B on disk 1 leases")
 	p.sees("#members", `^(m\d (leader|follower).*term \d.*log at \d.*store at \d+, 0 behind.*){3}`)
 	p.sees("#gateways li:nth-child(2)", "3 watchers")
-	p.sees("#plots", `Writes \d.*Requests here \d.*Read latency \d.*Store lag \d+ [1-9]`)
-	p.look("well")
+	p.sees("#plots", `Writes \d.*Requests here \d.*Write latency – \d+ \w+ peak 0 Read latency \d.*Store lag \d+ [1-9]`)
+}
+
+// seeLeases makes more leases, and more keys of one, than are shown.
+func seeLeases(p *page, c *clientv3.Client) {
+	p.sees("#leases", `^[0-9a-f]+ "/shop/\\xff" 3,\d+ of 3,600 s left$`)
+	for range 20 {
+		p.must(c.Grant(p.ctx, 7200))
+	}
+	first, err := c.Grant(p.ctx, 900)
+	p.must(first, err)
+	for i := range 5 {
+		p.must(c.Put(p.ctx, fmt.Sprintf("/workers/%d", i), "", clientv3.WithLease(first.ID)))
+	}
+	p.click("#list-leases")
+	p.sees("#lease-count", "^22 leases")
+	p.sees("#leases", fmt.Sprintf(`^%x (/workers/\d,? ){3}and 2 more [89]\d\d of 900 s left .* of 3,600 s left `, first.ID)+
+		`(\w+ no keys \S+ of 7,200 s left ){18}and 2 with more time left$`)
 }
 
 func seeTrouble(p *page, c *clientv3.Client) {
@@ -107,7 +129,7 @@ func addUsers(p *page, c *clientv3.Client) {
 }
 
 func refusesStrangers(t *testing.T, addr string) {
-	for _, path := range []string{"cluster", "keys", "key?key=/shop/banner", "events"} {
+	for _, path := range []string{"cluster", "leases", "keys", "key?key=/shop/banner", "events"} {
 		resp, err := http.Get("http://" + addr + "/api/" + path)
 		if err != nil {
 			t.Fatal(err)
@@ -131,6 +153,9 @@ func signIn(p *page) {
 
 	as("shop", "secret")
 	p.sees("#state", "Only the role root")
+	if got := run(p, chromedp.Evaluate[int](`(r => (r.open('GET', 'api/leases', false), r.setRequestHeader('Authorization', sessionStorage.token), r.send(), r.status))(new XMLHttpRequest)`)); got != http.StatusForbidden {
+		p.t.Errorf("leases for a user who is not root: status %d", got)
+	}
 	p.sees("#keys", "banner")
 	p.write("#prefix", "/registry/")
 	p.sees("#keys", "^Type a prefix that you may read")
@@ -139,5 +164,6 @@ func signIn(p *page) {
 
 	as("root", "secret")
 	p.sees("#members", "leader")
+	p.sees("#leases", "/workers/")
 	p.sees("#count", "120 keys")
 }

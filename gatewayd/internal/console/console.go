@@ -1,5 +1,5 @@
 // Package console is a page that shows a cluster: members and how far they are,
-// gateways, alarms, space, the last hour, keys with their history, and events as
+// gateways, leases, alarms, space, the last hour, keys with their history, and events as
 // they come. It changes nothing.
 //
 // The page asks for JSON under /api, and everything there is asked of the gateway's
@@ -34,12 +34,19 @@ const askMax = 5 * time.Second
 // Deps is what the console asks.
 type Deps struct {
 	// Overview is sampled for the plots, with the number of Requests that the gateway
-	// has taken and the time of one linearizable Read.
+	// has taken, the time of one linearizable Read, and what it has Written.
 	Overview gatewaypb.OverviewServer
 	Requests func() float64
 	Read     func(context.Context) error
+	Written  func() Written
 	// Conn leads to the gateway's own gRPC server.
 	Conn grpc.ClientConnInterface
+}
+
+// Written is the writes that a gateway has ended since its start, and their time together.
+type Written struct {
+	Count int64
+	Took  time.Duration
 }
 
 // Console serves the page.
@@ -56,6 +63,7 @@ func New(d Deps) *Console {
 	mux.HandleFunc("GET /{$}", serveFile)
 	mux.HandleFunc("GET /{file}", serveFile)
 	mux.HandleFunc("GET /api/cluster", answer(c.cluster))
+	mux.HandleFunc("GET /api/leases", answer(c.leases))
 	mux.HandleFunc("GET /api/keys", answer(c.keys))
 	mux.HandleFunc("GET /api/key", answer(c.key))
 	mux.HandleFunc("GET /api/events", c.events)

@@ -26,6 +26,9 @@ type sample struct {
 	Writes, Requests float64
 	// ReadMillis is how long a linearizable read took.
 	ReadMillis float64
+	// WriteMillis is the mean of clients' writes at this gateway, left out if there were
+	// none: the console makes none of its own.
+	WriteMillis float64 `json:",omitzero"`
 	// Behind is how many entries the slowest store lags.
 	Behind uint64
 }
@@ -36,6 +39,7 @@ type reading struct {
 	cluster  *gatewaypb.Cluster
 	requests float64
 	read     time.Duration
+	written  Written
 }
 
 type samples struct {
@@ -55,7 +59,7 @@ func (c *Console) Run(ctx context.Context) error {
 	for pause := sampleFirst; clock.Sleep(ctx, pause) == nil; pause = min(2*pause, sampleEvery) {
 		read := c.timeRead(ctx)
 		if now, err := c.Overview.Get(ctx, &gatewaypb.GetRequest{}); err == nil && now.Revision > 0 {
-			c.samples.add(reading{time.Now(), now, c.Requests(), read})
+			c.samples.add(reading{time.Now(), now, c.Requests(), read, c.Written()})
 		}
 	}
 	return ctx.Err()
@@ -85,6 +89,9 @@ func (s *samples) add(now reading) {
 		Writes:     float64(max(0, now.cluster.Revision-before.cluster.Revision)) / seconds,
 		Requests:   (now.requests - before.requests) / seconds,
 		ReadMillis: now.read.Seconds() * 1000,
+	}
+	if n := now.written.Count - before.written.Count; n > 0 {
+		one.WriteMillis = (now.written.Took - before.written.Took).Seconds() * 1000 / float64(n)
 	}
 	for _, m := range now.cluster.Members {
 		if m.Applied > 0 { // its store answers

@@ -143,21 +143,45 @@ function showPlots(samples) {
   $('plots').replaceChildren(
     plot(samples, 'Writes', 'Writes', '/s', 'New revisions in the whole cluster'),
     plot(samples, 'Requests', 'Requests here', '/s', 'Calls that this gateway has taken'),
+    plot(samples, 'WriteMillis', 'Write latency', ' ms', 'Mean of the writes through this gateway, where there were any'),
     plot(samples, 'ReadMillis', 'Read latency', ' ms', 'One linearizable read by this gateway in each sample'),
     plot(samples, 'Behind', 'Store lag', '', 'Log entries that the slowest store is behind'))
 }
 
+// plot draws a sample without the field on the axis, and gives no figure for it.
 function plot(samples, field, name, unit, title) {
   const first = samples[0], last = samples.at(-1)
-  const peak = Math.max(0, ...samples.map(s => s[field]))
+  const peak = Math.max(0, ...samples.map(s => s[field] ?? 0))
   const seconds = last ? last.Unix - first.Unix : 0
-  const points = seconds ? samples.map(s => `${(s.Unix - first.Unix) / seconds * 100},${98 - s[field] / (peak || 1) * 94}`).join(' ') : ''
+  const points = seconds ? samples.map(s => `${(s.Unix - first.Unix) / seconds * 100},${98 - (s[field] ?? 0) / (peak || 1) * 94}`).join(' ') : ''
   return Object.assign(el('section.card',
     el('div.soft', name),
-    el('div.figure', last ? number(last[field]) + unit : '–'),
+    el('div.figure', last && field in last ? number(last[field]) + unit : '–'),
     shape('svg', { viewBox: '0 0 100 100', preserveAspectRatio: 'none', role: 'img', 'aria-label': title },
       shape('polygon', { points: `0,100 ${points} 100,100` }), shape('polyline', { points })),
     el('div.axis.soft', el('span', seconds < 120 ? `${seconds} s` : `${Math.round(seconds / 60)} min`), el('span', `peak ${number(peak)}`))), { title })
+}
+
+// listLeases is not repeated by itself: a list costs the lessor more than a count.
+async function listLeases() {
+  const signal = latest('leases')
+  try {
+    const { Leases, Count } = await askJSON('leases', { signal })
+    $('lease-count').textContent = `${count(Count, 'lease')} at ${new Date().toLocaleTimeString('en-GB')}`
+    $('leases').replaceChildren(...Leases.map(lease))
+    if (Count > Leases.length) $('leases').append(el('li.soft', `and ${number(Count - Leases.length)} with more time left`))
+  } catch (err) {
+    if (signal.aborted) return
+    $('lease-count').textContent = 'Not listed'
+    $('leases').replaceChildren(el('li.soft', err.message))
+  }
+}
+
+function lease(l) {
+  const more = l.KeyCount - l.Keys.length
+  return el('li', el('span', l.ID),
+    el('span.soft', (l.Keys.join(', ') || 'no keys') + (more ? ` and ${number(more)} more` : '')),
+    el('span', `${number(l.Remaining)} of ${number(l.TTL)} s left`))
 }
 
 // Keys, their history, and events.
@@ -224,6 +248,7 @@ function browse() {
 
 function begin() {
   refresh()
+  listLeases()
   browse()
 }
 
@@ -232,6 +257,7 @@ $('prefix').oninput = () => {
   clearTimeout(typing)
   typing = setTimeout(browse, typingPause)
 }
+$('list-leases').onclick = listLeases
 $('sign-in').onsubmit = signIn
 $('sign-out').onclick = signOut
 begin()

@@ -1,0 +1,71 @@
+package console
+
+import (
+	"context"
+	"fmt"
+	"net/http"
+	"strconv"
+
+	"go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/mvccpb"
+
+	"github.com/quartet-kv/quartet/proto/gatewaypb"
+)
+
+const (
+	// leasesMax are shown, each with leaseKeysMax of its keys.
+	leasesMax    = 20
+	leaseKeysMax = 3
+	// leasesSortedMax bounds what a look at the page costs: the API lists all leases or
+	// none, and the lessor renews none while it sorts them.
+	leasesSortedMax = 50_000
+)
+
+type leaseState struct {
+	ID             string // in hex
+	TTL, Remaining int64  // seconds
+	Keys           []string
+	KeyCount       int
+}
+
+type leasePage struct {
+	Leases []leaseState
+	Count  int
+}
+
+// leases are those that expire first. Like the members, they take the role root.
+func (c *Console) leases(ctx context.Context, _ *http.Request) (leasePage, error) {
+	now, err := gatewaypb.NewOverviewClient(c.Conn).Get(ctx, &gatewaypb.GetRequest{})
+	if err != nil {
+		return leasePage{}, err
+	}
+	if now.Leases > leasesSortedMax {
+		return leasePage{}, fmt.Errorf("more than %d are not listed here: use etcdctl lease list", leasesSortedMax)
+	}
+	client := etcdserverpb.NewLeaseClient(c.Conn)
+	list, err := client.LeaseLeases(ctx, &etcdserverpb.LeaseLeasesRequest{})
+	if err != nil {
+		return leasePage{}, err
+	}
+	p := leasePage{Leases: []leaseState{}, Count: len(list.Leases)}
+	for _, l := range list.Leases[:min(p.Count, leasesMax)] {
+		resp, err := client.LeaseTimeToLive(ctx, &etcdserverpb.LeaseTimeToLiveRequest{ID: l.ID, Keys: true})
+		if err != nil {
+			return leasePage{}, err
+		}
+		if resp.TTL < 0 { // it has ended meanwhile
+			p.Count--
+			continue
+		}
+		p.Leases = append(p.Leases, shownLease(resp))
+	}
+	return p, nil
+}
+
+func shownLease(r *etcdserverpb.LeaseTimeToLiveResponse) leaseState {
+	l := leaseState{ID: strconv.FormatInt(r.ID, 16), TTL: r.GrantedTTL, Remaining: r.TTL, Keys: []string{}, KeyCount: len(r.Keys)}
+	for _, key := range r.Keys[:min(len(r.Keys), leaseKeysMax)] {
+		l.Keys = append(l.Keys, shown(&mvccpb.KeyValue{Key: key}).Key)
+	}
+	return l
+}
