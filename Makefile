@@ -1,4 +1,4 @@
 # Everything else is a go command; see README.md.
 .PHONY: release
 release:
-	deploy/release.sh release
+	deploy/release/build.sh release

@@ -1,12 +1,12 @@
 #!/usr/bin/env bash
-# Builds what a release consists of: deploy/release.sh DIR [ARCH...] (amd64 and arm64 if none
+# Builds what a release consists of: deploy/release/build.sh DIR [ARCH...] (amd64 and arm64 if none
 # are given). For each: a static program for Linux, and what is in it (CycloneDX), with checksums
 # of all. The same commit and Go version make the same files, wherever they are built.
 set -euo pipefail
 dir=$(realpath -m "$1")
 arches=("${@:2}")
 ((${#arches[@]})) || arches=(amd64 arm64)
-cd "$(dirname "$0")/.."
+cd "$(dirname "$0")/../.."
 mkdir -p "$dir"
 tools=$(mktemp -d)
 trap 'rm -rf "$tools"' EXIT
