@@ -124,14 +124,19 @@ func TestPodsAreRestricted(t *testing.T) {
 	}
 }
 
-// TestProgramTakesArguments lets the program itself read and check them.
-func TestProgramTakesArguments(t *testing.T) {
+func compile(t *testing.T) string {
 	program := filepath.Join(t.TempDir(), "quartet")
-	compile := exec.CommandContext(t.Context(), "go", "build", "-o", program, "./cmd/quartet")
-	compile.Dir = ".."
-	if out, err := compile.CombinedOutput(); err != nil {
+	cmd := exec.CommandContext(t.Context(), "go", "build", "-ldflags=-s", "-o", program, "./cmd/quartet")
+	cmd.Dir = ".."
+	if out, err := cmd.CombinedOutput(); err != nil {
 		t.Fatalf("%v\n%s", err, out)
 	}
+	return program
+}
+
+// TestProgramTakesArguments lets the program itself read and check them.
+func TestProgramTakesArguments(t *testing.T) {
+	program := compile(t)
 	expand := strings.NewReplacer("$(POD_NAME)", "quartet-0", "$(POD_NAMESPACE)", "quartet")
 	for id, pod := range build(t).pods {
 		for _, c := range pod.Spec.Containers {
