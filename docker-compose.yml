@@ -1,8 +1,8 @@
 # Three members, each as three daemons, a bus, and gateways that clients see:
 #
-#   docker-compose up --build --detach          (or deploy/docker/build.sh first, where no base image can be pulled)
+#   docker compose up --build --detach          (or deploy/docker/build.sh first, where no base image can be pulled)
 #   etcdctl --endpoints=127.0.0.1:2379 put /hello world
-#   docker-compose up --detach --scale gatewayd=3     more of them, on the next ports
+#   docker compose up --detach --scale gatewayd=3     more of them, on the next ports
 #
 # Variables, the console, and the profiles single and observability: deploy/docs/getting-started.md.
 
@@ -23,7 +23,7 @@ services:
   # Certificates for the daemons, each with its role. For development: whoever has the volume has the authority.
   certs:
     image: ${QUARTET_IMAGE:-quartet:latest}
-    build: &build {context: ., dockerfile: deploy/docker/Dockerfile}
+    build: &build {context: ., dockerfile: deploy/docker/Dockerfile, args: {GO_IMAGE: "${QUARTET_GO_IMAGE:-golang:1.26}"}}
     command: [certs, --dir=/certs, "--hosts=127.0.0.1,localhost,nats,consensusd-1,consensusd-2,consensusd-3,stored-1,stored-2,stored-3,leased-1,leased-2,leased-3"]
     volumes: ["certs:/certs"]
     read_only: true

@@ -10,6 +10,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -28,13 +29,15 @@ const (
 	gatewaysMax = 3
 )
 
-// composed is a cluster that docker-compose runs, as one project of its own.
+// composed is a cluster that Compose runs, as one project of its own.
 type composed struct {
-	t     *testing.T
-	ctx   context.Context
-	env   []string
-	name  string
-	first int // port
+	t       *testing.T
+	ctx     context.Context
+	program []string // Compose
+	image   string
+	env     []string
+	name    string
+	first   int // port
 }
 
 // TestCompose starts the cluster that docker-compose.yml describes, with an image
@@ -44,15 +47,9 @@ func TestCompose(t *testing.T) {
 	if testing.Short() || harness.Instrumented {
 		t.Skip("the image is the same with -short and with the race detector")
 	}
-	for _, args := range [][]string{{"docker-compose", "version"}, {"docker", "info"}} {
-		if out, err := exec.Command(args[0], args[1:]...).CombinedOutput(); err != nil {
-			if os.Getenv("CI") == "true" {
-				t.Fatalf("%s: %v\n%s", strings.Join(args, " "), err, out)
-			}
-			t.Skipf("%s: %v", strings.Join(args, " "), err)
-		}
-	}
-	c := start(t)
+	c := newComposed(t)
+	c.run("deploy/docker/build.sh", c.image)
+	c.follow("README.md")
 	cl := c.client(c.endpoints(gatewaysMax)...)
 	c.put(cl, "started")
 	c.hasConsole("gatewayd")
@@ -72,10 +69,10 @@ func TestCompose(t *testing.T) {
 		c.put(cl, "no longer "+step.what)
 	}
 	for i := range 3 {
-		name := fmt.Sprintf("%s_consensusd-%d_1", c.name, i+1)
-		c.docker("network", "disconnect", c.name+"_daemons", name)
+		name := fmt.Sprintf("consensusd-%d", i+1)
+		c.docker("network", "disconnect", c.name+"_daemons", c.container(name))
 		c.put(cl, name+" cut off")
-		c.docker("network", "connect", "--alias", fmt.Sprintf("consensusd-%d", i+1), c.name+"_daemons", name)
+		c.docker("network", "connect", "--alias", name, c.name+"_daemons", c.container(name))
 		c.put(cl, name+" back")
 	}
 	for i := range 3 {
@@ -103,7 +100,7 @@ func (c *composed) single() {
 func (c *composed) hasConsole(service string) {
 	c.t.Helper()
 	c.waitHealthy(service)
-	resp, err := http.Get("http://" + strings.TrimSpace(c.compose("port", service, "2378")) + "/api/cluster")
+	resp, err := http.Get("http://" + strings.TrimSpace(c.docker("port", c.container(service), "2378")) + "/api/cluster")
 	if err != nil {
 		c.t.Fatal(err)
 	}
@@ -180,7 +177,7 @@ func (c *composed) waitHealthy(service string) {
 	ctx, cancel := context.WithTimeout(c.ctx, writeWithin)
 	defer cancel()
 	for {
-		health := c.docker("inspect", "--format", "{{.State.Health.Status}}", fmt.Sprintf("%s_%s_1", c.name, service))
+		health := c.docker("inspect", "--format", "{{.State.Health.Status}}", c.container(service))
 		if strings.TrimSpace(health) == "healthy" {
 			return
 		}
@@ -198,32 +195,55 @@ func (c *composed) accept() {
 	c.t.Logf("acceptance suite: %v", time.Since(began).Round(time.Second))
 }
 
-func start(t *testing.T) *composed {
+// findCompose returns the plugin of docker or else docker-compose, whichever reaches a daemon.
+func findCompose(t *testing.T) []string {
+	var errs []error
+	for _, program := range [][]string{{"docker", "compose"}, {"docker-compose"}} {
+		out, err := exec.Command(program[0], append(program[1:], "--file", "../../docker-compose.yml", "ps")...).CombinedOutput()
+		if err == nil {
+			t.Logf("with %s", program)
+			return program
+		}
+		errs = append(errs, fmt.Errorf("%s: %w\n%s", program, err, out))
+	}
+	if os.Getenv("CI") == "true" {
+		t.Fatal(errors.Join(errs...))
+	}
+	t.Skip(errors.Join(errs...))
+	return nil
+}
+
+// newComposed returns a project that has neither an image nor containers yet.
+func newComposed(t *testing.T) *composed {
 	ctx, cancel := context.WithTimeout(t.Context(), 4*startWithin)
 	t.Cleanup(cancel)
 	first, err := ports.Free(gatewaysMax + 1)
 	if err != nil {
 		t.Fatal(err)
 	}
-	c := &composed{t: t, ctx: ctx, name: fmt.Sprintf("quartet%d", first), first: first}
-	image := "quartet-test:" + c.name
-	c.env = append(os.Environ(), "QUARTET_IMAGE="+image, fmt.Sprintf("QUARTET_PORTS=%d-%d", first, first+gatewaysMax-1),
+	c := &composed{t: t, ctx: ctx, program: findCompose(t), name: fmt.Sprintf("quartet%d", first), first: first}
+	c.image = "quartet-test:" + c.name
+	c.env = append(os.Environ(), "QUARTET_IMAGE="+c.image, fmt.Sprintf("QUARTET_PORTS=%d-%d", first, first+gatewaysMax-1),
 		fmt.Sprintf("QUARTET_SINGLE_PORT=%d", first+gatewaysMax), "QUARTET_ENGINE_3=pebble")
-	c.run("deploy/docker/build.sh", image)
 	t.Cleanup(func() {
 		c.ctx = context.Background() // the test's has ended
 		if t.Failed() {
 			t.Logf("%s", c.compose("logs", "--tail=15", "--no-color"))
 		}
 		c.compose("--profile", "single", "down", "--volumes", "--timeout", "5")
-		c.docker("rmi", image)
+		c.docker("rmi", c.image)
 	})
-	c.compose("up", "--detach", "--scale", fmt.Sprintf("gatewayd=%d", gatewaysMax))
 	return c
 }
 
 func (c *composed) compose(args ...string) string {
-	return c.run("docker-compose", append([]string{"--project-name", c.name}, args...)...)
+	return c.run(c.program[0], slices.Concat(c.program[1:], []string{"--project-name", c.name}, args)...)
+}
+
+// container is the id of one of a service: versions of Compose differ in names.
+func (c *composed) container(service string) string {
+	return strings.TrimSpace(c.docker("ps", "--latest", "--quiet",
+		"--filter=label=com.docker.compose.project="+c.name, "--filter=label=com.docker.compose.service="+service))
 }
 
 func (c *composed) docker(args ...string) string { return c.run("docker", args...) }

@@ -1,9 +1,11 @@
 # The whole of Quartet in one static program, on nothing. Built by
-# `docker-compose build`, from the root of the repository.
-FROM golang:1.26 AS build
+# `docker compose build`, from the root of the repository.
+ARG GO_IMAGE=golang:1.26
+FROM $GO_IMAGE AS build
 WORKDIR /src
 COPY . .
-RUN CGO_ENABLED=0 go build -trimpath -ldflags=-s -o /image/quartet ./deploy/cmd/quartet && mkdir /image/data /image/certs
+# An image that was pulled some time ago may have an older Go than go.work asks for.
+RUN GOTOOLCHAIN=auto CGO_ENABLED=0 go build -trimpath -ldflags=-s -o /image/quartet ./deploy/cmd/quartet && mkdir /image/data /image/certs
 
 FROM scratch
 COPY --from=build /image/quartet /quartet

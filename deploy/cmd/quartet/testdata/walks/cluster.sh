@@ -25,10 +25,11 @@ eventually voters 4
 cluster=${cluster/https:\/\/db1:2379,/}
 {{operations: member remove}}
 eventually voters 3
-{{operations: member replace db4}} >said &
+script -qec "{{operations: member replace db4}}" /dev/null >said & # on a terminal
 replacing=$!
 eventually grep -e --initial-cluster said
-start 5 $(grep -o -e '--initial-cluster-state.*' said)
+eventually grep 'waiting for its store.*[0-9]s' said
+start 5 $(grep -o -e '--initial-cluster-state[[:print:]]*' said)
 wait $replacing
 over
 

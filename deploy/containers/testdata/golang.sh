@@ -1,0 +1,18 @@
+#!/usr/bin/env bash
+# Makes a stand-in for the image golang of what this machine has: golang.sh IMAGE, from the
+# root of the repository. It holds Go, a shell, modules to fetch, and others' packages compiled.
+set -euo pipefail
+export CGO_ENABLED=0
+goroot=$(go env GOROOT) cache=$(go env GOCACHE) modules=$(go env GOMODCACHE)
+needed() { go list -trimpath -deps -export -f "$1" ./deploy/cmd/quartet; }
+{
+  printf '%s\n' /tmp /bin/sh /bin/mkdir "$goroot"/{VERSION,go.env}
+  ldd /bin/sh /bin/mkdir | grep -o '/[^ ]*\.so[^ ]*'
+  find -L "$goroot"/{bin,pkg,src} -name testdata -prune -o -type f ! -name '*_test.go' -print
+  find "$modules/cache/download" -name '*.mod'
+  needed '{{with .Module}}{{if not .Main}}{{.GoMod}}{{end}}{{end}}' | sed 's/mod$/zip/'
+  find "$cache" -name '*-a' # the index
+  needed '{{if or .Standard (not .Module.Main)}}{{.Export}}{{end}}'
+} | sort -u | tar --create --dereference --hard-dereference --no-recursion --files-from - |
+  docker import --change "LABEL stand-in=$1" \
+    --change "ENV PATH=$goroot/bin:/bin GOPATH=/go GOCACHE=$cache GOPROXY=file://$modules/cache/download" - "$1"
