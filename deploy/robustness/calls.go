@@ -10,18 +10,18 @@ import (
 	"time"
 
 	"github.com/anishathalye/porcupine"
-	"go.etcd.io/etcd/api/v3/mvccpb"
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.uber.org/zap"
+	"google.golang.org/grpc"
 )
 
 const (
 	prefix  = "robust/"
 	clients = 6
-	// keys are in use at a time; others take their place every keysLast, so that
-	// a call without an answer stands beside few others.
-	keys     = 3
-	keysLast = time.Second
+	// groupLasts is how long a group is in use, before the next takes its place.
+	groupLasts = time.Second
+	// lookEvery says of how many calls one is a serializable read.
+	lookEvery = 12
 	// callWithin is longer than any change of leader.
 	callWithin = 15 * time.Second
 	callPause  = 4 * time.Millisecond
@@ -36,8 +36,11 @@ type load struct {
 
 	mu      sync.Mutex
 	history []porcupine.Operation
-	reads   []call // serializable ones, which no order of calls binds
+	looks   []look
 	unknown int
+	// clouded groups have a blind call whose outcome is open. Each such call doubles the
+	// orders to look at, so these groups get no more: at most one of each client.
+	clouded map[group]bool
 }
 
 // client is one that prefers the nth endpoint and knows the others.
@@ -49,7 +52,7 @@ func client(c *scene, n int) (*clientv3.Client, error) {
 
 // startCalls lets clients call until ctx ends.
 func startCalls(ctx context.Context, c *scene, seed uint64) (*load, error) {
-	l := &load{began: time.Now()}
+	l := &load{began: time.Now(), clouded: make(map[group]bool)}
 	for id := range clients {
 		cl, err := client(c, id)
 		if err != nil {
@@ -57,9 +60,13 @@ func startCalls(ctx context.Context, c *scene, seed uint64) (*load, error) {
 		}
 		l.clients.Go(func() {
 			defer cl.Close()
-			r := rand.New(rand.NewPCG(seed, uint64(id)))
+			u := &user{load: l, id: id, conn: cl.ActiveConnection(), r: rand.New(rand.NewPCG(seed, uint64(id)))}
 			for n := 0; ctx.Err() == nil; n++ {
-				l.call(cl, id, l.choose(r, fmt.Sprintf("%d-%d", id, n)))
+				if g := group(time.Since(l.began) / groupLasts); u.r.IntN(lookEvery) == 0 {
+					u.look(g)
+				} else {
+					u.call(u.choose(g, fmt.Sprintf("%d-%d", id, n)))
+				}
 				select {
 				case <-time.After(callPause):
 				case <-ctx.Done():
@@ -70,141 +77,111 @@ func startCalls(ctx context.Context, c *scene, seed uint64) (*load, error) {
 	return l, nil
 }
 
+// user is one of the clients.
+type user struct {
+	*load
+	id   int
+	conn *grpc.ClientConn
+	r    *rand.Rand
+	// What it last put and was told, so that its conditions hold now and then.
+	values   [keys]string
+	revision int64
+}
+
 // choose makes a call up. Values are never written twice.
-func (l *load) choose(r *rand.Rand, value string) call {
-	c := call{key: fmt.Sprintf(prefix+"%d/%d", time.Since(l.began)/keysLast, r.IntN(keys))}
-	switch n := r.IntN(12); {
-	case n < 1:
-		c.kind, c.also = get, c.key+"/twin"
-	case n < 5:
-		c.kind = get
+func (u *user) choose(g group, value string) call {
+	c := call{group: g, value: value}
+	switch n := u.r.IntN(20); {
 	case n < 6:
-		c.kind, c.back = look, r.Int64N(2)*r.Int64N(backMax)
-	case n < 9:
-		c.kind, c.value = put, value
-	case n < 10:
-		c.kind, c.value, c.also = put, value, c.key+"/twin"
-	case n < 11:
-		c.kind, c.value, c.expect = swap, value, l.lastValue(c.key)
+		c.then = []op{u.get()}
+	case n < 8:
+		c.when, c.then, c.otherwise = u.conditions(), []op{u.get(), u.get()}, []op{u.get()}
+	case n < 12:
+		c.then = []op{u.put(u.r.IntN(keys))}
+	case n < 14:
+		c.when, c.then, c.otherwise = u.conditions(), u.writes(), []op{u.get()}
+	case n < 16:
+		c.when, c.then, c.otherwise = u.conditions(), u.writes(), u.writes()
+	case n < 17:
+		c.then = []op{{verb: remove, span: u.span()}}
+	case n < 19:
+		c.then = []op{{verb: grant}}
 	default:
-		c.kind = remove
+		c.then = []op{{verb: revoke}}
+	}
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	if c.blind() && u.clouded[g] {
+		c.then = u.writes()
 	}
 	return c
 }
 
-// lastValue is what a key was last seen to have.
-func (l *load) lastValue(key string) string {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	for _, op := range slices.Backward(l.history[max(0, len(l.history)-64):]) {
-		if c, a := op.Input.(call), op.Output.(answer); c.key == key && a.known {
-			switch c.kind {
-			case get:
-				return a.value
-			case put:
-				return c.value
-			}
-		}
-	}
-	return ""
+func (u *user) span() span {
+	from := u.r.IntN(keys)
+	return span{from, from + 1 + u.r.IntN(keys-from)}
 }
 
-func (l *load) call(cl *clientv3.Client, id int, c call) {
+func (u *user) get() op { return op{verb: get, span: u.span(), limit: u.r.IntN(keys)} }
+
+func (u *user) put(key int) op { return op{verb: put, span: only(key), leased: u.r.IntN(3) == 0} }
+
+// writes puts a key, puts or removes others, and reads, in any order.
+func (u *user) writes() []op {
+	key := u.r.IntN(keys - 1)
+	ops := []op{u.put(key), u.put(key + 1), u.get()}
+	if u.r.IntN(3) == 0 {
+		ops[1] = op{verb: remove, span: span{key + 1, keys}}
+	}
+	u.r.Shuffle(len(ops), func(i, j int) { ops[i], ops[j] = ops[j], ops[i] })
+	return ops
+}
+
+func (u *user) conditions() (all []condition) {
+	if u.r.IntN(2) == 0 {
+		all = append(all, condition{span: u.span(), revision: u.revision})
+	}
+	if key := u.r.IntN(keys); u.r.IntN(2) == 0 {
+		all = append(all, condition{span: only(key), value: u.values[key]})
+	}
+	return all
+}
+
+func (u *user) call(c call) {
 	ctx, cancel := context.WithTimeout(context.Background(), callWithin)
 	defer cancel()
-	began := time.Since(l.began).Nanoseconds()
-	a, err := do(ctx, cl, c)
-	ended := time.Since(l.began).Nanoseconds()
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	if err != nil {
-		l.unknown++
-		if c.kind == get || c.kind == look {
-			return // it says nothing
-		}
-		a, ended = answer{}, math.MaxInt64 // it may be done at any time
+	began := time.Since(u.began).Nanoseconds()
+	a := do(ctx, u.conn, c)
+	ended := time.Since(u.began).Nanoseconds()
+	u.remember(c, a)
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	if a.outcome == open {
+		u.unknown++
+		ended = math.MaxInt64 // it may be done at any time
+		u.clouded[c.group] = u.clouded[c.group] || c.blind()
 	}
-	if c.kind == look {
-		c.saw = a
-		l.reads = append(l.reads, c)
+	u.history = append(u.history, porcupine.Operation{ClientId: u.id, Input: c, Call: began, Output: a, Return: ended})
+}
+
+func (u *user) remember(c call, a answer) {
+	u.revision = max(u.revision, a.revision)
+	for _, o := range c.then {
+		if o.verb == put && a.outcome == succeeded {
+			u.values[o.from] = c.value
+		}
+	}
+}
+
+func (u *user) look(g group) {
+	ctx, cancel := context.WithTimeout(context.Background(), callWithin)
+	defer cancel()
+	saw, err := lookAt(ctx, u.conn, g, u.span(), u.r.Int64N(2)*u.r.Int64N(backMax))
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	if err != nil {
+		u.unknown++
 		return
 	}
-	l.history = append(l.history, porcupine.Operation{ClientId: id, Input: c, Call: began, Output: a, Return: ended})
-	if c.also != "" {
-		c.key = c.also
-		if a.also != nil {
-			a = *a.also
-		}
-		l.history = append(l.history, porcupine.Operation{ClientId: id, Input: c, Call: began, Output: a, Return: ended})
-	}
-}
-
-func do(ctx context.Context, cl *clientv3.Client, c call) (answer, error) {
-	switch c.kind {
-	case get, look:
-		return read(ctx, cl, c)
-	case put:
-		puts := []clientv3.Op{clientv3.OpPut(c.key, c.value)}
-		if c.also != "" {
-			puts = append(puts, clientv3.OpPut(c.also, c.value))
-		}
-		resp, err := cl.Txn(ctx).Then(puts...).Commit()
-		if err != nil {
-			return answer{}, err
-		}
-		return answer{known: true, done: true, revision: resp.Header.Revision}, nil
-	case swap:
-		compare := clientv3.Compare(clientv3.Value(c.key), "=", c.expect)
-		if c.expect == "" {
-			compare = clientv3.Compare(clientv3.CreateRevision(c.key), "=", 0)
-		}
-		resp, err := cl.Txn(ctx).If(compare).Then(clientv3.OpPut(c.key, c.value)).Commit()
-		if err != nil {
-			return answer{}, err
-		}
-		return answer{known: true, done: resp.Succeeded, revision: resp.Header.Revision}, nil
-	default:
-		resp, err := cl.Delete(ctx, c.key)
-		if err != nil {
-			return answer{}, err
-		}
-		return answer{known: true, done: resp.Deleted > 0, revision: resp.Header.Revision}, nil
-	}
-}
-
-func read(ctx context.Context, cl *clientv3.Client, c call) (answer, error) {
-	if c.also != "" {
-		resp, err := cl.Txn(ctx).Then(clientv3.OpGet(c.key), clientv3.OpGet(c.also)).Commit()
-		if err != nil {
-			return answer{}, err
-		}
-		a := saw(resp.Responses[0].GetResponseRange().Kvs, resp.Header.Revision)
-		also := saw(resp.Responses[1].GetResponseRange().Kvs, resp.Header.Revision)
-		a.also = &also
-		return a, nil
-	}
-	var how []clientv3.OpOption
-	if c.kind == look {
-		how = append(how, clientv3.WithSerializable())
-	}
-	resp, err := cl.Get(ctx, c.key, how...)
-	if err != nil {
-		return answer{}, err
-	}
-	if at := resp.Header.Revision - c.back; c.back > 0 && at > 0 {
-		// It may be compacted, or in the future of the gateway that is asked next.
-		if past, err := cl.Get(ctx, c.key, append(how, clientv3.WithRev(at))...); err == nil {
-			return saw(past.Kvs, at), nil
-		}
-	}
-	return saw(resp.Kvs, resp.Header.Revision), nil
-}
-
-// saw is what a read of one key found at a revision.
-func saw(kvs []*mvccpb.KeyValue, revision int64) answer {
-	a := answer{known: true, at: revision}
-	if len(kvs) > 0 {
-		a.value, a.revision = string(kvs[0].Value), kvs[0].ModRevision
-	}
-	return a
+	u.looks = append(u.looks, saw)
 }

@@ -1,52 +1,131 @@
 package robustness
 
 import (
+	"fmt"
 	"math"
+	"slices"
 	"strings"
 	"testing"
 
 	"github.com/anishathalye/porcupine"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/mvccpb"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
 )
 
-// TestCheckerCatches what must not happen.
-func TestCheckerCatches(t *testing.T) {
-	type op struct {
-		begin, end int64
-		call
-		answer
+// story is calls of group 0, one after the other, and the history that they left.
+type story struct {
+	calls   []call
+	answers []answer
+	looks   []look
+	changes []change
+}
+
+// The calls of trueStory.
+const (
+	granted = iota
+	putBoth
+	readOne
+	swapped
+	notSwapped
+	revoked
+	putTooLate
+	putAgain
+	removedAll
+	readNothing
+)
+
+// trueStory is as etcd would have it.
+func trueStory() *story {
+	k0, k1, all := group(0).key(0), group(0).key(1), span{0, keys}
+	a0, a1, b0, e1 := item{k0, "a", 2, 2, 1, 0}, item{k1, "a", 2, 2, 1, 1}, item{k0, "b", 2, 3, 2, 0}, item{k1, "e", 5, 5, 1, 0}
+	has := func(items ...item) result { return result{items, len(items)} }
+	put0, put1, leased1, getAll := op{verb: put, span: only(0)}, op{verb: put, span: only(1)}, op{verb: put, span: only(1), leased: true}, op{verb: get, span: all}
+	s := &story{
+		looks:   []look{{0, all, 2, []item{a0, a1}}},
+		changes: []change{{k0, "a", "", 2}, {k1, "a", "", 2}, {k0, "b", "a", 3}, {k1, "", "a", 4}, {k1, "e", "", 5}, {k0, "", "b", 6}, {k1, "", "e", 6}},
 	}
-	written := func(begin, end int64, value string, revision int64) op {
-		return op{begin, end, call{kind: put, key: "k", value: value}, answer{known: true, done: true, revision: revision}}
+	add := func(c call, o outcome, revision int64, results ...result) {
+		s.calls, s.answers = append(s.calls, c), append(s.answers, answer{outcome: o, revision: revision, results: results})
 	}
-	read := func(begin, end int64, value string, revision int64) op {
-		return op{begin, end, call{kind: get, key: "k"}, answer{known: true, value: value, revision: revision}}
+	add(call{then: []op{{verb: grant}}}, succeeded, 0, has())
+	add(call{value: "a", then: []op{put0, leased1}}, succeeded, 2, has(), has())
+	add(call{then: []op{{verb: get, span: all, limit: 1}}}, succeeded, 2, result{[]item{a0}, 2})
+	add(call{value: "b", when: []condition{{span: only(1), value: "a"}}, then: []op{put0, getAll}}, succeeded, 3, has(a0), has(b0, a1))
+	add(call{value: "c", when: []condition{{span: all, revision: 2}}, then: []op{put1}, otherwise: []op{getAll}}, failed, 3, has(b0, a1))
+	add(call{then: []op{{verb: revoke}}}, succeeded, 4, has())
+	add(call{value: "d", then: []op{leased1}}, wrongLease, 0)
+	add(call{value: "e", then: []op{put1}}, succeeded, 5, has())
+	add(call{then: []op{{verb: remove, span: all}}}, succeeded, 6, has(b0, e1))
+	add(call{then: []op{getAll}}, succeeded, 6, has())
+	return s
+}
+
+func (s *story) load() *load {
+	l := &load{looks: s.looks}
+	for i, c := range s.calls {
+		op := porcupine.Operation{ClientId: i, Input: c, Output: s.answers[i], Call: int64(2 * i), Return: int64(2*i + 1)}
+		if s.answers[i].outcome == open {
+			op.Return = math.MaxInt64
+		}
+		l.history = append(l.history, op)
 	}
-	lost := func(begin int64, value string) op {
-		return op{begin, math.MaxInt64, call{kind: put, key: "k", value: value}, answer{}}
+	return l
+}
+
+// endWith forgets later calls, which might give a fault away by themselves.
+func (s *story) endWith(call int) { s.calls = s.calls[:call+1] }
+
+func (s *story) lose(change int) { s.changes = slices.Delete(s.changes, change, change+1) }
+
+// TestTrueStoryPasses whichever of its answers are lost, and if all calls were at one time.
+func TestTrueStoryPasses(t *testing.T) {
+	for lost := range 1 << len(trueStory().calls) {
+		s := trueStory()
+		for i := range s.answers {
+			if lost>>i&1 == 1 {
+				s.answers[i] = answer{outcome: open}
+			}
+		}
+		is, l := truthOf(s.changes), s.load()
+		history := is.resolve(l.history)
+		expect(t, fmt.Sprintf("without %b", lost), slices.Concat(is.prevs(), is.answered(l), inOrder(history), groupLinearizable(t, history)), "")
+		for i := range history {
+			history[i].Call = -history[i].Call
+		}
+		expect(t, fmt.Sprintf("at one time, without %b", lost), groupLinearizable(t, history), "")
 	}
-	for name, c := range map[string]struct {
-		history []op
-		want    porcupine.CheckResult
-	}{
-		"in order":                     {[]op{written(0, 1, "a", 2), read(2, 3, "a", 2)}, porcupine.Ok},
-		"beside one another":           {[]op{written(0, 5, "a", 2), written(1, 4, "b", 3), read(6, 7, "b", 3)}, porcupine.Ok},
-		"without an answer, done late": {[]op{lost(0, "a"), read(1, 2, "", 0), read(3, 4, "a", 2)}, porcupine.Ok},
-		"a stale read":                 {[]op{written(0, 1, "a", 2), written(2, 3, "b", 3), read(4, 5, "a", 2)}, porcupine.Illegal},
-		"a lost write":                 {[]op{written(0, 1, "a", 2), read(2, 3, "", 0)}, porcupine.Illegal},
-		"a write done twice":           {[]op{written(0, 1, "a", 2), written(2, 3, "b", 3), read(4, 5, "a", 4)}, porcupine.Illegal},
-		"a revision that falls":        {[]op{written(0, 1, "a", 3), written(2, 3, "b", 2)}, porcupine.Illegal},
-		"a write that comes and goes":  {[]op{lost(0, "a"), read(1, 2, "a", 2), read(3, 4, "", 0)}, porcupine.Illegal},
+}
+
+// TestModelCatches what must not happen.
+func TestModelCatches(t *testing.T) {
+	for name, spoil := range map[string]func(*story){
+		"a stale read": func(s *story) {
+			s.answers[readNothing] = answer{outcome: succeeded, revision: 3, results: s.answers[notSwapped].results}
+		},
+		"a revision that falls":           func(s *story) { s.answers[readNothing].revision = 1 },
+		"a range of two times":            func(s *story) { s.answers[notSwapped].results[0].items[0] = s.looks[0].saw[0] },
+		"a wrong count":                   func(s *story) { s.answers[readOne].results[0].count = 1 },
+		"a wrong version":                 func(s *story) { s.answers[readOne].results[0].items[0].version++ },
+		"a wrong create revision":         func(s *story) { s.answers[removedAll].results[0].items[1].create = 2 },
+		"a key that lost its lease":       func(s *story) { s.answers[notSwapped].results[0].items[1].lease = 0 },
+		"half a transaction":              func(s *story) { s.endWith(putBoth); s.lose(1) },
+		"half of one without an answer":   func(s *story) { s.endWith(putBoth); s.lose(1); s.answers[putBoth] = answer{outcome: open} },
+		"one that misses its own put":     func(s *story) { s.answers[swapped].results[1].items = s.looks[0].saw },
+		"success against another key":     func(s *story) { s.calls[swapped].when[0].value = "z" },
+		"failure though nothing changed":  func(s *story) { s.calls[notSwapped].when[0].revision = 3 },
+		"half a range removed":            func(s *story) { s.endWith(removedAll); s.lose(6) },
+		"a key that outlives its lease":   func(s *story) { s.endWith(revoked); s.lose(3) },
+		"a revoke that takes another key": func(s *story) { s.endWith(revoked); s.changes[4] = change{group(0).key(0), "", "b", 4} },
+		"a put with a revoked lease":      func(s *story) { s.endWith(putAgain); s.calls[putAgain].then[0].leased = true },
+		"a lease that is lost":            func(s *story) { s.endWith(putBoth); s.answers[putBoth] = answer{outcome: wrongLease} },
+		"a lease that is granted twice":   func(s *story) { s.calls[readOne], s.answers[readOne] = s.calls[granted], s.answers[granted] },
+		"a removal that was refused":      func(s *story) { s.answers[removedAll] = answer{outcome: refused} },
 	} {
-		var history []porcupine.Operation
-		for i, o := range c.history {
-			history = append(history, porcupine.Operation{ClientId: i, Input: o.call, Output: o.answer, Call: o.begin, Return: o.end})
-		}
-		if got := porcupine.CheckOperationsTimeout(register, history, checkWithin); got != c.want {
-			t.Errorf("%s: %v, want %v", name, got, c.want)
-		}
+		s := trueStory()
+		spoil(s)
+		expect(t, name, linearizable(t, truthOf(s.changes).resolve(s.load().history)), "not linearizable")
 	}
 }
 
@@ -55,51 +134,38 @@ func history() []change {
 	return []change{{"a", "1", "", 2}, {"b", "1", "", 3}, {"a", "2", "1", 4}, {"a", "", "2", 5}}
 }
 
-func truthOf(changes []change) *truth {
-	t := &truth{changes: changes, byKey: make(map[string][]change)}
-	for _, c := range changes {
-		t.byKey[c.key] = append(t.byKey[c.key], c)
-	}
-	return t
-}
-
 // TestTruthCatches answers that do not fit to the cluster's history.
 func TestTruthCatches(t *testing.T) {
-	type op struct {
-		call
-		answer
+	then := func(value string) func(*story) {
+		return func(s *story) { s.changes = append(s.changes, change{group(0).key(1), value, "", 7}) }
 	}
 	for name, c := range map[string]struct {
-		op   op
-		find string // empty is nothing
+		spoil func(*story)
+		find  string
 	}{
-		"a true read":              {op{call{kind: get, key: "a"}, answer{known: true, value: "1", revision: 2, at: 3}}, ""},
-		"a true write":             {op{call{kind: put, key: "b", value: "1"}, answer{known: true, done: true, revision: 3}}, ""},
-		"a write that may be lost": {op{call{kind: put, key: "b", value: "7"}, answer{}}, ""},
-		"a read of another time":   {op{call{kind: get, key: "a"}, answer{known: true, value: "1", revision: 2, at: 4}}, "a client saw"},
-		"a lost write":             {op{call{kind: put, key: "b", value: "7"}, answer{known: true, done: true, revision: 3}}, "was acknowledged"},
-		"a write elsewhere":        {op{call{kind: put, key: "b", value: "1"}, answer{known: true, done: true, revision: 4}}, "was acknowledged"},
-		"a write that was refused": {op{call{kind: swap, key: "b", value: "1"}, answer{known: true, revision: 4}}, "refused, and done"},
+		"a read of another time":      {func(s *story) { s.looks[0].at = 3 }, "a client saw"},
+		"a read that misses a key":    {func(s *story) { s.looks[0].saw = s.looks[0].saw[:1] }, "a client saw"},
+		"a lost write":                {func(s *story) { s.lose(4) }, "was acknowledged"},
+		"a write elsewhere":           {func(s *story) { s.answers[putAgain].revision++ }, "was acknowledged"},
+		"a write done twice":          {then("e"), "2 times"},
+		"a write of the other branch": {then("c"), "refused, and done"},
+		"a write without its lease":   {func(s *story) { then(s.calls[putTooLate].value)(s) }, "refused, and done"},
+		"an error that says too much": {func(s *story) {
+			s.answers[putAgain] = answer{outcome: outcomeOf(rpctypes.ErrGRPCRequestTooManyRequests)}
+		}, "refused, and done"},
+		"a wrong previous value": {func(s *story) { s.changes[2].prev = "z" }, "says that there was"},
 	} {
-		l := &load{history: []porcupine.Operation{{Input: c.op.call, Output: c.op.answer, Return: 1}}}
-		expect(t, name, truthOf(history()).answered(l), c.find)
+		s := trueStory()
+		c.spoil(s)
+		is := truthOf(s.changes)
+		expect(t, name, append(is.prevs(), is.answered(s.load())...), c.find)
 	}
-	past := call{kind: look, key: "a", saw: answer{known: true, value: "1", revision: 2, at: 3}}
-	expect(t, "the past", truthOf(history()).answered(&load{reads: []call{past}}), "")
-	past.saw.at = 5
-	expect(t, "no past", truthOf(history()).answered(&load{reads: []call{past}}), "a client saw")
-
-	twice := append(history(), change{"b", "1", "1", 6})
-	l := &load{history: []porcupine.Operation{{Input: call{kind: put, key: "b", value: "1"}, Output: answer{}, Return: math.MaxInt64}}}
-	expect(t, "done twice", truthOf(twice).answered(l), "2 times")
-	twice[2].prev = "0"
-	expect(t, "a wrong previous value", truthOf(twice).prevs(), "says that there was")
 }
 
-// TestOrderCatches a store that goes back in time, though each key looks right.
+// TestOrderCatches a store that goes back in time, though each group looks right.
 func TestOrderCatches(t *testing.T) {
-	at := func(kind kind, begin, end, revision int64) porcupine.Operation {
-		return porcupine.Operation{Input: call{kind: kind}, Call: begin, Return: end, Output: answer{known: true, done: true, revision: revision, at: revision}}
+	at := func(v verb, begin, end, revision int64) porcupine.Operation {
+		return porcupine.Operation{Input: call{then: []op{{verb: v}}}, Call: begin, Return: end, Output: answer{outcome: succeeded, revision: revision}}
 	}
 	expect(t, "in order", inOrder([]porcupine.Operation{at(put, 0, 1, 2), at(get, 2, 3, 2), at(put, 4, 5, 3)}), "")
 	expect(t, "at a time", inOrder([]porcupine.Operation{at(put, 0, 3, 3), at(get, 2, 4, 2)}), "")

@@ -18,6 +18,8 @@ const (
 	// whole after it.
 	healWithin = 2 * time.Minute
 	askEvery   = 50 * time.Millisecond
+	// leadersInARow are killed by one leader-loop.
+	leadersInARow = 3
 )
 
 // fault is something that happens to a cluster. It says what it does, and returns when
@@ -26,7 +28,7 @@ type fault func(ctx context.Context, s *scene, r *rand.Rand, say func(string, ..
 
 // faults by name, for -faults.
 var faults = map[string]fault{
-	"process": disturbed(anybody), "leader": disturbed(leader),
+	"process": disturbed(anybody), "leader": disturbed(leader), "leader-loop": killLeaders, "scaling": scaleGateways,
 	"partition": partition, "poor-network": poorNetwork,
 	"slow-disk": slowDisk, "failing-sync": failingSync, "full-disk": fullDisk,
 	"compaction": compact, "defragmentation": defragment, "snapshot": snapshot,
@@ -39,9 +41,9 @@ func (s *scene) possible(names []string) []string {
 		switch name {
 		case "partition", "poor-network", "slow-disk", "failing-sync", "full-disk":
 			return s.network == nil
-		case "engine-swap", "repeating-bus":
+		case "scaling", "engine-swap", "repeating-bus":
 			return s.Kind() != harness.Split
-		case "leader", "new-member": // all members are one process
+		case "leader", "leader-loop", "new-member": // all members are one process
 			return s.Kind() == harness.Up
 		}
 		return false
@@ -134,6 +136,34 @@ func disturbed(victims choice) fault {
 		}
 		return s.healthy(names)
 	}
+}
+
+// killLeaders kills each leader as soon as it leads and the one before is back.
+func killLeaders(ctx context.Context, s *scene, r *rand.Rand, say func(string, ...any)) error {
+	for n := 0; n < leadersInARow && ctx.Err() == nil; n++ {
+		names := leader(s, r)
+		say("%v killed", names)
+		if err := s.Kill(context.Background(), names[0]); err != nil {
+			return err
+		}
+		if err := s.Restart(names[0]); err != nil {
+			return err
+		}
+		if err := s.healthy(names); err != nil {
+			return err
+		}
+		if err := s.ready(); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// ready waits until every endpoint has a quorum.
+func (s *scene) ready() error {
+	ctx, cancel := mending()
+	defer cancel()
+	return s.WaitReady(ctx)
 }
 
 // healthy waits until processes serve.

@@ -45,9 +45,7 @@ func partition(ctx context.Context, s *scene, r *rand.Rand, say func(string, ...
 	s.network.Set(links)
 	s.lasts(ctx, r)
 	s.network.Set(nil)
-	heal, cancel := mending()
-	defer cancel()
-	return s.WaitReady(heal)
+	return s.ready()
 }
 
 // poorNetwork loses, holds up and reorders packets, of all hosts or of one, which NATS may

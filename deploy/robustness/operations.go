@@ -77,6 +77,30 @@ func (s *scene) operate(do func(context.Context, *clientv3.Client) error) error 
 	return errors.Join(reached, err)
 }
 
+// scaleGateways asks all gateways but one to stop, and later starts as many. A gateway
+// keeps nothing, so these are new ones at addresses that clients know.
+func scaleGateways(ctx context.Context, s *scene, r *rand.Rand, say func(string, ...any)) error {
+	heal, cancel := mending()
+	defer cancel()
+	var names []string
+	for _, n := range r.Perm(len(s.Endpoints()))[1:] {
+		names = append(names, fmt.Sprintf("gatewayd-%d", n+1))
+	}
+	say("without %v", names)
+	for _, name := range names {
+		if err := s.Terminate(heal, name); err != nil {
+			return err
+		}
+	}
+	s.lasts(ctx, r)
+	for _, name := range names {
+		if err := s.Restart(name); err != nil {
+			return err
+		}
+	}
+	return s.healthy(names)
+}
+
 // swapEngine lets a store begin anew on another engine, and fill itself from the
 // others.
 func swapEngine(_ context.Context, s *scene, r *rand.Rand, say func(string, ...any)) error {

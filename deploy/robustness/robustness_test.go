@@ -34,7 +34,7 @@ var (
 
 const (
 	startWithin = 5 * time.Minute
-	checkWithin = 2 * time.Minute
+	checkWithin = 2 * time.Minute // one group
 	// endWithin is for everything after the last fault.
 	endWithin = 4 * time.Minute
 	// leasesWithin is for leases that may just have been renewed, and for a lessor
@@ -143,7 +143,7 @@ func run(t *testing.T, trial trial) (findings []string) {
 	stop()
 	l.clients.Wait()
 	h.clients.Wait()
-	t.Logf("%d calls, %d without an answer, %d leases, %d faults: %s", len(l.history)+len(l.reads), l.unknown, h.ended, len(done), strings.Join(done, "; "))
+	t.Logf("%d calls, %d without an answer, %d leases, %d faults: %s", len(l.history)+len(l.looks), l.unknown, h.ended, len(done), strings.Join(done, "; "))
 	if err != nil { // the cluster is not whole
 		return append(h.findings, err.Error())
 	}
@@ -168,17 +168,33 @@ func (s *scene) compare(t *testing.T, ctx context.Context, watched *sync.WaitGro
 	if err != nil {
 		return append(findings, err.Error())
 	}
-	findings = slices.Concat(findings, is.prevs(), is.answered(l), linearizable(t, is.resolve(l.history)))
 	for _, w := range s.watchers {
 		findings = append(findings, is.watched(w)...)
 	}
-	return append(findings, sameEverywhere(ctx, s, cl, end.Header.Revision)...)
+	findings = append(findings, sameEverywhere(ctx, s, cl, end.Header.Revision)...)
+	history := is.resolve(l.history)
+	return slices.Concat(findings, is.prevs(), is.answered(l), inOrder(history), linearizable(t, history))
 }
 
 // linearizable finds out whether an order of the calls explains their answers.
 func linearizable(t *testing.T, history []porcupine.Operation) []string {
-	result, info := porcupine.CheckOperationsVerbose(register, history, checkWithin)
-	switch result {
+	groups := make(map[group][]porcupine.Operation)
+	for _, op := range history {
+		g := op.Input.(call).group
+		groups[g] = append(groups[g], op)
+	}
+	began := time.Now()
+	for _, g := range slices.Sorted(maps.Keys(groups)) { // porcupine would hold all searches at once
+		if findings := groupLinearizable(t, groups[g]); findings != nil {
+			return findings
+		}
+	}
+	t.Logf("%d groups were put in order in %v", len(groups), time.Since(began))
+	return nil
+}
+
+func groupLinearizable(t *testing.T, history []porcupine.Operation) []string {
+	switch porcupine.CheckOperationsTimeout(model, history, checkWithin) {
 	case porcupine.Ok:
 		return nil
 	case porcupine.Unknown:
@@ -188,8 +204,9 @@ func linearizable(t *testing.T, history []porcupine.Operation) []string {
 		}
 		return []string{fmt.Sprintf("no verdict on the history within %v", checkWithin)}
 	}
+	_, info := porcupine.CheckOperationsVerbose(model, history, checkWithin)
 	path := filepath.Join(t.ArtifactDir(), "history.html")
-	if err := porcupine.VisualizePath(register, info, path); err != nil {
+	if err := porcupine.VisualizePath(model, info, path); err != nil {
 		t.Log(err)
 	}
 	return []string{"the history is not linearizable: " + path + " (go test -artifacts keeps it)"}
@@ -211,23 +228,32 @@ func leasesEnd(ctx context.Context, cl *clientv3.Client) []string {
 }
 
 // sameEverywhere waits until the stores behind all endpoints are at a revision, and
-// compares them.
+// compares them. Those must be the stores of all members.
 func sameEverywhere(ctx context.Context, c *scene, cl *clientv3.Client, revision int64) []string {
-	hashes := make(map[uint32][]string)
-	for _, ep := range c.Endpoints() {
-		for {
-			resp, err := cl.HashKV(ctx, ep, revision)
-			if err == nil {
-				hashes[resp.Hash] = append(hashes[resp.Hash], ep)
-				break
-			}
-			if pause(ctx) != nil { // its store is on its way there
-				return []string{fmt.Sprintf("no hash of %s: %v", ep, err)}
-			}
+	hashes, err := hashAll(ctx, c, cl, revision)
+	for ; err != nil; hashes, err = hashAll(ctx, c, cl, revision) {
+		if pause(ctx) != nil { // a store is on its way there, or a gateway to its member
+			return []string{err.Error()}
 		}
 	}
 	if len(hashes) != 1 {
 		return []string{fmt.Sprintf("stores differ at revision %d: %v", revision, hashes)}
 	}
 	return nil
+}
+
+// hashAll returns the endpoints by their hashes.
+func hashAll(ctx context.Context, c *scene, cl *clientv3.Client, revision int64) (map[uint32][]string, error) {
+	hashes, asked := make(map[uint32][]string), make(map[uint64]bool)
+	for _, ep := range c.Endpoints() {
+		resp, err := cl.HashKV(ctx, ep, revision)
+		if err != nil {
+			return nil, fmt.Errorf("no hash of %s: %w", ep, err)
+		}
+		hashes[resp.Hash], asked[resp.Header.MemberId] = append(hashes[resp.Hash], ep), true
+	}
+	if len(asked) < members && c.Kind() != harness.Running {
+		return nil, fmt.Errorf("the endpoints speak for %d of %d members", len(asked), members)
+	}
+	return hashes, nil
 }

@@ -14,6 +14,8 @@ import (
 type truth struct {
 	changes []change
 	byKey   map[string][]change
+	// wrote has the revisions at which a value was put.
+	wrote map[string][]int64
 }
 
 // readTruth reads every change up to that of the key last. What was compacted is as
@@ -25,11 +27,18 @@ func readTruth(ctx context.Context, cl *clientv3.Client, last string, compacted 
 		return nil, fmt.Errorf("%v", w.findings)
 	}
 	old, _ := slices.BinarySearchFunc(saw.changes, compacted+1, func(c change, r int64) int { return int(c.revision - r) })
-	t := &truth{changes: slices.Concat(saw.changes[:old], w.changes), byKey: make(map[string][]change)}
-	for _, c := range t.changes {
+	return truthOf(slices.Concat(saw.changes[:old], w.changes)), nil
+}
+
+func truthOf(changes []change) *truth {
+	t := &truth{changes: changes, byKey: make(map[string][]change), wrote: make(map[string][]int64)}
+	for _, c := range changes {
 		t.byKey[c.key] = append(t.byKey[c.key], c)
+		if at := t.wrote[c.value]; c.value != "" && !slices.Contains(at, c.revision) {
+			t.wrote[c.value] = append(at, c.revision)
+		}
 	}
-	return t, nil
+	return t
 }
 
 // at is what a key was at a revision.
@@ -86,50 +95,66 @@ func (t *truth) answered(l *load) (findings []string) {
 			findings = append(findings, fmt.Sprintf(format, args...))
 		}
 	}
-	saw := func(c call, a answer) {
-		if is := t.at(c.key, a.at); is.value != a.value || is.revision != a.revision {
-			find("%s was %+v at revision %d, and a client saw %+v", c.key, is, a.at, a)
+	for _, k := range l.looks {
+		var was []change
+		for n := k.from; n < k.to; n++ {
+			if c := t.at(k.group.key(n), k.at); c.value != "" {
+				was = append(was, c)
+			}
+		}
+		if !slices.EqualFunc(was, k.saw, func(c change, it item) bool { return c.key == it.key && c.value == it.value && c.revision == it.mod }) {
+			find("there was %+v, and a client saw %+v", was, k)
 		}
 	}
-	for _, c := range l.reads {
-		saw(c, c.saw)
-	}
-	written := make(map[string]int)
-	for _, c := range t.changes {
-		written[c.key+"="+c.value]++
-	}
 	for _, op := range l.history {
-		t.check(op, saw, written, find)
+		c, a := op.Input.(call), op.Output.(answer)
+		switch at := t.wrote[c.value]; {
+		case len(at) > 1:
+			find("%+v was done %d times", c, len(at))
+		case acknowledged(c, a) && !slices.Contains(at, a.revision):
+			find("%+v was acknowledged at revision %d, and done at %v", c, a.revision, at)
+		case !acknowledged(c, a) && a.outcome != open && len(at) > 0:
+			find("%+v was refused, and done: %+v", c, a)
+		}
 	}
-	return append(findings, inOrder(t.resolve(l.history))...)
+	return findings
 }
 
-// resolve answers the writes without an answer: no value is written twice, so each is in
-// the truth, or was never done. Else there were too many orders to look at. Who removed
-// something cannot be told.
+// acknowledged tells whether a client was told that its value was put.
+func acknowledged(c call, a answer) bool {
+	puts := func(o op) bool { return o.verb == put }
+	return a.outcome == succeeded && slices.ContainsFunc(c.then, puts) || a.outcome == failed && slices.ContainsFunc(c.otherwise, puts)
+}
+
+// resolve finds the revisions of calls whose outcome is open: no value is written twice, so
+// each is in the truth, or changed nothing and is left out. Else there were too many orders to
+// look at. Blind calls stay as they are. Each call with a revision learns what it must have left.
 func (t *truth) resolve(history []porcupine.Operation) []porcupine.Operation {
-	wrote := make(map[string]int64)
-	for _, c := range t.changes {
-		wrote[c.key+"="+c.value] = c.revision
-	}
 	resolved := make([]porcupine.Operation, 0, len(history))
 	for _, op := range history {
 		c, a := op.Input.(call), op.Output.(answer)
-		if !a.known && c.kind != remove {
-			revision, done := wrote[c.key+"="+c.value]
-			if !done {
-				continue
-			}
-			op.Output = answer{known: true, done: true, revision: revision}
+		switch at := t.wrote[c.value]; {
+		case a.outcome == open && len(at) > 0:
+			a.revision = at[0]
+		case a.outcome == open && !c.blind(), a.outcome == refused:
+			continue
 		}
+		if a.revision != 0 {
+			a.left = new([keys]stamped)
+			for n := range keys {
+				is := t.at(c.group.key(n), a.revision)
+				a.left[n] = stamped{is.value, is.revision}
+			}
+		}
+		op.Output = a
 		resolved = append(resolved, op)
 	}
 	return resolved
 }
 
-// inOrder finds calls that saw a past of the whole store, though no key gives it away: one
+// inOrder finds calls that saw a past of the whole store, though no group gives it away: one
 // that began after another had ended is of no older revision, and of a newer one if
-// it wrote.
+// it put.
 func inOrder(history []porcupine.Operation) (findings []string) {
 	ended := slices.SortedFunc(slices.Values(history), func(a, b porcupine.Operation) int { return cmp.Compare(a.Return, b.Return) })
 	newest, next := int64(0), 0
@@ -137,7 +162,7 @@ func inOrder(history []porcupine.Operation) (findings []string) {
 		for ; ended[next].Return < op.Call; next++ {
 			newest = max(newest, revisionOf(ended[next]))
 		}
-		wrote := op.Input.(call).kind != get && op.Output.(answer).done
+		wrote := acknowledged(op.Input.(call), op.Output.(answer))
 		if r := revisionOf(op); r != 0 && (r < newest || wrote && r == newest) && len(findings) < findingsMax {
 			findings = append(findings, fmt.Sprintf("%+v was at revision %d, after revision %d had been seen", op.Input, r, newest))
 		}
@@ -146,29 +171,4 @@ func inOrder(history []porcupine.Operation) (findings []string) {
 }
 
 // revisionOf is where in the store's history a call took effect; 0 is unknown.
-func revisionOf(op porcupine.Operation) int64 {
-	a := op.Output.(answer)
-	if op.Input.(call).kind == get {
-		return a.at
-	}
-	return a.revision
-}
-
-func (t *truth) check(op porcupine.Operation, saw func(call, answer), written map[string]int, find func(string, ...any)) {
-	c, a := op.Input.(call), op.Output.(answer)
-	switch c.kind {
-	case get:
-		saw(c, a)
-	case put, swap:
-		n := written[c.key+"="+c.value]
-		if n > 1 {
-			find("%+v was done %d times", c, n)
-		}
-		if is := t.at(c.key, a.revision); a.done && (is.value != c.value || is.revision != a.revision) {
-			find("%+v was acknowledged at revision %d, and then there is %+v", c, a.revision, is)
-		}
-		if a.known && !a.done && n > 0 {
-			find("%+v was refused, and done", c)
-		}
-	}
-}
+func revisionOf(op porcupine.Operation) int64 { return op.Output.(answer).revision }

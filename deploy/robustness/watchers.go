@@ -100,7 +100,9 @@ func (w *watcher) note(resp clientv3.WatchResponse) (ended bool) {
 		}
 		w.changes = append(w.changes, c)
 		w.reached.Store(rev)
-		ended = ended || c.key == w.last
+		if c.key == w.last { // leases go on ending after it
+			return true
+		}
 	}
-	return ended
+	return false
 }
