@@ -6,6 +6,7 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"go.uber.org/goleak"
@@ -79,17 +80,32 @@ func (w *teller) Observe(_ *consensuspb.ObserveRequest, stream consensuspb.Conse
 	}
 }
 
-// TestStuckLeaderIsNotLed: one that says nothing, though its connection is there, is as good
-// as dead; and is taken back when it speaks again.
-func TestStuckLeaderIsNotLed(t *testing.T) {
-	f := inproc.NewFabric()
-	one := tell(t, f, "c1", status(1, 4, 1))
-	d := run(t, f, "c1")
-	until(t, d, "1 leads", cluster.View.Led)
-	one.stuck.Store(true)
-	until(t, d, "1 is unreachable", func(v cluster.View) bool { return !v.Led() })
-	one.stuck.Store(false)
-	until(t, d, "1 leads again", cluster.View.Led)
+// TestLeaderIsLeftWithinASecondAndTakenBack with the default limits, by a clock that a busy
+// machine does not move. One that is stuck, partitioned or too busy to speak is silent on a
+// connection that stands: nobody can tell these apart.
+func TestLeaderIsLeftWithinASecondAndTakenBack(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f := inproc.NewFabric()
+		one := tell(t, f, "c1", status(1, 4, 1))
+		d := runWith(t, cluster.Config{Seeds: []string{"c1"}, Dialer: f})
+		want := func(what string, led bool) {
+			t.Helper()
+			began := time.Now()
+			until(t, d, what, func(v cluster.View) bool { return v.Led() == led })
+			if took := time.Since(began); took > time.Second {
+				t.Errorf("%s after %v", what, took)
+			}
+		}
+		want("1 leads", true)
+		one.stuck.Store(true)
+		want("silent, it is left", false)
+		one.stuck.Store(false)
+		want("it is heard again", true)
+		one.server.Stop()
+		want("dead, it is left", false)
+		tell(t, f, "c1", status(1, 4, 1))
+		want("it is back", true)
+	})
 }
 
 var members = []*consensuspb.Member{
@@ -110,7 +126,11 @@ func status(member, term, leader uint64) *consensuspb.Status {
 const silence = 300 * time.Millisecond
 
 func run(t *testing.T, f *inproc.Fabric, seeds ...string) *cluster.Directory {
-	d := cluster.New(cluster.Config{Seeds: seeds, Dialer: f, ObserveRetryMin: time.Millisecond, ObserveRetryMax: 5 * time.Millisecond, SilenceMax: silence})
+	return runWith(t, cluster.Config{Seeds: seeds, Dialer: f, ObserveRetryMin: time.Millisecond, ObserveRetryMax: 5 * time.Millisecond, SilenceMax: silence})
+}
+
+func runWith(t *testing.T, c cluster.Config) *cluster.Directory {
+	d := cluster.New(c)
 	ctx, cancel := context.WithCancel(context.Background())
 	done := make(chan struct{})
 	go func() {

@@ -4,7 +4,8 @@
 // Whoever is outside consensusd (gatewayd, leased, a session) needs the same
 // three answers: which member leads, at which term, and how its daemons are
 // reached. A Directory gives them without asking anybody at the time of the
-// question.
+// question. It is their one balancer: sessions, read indexes, reads and
+// keep-alives all choose their peer by it.
 //
 // # Stages
 //

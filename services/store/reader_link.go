@@ -189,7 +189,9 @@ func (l *link) run(ctx context.Context) {
 			return
 		}
 		l.reader.log.Debug("read stream ended", "member", l.member, "err", err)
-		l.avoid(l.reader.config.BrokenPause)
+		if !l.avoided() { // for longer, as slow
+			l.avoid(l.reader.config.BrokenPause)
+		}
 		l.failAll(errAskAnother)
 	}
 }
@@ -221,13 +223,15 @@ func (l *link) stream(ctx context.Context, tick *time.Ticker) error {
 	if err != nil {
 		return err
 	}
-	stream, err := client.Read(ctx)
-	if err != nil {
-		return err
-	}
 	ended := make(chan error, 1)
-	wg.Go(func() { ended <- l.receive(stream) })
-	wg.Go(func() { l.send(ctx, stream) })
+	wg.Go(func() {
+		stream, err := client.Read(ctx) // waits for a connection, while questions grow old
+		if err == nil {
+			wg.Go(func() { l.send(ctx, stream) })
+			err = l.receive(stream)
+		}
+		ended <- err
+	})
 	for {
 		select {
 		case err := <-ended:

@@ -15,6 +15,7 @@ import (
 
 	"github.com/quartet-kv/quartet/proto/consensuspb"
 	"github.com/quartet-kv/quartet/proto/storepb"
+	"github.com/quartet-kv/quartet/services/clock"
 	"github.com/quartet-kv/quartet/services/cluster"
 	"github.com/quartet-kv/quartet/services/errs"
 	"github.com/quartet-kv/quartet/services/inproc"
@@ -34,6 +35,8 @@ type echo struct {
 	id      uint64
 	server  *inproc.Server
 	silent  atomic.Bool
+	late    atomic.Bool // it answers, after lateness
+	cut     atomic.Bool // no connection to it comes about
 	unready atomic.Bool
 	applied atomic.Uint64
 	raised  chan struct{} // closed when applied has changed
@@ -41,6 +44,8 @@ type echo struct {
 	batches atomic.Int64
 	scans   atomic.Int64
 }
+
+const lateness = 3 * time.Second
 
 type observed struct {
 	consensuspb.UnimplementedConsensusServer
@@ -65,7 +70,7 @@ func newEchoes(t testing.TB, c store.ReaderConfig) *echoes {
 	}
 	s := e.fabric.Server("c1")
 	consensuspb.RegisterConsensusServer(s, o)
-	d := cluster.New(cluster.Config{SilenceMax: time.Minute, Seeds: []string{"c1"}, Dialer: e.fabric})
+	d := cluster.New(cluster.Config{SilenceMax: time.Minute, Seeds: []string{"c1"}, Dialer: e})
 	e.reader = store.NewReader(c, d, nil)
 	ctx, cancel := context.WithCancel(context.Background())
 	var wg sync.WaitGroup
@@ -103,6 +108,9 @@ func (s *echo) Read(stream storepb.Store_ReadServer) error {
 			default:
 			}
 			continue
+		}
+		if s.late.Load() && clock.Sleep(stream.Context(), lateness) != nil {
+			return nil
 		}
 		if b.MinIndex > s.applied.Load() {
 			go func() { // answered out of order, as a store does
