@@ -90,7 +90,12 @@ func waitFile(ts *testscript.TestScript, name, text string) {
 // needEtcdctl skips a test without etcdctl, or fails it in CI.
 func needEtcdctl(t *testing.T) {
 	t.Helper()
-	if _, err := exec.LookPath("etcdctl"); err != nil {
+	need(t, "etcdctl")
+}
+
+func need(t *testing.T, program string) {
+	t.Helper()
+	if _, err := exec.LookPath(program); err != nil {
 		if inCI() {
 			t.Fatal(err)
 		}

@@ -1,9 +1,6 @@
 package acceptance
 
 import (
-	"bufio"
-	"context"
-	"net/http"
 	"regexp"
 	"strings"
 	"testing"
@@ -28,22 +25,9 @@ func (w *web) wantAll(all []posted) {
 // firstLine posts what is answered by a stream, and ends it after one message.
 func (w *web) firstLine(path, body string) string {
 	w.t.Helper()
-	ctx, cancel := context.WithCancel(w.ctx)
-	defer cancel()
-	req, err := http.NewRequestWithContext(ctx, http.MethodPost, w.url+path, strings.NewReader(body))
-	if err != nil {
-		w.t.Fatal(err)
-	}
-	resp, err := http.DefaultClient.Do(req)
-	if err != nil {
-		w.t.Fatal(err)
-	}
-	defer resp.Body.Close()
-	line, err := bufio.NewReader(resp.Body).ReadBytes('\n')
-	if err != nil {
-		w.t.Fatal(err)
-	}
-	return w.showJSON(line)
+	next, stop := w.stream(path, body)
+	defer stop()
+	return next()
 }
 
 // TestJSONBesideKeys posts to the services that clients without gRPC use less. The

@@ -3,12 +3,10 @@ package acceptance
 import (
 	"bufio"
 	"bytes"
-	"context"
 	"encoding/base64"
 	"encoding/json"
 	"fmt"
-	"io"
-	"net/http"
+	"os/exec"
 	"regexp"
 	"strconv"
 	"strings"
@@ -17,7 +15,7 @@ import (
 	"github.com/quartet-kv/quartet/deploy/harness"
 )
 
-// web is a scene seen through HTTP.
+// web is a scene seen through curl.
 type web struct {
 	*scene
 	url   string
@@ -25,6 +23,7 @@ type web struct {
 }
 
 func newWeb(t *testing.T, tg *target) *web {
+	need(t, "curl")
 	return &web{scene: newScene(t, tg), url: "http://" + tg.Endpoints()[0]}
 }
 
@@ -42,31 +41,53 @@ func (w *web) fill(body string) string {
 	})
 }
 
-// post sends JSON and returns the status and the answer as tables hold it.
-func (w *web) post(path, body string) string {
-	w.t.Helper()
-	req, err := http.NewRequestWithContext(w.ctx, http.MethodPost, w.url+path, strings.NewReader(w.fill(body)))
-	if err != nil {
-		w.t.Fatal(err)
-	}
+// curl is the command for a path, whatever the user's configuration and proxies are.
+func (w *web) curl(path string, args ...string) *exec.Cmd {
+	args = append([]string{"--disable", "--silent", "--show-error", "--noproxy", "*", w.url + path}, args...)
 	if w.token != "" {
-		req.Header.Set("Authorization", w.token)
+		args = append(args, "--header", "Authorization: "+w.token)
 	}
-	return w.answer(req)
+	return exec.CommandContext(w.ctx, "curl", args...)
 }
 
-func (w *web) answer(req *http.Request) string {
+// post sends JSON as etcd's documentation does, which curl declares to be a form.
+func (w *web) post(path, body string) string {
 	w.t.Helper()
-	resp, err := http.DefaultClient.Do(req)
+	return w.answer(path, "--data", w.fill(body))
+}
+
+// answer returns the status and the answer as tables hold it.
+func (w *web) answer(path string, args ...string) string {
+	w.t.Helper()
+	out, err := w.curl(path, append(args, "--write-out", "%{http_code}")...).CombinedOutput()
+	if err != nil {
+		w.t.Fatalf("curl %s: %v: %s", path, err, out)
+	}
+	status := len(out) - len("200")
+	return fmt.Sprintf("%s %s", out[status:], w.showJSON(out[:status]))
+}
+
+// stream posts what is answered by a stream of lines.
+func (w *web) stream(path, body string) (next func() string, stop func()) {
+	w.t.Helper()
+	cmd := w.curl(path, "--no-buffer", "--data", w.fill(body))
+	out, err := cmd.StdoutPipe()
+	if err == nil {
+		err = cmd.Start()
+	}
 	if err != nil {
 		w.t.Fatal(err)
 	}
-	defer resp.Body.Close()
-	text, err := io.ReadAll(resp.Body)
-	if err != nil {
-		w.t.Fatal(err)
+	lines := bufio.NewReader(out)
+	next = func() string {
+		w.t.Helper()
+		line, err := lines.ReadBytes('\n')
+		if err != nil {
+			w.t.Fatalf("curl %s: %v", path, err)
+		}
+		return w.showJSON(line)
 	}
-	return fmt.Sprintf("%d %s", resp.StatusCode, w.showJSON(text))
+	return next, func() { _, _ = cmd.Process.Kill(), cmd.Wait() } // it may have ended by itself
 }
 
 // showJSON compacts, leaves out who answered (which must be said), and makes
@@ -132,11 +153,7 @@ func TestJSON(t *testing.T) {
 		if got := w.post("/v3/kv/put", `{"key":`); !strings.HasPrefix(got, `400 {"code":3,`) {
 			t.Errorf("malformed JSON: %s", got)
 		}
-		get, err := http.NewRequestWithContext(w.ctx, http.MethodGet, w.url+"/v3/kv/range", nil)
-		if err != nil {
-			t.Fatal(err)
-		}
-		if got := w.answer(get); got != `501 {"code":12,"message":"Method Not Allowed"}` {
+		if got := w.answer("/v3/kv/range"); got != `501 {"code":12,"message":"Method Not Allowed"}` {
 			t.Errorf("GET: %s", got)
 		}
 	})
@@ -145,25 +162,11 @@ func TestJSON(t *testing.T) {
 func TestJSONWatch(t *testing.T) {
 	onEach(t, func(t *testing.T, tg *target) {
 		w := newWeb(t, tg)
-		ctx, cancel := context.WithCancel(w.ctx)
-		defer cancel()
-		req, err := http.NewRequestWithContext(ctx, http.MethodPost, w.url+"/v3/watch", strings.NewReader(w.fill(`{"create_request":{"key":"<a>","prev_kv":true}}`)))
-		if err != nil {
-			t.Fatal(err)
-		}
-		resp, err := http.DefaultClient.Do(req)
-		if err != nil {
-			t.Fatal(err)
-		}
-		defer resp.Body.Close()
-		lines := bufio.NewReader(resp.Body)
+		line, stop := w.stream("/v3/watch", `{"create_request":{"key":"<a>","prev_kv":true}}`)
+		defer stop()
 		next := func(want string) {
 			t.Helper()
-			line, err := lines.ReadBytes('\n')
-			if err != nil {
-				t.Fatal(err)
-			}
-			if got := w.showJSON(line); got != want {
+			if got := line(); got != want {
 				t.Errorf("\n got %s\nwant %s", got, want)
 			}
 		}
@@ -177,13 +180,7 @@ func TestJSONWatch(t *testing.T) {
 func TestPlainHTTP(t *testing.T) {
 	onEach(t, func(t *testing.T, tg *target) {
 		w := newWeb(t, tg)
-		get := func(method, path string) string {
-			req, err := http.NewRequestWithContext(w.ctx, method, w.url+path, nil)
-			if err != nil {
-				t.Fatal(err)
-			}
-			return w.answer(req)
-		}
+		get := func(method, path string) string { return w.answer(path, "--request", method) }
 		if got := get("GET", "/health"); got != `200 {"health":"true","reason":""}` && tg.Kind() != harness.Etcd34 {
 			t.Errorf("/health: %s", got)
 		}

@@ -47,11 +47,7 @@ func TestSeriesOfDashboards(t *testing.T) {
 		w := newWeb(t, tg)
 		w.must(w.put("a", ""))
 		watchAs(t, tg, w.ctx, w.k("a"), nil, "")
-		req, err := http.NewRequestWithContext(w.ctx, http.MethodGet, w.url+"/metrics", nil)
-		if err != nil {
-			t.Fatal(err)
-		}
-		text := w.answer(req)
+		text := w.answer("/metrics")
 		for _, name := range watched {
 			if !regexp.MustCompile(`(?m)^` + name + `[{ ]`).MatchString(text) {
 				t.Errorf("%s is missing", name)
@@ -75,13 +71,10 @@ func TestSeriesOfPeers(t *testing.T) {
 		if err := tg.Kill(w.ctx, tg.Members()[n%3].Name); err != nil { // another one
 			t.Fatal(err)
 		}
+		w.url = "http://" + leader
 		for _, series := range betweenPeers {
 			for matches := regexp.MustCompile(`(?m)^` + series).MatchString; ; {
-				req, err := http.NewRequestWithContext(w.ctx, http.MethodGet, "http://"+leader+"/metrics", nil)
-				if err != nil {
-					t.Fatal(err)
-				}
-				if matches(w.answer(req)) {
+				if matches(w.answer("/metrics")) {
 					break
 				}
 				select {

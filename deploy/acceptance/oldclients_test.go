@@ -183,15 +183,16 @@ func (tg *target) address(name string) string {
 // addGateway starts one more gateway of a split cluster.
 func (tg *target) addGateway(t *testing.T, name string, args ...string) {
 	t.Helper()
-	args = append([]string{"gatewayd", "--name=" + name, "--consensus=" + tg.address("consensusd-1") + "," + tg.address("consensusd-2")}, args...)
+	seeds := strings.TrimSuffix(tg.address("consensusd-1")+","+tg.address("consensusd-2"), ",") // there may be one
+	args = append([]string{"gatewayd", "--name=" + name, "--consensus=" + seeds}, args...)
 	if err := tg.Add(name, args...); err != nil {
 		t.Fatal(err)
 	}
 }
 
 // TestClientsOutliveGatewaysWithNames: each of three gateways, with a certificate for itself
-// alone, is killed, and stopped where it stands. Clients of etcd 3.4 and of today go on:
-// after a kill all calls work within seconds. A gateway that is stopped answers nothing and
+// alone, is killed, asked to end (SIGTERM), and stopped where it stands. Clients of etcd 3.4 and
+// of today go on: after its end all calls work within seconds. A gateway that is stopped answers nothing and
 // closes nothing, so a client that asks for no sign of life loses the calls that go there,
 // as with etcd; one that does leaves it.
 func TestClientsOutliveGatewaysWithNames(t *testing.T) {
@@ -221,10 +222,12 @@ func TestClientsOutliveGatewaysWithNames(t *testing.T) {
 		each(func(string) error { return nil }, "", everyCall, resumeWithin)
 		for i := range urls {
 			name := fmt.Sprintf("named-%d", i+1)
-			t.Logf("%s is killed", name)
-			each(func(name string) error { return tg.Kill(t.Context(), name) }, name, everyCall, resumeWithin)
-			each(tg.Restart, name, everyCall, resumeWithin)
-			waitGateway(t, urls[i], config)
+			for how, end := range map[string]func(context.Context, string) error{"killed": tg.Kill, "asked to end": tg.Terminate} {
+				t.Logf("%s is %s", name, how)
+				each(func(name string) error { return end(testContext(t), name) }, name, everyCall, resumeWithin)
+				each(tg.Restart, name, everyCall, resumeWithin)
+				waitGateway(t, urls[i], config)
+			}
 			if i > 0 && !*fullFlag { // one takes as long as Kubernetes' clients need to see it
 				continue
 			}
