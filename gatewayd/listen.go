@@ -213,6 +213,9 @@ func (g *Gatewayd) listen() error {
 			if err != nil {
 				return err
 			}
+			if !secure && !f.metrics && !daemon.OnlyHere(l.Addr()) {
+				g.log.Warn("other machines reach this gateway without TLS; give --cert-file and --key-file", "addr", l.Addr().String())
+			}
 			one := f
 			one.Listener, one.secure = l, secure
 			g.fronts = append(g.fronts, &one)

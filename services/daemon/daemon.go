@@ -228,7 +228,7 @@ func Serve(ctx context.Context, front Front, log *slog.Logger, services ...Servi
 		}
 	})
 	log.Info("serving", "addr", lis.Addr().String(), "tls", front.TLS != nil)
-	if front.TLS == nil && !onlyHere(lis.Addr()) {
+	if front.TLS == nil && !OnlyHere(lis.Addr()) {
 		log.Warn("other machines reach this daemon and it asks nobody for a certificate; give --tls-cert, --tls-key and --tls-ca", "addr", lis.Addr().String())
 	}
 	err = g.Wait()
@@ -238,8 +238,8 @@ func Serve(ctx context.Context, front Front, log *slog.Logger, services ...Servi
 	return err
 }
 
-// onlyHere tells whether an address is reached from this machine alone.
-func onlyHere(a net.Addr) bool {
+// OnlyHere tells whether an address is reached from this machine alone.
+func OnlyHere(a net.Addr) bool {
 	tcp, ok := a.(*net.TCPAddr)
 	return !ok || tcp.IP.IsLoopback()
 }

@@ -20,6 +20,9 @@ var etcdNames = map[string]string{
 
 	"quartet_gatewayd_cache_hits_total":   "etcd_grpc_proxy_cache_hits_total",
 	"quartet_gatewayd_cache_misses_total": "etcd_grpc_proxy_cache_misses_total",
+	// etcd's proxy lacks these two; they are named to stand beside its others.
+	"quartet_gatewayd_cache_bytes":         "etcd_grpc_proxy_cache_bytes",
+	"quartet_gatewayd_cache_lag_revisions": "etcd_grpc_proxy_cache_lag_revisions",
 
 	"quartet_leased_granted_leases_total": "etcd_debugging_lease_granted_total",
 	"quartet_leased_revoked_leases_total": "etcd_debugging_lease_revoked_total",

@@ -53,6 +53,9 @@ cluster across machines runs a NATS server of its own.`,
 				return err
 			}
 			log.Info("serving", "addr", server.URL())
+			if addr, err := net.ResolveTCPAddr("tcp", listen); secure == nil && host != "" && err == nil && !daemon.OnlyHere(addr) { // no host is the loopback
+				log.Warn("other machines reach this bus and it asks nobody for a certificate; give --tls-cert, --tls-key and --tls-ca", "addr", listen)
+			}
 			if err := server.Run(ctx); !errors.Is(err, ctx.Err()) {
 				return err
 			}
