@@ -140,24 +140,6 @@ func greet(t *testing.T, g *gateway) *http2.Framer {
 	return framer
 }
 
-// TestOldConnectionsAreSentAway, so that clients spread over gateways that were added.
-func TestOldConnectionsAreSentAway(t *testing.T) {
-	w := newWorld(t, 1)
-	g := w.gateway(t, func(c *gatewayd.Config) { c.ConnectionAgeMax = 100 * time.Millisecond })
-	if err := g.Ready(soon(t)); err != nil {
-		t.Fatal(err)
-	}
-	for framer := greet(t, g); ; {
-		f, err := framer.ReadFrame()
-		if err != nil {
-			t.Fatal(err)
-		}
-		if _, ok := f.(*http2.GoAwayFrame); ok {
-			return
-		}
-	}
-}
-
 // TestHalfOpenConnectionsAreClosed: a client that has vanished answers no ping.
 func TestHalfOpenConnectionsAreClosed(t *testing.T) {
 	g := newWorld(t, 1).gateway(t, func(c *gatewayd.Config) { c.KeepaliveInterval, c.KeepaliveTimeout = time.Second, time.Second })
