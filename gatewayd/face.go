@@ -53,7 +53,7 @@ type face struct {
 	// found.
 	identify func(ctx context.Context) (edge.Identity, error)
 	moved    chan struct{}
-	chooses  bool // no member was configured
+	wanted   string // the member that was configured, if any
 
 	session *session.Session
 	// proposals is the session as clients' writes use it.
@@ -87,7 +87,7 @@ type face struct {
 
 func (g *Gatewayd) newFace(id edge.Identity) (_ *face, err error) {
 	c := g.config
-	f := &face{log: g.log, directory: g.directory, election: c.ElectionTimeout, identify: g.identifyAnew, moved: make(chan struct{}, 1), chooses: c.Member == "", fronts: g.fronts, row: g.self, listed: make(chan struct{})}
+	f := &face{log: g.log, directory: g.directory, election: c.ElectionTimeout, identify: g.identifyAnew, moved: make(chan struct{}, 1), wanted: c.Member, fronts: g.fronts, row: g.self, listed: make(chan struct{})}
 	calls := edge.NewMetrics(g.deps.Metrics, c.ExtensiveMetrics)
 	f.edge = edge.New(edge.Config{
 		Identity: id, Directory: g.directory,
@@ -108,7 +108,7 @@ func (g *Gatewayd) newFace(id edge.Identity) (_ *face, err error) {
 	f.edge.Admit = f.guard.Admit
 	f.renewer = lease.NewRenewer(g.directory, c.requestTimeout(), g.log)
 	if c.CacheBytes > 0 {
-		f.cache = cache.New(cache.Config{Bytes: c.CacheBytes, Prefixes: c.CachePrefixes}, cache.Deps{Scan: f.reader.Scan, MayRead: f.guard.MayRead, Log: g.log})
+		f.cache = cache.New(cache.Config{Bytes: c.CacheBytes, Prefixes: c.CachePrefixes}, cache.Deps{Scan: f.reader.Scan, MayRead: f.guard.MayRead, Confirm: f.guard.Confirm, Log: g.log})
 	}
 	if err := f.newWatch(g, id); err != nil {
 		return nil, err
@@ -195,7 +195,7 @@ func (f *face) gatewayLeases(ctx context.Context) ([]int64, error) {
 
 func (f *face) run(ctx context.Context) error {
 	return daemon.RunStages(ctx,
-		daemon.Stage{f.session.Run, f.index.Run, f.reader.Run, f.renewer.Run, f.edge.Watch, f.guard.Run, f.quorum.Run},
+		daemon.Stage{f.session.Run, f.index.Run, f.reader.Run, f.renewer.Run, f.edge.Watch, f.guard.Run, f.guard.RunRounds, f.quorum.Run},
 		daemon.Stage{f.readNews, f.announce, f.followMember, f.runCache, f.runConsole},
 		daemon.Stage{
 			f.hub.Run, // ends its streams while the server waits for them

@@ -158,5 +158,5 @@ func (g *Gatewayd) Ready(ctx context.Context) error {
 
 // self is the gateway as it is listed.
 func (g *Gatewayd) self(member uint64) *logpb.Gateway {
-	return &logpb.Gateway{Name: g.name, Member: member, ClientUrls: slices.Clone(g.urls)}
+	return &logpb.Gateway{Name: g.name, Member: member, ClientUrls: slices.Clone(g.urls), Pinned: g.config.Member != ""}
 }

@@ -203,6 +203,55 @@ func TestGatewaysThatChoseAlikeSpread(t *testing.T) {
 	wantHeaders(listed...)
 }
 
+// waitSpeaksFor returns when a gateway's headers name a member.
+func (g *gateway) waitSpeaksFor(t *testing.T, member uint64) {
+	t.Helper()
+	for ctx, c := soon(t), g.client(t); ; {
+		r, err := c.Get(ctx, "k")
+		if err != nil {
+			t.Fatalf("does not speak for %d: %v", member, err)
+		}
+		if r.Header.MemberId == member {
+			return
+		}
+	}
+}
+
+// TestOldGatewayGivesWayToAPinnedOne, though it is the first in the list.
+func TestOldGatewayGivesWayToAPinnedOne(t *testing.T) {
+	w := newWorld(t, 2)
+	old := w.gateway(t, func(c *gatewayd.Config) { c.Name, c.ElectionTimeout = "a-1", 100*time.Millisecond })
+	old.waitSpeaksFor(t, 1)
+	const firstLooks = 7 // one to choose, and settleLooks
+	settled := errors.New("its first looks are over")
+	if err := w.each(soon(t), func() error {
+		if w.statuses.Load() >= firstLooks {
+			return settled
+		}
+		return nil
+	}); !errors.Is(err, settled) {
+		t.Fatal(err)
+	}
+	pinned := w.gateway(t, func(c *gatewayd.Config) { c.Name, c.Member = "b", "m1" })
+	old.waitSpeaksFor(t, 2)
+	pinned.waitSpeaksFor(t, 1)
+}
+
+// TestPinnedGatewayReturnsToItsMember when one of that name is there again.
+func TestPinnedGatewayReturnsToItsMember(t *testing.T) {
+	w := newWorld(t, 2)
+	both := w.mu.members
+	g := w.gateway(t, func(c *gatewayd.Config) { c.Member = "m2" })
+	g.waitSpeaksFor(t, 2)
+	w.remove(2)
+	g.waitSpeaksFor(t, 1)
+	w.mu.Lock()
+	w.mu.members = both
+	w.changedLocked()
+	w.mu.Unlock()
+	g.waitSpeaksFor(t, 2)
+}
+
 func TestGatewayOutlivesItsMember(t *testing.T) {
 	w := newWorld(t, 3)
 	g := w.gateway(t, func(c *gatewayd.Config) { c.Member, c.AdvertiseClientURLs = "m2", []string{"http://one:2379"} })

@@ -8,7 +8,7 @@ import (
 	"github.com/quartet-kv/quartet/gatewayd/internal/edge"
 	"github.com/quartet-kv/quartet/gatewayd/internal/members"
 	"github.com/quartet-kv/quartet/proto/logpb"
-	"github.com/quartet-kv/quartet/services/clock"
+	"github.com/quartet-kv/quartet/services/cluster"
 )
 
 // identifyRetry is the pause before the member is looked for again.
@@ -76,58 +76,69 @@ func (g *Gatewayd) otherGateways(ctx context.Context, leader uint64) []*logpb.Ga
 	return status.Gateways
 }
 
-// followMember finds another member to speak for when the one that the gateway
-// speaks for was removed, and in its first moments one that nobody speaks for.
+// How often a gateway that may choose looks for a member without a gateway: often at first,
+// for those that chose at the same time, and then every so many election timeouts.
+const (
+	settleLooks      = 6
+	settlePause      = 500 * time.Millisecond
+	settledElections = 5
+)
+
+// followMember finds another member to speak for when the one that the gateway speaks for
+// was removed, when the configured one is there again, and when one has no gateway.
 func (f *face) followMember(ctx context.Context) error {
-	if f.chooses {
-		f.settle(ctx)
+	var look <-chan time.Time
+	if f.wanted == "" {
+		look = time.After(settlePause)
 	}
-	for {
+	for looks := 0; ; {
 		changed := f.directory.Changed()
-		view := f.directory.View()
-		if _, there := view.Member(f.member()); !there && view.Leader != 0 {
+		if view := f.directory.View(); view.Leader != 0 && f.misplaced(view) {
 			id, err := f.identify(ctx)
 			if err != nil {
 				return err
 			}
-			f.log.Warn("the member was removed; speaking for another", "peer", fmt.Sprintf("%x", f.member()), "member", fmt.Sprintf("%x", id.MemberID))
+			f.log.Warn("the members have changed; speaking for another", "peer", fmt.Sprintf("%x", f.member()), "member", fmt.Sprintf("%x", id.MemberID))
 			f.speakFor(id)
 		}
 		select {
 		case <-changed:
+		case <-look:
+			f.settle(ctx)
+			pause := settlePause
+			if looks++; looks >= settleLooks {
+				pause = settledElections * f.election
+			}
+			look = time.After(pause)
 		case <-ctx.Done():
 			return ctx.Err()
 		}
 	}
 }
 
-// How long a gateway that has started may choose again.
-const (
-	settleLooks = 6
-	settlePause = 500 * time.Millisecond
-)
-
-// settle gives way to gateways that chose the same member at the same time; see
-// members.Neglected.
-func (f *face) settle(ctx context.Context) {
-	select {
-	case <-f.listed:
-	case <-ctx.Done():
+// misplaced tells whether the gateway's member is gone, or stands in for the configured
+// one, which votes now.
+func (f *face) misplaced(view cluster.View) bool {
+	now, there := view.Member(f.member())
+	if !there || f.wanted == "" || now.Name == f.wanted {
+		return !there
 	}
-	for range settleLooks {
-		if clock.Sleep(ctx, settlePause) != nil {
-			return
-		}
-		id := f.edge.Identity()
-		status, err := members.StoreStatus(ctx, f.directory, id.MemberID)
-		if err != nil {
-			continue
-		}
-		if to := members.Neglected(f.directory.View(), status.Gateways, f.row(id.MemberID).Name); to != 0 && to != id.MemberID {
-			f.log.Info("speaking for a member that has no gateway", "member", fmt.Sprintf("%x", to))
-			id.MemberID = to
-			f.speakFor(id)
-		}
+	id, err := members.Choose(view, nil, "", f.wanted)
+	wanted, _ := view.Member(id)
+	return err == nil && id != now.Id && !wanted.Learner
+}
+
+// settle turns to a member without a gateway, if it is this one's turn; see members.Neglected.
+func (f *face) settle(ctx context.Context) {
+	id := f.edge.Identity()
+	status, err := members.StoreStatus(ctx, f.directory, id.MemberID)
+	if err != nil {
+		return
+	}
+	if to := members.Neglected(f.directory.View(), status.Gateways, f.row(id.MemberID).Name); to != 0 && to != id.MemberID {
+		f.log.Info("speaking for a member that has no gateway", "member", fmt.Sprintf("%x", to))
+		id.MemberID = to
+		f.speakFor(id)
 	}
 }
 

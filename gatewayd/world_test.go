@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -30,8 +31,9 @@ const clusterID = 0xc0ffee
 // world is what stands behind gateways: members whose consensusd order and
 // whose stores put and get single keys. All stores share one state.
 type world struct {
-	fabric  *inproc.Fabric
-	servers []*inproc.Server
+	fabric   *inproc.Fabric
+	servers  []*inproc.Server
+	statuses atomic.Int64 // that stores were asked for
 
 	mu struct {
 		sync.Mutex
@@ -310,6 +312,7 @@ type storeServer struct {
 
 func (s *storeServer) GetStatus(context.Context, *storepb.GetStatusRequest) (*storepb.Status, error) {
 	w := s.w
+	w.statuses.Add(1)
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	out := &storepb.Status{ClusterId: clusterID, MemberId: s.id, Applied: w.positionLocked(), Revision: w.mu.revision, CompactRevision: -1, DiskBytes: 4096, LiveBytes: 512, DataBytes: 1024}

@@ -17,6 +17,7 @@ import (
 	"google.golang.org/grpc/metadata"
 
 	"github.com/quartet-kv/quartet/deploy/harness"
+	"github.com/quartet-kv/quartet/deploy/ports"
 )
 
 // one is one endpoint of one member: every call meets the same state.
@@ -481,11 +482,80 @@ func TestCachedReadsAskForPermission(t *testing.T) {
 		for hits := 0.0; hits == 0; hits = series(t, tg.Endpoints()[0], "etcd_grpc_proxy_cache_hits_total") {
 			want(alice, "a", "ok")
 		}
+		series(t, tg.Endpoints()[0], "etcd_grpc_proxy_cache_bytes")
+		series(t, tg.Endpoints()[0], "etcd_grpc_proxy_cache_lag_revisions")
 		want(alice, "b", noAccess)
 		want(slowContext(t), "a", noUser)
 		u.must(u.auth.UserRevokeRole(u.ctx, &pb.AuthUserRevokeRoleRequest{Name: "alice", Role: "alice"}))
 		want(alice, "a", noAccess)
 	}, harness.Split)
+}
+
+// TestRevocationOutrunsTheBus: what is revoked at one gateway is gone at another, whose bus
+// is slow or stopped, for all that a gateway allows without a store.
+func TestRevocationOutrunsTheBus(t *testing.T) {
+	onFresh(t, one, func(t *testing.T, tg *target) {
+		u := newUsers(t, tg)
+		u.add("alice", perm(authpb.Permission_READ, "a", "b"))
+		u.must(pb.NewLeaseClient(tg.conn).LeaseGrant(u.ctx, &pb.LeaseGrantRequest{ID: 7, TTL: 600}))
+		u.must(pb.NewKVClient(tg.conn).Put(u.ctx, &pb.PutRequest{Key: []byte("a"), Lease: 7}))
+		u.enable()
+		alice := u.as("alice")
+		bus, addr := newBadBus(t, tg.address("nats"))
+		bus.crawls.Store(true)
+		port, err := ports.Free(1)
+		u.must(nil, err)
+		tg.addGateway(t, "behind", "--nats=nats://"+addr, "--client-listen="+ports.Loopback(port))
+		conn, err := dial(ports.Loopback(port))
+		u.must(nil, err)
+		defer conn.Close()
+		calls := callsOfGateways(alice, conn)
+		hits := func() float64 { return series(t, ports.Loopback(port), "etcd_grpc_proxy_cache_hits_total") }
+		u.must(nil, calls["read"]())
+		for _, state := range []string{"slow", "stopped"} {
+			for name, call := range calls {
+				for before := hits(); calls["read"]() != nil || hits() == before; { // until allowed, from memory
+					u.must(nil, u.ctx.Err())
+				}
+				u.must(nil, call())
+				if state == "stopped" {
+					u.must(nil, tg.Pause("nats"))
+				}
+				u.must(u.auth.UserRevokeRole(u.ctx, &pb.AuthUserRevokeRoleRequest{Name: "alice", Role: "alice"}))
+				if got := outcome(call()); !strings.Contains(got, "permission denied") {
+					t.Errorf("%s with a %s bus: %s", name, state, got)
+				}
+				u.must(nil, tg.Resume("nats"))
+				u.must(u.auth.UserGrantRole(u.ctx, &pb.AuthUserGrantRoleRequest{User: "alice", Role: "alice"}))
+			}
+		}
+	}, harness.Split)
+}
+
+// callsOfGateways are those about the key a and the lease 7 whose permission no store checks.
+func callsOfGateways(ctx context.Context, conn *grpc.ClientConn) map[string]func() error {
+	return map[string]func() error{
+		"read": func() error {
+			_, err := pb.NewKVClient(conn).Range(ctx, &pb.RangeRequest{Key: []byte("a"), Serializable: true}, grpc.WaitForReady(true))
+			return err
+		},
+		"keys of a lease": func() error {
+			_, err := pb.NewLeaseClient(conn).LeaseTimeToLive(ctx, &pb.LeaseTimeToLiveRequest{ID: 7, Keys: true})
+			return err
+		},
+		"watch": func() error {
+			stream, err := pb.NewWatchClient(conn).Watch(ctx)
+			if err != nil {
+				return err
+			}
+			_ = stream.Send(&pb.WatchRequest{RequestUnion: &pb.WatchRequest_CreateRequest{CreateRequest: &pb.WatchCreateRequest{Key: []byte("a")}}}) // Recv tells
+			resp, err := stream.Recv()
+			if resp.GetCanceled() {
+				return errors.New(resp.CancelReason)
+			}
+			return err
+		},
+	}
 }
 
 // TestLocksAskForPermission: what a lock or an election does is its caller's doing.

@@ -36,6 +36,9 @@ const (
 	busFaultsPercent = 30
 	busLateness      = 30 * time.Millisecond
 	busPastMax       = 20 // messages that may come again
+	// busCrawl is more than lies between the messages of an idle store, and less than a
+	// gateway takes for silence: it falls behind without noticing.
+	busCrawl = 200 * time.Millisecond
 )
 
 // badBus stands between gateways and NATS, and does to what they are told all that a bus may
@@ -44,6 +47,8 @@ type badBus struct {
 	t      *testing.T
 	server string
 	done   [busFaults]atomic.Int64
+	// crawls: it loses nothing, and holds up each message for busCrawl.
+	crawls atomic.Bool
 }
 
 // newBadBus returns one that runs until the test ends, and its address.
@@ -97,7 +102,9 @@ func (b *badBus) tell(gateway io.Writer, server *bufio.Reader, random *rand.Rand
 			return
 		}
 		send := [][]byte{frame}
-		if isMessage {
+		if isMessage && b.crawls.Load() {
+			<-time.After(busCrawl)
+		} else if isMessage {
 			past = append(past[max(0, len(past)-busPastMax):], frame)
 			if random.IntN(100) < busFaultsPercent {
 				fault := random.IntN(busFaults)

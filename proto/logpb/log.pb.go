@@ -612,7 +612,9 @@ type Gateway struct {
 	// Ttl of the lease, in seconds.
 	Ttl int64 `protobuf:"varint,5,opt,name=ttl,proto3" json:"ttl,omitempty"`
 	// Watchers that it had when it said this; for people.
-	Watchers      int64 `protobuf:"varint,6,opt,name=watchers,proto3" json:"watchers,omitempty"`
+	Watchers int64 `protobuf:"varint,6,opt,name=watchers,proto3" json:"watchers,omitempty"`
+	// Pinned: it was told whom to speak for, and gives way to no other gateway.
+	Pinned        bool `protobuf:"varint,7,opt,name=pinned,proto3" json:"pinned,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -687,6 +689,13 @@ func (x *Gateway) GetWatchers() int64 {
 		return x.Watchers
 	}
 	return 0
+}
+
+func (x *Gateway) GetPinned() bool {
+	if x != nil {
+		return x.Pinned
+	}
+	return false
 }
 
 // LeaseFence names one life of a lease: the id, and the index of the entry
@@ -1017,7 +1026,7 @@ const file_logpb_log_proto_rawDesc = "" +
 	"generation\"E\n" +
 	"\vSessionOpen\x12\x14\n" +
 	"\x05nonce\x18\x01 \x01(\fR\x05nonce\x12\x14\n" +
-	"\x05owner\x18\x02 \x01(\tR\x05ownerJ\x04\b\x03\x10\x04J\x04\b\x04\x10\x05\"\x9a\x01\n" +
+	"\x05owner\x18\x02 \x01(\tR\x05ownerJ\x04\b\x03\x10\x04J\x04\b\x04\x10\x05\"\xb2\x01\n" +
 	"\aGateway\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x16\n" +
 	"\x06member\x18\x02 \x01(\x04R\x06member\x12\x1f\n" +
@@ -1025,7 +1034,8 @@ const file_logpb_log_proto_rawDesc = "" +
 	"clientUrls\x12\x14\n" +
 	"\x05lease\x18\x04 \x01(\x03R\x05lease\x12\x10\n" +
 	"\x03ttl\x18\x05 \x01(\x03R\x03ttl\x12\x1a\n" +
-	"\bwatchers\x18\x06 \x01(\x03R\bwatchers\"=\n" +
+	"\bwatchers\x18\x06 \x01(\x03R\bwatchers\x12\x16\n" +
+	"\x06pinned\x18\a \x01(\bR\x06pinned\"=\n" +
 	"\n" +
 	"LeaseFence\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x03R\x02id\x12\x1f\n" +

@@ -1,6 +1,6 @@
 // Package cache keeps the present generation of all keys, or of those with some prefixes, and
 // their last changes in a gateway's memory, within a budget,
-// and answers reads from it: serializable ones at once, linearizable
+// and answers reads from it: serializable ones at once (but see invariant 3), linearizable
 // ones when it has reached the read index that was asked for them.
 //
 // # Stages
@@ -18,7 +18,7 @@
 //  1. An answer is what a store would say at the revision in its header.
 //  2. It is never below the floor that it was asked for.
 //  3. Who may read is asked after reading, of users and roles at least as new as
-//     what was read.
+//     what was read, and as those of a store when the read began.
 //
 // One goroutine accepts, one loads, any number read.
 package cache
@@ -45,6 +45,9 @@ type Deps struct {
 	// MayRead says whether the caller of ctx may read a range, as of a version of
 	// users and roles or a later one; known is false if that is not here yet.
 	MayRead func(ctx context.Context, version uint64, key, end []byte) (known bool, err error)
+	// Confirm brings what MayRead goes by up to a store's, or says that it cannot; nil
+	// needs no store.
+	Confirm func(ctx context.Context) bool
 	Log     *slog.Logger
 }
 

@@ -3,8 +3,8 @@
 // Who may do what is part of the state: stores check every command and every read
 // of keys by it (services/auth). A gateway has a copy, for what only a gateway sees:
 // tokens, certificates, watches, leases that are kept alive, and calls about
-// members. The copy is refreshed when the bus tells of another version, and before
-// anything is refused or managed by it.
+// members. The copy is refreshed when the bus tells of another version, before
+// anything is refused or managed by it, and before it lets anybody read (confirm.go).
 //
 // # Tokens
 //
@@ -81,15 +81,20 @@ type Guard struct {
 	epoch      logid.Epoch // of the state, under refreshing
 	news       chan uint64 // version that the bus told of
 	hashing    chan struct{}
+	// next is the round that has not been asked yet; wanted has a token if somebody waits for it.
+	next   atomic.Pointer[round]
+	wanted chan struct{}
 	etcdserverpb.UnsafeAuthServer
 }
 
-// New returns a Guard; Run must run beside it.
+// New returns a Guard; Run and RunRounds must run beside it.
 func New(c Config, d Deps) *Guard {
-	return &Guard{
+	g := &Guard{
 		Config: c, Deps: d, loaded: make(chan struct{}), news: make(chan uint64, 1),
-		hashing: make(chan struct{}, max(1, runtime.GOMAXPROCS(0)/2)),
+		hashing: make(chan struct{}, max(1, runtime.GOMAXPROCS(0)/2)), wanted: make(chan struct{}, 1),
 	}
+	g.next.Store(newRound())
+	return g
 }
 
 // refreshPause is between tries to reach a store.
@@ -335,7 +340,7 @@ func (g *Guard) Pass(ctx context.Context) (metadata.MD, error) {
 
 // Watch says whether the caller may watch a range; it is asked for each one.
 func (g *Guard) Watch(ctx context.Context, key, end []byte) error {
-	s, err := g.copied(ctx)
+	s, err := g.confirmed(ctx)
 	if err != nil || !s.Enabled {
 		return err
 	}
@@ -369,8 +374,11 @@ func (g *Guard) Lease(ctx context.Context, id int64, write bool) error {
 		return err
 	case caller.User == "":
 		return rpctypes.ErrGRPCUserEmpty
-	case s.Admin(caller) == nil:
+	case s.Admin(caller) == nil: // unconfirmed, or each keep-alive of a stream would wait for a store
 		return nil
+	}
+	if s, err = g.confirmed(ctx); err != nil {
+		return err
 	}
 	keys, err := g.attached(ctx, id)
 	if err != nil {

@@ -44,20 +44,24 @@ func Choose(v cluster.View, gateways []*logpb.Gateway, name, wanted string) (uin
 }
 
 // Neglected returns the voter that a gateway should speak for instead, or 0. Gateways that
-// start together choose without knowing of each other. Of those that chose the same member
-// the first stays, and the others take the voters that nobody chose, in order; so all who
-// see the same list, which is in the order of names, come to different members.
+// start together choose without knowing of each other, and gateways and members come and go.
+// Of those that speak for the same member the pinned ones stay, or else the first, and the
+// others take the living voters that have none, in order; so all who see the same list, which
+// is in the order of names, come to different members.
 func Neglected(v cluster.View, gateways []*logpb.Gateway, name string) uint64 {
 	spoken := make(map[uint64]bool)
+	for _, g := range gateways {
+		spoken[g.Member] = spoken[g.Member] || g.Pinned
+	}
 	var spare []string
 	for _, g := range gateways {
-		if spoken[g.Member] {
+		if spoken[g.Member] && !g.Pinned {
 			spare = append(spare, g.Name)
 		}
 		spoken[g.Member] = true
 	}
 	for _, m := range v.Members {
-		if m.Learner || spoken[m.Id] || len(spare) == 0 {
+		if m.Learner || !m.Reachable || spoken[m.Id] || len(spare) == 0 {
 			continue
 		}
 		if spare[0] == name {

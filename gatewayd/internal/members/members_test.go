@@ -13,7 +13,7 @@ import (
 func view(names ...string) cluster.View {
 	var v cluster.View
 	for i, name := range names {
-		v.Members = append(v.Members, cluster.Member{Member: &consensuspb.Member{Id: uint64(0xa0 + i), Name: name}})
+		v.Members = append(v.Members, cluster.Member{Member: &consensuspb.Member{Id: uint64(0xa0 + i), Name: name}, Reachable: true})
 	}
 	return v
 }
@@ -83,5 +83,14 @@ func TestEveryMemberIsSpokenFor(t *testing.T) {
 		if len(after) != 3 || moved != 3-len(before) {
 			t.Errorf("%v: %d move, and then %v are spoken for", all, moved, after)
 		}
+	}
+}
+
+// TestDeadMemberGetsNoGateway, which could answer no call about its member.
+func TestDeadMemberGetsNoGateway(t *testing.T) {
+	three := view("m1", "m2", "m3")
+	three.Members[1].Reachable = false
+	if to := members.Neglected(three, []*logpb.Gateway{{Name: "a", Member: 0xa0}, {Name: "b", Member: 0xa0}}, "b"); to != 0xa2 {
+		t.Errorf("turns to %x", to)
 	}
 }
