@@ -15,28 +15,45 @@ type expirations struct {
 	underWay bool
 	storm    bool          // the last command was full
 	late     time.Duration // of the first lease that it names
+	quickest time.Duration // of the storm's commands: what the log takes when nothing disturbs it
 	sent     time.Duration // by the clock, as resume
 	resume   time.Duration // no command before
 }
 
 // Limits of a storm. At this pace the last of 100,000 leases that are due within a second
-// is a second and a half late.
+// is 0.6 s late; rests may add as much again, and 2 s are promised.
 const (
-	expireEvery     = 25 * time.Microsecond
-	expireLeasesMin = 64
+	expireEvery     = 16 * time.Microsecond
+	expireLeasesMin = 128
 	expireLeasesMax = 1024
+	restShare       = 8 // times what a command took too long
+	restMax         = 50 * time.Millisecond
+	restedLateMax   = 1300 * time.Millisecond
 	pacedLateMax    = 1700 * time.Millisecond
 )
 
 // room is how many leases the next command may name: the slower the log, the more.
-func (e *expirations) room(real time.Duration) int {
+func (e *expirations) room() int {
 	switch {
 	case !e.storm:
 		return expireLeasesMin
 	case e.late >= pacedLateMax:
 		return expireLeasesMax
 	}
-	return int(min(max((real-e.sent)/expireEvery, expireLeasesMin), expireLeasesMax))
+	return int(min(max(e.quickest/expireEvery, expireLeasesMin), expireLeasesMax))
+}
+
+// ended says when the next command may follow one of so many leases. One that was slow is
+// followed by a rest: the members have other work, such as an engine's flush.
+func (e *expirations) ended(real time.Duration, leases int) {
+	took := real - e.sent
+	e.underWay, e.quickest = false, min(e.quickest, took)
+	if e.late < pacedLateMax {
+		e.resume = e.sent + time.Duration(min(leases, expireLeasesMin))*expireEvery
+	}
+	if slow := took - e.quickest - expireLeasesMin*expireEvery; slow > 0 && e.late < restedLateMax {
+		e.resume = real + min(restShare*slow, restMax)
+	}
 }
 
 // maybeExpire proposes the leases that are due, many at once, one command at a
@@ -47,8 +64,10 @@ func (m *machine) maybeExpire() {
 	}
 	command := &logpb.LeaseExpire{Claim: m.mine}
 	var named []*lease
-	room := m.expire.room(m.real)
-	m.expire.storm = true
+	room := m.expire.room()
+	if !m.expire.storm {
+		m.expire.storm, m.expire.quickest = true, proposeMax
+	}
 	for range room {
 		it := m.due.Pop(m.now)
 		if it == nil {
@@ -89,10 +108,7 @@ func (m *machine) maybeExpire() {
 // onExpired: what was applied shows in the feed; what was not sent, and only
 // that, may be renewed again.
 func (m *machine) onExpired(named []*lease, err error) {
-	m.expire.underWay = false
-	if m.expire.late < pacedLateMax {
-		m.expire.resume = m.expire.sent + time.Duration(min(len(named), expireLeasesMin))*expireEvery
-	}
+	m.expire.ended(m.real, len(named))
 	if errors.Is(err, errs.ErrTooManyRequests) || errors.Is(err, errs.ErrPayloadTooLarge) {
 		for _, l := range named {
 			l.expiring = 0

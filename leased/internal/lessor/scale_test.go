@@ -43,7 +43,7 @@ func TestPromotionBlocksNobody(t *testing.T) {
 // commands, larger ones where the log is slow, and none two seconds late.
 func TestStormIsPacedAndInTime(t *testing.T) {
 	const leases, ttl = 100_000, 5
-	for took, largest := range map[time.Duration]int{200 * time.Microsecond: 64, 2 * time.Millisecond: 80, 20 * time.Millisecond: 800} {
+	for took, largest := range map[time.Duration]int{200 * time.Microsecond: 128, 4 * time.Millisecond: 250, 20 * time.Millisecond: 1024} {
 		m := newMachine(testConfig(), testMetrics())
 		m.feed.attached, m.view.led, m.primary, m.mine = true, true, true, 1
 		grantedAt := func(id int64) time.Duration { return time.Duration(id) * time.Second / leases }
@@ -65,8 +65,19 @@ func TestStormIsPacedAndInTime(t *testing.T) {
 				e.(propose).done(m, 1, nil)
 			}
 		}
-		if lasted := m.now - seconds(ttl); lasted < 2*time.Second || lasted > 3*time.Second {
+		if lasted := m.now - seconds(ttl); lasted < 1500*time.Millisecond || lasted > 3*time.Second {
 			t.Errorf("commands that take %v: the storm lasted %v", took, lasted)
+		}
+	}
+}
+
+func TestSlowCommandIsFollowedByARestUnlessLeasesAreLate(t *testing.T) {
+	const took = 20 * time.Millisecond
+	for late, want := range map[time.Duration]time.Duration{0: restMax, restedLateMax: 0} {
+		e := expirations{storm: true, late: late, quickest: time.Millisecond}
+		e.ended(took, expireLeasesMin)
+		if rest := max(e.resume-took, 0); rest != want {
+			t.Errorf("%v late: a rest of %v, want %v", late, rest, want)
 		}
 	}
 }

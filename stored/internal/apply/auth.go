@@ -83,7 +83,7 @@ func (m *Machine) permitted(c *command) (reason, err error) {
 		if state.Admin(c.caller) == nil {
 			return nil
 		}
-		keys, failed := m.attachedKeys(id)
+		keys, failed := m.attachedKeys(nil, id)
 		if failed != nil {
 			err = failed
 			return failed

@@ -66,7 +66,7 @@ func (m *Machine) applyRevoke(body []byte) (result, error) {
 
 // revoke ends a lease and deletes its keys, in one revision.
 func (m *Machine) revoke(id int64, l row.Lease) error {
-	keys, err := m.attachedKeys(id)
+	keys, err := m.attachedKeys(nil, id)
 	if err != nil {
 		return err
 	}
@@ -118,14 +118,13 @@ func (m *Machine) applyExpire(body []byte) (result, error) {
 			m.pos.Stamp++ // the next revision has a stamp of its own
 			keys, size = keys[:0], 0
 		}
-		attached, err := m.attachedKeys(fence.Id)
-		if err != nil {
+		from := len(keys)
+		if keys, err = m.attachedKeys(keys, fence.Id); err != nil {
 			return result{}, err
 		}
-		for i := range attached {
-			size += kv.Size(&attached[i])
+		for i := from; i < len(keys); i++ {
+			size += kv.Size(&keys[i])
 		}
-		keys = append(keys, attached...)
 		m.end(fence.Id, l)
 	}
 	m.deleteInOrder(keys)

@@ -105,8 +105,8 @@ func (m *Machine) uncommittedKeys(lo, hi []byte) ([]keyspace.Item, error) {
 	return items, nil
 }
 
-// attachedKeys are the keys that are attached to a lease, in order.
-func (m *Machine) attachedKeys(lease int64) ([]keyspace.Item, error) {
+// attachedKeys appends the keys that are attached to a lease, in order.
+func (m *Machine) attachedKeys(items []keyspace.Item, lease int64) ([]keyspace.Item, error) {
 	candidates, known := m.attached[lease]
 	if known {
 		candidates = slices.Clone(candidates)
@@ -122,7 +122,7 @@ func (m *Machine) attachedKeys(lease int64) ([]keyspace.Item, error) {
 	}
 	slices.SortFunc(candidates, bytes.Compare)
 	candidates = slices.CompactFunc(candidates, bytes.Equal)
-	items := make([]keyspace.Item, 0, len(candidates))
+	items = slices.Grow(items, len(candidates))
 	for _, key := range candidates {
 		it, err := present{m}.Get(key)
 		if err != nil {
