@@ -42,6 +42,9 @@ import (
 // Deps are what a store needs from outside. Zero fields but Dialer have
 // defaults.
 type Deps struct {
+	// Busy, unless nil, is called again and again while so much is written that the engine
+	// will work in the background, or a long history is read; see daemon.SpareProcs.
+	Busy    func()
 	Log     *slog.Logger
 	Metrics prometheus.Registerer
 	Dialer  dial.Dialer

@@ -71,7 +71,9 @@ type Deps struct {
 	Ring    *publish.Ring
 	Leases  *leases.Feed
 	// Synced is told of each Sync of the engine, before anybody else.
-	Synced  func(engine.Position)
+	Synced func(engine.Position)
+	// Busy, unless nil, is told of each large commit.
+	Busy    func()
 	Metrics Metrics
 }
 
@@ -280,6 +282,9 @@ func (p *Pipeline) onCommitted(b *apply.Batch) {
 // commit gives batches to the engine.
 func (p *Pipeline) commit() error {
 	for b := range p.commits {
+		if b.Bytes >= lingerBytesMax && p.Busy != nil {
+			p.Busy()
+		}
 		start := p.Clock.Now()
 		err := p.Engine.Commit(b.Position, b.Rows)
 		p.Metrics.CommitSeconds.Observe((p.Clock.Now() - start).Seconds())

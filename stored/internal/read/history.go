@@ -59,7 +59,9 @@ func (s *Server) History(req *storepb.HistoryRequest, g grpc.ServerStreamingServ
 		if err := g.Send(chunk); err != nil {
 			return err
 		}
-		from = chunk.Through + 1
+		if from = chunk.Through + 1; from <= to && s.Busy != nil {
+			s.Busy()
+		}
 	}
 	return nil
 }

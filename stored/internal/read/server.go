@@ -43,6 +43,9 @@ type Metrics struct {
 
 // Server answers reads from a State.
 type Server struct {
+	// Busy, unless nil, is told of each further chunk of a long history. Set before the first call.
+	Busy func()
+
 	state   *mvcc.State
 	log     *slog.Logger
 	metrics Metrics

@@ -23,7 +23,7 @@ const (
 	walExtension    = ".mem"
 	walHeadBytes    = 20
 	walKeyBytesMax  = 1 << 16
-	walEntryBufSize = 1 << 20
+	walEntryBufSize = 64 << 10
 )
 
 // walScan knows how far each write-ahead file is intact.
