@@ -30,20 +30,27 @@ const (
 // Pacer spaces the batches of one sender. The zero value is ready. It is not safe for
 // concurrent use.
 type Pacer struct {
+	// Patient is for callers who are in no hurry: it waits twice as long, and for nearly all.
+	Patient bool
+
 	crowd int // the size of the late batches: rises at once, falls slowly
 	last  time.Time
 }
 
 // Wait returns when the next batch should go: at once without a crowd, else when most of
-// the crowd has gathered, 15 ms after the last batch at the latest, or when ctx ends.
-// Gathered counts those who wait for the batch.
+// the crowd has gathered, 15 ms after the last batch at the latest (30 if Patient), or when
+// ctx ends. Gathered counts those who wait for the batch.
 func (p *Pacer) Wait(ctx context.Context, gathered func() int) {
 	if p.crowd < crowdMin {
 		return
 	}
-	until := p.last.Add(min(time.Duration(p.crowd)*perCaller, holdMax))
-	for gathered() < p.crowd*3/4 && time.Now().Before(until) {
-		if clock.Sleep(ctx, min(time.Until(until), lookEvery)) != nil {
+	most, patience := p.crowd*3/4, time.Duration(1)
+	if p.Patient {
+		most, patience = p.crowd*15/16, 2
+	}
+	until := p.last.Add(patience * min(time.Duration(p.crowd)*perCaller, holdMax))
+	for gathered() < most && time.Now().Before(until) {
+		if clock.Sleep(ctx, min(time.Until(until), patience*lookEvery)) != nil {
 			return
 		}
 	}

@@ -19,7 +19,10 @@ func TestWhoIsHeldBack(t *testing.T) {
 	for name, c := range map[string]struct {
 		before, first, perMilli int
 		idle, want              time.Duration
+		patient                 bool
 	}{
+		"a patient crowd":         {patient: true, before: 200, first: 150, perMilli: 10, want: 4 * time.Millisecond},
+		"a huge, patient one":     {patient: true, before: 100_000, first: 1, want: 2 * holdMax},
 		"few callers":             {before: 40, first: 1},
 		"a crowd that is there":   {before: 200, first: 150},
 		"a crowd of long ago":     {before: 200, first: 1, idle: time.Second},
@@ -28,7 +31,7 @@ func TestWhoIsHeldBack(t *testing.T) {
 		"a huge one":              {before: 100_000, first: 1, want: holdMax},
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			p := Pacer{crowd: c.before, last: time.Now().Add(-c.idle)}
+			p := Pacer{Patient: c.patient, crowd: c.before, last: time.Now().Add(-c.idle)}
 			if got := held(t, &p, c.first, c.perMilli); got != c.want {
 				t.Errorf("%s: held for %v, want %v", name, got, c.want)
 			}

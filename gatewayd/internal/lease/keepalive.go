@@ -2,12 +2,14 @@ package lease
 
 import (
 	"context"
+	"encoding/binary"
 	"errors"
 	"io"
 
 	"go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"github.com/quartet-kv/quartet/gatewayd/internal/edge"
+	"github.com/quartet-kv/quartet/services/kv"
 )
 
 // keepAlivesPerStreamMax bounds the keep-alives of one client stream that wait
@@ -113,9 +115,8 @@ func (s *Server) answer(ctx context.Context, stream etcdserverpb.Lease_LeaseKeep
 	if r.err != nil {
 		return edge.ReadError(ctx, r.err)
 	}
-	return stream.Send(&etcdserverpb.LeaseKeepAliveResponse{
-		Header: s.Edge.Header(r.revision, r.term),
-		ID:     r.id,
-		TTL:    r.ttl,
-	})
+	const fieldID, fieldTTL = 2, 3 // of LeaseKeepAliveResponse
+	body := make([]byte, 0, 2*(1+binary.MaxVarintLen64))
+	body = kv.AppendInt(kv.AppendInt(body, fieldID, r.id), fieldTTL, r.ttl)
+	return stream.SendMsg(s.Edge.Answer(r.revision, r.term, body))
 }

@@ -22,6 +22,7 @@ import (
 
 	"github.com/quartet-kv/quartet/gatewayd/internal/edge"
 	"github.com/quartet-kv/quartet/gatewayd/internal/lease"
+	"github.com/quartet-kv/quartet/gatewayd/internal/wire"
 	"github.com/quartet-kv/quartet/proto/consensuspb"
 	"github.com/quartet-kv/quartet/proto/leasepb"
 	"github.com/quartet-kv/quartet/proto/logpb"
@@ -234,7 +235,7 @@ func start(t testing.TB, n int, patience time.Duration) *gateway {
 	g := &gateway{members: newMembers(n), circle: &circle{}}
 	e := edge.New(edge.Config{Directory: g.members, RequestTimeout: patience, ElectionTimeout: time.Second, Metrics: edge.NewMetrics(nil, false)})
 	renewer := lease.NewRenewer(g.members, patience, slog.New(slog.DiscardHandler))
-	server := grpc.NewServer(grpc.UnaryInterceptor(e.Unary), grpc.StreamInterceptor(e.Stream))
+	server := grpc.NewServer(grpc.ForceServerCodecV2(wire.NewCodec()), grpc.UnaryInterceptor(e.Unary), grpc.StreamInterceptor(e.Stream))
 	pb.RegisterLeaseServer(server, lease.New(lease.Deps{Edge: e, Session: g.circle, Index: g.circle, Reader: g.circle, Renewer: renewer, Authorize: func(context.Context, int64, bool) error { return nil }, Internal: func(context.Context) ([]int64, error) { return nil, nil }}, time.Second))
 	lis, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {

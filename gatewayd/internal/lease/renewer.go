@@ -114,7 +114,7 @@ func (r *Renewer) renew(ctx context.Context, id int64, answered chan<- *renewal)
 
 // Run renews until ctx ends, and returns ctx's error.
 func (r *Renewer) Run(ctx context.Context) error {
-	u := &upstream{Renewer: r}
+	u := &upstream{Renewer: r, pacer: pace.Pacer{Patient: true}}
 	defer func() {
 		close(r.stopped)
 		u.failAll(errs.ErrStopped)
