@@ -1,6 +1,7 @@
 package store
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"io"
@@ -159,8 +160,8 @@ func (r *Reader) Read(ctx context.Context, read *storepb.ReadRequest, floor Floo
 }
 
 // Scan sends one large range to each, chunk by chunk, from the preferred store
-// or, if that fails before its first chunk, from another one. A failure after
-// the first chunk is returned, and so is each's own error: the chunks belong to
+// or, if that fails or is stuck before its first chunk, from another one. A
+// failure after the first chunk is returned, and so is each's own error: the chunks belong to
 // one store's iterator. Req.MinIndex, Epoch and MinRevision are the floor.
 func (r *Reader) Scan(ctx context.Context, req *storepb.ScanRequest, each func(*storepb.ScanChunk) error) error {
 	var tried []uint64
@@ -177,7 +178,7 @@ func (r *Reader) Scan(ctx context.Context, req *storepb.ScanRequest, each func(*
 			}
 			continue
 		}
-		began, err := r.scan(ctx, l.member, req, each)
+		began, err := r.scan(ctx, l, req, each)
 		if began || err == nil || !storeFailed(err) || ctx.Err() != nil {
 			return err
 		}
@@ -186,19 +187,31 @@ func (r *Reader) Scan(ctx context.Context, req *storepb.ScanRequest, each func(*
 	}
 }
 
-func (r *Reader) scan(ctx context.Context, member uint64, req *storepb.ScanRequest, each func(*storepb.ScanChunk) error) (began bool, err error) {
-	ctx, cancel := context.WithCancel(ctx)
-	defer cancel()
-	client, err := r.directory.StoreBulk(member)
+func (r *Reader) scan(ctx context.Context, l *link, req *storepb.ScanRequest, each func(*storepb.ScanChunk) error) (began bool, err error) {
+	ctx, leave := context.WithCancelCause(ctx)
+	defer leave(nil)
+	doubting, trust := context.WithCancel(ctx)
+	defer trust()
+	var settled atomic.Bool // by the first chunk or by leaving, never both
+	go func() {
+		if l.stuck(doubting) && !settled.Swap(true) {
+			leave(errs.ErrNotReady)
+		}
+	}()
+	client, err := r.directory.StoreBulk(l.member)
 	if err != nil {
 		return false, err
 	}
 	stream, err := client.Scan(ctx, req)
 	if err != nil {
-		return false, err
+		return false, cmp.Or(context.Cause(ctx), err)
 	}
 	for {
 		chunk, err := stream.Recv()
+		if !began && settled.Swap(true) {
+			return false, errs.ErrNotReady
+		}
+		trust()
 		if err != nil {
 			if errors.Is(err, io.EOF) {
 				err = io.ErrUnexpectedEOF

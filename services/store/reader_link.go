@@ -12,6 +12,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/quartet-kv/quartet/proto/storepb"
+	"github.com/quartet-kv/quartet/services/clock"
 	"github.com/quartet-kv/quartet/services/errs"
 	"github.com/quartet-kv/quartet/services/logid"
 )
@@ -107,6 +108,19 @@ func (l *link) ask(ctx context.Context, read *storepb.ReadRequest, floor Floor) 
 		return result, errs.FromText(result.Error)
 	}
 	return result, err
+}
+
+// probeEvery is between the small questions to a store that is at a large one.
+const probeEvery = 50 * time.Millisecond
+
+// stuck reports true when the store fails to answer a small question, false when ctx ends.
+func (l *link) stuck(ctx context.Context) bool {
+	for clock.Sleep(ctx, probeEvery) == nil {
+		if _, err := l.ask(ctx, &storepb.ReadRequest{Kind: storepb.ReadRequest_ALARMS}, Floor{}); errors.Is(err, errAskAnother) {
+			return true
+		}
+	}
+	return false
 }
 
 var notReady = errs.Text(errs.ErrNotReady)

@@ -7,6 +7,7 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
@@ -31,6 +32,7 @@ type echoes struct {
 }
 
 type echo struct {
+	sorting atomic.Int64 // time until a scan's first chunk
 	storepb.UnimplementedStoreServer
 	id      uint64
 	server  *inproc.Server
@@ -145,6 +147,9 @@ func (s *echo) answer(b *storepb.ReadBatch) *storepb.ReadResults {
 
 func (s *echo) Scan(_ *storepb.ScanRequest, stream storepb.Store_ScanServer) error {
 	s.scans.Add(1)
+	if err := clock.Sleep(stream.Context(), time.Duration(s.sorting.Load())); err != nil {
+		return err
+	}
 	if s.unready.Load() {
 		return errs.ErrNotReady
 	}
@@ -308,6 +313,20 @@ func TestScanFailsOverOnlyBeforeItsFirstChunk(t *testing.T) {
 	got = nil
 	if err := e.reader.Scan(within(t), &storepb.ScanRequest{}, each); status.Code(err) != codes.Unavailable || len(got) != 2 {
 		t.Fatalf("got %q, %v", got, err)
+	}
+}
+
+func TestScanLeavesAStuckStoreButNotOneThatWorks(t *testing.T) {
+	for stuck, asked := range map[bool]int64{true: 1, false: 0} {
+		synctest.Test(t, func(t *testing.T) {
+			e, began := newEchoes(t, store.ReaderConfig{Prefer: 1}), time.Now()
+			e.stores[1].sorting.Store(int64(5 * time.Second))
+			e.stores[1].silent.Store(stuck)
+			err := e.reader.Scan(within(t), &storepb.ScanRequest{}, func(*storepb.ScanChunk) error { return nil })
+			if took := time.Since(began); err != nil || stuck && took > time.Second || e.stores[2].scans.Load() != asked {
+				t.Errorf("stuck %v: %v after %v, the next store was asked %d times", stuck, err, took, e.stores[2].scans.Load())
+			}
+		})
 	}
 }
 
