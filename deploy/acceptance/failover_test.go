@@ -12,7 +12,8 @@ import (
 )
 
 // TestStuckMembersAreLeft: processes that stand still keep their connections, and yet a
-// gateway that has no quorum but them says so soon, and goes on when they do.
+// gateway that has no quorum but them says so soon, and goes on when they do. A watch
+// and serializable reads live on meanwhile.
 func TestStuckMembersAreLeft(t *testing.T) {
 	onFresh(t, harness.Options{Members: 3}, func(t *testing.T, tg *target) {
 		ctx := testContext(t)
@@ -37,6 +38,16 @@ func TestStuckMembersAreLeft(t *testing.T) {
 				}
 			}
 		}
+		watch, err := pb.NewWatchClient(conn).Watch(ctx)
+		if err == nil {
+			err = watch.Send(&pb.WatchRequest{RequestUnion: &pb.WatchRequest_CreateRequest{CreateRequest: &pb.WatchCreateRequest{Key: []byte("k")}}})
+		}
+		if err == nil {
+			_, err = watch.Recv()
+		}
+		if err != nil {
+			t.Fatal(err)
+		}
 		for _, name := range []string{"m2", "m3"} {
 			if err := tg.Pause(name); err != nil {
 				t.Fatal(err)
@@ -45,12 +56,21 @@ func TestStuckMembersAreLeft(t *testing.T) {
 		until("refused", func(err error) bool {
 			return err != nil && strings.Contains(err.Error(), "there is no connection available")
 		})
+		if _, err := kv.Range(ctx, &pb.RangeRequest{Key: []byte("k"), Serializable: true}); err != nil {
+			t.Errorf("serializable read without a quorum: %v", err)
+		}
 		for _, name := range []string{"m2", "m3"} {
 			if err := tg.Resume(name); err != nil {
 				t.Fatal(err)
 			}
 		}
 		until("served", func(err error) bool { return err == nil })
+		if _, err := kv.Put(ctx, &pb.PutRequest{Key: []byte("k")}); err != nil {
+			t.Fatal(err)
+		}
+		if r, err := watch.Recv(); len(r.GetEvents()) != 1 {
+			t.Errorf("the watch got %v, %v", r, err)
+		}
 	}, harness.Compact)
 }
 

@@ -103,6 +103,7 @@ func TestEveryEventHappens(t *testing.T) {
 	cfg := DefaultMeanwhile()
 	cfg.Targets, cfg.Members, cfg.Quartet = []harness.Kind{harness.Etcd34}, 1, os.Args[0]
 	cfg.Rate, cfg.Rest, cfg.Last, cfg.Keys, cfg.Leases, cfg.FillMiB = 100, 300*time.Millisecond, time.Second, 300, 20, 1
+	cfg.Revisions = 300
 	rows, err := RunMeanwhile(ctx, cfg, slog.New(slog.DiscardHandler))
 	if errors.Is(err, harness.ErrUnavailable) && os.Getenv("CI") != "true" {
 		t.Skip(err)
@@ -115,7 +116,7 @@ func TestEveryEventHappens(t *testing.T) {
 	}
 	for _, r := range rows {
 		for phase, s := range r.Puts {
-			if phase != during && (s.P50 <= 0 || s.Max < s.P99) { // an event may be over at once
+			if phase != during && (s.P50 <= 0 || s.Max < s.P99 || r.Events[phase].P50 <= 0) { // an event may be over at once
 				t.Errorf("%s, phase %d: %+v", r.Event, phase, s)
 			}
 		}
@@ -131,6 +132,7 @@ func TestGateways(t *testing.T) {
 	ctx, cancel := context.WithTimeout(context.Background(), 2*time.Minute)
 	defer cancel()
 	cfg := DefaultGateways()
+	cfg.Keys, cfg.Rate = 1, 20
 	cfg.Members, cfg.Counts, cfg.Watchers, cfg.Rate, cfg.Last = 1, []int{2}, 5, 50, 500*time.Millisecond
 	all, err := RunGateways(ctx, cfg, slog.New(slog.DiscardHandler))
 	if errors.Is(err, harness.ErrUnavailable) && os.Getenv("CI") != "true" {

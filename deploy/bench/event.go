@@ -38,6 +38,7 @@ var events = map[string]event{
 	"defragment": {title: titled("space of %d overwritten keys is reclaimed", keysOf), prepare: fragment, run: defragment},
 	"snapshot":   {title: titled("a snapshot of %d keys is read", keysOf), prepare: fillKeys, run: snapshot},
 	"expire":     {title: titled("%d leases end in a second", func(c Meanwhile) int { return c.Leases }), prepare: grant, run: expire},
+	"catch-up":   {title: titled("a watcher reads %d revisions with prev_kv", func(c Meanwhile) int { return c.Revisions }), prepare: makeHistory, run: catchUp},
 	"join":       {title: titled("a member joins and gets %d MiB", func(c Meanwhile) int { return c.FillMiB }), grows: true, prepare: fillBytes, run: join},
 }
 
@@ -55,6 +56,7 @@ type scene struct {
 	bins    *harness.Binaries
 	cluster *harness.Cluster
 	client  *clientv3.Client
+	history *load        // catching up: what was written
 	gone    <-chan error // expiry: when the last key is
 }
 
@@ -152,6 +154,24 @@ func snapshot(ctx context.Context, s *scene) error {
 	}
 	_, err = io.Copy(io.Discard, r)
 	return errors.Join(err, r.Close())
+}
+
+func makeHistory(ctx context.Context, s *scene) error {
+	s.history = s.load()
+	s.history.cfg.Total, s.history.cfg.Watchers = s.cfg.Revisions, 1
+	return writePast(ctx, s.history)
+}
+
+// catchUp has a connection of its own, or others would stand behind its responses.
+func catchUp(ctx context.Context, s *scene) error {
+	cl, err := s.cluster.Client()
+	if err != nil {
+		return err
+	}
+	defer cl.Close()
+	s.history.clients = []*clientv3.Client{cl}
+	_, err = runWatchPast(ctx, s.history)
+	return err
 }
 
 const leasePrefix = "leased/"

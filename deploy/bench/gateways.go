@@ -25,14 +25,15 @@ import (
 type Gateways struct {
 	Clusters
 	Counts   []int
-	Watchers int           // on each gateway, all of one key
+	Watchers int           // on each gateway
+	Keys     int           // that are watched and written, each in turn
 	Rate     int           // puts a second
 	Last     time.Duration // measured
 }
 
 // DefaultGateways is what two cores can bear.
 func DefaultGateways() Gateways {
-	return Gateways{Clusters: Clusters{Members: 3, Engine: "badger"}, Counts: []int{1, 2, 4, 8}, Watchers: 1000, Rate: 20, Last: 10 * time.Second}
+	return Gateways{Clusters: Clusters{Members: 3, Engine: "badger"}, Counts: []int{1, 2, 4, 8, 10}, Watchers: 1000, Keys: 20, Rate: 200, Last: 10 * time.Second}
 }
 
 // AddFlags declares every field as a flag.
@@ -40,7 +41,8 @@ func (c *Gateways) AddFlags(f *pflag.FlagSet) {
 	f.StringVar(&c.Quartet, "quartet-binary", c.Quartet, "quartet program to start (default: this one)")
 	f.IntVar(&c.Members, "members", c.Members, "members of each cluster")
 	f.IntSliceVar(&c.Counts, "gateways", c.Counts, "numbers of gateways, each in a cluster of its own")
-	f.IntVar(&c.Watchers, "watchers", c.Watchers, "watchers on each gateway, all of the key that is written")
+	f.IntVar(&c.Watchers, "watchers", c.Watchers, "watchers on each gateway")
+	f.IntVar(&c.Keys, "keys", c.Keys, "keys that are watched and written, each in turn")
 	f.IntVar(&c.Rate, "rate", c.Rate, "puts a second")
 	f.DurationVar(&c.Last, "last", c.Last, "time that is measured")
 }
@@ -48,7 +50,7 @@ func (c *Gateways) AddFlags(f *pflag.FlagSet) {
 // Validate reports every violation at once.
 func (c *Gateways) Validate() error {
 	var errs []error
-	for flag, n := range map[string]int{"members": c.Members, "watchers": c.Watchers, "rate": c.Rate, "last": int(c.Last)} {
+	for flag, n := range map[string]int{"members": c.Members, "watchers": c.Watchers, "keys": c.Keys, "rate": c.Rate, "last": int(c.Last)} {
 		if n < 1 {
 			errs = append(errs, fmt.Errorf("--%s: give more than nothing", flag))
 		}
@@ -99,6 +101,7 @@ func spread(ctx context.Context, cfg Gateways, opts harness.Options) (w Work, er
 	}
 	defer func() { err = errors.Join(err, cluster.Close()) }()
 	watching, stop := context.WithCancel(ctx)
+	key := func(n int) string { return fmt.Sprint("watched/", n%cfg.Keys) }
 	var events atomic.Int64
 	var running sync.WaitGroup
 	defer running.Wait()
@@ -109,8 +112,8 @@ func spread(ctx context.Context, cfg Gateways, opts harness.Options) (w Work, er
 			return w, err
 		}
 		defer cl.Close()
-		for range cfg.Watchers {
-			responses := cl.Watch(watching, "watched", clientv3.WithCreatedNotify())
+		for n := range cfg.Watchers {
+			responses := cl.Watch(watching, key(n), clientv3.WithCreatedNotify())
 			if created := <-responses; created.Err() != nil || !created.Created {
 				return w, fmt.Errorf("watch at %s: %w", endpoint, errors.Join(created.Err(), ctx.Err()))
 			}
@@ -126,8 +129,8 @@ func spread(ctx context.Context, cfg Gateways, opts harness.Options) (w Work, er
 		return w, err
 	}
 	defer writer.Close()
-	puts := newPulse(cfg.Rate, func(ctx context.Context, _ int) error {
-		_, err := writer.Put(ctx, "watched", "changed")
+	puts := newPulse(cfg.Rate, func(ctx context.Context, n int) error {
+		_, err := writer.Put(ctx, key(n), "changed")
 		return err
 	})
 	running.Go(func() { puts.run(watching) })
@@ -163,7 +166,7 @@ func spread(ctx context.Context, cfg Gateways, opts harness.Options) (w Work, er
 // WriteGateways writes a table.
 func WriteGateways(out io.Writer, cfg Gateways, all []Work) error {
 	var b strings.Builder
-	fmt.Fprintf(&b, "%d members, %d watchers on each gateway, %d puts a second; ms of CPU a second, all processes of a kind together\n\n", cfg.Members, cfg.Watchers, cfg.Rate)
+	fmt.Fprintf(&b, "%d members, %d watchers of %d keys on each gateway, %d puts a second; ms of CPU a second, all processes of a kind together\n\n", cfg.Members, cfg.Watchers, cfg.Keys, cfg.Rate)
 	fmt.Fprintf(&b, "| gateways | events a second | %s |\n|---|---|%s\n", strings.Join(roles, " | "), strings.Repeat("---|", len(roles)))
 	for _, w := range all {
 		fmt.Fprintf(&b, "| %d | %.0f |", w.Gateways, w.Events)

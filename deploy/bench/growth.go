@@ -30,7 +30,7 @@ type dimension struct {
 }
 
 var dimensions = []dimension{
-	{"keys", "get", []int{1e4, 1e5, 1e6}, func(s *shape, n int) { s.keys = n }},
+	{"keys", "get", []int{1e4, 1e5, 1e6, 1e7}, func(s *shape, n int) { s.keys = n }},
 	{"value-size", "put", []int{256, 4 << 10, 64 << 10}, func(s *shape, n int) { s.valueSize = n }},
 	{"watchers", "watch", []int{100, 1000, 1e4}, func(s *shape, n int) { s.watchers = n }},
 	{"gateways", "get", []int{1, 2, 4, 8}, func(s *shape, n int) { s.gateways = n }},

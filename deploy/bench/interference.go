@@ -23,6 +23,8 @@ type Interference struct {
 	Event, Target string
 	Took          time.Duration // of the event
 	Puts, Gets    [phases]Spread
+	// Events are those of the puts, at a watcher.
+	Events [phases]Spread
 	// Cores that were in use on average, by whatever runs on the machine; 0 if unknown.
 	Cores [phases]float64
 }
@@ -40,6 +42,7 @@ func middle(rounds []Interference) Interference {
 	for phase := range phases {
 		m.Puts[phase] = middleSpread(rounds, func(r Interference) Spread { return r.Puts[phase] })
 		m.Gets[phase] = middleSpread(rounds, func(r Interference) Spread { return r.Gets[phase] })
+		m.Events[phase] = middleSpread(rounds, func(r Interference) Spread { return r.Events[phase] })
 		m.Cores[phase] = median(rounds, func(r Interference) float64 { return r.Cores[phase] })
 	}
 	return m
@@ -77,14 +80,14 @@ func (i instant) cores(since instant) float64 {
 func WriteMeanwhile(w io.Writer, cfg Meanwhile, rows []Interference) error {
 	var b strings.Builder
 	fmt.Fprintf(&b, "%d members, %d puts and %d gets a second; before, during and after; latency counted from when the call was due; median of %d\n\n", cfg.Members, cfg.Rate, cfg.Rate, cfg.Rounds)
-	fmt.Fprintf(&b, "| meanwhile | target | took | puts' p50, ms | puts' p99, ms | slowest put, ms | gets' p99, ms | slowest get, ms | cores in use, of %d | failed |\n|---|---|---|---|---|---|---|---|---|---|\n", runtime.NumCPU())
+	fmt.Fprintf(&b, "| meanwhile | target | took | puts' p50, ms | puts' p99, ms | slowest put, ms | gets' p99, ms | slowest get, ms | events' p99, ms | cores in use, of %d | failed |\n|---|---|---|---|---|---|---|---|---|---|---|\n", runtime.NumCPU())
 	for _, r := range rows {
 		failed := 0
 		for phase := range phases {
 			failed += r.Puts[phase].Failed + r.Gets[phase].Failed
 		}
-		fmt.Fprintf(&b, "| %s | %s | %.1f s | %s | %s | %s | %s | %s | %s | %d |\n", events[r.Event].title(cfg), r.Target, r.Took.Seconds(),
-			millis(r.Puts, p50), millis(r.Puts, p99), millis(r.Puts, slowest), millis(r.Gets, p99), millis(r.Gets, slowest), course(r.Cores), failed)
+		fmt.Fprintf(&b, "| %s | %s | %.1f s | %s | %s | %s | %s | %s | %s | %s | %d |\n", events[r.Event].title(cfg), r.Target, r.Took.Seconds(),
+			millis(r.Puts, p50), millis(r.Puts, p99), millis(r.Puts, slowest), millis(r.Gets, p99), millis(r.Gets, slowest), millis(r.Events, p99), course(r.Cores), failed)
 	}
 	_, err := io.WriteString(w, b.String())
 	return err

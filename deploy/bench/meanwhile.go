@@ -7,12 +7,14 @@ import (
 	"log/slog"
 	"math/rand/v2"
 	"slices"
+	"strconv"
 	"strings"
 	"sync"
 	"time"
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
+	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/quartet-kv/quartet/deploy/harness"
 	"github.com/quartet-kv/quartet/services/clock"
@@ -31,6 +33,7 @@ type Meanwhile struct {
 	Lists     int           // that are read at a time
 	ListRate  float64       // lists that are begun a second; 0: the next one at once
 	Elsewhere bool          // who lists takes no core that anybody else wants
+	Revisions int           // that a watcher is behind
 	Leases    int           // that end together
 	FillMiB   int           // that a joining member has to get
 }
@@ -39,7 +42,7 @@ type Meanwhile struct {
 func DefaultMeanwhile() Meanwhile {
 	return Meanwhile{
 		Clusters: Clusters{Members: 3, Engine: "badger"}, Events: eventNames(), Rounds: 1,
-		Rate: 500, Rest: 5 * time.Second, Last: 10 * time.Second, Keys: 100_000, Lists: 2, Leases: 10_000, FillMiB: 2048,
+		Rate: 500, Rest: 5 * time.Second, Last: 10 * time.Second, Keys: 100_000, Lists: 2, Revisions: 100_000, Leases: 10_000, FillMiB: 2048,
 	}
 }
 
@@ -55,6 +58,7 @@ func (c *Meanwhile) AddFlags(f *pflag.FlagSet) {
 	f.IntVar(&c.Lists, "lists", c.Lists, "lists that are read at a time")
 	f.Float64Var(&c.ListRate, "list-rate", c.ListRate, "lists that are begun a second (0: the next one at once)")
 	f.BoolVar(&c.Elsewhere, "lists-elsewhere", c.Elsewhere, "who lists gives way to everybody else, as if on another machine (Linux)")
+	f.IntVar(&c.Revisions, "revisions", c.Revisions, "revisions that a watcher has to catch up with")
 	f.IntVar(&c.Leases, "leases", c.Leases, "leases that end within a second")
 	f.IntVar(&c.FillMiB, "fill", c.FillMiB, "MiB that a joining member has to get")
 }
@@ -79,7 +83,7 @@ func (c *Meanwhile) Validate() error {
 	if c.ListRate < 0 {
 		errs = append(errs, fmt.Errorf("--list-rate %v: give 0 or more", c.ListRate))
 	}
-	for flag, n := range map[string]int{"members": c.Members, "rounds": c.Rounds, "rate": c.Rate, "keys": c.Keys, "lists": c.Lists, "leases": c.Leases, "fill": c.FillMiB, "rest": int(c.Rest), "last": int(c.Last)} {
+	for flag, n := range map[string]int{"members": c.Members, "rounds": c.Rounds, "rate": c.Rate, "keys": c.Keys, "lists": c.Lists, "revisions": c.Revisions, "leases": c.Leases, "fill": c.FillMiB, "rest": int(c.Rest), "last": int(c.Last)} {
 		if n < 1 {
 			errs = append(errs, fmt.Errorf("--%s: give more than nothing", flag))
 		}
@@ -139,20 +143,23 @@ func interfere(ctx context.Context, cfg Meanwhile, opts harness.Options, e event
 		return Interference{}, fmt.Errorf("prepare: %w", err)
 	}
 	beating, stop := context.WithCancel(ctx)
+	start := now()
+	var heard pulse
+	news := cl.Watch(beating, "pulse/", clientv3.WithPrefix())
 	puts := newPulse(cfg.Rate, func(ctx context.Context, n int) error {
-		_, err := cl.Put(ctx, fmt.Sprintf("pulse/%d", n%cfg.Keys), "beat")
+		_, err := cl.Put(ctx, fmt.Sprintf("pulse/%d", n%cfg.Keys), strconv.FormatInt(int64(time.Since(start.Time)), 10))
 		return err
 	})
 	gets := newPulse(cfg.Rate, func(ctx context.Context, n int) error {
 		_, err := cl.Get(ctx, fmt.Sprintf("pulse/%d", rand.IntN(max(n, 1))%cfg.Keys))
 		return err
 	})
-	var both sync.WaitGroup
-	defer both.Wait()
+	var clients sync.WaitGroup
+	defer clients.Wait()
 	defer stop()
-	both.Go(func() { puts.run(beating) })
-	both.Go(func() { gets.run(beating) })
-	start := now()
+	clients.Go(func() { puts.run(beating) })
+	clients.Go(func() { heard.hear(news, start.Time) })
+	clients.Go(func() { gets.run(beating) })
 	if err := clock.Sleep(ctx, cfg.Rest); err != nil {
 		return Interference{}, err
 	}
@@ -166,8 +173,9 @@ func interfere(ctx context.Context, cfg Meanwhile, opts harness.Options, e event
 	}
 	cores := [phases]float64{began.cores(start), ended.cores(began), now().cores(ended)}
 	stop()
-	both.Wait()
-	return Interference{Took: ended.Sub(began.Time), Puts: puts.spreads(began.Time, ended.Time), Gets: gets.spreads(began.Time, ended.Time), Cores: cores}, nil
+	clients.Wait()
+	return Interference{Took: ended.Sub(began.Time), Puts: puts.spreads(began.Time, ended.Time), Gets: gets.spreads(began.Time, ended.Time),
+		Events: heard.spreads(began.Time, ended.Time), Cores: cores}, nil
 }
 
 // pulse makes calls at a steady rate, whatever the answers take, so that a call
@@ -230,6 +238,17 @@ func (p *pulse) beat(ctx context.Context, n int, due time.Time) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.beats = append(p.beats, beat{due, time.Since(due), err != nil})
+}
+
+// hear takes events for calls: each value is when its put began, since start.
+func (p *pulse) hear(news clientv3.WatchChan, start time.Time) {
+	for resp := range news {
+		for _, e := range resp.Events {
+			since, err := strconv.ParseInt(string(e.Kv.Value), 10, 64)
+			put := start.Add(time.Duration(since))
+			p.beats = append(p.beats, beat{put, time.Since(put), err != nil})
+		}
+	}
 }
 
 // spreads sorts the calls by when they were due: before the event, during, after.

@@ -209,7 +209,7 @@ func takeEvents(ch clientv3.WatchChan, began time.Time) (latencies []time.Durati
 
 // writePast puts keys as often as there are operations, one revision each.
 func writePast(ctx context.Context, l *load) error {
-	const writers = 64
+	const writers = 512
 	before, err := l.client(0).Get(ctx, keyPrefix, clientv3.WithCountOnly())
 	if err != nil {
 		return err

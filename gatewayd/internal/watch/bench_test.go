@@ -86,8 +86,8 @@ func benchmarkFanOut(b *testing.B, watchers, connections, batch int) {
 
 // BenchmarkHub is the hub alone: streams that throw away what they get.
 func BenchmarkHub(b *testing.B) {
-	b.Run("1000WatchersOfOneKey", func(b *testing.B) {
-		benchmarkHub(b, 1000, func(int) *pb.WatchCreateRequest { return key("a") }, func(int) string { return "a" }, 1000)
+	b.Run("10000WatchersOfOneKey", func(b *testing.B) {
+		benchmarkHub(b, 10_000, func(int) *pb.WatchCreateRequest { return key("a") }, func(int) string { return "a" }, 10_000)
 	})
 	b.Run("10000WatchersOf10000Keys", func(b *testing.B) {
 		benchmarkHub(b, 10_000, func(i int) *pb.WatchCreateRequest { return key(fmt.Sprint("k", i)) }, func(i int) string { return fmt.Sprint("k", i%10_000) }, 1)
@@ -155,8 +155,8 @@ func (s *sinkStream) Recv() (*pb.WatchRequest, error) {
 	}
 }
 
-func (s *sinkStream) SendMsg(any) error {
-	s.sent.Add(1)
+func (s *sinkStream) SendMsg(m any) error {
+	s.sent.Add(int64(max(1, len(m.(*watch.Message).Buffers())-1))) // events follow a header
 	return nil
 }
 
