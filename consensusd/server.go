@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"io"
-	"time"
 
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
@@ -12,6 +11,7 @@ import (
 	"github.com/quartet-kv/quartet/consensusd/internal/node"
 	"github.com/quartet-kv/quartet/proto/consensuspb"
 	"github.com/quartet-kv/quartet/proto/logpb"
+	"github.com/quartet-kv/quartet/services/clock"
 	"github.com/quartet-kv/quartet/services/cluster"
 	"github.com/quartet-kv/quartet/services/errs"
 )
@@ -99,8 +99,6 @@ func (s *server) Deliver(stream consensuspb.Consensus_DeliverServer) error {
 
 // Observe implements consensuspb.ConsensusServer.
 func (s *server) Observe(_ *consensuspb.ObserveRequest, stream consensuspb.Consensus_ObserveServer) error {
-	alive := time.NewTicker(cluster.AliveEvery)
-	defer alive.Stop()
 	for {
 		_, next := s.c.node.Observe()
 		st, err := s.status()
@@ -114,7 +112,7 @@ func (s *server) Observe(_ *consensuspb.ObserveRequest, stream consensuspb.Conse
 			select {
 			case <-next:
 				changed = true
-			case <-alive.C:
+			case <-clock.Next(cluster.AliveEvery):
 				if err := stream.Send(&consensuspb.Status{}); err != nil {
 					return err
 				}

@@ -11,6 +11,7 @@ import (
 
 	"github.com/quartet-kv/quartet/proto/logpb"
 	"github.com/quartet-kv/quartet/services/auth"
+	"github.com/quartet-kv/quartet/services/clock"
 )
 
 // How a gateway is listed.
@@ -71,11 +72,9 @@ func (f *face) proposeOwn(ctx context.Context, kind logpb.Command_Kind, m proto.
 // member, or ctx ends. Gateways do not reach each other, so the row also tells the number
 // of watchers: at most one log entry a renewal, and none while the number stays.
 func (f *face) stayListed(ctx context.Context, lease int64) {
-	tick := time.NewTicker(listedTTL / 3)
-	defer tick.Stop()
 	for told := int64(0); ; {
 		select {
-		case <-tick.C:
+		case <-clock.Next(listedTTL / 3):
 		case <-f.moved:
 			return
 		case <-ctx.Done():

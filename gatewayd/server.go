@@ -14,6 +14,7 @@ import (
 	"github.com/quartet-kv/quartet/gatewayd/internal/edge"
 	"github.com/quartet-kv/quartet/gatewayd/internal/port"
 	"github.com/quartet-kv/quartet/gatewayd/internal/wire"
+	"github.com/quartet-kv/quartet/services/clock"
 )
 
 // Limits of the clients' gRPC server, those of etcd.
@@ -106,10 +107,9 @@ func (f *face) stop() {
 // watchHealth says SERVING as long as a quorum answers, asking once per
 // election timeout.
 func (f *face) watchHealth(ctx context.Context) error {
-	tick := time.NewTicker(f.election)
-	defer tick.Stop()
 	was := healthpb.HealthCheckResponse_NOT_SERVING
 	for {
+		next := clock.Next(f.election) // one round of the leader answers many gateways
 		now := healthpb.HealthCheckResponse_SERVING
 		if err := f.askQuorum(ctx); err != nil {
 			now = healthpb.HealthCheckResponse_NOT_SERVING
@@ -124,7 +124,7 @@ func (f *face) watchHealth(ctx context.Context) error {
 			was = now
 		}
 		select {
-		case <-tick.C:
+		case <-next:
 		case <-ctx.Done():
 			return ctx.Err()
 		}
