@@ -72,9 +72,10 @@ func (f *face) proposeOwn(ctx context.Context, kind logpb.Command_Kind, m proto.
 // member, or ctx ends. Gateways do not reach each other, so the row also tells the number
 // of watchers: at most one log entry a renewal, and none while the number stays.
 func (f *face) stayListed(ctx context.Context, lease int64) {
-	for told := int64(0); ; {
+	for told, next := int64(0), clock.Next(listedTTL/3); ; {
 		select {
-		case <-clock.Next(listedTTL / 3):
+		case <-next:
+			next = clock.Next(listedTTL / 3)
 		case <-f.moved:
 			return
 		case <-ctx.Done():

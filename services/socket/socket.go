@@ -6,6 +6,9 @@
 // that for each message, and it is more than the message costs. But Go's sockets never block,
 // so on Linux they are read and written without telling the scheduler; waiting, deadlines and
 // errors stay those of package net. Elsewhere connections are left as they are.
+//
+// The price: the monitor is also who preempts. Long work that finds a process idle runs
+// undisturbed until the next timer or other system call, which in a daemon is within 100 ms.
 package socket
 
 import (
@@ -14,6 +17,10 @@ import (
 	"strings"
 	"time"
 )
+
+// acceptedUnacknowledgedMax is what gRPC's servers set, but on package net's connections only;
+// see Dial.
+const acceptedUnacknowledgedMax = 20 * time.Second
 
 // Listen opens host:port or unix:path.
 func Listen(addr string) (net.Listener, error) {
@@ -32,7 +39,7 @@ func (l listener) Accept() (net.Conn, error) {
 	if err != nil {
 		return nil, err
 	}
-	return direct(c, 0), nil
+	return direct(c, acceptedUnacknowledgedMax), nil
 }
 
 // Dial connects to host:port or unix:path. On Linux a TCP connection breaks when what was

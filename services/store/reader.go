@@ -165,7 +165,7 @@ func (r *Reader) Read(ctx context.Context, read *storepb.ReadRequest, floor Floo
 // one store's iterator. Req.MinIndex, Epoch and MinRevision are the floor.
 func (r *Reader) Scan(ctx context.Context, req *storepb.ScanRequest, each func(*storepb.ScanChunk) error) error {
 	var tried []uint64
-	for {
+	for tries := 0; ; {
 		changed := r.directory.Changed()
 		l, err := r.pick(tried)
 		if err != nil {
@@ -178,7 +178,9 @@ func (r *Reader) Scan(ctx context.Context, req *storepb.ScanRequest, each func(*
 			}
 			continue
 		}
-		began, err := r.scan(ctx, l, req, each)
+		// To begin anew helps only at another store, and not when all are slow.
+		tries++
+		began, err := r.scan(ctx, l, tries < len(r.directory.View().Members), req, each)
 		if began || err == nil || !storeFailed(err) || ctx.Err() != nil {
 			return err
 		}
@@ -187,14 +189,14 @@ func (r *Reader) Scan(ctx context.Context, req *storepb.ScanRequest, each func(*
 	}
 }
 
-func (r *Reader) scan(ctx context.Context, l *link, req *storepb.ScanRequest, each func(*storepb.ScanChunk) error) (began bool, err error) {
+func (r *Reader) scan(ctx context.Context, l *link, doubt bool, req *storepb.ScanRequest, each func(*storepb.ScanChunk) error) (began bool, err error) {
 	ctx, leave := context.WithCancelCause(ctx)
 	defer leave(nil)
 	doubting, trust := context.WithCancel(ctx)
 	defer trust()
 	var settled atomic.Bool // by the first chunk or by leaving, never both
 	go func() {
-		if l.stuck(doubting) && !settled.Swap(true) {
+		if doubt && l.stuck(doubting) && !settled.Swap(true) {
 			leave(errs.ErrNotReady)
 		}
 	}()

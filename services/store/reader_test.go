@@ -330,6 +330,19 @@ func TestScanLeavesAStuckStoreButNotOneThatWorks(t *testing.T) {
 	}
 }
 
+func TestScanEndsThoughAllStoresAreSlow(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		e := newEchoes(t, store.ReaderConfig{Prefer: 1})
+		for _, s := range e.stores {
+			s.sorting.Store(int64(5 * time.Second))
+			s.late.Store(true)
+		}
+		if err := e.reader.Scan(within(t), &storepb.ScanRequest{}, func(*storepb.ScanChunk) error { return nil }); err != nil {
+			t.Error(err)
+		}
+	})
+}
+
 func BenchmarkRead(b *testing.B) {
 	e := newEchoes(b, store.ReaderConfig{})
 	read := ask("0123456789")

@@ -2,6 +2,7 @@ package guard
 
 import (
 	"context"
+	"time"
 
 	"github.com/quartet-kv/quartet/services/auth"
 )
@@ -19,10 +20,14 @@ type round struct {
 func newRound() *round { return &round{done: make(chan struct{})} }
 
 // Confirm makes the copy as new as a store's users and roles were when it was called, and
-// tells whether that worked. It asks nobody while the copy says that auth is off.
+// tells whether that worked. It asks nobody while the copy says that auth is off, and
+// fails at once from a round without an answer until stores are back.
 func (g *Guard) Confirm(ctx context.Context) bool {
 	if !g.Enabled() {
 		return true
+	}
+	if g.unanswered.Load() {
+		return false
 	}
 	r := g.next.Load()
 	select {
@@ -40,14 +45,20 @@ func (g *Guard) Confirm(ctx context.Context) bool {
 // RunRounds asks what Confirm waits for until ctx ends, and returns its error.
 func (g *Guard) RunRounds(ctx context.Context) error {
 	for {
+		var again <-chan time.Time
+		if g.unanswered.Load() {
+			again = time.After(refreshPause)
+		}
 		select {
 		case <-g.wanted:
+		case <-again:
 		case <-ctx.Done():
 			return ctx.Err()
 		}
 		r := g.next.Swap(newRound())
 		_, err := g.refreshSoon(ctx)
 		r.answered = err == nil
+		g.unanswered.Store(!r.answered)
 		close(r.done)
 	}
 }

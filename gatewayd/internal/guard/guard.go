@@ -75,15 +75,16 @@ type Guard struct {
 	Deps
 	state  atomic.Pointer[auth.State]
 	loaded chan struct{} // closed once state is set
-	// refreshing is held while a store is asked, so that an older answer never
+	// refreshing is held while an answer is compared and kept, so that an older one never
 	// replaces a newer one.
 	refreshing sync.Mutex
 	epoch      logid.Epoch // of the state, under refreshing
 	news       chan uint64 // version that the bus told of
 	hashing    chan struct{}
 	// next is the round that has not been asked yet; wanted has a token if somebody waits for it.
-	next   atomic.Pointer[round]
-	wanted chan struct{}
+	next       atomic.Pointer[round]
+	wanted     chan struct{}
+	unanswered atomic.Bool // the last round was
 	etcdserverpb.UnsafeAuthServer
 }
 
@@ -135,12 +136,12 @@ func (g *Guard) Heard(version uint64) {
 // refresh asks a store that has reached the floor.
 func (g *Guard) refresh(ctx context.Context, floor store.Floor) (*auth.State, error) {
 	g.refreshing.Lock()
-	defer g.refreshing.Unlock()
 	has, epoch := g.state.Load(), g.Edge.Epoch()
 	ask := &logpb.AuthState{}
 	if has != nil && epoch == g.epoch {
 		ask.Revision, ask.Version = has.Revision, has.Version
 	}
+	g.refreshing.Unlock()
 	body, err := proto.Marshal(ask)
 	if err != nil {
 		return nil, err
@@ -151,21 +152,29 @@ func (g *Guard) refresh(ctx context.Context, floor store.Floor) (*auth.State, er
 	}
 	g.Edge.Floor.Raise(result.Revision, uint64(result.Term))
 	if len(result.Body) == 0 {
-		return has, nil
+		return g.state.Load(), nil
 	}
 	s, err := auth.Decode(result.Body)
 	if err != nil {
 		return nil, err
 	}
-	if has != nil && epoch == g.epoch && s.Version < has.Version { // a store that is behind
-		return has, nil
+	return g.keep(s, epoch), nil
+}
+
+// keep makes s the copy unless that is newer, and returns the copy.
+func (g *Guard) keep(s *auth.State, epoch logid.Epoch) *auth.State {
+	g.refreshing.Lock()
+	defer g.refreshing.Unlock()
+	has := g.state.Load()
+	if has != nil && (epoch == g.epoch && s.Version < has.Version || epoch != g.epoch && epoch != g.Edge.Epoch()) {
+		return has
 	}
 	g.epoch = epoch
 	g.state.Store(s)
 	if has == nil {
 		close(g.loaded)
 	}
-	return s, nil
+	return s
 }
 
 // latest is the state as of now, for what must not miss a change.
@@ -223,6 +232,9 @@ func (g *Guard) Admit(ctx context.Context, method string) (context.Context, erro
 	level, ok := levels[method]
 	if !ok {
 		level = admin
+	}
+	if method == etcdserverpb.Lease_LeaseTimeToLive_FullMethodName || method == etcdserverpb.Lease_LeaseLeases_FullMethodName {
+		g.Confirm(ctx) // once, for however many leases
 	}
 	return g.admit(ctx, level)
 }
@@ -377,8 +389,10 @@ func (g *Guard) Lease(ctx context.Context, id int64, write bool) error {
 	case s.Admin(caller) == nil: // unconfirmed, or each keep-alive of a stream would wait for a store
 		return nil
 	}
-	if s, err = g.confirmed(ctx); err != nil {
-		return err
+	if write { // calls that read were confirmed when they were admitted
+		if s, err = g.confirmed(ctx); err != nil {
+			return err
+		}
 	}
 	keys, err := g.attached(ctx, id)
 	if err != nil {

@@ -45,9 +45,12 @@ func (e *expirations) room() int {
 
 // ended says when the next command may follow one of so many leases. One that was slow is
 // followed by a rest: the members have other work, such as an engine's flush.
-func (e *expirations) ended(real time.Duration, leases int) {
+func (e *expirations) ended(real time.Duration, leases int, applied bool) {
 	took := real - e.sent
-	e.underWay, e.quickest = false, min(e.quickest, took)
+	e.underWay = false
+	if applied { // a refusal is quicker than any log
+		e.quickest = min(e.quickest, took)
+	}
 	if e.late < pacedLateMax {
 		e.resume = e.sent + time.Duration(min(leases, expireLeasesMin))*expireEvery
 	}
@@ -108,7 +111,7 @@ func (m *machine) maybeExpire() {
 // onExpired: what was applied shows in the feed; what was not sent, and only
 // that, may be renewed again.
 func (m *machine) onExpired(named []*lease, err error) {
-	m.expire.ended(m.real, len(named))
+	m.expire.ended(m.real, len(named), err == nil)
 	if errors.Is(err, errs.ErrTooManyRequests) || errors.Is(err, errs.ErrPayloadTooLarge) {
 		for _, l := range named {
 			l.expiring = 0

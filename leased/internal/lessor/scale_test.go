@@ -54,6 +54,9 @@ func TestStormIsPacedAndInTime(t *testing.T) {
 		for len(m.leases) > 0 && m.now < time.Minute {
 			m.maybeExpire()
 			m.advance(m.real + took)
+			if m.now%time.Second > 800*time.Millisecond { // the members are busy
+				m.advance(m.real + 5*time.Millisecond)
+			}
 			for _, e := range m.take() {
 				named := e.(propose).body.(*logpb.LeaseExpire).Leases
 				if late := m.now - grantedAt(named[0].Id) - seconds(ttl); late < 0 || late > 2*time.Second || len(named) > largest {
@@ -75,7 +78,7 @@ func TestSlowCommandIsFollowedByARestUnlessLeasesAreLate(t *testing.T) {
 	const took = 20 * time.Millisecond
 	for late, want := range map[time.Duration]time.Duration{0: restMax, restedLateMax: 0} {
 		e := expirations{storm: true, late: late, quickest: time.Millisecond}
-		e.ended(took, expireLeasesMin)
+		e.ended(took, expireLeasesMin, true)
 		if rest := max(e.resume-took, 0); rest != want {
 			t.Errorf("%v late: a rest of %v, want %v", late, rest, want)
 		}
