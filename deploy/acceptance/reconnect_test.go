@@ -1,6 +1,7 @@
 package acceptance
 
 import (
+	"errors"
 	"fmt"
 	"testing"
 	"time"
@@ -8,6 +9,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/quartet-kv/quartet/deploy/harness"
+	"github.com/quartet-kv/quartet/services/clock"
 )
 
 // TestWatchersOfARestartedGatewayShareHistory: all come back at once, each gets what it has
@@ -72,5 +74,43 @@ func TestWatchersOfARestartedGatewayShareHistory(t *testing.T) {
 		if reads == 0 || reads > float64(watchers)/2 {
 			t.Errorf("%v reads of history for %d watchers", reads, watchers)
 		}
+	}, harness.Split)
+}
+
+// TestGatewaysWaitQuietlyForTheirMembers: one that loses them and one that starts without
+// them neither spin nor hang, as etcd's proxy did (#19562, #21354).
+func TestGatewaysWaitQuietlyForTheirMembers(t *testing.T) {
+	onFresh(t, harness.Options{Members: 1, Gateways: 2}, func(t *testing.T, tg *target) {
+		ctx := testContext(t)
+		must := func(errs ...error) {
+			t.Helper()
+			if err := errors.Join(errs...); err != nil {
+				t.Fatal(err)
+			}
+		}
+		quiet := func(when string) {
+			const measured = time.Second
+			before, err := tg.CPU()
+			must(err, clock.Sleep(ctx, measured))
+			after, err := tg.CPU()
+			must(err)
+			for _, name := range []string{"gatewayd-1", "gatewayd-2"} {
+				if used, runs := after[name]; !runs || used-before[name] > measured/2 {
+					t.Errorf("%s: %s (running: %v) used %v of CPU in %v", when, name, runs, used-before[name], measured)
+				}
+			}
+		}
+		must(tg.Kill(ctx, "stored-1"), tg.Kill(ctx, "consensusd-1"), tg.Kill(ctx, "gatewayd-2"), tg.Restart("gatewayd-2"))
+		quiet("without members")
+		must(tg.Restart("consensusd-1"), tg.Restart("stored-1"))
+		for _, endpoint := range tg.Endpoints() {
+			c, err := tg.Client(endpoint)
+			must(err)
+			defer c.Close()
+			for _, err = c.Get(ctx, "k"); err != nil; _, err = c.Get(ctx, "k") {
+				must(ctx.Err())
+			}
+		}
+		quiet("after their restart")
 	}, harness.Split)
 }
