@@ -13,7 +13,7 @@ func TestSpareProcsAreLentWhileAskedFor(t *testing.T) {
 		var s spare
 		for range 5 {
 			s.lend()
-			time.Sleep(spareFor * 3 / 4)
+			time.Sleep(spareFor * 3 / 4) // synctest's clock
 			if got := runtime.GOMAXPROCS(0); got != runtime.NumCPU()+spareProcs {
 				t.Errorf("%d processors on %d cores", got, runtime.NumCPU())
 			}

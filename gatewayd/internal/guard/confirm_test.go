@@ -45,7 +45,7 @@ func TestConfirmWaitsOnceForStoresThatAreGone(t *testing.T) {
 			t.Errorf("100 calls waited %v", took)
 		}
 		stores.over.Store(true)
-		time.Sleep(2 * refreshSoonMax)
+		time.Sleep(2 * refreshSoonMax) // synctest's clock
 		if !g.Confirm(t.Context()) {
 			t.Error("not confirmed, though stores are back")
 		}

@@ -8,7 +8,7 @@ import (
 	"google.golang.org/grpc/mem"
 )
 
-// Limits of holding back. A response costs a gateway and its client ten times what one more
+// Limits of holding back. A response costs a gateway and its client far more than one more
 // event in it does. So when a crowd watches a key that changes faster than all of them can be
 // told, each gets several revisions in a response, as a watcher does that catches up.
 const (
