@@ -108,7 +108,7 @@ func (g *Gatewayd) newFace(id edge.Identity) (_ *face, err error) {
 	f.edge.Admit = f.guard.Admit
 	f.renewer = lease.NewRenewer(g.directory, c.requestTimeout(), g.log)
 	if c.CacheBytes > 0 {
-		f.cache = cache.New(cache.Config{Bytes: c.CacheBytes, Prefixes: c.CachePrefixes}, cache.Deps{Scan: f.reader.Scan, MayRead: f.guard.MayRead, Confirm: f.guard.Confirm, Log: g.log})
+		f.cache = cache.New(cache.Config{Bytes: c.CacheBytes, Prefixes: c.CachePrefixes}, cache.Deps{Scan: f.reader.Scan, MayRead: f.guard.MayRead, Log: g.log})
 	}
 	if err := f.newWatch(g, id); err != nil {
 		return nil, err
@@ -156,7 +156,7 @@ func (f *face) newServer(g *Gatewayd) {
 	f.codec = wire.NewCodec()
 	f.server = newServer(g.config, f.edge, f.codec)
 	kv.New(kv.Config{RequestBytesMax: g.config.RequestBytesMax, TxnOpsMax: g.config.TxnOpsMax}, kv.Deps{
-		Edge: f.edge, Session: f.proposals, Index: f.index, Reader: f.reader, WaitCompacted: f.waitCompacted, Cache: f.cache,
+		Edge: f.edge, Session: f.proposals, Index: f.index, Reader: f.reader, WaitCompacted: f.waitCompacted, Cache: f.cache, Admit: f.guard.AdmitKeys,
 	}).Register(f.server)
 	etcdserverpb.RegisterWatchServer(f.server, f.hub)
 	etcdserverpb.RegisterLeaseServer(f.server, lease.New(lease.Deps{

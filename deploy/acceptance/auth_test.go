@@ -499,8 +499,6 @@ func TestRevocationOutrunsTheBus(t *testing.T) {
 		u.add("alice", perm(authpb.Permission_READ, "a", "b"))
 		u.must(pb.NewLeaseClient(tg.conn).LeaseGrant(u.ctx, &pb.LeaseGrantRequest{ID: 7, TTL: 600}))
 		u.must(pb.NewKVClient(tg.conn).Put(u.ctx, &pb.PutRequest{Key: []byte("a"), Lease: 7}))
-		u.enable()
-		alice := u.as("alice")
 		bus, addr := newBadBus(t, tg.address("nats"))
 		bus.crawls.Store(true)
 		port, err := ports.Free(1)
@@ -509,6 +507,21 @@ func TestRevocationOutrunsTheBus(t *testing.T) {
 		conn, err := dial(ports.Loopback(port))
 		u.must(nil, err)
 		defer conn.Close()
+		// gone makes a change between two calls, while the bus stands still.
+		gone := func(call func() error, change func(), want string) {
+			t.Helper()
+			u.must(nil, call())
+			u.must(nil, tg.Pause("nats"))
+			change()
+			if got := outcome(call()); !strings.Contains(got, want) {
+				t.Errorf("%s, want %s", got, want)
+			}
+			u.must(nil, tg.Resume("nats"))
+		}
+		anybody := callsOfGateways(u.ctx, conn)
+		u.must(nil, anybody["read"]())
+		gone(anybody["watch"], u.enable, "user name is empty")
+		alice := u.as("alice")
 		calls := callsOfGateways(alice, conn)
 		hits := func() float64 { return series(t, ports.Loopback(port), "etcd_grpc_proxy_cache_hits_total") }
 		u.must(nil, calls["read"]())
@@ -529,6 +542,14 @@ func TestRevocationOutrunsTheBus(t *testing.T) {
 				u.must(u.auth.UserGrantRole(u.ctx, &pb.AuthUserGrantRoleRequest{User: "alice", Role: "alice"}))
 			}
 		}
+		u.must(u.auth.UserGrantRole(u.ctx, &pb.AuthUserGrantRoleRequest{User: "alice", Role: "root"}))
+		u.must(nil, calls["read"]())
+		gone(func() error { return keepAlive(alice, pb.NewLeaseClient(conn), 7) }, func() {
+			u.must(u.auth.UserRevokeRole(u.ctx, &pb.AuthUserRevokeRoleRequest{Name: "alice", Role: "root"}))
+		}, "permission denied")
+		gone(func() error { return second(pb.NewKVClient(conn).Range(alice, &pb.RangeRequest{Key: []byte("a")})) }, func() {
+			u.must(u.auth.UserChangePassword(u.ctx, &pb.AuthUserChangePasswordRequest{Name: "alice", Password: "another"}))
+		}, "invalid auth token")
 	}, harness.Split)
 }
 

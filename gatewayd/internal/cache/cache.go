@@ -45,9 +45,6 @@ type Deps struct {
 	// MayRead says whether the caller of ctx may read a range, as of a version of
 	// users and roles or a later one; known is false if that is not here yet.
 	MayRead func(ctx context.Context, version uint64, key, end []byte) (known bool, err error)
-	// Confirm brings what MayRead goes by up to a store's, or says that it cannot; nil
-	// needs no store.
-	Confirm func(ctx context.Context) bool
 	Log     *slog.Logger
 }
 

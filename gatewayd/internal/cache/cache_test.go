@@ -314,16 +314,6 @@ func TestNoAnswerWithoutPermission(t *testing.T) {
 	}
 }
 
-func TestUnconfirmedPermissionsLeaveTheReadToAStore(t *testing.T) {
-	c := loaded(t, Config{Bytes: 1 << 20})
-	for _, confirmed := range []bool{true, false} {
-		c.Confirm = func(context.Context) bool { return confirmed }
-		if got, err := c.Range(t.Context(), &etcdserverpb.RangeRequest{Key: []byte("a")}, store.Floor{}); (got != nil) != confirmed || err != nil {
-			t.Errorf("confirmed %t: %v, %v", confirmed, got, err)
-		}
-	}
-}
-
 // TestReadsBesideNews runs with the race detector.
 func TestReadsBesideNews(t *testing.T) {
 	m := newModel()

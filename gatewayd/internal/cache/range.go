@@ -48,10 +48,6 @@ func (c *Cache) answer(ctx context.Context, r *etcdserverpb.RangeRequest, floor 
 	if err != nil || ranged.Large || c.position.Load().life != p.life {
 		return nil, nil //nolint:nilerr // a store knows
 	}
-	// With a read index the news has told of every change of permissions before it.
-	if floor.Index == 0 && c.Confirm != nil && !c.Confirm(ctx) {
-		return nil, nil
-	}
 	if known, err := c.MayRead(ctx, c.auth.Load(), r.Key, r.RangeEnd); !known || err != nil {
 		return nil, err
 	}

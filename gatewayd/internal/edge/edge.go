@@ -82,8 +82,8 @@ func (e *Edge) Epoch() logid.Epoch { return e.directory.View().Epoch }
 // LeaderChanges is how many leaders were seen that were not the one before.
 func (e *Edge) LeaderChanges() int64 { return e.changes.Load() }
 
-// leaderless tells whether no leader is known.
-func (e *Edge) leaderless() bool { return e.directory.View().Leader == 0 }
+// Leaderless tells whether no leader is known.
+func (e *Edge) Leaderless() bool { return e.directory.View().Leader == 0 }
 
 // Watch follows the directory until ctx ends, and returns ctx's error.
 func (e *Edge) Watch(ctx context.Context) error {
@@ -101,7 +101,7 @@ func (e *Edge) Watch(ctx context.Context) error {
 		select {
 		case <-changed:
 		case <-tick.C:
-			if !e.leaderless() {
+			if !e.Leaderless() {
 				leaderless = 0
 				continue
 			}

@@ -74,7 +74,7 @@ func (e *Edge) admit(ctx context.Context, method string) (_ context.Context, lea
 	}
 	v := metadata.ValueFromIncomingContext(ctx, rpctypes.MetadataRequireLeaderKey)
 	leaderRequired = len(v) > 0 && v[0] == rpctypes.MetadataHasLeader
-	if leaderRequired && e.leaderless() {
+	if leaderRequired && e.Leaderless() {
 		return ctx, true, rpctypes.ErrGRPCNoLeader
 	}
 	if e.Admit != nil {

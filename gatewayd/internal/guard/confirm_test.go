@@ -2,52 +2,174 @@ package guard
 
 import (
 	"context"
+	"errors"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
 
+	"go.etcd.io/etcd/api/v3/authpb"
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	"google.golang.org/grpc/metadata"
+	"google.golang.org/protobuf/proto"
+
 	"github.com/quartet-kv/quartet/gatewayd/internal/edge"
+	"github.com/quartet-kv/quartet/proto/logpb"
 	"github.com/quartet-kv/quartet/proto/storepb"
 	"github.com/quartet-kv/quartet/services/auth"
+	"github.com/quartet-kv/quartet/services/clock"
 	"github.com/quartet-kv/quartet/services/cluster"
+	"github.com/quartet-kv/quartet/services/logid"
 	"github.com/quartet-kv/quartet/services/store"
 )
 
-// outage is a cluster whose stores answer nothing until it is over, and then "no change".
-type outage struct{ over atomic.Bool }
-
-func (*outage) View() cluster.View       { return cluster.View{} }
-func (*outage) Changed() <-chan struct{} { return nil }
-
-func (o *outage) Read(ctx context.Context, _ *storepb.ReadRequest, _ store.Floor) (store.Result, error) {
-	if !o.over.Load() {
-		<-ctx.Done()
-	}
-	return store.Result{ReadResult: &storepb.ReadResult{}}, ctx.Err()
+// members are a cluster without a bus, whose store knows of no change unless a floor makes it wait.
+type members struct {
+	first  *auth.State
+	now    atomic.Pointer[auth.State]
+	cutOff atomic.Bool
+	asked  atomic.Int64
 }
 
-func TestConfirmWaitsOnceForStoresThatAreGone(t *testing.T) {
+const roundTrip = time.Millisecond
+
+func (*members) View() cluster.View       { return cluster.View{Leader: 1} }
+func (*members) Changed() <-chan struct{} { return nil }
+
+func (m *members) Wait(ctx context.Context) (logid.ID, logid.Term, error) {
+	if m.asked.Add(1); m.cutOff.Load() {
+		<-ctx.Done()
+	}
+	return logid.ID{Index: 1}, 1, clock.Sleep(ctx, roundTrip)
+}
+
+func (m *members) Read(_ context.Context, _ *storepb.ReadRequest, floor store.Floor) (store.Result, error) {
+	s := m.first
+	if floor.Index > 0 {
+		s = m.now.Load()
+	}
+	return store.Result{ReadResult: &storepb.ReadResult{Body: s.Encode()}}, nil
+}
+
+func (m *members) Propose(_ context.Context, _ logpb.Command_Kind, body []byte) (*storepb.Outcome, error) {
+	var change logpb.AuthChange
+	var r pb.InternalRaftRequest
+	if err := errors.Join(proto.Unmarshal(body, &change), proto.Unmarshal(change.Request, &r)); err != nil {
+		return nil, err
+	}
+	changed, err := m.now.Load().Change(&r, change.Secret)
+	if err == nil {
+		m.now.Store(changed.State)
+	}
+	return &storepb.Outcome{}, err
+}
+
+// newMembers have two admins, root and alice.
+func newMembers(enabled bool) *members {
+	m := &members{first: auth.New()}
+	m.first.Enabled, m.first.Secret = enabled, []byte("secret")
+	for _, name := range []string{auth.Root, "alice"} {
+		m.first.Users[name] = &auth.User{User: &authpb.User{Name: []byte(name), Roles: []string{auth.Root}}}
+	}
+	m.now.Store(m.first)
+	return m
+}
+
+func (m *members) gateway(t *testing.T) *Guard {
+	g := New(Config{}, Deps{Edge: edge.New(edge.Config{Directory: m, RequestTimeout: 7 * time.Second}), Session: m, Index: m, Reader: m})
+	go g.Run(t.Context())
+	go g.RunRounds(t.Context())
+	<-g.Loaded()
+	return g
+}
+
+func (m *members) alice(t *testing.T) context.Context {
+	token := sign(m.first, m.first.Users["alice"], time.Now().Add(time.Hour))
+	return metadata.NewIncomingContext(t.Context(), metadata.Pairs(rpctypes.TokenFieldNameGRPC, token))
+}
+
+func admitted(method string) func(*Guard, context.Context) error {
+	return func(g *Guard, ctx context.Context) error {
+		_, err := g.Admit(ctx, method)
+		return err
+	}
+}
+
+func TestAcknowledgedChangeHoldsAtAnotherGateway(t *testing.T) {
+	watch := func(g *Guard, ctx context.Context) error { return g.Watch(ctx, []byte("a"), nil) }
+	renew := func(g *Guard, ctx context.Context) error { return g.Lease(ctx, 7, true) }
+	enable := &pb.InternalRaftRequest{AuthEnable: &pb.AuthEnableRequest{}}
+	password := &pb.InternalRaftRequest{AuthUserChangePassword: &pb.AuthUserChangePasswordRequest{Name: "alice", HashedPassword: "bmV3"}}
+	revoke := &pb.InternalRaftRequest{AuthUserRevokeRole: &pb.AuthUserRevokeRoleRequest{Name: "alice", Role: auth.Root}}
+	for name, c := range map[string]struct {
+		change *pb.InternalRaftRequest
+		call   func(*Guard, context.Context) error
+		want   error
+	}{
+		"watch once auth is on":           {enable, watch, rpctypes.ErrGRPCInvalidAuthToken},
+		"snapshot once auth is on":        {enable, admitted(pb.Maintenance_Snapshot_FullMethodName), rpctypes.ErrGRPCInvalidAuthToken},
+		"put with an old password":        {password, admitted(pb.KV_Put_FullMethodName), rpctypes.ErrGRPCInvalidAuthToken},
+		"keep-alive with an old password": {password, renew, rpctypes.ErrGRPCInvalidAuthToken},
+		"watch without the role":          {revoke, watch, rpctypes.ErrGRPCPermissionDenied},
+		"member add without the role":     {revoke, (*Guard).Admin, rpctypes.ErrGRPCPermissionDenied},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			m := newMembers(c.change != enable)
+			here, there := m.gateway(t), m.gateway(t)
+			if err := c.call(there, m.alice(t)); err != nil {
+				t.Fatalf("%s, before: %v", name, err)
+			}
+			if _, err := here.change(t.Context(), c.change); err != nil {
+				t.Fatal(err)
+			}
+			if err := c.call(there, m.alice(t)); !errors.Is(err, c.want) {
+				t.Errorf("%s: %v", name, err)
+			}
+		})
+	}
+}
+
+func TestSteadyCallsWaitForNoRound(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		var stores outage
-		g := New(Config{}, Deps{Edge: edge.New(edge.Config{Directory: &stores}), Reader: &stores})
-		g.state.Store(&auth.State{Enabled: true})
-		go g.Run(t.Context()) // whose question is never answered
-		go g.RunRounds(t.Context())
-		synctest.Wait()
+		m := newMembers(true)
+		g := m.gateway(t)
+		for n := range 1000 {
+			began := time.Now()
+			if !g.confirm(t.Context(), roundMax) || n > 0 && time.Since(began) > 0 {
+				t.Fatalf("call %d waited %v", n, time.Since(began))
+			}
+			time.Sleep(time.Millisecond) // synctest's clock
+		}
+		time.Sleep(time.Hour) // synctest's clock
+		if n := m.asked.Load(); n > int64(2*time.Second/termOn)+1 {
+			t.Errorf("%d rounds for a second of calls", n)
+		}
+	})
+}
+
+func TestWithoutQuorumReadsWaitOnceAndWritesAreRefused(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		m := newMembers(true)
+		g := m.gateway(t)
+		m.cutOff.Store(true)
 		began := time.Now()
 		for range 100 {
-			if g.Confirm(t.Context()) {
-				t.Fatal("confirmed by nobody")
+			if _, _, err := g.AdmitKeys(m.alice(t), true); err != nil {
+				t.Fatal(err)
 			}
+			synctest.Wait()
 		}
-		if took := time.Since(began); took != refreshSoonMax {
-			t.Errorf("100 calls waited %v", took)
+		if took := time.Since(began); took != roundMax {
+			t.Errorf("100 serializable reads waited %v", took)
 		}
-		stores.over.Store(true)
-		time.Sleep(2 * refreshSoonMax) // synctest's clock
-		if !g.Confirm(t.Context()) {
-			t.Error("not confirmed, though stores are back")
+		if _, _, err := g.AdmitKeys(m.alice(t), false); !errors.Is(err, rpctypes.ErrGRPCTimeout) {
+			t.Errorf("a write: %v", err)
+		}
+		m.cutOff.Store(false)
+		time.Sleep(2 * roundMax) // synctest's clock
+		if !g.confirm(t.Context(), roundMax) {
+			t.Error("not confirmed, though members are back")
 		}
 	})
 }

@@ -3,8 +3,8 @@
 // Who may do what is part of the state: stores check every command and every read
 // of keys by it (services/auth). A gateway has a copy, for what only a gateway sees:
 // tokens, certificates, watches, leases that are kept alive, and calls about
-// members. The copy is refreshed when the bus tells of another version, before
-// anything is refused or managed by it, and before it lets anybody read (confirm.go).
+// members. The copy is refreshed when the bus tells of another version, and is
+// trusted for less time than a change takes to be acknowledged (confirm.go).
 //
 // # Tokens
 //
@@ -82,9 +82,10 @@ type Guard struct {
 	news       chan uint64 // version that the bus told of
 	hashing    chan struct{}
 	// next is the round that has not been asked yet; wanted has a token if somebody waits for it.
-	next       atomic.Pointer[round]
-	wanted     chan struct{}
-	unanswered atomic.Bool // the last round was
+	next   atomic.Pointer[round]
+	wanted chan struct{}
+	// last has ended; renewed is the latest after which another was wanted ahead of time.
+	last, renewed atomic.Pointer[round]
 	etcdserverpb.UnsafeAuthServer
 }
 
@@ -233,27 +234,33 @@ func (g *Guard) Admit(ctx context.Context, method string) (context.Context, erro
 	if !ok {
 		level = admin
 	}
-	if method == etcdserverpb.Lease_LeaseTimeToLive_FullMethodName || method == etcdserverpb.Lease_LeaseLeases_FullMethodName {
-		g.Confirm(ctx) // once, for however many leases
-	}
-	return g.admit(ctx, level)
+	return g.admit(ctx, level, !withoutQuorum[method])
 }
 
 // Admin returns why the caller is no admin, for methods that ask it themselves.
 func (g *Guard) Admin(ctx context.Context) error {
-	_, err := g.admit(ctx, admin)
+	_, err := g.admit(ctx, admin, true)
 	return err
 }
 
-func (g *Guard) admit(ctx context.Context, level level) (context.Context, error) {
+// AdmitKeys is Admit for ranges and transactions, whose request says whether they need a quorum.
+// It also returns the copy: the store that serves a serializable one may be behind it.
+func (g *Guard) AdmitKeys(ctx context.Context, serializable bool) (context.Context, *auth.State, error) {
+	ctx, err := g.admit(ctx, state, !serializable)
+	return ctx, g.state.Load(), err
+}
+
+func (g *Guard) admit(ctx context.Context, level level, needsQuorum bool) (context.Context, error) {
 	s, err := g.copied(ctx)
-	if err == nil && level == admin {
-		// The member's store decides, as in etcd, where no log is asked.
-		if fresh, failed := g.refreshSoon(ctx); failed == nil {
-			s = fresh
-		}
+	if err != nil || level == open || level == later {
+		return ctx, err
 	}
-	if err != nil || !s.Enabled || level == open || level == later {
+	// While auth is off, stores see to it that keys are safe once it is on; a token says
+	// that it may be.
+	if level == admin || level != perRequest && (s.Enabled || hasToken(ctx)) {
+		s, err = g.confirmed(ctx, needsQuorum)
+	}
+	if err != nil || !s.Enabled {
 		return ctx, err
 	}
 	if level == perRequest {
@@ -270,15 +277,6 @@ func (g *Guard) admit(ctx context.Context, level level) (context.Context, error)
 		err = s.Admin(caller)
 	}
 	return auth.WithCaller(ctx, caller), err
-}
-
-// refreshSoonMax bounds what a call waits for a fresher copy.
-const refreshSoonMax = time.Second
-
-func (g *Guard) refreshSoon(ctx context.Context) (*auth.State, error) {
-	ctx, cancel := context.WithTimeout(ctx, refreshSoonMax)
-	defer cancel()
-	return g.refresh(ctx, store.Floor{})
 }
 
 // caller finds out who calls, by token or certificate. In a stream a token holds
@@ -321,6 +319,11 @@ func tokenOf(ctx context.Context) (string, bool) {
 	return "", false
 }
 
+func hasToken(ctx context.Context) bool {
+	_, ok := tokenOf(ctx)
+	return ok
+}
+
 func commonName(ctx context.Context) string {
 	state, ok := port.TLSOf(ctx)
 	if !ok || len(state.VerifiedChains) == 0 || len(state.VerifiedChains[0]) == 0 {
@@ -352,7 +355,7 @@ func (g *Guard) Pass(ctx context.Context) (metadata.MD, error) {
 
 // Watch says whether the caller may watch a range; it is asked for each one.
 func (g *Guard) Watch(ctx context.Context, key, end []byte) error {
-	s, err := g.confirmed(ctx)
+	s, err := g.confirmed(ctx, false)
 	if err != nil || !s.Enabled {
 		return err
 	}
@@ -376,6 +379,12 @@ func (g *Guard) MayRead(ctx context.Context, version uint64, key, end []byte) (k
 // Lease says whether the caller may write, or else read, every key that is attached
 // to a lease.
 func (g *Guard) Lease(ctx context.Context, id int64, write bool) error {
+	switch {
+	case !write:
+		g.confirm(ctx, roundMax)
+	case g.Enabled():
+		g.confirm(ctx, renewalPatience)
+	}
 	s, err := g.copied(ctx)
 	if err != nil || !s.Enabled {
 		return err
@@ -386,13 +395,8 @@ func (g *Guard) Lease(ctx context.Context, id int64, write bool) error {
 		return err
 	case caller.User == "":
 		return rpctypes.ErrGRPCUserEmpty
-	case s.Admin(caller) == nil: // unconfirmed, or each keep-alive of a stream would wait for a store
+	case s.Admin(caller) == nil:
 		return nil
-	}
-	if write { // calls that read were confirmed when they were admitted
-		if s, err = g.confirmed(ctx); err != nil {
-			return err
-		}
 	}
 	keys, err := g.attached(ctx, id)
 	if err != nil {

@@ -20,11 +20,11 @@ const (
 
 // levels of every method that a gateway serves. One that is missing is for admins.
 var levels = map[string]level{
-	"/etcdserverpb.KV/Range":       state,
-	"/etcdserverpb.KV/RangeStream": state,
+	"/etcdserverpb.KV/Range":       later,
+	"/etcdserverpb.KV/RangeStream": later,
 	"/etcdserverpb.KV/Put":         state,
 	"/etcdserverpb.KV/DeleteRange": state,
-	"/etcdserverpb.KV/Txn":         state,
+	"/etcdserverpb.KV/Txn":         later,
 	"/etcdserverpb.KV/Compact":     admin,
 
 	"/etcdserverpb.Watch/Watch": perRequest,
@@ -85,4 +85,15 @@ var levels = map[string]level{
 	"/grpc.health.v1.Health/Check": open,
 	"/grpc.health.v1.Health/Watch": open,
 	"/grpc.health.v1.Health/List":  open,
+}
+
+// withoutQuorum are the methods for users that a gateway serves when it is cut off.
+var withoutQuorum = map[string]bool{
+	"/etcdserverpb.Cluster/MemberList":     true,
+	"/etcdserverpb.Maintenance/Status":     true,
+	"/etcdserverpb.Maintenance/Defragment": true,
+	"/etcdserverpb.Maintenance/Hash":       true,
+	"/etcdserverpb.Maintenance/HashKV":     true,
+	"/etcdserverpb.Maintenance/Snapshot":   true,
+	"/quartet.gateway.v1.Overview/Get":     true,
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"crypto/rand"
 	"encoding/base64"
+	"time"
 
 	"golang.org/x/crypto/bcrypt"
 	"google.golang.org/grpc/codes"
@@ -17,9 +18,10 @@ import (
 	"github.com/quartet-kv/quartet/gatewayd/internal/edge"
 	"github.com/quartet-kv/quartet/proto/logpb"
 	"github.com/quartet-kv/quartet/services/auth"
+	"github.com/quartet-kv/quartet/services/clock"
 )
 
-// change proposes a change of users or roles, and returns when the copy has it.
+// change proposes a change of users or roles, and returns when no gateway trusts a copy without it.
 func (g *Guard) change(ctx context.Context, r *etcdserverpb.InternalRaftRequest) (*etcdserverpb.ResponseHeader, error) {
 	request, err := proto.Marshal(r)
 	if err != nil {
@@ -40,9 +42,19 @@ func (g *Guard) change(ctx context.Context, r *etcdserverpb.InternalRaftRequest)
 	if err != nil {
 		return nil, edge.WriteError(err)
 	}
-	// It is done; who cannot see it yet learns of it soon.
-	if _, err := g.latest(limited); err != nil {
+	applied, term := time.Now(), termOn
+	s, err := g.latest(limited)
+	if err != nil {
 		g.Log.Warn("users or roles changed, and no store tells how", "err", err)
+	}
+	switch {
+	case r.AuthEnable != nil:
+		term = termOff
+	case err == nil && !s.Enabled && r.AuthDisable == nil:
+		term = 0 // nobody goes by it yet
+	}
+	if err := clock.Sleep(ctx, term+term/driftShare-time.Since(applied)); err != nil {
+		return nil, edge.WriteError(err)
 	}
 	return g.Edge.Header(outcome.Revision, 0), nil
 }

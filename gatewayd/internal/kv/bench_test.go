@@ -19,6 +19,7 @@ import (
 	"github.com/quartet-kv/quartet/gatewayd/internal/wire"
 	"github.com/quartet-kv/quartet/proto/logpb"
 	"github.com/quartet-kv/quartet/proto/storepb"
+	"github.com/quartet-kv/quartet/services/auth"
 	"github.com/quartet-kv/quartet/services/store"
 )
 
@@ -57,7 +58,7 @@ func BenchmarkEdge(b *testing.B) {
 		return store.Result{ReadResult: &storepb.ReadResult{Revision: 7}}, nil
 	}
 	server := grpc.NewServer(grpc.ForceServerCodecV2(wire.NewCodec()), grpc.UnaryInterceptor(e.Unary))
-	kv.New(kv.Config{RequestBytesMax: 1 << 20, TxnOpsMax: 128}, kv.Deps{Edge: e, Session: c, Index: c, Reader: c}).Register(server)
+	kv.New(kv.Config{RequestBytesMax: 1 << 20, TxnOpsMax: 128}, kv.Deps{Edge: e, Session: c, Index: c, Reader: c, Admit: admitBy(auth.New())}).Register(server)
 	lis, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		b.Fatal(err)

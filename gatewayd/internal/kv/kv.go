@@ -13,6 +13,7 @@ import (
 	"github.com/quartet-kv/quartet/gatewayd/internal/wire"
 	"github.com/quartet-kv/quartet/proto/logpb"
 	"github.com/quartet-kv/quartet/proto/storepb"
+	"github.com/quartet-kv/quartet/services/auth"
 	"github.com/quartet-kv/quartet/services/logid"
 	"github.com/quartet-kv/quartet/services/store"
 )
@@ -45,6 +46,9 @@ type Deps struct {
 	WaitCompacted func(ctx context.Context, revision int64) error
 	// Cache answers ranges before a store is asked; nil is none.
 	Cache *cache.Cache
+	// Admit finds out who asks for a range or a transaction, and returns the context to go
+	// on with and what users may.
+	Admit func(ctx context.Context, serializable bool) (context.Context, *auth.State, error)
 }
 
 // Config holds the limits of requests.
@@ -109,6 +113,16 @@ func (s *Server) propose(ctx context.Context, kind logpb.Command_Kind, body []by
 // commandOverheadBytes is what a command adds to its body: two tags, a kind and
 // a length.
 const commandOverheadBytes = 2 + 1 + 4
+
+// admitRange checks a serializable range here as well, since its store may not have heard that a
+// permission is gone.
+func (s *Server) admitRange(ctx context.Context, r *etcdserverpb.RangeRequest) (context.Context, error) {
+	ctx, users, err := s.Admit(ctx, r.Serializable)
+	if err == nil && r.Serializable {
+		err = users.Read(auth.CallerOf(ctx, auth.Anonymous), r.Key, r.RangeEnd)
+	}
+	return ctx, err
+}
 
 // floor is what a read must not be answered below.
 func (s *Server) floor(ctx context.Context, serializable bool) (store.Floor, error) {

@@ -31,6 +31,7 @@ import (
 	"github.com/quartet-kv/quartet/proto/buspb"
 	"github.com/quartet-kv/quartet/proto/logpb"
 	"github.com/quartet-kv/quartet/proto/storepb"
+	"github.com/quartet-kv/quartet/services/auth"
 	"github.com/quartet-kv/quartet/services/bus"
 	"github.com/quartet-kv/quartet/services/cluster"
 	"github.com/quartet-kv/quartet/services/errs"
@@ -86,7 +87,16 @@ type gateway struct {
 
 const requestBytesMax = 4096
 
+func admitBy(users *auth.State) func(context.Context, bool) (context.Context, *auth.State, error) {
+	return func(ctx context.Context, _ bool) (context.Context, *auth.State, error) { return ctx, users, nil }
+}
+
 func start(t *testing.T, requestTimeout time.Duration) *gateway {
+	t.Helper()
+	return startWith(t, requestTimeout, auth.New())
+}
+
+func startWith(t *testing.T, requestTimeout time.Duration, users *auth.State) *gateway {
 	t.Helper()
 	g := &gateway{circle: &circle{index: logid.ID{Epoch: 3, Index: 40, Term: 6}, term: 6}}
 	g.edge = edge.New(edge.Config{
@@ -99,7 +109,7 @@ func start(t *testing.T, requestTimeout time.Duration) *gateway {
 	server := grpc.NewServer(grpc.ForceServerCodecV2(wire.NewCodec()), grpc.UnaryInterceptor(g.edge.Unary), grpc.StreamInterceptor(g.edge.Stream),
 		grpc.MaxSendMsgSize(math.MaxInt32))
 	kv.New(kv.Config{RequestBytesMax: requestBytesMax, TxnOpsMax: 8}, kv.Deps{
-		Edge: g.edge, Session: g.circle, Index: g.circle, Reader: g.circle, Cache: g.cache,
+		Edge: g.edge, Session: g.circle, Index: g.circle, Reader: g.circle, Cache: g.cache, Admit: admitBy(users),
 		WaitCompacted: func(ctx context.Context, revision int64) error { return g.compacted(ctx, revision) },
 	}).Register(server)
 	lis, err := net.Listen("tcp", "127.0.0.1:0")
@@ -528,6 +538,25 @@ func TestChecksReachTheClient(t *testing.T) {
 	} {
 		if !errors.Is(tc.err, tc.want) {
 			t.Errorf("%s: %v, want %v", tc.name, tc.err, tc.want)
+		}
+	}
+}
+
+func TestSerializableReadsAreRefusedThoughTheirStoreWouldAnswer(t *testing.T) {
+	g := startWith(t, time.Second, &auth.State{Enabled: true})
+	g.read = func(*storepb.ReadRequest, store.Floor) (store.Result, error) {
+		return store.Result{ReadResult: &storepb.ReadResult{}}, nil
+	}
+	c, get := g.raw(t), &pb.RangeRequest{Key: []byte("a"), Serializable: true, CountOnly: true}
+	_, ranged := c.Range(t.Context(), get)
+	_, txn := c.Txn(t.Context(), &pb.TxnRequest{Success: []*pb.RequestOp{{Request: &pb.RequestOp_RequestRange{RequestRange: get}}}})
+	stream, streamed := c.RangeStream(t.Context(), get)
+	if streamed == nil {
+		_, streamed = stream.Recv()
+	}
+	for name, err := range map[string]error{"Range": ranged, "Txn": txn, "RangeStream": streamed} {
+		if !errors.Is(err, rpctypes.ErrGRPCUserEmpty) {
+			t.Errorf("%s: %v", name, err)
 		}
 	}
 }

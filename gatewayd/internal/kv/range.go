@@ -17,6 +17,10 @@ func (s *Server) rangeKeys(ctx context.Context, r *rangeRequest) (*wire.Response
 	if err := kv.CheckRange(&r.Msg); err != nil {
 		return nil, err
 	}
+	ctx, err := s.admitRange(ctx, &r.Msg)
+	if err != nil {
+		return nil, err
+	}
 	limited, cancel := s.Edge.Limit(ctx)
 	defer cancel()
 	floor, err := s.floor(limited, r.Msg.Serializable)

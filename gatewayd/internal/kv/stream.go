@@ -22,13 +22,16 @@ func (s *Server) rangeStream(r *rangeRequest, stream grpc.ServerStream) error {
 	if err := checkRangeStream(&r.Msg); err != nil {
 		return err
 	}
-	ctx := stream.Context()
+	ctx, err := s.admitRange(stream.Context(), &r.Msg)
+	if err != nil {
+		return err
+	}
 	floor, err := s.streamFloor(ctx, r.Msg.Serializable)
 	if err != nil {
 		return edge.ReadError(ctx, err)
 	}
 	if r.Msg.CountOnly {
-		return s.streamCount(r, stream, floor)
+		return s.streamCount(ctx, r, stream, floor)
 	}
 	req := scanRequest(ctx, r.Raw, floor)
 	req.FirstKeys = streamFirstKeys
@@ -57,8 +60,7 @@ func (s *Server) streamFloor(ctx context.Context, serializable bool) (store.Floo
 }
 
 // streamCount answers with a single message, as a small read does.
-func (s *Server) streamCount(r *rangeRequest, stream grpc.ServerStream, floor store.Floor) error {
-	ctx := stream.Context()
+func (s *Server) streamCount(ctx context.Context, r *rangeRequest, stream grpc.ServerStream, floor store.Floor) error {
 	limited, cancel := s.Edge.Limit(ctx)
 	defer cancel()
 	result, err := s.Reader.Read(limited, edge.Read(ctx, storepb.ReadRequest_RANGE, r.Raw), floor)

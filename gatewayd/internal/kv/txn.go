@@ -9,6 +9,7 @@ import (
 	"github.com/quartet-kv/quartet/gatewayd/internal/wire"
 	"github.com/quartet-kv/quartet/proto/logpb"
 	"github.com/quartet-kv/quartet/proto/storepb"
+	"github.com/quartet-kv/quartet/services/auth"
 )
 
 func (s *Server) txn(ctx context.Context, r *txnRequest) (*wire.Response, error) {
@@ -20,6 +21,13 @@ func (s *Server) txn(ctx context.Context, r *txnRequest) (*wire.Response, error)
 		return nil, err
 	}
 	readOnly, serializable := kindOfTxn(&r.Msg)
+	ctx, users, err := s.Admit(ctx, serializable)
+	if err == nil && serializable { // as in admitRange
+		err = users.Txn(auth.CallerOf(ctx, auth.Anonymous), &r.Msg, nil)
+	}
+	if err != nil {
+		return nil, err
+	}
 	if !readOnly {
 		return s.propose(ctx, logpb.Command_TXN, r.Raw)
 	}
