@@ -1,6 +1,8 @@
 package apply
 
 import (
+	"bytes"
+
 	"github.com/quartet-kv/quartet/stored/internal/engine"
 	"github.com/quartet-kv/quartet/stored/internal/mvcc"
 	"github.com/quartet-kv/quartet/stored/internal/row"
@@ -12,6 +14,9 @@ const (
 	leasesKnownMax = 1 << 18
 	// leasesLookedAt is how many are looked at for one to forget.
 	leasesLookedAt = 4
+	// attachedFewMax is how many keys of a lease are remembered. The engine is asked for
+	// those of a lease that has more, once for many.
+	attachedFewMax = 4
 )
 
 // leaseRecord is what is known of a lease without the engine: what it does not have yet,
@@ -19,6 +24,10 @@ const (
 type leaseRecord struct {
 	row.Lease
 	gone bool
+	// few says that keys has all that were attached since the grant, and perhaps detached
+	// again, so that when many leases end the engine need not be walked for each.
+	few  bool
+	keys [][]byte
 	// changed is the stamp that made it so, 0 if the engine said it.
 	changed engine.Stamp
 }
@@ -50,6 +59,20 @@ func (m *Machine) knownLease(id int64, l leaseRecord) {
 			return
 		}
 	}
+}
+
+// knownAttachment remembers a key of a lease, while it has few.
+func (m *Machine) knownAttachment(id int64, key []byte) {
+	l := m.leases[id]
+	switch {
+	case !l.few:
+		return
+	case len(l.keys) < attachedFewMax:
+		l.keys = append(l.keys, bytes.Clone(key)) // key is a part of something larger
+	default:
+		l.few, l.keys = false, nil
+	}
+	m.leases[id] = l
 }
 
 // forgetRevoked drops leases that are gone in the engine, too.

@@ -44,7 +44,6 @@ func (m *Machine) applyGrant(body []byte) (result, error) {
 		return refused(rpctypes.ErrGRPCLeaseExist)
 	}
 	m.setLease(req.ID, row.Lease{GrantIndex: uint64(m.pos.Log.Index), TTL: req.TTL}, storepb.LeaseChange_GRANTED)
-	m.attached.granted(req.ID)
 	response := kv.AppendInt(nil, fieldGrantID, req.ID)
 	return result{body: kv.AppendInt(response, fieldGrantTTL, req.TTL)}, nil
 }
@@ -88,7 +87,6 @@ func (m *Machine) deleteAll(keys []keyspace.Item) {
 func (m *Machine) end(id int64, l row.Lease) {
 	m.row(row.LeaseKey(id), nil)
 	m.unlist(id)
-	delete(m.attached, id)
 	m.knownLease(id, leaseRecord{gone: true, changed: m.pos.Stamp})
 	m.open.revoked = append(m.open.revoked, id)
 	m.leaseChanged(storepb.LeaseChange_REVOKED, id, l)
@@ -103,7 +101,7 @@ func (m *Machine) applyExpire(body []byte) (result, error) {
 		return refused(errs.ErrStaleClaim)
 	}
 	// Leases that end together share revisions: each costs rows and news of its own.
-	keys := make([]keyspace.Item, 0, len(req.Leases))
+	keys := m.expired[:0]
 	size := 0
 	for _, fence := range req.Leases {
 		l, ok, err := m.fenced(fence)
@@ -128,13 +126,17 @@ func (m *Machine) applyExpire(body []byte) (result, error) {
 		m.end(fence.Id, l)
 	}
 	m.deleteInOrder(keys)
+	if cap(keys) <= spareRowsMax {
+		m.expired = keys
+	}
 	return result{}, nil
 }
 
-// deleteInOrder deletes the keys of several leases.
+// deleteInOrder deletes the keys of several leases, and lets go of their values.
 func (m *Machine) deleteInOrder(keys []keyspace.Item) {
 	slices.SortFunc(keys, func(a, b keyspace.Item) int { return bytes.Compare(a.Key, b.Key) })
 	m.deleteAll(keys)
+	clear(keys)
 }
 
 func (m *Machine) applyCheckpoint(body []byte) (result, error) {
@@ -181,7 +183,12 @@ func (m *Machine) applyClaim(body []byte) (result, error) {
 }
 
 func (m *Machine) setLease(id int64, l row.Lease, op storepb.LeaseChange_Op) {
-	m.knownLease(id, leaseRecord{Lease: l, changed: m.pos.Stamp})
+	known := leaseRecord{few: true}
+	if op != storepb.LeaseChange_GRANTED {
+		known = m.leases[id]
+	}
+	known.Lease, known.changed = l, m.pos.Stamp
+	m.knownLease(id, known)
 	m.row(row.LeaseKey(id), l.Encode())
 	m.leaseChanged(op, id, l)
 }

@@ -10,6 +10,7 @@ import (
 	"github.com/quartet-kv/quartet/proto/storepb"
 	"github.com/quartet-kv/quartet/services/errs"
 	"github.com/quartet-kv/quartet/services/invariant"
+	"github.com/quartet-kv/quartet/services/keyspace"
 	"github.com/quartet-kv/quartet/services/logid"
 	"github.com/quartet-kv/quartet/services/planted"
 	"github.com/quartet-kv/quartet/services/version"
@@ -36,7 +37,6 @@ type Machine struct {
 	sessions  *sessions
 	leases    map[int64]leaseRecord
 	leasesMax int // leasesKnownMax, but for tests
-	attached  attachments
 
 	open        *Batch   // gathers rows
 	uncommitted []*Batch // taken, and not in the engine yet
@@ -46,6 +46,7 @@ type Machine struct {
 	payload payload
 	put     putRequest
 	write   write
+	expired []keyspace.Item
 	spare   []engine.Row // for the next batch
 }
 
@@ -90,7 +91,6 @@ func Load(state *mvcc.State, view mvcc.View) (*Machine, error) {
 		sessions:  newSessions(),
 		leases:    make(map[int64]leaseRecord),
 		leasesMax: leasesKnownMax,
-		attached:  make(attachments),
 	}
 	it := state.Engine.Iterate(engine.IterOptions{Lower: []byte{row.PrefixSession}, Upper: []byte{row.PrefixSession + 1}, At: m.pos.Stamp})
 	defer it.Close()

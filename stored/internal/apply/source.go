@@ -107,10 +107,9 @@ func (m *Machine) uncommittedKeys(lo, hi []byte) ([]keyspace.Item, error) {
 
 // attachedKeys appends the keys that are attached to a lease, in order.
 func (m *Machine) attachedKeys(items []keyspace.Item, lease int64) ([]keyspace.Item, error) {
-	candidates, known := m.attached[lease]
-	if known {
-		candidates = slices.Clone(candidates)
-	} else {
+	known := m.leases[lease]
+	candidates := append(make([][]byte, 0, attachedFewMax), known.keys...)
+	if !known.few {
 		for _, b := range append(slices.Clone(m.uncommitted), m.open) {
 			candidates = append(candidates, b.attached[lease]...)
 		}

@@ -206,7 +206,7 @@ func (m *Machine) toAttachments(c *change) {
 		return
 	}
 	m.row(row.AttachmentKey(c.item.Lease, c.key), row.Present())
-	m.attached.attach(c.item.Lease, c.key)
+	m.knownAttachment(c.item.Lease, c.key)
 	if m.open.attached == nil {
 		m.open.attached = make(map[int64][][]byte)
 	}

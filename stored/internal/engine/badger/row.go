@@ -30,11 +30,12 @@ func castagnoli() *crc32.Table { return crc32.MakeTable(crc32.Castagnoli) }
 
 // checksum of a row: of all that identifies it and all it holds.
 func checksum(key []byte, s engine.Stamp, body []byte) uint32 {
-	var id [8]byte
-	binary.BigEndian.PutUint64(id[:], uint64(s))
-	table := castagnoli()
-	sum := crc32.Update(0, table, id[:])
-	sum = crc32.Update(sum, table, key)
+	// The stamp, big endian, by the table: as a slice it would be an allocation for every row.
+	table, sum := castagnoli(), ^uint32(0)
+	for shift := 56; shift >= 0; shift -= 8 {
+		sum = table[byte(sum)^byte(s>>shift)] ^ sum>>8
+	}
+	sum = crc32.Update(^sum, table, key)
 	return crc32.Update(sum, table, body)
 }
 
