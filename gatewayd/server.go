@@ -25,7 +25,7 @@ const (
 
 	// streamWorkers are goroutines that serve one call after another. A new goroutine grows
 	// its stack first, which is a tenth of what a get costs; calls beyond them get one.
-	streamWorkers = 512
+	streamWorkers = 1280
 
 	bufferBytes = 32 << 10
 	// A client may have so much under way that was not read. The windows are fixed: gRPC

@@ -19,6 +19,8 @@ import (
 const (
 	// crowdMin is the size of batches below which nobody is held back.
 	crowdMin = 48
+	// batchEnough is the size beyond which a batch saves less than its callers' cores idle.
+	batchEnough = 320
 	// perCaller is about what a call costs its client and a gateway.
 	perCaller = 50 * time.Microsecond
 	// holdMax bounds the time from one batch to one that is held back.
@@ -38,7 +40,7 @@ type Pacer struct {
 }
 
 // Wait returns when the next batch should go: at once without a crowd, else when most of
-// the crowd has gathered, 15 ms after the last batch at the latest (30 if Patient), or when
+// the crowd or 320 have gathered, 15 ms after the last batch at the latest (30 if Patient), or when
 // ctx ends. Gathered counts those who wait for the batch.
 func (p *Pacer) Wait(ctx context.Context, gathered func() int) {
 	if p.crowd < crowdMin {
@@ -49,7 +51,7 @@ func (p *Pacer) Wait(ctx context.Context, gathered func() int) {
 		most, patience = p.crowd*15/16, 2
 	}
 	until := p.last.Add(patience * min(time.Duration(p.crowd)*perCaller, holdMax))
-	for gathered() < most && time.Now().Before(until) {
+	for gathered() < min(most, batchEnough) && time.Now().Before(until) {
 		if clock.Sleep(ctx, min(time.Until(until), patience*lookEvery)) != nil {
 			return
 		}

@@ -23,6 +23,7 @@ func TestWhoIsHeldBack(t *testing.T) {
 	}{
 		"a patient crowd":         {patient: true, before: 200, first: 150, perMilli: 10, want: 4 * time.Millisecond},
 		"a huge, patient one":     {patient: true, before: 100_000, first: 1, want: 2 * holdMax},
+		"enough of a huge one":    {before: 100_000, first: batchEnough},
 		"few callers":             {before: 40, first: 1},
 		"a crowd that is there":   {before: 200, first: 150},
 		"a crowd of long ago":     {before: 200, first: 1, idle: time.Second},
