@@ -5,12 +5,14 @@ import (
 	"encoding/binary"
 	"errors"
 	"hash/crc32"
+	"time"
 
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"google.golang.org/grpc"
 
 	"github.com/quartet-kv/quartet/proto/buspb"
 	"github.com/quartet-kv/quartet/proto/storepb"
+	"github.com/quartet-kv/quartet/services/clock"
 	"github.com/quartet-kv/quartet/services/kv"
 	"github.com/quartet-kv/quartet/stored/internal/engine"
 	"github.com/quartet-kv/quartet/stored/internal/mvcc"
@@ -23,6 +25,14 @@ const (
 	// historyScanMax is how many revisions are looked at before the reader is
 	// told how far it is.
 	historyScanMax = 20000
+)
+
+// Who is far behind reads in slices of time with rests between them; see historian.yields.
+const (
+	historyFarMin  = 20000 // revisions
+	historyGainMin = 8     // revisions read for each that is written
+	historySlice   = 500 * time.Microsecond
+	historyRest    = 2 * time.Millisecond
 )
 
 // History serves one History call.
@@ -47,7 +57,7 @@ func (s *Server) History(req *storepb.HistoryRequest, g grpc.ServerStreamingServ
 	if err := s.state.WaitRevision(ctx, to); err != nil {
 		return err
 	}
-	h := &historian{server: s, ctx: ctx, request: req, compact: view.Compact}
+	h := &historian{server: s, ctx: ctx, request: req, compact: view.Compact, began: view.Revision}
 	for from <= to {
 		chunk, err := h.chunk(from, to)
 		if err == nil {
@@ -62,6 +72,11 @@ func (s *Server) History(req *storepb.HistoryRequest, g grpc.ServerStreamingServ
 		if from = chunk.Through + 1; from <= to && s.Busy != nil {
 			s.Busy()
 		}
+		if from <= to && h.yields(from) {
+			if err := clock.Sleep(ctx, historyRest); err != nil {
+				return err
+			}
+		}
 	}
 	return nil
 }
@@ -72,6 +87,15 @@ type historian struct {
 	ctx     context.Context
 	request *storepb.HistoryRequest
 	compact int64
+	began   int64 // the store's revision
+}
+
+// yields tells whether the reader, at a revision, should leave the cores to those who are up to
+// date: cores are few, there is news for them, and it has far to go. But it must gain on the
+// writers, or it would never arrive.
+func (h *historian) yields(at int64) bool {
+	now := h.server.state.View().Revision
+	return cap(h.server.scans) == 1 && now > h.began && now-at > historyFarMin && at-h.request.From > historyGainMin*(now-h.began)
 }
 
 // chunk reads from a revision up to another or until the chunk is full.
@@ -85,11 +109,12 @@ func (h *historian) chunk(from, to int64) (*storepb.HistoryChunk, error) {
 	c := &storepb.HistoryChunk{Through: to, CompactRevision: view.Compact, Revision: view.Revision}
 	it := s.state.Engine.Iterate(engine.IterOptions{Lower: row.HistoryKey(from), Upper: row.HistoryKey(to + 1), At: s.state.Committed().Stamp})
 	defer it.Close()
-	bytes := 0
+	bytes, sliced, began := 0, h.yields(from), time.Now()
 	for scanned := 0; it.Next(); scanned++ {
 		r := it.Row()
 		revision := int64(row.Number(r.Key))
-		full := bytes >= ChunkBytesDefault || len(c.Revisions) >= historyRevisionsMax || scanned >= historyScanMax
+		full := bytes >= ChunkBytesDefault || len(c.Revisions) >= historyRevisionsMax || scanned >= historyScanMax ||
+			sliced && scanned > 0 && time.Since(began) >= historySlice
 		if full && !row.IsHistoryPart(r.Key) {
 			c.Through = revision - 1
 			return c, nil
