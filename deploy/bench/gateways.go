@@ -25,6 +25,7 @@ import (
 type Gateways struct {
 	Clusters
 	Counts   []int
+	Rounds   int           // of each count
 	Watchers int           // on each gateway
 	Keys     int           // that are watched and written, each in turn
 	Rate     int           // puts a second
@@ -33,7 +34,7 @@ type Gateways struct {
 
 // DefaultGateways is what two cores can bear.
 func DefaultGateways() Gateways {
-	return Gateways{Clusters: Clusters{Members: 3, Engine: "badger"}, Counts: []int{1, 2, 4, 8, 10}, Watchers: 1000, Keys: 20, Rate: 200, Last: 10 * time.Second}
+	return Gateways{Clusters: Clusters{Members: 3, Engine: "badger"}, Counts: []int{1, 2, 4, 8, 10}, Rounds: 1, Watchers: 1000, Keys: 20, Rate: 100, Last: 10 * time.Second}
 }
 
 // AddFlags declares every field as a flag.
@@ -41,6 +42,7 @@ func (c *Gateways) AddFlags(f *pflag.FlagSet) {
 	f.StringVar(&c.Quartet, "quartet-binary", c.Quartet, "quartet program to start (default: this one)")
 	f.IntVar(&c.Members, "members", c.Members, "members of each cluster")
 	f.IntSliceVar(&c.Counts, "gateways", c.Counts, "numbers of gateways, each in a cluster of its own")
+	f.IntVar(&c.Rounds, "rounds", c.Rounds, "rounds of all numbers, in turn; the median is reported")
 	f.IntVar(&c.Watchers, "watchers", c.Watchers, "watchers on each gateway")
 	f.IntVar(&c.Keys, "keys", c.Keys, "keys that are watched and written, each in turn")
 	f.IntVar(&c.Rate, "rate", c.Rate, "puts a second")
@@ -50,7 +52,7 @@ func (c *Gateways) AddFlags(f *pflag.FlagSet) {
 // Validate reports every violation at once.
 func (c *Gateways) Validate() error {
 	var errs []error
-	for flag, n := range map[string]int{"members": c.Members, "watchers": c.Watchers, "keys": c.Keys, "rate": c.Rate, "last": int(c.Last)} {
+	for flag, n := range map[string]int{"members": c.Members, "rounds": c.Rounds, "watchers": c.Watchers, "keys": c.Keys, "rate": c.Rate, "last": int(c.Last)} {
 		if n < 1 {
 			errs = append(errs, fmt.Errorf("--%s: give more than nothing", flag))
 		}
@@ -78,19 +80,31 @@ func RunGateways(ctx context.Context, cfg Gateways, log *slog.Logger) ([]Work, e
 	if err := cfg.Validate(); err != nil {
 		return nil, err
 	}
-	var all []Work
+	rows := make([][]Work, len(cfg.Counts))
 	err := cfg.withBinaries(func(bins *harness.Binaries) error {
-		for i, n := range cfg.Counts {
-			cfg.Progress.Report("gateways", int64(i), int64(len(cfg.Counts)))
+		for i := range cfg.Rounds * len(rows) {
+			n := cfg.Counts[i%len(rows)]
+			cfg.Progress.Report("gateways", int64(i), int64(cfg.Rounds*len(rows)))
 			w, err := spread(ctx, cfg, harness.Options{Kind: harness.Split, Members: cfg.Members, Gateways: n, Binaries: bins, Engine: cfg.Engine})
 			if err != nil {
 				return fmt.Errorf("%d gateways: %w", n, err)
 			}
 			log.Info("measured", "gateways", n, "events", w.Events)
-			all = append(all, w)
+			rows[i%len(rows)] = append(rows[i%len(rows)], w)
 		}
 		return nil
 	})
+	var all []Work
+	for _, rounds := range rows {
+		if len(rounds) == 0 {
+			break
+		}
+		m := Work{Gateways: rounds[0].Gateways, CPU: make(map[string]time.Duration), Events: median(rounds, func(w Work) float64 { return w.Events })}
+		for role := range rounds[0].CPU {
+			m.CPU[role] = median(rounds, func(w Work) time.Duration { return w.CPU[role] })
+		}
+		all = append(all, m)
+	}
 	return all, err
 }
 
@@ -166,7 +180,7 @@ func spread(ctx context.Context, cfg Gateways, opts harness.Options) (w Work, er
 // WriteGateways writes a table.
 func WriteGateways(out io.Writer, cfg Gateways, all []Work) error {
 	var b strings.Builder
-	fmt.Fprintf(&b, "%d members, %d watchers of %d keys on each gateway, %d puts a second; ms of CPU a second, all processes of a kind together\n\n", cfg.Members, cfg.Watchers, cfg.Keys, cfg.Rate)
+	fmt.Fprintf(&b, "%d members, %d watchers of %d keys on each gateway, %d puts a second; ms of CPU a second, all processes of a kind together; median of %d\n\n", cfg.Members, cfg.Watchers, cfg.Keys, cfg.Rate, cfg.Rounds)
 	fmt.Fprintf(&b, "| gateways | events a second | %s |\n|---|---|%s\n", strings.Join(roles, " | "), strings.Repeat("---|", len(roles)))
 	for _, w := range all {
 		fmt.Fprintf(&b, "| %d | %.0f |", w.Gateways, w.Events)

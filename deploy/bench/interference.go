@@ -31,8 +31,8 @@ type Interference struct {
 
 // Spread is of latencies, each counted from when the call was due.
 type Spread struct {
-	P50, P99, Max time.Duration
-	Failed        int // calls that ended in an error
+	P50, P90, P99, Max time.Duration
+	Failed             int // calls that ended in an error
 }
 
 // middle has the median of each figure of several rounds, and all failures.
@@ -51,6 +51,7 @@ func middle(rounds []Interference) Interference {
 func middleSpread(rounds []Interference, of func(Interference) Spread) Spread {
 	s := Spread{
 		P50: median(rounds, func(r Interference) time.Duration { return p50(of(r)) }),
+		P90: median(rounds, func(r Interference) time.Duration { return p90(of(r)) }),
 		P99: median(rounds, func(r Interference) time.Duration { return p99(of(r)) }),
 		Max: median(rounds, func(r Interference) time.Duration { return slowest(of(r)) }),
 	}
@@ -63,37 +64,42 @@ func middleSpread(rounds []Interference, of func(Interference) Spread) Spread {
 // instant is a moment, and what the machine's cores had done until then.
 type instant struct {
 	time.Time
-	busy time.Duration
+	idle time.Duration
 }
 
 func now() instant {
-	busy, _ := harness.MachineCPU() // 0 where the system does not tell
-	return instant{time.Now(), busy}
+	idle, _ := harness.MachineIdle() // 0 where the system does not tell
+	return instant{time.Now(), idle}
 }
 
 // cores that were in use on average since then.
 func (i instant) cores(since instant) float64 {
-	return float64(i.busy-since.busy) / float64(i.Sub(since.Time))
+	if i.idle == 0 {
+		return 0
+	}
+	return float64(runtime.NumCPU()) * max(0, 1-float64(i.idle-since.idle)/float64(i.Sub(since.Time)))
 }
 
 // WriteMeanwhile writes a table.
 func WriteMeanwhile(w io.Writer, cfg Meanwhile, rows []Interference) error {
 	var b strings.Builder
 	fmt.Fprintf(&b, "%d members, %d puts and %d gets a second; before, during and after; latency counted from when the call was due; median of %d\n\n", cfg.Members, cfg.Rate, cfg.Rate, cfg.Rounds)
-	fmt.Fprintf(&b, "| meanwhile | target | took | puts' p50, ms | puts' p99, ms | slowest put, ms | gets' p99, ms | slowest get, ms | events' p99, ms | cores in use, of %d | failed |\n|---|---|---|---|---|---|---|---|---|---|---|\n", runtime.NumCPU())
+	fmt.Fprintf(&b, "| meanwhile | target | took | puts' p50, ms | puts' p90, ms | puts' p99, ms | slowest put, ms | gets' p99, ms | slowest get, ms | events' p50, ms | events' p90, ms | events' p99, ms | cores in use, of %d | failed |\n|---|---|---|---|---|---|---|---|---|---|---|---|---|---|\n", runtime.NumCPU())
 	for _, r := range rows {
 		failed := 0
 		for phase := range phases {
 			failed += r.Puts[phase].Failed + r.Gets[phase].Failed
 		}
-		fmt.Fprintf(&b, "| %s | %s | %.1f s | %s | %s | %s | %s | %s | %s | %s | %d |\n", events[r.Event].title(cfg), r.Target, r.Took.Seconds(),
-			millis(r.Puts, p50), millis(r.Puts, p99), millis(r.Puts, slowest), millis(r.Gets, p99), millis(r.Gets, slowest), millis(r.Events, p99), course(r.Cores), failed)
+		fmt.Fprintf(&b, "| %s | %s | %.1f s | %s | %s | %s | %s | %s | %s | %s | %s | %s | %s | %d |\n", events[r.Event].title(cfg), r.Target, r.Took.Seconds(),
+			millis(r.Puts, p50), millis(r.Puts, p90), millis(r.Puts, p99), millis(r.Puts, slowest), millis(r.Gets, p99), millis(r.Gets, slowest),
+			millis(r.Events, p50), millis(r.Events, p90), millis(r.Events, p99), course(r.Cores), failed)
 	}
 	_, err := io.WriteString(w, b.String())
 	return err
 }
 
 func p50(s Spread) time.Duration     { return s.P50 }
+func p90(s Spread) time.Duration     { return s.P90 }
 func p99(s Spread) time.Duration     { return s.P99 }
 func slowest(s Spread) time.Duration { return s.Max }
 

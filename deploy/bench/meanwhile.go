@@ -272,7 +272,7 @@ func (p *pulse) spreads(began, ended time.Time) (s [phases]Spread) {
 			continue
 		}
 		slices.Sort(all)
-		s[phase].P50, s[phase].P99, s[phase].Max = percentile(all, 50), percentile(all, 99), all[len(all)-1]
+		s[phase].P50, s[phase].P90, s[phase].P99, s[phase].Max = percentile(all, 50), percentile(all, 90), percentile(all, 99), all[len(all)-1]
 	}
 	return s
 }

@@ -79,26 +79,19 @@ func processCPU(pid int) (time.Duration, error) {
 	return time.Duration(sum) * clockTick, nil
 }
 
-// MachineCPU is what all cores together have been in use since the machine started.
-func MachineCPU() (time.Duration, error) {
+// MachineIdle is how long a core has been idle since the machine started, on average. The kernel
+// measures that, whereas it samples the time in use, which a steady rate of calls deceives.
+func MachineIdle() (time.Duration, error) {
 	text, err := os.ReadFile("/proc/stat")
 	if err != nil {
 		return 0, err
 	}
-	line, _, _ := strings.Cut(string(text), "\n")
-	fields := strings.Fields(line) // cpu, user, nice, system, idle, iowait, irq, softirq
-	if len(fields) < 8 {
-		return 0, fmt.Errorf("/proc/stat begins with %q", line)
+	var user, nice, system, idle, iowait int64
+	if _, err := fmt.Sscanf(string(text), "cpu %d %d %d %d %d", &user, &nice, &system, &idle, &iowait); err != nil {
+		return 0, fmt.Errorf("/proc/stat: %w", err)
 	}
-	var sum int64
-	for _, field := range append(fields[1:4:4], fields[6:8]...) {
-		ticks, err := strconv.ParseInt(field, 10, 64)
-		if err != nil {
-			return 0, fmt.Errorf("/proc/stat: %w", err)
-		}
-		sum += ticks
-	}
-	return time.Duration(sum) * clockTick, nil
+	cores := max(1, strings.Count(string(text), "\ncpu"))
+	return time.Duration(idle+iowait) * clockTick / time.Duration(cores), nil
 }
 
 func processPeakRSS(pid int) (int64, error) {

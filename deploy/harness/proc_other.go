@@ -16,8 +16,8 @@ func pidRunning(pid int) bool { return syscall.Kill(pid, 0) == nil }
 
 func processCPU(int) (time.Duration, error) { return 0, errNoProc }
 
-// MachineCPU is known on Linux only.
-func MachineCPU() (time.Duration, error) { return 0, errNoProc }
+// MachineIdle is known on Linux only.
+func MachineIdle() (time.Duration, error) { return 0, errNoProc }
 
 func processPeakRSS(int) (int64, error) { return 0, errNoProc }
 
