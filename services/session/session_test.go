@@ -8,6 +8,7 @@ import (
 	"slices"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
@@ -158,15 +159,21 @@ func TestPausedLeaderIsAbandoned(t *testing.T) {
 	}
 }
 
-func TestSilentStoreIsLeft(t *testing.T) {
-	m := newMemory(t, 3)
-	s, _ := start(t, m, session.Config{StallAfter: 40 * time.Millisecond})
-	if err := put(timeout(t), s, "before"); err != nil {
-		t.Fatal(err)
-	}
-	m.do(func() { m.mu.stores[1].frozen = true })
-	if err := put(timeout(t), s, "through"); err != nil {
-		t.Fatal(err)
+func TestSilentStoreIsLeftWithinASecond(t *testing.T) {
+	for idle := time.Duration(0); idle < time.Second; idle += 70 * time.Millisecond {
+		synctest.Test(t, func(t *testing.T) {
+			m := newMemory(t, 3)
+			s, _ := start(t, m, session.Config{})
+			if err := put(timeout(t), s, "before"); err != nil {
+				t.Fatal(err)
+			}
+			time.Sleep(idle) // synctest's clock
+			stuck, began := s.Attached(), time.Now()
+			m.do(func() { m.mu.stores[stuck].frozen = true })
+			if err := put(timeout(t), s, "through"); err != nil || time.Since(began) > time.Second || s.Attached() == stuck {
+				t.Errorf("after %v at store %d: %v", time.Since(began), s.Attached(), err)
+			}
+		})
 	}
 }
 
