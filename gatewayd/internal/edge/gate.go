@@ -72,8 +72,7 @@ func (e *Edge) admit(ctx context.Context, method string) (_ context.Context, lea
 	if v := metadata.ValueFromIncomingContext(ctx, rpctypes.MetadataClientAPIVersionKey); len(v) > 0 && !utf8.ValidString(v[0]) {
 		return ctx, false, rpctypes.ErrGRPCInvalidClientAPIVersion
 	}
-	v := metadata.ValueFromIncomingContext(ctx, rpctypes.MetadataRequireLeaderKey)
-	leaderRequired = len(v) > 0 && v[0] == rpctypes.MetadataHasLeader
+	leaderRequired = RequiresLeader(ctx)
 	if leaderRequired && e.Leaderless() {
 		return ctx, true, rpctypes.ErrGRPCNoLeader
 	}
@@ -81,6 +80,12 @@ func (e *Edge) admit(ctx context.Context, method string) (_ context.Context, lea
 		ctx, err = e.Admit(ctx, method)
 	}
 	return ctx, leaderRequired, err
+}
+
+// RequiresLeader tells whether the caller would rather fail than wait for a leader.
+func RequiresLeader(ctx context.Context) bool {
+	v := metadata.ValueFromIncomingContext(ctx, rpctypes.MetadataRequireLeaderKey)
+	return len(v) > 0 && v[0] == rpctypes.MetadataHasLeader
 }
 
 // FromLearner is the key that the metadata of a learner's answers has.

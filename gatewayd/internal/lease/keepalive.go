@@ -29,6 +29,9 @@ type caller struct {
 // it does not exist. The first one is answered by itself: a client that keeps a
 // lease alive once opens a stream for it, which needs no more than that.
 func (s *Server) LeaseKeepAlive(stream etcdserverpb.Lease_LeaseKeepAliveServer) error {
+	if edge.RequiresLeader(stream.Context()) { // the gate must be able to end it, and cannot end a Recv
+		return s.many(stream, nil)
+	}
 	first, err := stream.Recv()
 	if err != nil {
 		return ended(err)
@@ -63,7 +66,7 @@ func (s *Server) once(stream etcdserverpb.Lease_LeaseKeepAliveServer, id int64) 
 	return s.answer(ctx, stream, r)
 }
 
-// many answers a request and those that follow it, without waiting for one
+// many answers a request, if one was received, and those that follow, without waiting for one
 // answer before the next is asked.
 func (s *Server) many(stream etcdserverpb.Lease_LeaseKeepAliveServer, next *etcdserverpb.LeaseKeepAliveRequest) error {
 	ctx, cancel := context.WithCancel(stream.Context())
@@ -91,7 +94,13 @@ func (s *Server) many(stream etcdserverpb.Lease_LeaseKeepAliveServer, next *etcd
 // ask hands a client stream's requests to the Renewer until the client sends no
 // more.
 func (s *Server) ask(ctx context.Context, stream etcdserverpb.Lease_LeaseKeepAliveServer, c caller, next *etcdserverpb.LeaseKeepAliveRequest) error {
-	for {
+	for ; ; next = nil {
+		if next == nil {
+			var err error
+			if next, err = stream.Recv(); err != nil {
+				return ended(err)
+			}
+		}
 		if err := s.Authorize(ctx, next.ID, true); err != nil {
 			return err
 		}
@@ -103,10 +112,6 @@ func (s *Server) ask(ctx context.Context, stream etcdserverpb.Lease_LeaseKeepAli
 		if err := s.Renewer.renew(ctx, next.ID, c.answered); err != nil {
 			<-c.room
 			return edge.ReadError(ctx, err)
-		}
-		var err error
-		if next, err = stream.Recv(); err != nil {
-			return ended(err)
 		}
 	}
 }

@@ -2,6 +2,7 @@ package lease_test
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"log/slog"
 	"net"
@@ -14,6 +15,7 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/credentials/insecure"
+	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
 
@@ -226,6 +228,7 @@ type gateway struct {
 	*members
 	*circle
 	client pb.LeaseClient
+	edge   *edge.Edge
 }
 
 func start(t testing.TB, n int, patience time.Duration) *gateway {
@@ -245,7 +248,7 @@ func start(t testing.TB, n int, patience time.Duration) *gateway {
 	if err != nil {
 		t.Fatal(err)
 	}
-	g.client = pb.NewLeaseClient(conn)
+	g.client, g.edge = pb.NewLeaseClient(conn), e
 	ctx, cancel := context.WithCancel(context.Background())
 	var loops sync.WaitGroup
 	loops.Go(func() { renewer.Run(ctx) })
@@ -323,6 +326,26 @@ func TestTimeToLive(t *testing.T) {
 	list, err := g.client.LeaseLeases(t.Context(), &pb.LeaseLeasesRequest{})
 	if err != nil || len(list.Leases) != 3 || list.Leases[0].ID != 9 || list.Leases[2].ID != -5 || list.Header.Revision != 15 {
 		t.Errorf("leases: %v %v", list, err)
+	}
+}
+
+// TestQuietStreamThatRequiresALeaderCanBeEnded: the gate ends it the same way for want of one.
+func TestQuietStreamThatRequiresALeaderCanBeEnded(t *testing.T) {
+	g := start(t, 1, time.Second)
+	g.lessors[0].set(true)
+	ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
+	defer cancel()
+	s, err := g.client.LeaseKeepAlive(metadata.AppendToOutgoingContext(ctx, rpctypes.MetadataRequireLeaderKey, rpctypes.MetadataHasLeader))
+	if err != nil {
+		t.Fatal(err)
+	}
+	_ = s.Send(&pb.LeaseKeepAliveRequest{ID: 2}) // Recv tells
+	if _, err := s.Recv(); err != nil {
+		t.Fatal(err)
+	}
+	g.edge.Stop()
+	if _, err := s.Recv(); !errors.Is(err, rpctypes.ErrGRPCStopped) {
+		t.Error(err)
 	}
 }
 
