@@ -109,7 +109,7 @@ func BenchmarkCount(b *testing.B) {
 	done()
 }
 
-// BenchmarkChunk reads ChunkMax items from a random place: the longest that a reader holds
+// BenchmarkChunk reads ChunkMax items from a random place, and so long a reader holds
 // the lock which the apply loop needs.
 func BenchmarkChunk(b *testing.B) {
 	k, keys := filledKeyspace(b, 0)
@@ -121,6 +121,28 @@ func BenchmarkChunk(b *testing.B) {
 		i++
 	}
 	done()
+}
+
+// BenchmarkChunkAfterDeletes reads at a revision that is a few, or very many, deletes ago.
+func BenchmarkChunkAfterDeletes(b *testing.B) {
+	const deletes = RecentMaxDefault - 1
+	k, keys := filledKeyspace(b, 0)
+	for _, key := range keys[:deletes] {
+		rev := k.Revision() + 1
+		w := k.Begin()
+		w.Delete(key, rev)
+		w.Commit(rev)
+	}
+	items := make([]Item, 0, ChunkMax)
+	for _, ago := range []int64{1, 1000, deletes} {
+		b.Run(fmt.Sprint(ago), func(b *testing.B) {
+			for i := 0; b.Loop(); i++ {
+				if _, _, _, known := k.Chunk(keys[i%len(keys)], nil, k.Revision()-ago, ChunkMax, items); !known {
+					b.Fatal("not known")
+				}
+			}
+		})
+	}
 }
 
 // BenchmarkFill reports the time and the memory of a key.

@@ -26,8 +26,7 @@
 //  3. An item that changed after the revision that a reader reads at is handed
 //     to it as such, deleted ones too, or the whole range is "not known".
 //  4. Bytes() stays within the budget but for what is not in the engine yet.
-//  5. No reader holds the lock for longer than one look-up or ChunkMax items,
-//     and one pass over the creates and deletes since its revision.
+//  5. No reader holds the lock for longer than one look-up or ChunkMax items.
 //
 // The one writer (the apply loop) owns changes, one goroutine fills, any number
 // read. There are no goroutines of its own.

@@ -86,15 +86,8 @@ func (s *state) giveUp(block int) {
 		s.index = newIndex(block, s.live, s.filled, s.cursor)
 	}
 	s.live.all(s.evictable.push)
-	for _, e := range s.stale {
-		s.evictable.push(e)
-	}
-	s.recent.after(0, func(x *existence) {
-		if e := s.items[x.key]; e != nil && !e.exists() && e.mod == x.revision {
-			s.evictable.push(e)
-		}
-	})
-	s.live, s.stale = nil, nil
+	s.dead.all(s.evictable.push)
+	s.live, s.dead, s.stale = nil, nil, nil
 }
 
 // Crowded receives when Overfull has something to tell.

@@ -1,9 +1,6 @@
 package keyspace
 
-import (
-	"slices"
-	"sync"
-)
+import "sync"
 
 // Defaults and limits.
 const (
@@ -66,10 +63,10 @@ type state struct {
 	bytes     int64
 
 	items map[string]*entry
-	// live are the existing keys, in order. Once the budget is spent there is an index in
-	// its place.
-	live  *order
-	index *index
+	// live and dead are the existing keys and the remembered ones that went, in
+	// order. Once the budget is spent there is an index in their place.
+	live, dead *order
+	index      *index
 	// saved counts all keys while the fill has not come to them, if an earlier
 	// process left it; see Restore.
 	saved   *index
@@ -112,6 +109,7 @@ func (k *Keyspace) Reset() {
 	k.mu.state = state{
 		items:   make(map[string]*entry),
 		live:    &order{},
+		dead:    &order{},
 		crowded: k.crowded,
 		recent:  recent{max: k.config.RecentMax},
 	}
@@ -190,32 +188,36 @@ func (k *Keyspace) Chunk(lo, hi []byte, at int64, max int, items []Item) (out []
 	return items, at, more, true
 }
 
-// chunk merges the living and those that went after at. It looks for one more than n, which
-// tells whether there are more.
+// chunk merges the living and those that went after at.
 func (s *state) chunk(lo string, hi bound, at int64, n int, items []Item) (out []Item, more bool) {
-	n = max(n, 0)
-	found := make([]*entry, 0, ChunkMax+2)
-	for p := s.live.find(lo); len(found) <= n; p = s.live.next(p) {
-		e := s.live.at(p)
+	live, dead := s.live.find(lo), s.dead.find(lo)
+	for {
+		a := s.live.at(live)
+		var b *entry
+		if at < s.revision {
+			// No further than the next living key, or each chunk would walk all that went long ago.
+			for b = s.dead.at(dead); b != nil && b.mod <= at && (a == nil || b.key < a.key); b = s.dead.at(dead) {
+				dead = s.dead.next(dead)
+			}
+		}
+		e := a
+		if a == nil || b != nil && b.key < a.key {
+			e = b
+		}
 		if e == nil || hi.above(e.key) {
-			break
+			return items, false
 		}
-		found = append(found, e)
-	}
-	// The dead are kept in no order: every delete would pay for what few readers need.
-	s.recent.after(at, func(x *existence) {
-		if x.delta > 0 || x.key < lo || hi.above(x.key) || len(found) > n && x.key > found[n].key {
-			return
+		if n <= 0 {
+			return items, true
 		}
-		if i, there := slices.BinarySearchFunc(found, x.key, compareKey); !there {
-			found = slices.Insert(found, i, s.items[x.key])
-			found = found[:min(len(found), n+1)]
-		}
-	})
-	for _, e := range found[:min(len(found), n)] {
+		n--
 		items = append(items, e.item())
+		if e == a {
+			live = s.live.next(live)
+		} else {
+			dead = s.dead.next(dead)
+		}
 	}
-	return items, len(found) > n
 }
 
 // Counted is how many keys there are in [From, To) at a revision. A nil To is no

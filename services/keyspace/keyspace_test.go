@@ -321,11 +321,13 @@ func (r *run) check(rt *rapid.T) {
 	if s.saved != nil {
 		r.checkIndex(rt, s.saved)
 	}
-	if s.live.n != live {
-		rt.Fatalf("%d in order, %d live", s.live.n, live)
+	if s.live.n != live || s.dead.n != len(s.items)-live {
+		rt.Fatalf("%d live and %d dead in order, of %d", s.live.n, s.dead.n, len(s.items))
 	}
-	if err := s.live.valid(); err != nil {
-		rt.Fatal(err)
+	for _, o := range []*order{s.live, s.dead} {
+		if err := o.valid(); err != nil {
+			rt.Fatal(err)
+		}
 	}
 }
 

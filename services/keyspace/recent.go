@@ -1,7 +1,5 @@
 package keyspace
 
-import "sort"
-
 // existence is a key that came (delta 1) or went (-1) at a revision.
 type existence struct {
 	key      string
@@ -53,14 +51,14 @@ func (r *recent) since(at int64, lo string, hi bound) int {
 	return sum
 }
 
-// after calls each with what came and went after a revision, the oldest first.
+// after calls each with what came and went after a revision, the last first.
 func (r *recent) after(at int64, each func(*existence)) {
-	nth := func(i int) *existence { return &r.ring[(r.first+i)%len(r.ring)] }
-	if r.n == 0 || nth(r.n-1).revision <= at {
-		return
-	}
-	for i := sort.Search(r.n, func(i int) bool { return nth(i).revision > at }); i < r.n; i++ {
-		each(nth(i))
+	for i := r.n - 1; i >= 0; i-- {
+		x := &r.ring[(r.first+i)%len(r.ring)]
+		if x.revision <= at {
+			return
+		}
+		each(x)
 	}
 }
 

@@ -36,6 +36,7 @@ func (w *Writer) Put(it Item) {
 		return
 	}
 	if !s.partial() {
+		s.dead.remove(e)
 		s.live.insert(e)
 	}
 	s.remember(e.key, 1, it.Mod)
@@ -54,6 +55,8 @@ func (s *state) enter(it *Item) *entry {
 		s.evictable.push(e)
 	case e.exists():
 		s.live.insert(e)
+	default:
+		s.dead.insert(e)
 	}
 	return e
 }
@@ -71,6 +74,7 @@ func (w *Writer) Delete(key []byte, revision int64) {
 	default:
 		if !s.partial() {
 			s.live.remove(e)
+			s.dead.insert(e)
 		}
 		s.bytes -= int64(len(e.value))
 		e.set(&gone)
@@ -116,6 +120,7 @@ func (s *state) bury(e *entry) {
 	if s.items[e.key] != e || e.exists() || e.mod > s.forgotten {
 		return
 	}
+	s.dead.remove(e)
 	delete(s.items, e.key)
 	s.bytes -= e.bytes()
 }
