@@ -121,7 +121,7 @@ func (s *server) List(ctx context.Context, _ *leasepb.ListRequest) (*leasepb.Lis
 	if err != nil {
 		return nil, err
 	}
-	return &leasepb.ListResponse{Ids: res.IDs}, nil
+	return &leasepb.ListResponse{Ids: res.IDs()}, nil
 }
 
 // GetStatus tells whether this lessor is primary.

@@ -43,7 +43,7 @@ import (
 // defaults.
 type Deps struct {
 	// Busy, unless nil, is called again and again while so much is written that the engine
-	// will work in the background, or a long history is read; see daemon.SpareProcs.
+	// will work in the background, or a long history is read; see daemon.Spare.
 	Busy    func()
 	Log     *slog.Logger
 	Metrics prometheus.Registerer

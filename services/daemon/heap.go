@@ -15,8 +15,10 @@ const ballastBytes = 32 << 20
 // touched, so it takes addresses only; the garbage that it allows does take memory. An
 // operator who sets GOGC or GOMEMLIMIT gets just that.
 func withBallast(run func() error) error {
-	if os.Getenv("GOGC") == "" && os.Getenv("GOMEMLIMIT") == "" {
+	if heapIsOurs() {
 		defer runtime.KeepAlive(make([]byte, ballastBytes))
 	}
 	return run()
 }
+
+func heapIsOurs() bool { return os.Getenv("GOGC") == "" && os.Getenv("GOMEMLIMIT") == "" }

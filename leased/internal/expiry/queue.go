@@ -11,8 +11,6 @@
 package expiry
 
 import (
-	"cmp"
-	"slices"
 	"time"
 )
 
@@ -88,16 +86,6 @@ func (q *Queue[V]) Pop(now time.Duration) *Item[V] {
 		q.down(first)
 	}
 	return nil
-}
-
-// Sorted returns the items, the first to be due first; those due together in
-// order of tie.
-func (q *Queue[V]) Sorted(tie func(a, b V) int) []*Item[V] {
-	out := slices.Clone(q.heap)
-	slices.SortFunc(out, func(a, b *Item[V]) int {
-		return cmp.Or(cmp.Compare(a.due, b.due), tie(a.Value, b.Value))
-	})
-	return out
 }
 
 func (q *Queue[V]) put(it *Item[V], at int) {

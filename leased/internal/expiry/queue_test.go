@@ -1,8 +1,6 @@
 package expiry
 
 import (
-	"cmp"
-	"slices"
 	"testing"
 	"time"
 
@@ -50,12 +48,6 @@ func TestQueueAgainstMap(t *testing.T) {
 			"": func(t *rapid.T) {
 				if q.Len() != len(want) {
 					t.Fatalf("%d items, want %d", q.Len(), len(want))
-				}
-				sorted := q.Sorted(cmp.Compare[int])
-				if !slices.IsSortedFunc(sorted, func(a, b *Item[int]) int {
-					return cmp.Or(cmp.Compare(want[a.Value], want[b.Value]), cmp.Compare(a.Value, b.Value))
-				}) {
-					t.Fatal("not sorted")
 				}
 			},
 		})

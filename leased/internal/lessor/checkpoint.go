@@ -12,7 +12,7 @@ import (
 // The next primary counts a lease's time from its last checkpoint, or anew. So
 // what is left of a lease is written down whenever the state would give it more
 // than CheckpointInterval too much; one that is renewed more often than that, or
-// that is no longer than that, costs nothing. All that are due go together, one
+// that is no longer than that, costs nothing while the primary stays. All that are due go together, one
 // command at a time and no more than one per checkpointPause.
 
 // checkpointPause is between two commands that write down remaining times.
@@ -30,14 +30,46 @@ type checkpointing struct {
 
 // scheduleCheckpoint puts the next checkpoint of a lease off to when it is due.
 func (m *machine) scheduleCheckpoint(l *lease) {
-	every := m.cfg.CheckpointInterval
-	if every <= 0 || seconds(l.ttl) <= every {
-		return
+	if every := m.cfg.CheckpointInterval; every > 0 && seconds(l.ttl) > every {
+		m.checkpointIn(l, every)
+	} else if l.checkpoint != nil {
+		m.checkpoints.Remove(l.checkpoint)
 	}
+}
+
+func (m *machine) checkpointIn(l *lease, d time.Duration) {
 	if l.checkpoint == nil {
 		l.checkpoint = &expiry.Item[*lease]{Value: l}
 	}
-	m.checkpoints.Set(l.checkpoint, m.now+every)
+	m.checkpoints.Set(l.checkpoint, m.now+d)
+}
+
+// primacies are those of the last interval, by machine.served.
+type primacies struct {
+	began   []time.Duration // at most primaciesMax
+	longest time.Duration   // of those that are over, as far as they lie in it
+}
+
+const primaciesMax = 1024
+
+// onClaim notes that another primacy begins.
+func (m *machine) onClaim() {
+	p, from := &m.primacies, m.served-m.cfg.CheckpointInterval
+	for len(p.began) >= primaciesMax || len(p.began) > 0 && p.began[0] < from {
+		from, p.began = max(from, p.began[0]), p.began[1:]
+	}
+	p.began, p.longest = append(p.began, m.served), 0
+	for _, at := range p.began {
+		p.longest, from = max(p.longest, at-from), at
+	}
+}
+
+// maybeCheckpointEarly keeps changes of the primary from adding up. If none has lately stayed
+// long enough to see an inherited lease end, the interval does not begin anew with this one.
+func (m *machine) maybeCheckpointEarly(l *lease) {
+	if every := m.cfg.CheckpointInterval; every > 0 && seconds(l.ttl)+m.cfg.Grace > m.primacies.longest {
+		m.checkpointIn(l, max(every-(m.served-l.seen), 0))
+	}
 }
 
 // maybeCheckpoint writes down what is left of the leases that are due for it.

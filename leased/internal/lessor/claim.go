@@ -19,6 +19,9 @@ type claims struct {
 	heard   time.Duration
 	probing bool
 	probeAt time.Duration
+	// mark is where the own feed stood at marked; the primary's has to come there too.
+	mark   logid.Index
+	marked time.Duration
 }
 
 // maybeClaim claims if the rule says so.
@@ -82,7 +85,16 @@ func (m *machine) maybeProbe() {
 // onProbed takes the answer of a probe, nil when there was none.
 func (m *machine) onProbed(member uint64, s *leasepb.Status) {
 	m.claims.probing = false
-	if s != nil && s.Primary && s.Claim == m.feed.claim && member == m.feed.claimant {
-		m.claims.heard = m.now
+	if s == nil || !s.Primary || s.Claim != m.feed.claim || member != m.feed.claimant {
+		return
+	}
+	// A primary whose store stands still renews and expires nothing, and may not know. It is
+	// compared with this one's store: where all are slow, another would do no better.
+	c := &m.claims
+	if s.Index == 0 || logid.Index(s.Index) >= c.mark {
+		c.mark, c.marked = m.feed.at.Index, m.now
+	}
+	if m.now-c.marked <= m.cfg.FeedLossMax {
+		c.heard = m.now
 	}
 }

@@ -52,10 +52,10 @@ func (e *expirations) ended(real time.Duration, leases int, applied bool) {
 		e.quickest = min(e.quickest, took)
 	}
 	if e.late < pacedLateMax {
-		e.resume = e.sent + time.Duration(min(leases, expireLeasesMin))*expireEvery
+		e.resume = max(e.resume, e.sent+time.Duration(min(leases, expireLeasesMin))*expireEvery)
 	}
 	if slow := took - e.quickest - expireLeasesMin*expireEvery; slow > 0 && e.late < restedLateMax {
-		e.resume = real + min(restShare*slow, restMax)
+		e.resume = max(e.resume, real+min(restShare*slow, restMax))
 	}
 }
 

@@ -25,7 +25,7 @@ type Config struct {
 	// ProbeInterval is how often the primary is asked whether it is one.
 	ProbeInterval time.Duration
 	// FeedLossMax is how long a primary waits for its feed to come back before
-	// it says that it is none.
+	// it says that it is none, and how far its feed may be behind another's.
 	FeedLossMax time.Duration
 	// CheckpointInterval bounds how much longer than granted a lease may live
 	// for a change of primary; 0 writes no checkpoints.
@@ -40,6 +40,10 @@ const (
 	listenMax = 2 * tick
 	// holdMax is how long a renewal that was not answered yet holds its lease.
 	holdMax = 5 * time.Second
+	// After outageMin without a leader nothing expires for returnPause: gateways have sent
+	// clients away, who come back now.
+	outageMin   = time.Second
+	returnPause = 2 * time.Second
 	// retryPause is between two tries of the same command.
 	retryPause = time.Second
 	// staggerStep keeps claimants of different rank apart.
@@ -61,6 +65,8 @@ type lease struct {
 	grant     uint64 // index of the entry that granted it
 	ttl       int64  // seconds
 	remaining int64  // seconds by its last checkpoint, 0 for none
+	// seen is when the feed last told of it, by machine.served.
+	seen time.Duration
 	// expiring is the claim under which a LEASE_EXPIRE that names it may be under
 	// way, and checkpointing that of such a LEASE_CHECKPOINT. Both mean nothing
 	// under another claim, which stands behind such commands in the log.
@@ -106,6 +112,8 @@ type machine struct {
 
 	real time.Duration // the clock, as of this pass
 	now  time.Duration // the lessor's own time
+	// served is the part of it in which clients could renew, for all that is known here.
+	served time.Duration
 
 	roster
 	due expiry.Queue[*lease]
@@ -117,8 +125,10 @@ type machine struct {
 	// well enough by then.
 	checkpoints expiry.Queue[*lease]
 	checkpoint  checkpointing
+	primacies   primacies
 	feed        feed
 	view        view
+	leaderless  time.Duration // since when, if so
 
 	mine    uint64 // index of the own claim, 0 for none
 	primary bool
@@ -173,6 +183,9 @@ func (m *machine) take() []effect {
 func (m *machine) advance(real time.Duration) {
 	step := min(max(real-m.real, 0), passMax)
 	m.now += step
+	if m.view.led && (m.primary || m.now-m.claims.heard <= m.cfg.SilenceMax) {
+		m.served += min(step, listenMax)
+	}
 	// Who was not there to listen has heard no silence.
 	m.claims.heard += max(step-listenMax, 0)
 	m.real = max(real, m.real)
@@ -233,12 +246,18 @@ func (m *machine) start(most int) {
 		if l.started == m.mine {
 			continue
 		}
-		left := l.ttl
-		if l.remaining > 0 {
-			left = l.remaining
-		}
-		m.extend(l, m.startAt-m.now+m.cfg.Grace+seconds(left))
+		m.extend(l, m.inherited(l)-m.now)
+		m.maybeCheckpointEarly(l)
 	}
+}
+
+// inherited is when a lease that has no time yet will be due. While a checkpoint stands no
+// renewal is acknowledged, so the time since it was seen is spent.
+func (m *machine) inherited(l *lease) time.Duration {
+	if l.remaining == 0 {
+		return m.startAt + m.cfg.Grace + seconds(l.ttl)
+	}
+	return m.now + m.cfg.Grace + max(seconds(l.remaining)-(m.served-l.seen), 0)
 }
 
 // maybeDemote ends the primacy when another claim is seen, or the feed stays
@@ -262,13 +281,22 @@ func (m *machine) demote() {
 }
 
 // onView takes what the directory says now.
-func (m *machine) onView(v view) { m.view = v }
+func (m *machine) onView(v view) {
+	switch {
+	case m.view.led && !v.led:
+		m.leaderless = m.now
+	case !m.view.led && v.led && m.primary && m.now-m.leaderless >= outageMin:
+		m.expire.resume = m.real + returnPause
+	}
+	m.view = v
+}
 
 // status is what the lessor says about itself.
 func (m *machine) status() *leasepb.Status {
 	return &leasepb.Status{
 		MemberId: m.self, Primary: m.primary,
-		Claim: m.feed.claim, ClaimMember: m.feed.claimant, Leases: int64(len(m.leases)), Revision: m.feed.revision,
+		Claim: m.feed.claim, ClaimMember: m.feed.claimant, Leases: int64(len(m.leases)),
+		Revision: m.feed.revision, Index: uint64(m.feed.at.Index),
 	}
 }
 
@@ -307,7 +335,7 @@ func (m *machine) onRecords(c *storepb.LeaseChanges) {
 		if l == nil || l.grant != r.GrantIndex {
 			l = newLease(r)
 		}
-		l.ttl, l.remaining = r.Ttl, r.Remaining
+		l.ttl, l.remaining, l.seen = r.Ttl, r.Remaining, m.served
 		m.feed.arriving.add(l)
 	}
 	if !c.Complete {
@@ -359,6 +387,7 @@ func (m *machine) onChange(c *storepb.LeaseChange) {
 			m.remove(old)
 		}
 		l := newLease(c)
+		l.seen = m.served
 		m.add(l)
 		m.metrics.Granted.Inc()
 		m.metrics.TTLs.Observe(float64(l.ttl))
@@ -373,7 +402,7 @@ func (m *machine) onChange(c *storepb.LeaseChange) {
 		}
 	case storepb.LeaseChange_CHECKPOINTED:
 		if old != nil && old.grant == c.GrantIndex {
-			old.remaining = c.Remaining
+			old.remaining, old.seen = c.Remaining, m.served
 		}
 	}
 }
@@ -382,6 +411,7 @@ func (m *machine) reached(c *storepb.LeaseChanges) {
 	m.feed.at, m.feed.revision = logid.FromProto(c.At), c.Revision
 	if m.feed.claim != c.Claim {
 		m.feed.claim, m.feed.claimant = c.Claim, c.ClaimMember
-		m.claims.heard = m.now
+		m.claims.heard, m.claims.mark = m.now, 0
+		m.onClaim()
 	}
 }

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"slices"
 	"time"
 
 	"github.com/quartet-kv/quartet/services/errs"
@@ -36,12 +37,27 @@ type Result struct {
 	// TTLs are seconds as granted; 0 for a lease that does not exist.
 	TTLs []int64
 	// Left is the remaining time; -1 for a lease that does not exist.
-	Left []time.Duration
-	IDs  []int64
+	Left   []time.Duration
+	listed []listed
 	// Revision and Term are what the answer was based on.
 	Revision int64
 	Term     logid.Term
 	Err      error
+}
+
+type listed struct {
+	id  int64
+	due time.Duration
+}
+
+// IDs answers All. It sorts, which for many leases takes too long for the lessor's loop.
+func (r *Result) IDs() []int64 {
+	slices.SortFunc(r.listed, func(a, b listed) int { return cmp.Or(cmp.Compare(a.due, b.due), cmp.Compare(a.id, b.id)) })
+	ids := make([]int64, len(r.listed))
+	for i, l := range r.listed {
+		ids[i] = l.id
+	}
+	return ids
 }
 
 // renewals is what waits for an answer, oldest first: rounds whose read index
@@ -180,9 +196,11 @@ func (m *machine) answer(q *Request, term logid.Term) {
 			res.Left, res.TTLs = append(res.Left, left), append(res.TTLs, ttl)
 		}
 	case All:
-		m.start(m.starting)
-		for _, it := range m.due.Sorted(func(a, b *lease) int { return cmp.Compare(a.id, b.id) }) {
-			res.IDs = append(res.IDs, it.Value.id)
+		res.listed = make([]listed, len(m.all))
+		for i, l := range m.all {
+			if res.listed[i] = (listed{l.id, l.queued.Due()}); l.started != m.mine {
+				res.listed[i].due = m.inherited(l)
+			}
 		}
 	}
 	m.renewal.waiting--

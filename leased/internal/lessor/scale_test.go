@@ -2,6 +2,7 @@ package lessor
 
 import (
 	"context"
+	"fmt"
 	"runtime"
 	"slices"
 	"testing"
@@ -87,6 +88,34 @@ func TestSlowCommandIsFollowedByARestUnlessLeasesAreLate(t *testing.T) {
 
 // BenchmarkRenew renews some of many leases, 1000 with a request.
 func BenchmarkRenew(b *testing.B) {
+	bySize(b, func(b *testing.B, scale int64) { benchmarkRequests(b, scale, Renew) })
+}
+
+// BenchmarkLookup asks what is left of them.
+func BenchmarkLookup(b *testing.B) {
+	bySize(b, func(b *testing.B, scale int64) { benchmarkRequests(b, scale, Remaining) })
+}
+
+func bySize(b *testing.B, run func(*testing.B, int64)) {
+	for _, n := range []int64{scale / 100, scale / 10, scale} {
+		b.Run(fmt.Sprint(n), func(b *testing.B) { run(b, n) })
+	}
+}
+
+// BenchmarkList is how long a list of all leases holds up the loop.
+func BenchmarkList(b *testing.B) {
+	m := newMachine(testConfig(), testMetrics())
+	m.primary = true
+	for id := range int64(scale) {
+		m.onChange(granted(id, 1+id*7919%60))
+	}
+	for b.Loop() {
+		m.answer(&Request{Kind: All}, 1)
+		m.take()
+	}
+}
+
+func benchmarkRequests(b *testing.B, scale int64, kind Kind) {
 	m := newMachine(testConfig(), testMetrics())
 	m.primary = true
 	ids := make([]int64, 0, 1000)
@@ -101,18 +130,23 @@ func BenchmarkRenew(b *testing.B) {
 			ids = append(ids, next*7919%scale)
 			next++
 		}
-		q := &Request{Kind: Renew, IDs: ids, ctx: context.Background()}
+		q := &Request{Kind: kind, IDs: ids, ctx: context.Background()}
 		m.now += time.Millisecond
 		m.onRequest(q)
 		m.answer(q, 1)
 		m.effects, m.renewal.arrived = m.effects[:0], m.renewal.arrived[:0]
 	}
-	b.ReportMetric(float64(b.Elapsed().Nanoseconds())/float64(b.N)/1000, "ns/renewal")
+	b.ReportMetric(float64(b.Elapsed().Nanoseconds())/float64(b.N)/1000, "ns/lease")
 }
 
 // BenchmarkPromote reports the longest pass while a lessor of many leases becomes
 // primary, and what a lease takes.
 func BenchmarkPromote(b *testing.B) {
+	b.Run("short", func(b *testing.B) { benchmarkPromote(b, 30) })
+	b.Run("long", func(b *testing.B) { benchmarkPromote(b, 3600) })
+}
+
+func benchmarkPromote(b *testing.B, ttl int64) {
 	heap := func() uint64 {
 		var s runtime.MemStats
 		runtime.GC()
@@ -122,8 +156,9 @@ func BenchmarkPromote(b *testing.B) {
 	before := heap()
 	m := newMachine(testConfig(), testMetrics())
 	for id := int64(0); id < scale; id++ {
-		m.onChange(granted(id*7919, 60))
+		m.onChange(granted(id*7919, ttl))
 	}
+	m.onClaim()
 	m.feed.attached, m.feed.complete, m.self = true, true, 1
 	var longest time.Duration
 	pass := func() {
@@ -133,18 +168,15 @@ func BenchmarkPromote(b *testing.B) {
 		m.take()
 	}
 	for b.Loop() {
-		m.mine, m.feed.claim = 1, 1
+		m.feed.claim++
+		m.mine = m.feed.claim
 		for pass(); m.starting > 0; {
 			pass()
 		}
-		m.feed.claim = 2
+		m.feed.claim++
 		pass()
 	}
 	b.ReportMetric(float64(longest.Microseconds()), "µs-longest-pass")
-	m.mine, m.feed.claim = 1, 1
-	for pass(); m.starting > 0; {
-		pass()
-	}
 	b.ReportMetric(float64(heap()-before)/scale, "B/lease")
 	runtime.KeepAlive(m)
 }
@@ -176,7 +208,9 @@ func BenchmarkFollow(b *testing.B) {
 
 // BenchmarkExpire has some of many leases end, and hears that they are gone. An
 // operation is a lease.
-func BenchmarkExpire(b *testing.B) {
+func BenchmarkExpire(b *testing.B) { bySize(b, benchmarkExpire) }
+
+func benchmarkExpire(b *testing.B, scale int64) {
 	m := newMachine(testConfig(), testMetrics())
 	m.feed.attached, m.feed.complete, m.view.led = true, true, true
 	m.primary, m.mine, m.feed.claim = true, 1, 1
