@@ -183,3 +183,33 @@ func TestWithoutLessors(t *testing.T) {
 		}
 	}, harness.Split)
 }
+
+// TestLeasesOutliveTheStoreOfTheirLessor: the store beside the primary lessor is stopped and
+// closes nothing. One lease is renewed all the same, and another ends.
+func TestLeasesOutliveTheStoreOfTheirLessor(t *testing.T) {
+	onFresh(t, harness.Options{Members: 3}, func(t *testing.T, tg *target) {
+		s := newScene(t, tg)
+		kept := s.grant(60)
+		n, _, err := tg.Leader(s.ctx)
+		if err = errors.Join(err, keepAlive(s.ctx, s.lease, kept)); err != nil {
+			t.Fatal(err)
+		}
+		store, began := fmt.Sprint("stored-", n), time.Now()
+		if err := tg.Pause(store); err != nil {
+			t.Fatal(err)
+		}
+		defer tg.Resume(store)
+		left := clientv3.LeaseID(s.grant(2))
+		if err := keepAlive(s.ctx, s.lease, kept); err != nil {
+			t.Fatal(err)
+		}
+		t.Logf("renewed after %v", time.Since(began))
+		for ; ; time.Sleep(50 * time.Millisecond) { // the pause between two looks
+			if resp, err := tg.client.TimeToLive(s.ctx, left); err != nil {
+				t.Fatalf("the lease never ends: %v", err)
+			} else if resp.TTL < 0 {
+				return
+			}
+		}
+	}, harness.Split)
+}

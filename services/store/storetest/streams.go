@@ -192,6 +192,14 @@ func leasesAreFed(t *testing.T, f *fixture) {
 		fmt.Sprintf("CHECKPOINTED 1 grant=%d ttl=10 remaining=3", g1),
 		fmt.Sprintf("REVOKED 2 grant=%d ttl=20 remaining=0", g2),
 	})
+	if f.store.Restart != nil {
+		f.store.Client = f.store.Restart()
+	}
+	for m = nil; m.GetAt().GetIndex() < last; { // until the log is replayed
+		got, stream = nil, must(f.store.Client.Leases(f.ctx, &storepb.LeasesRequest{}))(t)
+		m = read(func(m *storepb.LeaseChanges) bool { return m.Complete })
+	}
+	same(t, "records", got, []string{fmt.Sprintf("GRANTED 1 grant=%d ttl=10 remaining=3", g1)})
 }
 
 func statusNamesGateways(t *testing.T, f *fixture) {
