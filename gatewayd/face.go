@@ -105,7 +105,7 @@ func (g *Gatewayd) newFace(id edge.Identity) (_ *face, err error) {
 	f.guard = guard.New(guard.Config{
 		JWT: c.jwt, TokenTTL: c.AuthTokenTTL, BcryptCost: c.BcryptCost, CertNames: c.TLS.ClientCertAuth,
 	}, guard.Deps{Edge: f.edge, Session: f.proposals, Index: f.index, Reader: f.reader, Log: g.log})
-	f.edge.Admit = f.guard.Admit
+	f.edge.Admit = f.admit
 	f.renewer = lease.NewRenewer(g.directory, c.requestTimeout(), g.log)
 	if c.CacheBytes > 0 {
 		f.cache = cache.New(cache.Config{Bytes: c.CacheBytes, Prefixes: c.CachePrefixes}, cache.Deps{Scan: f.reader.Scan, MayRead: f.guard.MayRead, Log: g.log})
@@ -113,7 +113,8 @@ func (g *Gatewayd) newFace(id edge.Identity) (_ *face, err error) {
 	if err := f.newWatch(g, id); err != nil {
 		return nil, err
 	}
-	if f.self, err = newSelf(); err != nil {
+	f.codec = wire.NewCodec()
+	if f.self, err = newSelf(c, f.edge, f.codec); err != nil {
 		return nil, err
 	}
 	f.newServer(g)
@@ -151,30 +152,30 @@ func (f *face) newWatch(g *Gatewayd, id edge.Identity) (err error) {
 	return nil
 }
 
-// newServer registers every service on a gRPC server for clients.
+// newServer registers every service on a gRPC server for clients, and on the own one.
 func (f *face) newServer(g *Gatewayd) {
-	f.codec = wire.NewCodec()
-	f.server = newServer(g.config, f.edge, f.codec)
+	f.server = newServer(g.config, f.edge, f.codec, streamWorkers)
+	both := servers{f.server, f.self.server}
 	kv.New(kv.Config{RequestBytesMax: g.config.RequestBytesMax, TxnOpsMax: g.config.TxnOpsMax}, kv.Deps{
 		Edge: f.edge, Session: f.proposals, Index: f.index, Reader: f.reader, WaitCompacted: f.waitCompacted, Cache: f.cache, Admit: f.guard.AdmitKeys,
-	}).Register(f.server)
-	etcdserverpb.RegisterWatchServer(f.server, f.hub)
-	etcdserverpb.RegisterLeaseServer(f.server, lease.New(lease.Deps{
-		Edge: f.edge, Session: f.proposals, Index: f.index, Reader: f.reader, Renewer: f.renewer, Authorize: f.guard.Lease, Internal: f.gatewayLeases,
+	}).Register(both)
+	etcdserverpb.RegisterWatchServer(both, f.hub)
+	etcdserverpb.RegisterLeaseServer(both, lease.New(lease.Deps{
+		Edge: f.edge, Session: f.proposals, Index: f.index, Reader: f.reader, Renewer: f.renewer, Authorize: f.admitLease, Internal: f.gatewayLeases,
 	}, g.config.ElectionTimeout))
-	etcdserverpb.RegisterClusterServer(f.server, members.New(members.Deps{
+	etcdserverpb.RegisterClusterServer(both, members.New(members.Deps{
 		Edge: f.edge, Directory: g.directory, Self: func() *logpb.Gateway { return f.row(f.member()) }, Admin: f.guard.Admin,
 	}))
-	etcdserverpb.RegisterMaintenanceServer(f.server, maintenance.New(maintenance.Deps{
+	etcdserverpb.RegisterMaintenanceServer(both, maintenance.New(maintenance.Deps{
 		Edge: f.edge, Directory: g.directory, Reader: f.reader, Session: f.proposals, Index: f.index, Version: Version, StorageVersion: StorageVersion,
 	}))
-	locks.Register(f.server, locks.Deps{Conn: f.self.conn, Identity: f.guard.Pass})
-	etcdserverpb.RegisterAuthServer(f.server, f.guard)
+	locks.Register(both, locks.Deps{Conn: f.self.conn, Identity: f.guard.Pass})
+	etcdserverpb.RegisterAuthServer(both, f.guard)
 	f.overview = &overview.Server{Directory: g.directory}
-	gatewaypb.RegisterOverviewServer(f.server, f.overview)
+	gatewaypb.RegisterOverviewServer(both, f.overview)
 	f.health = health.NewServer()
 	f.health.SetServingStatus("", healthpb.HealthCheckResponse_NOT_SERVING)
-	healthpb.RegisterHealthServer(f.server, f.health)
+	healthpb.RegisterHealthServer(both, f.health)
 }
 
 // member is whom the gateway speaks for.

@@ -5,6 +5,8 @@ import (
 	"sync/atomic"
 	"time"
 
+	"go.etcd.io/etcd/api/v3/etcdserverpb"
+
 	"github.com/quartet-kv/quartet/gatewayd/internal/edge"
 	"github.com/quartet-kv/quartet/gatewayd/internal/port"
 	"github.com/quartet-kv/quartet/proto/logpb"
@@ -77,6 +79,29 @@ func (q *quorum) check(ctx context.Context) error {
 	}
 	port.SendAway(ctx, q.election)
 	return edge.ErrCutOff
+}
+
+// admit is the guard's, after the check for calls that go to the leader or the primary lessor
+// without a proposal or a read index of this gateway.
+func (f *face) admit(ctx context.Context, method string) (context.Context, error) {
+	switch method {
+	case etcdserverpb.Cluster_MemberAdd_FullMethodName, etcdserverpb.Cluster_MemberRemove_FullMethodName,
+		etcdserverpb.Cluster_MemberUpdate_FullMethodName, etcdserverpb.Cluster_MemberPromote_FullMethodName,
+		etcdserverpb.Lease_LeaseLeases_FullMethodName:
+		if err := f.quorum.check(ctx); err != nil {
+			return ctx, err
+		}
+	}
+	return f.guard.Admit(ctx, method)
+}
+
+// admitLease is the same for each keep-alive of a stream, whose client must find another
+// gateway before its lease ends.
+func (f *face) admitLease(ctx context.Context, id int64, write bool) error {
+	if err := f.quorum.check(ctx); err != nil {
+		return err
+	}
+	return f.guard.Lease(ctx, id, write)
 }
 
 // proposals is the session, with what etcd counts of it.

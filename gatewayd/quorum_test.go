@@ -2,7 +2,9 @@ package gatewayd_test
 
 import (
 	"context"
+	"net"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -31,6 +33,8 @@ func (w *wire) Dial(addr string, class dial.Class) (grpc.ClientConnInterface, er
 }
 
 func (w *wire) Cut() { w.once.Do(func() { close(w.cut) }) }
+
+const cutOff = "there is no connection available"
 
 var errCut = status.Error(codes.Unavailable, "the wire is cut")
 
@@ -97,17 +101,30 @@ func TestCutOffGatewaySendsClientsAway(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer both.Close()
-	conn, err := grpc.NewClient("passthrough:///"+one.Addrs()[0], grpc.WithTransportCredentials(insecure.NewCredentials()))
+	var dialed atomic.Int64
+	conn, err := grpc.NewClient("passthrough:///"+one.Addrs()[0], grpc.WithTransportCredentials(insecure.NewCredentials()),
+		grpc.WithContextDialer(func(ctx context.Context, addr string) (net.Conn, error) {
+			dialed.Add(1)
+			return new(net.Dialer).DialContext(ctx, "tcp", addr)
+		}))
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer conn.Close()
 	alone := etcdserverpb.NewKVClient(conn) // which does not try again by itself
+	watch, err := etcdserverpb.NewWatchClient(conn).Watch(ctx)
+	if err != nil {
+		t.Fatal(err)
+	}
+	_ = watch.Send(&etcdserverpb.WatchRequest{RequestUnion: &etcdserverpb.WatchRequest_CreateRequest{CreateRequest: &etcdserverpb.WatchCreateRequest{Key: []byte("w")}}}) // Recv tells
+	if _, err := watch.Recv(); err != nil {
+		t.Fatal(err)
+	}
 
 	cord.Cut()
 	// The gateway is given its time to notice; until then a call waits as in an
 	// election.
-	for status.Convert(err).Message() != "there is no connection available" {
+	for status.Convert(err).Message() != cutOff || dialed.Load() < 2 {
 		try, cancel := context.WithTimeout(ctx, 100*time.Millisecond)
 		_, err = alone.Range(try, &etcdserverpb.RangeRequest{Key: []byte("k")})
 		cancel()
@@ -115,9 +132,29 @@ func TestCutOffGatewaySendsClientsAway(t *testing.T) {
 			t.Fatalf("the gateway does not notice: %v", err)
 		}
 	}
+	_ = watch.Send(&etcdserverpb.WatchRequest{RequestUnion: &etcdserverpb.WatchRequest_CancelRequest{CancelRequest: &etcdserverpb.WatchCancelRequest{}}})
+	if resp, err := watch.Recv(); !resp.GetCanceled() {
+		t.Errorf("the watch on the connection that was sent away: %v, %v", resp, err)
+	}
+	checkRefusedAsCutOff(t, conn)
 	for range 50 {
 		if _, err := both.Put(ctx, "k", ""); err != nil {
 			t.Fatal(err)
+		}
+	}
+}
+
+// checkRefusedAsCutOff makes the calls that are no proposal and no read.
+func checkRefusedAsCutOff(t *testing.T, conn *grpc.ClientConn) {
+	_, removed := etcdserverpb.NewClusterClient(conn).MemberRemove(soon(t), &etcdserverpb.MemberRemoveRequest{ID: 3})
+	stream, renewed := etcdserverpb.NewLeaseClient(conn).LeaseKeepAlive(soon(t))
+	if renewed == nil {
+		_ = stream.Send(&etcdserverpb.LeaseKeepAliveRequest{ID: 7}) // Recv tells
+		_, renewed = stream.Recv()
+	}
+	for name, err := range map[string]error{"member remove": removed, "keep-alive": renewed} {
+		if status.Convert(err).Message() != cutOff {
+			t.Errorf("%s: %v", name, err)
 		}
 	}
 }

@@ -40,13 +40,13 @@ const (
 	stopGrace = time.Second
 )
 
-func newServer(c Config, e *edge.Edge, codec wire.Codec) *grpc.Server {
+func newServer(c Config, e *edge.Edge, codec wire.Codec, workers uint32) *grpc.Server {
 	return grpc.NewServer(
 		grpc.Creds(port.Credentials()),
 		grpc.ForceServerCodecV2(codec),
 		grpc.UnaryInterceptor(e.Unary),
 		grpc.StreamInterceptor(e.Stream),
-		grpc.NumStreamWorkers(streamWorkers),
+		grpc.NumStreamWorkers(workers),
 		grpc.ConnectionTimeout(greetingMax),
 		grpc.MaxRecvMsgSize(c.RequestBytesMax+requestOverheadBytes),
 		grpc.MaxSendMsgSize(responseBytesMax),
@@ -58,6 +58,16 @@ func newServer(c Config, e *edge.Edge, codec wire.Codec) *grpc.Server {
 		grpc.StaticStreamWindowSize(streamWindowBytes),
 		grpc.StaticConnWindowSize(connectionWindowBytes),
 	)
+}
+
+// servers have the same services.
+type servers []*grpc.Server
+
+// RegisterService implements grpc.ServiceRegistrar.
+func (all servers) RegisterService(desc *grpc.ServiceDesc, service any) {
+	for _, s := range all {
+		s.RegisterService(desc, service)
+	}
 }
 
 // serve accepts clients until ctx ends. Then streams are ended, so that clients
@@ -76,7 +86,8 @@ func (f *face) serve(ctx context.Context) error {
 			accepting.Go(func() { front.web.Serve(front.port.HTTP) })
 		}
 	}
-	accepting.Go(func() { f.server.Serve(f.self.listener) })
+	defer f.self.server.Stop()
+	accepting.Go(func() { f.self.server.Serve(f.self.listener) })
 	select {
 	case err := <-failed:
 		if ctx.Err() == nil {

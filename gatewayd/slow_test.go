@@ -2,7 +2,11 @@ package gatewayd
 
 import (
 	"context"
+	"errors"
+	"io"
+	"net"
 	"net/http"
+	"strings"
 	"sync"
 	"testing"
 	"testing/synctest"
@@ -14,22 +18,25 @@ import (
 	"github.com/quartet-kv/quartet/gatewayd/internal/edge"
 	"github.com/quartet-kv/quartet/gatewayd/internal/port"
 	"github.com/quartet-kv/quartet/gatewayd/internal/wire"
+	"github.com/quartet-kv/quartet/services/clock"
 )
 
 // TestSlowClientsAreSentAway: who says nothing, or goes on with a greeting that never
 // ends, is closed in time. The clock is the test's.
 func TestSlowClientsAreSentAway(t *testing.T) {
 	for name, c := range map[string]struct {
+		first  string // at once
 		says   string // byte by byte, the last one for ever
 		within time.Duration
 	}{
-		"silence":             {"", 10 * time.Second},
-		"an HTTP/2 preface":   {http2.ClientPreface + "\x00", 20 * time.Second},
-		"an HTTP/1.1 request": {"GET / HTTP/1.1\r\nA: a", 40 * time.Second},
+		"silence":             {"", "", 10 * time.Second},
+		"an HTTP/2 preface":   {"", http2.ClientPreface + "\x00", 20 * time.Second},
+		"an HTTP/1.1 request": {"", "GET / HTTP/1.1\r\nA: a", 40 * time.Second},
+		"a body":              {"POST /v3/kv/put HTTP/1.1\r\nHost: a\r\nContent-Length: 1000\r\n\r\n", " ", 40 * time.Second},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				if took := speakSlowly(t, c.says); took > c.within {
+				if took := speakSlowly(t, c.first, c.says); took > c.within {
 					t.Errorf("closed after %v, want %v", took, c.within)
 				}
 			})
@@ -38,11 +45,11 @@ func TestSlowClientsAreSentAway(t *testing.T) {
 }
 
 // speakSlowly returns how long the servers behind a port put up with it.
-func speakSlowly(t *testing.T, says string) time.Duration {
+func speakSlowly(t *testing.T, first, says string) time.Duration {
 	const bytePause = 4 * time.Second // three tell the protocol just in time
 	l := bufconn.Listen(bufferBytes)
 	p := port.New(l, port.Config{Plain: true})
-	g, h := newServer(DefaultConfig(), &edge.Edge{}, wire.NewCodec()), newHTTPServer(http.NotFoundHandler())
+	g, h := newServer(DefaultConfig(), &edge.Edge{}, wire.NewCodec(), 0), newHTTPServer(http.NotFoundHandler())
 	ctx, cancel := context.WithCancel(t.Context())
 	var running sync.WaitGroup
 	defer running.Wait()
@@ -58,6 +65,7 @@ func speakSlowly(t *testing.T, says string) time.Duration {
 	defer conn.Close()
 	start := time.Now()
 	running.Go(func() {
+		_, _ = io.WriteString(conn, first) // the next write tells
 		for i := 0; says != ""; i++ {
 			if _, err := conn.Write([]byte{says[min(i, len(says)-1)]}); err != nil {
 				return
@@ -69,4 +77,26 @@ func speakSlowly(t *testing.T, says string) time.Duration {
 		_, err = conn.Read(buf)
 	}
 	return time.Since(start)
+}
+
+func TestAnswerMayTakeLongerThanItsRequest(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		l := bufconn.Listen(bufferBytes)
+		h := newHTTPServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+			_, err := io.Copy(io.Discard, r.Body)
+			if err = errors.Join(err, clock.Sleep(r.Context(), 10*bodyMax)); err != nil {
+				t.Error(err)
+			}
+		}))
+		go h.Serve(l)
+		defer h.Close()
+		client := http.Client{Transport: &http.Transport{DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) { return l.DialContext(ctx) }}}
+		for _, body := range []string{"{}", ""} {
+			resp, err := client.Post("http://a/v3/lock/lock", "", strings.NewReader(body))
+			if err != nil {
+				t.Fatal(err)
+			}
+			resp.Body.Close()
+		}
+	})
 }

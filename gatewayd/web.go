@@ -7,6 +7,7 @@ import (
 	"math"
 	"net"
 	"net/http"
+	"strings"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -18,8 +19,10 @@ import (
 	"go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"github.com/quartet-kv/quartet/gatewayd/internal/console"
+	"github.com/quartet-kv/quartet/gatewayd/internal/edge"
 	"github.com/quartet-kv/quartet/gatewayd/internal/members"
 	"github.com/quartet-kv/quartet/gatewayd/internal/web"
+	"github.com/quartet-kv/quartet/gatewayd/internal/wire"
 	"github.com/quartet-kv/quartet/services/daemon"
 )
 
@@ -27,20 +30,23 @@ import (
 const (
 	// headerMax is how long a client may take for a request's header.
 	headerMax = 30 * time.Second
+	// bodyMax is the same for its body, unless that is a stream.
+	bodyMax = 30 * time.Second
 	// idleMax is how long a connection may stay open between requests.
 	idleMax = 5 * time.Minute
 	// selfBytes is the buffer of the connection to the own gRPC server.
 	selfBytes = 256 << 10
 )
 
-// self is a connection to the gateway's own gRPC server, in memory: JSON, locks
+// self is a connection to a gRPC server of the gateway's own, in memory: JSON, locks
 // and elections pass the same gate as every client.
 type self struct {
+	server   *grpc.Server
 	listener *bufconn.Listener
 	conn     *grpc.ClientConn
 }
 
-func newSelf() (*self, error) {
+func newSelf(c Config, e *edge.Edge, codec wire.Codec) (*self, error) {
 	l := bufconn.Listen(selfBytes)
 	conn, err := grpc.NewClient("passthrough:///self",
 		grpc.WithContextDialer(func(ctx context.Context, _ string) (net.Conn, error) { return l.DialContext(ctx) }),
@@ -48,7 +54,10 @@ func newSelf() (*self, error) {
 		grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(math.MaxInt32)),
 		grpc.WithNoProxy(), grpc.WithDisableServiceConfig(),
 	)
-	return &self{l, conn}, err
+	// All those callers share the connection: with a client's limit, waiting locks would
+	// keep out the Unlock.
+	c.ConcurrentStreamsMax = math.MaxUint32
+	return &self{newServer(c, e, codec, 0), l, conn}, err
 }
 
 // newWeb makes the HTTP servers of the fronts that have one.
@@ -100,9 +109,21 @@ func (f *face) newWeb(g *Gatewayd) error {
 
 func newHTTPServer(h http.Handler) *http.Server {
 	return &http.Server{
-		Handler: h, ReadHeaderTimeout: headerMax, IdleTimeout: idleMax,
+		Handler: withBodyDeadline(h), ReadHeaderTimeout: headerMax, IdleTimeout: idleMax,
 		ErrorLog: log.New(discard{}, "", 0), // clients' errors
 	}
+}
+
+// withBodyDeadline leaves the answer all its time, as a lock needs: net/http lifts the deadline
+// at the body's end.
+func withBodyDeadline(h http.Handler) http.Handler {
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		streams := strings.HasSuffix(r.URL.Path, "/watch") || strings.HasSuffix(r.URL.Path, "/lease/keepalive")
+		if r.ContentLength != 0 && !streams {
+			_ = http.NewResponseController(w).SetReadDeadline(time.Now().Add(bodyMax)) // a broken connection fails to read
+		}
+		h.ServeHTTP(w, r)
+	})
 }
 
 type discard struct{}

@@ -8,6 +8,7 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/gorilla/websocket"
 
@@ -16,7 +17,7 @@ import (
 
 func TestWebsocketWatch(t *testing.T) {
 	w := newWorld(t, 1)
-	g := w.gateway(t, nil)
+	g := w.gateway(t, func(c *gatewayd.Config) { c.ConcurrentStreamsMax = 1 })
 	if err := g.Ready(soon(t)); err != nil {
 		t.Fatal(err)
 	}
@@ -25,6 +26,7 @@ func TestWebsocketWatch(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer c.Close()
+	defer context.AfterFunc(soon(t), func() { c.Close() })()
 	if err := c.WriteMessage(websocket.TextMessage, []byte(`{"create_request":{"key":"aw=="}}`)); err != nil {
 		t.Fatal(err)
 	}
@@ -33,15 +35,24 @@ func TestWebsocketWatch(t *testing.T) {
 		if compact := strings.ReplaceAll(string(text), " ", ""); err != nil || !strings.Contains(compact, want) {
 			t.Fatalf("%s, %v: want %s", text, err, want)
 		}
-		if _, err := g.client(t).Put(soon(t), "k", "v"); err != nil {
-			t.Fatal(err)
+		// The watch does not use up the one stream that each client may have.
+		if code, text := post(t, "http://"+g.Addrs()[0]+"/v3/kv/put", strings.NewReader(`{"key":"aw=="}`)); code != http.StatusOK {
+			t.Fatal(text)
 		}
+	}
+	// The head of a masked text frame of 4 GiB (RFC 6455, 5.2).
+	_, err = io.WriteString(c.NetConn(), "\x81\xff\x00\x00\x00\x01\x00\x00\x00\x00mask")
+	for err == nil {
+		_, _, err = c.ReadMessage()
+	}
+	if !websocket.IsCloseError(err, websocket.CloseMessageTooBig) {
+		t.Errorf("a huge message: %v", err)
 	}
 }
 
 func post(t *testing.T, url string, body io.Reader) (int, string) {
 	t.Helper()
-	resp, err := http.Post(url, "application/json", body)
+	resp, err := (&http.Client{Timeout: 20 * time.Second}).Post(url, "application/json", body)
 	if err != nil {
 		t.Fatal(err)
 	}

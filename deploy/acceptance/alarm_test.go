@@ -174,3 +174,43 @@ func TestFullDisk(t *testing.T) {
 		untilPut(nil)
 	}, harness.Compact)
 }
+
+// TestHealthChecksFail: for an alarm, and without a leader.
+func TestHealthChecksFail(t *testing.T) {
+	onFresh(t, harness.Options{Members: 2}, func(t *testing.T, tg *target) {
+		w := newWeb(t, tg)
+		soon := func(path, want string) {
+			t.Helper()
+			for end := time.Now().Add(resumeWithin); ; time.Sleep(50 * time.Millisecond) { // the pause between two looks
+				out, _ := w.curl(path, "--max-time", "0.5", "--write-out", " %{http_code}").Output() // a read waits for the leader
+				if got := strings.Join(strings.Fields(string(out)), " "); got == want {
+					return
+				} else if time.Now().After(end) {
+					t.Fatalf("%s: %s, want %s", path, got, want)
+				}
+			}
+		}
+		alarm := func(action pb.AlarmRequest_AlarmAction, of pb.AlarmType) {
+			t.Helper()
+			if _, err := pb.NewMaintenanceClient(tg.conn).Alarm(w.ctx, &pb.AlarmRequest{Action: action, MemberID: 42, Alarm: of}); err != nil {
+				t.Fatal(err)
+			}
+		}
+		const well = `{"health":"true","reason":""} 200`
+		alarm(pb.AlarmRequest_ACTIVATE, pb.AlarmType_NOSPACE)
+		soon("/health", `{"health":"false","reason":"ALARM NOSPACE"} 503`)
+		soon("/health?exclude=NOSPACE", well)
+		soon("/readyz", "ok 200")
+		alarm(pb.AlarmRequest_DEACTIVATE, pb.AlarmType_NOSPACE)
+		alarm(pb.AlarmRequest_ACTIVATE, pb.AlarmType_CORRUPT)
+		soon("/readyz/data_corruption", "[-]data_corruption failed: alarm activated: CORRUPT 503")
+		alarm(pb.AlarmRequest_DEACTIVATE, pb.AlarmType_CORRUPT)
+		soon("/health", well)
+		if err := tg.Kill(w.ctx, tg.Members()[1].Name); err != nil {
+			t.Fatal(err)
+		}
+		soon("/health", `{"health":"false","reason":"RAFT NO LEADER"} 503`)
+		soon("/health?serializable=true", well)
+		soon("/livez", "ok 200")
+	}, harness.Compact, harness.Etcd37)
+}

@@ -4,17 +4,23 @@ import (
 	"context"
 	"errors"
 	"io"
+	"net/http"
 	"os"
 	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
+	"github.com/gorilla/websocket"
 	"go.etcd.io/etcd/api/v3/authpb"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/server/v3/etcdserver/api/v3election/v3electionpb"
 	"go.etcd.io/etcd/server/v3/etcdserver/api/v3lock/v3lockpb"
 	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/metadata"
+	"google.golang.org/grpc/status"
 
 	"github.com/quartet-kv/quartet/deploy/harness"
 	"github.com/quartet-kv/quartet/deploy/ports"
@@ -103,7 +109,7 @@ func TestMethodsByRole(t *testing.T) {
 		u.must(lease.LeaseGrant(u.ctx, &pb.LeaseGrantRequest{ID: 7, TTL: 600}))
 		u.must(kv.Put(u.ctx, &pb.PutRequest{Key: []byte("b7"), Lease: 7}))
 		callers := map[string]context.Context{"nobody": slowContext(t), "alice": u.as("alice"), "root": u.ctx}
-		for _, m := range slices.Concat(dataByRole(tg.conn), clusterByRole(tg.conn), authByRole(tg.conn)) {
+		for _, m := range slices.Concat(dataByRole(tg.conn), locksByRole(tg.conn), clusterByRole(tg.conn), authByRole(tg.conn)) {
 			for i, name := range []string{"nobody", "alice", "root"} {
 				if m.want[i] == "" {
 					continue
@@ -168,6 +174,43 @@ func dataByRole(conn *grpc.ClientConn) []methodByRole {
 		{"LeaseLeases", func(ctx context.Context) error { return second(lease.LeaseLeases(ctx, &pb.LeaseLeasesRequest{})) }, admins},
 		{"LeaseKeepAlive", func(ctx context.Context) error { return keepAlive(ctx, lease, 7) }, admins},
 		{"LeaseRevoke", func(ctx context.Context) error { return second(lease.LeaseRevoke(ctx, &pb.LeaseRevokeRequest{ID: 7})) }, admins},
+	}
+}
+
+// locksByRole are refused as their inner calls are, without the code.
+func locksByRole(conn *grpc.ClientConn) []methodByRole {
+	name, inner := []byte("b"), [3]string{"Unknown: etcdserver: user name is empty", "Unknown: etcdserver: permission denied", "ok"}
+	l, e := v3lockpb.NewLockClient(conn), v3electionpb.NewElectionClient(conn)
+	var locked *v3lockpb.LockResponse
+	var won *v3electionpb.CampaignResponse
+	return []methodByRole{
+		{"Lock", func(ctx context.Context) (err error) {
+			locked, err = l.Lock(ctx, &v3lockpb.LockRequest{Name: name})
+			return err
+		}, inner},
+		{"Unlock", func(ctx context.Context) error {
+			return second(l.Unlock(ctx, &v3lockpb.UnlockRequest{Key: locked.GetKey()}))
+		}, inner},
+		{"Campaign", func(ctx context.Context) (err error) {
+			won, err = e.Campaign(ctx, &v3electionpb.CampaignRequest{Name: name})
+			return err
+		}, inner},
+		{"Proclaim", func(ctx context.Context) error {
+			return second(e.Proclaim(ctx, &v3electionpb.ProclaimRequest{Leader: won.GetLeader()}))
+		}, inner},
+		{"Leader", func(ctx context.Context) error { return second(e.Leader(ctx, &v3electionpb.LeaderRequest{Name: name})) }, inner},
+		{"Observe", func(ctx context.Context) error {
+			stream, err := e.Observe(ctx, &v3electionpb.LeaderRequest{Name: name})
+			if err == nil {
+				if _, err = stream.Recv(); errors.Is(err, io.EOF) {
+					return status.Error(codes.Unknown, "it ends")
+				}
+			}
+			return err
+		}, [3]string{"Unknown: it ends", "Unknown: it ends", "ok"}},
+		{"Resign", func(ctx context.Context) error {
+			return second(e.Resign(ctx, &v3electionpb.ResignRequest{Leader: won.GetLeader()}))
+		}, inner},
 	}
 }
 
@@ -339,11 +382,34 @@ func TestPermissionBypasses(t *testing.T) {
 		}
 		watchAs(t, tg, alice, []byte("a"), []byte("b"), "")
 		watchAs(t, tg, alice, []byte("w"), nil, "rpc error: code = PermissionDenied desc = etcdserver: permission denied")
-		// GHSA-xg4h-6gfc-h4m8: an empty key and an empty range_end.
+		// GHSA-xg4h-6gfc-h4m8: from a key that may be read to the end.
+		watchAs(t, tg, alice, []byte("a"), []byte{0}, "rpc error: code = PermissionDenied desc = etcdserver: permission denied")
 		watchAs(t, tg, alice, nil, nil, "rpc error: code = PermissionDenied desc = etcdserver: permission denied")
 		watchAs(t, tg, slowContext(t), []byte("a"), nil, "rpc error: code = InvalidArgument desc = etcdserver: user name is empty")
 		watchAs(t, tg, metadata.AppendToOutgoingContext(slowContext(t), "token", "forged"), []byte("a"), nil, "rpc error: code = Unauthenticated desc = etcdserver: invalid auth token")
+		md, _ := metadata.FromOutgoingContext(alice)
+		for _, header := range []http.Header{{"Sec-Websocket-Protocol": {"Bearer, " + md["token"][0]}}, {"Cookie": {"token=" + md["token"][0]}}, nil} {
+			if got := watchOnWebsocket(t, tg, header); !strings.Contains(got, "created") || strings.Contains(got, "canceled") != (header == nil) {
+				t.Errorf("websocket with %v: %s", header, got)
+			}
+		}
 	}, harness.Up, harness.Etcd37)
+}
+
+// watchOnWebsocket returns the first answer to a watch of the key a.
+func watchOnWebsocket(t *testing.T, tg *target, header http.Header) string {
+	t.Helper()
+	c, _, err := new(websocket.Dialer).DialContext(testContext(t), "ws://"+tg.Endpoints()[0]+"/v3/watch", header)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer c.Close()
+	sent := errors.Join(c.SetReadDeadline(time.Now().Add(testWithin)), c.WriteMessage(websocket.TextMessage, []byte(`{"create_request":{"key":"YQ=="}}`)))
+	_, text, err := c.ReadMessage()
+	if err = errors.Join(sent, err); err != nil {
+		t.Fatal(err)
+	}
+	return string(text)
 }
 
 func watchAs(t *testing.T, tg *target, ctx context.Context, key, end []byte, want string) {

@@ -37,6 +37,7 @@ var betweenPeers = []string{
 
 // labelled are series whose labels the queries name.
 var labelled = []string{
+	`etcd_server_client_requests_total{client_api_version="3.7",type="unary"`,
 	`grpc_server_started_total{[^}]*grpc_method="Watch",grpc_service="etcdserverpb.Watch",grpc_type="bidi_stream"`,
 	`grpc_server_handled_total{[^}]*grpc_code="OK",grpc_method="Range",grpc_service="etcdserverpb.KV",grpc_type="unary"`,
 	`grpc_server_handling_seconds_bucket{[^}]*grpc_method="Range",grpc_service="etcdserverpb.KV",grpc_type="unary"`,
@@ -47,6 +48,9 @@ func TestSeriesOfDashboards(t *testing.T) {
 		w := newWeb(t, tg)
 		w.must(w.put("a", ""))
 		watchAs(t, tg, w.ctx, w.k("a"), nil, "")
+		if _, err := tg.client.Get(w.ctx, "a"); err != nil { // it names its version
+			t.Fatal(err)
+		}
 		text := w.answer("/metrics")
 		for _, name := range watched {
 			if !regexp.MustCompile(`(?m)^` + name + `[{ ]`).MatchString(text) {

@@ -82,8 +82,11 @@ func (e *Edge) Epoch() logid.Epoch { return e.directory.View().Epoch }
 // LeaderChanges is how many leaders were seen that were not the one before.
 func (e *Edge) LeaderChanges() int64 { return e.changes.Load() }
 
-// Leaderless tells whether no leader is known.
-func (e *Edge) Leaderless() bool { return e.directory.View().Leader == 0 }
+// Led tells whether a leader is known and heard.
+func (e *Edge) Led() bool { return e.directory.View().Led() }
+
+// leaderless tells whether no leader is known.
+func (e *Edge) leaderless() bool { return e.directory.View().Leader == 0 }
 
 // Watch follows the directory until ctx ends, and returns ctx's error.
 func (e *Edge) Watch(ctx context.Context) error {
@@ -101,7 +104,7 @@ func (e *Edge) Watch(ctx context.Context) error {
 		select {
 		case <-changed:
 		case <-tick.C:
-			if !e.Leaderless() {
+			if !e.leaderless() {
 				leaderless = 0
 				continue
 			}

@@ -22,7 +22,7 @@ func (e *Edge) Unary(ctx context.Context, req any, info *grpc.UnaryServerInfo, h
 	ctx, reported := trace.Request(ctx, info.FullMethod)
 	defer func() { reported(err) }()
 	done := e.config.Metrics.start(info.FullMethod, kindUnary)
-	if ctx, _, err = e.admit(ctx, info.FullMethod); err == nil {
+	if ctx, _, err = e.admit(ctx, info.FullMethod, kindUnary); err == nil {
 		err = e.admitLearner(ctx, info.FullMethod, req)
 	}
 	if err == nil {
@@ -50,7 +50,7 @@ func (e *Edge) Stream(srv any, stream grpc.ServerStream, info *grpc.StreamServer
 }
 
 func (e *Edge) stream(srv any, stream grpc.ServerStream, method string, handler grpc.StreamHandler) error {
-	admitted, leaderRequired, err := e.admit(stream.Context(), method)
+	admitted, leaderRequired, err := e.admit(stream.Context(), method, "stream")
 	if err != nil {
 		return err
 	}
@@ -68,12 +68,14 @@ func (e *Edge) stream(srv any, stream grpc.ServerStream, method string, handler 
 func (e *Edge) Stop() { e.streams.end(rpctypes.ErrGRPCStopped, false) }
 
 // admit refuses what etcd refuses before it looks at the request.
-func (e *Edge) admit(ctx context.Context, method string) (_ context.Context, leaderRequired bool, err error) {
-	if v := metadata.ValueFromIncomingContext(ctx, rpctypes.MetadataClientAPIVersionKey); len(v) > 0 && !utf8.ValidString(v[0]) {
+func (e *Edge) admit(ctx context.Context, method, kind string) (_ context.Context, leaderRequired bool, err error) {
+	v := metadata.ValueFromIncomingContext(ctx, rpctypes.MetadataClientAPIVersionKey)
+	if len(v) > 0 && !utf8.ValidString(v[0]) {
 		return ctx, false, rpctypes.ErrGRPCInvalidClientAPIVersion
 	}
+	e.config.Metrics.client(kind, v)
 	leaderRequired = RequiresLeader(ctx)
-	if leaderRequired && e.Leaderless() {
+	if leaderRequired && e.leaderless() {
 		return ctx, true, rpctypes.ErrGRPCNoLeader
 	}
 	if e.Admit != nil {

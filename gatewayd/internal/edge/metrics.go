@@ -12,12 +12,13 @@ import (
 )
 
 // Metrics counts calls per method and code under the names that etcd's dashboards
-// and alerts use, at the price of two additions a call.
+// and alerts use, at the price of three additions a call.
 type Metrics struct {
 	started *prometheus.CounterVec
 	handled *prometheus.CounterVec
 	seconds *prometheus.HistogramVec // nil unless asked for
-	methods sync.Map                 // full method → *method
+	clients *prometheus.CounterVec
+	methods sync.Map // full method → *method
 }
 
 // NewMetrics registers the counters, and with extensive how long unary calls take;
@@ -31,6 +32,9 @@ func NewMetrics(r prometheus.Registerer, extensive bool) *Metrics {
 		handled: prometheus.NewCounterVec(prometheus.CounterOpts{
 			Name: "grpc_server_handled_total", Help: "Total number of RPCs completed on the server, regardless of success or failure.",
 		}, append(labels, "grpc_code")),
+		clients: prometheus.NewCounterVec(prometheus.CounterOpts{
+			Name: "etcd_server_client_requests_total", Help: "The total number of client requests per client version.",
+		}, []string{"type", "client_api_version"}),
 	}
 	if extensive {
 		m.seconds = prometheus.NewHistogramVec(prometheus.HistogramOpts{
@@ -39,7 +43,7 @@ func NewMetrics(r prometheus.Registerer, extensive bool) *Metrics {
 		}, labels)
 	}
 	if r != nil {
-		r.MustRegister(m.started, m.handled)
+		r.MustRegister(m.started, m.handled, m.clients)
 		if extensive {
 			r.MustRegister(m.seconds)
 		}
@@ -89,6 +93,18 @@ func (m *Metrics) method(full, kind string) *method {
 	}
 	v, _ := m.methods.LoadOrStore(full, fresh)
 	return v.(*method)
+}
+
+// client counts a call, unary or stream, by the version that its client names. One that is not
+// 3.0 to 3.99 is unknown, or clients could make any number of series.
+func (m *Metrics) client(kind string, named []string) {
+	version := "unknown"
+	if len(named) > 0 {
+		if minor, ok := strings.CutPrefix(named[0], "3."); ok && len(minor) <= 2 && strings.Trim(minor, "0123456789") == "" {
+			version = named[0]
+		}
+	}
+	m.clients.WithLabelValues(kind, version).Inc()
 }
 
 // call is one under way.

@@ -11,10 +11,11 @@ import (
 // The bus and a store may be late by any time, and a change of users makes no revision that
 // a floor would notice. So the copy is held on a lease (Gray and Cheriton, Leases, 1989): it is
 // good for a term from when a linearizable read of it was asked, and a change is acknowledged
-// a term after it was applied. Who calls after that meets it at every gateway.
+// a term after it was applied. Who calls after that meets it at every gateway that has a
+// quorum; see admit and confirmRenewal for what is not made to wait.
 //
 // As with read indexes, one question is under way, and the next is for all who came meanwhile.
-// A gateway that nobody calls asks nothing.
+// A gateway that nobody calls asks nothing, once it had an answer.
 
 // Terms of the copy; all gateways of a cluster must have the same.
 const (
@@ -28,22 +29,22 @@ const (
 // How long calls that need no quorum wait for a round.
 const (
 	roundMax = time.Second
-	// renewalPatience is less, since a lease runs out meanwhile.
-	renewalPatience = 250 * time.Millisecond
+	// briefPatience is for keep-alives, whose lease runs out meanwhile, and while auth is off.
+	briefPatience = 250 * time.Millisecond
 )
 
 // round is one question.
 type round struct {
 	done chan struct{}
 	// Set before done closes:
-	asked    time.Time
-	answered bool
+	asked, ended time.Time
+	answered     bool
 }
 
 func newRound() *round { return &round{done: make(chan struct{})} }
 
 // confirm tells whether the copy has every change that was acknowledged before the call. It does
-// not wait while no leader is known, nor from a round without an answer until one has one.
+// not wait while no leader is heard, nor from a round without an answer until one has one.
 func (g *Guard) confirm(ctx context.Context, patience time.Duration) bool {
 	if last := g.last.Load(); last != nil {
 		if !last.answered {
@@ -62,7 +63,7 @@ func (g *Guard) confirm(ctx context.Context, patience time.Duration) bool {
 	}
 	r := g.next.Load()
 	g.want()
-	if g.Edge.Leaderless() {
+	if !g.Edge.Led() {
 		return false
 	}
 	select {
@@ -95,24 +96,47 @@ func (g *Guard) RunRounds(ctx context.Context) error {
 		limited, cancel := context.WithTimeout(ctx, roundMax)
 		_, err := g.latest(limited)
 		cancel()
-		r.answered, again = err == nil, nil
+		r.answered, r.ended, again = err == nil, time.Now(), nil
 		g.last.Store(r)
 		close(r.done)
-		if !r.answered { // a store may still know better than the bus
+		if !r.answered {
 			again = time.After(refreshPause - time.Since(r.asked))
-			limited, cancel := context.WithTimeout(ctx, refreshPause)
-			_, _ = g.refresh(limited, store.Floor{}) // else the copy stays
-			cancel()
 		}
+		g.storeless.Store(!r.answered && !g.askStore(ctx, roundMax))
 	}
 }
 
-// confirmed is the copy, confirmed if a quorum answers. If none does, a call that needs one
-// anyway waits for it and fails without; for others the copy decides, as does a member of etcd
-// that is cut off.
+// askStore makes the copy as new as any store's users and roles, and tells whether one answered.
+func (g *Guard) askStore(ctx context.Context, patience time.Duration) bool {
+	ctx, cancel := context.WithTimeout(ctx, patience)
+	defer cancel()
+	_, err := g.refresh(ctx, store.Floor{})
+	return err == nil
+}
+
+// confirmed is the copy, confirmed if a quorum answers. If none does, a store decides, as does a
+// member of etcd that is cut off, or else the copy. But with auth on, a call that needs a quorum
+// anyway waits for it and fails without.
 func (g *Guard) confirmed(ctx context.Context, needsQuorum bool) (*auth.State, error) {
-	if !g.confirm(ctx, roundMax) && needsQuorum && g.Enabled() {
-		return g.latest(ctx)
+	patience := briefPatience
+	if needsQuorum || g.Enabled() {
+		patience = roundMax
+	}
+	if !g.confirm(ctx, patience) {
+		if !g.storeless.Load() {
+			g.askStore(ctx, patience)
+		}
+		if needsQuorum && g.Enabled() {
+			return g.latest(ctx)
+		}
 	}
 	return g.copied(ctx)
+}
+
+// confirmRenewal is confirm for a keep-alive. Those of a stream come one after the other, and
+// would each wait for a round that is too slow for its term; so such a one counts from its end.
+func (g *Guard) confirmRenewal(ctx context.Context) {
+	if last := g.last.Load(); last == nil || last.ended.Sub(last.asked) < termOn/2 || time.Since(last.ended) > termOn {
+		g.confirm(ctx, briefPatience)
+	}
 }

@@ -15,6 +15,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/quartet-kv/quartet/gatewayd/internal/edge"
+	"github.com/quartet-kv/quartet/proto/consensuspb"
 	"github.com/quartet-kv/quartet/proto/logpb"
 	"github.com/quartet-kv/quartet/proto/storepb"
 	"github.com/quartet-kv/quartet/services/auth"
@@ -24,29 +25,32 @@ import (
 	"github.com/quartet-kv/quartet/services/store"
 )
 
-// members are a cluster without a bus, whose store knows of no change unless a floor makes it wait.
+// members are a cluster without a bus, whose store knows of no change unless a floor makes it wait,
+// or it is cut off: then it has caught up.
 type members struct {
-	first  *auth.State
-	now    atomic.Pointer[auth.State]
-	cutOff atomic.Bool
-	asked  atomic.Int64
+	first     *auth.State
+	roundTrip time.Duration
+	now       atomic.Pointer[auth.State]
+	cutOff    atomic.Bool
+	asked     atomic.Int64
 }
 
-const roundTrip = time.Millisecond
+func (*members) View() cluster.View {
+	return cluster.View{Leader: 1, Members: []cluster.Member{{Member: &consensuspb.Member{Id: 1}, Reachable: true}}}
+}
 
-func (*members) View() cluster.View       { return cluster.View{Leader: 1} }
 func (*members) Changed() <-chan struct{} { return nil }
 
 func (m *members) Wait(ctx context.Context) (logid.ID, logid.Term, error) {
 	if m.asked.Add(1); m.cutOff.Load() {
 		<-ctx.Done()
 	}
-	return logid.ID{Index: 1}, 1, clock.Sleep(ctx, roundTrip)
+	return logid.ID{Index: 1}, 1, clock.Sleep(ctx, m.roundTrip)
 }
 
 func (m *members) Read(_ context.Context, _ *storepb.ReadRequest, floor store.Floor) (store.Result, error) {
 	s := m.first
-	if floor.Index > 0 {
+	if floor.Index > 0 || m.cutOff.Load() {
 		s = m.now.Load()
 	}
 	return store.Result{ReadResult: &storepb.ReadResult{Body: s.Encode()}}, nil
@@ -67,7 +71,7 @@ func (m *members) Propose(_ context.Context, _ logpb.Command_Kind, body []byte) 
 
 // newMembers have two admins, root and alice.
 func newMembers(enabled bool) *members {
-	m := &members{first: auth.New()}
+	m := &members{first: auth.New(), roundTrip: time.Millisecond}
 	m.first.Enabled, m.first.Secret = enabled, []byte("secret")
 	for _, name := range []string{auth.Root, "alice"} {
 		m.first.Users[name] = &auth.User{User: &authpb.User{Name: []byte(name), Roles: []string{auth.Root}}}
@@ -170,6 +174,50 @@ func TestWithoutQuorumReadsWaitOnceAndWritesAreRefused(t *testing.T) {
 		time.Sleep(2 * roundMax) // synctest's clock
 		if !g.confirm(t.Context(), roundMax) {
 			t.Error("not confirmed, though members are back")
+		}
+	})
+}
+
+func TestWithoutQuorumAStoreDecides(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		m := newMembers(true)
+		here, there := m.gateway(t), m.gateway(t)
+		if _, err := here.UserRevokeRole(t.Context(), &pb.AuthUserRevokeRoleRequest{Name: "alice", Role: auth.Root}); err != nil {
+			t.Fatal(err)
+		}
+		m.cutOff.Store(true)
+		if err := there.Watch(m.alice(t), []byte("a"), nil); !errors.Is(err, rpctypes.ErrGRPCPermissionDenied) {
+			t.Error(err)
+		}
+	})
+}
+
+func TestKeepAlivesShareASlowRound(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		m := newMembers(true)
+		m.roundTrip = 2 * termOn
+		g, began := m.gateway(t), time.Now()
+		for range 100 {
+			if err := g.Lease(m.alice(t), 7, true); err != nil || time.Since(began) != m.roundTrip {
+				t.Fatalf("after %v: %v", time.Since(began), err)
+			}
+		}
+	})
+}
+
+func TestPassOutlastsTheTokenButNotThePassword(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		m := newMembers(true)
+		g, put := m.gateway(t), admitted(pb.KV_Put_FullMethodName)
+		md, err := g.Pass(m.alice(t))
+		inner := metadata.NewIncomingContext(t.Context(), md)
+		time.Sleep(2 * time.Hour) // synctest's clock
+		if err = errors.Join(err, put(g, inner)); err != nil {
+			t.Fatal(err)
+		}
+		_, err = g.UserChangePassword(t.Context(), &pb.AuthUserChangePasswordRequest{Name: "alice", HashedPassword: "bmV3"})
+		if err != nil || !errors.Is(put(g, inner), rpctypes.ErrGRPCInvalidAuthToken) {
+			t.Errorf("it holds with another password: %v", err)
 		}
 	})
 }

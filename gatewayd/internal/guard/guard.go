@@ -2,8 +2,9 @@
 //
 // Who may do what is part of the state: stores check every command and every read
 // of keys by it (services/auth). A gateway has a copy, for what only a gateway sees:
-// tokens, certificates, watches, leases that are kept alive, and calls about
-// members. The copy is refreshed when the bus tells of another version, and is
+// tokens, certificates, watches, leases that are kept alive, calls about
+// members, and reads at a store that may lag.
+// The copy is refreshed when the bus tells of another version, and is
 // trusted for less time than a change takes to be acknowledged (confirm.go).
 //
 // # Tokens
@@ -86,6 +87,7 @@ type Guard struct {
 	wanted chan struct{}
 	// last has ended; renewed is the latest after which another was wanted ahead of time.
 	last, renewed atomic.Pointer[round]
+	storeless     atomic.Bool // no store answered after the last round
 	etcdserverpb.UnsafeAuthServer
 }
 
@@ -234,6 +236,9 @@ func (g *Guard) Admit(ctx context.Context, method string) (context.Context, erro
 	if !ok {
 		level = admin
 	}
+	if method == etcdserverpb.Lease_LeaseTimeToLive_FullMethodName && !g.Enabled() {
+		g.confirm(ctx, briefPatience) // it names keys, and no store asks for whom
+	}
 	return g.admit(ctx, level, !withoutQuorum[method])
 }
 
@@ -255,16 +260,16 @@ func (g *Guard) admit(ctx context.Context, level level, needsQuorum bool) (conte
 	if err != nil || level == open || level == later {
 		return ctx, err
 	}
-	// While auth is off, stores see to it that keys are safe once it is on; a token says
-	// that it may be.
-	if level == admin || level != perRequest && (s.Enabled || hasToken(ctx)) {
+	if level == perRequest {
+		return context.WithValue(ctx, openedKey{}, time.Now()), nil
+	}
+	// Clusters without auth do not wait for the day that it is turned on, unless a token says
+	// that it has come. A store or a cache that has anything written since knows of it.
+	if level == admin || s.Enabled || hasToken(ctx) {
 		s, err = g.confirmed(ctx, needsQuorum)
 	}
 	if err != nil || !s.Enabled {
 		return ctx, err
-	}
-	if level == perRequest {
-		return context.WithValue(ctx, openedKey{}, time.Now()), nil
 	}
 	caller, err := g.caller(ctx, s)
 	if err != nil {
@@ -332,15 +337,20 @@ func commonName(ctx context.Context) string {
 	return state.VerifiedChains[0][0].Subject.CommonName
 }
 
-// Pass is the metadata with which the gateway calls itself for the caller of ctx. A
-// token goes along as it is: those calls refuse a wrong one.
+// passTTL is how long a caller may wait for a lock. Such a token stays within the gateway.
+const passTTL = 365 * 24 * time.Hour
+
+// Pass is the metadata with which the gateway calls itself for the caller of ctx, for as long as
+// the call lasts. A JWT goes along as it is, and so does a wrong token: those calls refuse it.
 func (g *Guard) Pass(ctx context.Context) (metadata.MD, error) {
-	s, err := g.copied(ctx)
+	s, err := g.confirmed(ctx, false)
 	if err != nil || !s.Enabled {
 		return nil, err
 	}
 	if token, ok := tokenOf(ctx); ok {
-		return metadata.Pairs(rpctypes.TokenFieldNameGRPC, token), nil
+		if _, ours := verifySigned(s, token, time.Now()); !ours {
+			return metadata.Pairs(rpctypes.TokenFieldNameGRPC, token), nil
+		}
 	}
 	caller, err := g.caller(ctx, s)
 	if err != nil || caller.User == "" {
@@ -350,7 +360,7 @@ func (g *Guard) Pass(ctx context.Context) (metadata.MD, error) {
 	if u == nil {
 		return nil, rpctypes.ErrGRPCPermissionDenied
 	}
-	return metadata.Pairs(rpctypes.TokenFieldNameGRPC, sign(s, u, time.Now().Add(g.TokenTTL))), nil
+	return metadata.Pairs(rpctypes.TokenFieldNameGRPC, sign(s, u, time.Now().Add(passTTL))), nil
 }
 
 // Watch says whether the caller may watch a range; it is asked for each one.
@@ -379,11 +389,8 @@ func (g *Guard) MayRead(ctx context.Context, version uint64, key, end []byte) (k
 // Lease says whether the caller may write, or else read, every key that is attached
 // to a lease.
 func (g *Guard) Lease(ctx context.Context, id int64, write bool) error {
-	switch {
-	case !write:
-		g.confirm(ctx, roundMax)
-	case g.Enabled():
-		g.confirm(ctx, renewalPatience)
+	if write && g.Enabled() { // calls that read were confirmed when they were admitted
+		g.confirmRenewal(ctx)
 	}
 	s, err := g.copied(ctx)
 	if err != nil || !s.Enabled {

@@ -21,7 +21,7 @@ import (
 	"github.com/quartet-kv/quartet/services/clock"
 )
 
-// change proposes a change of users or roles, and returns when no gateway trusts a copy without it.
+// change proposes a change of users or roles, and returns when the term of copies without it is over.
 func (g *Guard) change(ctx context.Context, r *etcdserverpb.InternalRaftRequest) (*etcdserverpb.ResponseHeader, error) {
 	request, err := proto.Marshal(r)
 	if err != nil {

@@ -83,6 +83,9 @@ func (s *Server) many(stream etcdserverpb.Lease_LeaseKeepAliveServer, next *etcd
 			}
 			<-c.room
 		case end = <-asked:
+			if errors.Is(end, edge.ErrCutOff) { // those before it will not be answered either
+				return end
+			}
 			over = true
 		case <-ctx.Done():
 			return ctx.Err()

@@ -4,11 +4,9 @@ import (
 	"context"
 	"errors"
 	"io"
-	"math"
 	"net/http"
 
 	"github.com/grpc-ecosystem/grpc-gateway/v2/runtime"
-	"github.com/tmc/grpc-websocket-proxy/wsproxy"
 	"google.golang.org/grpc"
 	"google.golang.org/protobuf/encoding/protojson"
 
@@ -43,22 +41,8 @@ func newAPI(c Config, conn grpc.ClientConnInterface) (http.Handler, error) {
 	if err != nil {
 		return nil, err
 	}
-	return wsproxy.WebsocketProxy(mux,
-		// A websocket begins as a GET, the API is all POST.
-		wsproxy.WithRequestMutator(func(_, outgoing *http.Request) *http.Request {
-			outgoing.Method = http.MethodPost
-			return outgoing
-		}),
-		wsproxy.WithMaxRespBodyBufferSize(math.MaxInt32),
-		wsproxy.WithLogger(silence{}),
-	), nil
+	return sockets{mux, c.BodyBytesMax}, nil
 }
-
-// silence: what goes wrong on a client's websocket is the client's to know.
-type silence struct{}
-
-func (silence) Warnln(...any)  {}
-func (silence) Debugln(...any) {}
 
 // errBodyTooLarge is what the sender of a message beyond the bound is told.
 var errBodyTooLarge = errors.New("http: request body too large")
