@@ -1,12 +1,10 @@
 package lessor
 
 import (
-	"errors"
 	"time"
 
 	"github.com/quartet-kv/quartet/leased/internal/expiry"
 	"github.com/quartet-kv/quartet/proto/logpb"
-	"github.com/quartet-kv/quartet/services/errs"
 )
 
 // The next primary counts a lease's time from its last checkpoint, or anew. So
@@ -67,6 +65,9 @@ func (m *machine) onClaim() {
 // maybeCheckpointEarly keeps changes of the primary from adding up. If none has lately stayed
 // long enough to see an inherited lease end, the interval does not begin anew with this one.
 func (m *machine) maybeCheckpointEarly(l *lease) {
+	if l.remaining == 0 && len(m.primacies.began) < 2 {
+		return // a single change would write down all long leases that are being renewed
+	}
 	if every := m.cfg.CheckpointInterval; every > 0 && seconds(l.ttl)+m.cfg.Grace > m.primacies.longest {
 		m.checkpointIn(l, max(every-(m.served-l.seen), 0))
 	}
@@ -153,19 +154,13 @@ func (m *machine) proposeCheckpoint(command *logpb.LeaseCheckpoint, named []*lea
 
 // onCheckpoint takes how a command ended. One in doubt may still be applied, so
 // its leases stay marked: only a later command, which the session keeps behind
-// it, makes sure of them.
+// it, makes sure of them. One that was refused may have been that later one.
 func (m *machine) onCheckpoint(named []*lease, index uint64, err error) {
 	c := &m.checkpoint
 	c.underWay = false
-	switch {
-	case err == nil:
+	if err == nil {
 		c.named, c.through = named, index
-	case errors.Is(err, errs.ErrTooManyRequests) || errors.Is(err, errs.ErrPayloadTooLarge):
-		for _, l := range named {
-			l.checkpointing = 0
-		}
-		fallthrough
-	default:
+	} else {
 		c.notYet = m.now + retryPause
 	}
 }

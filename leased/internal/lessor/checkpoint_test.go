@@ -7,6 +7,7 @@ import (
 
 	"github.com/quartet-kv/quartet/proto/logpb"
 	"github.com/quartet-kv/quartet/proto/storepb"
+	"github.com/quartet-kv/quartet/services/errs"
 )
 
 // written returns the remaining seconds that commands write down, by lease.
@@ -105,5 +106,30 @@ func TestRenewalOvertakenByACheckpoint(t *testing.T) {
 				t.Fatalf("answer %v", res)
 			}
 		})
+	}
+}
+
+// TestRefusedClearingLeavesTheDoubt: the checkpoint before it may still be applied.
+func TestRefusedClearingLeavesTheDoubt(t *testing.T) {
+	b := primary(t, granted(1, 600))
+	one[propose](t, b.passes(60100*time.Millisecond)).done(b.machine, 0, context.DeadlineExceeded)
+	b.passes(2 * retryPause)
+	renewal := &round{requests: []*Request{b.request(Renew, 1)}}
+	b.cleared(renewal)
+	one[propose](t, b.take()).done(b.machine, 0, errs.ErrTooManyRequests)
+	if b.cleared(renewal) {
+		t.Error("the renewal would be acknowledged")
+	}
+}
+
+func TestRenewalHoldsALeaseThatHasNoTimeYet(t *testing.T) {
+	leases := []*storepb.LeaseChange{granted(1, 1)} // which comes last
+	for id := int64(2); id <= 8*startLeasesMax; id++ {
+		leases = append(leases, granted(id, 60))
+	}
+	b := primary(t, leases...)
+	b.onRequest(b.request(Renew, 1))
+	if gone := expired(b.passes(holdMax - time.Second)); len(gone) > 0 {
+		t.Errorf("%v expired while a renewal waited", gone)
 	}
 }

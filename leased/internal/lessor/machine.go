@@ -242,10 +242,12 @@ func (m *machine) start(most int) {
 	m.starting = min(m.starting, len(m.all)) // some may have gone
 	for ; m.primary && m.starting > 0 && most > 0; most-- {
 		m.starting--
-		l := m.all[m.starting]
-		if l.started == m.mine {
-			continue
-		}
+		m.maybeStart(m.all[m.starting])
+	}
+}
+
+func (m *machine) maybeStart(l *lease) {
+	if l.started != m.mine {
 		m.extend(l, m.inherited(l)-m.now)
 		m.maybeCheckpointEarly(l)
 	}

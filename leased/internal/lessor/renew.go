@@ -90,7 +90,11 @@ func (m *machine) onRequest(r *Request) {
 	}
 	if r.Kind == Renew {
 		for _, id := range r.IDs {
-			if l := m.leases[id]; l != nil && l.expiring != m.mine && l.started == m.mine && l.queued.Due() < m.now+holdMax {
+			l := m.leases[id]
+			if l != nil {
+				m.maybeStart(l)
+			}
+			if l != nil && l.expiring != m.mine && l.queued.Due() < m.now+holdMax {
 				m.due.Set(&l.queued, m.now+holdMax)
 			}
 		}
@@ -227,9 +231,7 @@ func (m *machine) left(id int64) (time.Duration, int64) {
 	if l.expiring == m.mine {
 		return 0, l.ttl
 	}
-	if l.started != m.mine {
-		return seconds(l.ttl), l.ttl
-	}
+	m.maybeStart(l)
 	return min(max(l.queued.Due()-m.now, 0), seconds(l.ttl)), l.ttl
 }
 
