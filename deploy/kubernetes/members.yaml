@@ -73,7 +73,8 @@ spec:
             - --peer-key-file=/certs/peer/tls.key
             - --peer-trusted-ca-file=/certs/peer/ca.crt
             - --peer-client-cert-auth
-            # The authority counts: pods have no addresses that a certificate could name.
+            - --peer-cert-allowed-cn=quartet-member
+            # Authority and name count: pods have no addresses that a certificate could name.
             - --peer-skip-client-san-verification
           env:
             - name: POD_NAME

@@ -4,6 +4,7 @@ import (
 	"context"
 	"log/slog"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -167,5 +168,21 @@ func TestStrangersAreRefused(t *testing.T) {
 	defer cancel()
 	if _, err := consensuspb.NewConsensusClient(conn).GetStatus(ctx, &consensuspb.GetStatusRequest{}); status.Code(err) != codes.Unavailable {
 		t.Errorf("a certificate of another authority: %v", err)
+	}
+}
+
+func TestWhatOnlySomeRolesMay(t *testing.T) {
+	for method, want := range map[string]string{
+		"/quartet.peer.v1.Peer/Send":              "consensusd",
+		"/quartet.consensus.v1.Consensus/Propose": "leased gatewayd",
+		"/quartet.consensus.v1.Consensus/Deliver": "stored",
+		"/quartet.consensus.v1.Members/AddMember": "gatewayd",
+		"/quartet.store.v1.Store/Export":          "stored",
+	} {
+		roles := []string{daemon.RoleConsensusd, daemon.RoleStored, daemon.RoleLeased, daemon.RoleGatewayd, "nats"}
+		roles = slices.DeleteFunc(roles, func(r string) bool { return !daemon.Allowed(method, []string{r}) })
+		if got := strings.Join(roles, " "); got != want {
+			t.Errorf("%s is for %s", method, got)
+		}
 	}
 }

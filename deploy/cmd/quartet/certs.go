@@ -21,7 +21,8 @@ func certsCommand() *cobra.Command {
 		Long: `Makes a certificate authority (or uses the one that is there) and signs with it:
 
   server      for gateways, towards clients (--cert-file, --key-file)
-  peer        for the members of compact clusters (--peer-cert-file, --peer-key-file)
+  peer        for the members of compact clusters (--peer-cert-file, --peer-key-file);
+              give --peer-cert-allowed-cn quartet-member too, or users' count as members'
   consensusd, stored, leased, gatewayd, nats
               for the daemons of split clusters, each with its role (--tls-cert, --tls-key)
   user-NAME   for clients; the common name is the user
