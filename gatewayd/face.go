@@ -61,6 +61,7 @@ type face struct {
 	quorum    *quorum
 	index     *indexes
 	reader    *store.Reader
+	detour    atomic.Pointer[detour] // of history
 	renewer   *lease.Renewer
 	// row is what lists say of the gateway when it speaks for a member; listed closes
 	// once they do.
@@ -156,8 +157,9 @@ func (f *face) newWatch(g *Gatewayd, id edge.Identity) (err error) {
 func (f *face) newServer(g *Gatewayd) {
 	f.server = newServer(g.config, f.edge, f.codec, streamWorkers)
 	both := servers{f.server, f.self.server}
-	kv.New(kv.Config{RequestBytesMax: g.config.RequestBytesMax, TxnOpsMax: g.config.TxnOpsMax}, kv.Deps{
-		Edge: f.edge, Session: f.proposals, Index: f.index, Reader: f.reader, WaitCompacted: f.waitCompacted, Cache: f.cache, Admit: f.guard.AdmitKeys,
+	kv.New(kv.Config{RequestBytesMax: g.config.RequestBytesMax, TxnOpsMax: g.config.TxnOpsMax, UnsentBytesMax: responseBytesMax}, kv.Deps{
+		Edge: f.edge, Session: f.proposals, Index: f.index, Reader: f.reader, WaitCompacted: f.waitCompacted, Cache: f.cache,
+		Admit: f.guard.AdmitKeys, Compacted: f.hub.Compacted,
 	}).Register(both)
 	etcdserverpb.RegisterWatchServer(both, f.hub)
 	etcdserverpb.RegisterLeaseServer(both, lease.New(lease.Deps{

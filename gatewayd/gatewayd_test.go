@@ -419,3 +419,18 @@ func TestClusterIsAnotherNameForConsensus(t *testing.T) {
 		t.Errorf("%s, %v", got, err)
 	}
 }
+
+func TestHistoryIsReadAtAnotherStore(t *testing.T) {
+	w := newWorld(t, 3)
+	cl := w.gateway(t, func(c *gatewayd.Config) { c.WatchRingBytesMax = 1 }).client(t)
+	now := cl.Watch(soon(t), "k")
+	put, err := cl.Put(soon(t), "k", "v")
+	if err != nil {
+		t.Fatal(err)
+	}
+	<-now // it has passed the ring
+	w.refilling.Store(put.Header.MemberId)
+	if got := <-cl.Watch(soon(t), "k", clientv3.WithRev(put.Header.Revision)); len(got.Events) != 1 {
+		t.Errorf("%v, %v", got, got.Err())
+	}
+}

@@ -12,6 +12,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/grpc/encoding/gzip"
+	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
 
 	"go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -41,6 +42,10 @@ func TestHostileClients(t *testing.T) {
 		if _, err := kv.Put(soon(t), large, option); status.Code(err) != codes.ResourceExhausted {
 			t.Errorf("%s: %v", name, err)
 		}
+	}
+	padded := metadata.AppendToOutgoingContext(soon(t), "padding", strings.Repeat("x", 1<<20))
+	if _, err := kv.Range(padded, &etcdserverpb.RangeRequest{Key: []byte("k")}); !strings.Contains(status.Convert(err).Message(), "header list size") {
+		t.Errorf("a megabyte of metadata: %v", err)
 	}
 	t.Run("too many pings", func(t *testing.T) { pingTooOften(t, g.Addrs()[0]) })
 	t.Run("garbage", func(t *testing.T) { sendGarbage(t, g.Addrs()[0]) })

@@ -28,6 +28,7 @@ func registerMetrics(r prometheus.Registerer, f *face) {
 		gauge("cache_lag_revisions", "Revisions that clients were told of and the cache does not have.", func() float64 {
 			return float64(max(0, f.edge.Floor.Revision()-f.cache.Stats().Revision))
 		})
+		gauge("cache_complete", "1 while all keys are loaded and have stayed within --cache-bytes; else ranges go to a store.", func() float64 { return oneIf(f.cache.Stats().Complete) })
 		gauge("cache_ready", "1 once all keys were loaded.", func() float64 { return oneIf(f.cache.Stats().Ready) })
 	}
 	r.MustRegister(&memberMetrics{f: f})

@@ -98,8 +98,10 @@ func (f *face) admit(ctx context.Context, method string) (context.Context, error
 // admitLease is the same for each keep-alive of a stream, whose client must find another
 // gateway before its lease ends.
 func (f *face) admitLease(ctx context.Context, id int64, write bool) error {
-	if err := f.quorum.check(ctx); err != nil {
-		return err
+	if f.quorum.lost.Load() && !f.edge.Led() { // a leader alone may do
+		if err := f.quorum.check(ctx); err != nil {
+			return err
+		}
 	}
 	return f.guard.Lease(ctx, id, write)
 }

@@ -27,6 +27,9 @@ const (
 	// its stack first, which is a tenth of what a get costs; calls beyond them get one.
 	streamWorkers = 1280
 
+	// metadataBytesMax is what a stream may hold beside its messages; gRPC would allow 16 MiB.
+	metadataBytesMax = 64 << 10
+
 	bufferBytes = 32 << 10
 	// A client may have so much under way that was not read. The windows are fixed: gRPC
 	// else finds its own by a ping behind every request.
@@ -50,6 +53,7 @@ func newServer(c Config, e *edge.Edge, codec wire.Codec, workers uint32) *grpc.S
 		grpc.ConnectionTimeout(greetingMax),
 		grpc.MaxRecvMsgSize(c.RequestBytesMax+requestOverheadBytes),
 		grpc.MaxSendMsgSize(responseBytesMax),
+		grpc.MaxHeaderListSize(metadataBytesMax),
 		grpc.MaxConcurrentStreams(c.ConcurrentStreamsMax),
 		grpc.KeepaliveEnforcementPolicy(keepalive.EnforcementPolicy{MinTime: c.PingIntervalMin}),
 		grpc.KeepaliveParams(keepalive.ServerParameters{Time: c.KeepaliveInterval, Timeout: c.KeepaliveTimeout, MaxConnectionAge: c.ConnectionAgeMax}),

@@ -3,6 +3,8 @@ package gatewayd
 import (
 	"context"
 	"errors"
+	"io"
+	"slices"
 	"time"
 
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
@@ -11,6 +13,7 @@ import (
 	"github.com/quartet-kv/quartet/proto/buspb"
 	"github.com/quartet-kv/quartet/proto/storepb"
 	"github.com/quartet-kv/quartet/services/bus"
+	"github.com/quartet-kv/quartet/services/cluster"
 	"github.com/quartet-kv/quartet/services/errs"
 	"github.com/quartet-kv/quartet/services/logid"
 )
@@ -95,11 +98,47 @@ func (f *feed) Recv() (*buspb.Batch, error) {
 	return b, err
 }
 
-// history opens the events of a range at a store.
+// historyDetour is how long history is read elsewhere after a store has failed at it.
+const historyDetour = 30 * time.Second
+
+// detour is the store that is asked first, in place of the own member's.
+type detour struct {
+	member uint64
+	until  time.Time
+}
+
+// history opens the events of a range at a store. That a store is of no use shows only when it is
+// read; the hub then asks again, and gets the next one.
 func (f *face) history(ctx context.Context, r *storepb.HistoryRequest) (watch.HistoryStream, error) {
-	return eachStore(ctx, f, f.member(), func(c storepb.StoreClient) (watch.HistoryStream, error) {
+	first := f.member()
+	if d := f.detour.Load(); d != nil && time.Now().Before(d.until) {
+		first = d.member
+	}
+	judge := func(err error) {
+		if err == nil || errors.Is(err, io.EOF) || errors.Is(err, rpctypes.ErrGRPCCompacted) || errors.Is(context.Cause(ctx), context.Canceled) {
+			return
+		}
+		if all := f.directory.View().Members; len(all) > 0 {
+			at := slices.IndexFunc(all, func(m cluster.Member) bool { return m.Id == first })
+			f.detour.Store(&detour{all[(at+1)%len(all)].Id, time.Now().Add(historyDetour)})
+		}
+	}
+	stream, err := eachStore(ctx, f, first, func(c storepb.StoreClient) (watch.HistoryStream, error) {
 		return c.History(ctx, r)
 	})
+	judge(err)
+	return judged{stream, judge}, err
+}
+
+type judged struct {
+	watch.HistoryStream
+	judge func(error)
+}
+
+func (j judged) Recv() (*storepb.HistoryChunk, error) {
+	chunk, err := j.HistoryStream.Recv()
+	j.judge(err)
+	return chunk, err
 }
 
 // compactedRetry is the pause before stores are asked again.

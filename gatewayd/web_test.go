@@ -2,9 +2,11 @@ package gatewayd_test
 
 import (
 	"context"
+	"errors"
 	"io"
 	"net"
 	"net/http"
+	"os"
 	"path/filepath"
 	"strings"
 	"testing"
@@ -115,5 +117,21 @@ func TestHTTPAlone(t *testing.T) {
 		if got := resp.Header.Get("Access-Control-Allow-Origin"); resp.StatusCode != c.code || got != c.allowed {
 			t.Errorf("%+v: %d, allowed %q", c, resp.StatusCode, got)
 		}
+	}
+}
+
+func TestWebsocketEndsAfterGarbage(t *testing.T) {
+	g := newWorld(t, 1).gateway(t, nil)
+	c, _, err := websocket.DefaultDialer.DialContext(soon(t), "ws://"+g.Addrs()[0]+"/v3/watch", nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer c.Close()
+	err = errors.Join(c.SetReadDeadline(time.Now().Add(10*time.Second)), c.WriteMessage(websocket.TextMessage, []byte("}")), c.WriteMessage(websocket.TextMessage, []byte("{}")))
+	for err == nil {
+		_, _, err = c.ReadMessage()
+	}
+	if os.IsTimeout(err) {
+		t.Error("it stays open, and nobody reads it")
 	}
 }

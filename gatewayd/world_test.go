@@ -31,9 +31,10 @@ const clusterID = 0xc0ffee
 // world is what stands behind gateways: members whose consensusd order and
 // whose stores put and get single keys. All stores share one state.
 type world struct {
-	fabric   *inproc.Fabric
-	servers  []*inproc.Server
-	statuses atomic.Int64 // that stores were asked for
+	fabric    *inproc.Fabric
+	servers   []*inproc.Server
+	refilling atomic.Uint64 // the store that has no history
+	statuses  atomic.Int64  // that stores were asked for
 
 	mu struct {
 		sync.Mutex
@@ -415,6 +416,9 @@ func (s *storeServer) Follow(r *storepb.FollowRequest, stream storepb.Store_Foll
 }
 
 func (s *storeServer) History(r *storepb.HistoryRequest, stream storepb.Store_HistoryServer) error {
+	if s.w.refilling.Load() == s.id {
+		return errs.ErrNotReady
+	}
 	s.w.mu.Lock()
 	chunk := &storepb.HistoryChunk{Revision: s.w.mu.revision, Through: s.w.mu.revision, CompactRevision: -1}
 	for _, b := range s.w.mu.news {

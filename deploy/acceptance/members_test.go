@@ -340,3 +340,20 @@ func TestLostMembers(t *testing.T) {
 		}
 	}, harness.Compact)
 }
+
+func TestMemberUpdate(t *testing.T) {
+	onFresh(t, one, func(t *testing.T, tg *target) {
+		ctx, moved := testContext(t), []string{"http://127.0.0.1:2"}
+		added, err := tg.client.MemberAddAsLearner(ctx, []string{"http://127.0.0.1:1"})
+		if err != nil {
+			t.Fatal(err)
+		}
+		if _, err := tg.client.MemberUpdate(ctx, added.Member.ID, moved); err != nil {
+			t.Fatal(err)
+		}
+		list, err := tg.client.MemberList(ctx)
+		if err != nil || !slices.ContainsFunc(list.Members, func(m *pb.Member) bool { return m.ID == added.Member.ID && slices.Equal(m.PeerURLs, moved) }) {
+			t.Errorf("%v, %v", list, err)
+		}
+	}, harness.Compact)
+}

@@ -1,6 +1,7 @@
 package acceptance
 
 import (
+	"errors"
 	"io"
 	"net/http"
 	"regexp"
@@ -9,6 +10,7 @@ import (
 	"time"
 
 	"github.com/quartet-kv/quartet/deploy/harness"
+	"github.com/quartet-kv/quartet/deploy/ports"
 )
 
 // watched are the series that etcd's dashboard and alerts, and those of kubeadm and
@@ -37,7 +39,7 @@ var betweenPeers = []string{
 
 // labelled are series whose labels the queries name.
 var labelled = []string{
-	`etcd_server_client_requests_total{client_api_version="3.7",type="unary"`,
+	`etcd_server_client_requests_total{client_api_version="3.7",[^}]*type="unary"`,
 	`grpc_server_started_total{[^}]*grpc_method="Watch",grpc_service="etcdserverpb.Watch",grpc_type="bidi_stream"`,
 	`grpc_server_handled_total{[^}]*grpc_code="OK",grpc_method="Range",grpc_service="etcdserverpb.KV",grpc_type="unary"`,
 	`grpc_server_handling_seconds_bucket{[^}]*grpc_method="Range",grpc_service="etcdserverpb.KV",grpc_type="unary"`,
@@ -63,6 +65,27 @@ func TestSeriesOfDashboards(t *testing.T) {
 			}
 		}
 	}, harness.Compact, harness.Etcd37)
+}
+
+// TestSeriesOfDaemons: those that run by themselves show the same, together.
+func TestSeriesOfDaemons(t *testing.T) {
+	onFresh(t, one, func(t *testing.T, tg *target) {
+		w := newWeb(t, tg)
+		text := w.answer("/metrics")
+		for _, name := range []string{"leased-1", "stored-1", "consensusd-1"} {
+			port, err := ports.Free(1)
+			if err = errors.Join(err, tg.Kill(w.ctx, name), tg.RestartWith(name, "--metrics-listen="+ports.Loopback(port)), tg.WaitHealthy(w.ctx, name)); err != nil {
+				t.Fatal(err)
+			}
+			w.url = "http://" + ports.Loopback(port)
+			text += "\n" + w.answer("/metrics")
+		}
+		for _, name := range watched {
+			if extensive := name == "grpc_server_handling_seconds_bucket"; !extensive && !regexp.MustCompile(`(?m)^`+name+`[{ ]`).MatchString(text) {
+				t.Errorf("%s is missing", name)
+			}
+		}
+	}, harness.Split)
 }
 
 func TestSeriesOfPeers(t *testing.T) {

@@ -1,6 +1,6 @@
 // Package cache keeps the present generation of all keys, or of those with some prefixes, and
 // their last changes in a gateway's memory, within a budget,
-// and answers reads from it: serializable ones at once (but see invariant 3), linearizable
+// and answers reads from it: serializable ones at once, linearizable
 // ones when it has reached the read index that was asked for them.
 //
 // # Stages
@@ -18,7 +18,7 @@
 //  1. An answer is what a store would say at the revision in its header.
 //  2. It is never below the floor that it was asked for.
 //  3. Who may read is asked after reading, of users and roles at least as new as
-//     what was read, and as those of a store when the read began.
+//     what was read.
 //
 // One goroutine accepts, one loads, any number read.
 package cache
@@ -209,10 +209,12 @@ type Stats struct {
 	Revision            int64
 	// Ready: everything was loaded.
 	Ready bool
+	// Complete: and it has stayed within the budget. Else only single keys are answered.
+	Complete bool
 }
 
 // Stats are those of now.
 func (c *Cache) Stats() Stats {
 	p := c.position.Load()
-	return Stats{Hits: c.hits.Load(), Misses: c.misses.Load(), Bytes: c.keys.Bytes() + c.recent.bytes(), Revision: p.revision, Ready: p.loaded != 0}
+	return Stats{Hits: c.hits.Load(), Misses: c.misses.Load(), Bytes: c.keys.Bytes() + c.recent.bytes(), Revision: p.revision, Ready: p.loaded != 0, Complete: c.keys.Complete()}
 }

@@ -352,3 +352,12 @@ func TestReadsBesideNews(t *testing.T) {
 	}
 	readers.Wait()
 }
+
+func TestNothingIsAnsweredBelowItsFloor(t *testing.T) {
+	c := loaded(t, Config{Bytes: 1 << 20})
+	for floor, want := range map[store.Floor]bool{{Epoch: 1, Index: 1, Revision: 1}: true, {Epoch: 1, Index: 2}: false, {Epoch: 2, Index: 1}: false, {Revision: 2}: false} {
+		if got, err := c.Range(t.Context(), &etcdserverpb.RangeRequest{Key: []byte("a")}, floor); (got != nil) != want || err != nil {
+			t.Errorf("%+v: %v, %v", floor, got, err)
+		}
+	}
+}

@@ -15,6 +15,9 @@ func (s *Server) compact(ctx context.Context, r *compactRequest) (*wire.Response
 	if err == nil && s.Cache != nil {
 		s.Cache.Compacted(r.Msg.Revision)
 	}
+	if err == nil && s.Compacted != nil {
+		_ = s.Compacted(ctx, r.Msg.Revision) // the client has left, or the gateway stops
+	}
 	if err != nil || !r.Msg.Physical {
 		return resp, err
 	}

@@ -14,6 +14,7 @@ import (
 	"github.com/quartet-kv/quartet/proto/logpb"
 	"github.com/quartet-kv/quartet/proto/storepb"
 	"github.com/quartet-kv/quartet/services/auth"
+	"github.com/quartet-kv/quartet/services/errs"
 	"github.com/quartet-kv/quartet/services/logid"
 	"github.com/quartet-kv/quartet/services/store"
 )
@@ -44,6 +45,8 @@ type Deps struct {
 	// WaitCompacted returns when the space below a compact revision is
 	// reclaimable.
 	WaitCompacted func(ctx context.Context, revision int64) error
+	// Compacted, unless nil, is told of a compaction before its client is.
+	Compacted func(ctx context.Context, revision int64) error
 	// Cache answers ranges before a store is asked; nil is none.
 	Cache *cache.Cache
 	// Admit finds out who asks for a range or a transaction, and returns the context to go
@@ -58,18 +61,21 @@ type Config struct {
 	// TxnOpsMax bounds compares, and operations of each branch, of a
 	// transaction together with those nested in it.
 	TxnOpsMax int
+	// UnsentBytesMax bounds the large answers to reads that clients have not taken yet.
+	UnsentBytesMax int64
 }
 
 // Server is the KV service.
 type Server struct {
 	Deps
 	config Config
+	unsent wire.Unsent
 	scans  chan struct{} // one token for each large response being put together
 }
 
 // New returns the service, to be registered.
 func New(c Config, d Deps) *Server {
-	return &Server{Deps: d, config: c, scans: make(chan struct{}, scansMax)}
+	return &Server{Deps: d, config: c, unsent: wire.Unsent{BytesMax: c.UnsentBytesMax}, scans: make(chan struct{}, scansMax)}
 }
 
 // Register adds the service to a server that uses wire.Codec.
@@ -113,6 +119,14 @@ func (s *Server) propose(ctx context.Context, kind logpb.Command_Kind, body []by
 // commandOverheadBytes is what a command adds to its body: two tags, a kind and
 // a length.
 const commandOverheadBytes = 2 + 1 + 4
+
+// bounded refuses the answer to a read while too many are not taken.
+func (s *Server) bounded(r *wire.Response) (*wire.Response, error) {
+	if !s.unsent.Admit(r) {
+		return nil, errs.ErrRequestTooManyRequests
+	}
+	return r, nil
+}
 
 // admitRange checks a serializable range here as well, since its store may not have heard that a
 // permission is gone.

@@ -9,6 +9,7 @@ import (
 	"math"
 	"net"
 	"runtime"
+	"runtime/debug"
 	"sync"
 	"testing"
 	"time"
@@ -108,7 +109,7 @@ func startWith(t *testing.T, requestTimeout time.Duration, users *auth.State) *g
 	})
 	server := grpc.NewServer(grpc.ForceServerCodecV2(wire.NewCodec()), grpc.UnaryInterceptor(g.edge.Unary), grpc.StreamInterceptor(g.edge.Stream),
 		grpc.MaxSendMsgSize(math.MaxInt32))
-	kv.New(kv.Config{RequestBytesMax: requestBytesMax, TxnOpsMax: 8}, kv.Deps{
+	kv.New(kv.Config{RequestBytesMax: requestBytesMax, TxnOpsMax: 8, UnsentBytesMax: 4 << 20}, kv.Deps{
 		Edge: g.edge, Session: g.circle, Index: g.circle, Reader: g.circle, Cache: g.cache, Admit: admitBy(users),
 		WaitCompacted: func(ctx context.Context, revision int64) error { return g.compacted(ctx, revision) },
 	}).Register(server)
@@ -559,4 +560,45 @@ func TestSerializableReadsAreRefusedThoughTheirStoreWouldAnswer(t *testing.T) {
 			t.Errorf("%s: %v", name, err)
 		}
 	}
+}
+
+func TestAnswersThatNobodyReadsAreBounded(t *testing.T) {
+	g := start(t, time.Minute)
+	body, err := proto.Marshal(&pb.RangeResponse{Kvs: []*mvccpb.KeyValue{{Value: make([]byte, 1<<20)}}})
+	g.read = func(*storepb.ReadRequest, store.Floor) (store.Result, error) {
+		return store.Result{ReadResult: &storepb.ReadResult{Body: body}}, err
+	}
+	ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
+	defer cancel()
+	good, get := g.raw(t), &pb.RangeRequest{Key: []byte("a")}
+	until := func(want error) {
+		t.Helper()
+		for _, err := good.Range(ctx, get); !errors.Is(err, want); _, err = good.Range(ctx, get) {
+			if runtime.GC(); ctx.Err() != nil {
+				t.Fatalf("never %v", want)
+			}
+		}
+	}
+	defer debug.SetGCPercent(debug.SetGCPercent(-1)) // what is sent needs no collector
+	for range 20 {
+		if _, err := good.Range(ctx, get); err != nil {
+			t.Fatal(err)
+		}
+	}
+	bad, dialed := grpc.NewClient(g.addr, grpc.WithTransportCredentials(insecure.NewCredentials()), grpc.WithStaticStreamWindowSize(64<<10))
+	if dialed != nil {
+		t.Fatal(dialed)
+	}
+	defer bad.Close()
+	for range 8 {
+		stream, err := bad.NewStream(ctx, &grpc.StreamDesc{}, pb.KV_Range_FullMethodName)
+		if err != nil {
+			t.Fatal(err)
+		}
+		_ = stream.SendMsg(get) // what follows tells
+		_, _ = stream.Header()
+	}
+	until(errs.ErrRequestTooManyRequests)
+	bad.Close()
+	until(nil)
 }

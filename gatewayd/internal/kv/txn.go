@@ -51,7 +51,7 @@ func (s *Server) readTxn(ctx context.Context, r *txnRequest, serializable bool) 
 		// no such bound.
 		return s.propose(ctx, logpb.Command_TXN, r.Raw)
 	}
-	return s.Edge.Answer(result.Revision, uint64(result.Term), result.Body), nil
+	return s.bounded(s.Edge.Answer(result.Revision, uint64(result.Term), result.Body))
 }
 
 // kindOfTxn tells whether a transaction holds nothing but ranges, and whether

@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"strings"
+	"time"
 
 	"github.com/coreos/go-semver/semver"
 	"google.golang.org/grpc/codes"
@@ -89,7 +90,8 @@ func (s *Server) HashKV(ctx context.Context, r *etcdserverpb.HashKVRequest) (*et
 }
 
 func (s *Server) hash(ctx context.Context, revision int64) (*storepb.HashResponse, error) {
-	limited, cancel := s.Edge.Limit(ctx)
+	const hashMax = 15 * time.Minute // all keys are read
+	limited, cancel := context.WithTimeout(ctx, hashMax)
 	defer cancel()
 	client, err := s.Directory.Store(s.Edge.Identity().MemberID)
 	if err != nil {

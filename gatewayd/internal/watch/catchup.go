@@ -240,7 +240,7 @@ func (h *Hub) giveMatched(c *cohort, matched [][]catchUp, through int64) {
 
 func (h *Hub) giveGroup(c *cohort, g *group, found catchUp, header mem.Buffer) {
 	var made response
-	madeFor := int64(-1)
+	var madeFor *watcher // if others of its id may have it too
 	given := 0
 	for _, w := range g.watchers {
 		if w.cohort != c {
@@ -248,9 +248,9 @@ func (h *Hub) giveGroup(c *cohort, g *group, found catchUp, header mem.Buffer) {
 		}
 		switch {
 		case w.told > h.current:
-			made, madeFor = respond(headerField(h.deps.Header(w.told)), w.idField, found.events, h.fragmentBytes(w)), -1
-		case madeFor != w.id:
-			made, madeFor = respond(header, w.idField, found.events, h.fragmentBytes(w)), w.id
+			made, madeFor = respond(headerField(h.deps.Header(w.told)), w.idField, found.events, h.fragmentBytes(w)), nil
+		case madeFor == nil || madeFor.id != w.id:
+			made, madeFor = respond(header, w.idField, found.events, h.fragmentBytes(w)), w
 		}
 		made.events = found.count
 		if w.stream.full || !h.offer(w.stream, made) {

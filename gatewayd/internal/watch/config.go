@@ -14,6 +14,9 @@ type Config struct {
 	// OutboxBytesMax bounds what waits for one client's stream. A response that
 	// is larger goes out alone. Default 2 MiB.
 	OutboxBytesMax int
+	// WatcherBytesMax bounds the watchers of one connection, with their keys. Default
+	// 256 MiB, about 400,000.
+	WatcherBytesMax int
 	// HistoryReadersMax bounds the cohorts that catch up at a time. Default 4.
 	HistoryReadersMax int
 	// HistoryStallMax is how long a store may send nothing before its history
@@ -59,6 +62,7 @@ func DefaultConfig() Config {
 	return Config{
 		RingBytesMax:      64 << 20,
 		OutboxBytesMax:    2 << 20,
+		WatcherBytesMax:   256 << 20,
 		HistoryReadersMax: 4,
 		HistoryStallMax:   3 * time.Second,
 		HistoryRetry:      100 * time.Millisecond,
@@ -77,6 +81,7 @@ func (c Config) Validate() error {
 	}
 	least("ring bytes", int64(c.RingBytesMax), 0)
 	least("outbox bytes", int64(c.OutboxBytesMax), 1)
+	least("watcher bytes", int64(c.WatcherBytesMax), 1)
 	least("history readers", int64(c.HistoryReadersMax), 1)
 	least("request bytes", int64(c.RequestBytesMax), 1)
 	if c.HistoryStallMax <= 0 || c.HistoryRetry <= 0 {

@@ -94,22 +94,16 @@ func idField(id int64) mem.Buffer {
 	return mem.SliceBuffer(protowire.AppendVarint(protowire.AppendTag(nil, fieldWatchID, protowire.VarintType), uint64(id)))
 }
 
-// encodeEvents encodes events as fields of a WatchResponse, one buffer each, in
-// one piece of memory.
+// encodeEvents encodes events as fields of a WatchResponse, each in memory of its own: an
+// outbox counts only the events that it has.
 func encodeEvents(events []*buspb.Event, prev bool) []mem.Buffer {
-	total := 0
-	for _, ev := range events {
-		inner := eventSize(ev, prev)
-		total += protowire.SizeTag(fieldEvents) + protowire.SizeBytes(inner)
-	}
-	b := make([]byte, 0, total)
 	out := make([]mem.Buffer, len(events))
 	for i, ev := range events {
-		start := len(b)
+		inner := eventSize(ev, prev)
+		b := make([]byte, 0, protowire.SizeTag(fieldEvents)+protowire.SizeBytes(inner))
 		b = protowire.AppendTag(b, fieldEvents, protowire.BytesType)
-		b = protowire.AppendVarint(b, uint64(eventSize(ev, prev)))
-		b = appendEvent(b, ev, prev)
-		out[i] = mem.SliceBuffer(b[start:len(b):len(b)])
+		b = protowire.AppendVarint(b, uint64(inner))
+		out[i] = mem.SliceBuffer(appendEvent(b, ev, prev))
 	}
 	return out
 }

@@ -106,8 +106,9 @@ type dueTime = time.Duration
 
 // news is what the bus brings: a batch, or a position to start anew from.
 type news struct {
-	batch *buspb.Batch
-	reset *bus.Position
+	batch   *buspb.Batch
+	reset   *bus.Position
+	compact int64 // with neither: see Compacted
 }
 
 type requestKind int
@@ -167,6 +168,12 @@ func (h *Hub) Accept(ctx context.Context, b *buspb.Batch) error {
 // up to there. It waits and fails as Accept does.
 func (h *Hub) Reset(ctx context.Context, p bus.Position) error {
 	return h.tell(ctx, news{reset: &p})
+}
+
+// Compacted tells of a compaction ahead of its batch, for the client that asked for it. It
+// waits and fails as Accept does.
+func (h *Hub) Compacted(ctx context.Context, revision int64) error {
+	return h.tell(ctx, news{compact: revision})
 }
 
 func (h *Hub) tell(ctx context.Context, n news) error {
@@ -229,6 +236,12 @@ func (h *Hub) Run(ctx context.Context) error {
 }
 
 func (h *Hub) onNews(n news) {
+	if n.reset == nil && n.batch == nil {
+		if n.compact > h.compact {
+			h.compactTo(n.compact)
+		}
+		return
+	}
 	if n.reset != nil {
 		h.accept(n.reset.At.Epoch, n.reset.Revision, n.reset.Revision, n.reset.CompactRevision, nil)
 	} else if b := n.batch; !b.Pull {

@@ -100,3 +100,37 @@ func TestOutboxEndWakesBothSides(t *testing.T) {
 		t.Fatalf("ended with %v", err)
 	}
 }
+
+func heapBytes() int64 {
+	var s runtime.MemStats
+	runtime.GC()
+	runtime.ReadMemStats(&s)
+	return int64(s.HeapAlloc)
+}
+
+func TestSmallEventDoesNotHoldItsTransaction(t *testing.T) {
+	before := heapBytes()
+	var waiting []mem.Buffer
+	for range 100 {
+		waiting = append(waiting, encodeEvents([]*buspb.Event{{Kv: []byte("marker")}, {Kv: make([]byte, 1<<20)}}, false)[0])
+	}
+	if held := heapBytes() - before; held > 10<<20 {
+		t.Errorf("100 small events hold %d MB", held>>20)
+	}
+	runtime.KeepAlive(waiting)
+}
+
+func TestWatchersThatResumeApartShareEvents(t *testing.T) {
+	var entries []*entry
+	var c cohort
+	for revision := range int64(500) {
+		entries = append(entries, entryOf(revision+1, 900))
+		c.groups = append(c.groups, &group{want: want{span: spanOf([]byte("a"), nil)}, next: revision + 1})
+	}
+	before := heapBytes()
+	matched := c.match(entries)
+	if held := heapBytes() - before; held > 10<<20 || matched[0][0].count != len(entries) {
+		t.Errorf("%d events of the first watcher; all hold %d MB", matched[0][0].count, held>>20)
+	}
+	runtime.KeepAlive(matched)
+}

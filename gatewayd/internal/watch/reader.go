@@ -32,7 +32,7 @@ type result struct {
 // revisions, the first of which is first.
 type catchUp struct {
 	first  int64
-	events []mem.Buffer // joined into one, unless they may be cut in pieces
+	events []mem.Buffer // perhaps joined into one
 	count  int
 }
 
@@ -161,19 +161,28 @@ func (c *cohort) match(entries []*entry) [][]catchUp {
 		for i, ev := range e.events {
 			c.visit(ev.Key, func(g *group) {
 				if g.next <= e.revision && g.want.takes(ev) {
-					g.gather.add(e.revision, e.buffers(g.want.prev)[i], g.want.fragment)
+					g.gather.add(e.revision, e.buffers(g.want.prev)[i], c.joins(g))
 				}
 			})
 		}
 	}
 	matched := make([][]catchUp, len(c.groups))
 	for i, g := range c.groups {
-		g.gather.cut(g.want.fragment)
+		g.gather.cut(c.joins(g))
 		matched[i] = g.gather.found
 		g.gather = gather{}
 	}
 	return matched
 }
+
+// A group's small events are copied into one buffer, which is cheaper to send. With many
+// groups that would be as many copies.
+const (
+	joinedEventBytesMax = 1 << 10 // on average
+	joinedGroupsMax     = 8
+)
+
+func (c *cohort) joins(g *group) bool { return !g.want.fragment && len(c.groups) <= joinedGroupsMax }
 
 func (c *cohort) visit(key []byte, f func(*group)) {
 	if c.index != nil {
@@ -192,10 +201,10 @@ func (c *cohort) visit(key []byte, f func(*group)) {
 }
 
 // add takes the group's next event; a new revision may begin a new response.
-func (g *gather) add(revision int64, ev mem.Buffer, fragment bool) {
+func (g *gather) add(revision int64, ev mem.Buffer, joins bool) {
 	if revision != g.last {
 		if g.revisions == catchUpRevisionsMax || g.bytes >= catchUpBytesMax {
-			g.cut(fragment)
+			g.cut(joins)
 		}
 		if g.count == 0 {
 			g.first = revision
@@ -209,11 +218,11 @@ func (g *gather) add(revision int64, ev mem.Buffer, fragment bool) {
 }
 
 // cut ends the response that is being gathered.
-func (g *gather) cut(fragment bool) {
+func (g *gather) cut(joins bool) {
 	if g.count == 0 {
 		return
 	}
-	if !fragment {
+	if joins && g.bytes <= g.count*joinedEventBytesMax {
 		g.events = append(g.events[:0], join(g.events))
 	}
 	g.found = append(g.found, g.catchUp)

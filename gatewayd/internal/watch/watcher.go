@@ -48,6 +48,11 @@ type watcher struct {
 	matched []mem.Buffer // scratch of dispatch: this revision's events
 }
 
+// watcherOverhead is about what a watcher and its place in the index take.
+const watcherOverhead = 512
+
+func (w *watcher) bytes() int { return watcherOverhead + len(w.want.span.key) + len(w.want.span.end) }
+
 // want is what a watcher wants to see; watchers that want the same share the
 // work of finding it.
 type want struct {
@@ -68,6 +73,7 @@ func (w *want) takes(ev *buspb.Event) bool {
 const (
 	reasonEmptyRange  = "mvcc: watcher range is empty"
 	reasonDuplicateID = "mvcc: duplicate watch ID provided on the WatchStream"
+	reasonTooMany     = "quartet: too many watchers on this connection"
 	invalidWatchID    = -1
 )
 
@@ -81,15 +87,16 @@ func (h *Hub) onCreate(s *stream, r *pb.WatchCreateRequest, denied error) {
 	}
 	h.answer(s, &pb.WatchResponse{Header: h.deps.Header(revision), WatchId: w.id, Created: true})
 	s.watchers[w.id] = w
+	s.connection.bytes += w.bytes()
 	if w.notify {
 		h.notify(s)
 	}
 	switch {
-	case w.next > h.current:
-		h.becomeSynced(w)
 	case w.next < h.compact:
 		h.enter(w, unsynced)
 		h.cancelCompacted(w)
+	case w.next > h.current:
+		h.becomeSynced(w)
 	default:
 		h.enter(w, unsynced)
 		h.maybeCatchUpInline(w)
@@ -119,6 +126,9 @@ func (h *Hub) create(s *stream, r *pb.WatchCreateRequest, denied error, revision
 	}
 	if _, used := s.watchers[r.WatchId]; used && r.WatchId != 0 {
 		return nil, reasonDuplicateID
+	}
+	if s.connection.bytes+w.bytes() > h.cfg.WatcherBytesMax {
+		return nil, reasonTooMany
 	}
 	w.id = s.chooseID(r.WatchId)
 	w.idField = idField(w.id)
@@ -226,4 +236,5 @@ func (h *Hub) onDrained(s *stream) {
 func (h *Hub) forget(w *watcher) {
 	h.enter(w, gone)
 	delete(w.stream.watchers, w.id)
+	w.stream.connection.bytes -= w.bytes()
 }

@@ -60,7 +60,11 @@ func (b bounded) NewDecoder(r io.Reader) runtime.Decoder {
 	decoder := b.Marshaler.NewDecoder(budget)
 	return runtime.DecoderFunc(func(v any) error {
 		budget.left = b.bytesMax
-		return decoder.Decode(v)
+		err := decoder.Decode(v)
+		if socket, ok := r.(*io.PipeReader); ok && err != nil {
+			socket.Close() // nobody reads on, and who writes would not see the client leave
+		}
+		return err
 	})
 }
 

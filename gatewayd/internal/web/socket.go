@@ -6,9 +6,13 @@ import (
 	"io"
 	"net/http"
 	"strings"
+	"time"
 
 	"github.com/gorilla/websocket"
 )
+
+// lastWordMax is how long a websocket stays open that is no longer read.
+const lastWordMax = time.Second
 
 // sockets serves a websocket as one POST: messages are the lines of its body and of its answer.
 // Clients see what they see of grpc-websocket-proxy, which etcd uses; but that holds a message
@@ -35,6 +39,7 @@ func (s sockets) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	body, lines := io.Pipe()
 	defer body.Close()
 	go func() {
+		defer func() { time.AfterFunc(lastWordMax, func() { conn.Close() }) }()
 		defer cancel()
 		defer lines.Close()
 		for err := error(nil); err == nil; {

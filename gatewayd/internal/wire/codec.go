@@ -98,6 +98,8 @@ type Response struct {
 	// Spent says that nobody needs the parts after it was sent, once: large ones are
 	// used again for what is scanned later.
 	Spent bool
+
+	receipt *receipt // see Unsent
 }
 
 // Buffers implements Encoded.
@@ -106,6 +108,8 @@ func (r *Response) Buffers() mem.BufferSlice {
 	for _, p := range r.Parts {
 		switch {
 		case len(p) == 0:
+		case r.receipt != nil:
+			out = append(out, r.receipt.buffer(p))
 		case r.Spent:
 			out = append(out, mem.NewBuffer(&p, mem.DefaultBufferPool()))
 		default:

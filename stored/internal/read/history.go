@@ -203,10 +203,6 @@ func (s *Server) Hash(ctx context.Context, req *storepb.HashRequest) (*storepb.H
 	if req.ChainOnly {
 		return answer, nil
 	}
-	if err := s.admit(ctx); err != nil {
-		return nil, err
-	}
-	defer s.leave()
 	answer.Hash, err = s.hash(ctx, answer, stamp)
 	if err == nil {
 		err = s.state.Intact(revision)
@@ -226,13 +222,18 @@ func (s *Server) hash(ctx context.Context, of *storepb.HashResponse, stamp engin
 	hash.Write(head[:])
 	it := s.state.Engine.Iterate(engine.IterOptions{Lower: []byte{row.PrefixKey}, Upper: []byte{row.PrefixKey + 1}, At: stamp})
 	defer it.Close()
-	for it.Next() && ctx.Err() == nil {
-		r := it.Row()
-		if len(r.Value) == 0 {
-			continue // whether a tombstone is still there depends on purging
+	for more := true; more && ctx.Err() == nil && s.admit(ctx) == nil; s.leave() {
+		for bytes := 0; bytes < ChunkBytesDefault; { // then other scans have their turn
+			if more = it.Next(); !more {
+				break
+			}
+			r := it.Row()
+			bytes += len(r.Key) + len(r.Value)
+			if len(r.Value) > 0 { // whether a tombstone is still there depends on purging
+				hash.Write(r.Key)
+				hash.Write(r.Value)
+			}
 		}
-		hash.Write(r.Key)
-		hash.Write(r.Value)
 	}
 	if err := errors.Join(it.Err(), ctx.Err()); err != nil {
 		return 0, err
