@@ -25,7 +25,7 @@ const (
 
 	// streamWorkers are goroutines that serve one call after another. A new goroutine grows
 	// its stack first, which is a tenth of what a get costs; calls beyond them get one.
-	streamWorkers = 1280
+	streamWorkers = 512
 
 	// metadataBytesMax is what a stream may hold beside its messages; gRPC would allow 16 MiB.
 	metadataBytesMax = 64 << 10
