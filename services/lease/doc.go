@@ -28,7 +28,7 @@
 //     ErrNotPrimary. Ask another; likeliest is the one beside the raft leader.
 //     While nobody is primary, somebody is about to be.
 //  2. On becoming primary, a lessor gives every lease its full time again, or
-//     what its checkpoint left of it, and a grace on top.
+//     what is left by its checkpoint and the time since, and a grace on top.
 //
 // # KeepAlive
 //
