@@ -199,17 +199,16 @@ func TestLeasesOutliveTheStoreOfTheirLessor(t *testing.T) {
 			t.Fatal(err)
 		}
 		defer tg.Resume(store)
-		left := clientv3.LeaseID(s.grant(2))
-		if err := keepAlive(s.ctx, s.lease, kept); err != nil {
+		put, err := tg.client.Put(s.ctx, "left", "", clientv3.WithLease(clientv3.LeaseID(s.grant(2))))
+		if err != nil {
 			t.Fatal(err)
 		}
-		t.Logf("renewed after %v", time.Since(began))
-		for ; ; time.Sleep(50 * time.Millisecond) { // the pause between two looks
-			if resp, err := tg.client.TimeToLive(s.ctx, left); err != nil {
-				t.Fatalf("the lease never ends: %v", err)
-			} else if resp.TTL < 0 {
-				return
-			}
+		if gone := <-tg.client.Watch(s.ctx, "left", clientv3.WithRev(put.Header.Revision+1)); len(gone.Events) != 1 {
+			t.Fatalf("the lease never ends: %v", gone.Err())
+		}
+		t.Logf("it ended after %v", time.Since(began))
+		if err := keepAlive(s.ctx, s.lease, kept); err != nil {
+			t.Fatal(err)
 		}
 	}, harness.Split)
 }
