@@ -20,6 +20,12 @@ func registerMetrics(r prometheus.Registerer, f *face) {
 		}
 		return 0
 	})
+	gauge("ejected_stores", "Stores that are avoided, since they are dead, silent or behind the others.", func() (n float64) {
+		for _, m := range f.directory.View().Members {
+			n += oneIf(m.StoreEjected)
+		}
+		return n
+	})
 	counter("bus_pulls_total", "Times that a store was asked for what the bus did not bring.", func() float64 { return float64(f.news.Pulls()) })
 	if f.cache != nil {
 		counter("cache_hits_total", "Ranges answered from memory.", func() float64 { return float64(f.cache.Stats().Hits) })
@@ -28,7 +34,7 @@ func registerMetrics(r prometheus.Registerer, f *face) {
 		gauge("cache_lag_revisions", "Revisions that clients were told of and the cache does not have.", func() float64 {
 			return float64(max(0, f.edge.Floor.Revision()-f.cache.Stats().Revision))
 		})
-		gauge("cache_complete", "1 while all keys are loaded and have stayed within --cache-bytes; else ranges go to a store.", func() float64 { return oneIf(f.cache.Stats().Complete) })
+		gauge("cache_complete", "1 while all keys are loaded and within --cache-bytes; else ranges go to a store.", func() float64 { return oneIf(f.cache.Stats().Complete) })
 		gauge("cache_ready", "1 once all keys were loaded.", func() float64 { return oneIf(f.cache.Stats().Ready) })
 	}
 	r.MustRegister(&memberMetrics{f: f})

@@ -13,44 +13,36 @@ import (
 	"github.com/quartet-kv/quartet/proto/buspb"
 	"github.com/quartet-kv/quartet/proto/storepb"
 	"github.com/quartet-kv/quartet/services/bus"
-	"github.com/quartet-kv/quartet/services/cluster"
 	"github.com/quartet-kv/quartet/services/errs"
 	"github.com/quartet-kv/quartet/services/logid"
 )
 
-// eachStore calls open with the store of the first member, if there is one,
-// then with the others', until one does not fail.
-func eachStore[T any](ctx context.Context, f *face, first uint64, open func(storepb.StoreClient) (T, error)) (T, error) {
-	err := rpctypes.ErrGRPCUnhealthy
-	var order []uint64
-	for _, m := range f.directory.View().Members {
-		if order = append(order, m.Id); m.Id == first {
-			order[0], order[len(order)-1] = first, order[0]
-		}
-	}
-	var got T
-	for _, member := range order {
+// eachStore calls open with one store after another, in the directory's order, until one does
+// not fail.
+func eachStore[T any](ctx context.Context, f *face, prefer uint64, open func(member uint64, c storepb.StoreClient) (T, error)) (got T, err error) {
+	err = rpctypes.ErrGRPCUnhealthy
+	for _, member := range f.directory.View().Stores(prefer) {
 		var client storepb.StoreClient
 		if client, err = f.directory.StoreBulk(member); err != nil {
 			continue
 		}
-		if got, err = open(client); err == nil || ctx.Err() != nil {
+		if got, err = open(member, client); err == nil || ctx.Err() != nil {
 			return got, err
 		}
 	}
 	return got, err
 }
 
-// followFirstMax is how long a store may take to say its first word: an idle
-// one speaks up several times a second.
-const followFirstMax = 2 * time.Second
+// followFirstMax is how long a store may take to say its first word: an idle one speaks up
+// several times a second. It is less than a bus.Reader waits, or no second store were asked.
+const followFirstMax = time.Second
 
 // follow implements bus.Pull. Of several refusals, "behind" is the one that
 // the reader must know.
 func (f *face) follow(ctx context.Context, after logid.ID) (bus.Feed, error) {
 	behind := false
-	got, err := eachStore(ctx, f, f.member(), func(c storepb.StoreClient) (bus.Feed, error) {
-		feed, err := followOne(ctx, c, after)
+	got, err := eachStore(ctx, f, f.member(), func(member uint64, c storepb.StoreClient) (bus.Feed, error) {
+		feed, err := f.followOne(ctx, member, c, after)
 		behind = behind || errors.Is(err, errs.ErrFollowBehind)
 		return feed, err
 	})
@@ -61,9 +53,9 @@ func (f *face) follow(ctx context.Context, after logid.ID) (bus.Feed, error) {
 }
 
 // followOne opens a feed at one store and waits for its first batch, since only
-// then it is known to have one.
-func followOne(ctx context.Context, c storepb.StoreClient, after logid.ID) (bus.Feed, error) {
-	ctx, cancel := context.WithCancel(ctx)
+// then it is known to have one. The feed ends when a better store should be followed.
+func (f *face) followOne(ctx context.Context, member uint64, c storepb.StoreClient, after logid.ID) (bus.Feed, error) {
+	ctx, cancel := f.directory.AtStore(ctx, member, f.member())
 	patience := time.AfterFunc(followFirstMax, cancel)
 	stream, err := c.Follow(ctx, &storepb.FollowRequest{After: after.Proto()})
 	if err == nil {
@@ -114,20 +106,26 @@ func (f *face) history(ctx context.Context, r *storepb.HistoryRequest) (watch.Hi
 	if d := f.detour.Load(); d != nil && time.Now().Before(d.until) {
 		first = d.member
 	}
-	judge := func(err error) {
-		if err == nil || errors.Is(err, io.EOF) || errors.Is(err, rpctypes.ErrGRPCCompacted) || errors.Is(context.Cause(ctx), context.Canceled) {
-			return
+	return eachStore(ctx, f, first, func(member uint64, c storepb.StoreClient) (watch.HistoryStream, error) {
+		at, _ := f.directory.AtStore(ctx, member, 0) // the hub ends ctx
+		judge := func(err error) {
+			if err != nil && !errors.Is(err, io.EOF) && !errors.Is(err, rpctypes.ErrGRPCCompacted) && !errors.Is(context.Cause(ctx), context.Canceled) {
+				f.passOver(member)
+			}
 		}
-		if all := f.directory.View().Members; len(all) > 0 {
-			at := slices.IndexFunc(all, func(m cluster.Member) bool { return m.Id == first })
-			f.detour.Store(&detour{all[(at+1)%len(all)].Id, time.Now().Add(historyDetour)})
-		}
-	}
-	stream, err := eachStore(ctx, f, first, func(c storepb.StoreClient) (watch.HistoryStream, error) {
-		return c.History(ctx, r)
+		stream, err := c.History(at, r)
+		judge(err)
+		return judged{stream, judge}, err
 	})
-	judge(err)
-	return judged{stream, judge}, err
+}
+
+// passOver has history read at the next store after a member's, unless the directory sees to that.
+func (f *face) passOver(member uint64) {
+	view := f.directory.View()
+	well := slices.DeleteFunc(view.Stores(0), view.StoreEjected)
+	if at := slices.Index(well, member); at >= 0 {
+		f.detour.Store(&detour{well[(at+1)%len(well)], time.Now().Add(historyDetour)})
+	}
 }
 
 type judged struct {
@@ -148,7 +146,9 @@ const compactedRetry = 100 * time.Millisecond
 // applied the compaction, and others when that one goes away meanwhile.
 func (f *face) waitCompacted(ctx context.Context, revision int64) error {
 	for {
-		_, err := eachStore(ctx, f, f.session.Attached(), func(c storepb.StoreClient) (*storepb.WaitCompactedResponse, error) {
+		_, err := eachStore(ctx, f, f.session.Attached(), func(member uint64, c storepb.StoreClient) (*storepb.WaitCompactedResponse, error) {
+			ctx, cancel := f.directory.AtStore(ctx, member, 0)
+			defer cancel()
 			return c.WaitCompacted(ctx, &storepb.WaitCompactedRequest{CompactRevision: revision})
 		})
 		if err == nil {

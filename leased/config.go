@@ -59,7 +59,7 @@ func (c *Config) AddFlags(fs *pflag.FlagSet) {
 	fs.DurationVar(&c.Grace, "grace", c.Grace, "added to every lease's time on becoming primary; about an election timeout")
 	fs.DurationVar(&c.SilenceMax, "silence-max", c.SilenceMax, "silence of the primary lessor after which this one claims")
 	fs.DurationVar(&c.ProbeInterval, "probe-interval", c.ProbeInterval, "how often the primary lessor is asked whether it is one")
-	fs.DurationVar(&c.FeedLossMax, "feed-loss-max", c.FeedLossMax, "how long to stay primary without the own store, and to bear with a primary whose store is behind")
+	fs.DurationVar(&c.FeedLossMax, "feed-loss-max", c.FeedLossMax, "how long to stay primary without the own store")
 	fs.StringVar(&c.AutoCompactionMode, "auto-compaction-mode", c.AutoCompactionMode, "periodic or revision")
 	fs.StringVar(&c.AutoCompactionRetention, "auto-compaction-retention", c.AutoCompactionRetention, "how much history to keep: hours or a duration such as 30m if periodic, else a number of revisions; 0 keeps all")
 	fs.DurationVar(&c.CheckpointInterval, "checkpoint-interval", c.CheckpointInterval, "how much longer than granted a lease may live for a change of the primary lessor")

@@ -96,7 +96,8 @@ func (s *Stored) newLife(e engine.Engine) (*life, error) {
 			}
 		},
 		Metrics: pipeline.Metrics{
-			Entries: m.entries, Commands: m.commands, Revisions: m.revisions, ApplySeconds: m.applySeconds, SlowApplies: m.slowApplies,
+			Entries: m.entries, Commands: m.commands, Revisions: m.revisions, Puts: m.puts, Deletes: m.deletes,
+			ApplySeconds: m.applySeconds, SlowApplies: m.slowApplies,
 			CommitSeconds: m.commitSeconds, SyncSeconds: m.syncSeconds, Applied: m.applied, Synced: m.synced, Revision: m.revision,
 		},
 	})

@@ -10,6 +10,7 @@ import (
 type metrics struct {
 	entries, commands, revisions             prometheus.Counter
 	applySeconds, commitSeconds, syncSeconds prometheus.Histogram
+	puts, deletes                            prometheus.Counter
 	slowApplies                              prometheus.Counter
 	applied, synced, revision                prometheus.Gauge
 	outcomeBytes, outcomeStreams             prometheus.Gauge
@@ -59,6 +60,8 @@ func newMetrics(r prometheus.Registerer, status func() *storepb.Status, keyspace
 		entries:          counter("entries_total", "Log entries applied."),
 		commands:         counter("commands_total", "Commands and session changes applied or refused."),
 		revisions:        counter("revisions_total", "Revisions made."),
+		puts:             counter("puts_total", "Keys put."),
+		deletes:          counter("deletes_total", "Keys deleted."),
 		applySeconds:     seconds("apply_seconds", "Time to apply one response of Deliver."),
 		slowApplies:      counter("slow_applies_total", "Responses of Deliver that took more than 0.1 s to apply."),
 		commitSeconds:    seconds("commit_seconds", "Time of one commit to the engine."),

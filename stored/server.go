@@ -9,6 +9,8 @@ import (
 
 	"github.com/quartet-kv/quartet/proto/buspb"
 	"github.com/quartet-kv/quartet/proto/storepb"
+	"github.com/quartet-kv/quartet/services/clock"
+	"github.com/quartet-kv/quartet/services/cluster"
 	"github.com/quartet-kv/quartet/services/errs"
 	"github.com/quartet-kv/quartet/services/logid"
 	"github.com/quartet-kv/quartet/stored/internal/mvcc"
@@ -113,6 +115,23 @@ func (s *Stored) Reclaim(context.Context, *storepb.ReclaimRequest) (*storepb.Rec
 	}
 	go l.reclaim() // the engine waits for it before it closes
 	return &storepb.ReclaimResponse{}, nil
+}
+
+// Observe implements storepb.StoreServer.
+func (s *Stored) Observe(_ *storepb.ObserveRequest, g grpc.ServerStreamingServer[storepb.Heartbeat]) error {
+	return serve(s, g, func(l *life, g grpc.ServerStreamingServer[storepb.Heartbeat]) error {
+		for {
+			v := l.state.View()
+			if err := g.Send(&storepb.Heartbeat{ClusterId: v.ClusterID, Applied: v.Log.Proto()}); err != nil {
+				return err
+			}
+			select {
+			case <-clock.Next(cluster.AliveEvery):
+			case <-g.Context().Done():
+				return g.Context().Err()
+			}
+		}
+	})
 }
 
 // GetStatus implements storepb.StoreServer.

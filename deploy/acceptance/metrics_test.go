@@ -11,6 +11,7 @@ import (
 
 	"github.com/quartet-kv/quartet/deploy/harness"
 	"github.com/quartet-kv/quartet/deploy/ports"
+	"github.com/quartet-kv/quartet/services/clock"
 )
 
 // watched are the series that etcd's dashboard and alerts, and those of kubeadm and
@@ -52,6 +53,14 @@ func TestSeriesOfDashboards(t *testing.T) {
 		watchAs(t, tg, w.ctx, w.k("a"), nil, "")
 		if _, err := tg.client.Get(w.ctx, "a"); err != nil { // it names its version
 			t.Fatal(err)
+		}
+		w.must(w.put("b", ""), w.put("b", ""), w.del("a"), w.del("b"))
+		for name, want := range map[string]float64{"etcd_mvcc_put_total": 3, "etcd_mvcc_delete_total": 2} {
+			for series(t, tg.Endpoints()[0], name) != want { // it is counted after the answer
+				if clock.Sleep(w.ctx, 20*time.Millisecond) != nil {
+					t.Fatalf("%s is never %v", name, want)
+				}
+			}
 		}
 		text := w.answer("/metrics")
 		for _, name := range watched {

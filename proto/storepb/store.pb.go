@@ -2258,6 +2258,96 @@ func (*WaitCompactedResponse) Descriptor() ([]byte, []int) {
 	return file_storepb_store_proto_rawDescGZIP(), []int{29}
 }
 
+type ObserveRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ObserveRequest) Reset() {
+	*x = ObserveRequest{}
+	mi := &file_storepb_store_proto_msgTypes[30]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ObserveRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ObserveRequest) ProtoMessage() {}
+
+func (x *ObserveRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_storepb_store_proto_msgTypes[30]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ObserveRequest.ProtoReflect.Descriptor instead.
+func (*ObserveRequest) Descriptor() ([]byte, []int) {
+	return file_storepb_store_proto_rawDescGZIP(), []int{30}
+}
+
+// Heartbeat is the sign of life of a store that serves.
+type Heartbeat struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Cluster_id is 0 before the first entry.
+	ClusterId     uint64       `protobuf:"varint,1,opt,name=cluster_id,json=clusterId,proto3" json:"cluster_id,omitempty"`
+	Applied       *logpb.LogID `protobuf:"bytes,2,opt,name=applied,proto3" json:"applied,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Heartbeat) Reset() {
+	*x = Heartbeat{}
+	mi := &file_storepb_store_proto_msgTypes[31]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Heartbeat) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Heartbeat) ProtoMessage() {}
+
+func (x *Heartbeat) ProtoReflect() protoreflect.Message {
+	mi := &file_storepb_store_proto_msgTypes[31]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Heartbeat.ProtoReflect.Descriptor instead.
+func (*Heartbeat) Descriptor() ([]byte, []int) {
+	return file_storepb_store_proto_rawDescGZIP(), []int{31}
+}
+
+func (x *Heartbeat) GetClusterId() uint64 {
+	if x != nil {
+		return x.ClusterId
+	}
+	return 0
+}
+
+func (x *Heartbeat) GetApplied() *logpb.LogID {
+	if x != nil {
+		return x.Applied
+	}
+	return nil
+}
+
 var File_storepb_store_proto protoreflect.FileDescriptor
 
 const file_storepb_store_proto_rawDesc = "" +
@@ -2436,7 +2526,12 @@ const file_storepb_store_proto_rawDesc = "" +
 	"\x0fReclaimResponse\"A\n" +
 	"\x14WaitCompactedRequest\x12)\n" +
 	"\x10compact_revision\x18\x01 \x01(\x03R\x0fcompactRevision\"\x17\n" +
-	"\x15WaitCompactedResponse2\xa8\a\n" +
+	"\x15WaitCompactedResponse\"\x10\n" +
+	"\x0eObserveRequest\"[\n" +
+	"\tHeartbeat\x12\x1d\n" +
+	"\n" +
+	"cluster_id\x18\x01 \x01(\x04R\tclusterId\x12/\n" +
+	"\aapplied\x18\x02 \x01(\v2\x15.quartet.log.v1.LogIDR\aapplied2\xf4\a\n" +
 	"\x05Store\x12O\n" +
 	"\bOutcomes\x12!.quartet.store.v1.OutcomesRequest\x1a\x1e.quartet.store.v1.OutcomeBatch0\x01\x12F\n" +
 	"\x04Read\x12\x1b.quartet.store.v1.ReadBatch\x1a\x1d.quartet.store.v1.ReadResults(\x010\x01\x12D\n" +
@@ -2446,7 +2541,8 @@ const file_storepb_store_proto_rawDesc = "" +
 	"\x06Leases\x12\x1f.quartet.store.v1.LeasesRequest\x1a\x1e.quartet.store.v1.LeaseChanges0\x01\x12J\n" +
 	"\x06Export\x12\x1f.quartet.store.v1.ExportRequest\x1a\x1d.quartet.store.v1.ExportChunk0\x01\x12P\n" +
 	"\bSnapshot\x12!.quartet.store.v1.SnapshotRequest\x1a\x1f.quartet.store.v1.SnapshotChunk0\x01\x12I\n" +
-	"\tGetStatus\x12\".quartet.store.v1.GetStatusRequest\x1a\x18.quartet.store.v1.Status\x12E\n" +
+	"\tGetStatus\x12\".quartet.store.v1.GetStatusRequest\x1a\x18.quartet.store.v1.Status\x12J\n" +
+	"\aObserve\x12 .quartet.store.v1.ObserveRequest\x1a\x1b.quartet.store.v1.Heartbeat0\x01\x12E\n" +
 	"\x04Hash\x12\x1d.quartet.store.v1.HashRequest\x1a\x1e.quartet.store.v1.HashResponse\x12N\n" +
 	"\aReclaim\x12 .quartet.store.v1.ReclaimRequest\x1a!.quartet.store.v1.ReclaimResponse\x12`\n" +
 	"\rWaitCompacted\x12&.quartet.store.v1.WaitCompactedRequest\x1a'.quartet.store.v1.WaitCompactedResponseB-Z+github.com/quartet-kv/quartet/proto/storepbb\x06proto3"
@@ -2464,7 +2560,7 @@ func file_storepb_store_proto_rawDescGZIP() []byte {
 }
 
 var file_storepb_store_proto_enumTypes = make([]protoimpl.EnumInfo, 3)
-var file_storepb_store_proto_msgTypes = make([]protoimpl.MessageInfo, 30)
+var file_storepb_store_proto_msgTypes = make([]protoimpl.MessageInfo, 32)
 var file_storepb_store_proto_goTypes = []any{
 	(Outcome_Fate)(0),             // 0: quartet.store.v1.Outcome.Fate
 	(ReadRequest_Kind)(0),         // 1: quartet.store.v1.ReadRequest.Kind
@@ -2499,10 +2595,12 @@ var file_storepb_store_proto_goTypes = []any{
 	(*ReclaimResponse)(nil),       // 30: quartet.store.v1.ReclaimResponse
 	(*WaitCompactedRequest)(nil),  // 31: quartet.store.v1.WaitCompactedRequest
 	(*WaitCompactedResponse)(nil), // 32: quartet.store.v1.WaitCompactedResponse
-	(*buspb.Revision)(nil),        // 33: quartet.bus.v1.Revision
-	(*logpb.LogID)(nil),           // 34: quartet.log.v1.LogID
-	(*logpb.Gateway)(nil),         // 35: quartet.log.v1.Gateway
-	(*buspb.Batch)(nil),           // 36: quartet.bus.v1.Batch
+	(*ObserveRequest)(nil),        // 33: quartet.store.v1.ObserveRequest
+	(*Heartbeat)(nil),             // 34: quartet.store.v1.Heartbeat
+	(*buspb.Revision)(nil),        // 35: quartet.bus.v1.Revision
+	(*logpb.LogID)(nil),           // 36: quartet.log.v1.LogID
+	(*logpb.Gateway)(nil),         // 37: quartet.log.v1.Gateway
+	(*buspb.Batch)(nil),           // 38: quartet.bus.v1.Batch
 }
 var file_storepb_store_proto_depIdxs = []int32{
 	5,  // 0: quartet.store.v1.OutcomeBatch.outcomes:type_name -> quartet.store.v1.Outcome
@@ -2510,48 +2608,51 @@ var file_storepb_store_proto_depIdxs = []int32{
 	7,  // 2: quartet.store.v1.ReadBatch.reads:type_name -> quartet.store.v1.ReadRequest
 	1,  // 3: quartet.store.v1.ReadRequest.kind:type_name -> quartet.store.v1.ReadRequest.Kind
 	9,  // 4: quartet.store.v1.ReadResults.results:type_name -> quartet.store.v1.ReadResult
-	33, // 5: quartet.store.v1.HistoryChunk.revisions:type_name -> quartet.bus.v1.Revision
-	34, // 6: quartet.store.v1.FollowRequest.after:type_name -> quartet.log.v1.LogID
-	34, // 7: quartet.store.v1.LeaseChanges.at:type_name -> quartet.log.v1.LogID
+	35, // 5: quartet.store.v1.HistoryChunk.revisions:type_name -> quartet.bus.v1.Revision
+	36, // 6: quartet.store.v1.FollowRequest.after:type_name -> quartet.log.v1.LogID
+	36, // 7: quartet.store.v1.LeaseChanges.at:type_name -> quartet.log.v1.LogID
 	17, // 8: quartet.store.v1.LeaseChanges.changes:type_name -> quartet.store.v1.LeaseChange
 	2,  // 9: quartet.store.v1.LeaseChange.op:type_name -> quartet.store.v1.LeaseChange.Op
 	19, // 10: quartet.store.v1.ExportRequest.resume:type_name -> quartet.store.v1.ExportResume
-	34, // 11: quartet.store.v1.ExportResume.at:type_name -> quartet.log.v1.LogID
-	34, // 12: quartet.store.v1.ExportChunk.at:type_name -> quartet.log.v1.LogID
+	36, // 11: quartet.store.v1.ExportResume.at:type_name -> quartet.log.v1.LogID
+	36, // 12: quartet.store.v1.ExportChunk.at:type_name -> quartet.log.v1.LogID
 	23, // 13: quartet.store.v1.ExportChunk.rows:type_name -> quartet.store.v1.Row
-	34, // 14: quartet.store.v1.Status.applied:type_name -> quartet.log.v1.LogID
-	34, // 15: quartet.store.v1.Status.synced:type_name -> quartet.log.v1.LogID
-	35, // 16: quartet.store.v1.Status.gateways:type_name -> quartet.log.v1.Gateway
+	36, // 14: quartet.store.v1.Status.applied:type_name -> quartet.log.v1.LogID
+	36, // 15: quartet.store.v1.Status.synced:type_name -> quartet.log.v1.LogID
+	37, // 16: quartet.store.v1.Status.gateways:type_name -> quartet.log.v1.Gateway
 	26, // 17: quartet.store.v1.Status.alarms:type_name -> quartet.store.v1.Alarm
-	3,  // 18: quartet.store.v1.Store.Outcomes:input_type -> quartet.store.v1.OutcomesRequest
-	6,  // 19: quartet.store.v1.Store.Read:input_type -> quartet.store.v1.ReadBatch
-	10, // 20: quartet.store.v1.Store.Scan:input_type -> quartet.store.v1.ScanRequest
-	12, // 21: quartet.store.v1.Store.History:input_type -> quartet.store.v1.HistoryRequest
-	14, // 22: quartet.store.v1.Store.Follow:input_type -> quartet.store.v1.FollowRequest
-	15, // 23: quartet.store.v1.Store.Leases:input_type -> quartet.store.v1.LeasesRequest
-	18, // 24: quartet.store.v1.Store.Export:input_type -> quartet.store.v1.ExportRequest
-	21, // 25: quartet.store.v1.Store.Snapshot:input_type -> quartet.store.v1.SnapshotRequest
-	24, // 26: quartet.store.v1.Store.GetStatus:input_type -> quartet.store.v1.GetStatusRequest
-	27, // 27: quartet.store.v1.Store.Hash:input_type -> quartet.store.v1.HashRequest
-	29, // 28: quartet.store.v1.Store.Reclaim:input_type -> quartet.store.v1.ReclaimRequest
-	31, // 29: quartet.store.v1.Store.WaitCompacted:input_type -> quartet.store.v1.WaitCompactedRequest
-	4,  // 30: quartet.store.v1.Store.Outcomes:output_type -> quartet.store.v1.OutcomeBatch
-	8,  // 31: quartet.store.v1.Store.Read:output_type -> quartet.store.v1.ReadResults
-	11, // 32: quartet.store.v1.Store.Scan:output_type -> quartet.store.v1.ScanChunk
-	13, // 33: quartet.store.v1.Store.History:output_type -> quartet.store.v1.HistoryChunk
-	36, // 34: quartet.store.v1.Store.Follow:output_type -> quartet.bus.v1.Batch
-	16, // 35: quartet.store.v1.Store.Leases:output_type -> quartet.store.v1.LeaseChanges
-	20, // 36: quartet.store.v1.Store.Export:output_type -> quartet.store.v1.ExportChunk
-	22, // 37: quartet.store.v1.Store.Snapshot:output_type -> quartet.store.v1.SnapshotChunk
-	25, // 38: quartet.store.v1.Store.GetStatus:output_type -> quartet.store.v1.Status
-	28, // 39: quartet.store.v1.Store.Hash:output_type -> quartet.store.v1.HashResponse
-	30, // 40: quartet.store.v1.Store.Reclaim:output_type -> quartet.store.v1.ReclaimResponse
-	32, // 41: quartet.store.v1.Store.WaitCompacted:output_type -> quartet.store.v1.WaitCompactedResponse
-	30, // [30:42] is the sub-list for method output_type
-	18, // [18:30] is the sub-list for method input_type
-	18, // [18:18] is the sub-list for extension type_name
-	18, // [18:18] is the sub-list for extension extendee
-	0,  // [0:18] is the sub-list for field type_name
+	36, // 18: quartet.store.v1.Heartbeat.applied:type_name -> quartet.log.v1.LogID
+	3,  // 19: quartet.store.v1.Store.Outcomes:input_type -> quartet.store.v1.OutcomesRequest
+	6,  // 20: quartet.store.v1.Store.Read:input_type -> quartet.store.v1.ReadBatch
+	10, // 21: quartet.store.v1.Store.Scan:input_type -> quartet.store.v1.ScanRequest
+	12, // 22: quartet.store.v1.Store.History:input_type -> quartet.store.v1.HistoryRequest
+	14, // 23: quartet.store.v1.Store.Follow:input_type -> quartet.store.v1.FollowRequest
+	15, // 24: quartet.store.v1.Store.Leases:input_type -> quartet.store.v1.LeasesRequest
+	18, // 25: quartet.store.v1.Store.Export:input_type -> quartet.store.v1.ExportRequest
+	21, // 26: quartet.store.v1.Store.Snapshot:input_type -> quartet.store.v1.SnapshotRequest
+	24, // 27: quartet.store.v1.Store.GetStatus:input_type -> quartet.store.v1.GetStatusRequest
+	33, // 28: quartet.store.v1.Store.Observe:input_type -> quartet.store.v1.ObserveRequest
+	27, // 29: quartet.store.v1.Store.Hash:input_type -> quartet.store.v1.HashRequest
+	29, // 30: quartet.store.v1.Store.Reclaim:input_type -> quartet.store.v1.ReclaimRequest
+	31, // 31: quartet.store.v1.Store.WaitCompacted:input_type -> quartet.store.v1.WaitCompactedRequest
+	4,  // 32: quartet.store.v1.Store.Outcomes:output_type -> quartet.store.v1.OutcomeBatch
+	8,  // 33: quartet.store.v1.Store.Read:output_type -> quartet.store.v1.ReadResults
+	11, // 34: quartet.store.v1.Store.Scan:output_type -> quartet.store.v1.ScanChunk
+	13, // 35: quartet.store.v1.Store.History:output_type -> quartet.store.v1.HistoryChunk
+	38, // 36: quartet.store.v1.Store.Follow:output_type -> quartet.bus.v1.Batch
+	16, // 37: quartet.store.v1.Store.Leases:output_type -> quartet.store.v1.LeaseChanges
+	20, // 38: quartet.store.v1.Store.Export:output_type -> quartet.store.v1.ExportChunk
+	22, // 39: quartet.store.v1.Store.Snapshot:output_type -> quartet.store.v1.SnapshotChunk
+	25, // 40: quartet.store.v1.Store.GetStatus:output_type -> quartet.store.v1.Status
+	34, // 41: quartet.store.v1.Store.Observe:output_type -> quartet.store.v1.Heartbeat
+	28, // 42: quartet.store.v1.Store.Hash:output_type -> quartet.store.v1.HashResponse
+	30, // 43: quartet.store.v1.Store.Reclaim:output_type -> quartet.store.v1.ReclaimResponse
+	32, // 44: quartet.store.v1.Store.WaitCompacted:output_type -> quartet.store.v1.WaitCompactedResponse
+	32, // [32:45] is the sub-list for method output_type
+	19, // [19:32] is the sub-list for method input_type
+	19, // [19:19] is the sub-list for extension type_name
+	19, // [19:19] is the sub-list for extension extendee
+	0,  // [0:19] is the sub-list for field type_name
 }
 
 func init() { file_storepb_store_proto_init() }
@@ -2565,7 +2666,7 @@ func file_storepb_store_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_storepb_store_proto_rawDesc), len(file_storepb_store_proto_rawDesc)),
 			NumEnums:      3,
-			NumMessages:   30,
+			NumMessages:   32,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -32,6 +32,7 @@ const (
 	Store_Export_FullMethodName        = "/quartet.store.v1.Store/Export"
 	Store_Snapshot_FullMethodName      = "/quartet.store.v1.Store/Snapshot"
 	Store_GetStatus_FullMethodName     = "/quartet.store.v1.Store/GetStatus"
+	Store_Observe_FullMethodName       = "/quartet.store.v1.Store/Observe"
 	Store_Hash_FullMethodName          = "/quartet.store.v1.Store/Hash"
 	Store_Reclaim_FullMethodName       = "/quartet.store.v1.Store/Reclaim"
 	Store_WaitCompacted_FullMethodName = "/quartet.store.v1.Store/WaitCompacted"
@@ -68,6 +69,8 @@ type StoreClient interface {
 	Snapshot(ctx context.Context, in *SnapshotRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[SnapshotChunk], error)
 	// GetStatus answers with positions, sizes and the sessions' gateways.
 	GetStatus(ctx context.Context, in *GetStatusRequest, opts ...grpc.CallOption) (*Status, error)
+	// Observe says how far the store is, at once and then four times a second.
+	Observe(ctx context.Context, in *ObserveRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[Heartbeat], error)
 	// Hash answers with the hash of the keys at a revision; equal on every store
 	// at the same revision and compact revision.
 	Hash(ctx context.Context, in *HashRequest, opts ...grpc.CallOption) (*HashResponse, error)
@@ -243,6 +246,25 @@ func (c *storeClient) GetStatus(ctx context.Context, in *GetStatusRequest, opts 
 	return out, nil
 }
 
+func (c *storeClient) Observe(ctx context.Context, in *ObserveRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[Heartbeat], error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	stream, err := c.cc.NewStream(ctx, &Store_ServiceDesc.Streams[8], Store_Observe_FullMethodName, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	x := &grpc.GenericClientStream[ObserveRequest, Heartbeat]{ClientStream: stream}
+	if err := x.ClientStream.SendMsg(in); err != nil {
+		return nil, err
+	}
+	if err := x.ClientStream.CloseSend(); err != nil {
+		return nil, err
+	}
+	return x, nil
+}
+
+// This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
+type Store_ObserveClient = grpc.ServerStreamingClient[Heartbeat]
+
 func (c *storeClient) Hash(ctx context.Context, in *HashRequest, opts ...grpc.CallOption) (*HashResponse, error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(HashResponse)
@@ -304,6 +326,8 @@ type StoreServer interface {
 	Snapshot(*SnapshotRequest, grpc.ServerStreamingServer[SnapshotChunk]) error
 	// GetStatus answers with positions, sizes and the sessions' gateways.
 	GetStatus(context.Context, *GetStatusRequest) (*Status, error)
+	// Observe says how far the store is, at once and then four times a second.
+	Observe(*ObserveRequest, grpc.ServerStreamingServer[Heartbeat]) error
 	// Hash answers with the hash of the keys at a revision; equal on every store
 	// at the same revision and compact revision.
 	Hash(context.Context, *HashRequest) (*HashResponse, error)
@@ -349,6 +373,9 @@ func (UnimplementedStoreServer) Snapshot(*SnapshotRequest, grpc.ServerStreamingS
 }
 func (UnimplementedStoreServer) GetStatus(context.Context, *GetStatusRequest) (*Status, error) {
 	return nil, status.Error(codes.Unimplemented, "method GetStatus not implemented")
+}
+func (UnimplementedStoreServer) Observe(*ObserveRequest, grpc.ServerStreamingServer[Heartbeat]) error {
+	return status.Error(codes.Unimplemented, "method Observe not implemented")
 }
 func (UnimplementedStoreServer) Hash(context.Context, *HashRequest) (*HashResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method Hash not implemented")
@@ -482,6 +509,17 @@ func _Store_GetStatus_Handler(srv interface{}, ctx context.Context, dec func(int
 	return interceptor(ctx, in, info, handler)
 }
 
+func _Store_Observe_Handler(srv interface{}, stream grpc.ServerStream) error {
+	m := new(ObserveRequest)
+	if err := stream.RecvMsg(m); err != nil {
+		return err
+	}
+	return srv.(StoreServer).Observe(m, &grpc.GenericServerStream[ObserveRequest, Heartbeat]{ServerStream: stream})
+}
+
+// This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
+type Store_ObserveServer = grpc.ServerStreamingServer[Heartbeat]
+
 func _Store_Hash_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
 	in := new(HashRequest)
 	if err := dec(in); err != nil {
@@ -600,6 +638,11 @@ var Store_ServiceDesc = grpc.ServiceDesc{
 		{
 			StreamName:    "Snapshot",
 			Handler:       _Store_Snapshot_Handler,
+			ServerStreams: true,
+		},
+		{
+			StreamName:    "Observe",
+			Handler:       _Store_Observe_Handler,
 			ServerStreams: true,
 		},
 	},

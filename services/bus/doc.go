@@ -15,7 +15,7 @@
 //     What does not fit is dropped and ErrLapsed stands in its place.
 //  3. Read: a Reader takes a batch iff prev_index <= mine < at.index, leaves out
 //     the revisions that it has, and hands it to its Sink.
-//  4. Pull: a gap, a lapse, silence, or a Sink that wants to be further makes
+//  4. Pull: a gap, a lapse, silence, or a bus that lags behind the stores makes
 //     the Reader follow a store as well, until bus and position meet again.
 //  5. Reset: where no store has the missing part in memory, or history was
 //     rewritten, the Sink is told to fetch the state instead.

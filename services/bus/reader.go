@@ -58,15 +58,18 @@ type ReaderConfig struct {
 	Start      Position
 	Subscriber Subscriber
 	Pull       Pull
+	// Applied is a position that some store is known to have, by other means than the bus.
+	// Without it, a bus that is late but not silent goes unnoticed.
+	Applied func() logid.ID
 	// Log; nil discards.
 	Log *slog.Logger
 
 	// SilenceMax is how long the bus may say nothing before a store is asked.
 	// Default 350 ms: an idle publisher says so every 100 ms.
 	SilenceMax time.Duration
-	// WantWait is how long the bus may take to bring what the Sink wants before
-	// a store is asked. Default 10 ms.
-	WantWait time.Duration
+	// LagMax is how long the bus may take to bring what is Applied before a store is
+	// asked. Default 350 ms.
+	LagMax time.Duration
 	// AheadBatchesMax and AheadBytesMax bound the batches from beyond a gap that
 	// are kept while the gap is filled. Defaults 1024 and 16 MiB.
 	AheadBatchesMax int
@@ -80,12 +83,15 @@ func (c *ReaderConfig) setDefaults() {
 	if c.Log == nil {
 		c.Log = slog.New(slog.DiscardHandler)
 	}
+	if c.Applied == nil {
+		c.Applied = func() logid.ID { return logid.ID{} }
+	}
 	for _, limit := range []struct {
 		value   *time.Duration
 		initial time.Duration
 	}{
 		{&c.SilenceMax, 350 * time.Millisecond},
-		{&c.WantWait, 10 * time.Millisecond},
+		{&c.LagMax, 350 * time.Millisecond},
 		{&c.RetryMin, 10 * time.Millisecond},
 		{&c.RetryMax, 500 * time.Millisecond},
 	} {
@@ -107,34 +113,13 @@ func (c *ReaderConfig) setDefaults() {
 type Reader struct {
 	config ReaderConfig
 	log    *slog.Logger
-	want   atomic.Uint64
-	wanted chan struct{}
 	pulls  atomic.Int64
 }
 
 // NewReader returns a Reader that reads nothing before Run.
 func NewReader(c ReaderConfig) *Reader {
 	c.setDefaults()
-	return &Reader{config: c, log: c.Log, wanted: make(chan struct{}, 1)}
-}
-
-// Want says that the Sink needs to reach an index soon, for instance since a
-// read waits for it: if the bus does not bring it at once, a store is asked. It
-// never blocks.
-func (r *Reader) Want(index logid.Index) {
-	for {
-		old := r.want.Load()
-		if uint64(index) <= old {
-			return
-		}
-		if r.want.CompareAndSwap(old, uint64(index)) {
-			break
-		}
-	}
-	select {
-	case r.wanted <- struct{}{}:
-	default:
-	}
+	return &Reader{config: c, log: c.Log}
 }
 
 // Pulls is how many times a store was asked since the start.

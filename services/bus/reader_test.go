@@ -7,6 +7,7 @@ import (
 	"math/rand/v2"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"go.uber.org/goleak"
@@ -16,6 +17,7 @@ import (
 	"github.com/quartet-kv/quartet/services/bus"
 	"github.com/quartet-kv/quartet/services/bus/bustest"
 	"github.com/quartet-kv/quartet/services/bus/memory"
+	"github.com/quartet-kv/quartet/services/clock"
 	"github.com/quartet-kv/quartet/services/errs"
 	"github.com/quartet-kv/quartet/services/logid"
 )
@@ -235,9 +237,9 @@ func (c *checker) resets() int {
 	return c.mu.resets
 }
 
-func read(t *testing.T, h *history, s bus.Subscriber, sink bus.Sink) *bus.Reader {
+func read(t *testing.T, h *history, s bus.Subscriber, sink bus.Sink) {
 	r := bus.NewReader(bus.ReaderConfig{
-		Subscriber: s, Pull: h.pull,
+		Subscriber: s, Pull: h.pull, Applied: func() logid.ID { return logid.FromProto(h.heartbeat().At) },
 		SilenceMax: 20 * time.Millisecond, RetryMin: time.Millisecond, RetryMax: 5 * time.Millisecond, AheadBatchesMax: 8,
 	})
 	ctx, cancel := context.WithCancel(context.Background())
@@ -249,7 +251,6 @@ func read(t *testing.T, h *history, s bus.Subscriber, sink bus.Sink) *bus.Reader
 			t.Errorf("Run: %v", err)
 		}
 	})
-	return r
 }
 
 // TestFaultsOfTheBusAreHarmless publishes through a bus that loses, repeats,
@@ -262,7 +263,7 @@ func TestFaultsOfTheBusAreHarmless(t *testing.T) {
 			h := newHistory(1 << 30)
 			fault := &bustest.Fault{Inner: h.news, Seed: seed, Percent: int(seed) * 8}
 			sink := newChecker()
-			r := read(t, h, fault, sink)
+			read(t, h, fault, sink)
 			for i := range 1500 {
 				h.apply(1+rnd.IntN(3), rnd)
 				switch rnd.IntN(60) {
@@ -272,12 +273,7 @@ func TestFaultsOfTheBusAreHarmless(t *testing.T) {
 					sink.reach(t, h)
 				case 2:
 					fault.Mute(i%2 == 0)
-				case 3:
-					h.mu.Lock()
-					index := h.mu.index
-					h.mu.Unlock()
-					r.Want(logid.Index(index))
-				case 4: // the bus dies, at whatever moment of a pull
+				case 3: // the bus dies, at whatever moment of a pull
 					fault.Mute(true)
 					h.apply(1, rnd)
 					sink.reach(t, h)
@@ -331,6 +327,29 @@ func TestStoppedBusIsReplacedByAStore(t *testing.T) {
 	fault.Mute(false)
 	h.apply(1, rnd)
 	sink.reach(t, h)
+}
+
+func TestPublisherThatIsCutOffFromTheLogIsNotBelieved(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		rnd := rand.New(rand.NewPCG(1, 1))
+		h, stale, sink := newHistory(1<<30), memory.New(bus.QueueLimits{}), newChecker()
+		h.apply(1, rnd)
+		read(t, h, stale, sink)
+		idle := h.heartbeat()
+		go func() {
+			for clock.Sleep(t.Context(), 5*time.Millisecond) == nil {
+				_ = stale.Publish(t.Context(), idle)
+			}
+		}()
+		time.Sleep(time.Second) // synctest's clock: the bus is met, and no store followed
+		for _, within := range []time.Duration{500 * time.Millisecond, 0} {
+			began := time.Now()
+			h.apply(1, rnd)
+			if sink.reach(t, h); time.Since(began) > within {
+				t.Errorf("news after %v", time.Since(began))
+			}
+		}
+	})
 }
 
 func TestNewEpochIsAReset(t *testing.T) {

@@ -36,6 +36,10 @@ type sequence struct {
 	retryAt      <-chan time.Time
 	quiet        *time.Timer // fires when the feed says nothing
 	silence      *time.Timer // fires when the bus says nothing
+
+	// mark is what a store had at marked.
+	mark   logid.ID
+	marked time.Time
 }
 
 // source is who brought a batch.
@@ -52,7 +56,6 @@ func (s *sequence) run(ctx context.Context, heard <-chan news) error {
 	s.quiet = time.NewTimer(s.config.SilenceMax)
 	defer s.quiet.Stop()
 	defer s.endPull()
-	var wantBy <-chan time.Time
 	if !s.known {
 		s.startPull(ctx)
 	}
@@ -74,15 +77,6 @@ func (s *sequence) run(ctx context.Context, heard <-chan news) error {
 		case <-s.retryAt:
 			s.retryAt = nil
 			s.startPull(ctx)
-		case <-s.reader.wanted:
-			if wantBy == nil {
-				wantBy = time.After(s.config.WantWait)
-			}
-		case <-wantBy:
-			wantBy = nil
-			if s.known && s.reader.want.Load() > uint64(s.position.At.Index) {
-				s.startPull(ctx)
-			}
 		}
 		if err != nil {
 			return err
@@ -101,10 +95,22 @@ func (s *sequence) onBus(ctx context.Context, n news) error {
 		return nil
 	}
 	joined, err := s.consider(ctx, n.batch, fromBus)
-	if joined && len(s.ahead) == 0 {
+	switch {
+	case s.lags():
+		s.startPull(ctx)
+	case joined && len(s.ahead) == 0:
 		s.endPull()
 	}
 	return err
+}
+
+// lags tells whether the position has been behind a store's for too long: the bus crawls, or
+// its publisher is cut off from the log and goes on saying that nothing happens.
+func (s *sequence) lags() bool {
+	if !s.position.At.Before(s.mark) {
+		s.mark, s.marked = s.config.Applied(), time.Now()
+	}
+	return s.position.At.Before(s.mark) && time.Since(s.marked) > s.config.LagMax
 }
 
 // onStore judges what a followed store says.

@@ -15,8 +15,10 @@ import (
 	"github.com/quartet-kv/quartet/proto/consensuspb"
 	"github.com/quartet-kv/quartet/proto/leasepb"
 	"github.com/quartet-kv/quartet/proto/storepb"
+	"github.com/quartet-kv/quartet/services/clock"
 	"github.com/quartet-kv/quartet/services/dial"
 	"github.com/quartet-kv/quartet/services/errs"
+	"github.com/quartet-kv/quartet/services/logid"
 )
 
 // Config is what a Directory needs.
@@ -38,7 +40,7 @@ type Config struct {
 	SilenceMax time.Duration
 }
 
-// AliveEvery is how often a consensusd that is observed says something.
+// AliveEvery is how often a consensusd or a store that is observed says something.
 const AliveEvery = 250 * time.Millisecond
 
 // Directory knows the members of one cluster and who leads it. Its methods are
@@ -47,9 +49,11 @@ type Directory struct {
 	config Config
 	log    *slog.Logger
 	events chan event
+	beats  chan beat
 
-	// now is replaced by Run only; readers take no lock.
-	now atomic.Pointer[moment]
+	// Both are replaced by Run only; readers take no lock.
+	now     atomic.Pointer[moment]
+	applied atomic.Pointer[logid.ID]
 }
 
 // moment is a View and what is closed when the next one is there.
@@ -72,7 +76,8 @@ func New(c Config) *Directory {
 	if c.Log == nil {
 		c.Log = slog.New(slog.DiscardHandler)
 	}
-	d := &Directory{config: c, log: c.Log, events: make(chan event)}
+	d := &Directory{config: c, log: c.Log, events: make(chan event), beats: make(chan beat)}
+	d.applied.Store(&logid.ID{})
 	d.now.Store(&moment{changed: make(chan struct{})})
 	return d
 }
@@ -91,6 +96,12 @@ func (d *Directory) Run(ctx context.Context) error {
 		observers.Go(func() { d.observe(octx, addr) })
 		return stop
 	}
+	health := make(stores)
+	check := func(s *store) context.CancelFunc {
+		octx, stop := context.WithCancel(ctx)
+		observers.Go(func() { d.observeStore(octx, s) })
+		return stop
+	}
 	for _, addr := range d.config.Seeds {
 		if m.at[addr] == nil {
 			m.at[addr] = &observed{stop: observe(addr), seed: true}
@@ -105,7 +116,14 @@ func (d *Directory) Run(ctx context.Context) error {
 				d.log.Warn("refused a status", "peer", e.addr, "err", err)
 			}
 			m.follow(observe)
-			d.publish(m.view())
+			v := m.view()
+			health.follow(v, check)
+			d.publish(health.eject(v))
+		case b := <-d.beats:
+			if health.on(b, time.Now()) {
+				d.publish(health.eject(m.view()))
+			}
+			d.applied.Store(new(health.furthest()))
 		}
 	}
 }
@@ -140,6 +158,11 @@ func (d *Directory) publish(v View) {
 	}
 	if v.Leader != before.view.Leader || v.Term != before.view.Term {
 		d.log.Debug("leadership", "term", uint64(v.Term), "leader", v.Leader, "reachable", v.Led())
+	}
+	for _, m := range v.Members {
+		if m.StoreEjected != before.view.StoreEjected(m.Id) {
+			d.log.Info("store", "member", fmt.Sprintf("%x", m.Id), "ejected", m.StoreEjected)
+		}
 	}
 	d.now.Store(&moment{view: v, changed: make(chan struct{})})
 	close(before.changed)
@@ -211,24 +234,31 @@ type event struct {
 
 // observe hands the statuses of one consensusd to Run until ctx ends.
 func (d *Directory) observe(ctx context.Context, addr string) {
-	pause := d.config.ObserveRetryMin
-	for {
-		err := d.observeOnce(ctx, addr, func() { pause = d.config.ObserveRetryMin })
-		if ctx.Err() != nil {
-			return
-		}
+	d.repeat(ctx, func(heard func()) {
+		err := d.observeOnce(ctx, addr, heard)
 		d.log.Debug("observation ended", "peer", addr, "err", err)
-		select {
-		case d.events <- event{addr: addr}:
-		case <-ctx.Done():
+		tell(ctx, d.events, event{addr: addr})
+	})
+}
+
+// repeat observes until ctx ends, with pauses that grow while nothing is heard.
+func (d *Directory) repeat(ctx context.Context, observe func(heard func())) {
+	for pause := d.config.ObserveRetryMin; ; pause = min(2*pause, d.config.ObserveRetryMax) {
+		observe(func() { pause = d.config.ObserveRetryMin })
+		if clock.Sleep(ctx, pause) != nil {
 			return
 		}
-		select {
-		case <-time.After(pause):
-		case <-ctx.Done():
-			return
-		}
-		pause = min(2*pause, d.config.ObserveRetryMax)
+	}
+}
+
+// tell hands something to Run, unless the observer was stopped.
+func tell[T any](ctx context.Context, to chan<- T, what T) {
+	if ctx.Err() != nil {
+		return
+	}
+	select {
+	case to <- what:
+	case <-ctx.Done():
 	}
 }
 
@@ -252,13 +282,8 @@ func (d *Directory) observeOnce(ctx context.Context, addr string, heard func()) 
 		}
 		silence.Reset(d.config.SilenceMax)
 		heard()
-		if status.MemberId == 0 {
-			continue // nothing new
-		}
-		select {
-		case d.events <- event{addr, status}:
-		case <-ctx.Done():
-			return ctx.Err()
+		if status.MemberId != 0 { // else nothing is new
+			tell(ctx, d.events, event{addr, status})
 		}
 	}
 }

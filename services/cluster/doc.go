@@ -14,7 +14,9 @@
 //     again with a growing pause.
 //  2. Merge: the statuses of all members become one View. The highest epoch
 //     wins, then the highest term; a status of another cluster is refused.
-//  3. Publish: the View replaces the one before, and the channel of Changed
+//  3. Check: one stream of heartbeats from each member's store. One that is silent or
+//     stays behind the others is ejected until it keeps up again (stores.go).
+//  4. Publish: the View replaces the one before, and the channel of Changed
 //     closes.
 //
 // # Invariants
@@ -26,6 +28,7 @@
 //     a leader that is paused or cut off is dropped as soon as any member is
 //     seen at a higher term.
 //  4. The members are those of the most advanced status, never a mixture.
+//  5. No store is ejected unless a voter's is well.
 //
 // # Goroutines
 //

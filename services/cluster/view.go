@@ -1,6 +1,8 @@
 package cluster
 
 import (
+	"slices"
+
 	"github.com/quartet-kv/quartet/proto/consensuspb"
 	"github.com/quartet-kv/quartet/services/logid"
 )
@@ -24,6 +26,9 @@ type Member struct {
 	*consensuspb.Member
 	// Reachable: its consensusd is being observed right now.
 	Reachable bool
+	// StoreEjected: its store is dead, silent or behind, and a voter's is none of these. It is
+	// asked last, and left by those who use it.
+	StoreEjected bool
 	// Status is the last that its consensusd sent, nil before the first.
 	// Positions in it are as old as that message.
 	Status *consensuspb.Status
@@ -43,4 +48,32 @@ func (v View) Member(id uint64) (Member, bool) {
 func (v View) Led() bool {
 	m, ok := v.Member(v.Leader)
 	return ok && m.Reachable
+}
+
+// StoreEjected is the member's; false for one that is not known.
+func (v View) StoreEjected(id uint64) bool {
+	m, _ := v.Member(id)
+	return m.StoreEjected
+}
+
+// Stores is the order in which members' stores are asked: the preferred one, the other
+// voters', the learners', and last those that are ejected.
+func (v View) Stores(prefer uint64) []uint64 {
+	rank := func(id uint64) int {
+		switch m, _ := v.Member(id); {
+		case m.StoreEjected:
+			return 3
+		case id == prefer:
+			return 0
+		case m.Learner:
+			return 2
+		}
+		return 1
+	}
+	ids := make([]uint64, len(v.Members))
+	for i, m := range v.Members {
+		ids[i] = m.Id
+	}
+	slices.SortStableFunc(ids, func(a, b uint64) int { return rank(a) - rank(b) })
+	return ids
 }

@@ -14,6 +14,8 @@ var etcdNames = map[string]string{
 	"quartet_stored_commit_seconds":     "etcd_disk_backend_commit_duration_seconds",
 	"quartet_stored_apply_seconds":      "etcd_server_apply_duration_seconds",
 	"quartet_stored_slow_applies_total": "etcd_server_slow_apply_total",
+	"quartet_stored_puts_total":         "etcd_mvcc_put_total",
+	"quartet_stored_deletes_total":      "etcd_mvcc_delete_total",
 	"quartet_stored_open_iterators":     "etcd_mvcc_db_open_read_transactions",
 
 	"quartet_consensusd_lost_heartbeats_total": "etcd_server_heartbeat_send_failures_total",

@@ -35,9 +35,11 @@ func (e *entry) set(it *Item) {
 	e.create, e.mod, e.version, e.lease = it.Create, it.Mod, it.Version, it.Lease
 }
 
-// bytes counts the key twice, since a value comes in the bytes of the key-value
-// that it was encoded in.
-func (e *entry) bytes() int64 { return entryBytes + int64(2*len(e.key)+len(e.value)) }
+func (e *entry) bytes() int64 { return Cost(len(e.key), len(e.value)) }
+
+// Cost is how many bytes of the budget a key and a value of these lengths take. The key counts
+// twice, since a value comes in the bytes of the key-value that it was encoded in.
+func Cost(key, value int) int64 { return entryBytes + int64(2*key+value) }
 
 // text and view pass between the two forms of the same immutable bytes: a
 // string is 8 bytes smaller in each entry, and what the map's keys must be.

@@ -40,5 +40,11 @@ func (id ID) Proto() *logpb.LogID {
 // IsZero tells whether id is before the first entry of its epoch.
 func (id ID) IsZero() bool { return id.Index == 0 }
 
+// Before tells whether who stands at id has yet to reach o: that is further on, or of a
+// history that has replaced id's.
+func (id ID) Before(o ID) bool {
+	return id.Epoch < o.Epoch || id.Epoch == o.Epoch && id.Index < o.Index
+}
+
 // String is epoch/index@term, as logs show it.
 func (id ID) String() string { return fmt.Sprintf("%d/%d@%d", id.Epoch, id.Index, id.Term) }

@@ -17,6 +17,7 @@ import (
 	"github.com/quartet-kv/quartet/proto/consensuspb"
 	"github.com/quartet-kv/quartet/proto/logpb"
 	"github.com/quartet-kv/quartet/proto/storepb"
+	"github.com/quartet-kv/quartet/services/clock"
 	"github.com/quartet-kv/quartet/services/cluster"
 	"github.com/quartet-kv/quartet/services/dial"
 	"github.com/quartet-kv/quartet/services/errs"
@@ -383,6 +384,15 @@ func (s *storeServer) GetStatus(context.Context, *storepb.GetStatusRequest) (*st
 	s.m.mu.Lock()
 	defer s.m.mu.Unlock()
 	return &storepb.Status{Applied: &logpb.LogID{Epoch: 1, Index: uint64(s.m.mu.stores[s.id].applied)}}, nil
+}
+
+func (s *storeServer) Observe(_ *storepb.ObserveRequest, stream storepb.Store_ObserveServer) error {
+	for {
+		status, _ := s.GetStatus(stream.Context(), nil)
+		if err := errors.Join(stream.Send(&storepb.Heartbeat{Applied: status.Applied}), clock.Sleep(stream.Context(), cluster.AliveEvery)); err != nil {
+			return err
+		}
+	}
 }
 
 func (s *storeServer) Outcomes(req *storepb.OutcomesRequest, stream storepb.Store_OutcomesServer) error {

@@ -85,8 +85,8 @@ func (r *reader) onView(v cluster.View) (evicted bool) {
 	return evicted
 }
 
-// pick chooses the leader's store, else the next after the last one; stores with
-// a penalty only when their time has come. Without any it tells when to look
+// pick chooses the leader's store, else the next after the last one; none that is ejected,
+// and those with a penalty only when their time has come. Without any it tells when to look
 // again; a zero time is when the directory changes.
 func (r *reader) pick(v cluster.View, now time.Time) (member uint64, until time.Time) {
 	order := make([]uint64, 0, len(v.Members)+1)
@@ -105,6 +105,9 @@ func (r *reader) pick(v cluster.View, now time.Time) (member uint64, until time.
 	}
 	for _, id := range order {
 		if _, told := r.lost[id]; told && len(r.lost) < len(v.Members) {
+			continue
+		}
+		if v.StoreEjected(id) && len(r.lost) == 0 { // a hunt asks all
 			continue
 		}
 		p := r.penalties[id]
@@ -233,7 +236,8 @@ func (r *reader) watch(ctx context.Context, member uint64, ended <-chan error) e
 		if r.onView(view) {
 			return errEvicted
 		}
-		if preferred, _ := r.pick(view, time.Now()); preferred == view.Leader && preferred != member && preferred != 0 {
+		if preferred, _ := r.pick(view, time.Now()); preferred != member && preferred != 0 &&
+			(preferred == view.Leader || view.StoreEjected(member) && len(r.lost) == 0) {
 			return errMoved
 		}
 		select {

@@ -173,6 +173,12 @@ func TestSilentStoreIsLeftWithinASecond(t *testing.T) {
 			if err := put(timeout(t), s, "through"); err != nil || time.Since(began) > time.Second || s.Attached() == stuck {
 				t.Errorf("after %v at store %d: %v", time.Since(began), s.Attached(), err)
 			}
+			for range 20 { // no write is spent on finding out whether it is back
+				time.Sleep(300 * time.Millisecond)
+				if began = time.Now(); put(timeout(t), s, "after") != nil || time.Since(began) > 10*time.Millisecond {
+					t.Fatalf("a later write took %v", time.Since(began))
+				}
+			}
 		})
 	}
 }

@@ -62,6 +62,9 @@
 // compact revision on, and leases, as of one revision. It is put together in a file
 // first, so the first chunk takes a while. ErrTooManyRequests while another one is.
 //
+// Observe. The applied position, at once and then every cluster.AliveEvery. Gateways and
+// lessors avoid a store that does not say it, or that stays behind the others.
+//
 // Hash. Equal on every store at the same revision and compact revision.
 //
 // Reclaim answers at once; the space of what was purged comes back afterwards.

@@ -228,7 +228,7 @@ func (r *Reader) scan(ctx context.Context, l *link, doubt bool, req *storepb.Sca
 }
 
 // pick chooses the store to ask next: the preferred one, then the others in
-// turn, those that are avoided last. Nil when all were tried or none is known.
+// turn, those that are avoided or ejected last. Nil when all were tried or none is known.
 func (r *Reader) pick(tried []uint64) (*link, error) {
 	view := r.directory.View()
 	first := r.prefer.Load()
@@ -240,7 +240,7 @@ func (r *Reader) pick(tried []uint64) (*link, error) {
 	if r.mu.stopped {
 		return nil, errs.ErrStopped
 	}
-	if _, known := view.Member(first); known && !slices.Contains(tried, first) {
+	if m, known := view.Member(first); known && !m.StoreEjected && !slices.Contains(tried, first) {
 		if l := r.linkLocked(first); !l.avoided() {
 			return l, nil
 		}
@@ -251,10 +251,12 @@ func (r *Reader) pick(tried []uint64) (*link, error) {
 			continue
 		}
 		l := r.linkLocked(m.Id)
-		if !l.avoided() {
+		if !l.avoided() && !m.StoreEjected {
 			return l, nil
 		}
-		last = l
+		if last == nil || !m.StoreEjected {
+			last = l
+		}
 	}
 	return last, nil
 }

@@ -227,9 +227,9 @@ func (l *link) waitQuestion(ctx context.Context) bool {
 	}
 }
 
-// stream carries questions on one stream until that ends.
+// stream carries questions on one stream until that ends, or the store is ejected.
 func (l *link) stream(ctx context.Context, tick *time.Ticker) error {
-	ctx, cancel := context.WithCancel(ctx)
+	ctx, cancel := l.reader.directory.AtStore(ctx, l.member, 0)
 	var wg sync.WaitGroup
 	defer wg.Wait()
 	defer cancel()

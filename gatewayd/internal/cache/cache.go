@@ -9,7 +9,8 @@
 //     keyspace that a store has, fed by the same news.
 //  2. Load: what was there before comes from a store, by one scan for each prefix,
 //     while batches go on. Answers begin when the batches have reached the last scan's revision.
-//  3. Reset: after a gap that no store can fill, everything begins anew.
+//  3. Reset: after a gap that no store can fill, everything begins anew. So it does when
+//     keys that had exceeded the budget fit again.
 //  4. Range answers, or says that a store must: for keys or revisions that are not
 //     here, for a large answer, or because the cache is behind.
 //
@@ -64,6 +65,11 @@ type Cache struct {
 	// loading guards changes of the position, and against a scan that outlives a Reset.
 	loading sync.Mutex
 
+	// need is about what all keys would take of the keyspace's budget.
+	need   atomic.Int64
+	budget int64
+	reset  time.Time // the last one; of the goroutine that accepts
+
 	hits, misses atomic.Int64
 }
 
@@ -93,7 +99,10 @@ type Config struct {
 func New(cfg Config, d Deps) *Cache {
 	c := &Cache{Deps: d, spans: spansOf(cfg.Prefixes), reload: make(chan struct{}, 1)}
 	c.recent.bytesMax = cfg.Bytes / 8
-	c.keys = keyspace.New(keyspace.Config{BudgetBytes: cfg.Bytes - c.recent.bytesMax})
+	c.budget = cfg.Bytes - c.recent.bytesMax
+	// Deleted keys are of use as far back as the ring reaches; more would fill a small budget.
+	remembered := min(c.recent.bytesMax/eventOverheadBytes+1, keyspace.RecentMaxDefault)
+	c.keys = keyspace.New(keyspace.Config{BudgetBytes: c.budget, RecentMax: int(remembered)})
 	c.position.Store(&position{next: make(chan struct{})})
 	return c
 }
@@ -116,12 +125,32 @@ func (c *Cache) Accept(b *buspb.Batch) error {
 			return err
 		}
 	}
+	if c.fitsAgain() {
+		c.Reset(bus.Position{At: logid.FromProto(b.At), Revision: b.Revision, CompactRevision: b.CompactRevision, AuthRevision: b.AuthRevision, Term: logid.Term(b.RaftTerm)})
+		return nil
+	}
 	c.loading.Lock()
 	defer c.loading.Unlock()
 	c.moveLocked(func(p *position) {
 		p.at, p.term, p.revision, p.compact = logid.FromProto(b.At), b.RaftTerm, b.Revision, max(p.compact, b.CompactRevision)
 	})
 	return nil
+}
+
+// reloadEvery bounds how often keys that come and go have everything read anew.
+const reloadEvery = time.Minute
+
+// fitsAgain tells whether a keyspace that has given up ranges would now have room to spare.
+func (c *Cache) fitsAgain() bool {
+	return c.need.Load() < c.budget/4*3 && c.position.Load().loaded != 0 && !c.keys.Complete() && time.Since(c.reset) >= reloadEvery
+}
+
+// cost is that of an encoded key-value, a little too high; 0 for none.
+func cost(key []byte, encoded int) int64 {
+	if encoded == 0 {
+		return 0
+	}
+	return keyspace.Cost(len(key), encoded-len(key))
 }
 
 func (c *Cache) apply(r *buspb.Revision) error {
@@ -131,7 +160,9 @@ func (c *Cache) apply(r *buspb.Revision) error {
 			continue
 		}
 		it := keyspace.Item{Key: e.Key}
+		c.need.Add(-cost(e.Key, len(e.PrevKv)))
 		if !e.Delete {
+			c.need.Add(cost(e.Key, len(e.Kv)))
 			var err error
 			if it, err = kv.Parse(e.Kv); err != nil {
 				return err
@@ -166,9 +197,11 @@ func (c *Cache) Reset(p bus.Position) {
 	c.loading.Lock()
 	defer c.loading.Unlock()
 	c.moveLocked(func(now *position) { // first, for those who are reading
-		*now = position{life: now.life + 1, at: p.At, term: uint64(p.Term), revision: p.Revision, next: now.next}
+		*now = position{life: now.life + 1, at: p.At, term: uint64(p.Term), revision: p.Revision, compact: p.CompactRevision, next: now.next}
 	})
 	c.auth.Store(p.AuthRevision)
+	c.need.Store(0)
+	c.reset = time.Now()
 	c.recent.reset(p.Revision)
 	c.keys.Reset()
 	c.keys.Begin().Commit(p.Revision)
@@ -209,7 +242,7 @@ type Stats struct {
 	Revision            int64
 	// Ready: everything was loaded.
 	Ready bool
-	// Complete: and it has stayed within the budget. Else only single keys are answered.
+	// Complete: and it is within the budget. Else only single keys are answered.
 	Complete bool
 }
 

@@ -10,6 +10,8 @@ import (
 	"slices"
 	"sync"
 	"testing"
+	"testing/synctest"
+	"time"
 
 	"google.golang.org/protobuf/proto"
 	"pgregory.net/rapid"
@@ -360,4 +362,44 @@ func TestNothingIsAnsweredBelowItsFloor(t *testing.T) {
 			t.Errorf("%+v: %v, %v", floor, got, err)
 		}
 	}
+}
+
+func TestRangesComeBackWhenKeysFitAgain(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		m, c := newModel(), loaded(t, Config{Bytes: 8 << 10})
+		write := func(from, to int, del bool) {
+			for i := from; i < to; i++ {
+				m.write(fmt.Sprint(i), del)
+				if err := m.tell(c); err != nil {
+					t.Fatal(err)
+				}
+			}
+		}
+		for i := range 100 {
+			write(i, i+1, false)
+			write(i, i+1, true)
+		}
+		if !c.Stats().Complete {
+			t.Fatal("keys that are gone have spent the budget")
+		}
+		time.Sleep(reloadEvery) // synctest's clock
+		write(0, 100, false)
+		if s := c.Stats(); s.Complete || !s.Ready {
+			t.Fatalf("beyond the budget: %+v", s)
+		}
+		write(10, 100, true)
+		all := &etcdserverpb.RangeRequest{Key: []byte{0}, RangeEnd: []byte{0}}
+		want := m.answer(all, m.revision())
+		c.Scan = func(_ context.Context, _ *storepb.ScanRequest, each func(*storepb.ScanChunk) error) error {
+			kvs, _ := proto.Marshal(&etcdserverpb.RangeResponse{Kvs: want.Kvs})
+			return each(&storepb.ScanChunk{Kvs: kvs, Revision: m.revision(), Last: true})
+		}
+		if err := c.load(t.Context()); err != nil {
+			t.Fatal(err)
+		}
+		var got etcdserverpb.RangeResponse
+		if a, err := c.Range(t.Context(), all, store.Floor{}); a == nil || proto.Unmarshal(a.Body, &got) != nil || !proto.Equal(&got, want) {
+			t.Errorf("%v, %v", &got, err)
+		}
+	})
 }

@@ -11,6 +11,7 @@ import (
 
 	"github.com/quartet-kv/quartet/proto/storepb"
 	"github.com/quartet-kv/quartet/services/keyspace"
+	"github.com/quartet-kv/quartet/services/kv"
 )
 
 // errSuperseded ends a load that a Reset overtook; another is due.
@@ -66,6 +67,9 @@ func (c *Cache) fill(life uint64, items []keyspace.Item, revision int64, last bo
 	}
 	if len(items) > 0 && !c.keys.Fill(items, revision) || last && !c.keys.Filled(revision) {
 		return errors.New("cache: too much changed while it was loaded")
+	}
+	for i := range items {
+		c.need.Add(cost(items[i].Key, kv.Size(&items[i])))
 	}
 	// What was filled holds from its revision on, which batches have yet to reach.
 	c.moveLocked(func(p *position) {

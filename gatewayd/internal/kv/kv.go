@@ -61,7 +61,7 @@ type Config struct {
 	// TxnOpsMax bounds compares, and operations of each branch, of a
 	// transaction together with those nested in it.
 	TxnOpsMax int
-	// UnsentBytesMax bounds the large answers to reads that clients have not taken yet.
+	// UnsentBytesMax bounds the large answers that clients have not taken yet.
 	UnsentBytesMax int64
 }
 
@@ -113,7 +113,12 @@ func (s *Server) propose(ctx context.Context, kind logpb.Command_Kind, body []by
 	if err != nil {
 		return nil, edge.WriteError(err)
 	}
-	return s.Edge.Answer(outcome.Revision, 0, outcome.Body), nil
+	r := s.Edge.Answer(outcome.Revision, 0, outcome.Body)
+	if !s.unsent.Admit(r) {
+		// It was applied, so it cannot be refused: the client is told that its fate is unknown.
+		return nil, rpctypes.ErrGRPCTimeout
+	}
+	return r, nil
 }
 
 // commandOverheadBytes is what a command adds to its body: two tags, a kind and

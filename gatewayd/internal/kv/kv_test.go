@@ -564,6 +564,14 @@ func TestSerializableReadsAreRefusedThoughTheirStoreWouldAnswer(t *testing.T) {
 
 func TestAnswersThatNobodyReadsAreBounded(t *testing.T) {
 	g := start(t, time.Minute)
+	g.propose = func(_ context.Context, _ logpb.Command_Kind, body []byte) (*storepb.Outcome, error) {
+		prev := &mvccpb.KeyValue{}
+		if bytes.Contains(body, []byte("large")) {
+			prev.Value = make([]byte, 1<<20)
+		}
+		body, err := proto.Marshal(&pb.PutResponse{PrevKv: prev})
+		return &storepb.Outcome{Revision: 2, Body: body}, err
+	}
 	body, err := proto.Marshal(&pb.RangeResponse{Kvs: []*mvccpb.KeyValue{{Value: make([]byte, 1<<20)}}})
 	g.read = func(*storepb.ReadRequest, store.Floor) (store.Result, error) {
 		return store.Result{ReadResult: &storepb.ReadResult{Body: body}}, err
@@ -599,6 +607,11 @@ func TestAnswersThatNobodyReadsAreBounded(t *testing.T) {
 		_, _ = stream.Header()
 	}
 	until(errs.ErrRequestTooManyRequests)
+	for key, want := range map[string]error{"small": nil, "large": rpctypes.ErrGRPCTimeout} {
+		if _, err := g.raw(t).Put(t.Context(), &pb.PutRequest{Key: []byte(key), PrevKv: true}); !errors.Is(err, want) {
+			t.Errorf("a write with a %s answer: %v", key, err)
+		}
+	}
 	bad.Close()
 	until(nil)
 }

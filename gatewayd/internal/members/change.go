@@ -1,6 +1,7 @@
 package members
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"time"
@@ -115,13 +116,16 @@ const askRetry = 100 * time.Millisecond
 func (s *Server) askLeader(ctx context.Context, ask question) (*consensuspb.MembersResponse, error) {
 	for again := false; ; {
 		changed := s.Directory.Changed()
-		leader, err := s.Directory.Members(s.Directory.View().Leader)
+		id := s.Directory.View().Leader
+		leader, err := s.Directory.Members(id)
 		if err == nil {
-			var r *consensuspb.MembersResponse
-			if r, err = ask(ctx, leader, again); err == nil {
+			at, cancel := s.Directory.AtLeader(ctx, id)
+			r, failed := ask(at, leader, again)
+			err, again = cmp.Or(context.Cause(at), failed), true
+			cancel()
+			if failed == nil {
 				return r, nil
 			}
-			again = true
 		}
 		if !passing(err) {
 			return nil, err

@@ -15,6 +15,8 @@ import (
 type Directory interface {
 	View() cluster.View
 	Changed() <-chan struct{}
+	AtLeader(ctx context.Context, member uint64) (context.Context, context.CancelFunc)
+	AtStore(ctx context.Context, member, back uint64) (context.Context, context.CancelFunc)
 	Members(member uint64) (consensuspb.MembersClient, error)
 	Store(member uint64) (storepb.StoreClient, error)
 }
@@ -25,14 +27,8 @@ const askMax = time.Second
 // StoreStatus is the status of the preferred member's store, or of the first
 // other one that answers.
 func StoreStatus(ctx context.Context, d Directory, prefer uint64) (*storepb.Status, error) {
-	if s, err := statusOf(ctx, d, prefer); err == nil {
-		return s, nil
-	}
-	for _, m := range d.View().Members {
-		if m.Id == prefer {
-			continue
-		}
-		if s, err := statusOf(ctx, d, m.Id); err == nil {
+	for _, member := range d.View().Stores(prefer) {
+		if s, err := statusOf(ctx, d, member); err == nil {
 			return s, nil
 		}
 	}
@@ -49,5 +45,7 @@ func statusOf(ctx context.Context, d Directory, member uint64) (*storepb.Status,
 	}
 	ctx, cancel := context.WithTimeout(ctx, askMax)
 	defer cancel()
+	ctx, leave := d.AtStore(ctx, member, 0)
+	defer leave()
 	return client.GetStatus(ctx, &storepb.GetStatusRequest{})
 }

@@ -19,9 +19,8 @@ type claims struct {
 	heard   time.Duration
 	probing bool
 	probeAt time.Duration
-	// mark is where the own feed stood at marked; the primary's has to come there too.
-	mark   logid.Index
-	marked time.Duration
+	// mark is where the own feed stood then; the primary's has to come there too.
+	mark logid.Index
 }
 
 // maybeClaim claims if the rule says so.
@@ -92,9 +91,6 @@ func (m *machine) onProbed(member uint64, s *leasepb.Status) {
 	// compared with this one's store: where all are slow, another would do no better.
 	c := &m.claims
 	if s.Index == 0 || logid.Index(s.Index) >= c.mark {
-		c.mark, c.marked = m.feed.at.Index, m.now
-	}
-	if m.now-c.marked <= m.cfg.FeedLossMax {
-		c.heard = m.now
+		c.mark, c.heard = m.feed.at.Index, m.now
 	}
 }

@@ -23,7 +23,7 @@
 //  3. Any other claims when the primary was silent for SilenceMax and a moment
 //     more by its rank among the others. Silent is who does not answer
 //     GetStatus, answers that it is not primary under the current claim, or
-//     whose feed is more than FeedLossMax behind the asker's.
+//     whose feed has not come to where the asker's was when it was last heard.
 //
 // A claim says which one it saw; so of two that collide one is refused, and
 // sees the other in its feed. A lessor beside the leader that lost its place

@@ -25,7 +25,7 @@ type Config struct {
 	// ProbeInterval is how often the primary is asked whether it is one.
 	ProbeInterval time.Duration
 	// FeedLossMax is how long a primary waits for its feed to come back before
-	// it says that it is none, and how far its feed may be behind another's.
+	// it says that it is none.
 	FeedLossMax time.Duration
 	// CheckpointInterval bounds how much longer than granted a lease may live
 	// for a change of primary; 0 writes no checkpoints.

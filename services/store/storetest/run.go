@@ -49,6 +49,7 @@ func Run(t *testing.T, open Open) {
 		{"CompactedIsSaid", compactedIsSaid},
 		{"FollowIsGapless", followIsGapless},
 		{"FollowFromNowhereStartsNow", followFromNowhereStartsNow},
+		{"HeartbeatsTellThePosition", heartbeatsTellThePosition},
 		{"OutcomesCanBeReadAgain", outcomesCanBeReadAgain},
 		{"AckedOutcomesAreForgotten", ackedOutcomesAreForgotten},
 		{"UnknownSessionIsSaid", unknownSessionIsSaid},

@@ -76,6 +76,17 @@ func followFromNowhereStartsNow(t *testing.T, f *fixture) {
 	same(t, "after the start", describe(t, b.Revisions[0]), []string{"3 put k=2 was 1@2"})
 }
 
+func heartbeatsTellThePosition(t *testing.T, f *fixture) {
+	stream := must(f.store.Client.Observe(f.ctx, &storepb.ObserveRequest{}))(t)
+	must(stream.Recv())(t)
+	f.session.Put("k", "1")
+	for logid.FromProto(must(stream.Recv())(t).Applied) != f.log.Last() {
+	}
+	if idle := must(stream.Recv())(t); idle.ClusterId != ClusterID || logid.FromProto(idle.Applied) != f.log.Last() {
+		t.Errorf("heartbeat %v", idle)
+	}
+}
+
 // outcomes reads a session's outcomes after a number, n of them.
 func (f *fixture) outcomes(session, after uint64, n int) (all []string) {
 	f.t.Helper()

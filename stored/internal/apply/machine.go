@@ -69,6 +69,8 @@ type Effects struct {
 	Prev, At     logid.ID
 	PrevRevision int64
 	Revisions    []*buspb.Revision
+	// Puts and Deletes count their events.
+	Puts, Deletes int
 	// Bytes is about what Revisions take.
 	Bytes    int
 	Outcomes []outcome.Effect

@@ -218,6 +218,9 @@ func (m *Machine) count(c *change) {
 	if c.item.Exists() {
 		m.meta.Keys++
 		m.meta.LiveBytes += int64(len(c.encoded))
+		m.effects.Puts++
+	} else {
+		m.effects.Deletes++
 	}
 	if c.prev.Exists() {
 		m.meta.Keys--

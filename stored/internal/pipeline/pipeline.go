@@ -53,7 +53,7 @@ const slowApply = 100 * time.Millisecond
 // Metrics of a Pipeline.
 type Metrics struct {
 	Entries, Commands, Revisions prometheus.Counter
-	SlowApplies                  prometheus.Counter
+	Puts, Deletes, SlowApplies   prometheus.Counter
 	ApplySeconds, CommitSeconds  prometheus.Observer
 	SyncSeconds                  prometheus.Observer
 	Applied, Synced, Revision    prometheus.Gauge
@@ -258,6 +258,8 @@ func (p *Pipeline) observe(r *consensuspb.DeliverResponse, effects *apply.Effect
 	m.Entries.Add(float64(len(r.Entries)))
 	m.Commands.Add(float64(len(effects.Outcomes)))
 	m.Revisions.Add(float64(len(effects.Revisions)))
+	m.Puts.Add(float64(effects.Puts))
+	m.Deletes.Add(float64(effects.Deletes))
 	m.Applied.Set(float64(view.Log.Index))
 	m.Revision.Set(float64(view.Revision))
 }

@@ -1,0 +1,42 @@
+package cluster
+
+import (
+	"context"
+
+	"github.com/quartet-kv/quartet/services/errs"
+)
+
+// AtLeader returns the context for a call at the member that leads. It ends, with
+// errs.ErrNotLeader as its cause, when that one cannot be reached and another one leads. Cancel,
+// or the end of ctx, releases its goroutine.
+func (d *Directory) AtLeader(ctx context.Context, member uint64) (context.Context, context.CancelFunc) {
+	return d.until(ctx, errs.ErrNotLeader, func(_, now View) bool {
+		m, known := now.Member(member)
+		return known && !m.Reachable && now.Led()
+	})
+}
+
+// AtStore is the same for a call at a member's store. The context ends, with errs.ErrNotReady,
+// when that store is ejected or the one of back is taken back; a back of 0 is none.
+func (d *Directory) AtStore(ctx context.Context, member, back uint64) (context.Context, context.CancelFunc) {
+	return d.until(ctx, errs.ErrNotReady, func(before, now View) bool {
+		was, is := before.StoreEjected, now.StoreEjected
+		return !was(member) && is(member) || back != member && was(back) && !is(back)
+	})
+}
+
+func (d *Directory) until(ctx context.Context, cause error, over func(before, now View) bool) (context.Context, context.CancelFunc) {
+	ctx, leave := context.WithCancelCause(ctx)
+	now := d.now.Load()
+	go func() {
+		for before := now; !over(before.view, now.view); before, now = now, d.now.Load() {
+			select {
+			case <-now.changed:
+			case <-ctx.Done():
+				return
+			}
+		}
+		leave(cause)
+	}()
+	return ctx, func() { leave(nil) }
+}

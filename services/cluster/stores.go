@@ -1,0 +1,145 @@
+package cluster
+
+import (
+	"context"
+	"slices"
+	"time"
+
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	"github.com/quartet-kv/quartet/proto/storepb"
+	"github.com/quartet-kv/quartet/services/dial"
+	"github.com/quartet-kv/quartet/services/logid"
+)
+
+// Stores are checked actively, so that no client's request is spent on finding out whether
+// one is well again, and so that one which answers from an old state is found at all: to a
+// watcher that looks like a cluster in which nothing happens.
+
+// Both limits end within a second of the fault, heartbeats' spacing included.
+const (
+	storeSilenceMax = 3 * AliveEvery
+	// storeLagMax is how long a store may take to come where another one was seen. It lies
+	// between two heartbeats, so that their jitter decides nothing.
+	storeLagMax = 7 * AliveEvery / 4
+)
+
+// stores are Run's knowledge of them, by member.
+type stores map[uint64]*store
+
+type store struct {
+	addr    string // this and cluster never change
+	cluster uint64
+	stop    context.CancelFunc
+
+	applied logid.ID // zero while it is not heard
+	// mark is where another store was at marked; zero once this one has come there.
+	mark   logid.ID
+	marked time.Time
+	ill    bool
+}
+
+// beat is what the observer of a store saw: its position, or the end of the stream.
+type beat struct {
+	store   *store
+	applied logid.ID
+	err     error
+}
+
+// follow has the stores of the View's members observed, and no others.
+func (all stores) follow(v View, observe func(*store) context.CancelFunc) {
+	for id, s := range all {
+		if m, _ := v.Member(id); m.GetStoreAddress() != s.addr {
+			s.stop()
+			delete(all, id)
+		}
+	}
+	for _, m := range v.Members {
+		if all[m.Id] == nil && m.StoreAddress != "" {
+			s := &store{addr: m.StoreAddress, cluster: v.ClusterID}
+			all[m.Id], s.stop = s, observe(s)
+		}
+	}
+}
+
+// on takes a beat, and tells whether its store has fallen ill or recovered. One that was
+// behind recovers by reaching a mark in time, not by reaching the one that it missed.
+func (all stores) on(b beat, now time.Time) (changed bool) {
+	s, was := b.store, b.store.ill
+	s.applied = b.applied
+	late := !s.mark.IsZero() && now.Sub(s.marked) > storeLagMax
+	switch {
+	case b.err != nil:
+		s.ill = status.Code(b.err) != codes.Unimplemented // an older build is taken for well
+	case s.applied.Before(s.mark):
+		s.ill = s.ill || late
+	default:
+		s.ill, s.mark = s.ill && late, logid.ID{}
+	}
+	furthest := all.furthest()
+	for _, s := range all {
+		if s.mark.IsZero() && s.applied.Before(furthest) {
+			s.mark, s.marked = furthest, now
+		}
+	}
+	return s.ill != was
+}
+
+func (all stores) furthest() (id logid.ID) {
+	for _, s := range all {
+		if id.Before(s.applied) {
+			id = s.applied
+		}
+	}
+	return id
+}
+
+// eject marks the ill in a View that is not published yet, if there is a better one to go to.
+func (all stores) eject(v View) View {
+	well := func(m Member) bool { return all[m.Id] != nil && !all[m.Id].ill }
+	if slices.ContainsFunc(v.Members, func(m Member) bool { return !m.Learner && well(m) }) {
+		for i, m := range v.Members {
+			v.Members[i].StoreEjected = !well(m)
+		}
+	}
+	return v
+}
+
+// observeStore hands the heartbeats of one store to Run until ctx ends.
+func (d *Directory) observeStore(ctx context.Context, s *store) {
+	d.repeat(ctx, func(heard func()) {
+		tell(ctx, d.beats, beat{store: s, err: d.observeStoreOnce(ctx, s, heard)})
+	})
+}
+
+func (d *Directory) observeStoreOnce(ctx context.Context, s *store, heard func()) error {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	silence := time.AfterFunc(storeSilenceMax, cancel)
+	defer silence.Stop()
+	conn, err := d.config.Dialer.Dial(s.addr, dial.Control)
+	if err != nil {
+		return err
+	}
+	stream, err := storepb.NewStoreClient(conn).Observe(ctx, &storepb.ObserveRequest{})
+	if err != nil {
+		return err
+	}
+	for {
+		h, err := stream.Recv()
+		if err != nil {
+			return err
+		}
+		if h.ClusterId != 0 && h.ClusterId != s.cluster {
+			return errOtherCluster
+		}
+		silence.Reset(storeSilenceMax)
+		heard()
+		tell(ctx, d.beats, beat{store: s, applied: logid.FromProto(h.Applied)})
+	}
+}
+
+// Applied is the furthest position of the stores that are heard, about AliveEvery old at most;
+// zero if none is.
+func (d *Directory) Applied() logid.ID { return *d.applied.Load() }

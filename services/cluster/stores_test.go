@@ -1,0 +1,149 @@
+package cluster_test
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/quartet-kv/quartet/proto/logpb"
+	"github.com/quartet-kv/quartet/proto/storepb"
+	"github.com/quartet-kv/quartet/services/clock"
+	"github.com/quartet-kv/quartet/services/cluster"
+	"github.com/quartet-kv/quartet/services/errs"
+	"github.com/quartet-kv/quartet/services/inproc"
+)
+
+// Every test here goes by synctest's clock, which a busy machine does not move.
+
+// ailment changes a heartbeat, withholds it (nil), or ends the stream.
+type ailment func(*storepb.Heartbeat) (*storepb.Heartbeat, error)
+
+func silent(*storepb.Heartbeat) (*storepb.Heartbeat, error) { return nil, nil }
+
+func behindBy(d time.Duration) ailment {
+	return func(h *storepb.Heartbeat) (*storepb.Heartbeat, error) {
+		h.Applied.Index -= uint64(d.Milliseconds())
+		return h, nil
+	}
+}
+
+// beating is a store that applies an entry every millisecond.
+type beating struct {
+	storepb.UnimplementedStoreServer
+	phase time.Duration
+	has   atomic.Pointer[ailment]
+}
+
+func (b *beating) Observe(_ *storepb.ObserveRequest, stream storepb.Store_ObserveServer) (err error) {
+	for pause := b.phase; err == nil && clock.Sleep(stream.Context(), pause) == nil; pause = cluster.AliveEvery {
+		h := &storepb.Heartbeat{ClusterId: 7, Applied: &logpb.LogID{Epoch: 1, Index: uint64(time.Now().UnixMilli())}}
+		if a := b.has.Load(); a != nil {
+			h, err = (*a)(h)
+		}
+		if h != nil {
+			err = stream.Send(h)
+		}
+	}
+	return err
+}
+
+// withStores has three whose heartbeats are so far apart.
+func withStores(t *testing.T, apart time.Duration) (*cluster.Directory, []*beating) {
+	f := inproc.NewFabric()
+	tell(t, f, "c1", status(1, 4, 1))
+	var all []*beating
+	for i, m := range members {
+		all = append(all, &beating{phase: time.Duration(i) * apart})
+		server := f.Server(m.StoreAddress)
+		storepb.RegisterStoreServer(server, all[i])
+		t.Cleanup(server.Stop)
+	}
+	d := runWith(t, cluster.Config{Seeds: []string{"c1"}, Dialer: f})
+	time.Sleep(time.Second + time.Millisecond)
+	return d, all
+}
+
+// stays fails unless the stores are in this order, and nothing changes for a while.
+func stays(t *testing.T, d *cluster.Directory, order ...uint64) {
+	t.Helper()
+	select {
+	case <-d.Changed():
+		t.Errorf("changed to %v", d.View().Stores(1))
+	case <-time.After(10 * time.Second):
+	}
+	if got := d.View().Stores(1); !slices.Equal(got, order) {
+		t.Errorf("order %v, want %v", got, order)
+	}
+}
+
+func TestStoreIsEjectedWithinASecondAndTakenBack(t *testing.T) {
+	for name, ill := range map[string]ailment{
+		"dead":       func(*storepb.Heartbeat) (*storepb.Heartbeat, error) { return nil, errs.ErrNotReady },
+		"stuck":      silent,
+		"overloaded": behindBy(time.Second),
+		"cut off from the log": func(h *storepb.Heartbeat) (*storepb.Heartbeat, error) {
+			h.Applied.Index = 1
+			return h, nil
+		},
+		"of another cluster": func(h *storepb.Heartbeat) (*storepb.Heartbeat, error) {
+			h.ClusterId, h.Applied.Epoch = 8, 2
+			return h, nil
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			for apart := time.Duration(0); apart < cluster.AliveEvery; apart += 35 * time.Millisecond {
+				synctest.Test(t, func(t *testing.T) {
+					d, stores := withStores(t, apart)
+					ends := func(member uint64, within time.Duration, has *ailment) {
+						t.Helper()
+						call, cancel := d.AtStore(t.Context(), member, 1)
+						defer cancel()
+						stores[0].has.Store(has)
+						if time.Sleep(within); !errors.Is(context.Cause(call), errs.ErrNotReady) {
+							t.Fatalf("store %d is not left", member)
+						}
+					}
+					ends(1, time.Second, &ill)
+					stays(t, d, 2, 3, 1)
+					ends(2, 2*time.Second, nil)
+					stays(t, d, 1, 2, 3)
+				})
+			}
+		})
+	}
+}
+
+func TestStoreThatIsALittleBehindStays(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		d, stores := withStores(t, 0)
+		stores[0].has.Store(new(behindBy(400 * time.Millisecond)))
+		stays(t, d, 1, 2, 3)
+	})
+}
+
+func TestNoStoreIsEjectedWithoutABetterOne(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		d, stores := withStores(t, 0)
+		for _, s := range stores {
+			s.has.Store(new(ailment(silent)))
+		}
+		time.Sleep(time.Second)
+		if v := d.View(); slices.ContainsFunc(v.Stores(1), v.StoreEjected) {
+			t.Errorf("view %+v", v)
+		}
+	})
+}
+
+func TestStoreOfAnOlderBuildStays(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		d, stores := withStores(t, 0)
+		stores[0].has.Store(new(ailment(func(*storepb.Heartbeat) (*storepb.Heartbeat, error) {
+			return nil, storepb.UnimplementedStoreServer{}.Observe(nil, nil)
+		})))
+		stays(t, d, 1, 2, 3)
+	})
+}
