@@ -121,8 +121,7 @@ func (f *face) history(ctx context.Context, r *storepb.HistoryRequest) (watch.Hi
 
 // passOver has history read at the next store after a member's, unless the directory sees to that.
 func (f *face) passOver(member uint64) {
-	view := f.directory.View()
-	well := slices.DeleteFunc(view.Stores(0), view.StoreEjected)
+	well := f.directory.View().Stores(0)
 	if at := slices.Index(well, member); at >= 0 {
 		f.detour.Store(&detour{well[(at+1)%len(well)], time.Now().Add(historyDetour)})
 	}

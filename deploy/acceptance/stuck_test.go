@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"strings"
 	"sync"
 	"testing"
 	"time"
@@ -23,7 +24,7 @@ import (
 const stuckCallMax = 6500 * time.Millisecond
 
 // TestNoCallWaitsForAStuckDaemon stops each daemon of the member that two gateways speak for,
-// one on the bus and one without, and makes every kind of call at both.
+// one on the bus and one without, and makes the usual kinds of calls at both.
 func TestNoCallWaitsForAStuckDaemon(t *testing.T) {
 	onFresh(t, harness.Options{Members: 3, Gateways: 4}, func(t *testing.T, tg *target) {
 		ctx := slowContext(t)
@@ -31,7 +32,7 @@ func TestNoCallWaitsForAStuckDaemon(t *testing.T) {
 		if err := errors.Join(tg.Kill(ctx, "gatewayd-4"), tg.RestartWith("gatewayd-4", "--nats=", "--watch-ring-bytes=1"), tg.WaitReady(ctx)); err != nil {
 			t.Fatal(err)
 		}
-		gateways := []calls{everyCall(ctx, t, tg, tg.Endpoints()[0]), everyCall(ctx, t, tg, tg.Endpoints()[3])}
+		gateways := []calls{usualCalls(ctx, t, tg, tg.Endpoints()[0]), usualCalls(ctx, t, tg, tg.Endpoints()[3])}
 		for _, c := range []struct {
 			stuck  string
 			leader int
@@ -54,6 +55,9 @@ func TestNoCallWaitsForAStuckDaemon(t *testing.T) {
 				}
 				defer tg.Resume(c.stuck)
 				t.Log("at once:", callAll(t, gateways))
+				if ofStore := strings.HasPrefix(c.stuck, "stored"); ofStore && series(t, tg.Endpoints()[3], "quartet_gatewayd_ejected_stores") == 0 {
+					t.Error("the store is not ejected")
+				}
 				t.Log("then:   ", callAll(t, gateways))
 			})
 		}
@@ -63,7 +67,7 @@ func TestNoCallWaitsForAStuckDaemon(t *testing.T) {
 // calls are those of one client, by name.
 type calls map[string]func(context.Context) error
 
-func everyCall(ctx context.Context, t *testing.T, tg *target, endpoint string) calls {
+func usualCalls(ctx context.Context, t *testing.T, tg *target, endpoint string) calls {
 	t.Helper()
 	cl, err := tg.Client(endpoint)
 	if err != nil {

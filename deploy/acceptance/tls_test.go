@@ -1,11 +1,15 @@
 package acceptance
 
 import (
+	"errors"
+	"fmt"
 	"testing"
+	"time"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/quartet-kv/quartet/deploy/harness"
+	"github.com/quartet-kv/quartet/services/clock"
 )
 
 // TestDaemonsProveWhoTheyAre runs what needs every arrow between the daemons with
@@ -24,6 +28,15 @@ func TestDaemonsProveWhoTheyAre(t *testing.T) {
 		}
 		if _, err := tg.client.UserAdd(s.ctx, "u", "p"); err != nil {
 			t.Error(err)
+		}
+		// A store that finds its disk full says so through the log.
+		if err := errors.Join(tg.Kill(s.ctx, "stored-3"), tg.RestartWith("stored-3", fmt.Sprint("--disk-reserve-bytes=", int64(1<<60)))); err != nil {
+			t.Fatal(err)
+		}
+		for s.do(s.put("a", "2")) != errNoSpace {
+			if clock.Sleep(s.ctx, 50*time.Millisecond) != nil {
+				t.Fatal("the store raises no alarm")
+			}
 		}
 	}, harness.Split)
 }

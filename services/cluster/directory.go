@@ -96,7 +96,7 @@ func (d *Directory) Run(ctx context.Context) error {
 		observers.Go(func() { d.observe(octx, addr) })
 		return stop
 	}
-	health := make(stores)
+	checked := make(stores)
 	check := func(s *store) context.CancelFunc {
 		octx, stop := context.WithCancel(ctx)
 		observers.Go(func() { d.observeStore(octx, s) })
@@ -117,13 +117,13 @@ func (d *Directory) Run(ctx context.Context) error {
 			}
 			m.follow(observe)
 			v := m.view()
-			health.follow(v, check)
-			d.publish(health.eject(v))
+			checked.follow(v, check)
+			d.publish(checked.eject(v))
 		case b := <-d.beats:
-			if health.on(b, time.Now()) {
-				d.publish(health.eject(m.view()))
+			if checked.on(b, time.Now()) {
+				d.publish(checked.eject(m.view()))
 			}
-			d.applied.Store(new(health.furthest()))
+			d.applied.Store(new(checked.furthest()))
 		}
 	}
 }

@@ -28,7 +28,7 @@
 //     a leader that is paused or cut off is dropped as soon as any member is
 //     seen at a higher term.
 //  4. The members are those of the most advanced status, never a mixture.
-//  5. No store is ejected unless a voter's is well.
+//  5. At least one voter's store is not ejected.
 //
 // # Goroutines
 //

@@ -20,8 +20,7 @@ func (d *Directory) AtLeader(ctx context.Context, member uint64) (context.Contex
 // when that store is ejected or the one of back is taken back; a back of 0 is none.
 func (d *Directory) AtStore(ctx context.Context, member, back uint64) (context.Context, context.CancelFunc) {
 	return d.until(ctx, errs.ErrNotReady, func(before, now View) bool {
-		was, is := before.StoreEjected, now.StoreEjected
-		return !was(member) && is(member) || back != member && was(back) && !is(back)
+		return now.StoreEjected(member) || before.StoreEjected(back) && !now.StoreEjected(back)
 	})
 }
 

@@ -2,7 +2,6 @@ package cluster
 
 import (
 	"context"
-	"slices"
 	"time"
 
 	"google.golang.org/grpc/codes"
@@ -37,8 +36,17 @@ type store struct {
 	// mark is where another store was at marked; zero once this one has come there.
 	mark   logid.ID
 	marked time.Time
-	ill    bool
+	health health
 }
+
+// health is worse the higher it is.
+type health int
+
+const (
+	well health = iota
+	behind
+	silent
+)
 
 // beat is what the observer of a store saw: its position, or the end of the stream.
 type beat struct {
@@ -63,19 +71,25 @@ func (all stores) follow(v View, observe func(*store) context.CancelFunc) {
 	}
 }
 
-// on takes a beat, and tells whether its store has fallen ill or recovered. One that was
-// behind recovers by reaching a mark in time, not by reaching the one that it missed.
+// on takes a beat, and tells whether its store's health has changed. One that was not
+// well recovers by reaching a mark in time, not by reaching the one that it missed.
 func (all stores) on(b beat, now time.Time) (changed bool) {
-	s, was := b.store, b.store.ill
+	s, was := b.store, b.store.health
 	s.applied = b.applied
 	late := !s.mark.IsZero() && now.Sub(s.marked) > storeLagMax
 	switch {
+	case status.Code(b.err) == codes.Unimplemented: // an older build
+		s.health = well
 	case b.err != nil:
-		s.ill = status.Code(b.err) != codes.Unimplemented // an older build is taken for well
+		s.health = silent
 	case s.applied.Before(s.mark):
-		s.ill = s.ill || late
+		if late || was != well {
+			s.health = behind
+		}
+	case late && was != well:
+		s.health, s.mark = behind, logid.ID{}
 	default:
-		s.ill, s.mark = s.ill && late, logid.ID{}
+		s.health, s.mark = well, logid.ID{}
 	}
 	furthest := all.furthest()
 	for _, s := range all {
@@ -83,7 +97,7 @@ func (all stores) on(b beat, now time.Time) (changed bool) {
 			s.mark, s.marked = furthest, now
 		}
 	}
-	return s.ill != was
+	return s.health != was
 }
 
 func (all stores) furthest() (id logid.ID) {
@@ -95,13 +109,22 @@ func (all stores) furthest() (id logid.ID) {
 	return id
 }
 
-// eject marks the ill in a View that is not published yet, if there is a better one to go to.
+// eject marks, in a View that is not published yet, who is worse off than the best of the voters.
 func (all stores) eject(v View) View {
-	well := func(m Member) bool { return all[m.Id] != nil && !all[m.Id].ill }
-	if slices.ContainsFunc(v.Members, func(m Member) bool { return !m.Learner && well(m) }) {
-		for i, m := range v.Members {
-			v.Members[i].StoreEjected = !well(m)
+	of := func(m Member) health {
+		if s := all[m.Id]; s != nil {
+			return s.health
 		}
+		return silent
+	}
+	best := silent
+	for _, m := range v.Members {
+		if !m.Learner {
+			best = min(best, of(m))
+		}
+	}
+	for i, m := range v.Members {
+		v.Members[i].StoreEjected = of(m) > best
 	}
 	return v
 }

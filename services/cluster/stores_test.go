@@ -81,12 +81,13 @@ func stays(t *testing.T, d *cluster.Directory, order ...uint64) {
 }
 
 func TestStoreIsEjectedWithinASecondAndTakenBack(t *testing.T) {
+	var began time.Time
 	for name, ill := range map[string]ailment{
 		"dead":       func(*storepb.Heartbeat) (*storepb.Heartbeat, error) { return nil, errs.ErrNotReady },
 		"stuck":      silent,
 		"overloaded": behindBy(time.Second),
 		"cut off from the log": func(h *storepb.Heartbeat) (*storepb.Heartbeat, error) {
-			h.Applied.Index = 1
+			h.Applied.Index = uint64(began.UnixMilli())
 			return h, nil
 		},
 		"of another cluster": func(h *storepb.Heartbeat) (*storepb.Heartbeat, error) {
@@ -107,8 +108,9 @@ func TestStoreIsEjectedWithinASecondAndTakenBack(t *testing.T) {
 							t.Fatalf("store %d is not left", member)
 						}
 					}
+					began = time.Now()
 					ends(1, time.Second, &ill)
-					stays(t, d, 2, 3, 1)
+					stays(t, d, 2, 3)
 					ends(2, 2*time.Second, nil)
 					stays(t, d, 1, 2, 3)
 				})
@@ -132,7 +134,7 @@ func TestNoStoreIsEjectedWithoutABetterOne(t *testing.T) {
 			s.has.Store(new(ailment(silent)))
 		}
 		time.Sleep(time.Second)
-		if v := d.View(); slices.ContainsFunc(v.Stores(1), v.StoreEjected) {
+		if v := d.View(); len(v.Stores(1)) != 3 {
 			t.Errorf("view %+v", v)
 		}
 	})

@@ -26,8 +26,8 @@ type Member struct {
 	*consensuspb.Member
 	// Reachable: its consensusd is being observed right now.
 	Reachable bool
-	// StoreEjected: its store is dead, silent or behind, and a voter's is none of these. It is
-	// asked last, and left by those who use it.
+	// StoreEjected: its store is dead, silent or behind, and a voter's is better off. It is
+	// not asked, and left by those who use it.
 	StoreEjected bool
 	// Status is the last that its consensusd sent, nil before the first.
 	// Positions in it are as old as that message.
@@ -57,23 +57,19 @@ func (v View) StoreEjected(id uint64) bool {
 }
 
 // Stores is the order in which members' stores are asked: the preferred one, the other
-// voters', the learners', and last those that are ejected.
+// voters', the learners'. Those that are ejected are left out.
 func (v View) Stores(prefer uint64) []uint64 {
-	rank := func(id uint64) int {
-		switch m, _ := v.Member(id); {
+	var first, voters, learners []uint64
+	for _, m := range v.Members {
+		switch {
 		case m.StoreEjected:
-			return 3
-		case id == prefer:
-			return 0
+		case m.Id == prefer:
+			first = append(first, m.Id)
 		case m.Learner:
-			return 2
+			learners = append(learners, m.Id)
+		default:
+			voters = append(voters, m.Id)
 		}
-		return 1
 	}
-	ids := make([]uint64, len(v.Members))
-	for i, m := range v.Members {
-		ids[i] = m.Id
-	}
-	slices.SortStableFunc(ids, func(a, b uint64) int { return rank(a) - rank(b) })
-	return ids
+	return slices.Concat(first, voters, learners)
 }

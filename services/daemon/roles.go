@@ -11,8 +11,12 @@ import (
 	"google.golang.org/grpc/credentials"
 	"google.golang.org/grpc/peer"
 	"google.golang.org/grpc/status"
+	"google.golang.org/protobuf/proto"
 
+	"github.com/quartet-kv/quartet/proto/consensuspb"
+	"github.com/quartet-kv/quartet/proto/logpb"
 	"github.com/quartet-kv/quartet/services/dial"
+	"github.com/quartet-kv/quartet/services/version"
 )
 
 // Roles are what the organizational units of a daemon's certificate say: the
@@ -29,7 +33,7 @@ const (
 var callers = map[string][]string{
 	// Only members are peers.
 	"quartet.peer.v1.Peer": {RoleConsensusd},
-	// Only gateways and lessors write; only stores follow the log.
+	// Only gateways and lessors write, but for a store's alarms (see alarms); only stores follow the log.
 	"quartet.consensus.v1.Consensus":           {RoleGatewayd, RoleLeased, RoleConsensusd, RoleStored},
 	"quartet.consensus.v1.Consensus/Propose":   {RoleGatewayd, RoleLeased},
 	"quartet.consensus.v1.Consensus/ReadIndex": {RoleGatewayd, RoleLeased},
@@ -99,10 +103,40 @@ func admitting(roles bool) []grpc.ServerOption {
 			return handler(ctx, req)
 		}),
 		grpc.StreamInterceptor(func(srv any, stream grpc.ServerStream, info *grpc.StreamServerInfo, handler grpc.StreamHandler) error {
-			if err := admit(stream.Context(), info.FullMethod); err != nil {
+			err := admit(stream.Context(), info.FullMethod)
+			if status.Code(err) == codes.PermissionDenied && info.FullMethod == consensuspb.Consensus_Propose_FullMethodName &&
+				slices.Contains(peerCertificate(stream.Context()).Subject.OrganizationalUnit, RoleStored) {
+				return handler(srv, alarms{stream, err})
+			}
+			if err != nil {
 				return err
 			}
 			return handler(srv, stream)
 		}),
 	}
+}
+
+// alarms is a stream of proposals that ends with refusal at anything but an alarm and the
+// session for it. A store must be able to say that it is full or damaged, whoever else is down.
+type alarms struct {
+	grpc.ServerStream
+	refusal error
+}
+
+func (a alarms) RecvMsg(m any) error {
+	if err := a.ServerStream.RecvMsg(m); err != nil {
+		return err
+	}
+	for _, payload := range m.(*consensuspb.ProposeRequest).Payloads {
+		var b logpb.Batch
+		if proto.Unmarshal(payload, &b) != nil || b.Needs > version.Protocol() {
+			return a.refusal
+		}
+		for _, c := range b.Commands {
+			if c.Kind != logpb.Command_ALARM && c.Kind != logpb.Command_SESSION_OPEN && c.Kind != logpb.Command_SESSION_CLOSE {
+				return a.refusal
+			}
+		}
+	}
+	return nil
 }

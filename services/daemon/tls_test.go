@@ -12,6 +12,7 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
+	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/reflect/protoreflect"
 	"google.golang.org/protobuf/reflect/protoregistry"
 
@@ -19,6 +20,7 @@ import (
 
 	"github.com/quartet-kv/quartet/proto/consensuspb"
 	_ "github.com/quartet-kv/quartet/proto/leasepb"
+	"github.com/quartet-kv/quartet/proto/logpb"
 	_ "github.com/quartet-kv/quartet/proto/peerpb"
 	"github.com/quartet-kv/quartet/proto/storepb"
 	"github.com/quartet-kv/quartet/services/certs"
@@ -30,8 +32,20 @@ import (
 type silent struct{}
 
 func (silent) Register(r grpc.ServiceRegistrar) {
-	consensuspb.RegisterConsensusServer(r, consensuspb.UnimplementedConsensusServer{})
+	consensuspb.RegisterConsensusServer(r, listening{})
 	storepb.RegisterStoreServer(r, storepb.UnimplementedStoreServer{})
+}
+
+// listening takes one proposal before it says so.
+type listening struct {
+	consensuspb.UnimplementedConsensusServer
+}
+
+func (l listening) Propose(stream consensuspb.Consensus_ProposeServer) error {
+	if _, err := stream.Recv(); err != nil {
+		return err
+	}
+	return l.UnimplementedConsensusServer.Propose(stream)
 }
 
 func (silent) Run(ctx context.Context) error { <-ctx.Done(); return nil }
@@ -64,7 +78,7 @@ func serve(t *testing.T, info transport.TLSInfo) (addr string) {
 	return path
 }
 
-// call asks for the status of a consensusd, and for proposing to it.
+// call asks for the status of a consensusd, and proposes a put behind an alarm to it.
 func call(t *testing.T, addr string, options ...grpc.DialOption) (observe, propose error) {
 	t.Helper()
 	dialer := dial.NewGRPC(options...)
@@ -81,6 +95,8 @@ func call(t *testing.T, addr string, options ...grpc.DialOption) (observe, propo
 	if err != nil {
 		return observe, err
 	}
+	payload, _ := proto.Marshal(&logpb.Batch{Commands: []*logpb.Command{{Kind: logpb.Command_ALARM}, {Kind: logpb.Command_PUT}}})
+	_ = stream.Send(&consensuspb.ProposeRequest{Payloads: [][]byte{payload}}) // Recv tells
 	_, propose = stream.Recv()
 	return observe, propose
 }

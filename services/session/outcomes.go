@@ -215,7 +215,11 @@ func (r *reader) readStream(ctx context.Context, client storepb.StoreClient, req
 	var wg sync.WaitGroup
 	defer wg.Wait()
 	defer cancel()
+	connecting := time.AfterFunc(r.config.StallAfter, cancel)
 	stream, err := client.Outcomes(ctx, request)
+	if !connecting.Stop() {
+		return errStalled
+	}
 	if err != nil {
 		return err
 	}

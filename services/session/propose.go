@@ -63,7 +63,7 @@ func wait(ctx context.Context, woken <-chan struct{}, pause time.Duration) {
 // proposeTo proposes to the leader of view until another one leads, a renewal is
 // asked for or ctx ends (nil), or the stream breaks or is refused (its error).
 func (s *Session) proposeTo(ctx context.Context, view cluster.View) error {
-	ctx, cancel := context.WithCancel(ctx)
+	ctx, cancel := s.directory.AtLeader(ctx, view.Leader) // to connect may take long, too
 	var wg sync.WaitGroup
 	defer wg.Wait()
 	defer cancel()

@@ -2,13 +2,17 @@ package store_test
 
 import (
 	"context"
+	"errors"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	"google.golang.org/grpc"
 
+	"github.com/quartet-kv/quartet/proto/storepb"
+	"github.com/quartet-kv/quartet/services/clock"
 	"github.com/quartet-kv/quartet/services/dial"
+	"github.com/quartet-kv/quartet/services/errs"
 	"github.com/quartet-kv/quartet/services/store"
 )
 
@@ -71,6 +75,49 @@ func TestStoreIsLeftWithinASecondAndTakenBack(t *testing.T) {
 					}
 				}
 			})
+		})
+	}
+}
+
+// frozen is a store that sends so many chunks, and then neither chunks nor heartbeats. It
+// answers small questions still, as one does that is only cut off from the log.
+type frozen struct {
+	*echo
+	chunks int
+}
+
+func (f frozen) Observe(_ *storepb.ObserveRequest, stream storepb.Store_ObserveServer) error {
+	for clock.Sleep(stream.Context(), 100*time.Millisecond) == nil {
+		if f.scans.Load() == 0 {
+			_ = stream.Send(&storepb.Heartbeat{}) // the context tells
+		}
+	}
+	return nil
+}
+
+func (f frozen) Scan(_ *storepb.ScanRequest, stream storepb.Store_ScanServer) error {
+	f.scans.Add(1)
+	for range f.chunks {
+		_ = stream.Send(&storepb.ScanChunk{})
+	}
+	<-stream.Context().Done()
+	return stream.Context().Err()
+}
+
+func TestScanLeavesAnEjectedStore(t *testing.T) {
+	for chunks, want := range []error{nil, errs.ErrNotReady} {
+		synctest.Test(t, func(t *testing.T) {
+			e := newEchoes(t, store.ReaderConfig{Prefer: 1})
+			s := e.stores[1]
+			s.server.Stop()
+			s.server = e.fabric.Server(address(1))
+			storepb.RegisterStoreServer(s.server, frozen{s, chunks})
+			time.Sleep(time.Second) // synctest's clock
+			began := time.Now()
+			err := e.reader.Scan(within(t), &storepb.ScanRequest{}, func(*storepb.ScanChunk) error { return nil })
+			if !errors.Is(err, want) || time.Since(began) > time.Second || s.scans.Load() != 1 {
+				t.Errorf("after %d chunks and %v: %v", chunks, time.Since(began), err)
+			}
 		})
 	}
 }

@@ -6,12 +6,14 @@ import (
 	"errors"
 	"io"
 	"log/slog"
+	"math"
 	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
 
 	"github.com/quartet-kv/quartet/proto/storepb"
+	"github.com/quartet-kv/quartet/services/clock"
 	"github.com/quartet-kv/quartet/services/cluster"
 	"github.com/quartet-kv/quartet/services/errs"
 	"github.com/quartet-kv/quartet/services/logid"
@@ -200,6 +202,12 @@ func (r *Reader) scan(ctx context.Context, l *link, doubt bool, req *storepb.Sca
 			leave(errs.ErrNotReady)
 		}
 	}()
+	var waited atomic.Int64
+	go func() {
+		if r.abandoned(ctx, l.member, &waited) {
+			leave(errs.ErrNotReady)
+		}
+	}()
 	client, err := r.directory.StoreBulk(l.member)
 	if err != nil {
 		return false, err
@@ -209,7 +217,9 @@ func (r *Reader) scan(ctx context.Context, l *link, doubt bool, req *storepb.Sca
 		return false, cmp.Or(context.Cause(ctx), err)
 	}
 	for {
+		waited.Store(0)
 		chunk, err := stream.Recv()
+		waited.Store(math.MinInt64) // the time that each takes is not the store's
 		if !began && settled.Swap(true) {
 			return false, errs.ErrNotReady
 		}
@@ -218,7 +228,7 @@ func (r *Reader) scan(ctx context.Context, l *link, doubt bool, req *storepb.Sca
 			if errors.Is(err, io.EOF) {
 				err = io.ErrUnexpectedEOF
 			}
-			return began, err
+			return began, cmp.Or(context.Cause(ctx), err)
 		}
 		began = true
 		if err := each(chunk); err != nil || chunk.Last {
@@ -227,8 +237,19 @@ func (r *Reader) scan(ctx context.Context, l *link, doubt bool, req *storepb.Sca
 	}
 }
 
+// abandoned adds the time that passes to waited. It reports true when that has come to SlowAfter
+// at a store that is ejected, false when ctx ends. One that is behind but sends is borne with.
+func (r *Reader) abandoned(ctx context.Context, member uint64, waited *atomic.Int64) bool {
+	for clock.Sleep(ctx, probeEvery) == nil {
+		if time.Duration(waited.Add(int64(probeEvery))) >= r.config.SlowAfter && r.directory.View().StoreEjected(member) {
+			return true
+		}
+	}
+	return false
+}
+
 // pick chooses the store to ask next: the preferred one, then the others in
-// turn, those that are avoided or ejected last. Nil when all were tried or none is known.
+// turn, those that are avoided last, none that is ejected. Nil when all were tried or none is known.
 func (r *Reader) pick(tried []uint64) (*link, error) {
 	view := r.directory.View()
 	first := r.prefer.Load()
@@ -247,16 +268,14 @@ func (r *Reader) pick(tried []uint64) (*link, error) {
 	}
 	var last *link
 	for _, m := range view.Members {
-		if slices.Contains(tried, m.Id) || m.Learner {
+		if slices.Contains(tried, m.Id) || m.Learner || m.StoreEjected {
 			continue
 		}
 		l := r.linkLocked(m.Id)
-		if !l.avoided() && !m.StoreEjected {
+		if !l.avoided() {
 			return l, nil
 		}
-		if last == nil || !m.StoreEjected {
-			last = l
-		}
+		last = l
 	}
 	return last, nil
 }

@@ -84,20 +84,21 @@ func (r *Renewer) askOne(ctx context.Context, member uint64, call func(context.C
 	defer cancel()
 	ctx, leave := context.WithCancelCause(ctx)
 	defer leave(nil)
-	defer doubt(ctx, client, leave)()
+	defer r.doubt(ctx, member, client, leave)()
 	if err := call(ctx, client); err != nil {
 		return cmp.Or(context.Cause(ctx), err)
 	}
 	return nil
 }
 
-// doubt calls leave if a lessor that was asked something is stuck, unless answered is called
-// first. One that only waits for a leader is slow too, but tells its status at once.
-func doubt(ctx context.Context, client leasepb.LessorClient, leave context.CancelCauseFunc) (answered func()) {
+// doubt calls leave if a lessor that was asked something is stuck, or its store is, unless answered is
+// called first. One that only waits for a leader is slow too, but tells its status at once.
+func (r *Renewer) doubt(ctx context.Context, member uint64, client leasepb.LessorClient, leave context.CancelCauseFunc) (answered func()) {
 	ctx, cancel := context.WithTimeout(ctx, stuckAfter)
 	probe := time.AfterFunc(probeAfter, func() {
 		_, err := client.GetStatus(ctx, &leasepb.GetStatusRequest{})
-		if status.Code(err) == codes.DeadlineExceeded {
+		<-ctx.Done()
+		if status.Code(err) == codes.DeadlineExceeded || errors.Is(ctx.Err(), context.DeadlineExceeded) && r.directory.View().StoreEjected(member) {
 			leave(context.DeadlineExceeded)
 		}
 	})

@@ -185,9 +185,11 @@ func (u *upstream) serve(ctx context.Context, member uint64) (answered bool, err
 	ctx, leave := context.WithCancelCause(ctx)
 	defer leave(nil)
 	defer u.takeBack()
+	connected := u.doubt(ctx, member, client, leave)
 	stream, err := client.KeepAlive(ctx)
+	connected()
 	if err != nil {
-		return false, err
+		return false, cmp.Or(context.Cause(ctx), err)
 	}
 	results := make(chan *leasepb.KeepAliveResults)
 	ended := make(chan error, 1)
@@ -203,7 +205,7 @@ func (u *upstream) serve(ctx context.Context, member uint64) (answered bool, err
 		if len(u.inflight) > 0 {
 			queue = nil // the next batch gathers there
 			if trust == nil {
-				trust = doubt(ctx, client, leave)
+				trust = u.doubt(ctx, member, client, leave)
 			}
 		}
 		select {
