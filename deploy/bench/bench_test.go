@@ -172,3 +172,20 @@ func TestGrowthIsMeasuredAndDrawn(t *testing.T) {
 		}
 	}
 }
+
+func TestLeases(t *testing.T) {
+	ctx, cancel := context.WithTimeout(context.Background(), 2*time.Minute)
+	defer cancel()
+	cfg := DefaultLeases()
+	cfg.targets, cfg.Leases, cfg.Last = "up", 100, time.Second
+	all, err := RunLeases(ctx, cfg, slog.New(slog.DiscardHandler))
+	if errors.Is(err, harness.ErrUnavailable) && os.Getenv("CI") != "true" {
+		t.Skip(err)
+	}
+	if err != nil || len(all) != 1 || all[0].Renewals <= 0 || all[0].Grants[before].Max <= 0 {
+		t.Fatalf("measured %+v, %v", all, err)
+	}
+	if err := WriteLeases(t.Output(), cfg, all); err != nil {
+		t.Fatal(err)
+	}
+}

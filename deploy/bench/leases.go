@@ -1,0 +1,263 @@
+package bench
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"log/slog"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
+	"go.etcd.io/etcd/api/v3/etcdserverpb"
+	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"github.com/quartet-kv/quartet/deploy/harness"
+	"github.com/quartet-kv/quartet/services/clock"
+)
+
+// Leases says how many leases a cluster gets before they are renewed and listed, and its
+// leadership moves.
+type Leases struct {
+	Clusters
+	Leases int
+	Keys   int           // attached to each
+	Last   time.Duration // of each measurement
+}
+
+// DefaultLeases takes about a minute for each target on two cores.
+func DefaultLeases() Leases {
+	return Leases{Clusters: Clusters{Members: 3, Engine: "badger"}, Leases: 100_000, Keys: 10, Last: 10 * time.Second}
+}
+
+// AddFlags declares every field as a flag.
+func (c *Leases) AddFlags(f *pflag.FlagSet) {
+	c.addFlags(f)
+	f.IntVar(&c.Leases, "leases", c.Leases, "leases that are granted")
+	f.IntVar(&c.Keys, "keys", c.Keys, "keys that are attached to each lease")
+	f.DurationVar(&c.Last, "last", c.Last, "time that renewals are measured, and calls before and after leadership moves")
+}
+
+// attachedMax keys fit into one transaction.
+const attachedMax = 128
+
+// Validate reports every violation at once, and reads the list of targets.
+func (c *Leases) Validate() error {
+	errs := []error{c.validate()}
+	if len(c.Targets) == 0 {
+		errs = append(errs, errors.New("nothing to measure: give --targets to start"))
+	}
+	if c.Members < 2 {
+		errs = append(errs, fmt.Errorf("--members %d: leadership moves between 2 or more", c.Members))
+	}
+	if c.Keys < 0 || c.Keys > attachedMax {
+		errs = append(errs, fmt.Errorf("--keys %d: give 0 to %d", c.Keys, attachedMax))
+	}
+	for flag, n := range map[string]int{"leases": c.Leases, "last": int(c.Last)} {
+		if n < 1 {
+			errs = append(errs, fmt.Errorf("--%s: give more than nothing", flag))
+		}
+	}
+	return errors.Join(errs...)
+}
+
+// LeaseCosts are those of one target.
+type LeaseCosts struct {
+	Target      harness.Kind
+	Grant, List time.Duration // of all leases
+	PeakRSS     int64         // bytes, all servers together
+	Renewals    float64       // a second, on streams that stay open
+	RenewalCPU  time.Duration // of all servers, for one
+	// KeepAlives and Grants are those before leadership moves, and from then on.
+	KeepAlives, Grants [phases]Spread
+}
+
+// RunLeases measures each target in a cluster of its own.
+func RunLeases(ctx context.Context, cfg Leases, log *slog.Logger) (all []LeaseCosts, err error) {
+	if err := cfg.Validate(); err != nil {
+		return nil, err
+	}
+	err = cfg.withBinaries(func(bins *harness.Binaries) error {
+		for _, kind := range cfg.Targets {
+			l := &lessees{cfg: cfg, costs: LeaseCosts{Target: kind}}
+			if err := l.measure(ctx, cfg.options(kind, bins)); err != nil {
+				return fmt.Errorf("%s: %w", kind, err)
+			}
+			log.Info("measured", "target", kind, "granted_in", l.costs.Grant)
+			all = append(all, l.costs)
+		}
+		return nil
+	})
+	return all, err
+}
+
+// lessees hold the leases 1 to cfg.Leases.
+type lessees struct {
+	cfg     Leases
+	cluster *harness.Cluster
+	client  *clientv3.Client
+	costs   LeaseCosts
+}
+
+const (
+	lesseeClients = 500
+	lesseeTTL     = 24 * 60 * 60 // seconds; none ends meanwhile
+	lesseeRate    = 50           // keep-alives a second around the move, and grants
+)
+
+func (l *lessees) measure(ctx context.Context, opts harness.Options) (err error) {
+	if l.cluster, err = harness.Start(ctx, opts); err != nil {
+		return err
+	}
+	defer func() { err = errors.Join(err, l.cluster.Close()) }()
+	if l.client, err = l.cluster.Client(); err != nil {
+		return err
+	}
+	defer l.client.Close()
+	for _, step := range []func(context.Context) error{l.grant, l.list, l.move, l.renew} {
+		if err := step(ctx); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// each calls op so many times, from all clients, with the numbers from 1 on.
+func (l *lessees) each(ctx context.Context, times int, op func(ctx context.Context, n int64) error) error {
+	load := &load{cfg: Config{Clients: lesseeClients, Total: times}, stop: make(chan struct{})}
+	load.left.Store(int64(times))
+	var last atomic.Int64
+	_, err := each(ctx, load, func(ctx context.Context, _, _ int) error { return op(ctx, last.Add(1)) })
+	return err
+}
+
+func (l *lessees) grant(ctx context.Context) error {
+	began, leases := time.Now(), etcdserverpb.NewLeaseClient(l.client.ActiveConnection())
+	defer func() { l.costs.Grant = time.Since(began) }()
+	return l.each(ctx, l.cfg.Leases, func(ctx context.Context, id int64) error {
+		if _, err := leases.LeaseGrant(ctx, &etcdserverpb.LeaseGrantRequest{ID: id, TTL: lesseeTTL}); err != nil || l.cfg.Keys == 0 {
+			return err
+		}
+		puts := make([]clientv3.Op, l.cfg.Keys)
+		for i := range puts {
+			puts[i] = clientv3.OpPut(fmt.Sprintf("%s%08d/%d", leasePrefix, id, i), "", clientv3.WithLease(clientv3.LeaseID(id)))
+		}
+		_, err := l.client.Txn(ctx).Then(puts...).Commit()
+		return err
+	})
+}
+
+func (l *lessees) list(ctx context.Context) error {
+	if err := clock.Sleep(ctx, l.cfg.Last); err != nil { // engines finish what the grants began
+		return err
+	}
+	began := time.Now()
+	all, err := l.client.Leases(ctx)
+	if l.costs.List = time.Since(began); err == nil && len(all.Leases) != l.cfg.Leases {
+		return fmt.Errorf("%d leases are listed", len(all.Leases))
+	}
+	return err
+}
+
+// move has another member lead, whose lessor is promoted, while clients renew and grant.
+func (l *lessees) move(ctx context.Context) error {
+	n, endpoint, err := l.cluster.Leader(ctx)
+	if err != nil {
+		return err
+	}
+	next, err := l.client.Status(ctx, l.cluster.Endpoints()[n%l.cfg.Members])
+	if err != nil {
+		return err
+	}
+	leader, err := l.cluster.Client(endpoint)
+	if err != nil {
+		return err
+	}
+	defer leader.Close()
+	keepAlives := newPulse(lesseeRate, func(ctx context.Context, n int) error {
+		_, err := l.client.KeepAliveOnce(ctx, clientv3.LeaseID(1+n%l.cfg.Leases))
+		return err
+	})
+	grants := newPulse(lesseeRate, func(ctx context.Context, _ int) error {
+		_, err := l.client.Grant(ctx, lesseeTTL)
+		return err
+	})
+	beating, stop := context.WithTimeout(ctx, 2*l.cfg.Last)
+	defer stop()
+	var clients sync.WaitGroup
+	clients.Go(func() { keepAlives.run(beating) })
+	clients.Go(func() { grants.run(beating) })
+	_ = clock.Sleep(ctx, l.cfg.Last) // the call fails as well
+	began := time.Now()
+	_, err = leader.MoveLeader(ctx, next.Header.MemberId)
+	clients.Wait()
+	l.costs.KeepAlives, l.costs.Grants = keepAlives.spreads(began, time.Now()), grants.spreads(began, time.Now())
+	return err
+}
+
+// renew goes round all leases, each client on its stream and one at a time.
+func (l *lessees) renew(ctx context.Context) error {
+	before, err := l.cluster.Usage()
+	if err != nil {
+		return err
+	}
+	began := time.Now()
+	var renewed atomic.Int64
+	err = l.each(ctx, lesseeClients, func(ctx context.Context, _ int64) error {
+		stream, err := etcdserverpb.NewLeaseClient(l.client.ActiveConnection()).LeaseKeepAlive(ctx)
+		for err == nil && time.Since(began) < l.cfg.Last {
+			_ = stream.Send(&etcdserverpb.LeaseKeepAliveRequest{ID: 1 + renewed.Add(1)%int64(l.cfg.Leases)}) // Recv knows why
+			var r *etcdserverpb.LeaseKeepAliveResponse
+			if r, err = stream.Recv(); err == nil && r.TTL != lesseeTTL {
+				err = fmt.Errorf("lease %d was renewed for %d s", r.ID, r.TTL)
+			}
+		}
+		return err
+	})
+	if err != nil {
+		return err
+	}
+	after, err := l.cluster.Usage()
+	l.costs.Renewals = float64(renewed.Load()) / time.Since(began).Seconds()
+	l.costs.RenewalCPU, l.costs.PeakRSS = (after.CPU-before.CPU)/time.Duration(max(renewed.Load(), 1)), after.PeakRSS
+	return err
+}
+
+// WriteLeases writes a table.
+func WriteLeases(out io.Writer, cfg Leases, all []LeaseCosts) error {
+	var b strings.Builder
+	fmt.Fprintf(&b, "%d members, %d leases with %d keys each; the slowest calls before → after leadership moves\n\n", cfg.Members, cfg.Leases, cfg.Keys)
+	b.WriteString("| target | to grant all, s | to list all, s | slowest keep-alive, ms | slowest grant, ms | failed | renewals a second | server CPU µs each | a member's peak MB |\n|" + strings.Repeat("---|", 9) + "\n")
+	for _, c := range all {
+		fmt.Fprintf(&b, "| %s | %.0f | %.1f |", c.Target, c.Grant.Seconds(), c.List.Seconds())
+		failed := 0
+		for _, s := range [][phases]Spread{c.KeepAlives, c.Grants} {
+			fmt.Fprintf(&b, " %d → %d |", s[before].Max.Milliseconds(), s[during].Max.Milliseconds())
+			failed += s[before].Failed + s[during].Failed
+		}
+		fmt.Fprintf(&b, " %d | %.0f | %.1f | %d |\n", failed, c.Renewals, micros(c.RenewalCPU), c.PeakRSS/int64(cfg.Members)>>20)
+	}
+	_, err := io.WriteString(out, b.String())
+	return err
+}
+
+func leasesCommand() *cobra.Command {
+	cfg := DefaultLeases()
+	cmd := &cobra.Command{
+		Use:     "leases",
+		Short:   "Measure clusters that hold many leases",
+		Long:    "Starts clusters, grants many leases with keys, lists them, moves leadership while clients renew and\ngrant, and renews as fast as streams that stay open allow.",
+		Example: "  quartet bench leases --targets compact,etcd37 --members 2 --leases 1000000",
+		Args:    cobra.NoArgs,
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			all, err := run(cmd, &cfg, &cfg.Clusters, RunLeases)
+			return errors.Join(WriteLeases(cmd.OutOrStdout(), cfg, all), err)
+		},
+	}
+	cfg.AddFlags(cmd.Flags())
+	return cmd
+}
