@@ -145,6 +145,7 @@ func (m *machine) proposeCheckpoint(command *logpb.LeaseCheckpoint, named []*lea
 		kind: logpb.Command_LEASE_CHECKPOINT,
 		body: command,
 		done: func(m *machine, index uint64, err error) {
+			m.onRefused(claim, err)
 			if m.mine == claim && m.primary { // else the demotion has forgotten it
 				m.onCheckpoint(named, index, err)
 			}

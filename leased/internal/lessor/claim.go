@@ -1,10 +1,12 @@
 package lessor
 
 import (
+	"errors"
 	"time"
 
 	"github.com/quartet-kv/quartet/proto/leasepb"
 	"github.com/quartet-kv/quartet/proto/logpb"
+	"github.com/quartet-kv/quartet/services/errs"
 	"github.com/quartet-kv/quartet/services/logid"
 )
 
@@ -12,6 +14,8 @@ import (
 type claims struct {
 	underWay bool
 	notYet   time.Duration // no claim before
+	// outdated: a store has said that the claim which the feed shows is no longer the last.
+	outdated bool
 	// term is the last one in which this lessor claimed beside the leader, or
 	// led while it was primary.
 	term logid.Term
@@ -44,22 +48,23 @@ func (m *machine) maybeClaim() {
 func (m *machine) mayClaim() bool {
 	standing := m.mine != 0 && m.feed.claim == m.mine
 	return m.self != 0 && m.feed.attached && m.feed.complete && m.view.led &&
-		!standing && !m.claims.underWay && m.now >= m.claims.notYet
+		!standing && !m.claims.outdated && !m.claims.underWay && m.now >= m.claims.notYet
 }
 
 func (m *machine) claim() {
-	term, leads := m.view.term, m.view.leader == m.self
+	term, leads, seen := m.view.term, m.view.leader == m.self, m.feed.claim
 	m.claims.underWay = true
 	m.metrics.Claims.Inc()
 	m.emit(propose{
 		kind: logpb.Command_LESSOR_CLAIM,
-		body: &logpb.LessorClaim{Member: m.self, Expected: m.feed.claim},
+		body: &logpb.LessorClaim{Member: m.self, Expected: seen},
 		done: func(m *machine, index uint64, err error) {
 			m.claims.underWay = false
 			// The feed may still have to show it; until then, and after a refusal,
 			// another claim would be in vain.
 			m.claims.notYet = m.now + retryPause
 			if err != nil {
+				m.onRefused(seen, err)
 				return
 			}
 			m.mine = index
@@ -68,6 +73,14 @@ func (m *machine) claim() {
 			}
 		},
 	})
+}
+
+// onRefused takes the error of a command that named a claim. A feed that stands still for good,
+// as that of a removed member, would else have the same proposed every second.
+func (m *machine) onRefused(claim uint64, err error) {
+	if errors.Is(err, errs.ErrStaleClaim) && m.feed.claim == claim {
+		m.claims.outdated = true
+	}
 }
 
 // maybeProbe asks the primary, if it is another, whether it still is.

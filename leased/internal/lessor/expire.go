@@ -4,6 +4,8 @@ import (
 	"errors"
 	"time"
 
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+
 	"github.com/quartet-kv/quartet/proto/logpb"
 	"github.com/quartet-kv/quartet/services/errs"
 )
@@ -95,12 +97,12 @@ func (m *machine) maybeExpire() {
 		m.due.Set(&l.queued, m.now+retryPause)
 	}
 	m.expire.underWay, m.expire.sent = true, m.real
-	m.metrics.Expired.Add(float64(len(named)))
 	claim := m.mine
 	m.emit(propose{
 		kind: logpb.Command_LEASE_EXPIRE,
 		body: command,
 		done: func(m *machine, _ uint64, err error) {
+			m.onRefused(claim, err)
 			if m.mine == claim && m.primary {
 				m.onExpired(named, err)
 			}
@@ -112,6 +114,11 @@ func (m *machine) maybeExpire() {
 // that, may be renewed again.
 func (m *machine) onExpired(named []*lease, err error) {
 	m.expire.ended(m.real, len(named), err == nil)
+	if err == nil {
+		m.metrics.Expired.Add(float64(len(named)))
+	} else if errors.Is(err, rpctypes.ErrGRPCCorrupt) { // it lasts, and each try fills the log
+		m.expire.resume = m.real + retryPause
+	}
 	if errors.Is(err, errs.ErrTooManyRequests) || errors.Is(err, errs.ErrPayloadTooLarge) {
 		for _, l := range named {
 			l.expiring = 0

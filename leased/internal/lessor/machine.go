@@ -262,10 +262,10 @@ func (m *machine) inherited(l *lease) time.Duration {
 	return m.now + m.cfg.Grace + max(seconds(l.remaining)-(m.served-l.seen), 0)
 }
 
-// maybeDemote ends the primacy when another claim is seen, or the feed stays
+// maybeDemote ends the primacy when another claim is seen or told of, or the feed stays
 // away: then somebody else must be able to take over.
 func (m *machine) maybeDemote() {
-	superseded := m.feed.complete && m.feed.claim != m.mine
+	superseded := m.feed.complete && m.feed.claim != m.mine || m.claims.outdated
 	cutOff := !m.feed.attached && m.now-m.feed.lostAt > m.cfg.FeedLossMax
 	if m.primary && (superseded || cutOff) {
 		m.demote()
@@ -413,7 +413,7 @@ func (m *machine) reached(c *storepb.LeaseChanges) {
 	m.feed.at, m.feed.revision = logid.FromProto(c.At), c.Revision
 	if m.feed.claim != c.Claim {
 		m.feed.claim, m.feed.claimant = c.Claim, c.ClaimMember
-		m.claims.heard, m.claims.mark = m.now, 0
+		m.claims.heard, m.claims.mark, m.claims.outdated = m.now, 0, false
 		m.onClaim()
 	}
 }

@@ -88,10 +88,15 @@ func TestOwnOlderClaimIsReplacedAtOnce(t *testing.T) {
 func TestRefusedClaimIsTriedAgainLater(t *testing.T) {
 	b := newBench(t)
 	claim := one[propose](t, b.begin(1))
-	if got := find[propose](b.pass(0, func(m *machine) { claim.done(m, 0, errs.ErrStaleClaim) })); len(got) != 0 {
+	if got := find[propose](b.pass(0, func(m *machine) { claim.done(m, 0, errs.ErrTooManyRequests) })); len(got) != 0 {
 		t.Fatalf("at once: %v", got)
 	}
-	one[propose](t, b.passes(retryPause+100*time.Millisecond))
+	claim = one[propose](t, b.passes(retryPause+100*time.Millisecond))
+	b.pass(0, func(m *machine) { claim.done(m, 0, errs.ErrStaleClaim) })
+	if got := find[propose](b.passes(3 * retryPause)); len(got) != 0 {
+		t.Fatalf("before the feed shows the other's claim: %v", got)
+	}
+	one[propose](t, b.pass(0, func(m *machine) { m.onFeed(&storepb.LeaseChanges{At: m.feed.at.Proto(), Claim: 99, ClaimMember: 2}) }))
 }
 
 func TestRenewalWaitsForTheFeedAndItsOrder(t *testing.T) {
