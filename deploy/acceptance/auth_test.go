@@ -668,3 +668,17 @@ func TestLocksAskForPermission(t *testing.T) {
 		}
 	}, harness.Up, harness.Etcd37)
 }
+
+func TestRestartWithAuthOn(t *testing.T) {
+	onFresh(t, one, func(t *testing.T, tg *target) {
+		u := newUsers(t, tg)
+		u.add("odd", perm(3, "a", "")) // a type that there is not
+		u.enable()
+		u.must(nil, tg.Halt(u.ctx))
+		u.must(nil, tg.Launch(u.ctx))
+		u.must(u.auth.Authenticate(t.Context(), &pb.AuthenticateRequest{Name: "root", Password: "root"}, grpc.WaitForReady(true)))
+		if _, err := pb.NewKVClient(tg.conn).Range(u.as("odd"), &pb.RangeRequest{Key: []byte("a")}); status.Code(err) != codes.PermissionDenied {
+			t.Errorf("a read: %v", err)
+		}
+	}, harness.Up, harness.Compact)
+}

@@ -18,7 +18,7 @@ const (
 	readyPause = 10 * time.Millisecond
 )
 
-// WaitReady returns when a linearizable read works at every client address, or
+// WaitReady returns when a linearizable read works, or lacks only a permission, at every client address, or
 // with the last refusal when ctx ends.
 func WaitReady(ctx context.Context, addrs []string) error {
 	dialer := dial.NewGRPC()
@@ -33,8 +33,8 @@ func WaitReady(ctx context.Context, addrs []string) error {
 			tryCtx, cancel := context.WithTimeout(ctx, readyTry)
 			_, err := kv.Range(tryCtx, &etcdserverpb.RangeRequest{Key: []byte("health"), KeysOnly: true, Limit: 1})
 			cancel()
-			// A learner refuses it once it serves.
-			if err == nil || errors.Is(err, rpctypes.ErrGRPCNotSupportedForLearner) {
+			// A learner refuses it once it serves, and so does a cluster with auth on.
+			if err == nil || errors.Is(err, rpctypes.ErrGRPCUserEmpty) || errors.Is(err, rpctypes.ErrGRPCNotSupportedForLearner) {
 				break
 			}
 			select {

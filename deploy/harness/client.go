@@ -48,8 +48,8 @@ func (c *Cluster) waitServes(ctx context.Context, endpoint string) error {
 		try, cancel := context.WithTimeout(ctx, askWithin)
 		defer cancel()
 		_, err := cl.Get(try, "harness-ready")
-		// A learner refuses it once it serves.
-		if err == nil || errors.Is(err, rpctypes.Error(rpctypes.ErrGRPCNotSupportedForLearner)) {
+		// A learner refuses it once it serves, and so does a cluster with auth on.
+		if err == nil || errors.Is(err, rpctypes.ErrUserEmpty) || errors.Is(err, rpctypes.Error(rpctypes.ErrGRPCNotSupportedForLearner)) {
 			return true, nil
 		}
 		return false, c.checkRunning()

@@ -103,11 +103,11 @@ func (s *State) rangesOf(u *User) *ranges {
 	r := &ranges{}
 	for _, name := range u.Roles {
 		for _, p := range s.Roles[name].GetKeyPermission() {
-			granted := spanOf(p.Key, p.RangeEnd)
-			if p.PermType != authpb.Permission_WRITE {
+			granted, both := spanOf(p.Key, p.RangeEnd), p.PermType == authpb.Permission_READWRITE
+			if both || p.PermType == authpb.Permission_READ {
 				r.read = append(r.read, granted)
 			}
-			if p.PermType != authpb.Permission_READ {
+			if both || p.PermType == authpb.Permission_WRITE {
 				r.write = append(r.write, granted)
 			}
 		}

@@ -48,7 +48,7 @@ cluster across machines runs a NATS server of its own.`,
 			ctx, stop := signal.NotifyContext(cmd.Context(), os.Interrupt, syscall.SIGTERM)
 			defer stop()
 			log := daemon.NewLog("info").With("daemon", "nats")
-			server, err := natsserver.Start(natsserver.Config{Host: host, Port: n, PayloadBytesMax: natsPayloadMax, TLS: secure, Publisher: daemon.RoleStored, Log: log})
+			server, err := natsserver.Start(natsserver.Config{Host: host, Port: n, PayloadBytesMax: natsPayloadMax, TLS: secure, Publisher: daemon.RoleStored, Subscriber: daemon.RoleGatewayd, Log: log})
 			if err != nil {
 				return err
 			}

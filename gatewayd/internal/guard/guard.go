@@ -334,6 +334,9 @@ func commonName(ctx context.Context) string {
 	if !ok || len(state.VerifiedChains) == 0 || len(state.VerifiedChains[0]) == 0 {
 		return ""
 	}
+	if len(metadata.ValueFromIncomingContext(ctx, "grpcgateway-accept")) > 0 {
+		return "" // the certificate is a proxy's, not its caller's
+	}
 	return state.VerifiedChains[0][0].Subject.CommonName
 }
 

@@ -2,10 +2,12 @@ package nats_test
 
 import (
 	"context"
+	"errors"
 	"path/filepath"
 	"testing"
 	"time"
 
+	natsgo "github.com/nats-io/nats.go"
 	"go.etcd.io/etcd/client/pkg/v3/transport"
 
 	"github.com/quartet-kv/quartet/services/bus/bustest"
@@ -14,9 +16,7 @@ import (
 	"github.com/quartet-kv/quartet/services/certs"
 )
 
-// TestOnlyStoresPublish: everybody with a certificate listens, and what others than
-// stores say is heard by nobody.
-func TestOnlyStoresPublish(t *testing.T) {
+func TestOnlyStoresPublishAndOnlyGatewaysListen(t *testing.T) {
 	dir := t.TempDir()
 	authority, err := certs.Open(dir)
 	if err != nil {
@@ -32,7 +32,7 @@ func TestOnlyStoresPublish(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	s := serve(t, natsserver.Config{TLS: secure, Publisher: "stored"})
+	s := serve(t, natsserver.Config{TLS: secure, Publisher: "stored", Subscriber: "gatewayd"})
 	as := func(role string) *nats.Bus {
 		config, err := info(role).ClientConfig()
 		if err != nil {
@@ -60,6 +60,19 @@ func TestOnlyStoresPublish(t *testing.T) {
 		}
 	}
 	publishUntilHeard(ctx, t, store, sub, 11)
+	user, err := info("shop").ClientConfig()
+	if err != nil {
+		t.Fatal(err)
+	}
+	conn, err := natsgo.Connect(s.URL(), natsgo.Secure(user))
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer conn.Close()
+	_, err = conn.SubscribeSync(">")
+	if err = errors.Join(err, conn.Flush(), conn.LastError()); !errors.Is(err, natsgo.ErrPermissionViolation) {
+		t.Errorf("a user subscribes: %v", err)
+	}
 	if plain := connect(t, s.URL()); plain.Connected() {
 		t.Error("connected without a certificate")
 	}

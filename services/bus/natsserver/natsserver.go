@@ -28,10 +28,10 @@ type Config struct {
 	// PayloadBytesMax is the largest message; 0 is NATS' own 1 MiB.
 	PayloadBytesMax int32
 	// TLS demands certificates of clients, as its ClientCAs say, and lets only
-	// those publish whose role may; nil is none.
+	// those publish and subscribe whose role may; nil is none.
 	TLS *tls.Config
-	// Publisher is the role (organizational unit) that may publish.
-	Publisher string
+	// Publisher and Subscriber are the roles (organizational units) that may.
+	Publisher, Subscriber string
 	// Log gets what the server says; nil discards.
 	Log *slog.Logger
 }
@@ -59,7 +59,7 @@ func Start(c Config) (*Server, error) {
 		NoLog:      c.Log == nil,
 	}
 	if c.TLS != nil {
-		o.TLSConfig, o.TLSTimeout, o.CustomClientAuthentication = c.TLS, tlsTimeout.Seconds(), publishers(c.Publisher)
+		o.TLSConfig, o.TLSTimeout, o.CustomClientAuthentication = c.TLS, tlsTimeout.Seconds(), roles{c.Publisher, c.Subscriber}
 	}
 	s, err := server.NewServer(o)
 	if err != nil {
@@ -76,20 +76,24 @@ func Start(c Config) (*Server, error) {
 	return &Server{s}, nil
 }
 
-// publishers lets everybody with a certificate listen, and those of a role publish.
-type publishers string
+// roles lets everybody with a certificate connect, as health checks do, and no more. The bus has
+// every value that is written, and users' certificates may be of the same authority.
+type roles struct{ publisher, subscriber string }
 
 // Check implements server.Authentication.
-func (p publishers) Check(c server.ClientAuthentication) bool {
+func (r roles) Check(c server.ClientAuthentication) bool {
 	state := c.GetTLSConnectionState()
 	if state == nil || len(state.VerifiedChains) == 0 {
 		return false
 	}
-	user := &server.User{Username: state.VerifiedChains[0][0].Subject.CommonName}
-	if !slices.Contains(state.VerifiedChains[0][0].Subject.OrganizationalUnit, string(p)) {
-		user.Permissions = &server.Permissions{Publish: &server.SubjectPermission{Deny: []string{">"}}}
+	subject := state.VerifiedChains[0][0].Subject
+	only := func(role string) *server.SubjectPermission {
+		if slices.Contains(subject.OrganizationalUnit, role) {
+			return nil
+		}
+		return &server.SubjectPermission{Deny: []string{">"}}
 	}
-	c.RegisterUser(user)
+	c.RegisterUser(&server.User{Username: subject.CommonName, Permissions: &server.Permissions{Publish: only(r.publisher), Subscribe: only(r.subscriber)}})
 	return true
 }
 
