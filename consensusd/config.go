@@ -97,7 +97,7 @@ func DefaultConfig() Config {
 		ClusterToken:        "etcd-cluster",
 		HeartbeatInterval:   100 * time.Millisecond,
 		ElectionTimeout:     1000 * time.Millisecond,
-		PayloadBytesMax:     32 << 20,
+		PayloadBytesMax:     33 << 20, // the largest request of a gateway, in its batch
 		UncommittedBytesMax: 256 << 20,
 		InflightBytesMax:    32 << 20,
 		LogBytesMax:         8 << 30,
@@ -123,7 +123,7 @@ func (c *Config) AddFlags(fs *pflag.FlagSet) {
 	fs.StringVar(&c.ClusterToken, "cluster-token", c.ClusterToken, "keeps clusters with the same peer URLs apart")
 	fs.Var((*millis)(&c.HeartbeatInterval), "heartbeat-interval", "milliseconds between heartbeats of a leader")
 	fs.Var((*millis)(&c.ElectionTimeout), "election-timeout", "milliseconds without a leader before an election")
-	fs.IntVar(&c.PayloadBytesMax, "payload-bytes-max", c.PayloadBytesMax, "largest payload of one log entry")
+	fs.IntVar(&c.PayloadBytesMax, "payload-bytes-max", c.PayloadBytesMax, "largest payload of one log entry; keep it 1 MiB above every gateway's --max-request-bytes")
 	fs.Int64Var(&c.UncommittedBytesMax, "uncommitted-bytes-max", c.UncommittedBytesMax, "bytes that a leader takes beyond what is committed")
 	fs.Int64Var(&c.InflightBytesMax, "inflight-bytes-max", c.InflightBytesMax, "bytes sent to a peer and not acknowledged")
 	fs.Int64Var(&c.LogBytesMax, "log-bytes-max", c.LogBytesMax, "hard cap of the log; beyond it proposals are refused")

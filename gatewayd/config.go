@@ -88,6 +88,8 @@ type Config struct {
 	WatchProgressInterval time.Duration
 	// WatchRingBytesMax bounds the recent events kept in memory for watchers.
 	WatchRingBytesMax int
+	// UnsentBytesMax bounds the large answers that clients have not read.
+	UnsentBytesMax int64
 	// CacheBytes bounds the memory for keys that reads are answered from without
 	// asking a store; 0 is none.
 	CacheBytes int64
@@ -112,6 +114,7 @@ func DefaultConfig() Config {
 		ElectionTimeout:       time.Second,
 		WatchProgressInterval: 10 * time.Minute,
 		WatchRingBytesMax:     64 << 20,
+		UnsentBytesMax:        2 << 30,
 		CacheBytes:            64 << 20,
 	}
 }
@@ -148,6 +151,7 @@ func (c *Config) AddFlags(fs *pflag.FlagSet) {
 	fs.DurationVar(&c.RequestTimeout, "request-timeout", c.RequestTimeout, "longest time for a request (default 5s and two election timeouts)")
 	fs.DurationVar(&c.WatchProgressInterval, "watch-progress-notify-interval", c.WatchProgressInterval, "time between progress notifications of a watch")
 	fs.IntVar(&c.WatchRingBytesMax, "watch-ring-bytes", c.WatchRingBytesMax, "memory for recent events")
+	fs.Int64Var(&c.UnsentBytesMax, "unsent-bytes", c.UnsentBytesMax, "memory for large answers that clients have not read, beyond which more are refused; a quarter of the process' limit, if it has one")
 	fs.Int64Var(&c.CacheBytes, "cache-bytes", c.CacheBytes, "memory for keys, to answer reads without asking a store; 0 is none")
 	fs.StringSliceVar(&c.CachePrefixes, "cache-prefixes", c.CachePrefixes, "prefixes of the keys that are cached (default: all keys)")
 }
@@ -195,6 +199,7 @@ func (c *Config) Validate() error {
 		{"max-txn-ops", int64(c.TxnOpsMax), 1},
 		{"max-concurrent-streams", int64(c.ConcurrentStreamsMax), 1},
 		{"watch-ring-bytes", int64(c.WatchRingBytesMax), 0},
+		{"unsent-bytes", c.UnsentBytesMax, 1},
 		{"cache-bytes", c.CacheBytes, 0},
 		{"election-timeout", int64(c.ElectionTimeout), int64(10 * time.Millisecond)},
 		{"request-timeout", int64(c.RequestTimeout), 0},

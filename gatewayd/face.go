@@ -157,7 +157,7 @@ func (f *face) newWatch(g *Gatewayd, id edge.Identity) (err error) {
 func (f *face) newServer(g *Gatewayd) {
 	f.server = newServer(g.config, f.edge, f.codec, streamWorkers)
 	both := servers{f.server, f.self.server}
-	kv.New(kv.Config{RequestBytesMax: g.config.RequestBytesMax, TxnOpsMax: g.config.TxnOpsMax, UnsentBytesMax: responseBytesMax}, kv.Deps{
+	kv.New(kv.Config{RequestBytesMax: g.config.RequestBytesMax, TxnOpsMax: g.config.TxnOpsMax, UnsentBytesMax: g.config.UnsentBytesMax}, kv.Deps{
 		Edge: f.edge, Session: f.proposals, Index: f.index, Reader: f.reader, WaitCompacted: f.waitCompacted, Cache: f.cache,
 		Admit: f.guard.AdmitKeys, Compacted: f.hub.Compacted,
 	}).Register(both)
@@ -171,7 +171,7 @@ func (f *face) newServer(g *Gatewayd) {
 	etcdserverpb.RegisterMaintenanceServer(both, maintenance.New(maintenance.Deps{
 		Edge: f.edge, Directory: g.directory, Reader: f.reader, Session: f.proposals, Index: f.index, Version: Version, StorageVersion: StorageVersion,
 	}))
-	locks.Register(both, locks.Deps{Conn: f.self.conn, Identity: f.guard.Pass})
+	locks.Register(both, locks.Deps{Conn: f.self.conn, Identity: f.guard.Pass, UntilStop: f.edge.UntilStop})
 	etcdserverpb.RegisterAuthServer(both, f.guard)
 	f.overview = &overview.Server{Directory: g.directory}
 	gatewaypb.RegisterOverviewServer(both, f.overview)
@@ -246,9 +246,13 @@ type listener struct {
 	*watch.Hub
 	guard *guard.Guard
 	cache *cache.Cache
+	floor *edge.Floor
+	epoch logid.Epoch // of the last news,
+	heard int64       // and its revision
 }
 
 func (l *listener) Accept(ctx context.Context, b *buspb.Batch) error {
+	l.heard = b.Revision
 	l.guard.Heard(b.AuthRevision)
 	if l.cache != nil {
 		if err := l.cache.Accept(b); err != nil {
@@ -259,6 +263,11 @@ func (l *listener) Accept(ctx context.Context, b *buspb.Batch) error {
 }
 
 func (l *listener) Reset(ctx context.Context, p bus.Position) error {
+	// Reads would wait for revisions that are gone, and look healthy meanwhile.
+	if floor := l.floor.Revision(); p.At.Epoch > l.epoch && p.Revision < min(floor, l.heard) {
+		return fmt.Errorf("the cluster was restored or recovered at revision %d, and this gateway has answered at %d: start it again", p.Revision, floor)
+	}
+	l.epoch, l.heard = p.At.Epoch, p.Revision
 	l.guard.Heard(p.AuthRevision)
 	if l.cache != nil {
 		l.cache.Reset(p)
@@ -284,7 +293,7 @@ func (f *face) runCache(ctx context.Context) error {
 
 // readNews feeds the hub. A hub that has stopped is not a failure of the news.
 func (f *face) readNews(ctx context.Context) error {
-	err := f.news.Run(ctx, &listener{f.hub, f.guard, f.cache})
+	err := f.news.Run(ctx, &listener{Hub: f.hub, guard: f.guard, cache: f.cache, floor: &f.edge.Floor})
 	if errors.Is(err, rpctypes.ErrGRPCStopped) { // the hub stops first
 		<-ctx.Done()
 	}

@@ -113,8 +113,8 @@ func (f *face) stop() {
 	grace, cancel := context.WithTimeout(context.Background(), stopGrace)
 	defer cancel()
 	f.stopWeb(grace)
-	f.self.conn.Close()
-	stop := context.AfterFunc(grace, f.server.Stop)
+	defer f.self.conn.Close() // locks need it to the end
+	stop := context.AfterFunc(grace, func() { f.self.conn.Close(); f.server.Stop() })
 	defer stop()
 	f.server.GracefulStop()
 }

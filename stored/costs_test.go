@@ -257,16 +257,22 @@ func (f *asker) ask(r *etcdserverpb.RangeRequest, keys, count int) {
 	if err != nil {
 		f.t.Fatal(err)
 	}
+	if got.Results[0].Large { // the count takes a walk
+		if counted := f.scan(r, keys); counted != int64(count) {
+			f.t.Fatalf("%v: %d keys counted, want %d", r, counted, count)
+		}
+		return
+	}
 	var resp etcdserverpb.RangeResponse
 	if err := proto.Unmarshal(got.Results[0].Body, &resp); err != nil {
 		f.t.Fatal(err)
 	}
 	if got.Results[0].Error != "" || len(resp.Kvs) != keys || resp.Count != int64(count) {
-		f.t.Fatalf("%v: %d keys of %d, want %d of %d; large %t, error %q", r, len(resp.Kvs), resp.Count, keys, count, got.Results[0].Large, got.Results[0].Error)
+		f.t.Fatalf("%v: %d keys of %d, want %d of %d; error %q", r, len(resp.Kvs), resp.Count, keys, count, got.Results[0].Error)
 	}
 }
 
-func (f *asker) scan(r *etcdserverpb.RangeRequest, want int) {
+func (f *asker) scan(r *etcdserverpb.RangeRequest, want int) (count int64) {
 	f.t.Helper()
 	began := time.Now()
 	stream, err := f.client.Scan(f.ctx, &storepb.ScanRequest{Range: encode(f.t, r)})
@@ -279,12 +285,13 @@ func (f *asker) scan(r *etcdserverpb.RangeRequest, want int) {
 		if err != nil {
 			f.t.Fatal(err)
 		}
-		keys, last = keys+int(c.Keys), c.Last
+		keys, last, count = keys+int(c.Keys), c.Last, c.Count
 	}
 	if keys != want {
 		f.t.Errorf("%d keys scanned, want %d", keys, want)
 	}
-	f.t.Logf("scan of all: %v", time.Since(began))
+	f.t.Logf("scan of %d keys: %v", keys, time.Since(began))
+	return count
 }
 
 // snapshot reads the file that etcd's tools take.

@@ -1,13 +1,18 @@
 package acceptance
 
 import (
+	"errors"
+	"os"
+	"path/filepath"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/quartet-kv/quartet/deploy/harness"
+	"github.com/quartet-kv/quartet/deploy/ports"
 )
 
 // TestDeadGatewaysLeaveTheList: lists name those that serve, and clients that ask
@@ -53,4 +58,30 @@ func TestDeadGatewaysLeaveTheList(t *testing.T) {
 			t.Errorf("leases of a cluster without any: %v, %v", leases, err)
 		}
 	}, harness.Split)
+}
+
+// TestGatewayEndsWhenHistoryGoesBack, rather than wait for revisions that are gone.
+func TestGatewayEndsWhenHistoryGoesBack(t *testing.T) {
+	onFresh(t, one, func(t *testing.T, tg *target) {
+		ctx, file := testContext(t), filepath.Join(t.TempDir(), "db")
+		must := newUsers(t, tg).must
+		list, err := tg.client.MemberList(ctx)
+		must(nil, err)
+		port, err := ports.Free(1)
+		must(nil, err)
+		must(tg.Quartet(ctx, "snapshot", "save", file, "--endpoints", tg.Endpoints()[0]))
+		must(nil, tg.Add("apart", "gatewayd", "--consensus="+strings.TrimPrefix(list.Members[0].PeerURLs[0], "http://"), "--client-listen="+ports.Loopback(port)))
+		cl, err := tg.Client(ports.Loopback(port))
+		must(nil, err)
+		defer cl.Close()
+		heard := cl.Watch(ctx, "k")
+		must(cl.Put(ctx, "k", "lost"))
+		<-heard
+		must(nil, errors.Join(tg.Kill(ctx, "m1"), os.RemoveAll(tg.DataDir("m1"))))
+		must(tg.Quartet(ctx, "snapshot", "restore", file, "--data-dir", tg.DataDir("m1"), "--bump-revision=0"))
+		must(nil, tg.Restart("m1"))
+		if waitEnded(t, tg, "apart"); !strings.Contains(tg.Log("apart"), "start it again") {
+			t.Error(tg.Log("apart"))
+		}
+	}, harness.Compact)
 }

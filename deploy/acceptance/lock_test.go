@@ -2,12 +2,20 @@ package acceptance
 
 import (
 	"context"
+	"errors"
 	"strings"
 	"testing"
+	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.etcd.io/etcd/server/v3/etcdserver/api/v3election/v3electionpb"
 	"go.etcd.io/etcd/server/v3/etcdserver/api/v3lock/v3lockpb"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	"github.com/quartet-kv/quartet/deploy/harness"
+	"github.com/quartet-kv/quartet/services/clock"
 )
 
 // waitKeys waits until the scene has n keys below name: contenders that wait.
@@ -111,4 +119,63 @@ func TestElection(t *testing.T) {
 			t.Errorf("the leader is %v, %v", leader, err)
 		}
 	})
+}
+
+// TestWhoGivesUpLeavesTheQueue, or would be the owner later without knowing.
+func TestWhoGivesUpLeavesTheQueue(t *testing.T) {
+	onFresh(t, one, func(t *testing.T, tg *target) {
+		for _, campaign := range []bool{false, true} {
+			s := newScene(t, tg)
+			contend := func(ctx context.Context, lease int64) (err error) {
+				if campaign {
+					_, err = v3electionpb.NewElectionClient(tg.conn).Campaign(ctx, &v3electionpb.CampaignRequest{Name: s.k("q"), Lease: lease})
+				} else {
+					_, err = v3lockpb.NewLockClient(tg.conn).Lock(ctx, &v3lockpb.LockRequest{Name: s.k("q"), Lease: lease})
+				}
+				return err
+			}
+			if err := contend(s.ctx, s.grant(600)); err != nil {
+				t.Fatal(err)
+			}
+			// It gives up once it watches: a call that ends while the key is being put leaves it, in etcd too.
+			s.waitWatchers(0)
+			waiting, giveUp := context.WithCancel(s.ctx)
+			go contend(waiting, s.grant(600))
+			s.waitWatchers(1)
+			giveUp()
+			s.waitKeys("q/", 1)
+		}
+	}, harness.Compact, harness.Etcd37)
+}
+
+func TestWaiterOfAGatewayThatStopsMayTryElsewhere(t *testing.T) {
+	onFresh(t, harness.Options{Members: 1, Gateways: 2}, func(t *testing.T, tg *target) {
+		s, ended := newScene(t, tg), make(chan error, 1)
+		lock := func(lease int64) {
+			_, err := v3lockpb.NewLockClient(tg.conn).Lock(s.ctx, &v3lockpb.LockRequest{Name: s.k("q"), Lease: lease})
+			ended <- err
+		}
+		lock(s.grant(600))
+		go lock(s.grant(600))
+		s.waitWatchers(1)
+		if err := errors.Join(<-ended, tg.Terminate(s.ctx, "gatewayd-1")); err != nil {
+			t.Fatal(err)
+		}
+		if err := <-ended; status.Code(err) != codes.Unavailable {
+			t.Errorf("the waiter is told %v", err)
+		}
+		if left, err := tg.client.Get(s.ctx, s.prefix, clientv3.WithPrefix()); err != nil || left.Count != 1 {
+			t.Errorf("the queue is %v, %v", left, err)
+		}
+	}, harness.Split)
+}
+
+// waitWatchers waits until the first endpoint has so many.
+func (s *scene) waitWatchers(n float64) {
+	s.t.Helper()
+	for series(s.t, s.tg.Endpoints()[0], "etcd_debugging_mvcc_watcher_total") != n {
+		if clock.Sleep(s.ctx, 10*time.Millisecond) != nil {
+			s.t.Fatalf("never %v watchers", n)
+		}
+	}
 }

@@ -49,6 +49,7 @@ spec:
             - --client-listen=https://0.0.0.0:2379
             - --advertise-client-urls=https://quartet.$(POD_NAMESPACE).svc:2379
             - --listen-metrics-urls=http://0.0.0.0:2381
+            - --unsent-bytes=536870912
             # So that clients that are connected spread over gateways that are added.
             - --max-connection-age=10m
             - --cert-file=/certs/server/tls.crt

@@ -255,7 +255,10 @@ type OutcomeBatch struct {
 	Last uint64 `protobuf:"varint,4,opt,name=last,proto3" json:"last,omitempty"`
 	// Delay_ms is how long who writes keys should wait before the next command, as
 	// the quota is nearly taken.
-	DelayMs       uint32 `protobuf:"varint,5,opt,name=delay_ms,json=delayMs,proto3" json:"delay_ms,omitempty"`
+	DelayMs uint32 `protobuf:"varint,5,opt,name=delay_ms,json=delayMs,proto3" json:"delay_ms,omitempty"`
+	// Slow, in a batch without outcomes, says that the next one takes a while to
+	// be built or to travel, as it would at any store.
+	Slow          bool `protobuf:"varint,6,opt,name=slow,proto3" json:"slow,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -323,6 +326,13 @@ func (x *OutcomeBatch) GetDelayMs() uint32 {
 		return x.DelayMs
 	}
 	return 0
+}
+
+func (x *OutcomeBatch) GetSlow() bool {
+	if x != nil {
+		return x.Slow
+	}
+	return false
 }
 
 type Outcome struct {
@@ -705,7 +715,10 @@ type ScanRequest struct {
 	// default.
 	ChunkBytes uint32 `protobuf:"varint,7,opt,name=chunk_bytes,json=chunkBytes,proto3" json:"chunk_bytes,omitempty"`
 	// First_keys bounds the number of keys in the first chunk; 0 is no bound.
-	FirstKeys     uint32 `protobuf:"varint,8,opt,name=first_keys,json=firstKeys,proto3" json:"first_keys,omitempty"`
+	FirstKeys uint32 `protobuf:"varint,8,opt,name=first_keys,json=firstKeys,proto3" json:"first_keys,omitempty"`
+	// Read, in place of a range, is one of another kind whose answer was large.
+	// The chunks' kvs are then the pieces of its body.
+	Read          *ReadRequest `protobuf:"bytes,9,opt,name=read,proto3" json:"read,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -794,6 +807,13 @@ func (x *ScanRequest) GetFirstKeys() uint32 {
 		return x.FirstKeys
 	}
 	return 0
+}
+
+func (x *ScanRequest) GetRead() *ReadRequest {
+	if x != nil {
+		return x.Read
+	}
+	return nil
 }
 
 type ScanChunk struct {
@@ -2356,13 +2376,14 @@ const file_storepb_store_proto_rawDesc = "" +
 	"\x0fOutcomesRequest\x12\x18\n" +
 	"\asession\x18\x01 \x01(\x04R\asession\x12\x14\n" +
 	"\x05nonce\x18\x02 \x01(\fR\x05nonce\x12\x1b\n" +
-	"\tafter_seq\x18\x03 \x01(\x04R\bafterSeq\"\xab\x01\n" +
+	"\tafter_seq\x18\x03 \x01(\x04R\bafterSeq\"\xbf\x01\n" +
 	"\fOutcomeBatch\x12\x18\n" +
 	"\asession\x18\x01 \x01(\x04R\asession\x12\x1b\n" +
 	"\traft_term\x18\x02 \x01(\x04R\braftTerm\x125\n" +
 	"\boutcomes\x18\x03 \x03(\v2\x19.quartet.store.v1.OutcomeR\boutcomes\x12\x12\n" +
 	"\x04last\x18\x04 \x01(\x04R\x04last\x12\x19\n" +
-	"\bdelay_ms\x18\x05 \x01(\rR\adelayMs\"\xd3\x01\n" +
+	"\bdelay_ms\x18\x05 \x01(\rR\adelayMs\x12\x12\n" +
+	"\x04slow\x18\x06 \x01(\bR\x04slow\"\xd3\x01\n" +
 	"\aOutcome\x12\x10\n" +
 	"\x03seq\x18\x01 \x01(\x04R\x03seq\x122\n" +
 	"\x04fate\x18\x02 \x01(\x0e2\x1e.quartet.store.v1.Outcome.FateR\x04fate\x12\x1a\n" +
@@ -2402,7 +2423,7 @@ const file_storepb_store_proto_rawDesc = "" +
 	"\brevision\x18\x02 \x01(\x03R\brevision\x12\x14\n" +
 	"\x05error\x18\x03 \x01(\tR\x05error\x12\x12\n" +
 	"\x04body\x18\x04 \x01(\fR\x04body\x12\x14\n" +
-	"\x05large\x18\x05 \x01(\bR\x05large\"\xf2\x01\n" +
+	"\x05large\x18\x05 \x01(\bR\x05large\"\xa5\x02\n" +
 	"\vScanRequest\x12\x1b\n" +
 	"\tmin_index\x18\x01 \x01(\x04R\bminIndex\x12\x14\n" +
 	"\x05epoch\x18\x02 \x01(\x04R\x05epoch\x12!\n" +
@@ -2413,7 +2434,8 @@ const file_storepb_store_proto_rawDesc = "" +
 	"\vchunk_bytes\x18\a \x01(\rR\n" +
 	"chunkBytes\x12\x1d\n" +
 	"\n" +
-	"first_keys\x18\b \x01(\rR\tfirstKeys\"\xa8\x01\n" +
+	"first_keys\x18\b \x01(\rR\tfirstKeys\x121\n" +
+	"\x04read\x18\t \x01(\v2\x1d.quartet.store.v1.ReadRequestR\x04read\"\xa8\x01\n" +
 	"\tScanChunk\x12\x10\n" +
 	"\x03kvs\x18\x01 \x01(\fR\x03kvs\x12\x12\n" +
 	"\x04keys\x18\x02 \x01(\rR\x04keys\x12\x1a\n" +
@@ -2608,51 +2630,52 @@ var file_storepb_store_proto_depIdxs = []int32{
 	7,  // 2: quartet.store.v1.ReadBatch.reads:type_name -> quartet.store.v1.ReadRequest
 	1,  // 3: quartet.store.v1.ReadRequest.kind:type_name -> quartet.store.v1.ReadRequest.Kind
 	9,  // 4: quartet.store.v1.ReadResults.results:type_name -> quartet.store.v1.ReadResult
-	35, // 5: quartet.store.v1.HistoryChunk.revisions:type_name -> quartet.bus.v1.Revision
-	36, // 6: quartet.store.v1.FollowRequest.after:type_name -> quartet.log.v1.LogID
-	36, // 7: quartet.store.v1.LeaseChanges.at:type_name -> quartet.log.v1.LogID
-	17, // 8: quartet.store.v1.LeaseChanges.changes:type_name -> quartet.store.v1.LeaseChange
-	2,  // 9: quartet.store.v1.LeaseChange.op:type_name -> quartet.store.v1.LeaseChange.Op
-	19, // 10: quartet.store.v1.ExportRequest.resume:type_name -> quartet.store.v1.ExportResume
-	36, // 11: quartet.store.v1.ExportResume.at:type_name -> quartet.log.v1.LogID
-	36, // 12: quartet.store.v1.ExportChunk.at:type_name -> quartet.log.v1.LogID
-	23, // 13: quartet.store.v1.ExportChunk.rows:type_name -> quartet.store.v1.Row
-	36, // 14: quartet.store.v1.Status.applied:type_name -> quartet.log.v1.LogID
-	36, // 15: quartet.store.v1.Status.synced:type_name -> quartet.log.v1.LogID
-	37, // 16: quartet.store.v1.Status.gateways:type_name -> quartet.log.v1.Gateway
-	26, // 17: quartet.store.v1.Status.alarms:type_name -> quartet.store.v1.Alarm
-	36, // 18: quartet.store.v1.Heartbeat.applied:type_name -> quartet.log.v1.LogID
-	3,  // 19: quartet.store.v1.Store.Outcomes:input_type -> quartet.store.v1.OutcomesRequest
-	6,  // 20: quartet.store.v1.Store.Read:input_type -> quartet.store.v1.ReadBatch
-	10, // 21: quartet.store.v1.Store.Scan:input_type -> quartet.store.v1.ScanRequest
-	12, // 22: quartet.store.v1.Store.History:input_type -> quartet.store.v1.HistoryRequest
-	14, // 23: quartet.store.v1.Store.Follow:input_type -> quartet.store.v1.FollowRequest
-	15, // 24: quartet.store.v1.Store.Leases:input_type -> quartet.store.v1.LeasesRequest
-	18, // 25: quartet.store.v1.Store.Export:input_type -> quartet.store.v1.ExportRequest
-	21, // 26: quartet.store.v1.Store.Snapshot:input_type -> quartet.store.v1.SnapshotRequest
-	24, // 27: quartet.store.v1.Store.GetStatus:input_type -> quartet.store.v1.GetStatusRequest
-	33, // 28: quartet.store.v1.Store.Observe:input_type -> quartet.store.v1.ObserveRequest
-	27, // 29: quartet.store.v1.Store.Hash:input_type -> quartet.store.v1.HashRequest
-	29, // 30: quartet.store.v1.Store.Reclaim:input_type -> quartet.store.v1.ReclaimRequest
-	31, // 31: quartet.store.v1.Store.WaitCompacted:input_type -> quartet.store.v1.WaitCompactedRequest
-	4,  // 32: quartet.store.v1.Store.Outcomes:output_type -> quartet.store.v1.OutcomeBatch
-	8,  // 33: quartet.store.v1.Store.Read:output_type -> quartet.store.v1.ReadResults
-	11, // 34: quartet.store.v1.Store.Scan:output_type -> quartet.store.v1.ScanChunk
-	13, // 35: quartet.store.v1.Store.History:output_type -> quartet.store.v1.HistoryChunk
-	38, // 36: quartet.store.v1.Store.Follow:output_type -> quartet.bus.v1.Batch
-	16, // 37: quartet.store.v1.Store.Leases:output_type -> quartet.store.v1.LeaseChanges
-	20, // 38: quartet.store.v1.Store.Export:output_type -> quartet.store.v1.ExportChunk
-	22, // 39: quartet.store.v1.Store.Snapshot:output_type -> quartet.store.v1.SnapshotChunk
-	25, // 40: quartet.store.v1.Store.GetStatus:output_type -> quartet.store.v1.Status
-	34, // 41: quartet.store.v1.Store.Observe:output_type -> quartet.store.v1.Heartbeat
-	28, // 42: quartet.store.v1.Store.Hash:output_type -> quartet.store.v1.HashResponse
-	30, // 43: quartet.store.v1.Store.Reclaim:output_type -> quartet.store.v1.ReclaimResponse
-	32, // 44: quartet.store.v1.Store.WaitCompacted:output_type -> quartet.store.v1.WaitCompactedResponse
-	32, // [32:45] is the sub-list for method output_type
-	19, // [19:32] is the sub-list for method input_type
-	19, // [19:19] is the sub-list for extension type_name
-	19, // [19:19] is the sub-list for extension extendee
-	0,  // [0:19] is the sub-list for field type_name
+	7,  // 5: quartet.store.v1.ScanRequest.read:type_name -> quartet.store.v1.ReadRequest
+	35, // 6: quartet.store.v1.HistoryChunk.revisions:type_name -> quartet.bus.v1.Revision
+	36, // 7: quartet.store.v1.FollowRequest.after:type_name -> quartet.log.v1.LogID
+	36, // 8: quartet.store.v1.LeaseChanges.at:type_name -> quartet.log.v1.LogID
+	17, // 9: quartet.store.v1.LeaseChanges.changes:type_name -> quartet.store.v1.LeaseChange
+	2,  // 10: quartet.store.v1.LeaseChange.op:type_name -> quartet.store.v1.LeaseChange.Op
+	19, // 11: quartet.store.v1.ExportRequest.resume:type_name -> quartet.store.v1.ExportResume
+	36, // 12: quartet.store.v1.ExportResume.at:type_name -> quartet.log.v1.LogID
+	36, // 13: quartet.store.v1.ExportChunk.at:type_name -> quartet.log.v1.LogID
+	23, // 14: quartet.store.v1.ExportChunk.rows:type_name -> quartet.store.v1.Row
+	36, // 15: quartet.store.v1.Status.applied:type_name -> quartet.log.v1.LogID
+	36, // 16: quartet.store.v1.Status.synced:type_name -> quartet.log.v1.LogID
+	37, // 17: quartet.store.v1.Status.gateways:type_name -> quartet.log.v1.Gateway
+	26, // 18: quartet.store.v1.Status.alarms:type_name -> quartet.store.v1.Alarm
+	36, // 19: quartet.store.v1.Heartbeat.applied:type_name -> quartet.log.v1.LogID
+	3,  // 20: quartet.store.v1.Store.Outcomes:input_type -> quartet.store.v1.OutcomesRequest
+	6,  // 21: quartet.store.v1.Store.Read:input_type -> quartet.store.v1.ReadBatch
+	10, // 22: quartet.store.v1.Store.Scan:input_type -> quartet.store.v1.ScanRequest
+	12, // 23: quartet.store.v1.Store.History:input_type -> quartet.store.v1.HistoryRequest
+	14, // 24: quartet.store.v1.Store.Follow:input_type -> quartet.store.v1.FollowRequest
+	15, // 25: quartet.store.v1.Store.Leases:input_type -> quartet.store.v1.LeasesRequest
+	18, // 26: quartet.store.v1.Store.Export:input_type -> quartet.store.v1.ExportRequest
+	21, // 27: quartet.store.v1.Store.Snapshot:input_type -> quartet.store.v1.SnapshotRequest
+	24, // 28: quartet.store.v1.Store.GetStatus:input_type -> quartet.store.v1.GetStatusRequest
+	33, // 29: quartet.store.v1.Store.Observe:input_type -> quartet.store.v1.ObserveRequest
+	27, // 30: quartet.store.v1.Store.Hash:input_type -> quartet.store.v1.HashRequest
+	29, // 31: quartet.store.v1.Store.Reclaim:input_type -> quartet.store.v1.ReclaimRequest
+	31, // 32: quartet.store.v1.Store.WaitCompacted:input_type -> quartet.store.v1.WaitCompactedRequest
+	4,  // 33: quartet.store.v1.Store.Outcomes:output_type -> quartet.store.v1.OutcomeBatch
+	8,  // 34: quartet.store.v1.Store.Read:output_type -> quartet.store.v1.ReadResults
+	11, // 35: quartet.store.v1.Store.Scan:output_type -> quartet.store.v1.ScanChunk
+	13, // 36: quartet.store.v1.Store.History:output_type -> quartet.store.v1.HistoryChunk
+	38, // 37: quartet.store.v1.Store.Follow:output_type -> quartet.bus.v1.Batch
+	16, // 38: quartet.store.v1.Store.Leases:output_type -> quartet.store.v1.LeaseChanges
+	20, // 39: quartet.store.v1.Store.Export:output_type -> quartet.store.v1.ExportChunk
+	22, // 40: quartet.store.v1.Store.Snapshot:output_type -> quartet.store.v1.SnapshotChunk
+	25, // 41: quartet.store.v1.Store.GetStatus:output_type -> quartet.store.v1.Status
+	34, // 42: quartet.store.v1.Store.Observe:output_type -> quartet.store.v1.Heartbeat
+	28, // 43: quartet.store.v1.Store.Hash:output_type -> quartet.store.v1.HashResponse
+	30, // 44: quartet.store.v1.Store.Reclaim:output_type -> quartet.store.v1.ReclaimResponse
+	32, // 45: quartet.store.v1.Store.WaitCompacted:output_type -> quartet.store.v1.WaitCompactedResponse
+	33, // [33:46] is the sub-list for method output_type
+	20, // [20:33] is the sub-list for method input_type
+	20, // [20:20] is the sub-list for extension type_name
+	20, // [20:20] is the sub-list for extension extendee
+	0,  // [0:20] is the sub-list for field type_name
 }
 
 func init() { file_storepb_store_proto_init() }

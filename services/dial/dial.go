@@ -63,9 +63,9 @@ func (o overlay) Dial(addr string, class Class) (grpc.ClientConnInterface, error
 
 // Limits of an internal connection.
 const (
-	// MessageBytesMax is the largest message between daemons: the largest
-	// request with room for what a batch adds around it.
-	MessageBytesMax = 64 << 20
+	// MessageBytesMax is the largest message between daemons: the event of the largest
+	// request, which has its key and the key-value before and after, in its batch.
+	MessageBytesMax = 128 << 20
 	// keepaliveTime and keepaliveTimeout find a peer that vanished without
 	// closing its connection.
 	keepaliveTime    = 10 * time.Second

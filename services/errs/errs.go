@@ -26,6 +26,11 @@ var (
 	// the limit of an entry.
 	ErrPayloadTooLarge = status.Error(codes.InvalidArgument, "quartet: payload too large")
 
+	// ErrAnswerTooLarge is returned by Store.Scan for a read whose answer is beyond what a
+	// store puts together; ErrOutcomeTooLarge is the outcome of such a command.
+	ErrAnswerTooLarge  = status.Error(codes.OutOfRange, "quartet: the answer is too large; read the keys as a range")
+	ErrOutcomeTooLarge = status.Error(codes.OutOfRange, "quartet: the request was applied, but its answer is too large; read the keys as a range")
+
 	// ErrStopped is returned by any service that is shutting down.
 	ErrStopped = status.Error(codes.Unavailable, "quartet: stopped")
 

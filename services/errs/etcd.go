@@ -60,7 +60,7 @@ var byText = index(
 	rpctypes.ErrGRPCTimeout, rpctypes.ErrGRPCTimeoutDueToLeaderFail, rpctypes.ErrGRPCTimeoutDueToConnectionLost,
 	rpctypes.ErrGRPCTimeoutWaitAppliedIndex, rpctypes.ErrGRPCUnhealthy, rpctypes.ErrGRPCCorrupt, rpctypes.ErrGRPCNotSupportedForLearner,
 	rpctypes.ErrGRPCBadLeaderTransferee,
-	ErrUnknownSession, ErrStaleClaim,
+	ErrUnknownSession, ErrStaleClaim, ErrOutcomeTooLarge,
 )
 
 func index(errors ...error) map[string]error {

@@ -15,7 +15,17 @@ type follower struct {
 	who      identity
 	lost     atomic.Uint64
 	answered atomic.Bool
-	gap      time.Time
+	// slow is when the store announced a batch that has not come yet.
+	slow atomic.Pointer[time.Time]
+	gap  time.Time
+}
+
+// slowBatchMax is how long an announced batch is waited for: 48 MiB at 20 Mbit/s, and its building.
+const slowBatchMax = 30 * time.Second
+
+func (f *follower) expectsSlowBatch() bool {
+	since := f.slow.Load()
+	return since != nil && time.Since(*since) < slowBatchMax
 }
 
 // run reads until the stream ends, the store has lost an outcome, or the session
@@ -38,7 +48,12 @@ func (f *follower) run(stream storepb.Store_OutcomesClient) error {
 		}
 		f.answered.Store(true)
 		f.session.delay.Store(int64(time.Duration(b.DelayMs) * time.Millisecond))
+		if b.Slow {
+			f.slow.Store(new(time.Now()))
+			continue
+		}
 		v := f.session.window.receive(b.Session, b.Outcomes)
+		f.slow.Store(nil)
 		switch {
 		case v.unknown:
 			return errs.ErrUnknownSession

@@ -227,11 +227,11 @@ func (r *reader) readStream(ctx context.Context, client storepb.StoreClient, req
 	r.attached.Store(member)
 	ended := make(chan error, 1)
 	wg.Go(func() { ended <- f.run(stream) })
-	return r.watch(ctx, member, ended)
+	return r.watch(ctx, member, f, ended)
 }
 
 // watch returns when the stream ends, or why it should be left.
-func (r *reader) watch(ctx context.Context, member uint64, ended <-chan error) error {
+func (r *reader) watch(ctx context.Context, member uint64, f *follower, ended <-chan error) error {
 	tick := time.NewTicker(r.config.StallAfter / 4)
 	defer tick.Stop()
 	for {
@@ -240,8 +240,9 @@ func (r *reader) watch(ctx context.Context, member uint64, ended <-chan error) e
 		if r.onView(view) {
 			return errEvicted
 		}
+		ejected := view.StoreEjected(member)
 		if preferred, _ := r.pick(view, time.Now()); preferred != member && preferred != 0 &&
-			(preferred == view.Leader || view.StoreEjected(member) && len(r.lost) == 0) {
+			(preferred == view.Leader && !f.expectsSlowBatch() || ejected && len(r.lost) == 0) {
 			return errMoved
 		}
 		select {
@@ -249,6 +250,9 @@ func (r *reader) watch(ctx context.Context, member uint64, ended <-chan error) e
 			return err
 		case <-changed:
 		case now := <-tick.C:
+			if f.expectsSlowBatch() && !ejected {
+				continue
+			}
 			if renew, next := r.stall.check(now, r.window, r.config.StallAfter, view.Led()); next {
 				if renew {
 					r.renew()

@@ -17,6 +17,7 @@
 //   - APPLIED with an error: decided and refused, in etcd's words; nothing
 //     changed. Error is also errs.ErrUnknownSession's text for a command that
 //     was refused since its session was not open; such a number may come again.
+//     Only with errs.ErrOutcomeTooLarge's text the command has had its effect.
 //   - LOST: it was applied and this store no longer knows how it ended, for
 //     instance since it was started after that. Another store may.
 //   - GAP: it was refused since a number before it has not come. The proposer
@@ -29,22 +30,26 @@
 //
 // Read. Each read of a batch is answered once, from a state at or beyond the
 // batch's position and revision: RANGE and TXN as of one revision, which the
-// answer names. Large says that the answer is to be asked of Scan. The store
+// answer names. Large says that the answer is to be asked of Scan, for its size or
+// for the work that it takes. The store
 // waits for its state as long as the stream lives; a position of an older epoch
 // is refused with errs.ErrNotReady.
 //
 // Scan. The range at one revision, in key order unless the request sorts, in
 // chunks of at most ChunkBytes (one key may exceed it). The last chunk has more
 // and count. etcd's errors are the call's; ErrCompacted may come between chunks.
+// With Read, the body of that read in pieces, or errs.ErrAnswerTooLarge.
 //
 // History. Every event of the range from From to To, as it was published:
 // revisions ascending, events in the order of their operations. Through says how
-// far the reader is, also where nothing matched. A delete at the compact revision
+// far the reader is, also where nothing matched; a large revision comes in several chunks,
+// and Through reaches it with the last. A delete at the compact revision
 // is there. PrevKv is absent where the previous revision is compacted.
 //
 // Follow. Every batch that is applied after a position, in order and without a
 // gap, and a heartbeat every 100 ms while there is none; errs.ErrFollowBehind
-// when the batches after the position are no longer in memory. The zero position
+// when the batches after the position are no longer in memory, or the next is too large for a
+// message. The zero position
 // is answered with a heartbeat that says where the store stands.
 //
 // Leases. Every lease as of a position, then each change, in order; positions

@@ -75,7 +75,7 @@ type Result struct {
 	*storepb.ReadResult
 	// Term is the highest raft term that the store has seen.
 	Term logid.Term
-	// Member whose store answered.
+	// Member whose store answered; 0 for a large answer.
 	Member uint64
 }
 
@@ -135,8 +135,8 @@ func (r *Reader) Run(ctx context.Context) error {
 // slow, until ctx ends (ctx's error). It sets read's id in a copy.
 //
 // A Result with a ReadResult comes with the error that the store named, as the
-// status that etcd answers with; Large says that the answer must be asked of
-// Scan. Without a ReadResult the error is ctx's, errs.ErrTooManyRequests or
+// status that etcd answers with; Large says that a range must be asked of Scan, which is done
+// here for other reads. Without a ReadResult the error is that Scan's, ctx's, errs.ErrTooManyRequests or
 // errs.ErrStopped. It may be called before Run.
 func (r *Reader) Read(ctx context.Context, read *storepb.ReadRequest, floor Floor) (Result, error) {
 	var tried []uint64
@@ -154,11 +154,26 @@ func (r *Reader) Read(ctx context.Context, read *storepb.ReadRequest, floor Floo
 			continue
 		}
 		result, err := l.ask(ctx, read, floor)
+		if result.GetLarge() && read.Kind != storepb.ReadRequest_RANGE {
+			return r.readLarge(ctx, read, floor)
+		}
 		if !errors.Is(err, errAskAnother) {
 			return result, err
 		}
 		tried = append(tried, l.member)
 	}
+}
+
+func (r *Reader) readLarge(ctx context.Context, read *storepb.ReadRequest, floor Floor) (result Result, err error) {
+	var pieces [][]byte
+	req := &storepb.ScanRequest{Read: read, MinIndex: uint64(floor.Index), Epoch: uint64(floor.Epoch), MinRevision: floor.Revision}
+	err = r.Scan(ctx, req, func(c *storepb.ScanChunk) error {
+		if pieces = append(pieces, c.Kvs); c.Last {
+			result = Result{ReadResult: &storepb.ReadResult{Revision: c.Revision, Body: slices.Concat(pieces...)}, Term: logid.Term(c.RaftTerm)}
+		}
+		return nil
+	})
+	return result, err
 }
 
 // Scan sends one large range to each, chunk by chunk, from the preferred store

@@ -54,10 +54,25 @@ func (e *Edge) stream(srv any, stream grpc.ServerStream, method string, handler 
 	if err != nil {
 		return err
 	}
-	ctx, cancel := context.WithCancelCause(admitted)
+	return e.untilEnded(admitted, leaderRequired, func(ctx context.Context) error { return handler(srv, endedStream{stream, ctx}) })
+}
+
+// UntilStop makes a unary call that may wait for ever, with a context that ends as a stream's
+// does when the gateway stops; it then returns ErrGRPCStopped, unless the call has succeeded.
+func (e *Edge) UntilStop(ctx context.Context, call func(context.Context) error) error {
+	var own error
+	err := e.untilEnded(ctx, false, func(ctx context.Context) error { own = call(ctx); return own })
+	if own == nil {
+		return nil
+	}
+	return err
+}
+
+func (e *Edge) untilEnded(ctx context.Context, leaderRequired bool, call func(context.Context) error) error {
+	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	defer e.streams.enter(cancel, leaderRequired)()
-	err = handler(srv, endedStream{stream, ctx})
+	err := call(ctx)
 	if cause := context.Cause(ctx); cause == rpctypes.ErrGRPCNoLeader || cause == rpctypes.ErrGRPCStopped {
 		return cause
 	}

@@ -111,6 +111,7 @@ func (s *Server) propose(ctx context.Context, kind logpb.Command_Kind, body []by
 	defer cancel()
 	outcome, err := s.Session.Propose(ctx, kind, body)
 	if err != nil {
+		s.Edge.Floor.Raise(outcome.GetRevision(), 0) // one whose answer is too large was applied
 		return nil, edge.WriteError(err)
 	}
 	r := s.Edge.Answer(outcome.Revision, 0, outcome.Body)

@@ -372,20 +372,6 @@ func TestReadOnlyTransactionsPassTheLogBy(t *testing.T) {
 	}
 }
 
-func TestTransactionWithALargeAnswerTakesTheLog(t *testing.T) {
-	g := start(t, time.Second)
-	g.read = func(*storepb.ReadRequest, store.Floor) (store.Result, error) {
-		return store.Result{ReadResult: &storepb.ReadResult{Revision: 5, Large: true}}, nil
-	}
-	g.propose = func(_ context.Context, k logpb.Command_Kind, _ []byte) (*storepb.Outcome, error) {
-		return &storepb.Outcome{Revision: 6, Body: encode(t, &pb.TxnResponse{Succeeded: k == logpb.Command_TXN})}, nil
-	}
-	resp, err := g.client(t).Txn(t.Context()).Then(clientv3.OpGet("k")).Commit()
-	if err != nil || !resp.Succeeded || resp.Header.Revision != 6 {
-		t.Fatalf("%v %v", resp, err)
-	}
-}
-
 // chunks is a scan of n keys, so many in the first chunk as asked and 100 in
 // each other.
 func chunks(t *testing.T, n int) func(*storepb.ScanRequest, func(*storepb.ScanChunk) error) error {

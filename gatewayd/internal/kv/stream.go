@@ -31,7 +31,9 @@ func (s *Server) rangeStream(r *rangeRequest, stream grpc.ServerStream) error {
 		return edge.ReadError(ctx, err)
 	}
 	if r.Msg.CountOnly {
-		return s.streamCount(ctx, r, stream, floor)
+		if large, err := s.streamCount(ctx, r, stream, floor); !large {
+			return err
+		}
 	}
 	req := scanRequest(ctx, r.Raw, floor)
 	req.FirstKeys = streamFirstKeys
@@ -46,6 +48,9 @@ func (s *Server) rangeStream(r *rangeRequest, stream grpc.ServerStream) error {
 		}
 		resp := streamResponse(head, c.Kvs, tail)
 		resp.Spent = true
+		if _, err := s.bounded(resp); err != nil {
+			return err
+		}
 		return stream.SendMsg(resp)
 	})
 	return edge.ReadError(ctx, err)
@@ -59,16 +64,16 @@ func (s *Server) streamFloor(ctx context.Context, serializable bool) (store.Floo
 	return s.floor(limited, serializable)
 }
 
-// streamCount answers with a single message, as a small read does.
-func (s *Server) streamCount(ctx context.Context, r *rangeRequest, stream grpc.ServerStream, floor store.Floor) error {
+// streamCount answers with a single message, as a small read does, unless that takes a scan.
+func (s *Server) streamCount(ctx context.Context, r *rangeRequest, stream grpc.ServerStream, floor store.Floor) (large bool, err error) {
 	limited, cancel := s.Edge.Limit(ctx)
 	defer cancel()
 	result, err := s.Reader.Read(limited, edge.Read(ctx, storepb.ReadRequest_RANGE, r.Raw), floor)
-	if err != nil {
-		return edge.ReadError(ctx, err)
+	if err != nil || result.Large {
+		return err == nil, edge.ReadError(ctx, err)
 	}
 	head := s.Edge.AppendHeader(nil, result.Revision, uint64(result.Term))
-	return stream.SendMsg(streamResponse(head, result.Body, nil))
+	return false, stream.SendMsg(streamResponse(head, result.Body, nil))
 }
 
 // streamResponse wraps the parts of a RangeResponse into a RangeStreamResponse,

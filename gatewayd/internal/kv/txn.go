@@ -46,11 +46,6 @@ func (s *Server) readTxn(ctx context.Context, r *txnRequest, serializable bool) 
 	if err != nil {
 		return nil, edge.ReadError(ctx, err)
 	}
-	if result.Large {
-		// It does not fit a batch of reads and cannot be scanned: an outcome has
-		// no such bound.
-		return s.propose(ctx, logpb.Command_TXN, r.Raw)
-	}
 	return s.bounded(s.Edge.Answer(result.Revision, uint64(result.Term), result.Body))
 }
 

@@ -8,6 +8,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"golang.org/x/sync/errgroup"
 	"google.golang.org/protobuf/proto"
 
 	"go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -124,7 +125,15 @@ func (s *Server) LeaseTimeToLive(ctx context.Context, r *etcdserverpb.LeaseTimeT
 	limited, cancel := s.Edge.Limit(ctx)
 	defer cancel()
 	resp, err := s.timeToLive(limited, r)
-	return resp, edge.ReadError(ctx, err)
+	if err != nil {
+		return nil, edge.ReadError(ctx, err)
+	}
+	if len(resp.Keys) > 0 { // again, at a store that has them: the first may have been behind
+		if err := s.Authorize(ctx, r.ID, false); err != nil {
+			return nil, err
+		}
+	}
+	return resp, nil
 }
 
 func (s *Server) timeToLive(ctx context.Context, r *etcdserverpb.LeaseTimeToLiveRequest) (*etcdserverpb.LeaseTimeToLiveResponse, error) {
@@ -198,14 +207,31 @@ func (s *Server) LeaseLeases(ctx context.Context, _ *etcdserverpb.LeaseLeasesReq
 	if err != nil {
 		return nil, edge.ReadError(ctx, err)
 	}
-	for _, id := range list.Ids {
-		if slices.Contains(own, id) {
-			continue
-		}
-		if err := s.Authorize(ctx, id, false); err != nil {
-			return nil, err
-		}
+	ids := slices.DeleteFunc(list.Ids, func(id int64) bool { return slices.Contains(own, id) })
+	if err := s.authorizeAll(ctx, ids); err != nil {
+		return nil, err
+	}
+	for _, id := range ids {
 		resp.Leases = append(resp.Leases, &etcdserverpb.LeaseStatus{ID: id})
 	}
 	return resp, nil
+}
+
+// authorizingMax leases are asked about at a time. For a user who is not root each takes a read
+// at a store, and those that come together share a message.
+const authorizingMax = 256
+
+func (s *Server) authorizeAll(ctx context.Context, ids []int64) error {
+	all, ctx := errgroup.WithContext(ctx)
+	for some := range slices.Chunk(ids, len(ids)/authorizingMax+1) {
+		all.Go(func() error {
+			for _, id := range some {
+				if err := s.Authorize(ctx, id, false); err != nil {
+					return err
+				}
+			}
+			return nil
+		})
+	}
+	return all.Wait()
 }

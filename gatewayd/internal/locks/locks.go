@@ -26,6 +26,8 @@ type Deps struct {
 	Conn grpc.ClientConnInterface
 	// Identity is the metadata that makes a call the caller's.
 	Identity func(context.Context) (metadata.MD, error)
+	// UntilStop is edge.Edge's.
+	UntilStop func(context.Context, func(context.Context) error) error
 }
 
 // Register adds both services.
@@ -41,7 +43,8 @@ func (d *Deps) client(ctx context.Context) (*clientv3.Client, error) {
 		return nil, err
 	}
 	conn := caller{d.Conn, md}
-	c := clientv3.NewCtxClient(ctx)
+	// Who gives up waiting is taken out of the queue under the client's context, after the call's has ended.
+	c := clientv3.NewCtxClient(context.WithoutCancel(ctx))
 	c.KV = clientv3.NewKVFromKVClient(etcdserverpb.NewKVClient(conn), c)
 	c.Lease = clientv3.NewLeaseFromLeaseClient(etcdserverpb.NewLeaseClient(conn), c, time.Second)
 	c.Watcher = clientv3.NewWatchFromWatchClient(etcdserverpb.NewWatchClient(conn), c)
@@ -84,8 +87,12 @@ type lock struct {
 	d Deps
 }
 
-func (l *lock) Lock(ctx context.Context, r *v3lockpb.LockRequest) (*v3lockpb.LockResponse, error) {
-	return answer(ctx, &l.d, r, v3lock.NewLockServer, v3lockpb.LockServer.Lock)
+func (l *lock) Lock(ctx context.Context, r *v3lockpb.LockRequest) (resp *v3lockpb.LockResponse, err error) {
+	err = l.d.UntilStop(ctx, func(ctx context.Context) (err error) {
+		resp, err = answer(ctx, &l.d, r, v3lock.NewLockServer, v3lockpb.LockServer.Lock)
+		return err
+	})
+	return resp, err
 }
 
 func (l *lock) Unlock(ctx context.Context, r *v3lockpb.UnlockRequest) (*v3lockpb.UnlockResponse, error) {
@@ -97,8 +104,12 @@ type election struct {
 	d Deps
 }
 
-func (e *election) Campaign(ctx context.Context, r *v3electionpb.CampaignRequest) (*v3electionpb.CampaignResponse, error) {
-	return answer(ctx, &e.d, r, v3election.NewElectionServer, v3electionpb.ElectionServer.Campaign)
+func (e *election) Campaign(ctx context.Context, r *v3electionpb.CampaignRequest) (resp *v3electionpb.CampaignResponse, err error) {
+	err = e.d.UntilStop(ctx, func(ctx context.Context) (err error) {
+		resp, err = answer(ctx, &e.d, r, v3election.NewElectionServer, v3electionpb.ElectionServer.Campaign)
+		return err
+	})
+	return resp, err
 }
 
 func (e *election) Proclaim(ctx context.Context, r *v3electionpb.ProclaimRequest) (*v3electionpb.ProclaimResponse, error) {

@@ -1,6 +1,7 @@
 package apply
 
 import (
+	"errors"
 	"fmt"
 
 	"go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -39,6 +40,12 @@ func (m *Machine) loadAuth() error {
 	return it.Err()
 }
 
+// authBytesMax bounds users and roles together: a role is one row of the engine, and gateways
+// get them all in one message. It is part of the function from log to state.
+const authBytesMax = 16 << 20
+
+var errAuthTooLarge = errors.New("quartet: users and roles would take more than 16 MiB")
+
 func (m *Machine) applyAuth(body []byte) (result, error) {
 	var change logpb.AuthChange
 	var req etcdserverpb.InternalRaftRequest
@@ -52,6 +59,9 @@ func (m *Machine) applyAuth(body []byte) (result, error) {
 	}
 	if changed.State == before {
 		return result{}, nil
+	}
+	if size := len(changed.State.Encode()); size > authBytesMax && size > len(before.Encode()) {
+		return refused(errAuthTooLarge)
 	}
 	m.row(row.AuthKey(row.AuthHead, ""), changed.EncodeHead())
 	for _, name := range changed.Users {

@@ -6,9 +6,11 @@ import (
 	"go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/protobuf/encoding/protowire"
 
+	"github.com/quartet-kv/quartet/services/errs"
 	"github.com/quartet-kv/quartet/services/keyspace"
 	"github.com/quartet-kv/quartet/services/kv"
 	"github.com/quartet-kv/quartet/stored/internal/mvcc"
+	"github.com/quartet-kv/quartet/stored/internal/outcome"
 )
 
 // Numbers of fields of etcd's responses.
@@ -76,18 +78,18 @@ func (t *lazyTxn) Bytes() int { return t.bytes }
 
 // Build implements outcome.Lazy.
 func (t *lazyTxn) Build(ctx context.Context) ([]byte, error) {
-	return t.append(nil, t.state, ctx)
+	return t.append(ctx, nil, t.state, outcome.BodyBytesMax)
 }
 
-// append appends the TxnResponse, without header.
-func (t *txnResponse) append(b []byte, state *mvcc.State, ctx context.Context) ([]byte, error) {
+// append appends the TxnResponse, without header, in about room bytes.
+func (t *txnResponse) append(ctx context.Context, b []byte, state *mvcc.State, room int) ([]byte, error) {
 	if t.succeeded {
 		b = kv.AppendInt(b, fieldTxnSucceeded, 1)
 	}
 	var scratch, op []byte
 	for i := range t.ops {
 		var err error
-		if scratch, err = t.ops[i].append(scratch[:0], state, ctx); err != nil {
+		if scratch, err = t.ops[i].append(ctx, scratch[:0], state, room-len(b)); err != nil {
 			return nil, err
 		}
 		op = op[:0]
@@ -95,21 +97,24 @@ func (t *txnResponse) append(b []byte, state *mvcc.State, ctx context.Context) (
 			op = kv.AppendMessage(op, t.ops[i].kind, scratch)
 		}
 		b = kv.AppendMessage(b, fieldTxnResponses, op)
+		if len(b) > room {
+			return nil, errs.ErrOutcomeTooLarge
+		}
 	}
 	return b, nil
 }
 
 // append appends the operation's own response.
-func (o *opResponse) append(b []byte, state *mvcc.State, ctx context.Context) ([]byte, error) {
+func (o *opResponse) append(ctx context.Context, b []byte, state *mvcc.State, room int) ([]byte, error) {
 	switch o.kind {
 	case fieldOpTxn:
 		// Etcd fills in the outermost header only; a nested one is there, empty.
-		return o.txn.append(kv.AppendMessage(b, kv.FieldHeader, nil), state, ctx)
+		return o.txn.append(ctx, kv.AppendMessage(b, kv.FieldHeader, nil), state, room)
 	case fieldOpRange:
 		answer := o.ranged.answer
 		if answer == nil {
 			var err error
-			if answer, err = o.ranged.evaluate(ctx, state); err != nil {
+			if answer, err = o.ranged.evaluate(ctx, state, room); err != nil {
 				return nil, err
 			}
 		}

@@ -113,8 +113,9 @@ func (m *Machine) attachedKeys(items []keyspace.Item, lease int64) ([]keyspace.I
 		for _, b := range append(slices.Clone(m.uncommitted), m.open) {
 			candidates = append(candidates, b.attached[lease]...)
 		}
-		if err := mvcc.EngineAttached(m.state.Engine, lease, m.state.Committed().Stamp, func(key []byte) {
+		if err := mvcc.EngineAttached(m.state.Engine, lease, m.state.Committed().Stamp, func(key []byte) bool {
 			candidates = append(candidates, key)
+			return true
 		}); err != nil {
 			return nil, err
 		}

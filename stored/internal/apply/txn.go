@@ -9,6 +9,7 @@ import (
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/quartet-kv/quartet/services/errs"
 	"github.com/quartet-kv/quartet/services/keyspace"
 	"github.com/quartet-kv/quartet/services/kv"
 	"github.com/quartet-kv/quartet/stored/internal/mvcc"
@@ -183,12 +184,18 @@ func (t *txn) gatherRange(o *opResponse, req *etcdserverpb.RangeRequest) error {
 }
 
 // evaluate reads the range, after the transaction was applied.
-func (p *pendingRange) evaluate(ctx context.Context, state *mvcc.State) (*kv.Ranged, error) {
-	r, err := kv.Range(&overlaid{base: state.At(ctx, p.revision), over: p.over}, p.req, 0)
-	if err == nil {
-		err = state.Intact(p.revision)
+func (p *pendingRange) evaluate(ctx context.Context, state *mvcc.State, room int) (*kv.Ranged, error) {
+	if ctx.Err() != nil {
+		return nil, context.Cause(ctx)
 	}
-	return r, err
+	r, err := kv.Range(&overlaid{base: state.At(ctx, p.revision), over: p.over}, p.req, max(room, 1))
+	if err != nil {
+		return nil, err
+	}
+	if r.Large {
+		return nil, errs.ErrOutcomeTooLarge
+	}
+	return r, state.Intact(p.revision)
 }
 
 // overlaid is a Source with a transaction's changes laid over it.

@@ -50,13 +50,13 @@ func Within(key, lo, hi []byte) bool {
 }
 
 // EngineAttached calls each with the keys that the engine holds as attached to a
-// lease at a stamp, in order.
-func EngineAttached(e engine.Engine, lease int64, at engine.Stamp, each func(key []byte)) error {
+// lease at a stamp, in order, until it returns false.
+func EngineAttached(e engine.Engine, lease int64, at engine.Stamp, each func(key []byte) bool) error {
 	it := e.Iterate(engine.IterOptions{Lower: row.AttachmentKey(lease, nil), Upper: row.AttachmentEnd(lease), At: at})
 	defer it.Close()
 	for it.Next() {
-		if r := it.Row(); len(r.Value) > 0 {
-			each(r.Key[9:])
+		if r := it.Row(); len(r.Value) > 0 && !each(r.Key[9:]) {
+			break
 		}
 	}
 	return it.Err()

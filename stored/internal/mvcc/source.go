@@ -22,6 +22,25 @@ type Snapshot struct {
 	revision int64 // 0 until it is fixed
 	stamp    engine.Stamp
 	stamped  bool
+	steps    *int // keys that may still be walked; nil is any number
+}
+
+// ErrLongWalk ends a read of a Snapshot that has used up its steps.
+var ErrLongWalk = errors.New("mvcc: too many keys to walk")
+
+// Within has the Snapshot count the keys that it walks off steps, which several may share.
+func (s *Snapshot) Within(steps *int) *Snapshot {
+	s.steps = steps
+	return s
+}
+
+// walk takes n steps; false if there were not as many.
+func (s *Snapshot) walk(n int) bool {
+	if s.steps == nil {
+		return true
+	}
+	*s.steps -= n
+	return *s.steps >= 0
 }
 
 // At returns the Snapshot of a revision that exists; 0 is the present one. Its
@@ -72,6 +91,9 @@ func (s *Snapshot) Ascend(lo, hi []byte, want int, each func(*keyspace.Item) boo
 		if s.revision == 0 {
 			s.revision = revision
 		}
+		if !s.walk(len(chunk)) {
+			return ErrLongWalk
+		}
 		for i := range chunk {
 			it := &chunk[i]
 			if it.Mod > s.revision {
@@ -101,7 +123,7 @@ func (s *Snapshot) Count(lo, hi []byte) (int64, error) {
 	}
 	n, err := CountRest(counted, lo, hi, s.walkCount)
 	if invariant.On && err == nil && s.state.Committed().Revision >= s.revision {
-		walked, err := s.walkCount(lo, hi)
+		walked, err := s.state.At(s.ctx, s.revision).walkCount(lo, hi)
 		invariant.Check(err != nil || walked == n, "counted %d keys of [%q, %q) at revision %d, the engine %d", n, lo, hi, s.revision, walked)
 	}
 	return n, err
@@ -156,7 +178,11 @@ func (s *Snapshot) engineAscend(lo, hi []byte, each func(*keyspace.Item) bool) e
 	if err := s.locate(); err != nil {
 		return err
 	}
-	return EngineAscend(s.state.Engine, lo, hi, s.stamp, each)
+	err := EngineAscend(s.state.Engine, lo, hi, s.stamp, func(it *keyspace.Item) bool { return s.walk(1) && each(it) })
+	if err == nil && !s.walk(0) {
+		return ErrLongWalk
+	}
+	return err
 }
 
 // EngineGet returns a key as the engine holds it at a stamp.

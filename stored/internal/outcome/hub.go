@@ -7,6 +7,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
+	"github.com/quartet-kv/quartet/services/errs"
 	"github.com/quartet-kv/quartet/services/logid"
 )
 
@@ -14,6 +15,8 @@ import (
 const (
 	// BytesMaxDefault bounds what all kept outcomes take.
 	BytesMaxDefault = 64 << 20
+	// BodyBytesMax bounds one of them, which travels in one message.
+	BodyBytesMax = 48 << 20
 	// closedMax bounds the closed sessions that are remembered.
 	closedMax = 64
 	// refusedMax bounds the refusals that wait for one stream; more are dropped,
@@ -63,6 +66,7 @@ type queue struct {
 	id      uint64
 	nonce   string
 	last    uint64
+	sent    uint64    // the highest number that a stream has taken
 	items   []Outcome // items[head:] are kept
 	head    int
 	bytes   int
@@ -105,6 +109,9 @@ func (h *Hub) Apply(effects []Effect, term logid.Term) {
 		case Acked:
 			h.forgetLocked(q, e.Outcome.Seq)
 		case Decided:
+			if o := &e.Outcome; o.bytes() > BodyBytesMax { // it would push out its neighbours
+				o.Body, o.Lazy, o.Error = nil, nil, errs.Text(errs.ErrOutcomeTooLarge)
+			}
 			q.last = e.Outcome.Seq
 			q.items = append(q.items, e.Outcome)
 			h.addBytesLocked(q, e.Outcome.bytes())
@@ -163,9 +170,14 @@ func (h *Hub) popLocked(q *queue) {
 	}
 }
 
-// trimLocked takes the oldest outcomes of the largest session until the bound
-// on bytes holds.
+// trimLocked takes what was sent, which an idle session does not acknowledge, and then the oldest
+// outcomes of the largest session, until the bound on bytes holds.
 func (h *Hub) trimLocked() {
+	if h.mu.bytes > h.bytesMax {
+		for _, q := range h.mu.sessions {
+			h.forgetLocked(q, q.sent)
+		}
+	}
 	for h.mu.bytes > h.bytesMax {
 		var largest *queue
 		for _, q := range h.mu.sessions {

@@ -4,8 +4,8 @@
 // Outcomes are not replicated state: every store computes the same ones, and a
 // store that no longer has one says so (LOST), for the asker to ask another.
 // They are kept per session, above what the session's owner has acknowledged,
-// and within a bound on bytes for all sessions together; beyond it the largest
-// session loses its oldest.
+// and within a bound on bytes for all sessions together; beyond it what was sent goes, and
+// then the largest session loses its oldest.
 //
 // # Invariants
 //
@@ -46,8 +46,8 @@ type Outcome struct {
 // Lazy is a body that is built when it is sent, by reading the state as of the
 // command.
 type Lazy interface {
-	// Build returns the body. An error says that it cannot be built any more:
-	// the outcome is lost.
+	// Build returns the body, or errs.ErrOutcomeTooLarge beyond BodyBytesMax. Another error
+	// says that it cannot be built any more: the outcome is lost.
 	Build(ctx context.Context) ([]byte, error)
 	// Bytes is about what keeping it unbuilt costs.
 	Bytes() int

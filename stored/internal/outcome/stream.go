@@ -2,6 +2,10 @@ package outcome
 
 import (
 	"context"
+	"errors"
+	"slices"
+	"sync"
+	"time"
 
 	"google.golang.org/grpc"
 
@@ -48,8 +52,7 @@ func (h *Hub) Serve(req *storepb.OutcomesRequest, g grpc.ServerStreamingServer[s
 				return ctx.Err()
 			}
 		}
-		h.build(ctx, batch, pending)
-		if err := g.Send(batch); err != nil {
+		if err := h.send(g, batch, pending); err != nil {
 			return err
 		}
 	}
@@ -132,6 +135,7 @@ func (h *Hub) next(q *queue, s *stream) (*storepb.OutcomeBatch, []Outcome) {
 		}
 		out = append(make([]Outcome, 0, n+len(s.refused)), items[:n]...)
 		s.cursor += uint64(n)
+		q.sent = max(q.sent, s.cursor-1)
 	}
 	if s.cursor > q.last {
 		out = append(out, s.refused...)
@@ -140,21 +144,68 @@ func (h *Hub) next(q *queue, s *stream) (*storepb.OutcomeBatch, []Outcome) {
 	return batch, out
 }
 
-// build makes messages of outcomes, and the bodies that were left unbuilt.
-func (h *Hub) build(ctx context.Context, batch *storepb.OutcomeBatch, outcomes []Outcome) {
+// A batch that is not built after slowAfter, or is larger than slowBytes, is announced, or the
+// asker would take this store for stuck and have the next one begin the same work. buildMax
+// bounds how long one answer keeps the session's others waiting.
+const (
+	slowAfter = 100 * time.Millisecond
+	slowBytes = 4 << 20
+	buildMax  = 5 * time.Second
+)
+
+// send sends outcomes in as many batches like head as their bodies take.
+func (h *Hub) send(g grpc.ServerStreamingServer[storepb.OutcomeBatch], head *storepb.OutcomeBatch, outcomes []Outcome) error {
+	send := func(built []*storepb.Outcome, slow bool) error {
+		return g.Send(&storepb.OutcomeBatch{Session: head.Session, RaftTerm: head.RaftTerm, Last: head.Last, DelayMs: head.DelayMs, Outcomes: built, Slow: slow})
+	}
+	announce := func() { _ = send(nil, true) } // the batch itself fails too
+	for {
+		built, bytes := h.build(g.Context(), outcomes, announce)
+		if bytes > slowBytes {
+			announce()
+		}
+		outcomes = outcomes[len(built):]
+		if err := send(built, false); err != nil || len(outcomes) == 0 {
+			return err
+		}
+	}
+}
+
+// build makes messages of the first outcomes, with the bodies that were left unbuilt, until
+// they fill a batch. It calls slow if that takes long, but not after it has returned.
+func (h *Hub) build(ctx context.Context, outcomes []Outcome, slow func()) (built []*storepb.Outcome, bytes int) {
+	began := time.Now()
+	if slices.ContainsFunc(outcomes, func(o Outcome) bool { return o.Lazy != nil }) {
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithTimeoutCause(ctx, buildMax, errs.ErrOutcomeTooLarge)
+		defer cancel()
+		var once sync.Once
+		defer once.Do(func() {})
+		defer time.AfterFunc(slowAfter, func() { once.Do(slow) }).Stop()
+	}
 	messages := make([]storepb.Outcome, len(outcomes))
-	batch.Outcomes = make([]*storepb.Outcome, len(outcomes))
+	built = make([]*storepb.Outcome, 0, len(outcomes))
 	for i := range outcomes {
 		o, m := &outcomes[i], &messages[i]
 		m.Seq, m.Fate, m.Revision, m.Index, m.Error, m.Body = o.Seq, o.Fate, o.Revision, o.Index, o.Error, o.Body
 		if o.Lazy != nil {
-			body, err := o.Lazy.Build(ctx)
-			if err != nil {
-				m.Fate = storepb.Outcome_LOST
-				h.metrics.Lost.Inc()
-			}
-			m.Body = body
+			h.buildBody(ctx, o.Lazy, m)
 		}
-		batch.Outcomes[i] = m
+		built = append(built, m)
+		if bytes += len(m.Body); bytes >= batchBytesMax || o.Lazy != nil && time.Since(began) >= slowAfter {
+			break
+		}
+	}
+	return built, bytes
+}
+
+func (h *Hub) buildBody(ctx context.Context, lazy Lazy, m *storepb.Outcome) {
+	var err error
+	switch m.Body, err = lazy.Build(ctx); {
+	case errors.Is(err, errs.ErrOutcomeTooLarge):
+		m.Error = errs.Text(err)
+	case err != nil:
+		m.Fate = storepb.Outcome_LOST
+		h.metrics.Lost.Inc()
 	}
 }

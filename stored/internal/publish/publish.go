@@ -19,6 +19,10 @@ import (
 // HeartbeatEvery is how often an idle store says that it is.
 const HeartbeatEvery = 100 * time.Millisecond
 
+// followBytesMax bounds a batch that followers get. A larger one, as of one delete of very many
+// keys, would not come in time or not at all; they read it as history, in chunks.
+const followBytesMax = 16 << 20
+
 // Publisher joins a Ring to the bus and to followers.
 type Publisher struct {
 	Ring    *Ring
@@ -102,6 +106,9 @@ func (p *Publisher) Follow(req *storepb.FollowRequest, g grpc.ServerStreamingSer
 			return errs.ErrFollowBehind
 		}
 		for _, b := range v.batches {
+			if bus.SizeOf(b) > followBytesMax {
+				return errs.ErrFollowBehind
+			}
 			if err := g.Send(b); err != nil {
 				return err
 			}

@@ -12,8 +12,8 @@
 //  1. A batch is answered from a state at or beyond its position and revision.
 //  2. An answer is of one revision (see mvcc) and was not compacted when it was
 //     given.
-//  3. No answer exceeds SmallBytesMax; a larger one says so and is asked of Scan,
-//     which holds a chunk at a time, whatever the range.
+//  3. No answer exceeds SmallBytesMax; a larger one, or one that walks many keys, says so
+//     and is asked of Scan, which holds a chunk at a time of a range in key order.
 //  4. At most half of the cores scan at any time, chunk by chunk.
 //
 // # Goroutines

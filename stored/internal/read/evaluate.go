@@ -21,11 +21,17 @@ var (
 	errLarge     = errors.New("quartet: answer is too large")
 )
 
+// budget is what one read may take: bytes of its answer, and keys that are walked for it.
+type budget struct{ bytes, keys int }
+
 // evaluate answers one small read.
 func (s *Server) evaluate(ctx context.Context, r *storepb.ReadRequest, result *storepb.ReadResult) {
-	err := s.answerRead(ctx, r, result)
-	if errors.Is(err, errLarge) {
+	err := s.answerRead(ctx, r, &budget{SmallBytesMax, smallKeysMax}, result)
+	if errors.Is(err, errLarge) || errors.Is(err, mvcc.ErrLongWalk) {
 		result.Large, result.Body = true, nil
+		if r.Kind == storepb.ReadRequest_LEASE { // an older gateway would take it for one without keys
+			result.Error = errs.Text(errs.ErrAnswerTooLarge)
+		}
 		return
 	}
 	if err != nil {
@@ -34,19 +40,19 @@ func (s *Server) evaluate(ctx context.Context, r *storepb.ReadRequest, result *s
 	}
 }
 
-// answerRead answers who may ask, as of what was read.
-func (s *Server) answerRead(ctx context.Context, r *storepb.ReadRequest, result *storepb.ReadResult) (err error) {
+// answerRead answers who may ask, as of what was read, or says errLarge.
+func (s *Server) answerRead(ctx context.Context, r *storepb.ReadRequest, b *budget, result *storepb.ReadResult) (err error) {
 	before := s.state.Auth()
 	if err := permitted(before, r); err != nil {
 		return err
 	}
 	switch r.Kind {
 	case storepb.ReadRequest_RANGE:
-		err = s.evaluateRange(ctx, r.Body, result)
+		err = s.evaluateRange(ctx, r.Body, b, result)
 	case storepb.ReadRequest_TXN:
-		err = s.evaluateTxn(ctx, r.Body, result)
+		err = s.evaluateTxn(ctx, r.Body, b, result)
 	case storepb.ReadRequest_LEASE:
-		err = s.evaluateLease(ctx, r.Body, result)
+		err = s.evaluateLease(ctx, r.Body, b, result)
 	case storepb.ReadRequest_ALARMS:
 		err = s.evaluateAlarms(r.Body, result)
 	case storepb.ReadRequest_AUTH:
@@ -60,12 +66,12 @@ func (s *Server) answerRead(ctx context.Context, r *storepb.ReadRequest, result 
 	return err
 }
 
-func (s *Server) evaluateRange(ctx context.Context, body []byte, result *storepb.ReadResult) error {
+func (s *Server) evaluateRange(ctx context.Context, body []byte, b *budget, result *storepb.ReadResult) error {
 	var req etcdserverpb.RangeRequest
 	if err := proto.Unmarshal(body, &req); err != nil {
 		return errMalformed
 	}
-	answer, revision, err := s.ranged(ctx, &req, SmallBytesMax)
+	answer, revision, err := s.ranged(ctx, &req, b)
 	if err != nil {
 		return err
 	}
@@ -78,7 +84,7 @@ func (s *Server) evaluateRange(ctx context.Context, body []byte, result *storepb
 }
 
 // ranged answers a range, and says the store's revision at that time.
-func (s *Server) ranged(ctx context.Context, req *etcdserverpb.RangeRequest, bytesMax int) (*kv.Ranged, int64, error) {
+func (s *Server) ranged(ctx context.Context, req *etcdserverpb.RangeRequest, b *budget) (*kv.Ranged, int64, error) {
 	view := s.state.View()
 	if err := kv.CheckRange(req); err != nil {
 		return nil, view.Revision, err
@@ -91,8 +97,8 @@ func (s *Server) ranged(ctx context.Context, req *etcdserverpb.RangeRequest, byt
 	if err := view.CheckRevision(asked); err != nil {
 		return nil, view.Revision, err
 	}
-	snapshot := s.state.At(ctx, asked)
-	answer, err := kv.Range(snapshot, req, bytesMax)
+	snapshot := s.state.At(ctx, asked).Within(&b.keys)
+	answer, err := kv.Range(snapshot, req, b.bytes)
 	if err == nil {
 		err = s.state.Intact(snapshot.Revision())
 	}
@@ -117,12 +123,12 @@ const (
 )
 
 // evaluateTxn answers a transaction of ranges, all at one revision.
-func (s *Server) evaluateTxn(ctx context.Context, body []byte, result *storepb.ReadResult) error {
+func (s *Server) evaluateTxn(ctx context.Context, body []byte, b *budget, result *storepb.ReadResult) error {
 	var req etcdserverpb.TxnRequest
 	if err := proto.Unmarshal(body, &req); err != nil {
 		return errMalformed
 	}
-	snapshot := s.state.At(ctx, 0)
+	snapshot := s.state.At(ctx, 0).Within(&b.keys)
 	result.Revision = snapshot.Revision()
 	choices, err := mvcc.Choose(snapshot, &req)
 	if err != nil {
@@ -139,14 +145,17 @@ func (s *Server) evaluateTxn(ctx context.Context, body []byte, result *storepb.R
 	for _, r := range ranges {
 		src := snapshot
 		if r.Revision > 0 {
-			src = s.state.At(ctx, r.Revision)
+			src = s.state.At(ctx, r.Revision).Within(&b.keys)
 		}
-		answer, err := kv.Range(src, r, SmallBytesMax)
+		answer, err := kv.Range(src, r, max(b.bytes-len(out), 1))
 		if err == nil {
 			err = s.state.Intact(src.Revision())
 		}
 		if err != nil {
 			return err
+		}
+		if answer.Large {
+			return errLarge
 		}
 		response := answer.AppendBody(kv.AppendHeader(nil, result.Revision))
 		op := kv.AppendMessage(make([]byte, 0, len(response)+opAndHeaderBytesMax), fieldOpRange, response)
@@ -190,7 +199,7 @@ func (s *Server) evaluateAlarms(body []byte, result *storepb.ReadResult) error {
 
 // evaluateLease tells what was granted, and the keys. The remaining time is the
 // lessor's to tell: TTL is 0, or -1 when there is no such lease.
-func (s *Server) evaluateLease(ctx context.Context, body []byte, result *storepb.ReadResult) error {
+func (s *Server) evaluateLease(ctx context.Context, body []byte, b *budget, result *storepb.ReadResult) error {
 	var req etcdserverpb.LeaseTimeToLiveRequest
 	if err := proto.Unmarshal(body, &req); err != nil {
 		return errMalformed
@@ -211,9 +220,13 @@ func (s *Server) evaluateLease(ctx context.Context, body []byte, result *storepb
 	}
 	out = kv.AppendInt(out, fieldLeaseGranted, l.TTL)
 	if req.Keys {
-		err = mvcc.EngineAttached(s.state.Engine, req.ID, view.Stamp, func(key []byte) {
+		err = mvcc.EngineAttached(s.state.Engine, req.ID, view.Stamp, func(key []byte) bool {
 			out = kv.AppendMessage(out, fieldLeaseKeys, key)
+			return len(out) <= b.bytes
 		})
+	}
+	if len(out) > b.bytes {
+		return errLarge
 	}
 	result.Body = out
 	return s.asStatus(err)

@@ -5,6 +5,7 @@ import (
 	"encoding/binary"
 	"errors"
 	"hash/crc32"
+	"slices"
 	"time"
 
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
@@ -22,6 +23,8 @@ import (
 // Limits of a chunk of history, beside its bytes.
 const (
 	historyRevisionsMax = 1000
+	// revisionBytesMax is where a chunk ends in the middle of a revision.
+	revisionBytesMax = 2 * ChunkBytesDefault
 	// historyScanMax is how many revisions are looked at before the reader is
 	// told how far it is.
 	historyScanMax = 20000
@@ -57,7 +60,7 @@ func (s *Server) History(req *storepb.HistoryRequest, g grpc.ServerStreamingServ
 	if err := s.state.WaitRevision(ctx, to); err != nil {
 		return err
 	}
-	h := &historian{server: s, ctx: ctx, request: req, compact: view.Compact, began: view.Revision}
+	h := &historian{server: s, ctx: ctx, request: req, compact: view.Compact, began: view.Revision, next: row.HistoryKey(from)}
 	for from <= to {
 		chunk, err := h.chunk(from, to)
 		if err == nil {
@@ -88,6 +91,10 @@ type historian struct {
 	request *storepb.HistoryRequest
 	compact int64
 	began   int64 // the store's revision
+	// The next chunk begins at this row, after so many of its changes: one delete or revoke may
+	// be of more than a message holds.
+	next []byte
+	told int
 }
 
 // yields tells whether the reader, at a revision, should leave the cores to those who are up to
@@ -107,7 +114,7 @@ func (h *historian) chunk(from, to int64) (*storepb.HistoryChunk, error) {
 	defer s.leave()
 	view := s.state.View()
 	c := &storepb.HistoryChunk{Through: to, CompactRevision: view.Compact, Revision: view.Revision}
-	it := s.state.Engine.Iterate(engine.IterOptions{Lower: row.HistoryKey(from), Upper: row.HistoryKey(to + 1), At: s.state.Committed().Stamp})
+	it := s.state.Engine.Iterate(engine.IterOptions{Lower: h.next, Upper: row.HistoryKey(to + 1), At: s.state.Committed().Stamp})
 	defer it.Close()
 	bytes, sliced, began := 0, h.yields(from), time.Now()
 	for scanned := 0; it.Next(); scanned++ {
@@ -116,14 +123,14 @@ func (h *historian) chunk(from, to int64) (*storepb.HistoryChunk, error) {
 		full := bytes >= ChunkBytesDefault || len(c.Revisions) >= historyRevisionsMax || scanned >= historyScanMax ||
 			sliced && scanned > 0 && time.Since(began) >= historySlice
 		if full && !row.IsHistoryPart(r.Key) {
-			c.Through = revision - 1
+			c.Through, h.next = revision-1, slices.Clone(r.Key)
 			return c, nil
 		}
 		record, err := row.DecodeHistory(r.Value)
 		if err != nil {
 			return nil, err
 		}
-		events, size, err := h.events(revision, &record)
+		events, size, err := h.events(revision, &record, revisionBytesMax-bytes)
 		if err != nil {
 			return nil, err
 		}
@@ -133,15 +140,21 @@ func (h *historian) chunk(from, to int64) (*storepb.HistoryChunk, error) {
 		} else if len(events) > 0 {
 			c.Revisions = append(c.Revisions, &buspb.Revision{Revision: revision, Events: events})
 		}
+		if h.told < len(record.Changes) {
+			c.Through, h.next = revision-1, slices.Clone(r.Key)
+			return c, nil
+		}
+		h.told = 0
 	}
 	return c, it.Err()
 }
 
-// events are a revision's changes within the range.
-func (h *historian) events(revision int64, record *row.History) (events []*buspb.Event, size int, err error) {
+// events are a revision's changes within the range that were not told yet, until room is taken.
+func (h *historian) events(revision int64, record *row.History, room int) (events []*buspb.Event, size int, err error) {
 	lo, hi, single := kv.Bounds(h.request.Key, h.request.RangeEnd)
 	e := h.server.state.Engine
-	for _, c := range record.Changes {
+	for ; h.told < len(record.Changes) && size < room; h.told++ {
+		c := record.Changes[h.told]
 		if single && string(c.Key) != string(lo) || !single && !mvcc.Within(c.Key, lo, hi) {
 			continue
 		}

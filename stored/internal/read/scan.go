@@ -2,6 +2,9 @@ package read
 
 import (
 	"context"
+	"errors"
+	"math"
+	"slices"
 
 	"go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/grpc"
@@ -11,13 +14,14 @@ import (
 	"github.com/quartet-kv/quartet/proto/storepb"
 	"github.com/quartet-kv/quartet/services/auth"
 	"github.com/quartet-kv/quartet/services/clock"
+	"github.com/quartet-kv/quartet/services/errs"
 	"github.com/quartet-kv/quartet/services/keyspace"
 	"github.com/quartet-kv/quartet/services/kv"
 	"github.com/quartet-kv/quartet/services/logid"
 	"github.com/quartet-kv/quartet/stored/internal/mvcc"
 )
 
-// Scan serves one large range.
+// Scan serves one large range, or another large read.
 func (s *Server) Scan(req *storepb.ScanRequest, g grpc.ServerStreamingServer[storepb.ScanChunk]) error {
 	ctx := g.Context()
 	s.metrics.Scans.Inc()
@@ -28,6 +32,9 @@ func (s *Server) Scan(req *storepb.ScanRequest, g grpc.ServerStreamingServer[sto
 	view, err := s.state.Wait(ctx, logid.Epoch(req.Epoch), logid.Index(req.MinIndex), req.MinRevision)
 	if err != nil {
 		return err
+	}
+	if req.Read != nil {
+		return s.asStatus(s.sendWhole(req.Read, g))
 	}
 	if err := kv.CheckRange(&r); err != nil {
 		return err
@@ -44,6 +51,28 @@ func (s *Server) Scan(req *storepb.ScanRequest, g grpc.ServerStreamingServer[sto
 	}
 	defer s.leave()
 	return s.asStatus(c.run(&r))
+}
+
+// sendWhole answers a read as if it were small, and sends the body in pieces.
+func (s *Server) sendWhole(r *storepb.ReadRequest, g grpc.ServerStreamingServer[storepb.ScanChunk]) error {
+	select {
+	case s.whole <- struct{}{}:
+		defer func() { <-s.whole }()
+	case <-g.Context().Done():
+		return g.Context().Err()
+	}
+	var result storepb.ReadResult
+	if err := s.answerRead(g.Context(), r, &budget{wholeBytesMax, math.MaxInt}, &result); errors.Is(err, errLarge) {
+		return errs.ErrAnswerTooLarge
+	} else if err != nil {
+		return err
+	}
+	for piece := range slices.Chunk(result.Body, ChunkBytesDefault) {
+		if err := g.Send(&storepb.ScanChunk{Kvs: piece}); err != nil {
+			return err
+		}
+	}
+	return g.Send(&storepb.ScanChunk{Last: true, Revision: result.Revision, RaftTerm: uint64(s.state.View().Term)})
 }
 
 // admit waits for a turn to scan.

@@ -24,6 +24,13 @@ import (
 const (
 	// SmallBytesMax bounds the answer to one small read.
 	SmallBytesMax = 256 << 10
+	// smallKeysMax bounds the keys that it sorts, filters, compares or counts. Others wait behind
+	// it, and a gateway leaves a store that takes long.
+	smallKeysMax = 30_000
+	// wholeBytesMax bounds a large answer that is not a range's, and so is put together in
+	// memory; wholeMax is how many of them are at a time.
+	wholeBytesMax = 256 << 20
+	wholeMax      = 2
 	// resultsBytesMax bounds one message of answers; one answer may exceed it.
 	resultsBytesMax = 1 << 20
 	// waitingMax bounds the batches of one stream that wait for a position.
@@ -51,11 +58,12 @@ type Server struct {
 	metrics Metrics
 	// scans admits scanning to half of the cores.
 	scans chan struct{}
+	whole chan struct{}
 }
 
 // NewServer returns a Server.
 func NewServer(state *mvcc.State, log *slog.Logger, m Metrics) *Server {
-	return &Server{state: state, log: log, metrics: m, scans: make(chan struct{}, max(1, runtime.GOMAXPROCS(0)/2))}
+	return &Server{state: state, log: log, metrics: m, scans: make(chan struct{}, max(1, runtime.GOMAXPROCS(0)/2)), whole: make(chan struct{}, wholeMax)}
 }
 
 // Read serves one Read stream.
