@@ -2,9 +2,11 @@ package robustness
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"math/rand/v2"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/quartet-kv/quartet/deploy/harness"
@@ -18,6 +20,8 @@ const (
 	// whole after it.
 	healWithin = 2 * time.Minute
 	askEvery   = 50 * time.Millisecond
+	// storesPause is longer than a session waits before it proposes again.
+	storesPause = 3 * time.Second
 	// leadersInARow are killed by one leader-loop.
 	leadersInARow = 3
 )
@@ -28,7 +32,7 @@ type fault func(ctx context.Context, s *scene, r *rand.Rand, say func(string, ..
 
 // faults by name, for -faults.
 var faults = map[string]fault{
-	"process": disturbed(anybody), "leader": disturbed(leader), "leader-loop": killLeaders, "scaling": scaleGateways,
+	"process": disturbed(anybody), "leader": disturbed(leader), "leader-loop": killLeaders, "all-stores": pauseStores, "scaling": scaleGateways,
 	"partition": partition, "poor-network": poorNetwork,
 	"slow-disk": slowDisk, "failing-sync": failingSync, "full-disk": fullDisk,
 	"compaction": compact, "defragmentation": defragment, "snapshot": snapshot,
@@ -41,7 +45,7 @@ func (s *scene) possible(names []string) []string {
 		switch name {
 		case "partition", "poor-network", "slow-disk", "failing-sync", "full-disk":
 			return s.network == nil
-		case "scaling", "engine-swap", "repeating-bus":
+		case "all-stores", "scaling", "engine-swap", "repeating-bus":
 			return s.Kind() != harness.Split
 		case "leader", "leader-loop", "new-member": // all members are one process
 			return s.Kind() == harness.Up
@@ -136,6 +140,21 @@ func disturbed(victims choice) fault {
 		}
 		return s.healthy(names)
 	}
+}
+
+// pauseStores stops all of them while the log goes on, which then has commands twice.
+func pauseStores(ctx context.Context, s *scene, _ *rand.Rand, _ func(string, ...any)) (err error) {
+	var names []string
+	for _, p := range s.Processes() {
+		if strings.HasPrefix(p.Name, "stored") {
+			names, err = append(names, p.Name), errors.Join(err, s.Pause(p.Name))
+		}
+	}
+	_ = clock.Sleep(ctx, storesPause) // its end is no reason not to mend
+	for _, name := range names {
+		err = errors.Join(err, s.Resume(name))
+	}
+	return errors.Join(err, s.healthy(names))
 }
 
 // killLeaders kills each leader as soon as it leads and the one before is back.

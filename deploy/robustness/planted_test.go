@@ -26,7 +26,7 @@ func TestFaultsAreFound(t *testing.T) {
 	bins.Quartet, bins.Tags = "", []string{"planted"}
 	for name, disturbed := range map[planted.Fault]string{
 		planted.StaleRead: "process", planted.LostEvent: "process", planted.ExpiredTooSoon: "process",
-		planted.AppliedTwice: "leader", // after whose end writers propose again
+		planted.AppliedTwice: "all-stores",
 	} {
 		t.Run(string(name), func(t *testing.T) {
 			t.Setenv("QUARTET_PLANTED", string(name))
