@@ -177,6 +177,7 @@ func TestFullDisk(t *testing.T) {
 
 // TestHealthChecksFail: for an alarm, and without a leader.
 func TestHealthChecksFail(t *testing.T) {
+	t.Parallel() // it mostly waits
 	onFresh(t, harness.Options{Members: 2}, func(t *testing.T, tg *target) {
 		w := newWeb(t, tg)
 		soon := func(path, want string) {

@@ -57,6 +57,7 @@ func TestCompactedTombstonesBeginNewGenerations(t *testing.T) {
 
 // TestAutoCompaction: what is older than the retention goes by itself.
 func TestAutoCompaction(t *testing.T) {
+	t.Parallel() // it mostly waits
 	opts := harness.Options{Members: 1, Args: []string{"--auto-compaction-mode=periodic", "--auto-compaction-retention=1s"}}
 	onFresh(t, opts, func(t *testing.T, tg *target) {
 		ctx := patientContext(t)

@@ -18,6 +18,7 @@ import (
 // TestDeadGatewaysLeaveTheList: lists name those that serve, and clients that ask
 // for endpoints find no dead ones for long.
 func TestDeadGatewaysLeaveTheList(t *testing.T) {
+	t.Parallel() // it mostly waits
 	onFresh(t, harness.Options{Members: 1, Gateways: 2}, func(t *testing.T, tg *target) {
 		ctx := slowContext(t)
 		listed := func() (urls []string) {

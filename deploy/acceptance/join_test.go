@@ -17,6 +17,7 @@ import (
 // never be, of which one takes the quorum from an etcd of one, and leaves one of two none
 // to lose. What is wrong with them is told.
 func TestWrongAddsCostNothing(t *testing.T) {
+	t.Parallel() // it mostly waits
 	onFresh(t, harness.Options{Members: 1}, func(t *testing.T, tg *target) {
 		other := startFresh(t, harness.Options{Kind: tg.Kind(), Members: 1})
 		strangers, err := other.client.MemberList(testContext(t))

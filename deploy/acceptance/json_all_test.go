@@ -92,6 +92,7 @@ func TestJSONStatus(t *testing.T) {
 
 // TestJSONAuth makes users, and reads and writes as one of them, by JSON alone.
 func TestJSONAuth(t *testing.T) {
+	t.Parallel() // it mostly waits
 	onFresh(t, one, func(t *testing.T, tg *target) {
 		w := newWeb(t, tg)
 		const ok = `200 {"header":{"revision":"+0"}}`

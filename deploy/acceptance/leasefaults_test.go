@@ -129,6 +129,7 @@ func count(ctx context.Context, cl *clientv3.Client, held *atomic.Int64, elected
 // TestWithoutLessors: with every leased gone, reads and writes go on, keep-alives
 // fail at once and nothing expires; with them back, time goes on.
 func TestWithoutLessors(t *testing.T) {
+	t.Parallel() // it mostly waits
 	onFaultTargets(t, func(t *testing.T, tg *target) {
 		ctx, cancel := context.WithTimeout(t.Context(), 3*testWithin)
 		defer cancel()
@@ -187,6 +188,7 @@ func TestWithoutLessors(t *testing.T) {
 // TestLeasesOutliveTheStoreOfTheirLessor: the store beside the primary lessor is stopped and
 // closes nothing. One lease is renewed all the same, and another ends.
 func TestLeasesOutliveTheStoreOfTheirLessor(t *testing.T) {
+	t.Parallel() // it mostly waits
 	onFresh(t, harness.Options{Members: 3}, func(t *testing.T, tg *target) {
 		s := newScene(t, tg)
 		kept := s.grant(60)

@@ -196,6 +196,7 @@ func (tg *target) addGateway(t *testing.T, name string, args ...string) {
 // closes nothing, so a client that asks for no sign of life loses the calls that go there,
 // as with etcd; one that does leaves it.
 func TestClientsOutliveGatewaysWithNames(t *testing.T) {
+	t.Parallel() // it mostly waits
 	onFresh(t, harness.Options{Members: 3, Gateways: 1}, func(t *testing.T, tg *target) {
 		a := newAuthority(t)
 		urls := gatewaysWithNames(t, tg, a)

@@ -138,7 +138,9 @@ func (a alarms) RecvMsg(m any) error {
 			return a.refusal
 		}
 		for _, c := range b.Commands {
-			if c.Kind != logpb.Command_ALARM && c.Kind != logpb.Command_SESSION_OPEN && c.Kind != logpb.Command_SESSION_CLOSE {
+			switch c.Kind {
+			case logpb.Command_ALARM, logpb.Command_SESSION_OPEN, logpb.Command_SESSION_CLOSE, logpb.Command_KIND_UNSPECIFIED:
+			default:
 				return a.refusal
 			}
 		}

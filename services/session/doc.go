@@ -26,7 +26,8 @@
 //  2. A stream's payloads carry consecutive numbers from first (as of its start)
 //     on, none left out. So a log has a gap only if consensusd took a payload
 //     after refusing one.
-//  3. A number that was sent is never given to another command.
+//  3. A number that was sent is never given to another command. One whose caller has given
+//     up is sent again without a kind: stores skip it if they had the command, else refuse it.
 //  4. A command leaves flight only by an outcome, by being lost at every store,
 //     or with its evicted session.
 //  5. After an eviction, a command that was never sent moves to the new session.

@@ -83,6 +83,11 @@ func (w *window) nextLocked(room int, first bool) *logpb.Command {
 		return nil
 	}
 	s := w.mu.inflight.at(w.mu.cursor)
+	if s.call != nil && s.call.abandoned && s.command.Kind != logpb.Command_SESSION_CLOSE {
+		// Else a write that timed out in a partition would land when that heals, on top of newer ones.
+		w.mu.inflightBytes -= len(s.command.Body)
+		s.command = &logpb.Command{}
+	}
 	if cost(s.command) > room && !first {
 		return nil
 	}

@@ -250,6 +250,9 @@ func (r *reader) watch(ctx context.Context, member uint64, f *follower, ended <-
 			return err
 		case <-changed:
 		case now := <-tick.C:
+			if _, after := r.window.unansweredAfter(); r.huntEnded(after) {
+				clear(r.lost)
+			}
 			if f.expectsSlowBatch() && !ejected {
 				continue
 			}

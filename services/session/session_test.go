@@ -503,3 +503,28 @@ func benchmark(b *testing.B, m *memory, callers int) {
 	defer m.mu.Unlock()
 	b.ReportMetric(float64(b.N)/float64(m.mu.taken), "commands/payload")
 }
+
+func TestWhatWasGivenUpIsNotProposedAgain(t *testing.T) {
+	m := newMemory(t, 3)
+	s, _ := start(t, m, session.Config{})
+	if err := put(timeout(t), s, "before"); err != nil {
+		t.Fatal(err)
+	}
+	m.do(func() { m.mu.hold = true })
+	ctx, giveUp := context.WithCancel(timeout(t))
+	result := make(chan error, 1)
+	go func() { result <- put(ctx, s, "given up") }()
+	m.until(t, "a tail", func() bool { return len(m.mu.tail) > 0 })
+	giveUp()
+	<-result
+	m.elect(2, 0)
+	m.do(func() { m.mu.hold = false })
+	if err := put(timeout(t), s, "after"); err != nil {
+		t.Fatal(err)
+	}
+	m.do(func() {
+		if got := m.mu.stores[2].bodies; slices.Contains(got, "given up") || !slices.Contains(got, "after") {
+			t.Errorf("applied %q", got)
+		}
+	})
+}

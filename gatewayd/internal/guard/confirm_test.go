@@ -221,3 +221,18 @@ func TestPassOutlastsTheTokenButNotThePassword(t *testing.T) {
 		}
 	})
 }
+
+func TestPassOutlastsAJWT(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		m := newMembers(true)
+		g := m.gateway(t)
+		private, _ := keyPair(t)
+		g.JWT, _ = ParseTokens("jwt,sign-method=ES256," + private)
+		token, signing := g.JWT.sign("alice", m.first.Revision)
+		md, err := g.Pass(metadata.NewIncomingContext(t.Context(), metadata.Pairs(rpctypes.TokenFieldNameGRPC, token)))
+		time.Sleep(time.Hour) // synctest's clock
+		if err = errors.Join(signing, err, admitted(pb.KV_Put_FullMethodName)(g, metadata.NewIncomingContext(t.Context(), md))); err != nil {
+			t.Error(err)
+		}
+	})
+}

@@ -344,14 +344,14 @@ func commonName(ctx context.Context) string {
 const passTTL = 365 * 24 * time.Hour
 
 // Pass is the metadata with which the gateway calls itself for the caller of ctx, for as long as
-// the call lasts. A JWT goes along as it is, and so does a wrong token: those calls refuse it.
+// the call lasts. A token that is wrong or outdated goes along as it is: those calls refuse it.
 func (g *Guard) Pass(ctx context.Context) (metadata.MD, error) {
 	s, err := g.confirmed(ctx, false)
 	if err != nil || !s.Enabled {
 		return nil, err
 	}
 	if token, ok := tokenOf(ctx); ok {
-		if _, ours := verifySigned(s, token, time.Now()); !ours {
+		if c, valid := g.verify(s, token, time.Now()); !valid || c.Revision < s.Revision {
 			return metadata.Pairs(rpctypes.TokenFieldNameGRPC, token), nil
 		}
 	}

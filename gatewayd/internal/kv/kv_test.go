@@ -2,6 +2,7 @@ package kv_test
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -600,4 +601,21 @@ func TestAnswersThatNobodyReadsAreBounded(t *testing.T) {
 	}
 	bad.Close()
 	until(nil)
+}
+
+func TestListThatACompactionOvertakesBeginsAnew(t *testing.T) {
+	for revision, want := range []error{nil, rpctypes.ErrGRPCCompacted} {
+		g := start(t, time.Second)
+		g.read = func(*storepb.ReadRequest, store.Floor) (store.Result, error) {
+			return store.Result{ReadResult: &storepb.ReadResult{Large: true}}, nil
+		}
+		g.scan = func(r *storepb.ScanRequest, each func(*storepb.ScanChunk) error) error {
+			g.scan = chunks(t, 250)
+			return g.scan(r, func(c *storepb.ScanChunk) error { return cmp.Or(each(c), rpctypes.ErrGRPCCompacted) })
+		}
+		got, err := g.raw(t).Range(t.Context(), &pb.RangeRequest{Key: []byte("k"), Revision: int64(revision)})
+		if !errors.Is(err, want) || err == nil && len(got.Kvs) != 250 {
+			t.Errorf("at revision %d: %d keys, %v", revision, len(got.GetKvs()), err)
+		}
+	}
 }

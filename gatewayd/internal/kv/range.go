@@ -2,8 +2,11 @@ package kv
 
 import (
 	"context"
+	"errors"
 
 	"google.golang.org/protobuf/encoding/protowire"
+
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 
 	"github.com/quartet-kv/quartet/gatewayd/internal/edge"
 	"github.com/quartet-kv/quartet/gatewayd/internal/wire"
@@ -21,6 +24,24 @@ func (s *Server) rangeKeys(ctx context.Context, r *rangeRequest) (*wire.Response
 	if err != nil {
 		return nil, err
 	}
+	return outrunCompaction(r.Msg.Revision <= 0, func() (*wire.Response, error) { return s.readRange(ctx, r) })
+}
+
+// overtakenMax is how often a read of the present begins anew.
+const overtakenMax = 3
+
+// outrunCompaction reads again if a compaction has overtaken a read of the present. A store holds
+// nothing for its readers, but who names no revision must not be told that it is gone.
+func outrunCompaction(present bool, read func() (*wire.Response, error)) (*wire.Response, error) {
+	for range overtakenMax + 1 {
+		if r, err := read(); !present || !errors.Is(err, rpctypes.ErrGRPCCompacted) {
+			return r, err
+		}
+	}
+	return nil, rpctypes.ErrGRPCTimeout
+}
+
+func (s *Server) readRange(ctx context.Context, r *rangeRequest) (*wire.Response, error) {
 	limited, cancel := s.Edge.Limit(ctx)
 	defer cancel()
 	floor, err := s.floor(limited, r.Msg.Serializable)

@@ -2,6 +2,7 @@ package kv
 
 import (
 	"context"
+	"slices"
 
 	"go.etcd.io/etcd/api/v3/etcdserverpb"
 
@@ -31,7 +32,9 @@ func (s *Server) txn(ctx context.Context, r *txnRequest) (*wire.Response, error)
 	if !readOnly {
 		return s.propose(ctx, logpb.Command_TXN, r.Raw)
 	}
-	return s.readTxn(ctx, r, serializable)
+	past := func(op *etcdserverpb.RequestOp) bool { return op.GetRequestRange().Revision > 0 }
+	present := !slices.ContainsFunc(r.Msg.Success, past) && !slices.ContainsFunc(r.Msg.Failure, past)
+	return outrunCompaction(present, func() (*wire.Response, error) { return s.readTxn(ctx, r, serializable) })
 }
 
 // readTxn evaluates a transaction of ranges at a store, past the log.

@@ -93,6 +93,9 @@ func (s *Server) hash(ctx context.Context, revision int64) (*storepb.HashRespons
 	const hashMax = 15 * time.Minute // all keys are read
 	limited, cancel := context.WithTimeout(ctx, hashMax)
 	defer cancel()
+	if err := s.catchUp(ctx); err != nil {
+		return nil, err
+	}
 	client, err := s.Directory.Store(s.Edge.Identity().MemberID)
 	if err != nil {
 		return nil, edge.ReadError(ctx, err)

@@ -17,6 +17,9 @@ import (
 // of it. No message has a header.
 func (s *Server) Snapshot(_ *etcdserverpb.SnapshotRequest, g grpc.ServerStreamingServer[etcdserverpb.SnapshotResponse]) error {
 	ctx := g.Context()
+	if err := s.catchUp(ctx); err != nil {
+		return err
+	}
 	client, err := s.Directory.StoreBulk(s.Edge.Identity().MemberID)
 	if err != nil {
 		return edge.ReadError(ctx, err)

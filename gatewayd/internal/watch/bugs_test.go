@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -14,6 +15,7 @@ import (
 
 	"github.com/quartet-kv/quartet/gatewayd/internal/watch"
 	"github.com/quartet-kv/quartet/proto/buspb"
+	"github.com/quartet-kv/quartet/proto/storepb"
 	"github.com/quartet-kv/quartet/services/bus"
 	"github.com/quartet-kv/quartet/services/logid"
 )
@@ -322,5 +324,32 @@ func TestRewrittenHistoryEndsStreams(t *testing.T) {
 	must(w.hub.Reset(w.ctx, bus.Position{At: logid.ID{Epoch: 2, Index: 1}, Revision: 1}))
 	if _, err := c.stream.Recv(); rpctypes.ErrorDesc(err) != rpctypes.ErrorDesc(rpctypes.ErrGRPCWatchCanceled) {
 		t.Fatalf("stream ended with %v", err)
+	}
+}
+
+// TestWatcherReachesAFullRingThatMoves: a revision is written during each read of history.
+func TestWatcherReachesAFullRingThatMoves(t *testing.T) {
+	const revisions = 200
+	var w *world
+	var reads atomic.Int64
+	w = newWorld(t, ringBytes(32<<10), func(_ *watch.Config, d *watch.Deps) {
+		history := d.History
+		d.History = func(ctx context.Context, r *storepb.HistoryRequest) (watch.HistoryStream, error) {
+			reads.Add(1)
+			w.put(put("a", "v"))
+			w.client().watch(key("b")) // the hub has had a turn
+			return history(ctx, r)
+		}
+	})
+	for range revisions {
+		w.put(put("a", "v"))
+	}
+	c := w.client()
+	c.watch(&pb.WatchCreateRequest{Key: []byte("a"), StartRevision: 1})
+	for got := 0; got <= revisions; {
+		got += len(c.recv().Events)
+	}
+	if n := reads.Load(); n > 3 {
+		t.Errorf("%d reads of history", n)
 	}
 }

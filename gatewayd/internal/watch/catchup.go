@@ -34,6 +34,9 @@ type group struct {
 	gather   gather
 }
 
+// ringOverlapShare is which part of the ring is read as history by who comes from before it.
+const ringOverlapShare = 4
+
 // groupsLinearMax is how many groups are searched one by one.
 const groupsLinearMax = 8
 
@@ -81,8 +84,9 @@ func (h *Hub) chooseCohort() *cohort {
 	low, to := pivot.next, h.current
 	last := to
 	if low < first {
-		to = min(first-1, low+readRevisionsMax-1)
-		last = min(to, low+cohortSpread)
+		// Well into the ring: a full one moves on meanwhile, and who read up to its tail would never reach it.
+		to = min(first-1+int64(len(h.ring.entries))/ringOverlapShare, low+readRevisionsMax-1)
+		last = min(to, first-1, low+cohortSpread)
 	}
 	var members []*watcher
 	for w := range h.unsynced {

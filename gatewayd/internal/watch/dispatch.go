@@ -66,9 +66,19 @@ func (h *Hub) dispatchMany(e *entry) {
 	}
 	for _, w := range d.touched {
 		h.give(w, e, w.matched, false)
-		clear(w.matched)
-		w.matched = w.matched[:0]
+		w.matched = reuse(w.matched)
 	}
+}
+
+// scratchMax bounds the room that a watcher or a stream keeps of its busiest moment.
+const scratchMax = 256
+
+func reuse[T any](scratch []T) []T {
+	if cap(scratch) > scratchMax {
+		return nil
+	}
+	clear(scratch)
+	return scratch[:0]
 }
 
 // give offers a synced watcher its events of one revision.

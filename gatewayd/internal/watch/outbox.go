@@ -79,7 +79,7 @@ func (o *outbox) wake() { o.mu.filled.Signal() }
 // take waits for responses and returns all that wait, reusing the memory of
 // spent; nil and the reason when the stream has ended.
 func (o *outbox) take(spent []response) ([]response, error) {
-	clear(spent)
+	spent = reuse(spent)
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	for len(o.mu.waiting) == 0 && !o.mu.ended {
@@ -89,7 +89,7 @@ func (o *outbox) take(spent []response) ([]response, error) {
 		return nil, o.mu.err
 	}
 	taken := o.mu.waiting
-	o.mu.waiting, o.mu.woken = spent[:0], false
+	o.mu.waiting, o.mu.woken = spent, false
 	return taken, nil
 }
 

@@ -217,7 +217,7 @@ func (m *machine) check() {
 			invariant.Check(l.started == m.mine && l.queued.Queued(), "lease %x will never expire", l.id)
 		}
 	} else {
-		invariant.Check(len(m.renewal.arrived) == 0 && len(m.renewal.rounds) == 0, "a lessor that is not primary has work")
+		invariant.Check(len(m.renewal.arrived) == 0 && len(m.renewal.rounds) == 0 && m.starting == 0, "a lessor that is not primary has work")
 	}
 }
 
@@ -275,7 +275,7 @@ func (m *machine) maybeDemote() {
 // demote gives the claim up too: what was proposed under it may be under way,
 // and the next claim stands behind it in the log.
 func (m *machine) demote() {
-	m.primary, m.mine = false, 0
+	m.primary, m.mine, m.starting = false, 0, 0
 	m.checkpoint = checkpointing{}
 	m.failAll(errs.ErrNotPrimary)
 	m.expire = expirations{}

@@ -242,3 +242,18 @@ func benchmarkExpire(b *testing.B, scale int64) {
 		}
 	}
 }
+
+// TestDemotionEndsAPromotion, for which the loop makes one pass after another.
+func TestDemotionEndsAPromotion(t *testing.T) {
+	var leases []*storepb.LeaseChange
+	for id := range int64(8 * startLeasesMax) {
+		leases = append(leases, granted(id+1, 60))
+	}
+	b := primary(t, leases...)
+	b.pass(0, func(m *machine) {
+		m.onFeed(&storepb.LeaseChanges{At: m.feed.at.Proto(), Claim: m.mine + 1, ClaimMember: 2})
+	})
+	if b.primary || b.starting > 0 {
+		t.Errorf("primary %t, with %d leases to start", b.primary, b.starting)
+	}
+}

@@ -47,7 +47,8 @@ type txnResponse struct {
 
 // lazyTxn is the body of a transaction's outcome.
 type lazyTxn struct {
-	state *mvcc.State
+	state    *mvcc.State
+	revision int64 // the store's after it
 	txnResponse
 	bytes int
 }
@@ -75,6 +76,9 @@ func deleted(req *etcdserverpb.DeleteRangeRequest, changes []change) opResponse 
 
 // Bytes implements outcome.Lazy.
 func (t *lazyTxn) Bytes() int { return t.bytes }
+
+// Waits implements outcome.Lazy.
+func (t *lazyTxn) Waits() bool { return t.state.Committed().Revision < t.revision }
 
 // Build implements outcome.Lazy.
 func (t *lazyTxn) Build(ctx context.Context) ([]byte, error) {

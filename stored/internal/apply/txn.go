@@ -48,7 +48,7 @@ func (m *Machine) applyTxn(body []byte) (result, error) {
 		return result{refused: reason}, err
 	}
 	m.commit()
-	return result{lazy: &lazyTxn{state: m.state, txnResponse: *response, bytes: t.bytes}}, nil
+	return result{lazy: &lazyTxn{state: m.state, revision: m.meta.Revision, txnResponse: *response, bytes: t.bytes}}, nil
 }
 
 // check validates the operations of the chosen branches, in order.

@@ -172,7 +172,7 @@ func (h *Hub) send(g grpc.ServerStreamingServer[storepb.OutcomeBatch], head *sto
 }
 
 // build makes messages of the first outcomes, with the bodies that were left unbuilt, until
-// they fill a batch. It calls slow if that takes long, but not after it has returned.
+// they fill a batch. It calls slow if that is long work, but not after it has returned.
 func (h *Hub) build(ctx context.Context, outcomes []Outcome, slow func()) (built []*storepb.Outcome, bytes int) {
 	began := time.Now()
 	if slices.ContainsFunc(outcomes, func(o Outcome) bool { return o.Lazy != nil }) {
@@ -181,7 +181,11 @@ func (h *Hub) build(ctx context.Context, outcomes []Outcome, slow func()) (built
 		defer cancel()
 		var once sync.Once
 		defer once.Do(func() {})
-		defer time.AfterFunc(slowAfter, func() { once.Do(slow) }).Stop()
+		defer time.AfterFunc(slowAfter, func() {
+			if !slices.ContainsFunc(outcomes, func(o Outcome) bool { return o.Lazy != nil && o.Lazy.Waits() }) {
+				once.Do(slow)
+			}
+		}).Stop()
 	}
 	messages := make([]storepb.Outcome, len(outcomes))
 	built = make([]*storepb.Outcome, 0, len(outcomes))

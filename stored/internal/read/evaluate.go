@@ -35,7 +35,11 @@ func (s *Server) evaluate(ctx context.Context, r *storepb.ReadRequest, result *s
 		return
 	}
 	if err != nil {
-		result.Body, result.Error = nil, errs.Text(s.asStatus(err))
+		err = s.asStatus(err)
+		if code := status.Code(err); code == codes.Internal || code == codes.Unavailable || ctx.Err() != nil {
+			err = errs.ErrNotReady // the store's failure, not the read's: another one is asked
+		}
+		result.Body, result.Error = nil, errs.Text(err)
 		result.Revision = max(result.Revision, s.state.View().Revision)
 	}
 }
@@ -131,6 +135,9 @@ func (s *Server) evaluateTxn(ctx context.Context, body []byte, b *budget, result
 	snapshot := s.state.At(ctx, 0).Within(&b.keys)
 	result.Revision = snapshot.Revision()
 	choices, err := mvcc.Choose(snapshot, &req)
+	if err == nil {
+		err = s.state.Intact(result.Revision)
+	}
 	if err != nil {
 		return err
 	}
