@@ -17,7 +17,7 @@
 // # How tests are written
 //
 // A target's cluster is started once and shared, so every test has a key prefix
-// of its own and speaks of revisions relative to the one it began at. Tests run
+// of its own and speaks of revisions relative to the one it began at. Its tests run
 // one after another: they count revisions, so nobody else may write. A test
 // that needs an untouched store starts a cluster for itself.
 //

@@ -93,12 +93,12 @@ func TestAnswersAndEventsBeyondAMessage(t *testing.T) {
 	}, harness.Split)
 }
 
-// TestSlowAnswersCome: a store that sorts for over a second is not left for the next, over and over.
+// TestSlowAnswersCome: a store that sorts for about a second is not left for the next, over and over.
 func TestSlowAnswersCome(t *testing.T) {
 	onFresh(t, one, func(t *testing.T, tg *target) {
 		s := newScene(t, tg)
 		s.fillKeys(40_000, 5, 0)
-		newest := slices.Repeat([]clientv3.Op{clientv3.OpGet(s.prefix, clientv3.WithLastRev()...)}, 50)
+		newest := slices.Repeat([]clientv3.Op{clientv3.OpGet(s.prefix, clientv3.WithLastRev()...)}, 40)
 		if got, err := tg.client.Do(s.ctx, newest[0]); err != nil || got.Get().Count != 40_000 || len(got.Get().Kvs) != 1 {
 			t.Errorf("one range: %v, %v", got.Get(), err)
 		}

@@ -27,7 +27,7 @@ const (
 type Command_Kind int32
 
 const (
-	Command_KIND_UNSPECIFIED Command_Kind = 0
+	Command_KIND_UNSPECIFIED Command_Kind = 0  // refused; takes the number of a command that was given up
 	Command_SESSION_OPEN     Command_Kind = 1  // body: SessionOpen
 	Command_SESSION_CLOSE    Command_Kind = 2  // body: empty; closes the batch's own session
 	Command_PUT              Command_Kind = 3  // body: etcdserverpb.PutRequest

@@ -631,7 +631,7 @@ type ReadResult struct {
 	Error    string `protobuf:"bytes,3,opt,name=error,proto3" json:"error,omitempty"`
 	// Body is the encoded etcd response without its header.
 	Body []byte `protobuf:"bytes,4,opt,name=body,proto3" json:"body,omitempty"`
-	// Large: the answer exceeds what a batch carries; ask Scan.
+	// Large: the answer exceeds what a batch carries, or is much work; ask Scan.
 	Large         bool `protobuf:"varint,5,opt,name=large,proto3" json:"large,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

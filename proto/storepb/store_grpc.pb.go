@@ -49,7 +49,7 @@ type StoreClient interface {
 	// Read answers batches of small reads, each batch once the store has applied
 	// its min_index. Batches may be answered out of order; ids are the caller's.
 	Read(ctx context.Context, opts ...grpc.CallOption) (grpc.BidiStreamingClient[ReadBatch, ReadResults], error)
-	// Scan answers one large range in byte-bounded chunks at one revision.
+	// Scan answers one large range, or another large read, in byte-bounded chunks at one revision.
 	Scan(ctx context.Context, in *ScanRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[ScanChunk], error)
 	// History sends the events of a key range from a revision up to another.
 	History(ctx context.Context, in *HistoryRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[HistoryChunk], error)
@@ -306,7 +306,7 @@ type StoreServer interface {
 	// Read answers batches of small reads, each batch once the store has applied
 	// its min_index. Batches may be answered out of order; ids are the caller's.
 	Read(grpc.BidiStreamingServer[ReadBatch, ReadResults]) error
-	// Scan answers one large range in byte-bounded chunks at one revision.
+	// Scan answers one large range, or another large read, in byte-bounded chunks at one revision.
 	Scan(*ScanRequest, grpc.ServerStreamingServer[ScanChunk]) error
 	// History sends the events of a key range from a revision up to another.
 	History(*HistoryRequest, grpc.ServerStreamingServer[HistoryChunk]) error

@@ -17,7 +17,8 @@
 //   - APPLIED with an error: decided and refused, in etcd's words; nothing
 //     changed. Error is also errs.ErrUnknownSession's text for a command that
 //     was refused since its session was not open; such a number may come again.
-//     Only with errs.ErrOutcomeTooLarge's text the command has had its effect.
+//     Only with errs.ErrOutcomeTooLarge's text the command has had its effect; a
+//     faster store might have built its answer in time.
 //   - LOST: it was applied and this store no longer knows how it ended, for
 //     instance since it was started after that. Another store may.
 //   - GAP: it was refused since a number before it has not come. The proposer

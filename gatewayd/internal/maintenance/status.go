@@ -98,13 +98,14 @@ func (s *Server) storeStatus(ctx context.Context) (*storepb.Status, error) {
 const catchUpPause = 10 * time.Millisecond
 
 // catchUp waits, for a request's time, until the member's store has what the gateway has
-// acknowledged, which it heard from the leader's. One that serves nothing is not waited for.
+// acknowledged, which it heard from the leader's. One that serves nothing is not waited for,
+// nor any without a leader: what it has may be all that is left.
 func (s *Server) catchUp(ctx context.Context) error {
 	limited, cancel := s.Edge.Limit(ctx)
 	defer cancel()
 	for floor := s.Edge.Floor.Revision(); ; {
 		kept, err := s.storeStatus(limited)
-		if err != nil || kept.Revision >= floor || kept.Filling || kept.Fenced != "" {
+		if err != nil || kept.Revision >= floor || kept.Filling || kept.Fenced != "" || !s.Edge.Led() {
 			return edge.ReadError(ctx, err)
 		}
 		if err := clock.Sleep(limited, catchUpPause); err != nil {

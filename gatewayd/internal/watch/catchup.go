@@ -182,10 +182,10 @@ func (h *Hub) onReadFailed(c *cohort, err error) {
 				continue
 			}
 			h.enter(w, unsynced)
-			if compacted && w.next < h.compact {
+			if compacted && w.next < min(h.compact, h.ring.first(h.current)) {
 				h.cancelCompacted(w)
 				ended++
-			} else {
+			} else if w.next < h.ring.first(h.current) { // else the ring has the rest
 				left++
 			}
 		}

@@ -174,7 +174,7 @@ func (f *fixture) history(req *storepb.HistoryRequest) ([]string, error) {
 			}
 			return all, err
 		}
-		if c.Through <= through {
+		if c.Through < through || c.Through == through && len(c.Revisions) == 0 {
 			f.t.Errorf("through %d after %d", c.Through, through)
 		}
 		through = c.Through

@@ -14,7 +14,8 @@
 //     given.
 //  3. No answer exceeds SmallBytesMax; a larger one, or one that walks many keys, says so
 //     and is asked of Scan, which holds a chunk at a time of a range in key order.
-//  4. At most half of the cores scan at any time, chunk by chunk.
+//  4. At most half of the cores scan at any time, chunk by chunk; beside them wholeMax
+//     large reads of other kinds are answered.
 //
 // # Goroutines
 //
