@@ -255,7 +255,9 @@ func (s *memoryStore) apply(index uint64, payload []byte) {
 				session.outcomes[seq] = &storepb.Outcome{Seq: seq}
 				return
 			}
-			s.bodies = append(s.bodies, string(c.Body))
+			if c.Kind != logpb.Command_KIND_UNSPECIFIED { // that one only takes its number
+				s.bodies = append(s.bodies, string(c.Body))
+			}
 			session.outcomes[seq] = &storepb.Outcome{Seq: seq, Revision: int64(len(s.bodies)), Body: c.Body, Index: index}
 		}
 	}
