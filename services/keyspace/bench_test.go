@@ -171,3 +171,19 @@ func BenchmarkFill(b *testing.B) {
 	}
 	b.ReportMetric(float64(b.Elapsed().Nanoseconds())/float64(b.N)/n, "ns/key")
 }
+
+// BenchmarkCollect is one garbage collection beside keys that were overwritten in no order.
+func BenchmarkCollect(b *testing.B) {
+	k, keys := filledKeyspace(b, 0)
+	w := k.Begin()
+	for _, key := range keys {
+		w.Put(Item{Key: key, Value: make([]byte, 300), Create: 1, Mod: 2, Version: 2})
+	}
+	w.Commit(benchKeys + 1)
+	done := cpu(b)
+	for b.Loop() {
+		runtime.GC()
+	}
+	done()
+	runtime.KeepAlive(k)
+}

@@ -25,7 +25,7 @@ func (k *Keyspace) Blocks(at int64) (b Blocks, ok bool) {
 	case !s.filled:
 		return b, false
 	case x == nil:
-		x = newIndex(k.config.indexBlock, s.live, true, "")
+		x = newIndex(k.config.indexBlock, s.order, true, "")
 	}
 	b = Blocks{slices.Clone(x.firsts), slices.Clone(x.counts)}
 	s.recent.after(at, func(c *existence) { b.Counts[blockOf(b.Firsts, c.key)] -= c.delta })

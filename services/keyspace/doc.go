@@ -31,9 +31,9 @@
 // The one writer (the apply loop) owns changes, one goroutine fills, any number
 // read. There are no goroutines of its own.
 //
-// A key costs 146 B beside its own bytes and its value's. Processor time at
-// 1,000,000 keys, by the benchmarks, on 2 cores of which each had ten runnable
-// threads (a quiet machine needs less): overwrite with the look-up before it
-// 1.2 to 1.6 µs and no allocation, look-up 1.8 µs, create and delete 11 µs
-// each, count of any range 8 µs, ChunkMax items of a range 0.1 ms.
+// A key costs 108 B beside its own bytes and its value's; 80 of them are kept for
+// another key when it has gone, outside Bytes(). Processor time at 1,000,000
+// keys, by the benchmarks: overwrite with the look-up before it 0.7 µs and no
+// allocation, look-up 0.6 µs, create and delete 4 µs together, count of any
+// range 2 µs, ChunkMax items of a range 15 µs, a garbage collection 0.25 s.
 package keyspace

@@ -6,12 +6,12 @@ import (
 )
 
 // entryBytes is what a key costs beside its own bytes and its value's: the
-// entry 80, its place in the map and in order the rest (measured at 1,000,000).
-const entryBytes = 146
+// entry 80, its hash and its place in order the rest (measured at 1,000,000).
+const entryBytes = 108
 
 // entry is a key that exists (version > 0) or that is remembered to have gone
-// (version 0; mod says when). Its address stays the same, so that overwriting
-// touches neither the map nor the order. Guarded by the Keyspace's lock, but
+// (version 0; mod says when). Its number stays the same, so that overwriting
+// touches neither the hashes nor the order. Guarded by the Keyspace's lock, but
 // for used.
 type entry struct {
 	key, value string // immutable bytes, shared with readers
@@ -19,6 +19,7 @@ type entry struct {
 	mod        int64
 	version    int64
 	lease      int64
+	id, next   id          // its own number, and that of the next in its chain of the table
 	used       atomic.Bool // since it was last considered for eviction
 }
 
@@ -42,7 +43,7 @@ func (e *entry) bytes() int64 { return Cost(len(e.key), len(e.value)) }
 func Cost(key, value int) int64 { return entryBytes + int64(2*key+value) }
 
 // text and view pass between the two forms of the same immutable bytes: a
-// string is 8 bytes smaller in each entry, and what the map's keys must be.
+// string is 8 bytes smaller in each entry.
 func text(b []byte) string { return unsafe.String(unsafe.SliceData(b), len(b)) }
 
 func view(s string) []byte { return unsafe.Slice(unsafe.StringData(s), len(s)) }

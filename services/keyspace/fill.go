@@ -27,7 +27,7 @@ func (k *Keyspace) fill(items []Item, at int64) bool {
 		return s.count(len(items), bound{next, true}, at)
 	}
 	for i := range items {
-		if s.items[string(items[i].Key)] == nil {
+		if s.items.find(text(items[i].Key)) == nil {
 			s.enter(&items[i])
 		}
 	}
@@ -60,8 +60,8 @@ func (k *Keyspace) Filled(at int64) bool {
 		return false
 	}
 	s.filled, s.saved = true, nil
-	for _, e := range s.stale {
-		s.bury(e)
+	for _, key := range s.stale {
+		s.bury(s.items.find(key))
 	}
 	s.stale = nil
 	return true
@@ -83,11 +83,12 @@ func (s *state) giveUp(block int) {
 	if s.saved != nil {
 		s.index, s.saved, s.filled = s.saved, nil, true
 	} else {
-		s.index = newIndex(block, s.live, s.filled, s.cursor)
+		s.index = newIndex(block, s.order, s.filled, s.cursor)
 	}
-	s.live.all(s.evictable.push)
-	s.dead.all(s.evictable.push)
-	s.live, s.dead, s.stale = nil, nil, nil
+	for e := range s.order.ascend("", bound{}, true) {
+		s.evictable.push(e.id)
+	}
+	s.order, s.stale = nil, nil
 }
 
 // Crowded receives when Overfull has something to tell.

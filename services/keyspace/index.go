@@ -18,17 +18,16 @@ type index struct {
 // newIndex counts what an order holds: all, or what is below the cursor of a fill.
 func newIndex(block int, o *order, filled bool, cursor string) *index {
 	x := &index{block: block, firsts: []string{""}, counts: []int{0}, full: make(map[string]struct{})}
-	for i, entries := range o.blocks {
-		n := len(entries)
-		if !filled {
-			n, _ = slices.BinarySearchFunc(entries, cursor, compareKey)
-		}
+	left := o.count("", bound{cursor, !filled})
+	for i, b := range o.blocks {
+		n := min(b.living, left)
+		left -= n
 		switch {
 		case n == 0:
 		case i == 0:
 			x.counts[0] = n
 		default:
-			x.firsts, x.counts = append(x.firsts, entries[0].key), append(x.counts, n)
+			x.firsts, x.counts = append(x.firsts, o.firsts[i]), append(x.counts, n)
 		}
 	}
 	x.sum()

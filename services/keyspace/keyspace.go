@@ -62,11 +62,11 @@ type state struct {
 	committed int64
 	bytes     int64
 
-	items map[string]*entry
-	// live and dead are the existing keys and the remembered ones that went, in
-	// order. Once the budget is spent there is an index in their place.
-	live, dead *order
-	index      *index
+	items *table
+	// order has the existing keys and the remembered ones that went. Once the budget is
+	// spent there is an index in its place.
+	order *order
+	index *index
 	// saved counts all keys while the fill has not come to them, if an earlier
 	// process left it; see Restore.
 	saved   *index
@@ -77,8 +77,8 @@ type state struct {
 	forgotten int64
 
 	filled bool
-	cursor string // all keys below were filled
-	stale  []*entry
+	cursor string   // all keys below were filled
+	stale  []string // keys that went, to be buried when the fill is over
 
 	// evictable are the entries of a partial keyspace, longest there first.
 	evictable queue
@@ -90,6 +90,7 @@ func New(c Config) *Keyspace {
 	if c.BudgetBytes <= 0 {
 		c.BudgetBytes = BudgetBytesDefault
 	}
+	c.BudgetBytes = min(c.BudgetBytes, entriesMax*entryBytes)
 	if c.RecentMax <= 0 {
 		c.RecentMax = RecentMaxDefault
 	}
@@ -106,10 +107,10 @@ func New(c Config) *Keyspace {
 func (k *Keyspace) Reset() {
 	k.mu.Lock()
 	defer k.mu.Unlock()
+	items := newTable()
 	k.mu.state = state{
-		items:   make(map[string]*entry),
-		live:    &order{},
-		dead:    &order{},
+		items:   items,
+		order:   &order{entries: items},
 		crowded: k.crowded,
 		recent:  recent{max: k.config.RecentMax},
 	}
@@ -148,7 +149,7 @@ func (k *Keyspace) Get(key []byte) (it Item, revision int64, known bool) {
 }
 
 func (s *state) get(key []byte) (it Item, known bool) {
-	if e := s.items[string(key)]; e != nil {
+	if e := s.items.find(text(key)); e != nil {
 		if s.partial() && !e.used.Load() {
 			e.used.Store(true)
 		}
@@ -188,36 +189,19 @@ func (k *Keyspace) Chunk(lo, hi []byte, at int64, max int, items []Item) (out []
 	return items, at, more, true
 }
 
-// chunk merges the living and those that went after at.
+// chunk takes the living and those that went after at.
 func (s *state) chunk(lo string, hi bound, at int64, n int, items []Item) (out []Item, more bool) {
-	live, dead := s.live.find(lo), s.dead.find(lo)
-	for {
-		a := s.live.at(live)
-		var b *entry
-		if at < s.revision {
-			// No further than the next living key, or each chunk would walk all that went long ago.
-			for b = s.dead.at(dead); b != nil && b.mod <= at && (a == nil || b.key < a.key); b = s.dead.at(dead) {
-				dead = s.dead.next(dead)
-			}
-		}
-		e := a
-		if a == nil || b != nil && b.key < a.key {
-			e = b
-		}
-		if e == nil || hi.above(e.key) {
-			return items, false
+	for e := range s.order.ascend(lo, hi, at < s.revision) {
+		if !e.exists() && e.mod <= at {
+			continue
 		}
 		if n <= 0 {
 			return items, true
 		}
 		n--
 		items = append(items, e.item())
-		if e == a {
-			live = s.live.next(live)
-		} else {
-			dead = s.dead.next(dead)
-		}
 	}
+	return items, false
 }
 
 // Counted is how many keys there are in [From, To) at a revision. A nil To is no
@@ -254,7 +238,7 @@ func (k *Keyspace) Count(lo, hi []byte, at int64) Counted {
 	case !s.covers(to):
 		n, from, to = s.saved.whole(from, to)
 	default:
-		n = s.live.count(from, to)
+		n = s.order.count(from, to)
 	}
 	c.N, c.From, c.To = int64(n-s.recent.since(at, from, to)), view(from), nil
 	if to.set {
@@ -286,14 +270,11 @@ func (s *state) spend(c *Config) {
 		s.giveUp(c.indexBlock)
 	}
 	for tries := evictTries; tries > 0 && s.bytes > budget && s.evictable.n > 0; tries-- {
-		e := s.evictable.pop()
-		switch {
-		case s.items[e.key] != e:
-		case e.mod > s.committed || e.used.Swap(false):
-			s.evictable.push(e)
-		default:
-			delete(s.items, e.key)
+		if e := s.items.at(s.evictable.pop()); e.mod > s.committed || e.used.Swap(false) {
+			s.evictable.push(e.id)
+		} else {
 			s.bytes -= e.bytes()
+			s.items.remove(e)
 		}
 	}
 }

@@ -295,17 +295,19 @@ func (r *run) complete(rt *rapid.T) {
 func (r *run) check(rt *rapid.T) {
 	s := &r.k.mu.state
 	var bytes, pinned int64
-	live := 0
-	for name, e := range s.items {
-		if name != e.key {
-			rt.Fatalf("%q is filed as %q", e.key, name)
+	entries := 0
+	for i := id(1); i <= s.items.last; i++ {
+		e := s.items.at(i)
+		if e.id == 0 {
+			continue // free
 		}
+		if s.items.find(e.key) != e {
+			rt.Fatalf("%q is not found", e.key)
+		}
+		entries++
 		bytes += e.bytes()
 		if e.mod > r.pinned {
 			pinned += e.bytes()
-		}
-		if e.exists() {
-			live++
 		}
 	}
 	if bytes != s.bytes {
@@ -315,19 +317,17 @@ func (r *run) check(rt *rapid.T) {
 		rt.Fatalf("%d bytes, %d of them pinned, with a budget of %d", s.bytes, pinned, r.budget)
 	}
 	if s.partial() {
+		if s.evictable.n != entries {
+			rt.Fatalf("%d of %d entries can be evicted", s.evictable.n, entries)
+		}
 		r.checkIndex(rt, s.index)
 		return
 	}
 	if s.saved != nil {
 		r.checkIndex(rt, s.saved)
 	}
-	if s.live.n != live || s.dead.n != len(s.items)-live {
-		rt.Fatalf("%d live and %d dead in order, of %d", s.live.n, s.dead.n, len(s.items))
-	}
-	for _, o := range []*order{s.live, s.dead} {
-		if err := o.valid(); err != nil {
-			rt.Fatal(err)
-		}
+	if err := s.order.valid(entries); err != nil {
+		rt.Fatal(err)
 	}
 }
 
@@ -372,91 +372,150 @@ func TestFillKeepsWhatReadersMayAsk(t *testing.T) {
 	}
 }
 
+// TestOrderModel lets keys come, go and be forgotten, singly and in runs of several blocks.
 func TestOrderModel(t *testing.T) {
-	key := rapid.StringMatching(`[a-z]{1,3}`)
+	const keys = 8 * blockMax
+	name := func(i int) string { return fmt.Sprintf("%05d", i) }
+	number := rapid.IntRange(0, keys)
 	rapid.Check(t, func(rt *rapid.T) {
-		var o order
-		there := make(map[string]*entry)
-		n := rapid.IntRange(0, 4000).Draw(rt, "n")
-		shrink := rapid.IntRange(0, n).Draw(rt, "then remove")
-		for i := range n {
-			k := key.Draw(rt, "key")
-			e := there[k]
-			switch {
-			case e != nil && i >= shrink:
-				o.remove(e)
-				delete(there, k)
-			case e == nil:
-				there[k] = &entry{key: k}
-				o.insert(there[k])
+		o := &order{entries: newTable()}
+		var model [keys]fate
+		for range 12 {
+			to := rapid.SampledFrom([]fate{unknown, went, lives}).Draw(rt, "fate")
+			from, stride := number.Draw(rt, "from"), rapid.SampledFrom([]int{1, 2, 997, keys - 1}).Draw(rt, "stride")
+			for n := range keys - number.Draw(rt, "spared") {
+				i := (from + n*stride) % keys
+				model[i] = to
+				o.become(name(i), to)
 			}
-		}
-		if err := o.valid(); err != nil {
-			rt.Fatal(err)
-		}
-		sorted := slices.Sorted(maps.Keys(there))
-		if o.n != len(sorted) {
-			rt.Fatalf("%d entries, want %d", o.n, len(sorted))
-		}
-		for range 20 {
-			k := key.Draw(rt, "probe")
-			if want, _ := slices.BinarySearch(sorted, k); o.rank(k) != want {
-				rt.Fatalf("rank of %q = %d, want %d", k, o.rank(k), want)
+			lo, hi := number.Draw(rt, "lo"), keys-number.Draw(rt, "beyond")
+			want, entries := map[bool][]string{}, 0
+			for i, f := range model {
+				if f == unknown {
+					continue
+				}
+				if entries++; lo <= i && i < hi {
+					if want[true] = append(want[true], name(i)); f == lives {
+						want[false] = append(want[false], name(i))
+					}
+				}
+			}
+			if err := o.valid(entries); err != nil {
+				rt.Fatal(err)
+			}
+			if got := o.count(name(lo), bound{name(hi), true}); got != len(want[false]) {
+				rt.Fatalf("count %d, want %d", got, len(want[false]))
+			}
+			if x, want := newIndex(blockMax, o, false, name(hi)), o.rank(name(hi)); x.sums.before(len(x.counts)) != want {
+				rt.Fatalf("an index of %v, want %d in all", x.counts, want)
+			}
+			for _, gone := range []bool{false, true} {
+				var got []string
+				for e := range o.ascend(name(lo), bound{name(hi), true}, gone) {
+					got = append(got, e.key)
+				}
+				if !slices.Equal(got, want[gone]) {
+					rt.Fatalf("with those that went, %v: %v, want %v", gone, got, want[gone])
+				}
 			}
 		}
 	})
 }
 
-// TestOrderSplitsAndMerges drives the order through many blocks and back.
-func TestOrderSplitsAndMerges(t *testing.T) {
-	var o order
-	const n = 20_000
-	entries := make([]*entry, n)
-	for i := range entries {
-		entries[i] = &entry{key: fmt.Sprintf("%08d", i*7919%n)}
-		o.insert(entries[i])
+type fate int
+
+const (
+	unknown fate = iota
+	went
+	lives
+)
+
+func (o *order) become(key string, f fate) {
+	var version int64
+	if f == lives {
+		version = 1
 	}
-	if err := o.valid(); err != nil || o.n != n {
-		t.Fatalf("%d entries, %v", o.n, err)
+	e := o.entries.find(key)
+	if e == nil {
+		e = o.entries.add(key)
+		e.version = version
+		o.insert(e)
 	}
-	for i := 0; i < n; i += 97 {
-		if got := o.rank(fmt.Sprintf("%08d", i)); got != i {
-			t.Fatalf("rank of %d = %d", i, got)
-		}
+	if e.version != version {
+		e.version = version
+		o.flip(e)
 	}
-	for _, e := range entries[:n-10] {
+	if f == unknown {
 		o.remove(e)
-	}
-	if err := o.valid(); err != nil || o.n != 10 {
-		t.Fatalf("%d entries, %v", o.n, err)
-	}
-	if len(o.blocks) > 10 {
-		t.Fatalf("%d blocks for 10 entries", len(o.blocks))
+		o.entries.remove(e)
 	}
 }
 
-// valid checks the invariants of an order.
-func (o *order) valid() error {
-	n, last := 0, ""
+// TestOrderSplitsAndMerges drives the order through many blocks and back.
+func TestOrderSplitsAndMerges(t *testing.T) {
+	o := &order{entries: newTable()}
+	const n, left = 20_000, 200
+	for i := range n {
+		o.become(fmt.Sprintf("%08d", i*7919%n), lives)
+	}
+	if err := o.valid(n); err != nil {
+		t.Fatal(err)
+	}
+	for i := range n - left {
+		o.become(fmt.Sprintf("%08d", i*7919%n), unknown)
+	}
+	if err := o.valid(left); err != nil || len(o.blocks) > 3 {
+		t.Fatalf("%d blocks for %d entries, %v", len(o.blocks), left, err)
+	}
+}
+
+// valid checks the invariants of an order of so many entries.
+func (o *order) valid(entries int) error {
+	n, alive, last := 0, 0, ""
 	for b, block := range o.blocks {
-		if len(block) == 0 || len(block) > blockMax || o.firsts[b] != block[0].key {
-			return fmt.Errorf("block %d of %d entries, first %q", b, len(block), o.firsts[b])
+		if len(block.slots) == 0 || len(block.slots) > blockMax || o.firsts[b] != o.key(block.slots[0]) {
+			return fmt.Errorf("block %d of %d entries, first %q", b, len(block.slots), o.firsts[b])
 		}
-		if o.sums.before(b) != n {
-			return fmt.Errorf("%d entries before block %d, counted %d", o.sums.before(b), b, n)
+		if alive += block.living; block.living != living(block.slots) || o.sums.before(b+1) != alive {
+			return fmt.Errorf("block %d counts %d of %d, its sum %d of %d", b, block.living, living(block.slots), o.sums.before(b+1), alive)
 		}
-		for _, e := range block {
-			if n > 0 && e.key <= last {
-				return fmt.Errorf("%q after %q", e.key, last)
+		for _, s := range block.slots {
+			e := o.entries.at(s.id())
+			if n > 0 && e.key <= last || slotOf(e) != s {
+				return fmt.Errorf("%q of version %d in slot %b after %q", e.key, e.version, s, last)
 			}
 			last = e.key
 			n++
 		}
 	}
-	if n != o.n {
-		return fmt.Errorf("%d entries, counted %d", o.n, n)
+	if n != entries {
+		return fmt.Errorf("%d entries, want %d", n, entries)
 	}
 	return nil
+}
+
+func TestKeysWithTheSameHash(t *testing.T) {
+	entries := newTable()
+	var twins []string
+	for i, seen := 0, make(map[uint32]string); twins == nil; i++ { // about 80,000 times
+		key := fmt.Sprint(i)
+		if other, ok := seen[entries.hash(key)]; ok {
+			twins = []string{other, key}
+		}
+		seen[entries.hash(key)] = key
+	}
+	for first := range twins {
+		added := []*entry{entries.add(twins[0]), entries.add(twins[1])}
+		for _, i := range []int{first, 1 - first} {
+			entries.remove(added[i])
+			if added[i] = nil; entries.find(twins[0]) != added[0] || entries.find(twins[1]) != added[1] {
+				t.Fatalf("%q are mixed up after %q went", twins, twins[i])
+			}
+		}
+	}
+	if len(entries.heads) != 0 || entries.last != 2 {
+		t.Errorf("%d hashes are left, and %d entries were used for two keys", len(entries.heads), entries.last)
+	}
 }
 
 // TestReadersSeeWholeCommands has readers check, while a writer moves pairs of

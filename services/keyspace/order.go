@@ -1,6 +1,7 @@
 package keyspace
 
 import (
+	"iter"
 	"slices"
 	"strings"
 )
@@ -9,39 +10,65 @@ import (
 // moves half of that on average; a look-up compares as often whatever it is.
 const blockMax = 512
 
-// order is a sorted list of entries that knows how many lie before any key. It
+// order is a sorted list of entries that knows how many living ones lie before any key. It
 // is cut into blocks, with the first key of each beside one another, since what
 // costs at a million keys is fetching keys from memory, and with a Fenwick tree
-// of the blocks' lengths.
+// of the blocks' counts. A key that went keeps its place while it is remembered.
 //
-//	find:   search firsts, then in one block           2 × log₂, no pointers between
-//	rank:   sum of the lengths before the block + index in it
+//	find:   search firsts, then in one block           2 × log₂
+//	rank:   sum of the counts before the block + the living before it there
 //	insert: in the block, split when full              firsts and sums move, rarely
+//	flip:   search firsts, change one bit              no other entry is fetched
 type order struct {
-	firsts []string
-	blocks [][]*entry
-	sums   tally // of len(blocks[i])
-	n      int
+	entries *table
+	firsts  []string
+	blocks  []block
+	sums    tally // of blocks[i].living
 }
 
-// place is where an entry stands: blocks[block][index].
-type place struct{ block, index int }
-
-// find returns the place of the first entry at or above key, which may be
-// beyond the end of its block if no block follows.
-func (o *order) find(key string) place {
-	b := blockOf(o.firsts, key)
-	if b < 0 {
-		return place{}
-	}
-	i, _ := slices.BinarySearchFunc(o.blocks[b], key, compareKey)
-	if i == len(o.blocks[b]) && b+1 < len(o.blocks) {
-		return place{b + 1, 0}
-	}
-	return place{b, i}
+type block struct {
+	slots  []slot // never empty
+	living int
 }
 
-func compareKey(e *entry, key string) int { return strings.Compare(e.key, key) }
+// slot is an entry's number, and in the lowest bit whether its key exists.
+type slot uint32
+
+func slotOf(e *entry) slot {
+	if e.exists() {
+		return slot(e.id)<<1 | 1
+	}
+	return slot(e.id) << 1
+}
+
+func (s slot) id() id      { return id(s >> 1) }
+func (s slot) living() int { return int(s & 1) }
+
+func living(slots []slot) (n int) {
+	for _, s := range slots {
+		n += s.living()
+	}
+	return n
+}
+
+func (o *order) key(s slot) string { return o.entries.at(s.id()).key }
+
+// find returns the block that key belongs in, and how many of its slots are below key. There
+// must be a block.
+func (o *order) find(key string) (b, i int) {
+	b = max(0, blockOf(o.firsts, key))
+	i, _ = slices.BinarySearchFunc(o.blocks[b].slots, key, func(s slot, key string) int { return strings.Compare(o.key(s), key) })
+	return b, i
+}
+
+// locate is find for a slot that is there: a search by key would fetch nine other entries.
+func (o *order) locate(s slot) (b, i int) {
+	b = blockOf(o.firsts, o.key(s))
+	if i = slices.Index(o.blocks[b].slots, s); i < 0 {
+		panic("keyspace: an entry is not in order")
+	}
+	return b, i
+}
 
 // blockOf is the last block whose first key is at or below key, or -1.
 func blockOf(firsts []string, key string) int {
@@ -52,34 +79,40 @@ func blockOf(firsts []string, key string) int {
 	return i - 1
 }
 
-// at returns the entry of a place, nil at the end.
-func (o *order) at(p place) *entry {
-	if p.block >= len(o.blocks) || p.index >= len(o.blocks[p.block]) {
-		return nil
+// ascend walks the living entries of [lo, hi), and those that went if asked to.
+func (o *order) ascend(lo string, hi bound, gone bool) iter.Seq[*entry] {
+	return func(yield func(*entry) bool) {
+		if len(o.blocks) == 0 {
+			return
+		}
+		for b, i := o.find(lo); b < len(o.blocks) && !hi.above(o.firsts[b]); b, i = b+1, 0 {
+			if !gone && o.blocks[b].living == 0 {
+				continue
+			}
+			for _, s := range o.blocks[b].slots[i:] {
+				if !gone && s.living() == 0 {
+					continue
+				}
+				if e := o.entries.at(s.id()); hi.above(e.key) || !yield(e) {
+					return
+				}
+			}
+		}
 	}
-	return o.blocks[p.block][p.index]
 }
 
-// next is the place after p.
-func (o *order) next(p place) place {
-	if p.index++; p.index >= len(o.blocks[p.block]) && p.block+1 < len(o.blocks) {
-		return place{p.block + 1, 0}
-	}
-	return p
-}
-
-// rank is how many entries are below key.
+// rank is how many living entries are below key.
 func (o *order) rank(key string) int {
-	if o.n == 0 {
+	if len(o.blocks) == 0 {
 		return 0
 	}
-	p := o.find(key)
-	return o.sums.before(p.block) + p.index
+	b, i := o.find(key)
+	return o.sums.before(b) + living(o.blocks[b].slots[:i])
 }
 
-// count is how many entries are in [lo, hi); an unbounded hi is no bound.
+// count is how many living entries are in [lo, hi); an unbounded hi is no bound.
 func (o *order) count(lo string, hi bound) int {
-	upper := o.n
+	upper := o.sums.before(len(o.blocks))
 	if hi.set {
 		upper = o.rank(hi.key)
 	}
@@ -88,63 +121,71 @@ func (o *order) count(lo string, hi bound) int {
 
 // insert adds an entry whose key is not there.
 func (o *order) insert(e *entry) {
-	o.n++
+	s := slotOf(e)
 	if len(o.blocks) == 0 {
-		o.addBlock(0, append(make([]*entry, 0, blockMax), e))
+		o.addBlock(0, s)
 		return
 	}
-	b := max(0, blockOf(o.firsts, e.key))
-	block := o.blocks[b]
-	i, _ := slices.BinarySearchFunc(block, e.key, compareKey)
-	if len(block) == blockMax {
+	b, i := o.find(e.key)
+	if len(o.blocks[b].slots) == blockMax {
 		if i == blockMax && b == len(o.blocks)-1 {
 			// Ascending inserts, as of a fill, leave full blocks behind.
-			o.addBlock(b+1, append(make([]*entry, 0, blockMax), e))
+			o.addBlock(b+1, s)
 			return
 		}
 		o.split(b)
 		if i > blockMax/2 {
 			b, i = b+1, i-blockMax/2
 		}
-		block = o.blocks[b]
 	}
-	o.blocks[b] = slices.Insert(block, i, e)
-	o.firsts[b] = o.blocks[b][0].key
-	o.sums.add(b, 1)
+	o.blocks[b].slots = slices.Insert(o.blocks[b].slots, i, s)
+	if i == 0 {
+		o.firsts[b] = e.key
+	}
+	o.add(b, s.living())
 }
 
-// remove takes an entry out that is there.
+// flip notes that the key of an entry has just gone, or come again.
+func (o *order) flip(e *entry) {
+	now := slotOf(e)
+	was := now ^ 1
+	b, i := o.locate(was)
+	o.blocks[b].slots[i] = now
+	o.add(b, now.living()-was.living())
+}
+
+// remove takes an entry out whose key went.
 func (o *order) remove(e *entry) {
-	// By its address: a search by key would fetch nine other entries from memory.
-	p := place{block: blockOf(o.firsts, e.key)}
-	if p.index = slices.Index(o.blocks[p.block], e); p.index < 0 {
-		panic("keyspace: remove of an entry that is not in order")
+	b, i := o.locate(slotOf(e))
+	slots := slices.Delete(o.blocks[b].slots, i, i+1)
+	if len(slots) == 0 {
+		o.removeBlock(b)
+		return
 	}
-	o.n--
-	o.blocks[p.block] = slices.Delete(o.blocks[p.block], p.index, p.index+1)
-	o.sums.add(p.block, -1)
-	switch block := o.blocks[p.block]; {
-	case len(block) == 0:
-		o.removeBlock(p.block)
-	case len(block) < blockMax/4 && p.block+1 < len(o.blocks) && len(block)+len(o.blocks[p.block+1]) <= blockMax/2:
-		o.blocks[p.block] = append(block, o.blocks[p.block+1]...)
-		o.firsts[p.block] = o.blocks[p.block][0].key
-		o.removeBlock(p.block + 1)
-	default:
-		o.firsts[p.block] = block[0].key
+	o.blocks[b].slots = slots
+	if i == 0 {
+		o.firsts[b] = o.key(slots[0])
 	}
+	if len(slots) < blockMax/4 && b+1 < len(o.blocks) && len(slots)+len(o.blocks[b+1].slots) <= blockMax/2 {
+		o.blocks[b] = block{append(slots, o.blocks[b+1].slots...), o.blocks[b].living + o.blocks[b+1].living}
+		o.removeBlock(b + 1)
+	}
+}
+
+func (o *order) add(b, delta int) {
+	o.blocks[b].living += delta
+	o.sums.add(b, delta)
 }
 
 func (o *order) split(b int) {
-	upper := append(make([]*entry, 0, blockMax), o.blocks[b][blockMax/2:]...)
-	clear(o.blocks[b][blockMax/2:])
-	o.blocks[b] = o.blocks[b][:blockMax/2]
-	o.addBlock(b+1, upper)
+	lower, upper := o.blocks[b].slots[:blockMax/2], o.blocks[b].slots[blockMax/2:]
+	o.blocks[b] = block{lower, living(lower)}
+	o.addBlock(b+1, upper...)
 }
 
-func (o *order) addBlock(b int, block []*entry) {
-	o.blocks = slices.Insert(o.blocks, b, block)
-	o.firsts = slices.Insert(o.firsts, b, block[0].key)
+func (o *order) addBlock(b int, slots ...slot) {
+	o.blocks = slices.Insert(o.blocks, b, block{append(make([]slot, 0, blockMax), slots...), living(slots)})
+	o.firsts = slices.Insert(o.firsts, b, o.key(slots[0]))
 	o.sum()
 }
 
@@ -155,14 +196,5 @@ func (o *order) removeBlock(b int) {
 }
 
 func (o *order) sum() {
-	o.sums.reset(len(o.blocks), func(i int) int { return len(o.blocks[i]) })
-}
-
-// all calls each with every entry in order.
-func (o *order) all(each func(*entry)) {
-	for _, block := range o.blocks {
-		for _, e := range block {
-			each(e)
-		}
-	}
+	o.sums.reset(len(o.blocks), func(i int) int { return o.blocks[i].living })
 }

@@ -64,14 +64,14 @@ func (r *recent) after(at int64, each func(*existence)) {
 
 // queue is a first-in, first-out list of entries.
 type queue struct {
-	ring  []*entry
+	ring  []id
 	first int
 	n     int
 }
 
-func (q *queue) push(e *entry) {
+func (q *queue) push(e id) {
 	if q.n == len(q.ring) {
-		ring := make([]*entry, max(64, 2*q.n))
+		ring := make([]id, max(64, 2*q.n))
 		for i := range q.n {
 			ring[i] = q.ring[(q.first+i)%q.n]
 		}
@@ -81,9 +81,8 @@ func (q *queue) push(e *entry) {
 	q.n++
 }
 
-func (q *queue) pop() *entry {
+func (q *queue) pop() id {
 	e := q.ring[q.first]
-	q.ring[q.first] = nil
 	q.first = (q.first + 1) % len(q.ring)
 	q.n--
 	return e

@@ -21,7 +21,7 @@ func (w *Writer) Get(key []byte) (it Item, known bool) { return w.k.mu.get(key) 
 // exist before.
 func (w *Writer) Put(it Item) {
 	s := &w.k.mu.state
-	e := s.items[string(it.Key)]
+	e := s.items.find(text(it.Key))
 	if e == nil {
 		e = s.enter(&it)
 		if it.Create == it.Mod {
@@ -36,8 +36,7 @@ func (w *Writer) Put(it Item) {
 		return
 	}
 	if !s.partial() {
-		s.dead.remove(e)
-		s.live.insert(e)
+		s.order.flip(e)
 	}
 	s.remember(e.key, 1, it.Mod)
 }
@@ -46,17 +45,13 @@ func (w *Writer) Put(it Item) {
 func (s *state) enter(it *Item) *entry {
 	// A key of its own: the given one is a part of the first value's memory,
 	// which would live as long as the key does.
-	e := &entry{key: string(it.Key)}
+	e := s.items.add(string(it.Key))
 	e.set(it)
-	s.items[e.key] = e
 	s.bytes += e.bytes()
-	switch {
-	case s.partial():
-		s.evictable.push(e)
-	case e.exists():
-		s.live.insert(e)
-	default:
-		s.dead.insert(e)
+	if s.partial() {
+		s.evictable.push(e.id)
+	} else {
+		s.order.insert(e)
 	}
 	return e
 }
@@ -65,19 +60,18 @@ func (s *state) enter(it *Item) *entry {
 func (w *Writer) Delete(key []byte, revision int64) {
 	s := &w.k.mu.state
 	gone := Item{Key: key, Mod: revision}
-	e := s.items[string(key)]
+	e := s.items.find(text(key))
 	switch {
 	case e == nil:
 		e = s.enter(&gone)
 	case !e.exists():
 		return
 	default:
-		if !s.partial() {
-			s.live.remove(e)
-			s.dead.insert(e)
-		}
 		s.bytes -= int64(len(e.value))
 		e.set(&gone)
+		if !s.partial() {
+			s.order.flip(e)
+		}
 	}
 	s.remember(e.key, -1, revision)
 }
@@ -105,31 +99,31 @@ func (s *state) remember(key string, delta int, revision int64) {
 	if s.partial() || old.delta > 0 {
 		return
 	}
-	e := s.items[old.key]
+	e := s.items.find(old.key)
 	switch {
 	case e == nil || e.exists() || e.mod != old.revision:
 	case s.filled:
 		s.bury(e)
 	default:
-		s.stale = append(s.stale, e) // the fill must not bring it back
+		s.stale = append(s.stale, e.key) // the fill must not bring it back
 	}
 }
 
 // bury forgets a key that went, unless readers may still ask what went since.
 func (s *state) bury(e *entry) {
-	if s.items[e.key] != e || e.exists() || e.mod > s.forgotten {
+	if e == nil || e.exists() || e.mod > s.forgotten {
 		return
 	}
-	s.dead.remove(e)
-	delete(s.items, e.key)
+	s.order.remove(e)
 	s.bytes -= e.bytes()
+	s.items.remove(e)
 }
 
 // Learn keeps what the engine said about a key that Get did not know, so that
 // the next Get does, if there is room.
 func (w *Writer) Learn(it Item) {
 	s := &w.k.mu.state
-	if it.Exists() && s.items[string(it.Key)] == nil {
+	if it.Exists() && s.items.find(text(it.Key)) == nil {
 		s.enter(&it)
 	}
 }
