@@ -19,9 +19,8 @@ import (
 type Item[V any] struct {
 	Value V
 
-	due    time.Duration
-	placed time.Duration // where the heap believes it to be due
-	at     int           // position in the heap + 1; 0 is none
+	due time.Duration
+	at  int // position in the heap + 1; 0 is none
 }
 
 // Due is when the item is due; meaningless while it is in no queue.
@@ -32,7 +31,13 @@ func (it *Item[V]) Queued() bool { return it.at > 0 }
 
 // Queue orders items by due time. The zero Queue is empty and ready.
 type Queue[V any] struct {
-	heap []*Item[V]
+	heap []node[V]
+}
+
+// node has what the heap is ordered by, so that comparing fetches no item from memory.
+type node[V any] struct {
+	placed time.Duration // where the heap believes the item to be due
+	item   *Item[V]
 }
 
 // Len is the number of items.
@@ -42,16 +47,14 @@ func (q *Queue[V]) Len() int { return len(q.heap) }
 // To postpone costs O(1), all else O(log n). Two calls of one item must be on
 // the same queue, unless it was removed between them.
 func (q *Queue[V]) Set(it *Item[V], due time.Duration) {
+	sooner := due < it.due
 	it.due = due
-	switch {
+	switch n := (node[V]{due, it}); {
 	case it.at == 0:
-		it.placed = due
-		q.heap = append(q.heap, it)
-		it.at = len(q.heap)
-		q.up(it)
-	case due < it.placed:
-		it.placed = due
-		q.up(it)
+		q.heap = append(q.heap, n)
+		q.up(n, len(q.heap))
+	case sooner && due < q.heap[it.at-1].placed:
+		q.up(n, it.at)
 	}
 }
 
@@ -61,67 +64,65 @@ func (q *Queue[V]) Remove(it *Item[V]) {
 		return
 	}
 	last := q.heap[len(q.heap)-1]
-	q.heap[len(q.heap)-1] = nil
+	q.heap[len(q.heap)-1] = node[V]{}
 	q.heap = q.heap[:len(q.heap)-1]
-	if last != it {
-		q.put(last, it.at)
-		q.up(last)
-		q.down(last)
+	switch {
+	case last.item == it:
+	case last.placed < q.heap[it.at-1].placed:
+		q.up(last, it.at)
+	default:
+		q.down(last, it.at)
 	}
 	it.at = 0
 }
 
 // Pop takes the first item out if it is due at now, else it returns nil.
 func (q *Queue[V]) Pop(now time.Duration) *Item[V] {
-	for len(q.heap) > 0 {
-		first := q.heap[0]
-		if first.placed > now {
-			return nil
-		}
-		if first.due == first.placed {
+	for len(q.heap) > 0 && q.heap[0].placed <= now {
+		first := q.heap[0].item
+		if first.due == q.heap[0].placed {
 			q.Remove(first)
 			return first
 		}
-		first.placed = first.due
-		q.down(first)
+		q.down(node[V]{first.due, first}, 1)
 	}
 	return nil
 }
 
-func (q *Queue[V]) put(it *Item[V], at int) {
-	q.heap[at-1] = it
-	it.at = at
-}
+// Overdue calls each, in no order, with the time of every item that is due at now, and with an
+// earlier one of those that were postponed from before now. It costs O(1) for each call.
+func (q *Queue[V]) Overdue(now time.Duration, each func(due time.Duration)) { q.overdue(1, now, each) }
 
-// up moves the item towards the top until its parent is not later.
-func (q *Queue[V]) up(it *Item[V]) {
-	for it.at > 1 {
-		parent := q.heap[it.at/2-1]
-		if parent.placed <= it.placed {
-			return
-		}
-		at := it.at
-		q.put(it, parent.at)
-		q.put(parent, at)
+func (q *Queue[V]) overdue(at int, now time.Duration, each func(time.Duration)) {
+	for ; at <= len(q.heap) && q.heap[at-1].placed <= now; at = 2*at + 1 {
+		each(q.heap[at-1].placed)
+		q.overdue(2*at, now, each)
 	}
 }
 
-// down moves the item away from the top until no child is earlier.
-func (q *Queue[V]) down(it *Item[V]) {
-	for {
-		at := 2 * it.at
-		if at > len(q.heap) {
-			return
-		}
-		child := q.heap[at-1]
-		if at < len(q.heap) && q.heap[at].placed < child.placed {
-			child = q.heap[at]
-		}
-		if it.placed <= child.placed {
-			return
-		}
-		from, to := it.at, child.at
-		q.put(child, from)
-		q.put(it, to)
+func (q *Queue[V]) put(n node[V], at int) {
+	q.heap[at-1] = n
+	n.item.at = at
+}
+
+// up puts a node at a vacant position, or above it where no parent is later.
+func (q *Queue[V]) up(n node[V], at int) {
+	for ; at > 1 && q.heap[at/2-1].placed > n.placed; at /= 2 {
+		q.put(q.heap[at/2-1], at)
 	}
+	q.put(n, at)
+}
+
+// down puts a node at a vacant position, or below it where no child is earlier.
+func (q *Queue[V]) down(n node[V], at int) {
+	for child := 2 * at; child <= len(q.heap); at, child = child, 2*child {
+		if child < len(q.heap) && q.heap[child].placed < q.heap[child-1].placed {
+			child++
+		}
+		if n.placed <= q.heap[child-1].placed {
+			break
+		}
+		q.put(q.heap[child-1], at)
+	}
+	q.put(n, at)
 }

@@ -31,6 +31,12 @@ func TestQueueAgainstMap(t *testing.T) {
 			},
 			"pop": func(t *rapid.T) {
 				now += time.Duration(rapid.IntRange(0, 10).Draw(t, "later"))
+				overdue, popped := 0, 0
+				q.Overdue(now, func(due time.Duration) {
+					if overdue++; due > now {
+						t.Fatalf("%v is overdue at %v", due, now)
+					}
+				})
 				var last time.Duration = -100
 				for it := q.Pop(now); it != nil; it = q.Pop(now) {
 					if due, ok := want[it.Value]; !ok || due > now || due != it.Due() || due < last || it.Queued() {
@@ -38,6 +44,10 @@ func TestQueueAgainstMap(t *testing.T) {
 					}
 					last = it.Due()
 					delete(want, it.Value)
+					popped++
+				}
+				if overdue < popped {
+					t.Fatalf("%d were overdue, and %d popped", overdue, popped)
 				}
 				for i, due := range want {
 					if due <= now {

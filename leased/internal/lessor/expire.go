@@ -1,6 +1,7 @@
 package lessor
 
 import (
+	"cmp"
 	"errors"
 	"time"
 
@@ -10,55 +11,59 @@ import (
 	"github.com/quartet-kv/quartet/services/errs"
 )
 
-// expirations is what is under way of LEASE_EXPIRE. Many leases that are due together end
-// at a steady pace, in commands so small that the writes of clients between them notice
-// little. Leases that are late get no such manners.
+// expirations is what is under way of LEASE_EXPIRE. Many leases that are due together end at
+// the lowest steady pace that has all of them gone in time, in commands so small that the writes
+// of clients between them notice little.
 type expirations struct {
 	underWay bool
-	storm    bool          // the last command was full
-	late     time.Duration // of the first lease that it names
-	quickest time.Duration // of the storm's commands: what the log takes when nothing disturbs it
-	sent     time.Duration // by the clock, as resume
-	resume   time.Duration // no command before
+	// every is the pace, as time for each lease; 0 unless the last command was full.
+	every  time.Duration
+	paced  int           // leases until the pace is set anew
+	takes  time.Duration // the time of the storm's commands, as a moving average
+	sent   time.Duration // by the clock, as resume
+	resume time.Duration // no command before
 }
 
-// Limits of a storm. At this pace the last of 100,000 leases that are due within a second
-// is 0.6 s late; rests may add as much again, and 2 s are promised.
+// Limits of a storm.
 const (
-	expireEvery     = 16 * time.Microsecond
+	// lateAim is what the pace aims at. Of the 2 s that are promised, the rest is for what
+	// holds up the last commands.
+	lateAim = 1600 * time.Millisecond
+	// expireEveryMax is the slowest pace.
+	expireEveryMax  = 32 * time.Microsecond
 	expireLeasesMin = 128
-	expireLeasesMax = 1024
-	restShare       = 8 // times what a command took too long
-	restMax         = 50 * time.Millisecond
-	restedLateMax   = 1300 * time.Millisecond
-	pacedLateMax    = 1700 * time.Millisecond
+	expireLeasesMax = 2048
+	// makeUpMax is how much the next commands make up for one that began late, as timers do.
+	makeUpMax = 5 * time.Millisecond
+	// paceShare is which part of the due leases ends before the pace is set anew. That takes a look at
+	// each, so this is also how many looks a lease costs.
+	paceShare = 32
+	// paceGrain is how exactly the pace knows when they were due.
+	paceGrain = 50 * time.Millisecond
 )
 
-// room is how many leases the next command may name: the slower the log, the more.
-func (e *expirations) room() int {
-	switch {
-	case !e.storm:
-		return expireLeasesMin
-	case e.late >= pacedLateMax:
-		return expireLeasesMax
+// pace is the most time that each lease may take if none of those that are due is to be later than
+// lateAim. It is the speed of Optimal Available in Yao, Demers and Shenker, "A scheduling model for
+// reduced CPU energy", 1995.
+func (m *machine) pace() (every time.Duration, due int) {
+	var byTimeLeft [lateAim/paceGrain + 1]int
+	m.due.Overdue(m.now, func(due time.Duration) { byTimeLeft[max(due+lateAim-m.now, 0)/paceGrain]++ })
+	every = expireEveryMax
+	for i, n := range byTimeLeft {
+		if due += n; due > 0 {
+			every = min(every, time.Duration(i+1)*paceGrain/time.Duration(due))
+		}
 	}
-	return int(min(max(e.quickest/expireEvery, expireLeasesMin), expireLeasesMax))
+	return max(every, 1), due
 }
 
-// ended says when the next command may follow one of so many leases. One that was slow is
-// followed by a rest: the members have other work, such as an engine's flush.
-func (e *expirations) ended(real time.Duration, leases int, applied bool) {
-	took := real - e.sent
-	e.underWay = false
-	if applied { // a refusal is quicker than any log
-		e.quickest = min(e.quickest, took)
+// room is how many leases the next command may name: the slower the log, the more, and
+// a quarter beyond what would just keep the pace.
+func (e *expirations) room() int {
+	if e.every == 0 {
+		return expireLeasesMin
 	}
-	if e.late < pacedLateMax {
-		e.resume = max(e.resume, e.sent+time.Duration(min(leases, expireLeasesMin))*expireEvery)
-	}
-	if slow := took - e.quickest - expireLeasesMin*expireEvery; slow > 0 && e.late < restedLateMax {
-		e.resume = max(e.resume, real+min(restShare*slow, restMax))
-	}
+	return int(min(max((e.takes+e.takes/4)/e.every, expireLeasesMin), expireLeasesMax))
 }
 
 // maybeExpire proposes the leases that are due, many at once, one command at a
@@ -67,36 +72,27 @@ func (m *machine) maybeExpire() {
 	if !m.primary || m.expire.underWay || m.real < m.expire.resume || !m.feed.attached || !m.view.led {
 		return
 	}
-	command := &logpb.LeaseExpire{Claim: m.mine}
-	var named []*lease
-	room := m.expire.room()
-	if !m.expire.storm {
-		m.expire.storm, m.expire.quickest = true, proposeMax
+	e := &m.expire
+	if e.every > 0 && e.paced <= 0 {
+		every, due := m.pace()
+		e.every, e.paced = every, due/paceShare
 	}
-	for range room {
-		it := m.due.Pop(m.now)
-		if it == nil {
-			m.expire.storm = false
-			break
-		}
-		l := it.Value
-		if l.started != m.mine {
-			continue // its time is from an earlier primacy, and it will get another
-		}
-		if len(named) == 0 {
-			m.expire.late = m.now - it.Due()
-		}
-		l.expiring = m.mine
-		named = append(named, l)
-		command.Leases = append(command.Leases, l.fence())
+	named, full := m.popDue(e.room())
+	e.every = cmp.Or(e.every, expireEveryMax)
+	e.resume = max(e.resume, m.real-makeUpMax) + time.Duration(len(named))*e.every
+	if e.paced -= len(named); !full {
+		e.every, e.paced, e.takes = 0, 0, 0
 	}
 	if len(named) == 0 {
 		return
 	}
+	command := &logpb.LeaseExpire{Claim: m.mine}
 	for _, l := range named {
+		l.expiring = m.mine
+		command.Leases = append(command.Leases, l.fence())
 		m.due.Set(&l.queued, m.now+retryPause)
 	}
-	m.expire.underWay, m.expire.sent = true, m.real
+	e.underWay, e.sent = true, m.real
 	claim := m.mine
 	m.emit(propose{
 		kind: logpb.Command_LEASE_EXPIRE,
@@ -110,11 +106,27 @@ func (m *machine) maybeExpire() {
 	})
 }
 
+// popDue looks at up to room leases that are due, and tells whether there were as many.
+func (m *machine) popDue(room int) (due []*lease, full bool) {
+	for range room {
+		it := m.due.Pop(m.now)
+		if it == nil {
+			return due, false
+		}
+		// Else its time is from an earlier primacy, and it will get another.
+		if it.Value.started == m.mine {
+			due = append(due, it.Value)
+		}
+	}
+	return due, true
+}
+
 // onExpired: what was applied shows in the feed; what was not sent, and only
 // that, may be renewed again.
 func (m *machine) onExpired(named []*lease, err error) {
-	m.expire.ended(m.real, len(named), err == nil)
+	m.expire.underWay = false
 	if err == nil {
+		m.expire.takes += (m.real - m.expire.sent - m.expire.takes) / 8
 		m.metrics.Expired.Add(float64(len(named)))
 	} else if errors.Is(err, rpctypes.ErrGRPCCorrupt) { // it lasts, and each try fills the log
 		m.expire.resume = m.real + retryPause

@@ -40,28 +40,41 @@ func TestPromotionBlocksNobody(t *testing.T) {
 	}
 }
 
-// TestStormIsPacedAndInTime: 100,000 leases that are due within a second end in small
-// commands, larger ones where the log is slow, and none two seconds late.
+// TestStormIsPacedAndInTime: leases that are due together end in small commands, larger ones
+// where the log is slow, no faster than they must, and none two seconds late.
 func TestStormIsPacedAndInTime(t *testing.T) {
-	const leases, ttl = 100_000, 5
-	for took, largest := range map[time.Duration]int{200 * time.Microsecond: 128, 4 * time.Millisecond: 250, 20 * time.Millisecond: 1024} {
+	const ttl, ms = 5, time.Millisecond
+	for name, c := range map[string]struct {
+		leases        int64
+		within, takes time.Duration // leases are due; a command does
+		largest       int
+		lastsAtLeast  time.Duration
+		lateAtMost    time.Duration
+	}{
+		"a quick log":       {100_000, time.Second, ms / 5, 128, 2400 * ms, 1800 * ms},
+		"a slow log":        {100_000, time.Second, 4 * ms, 400, 2400 * ms, 1800 * ms},
+		"a very slow log":   {100_000, time.Second, 20 * ms, expireLeasesMax, 2400 * ms, 1800 * ms},
+		"all at one moment": {100_000, 0, ms / 5, 256, 1400 * ms, 1800 * ms},
+		"half a million":    {500_000, time.Second, 4 * ms, expireLeasesMax, 2400 * ms, 1800 * ms},
+		"a small storm":     {5000, 0, ms / 5, 128, 100 * ms, 200 * ms},
+	} {
 		m := newMachine(testConfig(), testMetrics())
 		m.feed.attached, m.view.led, m.primary, m.mine = true, true, true, 1
-		grantedAt := func(id int64) time.Duration { return time.Duration(id) * time.Second / leases }
-		for id := range int64(leases) {
+		grantedAt := func(id int64) time.Duration { return time.Duration(id) * c.within / time.Duration(c.leases) }
+		for id := range c.leases {
 			m.advance(grantedAt(id))
 			m.onChange(granted(id, ttl))
 		}
 		for len(m.leases) > 0 && m.now < time.Minute {
 			m.maybeExpire()
-			m.advance(m.real + took)
-			if m.now%time.Second > 800*time.Millisecond { // the members are busy
-				m.advance(m.real + 5*time.Millisecond)
+			m.advance(m.real + c.takes)
+			if m.now%time.Second > 800*ms { // the members are busy
+				m.advance(m.real + 2*ms)
 			}
 			for _, e := range m.take() {
 				named := e.(propose).body.(*logpb.LeaseExpire).Leases
-				if late := m.now - grantedAt(named[0].Id) - seconds(ttl); late < 0 || late > 2*time.Second || len(named) > largest {
-					t.Fatalf("commands that take %v: %d leases in one, %v late", took, len(named), late)
+				if late := m.now - grantedAt(named[0].Id) - seconds(ttl); late < 0 || late > c.lateAtMost || len(named) > c.largest {
+					t.Fatalf("%s: %d leases in one command, %v late", name, len(named), late)
 				}
 				for _, l := range named {
 					m.onChange(&storepb.LeaseChange{Op: storepb.LeaseChange_REVOKED, Id: l.Id})
@@ -69,19 +82,8 @@ func TestStormIsPacedAndInTime(t *testing.T) {
 				e.(propose).done(m, 1, nil)
 			}
 		}
-		if lasted := m.now - seconds(ttl); lasted < 1500*time.Millisecond || lasted > 3*time.Second {
-			t.Errorf("commands that take %v: the storm lasted %v", took, lasted)
-		}
-	}
-}
-
-func TestSlowCommandIsFollowedByARestUnlessLeasesAreLate(t *testing.T) {
-	const took = 20 * time.Millisecond
-	for late, want := range map[time.Duration]time.Duration{0: restMax, restedLateMax: 0} {
-		e := expirations{storm: true, late: late, quickest: time.Millisecond}
-		e.ended(took, expireLeasesMin, true)
-		if rest := max(e.resume-took, 0); rest != want {
-			t.Errorf("%v late: a rest of %v, want %v", late, rest, want)
+		if lasted := m.now - seconds(ttl); lasted < c.lastsAtLeast || len(m.leases) > 0 {
+			t.Errorf("%s: after %v, %d leases are left", name, lasted, len(m.leases))
 		}
 	}
 }
@@ -225,7 +227,7 @@ func benchmarkExpire(b *testing.B, scale int64) {
 	b.ReportAllocs()
 	b.ResetTimer()
 	for n := 0; n < b.N; {
-		m.real += expireLeasesMax * expireEvery
+		m.real += expireLeasesMax * expireEveryMax
 		m.now += 10 * time.Millisecond
 		m.step()
 		for _, e := range m.take() {
