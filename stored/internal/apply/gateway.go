@@ -8,7 +8,6 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/quartet-kv/quartet/proto/logpb"
-	"github.com/quartet-kv/quartet/proto/storepb"
 	"github.com/quartet-kv/quartet/services/errs"
 	"github.com/quartet-kv/quartet/stored/internal/engine"
 	"github.com/quartet-kv/quartet/stored/internal/row"
@@ -56,7 +55,7 @@ func (m *Machine) applyGateway(body []byte) (result, error) {
 		return result{}, err
 	}
 	if !exists {
-		m.setLease(g.Lease, row.Lease{GrantIndex: uint64(m.pos.Log.Index), TTL: g.Ttl}, storepb.LeaseChange_GRANTED)
+		m.grant(g.Lease, g.Ttl)
 	}
 	before := g.Lease
 	all = slices.Clone(all)

@@ -43,9 +43,14 @@ func (m *Machine) applyGrant(body []byte) (result, error) {
 	if exists {
 		return refused(rpctypes.ErrGRPCLeaseExist)
 	}
-	m.setLease(req.ID, row.Lease{GrantIndex: uint64(m.pos.Log.Index), TTL: req.TTL}, storepb.LeaseChange_GRANTED)
+	m.grant(req.ID, req.TTL)
 	response := kv.AppendInt(nil, fieldGrantID, req.ID)
 	return result{body: kv.AppendInt(response, fieldGrantTTL, req.TTL)}, nil
+}
+
+// grant begins a lease that does not exist.
+func (m *Machine) grant(id, ttl int64) {
+	m.setLease(id, row.Lease{GrantIndex: uint64(m.pos.Log.Index), GrantStamp: uint64(m.pos.Stamp), TTL: ttl}, storepb.LeaseChange_GRANTED)
 }
 
 func (m *Machine) applyRevoke(body []byte) (result, error) {
@@ -74,9 +79,10 @@ func (m *Machine) revoke(id int64, l row.Lease) error {
 	return nil
 }
 
-// deleteAll deletes keys that exist, in one revision.
+// deleteAll deletes the keys of leases that end, in one revision.
 func (m *Machine) deleteAll(keys []keyspace.Item) {
 	m.write.begin(false)
+	m.write.leasesEnd = true
 	for _, it := range keys {
 		m.write.delete(it, m.meta.Revision+1)
 	}

@@ -285,11 +285,23 @@ func digest(t *testing.T, e engine.Engine) (uint64, row.Meta) {
 		t.Fatal(err)
 	}
 	h := fnv.New64a()
+	owners := mvcc.NewOwners(e, view.Stamp)
+	defer owners.Close()
+	counts := func(r engine.Row) bool {
+		if r.Key[0] != row.PrefixAttachment {
+			return true
+		}
+		owner, err := owners.Of(r)
+		if err != nil {
+			t.Fatal(err)
+		}
+		return owner == mvcc.OwnerAlive
+	}
 	rows := func(lower, upper []byte, at engine.Stamp) (first engine.Stamp) {
 		it := e.Iterate(engine.IterOptions{Lower: lower, Upper: upper, At: at})
 		defer it.Close()
 		for it.Next() {
-			if r := it.Row(); len(r.Value) > 0 {
+			if r := it.Row(); len(r.Value) > 0 && counts(r) {
 				fmt.Fprintf(h, "%x=%x@%d\n", r.Key, r.Value, r.Stamp)
 				if first == 0 {
 					first = r.Stamp

@@ -107,13 +107,16 @@ func (m *Machine) uncommittedKeys(lo, hi []byte) ([]keyspace.Item, error) {
 
 // attachedKeys appends the keys that are attached to a lease, in order.
 func (m *Machine) attachedKeys(items []keyspace.Item, lease int64) ([]keyspace.Item, error) {
+	if _, exists, err := m.lookupLease(lease); err != nil || !exists {
+		return items, err
+	}
 	known := m.leases[lease]
 	candidates := append(make([][]byte, 0, attachedFewMax), known.keys...)
 	if !known.few {
 		for _, b := range append(slices.Clone(m.uncommitted), m.open) {
 			candidates = append(candidates, b.attached[lease]...)
 		}
-		if err := mvcc.EngineAttached(m.state.Engine, lease, m.state.Committed().Stamp, func(key []byte) bool {
+		if err := mvcc.EngineAttached(m.state.Engine, lease, known.Lease, m.state.Committed().Stamp, func(key []byte) bool {
 			candidates = append(candidates, key)
 			return true
 		}); err != nil {

@@ -22,6 +22,8 @@ const eventOverheadBytes = 160
 type write struct {
 	changes []change
 	kept    bool
+	// leasesEnd says that the keys go with their leases, whose attachments then count no more.
+	leasesEnd bool
 	// index finds the changes of long commands by key.
 	index   map[string]int
 	learned []keyspace.Item
@@ -49,7 +51,7 @@ func (w *write) begin(keep bool) {
 		clear(w.changes)
 		w.changes = w.changes[:0]
 	}
-	w.kept = keep
+	w.kept, w.leasesEnd = keep, false
 	w.index = nil
 }
 
@@ -196,7 +198,7 @@ func (m *Machine) toHistory(changes []change) {
 }
 
 func (m *Machine) toAttachments(c *change) {
-	if c.prev.Lease == c.item.Lease {
+	if c.prev.Lease == c.item.Lease || m.write.leasesEnd {
 		return
 	}
 	if c.prev.Lease != 0 {

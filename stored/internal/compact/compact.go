@@ -272,16 +272,17 @@ func versionsOf(e engine.Engine, key []byte, at engine.Stamp) ([]engine.Version,
 	return all, it.Err()
 }
 
-// kind names what is gone of a kind of rows: tombstones, and whatever a newer row
-// replaced.
+// kind names what is gone of a kind of rows: tombstones, whatever a newer row replaced, and
+// the attachments of leases that have ended, whose tombstones must still be there.
 func (c *Compactor) kind(ctx context.Context, prefix byte, floor engine.Stamp) error {
 	e := c.state.Engine
 	var versions []engine.Version
 	it := e.Iterate(engine.IterOptions{Lower: []byte{prefix}, Upper: []byte{prefix + 1}, At: floor, AllVersions: true})
 	defer it.Close()
+	owners := mvcc.NewOwners(e, floor)
+	defer owners.Close()
 	var last []byte
-	// The row's versions begin at first, the newest first; dead is a row that ends with a
-	// tombstone.
+	// The row's versions begin at first, the newest first; dead is a row that is gone.
 	first, dead := 0, false
 	for n := 1; it.Next(); n++ {
 		if n%restEveryOther == 0 {
@@ -303,7 +304,11 @@ func (c *Compactor) kind(ctx context.Context, prefix byte, floor engine.Stamp) e
 			versions, first = nil, 0
 		}
 		if newest {
-			first, dead = len(versions), len(r.Value) == 0
+			var err error
+			if dead, err = gone(r, owners); err != nil {
+				return err
+			}
+			first = len(versions)
 		}
 		if !newest || dead {
 			versions = append(versions, engine.Version{Key: r.Key, Stamp: r.Stamp})
@@ -314,4 +319,13 @@ func (c *Compactor) kind(ctx context.Context, prefix byte, floor engine.Stamp) e
 	}
 	slices.Reverse(versions[first:])
 	return c.purge(ctx, floor, versions)
+}
+
+// gone tells whether the newest version of a row at the floor is its end.
+func gone(r engine.Row, owners *mvcc.Owners) (bool, error) {
+	if len(r.Value) == 0 || r.Key[0] != row.PrefixAttachment {
+		return len(r.Value) == 0, nil
+	}
+	owner, err := owners.Of(r)
+	return owner == mvcc.OwnerEnded, err
 }

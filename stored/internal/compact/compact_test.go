@@ -22,7 +22,9 @@ import (
 	"github.com/quartet-kv/quartet/stored/internal/compact"
 	"github.com/quartet-kv/quartet/stored/internal/engine"
 	"github.com/quartet-kv/quartet/stored/internal/engine/memory"
+	"github.com/quartet-kv/quartet/stored/internal/export"
 	"github.com/quartet-kv/quartet/stored/internal/mvcc"
+	"github.com/quartet-kv/quartet/stored/internal/row"
 )
 
 // TestCrashInsideCompaction ends a store at some of a compaction's purges. The next life goes on,
@@ -39,6 +41,50 @@ func TestCrashInsideCompaction(t *testing.T) {
 			t.Errorf("crash at purge %d of %d: %d rows are left, not %d", crash, purges, len(got), len(want))
 		}
 	}
+}
+
+// TestAttachmentsEndWithTheirLease: they have no tombstones, and yet no answer, no copy and no
+// compacted store has them, whether or not the lease's id is granted again.
+func TestAttachmentsEndWithTheirLease(t *testing.T) {
+	s := open(t, memory.NewDisk(), -1)
+	s.apply(0, storetest.Command(logpb.Command_SESSION_OPEN, &logpb.SessionOpen{Nonce: []byte("n")}))
+	session := s.index
+	// In one entry, so that both leases of id 1 are granted at one index. Lease 3 stays.
+	s.apply(session, slices.Concat(
+		leaseCommands(logpb.Command_LEASE_GRANT, 3), attach("old", 3), leaseCommands(logpb.Command_LEASE_REVOKE, 2),
+		leaseCommands(logpb.Command_LEASE_GRANT, 1), attach("new", 1))...)
+	at := s.state.View().Stamp
+	l, _, err := mvcc.EngineLease(s, 1, at)
+	var told []string
+	err = errors.Join(err, mvcc.EngineAttached(s, 1, l, at, func(key []byte) bool { told = append(told, string(key)); return true }))
+	if err != nil || !slices.Equal(told, []string{"new1"}) {
+		t.Errorf("lease 1 has %q: %v", told, err)
+	}
+	check := func(who string, rows engine.Iterator, want ...string) {
+		t.Helper()
+		defer rows.Close()
+		var keys []string
+		for rows.Next() {
+			if key := rows.Row().Key; key[0] == row.PrefixAttachment {
+				keys = append(keys, string(key[9:]))
+			}
+		}
+		if rows.Err() != nil || !slices.Equal(keys, want) {
+			t.Errorf("%s has attachments %q, want %q: %v", who, keys, want, rows.Err())
+		}
+	}
+	check("the store", s.Iterate(engine.IterOptions{At: at, AllVersions: true}), "new1", "old1", "old2", "old3")
+	check("a copy", export.NewRows(s, at, 0, -1), "new1", "old3")
+	s.compact(session)
+	check("the compacted store", s.Iterate(engine.IterOptions{At: at, AllVersions: true}), "new1", "old3")
+}
+
+// attach puts a key on each of the first leases.
+func attach(prefix string, leases int) (all []*logpb.Command) {
+	for id := range int64(leases) {
+		all = append(all, storetest.Command(logpb.Command_PUT, &etcdserverpb.PutRequest{Key: fmt.Append(nil, prefix, id+1), Lease: id + 1}))
+	}
+	return all
 }
 
 // compactTwice returns the rows that two compactions leave, and how often the first one
@@ -62,6 +108,7 @@ func compactTwice(t *testing.T, crash int) (rows []string, purges int) {
 	const leases = 600
 	s.apply(session, leaseCommands(logpb.Command_LEASE_GRANT, leases)...)
 	granted := s.index
+	s.apply(session, attach("leased", leases)...)
 	s.compact(session)
 	purges = s.purges
 	if crash >= 0 {

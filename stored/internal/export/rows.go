@@ -3,10 +3,12 @@ package export
 import (
 	"bytes"
 	"encoding/binary"
+	"errors"
 	"hash/crc32"
 
 	"github.com/quartet-kv/quartet/proto/storepb"
 	"github.com/quartet-kv/quartet/stored/internal/engine"
+	"github.com/quartet-kv/quartet/stored/internal/mvcc"
 	"github.com/quartet-kv/quartet/stored/internal/row"
 )
 
@@ -25,6 +27,7 @@ type Rows struct {
 	err   error
 	// settled: the newest version at or below the floor of row's key was met.
 	settled bool
+	owners  *mvcc.Owners
 }
 
 // part is a range of rows of which either all versions that can be read matter
@@ -37,7 +40,7 @@ type part struct {
 // NewRows returns the walk over the state at a stamp, whose compact revision is
 // given with its stamp. The caller closes it.
 func NewRows(e engine.Engine, at, floor engine.Stamp, compact int64) *Rows {
-	return &Rows{engine: e, at: at, floor: floor, parts: []part{
+	return &Rows{engine: e, at: at, floor: floor, owners: mvcc.NewOwners(e, at), parts: []part{
 		{nil, []byte{row.PrefixHistory}, false},
 		{row.HistoryKey(max(compact, 0)), []byte{row.PrefixHistory + 1}, false},
 		{[]byte{row.PrefixHistory + 1}, []byte{row.PrefixKey}, false},
@@ -71,12 +74,12 @@ func (r *Rows) Next() bool {
 			r.now, r.parts = r.parts[0], r.parts[1:]
 			r.it = r.engine.Iterate(engine.IterOptions{Lower: r.now.lower, Upper: r.now.upper, At: r.at, AllVersions: r.now.versions})
 		}
-		for r.it.Next() {
+		for r.err == nil && r.it.Next() {
 			if r.take(r.it.Row()) {
 				return true
 			}
 		}
-		r.err = r.it.Err()
+		r.err = errors.Join(r.err, r.it.Err())
 		r.it.Close()
 		r.it = nil
 	}
@@ -91,6 +94,10 @@ func (r *Rows) take(next engine.Row) bool {
 	r.row = next
 	gone := len(next.Value) == 0
 	switch {
+	case !gone && next.Key[0] == row.PrefixAttachment:
+		var owner mvcc.Owner
+		owner, r.err = r.owners.Of(next)
+		return r.err == nil && owner == mvcc.OwnerAlive
 	case !r.now.versions:
 		return !gone
 	case next.Stamp > r.floor:
@@ -111,6 +118,7 @@ func (r *Rows) Err() error { return r.err }
 
 // Close frees what the walk holds.
 func (r *Rows) Close() {
+	r.owners.Close()
 	if r.it != nil {
 		r.it.Close()
 		r.it = nil

@@ -227,7 +227,7 @@ func (s *Server) evaluateLease(ctx context.Context, body []byte, b *budget, resu
 	}
 	out = kv.AppendInt(out, fieldLeaseGranted, l.TTL)
 	if req.Keys {
-		err = mvcc.EngineAttached(s.state.Engine, req.ID, view.Stamp, func(key []byte) bool {
+		err = mvcc.EngineAttached(s.state.Engine, req.ID, l, view.Stamp, func(key []byte) bool {
 			out = kv.AppendMessage(out, fieldLeaseKeys, key)
 			return len(out) <= b.bytes
 		})

@@ -17,6 +17,8 @@
 // A row that is gone (a deleted key, a revoked lease, a detached key, a closed
 // session) is a tombstone: an empty value. It is a row like any other, so what
 // was there before stays readable at earlier stamps until it is purged.
+// The attachments of a lease that ends get none: an attachment counts only while
+// the lease that it was written for is there (Lease.Owns).
 //
 // Every (key, stamp) has one value, which is a function of the log alone,
 // except that m and s rows need not be written at every stamp that changes

@@ -10,7 +10,7 @@ import (
 func FuzzRows(f *testing.F) {
 	f.Add(byte(0), (&Meta{ClusterID: 1, Revision: 9, Compact: -1, Alarms: []Alarm{{Member: 1, Type: 2}}}).Encode())
 	f.Add(byte(1), (&History{Stamp: 1, Hash: 2, Changes: []Change{{Key: []byte("k"), Delete: true}}}).Encode())
-	f.Add(byte(2), (&Lease{GrantIndex: 1, TTL: 60, Remaining: 5}).Encode())
+	f.Add(byte(2), (&Lease{GrantIndex: 1, TTL: 60, Remaining: 5, GrantStamp: 3}).Encode())
 	f.Add(byte(3), (&Session{Nonce: []byte("n"), Owner: "o"}).Encode())
 	f.Fuzz(func(t *testing.T, kind byte, b []byte) {
 		switch kind % 4 {

@@ -88,7 +88,13 @@ type Lease struct {
 	GrantIndex uint64
 	// TTL and Remaining are seconds; Remaining is 0 when the full TTL holds.
 	TTL, Remaining int64
+	// GrantStamp is the stamp of the command that granted it; 0 for one of a snapshot.
+	GrantStamp uint64
 }
+
+// Owns tells whether an attachment to the lease's id, written at a stamp, is to this lease and
+// not to one that had the id before.
+func (l *Lease) Owns(attached uint64) bool { return attached >= l.GrantStamp }
 
 // Session is an open session's record.
 type Session struct {
@@ -255,7 +261,11 @@ func (l *Lease) Encode() []byte {
 	b := make([]byte, 0, 3*binary.MaxVarintLen64)
 	b = binary.AppendUvarint(b, l.GrantIndex)
 	b = binary.AppendVarint(b, l.TTL)
-	return binary.AppendVarint(b, l.Remaining)
+	b = binary.AppendVarint(b, l.Remaining)
+	if l.GrantStamp == 0 {
+		return b
+	}
+	return binary.AppendUvarint(b, l.GrantStamp)
 }
 
 // DecodeLease reads a lease row's value.
@@ -265,6 +275,9 @@ func DecodeLease(b []byte) (Lease, error) {
 	l.GrantIndex = r.uvarint()
 	l.TTL = r.varint()
 	l.Remaining = r.varint()
+	if len(r.b) > 0 {
+		l.GrantStamp = r.uvarint()
+	}
 	return l, r.end("lease")
 }
 
