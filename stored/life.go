@@ -82,12 +82,12 @@ func (s *Stored) newLife(e engine.Engine) (*life, error) {
 	l.publish = &publish.Publisher{Ring: ring, Bus: deps.Bus, Clock: deps.Clock, Log: deps.Log, Batches: m.published, Failed: m.publishFailed}
 	l.leases = leases.NewFeed(l.state)
 	l.reads = read.NewServer(l.state, deps.Log, read.Metrics{Reads: m.reads, Scans: m.scans, Histories: m.histories, Waiting: m.readsWaiting})
-	l.reads.Busy = deps.Busy
+	l.reads.Busy = deps.Reading
 	l.pipeline = pipeline.New(pipeline.Config{
 		Consensus: cfg.MemberConsensus, Store: cfg.name(),
 		SyncEvery: cfg.SyncInterval, SyncBytes: cfg.SyncBytes, BatchBytesMax: cfg.BatchBytesMax,
 	}, pipeline.Deps{
-		Busy:   deps.Busy,
+		Busy:   deps.Writing,
 		Dialer: deps.Dialer, Clock: deps.Clock, Log: deps.Log, Engine: g, State: l.state, Machine: machine,
 		Hub: l.hub, Ring: ring, Leases: l.leases,
 		Synced: func(at engine.Position) {

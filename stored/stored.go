@@ -42,12 +42,12 @@ import (
 // Deps are what a store needs from outside. Zero fields but Dialer have
 // defaults.
 type Deps struct {
-	// Busy, unless nil, is called again and again while so much is written that the engine
-	// will work in the background, or a long history is read; see daemon.Spare.
-	Busy    func()
-	Log     *slog.Logger
-	Metrics prometheus.Registerer
-	Dialer  dial.Dialer
+	// Writing and Reading, unless nil, are called again and again while so much is written that the
+	// engine has work in the background, and while a long history is read.
+	Writing, Reading func()
+	Log              *slog.Logger
+	Metrics          prometheus.Registerer
+	Dialer           dial.Dialer
 	// Bus is where the store publishes while it is told to; nil is nowhere.
 	Bus bus.Publisher
 	// BusTLS is for the connection that Config.NATS asks for.

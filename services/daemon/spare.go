@@ -22,9 +22,15 @@ const (
 	// Go has it; heapLookEvery is how often that is looked at.
 	collectPercent = 90
 	heapLookEvery  = 20 * time.Millisecond
+	// A heap that grows by flushBytesMin between two looks has got a new memtable. The old one is
+	// then flushed, for which a collection waits flushWithin, or until the heap is overdueBytesMax
+	// beyond where it was due.
+	flushBytesMin   = 16 << 20
+	flushWithin     = time.Second
+	overdueBytesMax = spareBytes * 2 / 3
 )
 
-// Spare returns a function that keeps an engine's background work from holding up requests,
+// SpareForWrites keeps an engine's background work from holding up requests,
 // until a second after its last call. What it changes is the whole process'.
 //
 // It gives Go's scheduler more processors than a machine with fewer than four cores has, unless
@@ -35,8 +41,14 @@ const (
 //
 // And it moves the collector's goal away, unless GOGC or GOMEMLIMIT is set, but collects as early
 // as before. A flush takes tens of megabytes in one piece; if that passes the goal, whoever
-// allocates anything waits until the whole heap is marked.
-func Spare() func() { return processSpare().lend }
+// allocates anything waits until the whole heap is marked. Nor does a collection begin during a
+// flush: it first stops the world, which then stands until Badger has copied a whole table, in a
+// loop that Go cannot preempt.
+func SpareForWrites() { processSpare().lend(true) }
+
+// SpareForReads is the same for a long read. No room is kept for a flush then; it is filled with
+// the read's garbage, so that collections, which every request notices, are rarer.
+func SpareForReads() { processSpare().lend(false) }
 
 var processSpare = sync.OnceValue(newSpare)
 
@@ -44,7 +56,8 @@ type spare struct {
 	procs, heap bool // what there is to lend
 
 	sync.Mutex
-	until time.Time // zero while nothing is lent
+	until       time.Time // zero while nothing is lent
+	writesUntil time.Time
 }
 
 func newSpare() *spare {
@@ -55,7 +68,7 @@ func newSpare() *spare {
 	}
 }
 
-func (s *spare) lend() {
+func (s *spare) lend(writes bool) {
 	s.Lock()
 	defer s.Unlock()
 	if s.until.IsZero() {
@@ -65,6 +78,15 @@ func (s *spare) lend() {
 		go s.run()
 	}
 	s.until = time.Now().Add(spareFor)
+	if writes {
+		s.writesUntil = s.until
+	}
+}
+
+func (s *spare) forWrites() bool {
+	s.Lock()
+	defer s.Unlock()
+	return !time.Now().After(s.writesUntil)
 }
 
 // run ends when what was lent is taken back.
@@ -72,7 +94,9 @@ func (s *spare) run() {
 	look := time.NewTicker(heapLookEvery)
 	defer look.Stop()
 	heap := []metrics.Sample{{Name: "/gc/heap/live:bytes"}, {Name: "/memory/classes/heap/objects:bytes"}}
-	for last := uint64(0); !s.maybeTakeBack(); <-look.C {
+	var last, before uint64 // the live heap and all of it, at the look before
+	var flushed time.Time
+	for ; !s.maybeTakeBack(); <-look.C {
 		if !s.heap {
 			continue
 		}
@@ -82,7 +106,15 @@ func (s *spare) run() {
 			last = live
 			debug.SetGCPercent(100 + int(100*spareBytes/live))
 		}
-		if now > live+live*collectPercent/100 {
+		if before > 0 && now >= before+flushBytesMin {
+			flushed = time.Now().Add(flushWithin)
+		}
+		before = now
+		due := live + live*collectPercent/100
+		if time.Now().Before(flushed) || !s.forWrites() {
+			due += overdueBytesMax
+		}
+		if now > due {
 			runtime.GC()
 		}
 	}

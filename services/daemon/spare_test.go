@@ -14,7 +14,7 @@ func TestSpareProcsAreLentWhileAskedFor(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := spare{procs: true}
 		for range 5 {
-			s.lend()
+			s.lend(true)
 			time.Sleep(spareFor * 3 / 4) // synctest's clock
 			if got := runtime.GOMAXPROCS(0); got != runtime.NumCPU()+spareProcs {
 				t.Errorf("%d processors on %d cores", got, runtime.NumCPU())
@@ -34,17 +34,12 @@ func TestSpareProcsAreLentWhileAskedFor(t *testing.T) {
 
 func TestSpareHeapIsRoomAndNotGarbage(t *testing.T) {
 	defer debug.SetGCPercent(debug.SetGCPercent(100))
-	read := func(name string) uint64 {
-		sample := []metrics.Sample{{Name: name}}
-		metrics.Read(sample)
-		return sample[0].Value.Uint64()
-	}
 	defer runtime.KeepAlive(make([]byte, ballastBytes))
 	runtime.GC()
 	synctest.Test(t, func(t *testing.T) {
 		s := spare{heap: true}
 		for range 50 {
-			s.lend()
+			s.lend(true)
 			runtime.KeepAlive(make([]byte, 4<<20))
 			time.Sleep(heapLookEvery) // synctest's clock
 			synctest.Wait()
@@ -57,4 +52,46 @@ func TestSpareHeapIsRoomAndNotGarbage(t *testing.T) {
 			t.Errorf("GOGC stays at %d", got)
 		}
 	})
+}
+
+func TestCollectionWaitsForAFlushAndForMoreOfAReadsGarbage(t *testing.T) {
+	defer debug.SetGCPercent(debug.SetGCPercent(100))
+	defer runtime.KeepAlive(make([]byte, ballastBytes))
+	for name, c := range map[string]struct {
+		writes       bool
+		looks, bytes int // allocated before each look
+		first        time.Duration
+	}{
+		"writes":       {true, 12, flushBytesMin / 4, 0},
+		"a flush":      {true, 1, 3 * flushBytesMin, flushWithin},
+		"a read":       {false, 12, flushBytesMin / 4, time.Hour},
+		"a large read": {false, 48, flushBytesMin / 4, flushWithin / 2},
+	} {
+		runtime.GC()
+		synctest.Test(t, func(t *testing.T) {
+			s := spare{heap: true}
+			began, before, first := time.Now(), read("/gc/cycles/forced:gc-cycles"), time.Hour
+			for look := 0; time.Since(began) < 2*flushWithin; look++ {
+				s.lend(c.writes)
+				if look > 0 && look <= c.looks {
+					runtime.KeepAlive(make([]byte, c.bytes))
+				}
+				time.Sleep(heapLookEvery) // synctest's clock
+				synctest.Wait()
+				if read("/gc/cycles/forced:gc-cycles") > before {
+					first = min(first, time.Since(began))
+				}
+			}
+			if first < c.first || first > c.first+flushWithin/2 {
+				t.Errorf("%s: the first collection came after %v, want %v or soon after", name, first, c.first)
+			}
+			time.Sleep(2 * spareFor)
+		})
+	}
+}
+
+func read(metric string) uint64 {
+	sample := []metrics.Sample{{Name: metric}}
+	metrics.Read(sample)
+	return sample[0].Value.Uint64()
 }

@@ -34,7 +34,7 @@ const (
 const (
 	historyFarMin  = 20000 // revisions
 	historyGainMin = 8     // revisions read for each that is written
-	historySlice   = 500 * time.Microsecond
+	historySlice   = 300 * time.Microsecond
 	historyRest    = 2 * time.Millisecond
 )
 
@@ -152,26 +152,14 @@ func (h *historian) chunk(from, to int64) (*storepb.HistoryChunk, error) {
 // events are a revision's changes within the range that were not told yet, until room is taken.
 func (h *historian) events(revision int64, record *row.History, room int) (events []*buspb.Event, size int, err error) {
 	lo, hi, single := kv.Bounds(h.request.Key, h.request.RangeEnd)
-	e := h.server.state.Engine
 	for ; h.told < len(record.Changes) && size < room; h.told++ {
 		c := record.Changes[h.told]
 		if single && string(c.Key) != string(lo) || !single && !mvcc.Within(c.Key, lo, hi) {
 			continue
 		}
-		event := &buspb.Event{Key: c.Key, Delete: c.Delete}
-		if c.Delete {
-			event.Kv = kv.EncodeDelete(c.Key, revision)
-		} else if event.Kv, err = h.row(c.Key, engine.Stamp(record.Stamp)); err != nil {
+		event, err := h.event(c, revision, engine.Stamp(record.Stamp))
+		if err != nil {
 			return nil, 0, err
-		}
-		// What a compacted revision held is not told, even where it is still
-		// there: stores purge at their own pace.
-		if h.request.PrevKv && revision-1 >= h.compact {
-			event.PrevKv, _, err = e.Get(row.Key(c.Key), engine.Stamp(record.Stamp)-1)
-			if err != nil && !errors.Is(err, engine.ErrNotFound) {
-				return nil, 0, err
-			}
-			err = nil
 		}
 		size += len(event.Key) + len(event.Kv) + len(event.PrevKv)
 		events = append(events, event)
@@ -179,9 +167,40 @@ func (h *historian) events(revision int64, record *row.History, room int) (event
 	return events, size, nil
 }
 
-// row returns a key's row at exactly a stamp. It may have been purged, if the
+// event tells of one change. The engine is asked as little as may be: a look-up there costs more
+// than all the rest, in time and in garbage.
+func (h *historian) event(c row.Change, revision int64, at engine.Stamp) (*buspb.Event, error) {
+	event := &buspb.Event{Key: c.Key, Delete: c.Delete}
+	created := false
+	if c.Delete {
+		event.Kv = kv.EncodeDelete(c.Key, revision)
+	} else {
+		var err error
+		if event.Kv, err = h.put(c.Key, revision, at); err != nil {
+			return nil, err
+		}
+		it, err := kv.Parse(event.Kv)
+		created = err == nil && it.Version == 1
+	}
+	// What a compacted revision held is not told, even where it is still
+	// there: stores purge at their own pace.
+	if !h.request.PrevKv || created || revision-1 < h.compact {
+		return event, nil
+	}
+	prev, _, err := h.server.state.Engine.Get(row.Key(c.Key), at-1)
+	if err != nil && !errors.Is(err, engine.ErrNotFound) {
+		return nil, err
+	}
+	event.PrevKv = prev
+	return event, nil
+}
+
+// put returns the key-value that a revision wrote at a stamp. It may have been purged, if the
 // revision was compacted meanwhile; then Intact says so.
-func (h *historian) row(key []byte, at engine.Stamp) ([]byte, error) {
+func (h *historian) put(key []byte, revision int64, at engine.Stamp) ([]byte, error) {
+	if it, _, _ := h.server.state.Keyspace.Get(key); it.Exists() && it.Mod == revision {
+		return kv.Encode(&it), nil
+	}
 	value, _, err := h.server.state.Engine.Get(row.Key(key), at)
 	if errors.Is(err, engine.ErrNotFound) {
 		return nil, rpctypes.ErrGRPCCompacted

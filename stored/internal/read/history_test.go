@@ -10,6 +10,7 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/quartet-kv/quartet/proto/storepb"
+	"github.com/quartet-kv/quartet/services/keyspace"
 	"github.com/quartet-kv/quartet/stored/internal/engine"
 	"github.com/quartet-kv/quartet/stored/internal/engine/memory"
 	"github.com/quartet-kv/quartet/stored/internal/mvcc"
@@ -59,7 +60,7 @@ func TestWhoRestsWhileReadingHistory(t *testing.T) {
 			view := func() mvcc.View {
 				return mvcc.View{Meta: row.Meta{Revision: int64(c.behind) + int64(time.Since(began).Seconds()*float64(c.writesPerSecond))}}
 			}
-			state := mvcc.New(nil, slowEngine{e}, view())
+			state := mvcc.New(keyspace.New(keyspace.Config{}), slowEngine{e}, view())
 			s := NewServer(state, nil, Metrics{Histories: prometheus.NewCounter(prometheus.CounterOpts{})})
 			s.scans = make(chan struct{}, c.cores/2)
 			err := s.History(&storepb.HistoryRequest{Key: []byte("a"), From: 1, To: revisions}, chunks{each: func(m *storepb.HistoryChunk) {
