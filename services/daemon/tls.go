@@ -27,22 +27,33 @@ type Front struct {
 }
 
 func (f Front) listen() (net.Listener, error) {
-	if f.TLS != nil && !f.TLS.SkipClientSANVerify && !strings.HasPrefix(f.Addr, "unix:") {
+	if f.TLS == nil {
+		return Listen(f.Addr)
+	}
+	return reopening(f.Addr, f.listenTLS)
+}
+
+func (f Front) listenTLS(addr string) (net.Listener, error) {
+	if !f.TLS.SkipClientSANVerify && !strings.HasPrefix(addr, "unix:") {
 		// As between etcd's members: callers must come from where their
 		// certificates say.
-		lis, err := transport.NewListener(f.Addr, "https", f.TLS)
+		var plain *net.Listener // which etcd leaves open if it cannot read the certificates
+		lis, err := transport.NewListenerWithOpts(addr, "https", transport.WithTLSInfo(f.TLS), func(o *transport.ListenerOptions) { plain = &o.Listener })
 		if err != nil {
-			return nil, fmt.Errorf("listen on %s with TLS: %w", f.Addr, err)
+			if *plain != nil {
+				(*plain).Close()
+			}
+			return nil, fmt.Errorf("listen on %s with TLS: %w", addr, err)
 		}
 		return lis, nil
 	}
-	lis, err := Listen(f.Addr)
-	if err != nil || f.TLS == nil {
-		return lis, err
+	lis, err := Listen(addr)
+	if err != nil {
+		return nil, err
 	}
 	secure, err := transport.NewTLSListener(lis, f.TLS)
 	if err != nil {
-		return nil, fmt.Errorf("listen on %s with TLS: %w", f.Addr, errors.Join(err, lis.Close()))
+		return nil, fmt.Errorf("listen on %s with TLS: %w", addr, errors.Join(err, lis.Close()))
 	}
 	return secure, nil
 }

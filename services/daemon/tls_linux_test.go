@@ -1,0 +1,73 @@
+package daemon
+
+import (
+	"crypto/tls"
+	"net"
+	"os"
+	"path/filepath"
+	"syscall"
+	"testing"
+	"time"
+
+	"go.etcd.io/etcd/client/pkg/v3/transport"
+
+	"github.com/quartet-kv/quartet/services/certs"
+)
+
+// TestPortWithTLSOutlivesALackOfDescriptors, which any crowd at the client port can cause.
+func TestPortWithTLSOutlivesALackOfDescriptors(t *testing.T) {
+	must := func(err error) {
+		t.Helper()
+		if err != nil {
+			t.Fatal(err)
+		}
+	}
+	dir := t.TempDir()
+	authority, err := certs.Open(dir)
+	must(err)
+	_, err = authority.Issue(certs.Request{File: "a", CommonName: "a", Hosts: []string{"127.0.0.1"}})
+	must(err)
+	info := transport.TLSInfo{CertFile: filepath.Join(dir, "a.crt"), KeyFile: filepath.Join(dir, "a.key"), TrustedCAFile: filepath.Join(dir, "ca.crt")}
+	client, err := info.ClientConfig()
+	must(err)
+	lis, err := Front{Addr: "127.0.0.1:0", TLS: &info}.listen()
+	must(err)
+	defer lis.Close()
+	addr := lis.Addr().(*net.TCPAddr)
+	accepted := make(chan error, 1)
+	go func() {
+		conn, err := lis.Accept()
+		if err == nil {
+			conn.Close()
+		}
+		accepted <- err
+	}()
+
+	fd, err := syscall.Socket(syscall.AF_INET, syscall.SOCK_STREAM|syscall.SOCK_NONBLOCK, 0)
+	must(err)
+	first := os.NewFile(uintptr(fd), "first")
+	defer first.Close()
+	var limit syscall.Rlimit
+	must(syscall.Getrlimit(syscall.RLIMIT_NOFILE, &limit))
+	must(syscall.Setrlimit(syscall.RLIMIT_NOFILE, &syscall.Rlimit{Max: limit.Max}))
+	deadline := time.Now().Add(10 * time.Second)
+	_ = syscall.Connect(fd, &syscall.SockaddrInet4{Port: addr.Port, Addr: [4]byte{127, 0, 0, 1}}) // in progress
+	_ = first.SetDeadline(deadline)
+	_, ended := first.Read(make([]byte, 1))
+	must(syscall.Setrlimit(syscall.RLIMIT_NOFILE, &limit))
+	if os.IsTimeout(ended) {
+		t.Fatalf("the caller is left waiting, and the port says %v", <-accepted)
+	}
+
+	for { // until the port is open again
+		conn, err := tls.DialWithDialer(&net.Dialer{Deadline: deadline}, "tcp", addr.String(), client)
+		if err == nil {
+			defer conn.Close()
+			break
+		}
+		if time.Now().After(deadline) {
+			t.Fatal(err)
+		}
+	}
+	must(<-accepted)
+}
