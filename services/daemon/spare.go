@@ -39,8 +39,8 @@ const (
 // whereas the kernel runs a thread that wakes almost at once. The spare ones are not kept, since
 // they cost reads a tenth more CPU.
 //
-// And it moves the collector's goal away, unless GOGC or GOMEMLIMIT is set, but collects as early
-// as before. A flush takes tens of megabytes in one piece; if that passes the goal, whoever
+// And it moves the collector's goal away, unless GOGC or GOMEMLIMIT is set, but as a rule collects
+// as early as before. A flush takes tens of megabytes in one piece; if that passes the goal, whoever
 // allocates anything waits until the whole heap is marked. Nor does a collection begin during a
 // flush: it first stops the world, which then stands until Badger has copied a whole table, in a
 // loop that Go cannot preempt.

@@ -28,7 +28,7 @@ type expirations struct {
 const (
 	// lateAim is what the pace aims at. Of the 2 s that are promised, the rest is for what
 	// holds up the last commands.
-	lateAim = 1600 * time.Millisecond
+	lateAim = 1500 * time.Millisecond
 	// expireEveryMax is the slowest pace.
 	expireEveryMax  = 32 * time.Microsecond
 	expireLeasesMin = 128

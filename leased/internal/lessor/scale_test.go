@@ -51,11 +51,11 @@ func TestStormIsPacedAndInTime(t *testing.T) {
 		lastsAtLeast  time.Duration
 		lateAtMost    time.Duration
 	}{
-		"a quick log":       {100_000, time.Second, ms / 5, 128, 2400 * ms, 1800 * ms},
-		"a slow log":        {100_000, time.Second, 4 * ms, 400, 2400 * ms, 1800 * ms},
-		"a very slow log":   {100_000, time.Second, 20 * ms, expireLeasesMax, 2400 * ms, 1800 * ms},
-		"all at one moment": {100_000, 0, ms / 5, 256, 1400 * ms, 1800 * ms},
-		"half a million":    {500_000, time.Second, 4 * ms, expireLeasesMax, 2400 * ms, 1800 * ms},
+		"a quick log":       {100_000, time.Second, ms / 5, 128, 2300 * ms, 1700 * ms},
+		"a slow log":        {100_000, time.Second, 4 * ms, 400, 2300 * ms, 1700 * ms},
+		"a very slow log":   {100_000, time.Second, 20 * ms, expireLeasesMax, 2300 * ms, 1700 * ms},
+		"all at one moment": {100_000, 0, ms / 5, 256, 1300 * ms, 1700 * ms},
+		"half a million":    {500_000, time.Second, 4 * ms, expireLeasesMax, 2300 * ms, 1700 * ms},
 		"a small storm":     {5000, 0, ms / 5, 128, 100 * ms, 200 * ms},
 	} {
 		m := newMachine(testConfig(), testMetrics())

@@ -55,6 +55,16 @@ func TestReplayIsDeterministic(t *testing.T) {
 	}
 }
 
+// TestHashIsThatOfEarlierBuilds: stores compare their hashes while they are upgraded one after
+// another, and fence the one that differs. If randomLog changes, take the number from the commit before.
+func TestHashIsThatOfEarlierBuilds(t *testing.T) {
+	const want = 0x848c075df9849ccc
+	r := rand.New(rand.NewPCG(1, 1))
+	if got := replay(t, randomLog(r, 3000), &straight{disk: memory.NewDisk()}, r).meta.Hash; got != want {
+		t.Errorf("hash %#x, want %#x", got, uint64(want))
+	}
+}
+
 // storage is a store's engine from one life to the next.
 type storage interface {
 	open(t testing.TB) engine.Engine

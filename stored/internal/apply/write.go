@@ -163,6 +163,9 @@ func (m *Machine) chain(session, seq uint64, kind logpb.Command_Kind, rows []eng
 	for i := range rows {
 		switch r := &rows[i]; r.Key[0] {
 		case row.PrefixKey, row.PrefixAttachment, row.PrefixHistory: // toRows has them
+		case row.PrefixLease:
+			d.Write(r.Key)
+			d.Write(row.LeaseHashed(r.Value))
 		default:
 			d.Write(r.Key)
 			d.Write(r.Value)

@@ -88,7 +88,8 @@ type Lease struct {
 	GrantIndex uint64
 	// TTL and Remaining are seconds; Remaining is 0 when the full TTL holds.
 	TTL, Remaining int64
-	// GrantStamp is the stamp of the command that granted it; 0 for one of a snapshot.
+	// GrantStamp is the stamp of the command that granted it; 0 for one of a snapshot, or of a
+	// build that wrote tombstones for all attachments.
 	GrantStamp uint64
 }
 
@@ -266,6 +267,16 @@ func (l *Lease) Encode() []byte {
 		return b
 	}
 	return binary.AppendUvarint(b, l.GrantStamp)
+}
+
+// LeaseHashed is the part of a lease row's value that stores compare: all but the GrantStamp, so
+// that they agree with builds that write none.
+func LeaseHashed(b []byte) []byte {
+	r := reader{b: b}
+	for range 3 {
+		r.uvarint() // as long as a signed one
+	}
+	return b[:len(b)-len(r.b)]
 }
 
 // DecodeLease reads a lease row's value.
