@@ -20,6 +20,7 @@ import (
 
 	"github.com/quartet-kv/quartet/gatewayd/internal/console"
 	"github.com/quartet-kv/quartet/gatewayd/internal/edge"
+	"github.com/quartet-kv/quartet/gatewayd/internal/kv"
 	"github.com/quartet-kv/quartet/gatewayd/internal/members"
 	"github.com/quartet-kv/quartet/gatewayd/internal/web"
 	"github.com/quartet-kv/quartet/gatewayd/internal/wire"
@@ -74,8 +75,9 @@ func (f *face) newWeb(g *Gatewayd) error {
 	}
 	all, err := web.New(web.Config{
 		WithoutJSON: g.config.WithoutJSON, Profiles: g.config.Profiles,
-		BodyBytesMax: 4*int64(g.config.RequestBytesMax+requestOverheadBytes)/3 + requestOverheadBytes, // base64
-		CORS:         g.config.CORS, HostWhitelist: g.config.HostWhitelist,
+		BodyBytesMax:   4*int64(g.config.RequestBytesMax+requestOverheadBytes)/3 + requestOverheadBytes, // base64
+		BodyObjectsMax: 1 + 2*kv.OpsInAllMax(g.config.TxnOpsMax),
+		CORS:           g.config.CORS, HostWhitelist: g.config.HostWhitelist,
 		Version: Version, ClusterVersion: StorageVersion, StorageVersion: StorageVersion,
 	}, deps)
 	if err != nil {

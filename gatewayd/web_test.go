@@ -1,18 +1,24 @@
 package gatewayd_test
 
 import (
+	"bytes"
 	"context"
 	"errors"
+	"fmt"
 	"io"
 	"net"
 	"net/http"
 	"os"
 	"path/filepath"
+	"runtime"
 	"strings"
 	"testing"
 	"time"
 
 	"github.com/gorilla/websocket"
+	"google.golang.org/protobuf/encoding/protowire"
+
+	"go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"github.com/quartet-kv/quartet/gatewayd"
 )
@@ -74,6 +80,38 @@ func TestLargeJSONIsNotHeld(t *testing.T) {
 	}
 	if code, text := post(t, url, strings.NewReader(`{"key":"aw=="}`)); code != http.StatusOK {
 		t.Errorf("%d %s", code, text)
+	}
+}
+
+// TestCountlessOperationsAreNotDecoded: they would take fifty times their bytes, from anybody.
+func TestCountlessOperationsAreNotDecoded(t *testing.T) {
+	const ops, allocatedMax = 900_000, 32 << 20
+	g := newWorld(t, 1).gateway(t, nil)
+	conn := g.client(t).ActiveConnection()
+	flat := bytes.Repeat([]byte{2<<3 | 2, 0}, ops)
+	nested := protowire.AppendBytes([]byte{3<<3 | 2}, protowire.AppendBytes([]byte{4<<3 | 2}, flat))
+	asJSON := `{"success":[{}` + strings.Repeat(",{}", ops) + "]}"
+	call := func(raw []byte) string {
+		txn := &etcdserverpb.TxnRequest{}
+		txn.ProtoReflect().SetUnknown(raw) // sent as it is
+		_, err := etcdserverpb.NewKVClient(conn).Txn(soon(t), txn)
+		return fmt.Sprint(err)
+	}
+	for name, send := range map[string]func() string{
+		"flat":   func() string { return call(flat) },
+		"nested": func() string { return call(nested) },
+		"JSON": func() string {
+			_, text := post(t, "http://"+g.Addrs()[0]+"/v3/kv/txn", strings.NewReader(asJSON))
+			return text
+		},
+	} {
+		var before, after runtime.MemStats
+		runtime.ReadMemStats(&before)
+		answer := send()
+		runtime.ReadMemStats(&after)
+		if allocated := after.TotalAlloc - before.TotalAlloc; allocated > allocatedMax || !strings.Contains(answer, "etcdserver: too many operations in txn request") {
+			t.Errorf("%s: %d MiB were allocated to answer %s", name, allocated>>20, answer)
+		}
 	}
 }
 

@@ -2,10 +2,12 @@ package kv
 
 import (
 	"errors"
+	"slices"
 	"testing"
 
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
+	"google.golang.org/protobuf/proto"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
@@ -187,6 +189,22 @@ func TestKindOfTransaction(t *testing.T) {
 		readOnly, serializable := kindOfTxn(c.txn)
 		if readOnly != c.readOnly || serializable != c.serializable {
 			t.Errorf("%s: read-only %v, serializable %v", c.name, readOnly, serializable)
+		}
+	}
+}
+
+// TestScreenLetsThroughWhatTheFlagAllows: all three lists at their bound, however high that is.
+func TestScreenLetsThroughWhatTheFlagAllows(t *testing.T) {
+	const opsMax = 20_000
+	s := New(Config{TxnOpsMax: opsMax}, Deps{})
+	full := slices.Repeat(ops(put("k")), opsMax)
+	for compares, want := range map[int]error{opsMax: nil, opsMax + 1: rpctypes.ErrGRPCTooManyOps} {
+		raw, err := proto.Marshal(&pb.TxnRequest{Compare: slices.Repeat([]*pb.Compare{{Key: []byte("k")}}, compares), Success: full, Failure: full})
+		if err != nil {
+			t.Fatal(err)
+		}
+		if err := s.screenTxn(raw); !errors.Is(err, want) {
+			t.Errorf("%d compares: %v, want %v", compares, err, want)
 		}
 	}
 }

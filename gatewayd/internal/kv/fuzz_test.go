@@ -1,6 +1,7 @@
 package kv
 
 import (
+	"bytes"
 	"testing"
 
 	"google.golang.org/grpc/mem"
@@ -30,6 +31,7 @@ func FuzzTxn(f *testing.F) {
 	}
 	codec := wire.NewCodec()
 	f.Fuzz(func(t *testing.T, b []byte) {
+		_ = New(Config{}, Deps{}).screenTxn(bytes.Repeat(b, 1+(1<<16)/max(len(b), 1))) // it looks at no less
 		var r txnRequest
 		if codec.Unmarshal(mem.BufferSlice{mem.SliceBuffer(b)}, &r) != nil {
 			return

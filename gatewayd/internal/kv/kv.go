@@ -86,7 +86,7 @@ func (s *Server) Register(r grpc.ServiceRegistrar) {
 			wire.Unary(name, "Range", s.rangeKeys),
 			wire.Unary(name, "Put", s.put),
 			wire.Unary(name, "DeleteRange", s.deleteRange),
-			wire.Unary(name, "Txn", s.txn),
+			wire.Screened(name, "Txn", s.screenTxn, s.txn),
 			wire.Unary(name, "Compact", s.compact),
 		},
 		[]grpc.StreamDesc{wire.Stream("RangeStream", s.rangeStream)},

@@ -2,9 +2,13 @@ package kv
 
 import (
 	"context"
+	"iter"
 	"slices"
 
+	"google.golang.org/protobuf/encoding/protowire"
+
 	"go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 
 	"github.com/quartet-kv/quartet/gatewayd/internal/edge"
 	"github.com/quartet-kv/quartet/gatewayd/internal/wire"
@@ -12,6 +16,61 @@ import (
 	"github.com/quartet-kv/quartet/proto/storepb"
 	"github.com/quartet-kv/quartet/services/auth"
 )
+
+// OpsInAllMax bounds the compares and operations of a transaction with all that are nested in it.
+// etcd's bound is on each way down, and lets hundreds of thousands through; each takes some hundred
+// bytes when decoded, and as few as two on the wire.
+func OpsInAllMax(txnOpsMax int) int { return max(1<<15, 3*txnOpsMax) }
+
+// screenTxn refuses too many operations before they are decoded. What is malformed is left to
+// the decoder, which gets no further than this does.
+func (s *Server) screenTxn(raw []byte) error {
+	const fieldCompare, fieldFailure, fieldOpTxn = 1, 3, 4
+	most := OpsInAllMax(s.config.TxnOpsMax)
+	if len(raw) <= 2*most {
+		return nil
+	}
+	for txns, left := [][]byte{raw}, most; len(txns) > 0; {
+		txn := txns[len(txns)-1]
+		txns = txns[:len(txns)-1]
+		for field, op := range messages(txn) {
+			if field > fieldFailure {
+				continue
+			}
+			if left--; left < 0 {
+				return rpctypes.ErrGRPCTooManyOps
+			}
+			for kind, nested := range messages(op) {
+				if field == fieldCompare || kind != fieldOpTxn {
+					continue
+				}
+				if txns = append(txns, nested); len(txns) > most { // a field may be repeated
+					return rpctypes.ErrGRPCTooManyOps
+				}
+			}
+		}
+	}
+	return nil
+}
+
+// messages yields the length-delimited fields of a message, as far as it is well-formed.
+func messages(b []byte) iter.Seq2[protowire.Number, []byte] {
+	return func(yield func(protowire.Number, []byte) bool) {
+		for len(b) > 0 {
+			field, kind, n := protowire.ConsumeField(b)
+			if n < 0 {
+				return
+			}
+			if kind == protowire.BytesType {
+				_, _, tag := protowire.ConsumeTag(b)
+				if body, _ := protowire.ConsumeBytes(b[tag:]); !yield(field, body) {
+					return
+				}
+			}
+			b = b[n:]
+		}
+	}
+}
 
 func (s *Server) txn(ctx context.Context, r *txnRequest) (*wire.Response, error) {
 	if err := checkTxn(&r.Msg, s.config.TxnOpsMax); err != nil {

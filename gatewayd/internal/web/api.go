@@ -1,6 +1,7 @@
 package web
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"io"
@@ -12,6 +13,7 @@ import (
 
 	"go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/etcdserverpb/gw"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"go.etcd.io/etcd/server/v3/etcdserver/api/v3election/v3electionpb"
 	electiongw "go.etcd.io/etcd/server/v3/etcdserver/api/v3election/v3electionpb/gw"
 	"go.etcd.io/etcd/server/v3/etcdserver/api/v3lock/v3lockpb"
@@ -25,7 +27,7 @@ func newAPI(c Config, conn grpc.ClientConnInterface) (http.Handler, error) {
 			MarshalOptions:   protojson.MarshalOptions{UseProtoNames: true},
 			UnmarshalOptions: protojson.UnmarshalOptions{DiscardUnknown: true},
 		},
-		bytesMax: c.BodyBytesMax,
+		bytesMax: c.BodyBytesMax, objectsMax: c.BodyObjectsMax,
 	}}))
 	ctx := context.Background()
 	err := errors.Join(
@@ -47,11 +49,12 @@ func newAPI(c Config, conn grpc.ClientConnInterface) (http.Handler, error) {
 // errBodyTooLarge is what the sender of a message beyond the bound is told.
 var errBodyTooLarge = errors.New("http: request body too large")
 
-// bounded is a Marshaler that reads no more than bytesMax for one message: a
-// decoder would else hold whatever a client sends.
+// bounded is a Marshaler that reads no more than bytesMax and objectsMax for one message: a
+// decoder would else hold whatever a client sends, and forty times that.
 type bounded struct {
 	runtime.Marshaler
-	bytesMax int64
+	bytesMax   int64
+	objectsMax int
 }
 
 // NewDecoder implements runtime.Marshaler.
@@ -59,7 +62,7 @@ func (b bounded) NewDecoder(r io.Reader) runtime.Decoder {
 	budget := &budget{r: r}
 	decoder := b.Marshaler.NewDecoder(budget)
 	return runtime.DecoderFunc(func(v any) error {
-		budget.left = b.bytesMax
+		budget.left, budget.objects = b.bytesMax, b.objectsMax
 		err := decoder.Decode(v)
 		if socket, ok := r.(*io.PipeReader); ok && err != nil {
 			socket.Close() // nobody reads on, and who writes would not see the client leave
@@ -69,8 +72,9 @@ func (b bounded) NewDecoder(r io.Reader) runtime.Decoder {
 }
 
 type budget struct {
-	r    io.Reader
-	left int64
+	r       io.Reader
+	left    int64
+	objects int // that are left; a brace within a string counts as one
 }
 
 func (b *budget) Read(p []byte) (int, error) {
@@ -79,5 +83,8 @@ func (b *budget) Read(p []byte) (int, error) {
 	}
 	n, err := b.r.Read(p[:min(int64(len(p)), b.left)])
 	b.left -= int64(n)
+	if b.objects -= bytes.Count(p[:n], []byte("{")); b.objects < 0 {
+		return 0, rpctypes.ErrTooManyOps // only a transaction has many
+	}
 	return n, err
 }

@@ -19,7 +19,7 @@ func FuzzBounded(f *testing.F) {
 	f.Fuzz(func(t *testing.T, b []byte, bytesMax uint16) {
 		var got, want etcdserverpb.PutRequest
 		r := bytes.NewReader(b)
-		err := bounded{&runtime.JSONPb{}, int64(bytesMax)}.NewDecoder(r).Decode(&got)
+		err := bounded{&runtime.JSONPb{}, int64(bytesMax), int(bytesMax)}.NewDecoder(r).Decode(&got)
 		if read := len(b) - r.Len(); read > int(bytesMax) {
 			t.Fatalf("read %d bytes of %q, want at most %d", read, b, bytesMax)
 		}

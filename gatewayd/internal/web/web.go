@@ -21,8 +21,9 @@ import (
 
 // Config of the HTTP face.
 type Config struct {
-	// BodyBytesMax bounds one JSON message.
-	BodyBytesMax int64
+	// BodyBytesMax and BodyObjectsMax bound one JSON message.
+	BodyBytesMax   int64
+	BodyObjectsMax int
 	// WithoutJSON leaves out /v3; Profiles adds /debug/pprof.
 	WithoutJSON, Profiles bool
 	// CORS are the origins that browsers may call from, HostWhitelist the names that

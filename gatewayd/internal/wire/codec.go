@@ -62,6 +62,9 @@ type Message[M any] interface {
 type Request[M any, P Message[M]] struct {
 	Msg M
 	Raw []byte
+
+	screen  func(raw []byte) error // see Screened
+	refused error
 }
 
 // Message is the decoded message.
@@ -69,6 +72,11 @@ func (r *Request[M, P]) Message() P { return P(&r.Msg) }
 
 func (r *Request[M, P]) receive(raw []byte) error {
 	r.Raw = raw
+	if r.screen != nil {
+		if r.refused = r.screen(raw); r.refused != nil {
+			return nil
+		}
+	}
 	return unmarshalAliased(raw, P(&r.Msg))
 }
 

@@ -9,12 +9,24 @@ import (
 // Unary describes a method whose request keeps its bytes. Its interceptor, if
 // any, sees the *Request as the request.
 func Unary[M any, P Message[M]](service, method string, handle func(context.Context, *Request[M, P]) (*Response, error)) grpc.MethodDesc {
-	call := func(ctx context.Context, req any) (any, error) { return handle(ctx, req.(*Request[M, P])) }
+	return Screened(service, method, nil, handle)
+}
+
+// Screened is Unary for a request that could take far more memory than its bytes. It is
+// decoded and handled only if screen, which sees those, returns nil; else that is the answer.
+func Screened[M any, P Message[M]](service, method string, screen func(raw []byte) error, handle func(context.Context, *Request[M, P]) (*Response, error)) grpc.MethodDesc {
+	call := func(ctx context.Context, req any) (any, error) {
+		r := req.(*Request[M, P])
+		if r.refused != nil {
+			return nil, r.refused
+		}
+		return handle(ctx, r)
+	}
 	info := &grpc.UnaryServerInfo{FullMethod: "/" + service + "/" + method}
 	return grpc.MethodDesc{
 		MethodName: method,
 		Handler: func(_ any, ctx context.Context, decode func(any) error, intercept grpc.UnaryServerInterceptor) (any, error) {
-			req := new(Request[M, P])
+			req := &Request[M, P]{screen: screen}
 			if err := decode(req); err != nil {
 				return nil, err
 			}
