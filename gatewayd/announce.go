@@ -84,6 +84,7 @@ func (f *face) stayListed(ctx context.Context, lease int64) {
 		if ttl, err := f.renewer.Renew(ctx, lease); err == nil && ttl == 0 {
 			return
 		}
+		f.members.Remember(ctx)
 		if now := int64(sum(f.watchMetrics, "quartet_gatewayd_watch_watchers")); now != told && f.list(ctx, lease, now) == nil {
 			told = now
 		}

@@ -72,6 +72,7 @@ type face struct {
 	guard      *guard.Guard
 	hub        *watch.Hub
 	cache      *cache.Cache // nil without a budget
+	members    *members.Server
 	overview   *overview.Server
 	console    *console.Console // nil unless somebody listens for it
 	news       *bus.Reader
@@ -165,9 +166,10 @@ func (f *face) newServer(g *Gatewayd) {
 	etcdserverpb.RegisterLeaseServer(both, lease.New(lease.Deps{
 		Edge: f.edge, Session: f.proposals, Index: f.index, Reader: f.reader, Renewer: f.renewer, Authorize: f.admitLease, Internal: f.gatewayLeases,
 	}, g.config.ElectionTimeout))
-	etcdserverpb.RegisterClusterServer(both, members.New(members.Deps{
+	f.members = members.New(members.Deps{
 		Edge: f.edge, Directory: g.directory, Self: func() *logpb.Gateway { return f.row(f.member()) }, Admin: f.guard.Admin,
-	}))
+	})
+	etcdserverpb.RegisterClusterServer(both, f.members)
 	etcdserverpb.RegisterMaintenanceServer(both, maintenance.New(maintenance.Deps{
 		Edge: f.edge, Directory: g.directory, Reader: f.reader, Session: f.proposals, Index: f.index, Version: Version, StorageVersion: StorageVersion,
 	}))

@@ -3,7 +3,9 @@ package members
 import (
 	"cmp"
 	"context"
+	"maps"
 	"slices"
+	"sync"
 
 	"go.etcd.io/etcd/api/v3/etcdserverpb"
 
@@ -26,10 +28,18 @@ type Deps struct {
 type Server struct {
 	Deps
 	etcdserverpb.UnimplementedClusterServer
+
+	mu struct {
+		sync.Mutex
+		last map[uint64][]string // the URLs that each member had when it last had any
+	}
 }
 
 // New returns the service.
 func New(d Deps) *Server { return &Server{Deps: d} }
+
+// Remember looks at the list, so that one that is made later can name a member that has died.
+func (s *Server) Remember(ctx context.Context) { s.clientURLs(ctx) }
 
 // MemberList lists members in ascending order of ids. Its header carries no
 // revision.
@@ -89,5 +99,25 @@ func (s *Server) clientURLs(ctx context.Context) map[uint64][]string {
 			}
 		}
 	}
+	s.addDead(urls)
 	return urls
+}
+
+// addDead gives a member that is unreachable and has no gateway the URLs that it had last, as
+// etcd lists it. Who checks the health of all that are listed must not find all well.
+func (s *Server) addDead(urls map[uint64][]string) {
+	living := slices.Concat(slices.Collect(maps.Values(urls))...)
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	last := make(map[uint64][]string)
+	for _, m := range s.Directory.View().Members {
+		if last[m.Id] = urls[m.Id]; len(urls[m.Id]) > 0 {
+			continue
+		}
+		last[m.Id] = slices.DeleteFunc(slices.Clone(s.mu.last[m.Id]), func(u string) bool { return slices.Contains(living, u) })
+		if !m.Reachable {
+			urls[m.Id] = last[m.Id]
+		}
+	}
+	s.mu.last = last
 }
