@@ -1,6 +1,7 @@
 package gatewayd
 
 import (
+	"cmp"
 	"fmt"
 	"strings"
 
@@ -26,12 +27,11 @@ func Command() *cobra.Command {
 		}
 		return New(cfg, deps)
 	})
-	// Whoever adds a gateway names a cluster, and need not know which daemon answers for it.
+	// Whoever adds a gateway names a cluster, and need not know which daemon answers for it; and may
+	// be used to etcd's names.
+	aliases := map[string]string{"cluster": "consensus", "listen-client-urls": "client-listen", "listen-client-http-urls": "client-http-listen"}
 	cmd.Flags().SetNormalizeFunc(func(_ *pflag.FlagSet, name string) pflag.NormalizedName {
-		if name == "cluster" {
-			name = "consensus"
-		}
-		return pflag.NormalizedName(name)
+		return pflag.NormalizedName(cmp.Or(aliases[name], name))
 	})
 	return cmd
 }

@@ -129,7 +129,7 @@ func (c *Config) AddFlags(fs *pflag.FlagSet) {
 	fs.StringSliceVar(&c.HostWhitelist, "host-whitelist", c.HostWhitelist, "host names that HTTP requests without TLS may be for (default any)")
 	c.TLS.addFlags(fs)
 	fs.StringSliceVar(&c.AdvertiseClientURLs, "advertise-client-urls", c.AdvertiseClientURLs, "URLs where clients reach this gateway (default made of --client-listen)")
-	fs.StringSliceVar(&c.Consensus, "consensus", c.Consensus, "addresses of members' consensusd; one that answers is enough")
+	fs.StringSliceVar(&c.Consensus, "consensus", c.Consensus, "addresses of members' consensusd, or their peer URLs; one that answers is enough")
 	fs.StringVar(&c.Name, "name", c.Name, "stable name of this gateway (default made of host name and --client-listen)")
 	fs.StringVar(&c.Member, "member", c.Member, "member to speak for, by name or id (default the one that the fewest gateways speak for)")
 	fs.BoolVar(&c.LearnerWatches, "learner-watches", c.LearnerWatches, "serve watches also while speaking for a learner, which may be behind")

@@ -97,7 +97,11 @@ func New(c Config, d Deps) (*Gatewayd, error) {
 		}
 		g.name = "gatewayd@" + host + "/" + g.fronts[0].Addr().String()
 	}
-	g.directory = cluster.New(cluster.Config{Seeds: c.Consensus, Dialer: d.Dialer, Log: d.Log})
+	var seeds []string
+	for _, addr := range c.Consensus { // or a peer URL, as member lists show it
+		seeds = append(seeds, strings.TrimPrefix(strings.TrimPrefix(addr, "http://"), "https://"))
+	}
+	g.directory = cluster.New(cluster.Config{Seeds: seeds, Dialer: d.Dialer, Log: d.Log})
 	return g, nil
 }
 

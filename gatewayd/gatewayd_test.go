@@ -19,6 +19,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/quartet-kv/quartet/gatewayd"
+	"github.com/quartet-kv/quartet/proto/logpb"
 	"github.com/quartet-kv/quartet/services/dial"
 )
 
@@ -161,6 +162,35 @@ func TestMembersAreListedWithTheirGateways(t *testing.T) {
 		!slices.Equal(list.Members[1].ClientURLs, []string{"http://two:2379", "http://two:4001"}) {
 		t.Errorf("members %v", list.Members)
 	}
+}
+
+// TestDeadMemberKeepsItsURLs, and a living one whose gateway has gone does not.
+func TestDeadMemberKeepsItsURLs(t *testing.T) {
+	w, ctx := newWorld(t, 2), soon(t)
+	c := w.gateway(t, func(c *gatewayd.Config) { c.Member = "m1" }).client(t)
+	two := w.gateway(t, func(c *gatewayd.Config) {
+		c.Name, c.Member, c.AdvertiseClientURLs = "gateway-2", "m2", []string{"http://two:2379"}
+	})
+	becomes := func(want ...string) {
+		t.Helper()
+		for got := []string{"?"}; !slices.Equal(got, want); {
+			list, err := c.MemberList(ctx)
+			if err != nil {
+				t.Fatalf("m2 has %v, want %v: %v", got, want, err)
+			}
+			got = list.Members[1].ClientURLs
+		}
+	}
+	becomes("http://two:2379")
+	if err := two.stop(); err != nil {
+		t.Fatal(err)
+	}
+	w.mu.Lock()
+	w.mu.gateways = slices.DeleteFunc(slices.Clone(w.mu.gateways), func(g *logpb.Gateway) bool { return g.Member == 2 })
+	w.mu.Unlock()
+	becomes()
+	w.servers[2].Stop() // its consensusd
+	becomes("http://two:2379")
 }
 
 // TestGatewaysThatChoseAlikeSpread, and stay listed meanwhile: each counts the others to
@@ -412,11 +442,20 @@ func TestConfigNamesEveryViolation(t *testing.T) {
 	}
 }
 
-func TestClusterIsAnotherNameForConsensus(t *testing.T) {
-	cmd := gatewayd.Command()
-	err := cmd.ParseFlags([]string{"--cluster=a:1,b:1"})
-	if got := cmd.Flag("consensus").Value.String(); err != nil || got != "[a:1,b:1]" {
-		t.Errorf("%s, %v", got, err)
+func TestFlagsHaveOtherNames(t *testing.T) {
+	for alias, name := range map[string]string{"cluster": "consensus", "listen-client-urls": "client-listen", "listen-client-http-urls": "client-http-listen"} {
+		cmd := gatewayd.Command()
+		err := cmd.ParseFlags([]string{"--" + alias + "=a:1,b:1"})
+		if got := cmd.Flag(name).Value.String(); err != nil || got != "[a:1,b:1]" {
+			t.Errorf("--%s: %s, %v", alias, got, err)
+		}
+	}
+}
+
+func TestClusterIsFoundByAPeerURL(t *testing.T) {
+	g := newWorld(t, 1).gateway(t, func(c *gatewayd.Config) { c.Consensus = []string{"http://" + consensusAddr(1)} })
+	if err := g.Ready(soon(t)); err != nil {
+		t.Error(err)
 	}
 }
 

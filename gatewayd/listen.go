@@ -3,6 +3,7 @@ package gatewayd
 import (
 	"errors"
 	"fmt"
+	"log/slog"
 	"net"
 	"net/http"
 	"net/url"
@@ -76,7 +77,7 @@ func (t *TLS) Validate() error {
 	if t.Auto && t.AutoYears == 0 {
 		refuse("--self-signed-cert-validity=0: use a number of years")
 	}
-	return errors.Join(all...)
+	return errors.Join(append(all, daemon.CheckRevocations("client-crl-file", t.CRLFile))...)
 }
 
 // on tells whether there is, or will be, a certificate.
@@ -155,8 +156,8 @@ func hostIP() net.IP {
 }
 
 // open makes the port; the lines of what it does not serve are closed.
-func (f *front) open(t *TLS) error {
-	config := port.Config{Plain: !f.secure}
+func (f *front) open(t *TLS, log *slog.Logger) error {
+	config := port.Config{Plain: !f.secure, Log: log}
 	if f.secure {
 		var err error
 		if config.TLS, err = t.ServerConfig(); err != nil {
@@ -213,7 +214,11 @@ func (g *Gatewayd) listen() error {
 			if err != nil {
 				return err
 			}
-			if !secure && !f.metrics && !daemon.OnlyHere(l.Addr()) {
+			switch {
+			case secure || f.metrics:
+			case g.config.TLS.ClientCertAuth || g.config.TLS.TrustedCAFile != "":
+				g.log.Warn("this address has no TLS, so it asks nobody for a certificate; use https", "addr", s)
+			case !daemon.OnlyHere(l.Addr()):
 				g.log.Warn("other machines reach this gateway without TLS; give --cert-file and --key-file", "addr", l.Addr().String())
 			}
 			one := f
@@ -239,7 +244,7 @@ func (g *Gatewayd) listen() error {
 	}
 	for _, f := range g.fronts {
 		if err == nil {
-			err = f.open(&g.config.TLS)
+			err = f.open(&g.config.TLS, g.log)
 		}
 	}
 	if err != nil {

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"log/slog"
 	"path/filepath"
+	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
 
@@ -41,12 +42,17 @@ type Options struct {
 	PromoteLearners, LearnerWatches bool
 	// ConsoleListen are addresses for the page that shows the cluster.
 	ConsoleListen []string
+	// ConnectionAgeMax is gatewayd's, CheckpointInterval leased's.
+	ConnectionAgeMax, CheckpointInterval time.Duration
 }
 
 // DefaultOptions are the daemons' own.
 func DefaultOptions() Options {
 	store := stored.DefaultConfig()
-	return Options{Engine: store.Engine, DiskReserveBytes: store.DiskReserveBytes, LogLagBytes: consensusd.DefaultConfig().LogLagBytes}
+	return Options{
+		Engine: store.Engine, DiskReserveBytes: store.DiskReserveBytes, LogLagBytes: consensusd.DefaultConfig().LogLagBytes,
+		CheckpointInterval: leased.DefaultConfig().CheckpointInterval,
+	}
 }
 
 // NewMember opens one member's data.
@@ -149,7 +155,7 @@ func (m *member) daemons() ([]daemon.Service, error) {
 		return nil, err
 	}
 	lc := leased.DefaultConfig()
-	lc.Consensus, lc.Store, lc.Grace = m.self, m.self, m.Election
+	lc.Consensus, lc.Store, lc.Grace, lc.CheckpointInterval = m.self, m.self, m.Election, m.CheckpointInterval
 	lc.AutoCompactionMode, lc.AutoCompactionRetention = m.Compaction, m.Retention
 	l, err := leased.New(lc, leased.Deps{Log: m.log.With("daemon", "leased"), Metrics: m.metrics("leased"), Dialer: m.dialer})
 	if err != nil {
@@ -161,7 +167,7 @@ func (m *member) daemons() ([]daemon.Service, error) {
 func (m *member) gateway() (*gatewayd.Gatewayd, error) {
 	cfg := m.Gateway
 	cfg.Name, cfg.Member, cfg.LearnerWatches = m.Name, m.Name, m.LearnerWatches
-	cfg.ConsoleListen = m.ConsoleListen
+	cfg.ConsoleListen, cfg.ConnectionAgeMax = m.ConsoleListen, m.ConnectionAgeMax
 	cfg.CacheBytes = 0 // the store's own memory is as near
 	for _, row := range m.Members {
 		addr := etcdflags.Address(row.PeerURLs[0])

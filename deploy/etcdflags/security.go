@@ -13,6 +13,7 @@ import (
 	"go.etcd.io/etcd/client/pkg/v3/transport"
 
 	"github.com/quartet-kv/quartet/gatewayd"
+	"github.com/quartet-kv/quartet/services/daemon"
 )
 
 func (c *Config) on(flag string) bool { return c.values[flag] == "true" }
@@ -21,7 +22,7 @@ func (c *Config) list(flag string) []string {
 	return slices.DeleteFunc(strings.Split(c.values[flag], ","), func(s string) bool { return s == "" })
 }
 
-// security reads the flags about certificates. Files are read by who uses them.
+// security reads the flags about certificates. Files are read by who uses them, revocation lists here too.
 func (c *Config) security() (problems []error) {
 	v := c.values
 	years, err := strconv.ParseUint(v["self-signed-cert-validity"], 10, 32)
@@ -68,6 +69,9 @@ func (c *Config) peerSecurity() (problems []error) {
 		ClientCertAuth: c.on("peer-client-cert-auth"), CRLFile: v["peer-crl-file"], SkipClientSANVerify: c.on("peer-skip-client-san-verification"),
 		AllowedCNs: c.list("peer-cert-allowed-cn"), AllowedHostnames: c.list("peer-cert-allowed-hostname"),
 		CipherSuites: c.Gateway.TLS.TLSInfo.CipherSuites, MinVersion: c.Gateway.TLS.TLSInfo.MinVersion, MaxVersion: c.Gateway.TLS.TLSInfo.MaxVersion,
+	}
+	if err := daemon.CheckRevocations("peer-crl-file", c.PeerTLS.CRLFile); err != nil {
+		problems = append(problems, err)
 	}
 	if len(c.PeerTLS.AllowedCNs) > 0 && len(c.PeerTLS.AllowedHostnames) > 0 {
 		problems = append(problems, errors.New("--peer-cert-allowed-cn and --peer-cert-allowed-hostname are mutually exclusive"))

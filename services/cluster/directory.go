@@ -43,6 +43,12 @@ type Config struct {
 // AliveEvery is how often a consensusd or a store that is observed says something.
 const AliveEvery = 250 * time.Millisecond
 
+// Who has not reached any member says why after unreachedAfter, and again each unreachedEvery.
+const (
+	unreachedAfter = 3 * time.Second
+	unreachedEvery = time.Minute
+)
+
 // Directory knows the members of one cluster and who leads it. Its methods are
 // safe for concurrent use and never block, except Run and WaitLeader.
 type Directory struct {
@@ -234,8 +240,13 @@ type event struct {
 
 // observe hands the statuses of one consensusd to Run until ctx ends.
 func (d *Directory) observe(ctx context.Context, addr string) {
+	warnAt := time.Now().Add(unreachedAfter)
 	d.repeat(ctx, func(heard func()) {
 		err := d.observeOnce(ctx, addr, heard)
+		if d.View().ClusterID == 0 && time.Now().After(warnAt) && ctx.Err() == nil {
+			warnAt = time.Now().Add(unreachedEvery)
+			d.log.Warn("no member was reached yet; is this a consensusd's address, and do the TLS flags fit?", "peer", addr, "err", err)
+		}
 		d.log.Debug("observation ended", "peer", addr, "err", err)
 		tell(ctx, d.events, event{addr: addr})
 	})

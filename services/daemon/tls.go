@@ -3,9 +3,11 @@ package daemon
 import (
 	"context"
 	"crypto/tls"
+	"crypto/x509"
 	"errors"
 	"fmt"
 	"net"
+	"os"
 	"strings"
 
 	"github.com/spf13/pflag"
@@ -56,6 +58,22 @@ func (f Front) listenTLS(addr string) (net.Listener, error) {
 		return nil, fmt.Errorf("listen on %s with TLS: %w", addr, errors.Join(err, lis.Close()))
 	}
 	return secure, nil
+}
+
+// CheckRevocations refuses a flag's file, if it names one, that is no list of revoked
+// certificates: it would shut everybody out.
+func CheckRevocations(flag, path string) error {
+	if path == "" {
+		return nil
+	}
+	der, err := os.ReadFile(path)
+	if err == nil {
+		_, err = x509.ParseRevocationList(der)
+	}
+	if err != nil {
+		return fmt.Errorf("--%s=%s: %w; give a revocation list of version 2 in DER, as `openssl crl -outform DER` makes of one with a number", flag, path, err)
+	}
+	return nil
 }
 
 // Handshaken are server credentials for connections that come with their TLS

@@ -122,9 +122,12 @@ func judgeCluster(c *gatewaypb.Cluster) (all []finding) {
 		if m.Trouble != "" {
 			f.Result = m.Trouble
 		}
-		all = append(all, f.or(m.Trouble != "", "see its log and `quartet status`; when its disk is lost, quartet member replace"))
+		all = append(all, f.or(m.Trouble != "", "see its log and `quartet status`, and start what has ended; if its log is lost, quartet member replace"))
 		if m.Role != "learner" && m.Role != "joining" {
 			voters++
+			if m.Trouble == "" && !slices.ContainsFunc(c.Gateways, func(g *gatewaypb.Gateway) bool { return g.Member == name }) {
+				all = append(all, finding{Check: "gateway of " + name, Result: "none speaks for it", Remedy: "start one more gateway, or `etcdctl endpoint --cluster` leaves this member out"})
+			}
 			if m.Trouble == "" && m.Waits != "" {
 				all = append(all, finding{Check: "network to " + name, Wrong: true, Result: m.Waits, Remedy: "open the way between the members' peer URLs, in both directions"})
 			}

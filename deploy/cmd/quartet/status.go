@@ -5,6 +5,7 @@ import (
 	"context"
 	"fmt"
 	"io"
+	"slices"
 	"strings"
 	"text/tabwriter"
 	"time"
@@ -89,7 +90,11 @@ func writeStatus(to io.Writer, c *gatewaypb.Cluster, format string) error {
 		_, err = fmt.Fprintf(to, "%s\n", encoded)
 		return err
 	}
-	fmt.Fprintf(to, "cluster %s, term %d, revision %d (compacted at %d), %d keys, %d leases\n\n", c.Id, c.Term, c.Revision, c.CompactRevision, c.Keys, c.Leases)
+	leases := fmt.Sprintf("%d leases", c.Leases)
+	if !slices.ContainsFunc(c.Members, (*gatewaypb.Member).GetLessor) {
+		leases = "leases unknown: no leased is primary"
+	}
+	fmt.Fprintf(to, "cluster %s, term %d, revision %d (compacted at %d), %d keys, %s\n\n", c.Id, c.Term, c.Revision, c.CompactRevision, c.Keys, leases)
 	w := tabwriter.NewWriter(to, 0, 0, 2, ' ', 0)
 	fmt.Fprintln(w, "MEMBER\tRELEASE\tROLE\tCOMMIT\tBEHIND\tENGINE\tLIVE\tHISTORY\tDISK\tSTATE")
 	for _, m := range c.Members {

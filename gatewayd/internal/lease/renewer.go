@@ -167,6 +167,7 @@ func (u *upstream) pass(ctx context.Context) error {
 		if !round.next(err) {
 			return err
 		}
+		u.expire(time.Now()) // lessors that stand still take seconds each
 	}
 	if err := round.end(ctx); err != nil {
 		return err

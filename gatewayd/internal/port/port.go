@@ -16,9 +16,11 @@ import (
 	"crypto/tls"
 	"errors"
 	"io"
+	"log/slog"
 	"net"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 )
 
@@ -32,6 +34,8 @@ const (
 	// acceptPause follows a failed accept, such as one for want of file
 	// descriptors.
 	acceptPause = 50 * time.Millisecond
+	// refusalEvery spaces the lines about failed handshakes, which anybody can cause.
+	refusalEvery = time.Second
 	// tlsRecord is the first byte of a TLS hello.
 	tlsRecord = 0x16
 )
@@ -42,6 +46,8 @@ type Config struct {
 	TLS *tls.Config
 	// Plain accepts connections without TLS, beside those with it if TLS is set.
 	Plain bool
+	// Log, unless nil, is told why handshakes fail, once in refusalEvery.
+	Log *slog.Logger
 }
 
 // Port takes connections from a listener and hands each to the GRPC or the HTTP
@@ -52,6 +58,8 @@ type Port struct {
 	// GRPC and HTTP are listeners for the two servers. A connection for one that
 	// is closed is closed.
 	GRPC, HTTP *Line
+
+	refused atomic.Int64 // when a refusal was last logged, in Unix nanoseconds
 }
 
 // New returns a Port; Run serves it.
@@ -140,12 +148,21 @@ func (p *Port) recognize(ctx context.Context, conn net.Conn) (net.Conn, *Line) {
 func (p *Port) handshake(ctx context.Context, a *arrival) (net.Conn, *Line) {
 	secure := tls.Server(a, p.config.TLS)
 	if err := secure.HandshakeContext(ctx); err != nil {
+		p.maybeLog(a, err)
 		return nil, nil
 	}
 	if secure.ConnectionState().NegotiatedProtocol == "h2" && !a.speaksHTTP1 {
 		return secure, p.GRPC
 	}
 	return secure, p.HTTP
+}
+
+// maybeLog tells of a failed handshake, but not of a probe that connects and leaves.
+func (p *Port) maybeLog(client net.Conn, err error) {
+	last, now := p.refused.Load(), time.Now().UnixNano()
+	if p.config.Log != nil && !errors.Is(err, io.EOF) && time.Duration(now-last).Abs() >= refusalEvery && p.refused.CompareAndSwap(last, now) {
+		p.config.Log.Warn("rejected connection on client endpoint", "peer", client.RemoteAddr().String(), "err", err)
+	}
 }
 
 // arrival is a connection with what was read of it already.
