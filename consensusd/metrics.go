@@ -44,6 +44,10 @@ func newMetrics(r prometheus.Registerer) metrics {
 		Name: etcd + "round_trip_time_seconds", Help: "Round-trip time of heartbeats between peers.", Buckets: prometheus.ExponentialBuckets(0.0001, 2, 16),
 	}, []string{"To"})
 	r.MustRegister(roundTrip)
+	active := prometheus.NewGaugeVec(prometheus.GaugeOpts{
+		Name: "etcd_network_active_peers", Help: "The current number of active peer connections.",
+	}, []string{"Local", "Remote"})
+	r.MustRegister(active)
 	candidates := prometheus.NewGaugeVec(prometheus.GaugeOpts{
 		Name: "quartet_consensusd_pending_voters", Help: "Members that are to become voters by themselves, by what they wait for; on the leader.",
 	}, []string{"reason"})
@@ -80,6 +84,7 @@ func newMetrics(r prometheus.Registerer) metrics {
 			From:      peers("received_bytes_total", "From", "The total number of bytes received from peers."),
 			Failures:  peers("sent_failures_total", "To", "The total number of send failures to peers."),
 			RoundTrip: roundTrip,
+			Active:    active,
 
 			LostHeartbeats: counter("lost_heartbeats_total", "Heartbeats that did not leave."),
 		},

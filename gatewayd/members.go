@@ -54,6 +54,7 @@ func (m *memberMetrics) process(e etcdMetrics) {
 	e.gauge("server_proposals_pending", "The current number of pending proposals to commit.", float64(f.proposals.pending.Load()))
 	e.counter("server_proposals_failed_total", "The total number of failed proposals seen.", float64(f.proposals.failed.Load()))
 	e.counter("server_slow_read_indexes_total", "The total number of pending read indexes not in sync with leader's or timed out read index requests.", float64(f.index.Slow()))
+	e.counter("server_read_indexes_failed_total", "The total number of failed read indexes seen.", float64(f.index.Failed()))
 	e.counter("network_client_grpc_received_bytes_total", "The total number of bytes received from grpc clients.", float64(f.codec.Received.Load()))
 	e.counter("network_client_grpc_sent_bytes_total", "The total number of bytes sent to grpc clients.", float64(f.codec.Sent.Load()))
 	e.gauge("server_id", "Server or member ID in hexadecimal format. 1 for 'server_id' label with current ID.", 1, "server_id", strconv.FormatUint(f.member(), 16))

@@ -81,7 +81,9 @@ func (s *Stored) newLife(e engine.Engine) (*life, error) {
 	})
 	l.publish = &publish.Publisher{Ring: ring, Bus: deps.Bus, Clock: deps.Clock, Log: deps.Log, Batches: m.published, Failed: m.publishFailed}
 	l.leases = leases.NewFeed(l.state)
-	l.reads = read.NewServer(l.state, deps.Log, read.Metrics{Reads: m.reads, Scans: m.scans, Histories: m.histories, Waiting: m.readsWaiting})
+	l.reads = read.NewServer(l.state, deps.Log, read.Metrics{
+		Reads: m.reads, Scans: m.scans, Histories: m.histories, Ranges: m.ranges, Txns: m.txns, Waiting: m.readsWaiting,
+	})
 	l.reads.Busy = deps.Reading
 	l.pipeline = pipeline.New(pipeline.Config{
 		Consensus: cfg.MemberConsensus, Store: cfg.name(),
@@ -96,7 +98,7 @@ func (s *Stored) newLife(e engine.Engine) (*life, error) {
 			}
 		},
 		Metrics: pipeline.Metrics{
-			Entries: m.entries, Commands: m.commands, Revisions: m.revisions, Puts: m.puts, Deletes: m.deletes,
+			Entries: m.entries, Commands: m.commands, Revisions: m.revisions, Puts: m.puts, Deletes: m.deletes, Ranges: m.ranges, Txns: m.txns,
 			ApplySeconds: m.applySeconds, SlowApplies: m.slowApplies,
 			CommitSeconds: m.commitSeconds, SyncSeconds: m.syncSeconds, Applied: m.applied, Synced: m.synced, Revision: m.revision,
 		},

@@ -10,7 +10,7 @@ import (
 type metrics struct {
 	entries, commands, revisions             prometheus.Counter
 	applySeconds, commitSeconds, syncSeconds prometheus.Histogram
-	puts, deletes                            prometheus.Counter
+	puts, deletes, ranges, txns              prometheus.Counter
 	slowApplies                              prometheus.Counter
 	applied, synced, revision                prometheus.Gauge
 	outcomeBytes, outcomeStreams             prometheus.Gauge
@@ -62,6 +62,8 @@ func newMetrics(r prometheus.Registerer, status func() *storepb.Status, keyspace
 		revisions:        counter("revisions_total", "Revisions made."),
 		puts:             counter("puts_total", "Keys put."),
 		deletes:          counter("deletes_total", "Keys deleted."),
+		ranges:           counter("ranges_total", "Ranges read, by themselves or as operations of a transaction."),
+		txns:             counter("txns_total", "Transactions that ran more than one operation."),
 		applySeconds:     seconds("apply_seconds", "Time to apply one response of Deliver."),
 		slowApplies:      counter("slow_applies_total", "Responses of Deliver that took more than 0.1 s to apply."),
 		commitSeconds:    seconds("commit_seconds", "Time of one commit to the engine."),

@@ -2,12 +2,16 @@ package acceptance
 
 import (
 	"errors"
+	"fmt"
 	"io"
 	"net/http"
 	"regexp"
 	"strconv"
+	"strings"
 	"testing"
 	"time"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"github.com/quartet-kv/quartet/deploy/harness"
 	"github.com/quartet-kv/quartet/deploy/ports"
@@ -29,6 +33,7 @@ var watched = []string{
 	`etcd_debugging_lease_ttl_total_bucket`, `etcd_debugging_server_lease_expired_total`,
 	`etcd_network_client_grpc_received_bytes_total`, `etcd_network_client_grpc_sent_bytes_total`,
 	`grpc_server_started_total`, `grpc_server_handled_total`, `grpc_server_handling_seconds_bucket`,
+	`etcd_mvcc_range_total`, `etcd_mvcc_txn_total`, `etcd_server_read_indexes_failed_total`, `os_fd_used`, `os_fd_limit`,
 	`process_resident_memory_bytes`, `process_open_fds`, `go_goroutines`,
 }
 
@@ -56,11 +61,16 @@ func TestSeriesOfDashboards(t *testing.T) {
 		}
 		w.must(w.put("b", ""), w.put("b", ""), w.del("a"), w.del("b"))
 		for name, want := range map[string]float64{"etcd_mvcc_put_total": 3, "etcd_mvcc_delete_total": 2} {
-			for series(t, tg.Endpoints()[0], name) != want { // it is counted after the answer
-				if clock.Sleep(w.ctx, 20*time.Millisecond) != nil {
-					t.Fatalf("%s is never %v", name, want)
-				}
-			}
+			w.waitSeries(name, want)
+		}
+		w.wantRangesAndTxnsCounted()
+		w.waitSeries("etcd_server_read_indexes_failed_total", 0)
+		if _, err := pb.NewMaintenanceClient(tg.conn).Alarm(w.ctx, &pb.AlarmRequest{Action: pb.AlarmRequest_ACTIVATE, MemberID: 42, Alarm: pb.AlarmType_NOSPACE}); err != nil {
+			t.Fatal(err)
+		}
+		w.waitSeries(`etcd_debugging_server_alarms{alarm_type="NOSPACE",[^}]*server_id="2a"}`, 1)
+		if used, limit := series(t, tg.Endpoints()[0], "os_fd_used"), series(t, tg.Endpoints()[0], "os_fd_limit"); used < 3 || used >= limit {
+			t.Errorf("%v file descriptors of %v", used, limit)
 		}
 		text := w.answer("/metrics")
 		for _, name := range watched {
@@ -74,6 +84,44 @@ func TestSeriesOfDashboards(t *testing.T) {
 			}
 		}
 	}, harness.Compact, harness.Etcd37)
+}
+
+// wantRangesAndTxnsCounted: a range counts once, however it is asked for and however large it is; a
+// transaction if it runs more than one operation.
+func (w *web) wantRangesAndTxnsCounted() {
+	w.t.Helper()
+	w.must(w.put("large", strings.Repeat("v", 300<<10)))
+	ranges, txns := series(w.t, w.tg.Endpoints()[0], "etcd_mvcc_range_total"), series(w.t, w.tg.Endpoints()[0], "etcd_mvcc_txn_total")
+	for _, step := range []struct {
+		req          any
+		ranges, txns float64
+	}{
+		{w.get("a"), 1, 0},
+		{&pb.RangeRequest{Key: w.k(""), RangeEnd: w.end()}, 1, 0},
+		{&pb.TxnRequest{Success: ops(w.get("a"))}, 1, 0},
+		{&pb.TxnRequest{Success: ops(w.get("a"), w.get("large"))}, 2, 1},
+		{&pb.TxnRequest{Success: ops(&pb.TxnRequest{Success: ops(w.put("a", ""))}), Failure: ops(w.get("a"), w.get("b"))}, 0, 0},
+		{&pb.TxnRequest{Success: ops(w.put("a", ""), &pb.TxnRequest{Success: ops(w.get("a"))})}, 1, 1},
+	} {
+		w.must(step.req)
+		ranges, txns = ranges+step.ranges, txns+step.txns
+		w.waitSeries("etcd_mvcc_range_total", ranges)
+		w.waitSeries("etcd_mvcc_txn_total", txns)
+	}
+}
+
+// waitSeries waits until a series has a value: much is counted after its answer.
+func (w *web) waitSeries(name string, want float64) {
+	w.t.Helper()
+	for {
+		got, shown := maybeSeries(w.t, strings.TrimPrefix(w.url, "http://"), name)
+		if shown && got == want {
+			return
+		}
+		if clock.Sleep(w.ctx, 20*time.Millisecond) != nil {
+			w.t.Fatalf("%s is %v (shown: %t), want %v", name, got, shown, want)
+		}
+	}
 }
 
 // TestSeriesOfDaemons: those that run by themselves show the same, together.
@@ -104,10 +152,23 @@ func TestSeriesOfPeers(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
+		w.url = "http://" + leader
+		active := func(peer int) string {
+			t.Helper()
+			local, err := tg.client.Status(w.ctx, leader)
+			remote, remoteErr := tg.client.Status(w.ctx, tg.Endpoints()[peer%3])
+			if err = errors.Join(err, remoteErr); err != nil {
+				t.Fatal(err)
+			}
+			return fmt.Sprintf(`etcd_network_active_peers{Local="%x",Remote="%x"[^}]*}`, local.Header.MemberId, remote.Header.MemberId)
+		}
+		killed, other := active(n), active(n+1)
+		w.waitSeries(killed, 1)
 		if err := tg.Kill(w.ctx, tg.Members()[n%3].Name); err != nil { // another one
 			t.Fatal(err)
 		}
-		w.url = "http://" + leader
+		w.waitSeries(killed, 0)
+		w.waitSeries(other, 1)
 		for _, series := range betweenPeers {
 			for matches := regexp.MustCompile(`(?m)^` + series).MatchString; ; {
 				if matches(w.answer("/metrics")) {
@@ -126,6 +187,15 @@ func TestSeriesOfPeers(t *testing.T) {
 // series reads one number that an endpoint shows.
 func series(t *testing.T, endpoint, name string) float64 {
 	t.Helper()
+	n, shown := maybeSeries(t, endpoint, name)
+	if !shown {
+		t.Fatalf("%s does not show %s", endpoint, name)
+	}
+	return n
+}
+
+func maybeSeries(t *testing.T, endpoint, name string) (n float64, shown bool) {
+	t.Helper()
 	req, err := http.NewRequestWithContext(testContext(t), http.MethodGet, "http://"+endpoint+"/metrics", nil)
 	if err != nil {
 		t.Fatal(err)
@@ -141,11 +211,11 @@ func series(t *testing.T, endpoint, name string) float64 {
 	}
 	found := regexp.MustCompile(`(?m)^` + name + `(?:{[^}]*})? (\S+)$`).FindSubmatch(text)
 	if found == nil {
-		t.Fatalf("%s does not show %s", endpoint, name)
+		return 0, false
 	}
-	n, err := strconv.ParseFloat(string(found[1]), 64)
+	n, err = strconv.ParseFloat(string(found[1]), 64)
 	if err != nil {
 		t.Fatal(err)
 	}
-	return n
+	return n, true
 }

@@ -39,6 +39,7 @@ type ReadIndexer struct {
 	log       *slog.Logger
 	wake      chan struct{}
 	slow      atomic.Int64
+	failed    atomic.Int64
 	pacer     pace.Pacer // Run's own
 
 	mu struct {
@@ -109,6 +110,10 @@ func (r *ReadIndexer) join() (*round, error) {
 // Slow counts the questions that no leader answered in time.
 func (r *ReadIndexer) Slow() int64 { return r.slow.Load() }
 
+// Failed counts the questions that were refused, lost with their connection, or given up since
+// another member leads.
+func (r *ReadIndexer) Failed() int64 { return r.failed.Load() }
+
 // Run asks until ctx ends, and returns ctx's error. It is called once.
 func (r *ReadIndexer) Run(ctx context.Context) error {
 	defer r.stop()
@@ -153,6 +158,8 @@ func (r *ReadIndexer) answer(ctx context.Context) {
 		if err != nil {
 			if status.Code(err) == codes.DeadlineExceeded {
 				r.slow.Add(1)
+			} else {
+				r.failed.Add(1)
 			}
 			r.log.Debug("read index", "member", view.Leader, "term", uint64(view.Term), "err", err)
 			pause(ctx, changed, askPause)

@@ -185,6 +185,9 @@ func TestLeaderChangeAsksTheNewLeader(t *testing.T) {
 	if err := <-result; err != nil {
 		t.Error(err)
 	}
+	if p.reads.Failed() == 0 && p.reads.Slow() == 0 { // slow: a busy machine took that long to elect
+		t.Error("the question to the old leader is not counted")
+	}
 }
 
 func TestUnansweredQuestionIsAskedAgain(t *testing.T) {
@@ -200,6 +203,9 @@ func TestUnansweredQuestionIsAskedAgain(t *testing.T) {
 	hold <- struct{}{}
 	if err := <-result; err != nil {
 		t.Error(err)
+	}
+	if slow, failed := p.reads.Slow(), p.reads.Failed(); slow == 0 || failed != 0 {
+		t.Errorf("%d questions were slow and %d failed, want only slow ones", slow, failed)
 	}
 }
 

@@ -16,6 +16,8 @@ var etcdNames = map[string]string{
 	"quartet_stored_slow_applies_total": "etcd_server_slow_apply_total",
 	"quartet_stored_puts_total":         "etcd_mvcc_put_total",
 	"quartet_stored_deletes_total":      "etcd_mvcc_delete_total",
+	"quartet_stored_ranges_total":       "etcd_mvcc_range_total",
+	"quartet_stored_txns_total":         "etcd_mvcc_txn_total",
 	"quartet_stored_open_iterators":     "etcd_mvcc_db_open_read_transactions",
 
 	"quartet_consensusd_lost_heartbeats_total": "etcd_server_heartbeat_send_failures_total",
@@ -31,6 +33,9 @@ var etcdNames = map[string]string{
 	"quartet_leased_renewals_total":       "etcd_debugging_lease_renewed_total",
 	"quartet_leased_ttl_seconds":          "etcd_debugging_lease_ttl_total",
 	"quartet_leased_expired_leases_total": "etcd_debugging_server_lease_expired_total",
+
+	"process_open_fds": "os_fd_used",
+	"process_max_fds":  "os_fd_limit",
 }
 
 // WithEtcdNames shows some metrics under etcd's names too, so that its dashboards

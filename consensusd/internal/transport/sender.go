@@ -3,6 +3,7 @@ package transport
 import (
 	"context"
 	"errors"
+	"strconv"
 	"strings"
 	"time"
 
@@ -108,6 +109,11 @@ func (s *sender) transfer(ctx context.Context, stream peerpb.Peer_SendClient) (g
 	s.peer.asked.Store(0) // its answer is lost
 	s.box.setOpen(true)
 	defer s.box.setOpen(false)
+	if s.class == dial.Control {
+		active := s.transport.metrics.Active.WithLabelValues(strconv.FormatUint(s.transport.id.Member, 16), s.peer.describe())
+		active.Inc()
+		defer active.Dec()
+	}
 	var buf []*raftpb.Message
 	for {
 		buf, err = s.box.take(ctx, buf[:0])

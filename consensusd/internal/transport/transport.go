@@ -38,6 +38,8 @@ type Metrics struct {
 	// found no stream, or a stream that broke or could not be opened.
 	To, From, Failures *prometheus.CounterVec
 	RoundTrip          *prometheus.HistogramVec
+	// Active, by this member and its peer, is 1 while the control stream is open.
+	Active *prometheus.GaugeVec
 	// LostHeartbeats are those that did not leave.
 	LostHeartbeats prometheus.Counter
 }

@@ -70,6 +70,7 @@ func newTransport(self uint64, d dial.Dialer) *Transport {
 		Metrics{
 			Sent: vec("s"), Dropped: vec("d"), SentBytes: vec("b"), To: vec("t"), From: vec("f"), Failures: vec("x"),
 			RoundTrip: prometheus.NewHistogramVec(prometheus.HistogramOpts{Name: "r"}, []string{"of"}), LostHeartbeats: prometheus.NewCounter(prometheus.CounterOpts{Name: "l"}),
+			Active: prometheus.NewGaugeVec(prometheus.GaugeOpts{Name: "a"}, []string{"local", "remote"}),
 		})
 	t.SetMembers(membership.State{
 		Members: membership.List{{Id: 1, PeerUrls: []string{"m1"}}, {Id: 2, PeerUrls: []string{"m2"}, Log: 22}},

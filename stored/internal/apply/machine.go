@@ -71,6 +71,9 @@ type Effects struct {
 	Revisions    []*buspb.Revision
 	// Puts and Deletes count their events.
 	Puts, Deletes int
+	// Txns counts transactions that ran more than one operation, as etcd does; Ranges those
+	// operations of any transaction that read.
+	Txns, Ranges int
 	// Bytes is about what Revisions take.
 	Bytes    int
 	Outcomes []outcome.Effect

@@ -23,6 +23,8 @@ type txn struct {
 	m     *Machine
 	src   kv.Source // the state before it
 	bytes int       // what keeping its response costs
+
+	ops, ranges int // that ran, in nested transactions too
 }
 
 func (m *Machine) applyTxn(body []byte) (result, error) {
@@ -48,6 +50,10 @@ func (m *Machine) applyTxn(body []byte) (result, error) {
 		return result{refused: reason}, err
 	}
 	m.commit()
+	m.effects.Ranges += t.ranges
+	if t.ops > 1 {
+		m.effects.Txns++
+	}
 	return result{lazy: &lazyTxn{state: m.state, revision: m.meta.Revision, txnResponse: *response, bytes: t.bytes}}, nil
 }
 
@@ -87,9 +93,13 @@ func (t *txn) gather(req *etcdserverpb.TxnRequest, c *mvcc.Choices) (_ *txnRespo
 	t.bytes += opOverheadBytes * (1 + len(branch))
 	for i, op := range branch {
 		o := &response.ops[i]
+		if op.GetRequestTxn() == nil {
+			t.ops++
+		}
 		switch r := op.GetRequest().(type) {
 		case *etcdserverpb.RequestOp_RequestRange:
 			o.kind = fieldOpRange
+			t.ranges++
 			err = t.gatherRange(o, r.RequestRange)
 		case *etcdserverpb.RequestOp_RequestPut:
 			o.kind = fieldOpPut

@@ -54,6 +54,7 @@ const slowApply = 100 * time.Millisecond
 type Metrics struct {
 	Entries, Commands, Revisions prometheus.Counter
 	Puts, Deletes, SlowApplies   prometheus.Counter
+	Ranges, Txns                 prometheus.Counter
 	ApplySeconds, CommitSeconds  prometheus.Observer
 	SyncSeconds                  prometheus.Observer
 	Applied, Synced, Revision    prometheus.Gauge
@@ -260,6 +261,8 @@ func (p *Pipeline) observe(r *consensuspb.DeliverResponse, effects *apply.Effect
 	m.Revisions.Add(float64(len(effects.Revisions)))
 	m.Puts.Add(float64(effects.Puts))
 	m.Deletes.Add(float64(effects.Deletes))
+	m.Ranges.Add(float64(effects.Ranges))
+	m.Txns.Add(float64(effects.Txns))
 	m.Applied.Set(float64(view.Log.Index))
 	m.Revision.Set(float64(view.Revision))
 }

@@ -31,7 +31,7 @@ func applying(t *testing.T) *Pipeline {
 	p := New(Config{BatchBytesMax: 1 << 20}, Deps{
 		Clock: clock.Real(), Engine: state.Engine, State: state, Machine: machine, Leases: leases.NewFeed(state),
 		Hub: outcome.NewHub(0, nil, outcome.Metrics{Bytes: n}), Ring: publish.NewRing(1<<20, &buspb.Batch{At: logid.ID{}.Proto()}),
-		Metrics: Metrics{Entries: n, Commands: n, Revisions: n, Puts: n, Deletes: n, Applied: n, Revision: n, ApplySeconds: seconds, CommitSeconds: seconds},
+		Metrics: Metrics{Entries: n, Commands: n, Revisions: n, Puts: n, Deletes: n, Ranges: n, Txns: n, Applied: n, Revision: n, ApplySeconds: seconds, CommitSeconds: seconds},
 	})
 	go p.commit()
 	go func() {

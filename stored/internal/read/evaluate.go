@@ -84,6 +84,7 @@ func (s *Server) evaluateRange(ctx context.Context, body []byte, b *budget, resu
 		return errLarge
 	}
 	result.Body = answer.AppendBody(nil)
+	s.metrics.Ranges.Inc() // a large one is counted by its scan
 	return nil
 }
 
@@ -169,6 +170,10 @@ func (s *Server) evaluateTxn(ctx context.Context, body []byte, b *budget, result
 		out = kv.AppendMessage(out, fieldTxnResponses, op)
 	}
 	result.Body = out
+	s.metrics.Ranges.Add(float64(len(ranges)))
+	if len(ranges) > 1 {
+		s.metrics.Txns.Inc()
+	}
 	return nil
 }
 

@@ -50,6 +50,7 @@ func (s *Server) Scan(req *storepb.ScanRequest, g grpc.ServerStreamingServer[sto
 		return err
 	}
 	defer s.leave()
+	s.metrics.Ranges.Inc()
 	return s.asStatus(c.run(&r))
 }
 

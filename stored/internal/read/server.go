@@ -45,6 +45,7 @@ const (
 // Metrics of a Server.
 type Metrics struct {
 	Reads, Scans, Histories prometheus.Counter
+	Ranges, Txns            prometheus.Counter
 	Waiting                 prometheus.Gauge
 }
 
