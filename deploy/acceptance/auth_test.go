@@ -396,6 +396,49 @@ func TestPermissionBypasses(t *testing.T) {
 	}, harness.Up, harness.Etcd37)
 }
 
+// TestNoWatchJoinsAnotherUsers19296: watchers of one gateway share events and readers of history, but
+// no permission. Bob asks for the very watches that alice has, one synced and one catching up.
+func TestNoWatchJoinsAnotherUsers19296(t *testing.T) {
+	t.Parallel() // it mostly waits
+	onFresh(t, one, func(t *testing.T, tg *target) {
+		s, u := newScene(t, tg), newUsers(t, tg)
+		s.must(s.put("alice", "1"), s.put("bob", "1"))
+		u.add("alice", perm(authpb.Permission_READ, string(s.k("alice")), ""))
+		u.add("bob", perm(authpb.Permission_READ, string(s.k("bob")), ""))
+		u.enable()
+		// Started again, the gateway has the past from a store.
+		u.must(nil, errors.Join(tg.Kill(u.ctx, "gatewayd-1"), tg.Restart("gatewayd-1"), tg.WaitHealthy(slowContext(t), "gatewayd-1")))
+		u.must(s.kv.Range(u.ctx, s.get("alice"), grpc.WaitForReady(true)))
+		asAlice := u.as("alice")
+		synced, behind, bob := s.watchWith(asAlice), s.watchWith(asAlice), s.watchWith(u.as("bob"))
+		now, past := &pb.WatchCreateRequest{Key: s.k("alice")}, &pb.WatchCreateRequest{Key: s.k("alice"), StartRevision: s.base + 1}
+		const denied = `id -1 +2 created canceled "rpc error: code = PermissionDenied desc = etcdserver: permission denied"`
+
+		synced.create(now)
+		synced.want("alice", "id 0 +2 created")
+		bob.create(now)
+		bob.want("bob", denied)
+
+		u.must(nil, tg.Pause("stored-1")) // so that alice is still catching up when bob comes
+		behind.create(past)
+		behind.want("alice", "id 0 +2 created")
+		bob.create(past)
+		bob.create(&pb.WatchCreateRequest{Key: s.k("bob"), StartRevision: s.base + 1})
+		bob.want("bob", denied, "id 0 +2 created")
+		if n := series(t, tg.Endpoints()[0], "etcd_debugging_mvcc_slow_watcher_total"); n == 0 {
+			t.Error("nobody is catching up")
+		}
+		u.must(nil, tg.Resume("stored-1"))
+
+		u.must(s.kv.Put(u.ctx, s.put("alice", "2")))
+		u.must(s.kv.Put(u.ctx, s.put("bob", "2")))
+		synced.wantEvents("alice", []string{"PUT alice=2(+1,+3,v2)"})
+		behind.wantEvents("alice, from the past", []string{"PUT alice=1(+1,+1,v1)", "PUT alice=2(+1,+3,v2)"})
+		bob.wantEvents("bob", []string{"PUT bob=1(+2,+2,v1)", "PUT bob=2(+2,+4,v2)"})
+		bob.wantQuiet("bob")
+	}, harness.Split)
+}
+
 // watchOnWebsocket returns the first answer to a watch of the key a.
 func watchOnWebsocket(t *testing.T, tg *target, header http.Header) string {
 	t.Helper()

@@ -9,7 +9,9 @@ import (
 	"testing"
 	"time"
 
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	clientv3 "go.etcd.io/etcd/client/v3"
+	"google.golang.org/grpc"
 
 	"github.com/quartet-kv/quartet/deploy/harness"
 	"github.com/quartet-kv/quartet/deploy/ports"
@@ -57,6 +59,62 @@ func TestDeadGatewaysLeaveTheList(t *testing.T) {
 		leases, err := tg.client.Leases(ctx)
 		if err != nil || len(leases.Leases) != 0 {
 			t.Errorf("leases of a cluster without any: %v, %v", leases, err)
+		}
+	}, harness.Split)
+}
+
+// TestLeasesLiveAsClientsRenewThem, and no longer: a client falls silent on its open stream, another
+// dies, and the gateway of a third is killed. Each lease ends a TTL after its last renewal.
+func TestLeasesLiveAsClientsRenewThem(t *testing.T) {
+	t.Parallel() // it mostly waits
+	onFresh(t, harness.Options{Members: 1, Gateways: 2}, func(t *testing.T, tg *target) {
+		const ttl, lateMax, renewals = 3, 3 * time.Second, 3
+		s, must := newScene(t, tg), newUsers(t, tg).must
+		type client struct {
+			conn            *grpc.ClientConn
+			stream          pb.Lease_LeaseKeepAliveClient
+			lease           int64
+			asked, answered time.Time // its last renewal
+		}
+		clients := map[string]*client{}
+		for name, gateway := range map[string]int{"silent": 0, "dead": 0, "without-gateway": 1} {
+			conn, err := dial(tg.Endpoints()[gateway])
+			must(nil, err)
+			defer conn.Close()
+			stream, err := pb.NewLeaseClient(conn).LeaseKeepAlive(s.ctx)
+			must(nil, err)
+			clients[name] = &client{conn: conn, stream: stream, lease: s.grant(ttl)}
+			s.must(&pb.PutRequest{Key: s.k(name), Lease: clients[name].lease})
+		}
+		w := s.watching(s.allWatched())
+		beat := time.NewTicker(300 * time.Millisecond)
+		defer beat.Stop()
+		for range renewals {
+			<-beat.C
+			for name, c := range clients {
+				c.asked = time.Now()
+				must(nil, c.stream.Send(&pb.LeaseKeepAliveRequest{ID: c.lease}))
+				if resp, err := c.stream.Recv(); err != nil || resp.TTL != ttl {
+					t.Fatalf("%s: keep-alive: %v, %v", name, resp, err)
+				}
+				c.answered = time.Now()
+			}
+		}
+		must(nil, errors.Join(clients["dead"].conn.Close(), tg.Kill(s.ctx, "gatewayd-2")))
+		for ended := 0; ended < len(clients); {
+			for _, ev := range w.recv().Events {
+				name := s.key(ev.Kv.Key)
+				if c := clients[name]; time.Since(c.asked) < ttl*time.Second || time.Since(c.answered) > ttl*time.Second+lateMax {
+					t.Errorf("%s: a lease of %d s ended %v after its last renewal", name, ttl, time.Since(c.asked))
+				}
+				ended++
+			}
+		}
+		// The silent one's stream was open all the while.
+		silent := clients["silent"]
+		must(nil, silent.stream.Send(&pb.LeaseKeepAliveRequest{ID: silent.lease}))
+		if resp, err := silent.stream.Recv(); err != nil || resp.TTL != 0 {
+			t.Errorf("keep-alive after the end: %v, %v", resp, err)
 		}
 	}, harness.Split)
 }
