@@ -28,8 +28,11 @@ const answerWithin = 2 * time.Minute
 
 const failing = `grpc_code=~"Unknown|FailedPrecondition|ResourceExhausted|Internal|Unavailable|DataLoss|DeadlineExceeded"`
 
-// panels are what etcd's Grafana dashboard shows (contrib/mixin in etcd's repository), by
-// the metrics and labels that it is made of: each must have an answer.
+// failedShare is of each method at each member.
+const failedShare = `sum without (grpc_type, grpc_code) (rate(grpc_server_handled_total{` + failing + `}[1m])) / sum without (grpc_type, grpc_code) (rate(grpc_server_handled_total[1m]))`
+
+// panels are what etcd's Grafana dashboards show and its alerts measure (contrib/mixin of etcd
+// 3.7.3), by the metrics and labels that they are made of: each must have an answer.
 var panels = map[string]string{
 	"members with a leader": `sum(etcd_server_has_leader)`,
 	"calls":                 `sum(rate(grpc_server_started_total{grpc_type="unary"}[1m]))`,
@@ -46,7 +49,12 @@ var panels = map[string]string{
 	"to members":            `sum by (instance) (rate(etcd_network_peer_sent_bytes_total[1m]))`,
 	"way between members":   `histogram_quantile(0.99, sum by (instance, le) (rate(etcd_network_peer_round_trip_time_seconds_bucket[1m])))`,
 	"elections":             `changes(etcd_server_leader_changes_seen_total[1d])`,
-	"time of calls":         `histogram_quantile(0.99, sum by (le) (rate(grpc_server_handling_seconds_bucket{grpc_type="unary"}[1m])))`,
+	"time of calls":         `histogram_quantile(0.99, sum without (grpc_type) (rate(grpc_server_handling_seconds_bucket{grpc_method="Put",grpc_type="unary"}[1m])))`,
+	"share of failed calls": failedShare,
+	"failed proposals":      `sum(rate(etcd_server_proposals_failed_total[1m]))`,
+	"pending proposals":     `sum(etcd_server_proposals_pending)`,
+	"committed proposals":   `sum(rate(etcd_server_proposals_committed_total[1m])) > 0`,
+	"applied proposals":     `sum(rate(etcd_server_proposals_applied_total[1m])) > 0`,
 	"growth":                `predict_linear(etcd_mvcc_db_total_size_in_bytes[1m], 60) / (etcd_server_quota_backend_bytes > 0)`,
 	"in use":                `etcd_mvcc_db_total_size_in_use_in_bytes / etcd_mvcc_db_total_size_in_bytes`,
 }
@@ -63,10 +71,10 @@ var troubles = []struct{ name, expr string }{
 	{"a member is down", `max(up == bool 0)`},
 	{"no quorum", `sum(up) < bool (count(up) + 1) / 2`},
 	{"no leader", `max(etcd_server_has_leader == bool 0)`},
-	{"members do not reach others", `max(rate(etcd_network_peer_sent_failures_total[1m])) > bool 0.01`},
+	{"members do not reach others", `max(sum by (To) (rate(etcd_network_peer_sent_failures_total{To!=""}[1m]))) > bool 0.01`},
 
 	{"elections", `max(increase(etcd_server_leader_changes_seen_total[15m])) >= bool 4`},
-	{"failed calls", `sum(rate(grpc_server_handled_total{` + failing + `}[1m])) / sum(rate(grpc_server_handled_total[1m])) > bool 0.01`},
+	{"failed calls", `max(` + failedShare + ` > bool 0.01)`},
 	{"failed proposals", `max(rate(etcd_server_proposals_failed_total[1m])) > bool 5`},
 	{"no space", `max(etcd_mvcc_db_total_size_in_bytes / etcd_server_quota_backend_bytes) > bool 0.95`},
 }
