@@ -4,6 +4,7 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
+	"flag"
 	"fmt"
 	"math"
 	"net/http"
@@ -81,6 +82,8 @@ var troubles = []struct{ name, expr string }{
 
 const seenWithoutQuorum = 4
 
+var oracleFlag = flag.Bool("oracle", false, "ask an etcd, too, which takes a minute: for whoever changes the queries")
+
 // TestDashboardAndAlertsOfEtcd lets a Prometheus watch a cluster that is well, and then one
 // that has lost its quorum.
 func TestDashboardAndAlertsOfEtcd(t *testing.T) {
@@ -89,7 +92,11 @@ func TestDashboardAndAlertsOfEtcd(t *testing.T) {
 	}
 	binaries := harness.NewBinaries(t.TempDir())
 	binaries.Fetch = os.Getenv("CI") == "true"
-	for _, kind := range []harness.Kind{harness.Compact, harness.Etcd37} {
+	kinds := []harness.Kind{harness.Compact}
+	if *oracleFlag {
+		kinds = append(kinds, harness.Etcd37)
+	}
+	for _, kind := range kinds {
 		t.Run(string(kind), func(t *testing.T) {
 			ctx, cancel := context.WithTimeout(t.Context(), 10*time.Minute)
 			defer cancel()
