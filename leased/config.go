@@ -31,7 +31,7 @@ type Config struct {
 	// AutoCompactionMode and AutoCompactionRetention are etcd's.
 	AutoCompactionMode, AutoCompactionRetention string
 	// CheckpointInterval bounds how much longer than granted a lease may live
-	// for a change of the primary lessor.
+	// for changes of the primary lessor.
 	CheckpointInterval time.Duration
 }
 
@@ -62,7 +62,7 @@ func (c *Config) AddFlags(fs *pflag.FlagSet) {
 	fs.DurationVar(&c.FeedLossMax, "feed-loss-max", c.FeedLossMax, "how long to stay primary without the own store")
 	fs.StringVar(&c.AutoCompactionMode, "auto-compaction-mode", c.AutoCompactionMode, "periodic or revision")
 	fs.StringVar(&c.AutoCompactionRetention, "auto-compaction-retention", c.AutoCompactionRetention, "how much history to keep: hours or a duration such as 30m if periodic, else a number of revisions; 0 keeps all")
-	fs.DurationVar(&c.CheckpointInterval, "checkpoint-interval", c.CheckpointInterval, "how much longer than granted a lease may live for a change of the primary lessor")
+	fs.DurationVar(&c.CheckpointInterval, "checkpoint-interval", c.CheckpointInterval, "how much longer than granted a lease may live for changes of the primary lessor")
 }
 
 // Validate reports every violation at once.

@@ -10,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.etcd.io/etcd/client/v3/concurrency"
@@ -213,4 +214,42 @@ func TestLeasesOutliveTheStoreOfTheirLessor(t *testing.T) {
 			t.Fatal(err)
 		}
 	}, harness.Split)
+}
+
+// TestLeaseEndsThoughItsMemberIsKilledAgainAndAgain: no life of the member is as long as the lease,
+// or as the checkpoint interval. And it is full all the while, when leases that end are what helps.
+func TestLeaseEndsThoughItsMemberIsKilledAgainAndAgain(t *testing.T) {
+	const ttl, life, livesMax = 6 * time.Second, 3 * time.Second, 12
+	t.Parallel() // it mostly waits
+	onFresh(t, harness.Options{Members: 1, Args: []string{"--checkpoint-interval=8s"}}, func(t *testing.T, tg *target) {
+		ctx, began := patientContext(t), time.Now()
+		lease, err := tg.client.Grant(ctx, int64(ttl/time.Second))
+		if err != nil {
+			t.Fatal(err)
+		}
+		if _, err := tg.client.Put(ctx, "k", "", clientv3.WithLease(lease.ID)); err != nil {
+			t.Fatal(err)
+		}
+		full := &pb.AlarmRequest{Action: pb.AlarmRequest_ACTIVATE, MemberID: 42, Alarm: pb.AlarmType_NOSPACE}
+		if _, err := pb.NewMaintenanceClient(tg.conn).Alarm(ctx, full); err != nil {
+			t.Fatal(err)
+		}
+		for range livesMax {
+			time.Sleep(life)
+			got, err := tg.client.Get(ctx, "k")
+			if err != nil {
+				t.Fatal(err)
+			}
+			if got.Count == 0 {
+				if lived := time.Since(began); lived < ttl {
+					t.Errorf("gone after %v", lived)
+				}
+				return
+			}
+			if err := errors.Join(tg.Kill(ctx, "m1"), tg.Restart("m1"), tg.WaitReady(ctx)); err != nil {
+				t.Fatal(err)
+			}
+		}
+		t.Errorf("still there after %v", time.Since(began))
+	}, harness.Compact)
 }

@@ -27,8 +27,8 @@
 //  1. A lessor that is not primary answers KeepAlive, TimeToLive and List with
 //     ErrNotPrimary. Ask another; likeliest is the one beside the raft leader.
 //     While nobody is primary, somebody is about to be.
-//  2. On becoming primary, a lessor gives every lease its full time again, or
-//     what is left by its checkpoint and the time since, and a grace on top.
+//  2. On becoming primary, a lessor gives every lease its full time again and a
+//     grace on top, or what is left by its checkpoint and the time since.
 //
 // # KeepAlive
 //

@@ -80,6 +80,6 @@ there yet are refused. Quartet's own flags have QUARTET_MEMBER_* variables.`,
 	cmd.Flags().BoolVar(&own.LearnerWatches, "learner-watches", own.LearnerWatches, "serve watches also as a learner, which may be behind (Quartet's own flag)")
 	cmd.Flags().StringSliceVar(&own.ConsoleListen, "console-listen", nil, "addresses for a page that shows the cluster, its keys and events (Quartet's own flag)")
 	cmd.Flags().DurationVar(&own.ConnectionAgeMax, "max-connection-age", 0, "age at which clients are asked to connect anew, to spread them over members; 0 is never (Quartet's own flag)")
-	cmd.Flags().DurationVar(&own.CheckpointInterval, "checkpoint-interval", own.CheckpointInterval, "how much longer than granted a lease may live for a change of the leader (Quartet's own flag)")
+	cmd.Flags().DurationVar(&own.CheckpointInterval, "checkpoint-interval", own.CheckpointInterval, "how much longer than granted a lease may live for changes of the leader (Quartet's own flag)")
 	return cmd
 }

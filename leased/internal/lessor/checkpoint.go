@@ -1,20 +1,34 @@
 package lessor
 
 import (
+	"sort"
 	"time"
 
 	"github.com/quartet-kv/quartet/leased/internal/expiry"
 	"github.com/quartet-kv/quartet/proto/logpb"
 )
 
-// The next primary counts a lease's time from its last checkpoint, or anew. So
-// what is left of a lease is written down whenever the state would give it more
-// than CheckpointInterval too much; one that is renewed more often than that, or
-// that is no longer than that, costs nothing while the primary stays. All that are due go together, one
-// command at a time and no more than one per checkpointPause.
+// The next primary counts a lease's time from its checkpoint, or anew if it has none. So that
+// no number of changes gives it more than CheckpointInterval, what is left is written down
+//
+//   - half an interval after it was last renewed or inherited, which leaves the other half to
+//     the next primaries, who do not know when that was;
+//   - an interval after it may last have been renewed, if none of them stayed that long;
+//   - again in every interval, for a lessor that starts later: the others count the time since.
+//
+// All that are due go together, one command at a time and no more than one per checkpointPause.
 
-// checkpointPause is between two commands that write down remaining times.
-const checkpointPause = 100 * time.Millisecond
+const (
+	// checkpointPause is between two commands that write down remaining times.
+	checkpointPause = 100 * time.Millisecond
+	// foundShare is after which part of an interval a lessor writes down leases that it found at
+	// its store, of which it cannot know for how long that was due.
+	foundShare = 16
+	// commandSlack is what a primary is given to begin, and to get what is due into the log.
+	commandSlack = 2 * retryPause
+	// primaciesMax bounds those that are remembered.
+	primaciesMax = 1024
+)
 
 // checkpointing is the LEASE_CHECKPOINT that is under way, of either sort: it
 // writes remaining times down, or it clears them for leases about to be renewed.
@@ -26,51 +40,70 @@ type checkpointing struct {
 	writeAt  time.Duration // no remaining times before
 }
 
-// scheduleCheckpoint puts the next checkpoint of a lease off to when it is due.
-func (m *machine) scheduleCheckpoint(l *lease) {
-	if every := m.cfg.CheckpointInterval; every > 0 && seconds(l.ttl) > every {
-		m.checkpointIn(l, every)
+// checkpointIn has a lease written down after d, unless it is gone by then.
+func (m *machine) checkpointIn(l *lease, d time.Duration) {
+	at := m.now + max(d, 0)
+	if m.cfg.CheckpointInterval > 0 && l.queued.Queued() && at < l.queued.Due() {
+		if l.checkpoint == nil {
+			l.checkpoint = &expiry.Item[*lease]{Value: l}
+		}
+		m.checkpoints.Set(l.checkpoint, at)
 	} else if l.checkpoint != nil {
 		m.checkpoints.Remove(l.checkpoint)
 	}
 }
 
-func (m *machine) checkpointIn(l *lease, d time.Duration) {
-	if l.checkpoint == nil {
-		l.checkpoint = &expiry.Item[*lease]{Value: l}
-	}
-	m.checkpoints.Set(l.checkpoint, m.now+d)
+// checkpointEvery is the time from one checkpoint of a lease to the next. It begins short and
+// doubles, so that lessors or stores that start again and again get to count half of their time.
+func (m *machine) checkpointEvery() time.Duration {
+	every := m.cfg.CheckpointInterval
+	return min(max(m.served-m.feed.foundAt, every/foundShare), every)
 }
 
-// primacies are those of the last interval, by machine.served.
+// inheritedCheckpoint is after how long a lease that this primary inherits is to be written down.
+func (m *machine) inheritedCheckpoint(l *lease) time.Duration {
+	if l.remaining > 0 {
+		return l.seen + m.checkpointEvery() - m.served
+	}
+	every, renewed := m.cfg.CheckpointInterval, l.seen
+	// A store that starts replays its log, so the first changes may be as old as the records.
+	if found := m.feed.foundAt + every/foundShare; l.seen <= found {
+		renewed = min(renewed, found-every)
+	}
+	// A primary that stayed for this long has ended it or written it down, unless it was renewed.
+	enough := min(every/2, seconds(l.ttl)+m.cfg.Grace) + commandSlack
+	if ended, ok := m.primacies.lastOf(enough); ok {
+		renewed = max(renewed, ended-enough)
+	}
+	return min(renewed+every-m.served, every/2)
+}
+
+// primacies are those that a lessor has seen, by machine.served.
 type primacies struct {
-	began   []time.Duration // at most primaciesMax
-	longest time.Duration   // of those that are over, as far as they lie in it
+	began time.Duration // the present one
+	over  []primacy     // each is later and shorter than the one before it
 }
 
-const primaciesMax = 1024
+type primacy struct{ lasted, ended time.Duration }
 
-// onClaim notes that another primacy begins.
-func (m *machine) onClaim() {
-	p, from := &m.primacies, m.served-m.cfg.CheckpointInterval
-	for len(p.began) >= primaciesMax || len(p.began) > 0 && p.began[0] < from {
-		from, p.began = max(from, p.began[0]), p.began[1:]
+// next notes that another primacy begins.
+func (p *primacies) next(now time.Duration) {
+	last := primacy{now - p.began, now}
+	for len(p.over) > 0 && p.over[len(p.over)-1].lasted <= last.lasted {
+		p.over = p.over[:len(p.over)-1]
 	}
-	p.began, p.longest = append(p.began, m.served), 0
-	for _, at := range p.began {
-		p.longest, from = max(p.longest, at-from), at
+	if p.began = now; len(p.over) < primaciesMax {
+		p.over = append(p.over, last)
 	}
 }
 
-// maybeCheckpointEarly keeps changes of the primary from adding up. If none has lately stayed
-// long enough to see an inherited lease end, the interval does not begin anew with this one.
-func (m *machine) maybeCheckpointEarly(l *lease) {
-	if l.remaining == 0 && len(m.primacies.began) < 2 {
-		return // a single change would write down all long leases that are being renewed
+// lastOf is when the last primacy ended that lasted for at least d.
+func (p *primacies) lastOf(d time.Duration) (ended time.Duration, ok bool) {
+	n := sort.Search(len(p.over), func(i int) bool { return p.over[i].lasted < d })
+	if n == 0 {
+		return 0, false
 	}
-	if every := m.cfg.CheckpointInterval; every > 0 && seconds(l.ttl)+m.cfg.Grace > m.primacies.longest {
-		m.checkpointIn(l, max(every-(m.served-l.seen), 0))
-	}
+	return p.over[n-1].ended, true
 }
 
 // maybeCheckpoint writes down what is left of the leases that are due for it.
@@ -90,9 +123,7 @@ func (m *machine) maybeCheckpoint() {
 		if l.started != m.mine || l.expiring == m.mine || left <= 0 {
 			continue
 		}
-		if left > m.cfg.CheckpointInterval {
-			m.scheduleCheckpoint(l)
-		}
+		m.checkpointIn(l, m.checkpointEvery())
 		named = append(named, l)
 		// Never less than is left, so that nobody is given less than was promised.
 		command.Leases = append(command.Leases, &logpb.LeaseCheckpoint_Remaining{Lease: l.fence(), Seconds: int64((left + time.Second - 1) / time.Second)})
@@ -161,8 +192,11 @@ func (m *machine) onCheckpoint(named []*lease, index uint64, err error) {
 	c.underWay = false
 	if err == nil {
 		c.named, c.through = named, index
-	} else {
-		c.notYet = m.now + retryPause
+		return
+	}
+	c.notYet = m.now + retryPause
+	for _, l := range named {
+		m.checkpointIn(l, retryPause)
 	}
 }
 

@@ -2,6 +2,8 @@ package lessor
 
 import (
 	"context"
+	"math/rand/v2"
+	"reflect"
 	"testing"
 	"time"
 
@@ -29,40 +31,26 @@ func (b *bench) shown(id, remaining int64) func(*machine) {
 	return b.changed(&storepb.LeaseChange{Op: storepb.LeaseChange_CHECKPOINTED, Id: id, GrantIndex: l.grant, Ttl: l.ttl, Remaining: remaining})
 }
 
-func TestRemainingTimeIsWrittenDownEveryInterval(t *testing.T) {
-	b := primary(t)
-	b.pass(0, b.changed(granted(1, 600), granted(2, 60), granted(3, 600)))
-	b.passes(50 * time.Second)
-	if got := b.renew(2, 3); got[0] != 60 || got[1] != 600 {
-		t.Fatalf("renewed %v", got)
+func TestWhatIsWrittenDownWhen(t *testing.T) {
+	w := newWorld(t, testConfig()) // every minute
+	got := make(map[int64][]int64)
+	w.onCommit = func(p propose, _ error) {
+		for id, left := range written([]effect{p}) {
+			got[id] = append(got[id], left)
+		}
 	}
-	for want := int64(540); want > 0; want -= 60 {
-		var effects []effect
-		for len(written(effects)) == 0 {
-			effects = append(effects, b.pass(100*time.Millisecond)...)
-			if b.clock > 2*time.Hour {
-				t.Fatal("nothing is written down")
-			}
-		}
-		got := written(effects)
-		if left, ok := got[1]; !ok {
-			want += 60 // it was the turn of the other
-		} else if left != want && left != want-1 {
-			t.Fatalf("%d seconds left of the first, want %d", left, want)
-		}
-		if _, ok := got[2]; ok {
-			t.Fatal("a lease shorter than the interval was written down")
-		}
-		var p propose
-		for _, p = range find[propose](effects) {
-			if p.kind == logpb.Command_LEASE_CHECKPOINT {
-				break
-			}
-		}
-		for id, left := range got {
-			b.pass(0, b.shown(id, left))
-		}
-		b.pass(0, func(m *machine) { p.done(m, b.index, nil) })
+	for w.now < 2*time.Minute { // until the lessors are no longer new
+		w.step()
+	}
+	w.grant(1, 240)
+	w.grant(2, 30)
+	w.grant(3, 120)
+	w.later(40*time.Second, func() { w.renew(w.nodes[0], 3) })
+	for len(w.leases) > 0 {
+		w.step()
+	}
+	if want := map[int64][]int64{1: {210, 150, 90, 30}, 3: {90, 0, 90, 30}}; !reflect.DeepEqual(got, want) {
+		t.Errorf("written %v, want %v", got, want)
 	}
 }
 
@@ -73,7 +61,7 @@ func TestRenewalOvertakenByACheckpoint(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			b := primary(t)
 			b.pass(0, b.changed(granted(1, 600)))
-			write := one[propose](t, b.passes(60100*time.Millisecond))
+			write := one[propose](t, b.passes(30100*time.Millisecond))
 			q := b.request(Renew, 1)
 			round := one[ask](t, b.pass(0, func(m *machine) { m.onRequest(q) })).round
 			if got := b.pass(0, b.indexed(round, b.index)); len(got) != 0 {
@@ -91,7 +79,7 @@ func TestRenewalOvertakenByACheckpoint(t *testing.T) {
 				}
 				clear = find[propose](effects)[0]
 			} else {
-				b.pass(0, b.shown(1, 540))
+				b.pass(0, b.shown(1, 570))
 				clear = one[propose](t, b.pass(0, func(m *machine) { write.done(m, b.index, nil) }))
 			}
 			if c := clear.body.(*logpb.LeaseCheckpoint); len(c.Leases) != 1 || c.Leases[0].Seconds != 0 {
@@ -112,13 +100,24 @@ func TestRenewalOvertakenByACheckpoint(t *testing.T) {
 // TestRefusedClearingLeavesTheDoubt: the checkpoint before it may still be applied.
 func TestRefusedClearingLeavesTheDoubt(t *testing.T) {
 	b := primary(t, granted(1, 600))
-	one[propose](t, b.passes(60100*time.Millisecond)).done(b.machine, 0, context.DeadlineExceeded)
-	b.passes(2 * retryPause)
+	one[propose](t, b.passes(30100*time.Millisecond)).done(b.machine, 0, context.DeadlineExceeded)
+	b.advance(b.clock + retryPause)
 	renewal := &round{requests: []*Request{b.request(Renew, 1)}}
 	b.cleared(renewal)
 	one[propose](t, b.take()).done(b.machine, 0, errs.ErrTooManyRequests)
 	if b.cleared(renewal) {
 		t.Error("the renewal would be acknowledged")
+	}
+}
+
+func TestCheckpointThatFailedIsWrittenAgain(t *testing.T) {
+	b := primary(t)
+	b.pass(0, b.changed(granted(1, 600), granted(2, 600)))
+	write := one[propose](t, b.passes(30100*time.Millisecond))
+	b.pass(0, b.changed(&storepb.LeaseChange{Op: storepb.LeaseChange_REVOKED, Id: 2}))
+	write.done(b.machine, 0, errs.ErrTooManyRequests)
+	if got := written(b.passes(2 * retryPause)); len(got) != 1 || got[1] != 569 {
+		t.Errorf("written %v", got)
 	}
 }
 
@@ -131,5 +130,141 @@ func TestRenewalHoldsALeaseThatHasNoTimeYet(t *testing.T) {
 	b.onRequest(b.request(Renew, 1))
 	if gone := expired(b.passes(holdMax - time.Second)); len(gone) > 0 {
 		t.Errorf("%v expired while a renewal waited", gone)
+	}
+}
+
+// abandoned is a world without faults, whose clients renew their leases for a while and then leave.
+type abandoned struct {
+	*world
+	r      *rand.Rand
+	owners [10]struct {
+		// The lease's end by what was acknowledged, and by what was asked.
+		told, asked time.Duration
+		checkpoints int64 // since
+	}
+}
+
+const abandonedInterval = 32 * time.Second
+
+func newAbandoned(t *testing.T, seed uint64) *abandoned {
+	c := testConfig()
+	c.CheckpointInterval = abandonedInterval
+	a := &abandoned{world: newWorld(t, c), r: rand.New(rand.NewPCG(seed, 2))}
+	a.onAnswer = func(got answer) {
+		if got.result.Err == nil && got.result.TTLs[0] > 0 {
+			a.owners[got.request.IDs[0]].told = a.now + seconds(got.result.TTLs[0])
+		}
+	}
+	a.onCommit = func(p propose, _ error) {
+		for id := range written([]effect{p}) {
+			a.owners[id].checkpoints++
+		}
+	}
+	a.onExpire = func(l *storepb.LeaseChange) {
+		if told := a.owners[l.Id].told; a.now < told {
+			t.Fatalf("seed %d: lease %d expires at %v, not %v", seed, l.Id, a.now, told)
+		}
+	}
+	for id, ttl := range [len(a.owners)]int64{3, 8, 15, 16, 17, 25, 32, 33, 60, 200} {
+		a.grant(int64(id), ttl)
+		o := &a.owners[id]
+		o.told, o.asked = seconds(ttl), seconds(ttl)
+		for at, leave := time.Duration(0), a.within(3*abandonedInterval); at < leave; at += seconds(ttl) / 3 {
+			a.later(at, func() {
+				a.renew(a.nodes[a.leader-1], int64(id))
+				o.asked, o.checkpoints = a.now+seconds(ttl), 0
+			})
+		}
+	}
+	return a
+}
+
+func (a *abandoned) within(most time.Duration) time.Duration {
+	return time.Duration(a.r.Int64N(int64(most)))
+}
+
+// every does something again and again, after least to least + spread.
+func (a *abandoned) every(least, spread time.Duration, do func()) {
+	a.later(least+a.within(spread), func() {
+		do()
+		a.every(least, spread, do)
+	})
+}
+
+// TestAnyNumberOfChangesGivesOneInterval (etcd#13508): beside the interval there is one grace, a
+// second for the changes themselves, and what each checkpoint is rounded up by.
+func TestAnyNumberOfChangesGivesOneInterval(t *testing.T) {
+	for seed := range uint64(200) {
+		a := newAbandoned(t, seed)
+		a.later(a.within(2*abandonedInterval), func() {
+			a.every(2*time.Second, abandonedInterval>>(seed%4), func() { a.leader, a.term = 1+a.leader%3, a.term+1 })
+		})
+		for len(a.leases) > 0 {
+			a.step()
+			for id := range a.leases {
+				most := abandonedInterval + a.nodes[0].cfg.Grace + seconds(1+a.owners[id].checkpoints)
+				if late := a.now - a.owners[id].asked; late > most {
+					t.Fatalf("seed %d: lease %d is %v late after %d terms", seed, id, late, a.term)
+				}
+			}
+		}
+	}
+}
+
+// TestLeasesEndThoughNothingStaysUpForAnInterval: who starts does not know how old a checkpoint is,
+// nor since when there is none.
+func TestLeasesEndThoughNothingStaysUpForAnInterval(t *testing.T) {
+	for name, lose := range map[string]func(*world, *node){
+		"lessors": (*world).restart,
+		"members, whose stores replay all": func(w *world, n *node) {
+			w.restart(n)
+			n.inbox, n.next = nil, 0
+			n.onFeedOpen(n.self)
+			n.onFeed(&storepb.LeaseChanges{At: &logpb.LogID{Epoch: 1}, Complete: true})
+		},
+		"stores": func(w *world, n *node) {
+			n.onFeedLost()
+			w.later(n.cfg.FeedLossMax+time.Second, func() { w.reopen(n) })
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			for seed := range uint64(20) {
+				a := newAbandoned(t, seed)
+				a.every(abandonedInterval/4, abandonedInterval/4, func() {
+					for _, n := range a.nodes {
+						lose(a.world, n)
+					}
+				})
+				for len(a.leases) > 0 {
+					if a.step(); a.now > 20*time.Minute {
+						t.Fatalf("seed %d: leases %v live on", seed, a.ids())
+					}
+				}
+			}
+		})
+	}
+}
+
+func TestOneChangeWritesNothingOfLeasesThatAreRenewed(t *testing.T) {
+	c := testConfig()
+	c.CheckpointInterval = abandonedInterval
+	w := newWorld(t, c)
+	w.onCommit = func(p propose, _ error) {
+		if got := written([]effect{p}); len(got) > 0 {
+			t.Fatalf("%v written down at %v", got, w.now)
+		}
+	}
+	w.later(abandonedInterval/4, func() {
+		w.grant(1, 20)
+		w.grant(2, 3600)
+	})
+	w.later(3*abandonedInterval, func() { w.leader, w.term = 2, 2 })
+	for ; w.now < 6*abandonedInterval; w.step() {
+		if w.now%(abandonedInterval*5/16) == 0 {
+			w.renew(w.nodes[w.leader-1], 1, 2)
+		}
+	}
+	if len(w.leases) != 2 || w.owner != 2 {
+		t.Errorf("leases %v under member %d", w.ids(), w.owner)
 	}
 }

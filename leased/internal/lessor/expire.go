@@ -8,7 +8,6 @@ import (
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 
 	"github.com/quartet-kv/quartet/proto/logpb"
-	"github.com/quartet-kv/quartet/services/errs"
 )
 
 // expirations is what is under way of LEASE_EXPIRE. Many leases that are due together end at
@@ -100,7 +99,7 @@ func (m *machine) maybeExpire() {
 		done: func(m *machine, _ uint64, err error) {
 			m.onRefused(claim, err)
 			if m.mine == claim && m.primary {
-				m.onExpired(named, err)
+				m.onExpired(len(named), err)
 			}
 		},
 	})
@@ -121,20 +120,15 @@ func (m *machine) popDue(room int) (due []*lease, full bool) {
 	return due, true
 }
 
-// onExpired: what was applied shows in the feed; what was not sent, and only
-// that, may be renewed again.
-func (m *machine) onExpired(named []*lease, err error) {
+// onExpired: what was applied shows in the feed. What was refused is not renewed either,
+// since an earlier try may be on its way.
+func (m *machine) onExpired(named int, err error) {
 	m.expire.underWay = false
 	if err == nil {
 		m.expire.takes += (m.real - m.expire.sent - m.expire.takes) / 8
-		m.metrics.Expired.Add(float64(len(named)))
+		m.metrics.Expired.Add(float64(named))
 	} else if errors.Is(err, rpctypes.ErrGRPCCorrupt) { // it lasts, and each try fills the log
 		m.expire.resume = m.real + retryPause
-	}
-	if errors.Is(err, errs.ErrTooManyRequests) || errors.Is(err, errs.ErrPayloadTooLarge) {
-		for _, l := range named {
-			l.expiring = 0
-		}
 	}
 }
 

@@ -28,7 +28,7 @@ type Config struct {
 	// it says that it is none.
 	FeedLossMax time.Duration
 	// CheckpointInterval bounds how much longer than granted a lease may live
-	// for a change of primary; 0 writes no checkpoints.
+	// for changes of the primary; 0 writes no checkpoints.
 	CheckpointInterval time.Duration
 }
 
@@ -87,6 +87,7 @@ type feed struct {
 	attached bool // a stream is open
 	complete bool // at, claim and the leases are whole
 	lostAt   time.Duration
+	foundAt  time.Duration // when the initial records were complete, by machine.served
 	at       logid.ID
 	revision int64
 	claim    uint64
@@ -222,7 +223,7 @@ func (m *machine) check() {
 }
 
 // maybePromote makes this lessor primary when its feed shows its claim: every
-// lease gets its full time, or what its checkpoint left of it, and the grace.
+// lease gets its full time and the grace, or what its checkpoint left of it.
 func (m *machine) maybePromote() {
 	if m.primary || m.mine == 0 || !m.feed.complete || !m.feed.attached || m.feed.claim != m.mine {
 		return
@@ -236,8 +237,7 @@ func (m *machine) maybePromote() {
 // then it does not expire.
 func (m *machine) startAll() { m.starting, m.startAt = len(m.all), m.now }
 
-// start gives leases the time that is left by their checkpoint, or all of it,
-// and the grace.
+// start gives some leases the time that they inherit.
 func (m *machine) start(most int) {
 	m.starting = min(m.starting, len(m.all)) // some may have gone
 	for ; m.primary && m.starting > 0 && most > 0; most-- {
@@ -249,17 +249,18 @@ func (m *machine) start(most int) {
 func (m *machine) maybeStart(l *lease) {
 	if l.started != m.mine {
 		m.extend(l, m.inherited(l)-m.now)
-		m.maybeCheckpointEarly(l)
+		m.checkpointIn(l, m.inheritedCheckpoint(l))
 	}
 }
 
 // inherited is when a lease that has no time yet will be due. While a checkpoint stands no
-// renewal is acknowledged, so the time since it was seen is spent.
+// renewal is acknowledged, so the time since it was seen is spent, and there is none for the
+// grace to cover.
 func (m *machine) inherited(l *lease) time.Duration {
 	if l.remaining == 0 {
 		return m.startAt + m.cfg.Grace + seconds(l.ttl)
 	}
-	return m.now + m.cfg.Grace + max(seconds(l.remaining)-(m.served-l.seen), 0)
+	return m.now + max(seconds(l.remaining)-(m.served-l.seen), m.cfg.Grace)
 }
 
 // maybeDemote ends the primacy when another claim is seen or told of, or the feed stays
@@ -336,8 +337,12 @@ func (m *machine) onRecords(c *storepb.LeaseChanges) {
 		l := m.leases[r.Id]
 		if l == nil || l.grant != r.GrantIndex {
 			l = newLease(r)
+			l.seen = m.served
 		}
-		l.ttl, l.remaining, l.seen = r.Ttl, r.Remaining, m.served
+		// The same checkpoint as before may be another one, written since a renewal.
+		if l.remaining = r.Remaining; l.remaining > 0 {
+			l.seen = m.served
+		}
 		m.feed.arriving.add(l)
 	}
 	if !c.Complete {
@@ -352,7 +357,7 @@ func (m *machine) onRecords(c *storepb.LeaseChanges) {
 	if m.primary {
 		m.startAll()
 	}
-	m.feed.complete = true
+	m.feed.complete, m.feed.foundAt = true, m.served
 	m.reached(c)
 }
 
@@ -369,7 +374,7 @@ func (m *machine) extend(l *lease, d time.Duration) {
 	}
 	l.started = m.mine
 	m.due.Set(&l.queued, m.now+d)
-	m.scheduleCheckpoint(l)
+	m.checkpointIn(l, m.cfg.CheckpointInterval/2)
 }
 
 // forget takes a lease out of both queues.
@@ -414,6 +419,6 @@ func (m *machine) reached(c *storepb.LeaseChanges) {
 	if m.feed.claim != c.Claim {
 		m.feed.claim, m.feed.claimant = c.Claim, c.ClaimMember
 		m.claims.heard, m.claims.mark, m.claims.outdated = m.now, 0, false
-		m.onClaim()
+		m.primacies.next(m.served)
 	}
 }

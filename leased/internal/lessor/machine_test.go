@@ -160,10 +160,10 @@ func TestRenewalDuringExpiryIsRefused(t *testing.T) {
 	if got := expired(effects); !slices.Equal(got, []int64{1}) {
 		t.Fatalf("expired %v", got)
 	}
-	// Never sent: it may be renewed.
+	// That one is never sent, but the first may still come.
 	p = find[propose](effects)[0]
 	b.pass(0, func(m *machine) { p.done(m, 0, errs.ErrTooManyRequests) })
-	if got := b.renew(1); got[0] != 2 {
+	if got := b.renew(1); got[0] != 0 {
 		t.Fatalf("renewed %v", got)
 	}
 }

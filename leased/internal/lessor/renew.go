@@ -190,10 +190,13 @@ func (m *machine) answer(q *Request, term logid.Term) {
 	switch q.Kind {
 	case Renew:
 		res.TTLs = make([]int64, len(q.IDs))
+		renewed := 0
 		for i, id := range q.IDs {
-			res.TTLs[i] = m.renew(id)
+			if res.TTLs[i] = m.renew(id); res.TTLs[i] > 0 {
+				renewed++
+			}
 		}
-		m.metrics.Renewals.Add(float64(len(q.IDs)))
+		m.metrics.Renewals.Add(float64(renewed))
 	case Remaining:
 		for _, id := range q.IDs {
 			left, ttl := m.left(id)

@@ -160,7 +160,7 @@ func benchmarkPromote(b *testing.B, ttl int64) {
 	for id := int64(0); id < scale; id++ {
 		m.onChange(granted(id*7919, ttl))
 	}
-	m.onClaim()
+	m.primacies.next(m.served)
 	m.feed.attached, m.feed.complete, m.self = true, true, 1
 	var longest time.Duration
 	pass := func() {

@@ -25,6 +25,7 @@ import (
 //	sleep|wake m=N             as SIGSTOP and SIGCONT; the clock runs on
 //	cut|heal m=N               nothing reaches it or leaves it
 //	slow|fast m=N              its store stands still, for want of a disk
+//	restart m=N                the lessor starts anew
 //	hold|release               lessors' commands wait on their way into the log
 //	grant id=N ttl=SECONDS [n=N]
 //	revoke id=N
@@ -41,6 +42,7 @@ type scenario struct {
 	*world
 	touched map[int64]time.Duration // when each lease was granted or renewed
 	said    []string
+	answers int
 	ended   []string // leases of one command
 }
 
@@ -112,12 +114,12 @@ func (s *scenario) client(t *testing.T, d *datadriven.TestData) {
 	case "renew":
 		var m int
 		d.ScanArgs(t, "m", &m)
-		said := len(s.said)
+		answers := s.answers
 		s.renew(s.nodes[m-1], id)
-		for end := s.now + time.Second; s.now < end && len(s.said) == said; {
+		for end := s.now + time.Second; s.now < end && s.answers == answers; {
 			s.step()
 		}
-		if len(s.said) == said {
+		if s.answers == answers {
 			s.say("no answer yet")
 		}
 	}
@@ -140,6 +142,8 @@ func (s *scenario) fault(t *testing.T, d *datadriven.TestData) {
 		n.asleep, n.inbox = false, nil
 		s.world.pass(n)
 		n.inbox = append(came, n.inbox...)
+	case "restart":
+		s.restart(n)
 	case "cut", "heal":
 		n.cut = d.Cmd == "cut"
 	case "slow", "fast":
@@ -180,6 +184,7 @@ func (s *scenario) committed(p propose, err error) {
 
 func (s *scenario) answered(a answer) {
 	id := a.request.IDs[0]
+	s.answers++
 	if a.result.Err != nil {
 		s.say("renewal of %d: %s", id, errs.Text(a.result.Err))
 		return

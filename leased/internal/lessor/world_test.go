@@ -171,6 +171,14 @@ func (w *world) reopen(n *node) {
 	})
 }
 
+// restart puts a lessor that knows nothing in a node's place.
+func (w *world) restart(n *node) {
+	self := n.self
+	n.machine, n.inbox = newMachine(n.cfg, testMetrics()), nil
+	n.self, n.real = self, w.now
+	w.reopen(n)
+}
+
 // step lets time pass, and then everybody who is awake.
 func (w *world) step() {
 	w.now += worldStep
