@@ -3,6 +3,7 @@ package gatewayd
 import (
 	"context"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/quartet-kv/quartet/gatewayd/internal/edge"
@@ -18,15 +19,22 @@ const identifyRetry = 200 * time.Millisecond
 // gateway was told to speak for. It may be joining, or have been removed.
 const memberPatience = 10 * time.Second
 
+// reachPatience is how long a gateway that may choose waits to hear from every voter.
+const reachPatience = time.Second
+
 // identify waits until a member is seen that the gateway can speak for: the one
 // wanted, by name or id, or for "" any.
 func (g *Gatewayd) identify(ctx context.Context, wanted string) (edge.Identity, error) {
 	said := ""
-	var missing time.Time // since when
+	var missing, listed time.Time // since when
 	for {
 		changed := g.directory.Changed()
 		view := g.directory.View()
-		if view.ClusterID != 0 && len(view.Members) > 0 {
+		if len(view.Members) > 0 && listed.IsZero() {
+			listed = time.Now()
+		}
+		unheard := slices.ContainsFunc(view.Members, func(m cluster.Member) bool { return !m.Reachable && !m.Learner })
+		if view.ClusterID != 0 && len(view.Members) > 0 && (wanted != "" || !unheard || time.Since(listed) > reachPatience) {
 			member, err := members.Choose(view, g.otherGateways(ctx, view.Leader), g.name, wanted)
 			if err == nil {
 				return edge.Identity{ClusterID: view.ClusterID, MemberID: member}, nil

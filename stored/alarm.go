@@ -66,7 +66,7 @@ func (s *Stored) announce(ctx context.Context, member uint64, t etcdserverpb.Ala
 	run, stop := context.WithCancel(context.WithoutCancel(ctx))
 	found, closed := make(chan struct{}), make(chan struct{})
 	look, leave := context.WithCancel(context.WithoutCancel(ctx))
-	go func() { defer close(found); _ = directory.Run(look) }() // ends with its context only
+	go func() { defer close(found); _ = directory.Run(look) }() // if it ends, the proposal times out
 	go func() { defer close(closed); _ = way.Run(run) }()
 	defer func() { stop(); <-closed; leave(); <-found }()
 	outcome, err := way.Propose(ctx, logpb.Command_ALARM, body)

@@ -119,8 +119,14 @@ func TestLeasesLiveAsClientsRenewThem(t *testing.T) {
 	}, harness.Split)
 }
 
-// TestGatewayEndsWhenHistoryGoesBack, rather than wait for revisions that are gone.
+// TestGatewayEndsWhenHistoryGoesBack, rather than wait for revisions that are gone, or answer
+// from them. A restore with a leap of the revision it outlives, but then not another.
 func TestGatewayEndsWhenHistoryGoesBack(t *testing.T) {
+	t.Run("by the first restore", func(t *testing.T) { testGatewayEnds(t, "--bump-revision=0") })
+	t.Run("by the second", func(t *testing.T) { testGatewayEnds(t, "--bump-revision=1000", "--bump-revision=2000") })
+}
+
+func testGatewayEnds(t *testing.T, restores ...string) {
 	onFresh(t, one, func(t *testing.T, tg *target) {
 		ctx, file := testContext(t), filepath.Join(t.TempDir(), "db")
 		must := newUsers(t, tg).must
@@ -133,12 +139,17 @@ func TestGatewayEndsWhenHistoryGoesBack(t *testing.T) {
 		cl, err := tg.Client(ports.Loopback(port))
 		must(nil, err)
 		defer cl.Close()
-		heard := cl.Watch(ctx, "k")
-		must(cl.Put(ctx, "k", "lost"))
-		<-heard
-		must(nil, errors.Join(tg.Kill(ctx, "m1"), os.RemoveAll(tg.DataDir("m1"))))
-		must(tg.Quartet(ctx, "snapshot", "restore", file, "--data-dir", tg.DataDir("m1"), "--bump-revision=0"))
-		must(nil, tg.Restart("m1"))
+		for _, flag := range restores {
+			if got, err := cl.Get(ctx, "k"); err != nil || got.Count != 0 {
+				t.Fatalf("%v, %v", got, err)
+			}
+			heard := cl.Watch(ctx, "k")
+			must(cl.Put(ctx, "k", "lost"))
+			<-heard
+			must(nil, errors.Join(tg.Kill(ctx, "m1"), os.RemoveAll(tg.DataDir("m1"))))
+			must(tg.Quartet(ctx, "snapshot", "restore", file, "--data-dir", tg.DataDir("m1"), flag))
+			must(nil, errors.Join(tg.Restart("m1"), tg.WaitReady(ctx)))
+		}
 		if waitEnded(t, tg, "apart"); !strings.Contains(tg.Log("apart"), "start it again") {
 			t.Error(tg.Log("apart"))
 		}

@@ -88,8 +88,8 @@ func New(c Config) *Directory {
 	return d
 }
 
-// Run observes the cluster until ctx ends, and returns ctx's error. It is
-// called once.
+// Run observes the cluster until ctx ends, and returns ctx's error, or
+// ErrReplaced. It is called once.
 func (d *Directory) Run(ctx context.Context) error {
 	ctx, cancel := context.WithCancel(ctx)
 	var observers sync.WaitGroup
@@ -120,6 +120,9 @@ func (d *Directory) Run(ctx context.Context) error {
 		case e := <-d.events:
 			if err := m.on(e); err != nil {
 				d.log.Warn("refused a status", "peer", e.addr, "err", err)
+			}
+			if m.replaced() {
+				return ErrReplaced
 			}
 			m.follow(observe)
 			v := m.view()
@@ -299,8 +302,15 @@ func (d *Directory) observeOnce(ctx context.Context, addr string, heard func()) 
 	}
 }
 
-// errOtherCluster is why a status is refused.
-var errOtherCluster = errors.New("cluster: status of another cluster")
+// Why a status is refused.
+var (
+	errOtherCluster = errors.New("cluster: status of another cluster")
+	errOtherLog     = errors.New("cluster: status of a member with another log than it had")
+)
+
+// ErrReplaced says that the members have another history than was known, and not a later
+// epoch of it. What was kept of the old one cannot be told from the new.
+var ErrReplaced = errors.New("the cluster was restored or made anew while this daemon ran: start it again")
 
 // equal tells whether nothing differs that a reader of the View could see.
 func (v View) equal(o View) bool {

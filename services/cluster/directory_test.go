@@ -247,3 +247,41 @@ func TestOtherClusterIsRefused(t *testing.T) {
 		t.Errorf("view %+v", v)
 	}
 }
+
+// TestRunEndsWhenAnotherHistoryHasReplacedAll, and not while a member of the known one is there.
+func TestRunEndsWhenAnotherHistoryHasReplacedAll(t *testing.T) {
+	for name, replace := range map[string]func(*consensuspb.Status){
+		"another log":     func(s *consensuspb.Status) { s.Log++ },
+		"another cluster": func(s *consensuspb.Status) { s.ClusterId++ },
+	} {
+		t.Run(name, func(t *testing.T) {
+			of := func(member, term uint64, replaced bool) *consensuspb.Status {
+				s := status(member, term, 1)
+				s.Members = []*consensuspb.Member{{Id: 1, ConsensusAddress: "c1", Log: 100}, {Id: 2, ConsensusAddress: "c2", Log: 200}}
+				if s.Log = 100 * member; replaced {
+					replace(s)
+				}
+				return s
+			}
+			f := inproc.NewFabric()
+			one, two := tell(t, f, "c1", of(1, 4, false)), tell(t, f, "c2", of(2, 4, false))
+			d := cluster.New(cluster.Config{Seeds: []string{"c1", "c2"}, Dialer: f, SilenceMax: time.Minute})
+			ended := make(chan error, 1)
+			go func() { ended <- d.Run(t.Context()) }()
+			until(t, d, "both are there", func(v cluster.View) bool { return v.Led() && v.Members[1].Reachable })
+			one.say(of(1, 9, true))
+			until(t, d, "the leader is refused", func(v cluster.View) bool { return !v.Led() })
+			two.say(of(2, 5, false))
+			until(t, d, "the other is still heard", func(v cluster.View) bool { return v.Term == 5 })
+			two.say(of(2, 9, true))
+			select {
+			case err := <-ended:
+				if !errors.Is(err, cluster.ErrReplaced) {
+					t.Error(err)
+				}
+			case <-time.After(10 * time.Second):
+				t.Errorf("it goes on with %+v", d.View())
+			}
+		})
+	}
+}

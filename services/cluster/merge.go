@@ -16,6 +16,9 @@ type merge struct {
 	// epoch and term never go down, so that a View's do not.
 	epoch logid.Epoch
 	term  logid.Term
+	// logs are the numbers that the membership of that epoch has for each member's log. Epochs
+	// do not tell all histories apart: each restore begins with the same.
+	logs map[uint64]uint64
 }
 
 type observed struct {
@@ -23,10 +26,12 @@ type observed struct {
 	seed      bool
 	status    *consensuspb.Status
 	reachable bool
+	// usurped says that it has spoken for the known history, and now leads another.
+	usurped bool
 }
 
 func newMerge(clusterID uint64) *merge {
-	return &merge{clusterID: clusterID, at: make(map[string]*observed)}
+	return &merge{clusterID: clusterID, at: make(map[string]*observed), logs: make(map[uint64]uint64)}
 }
 
 // on takes one event in.
@@ -35,25 +40,51 @@ func (m *merge) on(e event) error {
 	if o == nil {
 		return nil // an observer that was stopped meanwhile
 	}
-	if e.status == nil {
-		o.reachable = false
+	o.reachable, o.usurped = false, false
+	s := e.status
+	if s == nil {
 		return nil
 	}
-	if m.clusterID == 0 {
-		m.clusterID = e.status.ClusterId
+	m.clusterID = cmp.Or(m.clusterID, s.ClusterId)
+	if err := m.foreign(s); err != nil {
+		o.usurped = o.status != nil && s.Role == consensuspb.Status_LEADER
+		return err
 	}
-	if e.status.ClusterId != m.clusterID {
-		o.reachable = false
-		return errOtherCluster
-	}
-	o.status, o.reachable = e.status, true
-	epoch, term := logid.Epoch(e.status.Epoch), logid.Term(e.status.Term)
+	o.status, o.reachable = s, true
+	epoch, term := logid.Epoch(s.Epoch), logid.Term(s.Term)
 	if epoch > m.epoch {
 		m.epoch, m.term = epoch, term
-	} else if epoch == m.epoch {
+		clear(m.logs)
+	}
+	if epoch == m.epoch {
 		m.term = max(m.term, term)
+		for _, member := range s.Members {
+			m.logs[member.Id] = cmp.Or(m.logs[member.Id], member.Log)
+		}
 	}
 	return nil
+}
+
+// foreign is why a status is not of the history that is known.
+func (m *merge) foreign(s *consensuspb.Status) error {
+	if s.ClusterId != m.clusterID {
+		return errOtherCluster
+	}
+	if known := m.logs[s.MemberId]; known != 0 && s.Log != known && logid.Epoch(s.Epoch) <= m.epoch {
+		return errOtherLog
+	}
+	return nil
+}
+
+// replaced tells whether another history is led where the known one was, and nobody has that.
+func (m *merge) replaced() (usurped bool) {
+	for _, o := range m.at {
+		if o.reachable {
+			return false
+		}
+		usurped = usurped || o.usurped
+	}
+	return usurped
 }
 
 // follow starts observers for members that have none, and stops those of

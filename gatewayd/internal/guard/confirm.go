@@ -4,6 +4,7 @@ import (
 	"context"
 	"time"
 
+	"github.com/quartet-kv/quartet/gatewayd/internal/edge"
 	"github.com/quartet-kv/quartet/services/auth"
 	"github.com/quartet-kv/quartet/services/store"
 )
@@ -31,6 +32,8 @@ const (
 	roundMax = time.Second
 	// briefPatience is for keep-alives, whose lease runs out meanwhile, and while auth is off.
 	briefPatience = 250 * time.Millisecond
+	// firstPatience is for the first round, from the gateway's start: it covers an election.
+	firstPatience = 3 * time.Second
 )
 
 // round is one question.
@@ -84,6 +87,8 @@ func (g *Guard) want() {
 
 // RunRounds confirms the copy for those who call, until ctx ends, and returns its error.
 func (g *Guard) RunRounds(ctx context.Context) error {
+	defer time.AfterFunc(firstPatience, g.endFirst).Stop()
+	g.want()
 	for again := (<-chan time.Time)(nil); ; {
 		select {
 		case <-g.wanted:
@@ -99,6 +104,9 @@ func (g *Guard) RunRounds(ctx context.Context) error {
 		r.answered, r.ended, again = err == nil, time.Now(), nil
 		g.last.Store(r)
 		close(r.done)
+		if r.answered {
+			g.endFirst()
+		}
 		if !r.answered {
 			again = time.After(refreshPause - time.Since(r.asked))
 		}
@@ -118,6 +126,12 @@ func (g *Guard) askStore(ctx context.Context, patience time.Duration) bool {
 // member of etcd that is cut off, or else the copy. But with auth on, a call that needs a quorum
 // anyway waits for it and fails without.
 func (g *Guard) confirmed(ctx context.Context, needsQuorum bool) (*auth.State, error) {
+	// The first copy may be that of a store which is still replaying its log.
+	select {
+	case <-g.first:
+	case <-ctx.Done():
+		return nil, edge.ReadError(ctx, ctx.Err())
+	}
 	patience := briefPatience
 	if needsQuorum || g.Enabled() {
 		patience = roundMax

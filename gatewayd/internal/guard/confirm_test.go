@@ -134,6 +134,28 @@ func TestAcknowledgedChangeHoldsAtAnotherGateway(t *testing.T) {
 	}
 }
 
+// TestGatewayThatStartsTrustsNoStoreAtOnce: that of a member which starts is behind.
+func TestGatewayThatStartsTrustsNoStoreAtOnce(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		m := newMembers(false)
+		m.now.Store(newMembers(true).first)
+		m.roundTrip = roundMax * 3 / 4
+		if err := m.gateway(t).Watch(t.Context(), []byte("a"), nil); !errors.Is(err, rpctypes.ErrGRPCUserEmpty) {
+			t.Error(err)
+		}
+	})
+}
+
+func TestGatewayThatStartsWithoutQuorumAdmitsAfterAWhile(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		m, began := newMembers(false), time.Now()
+		m.cutOff.Store(true)
+		if err := m.gateway(t).Watch(t.Context(), []byte("a"), nil); err != nil || time.Since(began) != firstPatience {
+			t.Errorf("after %v: %v", time.Since(began), err)
+		}
+	})
+}
+
 func TestSteadyCallsWaitForNoRound(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m := newMembers(true)
@@ -156,6 +178,7 @@ func TestWithoutQuorumReadsWaitOnceAndWritesAreRefused(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m := newMembers(true)
 		g := m.gateway(t)
+		time.Sleep(time.Minute) // synctest's clock
 		m.cutOff.Store(true)
 		began := time.Now()
 		for range 100 {
@@ -196,7 +219,9 @@ func TestKeepAlivesShareASlowRound(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m := newMembers(true)
 		m.roundTrip = 2 * termOn
-		g, began := m.gateway(t), time.Now()
+		g := m.gateway(t)
+		time.Sleep(time.Minute) // synctest's clock
+		began := time.Now()
 		for range 100 {
 			if err := g.Lease(m.alice(t), 7, true); err != nil || time.Since(began) != m.roundTrip {
 				t.Fatalf("after %v: %v", time.Since(began), err)

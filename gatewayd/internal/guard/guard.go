@@ -88,6 +88,9 @@ type Guard struct {
 	// last has ended; renewed is the latest after which another was wanted ahead of time.
 	last, renewed atomic.Pointer[round]
 	storeless     atomic.Bool // no store answered after the last round
+	// first is closed by endFirst, when a round was answered or none is waited for any more.
+	first    chan struct{}
+	endFirst func()
 	etcdserverpb.UnsafeAuthServer
 }
 
@@ -97,6 +100,8 @@ func New(c Config, d Deps) *Guard {
 		Config: c, Deps: d, loaded: make(chan struct{}), news: make(chan uint64, 1),
 		hashing: make(chan struct{}, max(1, runtime.GOMAXPROCS(0)/2)), wanted: make(chan struct{}, 1),
 	}
+	g.first = make(chan struct{})
+	g.endFirst = sync.OnceFunc(func() { close(g.first) })
 	g.next.Store(newRound())
 	return g
 }

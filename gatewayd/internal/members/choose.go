@@ -3,6 +3,7 @@ package members
 import (
 	"fmt"
 	"hash/fnv"
+	"slices"
 	"strconv"
 	"strings"
 
@@ -11,7 +12,7 @@ import (
 )
 
 // Choose finds the member that a gateway speaks for: the one wanted, by name or
-// by id in hex, or else the one that the fewest other gateways speak for. Among
+// by id in hex, or else the living one that the fewest other gateways speak for. Among
 // equals the gateway's own name decides, so that gateways that start together
 // spread (numbered names evenly), and one that starts again chooses as before.
 func Choose(v cluster.View, gateways []*logpb.Gateway, name, wanted string) (uint64, error) {
@@ -27,10 +28,12 @@ func Choose(v cluster.View, gateways []*logpb.Gateway, name, wanted string) (uin
 			speakers[g.Member]++
 		}
 	}
+	anyLives := slices.ContainsFunc(v.Members, func(m cluster.Member) bool { return m.Reachable && !m.Learner })
 	var least []uint64
 	for _, m := range v.Members {
 		switch {
 		case m.Learner: // serves little, or has not started
+		case anyLives && !m.Reachable: // it would seem well to who asks each member's endpoints
 		case len(least) == 0 || speakers[m.Id] < speakers[least[0]]:
 			least = []uint64{m.Id}
 		case speakers[m.Id] == speakers[least[0]]:

@@ -50,6 +50,11 @@ func TestChooseMember(t *testing.T) {
 			t.Errorf("%s: %x %v, want %x", c.name, got, err, c.want)
 		}
 	}
+	ailing := view("m1", "m2", "m3")
+	ailing.Members[1].Reachable = false
+	if got, _ := members.Choose(ailing, speaking("g1", 0xa0, "g2", 0xa2), "g9", ""); got == 0xa1 {
+		t.Error("a dead member was chosen, which then seems well")
+	}
 	first, _ := members.Choose(three, nil, "some name", "")
 	if again, _ := members.Choose(three, nil, "some name", ""); again != first {
 		t.Error("a second start chooses another member")
