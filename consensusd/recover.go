@@ -122,7 +122,8 @@ func restart(l *raftlog.Log, store logid.ID, foreign bool) (last uint64, err err
 		return 0, err
 	}
 	meta.State.Index = max(meta.State.Index, known.State.Index)
-	alone.Epoch = max(alone.Epoch, uint64(store.Epoch)+1)
+	alone.Epoch, alone.Log = max(alone.Epoch, uint64(store.Epoch)+1), rand.Uint64()
+	meta.State.Members[0].Log = alone.Log
 	if uint64(store.Index) > last || foreign {
 		last = uint64(store.Index)
 		meta.State.Index = min(meta.State.Index, last)
@@ -141,7 +142,7 @@ func restart(l *raftlog.Log, store logid.ID, foreign bool) (last uint64, err err
 			return 0, err
 		}
 	}
-	alone.Log, alone.Fork, meta.Applied = rand.Uint64(), last, last
+	alone.Fork, meta.Applied = last, last
 	return last, l.SetMeta(encodeMeta(alone, meta))
 }
 

@@ -84,6 +84,10 @@ func TestRepairedLogGoesOn(t *testing.T) {
 	if err != nil || r.Damage == nil || r.Last != uint64(m.store.position().Index) {
 		t.Fatalf("%+v, %v; the store is at %v", r, err, m.store.position())
 	}
+	// Directories refuse a member whose log is not the listed one.
+	if info, err := consensusd.InspectLog(m.cfg.DataDir, discard, nil); err != nil || info.Status.Log == 0 || info.Status.Members[0].Log != info.Status.Log {
+		t.Errorf("%v, %v", info.Status, err)
+	}
 	m.start() // and its store goes on
 	c.leader()
 	propose(t, m, "after")

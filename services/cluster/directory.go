@@ -305,7 +305,7 @@ func (d *Directory) observeOnce(ctx context.Context, addr string, heard func()) 
 // Why a status is refused.
 var (
 	errOtherCluster = errors.New("cluster: status of another cluster")
-	errOtherLog     = errors.New("cluster: status of a member with another log than it had")
+	errOtherLog     = errors.New("cluster: status in which a member has another log than it had")
 )
 
 // ErrReplaced says that the members have another history than was known, and not a later

@@ -252,6 +252,10 @@ func TestOtherClusterIsRefused(t *testing.T) {
 func TestRunEndsWhenAnotherHistoryHasReplacedAll(t *testing.T) {
 	for name, replace := range map[string]func(*consensuspb.Status){
 		"another log":     func(s *consensuspb.Status) { s.Log++ },
+		"other members, who list another log": func(s *consensuspb.Status) {
+			s.MemberId += 10
+			s.Members[0].Log++
+		},
 		"another cluster": func(s *consensuspb.Status) { s.ClusterId++ },
 	} {
 		t.Run(name, func(t *testing.T) {

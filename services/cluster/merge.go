@@ -70,7 +70,9 @@ func (m *merge) foreign(s *consensuspb.Status) error {
 	if s.ClusterId != m.clusterID {
 		return errOtherCluster
 	}
-	if known := m.logs[s.MemberId]; known != 0 && s.Log != known && logid.Epoch(s.Epoch) <= m.epoch {
+	other := func(member, log uint64) bool { return log != 0 && m.logs[member] != 0 && m.logs[member] != log }
+	listsOther := slices.ContainsFunc(s.Members, func(row *consensuspb.Member) bool { return other(row.Id, row.Log) })
+	if logid.Epoch(s.Epoch) <= m.epoch && (other(s.MemberId, s.Log) || listsOther) {
 		return errOtherLog
 	}
 	return nil

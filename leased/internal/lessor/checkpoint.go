@@ -65,17 +65,16 @@ func (m *machine) inheritedCheckpoint(l *lease) time.Duration {
 	if l.remaining > 0 {
 		return l.seen + m.checkpointEvery() - m.served
 	}
-	every, renewed := m.cfg.CheckpointInterval, l.seen
-	// A store that starts replays its log, so the first changes may be as old as the records.
-	if found := m.feed.foundAt + every/foundShare; l.seen <= found {
-		renewed = min(renewed, found-every)
-	}
+	every := m.cfg.CheckpointInterval
+	renewed, within := l.seen, every/2
 	// A primary that stayed for this long has ended it or written it down, unless it was renewed.
 	enough := min(every/2, seconds(l.ttl)+m.cfg.Grace) + commandSlack
 	if ended, ok := m.primacies.lastOf(enough); ok {
 		renewed = max(renewed, ended-enough)
+	} else if l.seen <= m.feed.foundAt+every/foundShare {
+		within = every / foundShare // a store that starts replays, so its first changes may be old, too
 	}
-	return min(renewed+every-m.served, every/2)
+	return min(renewed+every-m.served, within)
 }
 
 // primacies are those that a lessor has seen, by machine.served.

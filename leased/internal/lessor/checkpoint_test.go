@@ -121,6 +121,34 @@ func TestCheckpointThatFailedIsWrittenAgain(t *testing.T) {
 	}
 }
 
+// TestNoRenewalByHalfOfTheRecords: those of a store that starts may be from before a checkpoint.
+func TestNoRenewalByHalfOfTheRecords(t *testing.T) {
+	b := primary(t)
+	old := granted(1, 600)
+	b.pass(0, b.changed(old))
+	b.pass(0, b.shown(1, 20))
+	q := b.request(Renew, 1)
+	round := one[ask](t, b.pass(0, (*machine).onFeedLost, func(m *machine) {
+		m.onFeedOpen(1)
+		m.onFeed(&storepb.LeaseChanges{Changes: []*storepb.LeaseChange{old}})
+		m.onRequest(q)
+	})).round
+	if got := find[answer](b.pass(0, b.indexed(round, b.index))); len(got) > 0 {
+		t.Errorf("answered %v", got[0].result)
+	}
+}
+
+// TestPassThatHeardOfACheckpointIsNotCounted against it: it may have been written at the end.
+func TestPassThatHeardOfACheckpointIsNotCounted(t *testing.T) {
+	b := newBench(t)
+	b.begin(2, granted(1, 600))
+	b.pass(0, b.shown(1, 20))
+	b.accept(one[propose](t, b.pass(time.Second, leads(1, 6))))
+	if left, _ := b.left(1); left < 20*time.Second {
+		t.Errorf("%v are left", left)
+	}
+}
+
 func TestRenewalHoldsALeaseThatHasNoTimeYet(t *testing.T) {
 	leases := []*storepb.LeaseChange{granted(1, 1)} // which comes last
 	for id := int64(2); id <= 8*startLeasesMax; id++ {
@@ -242,6 +270,22 @@ func TestLeasesEndThoughNothingStaysUpForAnInterval(t *testing.T) {
 				}
 			}
 		})
+	}
+}
+
+func TestLessorThatStartedLatelyWritesNothingOfLeasesThatAreRenewed(t *testing.T) {
+	b := newBench(t)
+	b.begin(2, granted(1, 600))
+	for range 100 {
+		b.claims.heard = b.now
+		b.pass(100 * time.Millisecond)
+	}
+	effects := b.accept(one[propose](t, b.pass(0, leads(1, 6))))
+	if got := written(append(effects, b.passes(3*time.Second)...)); len(got) > 0 {
+		t.Errorf("%v written down before its client could renew", got)
+	}
+	if got := written(b.passes(time.Second)); len(got) != 1 {
+		t.Errorf("%v written down", got)
 	}
 }
 

@@ -255,12 +255,12 @@ func (m *machine) maybeStart(l *lease) {
 
 // inherited is when a lease that has no time yet will be due. While a checkpoint stands no
 // renewal is acknowledged, so the time since it was seen is spent, and there is none for the
-// grace to cover.
+// grace to cover. But the pass that saw it may have begun before it was written.
 func (m *machine) inherited(l *lease) time.Duration {
 	if l.remaining == 0 {
 		return m.startAt + m.cfg.Grace + seconds(l.ttl)
 	}
-	return m.now + max(seconds(l.remaining)-(m.served-l.seen), m.cfg.Grace)
+	return m.now + max(seconds(l.remaining)-max(m.served-l.seen-listenMax, 0), m.cfg.Grace)
 }
 
 // maybeDemote ends the primacy when another claim is seen or told of, or the feed stays
