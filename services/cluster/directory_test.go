@@ -251,7 +251,7 @@ func TestOtherClusterIsRefused(t *testing.T) {
 // TestRunEndsWhenAnotherHistoryHasReplacedAll, and not while a member of the known one is there.
 func TestRunEndsWhenAnotherHistoryHasReplacedAll(t *testing.T) {
 	for name, replace := range map[string]func(*consensuspb.Status){
-		"another log":     func(s *consensuspb.Status) { s.Log++ },
+		"another log": func(s *consensuspb.Status) { s.Log++ },
 		"other members, who list another log": func(s *consensuspb.Status) {
 			s.MemberId += 10
 			s.Members[0].Log++

@@ -106,8 +106,7 @@ func (g *Guard) RunRounds(ctx context.Context) error {
 		close(r.done)
 		if r.answered {
 			g.endFirst()
-		}
-		if !r.answered {
+		} else {
 			again = time.After(refreshPause - time.Since(r.asked))
 		}
 		g.storeless.Store(!r.answered && !g.askStore(ctx, roundMax))
