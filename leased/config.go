@@ -17,7 +17,7 @@ type Config struct {
 	// Seeds are addresses of other members' consensusd. The own one is enough
 	// while it answers.
 	Seeds []string
-	// Grace is added to every lease's time when this lessor becomes primary; it
+	// Grace is added to leases without a checkpoint when this lessor becomes primary; it
 	// also bounds the age of the read index that a renewal is answered by. About
 	// an election timeout.
 	Grace time.Duration
@@ -56,7 +56,7 @@ func (c *Config) AddFlags(fs *pflag.FlagSet) {
 	fs.StringVar(&c.Consensus, "consensus", c.Consensus, "address of the own member's consensusd")
 	fs.StringVar(&c.Store, "store", c.Store, "address of the own member's store")
 	fs.StringSliceVar(&c.Seeds, "seed", c.Seeds, "addresses of other members' consensusd")
-	fs.DurationVar(&c.Grace, "grace", c.Grace, "added to every lease's time on becoming primary; about an election timeout")
+	fs.DurationVar(&c.Grace, "grace", c.Grace, "added to leases without a checkpoint on becoming primary; about an election timeout")
 	fs.DurationVar(&c.SilenceMax, "silence-max", c.SilenceMax, "silence of the primary lessor after which this one claims")
 	fs.DurationVar(&c.ProbeInterval, "probe-interval", c.ProbeInterval, "how often the primary lessor is asked whether it is one")
 	fs.DurationVar(&c.FeedLossMax, "feed-loss-max", c.FeedLossMax, "how long to stay primary without the own store")

@@ -235,7 +235,7 @@ func TestLeaseEndsThoughItsMemberIsKilledAgainAndAgain(t *testing.T) {
 			t.Fatal(err)
 		}
 		for range livesMax {
-			time.Sleep(life)
+			time.Sleep(life) // the fault's schedule, not a wait for anything
 			got, err := tg.client.Get(ctx, "k")
 			if err != nil {
 				t.Fatal(err)

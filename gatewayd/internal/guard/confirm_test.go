@@ -178,7 +178,8 @@ func TestWithoutQuorumReadsWaitOnceAndWritesAreRefused(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m := newMembers(true)
 		g := m.gateway(t)
-		time.Sleep(time.Minute) // synctest's clock
+		<-g.first
+		time.Sleep(2 * termOn) // synctest's clock: that round's term is over
 		m.cutOff.Store(true)
 		began := time.Now()
 		for range 100 {
@@ -220,7 +221,8 @@ func TestKeepAlivesShareASlowRound(t *testing.T) {
 		m := newMembers(true)
 		m.roundTrip = 2 * termOn
 		g := m.gateway(t)
-		time.Sleep(time.Minute) // synctest's clock
+		<-g.first
+		time.Sleep(2 * termOn) // synctest's clock: that round's term is over
 		began := time.Now()
 		for range 100 {
 			if err := g.Lease(m.alice(t), 7, true); err != nil || time.Since(began) != m.roundTrip {

@@ -138,7 +138,7 @@ func TestNoRenewalByHalfOfTheRecords(t *testing.T) {
 	}
 }
 
-// TestPassThatHeardOfACheckpointIsNotCounted against it: it may have been written at the end.
+// TestPassThatHeardOfACheckpointIsNotCounted: it may have been written at the end.
 func TestPassThatHeardOfACheckpointIsNotCounted(t *testing.T) {
 	b := newBench(t)
 	b.begin(2, granted(1, 600))

@@ -17,7 +17,7 @@ import (
 
 // Config is what may be chosen; see the daemon's flags.
 type Config struct {
-	// Grace is added to every lease's time at promotion, and bounds how old a
+	// Grace is added to leases without a checkpoint at promotion, and bounds how old a
 	// read index may be when it is answered by.
 	Grace time.Duration
 	// SilenceMax is how long a primary may be silent before another claims.
