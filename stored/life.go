@@ -22,6 +22,7 @@ import (
 	"github.com/quartet-kv/quartet/stored/internal/publish"
 	"github.com/quartet-kv/quartet/stored/internal/read"
 	"github.com/quartet-kv/quartet/stored/internal/space"
+	"github.com/quartet-kv/quartet/stored/internal/writebehind"
 )
 
 // life is a store from the opening of an engine to its end: one history, applied
@@ -29,6 +30,7 @@ import (
 type life struct {
 	log      *slog.Logger
 	engine   *guard.Engine
+	behind   *writebehind.Engine // within engine
 	state    *mvcc.State
 	hub      *outcome.Hub
 	pipeline *pipeline.Pipeline
@@ -54,7 +56,8 @@ type life struct {
 // newLife joins the parts around an engine, which is the life's from here on
 // unless there is an error.
 func (s *Stored) newLife(e engine.Engine) (*life, error) {
-	g := guard.New(e) // calls may still be served when the engine is closed
+	behind := writebehind.New(e)
+	g := guard.New(behind) // calls may still be served when the engine is closed
 	cfg, deps, m := &s.config, &s.deps, s.metrics
 	start, err := apply.LoadView(g)
 	if err != nil {
@@ -65,7 +68,7 @@ func (s *Stored) newLife(e engine.Engine) (*life, error) {
 	if blocks, ok := s.home.index(start.Position, start.Keys); ok {
 		ks.Restore(blocks)
 	}
-	l := &life{log: deps.Log, engine: g, state: mvcc.New(ks, g, start), start: start, slack: 128 << 20}
+	l := &life{log: deps.Log, engine: g, behind: behind, state: mvcc.New(ks, g, start), start: start, slack: 128 << 20}
 	if cfg.EngineProfile == ProfileSmall {
 		l.slack = 32 << 20
 	}
@@ -91,7 +94,7 @@ func (s *Stored) newLife(e engine.Engine) (*life, error) {
 	}, pipeline.Deps{
 		Busy:   deps.Writing,
 		Dialer: deps.Dialer, Clock: deps.Clock, Log: deps.Log, Engine: g, State: l.state, Machine: machine,
-		Hub: l.hub, Ring: ring, Leases: l.leases,
+		Hub: l.hub, Ring: ring, Leases: l.leases, SyncWritten: behind.SyncWritten,
 		Synced: func(at engine.Position) {
 			if err := l.saveIndex(s.home, at); err != nil {
 				deps.Log.Warn("save the index of keys; the next start counts them", "err", err)
@@ -131,7 +134,7 @@ func (l *life) run(ctx context.Context) error {
 	l.log.Info("store opened", "index", uint64(v.Log.Index), "term", uint64(v.Log.Term), "revision", v.Revision, "stamp", uint64(v.Stamp))
 	err := daemon.RunStages(ctx,
 		daemon.Stage{l.pipeline.Run},
-		daemon.Stage{l.publish.Run, l.compact.Run, l.space.Run, l.compare.Run, l.engine.Watch, func(ctx context.Context) error { return l.state.Keep(ctx, l.log) }},
+		daemon.Stage{l.publish.Run, l.compact.Run, l.space.Run, l.compare.Run, l.engine.Watch, l.behind.Run, func(ctx context.Context) error { return l.state.Keep(ctx, l.log) }},
 	)
 	l.end()
 	if closed := l.engine.Close(); closed != nil {

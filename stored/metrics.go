@@ -24,7 +24,7 @@ type metrics struct {
 
 // newMetrics registers them; a nil registerer keeps them to itself. Those that are
 // asked for answer by status, which is cheap.
-func newMetrics(r prometheus.Registerer, status func() *storepb.Status, keyspaceBytes, keyspaceComplete, openIterators func() float64) *metrics {
+func newMetrics(r prometheus.Registerer, status func() *storepb.Status, keyspaceBytes, keyspaceComplete, openIterators, rowsBehind func() float64) *metrics {
 	if r == nil {
 		r = prometheus.NewRegistry()
 	}
@@ -56,6 +56,7 @@ func newMetrics(r prometheus.Registerer, status func() *storepb.Status, keyspace
 	asked("filling", "1 while the store is filled from another one.", func() float64 { return oneIf(status().Filling) })
 	asked("fenced", "1 while the store is fenced: damaged, or not what the others are.", func() float64 { return oneIf(status().Fenced != "") })
 	asked("open_iterators", "Readers that walk the engine.", openIterators)
+	asked("rows_behind", "Tombstones of bursts that the engine has not been given yet.", rowsBehind)
 	return &metrics{
 		entries:          counter("entries_total", "Log entries applied."),
 		commands:         counter("commands_total", "Commands and session changes applied or refused."),

@@ -93,7 +93,7 @@ func New(cfg Config, deps Deps) (*Stored, error) {
 	}
 	s := &Stored{config: cfg, log: deps.Log, home: home{config: &cfg, log: deps.Log}}
 	s.filler = &fill.Filler{Dialer: deps.Dialer, Log: deps.Log, Consensus: cfg.MemberConsensus}
-	s.metrics = newMetrics(deps.Metrics, s.status, s.keyspaceBytes, s.keyspaceComplete, s.openIterators)
+	s.metrics = newMetrics(deps.Metrics, s.status, s.keyspaceBytes, s.keyspaceComplete, s.openIterators, s.rowsBehind)
 	if deps.Bus == nil && cfg.NATS != "" {
 		b, err := nats.Connect(nats.Config{URLs: []string{cfg.NATS}, Name: "stored " + cfg.name(), TLS: deps.BusTLS, Log: deps.Log})
 		if err != nil {
@@ -199,6 +199,14 @@ func (s *Stored) live(ctx context.Context) (engine.Engine, error) {
 func (s *Stored) openIterators() float64 {
 	if l := s.life.Load(); l != nil {
 		return float64(l.engine.Iterators())
+	}
+	return 0
+}
+
+func (s *Stored) rowsBehind() float64 {
+	if l := s.life.Load(); l != nil {
+		rows, _ := l.behind.Backlog()
+		return float64(rows)
 	}
 	return 0
 }

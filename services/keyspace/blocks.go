@@ -28,7 +28,7 @@ func (k *Keyspace) Blocks(at int64) (b Blocks, ok bool) {
 		x = newIndex(k.config.indexBlock, s.order, true, "")
 	}
 	b = Blocks{slices.Clone(x.firsts), slices.Clone(x.counts)}
-	s.recent.after(at, func(c *existence) { b.Counts[blockOf(b.Firsts, c.key)] -= c.delta })
+	s.recent.after(at, func(c *existence) { b.Counts[blockOf(b.Firsts, c.key)] -= int(c.delta) })
 	return b, true
 }
 

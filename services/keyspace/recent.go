@@ -4,7 +4,8 @@ package keyspace
 type existence struct {
 	key      string
 	revision int64
-	delta    int
+	delta    int32
+	entry    id // which may be another key's by now
 }
 
 // recent remembers the last creates and deletes, oldest first, so that a
@@ -45,7 +46,7 @@ func (r *recent) since(at int64, lo string, hi bound) int {
 	sum := 0
 	r.after(at, func(x *existence) {
 		if x.key >= lo && !hi.above(x.key) {
-			sum += x.delta
+			sum += int(x.delta)
 		}
 	})
 	return sum

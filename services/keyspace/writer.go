@@ -25,7 +25,7 @@ func (w *Writer) Put(it Item) {
 	if e == nil {
 		e = s.enter(&it)
 		if it.Create == it.Mod {
-			s.remember(e.key, 1, it.Mod)
+			s.remember(e, 1, it.Mod)
 		}
 		return
 	}
@@ -38,7 +38,7 @@ func (w *Writer) Put(it Item) {
 	if !s.partial() {
 		s.order.flip(e)
 	}
-	s.remember(e.key, 1, it.Mod)
+	s.remember(e, 1, it.Mod)
 }
 
 // enter makes an entry for a key that has none.
@@ -73,12 +73,13 @@ func (w *Writer) Delete(key []byte, revision int64) {
 			s.order.flip(e)
 		}
 	}
-	s.remember(e.key, -1, revision)
+	s.remember(e, -1, revision)
 }
 
 // remember notes that a key came or went, and forgets the oldest such note if
 // there are too many.
-func (s *state) remember(key string, delta int, revision int64) {
+func (s *state) remember(changed *entry, delta int, revision int64) {
+	key := changed.key
 	if s.saved != nil {
 		s.saved.add(key, delta)
 	}
@@ -91,7 +92,7 @@ func (s *state) remember(key string, delta int, revision int64) {
 			}
 		}
 	}
-	old, full := s.recent.push(existence{key: key, revision: revision, delta: delta})
+	old, full := s.recent.push(existence{key: key, revision: revision, delta: int32(delta), entry: changed.id})
 	if !full {
 		return
 	}
@@ -99,9 +100,11 @@ func (s *state) remember(key string, delta int, revision int64) {
 	if s.partial() || old.delta > 0 {
 		return
 	}
-	e := s.items.find(old.key)
+	// Only the partial keyspace evicts, so the entry is still the key's, unless the key came
+	// again, or was buried when a fill ended.
+	e := s.items.at(old.entry)
 	switch {
-	case e == nil || e.exists() || e.mod != old.revision:
+	case e.id == 0 || e.exists() || e.mod != old.revision:
 	case s.filled:
 		s.bury(e)
 	default:

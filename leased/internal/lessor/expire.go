@@ -29,8 +29,8 @@ const (
 	// holds up the last commands.
 	lateAim = 1500 * time.Millisecond
 	// expireEveryMax is the slowest pace.
-	expireEveryMax  = 32 * time.Microsecond
-	expireLeasesMin = 128
+	expireEveryMax  = 25 * time.Microsecond
+	expireLeasesMin = 512
 	expireLeasesMax = 2048
 	// makeUpMax is how much the next commands make up for one that began late, as timers do.
 	makeUpMax = 5 * time.Millisecond

@@ -324,6 +324,7 @@ func (m *machine) onFeed(c *storepb.LeaseChanges) {
 		m.onRecords(c)
 		return
 	}
+	m.prefetch(c.Changes)
 	for _, change := range c.Changes {
 		m.onChange(change)
 	}

@@ -9,6 +9,7 @@ import (
 
 	"github.com/quartet-kv/quartet/proto/logpb"
 	"github.com/quartet-kv/quartet/services/auth"
+	"github.com/quartet-kv/quartet/services/keyspace"
 	"github.com/quartet-kv/quartet/stored/internal/engine"
 	"github.com/quartet-kv/quartet/stored/internal/row"
 )
@@ -93,7 +94,11 @@ func (m *Machine) permitted(c *command) (reason, err error) {
 		if state.Admin(c.caller) == nil {
 			return nil
 		}
-		keys, failed := m.attachedKeys(nil, id)
+		var keys []keyspace.Item
+		l, exists, failed := m.lookupLease(id)
+		if exists {
+			keys, failed = m.attachedKeys(nil, id, &l)
+		}
 		if failed != nil {
 			err = failed
 			return failed

@@ -3,8 +3,11 @@ package apply_test
 import (
 	"fmt"
 	"log/slog"
+	"math/rand/v2"
+	"reflect"
 	"slices"
 	"testing"
+	"time"
 
 	"go.etcd.io/etcd/api/v3/etcdserverpb"
 
@@ -15,6 +18,7 @@ import (
 	"github.com/quartet-kv/quartet/stored/internal/engine"
 	"github.com/quartet-kv/quartet/stored/internal/engine/badger"
 	"github.com/quartet-kv/quartet/stored/internal/mvcc"
+	"github.com/quartet-kv/quartet/stored/internal/writebehind"
 )
 
 // nowhere is an engine that forgets everything, to measure what is not it.
@@ -111,36 +115,74 @@ func benchmarkPut(b *testing.B, wrap func(engine.Engine) engine.Engine) {
 	}
 }
 
-// BenchmarkExpire ends leases that have a key each, 64 with a command. An
-// operation is a lease.
+// BenchmarkExpire ends leases that have a key each, in no order and 512 with a command. An
+// operation is a lease: give -benchtime 100000x for a storm.
 func BenchmarkExpire(b *testing.B) {
-	const perEntry = 64
-	s := newBenched(b, func(e engine.Engine) engine.Engine { return e })
+	same := func(e engine.Engine) engine.Engine { return e }
+	behind := func(e engine.Engine) engine.Engine { return writebehind.New(e) }
+	goOn := func(*benched) {}
+	b.Run("apply", func(b *testing.B) {
+		benchmarkExpire(b, func(e engine.Engine) engine.Engine { return nowhere{e} }, goOn)
+	})
+	b.Run("badger", func(b *testing.B) { benchmarkExpire(b, same, goOn) })
+	b.Run("behind", func(b *testing.B) { benchmarkExpire(b, behind, goOn) })
+	b.Run("restarted", func(b *testing.B) { benchmarkExpire(b, behind, func(s *benched) { s.restart(false) }) })
+	b.Run("recalled", func(b *testing.B) { benchmarkExpire(b, behind, func(s *benched) { s.restart(true) }) })
+}
+
+func benchmarkExpire(b *testing.B, wrap func(engine.Engine) engine.Engine, then func(*benched)) {
+	const perEntry = 512
+	s := newBenched(b, wrap)
 	s.apply([]*consensuspb.Entry{s.commands(&logpb.Command{Kind: logpb.Command_LESSOR_CLAIM, Body: encode(&logpb.LessorClaim{Member: 1})})})
 	claim := s.index
-	var expiries []*logpb.Command
+	var fences []*logpb.LeaseFence
 	for n := 0; n < b.N; {
 		var commands []*logpb.Command
-		expire := &logpb.LeaseExpire{Claim: claim}
 		for range perEntry {
 			n++
 			id := int64(n) * 7919 * 1_000_003
 			commands = append(commands,
 				&logpb.Command{Kind: logpb.Command_LEASE_GRANT, Body: encode(&etcdserverpb.LeaseGrantRequest{ID: id, TTL: 10})},
 				&logpb.Command{Kind: logpb.Command_PUT, Body: encode(&etcdserverpb.PutRequest{Key: fmt.Appendf(nil, "key-%08d", n), Lease: id})})
-			expire.Leases = append(expire.Leases, &logpb.LeaseFence{Id: id, GrantIndex: s.index + 1})
+			fences = append(fences, &logpb.LeaseFence{Id: id, GrantIndex: s.index + 1})
 		}
 		s.apply([]*consensuspb.Entry{s.commands(commands...)})
-		expiries = append(expiries, &logpb.Command{Kind: logpb.Command_LEASE_EXPIRE, Body: encode(expire)})
 	}
-	before := s.machine.View().Revision
+	then(s)
+	rand.New(rand.NewPCG(1, 1)).Shuffle(len(fences), reflect.Swapper(fences))
+	var expiries []*consensuspb.Entry
+	for some := range slices.Chunk(fences, perEntry) {
+		expiries = append(expiries, s.commands(&logpb.Command{Kind: logpb.Command_LEASE_EXPIRE, Body: encode(&logpb.LeaseExpire{Claim: claim, Leases: some})}))
+	}
+	// Between two commands a member does other things, which leave nothing in the caches.
+	other := make([]byte, 16<<20)
 	b.ReportAllocs()
 	b.ResetTimer()
-	for _, expire := range expiries {
-		s.apply([]*consensuspb.Entry{s.commands(expire)})
+	var took time.Duration
+	for i := range expiries {
+		for at := 0; at < len(other); at += 64 {
+			other[at]++
+		}
+		began := time.Now()
+		s.apply(expiries[i : i+1])
+		took += time.Since(began)
 	}
-	b.StopTimer()
-	if got := s.machine.View().Revision - before; got != int64(len(expiries)) {
-		b.Fatalf("%d revisions, want %d", got, len(expiries))
+	b.ReportMetric(float64(took)/float64(len(fences)), "ns/op")
+	if left := s.machine.View().Keys; left != 0 {
+		b.Fatalf("%d keys are left", left)
+	}
+}
+
+// restart replaces the machine by one that knows only what the engine has. The keyspace stays,
+// as if it had been filled since.
+func (s *benched) restart(recall bool) {
+	var err error
+	if s.machine, err = apply.Load(s.state, s.machine.View()); err != nil {
+		s.b.Fatal(err)
+	}
+	for recall {
+		if recall, err = s.machine.Recall(); err != nil {
+			s.b.Fatal(err)
+		}
 	}
 }

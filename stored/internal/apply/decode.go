@@ -92,6 +92,44 @@ func (r *putRequest) decode(b []byte) error {
 	})
 }
 
+// expireRequest is a logpb.LeaseExpire.
+type expireRequest struct {
+	claim  uint64
+	fences []fence
+}
+
+// fence is a logpb.LeaseFence: it names one life of a lease.
+type fence struct {
+	id         int64
+	grantIndex uint64
+}
+
+func (r *expireRequest) decode(b []byte) error {
+	r.claim, r.fences = 0, r.fences[:0]
+	return fields(b, func(tag uint64, v uint64, body []byte) error {
+		switch tag {
+		case 1<<3 | varint:
+			r.claim = v
+		case 2<<3 | delimited:
+			r.fences = append(r.fences, fence{})
+			return r.fences[len(r.fences)-1].decode(body)
+		}
+		return nil
+	})
+}
+
+func (f *fence) decode(b []byte) error {
+	return fields(b, func(tag uint64, v uint64, _ []byte) error {
+		switch tag {
+		case 1<<3 | varint:
+			f.id = int64(v)
+		case 2<<3 | varint:
+			f.grantIndex = v
+		}
+		return nil
+	})
+}
+
 // Wire types, as the lower bits of a tag have them.
 const (
 	varint    = uint64(protowire.VarintType)

@@ -2,6 +2,7 @@ package apply
 
 import (
 	"bytes"
+	"slices"
 
 	"github.com/quartet-kv/quartet/stored/internal/engine"
 	"github.com/quartet-kv/quartet/stored/internal/mvcc"
@@ -17,15 +18,18 @@ const (
 	// attachedFewMax is how many keys of a lease are remembered. The engine is asked for
 	// those of a lease that has more, once for many.
 	attachedFewMax = 4
+	// prefetchLeases is how many leases are fetched at a time before they end.
+	prefetchLeases = 128
+	// recallLeases is how many one call of Recall reads: about half a millisecond.
+	recallLeases = 64
 )
 
 // leaseRecord is what is known of a lease without the engine: what it does not have yet,
 // and what it was asked for.
 type leaseRecord struct {
 	row.Lease
-	gone bool
-	// few says that keys has all that were attached since the grant, and perhaps detached
-	// again, so that when many leases end the engine need not be walked for each.
+	// few says that keys has all that are attached, and perhaps some that were,
+	// so that when many leases end the engine need not be walked for each.
 	few  bool
 	keys [][]byte
 	// changed is the stamp that made it so, 0 if the engine said it.
@@ -33,15 +37,32 @@ type leaseRecord struct {
 }
 
 // lookupLease returns a lease's record.
-func (m *Machine) lookupLease(id int64) (row.Lease, bool, error) {
+func (m *Machine) lookupLease(id int64) (leaseRecord, bool, error) {
 	if l, ok := m.leases[id]; ok {
-		return l.Lease, !l.gone, nil
+		return l, true, nil
+	}
+	if m.open.ended[id] || slices.ContainsFunc(m.uncommitted, func(b *Batch) bool { return b.ended[id] }) {
+		return leaseRecord{}, false, nil
 	}
 	l, ok, err := mvcc.EngineLease(m.state.Engine, id, m.state.Committed().Stamp)
 	if err == nil && ok {
 		m.knownLease(id, leaseRecord{Lease: l})
 	}
-	return l, ok, err
+	return leaseRecord{Lease: l}, ok, err
+}
+
+// prefetch has the processor fetch the records and keys of leases that are about to end, as
+// keyspace.Prefetch does: one by one, waiting for memory was half of what their end cost.
+func (m *Machine) prefetch(fences []fence) {
+	var attached [prefetchLeases][][]byte
+	for i, f := range fences {
+		attached[i] = m.leases[f.id].keys
+	}
+	keys := make([][]byte, 0, prefetchLeases*attachedFewMax)
+	for _, some := range attached {
+		keys = append(keys, some...)
+	}
+	m.state.Keyspace.Prefetch(keys)
 }
 
 // knownLease remembers a record, and forgets any that the engine has if there are too many.
@@ -75,11 +96,55 @@ func (m *Machine) knownAttachment(id int64, key []byte) {
 	m.leases[id] = l
 }
 
-// forgetRevoked drops leases that are gone in the engine, too.
-func (m *Machine) forgetRevoked(b *Batch) {
-	for _, id := range b.revoked {
-		if l := m.leases[id]; l.gone && l.changed <= b.Position.Stamp {
-			delete(m.leases, id)
+// Recall learns of a few more of the leases that are older than the Machine, and of their keys,
+// and tells whether there are others. No result depends on it: but a lease that has to be read
+// from the engine when it ends holds up all other commands four times as long.
+func (m *Machine) Recall() (more bool, err error) {
+	it := m.state.Engine.Iterate(engine.IterOptions{Lower: m.recalled, Upper: []byte{row.PrefixLease + 1}, At: m.state.Committed().Stamp})
+	defer it.Close()
+	for range recallLeases {
+		if len(m.leases) >= m.leasesMax || !it.Next() {
+			return false, it.Err()
+		}
+		r := it.Row()
+		m.recalled = append(bytes.Clone(r.Key), 0)
+		if len(r.Value) == 0 {
+			continue
+		}
+		if err := m.recall(int64(row.Number(r.Key))); err != nil {
+			return false, err
 		}
 	}
+	return true, nil
+}
+
+func (m *Machine) recall(id int64) error {
+	l, exists, err := m.lookupLease(id)
+	if err != nil || !exists || l.few {
+		return err
+	}
+	keys, err := m.attachments(id, &l, attachedFewMax+1)
+	if err != nil || len(keys) > attachedFewMax {
+		return err
+	}
+	for _, key := range keys {
+		l.keys = append(l.keys, bytes.Clone(key))
+	}
+	l.few = true
+	m.knownLease(id, l)
+	return nil
+}
+
+// attachments returns, in no order and some perhaps twice, the keys that are attached to a lease
+// and some that were. It may stop once it has enough.
+func (m *Machine) attachments(id int64, l *leaseRecord, enough int) (keys [][]byte, err error) {
+	for _, b := range m.uncommitted {
+		keys = append(keys, b.attached[id]...)
+	}
+	keys = append(keys, m.open.attached[id]...)
+	err = mvcc.EngineAttached(m.state.Engine, id, l.Lease, m.state.Committed().Stamp, func(key []byte) bool {
+		keys = append(keys, key)
+		return len(keys) < enough
+	})
+	return keys, err
 }

@@ -23,6 +23,8 @@ const (
 	// together: watchers are told what was there before, in one response. It is part
 	// of the function from log to state.
 	expireBytesMax = 1 << 20
+	// changesAtOnce is how many changes of leases share an allocation.
+	changesAtOnce = 128
 )
 
 func (m *Machine) applyGrant(body []byte) (result, error) {
@@ -50,7 +52,8 @@ func (m *Machine) applyGrant(body []byte) (result, error) {
 
 // grant begins a lease that does not exist.
 func (m *Machine) grant(id, ttl int64) {
-	m.setLease(id, row.Lease{GrantIndex: uint64(m.pos.Log.Index), GrantStamp: uint64(m.pos.Stamp), TTL: ttl}, storepb.LeaseChange_GRANTED)
+	l := row.Lease{GrantIndex: uint64(m.pos.Log.Index), GrantStamp: uint64(m.pos.Stamp), TTL: ttl}
+	m.setLease(id, leaseRecord{Lease: l, few: true}, storepb.LeaseChange_GRANTED)
 }
 
 func (m *Machine) applyRevoke(body []byte) (result, error) {
@@ -69,47 +72,63 @@ func (m *Machine) applyRevoke(body []byte) (result, error) {
 }
 
 // revoke ends a lease and deletes its keys, in one revision.
-func (m *Machine) revoke(id int64, l row.Lease) error {
-	keys, err := m.attachedKeys(nil, id)
+func (m *Machine) revoke(id int64, l leaseRecord) error {
+	keys, err := m.attachedKeys(nil, id, &l)
 	if err != nil {
 		return err
 	}
 	m.deleteAll(keys)
-	m.end(id, l)
+	m.end(id, l.Lease)
 	return nil
 }
 
-// deleteAll deletes the keys of leases that end, in one revision.
+// deleteAll deletes the keys of leases that end, in one revision and in order, and lets go of
+// their values.
 func (m *Machine) deleteAll(keys []keyspace.Item) {
+	ordered := make([]*keyspace.Item, len(keys)) // items are too large to be moved about
+	for i := range keys {
+		ordered[i] = &keys[i]
+	}
+	slices.SortFunc(ordered, func(a, b *keyspace.Item) int { return bytes.Compare(a.Key, b.Key) })
 	m.write.begin(false)
 	m.write.leasesEnd = true
-	for _, it := range keys {
-		m.write.delete(it, m.meta.Revision+1)
+	for _, it := range ordered {
+		m.write.delete(*it, m.meta.Revision+1)
 	}
 	m.commit()
+	clear(keys)
 }
 
 // end ends a lease without keys.
 func (m *Machine) end(id int64, l row.Lease) {
 	m.row(row.LeaseKey(id), nil)
 	m.unlist(id)
-	m.knownLease(id, leaseRecord{gone: true, changed: m.pos.Stamp})
-	m.open.revoked = append(m.open.revoked, id)
+	delete(m.leases, id)
+	if m.open.ended == nil {
+		m.open.ended = make(map[int64]bool)
+	}
+	m.open.ended[id] = true
 	m.leaseChanged(storepb.LeaseChange_REVOKED, id, l)
 }
 
 func (m *Machine) applyExpire(body []byte) (result, error) {
-	var req logpb.LeaseExpire
-	if err := proto.Unmarshal(body, &req); err != nil {
+	req := &m.expire
+	if err := req.decode(body); err != nil {
 		return refused(errMalformedBody)
 	}
-	if req.Claim != m.meta.Claim {
+	if req.claim != m.meta.Claim {
 		return refused(errs.ErrStaleClaim)
 	}
 	// Leases that end together share revisions: each costs rows and news of its own.
+	if m.open.ended == nil {
+		m.open.ended = make(map[int64]bool, len(req.fences)) // to grow it costs more than to fill it
+	}
 	keys := m.expired[:0]
 	size := 0
-	for _, fence := range req.Leases {
+	for i, fence := range req.fences {
+		if i%prefetchLeases == 0 {
+			m.prefetch(req.fences[i:min(i+prefetchLeases, len(req.fences))])
+		}
 		l, ok, err := m.fenced(fence)
 		if err != nil {
 			return result{}, err
@@ -118,31 +137,24 @@ func (m *Machine) applyExpire(body []byte) (result, error) {
 			continue
 		}
 		if size >= expireBytesMax {
-			m.deleteInOrder(keys)
+			m.deleteAll(keys)
 			m.pos.Stamp++ // the next revision has a stamp of its own
 			keys, size = keys[:0], 0
 		}
 		from := len(keys)
-		if keys, err = m.attachedKeys(keys, fence.Id); err != nil {
+		if keys, err = m.attachedKeys(keys, fence.id, &l); err != nil {
 			return result{}, err
 		}
 		for i := from; i < len(keys); i++ {
 			size += kv.Size(&keys[i])
 		}
-		m.end(fence.Id, l)
+		m.end(fence.id, l.Lease)
 	}
-	m.deleteInOrder(keys)
+	m.deleteAll(keys)
 	if cap(keys) <= spareRowsMax {
 		m.expired = keys
 	}
 	return result{}, nil
-}
-
-// deleteInOrder deletes the keys of several leases, and lets go of their values.
-func (m *Machine) deleteInOrder(keys []keyspace.Item) {
-	slices.SortFunc(keys, func(a, b keyspace.Item) int { return bytes.Compare(a.Key, b.Key) })
-	m.deleteAll(keys)
-	clear(keys)
 }
 
 func (m *Machine) applyCheckpoint(body []byte) (result, error) {
@@ -155,7 +167,7 @@ func (m *Machine) applyCheckpoint(body []byte) (result, error) {
 	}
 	seen := make(map[int64]bool, len(req.Leases))
 	for _, r := range req.Leases {
-		l, ok, err := m.fenced(r.GetLease())
+		l, ok, err := m.fenced(fence{r.GetLease().GetId(), r.GetLease().GetGrantIndex()})
 		if err != nil {
 			return result{}, err
 		}
@@ -170,9 +182,9 @@ func (m *Machine) applyCheckpoint(body []byte) (result, error) {
 }
 
 // fenced returns the lease that a fence names, if it is still that one.
-func (m *Machine) fenced(f *logpb.LeaseFence) (row.Lease, bool, error) {
-	l, ok, err := m.lookupLease(f.GetId())
-	return l, ok && l.GrantIndex == f.GetGrantIndex(), err
+func (m *Machine) fenced(f fence) (leaseRecord, bool, error) {
+	l, ok, err := m.lookupLease(f.id)
+	return l, ok && l.GrantIndex == f.grantIndex, err
 }
 
 func (m *Machine) applyClaim(body []byte) (result, error) {
@@ -188,19 +200,18 @@ func (m *Machine) applyClaim(body []byte) (result, error) {
 	return result{}, nil
 }
 
-func (m *Machine) setLease(id int64, l row.Lease, op storepb.LeaseChange_Op) {
-	known := leaseRecord{few: true}
-	if op != storepb.LeaseChange_GRANTED {
-		known = m.leases[id]
-	}
-	known.Lease, known.changed = l, m.pos.Stamp
-	m.knownLease(id, known)
+func (m *Machine) setLease(id int64, l leaseRecord, op storepb.LeaseChange_Op) {
+	l.changed = m.pos.Stamp
+	m.knownLease(id, l)
 	m.row(row.LeaseKey(id), l.Encode())
-	m.leaseChanged(op, id, l)
+	m.leaseChanged(op, id, l.Lease)
 }
 
 func (m *Machine) leaseChanged(op storepb.LeaseChange_Op, id int64, l row.Lease) {
-	m.effects.Leases = append(m.effects.Leases, &storepb.LeaseChange{
-		Op: op, Id: id, GrantIndex: l.GrantIndex, Ttl: l.TTL, Remaining: l.Remaining,
-	})
+	if len(m.changes) == 0 {
+		m.changes = make([]storepb.LeaseChange, changesAtOnce)
+	}
+	c := &m.changes[0]
+	c.Op, c.Id, c.GrantIndex, c.Ttl, c.Remaining = op, id, l.GrantIndex, l.TTL, l.Remaining
+	m.effects.Leases, m.changes = append(m.effects.Leases, c), m.changes[1:]
 }

@@ -36,7 +36,8 @@ type Machine struct {
 	meta      row.Meta
 	sessions  *sessions
 	leases    map[int64]leaseRecord
-	leasesMax int // leasesKnownMax, but for tests
+	leasesMax int    // leasesKnownMax, but for tests
+	recalled  []byte // the row at which Recall goes on
 
 	open        *Batch   // gathers rows
 	uncommitted []*Batch // taken, and not in the engine yet
@@ -45,9 +46,11 @@ type Machine struct {
 	// Scratch, reused from command to command.
 	payload payload
 	put     putRequest
+	expire  expireRequest
 	write   write
 	expired []keyspace.Item
-	spare   []engine.Row // for the next batch
+	spare   []engine.Row          // for the next batch
+	changes []storepb.LeaseChange // not handed out yet
 }
 
 // Batch is what one commit gives to the engine.
@@ -61,7 +64,7 @@ type Batch struct {
 	// the engine does not have yet.
 	attached map[int64][][]byte
 	sessions map[uint64]struct{} // whose rows are due
-	revoked  []int64             // leases
+	ended    map[int64]bool      // leases, which the engine still has
 }
 
 // Effects are what entries did that others want to know.
@@ -96,6 +99,7 @@ func Load(state *mvcc.State, view mvcc.View) (*Machine, error) {
 		sessions:  newSessions(),
 		leases:    make(map[int64]leaseRecord),
 		leasesMax: leasesKnownMax,
+		recalled:  []byte{row.PrefixLease},
 	}
 	it := state.Engine.Iterate(engine.IterOptions{Lower: []byte{row.PrefixSession}, Upper: []byte{row.PrefixSession + 1}, At: m.pos.Stamp})
 	defer it.Close()
@@ -194,7 +198,6 @@ func (m *Machine) Take() *Batch {
 func (m *Machine) Committed(b *Batch) {
 	invariant.Check(len(m.uncommitted) > 0 && m.uncommitted[0] == b, "batches committed out of order")
 	m.uncommitted = m.uncommitted[1:]
-	m.forgetRevoked(b)
 	if cap(b.Rows) <= spareRowsMax {
 		clear(b.Rows)
 		m.spare, b.Rows = b.Rows[:0], nil

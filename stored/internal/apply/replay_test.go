@@ -220,6 +220,11 @@ func life(t *testing.T, log []*consensuspb.Entry, e engine.Engine, crashes bool,
 			committed() // it may be synced, and is then not applied again
 			return false
 		}
+		if r.IntN(3) == 0 {
+			if _, err := m.Recall(); err != nil {
+				t.Fatal(err)
+			}
+		}
 		n := min(1+r.IntN(40), len(log)-at)
 		effects, err := m.Apply(&consensuspb.DeliverResponse{Epoch: 1, ClusterId: 7, Term: 1, Entries: log[at : at+n]})
 		if err != nil {

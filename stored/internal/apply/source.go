@@ -2,6 +2,7 @@ package apply
 
 import (
 	"bytes"
+	"math"
 	"slices"
 
 	"github.com/quartet-kv/quartet/services/keyspace"
@@ -105,21 +106,12 @@ func (m *Machine) uncommittedKeys(lo, hi []byte) ([]keyspace.Item, error) {
 	return items, nil
 }
 
-// attachedKeys appends the keys that are attached to a lease, in order.
-func (m *Machine) attachedKeys(items []keyspace.Item, lease int64) ([]keyspace.Item, error) {
-	if _, exists, err := m.lookupLease(lease); err != nil || !exists {
-		return items, err
-	}
-	known := m.leases[lease]
-	candidates := append(make([][]byte, 0, attachedFewMax), known.keys...)
-	if !known.few {
-		for _, b := range append(slices.Clone(m.uncommitted), m.open) {
-			candidates = append(candidates, b.attached[lease]...)
-		}
-		if err := mvcc.EngineAttached(m.state.Engine, lease, known.Lease, m.state.Committed().Stamp, func(key []byte) bool {
-			candidates = append(candidates, key)
-			return true
-		}); err != nil {
+// attachedKeys appends the keys that are attached to a lease that exists, in order.
+func (m *Machine) attachedKeys(items []keyspace.Item, lease int64, l *leaseRecord) ([]keyspace.Item, error) {
+	candidates := append(make([][]byte, 0, attachedFewMax), l.keys...)
+	if !l.few {
+		var err error
+		if candidates, err = m.attachments(lease, l, math.MaxInt); err != nil {
 			return nil, err
 		}
 	}

@@ -34,6 +34,9 @@ const (
 	lingerBytesMax = 32 << 10
 )
 
+// recallEvery spaces the calls of Machine.Recall after a start: 100,000 leases take 16 s.
+const recallEvery = 10 * time.Millisecond
+
 // Config of a Pipeline.
 type Config struct {
 	// Consensus are the addresses to follow, the own member's first.
@@ -71,6 +74,8 @@ type Deps struct {
 	Hub     *outcome.Hub
 	Ring    *publish.Ring
 	Leases  *leases.Feed
+	// SyncWritten is the engine's Sync, but for the rows that it writes behind.
+	SyncWritten func() (engine.Position, error)
 	// Synced is told of each Sync of the engine, before anybody else.
 	Synced func(engine.Position)
 	// Busy, unless nil, is told of each large commit.
@@ -162,7 +167,7 @@ func (p *Pipeline) Run(ctx context.Context) error {
 		err = nil
 	}
 	if err == nil {
-		err = p.syncOnce()
+		err = p.syncOnce(p.Engine.Sync)
 	}
 	return err
 }
@@ -172,6 +177,7 @@ func (p *Pipeline) apply(ctx context.Context) error {
 	var committing *apply.Batch
 	var lingered <-chan time.Time // of the open batch
 	due := false
+	recall := time.After(recallEvery)
 	for {
 		bytes, pending := p.Machine.Pending()
 		if pending && committing == nil && (due || bytes >= lingerBytesMax) {
@@ -190,6 +196,14 @@ func (p *Pipeline) apply(ctx context.Context) error {
 		case r := <-received:
 			if err := p.applyResponse(r); err != nil {
 				return err
+			}
+		case <-recall:
+			more, err := p.Machine.Recall()
+			if err != nil {
+				return fmt.Errorf("recall leases: %w", err)
+			}
+			if recall = nil; more {
+				recall = time.After(recallEvery)
 			}
 		case <-lingered:
 			due = true
@@ -306,28 +320,33 @@ func (p *Pipeline) sync(ctx context.Context) error {
 	tick := p.Clock.Ticker(p.SyncEvery)
 	defer tick.Stop()
 	for {
+		sync := p.Engine.Sync
 		select {
 		case <-tick.C():
+			sync = p.SyncWritten // nobody waits for it
 		case <-p.wakeSync:
 		case <-ctx.Done():
 			return nil
 		}
-		if err := p.syncOnce(); err != nil {
+		if err := p.syncOnce(sync); err != nil {
 			return err
 		}
 	}
 }
 
-func (p *Pipeline) syncOnce() error {
+func (p *Pipeline) syncOnce(sync func() (engine.Position, error)) error {
 	committed := p.State.Committed().Position
 	if last := p.synced.Load(); last.Position == committed {
 		return nil
 	}
-	p.dirty.Store(0)
+	dirty := p.dirty.Swap(0)
 	start := p.Clock.Now()
-	pos, err := p.Engine.Sync()
+	pos, err := sync()
 	if err != nil {
 		return fmt.Errorf("sync the engine: %w", err)
+	}
+	if pos.Stamp < committed.Stamp {
+		p.dirty.Add(dirty) // a start would still replay it
 	}
 	p.Synced(pos)
 	p.Metrics.SyncSeconds.Observe((p.Clock.Now() - start).Seconds())

@@ -1,0 +1,145 @@
+package stored_test
+
+import (
+	"fmt"
+	"slices"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"go.etcd.io/etcd/api/v3/etcdserverpb"
+
+	"github.com/quartet-kv/quartet/proto/logpb"
+	"github.com/quartet-kv/quartet/services/logid"
+	"github.com/quartet-kv/quartet/services/store/storetest"
+	"github.com/quartet-kv/quartet/stored"
+	"github.com/quartet-kv/quartet/stored/internal/engine"
+	"github.com/quartet-kv/quartet/stored/internal/engine/memory"
+)
+
+const stormLeases = 1000
+
+// storm is a store with leases that have a key each. Its tests have a clock of their own.
+type storm struct {
+	*cluster
+	running
+	disk    *memory.Disk
+	engine  *mortal
+	session *storetest.Session
+	expire  logpb.LeaseExpire
+}
+
+// mortal is an engine that can be cut off from its disk without the store's knowing.
+type mortal struct {
+	counted
+	dead atomic.Bool
+}
+
+func (m *mortal) Commit(pos engine.Position, rows []engine.Row) error {
+	if m.dead.Load() {
+		return nil
+	}
+	return m.Engine.Commit(pos, rows)
+}
+
+func newStorm(t *testing.T) *storm {
+	s := &storm{cluster: newCluster(t), disk: memory.NewDisk()}
+	s.open()
+	s.expire.Claim = s.session.Do(storetest.Command(logpb.Command_LESSOR_CLAIM, &logpb.LessorClaim{Member: 1})).Index
+	for id := int64(1); id <= stormLeases; id++ {
+		granted := s.session.Do(storetest.Command(logpb.Command_LEASE_GRANT, &etcdserverpb.LeaseGrantRequest{ID: id, TTL: leaseTTL}))
+		s.session.Do(storetest.Command(logpb.Command_PUT, &etcdserverpb.PutRequest{Key: fmt.Appendf(nil, "leased/%d", id), Lease: id}))
+		s.expire.Leases = append(s.expire.Leases, &logpb.LeaseFence{Id: id, GrantIndex: granted.Index})
+	}
+	time.Sleep(time.Second)
+	return s
+}
+
+// open starts the store on what the disk has.
+func (s *storm) open() {
+	e, err := s.disk.Open()
+	if err != nil {
+		s.t.Fatal(err)
+	}
+	s.engine = &mortal{counted: counted{Engine: e}}
+	s.running = startWith(s.t, s.log, config(stored.EngineMemory, ""), stored.Deps{}.WithEngine(s.engine), inprocServer)
+	s.session = storetest.OpenSession(s.t, s.ctx, s.log, s.client, &logpb.SessionOpen{Nonce: fmt.Append(nil, s.log.Last())})
+}
+
+// end ends all leases, and returns where the log stood before.
+func (s *storm) end() (before logid.ID) {
+	before = s.log.Last()
+	if o := s.session.Do(storetest.Command(logpb.Command_LEASE_EXPIRE, &s.expire)); o.Error != "" {
+		s.t.Fatal(o.Error)
+	}
+	return before
+}
+
+func (s *storm) wantSynced(when string, after time.Duration, want logid.ID) {
+	s.t.Helper()
+	time.Sleep(after)
+	synctest.Wait()
+	if _, synced := s.log.Progress(); synced != want {
+		s.t.Fatalf("%s the store has synced %s, want %s", when, synced, want)
+	}
+}
+
+// TestStormReachesTheEngineLater, and meanwhile readers cannot tell, and the log is kept for it.
+func TestStormReachesTheEngineLater(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newStorm(t)
+		before := s.end()
+		s.wantSynced("after a second", time.Second, before)
+		meanwhile := s.rows(s.client)
+		s.wantSynced("after five", 4*time.Second, s.log.Last())
+		if !slices.Equal(meanwhile, s.rows(s.client)) {
+			t.Error("a copy of the store was another one while its rows waited")
+		}
+	})
+}
+
+func TestStormIsNotLostWithItsBacklog(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newStorm(t)
+		before := s.end()
+		s.session.Put("later", "v")
+		s.wantSynced("before the crash", time.Second, before)
+		s.engine.dead.Store(true)
+		s.stop()
+		s.open()
+		s.wantSynced("after it", 5*time.Second, s.log.Last())
+		s.stop()
+		s.open() // with nothing to replay
+		if all := ask(s.ctx, t, s.client, s.log, &etcdserverpb.RangeRequest{Key: []byte("a"), RangeEnd: []byte("z")}); len(all.Kvs) != 1 {
+			t.Errorf("%d keys are there", len(all.Kvs))
+		}
+	})
+}
+
+// TestCompactionWaitsForNoBacklog: it may purge only what is synced.
+func TestCompactionWaitsForNoBacklog(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newStorm(t)
+		s.end()
+		s.session.Do(storetest.Command(logpb.Command_COMPACT, &etcdserverpb.CompactionRequest{Revision: s.session.Put("later", "v")}))
+		s.wantSynced("after a compaction", time.Second, s.log.Last())
+	})
+}
+
+func TestStormAfterAStartReadsNoEngine(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newStorm(t)
+		s.stop()
+		s.open()
+		time.Sleep(time.Second)
+		before := s.engine.reads.Load()
+		s.end()
+		if reads := s.engine.reads.Load() - before; reads > 0 {
+			t.Errorf("the engine was read %d times", reads)
+		}
+		if all := ask(s.ctx, t, s.client, s.log, &etcdserverpb.RangeRequest{Key: []byte("a"), RangeEnd: []byte("z")}); len(all.Kvs) != 0 {
+			t.Errorf("%d keys are left", len(all.Kvs))
+		}
+	})
+}
