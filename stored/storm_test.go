@@ -85,6 +85,13 @@ func (s *storm) wantSynced(when string, after time.Duration, want logid.ID) {
 	}
 }
 
+func (s *storm) wantKeys(want int) {
+	s.t.Helper()
+	if all := ask(s.ctx, s.t, s.client, s.log, &etcdserverpb.RangeRequest{Key: []byte("a"), RangeEnd: []byte("z")}); len(all.Kvs) != want {
+		s.t.Errorf("%d keys are there, want %d", len(all.Kvs), want)
+	}
+}
+
 // TestStormReachesTheEngineLater, and meanwhile readers cannot tell, and the log is kept for it.
 func TestStormReachesTheEngineLater(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
@@ -111,9 +118,7 @@ func TestStormIsNotLostWithItsBacklog(t *testing.T) {
 		s.wantSynced("after it", 5*time.Second, s.log.Last())
 		s.stop()
 		s.open() // with nothing to replay
-		if all := ask(s.ctx, t, s.client, s.log, &etcdserverpb.RangeRequest{Key: []byte("a"), RangeEnd: []byte("z")}); len(all.Kvs) != 1 {
-			t.Errorf("%d keys are there", len(all.Kvs))
-		}
+		s.wantKeys(1)
 	})
 }
 
@@ -138,8 +143,22 @@ func TestStormAfterAStartReadsNoEngine(t *testing.T) {
 		if reads := s.engine.reads.Load() - before; reads > 0 {
 			t.Errorf("the engine was read %d times", reads)
 		}
-		if all := ask(s.ctx, t, s.client, s.log, &etcdserverpb.RangeRequest{Key: []byte("a"), RangeEnd: []byte("z")}); len(all.Kvs) != 0 {
-			t.Errorf("%d keys are left", len(all.Kvs))
+		s.wantKeys(0)
+	})
+}
+
+func TestRecalledLeaseEndsWithAllItsKeys(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newStorm(t)
+		for id := range int64(10) {
+			for i := range id {
+				s.session.Do(storetest.Command(logpb.Command_PUT, &etcdserverpb.PutRequest{Key: fmt.Appendf(nil, "more/%d/%d", id, i), Lease: id}))
+			}
 		}
+		s.stop()
+		s.open()
+		time.Sleep(time.Second)
+		s.end()
+		s.wantKeys(0)
 	})
 }

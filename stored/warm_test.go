@@ -47,7 +47,7 @@ func (r *countedRows) Next() bool {
 }
 
 // ask asks a store one question at the log's end.
-func ask(ctx context.Context, t *testing.T, client storepb.StoreClient, log *storetest.Log, r *etcdserverpb.RangeRequest) *etcdserverpb.RangeResponse {
+func ask(ctx context.Context, t testing.TB, client storepb.StoreClient, log *storetest.Log, r *etcdserverpb.RangeRequest) *etcdserverpb.RangeResponse {
 	t.Helper()
 	body, err := proto.Marshal(r)
 	if err != nil {

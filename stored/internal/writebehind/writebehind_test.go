@@ -237,6 +237,53 @@ func TestBurstIsWrittenAtLeisure(t *testing.T) {
 	})
 }
 
+// overtaken is an engine whose reads have their answer, and then something happens.
+type overtaken struct {
+	engine.Engine
+	then func()
+}
+
+func (o *overtaken) Get(key []byte, at engine.Stamp) ([]byte, engine.Stamp, error) {
+	defer o.then()
+	return o.Engine.Get(key, at)
+}
+
+func (o *overtaken) Iterate(opts engine.IterOptions) engine.Iterator {
+	defer o.then()
+	before := memory.New()
+	it := o.Engine.Iterate(opts)
+	defer it.Close()
+	for it.Next() {
+		_ = before.Commit(engine.Position{}, []engine.Row{it.Row()}) // what is missing is noticed
+	}
+	return before.Iterate(opts)
+}
+
+func TestRunIsWrittenDuringARead(t *testing.T) {
+	inner := &overtaken{Engine: memory.New()}
+	e := eager(inner)
+	inner.then = func() {
+		if err := e.flush(); err != nil {
+			t.Error(err)
+		}
+	}
+	deleted := func(stamp engine.Stamp) []byte {
+		rows := rowsOf(1, "", stamp)
+		if err := e.Commit(engine.Position{Stamp: stamp}, rows); err != nil {
+			t.Fatal(err)
+		}
+		return rows[0].Key
+	}
+	if _, stamp, err := e.Get(deleted(1), 1); stamp != 1 || err != nil {
+		t.Errorf("get finds stamp %d; %v", stamp, err)
+	}
+	it := e.Iterate(engine.IterOptions{Lower: deleted(2), At: 2})
+	defer it.Close()
+	if !it.Next() || it.Row().Stamp != 2 {
+		t.Errorf("an iterator finds stamp %d; %v", it.Row().Stamp, it.Err())
+	}
+}
+
 // TestReadersMissNothingThatIsBeingWritten: keys are put at odd stamps and deleted at even ones,
 // while the backlog is written and synced.
 func TestReadersMissNothingThatIsBeingWritten(t *testing.T) {
