@@ -56,9 +56,9 @@ type life struct {
 // newLife joins the parts around an engine, which is the life's from here on
 // unless there is an error.
 func (s *Stored) newLife(e engine.Engine) (*life, error) {
-	behind := writebehind.New(e)
-	g := guard.New(behind) // calls may still be served when the engine is closed
 	cfg, deps, m := &s.config, &s.deps, s.metrics
+	behind := writebehind.New(e, deps.Writing)
+	g := guard.New(behind) // calls may still be served when the engine is closed
 	start, err := apply.LoadView(g)
 	if err != nil {
 		return nil, err
@@ -94,7 +94,7 @@ func (s *Stored) newLife(e engine.Engine) (*life, error) {
 	}, pipeline.Deps{
 		Busy:   deps.Writing,
 		Dialer: deps.Dialer, Clock: deps.Clock, Log: deps.Log, Engine: g, State: l.state, Machine: machine,
-		Hub: l.hub, Ring: ring, Leases: l.leases, SyncWritten: behind.SyncWritten,
+		Hub: l.hub, Ring: ring, Leases: l.leases, Behind: behind.Behind,
 		Synced: func(at engine.Position) {
 			if err := l.saveIndex(s.home, at); err != nil {
 				deps.Log.Warn("save the index of keys; the next start counts them", "err", err)

@@ -122,6 +122,24 @@ func TestStormIsNotLostWithItsBacklog(t *testing.T) {
 	})
 }
 
+// TestSyncIsNotPostponedForEver: bursts follow each other so that there always is a backlog.
+func TestSyncIsNotPostponedForEver(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newStorm(t)
+		before := s.end()
+		for range 16 {
+			for i := range stormLeases {
+				s.session.Put(fmt.Sprint("more/", i), "v")
+			}
+			s.session.Do(storetest.Delete("more/", "more0"))
+			time.Sleep(2 * time.Second)
+		}
+		if _, synced := s.log.Progress(); synced.Index <= before.Index {
+			t.Errorf("after 32 s the store has synced %s, as before", synced)
+		}
+	})
+}
+
 // TestCompactionWaitsForNoBacklog: it may purge only what is synced.
 func TestCompactionWaitsForNoBacklog(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
@@ -150,14 +168,20 @@ func TestStormAfterAStartReadsNoEngine(t *testing.T) {
 func TestRecalledLeaseEndsWithAllItsKeys(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newStorm(t)
-		for id := range int64(10) {
-			for i := range id {
-				s.session.Do(storetest.Command(logpb.Command_PUT, &etcdserverpb.PutRequest{Key: fmt.Appendf(nil, "more/%d/%d", id, i), Lease: id}))
+		const detached = 5000
+		for id, keys := range []int{0, 1, 3, 4, 7, 8, 20, detached} {
+			for i := range keys {
+				s.session.Do(storetest.Command(logpb.Command_PUT, &etcdserverpb.PutRequest{Key: fmt.Appendf(nil, "a/%d/%d", id, i), Lease: int64(id)}))
 			}
 		}
+		s.session.Do(storetest.Delete("a/7", "a/8"))
 		s.stop()
 		s.open()
 		time.Sleep(time.Second)
+		// For the keyspace each key is read, deleted or not; for each lease four rows.
+		if reads := s.engine.reads.Load(); reads > detached+6*stormLeases {
+			t.Errorf("a start reads the engine %d times", reads)
+		}
 		s.end()
 		s.wantKeys(0)
 	})

@@ -19,7 +19,7 @@ import (
 const (
 	// slowWrite is longer than a leader may take for one.
 	slowWrite = 3 * time.Second
-	// syncWithin is longer than a store leaves anything unsynced.
+	// syncWithin is longer than a store leaves anything unsynced, but for a burst of deletes.
 	syncWithin = 15 * time.Second
 	// spaceLeft is less than a store wants to have left.
 	spaceLeft = 1 << 20

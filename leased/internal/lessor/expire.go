@@ -30,8 +30,10 @@ const (
 	lateAim = 1500 * time.Millisecond
 	// expireEveryMax is the slowest pace.
 	expireEveryMax  = 25 * time.Microsecond
-	expireLeasesMin = 512
-	expireLeasesMax = 2048
+	expireLeasesMin = 256
+	// expireLeasesSpaced is how large commands grow to leave pauses between them.
+	expireLeasesSpaced = 1024
+	expireLeasesMax    = 2048
 	// makeUpMax is how much the next commands make up for one that began late, as timers do.
 	makeUpMax = 5 * time.Millisecond
 	// paceShare is which part of the due leases ends before the pace is set anew. That takes a look at
@@ -56,13 +58,15 @@ func (m *machine) pace() (every time.Duration, due int) {
 	return max(every, 1), due
 }
 
-// room is how many leases the next command may name: the slower the log, the more, and
-// a quarter beyond what would just keep the pace.
+// room is how many leases the next command may name: the slower the log, the more. A command costs
+// members as much as hundreds of its leases, so one is under way for a third of the time, if that
+// can be had; at least there is room for a quarter beyond what would just keep the pace.
 func (e *expirations) room() int {
 	if e.every == 0 {
 		return expireLeasesMin
 	}
-	return int(min(max((e.takes+e.takes/4)/e.every, expireLeasesMin), expireLeasesMax))
+	keeps := int(e.takes / e.every)
+	return min(max(expireLeasesMin, min(3*keeps, expireLeasesSpaced), keeps+keeps/4), expireLeasesMax)
 }
 
 // maybeExpire proposes the leases that are due, many at once, one command at a

@@ -51,12 +51,12 @@ func TestStormIsPacedAndInTime(t *testing.T) {
 		lastsAtLeast  time.Duration
 		lateAtMost    time.Duration
 	}{
-		"a quick log":       {100_000, time.Second, ms / 5, expireLeasesMin, 2300 * ms, 1700 * ms},
-		"a slow log":        {100_000, time.Second, 12 * ms, 1500, 2300 * ms, 1700 * ms},
-		"a very slow log":   {100_000, time.Second, 30 * ms, expireLeasesMax, 2300 * ms, 1700 * ms},
-		"all at one moment": {100_000, 0, ms / 5, expireLeasesMin, 1300 * ms, 1700 * ms},
+		"a quick log":       {100_000, time.Second, ms / 5, 300, 2300 * ms, 1700 * ms},
+		"a slow log":        {100_000, time.Second, 4 * ms, expireLeasesSpaced, 2300 * ms, 1700 * ms},
+		"a very slow log":   {100_000, time.Second, 20 * ms, expireLeasesMax, 2300 * ms, 1700 * ms},
+		"all at one moment": {100_000, 0, ms / 5, 512, 1300 * ms, 1700 * ms},
 		"half a million":    {500_000, time.Second, 4 * ms, expireLeasesMax, 2300 * ms, 1700 * ms},
-		"a small storm":     {5000, 0, ms / 5, expireLeasesMin, 100 * ms, 200 * ms},
+		"a small storm":     {5000, 0, ms / 5, 300, 100 * ms, 200 * ms},
 	} {
 		m := newMachine(testConfig(), testMetrics())
 		m.feed.attached, m.view.led, m.primary, m.mine = true, true, true, 1

@@ -119,7 +119,7 @@ func benchmarkPut(b *testing.B, wrap func(engine.Engine) engine.Engine) {
 // operation is a lease: give -benchtime 100000x for a storm.
 func BenchmarkExpire(b *testing.B) {
 	same := func(e engine.Engine) engine.Engine { return e }
-	behind := func(e engine.Engine) engine.Engine { return writebehind.New(e) }
+	behind := func(e engine.Engine) engine.Engine { return writebehind.New(e, nil) }
 	goOn := func(*benched) {}
 	b.Run("apply", func(b *testing.B) {
 		benchmarkExpire(b, func(e engine.Engine) engine.Engine { return nowhere{e} }, goOn)

@@ -39,9 +39,9 @@
 //
 // # Memory
 //
-// Sessions are all in memory, bounded in number. Lease records are, as they are
-// asked for. Keys are where the keyspace has them. Rows wait here until the
-// engine has them.
+// Sessions are all in memory, bounded in number. Lease records are, up to
+// leasesKnownMax, as they are asked for or recalled after a start. Keys are where
+// the keyspace has them. Rows wait here until the engine has them.
 //
 // The apply loop of the pipeline owns a Machine; nothing in it is safe for
 // another goroutine.

@@ -22,6 +22,10 @@ const (
 	prefetchLeases = 128
 	// recallLeases is how many one call of Recall reads: about half a millisecond.
 	recallLeases = 64
+	// recallAttachmentsMax bounds the rows that it reads for one, recallBytesMax the keys that
+	// all calls keep.
+	recallAttachmentsMax = 2 * attachedFewMax
+	recallBytesMax       = 16 << 20
 )
 
 // leaseRecord is what is known of a lease without the engine: what it does not have yet,
@@ -34,6 +38,12 @@ type leaseRecord struct {
 	keys [][]byte
 	// changed is the stamp that made it so, 0 if the engine said it.
 	changed engine.Stamp
+}
+
+// recalled is how far Recall has come.
+type recalled struct {
+	from  []byte // the row at which it goes on
+	bytes int    // of keys
 }
 
 // lookupLease returns a lease's record.
@@ -97,17 +107,19 @@ func (m *Machine) knownAttachment(id int64, key []byte) {
 }
 
 // Recall learns of a few more of the leases that are older than the Machine, and of their keys,
-// and tells whether there are others. No result depends on it: but a lease that has to be read
-// from the engine when it ends holds up all other commands four times as long.
+// and tells whether it wants to be called again. No result depends on it: but a lease that has to
+// be read from the engine when it ends holds up all other commands six times as long.
 func (m *Machine) Recall() (more bool, err error) {
-	it := m.state.Engine.Iterate(engine.IterOptions{Lower: m.recalled, Upper: []byte{row.PrefixLease + 1}, At: m.state.Committed().Stamp})
+	// Bounds that begin alike keep the engine from looking at the many versions of the next row.
+	end := append(row.LeaseKey(-1), 0)
+	it := m.state.Engine.Iterate(engine.IterOptions{Lower: m.recalled.from, Upper: end, At: m.state.Committed().Stamp})
 	defer it.Close()
 	for range recallLeases {
-		if len(m.leases) >= m.leasesMax || !it.Next() {
+		if len(m.leases) >= m.leasesMax || m.recalled.bytes >= recallBytesMax || !it.Next() {
 			return false, it.Err()
 		}
 		r := it.Row()
-		m.recalled = append(bytes.Clone(r.Key), 0)
+		m.recalled.from = append(bytes.Clone(r.Key), 0)
 		if len(r.Value) == 0 {
 			continue
 		}
@@ -123,12 +135,13 @@ func (m *Machine) recall(id int64) error {
 	if err != nil || !exists || l.few {
 		return err
 	}
-	keys, err := m.attachments(id, &l, attachedFewMax+1)
-	if err != nil || len(keys) > attachedFewMax {
+	keys, all, err := m.attachments(id, &l, recallAttachmentsMax)
+	if err != nil || !all || len(keys) > attachedFewMax {
 		return err
 	}
 	for _, key := range keys {
 		l.keys = append(l.keys, bytes.Clone(key))
+		m.recalled.bytes += len(key)
 	}
 	l.few = true
 	m.knownLease(id, l)
@@ -136,15 +149,18 @@ func (m *Machine) recall(id int64) error {
 }
 
 // attachments returns, in no order and some perhaps twice, the keys that are attached to a lease
-// and some that were. It may stop once it has enough.
-func (m *Machine) attachments(id int64, l *leaseRecord, enough int) (keys [][]byte, err error) {
+// and some that were. They are not all if the engine has more than rowsMax rows of them.
+func (m *Machine) attachments(id int64, l *leaseRecord, rowsMax int) (keys [][]byte, all bool, err error) {
 	for _, b := range m.uncommitted {
 		keys = append(keys, b.attached[id]...)
 	}
 	keys = append(keys, m.open.attached[id]...)
-	err = mvcc.EngineAttached(m.state.Engine, id, l.Lease, m.state.Committed().Stamp, func(key []byte) bool {
-		keys = append(keys, key)
-		return len(keys) < enough
+	rows := 0
+	err = mvcc.EngineAttachments(m.state.Engine, id, l.Lease, m.state.Committed().Stamp, func(key []byte, counts bool) bool {
+		if rows++; counts {
+			keys = append(keys, key)
+		}
+		return rows <= rowsMax
 	})
-	return keys, err
+	return keys, rows <= rowsMax, err
 }

@@ -36,8 +36,8 @@ type Machine struct {
 	meta      row.Meta
 	sessions  *sessions
 	leases    map[int64]leaseRecord
-	leasesMax int    // leasesKnownMax, but for tests
-	recalled  []byte // the row at which Recall goes on
+	leasesMax int // leasesKnownMax, but for tests
+	recalled  recalled
 
 	open        *Batch   // gathers rows
 	uncommitted []*Batch // taken, and not in the engine yet
@@ -99,7 +99,7 @@ func Load(state *mvcc.State, view mvcc.View) (*Machine, error) {
 		sessions:  newSessions(),
 		leases:    make(map[int64]leaseRecord),
 		leasesMax: leasesKnownMax,
-		recalled:  []byte{row.PrefixLease},
+		recalled:  recalled{from: row.LeaseKey(0)},
 	}
 	it := state.Engine.Iterate(engine.IterOptions{Lower: []byte{row.PrefixSession}, Upper: []byte{row.PrefixSession + 1}, At: m.pos.Stamp})
 	defer it.Close()

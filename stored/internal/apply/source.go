@@ -111,7 +111,7 @@ func (m *Machine) attachedKeys(items []keyspace.Item, lease int64, l *leaseRecor
 	candidates := append(make([][]byte, 0, attachedFewMax), l.keys...)
 	if !l.few {
 		var err error
-		if candidates, err = m.attachments(lease, l, math.MaxInt); err != nil {
+		if candidates, _, err = m.attachments(lease, l, math.MaxInt); err != nil {
 			return nil, err
 		}
 	}

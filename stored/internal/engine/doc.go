@@ -21,7 +21,7 @@
 //     answer.
 //  6. After a failed Commit, Purge or Sync the engine refuses everything.
 //
-// Who owns which goroutine: the apply loop calls Commit; a sync loop calls
+// Who owns which goroutine: Commit is called by one at a time; a sync loop calls
 // Sync and Purge; any goroutine reads. Engines own the goroutines of their
 // compactions and end them in Close.
 //

@@ -79,12 +79,12 @@ type IterOptions struct {
 // the promises; enginetest is the suite that every engine passes.
 //
 // Get, Iterate, Synced and Sizes may be called by any goroutine at any time,
-// beside Close and after it too. Commit is called by one goroutine; Sync and Purge each by one
-// goroutine, which may be another one.
+// beside Close and after it too. Commit is called by one goroutine at a time; Sync and Purge
+// each by one goroutine, which may be another one.
 type Engine interface {
 	// Commit writes rows, all readable when it returns, and notes that the
 	// store now stands at pos, which never goes back. Rows may be of many
-	// stamps in any order, each version at most once; writing a version again
+	// stamps in any order, older than those of earlier Commits too, each version at most once; writing a version again
 	// in a later Commit replaces it. Durability is
 	// Sync's business. Commit keeps no reference to the slices' bytes after it
 	// returned. It blocks while the engine has no room (that bounds memory).

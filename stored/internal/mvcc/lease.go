@@ -32,10 +32,16 @@ func decodeLease(id uint64, value []byte) (row.Lease, error) {
 // EngineAttached calls each with the keys that the engine holds at a stamp as attached to the
 // lease of an id and a record, in order, until it returns false.
 func EngineAttached(e engine.Engine, id int64, l row.Lease, at engine.Stamp, each func(key []byte) bool) error {
+	return EngineAttachments(e, id, l, at, func(key []byte, counts bool) bool { return !counts || each(key) })
+}
+
+// EngineAttachments is EngineAttached with all that it walks over: keys that were detached, too,
+// and those of an earlier lease of the id, until they are compacted.
+func EngineAttachments(e engine.Engine, id int64, l row.Lease, at engine.Stamp, each func(key []byte, counts bool) bool) error {
 	it := e.Iterate(engine.IterOptions{Lower: row.AttachmentKey(id, nil), Upper: row.AttachmentEnd(id), At: at})
 	defer it.Close()
 	for it.Next() {
-		if r := it.Row(); len(r.Value) > 0 && l.Owns(uint64(r.Stamp)) && !each(r.Key[9:]) {
+		if r := it.Row(); !each(r.Key[9:], len(r.Value) > 0 && l.Owns(uint64(r.Stamp))) {
 			break
 		}
 	}

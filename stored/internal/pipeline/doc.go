@@ -11,7 +11,7 @@
 // to the engine; whatever is applied while one batch is being committed is the
 // next batch, and a small one that no reader waits for lingers for more.
 // The engine is synced every SyncEvery or SyncBytes, which bounds
-// what a start replays.
+// what a start replays; after a burst of deletes, SyncEvery gives way (syncPostponeMax).
 //
 // # Invariants
 //

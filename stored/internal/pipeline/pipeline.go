@@ -37,6 +37,10 @@ const (
 // recallEvery spaces the calls of Machine.Recall after a start: 100,000 leases take 16 s.
 const recallEvery = 10 * time.Millisecond
 
+// syncPostponeMax is how long after a sync the next one waits for rows that are written behind,
+// which it would hurry, unless somebody wants it or SyncBytes are reached.
+const syncPostponeMax = 30 * time.Second
+
 // Config of a Pipeline.
 type Config struct {
 	// Consensus are the addresses to follow, the own member's first.
@@ -74,8 +78,8 @@ type Deps struct {
 	Hub     *outcome.Hub
 	Ring    *publish.Ring
 	Leases  *leases.Feed
-	// SyncWritten is the engine's Sync, but for the rows that it writes behind.
-	SyncWritten func() (engine.Position, error)
+	// Behind tells whether the engine is writing rows at leisure.
+	Behind func() bool
 	// Synced is told of each Sync of the engine, before anybody else.
 	Synced func(engine.Position)
 	// Busy, unless nil, is told of each large commit.
@@ -167,7 +171,7 @@ func (p *Pipeline) Run(ctx context.Context) error {
 		err = nil
 	}
 	if err == nil {
-		err = p.syncOnce(p.Engine.Sync)
+		err = p.syncOnce()
 	}
 	return err
 }
@@ -319,34 +323,33 @@ func (p *Pipeline) commit() error {
 func (p *Pipeline) sync(ctx context.Context) error {
 	tick := p.Clock.Ticker(p.SyncEvery)
 	defer tick.Stop()
-	for {
-		sync := p.Engine.Sync
+	for last := p.Clock.Now(); ; {
 		select {
 		case <-tick.C():
-			sync = p.SyncWritten // nobody waits for it
+			if p.Behind() && p.Clock.Now()-last < syncPostponeMax {
+				continue
+			}
 		case <-p.wakeSync:
 		case <-ctx.Done():
 			return nil
 		}
-		if err := p.syncOnce(sync); err != nil {
+		if err := p.syncOnce(); err != nil {
 			return err
 		}
+		last = p.Clock.Now()
 	}
 }
 
-func (p *Pipeline) syncOnce(sync func() (engine.Position, error)) error {
+func (p *Pipeline) syncOnce() error {
 	committed := p.State.Committed().Position
 	if last := p.synced.Load(); last.Position == committed {
 		return nil
 	}
-	dirty := p.dirty.Swap(0)
+	p.dirty.Store(0)
 	start := p.Clock.Now()
-	pos, err := sync()
+	pos, err := p.Engine.Sync()
 	if err != nil {
 		return fmt.Errorf("sync the engine: %w", err)
-	}
-	if pos.Stamp < committed.Stamp {
-		p.dirty.Add(dirty) // a start would still replay it
 	}
 	p.Synced(pos)
 	p.Metrics.SyncSeconds.Observe((p.Clock.Now() - start).Seconds())

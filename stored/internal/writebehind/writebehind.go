@@ -36,6 +36,7 @@ func defaultLimits() limits {
 type Engine struct {
 	engine.Engine
 	limits
+	busy func()
 
 	// backlog has the oldest run first. The slice is never changed.
 	backlog atomic.Pointer[[]*run]
@@ -54,15 +55,18 @@ type Engine struct {
 var _ engine.Reclaimer = (*Engine)(nil)
 
 // New returns an engine on e, which was just opened and which nobody else may use from here on.
-// Without Run, only Sync empties its backlog.
-func New(e engine.Engine) *Engine {
-	w := &Engine{Engine: e, limits: defaultLimits(), added: make(chan struct{}, 1)}
+// Without Run, only Sync empties its backlog. Busy, unless nil, is told whenever Run writes.
+func New(e engine.Engine, busy func()) *Engine {
+	w := &Engine{Engine: e, limits: defaultLimits(), busy: busy, added: make(chan struct{}, 1)}
 	w.backlog.Store(new([]*run))
 	w.mu.position = e.Synced()
 	return w
 }
 
 func (e *Engine) runs() []*run { return *e.backlog.Load() }
+
+// Behind tells whether there is a backlog.
+func (e *Engine) Behind() bool { return len(e.runs()) > 0 }
 
 // Backlog is how many rows wait for the engine, and the bytes of their keys.
 func (e *Engine) Backlog() (rows, keyBytes int) {
@@ -153,6 +157,9 @@ func (e *Engine) Run(ctx context.Context) error {
 		if clock.Sleep(ctx, max(time.Until(runs[0].due), e.writeEvery)) != nil {
 			return nil
 		}
+		if e.busy != nil {
+			e.busy()
+		}
 		if _, err := e.write(runs[0]); err != nil {
 			return err
 		}
@@ -205,10 +212,6 @@ func (e *Engine) Sync() (engine.Position, error) {
 	}
 	return e.Engine.Sync()
 }
-
-// SyncWritten is Sync for who is in no hurry: it leaves the backlog alone, and so returns a
-// position before it. It counts as a call of Sync.
-func (e *Engine) SyncWritten() (engine.Position, error) { return e.Engine.Sync() }
 
 // Get implements engine.Engine.
 func (e *Engine) Get(key []byte, at engine.Stamp) ([]byte, engine.Stamp, error) {

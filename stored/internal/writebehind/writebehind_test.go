@@ -21,7 +21,7 @@ import (
 
 // eager takes every tombstone for a burst.
 func eager(e engine.Engine) *Engine {
-	w := New(e)
+	w := New(e, nil)
 	w.limits = limits{burstRowsMin: 1, rowsMax: 40, keyBytesMax: 1 << 20, writeRows: 2}
 	return w
 }
@@ -117,7 +117,7 @@ func (p *pair) rarely(rt *rapid.T) {
 			rt.Fatalf("synced %d of %d", pos.Stamp, p.stamp)
 		}
 	case 1:
-		_, err := p.e.SyncWritten()
+		_, err := p.e.Engine.Sync() // as if a burst had come between the two steps of Sync
 		must(rt, err)
 	case 2:
 		p.cut(rt)
@@ -198,7 +198,7 @@ func rowsOf(n int, value string, stamp engine.Stamp) []engine.Row {
 func TestBurstIsWrittenAtLeisure(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		inner := memory.New()
-		e := New(inner)
+		e := New(inner, nil)
 		go func() {
 			if err := e.Run(t.Context()); err != nil {
 				t.Error(err)
@@ -217,7 +217,7 @@ func TestBurstIsWrittenAtLeisure(t *testing.T) {
 				rows++
 			}
 			it.Close()
-			if pos, err := e.SyncWritten(); err != nil || rows != written || pos.Stamp != synced {
+			if pos, err := inner.Sync(); err != nil || rows != written || pos.Stamp != synced {
 				t.Fatalf("%s the engine has %d rows and stands at %d, want %d and %d; %v", when, rows, pos.Stamp, written, synced, err)
 			}
 		}
@@ -349,7 +349,7 @@ func BenchmarkRead(b *testing.B) {
 	if err != nil {
 		b.Fatal(err)
 	}
-	e := New(inner)
+	e := New(inner, nil)
 	defer e.Close()
 	rows := rowsOf(e.rowsMax, "v", 1)
 	err = e.Commit(engine.Position{Stamp: 1}, rows)

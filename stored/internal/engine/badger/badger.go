@@ -55,7 +55,7 @@ type Engine struct {
 	held *os.File // the lock of dir
 	log  *slog.Logger
 
-	batch batch // of the one goroutine that commits
+	batch batch // of who commits
 	// writing is held by who commits, and by who takes its file of values away.
 	writing sync.Mutex
 	writer  valueWriter
