@@ -33,7 +33,8 @@ type Config struct {
 	// KeyspaceBytes bounds the present generation of keys in memory; beyond it
 	// answers stay right and get slower.
 	KeyspaceBytes int64
-	// SyncInterval and SyncBytes bound what a power cut makes the store replay.
+	// SyncInterval and SyncBytes bound what a power cut makes the store replay. After a burst of
+	// deletes the interval gives way, for 30 s at most.
 	SyncInterval time.Duration
 	SyncBytes    int64
 	// BatchBytesMax bounds the rows that gather while the engine commits.
@@ -98,7 +99,7 @@ func (c *Config) AddFlags(fs *pflag.FlagSet) {
 	fs.StringSliceVar(&c.MemberConsensus, "member-consensus", c.MemberConsensus, "addresses of consensusd, the own member's first, then those to follow while it does not answer")
 	fs.StringVar(&c.NATS, "nats", c.NATS, "URL of the NATS server to publish on; empty is none, and gateways follow the store instead")
 	fs.Int64Var(&c.KeyspaceBytes, "keyspace-bytes", c.KeyspaceBytes, "memory for the present generation of keys")
-	fs.DurationVar(&c.SyncInterval, "sync-interval", c.SyncInterval, "time between syncs of the engine; after very many deletes up to 30s more")
+	fs.DurationVar(&c.SyncInterval, "sync-interval", c.SyncInterval, "time between syncs of the engine; after a burst of deletes up to 30s more")
 	fs.Int64Var(&c.SyncBytes, "sync-bytes", c.SyncBytes, "most bytes between syncs of the engine")
 	fs.IntVar(&c.BatchBytesMax, "batch-bytes-max", c.BatchBytesMax, "most bytes that gather while the engine commits")
 	fs.IntVar(&c.OutcomeBytesMax, "outcome-bytes-max", c.OutcomeBytesMax, "memory for outcomes that wait for their gateways")
