@@ -13,7 +13,7 @@ const (
 	// ChunkMax is how many items one call of Chunk returns at most, which
 	// bounds how long it keeps the writer waiting.
 	ChunkMax = 256
-	// evictTries bounds how long one command looks for something to evict.
+	// evictTries bounds how long something to evict is looked for under one lock.
 	evictTries = 256
 	// fillChunk is how many items Fill takes under one lock.
 	fillChunk = 128
@@ -82,6 +82,9 @@ type state struct {
 
 	// evictable are the entries of a partial keyspace, longest there first.
 	evictable queue
+	// triesOwed keeps eviction up with large commands: two for each entry since Committed, as one
+	// that was used gets a second chance.
+	triesOwed int
 }
 
 // New returns an empty, incomplete Keyspace at revision 0. It knows no key to
@@ -253,10 +256,21 @@ func (s *state) remembers(at int64) bool { return at >= s.forgotten && at <= s.r
 // Committed says that everything up to revision can be read from the engine
 // (or that there is none), so that it need not be kept for want of memory.
 func (k *Keyspace) Committed(revision int64) {
+	for k.evictSome(revision) {
+	}
+}
+
+// evictSome tells whether it should go on, once readers have had their turn.
+func (k *Keyspace) evictSome(committed int64) (more bool) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	k.mu.committed = max(k.mu.committed, revision)
-	k.mu.spend(&k.config)
+	s := &k.mu.state
+	s.committed = max(s.committed, committed)
+	s.spend(&k.config)
+	if s.triesOwed -= evictTries; s.triesOwed <= 0 || s.bytes <= k.config.BudgetBytes {
+		s.triesOwed = 0
+	}
+	return s.triesOwed > 0
 }
 
 // spend keeps within the budget: it first gives the order up, then evicts what

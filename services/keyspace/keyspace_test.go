@@ -596,3 +596,20 @@ func TestBudgetIsMemory(t *testing.T) {
 	}
 	runtime.KeepAlive(k)
 }
+
+// TestLargeCommandsKeepTheBudget: keys that were not in memory are deleted, far more with each
+// command than one look for something to evict gets rid of.
+func TestLargeCommandsKeepTheBudget(t *testing.T) {
+	const budget, keys = 100 * entryBytes, 10 * evictTries
+	k := New(Config{BudgetBytes: budget})
+	for revision := int64(1); revision <= 10; revision++ {
+		w := k.Begin()
+		for i := range keys {
+			w.Delete(fmt.Appendf(nil, "%d/%d", revision, i), revision)
+		}
+		w.Commit(revision)
+		if k.Committed(revision); k.Bytes() > budget {
+			t.Fatalf("%d bytes after revision %d, with a budget of %d", k.Bytes(), revision, budget)
+		}
+	}
+}

@@ -48,6 +48,7 @@ func (s *state) enter(it *Item) *entry {
 	e := s.items.add(string(it.Key))
 	e.set(it)
 	s.bytes += e.bytes()
+	s.triesOwed += 2
 	if s.partial() {
 		s.evictable.push(e.id)
 	} else {
