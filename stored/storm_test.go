@@ -18,7 +18,10 @@ import (
 	"github.com/quartet-kv/quartet/stored/internal/engine/memory"
 )
 
-const stormLeases = 1000
+const (
+	stormLeases    = 1000
+	stormSyncBytes = 8 << 20
+)
 
 // storm is a store with leases that have a key each. Its tests have a clock of their own.
 type storm struct {
@@ -53,6 +56,7 @@ func newStorm(t *testing.T) *storm {
 		s.expire.Leases = append(s.expire.Leases, &logpb.LeaseFence{Id: id, GrantIndex: granted.Index})
 	}
 	time.Sleep(time.Second)
+	synctest.Wait() // for the sync of this very moment
 	return s
 }
 
@@ -63,7 +67,9 @@ func (s *storm) open() {
 		s.t.Fatal(err)
 	}
 	s.engine = &mortal{counted: counted{Engine: e}}
-	s.running = startWith(s.t, s.log, config(stored.EngineMemory, ""), stored.Deps{}.WithEngine(s.engine), inprocServer)
+	cfg := config(stored.EngineMemory, "")
+	cfg.SyncBytes = stormSyncBytes
+	s.running = startWith(s.t, s.log, cfg, stored.Deps{}.WithEngine(s.engine), inprocServer)
 	s.session = storetest.OpenSession(s.t, s.ctx, s.log, s.client, &logpb.SessionOpen{Nonce: fmt.Append(nil, s.log.Last())})
 }
 
@@ -137,6 +143,15 @@ func TestSyncIsNotPostponedForEver(t *testing.T) {
 		if _, synced := s.log.Progress(); synced.Index <= before.Index {
 			t.Errorf("after 32 s the store has synced %s, as before", synced)
 		}
+	})
+}
+
+func TestSyncByBytesWaitsForNoBacklog(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newStorm(t)
+		s.end()
+		s.session.Put("large", string(make([]byte, stormSyncBytes)))
+		s.wantSynced("after that many bytes", time.Second, s.log.Last())
 	})
 }
 

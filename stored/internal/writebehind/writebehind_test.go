@@ -194,11 +194,12 @@ func rowsOf(n int, value string, stamp engine.Stamp) []engine.Row {
 	return rows
 }
 
-// TestBurstIsWrittenAtLeisure, with the limits that stores have. The clock is the test's.
+// TestBurstIsWrittenAtLeisure, at the pace that stores have. The clock is the test's.
 func TestBurstIsWrittenAtLeisure(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		inner := memory.New()
 		e := New(inner, nil)
+		e.rowsMax = 8 * e.writeRows
 		go func() {
 			if err := e.Run(t.Context()); err != nil {
 				t.Error(err)
