@@ -138,6 +138,14 @@ type Reclaimer interface {
 	Reclaim() error
 }
 
+// Reclaim calls that of a Reclaimer, and does nothing for another engine.
+func Reclaim(e Engine) error {
+	if r, ok := e.(Reclaimer); ok {
+		return r.Reclaim()
+	}
+	return nil
+}
+
 // Sizes in bytes.
 type Sizes struct {
 	// Disk is what the files occupy.

@@ -89,12 +89,7 @@ func (g *Engine) Iterators() int {
 }
 
 // Reclaim implements engine.Reclaimer; it does nothing for an engine that does not.
-func (g *Engine) Reclaim() error {
-	if r, ok := g.Engine.(engine.Reclaimer); ok {
-		return r.Reclaim()
-	}
-	return nil
-}
+func (g *Engine) Reclaim() error { return engine.Reclaim(g.Engine) }
 
 // Iterate implements engine.Engine.
 func (g *Engine) Iterate(opts engine.IterOptions) engine.Iterator {

@@ -123,12 +123,7 @@ func (e *Engine) Purge(floor engine.Stamp, versions []engine.Version) error {
 }
 
 // Reclaim implements engine.Reclaimer; it does nothing for an engine that does not.
-func (e *Engine) Reclaim() error {
-	if r, ok := e.Engine.(engine.Reclaimer); ok {
-		return r.Reclaim()
-	}
-	return nil
-}
+func (e *Engine) Reclaim() error { return engine.Reclaim(e.Engine) }
 
 // Load implements engine.Loader. The engine's own way wants rows in the engine's
 // order, which long keys are not in, so from the first of those on they are committed.

@@ -230,12 +230,7 @@ func (e *Engine) Get(key []byte, at engine.Stamp) ([]byte, engine.Stamp, error) 
 }
 
 // Reclaim implements engine.Reclaimer; it does nothing for an engine that does not.
-func (e *Engine) Reclaim() error {
-	if r, ok := e.Engine.(engine.Reclaimer); ok {
-		return r.Reclaim()
-	}
-	return nil
-}
+func (e *Engine) Reclaim() error { return engine.Reclaim(e.Engine) }
 
 // Close implements engine.Engine. The backlog is lost, as anything may be that was not synced.
 func (e *Engine) Close() error {
