@@ -18,6 +18,7 @@ import (
 
 	"github.com/quartet-kv/quartet/gatewayd/internal/port"
 	"github.com/quartet-kv/quartet/services/daemon"
+	"github.com/quartet-kv/quartet/services/socket"
 )
 
 // TLS is what etcd's flags say about clients' connections.
@@ -210,7 +211,11 @@ func (g *Gatewayd) listen() error {
 			if err != nil {
 				return err
 			}
-			l, err := daemon.Listen(addr)
+			kind := socket.Client
+			if f.metrics {
+				kind = socket.Metrics
+			}
+			l, err := daemon.ListenFor(kind, addr, g.log)
 			if err != nil {
 				return err
 			}

@@ -37,6 +37,8 @@ type Options struct {
 	Args     []string // appended to the command line of every main process
 	// Endpoints (host:port) are where a Running cluster serves.
 	Endpoints []string
+	// DescriptorLimit is the limit of open file descriptors of every process. 0 keeps the caller's limit.
+	DescriptorLimit int
 }
 
 func (o *Options) setDefaults() {

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"net"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"strings"
 
@@ -17,6 +18,7 @@ import (
 type Member struct {
 	Name     string
 	Endpoint string // host:port
+	Peer     string // host:port of the peer listener; empty in up and split
 }
 
 // plan fills in what will run: the processes to start, members and endpoints.
@@ -130,7 +132,7 @@ func (c *Cluster) addMember(name string, port int, initial, state string) {
 		argv = append(argv, "--log-outputs", "stderr")
 	}
 	c.add(name, append(argv, c.opts.Args...))
-	c.members = append(c.members, Member{Name: name, Endpoint: client})
+	c.members = append(c.members, Member{Name: name, Endpoint: client, Peer: peer})
 }
 
 func (c *Cluster) dataDir(name string) string { return filepath.Join(c.dir, "data", name) }
@@ -140,6 +142,9 @@ func (c *Cluster) add(name string, argv []string) {
 	p := &process{Process: Process{Name: name}, argv: argv}
 	if c.opts.Place != nil {
 		p.within = c.opts.Place(name).Command
+	}
+	if n := c.opts.DescriptorLimit; n > 0 {
+		p.within = slices.Concat(p.within, []string{"sh", "-c", fmt.Sprintf(`ulimit -n %d && exec "$@"`, n), "sh"})
 	}
 	c.mu.procs[name] = p
 }

@@ -63,6 +63,9 @@ const (
 	metricsReadHeader = 5 * time.Second
 	bufferBytes       = 64 << 10
 	traceLinger       = time.Second
+	// handshakeTimeout and metricsIdleTimeout close silent connections, which count against the connection limit.
+	handshakeTimeout   = 10 * time.Second
+	metricsIdleTimeout = 5 * time.Minute
 )
 
 // process is the part of the configuration that every daemon has.
@@ -167,7 +170,7 @@ func run(ctx context.Context, log *slog.Logger, p process, build func(Env) (Serv
 	}
 	g, ctx := errgroup.WithContext(ctx)
 	if p.metricsListen != "" {
-		g.Go(func() error { return ServeMetrics(ctx, p.metricsListen, registry) })
+		g.Go(func() error { return serveMetrics(ctx, p.metricsListen, registry, log) })
 	}
 	g.Go(func() error { return Serve(ctx, Front{Addr: p.listen, TLS: p.tls.info(), Roles: true}, log, svc) })
 	return g.Wait()
@@ -183,7 +186,7 @@ func StopTracing(stop func(context.Context) error) {
 // NewRegistry is a registry with the process' own metrics.
 func NewRegistry() *prometheus.Registry {
 	r := prometheus.NewRegistry()
-	r.MustRegister(collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
+	r.MustRegister(collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}), newConnectionMetrics())
 	return r
 }
 
@@ -191,6 +194,7 @@ func NewRegistry() *prometheus.Registry {
 func NewServer(extra ...grpc.ServerOption) *grpc.Server {
 	return grpc.NewServer(append([]grpc.ServerOption{
 		grpc.Creds(Handshaken()),
+		grpc.ConnectionTimeout(handshakeTimeout),
 		grpc.MaxRecvMsgSize(dial.MessageBytesMax),
 		grpc.MaxSendMsgSize(dial.MessageBytesMax),
 		grpc.KeepaliveEnforcementPolicy(keepalive.EnforcementPolicy{MinTime: time.Second, PermitWithoutStream: true}),
@@ -204,11 +208,11 @@ func NewServer(extra ...grpc.ServerOption) *grpc.Server {
 // Serve registers the services on one gRPC server and runs them until ctx ends
 // or one of them fails.
 func Serve(ctx context.Context, front Front, log *slog.Logger, services ...Service) error {
-	lis, err := front.listen()
+	lis, err := front.listen(log)
 	if err != nil {
 		return err
 	}
-	server := NewServer(admitting(front.TLS != nil && front.Roles)...)
+	server := NewServer(front.serverOptions()...)
 	state := health.NewServer()
 	healthpb.RegisterHealthServer(server, state)
 	for _, s := range services {
@@ -245,9 +249,12 @@ func OnlyHere(a net.Addr) bool {
 	return !ok || tcp.IP.IsLoopback()
 }
 
-// Listen opens host:port or unix:path.
-func Listen(addr string) (net.Listener, error) {
-	lis, err := socket.Listen(addr)
+// Listen opens a peer listener on host:port or unix:path that logs to the default logger.
+func Listen(addr string) (net.Listener, error) { return ListenFor(socket.Peer, addr, slog.Default()) }
+
+// ListenFor opens host:port or unix:path with the connection limit of the given kind.
+func ListenFor(kind socket.Kind, addr string, log *slog.Logger) (net.Listener, error) {
+	lis, err := socket.ListenFor(kind, addr, log)
 	if err != nil {
 		return nil, fmt.Errorf("listen on %s: %w", addr, err)
 	}
@@ -256,13 +263,17 @@ func Listen(addr string) (net.Listener, error) {
 
 // ServeMetrics serves /metrics of registry at addr until ctx ends.
 func ServeMetrics(ctx context.Context, addr string, registry *prometheus.Registry) error {
-	lis, err := Listen(addr)
+	return serveMetrics(ctx, addr, registry, slog.Default())
+}
+
+func serveMetrics(ctx context.Context, addr string, registry *prometheus.Registry, log *slog.Logger) error {
+	lis, err := ListenFor(socket.Metrics, addr, log)
 	if err != nil {
 		return err
 	}
 	mux := http.NewServeMux()
 	mux.Handle("/metrics", promhttp.HandlerFor(WithEtcdNames(registry), promhttp.HandlerOpts{}))
-	server := &http.Server{Handler: mux, ReadHeaderTimeout: metricsReadHeader}
+	server := &http.Server{Handler: mux, ReadHeaderTimeout: metricsReadHeader, IdleTimeout: metricsIdleTimeout}
 	stop := context.AfterFunc(ctx, func() { server.Close() })
 	defer stop()
 	if err := server.Serve(lis); !errors.Is(err, http.ErrServerClosed) {

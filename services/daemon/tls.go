@@ -6,15 +6,18 @@ import (
 	"crypto/x509"
 	"errors"
 	"fmt"
+	"log/slog"
 	"net"
 	"os"
-	"strings"
 
 	"github.com/spf13/pflag"
+	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials"
 	"google.golang.org/grpc/credentials/insecure"
 
 	"go.etcd.io/etcd/client/pkg/v3/transport"
+
+	"github.com/quartet-kv/quartet/services/socket"
 )
 
 // Front is where and how daemons are served to others.
@@ -28,36 +31,25 @@ type Front struct {
 	Roles bool
 }
 
-func (f Front) listen() (net.Listener, error) {
-	if f.TLS == nil {
-		return Listen(f.Addr)
-	}
-	return reopening(f.Addr, f.listenTLS)
-}
-
-func (f Front) listenTLS(addr string) (net.Listener, error) {
-	if !f.TLS.SkipClientSANVerify && !strings.HasPrefix(addr, "unix:") {
-		// As between etcd's members: callers must come from where their
-		// certificates say.
-		var plain *net.Listener // which etcd leaves open if it cannot read the certificates
-		lis, err := transport.NewListenerWithOpts(addr, "https", transport.WithTLSInfo(f.TLS), func(o *transport.ListenerOptions) { plain = &o.Listener })
-		if err != nil {
-			if *plain != nil {
-				(*plain).Close()
-			}
-			return nil, fmt.Errorf("listen on %s with TLS: %w", addr, err)
-		}
-		return lis, nil
-	}
-	lis, err := Listen(addr)
-	if err != nil {
-		return nil, err
+func (f Front) listen(log *slog.Logger) (net.Listener, error) {
+	lis, err := ListenFor(socket.Peer, f.Addr, log)
+	if err != nil || f.TLS == nil {
+		return lis, err
 	}
 	secure, err := transport.NewTLSListener(lis, f.TLS)
 	if err != nil {
-		return nil, fmt.Errorf("listen on %s with TLS: %w", addr, errors.Join(err, lis.Close()))
+		return nil, fmt.Errorf("listen on %s with TLS: %w", f.Addr, errors.Join(err, lis.Close()))
 	}
 	return secure, nil
+}
+
+// serverOptions make a gRPC server check its callers as f requires.
+func (f Front) serverOptions() []grpc.ServerOption {
+	options := admitting(f.TLS != nil && f.Roles)
+	if f.TLS != nil && !f.TLS.SkipClientSANVerify {
+		options = append(options, grpc.Creds(sanVerifier{Handshaken()}))
+	}
+	return options
 }
 
 // CheckRevocations refuses a flag's file, if it names one, that is no list of revoked

@@ -15,13 +15,6 @@ import (
 // callBytesMax bounds one system call, for whose end a garbage collection must wait.
 const callBytesMax = 256 << 10
 
-// stream is a TCP or Unix connection.
-type stream interface {
-	net.Conn
-	syscall.Conn
-	CloseWrite() error
-}
-
 type conn struct {
 	stream
 	in, out direction

@@ -9,6 +9,9 @@
 //
 // The price: the monitor is also who preempts. Long work that finds a process idle runs
 // undisturbed until the next timer or other system call, which in a daemon is within 100 ms.
+//
+// Listeners also limit the connections that they accept, so that the Raft log and the store always have file
+// descriptors left; see budget.
 package socket
 
 import (
@@ -17,30 +20,6 @@ import (
 	"strings"
 	"time"
 )
-
-// acceptedUnacknowledgedMax is what gRPC's servers set, but on package net's connections only;
-// see Dial.
-const acceptedUnacknowledgedMax = 20 * time.Second
-
-// Listen opens host:port or unix:path.
-func Listen(addr string) (net.Listener, error) {
-	l, err := net.Listen(split(addr))
-	if err != nil {
-		return nil, err
-	}
-	return listener{l}, nil
-}
-
-type listener struct{ net.Listener }
-
-// Accept implements net.Listener.
-func (l listener) Accept() (net.Conn, error) {
-	c, err := l.Listener.Accept()
-	if err != nil {
-		return nil, err
-	}
-	return direct(c, acceptedUnacknowledgedMax), nil
-}
 
 // Dial connects to host:port or unix:path. On Linux a TCP connection breaks when what was
 // sent stays unacknowledged for unacknowledgedMax (RFC 5482); 0 leaves that to the system.

@@ -1,0 +1,69 @@
+package daemon
+
+import (
+	"context"
+	"crypto/x509"
+	"fmt"
+	"net"
+	"slices"
+	"strings"
+
+	"google.golang.org/grpc/credentials"
+)
+
+// sanVerifier adds etcd's check between members to server credentials: a peer must connect from an address that
+// the subject alternative names of its certificate cover. etcd's transport package offers the check only on
+// listeners that it opens itself, and those have no connection limit.
+type sanVerifier struct {
+	credentials.TransportCredentials
+}
+
+// ServerHandshake implements credentials.TransportCredentials.
+func (v sanVerifier) ServerHandshake(conn net.Conn) (net.Conn, credentials.AuthInfo, error) {
+	conn, info, err := v.TransportCredentials.ServerHandshake(conn)
+	if err != nil {
+		return nil, nil, err
+	}
+	secure, _ := info.(credentials.TLSInfo)
+	from, isTCP := conn.RemoteAddr().(*net.TCPAddr)
+	if certs := secure.State.PeerCertificates; isTCP && len(certs) > 0 {
+		ctx, cancel := context.WithTimeout(context.Background(), handshakeTimeout)
+		defer cancel()
+		if !coversAddress(ctx, certs[0], from.IP) {
+			return nil, nil, fmt.Errorf("the peer's certificate is not valid for its address %s", from.IP)
+		}
+	}
+	return conn, info, nil
+}
+
+// Clone implements credentials.TransportCredentials.
+func (v sanVerifier) Clone() credentials.TransportCredentials { return v }
+
+// coversAddress follows etcd's rules. A certificate without names covers every address. Otherwise ip must be one
+// of its addresses, or resolve to one of its DNS names, or one of its DNS names must resolve to ip.
+func coversAddress(ctx context.Context, cert *x509.Certificate, ip net.IP) bool {
+	if slices.ContainsFunc(cert.IPAddresses, ip.Equal) {
+		return true
+	}
+	if len(cert.DNSNames) == 0 {
+		return len(cert.IPAddresses) == 0
+	}
+	hosts, _ := net.DefaultResolver.LookupAddr(ctx, ip.String()) // a failed lookup matches nothing
+	for _, host := range hosts {
+		host = strings.TrimSuffix(host, ".")
+		for _, name := range cert.DNSNames {
+			if host == name || strings.HasPrefix(name, "*.") && strings.HasSuffix(host, name[1:]) {
+				return true
+			}
+		}
+	}
+	for _, name := range cert.DNSNames {
+		if strings.HasPrefix(name, "*.") {
+			continue
+		}
+		if ips, _ := net.DefaultResolver.LookupIP(ctx, "ip", name); slices.ContainsFunc(ips, ip.Equal) {
+			return true
+		}
+	}
+	return false
+}
