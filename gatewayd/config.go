@@ -151,7 +151,7 @@ func (c *Config) AddFlags(fs *pflag.FlagSet) {
 	fs.DurationVar(&c.RequestTimeout, "request-timeout", c.RequestTimeout, "longest time for a request (default 5s and two election timeouts)")
 	fs.DurationVar(&c.WatchProgressInterval, "watch-progress-notify-interval", c.WatchProgressInterval, "time between progress notifications of a watch")
 	fs.IntVar(&c.WatchRingBytesMax, "watch-ring-bytes", c.WatchRingBytesMax, "memory for recent events")
-	fs.Int64Var(&c.UnsentBytesMax, "unsent-bytes", c.UnsentBytesMax, "memory for large answers that clients have not read, beyond which more are refused; where memory is limited, give a quarter of that")
+	fs.Int64Var(&c.UnsentBytesMax, "unsent-bytes", c.UnsentBytesMax, "maximum bytes of large responses that clients have not read; one connection may hold half, and further large responses are refused. Use a quarter of the memory limit, if there is one")
 	fs.Int64Var(&c.CacheBytes, "cache-bytes", c.CacheBytes, "memory for keys, to answer reads without asking a store; 0 is none")
 	fs.StringSliceVar(&c.CachePrefixes, "cache-prefixes", c.CachePrefixes, "prefixes of the keys that are cached (default: all keys)")
 }

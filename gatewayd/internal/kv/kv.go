@@ -107,15 +107,15 @@ func (s *Server) propose(ctx context.Context, kind logpb.Command_Kind, body []by
 	if len(body)+commandOverheadBytes > s.config.RequestBytesMax {
 		return nil, rpctypes.ErrGRPCRequestTooLarge
 	}
-	ctx, cancel := s.Edge.Limit(ctx)
+	limited, cancel := s.Edge.Limit(ctx)
 	defer cancel()
-	outcome, err := s.Session.Propose(ctx, kind, body)
+	outcome, err := s.Session.Propose(limited, kind, body)
 	if err != nil {
 		s.Edge.Floor.Raise(outcome.GetRevision(), 0) // one whose answer is too large was applied
 		return nil, edge.WriteError(err)
 	}
 	r := s.Edge.Answer(outcome.Revision, 0, outcome.Body)
-	if !s.unsent.Admit(r) {
+	if !s.unsent.Admit(ctx, r) {
 		// It was applied, so it cannot be refused: the client is told that its fate is unknown.
 		return nil, rpctypes.ErrGRPCTimeout
 	}
@@ -127,8 +127,8 @@ func (s *Server) propose(ctx context.Context, kind logpb.Command_Kind, body []by
 const commandOverheadBytes = 2 + 1 + 4
 
 // bounded refuses the answer to a read while too many are not taken.
-func (s *Server) bounded(r *wire.Response) (*wire.Response, error) {
-	if !s.unsent.Admit(r) {
+func (s *Server) bounded(ctx context.Context, r *wire.Response) (*wire.Response, error) {
+	if !s.unsent.Admit(ctx, r) {
 		return nil, errs.ErrRequestTooManyRequests
 	}
 	return r, nil

@@ -10,7 +10,6 @@ import (
 	"math"
 	"net"
 	"runtime"
-	"runtime/debug"
 	"sync"
 	"testing"
 	"time"
@@ -29,6 +28,7 @@ import (
 	"github.com/quartet-kv/quartet/gatewayd/internal/cache"
 	"github.com/quartet-kv/quartet/gatewayd/internal/edge"
 	"github.com/quartet-kv/quartet/gatewayd/internal/kv"
+	"github.com/quartet-kv/quartet/gatewayd/internal/port"
 	"github.com/quartet-kv/quartet/gatewayd/internal/wire"
 	"github.com/quartet-kv/quartet/proto/buspb"
 	"github.com/quartet-kv/quartet/proto/logpb"
@@ -109,7 +109,7 @@ func startWith(t *testing.T, requestTimeout time.Duration, users *auth.State) *g
 		Scan: g.Scan, MayRead: func(context.Context, uint64, []byte, []byte) (bool, error) { return true, nil },
 	})
 	server := grpc.NewServer(grpc.ForceServerCodecV2(wire.NewCodec()), grpc.UnaryInterceptor(g.edge.Unary), grpc.StreamInterceptor(g.edge.Stream),
-		grpc.MaxSendMsgSize(math.MaxInt32))
+		grpc.MaxSendMsgSize(math.MaxInt32), grpc.Creds(port.Credentials()))
 	kv.New(kv.Config{RequestBytesMax: requestBytesMax, TxnOpsMax: 8, UnsentBytesMax: 4 << 20}, kv.Deps{
 		Edge: g.edge, Session: g.circle, Index: g.circle, Reader: g.circle, Cache: g.cache, Admit: admitBy(users),
 		WaitCompacted: func(ctx context.Context, revision int64) error { return g.compacted(ctx, revision) },
@@ -566,15 +566,6 @@ func TestAnswersThatNobodyReadsAreBounded(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
 	defer cancel()
 	good, get := g.raw(t), &pb.RangeRequest{Key: []byte("a")}
-	until := func(want error) {
-		t.Helper()
-		for _, err := good.Range(ctx, get); !errors.Is(err, want); _, err = good.Range(ctx, get) {
-			if runtime.GC(); ctx.Err() != nil {
-				t.Fatalf("never %v", want)
-			}
-		}
-	}
-	defer debug.SetGCPercent(debug.SetGCPercent(-1)) // what is sent needs no collector
 	for range 20 {
 		if _, err := good.Range(ctx, get); err != nil {
 			t.Fatal(err)
@@ -593,14 +584,17 @@ func TestAnswersThatNobodyReadsAreBounded(t *testing.T) {
 		_ = stream.SendMsg(get) // what follows tells
 		_, _ = stream.Header()
 	}
-	until(errs.ErrRequestTooManyRequests)
+	if _, err := pb.NewKVClient(bad).Range(ctx, get); !errors.Is(err, errs.ErrRequestTooManyRequests) {
+		t.Errorf("a read on the connection with unread responses: %v", err)
+	}
 	for key, want := range map[string]error{"small": nil, "large": rpctypes.ErrGRPCTimeout} {
-		if _, err := g.raw(t).Put(t.Context(), &pb.PutRequest{Key: []byte(key), PrevKv: true}); !errors.Is(err, want) {
+		if _, err := pb.NewKVClient(bad).Put(ctx, &pb.PutRequest{Key: []byte(key), PrevKv: true}); !errors.Is(err, want) {
 			t.Errorf("a write with a %s answer: %v", key, err)
 		}
 	}
-	bad.Close()
-	until(nil)
+	if _, err := good.Range(ctx, get); err != nil {
+		t.Errorf("a read on another connection: %v", err)
+	}
 }
 
 func TestListThatACompactionOvertakesBeginsAnew(t *testing.T) {

@@ -54,7 +54,7 @@ func (s *Server) readRange(ctx context.Context, r *rangeRequest) (*wire.Response
 			return nil, err
 		}
 		if answer != nil {
-			return s.bounded(s.Edge.Answer(answer.Revision, answer.Term, answer.Body))
+			return s.bounded(ctx, s.Edge.Answer(answer.Revision, answer.Term, answer.Body))
 		}
 	}
 	result, err := s.Reader.Read(limited, edge.Read(ctx, storepb.ReadRequest_RANGE, r.Raw), floor)
@@ -64,7 +64,7 @@ func (s *Server) readRange(ctx context.Context, r *rangeRequest) (*wire.Response
 	if result.Large {
 		return s.scan(ctx, r, floor)
 	}
-	return s.bounded(s.Edge.Answer(result.Revision, uint64(result.Term), result.Body))
+	return s.bounded(ctx, s.Edge.Answer(result.Revision, uint64(result.Term), result.Body))
 }
 
 // scansMax bounds the large responses that are being put together, since each
@@ -94,7 +94,7 @@ func (s *Server) scan(ctx context.Context, r *rangeRequest, floor store.Floor) (
 	if err != nil {
 		return nil, edge.ReadError(ctx, err)
 	}
-	return s.bounded(&wire.Response{Parts: parts, Spent: true})
+	return s.bounded(ctx, &wire.Response{Parts: parts, Spent: true})
 }
 
 func scanRequest(ctx context.Context, encoded []byte, floor store.Floor) *storepb.ScanRequest {

@@ -48,7 +48,7 @@ func (s *Server) rangeStream(r *rangeRequest, stream grpc.ServerStream) error {
 		}
 		resp := streamResponse(head, c.Kvs, tail)
 		resp.Spent = true
-		if _, err := s.bounded(resp); err != nil {
+		if _, err := s.bounded(ctx, resp); err != nil {
 			return err
 		}
 		return stream.SendMsg(resp)

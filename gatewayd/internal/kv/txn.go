@@ -108,7 +108,7 @@ func (s *Server) readTxn(ctx context.Context, r *txnRequest, serializable bool) 
 	if err != nil {
 		return nil, edge.ReadError(ctx, err)
 	}
-	return s.bounded(s.Edge.Answer(result.Revision, uint64(result.Term), result.Body))
+	return s.bounded(ctx, s.Edge.Answer(result.Revision, uint64(result.Term), result.Body))
 }
 
 // kindOfTxn tells whether a transaction holds nothing but ranges, and whether

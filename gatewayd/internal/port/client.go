@@ -30,6 +30,7 @@ func (c creds) ServerHandshake(conn net.Conn) (net.Conn, credentials.AuthInfo, e
 		return nil, nil, err
 	}
 	known := &client{Conn: conn}
+	known.ctx, known.cancel = context.WithCancel(context.Background())
 	known.mu.sent = time.Now()
 	return known, clientInfo{info, known}, nil
 }
@@ -53,6 +54,17 @@ func TLSOf(ctx context.Context) (tls.ConnectionState, bool) {
 	return info.State, ok
 }
 
+// ConnContext returns a context that is canceled when the connection of the call ctx is closed. All calls on one
+// connection get the same value. Calls to a server without Credentials get context.Background.
+func ConnContext(ctx context.Context) context.Context {
+	if p, ok := peer.FromContext(ctx); ok {
+		if known, ok := p.AuthInfo.(clientInfo); ok {
+			return known.client.ctx
+		}
+	}
+	return context.Background()
+}
+
 // SendAway asks the client that a call came from to make its next calls on another
 // connection. Calls under way go on. A connection that is younger than again is left
 // alone: its client has come back, having nowhere else to go.
@@ -69,6 +81,9 @@ func SendAway(ctx context.Context, again time.Duration) {
 // GOAWAY to all of its clients or to none.
 type client struct {
 	net.Conn
+	ctx    context.Context // see ConnContext
+	cancel context.CancelFunc
+
 	mu struct {
 		sync.Mutex
 		header  []byte    // of a frame, as far as it was written
@@ -90,6 +105,12 @@ func goAway() []byte {
 	b := []byte{0, 0, 8, frameGoAway, 0, 0, 0, 0, 0}
 	b = binary.BigEndian.AppendUint32(b, streamMax)
 	return binary.BigEndian.AppendUint32(b, 0)
+}
+
+// Close implements net.Conn.
+func (c *client) Close() error {
+	c.cancel()
+	return c.Conn.Close()
 }
 
 // Write implements net.Conn.

@@ -116,13 +116,15 @@ func (r *Response) Buffers() mem.BufferSlice {
 	for _, p := range r.Parts {
 		switch {
 		case len(p) == 0:
-		case r.receipt != nil:
-			out = append(out, r.receipt.buffer(p))
 		case r.Spent:
 			out = append(out, mem.NewBuffer(&p, mem.DefaultBufferPool()))
 		default:
 			out = append(out, mem.SliceBuffer(p))
 		}
+	}
+	if r.receipt != nil {
+		last := len(out) - 1
+		r.receipt.Buffer, out[last] = out[last], r.receipt
 	}
 	return out
 }
