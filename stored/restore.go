@@ -10,6 +10,9 @@ import (
 	"github.com/quartet-kv/quartet/stored/internal/etcdfile"
 )
 
+// restoredRevisionMax leaves a restored cluster half of the int64 range for new revisions.
+const restoredRevisionMax = 1 << 62
+
 // RestoreConfig says what becomes of a snapshot.
 type RestoreConfig struct {
 	// File is a snapshot of etcd's or Quartet's. Unchecked takes one without a
@@ -50,6 +53,9 @@ func Restore(c RestoreConfig, log *slog.Logger, report progress.Func) (err error
 	info, err := f.Info()
 	if err != nil {
 		return err
+	}
+	if c.Bump > restoredRevisionMax-info.Revision {
+		return fmt.Errorf("--bump-revision=%d: the snapshot is at revision %d, and a restored revision must not exceed %d", c.Bump, info.Revision, int64(restoredRevisionMax))
 	}
 	h := home{config: &Config{DataDir: c.DataDir, Engine: c.Engine, EngineProfile: ProfileDefault}, log: log}
 	if c.Engine == EngineMemory {

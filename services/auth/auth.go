@@ -23,6 +23,11 @@ import (
 // Root is the name of the user and of the role that may do everything.
 const Root = "root"
 
+// NameBytesMax limits the name of a new user or role. In a snapshot the name is a bbolt key, and
+// this is bbolt's limit. Gateways enforce it before they propose. State.Change must not: release
+// 0.1.0 applies longer names, and all members must apply an entry alike.
+const NameBytesMax = 32768
+
 // AnyRevision is the auth revision of a caller whose token holds at any.
 const AnyRevision = math.MaxUint64
 

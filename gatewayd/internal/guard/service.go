@@ -21,6 +21,8 @@ import (
 	"github.com/quartet-kv/quartet/services/clock"
 )
 
+var errNameTooLong = status.Errorf(codes.InvalidArgument, "quartet: a user or role name must not exceed %d bytes", auth.NameBytesMax)
+
 // change proposes a change of users or roles, and returns when the term of copies without it is over.
 func (g *Guard) change(ctx context.Context, r *etcdserverpb.InternalRaftRequest) (*etcdserverpb.ResponseHeader, error) {
 	request, err := proto.Marshal(r)
@@ -92,6 +94,9 @@ func (g *Guard) AuthDisable(ctx context.Context, r *etcdserverpb.AuthDisableRequ
 }
 
 func (g *Guard) UserAdd(ctx context.Context, r *etcdserverpb.AuthUserAddRequest) (*etcdserverpb.AuthUserAddResponse, error) {
+	if len(r.Name) > auth.NameBytesMax {
+		return nil, errNameTooLong
+	}
 	if !r.GetOptions().GetNoPassword() {
 		var err error
 		if r.HashedPassword, err = g.hash(ctx, r.Password); err != nil {
@@ -131,6 +136,9 @@ func (g *Guard) UserRevokeRole(ctx context.Context, r *etcdserverpb.AuthUserRevo
 }
 
 func (g *Guard) RoleAdd(ctx context.Context, r *etcdserverpb.AuthRoleAddRequest) (*etcdserverpb.AuthRoleAddResponse, error) {
+	if len(r.Name) > auth.NameBytesMax {
+		return nil, errNameTooLong
+	}
 	h, err := g.change(ctx, &etcdserverpb.InternalRaftRequest{AuthRoleAdd: r})
 	return reply(&etcdserverpb.AuthRoleAddResponse{Header: h}, err)
 }

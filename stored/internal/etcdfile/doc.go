@@ -5,21 +5,24 @@
 // (Checksum). What is used of it:
 //
 //	key     revision (8 bytes, big endian) '_' number within it (8 bytes) → mvccpb.KeyValue;
-//	        a delete has 't' behind its key and only the key in its value
+//	        a delete has 't' behind its key and only the key in its value;
+//	        an empty value is a placeholder that only holds the revision
 //	meta    scheduledCompactRev, finishedCompactRev: the compact revision, in the form of a key
 //	lease   id (8 bytes) → leasepb.Lease
 //	auth    authEnabled, authRevision (8 bytes)
-//	authUsers, authRoles    name → authpb.User, authpb.Role
+//	authUsers, authRoles    name (see nameKey) → authpb.User, authpb.Role
 //
 // History from the compact revision on is in it. Sessions, claims and alarms are
 // not: they are about a cluster that the file outlives.
 package etcdfile
 
 import (
+	"crypto/sha256"
 	"encoding/binary"
 	"errors"
 	"fmt"
 
+	"go.etcd.io/bbolt"
 	"google.golang.org/protobuf/encoding/protowire"
 )
 
@@ -69,6 +72,17 @@ func parseRevision(b []byte) (main int64, deleted bool, err error) {
 		return 0, false, fmt.Errorf("%w: revision %x", ErrNotASnapshot, b)
 	}
 	return int64(binary.BigEndian.Uint64(b)), len(b) > revisionBytes, nil
+}
+
+// nameKey returns the bbolt key of a user or role. Release 0.1.0 accepted names that are too long
+// for a key. Such a name is stored under its hash, behind a byte that no UTF-8 name starts with.
+// Quartet restores these users and roles in full; etcd lists them but cannot look them up.
+func nameKey(name []byte) []byte {
+	if len(name) <= bbolt.MaxKeySize {
+		return name
+	}
+	sum := sha256.Sum256(name)
+	return append([]byte{0xff}, sum[:]...)
 }
 
 // Lease is etcd's record of one.

@@ -5,12 +5,15 @@ import (
 	"crypto/hmac"
 	"crypto/sha256"
 	"encoding/binary"
+	"errors"
 	"fmt"
 	"io"
 	"os"
+	"runtime/debug"
 	"time"
 
 	"go.etcd.io/bbolt"
+	bolterrors "go.etcd.io/bbolt/errors"
 	"google.golang.org/protobuf/proto"
 
 	"go.etcd.io/etcd/api/v3/authpb"
@@ -52,10 +55,31 @@ func Open(path string, unchecked bool, report progress.Func) (*File, error) {
 		return nil, err
 	}
 	db, err := bbolt.Open(path, 0o400, &bbolt.Options{ReadOnly: true, Timeout: time.Second})
+	if errors.Is(err, bolterrors.ErrTimeout) {
+		return nil, fmt.Errorf("%s is locked by another process: stop etcd first, or use `etcdctl snapshot save`", path)
+	}
 	if err != nil {
 		return nil, fmt.Errorf("%w: %w", ErrNotASnapshot, err)
 	}
+	if err := checkLength(db); err != nil {
+		return nil, errors.Join(err, db.Close())
+	}
 	return &File{db: db, sum: sum, secret: secret, report: report}, nil
+}
+
+// checkLength refuses a file that is shorter than its meta page declares. bbolt maps the file
+// without this check, and reading a mapped page beyond the end of the file raises SIGBUS.
+func checkLength(db *bbolt.DB) error {
+	info, err := os.Stat(db.Path())
+	if err != nil {
+		return err
+	}
+	return db.View(func(tx *bbolt.Tx) error {
+		if info.Size() < tx.Size() {
+			return fmt.Errorf("%w: %s is truncated to %d of %d bytes", ErrNotASnapshot, db.Path(), info.Size(), tx.Size())
+		}
+		return nil
+	})
 }
 
 // checksum is the SHA-256 of the database in a file, and a second one that the
@@ -95,40 +119,46 @@ func checksum(path string, unchecked bool, report progress.Func) (sum, secret []
 	return sum, other.Sum(nil), nil
 }
 
-// Info reads the whole file.
-func (f *File) Info() (Info, error) {
-	info := Info{Sum: f.sum, Compact: -1}
-	err := f.db.View(func(tx *bbolt.Tx) error {
+// Info reads the whole file. Call it before any other method: bbolt panics or faults on a
+// corrupt page, and only Info turns that into ErrNotASnapshot.
+func (f *File) Info() (info Info, err error) {
+	defer debug.SetPanicOnFault(debug.SetPanicOnFault(true))
+	defer func() {
+		if cause := recover(); cause != nil {
+			err = fmt.Errorf("%w: %s has a corrupt page: %v", ErrNotASnapshot, f.db.Path(), cause)
+		}
+	}()
+	info = Info{Sum: f.sum, Compact: -1}
+	err = f.db.View(func(tx *bbolt.Tx) error {
 		info.Bytes = tx.Size()
 		if b := tx.Bucket([]byte(bucketAuth)); b != nil {
 			info.Auth = bytes.Equal(b.Get([]byte(authEnabled)), []byte{1})
-		}
-		b := tx.Bucket([]byte(bucketMeta))
-		if b == nil {
-			return fmt.Errorf("%w: no bucket %s", ErrNotASnapshot, bucketMeta)
-		}
-		for _, name := range []string{metaFinishedCompact, metaScheduledCompact} {
-			if v := b.Get([]byte(name)); len(v) > 0 {
-				compact, _, err := parseRevision(v)
-				if err != nil {
-					return err
-				}
-				info.Compact = max(info.Compact, compact)
-			}
 		}
 		return nil
 	})
 	if err != nil {
 		return info, err
 	}
+	for _, name := range []string{metaFinishedCompact, metaScheduledCompact} {
+		compact, err := f.compactRevision(name)
+		if err != nil {
+			return info, err
+		}
+		info.Compact = max(info.Compact, compact)
+	}
+	// As in etcd, the revision is the greater of the last record's and the compact revision:
+	// a compaction may have removed the last records.
 	info.Revision = max(1, info.Compact)
 	err = f.Versions(func(v Version) error {
 		info.Versions++
-		info.Revision = v.Revision
+		info.Revision = max(info.Revision, v.Revision)
 		return nil
 	})
 	if err == nil {
 		err = f.Leases(func(Lease) error { info.Leases++; return nil })
+	}
+	if err == nil {
+		_, err = f.AuthState()
 	}
 	return info, err
 }
@@ -137,6 +167,8 @@ func (f *File) Info() (Info, error) {
 type Version struct {
 	Revision int64
 	Deleted  bool
+	// Placeholder marks a record that only holds the revision and changes no key.
+	Placeholder bool
 	// Item has the key only if it was deleted. Its bytes are gone after the call.
 	Item keyspace.Item
 	// Encoded is the item as it stands in the file.
@@ -145,17 +177,50 @@ type Version struct {
 
 // Versions calls each for every version, in order of revisions.
 func (f *File) Versions(each func(Version) error) error {
+	compacted, err := f.compactRevision(metaFinishedCompact)
+	if err != nil {
+		return err
+	}
+	previous := int64(1)
 	return f.each(bucketKey, func(k, value []byte) error {
 		revision, deleted, err := parseRevision(k)
 		if err != nil {
 			return err
 		}
+		if revision < previous {
+			return fmt.Errorf("%w: revision %d follows revision %d", ErrNotASnapshot, revision, previous)
+		}
+		previous = revision
+		if len(value) == 0 && !deleted { // written by `etcdutl snapshot restore --bump-revision`
+			return each(Version{Revision: revision, Placeholder: true})
+		}
 		item, err := kv.Parse(value)
 		if err != nil {
 			return fmt.Errorf("%w: revision %d: %w", ErrNotASnapshot, revision, err)
 		}
+		// Write puts its own placeholder at the compact revision. Any other record with that key
+		// is a client's.
+		if deleted && revision <= compacted && string(item.Key) == placeholder {
+			return each(Version{Revision: revision, Placeholder: true})
+		}
 		return each(Version{Revision: revision, Deleted: deleted, Item: item, Encoded: value})
 	})
+}
+
+// compactRevision returns the scheduled or the finished compact revision, or -1 if it is not set.
+func (f *File) compactRevision(name string) (revision int64, err error) {
+	revision = -1
+	err = f.db.View(func(tx *bbolt.Tx) (err error) {
+		b := tx.Bucket([]byte(bucketMeta))
+		if b == nil {
+			return fmt.Errorf("%w: no bucket %s", ErrNotASnapshot, bucketMeta)
+		}
+		if v := b.Get([]byte(name)); len(v) > 0 {
+			revision, _, err = parseRevision(v)
+		}
+		return err
+	})
+	return revision, err
 }
 
 // AuthState is who may do what, nil if nobody ever said. Tokens are signed with a
@@ -177,14 +242,17 @@ func (f *File) AuthState() (*auth.State, error) {
 	if err != nil || !found && !s.Enabled {
 		return nil, err
 	}
-	err = f.each(bucketUsers, func(k, v []byte) error {
+	// Names come from the values, because a key may be a hash (see nameKey).
+	err = f.each(bucketUsers, func(_, v []byte) error {
 		u := &auth.User{User: &authpb.User{}}
-		s.Users[string(k)] = u
-		return proto.Unmarshal(v, u.User)
+		err := proto.Unmarshal(v, u.User)
+		s.Users[string(u.Name)] = u
+		return err
 	})
 	if err == nil {
-		err = f.each(bucketRoles, func(k, v []byte) (err error) {
-			s.Roles[string(k)], err = auth.DecodeRole(v)
+		err = f.each(bucketRoles, func(_, v []byte) error {
+			role, err := auth.DecodeRole(v)
+			s.Roles[string(role.GetName())] = role
 			return err
 		})
 	}

@@ -123,7 +123,7 @@ func (r *restorer) add(v Version) error {
 		}
 		r.revision, r.parts = v.Revision, 0
 	}
-	if string(v.Item.Key) == placeholder {
+	if v.Placeholder {
 		return nil
 	}
 	var value []byte

@@ -301,7 +301,7 @@ func (w *writer) authRow(kind byte, name, value []byte) error {
 		return errors.Join(w.put(bucketAuth, []byte(authEnabled), enabled),
 			w.put(bucketAuth, []byte(authRevision), binary.BigEndian.AppendUint64(nil, head.Revision)))
 	case row.AuthRole:
-		return w.put(bucketRoles, name, value) // it is etcd's
+		return w.put(bucketRoles, nameKey(name), value) // it is etcd's
 	case row.AuthUser:
 		u, err := auth.DecodeUser(value)
 		if err != nil {
@@ -310,7 +310,7 @@ func (w *writer) authRow(kind byte, name, value []byte) error {
 		if value, err = proto.Marshal(u.User); err != nil {
 			return err
 		}
-		return w.put(bucketUsers, name, value)
+		return w.put(bucketUsers, nameKey(name), value)
 	}
 	return nil
 }
