@@ -121,10 +121,29 @@ func (g *Guard) askStore(ctx context.Context, patience time.Duration) bool {
 	return err == nil
 }
 
-// confirmed is the copy, confirmed if a quorum answers. If none does, a store decides, as does a
-// member of etcd that is cut off, or else the copy. But with auth on, a call that needs a quorum
-// anyway waits for it and fails without.
-func (g *Guard) confirmed(ctx context.Context, needsQuorum bool) (*auth.State, error) {
+// fromStore refreshes the copy from any store. It fails if no store responds within the request timeout.
+func (g *Guard) fromStore(ctx context.Context) (*auth.State, error) {
+	limited, cancel := g.Edge.Limit(ctx)
+	defer cancel()
+	s, err := g.refresh(limited, store.Floor{})
+	return s, edge.ReadError(ctx, err)
+}
+
+// need is what a call requires when a quorum does not confirm the copy in time.
+type need int
+
+const (
+	// needsNothing: a store decides if one responds, otherwise the copy.
+	needsNothing need = iota
+	// needsStore: a store decides, like a partitioned etcd member, and the call fails without one.
+	// Otherwise an isolated gateway would serve keys from its cache indefinitely.
+	needsStore
+	// needsQuorum: with auth enabled, the call waits for a quorum and fails without one.
+	needsQuorum
+)
+
+// confirmed returns the copy after a quorum has confirmed it, or else falls back as need allows.
+func (g *Guard) confirmed(ctx context.Context, need need) (*auth.State, error) {
 	// The first copy may be that of a store which is still replaying its log.
 	select {
 	case <-g.first:
@@ -132,14 +151,17 @@ func (g *Guard) confirmed(ctx context.Context, needsQuorum bool) (*auth.State, e
 		return nil, edge.ReadError(ctx, ctx.Err())
 	}
 	patience := briefPatience
-	if needsQuorum || g.Enabled() {
+	if need == needsQuorum || g.Enabled() {
 		patience = roundMax
 	}
 	if !g.confirm(ctx, patience) {
+		if need == needsStore {
+			return g.fromStore(ctx)
+		}
 		if !g.storeless.Load() {
 			g.askStore(ctx, patience)
 		}
-		if needsQuorum && g.Enabled() {
+		if need == needsQuorum && g.Enabled() {
 			return g.latest(ctx)
 		}
 	}

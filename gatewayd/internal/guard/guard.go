@@ -79,8 +79,9 @@ type Guard struct {
 	// refreshing is held while an answer is compared and kept, so that an older one never
 	// replaces a newer one.
 	refreshing sync.Mutex
-	epoch      logid.Epoch // of the state, under refreshing
-	news       chan uint64 // version that the bus told of
+	epoch      logid.Epoch   // of the state, under refreshing
+	news       chan uint64   // version that the bus told of
+	announced  atomic.Uint64 // latest version seen on the change feed
 	hashing    chan struct{}
 	// next is the round that has not been asked yet; wanted has a token if somebody waits for it.
 	next   atomic.Pointer[round]
@@ -132,6 +133,7 @@ func (g *Guard) Run(ctx context.Context) error {
 
 // Heard says which version the bus told of. It does not block.
 func (g *Guard) Heard(version uint64) {
+	g.announced.Store(version)
 	if s := g.state.Load(); s == nil || s.Version == version {
 		return
 	}
@@ -244,23 +246,30 @@ func (g *Guard) Admit(ctx context.Context, method string) (context.Context, erro
 	if method == etcdserverpb.Lease_LeaseTimeToLive_FullMethodName && !g.Enabled() {
 		g.confirm(ctx, briefPatience) // it names keys, and no store asks for whom
 	}
-	return g.admit(ctx, level, !withoutQuorum[method])
+	if withoutQuorum[method] {
+		return g.admit(ctx, level, needsNothing)
+	}
+	return g.admit(ctx, level, needsQuorum)
 }
 
 // Admin returns why the caller is no admin, for methods that ask it themselves.
 func (g *Guard) Admin(ctx context.Context) error {
-	_, err := g.admit(ctx, admin, true)
+	_, err := g.admit(ctx, admin, needsQuorum)
 	return err
 }
 
 // AdmitKeys is Admit for ranges and transactions, whose request says whether they need a quorum.
 // It also returns the copy: the store that serves a serializable one may be behind it.
 func (g *Guard) AdmitKeys(ctx context.Context, serializable bool) (context.Context, *auth.State, error) {
-	ctx, err := g.admit(ctx, state, !serializable)
+	need := needsQuorum
+	if serializable {
+		need = needsStore
+	}
+	ctx, err := g.admit(ctx, state, need)
 	return ctx, g.state.Load(), err
 }
 
-func (g *Guard) admit(ctx context.Context, level level, needsQuorum bool) (context.Context, error) {
+func (g *Guard) admit(ctx context.Context, level level, need need) (context.Context, error) {
 	s, err := g.copied(ctx)
 	if err != nil || level == open || level == later {
 		return ctx, err
@@ -270,8 +279,9 @@ func (g *Guard) admit(ctx context.Context, level level, needsQuorum bool) (conte
 	}
 	// Clusters without auth do not wait for the day that it is turned on, unless a token says
 	// that it has come. A store or a cache that has anything written since knows of it.
-	if level == admin || s.Enabled || hasToken(ctx) {
-		s, err = g.confirmed(ctx, needsQuorum)
+	// Serializable reads always confirm the copy, because their store or cache may be stale too.
+	if level == admin || s.Enabled || hasToken(ctx) || need == needsStore {
+		s, err = g.confirmed(ctx, need)
 	}
 	if err != nil || !s.Enabled {
 		return ctx, err
@@ -351,7 +361,7 @@ const passTTL = 365 * 24 * time.Hour
 // Pass is the metadata with which the gateway calls itself for the caller of ctx, for as long as
 // the call lasts. A token that is wrong or outdated goes along as it is: those calls refuse it.
 func (g *Guard) Pass(ctx context.Context) (metadata.MD, error) {
-	s, err := g.confirmed(ctx, false)
+	s, err := g.confirmed(ctx, needsNothing)
 	if err != nil || !s.Enabled {
 		return nil, err
 	}
@@ -373,7 +383,11 @@ func (g *Guard) Pass(ctx context.Context) (metadata.MD, error) {
 
 // Watch says whether the caller may watch a range; it is asked for each one.
 func (g *Guard) Watch(ctx context.Context, key, end []byte) error {
-	s, err := g.confirmed(ctx, false)
+	s, err := g.confirmed(ctx, needsNothing)
+	if err == nil && s.Version < g.announced.Load() {
+		// The copy is known to be stale, and the change feed would deliver new events.
+		s, err = g.fromStore(ctx)
+	}
 	if err != nil || !s.Enabled {
 		return err
 	}

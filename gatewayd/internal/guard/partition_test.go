@@ -1,0 +1,110 @@
+package guard
+
+import (
+	"context"
+	"errors"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+
+	"github.com/quartet-kv/quartet/gatewayd/internal/edge"
+	"github.com/quartet-kv/quartet/proto/storepb"
+	"github.com/quartet-kv/quartet/services/auth"
+	"github.com/quartet-kv/quartet/services/store"
+)
+
+// partitionedStores are stores that one gateway can lose contact with.
+type partitionedStores struct {
+	*members
+	unreachable atomic.Bool
+}
+
+func (p *partitionedStores) Read(ctx context.Context, r *storepb.ReadRequest, floor store.Floor) (store.Result, error) {
+	if p.unreachable.Load() {
+		<-ctx.Done()
+		return store.Result{}, ctx.Err()
+	}
+	return p.members.Read(ctx, r, floor)
+}
+
+// staleGateway returns a gateway that has not learned that another gateway enabled auth.
+func staleGateway(t *testing.T) (*Guard, *partitionedStores) {
+	t.Helper()
+	m := newMembers(false)
+	stores := &partitionedStores{members: m}
+	g := New(Config{}, Deps{Edge: edge.New(edge.Config{Directory: m, RequestTimeout: 7 * time.Second}), Session: m, Index: m, Reader: stores})
+	go g.Run(t.Context())
+	go g.RunRounds(t.Context())
+	if err := readAnonymously(t, g); err != nil {
+		t.Fatal(err)
+	}
+	<-g.first
+	if _, err := m.gateway(t).AuthEnable(t.Context(), &pb.AuthEnableRequest{}); err != nil {
+		t.Fatal(err)
+	}
+	return g, stores
+}
+
+// readAnonymously makes the checks that the KV service makes for a serializable range.
+func readAnonymously(t *testing.T, g *Guard) error {
+	ctx, users, err := g.AdmitKeys(t.Context(), true)
+	if err != nil {
+		return err
+	}
+	return users.Read(auth.CallerOf(ctx, auth.Anonymous), []byte("a"), nil)
+}
+
+func TestAnonymousSerializableReadsEndWhenAuthIsEnabled(t *testing.T) {
+	for name, c := range map[string]struct {
+		noQuorum, noStore bool
+		want              error
+	}{
+		"no change feed":      {want: rpctypes.ErrGRPCUserEmpty},
+		"no quorum":           {noQuorum: true, want: rpctypes.ErrGRPCUserEmpty},
+		"no quorum, no store": {noQuorum: true, noStore: true, want: rpctypes.ErrGRPCTimeout},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			g, stores := staleGateway(t)
+			stores.cutOff.Store(c.noQuorum)
+			stores.unreachable.Store(c.noStore)
+			for range 3 {
+				if err := readAnonymously(t, g); !errors.Is(err, c.want) {
+					t.Errorf("%s: got %v, want %v", name, err, c.want)
+				}
+			}
+		})
+	}
+}
+
+// The change feed delivers new events to a gateway that reaches no store.
+func TestWatchIsRefusedWhileAnAnnouncedAuthChangeCannotBeLoaded(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		g, stores := staleGateway(t)
+		stores.cutOff.Store(true)
+		stores.unreachable.Store(true)
+		g.Heard(stores.now.Load().Version)
+		if err := g.Watch(t.Context(), []byte("a"), nil); !errors.Is(err, rpctypes.ErrGRPCTimeout) {
+			t.Error(err)
+		}
+	})
+}
+
+func TestSerializableReadsWithoutAuthNeedNoQuorum(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		m := newMembers(false)
+		g := m.gateway(t)
+		<-g.first
+		time.Sleep(2 * termOff) // synctest's clock: the confirmation has expired
+		m.cutOff.Store(true)
+		for range 20 {
+			began := time.Now()
+			if err := readAnonymously(t, g); err != nil || time.Since(began) > briefPatience {
+				t.Fatalf("after %v: %v", time.Since(began), err)
+			}
+		}
+	})
+}
