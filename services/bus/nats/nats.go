@@ -16,6 +16,7 @@ import (
 	"log/slog"
 	"net"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	natsgo "github.com/nats-io/nats.go"
@@ -59,13 +60,18 @@ type Config struct {
 
 // Bus is a bus.Publisher and a bus.Subscriber over one connection.
 type Bus struct {
-	config Config
-	log    *slog.Logger
-	conn   *natsgo.Conn
+	config  Config
+	log     *slog.Logger
+	options natsgo.Options
+	// conn is replaced, under mu, when the library closes it permanently.
+	conn atomic.Pointer[natsgo.Conn]
 
 	mu struct {
 		sync.Mutex
-		queues map[*bus.Queue]struct{}
+		queues map[*bus.Queue]*natsgo.Subscription
+		closed bool
+		// lastReport is the latest log message. It keeps a repeated error from flooding the log.
+		lastReport string
 	}
 }
 
@@ -79,13 +85,14 @@ func Connect(c Config) (*Bus, error) {
 		c.Log = slog.New(slog.DiscardHandler)
 	}
 	b := &Bus{config: c, log: c.Log}
-	b.mu.queues = make(map[*bus.Queue]struct{})
+	b.mu.queues = make(map[*bus.Queue]*natsgo.Subscription)
 	o := natsgo.GetDefaultOptions()
 	o.Servers = c.URLs
 	o.Name = c.Name
 	o.TLSConfig, o.Secure = c.TLS, c.TLS != nil
 	o.MaxReconnect = -1
 	o.RetryOnFailedConnect = true
+	o.IgnoreAuthErrorAbort = true // by default the second authentication error closes the client
 	o.ReconnectBufSize = -1
 	o.ReconnectWait = reconnectPause
 	o.ReconnectJitter = reconnectJitter
@@ -98,12 +105,54 @@ func Connect(c Config) (*Bus, error) {
 	o.ReconnectedCB = func(*natsgo.Conn) { b.onLapse("bus connected again", nil) }
 	o.ConnectedCB = func(*natsgo.Conn) { b.onLapse("bus connected", nil) }
 	o.AsyncErrorCB = func(_ *natsgo.Conn, _ *natsgo.Subscription, err error) { b.onLapse("bus trouble", err) }
+	o.ClosedCB = b.onClosed
+	b.options = o
+	// Hold the lock, so that onClosed cannot replace the connection before it is stored.
+	b.mu.Lock()
+	defer b.mu.Unlock()
 	conn, err := o.Connect()
 	if err != nil {
 		return nil, fmt.Errorf("connect to NATS %v: %w", c.URLs, err)
 	}
-	b.conn = conn
+	b.conn.Store(conn)
 	return b, nil
+}
+
+// onClosed replaces a connection that the library has closed permanently, which it does after any
+// server error that it does not know.
+func (b *Bus) onClosed(old *natsgo.Conn) {
+	b.mu.Lock()
+	replace := !b.mu.closed && b.conn.Load() == old
+	b.mu.Unlock()
+	if !replace {
+		return
+	}
+	b.onLapse("the NATS client closed the connection; reconnecting", old.LastError())
+	time.AfterFunc(reconnectPause, b.reconnect)
+}
+
+// reconnect opens a new connection and moves all subscriptions to it.
+func (b *Bus) reconnect() {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if b.mu.closed {
+		return
+	}
+	conn, err := b.options.Connect()
+	if err != nil {
+		b.log.Warn("reconnecting to NATS failed; retrying", "err", err)
+		time.AfterFunc(connectTimeout, b.reconnect)
+		return
+	}
+	b.conn.Store(conn)
+	for q := range b.mu.queues {
+		if err := b.subscribeLocked(q); err != nil {
+			b.log.Warn("resubscribing to NATS failed; reconnecting", "err", err)
+			conn.Close() // calls onClosed
+			return
+		}
+		q.Lapse()
+	}
 }
 
 type dialer struct{}
@@ -118,14 +167,15 @@ func (dialer) Dial(_, addr string) (net.Conn, error) {
 // goes out without its revisions, marked to be pulled. Without a connection it
 // fails at once.
 func (b *Bus) Publish(_ context.Context, batch *buspb.Batch) error {
-	if !b.conn.IsConnected() {
+	conn := b.conn.Load()
+	if !conn.IsConnected() {
 		return natsgo.ErrConnectionClosed
 	}
-	data, err := b.encode(batch, b.conn.MaxPayload())
+	data, err := b.encode(batch, conn.MaxPayload())
 	if err != nil {
 		return err
 	}
-	if err := b.conn.Publish(b.config.Subject, data); err != nil {
+	if err := conn.Publish(b.config.Subject, data); err != nil {
 		return fmt.Errorf("publish %d bytes: %w", len(data), err)
 	}
 	return nil
@@ -143,27 +193,38 @@ func (b *Bus) encode(batch *buspb.Batch, bytesMax int64) ([]byte, error) {
 
 // Subscribe implements bus.Subscriber.
 func (b *Bus) Subscribe(context.Context) (bus.Subscription, error) {
-	var sub *natsgo.Subscription
 	var q *bus.Queue
 	q = bus.NewQueue(b.config.Queue, func() {
 		b.mu.Lock()
+		sub := b.mu.queues[q]
 		delete(b.mu.queues, q)
 		b.mu.Unlock()
 		if err := sub.Unsubscribe(); err != nil {
 			b.log.Debug("unsubscribe", "err", err)
 		}
 	})
-	sub, err := b.conn.Subscribe(b.config.Subject, func(m *natsgo.Msg) { b.hear(q, m.Data) })
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if !b.mu.closed && b.conn.Load().IsClosed() {
+		b.mu.queues[q] = nil // reconnect subscribes it
+		return q, nil
+	}
+	if err := b.subscribeLocked(q); err != nil {
+		return nil, err
+	}
+	return q, nil
+}
+
+func (b *Bus) subscribeLocked(q *bus.Queue) error {
+	sub, err := b.conn.Load().Subscribe(b.config.Subject, func(m *natsgo.Msg) { b.hear(q, m.Data) })
 	if err != nil {
-		return nil, fmt.Errorf("subscribe to %s: %w", b.config.Subject, err)
+		return fmt.Errorf("subscribe to %s: %w", b.config.Subject, err)
 	}
 	if err := sub.SetPendingLimits(pendingMessagesMax, pendingBytesMax); err != nil {
-		return nil, fmt.Errorf("limit subscription: %w", err)
+		return fmt.Errorf("limit subscription: %w", err)
 	}
-	b.mu.Lock()
-	b.mu.queues[q] = struct{}{}
-	b.mu.Unlock()
-	return q, nil
+	b.mu.queues[q] = sub
+	return nil
 }
 
 func (b *Bus) hear(q *bus.Queue, data []byte) {
@@ -178,20 +239,24 @@ func (b *Bus) hear(q *bus.Queue, data []byte) {
 
 // onLapse tells every subscription that it may have missed something.
 func (b *Bus) onLapse(what string, err error) {
-	b.log.Info(what, "err", err)
 	b.mu.Lock()
 	defer b.mu.Unlock()
+	if report := fmt.Sprint(what, err); report != b.mu.lastReport {
+		b.mu.lastReport = report
+		b.log.Info(what, "err", err)
+	}
 	for q := range b.mu.queues {
 		q.Lapse()
 	}
 }
 
 // Connected tells whether a server is connected now.
-func (b *Bus) Connected() bool { return b.conn.IsConnected() }
+func (b *Bus) Connected() bool { return b.conn.Load().IsConnected() }
 
 // Close ends the connection and every subscription.
 func (b *Bus) Close() {
 	b.mu.Lock()
+	b.mu.closed = true
 	queues := make([]*bus.Queue, 0, len(b.mu.queues))
 	for q := range b.mu.queues {
 		queues = append(queues, q)
@@ -200,5 +265,5 @@ func (b *Bus) Close() {
 	for _, q := range queues {
 		q.Close()
 	}
-	b.conn.Close()
+	b.conn.Load().Close()
 }
