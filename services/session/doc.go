@@ -32,8 +32,9 @@
 //     or with its evicted session.
 //  5. After an eviction, a command that was never sent moves to the new session.
 //     So does one that was sent once and whose outcome says "unknown session",
-//     and whatever was sent once behind it. Every other one is answered with
-//     etcd's open error.
+//     and whatever was sent once behind it, and one above the last number that a
+//     store reports for the closed session. Every other one is answered with
+//     etcd's open error. The new session is opened when a command needs it.
 //
 // # Goroutines
 //

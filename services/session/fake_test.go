@@ -35,16 +35,17 @@ type memory struct {
 
 	mu struct {
 		sync.Mutex
-		changed chan struct{} // closed at each change of anything below
-		epoch   uint64
-		term    uint64
-		leader  uint64
-		log     []entry // committed
-		tail    []entry // the leader's, not committed yet
-		hold    bool    // nothing is committed
-		stores  map[uint64]*memoryStore
-		paused  map[uint64]bool
-		taken   int // payloads taken
+		changed   chan struct{} // closed at each change of anything below
+		epoch     uint64
+		term      uint64
+		leader    uint64
+		log       []entry // committed
+		tail      []entry // the leader's, not committed yet
+		hold      bool    // nothing is committed
+		endClosed bool    // streams end as soon as their session is closed
+		stores    map[uint64]*memoryStore
+		paused    map[uint64]bool
+		taken     int // payloads taken
 		// addresses by name; over the network they are known once served.
 		addresses map[string]string
 	}
@@ -407,7 +408,7 @@ func (s *storeServer) Outcomes(req *storepb.OutcomesRequest, stream storepb.Stor
 			id = store.byNonce(string(req.Nonce))
 		}
 		session := store.sessions[id]
-		if !sent {
+		if !sent || s.m.mu.endClosed {
 			closed = session != nil && session.closed
 		}
 		silent := s.m.mu.paused[s.id] || id == 0

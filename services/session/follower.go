@@ -1,6 +1,7 @@
 package session
 
 import (
+	"errors"
 	"fmt"
 	"sync/atomic"
 	"time"
@@ -31,8 +32,12 @@ func (f *follower) expectsSlowBatch() bool {
 // run reads until the stream ends, the store has lost an outcome, or the session
 // turns out not to be open.
 func (f *follower) run(stream storepb.Store_OutcomesClient) error {
+	var last uint64 // the session's last applied number, as of the latest batch
 	for {
 		b, err := stream.Recv()
+		if errors.Is(err, errs.ErrUnknownSession) && f.answered.Load() {
+			f.session.window.closedAfter(f.who.id, last)
+		}
 		if err != nil {
 			return err
 		}
@@ -47,6 +52,7 @@ func (f *follower) run(stream storepb.Store_OutcomesClient) error {
 			return fmt.Errorf("store answers for session %d instead of %d", b.Session, f.who.id)
 		}
 		f.answered.Store(true)
+		last = b.Last
 		f.session.delay.Store(int64(time.Duration(b.DelayMs) * time.Millisecond))
 		if b.Slow {
 			f.slow.Store(new(time.Now()))

@@ -129,7 +129,7 @@ func (w *window) maybeLaunchLocked(room int, first bool) bool {
 // takeOpenLocked is the batch that opens the session, once per stream.
 func (w *window) takeOpenLocked() *logpb.Batch {
 	w.mu.waiting = true
-	if w.mu.opening || w.mu.stopped {
+	if w.mu.opening || w.mu.stopped || !w.wantsOpenLocked() {
 		return nil
 	}
 	w.mu.opening, w.mu.waiting = true, false

@@ -68,13 +68,26 @@ func (w *window) opened(nonce []byte, id uint64) bool {
 	return true
 }
 
+// closedAfter records that a store has closed the session with last as its last applied number.
+// Commands with higher numbers can never be applied.
+func (w *window) closedAfter(id, last uint64) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if id != w.mu.identity.id {
+		return
+	}
+	for i := range w.mu.inflight.len() {
+		w.mu.inflight.at(i).unapplied = w.mu.first+uint64(i) > last
+	}
+}
+
 // evicted says that the session is not open any more, and prepares to open
 // another one. What was sent may have been applied before the eviction, so its
 // fate is open, with one exception: a command whose only proposal was refused,
 // and those behind it that were sent once. They were sent on the same stream, as
 // a new one would have begun with the first, so their entries, if there will
 // ever be any, come later in the log and are refused too. They are proposed
-// again.
+// again. So are the commands that closedAfter has marked.
 func (w *window) evicted(id uint64) bool {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -82,7 +95,7 @@ func (w *window) evicted(id uint64) bool {
 		return false
 	}
 	w.mu.identity = identityOf(newNonce())
-	w.mu.opening = false
+	w.mu.opening, w.mu.evicted = false, true
 	var again []*call
 	refused := false
 	for i := range w.mu.inflight.len() {
@@ -92,7 +105,7 @@ func (w *window) evicted(id uint64) bool {
 		case s.call == nil:
 		case s.command.Kind == logpb.Command_SESSION_CLOSE:
 			w.answerLocked(s, nil, nil)
-		case refused && s.sends == 1:
+		case s.unapplied, refused && s.sends == 1:
 			again = append(again, s.call)
 			w.mu.unanswered--
 			s.call = nil

@@ -49,6 +49,7 @@ type window struct {
 		payloads deque[uint64] // last number of each payload of the current stream
 		waiting  bool          // the sender found nothing to send
 
+		evicted bool // an earlier session was evicted
 		stopped bool
 		failed  bool
 		emptied chan struct{}
@@ -85,6 +86,8 @@ type slot struct {
 	sends int
 	// refused: its outcome says that the session is unknown.
 	refused bool
+	// unapplied is set if the session was closed before the command was applied.
+	unapplied bool
 }
 
 type place int
@@ -213,8 +216,13 @@ func (w *window) load() (answers uint64, awaited bool) {
 	defer w.mu.Unlock()
 	w.metric.inflight.Set(float64(w.mu.unanswered))
 	w.metric.queued.Set(float64(w.mu.queue.len() - w.mu.withdrawn))
-	return w.mu.answers, w.mu.unanswered > 0 || w.mu.identity.id == 0
+	return w.mu.answers, w.mu.unanswered > 0 || w.mu.identity.id == 0 && w.wantsOpenLocked()
 }
+
+// wantsOpenLocked reports whether a session that is not open should be opened now. After an
+// eviction this waits for a command. Otherwise idle processes with the same owner name would evict
+// each other forever.
+func (w *window) wantsOpenLocked() bool { return !w.mu.evicted || w.mu.queue.len() > 0 }
 
 // wakeLocked wakes the sender if it waits.
 func (w *window) wakeLocked() {

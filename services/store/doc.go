@@ -27,7 +27,8 @@
 // The first message comes at once and names the session. The call waits for a
 // session that the store has not heard of yet; it ends with
 // errs.ErrUnknownSession for one that is closed, after what is still known of
-// it was sent.
+// it was sent. If the session is closed during the call, the call first reports refused
+// commands for a short time. No command above the last batch's Last was or will be applied.
 //
 // Read. Each read of a batch is answered once, from a state at or beyond the
 // batch's position and revision: RANGE and TXN as of one revision, which the

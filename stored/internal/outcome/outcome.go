@@ -14,8 +14,9 @@
 //  2. A stream sends each number above the asked one once, in order: its
 //     outcome, or LOST.
 //  3. Refusals (GAP, unknown session) have no number of their own; they go to
-//     the streams that are attached when they happen, and a closed session's to
-//     those that come while it is remembered.
+//     the streams that are attached when they happen.
+//  4. A stream of a closed session ends with errs.ErrUnknownSession after the session's
+//     last outcome, even if the session's owner proposes nothing.
 //
 // # Goroutines
 //

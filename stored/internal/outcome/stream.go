@@ -20,6 +20,11 @@ type stream struct {
 	refused []Outcome     // guarded by the hub
 }
 
+// closedLinger is how long a stream stays open after its session was closed. In that time it
+// delivers the refusals of commands that were in flight. Proposers of release 0.1.0 retry a command
+// in a new session only after such a refusal.
+const closedLinger = 2 * time.Second
+
 // Applied waits until the store has applied an index (errs.ErrNotReady when ctx
 // ends before).
 type Applied func(ctx context.Context, index uint64) error
@@ -38,15 +43,23 @@ func (h *Hub) Serve(req *storepb.OutcomesRequest, g grpc.ServerStreamingServer[s
 		return err
 	}
 	defer h.detach(q, s)
+	// closed is only set before a call of next, so the stream ends after the last outcome.
 	closed := h.isClosed(q)
+	var linger <-chan time.Time
 	for first := true; ; first = false {
 		batch, pending := h.next(q, s)
 		if len(pending) == 0 && !first {
 			if closed {
 				return errs.ErrUnknownSession
 			}
+			if linger == nil && h.isClosed(q) {
+				linger = time.After(closedLinger)
+			}
 			select {
 			case <-s.wake:
+				continue
+			case <-linger:
+				closed = true
 				continue
 			case <-ctx.Done():
 				return ctx.Err()

@@ -1,0 +1,52 @@
+package outcome
+
+import (
+	"context"
+	"errors"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+	"google.golang.org/grpc"
+
+	"github.com/quartet-kv/quartet/proto/storepb"
+	"github.com/quartet-kv/quartet/services/errs"
+)
+
+type recordingStream struct {
+	grpc.ServerStream
+	ctx      context.Context
+	outcomes []*storepb.Outcome
+}
+
+func (s *recordingStream) Context() context.Context { return s.ctx }
+
+func (s *recordingStream) Send(b *storepb.OutcomeBatch) error {
+	s.outcomes = append(s.outcomes, b.Outcomes...)
+	return nil
+}
+
+func TestIdleStreamEndsAfterTheLastOutcomeOfAnEvictedSession(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		gauge := prometheus.NewGauge(prometheus.GaugeOpts{Name: "unused"})
+		h := NewHub(0, []Effect{{Kind: Opened, Session: 7, Nonce: "n"}}, Metrics{Bytes: gauge, Streams: gauge, Lost: gauge})
+		stream, ended := &recordingStream{ctx: t.Context()}, make(chan error, 1)
+		go func() {
+			ended <- h.Serve(&storepb.OutcomesRequest{Session: 7}, stream, func(context.Context, uint64) error { return nil })
+		}()
+		synctest.Wait()
+		h.Apply([]Effect{{Kind: Decided, Session: 7, Outcome: Outcome{Seq: 1}}, {Kind: Closed, Session: 7}}, 1)
+		synctest.Wait()
+		h.Apply([]Effect{{Kind: Refused, Session: 7, Outcome: Outcome{Seq: 2}}}, 1)
+		time.Sleep(time.Minute) // synctest's clock
+		select {
+		case err := <-ended:
+			if !errors.Is(err, errs.ErrUnknownSession) || len(stream.outcomes) != 2 {
+				t.Errorf("the stream ended with %v after %d outcomes", err, len(stream.outcomes))
+			}
+		default:
+			t.Error("the stream is still open")
+		}
+	})
+}
