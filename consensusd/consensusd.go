@@ -39,6 +39,7 @@ import (
 	"github.com/quartet-kv/quartet/proto/consensuspb"
 	"github.com/quartet-kv/quartet/proto/peerpb"
 	"github.com/quartet-kv/quartet/services/clock"
+	"github.com/quartet-kv/quartet/services/datadir"
 	"github.com/quartet-kv/quartet/services/dial"
 	"github.com/quartet-kv/quartet/services/errs"
 	"github.com/quartet-kv/quartet/services/logid"
@@ -78,6 +79,9 @@ func New(cfg Config, deps Deps) (*Consensusd, error) {
 	members, id, err := cfg.resolve()
 	if err != nil {
 		return nil, err
+	}
+	if err := DirLayout().Check(cfg.DataDir); err != nil {
+		return nil, datadir.AdviseRestore(err, "consensus")
 	}
 	if id.Epoch, err = readEpoch(cfg.DataDir); err != nil {
 		return nil, err

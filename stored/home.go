@@ -8,6 +8,7 @@ import (
 	"os"
 	"path/filepath"
 
+	"github.com/quartet-kv/quartet/services/datadir"
 	"github.com/quartet-kv/quartet/stored/internal/dirlock"
 	"github.com/quartet-kv/quartet/stored/internal/engine"
 	"github.com/quartet-kv/quartet/stored/internal/engine/badger"
@@ -25,6 +26,8 @@ var errNoRoom = errors.New("the disk is too small for the store")
 //	<engine>            what the store has; the engine's own
 //	<engine>.filling    another store's state on its way here. It takes its place
 //	                    when it is complete and durable; a start removes it.
+//	<engine>.restoring  a snapshot that is being restored. DirLayout does not list it, so
+//	                    a store refuses to start empty after an interrupted restore.
 //	<engine>.aside      what the log refused, until there is a replacement
 //	<engine>.fenced     why the store must not be believed
 //	<engine>.index      how many keys lie where; see saveIndex
@@ -34,12 +37,23 @@ type home struct {
 }
 
 const (
-	fillingSuffix = ".filling"
-	asideSuffix   = ".aside"
-	fencedSuffix  = ".fenced"
+	fillingSuffix   = ".filling"
+	restoringSuffix = ".restoring"
+	asideSuffix     = ".aside"
+	fencedSuffix    = ".fenced"
 
 	temporaryPrefix = "temporary-"
 )
+
+// DirLayout describes the files in the data directory of a store.
+func DirLayout() datadir.Layout {
+	l := datadir.Layout{Scratch: []string{temporaryPrefix + "*"}}
+	for _, name := range []string{EngineBadger, EnginePebble} {
+		l.State = append(l.State, name, name+fillingSuffix, name+asideSuffix, name+fencedSuffix, name+indexSuffix)
+		l.Scratch = append(l.Scratch, name+fencedSuffix+".new", name+indexSuffix+".new")
+	}
+	return l
+}
 
 func (h home) dir(suffix string) string {
 	return filepath.Join(h.config.DataDir, h.config.Engine+suffix)
@@ -60,6 +74,9 @@ func (h home) hold() (release func(), err error) {
 func (h home) create() (release func(), err error) {
 	if h.config.Engine == EngineMemory {
 		return func() {}, nil
+	}
+	if err := DirLayout().Check(h.config.DataDir); err != nil {
+		return nil, datadir.AdviseRestore(err, "store", "--engine", h.config.Engine)
 	}
 	if err := os.MkdirAll(h.config.DataDir, 0o700); err != nil {
 		return nil, err

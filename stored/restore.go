@@ -42,8 +42,8 @@ func InspectSnapshot(path string, unchecked bool, report progress.Func) (Snapsho
 	return info, errors.Join(err, f.Close())
 }
 
-// Restore makes the store of a new cluster of a snapshot. What it leaves behind on
-// an error is no store: the next try, or a start, removes it.
+// Restore makes the store of a new cluster of a snapshot. If it fails or is
+// killed while it writes, no store starts on the directory.
 func Restore(c RestoreConfig, log *slog.Logger, report progress.Func) (err error) {
 	f, err := etcdfile.Open(c.File, c.Unchecked, report)
 	if err != nil {
@@ -72,14 +72,14 @@ func Restore(c RestoreConfig, log *slog.Logger, report progress.Func) (err error
 	if err := h.makeRoom(info.Bytes); err != nil {
 		return err
 	}
-	e, err := h.openDir(h.dir(fillingSuffix))
+	e, err := h.openDir(h.dir(restoringSuffix))
 	if err != nil {
 		return err
 	}
 	if err := errors.Join(f.Restore(e, c.Epoch, c.Bump), e.Close()); err != nil {
 		return err
 	}
-	if err := os.Rename(h.dir(fillingSuffix), h.dir("")); err != nil {
+	if err := os.Rename(h.dir(restoringSuffix), h.dir("")); err != nil {
 		return err
 	}
 	return syncDir(c.DataDir)

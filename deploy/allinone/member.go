@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"log/slog"
+	"os"
 	"path/filepath"
 	"time"
 
@@ -16,6 +17,7 @@ import (
 	"github.com/quartet-kv/quartet/gatewayd"
 	"github.com/quartet-kv/quartet/leased"
 	"github.com/quartet-kv/quartet/services/daemon"
+	"github.com/quartet-kv/quartet/services/datadir"
 	"github.com/quartet-kv/quartet/services/dial"
 	"github.com/quartet-kv/quartet/services/inproc"
 	"github.com/quartet-kv/quartet/stored"
@@ -59,6 +61,13 @@ func DefaultOptions() Options {
 func NewMember(c etcdflags.Config, o Options, log *slog.Logger) (*Member, error) {
 	if len(c.AdvertisePeer) == 0 || len(c.ListenPeer) == 0 || len(c.Gateway.ClientListen) == 0 {
 		return nil, fmt.Errorf("--listen-peer-urls, --initial-advertise-peer-urls and --listen-client-urls must not be empty")
+	}
+	if err := MemberDirLayout().Check(c.DataDir); err != nil {
+		return nil, datadir.AdviseRestore(err, "", "--engine", o.Engine)
+	}
+	if _, err := os.Stat(filepath.Join(c.DataDir, "member", "snap", "db")); err == nil {
+		// Release 0.1.0 bootstrapped in directories of etcd, and clients may have written since.
+		log.Warn("the data directory also holds data of etcd, which this member does not serve", "dir", filepath.Join(c.DataDir, "member"))
 	}
 	if err := c.MakePeerCertificate(); err != nil {
 		return nil, err

@@ -2,9 +2,7 @@ package main
 
 import (
 	"context"
-	"errors"
 	"fmt"
-	"os"
 	"path/filepath"
 	"text/tabwriter"
 
@@ -18,6 +16,7 @@ import (
 	"github.com/quartet-kv/quartet/consensusd"
 	"github.com/quartet-kv/quartet/deploy/bar"
 	"github.com/quartet-kv/quartet/services/daemon"
+	"github.com/quartet-kv/quartet/services/datadir"
 	"github.com/quartet-kv/quartet/stored"
 )
 
@@ -181,10 +180,10 @@ func restoreMember(c stored.RestoreConfig, dir string, b *bar.Bar) error {
 	if c.Bump < 0 {
 		return fmt.Errorf("--bump-revision=%d: revisions do not move back", c.Bump)
 	}
-	if entries, err := os.ReadDir(dir); err == nil && len(entries) > 0 {
-		return fmt.Errorf("%s is not empty: name another --data-dir", dir)
-	} else if err != nil && !errors.Is(err, os.ErrNotExist) {
+	if entries, err := datadir.Entries(dir); err != nil {
 		return err
+	} else if len(entries) > 0 {
+		return fmt.Errorf("%s is not empty: name another --data-dir", dir)
 	}
 	c.DataDir = filepath.Join(dir, "store")
 	if err := stored.Restore(c, daemon.NewLog("warn"), b.Report); err != nil {

@@ -11,6 +11,7 @@ import (
 	"os/signal"
 	"path/filepath"
 	"slices"
+	"strconv"
 	"strings"
 	"syscall"
 	"time"
@@ -21,6 +22,7 @@ import (
 	"github.com/quartet-kv/quartet/deploy/allinone"
 	"github.com/quartet-kv/quartet/deploy/split"
 	"github.com/quartet-kv/quartet/services/daemon"
+	"github.com/quartet-kv/quartet/services/datadir"
 	"github.com/quartet-kv/quartet/services/settings"
 )
 
@@ -125,6 +127,9 @@ func (c *upConfig) run(ctx context.Context, log *slog.Logger, out io.Writer) err
 	if err != nil {
 		return err
 	}
+	if err := c.checkDir(dir); err != nil {
+		return err
+	}
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return err
 	}
@@ -162,13 +167,48 @@ func (c *upConfig) cluster(dir string, addrs []string, log *slog.Logger) (func(c
 	return allinone.NewUp(allinone.UpConfig{Members: c.members, ClientAddrs: addrs, ConsoleAddr: c.console, DataDir: dir, Engine: c.engine, Log: log})
 }
 
+// checkDir refuses a directory that holds other data, in itself or in a member's subdirectory.
+func (c *upConfig) checkDir(dir string) error {
+	member := allinone.MemberDirLayout()
+	layout := datadir.Layout{State: []string{"cluster"}, Scratch: []string{"lock", "certs"}, Subdirs: map[string]datadir.Layout{"m[1-9]": member}}
+	if err := layout.Check(dir); err != nil {
+		return datadir.AdviseRestore(err, "", "--members", strconv.Itoa(c.members), "--engine", c.engine)
+	}
+	for i := 1; i <= c.members; i++ {
+		if err := member.Check(filepath.Join(dir, fmt.Sprintf("m%d", i))); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// checkRestored refuses a first start with more members than `snapshot restore` prepared, or with
+// fewer. Members without the snapshot could form a quorum that serves an empty keyspace.
+func (c *upConfig) checkRestored(dir string) error {
+	restored := 0
+	for i := 1; i <= membersMax; i++ {
+		if entries, err := datadir.Entries(filepath.Join(dir, fmt.Sprintf("m%d", i))); err != nil {
+			return err
+		} else if len(entries) > 0 {
+			restored++
+		}
+	}
+	if restored > 0 && restored != c.members {
+		return fmt.Errorf("--data-dir=%s was restored with --members=%d: start with the same number, or restore into another directory", dir, restored)
+	}
+	return nil
+}
+
 // remember keeps the shape of the cluster beside its data: members know each
 // other by it, so another shape on the same data is refused.
 func (c *upConfig) remember(dir string) error {
 	path := filepath.Join(dir, "cluster")
 	want := fmt.Sprintf("members=%d engine=%s split=%t\n", c.members, c.engine, c.split)
 	got, err := os.ReadFile(path)
-	if errors.Is(err, os.ErrNotExist) {
+	if errors.Is(err, os.ErrNotExist) || err == nil && len(got) == 0 { // empty after a crash during the first start
+		if err := c.checkRestored(dir); err != nil {
+			return err
+		}
 		return os.WriteFile(path, []byte(want), 0o600)
 	}
 	if err != nil {

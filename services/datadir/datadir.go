@@ -1,0 +1,160 @@
+// Package datadir keeps a server from bootstrapping in a directory that holds other data.
+//
+// A server that took such a directory for a new one would serve an empty keyspace with auth
+// disabled, and would look healthy. Each server describes its files in a Layout and calls Check
+// before it creates anything.
+package datadir
+
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+)
+
+// ignored are the entries that file systems, file servers and desktops create in any directory.
+var ignored = []string{
+	"lost+found", "aquota.user", "aquota.group", ".snapshot", ".snapshots", ".zfs", ".nfs*", ".rmtab", ".etab",
+	"@eaDir", "#recycle", "#snapshot", "$RECYCLE.BIN", "System Volume Information", "Thumbs.db", "desktop.ini",
+	".DS_Store", ".Trash*", ".fseventsd", ".Spotlight-V100", ".keep", ".gitkeep", ".gitignore",
+}
+
+// listedMax limits the number of unknown entries in an error message.
+const listedMax = 5
+
+// Layout describes the entries of a data directory as filepath.Match patterns.
+type Layout struct {
+	// State matches the entries that prove that the server has used the directory. If one exists,
+	// the directory is accepted whatever else it holds.
+	State []string
+	// Scratch matches the entries that can exist before the first State entry, for example after
+	// a crash during the first start.
+	Scratch []string
+	// Subdirs holds the layouts of subdirectories. Their entries count as the directory's own.
+	Subdirs map[string]Layout
+}
+
+// Check returns an error if dir holds unknown entries and no state of the server. It changes
+// nothing, and accepts a directory that does not exist. For a data directory of etcd the error
+// is an *EtcdError.
+func (l Layout) Check(dir string) error {
+	used, unknown, err := l.scan(dir)
+	if err != nil || used || len(unknown) == 0 {
+		return err
+	}
+	if _, err := os.Stat(etcdDB(dir)); err == nil {
+		abs, err := filepath.Abs(dir)
+		if err != nil {
+			return err
+		}
+		return &EtcdError{Dir: abs}
+	}
+	if len(unknown) > listedMax {
+		unknown = append(unknown[:listedMax], "...")
+	}
+	return fmt.Errorf("data directory %s is not empty and holds no data of this command (found %s): "+
+		"check --data-dir, or use an empty directory for a new member", dir, strings.Join(unknown, ", "))
+}
+
+// scan reports whether dir holds state. If not, it returns the unknown entries relative to dir.
+func (l Layout) scan(dir string) (used bool, unknown []string, err error) {
+	names, err := Entries(dir)
+	if err != nil {
+		return false, nil, err
+	}
+	if slices.ContainsFunc(names, func(name string) bool { return matches(name, l.State...) }) {
+		return true, nil, nil
+	}
+	for _, name := range names {
+		sub, ok := l.subdir(name)
+		if !ok {
+			if !matches(name, l.Scratch...) {
+				unknown = append(unknown, name)
+			}
+			continue
+		}
+		used, inside, err := sub.scan(filepath.Join(dir, name))
+		if err != nil || used {
+			return used, nil, err
+		}
+		for _, entry := range inside {
+			unknown = append(unknown, filepath.Join(name, entry))
+		}
+	}
+	return false, unknown, nil
+}
+
+func (l Layout) subdir(name string) (Layout, bool) {
+	for pattern, sub := range l.Subdirs {
+		if matches(name, pattern) {
+			return sub, true
+		}
+	}
+	return Layout{}, false
+}
+
+func matches(name string, patterns ...string) bool {
+	return slices.ContainsFunc(patterns, func(pattern string) bool {
+		ok, _ := filepath.Match(pattern, name) // a malformed pattern matches nothing
+		return ok
+	})
+}
+
+// Entries returns the sorted names in dir, without lost+found and the like. A directory that does
+// not exist has no entries.
+func Entries(dir string) ([]string, error) {
+	entries, err := os.ReadDir(dir)
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return nil, fmt.Errorf("read the data directory: %w", err)
+	}
+	var names []string
+	for _, e := range entries {
+		if !matches(e.Name(), ignored...) {
+			names = append(names, e.Name())
+		}
+	}
+	return names, nil
+}
+
+func etcdDB(dir string) string { return filepath.Join(dir, "member", "snap", "db") }
+
+// EtcdError reports a data directory of etcd. Its text has the command that copies the data.
+type EtcdError struct {
+	// Dir is the absolute path of etcd's directory.
+	Dir string
+	// RestoreFlags are the flags that `quartet snapshot restore` needs for this server.
+	RestoreFlags []string
+	// Subdir is this server's directory within the restored one.
+	Subdir string
+}
+
+// AdviseRestore sets RestoreFlags and Subdir if err is an *EtcdError. It returns err.
+func AdviseRestore(err error, subdir string, restoreFlags ...string) error {
+	if e, ok := errors.AsType[*EtcdError](err); ok {
+		e.Subdir, e.RestoreFlags = subdir, restoreFlags
+	}
+	return err
+}
+
+func (e *EtcdError) Error() string {
+	target := e.Dir + ".quartet"
+	args := append([]string{quote(etcdDB(e.Dir)), "--skip-hash-check", "--data-dir", quote(target)}, e.RestoreFlags...)
+	return fmt.Sprintf(`%s is a data directory of etcd, which Quartet cannot use in place.
+Stop etcd and copy its data to a new directory on a persistent disk:
+  quartet snapshot restore %s
+Then start with --data-dir %s.
+For a cluster, restore the same file on every member. If etcd was killed, the file may lack the
+last writes; in that case start etcd again and restore the output of "etcdctl snapshot save".`,
+		e.Dir, strings.Join(args, " "), quote(filepath.Join(target, e.Subdir)))
+}
+
+// quote makes a path one word for a POSIX shell.
+func quote(path string) string {
+	if !strings.ContainsAny(path, " \t\n'\"\\$&|;<>()*?[]#~`{}!") {
+		return path
+	}
+	return "'" + strings.ReplaceAll(path, "'", `'\''`) + "'"
+}
