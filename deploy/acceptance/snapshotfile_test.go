@@ -67,7 +67,11 @@ func writeEtcdDB(t *testing.T, path string, records ...etcdRecord) string {
 			}
 		}
 		for _, r := range records {
-			if err := tx.Bucket([]byte(r.bucket)).Put(r.key, r.value); err != nil {
+			b, err := tx.CreateBucketIfNotExists([]byte(r.bucket))
+			if err != nil {
+				return err
+			}
+			if err := b.Put(r.key, r.value); err != nil {
 				return err
 			}
 		}
@@ -240,14 +244,28 @@ func TestNamesTooLongForASnapshotAreRefused(t *testing.T) {
 // Release 0.1.0 accepted names of any length, so existing clusters may have them.
 func TestExistingLongNamesSurviveSnapshots(t *testing.T) {
 	names := []string{strings.Repeat("n", 40_000) + "1", strings.Repeat("n", 40_000) + "2"}
-	records := []etcdRecord{{"auth", []byte("authRevision"), binary.BigEndian.AppendUint64(nil, 7)}}
+	records := []etcdRecord{{"auth", []byte("authRevision"), binary.BigEndian.AppendUint64(nil, 7)},
+		{"authUsers", []byte("ann"), marshalRecord(&authpb.User{Name: []byte("ann"), Roles: names})}}
 	for i, name := range names {
 		records = append(records,
-			etcdRecord{"authRoles", []byte{0xff, byte(i)}, marshalRecord(&authpb.Role{Name: []byte(name)})},
-			etcdRecord{"authUsers", []byte{0xff, byte(i)}, marshalRecord(&authpb.User{Name: []byte(name), Roles: []string{name}})})
+			etcdRecord{"authRolesLongNames", []byte{byte(i)}, marshalRecord(&authpb.Role{Name: []byte(name)})},
+			etcdRecord{"authUsersLongNames", []byte{byte(i)}, marshalRecord(&authpb.User{Name: []byte(name), Roles: []string{name}})})
 	}
 	first := startRestored(t, writeEtcdDB(t, filepath.Join(t.TempDir(), "db"), records...), "--skip-hash-check")
-	tg, ctx := startRestored(t, saveSnapshot(t, first)), patientContext(t)
+	file := saveSnapshot(t, first)
+	t.Run("etcd starts without them", func(t *testing.T) {
+		needEtcdctl(t)
+		if !slices.Contains(current.kinds, harness.Etcd34) {
+			t.Skip("etcd34 is not among the targets")
+		}
+		dir := t.TempDir()
+		run(t, "etcdctl", "snapshot", "restore", file, "--data-dir", filepath.Join(dir, "data", "m1"))
+		etcd := startFresh(t, harness.Options{Kind: harness.Etcd34, Members: 1, Dir: dir})
+		if users, err := etcd.client.UserList(patientContext(t)); err != nil || !slices.Equal(users.Users, []string{"ann"}) {
+			t.Errorf("want only the user with a short name: %v", err)
+		}
+	})
+	tg, ctx := startRestored(t, file), patientContext(t)
 	for _, name := range names {
 		if user, err := tg.client.UserGet(ctx, name); err != nil || !slices.Equal(user.Roles, []string{name}) {
 			t.Errorf("the user or its role is missing: %v", err)

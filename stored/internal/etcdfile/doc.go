@@ -10,19 +10,18 @@
 //	meta    scheduledCompactRev, finishedCompactRev: the compact revision, in the form of a key
 //	lease   id (8 bytes) → leasepb.Lease
 //	auth    authEnabled, authRevision (8 bytes)
-//	authUsers, authRoles    name (see nameKey) → authpb.User, authpb.Role
+//	authUsers, authRoles    name → authpb.User, authpb.Role
+//	authUsersLongNames, authRolesLongNames    SHA-256 of the name → the same; see longNamesSuffix
 //
 // History from the compact revision on is in it. Sessions, claims and alarms are
 // not: they are about a cluster that the file outlives.
 package etcdfile
 
 import (
-	"crypto/sha256"
 	"encoding/binary"
 	"errors"
 	"fmt"
 
-	"go.etcd.io/bbolt"
 	"google.golang.org/protobuf/encoding/protowire"
 )
 
@@ -74,16 +73,11 @@ func parseRevision(b []byte) (main int64, deleted bool, err error) {
 	return int64(binary.BigEndian.Uint64(b)), len(b) > revisionBytes, nil
 }
 
-// nameKey returns the bbolt key of a user or role. Release 0.1.0 accepted names that are too long
-// for a key. Such a name is stored under its hash, behind a byte that no UTF-8 name starts with.
-// Quartet restores these users and roles in full; etcd lists them but cannot look them up.
-func nameKey(name []byte) []byte {
-	if len(name) <= bbolt.MaxKeySize {
-		return name
-	}
-	sum := sha256.Sum256(name)
-	return append([]byte{0xff}, sum[:]...)
-}
+// longNamesSuffix turns bucketUsers or bucketRoles into the name of an optional bucket that only
+// Quartet reads. It holds the users or roles whose names are too long for a bbolt key, which
+// release 0.1.0 accepted. They cannot stay in etcd's buckets under another key, because etcd
+// panics at startup on a user that it cannot look up by name.
+const longNamesSuffix = "LongNames"
 
 // Lease is etcd's record of one.
 type Lease struct{ ID, TTL, Remaining int64 }

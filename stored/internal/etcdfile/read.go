@@ -242,15 +242,14 @@ func (f *File) AuthState() (*auth.State, error) {
 	if err != nil || !found && !s.Enabled {
 		return nil, err
 	}
-	// Names come from the values, because a key may be a hash (see nameKey).
-	err = f.each(bucketUsers, func(_, v []byte) error {
+	err = f.eachNamed(bucketUsers, func(v []byte) error {
 		u := &auth.User{User: &authpb.User{}}
 		err := proto.Unmarshal(v, u.User)
 		s.Users[string(u.Name)] = u
 		return err
 	})
 	if err == nil {
-		err = f.each(bucketRoles, func(_, v []byte) error {
+		err = f.eachNamed(bucketRoles, func(v []byte) error {
 			role, err := auth.DecodeRole(v)
 			s.Roles[string(role.GetName())] = role
 			return err
@@ -284,6 +283,20 @@ func (f *File) each(bucket string, each func(k, v []byte) error) error {
 			return fmt.Errorf("%w: no bucket %s", ErrNotASnapshot, bucket)
 		}
 		return b.ForEach(each)
+	})
+}
+
+// eachNamed calls each for every encoded user or role, including those with long names.
+func (f *File) eachNamed(bucket string, each func(v []byte) error) error {
+	value := func(_, v []byte) error { return each(v) }
+	if err := f.each(bucket, value); err != nil {
+		return err
+	}
+	return f.db.View(func(tx *bbolt.Tx) error {
+		if b := tx.Bucket([]byte(bucket + longNamesSuffix)); b != nil {
+			return b.ForEach(value)
+		}
+		return nil
 	})
 }
 

@@ -301,7 +301,7 @@ func (w *writer) authRow(kind byte, name, value []byte) error {
 		return errors.Join(w.put(bucketAuth, []byte(authEnabled), enabled),
 			w.put(bucketAuth, []byte(authRevision), binary.BigEndian.AppendUint64(nil, head.Revision)))
 	case row.AuthRole:
-		return w.put(bucketRoles, nameKey(name), value) // it is etcd's
+		return w.putNamed(bucketRoles, name, value) // it is etcd's
 	case row.AuthUser:
 		u, err := auth.DecodeUser(value)
 		if err != nil {
@@ -310,9 +310,23 @@ func (w *writer) authRow(kind byte, name, value []byte) error {
 		if value, err = proto.Marshal(u.User); err != nil {
 			return err
 		}
-		return w.put(bucketUsers, nameKey(name), value)
+		return w.putNamed(bucketUsers, name, value)
 	}
 	return nil
+}
+
+// putNamed writes a user or a role.
+func (w *writer) putNamed(bucket string, name, value []byte) error {
+	if len(name) <= bbolt.MaxKeySize {
+		return w.put(bucket, name, value)
+	}
+	bucket += longNamesSuffix
+	// The transaction is open: meta has written to it, and put always leaves one open.
+	if _, err := w.tx.CreateBucketIfNotExists([]byte(bucket)); err != nil {
+		return fmt.Errorf("etcdfile: create bucket: %w", err)
+	}
+	sum := sha256.Sum256(name)
+	return w.put(bucket, sum[:], value)
 }
 
 func (w *writer) leases() error {
