@@ -54,11 +54,13 @@
 //  7. Behind each batch that was synced stands a mark, which says so (rule 2): an
 //     acknowledged batch that is damaged is never taken for a torn write.
 //
-// The mark is written after the sync, and not synced itself, which would double
-// the cost of an append. A kill leaves it there. What can still not be told from a
-// torn write is a power cut that took the mark, within the half minute in which
-// the system writes it back, together with damage in the batch before it; and the
-// loss of the file's end.
+// A corrupt page or a truncated file can destroy the last batches together with their
+// marks. So a separate file, SYNCED, also records the synced end (watermark.go).
+//
+// The mark and the watermark are written after the sync and are not synced themselves,
+// which would double the cost of an append. Both survive a kill. Corruption can pass for
+// a torn write only if a second fault removes both: a power cut within the half minute in
+// which the system writes them back, or the loss of SYNCED as well.
 //
 // # Goroutines and locks
 //

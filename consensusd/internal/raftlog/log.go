@@ -46,6 +46,9 @@ type Log struct {
 		pos     int64   // end of the active segment
 		synced  int64   // durable up to here
 		scratch []byte
+
+		watermark    File // nil until the log is writable
+		watermarkBuf [watermarkBytes]byte
 	}
 
 	mu struct {
@@ -69,7 +72,7 @@ func Create(o Options, meta []byte) (*Log, error) {
 		return nil, err
 	}
 	if err := l.create(names, meta); err != nil {
-		return nil, errors.Join(err, l.lock.Close())
+		return nil, errors.Join(err, l.unlock())
 	}
 	return l, nil
 }
@@ -82,7 +85,7 @@ func Open(o Options) (*Log, error) {
 		return nil, err
 	}
 	if err := l.recover(names); err != nil {
-		return nil, errors.Join(err, l.lock.Close())
+		return nil, errors.Join(err, l.unlock())
 	}
 	return l, nil
 }
@@ -132,7 +135,7 @@ func prepare(o Options, create bool) (*Log, []string, error) {
 
 func (l *Log) create(names []string, meta []byte) error {
 	for _, name := range names {
-		if _, tmp, ok := segmentSeq(name); ok && tmp {
+		if _, tmp, ok := segmentSeq(name); ok && tmp || name == watermarkName {
 			if err := l.o.FS.Remove(filepath.Join(l.o.Dir, name)); err != nil {
 				return fmt.Errorf("raftlog: %w", err)
 			}
@@ -150,7 +153,10 @@ func (l *Log) create(names []string, meta []byte) error {
 		return fmt.Errorf("raftlog: create %s: %w", l.o.Dir, err)
 	}
 	l.adopt(s, pos)
-	return nil
+	if err := l.openWatermark(); err != nil {
+		return errors.Join(err, s.release())
+	}
+	return l.writeWatermark()
 }
 
 // Append writes one batch: a snapshot that replaces the log, entries behind
@@ -438,7 +444,7 @@ func (l *Log) Close() error {
 	for _, s := range l.mu.index.segments {
 		err = errors.Join(err, s.release())
 	}
-	return errors.Join(err, l.lock.Close())
+	return errors.Join(err, l.unlock())
 }
 
 // finish makes everything durable, and then the mark that says so.
@@ -453,6 +459,9 @@ func (l *Log) finish() error {
 	}
 	if err := s.file.Sync(); err != nil {
 		return l.fail("sync", s.path, err)
+	}
+	if err := l.w.watermark.Sync(); err != nil {
+		return l.fail("sync", l.watermarkPath(), err)
 	}
 	return nil
 }
@@ -470,5 +479,5 @@ func (l *Log) mark() error {
 		return l.fail("write", s.path, err)
 	}
 	l.w.pos += int64(len(b))
-	return nil
+	return l.writeWatermark()
 }

@@ -8,7 +8,7 @@ import (
 // Options say where a log is and what bounds it. Zero values take the
 // defaults below.
 type Options struct {
-	// Dir holds the segments and nothing else. Create makes it.
+	// Dir holds the segments and the watermark file. Create makes it.
 	Dir string
 	// FS is the file system; nil is the operating system's.
 	FS FS

@@ -59,23 +59,16 @@ func (l *Log) recover(names []string) (err error) {
 			return err
 		}
 		if end, sealed, err = r.segment(s, k == len(run)-1); err != nil {
-			if l.salvage && isDamage(err) {
-				l.damage = err
-				return nil
-			}
-			return err
+			return l.unlessSalvaging(err)
 		}
-	}
-	if l.salvage {
-		return nil
 	}
 	if sealed {
 		if end, err = r.successor(tmps); err != nil {
-			return err
+			return l.unlessSalvaging(err)
 		}
 	}
-	if err := r.check(end); err != nil {
-		return err
+	if err := r.check(end); err != nil || l.salvage {
+		return l.unlessSalvaging(err)
 	}
 	if sealed {
 		if err := l.reveal(l.mu.index.active()); err != nil {
@@ -370,6 +363,9 @@ func (r *recovery) check(end int64) error {
 	if m.hs.commit > x.last {
 		return damaged(x.active().path, end, "entry %d was committed and the log ends with %d", m.hs.commit, x.last)
 	}
+	if err := r.l.checkWatermark(x.active(), end); err != nil {
+		return err
+	}
 	// The commit index is not always synced; the snapshot's is.
 	if m.hs != (hardState{}) {
 		m.hs.commit = max(m.hs.commit, x.base)
@@ -414,6 +410,9 @@ func (r *recovery) settle(end int64) error {
 		return fmt.Errorf("raftlog: settle %s: %w", s.path, err)
 	}
 	r.l.w.pos, r.l.w.synced = end, end
+	if err := r.l.openWatermark(); err != nil {
+		return err
+	}
 	return r.l.mark()
 }
 

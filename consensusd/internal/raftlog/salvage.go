@@ -15,6 +15,15 @@ func isDamage(err error) bool {
 	return errors.As(err, &d)
 }
 
+// unlessSalvaging returns err, except that a salvage records corruption and continues.
+func (l *Log) unlessSalvaging(err error) error {
+	if l.salvage && isDamage(err) {
+		l.damage = err
+		return nil
+	}
+	return err
+}
+
 // Salvage makes a new log in the directory to of what is whole in the one of o, up
 // to the first damage, which it returns; nil when there is none. The old log is not
 // changed. What was acknowledged and lay behind the damage is lost, so the new log
@@ -53,8 +62,12 @@ func (l *Log) copyTo(dst *Log) error {
 			return err
 		}
 	}
-	for next := x.base + 1; next <= x.last; {
-		entries, err := l.Entries(next, x.last+1, salvageBytes)
+	last := x.last
+	if x.segments[0].first > x.base+1 {
+		last = x.base // the first entries are missing, so no prefix is intact
+	}
+	for next := x.base + 1; next <= last; {
+		entries, err := l.Entries(next, last+1, salvageBytes)
 		if isDamage(err) {
 			// The record was whole when the log was opened.
 			return fmt.Errorf("the disk gives different answers: %w", err)
@@ -71,6 +84,6 @@ func (l *Log) copyTo(dst *Log) error {
 	if hs == (hardState{}) {
 		return nil
 	}
-	commit := min(hs.commit, x.last)
+	commit := min(hs.commit, last)
 	return dst.Append(&raftpb.HardState{Term: &hs.term, Vote: &hs.vote, Commit: &commit}, nil, nil)
 }
