@@ -19,10 +19,12 @@ import (
 // The file holds one of the words below.
 const begunFile = "BEGUN"
 
-// What to do about errs.ErrLogLost, behind its own text.
+// Messages for operators that replace the text of errs.ErrLogLost.
 const (
-	adviceOnLostLog = " (quartet member replace); if it was the only one, quartet log repair goes on from what its store has"
-	adviceOnNoLog   = " (quartet member replace); if it was the only one, remove " + begunFile + " and start it once more: its store will know"
+	lostLogText = "this member has lost its log and must not vote; keep its data directory, which may hold the only copy of the data. " +
+		"If the other members have a quorum, run quartet member replace. If this was the only member, "
+	adviceOnLostLog = lostLogText + "quartet log repair continues from its store"
+	adviceOnNoLog   = lostLogText + "rename the file " + begunFile + ", start the member once, and then run quartet log repair"
 )
 
 // Begun tells that the member with this data directory has a log, or had one, which

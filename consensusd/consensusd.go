@@ -25,7 +25,6 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
-	"strings"
 	"sync"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -100,7 +99,7 @@ func New(cfg Config, deps Deps) (*Consensusd, error) {
 	// A log that was made and never begun is still the configuration's.
 	id.Log = store.id.Log
 	if start, err := node.ReadStart(store); err != nil || start.Empty && id != store.id {
-		err = errors.Join(err, fmt.Errorf("the log in %s was made for another first membership: remove that directory, nothing is in the log", cfg.DataDir))
+		err = errors.Join(err, fmt.Errorf("the log in %s was made for another first membership: it has no entries; start with the original flags, or move that directory aside", cfg.DataDir))
 		return nil, errors.Join(err, store.Close())
 	}
 	c, err := assemble(cfg, store.id, members, store, deps, log)
@@ -158,12 +157,14 @@ func (c *Consensusd) Register(r grpc.ServiceRegistrar) {
 // operator.
 type verdict struct {
 	error
-	advice string
+	text string
 }
 
-func (v verdict) Error() string {
-	return strings.TrimPrefix(errs.Text(v.error), "quartet: ") + v.advice
-}
+// removedText replaces the text of errs.ErrMemberRemoved.
+const removedText = "this member was removed from the cluster and cannot rejoin with this data directory; " +
+	"to use the machine again, add it as a new member (quartet member add) and give it a new --data-dir"
+
+func (v verdict) Error() string { return v.text }
 func (v verdict) Unwrap() error { return v.error }
 
 // meet is called with the position of the member's own store before that is served.
@@ -198,9 +199,13 @@ func (c *Consensusd) Run(ctx context.Context) error {
 	err := g.Wait()
 	switch {
 	case errors.Is(err, errs.ErrMemberRemoved):
-		err = verdict{error: err}
+		err = verdict{err, removedText}
 	case errors.Is(err, errs.ErrLogLost):
 		err = verdict{err, adviceOnLostLog}
+	}
+	if failed := c.storage.Err(); failed != nil && errors.Is(err, failed) {
+		_ = c.storage.Close() // it would return the same failure again
+		return err
 	}
 	return errors.Join(err, c.storage.Close())
 }

@@ -1,7 +1,6 @@
 package consensusd_test
 
 import (
-	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -10,7 +9,6 @@ import (
 	"testing"
 
 	"github.com/quartet-kv/quartet/consensusd"
-	"github.com/quartet-kv/quartet/services/errs"
 	"github.com/quartet-kv/quartet/services/logid"
 )
 
@@ -43,10 +41,9 @@ func TestForceNewCluster(t *testing.T) {
 	}
 	old := c.members[1]
 	old.start()
-	if err := <-old.ended; !errors.Is(err, errs.ErrMemberRemoved) {
-		t.Errorf("an old member ended with %v", err)
-	}
-	old.clear()
+	// An old member has no evidence of a removal in its own history, so it runs until it is stopped.
+	propose(t, left, "beside an old member")
+	old.halt()
 	// It can come back as a new member, at the same address.
 	c.members = c.members[:1]
 	left.cfg.Members = left.cfg.Members[:1]

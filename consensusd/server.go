@@ -14,6 +14,7 @@ import (
 	"github.com/quartet-kv/quartet/services/clock"
 	"github.com/quartet-kv/quartet/services/cluster"
 	"github.com/quartet-kv/quartet/services/errs"
+	"github.com/quartet-kv/quartet/services/logid"
 )
 
 // server is the Consensus service as gRPC wants it.
@@ -27,7 +28,7 @@ type server struct {
 func (s *server) Propose(stream consensuspb.Consensus_ProposeServer) error {
 	n := s.c.node
 	lead := n.Leadership()
-	if lead == nil {
+	if st, _ := n.Observe(); lead == nil || logid.CallerHistory(stream.Context()).Differs(logid.HistoryOf(st)) {
 		return errs.ErrNotLeader
 	}
 	if err := stream.Send(&consensuspb.ProposeResponse{Term: lead.Term}); err != nil {

@@ -37,6 +37,9 @@ type Config struct {
 	// Consensus are addresses of members' consensusd; one that answers is
 	// enough to find the others.
 	Consensus []string
+	// LocalConsensus is the address of a consensusd in the same process, if any. The gateway
+	// then serves only that member's history. It has no flag.
+	LocalConsensus string
 	// Name is the stable name of this gateway, unlike that of any other; empty
 	// is made of the host's name and the first listening address.
 	Name string

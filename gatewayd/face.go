@@ -150,7 +150,7 @@ func (f *face) newWatch(g *Gatewayd, id edge.Identity) (err error) {
 	if subscriber == nil {
 		subscriber = follow.New(f.follow, bus.QueueLimits{})
 	}
-	f.news = bus.NewReader(bus.ReaderConfig{ClusterID: id.ClusterID, Subscriber: subscriber, Pull: f.follow, Applied: f.directory.Applied, Log: g.log})
+	f.news = bus.NewReader(bus.ReaderConfig{ClusterID: id.ClusterID, History: f.directory.History, Subscriber: subscriber, Pull: f.follow, Applied: f.directory.Applied, Log: g.log})
 	return nil
 }
 

@@ -101,7 +101,7 @@ func New(c Config, d Deps) (*Gatewayd, error) {
 	for _, addr := range c.Consensus { // or a peer URL, as member lists show it
 		seeds = append(seeds, strings.TrimPrefix(strings.TrimPrefix(addr, "http://"), "https://"))
 	}
-	g.directory = cluster.New(cluster.Config{Seeds: seeds, Dialer: d.Dialer, Log: d.Log})
+	g.directory = cluster.New(cluster.Config{Seeds: seeds, Local: c.LocalConsensus, Dialer: d.Dialer, Log: d.Log})
 	return g, nil
 }
 

@@ -73,7 +73,7 @@ func New(cfg Config, deps Deps) (*Leased, error) {
 	}
 	l := &Leased{cfg: cfg, deps: deps}
 	l.directory = cluster.New(cluster.Config{
-		Seeds: append([]string{cfg.Consensus}, cfg.Seeds...), Dialer: deps.Dialer, Log: deps.Log,
+		Seeds: append([]string{cfg.Consensus}, cfg.Seeds...), Local: cfg.Consensus, Dialer: deps.Dialer, Log: deps.Log,
 	})
 	l.session = session.New(session.Config{Owner: "leased " + cfg.Consensus}, l.directory, deps.Log, deps.Metrics)
 	l.index = consensus.NewReadIndexer(l.directory, deps.Log)

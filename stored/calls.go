@@ -7,17 +7,36 @@ import (
 
 	"github.com/quartet-kv/quartet/proto/storepb"
 	"github.com/quartet-kv/quartet/services/errs"
+	"github.com/quartet-kv/quartet/services/logid"
 )
 
 // serve serves a streaming call by the present life, and ends it with that.
 func serve[T any](s *Stored, g grpc.ServerStreamingServer[T], call func(*life, grpc.ServerStreamingServer[T]) error) error {
-	l, err := s.now()
+	l, err := s.lifeFor(g.Context())
 	if err != nil {
 		return err
 	}
 	ctx, cancel := l.during(g.Context())
 	defer cancel()
 	return l.ended(call(l, told[T]{g, ctx}))
+}
+
+// lifeFor returns the current store instance, unless the caller follows another history.
+func (s *Stored) lifeFor(call context.Context) (*life, error) {
+	l, err := s.now()
+	if err != nil {
+		return nil, err
+	}
+	v, caller := l.state.View(), logid.CallerHistory(call)
+	if caller.Differs(v.History) {
+		return nil, errs.ErrOtherHistory
+	}
+	// If only one side has a history ID, the other side may belong to a new bootstrap or a restore.
+	// A caller of release 0.1.0 states no epoch, and a store that follows it has applied entries.
+	if caller.Epoch != 0 && v.History.Epoch != 0 && caller.ID != v.History.ID && (caller.ID == 0 || v.Log.IsZero() && v.Stamp != 0) {
+		return nil, errs.ErrNotReady
+	}
+	return l, nil
 }
 
 // during returns a context that ends with the call's and with the life.

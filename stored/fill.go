@@ -8,12 +8,16 @@ import (
 
 	"github.com/quartet-kv/quartet/services/clock"
 	"github.com/quartet-kv/quartet/services/errs"
+	"github.com/quartet-kv/quartet/services/logid"
 	"github.com/quartet-kv/quartet/stored/internal/engine"
 	"github.com/quartet-kv/quartet/stored/internal/fill"
 )
 
 // refillPause is how long a store waits before it looks for a source again.
 const refillPause = time.Second
+
+// adviceOnOtherLog is for a store whose member's log does not belong to the store's data.
+const adviceOnOtherLog = "the store is unchanged and may hold the only copy of its data; check --member-consensus and --data-dir"
 
 // errDisk ends a store where a failing source would be left for another.
 var errDisk = errors.New("write the store")
@@ -23,7 +27,7 @@ var errDisk = errors.New("write the store")
 // if the log is a new one that is there from its beginning.
 //
 // What the last life had is put aside when it is of no use and removed when its
-// replacement is on its way. A store that belongs to another cluster keeps it and
+// replacement is on its way. A store that belongs to another cluster or history keeps it and
 // returns the error. When ctx ends there is neither an engine nor an error.
 func (s *Stored) refill(ctx context.Context, last *life, refused error) (engine.Engine, error) {
 	at := last.state.View()
@@ -35,7 +39,11 @@ func (s *Stored) refill(ctx context.Context, last *life, refused error) (engine.
 			continue
 		}
 		if at.ClusterID != 0 && cluster.ClusterId != 0 && cluster.ClusterId != at.ClusterID {
-			return nil, fmt.Errorf("store %s belongs to cluster %x, the log to %x (start it with an empty data directory if that is meant): %w", s.config.name(), at.ClusterID, cluster.ClusterId, refused)
+			return nil, fmt.Errorf("store %s belongs to cluster %x, the log to %x (%s): %w", s.config.name(), at.ClusterID, cluster.ClusterId, adviceOnOtherLog, refused)
+		}
+		// Only a later epoch, which an operator has started, may replace the store's data.
+		if log := logid.HistoryOf(cluster); log.Epoch <= at.History.Epoch && log.Differs(at.History) {
+			return nil, fmt.Errorf("store %s and its member's log have a different history, %s and %s (%s): %w", s.config.name(), at.History, log, adviceOnOtherLog, refused)
 		}
 		if errors.Is(refused, errs.ErrLogMismatch) && cluster.First == 1 {
 			if err := s.home.putAside(); err != nil {

@@ -121,7 +121,7 @@ func (h home) refuseOther() error {
 	}
 	for _, other := range []string{EngineBadger, EnginePebble} {
 		if _, err := os.Stat(filepath.Join(h.config.DataDir, other)); err == nil {
-			return fmt.Errorf("%s holds a store of engine %s: convert it (quartet store convert), or start with an empty directory to have it filled from another member's", h.config.DataDir, other)
+			return fmt.Errorf("%s holds a store of engine %s: convert it (quartet store convert), or start it with --engine=%[2]s", h.config.DataDir, other)
 		}
 	}
 	return nil

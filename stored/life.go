@@ -79,7 +79,7 @@ func (s *Stored) newLife(e engine.Engine) (*life, error) {
 	l.over, l.end = context.WithCancel(context.Background())
 	l.hub = outcome.NewHub(cfg.OutcomeBytesMax, machine.Sessions(), outcome.Metrics{Bytes: m.outcomeBytes, Streams: m.outcomeStreams, Lost: m.outcomesLost})
 	ring := publish.NewRing(cfg.RingBytesMax, &buspb.Batch{
-		ClusterId: start.ClusterID, At: start.Log.Proto(), PrevIndex: uint64(start.Log.Index), PrevRevision: start.Revision,
+		ClusterId: start.ClusterID, History: start.History.ID, At: start.Log.Proto(), PrevIndex: uint64(start.Log.Index), PrevRevision: start.Revision,
 		Revision: start.Revision, CompactRevision: start.Compact, AuthRevision: l.state.Auth().Version, RaftTerm: uint64(start.Term),
 	})
 	l.publish = &publish.Publisher{Ring: ring, Bus: deps.Bus, Clock: deps.Clock, Log: deps.Log, Batches: m.published, Failed: m.publishFailed}

@@ -37,7 +37,7 @@ func (s *Stored) Outcomes(req *storepb.OutcomesRequest, g grpc.ServerStreamingSe
 
 // Read implements storepb.StoreServer.
 func (s *Stored) Read(g grpc.BidiStreamingServer[storepb.ReadBatch, storepb.ReadResults]) error {
-	l, err := s.now()
+	l, err := s.lifeFor(g.Context())
 	if err != nil {
 		return err
 	}
@@ -155,7 +155,7 @@ func (s *Stored) status() *storepb.Status {
 		}
 	}
 	return &storepb.Status{
-		ClusterId: v.ClusterID, MemberId: l.pipeline.Member(),
+		ClusterId: v.ClusterID, History: v.History.ID, MemberId: l.pipeline.Member(),
 		Applied: v.Log.Proto(), Synced: l.engine.Synced().Log.Proto(),
 		Revision: v.Revision, CompactRevision: v.Compact, RaftTerm: uint64(v.Term), Stamp: uint64(v.Stamp),
 		DiskBytes: sizes.Disk, LiveBytes: min(v.LiveBytes, sizes.Disk), Keys: v.Keys,

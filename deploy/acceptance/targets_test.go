@@ -203,7 +203,9 @@ func (s *suite) start(t *testing.T, opts harness.Options) *target {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(context.Background(), startWithin)
 	defer cancel()
-	opts.Binaries = s.bins
+	if opts.Binaries == nil {
+		opts.Binaries = s.bins
+	}
 	opts.Engine = *engineFlag
 	opts.Endpoints = strings.Split(*endpointsFlag, ",")
 	c, err := harness.Start(ctx, opts)

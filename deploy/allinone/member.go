@@ -177,6 +177,7 @@ func (m *member) gateway() (*gatewayd.Gatewayd, error) {
 	cfg := m.Gateway
 	cfg.Name, cfg.Member, cfg.LearnerWatches = m.Name, m.Name, m.LearnerWatches
 	cfg.ConsoleListen, cfg.ConnectionAgeMax = m.ConsoleListen, m.ConnectionAgeMax
+	cfg.LocalConsensus = m.self
 	cfg.CacheBytes = 0 // the store's own memory is as near
 	for _, row := range m.Members {
 		addr := etcdflags.Address(row.PeerURLs[0])

@@ -63,7 +63,7 @@ groups:
         labels: {severity: page}
         annotations:
           summary: "Store {{ $labels.instance }} is damaged, or not what the others are, and serves nothing"
-          action: Keep a copy of its data directory for analysis, stop it, empty the directory and start it. It fills itself from another store.
+          action: Keep its data directory. If quartet status shows a healthy store on another member, run etcdctl alarm disarm to copy that store. Otherwise restore a snapshot into a new directory.
       - alert: QuartetSpaceQuota
         expr: etcd_mvcc_db_total_size_in_use_in_bytes / (etcd_server_quota_backend_bytes > 0) > 0.9
         for: 10m

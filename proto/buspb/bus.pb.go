@@ -46,7 +46,9 @@ type Batch struct {
 	Revisions []*Revision `protobuf:"bytes,10,rep,name=revisions,proto3" json:"revisions,omitempty"`
 	// Pull: the batch was too large for the bus; its revisions are to be pulled
 	// from a store.
-	Pull          bool `protobuf:"varint,11,opt,name=pull,proto3" json:"pull,omitempty"`
+	Pull bool `protobuf:"varint,11,opt,name=pull,proto3" json:"pull,omitempty"`
+	// History is the publisher's history ID; 0 if it is unknown.
+	History       uint64 `protobuf:"varint,12,opt,name=history,proto3" json:"history,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -156,6 +158,13 @@ func (x *Batch) GetPull() bool {
 		return x.Pull
 	}
 	return false
+}
+
+func (x *Batch) GetHistory() uint64 {
+	if x != nil {
+		return x.History
+	}
+	return 0
 }
 
 type Revision struct {
@@ -286,7 +295,7 @@ var File_buspb_bus_proto protoreflect.FileDescriptor
 
 const file_buspb_bus_proto_rawDesc = "" +
 	"\n" +
-	"\x0fbuspb/bus.proto\x12\x0equartet.bus.v1\x1a\x0flogpb/log.proto\"\x8b\x03\n" +
+	"\x0fbuspb/bus.proto\x12\x0equartet.bus.v1\x1a\x0flogpb/log.proto\"\xa5\x03\n" +
 	"\x05Batch\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\x04R\tclusterId\x12%\n" +
@@ -301,7 +310,8 @@ const file_buspb_bus_proto_rawDesc = "" +
 	"\traft_term\x18\t \x01(\x04R\braftTerm\x126\n" +
 	"\trevisions\x18\n" +
 	" \x03(\v2\x18.quartet.bus.v1.RevisionR\trevisions\x12\x12\n" +
-	"\x04pull\x18\v \x01(\bR\x04pull\"U\n" +
+	"\x04pull\x18\v \x01(\bR\x04pull\x12\x18\n" +
+	"\ahistory\x18\f \x01(\x04R\ahistory\"U\n" +
 	"\bRevision\x12\x1a\n" +
 	"\brevision\x18\x01 \x01(\x03R\brevision\x12-\n" +
 	"\x06events\x18\x02 \x03(\v2\x15.quartet.bus.v1.EventR\x06events\"Z\n" +

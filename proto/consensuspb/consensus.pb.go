@@ -744,7 +744,9 @@ type DeliverStart struct {
 	ClusterId uint64 `protobuf:"varint,3,opt,name=cluster_id,json=clusterId,proto3" json:"cluster_id,omitempty"`
 	// Own: the store is this member's own, on which the member counts. Others may
 	// follow while theirs does not answer.
-	Own           bool `protobuf:"varint,4,opt,name=own,proto3" json:"own,omitempty"`
+	Own bool `protobuf:"varint,4,opt,name=own,proto3" json:"own,omitempty"`
+	// History is the history ID of the position in after; 0 if the store does not know it.
+	History       uint64 `protobuf:"varint,5,opt,name=history,proto3" json:"history,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -805,6 +807,13 @@ func (x *DeliverStart) GetOwn() bool {
 		return x.Own
 	}
 	return false
+}
+
+func (x *DeliverStart) GetHistory() uint64 {
+	if x != nil {
+		return x.History
+	}
+	return 0
 }
 
 type DeliverProgress struct {
@@ -873,7 +882,9 @@ type DeliverResponse struct {
 	// Term is the member's current raft term.
 	Term uint64 `protobuf:"varint,6,opt,name=term,proto3" json:"term,omitempty"`
 	// Publish tells the store to publish what it applies on the bus.
-	Publish       bool `protobuf:"varint,7,opt,name=publish,proto3" json:"publish,omitempty"`
+	Publish bool `protobuf:"varint,7,opt,name=publish,proto3" json:"publish,omitempty"`
+	// History is the log's history ID; see Status.
+	History       uint64 `protobuf:"varint,8,opt,name=history,proto3" json:"history,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -955,6 +966,13 @@ func (x *DeliverResponse) GetPublish() bool {
 		return x.Publish
 	}
 	return false
+}
+
+func (x *DeliverResponse) GetHistory() uint64 {
+	if x != nil {
+		return x.History
+	}
+	return 0
 }
 
 type Entry struct {
@@ -1124,7 +1142,11 @@ type Status struct {
 	// Waits is told by the leader: for each learner, by its id, what it lacks to be a
 	// voter, empty when it is ready; and for each voter that it has not heard for an
 	// election timeout, why.
-	Waits         map[uint64]string `protobuf:"bytes,19,rep,name=waits,proto3" json:"waits,omitempty" protobuf_key:"varint,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
+	Waits map[uint64]string `protobuf:"bytes,19,rep,name=waits,proto3" json:"waits,omitempty" protobuf_key:"varint,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
+	// History is a random ID that distinguishes this log from those of other bootstraps,
+	// restores and recoveries with the same cluster ID and epoch. It is 0 until a leader has
+	// committed one. Release 0.1.0 leaves it 0: use logid.HistoryOf, which also reads members.
+	History       uint64 `protobuf:"varint,20,opt,name=history,proto3" json:"history,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1292,6 +1314,13 @@ func (x *Status) GetWaits() map[uint64]string {
 	return nil
 }
 
+func (x *Status) GetHistory() uint64 {
+	if x != nil {
+		return x.History
+	}
+	return 0
+}
+
 // Member is one row of the membership, which lives in the log and nowhere else.
 type Member struct {
 	state    protoimpl.MessageState `protogen:"open.v1"`
@@ -1313,8 +1342,11 @@ type Member struct {
 	// the member has started. One that returns with another log has lost its own.
 	Log uint64 `protobuf:"varint,10,opt,name=log,proto3" json:"log,omitempty"`
 	// Protocol and release of the build that the member runs; see services/version.
-	Protocol      uint32 `protobuf:"varint,11,opt,name=protocol,proto3" json:"protocol,omitempty"`
-	Release       string `protobuf:"bytes,12,opt,name=release,proto3" json:"release,omitempty"`
+	Protocol uint32 `protobuf:"varint,11,opt,name=protocol,proto3" json:"protocol,omitempty"`
+	Release  string `protobuf:"bytes,12,opt,name=release,proto3" json:"release,omitempty"`
+	// History is the history ID, the same in every row that has it. It is replicated in the
+	// rows because release 0.1.0 stores and forwards their unknown fields.
+	History       uint64 `protobuf:"varint,13,opt,name=history,proto3" json:"history,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1433,6 +1465,13 @@ func (x *Member) GetRelease() string {
 	return ""
 }
 
+func (x *Member) GetHistory() uint64 {
+	if x != nil {
+		return x.History
+	}
+	return 0
+}
+
 var File_consensuspb_consensus_proto protoreflect.FileDescriptor
 
 const file_consensuspb_consensus_proto_rawDesc = "" +
@@ -1472,16 +1511,17 @@ const file_consensuspb_consensus_proto_rawDesc = "" +
 	"\x04term\x18\x02 \x01(\x04R\x04term\"\x8d\x01\n" +
 	"\x0eDeliverRequest\x128\n" +
 	"\x05start\x18\x01 \x01(\v2\".quartet.consensus.v1.DeliverStartR\x05start\x12A\n" +
-	"\bprogress\x18\x02 \x01(\v2%.quartet.consensus.v1.DeliverProgressR\bprogress\"\x82\x01\n" +
+	"\bprogress\x18\x02 \x01(\v2%.quartet.consensus.v1.DeliverProgressR\bprogress\"\x9c\x01\n" +
 	"\fDeliverStart\x12+\n" +
 	"\x05after\x18\x01 \x01(\v2\x15.quartet.log.v1.LogIDR\x05after\x12\x14\n" +
 	"\x05store\x18\x02 \x01(\tR\x05store\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x03 \x01(\x04R\tclusterId\x12\x10\n" +
-	"\x03own\x18\x04 \x01(\bR\x03own\"q\n" +
+	"\x03own\x18\x04 \x01(\bR\x03own\x12\x18\n" +
+	"\ahistory\x18\x05 \x01(\x04R\ahistory\"q\n" +
 	"\x0fDeliverProgress\x12/\n" +
 	"\aapplied\x18\x01 \x01(\v2\x15.quartet.log.v1.LogIDR\aapplied\x12-\n" +
-	"\x06synced\x18\x02 \x01(\v2\x15.quartet.log.v1.LogIDR\x06synced\"\xe0\x01\n" +
+	"\x06synced\x18\x02 \x01(\v2\x15.quartet.log.v1.LogIDR\x06synced\"\xfa\x01\n" +
 	"\x0fDeliverResponse\x12\x14\n" +
 	"\x05epoch\x18\x01 \x01(\x04R\x05epoch\x12\x1d\n" +
 	"\n" +
@@ -1490,13 +1530,14 @@ const file_consensuspb_consensus_proto_rawDesc = "" +
 	"\aentries\x18\x04 \x03(\v2\x1b.quartet.consensus.v1.EntryR\aentries\x12\x16\n" +
 	"\x06commit\x18\x05 \x01(\x04R\x06commit\x12\x12\n" +
 	"\x04term\x18\x06 \x01(\x04R\x04term\x12\x18\n" +
-	"\apublish\x18\a \x01(\bR\apublish\"K\n" +
+	"\apublish\x18\a \x01(\bR\apublish\x12\x18\n" +
+	"\ahistory\x18\b \x01(\x04R\ahistory\"K\n" +
 	"\x05Entry\x12\x14\n" +
 	"\x05index\x18\x01 \x01(\x04R\x05index\x12\x12\n" +
 	"\x04term\x18\x02 \x01(\x04R\x04term\x12\x18\n" +
 	"\apayload\x18\x03 \x01(\fR\apayload\"\x10\n" +
 	"\x0eObserveRequest\"\x12\n" +
-	"\x10GetStatusRequest\"\xbb\x05\n" +
+	"\x10GetStatusRequest\"\xd5\x05\n" +
 	"\x06Status\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\x04R\tclusterId\x12\x1b\n" +
@@ -1518,7 +1559,8 @@ const file_consensuspb_consensus_proto_rawDesc = "" +
 	"\x03log\x18\x10 \x01(\x04R\x03log\x12\x12\n" +
 	"\x04fork\x18\x11 \x01(\x04R\x04fork\x12\x16\n" +
 	"\x06origin\x18\x12 \x01(\x04R\x06origin\x12=\n" +
-	"\x05waits\x18\x13 \x03(\v2'.quartet.consensus.v1.Status.WaitsEntryR\x05waits\x1a8\n" +
+	"\x05waits\x18\x13 \x03(\v2'.quartet.consensus.v1.Status.WaitsEntryR\x05waits\x12\x18\n" +
+	"\ahistory\x18\x14 \x01(\x04R\ahistory\x1a8\n" +
 	"\n" +
 	"WaitsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\x04R\x03key\x12\x14\n" +
@@ -1528,7 +1570,7 @@ const file_consensuspb_consensus_proto_rawDesc = "" +
 	"\tCANDIDATE\x10\x01\x12\n" +
 	"\n" +
 	"\x06LEADER\x10\x02\x12\v\n" +
-	"\aLEARNER\x10\x03\"\xea\x02\n" +
+	"\aLEARNER\x10\x03\"\x84\x03\n" +
 	"\x06Member\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x1b\n" +
@@ -1542,7 +1584,8 @@ const file_consensuspb_consensus_proto_rawDesc = "" +
 	"\x03log\x18\n" +
 	" \x01(\x04R\x03log\x12\x1a\n" +
 	"\bprotocol\x18\v \x01(\rR\bprotocol\x12\x18\n" +
-	"\arelease\x18\f \x01(\tR\arelease2\xc5\x03\n" +
+	"\arelease\x18\f \x01(\tR\arelease\x12\x18\n" +
+	"\ahistory\x18\r \x01(\x04R\ahistory2\xc5\x03\n" +
 	"\tConsensus\x12Z\n" +
 	"\aPropose\x12$.quartet.consensus.v1.ProposeRequest\x1a%.quartet.consensus.v1.ProposeResponse(\x010\x01\x12\\\n" +
 	"\tReadIndex\x12&.quartet.consensus.v1.ReadIndexRequest\x1a'.quartet.consensus.v1.ReadIndexResponse\x12Z\n" +

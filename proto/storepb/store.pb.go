@@ -1753,6 +1753,8 @@ type Status struct {
 	Fenced string `protobuf:"bytes,20,opt,name=fenced,proto3" json:"fenced,omitempty"`
 	// Fenced_members are those whose stores are fenced, as far as this one knows.
 	FencedMembers []uint64 `protobuf:"varint,21,rep,packed,name=fenced_members,json=fencedMembers,proto3" json:"fenced_members,omitempty"`
+	// History is the history ID of the applied position; 0 if it is unknown.
+	History       uint64 `protobuf:"varint,22,opt,name=history,proto3" json:"history,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1932,6 +1934,13 @@ func (x *Status) GetFencedMembers() []uint64 {
 		return x.FencedMembers
 	}
 	return nil
+}
+
+func (x *Status) GetHistory() uint64 {
+	if x != nil {
+		return x.History
+	}
+	return 0
 }
 
 // Alarm is one that is raised; type is an etcdserverpb.AlarmType.
@@ -2501,7 +2510,7 @@ const file_storepb_store_proto_rawDesc = "" +
 	"\x03key\x18\x01 \x01(\fR\x03key\x12\x14\n" +
 	"\x05stamp\x18\x02 \x01(\x04R\x05stamp\x12\x14\n" +
 	"\x05value\x18\x03 \x01(\fR\x05value\"\x12\n" +
-	"\x10GetStatusRequest\"\xc0\x05\n" +
+	"\x10GetStatusRequest\"\xda\x05\n" +
 	"\x06Status\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\x04R\tclusterId\x12\x1b\n" +
@@ -2529,7 +2538,8 @@ const file_storepb_store_proto_rawDesc = "" +
 	"quotaBytes\x12/\n" +
 	"\x06alarms\x18\x13 \x03(\v2\x17.quartet.store.v1.AlarmR\x06alarms\x12\x16\n" +
 	"\x06fenced\x18\x14 \x01(\tR\x06fenced\x12%\n" +
-	"\x0efenced_members\x18\x15 \x03(\x04R\rfencedMembers\"3\n" +
+	"\x0efenced_members\x18\x15 \x03(\x04R\rfencedMembers\x12\x18\n" +
+	"\ahistory\x18\x16 \x01(\x04R\ahistory\"3\n" +
 	"\x05Alarm\x12\x16\n" +
 	"\x06member\x18\x01 \x01(\x04R\x06member\x12\x12\n" +
 	"\x04type\x18\x02 \x01(\x05R\x04type\"H\n" +

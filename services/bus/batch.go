@@ -18,6 +18,7 @@ func ToPull(b *buspb.Batch) *buspb.Batch {
 func withoutRevisions(b *buspb.Batch) *buspb.Batch {
 	return &buspb.Batch{
 		ClusterId:       b.ClusterId,
+		History:         b.History,
 		At:              b.At,
 		PrevIndex:       b.PrevIndex,
 		PrevRevision:    b.PrevRevision,

@@ -54,6 +54,8 @@ type Sink interface {
 type ReaderConfig struct {
 	// ClusterID whose news is taken; 0 takes the first that comes.
 	ClusterID uint64
+	// History returns the history to follow; batches of other histories are dropped. May be nil.
+	History func() logid.History
 	// Start is where the Sink stands; the zero Position begins with a Reset.
 	Start      Position
 	Subscriber Subscriber

@@ -165,8 +165,11 @@ func (s *sequence) reset(ctx context.Context, p Position) error {
 	return s.drain(ctx)
 }
 
-// ours refuses batches of another cluster.
+// ours refuses batches of another cluster or another history.
 func (s *sequence) ours(b *buspb.Batch) bool {
+	if s.config.History != nil && s.config.History().Differs(logid.History{Epoch: logid.Epoch(b.At.GetEpoch()), ID: b.History}) {
+		return false
+	}
 	if s.cluster == 0 {
 		s.cluster = b.ClusterId
 	}

@@ -25,6 +25,9 @@ import (
 type Config struct {
 	// Seeds are addresses of members' consensusd; one that answers is enough.
 	Seeds []string
+	// Local is the seed of the member that this daemon belongs to, if any. The Directory then
+	// waits for that member and follows only its history.
+	Local string
 	// ClusterID refuses every other cluster; 0 takes that of the first member
 	// that answers.
 	ClusterID uint64
@@ -82,6 +85,9 @@ func New(c Config) *Directory {
 	if c.Log == nil {
 		c.Log = slog.New(slog.DiscardHandler)
 	}
+	if c.Local != "" && !slices.Contains(c.Seeds, c.Local) {
+		c.Seeds = append([]string{c.Local}, c.Seeds...)
+	}
 	d := &Directory{config: c, log: c.Log, events: make(chan event), beats: make(chan beat)}
 	d.applied.Store(&logid.ID{})
 	d.now.Store(&moment{changed: make(chan struct{})})
@@ -96,7 +102,7 @@ func (d *Directory) Run(ctx context.Context) error {
 	defer observers.Wait()
 	defer cancel()
 
-	m := newMerge(d.config.ClusterID)
+	m := newMerge(d.config)
 	observe := func(addr string) context.CancelFunc {
 		octx, stop := context.WithCancel(ctx)
 		observers.Go(func() { d.observe(octx, addr) })
@@ -113,6 +119,8 @@ func (d *Directory) Run(ctx context.Context) error {
 			m.at[addr] = &observed{stop: observe(addr), seed: true}
 		}
 	}
+	ticker := time.NewTicker(d.config.SilenceMax)
+	defer ticker.Stop()
 	for {
 		select {
 		case <-ctx.Done():
@@ -121,19 +129,26 @@ func (d *Directory) Run(ctx context.Context) error {
 			if err := m.on(e); err != nil {
 				d.log.Warn("refused a status", "peer", e.addr, "err", err)
 			}
-			if m.replaced() {
-				return ErrReplaced
-			}
-			m.follow(observe)
-			v := m.view()
-			checked.follow(v, check)
-			d.publish(checked.eject(v))
+		case <-ticker.C:
+			m.tick()
 		case b := <-d.beats:
+			// A store of release 0.1.0 does not refuse a caller of another epoch.
+			if m.history.Differs(logid.History{Epoch: b.applied.Epoch}) {
+				b = beat{store: b.store, err: errOtherHistory}
+			}
 			if checked.on(b, time.Now()) {
 				d.publish(checked.eject(m.view()))
 			}
 			d.applied.Store(new(checked.furthest()))
+			continue
 		}
+		if m.replaced() {
+			return ErrReplaced
+		}
+		m.follow(observe)
+		v := m.view()
+		checked.follow(v, check)
+		d.publish(checked.eject(v))
 	}
 }
 
@@ -232,7 +247,11 @@ func (d *Directory) dial(member uint64, class dial.Class, address func(*consensu
 	if !ok || address(m.Member) == "" {
 		return nil, fmt.Errorf("member %x: %w", member, errs.ErrNotReady)
 	}
-	return d.config.Dialer.Dial(address(m.Member), class)
+	conn, err := d.config.Dialer.Dial(address(m.Member), class)
+	if err != nil {
+		return nil, err
+	}
+	return historyConn{conn, d}, nil
 }
 
 // event is what an observer saw: a status, or the end of its stream.
@@ -305,7 +324,7 @@ func (d *Directory) observeOnce(ctx context.Context, addr string, heard func()) 
 // Why a status is refused.
 var (
 	errOtherCluster = errors.New("cluster: status of another cluster")
-	errOtherLog     = errors.New("cluster: status in which a member has another log than it had")
+	errOtherHistory = errors.New("cluster: the member has a different history")
 )
 
 // ErrReplaced says that the members have another history than was known, and not a later
@@ -314,6 +333,6 @@ var ErrReplaced = errors.New("the cluster was restored or made anew while this d
 
 // equal tells whether nothing differs that a reader of the View could see.
 func (v View) equal(o View) bool {
-	return v.ClusterID == o.ClusterID && v.Epoch == o.Epoch && v.Term == o.Term && v.Leader == o.Leader &&
+	return v.ClusterID == o.ClusterID && v.Epoch == o.Epoch && v.HistoryID == o.HistoryID && v.Term == o.Term && v.Leader == o.Leader &&
 		v.Publisher == o.Publisher && slices.Equal(v.Members, o.Members)
 }

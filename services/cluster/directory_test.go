@@ -289,3 +289,53 @@ func TestRunEndsWhenAnotherHistoryHasReplacedAll(t *testing.T) {
 		})
 	}
 }
+
+// recovered is the status of member 1 after a forced recovery: it leads a later epoch alone.
+func recovered() *consensuspb.Status {
+	s := status(1, 9, 1)
+	s.Epoch, s.History, s.Members = 2, 77, members[:1]
+	return s
+}
+
+func TestLaterEpochIsFollowedOnlyWhenTheKnownHistoryIsGone(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f := inproc.NewFabric()
+		tell(t, f, "c1", recovered())
+		two, three := tell(t, f, "c2", status(2, 4, 2)), tell(t, f, "c3", status(3, 4, 2))
+		d := run(t, f, "c1", "c2", "c3")
+		local := runWith(t, cluster.Config{Seeds: []string{"c2", "c3"}, Local: "c1", Dialer: f})
+		synctest.Wait()
+		if v := d.View(); v.Epoch != 1 || v.Leader != 2 {
+			t.Errorf("the majority is not followed: %+v", v)
+		}
+		if v := local.View(); v.Epoch != 2 || v.Leader != 1 {
+			t.Errorf("the local member is not followed: %+v", v)
+		}
+		two.server.Stop()
+		time.Sleep(10 * silence)
+		if v := d.View(); v.Epoch != 1 {
+			t.Errorf("switched while a member is reachable: %+v", v)
+		}
+		three.server.Stop()
+		time.Sleep(silence)
+		if v := d.View(); v.Epoch != 1 {
+			t.Errorf("switched after a short outage: %+v", v)
+		}
+		until(t, d, "the later epoch", func(v cluster.View) bool { return v.Epoch == 2 && v.HistoryID == 77 && v.Led() })
+	})
+}
+
+func TestRunEndsWhenItStartedWithALeaderlessHistory(t *testing.T) {
+	f := inproc.NewFabric()
+	restored := status(1, 1, 0)
+	restored.Epoch = 2
+	tell(t, f, "c1", restored)
+	d := cluster.New(cluster.Config{Seeds: []string{"c1", "c2"}, Dialer: f})
+	ended := make(chan error, 1)
+	go func() { ended <- d.Run(t.Context()) }()
+	until(t, d, "the only member", func(v cluster.View) bool { return v.Epoch == 2 })
+	tell(t, f, "c2", status(2, 4, 2))
+	if err := <-ended; !errors.Is(err, cluster.ErrReplaced) {
+		t.Error(err)
+	}
+}

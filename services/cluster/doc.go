@@ -12,9 +12,11 @@
 //  1. Observe: one stream to each member's consensusd, the configured seeds
 //     first, then every member that a Status names. A broken stream is opened
 //     again with a growing pause.
-//  2. Merge: the statuses of all members become one View. The highest epoch
-//     wins, then the highest term; a status of another cluster or another log
-//     is refused. When only such are left and one of them leads, Run ends.
+//  2. Merge: the statuses of all members become one View. The Directory follows
+//     one history (history.go), in which the highest term wins, and refuses a status
+//     of any other. When no member of that history is reachable and a later epoch
+//     has a leader, the Directory switches to it. If the history that replaces the
+//     followed one is not a later epoch, Run ends.
 //  3. Check: one stream of heartbeats from each member's store. One that is silent or
 //     stays behind the others is ejected until it keeps up again (stores.go).
 //  4. Publish: the View replaces the one before, and the channel of Changed

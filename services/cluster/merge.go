@@ -12,13 +12,22 @@ import (
 // merge is Run's state: what each address said last, and the best of it.
 type merge struct {
 	clusterID uint64
+	seeds     []string
+	local     string // Config.Local
 	at        map[string]*observed
-	// epoch and term never go down, so that a View's do not.
-	epoch logid.Epoch
-	term  logid.Term
-	// logs are the numbers that the membership of that epoch has for each member's log. Epochs
-	// do not tell all histories apart: each restore begins with the same.
+	// history is the followed one, zero until choose has selected it. Its epoch never goes down,
+	// nor does term within an epoch, so that a View's do not.
+	history logid.History
+	term    logid.Term
+	// logs are the numbers that the membership of that history has for each member's log. They
+	// distinguish histories that have no ID yet.
 	logs map[uint64]uint64
+	// led is set once a member of the followed history has reported a leader.
+	led bool
+	// seedsTimedOut is set when choose must no longer wait for seeds that do not answer.
+	seedsTimedOut bool
+	// absentTicks counts the ticks since a member of the followed history was reachable.
+	absentTicks int
 }
 
 type observed struct {
@@ -26,67 +35,80 @@ type observed struct {
 	seed      bool
 	status    *consensuspb.Status
 	reachable bool
+	// tried is set once the address has answered or failed.
+	tried bool
+	// other is the current status of an address that is not in the followed history, or nil.
+	other *consensuspb.Status
 	// usurped says that it has spoken for the known history, and now leads another.
 	usurped bool
 }
 
-func newMerge(clusterID uint64) *merge {
-	return &merge{clusterID: clusterID, at: make(map[string]*observed), logs: make(map[uint64]uint64)}
+func newMerge(c Config) *merge {
+	return &merge{clusterID: c.ClusterID, seeds: c.Seeds, local: c.Local, at: make(map[string]*observed), logs: make(map[uint64]uint64)}
 }
 
-// on takes one event in.
+// on takes one event in. It returns the reason if it refuses the event's status.
 func (m *merge) on(e event) error {
 	o := m.at[e.addr]
 	if o == nil {
 		return nil // an observer that was stopped meanwhile
 	}
-	o.reachable, o.usurped = false, false
-	s := e.status
-	if s == nil {
+	o.reachable, o.usurped, o.tried, o.other = false, false, true, e.status
+	if s := e.status; s != nil && m.history.Epoch != 0 && m.foreign(s) == nil {
+		m.accept(o, s)
+	}
+	m.choose()
+	if o.other == nil {
 		return nil
 	}
-	m.clusterID = cmp.Or(m.clusterID, s.ClusterId)
-	if err := m.foreign(s); err != nil {
-		o.usurped = o.status != nil && s.Role == consensuspb.Status_LEADER
-		return err
+	o.usurped = o.status != nil && o.other.Role == consensuspb.Status_LEADER && !m.eligible(o.other) && (m.local == "" || m.local == e.addr)
+	if m.history.Epoch == 0 && m.eligible(o.other) {
+		return nil // no history is chosen yet
 	}
-	o.status, o.reachable = s, true
-	epoch, term := logid.Epoch(s.Epoch), logid.Term(s.Term)
-	if epoch > m.epoch {
-		m.epoch, m.term = epoch, term
-		clear(m.logs)
+	return m.foreign(o.other)
+}
+
+// accept takes a status of the followed history.
+func (m *merge) accept(o *observed, s *consensuspb.Status) {
+	o.status, o.reachable, o.other, m.absentTicks = s, true, nil, 0
+	m.record(s)
+}
+
+func (m *merge) record(s *consensuspb.Status) {
+	m.history.ID = cmp.Or(m.history.ID, logid.HistoryOf(s).ID)
+	m.term, m.led = max(m.term, logid.Term(s.Term)), m.led || s.Leader != 0
+	for _, member := range s.Members {
+		m.logs[member.Id] = cmp.Or(m.logs[member.Id], member.Log)
 	}
-	if epoch == m.epoch {
-		m.term = max(m.term, term)
-		for _, member := range s.Members {
-			m.logs[member.Id] = cmp.Or(m.logs[member.Id], member.Log)
-		}
-	}
-	return nil
 }
 
 // foreign is why a status is not of the history that is known.
 func (m *merge) foreign(s *consensuspb.Status) error {
-	if s.ClusterId != m.clusterID {
+	if m.clusterID != 0 && s.ClusterId != m.clusterID {
 		return errOtherCluster
 	}
 	other := func(member, log uint64) bool { return log != 0 && m.logs[member] != 0 && m.logs[member] != log }
 	listsOther := slices.ContainsFunc(s.Members, func(row *consensuspb.Member) bool { return other(row.Id, row.Log) })
-	if logid.Epoch(s.Epoch) <= m.epoch && (other(s.MemberId, s.Log) || listsOther) {
-		return errOtherLog
+	if m.history.Differs(logid.HistoryOf(s)) || other(s.MemberId, s.Log) || listsOther {
+		return errOtherHistory
 	}
 	return nil
 }
 
-// replaced tells whether another history is led where the known one was, and nobody has that.
-func (m *merge) replaced() (usurped bool) {
+// replaced reports whether the daemon must restart to follow another history. That is so if
+// another history has a leader where the followed one was, and no member of the followed one is
+// reachable. It is also so if the history chosen at the start never had a leader and another
+// history of the same cluster has one.
+func (m *merge) replaced() bool {
 	for _, o := range m.at {
-		if o.reachable {
-			return false
+		if o.usurped && !m.anyReachable() {
+			return true
 		}
-		usurped = usurped || o.usurped
+		if m.local == "" && m.history.Epoch != 0 && !m.led && o.other.GetLeader() != 0 && o.other.ClusterId == m.clusterID {
+			return true
+		}
 	}
-	return usurped
+	return false
 }
 
 // follow starts observers for members that have none, and stops those of
@@ -125,12 +147,12 @@ func (m *merge) advanced() *consensuspb.Status {
 }
 
 func compareAdvance(a, b *consensuspb.Status) int {
-	return cmp.Or(cmp.Compare(a.Epoch, b.Epoch), cmp.Compare(a.Commit, b.Commit), cmp.Compare(a.Term, b.Term), cmp.Compare(len(a.Members), len(b.Members)))
+	return cmp.Or(cmp.Compare(a.Commit, b.Commit), cmp.Compare(a.Term, b.Term), cmp.Compare(len(a.Members), len(b.Members)))
 }
 
 // view is the merged state, in structures of its own.
 func (m *merge) view() View {
-	v := View{ClusterID: m.clusterID, Epoch: m.epoch, Term: m.term}
+	v := View{ClusterID: m.clusterID, Epoch: m.history.Epoch, HistoryID: m.history.ID, Term: m.term}
 	best := m.advanced()
 	if best == nil {
 		return v
@@ -190,5 +212,5 @@ func (m *merge) publisher(leader uint64) uint64 {
 }
 
 func (m *merge) current(s *consensuspb.Status) bool {
-	return logid.Epoch(s.Epoch) == m.epoch && logid.Term(s.Term) == m.term
+	return logid.Term(s.Term) == m.term
 }

@@ -145,7 +145,7 @@ func (d *Directory) observeStoreOnce(ctx context.Context, s *store, heard func()
 	if err != nil {
 		return err
 	}
-	stream, err := storepb.NewStoreClient(conn).Observe(ctx, &storepb.ObserveRequest{})
+	stream, err := storepb.NewStoreClient(historyConn{conn, d}).Observe(ctx, &storepb.ObserveRequest{})
 	if err != nil {
 		return err
 	}

@@ -12,6 +12,8 @@ import (
 type View struct {
 	ClusterID uint64
 	Epoch     logid.Epoch
+	// HistoryID is the history ID within Epoch, 0 while it is unknown; see logid.History.
+	HistoryID uint64
 	Term      logid.Term
 	// Leader of Term, 0 when none is known.
 	Leader uint64

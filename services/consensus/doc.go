@@ -58,11 +58,12 @@
 // after that position.
 //
 //  1. A first response comes at once, with or without entries, and says the
-//     cluster, the epoch, the term and whether the store is to publish. Later ones
+//     cluster, the history, the term and whether the store is to publish. Later ones
 //     bring entries as soon as they are committed and on this member's disk, or a
 //     change of term or of the publishing.
 //  2. ErrLogMismatch: the position is not in this log's history (another cluster,
-//     another epoch, another term at that index). The store must discard itself.
+//     another epoch, another history ID, another term at that index). The store
+//     replaces its data only if its own member's log has the same history or a later epoch.
 //  3. ErrLogTruncated: entries after the position are gone; also for an empty store
 //     (index 0) beside a log that does not begin at 1. The store must fill itself
 //     from another store. It may also come later on a stream.
@@ -100,6 +101,8 @@
 // have; then it becomes a voter by itself. The id of a removed member is never a
 // member's again, and its consensusd ends with ErrMemberRemoved, also when it is
 // started again. One that returns without its log ends with ErrLogLost.
+// Both require evidence from the member's own history (logid.History). Members of
+// different histories refuse each other and keep running.
 //
 // # Observe and GetStatus
 //

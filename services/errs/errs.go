@@ -47,12 +47,17 @@ var (
 	ErrLogTruncated = status.Error(codes.OutOfRange, "quartet: position is below the kept log")
 
 	// ErrMemberRemoved is what a consensusd that was removed from the cluster hears
-	// from its former peers, and ends with.
+	// from its former peers, and ends with. Release 0.1.0 recognizes it by its text, so the text
+	// must not change. Operators see another message; see consensusd.Run.
 	ErrMemberRemoved = status.Error(codes.PermissionDenied, "quartet: this member was removed from the cluster for good; a new one needs an empty data directory")
 
 	// ErrLogLost is what a consensusd hears from its peers, and ends with, whose log
 	// is not the one that the member began with.
 	ErrLogLost = status.Error(codes.DataLoss, "quartet: this member has lost its log, and with it what it had promised; remove it from the cluster and add a new one")
+
+	// ErrOtherHistory is returned to a peer or a caller that follows another history; see
+	// logid.History. Neither side stops, and the caller may retry.
+	ErrOtherHistory = status.Error(codes.Unavailable, "quartet: the peer has a different history")
 
 	// ErrTooOld is what a daemon hears whose build others do not work with any more; a
 	// member ends with it when most of the others say so.

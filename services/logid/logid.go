@@ -1,6 +1,6 @@
 // Package logid names positions of the log. Everything that travels along the
-// circle says where it stands as an ID; two IDs are the same history only if
-// all three parts agree.
+// circle says where it stands as an ID; two IDs are the same position only if
+// all three parts agree and they belong to the same History.
 package logid
 
 import (

@@ -54,6 +54,8 @@ type Metrics struct {
 // State is what a stream's responses say beside the entries.
 type State struct {
 	Commit, Term uint64
+	// History is the log's history ID; 0 until one is committed.
+	History uint64
 	// Publish tells the attached stores to publish.
 	Publish bool
 }
@@ -311,6 +313,14 @@ func (h *Hub) locate(ctx context.Context, id logid.ID, cluster uint64) error {
 		return errs.ErrLogMismatch
 	}
 	return nil
+}
+
+// otherHistory reports whether a store has followed another history with this log's epoch. A
+// store of an earlier epoch always has another history ID; locate compares its position instead.
+func (h *Hub) otherHistory(start *consensuspb.DeliverStart) bool {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	return start.After.GetEpoch() == h.id.Epoch && logid.History{ID: start.History}.Differs(logid.History{ID: h.mu.state.History})
 }
 
 // waitReady waits until index may be delivered. A store that is ahead of the

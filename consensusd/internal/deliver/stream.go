@@ -57,8 +57,14 @@ func (h *Hub) Serve(g consensuspb.Consensus_DeliverServer, stop <-chan struct{})
 	// Where the store is may be what its position waits for.
 	gone := make(chan error, 1)
 	go func() { gone <- s.receive() }()
+	if h.otherHistory(start) {
+		return errs.ErrLogMismatch
+	}
 	if err := h.locate(ctx, after, start.ClusterId); err != nil {
 		return stopped(stop, err)
+	}
+	if h.otherHistory(start) { // the history ID may have been committed while locate waited
+		return errs.ErrLogMismatch
 	}
 	if err := h.attach(s, uint64(after.Index)); err != nil {
 		return err
@@ -110,7 +116,7 @@ func (s *stream) send(ctx context.Context, pos uint64, gone <-chan error) error 
 
 func (h *Hub) response(entries []*consensuspb.Entry, state State) *consensuspb.DeliverResponse {
 	return &consensuspb.DeliverResponse{
-		Epoch: h.id.Epoch, ClusterId: h.id.Cluster, MemberId: h.id.Member,
+		Epoch: h.id.Epoch, ClusterId: h.id.Cluster, MemberId: h.id.Member, History: state.History,
 		Entries: entries, Commit: state.Commit, Term: state.Term, Publish: state.Publish,
 	}
 }

@@ -1,6 +1,7 @@
 package membership
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 
@@ -8,6 +9,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/quartet-kv/quartet/proto/consensuspb"
+	"github.com/quartet-kv/quartet/services/logid"
 )
 
 // State is the membership as of the entry that changed it last. It is a value:
@@ -17,17 +19,19 @@ type State struct {
 	// Removed are the ids of former members; none is used again.
 	Removed []uint64
 	Index   uint64
+	// History is the history ID (see logid.History); 0 until a leader has committed one.
+	History uint64
 }
 
 // Status is the state as a Status has it; StateOf is the reverse. That is also how
 // it is stored.
 func (s State) Status() *consensuspb.Status {
-	return &consensuspb.Status{Members: s.Members, MembersIndex: s.Index, Removed: s.Removed}
+	return &consensuspb.Status{Members: s.Members, MembersIndex: s.Index, Removed: s.Removed, History: s.History}
 }
 
 // StateOf is the membership that a Status tells of.
 func StateOf(st *consensuspb.Status) State {
-	return State{Members: st.Members, Index: st.MembersIndex, Removed: st.Removed}
+	return State{Members: st.Members, Index: st.MembersIndex, Removed: st.Removed, History: logid.HistoryOf(st).ID}
 }
 
 // Apply returns the state after the change at an index of the log. A change
@@ -57,6 +61,6 @@ func (s State) Apply(index uint64, cc *raftpb.ConfChange) (State, error) {
 		// Only raft's own changes make a voter.
 		m.Learner = s.Members.Find(id).GetLearner()
 	}
-	s.Members = s.Members.With(m)
+	s.Members, s.History = s.Members.With(m), cmp.Or(s.History, m.History)
 	return s, nil
 }

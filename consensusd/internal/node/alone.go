@@ -3,6 +3,7 @@ package node
 import (
 	"errors"
 	"fmt"
+	"math/rand/v2"
 	"slices"
 
 	"go.etcd.io/raft/v3/raftpb"
@@ -33,6 +34,8 @@ func Alone(s Storage, id membership.Identity) (membership.Identity, Meta, error)
 	}
 	self = proto.CloneOf(self)
 	self.Learner, self.PendingVoter, self.AutoPromote = false, false, false
+	// Two members that are recovered separately get the same epoch, so each needs a new history ID.
+	self.History = rand.Uint64() | 1
 	removed := slices.Clip(state.Removed)
 	for _, m := range state.Members {
 		if m.Id != id.Member {
@@ -43,7 +46,7 @@ func Alone(s Storage, id membership.Identity) (membership.Identity, Meta, error)
 	return id, Meta{
 		Applied: last,
 		Conf:    &raftpb.ConfState{Voters: []uint64{id.Member}},
-		State:   membership.State{Members: membership.List{self}, Removed: removed, Index: last},
+		State:   membership.State{Members: membership.List{self}, Removed: removed, Index: last, History: self.History},
 	}, nil
 }
 

@@ -1,6 +1,7 @@
 package node
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"slices"
@@ -238,9 +239,11 @@ func (n *Node) self() *consensuspb.Member {
 	return m
 }
 
-// listed is the row m as its member self wants it.
-func listed(m, self *consensuspb.Member) *consensuspb.Member {
+// listed is the row m as its member self wants it, with the history ID. If the log has no
+// history ID yet, the leader proposes its own log number, which is random.
+func (n *Node) listed(m, self *consensuspb.Member) *consensuspb.Member {
 	m = proto.CloneOf(m)
+	m.History = cmp.Or(n.state.History, n.cfg.ID.Log)
 	m.Name, m.Log, m.Protocol, m.Release = self.Name, self.Log, self.Protocol, self.Release
 	m.ConsensusAddress, m.StoreAddress, m.LeaseAddress = self.ConsensusAddress, self.StoreAddress, self.LeaseAddress
 	return m
@@ -257,15 +260,15 @@ func (n *Node) maybeList() {
 		if m.Id == n.cfg.ID.Member {
 			self = n.self()
 		}
-		if self == nil || proto.Equal(m, listed(m, self)) {
+		if self == nil || proto.Equal(m, n.listed(m, self)) {
 			continue
 		}
 		n.queueChange(&change{done: make(chan changed, 1), plan: func() (*raftpb.ConfChange, error) {
 			row := n.state.Members.Find(m.Id)
-			if row == nil || proto.Equal(row, listed(row, self)) {
+			if row == nil || proto.Equal(row, n.listed(row, self)) {
 				return nil, nil
 			}
-			return confChange(raftpb.ConfChangeUpdateNode, listed(row, self))
+			return confChange(raftpb.ConfChangeUpdateNode, n.listed(row, self))
 		}})
 		return
 	}

@@ -85,7 +85,7 @@ func (n *Node) updateView() {
 	status := &consensuspb.Status{
 		ClusterId: n.cfg.ID.Cluster, MemberId: n.cfg.ID.Member, Epoch: n.cfg.ID.Epoch, Log: n.cfg.ID.Log, Fork: n.cfg.ID.Fork, Origin: n.cfg.ID.Origin,
 		Role: n.statusRole(), Term: n.term, Leader: n.knownLeader(),
-		Members: n.state.Members, MembersIndex: n.state.Index, Removed: n.state.Removed,
+		Members: n.state.Members, MembersIndex: n.state.Index, Removed: n.state.Removed, History: n.state.History,
 		Publisher: n.cluster.publisher, Waits: n.waits,
 	}
 	n.view.Store(&view{status, make(chan struct{})})

@@ -279,7 +279,16 @@ func (n *Node) Run(ctx context.Context) error {
 // loop is the only goroutine that touches raft. It returns when ctx has ended
 // and leadership is handed over, when inner ends, or when the member has no place
 // in the cluster any more.
-func (n *Node) loop(ctx, inner context.Context) error {
+func (n *Node) loop(ctx, inner context.Context) (err error) {
+	defer func() {
+		switch p := recover().(type) {
+		case nil:
+		case readFailure:
+			err = p.error
+		default:
+			panic(p)
+		}
+	}()
 	ticker := n.deps.Clock.Ticker(n.cfg.Tick)
 	defer ticker.Stop()
 	defer n.stopLeading()
@@ -327,6 +336,9 @@ func (n *Node) pass() {
 	n.propose()
 	n.maybeAskRead()
 	n.ready()
+	if n.state.History == 0 {
+		n.maybeList() // commit the history ID before the first client request, not a tick later
+	}
 	n.maybeChange()
 	n.maybeCampaignAlone()
 }

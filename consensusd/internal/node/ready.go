@@ -153,6 +153,7 @@ func (n *Node) hubState() {
 	n.deps.Hub.SetState(deliver.State{
 		Commit:  n.delivered,
 		Term:    n.term,
+		History: n.state.History,
 		Publish: n.cluster.publisher == n.cfg.ID.Member,
 	})
 }

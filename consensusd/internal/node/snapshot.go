@@ -80,6 +80,19 @@ func (s raftStorage) Term(i uint64) (uint64, error) {
 	return s.Storage.Term(i)
 }
 
+// readFailure carries an error of the storage through raft, which would panic with it anyway.
+// The loop recovers it and returns it, so that the process stops without a stack trace.
+type readFailure struct{ error }
+
+// Entries implements raft.Storage.
+func (s raftStorage) Entries(lo, hi, maxSize uint64) ([]*raftpb.Entry, error) {
+	entries, err := s.Storage.Entries(lo, hi, maxSize)
+	if err != nil && !errors.Is(err, raft.ErrCompacted) && !errors.Is(err, raft.ErrUnavailable) {
+		panic(readFailure{err})
+	}
+	return entries, err
+}
+
 // holdSnapshot keeps a snapshot until the own store has as much.
 func (n *Node) holdSnapshot(m *raftpb.Message) {
 	index := m.GetSnapshot().GetMetadata().GetIndex()

@@ -29,9 +29,12 @@
 //     has been greeted knows that the peer is up.
 //  5. A message of another cluster, or for another member, ends the stream; so does
 //     one of a member that was removed, or that greets with another log than it
-//     began with, and that one is told why.
+//     began with, and that one is told why. A message of another history
+//     (logid.History) ends the stream too, and both members keep running.
 //  6. Who is unknown is believed to be a member: whoever was away does not know
 //     those that came meanwhile, and raft's own rules need no list.
+//  7. A member stops as removed, or for a lost log, only after it has read the
+//     peer's membership and found that it belongs to the member's own history.
 //
 // # Goroutines
 //

@@ -44,11 +44,18 @@ func (s *sender) run(ctx context.Context) {
 		if ctx.Err() != nil {
 			return
 		}
-		if greeted {
-			pause, down = reopenMin, false
-		}
 		if errors.Is(err, errs.ErrMemberRemoved) || errors.Is(err, errs.ErrLogLost) {
-			s.transport.receiver.Expelled(err)
+			claim := err
+			if err = s.verify(ctx, claim); errors.Is(err, claim) {
+				s.transport.receiver.Expelled(err)
+				return
+			}
+		}
+		if errors.Is(err, errs.ErrOtherHistory) {
+			s.transport.logOtherHistory(s.peer.id)
+			pause = reopenMax
+		} else if greeted {
+			pause, down = reopenMin, false
 		}
 		if errors.Is(err, errs.ErrTooOld) {
 			s.transport.tooFar(s.peer.id, true)
@@ -170,8 +177,10 @@ func (s *sender) send(stream peerpb.Peer_SendClient, batch []*raftpb.Message) er
 }
 
 func (s *sender) message(encoded [][]byte, report *peerpb.Report) *peerpb.Messages {
+	members := &s.transport.roster.Load().members
 	return &peerpb.Messages{
 		ClusterId: s.transport.id.Cluster, From: s.transport.id.Member, To: s.peer.id,
 		Messages: encoded, Report: report, Epoch: s.transport.id.Epoch,
+		History: members.History, ToLog: members.Members.Find(s.peer.id).GetLog(),
 	}
 }

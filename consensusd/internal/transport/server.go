@@ -46,8 +46,12 @@ func (s server) Send(stream peerpb.Peer_SendServer) error {
 		default:
 		}
 		messages, err := t.decode(batch)
+		if errors.Is(err, errs.ErrOtherHistory) {
+			t.logOtherHistory(batch.From)
+			return err
+		}
 		if err != nil {
-			t.log.Warn("peer stream refused", "from", batch.From, "err", err)
+			t.log.Warn("peer stream refused", "from", batch.From, "err", refusalText(err))
 			return err
 		}
 		t.measure(batch, messages)
@@ -55,6 +59,18 @@ func (s server) Send(stream peerpb.Peer_SendServer) error {
 			return err
 		}
 	}
+}
+
+// refusalText describes a refusal for the local log. Two errors address the refused peer as
+// "this member", and would direct the operator to the wrong data directory.
+func refusalText(err error) string {
+	switch {
+	case errors.Is(err, errs.ErrMemberRemoved):
+		return "the peer is a former member"
+	case errors.Is(err, errs.ErrLogLost):
+		return "the peer has a new log, so it has lost its log or has a different history"
+	}
+	return err.Error()
 }
 
 // measure counts what came from a peer, and how long an answered heartbeat took.
@@ -101,7 +117,10 @@ func (t *Transport) decode(batch *peerpb.Messages) ([]*raftpb.Message, error) {
 // admit finds whether the sender may take part.
 func (t *Transport) admit(batch *peerpb.Messages) error {
 	r, self := t.roster.Load(), batch.Report.GetSelf()
-	if slices.Contains(r.members.Removed, batch.From) || batch.Epoch != 0 && batch.Epoch < t.id.Epoch {
+	if t.fromOtherHistory(r, batch) {
+		return errs.ErrOtherHistory
+	}
+	if slices.Contains(r.members.Removed, batch.From) {
 		return errs.ErrMemberRemoved
 	}
 	if m := r.members.Members.Find(batch.From); self != nil && m.GetLog() != 0 && m.GetLog() != self.Log {

@@ -7,6 +7,7 @@ import (
 	"maps"
 	"sync"
 	"sync/atomic"
+	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
 	"go.etcd.io/raft/v3/raftpb"
@@ -57,6 +58,8 @@ type Transport struct {
 	report atomic.Pointer[peerpb.Report]
 	self   atomic.Pointer[consensuspb.Member]
 	roster atomic.Pointer[roster]
+
+	otherHistoryLogged atomic.Pointer[time.Time] // see logOtherHistory
 
 	// mu is taken to change the roster; reading it takes no lock.
 	mu struct {

@@ -66,7 +66,7 @@ func newTransport(self uint64, d dial.Dialer) *Transport {
 	vec := func(name string) *prometheus.CounterVec {
 		return prometheus.NewCounterVec(prometheus.CounterOpts{Name: name}, []string{"of"})
 	}
-	t := New(membership.Identity{Cluster: 9, Member: self, Epoch: 2}, d, slog.New(slog.DiscardHandler),
+	t := New(membership.Identity{Cluster: 9, Member: self, Epoch: 2, Log: 11 * self}, d, slog.New(slog.DiscardHandler),
 		Metrics{
 			Sent: vec("s"), Dropped: vec("d"), SentBytes: vec("b"), To: vec("t"), From: vec("f"), Failures: vec("x"),
 			RoundTrip: prometheus.NewHistogramVec(prometheus.HistogramOpts{Name: "r"}, []string{"of"}), LostHeartbeats: prometheus.NewCounter(prometheus.CounterOpts{Name: "l"}),
@@ -74,7 +74,7 @@ func newTransport(self uint64, d dial.Dialer) *Transport {
 		})
 	t.SetMembers(membership.State{
 		Members: membership.List{{Id: 1, PeerUrls: []string{"m1"}}, {Id: 2, PeerUrls: []string{"m2"}, Log: 22}},
-		Removed: []uint64{4},
+		Removed: []uint64{4}, History: 5,
 	}, &consensuspb.Member{Id: self, PeerUrls: []string{fmt.Sprint("m", self)}, Log: 11 * self})
 	return t
 }
@@ -197,7 +197,10 @@ func TestStrangersAreRefused(t *testing.T) {
 		"no member":       {&peerpb.Messages{ClusterId: 9, From: 3, To: 1}, codes.PermissionDenied},
 		"forged":          {&peerpb.Messages{ClusterId: 9, From: 2, To: 1, Messages: [][]byte{encoded}}, codes.InvalidArgument},
 		"removed":         {&peerpb.Messages{ClusterId: 9, From: 4, To: 1}, codes.PermissionDenied},
-		"left behind":     {&peerpb.Messages{ClusterId: 9, From: 2, To: 1, Epoch: 1}, codes.PermissionDenied},
+		"left behind":     {&peerpb.Messages{ClusterId: 9, From: 2, To: 1, Epoch: 1}, codes.Unavailable},
+		"a later epoch":   {&peerpb.Messages{ClusterId: 9, From: 2, To: 1, Epoch: 3}, codes.Unavailable},
+		"another history": {&peerpb.Messages{ClusterId: 9, From: 4, To: 1, Epoch: 2, History: 6}, codes.Unavailable},
+		"for another log": {&peerpb.Messages{ClusterId: 9, From: 2, To: 1, ToLog: 12}, codes.Unavailable},
 		"without its log": {&peerpb.Messages{ClusterId: 9, From: 2, To: 1, Report: &peerpb.Report{Self: &consensuspb.Member{Id: 2, Log: 23}}}, codes.DataLoss},
 		"a new member":    {&peerpb.Messages{ClusterId: 9, From: 5, To: 1, Report: &peerpb.Report{Self: &consensuspb.Member{Id: 5, PeerUrls: []string{"m5"}}}}, codes.OK},
 		"garbage":         {&peerpb.Messages{ClusterId: 9, From: 2, To: 1, Messages: [][]byte{{0xff}}}, codes.InvalidArgument},
@@ -209,6 +212,21 @@ func TestStrangersAreRefused(t *testing.T) {
 	}
 }
 
+// statusServer answers each GetStatus with the next status from a channel.
+type statusServer struct {
+	consensuspb.UnimplementedConsensusServer
+	statuses <-chan *consensuspb.Status
+}
+
+func (s statusServer) GetStatus(ctx context.Context, _ *consensuspb.GetStatusRequest) (*consensuspb.Status, error) {
+	select {
+	case status := <-s.statuses:
+		return status, nil
+	case <-ctx.Done():
+		return nil, ctx.Err()
+	}
+}
+
 func TestRemovedMemberIsTold(t *testing.T) {
 	f := inproc.NewFabric()
 	other := newTransport(2, f)
@@ -216,11 +234,30 @@ func TestRemovedMemberIsTold(t *testing.T) {
 	server := f.Server("m2")
 	defer server.Stop()
 	peerpb.RegisterPeerServer(server, other.Server())
+	statuses := make(chan *consensuspb.Status)
+	consensuspb.RegisterConsensusServer(server, statusServer{statuses: statuses})
 	removed, box := newTransport(4, f), newInbox()
 	removed.Bind(box)
 	ctx, cancel := context.WithCancel(context.Background())
 	ended := make(chan error, 1)
 	go func() { ended <- removed.Run(ctx) }()
+	// Each of the two streams verifies one claim at a time. So a third request shows that the
+	// member has judged an earlier response and has not stopped.
+	for _, status := range []*consensuspb.Status{
+		{ClusterId: 9, Epoch: 3, History: 5, Removed: []uint64{4}},
+		{ClusterId: 9, Epoch: 2, History: 6, Removed: []uint64{4}},
+		{ClusterId: 9, Epoch: 2, Removed: []uint64{4}},
+		{ClusterId: 9, Epoch: 2, History: 5},
+	} {
+		for range 3 {
+			select {
+			case statuses <- status:
+			case err := <-box.expelled:
+				t.Fatalf("stopped with %v on the word of %v", err, status)
+			}
+		}
+	}
+	statuses <- &consensuspb.Status{ClusterId: 9, Epoch: 2, History: 5, Removed: []uint64{4}}
 	if err := <-box.expelled; !errors.Is(err, errs.ErrMemberRemoved) {
 		t.Errorf("told %v", err)
 	}

@@ -138,7 +138,7 @@ func judgeCluster(c *gatewaypb.Cluster) (all []finding) {
 	}
 	all = append(all, judgeReleases(c.Members))
 	for _, alarm := range c.Alarms {
-		all = append(all, finding{Check: "alarm", Wrong: true, Result: alarm, Remedy: "for NOSPACE compact, or raise the quota or the disk: it ends by itself; for CORRUPT replace the member; if that is gone, run etcdctl alarm disarm"})
+		all = append(all, finding{Check: "alarm", Wrong: true, Result: alarm, Remedy: "for NOSPACE compact, or raise the quota or the disk: it ends by itself; for CORRUPT keep the member's data directory, and replace the member if another store is healthy; if the member is gone, run etcdctl alarm disarm"})
 	}
 	size := finding{Check: "size", Result: fmt.Sprintf("%d voters: %d may be lost", voters, (voters-1)/2)}
 	if voters%2 == 0 {

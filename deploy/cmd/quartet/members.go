@@ -143,7 +143,7 @@ func (t *memberTool) add(ctx context.Context, out io.Writer, name string, urls [
 	for _, u := range urls {
 		fmt.Fprintf(out, "  %s: %s\n", u, probe(ctx, u))
 	}
-	fmt.Fprintf(out, "start it with an empty data directory and\n  %s\n", startFlags(name, resp.Member, resp.Members))
+	fmt.Fprintf(out, "start it with a new data directory and\n  %s\n", startFlags(name, resp.Member, resp.Members))
 	return nil
 }
 
@@ -189,7 +189,8 @@ func recoverCommand() *cobra.Command {
 		Long: `Makes a cluster of one of the member whose data this is, for when most members are lost
 for good. THIS CAN LOSE WRITES: what the others had acknowledged and this member had not
 received is gone. Take the member with the longest log (quartet log inspect). Start it as before
-afterwards, and add new members; the old ones are refused.`,
+afterwards, and add new members; the old ones are refused. Stop any old member that still runs:
+gateways move to the recovered cluster only when no old member is reachable.`,
 		Args: cobra.NoArgs, SilenceUsage: true, SilenceErrors: true,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if !force {

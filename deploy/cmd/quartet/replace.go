@@ -91,7 +91,7 @@ func (r *replacement) run(ctx context.Context) error {
 	if comes == nil {
 		err = r.tool.add(ctx, r.out, r.name, r.urls, false, false)
 	} else if comes.Name == "" {
-		fmt.Fprintf(r.out, "member %x is added already; start it with an empty data directory and\n  %s\n", comes.ID, startFlags(r.name, comes, members))
+		fmt.Fprintf(r.out, "member %x is added already; start it with a new data directory and\n  %s\n", comes.ID, startFlags(r.name, comes, members))
 	}
 	if err != nil {
 		return err

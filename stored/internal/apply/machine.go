@@ -29,7 +29,8 @@ const spareRowsMax = 1 << 14
 // Machine is the state machine of one store.
 type Machine struct {
 	state *mvcc.State
-	epoch logid.Epoch
+	// history is that of the followed log. savedHistory is the last one written to a row.
+	history, savedHistory logid.History
 
 	pos       engine.Position // of the command being applied, or the last one
 	term      logid.Term      // highest known
@@ -91,15 +92,16 @@ type Effects struct {
 // read. The keyspace is not filled here.
 func Load(state *mvcc.State, view mvcc.View) (*Machine, error) {
 	m := &Machine{
-		state:     state,
-		epoch:     view.Log.Epoch,
-		pos:       view.Position,
-		term:      view.Term,
-		meta:      view.Meta,
-		sessions:  newSessions(),
-		leases:    make(map[int64]leaseRecord),
-		leasesMax: leasesKnownMax,
-		recalled:  recalled{from: row.LeaseKey(0)},
+		state:        state,
+		history:      view.History,
+		savedHistory: view.History,
+		pos:          view.Position,
+		term:         view.Term,
+		meta:         view.Meta,
+		sessions:     newSessions(),
+		leases:       make(map[int64]leaseRecord),
+		leasesMax:    leasesKnownMax,
+		recalled:     recalled{from: row.LeaseKey(0)},
 	}
 	it := state.Engine.Iterate(engine.IterOptions{Lower: []byte{row.PrefixSession}, Upper: []byte{row.PrefixSession + 1}, At: m.pos.Stamp})
 	defer it.Close()
@@ -125,6 +127,10 @@ func Load(state *mvcc.State, view mvcc.View) (*Machine, error) {
 func LoadView(e engine.Engine) (mvcc.View, error) {
 	pos := e.Synced()
 	v := mvcc.View{Position: pos, Meta: row.Meta{Revision: mvcc.FirstRevision, Compact: -1}, Term: pos.Log.Term}
+	var err error
+	if v.History, err = loadHistory(e, pos); err != nil {
+		return v, err
+	}
 	value, _, err := e.Get(row.MetaKey(), pos.Stamp)
 	switch {
 	case errors.Is(err, engine.ErrNotFound) && pos.Stamp == 0:
@@ -139,6 +145,26 @@ func LoadView(e engine.Engine) (mvcc.View, error) {
 	return v, nil
 }
 
+// loadHistory returns the history of the engine's position.
+func loadHistory(e engine.Engine, pos engine.Position) (logid.History, error) {
+	unknown := logid.History{Epoch: pos.Log.Epoch}
+	value, _, err := e.Get(row.HistoryIDKey(), pos.Stamp)
+	if errors.Is(err, engine.ErrNotFound) {
+		return unknown, nil
+	}
+	if err != nil {
+		return unknown, fmt.Errorf("history ID row: %w", err)
+	}
+	h, err := row.DecodeHistoryID(value)
+	if err != nil {
+		return unknown, fmt.Errorf("%w: %w", engine.ErrCorrupt, err)
+	}
+	if h.Epoch != pos.Log.Epoch { // the row is rewritten with the first command of a new epoch
+		return unknown, nil
+	}
+	return h, nil
+}
+
 // Sessions are those that are open, for the outcome hub of a store that starts.
 func (m *Machine) Sessions() []outcome.Effect { return m.sessions.effects() }
 
@@ -147,19 +173,24 @@ func (m *Machine) Sessions() []outcome.Effect { return m.sessions.effects() }
 func (m *Machine) Apply(r *consensuspb.DeliverResponse) (*Effects, error) {
 	// A later epoch continues an earlier one where consensusd found the store's
 	// position in it.
-	if m.pos.Log.Index != 0 && logid.Epoch(r.Epoch) < m.epoch {
-		return nil, fmt.Errorf("%w: epoch %d, store has %d", errs.ErrLogMismatch, r.Epoch, m.epoch)
+	if m.pos.Log.Index != 0 && logid.Epoch(r.Epoch) < m.history.Epoch {
+		return nil, fmt.Errorf("%w: epoch %d, store has %d", errs.ErrLogMismatch, r.Epoch, m.history.Epoch)
 	}
 	if m.meta.ClusterID != 0 && r.ClusterId != m.meta.ClusterID {
 		return nil, fmt.Errorf("%w: cluster %x, store has %x", errs.ErrLogMismatch, r.ClusterId, m.meta.ClusterID)
 	}
-	m.epoch, m.meta.ClusterID, m.term = logid.Epoch(r.Epoch), r.ClusterId, max(m.term, logid.Term(r.Term))
+	if h := (logid.History{Epoch: logid.Epoch(r.Epoch), ID: r.History}); h.Epoch != m.history.Epoch || m.history.ID == 0 {
+		m.history = h
+	} else if h.Differs(m.history) {
+		return nil, fmt.Errorf("%w: history %s, store has %s", errs.ErrLogMismatch, h, m.history)
+	}
+	m.meta.ClusterID, m.term = r.ClusterId, max(m.term, logid.Term(r.Term))
 	m.effects = &Effects{Prev: m.pos.Log, PrevRevision: m.meta.Revision}
 	for _, e := range r.Entries {
 		if logid.Index(e.Index) != m.pos.Log.Index+1 {
 			return nil, fmt.Errorf("%w: index %d after %d", errs.ErrLogMismatch, e.Index, m.pos.Log.Index)
 		}
-		m.pos.Log = logid.ID{Epoch: m.epoch, Index: logid.Index(e.Index), Term: logid.Term(e.Term)}
+		m.pos.Log = logid.ID{Epoch: m.history.Epoch, Index: logid.Index(e.Index), Term: logid.Term(e.Term)}
 		m.term = max(m.term, m.pos.Log.Term)
 		m.meta.Term = max(m.meta.Term, m.pos.Log.Term)
 		if err := m.applyEntry(e.Payload); err != nil {
@@ -173,7 +204,9 @@ func (m *Machine) Apply(r *consensuspb.DeliverResponse) (*Effects, error) {
 }
 
 // View is the state after what was applied.
-func (m *Machine) View() mvcc.View { return mvcc.View{Position: m.pos, Meta: m.meta, Term: m.term} }
+func (m *Machine) View() mvcc.View {
+	return mvcc.View{Position: m.pos, Meta: m.meta, Term: m.term, History: m.history}
+}
 
 // Pending tells how much the open batch holds: bytes, and whether there is
 // anything to commit.
@@ -212,6 +245,10 @@ func (m *Machine) finish(b *Batch) {
 			value = s.Encode()
 		}
 		m.row(row.SessionKey(id), value)
+	}
+	if m.history.ID != 0 && m.history != m.savedHistory {
+		m.row(row.HistoryIDKey(), row.EncodeHistoryID(m.history))
+		m.savedHistory = m.history
 	}
 	m.row(row.MetaKey(), m.meta.Encode())
 }

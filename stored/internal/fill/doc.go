@@ -3,7 +3,7 @@
 // of another epoch.
 //
 // Any member's store may be the source that holds at least what the own member's
-// log no longer has, is of the same cluster and epoch, and is not being filled
+// log no longer has, is of the same cluster and history, and is not being filled
 // itself. The leader's is asked last: it has enough to do. Of the others the
 // furthest is asked.
 //

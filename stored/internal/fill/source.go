@@ -12,6 +12,7 @@ import (
 	"github.com/quartet-kv/quartet/proto/consensuspb"
 	"github.com/quartet-kv/quartet/proto/storepb"
 	"github.com/quartet-kv/quartet/services/dial"
+	"github.com/quartet-kv/quartet/services/logid"
 )
 
 // ErrNoSource is returned by Begin while no store has what is needed.
@@ -32,22 +33,17 @@ type Filler struct {
 // source is a store that can be copied.
 type source struct {
 	Peer
-	status *storepb.Status
-	leads  bool
+	leads bool
 }
 
-// Cluster is what the own member's consensusd says, or another one's while that
-// does not answer.
+// Cluster returns the status of the local member. Other members are not asked, because they may
+// have a different history.
 func (f *Filler) Cluster(ctx context.Context) (*consensuspb.Status, error) {
-	var all []error
-	for _, addr := range f.Consensus {
-		s, err := f.ask(ctx, addr)
-		if err == nil {
-			return s, nil
-		}
-		all = append(all, fmt.Errorf("%s: %w", addr, err))
+	s, err := f.ask(ctx, f.Consensus[0])
+	if err != nil {
+		return nil, fmt.Errorf("%s: %w", f.Consensus[0], err)
 	}
-	return nil, errors.Join(all...)
+	return s, nil
 }
 
 func (f *Filler) ask(ctx context.Context, addr string) (*consensuspb.Status, error) {
@@ -82,10 +78,11 @@ func (f *Filler) leader(ctx context.Context, c *consensuspb.Status) uint64 {
 type Peer struct {
 	Member *consensuspb.Member
 	Client storepb.StoreClient
+	status *storepb.Status // as of the call to Peers
 }
 
-// Peers are the other members' stores, whoever of them answers, and what was said of
-// the cluster.
+// Peers returns the other members' stores that answer and have no different history, and the
+// status of the local member.
 func (f *Filler) Peers(ctx context.Context) ([]Peer, *consensuspb.Status, error) {
 	c, err := f.Cluster(ctx)
 	if err != nil {
@@ -101,7 +98,15 @@ func (f *Filler) Peers(ctx context.Context) ([]Peer, *consensuspb.Status, error)
 			f.Log.Warn("no way to a store", "member", m.Name, "err", err)
 			continue
 		}
-		all = append(all, Peer{Member: m, Client: storepb.NewStoreClient(conn)})
+		p := Peer{Member: m, Client: storepb.NewStoreClient(conn)}
+		if p.status, err = p.Status(ctx); err == nil {
+			err = foreign(p.status, c)
+		}
+		if err != nil {
+			f.Log.Info("skipping a peer's store", "member", m.Name, "err", err)
+			continue
+		}
+		all = append(all, p)
 	}
 	return all, c, nil
 }
@@ -119,10 +124,7 @@ func (f *Filler) sources(ctx context.Context) (all []source, least uint64, err e
 	leader := f.leader(ctx, c)
 	for _, p := range peers {
 		s := source{Peer: p, leads: p.Member.Id == leader}
-		if s.status, err = p.Status(ctx); err == nil {
-			err = unfit(s.status, c, least)
-		}
-		if err != nil {
+		if err := unfit(s.status, least); err != nil {
 			f.Log.Info("no source", "member", p.Member.Name, "err", err)
 			continue
 		}
@@ -147,9 +149,19 @@ func (p Peer) Status(ctx context.Context) (*storepb.Status, error) {
 	return p.Client.GetStatus(ctx, &storepb.GetStatusRequest{})
 }
 
-// unfit is why a store cannot be copied, nil if it can. A consensusd that is
-// joining does not know its cluster yet.
-func unfit(s *storepb.Status, c *consensuspb.Status, least uint64) error {
+// foreign returns an error if a store belongs to another cluster or history than the member c.
+func foreign(s *storepb.Status, c *consensuspb.Status) error {
+	if c.ClusterId != 0 && s.ClusterId != 0 && s.ClusterId != c.ClusterId {
+		return fmt.Errorf("it belongs to cluster %x", s.ClusterId)
+	}
+	if h := (logid.History{Epoch: logid.Epoch(s.Applied.GetEpoch()), ID: s.History}); h.Differs(logid.HistoryOf(c)) {
+		return fmt.Errorf("it has a different history: %s, not %s", h, logid.HistoryOf(c))
+	}
+	return nil
+}
+
+// unfit is why a store cannot be copied, nil if it can.
+func unfit(s *storepb.Status, least uint64) error {
 	switch at := s.Applied; {
 	case s.Fenced != "":
 		return fmt.Errorf("it is fenced: %s", s.Fenced)
@@ -157,10 +169,6 @@ func unfit(s *storepb.Status, c *consensuspb.Status, least uint64) error {
 		return errors.New("it is being filled itself")
 	case at.GetIndex() == 0 || at.GetIndex() < least:
 		return fmt.Errorf("it stands at index %d, the log begins after %d", at.GetIndex(), least)
-	case c.ClusterId != 0 && s.ClusterId != c.ClusterId:
-		return fmt.Errorf("it belongs to cluster %x", s.ClusterId)
-	case c.Epoch != 0 && at.GetEpoch() != c.Epoch:
-		return fmt.Errorf("it is of epoch %d, the log of %d", at.GetEpoch(), c.Epoch)
 	}
 	return nil
 }

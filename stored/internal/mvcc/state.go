@@ -28,6 +28,8 @@ type View struct {
 	// Term is the highest raft term that the store has heard of.
 	Term logid.Term
 	next chan struct{} // closed when there is a later view
+	// History is the history that the position belongs to.
+	History logid.History
 }
 
 // Committed is how far the engine has been given what was applied.

@@ -288,7 +288,7 @@ func (p *Pipeline) observe(r *consensuspb.DeliverResponse, effects *apply.Effect
 // batchOf is the news of what was applied.
 func batchOf(e *apply.Effects, v *mvcc.View, auth uint64) *buspb.Batch {
 	return &buspb.Batch{
-		ClusterId: v.ClusterID, At: v.Log.Proto(), PrevIndex: uint64(e.Prev.Index),
+		ClusterId: v.ClusterID, History: v.History.ID, At: v.Log.Proto(), PrevIndex: uint64(e.Prev.Index),
 		PrevRevision: e.PrevRevision, Revision: v.Revision, CompactRevision: v.Compact,
 		AuthRevision: auth, RaftTerm: uint64(v.Term), Revisions: e.Revisions,
 	}

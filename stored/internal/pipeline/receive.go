@@ -30,6 +30,7 @@ type receiver struct {
 	*Pipeline
 	after   logid.ID
 	cluster uint64
+	history logid.History
 }
 
 // receive follows the own member's consensusd and, while that does not answer,
@@ -40,7 +41,7 @@ type receiver struct {
 // own, and what it has tells a member that has lost its log that there was one.
 func (p *Pipeline) receive(ctx context.Context) error {
 	view := p.State.View()
-	r := &receiver{Pipeline: p, after: view.Log, cluster: view.ClusterID}
+	r := &receiver{Pipeline: p, after: view.Log, cluster: view.ClusterID, history: view.History}
 	pause := retryMin
 	for at := 0; ctx.Err() == nil; at = (at + 1) % len(p.Consensus) {
 		if r.after.Index == 0 {
@@ -56,7 +57,11 @@ func (p *Pipeline) receive(ctx context.Context) error {
 		if got {
 			pause, at = retryMin, -1 // try the own member first
 		}
-		p.Log.Info("deliver stream ended", "addr", p.Consensus[max(at, 0)], "index", uint64(r.after.Index), "err", err)
+		if at > 0 && errors.Is(err, errs.ErrLogMismatch) {
+			p.Log.Warn("a fallback member has a different history; the store does not follow it", "addr", p.Consensus[at], "history", r.history.String())
+		} else {
+			p.Log.Info("deliver stream ended", "addr", p.Consensus[max(at, 0)], "index", uint64(r.after.Index), "err", err)
+		}
 		if clock.Sleep(ctx, pause) != nil {
 			return nil
 		}
@@ -83,8 +88,11 @@ func (r *receiver) follow(ctx context.Context, at int) (got bool, err error) {
 	if err != nil {
 		return false, err
 	}
-	err = stream.Send(&consensuspb.DeliverRequest{Start: &consensuspb.DeliverStart{After: r.after.Proto(), Store: r.Store, ClusterId: r.cluster, Own: at == 0}})
-	if err != nil {
+	start := &consensuspb.DeliverStart{After: r.after.Proto(), Store: r.Store, ClusterId: r.cluster, Own: at == 0}
+	if r.history.Epoch == r.after.Epoch {
+		start.History = r.history.ID
+	}
+	if err := stream.Send(&consensuspb.DeliverRequest{Start: start}); err != nil {
 		return false, streamError(stream, err)
 	}
 	reported := make(chan struct{})
@@ -95,8 +103,15 @@ func (r *receiver) follow(ctx context.Context, at int) (got bool, err error) {
 		if err != nil {
 			return got, err
 		}
+		history := logid.History{Epoch: logid.Epoch(response.Epoch), ID: response.History}
 		if at == 0 {
 			r.member.Store(response.MemberId)
+		} else if !got && history != r.history {
+			// Only the local member may move the store to a later epoch or give it a history ID.
+			return false, errs.ErrLogMismatch
+		}
+		if history.Epoch != r.history.Epoch || r.history.ID == 0 {
+			r.history = history
 		}
 		got, r.cluster = true, response.ClusterId
 		if n := len(response.Entries); n > 0 {

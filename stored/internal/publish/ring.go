@@ -79,7 +79,7 @@ func (r *Ring) trimLocked() {
 // heartbeat says the state after b, and nothing else.
 func heartbeat(b *buspb.Batch) *buspb.Batch {
 	return &buspb.Batch{
-		ClusterId: b.ClusterId, At: b.At, PrevIndex: b.At.GetIndex(), PrevRevision: b.Revision, Revision: b.Revision,
+		ClusterId: b.ClusterId, History: b.History, At: b.At, PrevIndex: b.At.GetIndex(), PrevRevision: b.Revision, Revision: b.Revision,
 		CompactRevision: b.CompactRevision, AuthRevision: b.AuthRevision, AlarmVersion: b.AlarmVersion, RaftTerm: b.RaftTerm,
 	}
 }

@@ -3,6 +3,7 @@
 // key; the engine keeps it (see engine).
 //
 //	m                        meta: where the state stands as a whole
+//	mh                       the epoch and the history ID of the followed log
 //	k <key>                  the key's key-value (an encoded mvccpb.KeyValue),
 //	                         or a tombstone
 //	h <revision>             history: the stamp that made the revision, the

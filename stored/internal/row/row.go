@@ -107,6 +107,22 @@ type Session struct {
 	Active uint64
 }
 
+// HistoryIDKey is the key of the row that holds the history ID. It is not part of the meta row,
+// because release 0.1.0 must be able to read a meta row that it gets in a state transfer.
+func HistoryIDKey() []byte { return []byte{PrefixMeta, 'h'} }
+
+// EncodeHistoryID returns the value of the history ID row.
+func EncodeHistoryID(h logid.History) []byte {
+	return binary.AppendUvarint(binary.AppendUvarint(nil, uint64(h.Epoch)), h.ID)
+}
+
+// DecodeHistoryID reads the value of the history ID row.
+func DecodeHistoryID(b []byte) (logid.History, error) {
+	r := reader{b: b}
+	h := logid.History{Epoch: logid.Epoch(r.uvarint()), ID: r.uvarint()}
+	return h, r.end("history ID")
+}
+
 // MetaKey is the key of the only meta row.
 func MetaKey() []byte { return []byte{PrefixMeta} }
 

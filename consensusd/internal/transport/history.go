@@ -1,0 +1,99 @@
+package transport
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/quartet-kv/quartet/proto/consensuspb"
+	"github.com/quartet-kv/quartet/proto/peerpb"
+	"github.com/quartet-kv/quartet/services/errs"
+	"github.com/quartet-kv/quartet/services/logid"
+)
+
+const (
+	// verifyTimeout bounds the status request that verifies a peer's rejection.
+	verifyTimeout = 5 * time.Second
+	// otherHistoryLogInterval is the minimum time between two log lines about other histories.
+	otherHistoryLogInterval = time.Minute
+)
+
+func (t *Transport) history(r *roster) logid.History {
+	return logid.History{Epoch: logid.Epoch(t.id.Epoch), ID: r.members.History}
+}
+
+// fromOtherHistory reports whether a batch was sent in a different history. A member with a new
+// log has no history ID yet. It recognizes an established history by the log number that the
+// sender expects it to have.
+func (t *Transport) fromOtherHistory(r *roster, batch *peerpb.Messages) bool {
+	return t.history(r).Differs(logid.History{Epoch: logid.Epoch(batch.Epoch), ID: batch.History}) ||
+		batch.ToLog != 0 && batch.ToLog != t.id.Log
+}
+
+// logOtherHistory reports a peer of a different history, at a limited rate.
+func (t *Transport) logOtherHistory(peer uint64) {
+	now, last := time.Now(), t.otherHistoryLogged.Load()
+	if last != nil && now.Sub(*last) < otherHistoryLogInterval || !t.otherHistoryLogged.CompareAndSwap(last, &now) {
+		return
+	}
+	t.log.Error("a peer has a different history, so this member and the peer refuse each other: one of them was restored, "+
+		"recovered or bootstrapped separately; keep both data directories until you know which history has your data",
+		"peer", fmt.Sprintf("%x", peer), "history", t.history(t.roster.Load()).String())
+}
+
+// verify checks a peer's claim that this member was removed or has lost its log. It returns the
+// claim if the peer's membership supports it and belongs to this member's history. Otherwise it
+// returns an error that does not stop the member.
+//
+// The claim alone proves nothing: release 0.1.0 sends it to members of other histories too.
+func (s *sender) verify(ctx context.Context, claim error) error {
+	ctx, cancel := context.WithTimeout(ctx, verifyTimeout)
+	defer cancel()
+	t := s.transport
+	conn, err := t.dialer.Dial(s.peer.address, s.class)
+	if err != nil {
+		return err
+	}
+	peer, err := consensuspb.NewConsensusClient(conn).GetStatus(ctx, &consensuspb.GetStatusRequest{})
+	if err != nil {
+		return err
+	}
+	if !t.sharesHistory(peer) {
+		return errs.ErrOtherHistory
+	}
+	otherLog := func(m *consensuspb.Member) bool { return m.Id == t.id.Member && m.Log != 0 && m.Log != t.id.Log }
+	if errors.Is(claim, errs.ErrMemberRemoved) && slices.Contains(peer.Removed, t.id.Member) ||
+		errors.Is(claim, errs.ErrLogLost) && slices.ContainsFunc(peer.Members, otherLog) {
+		return claim
+	}
+	return errs.ErrNotReady // the peer's membership has changed since the claim
+}
+
+// sharesHistory reports whether a peer's membership applies to this member.
+func (t *Transport) sharesHistory(peer *consensuspb.Status) bool {
+	r := t.roster.Load()
+	local, remote := t.history(r), logid.HistoryOf(peer)
+	if peer.ClusterId != t.id.Cluster || local.Epoch != remote.Epoch {
+		return false
+	}
+	if local.ID != 0 {
+		return local.ID == remote.ID
+	}
+	// Without a history ID, the log numbers in the membership identify the history.
+	recorded := false
+	for _, m := range r.members.Members {
+		if m.Id == peer.MemberId && m.Log != 0 {
+			return m.Log == peer.Log
+		}
+		recorded = recorded || m.Log != 0
+	}
+	if recorded {
+		return slices.ContainsFunc(peer.Members, func(m *consensuspb.Member) bool {
+			return m.Log != 0 && m.Log == r.members.Members.Find(m.Id).GetLog()
+		})
+	}
+	// The log is new. A restore starts a history of its own. Any other new log has no history.
+	return t.id.Origin <= 1
+}

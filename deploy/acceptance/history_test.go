@@ -1,0 +1,267 @@
+package acceptance
+
+import (
+	"context"
+	"fmt"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"github.com/quartet-kv/quartet/deploy/harness"
+	"github.com/quartet-kv/quartet/services/version"
+)
+
+// otherHistory is part of the message that a daemon logs when it meets a different history.
+const otherHistory = "different history"
+
+// TestOneMemberWithAnotherHistory gives one of three members a history of its own. The other two
+// must keep running and serve their own data, across a restart too.
+func TestOneMemberWithAnotherHistory(t *testing.T) {
+	restore := func(t *testing.T, tg *target, backup, member string) {
+		noError(t, os.RemoveAll(tg.DataDir(member)))
+		mustQuartet(t, tg, "snapshot", "restore", backup, "--data-dir", tg.DataDir(member))
+	}
+	for name, c := range map[string]struct {
+		restored bool // the whole cluster was restored before, so a second restore has the same epoch
+		forced   bool // m1 is forced into a new cluster, not restored
+	}{
+		"restored":       {},
+		"restored again": {restored: true},
+		"forced":         {forced: true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			onFresh(t, harness.Options{}, func(t *testing.T, tg *target) {
+				ctx, backup := patientContext(t), filepath.Join(t.TempDir(), "backup.db")
+				all := tg.Endpoints()
+				putAt(t, tg, all[0], "k", "old")
+				mustQuartet(t, tg, "snapshot", "save", backup, "--endpoints", all[0])
+				if c.restored {
+					killAll(t, tg, "m1", "m2", "m3")
+					for _, m := range tg.Members() {
+						restore(t, tg, backup, m.Name)
+					}
+					noError(t, tg.Launch(ctx))
+				}
+				waitListed(t, tg)
+				killAll(t, tg, "m1")
+				putAt(t, tg, all[1], "k", "new")
+				if c.forced {
+					mustQuartet(t, tg, "member", "recover", "--force-new-cluster", "--data-dir", tg.DataDir("m1"))
+				} else {
+					restore(t, tg, backup, "m1")
+				}
+				restartAll(t, tg, "m1")
+				want := "new"
+				for round := range 2 {
+					for _, m := range []string{"m2", "m3", "m1"} {
+						waitLogged(t, tg, m, otherHistory)
+					}
+					for _, endpoint := range all[1:] {
+						wantValue(t, tg, endpoint, "k", want)
+						want = fmt.Sprint(endpoint, round)
+						putAt(t, tg, endpoint, "k", want)
+					}
+					if round == 0 {
+						killAll(t, tg, "m2", "m3")
+						restartAll(t, tg, "m2", "m3")
+					}
+				}
+				for _, m := range tg.Members() {
+					if log := tg.Log(m.Name); strings.Contains(log, "empty data directory") || strings.Contains(log, "was removed") {
+						t.Errorf("%s claims a removal or advises deleting data:\n%s", m.Name, log)
+					}
+				}
+			}, harness.Compact)
+		})
+	}
+}
+
+// TestStoreDoesNotFollowASecondBootstrap lets two members lose all their data and bootstrap again,
+// with the same cluster ID, epoch and term. The third member's store has their addresses as
+// fallbacks, and the only copy of the data.
+func TestStoreDoesNotFollowASecondBootstrap(t *testing.T) {
+	onFresh(t, harness.Options{}, func(t *testing.T, tg *target) {
+		address := map[string]string{}
+		for _, p := range tg.Processes() {
+			address[p.Name] = p.Address
+		}
+		all := tg.Endpoints()
+		waitListed(t, tg)
+		putAt(t, tg, all[2], "k", "first")
+		wantValue(t, tg, all[2], "k", "first")
+		var lost []string
+		for _, daemon := range []string{"consensusd", "stored", "leased", "gatewayd"} {
+			lost = append(lost, daemon+"-1", daemon+"-2")
+		}
+		killAll(t, tg, "gatewayd-3", "leased-3")
+		noError(t, tg.Terminate(testContext(t), "stored-3"))
+		killAll(t, tg, append(lost, "consensusd-3")...)
+		for _, m := range []string{"m1", "m2"} {
+			noError(t, os.RemoveAll(filepath.Join(tg.DataDir("quartet"), m)))
+		}
+		for _, name := range lost {
+			noError(t, tg.RestartWith(name, "--log-level=info")) // consensusd logs the stores that attach
+		}
+		for i := range 100 { // the new log grows beyond the position of the store
+			putAt(t, tg, all[0], "k", fmt.Sprint("second ", i))
+		}
+		noError(t, tg.RestartWith("stored-3", "--member-consensus="+address["consensusd-1"]+","+address["consensusd-2"]))
+		for ctx := testContext(t); !strings.Contains(tg.Log("stored-3"), otherHistory); time.Sleep(20 * time.Millisecond) {
+			if strings.Contains(tg.Log("consensusd-1")+tg.Log("consensusd-2"), "store=stored-3") {
+				t.Fatal("the surviving store is attached to the new log")
+			}
+			noError(t, ctx.Err())
+		}
+
+		// The survivor's consensusd does not stop the new majority either.
+		restartAll(t, tg, "consensusd-3")
+		for _, name := range []string{"consensusd-1", "consensusd-2", "consensusd-3"} {
+			waitLogged(t, tg, name, otherHistory)
+		}
+		wantValue(t, tg, all[1], "k", "second 99")
+
+		// The survivor still has the first history.
+		killAll(t, tg, append(lost, "consensusd-3")...)
+		mustQuartet(t, tg, "member", "recover", "--force-new-cluster", "--data-dir", thirdDir(tg))
+		restartAll(t, tg, "consensusd-3", "leased-3", "gatewayd-3")
+		wantValue(t, tg, all[2], "k", "first")
+	}, harness.Split)
+}
+
+func noError(t *testing.T, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
+func mustQuartet(t *testing.T, tg *target, args ...string) {
+	t.Helper()
+	if out, err := tg.Quartet(testContext(t), args...); err != nil {
+		t.Fatalf("quartet %s: %v\n%s", args, err, out)
+	}
+}
+
+func killAll(t *testing.T, tg *target, names ...string) {
+	t.Helper()
+	for _, name := range names {
+		noError(t, tg.Kill(testContext(t), name))
+	}
+}
+
+func restartAll(t *testing.T, tg *target, names ...string) {
+	t.Helper()
+	for _, name := range names {
+		noError(t, tg.Restart(name))
+	}
+}
+
+// waitListed waits until the Raft log records every member as started.
+func waitListed(t *testing.T, tg *target) {
+	t.Helper()
+	for _, endpoint := range tg.Endpoints() {
+		waitReleases(t, tg, endpoint, version.Release, len(tg.Members()))
+	}
+}
+
+// waitLogged waits until a process has logged a text. The process must not exit.
+func waitLogged(t *testing.T, tg *target, name, text string) {
+	t.Helper()
+	for ctx := testContext(t); ; time.Sleep(20 * time.Millisecond) {
+		log := tg.Log(name)
+		switch {
+		case !running(tg, name):
+			t.Fatalf("%s has exited:\n%s", name, log)
+		case strings.Contains(log, text):
+			return
+		case ctx.Err() != nil:
+			t.Fatalf("%s did not log %q:\n%s", name, text, log)
+		}
+	}
+}
+
+// retryAt repeats a request at one endpoint until the request succeeds.
+func retryAt(t *testing.T, tg *target, endpoint string, request func(context.Context, *clientv3.Client) error) {
+	t.Helper()
+	client, err := tg.Client(endpoint)
+	noError(t, err)
+	defer client.Close()
+	for ctx := testContext(t); ; time.Sleep(20 * time.Millisecond) {
+		if err := request(ctx, client); err == nil {
+			return
+		} else if ctx.Err() != nil {
+			t.Fatalf("%s: %v", endpoint, err)
+		}
+	}
+}
+
+func putAt(t *testing.T, tg *target, endpoint, key, value string) {
+	t.Helper()
+	retryAt(t, tg, endpoint, func(ctx context.Context, client *clientv3.Client) error {
+		_, err := client.Put(ctx, key, value)
+		return err
+	})
+}
+
+func wantValue(t *testing.T, tg *target, endpoint, key, want string) {
+	t.Helper()
+	retryAt(t, tg, endpoint, func(ctx context.Context, client *clientv3.Client) error {
+		resp, err := client.Get(ctx, key)
+		if err == nil && (len(resp.Kvs) != 1 || string(resp.Kvs[0].Value) != want) {
+			t.Errorf("%s returns %v for %s, want %q", endpoint, resp.Kvs, key, want)
+		}
+		return err
+	})
+}
+
+// TestUpgradeFromPreviousRelease starts a cluster with the program in QUARTET_PREVIOUS_BINARY and
+// upgrades one process at a time while a client writes. Each member leads at every stage, so old
+// members replicate, store and forward what new leaders write. Then it downgrades one member.
+func TestUpgradeFromPreviousRelease(t *testing.T) {
+	previous := harness.NewBinaries(t.TempDir())
+	if previous.Quartet = os.Getenv("QUARTET_PREVIOUS_BINARY"); previous.Quartet == "" {
+		t.Skip("QUARTET_PREVIOUS_BINARY is not set")
+	}
+	onFresh(t, harness.Options{Binaries: previous}, func(t *testing.T, tg *target) {
+		w := startWriter(t, tg)
+		serveTogether := func() {
+			t.Helper()
+			for _, m := range membersOf(t, tg) {
+				_, leader, err := tg.Leader(testContext(t))
+				noError(t, err)
+				retryAt(t, tg, leader, func(ctx context.Context, client *clientv3.Client) error {
+					_, err := client.MoveLeader(ctx, m.ID)
+					return err
+				})
+				w.more(t, 10)
+			}
+			for _, endpoint := range tg.Endpoints() {
+				waitHas(t, tg, endpoint, w.wrote.Load())
+			}
+		}
+		replace := func(member int, program string) {
+			t.Helper()
+			names := tg.memberPieces(member)
+			if tg.Kind() == harness.Split {
+				names = append(names, fmt.Sprint("gatewayd-", member))
+			}
+			for _, name := range names {
+				noError(t, tg.Terminate(testContext(t), name))
+				noError(t, tg.RestartAs(name, program))
+				w.more(t, 10)
+			}
+			serveTogether()
+		}
+		w.more(t, 50)
+		for member := range tg.Members() {
+			replace(member+1, tg.program(t))
+		}
+		replace(1, previous.Quartet)
+		w.stop()
+		hashesAgree(t, tg)
+	}, harness.Compact, harness.Split)
+}
