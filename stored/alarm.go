@@ -13,6 +13,7 @@ import (
 	"github.com/quartet-kv/quartet/services/cluster"
 	"github.com/quartet-kv/quartet/services/errs"
 	"github.com/quartet-kv/quartet/services/session"
+	"github.com/quartet-kv/quartet/stored/internal/diskspace"
 	"github.com/quartet-kv/quartet/stored/internal/row"
 	"github.com/quartet-kv/quartet/stored/internal/space"
 )
@@ -29,7 +30,7 @@ func (s *Stored) monitor(l *life) *space.Monitor {
 	return &space.Monitor{
 		Config: c, Clock: s.deps.Clock, Log: s.log, Data: l.state.DataBytes,
 		Delay: l.hub.SetDelay,
-		Free:  func() (int64, error) { return freeBytes(s.config.DataDir) },
+		Free:  func() (int64, error) { return diskspace.Free(s.config.DataDir) },
 		Ready: func() bool { return l.pipeline.Member() != 0 && l.pipeline.CaughtUp() },
 		Raised: func() bool {
 			return l.raised(row.Alarm{Member: l.pipeline.Member(), Type: int32(etcdserverpb.AlarmType_NOSPACE)})

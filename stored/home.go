@@ -10,6 +10,7 @@ import (
 
 	"github.com/quartet-kv/quartet/services/datadir"
 	"github.com/quartet-kv/quartet/stored/internal/dirlock"
+	"github.com/quartet-kv/quartet/stored/internal/diskspace"
 	"github.com/quartet-kv/quartet/stored/internal/engine"
 	"github.com/quartet-kv/quartet/stored/internal/engine/badger"
 	"github.com/quartet-kv/quartet/stored/internal/engine/memory"
@@ -286,7 +287,7 @@ func (h home) makeRoom(bytes int64) error {
 			return err
 		}
 	}
-	free, err := freeBytes(h.config.DataDir)
+	free, err := diskspace.Free(h.config.DataDir)
 	if err != nil {
 		return fmt.Errorf("free space of %s: %w", h.config.DataDir, err)
 	}

@@ -21,6 +21,9 @@
 //     answer.
 //  6. After a failed Commit, Purge or Sync the engine refuses everything.
 //
+// An open iterator keeps memory and files of its engine alive. A reader that may
+// wait for a client or a peer uses a Cursor and pauses it first.
+//
 // Who owns which goroutine: Commit is called by one at a time; a sync loop calls
 // Sync and Purge; any goroutine reads. Engines own the goroutines of their
 // compactions and end them in Close.

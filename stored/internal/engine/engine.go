@@ -120,6 +120,10 @@ type Engine interface {
 	// may be forgotten by a crash; purging again is harmless.
 	Purge(floor Stamp, versions []Version) error
 
+	// Failed is closed when the engine begins to refuse every call, which background work can
+	// cause. Any call then returns the reason. It is nil for an engine that cannot fail.
+	Failed() <-chan struct{}
+
 	// Sizes is what the engine occupies, at a cost that allows asking every
 	// second.
 	Sizes() Sizes

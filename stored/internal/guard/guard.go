@@ -38,15 +38,23 @@ func New(e engine.Engine) *Engine {
 }
 
 // Watch returns the first engine.ErrCorrupt that any reader meets: whoever it was may
-// have been somebody to whom an error is just an error. It returns nil when ctx ends.
+// have been somebody to whom an error is just an error. It also returns the reason
+// when the engine fails in the background. It returns nil when ctx ends.
 func (g *Engine) Watch(ctx context.Context) error {
 	select {
 	case err := <-g.damage:
+		return err
+	case <-g.Failed():
+		_, _, err := g.Get(nil, 0)
 		return err
 	case <-ctx.Done():
 		return nil
 	}
 }
+
+// Report makes Watch return err if it wraps engine.ErrCorrupt. It is for corruption that a reader
+// finds in rows which the engine returned without an error.
+func (g *Engine) Report(err error) { _ = g.noted(err) }
 
 func (g *Engine) noted(err error) error {
 	if err != nil && errors.Is(err, engine.ErrCorrupt) {

@@ -15,7 +15,8 @@
 //
 // Beside Badger's files stands SYNCED: the position of the last Sync, the
 // purge floor, up to which byte each write-ahead file was intact and
-// fsynced, and how far the files of values. It is replaced by rename.
+// fsynced, and how far the files of values. It is replaced by rename. The empty file
+// CREATED proves that SYNCED must exist. It is renamed to CORRUPT when a merge has lost rows.
 //
 // # What Badger does not promise, and what is done about it
 //
@@ -26,12 +27,19 @@
 //     checks before Badger does that each is intact as far as SYNCED says, and
 //     cuts it itself, since some garbage keeps Badger from opening at all.
 //  3. A block that fails its checksum is a table that ends early, to reads and
-//     to compactions, and nobody is told. See corruption.go.
+//     to compactions, and nobody is told. See corruption.go and tables.go.
 //  4. Batches of entries with their own versions are not atomic. Rows above
 //     Synced may be there with holes; engine.Engine promises no more.
 //  5. Superseded rows are dropped only when something makes it rewrite their
 //     table: Purge writes a delete marker over each version it is told.
 //  6. The discard timestamp is forgotten at a restart. SYNCED keeps the floor.
+//  7. A merge that cannot write a table drops its rows and reports success. See merges.go.
+//  8. A full disk raises SIGBUS. See space.go.
+//  9. Badger opens without complaint when a write-ahead file or the end of its manifest is
+//     missing. SYNCED records the highest version in the tables and in each write-ahead file,
+//     and Open checks that these versions still exist. Purge never removes the highest version.
+//  10. An open iterator keeps the write-ahead file of a flushed memtable, and Badger replays that
+//     file as the newest data after a crash. Open removes such files first. See wal.go.
 package badger
 
 import (
@@ -39,8 +47,11 @@ import (
 	"fmt"
 	"log/slog"
 	"os"
+	"path/filepath"
+	"strings"
 	"sync"
 	"sync/atomic"
+	"time"
 
 	"github.com/dgraph-io/badger/v4"
 
@@ -70,12 +81,24 @@ type Engine struct {
 	committed atomic.Pointer[engine.Position]
 	synced    atomic.Pointer[marker]
 	wal       walScan // of the one goroutine that syncs
+	// maxVersion is the highest version of any row.
+	maxVersion atomic.Uint64
+
+	unverified unverifiedTables
+	verifying  sync.WaitGroup // for verifyInBackground
+	merges     mergeAudit
+
+	// flushBytes is the free space that Badger needs to flush a memtable while it fills the next.
+	flushBytes  int64
+	diskWaitMax time.Duration
+	probing     sync.Mutex // guards the file of checkCreate
 
 	// open is held, shared, by every call while it touches Badger, which unmaps
 	// its files in Close whoever reads them.
 	open     sync.RWMutex
 	closed   atomic.Bool
 	poisoned atomic.Pointer[failure]
+	failed   chan struct{} // closed when poisoned is set
 	// stuck is closed when Badger cannot write something, which it tries for ever, and
 	// its Close waits for that.
 	stuck     chan struct{}
@@ -120,7 +143,11 @@ func Open(dir string, c Config, log *slog.Logger) (e *Engine, err error) {
 	if err != nil {
 		return nil, err
 	}
-	e = &Engine{dir: dir, held: held, log: log, fsync: (*os.File).Sync, valuesBytes: c.TableBytes}
+	e = &Engine{
+		dir: dir, held: held, log: log, fsync: (*os.File).Sync, valuesBytes: c.TableBytes,
+		flushBytes: 2 * c.MemtableBytes, diskWaitMax: diskWaitMax,
+		failed: make(chan struct{}), stuck: make(chan struct{}),
+	}
 	if err := e.prepare(m); err != nil {
 		return nil, err
 	}
@@ -128,40 +155,66 @@ func Open(dir string, c Config, log *slog.Logger) (e *Engine, err error) {
 	e.synced.Store(m)
 	e.committed.Store(&m.Position)
 	e.purge.floor = m.Floor
-	e.stuck = make(chan struct{})
 	e.sound.begin()
-	if e.db, err = open(c.options(dir, logger{log, e.onFailure})); err != nil {
+	if e.db, err = open(c.options(dir, logger{log, e.onFailure, e.onDebug})); err != nil {
 		e.sound.end()
 		e.values.close()
 		return nil, err
 	}
+	e.merges.start(e.db.Tables)
+	e.maxVersion.Store(e.db.MaxVersion())
 	e.db.SetDiscardTs(version(m.Floor))
+	e.verifying.Go(e.verifyInBackground)
 	return e, nil
 }
 
-// prepare makes the directory fit to be opened by Badger: it refuses damage,
-// and removes write-ahead files that were emptied or made by a process that
-// was killed before the next step, which Badger would not open. The marker
-// must forget files that are gone, since Badger gives their names out again.
+// prepare refuses a corrupt directory, and removes the write-ahead files that Badger must not
+// replay. It then rewrites the marker without the files that are gone, because Badger reuses
+// their names.
 func (e *Engine) prepare(m *marker) error {
-	if err := removeEmpty(e.dir); err != nil {
-		return err
+	if err := e.checkSpace(0); err != nil {
+		return fmt.Errorf("badger: %w", err)
 	}
-	there, err := m.cutFiles(e.dir)
+	tables, err := inspectTables(e.dir, m)
 	if err != nil {
 		return err
 	}
-	var removed bool
-	if e.values, removed, err = openValues(e.dir, m); err != nil {
+	e.unverified.set(tables)
+	flushed := uint64(0)
+	for _, t := range tables {
+		flushed = max(flushed, t.maxVersion)
+	}
+	if err := m.recoverWAL(e.dir, flushed); err != nil {
 		return err
 	}
-	if len(there) == len(m.Files) && !removed {
-		return nil
+	if err := removeUnused(e.dir); err != nil {
+		return err
 	}
-	m.Files, m.NextValues = there, e.values.next
-	if err := e.writeMarker(m); err != nil {
+	if e.values, err = openValues(e.dir, m); err != nil {
+		return err
+	}
+	m.NextValues = e.values.next
+	if err = e.writeMarker(m); err == nil {
+		err = e.markCreated()
+	}
+	if err != nil {
 		e.values.close()
 		return fmt.Errorf("badger: write marker: %w", err)
+	}
+	return nil
+}
+
+// removeUnused removes Badger's value logs and its registry of encryption keys. The engine stores
+// nothing in them, but Badger does not open if a crash has left one of them empty.
+func removeUnused(dir string) error {
+	names, err := filesOf(dir, ".vlog")
+	if err != nil {
+		return err
+	}
+	for _, name := range append(names, badger.KeyRegistryFileName) {
+		if err := os.RemoveAll(filepath.Join(dir, name)); err != nil {
+			return fmt.Errorf("badger: %w", err)
+		}
 	}
 	return nil
 }
@@ -174,6 +227,10 @@ func open(o badger.Options) (db *badger.DB, err error) {
 		}
 	}()
 	db, err = badger.OpenManaged(o)
+	// No file is encrypted, so a complaint about encryption keys means that a header is corrupt.
+	if err != nil && strings.Contains(err.Error(), badger.ErrInvalidDataKeyID.Error()) {
+		err = fmt.Errorf("%w: %w", err, engine.ErrCorrupt)
+	}
 	if err != nil {
 		return nil, fmt.Errorf("badger: open: %w", err)
 	}
@@ -211,6 +268,14 @@ func (e *Engine) usable() error {
 	if e.closed.Load() {
 		return engine.ErrClosed
 	}
+	return e.failure()
+}
+
+// Failed implements engine.Engine.
+func (e *Engine) Failed() <-chan struct{} { return e.failed }
+
+// failure returns the reason why the engine refuses every call, or nil.
+func (e *Engine) failure() error {
 	if f := e.poisoned.Load(); f != nil {
 		return f.err
 	}
@@ -225,10 +290,11 @@ func (e *Engine) usable() error {
 // poison makes the engine refuse everything from now on, for the first reason.
 func (e *Engine) poison(err error) error {
 	if !errors.Is(err, engine.ErrCorrupt) {
-		err = errors.Join(err, engine.ErrPoisoned)
+		err = fmt.Errorf("%w (%w)", err, engine.ErrPoisoned)
 	}
 	if e.poisoned.CompareAndSwap(nil, &failure{err}) {
 		e.log.Error("engine refuses everything from now on", "err", err)
+		close(e.failed)
 	}
 	return e.poisoned.Load().err
 }
@@ -236,8 +302,14 @@ func (e *Engine) poison(err error) error {
 // onFailure hears from Badger's background work that something cannot be
 // written; Badger itself would try again for ever, or forget it.
 func (e *Engine) onFailure(message string) {
-	_ = e.poison(errors.New("badger: " + message))
+	_ = e.abandon(errors.New("badger: " + message))
+}
+
+// abandon poisons the engine and makes Close return without closing Badger, which could not finish.
+func (e *Engine) abandon(err error) error {
+	err = e.poison(err)
 	e.stuckOnce.Do(func() { close(e.stuck) })
+	return err
 }
 
 // Close implements engine.Engine. What Badger cannot write it leaves to the end of the
@@ -252,19 +324,28 @@ func (e *Engine) Close() error {
 		return e.poisoned.Load().err
 	default:
 	}
-	e.open.Lock()
-	defer e.open.Unlock()
-	defer e.held.Close()
-	defer e.values.close()
 	closed := make(chan error, 1)
-	go func() { closed <- e.db.Close() }()
+	go func() { closed <- e.closeFiles() }()
 	select {
 	case err := <-closed:
-		if err != nil {
-			return fmt.Errorf("badger: close: %w", err)
-		}
-		return nil
+		return err
 	case <-e.stuck:
 		return e.poisoned.Load().err
 	}
+}
+
+// closeFiles waits for the running calls and closes Badger, which flushes its memtable.
+func (e *Engine) closeFiles() error {
+	e.verifying.Wait()
+	e.open.Lock()
+	e.open.Unlock() //nolint:staticcheck // later calls see closed, and must not wait for a Badger that is stuck
+	if err := e.waitForSpace(0); err != nil {
+		return err
+	}
+	defer e.held.Close()
+	defer e.values.close()
+	if err := e.db.Close(); err != nil {
+		return fmt.Errorf("badger: close: %w", err)
+	}
+	return nil
 }

@@ -164,6 +164,9 @@ func (e *Engine) empty(file *valueFile, w *valueWriter) error {
 // repoint has rows point to the copies of their values. What is superseded and still has a row
 // loses it. A purge of the same versions waits, as it would be undone.
 func (e *Engine) repoint(some []moved) error {
+	if err := e.waitForSpace(0); err != nil {
+		return err
+	}
 	e.versions.Lock()
 	defer e.versions.Unlock()
 	if e.closed.Load() {

@@ -54,12 +54,26 @@ func (e *Engine) Commit(pos engine.Position, rows []engine.Row) error {
 		return err
 	}
 	if len(rows) > 0 {
+		if err := e.admit(rows); err != nil {
+			return err
+		}
 		if err := e.write(rows); err != nil {
 			return e.poison(fmt.Errorf("badger: commit at %d: %w", pos.Stamp, err))
 		}
 	}
 	e.committed.Store(&pos)
 	return nil
+}
+
+// admit waits until the disk has room for rows, and records their highest version.
+func (e *Engine) admit(rows []engine.Row) error {
+	bytes, highest := 0, e.maxVersion.Load()
+	for i := range rows {
+		bytes += len(rows[i].Key) + len(rows[i].Value)
+		highest = max(highest, version(rows[i].Stamp))
+	}
+	e.maxVersion.Store(highest)
+	return e.waitForSpace(int64(bytes))
 }
 
 func (e *Engine) write(rows []engine.Row) error {

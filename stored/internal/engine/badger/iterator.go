@@ -3,6 +3,7 @@ package badger
 import (
 	"bytes"
 	"errors"
+	"fmt"
 
 	"github.com/dgraph-io/badger/v4"
 
@@ -18,11 +19,14 @@ type iterator struct {
 	row     engine.Row
 	err     error
 	started bool
+	// unverified is the lowest of Badger's keys at which the iterator may reach a table that is
+	// not verified yet, or nil if there is none.
+	unverified []byte
 }
 
 // Iterate implements engine.Engine.
 func (e *Engine) Iterate(opts engine.IterOptions) engine.Iterator {
-	i := &iterator{e: e, opts: opts}
+	i := &iterator{e: e, opts: opts, unverified: []byte{}}
 	if i.err = e.enter(); i.err != nil {
 		return i
 	}
@@ -59,8 +63,7 @@ func (i *iterator) Next() bool {
 	}
 	defer i.e.leave()
 	for {
-		i.advance()
-		if i.err = i.e.usable(); i.err != nil {
+		if i.err = i.step(); i.err != nil {
 			return false
 		}
 		if !i.it.Valid() {
@@ -84,6 +87,38 @@ func (i *iterator) Next() bool {
 			return false
 		}
 	}
+}
+
+// step advances Badger's iterator, and returns an error if it may have skipped a corrupt block.
+func (i *iterator) step() (err error) {
+	defer func() {
+		if p := recover(); p != nil {
+			err = i.e.poison(fmt.Errorf("badger: read a table: %v: %w", p, engine.ErrCorrupt))
+		}
+	}()
+	i.advance()
+	if i.unverified != nil {
+		if err := i.verifyPassed(); err != nil {
+			return err
+		}
+	}
+	return i.e.usable()
+}
+
+// verifyPassed verifies the tables that overlap the keys which the iterator has passed. A reverse
+// iterator verifies its whole range at the first step.
+func (i *iterator) verifyPassed() (err error) {
+	var through []byte
+	if i.opts.Upper != nil {
+		through = appendRowKey(nil, i.opts.Upper)
+	}
+	if !i.opts.Reverse && i.it.Valid() && !i.beyond(i.it.Item().Key()[1:]) {
+		through = i.it.Item().Key()
+	}
+	if through == nil || bytes.Compare(through, i.unverified) >= 0 {
+		i.unverified, err = i.e.verifyRange(appendRowKey(nil, i.opts.Lower), through)
+	}
+	return err
 }
 
 func (i *iterator) advance() {

@@ -33,6 +33,9 @@ func (e *Engine) Load(rows engine.Rows) error {
 			err = engine.CheckRows(run)
 		}
 		if err == nil {
+			err = e.admit(run)
+		}
+		if err == nil {
 			err = e.stream(w, run)
 		}
 		if err != nil {

@@ -12,6 +12,8 @@ type logger struct {
 	log *slog.Logger
 	// failed hears of background writes that did not work.
 	failed func(message string)
+	// debug receives debug messages, which are not logged.
+	debug func(format string, args []any)
 }
 
 // fatal are the words with which Badger's background work says that it could
@@ -37,7 +39,7 @@ func (l logger) Infof(format string, args ...any) {
 	l.log.Debug("badger", "message", l.text(format, args))
 }
 
-func (l logger) Debugf(string, ...any) {}
+func (l logger) Debugf(format string, args ...any) { l.debug(format, args) }
 
 func (l logger) text(format string, args []any) string {
 	return strings.TrimSpace(fmt.Sprintf(format, args...))

@@ -19,7 +19,7 @@ func TestBackgroundFailurePoisons(t *testing.T) {
 		"Block cache might be too small. Metrics: %v":                                  false,
 	} {
 		failed := false
-		log := logger{slog.New(slog.DiscardHandler), func(string) { failed = true }}
+		log := logger{log: slog.New(slog.DiscardHandler), failed: func(string) { failed = true }}
 		log.Warningf(format, 1)
 		if failed != want {
 			t.Errorf("%q: failure %v, want %v", format, failed, want)

@@ -16,6 +16,8 @@ import (
 const (
 	markerName    = "SYNCED"
 	markerVersion = 2
+	createdName   = "CREATED"
+	corruptName   = "CORRUPT"
 )
 
 // marker is the file SYNCED: one line of JSON and one with its crc32c in hex,
@@ -28,18 +30,28 @@ type marker struct {
 	Values   []markerFile
 	// NextValues is above the number of every file of values that there ever was.
 	NextValues uint32
+	// Flushed is the highest of Badger's versions in its tables.
+	Flushed uint64 `json:",omitempty"`
 }
 
 // markerFile is how far a file is durable and intact.
 type markerFile struct {
 	Name  string
 	Bytes int64
+	// MaxVersion is the highest of Badger's versions among the rows of a write-ahead file.
+	MaxVersion uint64 `json:",omitempty"`
 }
 
 // readMarker returns the marker of dir; the zero one if there was no Sync.
 func readMarker(dir string) (*marker, error) {
+	if _, err := os.Stat(filepath.Join(dir, corruptName)); err == nil {
+		return nil, fmt.Errorf("badger: a merge has lost rows: %w", engine.ErrCorrupt)
+	}
 	raw, err := os.ReadFile(filepath.Join(dir, markerName))
 	if errors.Is(err, fs.ErrNotExist) {
+		if _, err := os.Stat(filepath.Join(dir, createdName)); err == nil {
+			return nil, fmt.Errorf("badger: %s is missing: %w", markerName, engine.ErrCorrupt)
+		}
 		return &marker{Version: markerVersion}, nil
 	}
 	if err != nil {
@@ -85,6 +97,23 @@ func (e *Engine) writeMarker(m *marker) error {
 		return err
 	}
 	return e.syncDir()
+}
+
+// markCreated records that the directory has a marker.
+func (e *Engine) markCreated() error {
+	return os.WriteFile(filepath.Join(e.dir, createdName), nil, 0o600)
+}
+
+// markCorrupt makes every later Open fail. It needs neither a file descriptor nor free space,
+// because the lack of one of them may be the cause.
+func (e *Engine) markCorrupt() {
+	err := os.Rename(filepath.Join(e.dir, createdName), filepath.Join(e.dir, corruptName))
+	if err == nil {
+		err = e.held.Sync()
+	}
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		e.log.Error("recording the corruption on disk failed; the next start finds it by counting the keys", "err", err)
+	}
 }
 
 func (e *Engine) syncDir() error {

@@ -26,6 +26,9 @@ func (e *Engine) Purge(floor engine.Stamp, versions []engine.Version) error {
 	if len(versions) == 0 {
 		return nil
 	}
+	if err := e.waitForSpace(0); err != nil {
+		return err
+	}
 	if err := e.markDeleted(versions); err != nil {
 		return e.poison(fmt.Errorf("badger: purge at %d: %w", floor, err))
 	}
@@ -40,6 +43,9 @@ func (e *Engine) markDeleted(versions []engine.Version) error {
 	for _, v := range versions {
 		if v.Superseded {
 			continue // compactions drop them below the floor
+		}
+		if version(v.Stamp) >= e.maxVersion.Load() {
+			continue // Open takes the highest version as proof that no file is missing
 		}
 		if err := wb.DeleteAt(appendRowKey(nil, v.Key), version(v.Stamp)); err != nil {
 			return err

@@ -2,8 +2,9 @@ package badger
 
 import "fmt"
 
-// reclaimWorkers are Badger's compactions at a time.
-const reclaimWorkers = 2
+// reclaimWorkers is the number of concurrent merges. Badger gives all of them one compactor ID,
+// so mergeAudit could not tell two apart.
+const reclaimWorkers = 1
 
 // Reclaim implements engine.Reclaimer: it moves everything to the last level. The
 // delete markers of purged versions meet what they delete on the way. Badger's own

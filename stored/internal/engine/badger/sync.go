@@ -51,19 +51,22 @@ func (e *Engine) sync(m *marker) error {
 	if err != nil {
 		return err
 	}
-	known := make(map[string]int64, len(names))
+	known := make(map[string]markerFile, len(names))
 	for _, name := range names {
-		bytes, err := e.syncFile(name)
+		file, err := e.syncFile(name)
 		if errors.Is(err, fs.ErrNotExist) {
 			continue // it became a table
 		}
 		if err != nil {
 			return err
 		}
-		known[name] = bytes
-		m.Files = append(m.Files, markerFile{Name: name, Bytes: bytes})
+		known[name] = file
+		m.Files = append(m.Files, file)
 	}
 	e.wal.intact = known
+	for _, t := range e.db.Tables() {
+		m.Flushed = max(m.Flushed, t.MaxVersion)
+	}
 	if err := e.syncDir(); err != nil {
 		return err
 	}
@@ -92,16 +95,16 @@ func (e *Engine) keepValues() (err error) {
 
 // syncFile makes a write-ahead file durable as far as it is intact now. The
 // file is written through a mapping; fsync covers those pages too.
-func (e *Engine) syncFile(name string) (int64, error) {
+func (e *Engine) syncFile(name string) (markerFile, error) {
 	f, err := os.Open(filepath.Join(e.dir, name))
 	if err != nil {
-		return 0, err
+		return markerFile{}, err
 	}
-	bytes, err := e.wal.scan(f, name)
+	file, err := e.wal.scan(f, name)
 	if err == nil {
 		err = e.fsync(f)
 	}
-	return bytes, errors.Join(err, f.Close())
+	return file, errors.Join(err, f.Close())
 }
 
 func (e *Engine) floor() engine.Stamp {

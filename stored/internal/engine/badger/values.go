@@ -83,9 +83,8 @@ type valueFile struct {
 func valuesName(id uint32) string { return fmt.Sprintf("%08x%s", id, valuesExtension) }
 
 // openValues opens what the last Sync says there is, and removes whatever is there
-// beyond it: the log has it. It tells whether anything was removed, so that the
-// marker has to be written anew.
-func openValues(dir string, m *marker) (v *values, removed bool, err error) {
+// beyond it: the log has it.
+func openValues(dir string, m *marker) (v *values, err error) {
 	v = &values{dir: dir, files: make(map[uint32]*valueFile), next: m.NextValues}
 	defer func() {
 		if err != nil {
@@ -94,7 +93,7 @@ func openValues(dir string, m *marker) (v *values, removed bool, err error) {
 	}()
 	names, err := filesOf(dir, valuesExtension)
 	if err != nil {
-		return v, false, err
+		return v, err
 	}
 	synced := make(map[string]int64, len(m.Values))
 	for _, file := range m.Values {
@@ -103,26 +102,25 @@ func openValues(dir string, m *marker) (v *values, removed bool, err error) {
 	for _, name := range names {
 		var id uint32
 		if _, err := fmt.Sscanf(name, "%x"+valuesExtension, &id); err != nil {
-			return v, false, fmt.Errorf("badger: %s is no file of values: %w", name, engine.ErrCorrupt)
+			return v, fmt.Errorf("badger: %s is no file of values: %w", name, engine.ErrCorrupt)
 		}
 		v.next = max(v.next, id+1)
 		bytes, ok := synced[name]
 		if !ok {
-			removed = true
 			if err := os.Remove(filepath.Join(dir, name)); err != nil {
-				return v, removed, fmt.Errorf("badger: remove values that were not synced: %w", err)
+				return v, fmt.Errorf("badger: remove values that were not synced: %w", err)
 			}
 			continue
 		}
 		delete(synced, name)
 		if err := v.openFile(id, bytes); err != nil {
-			return v, removed, err
+			return v, err
 		}
 	}
 	for name := range synced {
-		return v, removed, fmt.Errorf("badger: %s is missing: %w", name, engine.ErrCorrupt)
+		return v, fmt.Errorf("badger: %s is missing: %w", name, engine.ErrCorrupt)
 	}
-	return v, removed, nil
+	return v, nil
 }
 
 func (v *values) openFile(id uint32, bytes int64) error {

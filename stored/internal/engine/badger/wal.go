@@ -9,6 +9,11 @@ import (
 	"io"
 	"os"
 	"path/filepath"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/dgraph-io/badger/v4/y"
 
 	"github.com/quartet-kv/quartet/stored/internal/engine"
 )
@@ -24,62 +29,60 @@ const (
 	walHeadBytes    = 20
 	walKeyBytesMax  = 1 << 16
 	walEntryBufSize = 64 << 10
+	walDeleteBit    = 1 // in meta
 )
 
 // walScan knows how far each write-ahead file is intact.
 type walScan struct {
-	intact map[string]int64
+	intact map[string]markerFile
 	body   []byte
 }
 
 // scan extends what is known of f to its last intact entry. The file may be
 // written to meanwhile: what a Commit that returned has written is complete.
-func (w *walScan) scan(f *os.File, name string) (int64, error) {
-	from := max(w.intact[name], walHeadBytes)
-	if _, err := f.Seek(from, io.SeekStart); err != nil {
-		return 0, fmt.Errorf("badger: seek in %s: %w", name, err)
+func (w *walScan) scan(f *os.File, name string) (markerFile, error) {
+	file := w.intact[name]
+	file.Name, file.Bytes = name, max(file.Bytes, walHeadBytes)
+	if _, err := f.Seek(file.Bytes, io.SeekStart); err != nil {
+		return file, fmt.Errorf("badger: seek in %s: %w", name, err)
 	}
 	r := bufio.NewReaderSize(f, walEntryBufSize)
 	for {
-		n, err := w.entry(r)
+		n, version, err := w.entry(r)
 		if err != nil {
-			return 0, fmt.Errorf("badger: read %s: %w", name, err)
+			return file, fmt.Errorf("badger: read %s: %w", name, err)
 		}
 		if n == 0 {
-			break
+			return file, nil
 		}
-		from += int64(n)
+		file.Bytes, file.MaxVersion = file.Bytes+int64(n), max(file.MaxVersion, version)
 	}
-	if w.intact == nil {
-		w.intact = make(map[string]int64)
-	}
-	w.intact[name] = from
-	return from, nil
 }
 
-// entry reads one entry and returns its length, 0 if it is not intact.
-func (w *walScan) entry(r *bufio.Reader) (int, error) {
+// entry reads one entry and returns its length, 0 if it is not intact. The version of a delete
+// marker is 0.
+func (w *walScan) entry(r *bufio.Reader) (bytes int, version uint64, err error) {
 	const headMax = 2 + 3*binary.MaxVarintLen64
 	head, err := r.Peek(headMax)
 	if err != nil && !errors.Is(err, io.EOF) {
-		return 0, err
+		return 0, 0, err
 	}
 	if len(head) < 2 {
-		return 0, nil
+		return 0, 0, nil
 	}
 	at := 2
 	var fields [3]uint64
 	for i := range fields {
 		v, n := binary.Uvarint(head[at:])
 		if n <= 0 {
-			return 0, nil
+			return 0, 0, nil
 		}
 		fields[i] = v
 		at += n
 	}
 	key, value := fields[0], fields[1]
 	if key == 0 || key > walKeyBytesMax || value > valueLogThreshold {
-		return 0, nil
+		return 0, 0, nil
 	}
 	n := at + int(key) + int(value)
 	if cap(w.body) < n+crc32.Size {
@@ -88,75 +91,106 @@ func (w *walScan) entry(r *bufio.Reader) (int, error) {
 	body := w.body[:n+crc32.Size]
 	if _, err := io.ReadFull(r, body); err != nil {
 		if errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) {
-			return 0, nil
+			return 0, 0, nil
 		}
-		return 0, err
+		return 0, 0, err
 	}
 	if binary.BigEndian.Uint32(body[n:]) != crc32.Checksum(body[:n], castagnoli()) {
-		return 0, nil
+		return 0, 0, nil
 	}
-	return len(body), nil
+	if body[0]&walDeleteBit == 0 {
+		version = y.ParseTs(body[at : at+int(key)])
+	}
+	return len(body), version, nil
 }
 
-// removeEmpty removes write-ahead files without a byte.
-func removeEmpty(dir string) error {
-	names, err := filesOf(dir, walExtension)
+// recoverWAL leaves in dir the write-ahead files that Badger must replay, and removes the others
+// from the marker. flushed is the highest version in Badger's tables. It cuts each file after its
+// last intact entry, because Badger cannot open a file that ends in arbitrary bytes. If anything
+// that the last Sync made durable is missing, it changes nothing and returns engine.ErrCorrupt.
+func (m *marker) recoverWAL(dir string, flushed uint64) error {
+	files, err := scanWAL(dir)
 	if err != nil {
 		return err
 	}
-	for _, name := range names {
-		info, err := os.Stat(filepath.Join(dir, name))
-		if err == nil && info.Size() == 0 {
-			err = os.Remove(filepath.Join(dir, name))
+	if err := m.checkWAL(files, flushed); err != nil {
+		return err
+	}
+	firstUnflushed := flushedPrefix(files, flushed)
+	kept := make(map[string]bool)
+	for i, file := range files {
+		path := filepath.Join(dir, file.Name)
+		// Badger would remove a file without entries too, but it would leave a gap in the numbers.
+		if i < firstUnflushed || file.Bytes == walHeadBytes {
+			err = os.Remove(path)
+		} else {
+			kept[file.Name], err = true, os.Truncate(path, file.Bytes)
 		}
 		if err != nil {
-			return fmt.Errorf("badger: remove empty write-ahead file: %w", err)
+			return fmt.Errorf("badger: recover write-ahead file: %w", err)
+		}
+	}
+	m.Files = slices.DeleteFunc(m.Files, func(f markerFile) bool { return !kept[f.Name] })
+	m.Flushed = flushed
+	return nil
+}
+
+// checkWAL checks that every synced row is in a write-ahead file or has reached the tables.
+func (m *marker) checkWAL(files []markerFile, flushed uint64) error {
+	if flushed < m.Flushed {
+		return fmt.Errorf("badger: the tables end at version %d, but version %d was synced: %w", flushed, m.Flushed, engine.ErrCorrupt)
+	}
+	for _, synced := range m.Files {
+		intact := int64(walHeadBytes)
+		if i := slices.IndexFunc(files, func(f markerFile) bool { return f.Name == synced.Name }); i >= 0 {
+			intact = files[i].Bytes
+		}
+		// Badger empties and removes a file after it has flushed the memtable.
+		gone := intact == walHeadBytes && synced.MaxVersion <= flushed
+		if intact < synced.Bytes && !gone {
+			return fmt.Errorf("badger: %s is intact for %d of %d synced bytes: %w", synced.Name, intact, synced.Bytes, engine.ErrCorrupt)
 		}
 	}
 	return nil
 }
 
-// cutFiles cuts each write-ahead file of dir behind its last intact entry,
-// which Badger would do too, but not with any bytes that may stand there. It
-// refuses a directory in which one is not intact as far as the last Sync made
-// it durable, and returns those of the marker that are there; one that is gone
-// has become a table.
-func (m *marker) cutFiles(dir string) ([]markerFile, error) {
+// flushedPrefix returns how many of the oldest files belong to memtables that were flushed. Badger
+// numbers the files consecutively and flushes them in order, so a file that is missing or emptied
+// proves that all older files were flushed. The comparison of versions protects against the gaps
+// that release 0.1.0 can leave when it is killed during a start.
+func flushedPrefix(files []markerFile, flushed uint64) int {
+	prefix := 0
+	for i := 0; i+1 < len(files) && files[i].MaxVersion <= flushed; i++ {
+		if files[i].Bytes == walHeadBytes || walNumber(files[i+1].Name) != walNumber(files[i].Name)+1 {
+			prefix = i + 1
+		}
+	}
+	return prefix
+}
+
+// walNumber is the number in the name of a write-ahead file. Badger refuses other names.
+func walNumber(name string) int {
+	n, _ := strconv.Atoi(strings.TrimSuffix(name, walExtension))
+	return n
+}
+
+// scanWAL returns how far each write-ahead file is intact, oldest first.
+func scanWAL(dir string) ([]markerFile, error) {
 	names, err := filesOf(dir, walExtension)
 	if err != nil {
 		return nil, err
 	}
-	synced := make(map[string]markerFile, len(m.Files))
-	for _, file := range m.Files {
-		synced[file.Name] = file
-	}
-	var there []markerFile
-	for _, name := range names {
-		file, known := synced[name]
-		intact, err := intactBytes(filepath.Join(dir, name))
+	slices.SortFunc(names, func(a, b string) int { return walNumber(a) - walNumber(b) })
+	files := make([]markerFile, len(names))
+	for i, name := range names {
+		f, err := os.Open(filepath.Join(dir, name))
 		if err != nil {
+			return nil, fmt.Errorf("badger: open write-ahead file: %w", err)
+		}
+		files[i], err = new(walScan).scan(f, name)
+		if err := errors.Join(err, f.Close()); err != nil {
 			return nil, err
 		}
-		if intact < file.Bytes {
-			return nil, fmt.Errorf("badger: %s is intact for %d of %d synced bytes: %w", name, intact, file.Bytes, engine.ErrCorrupt)
-		}
-		if err := os.Truncate(filepath.Join(dir, name), intact); err != nil {
-			return nil, fmt.Errorf("badger: cut write-ahead file: %w", err)
-		}
-		if known {
-			there = append(there, file)
-		}
 	}
-	return there, nil
-}
-
-// intactBytes is how far a write-ahead file is intact.
-func intactBytes(path string) (int64, error) {
-	f, err := os.Open(path)
-	if err != nil {
-		return 0, fmt.Errorf("badger: open write-ahead file: %w", err)
-	}
-	var w walScan
-	intact, err := w.scan(f, filepath.Base(path))
-	return intact, errors.Join(err, f.Close())
+	return files, nil
 }

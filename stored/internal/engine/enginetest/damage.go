@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"math/rand/v2"
 	"os"
 	"path/filepath"
 	"testing"
@@ -54,10 +55,36 @@ const (
 	damageStamps = 600
 )
 
-// Damage flips bits all over every file of an engine. The engine says that it is
-// damaged, in Open or when it is read, or it stands at a Sync, the last or an
-// earlier one, and all that was written until then is there. Damage returns how often
-// it ended how, by file.
+// harm is one way to corrupt a file.
+type harm struct {
+	name string
+	// apply corrupts data at an offset. A nil result removes the file.
+	apply func(data []byte, at int) []byte
+}
+
+const pageBytes = 4 << 10
+
+func pageAt(data []byte, at int) []byte {
+	at -= at % pageBytes
+	return data[at:min(at+pageBytes, len(data))]
+}
+
+var harms = []harm{
+	{"flipped bit", func(data []byte, at int) []byte { data[at] ^= 1 << (at % 8); return data }},
+	{"page of zeros", func(data []byte, at int) []byte { clear(pageAt(data, at)); return data }},
+	{"random page", func(data []byte, at int) []byte {
+		_, _ = rand.NewChaCha8([32]byte{byte(at)}).Read(pageAt(data, at)) // it never fails
+		return data
+	}},
+	{"truncation", func(data []byte, at int) []byte { return data[:at] }},
+}
+
+var removal = harm{"removal", func([]byte, int) []byte { return nil }}
+
+// Damage corrupts every file of an engine at several offsets and in several ways, and removes
+// each file. The engine must return engine.ErrCorrupt from Open or from a read, or else be at the
+// last Sync or an earlier one with all rows that were written until then. Damage returns the
+// number of each result by file.
 func Damage(t *testing.T, open func(dir string) (engine.Engine, error)) map[string]map[string]int {
 	dir := t.TempDir()
 	mustOpen := func() engine.Engine {
@@ -82,12 +109,9 @@ func Damage(t *testing.T, open func(dir string) (engine.Engine, error)) map[stri
 	write(damageTable+1, damageStamps)
 	defer mustClose(t, e)
 
-	flips := 6
+	offsets := 3
 	if *Full {
-		flips = 100
-	}
-	if testing.Short() {
-		flips = 2
+		offsets = 100
 	}
 	entries, err := os.ReadDir(dir)
 	if err != nil {
@@ -100,20 +124,29 @@ func Damage(t *testing.T, open func(dir string) (engine.Engine, error)) map[stri
 		}
 		ends := make(map[string]int)
 		all[entry.Name()] = ends
-		for i := range flips {
+		try := func(h harm, part int) {
 			at := 0
 			damaged := Copied(t, dir, func(name string, data []byte) []byte {
 				if written := bytes.TrimRight(data, "\x00"); name == entry.Name() && len(written) > 0 {
-					at = i * len(written) / flips
-					data[at] ^= 1 << (i % 8)
+					at = part * (len(written) - 1) / (offsets - 1)
+					return h.apply(data, at)
 				}
 				return data
 			})
 			end, err := readDamaged(t, damaged, open)
 			if err != nil {
-				t.Errorf("%s with byte %d damaged: %v", entry.Name(), at, err)
+				t.Errorf("%s with %s at byte %d: %v", entry.Name(), h.name, at, err)
 			}
 			ends[end]++
+			if err := os.RemoveAll(damaged); err != nil {
+				t.Fatal(err)
+			}
+		}
+		try(removal, 0)
+		for _, h := range harms {
+			for part := range offsets {
+				try(h, part)
+			}
 		}
 		t.Logf("%s: %v", entry.Name(), ends)
 	}
@@ -124,8 +157,11 @@ func Damage(t *testing.T, open func(dir string) (engine.Engine, error)) map[stri
 // what was written.
 func readDamaged(t *testing.T, dir string, open func(dir string) (engine.Engine, error)) (end string, err error) {
 	e, err := open(dir)
-	if err != nil {
+	if errors.Is(err, engine.ErrCorrupt) {
 		return "refused", nil
+	}
+	if err != nil {
+		return "wrong", fmt.Errorf("open does not report corruption: %w", err)
 	}
 	defer e.Close()
 	synced := e.Synced().Stamp

@@ -44,6 +44,7 @@ func Run(t *testing.T, disk func(t testing.TB) Disk) {
 		{"IterateAtOldStamps", iterateAtOldStamps},
 		{"IterateAllVersions", iterateAllVersions},
 		{"IterateSeesNoLaterCommit", iterateSeesNoLaterCommit},
+		{"CursorResumes", cursorResumes},
 		{"SyncSurvivesReopen", syncSurvivesReopen},
 		{"SyncedIsZeroAtFirst", syncedIsZero},
 		{"ReplayReachesTheSameRows", replayReaches},

@@ -247,6 +247,9 @@ func (d *Disk) supersededLocked(key []byte, floor engine.Stamp, each func(engine
 	}
 }
 
+// Failed implements engine.Engine. This engine has no background work and never fails.
+func (e *Engine) Failed() <-chan struct{} { return nil }
+
 // Sizes implements engine.Engine.
 func (e *Engine) Sizes() engine.Sizes {
 	e.disk.mu.RLock()

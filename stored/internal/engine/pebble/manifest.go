@@ -8,6 +8,7 @@ import (
 	"io/fs"
 	"sync/atomic"
 
+	"github.com/cockroachdb/pebble/v2"
 	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"github.com/quartet-kv/quartet/stored/internal/engine"
@@ -37,6 +38,24 @@ type manifest struct {
 }
 
 func (m *manifest) open(name string) (vfs.File, error) { return m.fs.Open(m.fs.PathJoin(m.dir, name)) }
+
+// find looks up the current manifest, which Pebble keeps if it has nothing to flush at Open. It
+// refuses a database that has lost the pointer to its manifest, which Pebble would create again empty.
+func (m *manifest) find() error {
+	desc, err := pebble.Peek(m.dir, m.fs)
+	switch {
+	case errors.Is(err, fs.ErrNotExist):
+		return nil
+	case err != nil:
+		return fmt.Errorf("pebble: %w", known(err))
+	case desc.Exists:
+		name := m.fs.PathBase(desc.ManifestFilename)
+		m.name.Store(&name)
+	case desc.OptionsFilename != "":
+		return fmt.Errorf("pebble: the marker of the current manifest is missing: %w", engine.ErrCorrupt)
+	}
+	return nil
+}
 
 // durable returns all that the file holds now, and makes that durable.
 func (m *manifest) durable() (prefix, error) {

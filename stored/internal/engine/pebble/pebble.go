@@ -27,9 +27,13 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"io/fs"
 	"log/slog"
+	"os"
+	"strings"
 	"sync"
 	"sync/atomic"
+	"syscall"
 
 	"github.com/cockroachdb/pebble/v2"
 	"github.com/cockroachdb/pebble/v2/vfs"
@@ -67,6 +71,7 @@ type Engine struct {
 	open      sync.RWMutex
 	closed    bool
 	poisoned  atomic.Pointer[error]
+	failed    chan struct{} // closed when poisoned is set
 	committed atomic.Pointer[engine.Position]
 	synced    atomic.Pointer[engine.Position]
 }
@@ -82,7 +87,9 @@ func Open(dir string, c Config, log *slog.Logger) (engine.Engine, error) {
 		L0CompactionThreshold: 2,
 	}
 	o.EnsureDefaults()
-	e := &Engine{manifest: manifest{fs: o.FS, dir: dir}}
+	// On a full disk Pebble would panic in a commit, and repeat a flush without end.
+	o.FS = vfs.OnDiskFull(o.FS, func() { o.Logger.Fatalf("write to %s: %v", dir, syscall.ENOSPC) })
+	e := &Engine{manifest: manifest{fs: o.FS, dir: dir}, failed: make(chan struct{})}
 	o.EventListener = &pebble.EventListener{
 		ManifestCreated: func(i pebble.ManifestCreateInfo) {
 			if i.Err == nil {
@@ -94,6 +101,9 @@ func Open(dir string, c Config, log *slog.Logger) (engine.Engine, error) {
 		DataCorruption: func(i pebble.DataCorruptionInfo) {
 			_ = e.poison(fmt.Errorf("pebble: %s: %w", i.Path, engine.ErrCorrupt))
 		},
+	}
+	if err := e.manifest.find(); err != nil {
+		return nil, err
 	}
 	db, err := pebble.Open(dir, o)
 	if pebble.IsCorruptionError(err) {
@@ -107,7 +117,7 @@ func Open(dir string, c Config, log *slog.Logger) (engine.Engine, error) {
 		}
 	}
 	if err != nil {
-		return nil, fmt.Errorf("pebble: open: %w", known(err))
+		return nil, fmt.Errorf("pebble: open: %w", knownAtOpen(err))
 	}
 	e.db = db
 	pos, err := e.readSynced()
@@ -150,6 +160,15 @@ func known(err error) error {
 	return err
 }
 
+// knownAtOpen is known for an error of pebble.Open, which does not report a missing or truncated
+// file as corruption.
+func knownAtOpen(err error) error {
+	if errors.Is(err, fs.ErrNotExist) || errors.Is(err, pebble.ErrDBNotPristine) || strings.Contains(err.Error(), "size mismatch") {
+		return fmt.Errorf("%w: %w", err, engine.ErrCorrupt)
+	}
+	return known(err)
+}
+
 // enter is nil if the engine may be used until leave.
 func (e *Engine) enter() error {
 	e.open.RLock()
@@ -170,11 +189,16 @@ func (e *Engine) leave() { e.open.RUnlock() }
 // poison makes the engine refuse everything from now on, for the first reason.
 func (e *Engine) poison(err error) error {
 	if err = known(err); !errors.Is(err, engine.ErrCorrupt) {
-		err = errors.Join(err, engine.ErrPoisoned)
+		err = fmt.Errorf("%w (%w)", err, engine.ErrPoisoned)
 	}
-	e.poisoned.CompareAndSwap(nil, &err)
+	if e.poisoned.CompareAndSwap(nil, &err) {
+		close(e.failed)
+	}
 	return *e.poisoned.Load()
 }
+
+// Failed implements engine.Engine.
+func (e *Engine) Failed() <-chan struct{} { return e.failed }
 
 // Commit implements engine.Engine.
 func (e *Engine) Commit(pos engine.Position, rows []engine.Row) error {
@@ -320,9 +344,8 @@ func (l logger) Errorf(format string, args ...any) {
 }
 
 // Fatalf is called when Pebble cannot go on, for instance after a failed fsync. It
-// must not return.
+// must not return, and Pebble may call it from its own goroutines, so it ends the process.
 func (l logger) Fatalf(format string, args ...any) {
-	message := "pebble: " + fmt.Sprintf(format, args...)
-	l.Error(message)
-	panic(message)
+	l.Error("the engine cannot continue; the process exits", "err", "pebble: "+fmt.Sprintf(format, args...))
+	os.Exit(1)
 }

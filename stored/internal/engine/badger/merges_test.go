@@ -1,0 +1,206 @@
+package badger
+
+import (
+	"errors"
+	"log/slog"
+	"math"
+	"os"
+	"path/filepath"
+	"slices"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/dgraph-io/badger/v4"
+	"github.com/dgraph-io/badger/v4/table"
+
+	"github.com/quartet-kv/quartet/stored/internal/engine"
+	"github.com/quartet-kv/quartet/stored/internal/engine/enginetest"
+)
+
+// rowsPerTable makes a table of many blocks.
+const rowsPerTable = 500
+
+// mergeableTables is enough for Reclaim to merge level 0.
+const mergeableTables = 6
+
+// writeTables creates tables in level 0. Each Close flushes one, and none is open long enough to be merged.
+func writeTables(t *testing.T, dir string, tables engine.Stamp) {
+	t.Helper()
+	for i := range tables {
+		e := mustOpen(t, dir)
+		write(t, e, i*rowsPerTable+1, (i+1)*rowsPerTable)
+		if _, err := e.Sync(); err != nil {
+			t.Fatal(err)
+		}
+		if err := e.Close(); err != nil {
+			t.Fatal(err)
+		}
+	}
+}
+
+// flushMemtable commits filler rows from a stamp on until Badger has flushed the current memtable.
+// It returns the next free stamp.
+func flushMemtable(t *testing.T, e *Engine, s engine.Stamp) engine.Stamp {
+	t.Helper()
+	newest := func() string {
+		names, err := filesOf(e.dir, walExtension)
+		if err != nil {
+			t.Fatal(err)
+		}
+		return names[len(names)-1]
+	}
+	first, filler := s, make([]byte, apartBytesMin-1)
+	for current := newest(); newest() == current; s++ {
+		rows := make([]engine.Row, 100)
+		for i := range rows {
+			rows[i] = engine.Row{Key: key(engine.Stamp(i)), Value: filler, Stamp: s}
+		}
+		if err := e.Commit(position(s), rows); err != nil {
+			t.Fatal(err)
+		}
+	}
+	for deadline := time.Now().Add(time.Minute); ; time.Sleep(time.Millisecond) {
+		if slices.ContainsFunc(e.db.Tables(), func(i badger.TableInfo) bool { return i.MaxVersion >= version(first) }) {
+			return s
+		}
+		if time.Now().After(deadline) {
+			t.Fatal("the memtable was not flushed")
+		}
+	}
+}
+
+func wantCorruptAtOpen(t *testing.T, dir string) {
+	t.Helper()
+	e, err := Open(dir, SmallConfig(), slog.New(slog.DiscardHandler))
+	if err == nil {
+		e.Close()
+	}
+	if !errors.Is(err, engine.ErrCorrupt) {
+		t.Errorf("open: %v, want corruption", err)
+	}
+}
+
+// openMergeable returns an engine with tables in two levels, which Reclaim merges.
+func openMergeable(t *testing.T, dir string) *Engine {
+	t.Helper()
+	e := mustOpen(t, dir)
+	s := engine.Stamp(1)
+	for range mergeableTables {
+		s = flushMemtable(t, e, s)
+	}
+	if err := e.Reclaim(); err != nil {
+		t.Fatal(err)
+	}
+	flushMemtable(t, e, s)
+	if _, err := e.Sync(); err != nil {
+		t.Fatal(err)
+	}
+	return e
+}
+
+func TestMergeThatLosesATableIsCorruption(t *testing.T) {
+	dir := t.TempDir()
+	e := openMergeable(t, dir)
+	next := uint64(0)
+	for _, info := range e.db.Tables() {
+		next = max(next, info.ID+1)
+	}
+	if err := os.Mkdir(table.NewFilename(next, dir), 0o700); err != nil { // Badger cannot create that table
+		t.Fatal(err)
+	}
+	_ = e.Reclaim() // its result depends on whether there are values to move
+	select {
+	case <-e.Failed():
+	default:
+		t.Error("the engine has not failed")
+	}
+	if _, _, err := e.Get(key(1), math.MaxUint64); !errors.Is(err, engine.ErrCorrupt) {
+		t.Errorf("get: %v, want corruption", err)
+	}
+	if err := e.Close(); err != nil {
+		t.Fatal(err)
+	}
+	wantCorruptAtOpen(t, dir)
+}
+
+func TestCorruptBlockIsFoundWithoutARead(t *testing.T) {
+	dir := t.TempDir()
+	writeTables(t, dir, 1)
+	e := mustOpen(t, enginetest.Copied(t, dir, func(name string, data []byte) []byte {
+		if filepath.Ext(name) == ".sst" {
+			clear(data[8<<10 : 12<<10])
+		}
+		return data
+	}))
+	defer e.Close()
+	select {
+	case <-e.Failed():
+	case <-time.After(time.Minute):
+		t.Fatal("the engine has not failed")
+	}
+	if _, err := e.Sync(); !errors.Is(err, engine.ErrCorrupt) {
+		t.Errorf("sync: %v, want corruption", err)
+	}
+}
+
+func TestManifestWithoutItsLastTableIsCorruption(t *testing.T) {
+	dir := t.TempDir()
+	writeTables(t, dir, 2)
+	manifest := filepath.Join(dir, "MANIFEST")
+	info, err := os.Stat(manifest)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if err := os.Truncate(manifest, info.Size()-1); err != nil {
+		t.Fatal(err)
+	}
+	wantCorruptAtOpen(t, dir)
+	if tables, err := filesOf(dir, ".sst"); len(tables) != 2 {
+		t.Errorf("tables after the refusal: %v, %v", tables, err)
+	}
+}
+
+func TestFlushedMemtableIsNotReplayed(t *testing.T) {
+	dir := t.TempDir()
+	e := mustOpen(t, dir)
+	defer e.Close()
+	gone := []byte("gone")
+	if err := e.Commit(position(1), []engine.Row{{Key: gone, Value: []byte("v"), Stamp: 1}}); err != nil {
+		t.Fatal(err)
+	}
+	it := e.Iterate(engine.IterOptions{At: 1}) // keeps the first write-ahead file
+	defer it.Close()
+	s := flushMemtable(t, e, 2)
+	if _, err := e.Sync(); err != nil {
+		t.Fatal(err)
+	}
+	if err := e.Purge(s-1, []engine.Version{{Key: gone, Stamp: 1}}); err != nil {
+		t.Fatal(err)
+	}
+	s = flushMemtable(t, e, s)
+	s = flushMemtable(t, e, s) // the previous flush has removed its file before this one ends
+	if _, err := e.Sync(); err != nil {
+		t.Fatal(err)
+	}
+	crashed := mustOpen(t, enginetest.Copied(t, dir, func(_ string, data []byte) []byte { return data }))
+	defer crashed.Close()
+	if value, _, err := crashed.Get(gone, s); !errors.Is(err, engine.ErrNotFound) {
+		t.Errorf("the purged row is back: %q, %v", value, err)
+	}
+}
+
+func TestFullDiskFailsTheCommit(t *testing.T) {
+	e := mustOpen(t, t.TempDir())
+	e.flushBytes, e.diskWaitMax = math.MaxInt64/2, 0
+	err := e.Commit(position(1), []engine.Row{{Key: key(1), Stamp: 1}})
+	if !errors.Is(err, syscall.ENOSPC) || !errors.Is(err, engine.ErrPoisoned) {
+		t.Errorf("commit: %v", err)
+	}
+	if err := e.Close(); !errors.Is(err, syscall.ENOSPC) {
+		t.Errorf("close: %v", err)
+	}
+	if err := e.db.Close(); err != nil { // which Close leaves to the end of the process
+		t.Error(err)
+	}
+}
