@@ -65,23 +65,24 @@ type face struct {
 	renewer   *lease.Renewer
 	// row is what lists say of the gateway when it speaks for a member; listed closes
 	// once they do.
-	row        func(member uint64) *logpb.Gateway
-	listed     chan struct{}
-	listedOnce sync.Once
-	edge       *edge.Edge
-	guard      *guard.Guard
-	hub        *watch.Hub
-	cache      *cache.Cache // nil without a budget
-	members    *members.Server
-	overview   *overview.Server
-	console    *console.Console // nil unless somebody listens for it
-	news       *bus.Reader
-	server     *grpc.Server
-	codec      wire.Codec
-	self       *self
-	fronts     []*front
-	health     *health.Server
-	quorate    atomic.Bool // what health says
+	row         func(member uint64) *logpb.Gateway
+	listed      chan struct{}
+	listedOnce  sync.Once
+	edge        *edge.Edge
+	maintenance *maintenance.Server
+	guard       *guard.Guard
+	hub         *watch.Hub
+	cache       *cache.Cache // nil without a budget
+	members     *members.Server
+	overview    *overview.Server
+	console     *console.Console // nil unless somebody listens for it
+	news        *bus.Reader
+	server      *grpc.Server
+	codec       wire.Codec
+	self        *self
+	fronts      []*front
+	health      *health.Server
+	quorate     atomic.Bool // what health says
 
 	// watchMetrics are the hub's alone, and so cheap to read.
 	watchMetrics *prometheus.Registry
@@ -107,6 +108,9 @@ func (g *Gatewayd) newFace(id edge.Identity) (_ *face, err error) {
 	f.guard = guard.New(guard.Config{
 		JWT: c.jwt, TokenTTL: c.AuthTokenTTL, BcryptCost: c.BcryptCost, CertNames: c.TLS.ClientCertAuth,
 	}, guard.Deps{Edge: f.edge, Session: f.proposals, Index: f.index, Reader: f.reader, Log: g.log})
+	f.maintenance = maintenance.New(maintenance.Deps{
+		Edge: f.edge, Directory: g.directory, Reader: f.reader, Session: f.proposals, Index: f.index, Version: Version, StorageVersion: StorageVersion,
+	})
 	f.edge.Admit = f.admit
 	f.renewer = lease.NewRenewer(g.directory, c.requestTimeout(), g.log)
 	if c.CacheBytes > 0 {
@@ -170,9 +174,7 @@ func (f *face) newServer(g *Gatewayd) {
 		Edge: f.edge, Directory: g.directory, Self: func() *logpb.Gateway { return f.row(f.member()) }, Admin: f.guard.Admin,
 	})
 	etcdserverpb.RegisterClusterServer(both, f.members)
-	etcdserverpb.RegisterMaintenanceServer(both, maintenance.New(maintenance.Deps{
-		Edge: f.edge, Directory: g.directory, Reader: f.reader, Session: f.proposals, Index: f.index, Version: Version, StorageVersion: StorageVersion,
-	}))
+	etcdserverpb.RegisterMaintenanceServer(both, f.maintenance)
 	locks.Register(both, locks.Deps{Conn: f.self.conn, Identity: f.guard.Pass, UntilStop: f.edge.UntilStop})
 	etcdserverpb.RegisterAuthServer(both, f.guard)
 	f.overview = &overview.Server{Directory: g.directory}

@@ -91,6 +91,16 @@ func (f *face) admit(ctx context.Context, method string) (context.Context, error
 		if err := f.quorum.check(ctx); err != nil {
 			return ctx, err
 		}
+	case etcdserverpb.Maintenance_Alarm_FullMethodName, etcdserverpb.Maintenance_Status_FullMethodName:
+		// If the only store was fenced at the start, no user can authenticate. These calls then
+		// show the CORRUPT alarm to any caller, as /health does.
+		select {
+		case <-f.guard.Loaded():
+		default:
+			if f.maintenance.LastStoreFenced(ctx) != nil {
+				return ctx, nil
+			}
+		}
 	}
 	return f.guard.Admit(ctx, method)
 }

@@ -161,7 +161,9 @@ func stateOf(e engine.Engine) (*export.Rows, StoreInfo, error) {
 	if err != nil {
 		return nil, StoreInfo{}, err
 	}
-	return export.NewRows(e, view.Stamp, floor, view.Compact), infoOf(&view), nil
+	rows := export.NewRows(e, view.Stamp, floor, view.Compact)
+	rows.ExpectKeys(view.Keys)
+	return rows, infoOf(&view), nil
 }
 
 func infoOf(v *mvcc.View) StoreInfo {

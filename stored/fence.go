@@ -19,7 +19,7 @@ import (
 // fence is why a store serves nothing.
 type fence struct {
 	reason string
-	member atomic.Uint64 // 0 until its alarm is raised
+	member atomic.Uint64 // 0 until consensusd has named it
 }
 
 // fencePoll is how often a fenced store asks whether its alarm was disarmed.
@@ -40,7 +40,7 @@ func (s *Stored) fence(ctx context.Context, reason error) (engine.Engine, error)
 	}
 	f := &fence{reason: note.Reason}
 	s.fenced.Store(f)
-	s.log.Error("the store is fenced; disarm its alarm to have it filled from another one", "err", reason)
+	s.log.Error("the store is corrupt and serves no requests; disarm its CORRUPT alarm to copy the data from another member, or restore a snapshot if there is none", "err", reason)
 	for ; ; _ = clock.Sleep(ctx, fencePoll) {
 		if ctx.Err() != nil {
 			return nil, nil
@@ -71,6 +71,7 @@ func (s *Stored) toldToRefill(ctx context.Context, f *fence, note *fenceNote) (b
 	if err != nil {
 		return false, err
 	}
+	f.member.Store(cluster.MemberId)
 	for _, p := range peers {
 		status, err := p.Status(ctx)
 		if err != nil || status.Filling || status.Fenced != "" || status.Applied.GetIndex() < note.Raised {
@@ -78,7 +79,6 @@ func (s *Stored) toldToRefill(ctx context.Context, f *fence, note *fenceNote) (b
 		}
 		listed := slices.Contains(status.FencedMembers, cluster.MemberId)
 		if note.Raised > 0 {
-			f.member.Store(cluster.MemberId)
 			return !listed, nil
 		}
 		if listed { // by an earlier process, which did not live to note it

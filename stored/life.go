@@ -69,6 +69,7 @@ func (s *Stored) newLife(e engine.Engine) (*life, error) {
 		ks.Restore(blocks)
 	}
 	l := &life{log: deps.Log, engine: g, behind: behind, state: mvcc.New(ks, g, start), start: start, slack: 128 << 20}
+	l.state.Corrupt = g.Report
 	if cfg.EngineProfile == ProfileSmall {
 		l.slack = 32 << 20
 	}

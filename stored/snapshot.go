@@ -66,7 +66,7 @@ func (l *life) writeSnapshot(g grpc.ServerStreamingServer[storepb.SnapshotChunk]
 	if err != nil {
 		return err
 	}
-	return etcdfile.Write(path, etcdfile.Source{
+	err = etcdfile.Write(path, etcdfile.Source{
 		Engine: l.engine, At: pos.Stamp, Floor: floor, Meta: meta,
 		Proceed: func() error {
 			if !l.pins.Extend(pos) {
@@ -76,6 +76,11 @@ func (l *life) writeSnapshot(g grpc.ServerStreamingServer[storepb.SnapshotChunk]
 			return ctx.Err()
 		},
 	})
+	if errors.Is(err, engine.ErrCorrupt) && !l.pins.Extend(pos) {
+		return errs.ErrExportGone // a purge may have caused the error
+	}
+	l.engine.Report(err)
+	return err
 }
 
 // SaveSnapshot writes what a stopped store has to a file, which is replaced: the state at

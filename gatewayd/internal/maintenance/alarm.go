@@ -34,6 +34,15 @@ func (s *Server) Alarm(ctx context.Context, r *etcdserverpb.AlarmRequest) (*etcd
 		resp.Header = s.Edge.Header(outcome.Revision, 0)
 		return resp, nil
 	}
+	if own := s.LastStoreFenced(limited); own != nil {
+		for _, a := range own.Alarms {
+			if alarm := etcdserverpb.AlarmType(a.Type); r.Alarm == etcdserverpb.AlarmType_NONE || r.Alarm == alarm {
+				resp.Alarms = append(resp.Alarms, &etcdserverpb.AlarmMember{MemberID: a.Member, Alarm: alarm})
+			}
+		}
+		resp.Header = s.Edge.Header(s.Edge.Floor.Revision(), 0)
+		return resp, nil
+	}
 	at, term, err := s.Index.Wait(limited)
 	if err != nil {
 		return nil, edge.ReadError(ctx, err)
@@ -48,4 +57,18 @@ func (s *Server) Alarm(ctx context.Context, r *etcdserverpb.AlarmRequest) (*etcd
 	}
 	resp.Header = s.Edge.Header(result.Revision, uint64(term))
 	return resp, nil
+}
+
+// LastStoreFenced returns the status of the member's store if that store is fenced and no voter has
+// a healthy one. No store can list the alarms then, as in a cluster of one member.
+func (s *Server) LastStoreFenced(ctx context.Context) *storepb.Status {
+	if m, _ := s.Directory.View().Member(s.Edge.Identity().MemberID); m.StoreEjected {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, askMax)
+	defer cancel()
+	if own, err := s.storeStatus(ctx); err == nil && own.Fenced != "" {
+		return own
+	}
+	return nil
 }

@@ -66,7 +66,7 @@ func (p present) ascendEngine(lo, hi []byte, each func(*keyspace.Item) bool) err
 		return err
 	}
 	base := func(each func(*keyspace.Item) bool) error {
-		return mvcc.EngineAscend(p.m.state.Engine, lo, hi, p.m.state.Committed().Stamp, each)
+		return p.m.state.AscendCommitted(p.m.state.Committed(), lo, hi, each)
 	}
 	return mvcc.Overlay(base, over, each)
 }

@@ -161,6 +161,7 @@ func (w *writer) sort(s *sorter) error {
 	defer it.Close()
 	var key []byte
 	over := false // what follows of the key is older
+	existing := int64(0)
 	for it.Next() {
 		r := it.Row()
 		if err := w.proceed(len(r.Key) + len(r.Value)); err != nil {
@@ -168,6 +169,9 @@ func (w *writer) sort(s *sorter) error {
 		}
 		if !bytes.Equal(key, r.Key) {
 			key, over = r.Key, false
+			if len(r.Value) > 0 {
+				existing++
+			}
 		}
 		if over {
 			continue
@@ -183,6 +187,9 @@ func (w *writer) sort(s *sorter) error {
 		if err := s.add(version{item.Mod, r.Value}); err != nil {
 			return err
 		}
+	}
+	if it.Err() == nil && existing != w.Meta.Keys {
+		return fmt.Errorf("%w: the engine holds %d of %d keys", engine.ErrCorrupt, existing, w.Meta.Keys)
 	}
 	return it.Err()
 }

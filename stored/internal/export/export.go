@@ -91,6 +91,7 @@ func (c *copying) begin(req *storepb.ExportRequest) error {
 		return err
 	}
 	c.rows = NewRows(c.state.Engine, c.pos.Stamp, floor, meta.Compact)
+	c.rows.ExpectKeys(meta.Keys)
 	if r := req.Resume; r != nil && len(r.Key) > 0 && !c.rows.SkipTo(r.Key, engine.Stamp(r.RowStamp)) {
 		c.rows.Close()
 		return errors.Join(c.rows.Err(), errs.ErrExportGone)
@@ -112,8 +113,13 @@ func (c *copying) send() error {
 			size += len(r.Key) + len(r.Value)
 		}
 		if err := c.rows.Err(); err != nil {
+			if !c.pins.Extend(c.pos) {
+				return errs.ErrExportGone // a purge may have caused the error
+			}
+			c.state.Corrupt(err)
 			return err
 		}
+		c.rows.Pause()
 		c.crc = Sum(c.crc, chunk)
 		chunk.Crc = c.crc
 		if err := c.wait(c.stream.Context(), size); err != nil {

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"encoding/binary"
 	"errors"
+	"fmt"
 	"hash/crc32"
 
 	"github.com/quartet-kv/quartet/proto/storepb"
@@ -21,13 +22,16 @@ type Rows struct {
 	floor engine.Stamp
 
 	parts []part // not walked yet
-	it    engine.Iterator
+	it    *engine.Cursor
 	now   part
 	row   engine.Row
 	err   error
 	// settled: the newest version at or below the floor of row's key was met.
 	settled bool
 	owners  *mvcc.Owners
+
+	// keys counts the existing keys. It must reach wantKeys, unless that is negative.
+	keys, wantKeys int64
 }
 
 // part is a range of rows of which either all versions that can be read matter
@@ -40,7 +44,7 @@ type part struct {
 // NewRows returns the walk over the state at a stamp, whose compact revision is
 // given with its stamp. The caller closes it.
 func NewRows(e engine.Engine, at, floor engine.Stamp, compact int64) *Rows {
-	return &Rows{engine: e, at: at, floor: floor, owners: mvcc.NewOwners(e, at), parts: []part{
+	return &Rows{engine: e, at: at, floor: floor, owners: mvcc.NewOwners(e, at), wantKeys: -1, parts: []part{
 		{nil, []byte{row.PrefixHistory}, false},
 		{row.HistoryKey(max(compact, 0)), []byte{row.PrefixHistory + 1}, false},
 		{[]byte{row.PrefixHistory + 1}, []byte{row.PrefixKey}, false},
@@ -49,13 +53,16 @@ func NewRows(e engine.Engine, at, floor engine.Stamp, compact int64) *Rows {
 	}}
 }
 
+// ExpectKeys makes the walk end with engine.ErrCorrupt unless it finds n existing keys.
+func (r *Rows) ExpectKeys(n int64) { r.wantKeys = n }
+
 // SkipTo moves to the row that was taken last of an earlier walk over the same
 // state; false if there is none.
 func (r *Rows) SkipTo(key []byte, stamp engine.Stamp) bool {
 	for r.parts[0].upper != nil && bytes.Compare(r.parts[0].upper, key) <= 0 {
 		r.parts = r.parts[1:]
 	}
-	r.parts[0].lower = key
+	r.parts[0].lower, r.wantKeys = key, -1
 	for r.Next() && bytes.Equal(r.row.Key, key) {
 		if r.row.Stamp == stamp {
 			return true
@@ -69,10 +76,13 @@ func (r *Rows) Next() bool {
 	for r.err == nil {
 		if r.it == nil {
 			if len(r.parts) == 0 {
+				if r.wantKeys >= 0 && r.keys != r.wantKeys {
+					r.err = fmt.Errorf("%w: the engine holds %d of %d keys", engine.ErrCorrupt, r.keys, r.wantKeys)
+				}
 				return false
 			}
 			r.now, r.parts = r.parts[0], r.parts[1:]
-			r.it = r.engine.Iterate(engine.IterOptions{Lower: r.now.lower, Upper: r.now.upper, At: r.at, AllVersions: r.now.versions})
+			r.it = engine.NewCursor(r.engine, engine.IterOptions{Lower: r.now.lower, Upper: r.now.upper, At: r.at, AllVersions: r.now.versions})
 		}
 		for r.err == nil && r.it.Next() {
 			if r.take(r.it.Row()) {
@@ -90,6 +100,9 @@ func (r *Rows) Next() bool {
 func (r *Rows) take(next engine.Row) bool {
 	if !bytes.Equal(next.Key, r.row.Key) {
 		r.settled = false
+		if next.Key[0] == row.PrefixKey && len(next.Value) > 0 {
+			r.keys++
+		}
 	}
 	r.row = next
 	gone := len(next.Value) == 0
@@ -115,6 +128,14 @@ func (r *Rows) Row() engine.Row { return r.row }
 
 // Err is what stopped the walk, nil at its end.
 func (r *Rows) Err() error { return r.err }
+
+// Pause releases the engine's iterators until the next call of Next.
+func (r *Rows) Pause() {
+	r.owners.Pause()
+	if r.it != nil {
+		r.it.Pause()
+	}
+}
 
 // Close frees what the walk holds.
 func (r *Rows) Close() {

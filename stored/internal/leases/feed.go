@@ -158,7 +158,7 @@ func (f *Feed) sendRecords(g grpc.ServerStreamingServer[storepb.LeaseChanges], v
 	if err := f.state.WaitStamp(g.Context(), view.Stamp); err != nil {
 		return err
 	}
-	it := f.state.Engine.Iterate(engine.IterOptions{Lower: []byte{row.PrefixLease}, Upper: []byte{row.PrefixLease + 1}, At: view.Stamp})
+	it := engine.NewCursor(f.state.Engine, engine.IterOptions{Lower: []byte{row.PrefixLease}, Upper: []byte{row.PrefixLease + 1}, At: view.Stamp})
 	defer it.Close()
 	var changes []*storepb.LeaseChange
 	for it.Next() {
@@ -174,6 +174,7 @@ func (f *Feed) sendRecords(g grpc.ServerStreamingServer[storepb.LeaseChanges], v
 			Op: storepb.LeaseChange_GRANTED, Id: int64(row.Number(r.Key)), GrantIndex: l.GrantIndex, Ttl: l.TTL, Remaining: l.Remaining,
 		})
 		if len(changes) == messageChangesMax {
+			it.Pause()
 			if err := g.Send(&storepb.LeaseChanges{Changes: changes}); err != nil {
 				return err
 			}
@@ -182,6 +183,9 @@ func (f *Feed) sendRecords(g grpc.ServerStreamingServer[storepb.LeaseChanges], v
 	}
 	if err := it.Err(); err != nil {
 		return err
+	}
+	if f.state.Intact(view.Revision) != nil {
+		return errs.ErrNotReady // a purge may have removed records, so the lessor must subscribe again
 	}
 	m := message(view)
 	m.Complete, m.Changes = true, changes

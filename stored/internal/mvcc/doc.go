@@ -26,4 +26,6 @@
 //     the answer says.
 //  3. Nothing here holds a lock while it waits or reads the engine; readers
 //     pin nothing.
+//  4. A walk over the engine that returns the wrong number of keys for the blocks
+//     that it covers is an error, and the store is fenced (verify.go).
 package mvcc

@@ -2,8 +2,12 @@ package mvcc
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"log/slog"
+
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	"golang.org/x/sync/errgroup"
 
 	"github.com/quartet-kv/quartet/services/keyspace"
 )
@@ -16,7 +20,7 @@ const (
 )
 
 // Keep fills the keyspace with the engine's keys, then keeps the blocks of its
-// index short, until ctx ends. Nothing waits for it.
+// index short and audits the number of keys, until ctx ends. Nothing waits for it.
 func (s *State) Keep(ctx context.Context, log *slog.Logger) error {
 	for !s.Keyspace.Settled() {
 		if ctx.Err() != nil {
@@ -27,6 +31,14 @@ func (s *State) Keep(ctx context.Context, log *slog.Logger) error {
 		}
 	}
 	log.Info("keyspace filled", "complete", s.Keyspace.Complete(), "bytes", s.Keyspace.Bytes())
+	g, ctx := errgroup.WithContext(ctx)
+	g.Go(func() error { return s.splitBlocks(ctx) })
+	g.Go(func() error { return s.audit(ctx) })
+	return g.Wait()
+}
+
+// splitBlocks splits the blocks of the keyspace's index that have grown too large.
+func (s *State) splitBlocks(ctx context.Context) error {
 	for {
 		select {
 		case <-ctx.Done():
@@ -54,12 +66,15 @@ func (s *State) fill(ctx context.Context) error {
 	var items []keyspace.Item
 	bytes := 0
 	last := true
-	err := EngineAscend(s.Engine, s.Keyspace.Cursor(), nil, at.Stamp, func(it *keyspace.Item) bool {
+	err := s.AscendCommitted(at, s.Keyspace.Cursor(), nil, func(it *keyspace.Item) bool {
 		items = append(items, *it)
 		bytes += len(it.Key) + len(it.Value)
 		last = len(items) < fillKeys && bytes < fillBytes && ctx.Err() == nil
 		return last
 	})
+	if errors.Is(err, rpctypes.ErrGRPCCompacted) {
+		return nil // the next call reads at a later revision
+	}
 	if err == nil && s.Keyspace.Fill(items, at.Revision) && last {
 		s.Keyspace.Filled(at.Revision)
 	}

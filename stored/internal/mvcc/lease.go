@@ -50,7 +50,7 @@ func EngineAttachments(e engine.Engine, id int64, l row.Lease, at engine.Stamp, 
 
 // Owners finds the leases of attachments that are asked about in order, by one walk.
 type Owners struct {
-	leases engine.Iterator
+	leases *engine.Cursor
 	more   bool
 }
 
@@ -69,7 +69,7 @@ const (
 
 // NewOwners returns the Owners as of a stamp. The caller closes them.
 func NewOwners(e engine.Engine, at engine.Stamp) *Owners {
-	it := e.Iterate(engine.IterOptions{Lower: []byte{row.PrefixLease}, Upper: []byte{row.PrefixLease + 1}, At: at})
+	it := engine.NewCursor(e, engine.IterOptions{Lower: []byte{row.PrefixLease}, Upper: []byte{row.PrefixLease + 1}, At: at})
 	return &Owners{leases: it, more: it.Next()}
 }
 
@@ -92,6 +92,9 @@ func (o *Owners) Of(attachment engine.Row) (Owner, error) {
 	}
 	return OwnerAlive, err
 }
+
+// Pause releases the engine's iterator until the next call of Of.
+func (o *Owners) Pause() { o.leases.Pause() }
 
 // Close frees what the walk holds.
 func (o *Owners) Close() { o.leases.Close() }

@@ -15,14 +15,15 @@ import (
 
 // Snapshot is the Source of one revision. One that was made for the present
 // takes the revision of whatever it reads first. It is used by one goroutine
-// and holds nothing.
+// and holds nothing between calls.
 type Snapshot struct {
 	state    *State
 	ctx      context.Context
 	revision int64 // 0 until it is fixed
 	stamp    engine.Stamp
 	stamped  bool
-	steps    *int // keys that may still be walked; nil is any number
+	steps    *int           // keys that may still be walked; nil is any number
+	cursor   *engine.Cursor // of the latest walk over the engine
 }
 
 // ErrLongWalk ends a read of a Snapshot that has used up its steps.
@@ -32,6 +33,13 @@ var ErrLongWalk = errors.New("mvcc: too many keys to walk")
 func (s *Snapshot) Within(steps *int) *Snapshot {
 	s.steps = steps
 	return s
+}
+
+// Pause releases the engine's iterator. The callback of Ascend calls it before it waits.
+func (s *Snapshot) Pause() {
+	if s.cursor != nil {
+		s.cursor.Pause()
+	}
 }
 
 // walk takes n steps; false if there were not as many.
@@ -178,7 +186,8 @@ func (s *Snapshot) engineAscend(lo, hi []byte, each func(*keyspace.Item) bool) e
 	if err := s.locate(); err != nil {
 		return err
 	}
-	err := EngineAscend(s.state.Engine, lo, hi, s.stamp, func(it *keyspace.Item) bool { return s.walk(1) && each(it) })
+	s.cursor = keyCursor(s.state.Engine, lo, hi, s.stamp)
+	err := s.state.ascendVerified(s.cursor, s.revision, lo, hi, func(it *keyspace.Item) bool { return s.walk(1) && each(it) })
 	if err == nil && !s.walk(0) {
 		return ErrLongWalk
 	}
@@ -199,11 +208,20 @@ func EngineGet(e engine.Engine, key []byte, at engine.Stamp) (keyspace.Item, err
 
 // EngineAscend walks the existing keys as the engine holds them at a stamp.
 func EngineAscend(e engine.Engine, lo, hi []byte, at engine.Stamp, each func(*keyspace.Item) bool) error {
+	return ascend(keyCursor(e, lo, hi, at), each)
+}
+
+// keyCursor returns a cursor over the rows of the keys in [lo, hi).
+func keyCursor(e engine.Engine, lo, hi []byte, at engine.Stamp) *engine.Cursor {
 	upper := []byte{row.PrefixKey + 1}
 	if hi != nil {
 		upper = row.Key(hi)
 	}
-	it := e.Iterate(engine.IterOptions{Lower: row.Key(lo), Upper: upper, At: at})
+	return engine.NewCursor(e, engine.IterOptions{Lower: row.Key(lo), Upper: upper, At: at})
+}
+
+// ascend calls each with the existing keys of a keyCursor, and closes it.
+func ascend(it *engine.Cursor, each func(*keyspace.Item) bool) error {
 	defer it.Close()
 	for it.Next() {
 		r := it.Row()

@@ -43,6 +43,8 @@ type Committed struct {
 type State struct {
 	Keyspace *keyspace.Keyspace
 	Engine   engine.Engine
+	// Corrupt receives the errors of readers. One that wraps engine.ErrCorrupt fences the store.
+	Corrupt func(error)
 
 	wanted    chan struct{} // one token: somebody waits for the engine
 	view      atomic.Pointer[View]
@@ -55,7 +57,7 @@ type State struct {
 
 // New returns the state as the engine holds it at the position it stands at.
 func New(ks *keyspace.Keyspace, e engine.Engine, start View) *State {
-	s := &State{Keyspace: ks, Engine: e, wanted: make(chan struct{}, 1)}
+	s := &State{Keyspace: ks, Engine: e, Corrupt: func(error) {}, wanted: make(chan struct{}, 1)}
 	s.auth.Store(auth.New())
 	s.SetGateways(nil)
 	start.next = make(chan struct{})

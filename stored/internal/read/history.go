@@ -252,7 +252,7 @@ func (s *Server) hash(ctx context.Context, of *storepb.HashResponse, stamp engin
 	binary.LittleEndian.PutUint64(head[8:], uint64(of.CompactRevision))
 	binary.LittleEndian.PutUint64(head[16:], of.Chain)
 	hash.Write(head[:])
-	it := s.state.Engine.Iterate(engine.IterOptions{Lower: []byte{row.PrefixKey}, Upper: []byte{row.PrefixKey + 1}, At: stamp})
+	it := engine.NewCursor(s.state.Engine, engine.IterOptions{Lower: []byte{row.PrefixKey}, Upper: []byte{row.PrefixKey + 1}, At: stamp})
 	defer it.Close()
 	for more := true; more && ctx.Err() == nil && s.admit(ctx) == nil; s.leave() {
 		for bytes := 0; bytes < ChunkBytesDefault; { // then other scans have their turn
@@ -266,6 +266,7 @@ func (s *Server) hash(ctx context.Context, of *storepb.HashResponse, stamp engin
 				hash.Write(r.Value)
 			}
 		}
+		it.Pause()
 	}
 	if err := errors.Join(it.Err(), ctx.Err()); err != nil {
 		return 0, err

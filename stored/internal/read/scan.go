@@ -216,6 +216,7 @@ func (c *chunker) send(chunk *storepb.ScanChunk) error {
 	chunk.RaftTerm = uint64(c.server.state.View().Term)
 	c.sent += int64(c.keys)
 	c.chunk, c.keys, c.any = nil, 0, true
+	c.src.Pause()
 	c.server.leave()
 	err := c.stream.Send(chunk)
 	if !chunk.Last {

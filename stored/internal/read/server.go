@@ -177,5 +177,6 @@ func (s *Server) asStatus(err error) error {
 		return err
 	}
 	s.log.Error("read the engine", "err", err)
+	s.state.Corrupt(err)
 	return status.Errorf(codes.Internal, "stored: %v", err)
 }
