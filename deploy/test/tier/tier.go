@@ -1,0 +1,56 @@
+// Package tier keeps slow tests, and tests that need other programs, out of a plain "go test".
+//
+// Such a test belongs to a group and runs only if the variable QUARTET_TESTS names that group:
+//
+//	QUARTET_TESTS=slow,docs go test ./deploy/...
+//
+// CONTRIBUTING.md explains which script runs which group.
+package tier
+
+import (
+	"os"
+	"slices"
+	"strings"
+	"testing"
+)
+
+// Group is a set of tests that a plain "go test" skips.
+type Group string
+
+// The groups.
+const (
+	// Slow tests need only Go, but take too long for every run.
+	Slow Group = "slow"
+	// Long tests need only Go, but take too long for continuous integration.
+	Long Group = "long"
+	// Compat tests compare this build with release 0.1.0, which they build from the Git history.
+	Compat Group = "compat"
+	// Docs tests run the commands of the manual.
+	Docs Group = "docs"
+	// Etcd tests need etcd, etcdctl or an older etcd client.
+	Etcd Group = "etcd"
+	// Compose tests need Docker.
+	Compose Group = "compose"
+	// Browser tests need Chromium.
+	Browser Group = "browser"
+	// Prometheus tests need Prometheus.
+	Prometheus Group = "prometheus"
+	// Seeded tests build the program with a known bug and check that the other tests find it.
+	Seeded Group = "seeded"
+)
+
+// variable lists the selected groups, separated by commas.
+const variable = "QUARTET_TESTS"
+
+// Selected reports whether the tests of the group run.
+func (g Group) Selected() bool {
+	return slices.Contains(strings.Split(os.Getenv(variable), ","), string(g))
+}
+
+// Require skips the test unless the group is selected.
+func (g Group) Require(t testing.TB) {
+	t.Helper()
+	if !g.Selected() {
+		t.Skipf("set %s=%s to run this test", variable, g)
+	}
+}
