@@ -24,7 +24,7 @@ const (
 	lostLogText = "this member has lost its log and must not vote; keep its data directory, which may hold the only copy of the data. " +
 		"If the other members have a quorum, run quartet member replace. If this was the only member, "
 	adviceOnLostLog = lostLogText + "quartet log repair continues from its store"
-	adviceOnNoLog   = lostLogText + "rename the file " + begunFile + ", start the member once, and then run quartet log repair"
+	adviceOnNoLog   = lostLogText + "rename the file " + begunFile + " to " + begunFile + ".old, start the member once, and then run quartet log repair"
 )
 
 // Begun tells that the member with this data directory has a log, or had one, which

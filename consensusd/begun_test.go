@@ -165,3 +165,31 @@ func TestNewClusterBeginsWithoutStores(t *testing.T) {
 	}
 	propose(t, c.leader(), "b")
 }
+
+// The steps in the refusal of a directory that has lost its segments must lead to a running member.
+func TestAdviceOnMissingSegmentsWorks(t *testing.T) {
+	c := newCluster(t, 1)
+	m := c.leader()
+	propose(t, m, "a")
+	m.halt()
+	m.wipe(func(name string) bool { return !strings.HasSuffix(name, ".seg") })
+	m.mustNotStart()
+
+	begun := filepath.Join(m.cfg.DataDir, "BEGUN")
+	if err := os.Rename(begun, begun+".old"); err != nil {
+		t.Fatal(err)
+	}
+	m.start()
+	if err := <-m.ended; !errors.Is(err, errs.ErrLogLost) {
+		t.Fatal(err)
+	}
+	m.clear()
+	if _, err := consensusd.RepairLog(m.cfg.DataDir, m.store.position(), discard, nil); err != nil {
+		t.Fatal(err)
+	}
+	m.start()
+	propose(t, c.leader(), "b")
+	if got := m.store.payloads(); !slices.Equal(got, []string{"a", "b"}) {
+		t.Errorf("the store has %q", got)
+	}
+}
