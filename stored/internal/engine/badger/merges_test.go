@@ -5,6 +5,7 @@ import (
 	"log/slog"
 	"math"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"slices"
 	"syscall"
@@ -202,5 +203,49 @@ func TestFullDiskFailsTheCommit(t *testing.T) {
 	}
 	if err := e.db.Close(); err != nil { // which Close leaves to the end of the process
 		t.Error(err)
+	}
+}
+
+// heldMergeDirEnv names the directory of the child process of TestReclaimReturnsWhenItsMergeIsHeld.
+const heldMergeDirEnv = "QUARTET_TEST_HELD_MERGE_DIR"
+
+// A held merge stays blocked until its process ends, so the test runs in a child process.
+func TestReclaimReturnsWhenItsMergeIsHeld(t *testing.T) {
+	dir := os.Getenv(heldMergeDirEnv)
+	if dir == "" {
+		dir = t.TempDir()
+		child := exec.Command(os.Args[0], "-test.run=^"+t.Name()+"$")
+		child.Env = append(os.Environ(), heldMergeDirEnv+"="+dir)
+		if out, err := child.CombinedOutput(); err != nil {
+			t.Fatalf("%v\n%s", err, out)
+		}
+		e := mustOpen(t, dir)
+		defer e.Close()
+		if _, _, err := e.Get(key(1), math.MaxUint64); err != nil {
+			t.Errorf("get after the restart: %v", err)
+		}
+		return
+	}
+	e := openMergeable(t, dir)
+	e.diskWaitMax = 0
+	probe := filepath.Join(dir, probeName)
+	if err := os.Mkdir(probe, 0o700); err != nil { // checkCreate fails
+		t.Fatal(err)
+	}
+	reclaimed := make(chan error, 1)
+	go func() { reclaimed <- e.Reclaim() }()
+	select {
+	case err := <-reclaimed:
+		if !errors.Is(err, engine.ErrPoisoned) {
+			t.Fatalf("reclaim: %v, want the engine's failure", err)
+		}
+	case <-time.After(20 * time.Second):
+		t.Fatal("Reclaim has not returned")
+	}
+	if err := e.Close(); !errors.Is(err, engine.ErrPoisoned) {
+		t.Fatalf("close: %v, want the engine's failure", err)
+	}
+	if err := os.Remove(probe); err != nil {
+		t.Fatal(err)
 	}
 }

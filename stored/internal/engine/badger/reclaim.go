@@ -11,6 +11,18 @@ const reclaimWorkers = 1
 // compactions, which would do so when a level is full, pause meanwhile; level 0 is
 // merged first, so that commits go on. Then it empties files of values.
 func (e *Engine) Reclaim() error {
+	// A merge that holdMerge has blocked never ends, and the store cannot stop until Reclaim returns.
+	done := make(chan error, 1)
+	go func() { done <- e.reclaim() }()
+	select {
+	case err := <-done:
+		return err
+	case <-e.stuck:
+		return e.poisoned.Load().err
+	}
+}
+
+func (e *Engine) reclaim() error {
 	if !e.reclaiming.CompareAndSwap(false, true) {
 		return nil
 	}
