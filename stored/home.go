@@ -282,7 +282,11 @@ func (h home) load(c *fill.Copy) (engine.Engine, error) {
 // makeRoom removes what the store had and finds whether the disk can hold the
 // new state.
 func (h home) makeRoom(bytes int64) error {
-	for _, suffix := range []string{"", fillingSuffix, asideSuffix} {
+	// The rename comes first, because a start would take a partly removed engine for a corrupt one.
+	if err := h.putAside(); err != nil {
+		return err
+	}
+	for _, suffix := range []string{fillingSuffix, asideSuffix} {
 		if err := os.RemoveAll(h.dir(suffix)); err != nil {
 			return err
 		}
