@@ -14,7 +14,7 @@ const (
 	// default, which gRPC applies to unwrapped TCP connections only. Client connections have no such timeout, as
 	// in etcd: it also resets a healthy client that pauses reading.
 	peerUnacknowledgedMax = 20 * time.Second
-	// acceptRetryInterval is the pause after the process or the system had no descriptor for a connection.
+	// acceptRetryInterval is the pause after the process or the system had no resources for a connection.
 	acceptRetryInterval = 50 * time.Millisecond
 	// warningInterval is the minimum time between two warnings of one listener about refused connections.
 	warningInterval = 10 * time.Second
@@ -60,12 +60,12 @@ type listener struct {
 	warned time.Time // guarded by process.mu
 }
 
-// Accept implements net.Listener. It waits out a lack of descriptors, because etcd's TLS listener stops
-// permanently at the first error.
+// Accept implements net.Listener. It waits out a lack of descriptors or memory, because etcd's TLS listener
+// stops permanently at the first error.
 func (l *listener) Accept() (net.Conn, error) {
 	for {
 		c, err := l.Listener.Accept()
-		if errors.Is(err, syscall.EMFILE) || errors.Is(err, syscall.ENFILE) {
+		if isShortage(err) {
 			time.Sleep(acceptRetryInterval)
 			continue
 		}
@@ -87,6 +87,12 @@ func (l *listener) Accept() (net.Conn, error) {
 		}
 		c.Close()
 	}
+}
+
+// isShortage reports whether accept failed for lack of descriptors or kernel memory.
+func isShortage(err error) bool {
+	return errors.Is(err, syscall.EMFILE) || errors.Is(err, syscall.ENFILE) ||
+		errors.Is(err, syscall.ENOBUFS) || errors.Is(err, syscall.ENOMEM)
 }
 
 // Close implements net.Listener.
