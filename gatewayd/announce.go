@@ -16,8 +16,8 @@ import (
 
 // How a gateway is listed.
 const (
-	// listedTTL is how long a gateway that died stays in member lists.
-	listedTTL = 15 * time.Second
+	// registrationTTLDefault applies when Config.RegistrationTTL is 0.
+	registrationTTLDefault = 15 * time.Second
 	// announceRetry is the pause after a refusal.
 	announceRetry = 200 * time.Millisecond
 	// withdrawMax bounds the last word of a gateway that stops.
@@ -53,7 +53,7 @@ func (f *face) announce(ctx context.Context) error {
 
 func (f *face) list(ctx context.Context, lease, watchers int64) error {
 	g := f.row(f.member())
-	g.Lease, g.Ttl, g.Watchers = lease, int64(listedTTL/time.Second), watchers
+	g.Lease, g.Ttl, g.Watchers = lease, int64(f.registrationTTL/time.Second), watchers
 	return f.proposeOwn(ctx, logpb.Command_GATEWAY, g)
 }
 
@@ -72,10 +72,10 @@ func (f *face) proposeOwn(ctx context.Context, kind logpb.Command_Kind, m proto.
 // member, or ctx ends. Gateways do not reach each other, so the row also tells the number
 // of watchers: at most one log entry a renewal, and none while the number stays.
 func (f *face) stayListed(ctx context.Context, lease int64) {
-	for told, next := int64(0), clock.Next(listedTTL/3); ; {
+	for told, next := int64(0), clock.Next(f.registrationTTL/3); ; {
 		select {
 		case <-next:
-			next = clock.Next(listedTTL / 3)
+			next = clock.Next(f.registrationTTL / 3)
 		case <-f.moved:
 			return
 		case <-ctx.Done():

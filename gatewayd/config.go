@@ -85,6 +85,8 @@ type Config struct {
 	// ElectionTimeout is that of consensusd. It sets the least TTL of a lease,
 	// and how long a leader may be missing before streams that require one end.
 	ElectionTimeout time.Duration
+	// RegistrationTTL is how long a dead gateway stays in member lists; 0 is 15 s.
+	RegistrationTTL time.Duration
 	// RequestTimeout bounds a request; 0 is 5 s and two election timeouts.
 	RequestTimeout time.Duration
 	// WatchProgressInterval is the time between progress notifications.
@@ -151,6 +153,7 @@ func (c *Config) AddFlags(fs *pflag.FlagSet) {
 	fs.BoolVar(&c.Profiles, "enable-pprof", c.Profiles, "serve Go's profiles under /debug/pprof, to whoever reaches the port")
 	fs.DurationVar(&c.ConnectionAgeMax, "max-connection-age", c.ConnectionAgeMax, "age at which clients are asked to connect anew, to spread them over new gateways (default never)")
 	fs.DurationVar(&c.ElectionTimeout, "election-timeout", c.ElectionTimeout, "election timeout of consensusd")
+	fs.DurationVar(&c.RegistrationTTL, "registration-ttl", c.RegistrationTTL, "TTL of the lease that keeps this gateway's URLs in member lists, in whole seconds; 0 means 15s")
 	fs.DurationVar(&c.RequestTimeout, "request-timeout", c.RequestTimeout, "longest time for a request (default 5s and two election timeouts)")
 	fs.DurationVar(&c.WatchProgressInterval, "watch-progress-notify-interval", c.WatchProgressInterval, "time between progress notifications of a watch")
 	fs.IntVar(&c.WatchRingBytesMax, "watch-ring-bytes", c.WatchRingBytesMax, "memory for recent events")
@@ -167,6 +170,9 @@ func (c *Config) Validate() error {
 	}
 	if len(c.ClientListen) == 0 {
 		refuse("client-listen", "", "give an address such as 127.0.0.1:2379")
+	}
+	if c.RegistrationTTL < 0 || c.RegistrationTTL%time.Second != 0 {
+		refuse("registration-ttl", c.RegistrationTTL, "use a positive number of whole seconds, such as 15s")
 	}
 	if len(c.Consensus) == 0 {
 		refuse("consensus", "", "give the address of at least one consensusd")

@@ -1,6 +1,7 @@
 package gatewayd
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -86,11 +87,14 @@ type face struct {
 
 	// watchMetrics are the hub's alone, and so cheap to read.
 	watchMetrics *prometheus.Registry
+
+	registrationTTL time.Duration
 }
 
 func (g *Gatewayd) newFace(id edge.Identity) (_ *face, err error) {
 	c := g.config
 	f := &face{log: g.log, directory: g.directory, election: c.ElectionTimeout, identify: g.identifyAnew, moved: make(chan struct{}, 1), wanted: c.Member, fronts: g.fronts, row: g.self, listed: make(chan struct{})}
+	f.registrationTTL = cmp.Or(c.RegistrationTTL, registrationTTLDefault)
 	calls := edge.NewMetrics(g.deps.Metrics, c.ExtensiveMetrics)
 	f.edge = edge.New(edge.Config{
 		Identity: id, Directory: g.directory,
