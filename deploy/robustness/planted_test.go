@@ -3,10 +3,13 @@ package robustness
 import (
 	"os/exec"
 	"path/filepath"
+	"regexp"
+	"slices"
 	"testing"
 	"time"
 
 	"github.com/quartet-kv/quartet/deploy/harness"
+	"github.com/quartet-kv/quartet/deploy/test/tier"
 	"github.com/quartet-kv/quartet/services/planted"
 )
 
@@ -16,45 +19,66 @@ const (
 	roundsMax    = 10
 )
 
+// seededBugs has, for each bug, the fault that exposes it and the finding that identifies it.
+var seededBugs = map[planted.Fault]struct {
+	fault   string
+	symptom *regexp.Regexp
+}{
+	planted.StaleRead:      {"process", regexp.MustCompile(`was at revision \d+, after revision \d+ had been seen`)},
+	planted.LostEvent:      {"process", regexp.MustCompile(`^the watcher at \S+ got .* as its change \d+, which was |was acknowledged at revision \d+, and done at \[\]`)},
+	planted.ExpiredTooSoon: {"process", regexp.MustCompile(`^the lease of \S+ ended \S+ before the time`)},
+	planted.AppliedTwice:   {"all-stores", regexp.MustCompile(`was done \d+ times`)},
+}
+
 // TestFaultsAreFound builds faults into the program, one at a time, each of which
 // must be found.
 func TestFaultsAreFound(t *testing.T) {
+	tier.Seeded.Require(t)
 	if testing.Short() || harness.Instrumented {
 		t.Skip("it takes a minute, and shows nothing else with -short and with the race detector")
 	}
 	bins := harness.NewBinaries(t.TempDir())
 	bins.Quartet, bins.Tags = "", []string{"planted"}
-	for name, disturbed := range map[planted.Fault]string{
-		planted.StaleRead: "process", planted.LostEvent: "process", planted.ExpiredTooSoon: "process",
-		planted.AppliedTwice: "all-stores",
-	} {
+	for name, bug := range seededBugs {
 		t.Run(string(name), func(t *testing.T) {
 			t.Setenv("QUARTET_PLANTED", string(name))
 			for range roundsMax {
-				if findings := run(t, trial{kind: harness.Split, bins: bins, lasts: plantedLasts, faults: []string{disturbed}}); len(findings) > 0 {
-					t.Logf("found: %s", findings[0])
+				findings := run(t, trial{kind: harness.Split, bins: bins, lasts: plantedLasts, faults: []string{bug.fault}})
+				if i := slices.IndexFunc(findings, bug.symptom.MatchString); i >= 0 {
+					t.Logf("found: %s", findings[i])
 					return
 				}
+				t.Logf("no finding of this round is the seeded bug: %q", findings)
 			}
-			t.Errorf("nothing was found in %d rounds", roundsMax)
+			t.Errorf("no finding matched %q in %d rounds", bug.symptom, roundsMax)
 		})
 	}
 }
 
 // TestSkippedSyncIsFound by the power cuts that the log is tested with.
 func TestSkippedSyncIsFound(t *testing.T) {
+	tier.Seeded.Require(t)
 	if testing.Short() || harness.Instrumented {
 		t.Skip("it compiles another test")
 	}
-	t.Setenv("QUARTET_PLANTED", string(planted.SkippedSync))
 	test := filepath.Join(t.TempDir(), "raftlog.test")
 	const log = "github.com/quartet-kv/quartet/consensusd/internal/raftlog"
 	if out, err := exec.CommandContext(t.Context(), "go", "test", "-c", "-tags", "planted", "-o", test, log).CombinedOutput(); err != nil {
 		t.Fatalf("%v: %s", err, out)
 	}
-	run := exec.CommandContext(t.Context(), test, "-test.run", "TestPowerCutsKeepWhatWasAcknowledged")
-	run.Dir = t.TempDir() // where it keeps what failed
-	if out, err := run.CombinedOutput(); err == nil {
-		t.Errorf("nothing was found:\n%s", out)
+	powerCuts := func(bug planted.Fault) (string, error) {
+		cmd := exec.CommandContext(t.Context(), test, "-test.run", "TestPowerCutsKeepWhatWasAcknowledged")
+		cmd.Dir = t.TempDir() // where it keeps what failed
+		cmd.Env = append(cmd.Environ(), "QUARTET_PLANTED="+string(bug))
+		out, err := cmd.CombinedOutput()
+		return string(out), err
+	}
+	if out, err := powerCuts(""); err != nil {
+		t.Fatalf("the test fails without the seeded bug: %v\n%s", err, out)
+	}
+	// The log either lacks acknowledged entries after the power cut, or notices that they are gone.
+	symptom := regexp.MustCompile(`recovered what was never there|open: .*(corrupt|damaged)`)
+	if out, err := powerCuts(planted.SkippedSync); err == nil || !symptom.MatchString(out) {
+		t.Errorf("the loss of acknowledged entries was not found: %v\n%s", err, out)
 	}
 }

@@ -21,6 +21,7 @@ import (
 
 	"github.com/quartet-kv/quartet/deploy/harness"
 	"github.com/quartet-kv/quartet/deploy/machines"
+	"github.com/quartet-kv/quartet/deploy/test/tier"
 )
 
 var (
@@ -46,8 +47,8 @@ const (
 
 // TestPromisesUnderFaults disturbs a cluster of each kind, on machines of its own.
 func TestPromisesUnderFaults(t *testing.T) {
-	if testing.Short() {
-		t.Skip("it takes a cluster some time")
+	if !chosenByFlag() {
+		tier.Slow.Require(t)
 	}
 	if *running != "" {
 		for _, finding := range run(t, trial{kind: harness.Running, endpoints: strings.Split(*running, ","), lasts: *duration}) {
@@ -85,6 +86,12 @@ func TestPromisesUnderFaults(t *testing.T) {
 			}
 		})
 	}
+}
+
+// chosenByFlag reports whether the command line has a flag of this package, which asks for a run.
+func chosenByFlag() (chosen bool) {
+	flag.Visit(func(f *flag.Flag) { chosen = chosen || !strings.HasPrefix(f.Name, "test.") })
+	return chosen
 }
 
 // trial is what to disturb, how and how long.
@@ -198,10 +205,6 @@ func groupLinearizable(t *testing.T, history []porcupine.Operation) []string {
 	case porcupine.Ok:
 		return nil
 	case porcupine.Unknown:
-		if harness.Instrumented { // the search is slow then, too
-			t.Logf("no verdict on the history within %v", checkWithin)
-			return nil
-		}
 		return []string{fmt.Sprintf("no verdict on the history within %v", checkWithin)}
 	}
 	_, info := porcupine.CheckOperationsVerbose(model, history, checkWithin)
