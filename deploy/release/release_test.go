@@ -23,7 +23,7 @@ import (
 var release = flag.Bool("release", false, "make a release of the last commit twice, which takes minutes")
 
 func TestChangelogBeginsWithThisRelease(t *testing.T) {
-	_, newest, _ := strings.Cut(string(read(t, "../../CHANGELOG.md")), "\n## ")
+	_, newest, _ := strings.Cut(strings.Replace(string(read(t, "../../CHANGELOG.md")), "\n## Unreleased", "", 1), "\n## ")
 	if got := strings.TrimSuffix(strings.Fields(newest)[0], ","); got != version.Release {
 		t.Errorf("the newest release there is %s, want %s", got, version.Release)
 	}
