@@ -72,6 +72,7 @@ func TestAlarmRaisedByHand(t *testing.T) {
 // compacted. etcd wants it defragmented and disarmed as well; Quartet's alarm goes
 // by itself, and does not mind either.
 func TestQuota(t *testing.T) {
+	t.Parallel()
 	opts := harness.Options{Members: 1, Args: []string{"--quota-backend-bytes", "16777216"}}
 	onFresh(t, opts, func(t *testing.T, tg *target) {
 		ctx := patientContext(t)
@@ -138,6 +139,7 @@ func TestQuota(t *testing.T) {
 // TestFullDisk: a disk that has less left than the reserve is one that is full, before
 // anything breaks. The alarm goes with the reason for it, though another process raised it.
 func TestFullDisk(t *testing.T) {
+	t.Parallel()
 	onFresh(t, harness.Options{Members: 1}, func(t *testing.T, tg *target) {
 		ctx := patientContext(t)
 		restart := func(reserve uint64) {

@@ -100,6 +100,7 @@ func outcome(err error) string {
 // TestMethodsByRole calls every method as everybody: who may what must be as in
 // etcd, to the letter of the refusal.
 func TestMethodsByRole(t *testing.T) {
+	t.Parallel()
 	onFresh(t, one, func(t *testing.T, tg *target) {
 		u := newUsers(t, tg)
 		u.add("alice", perm(authpb.Permission_READWRITE, "a", "b"))
@@ -338,6 +339,7 @@ func keepAlive(ctx context.Context, c pb.LeaseClient, id int64) error {
 // TestPermissionBypasses are ways around permissions that etcd once had, and the
 // ranges that permissions cover.
 func TestPermissionBypasses(t *testing.T) {
+	t.Parallel()
 	onFresh(t, one, func(t *testing.T, tg *target) {
 		u := newUsers(t, tg)
 		u.add("alice", perm(authpb.Permission_READ, "a", "b"), perm(authpb.Permission_READ, "b", "c"), perm(authpb.Permission_WRITE, "w", ""), perm(authpb.Permission_READ, "x", "\x00"))
@@ -476,6 +478,7 @@ func watchAs(t *testing.T, tg *target, ctx context.Context, key, end []byte, wan
 
 // TestUserLife: what ends a token, and what a change does to those under way.
 func TestUserLife(t *testing.T) {
+	t.Parallel()
 	onFresh(t, one, func(t *testing.T, tg *target) {
 		u := newUsers(t, tg)
 		if got := outcome(second(u.auth.Authenticate(u.ctx, &pb.AuthenticateRequest{Name: "root"}))); got != "FailedPrecondition: etcdserver: authentication is not enabled" {
@@ -530,6 +533,7 @@ func TestUserLife(t *testing.T) {
 
 // TestTokensHoldOnEveryEndpoint: clients spread their calls over all of them.
 func TestTokensHoldOnEveryEndpoint(t *testing.T) {
+	t.Parallel()
 	onFresh(t, harness.Options{Members: 3}, func(t *testing.T, tg *target) {
 		u := newUsers(t, tg)
 		u.add("alice", perm(authpb.Permission_READWRITE, "a", "b"))
@@ -553,6 +557,7 @@ func TestTokensHoldOnEveryEndpoint(t *testing.T) {
 
 // TestJWTEndsWithItsAuthRevision, unlike a simple token.
 func TestJWTEndsWithItsAuthRevision(t *testing.T) {
+	t.Parallel()
 	secret := filepath.Join(t.TempDir(), "secret")
 	if err := os.WriteFile(secret, []byte(strings.Repeat("s", 32)), 0o600); err != nil {
 		t.Fatal(err)
@@ -573,6 +578,7 @@ func TestJWTEndsWithItsAuthRevision(t *testing.T) {
 // TestCachedReadsAskForPermission: only gateways that are processes of their own have a
 // cache. This one is started again, after the token was given and while auth is on.
 func TestCachedReadsAskForPermission(t *testing.T) {
+	t.Parallel()
 	onFresh(t, one, func(t *testing.T, tg *target) {
 		u := newUsers(t, tg)
 		u.add("alice", perm(authpb.Permission_READ, "a", "b"))
@@ -603,6 +609,7 @@ func TestCachedReadsAskForPermission(t *testing.T) {
 // TestRevocationOutrunsTheBus: what is revoked at one gateway is gone at another, whose bus
 // is slow or stopped, for all that a gateway allows without a store.
 func TestRevocationOutrunsTheBus(t *testing.T) {
+	t.Parallel()
 	onFresh(t, one, func(t *testing.T, tg *target) {
 		u := newUsers(t, tg)
 		u.add("alice", perm(authpb.Permission_READ, "a", "b"))
@@ -690,6 +697,7 @@ func callsOfGateways(ctx context.Context, conn *grpc.ClientConn) map[string]func
 
 // TestLocksAskForPermission: what a lock or an election does is its caller's doing.
 func TestLocksAskForPermission(t *testing.T) {
+	t.Parallel()
 	onFresh(t, one, func(t *testing.T, tg *target) {
 		u := newUsers(t, tg)
 		u.add("alice", perm(authpb.Permission_READWRITE, "a", "b"))
@@ -713,6 +721,7 @@ func TestLocksAskForPermission(t *testing.T) {
 }
 
 func TestRestartWithAuthOn(t *testing.T) {
+	t.Parallel()
 	onFresh(t, one, func(t *testing.T, tg *target) {
 		u := newUsers(t, tg)
 		u.add("odd", perm(3, "a", "")) // a type that there is not

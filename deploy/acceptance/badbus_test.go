@@ -212,6 +212,7 @@ func (l *ledger) checkReads(endpoint string, serializable bool) {
 // and NATS that end and start again, every watcher sees every revision once and in order, no
 // read is stale, and no write fails.
 func TestBadBus(t *testing.T) {
+	t.Parallel()
 	onFaultTargets(t, func(t *testing.T, tg *target) {
 		ctx := slowContext(t)
 		bad, bus := newBadBus(t, tg.address("nats"))

@@ -64,6 +64,7 @@ func (a *authority) client(info transport.TLSInfo) *tls.Config {
 
 // TestCertificateIsAUser by gRPC, and is none by JSON.
 func TestCertificateIsAUser(t *testing.T) {
+	t.Parallel()
 	onFresh(t, one, func(t *testing.T, tg *target) {
 		a := newAuthority(t)
 		server := a.issue(certs.Request{File: "server", Hosts: []string{"127.0.0.1"}})

@@ -142,6 +142,7 @@ func TestUpRefusesADirectoryRestoredForOtherMembers(t *testing.T) {
 // A first start that was killed leaves some of these entries. Once a directory holds data, an
 // operator may keep anything beside it.
 func TestOwnDataDirectoryStarts(t *testing.T) {
+	t.Parallel()
 	quartetProgram(t)
 	member := []string{"lost+found/", "fixtures/peer/", "consensus/LOCK", "consensus/0000000000000001.seg.tmp", "store/temporary-1/"}
 	for kind, entries := range map[harness.Kind][]string{

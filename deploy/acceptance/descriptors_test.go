@@ -59,6 +59,7 @@ func openIdleConnections(t *testing.T, addr, opening string) (closeAll func()) {
 }
 
 func TestIdleConnectionsLeaveDescriptorsForStorage(t *testing.T) {
+	t.Parallel()
 	const keys = 20_000
 	opts := harness.Options{Members: 1, DescriptorLimit: lowDescriptorLimit}
 	onFresh(t, opts, func(t *testing.T, tg *target) {
@@ -98,6 +99,7 @@ func TestIdleConnectionsLeaveDescriptorsForStorage(t *testing.T) {
 }
 
 func TestIdleClientsDoNotLockOutPeersOrMetrics(t *testing.T) {
+	t.Parallel()
 	onFresh(t, harness.Options{Members: 2, DescriptorLimit: lowDescriptorLimit}, func(t *testing.T, tg *target) {
 		ctx := testContext(t)
 		first, err := ports.Free(2)

@@ -8,8 +8,8 @@
 //	go test ./deploy/acceptance -targets=split,etcd37 -run TestWatch
 //
 // ACCEPTANCE_TARGETS in the environment is the same as -targets. Without either,
-// all kinds run for which a program is at hand; one that is missing is skipped
-// with the reason, and fails the run when CI=true. -engine (ACCEPTANCE_ENGINE)
+// the suite runs on compact, and with QUARTET_TESTS=etcd on both etcds too. Package
+// tier names the groups of tests that are skipped by default. -engine (ACCEPTANCE_ENGINE)
 // runs Quartet's stores on another storage engine. -endpoints runs what harms no
 // cluster on one that is there already, such as that of docker-compose.yml. -full (ACCEPTANCE_FULL) runs
 // everything at the size that the promises name. QUARTET_PREVIOUS_BINARY names

@@ -12,6 +12,7 @@ import (
 // TestEngineSwapUnderLoad replaces the engine of every store in turn, by an empty
 // directory, and no client sees a write fail.
 func TestEngineSwapUnderLoad(t *testing.T) {
+	t.Parallel()
 	onFresh(t, harness.Options{}, func(t *testing.T, tg *target) {
 		ctx := patientContext(t)
 		l := openLedger(t, tg)

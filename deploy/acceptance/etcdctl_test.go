@@ -11,13 +11,15 @@ import (
 	"time"
 
 	"github.com/rogpeppe/go-internal/testscript"
+
+	"github.com/quartet-kv/quartet/deploy/test/tier"
 )
 
 // TestEtcdctl runs the scripts of testdata/etcdctl: what an operator types.
 // In a script, etcdctl speaks to all endpoints and $P is a key prefix of the
 // script's own.
 func TestEtcdctl(t *testing.T) {
-	needEtcdctl(t)
+	tier.Etcdctl.Require(t)
 	scripts, err := filepath.Glob("testdata/etcdctl/*.txt")
 	if err != nil || len(scripts) == 0 {
 		t.Fatalf("no scripts: %v", err)
@@ -85,12 +87,6 @@ func waitFile(ts *testscript.TestScript, name, text string) {
 			ts.Fatalf("%s does not hold %q within %v: %v\n%s", name, text, responseWithin, err, got)
 		}
 	}
-}
-
-// needEtcdctl skips a test without etcdctl, or fails it in CI.
-func needEtcdctl(t *testing.T) {
-	t.Helper()
-	need(t, "etcdctl")
 }
 
 func need(t *testing.T, program string) {

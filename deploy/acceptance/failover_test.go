@@ -9,12 +9,14 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"github.com/quartet-kv/quartet/deploy/harness"
+	"github.com/quartet-kv/quartet/deploy/test/tier"
 )
 
 // TestStuckMembersAreLeft: processes that stand still keep their connections, and yet a
 // gateway that has no quorum but them says so soon, and goes on when they do. A watch
 // and serializable reads live on meanwhile.
 func TestStuckMembersAreLeft(t *testing.T) {
+	t.Parallel()
 	onFresh(t, harness.Options{Members: 3}, func(t *testing.T, tg *target) {
 		ctx := testContext(t)
 		conn, err := dial(tg.Endpoints()[0])
@@ -77,7 +79,8 @@ func TestStuckMembersAreLeft(t *testing.T) {
 // TestPlainClientsOutliveGateways: with a list of three endpoints etcdctl 3.4 writes within
 // seconds, whichever of them has just died.
 func TestPlainClientsOutliveGateways(t *testing.T) {
-	needEtcdctl(t)
+	tier.Etcdctl.Require(t)
+	t.Parallel()
 	onFresh(t, harness.Options{Members: 3}, func(t *testing.T, tg *target) {
 		for _, m := range tg.Members() {
 			if err := tg.Kill(testContext(t), m.Name); err != nil {

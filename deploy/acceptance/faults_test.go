@@ -14,22 +14,9 @@ import (
 )
 
 // onFaultTargets runs a test on a new cluster of each kind that has processes to
-// kill. On etcd it runs only when asked for: there it tests the test.
+// kill. On etcd it tests the test.
 func onFaultTargets(t *testing.T, test func(*testing.T, *target), kinds ...harness.Kind) {
-	if !current.explicit && !inCI() {
-		kinds = quartetOnly(kinds)
-	}
-	onFresh(t, harness.Options{}, test, kinds...)
-}
-
-func quartetOnly(kinds []harness.Kind) []harness.Kind {
-	var some []harness.Kind
-	for _, k := range kinds {
-		if k.Quartet() {
-			some = append(some, k)
-		}
-	}
-	return some
+	onFresh(t, harness.Options{ElectionTimeout: 500 * time.Millisecond}, test, kinds...)
 }
 
 // pieces are the processes of a cluster that a test may kill: every daemon in
@@ -59,6 +46,7 @@ func (tg *target) memberPieces(number int) []string {
 }
 
 func TestKillOfEveryProcess(t *testing.T) {
+	t.Parallel()
 	onFaultTargets(t, func(t *testing.T, tg *target) {
 		l := openLedger(t, tg)
 		l.waitWrites(t)
@@ -110,6 +98,7 @@ func killAndRestart(t *testing.T, tg *target, l *ledger, names ...string) {
 // TestPausedLeader: a leader that is stopped for longer than an election and
 // wakes again costs no write and shows nothing old.
 func TestPausedLeader(t *testing.T) {
+	t.Parallel()
 	onFaultTargets(t, func(t *testing.T, tg *target) {
 		l := openLedger(t, tg)
 		l.waitWrites(t)
@@ -136,6 +125,7 @@ func TestPausedLeader(t *testing.T) {
 // TestNATSStopped: with NATS gone, and when it comes back, watchers lose nothing
 // and see nothing twice, and neither they nor writers stand still.
 func TestNATSStopped(t *testing.T) {
+	t.Parallel()
 	onFaultTargets(t, func(t *testing.T, tg *target) {
 		ctx, cancel := context.WithTimeout(t.Context(), testWithin)
 		defer cancel()
@@ -172,6 +162,7 @@ const (
 // TestStopAndStartOfEverything: same revision, same data, and ready in no time,
 // however much there is.
 func TestStopAndStartOfEverything(t *testing.T) {
+	t.Parallel()
 	n := restartKeysShort
 	if *fullFlag {
 		n = restartKeysFull

@@ -15,13 +15,14 @@ import (
 
 	"github.com/quartet-kv/quartet/deploy/harness"
 	"github.com/quartet-kv/quartet/deploy/ports"
+	"github.com/quartet-kv/quartet/deploy/test/tier"
 )
 
 // TestDeadGatewaysLeaveTheList: lists name those that serve, and clients that ask
 // for endpoints find no dead ones for long.
 func TestDeadGatewaysLeaveTheList(t *testing.T) {
 	t.Parallel() // it mostly waits
-	onFresh(t, harness.Options{Members: 1, Gateways: 2}, func(t *testing.T, tg *target) {
+	onFresh(t, harness.Options{Members: 1, Gateways: 2, GatewayTTL: 3 * time.Second}, func(t *testing.T, tg *target) {
 		ctx := slowContext(t)
 		listed := func() (urls []string) {
 			list, err := tg.client.MemberList(ctx)
@@ -122,6 +123,7 @@ func TestLeasesLiveAsClientsRenewThem(t *testing.T) {
 // TestGatewayEndsWhenHistoryGoesBack, rather than wait for revisions that are gone, or answer
 // from them. A restore with a leap of the revision it outlives, but then not another.
 func TestGatewayEndsWhenHistoryGoesBack(t *testing.T) {
+	tier.Slow.Require(t)
 	t.Run("by the first restore", func(t *testing.T) { testGatewayEnds(t, "--bump-revision=0") })
 	t.Run("by the second", func(t *testing.T) { testGatewayEnds(t, "--bump-revision=1000", "--bump-revision=2000") })
 }

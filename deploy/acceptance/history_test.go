@@ -21,6 +21,7 @@ const otherHistory = "different history"
 // TestOneMemberWithAnotherHistory gives one of three members a history of its own. The other two
 // must keep running and serve their own data, across a restart too.
 func TestOneMemberWithAnotherHistory(t *testing.T) {
+	t.Parallel()
 	restore := func(t *testing.T, tg *target, backup, member string) {
 		noError(t, os.RemoveAll(tg.DataDir(member)))
 		mustQuartet(t, tg, "snapshot", "restore", backup, "--data-dir", tg.DataDir(member))
@@ -84,6 +85,7 @@ func TestOneMemberWithAnotherHistory(t *testing.T) {
 // with the same cluster ID, epoch and term. The third member's store has their addresses as
 // fallbacks, and the only copy of the data.
 func TestStoreDoesNotFollowASecondBootstrap(t *testing.T) {
+	t.Parallel()
 	onFresh(t, harness.Options{}, func(t *testing.T, tg *target) {
 		address := map[string]string{}
 		for _, p := range tg.Processes() {

@@ -77,6 +77,7 @@ func restartWithLittleMemory(ctx context.Context, t *testing.T, tg *target) {
 }
 
 func TestFailedMergeLosesNoKeys(t *testing.T) {
+	t.Parallel()
 	const keys = 55_000
 	onFresh(t, harness.Options{Members: 1}, func(t *testing.T, tg *target) {
 		ctx := patientContext(t)
@@ -125,6 +126,7 @@ func overwritePage(t *testing.T, dir string) {
 }
 
 func TestCorruptPageFencesTheStore(t *testing.T) {
+	t.Parallel()
 	const keys = 20_000
 	onFresh(t, harness.Options{Members: 1}, func(t *testing.T, tg *target) {
 		s := newScene(t, tg)
@@ -171,6 +173,7 @@ func defragment(ctx context.Context, t *testing.T, tg *target) {
 }
 
 func TestDeletedKeyStaysDeletedBehindAStalledStream(t *testing.T) {
+	t.Parallel()
 	const keys = 24_000
 	onFresh(t, harness.Options{Members: 1}, func(t *testing.T, tg *target) {
 		ctx := patientContext(t)
@@ -207,6 +210,7 @@ func TestDeletedKeyStaysDeletedBehindAStalledStream(t *testing.T) {
 
 // TestDiskFilledByAnotherFile runs a member on a file system in a mount namespace of its own.
 func TestDiskFilledByAnotherFile(t *testing.T) {
+	t.Parallel()
 	disk := t.TempDir()
 	mount := []string{"unshare", "--map-root-user", "--mount", "sh", "-c", `mount -t tmpfs -o size=512m tmpfs "$0" && exec "$@"`, disk}
 	if out, err := exec.Command(mount[0], append(mount[1:], "true")...).CombinedOutput(); err != nil && !inCI() {

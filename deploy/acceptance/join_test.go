@@ -9,6 +9,7 @@ import (
 	"google.golang.org/grpc/metadata"
 
 	"github.com/quartet-kv/quartet/deploy/harness"
+	"github.com/quartet-kv/quartet/deploy/test/tier"
 	"github.com/quartet-kv/quartet/gatewayd"
 )
 
@@ -17,6 +18,7 @@ import (
 // never be, of which one takes the quorum from an etcd of one, and leaves one of two none
 // to lose. What is wrong with them is told.
 func TestWrongAddsCostNothing(t *testing.T) {
+	tier.Slow.Require(t)
 	t.Parallel() // it mostly waits
 	onFresh(t, harness.Options{Members: 1}, func(t *testing.T, tg *target) {
 		other := startFresh(t, harness.Options{Kind: tg.Kind(), Members: 1})

@@ -33,6 +33,7 @@ func (w *web) firstLine(path, body string) string {
 // TestJSONBesideKeys posts to the services that clients without gRPC use less. The
 // names are in base64: bG9jaw== is lock, ZWxlY3Rpb24= is election.
 func TestJSONBesideKeys(t *testing.T) {
+	t.Parallel()
 	onFresh(t, one, func(t *testing.T, tg *target) {
 		w := newWeb(t, tg)
 		w.wantAll([]posted{
@@ -81,6 +82,7 @@ func TestJSONBesideKeys(t *testing.T) {
 
 // TestJSONStatus has a quota, since status tells it and only etcd has one by default.
 func TestJSONStatus(t *testing.T) {
+	t.Parallel()
 	opts := harness.Options{Members: 1, Args: []string{"--quota-backend-bytes", "16777216"}}
 	onFresh(t, opts, func(t *testing.T, tg *target) {
 		w := newWeb(t, tg)

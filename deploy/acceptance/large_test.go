@@ -12,6 +12,7 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/quartet-kv/quartet/deploy/harness"
+	"github.com/quartet-kv/quartet/deploy/test/tier"
 )
 
 // fillKeys puts n keys of the scene, with names and values of about so many bytes.
@@ -62,9 +63,12 @@ func TestAnswersBeyondABatchOfReads(t *testing.T) {
 
 // TestAnswersAndEventsBeyondAMessage between daemons: they come, or are refused, and hold up nothing.
 func TestAnswersAndEventsBeyondAMessage(t *testing.T) {
-	onFresh(t, one, func(t *testing.T, tg *target) {
+	// On a busy machine a response of 130 MiB takes longer than the default request timeout.
+	opts := harness.Options{Members: 1, Env: []string{"QUARTET_GATEWAYD_REQUEST_TIMEOUT=5m"}}
+	onFresh(t, opts, func(t *testing.T, tg *target) {
 		const keys = 130
 		s := newScene(t, tg)
+		s.ctx = patientContext(t)
 		s.fillKeys(keys, 3, 1<<20)
 		all, put := clientv3.OpGet(s.prefix, clientv3.WithPrefix()), clientv3.OpPut("other", "")
 		tooLarge := func(_ any, err error) {
@@ -95,6 +99,7 @@ func TestAnswersAndEventsBeyondAMessage(t *testing.T) {
 
 // TestSlowAnswersCome: a store that sorts for about a second is not left for the next, over and over.
 func TestSlowAnswersCome(t *testing.T) {
+	tier.Slow.Require(t)
 	onFresh(t, one, func(t *testing.T, tg *target) {
 		s := newScene(t, tg)
 		s.fillKeys(40_000, 5, 0)

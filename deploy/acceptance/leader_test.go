@@ -11,11 +11,13 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/quartet-kv/quartet/deploy/harness"
+	"github.com/quartet-kv/quartet/deploy/test/tier"
 )
 
 // TestMoveLeader moves leadership as an operator does, and checks whom etcd
 // lets one ask, and for what.
 func TestMoveLeader(t *testing.T) {
+	tier.Etcdctl.Require(t)
 	onEach(t, func(t *testing.T, tg *target) {
 		ctx := testContext(t)
 		list, err := tg.client.MemberList(ctx)
@@ -117,6 +119,8 @@ func statusOf(t *testing.T, cl *clientv3.Client, endpoint string) *clientv3.Stat
 // TestLeaderMovesUnderWrites moves leadership again and again under clients that
 // repeat nothing. Writes wait, and none fails.
 func TestLeaderMovesUnderWrites(t *testing.T) {
+	tier.Etcdctl.Require(t)
+	t.Parallel()
 	onFresh(t, harness.Options{}, func(t *testing.T, tg *target) {
 		l := openLedger(t, tg)
 		l.waitWrites(t)
@@ -154,6 +158,8 @@ func TestLeaderMovesUnderWrites(t *testing.T) {
 // TestFlakyMemberDisturbsNobody: a member that comes and goes, asleep for longer than an
 // election timeout or killed, finds the cluster in the term in which it left it.
 func TestFlakyMemberDisturbsNobody(t *testing.T) {
+	tier.Slow.Require(t)
+	t.Parallel()
 	const electionTimeout = 2 * time.Second // longer than a busy machine stands still
 	opts := harness.Options{Args: []string{fmt.Sprintf("--election-timeout=%d", electionTimeout.Milliseconds())}}
 	onFresh(t, opts, func(t *testing.T, tg *target) {
@@ -200,6 +206,7 @@ func TestFlakyMemberDisturbsNobody(t *testing.T) {
 }
 
 func TestDowngrade(t *testing.T) {
+	t.Parallel()
 	onFresh(t, harness.Options{Members: 1}, func(t *testing.T, tg *target) {
 		s := newScene(t, tg)
 		maintenance := pb.NewMaintenanceClient(tg.client.ActiveConnection())

@@ -43,6 +43,7 @@ const (
 // what a learner serves and what only with leave of its operator, and how it comes to vote.
 // An etcd, which may lose a change of members, is asked only by name.
 func TestLearners(t *testing.T) {
+	t.Parallel()
 	kinds := []harness.Kind{harness.Compact, harness.Split}
 	if current.explicit {
 		kinds = append(kinds, harness.Etcd37)
@@ -194,6 +195,7 @@ func learnerWatches(t *testing.T, tg *target, m harness.Member) {
 // TestLearnersPromoteThemselves where the operator says so, though a plain client of etcd
 // has added them.
 func TestLearnersPromoteThemselves(t *testing.T) {
+	t.Parallel()
 	onFresh(t, harness.Options{Members: 1}, func(t *testing.T, tg *target) {
 		tg.restartWith(t, "consensusd", 1, "--promote-learners")
 		if _, err := tg.Grow(testContext(t), true); err != nil {

@@ -17,12 +17,14 @@ import (
 	"google.golang.org/grpc/codes"
 
 	"github.com/quartet-kv/quartet/deploy/harness"
+	"github.com/quartet-kv/quartet/deploy/test/tier"
 )
 
 // TestLocksWhileMembersAreKilled: mutexes and elections of clientv3 stand on
 // leases. While one member after another is killed, no two clients hold the same
 // one, and none is held for ever.
 func TestLocksWhileMembersAreKilled(t *testing.T) {
+	t.Parallel()
 	onFaultTargets(t, func(t *testing.T, tg *target) {
 		ctx, cancel := context.WithTimeout(t.Context(), 5*testWithin)
 		defer cancel()
@@ -219,6 +221,7 @@ func TestLeasesOutliveTheStoreOfTheirLessor(t *testing.T) {
 // TestLeaseEndsThoughItsMemberIsKilledAgainAndAgain: no life of the member is as long as the lease,
 // or as the checkpoint interval. And it is full all the while, when leases that end are what helps.
 func TestLeaseEndsThoughItsMemberIsKilledAgainAndAgain(t *testing.T) {
+	tier.Slow.Require(t)
 	const ttl, life, livesMax = 6 * time.Second, 3 * time.Second, 12
 	t.Parallel() // it mostly waits
 	onFresh(t, harness.Options{Members: 1, Args: []string{"--checkpoint-interval=8s"}}, func(t *testing.T, tg *target) {

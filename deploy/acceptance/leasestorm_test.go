@@ -12,6 +12,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/quartet-kv/quartet/deploy/harness"
+	"github.com/quartet-kv/quartet/deploy/test/tier"
 )
 
 var stormFlag = flag.Int("storm", 500, "leases that end together; 100000 is what is promised for")
@@ -20,6 +21,7 @@ var stormFlag = flag.Int("storm", 500, "leases that end together; 100000 is what
 // early, none left, and writes go on. How late they are and what writes cost
 // meanwhile is logged.
 func TestLeaseStorm(t *testing.T) {
+	tier.Slow.Require(t)
 	onEach(t, func(t *testing.T, tg *target) {
 		n := *stormFlag
 		s := &storm{t: t, cl: tg.client, prefix: fmt.Sprintf("storm-%d/", time.Now().UnixNano()), leases: make(map[string]*stormLease)}

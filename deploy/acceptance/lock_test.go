@@ -123,6 +123,7 @@ func TestElection(t *testing.T) {
 
 // TestWhoGivesUpLeavesTheQueue, or would be the owner later without knowing.
 func TestWhoGivesUpLeavesTheQueue(t *testing.T) {
+	t.Parallel()
 	onFresh(t, one, func(t *testing.T, tg *target) {
 		for _, campaign := range []bool{false, true} {
 			s := newScene(t, tg)
@@ -149,6 +150,7 @@ func TestWhoGivesUpLeavesTheQueue(t *testing.T) {
 }
 
 func TestWaiterOfAGatewayThatStopsMayTryElsewhere(t *testing.T) {
+	t.Parallel()
 	onFresh(t, harness.Options{Members: 1, Gateways: 2}, func(t *testing.T, tg *target) {
 		s, ended := newScene(t, tg), make(chan error, 1)
 		lock := func(lease int64) {

@@ -20,6 +20,7 @@ var (
 // TestWithoutTLSOnlyThisMachine: no command listens beyond the loopback by itself, and
 // daemons that are told to do so without TLS warn.
 func TestWithoutTLSOnlyThisMachine(t *testing.T) {
+	t.Parallel()
 	onFresh(t, one, func(t *testing.T, tg *target) {
 		// Well-known ports may be taken, so these defaults are read rather than tried.
 		for command, flags := range map[string]int{"consensusd": 1, "stored": 1, "leased": 1, "gatewayd": 2, "nats": 1, "up": 1, "member": 2} {

@@ -13,12 +13,15 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"github.com/quartet-kv/quartet/deploy/harness"
+	"github.com/quartet-kv/quartet/deploy/test/tier"
 )
 
 // TestLostLog: a member that comes back without its log has no say, and one command puts a
 // new one in its place, at the same address and under the same name. Ended half-way it
 // goes on, and done it does nothing, even while the new one is down.
 func TestLostLog(t *testing.T) {
+	tier.Slow.Require(t)
+	t.Parallel()
 	onFresh(t, harness.Options{}, func(t *testing.T, tg *target) {
 		w := startWriter(t, tg, tg.Endpoints()[:2]...)
 		w.more(t, 100)

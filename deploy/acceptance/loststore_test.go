@@ -8,11 +8,13 @@ import (
 	"time"
 
 	"github.com/quartet-kv/quartet/deploy/harness"
+	"github.com/quartet-kv/quartet/deploy/test/tier"
 )
 
 // TestLeaderThatLosesItsStore hands over, while its clients write on, and has its
 // store again once that is started with an empty disk.
 func TestLeaderThatLosesItsStore(t *testing.T) {
+	t.Parallel()
 	onFresh(t, harness.Options{}, func(t *testing.T, tg *target) {
 		ctx := patientContext(t)
 		l := openLedger(t, tg)
@@ -58,6 +60,8 @@ func TestLeaderThatLosesItsStore(t *testing.T) {
 // TestMemberThatLostItsStoreVotes: it is half of the quorum while its store is filled
 // from the only other one, as the log does not begin at its beginning any more.
 func TestMemberThatLostItsStoreVotes(t *testing.T) {
+	tier.Slow.Require(t)
+	t.Parallel()
 	opts := harness.Options{Members: 3, Args: []string{"--log-lag-bytes=0", "--snapshot-catchup-entries=50"}}
 	onFresh(t, opts, func(t *testing.T, tg *target) {
 		ctx := patientContext(t)

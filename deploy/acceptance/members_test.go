@@ -15,6 +15,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/quartet-kv/quartet/deploy/harness"
+	"github.com/quartet-kv/quartet/deploy/test/tier"
 	"github.com/quartet-kv/quartet/proto/consensuspb"
 )
 
@@ -159,6 +160,8 @@ func waitVoters(t *testing.T, tg *target, n int) {
 // longer has what they need: their stores are filled by others, and the leader has next
 // to nothing to do with it.
 func TestMembersBeyondTheLog(t *testing.T) {
+	tier.Slow.Require(t)
+	t.Parallel()
 	const values, valueBytes = 400, 32 << 10
 	opts := harness.Options{Members: 3, Args: []string{"--log-lag-bytes=0", "--snapshot-catchup-entries=50"}}
 	onFresh(t, opts, func(t *testing.T, tg *target) {
@@ -279,6 +282,7 @@ func waitHas(t *testing.T, tg *target, endpoint string, n int64) {
 // TestLostMembers replaces one that is lost with one command, and goes on with one of
 // three when the others are lost for good.
 func TestLostMembers(t *testing.T) {
+	t.Parallel()
 	onFresh(t, harness.Options{Members: 3}, func(t *testing.T, tg *target) {
 		ctx := testContext(t)
 		if err := tg.Kill(ctx, "m3"); err != nil {
@@ -342,6 +346,7 @@ func TestLostMembers(t *testing.T) {
 }
 
 func TestMemberUpdate(t *testing.T) {
+	t.Parallel()
 	onFresh(t, one, func(t *testing.T, tg *target) {
 		ctx, moved := testContext(t), []string{"http://127.0.0.1:2"}
 		added, err := tg.client.MemberAddAsLearner(ctx, []string{"http://127.0.0.1:1"})

@@ -52,6 +52,7 @@ var labelled = []string{
 }
 
 func TestSeriesOfDashboards(t *testing.T) {
+	t.Parallel()
 	onFresh(t, harness.Options{Members: 1, Args: []string{"--metrics", "extensive"}}, func(t *testing.T, tg *target) {
 		w := newWeb(t, tg)
 		w.must(w.put("a", ""))
@@ -126,6 +127,7 @@ func (w *web) waitSeries(name string, want float64) {
 
 // TestSeriesOfDaemons: those that run by themselves show the same, together.
 func TestSeriesOfDaemons(t *testing.T) {
+	t.Parallel()
 	onFresh(t, one, func(t *testing.T, tg *target) {
 		w := newWeb(t, tg)
 		text := w.answer("/metrics")
@@ -146,6 +148,7 @@ func TestSeriesOfDaemons(t *testing.T) {
 }
 
 func TestSeriesOfPeers(t *testing.T) {
+	t.Parallel()
 	onFresh(t, harness.Options{Members: 3}, func(t *testing.T, tg *target) {
 		w := newWeb(t, tg)
 		n, leader, err := tg.Leader(w.ctx)

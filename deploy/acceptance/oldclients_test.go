@@ -4,7 +4,6 @@ import (
 	"bufio"
 	"context"
 	"crypto/tls"
-	"errors"
 	"fmt"
 	"net"
 	"os/exec"
@@ -19,6 +18,7 @@ import (
 
 	"github.com/quartet-kv/quartet/deploy/harness"
 	"github.com/quartet-kv/quartet/deploy/ports"
+	"github.com/quartet-kv/quartet/deploy/test/tier"
 	"github.com/quartet-kv/quartet/services/certs"
 )
 
@@ -123,9 +123,6 @@ func callNow(t *testing.T, c *caller, endpoints []string, config *tls.Config, a 
 func callAsOf34(t *testing.T, c *caller, endpoints []string, ca string, a alive) {
 	t.Helper()
 	program, err := current.bins.Client34(slowContext(t))
-	if errors.Is(err, harness.ErrUnavailable) && !current.explicit && !inCI() {
-		t.Skip(err)
-	}
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -196,6 +193,7 @@ func (tg *target) addGateway(t *testing.T, name string, args ...string) {
 // closes nothing, so a client that asks for no sign of life loses the calls that go there,
 // as with etcd; one that does leaves it.
 func TestClientsOutliveGatewaysWithNames(t *testing.T) {
+	tier.Etcd.Require(t)
 	t.Parallel() // it mostly waits
 	onFresh(t, harness.Options{Members: 3, Gateways: 1}, func(t *testing.T, tg *target) {
 		a := newAuthority(t)

@@ -16,6 +16,7 @@ import (
 // missed, with prev_kv, and a store is asked far less often than there are watchers. With
 // -full they are 10,000, and get a million events.
 func TestWatchersOfARestartedGatewayShareHistory(t *testing.T) {
+	t.Parallel()
 	const connections, missed = 100, 100
 	watchers := 1000
 	if *fullFlag {
@@ -80,6 +81,7 @@ func TestWatchersOfARestartedGatewayShareHistory(t *testing.T) {
 // TestGatewaysWaitQuietlyForTheirMembers: one that loses them and one that starts without
 // them neither spin nor hang, as etcd's proxy did (#19562, #21354).
 func TestGatewaysWaitQuietlyForTheirMembers(t *testing.T) {
+	t.Parallel()
 	onFresh(t, harness.Options{Members: 1, Gateways: 2}, func(t *testing.T, tg *target) {
 		ctx := testContext(t)
 		must := func(errs ...error) {

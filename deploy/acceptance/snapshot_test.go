@@ -18,12 +18,14 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/quartet-kv/quartet/deploy/harness"
+	"github.com/quartet-kv/quartet/deploy/test/tier"
 )
 
 // TestSnapshotsMoveBetweenEtcdAndQuartet saves a cluster with etcdctl and makes a
 // new cluster of the file, with each side's tools.
 func TestSnapshotsMoveBetweenEtcdAndQuartet(t *testing.T) {
-	needEtcdctl(t)
+	tier.Etcdctl.Require(t)
+	t.Parallel()
 	for _, kind := range []harness.Kind{harness.Compact, harness.Etcd34} {
 		if !slices.Contains(current.kinds, kind) {
 			t.Skipf("%s is not among the targets", kind)

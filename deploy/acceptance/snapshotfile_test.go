@@ -25,6 +25,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/quartet-kv/quartet/deploy/harness"
+	"github.com/quartet-kv/quartet/deploy/test/tier"
 )
 
 // etcdRecord is one key and value in a bucket of etcd's bbolt database.
@@ -225,6 +226,7 @@ func TestRestoreRefusesABumpThatOverflows(t *testing.T) {
 }
 
 func TestNamesTooLongForASnapshotAreRefused(t *testing.T) {
+	t.Parallel()
 	quartetProgram(t)
 	tg, ctx := startFresh(t, harness.Options{Kind: harness.Compact, Members: 1}), patientContext(t)
 	client := pb.NewAuthClient(tg.conn)
@@ -243,6 +245,7 @@ func TestNamesTooLongForASnapshotAreRefused(t *testing.T) {
 
 // Release 0.1.0 accepted names of any length, so existing clusters may have them.
 func TestExistingLongNamesSurviveSnapshots(t *testing.T) {
+	t.Parallel()
 	names := []string{strings.Repeat("n", 40_000) + "1", strings.Repeat("n", 40_000) + "2"}
 	records := []etcdRecord{{"auth", []byte("authRevision"), binary.BigEndian.AppendUint64(nil, 7)},
 		{"authUsers", []byte("ann"), marshalRecord(&authpb.User{Name: []byte("ann"), Roles: names})}}
@@ -254,7 +257,7 @@ func TestExistingLongNamesSurviveSnapshots(t *testing.T) {
 	first := startRestored(t, writeEtcdDB(t, filepath.Join(t.TempDir(), "db"), records...), "--skip-hash-check")
 	file := saveSnapshot(t, first)
 	t.Run("etcd starts without them", func(t *testing.T) {
-		needEtcdctl(t)
+		tier.Etcdctl.Require(t)
 		if !slices.Contains(current.kinds, harness.Etcd34) {
 			t.Skip("etcd34 is not among the targets")
 		}

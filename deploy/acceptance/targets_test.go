@@ -2,7 +2,6 @@ package acceptance
 
 import (
 	"context"
-	"errors"
 	"flag"
 	"fmt"
 	"os"
@@ -18,10 +17,11 @@ import (
 	"google.golang.org/grpc/credentials/insecure"
 
 	"github.com/quartet-kv/quartet/deploy/harness"
+	"github.com/quartet-kv/quartet/deploy/test/tier"
 )
 
 var targetsFlag = flag.String("targets", os.Getenv("ACCEPTANCE_TARGETS"),
-	"comma-separated kinds of cluster to run on (up, compact, split, etcd37, etcd34); default: all that are at hand")
+	"comma-separated kinds of cluster to run on (up, compact, split, etcd37, etcd34); default: compact")
 
 var engineFlag = flag.String("engine", os.Getenv("ACCEPTANCE_ENGINE"), "storage engine of Quartet's stores; default: badger")
 
@@ -47,7 +47,7 @@ type target struct {
 // suite is the state of one run of the tests.
 type suite struct {
 	kinds    []harness.Kind
-	explicit bool // asked for by name: a missing program is a failure
+	explicit bool // the kinds were asked for by name
 	bins     *harness.Binaries
 
 	mu struct {
@@ -80,10 +80,13 @@ func (s *suite) run(m *testing.M) int {
 	}
 	s.explicit = len(s.kinds) > 0
 	if !s.explicit {
-		s.kinds = harness.Kinds()
+		s.kinds = []harness.Kind{harness.Compact}
+	}
+	if !s.explicit && tier.Etcd.Selected() {
+		s.kinds = append(s.kinds, harness.Etcd37, harness.Etcd34)
 	}
 	s.bins = harness.NewBinaries(dir)
-	s.bins.Fetch = s.explicit || inCI()
+	s.bins.Fetch = true
 	s.mu.shared = map[harness.Kind]*target{}
 	defer s.stop()
 	return max(m.Run(), s.checkEndpointsAgree())
@@ -209,9 +212,6 @@ func (s *suite) start(t *testing.T, opts harness.Options) *target {
 	opts.Engine = *engineFlag
 	opts.Endpoints = strings.Split(*endpointsFlag, ",")
 	c, err := harness.Start(ctx, opts)
-	if errors.Is(err, harness.ErrUnavailable) && !s.explicit && !inCI() {
-		t.Skip(err)
-	}
 	if err != nil {
 		t.Fatal(err)
 	}

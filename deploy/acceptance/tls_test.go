@@ -15,6 +15,7 @@ import (
 // TestDaemonsProveWhoTheyAre runs what needs every arrow between the daemons with
 // mutual TLS and roles.
 func TestDaemonsProveWhoTheyAre(t *testing.T) {
+	t.Parallel()
 	onFresh(t, harness.Options{Members: 3, Gateways: 2, Args: []string{"--tls"}}, func(t *testing.T, tg *target) {
 		s := newScene(t, tg)
 		w := s.tg.client.Watch(s.ctx, string(s.k("a")))

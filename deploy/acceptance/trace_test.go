@@ -16,6 +16,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/quartet-kv/quartet/deploy/harness"
+	"github.com/quartet-kv/quartet/deploy/test/tier"
 )
 
 // collected is an OpenTelemetry collector that keeps what it gets.
@@ -67,6 +68,8 @@ func (c *collected) of(trace string) (all []string) {
 // TestTraces follows a grant, a put with that lease and a keep-alive, which their client has
 // marked, through all four daemons, and no other request.
 func TestTraces(t *testing.T) {
+	tier.Slow.Require(t)
+	t.Parallel()
 	lis, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)

@@ -15,6 +15,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/quartet-kv/quartet/deploy/harness"
+	"github.com/quartet-kv/quartet/deploy/test/tier"
 )
 
 // TestMain has the test's own program be the one that lists keys.
@@ -65,6 +66,7 @@ func TestRatiosAreToTheBetterEtcd(t *testing.T) {
 
 // TestEveryWorkloadRuns measures a small load of each kind on an etcd.
 func TestEveryWorkloadRuns(t *testing.T) {
+	tier.Etcd.Require(t)
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 	defer cancel()
 	cfg := DefaultConfig()
@@ -98,6 +100,7 @@ func TestEveryWorkloadRuns(t *testing.T) {
 
 // TestEveryEventHappens lets each event happen to a small etcd.
 func TestEveryEventHappens(t *testing.T) {
+	tier.Long.Require(t)
 	ctx, cancel := context.WithTimeout(context.Background(), 2*time.Minute)
 	defer cancel()
 	cfg := DefaultMeanwhile()
@@ -129,6 +132,7 @@ func TestEveryEventHappens(t *testing.T) {
 }
 
 func TestGateways(t *testing.T) {
+	tier.Long.Require(t)
 	ctx, cancel := context.WithTimeout(context.Background(), 2*time.Minute)
 	defer cancel()
 	cfg := DefaultGateways()
@@ -152,6 +156,7 @@ func TestGateways(t *testing.T) {
 }
 
 func TestGrowthIsMeasuredAndDrawn(t *testing.T) {
+	tier.Long.Require(t)
 	cfg := DefaultGrowth()
 	cfg.Targets, cfg.Of, cfg.Sizes, cfg.Last = []harness.Kind{harness.Compact}, []string{"leases", "revisions"}, []int{77}, 300*time.Millisecond
 	points, err := RunGrowth(t.Context(), cfg, slog.New(slog.DiscardHandler))
@@ -174,6 +179,7 @@ func TestGrowthIsMeasuredAndDrawn(t *testing.T) {
 }
 
 func TestLeases(t *testing.T) {
+	tier.Long.Require(t)
 	ctx, cancel := context.WithTimeout(context.Background(), 2*time.Minute)
 	defer cancel()
 	cfg := DefaultLeases()

@@ -13,6 +13,7 @@ import (
 	"testing"
 
 	"github.com/quartet-kv/quartet/deploy/harness"
+	"github.com/quartet-kv/quartet/deploy/test/tier"
 )
 
 var rewrite = flag.Bool("rewrite", false, "make what is measured now the baseline")
@@ -42,6 +43,7 @@ func (c cost) within(base cost) bool {
 // TestCostsStayWithinTheBaseline measures whole operations, from the wire to the engine. After
 // a change that is meant to move them, run it with -rewrite on a quiet machine.
 func TestCostsStayWithinTheBaseline(t *testing.T) {
+	tier.Long.Require(t)
 	if runtime.GOOS != "linux" || harness.Instrumented || runtime.NumCPU() != 2 && os.Getenv("CI") != "true" {
 		t.Skip("the baseline is that of an ordinary build on Linux with two cores (taskset -c 0,1)")
 	}

@@ -1,6 +1,6 @@
 // Package browser tests the console in headless Chromium. To look at what it saw:
 //
-//	go test ./deploy/browser -artifacts -outputdir /tmp -v
+//	QUARTET_TESTS=browser go test ./deploy/browser -artifacts -outputdir /tmp -v
 package browser
 
 import (
@@ -15,10 +15,12 @@ import (
 
 	"github.com/quartet-kv/quartet/deploy/harness"
 	"github.com/quartet-kv/quartet/deploy/ports"
+	"github.com/quartet-kv/quartet/deploy/test/tier"
 )
 
 // TestConsole uses the page as a person does, while the cluster gets keys, trouble and users.
 func TestConsole(t *testing.T) {
+	tier.Browser.Require(t)
 	p := newPage(t)
 	port, err := ports.Free(1)
 	p.must(port, err)

@@ -20,6 +20,7 @@ import (
 
 	"github.com/quartet-kv/quartet/deploy/harness"
 	"github.com/quartet-kv/quartet/deploy/ports"
+	"github.com/quartet-kv/quartet/deploy/test/tier"
 	"github.com/quartet-kv/quartet/services/clock"
 )
 
@@ -44,6 +45,7 @@ type composed struct {
 // built without a base, and uses it while its containers are killed, paused, cut
 // off, replaced and added. It keeps the promises of deploy/robustness meanwhile.
 func TestCompose(t *testing.T) {
+	tier.Compose.Require(t)
 	if testing.Short() || harness.Instrumented {
 		t.Skip("the image is the same with -short and with the race detector")
 	}

@@ -132,9 +132,12 @@ func (b *Binaries) find(ctx context.Context, k Kind) (string, error) {
 
 // buildQuartet builds with the race detector and the invariants when the caller
 // was built with them, so that a test run checks the servers too.
+//
+// "go run" keeps the linked program in Go's build cache, which "go build" does not, so all
+// test packages share one link. The -exec command copies the program instead of running it.
 func (b *Binaries) buildQuartet(ctx context.Context) (string, error) {
 	out := filepath.Join(b.dir, "quartet")
-	args := []string{"build", "-o", out}
+	args := []string{"run", "-exec", `sh -c 'cp "$0" "$1"'`}
 	if raceEnabled {
 		args = append(args, "-race")
 	}
@@ -151,7 +154,10 @@ func (b *Binaries) buildQuartet(ctx context.Context) (string, error) {
 	if len(b.Variables) > 0 {
 		args = append(args, "-ldflags=-X "+strings.Join(b.Variables, " -X "))
 	}
-	return out, run(ctx, "", nil, "go", append(args, quartetPackage)...)
+	if err := os.MkdirAll(b.dir, 0o700); err != nil {
+		return "", err
+	}
+	return out, run(ctx, "", nil, "go", append(args, quartetPackage, out)...)
 }
 
 // buildApart builds a module below deploy that is outside the workspace: etcd, or its

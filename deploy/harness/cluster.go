@@ -39,6 +39,13 @@ type Options struct {
 	Endpoints []string
 	// DescriptorLimit is the limit of open file descriptors of every process. 0 keeps the caller's limit.
 	DescriptorLimit int
+	// ElectionTimeout replaces the default of 1 s, and the heartbeat interval becomes a tenth of it.
+	// A cluster of kind Up keeps the default.
+	ElectionTimeout time.Duration
+	// GatewayTTL replaces the time for which a dead gateway of a Split cluster stays in member lists.
+	GatewayTTL time.Duration
+	// Env is added to the environment of every process, as KEY=value.
+	Env []string
 }
 
 func (o *Options) setDefaults() {
@@ -51,6 +58,21 @@ func (o *Options) setDefaults() {
 	if o.Engine == "" {
 		o.Engine = "badger"
 	}
+}
+
+// environment returns the variables that configure the processes. Variables reach the daemons of a
+// Split cluster through its supervisor, which flags do not.
+func (o *Options) environment() (env []string) {
+	if ms := o.ElectionTimeout.Milliseconds(); ms > 0 {
+		env = append(env,
+			fmt.Sprint("ETCD_ELECTION_TIMEOUT=", ms), fmt.Sprint("ETCD_HEARTBEAT_INTERVAL=", ms/10),
+			fmt.Sprint("QUARTET_CONSENSUSD_ELECTION_TIMEOUT=", ms), fmt.Sprint("QUARTET_CONSENSUSD_HEARTBEAT_INTERVAL=", ms/10),
+			fmt.Sprint("QUARTET_GATEWAYD_ELECTION_TIMEOUT=", o.ElectionTimeout), fmt.Sprint("QUARTET_LEASED_GRACE=", o.ElectionTimeout))
+	}
+	if o.GatewayTTL > 0 {
+		env = append(env, fmt.Sprint("QUARTET_GATEWAYD_REGISTRATION_TTL=", o.GatewayTTL))
+	}
+	return append(env, o.Env...)
 }
 
 // Place is another machine, or what a test takes for one.
@@ -91,6 +113,7 @@ func Start(ctx context.Context, opts Options) (*Cluster, error) {
 		return nil, err
 	}
 	c := &Cluster{opts: opts, program: program, dir: opts.Dir, starter: newStarter()}
+	c.starter.env = opts.environment()
 	c.mu.procs = map[string]*process{}
 	if c.dir == "" {
 		c.own = true

@@ -6,6 +6,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/quartet-kv/quartet/deploy/test/tier"
 )
 
 func TestParseKindsRefusesUnknown(t *testing.T) {
@@ -17,6 +19,7 @@ func TestParseKindsRefusesUnknown(t *testing.T) {
 // TestEtcdProcessesObey drives a one-member etcd 3.4 through kill, restart,
 // pause and halt: what the fault tests stand on.
 func TestEtcdProcessesObey(t *testing.T) {
+	tier.Etcd.Require(t)
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 	defer cancel()
 	c, err := Start(ctx, Options{Kind: Etcd34, Members: 1, Binaries: NewBinaries(t.TempDir())})

@@ -76,6 +76,7 @@ func (p *process) waitExit(ctx context.Context) error {
 // as the cluster (see invariant 4).
 type starter struct {
 	requests chan func()
+	env      []string // added to the environment of every process
 }
 
 func newStarter() *starter {
@@ -102,6 +103,7 @@ func (s *starter) start(p *process, dir string) error {
 	argv := slices.Concat(p.within, p.argv)
 	cmd := exec.Command(argv[0], argv[1:]...)
 	cmd.Stdout, cmd.Stderr, cmd.Dir = out, out, dir
+	cmd.Env = append(os.Environ(), s.env...)
 	cmd.SysProcAttr = processAttr()
 	started := make(chan error, 1)
 	s.requests <- func() { started <- cmd.Start() }

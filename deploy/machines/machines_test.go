@@ -9,6 +9,8 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"github.com/quartet-kv/quartet/deploy/test/tier"
 )
 
 // own skips a test that this machine does not allow, and returns whether the caller is
@@ -28,6 +30,7 @@ func own(t *testing.T) bool {
 // TestLinksHaveTheirOwnCondition asks a host for a connection to a port that nobody
 // listens on: a refusal is an answer.
 func TestLinksHaveTheirOwnCondition(t *testing.T) {
+	tier.Slow.Require(t)
 	if !own(t) {
 		return
 	}
@@ -65,6 +68,7 @@ func TestLinksHaveTheirOwnCondition(t *testing.T) {
 }
 
 func TestDiskDoesWrongWhenTold(t *testing.T) {
+	tier.Slow.Require(t)
 	if !own(t) {
 		return
 	}

@@ -21,6 +21,7 @@ import (
 
 	"github.com/quartet-kv/quartet/deploy/harness"
 	"github.com/quartet-kv/quartet/deploy/ports"
+	"github.com/quartet-kv/quartet/deploy/test/tier"
 )
 
 // answerWithin bounds the time until Prometheus has seen what a question is about, and
@@ -87,6 +88,7 @@ var oracleFlag = flag.Bool("oracle", false, "ask an etcd, too, which takes a min
 // TestDashboardAndAlertsOfEtcd lets a Prometheus watch a cluster that is well, and then one
 // that has lost its quorum.
 func TestDashboardAndAlertsOfEtcd(t *testing.T) {
+	tier.Prometheus.Require(t)
 	if testing.Short() || harness.Instrumented {
 		t.Skip("a cluster has the same metrics with -short and with the race detector")
 	}

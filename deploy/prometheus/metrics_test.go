@@ -19,9 +19,11 @@ import (
 	"go.yaml.in/yaml/v3"
 
 	"github.com/quartet-kv/quartet/deploy/harness"
+	"github.com/quartet-kv/quartet/deploy/test/tier"
 )
 
 func TestAlertsAndDashboardsAskForWhatIsThere(t *testing.T) {
+	tier.Prometheus.Require(t)
 	if testing.Short() || harness.Instrumented {
 		t.Skip("a cluster has the same metrics with -short and with the race detector")
 	}
@@ -42,6 +44,7 @@ func TestAlertsAndDashboardsAskForWhatIsThere(t *testing.T) {
 }
 
 func TestAlertsFire(t *testing.T) {
+	tier.Prometheus.Require(t)
 	promtool, err := exec.LookPath("promtool")
 	if err != nil {
 		if os.Getenv("CI") == "true" {

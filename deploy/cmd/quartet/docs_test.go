@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/quartet-kv/quartet/deploy/harness"
+	"github.com/quartet-kv/quartet/deploy/test/tier"
 )
 
 const (
@@ -64,6 +65,7 @@ func readBlocks(t *testing.T) (all []*block) {
 // TestDocs runs the commands of the docs. Each script in testdata/walks quotes blocks, and
 // does between them what the prose tells a reader to do.
 func TestDocs(t *testing.T) {
+	tier.Docs.Require(t)
 	const probe = "type etcd etcdctl ip curl script && unshare --map-root-user --net --pid --fork --mount-proc true"
 	if out, err := exec.Command("bash", "-c", probe).CombinedOutput(); err != nil && os.Getenv("CI") != "true" {
 		t.Skipf("%v: %s", err, out)

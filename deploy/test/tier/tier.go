@@ -27,7 +27,9 @@ const (
 	Compat Group = "compat"
 	// Docs tests run the commands of the manual.
 	Docs Group = "docs"
-	// Etcd tests need etcd, etcdctl or an older etcd client.
+	// Etcdctl tests need etcdctl.
+	Etcdctl Group = "etcdctl"
+	// Etcd tests need etcd or an older etcd client.
 	Etcd Group = "etcd"
 	// Compose tests need Docker.
 	Compose Group = "compose"
