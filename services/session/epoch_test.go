@@ -4,16 +4,19 @@ import (
 	"fmt"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"google.golang.org/protobuf/proto"
 
 	"github.com/quartet-kv/quartet/proto/logpb"
+	"github.com/quartet-kv/quartet/services/cluster"
 	"github.com/quartet-kv/quartet/services/session"
 )
 
 // rewrite begins a later epoch whose log opens a stranger's session at the index at
-// which the given one was opened, and takes as many commands for it.
+// which the given one was opened, and takes as many commands for it. Streams of the
+// earlier epoch end with an error.
 func (m *memory) rewrite(t *testing.T, id uint64) (last uint64) {
 	m.do(func() {
 		last = m.mu.stores[1].sessions[id].last
@@ -39,16 +42,28 @@ func (m *memory) rewrite(t *testing.T, id uint64) (last uint64) {
 			s.applied, s.bodies, s.sessions = 0, nil, make(map[uint64]*memorySession)
 		}
 	})
-	for id := range m.mu.stores {
-		m.restartStore(id, false)
-	}
 	return last
 }
 
 // TestSessionEndsWithItsEpoch: after history was rewritten its id can be another
 // session's, which must get none of its commands.
 func TestSessionEndsWithItsEpoch(t *testing.T) {
-	m := newMemory(t, 3)
+	// A directory with a local member follows the new epoch at once. Any other directory first
+	// waits for several times SilenceMax, so the test runs on synctest's clock.
+	for name, configure := range map[string]func(*cluster.Config){"local member": withLocal, "seeds only": nil} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				m := newMemory(t, 3)
+				m.configure = configure
+				testSessionEndsWithItsEpoch(t, m)
+			})
+		})
+	}
+}
+
+func withLocal(c *cluster.Config) { c.Local = c.Seeds[0] }
+
+func testSessionEndsWithItsEpoch(t *testing.T, m *memory) {
 	s, _ := start(t, m, session.Config{RetryMax: 5 * time.Millisecond})
 	for round := range 20 {
 		if err := put(timeout(t), s, fmt.Sprint(round)); err != nil {
@@ -61,6 +76,9 @@ func TestSessionEndsWithItsEpoch(t *testing.T) {
 		}
 		id := s.ID()
 		last := m.rewrite(t, id)
+		for store := range m.mu.stores {
+			m.restartStore(store, false)
+		}
 		wg.Wait()
 		if err := put(timeout(t), s, "after"); err != nil {
 			t.Fatal(err)

@@ -22,6 +22,7 @@ import (
 	"github.com/quartet-kv/quartet/services/dial"
 	"github.com/quartet-kv/quartet/services/errs"
 	"github.com/quartet-kv/quartet/services/inproc"
+	"github.com/quartet-kv/quartet/services/logid"
 )
 
 // memory is a whole cluster in memory, with the session rule and with faults:
@@ -32,6 +33,8 @@ type memory struct {
 	// remote is nil when all is in process; else sockets is where servers listen.
 	remote  *dial.GRPC
 	sockets string
+	// configure, if set, changes the configuration of each new directory.
+	configure func(*cluster.Config)
 
 	mu struct {
 		sync.Mutex
@@ -162,7 +165,12 @@ func (m *memory) directory(t testing.TB) *cluster.Directory {
 	m.mu.Lock()
 	seed := m.mu.addresses[consensusAddress(1)]
 	m.mu.Unlock()
-	d := cluster.New(cluster.Config{SilenceMax: time.Minute, Seeds: []string{seed}, Dialer: dialer})
+	// SilenceMax keeps its default, because it also sets how soon a directory follows a new epoch.
+	config := cluster.Config{Seeds: []string{seed}, Dialer: dialer}
+	if m.configure != nil {
+		m.configure(&config)
+	}
+	d := cluster.New(config)
 	ctx, cancel := context.WithCancel(context.Background())
 	done := make(chan struct{})
 	go func() { defer close(done); _ = d.Run(ctx) }()
@@ -287,6 +295,11 @@ func (s *memoryStore) open(index uint64, body []byte) {
 	s.sessions[index] = &memorySession{nonce: string(o.Nonce), owner: o.Owner, outcomes: make(map[uint64]*storepb.Outcome)}
 }
 
+// otherHistoryLocked reports whether the caller follows another epoch than the cluster's.
+func (m *memory) otherHistoryLocked(call context.Context) bool {
+	return logid.CallerHistory(call).Differs(logid.History{Epoch: logid.Epoch(m.mu.epoch)})
+}
+
 type consensusServer struct {
 	consensuspb.UnimplementedConsensusServer
 	m  *memory
@@ -295,6 +308,8 @@ type consensusServer struct {
 
 func (c *consensusServer) Observe(_ *consensuspb.ObserveRequest, stream consensuspb.Consensus_ObserveServer) error {
 	var sent *consensuspb.Status
+	alive := time.NewTicker(cluster.AliveEvery)
+	defer alive.Stop()
 	for {
 		c.m.mu.Lock()
 		changed := c.m.mu.changed
@@ -305,7 +320,8 @@ func (c *consensusServer) Observe(_ *consensuspb.ObserveRequest, stream consensu
 		for id := range c.m.mu.stores {
 			status.Members = append(status.Members, &consensuspb.Member{Id: id, ConsensusAddress: c.m.mu.addresses[consensusAddress(id)], StoreAddress: c.m.mu.addresses[storeAddress(id)]})
 		}
-		silent := c.m.mu.paused[c.id] || sent != nil && sent.Term == status.Term && sent.Leader == status.Leader
+		paused := c.m.mu.paused[c.id]
+		silent := paused || sent != nil && sent.Epoch == status.Epoch && sent.Term == status.Term && sent.Leader == status.Leader
 		c.m.mu.Unlock()
 		if !silent {
 			if err := stream.Send(status); err != nil {
@@ -314,6 +330,12 @@ func (c *consensusServer) Observe(_ *consensuspb.ObserveRequest, stream consensu
 			sent = status
 		}
 		select {
+		case <-alive.C:
+			if !paused {
+				if err := stream.Send(&consensuspb.Status{}); err != nil {
+					return err
+				}
+			}
 		case <-changed:
 		case <-stream.Context().Done():
 			return stream.Context().Err()
@@ -323,7 +345,7 @@ func (c *consensusServer) Observe(_ *consensuspb.ObserveRequest, stream consensu
 
 func (c *consensusServer) Propose(stream consensuspb.Consensus_ProposeServer) error {
 	c.m.mu.Lock()
-	term, leads := c.m.mu.term, c.m.mu.leader == c.id
+	term, leads := c.m.mu.term, c.m.mu.leader == c.id && !c.m.otherHistoryLocked(stream.Context())
 	c.m.mu.Unlock()
 	if !leads {
 		return errs.ErrNotLeader
@@ -386,7 +408,7 @@ type storeServer struct {
 func (s *storeServer) GetStatus(context.Context, *storepb.GetStatusRequest) (*storepb.Status, error) {
 	s.m.mu.Lock()
 	defer s.m.mu.Unlock()
-	return &storepb.Status{Applied: &logpb.LogID{Epoch: 1, Index: uint64(s.m.mu.stores[s.id].applied)}}, nil
+	return &storepb.Status{Applied: &logpb.LogID{Epoch: s.m.mu.epoch, Index: uint64(s.m.mu.stores[s.id].applied)}}, nil
 }
 
 func (s *storeServer) Observe(_ *storepb.ObserveRequest, stream storepb.Store_ObserveServer) error {
@@ -402,6 +424,10 @@ func (s *storeServer) Outcomes(req *storepb.OutcomesRequest, stream storepb.Stor
 	after, id, sent, closed := req.AfterSeq, req.Session, false, false
 	for {
 		s.m.mu.Lock()
+		if s.m.otherHistoryLocked(stream.Context()) {
+			s.m.mu.Unlock()
+			return errs.ErrOtherHistory
+		}
 		changed := s.m.mu.changed
 		store := s.m.mu.stores[s.id]
 		if id == 0 {

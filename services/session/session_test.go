@@ -15,6 +15,7 @@ import (
 	"go.uber.org/goleak"
 
 	"github.com/quartet-kv/quartet/proto/logpb"
+	"github.com/quartet-kv/quartet/services/cluster"
 	"github.com/quartet-kv/quartet/services/dial"
 	"github.com/quartet-kv/quartet/services/errs"
 	"github.com/quartet-kv/quartet/services/session"
@@ -143,6 +144,8 @@ func TestLeaderChangeThatLosesTheTailIsInvisible(t *testing.T) {
 
 func TestPausedLeaderIsAbandoned(t *testing.T) {
 	m := newMemory(t, 3)
+	// The election must move the session, not a timeout.
+	m.configure = func(c *cluster.Config) { c.SilenceMax = time.Hour }
 	s, _ := start(t, m, session.Config{StallAfter: time.Hour})
 	if err := put(timeout(t), s, "before"); err != nil {
 		t.Fatal(err)
