@@ -35,6 +35,8 @@
 //     and whatever was sent once behind it, and one above the last number that a
 //     store reports for the closed session. Every other one is answered with
 //     etcd's open error. The new session is opened when a command needs it.
+//  6. A session ID is valid only in the epoch in which the session was opened. A new epoch evicts
+//     an open session and cancels a pending open. No outcome of another epoch answers a command.
 //
 // # Goroutines
 //

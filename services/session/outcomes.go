@@ -73,14 +73,18 @@ func (s *Session) outcomeLoop(ctx context.Context) {
 }
 
 // onView forgives everybody when the leader changes, and drops the session when
-// history was rewritten.
+// history was rewritten. In that case the caller must leave its outcome stream.
 func (r *reader) onView(v cluster.View) (evicted bool) {
 	if v.Leader != r.leader && v.Leader != 0 {
 		r.leader = v.Leader
 		clear(r.penalties)
 	}
 	known := r.epoch.Load()
-	evicted = known != 0 && uint64(v.Epoch) > known && r.onEvicted(r.ID())
+	evicted = known != 0 && uint64(v.Epoch) > known
+	if evicted {
+		// If the session is not open yet, a response of the earlier epoch must not open it.
+		r.onEvicted(r.window.cancelOpen())
+	}
 	r.epoch.Store(uint64(v.Epoch))
 	return evicted
 }
@@ -222,6 +226,11 @@ func (r *reader) readStream(ctx context.Context, client storepb.StoreClient, req
 	}
 	if err != nil {
 		return err
+	}
+	// The stream belongs to the epoch that the directory followed when the stream was opened. If
+	// that epoch is later than the request's, the store sends another session's outcomes.
+	if r.onView(r.directory.View()) {
+		return errEvicted
 	}
 	r.metrics.stores.Inc()
 	r.attached.Store(member)

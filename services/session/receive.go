@@ -68,6 +68,19 @@ func (w *window) opened(nonce []byte, id uint64) bool {
 	return true
 }
 
+// cancelOpen replaces the nonce of a session that is not open yet, so that opened rejects
+// responses for the old nonce, and returns 0. If the session is open, cancelOpen changes nothing
+// and returns the session's ID.
+func (w *window) cancelOpen() (id uint64) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if w.mu.identity.id == 0 {
+		w.mu.identity, w.mu.opening = identityOf(newNonce()), false
+		w.wakeLocked()
+	}
+	return w.mu.identity.id
+}
+
 // closedAfter records that a store has closed the session with last as its last applied number.
 // Commands with higher numbers can never be applied.
 func (w *window) closedAfter(id, last uint64) {
