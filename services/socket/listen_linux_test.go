@@ -1,6 +1,7 @@
 package socket
 
 import (
+	"errors"
 	"io"
 	"log/slog"
 	"net"
@@ -73,7 +74,7 @@ func TestConnectionsYieldToGrowingNumberOfFiles(t *testing.T) {
 			process.measure()
 		}
 	}
-	if _, err := conns[0].Read(make([]byte, 1)); err != io.EOF {
+	if _, err := conns[0].Read(make([]byte, 1)); !errors.Is(err, io.EOF) {
 		t.Errorf("the oldest connection was closed: %v", err)
 	}
 	for _, c := range conns {

@@ -338,12 +338,12 @@ func (e *Engine) Close() error {
 func (e *Engine) closeFiles() error {
 	e.verifying.Wait()
 	e.open.Lock()
-	e.open.Unlock() //nolint:staticcheck // later calls see closed, and must not wait for a Badger that is stuck
+	e.values.close()
+	e.open.Unlock() // later calls see closed, and must not wait for a Badger that is stuck
 	if err := e.waitForSpace(0); err != nil {
 		return err
 	}
 	defer e.held.Close()
-	defer e.values.close()
 	if err := e.db.Close(); err != nil {
 		return fmt.Errorf("badger: close: %w", err)
 	}
