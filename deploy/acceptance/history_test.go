@@ -220,50 +220,25 @@ func wantValue(t *testing.T, tg *target, endpoint, key, want string) {
 	})
 }
 
-// TestUpgradeFromPreviousRelease starts a cluster with the program in QUARTET_PREVIOUS_BINARY and
-// upgrades one process at a time while a client writes. Each member leads at every stage, so old
-// members replicate, store and forward what new leaders write. Then it downgrades one member.
-func TestUpgradeFromPreviousRelease(t *testing.T) {
-	previous := harness.NewBinaries(t.TempDir())
-	if previous.Quartet = os.Getenv("QUARTET_PREVIOUS_BINARY"); previous.Quartet == "" {
-		t.Skip("QUARTET_PREVIOUS_BINARY is not set")
+func running(tg *target, name string) bool {
+	for _, p := range tg.Processes() {
+		if p.Name == name {
+			return true
+		}
 	}
-	onFresh(t, harness.Options{Binaries: previous}, func(t *testing.T, tg *target) {
-		w := startWriter(t, tg)
-		serveTogether := func() {
-			t.Helper()
-			for _, m := range membersOf(t, tg) {
-				_, leader, err := tg.Leader(testContext(t))
-				noError(t, err)
-				retryAt(t, tg, leader, func(ctx context.Context, client *clientv3.Client) error {
-					_, err := client.MoveLeader(ctx, m.ID)
-					return err
-				})
-				w.more(t, 10)
-			}
-			for _, endpoint := range tg.Endpoints() {
-				waitHas(t, tg, endpoint, w.wrote.Load())
-			}
+	return false
+}
+
+// waitReleases waits until the cluster says that so many members run a release.
+func waitReleases(t *testing.T, tg *target, endpoint, release string, members int) {
+	t.Helper()
+	for ctx := testContext(t); ; {
+		out, err := tg.Quartet(ctx, "status", "--endpoints", endpoint)
+		if err == nil && strings.Count(out, " "+release+" ") == members {
+			return
 		}
-		replace := func(member int, program string) {
-			t.Helper()
-			names := tg.memberPieces(member)
-			if tg.Kind() == harness.Split {
-				names = append(names, fmt.Sprint("gatewayd-", member))
-			}
-			for _, name := range names {
-				noError(t, tg.Terminate(testContext(t), name))
-				noError(t, tg.RestartAs(name, program))
-				w.more(t, 10)
-			}
-			serveTogether()
+		if ctx.Err() != nil {
+			t.Fatalf("%d members of release %s: %v\n%s", members, release, err, out)
 		}
-		w.more(t, 50)
-		for member := range tg.Members() {
-			replace(member+1, tg.program(t))
-		}
-		replace(1, previous.Quartet)
-		w.stop()
-		hashesAgree(t, tg)
-	}, harness.Compact, harness.Split)
+	}
 }

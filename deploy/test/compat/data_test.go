@@ -1,0 +1,93 @@
+package compat
+
+import (
+	"context"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	clientv3 "go.etcd.io/etcd/client/v3"
+)
+
+// fixture is the path of an archive without its extension. The expected contents are in a file
+// beside the archive. The base name is MODE-ENGINE, MODE-ENGINE-killed or MODE-ENGINE-snapshot.
+type fixture string
+
+const archiveExtension = ".tar.gz"
+
+func (f fixture) archive() string  { return string(f) + archiveExtension }
+func (f fixture) expected() string { return string(f) + ".txt" }
+
+// killed reports whether the cluster was killed while clients were writing.
+func (f fixture) killed() bool { return strings.HasSuffix(string(f), "-killed") }
+
+// snapshot reports whether the archive holds snapshotFile and no data directory.
+func (f fixture) snapshot() bool { return strings.HasSuffix(string(f), "-snapshot") }
+
+const snapshotFile = "snapshot.db"
+
+func (f fixture) layout() layout {
+	parts := strings.Split(filepath.Base(string(f)), "-")
+	return layout{mode: parts[0], engine: parts[1], size: 1, portable: true}
+}
+
+// open starts a program on a copy of the fixture.
+func (f fixture) open(t *testing.T, program string) *cluster {
+	t.Helper()
+	c := newCluster(t, f.layout())
+	run(t, ".", "tar", "-xzf", f.archive(), "-C", c.dir)
+	if f.snapshot() {
+		run(t, c.dir, program, "snapshot", "restore", snapshotFile, "--data-dir=data/m1", "--engine="+c.engine, "--bump-revision=0")
+	}
+	c.start(t, program)
+	return c
+}
+
+// TestData checks that this build serves the recorded contents from each fixture. It then writes
+// and restarts, because a build that converts the data must also be able to open the result.
+func TestData(t *testing.T) {
+	t.Parallel()
+	for _, archive := range recorded(t, "data/*"+archiveExtension) {
+		f := fixture(strings.TrimSuffix(archive, archiveExtension))
+		t.Run(strings.TrimPrefix(string(f), "testdata/"), func(t *testing.T) {
+			t.Parallel()
+			program := presentProgram(t)
+			c := f.open(t, program)
+			readContents(t, c).requireEqual(t, "from the recorded contents", readLines(t, f.expected()))
+
+			writeAfterOpen(t, c)
+			before := readContents(t, c)
+			c.stop(t)
+			c.start(t, program)
+			readContents(t, c).requireEqual(t, "after a restart", before)
+		})
+	}
+}
+
+// writeAfterOpen checks that the revisions continue, and that a recorded lease still owns its keys.
+func writeAfterOpen(t *testing.T, c *cluster) {
+	t.Helper()
+	root := c.login(t, "root")
+	ctx, cancel := context.WithTimeout(t.Context(), waitTimeout)
+	defer cancel()
+	_, err := root.AlarmDisarm(ctx, &clientv3.AlarmMember{})
+	must(t, err)
+	before, err := root.Get(ctx, "history/a")
+	must(t, err)
+	_, err = root.Put(ctx, "history/a", "written by this build")
+	must(t, err)
+	_, err = root.Revoke(ctx, leaseWithKeys)
+	must(t, err)
+
+	after, err := root.Get(ctx, "history/a")
+	must(t, err)
+	was, is := before.Kvs[0], after.Kvs[0]
+	if is.ModRevision != before.Header.Revision+1 || is.CreateRevision != was.CreateRevision || is.Version != was.Version+1 {
+		t.Errorf("a put after revision %d changed %s to %s", before.Header.Revision, formatKey(was), formatKey(is))
+	}
+	leased, err := root.Get(ctx, "leased/", clientv3.WithPrefix())
+	must(t, err)
+	if leased.Count != 0 {
+		t.Errorf("%d keys remain after their lease was revoked", leased.Count)
+	}
+}

@@ -1,0 +1,249 @@
+package compat
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"github.com/quartet-kv/quartet/deploy/test/tier"
+	"github.com/quartet-kv/quartet/proto/consensuspb"
+	"github.com/quartet-kv/quartet/proto/storepb"
+)
+
+// TestRollingUpgrade upgrades a three-member cluster of release 0.1.0 under load. First a new member
+// of this build joins and receives its state from an old member. Then the test upgrades one process
+// at a time, and finally it downgrades one member.
+func TestRollingUpgrade(t *testing.T) {
+	tier.Compat.Require(t)
+	t.Parallel()
+	release, _ := buildCommit(t, releaseCommit)
+	present := presentProgram(t)
+	for _, mode := range []string{compact, split} {
+		t.Run(mode, func(t *testing.T) {
+			t.Parallel()
+			u := startUpgrade(t, mode, release)
+			u.joinAndLeave(t, present)
+			if u.nats != nil {
+				u.nats.stop(t)
+				u.nats.start(t, present)
+			}
+			for _, m := range u.members {
+				u.replace(t, m, present)
+			}
+			u.replace(t, u.members[0], release)
+			u.load.stop()
+			u.verify(t)
+		})
+	}
+}
+
+// upgrade is a three-member cluster with one writer at each member.
+type upgrade struct {
+	*cluster
+	load *load
+}
+
+func startUpgrade(t *testing.T, mode, program string) upgrade {
+	t.Helper()
+	c := newCluster(t, layout{mode: mode, size: 3})
+	c.start(t, program)
+	var clients []*clientv3.Client
+	for _, m := range c.members {
+		clients = append(clients, m.client)
+	}
+	u := upgrade{c, startLoad(t, 10*time.Millisecond, clients)}
+	u.load.waitWrites(t, c, 0, 1, 2)
+	return u
+}
+
+// joinAndLeave adds a member after the log was truncated, so the member needs a state transfer.
+func (u upgrade) joinAndLeave(t *testing.T, program string) {
+	t.Helper()
+	client := u.members[0].client
+	u.writeMixed(t, client)
+	truncateLogs(t, u.cluster, client)
+	m := u.addMember(t)
+	u.planProcesses(t, m, true)
+	u.eventually(t, "the addition of "+m.name, func(ctx context.Context) error {
+		_, err := client.MemberAdd(ctx, []string{m.peerURL})
+		return ignore(err, rpctypes.ErrPeerURLExist) // an earlier attempt succeeded
+	})
+	for _, p := range m.processes {
+		p.start(t, program)
+	}
+	u.waitServing(t, m)
+	u.eventually(t, "the state transfer to "+m.name, func(context.Context) error {
+		if !slices.ContainsFunc(m.processes, func(p *process) bool { return strings.Contains(p.log(), "store filled") }) {
+			return errors.New(`no process logged "store filled"`)
+		}
+		return nil
+	})
+	u.verify(t)
+
+	id := u.memberID(t, m)
+	for _, p := range slices.Backward(m.processes) {
+		p.stop(t)
+	}
+	u.eventually(t, "the removal of "+m.name, func(ctx context.Context) error {
+		_, err := client.MemberRemove(ctx, id)
+		return ignore(err, rpctypes.ErrMemberNotFound) // an earlier attempt succeeded
+	})
+	u.members = u.members[:3]
+}
+
+// replace restarts the processes of a member with another program, one at a time. Afterwards each
+// member leads once, so that old members follow new leaders and new members follow old leaders.
+func (u upgrade) replace(t *testing.T, m *member, program string) {
+	t.Helper()
+	for _, p := range m.processes {
+		p.stop(t)
+		p.start(t, program)
+		u.load.waitWrites(t, u.cluster, 0, 1, 2)
+	}
+	for _, leader := range u.members {
+		u.transferLeadership(t, leader)
+		u.writeMixed(t, leader.client)
+		u.load.waitWrites(t, u.cluster, 0, 1, 2)
+	}
+	u.verify(t)
+}
+
+func (u upgrade) memberID(t *testing.T, m *member) (id uint64) {
+	t.Helper()
+	u.eventually(t, "the ID of "+m.name, func(ctx context.Context) error {
+		list, err := m.client.MemberList(ctx)
+		if err != nil {
+			return err
+		}
+		for _, listed := range list.Members {
+			if slices.Contains(listed.PeerURLs, m.peerURL) {
+				id = listed.ID
+				return nil
+			}
+		}
+		return errors.New("the member is not listed")
+	})
+	return id
+}
+
+func (u upgrade) transferLeadership(t *testing.T, to *member) {
+	t.Helper()
+	id := u.memberID(t, to)
+	u.eventually(t, "the leadership of "+to.name, func(ctx context.Context) (err error) {
+		for _, m := range u.members { // only the leader accepts the request
+			if _, err = m.client.MoveLeader(ctx, id); err == nil {
+				break
+			}
+		}
+		return err
+	})
+}
+
+// writeMixed adds what the load lacks: a lease, a transaction, deletions and a compaction.
+func (u upgrade) writeMixed(t *testing.T, client *clientv3.Client) {
+	t.Helper()
+	u.eventually(t, "a lease, a transaction and a compaction", func(ctx context.Context) error {
+		lease, err := client.Grant(ctx, 3600)
+		if err != nil {
+			return err
+		}
+		txn, err := client.Txn(ctx).Then(
+			clientv3.OpPut("mixed/leased", "v", clientv3.WithLease(lease.ID)),
+			clientv3.OpPut("mixed/large", largeValue(100_000)),
+			clientv3.OpPut("mixed/deleted", "v")).Commit()
+		if err != nil {
+			return err
+		}
+		_, keepAliveErr := client.KeepAliveOnce(ctx, lease.ID)
+		_, deleteErr := client.Delete(ctx, "mixed/deleted")
+		_, revokeErr := client.Revoke(ctx, lease.ID)
+		_, compactErr := client.Compact(ctx, txn.Header.Revision)
+		return errors.Join(keepAliveErr, deleteErr, revokeErr, compactErr)
+	})
+}
+
+// verify checks that no acknowledged write is lost, that the stores agree and that no alarm is raised.
+func (u upgrade) verify(t *testing.T) {
+	t.Helper()
+	u.requireEqualHashes(t)
+	for _, m := range u.members {
+		u.load.requireStored(t, u.cluster, m)
+	}
+	u.eventually(t, "the list of alarms", func(ctx context.Context) error {
+		list, err := u.members[0].client.AlarmList(ctx)
+		if err == nil && len(list.Alarms) > 0 {
+			t.Fatalf("the upgrade raised alarms: %v", list.Alarms)
+		}
+		return err
+	})
+}
+
+// requireEqualHashes compares both hashes of all stores at one revision. The stores also compare
+// them several times a second, but they skip a peer that is behind and do not report a success.
+func (u upgrade) requireEqualHashes(t *testing.T) {
+	t.Helper()
+	// The revision is new, so a store that has reached it has also applied the latest compaction.
+	var revision int64
+	u.eventually(t, "a new revision", func(ctx context.Context) error {
+		resp, err := u.members[0].client.Put(ctx, "hashed", "v")
+		if err == nil {
+			revision = resp.Header.Revision
+		}
+		return err
+	})
+	var hashes []string
+	for _, m := range u.members {
+		store := storepb.NewStoreClient(u.dialDaemon(t, m.store))
+		u.eventually(t, "the hashes of "+m.name, func(ctx context.Context) error {
+			h, err := store.Hash(ctx, &storepb.HashRequest{Revision: revision})
+			if err != nil {
+				return err
+			}
+			hashes = append(hashes, fmt.Sprintf("(epoch %d, revisions %d to %d, keys %x, chain %x)", h.Epoch, h.CompactRevision, h.HashRevision, h.Hash, h.Chain))
+			return nil
+		})
+	}
+	if len(slices.Compact(slices.Clone(hashes))) != 1 {
+		t.Fatalf("the hashes of the stores differ: %v", hashes)
+	}
+}
+
+// truncateLogs makes every member drop the beginning of its Raft log. A member truncates only many
+// entries at once, so the function first appends entries that change no key.
+func truncateLogs(t *testing.T, c *cluster, client *clientv3.Client) {
+	t.Helper()
+	remaining := 150
+	c.eventually(t, "entries that pad the log", func(ctx context.Context) error {
+		for ; remaining > 0; remaining-- {
+			if _, err := client.Delete(ctx, "absent"); err != nil {
+				return err
+			}
+		}
+		return nil
+	})
+	for _, m := range c.members {
+		consensus := consensuspb.NewConsensusClient(c.dialDaemon(t, m.consensus))
+		c.eventually(t, "the truncation of the log of "+m.name, func(ctx context.Context) error {
+			status, err := consensus.GetStatus(ctx, &consensuspb.GetStatusRequest{})
+			if err == nil && status.First <= 1 {
+				return fmt.Errorf("the log begins at index %d", status.First)
+			}
+			return err
+		})
+	}
+}
+
+// ignore returns nil if err is the expected error.
+func ignore(err, expected error) error {
+	if errors.Is(err, expected) {
+		return nil
+	}
+	return err
+}
