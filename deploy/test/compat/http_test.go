@@ -78,10 +78,12 @@ func routeExists(status int) bool {
 	return status != http.StatusNotFound && status != http.StatusMethodNotAllowed && status != http.StatusNotImplemented
 }
 
-// startForHTTP starts three members and sends the requests that make labelled metrics appear.
+// startForHTTP starts a cluster and makes the labelled metrics appear. Some of them count failures to
+// reach a peer, so one of the three members never starts.
 func startForHTTP(t *testing.T, mode, program string) *cluster {
 	t.Helper()
 	c := newCluster(t, layout{mode: mode, size: 3})
+	c.members = c.members[:2]
 	c.start(t, program)
 	client := c.members[0].client
 	c.eventually(t, "a put and its event", func(ctx context.Context) error {
