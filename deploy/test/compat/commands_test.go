@@ -191,7 +191,12 @@ func (c cli) checkKeys(t *testing.T, entries, configVariables []string) {
 		}
 	}
 	check("given by flag", c.printConfig(t, nil, "--config-file="+configFile, "--print-config"))
-	check("given by variable", c.printConfig(t, configVariables))
+	// An invalid flag keeps the command from starting a server if it ignores both variables.
+	guard := "--log-level=sample"
+	if c.name == "quartet nats" {
+		guard = "--listen=sample"
+	}
+	check("given by variable", c.printConfig(t, configVariables, guard))
 }
 
 func (c cli) checkIgnoredKeys(t *testing.T, entries []string) {
