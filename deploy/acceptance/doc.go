@@ -12,8 +12,7 @@
 // tier names the groups of tests that are skipped by default. -engine (ACCEPTANCE_ENGINE)
 // runs Quartet's stores on another storage engine. -endpoints runs what harms no
 // cluster on one that is there already, such as that of docker-compose.yml. -full (ACCEPTANCE_FULL) runs
-// everything at the size that the promises name. QUARTET_PREVIOUS_BINARY names
-// the program of the previous release, and enables the test of a rolling upgrade from it.
+// everything at the size that the promises name.
 //
 // # How tests are written
 //
