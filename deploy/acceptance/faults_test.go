@@ -16,7 +16,15 @@ import (
 // onFaultTargets runs a test on a new cluster of each kind that has processes to
 // kill. On etcd it tests the test.
 func onFaultTargets(t *testing.T, test func(*testing.T, *target), kinds ...harness.Kind) {
-	onFresh(t, harness.Options{ElectionTimeout: 500 * time.Millisecond}, test, kinds...)
+	for _, kind := range kinds {
+		opts := harness.Options{ElectionTimeout: 500 * time.Millisecond}
+		if kind == harness.Split {
+			// Here no write may fail. A gateway refuses writes after one election timeout without a
+			// quorum, and with a shorter one it may not have reconnected to a restarted member yet.
+			opts.ElectionTimeout = 0
+		}
+		onFresh(t, opts, test, kind)
+	}
 }
 
 // pieces are the processes of a cluster that a test may kill: every daemon in
