@@ -42,7 +42,7 @@ func Command() *cobra.Command {
 	cmd.Flags().StringVar(&markdown, "markdown", "", "file for the table (default: standard output)")
 	cmd.Flags().StringVar(&csvPath, "csv", "", "file for the same figures as CSV")
 	cmd.Flags().StringVar(&svg, "svg", "", "file for plots of throughput, CPU and latency")
-	cmd.AddCommand(meanwhileCommand(), gatewaysCommand(), leasesCommand(), growthCommand())
+	cmd.AddCommand(meanwhileCommand(), gatewaysCommand(), leasesCommand(), growthCommand(), scorecardCommand())
 	return cmd
 }
 

@@ -95,15 +95,30 @@ func MachineIdle() (time.Duration, error) {
 }
 
 func processPeakRSS(pid int) (int64, error) {
-	text, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", pid))
+	kb, err := procNumber(pid, "status", "VmHWM")
+	return kb << 10, err
+}
+
+func processFootprint(pid int) (Footprint, error) {
+	anonKB, err := procNumber(pid, "status", "RssAnon")
+	if err != nil {
+		return Footprint{}, err
+	}
+	written, err := procNumber(pid, "io", "write_bytes")
+	return Footprint{AnonBytes: anonKB << 10, WrittenBytes: written}, err
+}
+
+// procNumber returns the number that follows "field:" in /proc/<pid>/<file>.
+func procNumber(pid int, file, field string) (int64, error) {
+	path := fmt.Sprintf("/proc/%d/%s", pid, file)
+	text, err := os.ReadFile(path)
 	if err != nil {
 		return 0, err
 	}
 	for line := range strings.Lines(string(text)) {
-		if rest, ok := strings.CutPrefix(line, "VmHWM:"); ok {
-			kb, err := strconv.ParseInt(strings.Fields(rest)[0], 10, 64)
-			return kb << 10, err
+		if rest, ok := strings.CutPrefix(line, field+":"); ok {
+			return strconv.ParseInt(strings.Fields(rest)[0], 10, 64)
 		}
 	}
-	return 0, fmt.Errorf("/proc/%d/status: no VmHWM", pid)
+	return 0, fmt.Errorf("%s: no %s", path, field)
 }

@@ -22,3 +22,5 @@ func MachineIdle() (time.Duration, error) { return 0, errNoProc }
 func processPeakRSS(int) (int64, error) { return 0, errNoProc }
 
 func pidStopped(int) bool { return true }
+
+func processFootprint(int) (Footprint, error) { return Footprint{}, errNoProc }

@@ -41,3 +41,24 @@ func (c *Cluster) Usage() (Usage, error) {
 	}
 	return u, nil
 }
+
+// Footprint is the memory and disk use of one process.
+type Footprint struct {
+	// AnonBytes is the resident memory that no file backs, now.
+	AnonBytes int64
+	// WrittenBytes is what the process has sent to the storage layer since it started.
+	WrittenBytes int64
+}
+
+// Footprints returns the Footprint of each running process, by name. Linux only.
+func (c *Cluster) Footprints() (map[string]Footprint, error) {
+	all := make(map[string]Footprint)
+	for _, p := range c.Processes() {
+		f, err := processFootprint(p.PID)
+		if err != nil {
+			return nil, fmt.Errorf("footprint of process %s: %w", p.Name, err)
+		}
+		all[p.Name] = f
+	}
+	return all, nil
+}

@@ -1,0 +1,196 @@
+package bench
+
+import (
+	"context"
+	cryptorand "crypto/rand"
+	"fmt"
+	"math/rand/v2"
+	"sync"
+	"sync/atomic"
+
+	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"github.com/quartet-kv/quartet/services/clock"
+)
+
+// scenario is a sequence of workloads on one new cluster.
+type scenario struct {
+	name string
+	// split makes the scenario run on split clusters as well.
+	split   bool
+	figures []score
+	// run returns one value for each figure.
+	run func(context.Context, *trial) []float64
+}
+
+// score names one value of the scorecard.
+type score struct {
+	workload, measure string
+	// betterEtcd compares with the better of both etcds instead of etcd 3.7.
+	betterEtcd     bool
+	higherIsBetter bool
+}
+
+// The sizes of the workloads.
+const (
+	podPrefix     = "/registry/pods/"
+	podNamespaces = 100
+	podKeys       = 100_000
+	podValueBytes = 256
+
+	loadPutsPerTxn = 64
+	loadClients    = 16
+
+	updateKeys       = 5000
+	updateValueBytes = 2 << 10
+	updateClients    = 30
+	updatesPerSecond = 300
+
+	// randomPoolBytes is far more than an engine compresses at a time, so values do not compress.
+	randomPoolBytes = 16 << 20
+)
+
+// The titles of the workloads that have several figures.
+const (
+	putTitle    = "put, 1000 clients"
+	loadTitle   = "bulk load, 64 puts per transaction"
+	updateTitle = "300 updates per second"
+)
+
+// manyClients is the load under which throughput is measured.
+var manyClients = Config{Conns: 100, Clients: 1000}
+
+var scenarios = []scenario{
+	{name: "put", split: true, run: runPutScenario, figures: []score{
+		{workload: putTitle, measure: "CPU, µs per put", betterEtcd: true},
+		{workload: putTitle, measure: "puts per second", betterEtcd: true, higherIsBetter: true},
+		{workload: putTitle, measure: "disk, bytes per put", betterEtcd: true},
+		{workload: putTitle, measure: "memory, MiB"},
+	}},
+	{name: "load", run: runLoadScenario, figures: []score{
+		{workload: loadTitle, measure: "time, s"},
+		{workload: loadTitle, measure: "disk, bytes per key"},
+		{workload: loadTitle, measure: "memory, MiB"},
+		{workload: "linearizable get after the load, 1000 clients", measure: "CPU, µs per get"},
+		{workload: "page of 500 keys with their count, after the load", measure: "p50, ms"},
+	}},
+	{name: "get", run: runGetScenario, figures: []score{
+		{workload: "linearizable get, 1000 clients", measure: "CPU, µs per get"},
+	}},
+	{name: "light", run: runLightScenario, figures: []score{
+		{workload: "idle", measure: "CPU, ms per second"},
+		{workload: "put, one client", measure: "p50, ms"},
+		{workload: "linearizable get, one client", measure: "p50, ms"},
+	}},
+	{name: "updates", split: true, run: runUpdateScenario, figures: []score{
+		{workload: updateTitle, measure: "CPU, µs per update"},
+		{workload: updateTitle, measure: "memory, MiB"},
+	}},
+}
+
+func scenarioNames() (names []string) {
+	for _, s := range scenarios {
+		names = append(names, s.name)
+	}
+	return names
+}
+
+func runPutScenario(ctx context.Context, t *trial) []float64 {
+	r := t.run(ctx, manyClients, putAnyPod)
+	return []float64{r.cpuMicrosPerOp(), perSecond(r.sample), float64(r.written) / float64(r.ops), r.memoryMiB()}
+}
+
+func runLoadScenario(ctx context.Context, t *trial) []float64 {
+	keys := t.card.loadKeys
+	loaded := loadPods(ctx, t, keys, podValueBytes)
+	gets := t.run(ctx, manyClients, getAnyPod(keys))
+	page := t.singleClientP50(ctx, func(ctx context.Context, l *load, worker int) error {
+		_, err := l.client(worker).Get(ctx, podPrefix, clientv3.WithPrefix(), clientv3.WithLimit(pageKeys))
+		return err
+	})
+	return []float64{loaded.took.Seconds(), float64(loaded.written) / float64(keys), loaded.memoryMiB(), gets.cpuMicrosPerOp(), page}
+}
+
+func runGetScenario(ctx context.Context, t *trial) []float64 {
+	loadPods(ctx, t, podKeys, podValueBytes)
+	return []float64{t.run(ctx, manyClients, getAnyPod(podKeys)).cpuMicrosPerOp()}
+}
+
+func runLightScenario(ctx context.Context, t *trial) []float64 {
+	idle := t.run(ctx, Config{Conns: 1, Clients: 1, Total: 1}, func(ctx context.Context, _ *load, _ int) error {
+		return clock.Sleep(ctx, t.card.duration)
+	})
+	loadPods(ctx, t, podKeys, podValueBytes)
+	return []float64{
+		micros(idle.serverCPU) / 1000 / idle.took.Seconds(),
+		t.singleClientP50(ctx, putAnyPod),
+		t.singleClientP50(ctx, getAnyPod(podKeys)),
+	}
+}
+
+// runUpdateScenario updates keys as Kubernetes does: a get, then a put if the key is unchanged.
+func runUpdateScenario(ctx context.Context, t *trial) []float64 {
+	loadPods(ctx, t, updateKeys, updateValueBytes)
+	cfg := Config{Conns: updateClients, Clients: updateClients, Rate: updatesPerSecond}
+	r := t.run(ctx, cfg, func(ctx context.Context, l *load, worker int) error {
+		client, key := l.client(worker), podKey(rand.IntN(updateKeys))
+		old, err := getExisting(ctx, client, key)
+		if err != nil {
+			return err
+		}
+		unchanged := clientv3.Compare(clientv3.ModRevision(key), "=", old.Kvs[0].ModRevision)
+		_, err = client.Txn(ctx).If(unchanged).Then(clientv3.OpPut(key, randomValue(updateValueBytes))).Commit()
+		return err
+	})
+	return []float64{r.cpuMicrosPerOp(), r.memoryMiB()}
+}
+
+// loadPods writes the first keys once each.
+func loadPods(ctx context.Context, t *trial, keys, valueBytes int) reading {
+	var taken atomic.Int64
+	cfg := Config{Conns: loadClients, Clients: loadClients, Total: (keys + loadPutsPerTxn - 1) / loadPutsPerTxn}
+	return t.run(ctx, cfg, func(ctx context.Context, l *load, worker int) error {
+		end := int(taken.Add(loadPutsPerTxn))
+		puts := make([]clientv3.Op, 0, loadPutsPerTxn)
+		for n := end - loadPutsPerTxn; n < min(end, keys); n++ {
+			puts = append(puts, clientv3.OpPut(podKey(n), randomValue(valueBytes)))
+		}
+		_, err := l.client(worker).Txn(ctx).Then(puts...).Commit()
+		return err
+	})
+}
+
+func putAnyPod(ctx context.Context, l *load, worker int) error {
+	_, err := l.client(worker).Put(ctx, podKey(rand.IntN(podKeys)), randomValue(podValueBytes))
+	return err
+}
+
+func getAnyPod(keys int) operation {
+	return func(ctx context.Context, l *load, worker int) error {
+		_, err := getExisting(ctx, l.client(worker), podKey(rand.IntN(keys)))
+		return err
+	}
+}
+
+// getExisting fails if the key is missing, because a miss costs less than a hit.
+func getExisting(ctx context.Context, client *clientv3.Client, key string) (*clientv3.GetResponse, error) {
+	resp, err := client.Get(ctx, key)
+	if err == nil && len(resp.Kvs) == 0 {
+		return nil, fmt.Errorf("the key %s is missing", key)
+	}
+	return resp, err
+}
+
+// podKey returns a key such as /registry/pods/ns-0034/pod-00001234.
+func podKey(n int) string { return fmt.Sprintf("%sns-%04d/pod-%08d", podPrefix, n%podNamespaces, n) }
+
+var randomPool = sync.OnceValue(func() string {
+	pool := make([]byte, randomPoolBytes)
+	_, _ = cryptorand.Read(pool) // it never fails
+	return string(pool)
+})
+
+func randomValue(bytes int) string {
+	from := rand.IntN(randomPoolBytes - bytes)
+	return randomPool()[from : from+bytes]
+}

@@ -1,0 +1,221 @@
+package bench
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"log/slog"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/quartet-kv/quartet/deploy/harness"
+)
+
+// scorecard is the configuration of `quartet bench scorecard`.
+type scorecard struct {
+	Clusters
+	previous  string // the program of an older Quartet, or empty
+	scenarios []string
+	rounds    int
+	duration  time.Duration
+	loadKeys  int
+}
+
+func defaultScorecard() scorecard {
+	return scorecard{
+		Clusters:  Clusters{Members: 3, Engine: "badger", targets: "compact,split,etcd37,etcd34"},
+		scenarios: scenarioNames(), rounds: 3, duration: 15 * time.Second, loadKeys: 1_000_000,
+	}
+}
+
+func scorecardCommand() *cobra.Command {
+	c := defaultScorecard()
+	cmd := &cobra.Command{
+		Use:   "scorecard",
+		Short: "Compare CPU, memory, disk writes and latency with etcd and with an older Quartet",
+		Long: `Runs each scenario on a new cluster of each target, in turn, and prints the median of the rounds.
+CPU is the user and system time of all server processes. Memory is the sum of their peak anonymous
+memory. Disk is the number of bytes that they sent to the storage layer. Linux only.
+
+Each figure of Quartet is followed by its ratio to etcd 3.7. In the rows marked †, the ratio is to
+the better of etcd 3.7 and 3.4. With the default flags the run takes over half an hour.`,
+		Example: "  quartet bench scorecard --previous-binary old/quartet\n" +
+			"  quartet bench scorecard --scenarios put --targets compact,etcd37",
+		Args: cobra.NoArgs,
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			lines, err := run(cmd, &c, &c.Clusters, runScorecard)
+			if len(lines) == 0 {
+				return err
+			}
+			return errors.Join(err, writeScorecard(cmd.OutOrStdout(), lines))
+		},
+	}
+	f := cmd.Flags()
+	c.addFlags(f)
+	f.StringVar(&c.previous, "previous-binary", "", "an older quartet program to measure as well")
+	f.StringSliceVar(&c.scenarios, "scenarios", c.scenarios, "scenarios to run, in order")
+	f.IntVar(&c.rounds, "rounds", c.rounds, "number of rounds of each scenario")
+	f.DurationVar(&c.duration, "duration", c.duration, "duration of each measurement; below 15s it can miss flushes and merges")
+	f.IntVar(&c.loadKeys, "load-keys", c.loadKeys, "number of keys that the load scenario writes")
+	return cmd
+}
+
+// check reports every invalid flag, and reads the list of targets.
+func (c *scorecard) check() error {
+	errs := []error{c.validate()}
+	if len(c.Targets) == 0 || slices.Contains(c.Targets, harness.Up) {
+		errs = append(errs, errors.New("--targets: use compact, split, etcd37 or etcd34"))
+	}
+	for _, name := range c.scenarios {
+		if !slices.Contains(scenarioNames(), name) {
+			errs = append(errs, fmt.Errorf("--scenarios %q: use %s", name, strings.Join(scenarioNames(), ", ")))
+		}
+	}
+	for flag, n := range map[string]int64{"members": int64(c.Members), "rounds": int64(c.rounds), "duration": int64(c.duration), "load-keys": int64(c.loadKeys)} {
+		if n < 1 {
+			errs = append(errs, fmt.Errorf("--%s: use a value above 0", flag))
+		}
+	}
+	return errors.Join(errs...)
+}
+
+// contender is one program in one deployment mode.
+type contender struct {
+	column string
+	kind   harness.Kind
+	bins   *harness.Binaries
+}
+
+// The columns of Quartet's programs. Those of etcd are named by their kind.
+const (
+	presentColumn  = "quartet"
+	previousColumn = "previous"
+)
+
+// contenders returns what a scenario runs on.
+func (c *scorecard) contenders(s scenario, bins *harness.Binaries) (all []contender) {
+	for _, kind := range c.Targets {
+		switch {
+		case !kind.Quartet():
+			all = append(all, contender{string(kind), kind, bins})
+		case kind != harness.Split || s.split:
+			all = append(all, contender{presentColumn, kind, bins})
+			if c.previous != "" {
+				previous := harness.NewBinaries("")
+				previous.Quartet = c.previous
+				all = append(all, contender{previousColumn, kind, previous})
+			}
+		}
+	}
+	return all
+}
+
+// scoreLine is one row of the scorecard: a figure of one deployment mode, by column.
+type scoreLine struct {
+	score
+	mode   harness.Kind
+	values map[string]float64
+}
+
+// runScorecard returns the lines of the scenarios that have completed, also with an error.
+func runScorecard(ctx context.Context, c scorecard, log *slog.Logger) (lines []scoreLine, err error) {
+	if err := c.check(); err != nil {
+		return nil, err
+	}
+	err = c.withBinaries(func(bins *harness.Binaries) error {
+		for _, name := range c.scenarios {
+			s := scenarios[slices.Index(scenarioNames(), name)]
+			contenders := c.contenders(s, bins)
+			step := c.Progress.Begin(name, int64(c.rounds*len(contenders)))
+			rounds := make([][][]float64, len(contenders))
+			for range c.rounds {
+				for i, who := range contenders {
+					values, err := c.runTrial(ctx, s, who)
+					if err != nil {
+						return fmt.Errorf("%s on %s (%s): %w", name, who.column, who.kind, err)
+					}
+					log.Info("measured", "scenario", name, "program", who.column, "target", who.kind, "values", fmt.Sprintf("%.4g", values))
+					rounds[i] = append(rounds[i], values)
+					step.Add(1)
+				}
+			}
+			lines = append(lines, scoreLines(s.figures, contenders, rounds)...)
+		}
+		return nil
+	})
+	return lines, err
+}
+
+// scoreLines reduces the rounds of each contender to medians. Every line has the values of etcd.
+func scoreLines(figures []score, contenders []contender, rounds [][][]float64) (lines []scoreLine) {
+	for _, mode := range []harness.Kind{harness.Compact, harness.Split} {
+		if mode == harness.Split && !slices.ContainsFunc(contenders, func(who contender) bool { return who.kind == mode }) {
+			continue
+		}
+		for n, f := range figures {
+			line := scoreLine{score: f, mode: mode, values: make(map[string]float64)}
+			for i, who := range contenders {
+				if who.kind == mode || !who.kind.Quartet() {
+					line.values[who.column] = median(rounds[i], func(values []float64) float64 { return values[n] })
+				}
+			}
+			lines = append(lines, line)
+		}
+	}
+	return lines
+}
+
+// reference returns the value of etcd that the line's ratios refer to, or 0 if it was not measured.
+func (l scoreLine) reference() float64 {
+	v37, v34 := l.values[string(harness.Etcd37)], l.values[string(harness.Etcd34)]
+	switch {
+	case !l.betterEtcd:
+		return v37
+	case l.higherIsBetter || v37 == 0 || v34 == 0:
+		return max(v37, v34)
+	}
+	return min(v37, v34)
+}
+
+// writeScorecard writes the lines as a Markdown table.
+func writeScorecard(w io.Writer, lines []scoreLine) error {
+	var columns []string
+	for _, column := range []string{presentColumn, previousColumn, string(harness.Etcd37), string(harness.Etcd34)} {
+		if slices.ContainsFunc(lines, func(l scoreLine) bool { _, ok := l.values[column]; return ok }) {
+			columns = append(columns, column)
+		}
+	}
+	var b strings.Builder
+	fmt.Fprintf(&b, "| workload | mode | measure | %s |\n|%s\n", strings.Join(columns, " | "), strings.Repeat("---|", 3+len(columns)))
+	for _, l := range lines {
+		cells := []string{l.workload, string(l.mode), l.measure}
+		if l.betterEtcd {
+			cells[2] += " †"
+		}
+		for _, column := range columns {
+			cells = append(cells, l.cell(column))
+		}
+		fmt.Fprintf(&b, "| %s |\n", strings.Join(cells, " | "))
+	}
+	_, err := io.WriteString(w, b.String())
+	return err
+}
+
+func (l scoreLine) cell(column string) string {
+	value, measured := l.values[column]
+	if !measured {
+		return "–"
+	}
+	text := fmt.Sprintf("%.0f", value)
+	if value < 100 {
+		text = fmt.Sprintf("%.3g", value)
+	}
+	if reference := l.reference(); reference > 0 && (column == presentColumn || column == previousColumn) {
+		text += fmt.Sprintf(" (%.2f×)", value/reference)
+	}
+	return text
+}

@@ -1,0 +1,76 @@
+package bench
+
+import (
+	"log/slog"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/quartet-kv/quartet/deploy/harness"
+	"github.com/quartet-kv/quartet/deploy/test/tier"
+)
+
+func TestScorecardComparesWithTheRightEtcd(t *testing.T) {
+	figures := []score{
+		{workload: "w", measure: "cost"},
+		{workload: "w", measure: "cost", betterEtcd: true},
+		{workload: "w", measure: "speed", betterEtcd: true, higherIsBetter: true},
+	}
+	contenders := []contender{
+		{column: presentColumn, kind: harness.Compact}, {column: presentColumn, kind: harness.Split},
+		{column: "etcd37", kind: harness.Etcd37}, {column: "etcd34", kind: harness.Etcd34},
+	}
+	rounds := [][][]float64{
+		{{9, 9, 9000}, {2, 2, 2000}, {1, 1, 1000}},
+		{{4, 4, 500}},
+		{{8, 8, 500}},
+		{{4, 4, 1000}},
+	}
+	var got strings.Builder
+	must(t, writeScorecard(&got, scoreLines(figures, contenders, rounds)))
+	const want = `| workload | mode | measure | quartet | etcd37 | etcd34 |
+|---|---|---|---|---|---|
+| w | compact | cost | 2 (0.25×) | 8 | 4 |
+| w | compact | cost † | 2 (0.50×) | 8 | 4 |
+| w | compact | speed † | 2000 (2.00×) | 500 | 1000 |
+| w | split | cost | 4 (0.50×) | 8 | 4 |
+| w | split | cost † | 4 (1.00×) | 8 | 4 |
+| w | split | speed † | 500 (0.50×) | 500 | 1000 |
+`
+	if got.String() != want {
+		t.Errorf("got\n%s\nwant\n%s", &got, want)
+	}
+}
+
+func TestScorecardReportsEveryInvalidFlag(t *testing.T) {
+	c := defaultScorecard()
+	c.targets, c.scenarios, c.rounds = "up", []string{"putt"}, 0
+	err := c.check()
+	for _, flag := range []string{"--targets", `--scenarios "putt"`, "--rounds"} {
+		if err == nil || !strings.Contains(err.Error(), flag) {
+			t.Errorf("%v does not name %s", err, flag)
+		}
+	}
+}
+
+func TestEveryScenarioRuns(t *testing.T) {
+	tier.Long.Require(t)
+	c := defaultScorecard()
+	c.targets, c.Members, c.rounds, c.duration, c.loadKeys = "compact", 1, 1, time.Second, 1000
+	lines, err := runScorecard(t.Context(), c, slog.New(slog.DiscardHandler))
+	must(t, err)
+	figures := 0
+	for _, s := range scenarios {
+		figures += len(s.figures)
+	}
+	if len(lines) != figures {
+		t.Fatalf("%d lines for %d figures", len(lines), figures)
+	}
+	for _, l := range lines {
+		// An idle member may use less than one clock tick, and a tmpfs counts no written bytes.
+		mayBeZero := l.workload == "idle" || strings.HasPrefix(l.measure, "disk")
+		if value := l.values[presentColumn]; !(value > 0 || mayBeZero && value == 0) {
+			t.Errorf("%s, %s: %v", l.workload, l.measure, value)
+		}
+	}
+}

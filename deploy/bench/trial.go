@@ -1,0 +1,106 @@
+package bench
+
+import (
+	"context"
+	"errors"
+	"sync"
+	"time"
+
+	"github.com/quartet-kv/quartet/deploy/harness"
+	"github.com/quartet-kv/quartet/services/clock"
+)
+
+// memoryPollInterval is the time between two readings of anonymous memory. Linux keeps no peak of it.
+const memoryPollInterval = 100 * time.Millisecond
+
+// trial is one round of a scenario on a new cluster. After the first error it measures nothing.
+type trial struct {
+	card   *scorecard
+	target *target
+	err    error
+
+	mu struct {
+		sync.Mutex
+		anonPeak map[string]int64 // bytes, by process
+	}
+}
+
+// runTrial returns one value for each figure of the scenario.
+func (c *scorecard) runTrial(ctx context.Context, s scenario, who contender) (values []float64, err error) {
+	cluster, err := harness.Start(ctx, c.options(who.kind, who.bins))
+	if err != nil {
+		return nil, err
+	}
+	defer func() { err = errors.Join(err, cluster.Close()) }()
+	t := &trial{card: c, target: &target{name: who.column, endpoints: cluster.Endpoints(), cluster: cluster}}
+	t.mu.anonPeak = make(map[string]int64)
+	ctx, cancel := context.WithCancel(ctx)
+	var polling sync.WaitGroup
+	defer polling.Wait()
+	defer cancel()
+	polling.Go(func() {
+		for clock.Sleep(ctx, memoryPollInterval) == nil {
+			_, _, _ = t.footprint() // the reading after each workload reports errors
+		}
+	})
+	values = s.run(ctx, t)
+	return values, t.err
+}
+
+// footprint returns the bytes that the servers have written, and the sum of their memory peaks so far.
+func (t *trial) footprint() (written, anonPeak int64, err error) {
+	all, err := t.target.cluster.Footprints()
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	for name, f := range all {
+		t.mu.anonPeak[name] = max(t.mu.anonPeak[name], f.AnonBytes)
+		written, anonPeak = written+f.WrittenBytes, anonPeak+t.mu.anonPeak[name]
+	}
+	return written, anonPeak, err
+}
+
+// reading is the result of one workload.
+type reading struct {
+	sample
+	written  int64 // bytes, during the workload
+	anonPeak int64 // bytes, since the cluster started
+}
+
+func (r reading) cpuMicrosPerOp() float64 { return micros(r.serverCPU) / float64(r.ops) }
+func (r reading) memoryMiB() float64      { return float64(r.anonPeak) / (1 << 20) }
+func (r reading) p50Millis() float64      { return micros(r.p50) / 1000 }
+
+// operation is one request, or a few that belong together. worker is the number of its caller.
+type operation func(ctx context.Context, l *load, worker int) error
+
+// run repeats op at all endpoints. Without cfg.Total it lasts for the scorecard's duration.
+func (t *trial) run(ctx context.Context, cfg Config, op operation) reading {
+	return t.runAt(ctx, t.target, cfg, op)
+}
+
+func (t *trial) runAt(ctx context.Context, at *target, cfg Config, op operation) (r reading) {
+	if t.err != nil {
+		return r
+	}
+	if cfg.Total == 0 && cfg.Duration == 0 {
+		cfg.Duration = t.card.duration
+	}
+	before, _, errBefore := t.footprint()
+	r.sample, t.err = measure(ctx, cfg, at, workload{run: func(ctx context.Context, l *load) ([]time.Duration, error) {
+		return each(ctx, l, func(ctx context.Context, worker, _ int) error { return op(ctx, l, worker) })
+	}})
+	after, anonPeak, errAfter := t.footprint()
+	r.written, r.anonPeak, t.err = after-before, anonPeak, errors.Join(t.err, errBefore, errAfter)
+	return r
+}
+
+// singleClientP50 returns the mean over the endpoints of one client's median latency, in
+// milliseconds. The leader and the followers differ.
+func (t *trial) singleClientP50(ctx context.Context, op operation) (mean float64) {
+	endpoints := t.target.endpoints
+	cfg := Config{Conns: 1, Clients: 1, Duration: t.card.duration / time.Duration(len(endpoints))}
+	for _, endpoint := range endpoints {
+		mean += t.runAt(ctx, &target{endpoints: []string{endpoint}}, cfg, op).p50Millis() / float64(len(endpoints))
+	}
+	return mean
+}
