@@ -145,11 +145,12 @@ func runUpdateScenario(ctx context.Context, t *trial) []float64 {
 	return []float64{r.cpuMicrosPerOp(), r.memoryMiB()}
 }
 
-// loadPods writes the first keys once each.
+// loadPods writes the first keys once each, and waits for the writes that the servers defer. Those
+// count as written bytes but not as time, and their CPU is not charged to the next workload.
 func loadPods(ctx context.Context, t *trial, keys, valueBytes int) reading {
 	var taken atomic.Int64
 	cfg := Config{Conns: loadClients, Clients: loadClients, Total: (keys + loadPutsPerTxn - 1) / loadPutsPerTxn}
-	return t.run(ctx, cfg, func(ctx context.Context, l *load, worker int) error {
+	r := t.run(ctx, cfg, func(ctx context.Context, l *load, worker int) error {
 		end := int(taken.Add(loadPutsPerTxn))
 		puts := make([]clientv3.Op, 0, loadPutsPerTxn)
 		for n := end - loadPutsPerTxn; n < min(end, keys); n++ {
@@ -158,6 +159,8 @@ func loadPods(ctx context.Context, t *trial, keys, valueBytes int) reading {
 		_, err := l.client(worker).Txn(ctx).Then(puts...).Commit()
 		return err
 	})
+	t.settle(ctx, &r)
+	return r
 }
 
 func putAnyPod(ctx context.Context, l *load, worker int) error {

@@ -152,10 +152,16 @@ func runScorecard(ctx context.Context, c scorecard, log *slog.Logger) (lines []s
 
 // scoreLines reduces the rounds of each contender to medians. Every line has the values of etcd.
 func scoreLines(figures []score, contenders []contender, rounds [][][]float64) (lines []scoreLine) {
-	for _, mode := range []harness.Kind{harness.Compact, harness.Split} {
-		if mode == harness.Split && !slices.ContainsFunc(contenders, func(who contender) bool { return who.kind == mode }) {
-			continue
+	var modes []harness.Kind
+	for _, who := range contenders {
+		if who.column == presentColumn {
+			modes = append(modes, who.kind)
 		}
+	}
+	if len(modes) == 0 {
+		modes = []harness.Kind{harness.Compact} // only etcd was measured
+	}
+	for _, mode := range modes {
 		for n, f := range figures {
 			line := scoreLine{score: f, mode: mode, values: make(map[string]float64)}
 			for i, who := range contenders {

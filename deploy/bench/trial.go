@@ -10,8 +10,15 @@ import (
 	"github.com/quartet-kv/quartet/services/clock"
 )
 
-// memoryPollInterval is the time between two readings of anonymous memory. Linux keeps no peak of it.
-const memoryPollInterval = 100 * time.Millisecond
+const (
+	// memoryPollInterval is the time between two readings of anonymous memory. Linux keeps no peak of it.
+	memoryPollInterval = 100 * time.Millisecond
+	// A cluster has settled when it writes less than settledBytesMax in one settleInterval, which is
+	// longer than the interval at which a store syncs.
+	settleInterval     = 6 * time.Second
+	settledBytesMax    = 1 << 20
+	settleIntervalsMax = 20
+)
 
 // trial is one round of a scenario on a new cluster. After the first error it measures nothing.
 type trial struct {
@@ -92,6 +99,27 @@ func (t *trial) runAt(ctx context.Context, at *target, cfg Config, op operation)
 	after, anonPeak, errAfter := t.footprint()
 	r.written, r.anonPeak, t.err = after-before, anonPeak, errors.Join(t.err, errBefore, errAfter)
 	return r
+}
+
+// settle waits until the servers have stopped writing, and adds their writes and memory to r.
+func (t *trial) settle(ctx context.Context, r *reading) {
+	if t.err != nil {
+		return
+	}
+	before, _, err := t.footprint()
+	for range settleIntervalsMax {
+		if t.err = errors.Join(err, clock.Sleep(ctx, settleInterval)); t.err != nil {
+			return
+		}
+		var after int64
+		after, r.anonPeak, err = t.footprint()
+		r.written += after - before
+		if err == nil && after-before < settledBytesMax {
+			return
+		}
+		before = after
+	}
+	t.err = errors.Join(err, errors.New("the servers did not stop writing after the load"))
 }
 
 // singleClientP50 returns the mean over the endpoints of one client's median latency, in
