@@ -395,7 +395,7 @@ func TestPermissionBypasses(t *testing.T) {
 				t.Errorf("websocket with %v: %s", header, got)
 			}
 		}
-	}, harness.Up, harness.Etcd37)
+	}, harness.Up, harness.Compact, harness.Etcd37)
 }
 
 // TestNoWatchJoinsAnotherUsers19296: watchers of one gateway share events and readers of history, but
@@ -528,7 +528,7 @@ func TestUserLife(t *testing.T) {
 		if got := put(slowContext(t)); got != "ok" {
 			t.Errorf("disabled: %s", got)
 		}
-	}, harness.Up, harness.Etcd37)
+	}, harness.Up, harness.Compact, harness.Etcd37)
 }
 
 // TestTokensHoldOnEveryEndpoint: clients spread their calls over all of them.
@@ -717,7 +717,7 @@ func TestLocksAskForPermission(t *testing.T) {
 		if _, err := locks.Lock(slowContext(t), &v3lockpb.LockRequest{Name: []byte("a")}); outcome(err) != "Unknown: etcdserver: user name is empty" {
 			t.Errorf("nobody's lock: %v", err)
 		}
-	}, harness.Up, harness.Etcd37)
+	}, harness.Up, harness.Compact, harness.Etcd37)
 }
 
 func TestRestartWithAuthOn(t *testing.T) {
