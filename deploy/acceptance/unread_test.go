@@ -14,6 +14,7 @@ import (
 	"google.golang.org/grpc/credentials/insecure"
 
 	"github.com/quartet-kv/quartet/deploy/harness"
+	"github.com/quartet-kv/quartet/deploy/test/tier"
 )
 
 // requestWithoutReading sends n copies of req on a new connection and reads none of the responses. It returns once
@@ -72,9 +73,7 @@ func TestUnreadResponsesDoNotAffectOtherConnections(t *testing.T) {
 }
 
 func TestHTTPClientMayPauseWhileReading(t *testing.T) {
-	if !*fullFlag {
-		t.Skip("pauses for 30 s; run with -full")
-	}
+	tier.Long.Require(t)
 	const keys, valueBytes, pause = 16, 1 << 20, 30 * time.Second
 	onFresh(t, harness.Options{Members: 1}, func(t *testing.T, tg *target) {
 		s := newScene(t, tg)
