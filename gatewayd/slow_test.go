@@ -90,7 +90,12 @@ func TestAnswerMayTakeLongerThanItsRequest(t *testing.T) {
 		}))
 		go h.Serve(l)
 		defer h.Close()
-		client := http.Client{Transport: &http.Transport{DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) { return l.DialContext(ctx) }}}
+		client := http.Client{Transport: &http.Transport{
+			DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) { return l.DialContext(ctx) },
+			// net/http ends a request with a read deadline in the past. bufconn applies that deadline
+			// from a timer, which can fire during the next request on the connection.
+			DisableKeepAlives: true,
+		}}
 		for _, body := range []string{"{}", ""} {
 			resp, err := client.Post("http://a/v3/lock/lock", "", strings.NewReader(body))
 			if err != nil {
