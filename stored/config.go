@@ -30,6 +30,9 @@ type Config struct {
 	// to; empty is none. Deps.Bus goes before it.
 	NATS string
 
+	// MemoryBudget is the memory in bytes that the store plans with; 0 selects a default. It
+	// determines KeyspaceBytes, BatchBytesMax, OutcomeBytesMax and RingBytesMax where those are 0.
+	MemoryBudget int64
 	// KeyspaceBytes bounds the present generation of keys in memory; beyond it
 	// answers stay right and get slower.
 	KeyspaceBytes int64
@@ -74,14 +77,10 @@ const (
 // DefaultConfig returns a Config that lacks DataDir and MemberConsensus.
 func DefaultConfig() Config {
 	return Config{
-		Engine:          EngineBadger,
-		EngineProfile:   ProfileDefault,
-		KeyspaceBytes:   256 << 20,
-		SyncInterval:    5 * time.Second,
-		SyncBytes:       64 << 20,
-		BatchBytesMax:   16 << 20,
-		OutcomeBytesMax: 64 << 20,
-		RingBytesMax:    32 << 20,
+		Engine:        EngineBadger,
+		EngineProfile: ProfileDefault,
+		SyncInterval:  5 * time.Second,
+		SyncBytes:     64 << 20,
 
 		ExportBytesPerSecond: 64 << 20,
 		DiskReserveBytes:     128 << 20,
@@ -136,16 +135,17 @@ func (c *Config) Validate() error {
 	if c.SyncInterval <= 0 {
 		bad("sync-interval", c.SyncInterval, "must be above zero, for instance 5s")
 	}
+	shares := c.shares()
 	for _, limit := range []struct {
 		flag  string
 		value int64
 		least int64
 	}{
-		{"keyspace-bytes", c.KeyspaceBytes, 1 << 20},
+		{"keyspace-bytes", shares.keyspace, 1 << 20},
 		{"sync-bytes", c.SyncBytes, 1 << 20},
-		{"batch-bytes-max", int64(c.BatchBytesMax), 1 << 20},
-		{"outcome-bytes-max", int64(c.OutcomeBytesMax), 1 << 20},
-		{"ring-bytes-max", int64(c.RingBytesMax), 1 << 20},
+		{"batch-bytes-max", shares.writeBuffer, 1 << 20},
+		{"outcome-bytes-max", shares.outcomes, 1 << 20},
+		{"ring-bytes-max", shares.ring, 1 << 20},
 		{"export-bytes-per-second", c.ExportBytesPerSecond, 1 << 20},
 		{"quota-bytes", c.QuotaBytes, 0},
 		{"compare-interval", int64(c.CompareInterval), 0},

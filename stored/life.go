@@ -56,14 +56,14 @@ type life struct {
 // newLife joins the parts around an engine, which is the life's from here on
 // unless there is an error.
 func (s *Stored) newLife(e engine.Engine) (*life, error) {
-	cfg, deps, m := &s.config, &s.deps, s.metrics
+	cfg, deps, m, shares := &s.config, &s.deps, s.metrics, s.config.shares()
 	behind := writebehind.New(e, deps.Writing)
 	g := guard.New(behind) // calls may still be served when the engine is closed
 	start, err := apply.LoadView(g)
 	if err != nil {
 		return nil, err
 	}
-	ks := keyspace.New(keyspace.Config{BudgetBytes: cfg.KeyspaceBytes})
+	ks := keyspace.New(keyspace.Config{BudgetBytes: shares.keyspace})
 	ks.Begin().Commit(start.Revision)
 	if blocks, ok := s.home.index(start.Position, start.Keys); ok {
 		ks.Restore(blocks)
@@ -78,8 +78,8 @@ func (s *Stored) newLife(e engine.Engine) (*life, error) {
 		return nil, err
 	}
 	l.over, l.end = context.WithCancel(context.Background())
-	l.hub = outcome.NewHub(cfg.OutcomeBytesMax, machine.Sessions(), outcome.Metrics{Bytes: m.outcomeBytes, Streams: m.outcomeStreams, Lost: m.outcomesLost})
-	ring := publish.NewRing(cfg.RingBytesMax, &buspb.Batch{
+	l.hub = outcome.NewHub(int(shares.outcomes), machine.Sessions(), outcome.Metrics{Bytes: m.outcomeBytes, Streams: m.outcomeStreams, Lost: m.outcomesLost})
+	ring := publish.NewRing(int(shares.ring), &buspb.Batch{
 		ClusterId: start.ClusterID, History: start.History.ID, At: start.Log.Proto(), PrevIndex: uint64(start.Log.Index), PrevRevision: start.Revision,
 		Revision: start.Revision, CompactRevision: start.Compact, AuthRevision: l.state.Auth().Version, RaftTerm: uint64(start.Term),
 	})
@@ -91,7 +91,7 @@ func (s *Stored) newLife(e engine.Engine) (*life, error) {
 	l.reads.Busy = deps.Reading
 	l.pipeline = pipeline.New(pipeline.Config{
 		Consensus: cfg.MemberConsensus, Store: cfg.name(),
-		SyncEvery: cfg.SyncInterval, SyncBytes: cfg.SyncBytes, BatchBytesMax: cfg.BatchBytesMax,
+		SyncEvery: cfg.SyncInterval, SyncBytes: cfg.SyncBytes, BatchBytesMax: int(shares.writeBuffer),
 	}, pipeline.Deps{
 		Busy:   deps.Writing,
 		Dialer: deps.Dialer, Clock: deps.Clock, Log: deps.Log, Engine: g, State: l.state, Machine: machine,
