@@ -10,6 +10,6 @@ import (
 func Command() *cobra.Command {
 	cfg := DefaultConfig()
 	return daemon.Command("stored", "State: apply the log, answer reads at any kept revision", &cfg, func(env daemon.Env) (daemon.Service, error) {
-		return New(cfg, Deps{Log: env.Log, Metrics: env.Metrics, Dialer: env.Dialer, Writing: daemon.SpareForWrites, Reading: daemon.SpareForReads, BusTLS: env.BusTLS})
+		return New(cfg, Deps{Log: env.Log, Metrics: env.Metrics, Dialer: env.Dialer, BusTLS: env.BusTLS})
 	})
 }

@@ -142,7 +142,7 @@ SIGHUP reads the log level from that file again.`,
 
 // Main runs a command as a process and exits.
 func Main(cmd *cobra.Command) {
-	if err := withBallast(cmd.Execute); err != nil {
+	if err := cmd.Execute(); err != nil {
 		fmt.Fprintf(os.Stderr, "%s: %v\n", cmd.Name(), err)
 		os.Exit(1)
 	}
