@@ -12,6 +12,7 @@ import (
 
 	"github.com/quartet-kv/quartet/consensusd/internal/membership"
 	"github.com/quartet-kv/quartet/proto/consensuspb"
+	"github.com/quartet-kv/quartet/services/budget"
 )
 
 // Member is one row of the configured membership.
@@ -53,6 +54,9 @@ type Config struct {
 	UncommittedBytesMax int64
 	// InflightBytesMax bounds what is sent to a peer and not acknowledged.
 	InflightBytesMax int64
+	// EntryCacheBytes bounds the newest entries of the log that stay in memory. Older entries are
+	// read from disk. 0 selects a default.
+	EntryCacheBytes int64
 	// LogBytesMax is the hard cap of the log: while any member's has reached it,
 	// proposals are refused, until the stores of a quorum have synced enough to
 	// truncate. What was taken before may exceed it by UncommittedBytesMax.
@@ -100,6 +104,7 @@ func DefaultConfig() Config {
 		PayloadBytesMax:     33 << 20, // the largest request of a gateway, in its batch
 		UncommittedBytesMax: 256 << 20,
 		InflightBytesMax:    32 << 20,
+		EntryCacheBytes:     16 << 20,
 		LogBytesMax:         8 << 30,
 		LogLagBytes:         512 << 20,
 		LogTailEntries:      10_000,
@@ -124,8 +129,9 @@ func (c *Config) AddFlags(fs *pflag.FlagSet) {
 	fs.Var((*millis)(&c.HeartbeatInterval), "heartbeat-interval", "milliseconds between heartbeats of a leader")
 	fs.Var((*millis)(&c.ElectionTimeout), "election-timeout", "milliseconds without a leader before an election")
 	fs.IntVar(&c.PayloadBytesMax, "payload-bytes-max", c.PayloadBytesMax, "largest payload of one log entry; keep it 1 MiB above every gateway's --max-request-bytes")
-	fs.Int64Var(&c.UncommittedBytesMax, "uncommitted-bytes-max", c.UncommittedBytesMax, "bytes that a leader takes beyond what is committed")
-	fs.Int64Var(&c.InflightBytesMax, "inflight-bytes-max", c.InflightBytesMax, "bytes sent to a peer and not acknowledged")
+	budget.SizeVar(fs, &c.UncommittedBytesMax, "uncommitted-bytes-max", "maximum size of the uncommitted entries in the leader's log")
+	budget.SizeVar(fs, &c.InflightBytesMax, "inflight-bytes-max", "maximum size of the entries that one peer has not acknowledged")
+	budget.SizeVar(fs, &c.EntryCacheBytes, "entry-cache-bytes", "memory for the newest entries of the Raft log; older entries are read from disk; 0 selects 16MiB")
 	fs.Int64Var(&c.LogBytesMax, "log-bytes-max", c.LogBytesMax, "hard cap of the log; beyond it proposals are refused")
 	fs.Int64Var(&c.LogLagBytes, "log-lag-bytes", c.LogLagBytes, "size up to which the log is kept for members that are behind")
 	fs.Int64Var(&c.LogTailEntries, "log-tail-entries", c.LogTailEntries, "entries kept below what every store has synced")
@@ -155,6 +161,9 @@ func (c *Config) Validate() error {
 	}
 	if c.InflightBytesMax < appendBytesMax {
 		bad("--inflight-bytes-max=%d: must be at least %d", c.InflightBytesMax, appendBytesMax)
+	}
+	if c.EntryCacheBytes < 0 {
+		bad("--entry-cache-bytes=%d: must not be negative", c.EntryCacheBytes)
 	}
 	if c.SegmentBytes < 1<<20 {
 		bad("--segment-bytes=%d: must be at least 1 MiB", c.SegmentBytes)

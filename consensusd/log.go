@@ -27,7 +27,7 @@ type diskLog struct {
 // member is stands in the log from then on, as with etcd: how the configuration
 // describes the first membership is not looked at again.
 func openLog(cfg Config, log *slog.Logger, first func() (membership.Identity, node.Meta, error)) (*diskLog, error) {
-	o := raftlog.Options{Dir: cfg.DataDir, SegmentBytes: cfg.SegmentBytes, Log: log}
+	o := raftlog.Options{Dir: cfg.DataDir, SegmentBytes: cfg.SegmentBytes, CacheBytes: cfg.EntryCacheBytes, Log: log}
 	exists, err := raftlog.Exists(o)
 	if err != nil {
 		return nil, err

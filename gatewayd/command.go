@@ -16,6 +16,7 @@ import (
 func Command() *cobra.Command {
 	cfg := DefaultConfig()
 	cmd := daemon.Command("gatewayd", "the etcd face of a cluster", &cfg, func(env daemon.Env) (daemon.Service, error) {
+		cfg.MemoryBudget = memoryPolicy.Apply(cfg.MemoryBudget, env.Log)
 		deps := Deps{Log: env.Log, Metrics: env.Metrics, Gatherer: env.Gatherer, Dialer: env.Dialer}
 		if cfg.NATS != "" {
 			// Open as long as the process.

@@ -12,6 +12,7 @@ import (
 	"golang.org/x/crypto/bcrypt"
 
 	"github.com/quartet-kv/quartet/gatewayd/internal/guard"
+	"github.com/quartet-kv/quartet/services/budget"
 )
 
 // Config is the configuration of a gateway. DefaultConfig has the defaults.
@@ -91,6 +92,9 @@ type Config struct {
 	RequestTimeout time.Duration
 	// WatchProgressInterval is the time between progress notifications.
 	WatchProgressInterval time.Duration
+	// MemoryBudget is the memory in bytes that the gateway plans with; 0 selects default sizes. It
+	// determines WatchRingBytesMax, UnsentBytesMax and CacheBytes where those are FromBudget.
+	MemoryBudget int64
 	// WatchRingBytesMax bounds the recent events kept in memory for watchers.
 	WatchRingBytesMax int
 	// UnsentBytesMax bounds the large answers that clients have not read.
@@ -101,6 +105,8 @@ type Config struct {
 	// CachePrefixes are those of the keys that are cached; none is all keys.
 	CachePrefixes []string
 }
+
+var memoryPolicy = budget.Policy{Min: MemoryBudgetMin, Default: defaultMemoryBudget}
 
 // DefaultConfig returns etcd's defaults.
 func DefaultConfig() Config {
@@ -118,9 +124,9 @@ func DefaultConfig() Config {
 		BcryptCost:            bcrypt.DefaultCost,
 		ElectionTimeout:       time.Second,
 		WatchProgressInterval: 10 * time.Minute,
-		WatchRingBytesMax:     64 << 20,
-		UnsentBytesMax:        2 << 30,
-		CacheBytes:            64 << 20,
+		WatchRingBytesMax:     FromBudget,
+		UnsentBytesMax:        FromBudget,
+		CacheBytes:            FromBudget,
 	}
 }
 
@@ -156,9 +162,10 @@ func (c *Config) AddFlags(fs *pflag.FlagSet) {
 	fs.DurationVar(&c.RegistrationTTL, "registration-ttl", c.RegistrationTTL, "TTL of the lease that keeps this gateway's URLs in member lists, in whole seconds; 0 means 15s")
 	fs.DurationVar(&c.RequestTimeout, "request-timeout", c.RequestTimeout, "longest time for a request (default 5s and two election timeouts)")
 	fs.DurationVar(&c.WatchProgressInterval, "watch-progress-notify-interval", c.WatchProgressInterval, "time between progress notifications of a watch")
-	fs.IntVar(&c.WatchRingBytesMax, "watch-ring-bytes", c.WatchRingBytesMax, "memory for recent events")
-	fs.Int64Var(&c.UnsentBytesMax, "unsent-bytes", c.UnsentBytesMax, "maximum bytes of large responses that clients have not read; one connection may hold half, and further large responses are refused. Use a quarter of the memory limit, if there is one")
-	fs.Int64Var(&c.CacheBytes, "cache-bytes", c.CacheBytes, "memory for keys, to answer reads without asking a store; 0 is none")
+	memoryPolicy.AddFlag(fs, &c.MemoryBudget)
+	budget.SizeVar(fs, &c.WatchRingBytesMax, "watch-ring-bytes", "memory for recent events; -1 selects a share of --memory-budget")
+	budget.SizeVar(fs, &c.UnsentBytesMax, "unsent-bytes", "maximum size of all large responses that clients have not read; one connection may hold half, and further large responses are refused; -1 selects a share of --memory-budget")
+	budget.SizeVar(fs, &c.CacheBytes, "cache-bytes", "memory for the cache of keys, which serves reads without a store; 0 disables the cache; -1 selects a share of --memory-budget")
 	fs.StringSliceVar(&c.CachePrefixes, "cache-prefixes", c.CachePrefixes, "prefixes of the keys that are cached (default: all keys)")
 }
 
@@ -199,6 +206,7 @@ func (c *Config) Validate() error {
 			refuse("advertise-client-urls", u, "not a URL; use http://host:port")
 		}
 	}
+	shares := c.shares()
 	for _, limit := range []struct {
 		flag  string
 		value int64
@@ -207,9 +215,10 @@ func (c *Config) Validate() error {
 		{"max-request-bytes", int64(c.RequestBytesMax), 1},
 		{"max-txn-ops", int64(c.TxnOpsMax), 1},
 		{"max-concurrent-streams", int64(c.ConcurrentStreamsMax), 1},
-		{"watch-ring-bytes", int64(c.WatchRingBytesMax), 0},
-		{"unsent-bytes", c.UnsentBytesMax, 1},
-		{"cache-bytes", c.CacheBytes, 0},
+		{"memory-budget", c.MemoryBudget, 0},
+		{"watch-ring-bytes", shares.ring, 0},
+		{"unsent-bytes", shares.unsent, 1},
+		{"cache-bytes", shares.cache, 0},
 		{"election-timeout", int64(c.ElectionTimeout), int64(10 * time.Millisecond)},
 		{"request-timeout", int64(c.RequestTimeout), 0},
 		{"grpc-keepalive-min-time", int64(c.PingIntervalMin), 0},

@@ -92,7 +92,7 @@ type face struct {
 }
 
 func (g *Gatewayd) newFace(id edge.Identity) (_ *face, err error) {
-	c := g.config
+	c, shares := g.config, g.config.shares()
 	f := &face{log: g.log, directory: g.directory, election: c.ElectionTimeout, identify: g.identifyAnew, moved: make(chan struct{}, 1), wanted: c.Member, fronts: g.fronts, row: g.self, listed: make(chan struct{})}
 	f.registrationTTL = cmp.Or(c.RegistrationTTL, registrationTTLDefault)
 	calls := edge.NewMetrics(g.deps.Metrics, c.ExtensiveMetrics)
@@ -103,7 +103,7 @@ func (g *Gatewayd) newFace(id edge.Identity) (_ *face, err error) {
 	})
 	f.session = session.New(session.Config{
 		Owner: g.name, Caller: auth.Anonymous,
-		CommandBytesMax: c.RequestBytesMax,
+		CommandBytesMax: c.RequestBytesMax, QueueBytesMax: int(shares.queued), InflightBytesMax: int(shares.inflight),
 	}, g.directory, g.log, g.deps.Metrics)
 	f.quorum = &quorum{directory: g.directory, election: c.ElectionTimeout}
 	f.proposals = &proposals{Session: f.session, quorum: f.quorum}
@@ -117,8 +117,8 @@ func (g *Gatewayd) newFace(id edge.Identity) (_ *face, err error) {
 	})
 	f.edge.Admit = f.admit
 	f.renewer = lease.NewRenewer(g.directory, c.requestTimeout(), g.log)
-	if c.CacheBytes > 0 {
-		f.cache = cache.New(cache.Config{Bytes: c.CacheBytes, Prefixes: c.CachePrefixes}, cache.Deps{Scan: f.reader.Scan, MayRead: f.guard.MayRead, Log: g.log})
+	if shares.cache > 0 {
+		f.cache = cache.New(cache.Config{Bytes: shares.cache, Prefixes: c.CachePrefixes}, cache.Deps{Scan: f.reader.Scan, MayRead: f.guard.MayRead, Log: g.log})
 	}
 	if err := f.newWatch(g, id); err != nil {
 		return nil, err
@@ -137,8 +137,8 @@ func (g *Gatewayd) newFace(id edge.Identity) (_ *face, err error) {
 }
 
 func (f *face) newWatch(g *Gatewayd, id edge.Identity) (err error) {
-	c := watch.DefaultConfig()
-	c.RingBytesMax = g.config.WatchRingBytesMax
+	c, shares := watch.DefaultConfig(), g.config.shares()
+	c.RingBytesMax, c.WatcherBytesMax = int(shares.ring), int(shares.watchers)
 	c.ProgressInterval = g.config.WatchProgressInterval
 	c.RequestBytesMax = g.config.RequestBytesMax
 	f.watchMetrics = prometheus.NewRegistry()
@@ -166,7 +166,7 @@ func (f *face) newWatch(g *Gatewayd, id edge.Identity) (err error) {
 func (f *face) newServer(g *Gatewayd) {
 	f.server = newServer(g.config, f.edge, f.codec, streamWorkers)
 	both := servers{f.server, f.self.server}
-	kv.New(kv.Config{RequestBytesMax: g.config.RequestBytesMax, TxnOpsMax: g.config.TxnOpsMax, UnsentBytesMax: g.config.UnsentBytesMax}, kv.Deps{
+	kv.New(kv.Config{RequestBytesMax: g.config.RequestBytesMax, TxnOpsMax: g.config.TxnOpsMax, UnsentBytesMax: g.config.shares().unsent}, kv.Deps{
 		Edge: f.edge, Session: f.proposals, Index: f.index, Reader: f.reader, WaitCompacted: f.waitCompacted, Cache: f.cache,
 		Admit: f.guard.AdmitKeys, Compacted: f.hub.Compacted,
 	}).Register(both)

@@ -10,6 +10,7 @@ import (
 func Command() *cobra.Command {
 	cfg := DefaultConfig()
 	return daemon.Command("stored", "State: apply the log, answer reads at any kept revision", &cfg, func(env daemon.Env) (daemon.Service, error) {
+		cfg.MemoryBudget = memoryPolicy.Apply(cfg.MemoryBudget, env.Log)
 		return New(cfg, Deps{Log: env.Log, Metrics: env.Metrics, Dialer: env.Dialer, BusTLS: env.BusTLS})
 	})
 }

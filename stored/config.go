@@ -7,6 +7,8 @@ import (
 	"time"
 
 	"github.com/spf13/pflag"
+
+	"github.com/quartet-kv/quartet/services/budget"
 )
 
 // Config of a store. The zero value is not usable; see DefaultConfig.
@@ -74,6 +76,11 @@ const (
 	ProfileSmall   = "small"
 )
 
+// MemoryBudgetMin is the smallest value of --memory-budget, in bytes.
+const MemoryBudgetMin = 64 << 20
+
+var memoryPolicy = budget.Policy{Min: MemoryBudgetMin, Default: defaultMemoryBudget}
+
 // DefaultConfig returns a Config that lacks DataDir and MemberConsensus.
 func DefaultConfig() Config {
 	return Config{
@@ -94,15 +101,16 @@ func (c *Config) AddFlags(fs *pflag.FlagSet) {
 	fs.StringVar(&c.Name, "name", c.Name, "stable name of the store; empty is the data directory")
 	fs.StringVar(&c.DataDir, "data-dir", c.DataDir, "directory that the store owns")
 	fs.StringVar(&c.Engine, "engine", c.Engine, "storage engine: badger, pebble, or memory (which forgets everything at a stop)")
-	fs.StringVar(&c.EngineProfile, "engine-profile", c.EngineProfile, "memory of the engine: default, or small for many stores in one process")
+	fs.StringVar(&c.EngineProfile, "engine-profile", c.EngineProfile, "size of the engine's buffers: default or small")
 	fs.StringSliceVar(&c.MemberConsensus, "member-consensus", c.MemberConsensus, "addresses of consensusd, the own member's first, then those to follow while it does not answer")
 	fs.StringVar(&c.NATS, "nats", c.NATS, "URL of the NATS server to publish on; empty is none, and gateways follow the store instead")
-	fs.Int64Var(&c.KeyspaceBytes, "keyspace-bytes", c.KeyspaceBytes, "memory for the present generation of keys")
+	memoryPolicy.AddFlag(fs, &c.MemoryBudget)
+	budget.SizeVar(fs, &c.KeyspaceBytes, "keyspace-bytes", "memory for the keys and values of the present revision; 0 selects a share of --memory-budget")
 	fs.DurationVar(&c.SyncInterval, "sync-interval", c.SyncInterval, "time between syncs of the engine; after a burst of deletes up to 30s more")
 	fs.Int64Var(&c.SyncBytes, "sync-bytes", c.SyncBytes, "most bytes between syncs of the engine")
-	fs.IntVar(&c.BatchBytesMax, "batch-bytes-max", c.BatchBytesMax, "most bytes that gather while the engine commits")
-	fs.IntVar(&c.OutcomeBytesMax, "outcome-bytes-max", c.OutcomeBytesMax, "memory for outcomes that wait for their gateways")
-	fs.IntVar(&c.RingBytesMax, "ring-bytes-max", c.RingBytesMax, "memory for recent batches that followers can have")
+	budget.SizeVar(fs, &c.BatchBytesMax, "batch-bytes-max", "memory for the write buffer; 0 selects a share of --memory-budget")
+	budget.SizeVar(fs, &c.OutcomeBytesMax, "outcome-bytes-max", "memory for outcomes that wait for their gateways; 0 selects a share of --memory-budget")
+	budget.SizeVar(fs, &c.RingBytesMax, "ring-bytes-max", "memory for recent batches of events, which gateways can request again; 0 selects a share of --memory-budget")
 	fs.Int64Var(&c.ExportBytesPerSecond, "export-bytes-per-second", c.ExportBytesPerSecond, "most bytes a second that are copied to other members' stores")
 	fs.DurationVar(&c.CompareInterval, "compare-interval", c.CompareInterval, "how often to compare what was applied with other members' stores; 0 is never")
 	fs.DurationVar(&c.CompareKeysInterval, "compare-keys-interval", c.CompareKeysInterval, "how often to compare a hash of all keys; 0 is never")
@@ -141,6 +149,7 @@ func (c *Config) Validate() error {
 		value int64
 		least int64
 	}{
+		{"memory-budget", c.MemoryBudget, 0},
 		{"keyspace-bytes", shares.keyspace, 1 << 20},
 		{"sync-bytes", c.SyncBytes, 1 << 20},
 		{"batch-bytes-max", shares.writeBuffer, 1 << 20},

@@ -46,6 +46,8 @@ type Options struct {
 	ConsoleListen []string
 	// ConnectionAgeMax is gatewayd's, CheckpointInterval leased's.
 	ConnectionAgeMax, CheckpointInterval time.Duration
+	// Memory is the member's memory budget.
+	Memory Memory
 }
 
 // DefaultOptions are the daemons' own.
@@ -140,6 +142,7 @@ func (m *member) daemons() ([]daemon.Service, error) {
 	cc.HeartbeatInterval, cc.ElectionTimeout = m.Heartbeat, m.Election
 	cc.Join, cc.LearnersMax, cc.StrictReconfig = m.Existing, m.LearnersMax, m.Strict
 	cc.LogTailEntries, cc.LogLagBytes, cc.PromoteLearners = m.TailEntries, m.LogLagBytes, m.PromoteLearners
+	m.Memory.configureConsensus(&cc, 1)
 	for _, row := range m.Members {
 		addr := etcdflags.Address(row.PeerURLs[0])
 		cc.Members = append(cc.Members, consensusd.Member{Name: row.Name, PeerURLs: row.PeerURLs, Consensus: addr, Store: addr, Lease: addr})
@@ -159,6 +162,7 @@ func (m *member) daemons() ([]daemon.Service, error) {
 	sc.Name, sc.DataDir, sc.Engine = m.Name, filepath.Join(m.DataDir, "store"), m.Engine
 	sc.MemberConsensus = []string{m.self}
 	sc.QuotaBytes, sc.DiskReserveBytes, sc.CompareKeysInterval = m.QuotaBytes, m.DiskReserveBytes, m.CorruptCheck
+	m.Memory.configureStore(&sc, 1)
 	s, err := stored.New(sc, stored.Deps{Log: m.log.With("daemon", "stored"), Metrics: m.metrics("stored"), Dialer: m.dialer})
 	if err != nil {
 		return nil, err
@@ -178,7 +182,7 @@ func (m *member) gateway() (*gatewayd.Gatewayd, error) {
 	cfg.Name, cfg.Member, cfg.LearnerWatches = m.Name, m.Name, m.LearnerWatches
 	cfg.ConsoleListen, cfg.ConnectionAgeMax = m.ConsoleListen, m.ConnectionAgeMax
 	cfg.LocalConsensus = m.self
-	cfg.CacheBytes = 0 // the store's own memory is as near
+	m.Memory.configureGateway(&cfg, 1)
 	for _, row := range m.Members {
 		addr := etcdflags.Address(row.PeerURLs[0])
 		if addr == m.self { // asked first

@@ -30,6 +30,8 @@ type UpConfig struct {
 	DataDir     string
 	Engine      string
 	Log         *slog.Logger
+	// Memory is the memory budget of the whole cluster.
+	Memory Memory
 }
 
 // NewUp opens the cluster's data and returns what runs it until its context
@@ -57,7 +59,7 @@ func NewUp(c UpConfig) (func(context.Context) error, error) {
 		if i == 0 && c.ConsoleAddr != "" {
 			cfg.ConsoleListen = []string{c.ConsoleAddr}
 		}
-		cfg.CacheBytes = 0 // the stores' own memory is as near
+		c.Memory.configureGateway(&cfg, len(c.ClientAddrs))
 		registry := daemon.NewRegistry()
 		g, err := gatewayd.New(cfg, gatewayd.Deps{Log: c.Log.With("daemon", name), Metrics: registry, Gatherer: registry, Dialer: u.fabric, Bus: u.bus})
 		if err != nil {
@@ -85,6 +87,7 @@ func (u *up) member(i int, order, state, time *daemon.Stage) error {
 
 	cc := consensusd.DefaultConfig()
 	cc.Name, cc.DataDir, cc.Members = fmt.Sprintf("m%d", i), filepath.Join(dir, "consensus"), u.members
+	u.Memory.configureConsensus(&cc, u.Members)
 	c, err := consensusd.New(cc, consensusd.Deps{Log: log("consensusd"), Metrics: prometheus.NewRegistry(), Dialer: u.fabric})
 	if err != nil {
 		return err
@@ -92,6 +95,7 @@ func (u *up) member(i int, order, state, time *daemon.Stage) error {
 	sc := stored.DefaultConfig()
 	sc.Name, sc.DataDir, sc.Engine = address("stored", i), filepath.Join(dir, "store"), u.Engine
 	sc.MemberConsensus = []string{address("consensusd", i)}
+	u.Memory.configureStore(&sc, u.Members)
 	s, err := stored.New(sc, stored.Deps{Log: log("stored"), Metrics: prometheus.NewRegistry(), Dialer: u.fabric, Bus: u.bus})
 	if err != nil {
 		return err

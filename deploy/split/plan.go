@@ -26,6 +26,8 @@ type Config struct {
 	// are made in the data directory.
 	TLS bool
 	Log *slog.Logger
+	// Flags are further flags for the processes, by the daemon's name, such as "stored".
+	Flags map[string][]string
 	// Host, for Plan, is the address of the machine that a process will be on; nil has
 	// all on the loopback.
 	Host func(process string) string
@@ -107,6 +109,7 @@ func (c Config) plan(addrs addresses) ([]process, error) {
 		return a
 	}
 	add := func(name, addr string, args ...string) {
+		args = append(args, c.Flags[args[0]]...)
 		if c.TLS {
 			args = append(args, c.certificate(args[0])...)
 		}

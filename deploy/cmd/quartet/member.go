@@ -8,6 +8,7 @@ import (
 	"syscall"
 
 	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
 	"golang.org/x/sync/errgroup"
 
 	"github.com/quartet-kv/quartet/deploy/allinone"
@@ -37,6 +38,7 @@ there yet are refused. Quartet's own flags have QUARTET_MEMBER_* variables.`,
 				return nil
 			}
 			c, err := flags.Config(os.Environ())
+			err = errors.Join(err, own.Memory.Validate())
 			if printConfig {
 				return errors.Join(err, flags.Print(cmd.OutOrStdout()))
 			}
@@ -49,6 +51,7 @@ there yet are refused. Quartet's own flags have QUARTET_MEMBER_* variables.`,
 			for _, f := range c.WithoutEffect {
 				log.Warn("flag has no effect", "flag", f)
 			}
+			own.Memory.Budget = allinone.MemoryPolicy(1, 1).Apply(own.Memory.Budget, log)
 			stopTracing, err := trace.Start(ctx, c.Trace)
 			if err != nil {
 				return err
@@ -81,5 +84,9 @@ there yet are refused. Quartet's own flags have QUARTET_MEMBER_* variables.`,
 	cmd.Flags().StringSliceVar(&own.ConsoleListen, "console-listen", nil, "addresses for a page that shows the cluster, its keys and events (Quartet's own flag)")
 	cmd.Flags().DurationVar(&own.ConnectionAgeMax, "max-connection-age", 0, "age at which clients are asked to connect anew, to spread them over members; 0 is never (Quartet's own flag)")
 	cmd.Flags().DurationVar(&own.CheckpointInterval, "checkpoint-interval", own.CheckpointInterval, "how much longer than granted a lease may live for changes of the leader (Quartet's own flag)")
+	memory := pflag.NewFlagSet("memory", pflag.ContinueOnError)
+	own.Memory.AddFlags(memory)
+	memory.VisitAll(func(f *pflag.Flag) { f.Usage += " (Quartet's own flag)" })
+	cmd.Flags().AddFlagSet(memory)
 	return cmd
 }

@@ -21,6 +21,7 @@ import (
 
 	"github.com/quartet-kv/quartet/deploy/allinone"
 	"github.com/quartet-kv/quartet/deploy/split"
+	"github.com/quartet-kv/quartet/services/budget"
 	"github.com/quartet-kv/quartet/services/daemon"
 	"github.com/quartet-kv/quartet/services/datadir"
 	"github.com/quartet-kv/quartet/services/settings"
@@ -45,6 +46,7 @@ type upConfig struct {
 	split      bool
 	tls        bool
 	logLevel   string
+	memory     allinone.Memory
 }
 
 func upCommand() *cobra.Command {
@@ -82,6 +84,7 @@ again by hand what you like.`,
 	fs.BoolVar(&c.tls, "tls", false, "with --split: mutual TLS between the processes, with certificates made in --data-dir")
 	fs.BoolVar(&c.split, "split", false, "every daemon, and a NATS server, as a process of its own")
 	fs.StringVar(&c.logLevel, "log-level", "warn", "debug, info, warn or error")
+	c.memory.AddFlags(fs)
 	return cmd
 }
 
@@ -92,6 +95,10 @@ func (c *upConfig) gatewayCount() int {
 		return c.members
 	}
 	return c.gateways
+}
+
+func (c *upConfig) memoryPolicy() budget.Policy {
+	return allinone.MemoryPolicy(c.members, c.gatewayCount())
 }
 
 // validate reports every violation at once.
@@ -115,7 +122,11 @@ func (c *upConfig) validate() error {
 	if !slices.Contains([]string{"debug", "info", "warn", "error"}, c.logLevel) {
 		all = append(all, fmt.Errorf("--log-level=%s: use debug, info, warn or error", c.logLevel))
 	}
-	return errors.Join(all...)
+	if err := c.memoryPolicy().Check(c.memory.Budget); err != nil {
+		all = append(all, fmt.Errorf("--memory-budget=%s: with %d members and %d gateways %w",
+			budget.Format(c.memory.Budget), c.members, c.gatewayCount(), err))
+	}
+	return errors.Join(append(all, c.memory.Validate())...)
 }
 
 func (c *upConfig) run(ctx context.Context, log *slog.Logger, out io.Writer) error {
@@ -138,6 +149,7 @@ func (c *upConfig) run(ctx context.Context, log *slog.Logger, out io.Writer) err
 		return err
 	}
 	defer unlock()
+	c.memory.Budget = c.memoryPolicy().Apply(c.memory.Budget, log)
 	run, err := c.cluster(dir, addrs, log)
 	if err != nil {
 		return err
@@ -162,9 +174,12 @@ func (c *upConfig) cluster(dir string, addrs []string, log *slog.Logger) (func(c
 		return nil, err
 	}
 	if c.split {
-		return split.New(split.Config{Members: c.members, ClientAddrs: addrs, ConsoleAddr: c.console, DataDir: dir, Engine: c.engine, LogLevel: c.logLevel, TLS: c.tls, Log: log})
+		return split.New(split.Config{
+			Members: c.members, ClientAddrs: addrs, ConsoleAddr: c.console, DataDir: dir, Engine: c.engine,
+			LogLevel: c.logLevel, TLS: c.tls, Log: log, Flags: c.memory.DaemonFlags(c.members, len(addrs)),
+		})
 	}
-	return allinone.NewUp(allinone.UpConfig{Members: c.members, ClientAddrs: addrs, ConsoleAddr: c.console, DataDir: dir, Engine: c.engine, Log: log})
+	return allinone.NewUp(allinone.UpConfig{Members: c.members, ClientAddrs: addrs, ConsoleAddr: c.console, DataDir: dir, Engine: c.engine, Log: log, Memory: c.memory})
 }
 
 // checkDir refuses a directory that holds other data, in itself or in a member's subdirectory.

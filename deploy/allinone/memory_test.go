@@ -1,0 +1,100 @@
+package allinone
+
+import (
+	"fmt"
+	"reflect"
+	"strings"
+	"testing"
+
+	"github.com/spf13/pflag"
+
+	"github.com/quartet-kv/quartet/consensusd"
+	"github.com/quartet-kv/quartet/gatewayd"
+	"github.com/quartet-kv/quartet/services/daemon"
+	"github.com/quartet-kv/quartet/stored"
+)
+
+func parseFlags(t *testing.T, cfg daemon.Config, args ...string) {
+	t.Helper()
+	fs := pflag.NewFlagSet("test", pflag.ContinueOnError)
+	cfg.AddFlags(fs)
+	if err := fs.Parse(args); err != nil {
+		t.Fatal(err)
+	}
+}
+
+// configs are the configurations of one member's daemons.
+type configs struct {
+	store     stored.Config
+	gateway   gatewayd.Config
+	consensus consensusd.Config
+}
+
+func defaultConfigs() configs {
+	return configs{stored.DefaultConfig(), gatewayd.DefaultConfig(), consensusd.DefaultConfig()}
+}
+
+func inOneProcess(m Memory, members int) configs {
+	c := defaultConfigs()
+	m.configureStore(&c.store, members)
+	m.configureGateway(&c.gateway, members)
+	m.configureConsensus(&c.consensus, members)
+	return c
+}
+
+func inSeparateProcesses(t *testing.T, m Memory, members int) configs {
+	c, flags := defaultConfigs(), m.DaemonFlags(members, members)
+	parseFlags(t, &c.store, flags[daemon.RoleStored]...)
+	parseFlags(t, &c.gateway, flags[daemon.RoleGatewayd]...)
+	parseFlags(t, &c.consensus, flags[daemon.RoleConsensusd]...)
+	return c
+}
+
+func TestSizeFlagsMeanWhatTheDaemonsFlagsMean(t *testing.T) {
+	var m Memory
+	args := []string{"--engine-profile=small"}
+	for i, f := range m.sizeFlags() {
+		args = append(args, fmt.Sprintf("--%s=%dMiB", f.name, 101+i))
+	}
+	parseFlags(t, &m, args...)
+	want := inSeparateProcesses(t, m, 1)
+	m.Budget = 512 * mib
+	want.store.MemoryBudget, want.gateway.MemoryBudget = 384*mib, 128*mib
+	if got := inOneProcess(m, 1); !reflect.DeepEqual(got, want) {
+		t.Errorf("in one process:\n%+v\nin separate processes:\n%+v", got, want)
+	}
+}
+
+func TestZeroMemorySelectsTheDaemonsDefaults(t *testing.T) {
+	want := defaultConfigs()
+	if got := inSeparateProcesses(t, Memory{}, 3); !reflect.DeepEqual(got, want) {
+		t.Errorf("separate processes: got %+v", got)
+	}
+	want.gateway.CacheBytes = 0
+	if got := inOneProcess(Memory{}, 3); !reflect.DeepEqual(got, want) {
+		t.Errorf("one process: got %+v", got)
+	}
+}
+
+func TestMembersShareTheBudget(t *testing.T) {
+	if got, want := inOneProcess(Memory{Budget: 3 * 192 * mib}, 3), inOneProcess(Memory{Budget: 192 * mib}, 1); !reflect.DeepEqual(got, want) {
+		t.Errorf("one of three members: %+v\na single member: %+v", got, want)
+	}
+	// A container's limit can be below the minimum, which the daemons' flags would reject.
+	for budget, want := range map[int64][2]int64{1536 * mib: {256 * mib, 128 * mib}, 96 * mib: {64 * mib, 32 * mib}} {
+		c := inSeparateProcesses(t, Memory{Budget: budget}, 3)
+		if got := [2]int64{c.store.MemoryBudget, c.gateway.MemoryBudget}; got != want {
+			t.Errorf("of %d bytes, a store and a gateway get %d, want %d", budget, got, want)
+		}
+	}
+}
+
+func TestInvalidOverridesAreReportedTogether(t *testing.T) {
+	var m Memory
+	parseFlags(t, &m, "--keyspace-bytes=256", "--engine-profile=tiny")
+	for _, want := range []string{"--keyspace-bytes=256: the minimum is 1MiB", "--engine-profile=tiny"} {
+		if err := m.Validate(); err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("got %v, want %q", err, want)
+		}
+	}
+}

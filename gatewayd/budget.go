@@ -1,0 +1,53 @@
+package gatewayd
+
+import "cmp"
+
+// FromBudget is the value of a size in Config that selects a share of the memory budget.
+const FromBudget = -1
+
+// MemoryBudgetMin is the smallest value of --memory-budget, in bytes.
+const MemoryBudgetMin = 32 << 20
+
+// defaultMemoryBudget sizes the cache and the ring when Config.MemoryBudget is 0.
+const defaultMemoryBudget = 256 << 20
+
+// shares are the memory limits of a gateway's parts, in bytes.
+type shares struct {
+	// Every write goes to these two, so they are always full.
+	cache int64 // keys and values
+	ring  int64 // recent events
+
+	// These are empty unless clients or the cluster are slow. The gateway refuses or delays requests beyond them.
+	unsent   int64 // large responses that clients have not read
+	queued   int64 // writes that wait to be proposed
+	inflight int64 // writes that are proposed and not applied
+	watchers int64 // the watchers of one connection
+}
+
+// shares divides the memory budget. A size that the configuration names replaces its share.
+func (c *Config) shares() shares {
+	const mib = 1 << 20
+	budget := cmp.Or(c.MemoryBudget, defaultMemoryBudget)
+	s := shares{
+		cache:  budget / 16,
+		ring:   min(max(budget/64, mib), 64*mib),
+		unsent: 2048 * mib, queued: 128 * mib, inflight: 32 * mib, watchers: 256 * mib,
+	}
+	// The default budget is not a limit, and so no reason to refuse requests.
+	if c.MemoryBudget != 0 {
+		s.unsent = max(budget/3, mib)
+		s.queued = min(s.queued, max(budget/4, 2*int64(c.RequestBytesMax)))
+		s.inflight = min(s.inflight, max(budget/8, mib))
+		s.watchers = min(s.watchers, max(budget/2, mib))
+	}
+	if c.CacheBytes != FromBudget {
+		s.cache = c.CacheBytes
+	}
+	if c.WatchRingBytesMax != FromBudget {
+		s.ring = int64(c.WatchRingBytesMax)
+	}
+	if c.UnsentBytesMax != FromBudget {
+		s.unsent = c.UnsentBytesMax
+	}
+	return s
+}

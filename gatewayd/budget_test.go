@@ -1,0 +1,36 @@
+package gatewayd
+
+import (
+	"testing"
+
+	"github.com/spf13/pflag"
+)
+
+func TestSharesOfTheBudget(t *testing.T) {
+	const mib = 1 << 20
+	for name, c := range map[string]struct {
+		args []string
+		want shares
+	}{
+		"no budget keeps the limits on requests of release 0.1.0": {
+			want: shares{cache: 16 * mib, ring: 4 * mib, unsent: 2048 * mib, queued: 128 * mib, inflight: 32 * mib, watchers: 256 * mib},
+		},
+		"a budget limits every part": {
+			args: []string{"--memory-budget=192MiB"},
+			want: shares{cache: 12 * mib, ring: 3 * mib, unsent: 64 * mib, queued: 48 * mib, inflight: 24 * mib, watchers: 96 * mib},
+		},
+		"flags override shares, and the largest request fits the queue": {
+			args: []string{"--memory-budget=32MiB", "--cache-bytes=0", "--watch-ring-bytes=0", "--unsent-bytes=1GiB", "--max-request-bytes=10485760"},
+			want: shares{unsent: 1024 * mib, queued: 20 * mib, inflight: 4 * mib, watchers: 16 * mib},
+		},
+	} {
+		cfg, fs := DefaultConfig(), pflag.NewFlagSet(name, pflag.ContinueOnError)
+		cfg.AddFlags(fs)
+		if err := fs.Parse(c.args); err != nil {
+			t.Fatal(err)
+		}
+		if got := cfg.shares(); got != c.want {
+			t.Errorf("%s: got %+v, want %+v", name, got, c.want)
+		}
+	}
+}
