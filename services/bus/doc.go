@@ -29,6 +29,11 @@
 //     history contradicts it.
 //  4. A publisher never waits for a receiver.
 //
+// # Memory
+//
+// The keys and values of a batch can be parts of one buffer. A receiver copies what it keeps for
+// longer than the rest of the batch.
+//
 // # Implementations
 //
 // memory joins daemons of one process, nats joins processes, follow needs no

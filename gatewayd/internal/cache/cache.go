@@ -25,8 +25,10 @@
 package cache
 
 import (
+	"bytes"
 	"context"
 	"log/slog"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -154,7 +156,7 @@ func cost(key []byte, encoded int) int64 {
 }
 
 func (c *Cache) apply(r *buspb.Revision) error {
-	items := make([]keyspace.Item, 0, len(r.Events))
+	items := slices.Grow(make([]keyspace.Item, 0, 1), len(r.Events)) // a single item stays on the stack
 	for _, e := range r.Events {
 		if !c.spans.cover(e.Key, nil) {
 			continue
@@ -167,6 +169,7 @@ func (c *Cache) apply(r *buspb.Revision) error {
 			if it, err = kv.Parse(e.Kv); err != nil {
 				return err
 			}
+			it.Value = bytes.Clone(it.Value) // the event can be part of a large message
 		}
 		items = append(items, it)
 	}

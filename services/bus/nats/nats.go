@@ -228,8 +228,8 @@ func (b *Bus) subscribeLocked(q *bus.Queue) error {
 }
 
 func (b *Bus) hear(q *bus.Queue, data []byte) {
-	batch := &buspb.Batch{}
-	if err := proto.Unmarshal(data, batch); err != nil {
+	batch, err := decodeBatch(data) // the library gives each message a buffer of its own
+	if err != nil {
 		b.log.Warn("not a batch", "subject", b.config.Subject, "bytes", len(data), "err", err)
 		q.Lapse()
 		return
