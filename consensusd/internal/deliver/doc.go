@@ -3,7 +3,7 @@
 //
 // # Path
 //
-//	raft loop ──Advance──▶ Hub: the ring of recent entries, bounded in bytes
+//	raft loop ──Advance──▶ Hub: the ring of entries that a stream still needs, bounded in bytes
 //	                        │ wake
 //	                        ▼
 //	            one goroutine per stream: ring, or the log when the store is

@@ -32,8 +32,8 @@ const (
 	// be larger.
 	BatchBytesMax   = 1 << 20
 	batchEntriesMax = 4096
-	// ringBytesMax bounds the entries that are kept for streams at the end of
-	// the log.
+	// ringBytesMax bounds the entries that are kept for streams that have not
+	// taken them yet.
 	ringBytesMax = 16 << 20
 	// entryOverheadBytes is what an entry costs beside its payload.
 	entryOverheadBytes = 96
@@ -223,11 +223,23 @@ func (h *Hub) Ready() uint64 {
 	return h.mu.ready
 }
 
-// trimRingLocked forgets the oldest entries beyond the limit. The slice is
-// copied when half of it is gone, so that each entry is moved once on average.
+// takenLocked returns the last index that every attached stream has taken, or 0 if there is no stream.
+func (h *Hub) takenLocked() uint64 {
+	if len(h.mu.streams) == 0 {
+		return 0
+	}
+	taken := h.mu.ready
+	for s := range h.mu.streams {
+		taken = min(taken, s.taken.Load())
+	}
+	return taken
+}
+
+// trimRingLocked forgets the entries that every stream has taken, and the oldest entries beyond the
+// limit. The slice is copied when half of it is gone, so that each entry is moved once on average.
 func (h *Hub) trimRingLocked() {
-	ring, cut := h.mu.ring, 0
-	for h.mu.ringBytes > ringBytesMax && cut < len(ring)-1 {
+	ring, cut, taken := h.mu.ring, 0, h.takenLocked()
+	for cut < len(ring)-1 && (ring[cut].Index <= taken || h.mu.ringBytes > ringBytesMax) {
 		h.mu.ringBytes -= entryBytes(ring[cut])
 		ring[cut] = nil
 		cut++

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"log/slog"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -14,6 +15,7 @@ import (
 	"go.uber.org/goleak"
 
 	"github.com/quartet-kv/quartet/consensusd/internal/membership"
+	"github.com/quartet-kv/quartet/proto/consensuspb"
 	"github.com/quartet-kv/quartet/services/errs"
 	"github.com/quartet-kv/quartet/services/logid"
 )
@@ -274,4 +276,55 @@ func TestLaterEpochContinues(t *testing.T) {
 			t.Errorf("%v: %v, want %v", id, err, want)
 		}
 	}
+}
+
+// store is the server's end of a Deliver stream. Send blocks until the test receives the response.
+type store struct {
+	consensuspb.Consensus_DeliverServer
+	responses chan *consensuspb.DeliverResponse
+}
+
+func (s store) Send(r *consensuspb.DeliverResponse) error {
+	s.responses <- r
+	return nil
+}
+
+func TestRingKeepsOnlyWhatAStreamStillNeeds(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		log := raft.NewMemoryStorage()
+		h := newHub(log, 0)
+		var stores [2]store
+		for i := range stores {
+			stores[i].responses = make(chan *consensuspb.DeliverResponse)
+			s := &stream{hub: h, name: fmt.Sprint(i), grpc: stores[i], wake: make(chan struct{}, 1)}
+			if err := h.attach(s, 0); err != nil {
+				t.Fatal(err)
+			}
+			go func() { _ = s.send(t.Context(), 0, nil) }()
+		}
+		synctest.Wait()
+		drain := func(s store) {
+			for synctest.Wait(); ; synctest.Wait() {
+				select {
+				case <-s.responses:
+				default:
+					return
+				}
+			}
+		}
+		fill(t, log, h, entries(1, 1, 10, 10))
+		drain(stores[0])
+		fill(t, log, h, entries(1, 11, 20, 10))
+		if n := len(h.mu.ring); n != 20 {
+			t.Errorf("the ring has %d entries while a store has taken none, want 20", n)
+		}
+		drain(stores[0])
+		drain(stores[1])
+		fill(t, log, h, entries(1, 21, 23, 10))
+		drain(stores[0])
+		drain(stores[1])
+		if n := len(h.mu.ring); n != 3 {
+			t.Errorf("the ring has %d entries, want the last 3", n)
+		}
+	})
 }

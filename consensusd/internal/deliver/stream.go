@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"io"
+	"sync/atomic"
 
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
@@ -20,7 +21,8 @@ type stream struct {
 	grpc consensuspb.Consensus_DeliverServer
 	wake chan struct{} // one token: there is something to look at
 
-	synced uint64 // as the store says; guarded by Hub.mu
+	taken  atomic.Uint64 // the last index that the stream no longer needs from the ring
+	synced uint64        // as the store says; guarded by Hub.mu
 }
 
 // Serve runs one Deliver call until the store leaves, ctx of the call ends, or
@@ -105,6 +107,7 @@ func (s *stream) send(ctx context.Context, pos uint64, gone <-chan error) error 
 		}
 		if len(entries) > 0 {
 			pos = entries[len(entries)-1].Index
+			s.taken.Store(pos)
 		}
 		if err := s.grpc.Send(s.hub.response(entries, state)); err != nil {
 			return err

@@ -166,6 +166,17 @@ func (c *cache) add(entries []*raftpb.Entry) {
 	c.drop(n)
 }
 
+// trimCommitted drops entries up to commit while the cache holds more than cacheCommittedBytes.
+// Raft reads an entry once more when it is committed. After that, only a follower or a store that
+// has fallen behind needs it.
+func (c *cache) trimCommitted(commit uint64) {
+	n := 0
+	for ; n < len(c.entries) && c.entries[n].GetIndex() <= commit && c.bytes > cacheCommittedBytes; n++ {
+		c.bytes -= cost(c.entries[n])
+	}
+	c.drop(n)
+}
+
 func (c *cache) cut(i uint64) {
 	for n := len(c.entries); n > 0 && c.entries[n-1].GetIndex() >= i; n-- {
 		c.bytes -= cost(c.entries[n-1])

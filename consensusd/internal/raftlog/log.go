@@ -318,6 +318,8 @@ func (l *Log) publish(hs *raftpb.HardState, entries []*raftpb.Entry, snap *raftp
 		l.mu.cache.add(entries)
 	}
 	if hs != nil {
+		// Up to the previous commit index: Raft may still have to read the entries that hs commits.
+		l.mu.cache.trimCommitted(l.mu.hs.commit)
 		l.mu.hs = hardStateOf(hs)
 	}
 	l.mu.Unlock()

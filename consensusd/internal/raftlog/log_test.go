@@ -313,3 +313,18 @@ func TestTailStart(t *testing.T) {
 		}
 	}
 }
+
+func TestCacheKeepsUncommittedEntriesAndFewCommitted(t *testing.T) {
+	l := create(t, Options{Dir: t.TempDir()})
+	data := string(make([]byte, cacheCommittedBytes/4))
+	for i := uint64(1); i <= 12; i++ {
+		must(t, l.Append(hard(1, 1, 0), []*raftpb.Entry{ent(i, 1, data)}, nil))
+	}
+	// The cache follows the commit index one append later. Three entries fit into cacheCommittedBytes.
+	for _, step := range []struct{ commit, first uint64 }{{2, 1}, {12, 3}, {12, 10}} {
+		must(t, l.Append(hard(1, 1, step.commit), nil, nil))
+		if first := l.mu.cache.first(); first != step.first {
+			t.Errorf("at commit index %d the cache begins with entry %d, want %d", step.commit, first, step.first)
+		}
+	}
+}
