@@ -8,8 +8,6 @@ import (
 	grpcproto "google.golang.org/grpc/encoding/proto"
 	"google.golang.org/grpc/mem"
 	"google.golang.org/protobuf/proto"
-	"google.golang.org/protobuf/reflect/protoregistry"
-	"google.golang.org/protobuf/runtime/protoiface"
 )
 
 // Codec is protobuf that also knows Request and whatever is Encoded.
@@ -77,26 +75,7 @@ func (r *Request[M, P]) receive(raw []byte) error {
 			return nil
 		}
 	}
-	return unmarshalAliased(raw, P(&r.Msg))
-}
-
-// recursionMax is protobuf's own bound on nesting.
-const recursionMax = 10000
-
-// unmarshalAliased decodes without copying byte fields out of raw.
-func unmarshalAliased(raw []byte, m proto.Message) error {
-	methods := m.ProtoReflect().ProtoMethods()
-	if methods == nil || methods.Unmarshal == nil {
-		return proto.Unmarshal(raw, m)
-	}
-	_, err := methods.Unmarshal(protoiface.UnmarshalInput{
-		Message:  m.ProtoReflect(),
-		Buf:      raw,
-		Flags:    protoiface.UnmarshalAliasBuffer,
-		Resolver: protoregistry.GlobalTypes,
-		Depth:    recursionMax,
-	})
-	return err
+	return proto.Unmarshal(raw, P(&r.Msg))
 }
 
 // Response is an encoded message in parts; the parts must not change once it
