@@ -126,19 +126,30 @@ type proposals struct {
 	ended, took atomic.Int64
 }
 
-// Propose is Session's, after the time that writers should wait.
+// Propose is ProposeWithin without a limit.
 func (p *proposals) Propose(ctx context.Context, kind logpb.Command_Kind, body []byte) (*storepb.Outcome, error) {
+	return p.ProposeWithin(ctx, 0, kind, body)
+}
+
+// ProposeWithin delays a write while the quota is nearly used up, and then proposes it. The delay
+// counts against the limit.
+func (p *proposals) ProposeWithin(ctx context.Context, limit time.Duration, kind logpb.Command_Kind, body []byte) (*storepb.Outcome, error) {
 	if err := p.quorum.check(ctx); err != nil {
 		return nil, err
 	}
 	p.pending.Add(1)
 	defer p.end(time.Now())
 	if d := p.Session.Delay(); d > 0 && (kind == logpb.Command_PUT || kind == logpb.Command_TXN) {
+		if limit != 0 {
+			var cancel context.CancelFunc
+			ctx, cancel = context.WithTimeout(ctx, limit)
+			defer cancel()
+		}
 		if err := clock.Sleep(ctx, d); err != nil {
 			return nil, err
 		}
 	}
-	outcome, err := p.Session.Propose(ctx, kind, body)
+	outcome, err := p.Session.ProposeWithin(ctx, limit, kind, body)
 	if outcome == nil {
 		p.failed.Add(1)
 	}

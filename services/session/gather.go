@@ -52,7 +52,7 @@ func (w *window) take(stream uint64, b *logpb.Batch) (*logpb.Batch, bool) {
 	if w.mu.identity.id == 0 {
 		return w.takeOpenLocked(), true
 	}
-	if w.mu.payloads.len() >= w.config.InflightPayloadsMax {
+	if w.holdsBackLocked() {
 		w.mu.waiting = true
 		return nil, true
 	}
@@ -73,6 +73,19 @@ func (w *window) take(stream uint64, b *logpb.Batch) (*logpb.Batch, bool) {
 	}
 	w.mu.payloads.push(b.FirstSeq + uint64(len(b.Commands)) - 1)
 	return b, true
+}
+
+// holdsBackLocked reports whether the next payload must wait for an outcome or for more commands.
+//
+// Every payload costs each member a sync and several messages. So new commands are sent behind
+// unanswered ones only when they are at least half as many. The rule never delays a command that
+// has three or fewer ahead of it.
+func (w *window) holdsBackLocked() bool {
+	if w.mu.payloads.len() >= w.config.InflightPayloadsMax {
+		return true
+	}
+	resending := w.mu.cursor < w.mu.inflight.len()
+	return !resending && w.mu.queue.len()-w.mu.withdrawn < w.mu.unanswered/2
 }
 
 // nextLocked takes the next command of the stream: one in flight that this

@@ -99,6 +99,12 @@ func (s *Session) Run(ctx context.Context) error {
 //   - nil and errs.ErrPayloadTooLarge, errs.ErrTooManyRequests (a queue limit)
 //     or errs.ErrStopped: it was not sent and never will be.
 func (s *Session) Propose(ctx context.Context, kind logpb.Command_Kind, body []byte) (*storepb.Outcome, error) {
+	return s.ProposeWithin(ctx, 0, kind, body)
+}
+
+// ProposeWithin is Propose with a time limit, after which it returns context.DeadlineExceeded. A
+// limit of 0 means none. It costs less than context.WithTimeout, because it reuses its timers.
+func (s *Session) ProposeWithin(ctx context.Context, limit time.Duration, kind logpb.Command_Kind, body []byte) (*storepb.Outcome, error) {
 	if len(body) > s.config.CommandBytesMax {
 		return nil, errs.ErrPayloadTooLarge
 	}
@@ -109,11 +115,9 @@ func (s *Session) Propose(ctx context.Context, kind logpb.Command_Kind, body []b
 	if err != nil {
 		return nil, err
 	}
-	select {
-	case <-c.answered:
-	case <-ctx.Done():
+	if err := c.wait(ctx, limit); err != nil {
 		if !s.window.abandon(c) {
-			return nil, ctx.Err()
+			return nil, err
 		}
 		<-c.answered // it was answered before it could be abandoned
 	}

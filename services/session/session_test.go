@@ -13,6 +13,7 @@ import (
 
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"go.uber.org/goleak"
+	"google.golang.org/protobuf/proto"
 
 	"github.com/quartet-kv/quartet/proto/logpb"
 	"github.com/quartet-kv/quartet/services/cluster"
@@ -528,6 +529,61 @@ func TestWhatWasGivenUpIsNotProposedAgain(t *testing.T) {
 	m.do(func() {
 		if got := m.mu.stores[2].bodies; slices.Contains(got, "given up") || !slices.Contains(got, "after") {
 			t.Errorf("applied %q", got)
+		}
+	})
+}
+
+func TestProposeWithinGivesUpAtItsLimit(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		m := newMemory(t, 3)
+		s, _ := start(t, m, session.Config{})
+		const limit = 300 * time.Millisecond
+		for range 10 { // later calls reuse these timers, which must not fire
+			if _, err := s.ProposeWithin(t.Context(), limit, logpb.Command_PUT, nil); err != nil {
+				t.Fatal(err)
+			}
+		}
+		time.Sleep(2 * limit)
+		m.do(func() { m.mu.hold = true })
+		began := time.Now()
+		_, err := s.ProposeWithin(timeout(t), limit, logpb.Command_PUT, nil)
+		if took := time.Since(began); !errors.Is(err, context.DeadlineExceeded) || took != limit {
+			t.Errorf("after %v: %v", took, err)
+		}
+	})
+}
+
+func TestFewCommandsWaitBehindManyUnanswered(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		m := newMemory(t, 3)
+		s, _ := start(t, m, session.Config{InflightPayloadsMax: 100, StallAfter: time.Hour})
+		if err := put(timeout(t), s, "opens the session"); err != nil {
+			t.Fatal(err)
+		}
+		m.do(func() { m.mu.hold = true })
+		var callers sync.WaitGroup
+		for i := range 14 {
+			callers.Go(func() {
+				if err := put(timeout(t), s, fmt.Sprint(i)); err != nil {
+					t.Error(err)
+				}
+			})
+			synctest.Wait()
+		}
+		var sizes []int
+		m.do(func() {
+			for _, e := range m.mu.tail {
+				var b logpb.Batch
+				if err := proto.Unmarshal(e.payload, &b); err != nil {
+					t.Error(err)
+				}
+				sizes = append(sizes, len(b.Commands))
+			}
+			m.mu.hold = false
+		})
+		callers.Wait() // the outcomes release the last command
+		if want := []int{1, 1, 1, 1, 2, 3, 4}; !slices.Equal(sizes, want) {
+			t.Errorf("payloads of %v commands, want %v", sizes, want)
 		}
 	})
 }

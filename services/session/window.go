@@ -4,6 +4,7 @@ import (
 	"context"
 	"crypto/rand"
 	"sync"
+	"time"
 
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 
@@ -70,10 +71,34 @@ type call struct {
 	answered chan struct{}
 	outcome  *storepb.Outcome
 	err      error
+	// timer belongs to the waiter. It is nil until the first wait with a limit.
+	timer *time.Timer
 
 	// The rest is guarded by the window.
 	place     place
 	abandoned bool
+}
+
+// wait returns nil when the call is answered, and an error when ctx ends or the limit has passed.
+func (c *call) wait(ctx context.Context, limit time.Duration) error {
+	var expired <-chan time.Time
+	if limit != 0 {
+		if c.timer == nil {
+			c.timer = time.NewTimer(limit)
+		} else {
+			c.timer.Reset(limit)
+		}
+		defer c.timer.Stop()
+		expired = c.timer.C
+	}
+	select {
+	case <-c.answered:
+		return nil
+	case <-expired:
+		return context.DeadlineExceeded
+	case <-ctx.Done():
+		return ctx.Err()
+	}
 }
 
 // slot is a number in flight. It keeps the command until everything before it
@@ -153,14 +178,16 @@ func (w *window) newCall(kind logpb.Command_Kind, body []byte) *call {
 
 // recycle takes back a call whose answer was taken.
 func (w *window) recycle(c *call) {
-	*c = call{answered: c.answered}
+	*c = call{answered: c.answered, timer: c.timer}
 	w.calls.Put(c)
 }
 
 func (w *window) enqueueLocked(c *call) {
 	w.mu.queue.push(c)
 	w.mu.queueBytes += cost(c.command)
-	w.wakeLocked()
+	if !w.holdsBackLocked() {
+		w.wakeLocked()
+	}
 }
 
 // abandon says that nobody waits for c any more. It tells whether c was answered

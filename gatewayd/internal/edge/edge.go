@@ -65,6 +65,9 @@ func (e *Edge) SpeakFor(id Identity) { e.speaks.Store(&speaker{id, headerPrefix(
 // Identity is whom the gateway speaks for.
 func (e *Edge) Identity() Identity { return e.speaks.Load().Identity }
 
+// RequestTimeout is the time that Limit allows.
+func (e *Edge) RequestTimeout() time.Duration { return e.config.RequestTimeout }
+
 // Limit bounds a request in time.
 func (e *Edge) Limit(ctx context.Context) (context.Context, context.CancelFunc) {
 	return context.WithTimeout(ctx, e.config.RequestTimeout)

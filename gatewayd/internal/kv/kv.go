@@ -2,6 +2,7 @@ package kv
 
 import (
 	"context"
+	"time"
 
 	"google.golang.org/grpc"
 
@@ -22,7 +23,7 @@ import (
 // Proposer puts a command into the log, once, and waits for its outcome.
 // session.Session is one.
 type Proposer interface {
-	Propose(ctx context.Context, kind logpb.Command_Kind, body []byte) (*storepb.Outcome, error)
+	ProposeWithin(ctx context.Context, limit time.Duration, kind logpb.Command_Kind, body []byte) (*storepb.Outcome, error)
 }
 
 // ReadIndexer says up to where a store must be for a linearizable read.
@@ -107,9 +108,7 @@ func (s *Server) propose(ctx context.Context, kind logpb.Command_Kind, body []by
 	if len(body)+commandOverheadBytes > s.config.RequestBytesMax {
 		return nil, rpctypes.ErrGRPCRequestTooLarge
 	}
-	limited, cancel := s.Edge.Limit(ctx)
-	defer cancel()
-	outcome, err := s.Session.Propose(limited, kind, body)
+	outcome, err := s.Session.ProposeWithin(ctx, s.Edge.RequestTimeout(), kind, body)
 	if err != nil {
 		s.Edge.Floor.Raise(outcome.GetRevision(), 0) // one whose answer is too large was applied
 		return nil, edge.WriteError(err)

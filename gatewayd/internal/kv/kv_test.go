@@ -56,7 +56,9 @@ type circle struct {
 	indexer error
 }
 
-func (c *circle) Propose(ctx context.Context, kind logpb.Command_Kind, body []byte) (*storepb.Outcome, error) {
+func (c *circle) ProposeWithin(ctx context.Context, limit time.Duration, kind logpb.Command_Kind, body []byte) (*storepb.Outcome, error) {
+	ctx, cancel := context.WithTimeout(ctx, limit)
+	defer cancel()
 	return c.propose(ctx, kind, body)
 }
 
