@@ -1,4 +1,4 @@
-// Package containers tests docker-compose.yml on real containers.
+// Package containers tests docker-compose.yml, and a member under a memory limit, on real containers.
 package containers
 
 import (

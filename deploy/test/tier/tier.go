@@ -33,6 +33,8 @@ const (
 	Etcd Group = "etcd"
 	// Compose tests need Docker.
 	Compose Group = "compose"
+	// Memory tests need Docker, and load a member in a container with a memory limit.
+	Memory Group = "memory"
 	// Browser tests need Chromium.
 	Browser Group = "browser"
 	// Prometheus tests need Prometheus.
