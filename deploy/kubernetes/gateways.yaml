@@ -49,7 +49,6 @@ spec:
             - --client-listen=https://0.0.0.0:2379
             - --advertise-client-urls=https://quartet.$(POD_NAMESPACE).svc:2379
             - --listen-metrics-urls=http://0.0.0.0:2381
-            - --unsent-bytes=536870912
             # So that clients that are connected spread over gateways that are added.
             - --max-connection-age=10m
             - --cert-file=/certs/server/tls.crt
@@ -86,6 +85,7 @@ spec:
             preStop: {sleep: {seconds: 5}}
           resources:
             requests: {cpu: 500m, memory: 512Mi}
+            # The memory budget is three quarters of this limit.
             limits: {memory: 2Gi}
           securityContext:
             allowPrivilegeEscalation: false

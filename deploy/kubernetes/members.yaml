@@ -100,6 +100,7 @@ spec:
             timeoutSeconds: 5
           resources:
             requests: {cpu: 500m, memory: 1Gi}
+            # The memory budget is three quarters of this limit.
             limits: {memory: 4Gi}
           securityContext:
             allowPrivilegeEscalation: false
