@@ -194,6 +194,7 @@ func NewRegistry() *prometheus.Registry {
 func NewServer(extra ...grpc.ServerOption) *grpc.Server {
 	return grpc.NewServer(append([]grpc.ServerOption{
 		grpc.Creds(Handshaken()),
+		grpc.ForceServerCodecV2(dial.Codec()),
 		grpc.ConnectionTimeout(handshakeTimeout),
 		grpc.MaxRecvMsgSize(dial.MessageBytesMax),
 		grpc.MaxSendMsgSize(dial.MessageBytesMax),
