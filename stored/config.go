@@ -38,11 +38,10 @@ type Config struct {
 	// KeyspaceBytes bounds the present generation of keys in memory; beyond it
 	// answers stay right and get slower.
 	KeyspaceBytes int64
-	// SyncInterval and SyncBytes bound what a power cut makes the store replay. After a burst of
-	// deletes the interval gives way, for 30 s at most.
+	// SyncInterval and SyncBytes bound what a power cut makes the store replay.
 	SyncInterval time.Duration
 	SyncBytes    int64
-	// BatchBytesMax bounds the rows that gather while the engine commits.
+	// BatchBytesMax is the size of the write buffer, which holds the index rows since the last checkpoint.
 	BatchBytesMax int
 	// OutcomeBytesMax bounds the outcomes that wait for their gateways.
 	OutcomeBytesMax int
@@ -55,6 +54,9 @@ type Config struct {
 	// CompareInterval is how often the store asks the others whether they applied
 	// the same, and CompareKeysInterval how often for a hash of all keys; 0 is never.
 	CompareInterval, CompareKeysInterval time.Duration
+
+	// ScrubInterval is the pause between two verifications of all files; 0 disables them.
+	ScrubInterval time.Duration
 
 	// QuotaBytes bounds what keys and their kept history take; 0 is no bound.
 	// Beyond it the store raises the NOSPACE alarm.
@@ -93,6 +95,7 @@ func DefaultConfig() Config {
 		DiskReserveBytes:     128 << 20,
 		CompareInterval:      10 * time.Second,
 		CompareKeysInterval:  24 * time.Hour,
+		ScrubInterval:        time.Hour,
 	}
 }
 
@@ -106,14 +109,15 @@ func (c *Config) AddFlags(fs *pflag.FlagSet) {
 	fs.StringVar(&c.NATS, "nats", c.NATS, "URL of the NATS server to publish on; empty is none, and gateways follow the store instead")
 	memoryPolicy.AddFlag(fs, &c.MemoryBudget)
 	budget.SizeVar(fs, &c.KeyspaceBytes, "keyspace-bytes", "memory for the keys and values of the present revision; 0 selects a share of --memory-budget")
-	fs.DurationVar(&c.SyncInterval, "sync-interval", c.SyncInterval, "time between syncs of the engine; after a burst of deletes up to 30s more")
-	fs.Int64Var(&c.SyncBytes, "sync-bytes", c.SyncBytes, "most bytes between syncs of the engine")
+	fs.DurationVar(&c.SyncInterval, "sync-interval", c.SyncInterval, "longest time between two checkpoints of the store")
+	fs.Int64Var(&c.SyncBytes, "sync-bytes", c.SyncBytes, "bytes of rows after which the store makes a checkpoint")
 	budget.SizeVar(fs, &c.BatchBytesMax, "batch-bytes-max", "memory for the write buffer; 0 selects a share of --memory-budget")
 	budget.SizeVar(fs, &c.OutcomeBytesMax, "outcome-bytes-max", "memory for outcomes that wait for their gateways; 0 selects a share of --memory-budget")
 	budget.SizeVar(fs, &c.RingBytesMax, "ring-bytes-max", "memory for recent batches of events, which gateways can request again; 0 selects a share of --memory-budget")
 	fs.Int64Var(&c.ExportBytesPerSecond, "export-bytes-per-second", c.ExportBytesPerSecond, "most bytes a second that are copied to other members' stores")
 	fs.DurationVar(&c.CompareInterval, "compare-interval", c.CompareInterval, "how often to compare what was applied with other members' stores; 0 is never")
 	fs.DurationVar(&c.CompareKeysInterval, "compare-keys-interval", c.CompareKeysInterval, "how often to compare a hash of all keys; 0 is never")
+	fs.DurationVar(&c.ScrubInterval, "scrub-interval", c.ScrubInterval, "pause between two verifications of the segments and the index, of which the first runs at the start; 0 disables them")
 	fs.Int64Var(&c.QuotaBytes, "quota-bytes", c.QuotaBytes, "most bytes of keys and their history before the NOSPACE alarm; 0 is no bound")
 	fs.Int64Var(&c.DiskReserveBytes, "disk-reserve-bytes", c.DiskReserveBytes, "least bytes left on the disk before the NOSPACE alarm; 0 does not look")
 	fs.BoolVar(&c.KeepAlarm, "keep-alarm", c.KeepAlarm, "leave a NOSPACE alarm raised when there is space again, until it is disarmed by hand")
@@ -159,6 +163,7 @@ func (c *Config) Validate() error {
 		{"quota-bytes", c.QuotaBytes, 0},
 		{"compare-interval", int64(c.CompareInterval), 0},
 		{"compare-keys-interval", int64(c.CompareKeysInterval), 0},
+		{"scrub-interval", int64(c.ScrubInterval), 0},
 		{"disk-reserve-bytes", c.DiskReserveBytes, 0},
 	} {
 		if limit.value < limit.least {

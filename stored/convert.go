@@ -1,7 +1,6 @@
 package stored
 
 import (
-	"bytes"
 	"errors"
 	"fmt"
 	"io"
@@ -16,6 +15,7 @@ import (
 	"github.com/quartet-kv/quartet/stored/internal/export"
 	"github.com/quartet-kv/quartet/stored/internal/mvcc"
 	"github.com/quartet-kv/quartet/stored/internal/row"
+	"github.com/quartet-kv/quartet/stored/internal/rowstore"
 )
 
 // StoreInfo is what Convert and Verify found.
@@ -30,9 +30,8 @@ type StoreInfo struct {
 	HistoryEntries int64
 }
 
-// Convert makes a store of another engine of the one in a data directory, and then
-// removes that. No store may run on it. Stopped at any moment, one of the two is whole,
-// and converting again goes on from there.
+// Convert gives the store in a data directory an index of another engine. No store may run on
+// it. If it is stopped, converting again continues, and so does a start with the new engine.
 func Convert(dataDir, from, to string, log *slog.Logger, report progress.Func) (info StoreInfo, err error) {
 	if from == to || from == EngineMemory || to == EngineMemory {
 		return info, fmt.Errorf("convert from %s to %s: name two of %s and %s", from, to, EngineBadger, EnginePebble)
@@ -53,35 +52,73 @@ func Convert(dataDir, from, to string, log *slog.Logger, report progress.Func) (
 	if err := source.find(); err != nil {
 		return info, err
 	}
-	e, err := source.openDir(source.dir(""))
-	if err != nil {
-		return info, err
-	}
-	defer func() {
-		if err = errors.Join(err, e.Close()); err == nil {
-			err = os.RemoveAll(source.dir(""))
+	if source.isFormat1() {
+		if err := source.upgrade(reporting(report)); err != nil {
+			return info, err
 		}
-	}()
-	rows, info, err := stateOf(e)
+	}
+	// The segments are the same for all engines. The index must not be dropped if it is all that is intact.
+	if _, err := source.verify(report); err != nil && !errors.Is(err, rowstore.ErrIndex) {
+		return info, err
+	}
+	if err := errors.Join(source.dropIndex(), os.RemoveAll(source.dir(asideSuffix))); err != nil {
+		return info, err
+	}
+	if err := os.Rename(source.dir(""), target.dir("")); err != nil {
+		return info, err
+	}
+	if err := syncDir(dataDir); err != nil {
+		return info, err
+	}
+	return target.verify(report)
+}
+
+// Rebuild replaces the index of a store with a new one that it builds from the segments, and then
+// verifies the store. No store may run on the directory.
+func Rebuild(dataDir, kind string, log *slog.Logger, report progress.Func) (info StoreInfo, err error) {
+	h := home{config: &Config{DataDir: dataDir, Engine: kind}, log: log}
+	release, err := h.hold()
 	if err != nil {
 		return info, err
 	}
-	defer rows.Close()
-	if err := os.RemoveAll(target.dir(fillingSuffix)); err != nil {
+	defer release()
+	if err := h.find(); err != nil {
 		return info, err
 	}
-	into, err := target.openDir(target.dir(fillingSuffix))
-	if err != nil {
+	if h.isFormat1() {
+		return info, fmt.Errorf("%s has data format 1, which has no separate index; the next start converts it", h.dir(""))
+	}
+	if err := h.dropIndex(); err != nil {
 		return info, err
 	}
-	err = errors.Join(engine.Load(into, e.Synced(), inRuns(rows, &info, report.Begin("converting the store", info.Keys))), into.Close())
-	if err == nil {
-		err = os.Rename(target.dir(fillingSuffix), target.dir(""))
+	return h.verify(report)
+}
+
+// offlineStore is a store of either format that a tool has opened.
+type offlineStore interface {
+	engine.Reader
+	Close() error
+}
+
+func (h home) openOffline(report progress.Func) (offlineStore, error) {
+	if h.isFormat1() {
+		return h.openFormat1()
 	}
-	if err == nil {
-		err = syncDir(dataDir)
+	return h.openReplayed(h.dir(""), reporting(report))
+}
+
+func (h home) rebuild(report progress.Func) (offlineStore, error) {
+	if err := h.dropIndex(); err != nil {
+		return nil, err
 	}
-	return info, err
+	return h.openOffline(report)
+}
+
+func reporting(report progress.Func) proceedFunc {
+	return func(step string, done, total int64) error {
+		report.Report(step, done, total)
+		return nil
+	}
 }
 
 // Verify reads a whole store and checks what it says of itself. No store may run on
@@ -100,39 +137,32 @@ func (h home) verify(report progress.Func) (info StoreInfo, err error) {
 	if err := h.find(); err != nil {
 		return info, err
 	}
-	e, err := h.openDir(h.dir(""))
-	if err != nil {
-		return info, err
-	}
-	defer func() { err = errors.Join(err, e.Close()) }()
-	rows, info, err := stateOf(e)
-	if err != nil {
-		return info, err
-	}
-	defer rows.Close()
-	want := info
-	info.Keys, info.LiveBytes = 0, 0
-	next := inRuns(rows, &info, report.Begin("verifying the store", want.Keys))
-	var last engine.Row
-	for {
-		run, err := next()
-		if errors.Is(err, io.EOF) {
-			break
+	defer func() {
+		if errors.Is(err, rowstore.ErrIndex) {
+			err = fmt.Errorf("%w; the index holds no data of its own, and \"quartet store rebuild\" or the next start replaces it", err)
 		}
-		if err != nil {
+	}()
+	store, err := h.openOffline(report)
+	if err != nil {
+		return info, err
+	}
+	defer func() { err = errors.Join(err, store.Close()) }()
+	if rows, ok := store.(*rowstore.Store); ok {
+		report.Report("verifying the files", 0, 0)
+		if err := rows.Scrub(func(int) error { return nil }); err != nil {
 			return info, err
 		}
-		for _, r := range run {
-			if err := info.count(&r, string(r.Key) != string(last.Key)); err != nil {
-				return info, err
-			}
-			last = r
-		}
 	}
-	if info.Keys != want.Keys || info.LiveBytes != want.LiveBytes {
-		return info, fmt.Errorf("%w: %d keys of %d bytes, the store says %d of %d", engine.ErrCorrupt, info.Keys, info.LiveBytes, want.Keys, want.LiveBytes)
+	state, err := hashState(store, "verifying the store", reporting(report))
+	return state.info, err
+}
+
+// matches compares the keys that were counted with the number that the store has recorded.
+func (i *StoreInfo) matches(want *StoreInfo) error {
+	if i.Keys != want.Keys || i.LiveBytes != want.LiveBytes {
+		return fmt.Errorf("%w: %d keys of %d bytes, the store says %d of %d", engine.ErrCorrupt, i.Keys, i.LiveBytes, want.Keys, want.LiveBytes)
 	}
-	return info, nil
+	return nil
 }
 
 // count checks one row; newest is the one of its key that holds now.
@@ -155,8 +185,8 @@ func (i *StoreInfo) count(r *engine.Row, newest bool) (err error) {
 	return nil
 }
 
-// stateOf is the state that an engine stands at.
-func stateOf(e engine.Engine) (*export.Rows, StoreInfo, error) {
+// stateOf is the state that a store stands at.
+func stateOf(e engine.Reader) (*export.Rows, StoreInfo, error) {
 	view, floor, err := standing(e)
 	if err != nil {
 		return nil, StoreInfo{}, err
@@ -170,8 +200,8 @@ func infoOf(v *mvcc.View) StoreInfo {
 	return StoreInfo{Log: v.Log, Index: uint64(v.Log.Index), Stamp: uint64(v.Stamp), Revision: v.Revision, Compact: v.Compact, Keys: v.Keys, LiveBytes: v.LiveBytes}
 }
 
-// standing is where an engine stands, and the stamp of its compact revision.
-func standing(e engine.Engine) (view mvcc.View, floor engine.Stamp, err error) {
+// standing is where a store stands, and the stamp of its compact revision.
+func standing(e engine.Reader) (view mvcc.View, floor engine.Stamp, err error) {
 	if view, err = apply.LoadView(e); err != nil || view.Compact <= mvcc.FirstRevision {
 		return view, 0, err
 	}
@@ -186,27 +216,17 @@ func standing(e engine.Engine) (view mvcc.View, floor engine.Stamp, err error) {
 	return view, engine.Stamp(h.Stamp), nil
 }
 
-// inRuns hands out rows as engine.Load takes them, and counts them. step counts the present
-// keys: their number is known beforehand, and their rows take nearly all the time.
-func inRuns(rows *export.Rows, info *StoreInfo, step *progress.Step) engine.Rows {
-	var last []byte
+// inRuns returns rows as rowstore.Store.Load takes them.
+func inRuns(rows *export.Rows) engine.Rows {
 	return func() ([]engine.Row, error) {
 		var run []engine.Row
 		for size := 0; size < export.ChunkBytes && rows.Next(); {
 			r := rows.Row()
-			if len(r.Value) > 0 && !bytes.Equal(r.Key, last) && r.Key[0] == row.PrefixKey {
-				step.Add(1)
-			}
-			run, last = append(run, r), r.Key
-			size += len(r.Key) + len(r.Value)
+			run, size = append(run, r), size+len(r.Key)+len(r.Value)
 		}
-		if err := rows.Err(); err != nil {
-			return nil, err
+		if err := rows.Err(); err != nil || len(run) > 0 {
+			return run, err
 		}
-		if len(run) == 0 {
-			return nil, io.EOF
-		}
-		info.Rows += int64(len(run))
-		return run, nil
+		return nil, io.EOF
 	}
 }

@@ -12,8 +12,8 @@ import (
 	"github.com/quartet-kv/quartet/proto/storepb"
 	"github.com/quartet-kv/quartet/services/clock"
 	"github.com/quartet-kv/quartet/stored/internal/compare"
-	"github.com/quartet-kv/quartet/stored/internal/engine"
 	"github.com/quartet-kv/quartet/stored/internal/mvcc"
+	"github.com/quartet-kv/quartet/stored/internal/rowstore"
 )
 
 // fence is why a store serves nothing.
@@ -27,9 +27,9 @@ const fencePoll = time.Second
 
 // fence keeps a store that must not be believed from serving and from being copied, over
 // restarts too, and raises its alarm. Disarming that is how the store is told to begin
-// anew: fence then returns an empty engine. What was there is kept aside until the new
-// state is complete. When ctx ends there is neither an engine nor an error.
-func (s *Stored) fence(ctx context.Context, reason error) (engine.Engine, error) {
+// anew: fence then returns an empty store. What was there is kept aside until the new
+// state is complete. When ctx ends there is neither a store nor an error.
+func (s *Stored) fence(ctx context.Context, reason error) (*rowstore.Store, error) {
 	note, err := s.home.fenced()
 	if note == nil && err == nil {
 		note = &fenceNote{Reason: reason.Error()}
@@ -61,7 +61,7 @@ func (s *Stored) fence(ctx context.Context, reason error) (engine.Engine, error)
 		return nil, err
 	}
 	s.fenced.Store(nil)
-	return s.home.open()
+	return s.home.open(quietly)
 }
 
 // toldToRefill raises the alarm if that is not done, and then tells whether another

@@ -11,6 +11,7 @@ import (
 	"github.com/quartet-kv/quartet/services/logid"
 	"github.com/quartet-kv/quartet/stored/internal/engine"
 	"github.com/quartet-kv/quartet/stored/internal/fill"
+	"github.com/quartet-kv/quartet/stored/internal/rowstore"
 )
 
 // refillPause is how long a store waits before it looks for a source again.
@@ -22,14 +23,14 @@ const adviceOnOtherLog = "the store is unchanged and may hold the only copy of i
 // errDisk ends a store where a failing source would be left for another.
 var errDisk = errors.New("write the store")
 
-// refill returns an engine that the next life can begin with, after the log has
+// refill returns the rows that the next life can begin with, after the log has
 // refused the position of the last one: the state of another store, or nothing,
 // if the log is a new one that is there from its beginning.
 //
 // What the last life had is put aside when it is of no use and removed when its
 // replacement is on its way. A store that belongs to another cluster or history keeps it and
-// returns the error. When ctx ends there is neither an engine nor an error.
-func (s *Stored) refill(ctx context.Context, last *life, refused error) (engine.Engine, error) {
+// returns the error. When ctx ends there is neither a store nor an error.
+func (s *Stored) refill(ctx context.Context, last *life, refused error) (*rowstore.Store, error) {
 	at := last.state.View()
 	s.log.Warn("the log does not continue this store; it is filled from another one", "index", uint64(at.Log.Index), "epoch", uint64(at.Log.Epoch), "err", refused)
 	for ; ctx.Err() == nil; _ = clock.Sleep(ctx, refillPause) {
@@ -49,7 +50,7 @@ func (s *Stored) refill(ctx context.Context, last *life, refused error) (engine.
 			if err := s.home.putAside(); err != nil {
 				return nil, err
 			}
-			return s.home.open()
+			return s.home.open(quietly)
 		}
 		e, err := s.fillOnce(ctx)
 		if err == nil || errors.Is(err, errDisk) {
@@ -61,7 +62,7 @@ func (s *Stored) refill(ctx context.Context, last *life, refused error) (engine.
 }
 
 // fillOnce copies the state of the best source.
-func (s *Stored) fillOnce(ctx context.Context) (engine.Engine, error) {
+func (s *Stored) fillOnce(ctx context.Context) (*rowstore.Store, error) {
 	c, err := s.filler.Begin(ctx)
 	if err != nil {
 		return nil, err
@@ -69,8 +70,8 @@ func (s *Stored) fillOnce(ctx context.Context) (engine.Engine, error) {
 	defer c.Close()
 	start := s.deps.Clock.Now()
 	s.log.Info("filling the store", "from", c.From, "index", uint64(c.Position.Log.Index), "bytes", c.Bytes)
-	e, err := s.home.load(c)
-	if err != nil && !c.Broken {
+	e, err := s.home.load(c, func(int64, int64) error { return ctx.Err() })
+	if err != nil && !c.Broken && ctx.Err() == nil {
 		return nil, fmt.Errorf("%w: %w", errDisk, err)
 	}
 	if err != nil {

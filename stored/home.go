@@ -8,15 +8,18 @@ import (
 	"os"
 	"path/filepath"
 
+	"github.com/cockroachdb/pebble/v2/vfs"
+
 	"github.com/quartet-kv/quartet/services/datadir"
 	"github.com/quartet-kv/quartet/stored/internal/dirlock"
 	"github.com/quartet-kv/quartet/stored/internal/diskspace"
+	"github.com/quartet-kv/quartet/stored/internal/durable"
 	"github.com/quartet-kv/quartet/stored/internal/engine"
 	"github.com/quartet-kv/quartet/stored/internal/engine/badger"
 	"github.com/quartet-kv/quartet/stored/internal/engine/memory"
 	"github.com/quartet-kv/quartet/stored/internal/engine/pebble"
 	"github.com/quartet-kv/quartet/stored/internal/fill"
-	"github.com/quartet-kv/quartet/stored/internal/longkey"
+	"github.com/quartet-kv/quartet/stored/internal/rowstore"
 )
 
 // errNoRoom is returned for a state that the disk cannot hold.
@@ -24,7 +27,8 @@ var errNoRoom = errors.New("the disk is too small for the store")
 
 // home is the data directory:
 //
-//	<engine>            what the store has; the engine's own
+//	<engine>            the segments and the index; see package rowstore
+//	<engine>.converted  the verified result of a conversion from format 1; see upgrade.go
 //	<engine>.filling    another store's state on its way here. It takes its place
 //	                    when it is complete and durable; a start removes it.
 //	<engine>.restoring  a snapshot that is being restored. DirLayout does not list it, so
@@ -35,11 +39,16 @@ var errNoRoom = errors.New("the disk is too small for the store")
 type home struct {
 	config *Config
 	log    *slog.Logger
+	// memory holds the files of a store with the memory engine.
+	memory *vfs.MemFS
+	// wrapIndex lets tests put their own engine around the index.
+	wrapIndex func(engine.Engine) engine.Engine
 }
 
 const (
 	fillingSuffix   = ".filling"
 	restoringSuffix = ".restoring"
+	convertedSuffix = ".converted"
 	asideSuffix     = ".aside"
 	fencedSuffix    = ".fenced"
 
@@ -50,13 +59,16 @@ const (
 func DirLayout() datadir.Layout {
 	l := datadir.Layout{Scratch: []string{temporaryPrefix + "*"}}
 	for _, name := range []string{EngineBadger, EnginePebble} {
-		l.State = append(l.State, name, name+fillingSuffix, name+asideSuffix, name+fencedSuffix, name+indexSuffix)
+		l.State = append(l.State, name, name+fillingSuffix, name+convertedSuffix, name+asideSuffix, name+fencedSuffix, name+indexSuffix)
 		l.Scratch = append(l.Scratch, name+fencedSuffix+".new", name+indexSuffix+".new")
 	}
 	return l
 }
 
 func (h home) dir(suffix string) string {
+	if h.config.Engine == EngineMemory {
+		return "/" + EngineMemory + suffix
+	}
 	return filepath.Join(h.config.DataDir, h.config.Engine+suffix)
 }
 
@@ -87,31 +99,72 @@ func (h home) create() (release func(), err error) {
 
 // find is for tools, which make no store where there is none.
 func (h home) find() error {
+	if err := h.finishUpgrade(); err != nil {
+		return err
+	}
 	if _, err := os.Stat(h.dir("")); err != nil {
 		return fmt.Errorf("%w: give the store's own directory as --data-dir, such as default.etcd/store, and name its engine", err)
 	}
 	return nil
 }
 
-// open returns the engine on what the store has.
-func (h home) open() (engine.Engine, error) {
+func (h home) fs() vfs.FS {
 	if h.config.Engine == EngineMemory {
-		return longkey.New(memory.New()), nil
+		return h.memory
 	}
-	if err := h.sweep(); err != nil {
+	return vfs.Default
+}
+
+// prepare removes what an earlier process left half done, and creates an empty store if there is none.
+func (h home) prepare() error {
+	if h.config.Engine != EngineMemory {
+		if err := h.finishUpgrade(); err != nil {
+			return err
+		}
+		if err := h.sweep(); err != nil {
+			return err
+		}
+		if err := h.refuseOther(); err != nil {
+			return err
+		}
+	}
+	if _, err := h.fs().Stat(h.dir("")); !errors.Is(err, os.ErrNotExist) {
+		return err
+	}
+	if err := h.createRows(h.dir(fillingSuffix)); err != nil {
+		return err
+	}
+	return h.rename(fillingSuffix, "")
+}
+
+// open returns the store's rows, which must not have data format 1.
+func (h home) open(proceed proceedFunc) (*rowstore.Store, error) {
+	if err := h.prepare(); err != nil {
 		return nil, err
 	}
-	if err := h.refuseOther(); err != nil {
+	rows, err := h.openReplayed(h.dir(""), proceed)
+	if err != nil {
 		return nil, err
 	}
-	e, err := h.openDir(h.dir(""))
-	if err != nil || e.Synced().Log.IsZero() {
-		return e, err
+	return rows, h.removeAside(rows)
+}
+
+// removeAside removes the previous store once rows replace it. After an error, rows are closed.
+func (h home) removeAside(rows *rowstore.Store) error {
+	if rows.Synced() == (engine.Position{}) {
+		return nil
 	}
-	if err := os.RemoveAll(h.dir(asideSuffix)); err != nil {
-		return nil, errors.Join(err, e.Close())
+	if err := h.fs().RemoveAll(h.dir(asideSuffix)); err != nil {
+		return errors.Join(err, rows.Close())
 	}
-	return e, nil
+	return nil
+}
+
+func (h home) rename(fromSuffix, toSuffix string) error {
+	if err := h.fs().Rename(h.dir(fromSuffix), h.dir(toSuffix)); err != nil {
+		return err
+	}
+	return durable.SyncDir(h.fs(), filepath.Dir(h.dir("")))
 }
 
 // refuseOther refuses to begin an empty store beside one of another engine: whoever
@@ -128,27 +181,75 @@ func (h home) refuseOther() error {
 	return nil
 }
 
-func (h home) openDir(dir string) (engine.Engine, error) {
+// createRows makes an empty store in dir, in place of whatever is there.
+func (h home) createRows(dir string) error {
+	if err := h.fs().RemoveAll(dir); err != nil {
+		return err
+	}
+	if err := h.fs().MkdirAll(dir, 0o700); err != nil {
+		return err
+	}
+	if h.config.Engine != EngineMemory {
+		if err := keepOutFormat1(dir); err != nil {
+			return err
+		}
+	}
+	return rowstore.Create(h.fs(), dir)
+}
+
+// openRows opens the store in dir. The caller must replay it.
+func (h home) openRows(dir string) (*rowstore.Store, error) {
+	shares := h.config.shares()
+	return rowstore.Open(rowstore.Config{
+		FS: h.fs(), Dir: dir, BufferBytes: shares.writeBuffer, LookupBytes: shares.lookup,
+		OpenIndex: func(dir string) (engine.Engine, error) {
+			e, err := h.openEngine(dir)
+			if err == nil && h.wrapIndex != nil {
+				e = h.wrapIndex(e)
+			}
+			return e, err
+		},
+	})
+}
+
+// openReplayed opens the store in dir for use.
+func (h home) openReplayed(dir string, proceed proceedFunc) (*rowstore.Store, error) {
+	rows, err := h.openRows(dir)
+	if err != nil {
+		return nil, err
+	}
+	if err := rows.Replay(func(done, total int64) error { return proceed(stepRebuild, done, total) }); err != nil {
+		return nil, errors.Join(err, rows.Close())
+	}
+	return rows, nil
+}
+
+// quietly is the proceedFunc of work that is neither reported nor stopped.
+func quietly(string, int64, int64) error { return nil }
+
+func (h home) dropIndex() error { return rowstore.DropIndex(h.fs(), h.dir("")) }
+
+func (h home) openEngine(dir string) (engine.Engine, error) {
 	small := h.config.EngineProfile == ProfileSmall
-	if h.config.Engine == EnginePebble {
+	switch h.config.Engine {
+	case EngineMemory:
+		return memory.New(), nil
+	case EnginePebble:
 		profile := pebble.DefaultConfig()
 		if small {
 			profile = pebble.SmallConfig()
 		}
-		return longKeys(pebble.Open(dir, profile, h.log))
+		return pebble.Open(dir, profile, h.log)
 	}
 	profile := badger.DefaultConfig()
 	if small {
 		profile = badger.SmallConfig()
 	}
-	return longKeys(badger.Open(dir, profile, h.log))
-}
-
-func longKeys[E engine.Engine](e E, err error) (engine.Engine, error) {
+	e, err := badger.Open(dir, profile, h.log)
 	if err != nil {
 		return nil, err
 	}
-	return longkey.New(e), nil
+	return e, nil
 }
 
 // fenceNote is what a fenced store remembers over restarts.
@@ -234,10 +335,10 @@ func (h home) sweep() error {
 	return nil
 }
 
-// putAside makes the store empty. The engine must be closed.
+// putAside makes the store empty. Its rows must be closed.
 func (h home) putAside() error {
 	if h.config.Engine == EngineMemory {
-		return nil
+		return h.memory.RemoveAll(h.dir(""))
 	}
 	if err := os.RemoveAll(h.dir(asideSuffix)); err != nil {
 		return err
@@ -249,41 +350,55 @@ func (h home) putAside() error {
 	return syncDir(h.config.DataDir)
 }
 
-// load returns the engine with the state of another store in place of its own.
-func (h home) load(c *fill.Copy) (engine.Engine, error) {
-	if h.config.Engine == EngineMemory {
-		e := longkey.New(memory.New())
-		if err := engine.Load(e, c.Position, c.Rows); err != nil {
-			return nil, errors.Join(err, e.Close())
+// load replaces the store with the state of another one, and opens it.
+func (h home) load(c *fill.Copy, proceed func(done, total int64) error) (*rowstore.Store, error) {
+	if err := h.makeRoom(loadBytes(c.Bytes)); err != nil {
+		return nil, err
+	}
+	if err := h.loadFilling(c.Position, c.Rows, proceed); err != nil {
+		return nil, errors.Join(err, h.fs().RemoveAll(h.dir(fillingSuffix)))
+	}
+	if err := h.rename(fillingSuffix, ""); err != nil {
+		return nil, err
+	}
+	if h.config.Engine == EngineMemory { // its index has not survived Close
+		if err := h.dropIndex(); err != nil {
+			return nil, err
 		}
-		return e, nil
 	}
-	if err := h.makeRoom(c.Bytes); err != nil {
-		return nil, err
-	}
-	filling := h.dir(fillingSuffix)
-	e, err := h.openDir(filling)
+	return h.open(quietly)
+}
+
+// loadBytes is the disk space that loadFilling needs for rows of the given size: the temporary file
+// of the sort, the segments, and the index.
+func loadBytes(rowBytes int64) int64 { return 2*rowBytes + rowBytes/2 }
+
+// loadFilling writes a state to <engine>.filling.
+func (h home) loadFilling(pos engine.Position, from engine.Rows, proceed func(done, total int64) error) (err error) {
+	temporary, err := h.temporary()
 	if err != nil {
-		return nil, err
+		return err
 	}
-	err = errors.Join(engine.Load(e, c.Position, c.Rows), e.Close())
+	defer func() { err = errors.Join(err, os.RemoveAll(temporary)) }()
+	rows, err := h.createAndOpen(h.dir(fillingSuffix))
 	if err != nil {
-		return nil, errors.Join(err, os.RemoveAll(filling))
+		return err
 	}
-	if err := os.Rename(filling, h.dir("")); err != nil {
+	return errors.Join(rows.Load(pos, from, temporary, proceed), rows.Close())
+}
+
+func (h home) createAndOpen(dir string) (*rowstore.Store, error) {
+	if err := h.createRows(dir); err != nil {
 		return nil, err
 	}
-	if err := syncDir(h.config.DataDir); err != nil {
-		return nil, err
-	}
-	return h.open()
+	return h.openReplayed(dir, quietly)
 }
 
 // makeRoom removes what the store had and finds whether the disk can hold the
 // new state.
 func (h home) makeRoom(bytes int64) error {
-	// The rename comes first, because a start would take a partly removed engine for a corrupt one.
-	if err := h.putAside(); err != nil {
+	// The rename comes first, because a start would take a partly removed store for a corrupt one.
+	if err := h.putAside(); err != nil || h.config.Engine == EngineMemory {
 		return err
 	}
 	for _, suffix := range []string{fillingSuffix, asideSuffix} {
@@ -291,21 +406,29 @@ func (h home) makeRoom(bytes int64) error {
 			return err
 		}
 	}
+	return h.checkRoom(bytes)
+}
+
+// checkRoom returns errNoRoom unless the disk has that many bytes free.
+func (h home) checkRoom(bytes int64) error {
+	if h.config.Engine == EngineMemory {
+		return nil
+	}
 	free, err := diskspace.Free(h.config.DataDir)
 	if err != nil {
 		return fmt.Errorf("free space of %s: %w", h.config.DataDir, err)
 	}
-	// Tables are written once, with some room for what is applied next.
-	if need := bytes + bytes/8; free < need {
-		return fmt.Errorf("%w: %s has %d MB free, the state takes %d MB", errNoRoom, h.config.DataDir, free>>20, need>>20)
+	if free < bytes {
+		return fmt.Errorf("%w: %s has %d MiB free and needs %d MiB", errNoRoom, h.config.DataDir, free>>20, bytes>>20+1)
 	}
 	return nil
 }
 
-func syncDir(dir string) error {
-	d, err := os.Open(dir)
-	if err != nil {
-		return err
+func ignoreNotExist(err error) error {
+	if errors.Is(err, os.ErrNotExist) {
+		return nil
 	}
-	return errors.Join(d.Sync(), d.Close())
+	return err
 }
+
+func syncDir(dir string) error { return durable.SyncDir(vfs.Default, dir) }

@@ -26,7 +26,7 @@ func (l *life) saveIndex(home home, at engine.Position) error {
 	if home.config.Engine == EngineMemory {
 		return nil
 	}
-	raw, _, err := l.engine.Get(row.MetaKey(), at.Stamp)
+	raw, _, err := l.rows.Get(row.MetaKey(), at.Stamp)
 	if errors.Is(err, engine.ErrNotFound) {
 		return nil // nothing was written yet
 	}

@@ -69,18 +69,15 @@ func Restore(c RestoreConfig, log *slog.Logger, report progress.Func) (err error
 	if _, err := os.Stat(h.dir("")); !errors.Is(err, os.ErrNotExist) {
 		return errors.Join(fmt.Errorf("%s holds a store already: name another directory", c.DataDir), err)
 	}
-	if err := h.makeRoom(info.Bytes); err != nil {
+	if err := h.makeRoom(info.Bytes + info.Bytes/2); err != nil {
 		return err
 	}
-	e, err := h.openDir(h.dir(restoringSuffix))
+	e, err := h.createAndOpen(h.dir(restoringSuffix))
 	if err != nil {
 		return err
 	}
 	if err := errors.Join(f.Restore(e, c.Epoch, c.Bump), e.Close()); err != nil {
 		return err
 	}
-	if err := os.Rename(h.dir(restoringSuffix), h.dir("")); err != nil {
-		return err
-	}
-	return syncDir(c.DataDir)
+	return h.rename(restoringSuffix, "")
 }

@@ -113,7 +113,7 @@ func (s *Stored) Reclaim(context.Context, *storepb.ReclaimRequest) (*storepb.Rec
 	if err != nil {
 		return nil, err
 	}
-	go l.reclaim() // the engine waits for it before it closes
+	l.compact.Defragment()
 	return &storepb.ReclaimResponse{}, nil
 }
 
@@ -140,11 +140,22 @@ func (s *Stored) GetStatus(context.Context, *storepb.GetStatusRequest) (*storepb
 }
 
 func (s *Stored) status() *storepb.Status {
-	l, err := s.now()
-	if err != nil {
-		return s.idle()
+	var status *storepb.Status
+	if l, err := s.now(); err == nil {
+		status = s.serving(l)
+	} else {
+		status = s.idle()
 	}
-	v, sizes := l.state.View(), l.engine.Sizes()
+	if activity := s.activity.Load(); activity != nil {
+		status.Activity = *activity
+	}
+	status.IndexRebuilds, status.Scrubbing, status.Scrubbed = s.rebuilds.Load(), s.scrubber.running.Load(), s.scrubber.finished.Load()
+	return status
+}
+
+// serving is the status of a store that has a life.
+func (s *Stored) serving(l *life) *storepb.Status {
+	v, sizes := l.state.View(), l.rows.Sizes()
 	var alarms []*storepb.Alarm
 	var fenced []uint64
 	for _, a := range v.Alarms {
@@ -156,7 +167,7 @@ func (s *Stored) status() *storepb.Status {
 	}
 	return &storepb.Status{
 		ClusterId: v.ClusterID, History: v.History.ID, MemberId: l.pipeline.Member(),
-		Applied: v.Log.Proto(), Synced: l.engine.Synced().Log.Proto(),
+		Applied: v.Log.Proto(), Synced: l.rows.Synced().Log.Proto(),
 		Revision: v.Revision, CompactRevision: v.Compact, RaftTerm: uint64(v.Term), Stamp: uint64(v.Stamp),
 		DiskBytes: sizes.Disk, LiveBytes: min(v.LiveBytes, sizes.Disk), Keys: v.Keys,
 		Engine: s.config.Engine, Gateways: l.state.Gateways(), Claim: v.Claim, ClaimMember: v.ClaimMember,

@@ -14,14 +14,14 @@ import (
 	"github.com/quartet-kv/quartet/services/clock"
 	"github.com/quartet-kv/quartet/services/errs"
 	"github.com/quartet-kv/quartet/services/progress"
-	"github.com/quartet-kv/quartet/stored/internal/engine"
 	"github.com/quartet-kv/quartet/stored/internal/etcdfile"
+	"github.com/quartet-kv/quartet/stored/internal/rowstore"
 )
 
 // snapshotChunkBytes is what etcd sends at a time.
 const snapshotChunkBytes = 32 << 10
 
-// snapshot sends the state that the engine holds, by way of a file.
+// snapshot sends the state, by way of a file.
 func (s *Stored) snapshot(l *life, g grpc.ServerStreamingServer[storepb.SnapshotChunk]) (err error) {
 	dir, err := s.home.temporary()
 	if err != nil {
@@ -57,17 +57,17 @@ func (s *Stored) snapshot(l *life, g grpc.ServerStreamingServer[storepb.Snapshot
 func (l *life) writeSnapshot(g grpc.ServerStreamingServer[storepb.SnapshotChunk], path string) error {
 	ctx := g.Context()
 	// What was applied before the call is in the file.
-	if err := l.state.WaitIndex(ctx, l.state.View().Log.Index); err != nil {
+	if err := l.pipeline.WaitSynced(ctx, l.state.View().Log.Index); err != nil {
 		return err
 	}
-	pos := l.pins.Take(func() engine.Position { return l.state.Committed().Position })
+	pos := l.pins.Take(l.rows.Synced)
 	defer l.pins.Release(pos)
-	meta, floor, err := l.state.MetaAt(ctx, pos.Stamp)
+	meta, floor, err := l.state.MetaAt(pos.Stamp)
 	if err != nil {
 		return err
 	}
 	err = etcdfile.Write(path, etcdfile.Source{
-		Engine: l.engine, At: pos.Stamp, Floor: floor, Meta: meta,
+		Rows: l.rows, At: pos.Stamp, Floor: floor, Meta: meta,
 		Proceed: func() error {
 			if !l.pins.Extend(pos) {
 				return errs.ErrExportGone
@@ -76,11 +76,10 @@ func (l *life) writeSnapshot(g grpc.ServerStreamingServer[storepb.SnapshotChunk]
 			return ctx.Err()
 		},
 	})
-	if errors.Is(err, engine.ErrCorrupt) && !l.pins.Extend(pos) {
+	if err != nil && !l.pins.Extend(pos) {
 		return errs.ErrExportGone // a purge may have caused the error
 	}
-	l.engine.Report(err)
-	return err
+	return l.rows.Report(err)
 }
 
 // SaveSnapshot writes what a stopped store has to a file, which is replaced: the state at
@@ -103,7 +102,10 @@ func SaveSnapshot(dataDir, kind, path string, log *slog.Logger, report progress.
 	if note != nil {
 		return info, fmt.Errorf("%s must not be believed, take another member's: %s", dataDir, note.Reason)
 	}
-	e, err := h.openDir(h.dir(""))
+	e, err := h.openOffline(report)
+	if errors.Is(err, rowstore.ErrIndex) {
+		e, err = h.rebuild(report)
+	}
 	if err != nil {
 		return info, err
 	}
@@ -117,7 +119,7 @@ func SaveSnapshot(dataDir, kind, path string, log *slog.Logger, report progress.
 		return info, err
 	}
 	report.Report("writing the snapshot", 0, 0)
-	err = etcdfile.Write(part, etcdfile.Source{Engine: e, At: view.Stamp, Floor: floor, Meta: view.Meta, Proceed: func() error { return nil }})
+	err = etcdfile.Write(part, etcdfile.Source{Rows: e, At: view.Stamp, Floor: floor, Meta: view.Meta, Proceed: func() error { return nil }})
 	if err == nil {
 		err = etcdfile.Seal(part)
 	}

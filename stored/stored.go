@@ -2,19 +2,20 @@
 // readable at any kept revision.
 //
 // It follows its member's consensusd, applies each entry (internal/apply), keeps
-// the rows in an engine (internal/engine) and the present generation of keys in
+// the rows in segments with an index (internal/rowstore) and the present generation of keys in
 // memory (services/keyspace), tells gateways how their commands ended
 // (internal/outcome), publishes what changed (internal/publish), feeds lessors
 // (internal/leases) and answers reads (internal/read). Its promise to those who
 // call it is services/store.
 //
 // A store is ready as soon as it is open: nothing is rebuilt before it serves.
-// What the keyspace does not know yet is asked of the engine.
+// What the keyspace does not know yet is read from the row store.
 //
 // A Stored lives one life (life.go) after another. A life ends when the log no
 // longer has what it needs, or is another history; then the state is copied from
 // another store (fill.go) and the next life begins with it. A store that is damaged, or not
-// what the others are, is fenced (fence.go) until it is told to do the same.
+// what the others are, is fenced (fence.go) until it is told to do the same. A life also ends when
+// the index is corrupt; the store then rebuilds it (rebuild.go).
 package stored
 
 import (
@@ -25,6 +26,7 @@ import (
 	"log/slog"
 	"sync/atomic"
 
+	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/prometheus/client_golang/prometheus"
 	"google.golang.org/grpc"
 
@@ -37,13 +39,13 @@ import (
 	"github.com/quartet-kv/quartet/stored/internal/compare"
 	"github.com/quartet-kv/quartet/stored/internal/engine"
 	"github.com/quartet-kv/quartet/stored/internal/fill"
+	"github.com/quartet-kv/quartet/stored/internal/rowstore"
 )
 
 // Deps are what a store needs from outside. Zero fields but Dialer have
 // defaults.
 type Deps struct {
-	// Writing and Reading, unless nil, are called again and again while so much is written that the
-	// engine has work in the background, and while a long history is read.
+	// Deprecated: Writing and Reading are never called.
 	Writing, Reading func()
 	Log              *slog.Logger
 	Metrics          prometheus.Registerer
@@ -54,8 +56,8 @@ type Deps struct {
 	BusTLS *tls.Config
 	Clock  clock.Clock
 
-	// engine stands for the configured one, in tests.
-	engine engine.Engine
+	// wrapIndex lets tests put their own engine around the index.
+	wrapIndex func(engine.Engine) engine.Engine
 }
 
 // Stored is one store.
@@ -70,16 +72,19 @@ type Stored struct {
 	release  func() // of the data directory; nil before it is held
 
 	snapshotting atomic.Bool
+	scrubber     scrubber
+	activity     atomic.Pointer[string] // the running conversion or rebuild
+	rebuilds     atomic.Uint64
 
 	// life is what serves; nil while the store is being filled, or fenced.
 	life   atomic.Pointer[life]
-	broken error // why there is no life at the start
+	broken error // why there is no life
 	fenced atomic.Pointer[fence]
 
 	storepb.UnimplementedStoreServer
 }
 
-// New opens the engine and finds where it stands. Run closes it: a Stored that
+// New opens the store and finds where it stands. Run closes it: a Stored that
 // is never run keeps its directory locked.
 func New(cfg Config, deps Deps) (*Stored, error) {
 	if err := cfg.Validate(); err != nil {
@@ -91,9 +96,10 @@ func New(cfg Config, deps Deps) (*Stored, error) {
 	if deps.Clock == nil {
 		deps.Clock = clock.Real()
 	}
-	s := &Stored{config: cfg, log: deps.Log, home: home{config: &cfg, log: deps.Log}}
+	s := &Stored{config: cfg, log: deps.Log, home: home{config: &cfg, log: deps.Log, memory: vfs.NewMem(), wrapIndex: deps.wrapIndex}}
 	s.filler = &fill.Filler{Dialer: deps.Dialer, Log: deps.Log, Consensus: cfg.MemberConsensus}
-	s.metrics = newMetrics(deps.Metrics, s.status, s.keyspaceBytes, s.keyspaceComplete, s.openIterators, s.rowsBehind)
+	s.metrics = newMetrics(deps.Metrics, s.status, s.keyspaceBytes, s.keyspaceComplete, s.rowStats)
+	s.scrubber.interval, s.scrubber.bytes = cfg.ScrubInterval, s.metrics.scrubbed
 	if deps.Bus == nil && cfg.NATS != "" {
 		b, err := nats.Connect(nats.Config{URLs: []string{cfg.NATS}, Name: "stored " + cfg.name(), TLS: deps.BusTLS, Log: deps.Log})
 		if err != nil {
@@ -121,47 +127,41 @@ func (s *Stored) begin() (err error) {
 	if before != nil || err != nil {
 		return err
 	}
-	e := s.deps.engine
-	if e == nil {
-		if e, err = s.home.open(); errors.Is(err, engine.ErrCorrupt) {
-			s.broken = err
-			return nil
-		} else if err != nil {
-			return fmt.Errorf("open the engine: %w", err)
-		}
-	}
-	return s.beginWith(e)
+	return s.beginWith(s.openQuickly())
 }
 
-// beginWith starts a life on an engine, unless that is damaged.
-func (s *Stored) beginWith(e engine.Engine) error {
-	l, err := s.newLife(e)
+// beginWith starts a life on rows, which are the result of opening the store. It leaves the errors
+// that Run can deal with in s.broken.
+func (s *Stored) beginWith(rows *rowstore.Store, err error) error {
 	if err == nil {
-		s.life.Store(l)
-		return nil
+		var l *life
+		if l, err = s.newLife(rows); err == nil {
+			s.life.Store(l)
+			return nil
+		}
+		err = errors.Join(err, rows.Close())
 	}
-	err = errors.Join(err, e.Close())
-	if errors.Is(err, engine.ErrCorrupt) {
+	if errors.Is(err, engine.ErrCorrupt) || errors.Is(err, rowstore.ErrIndex) || errors.Is(err, errSlowStart) {
 		s.broken = err
 		return nil
 	}
-	return err
+	return fmt.Errorf("open the store: %w", err)
 }
 
 // Register adds the Store service.
 func (s *Stored) Register(r grpc.ServiceRegistrar) { storepb.RegisterStoreServer(r, s) }
 
 // Run follows the log until ctx ends, and returns nil; or until the store cannot
-// go on, and returns why. It syncs and closes the engine before it returns; calls
+// go on, and returns why. It syncs and closes the store before it returns; calls
 // that still need it fail.
 func (s *Stored) Run(ctx context.Context) error {
 	defer s.close()
 	for {
-		e, err := s.live(ctx)
-		if err != nil || e == nil {
+		rows, err := s.live(ctx)
+		if err != nil || rows == nil {
 			return err
 		}
-		if err := s.beginWith(e); err != nil {
+		if err := s.beginWith(rows, nil); err != nil {
 			return err
 		}
 	}
@@ -176,15 +176,24 @@ func (s *Stored) close() {
 	}
 }
 
-// live lives one life to its end, and returns the engine for the next one; neither that
+// live lives one life to its end, and returns the rows for the next one; neither that
 // nor an error when ctx ended.
-func (s *Stored) live(ctx context.Context) (engine.Engine, error) {
+func (s *Stored) live(ctx context.Context) (*rowstore.Store, error) {
 	l, err := s.life.Load(), s.broken
 	if l != nil {
 		err = l.run(ctx)
 	}
+	corrupt := errors.Is(err, engine.ErrCorrupt) || errors.Is(err, compare.ErrDiverged)
+	if !corrupt && (errors.Is(err, rowstore.ErrIndex) || errors.Is(err, errSlowStart)) {
+		s.life.Store(nil)
+		rows, err := s.recover(ctx, err)
+		if errors.Is(err, engine.ErrCorrupt) {
+			return s.fence(ctx, err)
+		}
+		return rows, err
+	}
 	switch {
-	case errors.Is(err, engine.ErrCorrupt), errors.Is(err, compare.ErrDiverged):
+	case corrupt:
 		s.life.Store(nil)
 		return s.fence(ctx, err)
 	case errors.Is(err, errDisk): // whatever else ended it: this disk is not to be filled
@@ -195,20 +204,11 @@ func (s *Stored) live(ctx context.Context) (engine.Engine, error) {
 	return nil, err
 }
 
-// openIterators counts readers of the engine.
-func (s *Stored) openIterators() float64 {
+func (s *Stored) rowStats() rowstore.Stats {
 	if l := s.life.Load(); l != nil {
-		return float64(l.engine.Iterators())
+		return l.rows.Stats()
 	}
-	return 0
-}
-
-func (s *Stored) rowsBehind() float64 {
-	if l := s.life.Load(); l != nil {
-		rows, _ := l.behind.Backlog()
-		return float64(rows)
-	}
-	return 0
+	return rowstore.Stats{}
 }
 
 func (s *Stored) keyspaceBytes() float64 {

@@ -1754,7 +1754,16 @@ type Status struct {
 	// Fenced_members are those whose stores are fenced, as far as this one knows.
 	FencedMembers []uint64 `protobuf:"varint,21,rep,packed,name=fenced_members,json=fencedMembers,proto3" json:"fenced_members,omitempty"`
 	// History is the history ID of the applied position; 0 if it is unknown.
-	History       uint64 `protobuf:"varint,22,opt,name=history,proto3" json:"history,omitempty"`
+	History uint64 `protobuf:"varint,22,opt,name=history,proto3" json:"history,omitempty"`
+	// Activity is the conversion or the rebuild of the index that is running, with its progress.
+	// Filling is true during it.
+	Activity string `protobuf:"bytes,23,opt,name=activity,proto3" json:"activity,omitempty"`
+	// Index_rebuilds counts the rebuilds of the index since the process started.
+	IndexRebuilds uint64 `protobuf:"varint,24,opt,name=index_rebuilds,json=indexRebuilds,proto3" json:"index_rebuilds,omitempty"`
+	// Scrubbing is true while the store verifies its files.
+	Scrubbing bool `protobuf:"varint,25,opt,name=scrubbing,proto3" json:"scrubbing,omitempty"`
+	// Scrubbed is the Unix time of the last complete scrub; 0 if there was none since the start.
+	Scrubbed      int64 `protobuf:"varint,26,opt,name=scrubbed,proto3" json:"scrubbed,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1939,6 +1948,34 @@ func (x *Status) GetFencedMembers() []uint64 {
 func (x *Status) GetHistory() uint64 {
 	if x != nil {
 		return x.History
+	}
+	return 0
+}
+
+func (x *Status) GetActivity() string {
+	if x != nil {
+		return x.Activity
+	}
+	return ""
+}
+
+func (x *Status) GetIndexRebuilds() uint64 {
+	if x != nil {
+		return x.IndexRebuilds
+	}
+	return 0
+}
+
+func (x *Status) GetScrubbing() bool {
+	if x != nil {
+		return x.Scrubbing
+	}
+	return false
+}
+
+func (x *Status) GetScrubbed() int64 {
+	if x != nil {
+		return x.Scrubbed
 	}
 	return 0
 }
@@ -2510,7 +2547,7 @@ const file_storepb_store_proto_rawDesc = "" +
 	"\x03key\x18\x01 \x01(\fR\x03key\x12\x14\n" +
 	"\x05stamp\x18\x02 \x01(\x04R\x05stamp\x12\x14\n" +
 	"\x05value\x18\x03 \x01(\fR\x05value\"\x12\n" +
-	"\x10GetStatusRequest\"\xda\x05\n" +
+	"\x10GetStatusRequest\"\xd7\x06\n" +
 	"\x06Status\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\x04R\tclusterId\x12\x1b\n" +
@@ -2539,7 +2576,11 @@ const file_storepb_store_proto_rawDesc = "" +
 	"\x06alarms\x18\x13 \x03(\v2\x17.quartet.store.v1.AlarmR\x06alarms\x12\x16\n" +
 	"\x06fenced\x18\x14 \x01(\tR\x06fenced\x12%\n" +
 	"\x0efenced_members\x18\x15 \x03(\x04R\rfencedMembers\x12\x18\n" +
-	"\ahistory\x18\x16 \x01(\x04R\ahistory\"3\n" +
+	"\ahistory\x18\x16 \x01(\x04R\ahistory\x12\x1a\n" +
+	"\bactivity\x18\x17 \x01(\tR\bactivity\x12%\n" +
+	"\x0eindex_rebuilds\x18\x18 \x01(\x04R\rindexRebuilds\x12\x1c\n" +
+	"\tscrubbing\x18\x19 \x01(\bR\tscrubbing\x12\x1a\n" +
+	"\bscrubbed\x18\x1a \x01(\x03R\bscrubbed\"3\n" +
 	"\x05Alarm\x12\x16\n" +
 	"\x06member\x18\x01 \x01(\x04R\x06member\x12\x12\n" +
 	"\x04type\x18\x02 \x01(\x05R\x04type\"H\n" +

@@ -135,6 +135,13 @@ func (k *Keyspace) Complete() bool {
 
 func (s *state) complete() bool { return s.filled && !s.partial() }
 
+// Partial reports whether the budget was spent. Fill then needs no values. Only Reset ends that state.
+func (k *Keyspace) Partial() bool {
+	k.mu.RLock()
+	defer k.mu.RUnlock()
+	return k.mu.partial()
+}
+
 // Bytes is the memory that keys, values and their overhead take.
 func (k *Keyspace) Bytes() int64 {
 	k.mu.RLock()

@@ -12,7 +12,7 @@ import (
 
 // storeCommand is about a store's data directory while no store runs on it.
 func storeCommand() *cobra.Command {
-	cmd := &cobra.Command{Use: "store", Short: "Check, convert or save the data directory of a store that is stopped"}
+	cmd := &cobra.Command{Use: "store", Short: "Verify, repair, convert or save the data directory of a stopped store"}
 	dir, from, to := "", stored.EngineBadger, stored.EnginePebble
 	show := func(cmd *cobra.Command, done string, i stored.StoreInfo) {
 		fmt.Fprintf(cmd.OutOrStdout(), "%s: %d keys of %d bytes at revision %d, compacted at %d; index %d, %d rows\n",
@@ -20,7 +20,7 @@ func storeCommand() *cobra.Command {
 	}
 	verify := &cobra.Command{
 		Use:   "verify",
-		Short: "Read every row of a store and check it",
+		Short: "Verify the segments, the index and every row of a store",
 		Args:  cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			b := bar.New(cmd.ErrOrStderr())
@@ -28,6 +28,22 @@ func storeCommand() *cobra.Command {
 			b.Clear()
 			if err == nil {
 				show(cmd, "intact", info)
+			}
+			return err
+		},
+	}
+	rebuild := &cobra.Command{
+		Use:   "rebuild",
+		Short: "Build a new index from the segments of a store",
+		Long: `Replaces the index of a stopped store with a new one, and then verifies the store. The index holds no data of
+its own, so nothing is lost. A running store does this by itself when it finds that its index is corrupt.`,
+		Args: cobra.NoArgs,
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			b := bar.New(cmd.ErrOrStderr())
+			info, err := stored.Rebuild(dir, from, daemon.NewLog("warn"), b.Report)
+			b.Clear()
+			if err == nil {
+				show(cmd, "rebuilt", info)
 			}
 			return err
 		},
@@ -62,15 +78,15 @@ store had applied when it was stopped. One that was killed may lack the last sec
 			return err
 		},
 	}
-	for _, c := range []*cobra.Command{verify, convert, save} {
+	for _, c := range []*cobra.Command{verify, rebuild, convert, save} {
 		c.Flags().StringVar(&dir, "data-dir", dir, "the store's own directory, for instance default.etcd/store")
 		_ = c.MarkFlagRequired("data-dir") // it was just added
 	}
-	for _, c := range []*cobra.Command{verify, save} {
+	for _, c := range []*cobra.Command{verify, rebuild, save} {
 		c.Flags().StringVar(&from, "engine", from, "engine of the store: badger or pebble")
 	}
 	convert.Flags().StringVar(&from, "from", from, "engine of the store")
 	convert.Flags().StringVar(&to, "to", to, "engine to have it in")
-	cmd.AddCommand(verify, convert, save)
+	cmd.AddCommand(verify, rebuild, convert, save)
 	return cmd
 }

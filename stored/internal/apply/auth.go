@@ -16,7 +16,7 @@ import (
 
 // loadAuth reads users and roles as the engine has them.
 func (m *Machine) loadAuth() error {
-	it := m.state.Engine.Iterate(engine.IterOptions{Lower: []byte{row.PrefixAuth}, Upper: []byte{row.PrefixAuth + 1}, At: m.pos.Stamp})
+	it := m.state.Rows.Iterate(engine.IterOptions{Lower: []byte{row.PrefixAuth}, Upper: []byte{row.PrefixAuth + 1}, At: m.pos.Stamp})
 	defer it.Close()
 	state := auth.New()
 	for it.Next() { // the head comes first

@@ -1,7 +1,7 @@
 // Package apply is the state machine: what a store's state is after each entry
 // of the log. It is a pure function of the log. It reads no clock, draws no
-// random number, starts no goroutine, and does no I/O but asking the engine for
-// what the keyspace does not know.
+// random number, starts no goroutine, and does no I/O but appending rows and
+// reading those that the keyspace does not know.
 //
 // # Stages of a command
 //
@@ -14,8 +14,7 @@
 //     below the stamp. It may refuse the command with etcd's error; then
 //     nothing was written.
 //  5. Write: all changes of a command make one revision. They go to the
-//     keyspace, at once visible to readers, and as rows at the stamp into the
-//     open batch, which the pipeline commits to the engine.
+//     row store at the stamp, and then to the keyspace, where readers see them.
 //  6. Outcome: what is told to the proposer. Ranges within a transaction are
 //     only validated here; they are read when the outcome is sent, and only
 //     where somebody asks for it.
@@ -24,10 +23,8 @@
 //
 //  1. Indexes are contiguous; stamps and revisions never go down, and a revision
 //     is made by exactly one stamp.
-//  2. Reads are at the stamp below the command's own: from the keyspace, which
-//     holds all that the engine has not got yet, or from the engine at the stamp
-//     that it was committed to. Never "the newest row", since rows of an earlier
-//     life may lie above.
+//  2. A command reads the state that all earlier writes have left, from the
+//     keyspace or from the row store.
 //  3. A command that fails changes nothing but its session's number.
 //  4. Whatever the payload holds, every store comes to the same result: a
 //     payload that cannot be decoded is an entry without commands, a body that
@@ -41,7 +38,7 @@
 //
 // Sessions are all in memory, bounded in number. Lease records are, up to
 // leasesKnownMax, as they are asked for or recalled after a start. Keys are where
-// the keyspace has them. Rows wait here until the engine has them.
+// the keyspace has them.
 //
 // The apply loop of the pipeline owns a Machine; nothing in it is safe for
 // another goroutine.

@@ -19,9 +19,9 @@ const (
 	gatewayBytesMax = 16 << 10
 )
 
-// loadGateways reads the gateways as the engine has them, in order of their names.
+// loadGateways reads the stored gateways, in order of their names.
 func (m *Machine) loadGateways() error {
-	it := m.state.Engine.Iterate(engine.IterOptions{Lower: []byte{row.PrefixGateway}, Upper: []byte{row.PrefixGateway + 1}, At: m.pos.Stamp})
+	it := m.state.Rows.Iterate(engine.IterOptions{Lower: []byte{row.PrefixGateway}, Upper: []byte{row.PrefixGateway + 1}, At: m.pos.Stamp})
 	defer it.Close()
 	var all []*logpb.Gateway
 	for it.Next() {

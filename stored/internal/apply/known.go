@@ -2,7 +2,6 @@ package apply
 
 import (
 	"bytes"
-	"slices"
 
 	"github.com/quartet-kv/quartet/stored/internal/engine"
 	"github.com/quartet-kv/quartet/stored/internal/mvcc"
@@ -10,12 +9,9 @@ import (
 )
 
 const (
-	// leasesKnownMax bounds the leases whose records are in memory, beside those that the
-	// engine does not have yet.
+	// leasesKnownMax bounds the leases whose records are in memory.
 	leasesKnownMax = 1 << 18
-	// leasesLookedAt is how many are looked at for one to forget.
-	leasesLookedAt = 4
-	// attachedFewMax is how many keys of a lease are remembered. The engine is asked for
+	// attachedFewMax is how many keys of a lease are remembered. The row store is asked for
 	// those of a lease that has more, once for many.
 	attachedFewMax = 4
 	// prefetchLeases is how many leases are fetched at a time before they end.
@@ -28,16 +24,13 @@ const (
 	recallBytesMax       = 16 << 20
 )
 
-// leaseRecord is what is known of a lease without the engine: what it does not have yet,
-// and what it was asked for.
+// leaseRecord is what is known of a lease without the row store.
 type leaseRecord struct {
 	row.Lease
 	// few says that keys has all that are attached, and perhaps some that were,
-	// so that when many leases end the engine need not be walked for each.
+	// so that when many leases end the row store need not be walked for each.
 	few  bool
 	keys [][]byte
-	// changed is the stamp that made it so, 0 if the engine said it.
-	changed engine.Stamp
 }
 
 // recalled is how far Recall has come.
@@ -51,10 +44,7 @@ func (m *Machine) lookupLease(id int64) (leaseRecord, bool, error) {
 	if l, ok := m.leases[id]; ok {
 		return l, true, nil
 	}
-	if m.open.ended[id] || slices.ContainsFunc(m.uncommitted, func(b *Batch) bool { return b.ended[id] }) {
-		return leaseRecord{}, false, nil
-	}
-	l, ok, err := mvcc.EngineLease(m.state.Engine, id, m.state.Committed().Stamp)
+	l, ok, err := mvcc.StoredLease(m.state.Rows, id, m.pos.Stamp)
 	if err == nil && ok {
 		m.knownLease(id, leaseRecord{Lease: l})
 	}
@@ -75,18 +65,15 @@ func (m *Machine) prefetch(fences []fence) {
 	m.state.Keyspace.Prefetch(keys)
 }
 
-// knownLease remembers a record, and forgets any that the engine has if there are too many.
+// knownLease remembers a record, and forgets another one if there are too many.
 func (m *Machine) knownLease(id int64, l leaseRecord) {
 	m.leases[id] = l
 	if len(m.leases) <= m.leasesMax {
 		return
 	}
-	committed, looked := m.state.Committed().Stamp, 0
-	for other, l := range m.leases {
-		if other != id && l.changed <= committed {
+	for other := range m.leases {
+		if other != id {
 			delete(m.leases, other)
-		}
-		if looked++; looked == leasesLookedAt {
 			return
 		}
 	}
@@ -108,11 +95,9 @@ func (m *Machine) knownAttachment(id int64, key []byte) {
 
 // Recall learns of a few more of the leases that are older than the Machine, and of their keys,
 // and tells whether it wants to be called again. No result depends on it: but a lease that has to
-// be read from the engine when it ends holds up all other commands six times as long.
+// be read from the row store when it ends holds up all other commands six times as long.
 func (m *Machine) Recall() (more bool, err error) {
-	// Bounds that begin alike keep the engine from looking at the many versions of the next row.
-	end := append(row.LeaseKey(-1), 0)
-	it := m.state.Engine.Iterate(engine.IterOptions{Lower: m.recalled.from, Upper: end, At: m.state.Committed().Stamp})
+	it := m.state.Rows.Iterate(engine.IterOptions{Lower: m.recalled.from, Upper: []byte{row.PrefixLease + 1}, At: m.pos.Stamp})
 	defer it.Close()
 	for range recallLeases {
 		if len(m.leases) >= m.leasesMax || m.recalled.bytes >= recallBytesMax || !it.Next() {
@@ -148,15 +133,11 @@ func (m *Machine) recall(id int64) error {
 	return nil
 }
 
-// attachments returns, in no order and some perhaps twice, the keys that are attached to a lease
-// and some that were. They are not all if the engine has more than rowsMax rows of them.
+// attachments returns the keys that are attached to a lease. They are not all if the lease has more
+// than rowsMax attachment rows.
 func (m *Machine) attachments(id int64, l *leaseRecord, rowsMax int) (keys [][]byte, all bool, err error) {
-	for _, b := range m.uncommitted {
-		keys = append(keys, b.attached[id]...)
-	}
-	keys = append(keys, m.open.attached[id]...)
 	rows := 0
-	err = mvcc.EngineAttachments(m.state.Engine, id, l.Lease, m.state.Committed().Stamp, func(key []byte, counts bool) bool {
+	err = mvcc.StoredAttachments(m.state.Rows, id, l.Lease, m.pos.Stamp, func(key []byte, counts bool) bool {
 		if rows++; counts {
 			keys = append(keys, key)
 		}

@@ -91,7 +91,6 @@ func (m *Machine) deleteAll(keys []keyspace.Item) {
 	}
 	slices.SortFunc(ordered, func(a, b *keyspace.Item) int { return bytes.Compare(a.Key, b.Key) })
 	m.write.begin(false)
-	m.write.leasesEnd = true
 	for _, it := range ordered {
 		m.write.delete(*it, m.meta.Revision+1)
 	}
@@ -104,10 +103,6 @@ func (m *Machine) end(id int64, l row.Lease) {
 	m.row(row.LeaseKey(id), nil)
 	m.unlist(id)
 	delete(m.leases, id)
-	if m.open.ended == nil {
-		m.open.ended = make(map[int64]bool)
-	}
-	m.open.ended[id] = true
 	m.leaseChanged(storepb.LeaseChange_REVOKED, id, l)
 }
 
@@ -120,9 +115,6 @@ func (m *Machine) applyExpire(body []byte) (result, error) {
 		return refused(errs.ErrStaleClaim)
 	}
 	// Leases that end together share revisions: each costs rows and news of its own.
-	if m.open.ended == nil {
-		m.open.ended = make(map[int64]bool, len(req.fences)) // to grow it costs more than to fill it
-	}
 	keys := m.expired[:0]
 	size := 0
 	for i, fence := range req.fences {
@@ -151,7 +143,7 @@ func (m *Machine) applyExpire(body []byte) (result, error) {
 		m.end(fence.id, l.Lease)
 	}
 	m.deleteAll(keys)
-	if cap(keys) <= spareRowsMax {
+	if cap(keys) <= scratchMax {
 		m.expired = keys
 	}
 	return result{}, nil
@@ -201,7 +193,6 @@ func (m *Machine) applyClaim(body []byte) (result, error) {
 }
 
 func (m *Machine) setLease(id int64, l leaseRecord, op storepb.LeaseChange_Op) {
-	l.changed = m.pos.Stamp
 	m.knownLease(id, l)
 	m.row(row.LeaseKey(id), l.Encode())
 	m.leaseChanged(op, id, l.Lease)

@@ -1,6 +1,7 @@
 package apply
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 
@@ -9,7 +10,6 @@ import (
 	"github.com/quartet-kv/quartet/proto/logpb"
 	"github.com/quartet-kv/quartet/proto/storepb"
 	"github.com/quartet-kv/quartet/services/errs"
-	"github.com/quartet-kv/quartet/services/invariant"
 	"github.com/quartet-kv/quartet/services/keyspace"
 	"github.com/quartet-kv/quartet/services/logid"
 	"github.com/quartet-kv/quartet/services/planted"
@@ -20,11 +20,8 @@ import (
 	"github.com/quartet-kv/quartet/stored/internal/row"
 )
 
-// rowOverheadBytes is what a row costs in memory beside its bytes.
-const rowOverheadBytes = 96
-
-// spareRowsMax bounds the room for rows that is kept from one batch for another.
-const spareRowsMax = 1 << 14
+// scratchMax limits the elements of the scratch slices that are kept from one command for the next.
+const scratchMax = 1 << 14
 
 // Machine is the state machine of one store.
 type Machine struct {
@@ -40,9 +37,12 @@ type Machine struct {
 	leasesMax int // leasesKnownMax, but for tests
 	recalled  recalled
 
-	open        *Batch   // gathers rows
-	uncommitted []*Batch // taken, and not in the engine yet
-	effects     *Effects
+	// sealed is the stamp of the last meta row. changedSessions are those whose rows are older.
+	sealed          engine.Stamp
+	changedSessions map[uint64]struct{}
+	// failed is the first error of the row store.
+	failed  error
+	effects *Effects
 
 	// Scratch, reused from command to command.
 	payload payload
@@ -50,22 +50,8 @@ type Machine struct {
 	expire  expireRequest
 	write   write
 	expired []keyspace.Item
-	spare   []engine.Row          // for the next batch
+	chained []engine.Row          // the rows of this command that chain has to hash
 	changes []storepb.LeaseChange // not handed out yet
-}
-
-// Batch is what one commit gives to the engine.
-type Batch struct {
-	Rows []engine.Row
-	// Bytes is about what the rows take.
-	Bytes    int
-	Position engine.Position
-	Revision int64
-	// attached are the keys that were attached to leases, for looking up what
-	// the engine does not have yet.
-	attached map[int64][][]byte
-	sessions map[uint64]struct{} // whose rows are due
-	ended    map[int64]bool      // leases, which the engine still has
 }
 
 // Effects are what entries did that others want to know.
@@ -88,8 +74,8 @@ type Effects struct {
 	Traces [][]byte
 }
 
-// Load returns the machine as its engine stands, and the state that its readers
-// read. The keyspace is not filled here.
+// Load returns the machine at the last checkpoint of the state's rows.
+// The keyspace is not filled here.
 func Load(state *mvcc.State, view mvcc.View) (*Machine, error) {
 	m := &Machine{
 		state:        state,
@@ -102,8 +88,11 @@ func Load(state *mvcc.State, view mvcc.View) (*Machine, error) {
 		leases:       make(map[int64]leaseRecord),
 		leasesMax:    leasesKnownMax,
 		recalled:     recalled{from: row.LeaseKey(0)},
+
+		sealed:          view.Stamp,
+		changedSessions: make(map[uint64]struct{}),
 	}
-	it := state.Engine.Iterate(engine.IterOptions{Lower: []byte{row.PrefixSession}, Upper: []byte{row.PrefixSession + 1}, At: m.pos.Stamp})
+	it := state.Rows.Iterate(engine.IterOptions{Lower: []byte{row.PrefixSession}, Upper: []byte{row.PrefixSession + 1}, At: m.pos.Stamp})
 	defer it.Close()
 	for it.Next() {
 		r := it.Row()
@@ -116,15 +105,14 @@ func Load(state *mvcc.State, view mvcc.View) (*Machine, error) {
 		}
 		m.sessions.add(row.Number(r.Key), s)
 	}
-	m.open = m.newBatch()
 	if err := it.Err(); err != nil {
 		return nil, err
 	}
 	return m, errors.Join(m.loadAuth(), m.loadGateways())
 }
 
-// LoadView returns where an engine stands, for Load and mvcc.New.
-func LoadView(e engine.Engine) (mvcc.View, error) {
+// LoadView returns the state at the last checkpoint, for Load and mvcc.New.
+func LoadView(e engine.Reader) (mvcc.View, error) {
 	pos := e.Synced()
 	v := mvcc.View{Position: pos, Meta: row.Meta{Revision: mvcc.FirstRevision, Compact: -1}, Term: pos.Log.Term}
 	var err error
@@ -145,8 +133,8 @@ func LoadView(e engine.Engine) (mvcc.View, error) {
 	return v, nil
 }
 
-// loadHistory returns the history of the engine's position.
-func loadHistory(e engine.Engine, pos engine.Position) (logid.History, error) {
+// loadHistory returns the history of a position.
+func loadHistory(e engine.Reader, pos engine.Position) (logid.History, error) {
 	unknown := logid.History{Epoch: pos.Log.Epoch}
 	value, _, err := e.Get(row.HistoryIDKey(), pos.Stamp)
 	if errors.Is(err, engine.ErrNotFound) {
@@ -169,7 +157,7 @@ func loadHistory(e engine.Engine, pos engine.Position) (logid.History, error) {
 func (m *Machine) Sessions() []outcome.Effect { return m.sessions.effects() }
 
 // Apply applies one response of Deliver. An error is fatal: the store and the
-// log do not fit together, or the engine cannot be read.
+// log do not fit together, or the rows cannot be read or written.
 func (m *Machine) Apply(r *consensuspb.DeliverResponse) (*Effects, error) {
 	// A later epoch continues an earlier one where consensusd found the store's
 	// position in it.
@@ -193,13 +181,13 @@ func (m *Machine) Apply(r *consensuspb.DeliverResponse) (*Effects, error) {
 		m.pos.Log = logid.ID{Epoch: m.history.Epoch, Index: logid.Index(e.Index), Term: logid.Term(e.Term)}
 		m.term = max(m.term, m.pos.Log.Term)
 		m.meta.Term = max(m.meta.Term, m.pos.Log.Term)
-		if err := m.applyEntry(e.Payload); err != nil {
+		if err := cmp.Or(m.applyEntry(e.Payload), m.failed); err != nil {
 			return nil, fmt.Errorf("apply %s: %w", m.pos.Log, err)
 		}
 	}
 	m.effects.At = m.pos.Log
-	m.open.Position, m.open.Revision = m.pos, m.meta.Revision
 	m.learn()
+	m.state.Keyspace.Committed(m.meta.Revision)
 	return m.effects, nil
 }
 
@@ -208,61 +196,40 @@ func (m *Machine) View() mvcc.View {
 	return mvcc.View{Position: m.pos, Meta: m.meta, Term: m.term, History: m.history}
 }
 
-// Pending tells how much the open batch holds: bytes, and whether there is
-// anything to commit.
-func (m *Machine) Pending() (bytes int, any bool) {
-	return m.open.Bytes, m.open.Position.Log.Index > m.state.Committed().Log.Index && len(m.uncommitted) == 0 ||
-		len(m.uncommitted) > 0 && m.open.Position.Log.Index > m.uncommitted[len(m.uncommitted)-1].Position.Log.Index
-}
-
-// Take closes the open batch and hands it out to be committed.
-func (m *Machine) Take() *Batch {
-	b := m.open
-	if len(b.Rows) > 0 || len(b.sessions) > 0 {
-		m.finish(b)
+// Seal writes the rows that are written once for each checkpoint, and returns the position at which
+// the checkpoint must be made.
+func (m *Machine) Seal() (engine.Position, error) {
+	if m.pos.Stamp == m.sealed {
+		return m.pos, m.failed
 	}
-	m.uncommitted = append(m.uncommitted, b)
-	m.open = m.newBatch()
-	return b
-}
-
-// Committed says that the oldest batch that was taken is in the engine. Its Rows are taken
-// back.
-func (m *Machine) Committed(b *Batch) {
-	invariant.Check(len(m.uncommitted) > 0 && m.uncommitted[0] == b, "batches committed out of order")
-	m.uncommitted = m.uncommitted[1:]
-	if cap(b.Rows) <= spareRowsMax {
-		clear(b.Rows)
-		m.spare, b.Rows = b.Rows[:0], nil
-	}
-}
-
-// finish adds the rows that are written once per batch.
-func (m *Machine) finish(b *Batch) {
-	for id := range b.sessions {
+	for id := range m.changedSessions {
 		value := []byte(nil)
 		if s := m.sessions.byID[id]; s != nil {
 			value = s.Encode()
 		}
-		m.row(row.SessionKey(id), value)
+		m.appendRow(row.SessionKey(id), value)
 	}
+	clear(m.changedSessions)
 	if m.history.ID != 0 && m.history != m.savedHistory {
-		m.row(row.HistoryIDKey(), row.EncodeHistoryID(m.history))
+		m.appendRow(row.HistoryIDKey(), row.EncodeHistoryID(m.history))
 		m.savedHistory = m.history
 	}
-	m.row(row.MetaKey(), m.meta.Encode())
+	m.appendRow(row.MetaKey(), m.meta.Encode())
+	m.sealed = m.pos.Stamp
+	return m.pos, m.failed
 }
 
-func (m *Machine) newBatch() *Batch {
-	rows := m.spare
-	m.spare = nil
-	return &Batch{Rows: rows, Position: m.pos, Revision: m.meta.Revision, sessions: make(map[uint64]struct{})}
+// appendRow writes a row at the present stamp; an empty value is a tombstone. Apply returns a failure.
+func (m *Machine) appendRow(key, value []byte) {
+	if m.failed == nil {
+		m.failed = m.state.Rows.Append(engine.Row{Key: key, Value: value, Stamp: m.pos.Stamp})
+	}
 }
 
-// row adds a row at the present stamp; an empty value is a tombstone.
+// row writes a row that belongs to the chained hash: a lease, a gateway, a user or a role.
 func (m *Machine) row(key, value []byte) {
-	m.open.Rows = append(m.open.Rows, engine.Row{Key: key, Value: value, Stamp: m.pos.Stamp})
-	m.open.Bytes += len(key) + len(value) + rowOverheadBytes
+	m.appendRow(key, value)
+	m.chained = append(m.chained, engine.Row{Key: key, Value: value})
 }
 
 // applyEntry applies one entry's commands.
@@ -310,16 +277,15 @@ func (m *Machine) applyEntry(b []byte) error {
 func (m *Machine) applyNext(id uint64, s *row.Session, seq uint64, c *command) error {
 	m.pos.Stamp++
 	s.Last, s.Active = seq, uint64(m.pos.Log.Index)
-	m.open.sessions[id] = struct{}{}
+	m.changedSessions[id] = struct{}{}
 	if c.trace != nil {
 		m.effects.Traces = append(m.effects.Traces, c.trace)
 	}
-	from := len(m.open.Rows)
 	r, err := m.dispatch(id, c)
 	if err != nil {
 		return err
 	}
-	m.chain(id, seq, c.kind, m.open.Rows[from:])
+	m.chain(id, seq, c.kind)
 	o := outcome.Outcome{Seq: seq, Revision: m.meta.Revision, Index: uint64(m.pos.Log.Index), Body: r.body, Lazy: r.lazy}
 	if r.refused != nil {
 		o.Error = errs.Text(r.refused)

@@ -47,8 +47,7 @@ type txnResponse struct {
 
 // lazyTxn is the body of a transaction's outcome.
 type lazyTxn struct {
-	state    *mvcc.State
-	revision int64 // the store's after it
+	state *mvcc.State
 	txnResponse
 	bytes int
 }
@@ -76,9 +75,6 @@ func deleted(req *etcdserverpb.DeleteRangeRequest, changes []change) opResponse 
 
 // Bytes implements outcome.Lazy.
 func (t *lazyTxn) Bytes() int { return t.bytes }
-
-// Waits implements outcome.Lazy.
-func (t *lazyTxn) Waits() bool { return t.state.Committed().Revision < t.revision }
 
 // Build implements outcome.Lazy.
 func (t *lazyTxn) Build(ctx context.Context) ([]byte, error) {

@@ -94,12 +94,12 @@ func (m *Machine) maybeOpen(p *payload) {
 	}
 	id := uint64(m.pos.Log.Index)
 	m.sessions.add(id, row.Session{Nonce: open.Nonce, Owner: open.Owner, Active: id})
-	m.open.sessions[id] = struct{}{}
+	m.changedSessions[id] = struct{}{}
 	m.effect(outcome.Effect{Kind: outcome.Opened, Session: id, Nonce: string(open.Nonce)})
 }
 
 func (m *Machine) closeSession(id uint64) {
 	m.sessions.remove(id)
-	m.open.sessions[id] = struct{}{}
+	m.changedSessions[id] = struct{}{}
 	m.effect(outcome.Effect{Kind: outcome.Closed, Session: id})
 }

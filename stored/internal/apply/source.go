@@ -6,17 +6,14 @@ import (
 	"slices"
 
 	"github.com/quartet-kv/quartet/services/keyspace"
-	"github.com/quartet-kv/quartet/services/kv"
 	"github.com/quartet-kv/quartet/stored/internal/mvcc"
-	"github.com/quartet-kv/quartet/stored/internal/row"
 )
 
 // present is the kv.Source of the state that the command being applied sees,
 // without its own writes.
 type present struct{ m *Machine }
 
-// Get implements kv.Source. What the keyspace does not know was not written
-// since the engine was committed to, so the engine's answer is present.
+// Get implements kv.Source.
 func (p present) Get(key []byte) (keyspace.Item, error) {
 	m := p.m
 	it, _, known := m.state.Keyspace.Get(key)
@@ -26,7 +23,7 @@ func (p present) Get(key []byte) (keyspace.Item, error) {
 		}
 		return it, nil
 	}
-	it, err := mvcc.EngineGet(m.state.Engine, key, m.state.Committed().Stamp)
+	it, err := mvcc.StoredGet(m.state.Rows, key, m.pos.Stamp)
 	if err == nil && it.Exists() {
 		m.write.learned = append(m.write.learned, it)
 	}
@@ -44,7 +41,7 @@ func (p present) Ascend(lo, hi []byte, want int, each func(*keyspace.Item) bool)
 		// Nobody else writes, so all chunks are of one revision.
 		chunk, _, more, known := m.state.Keyspace.Chunk(lo, hi, 0, want, items[:0])
 		if !known {
-			return p.ascendEngine(lo, hi, each)
+			return mvcc.StoredAscend(m.state.Rows, lo, hi, m.pos.Stamp, each)
 		}
 		for i := range chunk {
 			if chunk[i].Exists() && !each(&chunk[i]) {
@@ -59,51 +56,12 @@ func (p present) Ascend(lo, hi []byte, want int, each func(*keyspace.Item) bool)
 	}
 }
 
-// ascendEngine walks the engine, with what was not committed to it laid over.
-func (p present) ascendEngine(lo, hi []byte, each func(*keyspace.Item) bool) error {
-	over, err := p.m.uncommittedKeys(lo, hi)
-	if err != nil {
-		return err
-	}
-	base := func(each func(*keyspace.Item) bool) error {
-		return p.m.state.AscendCommitted(p.m.state.Committed(), lo, hi, each)
-	}
-	return mvcc.Overlay(base, over, each)
-}
-
 // Count implements kv.Source.
 func (p present) Count(lo, hi []byte) (int64, error) {
 	return mvcc.CountRest(p.m.state.Keyspace.Count(lo, hi, 0), lo, hi, func(lo, hi []byte) (n int64, err error) {
-		err = p.Ascend(lo, hi, 0, func(*keyspace.Item) bool { n++; return true })
+		err = mvcc.StoredKeys(p.m.state.Rows, lo, hi, p.m.pos.Stamp, func([]byte) bool { n++; return true })
 		return n, err
 	})
-}
-
-// uncommittedKeys are the keys of [lo, hi) whose rows are not in the engine yet,
-// in order; a deleted one has Version 0. It walks all such rows, which is why it
-// is asked only for what the keyspace does not know.
-func (m *Machine) uncommittedKeys(lo, hi []byte) ([]keyspace.Item, error) {
-	latest := make(map[string][]byte)
-	for _, b := range append(slices.Clone(m.uncommitted), m.open) {
-		for _, r := range b.Rows {
-			if r.Key[0] == row.PrefixKey && mvcc.Within(r.Key[1:], lo, hi) {
-				latest[string(r.Key[1:])] = r.Value
-			}
-		}
-	}
-	items := make([]keyspace.Item, 0, len(latest))
-	for key, value := range latest {
-		it := keyspace.Item{Key: []byte(key)}
-		if len(value) > 0 {
-			var err error
-			if it, err = kv.Parse(value); err != nil {
-				return nil, err
-			}
-		}
-		items = append(items, it)
-	}
-	slices.SortFunc(items, func(a, b keyspace.Item) int { return bytes.Compare(a.Key, b.Key) })
-	return items, nil
 }
 
 // attachedKeys appends the keys that are attached to a lease that exists, in order.
@@ -131,7 +89,7 @@ func (m *Machine) attachedKeys(items []keyspace.Item, lease int64, l *leaseRecor
 	return items, nil
 }
 
-// learn gives to the keyspace what the engine had to be asked for.
+// learn gives to the keyspace what the row store had to be asked for.
 func (m *Machine) learn() {
 	if len(m.write.learned) == 0 {
 		return

@@ -54,7 +54,7 @@ func (m *Machine) applyTxn(body []byte) (result, error) {
 	if t.ops > 1 {
 		m.effects.Txns++
 	}
-	return result{lazy: &lazyTxn{state: m.state, revision: m.meta.Revision, txnResponse: *response, bytes: t.bytes}}, nil
+	return result{lazy: &lazyTxn{state: m.state, txnResponse: *response, bytes: t.bytes}}, nil
 }
 
 // check validates the operations of the chosen branches, in order.
@@ -198,7 +198,7 @@ func (p *pendingRange) evaluate(ctx context.Context, state *mvcc.State, room int
 	if ctx.Err() != nil {
 		return nil, context.Cause(ctx)
 	}
-	r, err := kv.Range(&overlaid{base: state.At(ctx, p.revision), over: p.over}, p.req, max(room, 1))
+	r, err := kv.Range(&overlaid{base: state.At(p.revision), over: p.over}, p.req, max(room, 1))
 	if err != nil {
 		return nil, err
 	}

@@ -10,7 +10,6 @@ import (
 	"github.com/quartet-kv/quartet/services/invariant"
 	"github.com/quartet-kv/quartet/services/keyspace"
 	"github.com/quartet-kv/quartet/services/kv"
-	"github.com/quartet-kv/quartet/stored/internal/engine"
 	"github.com/quartet-kv/quartet/stored/internal/row"
 )
 
@@ -22,8 +21,6 @@ const eventOverheadBytes = 160
 type write struct {
 	changes []change
 	kept    bool
-	// leasesEnd says that the keys go with their leases, whose attachments then count no more.
-	leasesEnd bool
 	// index finds the changes of long commands by key.
 	index   map[string]int
 	learned []keyspace.Item
@@ -51,7 +48,7 @@ func (w *write) begin(keep bool) {
 		clear(w.changes)
 		w.changes = w.changes[:0]
 	}
-	w.kept, w.leasesEnd = keep, false
+	w.kept = keep
 	w.index = nil
 }
 
@@ -106,8 +103,8 @@ func (m *Machine) commit() {
 		return
 	}
 	m.meta.Revision++
+	m.toRows(changes) // first, because a reader of the keyspace may turn to the rows of its revision
 	m.toKeyspace(changes)
-	m.toRows(changes)
 	m.toEvents(changes)
 }
 
@@ -133,7 +130,7 @@ func (m *Machine) toRows(changes []change) {
 		if !c.item.Exists() {
 			value = nil
 		}
-		m.row(row.Key(c.key), value)
+		m.appendRow(row.Key(c.key), value)
 		m.toAttachments(c)
 		m.count(c)
 		d.Write(c.encoded)
@@ -158,18 +155,18 @@ func (m *Machine) digest(and ...uint64) *xxhash.Digest {
 
 // chain takes into the hash what a command did to all that is not keys: sessions, leases,
 // users, alarms. Stores that differ there are found at the next revision.
-func (m *Machine) chain(session, seq uint64, kind logpb.Command_Kind, rows []engine.Row) {
+func (m *Machine) chain(session, seq uint64, kind logpb.Command_Kind) {
 	d := m.digest(session, seq)
-	for i := range rows {
-		switch r := &rows[i]; r.Key[0] {
-		case row.PrefixKey, row.PrefixAttachment, row.PrefixHistory: // toRows has them
-		case row.PrefixLease:
-			d.Write(r.Key)
-			d.Write(row.LeaseHashed(r.Value))
-		default:
-			d.Write(r.Key)
-			d.Write(r.Value)
+	for _, r := range m.chained {
+		if r.Key[0] == row.PrefixLease {
+			r.Value = row.LeaseHashed(r.Value)
 		}
+		d.Write(r.Key)
+		d.Write(r.Value)
+	}
+	clear(m.chained)
+	if m.chained = m.chained[:0]; cap(m.chained) > scratchMax {
+		m.chained = nil
 	}
 	switch kind {
 	case logpb.Command_PUT, logpb.Command_DELETE_RANGE, logpb.Command_TXN:
@@ -184,38 +181,29 @@ func (m *Machine) toHistory(changes []change) {
 	h := row.History{
 		Stamp: uint64(m.pos.Stamp), Hash: m.meta.Hash, Live: m.meta.LiveBytes, Written: m.meta.Written, Changes: m.write.history[:0],
 	}
-	key := row.HistoryKey(m.meta.Revision)
-	bytes, parts := 0, 0
 	for i := range changes {
-		c := &changes[i]
-		h.Changes = append(h.Changes, row.Change{Key: c.key, Delete: !c.item.Exists()})
-		bytes += len(c.key)
-		if i+1 < len(changes) && len(h.Changes) < row.HistoryChangesMax && bytes < row.HistoryBytesMax {
-			continue
-		}
-		m.row(key, h.Encode())
-		parts++
-		key, bytes, h.Changes = row.HistoryPartKey(m.meta.Revision, parts), 0, h.Changes[:0]
+		h.Changes = append(h.Changes, row.Change{Key: changes[i].key, Delete: !changes[i].item.Exists()})
 	}
-	m.write.history = h.Changes
+	for key, value := range h.Rows(m.meta.Revision) {
+		m.appendRow(key, value)
+	}
+	if cap(h.Changes) <= scratchMax {
+		m.write.history = h.Changes
+	}
 }
 
 func (m *Machine) toAttachments(c *change) {
-	if c.prev.Lease == c.item.Lease || m.write.leasesEnd {
+	if c.prev.Lease == c.item.Lease {
 		return
 	}
 	if c.prev.Lease != 0 {
-		m.row(row.AttachmentKey(c.prev.Lease, c.key), nil)
+		m.appendRow(row.AttachmentKey(c.prev.Lease, c.key), nil)
 	}
 	if c.item.Lease == 0 {
 		return
 	}
-	m.row(row.AttachmentKey(c.item.Lease, c.key), row.Present())
+	m.appendRow(row.AttachmentKey(c.item.Lease, c.key), row.Present())
 	m.knownAttachment(c.item.Lease, c.key)
-	if m.open.attached == nil {
-		m.open.attached = make(map[int64][][]byte)
-	}
-	m.open.attached[c.item.Lease] = append(m.open.attached[c.item.Lease], c.key)
 }
 
 func (m *Machine) count(c *change) {

@@ -24,15 +24,15 @@ func CheckRows(rows []Row) error {
 	return nil
 }
 
-// CheckPurge is what every engine's Purge refuses: a floor beyond what is
-// synced, and versions above the floor.
+// CheckPurge is what every engine's Purge refuses: a floor or a version beyond
+// what is synced.
 func CheckPurge(floor, synced Stamp, versions []Version) error {
 	if floor > synced {
 		return fmt.Errorf("engine: purge at floor %d beyond the synced stamp %d", floor, synced)
 	}
 	for _, v := range versions {
-		if v.Stamp > floor {
-			return fmt.Errorf("engine: purge %q@%d above the floor %d", v.Key, v.Stamp, floor)
+		if v.Stamp > synced {
+			return fmt.Errorf("engine: purge %q@%d beyond the synced stamp %d", v.Key, v.Stamp, synced)
 		}
 	}
 	return nil

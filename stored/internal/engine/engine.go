@@ -13,7 +13,7 @@ var (
 	// the stamp.
 	ErrNotFound = errors.New("engine: not found")
 	// ErrCorrupt is returned by reads and Open that met bytes which are not what
-	// was written. The store must be refilled.
+	// was written.
 	ErrCorrupt = errors.New("engine: corrupt")
 	// ErrPoisoned is returned by everything after a Commit, Purge or Sync
 	// failed: what is durable is unknown, so the process must stop.
@@ -28,7 +28,7 @@ var (
 // Limits of one row. Package longkey lifts that of keys, which Badger sets.
 const (
 	KeyBytesMax   = 62 << 10
-	ValueBytesMax = 64 << 20
+	ValueBytesMax = 64 << 10
 )
 
 // Stamp is the store's own clock: the number of commands applied, the same on
@@ -50,13 +50,14 @@ type Row struct {
 	Stamp Stamp
 }
 
-// Version names a Row to be purged.
+// Rows returns the rows of a whole store in runs. They are ordered by key, and the newest version of
+// a key comes first. io.EOF follows the last run. The caller may keep the rows.
+type Rows func() ([]Row, error)
+
+// Version names a Row that is to be purged together with all older versions of its key.
 type Version struct {
 	Key   []byte
 	Stamp Stamp
-	// Superseded names, instead of one version, all of Key that a newer one at or
-	// below the floor supersedes. An engine that finds those by itself ignores it.
-	Superseded bool
 }
 
 // IterOptions says what to iterate. The zero value with At set walks every key.
@@ -66,13 +67,28 @@ type IterOptions struct {
 	// At hides all versions above it.
 	At Stamp
 	// AllVersions yields each version at or below At, newest first within a
-	// key, instead of the newest one only: for copying a store. Versions that
-	// were purged may still be among them. Not with Reverse.
+	// key, instead of the newest one only. Versions that the floor of a Purge
+	// made obsolete may still be among them. Not with Reverse.
 	AllVersions bool
 	// KeysOnly leaves Row.Value nil and is cheaper.
 	KeysOnly bool
 	// Reverse walks from Upper down to Lower.
 	Reverse bool
+}
+
+// Reader reads rows. Engines and rowstore.Store implement it.
+type Reader interface {
+	// Get returns the newest version of key at or below at, and its stamp. The
+	// value is the caller's to keep and not to change. ErrNotFound if none.
+	Get(key []byte, at Stamp) (value []byte, stamp Stamp, err error)
+
+	// Iterate walks versions as they were at opts.At; rows committed above At
+	// meanwhile never show. It holds resources until closed.
+	Iterate(opts IterOptions) Iterator
+
+	// Synced is the position of the last Sync, of this or an earlier life:
+	// where replay starts after Open. Rows above it may be there, with holes.
+	Synced() Position
 }
 
 // Engine is a durable multi-version map of rows. See the package comment for
@@ -82,42 +98,28 @@ type IterOptions struct {
 // beside Close and after it too. Commit is called by one goroutine at a time; Sync and Purge
 // each by one goroutine, which may be another one.
 type Engine interface {
+	Reader
+
 	// Commit writes rows, all readable when it returns, and notes that the
 	// store now stands at pos, which never goes back. Rows may be of many
 	// stamps in any order, older than those of earlier Commits too, each version at most once; writing a version again
 	// in a later Commit replaces it. Durability is
 	// Sync's business. Commit keeps no reference to the slices' bytes after it
 	// returned. It blocks while the engine has no room (that bounds memory).
-	//
-	// Rows are not checked against pos, so that an empty engine is filled by
-	// Commits at the zero Position, then one at the position of what it holds.
 	Commit(pos Position, rows []Row) error
-
-	// Get returns the newest version of key at or below at, and its stamp. The
-	// value is the caller's to keep and not to change. ErrNotFound if none.
-	Get(key []byte, at Stamp) (value []byte, stamp Stamp, err error)
-
-	// Iterate walks versions as they were at opts.At; rows committed above At
-	// meanwhile never show. It holds resources until closed.
-	Iterate(opts IterOptions) Iterator
 
 	// Sync makes everything up to the position it returns survive a power cut:
 	// the position of the last Commit that returned before Sync was called, or
 	// of a later one.
 	Sync() (Position, error)
 
-	// Synced is the position of the last Sync, of this or an earlier life:
-	// where replay starts after Open. Rows above it may be there, with holes.
-	Synced() Position
-
-	// Purge gives versions up for good: those named, which must be at or below
-	// floor. The engine may drop, named or not, any version that a newer one at or
-	// below floor supersedes. After it, reads below floor may miss rows; the caller
-	// answers none. A named version may be the newest of its key (a tombstone),
-	// if it names all older versions of that key too, now or earlier. The floor
-	// never goes back and never exceeds Synced().Stamp (an error, and nothing is
-	// purged). Space comes back in the background. A purge that was not synced
-	// may be forgotten by a crash; purging again is harmless.
+	// Purge removes each named version and all older versions of its key. A read
+	// at a stamp below a named version may still return the older ones. The engine
+	// may also drop any version that a newer one at or below floor supersedes, so
+	// the caller must not read below the highest floor that it has passed. If the
+	// floor or a named version exceeds Synced().Stamp, Purge returns an error and
+	// removes nothing. Space comes back in the background. A crash may undo a purge
+	// that was not synced; purging again is harmless.
 	Purge(floor Stamp, versions []Version) error
 
 	// Failed is closed when the engine begins to refuse every call, which background work can

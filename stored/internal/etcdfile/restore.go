@@ -4,15 +4,17 @@ import (
 	"bytes"
 	"encoding/binary"
 	"fmt"
+	"math"
 
 	"github.com/quartet-kv/quartet/services/auth"
 	"github.com/quartet-kv/quartet/services/kv"
 	"github.com/quartet-kv/quartet/services/logid"
 	"github.com/quartet-kv/quartet/stored/internal/engine"
 	"github.com/quartet-kv/quartet/stored/internal/row"
+	"github.com/quartet-kv/quartet/stored/internal/rowstore"
 )
 
-// Restore fills an engine that never held a row with a snapshot, as the state before
+// Restore fills an empty store with a snapshot, as the state before
 // the first entry of a new log. Every store that restores the same file alike has the
 // same state.
 //
@@ -21,30 +23,22 @@ import (
 // sees a revision twice. Without one, revisions and history are the file's.
 //
 // The stamp of a revision is its number.
-func (f *File) Restore(e engine.Engine, epoch uint64, bump int64) error {
+func (f *File) Restore(rows *rowstore.Store, epoch uint64, bump int64) error {
 	info, err := f.Info()
 	if err != nil {
 		return err
 	}
-	r := &restorer{engine: e}
+	r := &restorer{rows: rows, compact: info.Compact, changed: make(map[string]int)}
 	step := f.report.Begin("restoring", int64(info.Versions))
 	err = f.Versions(func(v Version) error {
 		step.Add(1)
-		r.compact = r.compact || v.Revision == info.Compact
 		return r.add(v)
 	})
 	if err != nil {
 		return err
 	}
-	if err := r.endRevision(); err != nil {
+	if err := r.begin(math.MaxInt64); err != nil {
 		return err
-	}
-	if info.Compact > 1 && !r.compact {
-		// Before 3.4.34 etcd dropped deletes at the compact revision, and so all that it did.
-		h := row.History{Stamp: uint64(info.Compact)}
-		if err := r.row(row.HistoryKey(info.Compact), h.Encode(), engine.Stamp(info.Compact)); err != nil {
-			return err
-		}
 	}
 	m := row.Meta{Revision: info.Revision + bump, Compact: info.Compact, Hash: binary.BigEndian.Uint64(info.Sum), Written: r.written}
 	at := engine.Stamp(m.Revision)
@@ -64,9 +58,6 @@ func (f *File) Restore(e engine.Engine, epoch uint64, bump int64) error {
 		err = r.auth(f, at)
 	}
 	if err == nil {
-		err = r.flush()
-	}
-	if err == nil {
 		f.report.Report("counting the keys", 0, 0)
 		err = r.present(&m, at)
 	}
@@ -77,88 +68,82 @@ func (f *File) Restore(e engine.Engine, epoch uint64, bump int64) error {
 	if err := r.row(row.MetaKey(), m.Encode(), at); err != nil {
 		return err
 	}
-	if err := r.flush(); err != nil {
-		return err
-	}
-	if err := e.Commit(engine.Position{Log: logid.ID{Epoch: logid.Epoch(epoch)}, Stamp: at}, nil); err != nil {
-		return err
-	}
-	_, err = e.Sync()
-	return err
+	return rows.Checkpoint(engine.Position{Log: logid.ID{Epoch: logid.Epoch(epoch)}, Stamp: at})
 }
 
 type restorer struct {
-	engine  engine.Engine
-	rows    []engine.Row
-	bytes   int
+	rows    *rowstore.Store
+	compact int64
 	written int64
-	compact bool // the compact revision has a row
 
-	revision int64 // that history gathers changes of
-	history  row.History
-	parts    int
-	keys     int // bytes
+	// The versions of one revision are collected, because etcd may have several for one key.
+	revision int64
+	versions []engine.Row
+	changed  map[string]int // indexes of versions
 }
 
-// row adds a row, and commits what has gathered when it is enough.
 func (r *restorer) row(key, value []byte, at engine.Stamp) error {
-	r.rows = append(r.rows, engine.Row{Key: key, Value: value, Stamp: at})
-	r.bytes += len(key) + len(value)
-	if r.bytes < batchBytesMax {
-		return nil
-	}
-	return r.flush()
-}
-
-func (r *restorer) flush() error {
-	err := r.engine.Commit(engine.Position{}, r.rows)
-	r.rows, r.bytes = nil, 0
-	return err
+	return r.rows.Import(engine.Row{Key: key, Value: value, Stamp: at})
 }
 
 func (r *restorer) add(v Version) error {
-	if v.Revision != r.revision {
-		if err := r.endRevision(); err != nil {
-			return err
-		}
-		r.revision, r.parts = v.Revision, 0
-	}
-	if v.Placeholder {
-		return nil
-	}
-	var value []byte
-	if !v.Deleted {
-		value = bytes.Clone(v.Encoded)
-		r.written += int64(len(value))
-	}
-	if err := r.row(row.Key(v.Item.Key), value, engine.Stamp(v.Revision)); err != nil {
+	if err := r.begin(v.Revision); err != nil || v.Placeholder {
 		return err
 	}
-	r.history.Changes = append(r.history.Changes, row.Change{Key: bytes.Clone(v.Item.Key), Delete: v.Deleted})
-	if r.keys += len(v.Item.Key); len(r.history.Changes) < row.HistoryChangesMax && r.keys < row.HistoryBytesMax {
+	version := engine.Row{Key: row.Key(v.Item.Key), Stamp: engine.Stamp(v.Revision)}
+	if !v.Deleted {
+		version.Value = bytes.Clone(v.Encoded)
+		r.written += int64(len(version.Value))
+	}
+	if i, ok := r.changed[string(version.Key)]; ok {
+		r.versions[i] = version
 		return nil
 	}
-	return r.endHistory()
+	r.changed[string(version.Key)] = len(r.versions)
+	r.versions = append(r.versions, version)
+	return nil
 }
 
-// endRevision writes the history of the revision that was gathered.
-func (r *restorer) endRevision() error {
-	if r.revision == 0 || r.parts > 0 && len(r.history.Changes) == 0 {
+// begin writes the collected revision if another one begins.
+func (r *restorer) begin(revision int64) error {
+	if revision == r.revision {
 		return nil
 	}
-	return r.endHistory()
+	if r.revision != 0 {
+		if err := r.writeRevision(); err != nil {
+			return err
+		}
+	}
+	// Before 3.4.34 etcd dropped deletes at the compact revision, and so all that it did.
+	if r.compact > 1 && r.revision < r.compact && r.compact < revision {
+		r.revision = r.compact
+		if err := r.writeRevision(); err != nil {
+			return err
+		}
+	}
+	r.revision = revision
+	return nil
 }
 
-func (r *restorer) endHistory() error {
-	key := row.HistoryKey(r.revision)
-	if r.parts > 0 {
-		key = row.HistoryPartKey(r.revision, r.parts)
+// writeRevision writes the collected versions and their history.
+func (r *restorer) writeRevision() error {
+	at := engine.Stamp(r.revision)
+	changes := make([]row.Change, len(r.versions))
+	for i, v := range r.versions {
+		if err := r.rows.Import(v); err != nil {
+			return err
+		}
+		changes[i] = row.Change{Key: v.Key[1:], Delete: len(v.Value) == 0}
+		delete(r.changed, string(v.Key))
 	}
-	r.parts++
-	r.history.Stamp = uint64(r.revision)
-	value := r.history.Encode()
-	r.history.Changes, r.keys = r.history.Changes[:0], 0
-	return r.row(key, value, engine.Stamp(r.revision))
+	r.versions = r.versions[:0]
+	h := row.History{Stamp: uint64(at), Changes: changes}
+	for key, value := range h.Rows(r.revision) {
+		if err := r.row(key, value, at); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // auth writes users, roles and permissions as the state machine does.
@@ -185,7 +170,7 @@ func (r *restorer) auth(f *File, at engine.Stamp) error {
 
 // present counts the keys that are there in the end, and attaches them to leases.
 func (r *restorer) present(m *row.Meta, at engine.Stamp) error {
-	it := r.engine.Iterate(engine.IterOptions{Lower: []byte{row.PrefixKey}, Upper: []byte{row.PrefixKey + 1}, At: at})
+	it := r.rows.Iterate(engine.IterOptions{Lower: []byte{row.PrefixKey}, Upper: []byte{row.PrefixKey + 1}, At: at})
 	defer it.Close()
 	for it.Next() {
 		k := it.Row()

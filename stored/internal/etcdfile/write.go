@@ -17,6 +17,7 @@ import (
 	"github.com/quartet-kv/quartet/services/auth"
 	"github.com/quartet-kv/quartet/services/kv"
 	"github.com/quartet-kv/quartet/stored/internal/engine"
+	"github.com/quartet-kv/quartet/stored/internal/extsort"
 	"github.com/quartet-kv/quartet/stored/internal/row"
 )
 
@@ -29,7 +30,7 @@ const askEveryBytes = 1 << 20
 
 // Source is the state that is written.
 type Source struct {
-	Engine engine.Engine
+	Rows engine.Reader
 	// At is the stamp of the state, Floor that of its compact revision.
 	At, Floor engine.Stamp
 	Meta      row.Meta
@@ -142,12 +143,12 @@ func (w *writer) meta() error {
 
 // keys writes every version that can still be read, in the order of revisions.
 func (w *writer) keys() (err error) {
-	s := &sorter{dir: filepath.Dir(w.db.Path()), partBytes: partBytesMax}
-	defer func() { err = errors.Join(err, s.close()) }()
+	s := extsort.New(filepath.Dir(w.db.Path()), extsort.RunBytes)
+	defer func() { err = errors.Join(err, s.Close()) }()
 	if err := w.sort(s); err != nil {
 		return err
 	}
-	versions, err := s.merge()
+	versions, err := s.Merge()
 	if err != nil {
 		return err
 	}
@@ -156,8 +157,8 @@ func (w *writer) keys() (err error) {
 
 // sort gives to s the versions after the compact revision, and of each key the one that held
 // then. Older ones may be there: stores purge at their own pace.
-func (w *writer) sort(s *sorter) error {
-	it := w.Engine.Iterate(engine.IterOptions{Lower: []byte{row.PrefixKey}, Upper: []byte{row.PrefixKey + 1}, At: w.At, AllVersions: true})
+func (w *writer) sort(s *extsort.Sorter) error {
+	it := w.Rows.Iterate(engine.IterOptions{Lower: []byte{row.PrefixKey}, Upper: []byte{row.PrefixKey + 1}, At: w.At, AllVersions: true})
 	defer it.Close()
 	var key []byte
 	over := false // what follows of the key is older
@@ -184,20 +185,20 @@ func (w *writer) sort(s *sorter) error {
 		if err != nil {
 			return fmt.Errorf("%w: key row %q: %w", engine.ErrCorrupt, r.Key, err)
 		}
-		if err := s.add(version{item.Mod, r.Value}); err != nil {
+		if err := s.Add(extsort.Item{Order: uint64(item.Mod), Value: r.Value}); err != nil {
 			return err
 		}
 	}
 	if it.Err() == nil && existing != w.Meta.Keys {
-		return fmt.Errorf("%w: the engine holds %d of %d keys", engine.ErrCorrupt, existing, w.Meta.Keys)
+		return fmt.Errorf("%w: the store holds %d of %d keys", engine.ErrCorrupt, existing, w.Meta.Keys)
 	}
 	return it.Err()
 }
 
 // history writes what the revisions from the compact one on changed, and before that what is
 // older. What stood beside that in its revision is not known any more, so it is numbered through.
-func (w *writer) history(versions *merged) error {
-	it := w.Engine.Iterate(engine.IterOptions{Lower: row.HistoryKey(max(w.Meta.Compact, 0)), Upper: []byte{row.PrefixHistory + 1}, At: w.At})
+func (w *writer) history(versions *extsort.Merged) error {
+	it := w.Rows.Iterate(engine.IterOptions{Lower: row.HistoryKey(max(w.Meta.Compact, 0)), Upper: []byte{row.PrefixHistory + 1}, At: w.At})
 	defer it.Close()
 	changed := make(map[string][]byte) // by the revision, by key; what is not written yet
 	older, sub := int64(0), int64(0)
@@ -237,7 +238,7 @@ func (w *writer) history(versions *merged) error {
 	if err := it.Err(); err != nil {
 		return err
 	}
-	_, more, err := versions.take(math.MaxInt64)
+	_, more, err := versions.Take(math.MaxUint64)
 	if err == nil && (more || len(changed) > 0) {
 		err = errUnnamed
 	}
@@ -245,13 +246,13 @@ func (w *writer) history(versions *merged) error {
 }
 
 // older writes the versions before a revision.
-func (w *writer) older(versions *merged, revision int64, n *int64) error {
+func (w *writer) older(versions *extsort.Merged, revision int64, n *int64) error {
 	for {
-		v, ok, err := versions.take(revision - 1)
+		v, ok, err := versions.Take(uint64(revision - 1))
 		if err != nil || !ok {
 			return err
 		}
-		if err := w.put(bucketKey, revisionKey(v.revision, *n, false), v.value); err != nil {
+		if err := w.put(bucketKey, revisionKey(int64(v.Order), *n, false), v.Value); err != nil {
 			return err
 		}
 		*n++
@@ -262,25 +263,25 @@ func (w *writer) older(versions *merged, revision int64, n *int64) error {
 var errUnnamed = fmt.Errorf("%w: history does not name all versions", engine.ErrCorrupt)
 
 // versionsOf fills changed with a revision's versions. Those of the one before must be written.
-func versionsOf(revision int64, versions *merged, changed map[string][]byte) error {
+func versionsOf(revision int64, versions *extsort.Merged, changed map[string][]byte) error {
 	if len(changed) > 0 {
 		return errUnnamed
 	}
 	for {
-		v, ok, err := versions.take(revision)
+		v, ok, err := versions.Take(uint64(revision))
 		if err != nil || !ok {
 			return err
 		}
-		item, err := kv.Parse(v.value)
+		item, err := kv.Parse(v.Value)
 		if err != nil {
 			return err
 		}
-		changed[string(item.Key)] = v.value
+		changed[string(item.Key)] = v.Value
 	}
 }
 
 func (w *writer) auth() error {
-	it := w.Engine.Iterate(engine.IterOptions{Lower: []byte{row.PrefixAuth}, Upper: []byte{row.PrefixAuth + 1}, At: w.At})
+	it := w.Rows.Iterate(engine.IterOptions{Lower: []byte{row.PrefixAuth}, Upper: []byte{row.PrefixAuth + 1}, At: w.At})
 	defer it.Close()
 	for it.Next() {
 		r := it.Row()
@@ -337,7 +338,7 @@ func (w *writer) putNamed(bucket string, name, value []byte) error {
 }
 
 func (w *writer) leases() error {
-	it := w.Engine.Iterate(engine.IterOptions{Lower: []byte{row.PrefixLease}, Upper: []byte{row.PrefixLease + 1}, At: w.At})
+	it := w.Rows.Iterate(engine.IterOptions{Lower: []byte{row.PrefixLease}, Upper: []byte{row.PrefixLease + 1}, At: w.At})
 	defer it.Close()
 	for it.Next() {
 		r := it.Row()

@@ -8,7 +8,7 @@
 //
 // # Stages
 //
-//  1. Take the position up to which the engine is committed, and pin it (Pins).
+//  1. Make a checkpoint, and pin its position (Pins).
 //  2. Walk the rows as of its stamp, in chunks of about ChunkBytes, no faster than
 //     the limit. Each chunk says the checksum of all rows so far.
 //  3. The last chunk gives the pin up.

@@ -24,10 +24,14 @@ const (
 	exportsMax = 4
 )
 
+// Sync returns when the store has a checkpoint at or after an index.
+type Sync func(ctx context.Context, index logid.Index) error
+
 // Server exports from one State.
 type Server struct {
 	state *mvcc.State
 	pins  *Pins
+	sync  Sync
 	limit *rate.Limiter
 	bytes prometheus.Counter
 	log   *slog.Logger
@@ -35,9 +39,9 @@ type Server struct {
 }
 
 // NewServer returns a Server that sends at most bytesPerSecond in all.
-func NewServer(state *mvcc.State, pins *Pins, bytesPerSecond int64, sent prometheus.Counter, log *slog.Logger) *Server {
+func NewServer(state *mvcc.State, pins *Pins, sync Sync, bytesPerSecond int64, sent prometheus.Counter, log *slog.Logger) *Server {
 	return &Server{
-		state: state, pins: pins, bytes: sent, log: log,
+		state: state, pins: pins, sync: sync, bytes: sent, log: log,
 		limit: rate.NewLimiter(rate.Limit(bytesPerSecond), ChunkBytes),
 		slots: make(chan struct{}, exportsMax),
 	}
@@ -81,16 +85,16 @@ func (c *copying) begin(req *storepb.ExportRequest) error {
 			return errs.ErrExportGone
 		}
 	} else {
-		if err := c.state.WaitIndex(c.stream.Context(), logid.Index(req.MinIndex)); err != nil {
+		if err := c.sync(c.stream.Context(), max(logid.Index(req.MinIndex), c.state.View().Log.Index)); err != nil {
 			return err
 		}
-		c.pos = c.pins.Take(func() engine.Position { return c.state.Committed().Position })
+		c.pos = c.pins.Take(c.state.Rows.Synced)
 	}
-	meta, floor, err := c.state.MetaAt(c.stream.Context(), c.pos.Stamp)
+	meta, floor, err := c.state.MetaAt(c.pos.Stamp)
 	if err != nil {
 		return err
 	}
-	c.rows = NewRows(c.state.Engine, c.pos.Stamp, floor, meta.Compact)
+	c.rows = NewRows(c.state.Rows, c.pos.Stamp, floor, meta.Compact)
 	c.rows.ExpectKeys(meta.Keys)
 	if r := req.Resume; r != nil && len(r.Key) > 0 && !c.rows.SkipTo(r.Key, engine.Stamp(r.RowStamp)) {
 		c.rows.Close()
@@ -100,8 +104,9 @@ func (c *copying) begin(req *storepb.ExportRequest) error {
 }
 
 func (c *copying) send() error {
+	bytes := c.state.Rows.Sizes().Live
 	for {
-		chunk := &storepb.ExportChunk{At: c.pos.Log.Proto(), Stamp: uint64(c.pos.Stamp), Bytes: c.state.Engine.Sizes().Live}
+		chunk := &storepb.ExportChunk{At: c.pos.Log.Proto(), Stamp: uint64(c.pos.Stamp), Bytes: bytes}
 		size := 0
 		for size < ChunkBytes {
 			if !c.rows.Next() {
@@ -116,10 +121,8 @@ func (c *copying) send() error {
 			if !c.pins.Extend(c.pos) {
 				return errs.ErrExportGone // a purge may have caused the error
 			}
-			c.state.Corrupt(err)
-			return err
+			return c.state.Rows.Report(err)
 		}
-		c.rows.Pause()
 		c.crc = Sum(c.crc, chunk)
 		chunk.Crc = c.crc
 		if err := c.wait(c.stream.Context(), size); err != nil {

@@ -15,14 +15,14 @@ import (
 
 // Rows walks the rows that make up the state at a stamp.
 type Rows struct {
-	engine engine.Engine
+	engine engine.Reader
 	at     engine.Stamp
 	// floor is the stamp of the compact revision: below it only the newest
 	// version of a key is part of the state.
 	floor engine.Stamp
 
 	parts []part // not walked yet
-	it    *engine.Cursor
+	it    engine.Iterator
 	now   part
 	row   engine.Row
 	err   error
@@ -43,7 +43,7 @@ type part struct {
 
 // NewRows returns the walk over the state at a stamp, whose compact revision is
 // given with its stamp. The caller closes it.
-func NewRows(e engine.Engine, at, floor engine.Stamp, compact int64) *Rows {
+func NewRows(e engine.Reader, at, floor engine.Stamp, compact int64) *Rows {
 	return &Rows{engine: e, at: at, floor: floor, owners: mvcc.NewOwners(e, at), wantKeys: -1, parts: []part{
 		{nil, []byte{row.PrefixHistory}, false},
 		{row.HistoryKey(max(compact, 0)), []byte{row.PrefixHistory + 1}, false},
@@ -77,12 +77,12 @@ func (r *Rows) Next() bool {
 		if r.it == nil {
 			if len(r.parts) == 0 {
 				if r.wantKeys >= 0 && r.keys != r.wantKeys {
-					r.err = fmt.Errorf("%w: the engine holds %d of %d keys", engine.ErrCorrupt, r.keys, r.wantKeys)
+					r.err = fmt.Errorf("%w: the store holds %d of %d keys", engine.ErrCorrupt, r.keys, r.wantKeys)
 				}
 				return false
 			}
 			r.now, r.parts = r.parts[0], r.parts[1:]
-			r.it = engine.NewCursor(r.engine, engine.IterOptions{Lower: r.now.lower, Upper: r.now.upper, At: r.at, AllVersions: r.now.versions})
+			r.it = r.engine.Iterate(engine.IterOptions{Lower: r.now.lower, Upper: r.now.upper, At: r.at, AllVersions: r.now.versions})
 		}
 		for r.err == nil && r.it.Next() {
 			if r.take(r.it.Row()) {
@@ -108,9 +108,9 @@ func (r *Rows) take(next engine.Row) bool {
 	gone := len(next.Value) == 0
 	switch {
 	case !gone && next.Key[0] == row.PrefixAttachment:
-		var owner mvcc.Owner
-		owner, r.err = r.owners.Of(next)
-		return r.err == nil && owner == mvcc.OwnerAlive
+		var alive bool
+		alive, r.err = r.owners.Alive(next)
+		return alive
 	case !r.now.versions:
 		return !gone
 	case next.Stamp > r.floor:
@@ -128,14 +128,6 @@ func (r *Rows) Row() engine.Row { return r.row }
 
 // Err is what stopped the walk, nil at its end.
 func (r *Rows) Err() error { return r.err }
-
-// Pause releases the engine's iterators until the next call of Next.
-func (r *Rows) Pause() {
-	r.owners.Pause()
-	if r.it != nil {
-		r.it.Pause()
-	}
-}
 
 // Close frees what the walk holds.
 func (r *Rows) Close() {

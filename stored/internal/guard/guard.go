@@ -9,8 +9,6 @@
 package guard
 
 import (
-	"context"
-	"errors"
 	"sync"
 
 	"github.com/quartet-kv/quartet/stored/internal/engine"
@@ -27,43 +25,13 @@ type Engine struct {
 	}
 	// openMu guards mu.open, while mu is held for reading.
 	openMu sync.Mutex
-	damage chan error // the first that was met
 }
 
 // New guards an engine, which nobody else may use from here on.
 func New(e engine.Engine) *Engine {
-	g := &Engine{Engine: e, damage: make(chan error, 1)}
+	g := &Engine{Engine: e}
 	g.mu.open = make(map[*iterator]struct{})
 	return g
-}
-
-// Watch returns the first engine.ErrCorrupt that any reader meets: whoever it was may
-// have been somebody to whom an error is just an error. It also returns the reason
-// when the engine fails in the background. It returns nil when ctx ends.
-func (g *Engine) Watch(ctx context.Context) error {
-	select {
-	case err := <-g.damage:
-		return err
-	case <-g.Failed():
-		_, _, err := g.Get(nil, 0)
-		return err
-	case <-ctx.Done():
-		return nil
-	}
-}
-
-// Report makes Watch return err if it wraps engine.ErrCorrupt. It is for corruption that a reader
-// finds in rows which the engine returned without an error.
-func (g *Engine) Report(err error) { _ = g.noted(err) }
-
-func (g *Engine) noted(err error) error {
-	if err != nil && errors.Is(err, engine.ErrCorrupt) {
-		select {
-		case g.damage <- err:
-		default:
-		}
-	}
-	return err
 }
 
 // Get implements engine.Engine.
@@ -73,8 +41,7 @@ func (g *Engine) Get(key []byte, at engine.Stamp) ([]byte, engine.Stamp, error) 
 	if g.mu.closed {
 		return nil, 0, engine.ErrClosed
 	}
-	value, stamp, err := g.Engine.Get(key, at)
-	return value, stamp, g.noted(err)
+	return g.Engine.Get(key, at)
 }
 
 // Sizes implements engine.Engine; a closed one says nothing.
@@ -85,15 +52,6 @@ func (g *Engine) Sizes() engine.Sizes {
 		return engine.Sizes{}
 	}
 	return g.Engine.Sizes()
-}
-
-// Iterators is how many are open.
-func (g *Engine) Iterators() int {
-	g.mu.RLock()
-	defer g.mu.RUnlock()
-	g.openMu.Lock()
-	defer g.openMu.Unlock()
-	return len(g.mu.open)
 }
 
 // Reclaim implements engine.Reclaimer; it does nothing for an engine that does not.
@@ -146,7 +104,6 @@ func (i *iterator) Next() bool {
 		return false
 	}
 	if !i.it.Next() {
-		_ = i.guard.noted(i.it.Err()) // the user asks for it too
 		return false
 	}
 	i.row = i.it.Row()

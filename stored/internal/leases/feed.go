@@ -155,10 +155,7 @@ func (f *Feed) take(s *subscriber) ([]*storepb.LeaseChange, mvcc.View, bool) {
 // sendRecords sends all leases as of the view. A revoke or an expiry after it is
 // among the changes that follow.
 func (f *Feed) sendRecords(g grpc.ServerStreamingServer[storepb.LeaseChanges], view mvcc.View) error {
-	if err := f.state.WaitStamp(g.Context(), view.Stamp); err != nil {
-		return err
-	}
-	it := engine.NewCursor(f.state.Engine, engine.IterOptions{Lower: []byte{row.PrefixLease}, Upper: []byte{row.PrefixLease + 1}, At: view.Stamp})
+	it := f.state.Rows.Iterate(engine.IterOptions{Lower: []byte{row.PrefixLease}, Upper: []byte{row.PrefixLease + 1}, At: view.Stamp})
 	defer it.Close()
 	var changes []*storepb.LeaseChange
 	for it.Next() {
@@ -174,18 +171,17 @@ func (f *Feed) sendRecords(g grpc.ServerStreamingServer[storepb.LeaseChanges], v
 			Op: storepb.LeaseChange_GRANTED, Id: int64(row.Number(r.Key)), GrantIndex: l.GrantIndex, Ttl: l.TTL, Remaining: l.Remaining,
 		})
 		if len(changes) == messageChangesMax {
-			it.Pause()
 			if err := g.Send(&storepb.LeaseChanges{Changes: changes}); err != nil {
 				return err
 			}
 			changes = nil
 		}
 	}
-	if err := it.Err(); err != nil {
-		return err
-	}
 	if f.state.Intact(view.Revision) != nil {
 		return errs.ErrNotReady // a purge may have removed records, so the lessor must subscribe again
+	}
+	if err := it.Err(); err != nil {
+		return err
 	}
 	m := message(view)
 	m.Complete, m.Changes = true, changes

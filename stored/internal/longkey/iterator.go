@@ -76,11 +76,14 @@ func (i *iterator) gather() error {
 	var last engine.Row // to be kept, once there is more
 	size := 0
 	for it.Next() {
-		row, err := i.whole(it.Row())
+		row, ok, err := i.engine.resolve(it.Row())
 		if err != nil {
 			return err
 		}
-		if !i.toCome(&row) || i.more && i.compare(last, row) < 0 {
+		if i.opts.KeysOnly {
+			row.Value = nil
+		}
+		if !ok || !i.toCome(&row) || i.more && i.compare(last, row) < 0 {
 			continue
 		}
 		i.group = append(i.group, row)
@@ -91,16 +94,6 @@ func (i *iterator) gather() error {
 	}
 	i.sort()
 	return it.Err()
-}
-
-// whole is a row as it was committed.
-func (i *iterator) whole(r engine.Row) (engine.Row, error) {
-	rest, value, err := split(r.Value)
-	r.Key = append(append(make([]byte, 0, len(i.head)+len(rest)), i.head...), rest...)
-	if r.Value = value; i.opts.KeysOnly {
-		r.Value = nil
-	}
-	return r, err
 }
 
 // toCome tells whether a row is in the range and behind the one that was returned last.

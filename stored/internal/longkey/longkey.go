@@ -2,10 +2,7 @@
 // engine.KeyBytesMax, etcd whatever fits a request.
 //
 // A key of up to HeadBytes is the engine's own. A longer one is kept by its head and
-// the SHA-256 of the rest, and the rest stands before the value:
-//
-//	key                   value
-//	head sha256(rest)     bytes of rest, rest, value
+// the SHA-256 of the rest. A Resolver finds the whole key from the row's value.
 //
 // No other key begins with such a head and is longer, so what shares a head lies
 // together, in the place that order asks for, but among itself in the order of the
@@ -19,7 +16,7 @@ import (
 	"crypto/sha256"
 	"encoding/binary"
 	"fmt"
-	"io"
+	"slices"
 
 	"github.com/quartet-kv/quartet/stored/internal/engine"
 )
@@ -30,19 +27,34 @@ const HeadBytes = 60 << 10
 // groupBytes bounds what an iterator sorts at a time; one row may exceed it.
 const groupBytes = 16 << 20
 
+// Resolver returns the row as it was committed for a row of the engine with a shortened key. If ok
+// is false, the row does not count.
+type Resolver func(short engine.Row) (whole engine.Row, ok bool, err error)
+
 // Engine is an engine.Engine for keys of any length.
 type Engine struct {
 	engine.Engine
+	resolve     Resolver
 	head, group int
 }
 
-var (
-	_ engine.Reclaimer = (*Engine)(nil)
-	_ engine.Loader    = (*Engine)(nil)
-)
+var _ engine.Reclaimer = (*Engine)(nil)
 
 // New returns an engine on e, which nobody else may use from here on.
-func New(e engine.Engine) *Engine { return &Engine{Engine: e, head: HeadBytes, group: groupBytes} }
+func New(e engine.Engine, resolve Resolver) *Engine {
+	return &Engine{Engine: e, resolve: resolve, head: HeadBytes, group: groupBytes}
+}
+
+// Format1 is the Resolver of data format 1. There the value begins with the length of the key's rest
+// and that rest.
+func Format1(r engine.Row) (engine.Row, bool, error) {
+	n, size := binary.Uvarint(r.Value)
+	if size <= 0 || n > uint64(len(r.Value)-size) || len(r.Key) < sha256.Size {
+		return r, false, fmt.Errorf("the rest of a long key: %w", engine.ErrCorrupt)
+	}
+	r.Key, r.Value = slices.Concat(r.Key[:len(r.Key)-sha256.Size], r.Value[size:][:n]), r.Value[size:][n:]
+	return r, true, nil
+}
 
 // short is what the engine knows a key by.
 func (e *Engine) short(key []byte) []byte {
@@ -59,7 +71,7 @@ func (e *Engine) Commit(pos engine.Position, rows []engine.Row) error {
 		rows = append([]engine.Row(nil), rows...)
 		for i := range rows {
 			if r := &rows[i]; len(r.Key) > e.head {
-				r.Key, r.Value = e.short(r.Key), e.joined(r.Key[e.head:], r.Value)
+				r.Key = e.short(r.Key)
 			}
 		}
 	}
@@ -75,33 +87,23 @@ func (e *Engine) firstLong(rows []engine.Row) int {
 	return len(rows)
 }
 
-func (e *Engine) joined(rest, value []byte) []byte {
-	b := make([]byte, 0, binary.MaxVarintLen64+len(rest)+len(value))
-	b = binary.AppendUvarint(b, uint64(len(rest)))
-	return append(append(b, rest...), value...)
-}
-
-// split is the inverse of joined.
-func split(b []byte) (rest, value []byte, err error) {
-	n, size := binary.Uvarint(b)
-	if size <= 0 || n > uint64(len(b)-size) {
-		return nil, nil, fmt.Errorf("the rest of a long key: %w", engine.ErrCorrupt)
-	}
-	b = b[size:]
-	return b[:n:n], b[n:], nil
-}
-
 // Get implements engine.Engine.
 func (e *Engine) Get(key []byte, at engine.Stamp) ([]byte, engine.Stamp, error) {
-	value, stamp, err := e.Engine.Get(e.short(key), at)
+	short := e.short(key)
+	value, stamp, err := e.Engine.Get(short, at)
 	if err != nil || len(key) <= e.head {
 		return value, stamp, err
 	}
-	rest, value, err := split(value)
-	if err == nil && !bytes.Equal(rest, key[e.head:]) {
-		err = fmt.Errorf("another long key is in this one's place: %w", engine.ErrCorrupt)
+	r, ok, err := e.resolve(engine.Row{Key: short, Value: value, Stamp: stamp})
+	switch {
+	case err != nil:
+		return nil, 0, err
+	case !ok:
+		return nil, 0, engine.ErrNotFound
+	case !bytes.Equal(r.Key, key):
+		return nil, 0, fmt.Errorf("another long key is in this one's place: %w", engine.ErrCorrupt)
 	}
-	return value, stamp, err
+	return r.Value, stamp, nil
 }
 
 // Purge implements engine.Engine.
@@ -124,35 +126,3 @@ func (e *Engine) Purge(floor engine.Stamp, versions []engine.Version) error {
 
 // Reclaim implements engine.Reclaimer; it does nothing for an engine that does not.
 func (e *Engine) Reclaim() error { return engine.Reclaim(e.Engine) }
-
-// Load implements engine.Loader. The engine's own way wants rows in the engine's
-// order, which long keys are not in, so from the first of those on they are committed.
-func (e *Engine) Load(rows engine.Rows) error {
-	l, ok := e.Engine.(engine.Loader)
-	if !ok {
-		return engine.CommitAll(e, rows)
-	}
-	var left []engine.Row
-	err := l.Load(func() ([]engine.Row, error) {
-		if len(left) > 0 {
-			return nil, io.EOF
-		}
-		run, err := rows()
-		if err != nil {
-			return nil, err
-		}
-		n := e.firstLong(run)
-		left = run[n:]
-		return run[:n], nil
-	})
-	if err != nil || len(left) == 0 {
-		return err
-	}
-	return engine.CommitAll(e, func() ([]engine.Row, error) {
-		if run := left; run != nil {
-			left = nil
-			return run, nil
-		}
-		return rows()
-	})
-}

@@ -7,7 +7,6 @@ import (
 	"log/slog"
 
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
-	"golang.org/x/sync/errgroup"
 
 	"github.com/quartet-kv/quartet/services/keyspace"
 )
@@ -19,8 +18,8 @@ const (
 	fillBytes = 4 << 20
 )
 
-// Keep fills the keyspace with the engine's keys, then keeps the blocks of its
-// index short and audits the number of keys, until ctx ends. Nothing waits for it.
+// Keep fills the keyspace with the stored keys, then keeps the blocks of its
+// index short, until ctx ends. Nothing waits for it.
 func (s *State) Keep(ctx context.Context, log *slog.Logger) error {
 	for !s.Keyspace.Settled() {
 		if ctx.Err() != nil {
@@ -31,10 +30,7 @@ func (s *State) Keep(ctx context.Context, log *slog.Logger) error {
 		}
 	}
 	log.Info("keyspace filled", "complete", s.Keyspace.Complete(), "bytes", s.Keyspace.Bytes())
-	g, ctx := errgroup.WithContext(ctx)
-	g.Go(func() error { return s.splitBlocks(ctx) })
-	g.Go(func() error { return s.audit(ctx) })
-	return g.Wait()
+	return s.splitBlocks(ctx)
 }
 
 // splitBlocks splits the blocks of the keyspace's index that have grown too large.
@@ -46,12 +42,15 @@ func (s *State) splitBlocks(ctx context.Context) error {
 		case <-s.Keyspace.Crowded():
 		}
 		for lo, hi, ok := s.Keyspace.Overfull(); ok && ctx.Err() == nil; lo, hi, ok = s.Keyspace.Overfull() {
-			at := s.Committed()
+			at := s.View()
 			keys := make([][]byte, 0, keyspace.SplitMax)
-			err := EngineAscend(s.Engine, lo, hi, at.Stamp, func(it *keyspace.Item) bool {
-				keys = append(keys, it.Key)
+			err := StoredKeys(s.Rows, lo, hi, at.Stamp, func(key []byte) bool {
+				keys = append(keys, key)
 				return len(keys) < keyspace.SplitMax
 			})
+			if errors.Is(err, rpctypes.ErrGRPCCompacted) {
+				continue // the next key that is created in the block makes it overfull again
+			}
 			if err != nil {
 				return fmt.Errorf("split a block of the keyspace's index: %w", err)
 			}
@@ -62,16 +61,22 @@ func (s *State) splitBlocks(ctx context.Context) error {
 
 // fill gives the keyspace the next keys, and tells it when they were the last.
 func (s *State) fill(ctx context.Context) error {
-	at := s.Committed()
+	at := s.View()
 	var items []keyspace.Item
 	bytes := 0
 	last := true
-	err := s.AscendCommitted(at, s.Keyspace.Cursor(), nil, func(it *keyspace.Item) bool {
+	take := func(it *keyspace.Item) bool {
 		items = append(items, *it)
 		bytes += len(it.Key) + len(it.Value)
 		last = len(items) < fillKeys && bytes < fillBytes && ctx.Err() == nil
 		return last
-	})
+	}
+	var err error
+	if s.Keyspace.Partial() { // it only counts the keys
+		err = StoredKeys(s.Rows, s.Keyspace.Cursor(), nil, at.Stamp, func(key []byte) bool { return take(&keyspace.Item{Key: key}) })
+	} else {
+		err = StoredAscend(s.Rows, s.Keyspace.Cursor(), nil, at.Stamp, take)
+	}
 	if errors.Is(err, rpctypes.ErrGRPCCompacted) {
 		return nil // the next call reads at a later revision
 	}

@@ -8,8 +8,8 @@ import (
 	"github.com/quartet-kv/quartet/stored/internal/row"
 )
 
-// EngineLease returns a lease's record as the engine holds it at a stamp.
-func EngineLease(e engine.Engine, lease int64, at engine.Stamp) (row.Lease, bool, error) {
+// StoredLease returns a lease's record as it is stored at a stamp.
+func StoredLease(e engine.Reader, lease int64, at engine.Stamp) (row.Lease, bool, error) {
 	value, _, err := e.Get(row.LeaseKey(lease), at)
 	if errors.Is(err, engine.ErrNotFound) || err == nil && len(value) == 0 {
 		return row.Lease{}, false, nil
@@ -29,15 +29,15 @@ func decodeLease(id uint64, value []byte) (row.Lease, error) {
 	return l, nil
 }
 
-// EngineAttached calls each with the keys that the engine holds at a stamp as attached to the
+// StoredAttached calls each with the keys that are stored at a stamp as attached to the
 // lease of an id and a record, in order, until it returns false.
-func EngineAttached(e engine.Engine, id int64, l row.Lease, at engine.Stamp, each func(key []byte) bool) error {
-	return EngineAttachments(e, id, l, at, func(key []byte, counts bool) bool { return !counts || each(key) })
+func StoredAttached(e engine.Reader, id int64, l row.Lease, at engine.Stamp, each func(key []byte) bool) error {
+	return StoredAttachments(e, id, l, at, func(key []byte, counts bool) bool { return !counts || each(key) })
 }
 
-// EngineAttachments is EngineAttached with all that it walks over: keys that were detached, too,
+// StoredAttachments is StoredAttached with all that it walks over: keys that were detached, too,
 // and those of an earlier lease of the id, until they are compacted.
-func EngineAttachments(e engine.Engine, id int64, l row.Lease, at engine.Stamp, each func(key []byte, counts bool) bool) error {
+func StoredAttachments(e engine.Reader, id int64, l row.Lease, at engine.Stamp, each func(key []byte, counts bool) bool) error {
 	it := e.Iterate(engine.IterOptions{Lower: row.AttachmentKey(id, nil), Upper: row.AttachmentEnd(id), At: at})
 	defer it.Close()
 	for it.Next() {
@@ -48,53 +48,32 @@ func EngineAttachments(e engine.Engine, id int64, l row.Lease, at engine.Stamp, 
 	return it.Err()
 }
 
-// Owners finds the leases of attachments that are asked about in order, by one walk.
+// Owners finds the leases of attachments that are asked about in order, by one walk. Data format 1
+// keeps the attachments of a lease that has ended.
 type Owners struct {
-	leases *engine.Cursor
+	leases engine.Iterator
 	more   bool
 }
 
-// Owner is what a stamp has of the lease that an attachment was written for.
-type Owner int
-
-const (
-	// OwnerAlive says that the attachment counts.
-	OwnerAlive Owner = iota
-	// OwnerEnded says that it never will again, even if the id was granted anew.
-	OwnerEnded
-	// OwnerUnknown says that there is no row: it was purged, or the store is a copy that has only
-	// a later version of it.
-	OwnerUnknown
-)
-
 // NewOwners returns the Owners as of a stamp. The caller closes them.
-func NewOwners(e engine.Engine, at engine.Stamp) *Owners {
-	it := engine.NewCursor(e, engine.IterOptions{Lower: []byte{row.PrefixLease}, Upper: []byte{row.PrefixLease + 1}, At: at})
+func NewOwners(e engine.Reader, at engine.Stamp) *Owners {
+	it := e.Iterate(engine.IterOptions{Lower: []byte{row.PrefixLease}, Upper: []byte{row.PrefixLease + 1}, At: at})
 	return &Owners{leases: it, more: it.Next()}
 }
 
-// Of looks at the lease of an attachment, whose key is not below that of the one before.
-func (o *Owners) Of(attachment engine.Row) (Owner, error) {
+// Alive reports whether the lease that an attachment was written for exists. The attachment's key
+// must not be below that of the previous call.
+func (o *Owners) Alive(attachment engine.Row) (bool, error) {
 	id := row.Number(attachment.Key)
 	for o.more && row.Number(o.leases.Row().Key) < id {
 		o.more = o.leases.Next()
 	}
-	if !o.more || row.Number(o.leases.Row().Key) > id {
-		return OwnerUnknown, o.leases.Err()
+	if !o.more || row.Number(o.leases.Row().Key) > id || len(o.leases.Row().Value) == 0 {
+		return false, o.leases.Err()
 	}
-	value := o.leases.Row().Value
-	if len(value) == 0 {
-		return OwnerEnded, nil
-	}
-	l, err := decodeLease(id, value)
-	if err == nil && !l.Owns(uint64(attachment.Stamp)) {
-		return OwnerEnded, nil
-	}
-	return OwnerAlive, err
+	l, err := decodeLease(id, o.leases.Row().Value)
+	return err == nil && l.Owns(uint64(attachment.Stamp)), err
 }
-
-// Pause releases the engine's iterator until the next call of Of.
-func (o *Owners) Pause() { o.leases.Pause() }
 
 // Close frees what the walk holds.
 func (o *Owners) Close() { o.leases.Close() }

@@ -2,7 +2,6 @@ package mvcc
 
 import (
 	"bytes"
-	"context"
 	"errors"
 	"fmt"
 
@@ -11,6 +10,7 @@ import (
 	"github.com/quartet-kv/quartet/services/kv"
 	"github.com/quartet-kv/quartet/stored/internal/engine"
 	"github.com/quartet-kv/quartet/stored/internal/row"
+	"github.com/quartet-kv/quartet/stored/internal/rowstore"
 )
 
 // Snapshot is the Source of one revision. One that was made for the present
@@ -18,12 +18,10 @@ import (
 // and holds nothing between calls.
 type Snapshot struct {
 	state    *State
-	ctx      context.Context
 	revision int64 // 0 until it is fixed
 	stamp    engine.Stamp
 	stamped  bool
-	steps    *int           // keys that may still be walked; nil is any number
-	cursor   *engine.Cursor // of the latest walk over the engine
+	steps    *int // keys that may still be walked; nil is any number
 }
 
 // ErrLongWalk ends a read of a Snapshot that has used up its steps.
@@ -35,13 +33,6 @@ func (s *Snapshot) Within(steps *int) *Snapshot {
 	return s
 }
 
-// Pause releases the engine's iterator. The callback of Ascend calls it before it waits.
-func (s *Snapshot) Pause() {
-	if s.cursor != nil {
-		s.cursor.Pause()
-	}
-}
-
 // walk takes n steps; false if there were not as many.
 func (s *Snapshot) walk(n int) bool {
 	if s.steps == nil {
@@ -51,11 +42,8 @@ func (s *Snapshot) walk(n int) bool {
 	return *s.steps >= 0
 }
 
-// At returns the Snapshot of a revision that exists; 0 is the present one. Its
-// waits for the engine end with ctx (errs.ErrNotReady).
-func (s *State) At(ctx context.Context, revision int64) *Snapshot {
-	return &Snapshot{state: s, ctx: ctx, revision: revision}
-}
+// At returns the Snapshot of a revision that exists; 0 is the present one.
+func (s *State) At(revision int64) *Snapshot { return &Snapshot{state: s, revision: revision} }
 
 // Revision of the snapshot. It is fixed by the first read, or by asking.
 func (s *Snapshot) Revision() int64 {
@@ -82,7 +70,7 @@ func (s *Snapshot) Get(key []byte) (keyspace.Item, error) {
 		return it, nil
 	}
 	// Changed since, or gone for so long that nobody remembers when.
-	return s.engineGet(key)
+	return s.storedGet(key)
 }
 
 // Ascend implements Source.
@@ -94,7 +82,7 @@ func (s *Snapshot) Ascend(lo, hi []byte, want int, each func(*keyspace.Item) boo
 	for {
 		chunk, revision, more, known := s.state.Keyspace.Chunk(lo, hi, s.revision, want, items[:0])
 		if !known {
-			return s.engineAscend(lo, hi, each)
+			return s.storedAscend(lo, hi, each)
 		}
 		if s.revision == 0 {
 			s.revision = revision
@@ -105,7 +93,7 @@ func (s *Snapshot) Ascend(lo, hi []byte, want int, each func(*keyspace.Item) boo
 		for i := range chunk {
 			it := &chunk[i]
 			if it.Mod > s.revision {
-				old, err := s.engineGet(it.Key)
+				old, err := s.storedGet(it.Key)
 				if err != nil {
 					return err
 				}
@@ -130,9 +118,9 @@ func (s *Snapshot) Count(lo, hi []byte) (int64, error) {
 		s.revision = counted.Revision
 	}
 	n, err := CountRest(counted, lo, hi, s.walkCount)
-	if invariant.On && err == nil && s.state.Committed().Revision >= s.revision {
-		walked, err := s.state.At(s.ctx, s.revision).walkCount(lo, hi)
-		invariant.Check(err != nil || walked == n, "counted %d keys of [%q, %q) at revision %d, the engine %d", n, lo, hi, s.revision, walked)
+	if invariant.On && err == nil {
+		walked, err := s.state.At(s.revision).walkCount(lo, hi)
+		invariant.Check(err != nil || walked == n, "counted %d keys of [%q, %q) at revision %d, the row store %d", n, lo, hi, s.revision, walked)
 	}
 	return n, err
 }
@@ -155,73 +143,75 @@ func CountRest(c keyspace.Counted, lo, hi []byte, count func(lo, hi []byte) (int
 }
 
 func (s *Snapshot) walkCount(lo, hi []byte) (n int64, err error) {
-	err = s.engineAscend(lo, hi, func(*keyspace.Item) bool { n++; return true })
+	if err := s.locate(); err != nil {
+		return 0, err
+	}
+	err = StoredKeys(s.state.Rows, lo, hi, s.stamp, func([]byte) bool { n++; return s.walk(1) })
+	if err == nil && !s.walk(0) {
+		err = ErrLongWalk
+	}
 	return n, err
 }
 
-// locate finds the stamp of the revision and waits until the engine holds it.
-func (s *Snapshot) locate() error {
+// locate finds the stamp of the revision.
+func (s *Snapshot) locate() (err error) {
 	if s.revision == 0 {
 		s.fix()
 	}
-	if s.stamped {
-		return s.state.WaitStamp(s.ctx, s.stamp)
+	if !s.stamped {
+		s.stamp, err = s.state.StampOf(s.revision)
+		s.stamped = err == nil
 	}
-	stamp, err := s.state.StampOf(s.ctx, s.revision)
-	if err != nil {
-		return err
-	}
-	s.stamp, s.stamped = stamp, true
-	return nil
+	return err
 }
 
-func (s *Snapshot) engineGet(key []byte) (keyspace.Item, error) {
+func (s *Snapshot) storedGet(key []byte) (keyspace.Item, error) {
 	if err := s.locate(); err != nil {
 		return keyspace.Item{}, err
 	}
-	return EngineGet(s.state.Engine, key, s.stamp)
+	return StoredGet(s.state.Rows, key, s.stamp)
 }
 
-func (s *Snapshot) engineAscend(lo, hi []byte, each func(*keyspace.Item) bool) error {
+func (s *Snapshot) storedAscend(lo, hi []byte, each func(*keyspace.Item) bool) error {
 	if err := s.locate(); err != nil {
 		return err
 	}
-	s.cursor = keyCursor(s.state.Engine, lo, hi, s.stamp)
-	err := s.state.ascendVerified(s.cursor, s.revision, lo, hi, func(it *keyspace.Item) bool { return s.walk(1) && each(it) })
+	err := StoredAscend(s.state.Rows, lo, hi, s.stamp, func(it *keyspace.Item) bool { return s.walk(1) && each(it) })
 	if err == nil && !s.walk(0) {
 		return ErrLongWalk
 	}
 	return err
 }
 
-// EngineGet returns a key as the engine holds it at a stamp.
-func EngineGet(e engine.Engine, key []byte, at engine.Stamp) (keyspace.Item, error) {
-	value, _, err := e.Get(row.Key(key), at)
-	if errors.Is(err, engine.ErrNotFound) || err == nil && len(value) == 0 {
+// StoredGet returns a key as the row store holds it at a stamp.
+func StoredGet(rows *rowstore.Store, key []byte, at engine.Stamp) (keyspace.Item, error) {
+	rowKey := row.Key(key)
+	value, _, err := rows.Get(rowKey, at)
+	if errors.Is(err, engine.ErrNotFound) {
 		return keyspace.Item{}, nil
 	}
 	if err != nil {
 		return keyspace.Item{}, err
 	}
-	return parse(row.Key(key), value)
+	return parse(rowKey, value)
 }
 
-// EngineAscend walks the existing keys as the engine holds them at a stamp.
-func EngineAscend(e engine.Engine, lo, hi []byte, at engine.Stamp, each func(*keyspace.Item) bool) error {
-	return ascend(keyCursor(e, lo, hi, at), each)
+// StoredKeys calls each with the keys of [lo, hi) that exist at a stamp. It reads no values.
+func StoredKeys(rows *rowstore.Store, lo, hi []byte, at engine.Stamp, each func(key []byte) bool) error {
+	return rows.Keys(row.Key(lo), upperRow(hi), at, func(key []byte) bool { return each(key[1:]) })
 }
 
-// keyCursor returns a cursor over the rows of the keys in [lo, hi).
-func keyCursor(e engine.Engine, lo, hi []byte, at engine.Stamp) *engine.Cursor {
-	upper := []byte{row.PrefixKey + 1}
-	if hi != nil {
-		upper = row.Key(hi)
+// upperRow returns the end of the rows of the keys below hi.
+func upperRow(hi []byte) []byte {
+	if hi == nil {
+		return []byte{row.PrefixKey + 1}
 	}
-	return engine.NewCursor(e, engine.IterOptions{Lower: row.Key(lo), Upper: upper, At: at})
+	return row.Key(hi)
 }
 
-// ascend calls each with the existing keys of a keyCursor, and closes it.
-func ascend(it *engine.Cursor, each func(*keyspace.Item) bool) error {
+// StoredAscend walks the keys of [lo, hi) that exist at a stamp.
+func StoredAscend(rows *rowstore.Store, lo, hi []byte, at engine.Stamp, each func(*keyspace.Item) bool) error {
+	it := rows.Iterate(engine.IterOptions{Lower: row.Key(lo), Upper: upperRow(hi), At: at})
 	defer it.Close()
 	for it.Next() {
 		r := it.Row()

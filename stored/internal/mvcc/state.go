@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math"
 	"sync/atomic"
 
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
@@ -15,6 +16,7 @@ import (
 	"github.com/quartet-kv/quartet/services/logid"
 	"github.com/quartet-kv/quartet/stored/internal/engine"
 	"github.com/quartet-kv/quartet/stored/internal/row"
+	"github.com/quartet-kv/quartet/stored/internal/rowstore"
 )
 
 // FirstRevision is the revision of an empty store, which no write made.
@@ -32,37 +34,25 @@ type View struct {
 	History logid.History
 }
 
-// Committed is how far the engine has been given what was applied.
-type Committed struct {
-	engine.Position
-	Revision int64
-	next     chan struct{}
-}
-
 // State is what readers read. One goroutine publishes, any number read.
 type State struct {
 	Keyspace *keyspace.Keyspace
-	Engine   engine.Engine
-	// Corrupt receives the errors of readers. One that wraps engine.ErrCorrupt fences the store.
-	Corrupt func(error)
+	Rows     *rowstore.Store
 
-	wanted    chan struct{} // one token: somebody waits for the engine
-	view      atomic.Pointer[View]
-	committed atomic.Pointer[Committed]
-	purging   atomic.Int64 // revisions below it may be gone
-	givenUp   atomic.Int64 // bytes of versions that were purged
-	auth      atomic.Pointer[auth.State]
-	gateways  atomic.Pointer[[]*logpb.Gateway]
+	view     atomic.Pointer[View]
+	purging  atomic.Int64 // revisions below it may be gone
+	givenUp  atomic.Int64 // bytes of versions that were purged
+	auth     atomic.Pointer[auth.State]
+	gateways atomic.Pointer[[]*logpb.Gateway]
 }
 
-// New returns the state as the engine holds it at the position it stands at.
-func New(ks *keyspace.Keyspace, e engine.Engine, start View) *State {
-	s := &State{Keyspace: ks, Engine: e, Corrupt: func(error) {}, wanted: make(chan struct{}, 1)}
+// New returns the state that rows hold at a position.
+func New(ks *keyspace.Keyspace, rows *rowstore.Store, start View) *State {
+	s := &State{Keyspace: ks, Rows: rows}
 	s.auth.Store(auth.New())
 	s.SetGateways(nil)
 	start.next = make(chan struct{})
 	s.view.Store(&start)
-	s.committed.Store(&Committed{Position: start.Position, Revision: start.Revision, next: make(chan struct{})})
 	return s
 }
 
@@ -84,20 +74,10 @@ func (s *State) Gateways() []*logpb.Gateway { return *s.gateways.Load() }
 // SetGateways replaces them. Called by the apply loop.
 func (s *State) SetGateways(all []*logpb.Gateway) { s.gateways.Store(&all) }
 
-// Committed is the latest.
-func (s *State) Committed() *Committed { return s.committed.Load() }
-
 // Publish replaces the view. Called by the apply loop.
 func (s *State) Publish(v View) {
 	v.next = make(chan struct{})
 	close(s.view.Swap(&v).next)
-}
-
-// Commit says that the engine holds everything up to p, whose revision is
-// given. Called by the apply loop.
-func (s *State) Commit(p engine.Position, revision int64) {
-	s.Keyspace.Committed(revision)
-	close(s.committed.Swap(&Committed{Position: p, Revision: revision, next: make(chan struct{})}).next)
 }
 
 // Wait returns a view at or beyond the index and the revision. Index 0 asks for
@@ -130,53 +110,13 @@ func (v *View) reached(epoch logid.Epoch, index logid.Index, revision int64) boo
 	return (index == 0 || v.Log.Epoch == epoch && v.Log.Index >= index) && v.Revision >= revision
 }
 
-// WaitStamp waits until the engine holds a stamp.
-func (s *State) WaitStamp(ctx context.Context, stamp engine.Stamp) error {
-	return s.waitCommitted(ctx, func(c *Committed) bool { return c.Stamp >= stamp })
-}
-
-// WaitRevision waits until the engine holds a revision.
-func (s *State) WaitRevision(ctx context.Context, revision int64) error {
-	return s.waitCommitted(ctx, func(c *Committed) bool { return c.Revision >= revision })
-}
-
-// WaitIndex waits until the engine holds what an index did.
-func (s *State) WaitIndex(ctx context.Context, index logid.Index) error {
-	return s.waitCommitted(ctx, func(c *Committed) bool { return c.Log.Index >= index })
-}
-
-func (s *State) waitCommitted(ctx context.Context, reached func(*Committed) bool) error {
-	for {
-		c := s.Committed()
-		if reached(c) {
-			return nil
-		}
-		select {
-		case s.wanted <- struct{}{}:
-		default:
-		}
-		select {
-		case <-c.next:
-		case <-ctx.Done():
-			return errs.ErrNotReady
-		}
-	}
-}
-
-// Wanted yields when a reader has begun to wait for the engine. The apply loop listens.
-func (s *State) Wanted() <-chan struct{} { return s.wanted }
-
 // Changed is closed when there is a view after v.
 func (v *View) Changed() <-chan struct{} { return v.next }
 
-// StampOf returns the stamp at which the engine holds a revision, and waits
-// until it does. The revision must not be compacted or in the future.
-func (s *State) StampOf(ctx context.Context, revision int64) (engine.Stamp, error) {
+// StampOf returns the stamp that made a revision, which must not be compacted or in the future.
+func (s *State) StampOf(revision int64) (engine.Stamp, error) {
 	if revision <= FirstRevision {
 		return 0, nil
-	}
-	if err := s.WaitRevision(ctx, revision); err != nil {
-		return 0, err
 	}
 	h, err := s.History(revision)
 	if errors.Is(err, engine.ErrNotFound) && revision < s.View().Compact {
@@ -185,10 +125,10 @@ func (s *State) StampOf(ctx context.Context, revision int64) (engine.Stamp, erro
 	return engine.Stamp(h.Stamp), err
 }
 
-// MetaAt returns the meta row of a stamp at which a batch ended, and the stamp of
+// MetaAt returns the meta row of a checkpoint's stamp, and the stamp of
 // its compact revision.
-func (s *State) MetaAt(ctx context.Context, at engine.Stamp) (meta row.Meta, floor engine.Stamp, err error) {
-	value, _, err := s.Engine.Get(row.MetaKey(), at)
+func (s *State) MetaAt(at engine.Stamp) (meta row.Meta, floor engine.Stamp, err error) {
+	value, _, err := s.Rows.Get(row.MetaKey(), at)
 	if errors.Is(err, engine.ErrNotFound) {
 		return row.Meta{Revision: FirstRevision, Compact: -1}, 0, nil // nothing was applied yet
 	}
@@ -198,13 +138,13 @@ func (s *State) MetaAt(ctx context.Context, at engine.Stamp) (meta row.Meta, flo
 	if meta, err = row.DecodeMeta(value); err != nil {
 		return meta, 0, fmt.Errorf("%w: %w", engine.ErrCorrupt, err)
 	}
-	floor, err = s.StampOf(ctx, meta.Compact)
+	floor, err = s.StampOf(meta.Compact)
 	return meta, floor, err
 }
 
-// History returns the row of a revision that the engine holds.
+// History returns the row of a revision that was applied.
 func (s *State) History(revision int64) (row.History, error) {
-	value, _, err := s.Engine.Get(row.HistoryKey(revision), s.Committed().Stamp)
+	value, _, err := s.Rows.Get(row.HistoryKey(revision), math.MaxUint64)
 	if err != nil {
 		return row.History{}, fmt.Errorf("history of revision %d: %w", revision, err)
 	}

@@ -50,8 +50,6 @@ type Lazy interface {
 	// Build returns the body, or errs.ErrOutcomeTooLarge beyond BodyBytesMax. Another error
 	// says that it cannot be built any more: the outcome is lost.
 	Build(ctx context.Context) ([]byte, error)
-	// Waits tells that Build may have to wait for the engine, as it need not at another store.
-	Waits() bool
 	// Bytes is about what keeping it unbuilt costs.
 	Bytes() int
 }

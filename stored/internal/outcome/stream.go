@@ -194,11 +194,7 @@ func (h *Hub) build(ctx context.Context, outcomes []Outcome, slow func()) (built
 		defer cancel()
 		var once sync.Once
 		defer once.Do(func() {})
-		defer time.AfterFunc(slowAfter, func() {
-			if !slices.ContainsFunc(outcomes, func(o Outcome) bool { return o.Lazy != nil && o.Lazy.Waits() }) {
-				once.Do(slow)
-			}
-		}).Stop()
+		defer time.AfterFunc(slowAfter, func() { once.Do(slow) }).Stop()
 	}
 	messages := make([]storepb.Outcome, len(outcomes))
 	built = make([]*storepb.Outcome, 0, len(outcomes))

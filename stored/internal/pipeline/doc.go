@@ -1,29 +1,27 @@
 // Package pipeline carries entries from consensusd through apply into the
-// engine, and what came of them to those who wait for it.
+// row store, and what came of them to those who wait for it.
 //
 //	consensusd ──Deliver──▶ receive ──▶ apply ──▶ view, outcomes, ring, leases
-//	     ▲                                │ open batch
+//	     ▲                                │ rows
 //	     │ applied, synced                ▼
-//	  report ◀── sync (fsync) ◀────── commit (engine)
+//	  report ◀───────── checkpoint ◀── row store
 //
-// Nothing waits for anything that it does not need. What was applied is told at
-// once: the log is the truth, and the keyspace can be read. Meanwhile its rows go
-// to the engine; whatever is applied while one batch is being committed is the
-// next batch, and a small one that no reader waits for lingers for more.
-// The engine is synced every SyncEvery or SyncBytes, which bounds
-// what a start replays; after a burst of deletes, SyncEvery gives way (syncPostponeMax).
+// What was applied is published immediately, because the Raft log has made it durable.
+// A checkpoint makes the rows durable in the background, and limits what a start
+// replays. It begins every SyncEvery, after SyncBytes, when the write buffer is full,
+// and when a caller waits for one.
 //
 // # Invariants
 //
 //  1. Entries are received once and in order: each stream starts after the last
 //     entry that was received.
-//  2. The open batch is bounded: beyond BatchBytesMax nothing is applied until
-//     the engine took the batch before it, and then nothing is received.
+//  2. The write buffer is bounded: if it is full while a checkpoint runs, nothing is
+//     applied until that checkpoint ends, and then nothing is received.
 //  3. What is reported as synced survives a power cut.
-//  4. A failed commit or sync ends the store.
+//  4. A failed checkpoint ends the store.
 //
 // # Goroutines
 //
-// Run owns four: receive (with a reporter per stream), apply, commit, sync. The
-// apply loop owns the Machine and everything that it tells.
+// Run owns three: receive (with a reporter per stream), apply, and the running
+// checkpoint. The apply loop owns the Machine and everything that it publishes.
 package pipeline

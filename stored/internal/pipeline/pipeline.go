@@ -27,19 +27,8 @@ import (
 // receivedMax is how many responses of Deliver wait to be applied.
 const receivedMax = 4
 
-// A commit costs an engine as much as dozens of rows, so a small batch lingers, unless a
-// reader waits for it.
-const (
-	lingerMax      = 20 * time.Millisecond
-	lingerBytesMax = 32 << 10
-)
-
 // recallEvery spaces the calls of Machine.Recall after a start: 100,000 leases take 16 s.
 const recallEvery = 10 * time.Millisecond
-
-// syncPostponeMax is how long after a sync the next one waits for rows that are written behind,
-// which it would hurry, unless somebody wants it or SyncBytes are reached.
-const syncPostponeMax = 30 * time.Second
 
 // Config of a Pipeline.
 type Config struct {
@@ -50,8 +39,6 @@ type Config struct {
 	// SyncEvery and SyncBytes bound what is not synced.
 	SyncEvery time.Duration
 	SyncBytes int64
-	// BatchBytesMax bounds the rows that gather while the engine commits.
-	BatchBytesMax int
 }
 
 // slowApply is what etcd calls slow, too.
@@ -72,18 +59,13 @@ type Deps struct {
 	Dialer  dial.Dialer
 	Clock   clock.Clock
 	Log     *slog.Logger
-	Engine  engine.Engine
 	State   *mvcc.State
 	Machine *apply.Machine
 	Hub     *outcome.Hub
 	Ring    *publish.Ring
 	Leases  *leases.Feed
-	// Behind tells whether the engine is writing rows at leisure.
-	Behind func() bool
-	// Synced is told of each Sync of the engine, before anybody else.
-	Synced func(engine.Position)
-	// Busy, unless nil, is told of each large commit.
-	Busy    func()
+	// Synced is called after each checkpoint, before WaitSynced returns.
+	Synced  func(engine.Position)
 	Metrics Metrics
 }
 
@@ -93,10 +75,6 @@ type Pipeline struct {
 	Deps
 
 	received chan *consensuspb.DeliverResponse
-	commits  chan *apply.Batch
-	done     chan error
-	// dirty counts the bytes that were committed since the last sync.
-	dirty    atomic.Int64
 	wakeSync chan struct{}
 	progress chan struct{} // one token: there is progress to report
 	member   atomic.Uint64
@@ -105,7 +83,7 @@ type Pipeline struct {
 	synced  atomic.Pointer[syncPoint]
 }
 
-// syncPoint is the last sync; next is closed when there is a later one.
+// syncPoint is the last checkpoint; next is closed when there is a later one.
 type syncPoint struct {
 	engine.Position
 	next chan struct{}
@@ -117,12 +95,10 @@ func New(c Config, d Deps) *Pipeline {
 		Config:   c,
 		Deps:     d,
 		received: make(chan *consensuspb.DeliverResponse, receivedMax),
-		commits:  make(chan *apply.Batch, 1),
-		done:     make(chan error, 1),
 		wakeSync: make(chan struct{}, 1),
 		progress: make(chan struct{}, 1),
 	}
-	p.synced.Store(&syncPoint{d.Engine.Synced(), make(chan struct{})})
+	p.synced.Store(&syncPoint{d.State.Rows.Synced(), make(chan struct{})})
 	return p
 }
 
@@ -136,64 +112,38 @@ func (p *Pipeline) CaughtUp() bool {
 	return backlog != 0 && uint64(p.State.View().Log.Index) >= backlog
 }
 
-// WaitSynced waits until a stamp is synced.
-func (p *Pipeline) WaitSynced(ctx context.Context, stamp engine.Stamp) error {
-	if p.State.WaitStamp(ctx, stamp) != nil {
-		return ctx.Err()
-	}
-	for {
-		s := p.synced.Load()
-		if s.Stamp >= stamp {
-			return nil
-		}
-		token(p.wakeSync)
-		select {
-		case <-s.next:
-		case <-ctx.Done():
-			return ctx.Err()
-		}
-	}
-}
-
-// Run follows the log until ctx ends; then it commits and syncs what was
+// Run follows the log until ctx ends; then it makes a checkpoint of what was
 // applied. An error says that the store cannot go on.
 func (p *Pipeline) Run(ctx context.Context) error {
 	g, ctx := errgroup.WithContext(ctx)
 	g.Go(func() error { return p.receive(ctx) })
-	g.Go(func() error {
-		defer close(p.commits)
-		return p.apply(ctx)
-	})
-	g.Go(p.commit)
-	g.Go(func() error { return p.sync(ctx) })
-	err := g.Wait()
-	if errors.Is(err, context.Canceled) {
-		err = nil
+	g.Go(func() error { return p.apply(ctx) })
+	if err := g.Wait(); !errors.Is(err, context.Canceled) {
+		return err
 	}
-	if err == nil {
-		err = p.syncOnce()
-	}
-	return err
+	return nil
 }
 
 // apply is the apply loop.
-func (p *Pipeline) apply(ctx context.Context) error {
-	var committing *apply.Batch
-	var lingered <-chan time.Time // of the open batch
-	due := false
+func (p *Pipeline) apply(ctx context.Context) (err error) {
+	var running <-chan error // nil unless a checkpoint runs
+	defer func() {
+		if running != nil {
+			err = errors.Join(err, <-running)
+		}
+		if err == nil {
+			err = <-p.checkpoint()
+		}
+	}()
+	tick := p.Clock.Ticker(p.SyncEvery)
+	defer tick.Stop()
 	recall := time.After(recallEvery)
-	for {
-		bytes, pending := p.Machine.Pending()
-		if pending && committing == nil && (due || bytes >= lingerBytesMax) {
-			committing, lingered, due = p.Machine.Take(), nil, false
-			p.commits <- committing
-			continue
-		}
-		if pending && lingered == nil {
-			lingered = time.After(lingerMax)
-		}
+	for due := false; ; {
 		received := p.received
-		if bytes >= p.BatchBytesMax {
+		full := p.State.Rows.Full() || p.State.Rows.Unsynced() >= p.SyncBytes
+		if running == nil && (due || full) {
+			running, due = p.checkpoint(), false
+		} else if full {
 			received = nil
 		}
 		select {
@@ -209,37 +159,17 @@ func (p *Pipeline) apply(ctx context.Context) error {
 			if recall = nil; more {
 				recall = time.After(recallEvery)
 			}
-		case <-lingered:
+		case <-tick.C():
 			due = true
-		case <-p.State.Wanted():
+		case <-p.wakeSync:
 			due = true
-		case err := <-p.done:
-			if err != nil {
-				return fmt.Errorf("commit to the engine: %w", err)
+		case err := <-running:
+			if running = nil; err != nil {
+				return err
 			}
-			p.onCommitted(committing)
-			committing = nil
 		case <-ctx.Done():
-			return p.drain(committing)
+			return nil
 		}
-	}
-}
-
-// drain commits what was applied, before the store stops.
-func (p *Pipeline) drain(committing *apply.Batch) error {
-	for {
-		if committing == nil {
-			if _, pending := p.Machine.Pending(); !pending {
-				return nil
-			}
-			committing = p.Machine.Take()
-			p.commits <- committing
-		}
-		if err := <-p.done; err != nil {
-			return fmt.Errorf("commit to the engine: %w", err)
-		}
-		p.onCommitted(committing)
-		committing = nil
 	}
 }
 
@@ -292,71 +222,6 @@ func batchOf(e *apply.Effects, v *mvcc.View, auth uint64) *buspb.Batch {
 		PrevRevision: e.PrevRevision, Revision: v.Revision, CompactRevision: v.Compact,
 		AuthRevision: auth, RaftTerm: uint64(v.Term), Revisions: e.Revisions,
 	}
-}
-
-func (p *Pipeline) onCommitted(b *apply.Batch) {
-	p.Machine.Committed(b)
-	p.State.Commit(b.Position, b.Revision)
-	if p.dirty.Add(int64(b.Bytes)) >= p.SyncBytes {
-		token(p.wakeSync)
-	}
-}
-
-// commit gives batches to the engine.
-func (p *Pipeline) commit() error {
-	for b := range p.commits {
-		if b.Bytes >= lingerBytesMax && p.Busy != nil {
-			p.Busy()
-		}
-		start := p.Clock.Now()
-		err := p.Engine.Commit(b.Position, b.Rows)
-		p.Metrics.CommitSeconds.Observe((p.Clock.Now() - start).Seconds())
-		p.done <- err
-		if err != nil {
-			return fmt.Errorf("commit to the engine: %w", err)
-		}
-	}
-	return nil
-}
-
-// sync makes the engine durable from time to time.
-func (p *Pipeline) sync(ctx context.Context) error {
-	tick := p.Clock.Ticker(p.SyncEvery)
-	defer tick.Stop()
-	for last := p.Clock.Now(); ; {
-		select {
-		case <-tick.C():
-			if p.Behind() && p.Clock.Now()-last < syncPostponeMax {
-				continue
-			}
-		case <-p.wakeSync:
-		case <-ctx.Done():
-			return nil
-		}
-		if err := p.syncOnce(); err != nil {
-			return err
-		}
-		last = p.Clock.Now()
-	}
-}
-
-func (p *Pipeline) syncOnce() error {
-	committed := p.State.Committed().Position
-	if last := p.synced.Load(); last.Position == committed {
-		return nil
-	}
-	p.dirty.Store(0)
-	start := p.Clock.Now()
-	pos, err := p.Engine.Sync()
-	if err != nil {
-		return fmt.Errorf("sync the engine: %w", err)
-	}
-	p.Synced(pos)
-	p.Metrics.SyncSeconds.Observe((p.Clock.Now() - start).Seconds())
-	p.Metrics.Synced.Set(float64(pos.Log.Index))
-	close(p.synced.Swap(&syncPoint{pos, make(chan struct{})}).next)
-	token(p.progress)
-	return nil
 }
 
 // token leaves one token in a channel of one.

@@ -26,7 +26,7 @@ type budget struct{ bytes, keys int }
 
 // evaluate answers one small read.
 func (s *Server) evaluate(ctx context.Context, r *storepb.ReadRequest, result *storepb.ReadResult) {
-	err := s.answerRead(ctx, r, &budget{SmallBytesMax, smallKeysMax}, result)
+	err := s.answerRead(r, &budget{SmallBytesMax, smallKeysMax}, result)
 	if errors.Is(err, errLarge) || errors.Is(err, mvcc.ErrLongWalk) {
 		result.Large, result.Body = true, nil
 		if r.Kind == storepb.ReadRequest_LEASE { // an older gateway would take it for one without keys
@@ -45,18 +45,18 @@ func (s *Server) evaluate(ctx context.Context, r *storepb.ReadRequest, result *s
 }
 
 // answerRead answers who may ask, as of what was read, or says errLarge.
-func (s *Server) answerRead(ctx context.Context, r *storepb.ReadRequest, b *budget, result *storepb.ReadResult) (err error) {
+func (s *Server) answerRead(r *storepb.ReadRequest, b *budget, result *storepb.ReadResult) (err error) {
 	before := s.state.Auth()
 	if err := permitted(before, r); err != nil {
 		return err
 	}
 	switch r.Kind {
 	case storepb.ReadRequest_RANGE:
-		err = s.evaluateRange(ctx, r.Body, b, result)
+		err = s.evaluateRange(r.Body, b, result)
 	case storepb.ReadRequest_TXN:
-		err = s.evaluateTxn(ctx, r.Body, b, result)
+		err = s.evaluateTxn(r.Body, b, result)
 	case storepb.ReadRequest_LEASE:
-		err = s.evaluateLease(ctx, r.Body, b, result)
+		err = s.evaluateLease(r.Body, b, result)
 	case storepb.ReadRequest_ALARMS:
 		err = s.evaluateAlarms(r.Body, result)
 	case storepb.ReadRequest_AUTH:
@@ -70,12 +70,12 @@ func (s *Server) answerRead(ctx context.Context, r *storepb.ReadRequest, b *budg
 	return err
 }
 
-func (s *Server) evaluateRange(ctx context.Context, body []byte, b *budget, result *storepb.ReadResult) error {
+func (s *Server) evaluateRange(body []byte, b *budget, result *storepb.ReadResult) error {
 	var req etcdserverpb.RangeRequest
 	if err := proto.Unmarshal(body, &req); err != nil {
 		return errMalformed
 	}
-	answer, revision, err := s.ranged(ctx, &req, b)
+	answer, revision, err := s.ranged(&req, b)
 	if err != nil {
 		return err
 	}
@@ -89,7 +89,7 @@ func (s *Server) evaluateRange(ctx context.Context, body []byte, b *budget, resu
 }
 
 // ranged answers a range, and says the store's revision at that time.
-func (s *Server) ranged(ctx context.Context, req *etcdserverpb.RangeRequest, b *budget) (*kv.Ranged, int64, error) {
+func (s *Server) ranged(req *etcdserverpb.RangeRequest, b *budget) (*kv.Ranged, int64, error) {
 	view := s.state.View()
 	if err := kv.CheckRange(req); err != nil {
 		return nil, view.Revision, err
@@ -102,7 +102,7 @@ func (s *Server) ranged(ctx context.Context, req *etcdserverpb.RangeRequest, b *
 	if err := view.CheckRevision(asked); err != nil {
 		return nil, view.Revision, err
 	}
-	snapshot := s.state.At(ctx, asked).Within(&b.keys)
+	snapshot := s.state.At(asked).Within(&b.keys)
 	answer, err := kv.Range(snapshot, req, b.bytes)
 	if err == nil {
 		err = s.state.Intact(snapshot.Revision())
@@ -128,12 +128,12 @@ const (
 )
 
 // evaluateTxn answers a transaction of ranges, all at one revision.
-func (s *Server) evaluateTxn(ctx context.Context, body []byte, b *budget, result *storepb.ReadResult) error {
+func (s *Server) evaluateTxn(body []byte, b *budget, result *storepb.ReadResult) error {
 	var req etcdserverpb.TxnRequest
 	if err := proto.Unmarshal(body, &req); err != nil {
 		return errMalformed
 	}
-	snapshot := s.state.At(ctx, 0).Within(&b.keys)
+	snapshot := s.state.At(0).Within(&b.keys)
 	result.Revision = snapshot.Revision()
 	choices, err := mvcc.Choose(snapshot, &req)
 	if err == nil {
@@ -153,7 +153,7 @@ func (s *Server) evaluateTxn(ctx context.Context, body []byte, b *budget, result
 	for _, r := range ranges {
 		src := snapshot
 		if r.Revision > 0 {
-			src = s.state.At(ctx, r.Revision).Within(&b.keys)
+			src = s.state.At(r.Revision).Within(&b.keys)
 		}
 		answer, err := kv.Range(src, r, max(b.bytes-len(out), 1))
 		if err == nil {
@@ -211,17 +211,14 @@ func (s *Server) evaluateAlarms(body []byte, result *storepb.ReadResult) error {
 
 // evaluateLease tells what was granted, and the keys. The remaining time is the
 // lessor's to tell: TTL is 0, or -1 when there is no such lease.
-func (s *Server) evaluateLease(ctx context.Context, body []byte, b *budget, result *storepb.ReadResult) error {
+func (s *Server) evaluateLease(body []byte, b *budget, result *storepb.ReadResult) error {
 	var req etcdserverpb.LeaseTimeToLiveRequest
 	if err := proto.Unmarshal(body, &req); err != nil {
 		return errMalformed
 	}
 	view := s.state.View()
 	result.Revision = view.Revision
-	if err := s.state.WaitStamp(ctx, view.Stamp); err != nil {
-		return err
-	}
-	l, ok, err := mvcc.EngineLease(s.state.Engine, req.ID, view.Stamp)
+	l, ok, err := mvcc.StoredLease(s.state.Rows, req.ID, view.Stamp)
 	if err != nil {
 		return s.asStatus(err)
 	}
@@ -232,7 +229,7 @@ func (s *Server) evaluateLease(ctx context.Context, body []byte, b *budget, resu
 	}
 	out = kv.AppendInt(out, fieldLeaseGranted, l.TTL)
 	if req.Keys {
-		err = mvcc.EngineAttached(s.state.Engine, req.ID, l, view.Stamp, func(key []byte) bool {
+		err = mvcc.StoredAttached(s.state.Rows, req.ID, l, view.Stamp, func(key []byte) bool {
 			out = kv.AppendMessage(out, fieldLeaseKeys, key)
 			return len(out) <= b.bytes
 		})

@@ -1,11 +1,12 @@
 package read
 
 import (
+	"cmp"
 	"context"
 	"encoding/binary"
 	"errors"
+	"fmt"
 	"hash/crc32"
-	"slices"
 	"time"
 
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
@@ -14,10 +15,12 @@ import (
 	"github.com/quartet-kv/quartet/proto/buspb"
 	"github.com/quartet-kv/quartet/proto/storepb"
 	"github.com/quartet-kv/quartet/services/clock"
+	"github.com/quartet-kv/quartet/services/keyspace"
 	"github.com/quartet-kv/quartet/services/kv"
 	"github.com/quartet-kv/quartet/stored/internal/engine"
 	"github.com/quartet-kv/quartet/stored/internal/mvcc"
 	"github.com/quartet-kv/quartet/stored/internal/row"
+	"github.com/quartet-kv/quartet/stored/internal/rowstore"
 )
 
 // Limits of a chunk of history, beside its bytes.
@@ -57,10 +60,9 @@ func (s *Server) History(req *storepb.HistoryRequest, g grpc.ServerStreamingServ
 	if view, err = s.state.Wait(ctx, 0, 0, to); err != nil {
 		return err
 	}
-	if err := s.state.WaitRevision(ctx, to); err != nil {
-		return err
-	}
-	h := &historian{server: s, ctx: ctx, request: req, compact: view.Compact, began: view.Revision, next: row.HistoryKey(from)}
+	h := &historian{server: s, ctx: ctx, request: req, compact: view.Compact, began: view.Revision}
+	h.rows = s.state.Rows.History(from, to, h.wants)
+	defer h.rows.Close()
 	for from <= to {
 		chunk, err := h.chunk(from, to)
 		if err == nil {
@@ -72,10 +74,7 @@ func (s *Server) History(req *storepb.HistoryRequest, g grpc.ServerStreamingServ
 		if err := g.Send(chunk); err != nil {
 			return err
 		}
-		if from = chunk.Through + 1; from <= to && s.Busy != nil {
-			s.Busy()
-		}
-		if from <= to && h.yields(from) {
+		if from = chunk.Through + 1; from <= to && h.yields(from) {
 			if err := clock.Sleep(ctx, historyRest); err != nil {
 				return err
 			}
@@ -91,10 +90,17 @@ type historian struct {
 	request *storepb.HistoryRequest
 	compact int64
 	began   int64 // the store's revision
-	// The next chunk begins at this row, after so many of its changes: one delete or revoke may
-	// be of more than a message holds.
-	next []byte
-	told int
+	rows    *rowstore.History
+	// record is the current row, or nil if all its changes were sent. The next chunk begins after
+	// told of them, because one delete or revoke may have more than a message holds.
+	record *row.History
+	told   int
+}
+
+// wants reports whether a key is in the requested range.
+func (h *historian) wants(key []byte) bool {
+	lo, hi, single := kv.Bounds(h.request.Key, h.request.RangeEnd)
+	return single && string(key) == string(lo) || !single && mvcc.Within(key, lo, hi)
 }
 
 // yields tells whether the reader, at a revision, should leave the cores to those who are up to
@@ -114,23 +120,24 @@ func (h *historian) chunk(from, to int64) (*storepb.HistoryChunk, error) {
 	defer s.leave()
 	view := s.state.View()
 	c := &storepb.HistoryChunk{Through: to, CompactRevision: view.Compact, Revision: view.Revision}
-	it := s.state.Engine.Iterate(engine.IterOptions{Lower: h.next, Upper: row.HistoryKey(to + 1), At: s.state.Committed().Stamp})
-	defer it.Close()
 	bytes, sliced, began := 0, h.yields(from), time.Now()
-	for scanned := 0; it.Next(); scanned++ {
-		r := it.Row()
+	for scanned := 0; h.record != nil || h.rows.Next(); scanned++ {
+		r := h.rows.Row()
+		if h.record == nil {
+			record, err := row.DecodeHistory(r.Value)
+			if err != nil {
+				return nil, err
+			}
+			h.record, h.told = &record, 0
+		}
 		revision := int64(row.Number(r.Key))
 		full := bytes >= ChunkBytesDefault || len(c.Revisions) >= historyRevisionsMax || scanned >= historyScanMax ||
 			sliced && scanned > 0 && time.Since(began) >= historySlice
 		if full && !row.IsHistoryPart(r.Key) {
-			c.Through, h.next = revision-1, slices.Clone(r.Key)
+			c.Through = revision - 1
 			return c, nil
 		}
-		record, err := row.DecodeHistory(r.Value)
-		if err != nil {
-			return nil, err
-		}
-		events, size, err := h.events(revision, &record, revisionBytesMax-bytes)
+		events, size, err := h.events(revision, h.record, revisionBytesMax-bytes)
 		if err != nil {
 			return nil, err
 		}
@@ -140,21 +147,20 @@ func (h *historian) chunk(from, to int64) (*storepb.HistoryChunk, error) {
 		} else if len(events) > 0 {
 			c.Revisions = append(c.Revisions, &buspb.Revision{Revision: revision, Events: events})
 		}
-		if h.told < len(record.Changes) {
-			c.Through, h.next = revision-1, slices.Clone(r.Key)
+		if h.told < len(h.record.Changes) {
+			c.Through = revision - 1
 			return c, nil
 		}
-		h.told = 0
+		h.record = nil
 	}
-	return c, it.Err()
+	return c, h.rows.Err()
 }
 
 // events are a revision's changes within the range that were not told yet, until room is taken.
 func (h *historian) events(revision int64, record *row.History, room int) (events []*buspb.Event, size int, err error) {
-	lo, hi, single := kv.Bounds(h.request.Key, h.request.RangeEnd)
 	for ; h.told < len(record.Changes) && size < room; h.told++ {
 		c := record.Changes[h.told]
-		if single && string(c.Key) != string(lo) || !single && !mvcc.Within(c.Key, lo, hi) {
+		if !h.wants(c.Key) {
 			continue
 		}
 		event, err := h.event(c, revision, engine.Stamp(record.Stamp))
@@ -167,48 +173,45 @@ func (h *historian) events(revision int64, record *row.History, room int) (event
 	return events, size, nil
 }
 
-// event tells of one change. The engine is asked as little as may be: a look-up there costs more
-// than all the rest, in time and in garbage.
-func (h *historian) event(c row.Change, revision int64, at engine.Stamp) (*buspb.Event, error) {
-	event := &buspb.Event{Key: c.Key, Delete: c.Delete}
-	created := false
+// event returns the event of one change.
+func (h *historian) event(c row.Change, revision int64, at engine.Stamp) (event *buspb.Event, err error) {
+	event = &buspb.Event{Key: c.Key, Delete: c.Delete}
+	var put keyspace.Item
 	if c.Delete {
 		event.Kv = kv.EncodeDelete(c.Key, revision)
 	} else {
-		var err error
-		if event.Kv, err = h.put(c.Key, revision, at); err != nil {
-			return nil, err
+		event.Kv = h.rows.Value(c.Key)
+		if put, err = kv.Parse(event.Kv); err != nil {
+			// Intact explains the missing value if a compaction has passed the revision.
+			return nil, cmp.Or(h.server.state.Intact(revision), fmt.Errorf("%w: revision %d has no value for key %.80q", engine.ErrCorrupt, revision, c.Key))
 		}
-		it, err := kv.Parse(event.Kv)
-		created = err == nil && it.Version == 1
 	}
 	// What a compacted revision held is not told, even where it is still
 	// there: stores purge at their own pace.
-	if !h.request.PrevKv || created || revision-1 < h.compact {
-		return event, nil
+	if h.request.PrevKv && put.Version != 1 && revision-1 >= h.compact {
+		event.PrevKv, err = h.previous(c.Key, &put, at)
 	}
-	prev, _, err := h.server.state.Engine.Get(row.Key(c.Key), at-1)
-	if err != nil && !errors.Is(err, engine.ErrNotFound) {
-		return nil, err
-	}
-	event.PrevKv = prev
-	return event, nil
+	return event, err
 }
 
-// put returns the key-value that a revision wrote at a stamp. It may have been purged, if the
-// revision was compacted meanwhile; then Intact says so.
-func (h *historian) put(key []byte, revision int64, at engine.Stamp) ([]byte, error) {
-	if it, _, _ := h.server.state.Keyspace.Get(key); it.Exists() && it.Mod == revision {
-		return kv.Encode(&it), nil
+// previous returns the key-value that a change at a stamp has replaced. put is empty for a delete.
+func (h *historian) previous(key []byte, put *keyspace.Item, at engine.Stamp) ([]byte, error) {
+	rows, rowKey := h.server.state.Rows, row.Key(key)
+	if put.Exists() { // the version number identifies the right predecessor
+		value := rows.GetUnverified(rowKey, at-1)
+		if prev, err := kv.Parse(value); err == nil && prev.Create == put.Create && prev.Version == put.Version-1 {
+			return value, nil
+		}
 	}
-	value, _, err := h.server.state.Engine.Get(row.Key(key), at)
-	if errors.Is(err, engine.ErrNotFound) {
-		return nil, rpctypes.ErrGRPCCompacted
+	value, _, err := rows.Get(rowKey, at-1)
+	// A compaction at this very revision removes the previous version, but not the event.
+	if errors.Is(err, engine.ErrNotFound) || errors.Is(err, rowstore.ErrPurged) {
+		return nil, nil
 	}
 	return value, err
 }
 
-// Hash hashes the keys as the engine holds them at a revision, with the chained
+// Hash hashes the keys at a revision, with the chained
 // hash of the revision. It is the same on every store and engine at the same
 // revision and compact revision.
 func (s *Server) Hash(ctx context.Context, req *storepb.HashRequest) (*storepb.HashResponse, error) {
@@ -220,7 +223,7 @@ func (s *Server) Hash(ctx context.Context, req *storepb.HashRequest) (*storepb.H
 	if revision <= 0 {
 		revision = view.Revision
 	}
-	stamp, err := s.state.StampOf(ctx, revision)
+	stamp, err := s.state.StampOf(revision)
 	if err != nil {
 		return nil, s.asStatus(err)
 	}
@@ -252,7 +255,7 @@ func (s *Server) hash(ctx context.Context, of *storepb.HashResponse, stamp engin
 	binary.LittleEndian.PutUint64(head[8:], uint64(of.CompactRevision))
 	binary.LittleEndian.PutUint64(head[16:], of.Chain)
 	hash.Write(head[:])
-	it := engine.NewCursor(s.state.Engine, engine.IterOptions{Lower: []byte{row.PrefixKey}, Upper: []byte{row.PrefixKey + 1}, At: stamp})
+	it := s.state.Rows.Iterate(engine.IterOptions{Lower: []byte{row.PrefixKey}, Upper: []byte{row.PrefixKey + 1}, At: stamp})
 	defer it.Close()
 	for more := true; more && ctx.Err() == nil && s.admit(ctx) == nil; s.leave() {
 		for bytes := 0; bytes < ChunkBytesDefault; { // then other scans have their turn
@@ -266,7 +269,6 @@ func (s *Server) hash(ctx context.Context, of *storepb.HashResponse, stamp engin
 				hash.Write(r.Value)
 			}
 		}
-		it.Pause()
 	}
 	if err := errors.Join(it.Err(), ctx.Err()); err != nil {
 		return 0, err

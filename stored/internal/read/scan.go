@@ -63,7 +63,7 @@ func (s *Server) sendWhole(r *storepb.ReadRequest, g grpc.ServerStreamingServer[
 		return g.Context().Err()
 	}
 	var result storepb.ReadResult
-	if err := s.answerRead(g.Context(), r, &budget{wholeBytesMax, math.MaxInt}, &result); errors.Is(err, errLarge) {
+	if err := s.answerRead(r, &budget{wholeBytesMax, math.MaxInt}, &result); errors.Is(err, errLarge) {
 		return errs.ErrAnswerTooLarge
 	} else if err != nil {
 		return err
@@ -106,7 +106,7 @@ type chunker struct {
 }
 
 func (c *chunker) run(r *etcdserverpb.RangeRequest) error {
-	c.src = c.server.state.At(c.ctx, max(0, r.Revision))
+	c.src = c.server.state.At(max(0, r.Revision))
 	if r.Revision <= 0 {
 		c.revision = c.src.Revision()
 	}
@@ -216,7 +216,6 @@ func (c *chunker) send(chunk *storepb.ScanChunk) error {
 	chunk.RaftTerm = uint64(c.server.state.View().Term)
 	c.sent += int64(c.keys)
 	c.chunk, c.keys, c.any = nil, 0, true
-	c.src.Pause()
 	c.server.leave()
 	err := c.stream.Send(chunk)
 	if !chunk.Last {

@@ -18,6 +18,7 @@ import (
 	"github.com/quartet-kv/quartet/services/logid"
 	"github.com/quartet-kv/quartet/stored/internal/engine"
 	"github.com/quartet-kv/quartet/stored/internal/mvcc"
+	"github.com/quartet-kv/quartet/stored/internal/rowstore"
 )
 
 // Limits of reading.
@@ -51,9 +52,6 @@ type Metrics struct {
 
 // Server answers reads from a State.
 type Server struct {
-	// Busy, unless nil, is told of each further chunk of a long history. Set before the first call.
-	Busy func()
-
 	state   *mvcc.State
 	log     *slog.Logger
 	metrics Metrics
@@ -165,7 +163,7 @@ func (a *answerer) send(results []*storepb.ReadResult) error {
 	return a.stream.Send(&storepb.ReadResults{Results: results, RaftTerm: uint64(a.server.state.View().Term)})
 }
 
-// asStatus makes a status of an engine's error; others are one already.
+// asStatus makes a status of an error of the row store; others are one already.
 func (s *Server) asStatus(err error) error {
 	if err == nil {
 		return nil
@@ -173,10 +171,12 @@ func (s *Server) asStatus(err error) error {
 	if errors.Is(err, engine.ErrClosed) {
 		return errs.ErrStopped
 	}
+	if errors.Is(err, rowstore.ErrIndex) {
+		return errs.ErrNotReady // the store rebuilds its index
+	}
 	if _, ok := status.FromError(err); ok || errors.Is(err, context.Canceled) || errors.Is(err, context.DeadlineExceeded) {
 		return err
 	}
-	s.log.Error("read the engine", "err", err)
-	s.state.Corrupt(err)
-	return status.Errorf(codes.Internal, "stored: %v", err)
+	s.log.Error("reading the stored rows failed", "err", err)
+	return status.Errorf(codes.Internal, "stored: %v", s.state.Rows.Report(err))
 }

@@ -1,6 +1,6 @@
-// Package row is the layout of a store's state as rows of an engine: which keys
+// Package row is the layout of a store's state as rows: which keys
 // there are and what their values hold. The stamp of a row is not part of its
-// key; the engine keeps it (see engine).
+// key; the row store keeps it.
 //
 //	m                        meta: where the state stands as a whole
 //	mh                       the epoch and the history ID of the followed log
@@ -18,11 +18,11 @@
 // A row that is gone (a deleted key, a revoked lease, a detached key, a closed
 // session) is a tombstone: an empty value. It is a row like any other, so what
 // was there before stays readable at earlier stamps until it is purged.
-// The attachments of a lease that ends get none: an attachment counts only while
-// the lease that it was written for is there (Lease.Owns).
+// In data format 1 the attachments of a lease that ended have no tombstones, so an
+// attachment counts only while the lease that it was written for is there (Lease.Owns).
 //
 // Every (key, stamp) has one value, which is a function of the log alone,
 // except that m and s rows need not be written at every stamp that changes
-// them: a batch of entries writes them once, at its last stamp. Reading at the
-// stamp of any batch's end finds them exact, and reads happen only there.
+// them: they are written once for each checkpoint, at its stamp. They are exact
+// there, and are read only there.
 package row

@@ -4,6 +4,7 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
+	"iter"
 
 	"github.com/quartet-kv/quartet/services/logid"
 )
@@ -253,6 +254,26 @@ func (h *History) Encode() []byte {
 		b = appendBytes(b, c.Key)
 	}
 	return b
+}
+
+// Rows returns the keys and values of the rows that hold the history of a revision. There is one row
+// unless the changes exceed HistoryChangesMax or HistoryBytesMax.
+func (h History) Rows(revision int64) iter.Seq2[[]byte, []byte] {
+	return func(yield func(key, value []byte) bool) {
+		key, rest := HistoryKey(revision), h.Changes
+		for part := 1; ; part++ {
+			n := 0
+			for bytes := 0; n < min(len(rest), HistoryChangesMax) && bytes < HistoryBytesMax; n++ {
+				bytes += len(rest[n].Key)
+			}
+			some := h
+			some.Changes, rest = rest[:n], rest[n:]
+			if !yield(key, some.Encode()) || len(rest) == 0 {
+				return
+			}
+			key = HistoryPartKey(revision, part)
+		}
+	}
 }
 
 // DecodeHistory reads a history row's value; the keys alias it.

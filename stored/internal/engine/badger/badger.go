@@ -7,15 +7,12 @@
 // version stamp+1 (Badger has no version 0):
 //
 //	'r' key  version  kind=inline  crc32c  value
-//	'r' key  version  kind=apart   crc32c  where the value stands, its bytes and checksum
 //
-// The checksum is over stamp, key and what follows. Values of apartBytesMin and more
-// stand apart, in files of our own (see values.go) and never in Badger's value log,
-// whose space comes back only when Badger compacts a table that pointed there.
+// The checksum is over stamp, key and value. Data format 1 has one more kind of row (format1.go).
 //
 // Beside Badger's files stands SYNCED: the position of the last Sync, the
-// purge floor, up to which byte each write-ahead file was intact and
-// fsynced, and how far the files of values. It is replaced by rename. The empty file
+// purge floor, and up to which byte each write-ahead file was intact and
+// fsynced. It is replaced by rename. The empty file
 // CREATED proves that SYNCED must exist. It is renamed to CORRUPT when a merge has lost rows.
 //
 // # What Badger does not promise, and what is done about it
@@ -31,7 +28,8 @@
 //  4. Batches of entries with their own versions are not atomic. Rows above
 //     Synced may be there with holes; engine.Engine promises no more.
 //  5. Superseded rows are dropped only when something makes it rewrite their
-//     table: Purge writes a delete marker over each version it is told.
+//     table: Purge writes a delete marker over each version it is told, and
+//     the iterator skips the older versions behind a marker.
 //  6. The discard timestamp is forgotten at a restart. SYNCED keeps the floor.
 //  7. A merge that cannot write a table drops its rows and reports success. See merges.go.
 //  8. A full disk raises SIGBUS. See space.go.
@@ -67,16 +65,6 @@ type Engine struct {
 	log  *slog.Logger
 
 	batch batch // of who commits
-	// writing is held by who commits, and by who takes its file of values away.
-	writing sync.Mutex
-	writer  valueWriter
-
-	values      *values
-	valuesBytes int64 // of one file
-	// versions is held by whoever changes versions that are there: purges and collect.
-	versions sync.Mutex
-	// marking is held by whoever writes the marker.
-	marking sync.Mutex
 
 	committed atomic.Pointer[engine.Position]
 	synced    atomic.Pointer[marker]
@@ -144,21 +132,19 @@ func Open(dir string, c Config, log *slog.Logger) (e *Engine, err error) {
 		return nil, err
 	}
 	e = &Engine{
-		dir: dir, held: held, log: log, fsync: (*os.File).Sync, valuesBytes: c.TableBytes,
+		dir: dir, held: held, log: log, fsync: (*os.File).Sync,
 		flushBytes: 2 * c.MemtableBytes, diskWaitMax: diskWaitMax,
 		failed: make(chan struct{}), stuck: make(chan struct{}),
 	}
 	if err := e.prepare(m); err != nil {
 		return nil, err
 	}
-	e.writer = valueWriter{values: e.values, fileBytes: e.valuesBytes}
 	e.synced.Store(m)
 	e.committed.Store(&m.Position)
 	e.purge.floor = m.Floor
 	e.sound.begin()
 	if e.db, err = open(c.options(dir, logger{log, e.onFailure, e.onDebug})); err != nil {
 		e.sound.end()
-		e.values.close()
 		return nil, err
 	}
 	e.merges.start(e.db.Tables)
@@ -190,15 +176,10 @@ func (e *Engine) prepare(m *marker) error {
 	if err := removeUnused(e.dir); err != nil {
 		return err
 	}
-	if e.values, err = openValues(e.dir, m); err != nil {
-		return err
-	}
-	m.NextValues = e.values.next
 	if err = e.writeMarker(m); err == nil {
 		err = e.markCreated()
 	}
 	if err != nil {
-		e.values.close()
 		return fmt.Errorf("badger: write marker: %w", err)
 	}
 	return nil
@@ -337,9 +318,10 @@ func (e *Engine) Close() error {
 // closeFiles waits for the running calls and closes Badger, which flushes its memtable.
 func (e *Engine) closeFiles() error {
 	e.verifying.Wait()
+	// Later calls see closed, and must not wait for a Badger that is stuck.
 	e.open.Lock()
-	e.values.close()
-	e.open.Unlock() // later calls see closed, and must not wait for a Badger that is stuck
+	e.batch = batch{}
+	e.open.Unlock()
 	if err := e.waitForSpace(0); err != nil {
 		return err
 	}
@@ -348,4 +330,19 @@ func (e *Engine) closeFiles() error {
 		return fmt.Errorf("badger: close: %w", err)
 	}
 	return nil
+}
+
+// filesOf lists the files of dir with an extension, ordered by name.
+func filesOf(dir, extension string) ([]string, error) {
+	entries, err := os.ReadDir(dir)
+	if err != nil {
+		return nil, fmt.Errorf("badger: list directory: %w", err)
+	}
+	var names []string
+	for _, entry := range entries {
+		if strings.HasSuffix(entry.Name(), extension) {
+			names = append(names, entry.Name())
+		}
+	}
+	return names, nil
 }

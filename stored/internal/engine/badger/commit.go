@@ -23,7 +23,7 @@ type batch struct {
 func (b *batch) grow(rows []engine.Row) {
 	bytes := 0
 	for i := range rows {
-		bytes += 1 + len(rows[i].Key) + headBytes + min(len(rows[i].Value), apartBytesMin)
+		bytes += 1 + len(rows[i].Key) + headBytes + len(rows[i].Value)
 	}
 	if cap(b.slab) < bytes || cap(b.slab) > slabBytesMax {
 		b.slab = make([]byte, 0, bytes)
@@ -77,14 +77,12 @@ func (e *Engine) admit(rows []engine.Row) error {
 }
 
 func (e *Engine) write(rows []engine.Row) error {
-	e.writing.Lock()
-	defer e.writing.Unlock()
 	b := &e.batch
 	b.grow(rows)
 	wb := e.db.NewManagedWriteBatch()
 	defer wb.Cancel()
 	for i := range rows {
-		if err := b.set(wb, &rows[i], &e.writer); err != nil {
+		if err := b.set(wb, &rows[i]); err != nil {
 			return err
 		}
 	}
@@ -93,25 +91,11 @@ func (e *Engine) write(rows []engine.Row) error {
 	return err
 }
 
-// set writes a row; a large value first, to where it stands apart.
-func (b *batch) set(wb *badger.WriteBatch, r *engine.Row, w *valueWriter) error {
+// set writes a row.
+func (b *batch) set(wb *badger.WriteBatch, r *engine.Row) error {
 	at := len(b.slab)
 	b.slab = appendRowKey(b.slab, r.Key)
 	value := len(b.slab)
-	kind, body, err := w.place(r)
-	if err != nil {
-		return err
-	}
-	b.slab = appendValue(b.slab, kind, r.Key, r.Stamp, body)
+	b.slab = appendValue(b.slab, kindInline, r.Key, r.Stamp, r.Value)
 	return wb.SetEntryAt(b.entry(at, value), version(r.Stamp))
-}
-
-// place writes the value of a row if it is to stand apart, and returns what the row
-// holds.
-func (w *valueWriter) place(r *engine.Row) (kind byte, body []byte, err error) {
-	if len(r.Value) < apartBytesMin {
-		return kindInline, r.Value, nil
-	}
-	p, err := w.append(r.Key, r.Value, r.Stamp)
-	return kindApart, p.append(nil), err
 }

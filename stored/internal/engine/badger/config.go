@@ -19,7 +19,7 @@ type Config struct {
 	MemtableBytes int64
 	// Memtables bounds those waiting to become tables; commits block beyond.
 	Memtables int
-	// TableBytes is the size of a table of the last level, and of a file of values.
+	// TableBytes is the size of a table of the last level.
 	// Writing a table takes twice that, and several are written at a time.
 	TableBytes int64
 	// Compactors work in the background; at least 3, since one minds level 0
@@ -29,7 +29,7 @@ type Config struct {
 
 // Limits of a Config.
 const (
-	memtableBytesMin = 8 << 20
+	memtableBytesMin = 4 << 20
 	memtableBytesMax = 512 << 20
 	tableBytesMin    = 8 << 20
 	compactorsMin    = 3
@@ -37,12 +37,12 @@ const (
 
 // DefaultConfig is the profile of a member's own store.
 func DefaultConfig() Config {
-	return Config{MemtableBytes: 32 << 20, Memtables: 3, TableBytes: 64 << 20, Compactors: 3}
+	return Config{MemtableBytes: 8 << 20, Memtables: 2, TableBytes: 32 << 20, Compactors: 3}
 }
 
 // SmallConfig is the profile of a store that shares its machine.
 func SmallConfig() Config {
-	return Config{MemtableBytes: 8 << 20, Memtables: 2, TableBytes: 16 << 20, Compactors: 3}
+	return Config{MemtableBytes: 4 << 20, Memtables: 2, TableBytes: 16 << 20, Compactors: 3}
 }
 
 // Validate reports every violation.
@@ -86,7 +86,7 @@ func (c Config) options(dir string, log badger.Logger) badger.Options {
 		WithMetricsEnabled(false). // process-wide variables
 		WithNumVersionsToKeep(1).  // below the floor; above it all stay
 		WithCompactL0OnClose(false).
-		// No value reaches the value log (see apartBytesMin), whose failed reads
+		// No value reaches the value log (see engine.ValueBytesMax), whose failed reads
 		// are answered with an empty value. Its file is mapped whole, so small.
 		WithValueThreshold(valueLogThreshold).
 		WithValueLogFileSize(4 << 20)

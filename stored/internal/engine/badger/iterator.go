@@ -2,13 +2,16 @@ package badger
 
 import (
 	"bytes"
-	"errors"
 	"fmt"
 
 	"github.com/dgraph-io/badger/v4"
 
 	"github.com/quartet-kv/quartet/stored/internal/engine"
 )
+
+// purgedStepsMax is how many purged versions of a key an iterator passes one by one. It then seeks
+// the next key, which costs about as much as that many steps.
+const purgedStepsMax = 16
 
 // iterator walks the rows of one of Badger's.
 type iterator struct {
@@ -19,6 +22,10 @@ type iterator struct {
 	row     engine.Row
 	err     error
 	started bool
+	// purged is the key whose remaining versions a delete marker hides, and skipped is how many of
+	// them the iterator has passed.
+	purged  []byte
+	skipped int
 	// unverified is the lowest of Badger's keys at which the iterator may reach a table that is
 	// not verified yet, or nil if there is none.
 	unverified []byte
@@ -77,15 +84,15 @@ func (i *iterator) Next() bool {
 		if i.opts.Reverse && i.opts.Upper != nil && bytes.Compare(key, i.opts.Upper) >= 0 {
 			continue // the bound itself
 		}
-		if item.IsDeletedOrExpired() {
-			continue // the marker of a purged version, among all versions
+		if i.skipped > 0 && bytes.Equal(item.Key(), i.purged) {
+			i.skipped++
+			continue
 		}
-		if i.take(item, key) {
-			return true
+		if i.skipped = 0; item.IsDeletedOrExpired() { // only among all versions
+			i.purged, i.skipped = item.KeyCopy(i.purged), 1
+			continue
 		}
-		if i.err != nil {
-			return false
-		}
+		return i.take(item, key)
 	}
 }
 
@@ -122,6 +129,11 @@ func (i *iterator) verifyPassed() (err error) {
 }
 
 func (i *iterator) advance() {
+	if i.skipped > purgedStepsMax {
+		i.skipped = 0
+		i.it.Seek(append(i.purged, 0))
+		return
+	}
 	if i.started {
 		i.it.Next()
 		return
@@ -148,21 +160,14 @@ func (i *iterator) beyond(key []byte) bool {
 	return i.opts.Upper != nil && bytes.Compare(key, i.opts.Upper) >= 0
 }
 
-// take makes the item the current row, unless it was purged meanwhile or there is an
-// error.
+// take makes the item the current row, unless there is an error.
 func (i *iterator) take(item *badger.Item, key []byte) bool {
 	i.row = engine.Row{Key: bytes.Clone(key), Stamp: stamp(item.Version())}
 	if i.opts.KeysOnly {
 		return true
 	}
-	value, err := i.e.value(item, i.row.Key, i.row.Stamp)
-	if errors.Is(err, errGone) {
-		if value, err = i.e.moved(i.row.Key, i.row.Stamp); errors.Is(err, engine.ErrNotFound) {
-			return false
-		}
-	}
-	i.row.Value, i.err = value, err
-	return err == nil
+	i.row.Value, i.err = i.e.value(item, i.row.Key, i.row.Stamp)
+	return i.err == nil
 }
 
 // Row implements engine.Iterator.

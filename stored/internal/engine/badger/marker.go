@@ -27,9 +27,10 @@ type marker struct {
 	Position engine.Position
 	Floor    engine.Stamp
 	Files    []markerFile // write-ahead files
-	Values   []markerFile
-	// NextValues is above the number of every file of values that there ever was.
-	NextValues uint32
+	// Values and NextValues describe the value files of data format 1. Open preserves them, so that
+	// release 0.1.0 can still use a directory whose conversion has failed.
+	Values     []markerFile `json:",omitempty"`
+	NextValues uint32       `json:",omitempty"`
 	// Flushed is the highest of Badger's versions in its tables.
 	Flushed uint64 `json:",omitempty"`
 }

@@ -36,14 +36,9 @@ func (e *Engine) Purge(floor engine.Stamp, versions []engine.Version) error {
 }
 
 func (e *Engine) markDeleted(versions []engine.Version) error {
-	e.versions.Lock()
-	defer e.versions.Unlock()
 	wb := e.db.NewManagedWriteBatch()
 	defer wb.Cancel()
 	for _, v := range versions {
-		if v.Superseded {
-			continue // compactions drop them below the floor
-		}
 		if version(v.Stamp) >= e.maxVersion.Load() {
 			continue // Open takes the highest version as proof that no file is missing
 		}

@@ -22,9 +22,6 @@ func (e *Engine) Get(key []byte, at engine.Stamp) ([]byte, engine.Stamp, error) 
 	}
 	s := stamp(item.Version())
 	value, err := e.value(item, key, s)
-	if errors.Is(err, errGone) {
-		value, err = e.moved(key, s)
-	}
 	// What Badger says is only so if it met no bad block on the way.
 	if bad := e.usable(); bad != nil {
 		return nil, 0, bad
@@ -55,7 +52,7 @@ func (e *Engine) find(key []byte, version uint64) (*badger.Item, error) {
 	return item, nil
 }
 
-// value reads a row's value; errGone when it has moved since the item was found.
+// value reads and verifies a row's value.
 func (e *Engine) value(item *badger.Item, key []byte, s engine.Stamp) ([]byte, error) {
 	raw, err := item.ValueCopy(nil)
 	if err != nil {
@@ -65,39 +62,5 @@ func (e *Engine) value(item *badger.Item, key []byte, s engine.Stamp) ([]byte, e
 	if err != nil || kind == kindInline {
 		return body, err
 	}
-	return e.apart(decodePointer(body), key, s)
-}
-
-// apart reads and checks a value that stands apart.
-func (e *Engine) apart(p pointer, key []byte, s engine.Stamp) ([]byte, error) {
-	if p.bytes > engine.ValueBytesMax {
-		return nil, fmt.Errorf("badger: row %q@%d of %d bytes: %w", key, s, p.bytes, engine.ErrCorrupt)
-	}
-	value, err := e.values.read(p, len(key))
-	if err == nil && checksum(key, s, value) != p.sum {
-		err = fmt.Errorf("badger: checksum of the value of %q@%d: %w", key, s, engine.ErrCorrupt)
-	}
-	return value, err
-}
-
-// moved reads a value that has moved. ErrNotFound says that the version was purged, or
-// was never synced and is not all there.
-func (e *Engine) moved(key []byte, s engine.Stamp) ([]byte, error) {
-	const moves = 3 // it moves once in a while, not while it is looked for
-	for range moves {
-		item, err := e.find(appendRowKey(nil, key), version(s))
-		if err != nil {
-			return nil, err
-		}
-		if stamp(item.Version()) != s {
-			return nil, engine.ErrNotFound
-		}
-		if value, err := e.value(item, key, s); !errors.Is(err, errGone) {
-			return value, err
-		}
-	}
-	if s > e.Synced().Stamp {
-		return nil, engine.ErrNotFound
-	}
-	return nil, fmt.Errorf("badger: the value of %q@%d is missing: %w", key, s, engine.ErrCorrupt)
+	return e.readApart(body, key, s)
 }

@@ -9,7 +9,7 @@ const reclaimWorkers = 1
 // Reclaim implements engine.Reclaimer: it moves everything to the last level. The
 // delete markers of purged versions meet what they delete on the way. Badger's own
 // compactions, which would do so when a level is full, pause meanwhile; level 0 is
-// merged first, so that commits go on. Then it empties files of values.
+// merged first, so that commits go on.
 func (e *Engine) Reclaim() error {
 	// A merge that holdMerge has blocked never ends, and the store cannot stop until Reclaim returns.
 	done := make(chan error, 1)
@@ -34,5 +34,5 @@ func (e *Engine) reclaim() error {
 	if err := e.db.Flatten(reclaimWorkers); err != nil {
 		return fmt.Errorf("badger: reclaim: %w", err)
 	}
-	return e.collect()
+	return nil
 }

@@ -15,7 +15,7 @@ const rowPrefix = 'r'
 // First byte of every value, which also keeps it from being empty.
 const (
 	kindInline = 1
-	kindApart  = 2 // a pointer
+	kindApart  = 2 // a pointer; see format1.go
 )
 
 const (

@@ -30,7 +30,6 @@ func (e *Engine) Sizes() engine.Sizes {
 			s.Disk += occupied(info)
 		}
 	}
-	s.Disk -= e.values.retiredBytes() // they are about to go
 	var stale int64
 	for _, t := range e.db.Tables() {
 		stale += int64(t.StaleDataSize)

@@ -13,11 +13,9 @@ import (
 // Sync implements engine.Engine, in this order:
 //
 //	note the position of the last Commit
-//	fsync files of values that have grown
 //	of each write-ahead file: find its last intact entry, fsync it
 //	fsync the directory
 //	write SYNCED beside it, fsync, rename, fsync the directory
-//	remove files of values that nothing pointed to before
 //
 // A memtable that becomes a table meanwhile takes its file away; Badger has
 // then fsynced the table and named it in its manifest.
@@ -26,9 +24,7 @@ func (e *Engine) Sync() (engine.Position, error) {
 		return engine.Position{}, err
 	}
 	defer e.leave()
-	e.marking.Lock()
-	defer e.marking.Unlock()
-	m := &marker{Version: markerVersion, Position: *e.committed.Load(), Floor: e.floor(), NextValues: e.values.nextID()}
+	m := &marker{Version: markerVersion, Position: *e.committed.Load(), Floor: e.floor()}
 	if err := e.sync(m); err != nil {
 		return engine.Position{}, e.poison(fmt.Errorf("badger: sync at %d: %w", m.Position.Stamp, err))
 	}
@@ -42,11 +38,6 @@ func (e *Engine) Sync() (engine.Position, error) {
 }
 
 func (e *Engine) sync(m *marker) error {
-	gone := e.values.unneeded()
-	var err error
-	if m.Values, err = e.values.sync(e.fsync, gone); err != nil {
-		return err
-	}
 	names, err := filesOf(e.dir, walExtension)
 	if err != nil {
 		return err
@@ -70,27 +61,7 @@ func (e *Engine) sync(m *marker) error {
 	if err := e.syncDir(); err != nil {
 		return err
 	}
-	if err := e.writeMarker(m); err != nil {
-		return err
-	}
-	return e.values.remove(gone)
-}
-
-// keepValues makes last what was appended to files of values, without a Sync: a start cuts them
-// where the marker says.
-func (e *Engine) keepValues() (err error) {
-	e.marking.Lock()
-	defer e.marking.Unlock()
-	m := *e.synced.Load()
-	if m.Values, err = e.values.sync(e.fsync, nil); err != nil {
-		return err
-	}
-	m.NextValues = e.values.nextID()
-	if err := e.writeMarker(&m); err != nil {
-		return err
-	}
-	e.synced.Store(&m)
-	return nil
+	return e.writeMarker(m)
 }
 
 // syncFile makes a write-ahead file durable as far as it is intact now. The

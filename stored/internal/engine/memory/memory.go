@@ -216,10 +216,8 @@ func (e *Engine) Purge(floor engine.Stamp, versions []engine.Version) error {
 	}
 	d.mu.floor = max(d.mu.floor, floor)
 	for _, v := range versions {
-		if v.Superseded {
-			d.supersededLocked(v.Key, floor, d.purgeLocked)
-		} else {
-			d.purgeLocked(engine.Row{Key: v.Key, Stamp: v.Stamp})
+		for _, row := range d.versionsLocked(v) {
+			d.purgeLocked(row)
 		}
 	}
 	return nil
@@ -231,20 +229,16 @@ func (d *Disk) purgeLocked(row engine.Row) {
 	}
 }
 
-// supersededLocked calls each for the versions of a key behind its newest one at
-// floor.
-func (d *Disk) supersededLocked(key []byte, floor engine.Stamp, each func(engine.Row)) {
-	var all []engine.Row
-	d.mu.rows.Ascend(engine.Row{Key: key, Stamp: floor}, func(r engine.Row) bool {
-		if !bytes.Equal(r.Key, key) {
+// versionsLocked returns a version and all older ones of its key.
+func (d *Disk) versionsLocked(v engine.Version) (all []engine.Row) {
+	d.mu.rows.Ascend(engine.Row{Key: v.Key, Stamp: v.Stamp}, func(r engine.Row) bool {
+		if !bytes.Equal(r.Key, v.Key) {
 			return false
 		}
 		all = append(all, r)
 		return true
 	})
-	for i := 1; i < len(all); i++ {
-		each(all[i])
-	}
+	return all
 }
 
 // Failed implements engine.Engine. This engine has no background work and never fails.

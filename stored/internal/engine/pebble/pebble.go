@@ -15,10 +15,10 @@
 // A commit that is synced makes every earlier one durable with it, so Sync is one
 // commit of the position, and what survives a power cut is a prefix of what was
 // committed. Blocks and log records carry checksums that every read verifies. A log that is
-// damaged is made to end there (wal.go): the store then starts at an earlier Sync and applies
-// consensusd's log from there. Pebble's list of tables is checked by ours (manifest.go).
+// damaged is made to end there (wal.go): the engine then opens at an earlier Sync.
+// Pebble's list of tables is checked by ours (manifest.go).
 //
-// Pebble knows nothing of versions: superseded ones go when Purge is told their key.
+// Pebble knows nothing of versions: they go when Purge names them.
 // It ends the process when it cannot write.
 package pebble
 
@@ -53,13 +53,21 @@ type Config struct {
 }
 
 // DefaultConfig is the profile of a member's own store.
-func DefaultConfig() Config { return Config{MemtableBytes: 32 << 20, CacheBytes: 64 << 20} }
+func DefaultConfig() Config { return Config{MemtableBytes: 8 << 20, CacheBytes: 16 << 20} }
 
 // SmallConfig is the profile of a store that shares its machine.
-func SmallConfig() Config { return Config{MemtableBytes: 8 << 20, CacheBytes: 8 << 20} }
+func SmallConfig() Config { return Config{MemtableBytes: 4 << 20, CacheBytes: 8 << 20} }
 
 // memtablesMax wait to become tables before commits block.
 const memtablesMax = 4
+
+// pointDeletesMax is how many versions of a key Purge deletes one by one. It deletes the others as a
+// range, which is quicker to write but slows down reads until the next merge.
+const pointDeletesMax = 256
+
+// RefusalName is an empty file that makes Pebble refuse a directory. It announces a format version
+// that Pebble does not know.
+const RefusalName = "marker.format-version.000001.999"
 
 // Engine implements engine.Engine and engine.Reclaimer. Open makes one.
 type Engine struct {
@@ -268,13 +276,7 @@ func (e *Engine) Purge(floor engine.Stamp, versions []engine.Version) error {
 	b := e.db.NewBatch()
 	defer b.Close()
 	for _, v := range versions {
-		var err error
-		if v.Superseded {
-			err = e.deleteSuperseded(b, v.Key, floor)
-		} else {
-			err = b.Delete(appendKey(nil, v.Key, v.Stamp), nil)
-		}
-		if err != nil {
+		if err := e.deleteVersions(b, v); err != nil {
 			return e.poison(fmt.Errorf("pebble: purge at %d: %w", floor, err))
 		}
 	}
@@ -284,14 +286,18 @@ func (e *Engine) Purge(floor engine.Stamp, versions []engine.Version) error {
 	return nil
 }
 
-// deleteSuperseded deletes the versions of a key behind its newest one at floor.
-func (e *Engine) deleteSuperseded(b *pebble.Batch, key []byte, floor engine.Stamp) error {
-	it, err := e.db.NewIter(&pebble.IterOptions{LowerBound: appendKey(nil, key, floor), UpperBound: appendEnd(nil, key)})
+// deleteVersions deletes a version and all older ones of its key.
+func (e *Engine) deleteVersions(b *pebble.Batch, v engine.Version) error {
+	end := appendEnd(nil, v.Key)
+	it, err := e.db.NewIter(&pebble.IterOptions{LowerBound: appendKey(nil, v.Key, v.Stamp), UpperBound: end})
 	if err != nil {
 		return err
 	}
 	defer it.Close()
-	for ok := it.First() && it.Next(); ok; ok = it.Next() {
+	for n, ok := 0, it.First(); ok; n, ok = n+1, it.Next() {
+		if n == pointDeletesMax {
+			return b.DeleteRange(it.Key(), end, nil)
+		}
 		if err := b.Delete(it.Key(), nil); err != nil {
 			return err
 		}

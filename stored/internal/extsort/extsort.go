@@ -1,0 +1,191 @@
+// Package extsort sorts more values than fit in memory. It sorts them in runs, writes the runs to
+// a temporary file and merges them. Values of the same order stay in the order of their arrival.
+package extsort
+
+import (
+	"bufio"
+	"cmp"
+	"container/heap"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"hash/crc32"
+	"io"
+	"os"
+	"slices"
+)
+
+const (
+	// RunBytes is the usual limit of the values that are sorted in memory.
+	RunBytes = 8 << 20
+	// itemOverheadBytes is the memory that an item takes besides its value.
+	itemOverheadBytes = 64
+	// bufferBytes is how much is read from a run at a time.
+	bufferBytes = 16 << 10
+	// headerBytes precede each value in the file: the order, the length and a CRC-32C of all three.
+	headerBytes = 16
+)
+
+var castagnoli = crc32.MakeTable(crc32.Castagnoli)
+
+// Item is a value with its sort key.
+type Item struct {
+	Order uint64
+	Value []byte
+}
+
+// Sorter collects items.
+type Sorter struct {
+	dir      string
+	runBytes int
+	items    []Item
+	bytes    int
+	file     *os.File // nil until the first run is written; it has no name
+	ends     []int64  // of the runs in the file
+}
+
+// New returns a Sorter that keeps its temporary file in dir. The caller must close it.
+func New(dir string, runBytes int) *Sorter { return &Sorter{dir: dir, runBytes: runBytes} }
+
+// Add takes an item and keeps its value.
+func (s *Sorter) Add(it Item) error {
+	s.items = append(s.items, it)
+	if s.bytes += len(it.Value) + itemOverheadBytes; s.bytes < s.runBytes {
+		return nil
+	}
+	return s.writeRun()
+}
+
+func (s *Sorter) sort() {
+	slices.SortStableFunc(s.items, func(a, b Item) int { return cmp.Compare(a.Order, b.Order) })
+}
+
+func (s *Sorter) writeRun() (err error) {
+	s.sort()
+	if s.file == nil {
+		if s.file, err = os.CreateTemp(s.dir, "sorted-"); err != nil {
+			return err
+		}
+		if err := os.Remove(s.file.Name()); err != nil {
+			return err
+		}
+	}
+	w := bufio.NewWriterSize(s.file, 16*bufferBytes)
+	header := make([]byte, headerBytes)
+	for _, it := range s.items {
+		binary.BigEndian.PutUint64(header, it.Order)
+		binary.BigEndian.PutUint32(header[8:], uint32(len(it.Value)))
+		binary.BigEndian.PutUint32(header[12:], checksum(header, it.Value))
+		w.Write(header) // Flush returns the error
+		w.Write(it.Value)
+	}
+	if err := w.Flush(); err != nil {
+		return err
+	}
+	end, err := s.file.Seek(0, io.SeekCurrent)
+	s.ends = append(s.ends, end)
+	clear(s.items)
+	s.items, s.bytes = s.items[:0], 0
+	return err
+}
+
+func checksum(header, value []byte) uint32 {
+	return crc32.Update(crc32.Checksum(header[:12], castagnoli), castagnoli, value)
+}
+
+// Merge ends the input and returns the items in order.
+func (s *Sorter) Merge() (*Merged, error) {
+	s.sort()
+	runs := make([]*run, 0, len(s.ends)+1)
+	begin := int64(0)
+	for _, end := range s.ends {
+		runs = append(runs, &run{file: bufio.NewReaderSize(io.NewSectionReader(s.file, begin, end-begin), bufferBytes), left: end - begin})
+		begin = end
+	}
+	runs = append(runs, &run{items: s.items})
+	for i, r := range runs {
+		r.number = i
+		if err := r.advance(); err != nil {
+			return nil, err
+		}
+	}
+	m := &Merged{runs: runs}
+	heap.Init(&m.runs)
+	return m, nil
+}
+
+// Close releases the temporary file.
+func (s *Sorter) Close() error {
+	if s.file == nil {
+		return nil
+	}
+	return s.file.Close()
+}
+
+// run is a sorted sequence in the file or in memory.
+type run struct {
+	number int
+	next   Item
+	done   bool
+
+	items  []Item
+	file   *bufio.Reader
+	left   int64 // bytes in file
+	header [headerBytes]byte
+}
+
+var errCorrupt = errors.New("the temporary file of a sort is corrupt")
+
+func (r *run) advance() error {
+	if r.done = len(r.items) == 0 && r.left == 0; r.done {
+		return nil
+	}
+	if r.file == nil {
+		r.next, r.items = r.items[0], r.items[1:]
+		return nil
+	}
+	if _, err := io.ReadFull(r.file, r.header[:]); err != nil {
+		return fmt.Errorf("read the temporary file of a sort: %v", err) //nolint:errorlint // io.EOF must not pass for the end of the items
+	}
+	n := int64(binary.BigEndian.Uint32(r.header[8:]))
+	if r.left -= headerBytes + n; r.left < 0 {
+		return errCorrupt
+	}
+	r.next = Item{Order: binary.BigEndian.Uint64(r.header[:]), Value: make([]byte, n)}
+	if _, err := io.ReadFull(r.file, r.next.Value); err != nil {
+		return fmt.Errorf("read the temporary file of a sort: %v", err) //nolint:errorlint // as above
+	}
+	if binary.BigEndian.Uint32(r.header[12:]) != checksum(r.header[:], r.next.Value) {
+		return errCorrupt
+	}
+	return nil
+}
+
+// Merged returns sorted items.
+type Merged struct{ runs runHeap }
+
+// Take returns the next item if its order is at most through.
+func (m *Merged) Take(through uint64) (it Item, ok bool, err error) {
+	first := m.runs[0]
+	if it = first.next; first.done || it.Order > through {
+		return Item{}, false, nil
+	}
+	err = first.advance()
+	heap.Fix(&m.runs, 0)
+	return it, true, err
+}
+
+// runHeap has the run with the next item at its top. Its size never changes.
+type runHeap []*run
+
+func (h runHeap) Len() int      { return len(h) }
+func (h runHeap) Swap(i, j int) { h[i], h[j] = h[j], h[i] }
+func (h runHeap) Less(i, j int) bool {
+	a, b := h[i], h[j]
+	if a.done || b.done {
+		return !a.done
+	}
+	return cmp.Or(cmp.Compare(a.next.Order, b.next.Order), cmp.Compare(a.number, b.number)) < 0
+}
+func (h *runHeap) Push(any) { panic("extsort: runs are never added") }
+func (h *runHeap) Pop() any { panic("extsort: runs are never removed") }

@@ -1,0 +1,80 @@
+package rowstore
+
+import (
+	"encoding/binary"
+	"fmt"
+
+	"github.com/cockroachdb/pebble/v2/vfs"
+
+	"github.com/quartet-kv/quartet/stored/internal/durable"
+	"github.com/quartet-kv/quartet/stored/internal/engine"
+)
+
+// The file BLOCKS is a sequence of unsigned varints and bytes, followed by a CRC-32C. It begins with
+// the sequence number up to which records are indexed. Each block then has:
+//
+//	the length of the prefix that its first key shares with that of the previous block
+//	the length of the rest of the key, and that rest
+//	the stamp of the first bound plus 1, which wraps to 0 for allStamps
+//	digest, rows, bytes of keys, bytes of values, floor, changed
+const blocksName = "BLOCKS"
+
+func encodeBlocks(v *view) []byte {
+	const blockBytesUsual = 40
+	raw := binary.AppendUvarint(make([]byte, 0, blockBytesUsual*(1+len(v.blocks))), v.indexed)
+	var last []byte
+	for _, b := range v.blocks {
+		key, shared := b.first.key, 0
+		for shared < min(len(key), len(last)) && key[shared] == last[shared] {
+			shared++
+		}
+		raw = binary.AppendUvarint(binary.AppendUvarint(raw, uint64(shared)), uint64(len(key)-shared))
+		raw, last = append(raw, key[shared:]...), key
+		for _, n := range [...]uint64{
+			uint64(b.first.below + 1), b.digest, uint64(b.rows), uint64(b.keyBytes), uint64(b.valueBytes), uint64(b.floor), uint64(b.changed),
+		} {
+			raw = binary.AppendUvarint(raw, n)
+		}
+	}
+	return raw
+}
+
+func readBlocks(disk vfs.FS, path string) (*view, error) {
+	raw, err := durable.Read(disk, path)
+	if err != nil {
+		return nil, err
+	}
+	v, ok := decodeBlocks(raw)
+	if !ok {
+		return nil, fmt.Errorf("%w: %s is malformed", ErrIndex, path)
+	}
+	return v, nil
+}
+
+func decodeBlocks(raw []byte) (v *view, ok bool) {
+	ok = true
+	number := func() uint64 {
+		n, size := binary.Uvarint(raw)
+		ok = ok && size > 0
+		raw = raw[max(size, 0):]
+		return n
+	}
+	v = &view{indexed: number()}
+	var blocks []*block
+	var last []byte
+	for ok && len(raw) > 0 {
+		shared, rest := number(), number()
+		if shared > uint64(len(last)) || rest > uint64(len(raw)) {
+			return nil, false
+		}
+		last = append(append(make([]byte, 0, shared+rest), last[:shared]...), raw[:rest]...)
+		raw = raw[rest:]
+		b := &block{first: bound{last, engine.Stamp(number() - 1)}, end: v.indexed, lookup: &lookup{}}
+		b.summary = summary{digest: number(), rows: int64(number()), keyBytes: int64(number()), valueBytes: int64(number())}
+		b.floor, b.changed = engine.Stamp(number()), engine.Stamp(number())
+		ok = ok && (len(blocks) == 0 || blocks[len(blocks)-1].first.compare(b.first) < 0)
+		blocks = append(blocks, b)
+	}
+	v.setBlocks(blocks)
+	return v, ok && len(blocks) > 0 && blocks[0].first.compare(before(nil, allStamps)) == 0
+}

@@ -1,0 +1,275 @@
+package rowstore
+
+import (
+	"errors"
+	"fmt"
+	"io"
+
+	"github.com/quartet-kv/quartet/services/invariant"
+	"github.com/quartet-kv/quartet/services/kv"
+	"github.com/quartet-kv/quartet/services/logid"
+	"github.com/quartet-kv/quartet/stored/internal/durable"
+	"github.com/quartet-kv/quartet/stored/internal/engine"
+	"github.com/quartet-kv/quartet/stored/internal/row"
+	"github.com/quartet-kv/quartet/stored/internal/segment"
+)
+
+const (
+	// commitRowsMax is how many rows go to the engine in one call.
+	commitRowsMax = 2048
+	// BLOCKS is saved when this many rows or bytes of values are newer than the file. They limit the
+	// replay at a start. A store with more blocks than unsavedRowsMax waits for as many rows as it has
+	// blocks, so that saving costs a few bytes for each row.
+	unsavedRowsMax  = 32 << 10
+	unsavedBytesMax = 64 << 20
+)
+
+// Append adds a version, which can be read immediately. Stamps must not decrease, each version is
+// added once, and the history rows of a stamp follow its key rows. An empty value is a tombstone.
+// The store keeps the key's bytes.
+func (s *Store) Append(r engine.Row) error {
+	if err := s.Err(); err != nil {
+		return err
+	}
+	record, err := recordOf(r)
+	if err == nil {
+		err = s.log.Append(&record)
+	}
+	if err != nil {
+		return s.fail(err)
+	}
+	s.unsynced += int64(len(r.Key) + len(r.Value))
+	if !isHistory(r.Key) {
+		duplicate := s.buffer.add(entry{key: r.Key, stamp: r.Stamp, seq: record.Seq, size: uint32(len(r.Value))})
+		if invariant.On && duplicate {
+			invariant.Check(false, "version %q@%d was appended twice", r.Key, r.Stamp)
+		}
+	}
+	return nil
+}
+
+// recordOf returns the record of a row. Puts and history rows carry their revision, by which a
+// reader of the history finds its start.
+func recordOf(r engine.Row) (segment.Record, error) {
+	if len(r.Key) == 0 || isHistory(r.Key) && len(r.Key) < 1+8 {
+		return segment.Record{}, fmt.Errorf("%w: row %q has a malformed key", engine.ErrCorrupt, r.Key)
+	}
+	record := segment.Record{Stamp: uint64(r.Stamp), Kind: r.Key[0], Name: r.Key[1:], Value: r.Value}
+	switch {
+	case record.Kind == row.PrefixHistory:
+		record.Revision = int64(row.Number(r.Key))
+	case record.Kind == row.PrefixKey && len(r.Value) > 0:
+		it, err := kv.Parse(r.Value)
+		if err != nil {
+			return record, fmt.Errorf("%w: row %.80q: %w", engine.ErrCorrupt, r.Key, err)
+		}
+		record.Revision = it.Mod
+	}
+	return record, nil
+}
+
+// Full reports whether the write buffer has reached its size, so that a checkpoint is due.
+func (s *Store) Full() bool { return s.buffer.bytes >= s.config.BufferBytes }
+
+// Unsynced returns the bytes that were appended since the last Begin.
+func (s *Store) Unsynced() int64 { return s.unsynced }
+
+// Checkpoint is a position on its way to the disk.
+type Checkpoint struct {
+	store  *Store
+	mark   segment.Mark
+	buffer *buffer
+}
+
+// Begin starts a checkpoint of all rows that were appended, which amount to pos. The caller then
+// calls Sync and Finish, while it may append more rows. The previous checkpoint must be finished.
+func (s *Store) Begin(pos engine.Position) (*Checkpoint, error) {
+	if err := s.Err(); err != nil {
+		return nil, err
+	}
+	mark, err := s.log.Mark(pos)
+	if err != nil {
+		return nil, s.fail(err)
+	}
+	s.unsynced = 0
+	return &Checkpoint{store: s, mark: mark, buffer: s.replaceBuffer()}, nil
+}
+
+// replaceBuffer starts a new write buffer and returns the old one, which readers still see.
+func (s *Store) replaceBuffer() *buffer {
+	old := s.buffer
+	s.buffer = newBuffer()
+	s.publish(func(v *view) { v.buffers = []*buffer{s.buffer, old} })
+	return old
+}
+
+// Sync makes the checkpoint survive a power cut.
+func (c *Checkpoint) Sync() error { return c.store.fail(c.store.log.Sync(c.mark)) }
+
+// Finish writes the write buffer to the engine. Synced then returns the checkpoint's position.
+func (c *Checkpoint) Finish() error {
+	if err := c.store.flush(c.buffer, c.mark.Next, engine.Stamp(c.mark.Stamp)); err != nil {
+		return err
+	}
+	c.store.synced.Store(&c.mark.Position)
+	return nil
+}
+
+// Checkpoint does Begin, Sync and Finish.
+func (s *Store) Checkpoint(pos engine.Position) error {
+	c, err := s.Begin(pos)
+	if err == nil {
+		err = c.Sync()
+	}
+	if err == nil {
+		err = c.Finish()
+	}
+	return err
+}
+
+// Replay adds the records to the index that it lacks. It calls proceed with its progress from time
+// to time, and stops if proceed returns an error. A later Replay continues from about that point.
+func (s *Store) Replay(proceed func(done, total int64) error) error {
+	end, start := s.log.Synced(), s.view.Load().indexed
+	reader := s.log.NewReader()
+	reader.Seek(start)
+	for {
+		var r segment.Record
+		if err := reader.Next(&r); errors.Is(err, io.EOF) {
+			break
+		} else if err != nil {
+			return s.fail(err)
+		}
+		if r.Kind != row.PrefixHistory {
+			s.buffer.add(entry{key: keyOf(&r), stamp: engine.Stamp(r.Stamp), seq: r.Seq, size: uint32(len(r.Value))})
+		}
+		if s.unsynced += int64(len(r.Value)); !s.Full() && s.unsynced < unsavedBytesMax {
+			continue
+		}
+		s.unsynced = 0
+		if err := s.flush(s.replaceBuffer(), r.Seq+1, engine.Stamp(r.Stamp)); err != nil {
+			return err
+		}
+		if err := proceed(int64(r.Seq-start), int64(end.Next-start)); err != nil {
+			return err
+		}
+	}
+	s.unsynced = 0
+	return s.flush(s.replaceBuffer(), end.Next, engine.Stamp(end.Stamp))
+}
+
+// flush moves a buffer into the engine and the blocks. It holds the synced records before end.
+func (s *Store) flush(b *buffer, end uint64, stamp engine.Stamp) error {
+	s.writeMu.Lock()
+	defer s.writeMu.Unlock()
+	entries := b.entries.Items()
+	s.indexedAt = engine.Position{Log: logid.ID{Index: logid.Index(end)}, Stamp: max(s.indexedAt.Stamp, stamp)}
+	if err := s.commit(entries); err != nil {
+		return s.fail(err)
+	}
+	old := s.view.Load()
+	blocks, err := s.addToBlocks(old, entries, end)
+	if err != nil {
+		return s.fail(err)
+	}
+	var now *view
+	s.publish(func(v *view) {
+		v.setBlocks(blocks)
+		v.indexed, v.buffers, now = end, v.buffers[:1:1], v
+	})
+	s.evictLookups()
+	s.unsaved.rows += int64(len(entries))
+	s.unsaved.bytes += now.valueBytes - old.valueBytes
+	if s.unsaved.rows < int64(max(unsavedRowsMax, len(blocks))) && s.unsaved.bytes < unsavedBytesMax {
+		return nil
+	}
+	return s.save()
+}
+
+// commit writes ordered entries to the engine. The caller holds writeMu.
+func (s *Store) commit(entries []entry) error {
+	rows := make([]engine.Row, 0, min(len(entries), commitRowsMax))
+	var values []byte
+	for {
+		rows, values = rows[:0], values[:0]
+		for i := range entries[:min(len(entries), commitRowsMax)] {
+			e, start := &entries[i], len(values)
+			values = e.appendValue(values)
+			rows = append(rows, engine.Row{Key: e.key, Value: values[start:], Stamp: e.stamp})
+		}
+		err := s.withIndex(func(e engine.Engine) error { return e.Commit(s.indexedAt, rows) })
+		if entries = entries[len(rows):]; err != nil || len(entries) == 0 {
+			return err
+		}
+	}
+}
+
+// addToBlocks returns the blocks of a view after ordered entries have reached the engine.
+func (s *Store) addToBlocks(v *view, entries []entry, end uint64) ([]*block, error) {
+	blocks := make([]*block, 0, len(v.blocks)+len(entries)/s.config.BlockRows)
+	for i, old := range v.blocks {
+		limit, n := v.limit(i), 0
+		for n < len(entries) && (limit == nil || !limit.precedes(&entries[n])) {
+			n++
+		}
+		if n == 0 {
+			blocks = append(blocks, old)
+			continue
+		}
+		added, b := entries[:n], *old
+		entries, b.end = entries[n:], end
+		for j := range added {
+			b.add(&added[j])
+			b.changed = max(b.changed, added[j].stamp)
+		}
+		if !b.exceeds(s.config.BlockRows, 2) {
+			s.updateLookup(old, end, added)
+			blocks = append(blocks, &b)
+			continue
+		}
+		all, err := s.verify(&b, limit)
+		if err != nil {
+			return nil, err
+		}
+		blocks = s.appendSplit(blocks, &b, all, old.lookup.current(old))
+		s.dropLookup(old.lookup)
+	}
+	return blocks, nil
+}
+
+// appendSplit divides a block with its entries into blocks of equal size.
+func (s *Store) appendSplit(blocks []*block, b *block, entries []entry, withLookups bool) []*block {
+	rowsMax := len(entries)/max(1, len(entries)/s.config.BlockRows) + 1
+	for first := b.first; len(entries) > 0; {
+		part := &block{first: first, floor: b.floor, end: b.end, lookup: &lookup{}}
+		if first.withinKey() {
+			part.changed = first.below
+		}
+		n := 0
+		for ; n < min(rowsMax, len(entries)) && part.keyBytes < blockKeyBytes; n++ {
+			part.add(&entries[n])
+			part.changed = max(part.changed, entries[n].stamp)
+		}
+		if withLookups {
+			s.makeLookup(part, entries[:n])
+		}
+		if blocks = append(blocks, part); n < len(entries) {
+			first = between(&entries[n-1], &entries[n])
+		}
+		entries = entries[n:]
+	}
+	return blocks
+}
+
+// save syncs the engine and writes BLOCKS. The caller holds writeMu.
+func (s *Store) save() error {
+	err := s.withIndex(func(e engine.Engine) error {
+		_, err := e.Sync()
+		return err
+	})
+	if err == nil {
+		err = durable.Write(s.config.FS, s.config.path(blocksName), encodeBlocks(s.view.Load()))
+	}
+	s.unsaved.rows, s.unsaved.bytes = 0, 0
+	return s.fail(err)
+}

@@ -1,0 +1,173 @@
+package rowstore
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"hash/maphash"
+
+	"github.com/quartet-kv/quartet/stored/internal/engine"
+	"github.com/quartet-kv/quartet/stored/internal/row"
+	"github.com/quartet-kv/quartet/stored/internal/segment"
+)
+
+// pooledBytesMax is the largest buffer that a segment reader keeps between two reads.
+const pooledBytesMax = 64 << 10
+
+func (s *Store) takeReader() *segment.Reader {
+	if r, ok := s.readers.Get().(*segment.Reader); ok {
+		return r
+	}
+	return s.log.NewReader()
+}
+
+func (s *Store) returnReader(r *segment.Reader) {
+	if r.BufferBytes() <= pooledBytesMax {
+		s.readers.Put(r)
+	}
+}
+
+// Get returns the newest version of key at or below a stamp, and the stamp of that version. It
+// returns engine.ErrNotFound if there is none, or if the version is a tombstone.
+func (s *Store) Get(key []byte, at engine.Stamp) ([]byte, engine.Stamp, error) {
+	if err := s.Err(); err != nil {
+		return nil, 0, err
+	}
+	value, stamp, err := s.getNewest(key, at)
+	if errors.Is(err, errNotNewest) {
+		value, stamp, err = s.getByIterator(key, at)
+	}
+	if s.purged(at) {
+		return nil, 0, ErrPurged
+	}
+	return value, stamp, err
+}
+
+// purged reports whether a read at a stamp may have missed rows. Call it after the read.
+func (s *Store) purged(at engine.Stamp) bool { return uint64(at) < s.floor.Load() }
+
+// errNotNewest means that the write buffers and the lookup table cannot answer a Get.
+var errNotNewest = errors.New("rowstore: the version is not the newest one")
+
+func (s *Store) getNewest(key []byte, at engine.Stamp) ([]byte, engine.Stamp, error) {
+	if isHistory(key) {
+		return nil, 0, errNotNewest
+	}
+	v := s.view.Load()
+	for _, b := range v.buffers {
+		if e, ok := b.first(before(key, at)); ok && bytes.Equal(e.key, key) {
+			if e.size == 0 {
+				return nil, 0, engine.ErrNotFound
+			}
+			r := s.takeReader()
+			defer s.returnReader(r)
+			value, err := s.valueOf(r, &e, at)
+			return value, e.stamp, err
+		}
+	}
+	found, err := s.lookUp(v, key)
+	switch {
+	case err != nil:
+		return nil, 0, err
+	case !found.exists && at >= found.deleted:
+		return nil, 0, engine.ErrNotFound
+	case !found.exists:
+		return nil, 0, errNotNewest
+	}
+	return s.readVersion(found.seq, key, at)
+}
+
+// lookUp finds a key in the lookup table of its block, which it makes if necessary.
+func (s *Store) lookUp(v *view, key []byte) (lookupResult, error) {
+	i, hash := v.find(before(key, allStamps)), maphash.Bytes(s.seed, key)
+	b := v.blocks[i]
+	if found, ok := b.lookup.find(b, hash); ok {
+		return found, nil
+	}
+	entries, err := s.entriesOf(v, i)
+	if errors.Is(err, errStale) {
+		err = errNotNewest
+	}
+	if err != nil {
+		return lookupResult{}, err
+	}
+	s.makeLookup(b, entries)
+	defer s.evictLookups()
+	if found, ok := b.lookup.find(b, hash); ok {
+		return found, nil
+	}
+	return lookupResult{}, errNotNewest // another reader has evicted the table
+}
+
+// readVersion returns the record at an address if it is a version of key at or below a stamp.
+func (s *Store) readVersion(seq uint64, key []byte, at engine.Stamp) ([]byte, engine.Stamp, error) {
+	r := s.takeReader()
+	defer s.returnReader(r)
+	var record segment.Record
+	err := r.Read(seq, &record)
+	if errors.Is(err, segment.ErrMissing) || err == nil && (!hasKey(&record, key) || engine.Stamp(record.Stamp) > at) {
+		return nil, 0, errNotNewest
+	}
+	if err != nil {
+		return nil, 0, s.Report(err)
+	}
+	return bytes.Clone(record.Value), engine.Stamp(record.Stamp), nil
+}
+
+func (s *Store) getByIterator(key []byte, at engine.Stamp) ([]byte, engine.Stamp, error) {
+	it := s.Iterate(engine.IterOptions{Lower: key, Upper: successor(key), At: at})
+	defer it.Close()
+	if it.Next() && len(it.Row().Value) > 0 {
+		return it.Row().Value, it.Row().Stamp, nil
+	}
+	if err := it.Err(); err != nil {
+		return nil, 0, err
+	}
+	return nil, 0, engine.ErrNotFound
+}
+
+// GetUnverified returns some version of key at or below a stamp, or nil. It is faster than Get for
+// an old version. The value is intact, but only the engine vouches that it is the newest such
+// version, so the caller must be able to recognize the right one.
+func (s *Store) GetUnverified(key []byte, at engine.Stamp) []byte {
+	value, _, err := s.getNewest(key, at)
+	if !errors.Is(err, errNotNewest) {
+		return value
+	}
+	var e entry
+	ok := false
+	_ = s.withIndex(func(index engine.Engine) error { // the caller falls back to Get, which reports errors
+		raw, _, err := index.Get(key, at)
+		e, ok = decodeEntry(engine.Row{Value: raw})
+		return err
+	})
+	if ok {
+		value, _, _ = s.readVersion(e.seq, key, at)
+	}
+	return value
+}
+
+// valueOf reads the value of a verified entry that is no tombstone, for a read at a stamp.
+func (s *Store) valueOf(r *segment.Reader, e *entry, at engine.Stamp) ([]byte, error) {
+	var record segment.Record
+	err := r.Read(e.seq, &record)
+	switch {
+	case errors.Is(err, segment.ErrMissing) && s.purged(at):
+		return nil, ErrPurged
+	case errors.Is(err, segment.ErrMissing), err == nil && (!hasKey(&record, e.key) || engine.Stamp(record.Stamp) != e.stamp):
+		return nil, s.fail(fmt.Errorf("%w: the segments lack record %d, which holds key %.80q at stamp %d", engine.ErrCorrupt, e.seq, e.key, e.stamp))
+	case err != nil:
+		return nil, s.Report(err)
+	}
+	return bytes.Clone(record.Value), nil
+}
+
+func hasKey(r *segment.Record, key []byte) bool {
+	return len(key) > 0 && r.Kind == key[0] && bytes.Equal(r.Name, key[1:])
+}
+
+func keyOf(r *segment.Record) []byte {
+	return append(append(make([]byte, 0, 1+len(r.Name)), r.Kind), r.Name...)
+}
+
+func isHistory(key []byte) bool { return len(key) > 0 && key[0] == row.PrefixHistory }

@@ -1,0 +1,187 @@
+package rowstore
+
+import (
+	"bytes"
+	"errors"
+	"slices"
+	"sort"
+
+	"github.com/quartet-kv/quartet/stored/internal/engine"
+	"github.com/quartet-kv/quartet/stored/internal/segment"
+)
+
+// bufferedStepMax is how many entries an iterator takes from a write buffer at a time.
+const bufferedStepMax = 128
+
+// Iterate walks the rows of a range, tombstones included. The range must hold either only history
+// rows or none, and opts.Reverse must be false. The iterator keeps no resources, so its user may
+// wait for a client between two rows.
+func (s *Store) Iterate(opts engine.IterOptions) engine.Iterator {
+	if isHistory(opts.Lower) {
+		return s.iterateHistory(opts)
+	}
+	return &iterator{entries: s.newCursor(opts)}
+}
+
+// Keys calls each with the keys of [lower, upper) that exist at a stamp, until it returns false. It
+// reads no values.
+func (s *Store) Keys(lower, upper []byte, at engine.Stamp, each func(key []byte) bool) error {
+	c := s.newCursor(engine.IterOptions{Lower: lower, Upper: upper, At: at})
+	for e := c.next(); e != nil; e = c.next() {
+		if e.size > 0 && !each(e.key) {
+			break
+		}
+	}
+	return c.err
+}
+
+// iterator adds the values to the entries of a cursor.
+type iterator struct {
+	entries cursor
+	reader  *segment.Reader
+	row     engine.Row
+}
+
+// Next implements engine.Iterator.
+func (i *iterator) Next() bool {
+	c := &i.entries
+	e := c.next()
+	if e == nil {
+		return false
+	}
+	i.row = engine.Row{Key: e.key, Stamp: e.stamp}
+	if e.size > 0 && !c.opts.KeysOnly {
+		if i.reader == nil {
+			i.reader = c.store.takeReader()
+		}
+		i.row.Value, c.err = c.store.valueOf(i.reader, e, c.opts.At)
+	}
+	return c.err == nil
+}
+
+// Row implements engine.Iterator.
+func (i *iterator) Row() engine.Row { return i.row }
+
+// Err implements engine.Iterator.
+func (i *iterator) Err() error { return i.entries.err }
+
+// Close implements engine.Iterator.
+func (i *iterator) Close() {
+	if i.reader != nil {
+		i.entries.store.returnReader(i.reader)
+	}
+	i.reader, i.entries.step, i.entries.done = nil, nil, true
+}
+
+// cursor walks the entries of the blocks and the write buffers in steps of at most one block.
+type cursor struct {
+	store *Store
+	opts  engine.IterOptions
+	step  []entry // the rest of the current step
+	from  bound   // the start of the next step
+	done  bool    // there is no next step
+	last  []byte  // the key of the entry that was returned last
+	err   error
+
+	merged []entry // memory for step
+}
+
+func (s *Store) newCursor(opts engine.IterOptions) cursor {
+	return cursor{store: s, opts: opts, from: before(opts.Lower, opts.At)}
+}
+
+// next returns the next entry, or nil at the end and after an error.
+func (c *cursor) next() *entry {
+	for c.err == nil {
+		for len(c.step) > 0 {
+			e := &c.step[0]
+			c.step = c.step[1:]
+			if e.stamp <= c.opts.At && (c.opts.AllVersions || !bytes.Equal(e.key, c.last)) {
+				c.last = e.key
+				return e
+			}
+		}
+		if c.done {
+			break
+		}
+		if c.err = c.advance(); errors.Is(c.err, errStale) {
+			c.err = nil
+		}
+	}
+	return nil
+}
+
+// advance reads the next step.
+func (c *cursor) advance() error {
+	v := c.store.view.Load()
+	i := v.find(c.from)
+	entries, err := c.store.entriesOf(v, i)
+	if err != nil {
+		return err
+	}
+	if err := c.store.Err(); err != nil {
+		return err
+	}
+	if c.store.purged(c.opts.At) {
+		return ErrPurged
+	}
+	end := v.limit(i)
+	if upper := before(c.opts.Upper, allStamps); c.opts.Upper != nil && (end == nil || upper.compare(*end) < 0) {
+		end = &upper
+	}
+	c.merged = c.merged[:0]
+	for _, b := range v.buffers {
+		end = c.takeBuffered(b, end)
+	}
+	c.step = within(entries, c.from, end)
+	if len(c.merged) > 0 {
+		c.merged = append(c.merged, c.step...)
+		slices.SortFunc(c.merged, compareEntries)
+		c.step = within(c.merged, c.from, end)
+	}
+	c.moveTo(end)
+	return nil
+}
+
+// takeBuffered adds the entries of a buffer up to end, and returns an earlier end if they are too many.
+func (c *cursor) takeBuffered(b *buffer, end *bound) *bound {
+	taken := 0
+	b.ascend(c.from, func(e entry) bool {
+		if end != nil && end.precedes(&e) {
+			return false
+		}
+		if taken == bufferedStepMax {
+			earlier := between(&c.merged[len(c.merged)-1], &e)
+			end = &earlier
+			return false
+		}
+		c.merged = append(c.merged, e)
+		taken++
+		return true
+	})
+	return end
+}
+
+// moveTo sets the start of the next step. It skips the versions of a key that cannot be returned.
+func (c *cursor) moveTo(end *bound) {
+	switch {
+	case end == nil:
+		c.done = true
+		return
+	case end.below > c.opts.At:
+		c.from = before(end.key, c.opts.At)
+	case c.opts.AllVersions || !end.withinKey():
+		c.from = *end
+	default: // the version at end.below is visible, and hides the older ones
+		c.from = before(successor(end.key), c.opts.At)
+	}
+	c.done = c.opts.Upper != nil && bytes.Compare(c.from.key, c.opts.Upper) >= 0
+}
+
+// within returns the ordered entries between two bounds.
+func within(entries []entry, from bound, end *bound) []entry {
+	if end != nil {
+		entries = entries[:sort.Search(len(entries), func(i int) bool { return end.precedes(&entries[i]) })]
+	}
+	return entries[sort.Search(len(entries), func(i int) bool { return from.precedes(&entries[i]) }):]
+}

@@ -1,0 +1,85 @@
+package rowstore
+
+import (
+	"bytes"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"io"
+	"math"
+
+	"github.com/quartet-kv/quartet/stored/internal/engine"
+	"github.com/quartet-kv/quartet/stored/internal/extsort"
+)
+
+// Load fills an empty store with the state of another store at pos. The rows arrive in the order of
+// their keys, so Load sorts them by stamp in a temporary file in tempDir, which takes as much space
+// as the rows. It calls proceed while it writes the sorted rows, and stops if proceed returns an
+// error. After an error or a crash the store must be discarded.
+func (s *Store) Load(pos engine.Position, rows engine.Rows, tempDir string, proceed func(done, total int64) error) (err error) {
+	sorter := extsort.New(tempDir, extsort.RunBytes)
+	defer func() { err = errors.Join(err, sorter.Close()) }()
+	total, err := sortByStamp(sorter, rows, pos.Stamp)
+	if err != nil {
+		return err
+	}
+	sorted, err := sorter.Merge()
+	if err != nil {
+		return err
+	}
+	for done := int64(0); done < total; done++ {
+		it, _, err := sorted.Take(math.MaxUint64)
+		if err != nil {
+			return err
+		}
+		keyBytes, n := binary.Uvarint(it.Value)
+		key, value := it.Value[n:][:keyBytes], it.Value[n:][keyBytes:]
+		if err := s.Import(engine.Row{Key: bytes.Clone(key), Value: value, Stamp: engine.Stamp(it.Order >> 1)}); err != nil {
+			return err
+		}
+		if s.unsynced == 0 {
+			if err := proceed(done, total); err != nil {
+				return err
+			}
+		}
+	}
+	return s.Checkpoint(pos)
+}
+
+// Import is Append for a store that is being built and has no position yet. It makes the checkpoints
+// that are due.
+func (s *Store) Import(r engine.Row) error {
+	if err := s.Append(r); err != nil || !s.Full() && s.unsynced < unsavedBytesMax {
+		return err
+	}
+	return s.Checkpoint(engine.Position{})
+}
+
+// sortByStamp gives all rows to the sorter and returns their number.
+func sortByStamp(sorter *extsort.Sorter, rows engine.Rows, at engine.Stamp) (total int64, err error) {
+	var last entry
+	for {
+		run, err := rows()
+		if errors.Is(err, io.EOF) {
+			return total, nil
+		}
+		if err != nil {
+			return total, err
+		}
+		for _, r := range run {
+			next := entry{key: r.Key, stamp: r.Stamp}
+			if total > 0 && compareEntries(last, next) >= 0 || r.Stamp > min(at, math.MaxInt64) {
+				return total, fmt.Errorf("%w: row %.80q at stamp %d is out of order", engine.ErrCorrupt, r.Key, r.Stamp)
+			}
+			last, total = next, total+1
+			order := uint64(r.Stamp) << 1
+			if isHistory(r.Key) {
+				order++ // after the key rows of the stamp
+			}
+			value := binary.AppendUvarint(make([]byte, 0, binary.MaxVarintLen32+len(r.Key)+len(r.Value)), uint64(len(r.Key)))
+			if err := sorter.Add(extsort.Item{Order: order, Value: append(append(value, r.Key...), r.Value...)}); err != nil {
+				return total, err
+			}
+		}
+	}
+}

@@ -1,0 +1,140 @@
+package rowstore
+
+import (
+	"bytes"
+	"fmt"
+	"slices"
+
+	"github.com/quartet-kv/quartet/stored/internal/engine"
+)
+
+const (
+	// purgeStepBlocks is how many blocks a purge reads while checkpoints wait for it.
+	purgeStepBlocks = 128
+	// purgeNamesBytes limits the memory for the versions that wait to be named to the engine.
+	purgeNamesBytes = 4 << 20
+)
+
+// Purge removes the versions from the index that are obsolete at a floor, and returns their number.
+// The floor must be at or below the last checkpoint. Reads below it fail with ErrPurged from now on.
+// Purge calls proceed between its steps, and stops if proceed returns an error.
+func (s *Store) Purge(floor engine.Stamp, proceed func() error) (versions int64, err error) {
+	s.purgeMu.Lock()
+	defer s.purgeMu.Unlock()
+	if synced := s.Synced().Stamp; floor > synced {
+		return 0, fmt.Errorf("rowstore: the floor %d is above the synced stamp %d", floor, synced)
+	}
+	if floor == 0 || s.purged(floor) {
+		return 0, nil
+	}
+	s.floor.Store(uint64(floor))
+	p := purge{store: s, floor: floor}
+	for from := (&bound{nil, allStamps}); from != nil && err == nil; {
+		if from, err = p.step(*from); err != nil {
+			return p.versions, s.Report(err)
+		}
+		switch err = proceed(); {
+		case from == nil:
+			return p.versions, p.release(floor)
+		case err != nil || p.namesBytes >= purgeNamesBytes:
+			// The engine may not drop versions by itself until all blocks have the new floor.
+			if err := p.release(0); err != nil {
+				return p.versions, err
+			}
+		}
+	}
+	return p.versions, err
+}
+
+// purge is one run of Purge.
+type purge struct {
+	store    *Store
+	floor    engine.Stamp
+	versions int64
+	// names has the newest obsolete version of each key.
+	names      []engine.Version
+	namesBytes int
+}
+
+// step raises the floor of the next blocks and joins the small ones. It returns the start of the
+// following step, or nil. All versions of a key belong to one step, because naming a version to the
+// engine removes the older ones as well.
+func (p *purge) step(from bound) (*bound, error) {
+	s := p.store
+	s.writeMu.Lock()
+	defer s.writeMu.Unlock()
+	v := s.view.Load()
+	start := v.find(from)
+	var purged []*block
+	end := start
+	for read := 0; end < len(v.blocks) && (read < purgeStepBlocks || v.blocks[end].first.withinKey()); end++ {
+		b := v.blocks[end]
+		// A block without a version at or above its floor is the same at every higher floor.
+		if b.rows > 0 && b.floor < p.floor && b.changed >= b.floor {
+			entries, err := s.verify(b, v.limit(end))
+			if err != nil {
+				return nil, err
+			}
+			b = p.raise(b, entries)
+			read++
+		}
+		purged = p.appendOrJoin(purged, b)
+	}
+	s.publish(func(v *view) { v.setBlocks(slices.Concat(v.blocks[:start], purged, v.blocks[end:])) })
+	return v.limit(end - 1), nil
+}
+
+// raise returns a block without the entries that are obsolete at the new floor.
+func (p *purge) raise(old *block, entries []entry) *block {
+	b, o := *old, old.obsolescenceAt(p.floor)
+	b.floor, b.summary = p.floor, summary{}
+	for i := range entries {
+		e := &entries[i]
+		if !o.obsolete(e) {
+			b.add(e)
+			continue
+		}
+		p.versions++
+		if n := len(p.names); n == 0 || !bytes.Equal(p.names[n-1].Key, e.key) {
+			p.names = append(p.names, engine.Version{Key: bytes.Clone(e.key), Stamp: e.stamp})
+			p.namesBytes += len(e.key) + entryOverheadBytes
+		}
+	}
+	return &b
+}
+
+func (p *purge) appendOrJoin(blocks []*block, b *block) []*block {
+	if len(blocks) == 0 {
+		return append(blocks, b)
+	}
+	last := blocks[len(blocks)-1]
+	joined := &block{
+		first: last.first, summary: last.summary, floor: p.floor,
+		changed: max(last.changed, b.changed), end: max(last.end, b.end), lookup: &lookup{},
+	}
+	if joined.merge(b.summary); last.rows > 0 && b.rows > 0 && joined.exceeds(p.store.config.BlockRows, 1) {
+		return append(blocks, b)
+	}
+	p.store.dropLookup(last.lookup)
+	p.store.dropLookup(b.lookup)
+	blocks[len(blocks)-1] = joined
+	return blocks
+}
+
+// release saves the blocks, and then lets the engine remove the versions that were found so far.
+func (p *purge) release(engineFloor engine.Stamp) error {
+	s := p.store
+	s.writeMu.Lock()
+	err := s.save()
+	// The engine refuses a floor above its last row, and no version can be obsolete there.
+	engineFloor = min(engineFloor, s.indexedAt.Stamp)
+	s.writeMu.Unlock()
+	names := p.names
+	p.names, p.namesBytes = nil, 0
+	for more := true; more && err == nil; more = len(names) > 0 {
+		some := names[:min(len(names), commitRowsMax)]
+		names = names[len(some):]
+		err = s.withIndex(func(e engine.Engine) error { return e.Purge(engineFloor, some) })
+	}
+	return s.fail(err)
+}

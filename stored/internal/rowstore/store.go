@@ -1,0 +1,306 @@
+package rowstore
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"hash/maphash"
+	"sync"
+	"sync/atomic"
+
+	"github.com/cockroachdb/pebble/v2/vfs"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+
+	"github.com/quartet-kv/quartet/stored/internal/durable"
+	"github.com/quartet-kv/quartet/stored/internal/engine"
+	"github.com/quartet-kv/quartet/stored/internal/longkey"
+	"github.com/quartet-kv/quartet/stored/internal/segment"
+)
+
+var (
+	// ErrIndex means that the index does not match the segments and must be rebuilt.
+	ErrIndex = errors.New("the index is corrupt")
+	// ErrPurged is returned by a read below the floor of a purge. It is etcd's error for that case.
+	ErrPurged = rpctypes.ErrGRPCCompacted
+)
+
+const (
+	segmentsDir = "segments"
+	indexDir    = "index"
+
+	defaultBufferBytes = 4 << 20
+	defaultLookupBytes = 64 << 20
+	defaultBlockRows   = 128
+)
+
+// Config describes a Store. Sizes that are 0 select defaults.
+type Config struct {
+	FS  vfs.FS
+	Dir string
+	// OpenIndex opens or creates the engine in a directory.
+	OpenIndex func(dir string) (engine.Engine, error)
+
+	// BufferBytes is the size of the write buffer at which Full returns true.
+	BufferBytes int64
+	// LookupBytes limits the lookup tables. Beyond it, a point read may have to verify a block.
+	LookupBytes int64
+	// SegmentBytes is the size of a segment.
+	SegmentBytes int64
+	// BlockRows is the number of versions in a new block. A block is split at twice that number.
+	BlockRows int
+}
+
+func (c *Config) path(name string) string { return c.FS.PathJoin(c.Dir, name) }
+
+// Store is an open directory.
+type Store struct {
+	config Config
+	log    *segment.Log
+	seed   maphash.Seed // of the hashes in lookup tables
+
+	// indexMu is held for reading by every call of the engine, and for writing by Close.
+	indexMu   sync.RWMutex
+	index     engine.Engine
+	iterators atomic.Int64
+
+	viewMu sync.Mutex // serializes changes of view
+	view   atomic.Pointer[view]
+	synced atomic.Pointer[engine.Position]
+	floor  atomic.Uint64 // the highest floor of any block
+
+	// Owned by the goroutine that appends.
+	buffer   *buffer
+	unsynced int64
+
+	// writeMu is held while the blocks or the engine change. It guards the fields below.
+	writeMu   sync.Mutex
+	indexedAt engine.Position // of the engine: Log.Index is the sequence number that it has reached
+	unsaved   struct{ rows, bytes int64 }
+
+	purgeMu sync.Mutex // serializes Purge and Collect
+
+	readers     sync.Pool // of *segment.Reader
+	recent      recentBlocks
+	lookupBytes atomic.Int64
+	evicting    sync.Mutex
+
+	failure atomic.Pointer[error]
+	failed  chan struct{}
+}
+
+var _ engine.Reader = (*Store)(nil)
+
+// Exists reports whether dir has format 2.
+func Exists(disk vfs.FS, dir string) bool {
+	for _, name := range []string{segmentsDir, indexDir, blocksName} {
+		if _, err := disk.Stat(disk.PathJoin(dir, name)); err == nil {
+			return true
+		}
+	}
+	return false
+}
+
+// Create makes an empty store in dir. It is not atomic, so the caller renames dir afterwards.
+func Create(disk vfs.FS, dir string) error {
+	if err := segment.Create(disk, disk.PathJoin(dir, segmentsDir)); err != nil {
+		return err
+	}
+	return DropIndex(disk, dir)
+}
+
+// DropIndex replaces the index of a closed store with an empty one. The next Replay rebuilds it.
+func DropIndex(disk vfs.FS, dir string) error {
+	// Without BLOCKS, Open refuses an index that is partly removed.
+	if err := disk.RemoveAll(disk.PathJoin(dir, blocksName)); err != nil {
+		return err
+	}
+	if err := durable.SyncDir(disk, dir); err != nil {
+		return err
+	}
+	if err := disk.RemoveAll(disk.PathJoin(dir, indexDir)); err != nil {
+		return err
+	}
+	if err := durable.SyncDir(disk, dir); err != nil {
+		return err
+	}
+	return durable.Write(disk, disk.PathJoin(dir, blocksName), encodeBlocks(emptyView()))
+}
+
+// Open opens a store at its last checkpoint. The caller must call Replay before anything else
+// except Backlog and Close.
+func Open(c Config) (*Store, error) {
+	c.BufferBytes = cmp.Or(c.BufferBytes, defaultBufferBytes)
+	c.LookupBytes = cmp.Or(c.LookupBytes, defaultLookupBytes)
+	c.BlockRows = cmp.Or(c.BlockRows, defaultBlockRows)
+	c.SegmentBytes = cmp.Or(c.SegmentBytes, segment.DefaultBytes)
+	log, err := segment.Open(c.FS, c.path(segmentsDir), c.SegmentBytes)
+	if err != nil {
+		return nil, err
+	}
+	s := &Store{config: c, log: log, seed: maphash.MakeSeed(), buffer: newBuffer(), failed: make(chan struct{})}
+	if err := s.openIndex(); err != nil {
+		return nil, errors.Join(asIndexError(err), log.Close())
+	}
+	pos := log.Synced().Position
+	s.synced.Store(&pos)
+	return s, nil
+}
+
+func (s *Store) openIndex() error {
+	v, err := readBlocks(s.config.FS, s.config.path(blocksName))
+	if err != nil {
+		return err
+	}
+	if end := s.log.Synced().Next; v.indexed > end {
+		return fmt.Errorf("%w: it has %d records and the segments have %d", ErrIndex, v.indexed, end)
+	}
+	e, err := s.config.OpenIndex(s.config.path(indexDir))
+	if err != nil {
+		return err
+	}
+	if s.indexedAt = e.Synced(); uint64(s.indexedAt.Log.Index) < v.indexed {
+		return errors.Join(fmt.Errorf("%w: it has %d of %d synced records", ErrIndex, s.indexedAt.Log.Index, v.indexed), e.Close())
+	}
+	s.index = longkey.New(e, s.resolveLongKey)
+	v.buffers = []*buffer{s.buffer}
+	s.view.Store(v)
+	for _, b := range v.blocks {
+		s.floor.Store(max(s.floor.Load(), uint64(b.floor)))
+	}
+	return nil
+}
+
+// asIndexError turns corruption that the engine reports into ErrIndex.
+func asIndexError(err error) error {
+	if errors.Is(err, engine.ErrCorrupt) {
+		return fmt.Errorf("%w: %s", ErrIndex, err.Error())
+	}
+	return err
+}
+
+// withIndex calls the engine, unless the store is closed or has failed.
+func (s *Store) withIndex(call func(engine.Engine) error) error {
+	s.indexMu.RLock()
+	defer s.indexMu.RUnlock()
+	if err := s.Err(); err != nil {
+		return err
+	}
+	return asIndexError(call(s.index))
+}
+
+// Err returns the reason why the store is unusable, or nil.
+func (s *Store) Err() error {
+	if err := s.failure.Load(); err != nil {
+		return *err
+	}
+	return nil
+}
+
+// fail makes the store unusable, unless err is nil. It returns the first reason.
+func (s *Store) fail(err error) error {
+	if err == nil {
+		return nil
+	}
+	return s.failWith(&err)
+}
+
+func (s *Store) failWith(err *error) error {
+	if s.failure.CompareAndSwap(nil, err) {
+		close(s.failed)
+	}
+	return s.Err()
+}
+
+// Report makes the store unusable if err shows corruption or a failed write. It returns err.
+func (s *Store) Report(err error) error {
+	if err != nil && (errors.Is(err, engine.ErrCorrupt) || errors.Is(err, ErrIndex) || errors.Is(err, engine.ErrPoisoned)) {
+		_ = s.fail(err)
+	}
+	return err
+}
+
+// Watch returns the reason when the store becomes unusable, or nil when ctx ends.
+func (s *Store) Watch(ctx context.Context) error {
+	select {
+	case <-s.failed:
+		return s.Err()
+	case <-s.index.Failed():
+		return s.fail(s.withIndex(func(e engine.Engine) error {
+			_, _, err := e.Get(nil, 0) // a failed engine returns its reason
+			return err
+		}))
+	case <-ctx.Done():
+		return nil
+	}
+}
+
+// Synced returns the position of the last checkpoint.
+func (s *Store) Synced() engine.Position { return *s.synced.Load() }
+
+// Sizes returns the size of all files, and an estimate of the rows that can still be read.
+func (s *Store) Sizes() engine.Sizes {
+	data := s.segmentBytes()
+	v := s.view.Load()
+	// History rows are not indexed. They repeat the keys and add little else.
+	live := v.valueBytes + 2*v.keyBytes + v.rows*recordOverheadBytes + s.Backlog()
+	return engine.Sizes{Disk: data + s.indexBytes(), Live: min(data, live)}
+}
+
+func (s *Store) segmentBytes() (bytes int64) {
+	for _, info := range s.log.Segments() {
+		bytes += info.Bytes()
+	}
+	return bytes
+}
+
+func (s *Store) indexBytes() (bytes int64) {
+	_ = s.withIndex(func(e engine.Engine) error { // an unusable store reports 0
+		bytes = e.Sizes().Disk
+		return nil
+	})
+	return bytes
+}
+
+// Backlog returns the size of the segments that have records which are not in the engine.
+func (s *Store) Backlog() (bytes int64) {
+	indexed := s.view.Load().indexed
+	for _, info := range s.log.Segments() {
+		if info.Next > indexed {
+			bytes += info.Bytes()
+		}
+	}
+	return bytes
+}
+
+// Stats are figures for metrics.
+type Stats struct {
+	// BufferedRows are in the write buffers, and Iterators are open in the engine.
+	BufferedRows, Iterators int64
+	// LookupBytes is the memory of the lookup tables.
+	LookupBytes int64
+}
+
+// Stats returns the current figures.
+func (s *Store) Stats() Stats {
+	stats := Stats{Iterators: s.iterators.Load(), LookupBytes: s.lookupBytes.Load()}
+	for _, b := range s.view.Load().buffers {
+		stats.BufferedRows += int64(b.len())
+	}
+	return stats
+}
+
+// Close closes the files. Rows since the last checkpoint are lost. Readers that are still running
+// get engine.ErrClosed.
+func (s *Store) Close() error {
+	s.writeMu.Lock()
+	defer s.writeMu.Unlock()
+	var saved error
+	if s.Err() == nil && s.unsaved.rows > 0 {
+		saved = s.save()
+	}
+	_ = s.fail(engine.ErrClosed)
+	s.indexMu.Lock()
+	defer s.indexMu.Unlock()
+	return errors.Join(saved, asIndexError(s.index.Close()), s.log.Close())
+}

@@ -1,0 +1,44 @@
+// Package segment is an append-only log of records in checksummed files. A store keeps every
+// version of every row here, once, in the order in which it was applied.
+//
+// A record's address is its sequence number. A rewrite drops records but keeps the numbers of the
+// others, so an index that holds addresses never has to change when space is reclaimed.
+//
+// # Format
+//
+// The directory holds a manifest and segment files:
+//
+//	MANIFEST        JSON of the type manifest, then its CRC-32C
+//	00000001.seg    blocks of records, then a footer if the segment is sealed
+//
+// The manifest lists the segments in order with their durable lengths, and the position in the Raft
+// log that these bytes amount to. Open ignores all other bytes and removes all other files, because
+// the store replays them from the Raft log. Only the last segment may lack a footer.
+//
+// A block holds about 4 KiB of records, or one larger record. Integers are big-endian:
+//
+//	uint32   length of the payload
+//	uint32   CRC-32C of the payload
+//	payload
+//
+// A record's numbers are unsigned varints. The first three are differences from the previous record
+// of the block, so every block can be decoded alone:
+//
+//	sequence number, stamp, revision
+//	kind (one byte)
+//	length of the name
+//	0, or 1 + the offset at which the value contains the name
+//	length of the value
+//	name, unless the value contains it
+//	value
+//
+// The footer is one more block. Its payload is a sparse index with three varints for each block:
+// the offset, the first sequence number and the last revision, each as the difference from the
+// previous block. It is read when the segment is first used.
+//
+// # Concurrency
+//
+// One goroutine calls Append and Mark. Any goroutine may call the other methods. Files are read
+// with pread, so an I/O error is returned and never raises a signal. A Reader holds no file and no
+// lock between calls.
+package segment

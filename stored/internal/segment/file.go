@@ -1,0 +1,329 @@
+package segment
+
+import (
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"slices"
+	"sort"
+	"sync"
+
+	"github.com/cockroachdb/pebble/v2/vfs"
+
+	"github.com/quartet-kv/quartet/stored/internal/engine"
+)
+
+// pendingBytesMax is how many bytes of finished blocks a segment keeps before it writes them.
+const pendingBytesMax = 128 << 10
+
+// errRetired is returned by a segment that a rewrite has replaced or that was closed.
+var errRetired = errors.New("segment: retired")
+
+// Info describes one segment.
+type Info struct {
+	ID uint64
+	// First is the sequence number of the first record, and Next is the number after the last one.
+	First, Next uint64
+	// Records is less than Next-First after a rewrite has dropped records.
+	Records int64
+	// Revision is the revision of the last record.
+	Revision int64
+	// DataBytes is the length of the blocks. FooterBytes is 0 until the segment is sealed.
+	DataBytes, FooterBytes int64
+}
+
+func (i *Info) sealed() bool { return i.FooterBytes > 0 }
+
+// Bytes is the length of the file.
+func (i *Info) Bytes() int64 { return i.DataBytes + i.FooterBytes }
+
+// file is one segment.
+type file struct {
+	path  string
+	first uint64 // equals info.First and needs no lock
+
+	mu      sync.RWMutex
+	info    Info
+	f       vfs.File    // nil once the segment is retired
+	blocks  []blockInfo // nil until the footer of a sealed segment is read
+	written int64       // bytes in the file
+	pending []byte      // the blocks after them
+	open    bool        // the last pending block takes more records and has no header yet
+	last    numbers     // of the last record in the open block
+
+	synced int64 // durable bytes; guarded by Log.manifestMu
+}
+
+func fileName(id uint64) string { return fmt.Sprintf("%08d%s", id, extension) }
+
+// createFile creates a segment whose first record will have the given sequence number.
+func createFile(disk vfs.FS, dir string, id, first uint64) (*file, error) {
+	path := disk.PathJoin(dir, fileName(id))
+	f, err := disk.OpenReadWrite(path, vfs.WriteCategoryUnspecified)
+	if err != nil {
+		return nil, err
+	}
+	return &file{path: path, first: first, info: Info{ID: id, First: first, Next: first}, f: f}, nil
+}
+
+// openFile opens a segment that the manifest lists.
+func openFile(disk vfs.FS, dir string, info Info) (*file, error) {
+	s := &file{path: disk.PathJoin(dir, fileName(info.ID)), first: info.First, info: info, written: info.Bytes(), synced: info.Bytes()}
+	stat, err := disk.Stat(s.path)
+	switch {
+	case errors.Is(err, fs.ErrNotExist):
+		return nil, fmt.Errorf("%w: %s is missing", engine.ErrCorrupt, s.path)
+	case err != nil:
+		return nil, err
+	case stat.Size() < info.Bytes():
+		return nil, fmt.Errorf("%w: %s has %d of %d synced bytes", engine.ErrCorrupt, s.path, stat.Size(), info.Bytes())
+	}
+	if s.f, err = disk.OpenReadWrite(s.path, vfs.WriteCategoryUnspecified); err != nil {
+		return nil, err
+	}
+	if !info.sealed() {
+		if err := s.scanBlocks(); err != nil {
+			return nil, errors.Join(err, s.f.Close())
+		}
+	}
+	return s, nil
+}
+
+// scanBlocks builds the index of a segment that has no footer.
+func (s *file) scanBlocks() error {
+	const readAhead = 1 << 20
+	var buf, rest []byte
+	for offset, size := int64(0), int64(readAhead); offset < s.info.DataBytes; {
+		payload, err := firstPayload(rest)
+		if left := s.info.DataBytes - offset; errors.Is(err, errMalformed) && int64(len(rest)) < left {
+			size = max(size, 2*int64(len(rest))) // the block continues beyond the bytes that were read
+			if buf, err = s.readAt(buf, offset, min(size, left)); err != nil {
+				return err
+			}
+			rest = buf
+			continue
+		}
+		info := blockInfo{offset: offset}
+		var r Record
+		for d := (decoder{rest: payload}); err == nil && len(d.rest) > 0; {
+			first := len(d.rest) == len(payload)
+			if err = d.next(&r); first {
+				info.seq = r.Seq
+			}
+		}
+		if err != nil {
+			return s.corrupt(offset, err)
+		}
+		info.revision = r.Revision
+		s.blocks = append(s.blocks, info)
+		offset, rest = offset+int64(headerBytes+len(payload)), rest[headerBytes+len(payload):]
+	}
+	return nil
+}
+
+func (s *file) corrupt(offset int64, finding error) error {
+	return fmt.Errorf("%w: %s at offset %d: %w", engine.ErrCorrupt, s.path, offset, finding)
+}
+
+// readAt reads n bytes of the file into buf, which it enlarges if necessary.
+func (s *file) readAt(buf []byte, offset, n int64) ([]byte, error) {
+	buf = slices.Grow(buf[:0], int(n))[:n]
+	got, err := s.f.ReadAt(buf, offset)
+	switch {
+	case got == len(buf):
+		return buf, nil
+	case errors.Is(err, io.EOF):
+		return buf, s.corrupt(offset, io.ErrUnexpectedEOF)
+	}
+	return buf, err
+}
+
+// describe returns the current Info.
+func (s *file) describe() Info {
+	s.mu.RLock()
+	defer s.mu.RUnlock()
+	return s.info
+}
+
+// append adds a record, which can be read immediately. It returns the new length of the segment.
+func (s *file) append(r *Record) (int64, error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.f == nil {
+		return 0, engine.ErrClosed
+	}
+	if s.open && s.info.DataBytes-s.blocks[len(s.blocks)-1].offset+int64(len(r.Value)) > blockBytes {
+		if s.finishBlock(); len(s.pending) >= pendingBytesMax {
+			if err := s.writePending(); err != nil {
+				return 0, err
+			}
+		}
+	}
+	if !s.open {
+		s.blocks = append(s.blocks, blockInfo{offset: s.info.DataBytes, seq: r.Seq})
+		s.pending = append(s.pending, make([]byte, headerBytes)...)
+		s.open, s.last = true, numbers{}
+	}
+	s.pending = appendRecord(s.pending, r, s.last)
+	s.last = numbers{r.Seq, r.Stamp, r.Revision}
+	s.blocks[len(s.blocks)-1].revision = r.Revision
+	s.info.Next, s.info.Revision, s.info.DataBytes = r.Seq+1, r.Revision, s.written+int64(len(s.pending))
+	s.info.Records++
+	return s.info.DataBytes, nil
+}
+
+func (s *file) finishBlock() {
+	if s.open {
+		fillHeader(s.pending[s.blocks[len(s.blocks)-1].offset-s.written:])
+		s.open = false
+	}
+}
+
+func (s *file) writePending() error {
+	if _, err := s.f.WriteAt(s.pending, s.written); err != nil {
+		return err
+	}
+	s.written += int64(len(s.pending))
+	if s.pending = s.pending[:0]; cap(s.pending) > 2*pendingBytesMax {
+		s.pending = nil
+	}
+	return nil
+}
+
+// flush writes all records to the file, and the footer too if seal is true.
+func (s *file) flush(seal bool) error {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.f == nil {
+		return engine.ErrClosed
+	}
+	if s.finishBlock(); seal {
+		s.pending = appendFooter(s.pending, s.blocks)
+	}
+	if err := s.writePending(); err != nil || !seal {
+		return err
+	}
+	s.info.FooterBytes = s.written - s.info.DataBytes
+	s.pending, s.blocks = nil, slices.Clone(s.blocks)
+	return nil
+}
+
+// sync makes the first n bytes durable. The caller holds Log.manifestMu, which keeps the file open.
+func (s *file) sync(n int64) error {
+	if n <= s.synced {
+		return nil
+	}
+	if err := s.f.SyncData(); err != nil {
+		return err
+	}
+	s.synced = n
+	return nil
+}
+
+// retire closes the file after the running reads.
+func (s *file) retire() error {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	f := s.f
+	if s.f = nil; f == nil {
+		return nil
+	}
+	return f.Close()
+}
+
+// lockForReading takes the read lock of a segment whose index is in memory. After an error the
+// lock is not held.
+func (s *file) lockForReading() error {
+	s.mu.RLock()
+	if s.blocks == nil && s.info.sealed() {
+		s.mu.RUnlock()
+		if err := s.loadFooter(); err != nil {
+			return err
+		}
+		s.mu.RLock()
+	}
+	if s.f == nil {
+		s.mu.RUnlock()
+		return errRetired
+	}
+	return nil
+}
+
+// loadFooter reads the index of a sealed segment from the file.
+func (s *file) loadFooter() error {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.f == nil {
+		return errRetired
+	}
+	footer, err := s.readAt(nil, s.info.DataBytes, s.info.FooterBytes)
+	if err != nil {
+		return err
+	}
+	blocks, err := decodeFooter(footer, s.info.DataBytes)
+	if err != nil {
+		return s.corrupt(s.info.DataBytes, err)
+	}
+	s.blocks = blocks
+	return nil
+}
+
+// block is a verified payload in a reader's buffer.
+type block struct {
+	buf, payload []byte
+	// The payload holds every existing record with a sequence number in [from, to).
+	from, to uint64
+}
+
+// readBlock reads the block that covers seq, or the first block if seq is below all records. It
+// returns io.EOF if seq is above all records.
+func (s *file) readBlock(seq uint64, b *block) error {
+	if err := s.lockForReading(); err != nil {
+		return err
+	}
+	defer s.mu.RUnlock()
+	if seq >= s.info.Next || len(s.blocks) == 0 {
+		return io.EOF
+	}
+	i := max(0, sort.Search(len(s.blocks), func(i int) bool { return s.blocks[i].seq > seq })-1)
+	info, end := s.blocks[i], blockInfo{offset: s.info.DataBytes, seq: s.info.Next}
+	if i+1 < len(s.blocks) {
+		end = s.blocks[i+1]
+	}
+	b.from, b.to = 0, 0
+	if info.offset >= s.written {
+		b.buf = append(b.buf[:0], s.pending[info.offset-s.written:end.offset-s.written]...)
+		b.payload = b.buf[headerBytes:]
+	} else if err := s.readPayload(info, end.offset, b); err != nil {
+		return err
+	}
+	b.from, b.to = info.seq, end.seq
+	return nil
+}
+
+func (s *file) readPayload(info blockInfo, end int64, b *block) (err error) {
+	if b.buf, err = s.readAt(b.buf, info.offset, end-info.offset); err != nil {
+		return err
+	}
+	if b.payload, err = firstPayload(b.buf); err != nil {
+		return s.corrupt(info.offset, err)
+	}
+	if d := (decoder{rest: b.payload}); headerBytes+len(b.payload) != len(b.buf) || d.uvarint() != info.seq {
+		return s.corrupt(info.offset, errors.New("the block belongs to another place"))
+	}
+	return nil
+}
+
+// findRevision returns the first sequence number of the first block that reaches a revision.
+func (s *file) findRevision(revision int64) (uint64, error) {
+	if err := s.lockForReading(); err != nil {
+		return 0, err
+	}
+	defer s.mu.RUnlock()
+	i := sort.Search(len(s.blocks), func(i int) bool { return s.blocks[i].revision >= revision })
+	if i == len(s.blocks) {
+		return s.info.Next, nil
+	}
+	return s.blocks[i].seq, nil
+}

@@ -1,0 +1,282 @@
+package segment
+
+import (
+	"encoding/json"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+
+	"github.com/cockroachdb/pebble/v2/vfs"
+
+	"github.com/quartet-kv/quartet/stored/internal/durable"
+	"github.com/quartet-kv/quartet/stored/internal/engine"
+)
+
+const (
+	// DefaultBytes is the size at which a segment is sealed.
+	DefaultBytes = 32 << 20
+
+	extension    = ".seg"
+	manifestName = "MANIFEST"
+	// format is the number of the data format.
+	format = 2
+)
+
+// manifest is the durable state of a Log.
+type manifest struct {
+	Format   int
+	Position engine.Position
+	// Next is the sequence number of the next record, and NextID the ID of the next segment.
+	Next, NextID uint64
+	// Stamp and Revision are those of the last record.
+	Stamp    uint64
+	Revision int64
+	Segments []Info
+}
+
+// Mark is the end of the log at one moment. Sync makes the records before it durable.
+type Mark struct {
+	Position engine.Position
+	// Next is the sequence number of the first record after the mark.
+	Next uint64
+	// Stamp and Revision are those of the last record before the mark.
+	Stamp    uint64
+	Revision int64
+
+	tail Info // of the unsealed segment, if there is one
+}
+
+// Log is the sequence of all segments in one directory.
+type Log struct {
+	disk         vfs.FS
+	dir          string
+	segmentBytes int64
+
+	files  atomic.Pointer[[]*file] // ordered; replaced under appendMu
+	nextID atomic.Uint64
+	closed atomic.Bool
+
+	appendMu sync.Mutex
+	tail     *file // takes the next record; nil if the last segment is sealed
+	end      Mark
+
+	manifestMu sync.Mutex // taken before appendMu
+	synced     Mark
+}
+
+// Create makes an empty log in dir.
+func Create(disk vfs.FS, dir string) error {
+	if err := disk.MkdirAll(dir, 0o700); err != nil {
+		return err
+	}
+	return writeManifest(disk, dir, &manifest{Format: format, NextID: 1})
+}
+
+// Open opens the log in dir at its last Sync. It returns engine.ErrCorrupt if synced data is missing.
+func Open(disk vfs.FS, dir string, segmentBytes int64) (*Log, error) {
+	m, err := readManifest(disk, dir)
+	if err != nil {
+		return nil, err
+	}
+	l := &Log{disk: disk, dir: dir, segmentBytes: segmentBytes}
+	l.nextID.Store(m.NextID)
+	l.end = Mark{Position: m.Position, Next: m.Next, Stamp: m.Stamp, Revision: m.Revision}
+	var files []*file
+	l.files.Store(&files)
+	for _, info := range m.Segments {
+		f, err := openFile(disk, dir, info)
+		if err != nil {
+			return nil, errors.Join(err, l.Close())
+		}
+		if files = append(files, f); !info.sealed() {
+			l.tail, l.end.tail = f, info
+		}
+	}
+	l.synced = l.end
+	if err := l.removeUnlisted(m); err != nil {
+		return nil, errors.Join(err, l.Close())
+	}
+	return l, nil
+}
+
+func readManifest(disk vfs.FS, dir string) (*manifest, error) {
+	path := disk.PathJoin(dir, manifestName)
+	raw, err := durable.Read(disk, path)
+	if err != nil {
+		return nil, err
+	}
+	m := &manifest{}
+	if err := json.Unmarshal(raw, m); err != nil {
+		return nil, fmt.Errorf("%w: %s: %w", engine.ErrCorrupt, path, err)
+	}
+	if m.Format != format {
+		return nil, fmt.Errorf("%s has data format %d, and this program supports format %d", dir, m.Format, format)
+	}
+	return m, nil
+}
+
+func writeManifest(disk vfs.FS, dir string, m *manifest) error {
+	raw, err := json.Marshal(m)
+	if err != nil {
+		return err
+	}
+	return durable.Write(disk, disk.PathJoin(dir, manifestName), raw)
+}
+
+// removeUnlisted removes the segments that a crash has left behind.
+func (l *Log) removeUnlisted(m *manifest) error {
+	// After a kill, the rename of the manifest may not be durable yet.
+	if err := durable.SyncDir(l.disk, l.dir); err != nil {
+		return err
+	}
+	names, err := l.disk.List(l.dir)
+	if err != nil {
+		return err
+	}
+	listed := make(map[string]bool, len(m.Segments))
+	for _, info := range m.Segments {
+		listed[fileName(info.ID)] = true
+	}
+	for _, name := range names {
+		if strings.HasSuffix(name, extension) && !listed[name] {
+			if err := l.disk.Remove(l.disk.PathJoin(l.dir, name)); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
+// Append adds a record and sets its Seq. A revision below that of the previous record is raised to
+// it. After an error from Append, Mark, Seal or Sync, the caller must close the log.
+func (l *Log) Append(r *Record) error {
+	l.appendMu.Lock()
+	defer l.appendMu.Unlock()
+	if l.closed.Load() {
+		return engine.ErrClosed
+	}
+	if r.Stamp < l.end.Stamp {
+		return fmt.Errorf("segment: a record of stamp %d follows stamp %d", r.Stamp, l.end.Stamp)
+	}
+	r.Seq, r.Revision = l.end.Next, max(r.Revision, l.end.Revision)
+	if l.tail == nil {
+		f, err := createFile(l.disk, l.dir, l.nextID.Add(1)-1, r.Seq)
+		if err != nil {
+			return err
+		}
+		files := append(slices.Clone(*l.files.Load()), f)
+		l.files.Store(&files)
+		l.tail = f
+	}
+	size, err := l.tail.append(r)
+	if err != nil {
+		return err
+	}
+	l.end.Next, l.end.Stamp, l.end.Revision = r.Seq+1, r.Stamp, r.Revision
+	if size < l.segmentBytes {
+		return nil
+	}
+	return l.sealTail()
+}
+
+// Seal ends the last segment, so that it can be rewritten after the next Sync.
+func (l *Log) Seal() error {
+	l.appendMu.Lock()
+	defer l.appendMu.Unlock()
+	return l.sealTail()
+}
+
+func (l *Log) sealTail() error {
+	tail := l.tail
+	if l.tail = nil; tail == nil {
+		return nil
+	}
+	return tail.flush(true)
+}
+
+// Mark returns the current end of the log, which amounts to the given position.
+func (l *Log) Mark(pos engine.Position) (Mark, error) {
+	l.appendMu.Lock()
+	defer l.appendMu.Unlock()
+	l.end.Position, l.end.tail = pos, Info{}
+	if l.tail != nil {
+		if err := l.tail.flush(false); err != nil {
+			return Mark{}, err
+		}
+		l.end.tail = l.tail.describe()
+	}
+	return l.end, nil
+}
+
+// Sync makes the records before a mark durable. The next Open continues at that mark.
+func (l *Log) Sync(m Mark) error {
+	l.manifestMu.Lock()
+	defer l.manifestMu.Unlock()
+	if err := l.commit(m, *l.files.Load()); err != nil {
+		return err
+	}
+	l.synced = m
+	return nil
+}
+
+// commit syncs the files up to a mark and lists them in the manifest. The caller holds manifestMu.
+func (l *Log) commit(mark Mark, files []*file) error {
+	if l.closed.Load() {
+		return engine.ErrClosed
+	}
+	m := &manifest{Format: format, Position: mark.Position, Next: mark.Next, NextID: l.nextID.Load(), Stamp: mark.Stamp, Revision: mark.Revision}
+	created := false
+	for _, f := range files {
+		if f.first >= mark.Next {
+			break
+		}
+		info := f.describe()
+		if !info.sealed() || info.Next > mark.Next {
+			info = mark.tail
+		}
+		created = created || f.synced == 0
+		if err := f.sync(info.Bytes()); err != nil {
+			return err
+		}
+		m.Segments = append(m.Segments, info)
+	}
+	if created {
+		if err := durable.SyncDir(l.disk, l.dir); err != nil {
+			return err
+		}
+	}
+	return writeManifest(l.disk, l.dir, m)
+}
+
+// Synced returns the mark of the last Sync.
+func (l *Log) Synced() Mark {
+	l.manifestMu.Lock()
+	defer l.manifestMu.Unlock()
+	return l.synced
+}
+
+// Segments describes all segments in order.
+func (l *Log) Segments() []Info {
+	files := *l.files.Load()
+	infos := make([]Info, len(files))
+	for i, f := range files {
+		infos[i] = f.describe()
+	}
+	return infos
+}
+
+// Close closes the files. It syncs nothing.
+func (l *Log) Close() (err error) {
+	l.manifestMu.Lock()
+	defer l.manifestMu.Unlock()
+	l.appendMu.Lock()
+	defer l.appendMu.Unlock()
+	l.closed.Store(true)
+	for _, f := range *l.files.Load() {
+		err = errors.Join(err, f.retire())
+	}
+	return err
+}

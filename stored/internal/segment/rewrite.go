@@ -1,0 +1,122 @@
+package segment
+
+import (
+	"errors"
+	"fmt"
+	"io"
+	"slices"
+
+	"github.com/quartet-kv/quartet/stored/internal/engine"
+)
+
+// Rewritable describes the segments that Rewrite accepts: the sealed ones whose records are all synced.
+func (l *Log) Rewritable() []Info {
+	end := l.Synced().Next
+	infos := l.Segments()
+	if i := slices.IndexFunc(infos, func(info Info) bool { return !info.sealed() || info.Next > end }); i >= 0 {
+		return infos[:i]
+	}
+	return infos
+}
+
+// Rewrite replaces the first of some consecutive, rewritable segments with one segment that holds
+// the records for which keep returns true. It stops when that segment is full, and returns how many
+// it has replaced. One goroutine at a time calls Rewrite.
+//
+// The log stays usable after an error, unless the error wraps engine.ErrPoisoned.
+func (l *Log) Rewrite(inputs []Info, keep func(*Record) (bool, error)) (replaced int, err error) {
+	w := rewriter{log: l, reader: l.NewReader(), keep: keep}
+	for replaced < len(inputs) && w.bytes < l.segmentBytes/2 && err == nil {
+		err = w.copy(inputs[replaced])
+		replaced++
+	}
+	var outputs []*file
+	if w.output != nil {
+		outputs = append(outputs, w.output)
+		if err == nil {
+			err = w.finish()
+		}
+		if err != nil {
+			return 0, errors.Join(err, l.remove(outputs))
+		}
+	}
+	if err != nil {
+		return 0, err
+	}
+	return replaced, l.replace(inputs[:replaced], outputs)
+}
+
+// rewriter copies records to a new segment.
+type rewriter struct {
+	log    *Log
+	reader *Reader
+	keep   func(*Record) (bool, error)
+	output *file // nil until a record is kept
+	bytes  int64
+}
+
+func (w *rewriter) copy(input Info) error {
+	w.reader.Seek(input.First)
+	var r Record
+	for range input.Records {
+		if err := w.reader.Next(&r); errors.Is(err, io.EOF) || err == nil && r.Seq >= input.Next {
+			return fmt.Errorf("%w: segment %d has fewer than %d records", engine.ErrCorrupt, input.ID, input.Records)
+		} else if err != nil {
+			return err
+		}
+		keep, err := w.keep(&r)
+		if keep && err == nil {
+			err = w.append(&r)
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func (w *rewriter) append(r *Record) (err error) {
+	if w.output == nil {
+		if w.output, err = createFile(w.log.disk, w.log.dir, w.log.nextID.Add(1)-1, r.Seq); err != nil {
+			return err
+		}
+	}
+	w.bytes, err = w.output.append(r)
+	return err
+}
+
+// finish seals the output and syncs its data, so that replace holds its lock only briefly.
+func (w *rewriter) finish() error {
+	if err := w.output.flush(true); err != nil {
+		return err
+	}
+	return w.output.f.SyncData()
+}
+
+// replace puts outputs in the place of inputs, first in the manifest and then for readers.
+func (l *Log) replace(inputs []Info, outputs []*file) error {
+	l.manifestMu.Lock()
+	defer l.manifestMu.Unlock()
+	files := *l.files.Load()
+	from := slices.IndexFunc(files, func(f *file) bool { return f.first == inputs[0].First })
+	to := from + len(inputs)
+	if err := l.commit(l.synced, slices.Concat(files[:from], outputs, files[to:])); err != nil {
+		for _, f := range outputs {
+			err = errors.Join(err, f.retire()) // the manifest may list it, so the next Open decides
+		}
+		return fmt.Errorf("%w (%w)", err, engine.ErrPoisoned)
+	}
+	l.appendMu.Lock()
+	files = *l.files.Load() // Append may have added a segment
+	replaced := slices.Concat(files[:from], outputs, files[to:])
+	l.files.Store(&replaced)
+	l.appendMu.Unlock()
+	return l.remove(files[from:to])
+}
+
+func (l *Log) remove(files []*file) (err error) {
+	for _, f := range files {
+		err = errors.Join(err, f.retire(), l.disk.Remove(f.path))
+	}
+	return err
+}
