@@ -1,0 +1,363 @@
+package rowstore
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"log/slog"
+	"maps"
+	"math/rand/v2"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/cockroachdb/pebble/v2/vfs"
+
+	"github.com/quartet-kv/quartet/services/keyspace"
+	"github.com/quartet-kv/quartet/services/kv"
+	"github.com/quartet-kv/quartet/stored/internal/engine"
+	"github.com/quartet-kv/quartet/stored/internal/engine/badger"
+	"github.com/quartet-kv/quartet/stored/internal/engine/memory"
+	"github.com/quartet-kv/quartet/stored/internal/engine/pebble"
+	"github.com/quartet-kv/quartet/stored/internal/longkey"
+	"github.com/quartet-kv/quartet/stored/internal/row"
+)
+
+// model is the plainest row store: all versions of all rows. The revision of a stamp is its number.
+type model struct {
+	versions map[string][]engine.Row // oldest first
+	stamp    engine.Stamp
+	floor    engine.Stamp // reads below it are not checked
+}
+
+func (m *model) truncated(at engine.Stamp) *model {
+	c := &model{versions: make(map[string][]engine.Row), stamp: at, floor: m.floor}
+	for key, versions := range m.versions {
+		c.versions[key] = slices.DeleteFunc(slices.Clone(versions), func(r engine.Row) bool { return r.Stamp > at })
+	}
+	return c
+}
+
+func (m *model) get(key string, at engine.Stamp) (found engine.Row) {
+	for _, r := range m.versions[key] {
+		if r.Stamp <= at {
+			found = r
+		}
+	}
+	return found
+}
+
+// existing returns the rows of [lower, upper) at a stamp, without tombstones.
+func (m *model) existing(lower, upper string, at engine.Stamp) (rows []engine.Row) {
+	for _, key := range slices.Sorted(maps.Keys(m.versions)) {
+		if r := m.get(key, at); key >= lower && key < upper && len(r.Value) > 0 {
+			rows = append(rows, r)
+		}
+	}
+	return rows
+}
+
+// fixture is a store beside its model.
+type fixture struct {
+	*model
+	t      testing.TB
+	random *rand.Rand
+	config Config
+	store  *Store
+	// longKeys makes some keys longer than an engine takes.
+	longKeys bool
+}
+
+func must(t testing.TB, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
+func proceed() error { return nil }
+
+var discard = slog.New(slog.DiscardHandler)
+
+func onMemory() Config {
+	return Config{FS: vfs.NewMem(), Dir: "/store", OpenIndex: func(string) (engine.Engine, error) { return memory.New(), nil }}
+}
+
+func onPebble(disk vfs.FS) Config {
+	return Config{FS: disk, Dir: "/store", OpenIndex: func(dir string) (engine.Engine, error) {
+		return pebble.Open(dir, pebble.Config{MemtableBytes: 256 << 10, CacheBytes: 1 << 20, FS: disk}, discard)
+	}}
+}
+
+func onBadger(t testing.TB) Config {
+	return Config{FS: vfs.Default, Dir: t.TempDir(), OpenIndex: func(dir string) (engine.Engine, error) {
+		return badger.Open(dir, badger.SmallConfig(), discard)
+	}}
+}
+
+// small makes blocks, segments and lookup tables so small that a short test has many of them.
+func small(c Config) Config {
+	c.BufferBytes, c.LookupBytes, c.SegmentBytes, c.BlockRows = 16<<10, 512, 8<<10, 4
+	return c
+}
+
+func newFixture(t testing.TB, seed uint64, c Config) *fixture {
+	f := &fixture{model: &model{versions: make(map[string][]engine.Row)}, t: t, random: rand.New(rand.NewPCG(seed, 0)), config: c}
+	must(t, Create(c.FS, c.Dir))
+	root, err := c.FS.OpenDir(c.FS.PathDir(c.Dir))
+	must(t, err)
+	must(t, errors.Join(root.Sync(), root.Close()))
+	f.open()
+	t.Cleanup(func() { f.store.Close() })
+	return f
+}
+
+func (f *fixture) open() {
+	f.t.Helper()
+	s, err := Open(f.config)
+	must(f.t, err)
+	must(f.t, s.Replay(func(int64, int64) error { return nil }))
+	f.store, f.model = s, f.truncated(s.Synced().Stamp)
+}
+
+func (f *fixture) rebuild() {
+	f.t.Helper()
+	_ = f.store.Close() // it may have failed
+	must(f.t, DropIndex(f.config.FS, f.config.Dir))
+	f.open()
+}
+
+// key draws a user's key. A few keys get most of the versions, and some are prefixes of others.
+func (f *fixture) key() []byte {
+	switch n := f.random.IntN(100); {
+	case n < 25:
+		return []byte{'m', byte('0' + n%2)}
+	case n == 99 && f.longKeys:
+		return fmt.Appendf(bytes.Repeat([]byte{'l'}, longkey.HeadBytes), "%d", f.random.IntN(4))
+	}
+	key := []byte{byte('a' + f.random.IntN(26))}
+	for range f.random.IntN(3) {
+		key = append(key, "\x00a\xff"[f.random.IntN(3)])
+	}
+	return key
+}
+
+// write appends n revisions.
+func (f *fixture) write(n int) {
+	f.t.Helper()
+	for range n {
+		must(f.t, f.writeRevision())
+	}
+}
+
+func (f *fixture) writeRevision() error {
+	f.stamp++
+	h := row.History{Stamp: uint64(f.stamp)}
+	var rows []engine.Row
+	for range 1 + f.random.IntN(4) {
+		key := f.key()
+		if slices.ContainsFunc(h.Changes, func(c row.Change) bool { return bytes.Equal(c.Key, key) }) {
+			continue
+		}
+		r := engine.Row{Key: row.Key(key), Stamp: f.stamp}
+		if len(f.get(string(r.Key), f.stamp).Value) == 0 || f.random.IntN(3) > 0 {
+			r.Value = kv.Encode(&keyspace.Item{Key: key, Value: make([]byte, f.random.IntN(200)), Create: 1, Mod: int64(f.stamp), Version: 1})
+		}
+		rows, h.Changes = append(rows, r), append(h.Changes, row.Change{Key: key, Delete: r.Value == nil})
+	}
+	for _, r := range append(rows, engine.Row{Key: row.HistoryKey(int64(f.stamp)), Value: h.Encode(), Stamp: f.stamp}) {
+		f.versions[string(r.Key)] = append(f.versions[string(r.Key)], r)
+		if err := f.store.Append(r); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func (f *fixture) checkpoint() {
+	f.t.Helper()
+	must(f.t, f.store.Checkpoint(engine.Position{Stamp: f.stamp}))
+}
+
+// readable draws a stamp that can be read, and often the present one.
+func (f *fixture) readable() engine.Stamp {
+	return min(f.stamp, f.floor+engine.Stamp(f.random.Uint64N(uint64(f.stamp-f.floor)*3/2+1)))
+}
+
+// compact raises the floor and reclaims space. It interrupts the work at the given call of proceed.
+func (f *fixture) compact(floor engine.Stamp, stopAt int) error {
+	f.floor = floor
+	stop := errors.New("stop")
+	proceed := func() error {
+		if stopAt--; stopAt == 0 {
+			return stop
+		}
+		return nil
+	}
+	_, err := f.store.Purge(floor, proceed)
+	if err == nil {
+		err = f.store.Seal()
+	}
+	if err == nil {
+		err = f.store.Collect(int64(floor), proceed)
+	}
+	if errors.Is(err, stop) {
+		return nil
+	}
+	return err
+}
+
+func describe(rows []engine.Row) string {
+	var b strings.Builder
+	for _, r := range rows {
+		fmt.Fprintf(&b, "%.8q+%d@%d=%d ", r.Key, len(r.Key), r.Stamp, len(r.Value))
+	}
+	return b.String()
+}
+
+func sameRow(a, b engine.Row) bool {
+	return bytes.Equal(a.Key, b.Key) && bytes.Equal(a.Value, b.Value) && a.Stamp == b.Stamp
+}
+
+// collect returns the rows of an iterator that keep accepts.
+func collect(it engine.Iterator, keep func(engine.Row) bool) (rows []engine.Row, err error) {
+	defer it.Close()
+	for it.Next() {
+		if keep(it.Row()) {
+			rows = append(rows, it.Row())
+		}
+	}
+	return rows, it.Err()
+}
+
+func exists(r engine.Row) bool { return len(r.Value) > 0 }
+
+// The checks fail the test for a wrong result, and return the store's error.
+
+func (f *fixture) checkGet(key []byte, at engine.Stamp) error {
+	f.t.Helper()
+	value, stamp, err := f.store.Get(key, at)
+	if err != nil && !errors.Is(err, engine.ErrNotFound) {
+		return err
+	}
+	if want := f.get(string(key), at); (err == nil) != exists(want) || err == nil && (!bytes.Equal(value, want.Value) || stamp != want.Stamp) {
+		f.t.Fatalf("Get %.20q at %d returned %d bytes at %d and %v, want %s", key, at, len(value), stamp, err, describe([]engine.Row{want}))
+	}
+	return nil
+}
+
+func (f *fixture) checkRange(lower, upper []byte, at engine.Stamp) error {
+	f.t.Helper()
+	want := f.existing(string(lower), string(upper), at)
+	got, err := collect(f.store.Iterate(engine.IterOptions{Lower: lower, Upper: upper, At: at}), exists)
+	if len(got) > len(want) || !slices.EqualFunc(got, want[:len(got)], sameRow) || err == nil && len(got) != len(want) {
+		f.t.Fatalf("[%.20q, %.20q) at %d, floor %d: %v\n got %s\nwant %s", lower, upper, at, f.floor, err, describe(got), describe(want))
+	}
+	if err != nil {
+		return err
+	}
+	keys := 0
+	if err := f.store.Keys(lower, upper, at, func([]byte) bool { keys++; return true }); err != nil {
+		return err
+	}
+	if keys != len(want) {
+		f.t.Fatalf("[%.20q, %.20q) at %d has %d keys, want %d", lower, upper, at, keys, len(want))
+	}
+	return nil
+}
+
+// checkVersions checks the versions of a range from the floor on.
+func (f *fixture) checkVersions(lower, upper []byte, at engine.Stamp) error {
+	f.t.Helper()
+	var want []engine.Row
+	for _, key := range slices.Sorted(maps.Keys(f.versions)) {
+		for _, r := range slices.Backward(f.versions[key]) {
+			if key >= string(lower) && key < string(upper) && r.Stamp >= f.floor && r.Stamp <= at {
+				want = append(want, r)
+			}
+		}
+	}
+	it := f.store.Iterate(engine.IterOptions{Lower: lower, Upper: upper, At: at, AllVersions: true})
+	got, err := collect(it, func(r engine.Row) bool { return r.Stamp >= f.floor })
+	if err == nil && !slices.EqualFunc(got, want, sameRow) {
+		f.t.Fatalf("versions of [%.20q, %.20q) at %d, floor %d:\n got %s\nwant %s", lower, upper, at, f.floor, describe(got), describe(want))
+	}
+	return err
+}
+
+func (f *fixture) checkHistory(first engine.Stamp) error {
+	f.t.Helper()
+	h := f.store.History(int64(first), int64(f.stamp), func([]byte) bool { return true })
+	defer h.Close()
+	for stamp := max(first, 1); stamp <= f.stamp; stamp++ {
+		if !h.Next() && h.Err() != nil {
+			return h.Err()
+		}
+		if !sameRow(h.Row(), f.get(string(row.HistoryKey(int64(stamp))), stamp)) {
+			f.t.Fatalf("the history from %d returned %s for revision %d", first, describe([]engine.Row{h.Row()}), stamp)
+		}
+		record, err := row.DecodeHistory(h.Row().Value)
+		must(f.t, err)
+		for _, c := range record.Changes {
+			if !bytes.Equal(h.Value(c.Key), f.get(string(row.Key(c.Key)), stamp).Value) {
+				f.t.Fatalf("revision %d has a wrong value for %.20q", stamp, c.Key)
+			}
+		}
+	}
+	return nil
+}
+
+var allKeys = [2][]byte{{row.PrefixKey}, {row.PrefixKey + 1}}
+
+// checkSome does random reads.
+func (f *fixture) checkSome() error {
+	f.t.Helper()
+	for range 10 {
+		if err := f.checkGet(row.Key(f.key()), f.readable()); err != nil {
+			return err
+		}
+	}
+	return errors.Join(
+		f.checkRange(row.Key(f.key()), row.Key(f.key()), f.readable()),
+		f.checkVersions(row.Key(f.key()), row.Key(f.key()), f.readable()),
+		f.checkGet(row.HistoryKey(int64(f.readable())), f.stamp),
+	)
+}
+
+func (f *fixture) checkAll() {
+	f.t.Helper()
+	for _, at := range []engine.Stamp{f.floor, f.readable(), f.stamp} {
+		must(f.t, f.checkRange(allKeys[0], allKeys[1], at))
+	}
+	must(f.t, f.checkVersions(allKeys[0], allKeys[1], f.stamp))
+	must(f.t, f.checkHistory(f.readable()))
+	must(f.t, f.checkSome())
+	must(f.t, f.store.Scrub(func(int) error { return nil }))
+}
+
+// step does one random operation, and returns the store's error.
+func (f *fixture) step() error {
+	f.t.Helper()
+	switch n := f.random.IntN(10); {
+	case n < 4:
+		for range f.random.IntN(60) {
+			if err := f.writeRevision(); err != nil {
+				return err
+			}
+		}
+	case n < 8: // reads and writes go on during a checkpoint
+		c, err := f.store.Begin(engine.Position{Stamp: f.stamp})
+		if err == nil {
+			err = errors.Join(f.writeRevision(), f.checkSome(), c.Sync())
+		}
+		if err == nil {
+			err = c.Finish()
+		}
+		return err
+	default:
+		if synced := f.store.Synced().Stamp; synced >= f.floor {
+			return f.compact(f.floor+engine.Stamp(f.random.Uint64N(uint64(synced-f.floor)+1)), f.random.IntN(6))
+		}
+	}
+	return nil
+}
