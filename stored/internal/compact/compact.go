@@ -140,7 +140,7 @@ func (c *Compactor) purge(ctx context.Context, view *mvcc.View) error {
 func (c *Compactor) reclaim(ctx context.Context, always bool) error {
 	rows, compact := c.State.Rows, c.done.Load().revision
 	var err error
-	if compact > mvcc.FirstRevision && (always || rows.Wasteful()) {
+	if compact > mvcc.FirstRevision && (always || rows.Wasteful(compact)) {
 		err = c.collect(ctx, compact)
 	}
 	if err == nil {

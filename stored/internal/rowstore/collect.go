@@ -20,11 +20,32 @@ const (
 	proceedBytes = 4 << 20
 )
 
-// Wasteful reports whether about a third of the segments is garbage.
-func (s *Store) Wasteful() bool {
-	v := s.view.Load()
-	live := max(v.valueBytes, v.keyBytes) + v.rows*recordOverheadBytes
+// Wasteful reports whether about a third of the segments is garbage, after a purge to the compact revision.
+func (s *Store) Wasteful(compact int64) bool {
+	live := s.liveBytes(compact)
 	return s.segmentBytes() > live+live/2+wasteBytesMin
+}
+
+// liveBytes estimates what the segments would take after Collect.
+func (s *Store) liveBytes(compact int64) int64 {
+	v := s.view.Load()
+	// The value of a user's key contains the key. Other rows have short values.
+	live := max(v.valueBytes, v.keyBytes) + v.rows*recordOverheadBytes
+	previous := int64(0)
+	for _, info := range s.log.Segments() {
+		if info.Next > v.indexed { // the blocks do not count these records yet
+			live += share(info.DataBytes-info.HistoryBytes, info.Next-max(v.indexed, info.First), info.Next-info.First)
+		}
+		if info.Revision >= compact {
+			live += share(info.HistoryBytes, uint64(info.Revision-max(compact, previous)), uint64(info.Revision-previous))
+		}
+		previous = info.Revision
+	}
+	return live
+}
+
+func share(bytes int64, part, whole uint64) int64 {
+	return int64(float64(bytes) * float64(part) / float64(max(whole, 1)))
 }
 
 // Seal ends the last segment, so that Collect can rewrite it after the next checkpoint.

@@ -241,10 +241,7 @@ func (s *Store) Synced() engine.Position { return *s.synced.Load() }
 // Sizes returns the size of all files, and an estimate of the rows that can still be read.
 func (s *Store) Sizes() engine.Sizes {
 	data := s.segmentBytes()
-	v := s.view.Load()
-	// History rows are not indexed. They repeat the keys and add little else.
-	live := v.valueBytes + 2*v.keyBytes + v.rows*recordOverheadBytes + s.Backlog()
-	return engine.Sizes{Disk: data + s.indexBytes(), Live: min(data, live)}
+	return engine.Sizes{Disk: data + s.indexBytes(), Live: min(data, s.liveBytes(0))}
 }
 
 func (s *Store) segmentBytes() (bytes int64) {

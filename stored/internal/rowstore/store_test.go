@@ -297,3 +297,23 @@ func TestMalformedBlocksFileIsRefused(t *testing.T) {
 		}
 	}
 }
+
+// With tiny values, the history takes more space than the keys. It is garbage only once it is compacted.
+func TestKeptHistoryIsNotWaste(t *testing.T) {
+	s := newFixture(t, 1, onMemory()).store
+	const revisions = 60_000
+	for stamp := engine.Stamp(1); stamp <= revisions; stamp++ {
+		key := fmt.Appendf(nil, "%060d", stamp)
+		h := row.History{Stamp: uint64(stamp), Changes: []row.Change{{Key: key}}}
+		value := kv.Encode(&keyspace.Item{Key: key, Create: 1, Mod: int64(stamp), Version: 1})
+		must(t, s.Append(engine.Row{Key: row.Key(key), Value: value, Stamp: stamp}))
+		must(t, s.Append(engine.Row{Key: row.HistoryKey(int64(stamp)), Value: append(h.Encode(), make([]byte, 30)...), Stamp: stamp}))
+	}
+	if s.Wasteful(2) {
+		t.Error("rows in the write buffer count as garbage")
+	}
+	must(t, s.Checkpoint(engine.Position{Stamp: revisions}))
+	if early, late := s.Wasteful(revisions/10), s.Wasteful(revisions); early || !late {
+		t.Errorf("Wasteful is %t after a tenth of the history and %t after all of it", early, late)
+	}
+}

@@ -12,6 +12,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"github.com/quartet-kv/quartet/stored/internal/engine"
+	"github.com/quartet-kv/quartet/stored/internal/row"
 )
 
 // pendingBytesMax is how many bytes of finished blocks a segment keeps before it writes them.
@@ -31,6 +32,8 @@ type Info struct {
 	Revision int64
 	// DataBytes is the length of the blocks. FooterBytes is 0 until the segment is sealed.
 	DataBytes, FooterBytes int64
+	// HistoryBytes is the part of DataBytes that history rows take.
+	HistoryBytes int64
 }
 
 func (i *Info) sealed() bool { return i.FooterBytes > 0 }
@@ -165,7 +168,10 @@ func (s *file) append(r *Record) (int64, error) {
 		s.pending = append(s.pending, make([]byte, headerBytes)...)
 		s.open, s.last = true, numbers{}
 	}
-	s.pending = appendRecord(s.pending, r, s.last)
+	start := len(s.pending)
+	if s.pending = appendRecord(s.pending, r, s.last); r.Kind == row.PrefixHistory {
+		s.info.HistoryBytes += int64(len(s.pending) - start)
+	}
 	s.last = numbers{r.Seq, r.Stamp, r.Revision}
 	s.blocks[len(s.blocks)-1].revision = r.Revision
 	s.info.Next, s.info.Revision, s.info.DataBytes = r.Seq+1, r.Revision, s.written+int64(len(s.pending))
