@@ -2,12 +2,14 @@ package stored
 
 import (
 	"context"
+	"errors"
 
 	"google.golang.org/grpc"
 
 	"github.com/quartet-kv/quartet/proto/storepb"
 	"github.com/quartet-kv/quartet/services/errs"
 	"github.com/quartet-kv/quartet/services/logid"
+	"github.com/quartet-kv/quartet/stored/internal/rowstore"
 )
 
 // serve serves a streaming call by the present life, and ends it with that.
@@ -46,9 +48,10 @@ func (l *life) during(call context.Context) (context.Context, context.CancelFunc
 	return ctx, func() { stop(); cancel() }
 }
 
-// ended is how a call ended: a caller whose life is over asks again.
+// ended replaces the error of a call with ErrNotReady if the instance has closed or is about to
+// rebuild its index, so that the caller retries.
 func (l *life) ended(err error) error {
-	if err != nil && l.over.Err() != nil {
+	if err != nil && (l.over.Err() != nil || errors.Is(l.rows.Err(), rowstore.ErrIndex)) {
 		return errs.ErrNotReady
 	}
 	return err

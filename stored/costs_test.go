@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"io"
 	"log/slog"
-	"path/filepath"
 	"runtime"
 	"slices"
 	"testing"
@@ -23,8 +22,6 @@ import (
 	"github.com/quartet-kv/quartet/services/store/storetest"
 	"github.com/quartet-kv/quartet/stored"
 	"github.com/quartet-kv/quartet/stored/internal/engine"
-	"github.com/quartet-kv/quartet/stored/internal/engine/badger"
-	"github.com/quartet-kv/quartet/stored/internal/engine/enginetest"
 	"github.com/quartet-kv/quartet/stored/internal/row"
 )
 
@@ -40,7 +37,7 @@ const (
 // it promises for any size.
 func TestCosts(t *testing.T) {
 	shapes := []shape{{2000, 1}, {200, 10}}
-	if *enginetest.Full {
+	if *full {
 		shapes = []shape{{1000, 1000}, {100_000, 1}, {100_000, 10}, {1_000_000, 1}, {10_000_000, 1}}
 	}
 	for _, s := range shapes {
@@ -106,15 +103,8 @@ func (s shape) rows() engine.Rows {
 func (s shape) make(t *testing.T, dir string) {
 	t.Helper()
 	began := time.Now()
-	e, err := badger.Open(filepath.Join(dir, stored.EngineBadger), badger.SmallConfig(), slog.New(slog.DiscardHandler))
-	if err != nil {
-		t.Fatal(err)
-	}
 	at := engine.Position{Log: logid.ID{Epoch: 1}, Stamp: engine.Stamp(s.revision(s.keys-1, s.versions-1))}
-	if err := engine.Load(e, at, s.rows()); err != nil {
-		t.Fatal(err)
-	}
-	if err := e.Close(); err != nil {
+	if err := stored.Load(config(stored.EngineBadger, dir), at, s.rows()); err != nil {
 		t.Fatal(err)
 	}
 	t.Logf("made in %v", time.Since(began))
@@ -154,7 +144,7 @@ func (s shape) measure(t *testing.T, cfg stored.Config) {
 		t.Fatal(err)
 	}
 	t.Logf("heap %d MB, disk %d MB", m.HeapAlloc>>20, status.DiskBytes>>20)
-	if *enginetest.Full && (started > startWithin || page > pageWithin) {
+	if *full && (started > startWithin || page > pageWithin) {
 		t.Errorf("started in %v (at most %v), a page takes %v (at most %v)", started, startWithin, page, pageWithin)
 	}
 	log.Append(nil)
@@ -173,7 +163,7 @@ func (s shape) restart(f *asker, log *storetest.Log, cfg stored.Config) {
 	f.ask(s.all(500), min(500, s.keys), s.keys)
 	took := time.Since(began)
 	f.t.Logf("restart to a page of 500: %v", took)
-	if *enginetest.Full && took > startWithin {
+	if *full && took > startWithin {
 		f.t.Errorf("restarted to a page of 500 in %v, at most %v", took, startWithin)
 	}
 }

@@ -1,9 +1,30 @@
 package stored
 
-import "github.com/quartet-kv/quartet/stored/internal/engine"
+import (
+	"log/slog"
 
-// WithEngine has a store use an engine of the test's.
-func (d Deps) WithEngine(e engine.Engine) Deps {
-	d.engine = e
+	"github.com/cockroachdb/pebble/v2/vfs"
+
+	"github.com/quartet-kv/quartet/stored/internal/engine"
+)
+
+// WithIndex makes a store call wrap whenever it opens its index, and use the result.
+func (d Deps) WithIndex(wrap func(engine.Engine) engine.Engine) Deps {
+	d.wrapIndex = wrap
 	return d
+}
+
+// WithMemory makes a store with the memory engine keep its segments in files that outlast it.
+func (d Deps) WithMemory(files *vfs.MemFS) Deps {
+	d.memory = files
+	return d
+}
+
+// Load writes a state into the data directory of cfg, as a state transfer does.
+func Load(cfg Config, at engine.Position, rows engine.Rows) error {
+	h := home{config: &cfg, log: slog.New(slog.DiscardHandler)}
+	if err := h.loadFilling(at, rows, func(int64, int64) error { return nil }); err != nil {
+		return err
+	}
+	return h.rename(fillingSuffix, "")
 }

@@ -110,31 +110,30 @@ func TestDamagedStoreIsFencedAndCured(t *testing.T) {
 		t.Run(engine, func(t *testing.T) {
 			c, a, _, s := withMajority(t)
 			cfg := config(engine, t.TempDir())
-			for range 2 { // the second start makes a table of Pebble's log, whose damage costs no more than a replay
-				odd := c.start("odd", cfg)
-				c.revision(odd.client)
-				odd.stop()
-			}
-			damage(t, filepath.Join(cfg.DataDir, engine))
+			odd := c.start("odd", cfg)
+			c.revision(odd.client)
+			odd.stop()
+			damage(t, filepath.Join(cfg.DataDir, engine, "segments", "*.seg"))
+			cfg.ScrubInterval = 0
 			cfg.CompareInterval, cfg.CompareKeysInterval = 0, 20*time.Millisecond // reads everything
 			isFencedAndCured(t, c, c.start("odd", cfg), a, s)
 		})
 	}
 }
 
-// damage flips a bit in the rows of every table.
-func damage(t *testing.T, dir string) {
+// damage flips a bit in every file that matches a pattern.
+func damage(t *testing.T, pattern string) {
 	t.Helper()
-	tables, err := filepath.Glob(filepath.Join(dir, "*.sst"))
-	if err != nil || len(tables) == 0 {
-		t.Fatalf("tables %v, %v", tables, err)
+	files, err := filepath.Glob(pattern)
+	if err != nil || len(files) == 0 {
+		t.Fatalf("no file matches %s: %v", pattern, err)
 	}
-	for _, path := range tables {
+	for _, path := range files {
 		raw, err := os.ReadFile(path)
 		if err != nil {
 			t.Fatal(err)
 		}
-		raw[len(raw)/3] ^= 1
+		raw[len(raw)*2/3] ^= 1
 		if err := os.WriteFile(path, raw, 0o600); err != nil {
 			t.Fatal(err)
 		}

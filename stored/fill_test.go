@@ -179,6 +179,42 @@ func (c *cluster) revision(client storepb.StoreClient) int64 {
 	}
 }
 
+func (c *cluster) status(client storepb.StoreClient) *storepb.Status {
+	c.t.Helper()
+	s, err := client.GetStatus(c.ctx, &storepb.GetStatusRequest{})
+	if err != nil {
+		c.t.Fatal(err)
+	}
+	return s
+}
+
+func (c *cluster) waitUntil(what string, holds func() bool) {
+	c.t.Helper()
+	for !holds() {
+		if clock.Sleep(c.ctx, time.Millisecond) != nil {
+			c.t.Fatalf("timed out waiting until %s", what)
+		}
+	}
+}
+
+// waitSynced waits until a checkpoint has written all rows to the index.
+func (c *cluster) waitSynced(client storepb.StoreClient) {
+	c.t.Helper()
+	c.waitUntil("a checkpoint covers the log", func() bool { return c.status(client).Synced.GetIndex() >= uint64(c.log.Last().Index) })
+}
+
+// waitRebuilt waits until a store has rebuilt its index once and has applied the log.
+func (c *cluster) waitRebuilt(client storepb.StoreClient) {
+	c.t.Helper()
+	c.waitUntil("the index is rebuilt", func() bool {
+		s := c.status(client)
+		if s.Fenced != "" || s.IndexRebuilds > 1 {
+			c.t.Fatalf("the store is fenced or has rebuilt its index more than once: %v", s)
+		}
+		return s.IndexRebuilds == 1 && s.Applied.GetIndex() >= uint64(c.log.Last().Index)
+	})
+}
+
 func TestEmptyStoreIsFilledFromAnother(t *testing.T) {
 	for _, engines := range [][2]string{{stored.EngineBadger, stored.EngineMemory}, {stored.EngineMemory, stored.EngineBadger}} {
 		t.Run(engines[0]+"To"+engines[1], func(t *testing.T) {

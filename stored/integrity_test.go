@@ -8,7 +8,6 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
-	"time"
 
 	"google.golang.org/grpc"
 	"google.golang.org/protobuf/proto"
@@ -17,10 +16,10 @@ import (
 
 	"github.com/quartet-kv/quartet/proto/logpb"
 	"github.com/quartet-kv/quartet/proto/storepb"
+	"github.com/quartet-kv/quartet/services/errs"
 	"github.com/quartet-kv/quartet/services/store/storetest"
 	"github.com/quartet-kv/quartet/stored"
 	"github.com/quartet-kv/quartet/stored/internal/engine"
-	"github.com/quartet-kv/quartet/stored/internal/engine/memory"
 	"github.com/quartet-kv/quartet/stored/internal/row"
 )
 
@@ -45,7 +44,7 @@ type observedIterator struct {
 }
 
 func (i *observedIterator) Next() bool {
-	from, to := string(row.Key([]byte("key2000"))), string(row.Key([]byte("key4000")))
+	from, to := string(row.Key([]byte("key1200"))), string(row.Key([]byte("key3200")))
 	for i.Iterator.Next() {
 		if key := string(i.Row().Key); !i.engine.lossy.Load() || key < from || key >= to {
 			return true
@@ -63,56 +62,60 @@ func (i *observedIterator) Close() {
 type observedStore struct {
 	*cluster
 	running
-	disk    *memory.Disk
-	engine  *observedEngine
+	dir     string
+	engine  *observedEngine // the index that the store opened first
 	store   *stored.Stored
 	session *storetest.Session
 }
 
 func newObservedStore(t *testing.T) *observedStore {
-	o := &observedStore{cluster: newCluster(t), disk: memory.NewDisk()}
+	o := &observedStore{cluster: newCluster(t), dir: t.TempDir()}
 	o.open(false)
 	o.session = storetest.OpenSession(t, o.ctx, o.log, o.client, &logpb.SessionOpen{Nonce: []byte("n")})
 	for i := range integrityKeys {
 		o.session.Propose(storetest.Put(fmt.Sprintf("key%04d", i), strings.Repeat("v", 500)))
+	}
+	for range integrityKeys {
 		o.session.Outcome()
 	}
+	o.waitSynced(o.client)
 	return o
 }
 
 func (o *observedStore) open(lossy bool) {
-	e, err := o.disk.Open()
-	if err != nil {
-		o.t.Fatal(err)
-	}
-	o.engine = &observedEngine{Engine: e}
-	o.engine.lossy.Store(lossy)
-	cfg := config(stored.EngineMemory, "")
-	cfg.KeyspaceBytes = 1 << 20
-	deps := stored.Deps{Dialer: o.fabric}.WithEngine(o.engine)
+	first := &observedEngine{}
+	first.lossy.Store(lossy)
+	o.engine = first
+	cfg := config(stored.EnginePebble, o.dir)
+	cfg.KeyspaceBytes, cfg.ScrubInterval = 1<<20, 0
+	deps := stored.Deps{Dialer: o.fabric}.WithIndex(func(e engine.Engine) engine.Engine {
+		if first.Engine != nil {
+			return e
+		}
+		first.Engine = e
+		return first
+	})
 	o.running = startWith(o.t, o.log, cfg, deps, func(t testing.TB, s *stored.Stored) (grpc.ClientConnInterface, func()) {
 		o.store = s
 		return inprocServer(t, s)
 	})
 }
 
-func (o *observedStore) waitUntil(what string, holds func() bool) {
-	o.t.Helper()
-	for !holds() {
-		select {
-		case <-time.After(time.Millisecond):
-		case <-o.ctx.Done():
-			o.t.Fatalf("timed out waiting until %s", what)
-		}
+// loseRows makes the index lossy, after a range has displaced the affected blocks from the store's
+// cache of verified blocks.
+func (o *observedStore) loseRows() {
+	if _, err := o.scan(0); err != nil {
+		o.t.Fatal(err)
 	}
+	o.engine.lossy.Store(true)
 }
 
-func (o *observedStore) isFenced() bool {
-	status, err := o.client.GetStatus(o.ctx, &storepb.GetStatusRequest{})
-	return err == nil && status.Fenced != ""
+func (o *observedStore) scan(limit int64) (keys int, err error) {
+	stream, err := o.client.Scan(o.ctx, scanRequest(o.t, limit))
+	return sum(stream, err, func(c *storepb.ScanChunk) int { return int(c.Keys) })
 }
 
-func scanRequest(t *testing.T, limit int64) *storepb.ScanRequest {
+func scanRequest(t testing.TB, limit int64) *storepb.ScanRequest {
 	t.Helper()
 	body, err := proto.Marshal(&etcdserverpb.RangeRequest{Key: []byte("key1000"), RangeEnd: []byte("key5900"), Limit: limit})
 	if err != nil {
@@ -121,49 +124,72 @@ func scanRequest(t *testing.T, limit int64) *storepb.ScanRequest {
 	return &storepb.ScanRequest{Range: body}
 }
 
-// receiveAll returns nil if a stream ends without an error.
-func receiveAll[T any](stream grpc.ServerStreamingClient[T], err error) error {
+// sum adds up a measure of all messages of a stream.
+func sum[T any](stream grpc.ServerStreamingClient[T], err error, measure func(*T) int) (int, error) {
+	total := 0
 	for err == nil {
-		_, err = stream.Recv()
+		var m *T
+		if m, err = stream.Recv(); err == nil {
+			total += measure(m)
+		}
 	}
 	if errors.Is(err, io.EOF) {
-		return nil
+		return total, nil
 	}
-	return err
+	return total, err
 }
 
-func TestMissingRowsFenceTheStore(t *testing.T) {
-	for name, read := range map[string]func(*observedStore) error{
-		"range":    func(o *observedStore) error { return receiveAll(o.client.Scan(o.ctx, scanRequest(t, 0))) },
-		"page":     func(o *observedStore) error { return receiveAll(o.client.Scan(o.ctx, scanRequest(t, 1500))) },
-		"snapshot": func(o *observedStore) error { return receiveAll(o.client.Snapshot(o.ctx, &storepb.SnapshotRequest{})) },
-		"export": func(o *observedStore) error {
-			return receiveAll(o.client.Export(o.ctx, &storepb.ExportRequest{MinIndex: uint64(o.log.Last().Index)}))
+func TestMissingRowsRebuildTheIndex(t *testing.T) {
+	for name, read := range map[string]func(*observedStore) (int, error){
+		"range": func(o *observedStore) (int, error) { return o.scan(0) },
+		"page":  func(o *observedStore) (int, error) { return o.scan(1500) },
+		"snapshot": func(o *observedStore) (int, error) {
+			stream, err := o.client.Snapshot(o.ctx, &storepb.SnapshotRequest{})
+			return sum(stream, err, func(c *storepb.SnapshotChunk) int { return len(c.Blob) })
+		},
+		"export": func(o *observedStore) (int, error) {
+			stream, err := o.client.Export(o.ctx, &storepb.ExportRequest{MinIndex: uint64(o.log.Last().Index)})
+			return sum(stream, err, func(c *storepb.ExportChunk) int { return len(c.Rows) })
+		},
+		"hash": func(o *observedStore) (int, error) {
+			h, err := o.client.Hash(o.ctx, &storepb.HashRequest{})
+			return int(h.GetHash()), err
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			o := newObservedStore(t)
-			if err := read(o); err != nil {
+			want, err := read(o)
+			if err != nil {
 				t.Fatalf("with all rows: %v", err)
 			}
-			o.engine.lossy.Store(true)
-			if read(o) == nil {
-				t.Fatal("the read succeeded without a third of the keys")
+			o.loseRows()
+			// If background work meets the loss first, the read may already get the new index.
+			if got, err := read(o); !errors.Is(err, errs.ErrNotReady) && (err != nil || got != want) {
+				t.Errorf("without a third of the keys: %d, %v; want ErrNotReady or %d", got, err, want)
 			}
-			o.waitUntil("the store is fenced", o.isFenced)
+			o.waitRebuilt(o.client)
+			if got, err := read(o); err != nil || got != want {
+				t.Errorf("after the rebuild: %d, %v; want %d", got, err, want)
+			}
 		})
 	}
 	t.Run("delete", func(t *testing.T) {
 		o := newObservedStore(t)
-		o.engine.lossy.Store(true)
+		o.loseRows()
 		o.session.Propose(storetest.Delete("key1000", "key5000"))
-		o.waitUntil("the store is fenced", o.isFenced)
+		o.waitRebuilt(o.client)
+		if got, err := o.scan(0); err != nil || got != 900 {
+			t.Errorf("%d keys remain in the range, want 900: %v", got, err)
+		}
 	})
 	t.Run("start", func(t *testing.T) {
 		o := newObservedStore(t)
 		o.stop()
 		o.open(true)
-		o.waitUntil("the store is fenced", o.isFenced)
+		o.waitRebuilt(o.client)
+		if got, err := o.scan(0); err != nil || got != 4900 {
+			t.Errorf("the range has %d keys, want 4900: %v", got, err)
+		}
 	})
 }
 

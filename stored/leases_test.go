@@ -5,8 +5,6 @@ import (
 	"fmt"
 	"io"
 	"iter"
-	"log/slog"
-	"path/filepath"
 	"runtime"
 	"syscall"
 	"testing"
@@ -22,8 +20,6 @@ import (
 	"github.com/quartet-kv/quartet/services/store/storetest"
 	"github.com/quartet-kv/quartet/stored"
 	"github.com/quartet-kv/quartet/stored/internal/engine"
-	"github.com/quartet-kv/quartet/stored/internal/engine/badger"
-	"github.com/quartet-kv/quartet/stored/internal/engine/enginetest"
 	"github.com/quartet-kv/quartet/stored/internal/row"
 )
 
@@ -39,7 +35,7 @@ const (
 // -full has 1,000,000 leases with 10,000,000 keys.
 func TestManyLeases(t *testing.T) {
 	leases := 5000
-	if *enginetest.Full {
+	if *full {
 		leases = 1_000_000
 	}
 	none := startLeased(t, 0)
@@ -77,23 +73,16 @@ func startLeased(t *testing.T, n int) leased {
 	t.Helper()
 	cfg := config(stored.EngineBadger, t.TempDir())
 	cfg.KeyspaceBytes, cfg.RingBytesMax, cfg.SyncInterval = 1<<20, 1<<20, 5*time.Second
-	e, err := badger.Open(filepath.Join(cfg.DataDir, cfg.Engine), badger.SmallConfig(), slog.New(slog.DiscardHandler))
-	if err != nil {
-		t.Fatal(err)
-	}
 	next, stop := iter.Pull(leasedRows(n))
 	defer stop()
 	at := engine.Position{Log: logid.ID{Epoch: storetest.Epoch}, Stamp: leasedStamp}
-	err = engine.Load(e, at, func() ([]engine.Row, error) {
+	err := stored.Load(cfg, at, func() ([]engine.Row, error) {
 		if run, ok := next(); ok {
 			return run, nil
 		}
 		return nil, io.EOF
 	})
 	if err != nil {
-		t.Fatal(err)
-	}
-	if err := e.Close(); err != nil {
 		t.Fatal(err)
 	}
 	c := newCluster(t)
@@ -172,7 +161,7 @@ func (l *leased) logHeap(when string, idle int64) {
 	l.t.Helper()
 	each := (heapBytes() - idle) / int64(l.n)
 	l.t.Logf("%s: %d B in memory for each lease and its %d keys", when, each, keysPerLease)
-	if *enginetest.Full && each > leaseBytesMax {
+	if *full && each > leaseBytesMax {
 		l.t.Errorf("that is more than %d", leaseBytesMax)
 	}
 }

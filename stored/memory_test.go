@@ -10,7 +10,6 @@ import (
 
 	"github.com/quartet-kv/quartet/services/invariant"
 	"github.com/quartet-kv/quartet/stored"
-	"github.com/quartet-kv/quartet/stored/internal/engine/enginetest"
 )
 
 // servedDir names the directory to the child process of TestDataBeyondMemory.
@@ -24,7 +23,7 @@ func TestDataBeyondMemory(t *testing.T) {
 		t.Skip("writes 100 MB")
 	}
 	s, mostMB, keyspaceMB := shape{300_000, 1}, 48, int64(1)
-	if *enginetest.Full {
+	if *full {
 		s, mostMB, keyspaceMB = shape{10_000_000, 1}, 192, 32
 	}
 	cfg := config(stored.EngineBadger, os.Getenv(servedDir))
@@ -37,7 +36,7 @@ func TestDataBeyondMemory(t *testing.T) {
 	}
 	dir := t.TempDir()
 	s.make(t, dir)
-	child := exec.CommandContext(t.Context(), os.Args[0], "-test.run=^TestDataBeyondMemory$", "-test.v", fmt.Sprintf("-full=%t", *enginetest.Full))
+	child := exec.CommandContext(t.Context(), os.Args[0], "-test.run=^TestDataBeyondMemory$", "-test.v", fmt.Sprintf("-full=%t", *full))
 	child.Env = append(os.Environ(), servedDir+"="+dir, fmt.Sprintf("GOMEMLIMIT=%dMiB", mostMB))
 	out, err := child.CombinedOutput()
 	t.Logf("%s", out)

@@ -13,7 +13,6 @@ import (
 	"github.com/quartet-kv/quartet/services/errs"
 	"github.com/quartet-kv/quartet/stored"
 	"github.com/quartet-kv/quartet/stored/internal/engine"
-	"github.com/quartet-kv/quartet/stored/internal/engine/memory"
 )
 
 // A store that is being filled gives nothing to others, and nobody asks it to.
@@ -67,7 +66,8 @@ func TestFailingDiskEndsAStoreThatIsToBeFilled(t *testing.T) {
 	} {
 		dir := t.TempDir()
 		cfg := config(stored.EngineBadger, dir)
-		s, err := stored.New(cfg, stored.Deps{Dialer: c.fabric}.WithEngine(closes{memory.New(), func() error { return fail(dir) }}))
+		wrap := func(e engine.Engine) engine.Engine { return closes{e, func() error { return fail(dir) }} }
+		s, err := stored.New(cfg, stored.Deps{Dialer: c.fabric}.WithIndex(wrap))
 		if err != nil {
 			t.Fatal(err)
 		}

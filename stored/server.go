@@ -90,7 +90,8 @@ func (s *Stored) Hash(ctx context.Context, req *storepb.HashRequest) (*storepb.H
 	}
 	ctx, cancel := l.during(ctx)
 	defer cancel()
-	return l.reads.Hash(ctx, req)
+	hash, err := l.reads.Hash(ctx, req)
+	return hash, l.ended(err)
 }
 
 // WaitCompacted implements storepb.StoreServer.
@@ -140,6 +141,8 @@ func (s *Stored) GetStatus(context.Context, *storepb.GetStatusRequest) (*storepb
 }
 
 func (s *Stored) status() *storepb.Status {
+	// The count is read first, so that it never accompanies the position from before that rebuild.
+	rebuilds := s.rebuilds.Load()
 	var status *storepb.Status
 	if l, err := s.now(); err == nil {
 		status = s.serving(l)
@@ -149,7 +152,7 @@ func (s *Stored) status() *storepb.Status {
 	if activity := s.activity.Load(); activity != nil {
 		status.Activity = *activity
 	}
-	status.IndexRebuilds, status.Scrubbing, status.Scrubbed = s.rebuilds.Load(), s.scrubber.running.Load(), s.scrubber.finished.Load()
+	status.IndexRebuilds, status.Scrubbing, status.Scrubbed = rebuilds, s.scrubber.running.Load(), s.scrubber.finished.Load()
 	return status
 }
 

@@ -14,7 +14,6 @@ import (
 	"github.com/quartet-kv/quartet/services/invariant"
 	"github.com/quartet-kv/quartet/services/store/storetest"
 	"github.com/quartet-kv/quartet/stored"
-	"github.com/quartet-kv/quartet/stored/internal/engine/enginetest"
 )
 
 const (
@@ -37,7 +36,7 @@ func TestSoakKeepsTheDiskInProportion(t *testing.T) {
 			r := c.start("store", config(engine, t.TempDir()))
 			s := storetest.OpenSession(t, t.Context(), c.log, r.client, &logpb.SessionOpen{Nonce: []byte("n"), Owner: "gateway"})
 			began, rounds := time.Now(), 0
-			for ; rounds < soakRounds || *enginetest.Full && time.Since(began) < soakFull; rounds++ {
+			for ; rounds < soakRounds || *full && time.Since(began) < soakFull; rounds++ {
 				overwrite(s)
 				c.compact(s)
 				waitSpace(t, r.client)

@@ -58,6 +58,8 @@ type Deps struct {
 
 	// wrapIndex lets tests put their own engine around the index.
 	wrapIndex func(engine.Engine) engine.Engine
+	// memory lets tests keep the files of the memory engine's store over a restart.
+	memory *vfs.MemFS
 }
 
 // Stored is one store.
@@ -96,7 +98,10 @@ func New(cfg Config, deps Deps) (*Stored, error) {
 	if deps.Clock == nil {
 		deps.Clock = clock.Real()
 	}
-	s := &Stored{config: cfg, log: deps.Log, home: home{config: &cfg, log: deps.Log, memory: vfs.NewMem(), wrapIndex: deps.wrapIndex}}
+	if deps.memory == nil {
+		deps.memory = vfs.NewMem()
+	}
+	s := &Stored{config: cfg, log: deps.Log, home: home{config: &cfg, log: deps.Log, memory: deps.memory, wrapIndex: deps.wrapIndex}}
 	s.filler = &fill.Filler{Dialer: deps.Dialer, Log: deps.Log, Consensus: cfg.MemberConsensus}
 	s.metrics = newMetrics(deps.Metrics, s.status, s.keyspaceBytes, s.keyspaceComplete, s.rowStats)
 	s.scrubber.interval, s.scrubber.bytes = cfg.ScrubInterval, s.metrics.scrubbed

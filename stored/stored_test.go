@@ -3,6 +3,7 @@ package stored_test
 import (
 	"context"
 	"errors"
+	"flag"
 	"log/slog"
 	"net"
 	"strings"
@@ -22,6 +23,8 @@ import (
 	"github.com/quartet-kv/quartet/services/store/storetest"
 	"github.com/quartet-kv/quartet/stored"
 )
+
+var full = flag.Bool("full", false, "test the sizes that the guarantees name, which takes minutes to hours")
 
 func TestStoreInProcess(t *testing.T) {
 	storetest.Run(t, func(t testing.TB, log *storetest.Log) storetest.Store {

@@ -2,12 +2,11 @@ package stored_test
 
 import (
 	"fmt"
-	"slices"
-	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
 
+	"github.com/cockroachdb/pebble/v2/vfs"
 	"go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"github.com/quartet-kv/quartet/proto/logpb"
@@ -19,35 +18,24 @@ import (
 )
 
 const (
-	stormLeases    = 1000
-	stormSyncBytes = 8 << 20
+	stormLeases       = 1000
+	stormSyncBytes    = 8 << 20
+	stormSyncInterval = 5 * time.Second
 )
 
 // storm is a store with leases that have a key each. Its tests have a clock of their own.
 type storm struct {
 	*cluster
 	running
-	disk    *memory.Disk
-	engine  *mortal
+	files   *vfs.MemFS
+	index   *memory.Disk
+	engine  *counted
 	session *storetest.Session
 	expire  logpb.LeaseExpire
 }
 
-// mortal is an engine that can be cut off from its disk without the store's knowing.
-type mortal struct {
-	counted
-	dead atomic.Bool
-}
-
-func (m *mortal) Commit(pos engine.Position, rows []engine.Row) error {
-	if m.dead.Load() {
-		return nil
-	}
-	return m.Engine.Commit(pos, rows)
-}
-
 func newStorm(t *testing.T) *storm {
-	s := &storm{cluster: newCluster(t), disk: memory.NewDisk()}
+	s := &storm{cluster: newCluster(t), files: vfs.NewCrashableMem(), index: memory.NewDisk()}
 	s.open()
 	s.expire.Claim = s.session.Do(storetest.Command(logpb.Command_LESSOR_CLAIM, &logpb.LessorClaim{Member: 1})).Index
 	for id := int64(1); id <= stormLeases; id++ {
@@ -55,21 +43,21 @@ func newStorm(t *testing.T) *storm {
 		s.session.Do(storetest.Command(logpb.Command_PUT, &etcdserverpb.PutRequest{Key: fmt.Appendf(nil, "leased/%d", id), Lease: id}))
 		s.expire.Leases = append(s.expire.Leases, &logpb.LeaseFence{Id: id, GrantIndex: granted.Index})
 	}
-	time.Sleep(time.Second)
-	synctest.Wait() // for the sync of this very moment
+	time.Sleep(stormSyncInterval + time.Second/2) // the first checkpoint has been reported by then
 	return s
 }
 
 // open starts the store on what the disk has.
 func (s *storm) open() {
-	e, err := s.disk.Open()
+	e, err := s.index.Open()
 	if err != nil {
 		s.t.Fatal(err)
 	}
-	s.engine = &mortal{counted: counted{Engine: e}}
+	s.engine = &counted{Engine: e}
 	cfg := config(stored.EngineMemory, "")
-	cfg.SyncBytes = stormSyncBytes
-	s.running = startWith(s.t, s.log, cfg, stored.Deps{}.WithEngine(s.engine), inprocServer)
+	cfg.SyncBytes, cfg.SyncInterval, cfg.ScrubInterval = stormSyncBytes, stormSyncInterval, 0
+	deps := stored.Deps{}.WithMemory(s.files).WithIndex(func(engine.Engine) engine.Engine { return s.engine })
+	s.running = startWith(s.t, s.log, cfg, deps, inprocServer)
 	s.session = storetest.OpenSession(s.t, s.ctx, s.log, s.client, &logpb.SessionOpen{Nonce: fmt.Append(nil, s.log.Last())})
 }
 
@@ -104,11 +92,9 @@ func TestStormReachesTheEngineLater(t *testing.T) {
 		s := newStorm(t)
 		before := s.end()
 		s.wantSynced("after a second", time.Second, before)
-		meanwhile := s.rows(s.client)
+		s.wantKeys(0)
 		s.wantSynced("after five", 4*time.Second, s.log.Last())
-		if !slices.Equal(meanwhile, s.rows(s.client)) {
-			t.Error("a copy of the store was another one while its rows waited")
-		}
+		s.wantKeys(0)
 	})
 }
 
@@ -118,10 +104,11 @@ func TestStormIsNotLostWithItsBacklog(t *testing.T) {
 		before := s.end()
 		s.session.Put("later", "v")
 		s.wantSynced("before the crash", time.Second, before)
-		s.engine.dead.Store(true)
+		crashed := s.files.CrashClone(vfs.CrashCloneCfg{})
 		s.stop()
+		s.files, s.index = crashed, memory.NewDisk() // the start replays the segments into the index
 		s.open()
-		s.wantSynced("after it", 5*time.Second, s.log.Last())
+		s.wantSynced("after it", 6*time.Second, s.log.Last())
 		s.stop()
 		s.open() // with nothing to replay
 		s.wantKeys(1)
@@ -193,8 +180,9 @@ func TestRecalledLeaseEndsWithAllItsKeys(t *testing.T) {
 		s.stop()
 		s.open()
 		time.Sleep(time.Second)
-		// For the keyspace each key is read, deleted or not; for each lease four rows.
-		if reads := s.engine.reads.Load(); reads > detached+6*stormLeases {
+		// For the keyspace each version of each key is read, and for each lease four rows. The rows of
+		// the detached keys under their lease are not read.
+		if reads := s.engine.reads.Load(); reads > 2*detached+6*stormLeases {
 			t.Errorf("a start reads the engine %d times", reads)
 		}
 		s.end()

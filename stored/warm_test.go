@@ -18,13 +18,17 @@ import (
 	"github.com/quartet-kv/quartet/services/store/storetest"
 	"github.com/quartet-kv/quartet/stored"
 	"github.com/quartet-kv/quartet/stored/internal/engine"
-	"github.com/quartet-kv/quartet/stored/internal/engine/memory"
 )
 
 // counted counts what is read of an engine: look-ups, and rows of iterators.
 type counted struct {
 	engine.Engine
 	reads atomic.Int64
+}
+
+func (c *counted) wrap(e engine.Engine) engine.Engine {
+	c.Engine = e
+	return c
 }
 
 func (c *counted) Get(key []byte, at engine.Stamp) ([]byte, engine.Stamp, error) {
@@ -89,10 +93,10 @@ func TestWhatIsAskedOfTheEngine(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			c := newCluster(t)
-			e := &counted{Engine: memory.New()}
+			e := &counted{}
 			cfg := config(stored.EngineMemory, "")
-			cfg.KeyspaceBytes = test.budget
-			r := startWith(t, c.log, cfg, stored.Deps{}.WithEngine(e), inprocServer)
+			cfg.KeyspaceBytes, cfg.ScrubInterval = test.budget, 0
+			r := startWith(t, c.log, cfg, stored.Deps{}.WithIndex(e.wrap), inprocServer)
 			s := storetest.OpenSession(t, c.ctx, c.log, r.client, &logpb.SessionOpen{Nonce: []byte("n")})
 			for i := range keys {
 				s.Propose(storetest.Put(fmt.Sprintf("key%05d", i), strings.Repeat("v", 1000)))
@@ -100,6 +104,7 @@ func TestWhatIsAskedOfTheEngine(t *testing.T) {
 			for range keys {
 				s.Outcome()
 			}
+			c.waitSynced(r.client)
 			question := func(q *etcdserverpb.RangeRequest) *etcdserverpb.RangeResponse {
 				return ask(c.ctx, t, r.client, c.log, q)
 			}
