@@ -1,6 +1,7 @@
 package stored
 
 import (
+	"errors"
 	"log/slog"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
@@ -27,4 +28,17 @@ func Load(cfg Config, at engine.Position, rows engine.Rows) error {
 		return err
 	}
 	return h.rename(fillingSuffix, "")
+}
+
+// WriteFormat1 makes a store of data format 1 from short rows, which that format kept in the engine as they are.
+func WriteFormat1(cfg Config, at engine.Position, rows []engine.Row) error {
+	h := home{config: &cfg, log: slog.New(slog.DiscardHandler)}
+	e, err := h.openEngine(h.dir(""))
+	if err != nil {
+		return err
+	}
+	if err = e.Commit(at, rows); err == nil {
+		_, err = e.Sync()
+	}
+	return errors.Join(err, e.Close())
 }

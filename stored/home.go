@@ -29,6 +29,7 @@ var errNoRoom = errors.New("the disk is too small for the store")
 //
 //	<engine>            the segments and the index; see package rowstore
 //	<engine>.converted  the verified result of a conversion from format 1; see upgrade.go
+//	<engine>.format1    the store before that conversion, until the result has been opened
 //	<engine>.filling    another store's state on its way here. It takes its place
 //	                    when it is complete and durable; a start removes it.
 //	<engine>.restoring  a snapshot that is being restored. DirLayout does not list it, so
@@ -49,6 +50,7 @@ const (
 	fillingSuffix   = ".filling"
 	restoringSuffix = ".restoring"
 	convertedSuffix = ".converted"
+	format1Suffix   = ".format1"
 	asideSuffix     = ".aside"
 	fencedSuffix    = ".fenced"
 
@@ -59,7 +61,7 @@ const (
 func DirLayout() datadir.Layout {
 	l := datadir.Layout{Scratch: []string{temporaryPrefix + "*"}}
 	for _, name := range []string{EngineBadger, EnginePebble} {
-		l.State = append(l.State, name, name+fillingSuffix, name+convertedSuffix, name+asideSuffix, name+fencedSuffix, name+indexSuffix)
+		l.State = append(l.State, name, name+fillingSuffix, name+convertedSuffix, name+format1Suffix, name+asideSuffix, name+fencedSuffix, name+indexSuffix)
 		l.Scratch = append(l.Scratch, name+fencedSuffix+".new", name+indexSuffix+".new")
 	}
 	return l
@@ -151,10 +153,11 @@ func (h home) open(proceed proceedFunc) (*rowstore.Store, error) {
 
 // removeAside removes the previous store once rows replace it. After an error, rows are closed.
 func (h home) removeAside(rows *rowstore.Store) error {
-	if rows.Synced() == (engine.Position{}) {
-		return nil
+	err := h.fs().RemoveAll(h.dir(format1Suffix))
+	if err == nil && rows.Synced() != (engine.Position{}) {
+		err = h.fs().RemoveAll(h.dir(asideSuffix))
 	}
-	if err := h.fs().RemoveAll(h.dir(asideSuffix)); err != nil {
+	if err != nil {
 		return errors.Join(err, rows.Close())
 	}
 	return nil
@@ -174,7 +177,9 @@ func (h home) refuseOther() error {
 		return err
 	}
 	for _, other := range []string{EngineBadger, EnginePebble} {
-		if _, err := os.Stat(filepath.Join(h.config.DataDir, other)); err == nil {
+		_, whole := os.Stat(filepath.Join(h.config.DataDir, other))
+		_, converted := os.Stat(filepath.Join(h.config.DataDir, other+convertedSuffix))
+		if whole == nil || converted == nil {
 			return fmt.Errorf("%s holds a store of engine %s: convert it (quartet store convert), or start it with --engine=%[2]s", h.config.DataDir, other)
 		}
 	}
@@ -299,6 +304,15 @@ func (h home) fenced() (*fenceNote, error) {
 		return nil, fmt.Errorf("%s: %w", h.dir(fencedSuffix), err)
 	}
 	return n, nil
+}
+
+// refuseFenced is for tools that would pass on the store's data.
+func (h home) refuseFenced() error {
+	note, err := h.fenced()
+	if note != nil {
+		return fmt.Errorf("%s must not be believed, take another member's: %s", h.config.DataDir, note.Reason)
+	}
+	return err
 }
 
 // unfence forgets the fence. The store must be empty.

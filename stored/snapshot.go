@@ -2,7 +2,6 @@ package stored
 
 import (
 	"errors"
-	"fmt"
 	"io"
 	"log/slog"
 	"os"
@@ -95,12 +94,8 @@ func SaveSnapshot(dataDir, kind, path string, log *slog.Logger, report progress.
 	if err := h.find(); err != nil {
 		return info, err
 	}
-	note, err := h.fenced()
-	if err != nil {
+	if err := h.refuseFenced(); err != nil {
 		return info, err
-	}
-	if note != nil {
-		return info, fmt.Errorf("%s must not be believed, take another member's: %s", dataDir, note.Reason)
 	}
 	e, err := h.openOffline(report)
 	if errors.Is(err, rowstore.ErrIndex) {

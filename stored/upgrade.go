@@ -24,10 +24,11 @@ import (
 //  1. Read and hash the old state, and check the free space.
 //  2. Copy the state to <engine>.filling, which a start removes.
 //  3. Open the copy again, and compare its hash with the old one.
-//  4. Rename the copy to <engine>.converted, then <engine> to <engine>.aside, and then
+//  4. Rename the copy to <engine>.converted, then <engine> to <engine>.format1, and then
 //     <engine>.converted to <engine>. A start completes or undoes these renames.
 //
-// The old files in <engine>.aside are removed when the new store has been opened.
+// The old files in <engine>.format1 are removed when the new store has been opened. Release 0.1.0 knows
+// neither suffix, so between the renames it refuses the directory and does not start an empty store.
 
 // proceedFunc receives the progress of a long step. An error stops the work.
 type proceedFunc func(step string, done, total int64) error
@@ -54,10 +55,14 @@ func (h home) upgrade(proceed proceedFunc) error {
 	if err := h.copyFormat1(proceed); err != nil {
 		return errors.Join(fmt.Errorf("convert %s to data format 2 (it still has format 1): %w", h.dir(""), err), os.RemoveAll(h.dir(fillingSuffix)))
 	}
+	// Release 0.1.0 accepts any directory that has <engine>.index. The next checkpoint writes that file again.
+	if err := errors.Join(os.RemoveAll(h.dir(indexSuffix)), os.RemoveAll(h.dir(format1Suffix))); err != nil {
+		return err
+	}
 	if err := h.rename(fillingSuffix, convertedSuffix); err != nil {
 		return err
 	}
-	if err := h.putAside(); err != nil {
+	if err := h.rename("", format1Suffix); err != nil {
 		return err
 	}
 	return h.rename(convertedSuffix, "")
@@ -171,7 +176,7 @@ func hashState(r engine.Reader, step string, proceed proceedFunc) (stateHash, er
 	if err := rows.Err(); err != nil {
 		return state, err
 	}
-	return state, found.matches(&info)
+	return state, errors.Join(found.matches(&info), proceed(step, info.Keys, info.Keys))
 }
 
 // keepOutFormat1 makes release 0.1.0 refuse a directory of format 2. That release would otherwise
