@@ -89,6 +89,11 @@
 // has anything. Filled, it calls Deliver again, after the position of the copy,
 // and its first progress says that this position is synced.
 //
+// # Rebuilding
+//
+// A store that rebuilds its index or converts its data format answers like one that is
+// being filled. GetStatus also names the work in Activity.
+//
 // # Being fenced
 //
 // A store that is damaged, or not what a majority is, answers GetStatus with the reason in
@@ -98,7 +103,7 @@
 // # What it does not promise
 //
 // Follow and Outcomes tell what is applied, which is committed in the log but
-// may not be in the engine yet; after a power cut the store applies it again. A
+// may not be in a checkpoint yet; after a power cut the store applies it again. A
 // store that is behind answers questions without a position from where it is:
 // whoever must not see time go back passes the revision that it has seen.
 package store
