@@ -68,7 +68,8 @@ type IterOptions struct {
 	At Stamp
 	// AllVersions yields each version at or below At, newest first within a
 	// key, instead of the newest one only. Versions that the floor of a Purge
-	// made obsolete may still be among them. Not with Reverse.
+	// made obsolete may still be among them, even if they were named. Not with
+	// Reverse.
 	AllVersions bool
 	// KeysOnly leaves Row.Value nil and is cheaper.
 	KeysOnly bool

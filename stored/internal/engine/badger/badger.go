@@ -35,7 +35,7 @@
 //  8. A full disk raises SIGBUS. See space.go.
 //  9. Badger opens without complaint when a write-ahead file or the end of its manifest is
 //     missing. SYNCED records the highest version in the tables and in each write-ahead file,
-//     and Open checks that these versions still exist. Purge never removes the highest version.
+//     and Open checks that these versions still exist. Purge keeps the highest version (anchorKey).
 //  10. An open iterator keeps the write-ahead file of a flushed memtable, and Badger replays that
 //     file as the newest data after a crash. Open removes such files first. See wal.go.
 package badger

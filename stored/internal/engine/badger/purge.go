@@ -3,12 +3,14 @@ package badger
 import (
 	"fmt"
 
+	"github.com/dgraph-io/badger/v4"
+
 	"github.com/quartet-kv/quartet/stored/internal/engine"
 )
 
 // Purge implements engine.Engine. A delete marker replaces each named version
-// in place, at that version, and when a compaction meets it, it drops all older
-// versions with it.
+// in place, at that version, and iterators skip the older versions behind it. A
+// merge drops the marker and the older versions once the floor has reached the marker.
 func (e *Engine) Purge(floor engine.Stamp, versions []engine.Version) error {
 	if err := e.enter(); err != nil {
 		return err
@@ -40,7 +42,10 @@ func (e *Engine) markDeleted(versions []engine.Version) error {
 	defer wb.Cancel()
 	for _, v := range versions {
 		if version(v.Stamp) >= e.maxVersion.Load() {
-			continue // Open takes the highest version as proof that no file is missing
+			// Open takes the highest version as proof that no file is missing, and a merge drops markers.
+			if err := wb.SetEntryAt(badger.NewEntry([]byte{anchorKey}, nil), version(v.Stamp)); err != nil {
+				return err
+			}
 		}
 		if err := wb.DeleteAt(appendRowKey(nil, v.Key), version(v.Stamp)); err != nil {
 			return err

@@ -12,6 +12,10 @@ import (
 // own, so a caller's key never stands first.
 const rowPrefix = 'r'
 
+// anchorKey is the only key that is not a row. It keeps the highest version in existence when Purge
+// removes the row that had it.
+const anchorKey = 'a'
+
 // First byte of every value, which also keeps it from being empty.
 const (
 	kindInline = 1
