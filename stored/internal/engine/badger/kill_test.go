@@ -36,25 +36,23 @@ func loseUnsynced(t *testing.T, dir string) {
 		t.Fatal(err)
 	}
 	synced := make(map[string]int64)
-	for _, file := range append(m.Files, m.Values...) {
+	for _, file := range m.Files {
 		synced[file.Name] = file.Bytes
 	}
-	for _, extension := range []string{walExtension, valuesExtension} {
-		names, err := filesOf(dir, extension)
+	names, err := filesOf(dir, walExtension)
+	if err != nil {
+		t.Fatal(err)
+	}
+	share := rand.IntN(5) // of four, that are lost
+	for _, name := range names {
+		path := filepath.Join(dir, name)
+		if _, known := synced[name]; !known && rand.IntN(4) < share {
+			err = os.Remove(path)
+		} else {
+			err = losePages(path, synced[name], share)
+		}
 		if err != nil {
 			t.Fatal(err)
-		}
-		share := rand.IntN(5) // of four, that are lost
-		for _, name := range names {
-			path := filepath.Join(dir, name)
-			if _, known := synced[name]; !known && rand.IntN(4) < share {
-				err = os.Remove(path)
-			} else {
-				err = losePages(path, synced[name], share)
-			}
-			if err != nil {
-				t.Fatal(err)
-			}
 		}
 	}
 }

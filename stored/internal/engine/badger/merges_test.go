@@ -51,7 +51,7 @@ func flushMemtable(t *testing.T, e *Engine, s engine.Stamp) engine.Stamp {
 		}
 		return names[len(names)-1]
 	}
-	first, filler := s, make([]byte, apartBytesMin-1)
+	first, filler := s, make([]byte, 4<<10)
 	for current := newest(); newest() == current; s++ {
 		rows := make([]engine.Row, 100)
 		for i := range rows {
@@ -110,7 +110,7 @@ func TestMergeThatLosesATableIsCorruption(t *testing.T) {
 	if err := os.Mkdir(table.NewFilename(next, dir), 0o700); err != nil { // Badger cannot create that table
 		t.Fatal(err)
 	}
-	_ = e.Reclaim() // its result depends on whether there are values to move
+	_ = e.Reclaim() // Badger reports success
 	select {
 	case <-e.Failed():
 	default:

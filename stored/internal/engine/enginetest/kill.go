@@ -7,7 +7,6 @@ import (
 	"math/rand/v2"
 	"os"
 	"os/exec"
-	"strconv"
 	"testing"
 	"time"
 
@@ -22,6 +21,16 @@ const livesFull = 300
 
 // purgeAfter is how far behind the last Sync a child purges.
 const purgeAfter = 500
+
+// goneVersions is the number of versions of each key that a child purges completely.
+const goneVersions = 100
+
+// progress is what a child has reported as durable.
+type progress struct {
+	synced engine.Stamp
+	// purged is the stamp below which no version of a goneKey exists.
+	purged engine.Stamp
+}
 
 // Kill writes in a child process, kills it at any moment, and looks at what the next
 // life finds: all that was synced, and a replay that reaches the same. The child runs
@@ -42,7 +51,8 @@ func Kill(t *testing.T, lives int, open func(dir string) (engine.Engine, error),
 	dir := t.TempDir()
 	var promised engine.Stamp
 	for life := range lives {
-		promised = max(promised, oneLife(t, dir))
+		reported := oneLife(t, dir)
+		promised = max(promised, reported.synced)
 		if lose != nil {
 			lose(t, dir)
 		}
@@ -58,18 +68,19 @@ func Kill(t *testing.T, lives int, open func(dir string) (engine.Engine, error),
 			mustCommit(t, e, s, rowsOf(s)...)
 		}
 		expect(t, e, synced.Stamp)
+		wantRows(t, e, engine.IterOptions{Lower: []byte(goneKey(0)), Upper: []byte(goneKey(reported.purged)), At: synced.Stamp, AllVersions: true})
 		mustClose(t, e)
 	}
 	t.Logf("%d stamps synced", promised)
 }
 
 // rowsOf is what the command of a stamp writes: overwrites of few keys, keys of its
-// own, and now and then a large value.
+// own, a key that is purged later, and now and then a large value.
 func rowsOf(s engine.Stamp) []engine.Row {
 	value := fmt.Sprintf("value %d %0100d", s, s)
-	rows := []engine.Row{row(fewKey(s), value, s), row(fmt.Sprintf("own%08d", s), value, s)}
+	rows := []engine.Row{row(fewKey(s), value, s), row(fmt.Sprintf("own%08d", s), value, s), row(goneKey(s), "v", s)}
 	if s%97 == 0 {
-		large := make([]byte, 500_000+int(s))
+		large := make([]byte, engine.ValueBytesMax-s%1000)
 		for i := range large {
 			large[i] = byte(uint64(i) * uint64(s))
 		}
@@ -80,9 +91,11 @@ func rowsOf(s engine.Stamp) []engine.Row {
 
 func fewKey(s engine.Stamp) string { return fmt.Sprintf("few%02d", s%50) }
 
-// oneLife runs a child until it has synced at least once, kills it some time
-// after, and returns the last stamp that it promised.
-func oneLife(t *testing.T, dir string) engine.Stamp {
+func goneKey(s engine.Stamp) string { return fmt.Sprintf("gone%08d", s/goneVersions) }
+
+// oneLife runs a child until it has synced at least one purge, kills it some time
+// after, and returns its last report.
+func oneLife(t *testing.T, dir string) progress {
 	t.Helper()
 	cmd := exec.Command(os.Args[0], "-test.run=^"+t.Name()+"$", "-test.count=1")
 	cmd.Env = append(os.Environ(), killDir+"="+dir)
@@ -94,25 +107,26 @@ func oneLife(t *testing.T, dir string) engine.Stamp {
 	if err := cmd.Start(); err != nil {
 		t.Fatal(err)
 	}
-	last := engine.Stamp(0)
+	var last progress
 	for r := bufio.NewScanner(out); r.Scan(); {
-		s, err := strconv.ParseUint(r.Text(), 10, 64)
-		if err != nil {
+		var p progress
+		if _, err := fmt.Sscan(r.Text(), &p.synced, &p.purged); err != nil {
 			continue
 		}
-		if last == 0 {
-			time.AfterFunc(time.Duration(rand.IntN(400))*time.Millisecond, func() { cmd.Process.Kill() })
+		if last.purged == 0 && p.purged > 0 {
+			time.AfterFunc(time.Duration(rand.IntN(400))*time.Millisecond, func() { _ = cmd.Process.Kill() })
 		}
-		last = engine.Stamp(s)
+		last = p
 	}
-	if err := cmd.Wait(); err == nil || last == 0 {
-		t.Fatalf("the child ended by itself (%v), having promised %d", err, last)
+	if err := cmd.Wait(); err == nil || last.purged == 0 {
+		t.Fatalf("the child ended by itself (%v), having promised %d", err, last.synced)
 	}
 	return last
 }
 
 // writeUntilKilled continues from where the store stands, and says what it has synced.
 func writeUntilKilled(e engine.Engine) error {
+	var p progress
 	var syncing chan error // nil while no Sync runs
 	for s := e.Synced().Stamp + 1; ; s++ {
 		if err := e.Commit(at(s), rowsOf(s)); err != nil {
@@ -121,7 +135,7 @@ func writeUntilKilled(e engine.Engine) error {
 		if s%200 == 0 && syncing == nil {
 			done := make(chan error, 1)
 			syncing = done
-			go func() { done <- syncAndPurge(e, os.Stdout) }()
+			go func() { done <- p.syncAndPurge(e, os.Stdout) }()
 		}
 		select {
 		case err := <-syncing:
@@ -134,26 +148,25 @@ func writeUntilKilled(e engine.Engine) error {
 	}
 }
 
-// syncAndPurge syncs, says so, and purges what the few keys held long before. Every other
-// time it has the engine give the space back.
-func syncAndPurge(e engine.Engine, out io.Writer) error {
+// syncAndPurge syncs and reports that. It then purges the old versions of the few keys, and every
+// goneKey that is complete. Every other time it has the engine give the space back.
+func (p *progress) syncAndPurge(e engine.Engine, out io.Writer) error {
 	pos, err := e.Sync()
 	if err != nil {
 		return err
 	}
-	fmt.Fprintln(out, pos.Stamp)
-	if pos.Stamp < 2*purgeAfter {
-		return nil
+	p.synced = pos.Stamp
+	if _, err := fmt.Fprintln(out, p.synced, p.purged); err != nil || pos.Stamp < 2*purgeAfter {
+		return err
 	}
 	floor := pos.Stamp - purgeAfter
-	var versions []engine.Version
-	for s := floor - 400; s < floor-50; s++ {
-		versions = append(versions, engine.Version{Key: []byte(fewKey(s)), Stamp: s})
+	versions := []engine.Version{named("large", floor/97*97-97)}
+	for s := floor - 100; s < floor-50; s++ {
+		versions = append(versions, named(fewKey(s), s))
 	}
-	for s := range engine.Stamp(50) {
-		versions = append(versions, engine.Version{Key: []byte(fewKey(s)), Superseded: true})
+	for ; p.purged+goneVersions <= pos.Stamp; p.purged += goneVersions { // the last ones are above the floor
+		versions = append(versions, named(goneKey(p.purged), p.purged+goneVersions-1))
 	}
-	versions = append(versions, engine.Version{Key: []byte("large"), Superseded: true})
 	err = e.Purge(floor, versions)
 	if r, ok := e.(engine.Reclaimer); ok && err == nil && pos.Stamp%2 == 0 {
 		err = r.Reclaim()
@@ -176,6 +189,6 @@ func expect(t *testing.T, e engine.Engine, s engine.Stamp) {
 		}
 	}
 	if large := s / 97 * 97; large > 0 {
-		wantGet(t, e, "large", s, string(rowsOf(large)[2].Value), large)
+		wantGet(t, e, "large", s, string(rowsOf(large)[3].Value), large)
 	}
 }

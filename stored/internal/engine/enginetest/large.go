@@ -6,7 +6,6 @@ import (
 	"math/rand/v2"
 	"testing"
 
-	"github.com/quartet-kv/quartet/services/invariant"
 	"github.com/quartet-kv/quartet/stored/internal/engine"
 )
 
@@ -18,18 +17,10 @@ func noise(seed uint64, n int) []byte {
 	return out
 }
 
-// largeSizes stand around the sizes at which engines change their ways: a
-// request of etcd's is 1.5 MiB, and a limit raised by hand may be far more.
-var largeSizes = []int{
-	64 << 10, 256<<10 - 1, 256 << 10, 256<<10 + 1, 512 << 10, 1<<20 - 1, 1 << 20, 1<<20 + 1,
-	3 << 19, 3<<19 + 512, 2 << 20, 5 << 20, 17 << 20,
-}
+// largeSizes lie around the size of an engine's block, and at the limit.
+var largeSizes = []int{4<<10 - 1, 4 << 10, 4<<10 + 1, 32 << 10, engine.ValueBytesMax - 1, engine.ValueBytesMax}
 
 func largeValues(t *testing.T, d Disk) {
-	largeSizes := largeSizes
-	if invariant.On { // engines have assertions too, which look at every byte many times
-		largeSizes = largeSizes[:len(largeSizes)-2]
-	}
 	e := d.Open(t)
 	var s engine.Stamp
 	for i, n := range largeSizes {
@@ -99,16 +90,16 @@ func largeBatch(t *testing.T, d Disk) {
 func purgeLarge(t *testing.T, d Disk) {
 	e := d.Open(t)
 	defer mustClose(t, e)
-	big := noise(1, 2<<20)
+	big := noise(1, engine.ValueBytesMax)
 	mustCommit(t, e, 1, engine.Row{Key: []byte("a"), Value: big, Stamp: 1})
-	mustCommit(t, e, 2, engine.Row{Key: []byte("a"), Value: big[:1<<20], Stamp: 2})
+	mustCommit(t, e, 2, engine.Row{Key: []byte("a"), Value: big[:len(big)/2], Stamp: 2})
 	mustCommit(t, e, 3, row("b", "x", 3))
 	mustSync(t, e)
 	if err := e.Purge(3, []engine.Version{{Key: []byte("a"), Stamp: 1}}); err != nil {
 		t.Fatal(err)
 	}
 	got, s, err := e.Get([]byte("a"), 3)
-	if err != nil || s != 2 || !bytes.Equal(got, big[:1<<20]) {
+	if err != nil || s != 2 || !bytes.Equal(got, big[:len(big)/2]) {
 		t.Fatalf("after a purge of the version before: %d bytes@%d, %v", len(got), s, err)
 	}
 	if err := e.Purge(3, []engine.Version{{Key: []byte("a"), Stamp: 2}}); err != nil {

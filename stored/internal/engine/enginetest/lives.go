@@ -85,8 +85,8 @@ func purgeHidesNothing(t *testing.T, d Disk) {
 		row("b", "2", 2), row("b", "tombstone", 4),
 		row("c", "5", 5))
 	mustSync(t, e)
-	named := []engine.Version{{Key: []byte("a"), Stamp: 1}, {Key: []byte("b"), Stamp: 2}, {Key: []byte("b"), Stamp: 4}}
-	if err := e.Purge(5, named); err != nil {
+	versions := []engine.Version{{Key: []byte("a"), Stamp: 1}, {Key: []byte("b"), Stamp: 2}, {Key: []byte("b"), Stamp: 4}}
+	if err := e.Purge(5, versions); err != nil {
 		t.Fatal(err)
 	}
 	check := func() {
@@ -98,7 +98,7 @@ func purgeHidesNothing(t *testing.T, d Disk) {
 		wantGet(t, e, "a", 5, "3", 3)
 	}
 	check()
-	if err := e.Purge(5, named); err != nil {
+	if err := e.Purge(5, versions); err != nil {
 		t.Fatalf("purge again: %v", err)
 	}
 	check()
@@ -120,8 +120,8 @@ func purgeRefusesUnsynced(t *testing.T, d Disk) {
 		t.Fatal("purge above what is synced went through")
 	}
 	mustSync(t, e)
-	if err := e.Purge(2, []engine.Version{{Key: []byte("a"), Stamp: 3}}); err == nil {
-		t.Fatal("purge of a version above the floor went through")
+	if err := e.Purge(2, []engine.Version{{Key: []byte("a"), Stamp: 1}, {Key: []byte("b"), Stamp: 5}}); err == nil {
+		t.Fatal("purge of a version above the synced stamp went through")
 	}
 	wantGet(t, e, "a", 4, "1", 1)
 }

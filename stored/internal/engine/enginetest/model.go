@@ -1,8 +1,12 @@
 package enginetest
 
 import (
+	"bytes"
+	"cmp"
 	"errors"
 	"fmt"
+	"maps"
+	"slices"
 	"sort"
 	"testing"
 
@@ -94,6 +98,7 @@ func model(t *testing.T, d Disk) {
 			"range":  func(rt *rapid.T) { m.iterate(rt, key) },
 			"sync":   func(rt *rapid.T) { m.sync() },
 			"purge":  func(rt *rapid.T) { m.purge(rt) },
+			"remove": func(rt *rapid.T) { m.remove(rt, key) },
 			"reopen": func(rt *rapid.T) { m.reopen(rt) },
 		})
 	})
@@ -158,14 +163,26 @@ func (m *modelRun) purge(rt *rapid.T) {
 	switch rapid.IntRange(0, 2).Draw(rt, "named") {
 	case 0:
 		versions = nil // the engine may keep or drop them
-	case 1:
-		for i := range versions {
-			versions[i] = engine.Version{Key: versions[i].Key, Superseded: true}
-		}
+	case 1: // only the newest one of each key
+		slices.SortFunc(versions, func(a, b engine.Version) int {
+			return cmp.Or(bytes.Compare(a.Key, b.Key), cmp.Compare(b.Stamp, a.Stamp))
+		})
+		versions = slices.CompactFunc(versions, func(a, b engine.Version) bool { return bytes.Equal(a.Key, b.Key) })
 	}
 	if err := m.e.Purge(floor, versions); err != nil {
 		rt.Fatalf("purge at %d: %v", floor, err)
 	}
+}
+
+// remove purges all versions of a key up to the floor, as a store does for a deleted key.
+func (m *modelRun) remove(rt *rapid.T, key *rapid.Generator[string]) {
+	k := key.Draw(rt, "key")
+	_, newest, ok := m.naive.get(k, m.naive.floor)
+	if !ok {
+		return
+	}
+	maps.DeleteFunc(m.naive.rows[k], func(s engine.Stamp, _ string) bool { return s <= newest })
+	mustPurge(m.t, m.e, m.naive.floor, named(k, newest))
 }
 
 // reopen starts a new life at the synced position and replays. It costs a
