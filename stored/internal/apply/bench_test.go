@@ -2,7 +2,6 @@ package apply_test
 
 import (
 	"fmt"
-	"log/slog"
 	"math/rand/v2"
 	"reflect"
 	"slices"
@@ -13,56 +12,30 @@ import (
 
 	"github.com/quartet-kv/quartet/proto/consensuspb"
 	"github.com/quartet-kv/quartet/proto/logpb"
-	"github.com/quartet-kv/quartet/services/keyspace"
 	"github.com/quartet-kv/quartet/stored/internal/apply"
-	"github.com/quartet-kv/quartet/stored/internal/engine"
-	"github.com/quartet-kv/quartet/stored/internal/engine/badger"
 	"github.com/quartet-kv/quartet/stored/internal/mvcc"
-	"github.com/quartet-kv/quartet/stored/internal/writebehind"
+	"github.com/quartet-kv/quartet/stored/internal/rowstore/rowstoretest"
 )
 
-// nowhere is an engine that forgets everything, to measure what is not it.
-type nowhere struct{ engine.Engine }
-
-func (nowhere) Commit(engine.Position, []engine.Row) error { return nil }
-
-// BenchmarkPut applies entries of 64 puts of 256 bytes over 100,000 keys, and
-// hands a batch to the engine for each 16 entries.
+// BenchmarkPut applies entries of 64 puts of 256 bytes over 100,000 keys, 16 entries at a time. It
+// includes the checkpoints, which a store makes on another goroutine.
 func BenchmarkPut(b *testing.B) {
-	b.Run("apply", func(b *testing.B) { benchmarkPut(b, func(e engine.Engine) engine.Engine { return nowhere{e} }) })
-	b.Run("badger", func(b *testing.B) { benchmarkPut(b, func(e engine.Engine) engine.Engine { return e }) })
+	b.Run("memory", func(b *testing.B) { benchmarkPut(b, rowstoretest.Memory(b)) })
+	b.Run("badger", func(b *testing.B) { benchmarkPut(b, rowstoretest.Badger(b)) })
 }
 
-// benched is a machine over an engine, with the log of one session.
+// benched is a machine over a row store, with the log of one session.
 type benched struct {
 	b       *testing.B
-	engine  engine.Engine
 	state   *mvcc.State
 	machine *apply.Machine
 	index   uint64
 	seq     uint64
 }
 
-func newBenched(b *testing.B, wrap func(engine.Engine) engine.Engine) *benched {
-	db, err := badger.Open(b.TempDir(), badger.DefaultConfig(), slog.New(slog.DiscardHandler))
-	if err != nil {
-		b.Fatal(err)
-	}
-	b.Cleanup(func() { db.Close() })
-	e := wrap(db)
-	view, err := apply.LoadView(e)
-	if err != nil {
-		b.Fatal(err)
-	}
-	ks := keyspace.New(keyspace.Config{})
-	ks.Begin().Commit(view.Revision)
-	ks.Filled(0)
-	state := mvcc.New(ks, e, view)
-	m, err := apply.Load(state, view)
-	if err != nil {
-		b.Fatal(err)
-	}
-	s := &benched{b: b, engine: e, state: state, machine: m}
+func newBenched(b *testing.B, disk *rowstoretest.Disk) *benched {
+	s := &benched{b: b}
+	s.state, s.machine = load(b, disk.WithDefaultSizes().Open(b), true)
 	open := &logpb.Command{Kind: logpb.Command_SESSION_OPEN, Body: encode(&logpb.SessionOpen{Nonce: []byte("n")})}
 	s.apply([]*consensuspb.Entry{s.entry(&logpb.Batch{Commands: []*logpb.Command{open}})})
 	return s
@@ -80,23 +53,20 @@ func (s *benched) commands(commands ...*logpb.Command) *consensuspb.Entry {
 	return e
 }
 
-// apply applies entries and commits what came of them.
+// apply applies entries and makes a checkpoint if one is due.
 func (s *benched) apply(entries []*consensuspb.Entry) {
 	if _, err := s.machine.Apply(&consensuspb.DeliverResponse{Epoch: 1, ClusterId: 7, Entries: entries}); err != nil {
 		s.b.Fatal(err)
 	}
 	s.state.Publish(s.machine.View())
-	t := s.machine.Take()
-	if err := s.engine.Commit(t.Position, t.Rows); err != nil {
-		s.b.Fatal(err)
+	if s.state.Rows.Full() {
+		checkpoint(s.b, s.machine, s.state.Rows)
 	}
-	s.machine.Committed(t)
-	s.state.Commit(t.Position, t.Revision)
 }
 
-func benchmarkPut(b *testing.B, wrap func(engine.Engine) engine.Engine) {
+func benchmarkPut(b *testing.B, disk *rowstoretest.Disk) {
 	const perEntry, perBatch, keys = 64, 16, 100_000
-	s := newBenched(b, wrap)
+	s := newBenched(b, disk)
 	value := make([]byte, 256)
 	var entries []*consensuspb.Entry
 	for n := 0; n < b.N; {
@@ -118,21 +88,16 @@ func benchmarkPut(b *testing.B, wrap func(engine.Engine) engine.Engine) {
 // BenchmarkExpire ends leases that have a key each, in no order and 512 with a command. An
 // operation is a lease: give -benchtime 100000x for a storm.
 func BenchmarkExpire(b *testing.B) {
-	same := func(e engine.Engine) engine.Engine { return e }
-	behind := func(e engine.Engine) engine.Engine { return writebehind.New(e, nil) }
 	goOn := func(*benched) {}
-	b.Run("apply", func(b *testing.B) {
-		benchmarkExpire(b, func(e engine.Engine) engine.Engine { return nowhere{e} }, goOn)
-	})
-	b.Run("badger", func(b *testing.B) { benchmarkExpire(b, same, goOn) })
-	b.Run("behind", func(b *testing.B) { benchmarkExpire(b, behind, goOn) })
-	b.Run("restarted", func(b *testing.B) { benchmarkExpire(b, behind, func(s *benched) { s.restart(false) }) })
-	b.Run("recalled", func(b *testing.B) { benchmarkExpire(b, behind, func(s *benched) { s.restart(true) }) })
+	b.Run("memory", func(b *testing.B) { benchmarkExpire(b, rowstoretest.Memory(b), goOn) })
+	b.Run("badger", func(b *testing.B) { benchmarkExpire(b, rowstoretest.Badger(b), goOn) })
+	b.Run("restarted", func(b *testing.B) { benchmarkExpire(b, rowstoretest.Badger(b), func(s *benched) { s.restart(false) }) })
+	b.Run("recalled", func(b *testing.B) { benchmarkExpire(b, rowstoretest.Badger(b), func(s *benched) { s.restart(true) }) })
 }
 
-func benchmarkExpire(b *testing.B, wrap func(engine.Engine) engine.Engine, then func(*benched)) {
+func benchmarkExpire(b *testing.B, disk *rowstoretest.Disk, then func(*benched)) {
 	const perEntry = 512
-	s := newBenched(b, wrap)
+	s := newBenched(b, disk)
 	s.apply([]*consensuspb.Entry{s.commands(&logpb.Command{Kind: logpb.Command_LESSOR_CLAIM, Body: encode(&logpb.LessorClaim{Member: 1})})})
 	claim := s.index
 	var fences []*logpb.LeaseFence
@@ -173,9 +138,10 @@ func benchmarkExpire(b *testing.B, wrap func(engine.Engine) engine.Engine, then 
 	}
 }
 
-// restart replaces the machine by one that knows only what the engine has. The keyspace stays,
+// restart replaces the machine by one that knows only what the row store has. The keyspace stays,
 // as if it had been filled since.
 func (s *benched) restart(recall bool) {
+	checkpoint(s.b, s.machine, s.state.Rows)
 	var err error
 	if s.machine, err = apply.Load(s.state, s.machine.View()); err != nil {
 		s.b.Fatal(err)

@@ -26,7 +26,7 @@ func refusals(e *apply.Effects) (all []string) {
 func TestLeaseOfASnapshotIsUsedAgain(t *testing.T) {
 	w := newWorld(t, true)
 	restored := row.Lease{TTL: 60}
-	if err := w.engine.Commit(engine.Position{}, []engine.Row{{Key: row.LeaseKey(7), Value: restored.Encode()}}); err != nil {
+	if err := w.rows.Append(engine.Row{Key: row.LeaseKey(7), Value: restored.Encode()}); err != nil {
 		t.Fatal(err)
 	}
 	w.append(&logpb.Batch{Commands: []*logpb.Command{{Kind: logpb.Command_SESSION_OPEN, Body: encode(&logpb.SessionOpen{Nonce: []byte("n")})}}})
@@ -35,7 +35,7 @@ func TestLeaseOfASnapshotIsUsedAgain(t *testing.T) {
 		if got := refusals(w.do(logpb.Command_PUT, &etcdserverpb.PutRequest{Key: []byte("k"), Lease: 7})); got != nil {
 			t.Errorf("a put: %q", got)
 		}
-		w.commit()
+		w.checkpoint()
 	}
 	w.do(logpb.Command_LEASE_EXPIRE, &logpb.LeaseExpire{Leases: []*logpb.LeaseFence{{Id: 7}}})
 	if v := w.machine.View(); v.Keys != 0 {

@@ -2,7 +2,6 @@ package apply_test
 
 import (
 	"bytes"
-	"context"
 	"fmt"
 	"maps"
 	"slices"
@@ -103,7 +102,7 @@ func (m *model) answer(r *etcdserverpb.RangeRequest) *etcdserverpb.RangeResponse
 }
 
 // TestRangeIsTheModels checks ranges with every field against the model, at
-// every revision, with keys in the keyspace, in the engine, and in both.
+// every revision, with keys in the keyspace, in the write buffer and in the index.
 func TestRangeIsTheModels(t *testing.T) {
 	rapid.Check(t, func(rt *rapid.T) {
 		w := newWorld(t, rapid.Bool().Draw(rt, "complete"))
@@ -123,15 +122,9 @@ func TestRangeIsTheModels(t *testing.T) {
 				w.do(logpb.Command_DELETE_RANGE, &etcdserverpb.DeleteRangeRequest{Key: []byte(k), RangeEnd: []byte(e)})
 				m.delete(k, e)
 			},
-			"commit": func(*rapid.T) { w.commit() },
-			"restart": func(t *rapid.T) {
-				w.commit()
-				if _, err := w.engine.Sync(); err != nil {
-					t.Fatal(err)
-				}
-				if err := w.engine.Close(); err != nil {
-					t.Fatal(err)
-				}
+			"checkpoint": func(*rapid.T) { w.checkpoint() },
+			"restart": func(*rapid.T) {
+				w.checkpoint()
 				w.load()
 			},
 			"": func(t *rapid.T) {
@@ -164,9 +157,7 @@ func drawRange(t *rapid.T, key, end *rapid.Generator[string], present int64) *et
 
 // check compares an answer with the model's; equal ones of a sort in any order.
 func (w *world) check(t *rapid.T, m *model, r *etcdserverpb.RangeRequest) {
-	// What is not in memory is waited for, so it must be in the engine.
-	w.commit()
-	snapshot := w.state.At(context.Background(), r.Revision)
+	snapshot := w.state.At(r.Revision)
 	answer, err := kv.Range(snapshot, r, 0)
 	if err != nil {
 		t.Fatal(err)

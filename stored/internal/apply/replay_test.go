@@ -6,14 +6,11 @@ import (
 	"errors"
 	"fmt"
 	"hash/fnv"
-	"log/slog"
 	"math/rand/v2"
 	"reflect"
 	"strings"
 	"testing"
 
-	"github.com/cockroachdb/pebble/v2/vfs"
-	"github.com/prometheus/client_golang/prometheus"
 	"google.golang.org/protobuf/proto"
 
 	"go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -21,22 +18,19 @@ import (
 	"github.com/quartet-kv/quartet/proto/consensuspb"
 	"github.com/quartet-kv/quartet/proto/logpb"
 	"github.com/quartet-kv/quartet/services/errs"
-	"github.com/quartet-kv/quartet/services/keyspace"
 	"github.com/quartet-kv/quartet/services/version"
 	"github.com/quartet-kv/quartet/stored/internal/apply"
-	"github.com/quartet-kv/quartet/stored/internal/compact"
 	"github.com/quartet-kv/quartet/stored/internal/engine"
-	"github.com/quartet-kv/quartet/stored/internal/engine/badger"
-	"github.com/quartet-kv/quartet/stored/internal/engine/memory"
-	"github.com/quartet-kv/quartet/stored/internal/engine/pebble"
 	"github.com/quartet-kv/quartet/stored/internal/mvcc"
 	"github.com/quartet-kv/quartet/stored/internal/outcome"
 	"github.com/quartet-kv/quartet/stored/internal/row"
+	"github.com/quartet-kv/quartet/stored/internal/rowstore"
+	"github.com/quartet-kv/quartet/stored/internal/rowstore/rowstoretest"
 )
 
 // TestReplayIsDeterministic applies random logs: in one go, and in random
-// batches with power cuts and restarts between them, on every engine, with and
-// without a filled keyspace. The states and outcomes must be the same.
+// batches with power cuts, restarts, purges and rebuilds of the index between them, on every
+// engine, with and without a filled keyspace. The states and outcomes must be the same.
 func TestReplayIsDeterministic(t *testing.T) {
 	seeds := uint64(40)
 	if testing.Short() {
@@ -45,11 +39,11 @@ func TestReplayIsDeterministic(t *testing.T) {
 	for seed := range seeds {
 		t.Run(fmt.Sprintf("seed=%d", seed), func(t *testing.T) {
 			log := randomLog(rand.New(rand.NewPCG(seed, 1)), 300)
-			want := replay(t, log, &straight{disk: memory.NewDisk()}, rand.New(rand.NewPCG(seed, 2)))
-			compare(t, "memory with power cuts", want, replay(t, log, &cut{disk: memory.NewDisk()}, rand.New(rand.NewPCG(seed, 3))))
-			compare(t, "pebble with power cuts", want, replay(t, log, &cutFiles{fs: vfs.NewCrashableMem()}, rand.New(rand.NewPCG(seed, 5))))
+			want := replay(t, log, rowstoretest.Memory(t), false, rand.New(rand.NewPCG(seed, 2)))
+			compare(t, "memory with power cuts", want, replay(t, log, rowstoretest.Memory(t), true, rand.New(rand.NewPCG(seed, 3))))
+			compare(t, "pebble with power cuts", want, replay(t, log, rowstoretest.Pebble(t), true, rand.New(rand.NewPCG(seed, 5))))
 			if seed%4 == 0 {
-				compare(t, "badger with restarts", want, replay(t, log, &files{dir: t.TempDir()}, rand.New(rand.NewPCG(seed, 4))))
+				compare(t, "badger with restarts", want, replay(t, log, rowstoretest.Badger(t), true, rand.New(rand.NewPCG(seed, 4))))
 			}
 		})
 	}
@@ -60,79 +54,10 @@ func TestReplayIsDeterministic(t *testing.T) {
 func TestHashIsThatOfEarlierBuilds(t *testing.T) {
 	const want = 0x848c075df9849ccc
 	r := rand.New(rand.NewPCG(1, 1))
-	if got := replay(t, randomLog(r, 3000), &straight{disk: memory.NewDisk()}, r).meta.Hash; got != want {
+	if got := replay(t, randomLog(r, 3000), rowstoretest.Memory(t), false, r).meta.Hash; got != want {
 		t.Errorf("hash %#x, want %#x", got, uint64(want))
 	}
 }
-
-// storage is a store's engine from one life to the next.
-type storage interface {
-	open(t testing.TB) engine.Engine
-	// crash ends the life of e.
-	crash(t testing.TB, e engine.Engine, r *rand.Rand)
-	crashes() bool
-}
-
-type straight struct{ disk *memory.Disk }
-
-func (s *straight) open(t testing.TB) engine.Engine             { return mustOpen(t, s.disk) }
-func (s *straight) crash(testing.TB, engine.Engine, *rand.Rand) {}
-func (s *straight) crashes() bool                               { return false }
-func mustOpen(t testing.TB, d *memory.Disk) engine.Engine {
-	e, err := d.Open()
-	if err != nil {
-		t.Fatal(err)
-	}
-	return e
-}
-
-// cut loses a random part of what was not synced.
-type cut struct{ disk *memory.Disk }
-
-func (s *cut) open(t testing.TB) engine.Engine { return mustOpen(t, s.disk) }
-func (s *cut) crash(_ testing.TB, _ engine.Engine, r *rand.Rand) {
-	s.disk.PowerCut(func(engine.Row) bool { return r.IntN(2) == 0 })
-}
-func (s *cut) crashes() bool { return true }
-
-// files loses nothing of what was committed, but knows only what was synced.
-type files struct{ dir string }
-
-func (s *files) open(t testing.TB) engine.Engine {
-	e, err := badger.Open(s.dir, badger.SmallConfig(), slog.New(slog.DiscardHandler))
-	if err != nil {
-		t.Fatal(err)
-	}
-	return e
-}
-func (s *files) crash(t testing.TB, e engine.Engine, _ *rand.Rand) {
-	if err := e.Close(); err != nil {
-		t.Fatal(err)
-	}
-}
-func (s *files) crashes() bool { return true }
-
-// cutFiles are files that lose a random part of what was not synced.
-type cutFiles struct{ fs *vfs.MemFS }
-
-func (s *cutFiles) open(t testing.TB) engine.Engine {
-	c := pebble.SmallConfig()
-	c.FS = s.fs
-	e, err := pebble.Open("store", c, slog.New(slog.DiscardHandler))
-	if err != nil {
-		t.Fatal(err)
-	}
-	return e
-}
-
-func (s *cutFiles) crash(t testing.TB, e engine.Engine, r *rand.Rand) {
-	after := s.fs.CrashClone(vfs.CrashCloneCfg{UnsyncedDataPercent: r.IntN(101), RNG: r})
-	if err := e.Close(); err != nil {
-		t.Fatal(err)
-	}
-	s.fs = after
-}
-func (s *cutFiles) crashes() bool { return true }
 
 // summary is what must not depend on how the log was applied.
 type summary struct {
@@ -167,103 +92,74 @@ func readable(outcome string) string {
 	return outcome[:at+1] + plain(&m)
 }
 
-// replay applies a log in random batches, crashing at random if the storage can.
-func replay(t *testing.T, log []*consensuspb.Entry, s storage, r *rand.Rand) summary {
+// replay applies a log in random batches. With faults it also crashes, purges and rebuilds at random.
+func replay(t *testing.T, log []*consensuspb.Entry, disk *rowstoretest.Disk, faults bool, r *rand.Rand) summary {
 	sum := summary{outcomes: make(map[string]string)}
-	var e engine.Engine
-	for done := false; !done; {
-		e = s.open(t)
-		done = life(t, log, e, s.crashes(), r, &sum)
-		if !done {
-			s.crash(t, e, r)
+	for {
+		rows := disk.Open(t)
+		if life(t, log, rows, faults, r, &sum) {
+			sum.rows, sum.meta = digest(t, rows)
+			break
+		}
+		if disk.Crash(r.IntN(101), r); r.IntN(3) == 0 {
+			disk.DropIndex(t)
 		}
 	}
-	sum.rows, sum.meta = digest(t, e)
-	if err := e.Close(); err != nil {
-		t.Fatal(err)
+	if faults {
+		disk.DropIndex(t)
+		if rebuilt, _ := digest(t, disk.Open(t)); rebuilt != sum.rows {
+			t.Error("rows differ after a rebuild of the index")
+		}
 	}
+	disk.Close(t)
 	return sum
 }
 
 // life runs one store until the log's end, or a crash.
-func life(t *testing.T, log []*consensuspb.Entry, e engine.Engine, crashes bool, r *rand.Rand, sum *summary) (done bool) {
-	view, err := apply.LoadView(e)
-	if err != nil {
-		t.Fatal(err)
-	}
-	ks := keyspace.New(keyspace.Config{})
-	ks.Begin().Commit(view.Revision)
-	state := mvcc.New(ks, e, view)
-	m, err := apply.Load(state, view)
-	if err != nil {
-		t.Fatal(err)
-	}
-	if r.IntN(2) == 0 {
-		fill(t, ks, e, view.Stamp)
-	}
+func life(t *testing.T, log []*consensuspb.Entry, rows *rowstore.Store, faults bool, r *rand.Rand, sum *summary) (done bool) {
+	state, m := load(t, rows, r.IntN(2) == 0)
 	if r.IntN(2) == 0 {
 		m.KnowFewLeases()
 	}
-	var pending, due []outcome.Effect
-	var taken *apply.Batch // which the engine is about to have while more is applied
-	committed := func() {
-		if taken == nil {
-			return
-		}
-		m.Committed(taken)
-		state.Commit(taken.Position, taken.Revision)
-		gather(t, due, sum)
-		taken, due = nil, nil
+	var pending []outcome.Effect // their responses are built after more was applied
+	respond := func() {
+		gather(t, pending, sum)
+		pending = nil
 	}
-	for at := int(view.Log.Index); at < len(log); {
-		if crashes && r.IntN(12) == 0 {
-			committed() // it may be synced, and is then not applied again
+	defer respond()
+	var steps []func() error // what is left of the running checkpoint
+	advance := func(n int) {
+		for ; n > 0 && len(steps) > 0; n, steps = n-1, steps[1:] {
+			must(t, steps[0]())
+		}
+	}
+	for at := int(state.View().Log.Index); at < len(log); {
+		if faults && r.IntN(12) == 0 {
 			return false
 		}
 		if r.IntN(3) == 0 {
-			if _, err := m.Recall(); err != nil {
-				t.Fatal(err)
-			}
+			_, err := m.Recall()
+			must(t, err)
 		}
 		n := min(1+r.IntN(40), len(log)-at)
 		effects, err := m.Apply(&consensuspb.DeliverResponse{Epoch: 1, ClusterId: 7, Term: 1, Entries: log[at : at+n]})
-		if err != nil {
-			t.Fatal(err)
-		}
+		must(t, err)
 		at += n
 		state.Publish(m.View())
 		pending = append(pending, effects.Outcomes...)
-		last := at == len(log)
-		if last || r.IntN(2) == 0 {
-			committed()
+		if advance(r.IntN(3)); len(steps) == 0 && r.IntN(2) == 0 {
+			c := beginCheckpoint(t, m, rows)
+			steps = []func() error{c.Sync, c.Finish}
 		}
-		if last || taken == nil && r.IntN(2) == 0 {
-			taken, due, pending = m.Take(), pending, nil
-			if err := e.Commit(taken.Position, taken.Rows); err != nil {
-				t.Fatal(err)
-			}
-		}
-		if last || r.IntN(2) == 0 {
-			committed()
-		}
-		if r.IntN(4) == 0 {
-			if _, err := e.Sync(); err != nil {
-				t.Fatal(err)
-			}
-			if crashes && r.IntN(2) == 0 {
-				purge(t, state, e)
+		if advance(r.IntN(3)); r.IntN(2) == 0 {
+			if respond(); faults {
+				purge(t, state, r)
 			}
 		}
 	}
+	advance(len(steps))
+	checkpoint(t, m, rows)
 	return true
-}
-
-func fill(t *testing.T, ks *keyspace.Keyspace, e engine.Engine, at engine.Stamp) {
-	err := mvcc.EngineAscend(e, nil, nil, at, func(it *keyspace.Item) bool { return ks.Fill([]keyspace.Item{*it}, 0) })
-	if err != nil {
-		t.Fatal(err)
-	}
-	ks.Filled(0)
 }
 
 // gather notes how commands ended; one that ends twice must end the same.
@@ -291,32 +187,16 @@ func gather(t *testing.T, effects []outcome.Effect, sum *summary) {
 
 // digest hashes the keys at every revision that may be read, and all else. What was deleted
 // may or may not have a row.
-func digest(t *testing.T, e engine.Engine) (uint64, row.Meta) {
-	if _, err := e.Sync(); err != nil {
-		t.Fatal(err)
-	}
+func digest(t *testing.T, e *rowstore.Store) (uint64, row.Meta) {
 	view, err := apply.LoadView(e)
-	if err != nil {
-		t.Fatal(err)
-	}
+	must(t, err)
+	checkAttachments(t, e, view.Stamp)
 	h := fnv.New64a()
-	owners := mvcc.NewOwners(e, view.Stamp)
-	defer owners.Close()
-	counts := func(r engine.Row) bool {
-		if r.Key[0] != row.PrefixAttachment {
-			return true
-		}
-		owner, err := owners.Of(r)
-		if err != nil {
-			t.Fatal(err)
-		}
-		return owner == mvcc.OwnerAlive
-	}
 	rows := func(lower, upper []byte, at engine.Stamp) (first engine.Stamp) {
 		it := e.Iterate(engine.IterOptions{Lower: lower, Upper: upper, At: at})
 		defer it.Close()
 		for it.Next() {
-			if r := it.Row(); len(r.Value) > 0 && counts(r) {
+			if r := it.Row(); len(r.Value) > 0 {
 				fmt.Fprintf(h, "%x=%x@%d\n", r.Key, r.Value, r.Stamp)
 				if first == 0 {
 					first = r.Stamp
@@ -335,7 +215,7 @@ func digest(t *testing.T, e engine.Engine) (uint64, row.Meta) {
 	for _, prefix := range []byte{row.PrefixKey, row.PrefixLease, row.PrefixAttachment, row.PrefixAuth, row.PrefixGateway} {
 		rows([]byte{prefix}, []byte{prefix + 1}, view.Stamp)
 	}
-	// Those of sessions are written with each batch, at its end.
+	// Those of sessions are written with each checkpoint.
 	it := e.Iterate(engine.IterOptions{Lower: []byte{row.PrefixSession}, Upper: []byte{row.PrefixSession + 1}, At: view.Stamp})
 	defer it.Close()
 	for it.Next() {
@@ -343,29 +223,39 @@ func digest(t *testing.T, e engine.Engine) (uint64, row.Meta) {
 			fmt.Fprintf(h, "%x=%x\n", r.Key, r.Value)
 		}
 	}
+	must(t, it.Err())
 	return h.Sum64(), view.Meta
 }
 
-// purge gives up, as a store does in the background, what was compacted and is synced.
-func purge(t *testing.T, state *mvcc.State, e engine.Engine) {
-	ctx, cancel := context.WithCancel(t.Context())
-	defer cancel()
-	view := state.View()
-	if view.Compact < 0 || engine.Stamp(view.CompactStamp) > e.Synced().Stamp || view.Stamp > state.Committed().Stamp {
+// checkAttachments fails the test if an attachment has outlived its lease.
+func checkAttachments(t *testing.T, rows *rowstore.Store, at engine.Stamp) {
+	owners := mvcc.NewOwners(rows, at)
+	defer owners.Close()
+	it := rows.Iterate(engine.IterOptions{Lower: []byte{row.PrefixAttachment}, Upper: []byte{row.PrefixAttachment + 1}, At: at})
+	defer it.Close()
+	for it.Next() {
+		if alive, err := owners.Alive(it.Row()); err != nil || !alive && len(it.Row().Value) > 0 {
+			t.Errorf("attachment %q has no lease: %v", it.Row().Key, err)
+		}
+	}
+	must(t, it.Err())
+}
+
+// purge removes the compacted versions from the index and perhaps from the segments, if a checkpoint
+// covers the compaction.
+func purge(t *testing.T, state *mvcc.State, r *rand.Rand) {
+	view, proceed := state.View(), func() error { return nil }
+	if view.Compact <= mvcc.FirstRevision || engine.Stamp(view.CompactStamp) > state.Rows.Synced().Stamp {
 		return
 	}
-	c := compact.New(state,
-		func(context.Context, engine.Stamp) error { return nil },
-		func(_ context.Context, begin func()) error { begin(); return nil },
-		func() {}, slog.New(slog.DiscardHandler), prometheus.NewCounter(prometheus.CounterOpts{Name: "purged"}))
-	done := make(chan error, 1)
-	go func() { done <- c.Run(ctx) }()
-	if err := c.Wait(ctx, view.Compact); err != nil {
-		t.Error(err)
-	}
-	cancel()
-	if err := <-done; err != nil {
-		t.Error(err)
+	floor, err := state.StampOf(view.Compact)
+	must(t, err)
+	state.Purging(view.Compact)
+	_, err = state.Rows.Purge(floor, proceed)
+	must(t, err)
+	if r.IntN(3) > 0 {
+		must(t, state.Rows.Seal())
+		must(t, state.Rows.Collect(view.Compact, proceed))
 	}
 }
 
@@ -380,9 +270,9 @@ func TestLargeRevisionHasSeveralHistoryRows(t *testing.T) {
 		w.do(logpb.Command_PUT, &etcdserverpb.PutRequest{Key: fmt.Appendf(nil, "%06d", i)})
 	}
 	w.do(logpb.Command_DELETE_RANGE, &etcdserverpb.DeleteRangeRequest{Key: []byte{0}, RangeEnd: []byte{0}})
-	w.commit()
+	w.checkpoint()
 	v := w.machine.View()
-	it := w.engine.Iterate(engine.IterOptions{Lower: row.HistoryKey(v.Revision), Upper: row.HistoryKey(v.Revision + 1), At: v.Stamp})
+	it := w.rows.Iterate(engine.IterOptions{Lower: row.HistoryKey(v.Revision), Upper: row.HistoryKey(v.Revision + 1), At: v.Stamp})
 	defer it.Close()
 	rows, deleted := 0, 0
 	for ; it.Next(); rows++ {
@@ -397,7 +287,6 @@ func TestLargeRevisionHasSeveralHistoryRows(t *testing.T) {
 	}
 }
 
-// TestSessionsAreBounded: the one that was quiet for the longest time goes.
 // TestExpiryIsBounded: leases with large values that end together take more than one revision,
 // whose watchers are told what was there before.
 func TestExpiryIsBounded(t *testing.T) {
@@ -418,6 +307,7 @@ func TestExpiryIsBounded(t *testing.T) {
 	}
 }
 
+// TestSessionsAreBounded: the one that was quiet for the longest time goes.
 func TestSessionsAreBounded(t *testing.T) {
 	w := newWorld(t, true)
 	open := func(i int) {

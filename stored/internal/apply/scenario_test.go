@@ -3,6 +3,7 @@ package apply_test
 import (
 	"context"
 	"fmt"
+	"math/rand/v2"
 	"regexp"
 	"strings"
 	"testing"
@@ -20,14 +21,14 @@ import (
 	"github.com/quartet-kv/quartet/services/keyspace"
 	"github.com/quartet-kv/quartet/services/kv"
 	"github.com/quartet-kv/quartet/stored/internal/apply"
-	"github.com/quartet-kv/quartet/stored/internal/engine"
-	"github.com/quartet-kv/quartet/stored/internal/engine/memory"
 	"github.com/quartet-kv/quartet/stored/internal/mvcc"
 	"github.com/quartet-kv/quartet/stored/internal/outcome"
+	"github.com/quartet-kv/quartet/stored/internal/rowstore"
+	"github.com/quartet-kv/quartet/stored/internal/rowstore/rowstoretest"
 )
 
 // TestScenarios runs testdata/scenarios/*.txt twice: with all keys in the keyspace, and
-// with a keyspace that knows nothing but what was not committed. The answers
+// with a keyspace that was not filled. The answers
 // must not differ.
 func TestScenarios(t *testing.T) {
 	for _, complete := range []bool{true, false} {
@@ -40,12 +41,12 @@ func TestScenarios(t *testing.T) {
 	}
 }
 
-// world is one state machine and its engine.
+// world is one state machine and its row store.
 type world struct {
 	t        testing.TB
 	complete bool
-	disk     *memory.Disk
-	engine   engine.Engine
+	disk     *rowstoretest.Disk
+	rows     *rowstore.Store
 	state    *mvcc.State
 	machine  *apply.Machine
 
@@ -55,37 +56,53 @@ type world struct {
 }
 
 func newWorld(t testing.TB, complete bool) *world {
-	w := &world{t: t, complete: complete, disk: memory.NewDisk(), next: make(map[uint64]uint64)}
+	w := &world{t: t, complete: complete, disk: rowstoretest.Memory(t), next: make(map[uint64]uint64)}
 	w.load()
 	return w
 }
 
 // load starts the machine on what the disk holds.
 func (w *world) load() {
-	e, err := w.disk.Open()
-	if err != nil {
-		w.t.Fatal(err)
-	}
-	w.engine = e
-	view, err := apply.LoadView(e)
-	if err != nil {
-		w.t.Fatal(err)
-	}
+	w.rows = w.disk.Open(w.t)
+	w.state, w.machine = load(w.t, w.rows, w.complete)
+}
+
+// load returns the machine at the last checkpoint of rows, with a filled or an empty keyspace.
+func load(t testing.TB, rows *rowstore.Store, filled bool) (*mvcc.State, *apply.Machine) {
+	view, err := apply.LoadView(rows)
+	must(t, err)
 	ks := keyspace.New(keyspace.Config{})
 	ks.Begin().Commit(view.Revision)
-	w.state = mvcc.New(ks, e, view)
-	if w.complete {
-		err := mvcc.EngineAscend(e, nil, nil, view.Stamp, func(it *keyspace.Item) bool {
-			return ks.Fill([]keyspace.Item{*it}, 0)
-		})
-		if err != nil {
-			w.t.Fatal(err)
-		}
+	state := mvcc.New(ks, rows, view)
+	if filled {
+		must(t, mvcc.StoredAscend(rows, nil, nil, view.Stamp, func(it *keyspace.Item) bool { return ks.Fill([]keyspace.Item{*it}, 0) }))
 		ks.Filled(0)
 	}
-	if w.machine, err = apply.Load(w.state, view); err != nil {
-		w.t.Fatal(err)
+	m, err := apply.Load(state, view)
+	must(t, err)
+	return state, m
+}
+
+func must(t testing.TB, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
 	}
+}
+
+// beginCheckpoint starts a checkpoint of all that a machine has applied.
+func beginCheckpoint(t testing.TB, m *apply.Machine, rows *rowstore.Store) *rowstore.Checkpoint {
+	pos, err := m.Seal()
+	must(t, err)
+	c, err := rows.Begin(pos)
+	must(t, err)
+	return c
+}
+
+func checkpoint(t testing.TB, m *apply.Machine, rows *rowstore.Store) {
+	pos, err := m.Seal()
+	must(t, err)
+	must(t, rows.Checkpoint(pos))
 }
 
 // apply applies the entries of the log from the machine's position on.
@@ -99,17 +116,7 @@ func (w *world) apply() *apply.Effects {
 	return effects
 }
 
-func (w *world) commit() {
-	if _, any := w.machine.Pending(); !any {
-		return
-	}
-	b := w.machine.Take()
-	if err := w.engine.Commit(b.Position, b.Rows); err != nil {
-		w.t.Fatal(err)
-	}
-	w.machine.Committed(b)
-	w.state.Commit(b.Position, b.Revision)
-}
+func (w *world) checkpoint() { checkpoint(w.t, w.machine, w.rows) }
 
 func (w *world) append(b *logpb.Batch) {
 	payload, err := proto.Marshal(b)
@@ -154,8 +161,8 @@ func (w *world) run(t *testing.T, d *datadriven.TestData) string {
 		return w.show(w.apply())
 	case "batch":
 		return w.batch(d)
-	case "commit":
-		w.commit()
+	case "store-checkpoint":
+		w.checkpoint()
 		return ""
 	case "restart":
 		return w.restart(d)
@@ -230,19 +237,18 @@ func (w *world) batch(d *datadriven.TestData) string {
 	return w.show(w.apply(), responses...)
 }
 
-// restart cuts the power. What was committed since the last sync survives only
-// with survive=true; then the log is applied again.
+// restart cuts the power, with sync=true after a checkpoint and else during one. Unsynced bytes
+// survive only with survive=true. Then the log is applied again.
 func (w *world) restart(d *datadriven.TestData) string {
 	survive, sync := false, false
 	maybeScan(w.t, d, "survive", &survive)
 	maybeScan(w.t, d, "sync", &sync)
-	w.commit()
 	if sync {
-		if _, err := w.engine.Sync(); err != nil {
-			w.t.Fatal(err)
-		}
+		w.checkpoint()
+	} else {
+		beginCheckpoint(w.t, w.machine, w.rows)
 	}
-	w.disk.PowerCut(func(engine.Row) bool { return survive })
+	w.disk.Crash(map[bool]int{true: 100}[survive], rand.New(rand.NewPCG(1, 1)))
 	w.load()
 	from := w.machine.View()
 	w.apply()
@@ -258,9 +264,8 @@ func (w *world) gateways() string {
 }
 
 func (w *world) keys() string {
-	w.commit()
 	var b strings.Builder
-	err := w.state.At(context.Background(), 0).Ascend(nil, nil, 0, func(it *keyspace.Item) bool {
+	err := w.state.At(0).Ascend(nil, nil, 0, func(it *keyspace.Item) bool {
 		fmt.Fprintf(&b, "%s = %q create=%d mod=%d version=%d lease=%d\n", it.Key, it.Value, it.Create, it.Mod, it.Version, it.Lease)
 		return true
 	})
@@ -314,7 +319,6 @@ func (w *world) show(e *apply.Effects, responses ...proto.Message) string {
 func (w *world) response(o *outcome.Outcome, m proto.Message) string {
 	body := o.Body
 	if o.Lazy != nil {
-		w.commit() // what is read later may have to be read from the engine
 		var err error
 		if body, err = o.Lazy.Build(context.Background()); err != nil {
 			w.t.Fatal(err)

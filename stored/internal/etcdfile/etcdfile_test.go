@@ -15,6 +15,7 @@ import (
 	"github.com/quartet-kv/quartet/stored/internal/engine"
 	"github.com/quartet-kv/quartet/stored/internal/engine/memory"
 	"github.com/quartet-kv/quartet/stored/internal/row"
+	"github.com/quartet-kv/quartet/stored/internal/rowstore/rowstoretest"
 )
 
 // save writes a small state with auth enabled, and the checksum behind it.
@@ -38,7 +39,7 @@ func save(t testing.TB) string {
 		t.Fatal(err)
 	}
 	path := filepath.Join(t.TempDir(), "snapshot.db")
-	if err := Write(path, Source{Engine: e, At: 5, Meta: meta, Proceed: func() error { return nil }}); err != nil {
+	if err := Write(path, Source{Rows: e, At: 5, Meta: meta, Proceed: func() error { return nil }}); err != nil {
 		t.Fatal(err)
 	}
 	if err := Seal(path); err != nil {
@@ -55,7 +56,7 @@ func TestAuthStaysEnabled(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		e := memory.New()
+		e := rowstoretest.Memory(t).Open(t)
 		if err := errors.Join(f.Restore(e, 2, 0), f.Close()); err != nil {
 			t.Fatal(err)
 		}

@@ -1,81 +1,149 @@
 package pipeline
 
 import (
+	"context"
+	"math"
+	"strings"
+	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
+	"google.golang.org/protobuf/proto"
 
 	"github.com/quartet-kv/quartet/proto/buspb"
 	"github.com/quartet-kv/quartet/proto/consensuspb"
+	"github.com/quartet-kv/quartet/proto/logpb"
 	"github.com/quartet-kv/quartet/services/clock"
 	"github.com/quartet-kv/quartet/services/keyspace"
 	"github.com/quartet-kv/quartet/services/logid"
+	"github.com/quartet-kv/quartet/services/store/storetest"
 	"github.com/quartet-kv/quartet/stored/internal/apply"
-	"github.com/quartet-kv/quartet/stored/internal/engine/memory"
+	"github.com/quartet-kv/quartet/stored/internal/engine"
 	"github.com/quartet-kv/quartet/stored/internal/leases"
 	"github.com/quartet-kv/quartet/stored/internal/mvcc"
 	"github.com/quartet-kv/quartet/stored/internal/outcome"
 	"github.com/quartet-kv/quartet/stored/internal/publish"
+	"github.com/quartet-kv/quartet/stored/internal/rowstore/rowstoretest"
 )
 
-// applying is a pipeline that applies and commits what the test lets it receive.
-func applying(t *testing.T) *Pipeline {
-	state := mvcc.New(keyspace.New(keyspace.Config{}), memory.New(), mvcc.View{})
+const syncEvery = time.Second
+
+// applying returns a pipeline that applies what the test delivers, and a function that stops it.
+func applying(t *testing.T, disk *rowstoretest.Disk, syncBytes int64) (p *Pipeline, stop func()) {
+	state := mvcc.New(keyspace.New(keyspace.Config{}), disk.Open(t), mvcc.View{})
 	machine, err := apply.Load(state, mvcc.View{})
 	if err != nil {
 		t.Fatal(err)
 	}
 	n, seconds := prometheus.NewGauge(prometheus.GaugeOpts{}), prometheus.ObserverFunc(func(float64) {})
-	p := New(Config{BatchBytesMax: 1 << 20}, Deps{
-		Clock: clock.Real(), Engine: state.Engine, State: state, Machine: machine, Leases: leases.NewFeed(state),
+	p = New(Config{SyncEvery: syncEvery, SyncBytes: syncBytes}, Deps{
+		Clock: clock.Real(), State: state, Machine: machine, Leases: leases.NewFeed(state), Synced: func(engine.Position) {},
 		Hub: outcome.NewHub(0, nil, outcome.Metrics{Bytes: n}), Ring: publish.NewRing(1<<20, &buspb.Batch{At: logid.ID{}.Proto()}),
-		Metrics: Metrics{Entries: n, Commands: n, Revisions: n, Puts: n, Deletes: n, Ranges: n, Txns: n, Applied: n, Revision: n, ApplySeconds: seconds, CommitSeconds: seconds},
+		Metrics: Metrics{
+			Entries: n, Commands: n, Revisions: n, Puts: n, Deletes: n, Ranges: n, Txns: n, Applied: n, Synced: n, Revision: n,
+			ApplySeconds: seconds, CommitSeconds: seconds, SyncSeconds: seconds,
+		},
 	})
-	go p.commit()
-	go func() {
-		defer close(p.commits)
-		if err := p.apply(t.Context()); err != nil {
+	ctx, cancel := context.WithCancel(t.Context())
+	var running sync.WaitGroup
+	running.Go(func() {
+		if err := p.apply(ctx); err != nil {
 			t.Error(err)
 		}
-	}()
-	return p
+	})
+	stop = func() {
+		cancel()
+		running.Wait()
+	}
+	t.Cleanup(stop)
+	return p, stop
 }
 
-// TestSmallCommitsLingerUnlessAReaderWaits. The clock is the test's.
-func TestSmallCommitsLingerUnlessAReaderWaits(t *testing.T) {
+// deliver delivers one entry and waits until the pipeline is idle. Entry 1 opens a session, and each
+// later entry puts a key.
+func deliver(t *testing.T, p *Pipeline, index uint64, key, value string) {
+	t.Helper()
+	batch := &logpb.Batch{Session: 1, FirstSeq: index - 1, Commands: []*logpb.Command{storetest.Put(key, value)}}
+	if index == 1 {
+		batch = &logpb.Batch{Commands: []*logpb.Command{storetest.Command(logpb.Command_SESSION_OPEN, &logpb.SessionOpen{Nonce: []byte("n")})}}
+	}
+	payload, err := proto.Marshal(batch)
+	if err != nil {
+		t.Fatal(err)
+	}
+	p.received <- &consensuspb.DeliverResponse{Epoch: 1, Entries: []*consensuspb.Entry{{Index: index, Term: 1, Payload: payload}}}
+	synctest.Wait()
+}
+
+func wantPosition(t *testing.T, p *Pipeline, when string, applied, synced logid.Index) {
+	t.Helper()
+	synctest.Wait()
+	if a, s := p.State.View().Log.Index, p.State.Rows.Synced().Log.Index; a != applied || s != synced {
+		t.Fatalf("%s: applied %d and synced %d, want %d and %d", when, a, s, applied, synced)
+	}
+}
+
+func TestWhatStartsACheckpoint(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		p := applying(t)
-		deliver := func(index uint64) {
-			p.received <- &consensuspb.DeliverResponse{Epoch: 1, Entries: []*consensuspb.Entry{{Index: index, Term: 1}}}
-		}
-		want := func(when string, index logid.Index) {
-			t.Helper()
-			synctest.Wait()
-			if got := p.State.Committed().Log.Index; got != index {
-				t.Fatalf("%s the engine is at %d, want %d", when, got, index)
-			}
-		}
-		deliver(1)
-		time.Sleep(lingerMax / 2)
-		deliver(2)
-		want("while nobody waits", 0)
-		time.Sleep(lingerMax / 2)
-		want("when the first entry has lingered", 2)
+		const syncBytes = 64 << 10
+		disk := rowstoretest.Memory(t)
+		p, stop := applying(t, disk, syncBytes)
+		deliver(t, p, 1, "", "")
+		time.Sleep(syncEvery / 2) // synctest's clock
+		deliver(t, p, 2, "k", "v")
+		wantPosition(t, p, "within the interval", 2, 0)
+		time.Sleep(syncEvery / 2)
+		wantPosition(t, p, "after the interval", 2, 2)
 
-		deliver(3)
-		want("with a new batch", 2)
-		go p.State.WaitIndex(t.Context(), 3)
-		want("when a reader comes", 3)
+		waited := make(chan error, 1)
+		go func() { waited <- p.WaitSynced(t.Context(), 4) }()
+		deliver(t, p, 3, "k", "v")
+		wantPosition(t, p, "with a caller ahead of the log", 3, 2)
+		deliver(t, p, 4, "k", "v")
+		wantPosition(t, p, "with the caller's entry", 4, 4)
+		if err := <-waited; err != nil {
+			t.Fatal(err)
+		}
 
-		go p.State.WaitIndex(t.Context(), 5)
-		want("with a reader ahead of the log", 3)
-		deliver(4)
-		want("on the way to that reader", 4)
-		deliver(5)
-		want("when its entry has come", 5)
-		deliver(6)
-		want("when it has gone", 5)
+		deliver(t, p, 5, "k", strings.Repeat("v", syncBytes))
+		wantPosition(t, p, "with many unsynced bytes", 5, 5)
+		deliver(t, p, 6, strings.Repeat("k", int(disk.Config.BufferBytes)), "v")
+		wantPosition(t, p, "with a full write buffer", 6, 6)
+
+		deliver(t, p, 7, "k", "v")
+		wantPosition(t, p, "before the stop", 7, 6)
+		stop()
+		wantPosition(t, p, "after the stop", 7, 7)
+	})
+}
+
+// gatedIndex blocks commits of rows until open is closed.
+type gatedIndex struct {
+	engine.Engine
+	open chan struct{}
+}
+
+func (e gatedIndex) Commit(pos engine.Position, rows []engine.Row) error {
+	if len(rows) > 0 {
+		<-e.open
+	}
+	return e.Engine.Commit(pos, rows)
+}
+
+func TestApplyPausesWhenBothWriteBuffersAreFull(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		disk, open := rowstoretest.Memory(t), make(chan struct{})
+		disk.WrapIndex(func(e engine.Engine) engine.Engine { return gatedIndex{e, open} })
+		p, _ := applying(t, disk, math.MaxInt64)
+		release := sync.OnceFunc(func() { close(open) })
+		defer release()
+		for index := range uint64(4) {
+			deliver(t, p, index+1, strings.Repeat("k", int(disk.Config.BufferBytes)), "v")
+		}
+		wantPosition(t, p, "while the engine is blocked", 3, 0)
+		release()
+		wantPosition(t, p, "after the engine has continued", 4, 4)
 	})
 }

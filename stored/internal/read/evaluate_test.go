@@ -10,6 +10,8 @@ import (
 	"github.com/quartet-kv/quartet/services/errs"
 	"github.com/quartet-kv/quartet/stored/internal/engine"
 	"github.com/quartet-kv/quartet/stored/internal/mvcc"
+	"github.com/quartet-kv/quartet/stored/internal/row"
+	"github.com/quartet-kv/quartet/stored/internal/rowstore/rowstoretest"
 )
 
 type failingEngine struct {
@@ -17,11 +19,26 @@ type failingEngine struct {
 	err error
 }
 
-func (e failingEngine) Get([]byte, engine.Stamp) ([]byte, engine.Stamp, error) { return nil, 0, e.err }
+func (e failingEngine) Iterate(opts engine.IterOptions) engine.Iterator {
+	return failingIterator{e.Engine.Iterate(opts), e.err}
+}
+
+type failingIterator struct {
+	engine.Iterator
+	err error
+}
+
+func (failingIterator) Next() bool   { return false }
+func (i failingIterator) Err() error { return i.err }
 
 func TestFailureOfTheEngineSendsTheAskerToAnotherStore(t *testing.T) {
-	for _, err := range []error{engine.ErrClosed, io.ErrUnexpectedEOF} {
-		state := mvcc.New(nil, failingEngine{err: err}, mvcc.View{})
+	for _, err := range []error{engine.ErrClosed, engine.ErrCorrupt, io.ErrUnexpectedEOF} {
+		disk := rowstoretest.Memory(t)
+		rows := disk.Open(t)
+		must(t, rows.Append(engine.Row{Key: row.LeaseKey(0), Value: new(row.Lease).Encode()}))
+		must(t, rows.Checkpoint(engine.Position{}))
+		disk.WrapIndex(func(e engine.Engine) engine.Engine { return failingEngine{e, err} })
+		state := mvcc.New(nil, disk.Open(t), mvcc.View{})
 		state.SetAuth(auth.New())
 		var result storepb.ReadResult
 		NewServer(state, slog.New(slog.DiscardHandler), Metrics{}).evaluate(t.Context(), &storepb.ReadRequest{Kind: storepb.ReadRequest_LEASE}, &result)
