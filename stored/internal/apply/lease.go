@@ -90,7 +90,7 @@ func (m *Machine) deleteAll(keys []keyspace.Item) {
 		ordered[i] = &keys[i]
 	}
 	slices.SortFunc(ordered, func(a, b *keyspace.Item) int { return bytes.Compare(a.Key, b.Key) })
-	m.write.begin(false)
+	m.write.begin()
 	for _, it := range ordered {
 		m.write.delete(*it, m.meta.Revision+1)
 	}

@@ -65,7 +65,8 @@ type Effects struct {
 	// operations of any transaction that read.
 	Txns, Ranges int
 	// Bytes is about what Revisions take.
-	Bytes    int
+	Bytes int
+	// Outcomes are valid until the next call of Apply.
 	Outcomes []outcome.Effect
 	Leases   []*storepb.LeaseChange
 	// Claimed: the lessor's claim changed.
@@ -173,7 +174,7 @@ func (m *Machine) Apply(r *consensuspb.DeliverResponse) (*Effects, error) {
 		return nil, fmt.Errorf("%w: history %s, store has %s", errs.ErrLogMismatch, h, m.history)
 	}
 	m.meta.ClusterID, m.term = r.ClusterId, max(m.term, logid.Term(r.Term))
-	m.effects = &Effects{Prev: m.pos.Log, PrevRevision: m.meta.Revision}
+	m.effects = &Effects{Prev: m.pos.Log, PrevRevision: m.meta.Revision, Outcomes: m.reuseOutcomes()}
 	for _, e := range r.Entries {
 		if logid.Index(e.Index) != m.pos.Log.Index+1 {
 			return nil, fmt.Errorf("%w: index %d after %d", errs.ErrLogMismatch, e.Index, m.pos.Log.Index)
@@ -189,6 +190,15 @@ func (m *Machine) Apply(r *consensuspb.DeliverResponse) (*Effects, error) {
 	m.learn()
 	m.state.Keyspace.Committed(m.meta.Revision)
 	return m.effects, nil
+}
+
+// reuseOutcomes returns the emptied Outcomes of the previous call of Apply.
+func (m *Machine) reuseOutcomes() []outcome.Effect {
+	if m.effects == nil || cap(m.effects.Outcomes) > scratchMax {
+		return nil
+	}
+	clear(m.effects.Outcomes)
+	return m.effects.Outcomes[:0]
 }
 
 // View is the state after what was applied.

@@ -22,7 +22,7 @@ func (m *Machine) applyPut(body []byte) (result, error) {
 	if err := r.decode(body); err != nil {
 		return refused(errMalformedBody)
 	}
-	m.write.begin(false)
+	m.write.begin()
 	prev, reason, err := m.checkPut(present{m}, r)
 	if err != nil || reason != nil {
 		return result{refused: reason}, err
@@ -82,7 +82,7 @@ func (m *Machine) applyDeleteRange(body []byte) (result, error) {
 	if len(req.Key) == 0 {
 		return refused(rpctypes.ErrGRPCEmptyKey)
 	}
-	m.write.begin(false)
+	m.write.begin()
 	if err := m.gatherDelete(present{m}, &req); err != nil {
 		return result{}, err
 	}

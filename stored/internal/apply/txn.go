@@ -44,7 +44,7 @@ func (m *Machine) applyTxn(body []byte) (result, error) {
 	if reason, err := t.check(&req, choices); err != nil || reason != nil {
 		return result{refused: reason}, err
 	}
-	m.write.begin(true) // pending ranges keep parts of the list
+	m.write.begin()
 	response, reason, err := t.gather(&req, choices)
 	if err != nil || reason != nil {
 		return result{refused: reason}, err
@@ -179,6 +179,7 @@ func (t *txn) gatherRange(o *opResponse, req *etcdserverpb.RangeRequest) error {
 	p := &pendingRange{req: req, revision: req.Revision}
 	if req.Revision <= 0 {
 		p.revision, p.over = t.m.meta.Revision, changes[:len(changes):len(changes)]
+		t.m.write.kept = t.m.write.kept || len(changes) > 0
 	}
 	o.ranged = p
 	t.bytes += proto.Size(req) + opOverheadBytes

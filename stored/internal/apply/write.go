@@ -20,7 +20,8 @@ const eventOverheadBytes = 160
 // at all.
 type write struct {
 	changes []change
-	kept    bool
+	// kept is true if a response refers to changes, so that the next command must not reuse them.
+	kept bool
 	// index finds the changes of long commands by key.
 	index   map[string]int
 	learned []keyspace.Item
@@ -39,17 +40,15 @@ type change struct {
 // indexAbove is how many changes are looked through one by one.
 const indexAbove = 8
 
-// begin forgets the changes of the command before. Keep says that somebody may
-// keep a part of the new list, so that it is not used again.
-func (w *write) begin(keep bool) {
-	if keep || w.kept {
+// begin forgets the changes of the command before.
+func (w *write) begin() {
+	if w.kept || cap(w.changes) > scratchMax {
 		w.changes = nil
 	} else {
 		clear(w.changes)
 		w.changes = w.changes[:0]
 	}
-	w.kept = keep
-	w.index = nil
+	w.kept, w.index = false, nil
 }
 
 func (w *write) find(key []byte) (int, bool) {
@@ -223,8 +222,8 @@ func (m *Machine) count(c *change) {
 
 // toEvents encodes what watchers are told, once for all of them.
 func (m *Machine) toEvents(changes []change) {
-	r := &buspb.Revision{Revision: m.meta.Revision, Events: make([]*buspb.Event, len(changes))}
-	events := make([]buspb.Event, len(changes))
+	r, events := newRevision(len(changes))
+	r.Revision = m.meta.Revision
 	for i := range changes {
 		c, e := &changes[i], &events[i]
 		e.Key, e.Kv, e.Delete = c.key, c.encoded, !c.item.Exists()
@@ -235,4 +234,19 @@ func (m *Machine) toEvents(changes []change) {
 		r.Events[i] = e
 	}
 	m.effects.Revisions = append(m.effects.Revisions, r)
+}
+
+// newRevision returns a revision with room for n events. Most revisions have one event, and take
+// one allocation.
+func newRevision(n int) (*buspb.Revision, []buspb.Event) {
+	if n > 1 {
+		return &buspb.Revision{Events: make([]*buspb.Event, n)}, make([]buspb.Event, n)
+	}
+	single := &struct {
+		revision buspb.Revision
+		pointers [1]*buspb.Event
+		events   [1]buspb.Event
+	}{}
+	single.revision.Events = single.pointers[:]
+	return &single.revision, single.events[:]
 }

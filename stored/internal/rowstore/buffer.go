@@ -1,18 +1,25 @@
 package rowstore
 
 import (
+	"sync/atomic"
+
 	"github.com/tidwall/btree"
 )
 
-// entryOverheadBytes is the memory that a buffered entry takes besides its key.
-const entryOverheadBytes = 88
+const (
+	// entryOverheadBytes is the memory that a buffered entry takes besides its key.
+	entryOverheadBytes = 88
+	// tombstoneDiscount lets a buffer hold that many times more tombstones than other entries. A mass
+	// expiry of leases then ends before the engine takes CPU time for its rows.
+	tombstoneDiscount = 8
+)
 
 // buffer holds the entries that the engine does not have yet. One goroutine adds to it, and any
 // goroutine reads it.
 type buffer struct {
 	entries *btree.BTreeG[entry]
-	bytes   int64          // owned by the goroutine that adds
-	hint    btree.PathHint // likewise
+	bytes   atomic.Int64   // with the discount
+	hint    btree.PathHint // owned by the goroutine that adds
 }
 
 func newBuffer() *buffer {
@@ -24,7 +31,11 @@ func (b *buffer) len() int { return b.entries.Len() }
 // add keeps the entry's key. It reports whether the buffer had that version already.
 func (b *buffer) add(e entry) (duplicate bool) {
 	_, duplicate = b.entries.SetHint(e, &b.hint)
-	b.bytes += int64(len(e.key)) + entryOverheadBytes
+	bytes := int64(len(e.key)) + entryOverheadBytes
+	if e.size == 0 {
+		bytes /= tombstoneDiscount
+	}
+	b.bytes.Add(bytes)
 	return duplicate
 }
 

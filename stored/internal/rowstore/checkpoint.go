@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"io"
 
+	"github.com/quartet-kv/quartet/services/clock"
 	"github.com/quartet-kv/quartet/services/invariant"
 	"github.com/quartet-kv/quartet/services/kv"
 	"github.com/quartet-kv/quartet/services/logid"
@@ -69,7 +70,7 @@ func recordOf(r engine.Row) (segment.Record, error) {
 }
 
 // Full reports whether the write buffer has reached its size, so that a checkpoint is due.
-func (s *Store) Full() bool { return s.buffer.bytes >= s.config.BufferBytes }
+func (s *Store) Full() bool { return s.buffer.bytes.Load() >= s.config.BufferBytes }
 
 // Unsynced returns the bytes that were appended since the last Begin.
 func (s *Store) Unsynced() int64 { return s.unsynced }
@@ -107,25 +108,36 @@ func (s *Store) replaceBuffer() *buffer {
 func (c *Checkpoint) Sync() error { return c.store.fail(c.store.log.Sync(c.mark)) }
 
 // Finish writes the write buffer to the engine. Synced then returns the checkpoint's position.
+// Finish lets other work have the CPU, unless the next write buffer is half full.
 func (c *Checkpoint) Finish() error {
-	if err := c.store.flush(c.buffer, c.mark.Next, engine.Stamp(c.mark.Stamp)); err != nil {
+	return c.finish(func() {
+		if s := c.store; s.view.Load().buffers[0].bytes.Load() < s.config.BufferBytes/2 {
+			clock.Rest()
+		}
+	})
+}
+
+func (c *Checkpoint) finish(rest func()) error {
+	if err := c.store.flush(c.buffer, c.mark.Next, engine.Stamp(c.mark.Stamp), rest); err != nil {
 		return err
 	}
 	c.store.synced.Store(&c.mark.Position)
 	return nil
 }
 
-// Checkpoint does Begin, Sync and Finish.
+// Checkpoint does Begin, Sync and Finish, as fast as possible.
 func (s *Store) Checkpoint(pos engine.Position) error {
 	c, err := s.Begin(pos)
 	if err == nil {
 		err = c.Sync()
 	}
 	if err == nil {
-		err = c.Finish()
+		err = c.finish(noRest)
 	}
 	return err
 }
+
+func noRest() {}
 
 // Replay adds the records to the index that it lacks. It calls proceed with its progress from time
 // to time, and stops if proceed returns an error. A later Replay continues from about that point.
@@ -147,7 +159,7 @@ func (s *Store) Replay(proceed func(done, total int64) error) error {
 			continue
 		}
 		s.unsynced = 0
-		if err := s.flush(s.replaceBuffer(), r.Seq+1, engine.Stamp(r.Stamp)); err != nil {
+		if err := s.flush(s.replaceBuffer(), r.Seq+1, engine.Stamp(r.Stamp), noRest); err != nil {
 			return err
 		}
 		if err := proceed(int64(r.Seq-start), int64(end.Next-start)); err != nil {
@@ -155,20 +167,21 @@ func (s *Store) Replay(proceed func(done, total int64) error) error {
 		}
 	}
 	s.unsynced = 0
-	return s.flush(s.replaceBuffer(), end.Next, engine.Stamp(end.Stamp))
+	return s.flush(s.replaceBuffer(), end.Next, engine.Stamp(end.Stamp), noRest)
 }
 
 // flush moves a buffer into the engine and the blocks. It holds the synced records before end.
-func (s *Store) flush(b *buffer, end uint64, stamp engine.Stamp) error {
+// It calls rest after every few milliseconds of work.
+func (s *Store) flush(b *buffer, end uint64, stamp engine.Stamp, rest func()) error {
 	s.writeMu.Lock()
 	defer s.writeMu.Unlock()
 	entries := b.entries.Items()
 	s.indexedAt = engine.Position{Log: logid.ID{Index: logid.Index(end)}, Stamp: max(s.indexedAt.Stamp, stamp)}
-	if err := s.commit(entries); err != nil {
+	if err := s.commit(entries, rest); err != nil {
 		return s.fail(err)
 	}
 	old := s.view.Load()
-	blocks, err := s.addToBlocks(old, entries, end)
+	blocks, err := s.addToBlocks(old, entries, end, rest)
 	if err != nil {
 		return s.fail(err)
 	}
@@ -187,7 +200,7 @@ func (s *Store) flush(b *buffer, end uint64, stamp engine.Stamp) error {
 }
 
 // commit writes ordered entries to the engine. The caller holds writeMu.
-func (s *Store) commit(entries []entry) error {
+func (s *Store) commit(entries []entry, rest func()) error {
 	rows := make([]engine.Row, 0, min(len(entries), commitRowsMax))
 	var values []byte
 	for {
@@ -201,12 +214,14 @@ func (s *Store) commit(entries []entry) error {
 		if entries = entries[len(rows):]; err != nil || len(entries) == 0 {
 			return err
 		}
+		rest()
 	}
 }
 
 // addToBlocks returns the blocks of a view after ordered entries have reached the engine.
-func (s *Store) addToBlocks(v *view, entries []entry, end uint64) ([]*block, error) {
+func (s *Store) addToBlocks(v *view, entries []entry, end uint64, rest func()) ([]*block, error) {
 	blocks := make([]*block, 0, len(v.blocks)+len(entries)/s.config.BlockRows)
+	read := 0 // rows since the last rest
 	for i, old := range v.blocks {
 		limit, n := v.limit(i), 0
 		for n < len(entries) && (limit == nil || !limit.precedes(&entries[n])) {
@@ -233,6 +248,10 @@ func (s *Store) addToBlocks(v *view, entries []entry, end uint64) ([]*block, err
 		}
 		blocks = s.appendSplit(blocks, &b, all, old.lookup.current(old))
 		s.dropLookup(old.lookup)
+		if read += len(all); read >= 4*commitRowsMax {
+			read = 0
+			rest()
+		}
 	}
 	return blocks, nil
 }

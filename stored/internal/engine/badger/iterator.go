@@ -13,6 +13,9 @@ import (
 // the next key, which costs about as much as that many steps.
 const purgedStepsMax = 16
 
+// keptBytes is the size of the allocations that hold the rows of an iterator.
+const keptBytes = 4 << 10
+
 // iterator walks the rows of one of Badger's.
 type iterator struct {
 	e       *Engine
@@ -26,6 +29,7 @@ type iterator struct {
 	// them the iterator has passed.
 	purged  []byte
 	skipped int
+	kept    []byte // the memory of the last rows
 	// unverified is the lowest of Badger's keys at which the iterator may reach a table that is
 	// not verified yet, or nil if there is none.
 	unverified []byte
@@ -162,12 +166,29 @@ func (i *iterator) beyond(key []byte) bool {
 
 // take makes the item the current row, unless there is an error.
 func (i *iterator) take(item *badger.Item, key []byte) bool {
-	i.row = engine.Row{Key: bytes.Clone(key), Stamp: stamp(item.Version())}
+	i.row = engine.Row{Key: i.keep(key), Stamp: stamp(item.Version())}
 	if i.opts.KeysOnly {
 		return true
 	}
-	i.row.Value, i.err = i.e.value(item, i.row.Key, i.row.Stamp)
+	if i.err = item.Value(i.takeValue); i.err != nil {
+		i.err = fmt.Errorf("badger: read %q@%d: %w", key, i.row.Stamp, i.err)
+	}
 	return i.err == nil
+}
+
+func (i *iterator) takeValue(raw []byte) (err error) {
+	i.row.Value, err = i.e.decode(i.keep(raw), i.row.Key, i.row.Stamp)
+	return err
+}
+
+// keep copies bytes that Badger reuses. Many short copies share one allocation.
+func (i *iterator) keep(b []byte) []byte {
+	if len(b) > cap(i.kept)-len(i.kept) {
+		i.kept = make([]byte, 0, max(len(b), keptBytes))
+	}
+	start := len(i.kept)
+	i.kept = append(i.kept, b...)
+	return i.kept[start:len(i.kept):len(i.kept)]
 }
 
 // Row implements engine.Iterator.

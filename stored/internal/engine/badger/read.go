@@ -58,6 +58,11 @@ func (e *Engine) value(item *badger.Item, key []byte, s engine.Stamp) ([]byte, e
 	if err != nil {
 		return nil, fmt.Errorf("badger: read %q@%d: %w", key, s, err)
 	}
+	return e.decode(raw, key, s)
+}
+
+// decode verifies one of Badger's values and returns the row's value, which may be a part of raw.
+func (e *Engine) decode(raw, key []byte, s engine.Stamp) ([]byte, error) {
 	kind, body, err := splitValue(raw, key, s)
 	if err != nil || kind == kindInline {
 		return body, err
