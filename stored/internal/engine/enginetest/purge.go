@@ -19,17 +19,17 @@ func mustPurge(t testing.TB, e engine.Engine, floor engine.Stamp, versions ...en
 	}
 }
 
-// checkAcrossRestarts runs check now, after a restart, after Reclaim and after another restart. It
-// closes the engine.
+// checkAcrossRestarts runs check now, after a restart, after Reclaim and after another restart. No Sync
+// follows Reclaim, so the engine must accept its merged tables by itself. It closes the engine.
 func checkAcrossRestarts(t *testing.T, d Disk, e engine.Engine, check func(engine.Engine)) {
 	t.Helper()
 	defer func() { mustClose(t, e) }()
 	restart := func() {
-		mustSync(t, e)
 		mustClose(t, e)
 		e = d.Open(t)
 	}
 	check(e)
+	mustSync(t, e)
 	restart()
 	check(e)
 	if err := engine.Reclaim(e); err != nil {
