@@ -27,8 +27,7 @@ import (
 //  4. Rename the copy to <engine>.converted, then <engine> to <engine>.format1, and then
 //     <engine>.converted to <engine>. A start completes or undoes these renames.
 //
-// The old files in <engine>.format1 are removed when the new store has been opened. Release 0.1.0 knows
-// neither suffix, so between the renames it refuses the directory and does not start an empty store.
+// The old files in <engine>.format1 are removed when the new store has been opened.
 
 // proceedFunc receives the progress of a long step. An error stops the work.
 type proceedFunc func(step string, done, total int64) error
@@ -55,8 +54,7 @@ func (h home) upgrade(proceed proceedFunc) error {
 	if err := h.copyFormat1(proceed); err != nil {
 		return errors.Join(fmt.Errorf("convert %s to data format 2 (it still has format 1): %w", h.dir(""), err), os.RemoveAll(h.dir(fillingSuffix)))
 	}
-	// Release 0.1.0 accepts any directory that has <engine>.index. The next checkpoint writes that file again.
-	if err := errors.Join(os.RemoveAll(h.dir(indexSuffix)), os.RemoveAll(h.dir(format1Suffix))); err != nil {
+	if err := os.RemoveAll(h.dir(format1Suffix)); err != nil {
 		return err
 	}
 	if err := h.rename(fillingSuffix, convertedSuffix); err != nil {
@@ -78,11 +76,33 @@ func (h home) finishUpgrade() error {
 	} else if err != nil {
 		return err
 	}
-	// Release 0.1.0 may have used the old store since, so the copy may be out of date.
 	if err := os.RemoveAll(h.dir(fillingSuffix)); err != nil {
 		return err
 	}
-	return h.rename(convertedSuffix, fillingSuffix)
+	empty, err := h.isEmptySubstitute()
+	if err != nil {
+		return err
+	}
+	if !empty { // release 0.1.0 may have used the store since, so the copy may be out of date
+		return h.rename(convertedSuffix, fillingSuffix)
+	}
+	if err := h.rename("", fillingSuffix); err != nil {
+		return err
+	}
+	return h.rename(convertedSuffix, "")
+}
+
+// isEmptySubstitute reports whether release 0.1.0 was started between the last two renames of a
+// conversion, and has created a store that is still empty.
+func (h home) isEmptySubstitute() (bool, error) {
+	if _, err := os.Stat(h.dir(format1Suffix)); err != nil {
+		return false, ignoreNotExist(err)
+	}
+	e, err := h.openFormat1()
+	if err != nil {
+		return false, err
+	}
+	return e.Synced() == engine.Position{}, e.Close()
 }
 
 // copyFormat1 leaves a verified copy of the store in <engine>.filling.

@@ -85,7 +85,8 @@ func TestInterruptedConversion(t *testing.T) {
 			must(t, os.CopyFS(old, os.DirFS(o.path(""))))
 			o.requireServes()
 			must(t, os.Rename(o.path(""), converted))
-			partial := t.TempDir()
+			partial, empty := t.TempDir(), config(kind, t.TempDir())
+			must(t, stored.WriteFormat1(empty, engine.Position{}, nil))
 			must(t, os.Mkdir(filepath.Join(partial, "segments"), 0o700))
 			for _, state := range []map[string]string{
 				{"": old, ".filling": partial},
@@ -93,6 +94,8 @@ func TestInterruptedConversion(t *testing.T) {
 				{"": old, ".converted": converted},
 				{"": old, ".converted": partial}, // the copy must not be trusted while the original exists
 				{".format1": old, ".converted": converted},
+				{".format1": old, ".converted": converted, "": filepath.Join(empty.DataDir, kind)}, // release 0.1.0 ran in between
+				{".format1": partial, ".converted": partial, "": old},                              // and it has filled its new store
 				{".format1": old, "": converted},
 				{".format1": partial, "": converted},
 			} {
