@@ -196,7 +196,15 @@ type Member struct {
 	// Release that the member runs.
 	Release string `protobuf:"bytes,16,opt,name=release,proto3" json:"release,omitempty"`
 	// Term that the member is in.
-	Term          uint64 `protobuf:"varint,17,opt,name=term,proto3" json:"term,omitempty"`
+	Term uint64 `protobuf:"varint,17,opt,name=term,proto3" json:"term,omitempty"`
+	// Activity is the conversion or the rebuild of the index that the store is running, with its progress.
+	Activity string `protobuf:"bytes,18,opt,name=activity,proto3" json:"activity,omitempty"`
+	// Index_rebuilds counts how often the store has rebuilt a corrupt index since it started.
+	IndexRebuilds uint64 `protobuf:"varint,19,opt,name=index_rebuilds,json=indexRebuilds,proto3" json:"index_rebuilds,omitempty"`
+	// Scrubbing is true while the store verifies its files.
+	Scrubbing bool `protobuf:"varint,20,opt,name=scrubbing,proto3" json:"scrubbing,omitempty"`
+	// Scrubbed is the Unix time of the last complete scrub; 0 if there was none since the store started.
+	Scrubbed      int64 `protobuf:"varint,21,opt,name=scrubbed,proto3" json:"scrubbed,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -350,6 +358,34 @@ func (x *Member) GetTerm() uint64 {
 	return 0
 }
 
+func (x *Member) GetActivity() string {
+	if x != nil {
+		return x.Activity
+	}
+	return ""
+}
+
+func (x *Member) GetIndexRebuilds() uint64 {
+	if x != nil {
+		return x.IndexRebuilds
+	}
+	return 0
+}
+
+func (x *Member) GetScrubbing() bool {
+	if x != nil {
+		return x.Scrubbing
+	}
+	return false
+}
+
+func (x *Member) GetScrubbed() int64 {
+	if x != nil {
+		return x.Scrubbed
+	}
+	return 0
+}
+
 type Gateway struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Name  string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
@@ -436,7 +472,7 @@ const file_gatewaypb_gateway_proto_rawDesc = "" +
 	"\x06leases\x18\x06 \x01(\x03R\x06leases\x124\n" +
 	"\amembers\x18\a \x03(\v2\x1a.quartet.gateway.v1.MemberR\amembers\x127\n" +
 	"\bgateways\x18\b \x03(\v2\x1b.quartet.gateway.v1.GatewayR\bgateways\x12\x16\n" +
-	"\x06alarms\x18\t \x03(\tR\x06alarms\"\xb3\x03\n" +
+	"\x06alarms\x18\t \x03(\tR\x06alarms\"\xb0\x04\n" +
 	"\x06Member\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x12\n" +
@@ -459,7 +495,11 @@ const file_gatewaypb_gateway_proto_rawDesc = "" +
 	"\atrouble\x18\x0e \x01(\tR\atrouble\x12\x14\n" +
 	"\x05waits\x18\x0f \x01(\tR\x05waits\x12\x18\n" +
 	"\arelease\x18\x10 \x01(\tR\arelease\x12\x12\n" +
-	"\x04term\x18\x11 \x01(\x04R\x04term\"r\n" +
+	"\x04term\x18\x11 \x01(\x04R\x04term\x12\x1a\n" +
+	"\bactivity\x18\x12 \x01(\tR\bactivity\x12%\n" +
+	"\x0eindex_rebuilds\x18\x13 \x01(\x04R\rindexRebuilds\x12\x1c\n" +
+	"\tscrubbing\x18\x14 \x01(\bR\tscrubbing\x12\x1a\n" +
+	"\bscrubbed\x18\x15 \x01(\x03R\bscrubbed\"r\n" +
 	"\aGateway\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x16\n" +
 	"\x06member\x18\x02 \x01(\tR\x06member\x12\x1f\n" +

@@ -96,14 +96,14 @@ func writeStatus(to io.Writer, c *gatewaypb.Cluster, format string) error {
 	}
 	fmt.Fprintf(to, "cluster %s, term %d, revision %d (compacted at %d), %d keys, %s\n\n", c.Id, c.Term, c.Revision, c.CompactRevision, c.Keys, leases)
 	w := tabwriter.NewWriter(to, 0, 0, 2, ' ', 0)
-	fmt.Fprintln(w, "MEMBER\tRELEASE\tROLE\tCOMMIT\tBEHIND\tENGINE\tLIVE\tHISTORY\tDISK\tSTATE")
+	fmt.Fprintln(w, "MEMBER\tRELEASE\tROLE\tCOMMIT\tBEHIND\tENGINE\tLIVE\tHISTORY\tDISK\tSCRUBBED\tREBUILDS\tSTATE")
 	for _, m := range c.Members {
 		state := cmp.Or(m.Trouble, m.Waits, "well")
 		if m.Trouble == "" && m.Waits == "" && m.Role == "learner" {
 			state = "ready to be promoted"
 		}
-		fmt.Fprintf(w, "%s\t%s\t%s\t%d\t%d\t%s\t%s\t%s\t%s\t%s\n", cmp.Or(m.Name, m.Id), cmp.Or(m.Release, "-"), m.Role, m.Commit, m.Behind, cmp.Or(m.Engine, "-"),
-			size(m.LiveBytes), size(m.DataBytes-min(m.DataBytes, m.LiveBytes)), size(m.DiskBytes), state)
+		fmt.Fprintf(w, "%s\t%s\t%s\t%d\t%d\t%s\t%s\t%s\t%s\t%s\t%d\t%s\n", cmp.Or(m.Name, m.Id), cmp.Or(m.Release, "-"), m.Role, m.Commit, m.Behind, cmp.Or(m.Engine, "-"),
+			size(m.LiveBytes), size(m.DataBytes-min(m.DataBytes, m.LiveBytes)), size(m.DiskBytes), scrubbed(m), m.IndexRebuilds, state)
 	}
 	fmt.Fprintln(w, "\nGATEWAY\tSPEAKS FOR\tWATCHERS\tCLIENTS")
 	for _, g := range c.Gateways {
@@ -113,6 +113,18 @@ func writeStatus(to io.Writer, c *gatewaypb.Cluster, format string) error {
 		fmt.Fprintf(w, "\nALARM %s\n", a)
 	}
 	return w.Flush()
+}
+
+// scrubbed returns the age of the last complete scrub as one word, so that scripts can split the columns.
+func scrubbed(m *gatewaypb.Member) string {
+	switch {
+	case m.Scrubbing:
+		return "running"
+	case m.Scrubbed == 0:
+		return "-"
+	default:
+		return max(0, time.Since(time.Unix(m.Scrubbed, 0))).Truncate(time.Second).String()
+	}
 }
 
 func size(bytes int64) string { return humanize.Bytes(uint64(max(bytes, 0))) }

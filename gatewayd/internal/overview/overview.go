@@ -118,6 +118,7 @@ func member(m *consensuspb.Member, a answers) *gatewaypb.Member {
 		Term: a.ordered.GetTerm(), Commit: a.ordered.GetCommit(), Applied: a.kept.GetApplied().GetIndex(),
 		LogEntries: a.ordered.GetLast() - min(a.ordered.GetFirst(), a.ordered.GetLast()),
 		Engine:     a.kept.GetEngine(), LiveBytes: a.kept.GetLiveBytes(), DataBytes: a.kept.GetDataBytes(), DiskBytes: a.kept.GetDiskBytes(),
+		Activity: a.kept.GetActivity(), IndexRebuilds: a.kept.GetIndexRebuilds(), Scrubbing: a.kept.GetScrubbing(), Scrubbed: a.kept.GetScrubbed(),
 		Lessor: a.lent.GetPrimary(), Trouble: trouble(m, a),
 	}
 }
@@ -148,6 +149,8 @@ func trouble(m *consensuspb.Member, a answers) string {
 		return "stored does not answer"
 	case a.kept.Fenced != "":
 		return "fenced: " + a.kept.Fenced
+	case a.kept.Activity != "":
+		return "its store is " + a.kept.Activity
 	case a.kept.Filling:
 		return "its store is being filled"
 	case a.lent == nil:
