@@ -64,6 +64,23 @@ groups:
         annotations:
           summary: "Store {{ $labels.instance }} is damaged, or not what the others are, and serves nothing"
           action: Keep its data directory. If quartet status shows a healthy store on another member, run etcdctl alarm disarm to copy that store. Otherwise restore a snapshot into a new directory.
+      - alert: QuartetIndexRebuilt
+        # A rebuild at the start can precede the first scrape, and then the counter never increases.
+        expr: |
+          increase(quartet_stored_index_rebuilds_total[1h]) > 0
+            or quartet_stored_index_rebuilds_total > 0 unless quartet_stored_index_rebuilds_total offset 1h
+        labels: {severity: ticket}
+        annotations:
+          summary: "Store {{ $labels.instance }} found its index corrupt and rebuilt it"
+          action: No data was lost. The store's log gives the cause. Check the disk and the memory of the machine, and replace the member if this recurs.
+      - alert: QuartetScrubOverdue
+        # Stores with --scrub-interval=0 have verified no bytes and are excluded.
+        expr: time() - quartet_stored_scrub_timestamp_seconds > 24 * 3600 and quartet_stored_scrubbed_bytes_total > 0
+        for: 24h
+        labels: {severity: ticket}
+        annotations:
+          summary: "Store {{ $labels.instance }} has not finished a scrub for more than a day"
+          action: Corruption of data that no client reads stays undetected. Check --scrub-interval and the read throughput of the disk.
       - alert: QuartetSpaceQuota
         expr: etcd_mvcc_db_total_size_in_use_in_bytes / (etcd_server_quota_backend_bytes > 0) > 0.9
         for: 10m

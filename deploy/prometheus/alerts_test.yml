@@ -62,3 +62,39 @@ tests:
             exp_annotations:
               summary: 95% of the space quota is in use; at all of it writes are refused
               action: Compact old revisions, delete keys, or raise the quota.
+  - name: one store rebuilds its index while it runs, and one before its first scrape
+    interval: 1m
+    input_series:
+      - {series: 'quartet_stored_index_rebuilds_total{instance="a"}', values: '0x70 1x130'}
+      - {series: 'quartet_stored_index_rebuilds_total{instance="b"}', values: '_x70 1x130'}
+      - {series: 'quartet_stored_index_rebuilds_total{instance="c"}', values: '0x200'}
+    alert_rule_test:
+      - {eval_time: 65m, alertname: QuartetIndexRebuilt}
+      - eval_time: 80m
+        alertname: QuartetIndexRebuilt
+        exp_alerts:
+          - exp_labels: {severity: ticket, instance: a}
+            exp_annotations:
+              summary: Store a found its index corrupt and rebuilt it
+              action: &rebuilt No data was lost. The store's log gives the cause. Check the disk and the memory of the machine, and replace the member if this recurs.
+          - exp_labels: {severity: ticket, instance: b}
+            exp_annotations: {summary: Store b found its index corrupt and rebuilt it, action: *rebuilt}
+      - {eval_time: 140m, alertname: QuartetIndexRebuilt}
+  - name: one store finishes no scrub, one scrubs regularly, and one has scrubs disabled
+    interval: 4m
+    input_series:
+      - {series: 'quartet_stored_scrub_timestamp_seconds{instance="a"}', values: '0x750'}
+      - {series: 'quartet_stored_scrubbed_bytes_total{instance="a"}', values: '1+1x750'}
+      - {series: 'quartet_stored_scrub_timestamp_seconds{instance="b"}', values: '0+240x750'}
+      - {series: 'quartet_stored_scrubbed_bytes_total{instance="b"}', values: '1+1x750'}
+      - {series: 'quartet_stored_scrub_timestamp_seconds{instance="c"}', values: '0x750'}
+      - {series: 'quartet_stored_scrubbed_bytes_total{instance="c"}', values: '0x750'}
+    alert_rule_test:
+      - {eval_time: 47h, alertname: QuartetScrubOverdue}
+      - eval_time: 49h
+        alertname: QuartetScrubOverdue
+        exp_alerts:
+          - exp_labels: {severity: ticket, instance: a}
+            exp_annotations:
+              summary: Store a has not finished a scrub for more than a day
+              action: Corruption of data that no client reads stays undetected. Check --scrub-interval and the read throughput of the disk.
