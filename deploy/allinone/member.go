@@ -46,6 +46,8 @@ type Options struct {
 	ConsoleListen []string
 	// ConnectionAgeMax is gatewayd's, CheckpointInterval leased's.
 	ConnectionAgeMax, CheckpointInterval time.Duration
+	// ScrubInterval is the pause between two verifications of the store's files; 0 disables them.
+	ScrubInterval time.Duration
 	// Memory is the member's memory budget.
 	Memory Memory
 }
@@ -55,7 +57,7 @@ func DefaultOptions() Options {
 	store := stored.DefaultConfig()
 	return Options{
 		Engine: store.Engine, DiskReserveBytes: store.DiskReserveBytes, LogLagBytes: consensusd.DefaultConfig().LogLagBytes,
-		CheckpointInterval: leased.DefaultConfig().CheckpointInterval,
+		CheckpointInterval: leased.DefaultConfig().CheckpointInterval, ScrubInterval: store.ScrubInterval,
 	}
 }
 
@@ -162,6 +164,7 @@ func (m *member) daemons() ([]daemon.Service, error) {
 	sc.Name, sc.DataDir, sc.Engine = m.Name, filepath.Join(m.DataDir, "store"), m.Engine
 	sc.MemberConsensus = []string{m.self}
 	sc.QuotaBytes, sc.DiskReserveBytes, sc.CompareKeysInterval = m.QuotaBytes, m.DiskReserveBytes, m.CorruptCheck
+	sc.ScrubInterval = m.ScrubInterval
 	m.Memory.configureStore(&sc, 1)
 	s, err := stored.New(sc, stored.Deps{Log: m.log.With("daemon", "stored"), Metrics: m.metrics("stored"), Dialer: m.dialer})
 	if err != nil {

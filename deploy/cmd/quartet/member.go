@@ -84,6 +84,7 @@ there yet are refused. Quartet's own flags have QUARTET_MEMBER_* variables.`,
 	cmd.Flags().StringSliceVar(&own.ConsoleListen, "console-listen", nil, "addresses for a page that shows the cluster, its keys and events (Quartet's own flag)")
 	cmd.Flags().DurationVar(&own.ConnectionAgeMax, "max-connection-age", 0, "age at which clients are asked to connect anew, to spread them over members; 0 is never (Quartet's own flag)")
 	cmd.Flags().DurationVar(&own.CheckpointInterval, "checkpoint-interval", own.CheckpointInterval, "how much longer than granted a lease may live for changes of the leader (Quartet's own flag)")
+	cmd.Flags().DurationVar(&own.ScrubInterval, "scrub-interval", own.ScrubInterval, "pause between two verifications of the store's segments and index, of which the first runs at the start; 0 disables them (Quartet's own flag)")
 	memory := pflag.NewFlagSet("memory", pflag.ContinueOnError)
 	own.Memory.AddFlags(memory)
 	memory.VisitAll(func(f *pflag.Flag) { f.Usage += " (Quartet's own flag)" })
