@@ -31,11 +31,18 @@ func (f fixture) layout() layout {
 	return layout{mode: parts[0], engine: parts[1], size: 1, portable: true}
 }
 
-// open starts a program on a copy of the fixture.
-func (f fixture) open(t *testing.T, program string) *cluster {
+// extract returns a cluster on a copy of the fixture, and starts nothing.
+func (f fixture) extract(t *testing.T) *cluster {
 	t.Helper()
 	c := newCluster(t, f.layout())
 	run(t, ".", "tar", "-xzf", f.archive(), "-C", c.dir)
+	return c
+}
+
+// open starts a program on a copy of the fixture.
+func (f fixture) open(t *testing.T, program string) *cluster {
+	t.Helper()
+	c := f.extract(t)
 	if f.snapshot() {
 		run(t, c.dir, program, "snapshot", "restore", snapshotFile, "--data-dir=data/m1", "--engine="+c.engine, "--bump-revision=0")
 	}

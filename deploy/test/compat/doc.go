@@ -1,12 +1,14 @@
 // Package compat tests that this build is compatible with release 0.1.0.
 //
-//	TestData            opens data directories and a snapshot file that the release wrote
-//	TestCommandLine     checks its commands, flags, environment variables and configuration keys
-//	TestHTTP            checks its HTTP routes and metrics
-//	TestRollingUpgrade  upgrades a cluster of the release under load
-//	TestProtocolWindow  checks which protocol versions may run in one cluster
+//	TestData                   opens data directories and a snapshot file that the release wrote
+//	TestKillDuringConversion   kills a store while it converts such a directory to data format 2
+//	TestCommandLine            checks its commands, flags, environment variables and configuration keys
+//	TestHTTP                   checks its HTTP routes and metrics
+//	TestRollingUpgrade         upgrades a cluster of the release under load, and downgrades a member
+//	TestReleaseAndDataFormats  runs the release on directories that this build has left
+//	TestProtocolWindow         checks which protocol versions may run in one cluster
 //
-// The first three tests need only the files in testdata. The last two build other programs, so
+// The first four tests need only the files in testdata. The last three build other programs, so
 // they run only with QUARTET_TESTS=compat. The script .ci/compat checks exported Go names and
 // protos.
 //

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"os"
 	"slices"
 	"strings"
 	"testing"
@@ -37,7 +38,7 @@ func TestRollingUpgrade(t *testing.T) {
 			for _, m := range u.members {
 				u.replace(t, m, present)
 			}
-			u.replace(t, u.members[0], release)
+			u.downgrade(t, u.members[0], release)
 			u.load.stop()
 			u.verify(t)
 		})
@@ -98,8 +99,7 @@ func (u upgrade) joinAndLeave(t *testing.T, program string) {
 	u.members = u.members[:3]
 }
 
-// replace restarts the processes of a member with another program, one at a time. Afterwards each
-// member leads once, so that old members follow new leaders and new members follow old leaders.
+// replace restarts the processes of a member with another program, one at a time.
 func (u upgrade) replace(t *testing.T, m *member, program string) {
 	t.Helper()
 	for _, p := range m.processes {
@@ -107,6 +107,36 @@ func (u upgrade) replace(t *testing.T, m *member, program string) {
 		p.start(t, program)
 		u.load.waitWrites(t, u.cluster, 0, 1, 2)
 	}
+	u.rotateLeadership(t)
+}
+
+// downgrade takes a member back to a release that cannot read its store. The member keeps its Raft
+// log, and its new store copies the state from another member.
+func (u upgrade) downgrade(t *testing.T, m *member, release string) {
+	t.Helper()
+	for _, p := range slices.Backward(m.processes) {
+		p.stop(t)
+	}
+	m.storeProcess().requireRefusal(t, release)
+	must(t, os.Rename(u.storeDir(m), u.storeDir(m)+".format2"))
+	earlier := len(m.storeProcess().log())
+	for _, p := range m.processes {
+		p.start(t, release)
+	}
+	u.eventually(t, "the state transfer to "+m.name, func(context.Context) error {
+		if !strings.Contains(m.storeProcess().log()[earlier:], "store filled") {
+			return errors.New(`the store did not log "store filled"`)
+		}
+		return nil
+	})
+	u.load.waitWrites(t, u.cluster, 0, 1, 2)
+	u.rotateLeadership(t)
+}
+
+// rotateLeadership lets each member lead once, so that old members follow new leaders and new members
+// follow old leaders.
+func (u upgrade) rotateLeadership(t *testing.T) {
+	t.Helper()
 	for _, leader := range u.members {
 		u.transferLeadership(t, leader)
 		u.writeMixed(t, leader.client)
