@@ -1,6 +1,7 @@
 package acceptance
 
 import (
+	"cmp"
 	"context"
 	"crypto/rand"
 	"errors"
@@ -9,6 +10,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strings"
 	"syscall"
@@ -21,8 +23,10 @@ import (
 	"golang.org/x/sys/unix"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials/insecure"
+	"google.golang.org/protobuf/encoding/protojson"
 
 	"github.com/quartet-kv/quartet/deploy/harness"
+	"github.com/quartet-kv/quartet/proto/gatewaypb"
 )
 
 // noResponseWithin is how long a test waits for a response that it expects to be an error.
@@ -85,8 +89,10 @@ func TestFailedMergeLosesNoKeys(t *testing.T) {
 		s := newScene(t, tg)
 		s.ctx = ctx
 		s.fillKeys(keys, 8, 1000)
+		s.fillKeys(keys/20, 8, 1000) // too little garbage for the store to reclaim by itself
 		allKeys := clientv3.OpGet(s.prefix, clientv3.WithPrefix(), clientv3.WithKeysOnly())
 		s.wantKeys("before the merge", keys, allKeys)
+		s.must(&pb.CompactionRequest{Revision: s.revision(), Physical: true}) // gives Defragment a reason to rewrite segments
 		// The limit on the size of files makes the store fail to create large ones.
 		limit := &unix.Rlimit{Cur: 64 << 10, Max: unix.RLIM_INFINITY}
 		noError(t, unix.Prlimit(pidOf(tg, "stored-1"), unix.RLIMIT_FSIZE, limit, nil))
@@ -103,8 +109,9 @@ func TestFailedMergeLosesNoKeys(t *testing.T) {
 	}, harness.Split)
 }
 
-// overwritePage writes random bytes over 4 KiB in the middle of the largest file below dir.
-func overwritePage(t *testing.T, dir string) {
+// overwritePage writes random bytes over 4 KiB in the middle of the largest file below dir whose name
+// has the suffix.
+func overwritePage(t *testing.T, dir, suffix string) {
 	t.Helper()
 	largest, size := "", int64(0)
 	noError(t, filepath.WalkDir(dir, func(path string, entry fs.DirEntry, err error) error {
@@ -112,7 +119,7 @@ func overwritePage(t *testing.T, dir string) {
 			return err
 		}
 		info, err := entry.Info()
-		if err == nil && info.Size() > size {
+		if err == nil && info.Size() > size && strings.HasSuffix(path, suffix) {
 			largest, size = path, info.Size()
 		}
 		return err
@@ -131,11 +138,8 @@ func TestCorruptPageFencesTheStore(t *testing.T) {
 	onFresh(t, harness.Options{Members: 1}, func(t *testing.T, tg *target) {
 		s := newScene(t, tg)
 		s.fillKeys(keys, 8, 256)
-		// After a second start no engine keeps the keys in its write-ahead log.
 		noError(t, tg.Halt(s.ctx))
-		noError(t, tg.Launch(s.ctx))
-		noError(t, tg.Halt(s.ctx))
-		overwritePage(t, filepath.Join(tg.DataDir("m1"), "store"))
+		overwritePage(t, filepath.Join(tg.DataDir("m1"), "store"), ".seg")
 		noError(t, tg.Restart("m1"))
 		eventually(s.ctx, t, "the CORRUPT alarm is raised", func() bool {
 			ctx, cancel := context.WithTimeout(s.ctx, noResponseWithin)
@@ -151,6 +155,61 @@ func TestCorruptPageFencesTheStore(t *testing.T) {
 		absent := clientv3.Compare(clientv3.CreateRevision(lost), "=", 0)
 		if resp, err := tg.client.Txn(ctx).If(absent).Then(clientv3.OpPut(lost, "again")).Commit(); err == nil {
 			t.Errorf("the fenced store applied a transaction: %v", resp)
+		}
+	}, harness.Compact)
+}
+
+func TestScrubFindsACorruptPageOfARunningMember(t *testing.T) {
+	t.Parallel()
+	onFresh(t, harness.Options{Members: 1, Args: []string{"--scrub-interval=50ms"}}, func(t *testing.T, tg *target) {
+		s := newScene(t, tg)
+		s.fillKeys(1000, 8, 256)
+		s.must(&pb.CompactionRequest{Revision: s.revision(), Physical: true}) // waits for a checkpoint
+		overwritePage(t, filepath.Join(tg.DataDir("m1"), "store"), ".seg")
+		eventually(s.ctx, t, "the CORRUPT alarm is raised", func() bool { return hasAlarm(s.ctx, tg, pb.AlarmType_CORRUPT) })
+	}, harness.Compact)
+}
+
+// TestCorruptIndexHeals also checks that quartet status reports the rebuild and the scrub.
+func TestCorruptIndexHeals(t *testing.T) {
+	t.Parallel()
+	const keys = 5000
+	onFresh(t, harness.Options{Members: 1}, func(t *testing.T, tg *target) {
+		s := newScene(t, tg)
+		s.ctx = patientContext(t)
+		s.fillKeys(keys, 8, 16)
+		store := filepath.Join(tg.DataDir("m1"), "store")
+		engine := cmp.Or(*engineFlag, "badger")
+		index := filepath.Join(store, engine, "index")
+		for name, corrupt := range map[string]func(){
+			"a corrupt table": func() {
+				// After another open no engine keeps the rows in its write-ahead log.
+				_, err := tg.Quartet(s.ctx, "store", "verify", "--data-dir", store, "--engine", engine)
+				noError(t, err)
+				overwritePage(t, index, ".sst")
+			},
+			"a removed index": func() { noError(t, os.RemoveAll(index)) },
+		} {
+			noError(t, tg.Halt(s.ctx))
+			corrupt()
+			noError(t, tg.Launch(s.ctx))
+			eventually(s.ctx, t, "the status shows a rebuild and a scrub after "+name, func() bool {
+				out, _ := tg.Quartet(s.ctx, "status", "-w", "json", "--endpoints", tg.Endpoints()[0]) // may fail during the rebuild
+				var status gatewaypb.Cluster
+				if protojson.Unmarshal([]byte(out), &status) != nil {
+					return false
+				}
+				m := status.Members[0]
+				return m.IndexRebuilds == 1 && m.Scrubbed > 0 && m.Trouble == ""
+			})
+			s.wantKeys("after "+name, keys, clientv3.OpGet(s.prefix, clientv3.WithPrefix()))
+			if hasAlarm(s.ctx, tg, pb.AlarmType_CORRUPT) {
+				t.Errorf("%s raised the CORRUPT alarm", name)
+			}
+		}
+		table, err := tg.Quartet(s.ctx, "status", "--endpoints", tg.Endpoints()[0])
+		if err != nil || !regexp.MustCompile(`SCRUBBED +REBUILDS +STATE\n.* \w+s +1 +well\n`).MatchString(table) {
+			t.Errorf("quartet status: %v\n%s", err, table)
 		}
 	}, harness.Compact)
 }

@@ -1,6 +1,7 @@
 package acceptance
 
 import (
+	"cmp"
 	"context"
 	"flag"
 	"fmt"
@@ -209,7 +210,7 @@ func (s *suite) start(t *testing.T, opts harness.Options) *target {
 	if opts.Binaries == nil {
 		opts.Binaries = s.bins
 	}
-	opts.Engine = *engineFlag
+	opts.Engine = cmp.Or(opts.Engine, *engineFlag)
 	opts.Endpoints = strings.Split(*endpointsFlag, ",")
 	c, err := harness.Start(ctx, opts)
 	if err != nil {
