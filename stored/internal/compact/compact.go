@@ -153,6 +153,9 @@ func (c *Compactor) reclaim(ctx context.Context, always bool) error {
 }
 
 func (c *Compactor) collect(ctx context.Context, compact int64) error {
+	if err := c.CheckSpace(); err != nil {
+		return err
+	}
 	if err := c.State.Rows.Seal(); err != nil {
 		return err
 	}
