@@ -1,9 +1,15 @@
 package rowstore
 
 import (
+	"cmp"
+	"hash/maphash"
+	"slices"
+	"sync"
 	"sync/atomic"
 
 	"github.com/tidwall/btree"
+
+	"github.com/quartet-kv/quartet/services/invariant"
 )
 
 const (
@@ -16,35 +22,84 @@ const (
 
 // buffer holds the entries that the engine does not have yet. One goroutine adds to it, and any
 // goroutine reads it.
+//
+// Adding only appends to a list. Readers bring a hash table or a tree up to date when they need one,
+// so a store that serves its reads from the keyspace pays for neither.
 type buffer struct {
-	entries *btree.BTreeG[entry]
-	bytes   atomic.Int64   // with the discount
-	hint    btree.PathHint // owned by the goroutine that adds
+	seed  maphash.Seed
+	bytes atomic.Int64 // with the discount
+
+	mu      sync.Mutex
+	entries []entry // in the order of their arrival; an element never changes
+
+	hashed struct {
+		sync.Mutex
+		newest map[uint64]int // by the hash of the key
+		n      int            // entries that it covers
+	}
+	ordered struct {
+		sync.Mutex
+		tree *btree.BTreeG[entry] // has its own lock
+		n    int
+	}
 }
 
-func newBuffer() *buffer {
-	return &buffer{entries: btree.NewBTreeGOptions(func(a, b entry) bool { return compareEntries(a, b) < 0 }, btree.Options{Degree: 16})}
+func newBuffer(seed maphash.Seed) *buffer {
+	b := &buffer{seed: seed}
+	b.hashed.newest = make(map[uint64]int)
+	b.ordered.tree = btree.NewBTreeG(func(a, b entry) bool { return compareEntries(a, b) < 0 })
+	return b
 }
 
-func (b *buffer) len() int { return b.entries.Len() }
-
-// add keeps the entry's key. It reports whether the buffer had that version already.
-func (b *buffer) add(e entry) (duplicate bool) {
-	_, duplicate = b.entries.SetHint(e, &b.hint)
+// add keeps the entry's key.
+func (b *buffer) add(e entry) {
 	bytes := int64(len(e.key)) + entryOverheadBytes
 	if e.size == 0 {
 		bytes /= tombstoneDiscount
 	}
 	b.bytes.Add(bytes)
-	return duplicate
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if len(b.entries) == cap(b.entries) { // append would grow a long list in small steps
+		b.entries = slices.Grow(b.entries, len(b.entries))
+	}
+	b.entries = append(b.entries, e)
 }
 
-// ascend calls each with the entries after a bound, until it returns false.
+// all returns the entries that were added so far.
+func (b *buffer) all() []entry {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	return b.entries
+}
+
+// newest returns the last entry whose key has a hash, or nil.
+func (b *buffer) newest(hash uint64) *entry {
+	h := &b.hashed
+	h.Lock()
+	defer h.Unlock()
+	entries := b.all()
+	for ; h.n < len(entries); h.n++ {
+		h.newest[maphash.Bytes(b.seed, entries[h.n].key)] = h.n
+	}
+	if i, ok := h.newest[hash]; ok {
+		return &entries[i]
+	}
+	return nil
+}
+
+// ascend calls each with the entries after a bound, in order, until it returns false.
 func (b *buffer) ascend(from bound, each func(entry) bool) {
+	o := &b.ordered
+	o.Lock()
+	for entries := b.all(); o.n < len(entries); o.n++ {
+		o.tree.Set(entries[o.n])
+	}
+	o.Unlock()
 	if from.below == 0 {
 		from = bound{successor(from.key), allStamps}
 	}
-	b.entries.Ascend(entry{key: from.key, stamp: from.below - 1}, each)
+	o.tree.Ascend(entry{key: from.key, stamp: from.below - 1}, each)
 }
 
 // first returns the first entry after a bound.
@@ -54,4 +109,19 @@ func (b *buffer) first(from bound) (found entry, ok bool) {
 		return false
 	})
 	return found, ok
+}
+
+// sorted returns a copy of all entries, in order.
+func (b *buffer) sorted() []entry {
+	all := slices.Clone(b.all())
+	slices.SortFunc(all, func(a, b entry) int {
+		if c := compareEntries(a, b); c != 0 {
+			return c
+		}
+		return cmp.Compare(b.seq, a.seq)
+	})
+	// The engine would keep one row of a version that was appended twice, so the digest must too.
+	distinct := slices.CompactFunc(all, func(a, b entry) bool { return a.stamp == b.stamp && compareEntries(a, b) == 0 })
+	invariant.Check(len(distinct) == len(all), "a version was appended twice")
+	return distinct
 }

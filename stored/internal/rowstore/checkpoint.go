@@ -6,7 +6,6 @@ import (
 	"io"
 
 	"github.com/quartet-kv/quartet/services/clock"
-	"github.com/quartet-kv/quartet/services/invariant"
 	"github.com/quartet-kv/quartet/services/kv"
 	"github.com/quartet-kv/quartet/services/logid"
 	"github.com/quartet-kv/quartet/stored/internal/durable"
@@ -41,10 +40,7 @@ func (s *Store) Append(r engine.Row) error {
 	}
 	s.unsynced += int64(len(r.Key) + len(r.Value))
 	if !isHistory(r.Key) {
-		duplicate := s.buffer.add(entry{key: r.Key, stamp: r.Stamp, seq: record.Seq, size: uint32(len(r.Value))})
-		if invariant.On && duplicate {
-			invariant.Check(false, "version %q@%d was appended twice", r.Key, r.Stamp)
-		}
+		s.buffer.add(entry{key: r.Key, stamp: r.Stamp, seq: record.Seq, size: uint32(len(r.Value))})
 	}
 	return nil
 }
@@ -99,7 +95,7 @@ func (s *Store) Begin(pos engine.Position) (*Checkpoint, error) {
 // replaceBuffer starts a new write buffer and returns the old one, which readers still see.
 func (s *Store) replaceBuffer() *buffer {
 	old := s.buffer
-	s.buffer = newBuffer()
+	s.buffer = newBuffer(s.seed)
 	s.publish(func(v *view) { v.buffers = []*buffer{s.buffer, old} })
 	return old
 }
@@ -175,7 +171,7 @@ func (s *Store) Replay(proceed func(done, total int64) error) error {
 func (s *Store) flush(b *buffer, end uint64, stamp engine.Stamp, rest func()) error {
 	s.writeMu.Lock()
 	defer s.writeMu.Unlock()
-	entries := b.entries.Items()
+	entries := b.sorted()
 	s.indexedAt = engine.Position{Log: logid.ID{Index: logid.Index(end)}, Stamp: max(s.indexedAt.Stamp, stamp)}
 	if err := s.commit(entries, rest); err != nil {
 		return s.fail(err)

@@ -53,19 +53,19 @@ func (s *Store) getNewest(key []byte, at engine.Stamp) ([]byte, engine.Stamp, er
 	if isHistory(key) {
 		return nil, 0, errNotNewest
 	}
-	v := s.view.Load()
+	v, hash := s.view.Load(), maphash.Bytes(s.seed, key)
 	for _, b := range v.buffers {
-		if e, ok := b.first(before(key, at)); ok && bytes.Equal(e.key, key) {
-			if e.size == 0 {
-				return nil, 0, engine.ErrNotFound
-			}
-			r := s.takeReader()
-			defer s.returnReader(r)
-			value, err := s.valueOf(r, &e, at)
-			return value, e.stamp, err
+		switch e := b.newest(hash); {
+		case e == nil:
+		case e.stamp > at || !bytes.Equal(e.key, key):
+			return nil, 0, errNotNewest
+		case e.size == 0:
+			return nil, 0, engine.ErrNotFound
+		default:
+			return s.readVersion(e.seq, key, at)
 		}
 	}
-	found, err := s.lookUp(v, key)
+	found, err := s.lookUp(v, key, hash)
 	switch {
 	case err != nil:
 		return nil, 0, err
@@ -78,8 +78,8 @@ func (s *Store) getNewest(key []byte, at engine.Stamp) ([]byte, engine.Stamp, er
 }
 
 // lookUp finds a key in the lookup table of its block, which it makes if necessary.
-func (s *Store) lookUp(v *view, key []byte) (lookupResult, error) {
-	i, hash := v.find(before(key, allStamps)), maphash.Bytes(s.seed, key)
+func (s *Store) lookUp(v *view, key []byte, hash uint64) (lookupResult, error) {
+	i := v.find(before(key, allStamps))
 	b := v.blocks[i]
 	if found, ok := b.lookup.find(b, hash); ok {
 		return found, nil
@@ -133,6 +133,12 @@ func (s *Store) GetUnverified(key []byte, at engine.Stamp) []byte {
 	value, _, err := s.getNewest(key, at)
 	if !errors.Is(err, errNotNewest) {
 		return value
+	}
+	for _, b := range s.view.Load().buffers {
+		if e, ok := b.first(before(key, at)); ok && bytes.Equal(e.key, key) {
+			value, _, _ = s.readVersion(e.seq, key, at)
+			return value
+		}
 	}
 	var e entry
 	ok := false

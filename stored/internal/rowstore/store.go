@@ -57,7 +57,7 @@ func (c *Config) path(name string) string { return c.FS.PathJoin(c.Dir, name) }
 type Store struct {
 	config Config
 	log    *segment.Log
-	seed   maphash.Seed // of the hashes in lookup tables
+	seed   maphash.Seed // of the hashes in write buffers and lookup tables
 
 	// indexMu is held for reading by every call of the engine, and for writing by Close.
 	indexMu   sync.RWMutex
@@ -138,7 +138,8 @@ func Open(c Config) (*Store, error) {
 	if err != nil {
 		return nil, err
 	}
-	s := &Store{config: c, log: log, seed: maphash.MakeSeed(), buffer: newBuffer(), failed: make(chan struct{})}
+	s := &Store{config: c, log: log, seed: maphash.MakeSeed(), failed: make(chan struct{})}
+	s.buffer = newBuffer(s.seed)
 	if err := s.openIndex(); err != nil {
 		return nil, errors.Join(asIndexError(err), log.Close())
 	}
@@ -282,7 +283,7 @@ type Stats struct {
 func (s *Store) Stats() Stats {
 	stats := Stats{Iterators: s.iterators.Load(), LookupBytes: s.lookupBytes.Load()}
 	for _, b := range s.view.Load().buffers {
-		stats.BufferedRows += int64(b.len())
+		stats.BufferedRows += int64(len(b.all()))
 	}
 	return stats
 }
