@@ -18,6 +18,9 @@ import (
 	"github.com/quartet-kv/quartet/stored/internal/rowstore"
 )
 
+// stepConvert is how Convert reports the rebuild of the index in the new engine.
+const stepConvert = "converting the index"
+
 // StoreInfo is what Convert and Verify found.
 type StoreInfo struct {
 	// Log is the position up to which the store has everything.
@@ -70,7 +73,13 @@ func Convert(dataDir, from, to string, log *slog.Logger, report progress.Func) (
 	if err := syncDir(dataDir); err != nil {
 		return info, err
 	}
-	return target.verify(report)
+	report.Report(stepConvert, 0, 1)
+	return target.verify(func(step string, done, total int64) {
+		if step == stepRebuild {
+			step = stepConvert
+		}
+		report.Report(step, done, total)
+	})
 }
 
 // Rebuild replaces the index of a store with a new one that it builds from the segments, and then
