@@ -35,6 +35,7 @@ over
 
 on 2
 {{operations: log inspect}}
+{{operations: store rebuild}}
 {{operations: store snapshot}}
 {{operations: log repair}}
 {{operations: member recover}}
