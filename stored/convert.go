@@ -46,11 +46,11 @@ func Convert(dataDir, from, to string, log *slog.Logger, report progress.Func) (
 		return info, err
 	}
 	defer release()
-	if _, err := os.Stat(target.dir("")); err == nil { // the last try came so far
-		if info, err = target.verify(report); err != nil {
-			return info, err
+	if _, err := os.Stat(target.dir("")); err == nil {
+		if _, err := os.Stat(source.dir("")); !errors.Is(err, os.ErrNotExist) {
+			return info, fmt.Errorf("both %s and %s exist: compare their revisions with \"quartet store verify\", and move the older one to another place", source.dir(""), target.dir(""))
 		}
-		return info, os.RemoveAll(source.dir(""))
+		return target.verify(report) // the last try has renamed the store, and this completes its index
 	}
 	if err := errors.Join(source.find(), source.refuseFenced()); err != nil {
 		return info, err

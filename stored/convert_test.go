@@ -137,3 +137,15 @@ func TestConvertKilled(t *testing.T) {
 	cfg.Engine = stored.EnginePebble
 	c.sameRows(witness.client, c.start("store", cfg).client)
 }
+
+func TestConvertRefusesAnExistingTarget(t *testing.T) {
+	log := slog.New(slog.DiscardHandler)
+	_, cfg, _ := stoppedStore(t, stored.EngineBadger)
+	must(t, os.Mkdir(filepath.Join(cfg.DataDir, stored.EnginePebble), 0o700))
+	if _, err := stored.Convert(cfg.DataDir, stored.EngineBadger, stored.EnginePebble, log, nil); err == nil {
+		t.Error("Convert accepted an empty directory as its result")
+	}
+	if info, err := stored.Verify(cfg.DataDir, stored.EngineBadger, log, nil); err != nil || info.Keys == 0 {
+		t.Errorf("the source has %d keys and %v", info.Keys, err)
+	}
+}

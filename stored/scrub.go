@@ -3,6 +3,7 @@ package stored
 import (
 	"context"
 	"fmt"
+	"log/slog"
 	"sync/atomic"
 	"time"
 
@@ -24,6 +25,7 @@ const (
 // needs the data.
 type scrubber struct {
 	interval time.Duration
+	log      *slog.Logger
 	bytes    prometheus.Counter
 
 	running  atomic.Bool
@@ -37,8 +39,13 @@ func (s *scrubber) run(ctx context.Context, rows *rowstore.Store) error {
 		return nil
 	}
 	for ; ctx.Err() == nil; _ = clock.Sleep(ctx, s.interval) {
-		if err := s.scrub(ctx, rows); err != nil && ctx.Err() == nil {
-			return fmt.Errorf("scrub: %w", err)
+		err := s.scrub(ctx, rows)
+		if failure := rows.Err(); failure != nil {
+			return fmt.Errorf("scrub: %w", failure)
+		}
+		// An I/O error may be temporary. It proves no corruption, and a restart would only meet it again.
+		if err != nil && ctx.Err() == nil {
+			s.log.Error("the scrub could not read a file; it starts again after its interval", "interval", s.interval, "err", err)
 		}
 	}
 	return nil

@@ -104,7 +104,7 @@ func New(cfg Config, deps Deps) (*Stored, error) {
 	s := &Stored{config: cfg, log: deps.Log, home: home{config: &cfg, log: deps.Log, memory: deps.memory, wrapIndex: deps.wrapIndex}}
 	s.filler = &fill.Filler{Dialer: deps.Dialer, Log: deps.Log, Consensus: cfg.MemberConsensus}
 	s.metrics = newMetrics(deps.Metrics, s.status, s.keyspaceBytes, s.keyspaceComplete, s.rowStats)
-	s.scrubber.interval, s.scrubber.bytes = cfg.ScrubInterval, s.metrics.scrubbed
+	s.scrubber.interval, s.scrubber.log, s.scrubber.bytes = cfg.ScrubInterval, s.log, s.metrics.scrubbed
 	if deps.Bus == nil && cfg.NATS != "" {
 		b, err := nats.Connect(nats.Config{URLs: []string{cfg.NATS}, Name: "stored " + cfg.name(), TLS: deps.BusTLS, Log: deps.Log})
 		if err != nil {
@@ -191,6 +191,9 @@ func (s *Stored) live(ctx context.Context) (*rowstore.Store, error) {
 	corrupt := errors.Is(err, engine.ErrCorrupt) || errors.Is(err, compare.ErrDiverged)
 	if !corrupt && (errors.Is(err, rowstore.ErrIndex) || errors.Is(err, errSlowStart)) {
 		s.life.Store(nil)
+		if errors.Is(err, errDisk) { // the old engine may still write to its directory, so the next start rebuilds
+			return nil, errors.Join(err, s.home.dropIndex())
+		}
 		rows, err := s.recover(ctx, err)
 		if errors.Is(err, engine.ErrCorrupt) {
 			return s.fence(ctx, err)

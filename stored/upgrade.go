@@ -41,12 +41,12 @@ func (h home) isFormat1() bool {
 	return h.config.Engine != EngineMemory && err == nil && !rowstore.Exists(vfs.Default, h.dir(""))
 }
 
-func (h home) openFormat1() (engine.Engine, error) {
+func (h home) openFormat1() (offlineStore, error) {
 	e, err := h.openEngine(h.dir(""))
 	if err != nil {
 		return nil, err
 	}
-	return longkey.New(e, longkey.Format1), nil
+	return longkey.Format1{Engine: e}, nil
 }
 
 // upgrade converts the store from format 1 to format 2.

@@ -8,7 +8,6 @@ import (
 	"container/heap"
 	"encoding/binary"
 	"errors"
-	"fmt"
 	"hash/crc32"
 	"io"
 	"os"
@@ -125,7 +124,7 @@ func (s *Sorter) Close() error {
 // run is a sorted sequence in the file or in memory.
 type run struct {
 	number int
-	next   Item
+	order  uint64 // of the next item
 	done   bool
 
 	items  []Item
@@ -136,29 +135,40 @@ type run struct {
 
 var errCorrupt = errors.New("the temporary file of a sort is corrupt")
 
+// advance finds the order of the next item. Its value stays in the file, because there may be many
+// runs and large values.
 func (r *run) advance() error {
 	if r.done = len(r.items) == 0 && r.left == 0; r.done {
 		return nil
 	}
 	if r.file == nil {
-		r.next, r.items = r.items[0], r.items[1:]
+		r.order = r.items[0].Order
 		return nil
 	}
-	if _, err := io.ReadFull(r.file, r.header[:]); err != nil {
-		return fmt.Errorf("read the temporary file of a sort: %v", err) //nolint:errorlint // io.EOF must not pass for the end of the items
+	err := r.read(r.header[:])
+	r.order = binary.BigEndian.Uint64(r.header[:])
+	return err
+}
+
+// take returns the next item.
+func (r *run) take() (it Item, err error) {
+	if r.file == nil {
+		it, r.items = r.items[0], r.items[1:]
+		return it, nil
 	}
-	n := int64(binary.BigEndian.Uint32(r.header[8:]))
-	if r.left -= headerBytes + n; r.left < 0 {
+	it = Item{Order: r.order, Value: make([]byte, min(r.left, int64(binary.BigEndian.Uint32(r.header[8:]))))}
+	if err = r.read(it.Value); err == nil && binary.BigEndian.Uint32(r.header[12:]) != checksum(r.header[:], it.Value) {
+		err = errCorrupt
+	}
+	return it, err
+}
+
+func (r *run) read(b []byte) error {
+	n, err := io.ReadFull(r.file, b)
+	if r.left -= int64(n); errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) {
 		return errCorrupt
 	}
-	r.next = Item{Order: binary.BigEndian.Uint64(r.header[:]), Value: make([]byte, n)}
-	if _, err := io.ReadFull(r.file, r.next.Value); err != nil {
-		return fmt.Errorf("read the temporary file of a sort: %v", err) //nolint:errorlint // as above
-	}
-	if binary.BigEndian.Uint32(r.header[12:]) != checksum(r.header[:], r.next.Value) {
-		return errCorrupt
-	}
-	return nil
+	return err
 }
 
 // Merged returns sorted items.
@@ -167,10 +177,12 @@ type Merged struct{ runs runHeap }
 // Take returns the next item if its order is at most through.
 func (m *Merged) Take(through uint64) (it Item, ok bool, err error) {
 	first := m.runs[0]
-	if it = first.next; first.done || it.Order > through {
+	if first.done || first.order > through {
 		return Item{}, false, nil
 	}
-	err = first.advance()
+	if it, err = first.take(); err == nil {
+		err = first.advance()
+	}
 	heap.Fix(&m.runs, 0)
 	return it, true, err
 }
@@ -185,7 +197,7 @@ func (h runHeap) Less(i, j int) bool {
 	if a.done || b.done {
 		return !a.done
 	}
-	return cmp.Or(cmp.Compare(a.next.Order, b.next.Order), cmp.Compare(a.number, b.number)) < 0
+	return cmp.Or(cmp.Compare(a.order, b.order), cmp.Compare(a.number, b.number)) < 0
 }
 func (h *runHeap) Push(any) { panic("extsort: runs are never added") }
 func (h *runHeap) Pop() any { panic("extsort: runs are never removed") }

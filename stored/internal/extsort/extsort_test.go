@@ -60,7 +60,11 @@ func TestCorruptRunIsRefused(t *testing.T) {
 	if _, err := s.file.WriteAt([]byte("V"), headerBytes); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := s.Merge(); !errors.Is(err, errCorrupt) {
-		t.Errorf("Merge returned %v", err)
+	m, err := s.Merge()
+	if err != nil {
+		t.Fatal(err)
+	}
+	if _, _, err := m.Take(1); !errors.Is(err, errCorrupt) {
+		t.Errorf("Take returned %v", err)
 	}
 }

@@ -8,28 +8,28 @@ import (
 	"github.com/quartet-kv/quartet/stored/internal/engine"
 )
 
-// Iterate implements engine.Engine.
-func (e *Engine) Iterate(opts engine.IterOptions) engine.Iterator {
+func (l limits) iterate(walk Walk, opts engine.IterOptions) engine.Iterator {
 	own := opts
-	if len(opts.Lower) > e.head {
-		own.Lower = append(bytes.Clone(opts.Lower[:e.head]), 0)
+	if len(opts.Lower) > l.head {
+		own.Lower = append(bytes.Clone(opts.Lower[:l.head]), 0)
 	}
-	if len(opts.Upper) > e.head {
-		own.Upper = e.behind(opts.Upper[:e.head])
+	if len(opts.Upper) > l.head {
+		own.Upper = behind(opts.Upper[:l.head])
 	}
-	return &iterator{Iterator: e.Engine.Iterate(own), engine: e, opts: opts}
+	return &iterator{Iterator: walk(own), walk: walk, limits: l, opts: opts}
 }
 
 // behind is a bound above all keys that share a head.
-func (e *Engine) behind(head []byte) []byte {
+func behind(head []byte) []byte {
 	const hash = 32
 	return append(bytes.Clone(head), bytes.Repeat([]byte{0xff}, hash+1)...)
 }
 
-// iterator is the engine's, with what shares a head put in order.
+// iterator is the index's, with what shares a head put in order.
 type iterator struct {
 	engine.Iterator
-	engine *Engine
+	walk   Walk
+	limits limits
 	opts   engine.IterOptions
 
 	row  engine.Row
@@ -55,11 +55,11 @@ func (i *iterator) Next() bool {
 			return false
 		}
 		row := i.Iterator.Row()
-		if len(row.Key) <= i.engine.head {
+		if len(row.Key) <= i.limits.head {
 			i.row = row
 			return true
 		}
-		if head := row.Key[:i.engine.head]; !bytes.Equal(head, i.head) {
+		if head := row.Key[:i.limits.head]; !bytes.Equal(head, i.head) {
 			i.head, i.row, i.more = head, engine.Row{}, true
 		}
 	}
@@ -69,26 +69,20 @@ func (i *iterator) Next() bool {
 // gather finds the rows that come next among those that share the head.
 func (i *iterator) gather() error {
 	i.more = false
-	it := i.engine.Engine.Iterate(engine.IterOptions{
-		Lower: append(bytes.Clone(i.head), 0), Upper: i.engine.behind(i.head), At: i.opts.At, AllVersions: i.opts.AllVersions,
+	it := i.walk(engine.IterOptions{
+		Lower: append(bytes.Clone(i.head), 0), Upper: behind(i.head), At: i.opts.At, AllVersions: i.opts.AllVersions, KeysOnly: i.opts.KeysOnly,
 	})
 	defer it.Close()
 	var last engine.Row // to be kept, once there is more
 	size := 0
 	for it.Next() {
-		row, ok, err := i.engine.resolve(it.Row())
-		if err != nil {
-			return err
-		}
-		if i.opts.KeysOnly {
-			row.Value = nil
-		}
-		if !ok || !i.toCome(&row) || i.more && i.compare(last, row) < 0 {
+		row := it.Row()
+		if !i.toCome(&row) || i.more && i.compare(last, row) < 0 {
 			continue
 		}
 		i.group = append(i.group, row)
-		if size += len(row.Key) + len(row.Value); size > 2*i.engine.group {
-			size = i.keep(i.engine.group)
+		if size += len(row.Key) + len(row.Value); size > 2*i.limits.group {
+			size = i.keep(i.limits.group)
 			last = i.group[len(i.group)-1]
 		}
 	}

@@ -17,11 +17,13 @@ const (
 	allStamps = engine.Stamp(math.MaxUint64)
 	// blockKeyBytes is the length of all keys of a new block. A block is split at twice that.
 	blockKeyBytes = 64 << 10
+	// blockRowsMin takes precedence over blockKeyBytes, because each block keeps a key in memory.
+	blockRowsMin = 16
 	// recordOverheadBytes estimates what a record takes in a segment besides its key and value.
 	recordOverheadBytes = 8
 )
 
-// entry is one row of the index. Entries are ordered by key, and the newest version comes first.
+// entry is one row of the index, whose key is shortened by longkey.Short. Entries are ordered by key, and the newest version comes first.
 type entry struct {
 	key   []byte
 	stamp engine.Stamp
@@ -97,6 +99,14 @@ func between(a, b *entry) bound {
 	return bound{bytes.Clone(b.key[:n+1]), allStamps}
 }
 
+// sharing returns the bound with the memory of key, if that is the bound's key.
+func (b bound) sharing(key []byte) bound {
+	if bytes.Equal(b.key, key) {
+		b.key = key
+	}
+	return b
+}
+
 // successor returns the smallest key above key.
 func successor(key []byte) []byte { return append(key[:len(key):len(key)], 0) }
 
@@ -119,7 +129,7 @@ func (s *summary) merge(other summary) {
 
 // exceeds reports whether the entries are more than factor times those of a new block.
 func (s *summary) exceeds(blockRows int, factor int64) bool {
-	return s.rows > factor*int64(blockRows) || s.rows > 1 && s.keyBytes > factor*blockKeyBytes
+	return s.rows > factor*int64(blockRows) || s.rows > factor*blockRowsMin && s.keyBytes > factor*blockKeyBytes
 }
 
 // block summarizes the readable entries from its first bound to that of the next block. It is

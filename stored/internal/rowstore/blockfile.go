@@ -3,6 +3,7 @@ package rowstore
 import (
 	"encoding/binary"
 	"fmt"
+	"slices"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 
@@ -67,7 +68,9 @@ func decodeBlocks(raw []byte) (v *view, ok bool) {
 		if shared > uint64(len(last)) || rest > uint64(len(raw)) {
 			return nil, false
 		}
-		last = append(append(make([]byte, 0, shared+rest), last[:shared]...), raw[:rest]...)
+		if last = last[:shared:shared]; rest > 0 {
+			last = slices.Concat(last, raw[:rest])
+		}
 		raw = raw[rest:]
 		b := &block{first: bound{last, engine.Stamp(number() - 1)}, end: v.indexed, lookup: &lookup{}}
 		b.summary = summary{digest: number(), rows: int64(number()), keyBytes: int64(number()), valueBytes: int64(number())}

@@ -10,6 +10,7 @@ import (
 	"github.com/quartet-kv/quartet/services/logid"
 	"github.com/quartet-kv/quartet/stored/internal/durable"
 	"github.com/quartet-kv/quartet/stored/internal/engine"
+	"github.com/quartet-kv/quartet/stored/internal/longkey"
 	"github.com/quartet-kv/quartet/stored/internal/row"
 	"github.com/quartet-kv/quartet/stored/internal/segment"
 )
@@ -40,7 +41,7 @@ func (s *Store) Append(r engine.Row) error {
 	}
 	s.unsynced += int64(len(r.Key) + len(r.Value))
 	if !isHistory(r.Key) {
-		s.buffer.add(entry{key: r.Key, stamp: r.Stamp, seq: record.Seq, size: uint32(len(r.Value))})
+		s.buffer.add(entry{key: longkey.Short(r.Key), stamp: r.Stamp, seq: record.Seq, size: uint32(len(r.Value))})
 	}
 	return nil
 }
@@ -149,7 +150,7 @@ func (s *Store) Replay(proceed func(done, total int64) error) error {
 			return s.fail(err)
 		}
 		if r.Kind != row.PrefixHistory {
-			s.buffer.add(entry{key: keyOf(&r), stamp: engine.Stamp(r.Stamp), seq: r.Seq, size: uint32(len(r.Value))})
+			s.buffer.add(entry{key: longkey.Short(keyOf(&r)), stamp: engine.Stamp(r.Stamp), seq: r.Seq, size: uint32(len(r.Value))})
 		}
 		if s.unsynced += int64(len(r.Value)); !s.Full() && s.unsynced < unsavedBytesMax {
 			continue
@@ -261,7 +262,7 @@ func (s *Store) appendSplit(blocks []*block, b *block, entries []entry, withLook
 			part.changed = first.below
 		}
 		n := 0
-		for ; n < min(rowsMax, len(entries)) && part.keyBytes < blockKeyBytes; n++ {
+		for ; n < min(rowsMax, len(entries)) && (n < blockRowsMin || part.keyBytes < blockKeyBytes); n++ {
 			part.add(&entries[n])
 			part.changed = max(part.changed, entries[n].stamp)
 		}
@@ -269,7 +270,7 @@ func (s *Store) appendSplit(blocks []*block, b *block, entries []entry, withLook
 			s.makeLookup(part, entries[:n])
 		}
 		if blocks = append(blocks, part); n < len(entries) {
-			first = between(&entries[n-1], &entries[n])
+			first = between(&entries[n-1], &entries[n]).sharing(first.key)
 		}
 		entries = entries[n:]
 	}
@@ -278,13 +279,17 @@ func (s *Store) appendSplit(blocks []*block, b *block, entries []entry, withLook
 
 // save syncs the engine and writes BLOCKS. The caller holds writeMu.
 func (s *Store) save() error {
-	err := s.withIndex(func(e engine.Engine) error {
-		_, err := e.Sync()
-		return err
-	})
+	err := s.syncIndex()
 	if err == nil {
 		err = durable.Write(s.config.FS, s.config.path(blocksName), encodeBlocks(s.view.Load()))
 	}
 	s.unsaved.rows, s.unsaved.bytes = 0, 0
 	return s.fail(err)
+}
+
+func (s *Store) syncIndex() error {
+	return s.withIndex(func(e engine.Engine) error {
+		_, err := e.Sync()
+		return err
+	})
 }

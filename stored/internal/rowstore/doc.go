@@ -14,7 +14,7 @@
 //	index/      the engine's own files
 //	BLOCKS      the blocks of the index and their digests; see blockfile.go
 //
-// An index row has the key and the stamp of the version. Its value is two unsigned varints: the
+// An index row has the key (see package longkey) and the stamp of the version. Its value is two unsigned varints: the
 // sequence number of the record and the length of its value, which is 0 for a tombstone. History
 // rows are not indexed, because the segments are already in the order of revisions.
 //

@@ -3,10 +3,10 @@ package rowstore
 import (
 	"bytes"
 	"errors"
-	"fmt"
 	"hash/maphash"
 
 	"github.com/quartet-kv/quartet/stored/internal/engine"
+	"github.com/quartet-kv/quartet/stored/internal/longkey"
 	"github.com/quartet-kv/quartet/stored/internal/row"
 	"github.com/quartet-kv/quartet/stored/internal/segment"
 )
@@ -53,11 +53,12 @@ func (s *Store) getNewest(key []byte, at engine.Stamp) ([]byte, engine.Stamp, er
 	if isHistory(key) {
 		return nil, 0, errNotNewest
 	}
-	v, hash := s.view.Load(), maphash.Bytes(s.seed, key)
+	short := longkey.Short(key)
+	v, hash := s.view.Load(), maphash.Bytes(s.seed, short)
 	for _, b := range v.buffers {
 		switch e := b.newest(hash); {
 		case e == nil:
-		case e.stamp > at || !bytes.Equal(e.key, key):
+		case e.stamp > at || !bytes.Equal(e.key, short):
 			return nil, 0, errNotNewest
 		case e.size == 0:
 			return nil, 0, engine.ErrNotFound
@@ -65,7 +66,7 @@ func (s *Store) getNewest(key []byte, at engine.Stamp) ([]byte, engine.Stamp, er
 			return s.readVersion(e.seq, key, at)
 		}
 	}
-	found, err := s.lookUp(v, key, hash)
+	found, err := s.lookUp(v, short, hash)
 	switch {
 	case err != nil:
 		return nil, 0, err
@@ -115,7 +116,8 @@ func (s *Store) readVersion(seq uint64, key []byte, at engine.Stamp) ([]byte, en
 }
 
 func (s *Store) getByIterator(key []byte, at engine.Stamp) ([]byte, engine.Stamp, error) {
-	it := s.Iterate(engine.IterOptions{Lower: key, Upper: successor(key), At: at})
+	short := longkey.Short(key)
+	it := s.walk(engine.IterOptions{Lower: short, Upper: successor(short), At: at})
 	defer it.Close()
 	if it.Next() && len(it.Row().Value) > 0 {
 		return it.Row().Value, it.Row().Stamp, nil
@@ -134,8 +136,9 @@ func (s *Store) GetUnverified(key []byte, at engine.Stamp) []byte {
 	if !errors.Is(err, errNotNewest) {
 		return value
 	}
+	short := longkey.Short(key)
 	for _, b := range s.view.Load().buffers {
-		if e, ok := b.first(before(key, at)); ok && bytes.Equal(e.key, key) {
+		if e, ok := b.first(before(short, at)); ok && bytes.Equal(e.key, short) {
 			value, _, _ = s.readVersion(e.seq, key, at)
 			return value
 		}
@@ -143,7 +146,7 @@ func (s *Store) GetUnverified(key []byte, at engine.Stamp) []byte {
 	var e entry
 	ok := false
 	_ = s.withIndex(func(index engine.Engine) error { // the caller falls back to Get, which reports errors
-		raw, _, err := index.Get(key, at)
+		raw, _, err := index.Get(short, at)
 		e, ok = decodeEntry(engine.Row{Value: raw})
 		return err
 	})
@@ -151,21 +154,6 @@ func (s *Store) GetUnverified(key []byte, at engine.Stamp) []byte {
 		value, _, _ = s.readVersion(e.seq, key, at)
 	}
 	return value
-}
-
-// valueOf reads the value of a verified entry that is no tombstone, for a read at a stamp.
-func (s *Store) valueOf(r *segment.Reader, e *entry, at engine.Stamp) ([]byte, error) {
-	var record segment.Record
-	err := r.Read(e.seq, &record)
-	switch {
-	case errors.Is(err, segment.ErrMissing) && s.purged(at):
-		return nil, ErrPurged
-	case errors.Is(err, segment.ErrMissing), err == nil && (!hasKey(&record, e.key) || engine.Stamp(record.Stamp) != e.stamp):
-		return nil, s.fail(fmt.Errorf("%w: the segments lack record %d, which holds key %.80q at stamp %d", engine.ErrCorrupt, e.seq, e.key, e.stamp))
-	case err != nil:
-		return nil, s.Report(err)
-	}
-	return bytes.Clone(record.Value), nil
 }
 
 func hasKey(r *segment.Record, key []byte) bool {

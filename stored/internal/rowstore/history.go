@@ -24,6 +24,7 @@ type History struct {
 	want   func(key []byte) bool
 	values map[string][]byte
 	stamp  uint64
+	last   uint64 // the revision at which Store.History ends
 }
 
 var _ engine.Iterator = (*History)(nil)
@@ -32,7 +33,7 @@ var _ engine.Iterator = (*History)(nil)
 // values of the user's keys that want accepts.
 func (s *Store) History(first, last int64, want func(key []byte) bool) *History {
 	h := s.iterateHistory(engine.IterOptions{Lower: row.HistoryKey(first), Upper: row.HistoryKey(last + 1), At: allStamps})
-	h.want, h.values = want, make(map[string][]byte)
+	h.want, h.values, h.last = want, make(map[string][]byte), uint64(last)
 	return h
 }
 
@@ -57,6 +58,9 @@ func (h *History) Next() bool {
 			break
 		}
 		if r.Stamp != h.stamp {
+			if h.row.Key != nil && row.Number(h.row.Key) == h.last {
+				break // the records up to the next revision may be many
+			}
 			h.stamp = r.Stamp
 			clear(h.values)
 		}

@@ -3,10 +3,12 @@ package rowstore
 import (
 	"bytes"
 	"errors"
+	"fmt"
 	"slices"
 	"sort"
 
 	"github.com/quartet-kv/quartet/stored/internal/engine"
+	"github.com/quartet-kv/quartet/stored/internal/longkey"
 	"github.com/quartet-kv/quartet/stored/internal/segment"
 )
 
@@ -17,6 +19,11 @@ const bufferedStepMax = 128
 // rows or none, and opts.Reverse must be false. The iterator keeps no resources, so its user may
 // wait for a client between two rows.
 func (s *Store) Iterate(opts engine.IterOptions) engine.Iterator {
+	return longkey.Iterate(s.walk, opts)
+}
+
+// walk is a longkey.Walk.
+func (s *Store) walk(opts engine.IterOptions) engine.Iterator {
 	if isHistory(opts.Lower) {
 		return s.iterateHistory(opts)
 	}
@@ -26,37 +33,85 @@ func (s *Store) Iterate(opts engine.IterOptions) engine.Iterator {
 // Keys calls each with the keys of [lower, upper) that exist at a stamp, until it returns false. It
 // reads no values.
 func (s *Store) Keys(lower, upper []byte, at engine.Stamp, each func(key []byte) bool) error {
-	c := s.newCursor(engine.IterOptions{Lower: lower, Upper: upper, At: at})
-	for e := c.next(); e != nil; e = c.next() {
-		if e.size > 0 && !each(e.key) {
+	existing := func(opts engine.IterOptions) engine.Iterator {
+		return &iterator{entries: s.newCursor(opts), existingOnly: true}
+	}
+	it := longkey.Iterate(existing, engine.IterOptions{Lower: lower, Upper: upper, At: at, KeysOnly: true})
+	defer it.Close()
+	for it.Next() {
+		if !each(it.Row().Key) {
 			break
 		}
 	}
-	return c.err
+	return it.Err()
 }
 
-// iterator adds the values to the entries of a cursor.
+// iterator adds the values and the whole keys to the entries of a cursor.
 type iterator struct {
-	entries cursor
-	reader  *segment.Reader
-	row     engine.Row
+	entries      cursor
+	existingOnly bool // leaves out tombstones
+	reader       *segment.Reader
+	row          engine.Row
 }
 
 // Next implements engine.Iterator.
 func (i *iterator) Next() bool {
 	c := &i.entries
-	e := c.next()
-	if e == nil {
-		return false
-	}
-	i.row = engine.Row{Key: e.key, Stamp: e.stamp}
-	if e.size > 0 && !c.opts.KeysOnly {
-		if i.reader == nil {
-			i.reader = c.store.takeReader()
+	for e := c.next(); e != nil; e = c.next() {
+		if e.size == 0 && i.existingOnly {
+			continue
 		}
-		i.row.Value, c.err = c.store.valueOf(i.reader, e, c.opts.At)
+		i.row = engine.Row{Key: e.key, Stamp: e.stamp}
+		if (e.size == 0 || c.opts.KeysOnly) && len(e.key) <= longkey.HeadBytes {
+			return true
+		}
+		var found bool
+		if found, c.err = i.read(e); found {
+			return true
+		}
 	}
-	return c.err == nil
+	return false
+}
+
+// read completes the row from the record of a verified entry. It returns false without an error if
+// the entry has become obsolete and its record was collected.
+func (i *iterator) read(e *entry) (bool, error) {
+	s := i.entries.store
+	if i.reader == nil {
+		i.reader = s.takeReader()
+	}
+	var record segment.Record
+	err := i.reader.Read(e.seq, &record)
+	if errors.Is(err, segment.ErrMissing) {
+		return false, s.explainMissing(e, i.entries.opts.At)
+	}
+	if err != nil {
+		return false, s.Report(err)
+	}
+	if len(e.key) > longkey.HeadBytes {
+		i.row.Key = keyOf(&record)
+	}
+	if !hasKey(&record, i.row.Key) || !bytes.Equal(longkey.Short(i.row.Key), e.key) || engine.Stamp(record.Stamp) != e.stamp {
+		return false, s.lacks(e)
+	}
+	if e.size > 0 && !i.entries.opts.KeysOnly {
+		i.row.Value = bytes.Clone(record.Value)
+	}
+	return true, nil
+}
+
+// explainMissing returns nil if a purge has removed an entry without affecting a read at a stamp.
+func (s *Store) explainMissing(e *entry, at engine.Stamp) error {
+	now := s.newCursor(engine.IterOptions{Lower: e.key, Upper: successor(e.key), At: at, AllVersions: true})
+	now.from = before(e.key, e.stamp)
+	if listed := now.next(); listed != nil && listed.seq == e.seq {
+		return s.lacks(e)
+	}
+	return now.err
+}
+
+func (s *Store) lacks(e *entry) error {
+	return s.fail(fmt.Errorf("%w: the segments lack record %d, which holds key %.80q at stamp %d", engine.ErrCorrupt, e.seq, e.key, e.stamp))
 }
 
 // Row implements engine.Iterator.

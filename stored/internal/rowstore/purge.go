@@ -29,13 +29,13 @@ func (s *Store) Purge(floor engine.Stamp, proceed func() error) (versions int64,
 	}
 	s.floor.Store(uint64(floor))
 	p := purge{store: s, floor: floor}
-	for from := (&bound{nil, allStamps}); from != nil && err == nil; {
-		if from, err = p.step(*from); err != nil {
+	for to := (*bound)(nil); err == nil; {
+		if to, err = p.step(to); err != nil {
 			return p.versions, s.Report(err)
 		}
 		switch err = proceed(); {
-		case from == nil:
-			return p.versions, p.release(floor)
+		case to == nil:
+			return p.versions, p.finish()
 		case err != nil || p.namesBytes >= purgeNamesBytes:
 			// The engine may not drop versions by itself until all blocks have the new floor.
 			if err := p.release(0); err != nil {
@@ -56,32 +56,47 @@ type purge struct {
 	namesBytes int
 }
 
-// step raises the floor of the next blocks and joins the small ones. It returns the start of the
-// following step, or nil. All versions of a key belong to one step, because naming a version to the
-// engine removes the older ones as well.
-func (p *purge) step(from bound) (*bound, error) {
+// step raises the floor of the blocks before a bound, or of the last blocks if to is nil, and joins
+// the small ones. It returns the bound for the next step, or nil. The steps run backwards, so the
+// older versions of a key always disappear before the newer ones.
+func (p *purge) step(to *bound) (*bound, error) {
 	s := p.store
 	s.writeMu.Lock()
 	defer s.writeMu.Unlock()
 	v := s.view.Load()
-	start := v.find(from)
+	end := len(v.blocks)
+	if to != nil {
+		end = v.find(*to)
+	}
+	start := end
+	for affected := 0; start > 0 && affected < purgeStepBlocks; {
+		if start--; p.affects(v.blocks[start]) {
+			affected++
+		}
+	}
 	var purged []*block
-	end := start
-	for read := 0; end < len(v.blocks) && (read < purgeStepBlocks || v.blocks[end].first.withinKey()); end++ {
-		b := v.blocks[end]
-		// A block without a version at or above its floor is the same at every higher floor.
-		if b.rows > 0 && b.floor < p.floor && b.changed >= b.floor {
-			entries, err := s.verify(b, v.limit(end))
+	for i := start; i < end; i++ {
+		b := v.blocks[i]
+		if p.affects(b) {
+			entries, err := s.verify(b, v.limit(i))
 			if err != nil {
 				return nil, err
 			}
 			b = p.raise(b, entries)
-			read++
 		}
 		purged = p.appendOrJoin(purged, b)
 	}
 	s.publish(func(v *view) { v.setBlocks(slices.Concat(v.blocks[:start], purged, v.blocks[end:])) })
-	return v.limit(end - 1), nil
+	if start == 0 {
+		return nil, nil
+	}
+	return &v.blocks[start].first, nil
+}
+
+// affects reports whether the new floor may change a block. A block without a version at or above
+// its floor is the same at every higher floor.
+func (p *purge) affects(b *block) bool {
+	return b.rows > 0 && b.floor < p.floor && b.changed >= b.floor
 }
 
 // raise returns a block without the entries that are obsolete at the new floor.
@@ -119,6 +134,17 @@ func (p *purge) appendOrJoin(blocks []*block, b *block) []*block {
 	p.store.dropLookup(b.lookup)
 	blocks[len(blocks)-1] = joined
 	return blocks
+}
+
+// finish releases the last versions and syncs the engine. If a crash comes between a release and that
+// sync, some obsolete rows can stay in the engine until the next rebuild. Readers ignore them.
+func (p *purge) finish() error {
+	if err := p.release(p.floor); err != nil {
+		return err
+	}
+	p.store.writeMu.Lock()
+	defer p.store.writeMu.Unlock()
+	return p.store.fail(p.store.syncIndex())
 }
 
 // release saves the blocks, and then lets the engine remove the versions that were found so far.

@@ -14,7 +14,6 @@ import (
 
 	"github.com/quartet-kv/quartet/stored/internal/durable"
 	"github.com/quartet-kv/quartet/stored/internal/engine"
-	"github.com/quartet-kv/quartet/stored/internal/longkey"
 	"github.com/quartet-kv/quartet/stored/internal/segment"
 )
 
@@ -163,7 +162,7 @@ func (s *Store) openIndex() error {
 	if s.indexedAt = e.Synced(); uint64(s.indexedAt.Log.Index) < v.indexed {
 		return errors.Join(fmt.Errorf("%w: it has %d of %d synced records", ErrIndex, s.indexedAt.Log.Index, v.indexed), e.Close())
 	}
-	s.index = longkey.New(e, s.resolveLongKey)
+	s.index = e
 	v.buffers = []*buffer{s.buffer}
 	s.view.Store(v)
 	for _, b := range v.blocks {

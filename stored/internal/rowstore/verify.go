@@ -7,7 +7,6 @@ import (
 	"sync/atomic"
 
 	"github.com/quartet-kv/quartet/stored/internal/engine"
-	"github.com/quartet-kv/quartet/stored/internal/segment"
 )
 
 // recentBlocksMax is the number of verified blocks that are kept for the next reader.
@@ -113,21 +112,6 @@ func (w *blockWalk) read(e engine.Engine, opts engine.IterOptions) error {
 		w.found.add(&next)
 	}
 	return it.Err()
-}
-
-// resolveLongKey implements longkey.Resolver. The record holds the whole key.
-func (s *Store) resolveLongKey(r engine.Row) (engine.Row, bool, error) {
-	e, ok := decodeEntry(r)
-	if !ok {
-		return r, false, fmt.Errorf("%w: the row of a long key is malformed", ErrIndex)
-	}
-	var record segment.Record
-	err := s.log.NewReader().Read(e.seq, &record)
-	if errors.Is(err, segment.ErrMissing) {
-		return r, false, nil // the row is obsolete, or else the digest will not match
-	}
-	r.Key = append([]byte{record.Kind}, record.Name...)
-	return r, err == nil, s.Report(err)
 }
 
 // Scrub verifies every block of the index and all segments. It calls proceed with the number of

@@ -67,6 +67,12 @@ func createFile(disk vfs.FS, dir string, id, first uint64) (*file, error) {
 	if err != nil {
 		return nil, err
 	}
+	// vfs creates files that everybody may read, and segments hold all values and password hashes.
+	if onDisk, ok := f.(interface{ Chmod(fs.FileMode) error }); ok {
+		if err := onDisk.Chmod(0o600); err != nil {
+			return nil, errors.Join(err, f.Close())
+		}
+	}
 	return &file{path: path, first: first, info: Info{ID: id, First: first, Next: first}, f: f}, nil
 }
 

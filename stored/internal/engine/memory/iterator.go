@@ -107,7 +107,7 @@ func (i *iterator) move() bool {
 	}
 	i.started = true
 	if !i.opts.Reverse {
-		return i.it.Seek(engine.Row{Key: i.opts.Lower, Stamp: ^engine.Stamp(0)})
+		return i.it.Seek(engine.Row{Key: i.opts.Lower, Stamp: i.opts.At})
 	}
 	if i.opts.Upper == nil {
 		return i.it.Last()

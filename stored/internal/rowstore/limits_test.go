@@ -1,0 +1,123 @@
+package rowstore
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"sync/atomic"
+	"testing"
+
+	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
+
+	"github.com/quartet-kv/quartet/stored/internal/engine"
+	"github.com/quartet-kv/quartet/stored/internal/longkey"
+	"github.com/quartet-kv/quartet/stored/internal/row"
+)
+
+// put appends one row at the next stamp, outside the model.
+func (f *fixture) put(key []byte, valueBytes int) {
+	f.t.Helper()
+	f.stamp++
+	must(f.t, f.store.Append(engine.Row{Key: key, Value: make([]byte, valueBytes), Stamp: f.stamp}))
+}
+
+// countingReads returns a configuration that counts the reads of segments.
+func countingReads(reads *atomic.Int64) Config {
+	c := onMemory()
+	c.FS = errorfs.Wrap(c.FS, errorfs.InjectorFunc(func(op errorfs.Op) error {
+		if op.Kind == errorfs.OpFileReadAt {
+			reads.Add(1)
+		}
+		return nil
+	}))
+	return c
+}
+
+// An export can wait for its receiver while a compaction removes versions that it has already listed.
+func TestStalledIteratorSkipsCollectedVersions(t *testing.T) {
+	f := newFixture(t, 1, onMemory())
+	for range 50 {
+		f.put([]byte("p"), 8<<10)
+	}
+	f.checkpoint()
+	it := f.store.Iterate(engine.IterOptions{At: f.stamp, AllVersions: true})
+	if !it.Next() {
+		t.Fatal(it.Err())
+	}
+	must(t, f.compact(f.stamp-2, 0))
+	rows, err := collect(it, exists)
+	if err = errors.Join(err, f.store.Err()); err != nil || len(rows) != 2 {
+		t.Errorf("the iterator went on with %s and %v, want two versions", describe(rows), err)
+	}
+}
+
+// Checkpoints and purges can stall the apply loop, so they must not have to sort long keys.
+func TestLongKeysCostCheckpointsAndPurgesNoReads(t *testing.T) {
+	var reads atomic.Int64
+	f := newFixture(t, 1, countingReads(&reads))
+	const keys, versions = 40, 4
+	head := bytes.Repeat([]byte{'p'}, longkey.HeadBytes)
+	for i := range keys * versions {
+		f.put(fmt.Appendf(slices.Clip(head), "%03d", i%keys), 1)
+	}
+	f.checkpoint()
+	if blocks := len(f.store.view.Load().blocks); blocks < 2 || blocks > keys*versions/blockRowsMin {
+		t.Errorf("%d versions are in %d blocks", keys*versions, blocks)
+	}
+	if purged, err := f.store.Purge(f.stamp, proceed); err != nil || purged != keys*(versions-1) || reads.Load() > 0 {
+		t.Errorf("Purge returned %d and %v after %d reads", purged, err, reads.Load())
+	}
+	var listed [][]byte
+	must(t, f.store.Keys(nil, nil, f.stamp, func(key []byte) bool { listed = append(listed, key); return true }))
+	if len(listed) != keys || !slices.IsSortedFunc(listed, bytes.Compare) || string(listed[0][len(head):]) != "000" {
+		t.Errorf("Keys listed %d keys, or not in order", len(listed))
+	}
+}
+
+func TestPurgeStepsEndWithinAKey(t *testing.T) {
+	f := newFixture(t, 1, small(onMemory()))
+	const steps = 3
+	for range steps * purgeStepBlocks * 2 * f.config.BlockRows {
+		f.put([]byte("p"), 1)
+	}
+	f.put([]byte("p"), 0)
+	f.put([]byte("q"), 1)
+	f.checkpoint()
+	taken := 0
+	_, err := f.store.Purge(f.stamp, func() error {
+		taken++
+		rows, err := collect(f.store.Iterate(engine.IterOptions{Upper: []byte("q"), At: f.stamp, AllVersions: true}), func(engine.Row) bool { return true })
+		if len(rows) > 0 && exists(rows[0]) {
+			t.Errorf("after step %d the deleted key begins with the version %d", taken, rows[0].Stamp)
+		}
+		return err
+	})
+	if err != nil || taken < steps {
+		t.Errorf("Purge returned %v after %d steps", err, taken)
+	}
+}
+
+func TestHistoryEndsWithItsLastRevision(t *testing.T) {
+	var reads atomic.Int64
+	f := newFixture(t, 1, countingReads(&reads))
+	f.write(1)
+	for lease := range int64(1000) {
+		f.put(row.LeaseKey(lease), 1000)
+	}
+	f.checkpoint()
+	if rows, err := collect(f.store.History(1, 1, nil), exists); err != nil || len(rows) != 1 || reads.Load() > 2 {
+		t.Errorf("the history has %d rows and %v after %d reads", len(rows), err, reads.Load())
+	}
+}
+
+func TestSegmentsArePrivate(t *testing.T) {
+	f := newFixture(t, 1, onBadger(t))
+	f.write(1)
+	info, err := os.Stat(filepath.Join(f.config.Dir, segmentsDir, "00000001.seg"))
+	if must(t, err); info.Mode().Perm() != 0o600 {
+		t.Errorf("the segment has mode %v", info.Mode())
+	}
+}
