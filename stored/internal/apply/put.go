@@ -23,9 +23,12 @@ func (m *Machine) applyPut(body []byte) (result, error) {
 		return refused(errMalformedBody)
 	}
 	m.write.begin()
-	prev, reason, err := m.checkPut(present{m}, r)
-	if err != nil || reason != nil {
+	if reason, err := m.checkPut(present{m}, r); err != nil || reason != nil {
 		return result{refused: reason}, err
+	}
+	prev, err := present{m}.Get(r.key)
+	if err != nil {
+		return result{}, err
 	}
 	m.gatherPut(r, prev)
 	m.commit()
@@ -36,30 +39,33 @@ func (m *Machine) applyPut(body []byte) (result, error) {
 	return result{body: response}, nil
 }
 
-// checkPut returns the key as it was, or why the put is refused.
-func (m *Machine) checkPut(src kv.Source, r *putRequest) (prev keyspace.Item, reason, err error) {
+// checkPut returns why the put is refused. It reads the key only if the put depends on it.
+func (m *Machine) checkPut(src kv.Source, r *putRequest) (reason, err error) {
 	switch {
 	case len(r.key) == 0:
-		return prev, rpctypes.ErrGRPCEmptyKey, nil
+		return rpctypes.ErrGRPCEmptyKey, nil
 	case r.ignoreValue && len(r.value) > 0:
-		return prev, rpctypes.ErrGRPCValueProvided, nil
+		return rpctypes.ErrGRPCValueProvided, nil
 	case r.ignoreLease && r.lease != 0:
-		return prev, rpctypes.ErrGRPCLeaseProvided, nil
+		return rpctypes.ErrGRPCLeaseProvided, nil
 	}
 	if r.lease != 0 {
 		_, ok, err := m.lookupLease(r.lease)
 		if err != nil {
-			return prev, nil, err
+			return nil, err
 		}
 		if !ok {
-			return prev, rpctypes.ErrGRPCLeaseNotFound, nil
+			return rpctypes.ErrGRPCLeaseNotFound, nil
 		}
 	}
-	prev, err = src.Get(r.key)
-	if err == nil && !prev.Exists() && (r.ignoreValue || r.ignoreLease) {
-		return prev, rpctypes.ErrGRPCKeyNotFound, nil
+	if !r.ignoreValue && !r.ignoreLease {
+		return nil, nil
 	}
-	return prev, nil, err
+	prev, err := src.Get(r.key)
+	if err == nil && !prev.Exists() {
+		return rpctypes.ErrGRPCKeyNotFound, nil
+	}
+	return nil, err
 }
 
 // gatherPut adds the put to the command's changes.

@@ -68,7 +68,7 @@ func (t *txn) check(req *etcdserverpb.TxnRequest, c *mvcc.Choices) (reason, err 
 			}
 		case *etcdserverpb.RequestOp_RequestPut:
 			put := t.m.put.of(r.RequestPut)
-			_, reason, err = t.m.checkPut(t.src, put)
+			reason, err = t.m.checkPut(t.src, put)
 		case *etcdserverpb.RequestOp_RequestDeleteRange:
 			if len(r.RequestDeleteRange.Key) == 0 {
 				reason = rpctypes.ErrGRPCEmptyKey
