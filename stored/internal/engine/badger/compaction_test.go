@@ -129,10 +129,12 @@ func TestDiskStaysBounded(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	sizes := e.Sizes()
-	t.Logf("%d MB written, %d MB on disk", s*300>>20, sizes.Disk>>20)
-	// A full level 0 of small memtables, one being written, and their slack.
-	if bound := 3 * SmallConfig().MemtableBytes; sizes.Disk > bound {
-		t.Fatalf("%d bytes on disk for %d keys, more than %d", sizes.Disk, keys, bound)
+	// Badger merges level 0 in the background once it has five tables. One more memtable is being written.
+	bound := 6 * SmallConfig().MemtableBytes
+	for deadline := time.Now().Add(time.Minute); e.Sizes().Disk > bound; time.Sleep(10 * time.Millisecond) {
+		if time.Now().After(deadline) {
+			t.Fatalf("%d bytes on disk for %d keys, more than %d", e.Sizes().Disk, keys, bound)
+		}
 	}
+	t.Logf("%d MB written, %d MB on disk", s*300>>20, e.Sizes().Disk>>20)
 }
