@@ -64,7 +64,7 @@ func Convert(dataDir, from, to string, log *slog.Logger, report progress.Func) (
 	if _, err := source.verify(report); err != nil && !errors.Is(err, rowstore.ErrIndex) {
 		return info, err
 	}
-	if err := errors.Join(source.dropIndex(), os.RemoveAll(source.dir(format1Suffix)), os.RemoveAll(source.dir(asideSuffix))); err != nil {
+	if err := errors.Join(source.dropIndex(), os.RemoveAll(source.dir(format1Suffix))); err != nil {
 		return info, err
 	}
 	if err := os.Rename(source.dir(""), target.dir("")); err != nil {

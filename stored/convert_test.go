@@ -138,6 +138,17 @@ func TestConvertKilled(t *testing.T) {
 	c.sameRows(witness.client, c.start("store", cfg).client)
 }
 
+// A store that was put aside may be the only copy of the data.
+func TestConvertKeepsTheStoreThatWasPutAside(t *testing.T) {
+	_, cfg, _ := stoppedStore(t, stored.EngineBadger)
+	aside := filepath.Join(cfg.DataDir, "badger.aside")
+	must(t, os.Mkdir(aside, 0o700))
+	_, err := stored.Convert(cfg.DataDir, stored.EngineBadger, stored.EnginePebble, slog.New(slog.DiscardHandler), nil)
+	must(t, err)
+	_, err = os.Stat(aside)
+	must(t, err)
+}
+
 func TestConvertRefusesAnExistingTarget(t *testing.T) {
 	log := slog.New(slog.DiscardHandler)
 	_, cfg, _ := stoppedStore(t, stored.EngineBadger)

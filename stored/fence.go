@@ -26,8 +26,8 @@ type fence struct {
 const fencePoll = time.Second
 
 // fence keeps a store that must not be believed from serving and from being copied, over
-// restarts too, and raises its alarm. Disarming that is how the store is told to begin
-// anew: fence then returns an empty store. What was there is kept aside until the new
+// restarts too, and raises its alarm. When an operator disarms the alarm,
+// fence returns an empty store. What was there is kept aside until the new
 // state is complete. When ctx ends there is neither a store nor an error.
 func (s *Stored) fence(ctx context.Context, reason error) (*rowstore.Store, error) {
 	note, err := s.home.fenced()

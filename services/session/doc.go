@@ -13,7 +13,7 @@
 //  2. Gather: whenever fewer than InflightPayloadsMax payloads are unanswered,
 //     the sender takes what gathered, gives it the next numbers, and sends it
 //     as one payload, unless that is less than half of the unanswered commands.
-//     Load makes batches; only a crowd is waited for (services/pace).
+//     Load makes batches; only concurrent callers cause a batching delay (services/pace).
 //  3. In flight: it is kept until its outcome comes, whatever its caller does.
 //     Each new stream to a leader begins with the first command in flight.
 //  4. Outcome: the receiver reads outcomes in order of their numbers from one

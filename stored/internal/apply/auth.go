@@ -14,7 +14,7 @@ import (
 	"github.com/quartet-kv/quartet/stored/internal/row"
 )
 
-// loadAuth reads users and roles as the engine has them.
+// loadAuth reads the stored users and roles.
 func (m *Machine) loadAuth() error {
 	it := m.state.Rows.Iterate(engine.IterOptions{Lower: []byte{row.PrefixAuth}, Upper: []byte{row.PrefixAuth + 1}, At: m.pos.Stamp})
 	defer it.Close()
@@ -41,7 +41,7 @@ func (m *Machine) loadAuth() error {
 	return it.Err()
 }
 
-// authBytesMax bounds users and roles together: a role is one row of the engine, and gateways
+// authBytesMax bounds users and roles together: a role is one stored row, and gateways
 // get them all in one message. It is part of the function from log to state.
 const authBytesMax = 16 << 20
 

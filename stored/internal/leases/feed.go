@@ -4,7 +4,7 @@
 // something out.
 //
 // A subscriber is registered between two batches of entries, at a known stamp;
-// its records are read from the engine at that stamp, while the changes after it
+// its records are read from the row store at that stamp, while the changes after it
 // gather.
 package leases
 
