@@ -2,22 +2,19 @@ package allinone
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"log/slog"
-	"os"
-	"path/filepath"
+	"slices"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
-
-	"go.etcd.io/etcd/client/pkg/v3/transport"
 
 	"github.com/quartet-kv/quartet/consensusd"
 	"github.com/quartet-kv/quartet/deploy/etcdflags"
 	"github.com/quartet-kv/quartet/gatewayd"
 	"github.com/quartet-kv/quartet/leased"
 	"github.com/quartet-kv/quartet/services/daemon"
-	"github.com/quartet-kv/quartet/services/datadir"
 	"github.com/quartet-kv/quartet/services/dial"
 	"github.com/quartet-kv/quartet/services/inproc"
 	"github.com/quartet-kv/quartet/stored"
@@ -61,28 +58,29 @@ func DefaultOptions() Options {
 	}
 }
 
-// NewMember opens one member's data.
+// NewMember is OpenMember without a way to cancel it.
 func NewMember(c etcdflags.Config, o Options, log *slog.Logger) (*Member, error) {
+	return OpenMember(context.Background(), c, o, log)
+}
+
+// OpenMember opens one member's data.
+func OpenMember(ctx context.Context, c etcdflags.Config, o Options, log *slog.Logger) (*Member, error) {
 	if len(c.AdvertisePeer) == 0 || len(c.ListenPeer) == 0 || len(c.Gateway.ClientListen) == 0 {
 		return nil, fmt.Errorf("--listen-peer-urls, --initial-advertise-peer-urls and --listen-client-urls must not be empty")
 	}
-	if err := MemberDirLayout().Check(c.DataDir); err != nil {
-		return nil, datadir.AdviseRestore(err, "", "--engine", o.Engine)
-	}
-	if _, err := os.Stat(filepath.Join(c.DataDir, "member", "snap", "db")); err == nil {
-		// Release 0.1.0 bootstrapped in directories of etcd, and clients may have written since.
-		log.Warn("the data directory also holds data of etcd, which this member does not serve", "dir", filepath.Join(c.DataDir, "member"))
-	}
-	if err := c.MakePeerCertificate(); err != nil {
+	if err := checkDataDir(c, o); err != nil {
 		return nil, err
 	}
-	network, err := newNetwork(c.PeerTLS)
+	network, err := newPeerNetwork(c, log)
 	if err != nil {
 		return nil, err
 	}
+	if err := prepareDataDir(ctx, c, o, network, log); err != nil {
+		return nil, errors.Join(err, network.close())
+	}
 	m := &member{Config: c, Options: o, log: log, registry: daemon.NewRegistry(), fabric: inproc.NewFabric(), network: network}
 	m.self = etcdflags.Address(c.AdvertisePeer[0])
-	m.dialer = dial.Overlay(m.fabric, m.network)
+	m.dialer = dial.Overlay(m.fabric, network.dialer)
 	peer := m.fabric.Server(m.self)
 	daemons, err := m.daemons()
 	if err != nil {
@@ -96,27 +94,15 @@ func NewMember(c etcdflags.Config, o Options, log *slog.Logger) (*Member, error)
 		return nil, err
 	}
 	run := func(ctx context.Context) error {
-		defer m.network.Close()
+		defer network.close()
 		defer peer.Stop()
-		stages := []daemon.Stage{m.listeners(daemons)}
+		stages := []daemon.Stage{network.listeners(slices.Concat(daemons, importServices(c)))}
 		for _, d := range daemons { // order, state, time
 			stages = append(stages, daemon.Stage{d.Run})
 		}
 		return daemon.RunStages(ctx, append(stages, daemon.Stage{gateway.Run})...)
 	}
 	return &Member{Run: run, Ready: gateway.Ready}, nil
-}
-
-// newNetwork reaches the other members.
-func newNetwork(info *transport.TLSInfo) (*dial.GRPC, error) {
-	if info == nil {
-		return dial.NewGRPC(), nil
-	}
-	secure, err := dial.WithTLS(*info)
-	if err != nil {
-		return nil, err
-	}
-	return dial.NewGRPC(secure), nil
 }
 
 // member is one while it is put together.
@@ -128,27 +114,13 @@ type member struct {
 	// self is the one address of all daemons of this member.
 	self    string
 	fabric  *inproc.Fabric
-	network *dial.GRPC
+	network *peerNetwork
 	dialer  dial.Dialer
 }
 
-// metrics is where one daemon registers: parts that several daemons have would
-// else meet under one name.
-func (m *member) metrics(kind string) prometheus.Registerer {
-	return prometheus.WrapRegistererWith(prometheus.Labels{"daemon": kind}, m.registry)
-}
-
 func (m *member) daemons() ([]daemon.Service, error) {
-	cc := consensusd.DefaultConfig()
-	cc.Name, cc.ClusterToken, cc.DataDir = m.Name, m.Token, m.ConsensusDir()
-	cc.HeartbeatInterval, cc.ElectionTimeout = m.Heartbeat, m.Election
-	cc.Join, cc.LearnersMax, cc.StrictReconfig = m.Existing, m.LearnersMax, m.Strict
-	cc.LogTailEntries, cc.LogLagBytes, cc.PromoteLearners = m.TailEntries, m.LogLagBytes, m.PromoteLearners
-	m.Memory.configureConsensus(&cc, 1)
-	for _, row := range m.Members {
-		addr := etcdflags.Address(row.PeerURLs[0])
-		cc.Members = append(cc.Members, consensusd.Member{Name: row.Name, PeerURLs: row.PeerURLs, Consensus: addr, Store: addr, Lease: addr})
-	}
+	cc := m.consensusConfig()
+	m.placeConsensus(&cc)
 	if m.ForceNew {
 		r, err := consensusd.ForceNewCluster(cc.DataDir, m.log)
 		if err != nil {
@@ -160,20 +132,11 @@ func (m *member) daemons() ([]daemon.Service, error) {
 	if err != nil {
 		return nil, err
 	}
-	sc := stored.DefaultConfig()
-	sc.Name, sc.DataDir, sc.Engine = m.Name, filepath.Join(m.DataDir, "store"), m.Engine
-	sc.MemberConsensus = []string{m.self}
-	sc.QuotaBytes, sc.DiskReserveBytes, sc.CompareKeysInterval = m.QuotaBytes, m.DiskReserveBytes, m.CorruptCheck
-	sc.ScrubInterval = m.ScrubInterval
-	m.Memory.configureStore(&sc, 1)
-	s, err := stored.New(sc, stored.Deps{Log: m.log.With("daemon", "stored"), Metrics: m.metrics("stored"), Dialer: m.dialer})
+	s, err := stored.New(m.storeConfig(), stored.Deps{Log: m.log.With("daemon", "stored"), Metrics: m.metrics("stored"), Dialer: m.dialer})
 	if err != nil {
 		return nil, err
 	}
-	lc := leased.DefaultConfig()
-	lc.Consensus, lc.Store, lc.Grace, lc.CheckpointInterval = m.self, m.self, m.Election, m.CheckpointInterval
-	lc.AutoCompactionMode, lc.AutoCompactionRetention = m.Compaction, m.Retention
-	l, err := leased.New(lc, leased.Deps{Log: m.log.With("daemon", "leased"), Metrics: m.metrics("leased"), Dialer: m.dialer})
+	l, err := leased.New(m.leaseConfig(), leased.Deps{Log: m.log.With("daemon", "leased"), Metrics: m.metrics("leased"), Dialer: m.dialer})
 	if err != nil {
 		return nil, err
 	}
@@ -181,11 +144,23 @@ func (m *member) daemons() ([]daemon.Service, error) {
 }
 
 func (m *member) gateway() (*gatewayd.Gatewayd, error) {
-	cfg := m.Gateway
-	cfg.Name, cfg.Member, cfg.LearnerWatches = m.Name, m.Name, m.LearnerWatches
-	cfg.ConsoleListen, cfg.ConnectionAgeMax = m.ConsoleListen, m.ConnectionAgeMax
+	cfg := m.gatewayConfig()
+	m.placeGateway(&cfg)
+	return gatewayd.New(cfg, gatewayd.Deps{Log: m.log.With("daemon", "gatewayd"), Metrics: m.metrics("gatewayd"), Gatherer: m.gatherer(), Dialer: m.dialer})
+}
+
+// placeConsensus sets the membership of the first start.
+func (m *member) placeConsensus(cc *consensusd.Config) {
+	cc.Join = m.Existing
+	for _, row := range m.Members {
+		addr := etcdflags.Address(row.PeerURLs[0])
+		cc.Members = append(cc.Members, consensusd.Member{Name: row.Name, PeerURLs: row.PeerURLs, Consensus: addr, Store: addr, Lease: addr})
+	}
+}
+
+// placeGateway sets the addresses at which the gateway finds the cluster.
+func (m *member) placeGateway(cfg *gatewayd.Config) {
 	cfg.LocalConsensus = m.self
-	m.Memory.configureGateway(&cfg, 1)
 	for _, row := range m.Members {
 		addr := etcdflags.Address(row.PeerURLs[0])
 		if addr == m.self { // asked first
@@ -194,30 +169,4 @@ func (m *member) gateway() (*gatewayd.Gatewayd, error) {
 			cfg.Consensus = append(cfg.Consensus, addr)
 		}
 	}
-	return gatewayd.New(cfg, gatewayd.Deps{Log: m.log.With("daemon", "gatewayd"), Metrics: m.metrics("gatewayd"), Gatherer: m.registry, Dialer: m.dialer})
 }
-
-// listeners serve the daemons to the other members, at every peer address.
-func (m *member) listeners(daemons []daemon.Service) daemon.Stage {
-	var stage daemon.Stage
-	for _, addr := range m.ListenPeer {
-		stage = append(stage, func(ctx context.Context) error {
-			return servePeers(ctx, daemon.Front{Addr: addr, TLS: m.PeerTLS}, m.log, daemons)
-		})
-	}
-	return stage
-}
-
-// servePeers serves daemons that are run elsewhere.
-func servePeers(ctx context.Context, front daemon.Front, log *slog.Logger, daemons []daemon.Service) error {
-	services := make([]daemon.Service, len(daemons))
-	for i, d := range daemons {
-		services[i] = registered{d}
-	}
-	return daemon.Serve(ctx, front, log, services...)
-}
-
-// registered is a Service whose Run is somebody else's.
-type registered struct{ daemon.Service }
-
-func (registered) Run(ctx context.Context) error { <-ctx.Done(); return nil }

@@ -11,10 +11,6 @@ import (
 	"errors"
 	"fmt"
 	"math"
-	"net"
-	"net/url"
-	"path/filepath"
-	"slices"
 	"strings"
 	"time"
 
@@ -22,7 +18,6 @@ import (
 
 	"go.etcd.io/etcd/client/pkg/v3/transport"
 
-	"github.com/quartet-kv/quartet/consensusd"
 	"github.com/quartet-kv/quartet/gatewayd"
 	"github.com/quartet-kv/quartet/services/trace"
 )
@@ -31,6 +26,7 @@ import (
 type Config struct {
 	Name          string
 	DataDir       string
+	WALDir        string // etcd's WAL, if it is outside DataDir
 	ListenPeer    []string
 	AdvertisePeer []string // URLs
 	Members       []Member
@@ -51,6 +47,8 @@ type Config struct {
 	WithoutEffect         []string // "--flag=value", for the log
 	// PeerTLS is between members, nil for plaintext.
 	PeerTLS *transport.TLSInfo
+	Peers   Peers
+	Logs    Logs
 	// Trace says where traces go.
 	Trace trace.Config
 	// Gateway is all that is about clients.
@@ -70,7 +68,7 @@ type Flags struct{ fs *pflag.FlagSet }
 // Register adds etcd's flags to fs and returns what reads them later.
 func Register(fs *pflag.FlagSet) *Flags {
 	for _, f := range table {
-		usage := map[kind]string{used: usages[f.name], ignored: "without effect in Quartet", refused: "not supported"}[f.kind]
+		usage := map[kind]string{used: cmp.Or(usages[f.name], logUsages[f.name]), ignored: "without effect in Quartet", refused: "not supported"}[f.kind]
 		if f.boolean {
 			fs.Bool(f.name, f.value == "true", usage)
 		} else {
@@ -114,7 +112,6 @@ var usages = map[string]string{
 	"max-request-bytes":              "largest request",
 	"max-txn-ops":                    "most operations in a transaction",
 	"watch-progress-notify-interval": "time between progress notifications",
-	"log-level":                      "debug, info, warn or error",
 	"listen-metrics-urls":            "further URLs for metrics and health checks",
 	"listen-client-http-urls":        "URLs for JSON and plain HTTP; --listen-client-urls serves gRPC alone then",
 	"cors":                           "origins that browsers may call from",
@@ -183,6 +180,7 @@ func (f *Flags) Config(environ []string) (Config, error) {
 		}
 	}
 	problems = append(problems, c.addresses()...)
+	problems = append(problems, c.logging()...)
 	problems = append(problems, c.timing()...)
 	problems = append(problems, c.tracing()...)
 	problems = append(problems, c.cluster()...)
@@ -222,12 +220,10 @@ func (f *Flags) environment(environ []string) (own, etcds []error) {
 }
 
 func (c *Config) addresses() (problems []error) {
-	c.Name, c.DataDir, c.LogLevel, c.Token = c.values["name"], c.values["data-dir"], c.values["log-level"], c.values["initial-cluster-token"]
+	c.Name, c.DataDir, c.Token = c.values["name"], c.values["data-dir"], c.values["initial-cluster-token"]
+	c.WALDir = c.values["wal-dir"]
 	if c.DataDir == "" {
 		c.DataDir = c.Name + ".etcd"
-	}
-	if !slices.Contains([]string{"debug", "info", "warn", "error"}, c.LogLevel) {
-		problems = append(problems, fmt.Errorf("--log-level=%s: not a level; use debug, info, warn or error", c.LogLevel))
 	}
 	read := func(flag string, listen bool) (urls, addrs []string) {
 		urls, addrs, err := parseURLs(flag, c.values[flag], listen)
@@ -284,115 +280,4 @@ func (c *Config) tracing() (problems []error) {
 		problems = append(problems, fmt.Errorf("--distributed-tracing-sampling-rate=%d: must be 0 to 1000000", samples))
 	}
 	return problems
-}
-
-func (c *Config) cluster() (problems []error) {
-	c.ForceNew = c.values["force-new-cluster"] == "true"
-	c.Strict = c.values["strict-reconfig-check"] == "true"
-	switch state := c.values["initial-cluster-state"]; state {
-	case "new":
-	case "existing":
-		c.Existing = true
-	default:
-		problems = append(problems, fmt.Errorf("--initial-cluster-state=%s: use new or existing", state))
-	}
-	spec := c.values["initial-cluster"]
-	if domain := c.values["discovery-srv"]; domain != "" {
-		if spec != "" {
-			return append(problems, errors.New("--discovery-srv and --initial-cluster both name the members; give one of them"))
-		}
-		if !consensusd.Begun(c.ConsensusDir()) { // else its log names the others, and DNS need not
-			var err error
-			if spec, err = c.discover(domain); err != nil {
-				return append(problems, fmt.Errorf("--discovery-srv=%s: %w", domain, err))
-			}
-		}
-	}
-	if spec == "" { // as in etcd: a cluster of this member alone
-		c.Members = []Member{{c.Name, c.AdvertisePeer}}
-		return problems
-	}
-	for row := range strings.SplitSeq(spec, ",") {
-		name, u, ok := strings.Cut(strings.TrimSpace(row), "=")
-		if !ok || name == "" {
-			problems = append(problems, fmt.Errorf("--initial-cluster=%s: %q is not name=URL", spec, row))
-			continue
-		}
-		urls, _, err := parseURLs("initial-cluster", u, false)
-		if err != nil {
-			problems = append(problems, err)
-			continue
-		}
-		if i := slices.IndexFunc(c.Members, func(m Member) bool { return m.Name == name }); i >= 0 {
-			c.Members[i].PeerURLs = append(c.Members[i].PeerURLs, urls...)
-		} else {
-			c.Members = append(c.Members, Member{name, urls})
-		}
-	}
-	return append(problems, c.selfInCluster(spec)...)
-}
-
-// ConsensusDir is where the member keeps its log, and who the others are.
-func (c *Config) ConsensusDir() string { return filepath.Join(c.DataDir, "consensus") }
-
-// selfInCluster holds what etcd holds: this member is in the list, with the
-// URLs that it advertises.
-func (c *Config) selfInCluster(spec string) []error {
-	i := slices.IndexFunc(c.Members, func(m Member) bool { return m.Name == c.Name })
-	if i < 0 {
-		return []error{fmt.Errorf("--initial-cluster=%s: couldn't find local name %q in the initial cluster configuration; set --name to one of it", spec, c.Name)}
-	}
-	listed, advertised := slices.Clone(c.Members[i].PeerURLs), slices.Clone(c.AdvertisePeer)
-	slices.Sort(listed)
-	slices.Sort(advertised)
-	if !slices.Equal(listed, advertised) {
-		return []error{fmt.Errorf("--initial-cluster has %s for %s but --initial-advertise-peer-urls is %s; they must be equal",
-			strings.Join(listed, ","), c.Name, strings.Join(advertised, ","))}
-	}
-	return nil
-}
-
-// parseURLs checks a list of URLs as etcd does and returns them with the
-// addresses that they name.
-func parseURLs(flag, list string, listen bool) (urls, addrs []string, err error) {
-	if list == "" {
-		return nil, nil, nil
-	}
-	for s := range strings.SplitSeq(list, ",") {
-		s = strings.TrimSpace(s)
-		u, err := url.Parse(s)
-		if err != nil {
-			return nil, nil, fmt.Errorf("--%s=%s: %w", flag, s, err)
-		}
-		switch {
-		case u.Scheme == "unix" || u.Scheme == "unixs":
-			urls, addrs = append(urls, s), append(addrs, "unix:"+u.Host+u.Path)
-			continue
-		case u.Scheme != "http" && u.Scheme != "https":
-			return nil, nil, fmt.Errorf("--%s=%s: URL scheme must be http, https, unix, or unixs", flag, s)
-		case u.Path != "":
-			return nil, nil, fmt.Errorf("--%s=%s: URL must not contain a path", flag, s)
-		}
-		host, port, err := net.SplitHostPort(u.Host)
-		if err != nil {
-			return nil, nil, fmt.Errorf(`--%s=%s: URL address does not have the form "host:port"`, flag, s)
-		}
-		if !listen && host == "" {
-			return nil, nil, fmt.Errorf("--%s=%s: the host that others should use is missing", flag, s)
-		}
-		if listen && host != "localhost" && host != "" && net.ParseIP(host) == nil {
-			return nil, nil, fmt.Errorf("--%s=%s: expected IP in URL for binding", flag, s)
-		}
-		urls, addrs = append(urls, s), append(addrs, net.JoinHostPort(host, port))
-	}
-	return urls, addrs, nil
-}
-
-// Address is where a URL is reached: its host and port.
-func Address(u string) string {
-	parsed, err := url.Parse(u)
-	if err != nil {
-		return u
-	}
-	return parsed.Host
 }

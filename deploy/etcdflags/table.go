@@ -24,7 +24,7 @@ type flag struct {
 
 // table is every flag of etcd. Those that are used have their meaning in
 // Config.
-var table = []flag{
+var table = append([]flag{
 	{"name", used, false, "default"},
 	{"data-dir", used, false, ""},
 	{"listen-client-urls", used, false, "http://localhost:2379"},
@@ -49,7 +49,6 @@ var table = []flag{
 	{"max-request-bytes", used, false, "1572864"},
 	{"max-txn-ops", used, false, "128"},
 	{"watch-progress-notify-interval", used, false, "10m"},
-	{"log-level", used, false, "info"},
 	{"listen-metrics-urls", used, false, ""},
 	{"cors", used, false, "*"},
 	{"host-whitelist", used, false, "*"},
@@ -105,13 +104,8 @@ var table = []flag{
 	{"distributed-tracing-service-name", used, false, "etcd"},
 	{"downgrade-check-time", ignored, false, "5s"},
 	{"enable-distributed-tracing", used, true, "false"},
-	{"enable-log-rotation", ignored, true, "false"},
 	{"feature-gates", ignored, false, ""},
 	{"initial-election-tick-advance", ignored, true, "true"},
-	{"log-format", ignored, false, "json"},
-	{"log-outputs", ignored, false, "default"},
-	{"log-rotation-config-json", ignored, false, ""},
-	{"logger", ignored, false, "zap"},
 	{"max-wals", ignored, false, "5"},
 	{"memory-mlock", ignored, true, "false"},
 	{"pre-vote", ignored, true, "true"},
@@ -149,4 +143,4 @@ var table = []flag{
 	{"discovery-request-timeout", refused, false, "5s"},
 	{"discovery-token", refused, false, ""},
 	{"discovery-user", refused, false, ""},
-}
+}, logFlags...)

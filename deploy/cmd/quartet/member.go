@@ -4,17 +4,12 @@ import (
 	"errors"
 	"fmt"
 	"os"
-	"os/signal"
-	"syscall"
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
-	"golang.org/x/sync/errgroup"
 
 	"github.com/quartet-kv/quartet/deploy/allinone"
 	"github.com/quartet-kv/quartet/deploy/etcdflags"
-	"github.com/quartet-kv/quartet/services/daemon"
-	"github.com/quartet-kv/quartet/services/trace"
 )
 
 // memberCommand is one member in etcd's place.
@@ -45,32 +40,7 @@ there yet are refused. Quartet's own flags have QUARTET_MEMBER_* variables.`,
 			if err != nil {
 				return err
 			}
-			ctx, stop := signal.NotifyContext(cmd.Context(), os.Interrupt, syscall.SIGTERM)
-			defer stop()
-			log := daemon.NewReloadedLog(ctx, c.LogLevel, flags.LevelFrom())
-			for _, f := range c.WithoutEffect {
-				log.Warn("flag has no effect", "flag", f)
-			}
-			own.Memory.Budget = allinone.MemoryPolicy(1, 1).Apply(own.Memory.Budget, log)
-			stopTracing, err := trace.Start(ctx, c.Trace)
-			if err != nil {
-				return err
-			}
-			defer daemon.StopTracing(stopTracing)
-			member, err := allinone.NewMember(c, own, log)
-			if err != nil {
-				return err
-			}
-			g, ctx := errgroup.WithContext(ctx)
-			g.Go(func() error { return member.Run(ctx) })
-			g.Go(func() error {
-				// A member alone waits for the others as long as it takes.
-				if err := announce(ctx, cmd.OutOrStdout(), c.Gateway.ClientListen, member.Ready); err != nil && ctx.Err() == nil {
-					return err
-				}
-				return nil
-			})
-			return g.Wait()
+			return runMember(cmd, c, own, flags.LevelFrom())
 		},
 	}
 	cmd.AddCommand(memberTools()...)
