@@ -44,7 +44,8 @@ type Config struct {
 	// leased checks.
 	Compaction, Retention string
 	LogLevel              string
-	WithoutEffect         []string // "--flag=value", for the log
+	WithoutEffect         []string // "--flag=value", logged at INFO
+	Warnings              []string // complete messages, logged at WARN
 	// PeerTLS is between members, nil for plaintext.
 	PeerTLS *transport.TLSInfo
 	Peers   Peers
