@@ -43,8 +43,9 @@ func Listen(addr string) (net.Listener, error) { return ListenFor(Peer, addr, sl
 
 // ListenFor opens host:port or unix:path. The listener closes new connections immediately while the connection
 // limit of its kind is reached, and logs a warning. Every accepted connection must be closed.
+// A socket file that no process listens on is replaced.
 func ListenFor(kind Kind, addr string, log *slog.Logger) (net.Listener, error) {
-	l, err := net.Listen(split(addr))
+	l, err := listen(split(addr))
 	if err != nil {
 		return nil, err
 	}
