@@ -1,30 +1,95 @@
 package etcdflags
 
 import (
+	"cmp"
 	"fmt"
+	"os"
+	"path/filepath"
 	"slices"
+	"strings"
+
+	"github.com/quartet-kv/quartet/deploy/logoutput"
+	"github.com/quartet-kv/quartet/services/daemon"
 )
 
 // Logs holds the log settings other than Config.LogLevel.
-type Logs struct{}
+type Logs struct {
+	// Format is daemon.LogText, daemon.LogJSON or daemon.LogConsole.
+	Format  string
+	Outputs logoutput.Outputs
+	debug   bool
+}
+
+const defaultRotation = `{"maxsize": 100, "maxage": 0, "maxbackups": 0, "localtime": false, "compress": false}`
 
 var logFlags = []flag{
 	{"log-level", used, false, "info"},
-	{"enable-log-rotation", ignored, true, "false"},
-	{"log-format", ignored, false, "json"},
-	{"log-outputs", ignored, false, "default"},
-	{"log-rotation-config-json", ignored, false, ""},
-	{"logger", ignored, false, "zap"},
+	{"enable-log-rotation", used, true, "false"},
+	{"log-format", used, false, ""},
+	{"log-outputs", used, false, "default"},
+	{"log-rotation-config-json", used, false, defaultRotation},
+	{"logger", used, false, ""},
+
+	// Flags of etcd 3.4.
+	{"debug", used, true, "false"},
+	{"log-output", used, false, ""},
+	{"log-package-levels", ignored, false, ""},
 }
 
 var logUsages = map[string]string{
-	"log-level": "debug, info, warn or error",
+	"log-level":                "lowest level that is logged: debug, info, warn, error, panic or fatal",
+	"log-format":               "json, console or text; if empty, text on standard error, and json on other outputs or under the program name etcd",
+	"log-outputs":              "comma-separated log destinations: stderr, stdout and file paths; or one of default (stderr) and systemd/journal",
+	"enable-log-rotation":      "rotate the log file; --log-outputs must name exactly one file",
+	"log-rotation-config-json": "rotation settings: maxsize (MiB), maxage (days), maxbackups, localtime, compress; an age or count of 0 keeps all files",
+	"logger":                   "log format if --log-format is empty: zap selects json, capnslog selects text",
+	"debug":                    "log at debug level in place of info (etcd 3.4)",
+	"log-output":               "older name of --log-outputs (etcd 3.4)",
+}
+
+// Level returns the level to log at for a value of --log-level.
+func (l Logs) Level(value string) string {
+	level := cmp.Or(strings.ToLower(value), "info")
+	if l.debug && level == "info" {
+		return "debug"
+	}
+	return level
 }
 
 func (c *Config) logging() (problems []error) {
-	c.LogLevel = c.values["log-level"]
-	if !slices.Contains([]string{"debug", "info", "warn", "error"}, c.LogLevel) {
-		problems = append(problems, fmt.Errorf("--log-level=%s: not a level; use debug, info, warn or error", c.LogLevel))
+	given := daemon.LogFlags{Level: c.values["log-level"], Format: c.values["log-format"]}
+	if err := given.Validate(); err != nil {
+		problems = append(problems, err)
 	}
+	c.Logs.debug = c.on("debug")
+	c.LogLevel = c.Logs.Level(given.Level)
+
+	outputs := c.list("log-outputs")
+	if old := c.list("log-output"); len(old) > 0 && (len(outputs) == 0 || slices.Equal(outputs, []string{"default"})) {
+		outputs = old
+	}
+	var rotation string
+	if c.on("enable-log-rotation") {
+		rotation = cmp.Or(c.values["log-rotation-config-json"], defaultRotation)
+	}
+	var err error
+	if c.Logs.Outputs, err = logoutput.Parse(outputs, rotation); err != nil {
+		problems = append(problems, err)
+	}
+
+	// etcd logs JSON by default. Release 0.1.0 logged text on standard error, and its users parse that.
+	format := daemon.LogJSON
+	switch logger := c.values["logger"]; logger {
+	case "":
+		if c.Logs.Outputs.OnlyStderr() && filepath.Base(os.Args[0]) != "etcd" {
+			format = daemon.LogText
+		}
+	case "capnslog":
+		format = daemon.LogText
+	case "zap":
+	default:
+		problems = append(problems, fmt.Errorf("--logger=%s: unknown logger option; use zap or capnslog", logger))
+	}
+	c.Logs.Format = cmp.Or(given.Format, format)
 	return problems
 }

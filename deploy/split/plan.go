@@ -22,6 +22,8 @@ type Config struct {
 	DataDir     string // absolute
 	Engine      string
 	LogLevel    string
+	// LogFormat is the --log-format of every process; empty is text.
+	LogFormat string
 	// TLS lets the daemons prove to each other who they are, with certificates that
 	// are made in the data directory.
 	TLS bool
@@ -54,11 +56,14 @@ func New(c Config) (func(context.Context) error, error) {
 		return nil, err
 	}
 	for _, r := range rows {
-		if alive(r) {
+		if !ends(r) {
 			return nil, fmt.Errorf("%s is still running as process %d (%s): stop it first", r.Name, r.PID, filepath.Join(c.DataDir, TableName))
 		}
 	}
-	addrs := newAddresses(rows)
+	addrs, err := readAddresses(c.DataDir, rows)
+	if err != nil {
+		return nil, err
+	}
 	if c.TLS {
 		if err := c.makeCertificates(); err != nil {
 			return nil, err
@@ -66,6 +71,9 @@ func New(c Config) (func(context.Context) error, error) {
 	}
 	processes, err := c.plan(addrs)
 	if err != nil {
+		return nil, err
+	}
+	if err := addrs.write(c.DataDir); err != nil {
 		return nil, err
 	}
 	return func(ctx context.Context) error {
@@ -81,7 +89,11 @@ func (c Config) certificate(kind string) []string {
 
 // makeCertificates makes them, one for each kind.
 func (c Config) makeCertificates() error {
-	authority, err := certs.Open(filepath.Join(c.DataDir, "certs"))
+	dir := filepath.Join(c.DataDir, "certs")
+	if err := certs.DiscardIncomplete(filepath.Join(dir, "ca.crt"), filepath.Join(dir, "ca.key")); err != nil {
+		return err
+	}
+	authority, err := certs.Open(dir)
 	if err != nil {
 		return err
 	}
@@ -110,6 +122,9 @@ func (c Config) plan(addrs addresses) ([]process, error) {
 	}
 	add := func(name, addr string, args ...string) {
 		args = append(args, c.Flags[args[0]]...)
+		if c.LogFormat != "" && c.LogFormat != daemon.LogText {
+			args = append(args, "--log-format="+c.LogFormat)
+		}
 		if c.TLS {
 			args = append(args, c.certificate(args[0])...)
 		}

@@ -9,13 +9,22 @@ import (
 	"os/exec"
 	"path/filepath"
 	"runtime"
+	"slices"
 	"strings"
+	"sync/atomic"
 	"syscall"
 	"time"
 )
 
 // stopGrace is how long a process may take to end when asked to.
 const stopGrace = 10 * time.Second
+
+// The kernel kills the children of a killed supervisor, which takes a moment. orphanGrace limits how long the next
+// start waits for each of them, and orphanPoll is the interval between its checks.
+const (
+	orphanGrace = 2 * time.Second
+	orphanPoll  = 10 * time.Millisecond
+)
 
 // process is one daemon to run.
 type process struct {
@@ -32,6 +41,8 @@ type child struct {
 	process
 	cmd  *exec.Cmd
 	done chan struct{} // closed when it has ended
+	// stopping is set before the supervisor sends SIGTERM.
+	stopping atomic.Bool
 }
 
 // supervise starts the processes in order, writes the table and waits for ctx;
@@ -78,6 +89,8 @@ func start(dir, self string, p process, log *slog.Logger) (*child, error) {
 	defer out.Close()
 	c := &child{process: p, done: make(chan struct{})}
 	c.cmd = exec.Command(self, p.args...)
+	// Only the supervisor reports to systemd: a child would report the whole cluster as ready or stopping.
+	c.cmd.Env = slices.DeleteFunc(os.Environ(), func(v string) bool { return strings.HasPrefix(v, "NOTIFY_SOCKET=") })
 	c.cmd.Stdout, c.cmd.Stderr = out, io.Writer(out)
 	// A group of its own: Ctrl-C reaches this process, which ends the others in
 	// order.
@@ -88,6 +101,12 @@ func start(dir, self string, p process, log *slog.Logger) (*child, error) {
 	go func() {
 		defer close(c.done)
 		err := c.cmd.Wait()
+		// A process that is still starting has no signal handler yet, and dies of the SIGTERM.
+		status, _ := c.cmd.ProcessState.Sys().(syscall.WaitStatus)
+		if c.stopping.Load() && (err == nil || status.Signal() == syscall.SIGTERM) {
+			log.Info("process stopped", "name", p.name)
+			return
+		}
 		log.Warn("process ended; not started again", "name", p.name, "state", c.cmd.ProcessState.String(), "err", err)
 	}()
 	return c, nil
@@ -99,6 +118,7 @@ func stopAll(children []*child, log *slog.Logger) {
 	deadline := time.After(stopGrace)
 	for i := len(children) - 1; i >= 0; i-- {
 		c := children[i]
+		c.stopping.Store(true)
 		_ = c.cmd.Process.Signal(syscall.SIGTERM)
 		_ = c.cmd.Process.Signal(syscall.SIGCONT) // a paused one must hear it
 		select {
@@ -110,6 +130,16 @@ func stopAll(children []*child, log *slog.Logger) {
 			<-c.done
 		}
 	}
+}
+
+// ends reports whether the process of a row has ended, or ends within orphanGrace.
+func ends(r Row) bool {
+	for deadline := time.Now().Add(orphanGrace); alive(r); time.Sleep(orphanPoll) {
+		if time.Now().After(deadline) {
+			return false
+		}
+	}
+	return true
 }
 
 // alive tells whether the process of a row still runs that row's command.

@@ -2,6 +2,7 @@ package split
 
 import (
 	"bufio"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -10,6 +11,7 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/quartet-kv/quartet/deploy/internal/durable"
 	"github.com/quartet-kv/quartet/deploy/ports"
 )
 
@@ -57,11 +59,7 @@ func writeTable(dir string, rows []Row) error {
 	for _, r := range rows {
 		fmt.Fprintf(&b, "%s\t%d\t%s\t%s\n", r.Name, r.PID, r.Address, quote(r.Command))
 	}
-	path := filepath.Join(dir, TableName)
-	if err := os.WriteFile(path+".new", []byte(b.String()), 0o644); err != nil {
-		return err
-	}
-	return os.Rename(path+".new", path)
+	return durable.WriteFile(filepath.Join(dir, TableName), []byte(b.String()), 0o644)
 }
 
 // quote makes a command line that a shell takes as it is.
@@ -109,12 +107,33 @@ func unquote(line string) []string {
 // addresses gives each name the address it had, or a free one.
 type addresses map[string]string
 
-func newAddresses(rows []Row) addresses {
+// addressesName is the file that holds the addresses. The members store each other's addresses when they first
+// start, so the file is written before any process starts. The table is written only after all have started.
+const addressesName = "addresses.json"
+
+// readAddresses returns the addresses of the last start. Release 0.1.0 recorded them only in the table's rows.
+func readAddresses(dir string, rows []Row) (addresses, error) {
 	a := make(addresses)
+	path := filepath.Join(dir, addressesName)
+	content, err := os.ReadFile(path)
+	if err == nil {
+		err = json.Unmarshal(content, &a)
+	}
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return nil, fmt.Errorf("read %s: %w", path, err)
+	}
 	for _, r := range rows {
 		a[r.Name] = r.Address
 	}
-	return a
+	return a, nil
+}
+
+func (a addresses) write(dir string) error {
+	content, err := json.Marshal(a)
+	if err != nil {
+		return err
+	}
+	return durable.WriteFile(filepath.Join(dir, addressesName), content, 0o644)
 }
 
 // of returns the address of a process on the loopback.

@@ -29,7 +29,10 @@ func TestTableKeepsCommandLines(t *testing.T) {
 }
 
 func TestAddressesAreKept(t *testing.T) {
-	a := newAddresses([]Row{{Name: "stored-1", Address: "127.0.0.1:7"}})
+	a, err := readAddresses(t.TempDir(), []Row{{Name: "stored-1", Address: "127.0.0.1:7"}})
+	if err != nil {
+		t.Fatal(err)
+	}
 	kept, err := a.of("stored-1")
 	if err != nil || kept != "127.0.0.1:7" {
 		t.Fatalf("got %q, %v", kept, err)

@@ -72,7 +72,7 @@ const (
 type process struct {
 	listen        string
 	metricsListen string
-	logLevel      string
+	log           LogFlags
 	tls           TLSFlags
 	trace         trace.Config
 }
@@ -80,18 +80,13 @@ type process struct {
 func (p *process) addFlags(fs *pflag.FlagSet) {
 	fs.StringVar(&p.listen, "listen", "127.0.0.1:0", "address for the other daemons (host:port or unix:path)")
 	fs.StringVar(&p.metricsListen, "metrics-listen", "", "address of an HTTP server for /metrics; empty is none")
-	fs.StringVar(&p.logLevel, "log-level", "info", "debug, info, warn or error")
+	p.log.AddFlags(fs, "info")
 	p.tls.AddFlags(fs)
 	p.trace.AddFlags(fs)
 }
 
 func (p *process) validate() error {
-	err := errors.Join(p.tls.Validate(), p.trace.Validate())
-	var level slog.Level
-	if level.UnmarshalText([]byte(p.logLevel)) != nil {
-		err = errors.Join(err, fmt.Errorf("--log-level=%s: not a level; use debug, info, warn or error", p.logLevel))
-	}
-	return err
+	return errors.Join(p.tls.Validate(), p.trace.Validate(), p.log.Validate())
 }
 
 // dialer reaches other daemons, with TLS if it is configured.
@@ -130,8 +125,9 @@ SIGHUP reads the log level from that file again.`,
 			ctx, stop := signal.NotifyContext(cmd.Context(), os.Interrupt, syscall.SIGTERM)
 			defer stop()
 			p.trace.Service, p.trace.Instance = "quartet", name+" "+p.listen
-			log := NewReloadedLog(ctx, p.logLevel, source.Again("log-level")).With("daemon", name)
-			return run(ctx, log, p, build)
+			return p.log.Run(ctx, source.Again("log-level"), func(log *slog.Logger) error {
+				return run(ctx, log.With("daemon", name), p, build)
+			})
 		},
 	}
 	source = settings.New(name, cmd.Flags())
@@ -143,12 +139,17 @@ SIGHUP reads the log level from that file again.`,
 // Main runs a command as a process and exits.
 func Main(cmd *cobra.Command) {
 	if err := cmd.Execute(); err != nil {
-		fmt.Fprintf(os.Stderr, "%s: %v\n", cmd.Name(), err)
+		if _, logged := errors.AsType[LoggedError](err); !logged {
+			fmt.Fprintf(os.Stderr, "%s: %v\n", cmd.Name(), err)
+		}
 		os.Exit(1)
 	}
 }
 
 func run(ctx context.Context, log *slog.Logger, p process, build func(Env) (Service, error)) error {
+	g, ctx := errgroup.WithContext(ctx)
+	notifier := NewNotifier(ctx, log)
+	defer notifier.Stopping()
 	stop, err := trace.Start(ctx, p.trace)
 	if err != nil {
 		return err
@@ -168,12 +169,34 @@ func run(ctx context.Context, log *slog.Logger, p process, build func(Env) (Serv
 	if err != nil {
 		return err
 	}
-	g, ctx := errgroup.WithContext(ctx)
 	if p.metricsListen != "" {
-		g.Go(func() error { return serveMetrics(ctx, p.metricsListen, registry, log) })
+		lis, err := ListenFor(socket.Metrics, p.metricsListen, log)
+		if err != nil {
+			return err
+		}
+		g.Go(func() error { return serveMetrics(ctx, lis, registry) })
 	}
-	g.Go(func() error { return Serve(ctx, Front{Addr: p.listen, TLS: p.tls.info(), Roles: true}, log, svc) })
+	g.Go(func() error {
+		front := Front{Addr: p.listen, TLS: p.tls.info(), Roles: true}
+		lis, err := front.listen(log)
+		if err != nil {
+			return err
+		}
+		g.Go(func() error {
+			if waiter, ok := svc.(readyWaiter); !ok || waiter.Ready(ctx) == nil {
+				notifier.Ready()
+			}
+			return nil
+		})
+		return serve(ctx, lis, front, log, svc)
+	})
 	return g.Wait()
+}
+
+// readyWaiter is a Service that is not ready as soon as it listens.
+type readyWaiter interface {
+	// Ready blocks until the service is ready, and fails only when ctx ends.
+	Ready(ctx context.Context) error
 }
 
 // StopTracing gives what is to be reported yet a moment.
@@ -213,6 +236,10 @@ func Serve(ctx context.Context, front Front, log *slog.Logger, services ...Servi
 	if err != nil {
 		return err
 	}
+	return serve(ctx, lis, front, log, services...)
+}
+
+func serve(ctx context.Context, lis net.Listener, front Front, log *slog.Logger, services ...Service) error {
 	server := NewServer(front.serverOptions()...)
 	state := health.NewServer()
 	healthpb.RegisterHealthServer(server, state)
@@ -237,7 +264,7 @@ func Serve(ctx context.Context, front Front, log *slog.Logger, services ...Servi
 	if front.TLS == nil && !OnlyHere(lis.Addr()) {
 		log.Warn("other machines reach this daemon and it asks nobody for a certificate; give --tls-cert, --tls-key and --tls-ca", "addr", lis.Addr().String())
 	}
-	err = g.Wait()
+	err := g.Wait()
 	state.Shutdown()
 	// The services have stopped, so calls in flight can only fail.
 	server.Stop()
@@ -264,14 +291,14 @@ func ListenFor(kind socket.Kind, addr string, log *slog.Logger) (net.Listener, e
 
 // ServeMetrics serves /metrics of registry at addr until ctx ends.
 func ServeMetrics(ctx context.Context, addr string, registry *prometheus.Registry) error {
-	return serveMetrics(ctx, addr, registry, slog.Default())
-}
-
-func serveMetrics(ctx context.Context, addr string, registry *prometheus.Registry, log *slog.Logger) error {
-	lis, err := ListenFor(socket.Metrics, addr, log)
+	lis, err := ListenFor(socket.Metrics, addr, slog.Default())
 	if err != nil {
 		return err
 	}
+	return serveMetrics(ctx, lis, registry)
+}
+
+func serveMetrics(ctx context.Context, lis net.Listener, registry *prometheus.Registry) error {
 	mux := http.NewServeMux()
 	mux.Handle("/metrics", promhttp.HandlerFor(WithEtcdNames(registry), promhttp.HandlerOpts{}))
 	server := &http.Server{Handler: mux, ReadHeaderTimeout: metricsReadHeader, IdleTimeout: metricsIdleTimeout}

@@ -1,8 +1,13 @@
 package main
 
 import (
+	"context"
+	"errors"
+	"io"
+	"log/slog"
 	"os"
 	"os/signal"
+	"strings"
 	"syscall"
 
 	"github.com/spf13/cobra"
@@ -19,9 +24,50 @@ import (
 func runMember(cmd *cobra.Command, c etcdflags.Config, own allinone.Options, readLevel func() (string, error)) error {
 	ctx, stop := signal.NotifyContext(cmd.Context(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
-	log := daemon.NewReloadedLog(ctx, c.LogLevel, readLevel)
+	outputs := c.Logs.Outputs
+	out, err := outputs.Open(cmd.OutOrStdout(), os.Stderr)
+	if err != nil {
+		return err
+	}
+	defer out.Close()
+	if read := readLevel; read != nil {
+		readLevel = func() (string, error) {
+			value, err := read()
+			return c.Logs.Level(value), err
+		}
+	}
+	flags := daemon.LogFlags{Level: c.LogLevel, Format: c.Logs.Format}
+	log := flags.New(ctx, out, readLevel)
+	daemon.SetDefaultLog(log)
+
+	// Supervisors often merge the two standard streams, so plain text on either would corrupt a structured log.
+	banner := io.Discard
+	if flags.Text() {
+		banner = cmd.OutOrStdout()
+	}
+	err = serveMember(ctx, c, own, log, banner)
+	switch {
+	case err == nil || ctx.Err() != nil && errors.Is(err, context.Canceled):
+		return nil
+	case flags.Text() && outputs.OnlyStderr():
+		return err
+	}
+	daemon.LogFatal(log, err)
+	if outputs.Stdout || outputs.Stderr {
+		return daemon.LoggedError{Err: err}
+	}
+	return err
+}
+
+func serveMember(ctx context.Context, c etcdflags.Config, own allinone.Options, log *slog.Logger, banner io.Writer) error {
+	g, ctx := errgroup.WithContext(ctx)
+	notifier := daemon.NewNotifier(ctx, log)
+	defer notifier.Stopping()
 	for _, f := range c.WithoutEffect {
-		log.Warn("flag has no effect", "flag", f)
+		log.Info("flag has no effect", "flag", f)
+	}
+	for _, warning := range c.Warnings {
+		log.Warn(warning)
 	}
 	own.Memory.Budget = allinone.MemoryPolicy(1, 1).Apply(own.Memory.Budget, log)
 	stopTracing, err := trace.Start(ctx, c.Trace)
@@ -29,17 +75,22 @@ func runMember(cmd *cobra.Command, c etcdflags.Config, own allinone.Options, rea
 		return err
 	}
 	defer daemon.StopTracing(stopTracing)
+	if err := c.DiscardIncompleteCertificates(); err != nil {
+		return err
+	}
 	member, err := allinone.OpenMember(ctx, c, own, log)
 	if err != nil {
 		return err
 	}
-	g, ctx := errgroup.WithContext(ctx)
 	g.Go(func() error { return member.Run(ctx) })
 	g.Go(func() error {
 		// A member alone waits for the others as long as it takes.
-		if err := announce(ctx, cmd.OutOrStdout(), c.Gateway.ClientListen, member.Ready); err != nil && ctx.Err() == nil {
-			return err
+		if err := member.Ready(ctx); err != nil {
+			return unlessStopped(ctx, err)
 		}
+		log.Info(readyMessage, "endpoints", strings.Join(c.Gateway.ClientListen, ","))
+		printBanner(banner, c.Gateway.ClientListen)
+		notifier.Ready()
 		return nil
 	})
 	return g.Wait()

@@ -1,8 +1,10 @@
 package main
 
 import (
+	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 	"net"
 	"os"
 	"os/signal"
@@ -20,6 +22,7 @@ import (
 func natsCommand() *cobra.Command {
 	var listen string
 	var tls daemon.TLSFlags
+	var logs daemon.LogFlags
 	var source *settings.Source
 	cmd := &cobra.Command{
 		Use:   "nats",
@@ -30,42 +33,51 @@ cluster across machines runs a NATS server of its own.`,
 		SilenceUsage:  true,
 		SilenceErrors: true,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			if done, err := source.Load(cmd.OutOrStdout(), tls.Validate); done || err != nil {
+			if done, err := source.Load(cmd.OutOrStdout(), tls.Validate, logs.Validate); done || err != nil {
 				return err
-			}
-			secure, err := tls.Server()
-			if err != nil {
-				return err
-			}
-			host, port, err := net.SplitHostPort(listen)
-			if err != nil {
-				return fmt.Errorf("--listen=%s: %w; use host:port", listen, err)
-			}
-			n, err := strconv.Atoi(port)
-			if err != nil || n < 0 || n > 65535 {
-				return fmt.Errorf("--listen=%s: %q is not a port", listen, port)
 			}
 			ctx, stop := signal.NotifyContext(cmd.Context(), os.Interrupt, syscall.SIGTERM)
 			defer stop()
-			log := daemon.NewLog("info").With("daemon", "nats")
-			server, err := natsserver.Start(natsserver.Config{Host: host, Port: n, PayloadBytesMax: natsPayloadMax, TLS: secure, Publisher: daemon.RoleStored, Subscriber: daemon.RoleGatewayd, Log: log})
-			if err != nil {
-				return err
-			}
-			log.Info("serving", "addr", server.URL())
-			if addr, err := net.ResolveTCPAddr("tcp", listen); secure == nil && host != "" && err == nil && !daemon.OnlyHere(addr) { // no host is the loopback
-				log.Warn("other machines reach this bus and it asks nobody for a certificate; give --tls-cert, --tls-key and --tls-ca", "addr", listen)
-			}
-			if err := server.Run(ctx); !errors.Is(err, ctx.Err()) {
-				return err
-			}
-			return nil
+			return logs.Run(ctx, source.Again("log-level"), func(log *slog.Logger) error {
+				return runNATS(ctx, listen, &tls, log.With("daemon", "nats"))
+			})
 		},
 	}
 	source = settings.New("nats", cmd.Flags())
 	cmd.Flags().StringVar(&listen, "listen", "127.0.0.1:4222", "address to listen on")
 	tls.AddFlags(cmd.Flags())
+	logs.AddFlags(cmd.Flags(), "info")
 	return cmd
+}
+
+func runNATS(ctx context.Context, listen string, tls *daemon.TLSFlags, log *slog.Logger) error {
+	secure, err := tls.Server()
+	if err != nil {
+		return err
+	}
+	host, port, err := net.SplitHostPort(listen)
+	if err != nil {
+		return fmt.Errorf("--listen=%s: %w; use host:port", listen, err)
+	}
+	n, err := strconv.Atoi(port)
+	if err != nil || n < 0 || n > 65535 {
+		return fmt.Errorf("--listen=%s: %q is not a port", listen, port)
+	}
+	notifier := daemon.NewNotifier(ctx, log)
+	defer notifier.Stopping()
+	server, err := natsserver.Start(natsserver.Config{Host: host, Port: n, PayloadBytesMax: natsPayloadMax, TLS: secure, Publisher: daemon.RoleStored, Subscriber: daemon.RoleGatewayd, Log: log})
+	if err != nil {
+		return err
+	}
+	log.Info("serving", "addr", server.URL())
+	if addr, err := net.ResolveTCPAddr("tcp", listen); secure == nil && host != "" && err == nil && !daemon.OnlyHere(addr) { // no host is the loopback
+		log.Warn("other machines reach this bus and it asks nobody for a certificate; give --tls-cert, --tls-key and --tls-ca", "addr", listen)
+	}
+	notifier.Ready()
+	if err := server.Run(ctx); !errors.Is(err, ctx.Err()) {
+		return err
+	}
+	return nil
 }
 
 // natsPayloadMax lets a batch with the largest request through whole.

@@ -20,6 +20,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/quartet-kv/quartet/deploy/allinone"
+	"github.com/quartet-kv/quartet/deploy/internal/durable"
 	"github.com/quartet-kv/quartet/deploy/split"
 	"github.com/quartet-kv/quartet/services/budget"
 	"github.com/quartet-kv/quartet/services/daemon"
@@ -45,7 +46,7 @@ type upConfig struct {
 	engine     string
 	split      bool
 	tls        bool
-	logLevel   string
+	log        daemon.LogFlags
 	memory     allinone.Memory
 }
 
@@ -70,7 +71,7 @@ again by hand what you like.`,
 			}
 			ctx, stop := signal.NotifyContext(cmd.Context(), os.Interrupt, syscall.SIGTERM)
 			defer stop()
-			return c.run(ctx, daemon.NewReloadedLog(ctx, c.logLevel, source.Again("log-level")), cmd.OutOrStdout())
+			return c.log.Run(ctx, source.Again("log-level"), func(log *slog.Logger) error { return c.run(ctx, log, cmd.OutOrStdout()) })
 		},
 	}
 	fs := cmd.Flags()
@@ -83,7 +84,7 @@ again by hand what you like.`,
 	fs.StringVar(&c.engine, "engine", "badger", "storage engine: badger, pebble or memory")
 	fs.BoolVar(&c.tls, "tls", false, "with --split: mutual TLS between the processes, with certificates made in --data-dir")
 	fs.BoolVar(&c.split, "split", false, "every daemon, and a NATS server, as a process of its own")
-	fs.StringVar(&c.logLevel, "log-level", "warn", "debug, info, warn or error")
+	c.log.AddFlags(fs, "warn")
 	c.memory.AddFlags(fs)
 	return cmd
 }
@@ -119,14 +120,11 @@ func (c *upConfig) validate() error {
 	if !slices.Contains([]string{"badger", "pebble", "memory"}, c.engine) {
 		all = append(all, fmt.Errorf("--engine=%s: use badger, pebble or memory", c.engine))
 	}
-	if !slices.Contains([]string{"debug", "info", "warn", "error"}, c.logLevel) {
-		all = append(all, fmt.Errorf("--log-level=%s: use debug, info, warn or error", c.logLevel))
-	}
 	if err := c.memoryPolicy().Check(c.memory.Budget); err != nil {
 		all = append(all, fmt.Errorf("--memory-budget=%s: with %d members and %d gateways %w",
 			budget.Format(c.memory.Budget), c.members, c.gatewayCount(), err))
 	}
-	return errors.Join(append(all, c.memory.Validate())...)
+	return errors.Join(append(all, c.log.Validate(), c.memory.Validate())...)
 }
 
 func (c *upConfig) run(ctx context.Context, log *slog.Logger, out io.Writer) error {
@@ -155,13 +153,23 @@ func (c *upConfig) run(ctx context.Context, log *slog.Logger, out io.Writer) err
 		return err
 	}
 	g, ctx := errgroup.WithContext(ctx)
+	notifier := daemon.NewNotifier(ctx, log)
+	defer notifier.Stopping()
 	g.Go(func() error { return run(ctx) })
 	g.Go(func() error {
 		readyCtx, cancel := context.WithTimeout(ctx, readyMax)
 		defer cancel()
-		if err := announce(readyCtx, out, clientHosts(addrs), func(ctx context.Context) error { return allinone.WaitReady(ctx, clientHosts(addrs)) }); err != nil && ctx.Err() == nil {
-			return err
+		hosts := clientHosts(addrs)
+		if err := allinone.WaitReady(readyCtx, hosts); err != nil {
+			return unlessStopped(ctx, err)
 		}
+		if c.log.Text() {
+			printBanner(out, hosts)
+		} else { // in the log's format, because supervisors often merge the two standard streams
+			banner := daemon.LogFlags{Format: c.log.Format}
+			banner.New(ctx, out, nil).Info(readyMessage, "endpoints", strings.Join(hosts, ","))
+		}
+		notifier.Ready()
 		return nil
 	})
 	return g.Wait()
@@ -176,7 +184,7 @@ func (c *upConfig) cluster(dir string, addrs []string, log *slog.Logger) (func(c
 	if c.split {
 		return split.New(split.Config{
 			Members: c.members, ClientAddrs: addrs, ConsoleAddr: c.console, DataDir: dir, Engine: c.engine,
-			LogLevel: c.logLevel, TLS: c.tls, Log: log, Flags: c.memory.DaemonFlags(c.members, len(addrs)),
+			LogLevel: c.log.Level, LogFormat: c.log.Format, TLS: c.tls, Log: log, Flags: c.memory.DaemonFlags(c.members, len(addrs)),
 		})
 	}
 	return allinone.NewUp(allinone.UpConfig{Members: c.members, ClientAddrs: addrs, ConsoleAddr: c.console, DataDir: dir, Engine: c.engine, Log: log, Memory: c.memory})
@@ -185,7 +193,7 @@ func (c *upConfig) cluster(dir string, addrs []string, log *slog.Logger) (func(c
 // checkDir refuses a directory that holds other data, in itself or in a member's subdirectory.
 func (c *upConfig) checkDir(dir string) error {
 	member := allinone.MemberDirLayout()
-	layout := datadir.Layout{State: []string{"cluster"}, Scratch: []string{"lock", "certs"}, Subdirs: map[string]datadir.Layout{"m[1-9]": member}}
+	layout := datadir.Layout{State: []string{"cluster"}, Scratch: []string{"lock", "certs", "cluster" + durable.TempSuffix}, Subdirs: map[string]datadir.Layout{"m[1-9]": member}}
 	if err := layout.Check(dir); err != nil {
 		return datadir.AdviseRestore(err, "", "--members", strconv.Itoa(c.members), "--engine", c.engine)
 	}
@@ -224,7 +232,7 @@ func (c *upConfig) remember(dir string) error {
 		if err := c.checkRestored(dir); err != nil {
 			return err
 		}
-		return os.WriteFile(path, []byte(want), 0o600)
+		return durable.WriteFile(path, []byte(want), 0o600)
 	}
 	if err != nil {
 		return err
@@ -249,15 +257,22 @@ func lockDir(dir string) (unlock func(), err error) {
 	return func() { f.Close() }, nil
 }
 
-// announce says when the cluster serves, and where.
-func announce(ctx context.Context, out io.Writer, hosts []string, ready func(context.Context) error) error {
-	if err := ready(ctx); err != nil {
-		return err
+// readyMessage is etcd's log message, which scripts wait for.
+const readyMessage = "ready to serve client requests"
+
+// unlessStopped returns err, or nil if ctx has ended: a stop before the cluster is ready is no failure.
+func unlessStopped(ctx context.Context, err error) error {
+	if ctx.Err() != nil {
+		return nil
 	}
-	fmt.Fprintln(out, "ready to serve client requests")
+	return err
+}
+
+// printBanner prints that the cluster is ready, and its endpoints.
+func printBanner(out io.Writer, hosts []string) {
+	fmt.Fprintln(out, readyMessage)
 	fmt.Fprintf(out, "  endpoints  %s\n", strings.Join(hosts, ","))
 	fmt.Fprintf(out, "  try        ETCDCTL_API=3 etcdctl --endpoints=%s endpoint status -w table\n", strings.Join(hosts, ","))
-	return nil
 }
 
 // clientHosts is addrs as a client on this machine writes them.

@@ -1,0 +1,125 @@
+package supervision
+
+import (
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/quartet-kv/quartet/deploy/ports"
+	"github.com/quartet-kv/quartet/deploy/test/tier"
+)
+
+func isReady(r record) bool { return r.Msg == "ready to serve client requests" }
+
+func TestNormalLifecycleNotifiesAndLogsNoWarning(t *testing.T) {
+	cluster := func(t *testing.T, n int) (all [][]string) {
+		for _, flags := range members(t, n, "http") {
+			all = append(all, member(flags, "--snapshot-count=5")) // a flag without effect
+		}
+		return all
+	}
+	t.Run("one member", func(t *testing.T) { runQuietly(t, 0, cluster(t, 1)...) })
+	t.Run("three members", func(t *testing.T) {
+		tier.Long.Require(t)
+		runQuietly(t, 0, cluster(t, 3)...)
+	})
+	t.Run("up", func(t *testing.T) { runQuietly(t, 0, up(t)) })
+	t.Run("up --split with one member", func(t *testing.T) { runQuietly(t, 5, up(t, "--split", "--members=1")) })
+	t.Run("up --split", func(t *testing.T) {
+		tier.Long.Require(t)
+		runQuietly(t, 13, up(t, "--split"))
+	})
+}
+
+// runQuietly starts and stops the commands twice. children is the number of processes that they start.
+func runQuietly(t *testing.T, children int, commands ...[]string) {
+	dir := t.TempDir()
+	var logs []string
+	for range 2 {
+		var servers []*server
+		for _, argv := range commands {
+			servers = append(servers, start(t, dir, append(argv, "--log-format=json", "--log-level=info")...))
+		}
+		for _, s := range servers {
+			s.expect("READY=1")
+		}
+		stop(servers...)
+		for _, s := range servers {
+			if !slices.ContainsFunc(records(t, s.output), isReady) {
+				t.Errorf("no ready message in:\n%s", read(t, s.output))
+			}
+			logs = append(logs, s.output)
+		}
+	}
+	more, err := filepath.Glob(filepath.Join(dir, "data", "logs", "*.log"))
+	if err != nil || len(more) != children {
+		t.Fatalf("got the logs %q (%v), want %d", more, err, children)
+	}
+	for _, path := range append(logs, more...) {
+		for _, r := range records(t, path) {
+			if r.Level != "info" {
+				t.Errorf("%s: %s", filepath.Base(path), r.line)
+			}
+		}
+	}
+}
+
+func TestDaemonsNotify(t *testing.T) {
+	dir, first := t.TempDir(), freePorts(t, 5)
+	consensus, store, lease := ports.Loopback(first), ports.Loopback(first+1), ports.Loopback(first+2)
+	var servers []*server
+	for _, args := range [][]string{
+		{"nats", "--listen=" + ports.Loopback(first+3)},
+		{"consensusd", "--listen=" + consensus, "--name=m1", "--data-dir=consensus", "--member=name=m1,peer=http://" + consensus + ",store=" + store + ",lease=" + lease},
+		{"stored", "--listen=" + store, "--data-dir=store", "--member-consensus=" + consensus},
+		{"leased", "--listen=" + lease, "--consensus=" + consensus, "--store=" + store},
+		{"gatewayd", "--client-listen=" + ports.Loopback(first+4), "--consensus=" + consensus},
+	} {
+		s := start(t, dir, append([]string{program}, args...)...)
+		s.expect("READY=1")
+		servers = append(servers, s)
+	}
+	stop(servers...)
+}
+
+func TestMemberWithoutQuorumIsNotReady(t *testing.T) {
+	s := start(t, t.TempDir(), member(members(t, 3, "http")[0])...)
+	s.waitForOutput("msg=serving")
+	stop(s) // fails if READY=1 precedes STOPPING=1
+}
+
+func TestProgramNamedEtcdLogsJSON(t *testing.T) {
+	dir := t.TempDir()
+	link := filepath.Join(dir, "etcd")
+	must(t, os.Symlink(program, link))
+	s := start(t, dir, append([]string{link}, append(members(t, 1, "http")[0], "--log-level=DEBUG", "--log-outputs=stderr")...)...)
+	s.expect("READY=1")
+	stop(s)
+	if !slices.ContainsFunc(records(t, s.output), func(r record) bool { return r.Level == "debug" }) {
+		t.Errorf("no debug record in:\n%s", read(t, s.output))
+	}
+}
+
+func TestFinalErrorIsLogged(t *testing.T) {
+	flags := members(t, 1, "http")[0]
+	for _, argv := range [][]string{
+		member(flags, "--log-outputs=stdout,server.log"),
+		{program, "stored", "--log-format=json", "--member-consensus=unix:absent"},
+		up(t, "--log-format=json"),
+	} {
+		dir := t.TempDir()
+		must(t, os.WriteFile(filepath.Join(dir, "file"), nil, 0o600))
+		s := start(t, dir, append(argv, "--log-level=fatal", "--data-dir=file/data")...)
+		if s.cmd.Wait() == nil {
+			t.Fatalf("%q succeeded", argv)
+		}
+		if all := records(t, s.output); len(all) != 1 || all[0].Level != "fatal" || !strings.Contains(all[0].Error, "not a directory") {
+			t.Errorf("%q logged %+v", argv, all)
+		}
+		if argv[1] == "member" && read(t, filepath.Join(dir, "server.log")) != read(t, s.output) {
+			t.Error("the log file differs from standard output")
+		}
+	}
+}

@@ -1,0 +1,176 @@
+package supervision
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"net"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"strings"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/quartet-kv/quartet/deploy/harness"
+	"github.com/quartet-kv/quartet/deploy/ports"
+)
+
+// patience limits every wait.
+const patience = time.Minute
+
+var program string
+
+func TestMain(m *testing.M) {
+	dir, err := os.MkdirTemp("", "supervision")
+	if err == nil {
+		program, err = harness.NewBinaries(dir).Of(context.Background(), harness.Up)
+	}
+	if err != nil {
+		panic(err)
+	}
+	defer os.RemoveAll(dir)
+	m.Run()
+}
+
+func must(t *testing.T, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
+// server is a process with a notification socket of its own.
+type server struct {
+	t      *testing.T
+	cmd    *exec.Cmd
+	output string // the file with both standard streams
+	notify *net.UnixConn
+}
+
+func start(t *testing.T, dir string, argv ...string) *server {
+	t.Helper()
+	// An empty name makes Linux choose an abstract address.
+	notify, err := net.ListenUnixgram("unixgram", &net.UnixAddr{Net: "unixgram"})
+	must(t, err)
+	out, err := os.CreateTemp(t.TempDir(), "output")
+	must(t, err)
+	defer out.Close()
+	cmd := exec.Command(argv[0], argv[1:]...)
+	cmd.Dir, cmd.Stdout, cmd.Stderr = dir, out, out
+	cmd.Env = append(os.Environ(), "NOTIFY_SOCKET="+notify.LocalAddr().String())
+	must(t, cmd.Start())
+	s := &server{t: t, cmd: cmd, output: out.Name(), notify: notify}
+	t.Cleanup(func() {
+		s.kill()
+		notify.Close()
+	})
+	return s
+}
+
+func (s *server) kill() {
+	_ = s.cmd.Process.Kill() // both fail if the process has been waited for
+	_ = s.cmd.Wait()
+}
+
+// expect fails unless the next notification is state.
+func (s *server) expect(state string) {
+	s.t.Helper()
+	must(s.t, s.notify.SetReadDeadline(time.Now().Add(patience)))
+	message := make([]byte, 100)
+	if n, err := s.notify.Read(message); err != nil || string(message[:n]) != state {
+		s.t.Fatalf("got %q (%v), want %s; output:\n%s", message[:max(n, 0)], err, state, read(s.t, s.output))
+	}
+}
+
+// stop stops all servers at once.
+func stop(servers ...*server) {
+	for _, s := range servers {
+		must(s.t, s.cmd.Process.Signal(syscall.SIGTERM))
+	}
+	for _, s := range servers {
+		s.t.Helper()
+		s.expect("STOPPING=1")
+		if err := s.cmd.Wait(); err != nil {
+			s.t.Fatalf("%v; output:\n%s", err, read(s.t, s.output))
+		}
+		// The process has ended, so a further notification would be queued before this marker.
+		marker, err := net.Dial("unixgram", s.notify.LocalAddr().String())
+		must(s.t, err)
+		_, err = marker.Write([]byte("end"))
+		must(s.t, err)
+		must(s.t, marker.Close())
+		s.expect("end")
+	}
+}
+
+func read(t *testing.T, path string) string {
+	t.Helper()
+	content, err := os.ReadFile(path)
+	must(t, err)
+	return string(content)
+}
+
+type record struct{ Level, TS, Caller, Msg, Error, line string }
+
+var callerForm = regexp.MustCompile(`^[^/]+/[^/]+\.go:\d+$`)
+
+// records returns the log in a file, and fails on any line that is not in etcd's JSON format.
+func records(t *testing.T, path string) (all []record) {
+	t.Helper()
+	for line := range strings.Lines(read(t, path)) {
+		r := record{line: line}
+		err := json.Unmarshal([]byte(line), &r)
+		if err == nil {
+			_, err = time.Parse("2006-01-02T15:04:05.000000Z0700", r.TS)
+		}
+		if err != nil || r.Level == "" || r.Msg == "" || !callerForm.MatchString(r.Caller) {
+			t.Fatalf("%s: not a record of etcd's format (%v): %s", filepath.Base(path), err, line)
+		}
+		all = append(all, r)
+	}
+	return all
+}
+
+func freePorts(t *testing.T, n int) int {
+	t.Helper()
+	first, err := ports.Free(n)
+	must(t, err)
+	return first
+}
+
+// members returns the flags of each member of a new cluster.
+func members(t *testing.T, n int, scheme string) (flags [][]string) {
+	first := freePorts(t, 2*n)
+	url := func(i int) string { return scheme + "://" + ports.Loopback(first+i) }
+	var cluster []string
+	for i := range n {
+		cluster = append(cluster, fmt.Sprintf("m%d=%s", i, url(n+i)))
+	}
+	for i := range n {
+		flags = append(flags, []string{
+			fmt.Sprintf("--name=m%d", i), "--listen-client-urls=" + url(i), "--advertise-client-urls=" + url(i), "--listen-peer-urls=" + url(n+i),
+			"--initial-advertise-peer-urls=" + url(n+i), "--initial-cluster=" + strings.Join(cluster, ","),
+		})
+	}
+	return flags
+}
+
+func member(flags []string, more ...string) []string {
+	return append(append([]string{program, "member"}, flags...), more...)
+}
+
+func up(t *testing.T, more ...string) []string {
+	return append([]string{program, "up", "--data-dir=data", "--client-addr=" + ports.Loopback(freePorts(t, 3))}, more...)
+}
+
+func (s *server) waitForOutput(text string) {
+	s.t.Helper()
+	for deadline := time.Now().Add(patience); !strings.Contains(read(s.t, s.output), text); time.Sleep(10 * time.Millisecond) {
+		if time.Now().After(deadline) {
+			s.t.Fatalf("%q is not in:\n%s", text, read(s.t, s.output))
+		}
+	}
+}
