@@ -392,3 +392,31 @@ func TestHeadersOfAWatcherNeverGoBack(t *testing.T) {
 		want("who is told of what comes", max(4, revision), revision)
 	}
 }
+
+func TestNoPrevKVAtTheCompactRevision(t *testing.T) {
+	for name, c := range map[string]struct {
+		ring int
+		live bool // the events reach the hub after the watches were created
+	}{"ring": {1 << 20, false}, "history": {0, false}, "live": {1 << 20, true}} {
+		t.Run(name, func(t *testing.T) {
+			w := newWorld(t, ringBytes(c.ring))
+			w.put(put("a", "1"), put("b", "1"))
+			request := everything()
+			request.PrevKv, request.StartRevision = true, 3
+			before := w.client()
+			before.watch(request)
+			w.store.write(put("a", "2"), del("b"))
+			w.store.write(put("a", "3"))
+			if !c.live {
+				w.publish()
+			}
+			w.store.compactTo(3)
+			must(w.hub.Compacted(w.ctx, 3))
+			after := w.client()
+			after.watch(request)
+			w.publish()
+			requireSeen(t, after.events(3), []seen{{3, "a", false, "2", ""}, {3, "b", true, "", ""}, {4, "a", false, "3", "2"}})
+			requireSeen(t, before.events(3), []seen{{3, "a", false, "2", "1"}, {3, "b", true, "", "1"}, {4, "a", false, "3", "2"}})
+		})
+	}
+}

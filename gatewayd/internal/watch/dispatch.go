@@ -42,7 +42,7 @@ func (h *Hub) dispatchEntry(e *entry) {
 func (h *Hub) dispatchOne(e *entry, b *bucket[*watcher]) {
 	for _, w := range b.items {
 		if w.next <= e.revision && w.want.takes(e.events[0]) {
-			h.give(w, e, e.buffers(w.want.prev), len(b.items) >= crowdMin)
+			h.give(w, e, e.buffers(w.want.prevAt(e.revision)), len(b.items) >= crowdMin)
 		}
 	}
 }
@@ -60,7 +60,7 @@ func (h *Hub) dispatchMany(e *entry) {
 				if len(w.matched) == 0 {
 					d.touched = append(d.touched, w)
 				}
-				w.matched = append(w.matched, e.buffers(w.want.prev)[i])
+				w.matched = append(w.matched, e.buffers(w.want.prevAt(e.revision))[i])
 			}
 		})
 	}
@@ -113,7 +113,7 @@ func (h *Hub) responseOf(w *watcher, e *entry, events []mem.Buffer) response {
 		return respond(d.header, w.idField, events, h.fragmentBytes(w))
 	}
 	variant := 0
-	if w.want.prev && e.prevs {
+	if w.want.prevAt(e.revision) && e.prevs {
 		variant = 1
 	}
 	made := d.shared[variant]

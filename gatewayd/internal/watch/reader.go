@@ -161,7 +161,7 @@ func (c *cohort) match(entries []*entry) [][]catchUp {
 		for i, ev := range e.events {
 			c.visit(ev.Key, func(g *group) {
 				if g.next <= e.revision && g.want.takes(ev) {
-					g.gather.add(e.revision, e.buffers(g.want.prev)[i], c.joins(g))
+					g.gather.add(e.revision, e.buffers(g.want.prevAt(e.revision))[i], c.joins(g))
 				}
 			})
 		}

@@ -61,7 +61,13 @@ type want struct {
 	noDelete bool
 	prev     bool
 	fragment bool
+	// compacted is the start revision if that was the compact revision when the watch was created,
+	// and otherwise 0. The versions that its events replaced are compacted.
+	compacted int64
 }
+
+// prevAt reports whether the events of a revision are sent with prev_kv.
+func (w *want) prevAt(revision int64) bool { return w.prev && revision > w.compacted }
 
 func (w *want) takes(ev *buspb.Event) bool {
 	if ev.Delete {
@@ -134,6 +140,9 @@ func (h *Hub) create(s *stream, r *pb.WatchCreateRequest, denied error, revision
 	w.idField = idField(w.id)
 	if w.next == 0 {
 		w.next, w.progressFrom = revision+1, revision
+	}
+	if w.next == h.compact {
+		w.want.compacted = h.compact
 	}
 	return w, ""
 }
