@@ -14,7 +14,8 @@
 //	promote  the feed shows the own claim → every lease gets its time again
 //	renew    arrive → ask a read index → wait for the feed → clear checkpoints
 //	         → answer, whole messages in the order in which they came
-//	expire   due → one LEASE_EXPIRE for many → the feed shows them revoked
+//	expire   due → one LEASE_EXPIRE each, or for many in a mass expiry → the feed
+//	         shows them revoked
 //
 // # The rule of claims
 //

@@ -3,6 +3,7 @@ package lessor
 import (
 	"cmp"
 	"errors"
+	"slices"
 	"time"
 
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
@@ -14,7 +15,7 @@ import (
 // the lowest steady pace that has all of them gone in time, in commands so small that the writes
 // of clients between them notice little.
 type expirations struct {
-	underWay bool
+	underWay int // commands
 	// every is the pace, as time for each lease; 0 unless the last command was full.
 	every  time.Duration
 	paced  int           // leases until the pace is set anew
@@ -69,10 +70,14 @@ func (e *expirations) room() int {
 	return min(max(expireLeasesMin, min(3*keeps, expireLeasesSpaced), keeps+keeps/4), expireLeasesMax)
 }
 
-// maybeExpire proposes the leases that are due, many at once, one command at a
-// time. Each comes due again after retryPause, in case that nothing comes of it.
+// maybeExpire proposes the leases that are due, once the previous proposals have finished. Each
+// lease comes due again after retryPause, in case its proposal is lost.
+//
+// A store gives all leases of a command the same revision, whereas etcd gives each lease its own.
+// So every lease gets its own command, except in a mass expiry. A mass expiry begins when
+// expireLeasesMin leases are due at once, and ends with the first command that is not full.
 func (m *machine) maybeExpire() {
-	if !m.primary || m.expire.underWay || m.real < m.expire.resume || !m.feed.attached || !m.view.led {
+	if !m.primary || m.expire.underWay > 0 || m.real < m.expire.resume || !m.feed.attached || !m.view.led {
 		return
 	}
 	e := &m.expire
@@ -81,21 +86,31 @@ func (m *machine) maybeExpire() {
 		e.every, e.paced = every, due/paceShare
 	}
 	named, full := m.popDue(e.room())
+	mass := full || e.every > 0
 	e.every = cmp.Or(e.every, expireEveryMax)
 	e.resume = max(e.resume, m.real-makeUpMax) + time.Duration(len(named))*e.every
 	if e.paced -= len(named); !full {
 		e.every, e.paced, e.takes = 0, 0, 0
 	}
-	if len(named) == 0 {
-		return
+	perCommand := 1
+	if mass {
+		perCommand = expireLeasesMax
 	}
+	e.sent = m.real
+	for leases := range slices.Chunk(named, perCommand) {
+		m.proposeExpiry(leases)
+	}
+}
+
+// proposeExpiry proposes one command that expires the given leases.
+func (m *machine) proposeExpiry(named []*lease) {
 	command := &logpb.LeaseExpire{Claim: m.mine}
 	for _, l := range named {
 		l.expiring = m.mine
 		command.Leases = append(command.Leases, l.fence())
 		m.due.Set(&l.queued, m.now+retryPause)
 	}
-	e.underWay, e.sent = true, m.real
+	m.expire.underWay++
 	claim := m.mine
 	m.emit(propose{
 		kind: logpb.Command_LEASE_EXPIRE,
@@ -127,7 +142,7 @@ func (m *machine) popDue(room int) (due []*lease, full bool) {
 // onExpired: what was applied shows in the feed. What was refused is not renewed either,
 // since an earlier try may be on its way.
 func (m *machine) onExpired(named int, err error) {
-	m.expire.underWay = false
+	m.expire.underWay--
 	if err == nil {
 		m.expire.takes += (m.real - m.expire.sent - m.expire.takes) / 8
 		m.metrics.Expired.Add(float64(named))

@@ -1,0 +1,42 @@
+package acceptance
+
+import (
+	"fmt"
+	"testing"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"golang.org/x/sync/errgroup"
+)
+
+func TestLeasesThatExpireTogetherGetSeparateRevisions(t *testing.T) {
+	const leases, ttl = 40, 3
+	onEach(t, func(t *testing.T, tg *target) {
+		s := newScene(t, tg)
+		watch := s.allWatched()
+		watch.Filters = []pb.WatchCreateRequest_FilterType{pb.WatchCreateRequest_NOPUT}
+		w := s.watching(watch)
+		var grants errgroup.Group
+		for i := range leases {
+			grants.Go(func() error {
+				l, err := s.lease.LeaseGrant(s.ctx, &pb.LeaseGrantRequest{TTL: ttl})
+				if err == nil {
+					_, err = s.kv.Put(s.ctx, &pb.PutRequest{Key: s.k(fmt.Sprint(i)), Lease: l.ID})
+				}
+				return err
+			})
+		}
+		if err := grants.Wait(); err != nil {
+			t.Fatal(err)
+		}
+		revisions := map[int64]bool{}
+		for deleted := 0; deleted < leases; {
+			for _, ev := range w.recv().Events {
+				revisions[ev.Kv.ModRevision] = true
+				deleted++
+			}
+		}
+		if len(revisions) != leases {
+			t.Errorf("%d leases expired in %d revisions", leases, len(revisions))
+		}
+	})
+}
