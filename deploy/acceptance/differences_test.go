@@ -16,8 +16,8 @@ var (
 var (
 	noRangeStream = difference{etcd34,
 		"RangeStream is new in 3.7"}
-	streamTakesTargetWithoutOrder = difference{[]harness.Kind{harness.Etcd37},
-		"RangeStream looks only at the order: a sort target without one is streamed, each chunk sorted for itself"}
+	noHashAtCompactRevision = difference{etcd34,
+		"3.4.23 refuses HashKV at the compact revision"}
 	keysOnlyKeepsLease = difference{etcd34,
 		"since 3.7 a keys_only range not sorted by value is answered from the index, which knows no lease (etcd#21791)"}
 	unknownSortPanics = difference{etcd34,

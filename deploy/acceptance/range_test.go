@@ -168,13 +168,10 @@ func TestRangeStreamAnswersLikeRange(t *testing.T) {
 		}
 		for name, req := range map[string]*pb.RangeRequest{
 			"descending": {Key: s.k(""), RangeEnd: s.end(), SortOrder: pb.RangeRequest_DESCEND},
-			"by mod":     {Key: s.k(""), RangeEnd: s.end(), SortTarget: pb.RangeRequest_MOD},
+			"by mod":     {Key: s.k(""), RangeEnd: s.end(), SortTarget: pb.RangeRequest_MOD, SortOrder: pb.RangeRequest_ASCEND},
 			"min mod":    {Key: s.k(""), RangeEnd: s.end(), MinModRevision: 1},
 			"max create": {Key: s.k(""), RangeEnd: s.end(), MaxCreateRevision: 1},
 		} {
-			if name == "by mod" && tg.has(streamTakesTargetWithoutOrder) {
-				continue
-			}
 			if _, err := s.rangeStream(req); err == nil || showError(err)[:19] != "error Unimplemented" {
 				t.Errorf("%s: %v, want Unimplemented", name, err)
 			}
@@ -208,4 +205,23 @@ func (s *scene) rangeStream(req *pb.RangeRequest) (*pb.RangeResponse, error) {
 		whole.Kvs = append(whole.Kvs, r.Kvs...)
 		whole.Header, whole.More, whole.Count = r.Header, r.More, r.Count
 	}
+}
+
+func TestRangeStreamSortsByTargetWithoutOrder(t *testing.T) {
+	onEach(t, func(t *testing.T, tg *target) {
+		if tg.has(noRangeStream) {
+			t.Skip(noRangeStream.why)
+		}
+		s := newScene(t, tg)
+		s.must(s.put("c", "2"), s.put("a", "0"), s.put("b", "1"), s.put("a", "3"), s.put("a", "3"), s.put("c", "2"))
+		for target := range pb.RangeRequest_SortTarget_name {
+			req := s.all()
+			req.SortTarget = pb.RangeRequest_SortTarget(target)
+			streamed, err := s.rangeStream(req)
+			if err != nil {
+				t.Fatalf("by %v: %v", req.SortTarget, err)
+			}
+			s.want(req.SortTarget.String(), req, s.show(streamed))
+		}
+	})
 }

@@ -87,6 +87,7 @@ const (
 	ReadRequest_LEASE            ReadRequest_Kind = 3 // body: etcdserverpb.LeaseTimeToLiveRequest; answers grantedTTL and, if asked, keys
 	ReadRequest_ALARMS           ReadRequest_Kind = 4 // body: etcdserverpb.AlarmRequest of GET
 	ReadRequest_AUTH             ReadRequest_Kind = 5 // body: quartet.log.v1.AuthState with the version that the asker has; answers the state, or nothing if it is that one
+	ReadRequest_TOKENS           ReadRequest_Kind = 6 // body: TokenExpiries to record; returns TokenExpiries with the latest known expiry of each token
 )
 
 // Enum value maps for ReadRequest_Kind.
@@ -98,6 +99,7 @@ var (
 		3: "LEASE",
 		4: "ALARMS",
 		5: "AUTH",
+		6: "TOKENS",
 	}
 	ReadRequest_Kind_value = map[string]int32{
 		"KIND_UNSPECIFIED": 0,
@@ -106,6 +108,7 @@ var (
 		"LEASE":            3,
 		"ALARMS":           4,
 		"AUTH":             5,
+		"TOKENS":           6,
 	}
 )
 
@@ -182,7 +185,7 @@ func (x LeaseChange_Op) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use LeaseChange_Op.Descriptor instead.
 func (LeaseChange_Op) EnumDescriptor() ([]byte, []int) {
-	return file_storepb_store_proto_rawDescGZIP(), []int{14, 0}
+	return file_storepb_store_proto_rawDescGZIP(), []int{15, 0}
 }
 
 type OutcomesRequest struct {
@@ -571,6 +574,52 @@ func (x *ReadRequest) GetAuthRevision() uint64 {
 	return 0
 }
 
+// TokenExpiries are the expiry times of auth tokens that were extended by use. Stores keep them in
+// memory for the gateways, outside the replicated state.
+type TokenExpiries struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Tokens        []*TokenExpiries_Token `protobuf:"bytes,1,rep,name=tokens,proto3" json:"tokens,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *TokenExpiries) Reset() {
+	*x = TokenExpiries{}
+	mi := &file_storepb_store_proto_msgTypes[5]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *TokenExpiries) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*TokenExpiries) ProtoMessage() {}
+
+func (x *TokenExpiries) ProtoReflect() protoreflect.Message {
+	mi := &file_storepb_store_proto_msgTypes[5]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use TokenExpiries.ProtoReflect.Descriptor instead.
+func (*TokenExpiries) Descriptor() ([]byte, []int) {
+	return file_storepb_store_proto_rawDescGZIP(), []int{5}
+}
+
+func (x *TokenExpiries) GetTokens() []*TokenExpiries_Token {
+	if x != nil {
+		return x.Tokens
+	}
+	return nil
+}
+
 type ReadResults struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Results       []*ReadResult          `protobuf:"bytes,1,rep,name=results,proto3" json:"results,omitempty"`
@@ -581,7 +630,7 @@ type ReadResults struct {
 
 func (x *ReadResults) Reset() {
 	*x = ReadResults{}
-	mi := &file_storepb_store_proto_msgTypes[5]
+	mi := &file_storepb_store_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -593,7 +642,7 @@ func (x *ReadResults) String() string {
 func (*ReadResults) ProtoMessage() {}
 
 func (x *ReadResults) ProtoReflect() protoreflect.Message {
-	mi := &file_storepb_store_proto_msgTypes[5]
+	mi := &file_storepb_store_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -606,7 +655,7 @@ func (x *ReadResults) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReadResults.ProtoReflect.Descriptor instead.
 func (*ReadResults) Descriptor() ([]byte, []int) {
-	return file_storepb_store_proto_rawDescGZIP(), []int{5}
+	return file_storepb_store_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *ReadResults) GetResults() []*ReadResult {
@@ -639,7 +688,7 @@ type ReadResult struct {
 
 func (x *ReadResult) Reset() {
 	*x = ReadResult{}
-	mi := &file_storepb_store_proto_msgTypes[6]
+	mi := &file_storepb_store_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -651,7 +700,7 @@ func (x *ReadResult) String() string {
 func (*ReadResult) ProtoMessage() {}
 
 func (x *ReadResult) ProtoReflect() protoreflect.Message {
-	mi := &file_storepb_store_proto_msgTypes[6]
+	mi := &file_storepb_store_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -664,7 +713,7 @@ func (x *ReadResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReadResult.ProtoReflect.Descriptor instead.
 func (*ReadResult) Descriptor() ([]byte, []int) {
-	return file_storepb_store_proto_rawDescGZIP(), []int{6}
+	return file_storepb_store_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *ReadResult) GetId() uint64 {
@@ -725,7 +774,7 @@ type ScanRequest struct {
 
 func (x *ScanRequest) Reset() {
 	*x = ScanRequest{}
-	mi := &file_storepb_store_proto_msgTypes[7]
+	mi := &file_storepb_store_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -737,7 +786,7 @@ func (x *ScanRequest) String() string {
 func (*ScanRequest) ProtoMessage() {}
 
 func (x *ScanRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_storepb_store_proto_msgTypes[7]
+	mi := &file_storepb_store_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -750,7 +799,7 @@ func (x *ScanRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ScanRequest.ProtoReflect.Descriptor instead.
 func (*ScanRequest) Descriptor() ([]byte, []int) {
-	return file_storepb_store_proto_rawDescGZIP(), []int{7}
+	return file_storepb_store_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *ScanRequest) GetMinIndex() uint64 {
@@ -835,7 +884,7 @@ type ScanChunk struct {
 
 func (x *ScanChunk) Reset() {
 	*x = ScanChunk{}
-	mi := &file_storepb_store_proto_msgTypes[8]
+	mi := &file_storepb_store_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -847,7 +896,7 @@ func (x *ScanChunk) String() string {
 func (*ScanChunk) ProtoMessage() {}
 
 func (x *ScanChunk) ProtoReflect() protoreflect.Message {
-	mi := &file_storepb_store_proto_msgTypes[8]
+	mi := &file_storepb_store_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -860,7 +909,7 @@ func (x *ScanChunk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ScanChunk.ProtoReflect.Descriptor instead.
 func (*ScanChunk) Descriptor() ([]byte, []int) {
-	return file_storepb_store_proto_rawDescGZIP(), []int{8}
+	return file_storepb_store_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *ScanChunk) GetKvs() []byte {
@@ -929,7 +978,7 @@ type HistoryRequest struct {
 
 func (x *HistoryRequest) Reset() {
 	*x = HistoryRequest{}
-	mi := &file_storepb_store_proto_msgTypes[9]
+	mi := &file_storepb_store_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -941,7 +990,7 @@ func (x *HistoryRequest) String() string {
 func (*HistoryRequest) ProtoMessage() {}
 
 func (x *HistoryRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_storepb_store_proto_msgTypes[9]
+	mi := &file_storepb_store_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -954,7 +1003,7 @@ func (x *HistoryRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HistoryRequest.ProtoReflect.Descriptor instead.
 func (*HistoryRequest) Descriptor() ([]byte, []int) {
-	return file_storepb_store_proto_rawDescGZIP(), []int{9}
+	return file_storepb_store_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *HistoryRequest) GetKey() []byte {
@@ -1013,7 +1062,7 @@ type HistoryChunk struct {
 
 func (x *HistoryChunk) Reset() {
 	*x = HistoryChunk{}
-	mi := &file_storepb_store_proto_msgTypes[10]
+	mi := &file_storepb_store_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1025,7 +1074,7 @@ func (x *HistoryChunk) String() string {
 func (*HistoryChunk) ProtoMessage() {}
 
 func (x *HistoryChunk) ProtoReflect() protoreflect.Message {
-	mi := &file_storepb_store_proto_msgTypes[10]
+	mi := &file_storepb_store_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1038,7 +1087,7 @@ func (x *HistoryChunk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HistoryChunk.ProtoReflect.Descriptor instead.
 func (*HistoryChunk) Descriptor() ([]byte, []int) {
-	return file_storepb_store_proto_rawDescGZIP(), []int{10}
+	return file_storepb_store_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *HistoryChunk) GetRevisions() []*buspb.Revision {
@@ -1078,7 +1127,7 @@ type FollowRequest struct {
 
 func (x *FollowRequest) Reset() {
 	*x = FollowRequest{}
-	mi := &file_storepb_store_proto_msgTypes[11]
+	mi := &file_storepb_store_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1090,7 +1139,7 @@ func (x *FollowRequest) String() string {
 func (*FollowRequest) ProtoMessage() {}
 
 func (x *FollowRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_storepb_store_proto_msgTypes[11]
+	mi := &file_storepb_store_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1103,7 +1152,7 @@ func (x *FollowRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FollowRequest.ProtoReflect.Descriptor instead.
 func (*FollowRequest) Descriptor() ([]byte, []int) {
-	return file_storepb_store_proto_rawDescGZIP(), []int{11}
+	return file_storepb_store_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *FollowRequest) GetAfter() *logpb.LogID {
@@ -1121,7 +1170,7 @@ type LeasesRequest struct {
 
 func (x *LeasesRequest) Reset() {
 	*x = LeasesRequest{}
-	mi := &file_storepb_store_proto_msgTypes[12]
+	mi := &file_storepb_store_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1133,7 +1182,7 @@ func (x *LeasesRequest) String() string {
 func (*LeasesRequest) ProtoMessage() {}
 
 func (x *LeasesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_storepb_store_proto_msgTypes[12]
+	mi := &file_storepb_store_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1146,7 +1195,7 @@ func (x *LeasesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LeasesRequest.ProtoReflect.Descriptor instead.
 func (*LeasesRequest) Descriptor() ([]byte, []int) {
-	return file_storepb_store_proto_rawDescGZIP(), []int{12}
+	return file_storepb_store_proto_rawDescGZIP(), []int{13}
 }
 
 type LeaseChanges struct {
@@ -1166,7 +1215,7 @@ type LeaseChanges struct {
 
 func (x *LeaseChanges) Reset() {
 	*x = LeaseChanges{}
-	mi := &file_storepb_store_proto_msgTypes[13]
+	mi := &file_storepb_store_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1178,7 +1227,7 @@ func (x *LeaseChanges) String() string {
 func (*LeaseChanges) ProtoMessage() {}
 
 func (x *LeaseChanges) ProtoReflect() protoreflect.Message {
-	mi := &file_storepb_store_proto_msgTypes[13]
+	mi := &file_storepb_store_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1191,7 +1240,7 @@ func (x *LeaseChanges) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LeaseChanges.ProtoReflect.Descriptor instead.
 func (*LeaseChanges) Descriptor() ([]byte, []int) {
-	return file_storepb_store_proto_rawDescGZIP(), []int{13}
+	return file_storepb_store_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *LeaseChanges) GetAt() *logpb.LogID {
@@ -1251,7 +1300,7 @@ type LeaseChange struct {
 
 func (x *LeaseChange) Reset() {
 	*x = LeaseChange{}
-	mi := &file_storepb_store_proto_msgTypes[14]
+	mi := &file_storepb_store_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1263,7 +1312,7 @@ func (x *LeaseChange) String() string {
 func (*LeaseChange) ProtoMessage() {}
 
 func (x *LeaseChange) ProtoReflect() protoreflect.Message {
-	mi := &file_storepb_store_proto_msgTypes[14]
+	mi := &file_storepb_store_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1276,7 +1325,7 @@ func (x *LeaseChange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LeaseChange.ProtoReflect.Descriptor instead.
 func (*LeaseChange) Descriptor() ([]byte, []int) {
-	return file_storepb_store_proto_rawDescGZIP(), []int{14}
+	return file_storepb_store_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *LeaseChange) GetOp() LeaseChange_Op {
@@ -1327,7 +1376,7 @@ type ExportRequest struct {
 
 func (x *ExportRequest) Reset() {
 	*x = ExportRequest{}
-	mi := &file_storepb_store_proto_msgTypes[15]
+	mi := &file_storepb_store_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1339,7 +1388,7 @@ func (x *ExportRequest) String() string {
 func (*ExportRequest) ProtoMessage() {}
 
 func (x *ExportRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_storepb_store_proto_msgTypes[15]
+	mi := &file_storepb_store_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1352,7 +1401,7 @@ func (x *ExportRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExportRequest.ProtoReflect.Descriptor instead.
 func (*ExportRequest) Descriptor() ([]byte, []int) {
-	return file_storepb_store_proto_rawDescGZIP(), []int{15}
+	return file_storepb_store_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *ExportRequest) GetMinIndex() uint64 {
@@ -1385,7 +1434,7 @@ type ExportResume struct {
 
 func (x *ExportResume) Reset() {
 	*x = ExportResume{}
-	mi := &file_storepb_store_proto_msgTypes[16]
+	mi := &file_storepb_store_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1397,7 +1446,7 @@ func (x *ExportResume) String() string {
 func (*ExportResume) ProtoMessage() {}
 
 func (x *ExportResume) ProtoReflect() protoreflect.Message {
-	mi := &file_storepb_store_proto_msgTypes[16]
+	mi := &file_storepb_store_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1410,7 +1459,7 @@ func (x *ExportResume) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExportResume.ProtoReflect.Descriptor instead.
 func (*ExportResume) Descriptor() ([]byte, []int) {
-	return file_storepb_store_proto_rawDescGZIP(), []int{16}
+	return file_storepb_store_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *ExportResume) GetAt() *logpb.LogID {
@@ -1467,7 +1516,7 @@ type ExportChunk struct {
 
 func (x *ExportChunk) Reset() {
 	*x = ExportChunk{}
-	mi := &file_storepb_store_proto_msgTypes[17]
+	mi := &file_storepb_store_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1479,7 +1528,7 @@ func (x *ExportChunk) String() string {
 func (*ExportChunk) ProtoMessage() {}
 
 func (x *ExportChunk) ProtoReflect() protoreflect.Message {
-	mi := &file_storepb_store_proto_msgTypes[17]
+	mi := &file_storepb_store_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1492,7 +1541,7 @@ func (x *ExportChunk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExportChunk.ProtoReflect.Descriptor instead.
 func (*ExportChunk) Descriptor() ([]byte, []int) {
-	return file_storepb_store_proto_rawDescGZIP(), []int{17}
+	return file_storepb_store_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *ExportChunk) GetAt() *logpb.LogID {
@@ -1545,7 +1594,7 @@ type SnapshotRequest struct {
 
 func (x *SnapshotRequest) Reset() {
 	*x = SnapshotRequest{}
-	mi := &file_storepb_store_proto_msgTypes[18]
+	mi := &file_storepb_store_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1557,7 +1606,7 @@ func (x *SnapshotRequest) String() string {
 func (*SnapshotRequest) ProtoMessage() {}
 
 func (x *SnapshotRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_storepb_store_proto_msgTypes[18]
+	mi := &file_storepb_store_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1570,7 +1619,7 @@ func (x *SnapshotRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotRequest.ProtoReflect.Descriptor instead.
 func (*SnapshotRequest) Descriptor() ([]byte, []int) {
-	return file_storepb_store_proto_rawDescGZIP(), []int{18}
+	return file_storepb_store_proto_rawDescGZIP(), []int{19}
 }
 
 type SnapshotChunk struct {
@@ -1584,7 +1633,7 @@ type SnapshotChunk struct {
 
 func (x *SnapshotChunk) Reset() {
 	*x = SnapshotChunk{}
-	mi := &file_storepb_store_proto_msgTypes[19]
+	mi := &file_storepb_store_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1596,7 +1645,7 @@ func (x *SnapshotChunk) String() string {
 func (*SnapshotChunk) ProtoMessage() {}
 
 func (x *SnapshotChunk) ProtoReflect() protoreflect.Message {
-	mi := &file_storepb_store_proto_msgTypes[19]
+	mi := &file_storepb_store_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1609,7 +1658,7 @@ func (x *SnapshotChunk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotChunk.ProtoReflect.Descriptor instead.
 func (*SnapshotChunk) Descriptor() ([]byte, []int) {
-	return file_storepb_store_proto_rawDescGZIP(), []int{19}
+	return file_storepb_store_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *SnapshotChunk) GetBlob() []byte {
@@ -1637,7 +1686,7 @@ type Row struct {
 
 func (x *Row) Reset() {
 	*x = Row{}
-	mi := &file_storepb_store_proto_msgTypes[20]
+	mi := &file_storepb_store_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1649,7 +1698,7 @@ func (x *Row) String() string {
 func (*Row) ProtoMessage() {}
 
 func (x *Row) ProtoReflect() protoreflect.Message {
-	mi := &file_storepb_store_proto_msgTypes[20]
+	mi := &file_storepb_store_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1662,7 +1711,7 @@ func (x *Row) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Row.ProtoReflect.Descriptor instead.
 func (*Row) Descriptor() ([]byte, []int) {
-	return file_storepb_store_proto_rawDescGZIP(), []int{20}
+	return file_storepb_store_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *Row) GetKey() []byte {
@@ -1694,7 +1743,7 @@ type GetStatusRequest struct {
 
 func (x *GetStatusRequest) Reset() {
 	*x = GetStatusRequest{}
-	mi := &file_storepb_store_proto_msgTypes[21]
+	mi := &file_storepb_store_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1706,7 +1755,7 @@ func (x *GetStatusRequest) String() string {
 func (*GetStatusRequest) ProtoMessage() {}
 
 func (x *GetStatusRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_storepb_store_proto_msgTypes[21]
+	mi := &file_storepb_store_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1719,7 +1768,7 @@ func (x *GetStatusRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStatusRequest.ProtoReflect.Descriptor instead.
 func (*GetStatusRequest) Descriptor() ([]byte, []int) {
-	return file_storepb_store_proto_rawDescGZIP(), []int{21}
+	return file_storepb_store_proto_rawDescGZIP(), []int{22}
 }
 
 type Status struct {
@@ -1770,7 +1819,7 @@ type Status struct {
 
 func (x *Status) Reset() {
 	*x = Status{}
-	mi := &file_storepb_store_proto_msgTypes[22]
+	mi := &file_storepb_store_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1782,7 +1831,7 @@ func (x *Status) String() string {
 func (*Status) ProtoMessage() {}
 
 func (x *Status) ProtoReflect() protoreflect.Message {
-	mi := &file_storepb_store_proto_msgTypes[22]
+	mi := &file_storepb_store_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1795,7 +1844,7 @@ func (x *Status) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Status.ProtoReflect.Descriptor instead.
 func (*Status) Descriptor() ([]byte, []int) {
-	return file_storepb_store_proto_rawDescGZIP(), []int{22}
+	return file_storepb_store_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *Status) GetClusterId() uint64 {
@@ -1991,7 +2040,7 @@ type Alarm struct {
 
 func (x *Alarm) Reset() {
 	*x = Alarm{}
-	mi := &file_storepb_store_proto_msgTypes[23]
+	mi := &file_storepb_store_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2003,7 +2052,7 @@ func (x *Alarm) String() string {
 func (*Alarm) ProtoMessage() {}
 
 func (x *Alarm) ProtoReflect() protoreflect.Message {
-	mi := &file_storepb_store_proto_msgTypes[23]
+	mi := &file_storepb_store_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2016,7 +2065,7 @@ func (x *Alarm) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Alarm.ProtoReflect.Descriptor instead.
 func (*Alarm) Descriptor() ([]byte, []int) {
-	return file_storepb_store_proto_rawDescGZIP(), []int{23}
+	return file_storepb_store_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *Alarm) GetMember() uint64 {
@@ -2038,14 +2087,18 @@ type HashRequest struct {
 	// Revision 0 is the current one.
 	Revision int64 `protobuf:"varint,1,opt,name=revision,proto3" json:"revision,omitempty"`
 	// Chain_only asks for the chained hash alone, which costs one look-up.
-	ChainOnly     bool `protobuf:"varint,2,opt,name=chain_only,json=chainOnly,proto3" json:"chain_only,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	ChainOnly bool `protobuf:"varint,2,opt,name=chain_only,json=chainOnly,proto3" json:"chain_only,omitempty"`
+	// Before_compaction applies if revision is the compact revision. The response then has the hash
+	// and the compact revision from before that compaction. Stores do not set it when they compare
+	// each other, because release 0.1.0 ignores it.
+	BeforeCompaction bool `protobuf:"varint,3,opt,name=before_compaction,json=beforeCompaction,proto3" json:"before_compaction,omitempty"`
+	unknownFields    protoimpl.UnknownFields
+	sizeCache        protoimpl.SizeCache
 }
 
 func (x *HashRequest) Reset() {
 	*x = HashRequest{}
-	mi := &file_storepb_store_proto_msgTypes[24]
+	mi := &file_storepb_store_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2057,7 +2110,7 @@ func (x *HashRequest) String() string {
 func (*HashRequest) ProtoMessage() {}
 
 func (x *HashRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_storepb_store_proto_msgTypes[24]
+	mi := &file_storepb_store_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2070,7 +2123,7 @@ func (x *HashRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HashRequest.ProtoReflect.Descriptor instead.
 func (*HashRequest) Descriptor() ([]byte, []int) {
-	return file_storepb_store_proto_rawDescGZIP(), []int{24}
+	return file_storepb_store_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *HashRequest) GetRevision() int64 {
@@ -2083,6 +2136,13 @@ func (x *HashRequest) GetRevision() int64 {
 func (x *HashRequest) GetChainOnly() bool {
 	if x != nil {
 		return x.ChainOnly
+	}
+	return false
+}
+
+func (x *HashRequest) GetBeforeCompaction() bool {
+	if x != nil {
+		return x.BeforeCompaction
 	}
 	return false
 }
@@ -2102,7 +2162,7 @@ type HashResponse struct {
 
 func (x *HashResponse) Reset() {
 	*x = HashResponse{}
-	mi := &file_storepb_store_proto_msgTypes[25]
+	mi := &file_storepb_store_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2114,7 +2174,7 @@ func (x *HashResponse) String() string {
 func (*HashResponse) ProtoMessage() {}
 
 func (x *HashResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_storepb_store_proto_msgTypes[25]
+	mi := &file_storepb_store_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2127,7 +2187,7 @@ func (x *HashResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HashResponse.ProtoReflect.Descriptor instead.
 func (*HashResponse) Descriptor() ([]byte, []int) {
-	return file_storepb_store_proto_rawDescGZIP(), []int{25}
+	return file_storepb_store_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *HashResponse) GetHash() uint32 {
@@ -2180,7 +2240,7 @@ type ReclaimRequest struct {
 
 func (x *ReclaimRequest) Reset() {
 	*x = ReclaimRequest{}
-	mi := &file_storepb_store_proto_msgTypes[26]
+	mi := &file_storepb_store_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2192,7 +2252,7 @@ func (x *ReclaimRequest) String() string {
 func (*ReclaimRequest) ProtoMessage() {}
 
 func (x *ReclaimRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_storepb_store_proto_msgTypes[26]
+	mi := &file_storepb_store_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2205,7 +2265,7 @@ func (x *ReclaimRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReclaimRequest.ProtoReflect.Descriptor instead.
 func (*ReclaimRequest) Descriptor() ([]byte, []int) {
-	return file_storepb_store_proto_rawDescGZIP(), []int{26}
+	return file_storepb_store_proto_rawDescGZIP(), []int{27}
 }
 
 type ReclaimResponse struct {
@@ -2216,7 +2276,7 @@ type ReclaimResponse struct {
 
 func (x *ReclaimResponse) Reset() {
 	*x = ReclaimResponse{}
-	mi := &file_storepb_store_proto_msgTypes[27]
+	mi := &file_storepb_store_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2228,7 +2288,7 @@ func (x *ReclaimResponse) String() string {
 func (*ReclaimResponse) ProtoMessage() {}
 
 func (x *ReclaimResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_storepb_store_proto_msgTypes[27]
+	mi := &file_storepb_store_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2241,7 +2301,7 @@ func (x *ReclaimResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReclaimResponse.ProtoReflect.Descriptor instead.
 func (*ReclaimResponse) Descriptor() ([]byte, []int) {
-	return file_storepb_store_proto_rawDescGZIP(), []int{27}
+	return file_storepb_store_proto_rawDescGZIP(), []int{28}
 }
 
 type WaitCompactedRequest struct {
@@ -2253,7 +2313,7 @@ type WaitCompactedRequest struct {
 
 func (x *WaitCompactedRequest) Reset() {
 	*x = WaitCompactedRequest{}
-	mi := &file_storepb_store_proto_msgTypes[28]
+	mi := &file_storepb_store_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2265,7 +2325,7 @@ func (x *WaitCompactedRequest) String() string {
 func (*WaitCompactedRequest) ProtoMessage() {}
 
 func (x *WaitCompactedRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_storepb_store_proto_msgTypes[28]
+	mi := &file_storepb_store_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2278,7 +2338,7 @@ func (x *WaitCompactedRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WaitCompactedRequest.ProtoReflect.Descriptor instead.
 func (*WaitCompactedRequest) Descriptor() ([]byte, []int) {
-	return file_storepb_store_proto_rawDescGZIP(), []int{28}
+	return file_storepb_store_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *WaitCompactedRequest) GetCompactRevision() int64 {
@@ -2296,7 +2356,7 @@ type WaitCompactedResponse struct {
 
 func (x *WaitCompactedResponse) Reset() {
 	*x = WaitCompactedResponse{}
-	mi := &file_storepb_store_proto_msgTypes[29]
+	mi := &file_storepb_store_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2308,7 +2368,7 @@ func (x *WaitCompactedResponse) String() string {
 func (*WaitCompactedResponse) ProtoMessage() {}
 
 func (x *WaitCompactedResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_storepb_store_proto_msgTypes[29]
+	mi := &file_storepb_store_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2321,7 +2381,7 @@ func (x *WaitCompactedResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WaitCompactedResponse.ProtoReflect.Descriptor instead.
 func (*WaitCompactedResponse) Descriptor() ([]byte, []int) {
-	return file_storepb_store_proto_rawDescGZIP(), []int{29}
+	return file_storepb_store_proto_rawDescGZIP(), []int{30}
 }
 
 type ObserveRequest struct {
@@ -2332,7 +2392,7 @@ type ObserveRequest struct {
 
 func (x *ObserveRequest) Reset() {
 	*x = ObserveRequest{}
-	mi := &file_storepb_store_proto_msgTypes[30]
+	mi := &file_storepb_store_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2344,7 +2404,7 @@ func (x *ObserveRequest) String() string {
 func (*ObserveRequest) ProtoMessage() {}
 
 func (x *ObserveRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_storepb_store_proto_msgTypes[30]
+	mi := &file_storepb_store_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2357,7 +2417,7 @@ func (x *ObserveRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ObserveRequest.ProtoReflect.Descriptor instead.
 func (*ObserveRequest) Descriptor() ([]byte, []int) {
-	return file_storepb_store_proto_rawDescGZIP(), []int{30}
+	return file_storepb_store_proto_rawDescGZIP(), []int{31}
 }
 
 // Heartbeat is the sign of life of a store that serves.
@@ -2372,7 +2432,7 @@ type Heartbeat struct {
 
 func (x *Heartbeat) Reset() {
 	*x = Heartbeat{}
-	mi := &file_storepb_store_proto_msgTypes[31]
+	mi := &file_storepb_store_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2384,7 +2444,7 @@ func (x *Heartbeat) String() string {
 func (*Heartbeat) ProtoMessage() {}
 
 func (x *Heartbeat) ProtoReflect() protoreflect.Message {
-	mi := &file_storepb_store_proto_msgTypes[31]
+	mi := &file_storepb_store_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2397,7 +2457,7 @@ func (x *Heartbeat) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Heartbeat.ProtoReflect.Descriptor instead.
 func (*Heartbeat) Descriptor() ([]byte, []int) {
-	return file_storepb_store_proto_rawDescGZIP(), []int{31}
+	return file_storepb_store_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *Heartbeat) GetClusterId() uint64 {
@@ -2412,6 +2472,60 @@ func (x *Heartbeat) GetApplied() *logpb.LogID {
 		return x.Applied
 	}
 	return nil
+}
+
+type TokenExpiries_Token struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Id is a prefix of the token's signature.
+	Id []byte `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
+	// Expiry is a Unix time in seconds; 0 if it is unknown.
+	Expiry        int64 `protobuf:"varint,2,opt,name=expiry,proto3" json:"expiry,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *TokenExpiries_Token) Reset() {
+	*x = TokenExpiries_Token{}
+	mi := &file_storepb_store_proto_msgTypes[33]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *TokenExpiries_Token) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*TokenExpiries_Token) ProtoMessage() {}
+
+func (x *TokenExpiries_Token) ProtoReflect() protoreflect.Message {
+	mi := &file_storepb_store_proto_msgTypes[33]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use TokenExpiries_Token.ProtoReflect.Descriptor instead.
+func (*TokenExpiries_Token) Descriptor() ([]byte, []int) {
+	return file_storepb_store_proto_rawDescGZIP(), []int{5, 0}
+}
+
+func (x *TokenExpiries_Token) GetId() []byte {
+	if x != nil {
+		return x.Id
+	}
+	return nil
+}
+
+func (x *TokenExpiries_Token) GetExpiry() int64 {
+	if x != nil {
+		return x.Expiry
+	}
+	return 0
 }
 
 var File_storepb_store_proto protoreflect.FileDescriptor
@@ -2445,13 +2559,13 @@ const file_storepb_store_proto_rawDesc = "" +
 	"\tmin_index\x18\x01 \x01(\x04R\bminIndex\x12\x14\n" +
 	"\x05epoch\x18\x02 \x01(\x04R\x05epoch\x12!\n" +
 	"\fmin_revision\x18\x03 \x01(\x03R\vminRevision\x123\n" +
-	"\x05reads\x18\x04 \x03(\v2\x1d.quartet.store.v1.ReadRequestR\x05reads\"\xf5\x01\n" +
+	"\x05reads\x18\x04 \x03(\v2\x1d.quartet.store.v1.ReadRequestR\x05reads\"\x81\x02\n" +
 	"\vReadRequest\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x126\n" +
 	"\x04kind\x18\x02 \x01(\x0e2\".quartet.store.v1.ReadRequest.KindR\x04kind\x12\x12\n" +
 	"\x04body\x18\x03 \x01(\fR\x04body\x12\x12\n" +
 	"\x04user\x18\x04 \x01(\tR\x04user\x12#\n" +
-	"\rauth_revision\x18\x05 \x01(\x04R\fauthRevision\"Q\n" +
+	"\rauth_revision\x18\x05 \x01(\x04R\fauthRevision\"]\n" +
 	"\x04Kind\x12\x14\n" +
 	"\x10KIND_UNSPECIFIED\x10\x00\x12\t\n" +
 	"\x05RANGE\x10\x01\x12\a\n" +
@@ -2459,7 +2573,14 @@ const file_storepb_store_proto_rawDesc = "" +
 	"\x05LEASE\x10\x03\x12\n" +
 	"\n" +
 	"\x06ALARMS\x10\x04\x12\b\n" +
-	"\x04AUTH\x10\x05\"b\n" +
+	"\x04AUTH\x10\x05\x12\n" +
+	"\n" +
+	"\x06TOKENS\x10\x06\"\x7f\n" +
+	"\rTokenExpiries\x12=\n" +
+	"\x06tokens\x18\x01 \x03(\v2%.quartet.store.v1.TokenExpiries.TokenR\x06tokens\x1a/\n" +
+	"\x05Token\x12\x0e\n" +
+	"\x02id\x18\x01 \x01(\fR\x02id\x12\x16\n" +
+	"\x06expiry\x18\x02 \x01(\x03R\x06expiry\"b\n" +
 	"\vReadResults\x126\n" +
 	"\aresults\x18\x01 \x03(\v2\x1c.quartet.store.v1.ReadResultR\aresults\x12\x1b\n" +
 	"\traft_term\x18\x02 \x01(\x04R\braftTerm\"x\n" +
@@ -2583,11 +2704,12 @@ const file_storepb_store_proto_rawDesc = "" +
 	"\bscrubbed\x18\x1a \x01(\x03R\bscrubbed\"3\n" +
 	"\x05Alarm\x12\x16\n" +
 	"\x06member\x18\x01 \x01(\x04R\x06member\x12\x12\n" +
-	"\x04type\x18\x02 \x01(\x05R\x04type\"H\n" +
+	"\x04type\x18\x02 \x01(\x05R\x04type\"u\n" +
 	"\vHashRequest\x12\x1a\n" +
 	"\brevision\x18\x01 \x01(\x03R\brevision\x12\x1d\n" +
 	"\n" +
-	"chain_only\x18\x02 \x01(\bR\tchainOnly\"\xba\x01\n" +
+	"chain_only\x18\x02 \x01(\bR\tchainOnly\x12+\n" +
+	"\x11before_compaction\x18\x03 \x01(\bR\x10beforeCompaction\"\xba\x01\n" +
 	"\fHashResponse\x12\x12\n" +
 	"\x04hash\x18\x01 \x01(\rR\x04hash\x12#\n" +
 	"\rhash_revision\x18\x02 \x01(\x03R\fhashRevision\x12)\n" +
@@ -2633,7 +2755,7 @@ func file_storepb_store_proto_rawDescGZIP() []byte {
 }
 
 var file_storepb_store_proto_enumTypes = make([]protoimpl.EnumInfo, 3)
-var file_storepb_store_proto_msgTypes = make([]protoimpl.MessageInfo, 32)
+var file_storepb_store_proto_msgTypes = make([]protoimpl.MessageInfo, 34)
 var file_storepb_store_proto_goTypes = []any{
 	(Outcome_Fate)(0),             // 0: quartet.store.v1.Outcome.Fate
 	(ReadRequest_Kind)(0),         // 1: quartet.store.v1.ReadRequest.Kind
@@ -2643,90 +2765,93 @@ var file_storepb_store_proto_goTypes = []any{
 	(*Outcome)(nil),               // 5: quartet.store.v1.Outcome
 	(*ReadBatch)(nil),             // 6: quartet.store.v1.ReadBatch
 	(*ReadRequest)(nil),           // 7: quartet.store.v1.ReadRequest
-	(*ReadResults)(nil),           // 8: quartet.store.v1.ReadResults
-	(*ReadResult)(nil),            // 9: quartet.store.v1.ReadResult
-	(*ScanRequest)(nil),           // 10: quartet.store.v1.ScanRequest
-	(*ScanChunk)(nil),             // 11: quartet.store.v1.ScanChunk
-	(*HistoryRequest)(nil),        // 12: quartet.store.v1.HistoryRequest
-	(*HistoryChunk)(nil),          // 13: quartet.store.v1.HistoryChunk
-	(*FollowRequest)(nil),         // 14: quartet.store.v1.FollowRequest
-	(*LeasesRequest)(nil),         // 15: quartet.store.v1.LeasesRequest
-	(*LeaseChanges)(nil),          // 16: quartet.store.v1.LeaseChanges
-	(*LeaseChange)(nil),           // 17: quartet.store.v1.LeaseChange
-	(*ExportRequest)(nil),         // 18: quartet.store.v1.ExportRequest
-	(*ExportResume)(nil),          // 19: quartet.store.v1.ExportResume
-	(*ExportChunk)(nil),           // 20: quartet.store.v1.ExportChunk
-	(*SnapshotRequest)(nil),       // 21: quartet.store.v1.SnapshotRequest
-	(*SnapshotChunk)(nil),         // 22: quartet.store.v1.SnapshotChunk
-	(*Row)(nil),                   // 23: quartet.store.v1.Row
-	(*GetStatusRequest)(nil),      // 24: quartet.store.v1.GetStatusRequest
-	(*Status)(nil),                // 25: quartet.store.v1.Status
-	(*Alarm)(nil),                 // 26: quartet.store.v1.Alarm
-	(*HashRequest)(nil),           // 27: quartet.store.v1.HashRequest
-	(*HashResponse)(nil),          // 28: quartet.store.v1.HashResponse
-	(*ReclaimRequest)(nil),        // 29: quartet.store.v1.ReclaimRequest
-	(*ReclaimResponse)(nil),       // 30: quartet.store.v1.ReclaimResponse
-	(*WaitCompactedRequest)(nil),  // 31: quartet.store.v1.WaitCompactedRequest
-	(*WaitCompactedResponse)(nil), // 32: quartet.store.v1.WaitCompactedResponse
-	(*ObserveRequest)(nil),        // 33: quartet.store.v1.ObserveRequest
-	(*Heartbeat)(nil),             // 34: quartet.store.v1.Heartbeat
-	(*buspb.Revision)(nil),        // 35: quartet.bus.v1.Revision
-	(*logpb.LogID)(nil),           // 36: quartet.log.v1.LogID
-	(*logpb.Gateway)(nil),         // 37: quartet.log.v1.Gateway
-	(*buspb.Batch)(nil),           // 38: quartet.bus.v1.Batch
+	(*TokenExpiries)(nil),         // 8: quartet.store.v1.TokenExpiries
+	(*ReadResults)(nil),           // 9: quartet.store.v1.ReadResults
+	(*ReadResult)(nil),            // 10: quartet.store.v1.ReadResult
+	(*ScanRequest)(nil),           // 11: quartet.store.v1.ScanRequest
+	(*ScanChunk)(nil),             // 12: quartet.store.v1.ScanChunk
+	(*HistoryRequest)(nil),        // 13: quartet.store.v1.HistoryRequest
+	(*HistoryChunk)(nil),          // 14: quartet.store.v1.HistoryChunk
+	(*FollowRequest)(nil),         // 15: quartet.store.v1.FollowRequest
+	(*LeasesRequest)(nil),         // 16: quartet.store.v1.LeasesRequest
+	(*LeaseChanges)(nil),          // 17: quartet.store.v1.LeaseChanges
+	(*LeaseChange)(nil),           // 18: quartet.store.v1.LeaseChange
+	(*ExportRequest)(nil),         // 19: quartet.store.v1.ExportRequest
+	(*ExportResume)(nil),          // 20: quartet.store.v1.ExportResume
+	(*ExportChunk)(nil),           // 21: quartet.store.v1.ExportChunk
+	(*SnapshotRequest)(nil),       // 22: quartet.store.v1.SnapshotRequest
+	(*SnapshotChunk)(nil),         // 23: quartet.store.v1.SnapshotChunk
+	(*Row)(nil),                   // 24: quartet.store.v1.Row
+	(*GetStatusRequest)(nil),      // 25: quartet.store.v1.GetStatusRequest
+	(*Status)(nil),                // 26: quartet.store.v1.Status
+	(*Alarm)(nil),                 // 27: quartet.store.v1.Alarm
+	(*HashRequest)(nil),           // 28: quartet.store.v1.HashRequest
+	(*HashResponse)(nil),          // 29: quartet.store.v1.HashResponse
+	(*ReclaimRequest)(nil),        // 30: quartet.store.v1.ReclaimRequest
+	(*ReclaimResponse)(nil),       // 31: quartet.store.v1.ReclaimResponse
+	(*WaitCompactedRequest)(nil),  // 32: quartet.store.v1.WaitCompactedRequest
+	(*WaitCompactedResponse)(nil), // 33: quartet.store.v1.WaitCompactedResponse
+	(*ObserveRequest)(nil),        // 34: quartet.store.v1.ObserveRequest
+	(*Heartbeat)(nil),             // 35: quartet.store.v1.Heartbeat
+	(*TokenExpiries_Token)(nil),   // 36: quartet.store.v1.TokenExpiries.Token
+	(*buspb.Revision)(nil),        // 37: quartet.bus.v1.Revision
+	(*logpb.LogID)(nil),           // 38: quartet.log.v1.LogID
+	(*logpb.Gateway)(nil),         // 39: quartet.log.v1.Gateway
+	(*buspb.Batch)(nil),           // 40: quartet.bus.v1.Batch
 }
 var file_storepb_store_proto_depIdxs = []int32{
 	5,  // 0: quartet.store.v1.OutcomeBatch.outcomes:type_name -> quartet.store.v1.Outcome
 	0,  // 1: quartet.store.v1.Outcome.fate:type_name -> quartet.store.v1.Outcome.Fate
 	7,  // 2: quartet.store.v1.ReadBatch.reads:type_name -> quartet.store.v1.ReadRequest
 	1,  // 3: quartet.store.v1.ReadRequest.kind:type_name -> quartet.store.v1.ReadRequest.Kind
-	9,  // 4: quartet.store.v1.ReadResults.results:type_name -> quartet.store.v1.ReadResult
-	7,  // 5: quartet.store.v1.ScanRequest.read:type_name -> quartet.store.v1.ReadRequest
-	35, // 6: quartet.store.v1.HistoryChunk.revisions:type_name -> quartet.bus.v1.Revision
-	36, // 7: quartet.store.v1.FollowRequest.after:type_name -> quartet.log.v1.LogID
-	36, // 8: quartet.store.v1.LeaseChanges.at:type_name -> quartet.log.v1.LogID
-	17, // 9: quartet.store.v1.LeaseChanges.changes:type_name -> quartet.store.v1.LeaseChange
-	2,  // 10: quartet.store.v1.LeaseChange.op:type_name -> quartet.store.v1.LeaseChange.Op
-	19, // 11: quartet.store.v1.ExportRequest.resume:type_name -> quartet.store.v1.ExportResume
-	36, // 12: quartet.store.v1.ExportResume.at:type_name -> quartet.log.v1.LogID
-	36, // 13: quartet.store.v1.ExportChunk.at:type_name -> quartet.log.v1.LogID
-	23, // 14: quartet.store.v1.ExportChunk.rows:type_name -> quartet.store.v1.Row
-	36, // 15: quartet.store.v1.Status.applied:type_name -> quartet.log.v1.LogID
-	36, // 16: quartet.store.v1.Status.synced:type_name -> quartet.log.v1.LogID
-	37, // 17: quartet.store.v1.Status.gateways:type_name -> quartet.log.v1.Gateway
-	26, // 18: quartet.store.v1.Status.alarms:type_name -> quartet.store.v1.Alarm
-	36, // 19: quartet.store.v1.Heartbeat.applied:type_name -> quartet.log.v1.LogID
-	3,  // 20: quartet.store.v1.Store.Outcomes:input_type -> quartet.store.v1.OutcomesRequest
-	6,  // 21: quartet.store.v1.Store.Read:input_type -> quartet.store.v1.ReadBatch
-	10, // 22: quartet.store.v1.Store.Scan:input_type -> quartet.store.v1.ScanRequest
-	12, // 23: quartet.store.v1.Store.History:input_type -> quartet.store.v1.HistoryRequest
-	14, // 24: quartet.store.v1.Store.Follow:input_type -> quartet.store.v1.FollowRequest
-	15, // 25: quartet.store.v1.Store.Leases:input_type -> quartet.store.v1.LeasesRequest
-	18, // 26: quartet.store.v1.Store.Export:input_type -> quartet.store.v1.ExportRequest
-	21, // 27: quartet.store.v1.Store.Snapshot:input_type -> quartet.store.v1.SnapshotRequest
-	24, // 28: quartet.store.v1.Store.GetStatus:input_type -> quartet.store.v1.GetStatusRequest
-	33, // 29: quartet.store.v1.Store.Observe:input_type -> quartet.store.v1.ObserveRequest
-	27, // 30: quartet.store.v1.Store.Hash:input_type -> quartet.store.v1.HashRequest
-	29, // 31: quartet.store.v1.Store.Reclaim:input_type -> quartet.store.v1.ReclaimRequest
-	31, // 32: quartet.store.v1.Store.WaitCompacted:input_type -> quartet.store.v1.WaitCompactedRequest
-	4,  // 33: quartet.store.v1.Store.Outcomes:output_type -> quartet.store.v1.OutcomeBatch
-	8,  // 34: quartet.store.v1.Store.Read:output_type -> quartet.store.v1.ReadResults
-	11, // 35: quartet.store.v1.Store.Scan:output_type -> quartet.store.v1.ScanChunk
-	13, // 36: quartet.store.v1.Store.History:output_type -> quartet.store.v1.HistoryChunk
-	38, // 37: quartet.store.v1.Store.Follow:output_type -> quartet.bus.v1.Batch
-	16, // 38: quartet.store.v1.Store.Leases:output_type -> quartet.store.v1.LeaseChanges
-	20, // 39: quartet.store.v1.Store.Export:output_type -> quartet.store.v1.ExportChunk
-	22, // 40: quartet.store.v1.Store.Snapshot:output_type -> quartet.store.v1.SnapshotChunk
-	25, // 41: quartet.store.v1.Store.GetStatus:output_type -> quartet.store.v1.Status
-	34, // 42: quartet.store.v1.Store.Observe:output_type -> quartet.store.v1.Heartbeat
-	28, // 43: quartet.store.v1.Store.Hash:output_type -> quartet.store.v1.HashResponse
-	30, // 44: quartet.store.v1.Store.Reclaim:output_type -> quartet.store.v1.ReclaimResponse
-	32, // 45: quartet.store.v1.Store.WaitCompacted:output_type -> quartet.store.v1.WaitCompactedResponse
-	33, // [33:46] is the sub-list for method output_type
-	20, // [20:33] is the sub-list for method input_type
-	20, // [20:20] is the sub-list for extension type_name
-	20, // [20:20] is the sub-list for extension extendee
-	0,  // [0:20] is the sub-list for field type_name
+	36, // 4: quartet.store.v1.TokenExpiries.tokens:type_name -> quartet.store.v1.TokenExpiries.Token
+	10, // 5: quartet.store.v1.ReadResults.results:type_name -> quartet.store.v1.ReadResult
+	7,  // 6: quartet.store.v1.ScanRequest.read:type_name -> quartet.store.v1.ReadRequest
+	37, // 7: quartet.store.v1.HistoryChunk.revisions:type_name -> quartet.bus.v1.Revision
+	38, // 8: quartet.store.v1.FollowRequest.after:type_name -> quartet.log.v1.LogID
+	38, // 9: quartet.store.v1.LeaseChanges.at:type_name -> quartet.log.v1.LogID
+	18, // 10: quartet.store.v1.LeaseChanges.changes:type_name -> quartet.store.v1.LeaseChange
+	2,  // 11: quartet.store.v1.LeaseChange.op:type_name -> quartet.store.v1.LeaseChange.Op
+	20, // 12: quartet.store.v1.ExportRequest.resume:type_name -> quartet.store.v1.ExportResume
+	38, // 13: quartet.store.v1.ExportResume.at:type_name -> quartet.log.v1.LogID
+	38, // 14: quartet.store.v1.ExportChunk.at:type_name -> quartet.log.v1.LogID
+	24, // 15: quartet.store.v1.ExportChunk.rows:type_name -> quartet.store.v1.Row
+	38, // 16: quartet.store.v1.Status.applied:type_name -> quartet.log.v1.LogID
+	38, // 17: quartet.store.v1.Status.synced:type_name -> quartet.log.v1.LogID
+	39, // 18: quartet.store.v1.Status.gateways:type_name -> quartet.log.v1.Gateway
+	27, // 19: quartet.store.v1.Status.alarms:type_name -> quartet.store.v1.Alarm
+	38, // 20: quartet.store.v1.Heartbeat.applied:type_name -> quartet.log.v1.LogID
+	3,  // 21: quartet.store.v1.Store.Outcomes:input_type -> quartet.store.v1.OutcomesRequest
+	6,  // 22: quartet.store.v1.Store.Read:input_type -> quartet.store.v1.ReadBatch
+	11, // 23: quartet.store.v1.Store.Scan:input_type -> quartet.store.v1.ScanRequest
+	13, // 24: quartet.store.v1.Store.History:input_type -> quartet.store.v1.HistoryRequest
+	15, // 25: quartet.store.v1.Store.Follow:input_type -> quartet.store.v1.FollowRequest
+	16, // 26: quartet.store.v1.Store.Leases:input_type -> quartet.store.v1.LeasesRequest
+	19, // 27: quartet.store.v1.Store.Export:input_type -> quartet.store.v1.ExportRequest
+	22, // 28: quartet.store.v1.Store.Snapshot:input_type -> quartet.store.v1.SnapshotRequest
+	25, // 29: quartet.store.v1.Store.GetStatus:input_type -> quartet.store.v1.GetStatusRequest
+	34, // 30: quartet.store.v1.Store.Observe:input_type -> quartet.store.v1.ObserveRequest
+	28, // 31: quartet.store.v1.Store.Hash:input_type -> quartet.store.v1.HashRequest
+	30, // 32: quartet.store.v1.Store.Reclaim:input_type -> quartet.store.v1.ReclaimRequest
+	32, // 33: quartet.store.v1.Store.WaitCompacted:input_type -> quartet.store.v1.WaitCompactedRequest
+	4,  // 34: quartet.store.v1.Store.Outcomes:output_type -> quartet.store.v1.OutcomeBatch
+	9,  // 35: quartet.store.v1.Store.Read:output_type -> quartet.store.v1.ReadResults
+	12, // 36: quartet.store.v1.Store.Scan:output_type -> quartet.store.v1.ScanChunk
+	14, // 37: quartet.store.v1.Store.History:output_type -> quartet.store.v1.HistoryChunk
+	40, // 38: quartet.store.v1.Store.Follow:output_type -> quartet.bus.v1.Batch
+	17, // 39: quartet.store.v1.Store.Leases:output_type -> quartet.store.v1.LeaseChanges
+	21, // 40: quartet.store.v1.Store.Export:output_type -> quartet.store.v1.ExportChunk
+	23, // 41: quartet.store.v1.Store.Snapshot:output_type -> quartet.store.v1.SnapshotChunk
+	26, // 42: quartet.store.v1.Store.GetStatus:output_type -> quartet.store.v1.Status
+	35, // 43: quartet.store.v1.Store.Observe:output_type -> quartet.store.v1.Heartbeat
+	29, // 44: quartet.store.v1.Store.Hash:output_type -> quartet.store.v1.HashResponse
+	31, // 45: quartet.store.v1.Store.Reclaim:output_type -> quartet.store.v1.ReclaimResponse
+	33, // 46: quartet.store.v1.Store.WaitCompacted:output_type -> quartet.store.v1.WaitCompactedResponse
+	34, // [34:47] is the sub-list for method output_type
+	21, // [21:34] is the sub-list for method input_type
+	21, // [21:21] is the sub-list for extension type_name
+	21, // [21:21] is the sub-list for extension extendee
+	0,  // [0:21] is the sub-list for field type_name
 }
 
 func init() { file_storepb_store_proto_init() }
@@ -2740,7 +2865,7 @@ func file_storepb_store_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_storepb_store_proto_rawDesc), len(file_storepb_store_proto_rawDesc)),
 			NumEnums:      3,
-			NumMessages:   32,
+			NumMessages:   34,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

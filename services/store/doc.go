@@ -72,7 +72,8 @@
 // Observe. The applied position, at once and then every cluster.AliveEvery. Gateways and
 // lessors avoid a store that does not say it, or that stays behind the others.
 //
-// Hash. Equal on every store at the same revision and compact revision.
+// Hash. Equal on every store at the same revision and compact revision. With
+// before_compaction, a compaction at the requested revision does not change it.
 //
 // Reclaim answers at once; the space of what was purged comes back afterwards.
 //

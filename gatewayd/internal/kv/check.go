@@ -10,14 +10,13 @@ import (
 	"github.com/quartet-kv/quartet/services/kv"
 )
 
-// checkRangeStream refuses what a stream in key order cannot do; clients fall
-// back to Range on Unimplemented. A sort target without an order sorts a Range,
-// so it is refused here: etcd takes it and sorts each chunk for itself.
+// checkRangeStream returns Unimplemented for the requests that etcd does not stream, and clients
+// then fall back to Range. A sort target with order NONE is accepted, and sorts as it does in Range.
 func checkRangeStream(r *etcdserverpb.RangeRequest) error {
 	if err := kv.CheckRange(r); err != nil {
 		return err
 	}
-	if !inKeyOrder(r) {
+	if hasCustomOrder(r) {
 		return status.Error(codes.Unimplemented, "RangeStream does not support custom sort orders")
 	}
 	if r.MinModRevision != 0 || r.MaxModRevision != 0 || r.MinCreateRevision != 0 || r.MaxCreateRevision != 0 {
@@ -26,8 +25,9 @@ func checkRangeStream(r *etcdserverpb.RangeRequest) error {
 	return nil
 }
 
-func inKeyOrder(r *etcdserverpb.RangeRequest) bool {
-	return r.SortTarget == etcdserverpb.RangeRequest_KEY && r.SortOrder != etcdserverpb.RangeRequest_DESCEND
+func hasCustomOrder(r *etcdserverpb.RangeRequest) bool {
+	return r.SortOrder == etcdserverpb.RangeRequest_DESCEND ||
+		r.SortOrder == etcdserverpb.RangeRequest_ASCEND && r.SortTarget != etcdserverpb.RangeRequest_KEY
 }
 
 func checkPut(r *etcdserverpb.PutRequest) error {

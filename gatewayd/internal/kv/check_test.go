@@ -81,7 +81,7 @@ func TestRangeStreamIsInKeyOrderAndUnfiltered(t *testing.T) {
 	key := []byte("k")
 	for _, r := range []*pb.RangeRequest{
 		{Key: key, SortOrder: pb.RangeRequest_DESCEND},
-		{Key: key, SortTarget: pb.RangeRequest_MOD},
+		{Key: key, SortTarget: pb.RangeRequest_MOD, SortOrder: pb.RangeRequest_ASCEND},
 		{Key: key, MinModRevision: 1}, {Key: key, MaxModRevision: 1}, {Key: key, MinCreateRevision: 1}, {Key: key, MaxCreateRevision: 1},
 	} {
 		if err := checkRangeStream(r); status.Code(err) != codes.Unimplemented {

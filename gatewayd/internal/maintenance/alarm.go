@@ -2,6 +2,8 @@ package maintenance
 
 import (
 	"context"
+	"slices"
+	"sync"
 
 	"google.golang.org/protobuf/proto"
 
@@ -31,6 +33,10 @@ func (s *Server) Alarm(ctx context.Context, r *etcdserverpb.AlarmRequest) (*etcd
 		if err := proto.Unmarshal(outcome.Body, resp); err != nil {
 			return nil, err
 		}
+		disarmsNoSpace := r.Action == etcdserverpb.AlarmRequest_DEACTIVATE && r.Alarm == etcdserverpb.AlarmType_NOSPACE
+		if disarmsNoSpace && s.listed.remove(r.MemberID) {
+			resp.Alarms = []*etcdserverpb.AlarmMember{{MemberID: r.MemberID, Alarm: r.Alarm}}
+		}
 		resp.Header = s.Edge.Header(outcome.Revision, 0)
 		return resp, nil
 	}
@@ -55,8 +61,42 @@ func (s *Server) Alarm(ctx context.Context, r *etcdserverpb.AlarmRequest) (*etcd
 	if err := proto.Unmarshal(result.Body, resp); err != nil {
 		return nil, err
 	}
+	s.listed.add(resp.Alarms)
 	resp.Header = s.Edge.Header(result.Revision, uint64(term))
 	return resp, nil
+}
+
+// listedAlarmsMax limits the size of listedAlarms.
+const listedAlarmsMax = 64
+
+// listedAlarms are the NOSPACE alarms that this gateway has listed and not yet disarmed. etcd keeps
+// an alarm until it is disarmed, so a client that disarms a listed alarm expects it in the response.
+// The gateway returns it there even if the alarm has cleared itself in between.
+type listedAlarms struct {
+	mu      sync.Mutex
+	members []uint64 // oldest first
+}
+
+func (l *listedAlarms) add(alarms []*etcdserverpb.AlarmMember) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	for _, a := range alarms {
+		if a.Alarm == etcdserverpb.AlarmType_NOSPACE && !slices.Contains(l.members, a.MemberID) {
+			l.members = append(l.members, a.MemberID)
+		}
+	}
+	l.members = slices.Delete(l.members, 0, max(0, len(l.members)-listedAlarmsMax))
+}
+
+// remove reports whether the member's alarm was listed.
+func (l *listedAlarms) remove(member uint64) bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	i := slices.Index(l.members, member)
+	if i >= 0 {
+		l.members = slices.Delete(l.members, i, i+1)
+	}
+	return i >= 0
 }
 
 // LastStoreFenced returns the status of the member's store if that store is fenced and no voter has

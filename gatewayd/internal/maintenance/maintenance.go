@@ -59,6 +59,7 @@ type Deps struct {
 // Server is the Maintenance service.
 type Server struct {
 	Deps
+	listed listedAlarms
 	etcdserverpb.UnimplementedMaintenanceServer
 }
 
@@ -75,7 +76,8 @@ func (s *Server) Hash(ctx context.Context, _ *etcdserverpb.HashRequest) (*etcdse
 }
 
 // HashKV answers with the hash of the member's keys at a revision, 0 being the
-// current one.
+// current one. As in etcd, a compaction at a revision does not change the response for that
+// revision, which goes on to report the previous compact revision.
 func (s *Server) HashKV(ctx context.Context, r *etcdserverpb.HashKVRequest) (*etcdserverpb.HashKVResponse, error) {
 	h, err := s.hash(ctx, r.Revision)
 	if err != nil {
@@ -100,7 +102,7 @@ func (s *Server) hash(ctx context.Context, revision int64) (*storepb.HashRespons
 	if err != nil {
 		return nil, edge.ReadError(ctx, err)
 	}
-	h, err := client.Hash(limited, &storepb.HashRequest{Revision: revision})
+	h, err := client.Hash(limited, &storepb.HashRequest{Revision: revision, BeforeCompaction: true})
 	return h, edge.ReadError(ctx, err)
 }
 

@@ -4,6 +4,8 @@ import (
 	"go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"google.golang.org/protobuf/proto"
+
+	"github.com/quartet-kv/quartet/stored/internal/row"
 )
 
 // applyCompact moves the compact revision. The space is given up later, in the
@@ -19,6 +21,8 @@ func (m *Machine) applyCompact(body []byte) (result, error) {
 	case req.Revision > m.meta.Revision:
 		return refused(rpctypes.ErrGRPCFutureRev)
 	}
+	// The row is not part of the chained hash, because release 0.1.0 does not write it.
+	m.appendRow(row.CompactionKey(), row.Compaction{Revision: req.Revision, Previous: m.meta.Compact}.Encode())
 	m.meta.Compact, m.meta.CompactStamp = req.Revision, uint64(m.pos.Stamp)
 	return result{}, nil
 }

@@ -151,6 +151,26 @@ func (s *State) History(revision int64) (row.History, error) {
 	return row.DecodeHistory(value)
 }
 
+// CompactBefore returns the compact revision from before the compaction at the given revision. It
+// returns the given revision if that compaction is not the latest that was recorded.
+func (s *State) CompactBefore(compact int64) (int64, error) {
+	value, _, err := s.Rows.Get(row.CompactionKey(), math.MaxUint64)
+	if errors.Is(err, engine.ErrNotFound) {
+		return compact, nil
+	}
+	if err != nil {
+		return 0, fmt.Errorf("compaction row: %w", err)
+	}
+	c, err := row.DecodeCompaction(value)
+	if err != nil {
+		return 0, fmt.Errorf("%w: %w", engine.ErrCorrupt, err)
+	}
+	if c.Revision != compact {
+		return compact, nil
+	}
+	return c.Previous, nil
+}
+
 // GaveUp says that everything that a compaction to the revision made unreachable
 // was purged.
 func (s *State) GaveUp(compact int64) error {
@@ -166,6 +186,17 @@ func (s *State) GaveUp(compact int64) error {
 
 // DataBytes is what keys and their kept history take.
 func (s *State) DataBytes() int64 { return s.View().Written - s.givenUp.Load() }
+
+// RetainedBytes is what DataBytes will be once the latest compaction has been purged.
+func (s *State) RetainedBytes() int64 {
+	if v := s.View(); v.Compact > FirstRevision {
+		// The row may be gone after a newer compaction. The purge reports any other error.
+		if h, err := s.History(v.Compact); err == nil {
+			return v.Written - h.Written + h.Live
+		}
+	}
+	return s.DataBytes()
+}
 
 // Purging says that revisions below the given one are being given up.
 func (s *State) Purging(revision int64) { s.purging.Store(revision) }

@@ -228,6 +228,11 @@ func (s *Server) Hash(ctx context.Context, req *storepb.HashRequest) (*storepb.H
 		return nil, s.asStatus(err)
 	}
 	answer := &storepb.HashResponse{HashRevision: revision, CompactRevision: view.Compact, Revision: view.Revision, Epoch: uint64(view.Log.Epoch)}
+	if req.BeforeCompaction && req.Revision > 0 && req.Revision == view.Compact {
+		if answer.CompactRevision, err = s.state.CompactBefore(view.Compact); err != nil {
+			return nil, s.asStatus(err)
+		}
+	}
 	if revision > mvcc.FirstRevision {
 		record, err := s.state.History(revision)
 		if err != nil {

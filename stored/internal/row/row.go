@@ -112,6 +112,28 @@ type Session struct {
 // because release 0.1.0 must be able to read a meta row that it gets in a state transfer.
 func HistoryIDKey() []byte { return []byte{PrefixMeta, 'h'} }
 
+// Compaction is the latest compaction that a store has recorded. Release 0.1.0 compacts without
+// recording it, so Revision may be below the compact revision.
+type Compaction struct {
+	// Revision is the compact revision after the compaction, and Previous the one before it.
+	Revision, Previous int64
+}
+
+// CompactionKey is the key of the Compaction row. See HistoryIDKey for why it is a separate row.
+func CompactionKey() []byte { return []byte{PrefixMeta, 'c'} }
+
+// Encode returns the value of the row.
+func (c Compaction) Encode() []byte {
+	return binary.AppendVarint(binary.AppendVarint(nil, c.Revision), c.Previous)
+}
+
+// DecodeCompaction reads the value of the Compaction row.
+func DecodeCompaction(b []byte) (Compaction, error) {
+	r := reader{b: b}
+	c := Compaction{Revision: r.varint(), Previous: r.varint()}
+	return c, r.end("compaction")
+}
+
 // EncodeHistoryID returns the value of the history ID row.
 func EncodeHistoryID(h logid.History) []byte {
 	return binary.AppendUvarint(binary.AppendUvarint(nil, uint64(h.Epoch)), h.ID)
