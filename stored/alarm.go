@@ -28,7 +28,7 @@ func (s *Stored) monitor(l *life) *space.Monitor {
 		c.ReserveBytes = 0
 	}
 	return &space.Monitor{
-		Config: c, Clock: s.deps.Clock, Log: s.log, Data: l.state.DataBytes,
+		Config: c, Clock: s.deps.Clock, Log: s.log, Data: l.state.RetainedBytes,
 		Delay: l.hub.SetDelay,
 		Free:  func() (int64, error) { return diskspace.Free(s.config.DataDir) },
 		Ready: func() bool { return l.pipeline.Member() != 0 && l.pipeline.CaughtUp() },

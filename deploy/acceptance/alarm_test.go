@@ -53,6 +53,7 @@ func TestAlarmRaisedByHand(t *testing.T) {
 		want(alarm(pb.AlarmRequest_GET, pb.AlarmType_CORRUPT), "")
 		s.want("put", s.put("a", "2"), errNoSpace)
 		s.want("grant", &pb.LeaseGrantRequest{TTL: 60}, errNoSpace)
+		s.want("grant with a TTL that is too large", &pb.LeaseGrantRequest{TTL: 9_000_000_001}, errNoSpace)
 		s.want("a put in a branch that is not chosen", &pb.TxnRequest{Failure: ops(s.put("a", "2"))}, errNoSpace)
 		s.want("get", s.get("a"), "+1 [a=1(+1,+1,v1)] count 1")
 		s.want("delete", s.del("a"), "+2 deleted 1")
@@ -69,8 +70,8 @@ func TestAlarmRaisedByHand(t *testing.T) {
 }
 
 // TestQuota: beyond it writes are refused until what is not needed was deleted and
-// compacted. etcd wants it defragmented and disarmed as well; Quartet's alarm goes
-// by itself, and does not mind either.
+// compacted. etcd needs a defragmentation and a disarm as well. Quartet's alarm would clear
+// itself, but stays long enough for the same procedure to work.
 func TestQuota(t *testing.T) {
 	t.Parallel()
 	opts := harness.Options{Members: 1, Args: []string{"--quota-backend-bytes", "16777216"}}
@@ -118,20 +119,11 @@ func TestQuota(t *testing.T) {
 		if _, err := tg.client.Defragment(ctx, tg.Endpoints()[0]); err != nil {
 			t.Fatal(err)
 		}
-		if !tg.Kind().Quartet() {
-			if _, err := tg.client.AlarmDisarm(ctx, &clientv3.AlarmMember{}); err != nil {
-				t.Fatal(err)
-			}
+		if disarmed, err := tg.client.AlarmDisarm(ctx, (*clientv3.AlarmMember)(alarms.Alarms[0])); err != nil || len(disarmed.Alarms) != 1 {
+			t.Fatalf("disarm: %v, %v", disarmed, err)
 		}
-		for { // the alarm goes soon
-			_, err := tg.client.Put(ctx, "k", "small")
-			if err == nil {
-				return
-			}
-			if !errors.Is(err, rpctypes.ErrNoSpace) {
-				t.Fatal(err)
-			}
-			time.Sleep(20 * time.Millisecond)
+		if _, err := tg.client.Put(ctx, "k", "small"); err != nil {
+			t.Errorf("put after the disarm: %v", err)
 		}
 	}, harness.Compact, harness.Etcd34, harness.Etcd37)
 }
@@ -173,7 +165,16 @@ func TestFullDisk(t *testing.T) {
 			t.Errorf("delete on a full disk: %v", err)
 		}
 		restart(0)
+		listed, err := tg.client.AlarmList(ctx)
+		if err != nil {
+			t.Fatal(err)
+		}
 		untilPut(nil)
+		for _, alarm := range listed.Alarms { // none if the restart outlasted the alarm
+			if disarmed, err := tg.client.AlarmDisarm(ctx, (*clientv3.AlarmMember)(alarm)); err != nil || len(disarmed.Alarms) != 1 {
+				t.Errorf("disarming an alarm that has cleared itself: %v, %v", disarmed, err)
+			}
+		}
 	}, harness.Compact)
 }
 

@@ -12,7 +12,6 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"go.etcd.io/etcd/api/v3/etcdserverpb"
-	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 
 	"github.com/quartet-kv/quartet/gatewayd/internal/edge"
 	"github.com/quartet-kv/quartet/proto/leasepb"
@@ -21,9 +20,6 @@ import (
 	"github.com/quartet-kv/quartet/services/logid"
 	"github.com/quartet-kv/quartet/services/store"
 )
-
-// ttlMax is etcd's bound on the seconds of a lease.
-const ttlMax = 9_000_000_000
 
 // Proposer puts a command into the log, once, and waits for its outcome.
 type Proposer interface {
@@ -74,11 +70,9 @@ func ttlMin(electionTimeout time.Duration) int64 {
 }
 
 // LeaseGrant chooses an id if the client did not, and raises the TTL to the
-// least one: from here on it is part of the command.
+// least one: from here on it is part of the command. The store refuses a TTL
+// that is too large, because an alarm takes precedence over that error.
 func (s *Server) LeaseGrant(ctx context.Context, r *etcdserverpb.LeaseGrantRequest) (*etcdserverpb.LeaseGrantResponse, error) {
-	if r.TTL > ttlMax {
-		return nil, rpctypes.ErrGRPCLeaseTTLTooLarge
-	}
 	grant := &etcdserverpb.LeaseGrantRequest{ID: r.ID, TTL: max(r.TTL, s.ttlMin)}
 	if grant.ID == 0 {
 		grant.ID = s.lastID.Add(1)

@@ -286,10 +286,6 @@ func TestGrantFillsIDAndTTL(t *testing.T) {
 	if resp, err := g.client.LeaseGrant(t.Context(), &pb.LeaseGrantRequest{TTL: 5, ID: -7}); err != nil || resp.ID != -7 {
 		t.Errorf("chosen id: %v %v", resp, err)
 	}
-	_, err := g.client.LeaseGrant(t.Context(), &pb.LeaseGrantRequest{TTL: 9_000_000_001})
-	if s := status.Convert(err); s.Code() != codes.OutOfRange || s.Message() != "etcdserver: too large lease TTL" {
-		t.Errorf("TTL too large: %v", err)
-	}
 	g.refuse = errs.FromText("etcdserver: lease already exists")
 	if _, err := g.client.LeaseGrant(t.Context(), &pb.LeaseGrantRequest{TTL: 5, ID: 7}); status.Code(err) != codes.FailedPrecondition {
 		t.Errorf("existing id: %v", err)

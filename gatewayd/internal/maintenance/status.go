@@ -65,7 +65,8 @@ func (s *Server) fill(resp *etcdserverpb.StatusResponse, ordered *consensuspb.St
 	// The store may have applied past the commit index that was asked before.
 	resp.RaftIndex = max(resp.RaftIndex, resp.RaftAppliedIndex)
 	resp.DbSize = kept.GetDiskBytes()
-	resp.DbSizeInUse = min(kept.GetDataBytes(), resp.DbSize)
+	// etcd never reports 0 bytes in use. JSON would omit the field, and scripts divide by it.
+	resp.DbSizeInUse = min(max(kept.GetDataBytes(), 1), resp.DbSize)
 	resp.DbSizeQuota = kept.GetQuotaBytes()
 	for _, a := range kept.GetAlarms() {
 		resp.Errors = append(resp.Errors, fmt.Sprintf("memberID:%d alarm:%s", a.Member, etcdserverpb.AlarmType(a.Type)))

@@ -6,7 +6,7 @@
 // or when the disk has less left than the reserve: what comes next would break a
 // store, so it is refused while all is well. Deletes and compactions go on. An alarm
 // that this store raised is lowered when there is room again, with a margin, unless
-// that is left to people.
+// that is left to people. It is lowered only after disarmGrace.
 package space
 
 import (
@@ -24,6 +24,10 @@ const (
 	// retryPause is the wait after an announcement that failed.
 	retryPause = time.Second
 )
+
+// disarmGrace is how long an alarm stays raised once there is enough space. Scripts written for etcd
+// compact, defragment and then run "alarm disarm", which prints only the alarms that are still raised.
+const disarmGrace = 10 * time.Second
 
 // delayMax is how long each write is put off when the quota is taken. It begins with nothing
 // at the low-water mark, below which the alarm would be lowered.
@@ -59,6 +63,8 @@ type Monitor struct {
 	// that is there at the start counts as its own.
 	short bool
 	begun bool // short means something
+	// scarceAt is when the space was last found not to be ample.
+	scarceAt time.Duration
 }
 
 // Run looks at the space until ctx ends.
@@ -92,8 +98,11 @@ func (m *Monitor) look(ctx context.Context) error {
 		if !m.Ready() {
 			return nil
 		}
-		m.begun, m.short = true, m.Raised()
+		m.begun, m.short, m.scarceAt = true, m.Raised(), m.Clock.Now()
 	}
+	// The alarm is read first. Otherwise the size from before a compaction could be combined with
+	// the disarm that followed it, and the alarm would be raised again.
+	raised := m.Raised()
 	data, free, err := m.Data(), int64(0), error(nil)
 	m.Delay(m.delay(data))
 	if m.ReserveBytes > 0 {
@@ -101,7 +110,10 @@ func (m *Monitor) look(ctx context.Context) error {
 			return err
 		}
 	}
-	raised := m.Raised()
+	now := m.Clock.Now()
+	if !m.ample(data, free) {
+		m.scarceAt = now
+	}
 	switch {
 	case m.lacking(data, free):
 		m.short = true
@@ -109,7 +121,7 @@ func (m *Monitor) look(ctx context.Context) error {
 			m.Log.Warn("out of space", "data", data, "quota", m.QuotaBytes, "free", free, "reserve", m.ReserveBytes)
 			return m.Announce(ctx, true)
 		}
-	case m.short && m.ample(data, free):
+	case m.short && now-m.scarceAt >= disarmGrace:
 		// Whether it looks raised or not: this store may not have applied it yet.
 		if !m.KeepAlarm {
 			m.Log.Info("there is space again", "data", data, "quota", m.QuotaBytes, "free", free)

@@ -54,6 +54,7 @@ func TestAlarmFollowsSpace(t *testing.T) {
 		case "keep":
 			m.KeepAlarm = true
 		}
+		m.Clock.(*clock.Manual).Advance(disarmGrace)
 		if err := m.look(context.Background()); (err != nil) != fail {
 			t.Errorf("step %d: %v", i, err)
 		}
@@ -72,7 +73,8 @@ func TestAlarmOfAnEarlierProcess(t *testing.T) {
 		Data: func() int64 { return 10 }, Delay: func(time.Duration) {}, Ready: func() bool { return known }, Raised: func() bool { return known && raised },
 		Announce: func(_ context.Context, raise bool) error { raised = raise; return nil },
 	}
-	for range 2 {
+	for range 3 {
+		m.Clock.(*clock.Manual).Advance(disarmGrace)
 		if err := m.look(context.Background()); err != nil {
 			t.Fatal(err)
 		}
@@ -94,6 +96,7 @@ func TestAlarmOfAStoreThatIsBehind(t *testing.T) {
 	}
 	for _, data = range []int64{101, 10, 10} {
 		before := inLog
+		m.Clock.(*clock.Manual).Advance(disarmGrace)
 		if err := m.look(context.Background()); err != nil {
 			t.Fatal(err)
 		}
@@ -114,5 +117,25 @@ func TestWritersSlowDownBeforeTheQuota(t *testing.T) {
 	m.QuotaBytes = 0
 	if got := m.delay(5000); got != 0 {
 		t.Errorf("without a quota: %v", got)
+	}
+}
+
+func TestAlarmStaysForTheGracePeriod(t *testing.T) {
+	data, raised, now := int64(0), false, &clock.Manual{}
+	m := &Monitor{
+		Config: Config{QuotaBytes: 100}, Clock: now, Log: slog.New(slog.DiscardHandler),
+		Data: func() int64 { return data }, Delay: func(time.Duration) {}, Ready: func() bool { return true }, Raised: func() bool { return raised },
+		Announce: func(_ context.Context, raise bool) error { raised = raise; return nil },
+	}
+	for i, step := range []struct {
+		after time.Duration
+		data  int64
+		want  bool
+	}{{time.Hour, 101, true}, {time.Hour, 101, true}, {disarmGrace - 1, 10, true}, {1, 10, false}} {
+		now.Advance(step.after)
+		data = step.data
+		if err := m.look(t.Context()); err != nil || raised != step.want {
+			t.Errorf("step %d: raised %t, error %v", i, raised, err)
+		}
 	}
 }
