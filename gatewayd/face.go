@@ -111,7 +111,7 @@ func (g *Gatewayd) newFace(id edge.Identity) (_ *face, err error) {
 	f.reader = store.NewReader(store.ReaderConfig{Prefer: id.MemberID}, g.directory, g.log)
 	f.guard = guard.New(guard.Config{
 		JWT: c.jwt, TokenTTL: c.AuthTokenTTL, BcryptCost: c.BcryptCost, CertNames: c.TLS.ClientCertAuth,
-	}, guard.Deps{Edge: f.edge, Session: f.proposals, Index: f.index, Reader: f.reader, Log: g.log})
+	}, guard.Deps{Edge: f.edge, Session: f.proposals, Index: f.index, Reader: f.reader, Stores: guard.AllStores{Directory: g.directory}, Log: g.log})
 	f.maintenance = maintenance.New(maintenance.Deps{
 		Edge: f.edge, Directory: g.directory, Reader: f.reader, Session: f.proposals, Index: f.index, Version: Version, StorageVersion: StorageVersion,
 	})
@@ -206,7 +206,7 @@ func (f *face) gatewayLeases(ctx context.Context) ([]int64, error) {
 
 func (f *face) run(ctx context.Context) error {
 	return daemon.RunStages(ctx,
-		daemon.Stage{f.session.Run, f.index.Run, f.reader.Run, f.renewer.Run, f.edge.Watch, f.guard.Run, f.guard.RunRounds, f.quorum.Run},
+		daemon.Stage{f.session.Run, f.index.Run, f.reader.Run, f.renewer.Run, f.edge.Watch, f.guard.Run, f.guard.RunRounds, f.guard.RunSharing, f.quorum.Run},
 		daemon.Stage{f.readNews, f.announce, f.followMember, f.runCache, f.runConsole},
 		daemon.Stage{
 			f.hub.Run, // ends its streams while the server waits for them

@@ -89,7 +89,7 @@ func (m *members) gateway(t *testing.T) *Guard {
 }
 
 func (m *members) alice(t *testing.T) context.Context {
-	token := sign(m.first, m.first.Users["alice"], time.Now().Add(time.Hour))
+	token := sign(m.first, m.first.Users["alice"], time.Now().Add(time.Hour), 0)
 	return metadata.NewIncomingContext(t.Context(), metadata.Pairs(rpctypes.TokenFieldNameGRPC, token))
 }
 

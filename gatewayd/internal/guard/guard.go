@@ -10,15 +10,18 @@
 // # Tokens
 //
 // A token is the user's name with an expiry and the generation of the password,
-// signed with a secret in the state. So every gateway knows it, no gateway keeps it,
-// and it survives them all; it ends with its time, with the password, and with auth
-// itself. Unlike etcd's, use does not prolong it: clients authenticate again.
+// signed with a secret in the state, so every gateway can verify it. A password change,
+// the deletion of the user and disabling auth revoke it.
+//
+// As in etcd, each use extends a token by the TTL. The gateway keeps the extended expiry in
+// memory and shares it with the other gateways (extend.go). A JWT is never extended.
 package guard
 
 import (
 	"context"
 	"errors"
 	"log/slog"
+	"math/rand/v2"
 	"runtime"
 	"strings"
 	"sync"
@@ -56,6 +59,7 @@ type Deps struct {
 	Session Proposer
 	Index   ReadIndexer
 	Reader  edge.Reader
+	Stores  Stores
 	Log     *slog.Logger
 }
 
@@ -92,10 +96,14 @@ type Guard struct {
 	// first is closed by endFirst, when a round was answered or none is waited for any more.
 	first    chan struct{}
 	endFirst func()
+	// issued counts tokens, from a random start; see sign.
+	issued atomic.Uint32
+	// extended are the tokens that use has extended. unshared are those that changed since the last report.
+	extended, unshared auth.Expiries
 	etcdserverpb.UnsafeAuthServer
 }
 
-// New returns a Guard; Run and RunRounds must run beside it.
+// New returns a Guard; Run, RunRounds and RunSharing must run beside it.
 func New(c Config, d Deps) *Guard {
 	g := &Guard{
 		Config: c, Deps: d, loaded: make(chan struct{}), news: make(chan uint64, 1),
@@ -104,6 +112,7 @@ func New(c Config, d Deps) *Guard {
 	g.first = make(chan struct{})
 	g.endFirst = sync.OnceFunc(func() { close(g.first) })
 	g.next.Store(newRound())
+	g.issued.Store(rand.Uint32())
 	return g
 }
 
@@ -234,8 +243,6 @@ func (g *Guard) Revision() uint64 {
 	return 0
 }
 
-type openedKey struct{}
-
 // Admit is asked before each call. It returns the context that the call goes on
 // with, which names the caller, or why it may not.
 func (g *Guard) Admit(ctx context.Context, method string) (context.Context, error) {
@@ -275,7 +282,7 @@ func (g *Guard) admit(ctx context.Context, level level, need need) (context.Cont
 		return ctx, err
 	}
 	if level == perRequest {
-		return context.WithValue(ctx, openedKey{}, time.Now()), nil
+		return g.openStream(ctx, s), nil
 	}
 	// Clusters without auth do not wait for the day that it is turned on, unless a token says
 	// that it has come. A store or a cache that has anything written since knows of it.
@@ -312,18 +319,14 @@ func (g *Guard) caller(ctx context.Context, s *auth.State) (auth.Caller, error) 
 		}
 		return auth.Anonymous, nil
 	}
-	at, ok := ctx.Value(openedKey{}).(time.Time)
-	if !ok {
-		at = time.Now()
-	}
-	c, ok := g.verify(s, token, at)
+	c, ok := g.verify(ctx, s, token)
 	if !ok {
 		// It may be newer than the copy.
 		fresh, err := g.latest(ctx)
 		if err != nil {
 			return c, err
 		}
-		if c, ok = g.verify(fresh, token, at); !ok {
+		if c, ok = g.verify(ctx, fresh, token); !ok {
 			return c, rpctypes.ErrGRPCInvalidAuthToken
 		}
 	}
@@ -366,7 +369,7 @@ func (g *Guard) Pass(ctx context.Context) (metadata.MD, error) {
 		return nil, err
 	}
 	if token, ok := tokenOf(ctx); ok {
-		if c, valid := g.verify(s, token, time.Now()); !valid || c.Revision < s.Revision {
+		if c, valid := g.verify(ctx, s, token); !valid || c.Revision < s.Revision {
 			return metadata.Pairs(rpctypes.TokenFieldNameGRPC, token), nil
 		}
 	}
@@ -378,7 +381,7 @@ func (g *Guard) Pass(ctx context.Context) (metadata.MD, error) {
 	if u == nil {
 		return nil, rpctypes.ErrGRPCPermissionDenied
 	}
-	return metadata.Pairs(rpctypes.TokenFieldNameGRPC, sign(s, u, time.Now().Add(passTTL))), nil
+	return metadata.Pairs(rpctypes.TokenFieldNameGRPC, sign(s, u, time.Now().Add(passTTL), 0)), nil
 }
 
 // Watch says whether the caller may watch a range; it is asked for each one.

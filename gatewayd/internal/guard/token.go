@@ -1,11 +1,14 @@
 package guard
 
 import (
+	"context"
 	"crypto/hmac"
 	"crypto/sha256"
 	"encoding/base64"
 	"encoding/binary"
+	"slices"
 	"strings"
+	"sync/atomic"
 	"time"
 
 	"github.com/quartet-kv/quartet/services/auth"
@@ -15,12 +18,30 @@ import (
 const secretBytes = 32
 
 // sign returns a token: claims and signature in base64, with a dot between.
-func sign(s *auth.State, u *auth.User, expiry time.Time) string {
-	claims := binary.AppendVarint(nil, expiry.Unix())
-	claims = binary.AppendUvarint(claims, u.Generation)
-	claims = append(claims, u.Name...)
+//
+// Tokens of one user that are issued within one second must differ, or the use of one would extend
+// the others. The claims have no room for a nonce, because gateways of release 0.1.0 must accept
+// them. So serial selects one of several dozen equivalent encodings of the two numbers.
+func sign(s *auth.State, u *auth.User, expiry time.Time, serial uint32) string {
+	claims, serial := padVarint(binary.AppendVarint(nil, unixCeil(expiry)), serial)
+	generation, _ := padVarint(binary.AppendUvarint(nil, u.Generation), serial)
+	claims = slices.Concat(claims, generation, u.Name)
 	return base64.RawURLEncoding.EncodeToString(claims) + "." + base64.RawURLEncoding.EncodeToString(signature(s, claims))
 }
+
+// padVarint lengthens a varint without changing its value. It takes the length from serial, and
+// returns the unused part of serial.
+func padVarint(varint []byte, serial uint32) ([]byte, uint32) {
+	lengths := uint32(binary.MaxVarintLen64 - len(varint) + 1)
+	for range serial % lengths {
+		varint[len(varint)-1] |= 0x80
+		varint = append(varint, 0)
+	}
+	return varint, serial / lengths
+}
+
+// unixCeil rounds up to whole seconds, so that a token never expires before its TTL has passed.
+func unixCeil(t time.Time) int64 { return t.Add(time.Second - 1).Unix() }
 
 func signature(s *auth.State, claims []byte) []byte {
 	mac := hmac.New(sha256.New, s.Secret)
@@ -33,39 +54,73 @@ func (g *Guard) token(s *auth.State, u *auth.User) (string, error) {
 	if g.JWT != nil {
 		return g.JWT.sign(string(u.Name), s.Revision)
 	}
-	return sign(s, u, time.Now().Add(g.TokenTTL)), nil
+	return sign(s, u, time.Now().Add(g.TokenTTL), g.issued.Add(1)), nil
 }
 
-// verify returns whose token it is, if it was valid at a time.
-func (g *Guard) verify(s *auth.State, token string, at time.Time) (auth.Caller, bool) {
-	if c, ok := verifySigned(s, token, at); ok {
-		return c, true
-	}
-	if g.JWT != nil {
-		return g.JWT.verify(token, at)
-	}
-	return auth.Caller{}, false
+// stream is the token state of a watch or keep-alive stream. A token that was valid when the stream
+// was opened does not expire for that stream, but it can be revoked.
+type stream struct {
+	opened   time.Time
+	admitted atomic.Bool // the token was found valid during the stream
 }
 
-func verifySigned(s *auth.State, token string, at time.Time) (auth.Caller, bool) {
+type streamKey struct{}
+
+// openStream returns the context of a new stream. An invalid token is refused by the stream's requests.
+func (g *Guard) openStream(ctx context.Context, s *auth.State) context.Context {
+	ctx = context.WithValue(ctx, streamKey{}, &stream{opened: time.Now()})
+	if token, ok := tokenOf(ctx); ok && s.Enabled {
+		g.verify(ctx, s, token)
+	}
+	return ctx
+}
+
+// verify returns the user of a valid token, and counts the call as a use of the token.
+func (g *Guard) verify(ctx context.Context, s *auth.State, token string) (auth.Caller, bool) {
+	in, ok := ctx.Value(streamKey{}).(*stream)
+	if !ok {
+		in = &stream{opened: time.Now()} // a unary call is a stream of one request
+	}
+	t, ok := parseSigned(s, token)
+	if !ok && g.JWT != nil {
+		return g.JWT.verify(token, in.opened)
+	}
+	if !ok {
+		return auth.Caller{}, false
+	}
+	admitted := in.admitted.Load() || in.opened.Unix() < t.expiry
+	if !g.extend(t) && !admitted && !g.extendShared(ctx, t) {
+		return auth.Caller{}, false
+	}
+	in.admitted.Store(true)
+	return auth.Caller{User: t.user, Revision: auth.AnyRevision}, true
+}
+
+// signedToken is a token that has a correct signature and was not revoked. It may have expired.
+type signedToken struct {
+	id     auth.TokenID
+	user   string
+	expiry int64 // as issued, in Unix seconds
+}
+
+func parseSigned(s *auth.State, token string) (signedToken, bool) {
 	encoded, mac, ok := strings.Cut(token, ".")
 	claims, err := base64.RawURLEncoding.DecodeString(encoded)
 	if !ok || err != nil || len(s.Secret) == 0 {
-		return auth.Caller{}, false
+		return signedToken{}, false
 	}
 	got, err := base64.RawURLEncoding.DecodeString(mac)
 	if err != nil || !hmac.Equal(got, signature(s, claims)) {
-		return auth.Caller{}, false
+		return signedToken{}, false
 	}
 	expiry, n := binary.Varint(claims)
 	generation, k := binary.Uvarint(claims[max(n, 0):])
 	if n <= 0 || k <= 0 {
-		return auth.Caller{}, false
+		return signedToken{}, false
 	}
 	name := string(claims[n+k:])
-	u := s.Users[name]
-	if u == nil || u.Generation != generation || at.Unix() >= expiry {
-		return auth.Caller{}, false
+	if u := s.Users[name]; u == nil || u.Generation != generation {
+		return signedToken{}, false
 	}
-	return auth.Caller{User: name, Revision: auth.AnyRevision}, true
+	return signedToken{id: auth.TokenID(got), user: name, expiry: expiry}, true
 }

@@ -25,13 +25,13 @@ func users(generation uint64) *auth.State {
 }
 
 func TestSignedTokens(t *testing.T) {
-	g := &Guard{Config: Config{TokenTTL: time.Minute}}
-	s, now := users(3), time.Now()
+	g := New(Config{TokenTTL: time.Minute}, Deps{Stores: &tokenStores{}})
+	s := users(3)
 	token, err := g.token(s, s.Users["alice"])
 	if err != nil {
 		t.Fatal(err)
 	}
-	if c, ok := g.verify(s, token, now); !ok || c.User != "alice" || c.Revision != auth.AnyRevision {
+	if c, ok := g.verify(t.Context(), s, token); !ok || c.User != "alice" || c.Revision != auth.AnyRevision {
 		t.Errorf("verified as %v, %t", c, ok)
 	}
 	otherSecret := users(3)
@@ -40,18 +40,17 @@ func TestSignedTokens(t *testing.T) {
 	for name, bad := range map[string]struct {
 		s     *auth.State
 		token string
-		at    time.Time
 	}{
-		"expired":             {s, token, now.Add(2 * time.Minute)},
-		"another password":    {users(4), token, now},
-		"another secret":      {otherSecret, token, now},
-		"no such user":        {auth.New(), token, now},
-		"without a signature": {s, claims, now},
-		"another signature":   {s, claims + "." + mac[1:], now},
-		"empty":               {s, "", now},
-		"a dot":               {s, ".", now},
+		"expired":             {s, sign(s, s.Users["alice"], time.Now().Add(-time.Second), 0)},
+		"another password":    {users(4), token},
+		"another secret":      {otherSecret, token},
+		"no such user":        {auth.New(), token},
+		"without a signature": {s, claims},
+		"another signature":   {s, claims + "." + mac[1:]},
+		"empty":               {s, ""},
+		"a dot":               {s, "."},
 	} {
-		if c, ok := g.verify(bad.s, bad.token, bad.at); ok {
+		if c, ok := g.verify(t.Context(), bad.s, bad.token); ok {
 			t.Errorf("%s: accepted as %v", name, c)
 		}
 	}
@@ -63,7 +62,7 @@ func FuzzVerify(f *testing.F) {
 	f.Add("AAAA.AAAA")
 	f.Add("")
 	f.Fuzz(func(t *testing.T, token string) {
-		if c, ok := g.verify(s, token, time.Now()); ok {
+		if c, ok := g.verify(t.Context(), s, token); ok {
 			t.Errorf("%q is accepted as %v", token, c)
 		}
 	})

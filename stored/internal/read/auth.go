@@ -1,6 +1,8 @@
 package read
 
 import (
+	"time"
+
 	"go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/protobuf/proto"
 
@@ -48,4 +50,24 @@ func (s *Server) evaluateAuth(body []byte, result *storepb.ReadResult) error {
 		result.Body = state.Encode()
 	}
 	return nil
+}
+
+// evaluateTokens records the token expiries that a gateway reports, and returns the latest known
+// expiry of each token. Gateways have no connections to each other, so they exchange expiries here.
+func (s *Server) evaluateTokens(body []byte, result *storepb.ReadResult) (err error) {
+	var all storepb.TokenExpiries
+	if err := proto.Unmarshal(body, &all); err != nil {
+		return errMalformed
+	}
+	now := time.Now().Unix()
+	for _, t := range all.Tokens {
+		if len(t.Id) != len(auth.TokenID{}) {
+			return errMalformed
+		}
+		s.tokens.Extend(auth.TokenID(t.Id), t.Expiry, now)
+		t.Expiry = s.tokens.Get(auth.TokenID(t.Id))
+	}
+	result.Revision = s.state.View().Revision
+	result.Body, err = proto.Marshal(&all)
+	return err
 }

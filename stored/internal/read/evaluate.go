@@ -61,6 +61,8 @@ func (s *Server) answerRead(r *storepb.ReadRequest, b *budget, result *storepb.R
 		err = s.evaluateAlarms(r.Body, result)
 	case storepb.ReadRequest_AUTH:
 		err = s.evaluateAuth(r.Body, result)
+	case storepb.ReadRequest_TOKENS:
+		err = s.evaluateTokens(r.Body, result)
 	default:
 		err = errMalformed
 	}

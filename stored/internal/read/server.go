@@ -14,6 +14,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/quartet-kv/quartet/proto/storepb"
+	"github.com/quartet-kv/quartet/services/auth"
 	"github.com/quartet-kv/quartet/services/errs"
 	"github.com/quartet-kv/quartet/services/logid"
 	"github.com/quartet-kv/quartet/stored/internal/engine"
@@ -58,6 +59,8 @@ type Server struct {
 	// scans admits scanning to half of the cores.
 	scans chan struct{}
 	whole chan struct{}
+	// tokens are kept for the gateways; see evaluateTokens.
+	tokens auth.Expiries
 }
 
 // NewServer returns a Server.
