@@ -132,6 +132,7 @@ func (g *Gatewayd) newFace(id edge.Identity) (_ *face, err error) {
 	if err := f.newWeb(g); err != nil {
 		return nil, err
 	}
+	f.relayGRPC(c)
 	registerMetrics(g.deps.Metrics, f)
 	return f, nil
 }

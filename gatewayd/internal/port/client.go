@@ -25,7 +25,11 @@ type creds struct {
 func (c creds) Clone() credentials.TransportCredentials { return c }
 
 func (c creds) ServerHandshake(conn net.Conn) (net.Conn, credentials.AuthInfo, error) {
-	conn, info, err := c.TransportCredentials.ServerHandshake(conn)
+	outer := conn
+	if r, ok := conn.(relayed); ok {
+		outer = r.client
+	}
+	_, info, err := c.TransportCredentials.ServerHandshake(outer) // it only reads the TLS state
 	if err != nil {
 		return nil, nil, err
 	}

@@ -4,7 +4,9 @@
 // Without TLS the first bytes tell: "PRI" begins HTTP/2, which only gRPC clients
 // speak unasked. With TLS the client's hello does: who offers HTTP/2 alone is a
 // gRPC client and gets gRPC's own transport; a browser or curl offers HTTP/1.1
-// too, and its requests go to the HTTP server, whatever the two agree on.
+// too, and its requests go to the HTTP server, whatever the two agree on. Some
+// gRPC clients and proxies offer both as well. The HTTP server relays their calls to
+// the gRPC server (relay.go).
 //
 // A connection is read from here until its kind is known, in a goroutine of its
 // own and for a bounded time, so that silent clients hold up nobody. Nor do many of
@@ -151,7 +153,10 @@ func (p *Port) handshake(ctx context.Context, a *arrival) (net.Conn, *Line) {
 		p.maybeLog(a, err)
 		return nil, nil
 	}
-	if secure.ConnectionState().NegotiatedProtocol == "h2" && !a.speaksHTTP1 {
+	if secure.ConnectionState().NegotiatedProtocol != "h2" {
+		return secure, p.HTTP
+	}
+	if p.HTTP.closed() || !a.speaksHTTP1 && !p.GRPC.closed() {
 		return secure, p.GRPC
 	}
 	return secure, p.HTTP
@@ -218,6 +223,15 @@ func (l *Line) Close() error {
 
 // Addr implements net.Listener.
 func (l *Line) Addr() net.Addr { return l.addr }
+
+func (l *Line) closed() bool {
+	select {
+	case <-l.done:
+		return true
+	default:
+		return false
+	}
+}
 
 func (l *Line) hand(ctx context.Context, c net.Conn) bool {
 	select {

@@ -1,0 +1,143 @@
+package port_test
+
+import (
+	"context"
+	"crypto/tls"
+	"io"
+	"net"
+	"net/http"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/credentials"
+	"google.golang.org/grpc/health"
+	healthpb "google.golang.org/grpc/health/grpc_health_v1"
+	"google.golang.org/grpc/peer"
+	"google.golang.org/grpc/reflection"
+	reflectionpb "google.golang.org/grpc/reflection/grpc_reflection_v1"
+	"google.golang.org/grpc/status"
+
+	"github.com/quartet-kv/quartet/gatewayd/internal/port"
+)
+
+// relayFixture is a TLS port with a relay, and a gRPC client that offers both h2 and http/1.1.
+type relayFixture struct {
+	ctx  context.Context
+	addr string
+	tls  *tls.Config
+	conn *grpc.ClientConn
+}
+
+// newRelayFixture calls onCall with the server's context of every unary call.
+func newRelayFixture(t *testing.T, servesHTTP bool, onCall func(context.Context)) *relayFixture {
+	t.Helper()
+	l, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	serverTLS, clientTLS := certificate(t)
+	p := port.New(l, port.Config{TLS: serverTLS})
+	g := grpc.NewServer(grpc.Creds(port.Credentials()), grpc.UnaryInterceptor(func(ctx context.Context, req any, _ *grpc.UnaryServerInfo, handler grpc.UnaryHandler) (any, error) {
+		onCall(ctx)
+		return handler(ctx, req)
+	}))
+	healthpb.RegisterHealthServer(g, health.NewServer())
+	reflection.Register(g)
+	h := &http.Server{Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { io.WriteString(w, r.Proto) })}
+	p.Relay(h)
+	if !servesHTTP {
+		p.HTTP.Close()
+	}
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+	var servers sync.WaitGroup
+	servers.Go(func() { p.Run(ctx) })
+	servers.Go(func() { g.Serve(p.GRPC) })
+	servers.Go(func() { h.Serve(p.HTTP) })
+	t.Cleanup(func() { cancel(); g.Stop(); h.Close(); servers.Wait() })
+
+	both := clientTLS.Clone()
+	both.NextProtos = []string{"h2", "http/1.1"}
+	conn, err := grpc.NewClient("passthrough:///"+l.Addr().String(), grpc.WithTransportCredentials(credentials.NewTLS(both)))
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { conn.Close() })
+	return &relayFixture{ctx, l.Addr().String(), clientTLS, conn}
+}
+
+func (f *relayFixture) check(service string) error {
+	_, err := healthpb.NewHealthClient(f.conn).Check(f.ctx, &healthpb.HealthCheckRequest{Service: service}, grpc.WaitForReady(true))
+	return err
+}
+
+func TestGRPCClientThatOffersHTTP1(t *testing.T) {
+	for name, servesHTTP := range map[string]bool{"shared port": true, "gRPC port": false} {
+		t.Run(name, func(t *testing.T) {
+			calls := make(chan context.Context, 2)
+			f := newRelayFixture(t, servesHTTP, func(ctx context.Context) { calls <- ctx })
+			if err := f.check(""); err != nil {
+				t.Fatal(err)
+			}
+			call := <-calls
+			client, _ := peer.FromContext(call)
+			if state, ok := port.TLSOf(call); !ok || !state.HandshakeComplete || !strings.HasPrefix(client.Addr.String(), "127.0.0.1:") {
+				t.Errorf("the call has TLS: %t, and comes from %v", ok, client.Addr)
+			}
+			if err := f.check("missing"); status.Code(err) != codes.NotFound {
+				t.Errorf("a call that fails: %v", err)
+			}
+			if servesHTTP {
+				checkHTTP(t, "https://"+f.addr, f.tls.Clone(), false, "HTTP/1.1")
+				checkHTTP(t, "https://"+f.addr, f.tls.Clone(), true, "HTTP/2.0")
+			}
+			f.conn.Close()
+			select {
+			case <-port.ConnContext(call).Done():
+			case <-f.ctx.Done():
+				t.Error("the gRPC server's connection outlives the client's")
+			}
+		})
+	}
+}
+
+func TestRelayedStreamIsBidirectional(t *testing.T) {
+	f := newRelayFixture(t, true, func(context.Context) {})
+	stream, err := reflectionpb.NewServerReflectionClient(f.conn).ServerReflectionInfo(f.ctx)
+	if err != nil {
+		t.Fatal(err)
+	}
+	exchange := func(req *reflectionpb.ServerReflectionRequest) error {
+		if err := stream.Send(req); err != nil {
+			return err
+		}
+		_, err := stream.Recv()
+		return err
+	}
+	for range 3 {
+		if err := exchange(&reflectionpb.ServerReflectionRequest{MessageRequest: &reflectionpb.ServerReflectionRequest_ListServices{}}); err != nil {
+			t.Fatal(err)
+		}
+	}
+	// The server ends the stream while the client's side is still open.
+	if err := exchange(&reflectionpb.ServerReflectionRequest{}); status.Code(err) != codes.InvalidArgument {
+		t.Errorf("an empty request: %v", err)
+	}
+}
+
+func TestRelayedClientIsSentAway(t *testing.T) {
+	from := make(chan string, 1)
+	f := newRelayFixture(t, true, func(ctx context.Context) {
+		client, _ := peer.FromContext(ctx)
+		from <- client.Addr.String()
+		port.SendAway(ctx, 0)
+	})
+	for seen := map[string]bool{}; len(seen) < 3; seen[<-from] = true {
+		if err := f.check(""); err != nil {
+			t.Fatal(err)
+		}
+	}
+}
