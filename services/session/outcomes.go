@@ -175,7 +175,7 @@ func (r *reader) onEvicted(id uint64) bool {
 	if !r.window.evicted(id) {
 		return false
 	}
-	r.log.Warn("session is not open any more", "session", id)
+	r.log.Info("session is not open any more", "session", id) // also after its own close, at a normal stop
 	clear(r.lost)
 	return true
 }
