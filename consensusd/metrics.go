@@ -1,7 +1,10 @@
 package consensusd
 
 import (
+	"time"
+
 	"github.com/prometheus/client_golang/prometheus"
+	"github.com/prometheus/client_golang/prometheus/promauto"
 
 	"github.com/quartet-kv/quartet/consensusd/internal/deliver"
 	"github.com/quartet-kv/quartet/consensusd/internal/node"
@@ -41,52 +44,100 @@ func newMetrics(r prometheus.Registerer) metrics {
 	const etcd = "etcd_network_peer_"
 	byLabel, peers := labelled("quartet_consensusd_"), labelled(etcd)
 	roundTrip := prometheus.NewHistogramVec(prometheus.HistogramOpts{
-		Name: etcd + "round_trip_time_seconds", Help: "Round-trip time of heartbeats between peers.", Buckets: prometheus.ExponentialBuckets(0.0001, 2, 16),
+		Name: etcd + "round_trip_time_seconds", Help: "Round-trip time of heartbeats, by peer ID. Only the leader measures it.", Buckets: prometheus.ExponentialBuckets(0.0001, 2, 16),
 	}, []string{"To"})
 	r.MustRegister(roundTrip)
-	active := prometheus.NewGaugeVec(prometheus.GaugeOpts{
-		Name: "etcd_network_active_peers", Help: "The current number of active peer connections.",
-	}, []string{"Local", "Remote"})
-	r.MustRegister(active)
 	candidates := prometheus.NewGaugeVec(prometheus.GaugeOpts{
-		Name: "quartet_consensusd_pending_voters", Help: "Members that are to become voters by themselves, by what they wait for; on the leader.",
+		Name: "quartet_consensusd_pending_voters", Help: "Learners that wait for automatic promotion, by the reason for the wait. Only the leader reports them.",
 	}, []string{"reason"})
 	r.MustRegister(candidates)
+	appendSeconds := histogram("append_seconds", "Time to write and sync one batch of log entries.", prometheus.ExponentialBuckets(50e-6, 2, 16))
 	return metrics{
 		node: node.Metrics{
-			Proposed:      counter("proposed_entries_total", "Payloads taken for the log."),
-			Refused:       counter("refused_requests_total", "Requests of Propose that were refused."),
-			Reads:         counter("read_index_total", "Read indexes asked."),
-			ReadRounds:    counter("read_index_rounds_total", "Rounds that answered read indexes."),
-			LeaderChanges: counter("leader_changes_total", "Changes of the known leader."),
-			AppendSeconds: histogram("append_seconds", "Making one batch durable.", prometheus.ExponentialBuckets(50e-6, 2, 16)),
-			AppendEntries: histogram("append_batch_entries", "Entries made durable at once.", prometheus.ExponentialBuckets(1, 2, 13)),
-			Term:          gauge("term", "Raft term."),
-			Commit:        gauge("commit_index", "Highest index known to be committed."),
-			IsLeader:      gauge("is_leader", "1 while this member leads."),
-			LogFirst:      gauge("log_first_index", "First index that is kept."),
-			LogLast:       gauge("log_last_index", "Last index of the log."),
-			MessagesLate:  counter("peer_messages_late_total", "Messages of peers that waited for the loop."),
-			Snapshots:     counter("snapshots_sent_total", "Snapshots sent to members that needed truncated entries."),
-			PreVotes:      byLabel("pre_votes_total", "result", "Pre-votes: sought by this member, granted or refused by it to others."),
+			Proposed:      counter("proposed_entries_total", "Log entries that this member accepted from proposers while it was the leader."),
+			Refused:       counter("refused_requests_total", "Propose requests that were rejected."),
+			Reads:         counter("read_index_total", "Read index requests received."),
+			ReadRounds:    counter("read_index_rounds_total", "Heartbeat rounds that confirmed read index requests."),
+			LeaderChanges: counter("leader_changes_total", "Leader changes that this member has observed."),
+			AppendSeconds: newAppendMetrics(r, appendSeconds),
+			AppendEntries: histogram("append_batch_entries", "Log entries per written batch.", prometheus.ExponentialBuckets(1, 2, 13)),
+			Term:          gauge("term", "Current Raft term."),
+			Commit:        gauge("commit_index", "Highest log index that is known to be committed."),
+			IsLeader:      gauge("is_leader", "1 if this member is the leader, otherwise 0."),
+			LogFirst:      gauge("log_first_index", "Index of the first retained log entry."),
+			LogLast:       gauge("log_last_index", "Index of the last log entry."),
+			MessagesLate:  counter("peer_messages_late_total", "Peer messages that had to wait because the Raft loop was busy."),
+			Snapshots:     counter("snapshots_sent_total", "Raft snapshots sent to members that needed truncated log entries."),
+			PreVotes:      byLabel("pre_votes_total", "result", "Pre-votes that this member requested (sought), or granted or refused to other members."),
 			Candidates:    candidates,
-			Yields:        counter("yielded_leaderships_total", "Leaderships handed over because the disk stalled or the store was gone."),
+			Yields:        counter("yielded_leaderships_total", "Leadership transfers caused by a stalled disk or a missing store."),
 		},
 		deliver: deliver.Metrics{
-			Entries: counter("delivered_entries_total", "Entries sent to stores."),
-			Streams: gauge("deliver_streams", "Attached stores."),
+			Entries: counter("delivered_entries_total", "Committed log entries sent to stores."),
+			Streams: gauge("deliver_streams", "Stores that are following the log of this member."),
 		},
 		transport: transport.Metrics{
-			Sent:      byLabel("peer_sent_messages_total", "class", "Messages sent to peers."),
-			SentBytes: byLabel("peer_sent_bytes_total", "class", "Bytes of messages sent to peers."),
-			Dropped:   byLabel("peer_dropped_messages_total", "class", "Messages that did not fit or had no stream."),
-			To:        peers("sent_bytes_total", "To", "The total number of bytes sent to peers."),
-			From:      peers("received_bytes_total", "From", "The total number of bytes received from peers."),
-			Failures:  peers("sent_failures_total", "To", "The total number of send failures to peers."),
+			Sent:      byLabel("peer_sent_messages_total", "class", "Raft messages sent to peers, by connection class."),
+			SentBytes: byLabel("peer_sent_bytes_total", "class", "Bytes of Raft messages sent to peers, by connection class."),
+			Dropped:   byLabel("peer_dropped_messages_total", "class", "Raft messages dropped because the queue was full or no stream was open, by connection class."),
+			To:        peers("sent_bytes_total", "To", "Bytes of Raft messages sent, by peer ID."),
+			From:      peers("received_bytes_total", "From", "Bytes of Raft messages received, by peer ID."),
+			Failures:  peers("sent_failures_total", "To", "Dropped Raft messages and failed streams, by peer ID."),
 			RoundTrip: roundTrip,
-			Active:    active,
+			Active:    newActivePeers(r),
 
-			LostHeartbeats: counter("lost_heartbeats_total", "Heartbeats that did not leave."),
+			LostHeartbeats: counter("lost_heartbeats_total", "Heartbeats that could not be sent."),
 		},
 	}
+}
+
+// appendMetrics adds etcd's WAL metrics to the histogram of appends.
+type appendMetrics struct {
+	prometheus.Observer
+	write, sync prometheus.Observer
+	bytes       prometheus.Gauge // etcd exports this count as a gauge
+}
+
+func newAppendMetrics(r prometheus.Registerer, appends prometheus.Observer) appendMetrics {
+	f, buckets := promauto.With(r), prometheus.ExponentialBuckets(0.001, 2, 14) // etcd's buckets
+	return appendMetrics{
+		Observer: appends,
+		write:    f.NewHistogram(prometheus.HistogramOpts{Name: "etcd_disk_wal_write_duration_seconds", Help: "Duration of writes to the Raft log, without the sync.", Buckets: buckets}),
+		sync:     f.NewHistogram(prometheus.HistogramOpts{Name: "etcd_disk_wal_fsync_duration_seconds", Help: "Duration of syncs of the Raft log.", Buckets: buckets}),
+		bytes:    f.NewGauge(prometheus.GaugeOpts{Name: "etcd_disk_wal_write_bytes_total", Help: "Bytes written to the Raft log since the process started."}),
+	}
+}
+
+// ObserveWrite implements node.WriteObserver.
+func (m appendMetrics) ObserveWrite(bytes int, write, sync time.Duration) {
+	m.bytes.Add(float64(bytes))
+	m.write.Observe(write.Seconds())
+	if sync > 0 {
+		m.sync.Observe(sync.Seconds())
+	}
+}
+
+// newActivePeers returns the gauges of open peer streams. Each decrement also counts as a disconnection.
+func newActivePeers(r prometheus.Registerer) *prometheus.GaugeVec {
+	f, labels := promauto.With(r), []string{"Local", "Remote"}
+	disconnected := f.NewCounterVec(prometheus.CounterOpts{
+		Name: "etcd_network_disconnected_peers_total", Help: "Times that the stream to a peer was lost. The labels are hexadecimal member IDs.",
+	}, labels)
+	const name, help = "etcd_network_active_peers", "1 while the stream to a peer is open, otherwise 0. The labels are hexadecimal member IDs."
+	gauges := prometheus.NewGaugeVec(prometheus.GaugeOpts{Name: name, Help: help}, labels)
+	active := &prometheus.GaugeVec{MetricVec: prometheus.NewMetricVec(prometheus.NewDesc(name, help, labels, nil), func(ids ...string) prometheus.Metric {
+		return activePeer{gauges.WithLabelValues(ids...), disconnected.WithLabelValues(ids...)}
+	})}
+	r.MustRegister(active)
+	return active
+}
+
+type activePeer struct {
+	prometheus.Gauge
+	disconnected prometheus.Counter
+}
+
+func (p activePeer) Dec() {
+	p.disconnected.Inc()
+	p.Gauge.Dec()
 }

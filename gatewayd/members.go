@@ -15,90 +15,132 @@ import (
 	"github.com/quartet-kv/quartet/proto/storepb"
 )
 
-// memberMetrics tells about the member that the gateway speaks for, under etcd's
-// names: whoever scrapes the endpoints of an etcd finds here what it expects. The
-// member is asked at the scrape.
+// memberMetrics reports the state of the gateway's member under etcd's metric names. It requests the
+// status of the member's consensusd and store at each scrape.
 type memberMetrics struct{ f *face }
 
-// scrapeMax bounds the two questions of a scrape.
+// scrapeMax limits the total time of the two status requests of a scrape.
 const scrapeMax = time.Second
 
-// Describe implements prometheus.Collector: the metrics are not checked.
-func (m *memberMetrics) Describe(chan<- *prometheus.Desc) {}
+// memberFamily describes one of the metrics of memberMetrics.
+type memberFamily struct {
+	desc *prometheus.Desc
+	kind prometheus.ValueType
+}
+
+// memberFamilies maps metric names, without the prefix etcd_, to their descriptions.
+var memberFamilies = func() map[string]memberFamily {
+	all := map[string]memberFamily{}
+	gauge := func(name, help string, labels ...string) {
+		all[name] = memberFamily{prometheus.NewDesc("etcd_"+name, help, labels, nil), prometheus.GaugeValue}
+	}
+	counter := func(name, help string) {
+		all[name] = memberFamily{prometheus.NewDesc("etcd_"+name, help, nil, nil), prometheus.CounterValue}
+	}
+	gauge("server_is_leader", "1 if this member is the leader, otherwise 0.")
+	gauge("server_is_learner", "1 if this member is a learner, otherwise 0.")
+	gauge("server_proposals_committed_total", "Commit index of this member. One log entry may hold many requests.")
+
+	gauge("server_has_leader", "1 if a leader is known, otherwise 0.")
+	counter("server_leader_changes_seen_total", "Leader changes that the gateway has observed.")
+	gauge("server_proposals_pending", "Client writes that are waiting for their result.")
+	counter("server_proposals_failed_total", "Client writes that could not be proposed or got no result.")
+	counter("server_slow_read_indexes_total", "Read index requests that the leader did not answer in time.")
+	counter("server_read_indexes_failed_total", "Read index requests that failed.")
+	counter("network_client_grpc_received_bytes_total", "Bytes of gRPC messages received from clients.")
+	counter("network_client_grpc_sent_bytes_total", "Bytes of gRPC messages sent to clients.")
+	gauge("network_known_peers", "1 for each member of the cluster, including this one. The labels are hexadecimal member IDs.", "Local", "Remote")
+	gauge("server_id", "Always 1. The label is the hexadecimal ID of this member.", "server_id")
+	gauge("server_version", "Always 1. The label is the etcd version whose API the gateway serves.", "server_version")
+	gauge("server_go_version", "Always 1. The label is the Go version that the program was built with.", "server_go_version")
+	gauge("cluster_version", "Always 1. The label is the etcd cluster version that clients see.", "cluster_version")
+	gauge("debugging_auth_revision", "Revision of the users and roles.")
+
+	gauge("server_proposals_applied_total", "Index of the last log entry that this member's store has applied.")
+	gauge("server_snapshot_apply_in_progress_total", "1 while this member's store receives a state transfer, otherwise 0.")
+	gauge("server_quota_backend_bytes", "Space quota, which limits etcd_mvcc_db_total_size_in_use_in_bytes. +Inf if there is no quota.")
+	gauge("mvcc_db_total_size_in_bytes", "Size of the store's files on disk.")
+	gauge("mvcc_db_total_size_in_use_in_bytes", "Size of the keys and values, including their retained history.")
+	gauge("debugging_mvcc_keys_total", "Keys in the store.")
+	gauge("debugging_mvcc_current_revision", "Current revision of the store.")
+	gauge("debugging_mvcc_compact_revision", "Revision of the last compaction.")
+	gauge("debugging_server_alarms", "1 for each active alarm in the cluster.", "server_id", "alarm_type")
+	return all
+}()
+
+// memberSamples sends samples of the memberFamilies to a scrape.
+type memberSamples chan<- prometheus.Metric
+
+func (out memberSamples) send(name string, value float64, labels ...string) {
+	family := memberFamilies[name]
+	out <- prometheus.MustNewConstMetric(family.desc, family.kind, value, labels...)
+}
+
+// Describe implements prometheus.Collector.
+func (m *memberMetrics) Describe(out chan<- *prometheus.Desc) {
+	for _, family := range memberFamilies {
+		out <- family.desc
+	}
+}
 
 // Collect implements prometheus.Collector.
-func (m *memberMetrics) Collect(out chan<- prometheus.Metric) {
+func (m *memberMetrics) Collect(ch chan<- prometheus.Metric) {
 	ctx, cancel := context.WithTimeout(context.Background(), scrapeMax)
 	defer cancel()
-	e := etcdMetrics{out}
-	m.process(e)
+	out := memberSamples(ch)
+	m.process(out)
 	if c, err := m.f.directory.Consensus(m.f.member()); err == nil {
 		if s, err := c.GetStatus(ctx, &consensuspb.GetStatusRequest{}); err == nil {
-			e.gauge("server_is_leader", "Whether or not this member is a leader. 1 if is, 0 otherwise.", oneIf(s.Leader == m.f.member()))
-			e.gauge("server_is_learner", "Whether or not this member is a learner. 1 if is, 0 otherwise.", oneIf(s.Role == consensuspb.Status_LEARNER))
-			e.gauge("server_proposals_committed_total", "The total number of consensus proposals committed.", float64(s.Commit))
+			out.send("server_is_leader", oneIf(s.Leader == m.f.member()))
+			out.send("server_is_learner", oneIf(s.Role == consensuspb.Status_LEARNER))
+			out.send("server_proposals_committed_total", float64(s.Commit))
 		}
 	}
 	if c, err := m.f.directory.Store(m.f.member()); err == nil {
 		if s, err := c.GetStatus(ctx, &storepb.GetStatusRequest{}); err == nil {
-			m.store(e, s)
+			m.store(out, s)
 		}
 	}
 }
 
-// process is what the gateway knows by itself.
-func (m *memberMetrics) process(e etcdMetrics) {
+// process sends the metrics that need no request to another daemon.
+func (m *memberMetrics) process(out memberSamples) {
 	f := m.f
-	e.gauge("server_has_leader", "Whether or not a leader exists. 1 is existence, 0 is not.", oneIf(f.directory.View().Leader != 0))
-	e.counter("server_leader_changes_seen_total", "The number of leader changes seen.", float64(f.edge.LeaderChanges()))
-	e.gauge("server_proposals_pending", "The current number of pending proposals to commit.", float64(f.proposals.pending.Load()))
-	e.counter("server_proposals_failed_total", "The total number of failed proposals seen.", float64(f.proposals.failed.Load()))
-	e.counter("server_slow_read_indexes_total", "The total number of pending read indexes not in sync with leader's or timed out read index requests.", float64(f.index.Slow()))
-	e.counter("server_read_indexes_failed_total", "The total number of failed read indexes seen.", float64(f.index.Failed()))
-	e.counter("network_client_grpc_received_bytes_total", "The total number of bytes received from grpc clients.", float64(f.codec.Received.Load()))
-	e.counter("network_client_grpc_sent_bytes_total", "The total number of bytes sent to grpc clients.", float64(f.codec.Sent.Load()))
-	e.gauge("server_id", "Server or member ID in hexadecimal format. 1 for 'server_id' label with current ID.", 1, "server_id", strconv.FormatUint(f.member(), 16))
-	e.gauge("server_version", "Which version is running. 1 for 'server_version' label with current version.", 1, "server_version", Version)
-	e.gauge("server_go_version", "Which Go version server is running with. 1 for 'server_go_version' label with current version.", 1, "server_go_version", runtime.Version())
-	e.gauge("cluster_version", "Which version is running. 1 for 'cluster_version' label with current cluster version", 1, "cluster_version", StorageVersion[:len(StorageVersion)-2])
-	e.gauge("debugging_auth_revision", "The current revision of auth store.", float64(f.guard.Revision()))
+	view, self := f.directory.View(), strconv.FormatUint(f.member(), 16)
+	out.send("server_has_leader", oneIf(view.Leader != 0))
+	out.send("server_leader_changes_seen_total", float64(f.edge.LeaderChanges()))
+	out.send("server_proposals_pending", float64(f.proposals.pending.Load()))
+	out.send("server_proposals_failed_total", float64(f.proposals.failed.Load()))
+	out.send("server_slow_read_indexes_total", float64(f.index.Slow()))
+	out.send("server_read_indexes_failed_total", float64(f.index.Failed()))
+	out.send("network_client_grpc_received_bytes_total", float64(f.codec.Received.Load()))
+	out.send("network_client_grpc_sent_bytes_total", float64(f.codec.Sent.Load()))
+	for _, peer := range view.Members {
+		out.send("network_known_peers", 1, self, strconv.FormatUint(peer.Id, 16))
+	}
+	out.send("server_id", 1, self)
+	out.send("server_version", 1, Version)
+	out.send("server_go_version", 1, runtime.Version())
+	out.send("cluster_version", 1, StorageVersion[:len(StorageVersion)-2])
+	out.send("debugging_auth_revision", float64(f.guard.Revision()))
 }
 
-func (m *memberMetrics) store(e etcdMetrics, s *storepb.Status) {
-	e.gauge("server_proposals_applied_total", "The total number of consensus proposals applied.", float64(s.GetApplied().GetIndex()))
+func (m *memberMetrics) store(out memberSamples, s *storepb.Status) {
+	out.send("server_proposals_applied_total", float64(s.GetApplied().GetIndex()))
+	out.send("server_snapshot_apply_in_progress_total", oneIf(s.Filling && s.Activity == ""))
 	quota := math.Inf(1) // none: alerts compare the size with it
 	if s.QuotaBytes > 0 {
 		quota = float64(s.QuotaBytes)
 	}
-	e.gauge("server_quota_backend_bytes", "Current backend storage quota size in bytes.", quota)
-	e.gauge("mvcc_db_total_size_in_bytes", "Total size of the underlying database physically allocated in bytes.", float64(s.DiskBytes))
-	e.gauge("mvcc_db_total_size_in_use_in_bytes", "Total size of the underlying database logically in use in bytes.", float64(s.DataBytes))
-	e.gauge("debugging_mvcc_keys_total", "Total number of keys.", float64(s.Keys))
-	e.gauge("debugging_mvcc_current_revision", "The current revision of store.", float64(s.Revision))
-	e.gauge("debugging_mvcc_compact_revision", "The revision of the last compaction in store.", float64(s.CompactRevision))
+	out.send("server_quota_backend_bytes", quota)
+	out.send("mvcc_db_total_size_in_bytes", float64(s.DiskBytes))
+	out.send("mvcc_db_total_size_in_use_in_bytes", float64(s.DataBytes))
+	out.send("debugging_mvcc_keys_total", float64(s.Keys))
+	out.send("debugging_mvcc_current_revision", float64(s.Revision))
+	out.send("debugging_mvcc_compact_revision", float64(s.CompactRevision))
 	for _, a := range s.Alarms {
-		e.gauge("debugging_server_alarms", "Alarms for every member in cluster. 1 for 'server_id' label with current ID. 2 for 'alarm_type' label with type of this alarm",
-			1, "server_id", strconv.FormatUint(a.Member, 16), "alarm_type", etcdserverpb.AlarmType(a.Type).String())
+		out.send("debugging_server_alarms", 1, strconv.FormatUint(a.Member, 16), etcdserverpb.AlarmType(a.Type).String())
 	}
-}
-
-// etcdMetrics sends values as metrics whose names begin with etcd_.
-type etcdMetrics struct{ out chan<- prometheus.Metric }
-
-func (e etcdMetrics) gauge(name, help string, value float64, labels ...string) {
-	e.send(prometheus.GaugeValue, name, help, value, labels)
-}
-
-func (e etcdMetrics) counter(name, help string, value float64) {
-	e.send(prometheus.CounterValue, name, help, value, nil)
-}
-
-func (e etcdMetrics) send(kind prometheus.ValueType, name, help string, value float64, labels []string) {
-	var names, values []string
-	for i := 0; i+1 < len(labels); i += 2 {
-		names, values = append(names, labels[i]), append(values, labels[i+1])
-	}
-	e.out <- prometheus.MustNewConstMetric(prometheus.NewDesc("etcd_"+name, help, names, nil), kind, value, values...)
 }
 
 func oneIf(b bool) float64 {

@@ -12,33 +12,33 @@ func registerMetrics(r prometheus.Registerer, f *face) {
 	counter := func(name, help string, value func() float64) {
 		r.MustRegister(prometheus.NewCounterFunc(prometheus.CounterOpts{Namespace: "quartet", Subsystem: "gatewayd", Name: name, Help: help}, value))
 	}
-	gauge("floor_revision", "Highest revision that was answered with.", func() float64 { return float64(f.edge.Floor.Revision()) })
-	gauge("floor_term", "Highest raft term that was answered with.", func() float64 { return float64(f.edge.Floor.RaiseTerm(0)) })
-	gauge("quorum_healthy", "1 while a quorum answers, as health checks say.", func() float64 {
+	gauge("floor_revision", "Highest revision that the gateway has returned to a client.", func() float64 { return float64(f.edge.Floor.Revision()) })
+	gauge("floor_term", "Highest Raft term that the gateway has observed.", func() float64 { return float64(f.edge.Floor.RaiseTerm(0)) })
+	gauge("quorum_healthy", "1 if the gateway's health check reaches a quorum, otherwise 0.", func() float64 {
 		if f.quorate.Load() {
 			return 1
 		}
 		return 0
 	})
-	gauge("ejected_stores", "Stores that are avoided, since they are dead, silent or behind the others.", func() (n float64) {
+	gauge("ejected_stores", "Stores that the gateway avoids because they are down, unresponsive or lagging.", func() (n float64) {
 		for _, m := range f.directory.View().Members {
 			n += oneIf(m.StoreEjected)
 		}
 		return n
 	})
-	counter("bus_pulls_total", "Times that a store was asked for what the bus did not bring.", func() float64 { return float64(f.news.Pulls()) })
+	counter("bus_pulls_total", "Times that the gateway fetched batches from a store because the change feed did not deliver them.", func() float64 { return float64(f.news.Pulls()) })
 	if f.cache != nil {
-		counter("cache_hits_total", "Ranges answered from memory.", func() float64 { return float64(f.cache.Stats().Hits) })
-		counter("cache_misses_total", "Ranges that a store was asked for.", func() float64 { return float64(f.cache.Stats().Misses) })
-		gauge("cache_bytes", "Memory of cached keys.", func() float64 { return float64(f.cache.Stats().Bytes) })
-		gauge("cache_lag_revisions", "Revisions that clients were told of and the cache does not have.", func() float64 {
+		counter("cache_hits_total", "Ranges served from the gateway's cache. Absent if the cache is disabled.", func() float64 { return float64(f.cache.Stats().Hits) })
+		counter("cache_misses_total", "Ranges that the cache could not serve and a store served instead. Absent if the cache is disabled.", func() float64 { return float64(f.cache.Stats().Misses) })
+		gauge("cache_bytes", "Memory used by the gateway's cache. Absent if the cache is disabled.", func() float64 { return float64(f.cache.Stats().Bytes) })
+		gauge("cache_lag_revisions", "Revisions by which the cache lags behind the highest revision returned to a client. Absent if the cache is disabled.", func() float64 {
 			return float64(max(0, f.edge.Floor.Revision()-f.cache.Stats().Revision))
 		})
-		gauge("cache_complete", "1 while all keys are loaded and within --cache-bytes; else ranges go to a store.", func() float64 { return oneIf(f.cache.Stats().Complete) })
-		gauge("cache_ready", "1 once all keys were loaded.", func() float64 { return oneIf(f.cache.Stats().Ready) })
+		gauge("cache_complete", "1 if the cache holds all of its keys within --cache-bytes, otherwise 0. Absent if the cache is disabled.", func() float64 { return oneIf(f.cache.Stats().Complete) })
+		gauge("cache_ready", "1 once the cache has finished loading, otherwise 0. Absent if the cache is disabled.", func() float64 { return oneIf(f.cache.Stats().Ready) })
 	}
 	r.MustRegister(&memberMetrics{f: f})
-	counter("keepalive_batches_total", "Messages of keep-alives to the primary lessor.", func() float64 { return float64(f.renewer.Batches()) })
+	counter("keepalive_batches_total", "Batches of lease keep-alives sent to the primary lessor.", func() float64 { return float64(f.renewer.Batches()) })
 }
 
 // healthMetrics count health checks under etcd's names.
@@ -53,10 +53,10 @@ func newHealthMetrics(r prometheus.Registerer) *healthMetrics {
 		return prometheus.Opts{Namespace: "etcd", Subsystem: "server", Name: name, Help: help}
 	}
 	m := &healthMetrics{
-		succeeded: prometheus.NewCounter(prometheus.CounterOpts(opts("health_success", "The total number of successful health checks"))),
-		failed:    prometheus.NewCounter(prometheus.CounterOpts(opts("health_failures", "The total number of failed health checks"))),
-		last:      prometheus.NewGaugeVec(prometheus.GaugeOpts(opts("healthcheck", "The result of each kind of healthcheck.")), []string{"type", "name"}),
-		checks:    prometheus.NewCounterVec(prometheus.CounterOpts(opts("healthchecks_total", "The total number of each kind of healthcheck.")), []string{"type", "name", "status"}),
+		succeeded: prometheus.NewCounter(prometheus.CounterOpts(opts("health_success", "Successful requests to /health."))),
+		failed:    prometheus.NewCounter(prometheus.CounterOpts(opts("health_failures", "Failed requests to /health."))),
+		last:      prometheus.NewGaugeVec(prometheus.GaugeOpts(opts("healthcheck", "Last result of each check of /livez and /readyz: 1 for success, 0 for failure.")), []string{"type", "name"}),
+		checks:    prometheus.NewCounterVec(prometheus.CounterOpts(opts("healthchecks_total", "Runs of each check of /livez and /readyz, by result.")), []string{"type", "name", "status"}),
 	}
 	r.MustRegister(m.succeeded, m.failed, m.last, m.checks)
 	return m

@@ -32,12 +32,12 @@ func newMetrics(r prometheus.Registerer) lessor.Metrics {
 	return lessor.Metrics{
 		TTLs:        ttls,
 		Granted:     counter("granted_leases_total", "Leases granted."),
-		Revoked:     counter("revoked_leases_total", "Leases revoked, by clients or when they expired."),
-		Checkpoints: counter("checkpointed_leases_total", "Leases named in proposed checkpoints."),
-		Leases:      gauge("leases", "Leases that exist."),
-		Primary:     gauge("is_primary", "1 while this lessor is primary."),
-		Claims:      counter("claims_total", "Claims proposed."),
-		Renewals:    counter("renewals_total", "Renewals answered."),
-		Expired:     counter("expired_leases_total", "Leases named in proposed expiries."),
+		Revoked:     counter("revoked_leases_total", "Leases that were revoked by clients or expired."),
+		Checkpoints: counter("checkpointed_leases_total", "Leases whose remaining TTL this lessor proposed in checkpoints."),
+		Leases:      gauge("leases", "Existing leases."),
+		Primary:     gauge("is_primary", "1 if this lessor is the primary, otherwise 0."),
+		Claims:      counter("claims_total", "Attempts of this lessor to become the primary."),
+		Renewals:    counter("renewals_total", "Lease renewals that this lessor served as the primary."),
+		Expired:     counter("expired_leases_total", "Leases whose expiry this lessor proposed."),
 	}
 }

@@ -10,7 +10,7 @@ import (
 // metrics of a store, as quartet_stored_<noun>_<unit>.
 type metrics struct {
 	entries, commands, revisions             prometheus.Counter
-	applySeconds, commitSeconds, syncSeconds prometheus.Histogram
+	applySeconds, commitSeconds, syncSeconds prometheus.Observer
 	puts, deletes, ranges, txns              prometheus.Counter
 	slowApplies                              prometheus.Counter
 	applied, synced, revision                prometheus.Gauge
@@ -51,50 +51,67 @@ func newMetrics(r prometheus.Registerer, status func() *storepb.Status, keyspace
 		r.MustRegister(g)
 		return g
 	}
-	asked("live_bytes", "Bytes of the present generation of keys.", func() float64 { return float64(status().LiveBytes) })
-	asked("data_bytes", "Bytes of keys with their kept history.", func() float64 { return float64(status().DataBytes) })
-	asked("disk_bytes", "Bytes of the segments and the index on disk.", func() float64 { return float64(status().DiskBytes) })
-	asked("filling", "1 while the store is filled from another one.", func() float64 { return oneIf(status().Filling && status().Activity == "") })
-	asked("fenced", "1 while the store is fenced: damaged, or not what the others are.", func() float64 { return oneIf(status().Fenced != "") })
-	asked("open_iterators", "Readers that walk the engine.", func() float64 { return float64(rows().Iterators) })
-	asked("rows_behind", "Index rows in the write buffer, which the engine does not have yet.", func() float64 { return float64(rows().BufferedRows) })
-	asked("lookup_bytes", "Memory of the tables that map keys to their addresses in the segments.", func() float64 { return float64(rows().LookupBytes) })
-	asked("rebuilding", "1 while the store rebuilds its index or converts its data format.", func() float64 { return oneIf(status().Activity != "") })
-	asked("scrubbing", "1 while the store verifies its segments and its index.", func() float64 { return oneIf(status().Scrubbing) })
+	asked("live_bytes", "Size of the current keys and values, without history.", func() float64 { return float64(status().LiveBytes) })
+	asked("data_bytes", "Size of the keys and values, including their retained history.", func() float64 { return float64(status().DataBytes) })
+	asked("disk_bytes", "Size of the segments and the index on disk.", func() float64 { return float64(status().DiskBytes) })
+	asked("filling", "1 while the store receives a state transfer, otherwise 0.", func() float64 { return oneIf(status().Filling && status().Activity == "") })
+	asked("fenced", "1 while the store is fenced because it is corrupt or differs from the other stores, otherwise 0.", func() float64 { return oneIf(status().Fenced != "") })
+	asked("open_iterators", "Open iterators over the store's rows.", func() float64 { return float64(rows().Iterators) })
+	asked("rows_behind", "Index rows in the write buffer that have not been flushed to the engine.", func() float64 { return float64(rows().BufferedRows) })
+	asked("lookup_bytes", "Memory used by the tables that map keys to their addresses in the segments.", func() float64 { return float64(rows().LookupBytes) })
+	asked("rebuilding", "1 while the store rebuilds its index or converts its data format, otherwise 0.", func() float64 { return oneIf(status().Activity != "") })
+	asked("scrubbing", "1 while the store verifies its segments and its index, otherwise 0.", func() float64 { return oneIf(status().Scrubbing) })
 	asked("scrub_timestamp_seconds", "Unix time of the last complete scrub; 0 if there was none since the start.", func() float64 { return float64(status().Scrubbed) })
 	r.MustRegister(prometheus.NewCounterFunc(prometheus.CounterOpts{
 		Namespace: "quartet", Subsystem: "stored", Name: "index_rebuilds_total", Help: "Rebuilds of a corrupt index.",
 	}, func() float64 { return float64(status().IndexRebuilds) }))
+	const commitHelp = "Time that a checkpoint takes to flush the write buffer to the engine."
+	// These two have etcd's buckets and labels, so they cannot be copies of Quartet's histograms.
+	etcdCommits := prometheus.NewHistogram(prometheus.HistogramOpts{
+		Name: "etcd_disk_backend_commit_duration_seconds", Help: commitHelp, Buckets: prometheus.ExponentialBuckets(0.001, 2, 14),
+	})
+	etcdApplies := prometheus.NewHistogramVec(prometheus.HistogramOpts{
+		Name: "etcd_server_apply_duration_seconds", Help: "Time to apply one batch of committed log entries. Requests are not timed singly, so op is always Batch.",
+		Buckets: prometheus.ExponentialBuckets(0.0001, 2, 20),
+	}, []string{"version", "op", "success"})
+	r.MustRegister(etcdCommits, etcdApplies)
 	return &metrics{
 		entries:          counter("entries_total", "Log entries applied."),
-		commands:         counter("commands_total", "Commands and session changes applied or refused."),
-		revisions:        counter("revisions_total", "Revisions made."),
-		puts:             counter("puts_total", "Keys put."),
+		commands:         counter("commands_total", "Commands and session changes that were applied or rejected."),
+		revisions:        counter("revisions_total", "Revisions created."),
+		puts:             counter("puts_total", "Keys written by puts, including puts in transactions."),
 		deletes:          counter("deletes_total", "Keys deleted."),
-		ranges:           counter("ranges_total", "Ranges read, by themselves or as operations of a transaction."),
-		txns:             counter("txns_total", "Transactions that ran more than one operation."),
-		applySeconds:     seconds("apply_seconds", "Time to apply one response of Deliver."),
-		slowApplies:      counter("slow_applies_total", "Responses of Deliver that took more than 0.1 s to apply."),
-		commitSeconds:    seconds("commit_seconds", "Time that a checkpoint takes to write the write buffer to the engine."),
+		ranges:           counter("ranges_total", "Ranges that the store has read, including ranges in transactions. Compares and ranges served from a gateway's cache are not counted."),
+		txns:             counter("txns_total", "Transactions that executed more than one operation."),
+		applySeconds:     observeBoth(seconds("apply_seconds", "Time to apply one batch of committed log entries."), etcdApplies.WithLabelValues("v3", "Batch", "true")),
+		slowApplies:      counter("slow_applies_total", "Batches of committed log entries that took more than 100 ms to apply."),
+		commitSeconds:    observeBoth(seconds("commit_seconds", commitHelp), etcdCommits),
 		syncSeconds:      seconds("sync_seconds", "Time that a checkpoint takes to sync the segments."),
-		applied:          gauge("applied_index", "Index applied last."),
-		synced:           gauge("synced_index", "Index up to which the store survives a power cut."),
-		revision:         gauge("revision", "The store's revision."),
-		outcomeBytes:     gauge("outcome_bytes", "Memory of outcomes that wait for their gateways."),
-		outcomeStreams:   gauge("outcome_streams", "Outcome streams attached."),
-		outcomesLost:     counter("outcomes_lost_total", "Outcomes asked for that this store does not have."),
-		published:        counter("published_batches_total", "Batches published on the bus."),
-		publishFailed:    counter("publish_failures_total", "Batches that went nowhere."),
-		reads:            counter("reads_total", "Small reads answered."),
-		scans:            counter("scans_total", "Large ranges answered."),
-		histories:        counter("histories_total", "Histories asked for."),
-		readsWaiting:     gauge("waiting_read_batches", "Batches of reads that wait for a position."),
-		purgedVersions:   counter("purged_versions_total", "Row versions given up after compactions."),
-		exported:         counter("exported_bytes_total", "Bytes of rows copied to other stores."),
+		applied:          gauge("applied_index", "Index of the last applied log entry."),
+		synced:           gauge("synced_index", "Index of the last log entry whose effects are durable in the store."),
+		revision:         gauge("revision", "Current revision of the store."),
+		outcomeBytes:     gauge("outcome_bytes", "Memory used by command results that gateways have not acknowledged."),
+		outcomeStreams:   gauge("outcome_streams", "Open streams that deliver command results to gateways and lessors."),
+		outcomesLost:     counter("outcomes_lost_total", "Requested command results that this store does not have."),
+		published:        counter("published_batches_total", "Applied batches published on the change feed."),
+		publishFailed:    counter("publish_failures_total", "Applied batches that could not be published on the change feed."),
+		reads:            counter("reads_total", "Read requests served in batches."),
+		scans:            counter("scans_total", "Large ranges served as streams."),
+		histories:        counter("histories_total", "Requests for the event history."),
+		readsWaiting:     gauge("waiting_read_batches", "Batches of reads that are waiting for the store to catch up."),
+		purgedVersions:   counter("purged_versions_total", "Row versions removed after compactions."),
+		exported:         counter("exported_bytes_total", "Bytes sent to other stores in state transfers."),
 		scrubbed:         counter("scrubbed_bytes_total", "Bytes of segments and index rows that scrubs have verified."),
-		keyspaceBytes:    asked("keyspace_bytes", "Memory of the present generation of keys.", keyspaceBytes),
-		keyspaceComplete: asked("keyspace_complete", "1 when every key is known in memory.", keyspaceComplete),
+		keyspaceBytes:    asked("keyspace_bytes", "Memory used by the in-memory copy of the current keys.", keyspaceBytes),
+		keyspaceComplete: asked("keyspace_complete", "1 if all current keys are indexed in memory, otherwise 0.", keyspaceComplete),
 	}
+}
+
+func observeBoth(a, b prometheus.Observer) prometheus.Observer {
+	return prometheus.ObserverFunc(func(v float64) {
+		a.Observe(v)
+		b.Observe(v)
+	})
 }
 
 func oneIf(b bool) float64 {

@@ -41,6 +41,7 @@ func NewUp(c UpConfig) (func(context.Context) error, error) {
 	var seeds []string
 	for i := 1; i <= c.Members; i++ {
 		seeds = append(seeds, address("consensusd", i))
+		u.registries = append(u.registries, prometheus.NewRegistry())
 		u.members = append(u.members, consensusd.Member{
 			Name: fmt.Sprintf("m%d", i), PeerURLs: []string{"inproc://" + address("consensusd", i)},
 			Consensus: address("consensusd", i), Store: address("stored", i), Lease: address("leased", i),
@@ -61,7 +62,7 @@ func NewUp(c UpConfig) (func(context.Context) error, error) {
 		}
 		c.Memory.configureGateway(&cfg, len(c.ClientAddrs))
 		registry := daemon.NewRegistry()
-		g, err := gatewayd.New(cfg, gatewayd.Deps{Log: c.Log.With("daemon", name), Metrics: registry, Gatherer: registry, Dialer: u.fabric, Bus: u.bus})
+		g, err := gatewayd.New(cfg, gatewayd.Deps{Log: c.Log.With("daemon", name), Metrics: registry, Gatherer: u.gatherer(i, registry), Dialer: u.fabric, Bus: u.bus})
 		if err != nil {
 			return nil, err
 		}
@@ -76,6 +77,8 @@ type up struct {
 	fabric  *inproc.Fabric
 	bus     *memory.Bus
 	members []consensusd.Member
+	// registries holds the metrics of each member's consensusd, stored and leased.
+	registries []*prometheus.Registry
 }
 
 func address(kind string, i int) string { return fmt.Sprintf("%s-%d", kind, i) }
@@ -88,7 +91,7 @@ func (u *up) member(i int, order, state, time *daemon.Stage) error {
 	cc := consensusd.DefaultConfig()
 	cc.Name, cc.DataDir, cc.Members = fmt.Sprintf("m%d", i), filepath.Join(dir, "consensus"), u.members
 	u.Memory.configureConsensus(&cc, u.Members)
-	c, err := consensusd.New(cc, consensusd.Deps{Log: log("consensusd"), Metrics: prometheus.NewRegistry(), Dialer: u.fabric})
+	c, err := consensusd.New(cc, consensusd.Deps{Log: log("consensusd"), Metrics: u.metrics("consensusd", i), Dialer: u.fabric})
 	if err != nil {
 		return err
 	}
@@ -96,13 +99,13 @@ func (u *up) member(i int, order, state, time *daemon.Stage) error {
 	sc.Name, sc.DataDir, sc.Engine = address("stored", i), filepath.Join(dir, "store"), u.Engine
 	sc.MemberConsensus = []string{address("consensusd", i)}
 	u.Memory.configureStore(&sc, u.Members)
-	s, err := stored.New(sc, stored.Deps{Log: log("stored"), Metrics: prometheus.NewRegistry(), Dialer: u.fabric, Bus: u.bus})
+	s, err := stored.New(sc, stored.Deps{Log: log("stored"), Metrics: u.metrics("stored", i), Dialer: u.fabric, Bus: u.bus})
 	if err != nil {
 		return err
 	}
 	lc := leased.DefaultConfig()
 	lc.Consensus, lc.Store = address("consensusd", i), address("stored", i)
-	l, err := leased.New(lc, leased.Deps{Log: log("leased"), Metrics: prometheus.NewRegistry(), Dialer: u.fabric})
+	l, err := leased.New(lc, leased.Deps{Log: log("leased"), Metrics: u.metrics("leased", i), Dialer: u.fabric})
 	if err != nil {
 		return err
 	}

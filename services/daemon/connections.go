@@ -14,7 +14,7 @@ func newConnectionMetrics() connectionMetrics {
 		return prometheus.NewDesc("quartet_connections_"+name, help, []string{"listener"}, nil)
 	}
 	return connectionMetrics{
-		open:    desc("open", "Accepted connections that are open, by kind of listener."),
+		open:    desc("open", "Open accepted connections, by kind of listener."),
 		limit:   desc("limit", "Maximum number of accepted connections, derived from the limit of open files."),
 		refused: desc("refused_total", "Connections that were refused or closed because of the connection limit."),
 	}

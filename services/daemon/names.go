@@ -1,18 +1,17 @@
 package daemon
 
 import (
+	"maps"
 	"slices"
 	"strings"
 
 	"github.com/prometheus/client_golang/prometheus"
 	dto "github.com/prometheus/client_model/go"
+	"google.golang.org/protobuf/proto"
 )
 
 // etcdNames are metrics of ours that mean what one of etcd's does.
 var etcdNames = map[string]string{
-	"quartet_consensusd_append_seconds": "etcd_disk_wal_fsync_duration_seconds",
-	"quartet_stored_commit_seconds":     "etcd_disk_backend_commit_duration_seconds",
-	"quartet_stored_apply_seconds":      "etcd_server_apply_duration_seconds",
 	"quartet_stored_slow_applies_total": "etcd_server_slow_apply_total",
 	"quartet_stored_puts_total":         "etcd_mvcc_put_total",
 	"quartet_stored_deletes_total":      "etcd_mvcc_delete_total",
@@ -38,17 +37,44 @@ var etcdNames = map[string]string{
 	"process_max_fds":  "os_fd_limit",
 }
 
-// WithEtcdNames shows some metrics under etcd's names too, so that its dashboards
-// and alerts find them.
+// Labels that distinguish the daemons of one process. Only Quartet's own metrics are served with them.
+const (
+	DaemonLabel = "daemon"
+	MemberLabel = "member"
+)
+
+// IsQuartetMetric reports whether a metric is Quartet's own. etcd or a library defines all others.
+func IsQuartetMetric(name string) bool { return strings.HasPrefix(name, "quartet_") }
+
+// WithEtcdNames makes the metrics of g usable by etcd's dashboards and alerts. It copies some metrics
+// to etcd's names, unless g already has these names, and removes DaemonLabel and MemberLabel from
+// all metrics that are not Quartet's own.
 func WithEtcdNames(g prometheus.Gatherer) prometheus.Gatherer {
 	return prometheus.GathererFunc(func() ([]*dto.MetricFamily, error) {
 		families, err := g.Gather()
+		byName := make(map[string]*dto.MetricFamily, len(families)+len(etcdNames))
 		for _, f := range families {
-			if name, ok := etcdNames[f.GetName()]; ok {
-				families = append(families, &dto.MetricFamily{Name: &name, Help: f.Help, Type: f.Type, Unit: f.Unit, Metric: f.Metric})
+			if !IsQuartetMetric(f.GetName()) {
+				f = asEtcdFamily(f, f.GetName())
+			}
+			byName[f.GetName()] = f
+		}
+		for ours, etcds := range etcdNames {
+			if f := byName[ours]; f != nil && byName[etcds] == nil {
+				byName[etcds] = asEtcdFamily(f, etcds)
 			}
 		}
-		slices.SortFunc(families, func(a, b *dto.MetricFamily) int { return strings.Compare(a.GetName(), b.GetName()) })
-		return families, err
+		return slices.SortedFunc(maps.Values(byName), func(a, b *dto.MetricFamily) int { return strings.Compare(a.GetName(), b.GetName()) }), err
 	})
+}
+
+// asEtcdFamily returns a copy of f with the given name and without DaemonLabel and MemberLabel.
+// Collectors share their label slices with the gathered metrics, so f must not be modified.
+func asEtcdFamily(f *dto.MetricFamily, name string) *dto.MetricFamily {
+	f = proto.CloneOf(f)
+	f.Name = &name
+	for _, m := range f.Metric {
+		m.Label = slices.DeleteFunc(m.Label, func(l *dto.LabelPair) bool { return l.GetName() == DaemonLabel || l.GetName() == MemberLabel })
+	}
+	return f
 }

@@ -24,16 +24,16 @@ func newMetrics(r prometheus.Registerer) *metrics {
 		return g
 	}
 	return &metrics{
-		commands: counter("commands_total", "Commands that were sent for the first time."),
-		payloads: counter("payloads_total", "Payloads sent, each one log entry."),
-		resent:   counter("resent_commands_total", "Commands that were sent again on a new stream."),
-		outcomes: counter("outcomes_total", "Outcomes that answered a command."),
-		lost:     counter("lost_commands_total", "Commands whose outcome no store has, or whose session was evicted."),
-		gaps:     counter("gaps_total", "Outcomes that refused a command as beyond a gap."),
-		streams:  counter("propose_streams_total", "Propose streams opened."),
-		stores:   counter("outcome_streams_total", "Outcome streams opened."),
+		commands: counter("commands_total", "Commands proposed, not counting retries."),
+		payloads: counter("payloads_total", "Batches of commands proposed. Each batch becomes one log entry."),
+		resent:   counter("resent_commands_total", "Commands proposed again on a new stream."),
+		outcomes: counter("outcomes_total", "Command results received."),
+		lost:     counter("lost_commands_total", "Commands whose result is unknown, because no store has it or the session was evicted."),
+		gaps:     counter("gaps_total", "Commands that a store rejected because an earlier command of the session was missing."),
+		streams:  counter("propose_streams_total", "Streams opened to the leader for proposals."),
+		stores:   counter("outcome_streams_total", "Streams opened to stores for command results."),
 		opened:   counter("opened_total", "Sessions opened."),
-		inflight: gauge("inflight_commands", "Commands that are sent and not answered."),
-		queued:   gauge("queued_commands", "Commands that wait to be sent."),
+		inflight: gauge("inflight_commands", "Proposed commands that are waiting for their result."),
+		queued:   gauge("queued_commands", "Commands that are waiting to be proposed."),
 	}
 }

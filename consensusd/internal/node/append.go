@@ -53,10 +53,26 @@ type chore struct {
 	truncate uint64 // 0: no
 }
 
+// WriteObserver is an optional interface of Metrics.AppendSeconds. It receives the size of each write to
+// the log, and the durations of the write and the sync; sync is 0 if the write needed none.
+type WriteObserver interface {
+	ObserveWrite(bytes int, write, sync time.Duration)
+}
+
+// writeReporter is an optional interface of a Storage that writes to a disk.
+type writeReporter interface {
+	OnWrite(func(bytes int, write, sync time.Duration))
+}
+
 func newAppender(s Storage, acks chan<- []*raftpb.Message, send func([]*raftpb.Message), c clock.Clock, m Metrics) (*appender, error) {
 	hs, _, err := s.InitialState()
 	if err != nil {
 		return nil, fmt.Errorf("read the log's state: %w", err)
+	}
+	if disk, ok := s.(writeReporter); ok {
+		if o, ok := m.AppendSeconds.(WriteObserver); ok {
+			disk.OnWrite(o.ObserveWrite)
+		}
 	}
 	return &appender{
 		storage: s, acks: acks, send: send, clock: c, seconds: m.AppendSeconds, entries: m.AppendEntries, wake: make(chan struct{}, 1),

@@ -34,6 +34,8 @@ type Log struct {
 	o    Options
 	lock io.Closer
 
+	onWrite func(bytes int, write, sync time.Duration) // see OnWrite; may be nil
+
 	// salvage reads up to the first damage, which it keeps, and writes nothing.
 	salvage bool
 	damage  error
@@ -273,6 +275,11 @@ func (l *Log) encodeSnapshot(t recordType, snap *raftpb.Snapshot) error {
 	return nil
 }
 
+// OnWrite sets a function that receives the size of each written batch and the durations of its write
+// and its sync; sync is 0 if the batch needed none. The function runs on the appending goroutine and
+// must not block. OnWrite must not be called concurrently with a method that writes.
+func (l *Log) OnWrite(observe func(bytes int, write, sync time.Duration)) { l.onWrite = observe }
+
 // write puts the encoded batch at the end of the active segment. One that is
 // synced gets a mark behind it.
 func (l *Log) write(sync bool) error {
@@ -294,8 +301,8 @@ func (l *Log) write(sync bool) error {
 			return err
 		}
 	}
-	if l.o.OnAppend != nil {
-		l.o.OnAppend(len(b), wrote.Sub(began), syncTook)
+	if l.onWrite != nil {
+		l.onWrite(len(b), wrote.Sub(began), syncTook)
 	}
 	return nil
 }

@@ -1,9 +1,6 @@
 package raftlog
 
-import (
-	"log/slog"
-	"time"
-)
+import "log/slog"
 
 // Options say where a log is and what bounds it. Zero values take the
 // defaults below.
@@ -21,10 +18,6 @@ type Options struct {
 	CacheBytes int64
 	// Log is where recovery says what it found; nil discards it.
 	Log *slog.Logger
-	// OnAppend is told about every batch written: its size in the file and how
-	// long the write and the sync took (0 when it needed none). It runs on the
-	// appending goroutine and must return at once. May be nil.
-	OnAppend func(bytes int, write, sync time.Duration)
 }
 
 // Limits of a log.

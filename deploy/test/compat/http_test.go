@@ -44,7 +44,13 @@ func TestHTTP(t *testing.T) {
 				c.eventually(t, "the metrics of "+listener, func(ctx context.Context) error {
 					got, err := scrape(ctx, c, listener)
 					for _, w := range want {
-						if m := got[w[0]]; m.kind != w[1] || slices.ContainsFunc(w[2:], func(label string) bool { return !m.labels[label] }) {
+						m := got[w[0]]
+						missing := func(label string) bool {
+							// Release 0.1.0 wrongly added this label to etcd's metrics.
+							corrected := label == "daemon" && !strings.HasPrefix(w[0], "quartet_")
+							return !m.labels[label] && !corrected
+						}
+						if m.kind != w[1] || slices.ContainsFunc(w[2:], missing) {
 							err = errors.Join(err, fmt.Errorf("want %v, got %v", w, m))
 						}
 					}

@@ -28,7 +28,7 @@ func (e *Edge) Unary(ctx context.Context, req any, info *grpc.UnaryServerInfo, h
 	if err == nil {
 		resp, err = handler(ctx, req)
 	}
-	done.end(err)
+	done.endUnary(req, err)
 	return resp, err
 }
 
@@ -43,18 +43,18 @@ func (e *Edge) Stream(srv any, stream grpc.ServerStream, info *grpc.StreamServer
 	done := e.config.Metrics.start(info.FullMethod, kind)
 	err := e.admitLearner(stream.Context(), info.FullMethod, nil)
 	if err == nil {
-		err = e.stream(srv, stream, info.FullMethod, handler)
+		err = e.stream(srv, stream, info.FullMethod, done.method, handler)
 	}
-	done.end(err)
+	done.end(nil, err)
 	return err
 }
 
-func (e *Edge) stream(srv any, stream grpc.ServerStream, method string, handler grpc.StreamHandler) error {
-	admitted, leaderRequired, err := e.admit(stream.Context(), method, "stream")
+func (e *Edge) stream(srv any, stream grpc.ServerStream, name string, metrics *method, handler grpc.StreamHandler) error {
+	admitted, leaderRequired, err := e.admit(stream.Context(), name, "stream")
 	if err != nil {
 		return err
 	}
-	return e.untilEnded(admitted, leaderRequired, func(ctx context.Context) error { return handler(srv, endedStream{stream, ctx}) })
+	return e.untilEnded(admitted, leaderRequired, func(ctx context.Context) error { return handler(srv, endedStream{stream, ctx, metrics}) })
 }
 
 // UntilStop makes a unary call that may wait for ever, with a context that ends as a stream's
@@ -132,13 +132,26 @@ func (e *Edge) admitLearner(ctx context.Context, method string, req any) error {
 	return rpctypes.ErrGRPCNotSupportedForLearner
 }
 
-// endedStream is a stream whose context the gateway can end.
+// endedStream is a stream whose context the gateway can end. It counts its messages.
 type endedStream struct {
 	grpc.ServerStream
-	ctx context.Context
+	ctx     context.Context
+	metrics *method
 }
 
 func (s endedStream) Context() context.Context { return s.ctx }
+
+func (s endedStream) SendMsg(m any) error {
+	err := s.ServerStream.SendMsg(m)
+	s.metrics.countSent(err)
+	return err
+}
+
+func (s endedStream) RecvMsg(m any) error {
+	err := s.ServerStream.RecvMsg(m)
+	s.metrics.countReceived(err)
+	return err
+}
 
 // streams are those under way.
 type streams struct {

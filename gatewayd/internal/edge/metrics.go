@@ -1,52 +1,58 @@
 package edge
 
 import (
+	"strconv"
 	"strings"
 	"sync"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
+	"github.com/prometheus/client_golang/prometheus/promauto"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
+
+	"go.etcd.io/etcd/api/v3/etcdserverpb"
 )
 
-// Metrics counts calls per method and code under the names that etcd's dashboards
-// and alerts use, at the price of three additions a call.
+// Metrics counts and times RPCs under etcd's metric names. Each series is looked up once, so that
+// an RPC costs a few atomic additions and no allocation.
 type Metrics struct {
-	started *prometheus.CounterVec
-	handled *prometheus.CounterVec
-	seconds *prometheus.HistogramVec // nil unless asked for
-	clients *prometheus.CounterVec
-	methods sync.Map // full method → *method
+	started, handled *prometheus.CounterVec
+	received, sent   *prometheus.CounterVec
+	streamFailures   *prometheus.CounterVec
+	seconds          *prometheus.HistogramVec // nil unless extensive metrics are enabled
+	requests         *requestMetrics
+	methods          sync.Map // full method → *method
+
+	unaryClients, streamClients clientCounters
 }
 
-// NewMetrics registers the counters, and with extensive how long unary calls take;
-// nil keeps them to itself.
+// NewMetrics registers the metrics with r, unless r is nil. extensive adds a histogram of the
+// duration of each gRPC method.
 func NewMetrics(r prometheus.Registerer, extensive bool) *Metrics {
+	f := promauto.With(r)
+	counters := func(name, help string, labels ...string) *prometheus.CounterVec {
+		return f.NewCounterVec(prometheus.CounterOpts{Name: name, Help: help}, labels)
+	}
 	labels := []string{"grpc_type", "grpc_service", "grpc_method"}
+	clients := counters("etcd_server_client_requests_total", "Client RPCs, by the API version that the client reports.", "type", "client_api_version")
 	m := &Metrics{
-		started: prometheus.NewCounterVec(prometheus.CounterOpts{
-			Name: "grpc_server_started_total", Help: "Total number of RPCs started on the server.",
-		}, labels),
-		handled: prometheus.NewCounterVec(prometheus.CounterOpts{
-			Name: "grpc_server_handled_total", Help: "Total number of RPCs completed on the server, regardless of success or failure.",
-		}, append(labels, "grpc_code")),
-		clients: prometheus.NewCounterVec(prometheus.CounterOpts{
-			Name: "etcd_server_client_requests_total", Help: "The total number of client requests per client version.",
-		}, []string{"type", "client_api_version"}),
+		started:  counters("grpc_server_started_total", "Client RPCs started.", labels...),
+		handled:  counters("grpc_server_handled_total", "Client RPCs completed, by status code.", append(labels, "grpc_code")...),
+		received: counters("grpc_server_msg_received_total", "gRPC messages received from clients.", labels...),
+		sent:     counters("grpc_server_msg_sent_total", "gRPC messages sent to clients.", labels...),
+		streamFailures: counters("etcd_network_server_stream_failures_total",
+			"Watch and keep-alive streams that failed because a message was too large or malformed.", "Type", "API"),
+		requests:      newRequestMetrics(f),
+		unaryClients:  newClientCounters(clients, kindUnary),
+		streamClients: newClientCounters(clients, "stream"),
 	}
 	if extensive {
-		m.seconds = prometheus.NewHistogramVec(prometheus.HistogramOpts{
-			Name: "grpc_server_handling_seconds", Help: "Histogram of response latency (seconds) of gRPC that had been application-level handled by the server.",
+		m.seconds = f.NewHistogramVec(prometheus.HistogramOpts{
+			Name: "grpc_server_handling_seconds", Help: "Duration of client RPCs. Requires --metrics=extensive (gatewayd: --extensive-metrics).",
 			Buckets: prometheus.DefBuckets,
 		}, labels)
-	}
-	if r != nil {
-		r.MustRegister(m.started, m.handled, m.clients)
-		if extensive {
-			r.MustRegister(m.seconds)
-		}
 	}
 	return m
 }
@@ -54,10 +60,20 @@ func NewMetrics(r prometheus.Registerer, extensive bool) *Metrics {
 // codesMax is one more than the highest code of gRPC.
 const codesMax = 17
 
+// method holds the series of one gRPC method.
 type method struct {
-	started prometheus.Counter
-	handled [codesMax]prometheus.Counter
-	seconds prometheus.Observer // nil for streams, and unless asked for
+	started, received, sent prometheus.Counter
+	handled                 [codesMax]prometheus.Counter
+	seconds                 prometheus.Observer // nil unless extensive metrics are enabled
+	request                 requestObserver
+	// streamFailures has the label Type. It is nil unless etcd counts failures of this stream.
+	streamFailures *prometheus.CounterVec
+}
+
+// streamAPIs maps methods to the label API of etcd_network_server_stream_failures_total.
+var streamAPIs = map[string]string{
+	etcdserverpb.Watch_Watch_FullMethodName:          "watch",
+	etcdserverpb.Lease_LeaseKeepAlive_FullMethodName: "lease-keepalive",
 }
 
 // Expect shows every method, with every code, before it is called: a rate needs a zero to
@@ -84,41 +100,75 @@ func (m *Metrics) method(full, kind string) *method {
 	}
 	service, name, _ := strings.Cut(strings.TrimPrefix(full, "/"), "/")
 	labels := []string{kind, service, name}
-	fresh := &method{started: m.started.WithLabelValues(labels...)}
+	fresh := &method{
+		started: m.started.WithLabelValues(labels...), received: m.received.WithLabelValues(labels...), sent: m.sent.WithLabelValues(labels...),
+		request: m.requests.observer(full),
+	}
 	for code := range fresh.handled {
 		fresh.handled[code] = m.handled.WithLabelValues(kind, service, name, codes.Code(code).String())
 	}
-	if m.seconds != nil && kind == kindUnary {
+	if m.seconds != nil {
 		fresh.seconds = m.seconds.WithLabelValues(labels...)
+	}
+	if api, ok := streamAPIs[full]; ok {
+		fresh.streamFailures = m.streamFailures.MustCurryWith(prometheus.Labels{"API": api})
 	}
 	v, _ := m.methods.LoadOrStore(full, fresh)
 	return v.(*method)
 }
 
-// client counts a call, unary or stream, by the version that its client names. One that is not
-// 3.0 to 3.99 is unknown, or clients could make any number of series.
-func (m *Metrics) client(kind string, named []string) {
-	version := "unknown"
-	if len(named) > 0 {
-		if minor, ok := strings.CutPrefix(named[0], "3."); ok && len(minor) <= 2 && strings.Trim(minor, "0123456789") == "" {
-			version = named[0]
+// clientMinorVersions limits the label client_api_version to 3.0 through 3.99. Without a limit,
+// clients could create any number of series.
+const clientMinorVersions = 100
+
+// clientCounters maps the values of the label client_api_version to their series, which are created
+// at the first use.
+type clientCounters map[string]func() prometheus.Counter
+
+const unknownVersion = "unknown"
+
+func newClientCounters(vec *prometheus.CounterVec, kind string) clientCounters {
+	c := clientCounters{}
+	add := func(version string) {
+		c[version] = sync.OnceValue(func() prometheus.Counter { return vec.WithLabelValues(kind, version) })
+	}
+	add(unknownVersion)
+	for minor := range clientMinorVersions {
+		add("3." + strconv.Itoa(minor))
+	}
+	return c
+}
+
+// client counts an RPC by the API version in its metadata.
+func (m *Metrics) client(kind string, versions []string) {
+	counters := m.streamClients
+	if kind == kindUnary {
+		counters = m.unaryClients
+	}
+	if len(versions) > 0 {
+		if counter, ok := counters[versions[0]]; ok {
+			counter().Inc()
+			return
 		}
 	}
-	m.clients.WithLabelValues(kind, version).Inc()
+	counters[unknownVersion]().Inc()
 }
 
-// call is one under way.
+// call is an RPC in flight.
 type call struct {
 	*method
-	begun time.Time
+	began time.Duration // since timeOrigin
 }
 
-// start counts a call that begins.
+// timeOrigin lets calls use time.Since, which reads one clock where time.Now reads two.
+var timeOrigin = time.Now()
+
+// start counts the start of an RPC.
 func (m *Metrics) start(full, kind string) call {
-	c := call{method: m.method(full, kind)}
+	c := call{m.method(full, kind), time.Since(timeOrigin)}
 	c.started.Inc()
-	if c.seconds != nil {
-		c.begun = time.Now()
+	if c.request.start != nil {
+		c.request.start()
 	}
 	return c
 }
@@ -130,10 +180,17 @@ const (
 	kindBidi   = "bidi_stream"
 )
 
-func (c call) end(err error) {
-	if c.seconds != nil {
-		c.seconds.Observe(time.Since(c.begun).Seconds())
+// endUnary counts the end of a unary RPC, and its messages.
+func (c call) endUnary(req any, err error) {
+	c.received.Inc()
+	if err == nil {
+		c.sent.Inc()
 	}
+	c.end(req, err)
+}
+
+// end counts the end of an RPC. req is nil for a stream.
+func (c call) end(req any, err error) {
 	code := codes.OK
 	if err != nil {
 		code = status.FromContextError(err).Code()
@@ -144,5 +201,30 @@ func (c call) end(err error) {
 	if code >= codesMax {
 		code = codes.Unknown
 	}
+	seconds := (time.Since(timeOrigin) - c.began).Seconds()
+	if c.seconds != nil {
+		c.seconds.Observe(seconds)
+	}
+	if c.request.end != nil {
+		c.request.end(result{req, err, code, seconds})
+	}
 	c.handled[code].Inc()
+}
+
+// countSent counts the result of sending a message on a stream. A disconnected client is not a failure.
+func (m *method) countSent(err error) {
+	if err == nil {
+		m.sent.Inc()
+	} else if m.streamFailures != nil && status.Code(err) == codes.ResourceExhausted {
+		m.streamFailures.WithLabelValues("send").Inc()
+	}
+}
+
+// countReceived is countSent for a received message. gRPC reports a malformed message as Internal.
+func (m *method) countReceived(err error) {
+	if err == nil {
+		m.received.Inc()
+	} else if code := status.Code(err); m.streamFailures != nil && (code == codes.ResourceExhausted || code == codes.Internal) {
+		m.streamFailures.WithLabelValues("receive").Inc()
+	}
 }

@@ -29,27 +29,27 @@ func newMetrics(r prometheus.Registerer) *metrics {
 		return f.NewCounter(prometheus.CounterOpts{Name: name, Help: help})
 	}
 	m := &metrics{
-		streams:         gauge("quartet_gatewayd_watch_streams", "Watch calls of clients."),
-		ringBytes:       gauge("quartet_gatewayd_watch_ring_bytes", "Bytes of recent events kept in memory."),
-		ringRevisions:   gauge("quartet_gatewayd_watch_ring_revisions", "Recent revisions kept in memory."),
-		events:          counter("quartet_gatewayd_watch_events_total", "Events given to watchers."),
-		refused:         counter("quartet_gatewayd_watch_refused_total", "Times that a client's outbox was full and a watcher became a victim."),
-		gaps:            counter("quartet_gatewayd_watch_gaps_total", "Times that batches were missed and watchers went to history."),
-		historyReads:    counter("quartet_gatewayd_watch_history_reads_total", "Reads of history at a store."),
-		historyFailures: counter("quartet_gatewayd_watch_history_failures_total", "Reads of history that failed and were repeated."),
+		streams:         gauge("quartet_gatewayd_watch_streams", "Open watch streams."),
+		ringBytes:       gauge("quartet_gatewayd_watch_ring_bytes", "Size of the recent events that are kept in memory for watchers."),
+		ringRevisions:   gauge("quartet_gatewayd_watch_ring_revisions", "Recent revisions that are kept in memory for watchers."),
+		events:          counter("quartet_gatewayd_watch_events_total", "Events queued for watchers."),
+		refused:         counter("quartet_gatewayd_watch_refused_total", "Times that a watcher was paused because its client's send queue was full."),
+		gaps:            counter("quartet_gatewayd_watch_gaps_total", "Gaps in the change feed that made watchers catch up from a store's history."),
+		historyReads:    counter("quartet_gatewayd_watch_history_reads_total", "Requests to a store for the event history."),
+		historyFailures: counter("quartet_gatewayd_watch_history_failures_total", "Requests for the event history that failed and were retried."),
 
-		etcdStreams:  gauge("etcd_debugging_mvcc_watch_stream_total", "Total number of watch streams."),
-		etcdWatchers: gauge("etcd_debugging_mvcc_watcher_total", "Total number of watchers."),
-		etcdSlow:     gauge("etcd_debugging_mvcc_slow_watcher_total", "Total number of unsynced slow watchers."),
-		etcdEvents:   counter("etcd_debugging_mvcc_events_total", "Total number of events sent by this member."),
+		etcdStreams:  gauge("etcd_debugging_mvcc_watch_stream_total", "Open watch streams."),
+		etcdWatchers: gauge("etcd_debugging_mvcc_watcher_total", "Active watchers."),
+		etcdSlow:     gauge("etcd_debugging_mvcc_slow_watcher_total", "Watchers that are behind the current revision."),
+		etcdEvents:   counter("etcd_debugging_mvcc_events_total", "Events queued for watchers."),
 	}
-	byState := f.NewGaugeVec(prometheus.GaugeOpts{Name: "quartet_gatewayd_watch_watchers", Help: "Watchers by state."}, []string{"state"})
+	byState := f.NewGaugeVec(prometheus.GaugeOpts{Name: "quartet_gatewayd_watch_watchers", Help: "Watchers by state: synced (up to date), unsynced (behind), reading (catching up from history) or victim (send queue full)."}, []string{"state"})
 	for s, name := range [stateCount]string{synced: "synced", unsynced: "unsynced", reading: "reading", victim: "victim"} {
 		if name != "" {
 			m.watchers[s] = byState.WithLabelValues(name)
 		}
 	}
-	f.NewGaugeFunc(prometheus.GaugeOpts{Name: "etcd_debugging_mvcc_pending_events_total", Help: "Total number of pending events to be sent."},
+	f.NewGaugeFunc(prometheus.GaugeOpts{Name: "etcd_debugging_mvcc_pending_events_total", Help: "Queued events that have not been sent yet."},
 		func() float64 { return float64(m.pending.Load()) })
 	return m
 }
