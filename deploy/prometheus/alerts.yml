@@ -1,5 +1,6 @@
 # What to wake somebody for (page) and what to look at by day (ticket). Every alert says what to do.
-# Jobs are named after the daemons, as in prometheus.yml.
+# Jobs are named after the daemons, as in prometheus.yml. Name the job "member" if its targets are
+# `quartet member` processes or the gateways of `quartet up`.
 groups:
   - name: quartet
     rules:
@@ -11,14 +12,14 @@ groups:
           summary: No member leads, so nothing can be written
           action: See which consensusd do not answer and start them. If most disks are lost for good, `quartet member recover` goes on with one member.
       - alert: QuartetQuorumLost
-        expr: count(up{job="consensusd"} == 1) <= count(up{job="consensusd"}) / 2
+        expr: count(up{job=~"consensusd|member"} == 1) <= count(up{job=~"consensusd|member"}) / 2
         for: 30s
         labels: {severity: page}
         annotations:
           summary: "Only {{ $value }} consensusd answer, which is no majority"
           action: Start those that are down.
       - alert: QuartetDaemonDown
-        expr: up{job=~"consensusd|stored|leased|gatewayd"} == 0
+        expr: up{job=~"consensusd|stored|leased|gatewayd|member"} == 0
         for: 2m
         labels: {severity: ticket}
         annotations:
@@ -45,7 +46,7 @@ groups:
           summary: "{{ $value }} added members do not vote yet: {{ $labels.reason }}"
           action: "`quartet status` says more. If one was added by mistake, remove it; it costs nothing meanwhile."
       - alert: QuartetSlowLog
-        expr: histogram_quantile(0.99, sum by (instance, le) (rate(quartet_consensusd_append_seconds_bucket[5m]))) > 0.1
+        expr: histogram_quantile(0.99, sum by (instance, member, le) (rate(quartet_consensusd_append_seconds_bucket[5m]))) > 0.1
         for: 10m
         labels: {severity: ticket}
         annotations:

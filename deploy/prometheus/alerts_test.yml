@@ -32,6 +32,25 @@ tests:
         exp_alerts:
           - exp_labels: {severity: page}
             exp_annotations: {summary: "Only 1 consensusd answer, which is no majority", action: Start those that are down.}
+  - name: two of three compact members are down
+    interval: 10s
+    input_series:
+      - {series: 'up{job="member", instance="a"}', values: '1x30'}
+      - {series: 'up{job="member", instance="b"}', values: '0x30'}
+      - {series: 'up{job="member", instance="c"}', values: '1x18 0x12'}
+    alert_rule_test:
+      - eval_time: 3m
+        alertname: QuartetDaemonDown
+        exp_alerts:
+          - exp_labels: {severity: ticket, job: member, instance: b}
+            exp_annotations:
+              summary: member b does not answer
+              action: Start it again, before another one of its kind fails. If its disk is lost, `quartet member replace`.
+      - eval_time: 4m
+        alertname: QuartetQuorumLost
+        exp_alerts:
+          - exp_labels: {severity: page}
+            exp_annotations: {summary: "Only 1 consensusd answer, which is no majority", action: Start those that are down.}
   - name: one member was added and never started, another one becomes a voter
     interval: 1m
     input_series:

@@ -27,7 +27,13 @@ func TestAlertsAndDashboardsAskForWhatIsThere(t *testing.T) {
 	if testing.Short() || harness.Instrumented {
 		t.Skip("a cluster has the same metrics with -short and with the race detector")
 	}
-	there := scrape(t)
+	for _, kind := range []harness.Kind{harness.Compact, harness.Up, harness.Split} {
+		t.Run(string(kind), func(t *testing.T) { checkExpressions(t, scrape(t, kind)) })
+	}
+}
+
+// checkExpressions checks that the alerts and dashboards use only the given sample names.
+func checkExpressions(t *testing.T, there map[string]bool) {
 	asked := 0
 	for from, expr := range expressions(t) {
 		for _, name := range names(expr) {
@@ -58,14 +64,14 @@ func TestAlertsFire(t *testing.T) {
 }
 
 // scrape returns the names of all samples of a cluster's four daemons.
-func scrape(t *testing.T) map[string]bool {
+func scrape(t *testing.T, kind harness.Kind) map[string]bool {
 	dir := t.TempDir()
 	for _, daemon := range []string{"consensusd", "stored", "leased"} {
 		t.Setenv("QUARTET_"+strings.ToUpper(daemon)+"_METRICS_LISTEN", "unix:"+filepath.Join(dir, daemon))
 	}
 	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
 	defer cancel()
-	c, err := harness.Start(ctx, harness.Options{Kind: harness.Split, Binaries: harness.NewBinaries(filepath.Join(dir, "bin")), Members: 1})
+	c, err := harness.Start(ctx, harness.Options{Kind: kind, Binaries: harness.NewBinaries(filepath.Join(dir, "bin")), Members: 1})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -88,8 +94,10 @@ func scrape(t *testing.T) map[string]bool {
 			}
 		}
 	}
-	for _, daemon := range []string{"consensusd", "stored", "leased"} {
-		read("unix", filepath.Join(dir, daemon))
+	if kind == harness.Split {
+		for _, daemon := range []string{"consensusd", "stored", "leased"} {
+			read("unix", filepath.Join(dir, daemon))
+		}
 	}
 	read("tcp", strings.TrimPrefix(c.Endpoints()[0], "http://"))
 	return names
