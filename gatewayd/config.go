@@ -11,6 +11,8 @@ import (
 	"github.com/spf13/pflag"
 	"golang.org/x/crypto/bcrypt"
 
+	"go.etcd.io/etcd/client/pkg/v3/tlsutil"
+
 	"github.com/quartet-kv/quartet/gatewayd/internal/guard"
 	"github.com/quartet-kv/quartet/services/budget"
 )
@@ -194,12 +196,18 @@ func (c *Config) Validate() error {
 	if c.BcryptCost < bcrypt.MinCost || c.BcryptCost > bcrypt.MaxCost {
 		refuse("bcrypt-cost", c.BcryptCost, fmt.Sprintf("use %d to %d", bcrypt.MinCost, bcrypt.MaxCost))
 	}
+	anySecure := false
 	for flag, addrs := range map[string][]string{"client-listen": c.ClientListen, "client-http-listen": c.ClientHTTPListen, "listen-metrics-urls": c.MetricsListen, "console-listen": c.ConsoleListen} {
 		for _, a := range addrs {
-			if _, _, err := listenAddress(a, c.TLS.on()); err != nil {
+			_, secure, err := listenAddress(a, c.TLS.on())
+			if err != nil {
 				refuse(flag, a, err.Error())
 			}
+			anySecure = anySecure || secure
 		}
+	}
+	if anySecure {
+		all = append(all, c.TLS.checkFiles())
 	}
 	for _, u := range c.AdvertiseClientURLs {
 		if !isClientURL(u) {
@@ -213,7 +221,7 @@ func (c *Config) Validate() error {
 		least int64
 	}{
 		{"max-request-bytes", int64(c.RequestBytesMax), 1},
-		{"max-txn-ops", int64(c.TxnOpsMax), 1},
+		{"max-txn-ops", int64(c.TxnOpsMax), 0},
 		{"max-concurrent-streams", int64(c.ConcurrentStreamsMax), 1},
 		{"memory-budget", c.MemoryBudget, 0},
 		{"watch-ring-bytes", shares.ring, 0},
@@ -223,7 +231,7 @@ func (c *Config) Validate() error {
 		{"request-timeout", int64(c.RequestTimeout), 0},
 		{"grpc-keepalive-min-time", int64(c.PingIntervalMin), 0},
 		{"grpc-keepalive-interval", int64(c.KeepaliveInterval), int64(time.Second)},
-		{"grpc-keepalive-timeout", int64(c.KeepaliveTimeout), int64(time.Second)},
+		{"grpc-keepalive-timeout", int64(c.KeepaliveTimeout), 1},
 		{"max-connection-age", int64(c.ConnectionAgeMax), 0},
 		{"auth-token-ttl", int64(c.AuthTokenTTL), int64(time.Second)},
 		{"watch-progress-notify-interval", int64(c.WatchProgressInterval), int64(100 * time.Millisecond)},
@@ -232,14 +240,28 @@ func (c *Config) Validate() error {
 			refuse(limit.flag, limit.value, fmt.Sprintf("use at least %d", limit.least))
 		}
 	}
-	if c.RequestBytesMax > requestBytesCeiling {
-		refuse("max-request-bytes", c.RequestBytesMax, fmt.Sprintf("use at most %d", requestBytesCeiling))
+	if c.RequestBytesMax > RequestBytesCeiling {
+		refuse("max-request-bytes", c.RequestBytesMax, fmt.Sprintf("use at most %d", RequestBytesCeiling))
 	}
 	return errors.Join(all...)
 }
 
-// requestBytesCeiling leaves a command room in a message between daemons.
-const requestBytesCeiling = 32 << 20
+// RequestBytesCeiling is the largest valid RequestBytesMax. A command must fit in a message between daemons.
+const RequestBytesCeiling = 32 << 20
+
+// checkFiles reads the files that a listener with TLS needs.
+func (t *TLS) checkFiles() (err error) {
+	switch {
+	case t.CertFile != "" && t.KeyFile != "":
+		_, err = t.ServerConfig()
+	case t.TrustedCAFile != "": // the certificate of --auto-tls may not exist yet
+		_, err = tlsutil.NewCertPool([]string{t.TrustedCAFile})
+	}
+	if err != nil {
+		return fmt.Errorf("TLS for clients (--cert-file, --key-file, --trusted-ca-file): %w", err)
+	}
+	return nil
+}
 
 func isClientURL(s string) bool {
 	u, err := url.Parse(s)

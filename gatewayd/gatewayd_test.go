@@ -428,7 +428,7 @@ func TestReadySaysWhatIsMissing(t *testing.T) {
 
 func TestConfigNamesEveryViolation(t *testing.T) {
 	c := gatewayd.DefaultConfig()
-	c.ClientListen, c.TxnOpsMax, c.RequestBytesMax, c.ElectionTimeout, c.AdvertiseClientURLs = nil, 0, 64<<20, 0, []string{"host:1", "ftp://host:1", "http://host"}
+	c.ClientListen, c.TxnOpsMax, c.RequestBytesMax, c.ElectionTimeout, c.AdvertiseClientURLs = nil, -1, 64<<20, 0, []string{"host:1", "ftp://host:1", "http://host"}
 	err := c.Validate()
 	for _, flag := range []string{"--client-listen", "--consensus", "--max-txn-ops", "--max-request-bytes", "--election-timeout", "--advertise-client-urls=host:1", "--advertise-client-urls=ftp:", "--advertise-client-urls=http://host"} {
 		if err == nil || !strings.Contains(err.Error(), flag) {

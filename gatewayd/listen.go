@@ -109,9 +109,10 @@ func (t *TLS) make(hosts []string) (remove func() error, err error) {
 // front is one listening address.
 type front struct {
 	net.Listener
-	secure bool
-	grpc   bool
-	http   bool
+	// secure and plain are both set if the address is given with https and with http.
+	secure, plain bool
+	grpc          bool
+	http          bool
 	// metrics: http is about metrics and health alone.
 	metrics bool
 	// console: http is the page.
@@ -158,7 +159,7 @@ func hostIP() net.IP {
 
 // open makes the port; the lines of what it does not serve are closed.
 func (f *front) open(t *TLS, log *slog.Logger) error {
-	config := port.Config{Plain: !f.secure, Log: log}
+	config := port.Config{Plain: f.plain, Log: log}
 	if f.secure {
 		var err error
 		if config.TLS, err = t.ServerConfig(); err != nil {
@@ -206,6 +207,7 @@ func listenAddress(s string, certificate bool) (addr string, secure bool, err er
 func (g *Gatewayd) listen() error {
 	var hosts []string
 	open := func(addrs []string, f front) error {
+		opened := make(map[string]*front)
 		for _, s := range addrs {
 			addr, secure, err := listenAddress(s, g.config.TLS.on())
 			if err != nil {
@@ -215,21 +217,24 @@ func (g *Gatewayd) listen() error {
 			if f.metrics {
 				kind = socket.Metrics
 			}
-			l, err := daemon.ListenFor(kind, addr, g.log)
-			if err != nil {
-				return err
+			one := opened[addr]
+			if one == nil || strings.HasSuffix(addr, ":0") { // port 0 is a different port each time
+				one = new(f)
+				if one.Listener, err = daemon.ListenFor(kind, addr, g.log); err != nil {
+					return err
+				}
+				opened[addr] = one
+				g.fronts = append(g.fronts, one)
+				hosts = append(hosts, addr)
 			}
+			one.secure, one.plain = one.secure || secure, one.plain || !secure
 			switch {
 			case secure || f.metrics:
 			case g.config.TLS.ClientCertAuth || g.config.TLS.TrustedCAFile != "":
 				g.log.Warn("this address has no TLS, so it asks nobody for a certificate; use https", "addr", s)
-			case !daemon.OnlyHere(l.Addr()):
-				g.log.Warn("other machines reach this gateway without TLS; give --cert-file and --key-file", "addr", l.Addr().String())
+			case !daemon.OnlyHere(one.Addr()):
+				g.log.Warn("other machines reach this gateway without TLS; give --cert-file and --key-file", "addr", one.Addr().String())
 			}
-			one := f
-			one.Listener, one.secure = l, secure
-			g.fronts = append(g.fronts, &one)
-			hosts = append(hosts, addr)
 		}
 		return nil
 	}
