@@ -1,45 +1,70 @@
 package etcdflags
 
 import (
-	"fmt"
+	"cmp"
 	"math"
-	"strconv"
 	"time"
+
+	"golang.org/x/crypto/bcrypt"
+
+	"github.com/quartet-kv/quartet/gatewayd"
 )
 
-// clients reads what is about calls of clients.
-func (c *Config) clients() (problems []error) {
+const (
+	progressIntervalMin  = 100 * time.Millisecond // of etcd
+	keepaliveIntervalMin = time.Second            // of gRPC
+	txnOpsCeiling        = 1 << 26                // more operations than the largest request can hold
+)
+
+// clients reads the settings for client requests. c.Gateway holds the defaults, which replace
+// the values that etcd treats as unset.
+func (c *Config) clients() {
 	g := &c.Gateway
-	number := func(flag string, unit time.Duration, least int64) int64 {
-		return c.number(flag, unit, least, &problems)
-	}
-	duration := func(flag string, least time.Duration) time.Duration {
-		d, err := time.ParseDuration(c.values[flag])
-		if err != nil || d < least {
-			problems = append(problems, fmt.Errorf("--%s=%s: must be a duration of %v or more", flag, c.values[flag], least))
+	c.requestLimits()
+	c.authentication()
+	if d := c.duration("watch-progress-notify-interval"); d > 0 {
+		g.WatchProgressInterval = max(d, progressIntervalMin)
+		if d < progressIntervalMin {
+			c.warn("--watch-progress-notify-interval=%v is below the minimum; using %v", d, progressIntervalMin)
 		}
-		return d
 	}
-	g.RequestBytesMax = int(number("max-request-bytes", 1, 1))
-	g.TxnOpsMax = int(number("max-txn-ops", 1, 1))
-	g.ConcurrentStreamsMax = uint32(min(number("max-concurrent-streams", 1, 1), math.MaxUint32))
-	g.WatchProgressInterval = duration("watch-progress-notify-interval", 100*time.Millisecond)
-	g.PingIntervalMin = duration("grpc-keepalive-min-time", 0)
-	g.KeepaliveInterval = duration("grpc-keepalive-interval", time.Second)
-	g.KeepaliveTimeout = duration("grpc-keepalive-timeout", time.Second)
-	g.AuthToken, g.AuthTokenTTL = c.values["auth-token"], time.Duration(number("auth-token-ttl", time.Second, 1))
-	g.BcryptCost = int(number("bcrypt-cost", 1, 1))
+	g.PingIntervalMin = max(0, c.duration("grpc-keepalive-min-time"))
+	if interval, timeout := c.duration("grpc-keepalive-interval"), c.duration("grpc-keepalive-timeout"); interval > 0 && timeout > 0 {
+		g.KeepaliveInterval, g.KeepaliveTimeout = max(interval, keepaliveIntervalMin), timeout
+	}
 	g.CORS, g.HostWhitelist = c.list("cors"), c.list("host-whitelist")
-	g.ExtensiveMetrics, g.Profiles, g.WithoutJSON = c.values["metrics"] == "extensive", c.on("enable-pprof"), !c.on("enable-grpc-gateway")
+	g.ExtensiveMetrics, g.WithoutJSON = c.values["metrics"] == "extensive", !c.on("enable-grpc-gateway")
+	g.Profiles = c.on("enable-pprof")
 	g.ElectionTimeout = c.Election
-	return problems
 }
 
-// number reads a whole number of units.
-func (c *Config) number(flag string, unit time.Duration, least int64, problems *[]error) int64 {
-	n, err := strconv.ParseInt(c.values[flag], 10, 64)
-	if err != nil || n < least {
-		*problems = append(*problems, fmt.Errorf("--%s=%s: must be a whole number, %d or more", flag, c.values[flag], least))
+func (c *Config) requestLimits() {
+	g := &c.Gateway
+	switch n := c.integer("max-request-bytes"); {
+	case n == 0:
+		c.warn("--max-request-bytes=0 would reject every write; using the default, %d", g.RequestBytesMax)
+	case n > gatewayd.RequestBytesCeiling:
+		g.RequestBytesMax = gatewayd.RequestBytesCeiling
+		c.warn("--max-request-bytes=%d is above Quartet's maximum; requests larger than %d bytes are rejected", n, g.RequestBytesMax)
+	default:
+		g.RequestBytesMax = int(n)
 	}
-	return n * int64(unit)
+	g.TxnOpsMax = int(min(c.integer("max-txn-ops"), txnOpsCeiling))
+	g.ConcurrentStreamsMax = cmp.Or(uint32(min(c.integer("max-concurrent-streams"), math.MaxUint32)), g.ConcurrentStreamsMax)
+}
+
+func (c *Config) authentication() {
+	g := &c.Gateway
+	if token := c.values["auth-token"]; token != "" {
+		g.AuthToken = token
+	} else {
+		c.warn("--auth-token is empty, which disables password logins in etcd; Quartet issues simple tokens; " +
+			"create users with --no-password to allow only certificates")
+	}
+	g.AuthTokenTTL = cmp.Or(c.units("auth-token-ttl", time.Second), g.AuthTokenTTL)
+	if cost := c.integer("bcrypt-cost"); cost >= int64(bcrypt.MinCost) && cost <= int64(bcrypt.MaxCost) {
+		g.BcryptCost = int(cost)
+	} else {
+		c.warn("--bcrypt-cost=%d is outside %d to %d; using the default, %d", cost, bcrypt.MinCost, bcrypt.MaxCost, g.BcryptCost)
+	}
 }

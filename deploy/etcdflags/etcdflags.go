@@ -2,8 +2,9 @@
 // can stand where etcd stood: the same flags in both spellings, the same
 // ETCD_* environment, the same defaults and the same complaints.
 //
-// Every flag of etcd is known here. It is used, or ignored and said so in the
-// log, or refused when a user would rely on something that Quartet does not do.
+// Every flag of etcd 3.4 to 3.7 is known here. A configuration that one of these versions starts
+// with is accepted, unless the member could not do its job: the v2 proxy, and a first start
+// through etcd's discovery service, are refused.
 package etcdflags
 
 import (
@@ -11,6 +12,8 @@ import (
 	"errors"
 	"fmt"
 	"math"
+	"slices"
+	"strconv"
 	"strings"
 	"time"
 
@@ -66,17 +69,19 @@ type Member struct {
 // Flags registers every flag of etcd on fs.
 type Flags struct{ fs *pflag.FlagSet }
 
-// Register adds etcd's flags to fs and returns what reads them later.
+// Register adds etcd's flags to fs and returns what reads them later. Values other than Booleans are
+// kept as text, so that Config can report all invalid values together.
 func Register(fs *pflag.FlagSet) *Flags {
 	for _, f := range table {
-		usage := map[kind]string{used: cmp.Or(usages[f.name], logUsages[f.name]), ignored: "without effect in Quartet", refused: "not supported"}[f.kind]
 		if f.boolean {
-			fs.Bool(f.name, f.value == "true", usage)
+			fs.Bool(f.name, f.value == "true", usage(f))
 		} else {
-			fs.String(f.name, f.value, usage)
+			fs.String(f.name, f.value, usage(f))
 		}
-		if f.kind != used {
-			_ = fs.MarkHidden(f.name)
+		set := fs.Lookup(f.name)
+		set.Hidden = f.kind != used
+		if f.kind == obsolete {
+			set.NoOptDefVal = "true"
 		}
 	}
 	fs.SetNormalizeFunc(func(_ *pflag.FlagSet, name string) pflag.NormalizedName {
@@ -88,188 +93,122 @@ func Register(fs *pflag.FlagSet) *Flags {
 // experimental is in front of the names that many flags had until etcd 3.6.
 const experimental = "experimental-"
 
-var usages = map[string]string{
-	"name":                           "name of this member",
-	"data-dir":                       "data directory; <name>.etcd when empty",
-	"listen-client-urls":             "URLs to listen on for clients",
-	"advertise-client-urls":          "URLs that clients are told of",
-	"listen-peer-urls":               "URLs to listen on for the other members",
-	"initial-advertise-peer-urls":    "URLs that the other members reach this one at",
-	"initial-cluster":                "name=URL of every member, comma-separated",
-	"initial-cluster-state":          "new or existing",
-	"discovery-srv":                  "DNS domain whose SRV records name the members, in place of --initial-cluster",
-	"discovery-srv-name":             "suffix of the service's name in those records",
-	"snapshot-catchup-entries":       "entries of the log that are kept for members that are behind, at least",
-	"force-new-cluster":              "make a cluster of one of this member's data; writes may be lost",
-	"max-learners":                   "most learners that wait to be promoted by hand",
-	"strict-reconfig-check":          "refuse membership changes that could cost the quorum",
-	"initial-cluster-token":          "token that tells clusters apart",
-	"heartbeat-interval":             "milliseconds between heartbeats",
-	"election-timeout":               "milliseconds without a leader before an election",
-	"corrupt-check-time":             "time between comparisons of all keys with other members; 0 is never",
-	"quota-backend-bytes":            "most bytes of keys and their history before the NOSPACE alarm; 0 is no bound",
-	"auto-compaction-mode":           "periodic or revision",
-	"auto-compaction-retention":      "history to keep: hours or a duration if periodic, else revisions; 0 keeps all",
-	"max-request-bytes":              "largest request",
-	"max-txn-ops":                    "most operations in a transaction",
-	"watch-progress-notify-interval": "time between progress notifications",
-	"listen-metrics-urls":            "further URLs for metrics and health checks",
-	"listen-client-http-urls":        "URLs for JSON and plain HTTP; --listen-client-urls serves gRPC alone then",
-	"cors":                           "origins that browsers may call from",
-	"host-whitelist":                 "host names that HTTP requests without TLS may be for",
-	"version":                        "print the version and exit",
-	"config-file":                    "etcd's configuration file; no other flag or variable of etcd counts beside it",
-	"auth-token":                     "kind of tokens: simple, or jwt,sign-method=...,priv-key=...,pub-key=...,ttl=...",
-	"auth-token-ttl":                 "seconds that simple tokens live",
-	"bcrypt-cost":                    "cost of hashing a new password",
-	"max-concurrent-streams":         "most calls under way on one connection",
-	"grpc-keepalive-min-time":        "least time between pings of a client",
-	"grpc-keepalive-interval":        "time after which a silent client is pinged",
-	"grpc-keepalive-timeout":         "time that a pinged client has to answer",
-	"enable-grpc-gateway":            "serve the API in JSON",
-	"enable-pprof":                   "serve Go's profiles under /debug/pprof",
-	"metrics":                        "basic or extensive; the latter measures how long calls take",
-
-	"enable-distributed-tracing":        "send traces to an OpenTelemetry collector",
-	"distributed-tracing-address":       "the collector, which speaks OTLP over gRPC",
-	"distributed-tracing-service-name":  "service that the traces are of; the same for all members",
-	"distributed-tracing-instance-id":   "this member in traces; its name when empty",
-	"distributed-tracing-sampling-rate": "requests in a million that are traced though no client asks for it",
-
-	"auto-tls":                          "make a certificate towards clients",
-	"cert-file":                         "certificate towards clients",
-	"key-file":                          "key of --cert-file",
-	"trusted-ca-file":                   "authority of clients' certificates",
-	"client-cert-auth":                  "demand certificates from clients",
-	"client-crl-file":                   "list of revoked client certificates, in DER",
-	"client-cert-allowed-hostname":      "names of which a client's certificate must have one",
-	"cipher-suites":                     "cipher suites for TLS 1.2",
-	"tls-min-version":                   "TLS1.2 or TLS1.3",
-	"tls-max-version":                   "TLS1.2 or TLS1.3; empty is the highest",
-	"self-signed-cert-validity":         "years that a made certificate is valid for",
-	"peer-auto-tls":                     "make a certificate towards the other members",
-	"peer-cert-file":                    "certificate towards the other members",
-	"peer-key-file":                     "key of --peer-cert-file",
-	"peer-client-cert-file":             "certificate for calls to other members, if another one",
-	"peer-client-key-file":              "key of --peer-client-cert-file",
-	"peer-client-cert-auth":             "demand certificates from the other members",
-	"peer-trusted-ca-file":              "authority of the other members' certificates",
-	"peer-crl-file":                     "list of revoked certificates of members, in DER",
-	"peer-cert-allowed-cn":              "common names that members' certificates may have",
-	"peer-cert-allowed-hostname":        "names of which a member's certificate must have one",
-	"peer-skip-client-san-verification": "let members call from elsewhere than their certificates say",
-}
-
 // Config reads the flags and their ETCD_* twins in environ (as os.Environ
 // gives it), or the configuration file. It returns every violation at once.
+// The error wraps a *UsageError if a value on the command line is malformed.
 func (f *Flags) Config(environ []string) (Config, error) {
 	c := Config{values: make(map[string]string), Gateway: gatewayd.DefaultConfig()}
-	own, problems := f.environment(environ)
+	onCommandLine := make(map[string]bool)
+	f.fs.Visit(func(set *pflag.Flag) { onCommandLine[set.Name] = true })
+	problems := f.ownEnvironment(environ)
+	warnings, invalid := f.etcdEnvironment(environ)
 	if path := f.fs.Lookup("config-file").Value.String(); path != "" {
-		c.WithoutEffect, problems = f.file(path)
+		clear(onCommandLine)
+		problems = append(problems, f.file(path, &c)...)
+	} else {
+		c.Warnings, problems = warnings, append(problems, invalid...)
 	}
-	problems = append(problems, own...)
 	for _, row := range table {
 		set := f.fs.Lookup(row.name)
-		v := set.Value.String()
-		c.values[row.name] = v
+		v, err := row.canonical(set.Value.String())
 		switch {
-		case row.kind == ignored && set.Changed:
-			c.WithoutEffect = append(c.WithoutEffect, "--"+row.name+"="+v)
-		case row.kind == refused && v != row.value:
-			problems = append(problems, fmt.Errorf("--%s=%s: Quartet asks no discovery service; name the members with --initial-cluster, or let DNS do it with --discovery-srv", row.name, v))
+		case err != nil && onCommandLine[row.name]:
+			problems = append(problems, &UsageError{err})
+		case err != nil && row.kind == used:
+			problems = append(problems, err)
+		case row.kind != used && set.Changed:
+			// An invalid value is no error here: some version of etcd ignores this variable or key.
+			c.WithoutEffect = append(c.WithoutEffect, describe(set))
 		}
+		if err != nil {
+			v = row.value // avoids further errors with the same cause
+		}
+		c.values[row.name] = v
 	}
 	problems = append(problems, c.addresses()...)
 	problems = append(problems, c.logging()...)
 	problems = append(problems, c.timing()...)
+	c.storage()
 	problems = append(problems, c.tracing()...)
+	problems = append(problems, c.unsupported()...)
 	problems = append(problems, c.cluster()...)
-	problems = append(problems, c.clients()...)
-	problems = append(problems, c.security()...)
+	c.clients()
+	console := f.fs.Lookup("console-listen")
+	problems = append(problems, c.security(console != nil && console.Changed)...)
 	return c, errors.Join(problems...)
 }
 
-// environment sets flags that were not given from ETCD_*, and Quartet's own from
-// QUARTET_MEMBER_*. As in etcd, a variable of etcd beside its flag is an error:
-// one of the two is not what was meant.
-func (f *Flags) environment(environ []string) (own, etcds []error) {
-	env := make(map[string]string)
-	for _, kv := range environ {
-		if k, v, ok := strings.Cut(kv, "="); ok {
-			env[strings.Replace(k, "ETCD_EXPERIMENTAL_", "ETCD_", 1)] = v
-		}
+// describe returns a flag with its value for the log, without secrets.
+func describe(set *pflag.Flag) string {
+	v := set.Value.String()
+	if v != "" && slices.Contains([]string{"discovery", "discovery-password", "discovery-token"}, set.Name) {
+		v = "(hidden)"
 	}
-	f.fs.VisitAll(func(set *pflag.Flag) {
-		prefix, problems := "ETCD_", &etcds
-		if isOwn(set.Name) {
-			prefix, problems = "QUARTET_MEMBER_", &own
-		}
-		key := prefix + strings.ToUpper(strings.ReplaceAll(set.Name, "-", "_"))
-		v := env[key]
-		switch {
-		case v == "" || set.Changed && isOwn(set.Name):
-		case set.Changed:
-			*problems = append(*problems, fmt.Errorf("--%s: conflicting environment variable %s is shadowed by the flag; unset one of them", set.Name, key))
-		default:
-			if err := f.fs.Set(set.Name, v); err != nil {
-				*problems = append(*problems, fmt.Errorf("%s=%s: %w", key, v, err))
-			}
-		}
-	})
-	return own, etcds
+	return "--" + set.Name + "=" + v
 }
 
-func (c *Config) addresses() (problems []error) {
-	c.Name, c.DataDir, c.Token = c.values["name"], c.values["data-dir"], c.values["initial-cluster-token"]
-	c.WALDir = c.values["wal-dir"]
-	if c.DataDir == "" {
-		c.DataDir = c.Name + ".etcd"
-	}
-	read := func(flag string, listen bool) (urls, addrs []string) {
-		urls, addrs, err := parseURLs(flag, c.values[flag], listen)
-		if err != nil {
-			problems = append(problems, err)
-		}
-		return urls, addrs
-	}
-	_, c.ListenPeer = read("listen-peer-urls", true)
-	g := &c.Gateway
-	for flag, urls := range map[string]*[]string{
-		"listen-client-urls": &g.ClientListen, "listen-client-http-urls": &g.ClientHTTPListen, "listen-metrics-urls": &g.MetricsListen,
-	} {
-		*urls, _ = read(flag, true)
-	}
-	g.AdvertiseClientURLs, _ = read("advertise-client-urls", false)
-	c.AdvertisePeer, _ = read("initial-advertise-peer-urls", false)
-	return problems
+func (c *Config) warn(format string, args ...any) {
+	c.Warnings = append(c.Warnings, fmt.Sprintf(format, args...))
 }
+
+const (
+	electionTimeoutMin = 10 * time.Millisecond // of gatewayd and leased
+	electionTimeoutMax = 50 * time.Second      // of etcd
+	electionTicksMax   = 1000                  // heartbeats per election timeout, of consensusd
+)
 
 func (c *Config) timing() (problems []error) {
-	number := func(flag string, unit time.Duration, least int64) int64 {
-		return c.number(flag, unit, least, &problems)
+	c.Heartbeat, c.Election = c.units("heartbeat-interval", time.Millisecond), c.units("election-timeout", time.Millisecond)
+	heartbeat, election := c.values["heartbeat-interval"], c.values["election-timeout"]
+	if c.Heartbeat == 0 {
+		problems = append(problems, errors.New("--heartbeat-interval=0: must be at least 1 millisecond"))
 	}
-	c.Heartbeat = time.Duration(number("heartbeat-interval", time.Millisecond, 1))
-	c.Election = time.Duration(number("election-timeout", time.Millisecond, 1))
-	c.TailEntries = number("snapshot-catchup-entries", 1, 0)
-	c.LearnersMax = int(number("max-learners", 1, 0))
-	c.QuotaBytes = max(0, number("quota-backend-bytes", 1, math.MinInt64)) // etcd takes less than 0 for no bound
+	if c.Election/5 < c.Heartbeat {
+		problems = append(problems, fmt.Errorf("--election-timeout=%s: should be at least as 5 times as --heartbeat-interval=%s", election, heartbeat))
+	}
+	if c.Election > electionTimeoutMax {
+		problems = append(problems, fmt.Errorf("--election-timeout=%s: is too long, and should be set less than %d", election, electionTimeoutMax.Milliseconds()))
+	}
+	if problems != nil {
+		return problems
+	}
+	if c.Election < electionTimeoutMin {
+		c.Election = electionTimeoutMin
+		c.warn("--election-timeout=%s is below the minimum; using %v", election, c.Election)
+	}
+	if c.Election/c.Heartbeat > electionTicksMax {
+		c.Heartbeat = c.Election / electionTicksMax
+		c.warn("--heartbeat-interval=%s is less than 1/%d of the election timeout; using %v", heartbeat, electionTicksMax, c.Heartbeat)
+	}
+	return nil
+}
+
+// storage reads the limits of the log and the store. The daemons validate them.
+func (c *Config) storage() {
+	c.TailEntries = c.integer("snapshot-catchup-entries")
+	c.LearnersMax = int(min(c.integer("max-learners"), math.MaxInt32))
+	c.QuotaBytes = max(0, c.integer("quota-backend-bytes")) // a negative quota disables the limit
+	c.CorruptCheck = max(0, c.duration("corrupt-check-time"))
 	c.Compaction, c.Retention = c.values["auto-compaction-mode"], c.values["auto-compaction-retention"]
-	if c.Election < 5*c.Heartbeat {
-		problems = append(problems, fmt.Errorf("--election-timeout=%s: should be at least as 5 times as --heartbeat-interval=%s", c.values["election-timeout"], c.values["heartbeat-interval"]))
+	switch d, err := time.ParseDuration(c.Retention); {
+	case err != nil: // a number of hours or revisions
+		const hoursMax = math.MaxInt64 / int64(time.Hour)
+		if n, err := strconv.ParseInt(c.Retention, 10, 64); err == nil && n > hoursMax && c.Compaction == "periodic" {
+			c.Retention = strconv.FormatInt(hoursMax, 10)
+		}
+	case d == 0:
+		c.Retention = "0"
+	case d < 0:
+		c.warn("--auto-compaction-retention=%s is negative; automatic compaction is off", c.Retention)
+		c.Retention = "0"
+	case c.Compaction == "revision":
+		c.warn("--auto-compaction-retention=%s is a duration, but the mode is revision; as in etcd, this keeps %d revisions, one per nanosecond", c.Retention, d)
+		c.Retention = strconv.FormatInt(int64(d), 10)
 	}
-	if c.Election > 50*time.Second {
-		problems = append(problems, fmt.Errorf("--election-timeout=%s: is too long, and should be set less than 50000", c.values["election-timeout"]))
-	}
-	var err error
-	if c.CorruptCheck, err = time.ParseDuration(c.values["corrupt-check-time"]); err != nil || c.CorruptCheck < 0 {
-		problems = append(problems, fmt.Errorf("--corrupt-check-time=%s: must be a duration such as 1h, or 0", c.values["corrupt-check-time"]))
-	}
-	return problems
 }
 
 func (c *Config) tracing() (problems []error) {
-	samples := c.number("distributed-tracing-sampling-rate", 1, 0, &problems)
+	samples := c.integer("distributed-tracing-sampling-rate")
 	if c.values["enable-distributed-tracing"] != "true" {
 		return problems
 	}

@@ -17,7 +17,7 @@ func parse(t *testing.T, environ []string, args ...string) (etcdflags.Config, er
 	t.Helper()
 	fs := pflag.NewFlagSet("member", pflag.ContinueOnError)
 	f := etcdflags.Register(fs)
-	if err := fs.Parse(args); err != nil {
+	if err := fs.Parse(etcdflags.NormalizeArgs(fs, args)); err != nil {
 		return etcdflags.Config{}, err
 	}
 	return f.Config(environ)
@@ -82,12 +82,12 @@ func TestExperimentalNames(t *testing.T) {
 }
 
 func TestEveryViolationAtOnce(t *testing.T) {
-	_, err := parse(t, nil, "--discovery-token=x", "--election-timeout=100", "--listen-client-urls=ftp://127.0.0.1:1",
-		"--listen-peer-urls=http://example.com:1", "--initial-cluster-state=odd", "--initial-cluster=other=http://127.0.0.1:1", "--max-txn-ops=0", "--log-level=loud")
+	_, err := parse(t, nil, "--proxy=on", "--election-timeout=100", "--listen-client-urls=ftp://127.0.0.1:1",
+		"--listen-peer-urls=http://example.com:1", "--initial-cluster-state=odd", "--initial-cluster=other=http://127.0.0.1:1", "--max-txn-ops=-1", "--log-level=loud")
 	if err == nil {
 		t.Fatal("accepted")
 	}
-	for _, want := range []string{"--discovery-token=x", "--election-timeout=100", "ftp://", "expected IP", "--initial-cluster-state=odd", "couldn't find local name", "--max-txn-ops=0", "--log-level=loud"} {
+	for _, want := range []string{"--proxy=on", "--election-timeout=100", "ftp://", "expected IP", "--initial-cluster-state=odd", "couldn't find local name", "--max-txn-ops=-1", "--log-level=loud"} {
 		if !strings.Contains(err.Error(), want) {
 			t.Errorf("%q is not named in:\n%v", want, err)
 		}
@@ -133,9 +133,9 @@ func TestSecurityFlags(t *testing.T) {
 		{"--listen-client-urls=https://127.0.0.1:2379"},
 		{peers, "--peer-cert-file=c", "--peer-key-file=d"}, // others do not use https
 		{peers, "--initial-advertise-peer-urls=https://127.0.0.1:2380"},
-		{"--cert-file=a"},
+		{"--listen-client-urls=https://127.0.0.1:2379", "--cert-file=a"},
 		{"--cipher-suites=none"},
-		{"--self-signed-cert-validity=0"},
+		{"--auto-tls", "--self-signed-cert-validity=0"},
 	} {
 		if _, err := parse(t, nil, args...); err == nil {
 			t.Errorf("%v is accepted", args)
@@ -192,7 +192,7 @@ func TestConfigurationFile(t *testing.T) {
 	if c.PeerTLS == nil || c.PeerTLS.KeyFile != "p.key" || !slices.Equal(c.PeerTLS.AllowedCNs, []string{"x", "y"}) {
 		t.Errorf("between members: %+v", c.PeerTLS)
 	}
-	for _, want := range []string{"--heartbeat-interval=7 beside --config-file", "--data-dir=/elsewhere beside --config-file", "max-snapshots", "--snapshot-count=10000"} {
+	for _, want := range []string{"--heartbeat-interval=7 beside --config-file", "--data-dir=/elsewhere beside --config-file", "--max-snapshots=5", "--snapshot-count=10000"} {
 		if !slices.Contains(c.WithoutEffect, want) {
 			t.Errorf("%q is not in %q", want, c.WithoutEffect)
 		}
@@ -200,12 +200,12 @@ func TestConfigurationFile(t *testing.T) {
 }
 
 func TestConfigurationFileWithMistakes(t *testing.T) {
-	path := writeFile(t, "nane: x\ncert-file: a\ndiscovery-config: {token: x}\nmax-txn-ops: none\n")
+	path := writeFile(t, "enable-pprof: maybe\npeer-transport-security: true\ndiscovery-config: {token: x}\nmax-txn-ops: none\ncors: [[a]]\n")
 	_, err := parse(t, nil, "--config-file="+path)
 	if err == nil {
 		t.Fatal("accepted")
 	}
-	for _, want := range []string{":1: nane", ":2: cert-file", ":3: discovery-config.token", "--max-txn-ops=none"} {
+	for _, want := range []string{":1: invalid argument", ":2: peer-transport-security", "--discovery-token", ":5: cors", "--max-txn-ops=none"} {
 		if !strings.Contains(err.Error(), want) {
 			t.Errorf("%q is not named in:\n%v", want, err)
 		}

@@ -1,8 +1,10 @@
 package etcdflags
 
 import (
+	"cmp"
 	"fmt"
 	"io"
+	"math"
 	"slices"
 	"strconv"
 	"strings"
@@ -16,30 +18,35 @@ import (
 // fileKeys are the keys of etcd's configuration file that are not the name of
 // their flag. One without a flag changes nothing here.
 var fileKeys = map[string]string{
-	"client-transport-security.cert-file":                  "cert-file",
-	"client-transport-security.key-file":                   "key-file",
-	"client-transport-security.client-cert-file":           "client-cert-file",
-	"client-transport-security.client-key-file":            "client-key-file",
-	"client-transport-security.client-cert-auth":           "client-cert-auth",
-	"client-transport-security.trusted-ca-file":            "trusted-ca-file",
-	"client-transport-security.auto-tls":                   "auto-tls",
-	"client-transport-security.allowed-hostname":           "client-cert-allowed-hostname",
-	"peer-transport-security.cert-file":                    "peer-cert-file",
-	"peer-transport-security.key-file":                     "peer-key-file",
-	"peer-transport-security.client-cert-file":             "peer-client-cert-file",
-	"peer-transport-security.client-key-file":              "peer-client-key-file",
-	"peer-transport-security.client-cert-auth":             "peer-client-cert-auth",
-	"peer-transport-security.trusted-ca-file":              "peer-trusted-ca-file",
-	"peer-transport-security.auto-tls":                     "peer-auto-tls",
-	"peer-transport-security.allowed-cn":                   "peer-cert-allowed-cn",
-	"peer-transport-security.allowed-hostname":             "peer-cert-allowed-hostname",
-	"peer-transport-security.skip-client-san-verification": "peer-skip-client-san-verification",
-	"socket-options.reuse-port":                            "socket-reuse-port",
-	"socket-options.reuse-address":                         "socket-reuse-address",
-	"max-snapshots":                                        "",
-	"v2-deprecation":                                       "",
-	"grpc-additional-server-options":                       "",
+	"client-transport-security.cert-file":                    "cert-file",
+	"client-transport-security.key-file":                     "key-file",
+	"client-transport-security.client-cert-file":             "client-cert-file",
+	"client-transport-security.client-key-file":              "client-key-file",
+	"client-transport-security.client-cert-auth":             "client-cert-auth",
+	"client-transport-security.trusted-ca-file":              "trusted-ca-file",
+	"client-transport-security.auto-tls":                     "auto-tls",
+	"client-transport-security.allowed-hostname":             "client-cert-allowed-hostname",
+	"peer-transport-security.cert-file":                      "peer-cert-file",
+	"peer-transport-security.key-file":                       "peer-key-file",
+	"peer-transport-security.client-cert-file":               "peer-client-cert-file",
+	"peer-transport-security.client-key-file":                "peer-client-key-file",
+	"peer-transport-security.client-cert-auth":               "peer-client-cert-auth",
+	"peer-transport-security.trusted-ca-file":                "peer-trusted-ca-file",
+	"peer-transport-security.auto-tls":                       "peer-auto-tls",
+	"peer-transport-security.allowed-cn":                     "peer-cert-allowed-cn",
+	"peer-transport-security.allowed-hostname":               "peer-cert-allowed-hostname",
+	"peer-transport-security.skip-client-san-verification":   "peer-skip-client-san-verification",
+	"socket-options.reuse-port":                              "socket-reuse-port",
+	"socket-options.reuse-address":                           "socket-reuse-address",
+	"client-transport-security.allowed-cn":                   "client-cert-allowed-cn",
+	"client-transport-security.skip-client-san-verification": "",
+	"discovery-config.token":                                 "discovery-token",
+	"discovery-config.client.endpoints":                      "discovery-endpoints",
+	"grpc-additional-server-options":                         "",
 }
+
+// sections are the keys that hold other keys.
+var sections = []string{"client-transport-security", "peer-transport-security", "socket-options", "discovery-config"}
 
 // keyOf is where the file has the value of a flag.
 func keyOf(flag string) string {
@@ -51,57 +58,94 @@ func keyOf(flag string) string {
 	return flag
 }
 
-// file sets the flags from etcd's configuration file. As in etcd, no other flag
-// and no variable of etcd counts beside it; those given are returned, for the
-// log. Quartet's own flags count as ever.
-func (f *Flags) file(path string) (withoutEffect []string, problems []error) {
-	entries, err := settings.Read(path)
+// readFile returns the entries of etcd's configuration file, with keys in lower case. As in etcd's
+// decoder, a null value is the same as no key, and of two spellings of a key the lower-case one counts.
+func readFile(path string) ([]settings.Entry, error) {
+	entries, err := settings.ReadLenient(path)
+	slices.SortStableFunc(entries, func(a, b settings.Entry) int { return strings.Compare(a.Key, b.Key) })
+	for i := range entries {
+		entries[i].Key = strings.ToLower(entries[i].Key)
+	}
+	return slices.DeleteFunc(entries, func(e settings.Entry) bool { return e.Null }), err
+}
+
+// file sets the flags from etcd's configuration file. As in etcd, other flags and variables of etcd
+// are ignored then, and so are unknown keys. It records both in c. Quartet's own flags still count.
+func (f *Flags) file(path string, c *Config) (problems []error) {
+	entries, err := readFile(path)
 	if err != nil {
-		return nil, []error{fmt.Errorf("--config-file: %w", err)}
+		return []error{fmt.Errorf("--config-file: %w", err)}
 	}
 	for _, row := range table {
 		if set := f.fs.Lookup(row.name); set.Changed && row.name != "config-file" {
-			withoutEffect = append(withoutEffect, fmt.Sprintf("--%s=%s beside --config-file", row.name, set.Value))
-			_ = set.Value.Set(row.value)
+			c.WithoutEffect = append(c.WithoutEffect, describe(set)+" beside --config-file")
+			_ = set.Value.Set(row.value) // the default is valid
 			set.Changed = false
 		}
 	}
 	for _, e := range entries {
+		at := fmt.Sprintf("%s:%d", path, e.Line)
 		name, special := fileKeys[e.Key]
 		if !special {
-			name = e.Key
+			name = strings.Replace(e.Key, "snapshot-catch-up-entries", "snapshot-catchup-entries", 1) // etcd 3.6 has both
 		}
 		set := f.fs.Lookup(name)
 		switch {
-		case set == nil && strings.HasPrefix(e.Key, experimental) || special && name == "":
-			withoutEffect = append(withoutEffect, e.Key)
-		case set == nil || e.Key != keyOf(name) || name == "config-file":
-			problems = append(problems, fmt.Errorf("%s:%d: %s is no key of etcd's configuration file, or not supported by Quartet yet; leave it out", path, e.Line, e.Key))
-		case isOwn(name) && set.Changed:
+		case special && name == "" || set == nil && (strings.HasPrefix(e.Key, experimental) || strings.HasPrefix(e.Key, "discovery-config.")):
+			c.WithoutEffect = append(c.WithoutEffect, e.Key)
+		case slices.Contains(sections, e.Key):
+			problems = append(problems, fmt.Errorf("%s: %s must hold indented keys, not a value", at, e.Key))
+		case set == nil || name == "config-file" || name == "version" || name == "help":
+			c.warn("%s: unknown key %s is ignored", at, e.Key)
+		case !special && keyOf(name) != name:
+			c.warn("%s: key %s is ignored, as in etcd; the file has this setting under %s", at, e.Key, keyOf(name))
+		case isOwn(set.Name) && set.Changed:
+		case e.Nested:
+			problems = append(problems, fmt.Errorf("%s: %s must be a value or a list of values", at, e.Key))
 		default:
-			if err := f.fs.Set(name, fileValue(set, e.Values)); err != nil {
-				problems = append(problems, fmt.Errorf("%s:%d: %w", path, e.Line, err))
+			if err := f.setFromFile(set, strings.Join(e.Values, ",")); err != nil {
+				problems = append(problems, fmt.Errorf("%s: %w", at, err))
 			}
 		}
 	}
-	return withoutEffect, problems
+	return problems
 }
 
-// fileValue is a value as its flag has it. The file may count durations in
-// nanoseconds.
-func fileValue(f *pflag.Flag, values []string) string {
-	v := strings.Join(values, ",")
-	if _, err := time.ParseDuration(f.DefValue); err == nil && f.DefValue != "0" {
-		if n, err := strconv.ParseInt(v, 10, 64); err == nil {
-			return time.Duration(n).String()
+// yamlBooleans are the spellings that YAML 1.1, which etcd reads, has in addition to true and false.
+var yamlBooleans = map[string]string{"y": "true", "yes": "true", "on": "true", "n": "false", "no": "false", "off": "false"}
+
+// setFromFile translates a value of the file to the syntax of its flag and sets the flag.
+func (f *Flags) setFromFile(set *pflag.Flag, v string) error {
+	row, _ := lookup(set.Name)
+	boolean := set.Value.Type() == "bool"
+	switch {
+	case v == "" && (boolean || row.isInteger() || row.isDuration()):
+		return nil
+	case boolean:
+		v = cmp.Or(yamlBooleans[strings.ToLower(v)], v)
+	case row.isInteger():
+		v = withoutExponent(v)
+		if v == "0" && row.name == "self-signed-cert-validity" {
+			v = row.value // etcd does this only for the file
+		}
+	case row.isDuration():
+		if nanoseconds, err := strconv.ParseInt(withoutExponent(v), 0, 64); err == nil {
+			v = time.Duration(nanoseconds).String()
 		}
 	}
-	return v
+	return f.fs.Set(set.Name, v)
 }
 
-// isOwn tells whether a flag is Quartet's own.
-func isOwn(name string) bool {
-	return !slices.ContainsFunc(table, func(row flag) bool { return row.name == name })
+// withoutExponent rewrites a whole number in floating-point notation, such as the 8.589934592e+09
+// that Helm templates produce. It returns other values unchanged.
+func withoutExponent(v string) string {
+	if _, err := parseInteger(v); err == nil {
+		return v
+	}
+	if x, err := strconv.ParseFloat(v, 64); err == nil && x == math.Trunc(x) {
+		return strconv.FormatFloat(x, 'f', 0, 64)
+	}
+	return v
 }
 
 // Print writes what a member runs with in the form of etcd's configuration file.
@@ -123,9 +167,9 @@ func (f *Flags) LevelFrom() func() (string, error) {
 		return nil
 	}
 	return func() (string, error) {
-		entries, err := settings.Read(path)
+		entries, err := readFile(path)
 		if i := slices.IndexFunc(entries, func(e settings.Entry) bool { return e.Key == "log-level" }); i >= 0 {
-			return entries[i].Values[0], err
+			return strings.Join(entries[i].Values, ","), err
 		}
 		return f.fs.Lookup("log-level").DefValue, err
 	}

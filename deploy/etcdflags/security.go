@@ -1,10 +1,10 @@
 package etcdflags
 
 import (
+	"errors"
 	"fmt"
 	"path/filepath"
 	"slices"
-	"strconv"
 	"strings"
 
 	"go.etcd.io/etcd/client/pkg/v3/transport"
@@ -12,23 +12,38 @@ import (
 	"github.com/quartet-kv/quartet/gatewayd"
 )
 
+// certificateYearsMax keeps the validity of a self-signed certificate within a time.Duration.
+const certificateYearsMax = 290
+
 func (c *Config) on(flag string) bool { return c.values[flag] == "true" }
 
 func (c *Config) list(flag string) []string {
 	return slices.DeleteFunc(strings.Split(c.values[flag], ","), func(s string) bool { return s == "" })
 }
 
-// security reads the flags about certificates. Files are read by who uses them, revocation lists here too.
-func (c *Config) security() (problems []error) {
+// security reads the flags about certificates. console reports whether the member has a console,
+// which uses the certificate even if no URL has the scheme https.
+func (c *Config) security(console bool) (problems []error) {
 	v := c.values
-	years, err := strconv.ParseUint(v["self-signed-cert-validity"], 10, 32)
-	if err != nil || years == 0 {
-		problems = append(problems, fmt.Errorf("--self-signed-cert-validity=%s: must be a number of years, 1 or more", v["self-signed-cert-validity"]))
+	years := min(c.integer("self-signed-cert-validity"), certificateYearsMax)
+	if years == 0 && c.on("peer-auto-tls") {
+		problems = append(problems, errors.New("--self-signed-cert-validity=0: --peer-auto-tls needs a validity of at least 1 year"))
+	}
+	urls := slices.Concat(c.Gateway.ClientListen, c.Gateway.ClientHTTPListen, c.Gateway.MetricsListen)
+	if !console && !slices.ContainsFunc(urls, isSecure) {
+		// etcd does not read these files then, so they may be missing.
+		for _, flag := range []string{"cert-file", "key-file", "client-crl-file"} {
+			if v[flag] != "" {
+				c.WithoutEffect = append(c.WithoutEffect, "--"+flag+"="+v[flag]+" without an https client URL")
+				v[flag] = ""
+			}
+		}
 	}
 	c.Gateway.TLS = gatewayd.TLS{
 		TLSInfo: transport.TLSInfo{
 			CertFile: v["cert-file"], KeyFile: v["key-file"], TrustedCAFile: v["trusted-ca-file"],
-			ClientCertAuth: c.on("client-cert-auth"), CRLFile: v["client-crl-file"], AllowedHostnames: c.list("client-cert-allowed-hostname"),
+			ClientCertAuth: c.on("client-cert-auth"), CRLFile: v["client-crl-file"],
+			AllowedCNs: c.list("client-cert-allowed-cn"), AllowedHostnames: c.list("client-cert-allowed-hostname"),
 		},
 		Auto: c.on("auto-tls"), AutoDir: filepath.Join(c.DataDir, "fixtures", "client"), AutoYears: uint(years),
 		CipherSuites: c.list("cipher-suites"), MinVersion: v["tls-min-version"], MaxVersion: v["tls-max-version"],
@@ -36,7 +51,7 @@ func (c *Config) security() (problems []error) {
 	if err := c.Gateway.TLS.Validate(); err != nil {
 		problems = append(problems, err)
 	}
-	for _, u := range slices.Concat(c.Gateway.ClientListen, c.Gateway.ClientHTTPListen, c.Gateway.MetricsListen) {
+	for _, u := range urls {
 		if isSecure(u) && v["cert-file"] == "" && !c.Gateway.TLS.Auto {
 			problems = append(problems, fmt.Errorf("TLS key/cert (--cert-file, --key-file) must be provided for client url %s with HTTPS scheme", u))
 		}

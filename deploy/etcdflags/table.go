@@ -1,5 +1,7 @@
 package etcdflags
 
+import "slices"
+
 // kind says what Quartet does with one of etcd's flags.
 type kind int
 
@@ -9,12 +11,12 @@ const (
 	// ignored: it tunes something that Quartet does not have, so leaving it out
 	// changes nothing that a user relies on. Accepted, and said in the log.
 	ignored
-	// refused: a user relies on what it does and Quartet does not do it.
-	// Any value but etcd's default is an error.
-	refused
+	// obsolete: etcd itself ignores the flag. It takes any value, or none.
+	obsolete
 )
 
-// flag is one row of etcd's flags at 3.7, with etcd's default.
+// flag is one flag of etcd 3.4 to 3.7, with the default of the newest version that has it.
+// The default also determines the syntax of the value; see canonical.
 type flag struct {
 	name    string
 	kind    kind
@@ -27,6 +29,7 @@ type flag struct {
 var table = append([]flag{
 	{"name", used, false, "default"},
 	{"data-dir", used, false, ""},
+	{"wal-dir", used, false, ""},
 	{"listen-client-urls", used, false, "http://localhost:2379"},
 	{"advertise-client-urls", used, false, "http://localhost:2379"},
 	{"listen-peer-urls", used, false, "http://localhost:2380"},
@@ -69,6 +72,7 @@ var table = append([]flag{
 	{"auto-tls", used, true, "false"},
 	{"cert-file", used, false, ""},
 	{"cipher-suites", used, false, ""},
+	{"client-cert-allowed-cn", used, false, ""}, // etcd has this setting only in its file
 	{"client-cert-allowed-hostname", used, false, ""},
 	{"client-cert-auth", used, true, "false"},
 	{"client-crl-file", used, false, ""},
@@ -89,7 +93,7 @@ var table = append([]flag{
 	{"peer-skip-client-san-verification", used, true, "false"},
 	{"peer-trusted-ca-file", used, false, ""},
 
-	{"backend-batch-interval", ignored, false, "0"},
+	{"backend-batch-interval", ignored, false, "0s"},
 	{"backend-batch-limit", ignored, false, "0"},
 	{"backend-bbolt-freelist-type", ignored, false, ""},
 	{"bootstrap-defrag-threshold-megabytes", ignored, false, "0"},
@@ -106,6 +110,7 @@ var table = append([]flag{
 	{"enable-distributed-tracing", used, true, "false"},
 	{"feature-gates", ignored, false, ""},
 	{"initial-election-tick-advance", ignored, true, "true"},
+	{"max-snapshots", ignored, false, "5"},
 	{"max-wals", ignored, false, "5"},
 	{"memory-mlock", ignored, true, "false"},
 	{"pre-vote", ignored, true, "true"},
@@ -115,7 +120,6 @@ var table = append([]flag{
 	{"socket-reuse-address", ignored, true, "false"},
 	{"socket-reuse-port", ignored, true, "false"},
 	{"unsafe-no-fsync", ignored, true, "false"}, // what is written is synced all the same
-	{"wal-dir", ignored, false, ""},
 	{"warning-apply-duration", ignored, false, "100ms"},
 	{"warning-unary-request-duration", ignored, false, "300ms"},
 
@@ -128,19 +132,63 @@ var table = append([]flag{
 	{"stop-grpc-service-on-defrag", ignored, true, "false"},
 	{"txn-mode-write-with-shared-buffer", ignored, true, "true"},
 
-	// etcd's own discovery service, which is another etcd.
-	{"discovery-cacert", refused, false, ""},
-	{"discovery-cert", refused, false, ""},
-	{"discovery-dial-timeout", refused, false, "2s"},
-	{"discovery-endpoints", refused, false, ""},
-	{"discovery-fallback", refused, false, "exit"},
-	{"discovery-insecure-skip-tls-verify", refused, true, "false"},
-	{"discovery-insecure-transport", refused, true, "true"},
-	{"discovery-keepalive-time", refused, false, "2s"},
-	{"discovery-keepalive-timeout", refused, false, "6s"},
-	{"discovery-key", refused, false, ""},
-	{"discovery-password", refused, false, ""},
-	{"discovery-request-timeout", refused, false, "5s"},
-	{"discovery-token", refused, false, ""},
-	{"discovery-user", refused, false, ""},
+	// etcd's discovery service. Config.unsupported refuses a first start that depends on it.
+	{"discovery", ignored, false, ""},
+	{"discovery-cacert", ignored, false, ""},
+	{"discovery-cert", ignored, false, ""},
+	{"discovery-dial-timeout", ignored, false, "2s"},
+	{"discovery-endpoints", ignored, false, ""},
+	{"discovery-fallback", ignored, false, "exit"},
+	{"discovery-insecure-skip-tls-verify", ignored, true, "false"},
+	{"discovery-insecure-transport", ignored, true, "true"},
+	{"discovery-keepalive-time", ignored, false, "2s"},
+	{"discovery-keepalive-timeout", ignored, false, "6s"},
+	{"discovery-key", ignored, false, ""},
+	{"discovery-password", ignored, false, ""},
+	{"discovery-proxy", ignored, false, ""},
+	{"discovery-request-timeout", ignored, false, "5s"},
+	{"discovery-token", ignored, false, ""},
+	{"discovery-user", ignored, false, ""},
+
+	// The v2 API and its proxy. Config.unsupported reports the values that switch them on.
+	{"enable-v2", ignored, true, "false"},
+	{"enable-v2v3", ignored, false, ""},
+	{"proxy", ignored, false, "off"},
+	{"proxy-dial-timeout", ignored, false, "1000"},
+	{"proxy-failure-wait", ignored, false, "5000"},
+	{"proxy-read-timeout", ignored, false, "0"},
+	{"proxy-refresh-interval", ignored, false, "30000"},
+	{"proxy-write-timeout", ignored, false, "5000"},
+	{"v2-deprecation", ignored, false, "write-only"},
+
+	{"cluster-active-size", obsolete, false, ""},
+	{"cluster-remove-delay", obsolete, false, ""},
+	{"cluster-sync-interval", obsolete, false, ""},
+	{"config", obsolete, false, ""},
+	{"force", obsolete, false, ""},
+	{"max-result-buffer", obsolete, false, ""},
+	{"max-retry-attempts", obsolete, false, ""},
+	{"peer-election-timeout", obsolete, false, ""},
+	{"peer-heartbeat-interval", obsolete, false, ""},
+	{"retry-interval", obsolete, false, ""},
+	{"snapshot", obsolete, false, ""},
+	{"test.coverprofile", obsolete, false, ""},
+	{"test.outputdir", obsolete, false, ""},
+	{"v", obsolete, false, ""},
+	{"vv", obsolete, false, ""},
 }, logFlags...)
+
+// lookup returns the row of one of etcd's flags.
+func lookup(name string) (flag, bool) {
+	i := slices.IndexFunc(table, func(row flag) bool { return row.name == name })
+	if i < 0 {
+		return flag{}, false
+	}
+	return table[i], true
+}
+
+// isOwn reports whether a flag is Quartet's own.
+func isOwn(name string) bool {
+	_, ok := lookup(name)
+	return !ok
+}

@@ -1,17 +1,74 @@
 package etcdflags
 
 import (
+	"cmp"
 	"fmt"
 	"net"
 	"net/url"
+	"slices"
 	"strings"
+
+	"go.etcd.io/etcd/pkg/v3/netutil"
 )
 
+// defaultCluster is etcd's default for --initial-cluster, which sample files spell out.
+const defaultCluster = "default=http://localhost:2380"
+
+// addresses reads the member's name, directories and URLs.
+func (c *Config) addresses() (problems []error) {
+	v := c.values
+	c.Name, c.Token = cmp.Or(v["name"], "default"), v["initial-cluster-token"]
+	c.DataDir, c.WALDir = cmp.Or(v["data-dir"], v["name"]+".etcd"), v["wal-dir"]
+	if v["initial-cluster"] == defaultCluster && (c.Name != "default" || v["discovery-srv"] != "") {
+		v["initial-cluster"] = "" // etcd cannot tell this value from no value
+	}
+	advertiseDefaultHost(v, "advertise-client-urls", "listen-client-urls")
+	if !strings.Contains(v["initial-cluster"], "=http://localhost:2380") {
+		advertiseDefaultHost(v, "initial-advertise-peer-urls", "listen-peer-urls")
+	}
+	read := func(flag string, listen bool) (urls, addrs []string) {
+		urls, addrs, err := parseURLs(flag, v[flag], listen)
+		if err != nil {
+			problems = append(problems, err)
+		}
+		return urls, addrs
+	}
+	_, c.ListenPeer = read("listen-peer-urls", true)
+	c.AdvertisePeer, _ = read("initial-advertise-peer-urls", false)
+	g := &c.Gateway
+	g.ClientListen, _ = read("listen-client-urls", true)
+	g.ClientHTTPListen, _ = read("listen-client-http-urls", true)
+	g.MetricsListen, _ = read("listen-metrics-urls", true)
+	g.AdvertiseClientURLs, _ = read("advertise-client-urls", false)
+	return problems
+}
+
+// advertiseDefaultHost applies a rule of etcd: a member that listens on 0.0.0.0 and has the default
+// advertised URL advertises the address of the machine's default route instead of localhost.
+func advertiseDefaultHost(values map[string]string, advertise, listen string) {
+	if row, _ := lookup(advertise); values[advertise] != row.value {
+		return
+	}
+	_, addrs, err := parseURLs(listen, values[listen], true)
+	i := slices.IndexFunc(addrs, func(addr string) bool { return strings.HasPrefix(addr, "0.0.0.0:") })
+	if err != nil || i < 0 {
+		return
+	}
+	if host, err := netutil.GetDefaultHost(); err == nil {
+		values[advertise] = "http://" + net.JoinHostPort(host, strings.TrimPrefix(addrs[i], "0.0.0.0:"))
+	}
+}
+
 // parseURLs checks a list of URLs as etcd does and returns them with the
-// addresses that they name.
+// addresses that they name. It drops repeated URLs.
 func parseURLs(flag, list string, listen bool) (urls, addrs []string, err error) {
 	if list == "" {
 		return nil, nil, nil
+	}
+	add := func(u, addr string) {
+		if !slices.Contains(urls, u) {
+			urls, addrs = append(urls, u), append(addrs, addr)
+		}
 	}
 	for s := range strings.SplitSeq(list, ",") {
 		s = strings.TrimSpace(s)
@@ -21,7 +78,11 @@ func parseURLs(flag, list string, listen bool) (urls, addrs []string, err error)
 		}
 		switch {
 		case u.Scheme == "unix" || u.Scheme == "unixs":
-			urls, addrs = append(urls, s), append(addrs, "unix:"+u.Host+u.Path)
+			path := u.Opaque + u.Host + u.Path
+			if listen {
+				s = u.Scheme + "://" + path // also for unix:/path
+			}
+			add(s, "unix:"+path)
 			continue
 		case u.Scheme != "http" && u.Scheme != "https":
 			return nil, nil, fmt.Errorf("--%s=%s: URL scheme must be http, https, unix, or unixs", flag, s)
@@ -38,7 +99,7 @@ func parseURLs(flag, list string, listen bool) (urls, addrs []string, err error)
 		if listen && host != "localhost" && host != "" && net.ParseIP(host) == nil {
 			return nil, nil, fmt.Errorf("--%s=%s: expected IP in URL for binding", flag, s)
 		}
-		urls, addrs = append(urls, s), append(addrs, net.JoinHostPort(host, port))
+		add(u.String(), net.JoinHostPort(host, port))
 	}
 	return urls, addrs, nil
 }

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"io"
 	"os"
+	"slices"
 	"strings"
 
 	"github.com/spf13/pflag"
@@ -19,66 +20,110 @@ type Entry struct {
 	// Values has one, or those of a list.
 	Values []string
 	Line   int
+	// Null is set for a key without a value. Values then holds one empty string.
+	Null bool
+	// Nested is set for a list that holds lists or mappings, which Values omits.
+	Nested bool
 }
 
 // Read reads a file in YAML. Values are as they were written.
 func Read(path string) ([]Entry, error) {
+	entries, err := read(path, func(*yaml.Node) {})
+	if i := slices.IndexFunc(entries, func(e Entry) bool { return e.Nested }); i >= 0 {
+		return nil, fmt.Errorf("%s: line %d: %s: a list holds plain values, as its flag does", path, entries[i].Line, entries[i].Key)
+	}
+	return entries, err
+}
+
+// ReadLenient is like Read, but accepts what etcd's decoder accepts: the last of repeated keys
+// counts, and a list may hold more than plain values.
+func ReadLenient(path string) ([]Entry, error) { return read(path, dropRepeatedKeys) }
+
+func read(path string, prepare func(*yaml.Node)) ([]Entry, error) {
 	text, err := os.ReadFile(path)
 	if err != nil {
 		return nil, err
 	}
-	// What a map refuses, such as a name that comes twice, a node lets pass.
-	if err := yaml.Unmarshal(text, &map[string]any{}); err != nil {
-		return nil, fmt.Errorf("%s: %w", path, err)
-	}
 	var doc yaml.Node
-	if err := yaml.Unmarshal(text, &doc); err != nil || len(doc.Content) == 0 {
-		return nil, err
-	}
-	entries, err := flatten(nil, "", doc.Content[0])
-	if err != nil {
+	if err := yaml.Unmarshal(text, &doc); err != nil {
 		return nil, fmt.Errorf("%s: %w", path, err)
 	}
-	return entries, nil
+	if len(doc.Content) == 0 {
+		return nil, nil
+	}
+	prepare(&doc)
+	// Decoding finds the errors that parsing does not, such as repeated keys and cyclic aliases.
+	if err := doc.Decode(&map[string]any{}); err != nil {
+		return nil, fmt.Errorf("%s: %w", path, err)
+	}
+	return flatten(nil, "", doc.Content[0]), nil
+}
+
+// dropRepeatedKeys keeps only the last occurrence of each key in every mapping.
+func dropRepeatedKeys(node *yaml.Node) {
+	for _, child := range node.Content {
+		dropRepeatedKeys(child)
+	}
+	if node.Kind != yaml.MappingNode {
+		return
+	}
+	last := make(map[string]*yaml.Node)
+	for pair := range slices.Chunk(node.Content, 2) {
+		last[pair[0].Value] = pair[0]
+	}
+	var kept []*yaml.Node
+	for pair := range slices.Chunk(node.Content, 2) {
+		if last[pair[0].Value] == pair[0] {
+			kept = append(kept, pair...)
+		}
+	}
+	node.Content = kept
+}
+
+func resolveAlias(node *yaml.Node) *yaml.Node {
+	for node.Kind == yaml.AliasNode {
+		node = node.Alias
+	}
+	return node
 }
 
 // flatten appends what node holds. What is merged into a mapping comes before
 // the mapping's own, which overrides it.
-func flatten(all []Entry, key string, node *yaml.Node) ([]Entry, error) {
-	for node.Kind == yaml.AliasNode {
-		node = node.Alias
-	}
-	var err error
-	switch node.Kind {
+func flatten(all []Entry, key string, node *yaml.Node) []Entry {
+	switch node = resolveAlias(node); node.Kind {
 	case yaml.MappingNode:
 		for _, merged := range []bool{true, false} {
-			for i := 0; i+1 < len(node.Content) && err == nil; i += 2 {
-				name, value := node.Content[i], node.Content[i+1]
+			for pair := range slices.Chunk(node.Content, 2) {
+				name, value := pair[0], pair[1]
 				switch {
 				case (name.Tag == "!!merge") != merged:
+				case merged && value.Kind == yaml.SequenceNode:
+					for _, mapping := range slices.Backward(value.Content) { // the first takes precedence
+						all = flatten(all, key, mapping)
+					}
 				case merged:
-					all, err = flatten(all, key, value)
+					all = flatten(all, key, value)
 				default:
-					all, err = flatten(all, strings.TrimPrefix(key+"."+name.Value, "."), value)
+					all = flatten(all, strings.TrimPrefix(key+"."+name.Value, "."), value)
 				}
 			}
 		}
-		return all, err
+		return all
 	case yaml.SequenceNode:
 		e := Entry{Key: key, Line: node.Line}
 		for _, item := range node.Content {
-			if item.Kind != yaml.ScalarNode {
-				return nil, fmt.Errorf("line %d: %s: a list holds plain values, as its flag does", item.Line, key)
+			if item = resolveAlias(item); item.Kind == yaml.ScalarNode {
+				e.Values = append(e.Values, item.Value)
+			} else {
+				e.Nested = true
 			}
-			e.Values = append(e.Values, item.Value)
 		}
-		return append(all, e), nil
+		return append(all, e)
 	default:
-		value := node.Value
 		if node.Tag == "!!null" {
-			value = ""
+			return append(all, Entry{Key: key, Values: []string{""}, Line: node.Line, Null: true})
 		}
-		return append(all, Entry{Key: key, Values: []string{value}, Line: node.Line}), nil
+		return append(all, Entry{Key: key, Values: []string{node.Value}, Line: node.Line})
 	}
 }
 
@@ -110,7 +155,7 @@ func node(f *pflag.Flag) *yaml.Node {
 
 func scalar(v string) *yaml.Node {
 	n := &yaml.Node{Kind: yaml.ScalarNode, Value: v}
-	if v == "" {
+	if n.ShortTag() == "!!null" { // such as "" and "null"
 		n.Style = yaml.DoubleQuotedStyle
 	}
 	return n

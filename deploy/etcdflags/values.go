@@ -1,0 +1,123 @@
+package etcdflags
+
+import (
+	"errors"
+	"fmt"
+	"math"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"go.etcd.io/etcd/client/pkg/v3/types"
+)
+
+// UsageError reports a command line that cannot be parsed. etcd exits with status 2 for it.
+type UsageError struct{ Err error }
+
+func (e *UsageError) Error() string { return e.Err.Error() }
+func (e *UsageError) Unwrap() error { return e.Err }
+
+// choices lists the valid values of the flags that have a fixed set.
+var choices = map[string][]string{
+	"initial-cluster-state": {"new", "existing"},
+	"discovery-fallback":    {"exit", "proxy"},
+	"proxy":                 {"off", "on", "readonly"},
+	"v2-deprecation":        {"not-yet", "write-only", "write-only-skip-check", "write-only-drop-data", "gone"},
+}
+
+// signedFlags are the integer flags that may be negative.
+var signedFlags = []string{"quota-backend-bytes", "backend-batch-limit", "compaction-batch-limit", "distributed-tracing-sampling-rate"}
+
+// featureGates are the gates of etcd 3.6 and 3.7.
+var featureGates = []string{
+	"AllAlpha", "AllBeta", "CompactHashCheck", "FastLeaseKeepAlive", "InitialCorruptCheck", "LeaseCheckpoint",
+	"LeaseCheckpointPersist", "PriorityRequest", "SetMemberLocalAddr", "StopGRPCServiceOnDefrag", "TxnModeWriteWithSharedBuffer",
+}
+
+func (f flag) isInteger() bool {
+	_, err := strconv.ParseInt(f.value, 10, 64)
+	return err == nil && f.name != "auto-compaction-retention" // which may also be a duration
+}
+
+func (f flag) isDuration() bool {
+	_, err := time.ParseDuration(f.value)
+	return err == nil && f.value != "0"
+}
+
+func (f flag) isURLs() bool { return strings.HasSuffix(f.name, "-urls") }
+
+// canonical checks the syntax of a value as etcd's flag parser does. It returns integers in decimal,
+// and the default for an empty value that means "unset".
+func (f flag) canonical(v string) (string, error) {
+	var err error
+	switch valid := choices[f.name]; {
+	case v == "" && (f.isURLs() || valid != nil || strings.HasPrefix(f.name, "auto-compaction-")):
+		return f.value, nil
+	case valid != nil && !slices.Contains(valid, v):
+		err = fmt.Errorf("use one of %s", strings.Join(valid, ", "))
+	case f.isInteger():
+		var n int64
+		if n, err = parseInteger(v); err != nil {
+			err = errors.New("must be a whole number without a unit")
+		} else if n < 0 && !slices.Contains(signedFlags, f.name) {
+			err = errors.New("must not be negative")
+		} else {
+			v = strconv.FormatInt(n, 10)
+		}
+	case f.isDuration():
+		if _, err = time.ParseDuration(v); err != nil {
+			err = errors.New("must be a duration with a unit, such as 500ms, 30s or 2h")
+		}
+	case f.isURLs():
+		_, err = types.NewURLs(strings.Split(v, ","))
+	case f.name == "feature-gates":
+		err = checkFeatureGates(v)
+	}
+	if err != nil {
+		return "", fmt.Errorf("--%s=%s: %w", f.name, v, err)
+	}
+	return v, nil
+}
+
+// parseInteger accepts Go's integer literals, such as 0x10 and 1_000. Unsigned values above
+// math.MaxInt64 become math.MaxInt64.
+func parseInteger(v string) (int64, error) {
+	if n, err := strconv.ParseUint(v, 0, 64); err == nil {
+		return int64(min(n, math.MaxInt64)), nil
+	}
+	return strconv.ParseInt(v, 0, 64)
+}
+
+func checkFeatureGates(list string) error {
+	for gate := range strings.SplitSeq(list, ",") {
+		if gate == "" {
+			continue
+		}
+		name, value, _ := strings.Cut(gate, "=")
+		if !slices.Contains(featureGates, strings.TrimSpace(name)) {
+			return fmt.Errorf("unrecognized feature gate %q; use one of %s", name, strings.Join(featureGates, ", "))
+		}
+		if _, err := strconv.ParseBool(strings.TrimSpace(value)); err != nil {
+			return fmt.Errorf("write %s=true or %[1]s=false", name)
+		}
+	}
+	return nil
+}
+
+// integer returns the value of an integer flag.
+func (c *Config) integer(flag string) int64 {
+	n, _ := strconv.ParseInt(c.values[flag], 10, 64) // checked by canonical
+	return n
+}
+
+// units returns the value of an integer flag that counts a unit of time. It saturates on overflow.
+func (c *Config) units(flag string, unit time.Duration) time.Duration {
+	return min(time.Duration(c.integer(flag)), math.MaxInt64/unit) * unit
+}
+
+// duration returns the value of a duration flag.
+func (c *Config) duration(flag string) time.Duration {
+	d, _ := time.ParseDuration(c.values[flag]) // checked by canonical
+	return d
+}
