@@ -5,10 +5,14 @@ FROM $GO_IMAGE AS build
 WORKDIR /src
 COPY . .
 # An image that was pulled some time ago may have an older Go than go.work asks for.
-RUN GOTOOLCHAIN=auto CGO_ENABLED=0 go build -trimpath -ldflags=-s -o /image/quartet ./deploy/cmd/quartet && mkdir /image/data /image/certs
+RUN GOTOOLCHAIN=auto CGO_ENABLED=0 go build -trimpath -ldflags=-s -o /image/quartet ./deploy/cmd/quartet && \
+    mkdir /image/data /image/certs /image/bin && ln -s /quartet /image/bin/etcd
 
 FROM scratch
 COPY --from=build /image/quartet /quartet
+# Under the name etcd the program is `quartet member`. The link is where etcd's images have etcd.
+COPY --from=build /image/bin /usr/local/bin
+ENV PATH=/usr/local/bin
 # Volumes take their owner from these.
 COPY --from=build --chown=65532:65532 /image/data /data
 COPY --from=build --chown=65532:65532 /image/certs /certs

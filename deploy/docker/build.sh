@@ -6,7 +6,8 @@ cd "$(dirname "$0")/../.."
 image=${1:-quartet:latest}
 context=$(mktemp -d)
 trap 'rm -rf "$context"' EXIT
-mkdir -p "$context"/image/{data,certs}
+mkdir -p "$context"/image/{data,certs,bin}
+ln -s /quartet "$context/image/bin/etcd"
 CGO_ENABLED=0 GOOS=linux go build -trimpath -ldflags=-s -o "$context/image/quartet" ./deploy/cmd/quartet
 # The Dockerfile's last stage, with this directory in place of the first one.
 sed -n '/^FROM scratch/,$p' deploy/docker/Dockerfile | sed 's/--from=build //' >"$context/Dockerfile"

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"strings"
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
@@ -20,11 +21,16 @@ func memberCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "member",
 		Short: "Run one member in one process, with etcd's own flags",
-		Long: `Runs one member (its four daemons in one process) with the flags of etcd, their
-ETCD_* environment variables, or etcd's configuration file. Flags of etcd that mean
-nothing here are accepted and named in the log; flags that would promise what is not
-there yet are refused. Quartet's own flags have QUARTET_MEMBER_* variables.`,
-		Args:          cobra.NoArgs,
+		Long: `Runs one member (its four daemons in one process) in place of etcd. It accepts the flags,
+ETCD_* environment variables and configuration file of etcd 3.4 to 3.7. Flags may have one
+dash or two. Flags of etcd that are not listed below have no effect; the log and
+--print-config name them. Quartet's own flags have QUARTET_MEMBER_* variables.
+
+The program runs this command if it is invoked under the name etcd.
+
+The exit status is 0 after SIGTERM or after the member was removed from the cluster,
+2 for a command line that cannot be parsed, and 1 for any other failure.`,
+		Args:          rejectMemberArguments,
 		SilenceUsage:  true,
 		SilenceErrors: true,
 		RunE: func(cmd *cobra.Command, _ []string) error {
@@ -33,9 +39,11 @@ there yet are refused. Quartet's own flags have QUARTET_MEMBER_* variables.`,
 				return nil
 			}
 			c, err := flags.Config(os.Environ())
-			err = errors.Join(err, own.Memory.Validate())
+			if err = errors.Join(err, own.Memory.Validate()); err == nil {
+				err = allinone.CheckMember(c, own)
+			}
 			if printConfig {
-				return errors.Join(err, flags.Print(cmd.OutOrStdout()))
+				return errors.Join(err, printMemberConfig(cmd, flags, c))
 			}
 			if err != nil {
 				return err
@@ -45,19 +53,60 @@ there yet are refused. Quartet's own flags have QUARTET_MEMBER_* variables.`,
 	}
 	cmd.AddCommand(memberTools()...)
 	flags = etcdflags.Register(cmd.Flags())
-	cmd.Flags().StringVar(&own.Engine, "engine", own.Engine, "storage engine: badger, pebble or memory (Quartet's own flag)")
-	cmd.Flags().BoolVar(&printConfig, "print-config", false, "print the configuration as a file, check it and exit (Quartet's own flag)")
-	cmd.Flags().Int64Var(&own.LogLagBytes, "log-lag-bytes", own.LogLagBytes, "size up to which the log is kept for members that are behind (Quartet's own flag)")
-	cmd.Flags().Int64Var(&own.DiskReserveBytes, "disk-reserve-bytes", own.DiskReserveBytes, "least bytes left on the disk before the NOSPACE alarm; 0 does not look (Quartet's own flag)")
-	cmd.Flags().BoolVar(&own.PromoteLearners, "promote-learners", own.PromoteLearners, "learners become voters by themselves once they are ready; give it to all members (Quartet's own flag)")
-	cmd.Flags().BoolVar(&own.LearnerWatches, "learner-watches", own.LearnerWatches, "serve watches also as a learner, which may be behind (Quartet's own flag)")
-	cmd.Flags().StringSliceVar(&own.ConsoleListen, "console-listen", nil, "addresses for a page that shows the cluster, its keys and events (Quartet's own flag)")
-	cmd.Flags().DurationVar(&own.ConnectionAgeMax, "max-connection-age", 0, "age at which clients are asked to connect anew, to spread them over members; 0 is never (Quartet's own flag)")
-	cmd.Flags().DurationVar(&own.CheckpointInterval, "checkpoint-interval", own.CheckpointInterval, "how much longer than granted a lease may live for changes of the leader (Quartet's own flag)")
-	cmd.Flags().DurationVar(&own.ScrubInterval, "scrub-interval", own.ScrubInterval, "pause between two verifications of the store's segments and index, of which the first runs at the start; 0 disables them (Quartet's own flag)")
-	memory := pflag.NewFlagSet("memory", pflag.ContinueOnError)
-	own.Memory.AddFlags(memory)
-	memory.VisitAll(func(f *pflag.Flag) { f.Usage += " (Quartet's own flag)" })
-	cmd.Flags().AddFlagSet(memory)
+	fs := ownMemberFlags(&own)
+	fs.BoolVar(&printConfig, "print-config", false, "print the configuration and the flags without effect, run the checks of a start, and exit")
+	fs.VisitAll(func(f *pflag.Flag) { f.Usage += " (Quartet's own flag)" })
+	cmd.Flags().AddFlagSet(fs)
+	cmd.SetFlagErrorFunc(func(_ *cobra.Command, err error) error { return &etcdflags.UsageError{Err: err} })
+
+	// The subcommands inherit the template, but not the annotation.
+	cmd.InitDefaultHelpFlag()
+	cmd.Annotations = map[string]string{"flags": flags.Usages()}
+	cmd.SetUsageTemplate(strings.Replace(cmd.UsageTemplate(), ".LocalFlags.FlagUsages", `or (index .Annotations "flags") .LocalFlags.FlagUsages`, 1))
 	return cmd
+}
+
+// ownMemberFlags returns the flags that etcd does not have.
+func ownMemberFlags(own *allinone.Options) *pflag.FlagSet {
+	fs := pflag.NewFlagSet("member", pflag.ContinueOnError)
+	fs.StringVar(&own.Engine, "engine", own.Engine, "storage engine: badger, pebble or memory")
+	fs.Int64Var(&own.LogLagBytes, "log-lag-bytes", own.LogLagBytes, "size up to which the Raft log is kept for slow followers, in bytes")
+	fs.Int64Var(&own.DiskReserveBytes, "disk-reserve-bytes", own.DiskReserveBytes, "raise the NOSPACE alarm when free disk space falls below this many bytes; 0 disables the check")
+	fs.BoolVar(&own.PromoteLearners, "promote-learners", own.PromoteLearners, "promote learners automatically when they have caught up; set it on all members")
+	fs.BoolVar(&own.LearnerWatches, "learner-watches", own.LearnerWatches, "serve watches while this member is a learner; events may be delayed")
+	fs.StringSliceVar(&own.ConsoleListen, "console-listen", nil, "addresses for the web console, which shows the cluster, its keys and events")
+	fs.DurationVar(&own.ConnectionAgeMax, "max-connection-age", 0, "age at which a client is asked to reconnect, to spread clients over members; 0 means no limit")
+	fs.DurationVar(&own.CheckpointInterval, "checkpoint-interval", own.CheckpointInterval, "interval between checkpoints of remaining lease TTLs; bounds how much a failover can extend a lease")
+	fs.DurationVar(&own.ScrubInterval, "scrub-interval", own.ScrubInterval, "pause between two verifications of the store's segments and index, of which the first runs at the start; 0 disables them")
+	own.Memory.AddFlags(fs)
+	return fs
+}
+
+// rejectMemberArguments explains the likely cause of a positional argument.
+func rejectMemberArguments(cmd *cobra.Command, args []string) error {
+	if len(args) == 0 {
+		return nil
+	}
+	switch args[0] {
+	case "gateway", "grpc-proxy":
+		return fmt.Errorf("etcd's %s command is not supported; `quartet gatewayd` runs a gateway that stores no data", args[0])
+	case "true", "false":
+		return fmt.Errorf("%q is not a valid flag; write a Boolean flag as --flag=%s", args[0], args[0])
+	}
+	return fmt.Errorf("%q is not a valid flag or a command of %q", args[0], cmd.CommandPath())
+}
+
+// printMemberConfig prints the configuration as a file, with the flags without effect as comments.
+// Warnings go to standard error.
+func printMemberConfig(cmd *cobra.Command, flags *etcdflags.Flags, c etcdflags.Config) error {
+	for _, warning := range c.Warnings {
+		fmt.Fprintln(cmd.ErrOrStderr(), "warning:", warning)
+	}
+	if err := flags.Print(cmd.OutOrStdout()); err != nil {
+		return err
+	}
+	for _, flag := range c.WithoutEffect {
+		fmt.Fprintln(cmd.OutOrStdout(), "# has no effect:", strings.Join(strings.Fields(flag), " "))
+	}
+	return nil
 }
