@@ -34,6 +34,12 @@ func Begun(dataDir string) bool {
 	return err == nil
 }
 
+// Restored reports whether a data directory was made by a snapshot restore.
+func Restored(dataDir string) bool {
+	_, err := os.Stat(filepath.Join(dataDir, epochFile))
+	return err == nil
+}
+
 // What a member's log is to the member's own store.
 const (
 	// begunNew: the first log of a new cluster, which the store has not followed yet.

@@ -50,6 +50,8 @@ type Deps struct {
 	Metrics prometheus.Registerer
 	// Dialer reaches the peers, each at its first peer URL's address.
 	Dialer dial.Dialer
+	// Router, if not nil, is told the peer URLs behind each address before Dialer is asked for it.
+	Router dial.Router
 	// Clock drives heartbeats and elections; nil is the real one.
 	Clock clock.Clock
 }
@@ -88,6 +90,7 @@ func New(cfg Config, deps Deps) (*Consensusd, error) {
 	id.Origin = id.Epoch
 	store, err := openLog(cfg, deps.Log, func() (membership.Identity, node.Meta, error) {
 		if cfg.Join {
+			routeSeeds(deps.Router, members, id.Member)
 			return join(cfg, deps.Dialer)
 		}
 		return id, node.Meta{}, nil
@@ -117,6 +120,7 @@ func assemble(cfg Config, id membership.Identity, members membership.List, store
 	m := newMetrics(deps.Metrics)
 	c := &Consensusd{cfg: cfg, log: log, storage: store}
 	c.transport = transport.New(id, deps.Dialer, log, m.transport)
+	c.transport.SetRouter(deps.Router)
 	c.hub = deliver.NewHub(id, store, start.Applied, func() { c.node.Attached() }, log, m.deliver)
 	c.hub.Meet = c.meet
 	c.node, err = node.New(node.Config{
@@ -144,6 +148,13 @@ func assemble(cfg Config, id membership.Identity, members membership.List, store
 	}
 	c.transport.Bind(c.node)
 	return c, store.begun.begin(start.Empty)
+}
+
+// Membership returns the ID of this member and the members that its log has applied so far. The rows
+// must not be modified.
+func (c *Consensusd) Membership() (self uint64, rows []*consensuspb.Member) {
+	st, _ := c.node.Observe()
+	return c.storage.id.Member, st.Members
 }
 
 // Register adds the services for gateways, stores and lessors, and for peers.

@@ -73,12 +73,27 @@ func TestEmptyStoreGetsEverythingAgain(t *testing.T) {
 	c.eventually("delivery from the beginning", func() bool { return slices.Equal(m.store.payloads(), []string{"a", "b"}) })
 }
 
-func TestOtherIdentityIsRefused(t *testing.T) {
+func TestRenamedMemberIsListedUnderItsNewName(t *testing.T) {
 	c := newCluster(t, 1)
 	m := c.leader()
+	id := m.status().MemberId
 	m.halt()
-	m.cfg.Name, m.cfg.Members = "another", []consensusd.Member{{Name: "another", PeerURLs: []string{"another"}}}
-	_, err := consensusd.New(m.cfg, consensusd.Deps{Log: discard, Metrics: newRegistry(), Dialer: c.fabric})
+	m.cfg.Members = slices.Clone(m.cfg.Members)
+	m.cfg.Name, m.cfg.Members[0].Name = "renamed", "renamed"
+	m.start()
+	c.eventually("the new name", func() bool {
+		rows := m.status().GetMembers()
+		return len(rows) == 1 && rows[0].Id == id && rows[0].Name == "renamed"
+	})
+}
+
+func TestLogOfAnotherMemberIsRefused(t *testing.T) {
+	c := newCluster(t, 3)
+	m := c.leader()
+	m.halt()
+	cfg := m.cfg
+	cfg.Name = cfg.Members[slices.IndexFunc(cfg.Members, func(o consensusd.Member) bool { return o.Name != cfg.Name })].Name
+	_, err := consensusd.New(cfg, consensusd.Deps{Log: discard, Metrics: newRegistry(), Dialer: c.fabric})
 	if err == nil || !strings.Contains(err.Error(), "--name") {
 		t.Errorf("got %v", err)
 	}

@@ -7,6 +7,10 @@ import (
 	"slices"
 	"time"
 
+	"go.uber.org/zap"
+
+	"go.etcd.io/etcd/pkg/v3/netutil"
+
 	"github.com/quartet-kv/quartet/consensusd/internal/membership"
 	"github.com/quartet-kv/quartet/consensusd/internal/node"
 	"github.com/quartet-kv/quartet/proto/consensuspb"
@@ -28,7 +32,7 @@ func join(cfg Config, d dial.Dialer) (membership.Identity, node.Meta, error) {
 	for {
 		st, err := askMembers(ctx, cfg, d)
 		if err == nil {
-			if m := memberAt(st.Members, cfg.self().PeerUrls); m != nil {
+			if m := memberAt(ctx, st.Members, cfg.self().PeerUrls); m != nil {
 				return membership.Identity{Cluster: st.ClusterId, Member: m.Id, Epoch: st.Epoch, Fork: st.Fork, Origin: st.Origin}, node.Meta{State: membership.StateOf(st)}, nil
 			}
 			err = fmt.Errorf("cluster %x has no member with the peer URLs %q: add it first (etcdctl member add)", st.ClusterId, cfg.self().PeerUrls)
@@ -82,13 +86,42 @@ func askStatus(ctx context.Context, d dial.Dialer, addr string) (*consensuspb.St
 	return consensuspb.NewConsensusClient(conn).GetStatus(ctx, &consensuspb.GetStatusRequest{})
 }
 
-// memberAt is the member with exactly these peer URLs, in any order.
-func memberAt(members []*consensuspb.Member, urls []string) *consensuspb.Member {
+// routeSeeds tells router, if it is not nil, where the configured members are.
+func routeSeeds(router dial.Router, seeds membership.List, self uint64) {
+	if router == nil {
+		return
+	}
+	for _, m := range seeds {
+		router.SetRoute(membership.Route(m, self))
+	}
+}
+
+// memberAt returns the member with these peer URLs, in any order, or nil. If no member has exactly
+// these URLs, it compares them after resolving host names, as etcd does.
+func memberAt(ctx context.Context, members []*consensuspb.Member, urls []string) *consensuspb.Member {
 	want := slices.Sorted(slices.Values(urls))
 	for _, m := range members {
 		if slices.Equal(slices.Sorted(slices.Values(m.PeerUrls)), want) {
 			return m
 		}
 	}
-	return nil
+	// The lookups run in parallel, because a name that does not resolve takes the whole timeout.
+	ctx, cancel := context.WithTimeout(ctx, joinTry)
+	defer cancel()
+	matches := make(chan *consensuspb.Member, len(members))
+	for _, m := range members {
+		go func() {
+			if equal, _ := netutil.URLStringsEqual(ctx, zap.NewNop(), m.PeerUrls, urls); !equal { // the error describes the difference
+				m = nil
+			}
+			matches <- m
+		}()
+	}
+	var found *consensuspb.Member
+	for range members {
+		if m := <-matches; m != nil && (found == nil || m.Log == 0) { // prefer a member that has not started
+			found = m
+		}
+	}
+	return found
 }

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"log/slog"
 	"math/rand/v2"
+	"slices"
 
 	"go.etcd.io/raft/v3/raftpb"
 	"google.golang.org/protobuf/proto"
@@ -58,14 +59,26 @@ func openLog(cfg Config, log *slog.Logger, first func() (membership.Identity, no
 		return nil, err
 	}
 	id, meta, err := decodeMeta(l.Meta())
-	if m := meta.State.Members.Find(id.Member); err == nil && m.GetName() != "" && m.Name != cfg.Name {
-		err = fmt.Errorf("the log in %s is that of member %s (%x of cluster %x), not of %s: give --name as it was, or another --data-dir",
-			cfg.DataDir, m.Name, id.Member, id.Cluster, cfg.Name)
+	if err == nil {
+		err = checkName(cfg, id, meta.State.Members)
 	}
 	if err != nil {
 		return nil, errors.Join(err, l.Close())
 	}
 	return &diskLog{l, id, begun}, nil
+}
+
+// checkName refuses to start a standalone consensusd under the name of another member. The data
+// directories were probably mixed up, and the member would be listed with the other member's store
+// and lessor. Any other new name is a rename. Colocated daemons take no addresses from the flags.
+func checkName(cfg Config, id membership.Identity, members membership.List) error {
+	name := members.Find(id.Member).GetName()
+	taken := slices.ContainsFunc(members, func(m *consensuspb.Member) bool { return m.Name == cfg.Name })
+	if name == "" || name == cfg.Name || !taken || membership.Colocated(cfg.self()) {
+		return nil
+	}
+	return fmt.Errorf("the log in %s is that of member %s (%x of cluster %x), not of %s, which is another member: check --name and --data-dir",
+		cfg.DataDir, name, id.Member, id.Cluster, cfg.Name)
 }
 
 // InitialState implements raft.Storage with what the metadata knows better.

@@ -39,7 +39,7 @@ func (g *Gatewayd) identify(ctx context.Context, wanted string) (edge.Identity, 
 			if err == nil {
 				return edge.Identity{ClusterID: view.ClusterID, MemberID: member}, nil
 			}
-			if said != err.Error() {
+			if said != err.Error() && view.Leader != 0 { // without a leader the membership may be incomplete
 				said = err.Error()
 				g.log.Warn("no member to speak for yet", "err", err)
 			}

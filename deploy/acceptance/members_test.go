@@ -11,7 +11,6 @@ import (
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
-	"go.etcd.io/etcd/client/pkg/v3/types"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/quartet-kv/quartet/deploy/harness"
@@ -66,9 +65,6 @@ func TestMemberErrors(t *testing.T) {
 				return err
 			}, "error FailedPrecondition: etcdserver: can only promote a learner member"},
 		} {
-			if _, err := types.NewURLs(second.PeerURLs); err != nil && c.name == "update to another's URL" {
-				continue // members in one process are at no URL
-			}
 			if got := showError(c.call()); got != c.want {
 				t.Errorf("%s:\n got %s\nwant %s", c.name, got, c.want)
 			}

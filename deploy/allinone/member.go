@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"log/slog"
 	"slices"
+	"strconv"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -14,6 +15,7 @@ import (
 	"github.com/quartet-kv/quartet/deploy/etcdflags"
 	"github.com/quartet-kv/quartet/gatewayd"
 	"github.com/quartet-kv/quartet/leased"
+	"github.com/quartet-kv/quartet/proto/consensuspb"
 	"github.com/quartet-kv/quartet/services/daemon"
 	"github.com/quartet-kv/quartet/services/dial"
 	"github.com/quartet-kv/quartet/services/inproc"
@@ -79,13 +81,17 @@ func OpenMember(ctx context.Context, c etcdflags.Config, o Options, log *slog.Lo
 		return nil, errors.Join(err, network.close())
 	}
 	m := &member{Config: c, Options: o, log: log, registry: daemon.NewRegistry(), fabric: inproc.NewFabric(), network: network}
-	m.self = etcdflags.Address(c.AdvertisePeer[0])
 	m.dialer = dial.Overlay(m.fabric, network.dialer)
-	peer := m.fabric.Server(m.self)
 	daemons, err := m.daemons()
 	if err != nil {
 		return nil, err
 	}
+	peer := m.fabric.Server(m.self)
+	local, err := m.fabric.Dial(m.self, dial.Control)
+	if err != nil {
+		return nil, err
+	}
+	network.dialer.SetLocal(local)
 	for _, d := range daemons {
 		d.Register(peer)
 	}
@@ -111,28 +117,34 @@ type member struct {
 	Options
 	log      *slog.Logger
 	registry *prometheus.Registry
-	// self is the one address of all daemons of this member.
+	// self is the in-process address of this member's daemons. It does not depend on the peer URLs, which
+	// can change while the member runs. It is unique in the cluster, because leased names its session by it.
 	self    string
 	fabric  *inproc.Fabric
 	network *peerNetwork
 	dialer  dial.Dialer
+	// id is the member ID in hexadecimal. uniqueName is a name that no other member uses.
+	id, uniqueName string
 }
 
 func (m *member) daemons() ([]daemon.Service, error) {
 	cc := m.consensusConfig()
 	m.placeConsensus(&cc)
-	if m.ForceNew {
+	if m.ForceNew && consensusd.Begun(cc.DataDir) { // as in etcd, the flag has no effect without a log
 		r, err := consensusd.ForceNewCluster(cc.DataDir, m.log)
 		if err != nil {
 			return nil, err
 		}
 		m.log.Warn("this member is a cluster of its own now; start it without --force-new-cluster from here on", "epoch", r.Epoch, "removed", len(r.Removed))
 	}
-	c, err := consensusd.New(cc, consensusd.Deps{Log: m.log.With("daemon", "consensusd"), Metrics: m.metrics("consensusd"), Dialer: m.dialer})
+	c, err := consensusd.New(cc, consensusd.Deps{Log: m.log.With("daemon", "consensusd"), Metrics: m.metrics("consensusd"), Dialer: m.dialer, Router: m.network.dialer})
 	if err != nil {
 		return nil, err
 	}
-	s, err := stored.New(m.storeConfig(), stored.Deps{Log: m.log.With("daemon", "stored"), Metrics: m.metrics("stored"), Dialer: m.dialer})
+	m.identify(c.Membership())
+	sc := m.storeConfig()
+	sc.Name = m.uniqueName
+	s, err := stored.New(sc, stored.Deps{Log: m.log.With("daemon", "stored"), Metrics: m.metrics("stored"), Dialer: m.dialer})
 	if err != nil {
 		return nil, err
 	}
@@ -149,7 +161,7 @@ func (m *member) gateway() (*gatewayd.Gatewayd, error) {
 	return gatewayd.New(cfg, gatewayd.Deps{Log: m.log.With("daemon", "gatewayd"), Metrics: m.metrics("gatewayd"), Gatherer: m.gatherer(), Dialer: m.dialer})
 }
 
-// placeConsensus sets the membership of the first start.
+// placeConsensus sets the membership of the first start. consensusd ignores it if a log exists.
 func (m *member) placeConsensus(cc *consensusd.Config) {
 	cc.Join = m.Existing
 	for _, row := range m.Members {
@@ -158,15 +170,28 @@ func (m *member) placeConsensus(cc *consensusd.Config) {
 	}
 }
 
-// placeGateway sets the addresses at which the gateway finds the cluster.
+// placeGateway binds the gateway to the local member by ID, because names can change and need not be
+// unique. The gateway learns the other members from the local consensusd.
 func (m *member) placeGateway(cfg *gatewayd.Config) {
-	cfg.LocalConsensus = m.self
-	for _, row := range m.Members {
-		addr := etcdflags.Address(row.PeerURLs[0])
-		if addr == m.self { // asked first
-			cfg.Consensus = append([]string{addr}, cfg.Consensus...)
-		} else {
-			cfg.Consensus = append(cfg.Consensus, addr)
+	cfg.Consensus, cfg.LocalConsensus = []string{m.self}, m.self
+	cfg.Name, cfg.Member = m.uniqueName, m.id
+}
+
+// identify sets id, self and uniqueName from the log.
+//
+// etcd lets members share a name, but gateways or stores with the same name close each other's sessions.
+// So uniqueName has the ID as a suffix if another member has the name or may be taking it right now,
+// which is possible for a new name and for the default name.
+func (m *member) identify(self uint64, rows []*consensuspb.Member) {
+	m.id = strconv.FormatUint(self, 16)
+	m.self, m.uniqueName = "member-"+m.id, m.Name
+	ambiguous := slices.ContainsFunc(rows, func(row *consensuspb.Member) bool {
+		if row.Id == self {
+			return row.Name != "" && row.Name != m.Name
 		}
+		return row.Name == m.Name
+	})
+	if ambiguous || m.Name == "" || m.Name == consensusd.DefaultConfig().Name && max(len(rows), len(m.Members)) > 1 {
+		m.uniqueName += "-" + m.id
 	}
 }

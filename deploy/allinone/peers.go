@@ -2,9 +2,13 @@ package allinone
 
 import (
 	"context"
+	"fmt"
 	"log/slog"
+	"slices"
 
 	"google.golang.org/grpc"
+
+	"go.etcd.io/etcd/client/pkg/v3/transport"
 
 	"github.com/quartet-kv/quartet/deploy/etcdflags"
 	"github.com/quartet-kv/quartet/services/daemon"
@@ -15,27 +19,28 @@ import (
 type peerNetwork struct {
 	config etcdflags.Config
 	log    *slog.Logger
-	dialer *dial.GRPC
+	dialer *dial.Peers
 }
 
 func newPeerNetwork(c etcdflags.Config, log *slog.Logger) (*peerNetwork, error) {
 	if err := c.MakePeerCertificate(); err != nil {
 		return nil, err
 	}
-	var options []grpc.DialOption
+	var info transport.TLSInfo
 	if c.PeerTLS != nil {
-		secure, err := dial.WithTLS(*c.PeerTLS)
-		if err != nil {
-			return nil, err
-		}
-		options = append(options, secure)
+		info = *c.PeerTLS
 	}
-	return &peerNetwork{config: c, log: log, dialer: dial.NewGRPC(options...)}, nil
+	if slices.ContainsFunc(c.ListenPeer, func(addr string) bool { return c.PeerListenerTLS(addr) != nil }) {
+		if _, err := info.ClientConfig(); err != nil { // fail before the data directory is opened
+			return nil, fmt.Errorf("TLS between members: %w", err)
+		}
+	}
+	return &peerNetwork{config: c, log: log, dialer: dial.NewPeers(info, log)}, nil
 }
 
 // connect returns a connection to the member with the given peer URLs.
 func (n *peerNetwork) connect(peerURLs []string) (grpc.ClientConnInterface, error) {
-	return n.dialer.Dial(etcdflags.Address(peerURLs[0]), dial.Control)
+	return n.dialer.DialURLs(peerURLs, dial.Control)
 }
 
 func (n *peerNetwork) close() error { return n.dialer.Close() }
@@ -45,7 +50,7 @@ func (n *peerNetwork) listeners(services []daemon.Service) daemon.Stage {
 	var stage daemon.Stage
 	for _, addr := range n.config.ListenPeer {
 		stage = append(stage, func(ctx context.Context) error {
-			return servePeers(ctx, daemon.Front{Addr: addr, TLS: n.config.PeerTLS}, n.log, services)
+			return servePeers(ctx, daemon.Front{Addr: addr, TLS: n.config.PeerListenerTLS(addr)}, n.log, services)
 		})
 	}
 	return stage

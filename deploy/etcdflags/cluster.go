@@ -2,81 +2,125 @@ package etcdflags
 
 import (
 	"cmp"
+	"context"
 	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
 	"slices"
 	"strings"
+	"time"
+
+	"go.uber.org/zap"
+
+	"go.etcd.io/etcd/pkg/v3/netutil"
 
 	"github.com/quartet-kv/quartet/consensusd"
 )
 
+// resolveTimeout bounds the wait for the host names in the local member's peer URLs, as in etcd.
+const resolveTimeout = 30 * time.Second
+
+// cluster reads the flags of the first start. It reads the data directory and may query DNS, but
+// changes nothing.
 func (c *Config) cluster() (problems []error) {
 	c.ForceNew = c.values["force-new-cluster"] == "true"
 	c.Strict = c.values["strict-reconfig-check"] == "true"
-	switch state := c.values["initial-cluster-state"]; state {
-	case "new":
-	case "existing":
-		c.Existing = true
-	default:
+	state := c.values["initial-cluster-state"]
+	if state != "new" && state != "existing" {
 		problems = append(problems, fmt.Errorf("--initial-cluster-state=%s: use new or existing", state))
 	}
 	spec := c.values["initial-cluster"]
+	restored := consensusd.Restored(c.ConsensusDir())
+	c.Members = []Member{{c.Name, slices.Sorted(slices.Values(c.AdvertisePeer))}}
+	switch {
+	case c.HasData():
+		// The log has the membership. A valid list is kept for a first start that crashed before
+		// it wrote the first entries.
+		if members, err := c.parseCluster(spec); err == nil {
+			c.Members = members
+		}
+		return problems
+	case restored && c.ForceNew:
+		return problems
+	}
+	c.Existing = state == "existing" && !restored
 	if domain := c.values["discovery-srv"]; domain != "" {
 		if spec != "" {
 			return append(problems, errors.New("--discovery-srv and --initial-cluster both name the members; give one of them"))
 		}
-		if !c.HasData() { // else its log names the others, and DNS need not
-			var err error
-			if spec, err = c.discover(domain); err != nil {
-				return append(problems, fmt.Errorf("--discovery-srv=%s: %w", domain, err))
-			}
+		var err error
+		if spec, err = c.discover(domain); err != nil {
+			return append(problems, fmt.Errorf("--discovery-srv=%s: %w", domain, err))
 		}
 	}
 	if spec == "" { // as in etcd: a cluster of this member alone
-		c.Members = []Member{{c.Name, c.AdvertisePeer}}
 		return problems
 	}
-	for row := range strings.SplitSeq(spec, ",") {
-		name, u, ok := strings.Cut(strings.TrimSpace(row), "=")
-		if !ok || name == "" {
-			problems = append(problems, fmt.Errorf("--initial-cluster=%s: %q is not name=URL", spec, row))
-			continue
-		}
-		urls, _, err := parseURLs("initial-cluster", u, false)
-		if err != nil {
+	members, err := c.parseCluster(spec)
+	if err != nil {
+		return append(problems, err)
+	}
+	c.Members = members
+	if state != "existing" { // as in etcd, only the list identifies a member that joins
+		if err := c.checkAdvertisedURLs(); err != nil {
 			problems = append(problems, err)
-			continue
-		}
-		if i := slices.IndexFunc(c.Members, func(m Member) bool { return m.Name == name }); i >= 0 {
-			c.Members[i].PeerURLs = append(c.Members[i].PeerURLs, urls...)
-		} else {
-			c.Members = append(c.Members, Member{name, urls})
 		}
 	}
-	return append(problems, c.selfInCluster(spec)...)
+	return problems
+}
+
+// parseCluster parses a list in the format of --initial-cluster, which must include the local member.
+func (c *Config) parseCluster(spec string) (members []Member, err error) {
+	var problems []error
+	seen := make(map[string]bool)
+	for row := range strings.SplitSeq(spec, ",") {
+		if row = strings.TrimSpace(row); row == "" {
+			continue
+		}
+		name, u, _ := strings.Cut(row, "=")
+		urls, _, err := parseURLs("initial-cluster", u, false)
+		switch {
+		case err != nil:
+			problems = append(problems, err)
+			continue
+		case len(urls) == 0:
+			problems = append(problems, fmt.Errorf("--initial-cluster=%s: %q is not name=URL", spec, row))
+			continue
+		case seen[urls[0]]:
+			problems = append(problems, fmt.Errorf("--initial-cluster=%s: has duplicate url %s", spec, urls[0]))
+		}
+		seen[urls[0]] = true
+		if i := slices.IndexFunc(members, func(m Member) bool { return m.Name == name }); i >= 0 {
+			members[i].PeerURLs = append(members[i].PeerURLs, urls...)
+			slices.Sort(members[i].PeerURLs)
+		} else {
+			members = append(members, Member{name, urls})
+		}
+	}
+	if !slices.ContainsFunc(members, c.isLocal) {
+		problems = append(problems, fmt.Errorf("--initial-cluster=%s: couldn't find local name %q in the initial cluster configuration; set --name to one of it", spec, c.Name))
+	}
+	return members, errors.Join(problems...)
+}
+
+func (c *Config) isLocal(m Member) bool { return m.Name == c.Name }
+
+// checkAdvertisedURLs checks that Members lists the local member with the URLs that it advertises.
+// Host names are resolved if the URLs differ as text.
+func (c *Config) checkAdvertisedURLs() error {
+	listed := c.Members[slices.IndexFunc(c.Members, c.isLocal)].PeerURLs
+	ctx, cancel := context.WithTimeout(context.Background(), resolveTimeout)
+	defer cancel()
+	if equal, err := netutil.URLStringsEqual(ctx, zap.NewNop(), listed, c.AdvertisePeer); !equal {
+		return fmt.Errorf("--initial-cluster has %s for %s but --initial-advertise-peer-urls is %s; they must be equal or resolve to the same addresses (%w)",
+			strings.Join(listed, ","), c.Name, strings.Join(c.AdvertisePeer, ","), err)
+	}
+	return nil
 }
 
 // ConsensusDir is where the member keeps its log, and who the others are.
 func (c *Config) ConsensusDir() string { return filepath.Join(c.DataDir, "consensus") }
-
-// selfInCluster holds what etcd holds: this member is in the list, with the
-// URLs that it advertises.
-func (c *Config) selfInCluster(spec string) []error {
-	i := slices.IndexFunc(c.Members, func(m Member) bool { return m.Name == c.Name })
-	if i < 0 {
-		return []error{fmt.Errorf("--initial-cluster=%s: couldn't find local name %q in the initial cluster configuration; set --name to one of it", spec, c.Name)}
-	}
-	listed, advertised := slices.Clone(c.Members[i].PeerURLs), slices.Clone(c.AdvertisePeer)
-	slices.Sort(listed)
-	slices.Sort(advertised)
-	if !slices.Equal(listed, advertised) {
-		return []error{fmt.Errorf("--initial-cluster has %s for %s but --initial-advertise-peer-urls is %s; they must be equal",
-			strings.Join(listed, ","), c.Name, strings.Join(advertised, ","))}
-	}
-	return nil
-}
 
 // HasData reports whether the member has a log, of Quartet or of etcd. The flags of the first start
 // do not count then.

@@ -8,22 +8,22 @@ import (
 	"go.etcd.io/etcd/client/pkg/v3/types"
 )
 
-// discover asks DNS who the members are, and returns them as --initial-cluster has them:
-// those of _etcd-server-ssl._tcp, or else those of _etcd-server._tcp. The others have
-// numbers for names until they say their own. Unlike etcd, which needs them once, a member
-// asks at each start: it finds the others by them.
+// discover looks up the members in DNS and returns them in the format of --initial-cluster. As in etcd,
+// it combines the records of _etcd-server-ssl._tcp and _etcd-server._tcp. The other members have
+// placeholder names until they announce their own.
 func (c *Config) discover(domain string) (string, error) {
 	own, err := types.NewURLs(c.AdvertisePeer)
 	if err != nil {
 		return "", err
 	}
+	var members []string
 	var failed []error
 	for _, scheme := range []string{"https", "http"} {
 		rows, err := srv.GetCluster(scheme, srv.GetSRVService("etcd-server", c.values["discovery-srv-name"], scheme), c.Name, domain, own)
-		if err == nil {
-			return strings.Join(rows, ","), nil
-		}
-		failed = append(failed, err)
+		members, failed = append(members, rows...), append(failed, err)
 	}
-	return "", errors.Join(failed...)
+	if len(members) == 0 {
+		return "", errors.Join(append(failed, errors.New("the SRV records list no member"))...)
+	}
+	return strings.Join(members, ","), nil
 }

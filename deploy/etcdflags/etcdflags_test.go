@@ -131,7 +131,6 @@ func TestSecurityFlags(t *testing.T) {
 	}
 	for _, args := range [][]string{
 		{"--listen-client-urls=https://127.0.0.1:2379"},
-		{peers, "--peer-cert-file=c", "--peer-key-file=d"}, // others do not use https
 		{peers, "--initial-advertise-peer-urls=https://127.0.0.1:2380"},
 		{"--listen-client-urls=https://127.0.0.1:2379", "--cert-file=a"},
 		{"--cipher-suites=none"},

@@ -1,12 +1,14 @@
 package etcdflags
 
 import (
+	"crypto/tls"
 	"errors"
 	"fmt"
+	"io/fs"
 	"net/url"
+	"os"
 	"path/filepath"
 	"slices"
-	"strings"
 
 	"go.uber.org/zap"
 
@@ -16,21 +18,32 @@ import (
 )
 
 // Peers holds the settings for traffic between members, beyond the fields of Config.
-type Peers struct{}
+type Peers struct {
+	// Plaintext lists the addresses of Config.ListenPeer that serve without TLS although
+	// Config.PeerTLS is set.
+	Plaintext []string
+}
 
-// peerSecurity: members speak TLS with each other, or none does.
-func (c *Config) peerSecurity() (problems []error) {
-	urls := slices.Concat(strings.Split(c.values["listen-peer-urls"], ","), c.AdvertisePeer)
-	for _, m := range c.Members {
-		urls = append(urls, m.PeerURLs...)
-	}
-	if !slices.ContainsFunc(urls, isSecure) {
+// PeerListenerTLS returns the TLS settings of an address of ListenPeer, or nil for plaintext.
+func (c *Config) PeerListenerTLS(addr string) *transport.TLSInfo {
+	if slices.Contains(c.Peers.Plaintext, addr) {
 		return nil
 	}
-	for _, u := range urls {
+	return c.PeerTLS
+}
+
+// peerSecurity reads the TLS flags for traffic between members. Each peer URL has its own scheme, so a
+// member that listens without TLS may still need these settings to connect to other members.
+func (c *Config) peerSecurity() (problems []error) {
+	urls, addrs, _ := parseURLs("listen-peer-urls", c.values["listen-peer-urls"], true) // addresses reports the error
+	for i, u := range urls {
 		if !isSecure(u) {
-			problems = append(problems, fmt.Errorf("peer URL %s beside others with https: all members must use https, or none", u))
+			c.Peers.Plaintext = append(c.Peers.Plaintext, addrs[i])
 		}
+	}
+	listensWithTLS := slices.ContainsFunc(urls, isSecure)
+	if !listensWithTLS && !c.on("peer-auto-tls") && c.values["peer-cert-file"] == "" && c.values["peer-trusted-ca-file"] == "" {
+		return nil
 	}
 	v := c.values
 	c.PeerTLS = &transport.TLSInfo{
@@ -39,6 +52,9 @@ func (c *Config) peerSecurity() (problems []error) {
 		ClientCertAuth: c.on("peer-client-cert-auth"), CRLFile: v["peer-crl-file"], SkipClientSANVerify: c.on("peer-skip-client-san-verification"),
 		AllowedCNs: c.list("peer-cert-allowed-cn"), AllowedHostnames: c.list("peer-cert-allowed-hostname"),
 		CipherSuites: c.Gateway.TLS.TLSInfo.CipherSuites, MinVersion: c.Gateway.TLS.TLSInfo.MinVersion, MaxVersion: c.Gateway.TLS.TLSInfo.MaxVersion,
+	}
+	if !listensWithTLS {
+		return nil // a connection to an https URL reports invalid settings
 	}
 	if err := daemon.CheckRevocations("peer-crl-file", c.PeerTLS.CRLFile); err != nil {
 		problems = append(problems, err)
@@ -57,7 +73,11 @@ func (c *Config) MakePeerCertificate() error {
 	if c.PeerTLS == nil || !c.PeerTLS.Empty() || !c.on("peer-auto-tls") {
 		return nil
 	}
-	made, err := transport.SelfCert(zap.NewNop(), filepath.Join(c.DataDir, "fixtures", "peer"), c.ListenPeer, c.Gateway.TLS.AutoYears)
+	dir := filepath.Join(c.DataDir, "fixtures", "peer")
+	if err := removeUnusableKeyPair(dir); err != nil {
+		return fmt.Errorf("--peer-auto-tls: %w", err)
+	}
+	made, err := transport.SelfCert(zap.NewNop(), dir, c.ListenPeer, c.Gateway.TLS.AutoYears)
 	if err != nil {
 		return fmt.Errorf("--peer-auto-tls: %w", err)
 	}
@@ -66,11 +86,24 @@ func (c *Config) MakePeerCertificate() error {
 	return nil
 }
 
-// Address is where a URL is reached: its host and port.
+// removeUnusableKeyPair removes a generated certificate and key that do not form a valid pair. SelfCert
+// reuses any two files that exist, but writes them neither atomically nor durably.
+func removeUnusableKeyPair(dir string) error {
+	cert, key := filepath.Join(dir, "cert.pem"), filepath.Join(dir, "key.pem")
+	if _, err := tls.LoadX509KeyPair(cert, key); err == nil || errors.Is(err, fs.ErrPermission) {
+		return err
+	}
+	return errors.Join(os.RemoveAll(key), os.RemoveAll(cert))
+}
+
+// Address returns the address of a URL: host:port, or unix:path.
 func Address(u string) string {
 	parsed, err := url.Parse(u)
 	if err != nil {
 		return u
+	}
+	if parsed.Scheme == "unix" || parsed.Scheme == "unixs" {
+		return "unix:" + parsed.Host + parsed.Path
 	}
 	return parsed.Host
 }

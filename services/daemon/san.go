@@ -7,37 +7,17 @@ import (
 	"net"
 	"slices"
 	"strings"
-
-	"google.golang.org/grpc/credentials"
 )
 
-// sanVerifier adds etcd's check between members to server credentials: a peer must connect from an address that
-// the subject alternative names of its certificate cover. etcd's transport package offers the check only on
+// verifySAN is etcd's check between members: a peer must connect from an address that the subject
+// alternative names of its certificate cover. etcd's transport package offers the check only on
 // listeners that it opens itself, and those have no connection limit.
-type sanVerifier struct {
-	credentials.TransportCredentials
-}
-
-// ServerHandshake implements credentials.TransportCredentials.
-func (v sanVerifier) ServerHandshake(conn net.Conn) (net.Conn, credentials.AuthInfo, error) {
-	conn, info, err := v.TransportCredentials.ServerHandshake(conn)
-	if err != nil {
-		return nil, nil, err
+func verifySAN(ctx context.Context, certs []*x509.Certificate, remote net.Addr) error {
+	if from, isTCP := remote.(*net.TCPAddr); isTCP && len(certs) > 0 && !coversAddress(ctx, certs[0], from.IP) {
+		return fmt.Errorf("the peer's certificate is not valid for its address %s", from.IP)
 	}
-	secure, _ := info.(credentials.TLSInfo)
-	from, isTCP := conn.RemoteAddr().(*net.TCPAddr)
-	if certs := secure.State.PeerCertificates; isTCP && len(certs) > 0 {
-		ctx, cancel := context.WithTimeout(context.Background(), handshakeTimeout)
-		defer cancel()
-		if !coversAddress(ctx, certs[0], from.IP) {
-			return nil, nil, fmt.Errorf("the peer's certificate is not valid for its address %s", from.IP)
-		}
-	}
-	return conn, info, nil
+	return nil
 }
-
-// Clone implements credentials.TransportCredentials.
-func (v sanVerifier) Clone() credentials.TransportCredentials { return v }
 
 // coversAddress follows etcd's rules. A certificate without names covers every address. Otherwise ip must be one
 // of its addresses, or resolve to one of its DNS names, or one of its DNS names must resolve to ip.

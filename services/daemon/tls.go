@@ -36,7 +36,7 @@ func (f Front) listen(log *slog.Logger) (net.Listener, error) {
 	if err != nil || f.TLS == nil {
 		return lis, err
 	}
-	secure, err := transport.NewTLSListener(lis, f.TLS)
+	secure, err := newTLSListener(lis, f.TLS, log)
 	if err != nil {
 		return nil, fmt.Errorf("listen on %s with TLS: %w", f.Addr, errors.Join(err, lis.Close()))
 	}
@@ -45,11 +45,7 @@ func (f Front) listen(log *slog.Logger) (net.Listener, error) {
 
 // serverOptions make a gRPC server check its callers as f requires.
 func (f Front) serverOptions() []grpc.ServerOption {
-	options := admitting(f.TLS != nil && f.Roles)
-	if f.TLS != nil && !f.TLS.SkipClientSANVerify {
-		options = append(options, grpc.Creds(sanVerifier{Handshaken()}))
-	}
-	return options
+	return admitting(f.TLS != nil && f.Roles)
 }
 
 // CheckRevocations refuses a flag's file, if it names one, that is no list of revoked
@@ -69,7 +65,7 @@ func CheckRevocations(flag, path string) error {
 }
 
 // Handshaken are server credentials for connections that come with their TLS
-// handshake done, and for those without TLS.
+// handshake done, and for those without TLS. They also complete the handshake of a Front's listener.
 func Handshaken() credentials.TransportCredentials { return handshaken{insecure.NewCredentials()} }
 
 type handshaken struct {
@@ -77,6 +73,13 @@ type handshaken struct {
 }
 
 func (h handshaken) ServerHandshake(conn net.Conn) (net.Conn, credentials.AuthInfo, error) {
+	if pending, ok := conn.(*pendingTLS); ok {
+		secure, err := pending.handshake()
+		if err != nil {
+			return nil, nil, err
+		}
+		conn = secure
+	}
 	secure, ok := conn.(*tls.Conn)
 	if !ok {
 		return h.TransportCredentials.ServerHandshake(conn)

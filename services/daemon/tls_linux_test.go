@@ -35,13 +35,21 @@ func TestPortWithTLSOutlivesALackOfDescriptors(t *testing.T) {
 	must(err)
 	defer lis.Close()
 	addr := lis.Addr().(*net.TCPAddr)
-	accepted := make(chan error, 1)
+	accepted := make(chan error, 2)
 	go func() {
-		conn, err := lis.Accept()
-		if err == nil {
-			conn.Close()
+		for {
+			conn, err := lis.Accept()
+			if err != nil {
+				accepted <- err
+				return
+			}
+			defer conn.Close()
+			go func() { // the first connection stays silent
+				if _, _, err := Handshaken().ServerHandshake(conn); err == nil {
+					accepted <- nil
+				}
+			}()
 		}
-		accepted <- err
 	}()
 
 	fd, err := syscall.Socket(syscall.AF_INET, syscall.SOCK_STREAM|syscall.SOCK_NONBLOCK, 0)

@@ -114,7 +114,14 @@ type connKey struct {
 
 // NewGRPC returns a Dialer over the network; extra options come after its own.
 func NewGRPC(extra ...grpc.DialOption) *GRPC {
-	g := &GRPC{options: append([]grpc.DialOption{
+	g := &GRPC{options: append(defaultOptions(), extra...)}
+	g.mu.conns = make(map[connKey]*grpc.ClientConn)
+	return g
+}
+
+// defaultOptions are the options of every connection between daemons.
+func defaultOptions() []grpc.DialOption {
+	return []grpc.DialOption{
 		grpc.WithTransportCredentials(insecure.NewCredentials()),
 		grpc.WithDefaultCallOptions(
 			grpc.MaxCallRecvMsgSize(MessageBytesMax), grpc.MaxCallSendMsgSize(MessageBytesMax), grpc.ForceCodecV2(Codec()),
@@ -134,9 +141,7 @@ func NewGRPC(extra ...grpc.DialOption) *GRPC {
 			return socket.Dial(ctx, addr, keepaliveTimeout)
 		}),
 		grpc.WithUserAgent(userAgent + strconv.Itoa(int(version.Protocol()))),
-	}, extra...)}
-	g.mu.conns = make(map[connKey]*grpc.ClientConn)
-	return g
+	}
 }
 
 // Dial returns the connection to addr (host:port or unix:path).

@@ -234,7 +234,7 @@ func (n *Node) self() *consensuspb.Member {
 	m.Id, m.Log = n.cfg.ID.Member, n.cfg.ID.Log
 	m.Protocol, m.Release = version.Protocol(), version.Release
 	if row := n.state.Members.Find(m.Id); row != nil {
-		m.PeerUrls = row.PeerUrls
+		return membership.WithPeerURLs(m, row.PeerUrls)
 	}
 	return m
 }
@@ -246,7 +246,7 @@ func (n *Node) listed(m, self *consensuspb.Member) *consensuspb.Member {
 	m.History = cmp.Or(n.state.History, n.cfg.ID.Log)
 	m.Name, m.Log, m.Protocol, m.Release = self.Name, self.Log, self.Protocol, self.Release
 	m.ConsensusAddress, m.StoreAddress, m.LeaseAddress = self.ConsensusAddress, self.StoreAddress, self.LeaseAddress
-	return m
+	return membership.WithPeerURLs(m, m.PeerUrls) // self may predate a change of the URLs
 }
 
 // maybeList writes into the log what a member says of itself: that it has

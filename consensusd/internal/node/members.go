@@ -71,8 +71,7 @@ func (n *Node) relocation(id uint64, peerURLs []string) plan {
 		if m == nil {
 			return nil, rpctypes.ErrGRPCMemberNotFound
 		}
-		row := proto.CloneOf(m)
-		row.PeerUrls = peerURLs
+		row := membership.WithPeerURLs(m, peerURLs)
 		if n.urlTaken(row) {
 			return nil, rpctypes.ErrGRPCPeerURLExist
 		}

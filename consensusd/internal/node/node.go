@@ -211,7 +211,7 @@ func New(cfg Config, deps Deps) (*Node, error) {
 	}
 	n.updateView()
 	deps.Metrics.begin()
-	deps.Sender.SetReport(&peerpb.Report{}) // peers are greeted with it
+	deps.Sender.SetReport(&peerpb.Report{Members: n.state.Index}) // peers are greeted with it
 	n.appender.members.Store(n.state.Index)
 	n.tellSender()
 	return n, nil

@@ -13,6 +13,7 @@ import (
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/quartet-kv/quartet/proto/consensuspb"
 	"github.com/quartet-kv/quartet/proto/peerpb"
 	"github.com/quartet-kv/quartet/services/clock"
 	"github.com/quartet-kv/quartet/services/dial"
@@ -33,6 +34,8 @@ type sender struct {
 	box       *outbox
 	class     dial.Class
 	name      string
+	// announced is the local row that was last sent on the stream.
+	announced *consensuspb.Member
 }
 
 // run opens the stream again and again until ctx ends.
@@ -54,6 +57,11 @@ func (s *sender) run(ctx context.Context) {
 		if errors.Is(err, errs.ErrOtherHistory) {
 			s.transport.logOtherHistory(s.peer.id)
 			pause = reopenMax
+		} else if wrongServer(err) {
+			pause = reopenMax
+			if router := s.transport.router; router != nil {
+				router.Redial(s.peer.id)
+			}
 		} else if greeted {
 			pause, down = reopenMin, false
 		}
@@ -72,6 +80,11 @@ func (s *sender) run(ctx context.Context) {
 		}
 		pause = min(2*pause, reopenMax)
 	}
+}
+
+// wrongServer reports whether a stream may have reached another member or another program.
+func wrongServer(err error) bool {
+	return status.Code(err) == codes.FailedPrecondition || status.Code(err) == codes.Unimplemented
 }
 
 // stream sends until the stream breaks; greeted tells whether the greeting
@@ -109,7 +122,7 @@ func (s *sender) stream(ctx context.Context) (greeted bool, err error) {
 
 // transfer greets, and sends what comes until the stream breaks.
 func (s *sender) transfer(ctx context.Context, stream peerpb.Peer_SendClient) (greeted bool, err error) {
-	if err := stream.Send(s.message(nil, s.transport.greeting())); err != nil {
+	if err := stream.Send(s.message(nil, s.greeting())); err != nil {
 		return false, err
 	}
 	s.peer.trouble.Store(nil)
@@ -144,13 +157,24 @@ func (p *peer) setTrouble(err error) {
 }
 
 // greeting is what the first message of a stream says.
-func (t *Transport) greeting() *peerpb.Report {
+func (s *sender) greeting() *peerpb.Report {
+	t := s.transport
 	r := &peerpb.Report{}
 	if last := t.report.Load(); last != nil {
 		r = proto.CloneOf(last)
 	}
 	r.Self = t.self.Load()
+	s.announced = r.Self
 	return r
+}
+
+// report returns the report for a heartbeat or its response. It repeats the handshake if the local row
+// has changed, because a leader of release 0.1.0 lists the addresses of the last handshake.
+func (s *sender) report() *peerpb.Report {
+	if s.announced != s.transport.self.Load() {
+		return s.greeting()
+	}
+	return s.transport.report.Load()
 }
 
 func (s *sender) send(stream peerpb.Peer_SendClient, batch []*raftpb.Message) error {
@@ -158,7 +182,9 @@ func (s *sender) send(stream peerpb.Peer_SendClient, batch []*raftpb.Message) er
 	encoded, size := make([][]byte, len(batch)), 0
 	for i, m := range batch {
 		if t := m.GetType(); t == raftpb.MsgHeartbeat || t == raftpb.MsgHeartbeatResp {
-			report = s.transport.report.Load()
+			if report == nil {
+				report = s.report()
+			}
 			if t == raftpb.MsgHeartbeat {
 				s.peer.asked.CompareAndSwap(0, time.Now().UnixNano())
 			}

@@ -133,12 +133,10 @@ func (t *Transport) admit(batch *peerpb.Messages) error {
 			return err
 		}
 	}
-	if r.peers[batch.From] != nil {
-		return nil
-	}
-	if self == nil || self.Id != batch.From {
+	if self != nil && self.Id == batch.From {
+		t.welcome(self, batch.Report.Members)
+	} else if r.peers[batch.From] == nil {
 		return status.Errorf(codes.PermissionDenied, "%x is not a member of cluster %x", batch.From, t.id.Cluster)
 	}
-	t.welcome(self)
 	return nil
 }

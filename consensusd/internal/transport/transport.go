@@ -11,6 +11,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 	"go.etcd.io/raft/v3/raftpb"
+	"google.golang.org/protobuf/proto"
 
 	"github.com/quartet-kv/quartet/consensusd/internal/membership"
 	"github.com/quartet-kv/quartet/proto/consensuspb"
@@ -49,6 +50,7 @@ type Metrics struct {
 type Transport struct {
 	id       membership.Identity
 	dialer   dial.Dialer
+	router   dial.Router // nil if the dialer needs no routes
 	log      *slog.Logger
 	metrics  Metrics
 	receiver Receiver      // set by Bind
@@ -69,6 +71,8 @@ type Transport struct {
 		// apart are members whose build and this one's do not work together: true for
 		// those that have said so.
 		apart map[uint64]bool
+		// announced holds the rows from the handshakes of peers whose membership was newer.
+		announced map[uint64]announcement
 	}
 }
 
@@ -94,6 +98,7 @@ type peer struct {
 func New(id membership.Identity, d dial.Dialer, log *slog.Logger, m Metrics) *Transport {
 	t := &Transport{id: id, dialer: d, log: log, metrics: m, running: make(chan struct{}), stopped: make(chan struct{})}
 	t.roster.Store(&roster{})
+	t.mu.announced = make(map[uint64]announcement)
 	return t
 }
 
@@ -123,12 +128,16 @@ func (t *Transport) Run(ctx context.Context) error {
 // SetMembers connects with the members of s and with nobody else. self is how
 // this member wants to be listed, which peers are greeted with.
 func (t *Transport) SetMembers(s membership.State, self *consensuspb.Member) {
-	t.self.Store(self)
+	if !proto.Equal(t.self.Load(), self) { // senders compare the pointer
+		t.self.Store(self)
+	}
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	old := t.roster.Load().peers
 	next := make(map[uint64]*peer, len(s.Members))
-	for _, m := range s.Members {
+	rows := t.currentRowsLocked(s)
+	t.route(rows...)
+	for _, m := range rows {
 		if m.Id != t.id.Member {
 			next[m.Id] = t.peerLocked(old[m.Id], m)
 		}
@@ -136,13 +145,19 @@ func (t *Transport) SetMembers(s membership.State, self *consensuspb.Member) {
 	t.replaceLocked(next, s)
 }
 
-// welcome connects with a member that this one has not heard of: it was away
-// while the other joined, and can learn of it from nobody else.
-func (t *Transport) welcome(m *consensuspb.Member) {
+// welcome connects with a peer at the URLs of its handshake. This member was away while the peer
+// joined or moved, and may have no other source for them. index is that of the peer's membership.
+func (t *Transport) welcome(m *consensuspb.Member, index uint64) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	r := t.roster.Load()
-	next := maps.Clone(r.peers)
+	if r.peers[m.Id] != nil && index <= r.members.Index {
+		return
+	}
+	t.mu.announced[m.Id] = announcement{m, index}
+	t.route(m)
+	next := make(map[uint64]*peer, len(r.peers)+1)
+	maps.Copy(next, r.peers)
 	next[m.Id] = t.peerLocked(r.peers[m.Id], m)
 	t.replaceLocked(next, r.members)
 }

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"slices"
 	"time"
 
 	"google.golang.org/grpc/codes"
@@ -26,7 +27,7 @@ const AutoPromote = "quartet-auto-promote"
 func (s *Server) MemberAdd(ctx context.Context, r *etcdserverpb.MemberAddRequest) (*etcdserverpb.MemberAddResponse, error) {
 	urls, err := parsePeerURLs(r.PeerURLs)
 	if err != nil {
-		return nil, rpctypes.ErrGRPCMemberBadURLs
+		return nil, s.invalidURLsError(0, r.PeerURLs)
 	}
 	if err := s.Admin(ctx); err != nil { // after the URLs, as in etcd
 		return nil, err
@@ -69,7 +70,7 @@ func (s *Server) MemberUpdate(ctx context.Context, r *etcdserverpb.MemberUpdateR
 		if _, ok := s.Directory.View().Member(r.ID); !ok {
 			return nil, rpctypes.ErrGRPCMemberNotFound
 		}
-		return nil, rpctypes.ErrGRPCMemberBadURLs
+		return nil, s.invalidURLsError(r.ID, r.PeerURLs)
 	}
 	header, list, _, err := s.change(ctx, func(ctx context.Context, c consensuspb.MembersClient, _ bool) (*consensuspb.MembersResponse, error) {
 		return c.UpdateMember(ctx, &consensuspb.UpdateMemberRequest{Id: r.ID, PeerUrls: urls})
@@ -78,6 +79,17 @@ func (s *Server) MemberUpdate(ctx context.Context, r *etcdserverpb.MemberUpdateR
 		return nil, err
 	}
 	return &etcdserverpb.MemberUpdateResponse{Header: header, Members: list}, nil
+}
+
+// invalidURLsError returns the error for peer URLs that etcd's rules reject. The members of `quartet up`
+// have such URLs, and a client that repeats one of them must get etcd's error for a URL in use.
+func (s *Server) invalidURLsError(member uint64, urls []string) error {
+	for _, m := range s.Directory.View().Members {
+		if m.Id != member && slices.ContainsFunc(urls, func(u string) bool { return slices.Contains(m.PeerUrls, u) }) {
+			return rpctypes.ErrGRPCPeerURLExist
+		}
+	}
+	return rpctypes.ErrGRPCMemberBadURLs
 }
 
 // MemberPromote makes a voter of a learner that is in sync.

@@ -1,0 +1,80 @@
+package daemon
+
+import (
+	"context"
+	"crypto/tls"
+	"log/slog"
+	"net"
+
+	"go.etcd.io/etcd/client/pkg/v3/transport"
+
+	"github.com/quartet-kv/quartet/services/dial"
+)
+
+// tlsListener accepts TLS connections from other daemons. It checks revocation and the caller's
+// address during the handshake, so that a refused caller receives a TLS alert that it can log. etcd's
+// listener makes these checks afterwards and closes the connection silently.
+type tlsListener struct {
+	net.Listener
+	config    *tls.Config
+	verifySAN bool
+	log       *slog.Logger
+	warnings  dial.HandshakeWarnings
+	// ctx ends when the listener is closed, which aborts pending handshakes.
+	ctx    context.Context
+	cancel context.CancelFunc
+}
+
+func newTLSListener(lis net.Listener, info *transport.TLSInfo, log *slog.Logger) (*tlsListener, error) {
+	config, err := info.ServerConfig()
+	if err != nil {
+		return nil, err
+	}
+	info.ConfigureCRLVerification(config)
+	ctx, cancel := context.WithCancel(context.Background())
+	return &tlsListener{Listener: lis, config: config, verifySAN: !info.SkipClientSANVerify, log: log, ctx: ctx, cancel: cancel}, nil
+}
+
+// Accept returns a *pendingTLS. The credentials of Handshaken complete its handshake.
+func (l *tlsListener) Accept() (net.Conn, error) {
+	conn, err := l.Listener.Accept()
+	if err != nil {
+		return nil, err
+	}
+	return &pendingTLS{Conn: conn, listener: l}, nil
+}
+
+func (l *tlsListener) Close() error {
+	l.cancel()
+	return l.Listener.Close()
+}
+
+// pendingTLS is an accepted connection before its TLS handshake.
+type pendingTLS struct {
+	net.Conn
+	listener *tlsListener
+}
+
+func (c *pendingTLS) handshake() (*tls.Conn, error) {
+	l := c.listener
+	ctx, cancel := context.WithTimeout(l.ctx, handshakeTimeout)
+	defer cancel()
+	config := l.config.Clone()
+	config.VerifyConnection = func(state tls.ConnectionState) error {
+		if verify := l.config.VerifyConnection; verify != nil {
+			if err := verify(state); err != nil {
+				return err
+			}
+		}
+		if !l.verifySAN {
+			return nil
+		}
+		return verifySAN(ctx, state.PeerCertificates, c.RemoteAddr())
+	}
+	secure := tls.Server(c.Conn, config)
+	if err := secure.HandshakeContext(ctx); err != nil {
+		l.warnings.Log(l.log, "rejected a peer connection: the TLS handshake failed", c.RemoteAddr().String(), err)
+		return nil, err
+	}
+	return secure, nil
+}
