@@ -14,6 +14,11 @@ import (
 	"github.com/quartet-kv/quartet/services/daemon"
 )
 
+func TestMain(m *testing.M) {
+	daemon.SetDefaultLog(slog.Default()) // the first call must precede any use of gRPC
+	m.Run()
+}
+
 func TestLogFormats(t *testing.T) {
 	const ts, caller = `\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d\.\d{6}(Z|[+-]\d{4})`, `daemon/log_etcd_test.go:\d+`
 	for format, want := range map[string]string{

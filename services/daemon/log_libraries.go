@@ -7,20 +7,23 @@ import (
 	"log/slog"
 	"os"
 	"strings"
+	"sync"
 
 	"google.golang.org/grpc/grpclog"
 )
 
 // SetDefaultLog sends to logger what libraries write to the default loggers of slog, log (net/http and
-// OpenTelemetry use it) and gRPC.
+// OpenTelemetry use it) and gRPC. The first call must precede any use of gRPC, whose logger has no lock.
 func SetDefaultLog(logger *slog.Logger) {
 	log.SetFlags(log.Lshortfile) // makes slog record the caller
 	slog.SetLogLoggerLevel(slog.LevelWarn)
 	slog.SetDefault(logger)
+	redirectGRPCOnce.Do(redirectGRPC)
 }
 
-// gRPC's logger can be replaced safely only before the first use of gRPC.
-func init() {
+var redirectGRPCOnce sync.Once
+
+func redirectGRPC() {
 	if os.Getenv("GRPC_GO_LOG_SEVERITY_LEVEL") != "" {
 		return // the user asked for gRPC's own logger
 	}

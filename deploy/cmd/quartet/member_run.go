@@ -69,6 +69,9 @@ func serveMember(ctx context.Context, c etcdflags.Config, own allinone.Options, 
 	for _, warning := range c.Warnings {
 		log.Warn(warning)
 	}
+	if err := allinone.CheckMember(c, own); err != nil {
+		return err
+	}
 	own.Memory.Budget = allinone.MemoryPolicy(1, 1).Apply(own.Memory.Budget, log)
 	stopTracing, err := trace.Start(ctx, c.Trace)
 	if err != nil {

@@ -102,10 +102,22 @@ func TestProgramNamedEtcdLogsJSON(t *testing.T) {
 	}
 }
 
+func TestFinalErrorOfMemberIsInEveryOutput(t *testing.T) {
+	dir := t.TempDir()
+	start(t, dir, member(members(t, 1, "http")[0])...).expect("READY=1")
+	second := start(t, dir, member(members(t, 1, "http")[0], "--log-level=fatal", "--log-outputs=stdout,server.log")...)
+	if second.cmd.Wait() == nil {
+		t.Fatal("a second member ran on the same data directory")
+	}
+	for _, path := range []string{second.output, filepath.Join(dir, "server.log")} {
+		if all := records(t, path); len(all) != 1 || all[0].Level != "fatal" || all[0].Error == "" {
+			t.Errorf("%s holds %+v", path, all)
+		}
+	}
+}
+
 func TestFinalErrorIsLogged(t *testing.T) {
-	flags := members(t, 1, "http")[0]
 	for _, argv := range [][]string{
-		member(flags, "--log-outputs=stdout,server.log"),
 		{program, "stored", "--log-format=json", "--member-consensus=unix:absent"},
 		up(t, "--log-format=json"),
 	} {
@@ -117,9 +129,6 @@ func TestFinalErrorIsLogged(t *testing.T) {
 		}
 		if all := records(t, s.output); len(all) != 1 || all[0].Level != "fatal" || !strings.Contains(all[0].Error, "not a directory") {
 			t.Errorf("%q logged %+v", argv, all)
-		}
-		if argv[1] == "member" && read(t, filepath.Join(dir, "server.log")) != read(t, s.output) {
-			t.Error("the log file differs from standard output")
 		}
 	}
 }
