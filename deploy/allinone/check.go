@@ -59,9 +59,11 @@ func checkWritable(dataDir string) error {
 	return nil
 }
 
-// checkPeerTLS reads the certificate files for traffic between members.
+// checkPeerTLS reads the certificate files for traffic between members. As in release 0.1.0, the files may be
+// missing if no peer listener uses TLS.
 func checkPeerTLS(c etcdflags.Config) error {
-	if c.PeerTLS == nil || c.PeerTLS.Empty() {
+	usesTLS := func(addr string) bool { return c.PeerListenerTLS(addr) != nil }
+	if !slices.ContainsFunc(c.ListenPeer, usesTLS) || c.PeerTLS.Empty() {
 		return nil
 	}
 	_, err := c.PeerTLS.ServerConfig()

@@ -64,6 +64,7 @@ func TestInputsMeanWhatTheyMeanToEtcd(t *testing.T) {
 		{input: input{args: "--max-request-bytes=52428800"}, same: "--max-request-bytes=33554432", warning: "are rejected"},
 		{input: input{args: "--heartbeat-interval=1 --election-timeout=5000"}, same: "--heartbeat-interval=5 --election-timeout=5000", warning: "--heartbeat-interval"},
 		{input: input{args: "--auto-compaction-mode=revision --auto-compaction-retention=1s"}, same: "--auto-compaction-mode=revision --auto-compaction-retention=1000000000", warning: "revisions"},
+		{input: input{args: "--auto-tls --client-cert-auth --listen-client-urls=https://localhost:1"}, same: "--auto-tls --client-cert-auth --listen-client-urls=https://localhost:1", warning: "requires client certificates"},
 		{input: input{args: "--enable-v2"}, warning: "v2 API"},
 
 		{input: input{env: "ETCD_VERSION=3.5.21"}, warning: "ETCD_VERSION"},

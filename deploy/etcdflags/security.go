@@ -39,6 +39,10 @@ func (c *Config) security(console bool) (problems []error) {
 			}
 		}
 	}
+	if c.on("auto-tls") && v["cert-file"] == "" && slices.ContainsFunc(urls, isSecure) && (c.on("client-cert-auth") || v["trusted-ca-file"] != "") {
+		c.warn("etcd ignores --client-cert-auth and --trusted-ca-file when it generates a certificate for --auto-tls, " +
+			"but Quartet requires client certificates; remove both flags to accept clients without one")
+	}
 	c.Gateway.TLS = gatewayd.TLS{
 		TLSInfo: transport.TLSInfo{
 			CertFile: v["cert-file"], KeyFile: v["key-file"], TrustedCAFile: v["trusted-ca-file"],

@@ -39,6 +39,7 @@ var startCases = []startCase{
 	{oracle: harness.Etcd37, args: "--grpc-keepalive-min-time=0 --grpc-keepalive-interval=0 --auth-token-ttl=0 --max-concurrent-streams=0 --max-txn-ops=0 --max-learners=0 --snapshot-catchup-entries=0", status: serves},
 	{oracle: harness.Etcd37, args: "--heartbeat-interval=1 --election-timeout=1500 --auto-compaction-mode=revision --auto-compaction-retention=1h --auth-token=", status: serves},
 	{oracle: harness.Etcd37, args: "--heartbeat-interval=3000 --election-timeout=15000 --cert-file=absent --self-signed-cert-validity=0 --metrics=none", status: serves},
+	{oracle: harness.Etcd37, args: "--force-new-cluster", status: serves},
 	{oracle: harness.Etcd37, args: "--auto-tls --listen-client-urls=http://CLIENT,https://CLIENT", status: serves},
 	{oracle: harness.Etcd37, env: "ETCD_VERSION=3.7.0 ETCD_PORT=tcp://CLIENT ETCD_ENABLE_V2=no ETCD_WAL_DIR=", status: serves},
 	{oracle: harness.Etcd37, file: "Name: a\nenable-pprof: yes\nauth-token:\nquota-backend-bytes: 1e+9\nunknown: [{a: b}]\nmax-wals: 1\nmax-wals: 2\n", status: serves},
@@ -117,7 +118,7 @@ func execute(ctx context.Context, argv ...string) (status int, output string) {
 }
 
 func TestPrintConfigPredictsTheStart(t *testing.T) {
-	for _, c := range slices.Concat(startCases, []startCase{{args: "--engine=other", status: 1}, {args: "--checkpoint-interval=0", status: 1}, {args: "--proxy=on", status: 1}}) {
+	for _, c := range slices.Concat(startCases, []startCase{{args: "--engine=other", status: 1}, {args: "--checkpoint-interval=0", status: 1}, {args: "--proxy=on", status: 1}, {args: "--peer-cert-file=absent", status: serves}}) {
 		t.Run(c.String(), func(t *testing.T) {
 			dir := t.TempDir()
 			t.Chdir(dir)
