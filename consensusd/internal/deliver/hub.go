@@ -297,8 +297,8 @@ func (h *Hub) locate(ctx context.Context, id logid.ID, cluster uint64) error {
 	if cluster != 0 && cluster != h.id.Cluster || id.Index != 0 && uint64(id.Epoch) != h.id.Epoch && !inherited {
 		return errs.ErrLogMismatch
 	}
-	if id.Index == 0 && h.id.Origin > 1 && uint64(id.Epoch) != h.id.Epoch {
-		// The log of a restored cluster begins where the snapshot ended.
+	if id.Index == 0 && h.id.Origin > 1 && (uint64(id.Epoch) < h.id.Origin || uint64(id.Epoch) > h.id.Epoch) {
+		// The log of a restored cluster begins where the snapshot ended. Only a restored store has that state.
 		return errs.ErrLogTruncated
 	}
 	first, err := h.First()
