@@ -133,7 +133,8 @@ func (w *writer) buckets() error {
 
 func (w *writer) meta() error {
 	one := binary.BigEndian.AppendUint64(nil, 1)
-	err := errors.Join(w.put(bucketMeta, []byte(metaConsistentIndex), one), w.put(bucketMeta, []byte(metaTerm), one))
+	err := errors.Join(w.put(bucketMeta, []byte(metaConsistentIndex), one), w.put(bucketMeta, []byte(metaTerm), one),
+		w.put(bucketMeta, []byte(metaStorageVersion), []byte(storageVersion)))
 	if w.Meta.Compact > 0 {
 		compact := revisionKey(w.Meta.Compact, 0, false)
 		err = errors.Join(err, w.put(bucketMeta, []byte(metaScheduledCompact), compact), w.put(bucketMeta, []byte(metaFinishedCompact), compact))
