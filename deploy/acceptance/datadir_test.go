@@ -78,7 +78,9 @@ func TestEtcdDataDirectoryIsRefusedWithACommandThatMovesIt(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			dir := filepath.Join(t.TempDir(), "etcd's data")
-			createEntries(t, dir, "member/wal/0000000000000000-0000000000000000.wal")
+			if name != "member" { // a member imports a directory that has a WAL
+				createEntries(t, dir, "member/wal/0000000000000000-0000000000000000.wal")
+			}
 			writeEtcdDB(t, filepath.Join(dir, "member", "snap", "db"), etcdPut(2, "a", "1"),
 				etcdRecord{"auth", []byte("authEnabled"), []byte{1}},
 				etcdRecord{"auth", []byte("authRevision"), binary.BigEndian.AppendUint64(nil, 3)},

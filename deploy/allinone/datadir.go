@@ -2,12 +2,14 @@ package allinone
 
 import (
 	"context"
+	"errors"
 	"log/slog"
-	"os"
 	"path/filepath"
 
 	"github.com/quartet-kv/quartet/consensusd"
 	"github.com/quartet-kv/quartet/deploy/etcdflags"
+	"github.com/quartet-kv/quartet/deploy/internal/etcddir"
+	"github.com/quartet-kv/quartet/deploy/internal/etcdimport"
 	"github.com/quartet-kv/quartet/services/daemon"
 	"github.com/quartet-kv/quartet/services/datadir"
 	"github.com/quartet-kv/quartet/stored"
@@ -16,24 +18,40 @@ import (
 // MemberDirLayout describes the data directory of one member.
 func MemberDirLayout() datadir.Layout {
 	return datadir.Layout{
-		Scratch: []string{"fixtures"}, // the certificates of --auto-tls and --peer-auto-tls
+		// The fixtures are the certificates of --auto-tls and --peer-auto-tls.
+		Scratch: []string{"fixtures", etcdimport.Entries},
 		Subdirs: map[string]datadir.Layout{"consensus": consensusd.DirLayout(), "store": stored.DirLayout()},
 	}
 }
 
-// checkDataDir reports why a member cannot start on its data directory. It changes nothing.
-func checkDataDir(c etcdflags.Config, o Options) error {
-	return datadir.AdviseRestore(MemberDirLayout().Check(c.DataDir), "", "--engine", o.Engine)
+// planStart inspects the data directory and changes nothing.
+func planStart(c etcdflags.Config, o Options) (*etcdimport.Plan, error) {
+	return etcdimport.NewPlan(etcdimport.Config{
+		Etcd:         etcddir.Config{DataDir: c.DataDir, WALDir: c.EtcdWALDir(), LearnersMax: c.LearnersMax, ElectionTimeout: c.Election},
+		ConsensusDir: c.ConsensusDir(), StoreDir: filepath.Join(c.DataDir, "store"), Layout: MemberDirLayout(),
+		Engine: o.Engine, ForceNewCluster: c.ForceNew,
+	})
 }
 
-// prepareDataDir runs before the daemons open their files.
-func prepareDataDir(_ context.Context, c etcdflags.Config, _ Options, _ *peerNetwork, log *slog.Logger) error {
-	if _, err := os.Stat(filepath.Join(c.DataDir, "member", "snap", "db")); err == nil {
-		// Release 0.1.0 bootstrapped in directories of etcd, and clients may have written since.
-		log.Warn("the data directory also holds data of etcd, which this member does not serve", "dir", filepath.Join(c.DataDir, "member"))
+// checkDataDir reports why a member cannot start on its data directory. It accepts the directory of a
+// running etcd, because operators check their configuration before they stop etcd.
+func checkDataDir(c etcdflags.Config, o Options) error {
+	if _, err := planStart(c, o); !errors.Is(err, etcddir.ErrInUse) {
+		return err
 	}
 	return nil
 }
 
+// prepareDataDir imports etcd's files if the member has no data of its own yet.
+func prepareDataDir(ctx context.Context, c etcdflags.Config, o Options, network *peerNetwork, log *slog.Logger) error {
+	plan, err := planStart(c, o)
+	if err != nil {
+		return err
+	}
+	return plan.Run(ctx, etcdimport.Network{Connect: network.connect, Listen: network.listeners}, log)
+}
+
 // importServices returns the services that a member offers to peers which start on etcd's data.
-func importServices(etcdflags.Config) []daemon.Service { return nil }
+func importServices(c etcdflags.Config) []daemon.Service {
+	return []daemon.Service{etcdimport.NewService(c.DataDir)}
+}

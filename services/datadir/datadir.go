@@ -59,6 +59,12 @@ func (l Layout) Check(dir string) error {
 		"check --data-dir, or use an empty directory for a new member", dir, strings.Join(unknown, ", "))
 }
 
+// Used reports whether dir holds state of the server.
+func (l Layout) Used(dir string) (bool, error) {
+	used, _, err := l.scan(dir)
+	return used, err
+}
+
 // scan reports whether dir holds state. If not, it returns the unknown entries relative to dir.
 func (l Layout) scan(dir string) (used bool, unknown []string, err error) {
 	names, err := Entries(dir)
@@ -142,8 +148,9 @@ func AdviseRestore(err error, subdir string, restoreFlags ...string) error {
 func (e *EtcdError) Error() string {
 	target := e.Dir + ".quartet"
 	args := append([]string{quote(etcdDB(e.Dir)), "--skip-hash-check", "--data-dir", quote(target)}, e.RestoreFlags...)
-	return fmt.Sprintf(`%s is a data directory of etcd, which Quartet cannot use in place.
-Stop etcd and copy its data to a new directory on a persistent disk:
+	return fmt.Sprintf(`%s is a data directory of etcd, which this command cannot use in place.
+"quartet member" can, if it finds etcd's WAL in member/wal or at --wal-dir.
+Otherwise stop etcd and copy its data to a new directory on a persistent disk:
   quartet snapshot restore %s
 Then start with --data-dir %s.
 For a cluster, restore the same file on every member. If etcd was killed, the file may lack the

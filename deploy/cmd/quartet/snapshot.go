@@ -3,7 +3,6 @@ package main
 import (
 	"context"
 	"fmt"
-	"path/filepath"
 	"text/tabwriter"
 
 	"github.com/spf13/cobra"
@@ -13,15 +12,9 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/client/v3/snapshot"
 
-	"github.com/quartet-kv/quartet/consensusd"
 	"github.com/quartet-kv/quartet/deploy/bar"
-	"github.com/quartet-kv/quartet/services/daemon"
-	"github.com/quartet-kv/quartet/services/datadir"
 	"github.com/quartet-kv/quartet/stored"
 )
-
-// restoredEpoch is that of every restored cluster: it has nothing before.
-const restoredEpoch = 2
 
 func snapshotCommand() *cobra.Command {
 	cmd := &cobra.Command{
@@ -29,7 +22,7 @@ func snapshotCommand() *cobra.Command {
 		Short: "Save a cluster's state, look into such a file, make a new cluster of it",
 		Long:  "The files are etcd's: each side's tools take those of the other.",
 	}
-	cmd.AddCommand(snapshotSave(), snapshotInspect(), snapshotRestore())
+	cmd.AddCommand(snapshotSave(), snapshotStatus(), snapshotInspect(), snapshotRestore())
 	return cmd
 }
 
@@ -129,65 +122,4 @@ func snapshotInspect() *cobra.Command {
 
 func addUnchecked(cmd *cobra.Command, to *bool) {
 	cmd.Flags().BoolVar(to, "skip-hash-check", false, "take a database that was copied out of etcd's data directory and has no checksum behind it")
-}
-
-func snapshotRestore() *cobra.Command {
-	c := stored.RestoreConfig{Engine: stored.EngineBadger, Epoch: restoredEpoch, Bump: 1_000_000_000}
-	dir, members := "", 0
-	cmd := &cobra.Command{
-		Use:   "restore FILE",
-		Short: "Make the data directory of a new cluster of a file",
-		Long: `Makes a data directory that a new cluster starts with. For "quartet member" run it once for
-each member, with the member's --data-dir and the same file; for "quartet up" run it once, with --members.
-
-Revisions go on a billion later than the file's and everything before that is compacted, so that
-whoever watched or cached the old cluster is told so and never sees a revision twice. With
---bump-revision=0 revisions and history are the file's, as etcd restores them.
-
-Users, roles and permissions come along. Whoever has the file can make tokens for the new cluster
-until auth is disabled and enabled once.`,
-		Args: cobra.ExactArgs(1),
-		RunE: func(cmd *cobra.Command, args []string) error {
-			c.File = args[0]
-			dirs := []string{dir}
-			if members > 0 {
-				dirs = nil
-				for i := 1; i <= members; i++ {
-					dirs = append(dirs, filepath.Join(dir, fmt.Sprintf("m%d", i)))
-				}
-			}
-			for _, d := range dirs {
-				if err := restoreMember(c, d, bar.New(cmd.ErrOrStderr())); err != nil {
-					return err
-				}
-				fmt.Fprintln(cmd.OutOrStdout(), "restored", d)
-			}
-			return nil
-		},
-	}
-	fs := cmd.Flags()
-	fs.StringVar(&dir, "data-dir", "quartet-data", "data directory to make")
-	fs.IntVar(&members, "members", 0, "make the directories of so many members below it, as \"quartet up\" has them")
-	fs.StringVar(&c.Engine, "engine", c.Engine, "storage engine that the members will be started with")
-	fs.Int64Var(&c.Bump, "bump-revision", c.Bump, "how much later revisions go on; 0 keeps the file's, and its history")
-	addUnchecked(cmd, &c.Unchecked)
-	return cmd
-}
-
-// restoreMember makes one member's directory, of which nothing may be there.
-func restoreMember(c stored.RestoreConfig, dir string, b *bar.Bar) error {
-	defer b.Clear()
-	if c.Bump < 0 {
-		return fmt.Errorf("--bump-revision=%d: revisions do not move back", c.Bump)
-	}
-	if entries, err := datadir.Entries(dir); err != nil {
-		return err
-	} else if len(entries) > 0 {
-		return fmt.Errorf("%s is not empty: name another --data-dir", dir)
-	}
-	c.DataDir = filepath.Join(dir, "store")
-	if err := stored.Restore(c, daemon.NewLog("warn"), b.Report); err != nil {
-		return err
-	}
-	return consensusd.SetEpoch(filepath.Join(dir, "consensus"), c.Epoch)
 }

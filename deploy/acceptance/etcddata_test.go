@@ -1,0 +1,361 @@
+package acceptance
+
+import (
+	"context"
+	"crypto/sha256"
+	"errors"
+	"fmt"
+	"io/fs"
+	"maps"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"go.uber.org/zap"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	clientv3 "go.etcd.io/etcd/client/v3"
+	"go.etcd.io/etcd/etcdutl/v3/snapshot"
+
+	"github.com/quartet-kv/quartet/deploy/harness"
+	"github.com/quartet-kv/quartet/deploy/test/tier"
+)
+
+// walAhead keeps etcd from committing its database, so that a kill leaves the last writes in the WAL alone.
+var walAhead = []string{"--backend-batch-interval=1h", "--backend-batch-limit=100000000"}
+
+// swap is an etcd cluster whose members can be started with either program.
+type swap struct {
+	*target
+	t             *testing.T
+	etcd, quartet string
+}
+
+// onEtcd runs a test on a new cluster of each etcd release.
+func onEtcd(t *testing.T, opts harness.Options, test func(*testing.T, *swap)) {
+	tier.Etcd.Require(t)
+	for _, kind := range []harness.Kind{harness.Etcd34, harness.Etcd37} {
+		t.Run(string(kind), func(t *testing.T) {
+			t.Parallel()
+			s := &swap{t: t, quartet: filepath.Join(t.TempDir(), "etcd")}
+			s.must(os.Symlink(quartetProgram(t), s.quartet))
+			var err error
+			s.etcd, err = current.bins.Of(t.Context(), kind)
+			s.must(err)
+			opts := opts
+			opts.Kind = kind
+			s.target = startFresh(t, opts)
+			test(t, s)
+		})
+	}
+}
+
+func (s *swap) must(err error) {
+	s.t.Helper()
+	if err != nil {
+		s.t.Fatal(err)
+	}
+}
+
+func (s *swap) kill(members ...string) {
+	s.t.Helper()
+	for _, name := range members {
+		s.must(s.Kill(s.t.Context(), name))
+	}
+}
+
+// start starts members with a program and waits until they serve.
+func (s *swap) start(program string, members ...string) {
+	s.t.Helper()
+	for _, name := range members {
+		s.must(s.RestartAs(name, program))
+	}
+	s.waitServes(members...)
+}
+
+// waitServes waits until each of the members responds to a linearizable read.
+func (s *swap) waitServes(members ...string) {
+	s.t.Helper()
+	ctx := testContext(s.t)
+	for _, m := range s.Members() {
+		for slices.Contains(members, m.Name) {
+			conn, err := dial(m.Endpoint)
+			s.must(err)
+			try, cancel := context.WithTimeout(ctx, time.Second)
+			_, err = pb.NewKVClient(conn).Range(try, &pb.RangeRequest{Key: []byte("k")})
+			cancel()
+			s.must(conn.Close())
+			if err == nil {
+				break
+			}
+			if ctx.Err() != nil {
+				s.t.Fatalf("%s does not serve: %v", m.Name, err)
+			}
+			time.Sleep(20 * time.Millisecond)
+		}
+	}
+}
+
+func (s *swap) put(key, value string) {
+	s.t.Helper()
+	_, err := s.client.Put(testContext(s.t), key, value)
+	s.must(err)
+}
+
+func (s *swap) wantValue(key, want string) {
+	s.t.Helper()
+	got, err := s.client.Get(testContext(s.t), key)
+	s.must(err)
+	if len(got.Kvs) != 1 || string(got.Kvs[0].Value) != want {
+		s.t.Errorf("get %s: %v, want %q", key, got.Kvs, want)
+	}
+}
+
+// identity returns the cluster ID and the members, and the Raft term.
+func (s *swap) identity() (string, uint64) {
+	s.t.Helper()
+	list, err := s.client.MemberList(testContext(s.t))
+	s.must(err)
+	members := map[uint64]string{}
+	for _, m := range list.Members {
+		members[m.ID] = fmt.Sprint(m.Name, m.PeerURLs, m.IsLearner)
+	}
+	return fmt.Sprintf("%x %v", list.Header.ClusterId, members), list.Header.RaftTerm
+}
+
+// etcdFiles returns the checksum of each file of etcd.
+func (s *swap) etcdFiles(member string) map[string][sha256.Size]byte {
+	s.t.Helper()
+	sums := map[string][sha256.Size]byte{}
+	s.must(filepath.WalkDir(filepath.Join(s.DataDir(member), "member"), func(path string, e fs.DirEntry, err error) error {
+		if err != nil || e.IsDir() {
+			return err
+		}
+		content, err := os.ReadFile(path)
+		sums[path] = sha256.Sum256(content)
+		return err
+	}))
+	return sums
+}
+
+// refusal starts Quartet on the directory of m1, and returns its error message.
+func (s *swap) refusal() string {
+	s.t.Helper()
+	return runRefused(s.t, s.quartet, append(serverCommands(s.t)["member"][1:], "--data-dir="+s.DataDir("m1"))...)
+}
+
+func TestEtcdDataOfAKilledMember(t *testing.T) {
+	onEtcd(t, harness.Options{Members: 1, Args: walAhead}, func(t *testing.T, s *swap) {
+		ctx := patientContext(t)
+		f := furnish(t, s.target)
+		_, err := s.client.UserAdd(ctx, "root", "root's")
+		s.must(err)
+		_, err = s.client.UserGrantRole(ctx, "root", "root")
+		s.must(err)
+		s.put("last", "1")
+		f.now, f.revision = contents(t, s.target, 0)
+		identity, term := s.identity()
+		s.kill("m1")
+		db, err := snapshot.NewV3(zap.NewNop()).Status(filepath.Join(s.DataDir("m1"), "member", "snap", "db"))
+		if err != nil || db.Revision >= f.revision {
+			t.Fatalf("the WAL is not ahead of the database: revision %d of %d, %v", db.Revision, f.revision, err)
+		}
+		files := s.etcdFiles("m1")
+
+		s.start(s.quartet, "m1")
+		f.check(t, s.target, f.revision)
+		if got, gotTerm := s.identity(); got != identity || gotTerm < term {
+			t.Errorf("the cluster is %s in term %d, and was %s in term %d", got, gotTerm, identity, term)
+		}
+		s.kill("m1")
+		s.start(s.quartet, "m1")
+		s.wantValue("new", "1")
+		_, err = s.client.AuthEnable(ctx)
+		s.must(err)
+		if _, err := s.client.Authenticate(ctx, "root", "root's"); err != nil {
+			t.Errorf("the password of a user that was added just before the kill: %v", err)
+		}
+		if !maps.Equal(files, s.etcdFiles("m1")) {
+			t.Error("etcd's files have changed")
+		}
+		if log := s.Log("m1"); !strings.Contains(log, "To go back to etcd") {
+			t.Errorf("the log does not say how to go back:\n%s", log)
+		}
+	})
+}
+
+// A WAL also holds the requests that etcd refused when it applied them.
+func TestEtcdDataKeepsRefusedWritesOut(t *testing.T) {
+	onEtcd(t, harness.Options{Members: 1, Args: walAhead}, func(t *testing.T, s *swap) {
+		for _, args := range []string{"user add root:a", "user add ann:b", "role add r", "role grant-permission r readwrite mine", "user grant-role ann r", "auth enable"} {
+			_, err := s.Etcdctl(t.Context(), strings.Fields(args)...)
+			s.must(err)
+		}
+		_, err := s.Etcdctl(t.Context(), "--user=ann:b", "put", "mine", "allowed")
+		s.must(err)
+		if _, err := s.Etcdctl(t.Context(), "--user=ann:b", "put", "other", "refused"); err == nil {
+			t.Fatal("etcd allowed the put")
+		}
+		s.kill("m1")
+		s.must(s.RestartAs("m1", s.quartet))
+		if _, err := s.client.Get(testContext(t), "mine"); !errors.Is(err, rpctypes.ErrUserEmpty) {
+			t.Errorf("anonymous get: %v", err)
+		}
+		if out, err := s.Etcdctl(t.Context(), "--user=root:a", "get", "--prefix", ""); err != nil || strings.TrimSpace(out) != "mine\nallowed" {
+			t.Errorf("the keys are %q, %v", out, err)
+		}
+	})
+}
+
+func TestEtcdDataOfMembersThatAreNotEquallyFar(t *testing.T) {
+	onEtcd(t, harness.Options{Args: append([]string{"--snapshot-count=50", "--strict-reconfig-check=false"}, walAhead...)}, func(t *testing.T, s *swap) {
+		ctx := patientContext(t)
+		s.put("early", "1")
+		s.kill("m1")
+		s.client.SetEndpoints(s.Endpoints()[1:]...)
+		s.waitServes("m2", "m3")
+		// m1 never learns of this learner, which is never started.
+		_, err := s.client.MemberAddAsLearner(ctx, []string{"http://127.0.0.1:1"})
+		s.must(err)
+		s.put("after the change", "1")
+		identity, _ := s.identity()
+
+		var acknowledged sync.Map
+		var count atomic.Int64
+		var writers sync.WaitGroup
+		load, stop := context.WithCancel(ctx)
+		for w := range 8 {
+			writers.Go(func() {
+				for i := 0; load.Err() == nil; i++ {
+					key := fmt.Sprintf("load/%d/%d", w, i)
+					if put, err := s.client.Put(load, key, "v"); err == nil {
+						acknowledged.Store(key, put.Header.Revision)
+						count.Add(1)
+					}
+				}
+			})
+		}
+		for count.Load() < 300 && ctx.Err() == nil {
+			time.Sleep(time.Millisecond)
+		}
+		s.kill("m2", "m3")
+		stop()
+		writers.Wait()
+
+		s.start(s.quartet, "m1", "m2")
+		s.client.SetEndpoints(s.Endpoints()[0])
+		got, err := s.client.Get(ctx, "load/", clientv3.WithPrefix())
+		s.must(err)
+		for _, kv := range got.Kvs {
+			if acknowledged.CompareAndDelete(string(kv.Key), kv.ModRevision) {
+				count.Add(-1)
+			}
+		}
+		if count.Load() != 0 {
+			t.Errorf("%d acknowledged writes are missing or have another revision", count.Load())
+		}
+		s.put("late", "1")
+		s.start(s.quartet, "m3")
+		s.client.SetEndpoints(s.Endpoints()...)
+		hashesAgree(t, s.target)
+		if got, _ := s.identity(); got != identity {
+			t.Errorf("the cluster is %s, and was %s", got, identity)
+		}
+		s.kill("m1", "m2", "m3")
+		s.start(s.quartet, "m1", "m3")
+		s.wantValue("late", "1")
+	})
+}
+
+func TestEtcdDataOfTheOnlySurvivor(t *testing.T) {
+	onEtcd(t, harness.Options{}, func(t *testing.T, s *swap) {
+		s.put("k", "v")
+		hashesAgree(t, s.target)
+		s.kill("m1", "m2", "m3")
+		// The first start waits for a quorum, and leaves an unfinished import.
+		s.must(s.RestartAs("m1", s.quartet))
+		for ctx := testContext(t); !strings.Contains(s.Log("m1"), "importing it"); time.Sleep(10 * time.Millisecond) {
+			s.must(ctx.Err())
+		}
+		s.must(s.Terminate(t.Context(), "m1"))
+		s.must(s.RestartWith("m1", "--force-new-cluster"))
+		s.waitServes("m1")
+		s.wantValue("k", "v")
+		if list, err := s.client.MemberList(testContext(t)); err != nil || len(list.Members) != 1 {
+			t.Errorf("members: %v, %v", list, err)
+		}
+	})
+}
+
+func TestEtcdDataIsRefusedWhileEtcdRunsAndAfterItRanAgain(t *testing.T) {
+	onEtcd(t, harness.Options{Members: 1}, func(t *testing.T, s *swap) {
+		s.put("k", "etcd")
+		if out := s.refusal(); !strings.Contains(out, "etcd still runs") {
+			t.Errorf("beside a running etcd: %s", out)
+		}
+		run(t, s.quartet, "--data-dir="+s.DataDir("m1"), "--print-config")
+		s.kill("m1")
+		s.start(s.quartet, "m1")
+		s.put("k", "quartet")
+		s.kill("m1")
+		s.start(s.etcd, "m1")
+		s.wantValue("k", "etcd")
+		s.put("k", "etcd again")
+		s.kill("m1")
+		if out := s.refusal(); !strings.Contains(out, "etcd has run on") {
+			t.Fatalf("after etcd ran again: %s", out)
+		}
+		for _, name := range []string{"consensus", "store"} { // as the message advises
+			s.must(os.RemoveAll(filepath.Join(s.DataDir("m1"), name)))
+		}
+		s.start(s.quartet, "m1")
+		s.wantValue("k", "etcd again")
+	})
+}
+
+// Restore scripts often replace only the directory "member".
+func TestEtcdDataThatARestoreScriptPutsInPlace(t *testing.T) {
+	onEtcd(t, harness.Options{}, func(t *testing.T, s *swap) {
+		s.put("k", "saved")
+		hashesAgree(t, s.target)
+		file := saveSnapshot(t, s.target)
+		s.kill("m1", "m2", "m3")
+		s.client.SetEndpoints(s.Endpoints()[0])
+		dir, peer := s.DataDir("m1"), "http://"+s.Members()[0].Peer
+		restore := func() {
+			made := filepath.Join(t.TempDir(), "restored")
+			if s.Kind() == harness.Etcd34 { // its database keeps the members of the snapshot
+				run(t, "etcdctl", "snapshot", "restore", file, "--data-dir="+made, "--name=m1", "--initial-cluster=m1="+peer,
+					"--initial-advertise-peer-urls="+peer, "--initial-cluster-token=other")
+			} else {
+				s.must(snapshot.NewV3(zap.NewNop()).Restore(snapshot.RestoreConfig{
+					SnapshotPath: file, OutputDataDir: made, Name: "m1", InitialCluster: "m1=" + peer, PeerURLs: []string{peer},
+					InitialClusterToken: "other", RevisionBump: 1000, MarkCompacted: true,
+				}))
+			}
+			s.must(os.RemoveAll(filepath.Join(dir, "member")))
+			s.must(os.Rename(filepath.Join(made, "member"), filepath.Join(dir, "member")))
+		}
+		for range 2 { // the second restore makes the same bytes as the first
+			restore()
+			s.start(s.quartet, "m1")
+			s.wantValue("k", "saved")
+			s.put("k", "later")
+			s.kill("m1")
+		}
+		if kept, _ := filepath.Glob(filepath.Join(dir, "etcd-import.replaced-*", "store")); len(kept) != 1 {
+			t.Errorf("the replaced stores are %q, want one", kept)
+		}
+		// A copy has new modification times, and is no restore.
+		s.must(os.Rename(dir, dir+".old"))
+		s.must(os.CopyFS(dir, os.DirFS(dir+".old")))
+		s.start(s.quartet, "m1")
+		s.wantValue("k", "later")
+	})
+}

@@ -1,0 +1,158 @@
+package main
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"io"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
+	"go.uber.org/zap"
+
+	"go.etcd.io/etcd/client/pkg/v3/types"
+	"go.etcd.io/etcd/server/v3/config"
+	"go.etcd.io/etcd/server/v3/etcdserver/api/membership"
+
+	"github.com/quartet-kv/quartet/consensusd"
+	"github.com/quartet-kv/quartet/deploy/bar"
+	"github.com/quartet-kv/quartet/services/daemon"
+	"github.com/quartet-kv/quartet/services/datadir"
+	"github.com/quartet-kv/quartet/stored"
+)
+
+// restoredEpoch is the epoch of every restored cluster.
+const restoredEpoch = 2
+
+// restoreOptions holds the flags of "snapshot restore".
+type restoreOptions struct {
+	store         stored.RestoreConfig
+	dir           string
+	members       int
+	markCompacted bool
+
+	name, cluster, token, peerURLs string
+}
+
+func snapshotRestore() *cobra.Command {
+	o := restoreOptions{store: stored.RestoreConfig{Engine: stored.EngineBadger, Epoch: restoredEpoch, Bump: 1_000_000_000}}
+	cmd := &cobra.Command{
+		Use:   "restore FILE",
+		Short: "Create the data directory of a new cluster from a snapshot",
+		Long: `Creates the data directory of a new cluster from a snapshot. It takes the flags of
+"etcdutl snapshot restore". For "quartet member", run it once for each member with the same file.
+For "quartet up", run it once with --members.
+
+With --name or an --initial-* flag, the directory includes the membership, as with etcdutl.
+Without them, the member takes the membership from the flags of its first start.
+
+By default the revision continues one billion above the snapshot's, and all earlier revisions are
+compacted. A client that watched the old cluster therefore gets an error and lists again. With
+--bump-revision=0, the revisions and the history are those of the snapshot, as with etcdutl.
+
+Users, roles and permissions are restored. Anyone who has the file can create tokens for the new
+cluster, until auth is disabled and enabled again.`,
+		Args: cobra.ExactArgs(1),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			o.store.File = args[0]
+			return o.run(cmd.Flags(), cmd.OutOrStdout(), cmd.ErrOrStderr())
+		},
+	}
+	fs := cmd.Flags()
+	fs.StringVar(&o.dir, "data-dir", "quartet-data", "data directory to create; with --name, the default is <name>.etcd")
+	fs.IntVar(&o.members, "members", 0, `number of member directories to create for "quartet up"; 0 creates the directory of one member`)
+	fs.StringVar(&o.store.Engine, "engine", o.store.Engine, "storage engine that the members will be started with")
+	fs.Int64Var(&o.store.Bump, "bump-revision", o.store.Bump, "amount to add to the snapshot's revision; 0 keeps the revision and the history")
+	fs.BoolVar(&o.markCompacted, "mark-compacted", false, "accepted for etcdutl's scripts; a bumped revision is always marked as compacted")
+	fs.StringVar(&o.name, "name", "default", "name of this member")
+	fs.StringVar(&o.cluster, "initial-cluster", "", "name=URL of every member, separated by commas; the default is this member alone")
+	fs.StringVar(&o.token, "initial-cluster-token", "etcd-cluster", "token from which the cluster ID and the member IDs are derived")
+	fs.StringVar(&o.peerURLs, "initial-advertise-peer-urls", "http://localhost:2380", "peer URLs of this member, separated by commas")
+	fs.String("wal-dir", "", "accepted for etcdutl's scripts; the Raft log is always in the data directory")
+	fs.Uint64("initial-memory-map-size", 0, "accepted for etcdutl's scripts; it has no effect")
+	addUnchecked(cmd, &o.store.Unchecked)
+	return cmd
+}
+
+func (o *restoreOptions) run(fs *pflag.FlagSet, out, progress io.Writer) error {
+	if o.store.Bump < 0 {
+		return fmt.Errorf("--bump-revision=%d: must not be negative", o.store.Bump)
+	}
+	if o.markCompacted && o.store.Bump == 0 {
+		return errors.New("--mark-compacted requires a --bump-revision above 0")
+	}
+	var seed *consensusd.Seed
+	if slices.ContainsFunc([]string{"name", "initial-cluster", "initial-cluster-token", "initial-advertise-peer-urls"}, fs.Changed) {
+		if o.members > 0 {
+			return errors.New(`--members creates the directories of "quartet up", which takes no --name and no --initial-* flag`)
+		}
+		var err error
+		if seed, err = o.seed(); err != nil {
+			return err
+		}
+	}
+	if o.dir == "" || fs.Changed("name") && !fs.Changed("data-dir") {
+		o.dir = o.name + ".etcd"
+	}
+	dirs := []string{o.dir}
+	if o.members > 0 {
+		dirs = nil
+		for i := 1; i <= o.members; i++ {
+			dirs = append(dirs, filepath.Join(o.dir, fmt.Sprintf("m%d", i)))
+		}
+	}
+	for _, dir := range dirs {
+		if err := restoreMember(o.store, dir, seed, bar.New(progress)); err != nil {
+			return err
+		}
+		fmt.Fprintln(out, "restored", dir)
+	}
+	return nil
+}
+
+// seed validates the membership flags and derives the IDs, both with etcd's own code.
+func (o *restoreOptions) seed() (*consensusd.Seed, error) {
+	peerURLs, err := types.NewURLs(strings.Split(o.peerURLs, ","))
+	if err != nil {
+		return nil, fmt.Errorf("--initial-advertise-peer-urls: %w", err)
+	}
+	urls, err := types.NewURLsMap(cmp.Or(o.cluster, types.URLsMap{o.name: peerURLs}.String()))
+	if err != nil {
+		return nil, fmt.Errorf("--initial-cluster: %w", err)
+	}
+	server := config.ServerConfig{Logger: zap.NewNop(), Name: o.name, PeerURLs: peerURLs, InitialPeerURLsMap: urls}
+	if err := server.VerifyBootstrap(); err != nil {
+		return nil, err
+	}
+	cluster, err := membership.NewClusterFromURLsMap(zap.NewNop(), o.token, urls)
+	if err != nil {
+		return nil, fmt.Errorf("--initial-cluster: %w", err)
+	}
+	seed := &consensusd.Seed{Cluster: uint64(cluster.ID()), Member: uint64(cluster.MemberByName(o.name).ID), Epoch: restoredEpoch}
+	for _, m := range cluster.Members() {
+		seed.Members = append(seed.Members, consensusd.SeedMember{ID: uint64(m.ID), Name: m.Name, PeerURLs: m.PeerURLs})
+	}
+	return seed, nil
+}
+
+// restoreMember creates the data directory of one member. Without a seed, the first start creates the log.
+func restoreMember(c stored.RestoreConfig, dir string, seed *consensusd.Seed, b *bar.Bar) error {
+	defer b.Clear()
+	if entries, err := datadir.Entries(dir); err != nil {
+		return err
+	} else if len(entries) > 0 {
+		return fmt.Errorf("%s is not empty: name another --data-dir", dir)
+	}
+	log := daemon.NewLog("warn")
+	c.DataDir = filepath.Join(dir, "store")
+	if err := stored.Restore(c, log, b.Report); err != nil {
+		return err
+	}
+	if seed == nil {
+		return consensusd.SetEpoch(filepath.Join(dir, "consensus"), c.Epoch)
+	}
+	return consensusd.CreateLog(filepath.Join(dir, "consensus"), *seed, log)
+}

@@ -1,0 +1,138 @@
+// Package etcddir reads the data directory of a stopped member of etcd 3.4 to 3.7, with etcd's own
+// packages. It never writes to etcd's files.
+//
+// The directory holds a database and a write-ahead log (WAL). The database contains the entries up
+// to its consistent index. After a crash the WAL has later entries, which may be acknowledged.
+package etcddir
+
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"runtime/debug"
+	"slices"
+	"time"
+
+	"go.uber.org/zap"
+	"go.uber.org/zap/zapcore"
+
+	"go.etcd.io/etcd/server/v3/storage/datadir"
+	"go.etcd.io/etcd/server/v3/storage/wal"
+)
+
+// Config holds the settings of etcd that say where its files are and how its entries are applied.
+type Config struct {
+	DataDir, WALDir string
+	// LearnersMax is --max-learners, and ElectionTimeout determines the minimum TTL of a lease.
+	LearnersMax     int
+	ElectionTimeout time.Duration
+}
+
+// HasWAL reports whether etcd would take the directory for that of an existing member.
+func (c Config) HasWAL() bool { return wal.Exist(c.WALDir) }
+
+// MemberDir is the directory of etcd's files.
+func (c Config) MemberDir() string { return datadir.ToMemberDir(c.DataDir) }
+
+// Position identifies an entry of a Raft log.
+type Position struct{ Term, Index uint64 }
+
+// Dir is the content of a data directory.
+type Dir struct {
+	ClusterID, MemberID uint64
+	// Term is the member's current Raft term.
+	Term uint64
+	// Last is the last entry of the log, committed or not.
+	Last Position
+	// Commit is the index of the last entry that the member knows to be committed.
+	Commit uint64
+	// Committed is the membership after the entries that the member knows to be committed. Latest is
+	// the membership after all entries.
+	Committed, Latest Members
+	// Restored reports that a restore tool made the directory and that etcd has added no entry to it.
+	Restored bool
+
+	config Config
+	log    *raftLog
+	db     database
+}
+
+// Read reads the WAL and the membership.
+func Read(c Config) (d *Dir, err error) {
+	defer func() {
+		if err != nil {
+			err = fmt.Errorf("read etcd's data in %s: %w", c.DataDir, err)
+		}
+	}()
+	defer debug.SetPanicOnFault(debug.SetPanicOnFault(true))
+	defer recoverCorruption(&err)
+	d = &Dir{config: c}
+	// The database comes first, because its lock shows whether etcd still runs.
+	if d.db, err = readDatabase(datadir.ToBackendFileName(c.DataDir)); err != nil {
+		return nil, err
+	}
+	if d.log, err = readWAL(c.WALDir); err != nil {
+		return nil, fmt.Errorf("the WAL in %s: %w", c.WALDir, err)
+	}
+	if err := d.followSnapshot(); err != nil {
+		return nil, err
+	}
+	d.ClusterID, d.MemberID, d.Last = d.log.cluster, d.log.member, d.log.last()
+	d.Term, d.Commit = max(d.log.term, d.Last.Term), min(max(d.log.commit, d.db.applied), d.Last.Index)
+	d.Restored = d.Term == 1 && d.Last.Index > 0 && len(d.log.entries) == 0
+	if slices.Contains(d.db.corrupt, d.MemberID) || slices.Contains(d.db.corrupt, 0) {
+		return nil, errors.New("etcd has raised a CORRUPT alarm for this member: repair or replace the member with etcd, and disarm the alarm")
+	}
+	return d, d.readMembership()
+}
+
+// followSnapshot switches to the database that a leader sent, if etcd stopped before it installed that file.
+func (d *Dir) followSnapshot() error {
+	index := d.log.snapshot.Index
+	if d.db.applied >= index {
+		return nil
+	}
+	sent, err := readDatabase(filepath.Join(datadir.ToSnapDir(d.config.DataDir), fmt.Sprintf("%016x.snap.db", index)))
+	if errors.Is(err, fs.ErrNotExist) {
+		return fmt.Errorf("the database ends at entry %d, but the WAL continues after entry %d: they do not belong together", d.db.applied, index)
+	}
+	d.db = sent
+	return err
+}
+
+// Fingerprint changes whenever etcd runs on the directory or a restore tool makes it again.
+type Fingerprint struct {
+	// Transaction is the ID of the last transaction of the database.
+	Transaction uint64
+	// Modified is the modification time of the database, in Unix nanoseconds.
+	Modified int64
+}
+
+// ReadFingerprint returns the zero Fingerprint if the WAL or the database does not exist. It returns
+// ErrInUse while etcd runs.
+func ReadFingerprint(c Config) (f Fingerprint, err error) {
+	defer debug.SetPanicOnFault(debug.SetPanicOnFault(true))
+	defer recoverCorruption(&err)
+	path := datadir.ToBackendFileName(c.DataDir)
+	info, err := os.Stat(path)
+	if errors.Is(err, fs.ErrNotExist) || !c.HasWAL() {
+		return f, nil
+	}
+	if err != nil {
+		return f, err
+	}
+	db, err := readDatabase(path)
+	return Fingerprint{Transaction: db.transaction, Modified: info.ModTime().UnixNano()}, err
+}
+
+// logger makes etcd's packages panic where they would exit the process.
+var logger = zap.NewNop().WithOptions(zap.WithFatalHook(zapcore.WriteThenPanic))
+
+// recoverCorruption turns a panic into an error. etcd and bbolt panic on data that they cannot decode.
+func recoverCorruption(err *error) {
+	if cause := recover(); cause != nil {
+		*err = fmt.Errorf("a file is corrupt: %v", cause)
+	}
+}

@@ -1,0 +1,123 @@
+package etcdimport
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"sync"
+	"time"
+
+	"google.golang.org/protobuf/proto"
+
+	"go.etcd.io/etcd/server/v3/etcdserver/api/membership"
+
+	"github.com/quartet-kv/quartet/proto/importpb"
+)
+
+const (
+	// pollInterval is the pause between two rounds of requests, and pollTimeout bounds one round.
+	pollInterval = 50 * time.Millisecond
+	pollTimeout  = 2 * time.Second
+	// stragglerWait is how long a member that sees a quorum waits for the other voters before it votes.
+	stragglerWait = time.Second
+	// waitLogInterval is the time between two log lines about a wait.
+	waitLogInterval = 10 * time.Second
+)
+
+// agree takes part in the election. It returns the result of a peer, or the result that this member
+// is to publish once it has converted its data. It waits as long as it takes, as etcd waits for a quorum.
+func (im *importer) agree(ctx context.Context) (result *importpb.Result, elected bool, err error) {
+	var quorumSince time.Time
+	logged := time.Now()
+	for {
+		self := im.service.ballot.Load()
+		seen, failures := im.poll(ctx, self)
+		if result := seen.result(); result != nil {
+			return result, false, nil
+		}
+		if candidate := seen.choose(self); self.Vote == 0 && candidate != 0 {
+			if quorumSince.IsZero() {
+				quorumSince = time.Now()
+			}
+			if len(seen.missing(self)) == 0 || time.Since(quorumSince) >= stragglerWait {
+				self = proto.CloneOf(self)
+				self.Vote = candidate
+				if err := im.publish(self); err != nil {
+					return nil, false, err
+				}
+				seen[self.MemberId] = self
+			}
+		}
+		if seen.elected(self) {
+			return resultOf(im.source.MemberID, seen, im.source.Latest), true, nil
+		}
+		if time.Since(logged) >= waitLogInterval {
+			logged = time.Now()
+			im.logWait(seen, failures)
+		}
+		select {
+		case <-time.After(pollInterval):
+		case <-ctx.Done():
+			return nil, false, ctx.Err()
+		}
+	}
+}
+
+// poll requests the ballots of all peers. It also returns the reason for each ballot that is missing.
+func (im *importer) poll(ctx context.Context, self *importpb.Ballot) (seen ballots, failures []string) {
+	ctx, cancel := context.WithTimeout(ctx, pollTimeout)
+	defer cancel()
+	peers := maps.Clone(im.source.Committed)
+	maps.Copy(peers, im.source.Latest)
+	seen = ballots{self.MemberId: self}
+	var mu sync.Mutex
+	var wg sync.WaitGroup
+	for id, peer := range peers {
+		if uint64(id) == self.MemberId {
+			continue
+		}
+		wg.Go(func() {
+			ballot, err := im.getBallot(ctx, peer)
+			mu.Lock()
+			defer mu.Unlock()
+			if err != nil {
+				failures = append(failures, fmt.Sprintf("%s %v: %v", peer.Name, peer.PeerURLs, err))
+				return
+			}
+			seen[ballot.MemberId] = ballot
+		})
+	}
+	wg.Wait()
+	return seen, failures
+}
+
+func (im *importer) getBallot(ctx context.Context, peer membership.Member) (*importpb.Ballot, error) {
+	conn, err := im.network.Connect(peer.PeerURLs)
+	if err != nil {
+		return nil, err
+	}
+	ballot, err := importpb.NewImportClient(conn).GetBallot(ctx, &importpb.GetBallotRequest{})
+	if err != nil {
+		return nil, err
+	}
+	if ballot.ClusterId != im.source.ClusterID || ballot.MemberId != uint64(peer.ID) {
+		return nil, fmt.Errorf("it is member %x of cluster %x, not member %s of cluster %x", ballot.MemberId, ballot.ClusterId, peer.ID, im.source.ClusterID)
+	}
+	if ballot.Result != nil && ballot.Result.LastIndex < im.source.Commit {
+		return nil, fmt.Errorf("it serves an earlier import, which ends at entry %d of etcd's log, while entry %d is committed", ballot.Result.LastIndex, im.source.Commit)
+	}
+	return ballot, nil
+}
+
+func (im *importer) logWait(seen ballots, failures []string) {
+	for id, ballot := range seen {
+		if seen.elected(ballot) {
+			extendStartTimeout()
+			im.log.Info("waiting for the member with the latest data of etcd to convert it", "source", fmt.Sprintf("%x", id))
+			return
+		}
+	}
+	im.log.Warn("waiting for more members to start Quartet on their etcd data; Quartet and etcd cannot form one cluster, "+
+		"so stop etcd on all members. If the others are permanently lost, start this member once with --force-new-cluster",
+		"unreachable", failures)
+}
