@@ -70,7 +70,7 @@ func (f *face) newWeb(g *Gatewayd) error {
 	deps := web.Deps{
 		Conn:       f.self.conn,
 		Health:     &healthChecks{f: f, metrics: newHealthMetrics(g.deps.Metrics)},
-		Metrics:    promhttp.HandlerFor(daemon.WithEtcdNames(gatherer), promhttp.HandlerOpts{}),
+		Metrics:    promhttp.InstrumentMetricHandler(g.deps.Metrics, promhttp.HandlerFor(daemon.WithEtcdNames(gatherer), promhttp.HandlerOpts{})),
 		NamesUsers: func() bool { return g.config.TLS.ClientCertAuth && f.guard.Enabled() },
 	}
 	all, err := web.New(web.Config{

@@ -98,6 +98,7 @@ func (s *Stored) newLife(rows *rowstore.Store) (*life, error) {
 			CommitSeconds: m.commitSeconds, SyncSeconds: m.syncSeconds, Applied: m.applied, Synced: m.synced, Revision: m.revision,
 		},
 	})
+	machine.Observe = m.commandSeconds.observe
 	l.pins = export.NewPins(deps.Clock)
 	l.exports = export.NewServer(l.state, l.pins, l.pipeline.WaitSynced, cfg.ExportBytesPerSecond, m.exported, deps.Log)
 	l.compact = compact.New(compact.Deps{

@@ -1,14 +1,19 @@
 package stored
 
 import (
+	"sync"
+	"time"
+
 	"github.com/prometheus/client_golang/prometheus"
 
+	"github.com/quartet-kv/quartet/proto/logpb"
 	"github.com/quartet-kv/quartet/proto/storepb"
 	"github.com/quartet-kv/quartet/stored/internal/rowstore"
 )
 
 // metrics of a store, as quartet_stored_<noun>_<unit>.
 type metrics struct {
+	commandSeconds                           commandMetrics
 	entries, commands, revisions             prometheus.Counter
 	applySeconds, commitSeconds, syncSeconds prometheus.Observer
 	puts, deletes, ranges, txns              prometheus.Counter
@@ -66,15 +71,11 @@ func newMetrics(r prometheus.Registerer, status func() *storepb.Status, keyspace
 		Namespace: "quartet", Subsystem: "stored", Name: "index_rebuilds_total", Help: "Rebuilds of a corrupt index.",
 	}, func() float64 { return float64(status().IndexRebuilds) }))
 	const commitHelp = "Time that a checkpoint takes to flush the write buffer to the engine."
-	// These two have etcd's buckets and labels, so they cannot be copies of Quartet's histograms.
+	// This histogram has etcd's buckets, so it cannot be a copy of Quartet's.
 	etcdCommits := prometheus.NewHistogram(prometheus.HistogramOpts{
 		Name: "etcd_disk_backend_commit_duration_seconds", Help: commitHelp, Buckets: prometheus.ExponentialBuckets(0.001, 2, 14),
 	})
-	etcdApplies := prometheus.NewHistogramVec(prometheus.HistogramOpts{
-		Name: "etcd_server_apply_duration_seconds", Help: "Time to apply one batch of committed log entries. Requests are not timed singly, so op is always Batch.",
-		Buckets: prometheus.ExponentialBuckets(0.0001, 2, 20),
-	}, []string{"version", "op", "success"})
-	r.MustRegister(etcdCommits, etcdApplies)
+	r.MustRegister(etcdCommits)
 	return &metrics{
 		entries:          counter("entries_total", "Log entries applied."),
 		commands:         counter("commands_total", "Commands and session changes that were applied or rejected."),
@@ -83,7 +84,8 @@ func newMetrics(r prometheus.Registerer, status func() *storepb.Status, keyspace
 		deletes:          counter("deletes_total", "Keys deleted."),
 		ranges:           counter("ranges_total", "Ranges that the store has read, including ranges in transactions. Compares and ranges served from a gateway's cache are not counted."),
 		txns:             counter("txns_total", "Transactions that executed more than one operation."),
-		applySeconds:     observeBoth(seconds("apply_seconds", "Time to apply one batch of committed log entries."), etcdApplies.WithLabelValues("v3", "Batch", "true")),
+		applySeconds:     seconds("apply_seconds", "Time to apply one batch of committed log entries."),
+		commandSeconds:   newCommandMetrics(r),
 		slowApplies:      counter("slow_applies_total", "Batches of committed log entries that took more than 100 ms to apply."),
 		commitSeconds:    observeBoth(seconds("commit_seconds", commitHelp), etcdCommits),
 		syncSeconds:      seconds("sync_seconds", "Time that a checkpoint takes to sync the segments."),
@@ -104,6 +106,42 @@ func newMetrics(r prometheus.Registerer, status func() *storepb.Status, keyspace
 		scrubbed:         counter("scrubbed_bytes_total", "Bytes of segments and index rows that scrubs have verified."),
 		keyspaceBytes:    asked("keyspace_bytes", "Memory used by the in-memory copy of the current keys.", keyspaceBytes),
 		keyspaceComplete: asked("keyspace_complete", "1 if all current keys are indexed in memory, otherwise 0.", keyspaceComplete),
+	}
+}
+
+// etcdOps maps commands to etcd's label "op". Commands that have no counterpart in etcd are not timed.
+var etcdOps = map[logpb.Command_Kind]string{
+	logpb.Command_PUT: "Put", logpb.Command_DELETE_RANGE: "DeleteRange", logpb.Command_TXN: "Txn", logpb.Command_COMPACT: "Compaction",
+	logpb.Command_LEASE_GRANT: "LeaseGrant", logpb.Command_LEASE_REVOKE: "LeaseRevoke", logpb.Command_LEASE_EXPIRE: "LeaseRevoke",
+	logpb.Command_LEASE_CHECKPOINT: "LeaseCheckpoint", logpb.Command_ALARM: "Alarm", logpb.Command_AUTH: "Auth",
+}
+
+// commandMetrics holds the series of etcd_server_apply_duration_seconds, which are created at their first use.
+type commandMetrics map[logpb.Command_Kind]struct{ succeeded, failed func() prometheus.Observer }
+
+func newCommandMetrics(r prometheus.Registerer) commandMetrics {
+	vec := prometheus.NewHistogramVec(prometheus.HistogramOpts{
+		Name: "etcd_server_apply_duration_seconds", Help: "Time to apply one request to the store. All changes of users and roles have the op Auth.",
+		Buckets: prometheus.ExponentialBuckets(0.0001, 2, 20),
+	}, []string{"version", "op", "success"})
+	r.MustRegister(vec)
+	series := func(op, success string) func() prometheus.Observer {
+		return sync.OnceValue(func() prometheus.Observer { return vec.WithLabelValues("v3", op, success) })
+	}
+	m := commandMetrics{}
+	for kind, op := range etcdOps {
+		s := m[kind]
+		s.succeeded, s.failed = series(op, "true"), series(op, "false")
+		m[kind] = s
+	}
+	return m
+}
+
+func (m commandMetrics) observe(kind logpb.Command_Kind, success bool, took time.Duration) {
+	if s, timed := m[kind]; timed && success {
+		s.succeeded().Observe(took.Seconds())
+	} else if timed {
+		s.failed().Observe(took.Seconds())
 	}
 }
 

@@ -32,7 +32,6 @@ var absentMetrics = map[string]string{
 	"etcd_network_peer_received_failures_total": "a broken peer stream is counted by its sender",
 	"etcd_server_feature_enabled":               "there are no feature gates",
 	"etcd_grpc_proxy_":                          "they describe etcd's proxy, and are always 0 on an etcd member",
-	"promhttp_metric_handler_":                  "Prometheus records the same about each scrape",
 }
 
 // countsAfterWorkload are series that have the same value in etcd and in Quartet after metricsWorkload.
@@ -50,6 +49,8 @@ var countsAfterWorkload = map[string]float64{
 	`etcd_debugging_mvcc_keys_total{}`:               3,
 
 	`etcd_server_learner_promote_failures{Reason=membership: ID not found}`: 1,
+	`etcd_server_apply_duration_seconds{op=Put,success=true,version=v3}`:    2,
+	`etcd_server_apply_duration_seconds{op=Put,success=false,version=v3}`:   1,
 	`etcd_server_range_duration_seconds{success=false}`:                     1,
 	`etcd_server_request_duration_seconds{success=false,type=Range}`:        1,
 	`etcd_server_request_duration_seconds{success=true,type=Put}`:           3,

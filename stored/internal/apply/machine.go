@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
+	"time"
 
 	"github.com/quartet-kv/quartet/proto/buspb"
 	"github.com/quartet-kv/quartet/proto/consensuspb"
@@ -25,6 +26,9 @@ const scratchMax = 1 << 14
 
 // Machine is the state machine of one store.
 type Machine struct {
+	// Observe, if set, receives the time that each command took to apply. It must not affect the state.
+	Observe func(kind logpb.Command_Kind, success bool, took time.Duration)
+
 	state *mvcc.State
 	// history is that of the followed log. savedHistory is the last one written to a row.
 	history, savedHistory logid.History
@@ -291,9 +295,13 @@ func (m *Machine) applyNext(id uint64, s *row.Session, seq uint64, c *command) e
 	if c.trace != nil {
 		m.effects.Traces = append(m.effects.Traces, c.trace)
 	}
+	began := time.Now()
 	r, err := m.dispatch(id, c)
 	if err != nil {
 		return err
+	}
+	if m.Observe != nil {
+		m.Observe(c.kind, r.refused == nil, time.Since(began))
 	}
 	m.chain(id, seq, c.kind)
 	o := outcome.Outcome{Seq: seq, Revision: m.meta.Revision, Index: uint64(m.pos.Log.Index), Body: r.body, Lazy: r.lazy}
