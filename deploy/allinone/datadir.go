@@ -26,9 +26,11 @@ func MemberDirLayout() datadir.Layout {
 
 // planStart inspects the data directory and changes nothing.
 func planStart(c etcdflags.Config, o Options) (*etcdimport.Plan, error) {
+	layout := MemberDirLayout()
+	layout.Scratch = append(layout.Scratch, c.Logs.Outputs.EntriesIn(c.DataDir)...)
 	return etcdimport.NewPlan(etcdimport.Config{
 		Etcd:         etcddir.Config{DataDir: c.DataDir, WALDir: c.EtcdWALDir(), LearnersMax: c.LearnersMax, ElectionTimeout: c.Election},
-		ConsensusDir: c.ConsensusDir(), StoreDir: filepath.Join(c.DataDir, "store"), Layout: MemberDirLayout(),
+		ConsensusDir: c.ConsensusDir(), StoreDir: filepath.Join(c.DataDir, "store"), Layout: layout,
 		Engine: o.Engine, ForceNewCluster: c.ForceNew,
 	})
 }
