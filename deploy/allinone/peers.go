@@ -50,7 +50,7 @@ func (n *peerNetwork) listeners(services []daemon.Service) daemon.Stage {
 	var stage daemon.Stage
 	for _, addr := range n.config.ListenPeer {
 		stage = append(stage, func(ctx context.Context) error {
-			return servePeers(ctx, daemon.Front{Addr: addr, TLS: n.config.PeerListenerTLS(addr)}, n.log, services)
+			return servePeers(ctx, daemon.Front{Addr: addr, TLS: n.config.PeerListenerTLS(addr), PlaintextExpected: true}, n.log, services)
 		})
 	}
 	return stage

@@ -389,3 +389,22 @@ func TestTruncatedAutoTLSKeyIsReplaced(t *testing.T) {
 	m.start("--peer-auto-tls")
 	serve(m)
 }
+
+func TestOnlyALastingLossOfQuorumIsAWarning(t *testing.T) {
+	tier.Long.Require(t)
+	members := newTestMembers(t, 3)
+	bootstrap(members)
+	last := members[2]
+	last.lead(members)
+	c := last.connect()
+	members[0].stop()
+	members[1].stop()
+	last.eventually("the loss of leadership", func() bool {
+		status, err := c.Status(last.ctx, last.client)
+		return err == nil && status.Leader == 0
+	})
+	if text := last.warnings.String(); strings.Contains(text, "raft:") {
+		t.Errorf("stopping the other members logged:\n%s", text)
+	}
+	last.eventually("the warning", func() bool { return strings.Contains(last.warnings.String(), "cannot reach a quorum") })
+}

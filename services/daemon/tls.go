@@ -29,6 +29,9 @@ type Front struct {
 	TLS *transport.TLSInfo
 	// Roles holds callers to the roles in their certificates.
 	Roles bool
+	// PlaintextExpected suppresses the warning about a plaintext listener that other machines can reach.
+	// Peer URLs with http are a normal configuration of etcd.
+	PlaintextExpected bool
 }
 
 func (f Front) listen(log *slog.Logger) (net.Listener, error) {

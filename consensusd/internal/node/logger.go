@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"log/slog"
+	"strings"
 )
 
 // raftLogger is slog as raft wants it. What raft finds worth an Info happens at
@@ -22,7 +23,11 @@ func (l raftLogger) Info(v ...any)                  { l.line(slog.LevelDebug, "%
 func (l raftLogger) Infof(format string, v ...any)  { l.line(slog.LevelDebug, format, v) }
 func (l raftLogger) Warning(v ...any)               { l.line(slog.LevelWarn, "%s", []any{fmt.Sprint(v...)}) }
 func (l raftLogger) Warningf(format string, v ...any) {
-	l.line(slog.LevelWarn, format, v)
+	level := slog.LevelWarn
+	if strings.HasSuffix(format, raftQuorumLossSuffix) {
+		level = slog.LevelInfo
+	}
+	l.line(level, format, v)
 }
 func (l raftLogger) Error(v ...any)                 { l.line(slog.LevelError, "%s", []any{fmt.Sprint(v...)}) }
 func (l raftLogger) Errorf(format string, v ...any) { l.line(slog.LevelError, format, v) }

@@ -171,6 +171,9 @@ type Node struct {
 	storeless   int               // ticks without an attached store
 	farewell    int               // ticks since this member was removed
 
+	// quorumWarningIn is the time until a lost quorum is logged; 0 or less if no warning is due.
+	quorumWarningIn time.Duration
+
 	pending      []*proposal // gathered, not yet proposed
 	pendingBytes int
 	round        readRound
@@ -363,7 +366,7 @@ func (n *Node) takeGathered() {
 
 // tick passes one heartbeat of time.
 func (n *Node) tick() {
-	n.raw.Tick()
+	n.tickRaft()
 	n.round.onTick()
 	n.maybeCampaign()
 	n.maybeYield()
