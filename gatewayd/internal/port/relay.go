@@ -15,8 +15,15 @@ import (
 	"google.golang.org/grpc/test/bufconn"
 )
 
-// relayBytes is the buffer size of a relay's connection, in each direction.
-const relayBytes = 32 << 10
+const (
+	// relayBytes is the buffer size of a relay's connection, in each direction.
+	relayBytes = 32 << 10
+	// relayWindowBytes limits the response bytes that a relay holds for each call. The gateway's
+	// memory limits do not count them, because the gRPC server has already sent them.
+	relayWindowBytes = 64 << 10
+	// relayAttemptsMax limits the connections that one call is tried on.
+	relayAttemptsMax = 3
+)
 
 // Relay makes an HTTP server pass the gRPC calls that it receives to the port's gRPC server. Call it
 // before the server serves the HTTP line. It sets the server's ConnContext and ConnState.
@@ -76,35 +83,78 @@ type relay struct {
 	client *tls.Conn
 	line   *Line
 
-	mu      sync.Mutex
-	conn    *http2.ClientConn // nil before the first call
-	retired bool              // the gRPC server has asked the client to reconnect
-	closed  bool
+	mu sync.Mutex
+	// conns are the connections to the gRPC server. All but the last have got a GOAWAY. They are few,
+	// because the client then gets a GOAWAY too.
+	conns  []*http2.ClientConn
+	closed bool
 }
 
-// RoundTrip implements http.RoundTripper.
+// RoundTrip implements http.RoundTripper. Like a gRPC client, it retries a call that a GOAWAY has
+// kept from being sent.
 func (r *relay) RoundTrip(req *http.Request) (*http.Response, error) {
-	conn, err := r.connect(req.Context())
-	if err != nil {
-		return nil, err
+	for attempt := 1; ; attempt++ {
+		conn, err := r.connect(req.Context())
+		if err != nil {
+			return nil, err
+		}
+		if req.Body == nil || attempt == relayAttemptsMax {
+			return conn.RoundTrip(req)
+		}
+		out, body := *req, &attemptBody{body: req.Body}
+		out.Body = body
+		resp, err := conn.RoundTrip(&out)
+		if err == nil || conn.CanTakeNewRequest() || !body.release() {
+			return resp, err
+		}
 	}
-	return conn.RoundTrip(req)
 }
 
-// connect returns a connection that accepts calls. A connection that got a GOAWAY is replaced, and
-// closes itself after its last call.
+// attemptBody is the request body of one attempt. It leaves an unread body open for the next attempt.
+type attemptBody struct {
+	body  io.ReadCloser
+	once  sync.Once // the first Read or release sets inUse
+	inUse bool
+}
+
+func (b *attemptBody) Read(p []byte) (int, error) {
+	if b.once.Do(func() { b.inUse = true }); !b.inUse {
+		return 0, net.ErrClosed
+	}
+	return b.body.Read(p)
+}
+
+// release reports whether the body is unread. If so, every later Read fails.
+func (b *attemptBody) release() bool {
+	b.once.Do(func() {})
+	return !b.inUse
+}
+
+func (b *attemptBody) Close() error {
+	if b.release() {
+		return nil
+	}
+	return b.body.Close()
+}
+
+// connect returns a connection that accepts calls. It replaces a connection that got a GOAWAY.
 func (r *relay) connect(ctx context.Context) (*http2.ClientConn, error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if r.closed {
 		return nil, net.ErrClosed
 	}
-	if r.conn != nil {
-		if r.conn.CanTakeNewRequest() {
-			return r.conn, nil
-		}
-		r.retired = true
+	if n := len(r.conns); n > 0 && r.conns[n-1].CanTakeNewRequest() {
+		return r.conns[n-1], nil
 	}
+	transport, err := http2.ConfigureTransports(&http.Transport{
+		DisableCompression: true,
+		HTTP2:              &http.HTTP2Config{MaxReceiveBufferPerStream: relayWindowBytes},
+	})
+	if err != nil {
+		return nil, err
+	}
+	transport.StrictMaxConcurrentStreams = true
 	near, far, err := bufferedPipe()
 	if err != nil {
 		return nil, err
@@ -112,12 +162,12 @@ func (r *relay) connect(ctx context.Context) (*http2.ClientConn, error) {
 	if !r.line.hand(ctx, relayed{far, r.client}) {
 		return nil, net.ErrClosed
 	}
-	conn, err := (&http2.Transport{StrictMaxConcurrentStreams: true, DisableCompression: true}).NewClientConn(near)
+	conn, err := transport.NewClientConn(near)
 	if err != nil {
 		near.Close()
 		return nil, err
 	}
-	r.conn = conn
+	r.conns = append(r.conns, conn)
 	return conn, nil
 }
 
@@ -125,7 +175,7 @@ func (r *relay) connect(ctx context.Context) (*http2.ClientConn, error) {
 func (r *relay) forwardGoAway(resp *http.Response) error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if r.retired || !r.conn.CanTakeNewRequest() {
+	if !r.conns[0].CanTakeNewRequest() {
 		resp.Header.Set("Connection", "close")
 	}
 	return nil
@@ -135,8 +185,8 @@ func (r *relay) close() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.closed = true
-	if r.conn != nil {
-		r.conn.Close()
+	for _, conn := range r.conns {
+		conn.Close() // a connection that got its GOAWAY while idle does not close itself
 	}
 }
 

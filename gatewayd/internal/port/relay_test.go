@@ -8,6 +8,7 @@ import (
 	"net/http"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -20,6 +21,7 @@ import (
 	"google.golang.org/grpc/reflection"
 	reflectionpb "google.golang.org/grpc/reflection/grpc_reflection_v1"
 	"google.golang.org/grpc/status"
+	"google.golang.org/protobuf/types/known/wrapperspb"
 
 	"github.com/quartet-kv/quartet/gatewayd/internal/port"
 )
@@ -30,10 +32,12 @@ type relayFixture struct {
 	addr string
 	tls  *tls.Config
 	conn *grpc.ClientConn
+	// requests counts the requests that have reached the HTTP server.
+	requests *atomic.Int32
 }
 
 // newRelayFixture calls onCall with the server's context of every unary call.
-func newRelayFixture(t *testing.T, servesHTTP bool, onCall func(context.Context)) *relayFixture {
+func newRelayFixture(t *testing.T, servesHTTP bool, onCall func(context.Context), options ...grpc.ServerOption) *relayFixture {
 	t.Helper()
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
@@ -41,14 +45,19 @@ func newRelayFixture(t *testing.T, servesHTTP bool, onCall func(context.Context)
 	}
 	serverTLS, clientTLS := certificate(t)
 	p := port.New(l, port.Config{TLS: serverTLS})
-	g := grpc.NewServer(grpc.Creds(port.Credentials()), grpc.UnaryInterceptor(func(ctx context.Context, req any, _ *grpc.UnaryServerInfo, handler grpc.UnaryHandler) (any, error) {
+	g := grpc.NewServer(append(options, grpc.Creds(port.Credentials()), grpc.UnaryInterceptor(func(ctx context.Context, req any, _ *grpc.UnaryServerInfo, handler grpc.UnaryHandler) (any, error) {
 		onCall(ctx)
 		return handler(ctx, req)
-	}))
+	}))...)
 	healthpb.RegisterHealthServer(g, health.NewServer())
 	reflection.Register(g)
 	h := &http.Server{Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { io.WriteString(w, r.Proto) })}
 	p.Relay(h)
+	relay, requests := h.Handler, new(atomic.Int32)
+	h.Handler = http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		requests.Add(1)
+		relay.ServeHTTP(w, r)
+	})
 	if !servesHTTP {
 		p.HTTP.Close()
 	}
@@ -61,12 +70,13 @@ func newRelayFixture(t *testing.T, servesHTTP bool, onCall func(context.Context)
 
 	both := clientTLS.Clone()
 	both.NextProtos = []string{"h2", "http/1.1"}
-	conn, err := grpc.NewClient("passthrough:///"+l.Addr().String(), grpc.WithTransportCredentials(credentials.NewTLS(both)))
+	conn, err := grpc.NewClient("passthrough:///"+l.Addr().String(), grpc.WithTransportCredentials(credentials.NewTLS(both)),
+		grpc.WithStaticStreamWindowSize(64<<10))
 	if err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { conn.Close() })
-	return &relayFixture{ctx, l.Addr().String(), clientTLS, conn}
+	return &relayFixture{ctx, l.Addr().String(), clientTLS, conn, requests}
 }
 
 func (f *relayFixture) check(service string) error {
@@ -138,6 +148,85 @@ func TestRelayedClientIsSentAway(t *testing.T) {
 	for seen := map[string]bool{}; len(seen) < 3; seen[<-from] = true {
 		if err := f.check(""); err != nil {
 			t.Fatal(err)
+		}
+	}
+}
+
+func TestRelayClosesAConnectionThatGotAGoAwayWhileIdle(t *testing.T) {
+	calls := make(chan context.Context, 1)
+	f := newRelayFixture(t, true, func(ctx context.Context) { calls <- ctx })
+	call := func() context.Context {
+		if err := f.check(""); err != nil {
+			t.Fatal(err)
+		}
+		return <-calls
+	}
+	first := call()
+	port.SendAway(first, 0)
+	for port.ConnContext(call()) == port.ConnContext(first) {
+		port.SendAway(first, 0)
+	}
+	f.conn.Close()
+	select {
+	case <-port.ConnContext(first).Done():
+	case <-time.After(20 * time.Second):
+		t.Error("the gRPC server's connection outlives the client's")
+	}
+}
+
+func TestRelayRetriesACallThatAGoAwayOvertook(t *testing.T) {
+	calls, release := make(chan context.Context, 2), make(chan struct{})
+	// The limit of one stream holds the second call in the relay.
+	f := newRelayFixture(t, true, func(ctx context.Context) {
+		calls <- ctx
+		select {
+		case <-release:
+		case <-ctx.Done():
+		}
+	}, grpc.MaxConcurrentStreams(1))
+	results := make(chan error, 2)
+	go func() { results <- f.check("") }()
+	first := <-calls
+	go func() { results <- f.check("") }()
+	for f.requests.Load() < 2 && f.ctx.Err() == nil {
+		time.Sleep(time.Millisecond)
+	}
+	port.SendAway(first, 0)
+	close(release)
+	for range 2 {
+		if err := <-results; err != nil {
+			t.Error(err)
+		}
+	}
+}
+
+func TestRelayBuffersLittleForAClientThatDoesNotRead(t *testing.T) {
+	const messages, messageBytes = 128, 16 << 10
+	sentAll := make(chan struct{})
+	f := newRelayFixture(t, true, func(context.Context) {}, grpc.UnknownServiceHandler(func(_ any, stream grpc.ServerStream) error {
+		for range messages {
+			if err := stream.SendMsg(wrapperspb.Bytes(make([]byte, messageBytes))); err != nil {
+				return err
+			}
+		}
+		close(sentAll)
+		return nil
+	}))
+	stream, err := f.conn.NewStream(f.ctx, &grpc.StreamDesc{ServerStreams: true, ClientStreams: true}, "/test.Source/Read")
+	if err != nil {
+		t.Fatal(err)
+	}
+	for i := range messages {
+		if err := stream.RecvMsg(new(wrapperspb.BytesValue)); err != nil {
+			t.Fatal(err)
+		}
+		if i > 0 {
+			continue
+		}
+		select {
+		case <-sentAll:
+			t.Fatalf("the server sent %d bytes to a client that does not read", messages*messageBytes)
+		case <-time.After(300 * time.Millisecond):
 		}
 	}
 }
