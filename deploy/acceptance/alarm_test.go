@@ -14,6 +14,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/quartet-kv/quartet/deploy/harness"
+	"github.com/quartet-kv/quartet/deploy/test/tier"
 )
 
 const errNoSpace = "error ResourceExhausted: etcdserver: mvcc: database space exceeded"
@@ -131,6 +132,7 @@ func TestQuota(t *testing.T) {
 // TestFullDisk: a disk that has less left than the reserve is one that is full, before
 // anything breaks. The alarm goes with the reason for it, though another process raised it.
 func TestFullDisk(t *testing.T) {
+	tier.Long.Require(t) // the alarm takes ten seconds to clear itself
 	t.Parallel()
 	onFresh(t, harness.Options{Members: 1}, func(t *testing.T, tg *target) {
 		ctx := patientContext(t)
