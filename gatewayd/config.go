@@ -152,7 +152,7 @@ func (c *Config) AddFlags(fs *pflag.FlagSet) {
 	fs.Uint32Var(&c.ConcurrentStreamsMax, "max-concurrent-streams", c.ConcurrentStreamsMax, "most calls under way on one connection")
 	fs.BoolVar(&c.ExtensiveMetrics, "extensive-metrics", c.ExtensiveMetrics, "measure how long calls take (grpc_server_handling_seconds)")
 	fs.StringVar(&c.AuthToken, "auth-token", c.AuthToken, "kind of tokens: simple, or jwt,sign-method=...,priv-key=...,pub-key=...,ttl=...")
-	fs.DurationVar(&c.AuthTokenTTL, "auth-token-ttl", c.AuthTokenTTL, "life of simple tokens")
+	fs.DurationVar(&c.AuthTokenTTL, "auth-token-ttl", c.AuthTokenTTL, "time after its last use at which a simple token expires")
 	fs.IntVar(&c.BcryptCost, "bcrypt-cost", c.BcryptCost, "cost of hashing a new password")
 	fs.DurationVar(&c.PingIntervalMin, "grpc-keepalive-min-time", c.PingIntervalMin, "least time between pings of a client")
 	fs.DurationVar(&c.KeepaliveInterval, "grpc-keepalive-interval", c.KeepaliveInterval, "time after which a silent client is pinged")

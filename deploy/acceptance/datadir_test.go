@@ -146,7 +146,7 @@ func TestUpRefusesADirectoryRestoredForOtherMembers(t *testing.T) {
 func TestOwnDataDirectoryStarts(t *testing.T) {
 	t.Parallel()
 	quartetProgram(t)
-	member := []string{"lost+found/", "fixtures/peer/", "consensus/LOCK", "consensus/0000000000000001.seg.tmp", "store/temporary-1/"}
+	member := []string{"lost+found/", "new_member_envs", "fixtures/peer/", "consensus/LOCK", "consensus/0000000000000001.seg.tmp", "store/temporary-1/"}
 	for kind, entries := range map[harness.Kind][]string{
 		harness.Compact: member,
 		harness.Up:      {"lost+found/", "lock", "cluster", "m1/consensus/LOCK"},

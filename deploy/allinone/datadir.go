@@ -18,8 +18,9 @@ import (
 // MemberDirLayout describes the data directory of one member.
 func MemberDirLayout() datadir.Layout {
 	return datadir.Layout{
-		// The fixtures are the certificates of --auto-tls and --peer-auto-tls.
-		Scratch: []string{"fixtures", etcdimport.Entries},
+		// The fixtures are the certificates of --auto-tls and --peer-auto-tls. The start scripts of Bitnami's
+		// etcd chart write the last three files before they start a member.
+		Scratch: []string{"fixtures", etcdimport.Entries, "new_member_envs", "member_id", "member_removal.log"},
 		Subdirs: map[string]datadir.Layout{"consensus": consensusd.DirLayout(), "store": stored.DirLayout()},
 	}
 }
@@ -28,6 +29,9 @@ func MemberDirLayout() datadir.Layout {
 func planStart(c etcdflags.Config, o Options) (*etcdimport.Plan, error) {
 	layout := MemberDirLayout()
 	layout.Scratch = append(layout.Scratch, c.Logs.Outputs.EntriesIn(c.DataDir)...)
+	if wal := filepath.Clean(c.WALDir); filepath.Dir(wal) == filepath.Clean(c.DataDir) {
+		layout.Scratch = append(layout.Scratch, filepath.Base(wal))
+	}
 	return etcdimport.NewPlan(etcdimport.Config{
 		Etcd:         etcddir.Config{DataDir: c.DataDir, WALDir: c.EtcdWALDir(), LearnersMax: c.LearnersMax, ElectionTimeout: c.Election},
 		ConsensusDir: c.ConsensusDir(), StoreDir: filepath.Join(c.DataDir, "store"), Layout: layout,

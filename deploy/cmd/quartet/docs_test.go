@@ -82,6 +82,16 @@ func TestDocs(t *testing.T) {
 			t.Parallel()
 			runApart(t, program, script)
 		})
+		if filepath.Base(path) == "migrating.sh" && tier.Etcd.Selected() {
+			t.Run("migrating.sh from etcd 3.7", func(t *testing.T) {
+				t.Parallel()
+				etcd, err := harness.NewBinaries(t.TempDir()).Of(t.Context(), harness.Etcd37)
+				if err != nil {
+					t.Fatal(err)
+				}
+				runApart(t, program, script, "ETCD="+etcd)
+			})
+		}
 	}
 	for _, b := range blocks {
 		if !b.walked && !notWalked.MatchString(b.text) {
@@ -111,11 +121,11 @@ func quote(t *testing.T, walk string, blocks []*block) string {
 
 // runApart runs a script with a network, mounts and processes of its own: the usual ports are
 // free, and nothing outlives it.
-func runApart(t *testing.T, program, script string) {
+func runApart(t *testing.T, program, script string, env ...string) {
 	ctx, cancel := context.WithTimeout(t.Context(), walkWithin)
 	defer cancel()
 	cmd := exec.CommandContext(ctx, "unshare", "--map-root-user", "--net", "--pid", "--kill-child", "--mount-proc", "bash", "-c", script, "walk", program)
-	cmd.Dir, cmd.Env = t.TempDir(), []string{"PATH=" + os.Getenv("PATH")}
+	cmd.Dir, cmd.Env = t.TempDir(), append(env, "PATH="+os.Getenv("PATH"))
 	cmd.WaitDelay = time.Second
 	if out, err := cmd.CombinedOutput(); err != nil {
 		t.Errorf("%v\n%s", err, out)

@@ -1,0 +1,50 @@
+# Three members share this machine. Each has a directory m<N>.bin with its own link to etcd, so that the
+# commands of the page never touch the installed program.
+for i in 1 2 3; do mkdir m$i.bin; ln -s "${ETCD:-$(command -v etcd)}" m$i.bin/etcd; done
+unset ETCD
+path=$PATH
+on() {
+  PATH=$PWD/m$1.bin:$path etcd=$PWD/m$1.bin/etcd member=$1
+  export ETCD_NAME=m$1 ETCD_DATA_DIR=m$1.etcd ETCD_INITIAL_ADVERTISE_PEER_URLS=http://127.0.0.1:${1}2380
+  export ETCD_INITIAL_CLUSTER=m1=http://127.0.0.1:12380,m2=http://127.0.0.1:22380,m3=http://127.0.0.1:32380
+}
+systemctl() {
+  local url=http://127.0.0.1:${member#1}2379
+  if [ $1 = start ]; then
+    "$etcd" --listen-peer-urls $ETCD_INITIAL_ADVERTISE_PEER_URLS --listen-client-urls $url --advertise-client-urls $url 2>>m$member.log &
+    pids[member]=$!
+  else
+    kill ${pids[member]}
+    wait ${pids[member]} || true
+  fi
+}
+serve() { for port in 2379 22379 32379; do cluster=--endpoints=127.0.0.1:$port; ready; "$@"; done; cluster=; }
+
+(
+{{migrating: --print-config}}
+)
+for i in 1 2 3; do on $i; systemctl start etcd; done
+serve true
+etcdctl put first etcd
+members=$(etcdctl member list)
+
+for i in 1 2 3; do on $i; systemctl stop etcd; done
+for i in 1 2 3; do
+  on $i
+{{migrating: ln -s}}
+done
+serve holds first etcd
+grep -q "imported etcd's data" m1.log
+same_members() { test "$(etcdctl member list)" = "$members"; }
+eventually same_members
+etcdctl put second quartet
+
+{{migrating: save quartet.db}}
+for i in 1 2 3; do
+  on $i
+{{migrating: restore quartet.db}}
+done
+for i in 1 2 3; do on $i; systemctl start etcd; done
+serve holds first etcd
+holds second quartet
+test ! -e m1.etcd/store
