@@ -144,6 +144,24 @@ func (s *swap) etcdFiles(member string) map[string][sha256.Size]byte {
 	return sums
 }
 
+// restoreWithEtcd replaces etcd's files of m1 with a cluster of one, made by the tool of the release.
+func (s *swap) restoreWithEtcd(file string) {
+	s.t.Helper()
+	made, peer := filepath.Join(s.t.TempDir(), "restored"), "http://"+s.Members()[0].Peer
+	if s.Kind() == harness.Etcd34 { // its database keeps the members of the snapshot
+		run(s.t, "etcdctl", "snapshot", "restore", file, "--data-dir="+made, "--name=m1", "--initial-cluster=m1="+peer,
+			"--initial-advertise-peer-urls="+peer, "--initial-cluster-token=other")
+	} else {
+		s.must(snapshot.NewV3(zap.NewNop()).Restore(snapshot.RestoreConfig{
+			SnapshotPath: file, OutputDataDir: made, Name: "m1", InitialCluster: "m1=" + peer, PeerURLs: []string{peer},
+			InitialClusterToken: "other", RevisionBump: 1000, MarkCompacted: true,
+		}))
+	}
+	files := filepath.Join(s.DataDir("m1"), "member")
+	s.must(os.RemoveAll(files))
+	s.must(os.Rename(filepath.Join(made, "member"), files))
+}
+
 // refusal starts Quartet on the directory of m1, and returns its error message.
 func (s *swap) refusal() string {
 	s.t.Helper()
@@ -327,23 +345,9 @@ func TestEtcdDataThatARestoreScriptPutsInPlace(t *testing.T) {
 		file := saveSnapshot(t, s.target)
 		s.kill("m1", "m2", "m3")
 		s.client.SetEndpoints(s.Endpoints()[0])
-		dir, peer := s.DataDir("m1"), "http://"+s.Members()[0].Peer
-		restore := func() {
-			made := filepath.Join(t.TempDir(), "restored")
-			if s.Kind() == harness.Etcd34 { // its database keeps the members of the snapshot
-				run(t, "etcdctl", "snapshot", "restore", file, "--data-dir="+made, "--name=m1", "--initial-cluster=m1="+peer,
-					"--initial-advertise-peer-urls="+peer, "--initial-cluster-token=other")
-			} else {
-				s.must(snapshot.NewV3(zap.NewNop()).Restore(snapshot.RestoreConfig{
-					SnapshotPath: file, OutputDataDir: made, Name: "m1", InitialCluster: "m1=" + peer, PeerURLs: []string{peer},
-					InitialClusterToken: "other", RevisionBump: 1000, MarkCompacted: true,
-				}))
-			}
-			s.must(os.RemoveAll(filepath.Join(dir, "member")))
-			s.must(os.Rename(filepath.Join(made, "member"), filepath.Join(dir, "member")))
-		}
+		dir := s.DataDir("m1")
 		for range 2 { // the second restore makes the same bytes as the first
-			restore()
+			s.restoreWithEtcd(file)
 			s.start(s.quartet, "m1")
 			s.wantValue("k", "saved")
 			s.put("k", "later")
@@ -357,5 +361,18 @@ func TestEtcdDataThatARestoreScriptPutsInPlace(t *testing.T) {
 		s.must(os.CopyFS(dir, os.DirFS(dir+".old")))
 		s.start(s.quartet, "m1")
 		s.wantValue("k", "later")
+	})
+}
+
+func TestEtcdDataGoesBackBySnapshot(t *testing.T) {
+	onEtcd(t, harness.Options{Members: 1}, func(t *testing.T, s *swap) {
+		s.kill("m1")
+		s.start(s.quartet, "m1")
+		s.put("k", "quartet")
+		file := saveSnapshot(t, s.target)
+		s.kill("m1")
+		s.restoreWithEtcd(file)
+		s.start(s.etcd, "m1")
+		s.wantValue("k", "quartet")
 	})
 }

@@ -1,16 +1,13 @@
 package allinone
 
 import (
-	"context"
 	"errors"
-	"log/slog"
 	"path/filepath"
 
 	"github.com/quartet-kv/quartet/consensusd"
 	"github.com/quartet-kv/quartet/deploy/etcdflags"
 	"github.com/quartet-kv/quartet/deploy/internal/etcddir"
 	"github.com/quartet-kv/quartet/deploy/internal/etcdimport"
-	"github.com/quartet-kv/quartet/services/daemon"
 	"github.com/quartet-kv/quartet/services/datadir"
 	"github.com/quartet-kv/quartet/stored"
 )
@@ -46,18 +43,4 @@ func checkDataDir(c etcdflags.Config, o Options) error {
 		return err
 	}
 	return nil
-}
-
-// prepareDataDir imports etcd's files if the member has no data of its own yet.
-func prepareDataDir(ctx context.Context, c etcdflags.Config, o Options, network *peerNetwork, log *slog.Logger) error {
-	plan, err := planStart(c, o)
-	if err != nil {
-		return err
-	}
-	return plan.Run(ctx, etcdimport.Network{Connect: network.connect, Listen: network.listeners}, log)
-}
-
-// importServices returns the services that a member offers to peers which start on etcd's data.
-func importServices(c etcdflags.Config) []daemon.Service {
-	return []daemon.Service{etcdimport.NewService(c.DataDir)}
 }

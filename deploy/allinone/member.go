@@ -13,6 +13,7 @@ import (
 
 	"github.com/quartet-kv/quartet/consensusd"
 	"github.com/quartet-kv/quartet/deploy/etcdflags"
+	"github.com/quartet-kv/quartet/deploy/internal/etcdimport"
 	"github.com/quartet-kv/quartet/gatewayd"
 	"github.com/quartet-kv/quartet/leased"
 	"github.com/quartet-kv/quartet/proto/consensuspb"
@@ -70,14 +71,15 @@ func OpenMember(ctx context.Context, c etcdflags.Config, o Options, log *slog.Lo
 	if len(c.AdvertisePeer) == 0 || len(c.ListenPeer) == 0 || len(c.Gateway.ClientListen) == 0 {
 		return nil, fmt.Errorf("--listen-peer-urls, --initial-advertise-peer-urls and --listen-client-urls must not be empty")
 	}
-	if err := checkDataDir(c, o); err != nil {
+	plan, err := planStart(c, o)
+	if err != nil {
 		return nil, err
 	}
 	network, err := newPeerNetwork(c, log)
 	if err != nil {
 		return nil, err
 	}
-	if err := prepareDataDir(ctx, c, o, network, log); err != nil {
+	if err := plan.Run(ctx, etcdimport.Network{Connect: network.connect, Listen: network.listeners}, log); err != nil {
 		return nil, errors.Join(err, network.close())
 	}
 	m := &member{Config: c, Options: o, log: log, registry: daemon.NewRegistry(), fabric: inproc.NewFabric(), network: network}
@@ -102,7 +104,7 @@ func OpenMember(ctx context.Context, c etcdflags.Config, o Options, log *slog.Lo
 	run := func(ctx context.Context) error {
 		defer network.close()
 		defer peer.Stop()
-		stages := []daemon.Stage{network.listeners(slices.Concat(daemons, importServices(c)))}
+		stages := []daemon.Stage{network.listeners(append(slices.Clone(daemons), etcdimport.NewService(c.DataDir)))}
 		for _, d := range daemons { // order, state, time
 			stages = append(stages, daemon.Stage{d.Run})
 		}

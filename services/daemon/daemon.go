@@ -261,7 +261,7 @@ func serve(ctx context.Context, lis net.Listener, front Front, log *slog.Logger,
 		}
 	})
 	log.Info("serving", "addr", lis.Addr().String(), "tls", front.TLS != nil)
-	if front.TLS == nil && !OnlyHere(lis.Addr()) {
+	if front.TLS == nil && !front.PlaintextExpected && !OnlyHere(lis.Addr()) {
 		log.Warn("other machines reach this daemon and it asks nobody for a certificate; give --tls-cert, --tls-key and --tls-ca", "addr", lis.Addr().String())
 	}
 	err := g.Wait()

@@ -39,7 +39,7 @@ The exit status is 0 after SIGTERM or after the member was removed from the clus
 				return nil
 			}
 			c, err := flags.Config(os.Environ())
-			if err = errors.Join(err, own.Memory.Validate()); err == nil {
+			if err = errors.Join(err, own.Memory.Validate()); err == nil && printConfig { // a start checks once its log is open
 				err = allinone.CheckMember(c, own)
 			}
 			if printConfig {

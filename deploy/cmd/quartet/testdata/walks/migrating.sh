@@ -41,6 +41,8 @@ etcdctl put second quartet
 
 {{migrating: save quartet.db}}
 for i in 1 2 3; do
+  # The installed etcdctl restores for the installed etcd. TestEtcdDataGoesBackBySnapshot covers etcd 3.7.
+  ln -sf "$(PATH=$path command -v etcd)" m$i.bin/etcd.orig
   on $i
 {{migrating: restore quartet.db}}
 done
