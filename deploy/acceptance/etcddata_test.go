@@ -16,6 +16,7 @@ import (
 	"testing"
 	"time"
 
+	"go.etcd.io/bbolt"
 	"go.uber.org/zap"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -25,6 +26,7 @@ import (
 
 	"github.com/quartet-kv/quartet/deploy/harness"
 	"github.com/quartet-kv/quartet/deploy/test/tier"
+	"github.com/quartet-kv/quartet/proto/consensuspb"
 )
 
 // walAhead keeps etcd from committing its database, so that a kill leaves the last writes in the WAL alone.
@@ -144,20 +146,40 @@ func (s *swap) etcdFiles(member string) map[string][sha256.Size]byte {
 	return sums
 }
 
-// restoreWithEtcd replaces etcd's files of m1 with a cluster of one, made by the tool of the release.
-func (s *swap) restoreWithEtcd(file string) {
+// waitAllStarted waits until every member knows the Raft logs of all members.
+func (s *swap) waitAllStarted() {
 	s.t.Helper()
-	made, peer := filepath.Join(s.t.TempDir(), "restored"), "http://"+s.Members()[0].Peer
+	ctx := testContext(s.t)
+	for _, m := range s.Members() {
+		conn, err := dial(m.Peer)
+		s.must(err)
+		for started := false; !started; time.Sleep(10 * time.Millisecond) {
+			st, err := consensuspb.NewConsensusClient(conn).GetStatus(ctx, &consensuspb.GetStatusRequest{})
+			s.must(err)
+			started = !slices.ContainsFunc(st.Members, func(m *consensuspb.Member) bool { return m.Log == 0 })
+		}
+		s.must(conn.Close())
+	}
+}
+
+// restoreWithEtcd replaces etcd's files of a member with those that the restore tool of the release makes.
+func (s *swap) restoreWithEtcd(file string, member harness.Member, members []harness.Member) {
+	s.t.Helper()
+	var rows []string
+	for _, m := range members {
+		rows = append(rows, m.Name+"=http://"+m.Peer)
+	}
+	made, peer, cluster := filepath.Join(s.t.TempDir(), "restored"), "http://"+member.Peer, strings.Join(rows, ",")
 	if s.Kind() == harness.Etcd34 { // its database keeps the members of the snapshot
-		run(s.t, "etcdctl", "snapshot", "restore", file, "--data-dir="+made, "--name=m1", "--initial-cluster=m1="+peer,
-			"--initial-advertise-peer-urls="+peer, "--initial-cluster-token=other")
+		run(s.t, "etcdctl", "snapshot", "restore", file, "--data-dir="+made, "--name="+member.Name, "--initial-cluster="+cluster,
+			"--initial-advertise-peer-urls="+peer, "--initial-cluster-token=harness")
 	} else {
 		s.must(snapshot.NewV3(zap.NewNop()).Restore(snapshot.RestoreConfig{
-			SnapshotPath: file, OutputDataDir: made, Name: "m1", InitialCluster: "m1=" + peer, PeerURLs: []string{peer},
-			InitialClusterToken: "other", RevisionBump: 1000, MarkCompacted: true,
+			SnapshotPath: file, OutputDataDir: made, Name: member.Name, InitialCluster: cluster, PeerURLs: []string{peer},
+			InitialClusterToken: "harness", RevisionBump: 1000, MarkCompacted: true,
 		}))
 	}
-	files := filepath.Join(s.DataDir("m1"), "member")
+	files := filepath.Join(s.DataDir(member.Name), "member")
 	s.must(os.RemoveAll(files))
 	s.must(os.Rename(filepath.Join(made, "member"), files))
 }
@@ -298,7 +320,10 @@ func TestEtcdDataOfTheOnlySurvivor(t *testing.T) {
 		s.kill("m1", "m2", "m3")
 		// The first start waits for a quorum, and leaves an unfinished import.
 		s.must(s.RestartAs("m1", s.quartet))
-		for ctx := testContext(t); !strings.Contains(s.Log("m1"), "importing it"); time.Sleep(10 * time.Millisecond) {
+		for ctx := testContext(t); ; time.Sleep(10 * time.Millisecond) {
+			if _, err := os.Stat(filepath.Join(s.DataDir("m1"), "etcd-import.json")); err == nil {
+				break
+			}
 			s.must(ctx.Err())
 		}
 		s.must(s.Terminate(t.Context(), "m1"))
@@ -326,7 +351,7 @@ func TestEtcdDataIsRefusedWhileEtcdRunsAndAfterItRanAgain(t *testing.T) {
 		s.wantValue("k", "etcd")
 		s.put("k", "etcd again")
 		s.kill("m1")
-		if out := s.refusal(); !strings.Contains(out, "etcd has run on") {
+		if out := s.refusal(); !strings.Contains(out, "since Quartet last ran") {
 			t.Fatalf("after etcd ran again: %s", out)
 		}
 		for _, name := range []string{"consensus", "store"} { // as the message advises
@@ -347,7 +372,7 @@ func TestEtcdDataThatARestoreScriptPutsInPlace(t *testing.T) {
 		s.client.SetEndpoints(s.Endpoints()[0])
 		dir := s.DataDir("m1")
 		for range 2 { // the second restore makes the same bytes as the first
-			s.restoreWithEtcd(file)
+			s.restoreWithEtcd(file, s.Members()[0], s.Members()[:1])
 			s.start(s.quartet, "m1")
 			s.wantValue("k", "saved")
 			s.put("k", "later")
@@ -356,11 +381,99 @@ func TestEtcdDataThatARestoreScriptPutsInPlace(t *testing.T) {
 		if kept, _ := filepath.Glob(filepath.Join(dir, "etcd-import.replaced-*", "store")); len(kept) != 1 {
 			t.Errorf("the replaced stores are %q, want one", kept)
 		}
+		// Neither a missing WAL nor a change of the database alone is a restore.
+		wal := filepath.Join(dir, "member", "wal")
+		s.must(os.Rename(wal, wal+".away"))
+		s.start(s.quartet, "m1")
+		s.kill("m1")
+		s.must(os.Rename(wal+".away", wal))
+		s.must(os.Chtimes(filepath.Join(dir, "member", "snap", "db"), time.Now(), time.Now()))
+		s.start(s.quartet, "m1")
+		s.wantValue("k", "later")
+		s.kill("m1")
 		// A copy has new modification times, and is no restore.
 		s.must(os.Rename(dir, dir+".old"))
 		s.must(os.CopyFS(dir, os.DirFS(dir+".old")))
 		s.start(s.quartet, "m1")
 		s.wantValue("k", "later")
+		s.kill("m1")
+		db, err := bbolt.Open(filepath.Join(dir, "member", "snap", "db"), 0o600, nil)
+		s.must(err)
+		s.must(errors.Join(db.Update(func(*bbolt.Tx) error { return nil }), db.Close()))
+		if out := s.refusal(); !strings.Contains(out, "since Quartet last ran") {
+			t.Errorf("after a tool wrote to the database: %s", out)
+		}
+	})
+}
+
+// The restored cluster has the IDs of the one whose members still run.
+func TestEtcdDataRestoredOneMemberAtATime(t *testing.T) {
+	onEtcd(t, harness.Options{}, func(t *testing.T, s *swap) {
+		s.put("k", "saved")
+		hashesAgree(t, s.target)
+		file := saveSnapshot(t, s.target)
+		s.kill("m1", "m2", "m3")
+		s.start(s.quartet, "m1", "m2", "m3")
+		s.put("k", "later")
+		s.waitAllStarted()
+		for _, m := range s.Members() {
+			s.kill(m.Name)
+			s.restoreWithEtcd(file, m, s.Members())
+			imports := strings.Count(s.Log(m.Name), "importing it")
+			s.must(s.Restart(m.Name))
+			for ctx := testContext(t); strings.Count(s.Log(m.Name), "importing it") == imports; time.Sleep(10 * time.Millisecond) {
+				s.must(ctx.Err())
+			}
+		}
+		s.waitServes("m1", "m2", "m3")
+		s.wantValue("k", "saved")
+	})
+}
+
+func TestEtcdDataOfACorruptMemberDoesNotBlockTheOthers(t *testing.T) {
+	onEtcd(t, harness.Options{}, func(t *testing.T, s *swap) {
+		s.put("k", "v")
+		hashesAgree(t, s.target)
+		s.must(s.Halt(t.Context()))
+		db, err := bbolt.Open(filepath.Join(s.DataDir("m1"), "member", "snap", "db"), 0o600, nil)
+		s.must(err)
+		s.must(errors.Join(db.Update(func(tx *bbolt.Tx) error {
+			return tx.Bucket([]byte("key")).Put(etcdRevision(2), []byte("\xff\xff"))
+		}), db.Close()))
+		// The member fails before it needs a peer, so no peer can have voted for it.
+		if out := s.refusal(); !strings.Contains(out, "not an intact") {
+			t.Errorf("the corrupt member: %s", out)
+		}
+		s.start(s.quartet, "m2", "m3")
+		s.wantValue("k", "v")
+	})
+}
+
+// etcd 3.4.23 permits this transaction and etcd 3.7 refuses it. The WAL does not say which release wrote it.
+func TestEtcdDataWithAWriteThatOnlySomeReleasesPermit(t *testing.T) {
+	onEtcd(t, harness.Options{Members: 1, Args: walAhead}, func(t *testing.T, s *swap) {
+		for _, args := range []string{"user add root:a", "user add ann:b", "role add r", "role grant-permission r write mine", "user grant-role ann r", "auth enable"} {
+			_, err := s.Etcdctl(t.Context(), strings.Fields(args)...)
+			s.must(err)
+		}
+		ann, err := clientv3.New(clientv3.Config{Endpoints: s.Endpoints(), Username: "ann", Password: "b", Logger: zap.NewNop()})
+		s.must(err)
+		defer ann.Close()
+		if _, err = ann.Txn(testContext(t)).Then(clientv3.OpPut("mine", "1", clientv3.WithPrevKV())).Commit(); !errors.Is(err, rpctypes.ErrPermissionDenied) {
+			s.must(err)
+		}
+		s.kill("m1")
+		if out := s.refusal(); !strings.Contains(out, "start etcd once") {
+			t.Fatal(out)
+		}
+		s.must(s.RestartAs("m1", s.etcd))
+		want, err := ann.Put(testContext(t), "mine", "2")
+		s.must(err)
+		s.must(s.Terminate(t.Context(), "m1"))
+		s.must(s.RestartAs("m1", s.quartet))
+		if got, err := ann.Put(testContext(t), "mine", "3"); err != nil || got.Header.Revision != want.Header.Revision+1 {
+			t.Errorf("put: %v, %v; want the revision after %d", got, err, want.Header.Revision)
+		}
 	})
 }
 
@@ -371,7 +484,7 @@ func TestEtcdDataGoesBackBySnapshot(t *testing.T) {
 		s.put("k", "quartet")
 		file := saveSnapshot(t, s.target)
 		s.kill("m1")
-		s.restoreWithEtcd(file)
+		s.restoreWithEtcd(file, s.Members()[0], s.Members()[:1])
 		s.start(s.etcd, "m1")
 		s.wantValue("k", "quartet")
 	})

@@ -314,8 +314,8 @@ func (x *Member) GetLearner() bool {
 // Record is what a data directory remembers of etcd's files in it.
 type Record struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Transaction is the last transaction of etcd's database, and Modified the modification time of that
-	// file in Unix nanoseconds. Both are 0 if the directory held no files of etcd.
+	// Transaction is the last transaction of etcd's database; 0 if the directory held no database.
+	// Modified is the modification time of the snapshot file that a restore writes, in Unix nanoseconds.
 	Transaction uint64 `protobuf:"varint,1,opt,name=transaction,proto3" json:"transaction,omitempty"`
 	Modified    int64  `protobuf:"varint,2,opt,name=modified,proto3" json:"modified,omitempty"`
 	// Ballot is set once an import has begun. The import is complete when the ballot has a result.

@@ -102,29 +102,39 @@ func (d *Dir) followSnapshot() error {
 	return err
 }
 
-// Fingerprint changes whenever etcd runs on the directory or a restore tool makes it again.
+// Fingerprint tells whether etcd's files have changed.
 type Fingerprint struct {
-	// Transaction is the ID of the last transaction of the database.
+	// Transaction is the ID of the last transaction of the database. It changes when etcd runs.
 	Transaction uint64
-	// Modified is the modification time of the database, in Unix nanoseconds.
+	// Modified is the modification time of the first snapshot file of term 1, in Unix nanoseconds; 0 if
+	// there is none. A restore writes that file and nothing modifies it, so the time tells two restores
+	// of the same snapshot apart.
 	Modified int64
 }
 
-// ReadFingerprint returns the zero Fingerprint if the WAL or the database does not exist. It returns
-// ErrInUse while etcd runs.
+// ReadFingerprint returns the zero Fingerprint if there is no database. It returns ErrInUse while etcd runs.
 func ReadFingerprint(c Config) (f Fingerprint, err error) {
 	defer debug.SetPanicOnFault(debug.SetPanicOnFault(true))
 	defer recoverCorruption(&err)
-	path := datadir.ToBackendFileName(c.DataDir)
-	info, err := os.Stat(path)
-	if errors.Is(err, fs.ErrNotExist) || !c.HasWAL() {
+	db, err := readDatabase(datadir.ToBackendFileName(c.DataDir))
+	if errors.Is(err, fs.ErrNotExist) {
 		return f, nil
 	}
 	if err != nil {
 		return f, err
 	}
-	db, err := readDatabase(path)
-	return Fingerprint{Transaction: db.transaction, Modified: info.ModTime().UnixNano()}, err
+	f.Transaction = db.transaction
+	entries, err := os.ReadDir(datadir.ToSnapDir(c.DataDir))
+	for _, e := range entries {
+		if restored, _ := filepath.Match("0000000000000001-*.snap", e.Name()); restored {
+			info, err := e.Info()
+			if err == nil {
+				f.Modified = info.ModTime().UnixNano()
+			}
+			return f, err
+		}
+	}
+	return f, err
 }
 
 // logger makes etcd's packages panic where they would exit the process.

@@ -8,6 +8,7 @@ import (
 	"os"
 	"path/filepath"
 	"runtime/debug"
+	"slices"
 
 	"go.etcd.io/raft/v3/raftpb"
 	"golang.org/x/crypto/bcrypt"
@@ -127,12 +128,35 @@ func (d *Dir) replay(path string, requests []*pb.InternalRaftRequest) (err error
 		RaftStatus: noRaft{}, QuotaBackendBytesCfg: -1, WarningApplyDuration: math.MaxInt64,
 	})
 	for _, r := range requests {
-		// The result was the client's to receive. A request that fails here has failed in etcd too.
-		applier.Apply(&apply.InternalRaftRequestWrapper{InternalRaftRequest: r, SkipRangeExecution: r.Txn != nil}, membership.ApplyBoth)
+		// A request that fails here has failed in etcd too, unless etcd checked fewer permissions.
+		result := applier.Apply(&apply.InternalRaftRequestWrapper{InternalRaftRequest: r, SkipRangeExecution: r.Txn != nil}, membership.ApplyBoth)
+		if r.Txn != nil && errors.Is(result.Err, auth.ErrPermissionDenied) {
+			user := &auth.AuthInfo{Username: r.Header.GetUsername(), Revision: r.Header.GetAuthRevision()}
+			if apply.CheckTxnAuth(users, user, lessor, checkedByAllReleases(r.Txn)) == nil {
+				err = fmt.Errorf("only some releases of etcd permit a transaction of user %q in it: "+
+					"start etcd once on all members and stop it cleanly, so that its database has the outcome", user.Username)
+				break
+			}
+		}
 	}
 	// These calls are not deferred: after a panic, etcd may still hold the locks that they need.
 	lessor.Stop()
-	return errors.Join(users.Close(), kv.Close(), be.Close())
+	return errors.Join(err, users.Close(), kv.Close(), be.Close())
+}
+
+// checkedByAllReleases returns the part of a transaction whose permissions every release checks. Older
+// releases skip nested transactions, and the lease and the previous value of a put.
+func checkedByAllReleases(txn *pb.TxnRequest) *pb.TxnRequest {
+	txn = proto.CloneOf(txn)
+	for _, op := range slices.Concat(txn.Success, txn.Failure) {
+		if put := op.GetRequestPut(); put != nil {
+			put.Lease, put.PrevKv = 0, false
+		}
+		if op.GetRequestTxn() != nil {
+			op.Request = nil
+		}
+	}
+	return txn
 }
 
 // noRaft fills the headers of the responses, which nobody reads.

@@ -2,15 +2,19 @@ package etcdimport
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"maps"
+	"slices"
 	"sync"
 	"time"
 
+	"google.golang.org/grpc"
 	"google.golang.org/protobuf/proto"
 
 	"go.etcd.io/etcd/server/v3/etcdserver/api/membership"
 
+	"github.com/quartet-kv/quartet/proto/consensuspb"
 	"github.com/quartet-kv/quartet/proto/importpb"
 )
 
@@ -25,7 +29,7 @@ const (
 )
 
 // agree takes part in the election. It returns the result of a peer, or the result that this member
-// is to publish once it has converted its data. It waits as long as it takes, as etcd waits for a quorum.
+// is to publish. It waits as long as it takes, as etcd waits for a quorum.
 func (im *importer) agree(ctx context.Context) (result *importpb.Result, elected bool, err error) {
 	var quorumSince time.Time
 	logged := time.Now()
@@ -53,7 +57,7 @@ func (im *importer) agree(ctx context.Context) (result *importpb.Result, elected
 		}
 		if time.Since(logged) >= waitLogInterval {
 			logged = time.Now()
-			im.logWait(seen, failures)
+			im.logWait(self, seen, failures)
 		}
 		select {
 		case <-time.After(pollInterval):
@@ -103,19 +107,35 @@ func (im *importer) getBallot(ctx context.Context, peer membership.Member) (*imp
 	if ballot.ClusterId != im.source.ClusterID || ballot.MemberId != uint64(peer.ID) {
 		return nil, fmt.Errorf("it is member %x of cluster %x, not member %s of cluster %x", ballot.MemberId, ballot.ClusterId, peer.ID, im.source.ClusterID)
 	}
-	if ballot.Result != nil && ballot.Result.LastIndex < im.source.Commit {
-		return nil, fmt.Errorf("it serves an earlier import, which ends at entry %d of etcd's log, while entry %d is committed", ballot.Result.LastIndex, im.source.Commit)
+	if ballot.Result != nil {
+		return ballot, im.checkResult(ctx, conn, ballot.Result)
 	}
 	return ballot, nil
 }
 
-func (im *importer) logWait(seen ballots, failures []string) {
-	for id, ballot := range seen {
-		if seen.elected(ballot) {
-			extendStartTimeout()
-			im.log.Info("waiting for the member with the latest data of etcd to convert it", "source", fmt.Sprintf("%x", id))
-			return
-		}
+// checkResult refuses the result of an earlier import. Such a result has the same IDs if the cluster was
+// restored with the same flags, or if etcd has run again.
+func (im *importer) checkResult(ctx context.Context, peer grpc.ClientConnInterface, result *importpb.Result) error {
+	if result.LastIndex < im.source.Commit {
+		return fmt.Errorf("it serves an earlier import, which ends at entry %d of etcd's log, while entry %d is committed", result.LastIndex, im.source.Commit)
+	}
+	st, err := consensuspb.NewConsensusClient(peer).GetStatus(ctx, &consensuspb.GetStatusRequest{})
+	if err != nil {
+		return err // the peer is starting its daemons
+	}
+	started := func(m *consensuspb.Member) bool { return m.Id == im.source.MemberID && m.Log != 0 }
+	if slices.ContainsFunc(st.Members, started) || slices.Contains(st.Removed, im.source.MemberID) {
+		return errors.New("it serves an earlier import, in which this member has already taken part; " +
+			"restore the other members too, or add this machine as a new member with an empty --data-dir")
+	}
+	return nil
+}
+
+func (im *importer) logWait(self *importpb.Ballot, seen ballots, failures []string) {
+	if self.Vote != 0 && !seen.has(self.Vote) {
+		im.log.Warn("waiting for the member that was elected to supply etcd's data. If it is permanently lost, stop all members, "+
+			"remove the file "+recordName+" from each data directory, and start them again", "source", fmt.Sprintf("%x", self.Vote), "unreachable", failures)
+		return
 	}
 	im.log.Warn("waiting for more members to start Quartet on their etcd data; Quartet and etcd cannot form one cluster, "+
 		"so stop etcd on all members. If the others are permanently lost, start this member once with --force-new-cluster",

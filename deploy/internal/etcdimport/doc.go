@@ -3,15 +3,16 @@
 // The members of a stopped etcd cluster are not equally far, and a member cannot tell which of its
 // last entries are committed. They therefore hold one Raft election over their etcd logs:
 //
-//  1. Each member serves a ballot with the last entry of its log, and polls the ballots of its peers.
+//  1. Each voter converts its database and its whole log into a store. It then serves a ballot with the
+//     last entry of its log, and polls the ballots of its peers.
 //  2. Once it sees a quorum, a voter casts its only vote for a member whose log is at least as up to
 //     date as its own. The vote is on disk before a peer can see it.
 //  3. The member with a quorum of votes is the source. Its log contains every committed entry, by the
-//     argument that holds for a Raft leader. It converts its database and its whole log into a store.
+//     argument that holds for a Raft leader. The others discard their stores.
 //  4. The source creates its Raft log with etcd's IDs and membership, and adds these to its ballot as
 //     the result. Every other member creates the same log, and its empty store is filled by state transfer.
 //
-// Only one member converts, because two conversions of the same entries may differ: etcd 3.4 hashes
+// Only one store is kept, because two conversions of the same entries may differ: etcd 3.4 hashes
 // a password with a different salt on each member.
 //
 // A member keeps serving the result, so that a peer can start any time later.

@@ -11,7 +11,6 @@ import (
 	"slices"
 	"time"
 
-	systemd "github.com/coreos/go-systemd/v22/daemon"
 	"google.golang.org/grpc"
 	"google.golang.org/protobuf/proto"
 
@@ -22,15 +21,11 @@ import (
 	"github.com/quartet-kv/quartet/deploy/internal/etcddir"
 	"github.com/quartet-kv/quartet/proto/importpb"
 	"github.com/quartet-kv/quartet/services/daemon"
-	"github.com/quartet-kv/quartet/services/progress"
-	"github.com/quartet-kv/quartet/stored"
 )
 
 const (
 	// epoch is that of a restored cluster. An empty store does not follow such a log, but is filled.
 	epoch = 2
-	// startExtension is the longest time without a progress report that systemd is asked to allow.
-	startExtension = 10 * time.Minute
 	// lockName is the file that keeps two processes from importing into one directory.
 	lockName = "etcd-import.lock"
 )
@@ -58,14 +53,11 @@ func (p *Plan) Run(ctx context.Context, network Network, log *slog.Logger) error
 	if now, err := readRecord(dir); err != nil || !proto.Equal(now.Record, p.record.Record) {
 		return errors.Join(err, fmt.Errorf("another process uses the data directory %s", dir))
 	}
-	if err := im.begin(); err != nil {
-		return err
-	}
 	err = daemon.RunStages(ctx, network.Listen([]daemon.Service{im.service}), daemon.Stage{im.run})
-	if err == nil && im.service.ballot.Load().Result == nil {
-		return ctx.Err()
+	if err == nil && im.service.ballot.Load().GetResult() == nil {
+		err = ctx.Err()
 	}
-	return err
+	return errors.Join(err, os.RemoveAll(im.scratchDir()))
 }
 
 type importer struct {
@@ -78,13 +70,20 @@ type importer struct {
 // keep records the present files of etcd beside the member's own data.
 func (im *importer) keep() error {
 	ballot := im.record.GetBallot()
-	if ballot == nil && im.files.Modified != 0 {
-		im.log.Warn("the data directory also holds data of etcd, which this member does not serve", "dir", im.config.Etcd.MemberDir())
-	}
 	if !consensusd.Begun(im.config.ConsensusDir) {
 		ballot = nil // the operator has removed the imported data
 	}
-	if im.unchanged() && !im.record.copied && ballot == im.record.Ballot {
+	if ballot == nil && im.files.Transaction != 0 {
+		im.log.Warn("the data directory also holds data of etcd, which this member does not serve", "dir", im.config.Etcd.MemberDir())
+	}
+	if im.record.Record != nil && im.files.Transaction == 0 {
+		// The files may come back, and must not look like a new restore then.
+		im.files = etcddir.Fingerprint{Transaction: im.record.Transaction, Modified: im.record.Modified}
+		if ballot == im.record.Ballot {
+			return nil
+		}
+	}
+	if im.unreadable || im.unchanged() && !im.record.copied && ballot == im.record.Ballot {
 		return nil
 	}
 	return im.publish(ballot)
@@ -99,25 +98,51 @@ func (im *importer) publish(ballot *importpb.Ballot) error {
 	return nil
 }
 
-// begin clears the place of the member's own data and publishes the ballot.
-func (im *importer) begin() error {
+// run chooses the source, and creates the member's store and log.
+func (im *importer) run(ctx context.Context) (err error) {
 	c, source := im.config, im.source
 	im.log.Info("found a data directory of etcd; importing it", "dir", c.Etcd.MemberDir(),
 		"cluster", fmt.Sprintf("%x", source.ClusterID), "member", fmt.Sprintf("%x", source.MemberID), "term", source.Last.Term, "index", source.Last.Index)
-	if _, ok := source.Latest[types.ID(source.MemberID)]; !ok && c.ForceNewCluster {
-		return errors.New("--force-new-cluster: etcd's log does not list this member; use the data of another member")
+	self := im.firstBallot()
+	var result *importpb.Result
+	if c.ForceNewCluster {
+		m, ok := source.Latest[types.ID(self.MemberId)]
+		if !ok {
+			return errors.New("--force-new-cluster: etcd's log does not list this member; use the data of another member")
+		}
+		m.IsLearner = false
+		result = resultOf(self.MemberId, ballots{self.MemberId: self}, etcddir.Members{m.ID: m})
+	} else {
+		seen, _ := im.poll(ctx, self)
+		result = seen.result()
 	}
-	// An unfinished import that has no Raft log has never served a client.
-	if im.replace && (!im.record.pending() || consensusd.Begun(c.ConsensusDir)) {
-		if err := im.moveAside(); err != nil {
+	// A member converts before it stands for election, so that its failure does not block the others.
+	elected := c.ForceNewCluster
+	if elected || result == nil && slices.Contains(self.LatestVoters, self.MemberId) {
+		if err := im.convert(); err != nil {
 			return err
 		}
 	}
-	for _, dir := range []string{c.StoreDir, c.ConsensusDir, im.scratchDir()} {
-		if err := emptyDir(dir); err != nil {
+	if ctx.Err() != nil {
+		return ctx.Err()
+	}
+	if err := im.clear(); err != nil {
+		return err
+	}
+	if err := im.publish(self); err != nil {
+		return err
+	}
+	if result == nil {
+		if result, elected, err = im.agree(ctx); err != nil {
 			return err
 		}
 	}
+	return im.finish(result, elected)
+}
+
+// firstBallot returns the member's ballot, with the vote of an interrupted import.
+func (im *importer) firstBallot() *importpb.Ballot {
+	source := im.source
 	ballot := &importpb.Ballot{
 		ClusterId: source.ClusterID, MemberId: source.MemberID, Term: source.Term, LastTerm: source.Last.Term, LastIndex: source.Last.Index,
 		CommittedVoters: source.Committed.Voters(), LatestVoters: source.Latest.Voters(),
@@ -125,7 +150,16 @@ func (im *importer) begin() error {
 	if im.record.pending() && im.unchanged() {
 		ballot.Vote = im.record.Ballot.Vote
 	}
-	return im.publish(ballot)
+	return ballot
+}
+
+// clear frees the place of the member's own data.
+func (im *importer) clear() error {
+	// An unfinished import that has no Raft log has never served a client.
+	if im.replace && (!im.record.pending() || consensusd.Begun(im.config.ConsensusDir)) {
+		return im.moveAside()
+	}
+	return errors.Join(os.RemoveAll(im.config.StoreDir), os.RemoveAll(im.config.ConsensusDir))
 }
 
 // moveAside keeps the data that an import replaces.
@@ -144,30 +178,9 @@ func (im *importer) moveAside() error {
 	return errors.Join(syncDir(aside), syncDir(c.Etcd.DataDir))
 }
 
-// emptyDir removes the content of a directory. The directory stays, because it may be a mount point.
-func emptyDir(dir string) error {
-	entries, err := os.ReadDir(dir)
-	if errors.Is(err, fs.ErrNotExist) {
-		return nil
-	}
-	for _, e := range entries {
-		if e.Name() != "lost+found" {
-			err = errors.Join(err, os.RemoveAll(filepath.Join(dir, e.Name())))
-		}
-	}
-	return err
-}
-
-// run chooses the source, and creates the member's store and log.
-func (im *importer) run(ctx context.Context) (err error) {
-	self := im.service.ballot.Load()
-	result, elected := resultOf(self.MemberId, ballots{self.MemberId: self}, im.source.Latest), true
-	if im.config.ForceNewCluster {
-		result.Members = slices.DeleteFunc(result.Members, func(m *importpb.Member) bool { return m.Id != self.MemberId })
-		result.Members[0].Learner = false
-	} else if result, elected, err = im.agree(ctx); err != nil {
-		return err
-	}
+// finish creates the log, and puts the converted store in its place if this member is the source.
+func (im *importer) finish(result *importpb.Result, elected bool) error {
+	self := proto.CloneOf(im.service.ballot.Load())
 	seed := consensusd.Seed{Cluster: self.ClusterId, Member: self.MemberId, Epoch: epoch, Term: result.Term}
 	for _, m := range result.Members {
 		seed.Members = append(seed.Members, consensusd.SeedMember{ID: m.Id, Name: m.Name, PeerURLs: m.PeerUrls, Learner: m.Learner})
@@ -176,7 +189,7 @@ func (im *importer) run(ctx context.Context) (err error) {
 		return fmt.Errorf("member %x was removed from the etcd cluster; to use the machine again, add it as a new member and give it a new --data-dir", self.MemberId)
 	}
 	if elected {
-		if err := im.convert(); err != nil {
+		if err := os.Rename(im.convertedDir(), im.config.StoreDir); err != nil {
 			return err
 		}
 	}
@@ -187,51 +200,19 @@ func (im *importer) run(ctx context.Context) (err error) {
 	if err := syncDir(im.config.Etcd.DataDir); err != nil {
 		return err
 	}
-	self = proto.CloneOf(im.service.ballot.Load())
 	self.Result = result
 	if err := im.publish(self); err != nil {
 		return err
 	}
-	im.log.Info("imported etcd's data; etcd's files are unchanged and receive no further writes. To go back to etcd with all writes, "+
+	if elected {
+		im.log.Info("imported etcd's data")
+	} else {
+		im.log.Info("the imported data is copied from the member with the latest log of etcd", "source", fmt.Sprintf("%x", result.Source))
+	}
+	im.log.Info("etcd's files are unchanged and receive no further writes. To go back to etcd with all writes, "+
 		"run etcdctl snapshot save, stop all members and restore the file with etcdutl. To go back to the state before the import, "+
-		"stop all members and start etcd on the same directories", "source", fmt.Sprintf("%x", result.Source), "dir", im.config.Etcd.MemberDir())
+		"stop all members and start etcd on the same directories", "dir", im.config.Etcd.MemberDir())
 	return nil
-}
-
-// convert creates the store from etcd's database and log.
-func (im *importer) convert() (err error) {
-	if err := os.MkdirAll(im.scratchDir(), 0o700); err != nil {
-		return err
-	}
-	defer func() { err = errors.Join(err, os.RemoveAll(im.scratchDir())) }()
-	report := im.logProgress()
-	path, err := im.source.Database(im.scratchDir(), report)
-	if err != nil {
-		return err
-	}
-	restore := stored.RestoreConfig{File: path, Unchecked: true, DataDir: im.config.StoreDir, Engine: im.config.Engine, Epoch: epoch}
-	if err := stored.Restore(restore, im.log, report); err != nil {
-		return fmt.Errorf("convert etcd's database: %w", err)
-	}
-	return nil
-}
-
-func (im *importer) logProgress() progress.Func {
-	extendStartTimeout()
-	logged := time.Now()
-	return func(step string, done, total int64) {
-		if time.Since(logged) >= waitLogInterval {
-			logged = time.Now()
-			extendStartTimeout()
-			im.log.Info("converting etcd's data", "step", step, "done", done, "total", total)
-		}
-	}
-}
-
-// extendStartTimeout keeps systemd from killing a member whose conversion makes progress.
-func extendStartTimeout() {
-	// A failure leaves the unit's own timeout, and the next start repeats the conversion.
-	_, _ = systemd.SdNotify(false, fmt.Sprint("EXTEND_TIMEOUT_USEC=", startExtension.Microseconds()))
 }
 
 // resultOf returns the result for a source. The term does not go back, because some clients take a

@@ -20,7 +20,7 @@ type Config struct {
 	ForceNewCluster bool
 }
 
-// scratchName is the directory for the copy of etcd's database.
+// scratchName is the directory for the copy of etcd's database and for the store until it is chosen.
 const scratchName = "etcd-import.tmp"
 
 // Entries matches the entries that this package creates in a data directory, for datadir.Layout.
@@ -31,6 +31,8 @@ type Plan struct {
 	config Config
 	record record
 	files  etcddir.Fingerprint
+	// unreadable reports that etcd's database exists, but files does not describe it.
+	unreadable bool
 	// source is nil if there is nothing to import.
 	source *etcddir.Dir
 	// replace reports that the directory holds data of Quartet, which the import replaces.
@@ -54,8 +56,8 @@ func NewPlan(c Config) (*Plan, error) {
 	case errors.Is(err, etcddir.ErrInUse):
 		return nil, fmt.Errorf("%s: %w", dir, err)
 	case used && !p.record.pending():
-		if err != nil { // the member does not need files that it cannot read
-			p.files = etcddir.Fingerprint{Transaction: p.record.GetTransaction()}
+		if p.unreadable = err != nil; p.unreadable { // the member does not need etcd's files
+			return p, nil
 		}
 		return p, p.planRestart()
 	case c.Etcd.HasWAL():
@@ -72,21 +74,22 @@ func NewPlan(c Config) (*Plan, error) {
 // planRestart decides between the member's own data and files of etcd that have changed since the last start.
 func (p *Plan) planRestart() error {
 	// Release 0.1.0 wrote no record. It bootstrapped beside etcd's files, and clients may have written since.
-	if p.record.Record == nil || p.files.Modified == 0 || p.unchanged() {
+	if p.record.Record == nil || p.files.Transaction == 0 {
 		return nil
 	}
-	source, err := etcddir.Read(p.config.Etcd)
-	if err == nil && source.Restored {
-		p.source, p.replace = source, true
-		return nil
+	if p.record.Transaction == 0 || !p.record.copied && p.files.Modified != p.record.Modified {
+		if source, err := etcddir.Read(p.config.Etcd); err == nil && source.Restored {
+			p.source, p.replace = source, true
+			return nil
+		}
 	}
 	if p.files.Transaction == p.record.Transaction {
 		return nil
 	}
 	c := p.config
-	return fmt.Errorf("etcd has run on %s since Quartet last did, so each may hold writes that the other lacks. "+
-		"To keep Quartet's data, move %s out of the directory. To import etcd's data, move %s and %s out of the directory on every member",
-		c.Etcd.DataDir, c.Etcd.MemberDir(), c.ConsensusDir, c.StoreDir)
+	return fmt.Errorf("etcd or one of its tools has changed %s since Quartet last ran, so each may hold writes that the other lacks. "+
+		"To keep Quartet's data, move that directory away. To import etcd's data, move %s and %s away on every member",
+		c.Etcd.MemberDir(), c.ConsensusDir, c.StoreDir)
 }
 
 // unchanged reports whether the record describes etcd's present files.

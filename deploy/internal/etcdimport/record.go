@@ -21,7 +21,7 @@ const recordName = "etcd-import.json"
 type record struct {
 	*importpb.Record
 	// copied reports that the file has lost its modification time, as it does in a plain copy of the
-	// directory. The modification time of etcd's database then says nothing.
+	// directory. The modification time in the fingerprint then says nothing.
 	copied bool
 }
 
@@ -49,7 +49,7 @@ func readRecord(dir string) (record, error) {
 // pending reports that an import has begun and is not complete.
 func (r record) pending() bool { return r.GetBallot() != nil && r.Ballot.Result == nil }
 
-// writeRecord replaces the record atomically. The file gets the modification time of etcd's database.
+// writeRecord replaces the record atomically. The file gets the modification time of the fingerprint.
 func writeRecord(dir string, files etcddir.Fingerprint, ballot *importpb.Ballot) error {
 	raw, err := protojson.MarshalOptions{Multiline: true}.Marshal(&importpb.Record{Transaction: files.Transaction, Modified: files.Modified, Ballot: ballot})
 	if err != nil {

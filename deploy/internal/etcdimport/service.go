@@ -39,5 +39,5 @@ func (s *Service) GetBallot(context.Context, *importpb.GetBallotRequest) (*impor
 	if ballot := s.ballot.Load(); ballot != nil {
 		return ballot, nil
 	}
-	return nil, status.Error(codes.NotFound, "this member did not start on a data directory of etcd")
+	return nil, status.Error(codes.NotFound, "the member is still converting etcd's data, or did not start on such data")
 }

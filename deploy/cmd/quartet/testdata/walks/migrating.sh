@@ -34,7 +34,7 @@ for i in 1 2 3; do
 {{migrating: ln -s}}
 done
 serve holds first etcd
-grep -q "imported etcd's data" m1.log
+grep -q "imported etcd's data" m?.log
 same_members() { test "$(etcdctl member list)" = "$members"; }
 eventually same_members
 etcdctl put second quartet

@@ -1,0 +1,54 @@
+package etcdimport
+
+import (
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"time"
+
+	systemd "github.com/coreos/go-systemd/v22/daemon"
+
+	"github.com/quartet-kv/quartet/services/progress"
+	"github.com/quartet-kv/quartet/stored"
+)
+
+// startExtension is the longest time without a progress report that systemd is asked to allow.
+const startExtension = 10 * time.Minute
+
+func (im *importer) convertedDir() string { return filepath.Join(im.scratchDir(), "store") }
+
+// convert creates a store from etcd's database and log, in the scratch directory.
+func (im *importer) convert() error {
+	if err := errors.Join(os.RemoveAll(im.scratchDir()), os.Mkdir(im.scratchDir(), 0o700)); err != nil {
+		return err
+	}
+	report := im.logProgress()
+	path, err := im.source.Database(im.scratchDir(), report)
+	if err != nil {
+		return err
+	}
+	restore := stored.RestoreConfig{File: path, Unchecked: true, DataDir: im.convertedDir(), Engine: im.config.Engine, Epoch: epoch}
+	if err := stored.Restore(restore, im.log, report); err != nil {
+		return fmt.Errorf("convert etcd's database: %w", err)
+	}
+	return nil
+}
+
+func (im *importer) logProgress() progress.Func {
+	extendStartTimeout()
+	logged := time.Now()
+	return func(step string, done, total int64) {
+		if time.Since(logged) >= waitLogInterval {
+			logged = time.Now()
+			extendStartTimeout()
+			im.log.Info("converting etcd's data", "step", step, "done", done, "total", total)
+		}
+	}
+}
+
+// extendStartTimeout keeps systemd from killing a member whose conversion makes progress.
+func extendStartTimeout() {
+	// A failure leaves the unit's own timeout, and the next start repeats the conversion.
+	_, _ = systemd.SdNotify(false, fmt.Sprint("EXTEND_TIMEOUT_USEC=", startExtension.Microseconds()))
+}
