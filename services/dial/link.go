@@ -145,7 +145,7 @@ func (l *link) connect(ctx context.Context, slot string) (net.Conn, error) {
 	}
 	conn := &linkSocket{raw, l}
 	l.sockets.Store(conn, nil)
-	if u.Scheme == "http" || u.Scheme == "unix" {
+	if !requiresTLS(u.String()) {
 		return conn, nil
 	}
 	warn := func(err error) {

@@ -3,6 +3,7 @@ package dial
 import (
 	"errors"
 	"log/slog"
+	"slices"
 	"strconv"
 	"strings"
 	"sync"
@@ -23,6 +24,9 @@ type Route struct {
 	Addresses []string
 	// URLs are the member's peer URLs.
 	URLs []string
+	// Separate lists the addresses of daemons that do not listen on URLs. They are dialed directly, with
+	// TLS if any of URLs requires it.
+	Separate []string
 }
 
 // Router is told by consensusd where the members are. Its methods do not block.
@@ -33,7 +37,7 @@ type Router interface {
 	Redial(member uint64)
 }
 
-// Peers is a Dialer and Router for members whose daemons all listen on the member's peer URLs. It
+// Peers is a Dialer and Router for a member whose daemons all listen on its peer URLs. It
 // uses an address only to find the member, and then connects to any of that member's peer URLs with
 // the URL's scheme. It refuses an address without a route, because the scheme would be a guess.
 type Peers struct {
@@ -43,7 +47,7 @@ type Peers struct {
 	mu struct {
 		sync.Mutex
 		local     grpc.ClientConnInterface
-		links     map[string]*link // by member ID, or by the URLs given to DialURLs
+		links     map[string]*link // by member ID, or by the URLs for DialURLs and Route.Separate
 		addresses map[string]*link // nil for the local member
 		closed    bool
 	}
@@ -80,6 +84,26 @@ func (p *Peers) SetRoute(r Route) {
 	for _, addr := range r.Addresses {
 		p.mu.addresses[addr] = l
 	}
+	for _, addr := range r.Separate {
+		u := addressURL(addr, slices.ContainsFunc(r.URLs, requiresTLS))
+		p.mu.addresses[addr] = p.linkLocked(u, []string{u})
+	}
+}
+
+func requiresTLS(u string) bool {
+	return !strings.HasPrefix(u, "http:") && !strings.HasPrefix(u, "unix:")
+}
+
+// addressURL returns the URL of host:port or unix:path.
+func addressURL(addr string, secure bool) string {
+	scheme := "http"
+	if path, ok := strings.CutPrefix(addr, "unix:"); ok {
+		scheme, addr = "unix", path
+	}
+	if secure {
+		scheme += "s"
+	}
+	return scheme + "://" + addr
 }
 
 // Redial implements Router. It moves the member's connections to another URL, if there is one.

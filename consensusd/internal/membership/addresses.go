@@ -29,8 +29,12 @@ func Route(m *consensuspb.Member, local uint64) dial.Route {
 	r := dial.Route{Member: m.Id, Local: m.Id == local, URLs: m.PeerUrls}
 	peer, _ := PeerAddress(m) // empty if the row has no usable URL
 	for _, addr := range []string{peer, m.ConsensusAddress, m.StoreAddress, m.LeaseAddress} {
-		if addr != "" {
+		switch {
+		case addr == "":
+		case addr == peer || Colocated(m):
 			r.Addresses = append(r.Addresses, addr)
+		default:
+			r.Separate = append(r.Separate, addr)
 		}
 	}
 	return r
