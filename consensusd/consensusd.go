@@ -67,6 +67,10 @@ type Consensusd struct {
 	lost      sync.Once // said that the log is
 }
 
+// ErrOtherFirstMembership is wrapped by the error of New if the log has no entries yet and was created
+// with other Members. New has changed nothing then, and may be called again with the same Deps.
+var ErrOtherFirstMembership = errors.New("was made for another first membership")
+
 // New opens the log and prepares a member on it; one that joins asks the cluster
 // first, for joinMax at most. The log stays open until Run returns, so a Consensusd
 // that is made is to be run.
@@ -101,8 +105,11 @@ func New(cfg Config, deps Deps) (*Consensusd, error) {
 	log := deps.Log.With("member", fmt.Sprintf("%x", store.id.Member))
 	// A log that was made and never begun is still the configuration's.
 	id.Log = store.id.Log
-	if start, err := node.ReadStart(store); err != nil || start.Empty && id != store.id {
-		err = errors.Join(err, fmt.Errorf("the log in %s was made for another first membership: it has no entries; start with the original flags, or move that directory aside", cfg.DataDir))
+	start, err := node.ReadStart(store)
+	if err == nil && start.Empty && id != store.id {
+		err = fmt.Errorf("the log in %s %w: it has no entries; start with the original flags, or move that directory aside", cfg.DataDir, ErrOtherFirstMembership)
+	}
+	if err != nil {
 		return nil, errors.Join(err, store.Close())
 	}
 	c, err := assemble(cfg, store.id, members, store, deps, log)

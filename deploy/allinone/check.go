@@ -13,6 +13,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/quartet-kv/quartet/deploy/etcdflags"
+	"github.com/quartet-kv/quartet/services/socket"
 )
 
 // CheckMember reports every reason why a member cannot start that is visible without opening its
@@ -79,9 +80,8 @@ func checkPeerTLS(c etcdflags.Config) error {
 // listener is an address that a flag makes the member listen on.
 type listener struct{ flag, addr string }
 
-// checkListeners checks that this machine has every listen address, and that no two of them collide.
-func checkListeners(c etcdflags.Config, o Options) error {
-	var all []listener
+// listenersOf returns every address that the member listens on.
+func listenersOf(c etcdflags.Config, o Options) (all []listener) {
 	add := func(flag string, urls []string) {
 		for _, addr := range urls {
 			if scheme, rest, isURL := strings.Cut(addr, "://"); strings.HasPrefix(scheme, "unix") && isURL {
@@ -100,6 +100,27 @@ func checkListeners(c etcdflags.Config, o Options) error {
 	add("listen-client-http-urls", c.Gateway.ClientHTTPListen)
 	add("listen-metrics-urls", c.Gateway.MetricsListen)
 	add("console-listen", o.ConsoleListen)
+	return all
+}
+
+// checkListenersFree briefly listens on every address. A first start fixes the membership, so it must
+// fail before it writes data if the operator has to choose other ports. etcd also listens first.
+func checkListenersFree(c etcdflags.Config, o Options) error {
+	for _, l := range listenersOf(c, o) {
+		lis, err := socket.Listen(l.addr)
+		if err == nil {
+			err = lis.Close()
+		}
+		if err != nil {
+			return fmt.Errorf("--%s: %w", l.flag, err)
+		}
+	}
+	return nil
+}
+
+// checkListeners checks that this machine has every listen address, and that no two of them collide.
+func checkListeners(c etcdflags.Config, o Options) error {
+	all := listenersOf(c, o)
 	var problems []error
 	for i, l := range all {
 		if err := checkListenAddress(l.addr); err != nil {

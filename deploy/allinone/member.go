@@ -72,6 +72,9 @@ func OpenMember(ctx context.Context, c etcdflags.Config, o Options, log *slog.Lo
 		return nil, fmt.Errorf("--listen-peer-urls, --initial-advertise-peer-urls and --listen-client-urls must not be empty")
 	}
 	plan, err := planStart(c, o)
+	if err == nil && !c.HasData() {
+		err = checkListenersFree(c, o)
+	}
 	if err != nil {
 		return nil, err
 	}
@@ -130,16 +133,19 @@ type member struct {
 }
 
 func (m *member) daemons() ([]daemon.Service, error) {
-	cc := m.consensusConfig()
-	m.placeConsensus(&cc)
-	if m.ForceNew && consensusd.Begun(cc.DataDir) { // as in etcd, the flag has no effect without a log
-		r, err := consensusd.ForceNewCluster(cc.DataDir, m.log)
+	if m.ForceNew && consensusd.Begun(m.ConsensusDir()) { // as in etcd, the flag has no effect without a log
+		r, err := consensusd.ForceNewCluster(m.ConsensusDir(), m.log)
 		if err != nil {
 			return nil, err
 		}
 		m.log.Warn("this member is a cluster of its own now; start it without --force-new-cluster from here on", "epoch", r.Epoch, "removed", len(r.Removed))
 	}
-	c, err := consensusd.New(cc, consensusd.Deps{Log: m.log.With("daemon", "consensusd"), Metrics: m.metrics("consensusd"), Dialer: m.dialer, Router: m.network.dialer})
+	c, err := m.consensus()
+	if errors.Is(err, consensusd.ErrOtherFirstMembership) { // the first start crashed, perhaps after it had queried DNS
+		if m.Members, err = m.Rediscover(); err == nil {
+			c, err = m.consensus()
+		}
+	}
 	if err != nil {
 		return nil, err
 	}
@@ -155,6 +161,12 @@ func (m *member) daemons() ([]daemon.Service, error) {
 		return nil, err
 	}
 	return []daemon.Service{c, s, l}, nil
+}
+
+func (m *member) consensus() (*consensusd.Consensusd, error) {
+	cfg := m.consensusConfig()
+	m.placeConsensus(&cfg)
+	return consensusd.New(cfg, consensusd.Deps{Log: m.log.With("daemon", "consensusd"), Metrics: m.metrics("consensusd"), Dialer: m.dialer, Router: m.network.dialer})
 }
 
 func (m *member) gateway() (*gatewayd.Gatewayd, error) {

@@ -89,8 +89,8 @@ func newTestMembers(t *testing.T, n int) (members []*testMember) {
 	return members
 }
 
-// start starts the member. Later flags override earlier ones.
-func (m *testMember) start(flags ...string) {
+// parse returns the member's configuration. Later flags override earlier ones.
+func (m *testMember) parse(flags ...string) (etcdflags.Config, error) {
 	m.t.Helper()
 	fs := pflag.NewFlagSet("member", pflag.ContinueOnError)
 	parser := etcdflags.Register(fs)
@@ -98,7 +98,13 @@ func (m *testMember) start(flags ...string) {
 		"--name=" + m.name, "--data-dir=" + m.dir, "--listen-peer-urls=" + m.urls,
 		"--listen-client-urls=http://" + m.client, "--advertise-client-urls=http://" + m.client,
 	}, flags...)))
-	config, err := parser.Config(nil)
+	return parser.Config(nil)
+}
+
+// start starts the member with the flags of parse.
+func (m *testMember) start(flags ...string) {
+	m.t.Helper()
+	config, err := m.parse(flags...)
 	check(m.t, err)
 	log := slog.New(slog.NewTextHandler(&m.warnings, &slog.HandlerOptions{Level: slog.LevelWarn}))
 	member, err := allinone.NewMember(config, allinone.DefaultOptions(), log)

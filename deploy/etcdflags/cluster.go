@@ -53,6 +53,9 @@ func (c *Config) cluster() (problems []error) {
 		if spec, err = c.discover(domain); err != nil {
 			return append(problems, fmt.Errorf("--discovery-srv=%s: %w", domain, err))
 		}
+		if strings.Contains(spec, "=https://") && c.values["peer-trusted-ca-file"] == "" {
+			c.Peers.serverName = domain
+		}
 	}
 	if spec == "" { // as in etcd: a cluster of this member alone
 		return problems

@@ -2,11 +2,26 @@ package etcdflags
 
 import (
 	"errors"
+	"fmt"
 	"strings"
 
 	"go.etcd.io/etcd/client/pkg/v3/srv"
 	"go.etcd.io/etcd/client/pkg/v3/types"
 )
+
+// Rediscover returns the members that --discovery-srv finds, or Members without that flag. Flags.Config
+// does not query DNS for a member with data, but a log without entries still needs the result.
+func (c *Config) Rediscover() ([]Member, error) {
+	domain := c.values["discovery-srv"]
+	if domain == "" {
+		return c.Members, nil
+	}
+	spec, err := c.discover(domain)
+	if err != nil {
+		return nil, fmt.Errorf("--discovery-srv=%s: %w", domain, err)
+	}
+	return c.parseCluster(spec)
+}
 
 // discover looks up the members in DNS and returns them in the format of --initial-cluster. As in etcd,
 // it combines the records of _etcd-server-ssl._tcp and _etcd-server._tcp. The other members have

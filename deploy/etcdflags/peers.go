@@ -1,6 +1,7 @@
 package etcdflags
 
 import (
+	"cmp"
 	"crypto/tls"
 	"errors"
 	"fmt"
@@ -22,6 +23,9 @@ type Peers struct {
 	// Plaintext lists the addresses of Config.ListenPeer that serve without TLS although
 	// Config.PeerTLS is set.
 	Plaintext []string
+	// serverName, if set, must be in the certificates of other members. As in etcd, it is the domain of
+	// --discovery-srv if no CA is given: a forged SRV record could name any host with a public certificate.
+	serverName string
 }
 
 // PeerListenerTLS returns the TLS settings of an address of ListenPeer, or nil for plaintext.
@@ -40,14 +44,17 @@ func (c *Config) peerSecurity() (problems []error) {
 		if !isSecure(u) {
 			c.Peers.Plaintext = append(c.Peers.Plaintext, addrs[i])
 		}
+		if first := urls[slices.Index(addrs, addrs[i])]; isSecure(first) != isSecure(u) {
+			problems = append(problems, fmt.Errorf("--listen-peer-urls: %s and %s have the same address; use different ports", first, u))
+		}
 	}
 	listensWithTLS := slices.ContainsFunc(urls, isSecure)
-	if !listensWithTLS && !c.on("peer-auto-tls") && c.values["peer-cert-file"] == "" && c.values["peer-trusted-ca-file"] == "" {
+	if !listensWithTLS && !c.on("peer-auto-tls") && cmp.Or(c.values["peer-cert-file"], c.values["peer-trusted-ca-file"], c.Peers.serverName) == "" {
 		return nil
 	}
 	v := c.values
 	c.PeerTLS = &transport.TLSInfo{
-		CertFile: v["peer-cert-file"], KeyFile: v["peer-key-file"], TrustedCAFile: v["peer-trusted-ca-file"],
+		CertFile: v["peer-cert-file"], KeyFile: v["peer-key-file"], TrustedCAFile: v["peer-trusted-ca-file"], ServerName: c.Peers.serverName,
 		ClientCertFile: v["peer-client-cert-file"], ClientKeyFile: v["peer-client-key-file"],
 		ClientCertAuth: c.on("peer-client-cert-auth"), CRLFile: v["peer-crl-file"], SkipClientSANVerify: c.on("peer-skip-client-san-verification"),
 		AllowedCNs: c.list("peer-cert-allowed-cn"), AllowedHostnames: c.list("peer-cert-allowed-hostname"),
