@@ -82,6 +82,9 @@ func (c *Config) parseCluster(spec string) (members []Member, err error) {
 			continue
 		}
 		name, u, _ := strings.Cut(row, "=")
+		if name == c.values["name"] {
+			name = c.Name // differs if --name is empty
+		}
 		urls, _, err := parseURLs("initial-cluster", u, false)
 		switch {
 		case err != nil:

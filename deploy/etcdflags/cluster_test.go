@@ -43,3 +43,10 @@ func TestInitialClusterIsParsedAsInEtcd(t *testing.T) {
 		}
 	}
 }
+
+func TestEmptyNameMatchesAnEmptyNameInTheList(t *testing.T) {
+	c, err := parse(t, nil, "--data-dir="+t.TempDir(), "--name=", "--initial-cluster==http://localhost:2380")
+	if err != nil || len(c.Members) != 1 || c.Members[0].Name != c.Name {
+		t.Errorf("name: %q, members: %v, error: %v", c.Name, c.Members, err)
+	}
+}
