@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/quartet-kv/quartet/proto/buspb"
+	"github.com/quartet-kv/quartet/services/clock"
 	"github.com/quartet-kv/quartet/services/errs"
 	"github.com/quartet-kv/quartet/services/logid"
 )
@@ -138,7 +139,7 @@ func (r *Reader) Run(ctx context.Context, sink Sink) error {
 	wg.Go(func() { r.hear(ctx, heard) })
 	s := &sequence{reader: r, config: &r.config, sink: sink, wg: &wg, position: r.config.Start, cluster: r.config.ClusterID}
 	s.known = s.position != Position{}
-	s.retry = r.config.RetryMin
+	s.retry = clock.NewBackoff(r.config.RetryMin, r.config.RetryMax)
 	return s.run(ctx, heard)
 }
 
@@ -150,22 +151,20 @@ type news struct {
 
 // hear hands over what the bus says, and subscribes again when it ends.
 func (r *Reader) hear(ctx context.Context, heard chan<- news) {
-	pause := r.config.RetryMin
+	retry := clock.NewBackoff(r.config.RetryMin, r.config.RetryMax)
 	for ctx.Err() == nil {
 		sub, err := r.config.Subscriber.Subscribe(ctx)
 		if err == nil {
-			err = forward(ctx, func() (*buspb.Batch, error) { return sub.Recv(ctx) }, heard, func() { pause = r.config.RetryMin })
+			err = forward(ctx, func() (*buspb.Batch, error) { return sub.Recv(ctx) }, heard, retry.Reset)
 			sub.Close()
 		}
 		if ctx.Err() != nil {
 			return
 		}
 		r.log.Debug("bus subscription ended", "err", err)
-		select {
-		case <-time.After(pause):
-		case <-ctx.Done():
+		if retry.Wait(ctx) != nil {
+			return
 		}
-		pause = min(2*pause, r.config.RetryMax)
 	}
 }
 

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/quartet-kv/quartet/proto/buspb"
+	"github.com/quartet-kv/quartet/services/clock"
 	"github.com/quartet-kv/quartet/services/invariant"
 	"github.com/quartet-kv/quartet/services/logid"
 )
@@ -32,7 +33,7 @@ type sequence struct {
 	rebase   bool
 	// contradicted: a store's history differs from the Sink's at its position.
 	contradicted bool
-	retry        time.Duration
+	retry        *clock.Backoff
 	retryAt      <-chan time.Time
 	quiet        *time.Timer // fires when the feed says nothing
 	silence      *time.Timer // fires when the bus says nothing
@@ -136,8 +137,7 @@ func (s *sequence) onPullEnd(ctx context.Context, err error) {
 	} else {
 		s.reader.log.Debug("pull ended", "err", err)
 	}
-	s.retryAt = time.After(s.retry)
-	s.retry = min(2*s.retry, s.config.RetryMax)
+	s.retryAt = time.After(s.retry.Next())
 }
 
 // onBase takes a store's current position as the new one, unless that store is
@@ -246,7 +246,7 @@ func (s *sequence) accept(ctx context.Context, b *buspb.Batch) error {
 	term := max(s.position.Term, logid.Term(b.RaftTerm))
 	s.position = positionAfter(b)
 	s.position.Term = term
-	s.retry = s.config.RetryMin
+	s.retry.Reset()
 	return nil
 }
 

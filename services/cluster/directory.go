@@ -276,9 +276,10 @@ func (d *Directory) observe(ctx context.Context, addr string) {
 
 // repeat observes until ctx ends, with pauses that grow while nothing is heard.
 func (d *Directory) repeat(ctx context.Context, observe func(heard func())) {
-	for pause := d.config.ObserveRetryMin; ; pause = min(2*pause, d.config.ObserveRetryMax) {
-		observe(func() { pause = d.config.ObserveRetryMin })
-		if clock.Sleep(ctx, pause) != nil {
+	retry := clock.NewBackoff(d.config.ObserveRetryMin, d.config.ObserveRetryMax)
+	for {
+		observe(retry.Reset)
+		if retry.Wait(ctx) != nil {
 			return
 		}
 	}

@@ -11,6 +11,7 @@ import (
 
 	"github.com/quartet-kv/quartet/proto/consensuspb"
 	"github.com/quartet-kv/quartet/proto/logpb"
+	"github.com/quartet-kv/quartet/services/clock"
 	"github.com/quartet-kv/quartet/services/cluster"
 	"github.com/quartet-kv/quartet/services/errs"
 	"github.com/quartet-kv/quartet/services/pace"
@@ -19,7 +20,7 @@ import (
 // proposeLoop keeps one Propose stream to the leader, for as long as there is
 // one.
 func (s *Session) proposeLoop(ctx context.Context) {
-	pause := s.config.RetryMin
+	retry := clock.NewBackoff(s.config.RetryMin, s.config.RetryMax)
 	for ctx.Err() == nil {
 		changed := s.directory.Changed()
 		view := s.directory.View()
@@ -38,10 +39,9 @@ func (s *Session) proposeLoop(ctx context.Context) {
 		}
 		s.log.Debug("propose stream ended", "member", view.Leader, "term", uint64(view.Term), "err", err)
 		if time.Since(began) > 2*s.config.RetryMax {
-			pause = s.config.RetryMin
+			retry.Reset()
 		}
-		wait(ctx, changed, pause)
-		pause = min(2*pause, s.config.RetryMax)
+		wait(ctx, changed, retry.Next())
 	}
 }
 

@@ -41,7 +41,7 @@ type sender struct {
 // run opens the stream again and again until ctx ends.
 func (s *sender) run(ctx context.Context) {
 	log := s.transport.log.With("peer", s.peer.describe(), "class", s.name)
-	pause, down := reopenMin, false
+	retry, down := clock.NewBackoff(reopenMin, reopenMax), false
 	for ctx.Err() == nil {
 		greeted, err := s.stream(ctx)
 		if ctx.Err() != nil {
@@ -56,14 +56,15 @@ func (s *sender) run(ctx context.Context) {
 		}
 		if errors.Is(err, errs.ErrOtherHistory) {
 			s.transport.logOtherHistory(s.peer.id)
-			pause = reopenMax
+			retry.Saturate()
 		} else if wrongServer(err) {
-			pause = reopenMax
+			retry.Saturate()
 			if router := s.transport.router; router != nil {
 				router.Redial(s.peer.id)
 			}
 		} else if greeted {
-			pause, down = reopenMin, false
+			retry.Reset()
+			down = false
 		}
 		if errors.Is(err, errs.ErrTooOld) {
 			s.transport.tooFar(s.peer.id, true)
@@ -75,10 +76,9 @@ func (s *sender) run(ctx context.Context) {
 		}
 		s.transport.metrics.Failures.WithLabelValues(s.peer.describe()).Inc()
 		s.transport.receiver.Unreachable(s.peer.id)
-		if clock.Sleep(ctx, pause) != nil {
+		if retry.Wait(ctx) != nil {
 			return
 		}
-		pause = min(2*pause, reopenMax)
 	}
 }
 

@@ -56,7 +56,7 @@ func (s *samples) all() []sample {
 
 // Run samples until ctx ends, and returns ctx's error.
 func (c *Console) Run(ctx context.Context) error {
-	for pause := sampleFirst; clock.Sleep(ctx, pause) == nil; pause = min(2*pause, sampleEvery) {
+	for pauses := clock.NewBackoff(sampleFirst, sampleEvery); pauses.Wait(ctx) == nil; {
 		read := c.timeRead(ctx)
 		if now, err := c.Overview.Get(ctx, &gatewaypb.GetRequest{}); err == nil && now.Revision > 0 {
 			c.samples.add(reading{time.Now(), now, c.Requests(), read, c.Written()})

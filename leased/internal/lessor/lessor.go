@@ -236,18 +236,16 @@ func (l *Lessor) probe(ctx context.Context, member uint64) {
 
 // follow keeps a feed open until ctx ends.
 func (l *Lessor) follow(ctx context.Context) {
-	pause := feedPauseMin
+	retry := clock.NewBackoff(feedPauseMin, feedPauseMax)
 	for ctx.Err() == nil {
-		err := l.followOnce(ctx, func() { pause = feedPauseMin })
+		err := l.followOnce(ctx, retry.Reset)
 		if !l.post(ctx, (*machine).onFeedLost) {
 			return
 		}
 		l.deps.Log.Debug("feed of leases ended", "err", err)
-		select {
-		case <-time.After(pause):
-		case <-ctx.Done():
+		if retry.Wait(ctx) != nil {
+			return
 		}
-		pause = min(2*pause, feedPauseMax)
 	}
 }
 

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/quartet-kv/quartet/services/bus"
+	"github.com/quartet-kv/quartet/services/clock"
 	"github.com/quartet-kv/quartet/services/logid"
 )
 
@@ -44,7 +45,7 @@ func (s *Subscriber) Subscribe(ctx context.Context) (bus.Subscription, error) {
 
 // listen follows one store after another; a lapse lies between two of them.
 func (s *Subscriber) listen(ctx context.Context, q *bus.Queue) {
-	pause := retryMin
+	retry := clock.NewBackoff(retryMin, retryMax)
 	for ctx.Err() == nil {
 		if feed, err := s.pull(ctx, logid.ID{}); err == nil {
 			for {
@@ -53,14 +54,12 @@ func (s *Subscriber) listen(ctx context.Context, q *bus.Queue) {
 					break
 				}
 				q.Offer(b, bus.SizeOf(b))
-				pause = retryMin
+				retry.Reset()
 			}
 			q.Lapse()
 		}
-		select {
-		case <-time.After(pause):
-		case <-ctx.Done():
+		if retry.Wait(ctx) != nil {
+			return
 		}
-		pause = min(2*pause, retryMax)
 	}
 }

@@ -42,7 +42,7 @@ type receiver struct {
 func (p *Pipeline) receive(ctx context.Context) error {
 	view := p.State.View()
 	r := &receiver{Pipeline: p, after: view.Log, cluster: view.ClusterID, history: view.History}
-	pause := retryMin
+	retry := clock.NewBackoff(retryMin, retryMax)
 	for at := 0; ctx.Err() == nil; at = (at + 1) % len(p.Consensus) {
 		if r.after.Index == 0 {
 			at = 0
@@ -55,17 +55,17 @@ func (p *Pipeline) receive(ctx context.Context) error {
 			return fmt.Errorf("follow the log after %s: %w", r.after, err)
 		}
 		if got {
-			pause, at = retryMin, -1 // try the own member first
+			retry.Reset()
+			at = -1 // try the own member first
 		}
 		if at > 0 && errors.Is(err, errs.ErrLogMismatch) {
 			p.Log.Warn("a fallback member has a different history; the store does not follow it", "addr", p.Consensus[at], "history", r.history.String())
 		} else {
 			p.Log.Info("deliver stream ended", "addr", p.Consensus[max(at, 0)], "index", uint64(r.after.Index), "err", err)
 		}
-		if clock.Sleep(ctx, pause) != nil {
+		if retry.Wait(ctx) != nil {
 			return nil
 		}
-		pause = min(2*pause, retryMax)
 	}
 	return nil
 }
