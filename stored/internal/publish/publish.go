@@ -19,6 +19,9 @@ import (
 // HeartbeatEvery is how often an idle store says that it is.
 const HeartbeatEvery = 100 * time.Millisecond
 
+// outageWarnAfter lets NATS start later than the store without a warning.
+const outageWarnAfter = 10 * time.Second
+
 // followBytesMax bounds a batch that followers get. A larger one, as of one delete of very many
 // keys, would not come in time or not at all; they read it as history, in chunks.
 const followBytesMax = 16 << 20
@@ -44,7 +47,8 @@ func (p *Publisher) Run(ctx context.Context) error {
 	tick := p.Clock.Ticker(HeartbeatEvery)
 	defer tick.Stop()
 	at := logid.FromProto(p.Ring.after(0).end.At).Index
-	failing, idle := false, true
+	var failing outage
+	idle := true
 	for {
 		v := p.Ring.after(at)
 		batches := v.batches
@@ -52,7 +56,7 @@ func (p *Publisher) Run(ctx context.Context) error {
 			batches, at = nil, logid.Index(v.end.At.GetIndex())
 		}
 		for _, b := range batches {
-			failing = p.publish(ctx, b, failing)
+			p.publish(ctx, b, &failing)
 			at, idle = logid.Index(b.At.Index), false
 		}
 		if len(batches) > 0 {
@@ -62,7 +66,7 @@ func (p *Publisher) Run(ctx context.Context) error {
 		case <-v.added:
 		case <-tick.C():
 			if v.publish && idle {
-				failing = p.publish(ctx, v.end, failing)
+				p.publish(ctx, v.end, &failing)
 			}
 			idle = true
 		case <-ctx.Done():
@@ -71,18 +75,28 @@ func (p *Publisher) Run(ctx context.Context) error {
 	}
 }
 
-// publish logs the first failure of an episode only.
-func (p *Publisher) publish(ctx context.Context, b *buspb.Batch, failing bool) bool {
+// outage is a series of failed publications.
+type outage struct {
+	begun, logged bool
+	since         time.Duration
+}
+
+// publish logs an outage once, when it has lasted for outageWarnAfter.
+func (p *Publisher) publish(ctx context.Context, b *buspb.Batch, o *outage) {
 	err := p.Bus.Publish(ctx, b)
 	if err == nil {
 		p.Batches.Inc()
-		return false
+		*o = outage{}
+		return
 	}
 	p.Failed.Inc()
-	if !failing && ctx.Err() == nil {
-		p.Log.Warn("publish; receivers will pull", "index", b.At.GetIndex(), "err", err)
+	if !o.begun {
+		o.begun, o.since = true, p.Clock.Now()
 	}
-	return true
+	if !o.logged && p.Clock.Now()-o.since >= outageWarnAfter && ctx.Err() == nil {
+		o.logged = true
+		p.Log.Warn("publishing to NATS failed; gateways read changes from the stores until it works again", "index", b.At.GetIndex(), "err", err)
+	}
 }
 
 // Follow serves one Follow call: the state as of now for a caller without a
