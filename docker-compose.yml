@@ -155,7 +155,7 @@ services:
   prometheus:
     image: prom/prometheus:latest
     profiles: [observability]
-    volumes: ["./deploy/prometheus:/etc/prometheus:ro"]
+    volumes: ["./deploy/monitoring/prometheus:/etc/prometheus:ro"]
     ports: ["127.0.0.1:9090:9090"]
     networks: [daemons, clients]
 
@@ -163,9 +163,9 @@ services:
     image: grafana/grafana:latest
     profiles: [observability]
     volumes:
-      - ./deploy/grafana/datasource.yml:/etc/grafana/provisioning/datasources/quartet.yml:ro
-      - ./deploy/grafana/dashboards.yml:/etc/grafana/provisioning/dashboards/quartet.yml:ro
-      - ./deploy/grafana:/var/lib/grafana/dashboards:ro
+      - ./deploy/monitoring/grafana/datasource.yml:/etc/grafana/provisioning/datasources/quartet.yml:ro
+      - ./deploy/monitoring/grafana/dashboards.yml:/etc/grafana/provisioning/dashboards/quartet.yml:ro
+      - ./deploy/monitoring/grafana:/var/lib/grafana/dashboards:ro
     ports: ["127.0.0.1:3000:3000"]
     networks: [clients]
 

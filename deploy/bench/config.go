@@ -56,7 +56,7 @@ func (c *Clusters) addFlags(f *pflag.FlagSet) {
 	f.IntVar(&c.Members, "members", c.Members, "members of each started cluster")
 	f.StringVar(&c.Engine, "engine", c.Engine, "engine of Quartet's stores")
 	f.StringVar(&c.Quartet, "quartet-binary", c.Quartet, "quartet program to start (default: this one)")
-	f.StringVar(&c.Oracle, "etcd37-binary", c.Oracle, "etcd 3.7 program to start (default: built from deploy/oracle, which needs the source tree)")
+	f.StringVar(&c.Oracle, "etcd37-binary", c.Oracle, "etcd 3.7 program to start (default: built from deploy/test/etcd37, which needs the source tree)")
 }
 
 func (c *Clusters) validate() error {

@@ -8,7 +8,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/quartet-kv/quartet/deploy/logoutput"
+	"github.com/quartet-kv/quartet/deploy/internal/logoutput"
 	"github.com/quartet-kv/quartet/services/daemon"
 )
 

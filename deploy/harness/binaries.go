@@ -124,7 +124,7 @@ func (b *Binaries) find(ctx context.Context, k Kind) (string, error) {
 	case k == Etcd37 && b.Oracle != "":
 		return b.Oracle, nil
 	case k == Etcd37:
-		return b.buildApart(ctx, "oracle")
+		return b.buildApart(ctx, "etcd37")
 	default:
 		return exec.LookPath("etcd")
 	}
@@ -173,7 +173,7 @@ func (b *Binaries) buildApart(ctx context.Context, module string) (string, error
 		env = append(env, "GOPROXY=off")
 	}
 	out := filepath.Join(b.dir, module)
-	dir := filepath.Join(strings.TrimSpace(string(root)), module)
+	dir := filepath.Join(strings.TrimSpace(string(root)), "test", module)
 	return out, run(ctx, dir, env, "go", "build", "-o", out, ".")
 }
 

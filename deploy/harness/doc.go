@@ -16,7 +16,7 @@
 //	up       one `quartet up` process: the whole cluster in it
 //	compact  one `quartet member` process per member
 //	split    `quartet up --split`: a process per daemon, and NATS
-//	etcd37   etcd 3.7.3, built from deploy/oracle; one process per member
+//	etcd37   etcd 3.7.3, built from deploy/test/etcd37; one process per member
 //	etcd34   the etcd on the PATH (Debian's 3.4); one process per member
 //	running  whatever serves at Options.Endpoints; there are no processes to act on
 //

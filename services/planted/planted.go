@@ -1,5 +1,5 @@
 // Package planted holds faults that were put into the code on purpose, so that
-// the checkers of deploy/robustness can be shown to find them. They are compiled
+// the checkers of deploy/test/robustness can be shown to find them. They are compiled
 // in by the tag "planted" alone, and then the environment variable
 // QUARTET_PLANTED chooses one.
 package planted

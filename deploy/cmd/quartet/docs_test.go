@@ -24,9 +24,9 @@ var (
 	fence = regexp.MustCompile("(?ms)^```[a-z]*\n(.*?)\n```$")
 	// quotation is {{page: words}} in a walk: the one block of that page with these words.
 	quotation = regexp.MustCompile(`\{\{(\S+): (.+?)\}\}`)
-	// notWalked are blocks that tests of their own stand for (deploy/containers, kubernetes
+	// notWalked are blocks that tests of their own stand for (deploy/test/compose, kubernetes
 	// and simulate), and those that run tests.
-	notWalked  = regexp.MustCompile(`docker compose |kubectl |deploy/simulate|go test `)
+	notWalked  = regexp.MustCompile(`docker compose |kubectl |deploy/cmd/simulate|go test `)
 	invocation = regexp.MustCompile(`(?m)(?:^|/)quartet ([a-z]+[^&|;>#\n]*)`)
 	link       = regexp.MustCompile(`\]\(([^):#]*)(?:#([^)]+))?\)`)
 	sourcePath = regexp.MustCompile("`((?:consensusd|stored|leased|gatewayd|services|deploy)/[a-z0-9_/]+(?:\\.go)?)`")

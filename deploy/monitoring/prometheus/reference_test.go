@@ -32,8 +32,8 @@ import (
 var update = flag.Bool("update", false, "rewrite the metrics reference")
 
 const (
-	referencePath = "../docs/reference/metrics.md"
-	updateCommand = "go test ./deploy/prometheus -run TestMetricsReference -update"
+	referencePath = "../../docs/reference/metrics.md"
+	updateCommand = "go test ./deploy/monitoring/prometheus -run TestMetricsReference -update"
 )
 
 const referenceIntro = `# Metrics

@@ -1,4 +1,4 @@
-package browser
+package console
 
 import (
 	"context"

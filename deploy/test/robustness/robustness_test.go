@@ -111,7 +111,7 @@ func run(t *testing.T, trial trial) (findings []string) {
 	if seed == 0 {
 		seed = uint64(time.Now().UnixNano())
 	}
-	t.Logf("again: go test ./deploy/robustness -targets %s -duration %v -seed %d", trial.kind, trial.lasts, seed)
+	t.Logf("again: go test ./deploy/test/robustness -targets %s -duration %v -seed %d", trial.kind, trial.lasts, seed)
 	startCtx, cancel := context.WithTimeout(t.Context(), startWithin)
 	defer cancel()
 	s, err := start(startCtx, harness.Options{Kind: trial.kind, Endpoints: trial.endpoints, Binaries: trial.bins, Dir: t.TempDir()}, trial.own && trial.kind != harness.Up)

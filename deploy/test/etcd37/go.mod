@@ -1,4 +1,4 @@
-module github.com/quartet-kv/quartet/deploy/oracle
+module github.com/quartet-kv/quartet/deploy/test/etcd37
 
 go 1.26.0
 

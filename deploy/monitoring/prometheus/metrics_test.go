@@ -1,5 +1,5 @@
 // Package prometheus tests that the alerts here and the dashboards of
-// deploy/grafana ask for metrics that a running cluster has.
+// deploy/monitoring/grafana ask for metrics that a running cluster has.
 package prometheus
 
 import (

@@ -4,8 +4,8 @@
 //
 // # Running
 //
-//	go test ./deploy/acceptance
-//	go test ./deploy/acceptance -targets=split,etcd37 -run TestWatch
+//	go test ./deploy/test/acceptance
+//	go test ./deploy/test/acceptance -targets=split,etcd37 -run TestWatch
 //
 // ACCEPTANCE_TARGETS in the environment is the same as -targets. Without either,
 // the suite runs on compact, and with QUARTET_TESTS=etcd on both etcds too. Package

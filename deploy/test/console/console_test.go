@@ -1,7 +1,7 @@
-// Package browser tests the console in headless Chromium. To look at what it saw:
+// Package console tests the console in headless Chromium. To look at what it saw:
 //
-//	QUARTET_TESTS=browser go test ./deploy/browser -artifacts -outputdir /tmp -v
-package browser
+//	QUARTET_TESTS=browser go test ./deploy/test/console -artifacts -outputdir /tmp -v
+package console
 
 import (
 	"fmt"

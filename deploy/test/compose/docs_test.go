@@ -1,4 +1,4 @@
-package containers
+package compose
 
 import (
 	"flag"
@@ -23,7 +23,7 @@ func TestFirstStart(t *testing.T) {
 	}
 	c := newComposed(t)
 	base := c.image + "-golang"
-	c.run("deploy/containers/testdata/golang.sh", base)
+	c.run("deploy/test/compose/testdata/golang.sh", base)
 	defer func() {
 		c.docker("rmi", base)
 		c.docker("image", "prune", "--force", "--filter=label=stand-in="+base) // the first stage
@@ -38,7 +38,7 @@ func TestFirstStart(t *testing.T) {
 
 // follow runs what a page says to Compose, and writes at the address that it is told.
 func (c *composed) follow(page string) {
-	text, err := os.ReadFile("../../" + page)
+	text, err := os.ReadFile("../../../" + page)
 	if err != nil {
 		c.t.Fatal(err)
 	}

@@ -1,5 +1,5 @@
-// Package containers tests docker-compose.yml, and a member under a memory limit, on real containers.
-package containers
+// Package compose tests docker-compose.yml, and a member under a memory limit, on real containers.
+package compose
 
 import (
 	"bytes"
@@ -43,7 +43,7 @@ type composed struct {
 
 // TestCompose starts the cluster that docker-compose.yml describes, with an image
 // built without a base, and uses it while its containers are killed, paused, cut
-// off, replaced and added. It keeps the promises of deploy/robustness meanwhile.
+// off, replaced and added. It keeps the promises of deploy/test/robustness meanwhile.
 func TestCompose(t *testing.T) {
 	tier.Compose.Require(t)
 	if testing.Short() || harness.Instrumented {
@@ -116,7 +116,7 @@ func (c *composed) hasConsole(service string) {
 func (c *composed) promises() (kept func()) {
 	c.t.Helper()
 	program := filepath.Join(c.t.TempDir(), "robustness")
-	c.run("go", "test", "-c", "-o", program, "./deploy/robustness")
+	c.run("go", "test", "-c", "-o", program, "./deploy/test/robustness")
 	cmd := exec.CommandContext(c.ctx, program, "-test.run=^TestPromisesUnderFaults$", "-test.v", "-duration=1h", "-endpoints="+strings.Join(c.endpoints(gatewaysMax), ","))
 	var out bytes.Buffer
 	cmd.Stdout, cmd.Stderr = &out, &out
@@ -193,7 +193,7 @@ func (c *composed) waitHealthy(service string) {
 func (c *composed) accept() {
 	c.t.Helper()
 	began := time.Now()
-	c.run("go", "test", "-count=1", "./deploy/acceptance", "-endpoints="+strings.Join(c.endpoints(gatewaysMax), ","))
+	c.run("go", "test", "-count=1", "./deploy/test/acceptance", "-endpoints="+strings.Join(c.endpoints(gatewaysMax), ","))
 	c.t.Logf("acceptance suite: %v", time.Since(began).Round(time.Second))
 }
 
@@ -201,7 +201,7 @@ func (c *composed) accept() {
 func findCompose(t *testing.T) []string {
 	var errs []error
 	for _, program := range [][]string{{"docker", "compose"}, {"docker-compose"}} {
-		out, err := exec.Command(program[0], append(program[1:], "--file", "../../docker-compose.yml", "ps")...).CombinedOutput()
+		out, err := exec.Command(program[0], append(program[1:], "--file", "../../../docker-compose.yml", "ps")...).CombinedOutput()
 		if err == nil {
 			t.Logf("with %s", program)
 			return program
@@ -253,7 +253,7 @@ func (c *composed) docker(args ...string) string { return c.run("docker", args..
 func (c *composed) run(name string, args ...string) string {
 	c.t.Helper()
 	cmd := exec.CommandContext(c.ctx, name, args...)
-	cmd.Dir, cmd.Env = "../..", c.env
+	cmd.Dir, cmd.Env = "../../..", c.env
 	var out bytes.Buffer
 	cmd.Stdout, cmd.Stderr = &out, &out
 	if err := cmd.Run(); err != nil {

@@ -21,7 +21,7 @@ func TestLimitsThatAreKnown(t *testing.T) {
 }
 
 func TestDocsHaveThisTable(t *testing.T) {
-	text, err := os.ReadFile("../docs/scale.md")
+	text, err := os.ReadFile("../../docs/scale.md")
 	if want := table(); err != nil || !strings.Contains(string(text), want) {
 		t.Errorf("scale.md (%v) lacks\n%s", err, want)
 	}

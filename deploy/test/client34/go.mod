@@ -1,4 +1,4 @@
-module github.com/quartet-kv/quartet/deploy/client34
+module github.com/quartet-kv/quartet/deploy/test/client34
 
 go 1.26.0
 

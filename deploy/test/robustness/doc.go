@@ -34,9 +34,9 @@
 // TestFaultsAreFound shows that the checks find what they are for: it builds the
 // program with faults of services/planted.
 //
-//	go test ./deploy/robustness -duration 45s                      a short run, on split
-//	go test ./deploy/robustness -v -timeout 0 -duration 1h -targets compact -seed 7
-//	go test ./deploy/robustness -v -faults partition,leader        only these
-//	go test ./deploy/robustness -v -clocks                         wall clocks that jump, too
-//	go test ./deploy/robustness -v -endpoints host:port,host:port  what you disturb, until Ctrl-C
+//	go test ./deploy/test/robustness -duration 45s                      a short run, on split
+//	go test ./deploy/test/robustness -v -timeout 0 -duration 1h -targets compact -seed 7
+//	go test ./deploy/test/robustness -v -faults partition,leader        only these
+//	go test ./deploy/test/robustness -v -clocks                         wall clocks that jump, too
+//	go test ./deploy/test/robustness -v -endpoints host:port,host:port  what you disturb, until Ctrl-C
 package robustness
