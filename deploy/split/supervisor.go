@@ -94,7 +94,7 @@ func start(dir, self string, p process, log *slog.Logger) (*child, error) {
 	c.cmd.Stdout, c.cmd.Stderr = out, io.Writer(out)
 	// A group of its own: Ctrl-C reaches this process, which ends the others in
 	// order.
-	c.cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true, Pdeathsig: syscall.SIGKILL}
+	c.cmd.SysProcAttr = childAttr()
 	if err := c.cmd.Start(); err != nil {
 		return nil, err
 	}
@@ -140,13 +140,4 @@ func ends(r Row) bool {
 		}
 	}
 	return true
-}
-
-// alive tells whether the process of a row still runs that row's command.
-func alive(r Row) bool {
-	line, err := os.ReadFile(fmt.Sprintf("/proc/%d/cmdline", r.PID))
-	if err != nil {
-		return false
-	}
-	return strings.TrimSuffix(string(line), "\x00") == strings.Join(r.Command, "\x00")
 }
