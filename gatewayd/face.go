@@ -20,7 +20,6 @@ import (
 
 	"github.com/quartet-kv/quartet/gatewayd/internal/cache"
 	"github.com/quartet-kv/quartet/gatewayd/internal/console"
-	"github.com/quartet-kv/quartet/gatewayd/internal/edge"
 	"github.com/quartet-kv/quartet/gatewayd/internal/guard"
 	"github.com/quartet-kv/quartet/gatewayd/internal/kv"
 	"github.com/quartet-kv/quartet/gatewayd/internal/lease"
@@ -28,6 +27,7 @@ import (
 	"github.com/quartet-kv/quartet/gatewayd/internal/maintenance"
 	"github.com/quartet-kv/quartet/gatewayd/internal/members"
 	"github.com/quartet-kv/quartet/gatewayd/internal/overview"
+	"github.com/quartet-kv/quartet/gatewayd/internal/rpc"
 	"github.com/quartet-kv/quartet/gatewayd/internal/watch"
 	"github.com/quartet-kv/quartet/gatewayd/internal/wire"
 	"github.com/quartet-kv/quartet/proto/buspb"
@@ -52,7 +52,7 @@ type face struct {
 	election  time.Duration
 	// identify finds another member to speak for; moved has a token when one was
 	// found.
-	identify func(ctx context.Context) (edge.Identity, error)
+	identify func(ctx context.Context) (rpc.Identity, error)
 	moved    chan struct{}
 	wanted   string // the member that was configured, if any
 
@@ -69,7 +69,7 @@ type face struct {
 	row         func(member uint64) *logpb.Gateway
 	listed      chan struct{}
 	listedOnce  sync.Once
-	edge        *edge.Edge
+	edge        *rpc.Edge
 	maintenance *maintenance.Server
 	guard       *guard.Guard
 	hub         *watch.Hub
@@ -91,12 +91,12 @@ type face struct {
 	registrationTTL time.Duration
 }
 
-func (g *Gatewayd) newFace(id edge.Identity) (_ *face, err error) {
+func (g *Gatewayd) newFace(id rpc.Identity) (_ *face, err error) {
 	c, shares := g.config, g.config.shares()
 	f := &face{log: g.log, directory: g.directory, election: c.ElectionTimeout, identify: g.identifyAnew, moved: make(chan struct{}, 1), wanted: c.Member, fronts: g.fronts, row: g.self, listed: make(chan struct{})}
 	f.registrationTTL = cmp.Or(c.RegistrationTTL, registrationTTLDefault)
-	calls := edge.NewMetrics(g.deps.Metrics, c.ExtensiveMetrics)
-	f.edge = edge.New(edge.Config{
+	calls := rpc.NewMetrics(g.deps.Metrics, c.ExtensiveMetrics)
+	f.edge = rpc.New(rpc.Config{
 		Identity: id, Directory: g.directory,
 		RequestTimeout: c.requestTimeout(), ElectionTimeout: c.ElectionTimeout, LearnerWatches: c.LearnerWatches,
 		Metrics: calls,
@@ -137,7 +137,7 @@ func (g *Gatewayd) newFace(id edge.Identity) (_ *face, err error) {
 	return f, nil
 }
 
-func (f *face) newWatch(g *Gatewayd, id edge.Identity) (err error) {
+func (f *face) newWatch(g *Gatewayd, id rpc.Identity) (err error) {
 	c, shares := watch.DefaultConfig(), g.config.shares()
 	c.RingBytesMax, c.WatcherBytesMax = int(shares.ring), int(shares.watchers)
 	c.ProgressInterval = g.config.WatchProgressInterval
@@ -255,7 +255,7 @@ type listener struct {
 	*watch.Hub
 	guard *guard.Guard
 	cache *cache.Cache
-	floor *edge.Floor
+	floor *rpc.Floor
 	epoch logid.Epoch // of the last news,
 	heard int64       // and its revision
 }

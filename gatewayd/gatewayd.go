@@ -12,8 +12,8 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"google.golang.org/grpc"
 
-	"github.com/quartet-kv/quartet/gatewayd/internal/edge"
 	"github.com/quartet-kv/quartet/gatewayd/internal/members"
+	"github.com/quartet-kv/quartet/gatewayd/internal/rpc"
 	"github.com/quartet-kv/quartet/proto/logpb"
 	"github.com/quartet-kv/quartet/services/bus"
 	"github.com/quartet-kv/quartet/services/cluster"
@@ -35,7 +35,7 @@ const AutoPromote = members.AutoPromote
 
 // FromLearner is the key in the metadata of answers from a gateway that speaks for a
 // learner: they may be behind.
-const FromLearner = edge.FromLearner
+const FromLearner = rpc.FromLearner
 
 // Deps is what a gateway needs from its process.
 type Deps struct {

@@ -6,8 +6,8 @@ import (
 	"slices"
 	"time"
 
-	"github.com/quartet-kv/quartet/gatewayd/internal/edge"
 	"github.com/quartet-kv/quartet/gatewayd/internal/members"
+	"github.com/quartet-kv/quartet/gatewayd/internal/rpc"
 	"github.com/quartet-kv/quartet/proto/logpb"
 	"github.com/quartet-kv/quartet/services/cluster"
 )
@@ -24,7 +24,7 @@ const reachPatience = time.Second
 
 // identify waits until a member is seen that the gateway can speak for: the one
 // wanted, by name or id, or for "" any.
-func (g *Gatewayd) identify(ctx context.Context, wanted string) (edge.Identity, error) {
+func (g *Gatewayd) identify(ctx context.Context, wanted string) (rpc.Identity, error) {
 	said := ""
 	var missing, listed time.Time // since when
 	for {
@@ -37,7 +37,7 @@ func (g *Gatewayd) identify(ctx context.Context, wanted string) (edge.Identity, 
 		if view.ClusterID != 0 && len(view.Members) > 0 && (wanted != "" || !unheard || time.Since(listed) > reachPatience) {
 			member, err := members.Choose(view, g.otherGateways(ctx, view.Leader), g.name, wanted)
 			if err == nil {
-				return edge.Identity{ClusterID: view.ClusterID, MemberID: member}, nil
+				return rpc.Identity{ClusterID: view.ClusterID, MemberID: member}, nil
 			}
 			if said != err.Error() && view.Leader != 0 { // without a leader the membership may be incomplete
 				said = err.Error()
@@ -56,14 +56,14 @@ func (g *Gatewayd) identify(ctx context.Context, wanted string) (edge.Identity, 
 		case <-changed:
 		case <-time.After(identifyRetry):
 		case <-ctx.Done():
-			return edge.Identity{}, ctx.Err()
+			return rpc.Identity{}, ctx.Err()
 		}
 	}
 }
 
 // identifyAnew finds a member when the one before is gone: the one that has the wanted
 // name now, else any.
-func (g *Gatewayd) identifyAnew(ctx context.Context) (edge.Identity, error) {
+func (g *Gatewayd) identifyAnew(ctx context.Context) (rpc.Identity, error) {
 	wanted := g.config.Member
 	if _, err := members.Choose(g.directory.View(), nil, g.name, wanted); err != nil {
 		wanted = ""
@@ -151,7 +151,7 @@ func (f *face) settle(ctx context.Context) {
 }
 
 // speakFor changes headers, the store that is read and the gateway's row.
-func (f *face) speakFor(id edge.Identity) {
+func (f *face) speakFor(id rpc.Identity) {
 	f.edge.SpeakFor(id)
 	f.reader.Prefer(id.MemberID)
 	select {

@@ -3,7 +3,7 @@ package gatewayd
 import "github.com/prometheus/client_golang/prometheus"
 
 // registerMetrics exposes what the gateway knows at the time of a scrape. Calls
-// are counted by internal/edge, watchers by internal/watch, commands by
+// are counted by internal/rpc, watchers by internal/watch, commands by
 // services/session.
 func registerMetrics(r prometheus.Registerer, f *face) {
 	gauge := func(name, help string, value func() float64) {

@@ -7,8 +7,8 @@ import (
 
 	"go.etcd.io/etcd/api/v3/etcdserverpb"
 
-	"github.com/quartet-kv/quartet/gatewayd/internal/edge"
 	"github.com/quartet-kv/quartet/gatewayd/internal/port"
+	"github.com/quartet-kv/quartet/gatewayd/internal/rpc"
 	"github.com/quartet-kv/quartet/proto/logpb"
 	"github.com/quartet-kv/quartet/proto/storepb"
 	"github.com/quartet-kv/quartet/services/clock"
@@ -78,7 +78,7 @@ func (q *quorum) check(ctx context.Context) error {
 		return nil
 	}
 	port.SendAway(ctx, q.election)
-	return edge.ErrCutOff
+	return rpc.ErrCutOff
 }
 
 // admit is the guard's, after the check for calls that go to the leader or the primary lessor

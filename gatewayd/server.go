@@ -11,8 +11,8 @@ import (
 	healthpb "google.golang.org/grpc/health/grpc_health_v1"
 	"google.golang.org/grpc/keepalive"
 
-	"github.com/quartet-kv/quartet/gatewayd/internal/edge"
 	"github.com/quartet-kv/quartet/gatewayd/internal/port"
+	"github.com/quartet-kv/quartet/gatewayd/internal/rpc"
 	"github.com/quartet-kv/quartet/gatewayd/internal/wire"
 	"github.com/quartet-kv/quartet/services/clock"
 )
@@ -43,7 +43,7 @@ const (
 	stopGrace = time.Second
 )
 
-func newServer(c Config, e *edge.Edge, codec wire.Codec, workers uint32) *grpc.Server {
+func newServer(c Config, e *rpc.Edge, codec wire.Codec, workers uint32) *grpc.Server {
 	return grpc.NewServer(
 		grpc.Creds(port.Credentials()),
 		grpc.ForceServerCodecV2(codec),

@@ -19,9 +19,9 @@ import (
 	"go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"github.com/quartet-kv/quartet/gatewayd/internal/console"
-	"github.com/quartet-kv/quartet/gatewayd/internal/edge"
 	"github.com/quartet-kv/quartet/gatewayd/internal/kv"
 	"github.com/quartet-kv/quartet/gatewayd/internal/members"
+	"github.com/quartet-kv/quartet/gatewayd/internal/rpc"
 	"github.com/quartet-kv/quartet/gatewayd/internal/web"
 	"github.com/quartet-kv/quartet/gatewayd/internal/wire"
 	"github.com/quartet-kv/quartet/services/daemon"
@@ -47,7 +47,7 @@ type self struct {
 	conn     *grpc.ClientConn
 }
 
-func newSelf(c Config, e *edge.Edge, codec wire.Codec) (*self, error) {
+func newSelf(c Config, e *rpc.Edge, codec wire.Codec) (*self, error) {
 	l := bufconn.Listen(selfBytes)
 	conn, err := grpc.NewClient("passthrough:///self",
 		grpc.WithContextDialer(func(ctx context.Context, _ string) (net.Conn, error) { return l.DialContext(ctx) }),

@@ -4,7 +4,7 @@ import (
 	"context"
 	"time"
 
-	"github.com/quartet-kv/quartet/gatewayd/internal/edge"
+	"github.com/quartet-kv/quartet/gatewayd/internal/rpc"
 	"github.com/quartet-kv/quartet/services/auth"
 	"github.com/quartet-kv/quartet/services/store"
 )
@@ -126,7 +126,7 @@ func (g *Guard) fromStore(ctx context.Context) (*auth.State, error) {
 	limited, cancel := g.Edge.Limit(ctx)
 	defer cancel()
 	s, err := g.refresh(limited, store.Floor{})
-	return s, edge.ReadError(ctx, err)
+	return s, rpc.ReadError(ctx, err)
 }
 
 // need is what a call requires when a quorum does not confirm the copy in time.
@@ -148,7 +148,7 @@ func (g *Guard) confirmed(ctx context.Context, need need) (*auth.State, error) {
 	select {
 	case <-g.first:
 	case <-ctx.Done():
-		return nil, edge.ReadError(ctx, ctx.Err())
+		return nil, rpc.ReadError(ctx, ctx.Err())
 	}
 	patience := briefPatience
 	if need == needsQuorum || g.Enabled() {

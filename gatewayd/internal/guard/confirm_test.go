@@ -14,7 +14,7 @@ import (
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/protobuf/proto"
 
-	"github.com/quartet-kv/quartet/gatewayd/internal/edge"
+	"github.com/quartet-kv/quartet/gatewayd/internal/rpc"
 	"github.com/quartet-kv/quartet/proto/consensuspb"
 	"github.com/quartet-kv/quartet/proto/logpb"
 	"github.com/quartet-kv/quartet/proto/storepb"
@@ -81,7 +81,7 @@ func newMembers(enabled bool) *members {
 }
 
 func (m *members) gateway(t *testing.T) *Guard {
-	g := New(Config{}, Deps{Edge: edge.New(edge.Config{Directory: m, RequestTimeout: 7 * time.Second}), Session: m, Index: m, Reader: m})
+	g := New(Config{}, Deps{Edge: rpc.New(rpc.Config{Directory: m, RequestTimeout: 7 * time.Second}), Session: m, Index: m, Reader: m})
 	go g.Run(t.Context())
 	go g.RunRounds(t.Context())
 	<-g.Loaded()

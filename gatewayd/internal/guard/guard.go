@@ -34,8 +34,8 @@ import (
 	"go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 
-	"github.com/quartet-kv/quartet/gatewayd/internal/edge"
 	"github.com/quartet-kv/quartet/gatewayd/internal/port"
+	"github.com/quartet-kv/quartet/gatewayd/internal/rpc"
 	"github.com/quartet-kv/quartet/proto/logpb"
 	"github.com/quartet-kv/quartet/proto/storepb"
 	"github.com/quartet-kv/quartet/services/auth"
@@ -55,10 +55,10 @@ type ReadIndexer interface {
 
 // Deps is what a Guard asks.
 type Deps struct {
-	Edge    *edge.Edge
+	Edge    *rpc.Edge
 	Session Proposer
 	Index   ReadIndexer
-	Reader  edge.Reader
+	Reader  rpc.Reader
 	Stores  Stores
 	Log     *slog.Logger
 }
@@ -208,7 +208,7 @@ func (g *Guard) latest(ctx context.Context) (*auth.State, error) {
 			return s, nil
 		}
 	}
-	return nil, edge.ReadError(ctx, err)
+	return nil, rpc.ReadError(ctx, err)
 }
 
 // Loaded is closed once it is known who may do what; until then calls wait.
@@ -225,7 +225,7 @@ func (g *Guard) copied(ctx context.Context) (*auth.State, error) {
 	case <-g.loaded:
 		return g.state.Load(), nil
 	case <-limited.Done():
-		return nil, edge.ReadError(ctx, limited.Err())
+		return nil, rpc.ReadError(ctx, limited.Err())
 	}
 }
 
@@ -458,7 +458,7 @@ func (g *Guard) attached(ctx context.Context, id int64) ([][]byte, error) {
 		return nil, nil
 	}
 	if err != nil {
-		return nil, edge.ReadError(ctx, err)
+		return nil, rpc.ReadError(ctx, err)
 	}
 	var record etcdserverpb.LeaseTimeToLiveResponse
 	err = proto.Unmarshal(result.Body, &record)

@@ -11,7 +11,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 
-	"github.com/quartet-kv/quartet/gatewayd/internal/edge"
+	"github.com/quartet-kv/quartet/gatewayd/internal/rpc"
 	"github.com/quartet-kv/quartet/proto/storepb"
 	"github.com/quartet-kv/quartet/services/auth"
 	"github.com/quartet-kv/quartet/services/store"
@@ -36,7 +36,7 @@ func staleGateway(t *testing.T) (*Guard, *partitionedStores) {
 	t.Helper()
 	m := newMembers(false)
 	stores := &partitionedStores{members: m}
-	g := New(Config{}, Deps{Edge: edge.New(edge.Config{Directory: m, RequestTimeout: 7 * time.Second}), Session: m, Index: m, Reader: stores})
+	g := New(Config{}, Deps{Edge: rpc.New(rpc.Config{Directory: m, RequestTimeout: 7 * time.Second}), Session: m, Index: m, Reader: stores})
 	go g.Run(t.Context())
 	go g.RunRounds(t.Context())
 	if err := readAnonymously(t, g); err != nil {

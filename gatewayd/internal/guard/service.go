@@ -15,7 +15,7 @@ import (
 	"go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 
-	"github.com/quartet-kv/quartet/gatewayd/internal/edge"
+	"github.com/quartet-kv/quartet/gatewayd/internal/rpc"
 	"github.com/quartet-kv/quartet/proto/logpb"
 	"github.com/quartet-kv/quartet/services/auth"
 	"github.com/quartet-kv/quartet/services/clock"
@@ -42,7 +42,7 @@ func (g *Guard) change(ctx context.Context, r *etcdserverpb.InternalRaftRequest)
 	defer cancel()
 	outcome, err := g.Session.Propose(limited, logpb.Command_AUTH, encoded)
 	if err != nil {
-		return nil, edge.WriteError(err)
+		return nil, rpc.WriteError(err)
 	}
 	applied, term := time.Now(), termOn
 	s, err := g.latest(limited)
@@ -56,7 +56,7 @@ func (g *Guard) change(ctx context.Context, r *etcdserverpb.InternalRaftRequest)
 		term = 0 // nobody goes by it yet
 	}
 	if err := clock.Sleep(ctx, term+term/driftShare-time.Since(applied)); err != nil {
-		return nil, edge.WriteError(err)
+		return nil, rpc.WriteError(err)
 	}
 	return g.Edge.Header(outcome.Revision, 0), nil
 }

@@ -14,8 +14,8 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
-	"github.com/quartet-kv/quartet/gatewayd/internal/edge"
 	"github.com/quartet-kv/quartet/gatewayd/internal/kv"
+	"github.com/quartet-kv/quartet/gatewayd/internal/rpc"
 	"github.com/quartet-kv/quartet/gatewayd/internal/wire"
 	"github.com/quartet-kv/quartet/proto/logpb"
 	"github.com/quartet-kv/quartet/proto/storepb"
@@ -44,7 +44,7 @@ func (a *answering) run() {
 // included: 100 connections, 1000 callers. The CPU figure is the one that holds
 // on a busy machine.
 func BenchmarkEdge(b *testing.B) {
-	e := edge.New(edge.Config{Directory: directory{}, RequestTimeout: 7 * time.Second, ElectionTimeout: time.Second, Metrics: edge.NewMetrics(nil, false)})
+	e := rpc.New(rpc.Config{Directory: directory{}, RequestTimeout: 7 * time.Second, ElectionTimeout: time.Second, Metrics: rpc.NewMetrics(nil, false)})
 	a := &answering{calls: make(chan chan struct{}, 1000)}
 	go a.run()
 	defer close(a.calls)

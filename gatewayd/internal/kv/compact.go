@@ -3,7 +3,7 @@ package kv
 import (
 	"context"
 
-	"github.com/quartet-kv/quartet/gatewayd/internal/edge"
+	"github.com/quartet-kv/quartet/gatewayd/internal/rpc"
 	"github.com/quartet-kv/quartet/gatewayd/internal/wire"
 	"github.com/quartet-kv/quartet/proto/logpb"
 )
@@ -22,7 +22,7 @@ func (s *Server) compact(ctx context.Context, r *compactRequest) (*wire.Response
 		return resp, err
 	}
 	if err := s.WaitCompacted(ctx, r.Msg.Revision); err != nil {
-		return nil, edge.ReadError(ctx, err)
+		return nil, rpc.ReadError(ctx, err)
 	}
 	return resp, nil
 }

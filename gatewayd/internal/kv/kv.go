@@ -10,7 +10,7 @@ import (
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 
 	"github.com/quartet-kv/quartet/gatewayd/internal/cache"
-	"github.com/quartet-kv/quartet/gatewayd/internal/edge"
+	"github.com/quartet-kv/quartet/gatewayd/internal/rpc"
 	"github.com/quartet-kv/quartet/gatewayd/internal/wire"
 	"github.com/quartet-kv/quartet/proto/logpb"
 	"github.com/quartet-kv/quartet/proto/storepb"
@@ -39,7 +39,7 @@ type Reader interface {
 
 // Deps is what the service asks.
 type Deps struct {
-	Edge    *edge.Edge
+	Edge    *rpc.Edge
 	Session Proposer
 	Index   ReadIndexer
 	Reader  Reader
@@ -111,7 +111,7 @@ func (s *Server) propose(ctx context.Context, kind logpb.Command_Kind, body []by
 	outcome, err := s.Session.ProposeWithin(ctx, s.Edge.RequestTimeout(), kind, body)
 	if err != nil {
 		s.Edge.Floor.Raise(outcome.GetRevision(), 0) // one whose answer is too large was applied
-		return nil, edge.WriteError(err)
+		return nil, rpc.WriteError(err)
 	}
 	r := s.Edge.Answer(outcome.Revision, 0, outcome.Body)
 	if !s.unsent.Admit(ctx, r) {

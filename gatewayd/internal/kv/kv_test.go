@@ -26,9 +26,9 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/quartet-kv/quartet/gatewayd/internal/cache"
-	"github.com/quartet-kv/quartet/gatewayd/internal/edge"
 	"github.com/quartet-kv/quartet/gatewayd/internal/kv"
 	"github.com/quartet-kv/quartet/gatewayd/internal/port"
+	"github.com/quartet-kv/quartet/gatewayd/internal/rpc"
 	"github.com/quartet-kv/quartet/gatewayd/internal/wire"
 	"github.com/quartet-kv/quartet/proto/buspb"
 	"github.com/quartet-kv/quartet/proto/logpb"
@@ -84,7 +84,7 @@ func (directory) Changed() <-chan struct{} { return nil }
 
 type gateway struct {
 	*circle
-	edge  *edge.Edge
+	edge  *rpc.Edge
 	addr  string
 	cache *cache.Cache // answers nothing until a test runs it
 }
@@ -103,9 +103,9 @@ func start(t *testing.T, requestTimeout time.Duration) *gateway {
 func startWith(t *testing.T, requestTimeout time.Duration, users *auth.State) *gateway {
 	t.Helper()
 	g := &gateway{circle: &circle{index: logid.ID{Epoch: 3, Index: 40, Term: 6}, term: 6}}
-	g.edge = edge.New(edge.Config{
-		Identity:  edge.Identity{ClusterID: 0xc1, MemberID: 0xe1},
-		Directory: directory{}, RequestTimeout: requestTimeout, ElectionTimeout: time.Second, Metrics: edge.NewMetrics(nil, false),
+	g.edge = rpc.New(rpc.Config{
+		Identity:  rpc.Identity{ClusterID: 0xc1, MemberID: 0xe1},
+		Directory: directory{}, RequestTimeout: requestTimeout, ElectionTimeout: time.Second, Metrics: rpc.NewMetrics(nil, false),
 	})
 	g.cache = cache.New(cache.Config{Bytes: 1 << 20}, cache.Deps{
 		Scan: g.Scan, MayRead: func(context.Context, uint64, []byte, []byte) (bool, error) { return true, nil },

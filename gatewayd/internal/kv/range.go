@@ -8,7 +8,7 @@ import (
 
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 
-	"github.com/quartet-kv/quartet/gatewayd/internal/edge"
+	"github.com/quartet-kv/quartet/gatewayd/internal/rpc"
 	"github.com/quartet-kv/quartet/gatewayd/internal/wire"
 	"github.com/quartet-kv/quartet/proto/storepb"
 	"github.com/quartet-kv/quartet/services/auth"
@@ -46,7 +46,7 @@ func (s *Server) readRange(ctx context.Context, r *rangeRequest) (*wire.Response
 	defer cancel()
 	floor, err := s.floor(limited, r.Msg.Serializable)
 	if err != nil {
-		return nil, edge.ReadError(ctx, err)
+		return nil, rpc.ReadError(ctx, err)
 	}
 	if s.Cache != nil {
 		answer, err := s.Cache.Range(limited, &r.Msg, floor)
@@ -57,9 +57,9 @@ func (s *Server) readRange(ctx context.Context, r *rangeRequest) (*wire.Response
 			return s.bounded(ctx, s.Edge.Answer(answer.Revision, answer.Term, answer.Body))
 		}
 	}
-	result, err := s.Reader.Read(limited, edge.Read(ctx, storepb.ReadRequest_RANGE, r.Raw), floor)
+	result, err := s.Reader.Read(limited, rpc.Read(ctx, storepb.ReadRequest_RANGE, r.Raw), floor)
 	if err != nil {
-		return nil, edge.ReadError(ctx, err)
+		return nil, rpc.ReadError(ctx, err)
 	}
 	if result.Large {
 		return s.scan(ctx, r, floor)
@@ -78,7 +78,7 @@ func (s *Server) scan(ctx context.Context, r *rangeRequest, floor store.Floor) (
 	case s.scans <- struct{}{}:
 		defer func() { <-s.scans }()
 	case <-ctx.Done():
-		return nil, edge.ReadError(ctx, ctx.Err())
+		return nil, rpc.ReadError(ctx, ctx.Err())
 	}
 	parts := make([][]byte, 1, 16) // the first is for the header
 	err := s.Reader.Scan(ctx, scanRequest(ctx, r.Raw, floor), func(c *storepb.ScanChunk) error {
@@ -92,7 +92,7 @@ func (s *Server) scan(ctx context.Context, r *rangeRequest, floor store.Floor) (
 		return nil
 	})
 	if err != nil {
-		return nil, edge.ReadError(ctx, err)
+		return nil, rpc.ReadError(ctx, err)
 	}
 	return s.bounded(ctx, &wire.Response{Parts: parts, Spent: true})
 }

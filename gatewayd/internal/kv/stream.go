@@ -6,7 +6,7 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/protobuf/encoding/protowire"
 
-	"github.com/quartet-kv/quartet/gatewayd/internal/edge"
+	"github.com/quartet-kv/quartet/gatewayd/internal/rpc"
 	"github.com/quartet-kv/quartet/gatewayd/internal/wire"
 	"github.com/quartet-kv/quartet/proto/storepb"
 	"github.com/quartet-kv/quartet/services/store"
@@ -28,7 +28,7 @@ func (s *Server) rangeStream(r *rangeRequest, stream grpc.ServerStream) error {
 	}
 	floor, err := s.streamFloor(ctx, r.Msg.Serializable)
 	if err != nil {
-		return edge.ReadError(ctx, err)
+		return rpc.ReadError(ctx, err)
 	}
 	if r.Msg.CountOnly {
 		if large, err := s.streamCount(ctx, r, stream, floor); !large {
@@ -53,7 +53,7 @@ func (s *Server) rangeStream(r *rangeRequest, stream grpc.ServerStream) error {
 		}
 		return stream.SendMsg(resp)
 	})
-	return edge.ReadError(ctx, err)
+	return rpc.ReadError(ctx, err)
 }
 
 // streamFloor asks for the floor within a request's time; the stream itself
@@ -68,9 +68,9 @@ func (s *Server) streamFloor(ctx context.Context, serializable bool) (store.Floo
 func (s *Server) streamCount(ctx context.Context, r *rangeRequest, stream grpc.ServerStream, floor store.Floor) (large bool, err error) {
 	limited, cancel := s.Edge.Limit(ctx)
 	defer cancel()
-	result, err := s.Reader.Read(limited, edge.Read(ctx, storepb.ReadRequest_RANGE, r.Raw), floor)
+	result, err := s.Reader.Read(limited, rpc.Read(ctx, storepb.ReadRequest_RANGE, r.Raw), floor)
 	if err != nil || result.Large {
-		return err == nil, edge.ReadError(ctx, err)
+		return err == nil, rpc.ReadError(ctx, err)
 	}
 	head := s.Edge.AppendHeader(nil, result.Revision, uint64(result.Term))
 	return false, stream.SendMsg(streamResponse(head, result.Body, nil))

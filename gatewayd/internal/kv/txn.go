@@ -10,7 +10,7 @@ import (
 	"go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 
-	"github.com/quartet-kv/quartet/gatewayd/internal/edge"
+	"github.com/quartet-kv/quartet/gatewayd/internal/rpc"
 	"github.com/quartet-kv/quartet/gatewayd/internal/wire"
 	"github.com/quartet-kv/quartet/proto/logpb"
 	"github.com/quartet-kv/quartet/proto/storepb"
@@ -102,11 +102,11 @@ func (s *Server) readTxn(ctx context.Context, r *txnRequest, serializable bool) 
 	defer cancel()
 	floor, err := s.floor(limited, serializable)
 	if err != nil {
-		return nil, edge.ReadError(ctx, err)
+		return nil, rpc.ReadError(ctx, err)
 	}
-	result, err := s.Reader.Read(limited, edge.Read(ctx, storepb.ReadRequest_TXN, r.Raw), floor)
+	result, err := s.Reader.Read(limited, rpc.Read(ctx, storepb.ReadRequest_TXN, r.Raw), floor)
 	if err != nil {
-		return nil, edge.ReadError(ctx, err)
+		return nil, rpc.ReadError(ctx, err)
 	}
 	return s.bounded(ctx, s.Edge.Answer(result.Revision, uint64(result.Term), result.Body))
 }

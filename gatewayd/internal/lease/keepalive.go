@@ -8,7 +8,7 @@ import (
 
 	"go.etcd.io/etcd/api/v3/etcdserverpb"
 
-	"github.com/quartet-kv/quartet/gatewayd/internal/edge"
+	"github.com/quartet-kv/quartet/gatewayd/internal/rpc"
 	"github.com/quartet-kv/quartet/services/kv"
 )
 
@@ -29,7 +29,7 @@ type caller struct {
 // it does not exist. The first one is answered by itself: a client that keeps a
 // lease alive once opens a stream for it, which needs no more than that.
 func (s *Server) LeaseKeepAlive(stream etcdserverpb.Lease_LeaseKeepAliveServer) error {
-	if edge.RequiresLeader(stream.Context()) { // the gate must be able to end it, and cannot end a Recv
+	if rpc.RequiresLeader(stream.Context()) { // the gate must be able to end it, and cannot end a Recv
 		return s.many(stream, nil)
 	}
 	first, err := stream.Recv()
@@ -61,7 +61,7 @@ func (s *Server) once(stream etcdserverpb.Lease_LeaseKeepAliveServer, id int64) 
 	}
 	r, err := s.Renewer.renewOne(ctx, id)
 	if err != nil {
-		return edge.ReadError(ctx, err)
+		return rpc.ReadError(ctx, err)
 	}
 	return s.answer(ctx, stream, r)
 }
@@ -83,7 +83,7 @@ func (s *Server) many(stream etcdserverpb.Lease_LeaseKeepAliveServer, next *etcd
 			}
 			<-c.room
 		case end = <-asked:
-			if errors.Is(end, edge.ErrCutOff) { // those before it will not be answered either
+			if errors.Is(end, rpc.ErrCutOff) { // those before it will not be answered either
 				return end
 			}
 			over = true
@@ -114,14 +114,14 @@ func (s *Server) ask(ctx context.Context, stream etcdserverpb.Lease_LeaseKeepAli
 		}
 		if err := s.Renewer.renew(ctx, next.ID, c.answered); err != nil {
 			<-c.room
-			return edge.ReadError(ctx, err)
+			return rpc.ReadError(ctx, err)
 		}
 	}
 }
 
 func (s *Server) answer(ctx context.Context, stream etcdserverpb.Lease_LeaseKeepAliveServer, r *renewal) error {
 	if r.err != nil {
-		return edge.ReadError(ctx, r.err)
+		return rpc.ReadError(ctx, r.err)
 	}
 	const fieldID, fieldTTL = 2, 3 // of LeaseKeepAliveResponse
 	body := make([]byte, 0, 2*(1+binary.MaxVarintLen64))

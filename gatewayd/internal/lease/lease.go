@@ -13,7 +13,7 @@ import (
 
 	"go.etcd.io/etcd/api/v3/etcdserverpb"
 
-	"github.com/quartet-kv/quartet/gatewayd/internal/edge"
+	"github.com/quartet-kv/quartet/gatewayd/internal/rpc"
 	"github.com/quartet-kv/quartet/proto/leasepb"
 	"github.com/quartet-kv/quartet/proto/logpb"
 	"github.com/quartet-kv/quartet/proto/storepb"
@@ -33,10 +33,10 @@ type ReadIndexer interface {
 
 // Deps is what the service asks.
 type Deps struct {
-	Edge    *edge.Edge
+	Edge    *rpc.Edge
 	Session Proposer
 	Index   ReadIndexer
-	Reader  edge.Reader
+	Reader  rpc.Reader
 	// Lessors must be run by the caller.
 	Renewer *Renewer
 	// Internal are the leases that are no client's.
@@ -106,7 +106,7 @@ func (s *Server) propose(ctx context.Context, kind logpb.Command_Kind, m proto.M
 	limited, cancel := s.Edge.Limit(ctx)
 	defer cancel()
 	outcome, err := s.Session.Propose(limited, kind, body)
-	return outcome, edge.WriteError(err)
+	return outcome, rpc.WriteError(err)
 }
 
 // LeaseTimeToLive answers -1 for a lease that does not exist.
@@ -120,7 +120,7 @@ func (s *Server) LeaseTimeToLive(ctx context.Context, r *etcdserverpb.LeaseTimeT
 	defer cancel()
 	resp, err := s.timeToLive(limited, r)
 	if err != nil {
-		return nil, edge.ReadError(ctx, err)
+		return nil, rpc.ReadError(ctx, err)
 	}
 	if len(resp.Keys) > 0 { // again, at a store that has them: the first may have been behind
 		if err := s.Authorize(ctx, r.ID, false); err != nil {
@@ -194,12 +194,12 @@ func (s *Server) LeaseLeases(ctx context.Context, _ *etcdserverpb.LeaseLeasesReq
 		return err
 	})
 	if err != nil {
-		return nil, edge.ReadError(ctx, err)
+		return nil, rpc.ReadError(ctx, err)
 	}
 	resp := &etcdserverpb.LeaseLeasesResponse{Header: header}
 	own, err := s.Internal(limited)
 	if err != nil {
-		return nil, edge.ReadError(ctx, err)
+		return nil, rpc.ReadError(ctx, err)
 	}
 	ids := slices.DeleteFunc(list.Ids, func(id int64) bool { return slices.Contains(own, id) })
 	if err := s.authorizeAll(ctx, ids); err != nil {

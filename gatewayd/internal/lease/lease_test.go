@@ -22,8 +22,8 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 
-	"github.com/quartet-kv/quartet/gatewayd/internal/edge"
 	"github.com/quartet-kv/quartet/gatewayd/internal/lease"
+	"github.com/quartet-kv/quartet/gatewayd/internal/rpc"
 	"github.com/quartet-kv/quartet/gatewayd/internal/wire"
 	"github.com/quartet-kv/quartet/proto/consensuspb"
 	"github.com/quartet-kv/quartet/proto/leasepb"
@@ -228,7 +228,7 @@ type gateway struct {
 	*members
 	*circle
 	client pb.LeaseClient
-	edge   *edge.Edge
+	edge   *rpc.Edge
 }
 
 func start(t testing.TB, n int, patience time.Duration) *gateway {
@@ -236,7 +236,7 @@ func start(t testing.TB, n int, patience time.Duration) *gateway {
 	before := goleak.IgnoreCurrent()
 	t.Cleanup(func() { goleak.VerifyNone(t, before) })
 	g := &gateway{members: newMembers(n), circle: &circle{}}
-	e := edge.New(edge.Config{Directory: g.members, RequestTimeout: patience, ElectionTimeout: time.Second, Metrics: edge.NewMetrics(nil, false)})
+	e := rpc.New(rpc.Config{Directory: g.members, RequestTimeout: patience, ElectionTimeout: time.Second, Metrics: rpc.NewMetrics(nil, false)})
 	renewer := lease.NewRenewer(g.members, patience, slog.New(slog.DiscardHandler))
 	server := grpc.NewServer(grpc.ForceServerCodecV2(wire.NewCodec()), grpc.UnaryInterceptor(e.Unary), grpc.StreamInterceptor(e.Stream))
 	pb.RegisterLeaseServer(server, lease.New(lease.Deps{Edge: e, Session: g.circle, Index: g.circle, Reader: g.circle, Renewer: renewer, Authorize: func(context.Context, int64, bool) error { return nil }, Internal: func(context.Context) ([]int64, error) { return nil, nil }}, time.Second))

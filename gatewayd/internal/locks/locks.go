@@ -26,7 +26,7 @@ type Deps struct {
 	Conn grpc.ClientConnInterface
 	// Identity is the metadata that makes a call the caller's.
 	Identity func(context.Context) (metadata.MD, error)
-	// UntilStop is edge.Edge's.
+	// UntilStop is rpc.Edge's.
 	UntilStop func(context.Context, func(context.Context) error) error
 }
 

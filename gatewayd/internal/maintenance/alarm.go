@@ -9,7 +9,7 @@ import (
 
 	"go.etcd.io/etcd/api/v3/etcdserverpb"
 
-	"github.com/quartet-kv/quartet/gatewayd/internal/edge"
+	"github.com/quartet-kv/quartet/gatewayd/internal/rpc"
 	"github.com/quartet-kv/quartet/proto/logpb"
 	"github.com/quartet-kv/quartet/proto/storepb"
 	"github.com/quartet-kv/quartet/services/store"
@@ -28,7 +28,7 @@ func (s *Server) Alarm(ctx context.Context, r *etcdserverpb.AlarmRequest) (*etcd
 	if r.Action != etcdserverpb.AlarmRequest_GET {
 		outcome, err := s.Session.Propose(limited, logpb.Command_ALARM, body)
 		if err != nil {
-			return nil, edge.WriteError(err)
+			return nil, rpc.WriteError(err)
 		}
 		if err := proto.Unmarshal(outcome.Body, resp); err != nil {
 			return nil, err
@@ -51,12 +51,12 @@ func (s *Server) Alarm(ctx context.Context, r *etcdserverpb.AlarmRequest) (*etcd
 	}
 	at, term, err := s.Index.Wait(limited)
 	if err != nil {
-		return nil, edge.ReadError(ctx, err)
+		return nil, rpc.ReadError(ctx, err)
 	}
 	result, err := s.Reader.Read(limited, &storepb.ReadRequest{Kind: storepb.ReadRequest_ALARMS, Body: body},
 		store.Floor{Index: at.Index, Epoch: at.Epoch, Revision: s.Edge.Floor.Revision()})
 	if err != nil {
-		return nil, edge.ReadError(ctx, err)
+		return nil, rpc.ReadError(ctx, err)
 	}
 	if err := proto.Unmarshal(result.Body, resp); err != nil {
 		return nil, err

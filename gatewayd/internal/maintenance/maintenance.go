@@ -16,7 +16,7 @@ import (
 	"go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 
-	"github.com/quartet-kv/quartet/gatewayd/internal/edge"
+	"github.com/quartet-kv/quartet/gatewayd/internal/rpc"
 	"github.com/quartet-kv/quartet/proto/consensuspb"
 	"github.com/quartet-kv/quartet/proto/logpb"
 	"github.com/quartet-kv/quartet/proto/storepb"
@@ -46,9 +46,9 @@ type ReadIndexer interface {
 
 // Deps is what the service asks.
 type Deps struct {
-	Edge      *edge.Edge
+	Edge      *rpc.Edge
 	Directory Directory
-	Reader    edge.Reader
+	Reader    rpc.Reader
 	Session   Proposer
 	Index     ReadIndexer
 	// Version and StorageVersion are those that the gateway reports.
@@ -100,10 +100,10 @@ func (s *Server) hash(ctx context.Context, revision int64) (*storepb.HashRespons
 	}
 	client, err := s.Directory.Store(s.Edge.Identity().MemberID)
 	if err != nil {
-		return nil, edge.ReadError(ctx, err)
+		return nil, rpc.ReadError(ctx, err)
 	}
 	h, err := client.Hash(limited, &storepb.HashRequest{Revision: revision, BeforeCompaction: true})
-	return h, edge.ReadError(ctx, err)
+	return h, rpc.ReadError(ctx, err)
 }
 
 // MoveLeader gives leadership to another voter. As in etcd, it is asked of the
@@ -123,7 +123,7 @@ func (s *Server) MoveLeader(ctx context.Context, r *etcdserverpb.MoveLeaderReque
 		return nil, rpctypes.ErrGRPCNotLeader
 	}
 	if err != nil {
-		return nil, edge.ReadError(ctx, err)
+		return nil, rpc.ReadError(ctx, err)
 	}
 	return &etcdserverpb.MoveLeaderResponse{}, nil
 }
@@ -138,7 +138,7 @@ func (s *Server) Defragment(ctx context.Context, _ *etcdserverpb.DefragmentReque
 		_, err = client.Reclaim(limited, &storepb.ReclaimRequest{})
 	}
 	if err != nil {
-		return nil, edge.ReadError(ctx, err)
+		return nil, rpc.ReadError(ctx, err)
 	}
 	return &etcdserverpb.DefragmentResponse{}, nil
 }

@@ -9,7 +9,7 @@ import (
 
 	"go.etcd.io/etcd/api/v3/etcdserverpb"
 
-	"github.com/quartet-kv/quartet/gatewayd/internal/edge"
+	"github.com/quartet-kv/quartet/gatewayd/internal/rpc"
 	"github.com/quartet-kv/quartet/proto/storepb"
 )
 
@@ -22,11 +22,11 @@ func (s *Server) Snapshot(_ *etcdserverpb.SnapshotRequest, g grpc.ServerStreamin
 	}
 	client, err := s.Directory.StoreBulk(s.Edge.Identity().MemberID)
 	if err != nil {
-		return edge.ReadError(ctx, err)
+		return rpc.ReadError(ctx, err)
 	}
 	stream, err := client.Snapshot(ctx, &storepb.SnapshotRequest{})
 	if err != nil {
-		return edge.ReadError(ctx, err)
+		return rpc.ReadError(ctx, err)
 	}
 	sum := sha256.New()
 	for {
@@ -35,7 +35,7 @@ func (s *Server) Snapshot(_ *etcdserverpb.SnapshotRequest, g grpc.ServerStreamin
 			return g.Send(&etcdserverpb.SnapshotResponse{Blob: sum.Sum(nil), Version: s.StorageVersion})
 		}
 		if err != nil {
-			return edge.ReadError(ctx, err)
+			return rpc.ReadError(ctx, err)
 		}
 		sum.Write(chunk.Blob)
 		if err := g.Send(&etcdserverpb.SnapshotResponse{RemainingBytes: chunk.Remaining, Blob: chunk.Blob, Version: s.StorageVersion}); err != nil {

@@ -10,7 +10,7 @@ import (
 	"go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 
-	"github.com/quartet-kv/quartet/gatewayd/internal/edge"
+	"github.com/quartet-kv/quartet/gatewayd/internal/rpc"
 	"github.com/quartet-kv/quartet/proto/consensuspb"
 	"github.com/quartet-kv/quartet/proto/storepb"
 	"github.com/quartet-kv/quartet/services/clock"
@@ -107,10 +107,10 @@ func (s *Server) catchUp(ctx context.Context) error {
 	for floor := s.Edge.Floor.Revision(); ; {
 		kept, err := s.storeStatus(limited)
 		if err != nil || kept.Revision >= floor || kept.Filling || kept.Fenced != "" || !s.Edge.Led() {
-			return edge.ReadError(ctx, err)
+			return rpc.ReadError(ctx, err)
 		}
 		if err := clock.Sleep(limited, catchUpPause); err != nil {
-			return edge.ReadError(ctx, err)
+			return rpc.ReadError(ctx, err)
 		}
 	}
 }

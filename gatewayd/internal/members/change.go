@@ -14,7 +14,7 @@ import (
 	"go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 
-	"github.com/quartet-kv/quartet/gatewayd/internal/edge"
+	"github.com/quartet-kv/quartet/gatewayd/internal/rpc"
 	"github.com/quartet-kv/quartet/proto/consensuspb"
 	"github.com/quartet-kv/quartet/services/errs"
 )
@@ -113,7 +113,7 @@ func (s *Server) change(ctx context.Context, ask question) (*etcdserverpb.Respon
 	defer cancel()
 	r, err := s.askLeader(limited, ask)
 	if err != nil {
-		return nil, nil, 0, edge.WriteError(err)
+		return nil, nil, 0, rpc.WriteError(err)
 	}
 	s.Edge.Floor.RaiseTerm(r.Term)
 	return s.Edge.Header(0, r.Term), s.list(limited, r.Members), r.Id, nil

@@ -9,14 +9,14 @@ import (
 
 	"go.etcd.io/etcd/api/v3/etcdserverpb"
 
-	"github.com/quartet-kv/quartet/gatewayd/internal/edge"
+	"github.com/quartet-kv/quartet/gatewayd/internal/rpc"
 	"github.com/quartet-kv/quartet/proto/consensuspb"
 	"github.com/quartet-kv/quartet/proto/logpb"
 )
 
 // Deps is what the service asks.
 type Deps struct {
-	Edge      *edge.Edge
+	Edge      *rpc.Edge
 	Directory Directory
 	// Self is this gateway, listed even while no store answers.
 	Self func() *logpb.Gateway

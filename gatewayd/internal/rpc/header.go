@@ -1,4 +1,4 @@
-package edge
+package rpc
 
 import (
 	"google.golang.org/protobuf/encoding/protowire"

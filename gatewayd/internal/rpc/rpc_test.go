@@ -1,4 +1,4 @@
-package edge_test
+package rpc_test
 
 import (
 	"context"
@@ -18,7 +18,7 @@ import (
 	"go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 
-	"github.com/quartet-kv/quartet/gatewayd/internal/edge"
+	"github.com/quartet-kv/quartet/gatewayd/internal/rpc"
 	"github.com/quartet-kv/quartet/proto/consensuspb"
 	"github.com/quartet-kv/quartet/services/cluster"
 	"github.com/quartet-kv/quartet/services/errs"
@@ -55,11 +55,11 @@ func (d *directory) set(leader uint64, term logid.Term) {
 	d.changed = make(chan struct{})
 }
 
-func newEdge(d *directory) *edge.Edge {
-	return edge.New(edge.Config{
-		Identity:  edge.Identity{ClusterID: 0xfeed, MemberID: 0x8000_0000_0000_0001},
+func newEdge(d *directory) *rpc.Edge {
+	return rpc.New(rpc.Config{
+		Identity:  rpc.Identity{ClusterID: 0xfeed, MemberID: 0x8000_0000_0000_0001},
 		Directory: d, RequestTimeout: 7 * time.Second, ElectionTimeout: time.Second,
-		Metrics: edge.NewMetrics(nil, false),
+		Metrics: rpc.NewMetrics(nil, false),
 	})
 }
 
@@ -99,7 +99,7 @@ func TestTermNeverFalls(t *testing.T) {
 }
 
 func TestFloorKeepsTheHighestUnderConcurrency(t *testing.T) {
-	var f edge.Floor
+	var f rpc.Floor
 	var wg sync.WaitGroup
 	for i := range 8 {
 		wg.Go(func() {
@@ -130,28 +130,28 @@ func TestErrorsAsClientsSeeThem(t *testing.T) {
 		code codes.Code
 		text string
 	}{
-		{"write timed out", edge.WriteError(context.DeadlineExceeded), codes.Unavailable, "etcdserver: request timed out"},
-		{"write given up by its client", edge.WriteError(context.Canceled), codes.Canceled, "etcdserver: request canceled"},
-		{"write with unknown session", edge.WriteError(errs.ErrUnknownSession), codes.Unavailable, "etcdserver: request timed out"},
-		{"write too large", edge.WriteError(errs.ErrPayloadTooLarge), codes.InvalidArgument, "etcdserver: request is too large"},
-		{"too many requests", edge.WriteError(errs.ErrTooManyRequests), codes.Unknown, "etcdserver: too many requests"},
-		{"stopping", edge.WriteError(errs.ErrStopped), codes.Unavailable, "etcdserver: server stopped"},
-		{"refused by the state", edge.WriteError(errs.FromText("etcdserver: requested lease not found")), codes.NotFound, "etcdserver: requested lease not found"},
-		{"wrapped", edge.WriteError(fmt.Errorf("propose: %w", errs.ErrStopped)), codes.Unavailable, "etcdserver: server stopped"},
-		{"read given up by its client", edge.ReadError(gone, context.Canceled), codes.Canceled, "context canceled"},
-		{"read timed out", edge.ReadError(live, context.DeadlineExceeded), codes.Unavailable, "etcdserver: request timed out"},
-		{"read compacted", edge.ReadError(live, status.Error(codes.OutOfRange, "etcdserver: mvcc: required revision has been compacted")), codes.OutOfRange, "etcdserver: mvcc: required revision has been compacted"},
-		{"read of a text with another code", edge.ReadError(live, status.Error(codes.Unknown, "etcdserver: mvcc: required revision is a future revision")), codes.OutOfRange, "etcdserver: mvcc: required revision is a future revision"},
-		{"store not ready", edge.ReadError(live, errs.ErrNotReady), codes.Unavailable, "etcdserver: unhealthy cluster"},
-		{"store not reachable", edge.ReadError(live, status.Error(codes.Unavailable, "connection refused")), codes.Unavailable, "etcdserver: unhealthy cluster"},
-		{"not primary", edge.ReadError(live, errs.ErrNotPrimary), codes.Unavailable, "etcdserver: leader changed"},
-		{"no leader", edge.ReadError(live, errs.ErrNoLeader), codes.Unavailable, "etcdserver: no leader"},
+		{"write timed out", rpc.WriteError(context.DeadlineExceeded), codes.Unavailable, "etcdserver: request timed out"},
+		{"write given up by its client", rpc.WriteError(context.Canceled), codes.Canceled, "etcdserver: request canceled"},
+		{"write with unknown session", rpc.WriteError(errs.ErrUnknownSession), codes.Unavailable, "etcdserver: request timed out"},
+		{"write too large", rpc.WriteError(errs.ErrPayloadTooLarge), codes.InvalidArgument, "etcdserver: request is too large"},
+		{"too many requests", rpc.WriteError(errs.ErrTooManyRequests), codes.Unknown, "etcdserver: too many requests"},
+		{"stopping", rpc.WriteError(errs.ErrStopped), codes.Unavailable, "etcdserver: server stopped"},
+		{"refused by the state", rpc.WriteError(errs.FromText("etcdserver: requested lease not found")), codes.NotFound, "etcdserver: requested lease not found"},
+		{"wrapped", rpc.WriteError(fmt.Errorf("propose: %w", errs.ErrStopped)), codes.Unavailable, "etcdserver: server stopped"},
+		{"read given up by its client", rpc.ReadError(gone, context.Canceled), codes.Canceled, "context canceled"},
+		{"read timed out", rpc.ReadError(live, context.DeadlineExceeded), codes.Unavailable, "etcdserver: request timed out"},
+		{"read compacted", rpc.ReadError(live, status.Error(codes.OutOfRange, "etcdserver: mvcc: required revision has been compacted")), codes.OutOfRange, "etcdserver: mvcc: required revision has been compacted"},
+		{"read of a text with another code", rpc.ReadError(live, status.Error(codes.Unknown, "etcdserver: mvcc: required revision is a future revision")), codes.OutOfRange, "etcdserver: mvcc: required revision is a future revision"},
+		{"store not ready", rpc.ReadError(live, errs.ErrNotReady), codes.Unavailable, "etcdserver: unhealthy cluster"},
+		{"store not reachable", rpc.ReadError(live, status.Error(codes.Unavailable, "connection refused")), codes.Unavailable, "etcdserver: unhealthy cluster"},
+		{"not primary", rpc.ReadError(live, errs.ErrNotPrimary), codes.Unavailable, "etcdserver: leader changed"},
+		{"no leader", rpc.ReadError(live, errs.ErrNoLeader), codes.Unavailable, "etcdserver: no leader"},
 	} {
 		if s := status.Convert(c.got); s.Code() != c.code || s.Message() != c.text {
 			t.Errorf("%s: %v, want %v %q", c.name, c.got, c.code, c.text)
 		}
 	}
-	if edge.WriteError(nil) != nil || edge.ReadError(gone, nil) != nil {
+	if rpc.WriteError(nil) != nil || rpc.ReadError(gone, nil) != nil {
 		t.Error("no error became one")
 	}
 }
@@ -191,7 +191,7 @@ func TestLearnersServeWhatTheOperatorAllows(t *testing.T) {
 	d := newDirectory(1, 1)
 	d.view.Members = []cluster.Member{{Member: &consensuspb.Member{Id: self, Learner: true}}}
 	for _, allowed := range []bool{false, true} {
-		e := edge.New(edge.Config{Identity: edge.Identity{MemberID: self}, Directory: d, LearnerWatches: allowed, Metrics: edge.NewMetrics(nil, false)})
+		e := rpc.New(rpc.Config{Identity: rpc.Identity{MemberID: self}, Directory: d, LearnerWatches: allowed, Metrics: rpc.NewMetrics(nil, false)})
 		for method, want := range map[string]bool{
 			etcdserverpb.Watch_Watch_FullMethodName:          allowed,
 			etcdserverpb.Maintenance_Snapshot_FullMethodName: true,

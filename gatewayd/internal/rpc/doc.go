@@ -1,4 +1,4 @@
-// Package edge is what every service of the etcd face shares: who the gateway
+// Package rpc is what every service of the etcd face shares: who the gateway
 // speaks for, what it has answered so far, headers, errors, limits of time, and
 // the gate that each call passes.
 //
@@ -24,4 +24,4 @@
 //
 // Watch owns one loop that follows the directory: it raises the term, and ends
 // streams that require a leader after three election timeouts without one.
-package edge
+package rpc
