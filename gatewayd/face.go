@@ -19,6 +19,7 @@ import (
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 
 	"github.com/quartet-kv/quartet/gatewayd/internal/cache"
+	"github.com/quartet-kv/quartet/gatewayd/internal/codec"
 	"github.com/quartet-kv/quartet/gatewayd/internal/console"
 	"github.com/quartet-kv/quartet/gatewayd/internal/guard"
 	"github.com/quartet-kv/quartet/gatewayd/internal/kv"
@@ -29,7 +30,6 @@ import (
 	"github.com/quartet-kv/quartet/gatewayd/internal/overview"
 	"github.com/quartet-kv/quartet/gatewayd/internal/rpc"
 	"github.com/quartet-kv/quartet/gatewayd/internal/watch"
-	"github.com/quartet-kv/quartet/gatewayd/internal/wire"
 	"github.com/quartet-kv/quartet/proto/buspb"
 	"github.com/quartet-kv/quartet/proto/gatewaypb"
 	"github.com/quartet-kv/quartet/proto/logpb"
@@ -79,7 +79,7 @@ type face struct {
 	console     *console.Console // nil unless somebody listens for it
 	news        *bus.Reader
 	server      *grpc.Server
-	codec       wire.Codec
+	codec       codec.Codec
 	self        *self
 	fronts      []*front
 	health      *health.Server
@@ -123,7 +123,7 @@ func (g *Gatewayd) newFace(id rpc.Identity) (_ *face, err error) {
 	if err := f.newWatch(g, id); err != nil {
 		return nil, err
 	}
-	f.codec = wire.NewCodec()
+	f.codec = codec.NewCodec()
 	if f.self, err = newSelf(c, f.edge, f.codec); err != nil {
 		return nil, err
 	}

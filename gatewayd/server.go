@@ -11,9 +11,9 @@ import (
 	healthpb "google.golang.org/grpc/health/grpc_health_v1"
 	"google.golang.org/grpc/keepalive"
 
+	"github.com/quartet-kv/quartet/gatewayd/internal/codec"
 	"github.com/quartet-kv/quartet/gatewayd/internal/port"
 	"github.com/quartet-kv/quartet/gatewayd/internal/rpc"
-	"github.com/quartet-kv/quartet/gatewayd/internal/wire"
 	"github.com/quartet-kv/quartet/services/clock"
 )
 
@@ -43,10 +43,10 @@ const (
 	stopGrace = time.Second
 )
 
-func newServer(c Config, e *rpc.Edge, codec wire.Codec, workers uint32) *grpc.Server {
+func newServer(c Config, e *rpc.Edge, serverCodec codec.Codec, workers uint32) *grpc.Server {
 	return grpc.NewServer(
 		grpc.Creds(port.Credentials()),
-		grpc.ForceServerCodecV2(codec),
+		grpc.ForceServerCodecV2(serverCodec),
 		grpc.UnaryInterceptor(e.Unary),
 		grpc.StreamInterceptor(e.Stream),
 		grpc.NumStreamWorkers(workers),

@@ -15,9 +15,9 @@ import (
 	"golang.org/x/net/http2"
 	"google.golang.org/grpc/test/bufconn"
 
+	"github.com/quartet-kv/quartet/gatewayd/internal/codec"
 	"github.com/quartet-kv/quartet/gatewayd/internal/port"
 	"github.com/quartet-kv/quartet/gatewayd/internal/rpc"
-	"github.com/quartet-kv/quartet/gatewayd/internal/wire"
 	"github.com/quartet-kv/quartet/services/clock"
 )
 
@@ -49,7 +49,7 @@ func speakSlowly(t *testing.T, first, says string) time.Duration {
 	const bytePause = 4 * time.Second // three tell the protocol just in time
 	l := bufconn.Listen(bufferBytes)
 	p := port.New(l, port.Config{Plain: true})
-	g, h := newServer(DefaultConfig(), &rpc.Edge{}, wire.NewCodec(), 0), newHTTPServer(http.NotFoundHandler())
+	g, h := newServer(DefaultConfig(), &rpc.Edge{}, codec.NewCodec(), 0), newHTTPServer(http.NotFoundHandler())
 	ctx, cancel := context.WithCancel(t.Context())
 	var running sync.WaitGroup
 	defer running.Wait()

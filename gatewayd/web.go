@@ -18,12 +18,12 @@ import (
 
 	"go.etcd.io/etcd/api/v3/etcdserverpb"
 
+	"github.com/quartet-kv/quartet/gatewayd/internal/codec"
 	"github.com/quartet-kv/quartet/gatewayd/internal/console"
 	"github.com/quartet-kv/quartet/gatewayd/internal/kv"
 	"github.com/quartet-kv/quartet/gatewayd/internal/members"
 	"github.com/quartet-kv/quartet/gatewayd/internal/rpc"
 	"github.com/quartet-kv/quartet/gatewayd/internal/web"
-	"github.com/quartet-kv/quartet/gatewayd/internal/wire"
 	"github.com/quartet-kv/quartet/services/daemon"
 )
 
@@ -47,7 +47,7 @@ type self struct {
 	conn     *grpc.ClientConn
 }
 
-func newSelf(c Config, e *rpc.Edge, codec wire.Codec) (*self, error) {
+func newSelf(c Config, e *rpc.Edge, serverCodec codec.Codec) (*self, error) {
 	l := bufconn.Listen(selfBytes)
 	conn, err := grpc.NewClient("passthrough:///self",
 		grpc.WithContextDialer(func(ctx context.Context, _ string) (net.Conn, error) { return l.DialContext(ctx) }),
@@ -58,7 +58,7 @@ func newSelf(c Config, e *rpc.Edge, codec wire.Codec) (*self, error) {
 	// All those callers share the connection: with a client's limit, waiting locks would
 	// keep out the Unlock.
 	c.ConcurrentStreamsMax = math.MaxUint32
-	return &self{newServer(c, e, codec, 0), l, conn}, err
+	return &self{newServer(c, e, serverCodec, 0), l, conn}, err
 }
 
 // newWeb makes the HTTP servers of the fronts that have one.

@@ -14,9 +14,9 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
+	"github.com/quartet-kv/quartet/gatewayd/internal/codec"
 	"github.com/quartet-kv/quartet/gatewayd/internal/kv"
 	"github.com/quartet-kv/quartet/gatewayd/internal/rpc"
-	"github.com/quartet-kv/quartet/gatewayd/internal/wire"
 	"github.com/quartet-kv/quartet/proto/logpb"
 	"github.com/quartet-kv/quartet/proto/storepb"
 	"github.com/quartet-kv/quartet/services/auth"
@@ -57,7 +57,7 @@ func BenchmarkEdge(b *testing.B) {
 		a.wait()
 		return store.Result{ReadResult: &storepb.ReadResult{Revision: 7}}, nil
 	}
-	server := grpc.NewServer(grpc.ForceServerCodecV2(wire.NewCodec()), grpc.UnaryInterceptor(e.Unary))
+	server := grpc.NewServer(grpc.ForceServerCodecV2(codec.NewCodec()), grpc.UnaryInterceptor(e.Unary))
 	kv.New(kv.Config{RequestBytesMax: 1 << 20, TxnOpsMax: 128, UnsentBytesMax: 1 << 30}, kv.Deps{Edge: e, Session: c, Index: c, Reader: c, Admit: admitBy(auth.New())}).Register(server)
 	lis, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {

@@ -3,14 +3,14 @@ package kv
 import (
 	"context"
 
+	"github.com/quartet-kv/quartet/gatewayd/internal/codec"
 	"github.com/quartet-kv/quartet/gatewayd/internal/rpc"
-	"github.com/quartet-kv/quartet/gatewayd/internal/wire"
 	"github.com/quartet-kv/quartet/proto/logpb"
 )
 
 // compact is checked by the store alone. A physical one waits, as long as the
 // client does, until the space can be reclaimed.
-func (s *Server) compact(ctx context.Context, r *compactRequest) (*wire.Response, error) {
+func (s *Server) compact(ctx context.Context, r *compactRequest) (*codec.Response, error) {
 	resp, err := s.propose(ctx, logpb.Command_COMPACT, r.Raw)
 	if err == nil && s.Cache != nil {
 		s.Cache.Compacted(r.Msg.Revision)

@@ -3,11 +3,11 @@ package kv
 import (
 	"context"
 
-	"github.com/quartet-kv/quartet/gatewayd/internal/wire"
+	"github.com/quartet-kv/quartet/gatewayd/internal/codec"
 	"github.com/quartet-kv/quartet/proto/logpb"
 )
 
-func (s *Server) deleteRange(ctx context.Context, r *deleteRequest) (*wire.Response, error) {
+func (s *Server) deleteRange(ctx context.Context, r *deleteRequest) (*codec.Response, error) {
 	if err := checkDelete(&r.Msg); err != nil {
 		return nil, err
 	}

@@ -9,7 +9,7 @@ import (
 
 	"go.etcd.io/etcd/api/v3/etcdserverpb"
 
-	"github.com/quartet-kv/quartet/gatewayd/internal/wire"
+	"github.com/quartet-kv/quartet/gatewayd/internal/codec"
 )
 
 // FuzzTxn decodes what a client might send as a transaction, and checks it as the
@@ -29,11 +29,11 @@ func FuzzTxn(f *testing.F) {
 			Failure: []*etcdserverpb.RequestOp{put, {Request: &etcdserverpb.RequestOp_RequestTxn{RequestTxn: txn}}},
 		}
 	}
-	codec := wire.NewCodec()
+	serverCodec := codec.NewCodec()
 	f.Fuzz(func(t *testing.T, b []byte) {
 		_ = New(Config{}, Deps{}).screenTxn(bytes.Repeat(b, 1+(1<<16)/max(len(b), 1))) // it looks at no less
 		var r txnRequest
-		if codec.Unmarshal(mem.BufferSlice{mem.SliceBuffer(b)}, &r) != nil {
+		if serverCodec.Unmarshal(mem.BufferSlice{mem.SliceBuffer(b)}, &r) != nil {
 			return
 		}
 		if checkTxn(&r.Msg, 128) != nil || checkOverlaps(&r.Msg) != nil {

@@ -10,8 +10,8 @@ import (
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 
 	"github.com/quartet-kv/quartet/gatewayd/internal/cache"
+	"github.com/quartet-kv/quartet/gatewayd/internal/codec"
 	"github.com/quartet-kv/quartet/gatewayd/internal/rpc"
-	"github.com/quartet-kv/quartet/gatewayd/internal/wire"
 	"github.com/quartet-kv/quartet/proto/logpb"
 	"github.com/quartet-kv/quartet/proto/storepb"
 	"github.com/quartet-kv/quartet/services/auth"
@@ -70,41 +70,41 @@ type Config struct {
 type Server struct {
 	Deps
 	config Config
-	unsent wire.Unsent
+	unsent codec.Unsent
 	scans  chan struct{} // one token for each large response being put together
 }
 
 // New returns the service, to be registered.
 func New(c Config, d Deps) *Server {
-	return &Server{Deps: d, config: c, unsent: wire.Unsent{BytesMax: c.UnsentBytesMax}, scans: make(chan struct{}, scansMax)}
+	return &Server{Deps: d, config: c, unsent: codec.Unsent{BytesMax: c.UnsentBytesMax}, scans: make(chan struct{}, scansMax)}
 }
 
-// Register adds the service to a server that uses wire.Codec.
+// Register adds the service to a server that uses codec.Codec.
 func (s *Server) Register(r grpc.ServiceRegistrar) {
 	const name = "etcdserverpb.KV"
-	r.RegisterService(wire.Service(name,
+	r.RegisterService(codec.Service(name,
 		[]grpc.MethodDesc{
-			wire.Unary(name, "Range", s.rangeKeys),
-			wire.Unary(name, "Put", s.put),
-			wire.Unary(name, "DeleteRange", s.deleteRange),
-			wire.Screened(name, "Txn", s.screenTxn, s.txn),
-			wire.Unary(name, "Compact", s.compact),
+			codec.Unary(name, "Range", s.rangeKeys),
+			codec.Unary(name, "Put", s.put),
+			codec.Unary(name, "DeleteRange", s.deleteRange),
+			codec.Screened(name, "Txn", s.screenTxn, s.txn),
+			codec.Unary(name, "Compact", s.compact),
 		},
-		[]grpc.StreamDesc{wire.Stream("RangeStream", s.rangeStream)},
+		[]grpc.StreamDesc{codec.Stream("RangeStream", s.rangeStream)},
 	), s)
 }
 
 // The requests as they arrive.
 type (
-	rangeRequest   = wire.Request[etcdserverpb.RangeRequest, *etcdserverpb.RangeRequest]
-	putRequest     = wire.Request[etcdserverpb.PutRequest, *etcdserverpb.PutRequest]
-	deleteRequest  = wire.Request[etcdserverpb.DeleteRangeRequest, *etcdserverpb.DeleteRangeRequest]
-	txnRequest     = wire.Request[etcdserverpb.TxnRequest, *etcdserverpb.TxnRequest]
-	compactRequest = wire.Request[etcdserverpb.CompactionRequest, *etcdserverpb.CompactionRequest]
+	rangeRequest   = codec.Request[etcdserverpb.RangeRequest, *etcdserverpb.RangeRequest]
+	putRequest     = codec.Request[etcdserverpb.PutRequest, *etcdserverpb.PutRequest]
+	deleteRequest  = codec.Request[etcdserverpb.DeleteRangeRequest, *etcdserverpb.DeleteRangeRequest]
+	txnRequest     = codec.Request[etcdserverpb.TxnRequest, *etcdserverpb.TxnRequest]
+	compactRequest = codec.Request[etcdserverpb.CompactionRequest, *etcdserverpb.CompactionRequest]
 )
 
 // propose is the way of every write.
-func (s *Server) propose(ctx context.Context, kind logpb.Command_Kind, body []byte) (*wire.Response, error) {
+func (s *Server) propose(ctx context.Context, kind logpb.Command_Kind, body []byte) (*codec.Response, error) {
 	if len(body)+commandOverheadBytes > s.config.RequestBytesMax {
 		return nil, rpctypes.ErrGRPCRequestTooLarge
 	}
@@ -126,7 +126,7 @@ func (s *Server) propose(ctx context.Context, kind logpb.Command_Kind, body []by
 const commandOverheadBytes = 2 + 1 + 4
 
 // bounded refuses the answer to a read while too many are not taken.
-func (s *Server) bounded(ctx context.Context, r *wire.Response) (*wire.Response, error) {
+func (s *Server) bounded(ctx context.Context, r *codec.Response) (*codec.Response, error) {
 	if !s.unsent.Admit(ctx, r) {
 		return nil, errs.ErrRequestTooManyRequests
 	}

@@ -8,15 +8,15 @@ import (
 
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 
+	"github.com/quartet-kv/quartet/gatewayd/internal/codec"
 	"github.com/quartet-kv/quartet/gatewayd/internal/rpc"
-	"github.com/quartet-kv/quartet/gatewayd/internal/wire"
 	"github.com/quartet-kv/quartet/proto/storepb"
 	"github.com/quartet-kv/quartet/services/auth"
 	"github.com/quartet-kv/quartet/services/kv"
 	"github.com/quartet-kv/quartet/services/store"
 )
 
-func (s *Server) rangeKeys(ctx context.Context, r *rangeRequest) (*wire.Response, error) {
+func (s *Server) rangeKeys(ctx context.Context, r *rangeRequest) (*codec.Response, error) {
 	if err := kv.CheckRange(&r.Msg); err != nil {
 		return nil, err
 	}
@@ -24,7 +24,7 @@ func (s *Server) rangeKeys(ctx context.Context, r *rangeRequest) (*wire.Response
 	if err != nil {
 		return nil, err
 	}
-	return outrunCompaction(r.Msg.Revision <= 0, func() (*wire.Response, error) { return s.readRange(ctx, r) })
+	return outrunCompaction(r.Msg.Revision <= 0, func() (*codec.Response, error) { return s.readRange(ctx, r) })
 }
 
 // overtakenMax is how often a read of the present begins anew.
@@ -32,7 +32,7 @@ const overtakenMax = 3
 
 // outrunCompaction reads again if a compaction has overtaken a read of the present. A store holds
 // nothing for its readers, but who names no revision must not be told that it is gone.
-func outrunCompaction(present bool, read func() (*wire.Response, error)) (*wire.Response, error) {
+func outrunCompaction(present bool, read func() (*codec.Response, error)) (*codec.Response, error) {
 	for range overtakenMax + 1 {
 		if r, err := read(); !present || !errors.Is(err, rpctypes.ErrGRPCCompacted) {
 			return r, err
@@ -41,7 +41,7 @@ func outrunCompaction(present bool, read func() (*wire.Response, error)) (*wire.
 	return nil, rpctypes.ErrGRPCTimeout
 }
 
-func (s *Server) readRange(ctx context.Context, r *rangeRequest) (*wire.Response, error) {
+func (s *Server) readRange(ctx context.Context, r *rangeRequest) (*codec.Response, error) {
 	limited, cancel := s.Edge.Limit(ctx)
 	defer cancel()
 	floor, err := s.floor(limited, r.Msg.Serializable)
@@ -73,7 +73,7 @@ const scansMax = 16
 
 // scan puts a large response together from chunks, without copying them. It
 // may take as long as the client waits.
-func (s *Server) scan(ctx context.Context, r *rangeRequest, floor store.Floor) (*wire.Response, error) {
+func (s *Server) scan(ctx context.Context, r *rangeRequest, floor store.Floor) (*codec.Response, error) {
 	select {
 	case s.scans <- struct{}{}:
 		defer func() { <-s.scans }()
@@ -94,7 +94,7 @@ func (s *Server) scan(ctx context.Context, r *rangeRequest, floor store.Floor) (
 	if err != nil {
 		return nil, rpc.ReadError(ctx, err)
 	}
-	return s.bounded(ctx, &wire.Response{Parts: parts, Spent: true})
+	return s.bounded(ctx, &codec.Response{Parts: parts, Spent: true})
 }
 
 func scanRequest(ctx context.Context, encoded []byte, floor store.Floor) *storepb.ScanRequest {

@@ -6,8 +6,8 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/protobuf/encoding/protowire"
 
+	"github.com/quartet-kv/quartet/gatewayd/internal/codec"
 	"github.com/quartet-kv/quartet/gatewayd/internal/rpc"
-	"github.com/quartet-kv/quartet/gatewayd/internal/wire"
 	"github.com/quartet-kv/quartet/proto/storepb"
 	"github.com/quartet-kv/quartet/services/store"
 )
@@ -78,9 +78,9 @@ func (s *Server) streamCount(ctx context.Context, r *rangeRequest, stream grpc.S
 
 // streamResponse wraps the parts of a RangeResponse into a RangeStreamResponse,
 // whose only field it is.
-func streamResponse(head, kvs, tail []byte) *wire.Response {
+func streamResponse(head, kvs, tail []byte) *codec.Response {
 	b := make([]byte, 0, 2*protowire.SizeVarint(1<<32)+len(head))
 	b = protowire.AppendTag(b, 1, protowire.BytesType)
 	b = protowire.AppendVarint(b, uint64(len(head)+len(kvs)+len(tail)))
-	return &wire.Response{Parts: [][]byte{append(b, head...), kvs, tail}}
+	return &codec.Response{Parts: [][]byte{append(b, head...), kvs, tail}}
 }

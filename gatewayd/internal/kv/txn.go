@@ -10,8 +10,8 @@ import (
 	"go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 
+	"github.com/quartet-kv/quartet/gatewayd/internal/codec"
 	"github.com/quartet-kv/quartet/gatewayd/internal/rpc"
-	"github.com/quartet-kv/quartet/gatewayd/internal/wire"
 	"github.com/quartet-kv/quartet/proto/logpb"
 	"github.com/quartet-kv/quartet/proto/storepb"
 	"github.com/quartet-kv/quartet/services/auth"
@@ -72,7 +72,7 @@ func messages(b []byte) iter.Seq2[protowire.Number, []byte] {
 	}
 }
 
-func (s *Server) txn(ctx context.Context, r *txnRequest) (*wire.Response, error) {
+func (s *Server) txn(ctx context.Context, r *txnRequest) (*codec.Response, error) {
 	if err := checkTxn(&r.Msg, s.config.TxnOpsMax); err != nil {
 		return nil, err
 	}
@@ -93,11 +93,11 @@ func (s *Server) txn(ctx context.Context, r *txnRequest) (*wire.Response, error)
 	}
 	past := func(op *etcdserverpb.RequestOp) bool { return op.GetRequestRange().Revision > 0 }
 	present := !slices.ContainsFunc(r.Msg.Success, past) && !slices.ContainsFunc(r.Msg.Failure, past)
-	return outrunCompaction(present, func() (*wire.Response, error) { return s.readTxn(ctx, r, serializable) })
+	return outrunCompaction(present, func() (*codec.Response, error) { return s.readTxn(ctx, r, serializable) })
 }
 
 // readTxn evaluates a transaction of ranges at a store, past the log.
-func (s *Server) readTxn(ctx context.Context, r *txnRequest, serializable bool) (*wire.Response, error) {
+func (s *Server) readTxn(ctx context.Context, r *txnRequest, serializable bool) (*codec.Response, error) {
 	limited, cancel := s.Edge.Limit(ctx)
 	defer cancel()
 	floor, err := s.floor(limited, serializable)

@@ -22,9 +22,9 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 
+	"github.com/quartet-kv/quartet/gatewayd/internal/codec"
 	"github.com/quartet-kv/quartet/gatewayd/internal/lease"
 	"github.com/quartet-kv/quartet/gatewayd/internal/rpc"
-	"github.com/quartet-kv/quartet/gatewayd/internal/wire"
 	"github.com/quartet-kv/quartet/proto/consensuspb"
 	"github.com/quartet-kv/quartet/proto/leasepb"
 	"github.com/quartet-kv/quartet/proto/logpb"
@@ -238,7 +238,7 @@ func start(t testing.TB, n int, patience time.Duration) *gateway {
 	g := &gateway{members: newMembers(n), circle: &circle{}}
 	e := rpc.New(rpc.Config{Directory: g.members, RequestTimeout: patience, ElectionTimeout: time.Second, Metrics: rpc.NewMetrics(nil, false)})
 	renewer := lease.NewRenewer(g.members, patience, slog.New(slog.DiscardHandler))
-	server := grpc.NewServer(grpc.ForceServerCodecV2(wire.NewCodec()), grpc.UnaryInterceptor(e.Unary), grpc.StreamInterceptor(e.Stream))
+	server := grpc.NewServer(grpc.ForceServerCodecV2(codec.NewCodec()), grpc.UnaryInterceptor(e.Unary), grpc.StreamInterceptor(e.Stream))
 	pb.RegisterLeaseServer(server, lease.New(lease.Deps{Edge: e, Session: g.circle, Index: g.circle, Reader: g.circle, Renewer: renewer, Authorize: func(context.Context, int64, bool) error { return nil }, Internal: func(context.Context) ([]int64, error) { return nil, nil }}, time.Second))
 	lis, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {

@@ -5,7 +5,7 @@ import (
 
 	"go.etcd.io/etcd/api/v3/etcdserverpb"
 
-	"github.com/quartet-kv/quartet/gatewayd/internal/wire"
+	"github.com/quartet-kv/quartet/gatewayd/internal/codec"
 )
 
 // Identity is whom the gateway speaks for in headers and member-bound calls.
@@ -27,8 +27,8 @@ func (e *Edge) Header(revision int64, term uint64) *etcdserverpb.ResponseHeader 
 }
 
 // Answer puts a complete header in front of an encoded response without one.
-func (e *Edge) Answer(revision int64, term uint64, body []byte) *wire.Response {
-	return wire.Join(e.AppendHeader(make([]byte, 0, headerBytesMax+min(len(body), wire.JoinBytesMax)), revision, term), body)
+func (e *Edge) Answer(revision int64, term uint64, body []byte) *codec.Response {
+	return codec.Join(e.AppendHeader(make([]byte, 0, headerBytesMax+min(len(body), codec.JoinBytesMax)), revision, term), body)
 }
 
 // headerBytesMax is the size of the largest encoded header field: tag, length

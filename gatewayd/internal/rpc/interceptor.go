@@ -12,7 +12,7 @@ import (
 	"go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 
-	"github.com/quartet-kv/quartet/gatewayd/internal/wire"
+	"github.com/quartet-kv/quartet/gatewayd/internal/codec"
 	"github.com/quartet-kv/quartet/proto/gatewaypb"
 	"github.com/quartet-kv/quartet/services/trace"
 )
@@ -126,7 +126,7 @@ func (e *Edge) admitLearner(ctx context.Context, method string, req any) error {
 			return nil
 		}
 	}
-	if r, ok := req.(*wire.Request[etcdserverpb.RangeRequest, *etcdserverpb.RangeRequest]); ok && r.Msg.Serializable {
+	if r, ok := req.(*codec.Request[etcdserverpb.RangeRequest, *etcdserverpb.RangeRequest]); ok && r.Msg.Serializable {
 		return nil
 	}
 	return rpctypes.ErrGRPCNotSupportedForLearner

@@ -13,7 +13,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 
-	"github.com/quartet-kv/quartet/gatewayd/internal/wire"
+	"github.com/quartet-kv/quartet/gatewayd/internal/codec"
 )
 
 // samples returns the value of each counter and gauge, and the count of each histogram. A key is the
@@ -37,8 +37,8 @@ func samples(t *testing.T, r *prometheus.Registry) map[string]float64 {
 	return all
 }
 
-func txn(success, failure []*pb.RequestOp) *wire.Request[pb.TxnRequest, *pb.TxnRequest] {
-	return &wire.Request[pb.TxnRequest, *pb.TxnRequest]{Msg: pb.TxnRequest{Success: success, Failure: failure}}
+func txn(success, failure []*pb.RequestOp) *codec.Request[pb.TxnRequest, *pb.TxnRequest] {
+	return &codec.Request[pb.TxnRequest, *pb.TxnRequest]{Msg: pb.TxnRequest{Success: success, Failure: failure}}
 }
 
 var (
@@ -50,7 +50,7 @@ func TestRequestsAreLabelledAsInEtcd(t *testing.T) {
 	const requests = "etcd_server_request_duration_seconds "
 	for _, c := range []struct {
 		method string
-		req    *wire.Request[pb.TxnRequest, *pb.TxnRequest]
+		req    *codec.Request[pb.TxnRequest, *pb.TxnRequest]
 		err    error
 		want   string
 	}{

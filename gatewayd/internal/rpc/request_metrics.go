@@ -15,7 +15,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 
-	"github.com/quartet-kv/quartet/gatewayd/internal/wire"
+	"github.com/quartet-kv/quartet/gatewayd/internal/codec"
 )
 
 // requestMetrics are etcd's metrics of particular requests. The histograms have etcd's buckets.
@@ -89,7 +89,7 @@ func (m *requestMetrics) observer(method string) (o requestObserver) {
 	case pb.KV_Txn_FullMethodName:
 		reads, writes := newBySuccess(m.requests, "ReadonlyTxn"), newBySuccess(m.requests, "Txn")
 		o.end = func(r result) {
-			if txn, ok := r.req.(*wire.Request[pb.TxnRequest, *pb.TxnRequest]); ok && onlyRanges(txn.Msg.Success) && onlyRanges(txn.Msg.Failure) {
+			if txn, ok := r.req.(*codec.Request[pb.TxnRequest, *pb.TxnRequest]); ok && onlyRanges(txn.Msg.Success) && onlyRanges(txn.Msg.Failure) {
 				reads.observe(r.err == nil, r.seconds)
 			} else {
 				writes.observe(r.processed(), r.seconds)

@@ -1,4 +1,4 @@
-// Package wire lets encoded messages pass through the gRPC server: requests
+// Package codec lets encoded messages pass through the gRPC server: requests
 // that keep the bytes they came as, and responses that are bytes already.
 //
 // A store needs a client's request as it was encoded, and answers with an
@@ -13,4 +13,4 @@
 //
 // Handlers for Requests are registered through Unary and Stream instead of the
 // generated code. To a client nothing differs.
-package wire
+package codec

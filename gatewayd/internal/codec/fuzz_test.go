@@ -1,4 +1,4 @@
-package wire_test
+package codec_test
 
 import (
 	"bytes"
@@ -9,7 +9,7 @@ import (
 
 	"go.etcd.io/etcd/api/v3/etcdserverpb"
 
-	"github.com/quartet-kv/quartet/gatewayd/internal/wire"
+	"github.com/quartet-kv/quartet/gatewayd/internal/codec"
 )
 
 // FuzzRequest: any bytes are to a Request what they are to protobuf.
@@ -37,11 +37,11 @@ func FuzzRequest(f *testing.F) {
 	})
 }
 
-func checkRequest[M any, P wire.Message[M]](t *testing.T, b []byte) {
+func checkRequest[M any, P codec.Message[M]](t *testing.T, b []byte) {
 	t.Helper()
-	var got wire.Request[M, P]
+	var got codec.Request[M, P]
 	want := P(new(M))
-	err, wantErr := wire.NewCodec().Unmarshal(split(b, len(b)/2), &got), proto.Unmarshal(b, want)
+	err, wantErr := codec.NewCodec().Unmarshal(split(b, len(b)/2), &got), proto.Unmarshal(b, want)
 	if (err == nil) != (wantErr == nil) {
 		t.Fatalf("%T of %x: %v, want %v", want, b, err, wantErr)
 	}
@@ -50,7 +50,7 @@ func checkRequest[M any, P wire.Message[M]](t *testing.T, b []byte) {
 	}
 	// What is no Request is protobuf's own.
 	plain := P(new(M))
-	if err := wire.NewCodec().Unmarshal(mem.BufferSlice{mem.SliceBuffer(b)}, plain); (err == nil) != (wantErr == nil) || !proto.Equal(plain, want) {
+	if err := codec.NewCodec().Unmarshal(mem.BufferSlice{mem.SliceBuffer(b)}, plain); (err == nil) != (wantErr == nil) || !proto.Equal(plain, want) {
 		t.Errorf("decoded %v, %v, want %v, %v", plain, err, want, wantErr)
 	}
 }

@@ -1,4 +1,4 @@
-package wire_test
+package codec_test
 
 import (
 	"bytes"
@@ -9,10 +9,10 @@ import (
 
 	"go.etcd.io/etcd/api/v3/etcdserverpb"
 
-	"github.com/quartet-kv/quartet/gatewayd/internal/wire"
+	"github.com/quartet-kv/quartet/gatewayd/internal/codec"
 )
 
-type putRequest = wire.Request[etcdserverpb.PutRequest, *etcdserverpb.PutRequest]
+type putRequest = codec.Request[etcdserverpb.PutRequest, *etcdserverpb.PutRequest]
 
 func split(b []byte, at int) mem.BufferSlice {
 	return mem.BufferSlice{mem.SliceBuffer(b[:at]), mem.SliceBuffer(b[at:])}
@@ -27,7 +27,7 @@ func TestRequestKeepsItsBytes(t *testing.T) {
 	for at := range raw {
 		var got putRequest
 		buf := bytes.Clone(raw)
-		if err := wire.NewCodec().Unmarshal(split(buf, at), &got); err != nil {
+		if err := codec.NewCodec().Unmarshal(split(buf, at), &got); err != nil {
 			t.Fatal(err)
 		}
 		clear(buf) // gRPC takes its buffers back
@@ -40,7 +40,7 @@ func TestRequestKeepsItsBytes(t *testing.T) {
 func TestMalformedRequestIsRefused(t *testing.T) {
 	raw, _ := proto.Marshal(&etcdserverpb.PutRequest{Key: []byte("key")})
 	var got putRequest
-	if err := wire.NewCodec().Unmarshal(split(raw[:len(raw)-1], 1), &got); err == nil {
+	if err := codec.NewCodec().Unmarshal(split(raw[:len(raw)-1], 1), &got); err == nil {
 		t.Fatal("a truncated message was accepted")
 	}
 }
@@ -49,8 +49,8 @@ func TestResponseIsItsPartsInOrder(t *testing.T) {
 	head, _ := proto.Marshal(&etcdserverpb.RangeResponse{Header: &etcdserverpb.ResponseHeader{Revision: 7}})
 	tail, _ := proto.Marshal(&etcdserverpb.RangeResponse{Count: 9})
 	long := bytes.Repeat(tail, 1000)
-	for _, r := range []*wire.Response{wire.Join(bytes.Clone(head), tail), wire.Join(bytes.Clone(head), long), {Parts: [][]byte{head, nil, tail}}} {
-		out, err := wire.NewCodec().Marshal(r)
+	for _, r := range []*codec.Response{codec.Join(bytes.Clone(head), tail), codec.Join(bytes.Clone(head), long), {Parts: [][]byte{head, nil, tail}}} {
+		out, err := codec.NewCodec().Marshal(r)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -66,12 +66,12 @@ func TestResponseIsItsPartsInOrder(t *testing.T) {
 
 func TestOtherMessagesAreProtobuf(t *testing.T) {
 	want := &etcdserverpb.StatusResponse{Version: "3.7.3", Leader: 5}
-	out, err := wire.NewCodec().Marshal(want)
+	out, err := codec.NewCodec().Marshal(want)
 	if err != nil {
 		t.Fatal(err)
 	}
 	var got etcdserverpb.StatusResponse
-	if err := wire.NewCodec().Unmarshal(out, &got); err != nil || !proto.Equal(&got, want) {
+	if err := codec.NewCodec().Unmarshal(out, &got); err != nil || !proto.Equal(&got, want) {
 		t.Fatalf("%v, %v", &got, err)
 	}
 }
