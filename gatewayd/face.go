@@ -249,9 +249,9 @@ func (f *face) read(ctx context.Context, serializable bool) error {
 	return f.edge.Reach(ctx, f.reader, at)
 }
 
-// listener is who hears the news: users and cache before the hub, so that who was
+// feedListener is who hears the news: users and cache before the hub, so that who was
 // told of an event can read it.
-type listener struct {
+type feedListener struct {
 	*watch.Hub
 	guard *guard.Guard
 	cache *cache.Cache
@@ -260,7 +260,7 @@ type listener struct {
 	heard int64       // and its revision
 }
 
-func (l *listener) Accept(ctx context.Context, b *buspb.Batch) error {
+func (l *feedListener) Accept(ctx context.Context, b *buspb.Batch) error {
 	l.heard = b.Revision
 	l.guard.Heard(b.AuthRevision)
 	if l.cache != nil {
@@ -271,7 +271,7 @@ func (l *listener) Accept(ctx context.Context, b *buspb.Batch) error {
 	return l.Hub.Accept(ctx, b)
 }
 
-func (l *listener) Reset(ctx context.Context, p bus.Position) error {
+func (l *feedListener) Reset(ctx context.Context, p bus.Position) error {
 	// Reads would wait for revisions that are gone, and look healthy meanwhile.
 	if floor := l.floor.Revision(); p.At.Epoch > l.epoch && p.Revision < min(floor, l.heard) {
 		return fmt.Errorf("the cluster was restored or recovered at revision %d, and this gateway has answered at %d: start it again", p.Revision, floor)
@@ -302,7 +302,7 @@ func (f *face) runCache(ctx context.Context) error {
 
 // readNews feeds the hub. A hub that has stopped is not a failure of the news.
 func (f *face) readNews(ctx context.Context) error {
-	err := f.news.Run(ctx, &listener{Hub: f.hub, guard: f.guard, cache: f.cache, floor: &f.edge.Floor})
+	err := f.news.Run(ctx, &feedListener{Hub: f.hub, guard: f.guard, cache: f.cache, floor: &f.edge.Floor})
 	if errors.Is(err, rpctypes.ErrGRPCStopped) { // the hub stops first
 		<-ctx.Done()
 	}

@@ -16,7 +16,7 @@ import (
 	"go.etcd.io/etcd/client/pkg/v3/tlsutil"
 	"go.etcd.io/etcd/client/pkg/v3/transport"
 
-	"github.com/quartet-kv/quartet/gatewayd/internal/port"
+	"github.com/quartet-kv/quartet/gatewayd/internal/listener"
 	"github.com/quartet-kv/quartet/services/daemon"
 	"github.com/quartet-kv/quartet/services/socket"
 )
@@ -117,7 +117,7 @@ type front struct {
 	metrics bool
 	// console: http is the page.
 	console bool
-	port    *port.Port
+	port    *listener.Port
 	web     *http.Server // nil without http
 }
 
@@ -159,7 +159,7 @@ func hostIP() net.IP {
 
 // open makes the port; the lines of what it does not serve are closed.
 func (f *front) open(t *TLS, log *slog.Logger) error {
-	config := port.Config{Plain: f.plain, Log: log}
+	config := listener.Config{Plain: f.plain, Log: log}
 	if f.secure {
 		var err error
 		if config.TLS, err = t.ServerConfig(); err != nil {
@@ -167,7 +167,7 @@ func (f *front) open(t *TLS, log *slog.Logger) error {
 		}
 		t.ConfigureCRLVerification(config.TLS)
 	}
-	f.port = port.New(f.Listener, config)
+	f.port = listener.New(f.Listener, config)
 	if !f.grpc {
 		f.port.GRPC.Close()
 	}

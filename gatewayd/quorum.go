@@ -7,7 +7,7 @@ import (
 
 	"go.etcd.io/etcd/api/v3/etcdserverpb"
 
-	"github.com/quartet-kv/quartet/gatewayd/internal/port"
+	"github.com/quartet-kv/quartet/gatewayd/internal/listener"
 	"github.com/quartet-kv/quartet/gatewayd/internal/rpc"
 	"github.com/quartet-kv/quartet/proto/logpb"
 	"github.com/quartet-kv/quartet/proto/storepb"
@@ -77,7 +77,7 @@ func (q *quorum) check(ctx context.Context) error {
 	if !q.lost.Load() {
 		return nil
 	}
-	port.SendAway(ctx, q.election)
+	listener.SendAway(ctx, q.election)
 	return rpc.ErrCutOff
 }
 

@@ -12,7 +12,7 @@ import (
 	"google.golang.org/grpc/keepalive"
 
 	"github.com/quartet-kv/quartet/gatewayd/internal/codec"
-	"github.com/quartet-kv/quartet/gatewayd/internal/port"
+	"github.com/quartet-kv/quartet/gatewayd/internal/listener"
 	"github.com/quartet-kv/quartet/gatewayd/internal/rpc"
 	"github.com/quartet-kv/quartet/services/clock"
 )
@@ -45,7 +45,7 @@ const (
 
 func newServer(c Config, e *rpc.Edge, serverCodec codec.Codec, workers uint32) *grpc.Server {
 	return grpc.NewServer(
-		grpc.Creds(port.Credentials()),
+		grpc.Creds(listener.Credentials()),
 		grpc.ForceServerCodecV2(serverCodec),
 		grpc.UnaryInterceptor(e.Unary),
 		grpc.StreamInterceptor(e.Stream),

@@ -16,7 +16,7 @@ import (
 	"google.golang.org/grpc/test/bufconn"
 
 	"github.com/quartet-kv/quartet/gatewayd/internal/codec"
-	"github.com/quartet-kv/quartet/gatewayd/internal/port"
+	"github.com/quartet-kv/quartet/gatewayd/internal/listener"
 	"github.com/quartet-kv/quartet/gatewayd/internal/rpc"
 	"github.com/quartet-kv/quartet/services/clock"
 )
@@ -48,7 +48,7 @@ func TestSlowClientsAreSentAway(t *testing.T) {
 func speakSlowly(t *testing.T, first, says string) time.Duration {
 	const bytePause = 4 * time.Second // three tell the protocol just in time
 	l := bufconn.Listen(bufferBytes)
-	p := port.New(l, port.Config{Plain: true})
+	p := listener.New(l, listener.Config{Plain: true})
 	g, h := newServer(DefaultConfig(), &rpc.Edge{}, codec.NewCodec(), 0), newHTTPServer(http.NotFoundHandler())
 	ctx, cancel := context.WithCancel(t.Context())
 	var running sync.WaitGroup

@@ -7,7 +7,7 @@ import (
 
 	"google.golang.org/grpc/mem"
 
-	"github.com/quartet-kv/quartet/gatewayd/internal/port"
+	"github.com/quartet-kv/quartet/gatewayd/internal/listener"
 )
 
 // unsentBytesMin is the size from which responses are counted; a stream itself takes as much.
@@ -38,7 +38,7 @@ func (u *Unsent) Admit(ctx context.Context, r *Response) bool {
 	if bytes < unsentBytesMin {
 		return true
 	}
-	conn := port.ConnContext(ctx)
+	conn := listener.ConnContext(ctx)
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	held, known := u.accounts[conn]

@@ -8,13 +8,13 @@ import (
 
 	"google.golang.org/grpc/peer"
 
-	"github.com/quartet-kv/quartet/gatewayd/internal/port"
+	"github.com/quartet-kv/quartet/gatewayd/internal/listener"
 )
 
 // newCall returns the context of a call on a new connection.
 func newCall(t *testing.T) (context.Context, net.Conn) {
 	raw, _ := net.Pipe()
-	conn, info, err := port.Credentials().ServerHandshake(raw)
+	conn, info, err := listener.Credentials().ServerHandshake(raw)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -28,7 +28,7 @@ import (
 	"github.com/quartet-kv/quartet/gatewayd/internal/cache"
 	"github.com/quartet-kv/quartet/gatewayd/internal/codec"
 	"github.com/quartet-kv/quartet/gatewayd/internal/kv"
-	"github.com/quartet-kv/quartet/gatewayd/internal/port"
+	"github.com/quartet-kv/quartet/gatewayd/internal/listener"
 	"github.com/quartet-kv/quartet/gatewayd/internal/rpc"
 	"github.com/quartet-kv/quartet/proto/buspb"
 	"github.com/quartet-kv/quartet/proto/logpb"
@@ -111,7 +111,7 @@ func startWith(t *testing.T, requestTimeout time.Duration, users *auth.State) *g
 		Scan: g.Scan, MayRead: func(context.Context, uint64, []byte, []byte) (bool, error) { return true, nil },
 	})
 	server := grpc.NewServer(grpc.ForceServerCodecV2(codec.NewCodec()), grpc.UnaryInterceptor(g.edge.Unary), grpc.StreamInterceptor(g.edge.Stream),
-		grpc.MaxSendMsgSize(math.MaxInt32), grpc.Creds(port.Credentials()))
+		grpc.MaxSendMsgSize(math.MaxInt32), grpc.Creds(listener.Credentials()))
 	kv.New(kv.Config{RequestBytesMax: requestBytesMax, TxnOpsMax: 8, UnsentBytesMax: 4 << 20}, kv.Deps{
 		Edge: g.edge, Session: g.circle, Index: g.circle, Reader: g.circle, Cache: g.cache, Admit: admitBy(users),
 		WaitCompacted: func(ctx context.Context, revision int64) error { return g.compacted(ctx, revision) },

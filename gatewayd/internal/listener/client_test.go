@@ -1,4 +1,4 @@
-package port_test
+package listener_test
 
 import (
 	"context"
@@ -13,7 +13,7 @@ import (
 
 	"net"
 
-	"github.com/quartet-kv/quartet/gatewayd/internal/port"
+	"github.com/quartet-kv/quartet/gatewayd/internal/listener"
 )
 
 // TestSendAway: later calls come by another connection, those under way go on, and a
@@ -25,10 +25,10 @@ func TestSendAway(t *testing.T) {
 	}
 	from := make(chan string, 100)
 	again := time.Duration(0)
-	server := grpc.NewServer(grpc.Creds(port.Credentials()), grpc.UnaryInterceptor(func(ctx context.Context, req any, _ *grpc.UnaryServerInfo, handler grpc.UnaryHandler) (any, error) {
+	server := grpc.NewServer(grpc.Creds(listener.Credentials()), grpc.UnaryInterceptor(func(ctx context.Context, req any, _ *grpc.UnaryServerInfo, handler grpc.UnaryHandler) (any, error) {
 		p, _ := peer.FromContext(ctx)
 		from <- p.Addr.String()
-		port.SendAway(ctx, again)
+		listener.SendAway(ctx, again)
 		return handler(ctx, req)
 	}))
 	healthpb.RegisterHealthServer(server, health.NewServer())

@@ -1,4 +1,4 @@
-package port_test
+package listener_test
 
 import (
 	"context"
@@ -18,7 +18,7 @@ import (
 	"google.golang.org/grpc/health"
 	healthpb "google.golang.org/grpc/health/grpc_health_v1"
 
-	"github.com/quartet-kv/quartet/gatewayd/internal/port"
+	"github.com/quartet-kv/quartet/gatewayd/internal/listener"
 	"github.com/quartet-kv/quartet/services/certs"
 	"github.com/quartet-kv/quartet/services/daemon"
 )
@@ -49,13 +49,13 @@ func certificate(t *testing.T) (server, client *tls.Config) {
 
 // serve runs both servers behind a port; the HTTP server answers with the
 // protocol that it was asked in.
-func serve(t *testing.T, c port.Config) (addr string) {
+func serve(t *testing.T, c listener.Config) (addr string) {
 	t.Helper()
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
 	}
-	p := port.New(l, c)
+	p := listener.New(l, c)
 	g := grpc.NewServer(grpc.Creds(daemon.Handshaken()))
 	healthpb.RegisterHealthServer(g, health.NewServer())
 	h := &http.Server{Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { io.WriteString(w, r.Proto) })}
@@ -105,7 +105,7 @@ func checkHTTP(t *testing.T, url string, client *tls.Config, http2 bool, want st
 
 func TestEveryProtocolOnOnePort(t *testing.T) {
 	server, client := certificate(t)
-	for name, c := range map[string]port.Config{"plain": {Plain: true}, "tls": {TLS: server}, "both": {TLS: server, Plain: true}} {
+	for name, c := range map[string]listener.Config{"plain": {Plain: true}, "tls": {TLS: server}, "both": {TLS: server, Plain: true}} {
 		t.Run(name, func(t *testing.T) {
 			addr := serve(t, c)
 			// A client that says nothing holds up nobody.

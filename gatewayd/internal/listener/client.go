@@ -1,4 +1,4 @@
-package port
+package listener
 
 import (
 	"context"

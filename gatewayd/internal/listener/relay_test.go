@@ -1,4 +1,4 @@
-package port_test
+package listener_test
 
 import (
 	"context"
@@ -23,7 +23,7 @@ import (
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/types/known/wrapperspb"
 
-	"github.com/quartet-kv/quartet/gatewayd/internal/port"
+	"github.com/quartet-kv/quartet/gatewayd/internal/listener"
 )
 
 // relayFixture is a TLS port with a relay, and a gRPC client that offers both h2 and http/1.1.
@@ -44,8 +44,8 @@ func newRelayFixture(t *testing.T, servesHTTP bool, onCall func(context.Context)
 		t.Fatal(err)
 	}
 	serverTLS, clientTLS := certificate(t)
-	p := port.New(l, port.Config{TLS: serverTLS})
-	g := grpc.NewServer(append(options, grpc.Creds(port.Credentials()), grpc.UnaryInterceptor(func(ctx context.Context, req any, _ *grpc.UnaryServerInfo, handler grpc.UnaryHandler) (any, error) {
+	p := listener.New(l, listener.Config{TLS: serverTLS})
+	g := grpc.NewServer(append(options, grpc.Creds(listener.Credentials()), grpc.UnaryInterceptor(func(ctx context.Context, req any, _ *grpc.UnaryServerInfo, handler grpc.UnaryHandler) (any, error) {
 		onCall(ctx)
 		return handler(ctx, req)
 	}))...)
@@ -94,7 +94,7 @@ func TestGRPCClientThatOffersHTTP1(t *testing.T) {
 			}
 			call := <-calls
 			client, _ := peer.FromContext(call)
-			if state, ok := port.TLSOf(call); !ok || !state.HandshakeComplete || !strings.HasPrefix(client.Addr.String(), "127.0.0.1:") {
+			if state, ok := listener.TLSOf(call); !ok || !state.HandshakeComplete || !strings.HasPrefix(client.Addr.String(), "127.0.0.1:") {
 				t.Errorf("the call has TLS: %t, and comes from %v", ok, client.Addr)
 			}
 			if err := f.check("missing"); status.Code(err) != codes.NotFound {
@@ -106,7 +106,7 @@ func TestGRPCClientThatOffersHTTP1(t *testing.T) {
 			}
 			f.conn.Close()
 			select {
-			case <-port.ConnContext(call).Done():
+			case <-listener.ConnContext(call).Done():
 			case <-f.ctx.Done():
 				t.Error("the gRPC server's connection outlives the client's")
 			}
@@ -143,7 +143,7 @@ func TestRelayedClientIsSentAway(t *testing.T) {
 	f := newRelayFixture(t, true, func(ctx context.Context) {
 		client, _ := peer.FromContext(ctx)
 		from <- client.Addr.String()
-		port.SendAway(ctx, 0)
+		listener.SendAway(ctx, 0)
 	})
 	for seen := map[string]bool{}; len(seen) < 3; seen[<-from] = true {
 		if err := f.check(""); err != nil {
@@ -162,13 +162,13 @@ func TestRelayClosesAConnectionThatGotAGoAwayWhileIdle(t *testing.T) {
 		return <-calls
 	}
 	first := call()
-	port.SendAway(first, 0)
-	for port.ConnContext(call()) == port.ConnContext(first) {
-		port.SendAway(first, 0)
+	listener.SendAway(first, 0)
+	for listener.ConnContext(call()) == listener.ConnContext(first) {
+		listener.SendAway(first, 0)
 	}
 	f.conn.Close()
 	select {
-	case <-port.ConnContext(first).Done():
+	case <-listener.ConnContext(first).Done():
 	case <-time.After(20 * time.Second):
 		t.Error("the gRPC server's connection outlives the client's")
 	}
@@ -191,7 +191,7 @@ func TestRelayRetriesACallThatAGoAwayOvertook(t *testing.T) {
 	for f.requests.Load() < 2 && f.ctx.Err() == nil {
 		time.Sleep(time.Millisecond)
 	}
-	port.SendAway(first, 0)
+	listener.SendAway(first, 0)
 	close(release)
 	for range 2 {
 		if err := <-results; err != nil {

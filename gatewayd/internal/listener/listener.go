@@ -1,4 +1,4 @@
-// Package port serves gRPC and plain HTTP on one listening port, with or without
+// Package listener serves gRPC and plain HTTP on one listening port, with or without
 // TLS, as etcd does.
 //
 // Without TLS the first bytes tell: "PRI" begins HTTP/2, which only gRPC clients
@@ -11,7 +11,7 @@
 // A connection is read from here until its kind is known, in a goroutine of its
 // own and for a bounded time, so that silent clients hold up nobody. Nor do many of
 // them: their number is bounded too.
-package port
+package listener
 
 import (
 	"context"
