@@ -13,7 +13,7 @@ import (
 
 	"go.etcd.io/etcd/client/pkg/v3/tlsutil"
 
-	"github.com/quartet-kv/quartet/gatewayd/internal/guard"
+	"github.com/quartet-kv/quartet/gatewayd/internal/authn"
 	"github.com/quartet-kv/quartet/services/budget"
 )
 
@@ -78,7 +78,7 @@ type Config struct {
 	AuthToken    string
 	AuthTokenTTL time.Duration
 	BcryptCost   int
-	jwt          *guard.JWT // read by Validate
+	jwt          *authn.JWT // read by Validate
 
 	// ConnectionAgeMax is when a client's connection is to be replaced by another,
 	// so that clients behind a load balancer spread over gateways that are added;
@@ -190,7 +190,7 @@ func (c *Config) Validate() error {
 		all = append(all, err)
 	}
 	var err error
-	if c.jwt, err = guard.ParseTokens(c.AuthToken); err != nil {
+	if c.jwt, err = authn.ParseTokens(c.AuthToken); err != nil {
 		refuse("auth-token", c.AuthToken, err.Error())
 	}
 	if c.BcryptCost < bcrypt.MinCost || c.BcryptCost > bcrypt.MaxCost {

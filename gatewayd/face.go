@@ -18,10 +18,10 @@ import (
 	"go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 
+	"github.com/quartet-kv/quartet/gatewayd/internal/authn"
 	"github.com/quartet-kv/quartet/gatewayd/internal/cache"
 	"github.com/quartet-kv/quartet/gatewayd/internal/codec"
 	"github.com/quartet-kv/quartet/gatewayd/internal/console"
-	"github.com/quartet-kv/quartet/gatewayd/internal/guard"
 	"github.com/quartet-kv/quartet/gatewayd/internal/kv"
 	"github.com/quartet-kv/quartet/gatewayd/internal/lease"
 	"github.com/quartet-kv/quartet/gatewayd/internal/locks"
@@ -71,7 +71,7 @@ type face struct {
 	listedOnce  sync.Once
 	edge        *rpc.Edge
 	maintenance *maintenance.Server
-	guard       *guard.Guard
+	guard       *authn.Guard
 	hub         *watch.Hub
 	cache       *cache.Cache // nil without a budget
 	members     *members.Server
@@ -109,9 +109,9 @@ func (g *Gatewayd) newFace(id rpc.Identity) (_ *face, err error) {
 	f.proposals = &proposals{Session: f.session, quorum: f.quorum}
 	f.index = &indexes{consensus.NewReadIndexer(g.directory, g.log), f.quorum}
 	f.reader = store.NewReader(store.ReaderConfig{Prefer: id.MemberID}, g.directory, g.log)
-	f.guard = guard.New(guard.Config{
+	f.guard = authn.New(authn.Config{
 		JWT: c.jwt, TokenTTL: c.AuthTokenTTL, BcryptCost: c.BcryptCost, CertNames: c.TLS.ClientCertAuth,
-	}, guard.Deps{Edge: f.edge, Session: f.proposals, Index: f.index, Reader: f.reader, Stores: guard.AllStores{Directory: g.directory}, Log: g.log})
+	}, authn.Deps{Edge: f.edge, Session: f.proposals, Index: f.index, Reader: f.reader, Stores: authn.AllStores{Directory: g.directory}, Log: g.log})
 	f.maintenance = maintenance.New(maintenance.Deps{
 		Edge: f.edge, Directory: g.directory, Reader: f.reader, Session: f.proposals, Index: f.index, Version: Version, StorageVersion: StorageVersion,
 	})
@@ -253,7 +253,7 @@ func (f *face) read(ctx context.Context, serializable bool) error {
 // told of an event can read it.
 type feedListener struct {
 	*watch.Hub
-	guard *guard.Guard
+	guard *authn.Guard
 	cache *cache.Cache
 	floor *rpc.Floor
 	epoch logid.Epoch // of the last news,

@@ -1,4 +1,4 @@
-package guard
+package authn
 
 // level is what a gateway asks of a caller before the call.
 type level int

@@ -1,4 +1,4 @@
-// Package guard finds out who calls and what they may, and is etcd's Auth service.
+// Package authn finds out who calls and what they may, and is etcd's Auth service.
 //
 // Who may do what is part of the state: stores check every command and every read
 // of keys by it (services/auth). A gateway has a copy, for what only a gateway sees:
@@ -15,7 +15,7 @@
 //
 // As in etcd, each use extends a token by the TTL. The gateway keeps the extended expiry in
 // memory and shares it with the other gateways (extend.go). A JWT is never extended.
-package guard
+package authn
 
 import (
 	"context"

@@ -1,4 +1,4 @@
-package guard
+package authn
 
 import (
 	"context"
