@@ -20,10 +20,10 @@ import (
 
 	"github.com/quartet-kv/quartet/gatewayd/internal/codec"
 	"github.com/quartet-kv/quartet/gatewayd/internal/console"
+	"github.com/quartet-kv/quartet/gatewayd/internal/httpapi"
 	"github.com/quartet-kv/quartet/gatewayd/internal/kv"
 	"github.com/quartet-kv/quartet/gatewayd/internal/members"
 	"github.com/quartet-kv/quartet/gatewayd/internal/rpc"
-	"github.com/quartet-kv/quartet/gatewayd/internal/web"
 	"github.com/quartet-kv/quartet/services/daemon"
 )
 
@@ -67,13 +67,13 @@ func (f *face) newWeb(g *Gatewayd) error {
 	if gatherer == nil {
 		gatherer = prometheus.NewRegistry()
 	}
-	deps := web.Deps{
+	deps := httpapi.Deps{
 		Conn:       f.self.conn,
 		Health:     &healthChecks{f: f, metrics: newHealthMetrics(g.deps.Metrics)},
 		Metrics:    promhttp.InstrumentMetricHandler(g.deps.Metrics, promhttp.HandlerFor(daemon.WithEtcdNames(gatherer), promhttp.HandlerOpts{})),
 		NamesUsers: func() bool { return g.config.TLS.ClientCertAuth && f.guard.Enabled() },
 	}
-	all, err := web.New(web.Config{
+	all, err := httpapi.New(httpapi.Config{
 		WithoutJSON: g.config.WithoutJSON, Profiles: g.config.Profiles,
 		BodyBytesMax:   4*int64(g.config.RequestBytesMax+requestOverheadBytes)/3 + requestOverheadBytes, // base64
 		BodyObjectsMax: 1 + 2*kv.OpsInAllMax(g.config.TxnOpsMax),
@@ -90,7 +90,7 @@ func (f *face) newWeb(g *Gatewayd) error {
 		handler := all
 		switch {
 		case front.metrics:
-			handler = web.NewMetrics(deps)
+			handler = httpapi.NewMetrics(deps)
 		case front.console:
 			if f.console == nil {
 				f.console = console.New(console.Deps{
@@ -141,7 +141,7 @@ func (f *face) stopWeb(ctx context.Context) {
 	}
 }
 
-// healthChecks implements web.Checker.
+// healthChecks implements httpapi.Checker.
 type healthChecks struct {
 	f       *face
 	metrics *healthMetrics

@@ -1,10 +1,10 @@
-// Package web is etcd's HTTP face: the API as JSON under /v3 (and /v3beta), health
+// Package httpapi is etcd's HTTP face: the API as JSON under /v3 (and /v3beta), health
 // checks, versions and metrics.
 //
 // A JSON request becomes a gRPC call to the gateway's own server, through the
 // mapping that etcd generates from its protocol, so limits, permissions and errors
 // are those of gRPC. What this package adds is what etcd's server adds around it.
-package web
+package httpapi
 
 import (
 	"encoding/json"
