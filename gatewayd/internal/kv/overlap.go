@@ -4,7 +4,7 @@ import (
 	"go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 
-	"github.com/quartet-kv/quartet/gatewayd/internal/watch/interval"
+	"github.com/quartet-kv/quartet/gatewayd/internal/interval"
 )
 
 // checkOverlaps refuses a transaction in one branch of which a key would be put

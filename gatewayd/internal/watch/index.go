@@ -1,6 +1,6 @@
 package watch
 
-import "github.com/quartet-kv/quartet/gatewayd/internal/watch/interval"
+import "github.com/quartet-kv/quartet/gatewayd/internal/interval"
 
 // span is what a watcher watches: one key, or [key, end), or [key, ∞).
 type span struct {

@@ -7,7 +7,7 @@ import (
 
 	"pgregory.net/rapid"
 
-	"github.com/quartet-kv/quartet/gatewayd/internal/watch/interval"
+	"github.com/quartet-kv/quartet/gatewayd/internal/interval"
 )
 
 type span struct{ lo, hi string }
