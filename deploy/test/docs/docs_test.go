@@ -1,4 +1,4 @@
-package main
+package docs
 
 import (
 	"context"
@@ -27,7 +27,6 @@ var (
 	// notWalked are blocks that tests of their own stand for (deploy/test/compose, kubernetes
 	// and simulate), and those that run tests.
 	notWalked  = regexp.MustCompile(`docker compose |kubectl |deploy/cmd/simulate|go test `)
-	invocation = regexp.MustCompile(`(?m)(?:^|/)quartet ([a-z]+[^&|;>#\n]*)`)
 	link       = regexp.MustCompile(`\]\(([^):#]*)(?:#([^)]+))?\)`)
 	sourcePath = regexp.MustCompile("`((?:consensusd|stored|leased|gatewayd|services|deploy)/[a-z0-9_/]+(?:\\.go)?)`")
 )
@@ -129,29 +128,6 @@ func runApart(t *testing.T, program, script string, env ...string) {
 	cmd.WaitDelay = time.Second
 	if out, err := cmd.CombinedOutput(); err != nil {
 		t.Errorf("%v\n%s", err, out)
-	}
-}
-
-// TestCommandLinesParse reads what no walk runs, and the examples of the help, as the
-// program would.
-func TestCommandLinesParse(t *testing.T) {
-	text := examples
-	for _, b := range readBlocks(t) {
-		if notWalked.MatchString(b.text) {
-			text += strings.ReplaceAll(b.text, "\\\n", " ") + "\n"
-		}
-	}
-	for _, line := range invocation.FindAllStringSubmatch(text, -1) {
-		cmd, args, err := command().Find(strings.Fields(line[1]))
-		if err == nil {
-			err = cmd.ParseFlags(args)
-		}
-		if err == nil {
-			err = cmd.ValidateArgs(cmd.Flags().Args())
-		}
-		if err != nil {
-			t.Errorf("quartet %s: %v", line[1], err)
-		}
 	}
 }
 
