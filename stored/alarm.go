@@ -14,20 +14,20 @@ import (
 	"github.com/quartet-kv/quartet/services/errs"
 	"github.com/quartet-kv/quartet/services/session"
 	"github.com/quartet-kv/quartet/stored/internal/diskspace"
+	"github.com/quartet-kv/quartet/stored/internal/quota"
 	"github.com/quartet-kv/quartet/stored/internal/row"
-	"github.com/quartet-kv/quartet/stored/internal/space"
 )
 
 // announceMax bounds one try to put an alarm into the log.
 const announceMax = 10 * time.Second
 
 // monitor watches the space of a life's store.
-func (s *Stored) monitor(l *life) *space.Monitor {
-	c := space.Config{QuotaBytes: s.config.QuotaBytes, ReserveBytes: s.config.DiskReserveBytes, KeepAlarm: s.config.KeepAlarm}
+func (s *Stored) monitor(l *life) *quota.Monitor {
+	c := quota.Config{QuotaBytes: s.config.QuotaBytes, ReserveBytes: s.config.DiskReserveBytes, KeepAlarm: s.config.KeepAlarm}
 	if s.config.Engine == EngineMemory {
 		c.ReserveBytes = 0
 	}
-	return &space.Monitor{
+	return &quota.Monitor{
 		Config: c, Clock: s.deps.Clock, Log: s.log, Data: l.state.RetainedBytes,
 		Delay: l.hub.SetDelay,
 		Free:  func() (int64, error) { return diskspace.Free(s.config.DataDir) },

@@ -11,7 +11,7 @@ import (
 
 	"github.com/quartet-kv/quartet/proto/storepb"
 	"github.com/quartet-kv/quartet/services/clock"
-	"github.com/quartet-kv/quartet/stored/internal/compare"
+	"github.com/quartet-kv/quartet/stored/internal/hashcheck"
 	"github.com/quartet-kv/quartet/stored/internal/mvcc"
 	"github.com/quartet-kv/quartet/stored/internal/rowstore"
 )
@@ -99,21 +99,21 @@ func (s *Stored) toldToRefill(ctx context.Context, f *fence, note *fenceNote) (b
 const compareTimeout = 30 * time.Second
 
 // comparer compares a life's store with the others'.
-func (s *Stored) comparer(l *life) *compare.Comparer {
-	return &compare.Comparer{
+func (s *Stored) comparer(l *life) *hashcheck.Comparer {
+	return &hashcheck.Comparer{
 		ChainEvery: s.config.CompareInterval, KeysEvery: s.config.CompareKeysInterval, Clock: s.deps.Clock, Log: s.log,
-		Own: func(ctx context.Context, keys bool) (compare.Answer, error) {
+		Own: func(ctx context.Context, keys bool) (hashcheck.Answer, error) {
 			h, err := l.reads.Hash(ctx, &storepb.HashRequest{ChainOnly: !keys})
 			return answer(h, keys), err
 		},
-		Others: func(ctx context.Context, revision int64, keys bool) ([]compare.Answer, int, error) {
+		Others: func(ctx context.Context, revision int64, keys bool) ([]hashcheck.Answer, int, error) {
 			peers, cluster, err := s.filler.Peers(ctx)
 			if err != nil {
 				return nil, 0, err
 			}
 			ctx, cancel := context.WithTimeout(ctx, compareTimeout)
 			defer cancel()
-			var all []compare.Answer
+			var all []hashcheck.Answer
 			for _, p := range peers {
 				h, err := p.Client.Hash(ctx, &storepb.HashRequest{Revision: revision, ChainOnly: !keys})
 				if err == nil { // else it is behind, or has compacted the revision
@@ -129,9 +129,9 @@ func (s *Stored) comparer(l *life) *compare.Comparer {
 	}
 }
 
-func answer(h *storepb.HashResponse, keys bool) compare.Answer {
+func answer(h *storepb.HashResponse, keys bool) hashcheck.Answer {
 	if keys {
-		return compare.Answer{Epoch: h.GetEpoch(), Revision: h.GetHashRevision(), Compact: h.GetCompactRevision(), Hash: uint64(h.GetHash())}
+		return hashcheck.Answer{Epoch: h.GetEpoch(), Revision: h.GetHashRevision(), Compact: h.GetCompactRevision(), Hash: uint64(h.GetHash())}
 	}
-	return compare.Answer{Epoch: h.GetEpoch(), Revision: h.GetHashRevision(), Hash: h.GetChain()}
+	return hashcheck.Answer{Epoch: h.GetEpoch(), Revision: h.GetHashRevision(), Hash: h.GetChain()}
 }

@@ -11,17 +11,17 @@ import (
 	"github.com/quartet-kv/quartet/services/keyspace"
 	"github.com/quartet-kv/quartet/stored/internal/apply"
 	"github.com/quartet-kv/quartet/stored/internal/compact"
-	"github.com/quartet-kv/quartet/stored/internal/compare"
 	"github.com/quartet-kv/quartet/stored/internal/engine"
 	"github.com/quartet-kv/quartet/stored/internal/export"
-	"github.com/quartet-kv/quartet/stored/internal/leases"
+	"github.com/quartet-kv/quartet/stored/internal/hashcheck"
+	"github.com/quartet-kv/quartet/stored/internal/leasefeed"
 	"github.com/quartet-kv/quartet/stored/internal/mvcc"
 	"github.com/quartet-kv/quartet/stored/internal/outcome"
 	"github.com/quartet-kv/quartet/stored/internal/pipeline"
 	"github.com/quartet-kv/quartet/stored/internal/publish"
+	"github.com/quartet-kv/quartet/stored/internal/quota"
 	"github.com/quartet-kv/quartet/stored/internal/read"
 	"github.com/quartet-kv/quartet/stored/internal/rowstore"
-	"github.com/quartet-kv/quartet/stored/internal/space"
 )
 
 // rewriteFreeBytes is the free disk space below which no segment is rewritten. The Raft log and the
@@ -37,13 +37,13 @@ type life struct {
 	hub      *outcome.Hub
 	pipeline *pipeline.Pipeline
 	publish  *publish.Publisher
-	leases   *leases.Feed
+	leases   *leasefeed.Feed
 	compact  *compact.Compactor
 	reads    *read.Server
 	exports  *export.Server
 	pins     *export.Pins
-	space    *space.Monitor
-	compare  *compare.Comparer
+	space    *quota.Monitor
+	compare  *hashcheck.Comparer
 	scrubber *scrubber
 	start    mvcc.View
 
@@ -77,7 +77,7 @@ func (s *Stored) newLife(rows *rowstore.Store) (*life, error) {
 		Revision: start.Revision, CompactRevision: start.Compact, AuthRevision: l.state.Auth().Version, RaftTerm: uint64(start.Term),
 	})
 	l.publish = &publish.Publisher{Ring: ring, Bus: deps.Bus, Clock: deps.Clock, Log: deps.Log, Batches: m.published, Failed: m.publishFailed}
-	l.leases = leases.NewFeed(l.state)
+	l.leases = leasefeed.NewFeed(l.state)
 	l.reads = read.NewServer(l.state, deps.Log, read.Metrics{
 		Reads: m.reads, Scans: m.scans, Histories: m.histories, Ranges: m.ranges, Txns: m.txns, Waiting: m.readsWaiting,
 	})

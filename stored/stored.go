@@ -36,9 +36,9 @@ import (
 	"github.com/quartet-kv/quartet/services/clock"
 	"github.com/quartet-kv/quartet/services/dial"
 	"github.com/quartet-kv/quartet/services/errs"
-	"github.com/quartet-kv/quartet/stored/internal/compare"
 	"github.com/quartet-kv/quartet/stored/internal/engine"
 	"github.com/quartet-kv/quartet/stored/internal/fill"
+	"github.com/quartet-kv/quartet/stored/internal/hashcheck"
 	"github.com/quartet-kv/quartet/stored/internal/rowstore"
 )
 
@@ -188,7 +188,7 @@ func (s *Stored) live(ctx context.Context) (*rowstore.Store, error) {
 	if l != nil {
 		err = l.run(ctx)
 	}
-	corrupt := errors.Is(err, engine.ErrCorrupt) || errors.Is(err, compare.ErrDiverged)
+	corrupt := errors.Is(err, engine.ErrCorrupt) || errors.Is(err, hashcheck.ErrDiverged)
 	if !corrupt && (errors.Is(err, rowstore.ErrIndex) || errors.Is(err, errSlowStart)) {
 		s.life.Store(nil)
 		if errors.Is(err, errDisk) { // the old engine may still write to its directory, so the next start rebuilds

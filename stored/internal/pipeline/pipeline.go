@@ -18,7 +18,7 @@ import (
 	"github.com/quartet-kv/quartet/services/trace"
 	"github.com/quartet-kv/quartet/stored/internal/apply"
 	"github.com/quartet-kv/quartet/stored/internal/engine"
-	"github.com/quartet-kv/quartet/stored/internal/leases"
+	"github.com/quartet-kv/quartet/stored/internal/leasefeed"
 	"github.com/quartet-kv/quartet/stored/internal/mvcc"
 	"github.com/quartet-kv/quartet/stored/internal/outcome"
 	"github.com/quartet-kv/quartet/stored/internal/publish"
@@ -63,7 +63,7 @@ type Deps struct {
 	Machine *apply.Machine
 	Hub     *outcome.Hub
 	Ring    *publish.Ring
-	Leases  *leases.Feed
+	Leases  *leasefeed.Feed
 	// Synced is called after each checkpoint, before WaitSynced returns.
 	Synced  func(engine.Position)
 	Metrics Metrics

@@ -21,7 +21,7 @@ import (
 	"github.com/quartet-kv/quartet/services/store/storetest"
 	"github.com/quartet-kv/quartet/stored/internal/apply"
 	"github.com/quartet-kv/quartet/stored/internal/engine"
-	"github.com/quartet-kv/quartet/stored/internal/leases"
+	"github.com/quartet-kv/quartet/stored/internal/leasefeed"
 	"github.com/quartet-kv/quartet/stored/internal/mvcc"
 	"github.com/quartet-kv/quartet/stored/internal/outcome"
 	"github.com/quartet-kv/quartet/stored/internal/publish"
@@ -39,7 +39,7 @@ func applying(t *testing.T, disk *rowstoretest.Disk, syncBytes int64) (p *Pipeli
 	}
 	n, seconds := prometheus.NewGauge(prometheus.GaugeOpts{}), prometheus.ObserverFunc(func(float64) {})
 	p = New(Config{SyncEvery: syncEvery, SyncBytes: syncBytes}, Deps{
-		Clock: clock.Real(), State: state, Machine: machine, Leases: leases.NewFeed(state), Synced: func(engine.Position) {},
+		Clock: clock.Real(), State: state, Machine: machine, Leases: leasefeed.NewFeed(state), Synced: func(engine.Position) {},
 		Hub: outcome.NewHub(0, nil, outcome.Metrics{Bytes: n}), Ring: publish.NewRing(1<<20, &buspb.Batch{At: logid.ID{}.Proto()}),
 		Metrics: Metrics{
 			Entries: n, Commands: n, Revisions: n, Puts: n, Deletes: n, Ranges: n, Txns: n, Applied: n, Synced: n, Revision: n,

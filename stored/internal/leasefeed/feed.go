@@ -1,4 +1,4 @@
-// Package leases feeds lessors: every lease record as of a position, then each
+// Package leasefeed feeds lessors: every lease record as of a position, then each
 // change after it, in order. A lessor keeps time for what it was told and has
 // nothing else to go by, so a feed that cannot keep up ends rather than leave
 // something out.
@@ -6,7 +6,7 @@
 // A subscriber is registered between two batches of entries, at a known stamp;
 // its records are read from the row store at that stamp, while the changes after it
 // gather.
-package leases
+package leasefeed
 
 import (
 	"context"

@@ -1,4 +1,4 @@
-// Package compare finds a store whose state is not that of the others.
+// Package hashcheck finds a store whose state is not that of the others.
 //
 // Every revision has a hash that is chained from the one before and covers what it
 // wrote, so two stores that agree on the latest revision that both have agree on
@@ -8,7 +8,7 @@
 //
 // Each store asks the others and judges itself: the odd one out against a majority of
 // all members has diverged. Where no majority agrees, nobody can say who is right.
-package compare
+package hashcheck
 
 import (
 	"context"

@@ -1,4 +1,4 @@
-// Package space watches what a store takes and what its disk has left, and raises
+// Package quota watches what a store takes and what its disk has left, and raises
 // and lowers the store's NOSPACE alarm.
 //
 // Shortly before the quota writers are slowed down, so that a compaction has time to come
@@ -7,7 +7,7 @@
 // store, so it is refused while all is well. Deletes and compactions go on. An alarm
 // that this store raised is lowered when there is room again, with a margin, unless
 // that is left to people. It is lowered only after disarmGrace.
-package space
+package quota
 
 import (
 	"context"

@@ -1,4 +1,4 @@
-package leases
+package leasefeed
 
 import (
 	"testing"
