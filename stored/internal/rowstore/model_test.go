@@ -17,9 +17,9 @@ import (
 	"github.com/quartet-kv/quartet/services/kv"
 	"github.com/quartet-kv/quartet/stored/internal/engine"
 	"github.com/quartet-kv/quartet/stored/internal/engine/badger"
+	"github.com/quartet-kv/quartet/stored/internal/engine/longkey"
 	"github.com/quartet-kv/quartet/stored/internal/engine/memory"
 	"github.com/quartet-kv/quartet/stored/internal/engine/pebble"
-	"github.com/quartet-kv/quartet/stored/internal/longkey"
 	"github.com/quartet-kv/quartet/stored/internal/row"
 )
 

@@ -39,7 +39,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"github.com/quartet-kv/quartet/stored/internal/engine"
-	"github.com/quartet-kv/quartet/stored/internal/guard"
+	"github.com/quartet-kv/quartet/stored/internal/engine/safeclose"
 )
 
 // Config is the memory profile.
@@ -136,7 +136,7 @@ func Open(dir string, c Config, log *slog.Logger) (engine.Engine, error) {
 	if err != nil {
 		return nil, errors.Join(err, db.Close())
 	}
-	return guard.New(e), nil
+	return safeclose.New(e), nil
 }
 
 // readSynced returns where the last Sync stood, if the tables are those that it saw or later

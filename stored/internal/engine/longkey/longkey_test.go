@@ -12,7 +12,7 @@ import (
 	"github.com/quartet-kv/quartet/stored/internal/engine"
 	"github.com/quartet-kv/quartet/stored/internal/engine/enginetest"
 	"github.com/quartet-kv/quartet/stored/internal/engine/memory"
-	"github.com/quartet-kv/quartet/stored/internal/guard"
+	"github.com/quartet-kv/quartet/stored/internal/engine/safeclose"
 )
 
 // shortened is an engine that indexes all keys of more than one byte as long ones. It keeps the whole
@@ -71,7 +71,7 @@ func (d disk) Open(t testing.TB) engine.Engine {
 	if err != nil {
 		t.Fatal(err)
 	}
-	return guard.New(shortened{e, limits{head: 1, group: 256 << 10}, d.whole})
+	return safeclose.New(shortened{e, limits{head: 1, group: 256 << 10}, d.whole})
 }
 
 func TestEngineOfLongKeys(t *testing.T) {

@@ -1,4 +1,4 @@
-// Package guard lets an engine be closed under its readers. A store stops while
+// Package safeclose lets an engine be closed under its readers. A store stops while
 // calls are being served: a scan may stand in the middle of its range, waiting
 // for a slow client. An engine wants its iterators closed before it is; here they
 // are, and whoever uses one afterwards is told engine.ErrClosed.
@@ -6,7 +6,7 @@
 // Locks: an iterator's own mutex is taken for each step, and by Close; the
 // engine's is held for reading by each Get, and for writing by Close. An
 // iterator's is never held while the engine's is taken.
-package guard
+package safeclose
 
 import (
 	"sync"

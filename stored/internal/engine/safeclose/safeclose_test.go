@@ -1,4 +1,4 @@
-package guard_test
+package safeclose_test
 
 import (
 	"errors"
@@ -7,7 +7,7 @@ import (
 	"github.com/quartet-kv/quartet/stored/internal/engine"
 	"github.com/quartet-kv/quartet/stored/internal/engine/enginetest"
 	"github.com/quartet-kv/quartet/stored/internal/engine/memory"
-	"github.com/quartet-kv/quartet/stored/internal/guard"
+	"github.com/quartet-kv/quartet/stored/internal/engine/safeclose"
 )
 
 type disk struct{ *memory.Disk }
@@ -17,7 +17,7 @@ func (d disk) Open(t testing.TB) engine.Engine {
 	if err != nil {
 		t.Fatal(err)
 	}
-	return guard.New(e)
+	return safeclose.New(e)
 }
 
 func TestGuardedEngineIsAnEngine(t *testing.T) {
@@ -25,7 +25,7 @@ func TestGuardedEngineIsAnEngine(t *testing.T) {
 }
 
 func TestCloseEndsIterators(t *testing.T) {
-	e := guard.New(memory.New())
+	e := safeclose.New(memory.New())
 	rows := []engine.Row{{Key: []byte("a"), Value: []byte("1"), Stamp: 1}, {Key: []byte("b"), Value: []byte("2"), Stamp: 1}}
 	if err := e.Commit(engine.Position{Stamp: 1}, rows); err != nil {
 		t.Fatal(err)
