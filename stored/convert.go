@@ -12,10 +12,10 @@ import (
 	"github.com/quartet-kv/quartet/services/progress"
 	"github.com/quartet-kv/quartet/stored/internal/apply"
 	"github.com/quartet-kv/quartet/stored/internal/engine"
-	"github.com/quartet-kv/quartet/stored/internal/export"
 	"github.com/quartet-kv/quartet/stored/internal/mvcc"
 	"github.com/quartet-kv/quartet/stored/internal/row"
 	"github.com/quartet-kv/quartet/stored/internal/rowstore"
+	"github.com/quartet-kv/quartet/stored/internal/transfer"
 )
 
 // stepConvert is how Convert reports the rebuild of the index in the new engine.
@@ -195,12 +195,12 @@ func (i *StoreInfo) count(r *engine.Row, newest bool) (err error) {
 }
 
 // stateOf is the state that a store stands at.
-func stateOf(e engine.Reader) (*export.Rows, StoreInfo, error) {
+func stateOf(e engine.Reader) (*transfer.Rows, StoreInfo, error) {
 	view, floor, err := standing(e)
 	if err != nil {
 		return nil, StoreInfo{}, err
 	}
-	rows := export.NewRows(e, view.Stamp, floor, view.Compact)
+	rows := transfer.NewRows(e, view.Stamp, floor, view.Compact)
 	rows.ExpectKeys(view.Keys)
 	return rows, infoOf(&view), nil
 }
@@ -226,10 +226,10 @@ func standing(e engine.Reader) (view mvcc.View, floor engine.Stamp, err error) {
 }
 
 // inRuns returns rows as rowstore.Store.Load takes them.
-func inRuns(rows *export.Rows) engine.Rows {
+func inRuns(rows *transfer.Rows) engine.Rows {
 	return func() ([]engine.Row, error) {
 		var run []engine.Row
-		for size := 0; size < export.ChunkBytes && rows.Next(); {
+		for size := 0; size < transfer.ChunkBytes && rows.Next(); {
 			r := rows.Row()
 			run, size = append(run, r), size+len(r.Key)+len(r.Value)
 		}

@@ -10,8 +10,8 @@ import (
 	"github.com/quartet-kv/quartet/services/errs"
 	"github.com/quartet-kv/quartet/services/logid"
 	"github.com/quartet-kv/quartet/stored/internal/engine"
-	"github.com/quartet-kv/quartet/stored/internal/fill"
 	"github.com/quartet-kv/quartet/stored/internal/rowstore"
+	"github.com/quartet-kv/quartet/stored/internal/transfer"
 )
 
 // refillPause is how long a store waits before it looks for a source again.
@@ -81,4 +81,4 @@ func (s *Stored) fillOnce(ctx context.Context) (*rowstore.Store, error) {
 	return e, nil
 }
 
-var _ engine.Rows = (*fill.Copy)(nil).Rows
+var _ engine.Rows = (*transfer.Copy)(nil).Rows

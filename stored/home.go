@@ -18,8 +18,8 @@ import (
 	"github.com/quartet-kv/quartet/stored/internal/engine/badger"
 	"github.com/quartet-kv/quartet/stored/internal/engine/memory"
 	"github.com/quartet-kv/quartet/stored/internal/engine/pebble"
-	"github.com/quartet-kv/quartet/stored/internal/fill"
 	"github.com/quartet-kv/quartet/stored/internal/rowstore"
+	"github.com/quartet-kv/quartet/stored/internal/transfer"
 )
 
 // errNoRoom is returned for a state that the disk cannot hold.
@@ -365,7 +365,7 @@ func (h home) putAside() error {
 }
 
 // load replaces the store with the state of another one, and opens it.
-func (h home) load(c *fill.Copy, proceed func(done, total int64) error) (*rowstore.Store, error) {
+func (h home) load(c *transfer.Copy, proceed func(done, total int64) error) (*rowstore.Store, error) {
 	if err := h.makeRoom(loadBytes(c.Bytes)); err != nil {
 		return nil, err
 	}

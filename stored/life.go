@@ -12,7 +12,6 @@ import (
 	"github.com/quartet-kv/quartet/stored/internal/apply"
 	"github.com/quartet-kv/quartet/stored/internal/compact"
 	"github.com/quartet-kv/quartet/stored/internal/engine"
-	"github.com/quartet-kv/quartet/stored/internal/export"
 	"github.com/quartet-kv/quartet/stored/internal/hashcheck"
 	"github.com/quartet-kv/quartet/stored/internal/leasefeed"
 	"github.com/quartet-kv/quartet/stored/internal/mvcc"
@@ -22,6 +21,7 @@ import (
 	"github.com/quartet-kv/quartet/stored/internal/quota"
 	"github.com/quartet-kv/quartet/stored/internal/read"
 	"github.com/quartet-kv/quartet/stored/internal/rowstore"
+	"github.com/quartet-kv/quartet/stored/internal/transfer"
 )
 
 // rewriteFreeBytes is the free disk space below which no segment is rewritten. The Raft log and the
@@ -40,8 +40,8 @@ type life struct {
 	leases   *leasefeed.Feed
 	compact  *compact.Compactor
 	reads    *read.Server
-	exports  *export.Server
-	pins     *export.Pins
+	exports  *transfer.Server
+	pins     *transfer.Pins
 	space    *quota.Monitor
 	compare  *hashcheck.Comparer
 	scrubber *scrubber
@@ -99,8 +99,8 @@ func (s *Stored) newLife(rows *rowstore.Store) (*life, error) {
 		},
 	})
 	machine.Observe = m.commandSeconds.observe
-	l.pins = export.NewPins(deps.Clock)
-	l.exports = export.NewServer(l.state, l.pins, l.pipeline.WaitSynced, cfg.ExportBytesPerSecond, m.exported, deps.Log)
+	l.pins = transfer.NewPins(deps.Clock)
+	l.exports = transfer.NewServer(l.state, l.pins, l.pipeline.WaitSynced, cfg.ExportBytesPerSecond, m.exported, deps.Log)
 	l.compact = compact.New(compact.Deps{
 		State: l.state, Sync: l.pipeline.WaitSynced, Begin: l.pins.Begin, Log: deps.Log, Versions: m.purgedVersions,
 		CheckSpace: func() error { return s.home.checkRoom(rewriteFreeBytes) },

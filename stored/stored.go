@@ -37,9 +37,9 @@ import (
 	"github.com/quartet-kv/quartet/services/dial"
 	"github.com/quartet-kv/quartet/services/errs"
 	"github.com/quartet-kv/quartet/stored/internal/engine"
-	"github.com/quartet-kv/quartet/stored/internal/fill"
 	"github.com/quartet-kv/quartet/stored/internal/hashcheck"
 	"github.com/quartet-kv/quartet/stored/internal/rowstore"
+	"github.com/quartet-kv/quartet/stored/internal/transfer"
 )
 
 // Deps are what a store needs from outside. Zero fields but Dialer have
@@ -69,7 +69,7 @@ type Stored struct {
 	log      *slog.Logger
 	home     home
 	metrics  *metrics
-	filler   *fill.Filler
+	filler   *transfer.Filler
 	closeBus func() // nil unless the store made the bus
 	release  func() // of the data directory; nil before it is held
 
@@ -102,7 +102,7 @@ func New(cfg Config, deps Deps) (*Stored, error) {
 		deps.memory = vfs.NewMem()
 	}
 	s := &Stored{config: cfg, log: deps.Log, home: home{config: &cfg, log: deps.Log, memory: deps.memory, wrapIndex: deps.wrapIndex}}
-	s.filler = &fill.Filler{Dialer: deps.Dialer, Log: deps.Log, Consensus: cfg.MemberConsensus}
+	s.filler = &transfer.Filler{Dialer: deps.Dialer, Log: deps.Log, Consensus: cfg.MemberConsensus}
 	s.metrics = newMetrics(deps.Metrics, s.status, s.keyspaceBytes, s.keyspaceComplete, s.rowStats)
 	s.scrubber.interval, s.scrubber.log, s.scrubber.bytes = cfg.ScrubInterval, s.log, s.metrics.scrubbed
 	if deps.Bus == nil && cfg.NATS != "" {

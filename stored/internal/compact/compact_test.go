@@ -23,11 +23,11 @@ import (
 	"github.com/quartet-kv/quartet/stored/internal/apply/applytest"
 	"github.com/quartet-kv/quartet/stored/internal/compact"
 	"github.com/quartet-kv/quartet/stored/internal/engine"
-	"github.com/quartet-kv/quartet/stored/internal/export"
 	"github.com/quartet-kv/quartet/stored/internal/mvcc"
 	"github.com/quartet-kv/quartet/stored/internal/row"
 	"github.com/quartet-kv/quartet/stored/internal/rowstore"
 	"github.com/quartet-kv/quartet/stored/internal/rowstore/rowstoretest"
+	"github.com/quartet-kv/quartet/stored/internal/transfer"
 )
 
 // store is a store with a Compactor. It runs in a synctest bubble.
@@ -221,7 +221,7 @@ func TestEndedLeasesAndSessionsAreRemoved(t *testing.T) {
 			t.Errorf("lease 1 has the keys %q: %v", attached, err)
 		}
 		var exported []string
-		rows := export.NewRows(s.Rows, at, 0, -1)
+		rows := transfer.NewRows(s.Rows, at, 0, -1)
 		defer rows.Close()
 		for rows.Next() {
 			if rows.Row().Key[0] == row.PrefixAttachment {

@@ -1,4 +1,4 @@
-package fill
+package transfer
 
 import (
 	"testing"
@@ -9,7 +9,6 @@ import (
 	"github.com/quartet-kv/quartet/proto/storepb"
 	"github.com/quartet-kv/quartet/services/logid"
 	"github.com/quartet-kv/quartet/stored/internal/engine"
-	"github.com/quartet-kv/quartet/stored/internal/export"
 )
 
 // FuzzChunk: a part of an export of which any bytes changed is refused, or is still
@@ -19,7 +18,7 @@ func FuzzChunk(f *testing.F) {
 		At: &logpb.LogID{Epoch: 1, Index: 300, Term: 2}, Stamp: 500, Last: true,
 		Rows: []*storepb.Row{{Key: []byte("ka"), Stamp: 9, Value: []byte("new")}, {Key: []byte("ka"), Stamp: 5, Value: []byte("old")}, {Key: []byte("kb"), Stamp: 7}},
 	}
-	sent.Crc = export.Sum(0, sent)
+	sent.Crc = Sum(0, sent)
 	raw, err := proto.MarshalOptions{Deterministic: true}.Marshal(sent)
 	if err != nil {
 		f.Fatal(err)

@@ -1,4 +1,4 @@
-package fill
+package transfer
 
 import (
 	"context"
@@ -16,11 +16,10 @@ import (
 	"github.com/quartet-kv/quartet/services/errs"
 	"github.com/quartet-kv/quartet/services/logid"
 	"github.com/quartet-kv/quartet/stored/internal/engine"
-	"github.com/quartet-kv/quartet/stored/internal/export"
 )
 
 // Pauses between tries to take a broken stream up again; together they stay
-// within what a source keeps an export for (export.Grace).
+// within what a source keeps an export for (Grace).
 const (
 	resumePause = 500 * time.Millisecond
 	resumesMax  = 20
@@ -130,7 +129,7 @@ func (c *Copy) receive() (*storepb.ExportChunk, error) {
 	if at := logid.FromProto(chunk.At); at != c.Position.Log || chunk.Stamp != uint64(c.Position.Stamp) {
 		return nil, fmt.Errorf("%w: a part of %s@%d instead of %s@%d", engine.ErrCorrupt, at, chunk.Stamp, c.Position.Log, c.Position.Stamp)
 	}
-	if sum := export.Sum(c.resume.Crc, chunk); sum != chunk.Crc {
+	if sum := Sum(c.resume.Crc, chunk); sum != chunk.Crc {
 		return nil, fmt.Errorf("%w: checksum %08x instead of %08x", engine.ErrCorrupt, sum, chunk.Crc)
 	}
 	return chunk, nil
