@@ -197,12 +197,18 @@ func (c *Config) Validate() error {
 
 // resolve gives members their ids, and this member's identity.
 func (c *Config) resolve() (membership.List, membership.Identity, error) {
-	static := membership.Static{Token: c.ClusterToken}
-	for _, m := range c.Members {
-		static.Members = append(static.Members, m.row())
-	}
+	static := membership.Static{Token: c.ClusterToken, Members: c.rows()}
 	id, err := static.Resolve(c.Name)
 	return static.Members, id, err
+}
+
+// rows returns the configured members in the configured order, without IDs.
+func (c *Config) rows() []*consensuspb.Member {
+	var rows []*consensuspb.Member
+	for _, m := range c.Members {
+		rows = append(rows, m.row())
+	}
+	return rows
 }
 
 // self is how this member wants to be listed.

@@ -31,9 +31,11 @@ import (
 	"golang.org/x/sync/errgroup"
 	"google.golang.org/grpc"
 
+	"github.com/quartet-kv/quartet/consensusd/internal/bootstrap"
 	"github.com/quartet-kv/quartet/consensusd/internal/deliver"
 	"github.com/quartet-kv/quartet/consensusd/internal/membership"
 	"github.com/quartet-kv/quartet/consensusd/internal/node"
+	"github.com/quartet-kv/quartet/consensusd/internal/raftlog"
 	"github.com/quartet-kv/quartet/consensusd/internal/transport"
 	"github.com/quartet-kv/quartet/proto/consensuspb"
 	"github.com/quartet-kv/quartet/proto/peerpb"
@@ -60,7 +62,8 @@ type Deps struct {
 type Consensusd struct {
 	cfg       Config
 	log       *slog.Logger
-	storage   *diskLog
+	storage   *node.DiskStorage
+	marker    *bootstrap.Marker
 	hub       *deliver.Hub
 	node      *node.Node
 	transport *transport.Transport
@@ -72,7 +75,7 @@ type Consensusd struct {
 var ErrOtherFirstMembership = errors.New("was made for another first membership")
 
 // New opens the log and prepares a member on it; one that joins asks the cluster
-// first, for joinMax at most. The log stays open until Run returns, so a Consensusd
+// first, for ten seconds at most. The log stays open until Run returns, so a Consensusd
 // that is made is to be run.
 func New(cfg Config, deps Deps) (*Consensusd, error) {
 	if err := cfg.Validate(); err != nil {
@@ -88,44 +91,45 @@ func New(cfg Config, deps Deps) (*Consensusd, error) {
 	if err := DirLayout().Check(cfg.DataDir); err != nil {
 		return nil, datadir.AdviseRestore(err, "consensus")
 	}
-	if id.Epoch, err = readEpoch(cfg.DataDir); err != nil {
+	if id.Epoch, err = bootstrap.ReadEpoch(cfg.DataDir); err != nil {
 		return nil, err
 	}
 	id.Origin = id.Epoch
-	store, err := openLog(cfg, deps.Log, func() (membership.Identity, node.Meta, error) {
+	options := raftlog.Options{Dir: cfg.DataDir, SegmentBytes: cfg.SegmentBytes, CacheBytes: cfg.EntryCacheBytes, Log: deps.Log}
+	store, marker, err := bootstrap.OpenLog(options, cfg.self(), func() (membership.Identity, node.Meta, error) {
 		if cfg.Join {
-			routeSeeds(deps.Router, members, id.Member)
-			return join(cfg, deps.Dialer)
+			bootstrap.RouteSeeds(deps.Router, members, id.Member)
+			return bootstrap.Join(cfg.self(), cfg.rows(), deps.Dialer)
 		}
 		return id, node.Meta{}, nil
 	})
 	if err != nil {
 		return nil, err
 	}
-	log := deps.Log.With("member", fmt.Sprintf("%x", store.id.Member))
+	log := deps.Log.With("member", fmt.Sprintf("%x", store.ID.Member))
 	// A log that was made and never begun is still the configuration's.
-	id.Log = store.id.Log
+	id.Log = store.ID.Log
 	start, err := node.ReadStart(store)
-	if err == nil && start.Empty && id != store.id {
+	if err == nil && start.Empty && id != store.ID {
 		err = fmt.Errorf("the log in %s %w: it has no entries; start with the original flags, or move that directory aside", cfg.DataDir, ErrOtherFirstMembership)
 	}
 	if err != nil {
 		return nil, errors.Join(err, store.Close())
 	}
-	c, err := assemble(cfg, store.id, members, store, deps, log)
+	c, err := assemble(cfg, store.ID, members, store, marker, deps, log)
 	if err != nil {
 		return nil, errors.Join(err, store.Close())
 	}
 	return c, nil
 }
 
-func assemble(cfg Config, id membership.Identity, members membership.List, store *diskLog, deps Deps, log *slog.Logger) (*Consensusd, error) {
+func assemble(cfg Config, id membership.Identity, members membership.List, store *node.DiskStorage, marker *bootstrap.Marker, deps Deps, log *slog.Logger) (*Consensusd, error) {
 	start, err := node.ReadStart(store)
 	if err != nil {
 		return nil, err
 	}
 	m := newMetrics(deps.Metrics)
-	c := &Consensusd{cfg: cfg, log: log, storage: store}
+	c := &Consensusd{cfg: cfg, log: log, storage: store, marker: marker}
 	c.transport = transport.New(id, deps.Dialer, log, m.transport)
 	c.transport.SetRouter(deps.Router)
 	c.hub = deliver.NewHub(id, store, start.Applied, func() { c.node.Attached() }, log, m.deliver)
@@ -154,14 +158,14 @@ func assemble(cfg Config, id membership.Identity, members membership.List, store
 		return nil, err
 	}
 	c.transport.Bind(c.node)
-	return c, store.begun.begin(start.Empty)
+	return c, marker.Create(start.Empty)
 }
 
 // Membership returns the ID of this member and the members that its log has applied so far. The rows
 // must not be modified.
 func (c *Consensusd) Membership() (self uint64, rows []*consensuspb.Member) {
 	st, _ := c.node.Observe()
-	return c.storage.id.Member, st.Members
+	return c.storage.ID.Member, st.Members
 }
 
 // Register adds the services for gateways, stores and lessors, and for peers.
@@ -171,28 +175,14 @@ func (c *Consensusd) Register(r grpc.ServiceRegistrar) {
 	peerpb.RegisterPeerServer(r, c.transport.Server())
 }
 
-// verdict is why this member has no place in the cluster any more, in words for its
-// operator.
-type verdict struct {
-	error
-	text string
-}
-
-// removedText replaces the text of errs.ErrMemberRemoved.
-const removedText = "this member was removed from the cluster and cannot rejoin with this data directory; " +
-	"to use the machine again, add it as a new member (quartet member add) and give it a new --data-dir"
-
-func (v verdict) Error() string { return v.text }
-func (v verdict) Unwrap() error { return v.error }
-
 // meet is called with the position of the member's own store before that is served.
 func (c *Consensusd) meet(store logid.ID, cluster uint64) error {
-	id := c.storage.id
+	id := c.storage.ID
 	// A later epoch than the log's is this member's, too: the log that knew of it is gone.
 	if store.Index != 0 && (uint64(store.Epoch) < id.Epoch || cluster != 0 && cluster != id.Cluster) {
 		return nil // another history, and none of this log's
 	}
-	err := c.storage.begun.meet(store, c.hub.Ready() > 0)
+	err := c.marker.CheckStore(store, c.hub.Ready() > 0)
 	if errors.Is(err, errs.ErrLogLost) {
 		c.lost.Do(func() {
 			c.log.Error("the log is new, and the member's store has followed another one", "index", uint64(store.Index), "term", uint64(store.Term))
@@ -214,13 +204,7 @@ func (c *Consensusd) Run(ctx context.Context) error {
 		defer stopPeers()
 		return c.node.Run(ctx)
 	})
-	err := g.Wait()
-	switch {
-	case errors.Is(err, errs.ErrMemberRemoved):
-		err = verdict{err, removedText}
-	case errors.Is(err, errs.ErrLogLost):
-		err = verdict{err, adviceOnLostLog}
-	}
+	err := bootstrap.WithAdvice(g.Wait())
 	if failed := c.storage.Err(); failed != nil && errors.Is(err, failed) {
 		_ = c.storage.Close() // it would return the same failure again
 		return err

@@ -1,12 +1,36 @@
 package consensusd
 
-import "github.com/quartet-kv/quartet/services/datadir"
+import (
+	"os"
+	"path/filepath"
+
+	"github.com/quartet-kv/quartet/consensusd/internal/bootstrap"
+	"github.com/quartet-kv/quartet/services/datadir"
+)
 
 // DirLayout describes the files in the data directory of consensusd.
 func DirLayout() datadir.Layout {
 	return datadir.Layout{
-		State: []string{"????????????????.seg", begunFile, epochFile},
-		// SYNCED and a renamed BEGUN remain when an operator follows adviceOnNoLog.
-		Scratch: []string{"LOCK", "SYNCED", "????????????????.seg.tmp", begunFile + "?*"},
+		State: []string{"????????????????.seg", bootstrap.MarkerFile, bootstrap.EpochFile},
+		// SYNCED and a renamed BEGUN remain when an operator follows the advice for a missing log.
+		Scratch: []string{"LOCK", "SYNCED", "????????????????.seg.tmp", bootstrap.MarkerFile + "?*"},
 	}
 }
+
+// Begun reports whether the member with this data directory has been bootstrapped. It then has, or
+// once had, a log that holds the membership.
+func Begun(dataDir string) bool {
+	_, err := os.Stat(filepath.Join(dataDir, bootstrap.MarkerFile))
+	return err == nil
+}
+
+// Restored reports whether a data directory was made by a snapshot restore.
+func Restored(dataDir string) bool {
+	_, err := os.Stat(filepath.Join(dataDir, bootstrap.EpochFile))
+	return err == nil
+}
+
+// SetEpoch sets the epoch of the log that will be created in dataDir. The stores of such a cluster start
+// with restored data of that epoch. An empty store cannot replay the log from its first entry, and needs
+// a state transfer.
+func SetEpoch(dataDir string, epoch uint64) error { return bootstrap.WriteEpoch(dataDir, epoch) }

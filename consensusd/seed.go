@@ -11,6 +11,7 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/quartet-kv/quartet/consensusd/internal/bootstrap"
 	"github.com/quartet-kv/quartet/consensusd/internal/membership"
 	"github.com/quartet-kv/quartet/consensusd/internal/node"
 	"github.com/quartet-kv/quartet/consensusd/internal/raftlog"
@@ -47,7 +48,7 @@ func CreateLog(dataDir string, seed Seed, log *slog.Logger) (err error) {
 		return err
 	}
 	id := membership.Identity{Cluster: seed.Cluster, Member: seed.Member, Epoch: seed.Epoch, Origin: seed.Epoch, Log: rand.Uint64() | 1}
-	l, err := raftlog.Create(raftlog.Options{Dir: dataDir, Log: log}, encodeMeta(id, node.Meta{}))
+	l, err := raftlog.Create(raftlog.Options{Dir: dataDir, Log: log}, node.EncodeMeta(id, node.Meta{}))
 	if err != nil {
 		return err
 	}
@@ -55,10 +56,14 @@ func CreateLog(dataDir string, seed Seed, log *slog.Logger) (err error) {
 	if err := l.Append(&raftpb.HardState{Term: new(max(seed.Term, 1)), Commit: &meta.Applied}, entries, nil); err != nil {
 		return err
 	}
-	if err := l.SetMeta(encodeMeta(id, meta)); err != nil {
+	if err := l.SetMeta(node.EncodeMeta(id, meta)); err != nil {
 		return err
 	}
-	return (&beginning{dir: dataDir}).begin(true)
+	marker, err := bootstrap.ReadMarker(dataDir)
+	if err != nil {
+		return err
+	}
+	return marker.Create(true)
 }
 
 // entries returns one entry for each member, and the metadata after them.

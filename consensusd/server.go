@@ -63,7 +63,7 @@ func (s *server) takeProposals(stream consensuspb.Consensus_ProposeServer, p *no
 		if err != nil {
 			return err
 		}
-		if req.Epoch != 0 && req.Epoch != s.c.storage.id.Epoch {
+		if req.Epoch != 0 && req.Epoch != s.c.storage.ID.Epoch {
 			return errs.ErrNotLeader
 		}
 		for _, payload := range req.Payloads {

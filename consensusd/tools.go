@@ -11,6 +11,7 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/quartet-kv/quartet/consensusd/internal/bootstrap"
 	"github.com/quartet-kv/quartet/consensusd/internal/node"
 	"github.com/quartet-kv/quartet/consensusd/internal/raftlog"
 	"github.com/quartet-kv/quartet/proto/consensuspb"
@@ -38,16 +39,16 @@ func ForceNewCluster(dataDir string, log *slog.Logger) (r Recovered, err error) 
 		return r, err
 	}
 	defer func() { err = errors.Join(err, l.Close()) }()
-	id, _, err := decodeMeta(l.Meta())
+	id, _, err := node.DecodeMeta(l.Meta())
 	if err != nil {
 		return r, err
 	}
-	d := &diskLog{Log: l, id: id}
+	d := &node.DiskStorage{Log: l, ID: id}
 	alone, meta, err := node.Alone(d, id)
 	if err != nil {
 		return r, fmt.Errorf("the log in %s: %w", dataDir, err)
 	}
-	err = l.SetMeta(encodeMeta(alone, meta))
+	err = l.SetMeta(node.EncodeMeta(alone, meta))
 	r.Member, r.Cluster, r.Epoch, r.Last = alone.Member, alone.Cluster, alone.Epoch, meta.Applied
 	r.Removed = meta.State.Removed
 	return r, err
@@ -67,15 +68,15 @@ type Repaired struct {
 // acknowledged and is in neither is lost. As with ForceNewCluster a later epoch
 // begins, and other members are none any more.
 func RepairLog(dataDir string, store logid.ID, log *slog.Logger, report progress.Func) (r Repaired, err error) {
-	o, whole := raftlog.Options{Dir: dataDir, Log: log, FS: reportingFS{report: report}}, dataDir+".repaired"
+	o, whole := raftlog.Options{Dir: dataDir, Log: log, FS: raftlog.ReportingFS(report)}, dataDir+".repaired"
 	if err := os.RemoveAll(whole); err != nil { // of a repair that was ended
 		return r, err
 	}
-	begun, err := readBeginning(dataDir)
+	marker, err := bootstrap.ReadMarker(dataDir)
 	if err != nil {
 		return r, err
 	}
-	lost := begun.refusal(true)
+	lost := marker.CheckLog(true)
 	if lost != nil && store.Index == 0 {
 		return r, errors.Join(lost, errors.New("and there is no store to go on from: give the member's own directory, which holds both"))
 	}
@@ -102,7 +103,7 @@ func RepairLog(dataDir string, store logid.ID, log *slog.Logger, report progress
 // end or after the store's position, whichever is further. Of a log that is not the
 // one that the store has followed, only the membership is kept.
 func restart(l *raftlog.Log, store logid.ID, foreign bool) (last uint64, err error) {
-	id, meta, err := decodeMeta(l.Meta())
+	id, meta, err := node.DecodeMeta(l.Meta())
 	if err != nil {
 		return 0, err
 	}
@@ -114,10 +115,10 @@ func restart(l *raftlog.Log, store logid.ID, foreign bool) (last uint64, err err
 	if meta.Applied > last {
 		meta.Applied = last
 	}
-	if err := l.SetMeta(encodeMeta(id, meta)); err != nil {
+	if err := l.SetMeta(node.EncodeMeta(id, meta)); err != nil {
 		return 0, err
 	}
-	alone, meta, err := node.Alone(&diskLog{Log: l, id: id}, id)
+	alone, meta, err := node.Alone(&node.DiskStorage{Log: l, ID: id}, id)
 	if err != nil {
 		return 0, err
 	}
@@ -143,7 +144,7 @@ func restart(l *raftlog.Log, store logid.ID, foreign bool) (last uint64, err err
 		}
 	}
 	alone.Fork, meta.Applied = last, last
-	return last, l.SetMeta(encodeMeta(alone, meta))
+	return last, l.SetMeta(node.EncodeMeta(alone, meta))
 }
 
 // LogInfo is what a log says of itself.
@@ -159,16 +160,16 @@ type LogInfo struct {
 // InspectLog reads every entry of the log in dataDir and checks it. The member must
 // be stopped. The error names the file and the offset of what is damaged.
 func InspectLog(dataDir string, log *slog.Logger, report progress.Func) (info LogInfo, err error) {
-	l, err := raftlog.Open(raftlog.Options{Dir: dataDir, Log: log, FS: reportingFS{report: report}})
+	l, err := raftlog.Open(raftlog.Options{Dir: dataDir, Log: log, FS: raftlog.ReportingFS(report)})
 	if err != nil {
 		return info, err
 	}
 	defer func() { err = errors.Join(err, l.Close()) }()
-	id, _, err := decodeMeta(l.Meta())
+	id, _, err := node.DecodeMeta(l.Meta())
 	if err != nil {
 		return info, err
 	}
-	d := &diskLog{Log: l, id: id}
+	d := &node.DiskStorage{Log: l, ID: id}
 	meta, err := d.Meta()
 	if err != nil {
 		return info, err

@@ -1,21 +1,23 @@
-package consensusd
+package raftlog
 
 import (
 	"os"
 	"path/filepath"
 
-	"github.com/quartet-kv/quartet/consensusd/internal/raftlog"
 	"github.com/quartet-kv/quartet/services/progress"
 )
 
-// reportingFS tells where in a log's files reading is. They are read in the order of
-// their names: once to open the log, and once more for its entries.
+// ReportingFS returns the operating system's FS, with reads reported as a position among all files of
+// the directory. The files of a log are read in the order of their names: once by Open, and once more
+// if the caller reads all entries.
+func ReportingFS(report progress.Func) FS { return reportingFS{report: report} }
+
 type reportingFS struct {
-	raftlog.OS
+	OS
 	report progress.Func
 }
 
-func (fs reportingFS) Open(path string) (raftlog.File, error) {
+func (fs reportingFS) Open(path string) (File, error) {
 	entries, err := os.ReadDir(filepath.Dir(path))
 	if err != nil {
 		return nil, err
@@ -36,9 +38,9 @@ func (fs reportingFS) Open(path string) (raftlog.File, error) {
 }
 
 type reportingFile struct {
-	raftlog.File
+	File
 	report        progress.Func
-	before, total int64 // bytes of the files before this one, and of all
+	before, total int64 // size of the preceding files, and of all files
 }
 
 func (f reportingFile) ReadAt(b []byte, offset int64) (int, error) {

@@ -1,4 +1,4 @@
-package consensusd
+package bootstrap
 
 import (
 	"context"
@@ -18,46 +18,45 @@ import (
 )
 
 const (
-	// joinMax bounds how long a cluster may take to answer a member that joins it,
-	// and joinTry one of its members. joinPause is between tries.
+	// joinMax limits the whole join, and joinTry one request to one member. joinPause separates attempts.
 	joinMax   = 10 * time.Second
 	joinTry   = 2 * time.Second
 	joinPause = 100 * time.Millisecond
 )
 
-// join asks the running cluster who this member is.
-func join(cfg Config, d dial.Dialer) (membership.Identity, node.Meta, error) {
+// Join returns the identity and the membership for the log of a member that was added to a running
+// cluster. It queries the seeds other than self, and finds self in the response by its peer URLs.
+func Join(self *consensuspb.Member, seeds []*consensuspb.Member, d dial.Dialer) (membership.Identity, node.Meta, error) {
 	ctx, cancel := context.WithTimeout(context.Background(), joinMax)
 	defer cancel()
 	for {
-		st, err := askMembers(ctx, cfg, d)
+		st, err := askMembers(ctx, self.Name, seeds, d)
 		if err == nil {
-			if m := memberAt(ctx, st.Members, cfg.self().PeerUrls); m != nil {
+			if m := memberAt(ctx, st.Members, self.PeerUrls); m != nil {
 				return membership.Identity{Cluster: st.ClusterId, Member: m.Id, Epoch: st.Epoch, Fork: st.Fork, Origin: st.Origin}, node.Meta{State: membership.StateOf(st)}, nil
 			}
-			err = fmt.Errorf("cluster %x has no member with the peer URLs %q: add it first (etcdctl member add)", st.ClusterId, cfg.self().PeerUrls)
+			err = fmt.Errorf("cluster %x has no member with the peer URLs %q: add it first (etcdctl member add)", st.ClusterId, self.PeerUrls)
 			if st.Role == consensuspb.Status_LEADER {
-				return membership.Identity{}, node.Meta{}, err // it would know
+				return membership.Identity{}, node.Meta{}, err // the leader's membership is current
 			}
 		}
 		select {
-		case <-time.After(joinPause): // who was asked may not have heard of the member yet
+		case <-time.After(joinPause): // a follower may not have applied the addition yet
 		case <-ctx.Done():
 			return membership.Identity{}, node.Meta{}, fmt.Errorf("join the cluster: %w", err)
 		}
 	}
 }
 
-// askMembers returns the status of the leader, else of the member that has seen
-// most changes of the membership.
-func askMembers(ctx context.Context, cfg Config, d dial.Dialer) (*consensuspb.Status, error) {
+// askMembers returns the status of the leader, or else of the member with the newest membership.
+func askMembers(ctx context.Context, self string, seeds []*consensuspb.Member, d dial.Dialer) (*consensuspb.Status, error) {
 	var best *consensuspb.Status
 	var failed []error
-	for _, m := range cfg.Members {
-		if m.Name == cfg.Name {
+	for _, m := range seeds {
+		if m.Name == self {
 			continue
 		}
-		addr := m.row().ConsensusAddress
+		addr := m.ConsensusAddress
 		st, err := askStatus(ctx, d, addr)
 		switch {
 		case err != nil:
@@ -86,8 +85,8 @@ func askStatus(ctx context.Context, d dial.Dialer, addr string) (*consensuspb.St
 	return consensuspb.NewConsensusClient(conn).GetStatus(ctx, &consensuspb.GetStatusRequest{})
 }
 
-// routeSeeds tells router, if it is not nil, where the configured members are.
-func routeSeeds(router dial.Router, seeds membership.List, self uint64) {
+// RouteSeeds gives router, if it is not nil, the routes to the configured members.
+func RouteSeeds(router dial.Router, seeds membership.List, self uint64) {
 	if router == nil {
 		return
 	}

@@ -1,0 +1,38 @@
+package bootstrap
+
+import (
+	"errors"
+
+	"github.com/quartet-kv/quartet/services/errs"
+)
+
+// Messages for operators that replace the texts of errs.ErrLogLost and errs.ErrMemberRemoved.
+const (
+	lostLogText = "this member has lost its log and must not vote; keep its data directory, which may hold the only copy of the data. " +
+		"If the other members have a quorum, run quartet member replace. If this was the only member, "
+	adviceOnLostLog = lostLogText + "quartet log repair continues from its store"
+	adviceOnNoLog   = lostLogText + "rename the file " + MarkerFile + " to " + MarkerFile + ".old, start the member once, and then run quartet log repair"
+	adviceOnRemoval = "this member was removed from the cluster and cannot rejoin with this data directory; " +
+		"to use the machine again, add it as a new member (quartet member add) and give it a new --data-dir"
+)
+
+// WithAdvice replaces the text of an error that permanently excludes this member from the cluster with
+// instructions for the operator. It returns other errors unchanged.
+func WithAdvice(err error) error {
+	switch {
+	case errors.Is(err, errs.ErrMemberRemoved):
+		return advice{err, adviceOnRemoval}
+	case errors.Is(err, errs.ErrLogLost):
+		return advice{err, adviceOnLostLog}
+	}
+	return err
+}
+
+// advice wraps an error and replaces its text.
+type advice struct {
+	error
+	text string
+}
+
+func (a advice) Error() string { return a.text }
+func (a advice) Unwrap() error { return a.error }

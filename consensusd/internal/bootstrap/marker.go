@@ -1,0 +1,113 @@
+package bootstrap
+
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"strings"
+	"sync"
+
+	"github.com/quartet-kv/quartet/consensusd/internal/raftlog"
+	"github.com/quartet-kv/quartet/services/errs"
+	"github.com/quartet-kv/quartet/services/logid"
+)
+
+// MarkerFile exists in the data directory of a member that may have voted or acknowledged entries.
+// A directory with this file and without a log has therefore lost its log.
+const MarkerFile = "BEGUN"
+
+// The contents of MarkerFile describe how the log relates to the local store.
+const (
+	// stateNew: the log is the first of a new cluster, and the store has not read from it yet.
+	stateNew = "new"
+	// stateFollowed: the store has read from this log, or receives its state by a state transfer.
+	stateFollowed = "followed"
+	// stateLost: the store had read from an earlier log. That log was lost, together with the member's
+	// votes and acknowledged entries.
+	stateLost = "lost"
+)
+
+// Marker is the bootstrap marker of a data directory. It is safe for concurrent use.
+type Marker struct {
+	dir   string
+	mu    sync.Mutex
+	state string // empty if MarkerFile does not exist
+}
+
+// ReadMarker reads the marker in dir. A missing file is not an error.
+func ReadMarker(dir string) (*Marker, error) {
+	raw, err := os.ReadFile(filepath.Join(dir, MarkerFile))
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return nil, err
+	}
+	return &Marker{dir: dir, state: strings.TrimSpace(string(raw))}, nil
+}
+
+// CheckLog returns an error that wraps errs.ErrLogLost if the member must not start.
+func (b *Marker) CheckLog(logExists bool) error {
+	switch {
+	case b.state == stateLost:
+		return fmt.Errorf("%s holds a new log in place of one that the member's store has followed: %w", b.dir, advice{errs.ErrLogLost, adviceOnLostLog})
+	case b.state != "" && !logExists:
+		return fmt.Errorf("%s held a log, as %s in it says, and holds none now; bring it back if it was moved: %w", b.dir, MarkerFile, advice{errs.ErrLogLost, adviceOnNoLog})
+	}
+	return nil
+}
+
+// Create writes the marker unless it exists. The member must not send any Raft message before Create
+// has returned. newCluster is true for the first log of a new cluster.
+func (b *Marker) Create(newCluster bool) error {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	switch {
+	case b.state != "":
+		return nil
+	case newCluster:
+		return b.setLocked(stateNew)
+	default: // the member has joined a cluster, or an older build created the log without a marker
+		return b.setLocked(stateFollowed)
+	}
+}
+
+// CheckStore compares the log with the position of the local store. An empty store reads only from its
+// local member, so a non-empty store beside the first log of a new cluster proves that an earlier log
+// was lost. CheckStore then records the loss and returns errs.ErrLogLost. Until the log contains the
+// membership, which a repair needs, it returns errs.ErrNotReady instead.
+func (b *Marker) CheckStore(store logid.ID, membersKnown bool) error {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	switch {
+	case b.state == stateLost:
+		return errs.ErrLogLost
+	case b.state != stateNew:
+		return nil
+	case store.Index == 0:
+		return b.setLocked(stateFollowed)
+	case !membersKnown:
+		return errs.ErrNotReady
+	}
+	if err := b.setLocked(stateLost); err != nil {
+		return err
+	}
+	return errs.ErrLogLost
+}
+
+// setLocked replaces the file atomically and durably.
+func (b *Marker) setLocked(state string) error {
+	path := filepath.Join(b.dir, MarkerFile)
+	f, err := os.OpenFile(path+".new", os.O_WRONLY|os.O_CREATE|os.O_TRUNC, 0o600)
+	if err != nil {
+		return err
+	}
+	_, err = fmt.Fprintln(f, state)
+	if err := errors.Join(err, f.Sync(), f.Close()); err != nil {
+		return err
+	}
+	if err := os.Rename(path+".new", path); err != nil {
+		return err
+	}
+	b.state = state
+	return raftlog.OS{}.SyncDir(b.dir)
+}
