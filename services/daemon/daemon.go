@@ -26,6 +26,7 @@ import (
 	"google.golang.org/grpc/keepalive"
 
 	"github.com/quartet-kv/quartet/services/dial"
+	"github.com/quartet-kv/quartet/services/internal/mtls"
 	"github.com/quartet-kv/quartet/services/settings"
 	"github.com/quartet-kv/quartet/services/socket"
 	"github.com/quartet-kv/quartet/services/trace"
@@ -63,8 +64,7 @@ const (
 	metricsReadHeader = 5 * time.Second
 	bufferBytes       = 64 << 10
 	traceLinger       = time.Second
-	// handshakeTimeout and metricsIdleTimeout close silent connections, which count against the connection limit.
-	handshakeTimeout   = 10 * time.Second
+	// metricsIdleTimeout closes silent connections, which count against the connection limit.
 	metricsIdleTimeout = 5 * time.Minute
 )
 
@@ -218,7 +218,7 @@ func NewServer(extra ...grpc.ServerOption) *grpc.Server {
 	return grpc.NewServer(append([]grpc.ServerOption{
 		grpc.Creds(Handshaken()),
 		grpc.ForceServerCodecV2(dial.Codec()),
-		grpc.ConnectionTimeout(handshakeTimeout),
+		grpc.ConnectionTimeout(mtls.HandshakeTimeout),
 		grpc.MaxRecvMsgSize(dial.MessageBytesMax),
 		grpc.MaxSendMsgSize(dial.MessageBytesMax),
 		grpc.KeepaliveEnforcementPolicy(keepalive.EnforcementPolicy{MinTime: time.Second, PermitWithoutStream: true}),

@@ -12,6 +12,8 @@ import (
 	"syscall"
 
 	"github.com/spf13/pflag"
+
+	"github.com/quartet-kv/quartet/services/internal/etcdlog"
 )
 
 // The log formats.
@@ -24,9 +26,6 @@ const (
 	LogConsole = "console"
 )
 
-// levelFatal is the level of the error that ends the process. No log level hides it.
-const levelFatal = slog.LevelError + 4
-
 // parseLevel accepts the level names of etcd and of slog, in any case.
 func parseLevel(name string) (slog.Level, error) {
 	switch strings.ToLower(name) {
@@ -35,7 +34,7 @@ func parseLevel(name string) (slog.Level, error) {
 	case "warning":
 		return slog.LevelWarn, nil
 	case "dpanic", "panic", "fatal":
-		return levelFatal, nil
+		return etcdlog.LevelFatal, nil
 	}
 	var level slog.Level
 	if level.UnmarshalText([]byte(name)) != nil {
@@ -79,10 +78,13 @@ func (f *LogFlags) New(ctx context.Context, out io.Writer, readLevel func() (str
 	initial, _ := parseLevel(f.Level)
 	level.Set(initial)
 	var log *slog.Logger
-	if f.Text() {
+	switch {
+	case f.Text():
 		log = slog.New(slog.NewTextHandler(out, &slog.HandlerOptions{Level: level, ReplaceAttr: nameFatal}))
-	} else {
-		log = slog.New(newEtcdHandler(f.Format, out, level))
+	case f.Format == LogConsole:
+		log = slog.New(etcdlog.NewConsoleHandler(out, level))
+	default:
+		log = slog.New(etcdlog.NewJSONHandler(out, level))
 	}
 	if readLevel != nil {
 		hangup := make(chan os.Signal, 1)
@@ -107,7 +109,7 @@ func (f *LogFlags) Run(ctx context.Context, readLevel func() (string, error), se
 
 // LogFatal logs the error that ends the process.
 func LogFatal(log *slog.Logger, err error) {
-	log.Log(context.Background(), levelFatal, "the server failed and exits", "err", err)
+	log.Log(context.Background(), etcdlog.LevelFatal, "the server failed and exits", "err", err)
 }
 
 // LoggedError wraps an error that the user has already seen in the log. Main does not print it again.
@@ -118,9 +120,9 @@ func (e LoggedError) Error() string { return e.Err.Error() }
 // Unwrap returns the logged error.
 func (e LoggedError) Unwrap() error { return e.Err }
 
-// nameFatal replaces slog's name for levelFatal, "ERROR+4".
+// nameFatal replaces slog's name for etcdlog.LevelFatal, "ERROR+4".
 func nameFatal(_ []string, a slog.Attr) slog.Attr {
-	if a.Key == slog.LevelKey && a.Value.Any() == levelFatal {
+	if a.Key == slog.LevelKey && a.Value.Any() == etcdlog.LevelFatal {
 		a.Value = slog.StringValue("FATAL")
 	}
 	return a

@@ -1,7 +1,6 @@
 package daemon
 
 import (
-	"context"
 	"crypto/tls"
 	"crypto/x509"
 	"errors"
@@ -13,10 +12,10 @@ import (
 	"github.com/spf13/pflag"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials"
-	"google.golang.org/grpc/credentials/insecure"
 
 	"go.etcd.io/etcd/client/pkg/v3/transport"
 
+	"github.com/quartet-kv/quartet/services/internal/mtls"
 	"github.com/quartet-kv/quartet/services/socket"
 )
 
@@ -39,7 +38,7 @@ func (f Front) listen(log *slog.Logger) (net.Listener, error) {
 	if err != nil || f.TLS == nil {
 		return lis, err
 	}
-	secure, err := newTLSListener(lis, f.TLS, log)
+	secure, err := mtls.NewListener(lis, f.TLS, log)
 	if err != nil {
 		return nil, fmt.Errorf("listen on %s with TLS: %w", f.Addr, errors.Join(err, lis.Close()))
 	}
@@ -48,7 +47,7 @@ func (f Front) listen(log *slog.Logger) (net.Listener, error) {
 
 // serverOptions make a gRPC server check its callers as f requires.
 func (f Front) serverOptions() []grpc.ServerOption {
-	return admitting(f.TLS != nil && f.Roles)
+	return mtls.Interceptors(f.TLS != nil && f.Roles)
 }
 
 // CheckRevocations refuses a flag's file, if it names one, that is no list of revoked
@@ -69,34 +68,7 @@ func CheckRevocations(flag, path string) error {
 
 // Handshaken are server credentials for connections that come with their TLS
 // handshake done, and for those without TLS. They also complete the handshake of a Front's listener.
-func Handshaken() credentials.TransportCredentials { return handshaken{insecure.NewCredentials()} }
-
-type handshaken struct {
-	credentials.TransportCredentials
-}
-
-func (h handshaken) ServerHandshake(conn net.Conn) (net.Conn, credentials.AuthInfo, error) {
-	if pending, ok := conn.(*pendingTLS); ok {
-		secure, err := pending.handshake()
-		if err != nil {
-			return nil, nil, err
-		}
-		conn = secure
-	}
-	secure, ok := conn.(*tls.Conn)
-	if !ok {
-		return h.TransportCredentials.ServerHandshake(conn)
-	}
-	if err := secure.HandshakeContext(context.Background()); err != nil { // done already
-		return nil, nil, err
-	}
-	return conn, credentials.TLSInfo{
-		State:          secure.ConnectionState(),
-		CommonAuthInfo: credentials.CommonAuthInfo{SecurityLevel: credentials.PrivacyAndIntegrity},
-	}, nil
-}
-
-func (h handshaken) Clone() credentials.TransportCredentials { return h }
+func Handshaken() credentials.TransportCredentials { return mtls.Credentials() }
 
 // TLSFlags are a process' own certificate and the authority that it trusts.
 type TLSFlags struct{ cert, key, ca string }

@@ -1,4 +1,6 @@
-package daemon
+// Package etcdlog writes slog records in etcd's JSON and console formats, so that tools that parse etcd's
+// log can parse Quartet's. Package daemon selects the format.
+package etcdlog
 
 import (
 	"context"
@@ -12,35 +14,44 @@ import (
 	"go.etcd.io/etcd/client/pkg/v3/logutil"
 )
 
+// LevelFatal is the level of the error that ends the process. No log level hides it.
+const LevelFatal = slog.LevelError + 4
+
 // etcdKeys renames attributes. etcd logs errors as "error". The other keys belong to the record itself, and a
 // JSON parser would let an attribute of the same name replace the record's value.
 var etcdKeys = map[string]string{
 	"err": "error", "level": "attr-level", "ts": "attr-ts", "caller": "attr-caller", "msg": "attr-msg",
 }
 
-// etcdHandler is a slog.Handler that encodes records with etcd's own encoder settings. Groups become dotted keys.
-type etcdHandler struct {
+// handler is a slog.Handler that encodes records with etcd's own encoder settings. Groups become dotted keys.
+type handler struct {
 	core   zapcore.Core
 	level  slog.Leveler
 	prefix string // the open groups, each followed by a dot
 }
 
-func newEtcdHandler(format string, out io.Writer, level slog.Leveler) etcdHandler {
-	newEncoder := zapcore.NewJSONEncoder
-	if format == LogConsole {
-		newEncoder = zapcore.NewConsoleEncoder
-	}
+// NewJSONHandler returns a handler for etcd's --log-format=json.
+func NewJSONHandler(out io.Writer, level slog.Leveler) slog.Handler {
+	return newHandler(zapcore.NewJSONEncoder, out, level)
+}
+
+// NewConsoleHandler returns a handler for etcd's --log-format=console.
+func NewConsoleHandler(out io.Writer, level slog.Leveler) slog.Handler {
+	return newHandler(zapcore.NewConsoleEncoder, out, level)
+}
+
+func newHandler(newEncoder func(zapcore.EncoderConfig) zapcore.Encoder, out io.Writer, level slog.Leveler) handler {
 	encoder := newEncoder(logutil.DefaultZapLoggerConfig.EncoderConfig)
-	return etcdHandler{core: zapcore.NewCore(encoder, zapcore.Lock(zapcore.AddSync(out)), zapcore.DebugLevel), level: level}
+	return handler{core: zapcore.NewCore(encoder, zapcore.Lock(zapcore.AddSync(out)), zapcore.DebugLevel), level: level}
 }
 
 // Enabled implements slog.Handler.
-func (h etcdHandler) Enabled(_ context.Context, level slog.Level) bool {
+func (h handler) Enabled(_ context.Context, level slog.Level) bool {
 	return level >= h.level.Level()
 }
 
 // Handle implements slog.Handler.
-func (h etcdHandler) Handle(_ context.Context, r slog.Record) error {
+func (h handler) Handle(_ context.Context, r slog.Record) error {
 	frame, _ := runtime.CallersFrames([]uintptr{r.PC}).Next()
 	fields := make([]zapcore.Field, 0, r.NumAttrs())
 	r.Attrs(func(a slog.Attr) bool {
@@ -52,13 +63,13 @@ func (h etcdHandler) Handle(_ context.Context, r slog.Record) error {
 }
 
 // WithAttrs implements slog.Handler.
-func (h etcdHandler) WithAttrs(attrs []slog.Attr) slog.Handler {
+func (h handler) WithAttrs(attrs []slog.Attr) slog.Handler {
 	h.core = h.core.With(appendFields(nil, h.prefix, attrs...))
 	return h
 }
 
 // WithGroup implements slog.Handler.
-func (h etcdHandler) WithGroup(name string) slog.Handler {
+func (h handler) WithGroup(name string) slog.Handler {
 	h.prefix = groupPrefix(h.prefix, name)
 	return h
 }
@@ -88,7 +99,7 @@ func appendFields(fields []zapcore.Field, prefix string, attrs ...slog.Attr) []z
 
 func zapLevel(level slog.Level) zapcore.Level {
 	switch {
-	case level >= levelFatal:
+	case level >= LevelFatal:
 		return zapcore.FatalLevel
 	case level >= slog.LevelError:
 		return zapcore.ErrorLevel

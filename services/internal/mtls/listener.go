@@ -1,15 +1,19 @@
-package daemon
+package mtls
 
 import (
 	"context"
 	"crypto/tls"
 	"log/slog"
 	"net"
+	"time"
 
 	"go.etcd.io/etcd/client/pkg/v3/transport"
 
 	"github.com/quartet-kv/quartet/services/dial"
 )
+
+// HandshakeTimeout closes silent connections, which count against the connection limit.
+const HandshakeTimeout = 10 * time.Second
 
 // tlsListener accepts TLS connections from other daemons. It checks revocation and the caller's
 // address during the handshake, so that a refused caller receives a TLS alert that it can log. etcd's
@@ -25,7 +29,8 @@ type tlsListener struct {
 	cancel context.CancelFunc
 }
 
-func newTLSListener(lis net.Listener, info *transport.TLSInfo, log *slog.Logger) (*tlsListener, error) {
+// NewListener wraps lis with TLS. A gRPC server must serve it with Credentials.
+func NewListener(lis net.Listener, info *transport.TLSInfo, log *slog.Logger) (net.Listener, error) {
 	config, err := info.ServerConfig()
 	if err != nil {
 		return nil, err
@@ -35,7 +40,7 @@ func newTLSListener(lis net.Listener, info *transport.TLSInfo, log *slog.Logger)
 	return &tlsListener{Listener: lis, config: config, verifySAN: !info.SkipClientSANVerify, log: log, ctx: ctx, cancel: cancel}, nil
 }
 
-// Accept returns a *pendingTLS. The credentials of Handshaken complete its handshake.
+// Accept returns a *pendingTLS. Credentials completes its handshake.
 func (l *tlsListener) Accept() (net.Conn, error) {
 	conn, err := l.Listener.Accept()
 	if err != nil {
@@ -57,7 +62,7 @@ type pendingTLS struct {
 
 func (c *pendingTLS) handshake() (*tls.Conn, error) {
 	l := c.listener
-	ctx, cancel := context.WithTimeout(l.ctx, handshakeTimeout)
+	ctx, cancel := context.WithTimeout(l.ctx, HandshakeTimeout)
 	defer cancel()
 	config := l.config.Clone()
 	config.VerifyConnection = func(state tls.ConnectionState) error {

@@ -1,4 +1,4 @@
-package daemon
+package mtls
 
 import (
 	"context"
@@ -19,8 +19,7 @@ import (
 	"github.com/quartet-kv/quartet/services/version"
 )
 
-// Roles are what the organizational units of a daemon's certificate say: the
-// daemons that its holder may be. One certificate may have several.
+// The roles of the daemons. Each organizational unit in a certificate grants its holder one role.
 const (
 	RoleConsensusd = "consensusd"
 	RoleStored     = "stored"
@@ -28,12 +27,12 @@ const (
 	RoleGatewayd   = "gatewayd"
 )
 
-// callers are the roles that may call a service, or one method of it in place
-// of its service's. What is not here is refused, but for health checks.
+// callers lists the roles that may call each service. An entry for a method overrides the entry for
+// its service. Calls to services that are not listed are refused.
 var callers = map[string][]string{
 	// Only members are peers.
 	"quartet.peer.v1.Peer": {RoleConsensusd},
-	// Only gateways and lessors write, but for a store's alarms (see alarms); only stores follow the log.
+	// Only gateways and lessors propose, except for a store's alarms (see alarms). Only stores read the log.
 	"quartet.consensus.v1.Consensus":           {RoleGatewayd, RoleLeased, RoleConsensusd, RoleStored},
 	"quartet.consensus.v1.Consensus/Propose":   {RoleGatewayd, RoleLeased},
 	"quartet.consensus.v1.Consensus/ReadIndex": {RoleGatewayd, RoleLeased},
@@ -50,8 +49,7 @@ var callers = map[string][]string{
 	"grpc.health.v1.Health":                    {RoleGatewayd, RoleLeased, RoleStored, RoleConsensusd},
 }
 
-// Allowed tells whether a holder of the given roles may call a method, named as
-// gRPC does ("/service/method").
+// Allowed reports whether a caller with the given roles may call a gRPC method ("/service/method").
 func Allowed(method string, roles []string) bool {
 	method = strings.TrimPrefix(method, "/")
 	allowed, ok := callers[method]
@@ -85,11 +83,11 @@ func peerCertificate(ctx context.Context) *x509.Certificate {
 	return info.State.VerifiedChains[0][0]
 }
 
-// admitting are the interceptors that look at who calls: whether its build works with this
-// one and, with roles, whether it may.
-func admitting(roles bool) []grpc.ServerOption {
+// Interceptors returns server options that refuse callers with an incompatible protocol version. If
+// roles is true, they also refuse callers whose certificate has no role that allows the method.
+func Interceptors(roles bool) []grpc.ServerOption {
 	admit := func(ctx context.Context, method string) error {
-		// Members look at each other's builds themselves, and draw conclusions.
+		// The Raft transport checks the versions of its peers itself.
 		if !strings.HasPrefix(method, "/quartet.peer.") {
 			if err := dial.CheckCaller(ctx); err != nil {
 				return err
@@ -121,8 +119,8 @@ func admitting(roles bool) []grpc.ServerOption {
 	}
 }
 
-// alarms is a stream of proposals that ends with refusal at anything but an alarm and the
-// session for it. A store must be able to say that it is full or damaged, whoever else is down.
+// alarms is a Propose stream that accepts only alarms and session commands, and fails with refusal
+// otherwise. A store must be able to raise NOSPACE or CORRUPT even if no gateway is running.
 type alarms struct {
 	grpc.ServerStream
 	refusal error

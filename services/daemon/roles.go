@@ -1,0 +1,14 @@
+package daemon
+
+import "github.com/quartet-kv/quartet/services/internal/mtls"
+
+// The roles of the daemons. Each organizational unit in a certificate grants its holder one role.
+const (
+	RoleConsensusd = mtls.RoleConsensusd
+	RoleStored     = mtls.RoleStored
+	RoleLeased     = mtls.RoleLeased
+	RoleGatewayd   = mtls.RoleGatewayd
+)
+
+// Allowed reports whether a caller with the given roles may call a gRPC method ("/service/method").
+func Allowed(method string, roles []string) bool { return mtls.Allowed(method, roles) }
