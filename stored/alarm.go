@@ -10,10 +10,12 @@ import (
 	"go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"github.com/quartet-kv/quartet/proto/logpb"
+	"github.com/quartet-kv/quartet/proto/storepb"
 	"github.com/quartet-kv/quartet/services/cluster"
 	"github.com/quartet-kv/quartet/services/errs"
 	"github.com/quartet-kv/quartet/services/session"
 	"github.com/quartet-kv/quartet/stored/internal/diskspace"
+	"github.com/quartet-kv/quartet/stored/internal/hashcheck"
 	"github.com/quartet-kv/quartet/stored/internal/quota"
 	"github.com/quartet-kv/quartet/stored/internal/row"
 )
@@ -72,4 +74,45 @@ func (s *Stored) announce(ctx context.Context, member uint64, t etcdserverpb.Ala
 	defer func() { stop(); <-closed; leave(); <-found }()
 	outcome, err := way.Propose(ctx, logpb.Command_ALARM, body)
 	return outcome.GetIndex(), err
+}
+
+// compareTimeout bounds how long another store may take to answer; it may be behind.
+const compareTimeout = 30 * time.Second
+
+// comparer compares a life's store with the others'.
+func (s *Stored) comparer(l *life) *hashcheck.Comparer {
+	return &hashcheck.Comparer{
+		ChainEvery: s.config.CompareInterval, KeysEvery: s.config.CompareKeysInterval, Clock: s.deps.Clock, Log: s.log,
+		Own: func(ctx context.Context, keys bool) (hashcheck.Answer, error) {
+			h, err := l.reads.Hash(ctx, &storepb.HashRequest{ChainOnly: !keys})
+			return answer(h, keys), err
+		},
+		Others: func(ctx context.Context, revision int64, keys bool) ([]hashcheck.Answer, int, error) {
+			peers, cluster, err := s.filler.Peers(ctx)
+			if err != nil {
+				return nil, 0, err
+			}
+			ctx, cancel := context.WithTimeout(ctx, compareTimeout)
+			defer cancel()
+			var all []hashcheck.Answer
+			for _, p := range peers {
+				h, err := p.Client.Hash(ctx, &storepb.HashRequest{Revision: revision, ChainOnly: !keys})
+				if err == nil { // else it is behind, or has compacted the revision
+					all = append(all, answer(h, keys))
+				}
+			}
+			return all, max(len(cluster.Members), len(peers)+1), nil
+		},
+		Undecided: func(ctx context.Context) error {
+			_, err := s.announce(ctx, l.pipeline.Member(), etcdserverpb.AlarmType_CORRUPT, true)
+			return err
+		},
+	}
+}
+
+func answer(h *storepb.HashResponse, keys bool) hashcheck.Answer {
+	if keys {
+		return hashcheck.Answer{Epoch: h.GetEpoch(), Revision: h.GetHashRevision(), Compact: h.GetCompactRevision(), Hash: uint64(h.GetHash())}
+	}
+	return hashcheck.Answer{Epoch: h.GetEpoch(), Revision: h.GetHashRevision(), Hash: h.GetChain()}
 }

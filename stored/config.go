@@ -3,12 +3,14 @@ package stored
 import (
 	"errors"
 	"fmt"
+	"log/slog"
 	"strings"
 	"time"
 
 	"github.com/spf13/pflag"
 
 	"github.com/quartet-kv/quartet/services/budget"
+	"github.com/quartet-kv/quartet/stored/internal/datadir"
 )
 
 // Config of a store. The zero value is not usable; see DefaultConfig.
@@ -70,9 +72,9 @@ type Config struct {
 
 // Engines that can be chosen.
 const (
-	EngineBadger = "badger"
-	EnginePebble = "pebble"
-	EngineMemory = "memory"
+	EngineBadger = datadir.EngineBadger
+	EnginePebble = datadir.EnginePebble
+	EngineMemory = datadir.EngineMemory
 
 	ProfileDefault = "default"
 	ProfileSmall   = "small"
@@ -171,6 +173,15 @@ func (c *Config) Validate() error {
 		}
 	}
 	return errors.Join(all...)
+}
+
+// dir returns the data directory that the configuration describes.
+func (c *Config) dir(log *slog.Logger) *datadir.Dir {
+	shares := c.shares()
+	return &datadir.Dir{
+		DataDir: c.DataDir, Engine: c.Engine, SmallProfile: c.EngineProfile == ProfileSmall,
+		BufferBytes: shares.writeBuffer, LookupBytes: shares.lookup, ReserveBytes: c.DiskReserveBytes, Log: log,
+	}
 }
 
 // name is the stable name of the store.

@@ -23,17 +23,17 @@ func (d Deps) WithMemory(files *vfs.MemFS) Deps {
 
 // Load writes a state into the data directory of cfg, as a state transfer does.
 func Load(cfg Config, at engine.Position, rows engine.Rows) error {
-	h := home{config: &cfg, log: slog.New(slog.DiscardHandler)}
-	if err := h.loadFilling(at, rows, func(int64, int64) error { return nil }); err != nil {
+	store, err := cfg.dir(slog.New(slog.DiscardHandler)).Load(at, 0, rows, func(int64, int64) error { return nil })
+	if err != nil {
 		return err
 	}
-	return h.rename(fillingSuffix, "")
+	return store.Close()
 }
 
 // WriteFormat1 makes a store of data format 1 from short rows, which that format kept in the engine as they are.
 func WriteFormat1(cfg Config, at engine.Position, rows []engine.Row) error {
-	h := home{config: &cfg, log: slog.New(slog.DiscardHandler)}
-	e, err := h.openEngine(h.dir(""))
+	d := cfg.dir(slog.New(slog.DiscardHandler))
+	e, err := d.OpenEngine(d.StorePath())
 	if err != nil {
 		return err
 	}

@@ -7,11 +7,8 @@ import (
 	"sync/atomic"
 	"time"
 
-	"go.etcd.io/etcd/api/v3/etcdserverpb"
-
-	"github.com/quartet-kv/quartet/proto/storepb"
 	"github.com/quartet-kv/quartet/services/clock"
-	"github.com/quartet-kv/quartet/stored/internal/hashcheck"
+	"github.com/quartet-kv/quartet/stored/internal/datadir"
 	"github.com/quartet-kv/quartet/stored/internal/mvcc"
 	"github.com/quartet-kv/quartet/stored/internal/rowstore"
 )
@@ -30,10 +27,10 @@ const fencePoll = time.Second
 // fence returns an empty store. What was there is kept aside until the new
 // state is complete. When ctx ends there is neither a store nor an error.
 func (s *Stored) fence(ctx context.Context, reason error) (*rowstore.Store, error) {
-	note, err := s.home.fenced()
+	note, err := s.dir.Fenced()
 	if note == nil && err == nil {
-		note = &fenceNote{Reason: reason.Error()}
-		err = s.home.fence(*note)
+		note = &datadir.FenceNote{Reason: reason.Error()}
+		err = s.dir.Fence(*note)
 	}
 	if err != nil {
 		return nil, errors.Join(reason, err)
@@ -54,19 +51,19 @@ func (s *Stored) fence(ctx context.Context, reason error) (*rowstore.Store, erro
 		}
 	}
 	s.log.Info("the store begins anew")
-	if err := s.home.putAside(); err != nil {
+	if err := s.dir.PutAside(); err != nil {
 		return nil, err
 	}
-	if err := s.home.unfence(); err != nil {
+	if err := s.dir.Unfence(); err != nil {
 		return nil, err
 	}
 	s.fenced.Store(nil)
-	return s.home.open(quietly)
+	return s.dir.Open(datadir.Quietly)
 }
 
 // toldToRefill raises the alarm if that is not done, and then tells whether another
 // store knows that it was disarmed.
-func (s *Stored) toldToRefill(ctx context.Context, f *fence, note *fenceNote) (bool, error) {
+func (s *Stored) toldToRefill(ctx context.Context, f *fence, note *datadir.FenceNote) (bool, error) {
 	peers, cluster, err := s.filler.Peers(ctx)
 	if err != nil {
 		return false, err
@@ -83,7 +80,7 @@ func (s *Stored) toldToRefill(ctx context.Context, f *fence, note *fenceNote) (b
 		}
 		if listed { // by an earlier process, which did not live to note it
 			note.Raised = status.Applied.GetIndex()
-			return false, s.home.fence(*note)
+			return false, s.dir.Fence(*note)
 		}
 	}
 	if note.Raised > 0 {
@@ -92,46 +89,5 @@ func (s *Stored) toldToRefill(ctx context.Context, f *fence, note *fenceNote) (b
 	if note.Raised, err = s.announce(ctx, cluster.MemberId, mvcc.Fenced, true); err != nil {
 		return false, err
 	}
-	return false, s.home.fence(*note)
-}
-
-// compareTimeout bounds how long another store may take to answer; it may be behind.
-const compareTimeout = 30 * time.Second
-
-// comparer compares a life's store with the others'.
-func (s *Stored) comparer(l *life) *hashcheck.Comparer {
-	return &hashcheck.Comparer{
-		ChainEvery: s.config.CompareInterval, KeysEvery: s.config.CompareKeysInterval, Clock: s.deps.Clock, Log: s.log,
-		Own: func(ctx context.Context, keys bool) (hashcheck.Answer, error) {
-			h, err := l.reads.Hash(ctx, &storepb.HashRequest{ChainOnly: !keys})
-			return answer(h, keys), err
-		},
-		Others: func(ctx context.Context, revision int64, keys bool) ([]hashcheck.Answer, int, error) {
-			peers, cluster, err := s.filler.Peers(ctx)
-			if err != nil {
-				return nil, 0, err
-			}
-			ctx, cancel := context.WithTimeout(ctx, compareTimeout)
-			defer cancel()
-			var all []hashcheck.Answer
-			for _, p := range peers {
-				h, err := p.Client.Hash(ctx, &storepb.HashRequest{Revision: revision, ChainOnly: !keys})
-				if err == nil { // else it is behind, or has compacted the revision
-					all = append(all, answer(h, keys))
-				}
-			}
-			return all, max(len(cluster.Members), len(peers)+1), nil
-		},
-		Undecided: func(ctx context.Context) error {
-			_, err := s.announce(ctx, l.pipeline.Member(), etcdserverpb.AlarmType_CORRUPT, true)
-			return err
-		},
-	}
-}
-
-func answer(h *storepb.HashResponse, keys bool) hashcheck.Answer {
-	if keys {
-		return hashcheck.Answer{Epoch: h.GetEpoch(), Revision: h.GetHashRevision(), Compact: h.GetCompactRevision(), Hash: uint64(h.GetHash())}
-	}
-	return hashcheck.Answer{Epoch: h.GetEpoch(), Revision: h.GetHashRevision(), Hash: h.GetChain()}
+	return false, s.dir.Fence(*note)
 }

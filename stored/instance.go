@@ -11,6 +11,7 @@ import (
 	"github.com/quartet-kv/quartet/services/keyspace"
 	"github.com/quartet-kv/quartet/stored/internal/apply"
 	"github.com/quartet-kv/quartet/stored/internal/compact"
+	"github.com/quartet-kv/quartet/stored/internal/datadir"
 	"github.com/quartet-kv/quartet/stored/internal/engine"
 	"github.com/quartet-kv/quartet/stored/internal/hashcheck"
 	"github.com/quartet-kv/quartet/stored/internal/leasefeed"
@@ -20,7 +21,9 @@ import (
 	"github.com/quartet-kv/quartet/stored/internal/publish"
 	"github.com/quartet-kv/quartet/stored/internal/quota"
 	"github.com/quartet-kv/quartet/stored/internal/read"
+	"github.com/quartet-kv/quartet/stored/internal/row"
 	"github.com/quartet-kv/quartet/stored/internal/rowstore"
+	"github.com/quartet-kv/quartet/stored/internal/scrub"
 	"github.com/quartet-kv/quartet/stored/internal/transfer"
 )
 
@@ -44,7 +47,7 @@ type life struct {
 	pins     *transfer.Pins
 	space    *quota.Monitor
 	compare  *hashcheck.Comparer
-	scrubber *scrubber
+	scrubber *scrub.Scrubber
 	start    mvcc.View
 
 	// over ends when the life does, and with it the calls that it serves.
@@ -62,7 +65,7 @@ func (s *Stored) newLife(rows *rowstore.Store) (*life, error) {
 	}
 	ks := keyspace.New(keyspace.Config{BudgetBytes: shares.keyspace})
 	ks.Begin().Commit(start.Revision)
-	if blocks, ok := s.home.index(start.Position, start.Keys); ok {
+	if blocks, ok := s.dir.KeyCounts(start.Position, start.Keys); ok {
 		ks.Restore(blocks)
 	}
 	l := &life{log: deps.Log, rows: rows, state: mvcc.New(ks, rows, start), scrubber: &s.scrubber, start: start}
@@ -88,7 +91,7 @@ func (s *Stored) newLife(rows *rowstore.Store) (*life, error) {
 		Dialer: deps.Dialer, Clock: deps.Clock, Log: deps.Log, State: l.state, Machine: machine,
 		Hub: l.hub, Ring: ring, Leases: l.leases,
 		Synced: func(at engine.Position) {
-			if err := l.saveIndex(s.home, at); err != nil {
+			if err := l.saveKeyCounts(s.dir, at); err != nil {
 				deps.Log.Warn("save the index of keys; the next start counts them", "err", err)
 			}
 		},
@@ -103,7 +106,7 @@ func (s *Stored) newLife(rows *rowstore.Store) (*life, error) {
 	l.exports = transfer.NewServer(l.state, l.pins, l.pipeline.WaitSynced, cfg.ExportBytesPerSecond, m.exported, deps.Log)
 	l.compact = compact.New(compact.Deps{
 		State: l.state, Sync: l.pipeline.WaitSynced, Begin: l.pins.Begin, Log: deps.Log, Versions: m.purgedVersions,
-		CheckSpace: func() error { return s.home.checkRoom(rewriteFreeBytes) },
+		CheckSpace: func() error { return s.dir.CheckRoom(rewriteFreeBytes) },
 	})
 	l.space = s.monitor(l)
 	l.compare = s.comparer(l)
@@ -119,7 +122,7 @@ func (l *life) run(ctx context.Context) error {
 		daemon.Stage{l.pipeline.Run},
 		daemon.Stage{
 			l.publish.Run, l.compact.Run, l.space.Run, l.compare.Run, l.rows.Watch,
-			func(ctx context.Context) error { return l.scrubber.run(ctx, l.rows) },
+			func(ctx context.Context) error { return l.scrubber.Run(ctx, l.rows) },
 			func(ctx context.Context) error { return l.state.Keep(ctx, l.log) },
 		},
 	)
@@ -128,4 +131,34 @@ func (l *life) run(ctx context.Context) error {
 		return errors.Join(err, fmt.Errorf("%w: %w", errDisk, closed))
 	}
 	return err
+}
+
+// savedKeysMin is the number of keys below which counting them at a start is fast enough.
+const savedKeysMin = 10_000
+
+// saveKeyCounts saves the number of keys in each block of the keyspace, as of a checkpoint. A start
+// from that checkpoint uses the numbers until it has read all keys.
+func (l *life) saveKeyCounts(dir *datadir.Dir, at engine.Position) error {
+	if dir.Engine == EngineMemory {
+		return nil
+	}
+	raw, _, err := l.rows.Get(row.MetaKey(), at.Stamp)
+	if errors.Is(err, engine.ErrNotFound) {
+		return nil // nothing was written yet
+	}
+	if err != nil {
+		return err
+	}
+	meta, err := row.DecodeMeta(raw)
+	if err != nil {
+		return fmt.Errorf("%w: %w", engine.ErrCorrupt, err)
+	}
+	if meta.Keys < savedKeysMin {
+		return nil
+	}
+	blocks, ok := l.state.Keyspace.Blocks(meta.Revision)
+	if !ok {
+		return nil
+	}
+	return dir.SaveKeyCounts(at, blocks)
 }

@@ -6,53 +6,25 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/quartet-kv/quartet/stored/internal/datadir"
 	"github.com/quartet-kv/quartet/stored/internal/rowstore"
 )
 
 const (
-	// quickReplayBytes is the most that New replays. Run does a longer replay, so that the store can
-	// report its progress.
-	quickReplayBytes = 256 << 20
 	// rebuildAttemptsMax is how often in a row a new index may turn out corrupt.
 	rebuildAttemptsMax = 3
 	// progressLogInterval is the time between two log lines of a conversion or a rebuild.
 	progressLogInterval = 5 * time.Second
-
-	stepRebuild = "rebuilding the index"
 )
-
-// errSlowStart means that opening the store takes long and is left to Run.
-var errSlowStart = errors.New("the store needs a conversion or a long replay")
-
-// openQuickly opens the rows for New.
-func (s *Stored) openQuickly() (*rowstore.Store, error) {
-	if err := s.home.prepare(); err != nil {
-		return nil, err
-	}
-	if s.home.isFormat1() {
-		return nil, errSlowStart
-	}
-	rows, err := s.home.openRows(s.home.dir(""))
-	if err != nil {
-		return nil, err
-	}
-	if rows.Backlog() > quickReplayBytes {
-		return nil, errors.Join(errSlowStart, rows.Close())
-	}
-	if err := rows.Replay(func(int64, int64) error { return nil }); err != nil {
-		return nil, errors.Join(err, rows.Close())
-	}
-	return rows, s.home.removeAside(rows)
-}
 
 // recover converts the store or rebuilds its index, as the cause requires, and opens it. When ctx
 // ends it returns neither rows nor an error, and the next start continues.
 func (s *Stored) recover(ctx context.Context, cause error) (rows *rowstore.Store, err error) {
 	defer s.activity.Store(nil)
 	start, proceed := time.Now(), s.reportProgress(ctx)
-	if s.home.isFormat1() {
+	if s.dir.IsFormat1() {
 		s.log.Info("converting the store to data format 2; it serves no requests until that is done")
-		if err = s.home.upgrade(proceed); err == nil {
+		if err = s.dir.Upgrade(proceed); err == nil {
 			s.log.Info("the store has data format 2", "took", time.Since(start))
 		}
 	}
@@ -60,11 +32,11 @@ func (s *Stored) recover(ctx context.Context, cause error) (rows *rowstore.Store
 		if errors.Is(cause, rowstore.ErrIndex) {
 			s.log.Error("the index is corrupt; the store rebuilds it from its segments and serves no requests until that is done", "err", cause)
 			s.rebuilds.Add(1)
-			if err = errors.Join(proceed(stepRebuild, 0, 0), s.home.dropIndex()); err != nil {
+			if err = errors.Join(proceed(datadir.StepRebuild, 0, 0), s.dir.DropIndex()); err != nil {
 				break
 			}
 		}
-		if rows, err = s.home.open(proceed); errors.Is(err, rowstore.ErrIndex) && attempt < rebuildAttemptsMax {
+		if rows, err = s.dir.Open(proceed); errors.Is(err, rowstore.ErrIndex) && attempt < rebuildAttemptsMax {
 			cause, err = err, nil
 		} else if err == nil {
 			s.log.Info("the index is complete", "took", time.Since(start))
@@ -77,8 +49,8 @@ func (s *Stored) recover(ctx context.Context, cause error) (rows *rowstore.Store
 	return nil, err
 }
 
-// reportProgress returns a proceedFunc that updates the status, logs, and stops when ctx ends.
-func (s *Stored) reportProgress(ctx context.Context) proceedFunc {
+// reportProgress returns a datadir.ProceedFunc that updates the status, logs, and stops when ctx ends.
+func (s *Stored) reportProgress(ctx context.Context) datadir.ProceedFunc {
 	var logged time.Time
 	var loggedStep string
 	return func(step string, done, total int64) error {

@@ -9,9 +9,8 @@ import (
 	"github.com/quartet-kv/quartet/services/clock"
 	"github.com/quartet-kv/quartet/services/errs"
 	"github.com/quartet-kv/quartet/services/logid"
-	"github.com/quartet-kv/quartet/stored/internal/engine"
+	"github.com/quartet-kv/quartet/stored/internal/datadir"
 	"github.com/quartet-kv/quartet/stored/internal/rowstore"
-	"github.com/quartet-kv/quartet/stored/internal/transfer"
 )
 
 // refillPause is how long a store waits before it looks for a source again.
@@ -47,10 +46,10 @@ func (s *Stored) refill(ctx context.Context, last *life, refused error) (*rowsto
 			return nil, fmt.Errorf("store %s and its member's log have a different history, %s and %s (%s): %w", s.config.name(), at.History, log, adviceOnOtherLog, refused)
 		}
 		if errors.Is(refused, errs.ErrLogMismatch) && cluster.First == 1 {
-			if err := s.home.putAside(); err != nil {
+			if err := s.dir.PutAside(); err != nil {
 				return nil, err
 			}
-			return s.home.open(quietly)
+			return s.dir.Open(datadir.Quietly)
 		}
 		e, err := s.fillOnce(ctx)
 		if err == nil || errors.Is(err, errDisk) {
@@ -70,7 +69,7 @@ func (s *Stored) fillOnce(ctx context.Context) (*rowstore.Store, error) {
 	defer c.Close()
 	start := s.deps.Clock.Now()
 	s.log.Info("filling the store", "from", c.From, "index", uint64(c.Position.Log.Index), "bytes", c.Bytes)
-	e, err := s.home.load(c, func(int64, int64) error { return ctx.Err() })
+	e, err := s.dir.Load(c.Position, c.Bytes, c.Rows, func(int64, int64) error { return ctx.Err() })
 	if err != nil && !c.Broken && ctx.Err() == nil {
 		return nil, fmt.Errorf("%w: %w", errDisk, err)
 	}
@@ -80,5 +79,3 @@ func (s *Stored) fillOnce(ctx context.Context) (*rowstore.Store, error) {
 	s.log.Info("store filled", "from", c.From, "index", uint64(c.Position.Log.Index), "took", s.deps.Clock.Now()-start)
 	return e, nil
 }
-
-var _ engine.Rows = (*transfer.Copy)(nil).Rows

@@ -154,7 +154,7 @@ func (s *Stored) status() *storepb.Status {
 	if activity := s.activity.Load(); activity != nil {
 		status.Activity = *activity
 	}
-	status.IndexRebuilds, status.Scrubbing, status.Scrubbed = rebuilds, s.scrubber.running.Load(), s.scrubber.finished.Load()
+	status.IndexRebuilds, status.Scrubbing, status.Scrubbed = rebuilds, s.scrubber.Running(), s.scrubber.Finished()
 	return status
 }
 

@@ -3,18 +3,14 @@ package stored
 import (
 	"errors"
 	"io"
-	"log/slog"
 	"os"
-	"path/filepath"
 
 	"google.golang.org/grpc"
 
 	"github.com/quartet-kv/quartet/proto/storepb"
 	"github.com/quartet-kv/quartet/services/clock"
 	"github.com/quartet-kv/quartet/services/errs"
-	"github.com/quartet-kv/quartet/services/progress"
 	"github.com/quartet-kv/quartet/stored/internal/etcdfile"
-	"github.com/quartet-kv/quartet/stored/internal/rowstore"
 )
 
 // snapshotChunkBytes is what etcd sends at a time.
@@ -22,7 +18,7 @@ const snapshotChunkBytes = 32 << 10
 
 // snapshot sends the state, by way of a file.
 func (s *Stored) snapshot(l *life, g grpc.ServerStreamingServer[storepb.SnapshotChunk]) (err error) {
-	dir, err := s.home.temporary()
+	dir, err := s.dir.MkdirTemp()
 	if err != nil {
 		return err
 	}
@@ -79,50 +75,4 @@ func (l *life) writeSnapshot(g grpc.ServerStreamingServer[storepb.SnapshotChunk]
 		return errs.ErrExportGone // a purge may have caused the error
 	}
 	return l.rows.Report(err)
-}
-
-// SaveSnapshot writes what a stopped store has to a file, which is replaced: the state at
-// the store's last sync, with which a store that was not killed ends. No store may run on
-// the directory.
-func SaveSnapshot(dataDir, kind, path string, log *slog.Logger, report progress.Func) (info StoreInfo, err error) {
-	h := home{config: &Config{DataDir: dataDir, Engine: kind}, log: log}
-	release, err := h.hold()
-	if err != nil {
-		return info, err
-	}
-	defer release()
-	if err := h.find(); err != nil {
-		return info, err
-	}
-	if err := h.refuseFenced(); err != nil {
-		return info, err
-	}
-	e, err := h.openOffline(report)
-	if errors.Is(err, rowstore.ErrIndex) {
-		e, err = h.rebuild(report)
-	}
-	if err != nil {
-		return info, err
-	}
-	defer func() { err = errors.Join(err, e.Close()) }()
-	view, floor, err := standing(e)
-	if err != nil {
-		return info, err
-	}
-	part := path + ".part"
-	if err := os.RemoveAll(part); err != nil { // of a try that was killed
-		return info, err
-	}
-	report.Report("writing the snapshot", 0, 0)
-	err = etcdfile.Write(part, etcdfile.Source{Rows: e, At: view.Stamp, Floor: floor, Meta: view.Meta, Proceed: func() error { return nil }})
-	if err == nil {
-		err = etcdfile.Seal(part)
-	}
-	if err == nil {
-		err = os.Rename(part, path)
-	}
-	if err != nil {
-		return info, errors.Join(err, os.RemoveAll(part))
-	}
-	return infoOf(&view), syncDir(filepath.Dir(path))
 }

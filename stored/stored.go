@@ -36,9 +36,11 @@ import (
 	"github.com/quartet-kv/quartet/services/clock"
 	"github.com/quartet-kv/quartet/services/dial"
 	"github.com/quartet-kv/quartet/services/errs"
+	"github.com/quartet-kv/quartet/stored/internal/datadir"
 	"github.com/quartet-kv/quartet/stored/internal/engine"
 	"github.com/quartet-kv/quartet/stored/internal/hashcheck"
 	"github.com/quartet-kv/quartet/stored/internal/rowstore"
+	"github.com/quartet-kv/quartet/stored/internal/scrub"
 	"github.com/quartet-kv/quartet/stored/internal/transfer"
 )
 
@@ -67,14 +69,14 @@ type Stored struct {
 	config   Config
 	deps     Deps
 	log      *slog.Logger
-	home     home
+	dir      *datadir.Dir
 	metrics  *metrics
 	filler   *transfer.Filler
 	closeBus func() // nil unless the store made the bus
 	release  func() // of the data directory; nil before it is held
 
 	snapshotting atomic.Bool
-	scrubber     scrubber
+	scrubber     scrub.Scrubber
 	activity     atomic.Pointer[string] // the running conversion or rebuild
 	rebuilds     atomic.Uint64
 
@@ -101,10 +103,11 @@ func New(cfg Config, deps Deps) (*Stored, error) {
 	if deps.memory == nil {
 		deps.memory = vfs.NewMem()
 	}
-	s := &Stored{config: cfg, log: deps.Log, home: home{config: &cfg, log: deps.Log, memory: deps.memory, wrapIndex: deps.wrapIndex}}
+	s := &Stored{config: cfg, log: deps.Log, dir: cfg.dir(deps.Log)}
+	s.dir.Memory, s.dir.WrapIndex = deps.memory, deps.wrapIndex
 	s.filler = &transfer.Filler{Dialer: deps.Dialer, Log: deps.Log, Consensus: cfg.MemberConsensus}
 	s.metrics = newMetrics(deps.Metrics, s.status, s.keyspaceBytes, s.keyspaceComplete, s.rowStats)
-	s.scrubber.interval, s.scrubber.log, s.scrubber.bytes = cfg.ScrubInterval, s.log, s.metrics.scrubbed
+	s.scrubber.Interval, s.scrubber.Log, s.scrubber.Bytes = cfg.ScrubInterval, s.log, s.metrics.scrubbed
 	if deps.Bus == nil && cfg.NATS != "" {
 		b, err := nats.Connect(nats.Config{URLs: []string{cfg.NATS}, Name: "stored " + cfg.name(), TLS: deps.BusTLS, Log: deps.Log})
 		if err != nil {
@@ -122,17 +125,17 @@ func New(cfg Config, deps Deps) (*Stored, error) {
 
 // begin starts the first life, or finds that the store is to be fenced.
 func (s *Stored) begin() (err error) {
-	if s.release, err = s.home.create(); err != nil {
+	if s.release, err = s.dir.Create(); err != nil {
 		return err
 	}
-	before, err := s.home.fenced()
+	before, err := s.dir.Fenced()
 	if before != nil {
 		s.broken = fmt.Errorf("%w: %s", engine.ErrCorrupt, before.Reason)
 	}
 	if before != nil || err != nil {
 		return err
 	}
-	return s.beginWith(s.openQuickly())
+	return s.beginWith(s.dir.OpenQuickly())
 }
 
 // beginWith starts a life on rows, which are the result of opening the store. It leaves the errors
@@ -146,7 +149,7 @@ func (s *Stored) beginWith(rows *rowstore.Store, err error) error {
 		}
 		err = errors.Join(err, rows.Close())
 	}
-	if errors.Is(err, engine.ErrCorrupt) || errors.Is(err, rowstore.ErrIndex) || errors.Is(err, errSlowStart) {
+	if errors.Is(err, engine.ErrCorrupt) || errors.Is(err, rowstore.ErrIndex) || errors.Is(err, datadir.ErrSlowStart) {
 		s.broken = err
 		return nil
 	}
@@ -189,10 +192,10 @@ func (s *Stored) live(ctx context.Context) (*rowstore.Store, error) {
 		err = l.run(ctx)
 	}
 	corrupt := errors.Is(err, engine.ErrCorrupt) || errors.Is(err, hashcheck.ErrDiverged)
-	if !corrupt && (errors.Is(err, rowstore.ErrIndex) || errors.Is(err, errSlowStart)) {
+	if !corrupt && (errors.Is(err, rowstore.ErrIndex) || errors.Is(err, datadir.ErrSlowStart)) {
 		s.life.Store(nil)
 		if errors.Is(err, errDisk) { // the old engine may still write to its directory, so the next start rebuilds
-			return nil, errors.Join(err, s.home.dropIndex())
+			return nil, errors.Join(err, s.dir.DropIndex())
 		}
 		rows, err := s.recover(ctx, err)
 		if errors.Is(err, engine.ErrCorrupt) {

@@ -1,14 +1,12 @@
-package stored
+package datadir
 
 import (
-	"bytes"
-	"encoding/binary"
 	"errors"
 	"fmt"
+	"io"
 	"os"
 	"path/filepath"
 
-	"github.com/cespare/xxhash/v2"
 	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"github.com/quartet-kv/quartet/stored/internal/engine"
@@ -16,6 +14,7 @@ import (
 	"github.com/quartet-kv/quartet/stored/internal/engine/longkey"
 	"github.com/quartet-kv/quartet/stored/internal/engine/pebble"
 	"github.com/quartet-kv/quartet/stored/internal/rowstore"
+	"github.com/quartet-kv/quartet/stored/internal/transfer"
 )
 
 // In data format 1 the directory <engine> belongs to the engine, which holds all rows with their
@@ -29,76 +28,70 @@ import (
 //
 // The old files in <engine>.format1 are removed when the new store has been opened.
 
-// proceedFunc receives the progress of a long step. An error stops the work.
-type proceedFunc func(step string, done, total int64) error
-
-// proceedRows is how many rows are read between two calls of a proceedFunc.
-const proceedRows = 4096
-
-// isFormat1 reports whether the store exists and has data format 1.
-func (h home) isFormat1() bool {
-	_, err := os.Stat(h.dir(""))
-	return h.config.Engine != EngineMemory && err == nil && !rowstore.Exists(vfs.Default, h.dir(""))
+// IsFormat1 reports whether the store exists and has data format 1.
+func (d *Dir) IsFormat1() bool {
+	_, err := os.Stat(d.path(""))
+	return d.Engine != EngineMemory && err == nil && !rowstore.Exists(vfs.Default, d.path(""))
 }
 
-func (h home) openFormat1() (offlineStore, error) {
-	e, err := h.openEngine(h.dir(""))
+func (d *Dir) openFormat1() (Reader, error) {
+	e, err := d.OpenEngine(d.path(""))
 	if err != nil {
 		return nil, err
 	}
 	return longkey.Format1{Engine: e}, nil
 }
 
-// upgrade converts the store from format 1 to format 2.
-func (h home) upgrade(proceed proceedFunc) error {
-	if err := h.copyFormat1(proceed); err != nil {
-		return errors.Join(fmt.Errorf("convert %s to data format 2 (it still has format 1): %w", h.dir(""), err), os.RemoveAll(h.dir(fillingSuffix)))
+// Upgrade converts the store from format 1 to format 2.
+func (d *Dir) Upgrade(proceed ProceedFunc) error {
+	if err := d.copyFormat1(proceed); err != nil {
+		return errors.Join(fmt.Errorf("convert %s to data format 2 (it still has format 1): %w", d.path(""), err), os.RemoveAll(d.path(fillingSuffix)))
 	}
-	if err := os.RemoveAll(h.dir(format1Suffix)); err != nil {
+	if err := os.RemoveAll(d.path(format1Suffix)); err != nil {
 		return err
 	}
-	if err := h.rename(fillingSuffix, convertedSuffix); err != nil {
+	if err := d.rename(fillingSuffix, convertedSuffix); err != nil {
 		return err
 	}
-	if err := h.rename("", format1Suffix); err != nil {
+	if err := d.rename("", format1Suffix); err != nil {
 		return err
 	}
-	return h.rename(convertedSuffix, "")
+	return d.rename(convertedSuffix, "")
 }
 
 // finishUpgrade deals with a conversion that was killed between its renames.
-func (h home) finishUpgrade() error {
-	if _, err := os.Stat(h.dir(convertedSuffix)); err != nil {
+func (d *Dir) finishUpgrade() error {
+	if _, err := os.Stat(d.path(convertedSuffix)); err != nil {
 		return ignoreNotExist(err)
 	}
-	if _, err := os.Stat(h.dir("")); errors.Is(err, os.ErrNotExist) {
-		return h.rename(convertedSuffix, "")
+	if _, err := os.Stat(d.path("")); errors.Is(err, os.ErrNotExist) {
+		return d.rename(convertedSuffix, "")
 	} else if err != nil {
 		return err
 	}
-	if err := os.RemoveAll(h.dir(fillingSuffix)); err != nil {
+	if err := os.RemoveAll(d.path(fillingSuffix)); err != nil {
 		return err
 	}
-	empty, err := h.isEmptySubstitute()
+	empty, err := d.isEmptySubstitute()
 	if err != nil {
 		return err
 	}
 	if !empty { // release 0.1.0 may have used the store since, so the copy may be out of date
-		return h.rename(convertedSuffix, fillingSuffix)
+		return d.rename(convertedSuffix, fillingSuffix)
 	}
-	if err := h.rename("", fillingSuffix); err != nil {
+	if err := d.rename("", fillingSuffix); err != nil {
 		return err
 	}
-	return h.rename(convertedSuffix, "")
+	return d.rename(convertedSuffix, "")
 }
 
 // isEmptySubstitute reports whether release 0.1.0 was started between the last two renames of a
 // conversion, and has created a store that is still empty.
-func (h home) isEmptySubstitute() (bool, error) {
-	if _, err := os.Stat(h.dir(format1Suffix)); err != nil {
+func (d *Dir) isEmptySubstitute() (bool, error) {
+	if _, err := os.Stat(d.path(format1Suffix)); err != nil {
 		return false, ignoreNotExist(err)
 	}
-	e, err := h.openFormat1()
+	e, err := d.openFormat1()
 	if err != nil {
 		return false, err
 	}
@@ -106,8 +99,8 @@ func (h home) isEmptySubstitute() (bool, error) {
 }
 
 // copyFormat1 leaves a verified copy of the store in <engine>.filling.
-func (h home) copyFormat1(proceed proceedFunc) (err error) {
-	old, err := h.openFormat1()
+func (d *Dir) copyFormat1(proceed ProceedFunc) (err error) {
+	old, err := d.openFormat1()
 	if err != nil {
 		return err
 	}
@@ -116,7 +109,7 @@ func (h home) copyFormat1(proceed proceedFunc) (err error) {
 	if err != nil {
 		return err
 	}
-	if err := h.checkRoom(loadBytes(want.bytes) + h.config.DiskReserveBytes); err != nil {
+	if err := d.CheckRoom(loadBytes(want.bytes) + d.ReserveBytes); err != nil {
 		return err
 	}
 	rows, _, err := stateOf(old)
@@ -126,7 +119,7 @@ func (h home) copyFormat1(proceed proceedFunc) (err error) {
 	defer rows.Close()
 	done := int64(0)
 	runs := inRuns(rows)
-	err = h.loadFilling(want.position, func() ([]engine.Row, error) {
+	err = d.loadFilling(want.position, func() ([]engine.Row, error) {
 		if err := proceed("sorting the rows for data format 2", done, want.info.Rows); err != nil {
 			return nil, err
 		}
@@ -137,7 +130,7 @@ func (h home) copyFormat1(proceed proceedFunc) (err error) {
 	if err != nil {
 		return err
 	}
-	copied, err := h.openReplayed(h.dir(fillingSuffix), proceed)
+	copied, err := d.openReplayed(d.path(fillingSuffix), proceed)
 	if err != nil {
 		return asCopyError(err)
 	}
@@ -156,49 +149,6 @@ func asCopyError(err error) error {
 	return err
 }
 
-// stateHash identifies all rows of a state.
-type stateHash struct {
-	info     StoreInfo
-	position engine.Position
-	bytes    int64
-	hash     uint64
-}
-
-// hashState reads a whole state.
-func hashState(r engine.Reader, step string, proceed proceedFunc) (stateHash, error) {
-	rows, info, err := stateOf(r)
-	if err != nil {
-		return stateHash{}, err
-	}
-	defer rows.Close()
-	state, hash := stateHash{position: r.Synced()}, xxhash.New()
-	var found StoreInfo
-	var head, last []byte
-	for ; rows.Next(); found.Rows++ {
-		if found.Rows%proceedRows == 0 {
-			if err := proceed(step, found.Keys, info.Keys); err != nil {
-				return state, err
-			}
-		}
-		next := rows.Row()
-		if err := found.count(&next, !bytes.Equal(next.Key, last)); err != nil {
-			return state, err
-		}
-		head = binary.AppendUvarint(head[:0], uint64(next.Stamp))
-		head = binary.AppendUvarint(binary.AppendUvarint(head, uint64(len(next.Key))), uint64(len(next.Value)))
-		hash.Write(head)
-		hash.Write(next.Key)
-		hash.Write(next.Value)
-		state.bytes, last = state.bytes+int64(len(head)+len(next.Key)+len(next.Value)), next.Key
-	}
-	info.Rows, info.HistoryEntries = found.Rows, found.HistoryEntries
-	state.info, state.hash = info, hash.Sum64()
-	if err := rows.Err(); err != nil {
-		return state, err
-	}
-	return state, errors.Join(found.matches(&info), proceed(step, info.Keys, info.Keys))
-}
-
 // keepOutFormat1 makes release 0.1.0 refuse a directory of format 2. That release would otherwise
 // start an empty engine in it.
 func keepOutFormat1(dir string) error {
@@ -213,4 +163,19 @@ func keepOutFormat1(dir string) error {
 		}
 	}
 	return nil
+}
+
+// inRuns returns rows as rowstore.Store.Load takes them.
+func inRuns(rows *transfer.Rows) engine.Rows {
+	return func() ([]engine.Row, error) {
+		var run []engine.Row
+		for size := 0; size < transfer.ChunkBytes && rows.Next(); {
+			r := rows.Row()
+			run, size = append(run, r), size+len(r.Key)+len(r.Value)
+		}
+		if err := rows.Err(); err != nil || len(run) > 0 {
+			return run, err
+		}
+		return nil, io.EOF
+	}
 }

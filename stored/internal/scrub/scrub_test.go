@@ -1,4 +1,4 @@
-package stored
+package scrub
 
 import (
 	"context"
@@ -35,15 +35,15 @@ func TestScrubRetriesAfterAnIOError(t *testing.T) {
 		}
 		defer rows.Close()
 		failing.Store(true)
-		s := &scrubber{interval: time.Hour, log: slog.New(slog.DiscardHandler), bytes: prometheus.NewCounter(prometheus.CounterOpts{Name: "bytes"})}
+		s := &Scrubber{Interval: time.Hour, Log: slog.New(slog.DiscardHandler), Bytes: prometheus.NewCounter(prometheus.CounterOpts{Name: "bytes"})}
 		ctx, cancel := context.WithCancel(t.Context())
 		ended := make(chan error)
-		go func() { ended <- s.run(ctx, rows) }()
+		go func() { ended <- s.Run(ctx, rows) }()
 		if synctest.Wait(); s.finished.Load() != 0 {
 			t.Error("a scrub finished without reading a file")
 		}
 		failing.Store(false)
-		time.Sleep(s.interval + time.Second)
+		time.Sleep(s.Interval + time.Second)
 		cancel()
 		if err := <-ended; err != nil || s.finished.Load() == 0 {
 			t.Errorf("the scrubber returned %v, and finished at %d", err, s.finished.Load())

@@ -1,4 +1,4 @@
-package stored
+package datadir
 
 import (
 	"os"
@@ -10,11 +10,11 @@ import (
 // A crash can preserve any state that the test observes, and a start would fence a partly removed engine.
 func TestMakeRoomRemovesTheEngineInOneStep(t *testing.T) {
 	const files = 2000
-	h := home{config: &Config{DataDir: t.TempDir(), Engine: EngineBadger}}
-	if err := os.Mkdir(h.dir(""), 0o700); err != nil {
+	d := &Dir{DataDir: t.TempDir(), Engine: EngineBadger}
+	if err := os.Mkdir(d.path(""), 0o700); err != nil {
 		t.Fatal(err)
 	}
-	name := func(i int) string { return filepath.Join(h.dir(""), strconv.Itoa(i%files)) }
+	name := func(i int) string { return filepath.Join(d.path(""), strconv.Itoa(i%files)) }
 	for i := range files {
 		if err := os.WriteFile(name(i), nil, 0o600); err != nil {
 			t.Fatal(err)
@@ -25,9 +25,9 @@ func TestMakeRoomRemovesTheEngineInOneStep(t *testing.T) {
 		return err == nil
 	}
 	done := make(chan error, 1)
-	go func() { done <- h.makeRoom(0) }()
+	go func() { done <- d.makeRoom(0) }()
 	for i := 0; len(done) == 0; i++ {
-		if !exists(name(i)) && exists(h.dir("")) {
+		if !exists(name(i)) && exists(d.path("")) {
 			t.Error("the engine's directory exists without some of its files")
 			break
 		}
@@ -35,7 +35,7 @@ func TestMakeRoomRemovesTheEngineInOneStep(t *testing.T) {
 	if err := <-done; err != nil {
 		t.Fatal(err)
 	}
-	if left, err := os.ReadDir(h.config.DataDir); err != nil || len(left) > 0 {
+	if left, err := os.ReadDir(d.DataDir); err != nil || len(left) > 0 {
 		t.Errorf("left in the data directory: %v, %v", left, err)
 	}
 }

@@ -1,4 +1,4 @@
-package stored
+package datadir
 
 import (
 	"encoding/binary"

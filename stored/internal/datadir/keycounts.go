@@ -1,4 +1,4 @@
-package stored
+package datadir
 
 import (
 	"encoding/binary"
@@ -10,53 +10,24 @@ import (
 
 	"github.com/quartet-kv/quartet/services/keyspace"
 	"github.com/quartet-kv/quartet/stored/internal/engine"
-	"github.com/quartet-kv/quartet/stored/internal/row"
 )
 
-const (
-	indexSuffix = ".index"
-	// indexedKeysMin is how many keys are worth it: fewer are soon counted.
-	indexedKeysMin = 10_000
-)
-
-// saveIndex writes down how many keys lie where, as of a Sync: a start from there counts
-// with it until it has looked at all keys itself. It is not fsynced, since a start can do
-// without it.
-func (l *life) saveIndex(home home, at engine.Position) error {
-	if home.config.Engine == EngineMemory {
-		return nil
-	}
-	raw, _, err := l.rows.Get(row.MetaKey(), at.Stamp)
-	if errors.Is(err, engine.ErrNotFound) {
-		return nil // nothing was written yet
-	}
-	if err != nil {
-		return err
-	}
-	meta, err := row.DecodeMeta(raw)
-	if err != nil {
-		return fmt.Errorf("%w: %w", engine.ErrCorrupt, err)
-	}
-	if meta.Keys < indexedKeysMin {
-		return nil
-	}
-	blocks, ok := l.state.Keyspace.Blocks(meta.Revision)
-	if !ok {
-		return nil
-	}
-	path := home.dir(indexSuffix)
+// SaveKeyCounts writes <engine>.index, which holds the number of keys in each block of the keyspace at
+// a checkpoint. The file is not synced, because a start can count the keys without it.
+func (d *Dir) SaveKeyCounts(at engine.Position, blocks keyspace.Blocks) error {
+	path := d.path(indexSuffix)
 	if err := os.WriteFile(path+".new", encodeIndex(at, blocks), 0o600); err != nil {
 		return fmt.Errorf("save the index of keys: %w", err)
 	}
 	return os.Rename(path+".new", path)
 }
 
-// index returns what saveIndex wrote for this very position, and this many keys.
-func (h home) index(at engine.Position, keys int64) (b keyspace.Blocks, ok bool) {
-	if h.config.Engine == EngineMemory {
+// KeyCounts returns what SaveKeyCounts wrote, if that was for this position and this number of keys.
+func (d *Dir) KeyCounts(at engine.Position, keys int64) (b keyspace.Blocks, ok bool) {
+	if d.Engine == EngineMemory {
 		return b, false
 	}
-	raw, err := os.ReadFile(h.dir(indexSuffix))
+	raw, err := os.ReadFile(d.path(indexSuffix))
 	if err != nil {
 		return b, false
 	}
@@ -66,7 +37,7 @@ func (h home) index(at engine.Position, keys int64) (b keyspace.Blocks, ok bool)
 		total += int64(n)
 	}
 	if err != nil || total != keys {
-		h.log.Info("the saved index of keys is of no use", "keys", total, "err", err)
+		d.Log.Info("the saved index of keys is of no use", "keys", total, "err", err)
 		return b, false
 	}
 	return b, true

@@ -1,0 +1,168 @@
+package datadir
+
+import (
+	"errors"
+	"fmt"
+	"log/slog"
+	"os"
+	"path/filepath"
+
+	"github.com/cockroachdb/pebble/v2/vfs"
+
+	dirlayout "github.com/quartet-kv/quartet/services/datadir"
+	"github.com/quartet-kv/quartet/stored/internal/dirlock"
+	"github.com/quartet-kv/quartet/stored/internal/durable"
+	"github.com/quartet-kv/quartet/stored/internal/engine"
+)
+
+// The engines that can hold the index.
+const (
+	EngineBadger = "badger"
+	EnginePebble = "pebble"
+	EngineMemory = "memory"
+)
+
+// Dir is the data directory of one store. Its fields are the options, and must not change after the
+// first call.
+type Dir struct {
+	// DataDir is the path of the directory. The memory engine does not use it.
+	DataDir string
+	Engine  string
+	// SmallProfile selects the engine's small buffers.
+	SmallProfile bool
+	// BufferBytes and LookupBytes limit the row store's write buffer and lookup tables.
+	BufferBytes, LookupBytes int64
+	// ReserveBytes is the disk space that must remain free during a conversion from format 1.
+	ReserveBytes int64
+	Log          *slog.Logger
+	// Memory holds the files of a store with the memory engine.
+	Memory *vfs.MemFS
+	// WrapIndex, if set, lets tests put their own engine around the index.
+	WrapIndex func(engine.Engine) engine.Engine
+}
+
+const (
+	fillingSuffix   = ".filling"
+	restoringSuffix = ".restoring"
+	convertedSuffix = ".converted"
+	format1Suffix   = ".format1"
+	asideSuffix     = ".aside"
+	fencedSuffix    = ".fenced"
+	indexSuffix     = ".index"
+
+	temporaryPrefix = "temporary-"
+)
+
+// Layout describes the files in the data directory of a store.
+func Layout() dirlayout.Layout {
+	l := dirlayout.Layout{Scratch: []string{temporaryPrefix + "*"}}
+	for _, name := range []string{EngineBadger, EnginePebble} {
+		l.State = append(l.State, name, name+fillingSuffix, name+convertedSuffix, name+format1Suffix, name+asideSuffix, name+fencedSuffix, name+indexSuffix)
+		l.Scratch = append(l.Scratch, name+fencedSuffix+".new", name+indexSuffix+".new")
+	}
+	return l
+}
+
+// StorePath returns the directory that holds the segments and the index.
+func (d *Dir) StorePath() string { return d.path("") }
+
+func (d *Dir) path(suffix string) string {
+	if d.Engine == EngineMemory {
+		return "/" + EngineMemory + suffix
+	}
+	return filepath.Join(d.DataDir, d.Engine+suffix)
+}
+
+func (d *Dir) fs() vfs.FS {
+	if d.Engine == EngineMemory {
+		return d.Memory
+	}
+	return vfs.Default
+}
+
+// Lock keeps other stores and tools out of the data directory until release is called. The engine's
+// lock is not enough, because no engine is open during a state transfer or while the store is fenced.
+func (d *Dir) Lock() (release func(), err error) {
+	held, err := dirlock.Lock(d.DataDir)
+	if err != nil {
+		return nil, err
+	}
+	return func() { held.Close() }, nil
+}
+
+// Create creates the data directory if necessary, and locks it. It refuses a directory that holds
+// other data.
+func (d *Dir) Create() (release func(), err error) {
+	if d.Engine == EngineMemory {
+		return func() {}, nil
+	}
+	if err := Layout().Check(d.DataDir); err != nil {
+		return nil, dirlayout.AdviseRestore(err, "store", "--engine", d.Engine)
+	}
+	if err := os.MkdirAll(d.DataDir, 0o700); err != nil {
+		return nil, err
+	}
+	return d.Lock()
+}
+
+// Find returns an error unless the directory holds a store. Offline tools call it, because they must
+// not create an empty store.
+func (d *Dir) Find() error {
+	if err := d.finishUpgrade(); err != nil {
+		return err
+	}
+	if _, err := os.Stat(d.path("")); err != nil {
+		return fmt.Errorf("%w: give the store's own directory as --data-dir, such as default.etcd/store, and name its engine", err)
+	}
+	return nil
+}
+
+// MkdirTemp creates a temporary directory on the store's disk. The next start removes it.
+func (d *Dir) MkdirTemp() (string, error) {
+	if d.Engine == EngineMemory {
+		return os.MkdirTemp("", "stored-")
+	}
+	return os.MkdirTemp(d.DataDir, temporaryPrefix)
+}
+
+// sweep removes what an earlier process left half done.
+func (d *Dir) sweep() error {
+	left, err := filepath.Glob(filepath.Join(d.DataDir, temporaryPrefix+"*"))
+	if err != nil {
+		return err
+	}
+	for _, dir := range append(left, d.path(fillingSuffix)) {
+		if err := os.RemoveAll(dir); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func (d *Dir) rename(fromSuffix, toSuffix string) error {
+	if err := d.fs().Rename(d.path(fromSuffix), d.path(toSuffix)); err != nil {
+		return err
+	}
+	return durable.SyncDir(d.fs(), filepath.Dir(d.path("")))
+}
+
+// MoveTo hands the store's segments to the engine of target, which has the same DataDir. It removes
+// the index, which target rebuilds when it is opened.
+func (d *Dir) MoveTo(target *Dir) error {
+	if err := errors.Join(d.DropIndex(), os.RemoveAll(d.path(format1Suffix))); err != nil {
+		return err
+	}
+	if err := os.Rename(d.path(""), target.path("")); err != nil {
+		return err
+	}
+	return syncDir(d.DataDir)
+}
+
+func ignoreNotExist(err error) error {
+	if errors.Is(err, os.ErrNotExist) {
+		return nil
+	}
+	return err
+}
+
+func syncDir(dir string) error { return durable.SyncDir(vfs.Default, dir) }

@@ -1,0 +1,69 @@
+package offline
+
+import (
+	"errors"
+	"fmt"
+
+	"github.com/quartet-kv/quartet/services/progress"
+	"github.com/quartet-kv/quartet/stored/internal/datadir"
+	"github.com/quartet-kv/quartet/stored/internal/rowstore"
+)
+
+// Verify checks every file and every row of a store.
+func Verify(d *datadir.Dir, report progress.Func) (info datadir.Info, err error) {
+	release, err := d.Lock()
+	if err != nil {
+		return info, err
+	}
+	defer release()
+	return verify(d, report)
+}
+
+// Rebuild replaces the index with one that it builds from the segments, and then verifies the store.
+func Rebuild(d *datadir.Dir, report progress.Func) (info datadir.Info, err error) {
+	release, err := d.Lock()
+	if err != nil {
+		return info, err
+	}
+	defer release()
+	if err := d.Find(); err != nil {
+		return info, err
+	}
+	if d.IsFormat1() {
+		return info, fmt.Errorf("%s has data format 1, which has no separate index; the next start converts it", d.StorePath())
+	}
+	if err := d.DropIndex(); err != nil {
+		return info, err
+	}
+	return verify(d, report)
+}
+
+func verify(d *datadir.Dir, report progress.Func) (info datadir.Info, err error) {
+	if err := d.Find(); err != nil {
+		return info, err
+	}
+	defer func() {
+		if errors.Is(err, rowstore.ErrIndex) {
+			err = fmt.Errorf("%w; the index holds no data of its own, and \"quartet store rebuild\" or the next start replaces it", err)
+		}
+	}()
+	store, err := d.OpenAnyFormat(reporting(report))
+	if err != nil {
+		return info, err
+	}
+	defer func() { err = errors.Join(err, store.Close()) }()
+	if rows, ok := store.(*rowstore.Store); ok {
+		report.Report("verifying the files", 0, 0)
+		if err := rows.Scrub(func(int) error { return nil }); err != nil {
+			return info, err
+		}
+	}
+	return datadir.Inspect(store, "verifying the store", reporting(report))
+}
+
+func reporting(report progress.Func) datadir.ProceedFunc {
+	return func(step string, done, total int64) error {
+		report.Report(step, done, total)
+		return nil
+	}
+}

@@ -1,0 +1,94 @@
+package stored
+
+import (
+	"fmt"
+	"log/slog"
+
+	dirlayout "github.com/quartet-kv/quartet/services/datadir"
+	"github.com/quartet-kv/quartet/services/logid"
+	"github.com/quartet-kv/quartet/services/progress"
+	"github.com/quartet-kv/quartet/stored/internal/datadir"
+	"github.com/quartet-kv/quartet/stored/internal/etcdfile"
+	"github.com/quartet-kv/quartet/stored/internal/offline"
+)
+
+// DirLayout describes the files in the data directory of a store.
+func DirLayout() dirlayout.Layout { return datadir.Layout() }
+
+// StoreInfo describes the store that an offline tool has read.
+type StoreInfo struct {
+	// Log is the position of the last log entry that the store contains.
+	Log            logid.ID
+	Index, Stamp   uint64
+	Revision       int64
+	Compact        int64
+	Keys, Rows     int64
+	LiveBytes      int64
+	HistoryEntries int64
+}
+
+// Convert gives the store in a data directory an index of another engine. The store must be
+// stopped. After an interruption, another Convert or a start with the new engine completes the work.
+func Convert(dataDir, from, to string, log *slog.Logger, report progress.Func) (info StoreInfo, err error) {
+	if from == to || from == EngineMemory || to == EngineMemory {
+		return info, fmt.Errorf("convert from %s to %s: name two of %s and %s", from, to, EngineBadger, EnginePebble)
+	}
+	found, err := offline.Convert(toolDir(dataDir, from, log), toolDir(dataDir, to, log), report)
+	return StoreInfo(found), err
+}
+
+// Verify checks every file and every row of a store. The store must be stopped.
+func Verify(dataDir, kind string, log *slog.Logger, report progress.Func) (info StoreInfo, err error) {
+	found, err := offline.Verify(toolDir(dataDir, kind, log), report)
+	return StoreInfo(found), err
+}
+
+// Rebuild replaces the index of a store with one that it builds from the segments, and then
+// verifies the store. The store must be stopped.
+func Rebuild(dataDir, kind string, log *slog.Logger, report progress.Func) (info StoreInfo, err error) {
+	found, err := offline.Rebuild(toolDir(dataDir, kind, log), report)
+	return StoreInfo(found), err
+}
+
+// SaveSnapshot writes a snapshot of a stopped store to path, and replaces any file there. The
+// snapshot holds the state at the last checkpoint. After a clean shutdown, that is the final state.
+func SaveSnapshot(dataDir, kind, path string, log *slog.Logger, report progress.Func) (info StoreInfo, err error) {
+	found, err := offline.SaveSnapshot(toolDir(dataDir, kind, log), path, report)
+	return StoreInfo(found), err
+}
+
+// SnapshotInfo describes the contents of a snapshot.
+type SnapshotInfo = etcdfile.Info
+
+// InspectSnapshot reads and checks a whole snapshot.
+func InspectSnapshot(path string, unchecked bool, report progress.Func) (SnapshotInfo, error) {
+	return offline.InspectSnapshot(path, unchecked, report)
+}
+
+// RestoreConfig holds the options of Restore.
+type RestoreConfig struct {
+	// File is a snapshot of etcd or Quartet. Unchecked accepts a file that does not end with a
+	// checksum, such as a database copied from etcd's data directory.
+	File      string
+	Unchecked bool
+	// DataDir and Engine are the values that the store will be started with. DataDir must not hold
+	// a store.
+	DataDir, Engine string
+	// Epoch is the epoch of the new cluster's log.
+	Epoch uint64
+	// Bump is added to the snapshot's revision, and all earlier revisions are compacted. 0 keeps the
+	// snapshot's revision and history.
+	Bump int64
+}
+
+// Restore creates the store of a new cluster from a snapshot. If Restore fails or is killed while
+// it writes, a store refuses to start in the directory.
+func Restore(c RestoreConfig, log *slog.Logger, report progress.Func) (err error) {
+	o := offline.RestoreOptions{File: c.File, Unchecked: c.Unchecked, Epoch: c.Epoch, Bump: c.Bump}
+	return offline.Restore(toolDir(c.DataDir, c.Engine, log), o, report)
+}
+
+// toolDir returns a data directory with the default memory limits.
+func toolDir(dataDir, kind string, log *slog.Logger) *datadir.Dir {
+	return (&Config{DataDir: dataDir, Engine: kind}).dir(log)
+}
