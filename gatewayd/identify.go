@@ -6,6 +6,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/quartet-kv/quartet/gatewayd/internal/identity"
 	"github.com/quartet-kv/quartet/gatewayd/internal/members"
 	"github.com/quartet-kv/quartet/gatewayd/internal/rpc"
 	"github.com/quartet-kv/quartet/proto/logpb"
@@ -35,7 +36,7 @@ func (g *Gatewayd) identify(ctx context.Context, wanted string) (rpc.Identity, e
 		}
 		unheard := slices.ContainsFunc(view.Members, func(m cluster.Member) bool { return !m.Reachable && !m.Learner })
 		if view.ClusterID != 0 && len(view.Members) > 0 && (wanted != "" || !unheard || time.Since(listed) > reachPatience) {
-			member, err := members.Choose(view, g.otherGateways(ctx, view.Leader), g.name, wanted)
+			member, err := identity.Choose(view, g.otherGateways(ctx, view.Leader), g.name, wanted)
 			if err == nil {
 				return rpc.Identity{ClusterID: view.ClusterID, MemberID: member}, nil
 			}
@@ -65,7 +66,7 @@ func (g *Gatewayd) identify(ctx context.Context, wanted string) (rpc.Identity, e
 // name now, else any.
 func (g *Gatewayd) identifyAnew(ctx context.Context) (rpc.Identity, error) {
 	wanted := g.config.Member
-	if _, err := members.Choose(g.directory.View(), nil, g.name, wanted); err != nil {
+	if _, err := identity.Choose(g.directory.View(), nil, g.name, wanted); err != nil {
 		wanted = ""
 	}
 	return g.identify(ctx, wanted)
@@ -131,19 +132,19 @@ func (f *face) misplaced(view cluster.View) bool {
 	if !there || f.wanted == "" || now.Name == f.wanted {
 		return !there
 	}
-	id, err := members.Choose(view, nil, "", f.wanted)
+	id, err := identity.Choose(view, nil, "", f.wanted)
 	wanted, _ := view.Member(id)
 	return err == nil && id != now.Id && !wanted.Learner
 }
 
-// settle turns to a member without a gateway, if it is this one's turn; see members.Neglected.
+// settle turns to a member without a gateway, if it is this one's turn; see identity.Neglected.
 func (f *face) settle(ctx context.Context) {
 	id := f.edge.Identity()
 	status, err := members.StoreStatus(ctx, f.directory, id.MemberID)
 	if err != nil {
 		return
 	}
-	if to := members.Neglected(f.directory.View(), status.Gateways, f.row(id.MemberID).Name); to != 0 && to != id.MemberID {
+	if to := identity.Neglected(f.directory.View(), status.Gateways, f.row(id.MemberID).Name); to != 0 && to != id.MemberID {
 		f.log.Info("speaking for a member that has no gateway", "member", fmt.Sprintf("%x", to))
 		id.MemberID = to
 		f.speakFor(id)

@@ -1,10 +1,10 @@
-package members_test
+package identity_test
 
 import (
 	"cmp"
 	"testing"
 
-	"github.com/quartet-kv/quartet/gatewayd/internal/members"
+	"github.com/quartet-kv/quartet/gatewayd/internal/identity"
 	"github.com/quartet-kv/quartet/proto/consensuspb"
 	"github.com/quartet-kv/quartet/proto/logpb"
 	"github.com/quartet-kv/quartet/services/cluster"
@@ -45,24 +45,24 @@ func TestChooseMember(t *testing.T) {
 		{"among the least covered only", speaking("g1", 0xa0), "gateway-2", "", 0xa2},
 		{"a member that left does not count", speaking("g1", 0xff, "g2", 0xa1, "g3", 0xa2), "x1", "", 0xa0},
 	} {
-		got, err := members.Choose(three, c.gateways, c.self, c.wanted)
+		got, err := identity.Choose(three, c.gateways, c.self, c.wanted)
 		if err != nil || got != c.want {
 			t.Errorf("%s: %x %v, want %x", c.name, got, err, c.want)
 		}
 	}
 	ailing := view("m1", "m2", "m3")
 	ailing.Members[1].Reachable = false
-	if got, _ := members.Choose(ailing, speaking("g1", 0xa0, "g2", 0xa2), "g9", ""); got == 0xa1 {
+	if got, _ := identity.Choose(ailing, speaking("g1", 0xa0, "g2", 0xa2), "g9", ""); got == 0xa1 {
 		t.Error("a dead member was chosen, which then seems well")
 	}
-	first, _ := members.Choose(three, nil, "some name", "")
-	if again, _ := members.Choose(three, nil, "some name", ""); again != first {
+	first, _ := identity.Choose(three, nil, "some name", "")
+	if again, _ := identity.Choose(three, nil, "some name", ""); again != first {
 		t.Error("a second start chooses another member")
 	}
-	if _, err := members.Choose(three, nil, "g", "m4"); err == nil {
+	if _, err := identity.Choose(three, nil, "g", "m4"); err == nil {
 		t.Error("a member that is not there was chosen")
 	}
-	if _, err := members.Choose(cluster.View{}, nil, "g", ""); err == nil {
+	if _, err := identity.Choose(cluster.View{}, nil, "g", ""); err == nil {
 		t.Error("chosen from no members")
 	}
 }
@@ -79,7 +79,7 @@ func TestEveryMemberIsSpokenFor(t *testing.T) {
 			choices /= 3
 		}
 		for _, g := range all {
-			to := members.Neglected(three, all, g.Name)
+			to := identity.Neglected(three, all, g.Name)
 			before[g.Member], after[cmp.Or(to, g.Member)] = true, true
 			if to != 0 {
 				moved++
@@ -95,7 +95,7 @@ func TestEveryMemberIsSpokenFor(t *testing.T) {
 func TestDeadMemberGetsNoGateway(t *testing.T) {
 	three := view("m1", "m2", "m3")
 	three.Members[1].Reachable = false
-	if to := members.Neglected(three, []*logpb.Gateway{{Name: "a", Member: 0xa0}, {Name: "b", Member: 0xa0}}, "b"); to != 0xa2 {
+	if to := identity.Neglected(three, []*logpb.Gateway{{Name: "a", Member: 0xa0}, {Name: "b", Member: 0xa0}}, "b"); to != 0xa2 {
 		t.Errorf("turns to %x", to)
 	}
 }

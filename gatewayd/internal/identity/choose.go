@@ -1,4 +1,4 @@
-package members
+package identity
 
 import (
 	"fmt"
