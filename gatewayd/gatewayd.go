@@ -6,15 +6,14 @@ import (
 	"fmt"
 	"log/slog"
 	"os"
-	"slices"
 	"strings"
 
 	"github.com/prometheus/client_golang/prometheus"
 	"google.golang.org/grpc"
 
+	"github.com/quartet-kv/quartet/gatewayd/internal/identity"
 	"github.com/quartet-kv/quartet/gatewayd/internal/members"
 	"github.com/quartet-kv/quartet/gatewayd/internal/rpc"
-	"github.com/quartet-kv/quartet/proto/logpb"
 	"github.com/quartet-kv/quartet/services/bus"
 	"github.com/quartet-kv/quartet/services/cluster"
 	"github.com/quartet-kv/quartet/services/daemon"
@@ -61,9 +60,9 @@ type Gatewayd struct {
 	// removeCert removes a certificate that was made for this run.
 	removeCert func() error
 
-	// serving closes when face is set.
-	serving chan struct{}
-	face    *face
+	// serving closes when readiness is set.
+	serving   chan struct{}
+	readiness *readiness
 }
 
 // New returns a gateway that listens already and accepts nobody before Run.
@@ -76,6 +75,9 @@ func New(c Config, d Deps) (*Gatewayd, error) {
 	}
 	if d.Metrics == nil {
 		d.Metrics = prometheus.NewRegistry()
+	}
+	if d.Gatherer == nil {
+		d.Gatherer = prometheus.NewRegistry()
 	}
 	g := &Gatewayd{config: c, deps: d, log: d.Log, serving: make(chan struct{})}
 	if err := g.listen(); err != nil {
@@ -133,20 +135,23 @@ func (g *Gatewayd) Run(ctx context.Context) error {
 	return nil
 }
 
-// serve finds out whom to speak for, and then serves.
+// serve waits for a member to bind to, constructs the gateway and runs it.
 func (g *Gatewayd) serve(ctx context.Context) error {
-	id, err := g.identify(ctx, g.config.Member)
+	selector := identity.Selector{
+		Gateway: identity.Gateway{Name: g.name, ClientURLs: g.urls, Member: g.config.Member}, Directory: g.directory, Log: g.log,
+	}
+	id, err := selector.Select(ctx)
 	if err != nil {
 		return err
 	}
-	f, err := g.newFace(id)
+	stages, ready, err := wire(g.config, g.deps, g.directory, g.fronts, selector, id)
 	if err != nil {
 		return err
 	}
 	g.log.Info("serving clients", "name", g.name, "addrs", strings.Join(g.Addrs(), ","), "member", fmt.Sprintf("%x", id.MemberID))
-	g.face = f
+	g.readiness = &ready
 	close(g.serving)
-	return f.run(ctx)
+	return daemon.RunStages(ctx, stages...)
 }
 
 // Ready returns when a linearizable read works, or with the last error when ctx
@@ -154,13 +159,8 @@ func (g *Gatewayd) serve(ctx context.Context) error {
 func (g *Gatewayd) Ready(ctx context.Context) error {
 	select {
 	case <-g.serving:
-		return g.face.ready(ctx)
+		return g.readiness.wait(ctx)
 	case <-ctx.Done():
 		return fmt.Errorf("gateway %s has not reached a member at %s: %w", g.name, strings.Join(g.config.Consensus, ","), ctx.Err())
 	}
-}
-
-// self is the gateway as it is listed.
-func (g *Gatewayd) self(member uint64) *logpb.Gateway {
-	return &logpb.Gateway{Name: g.name, Member: member, ClientUrls: slices.Clone(g.urls), Pinned: g.config.Member != ""}
 }

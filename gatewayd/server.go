@@ -8,13 +8,12 @@ import (
 	"time"
 
 	"google.golang.org/grpc"
-	healthpb "google.golang.org/grpc/health/grpc_health_v1"
+	"google.golang.org/grpc/health"
 	"google.golang.org/grpc/keepalive"
 
 	"github.com/quartet-kv/quartet/gatewayd/internal/codec"
 	"github.com/quartet-kv/quartet/gatewayd/internal/listener"
 	"github.com/quartet-kv/quartet/gatewayd/internal/rpc"
-	"github.com/quartet-kv/quartet/services/clock"
 )
 
 // Limits of the clients' gRPC server, those of etcd.
@@ -74,82 +73,65 @@ func (all servers) RegisterService(desc *grpc.ServiceDesc, service any) {
 	}
 }
 
-// serve accepts clients until ctx ends. Then streams are ended, so that clients
-// go elsewhere, and calls are given a moment.
-func (f *face) serve(ctx context.Context) error {
-	f.waitListed(ctx)
-	failed := make(chan error, len(f.fronts))
+// clientServer runs the gRPC and HTTP servers on the gateway's listeners.
+type clientServer struct {
+	fronts   []*front
+	grpc     *grpc.Server
+	loopback *loopback
+	edge     *rpc.Edge
+	health   *health.Server
+	// waitRegistered delays the first client until the gateway is in the member list.
+	waitRegistered func(context.Context)
+}
+
+// run accepts clients until ctx ends. It then ends all streams, so that their clients fail over, and stops the servers.
+func (s *clientServer) run(ctx context.Context) error {
+	s.waitRegistered(ctx)
+	failed := make(chan error, len(s.fronts))
 	portsCtx, closePorts := context.WithCancel(ctx)
 	var accepting sync.WaitGroup
 	defer accepting.Wait()
 	defer closePorts()
-	for _, front := range f.fronts {
+	for _, front := range s.fronts {
 		accepting.Go(func() { failed <- fmt.Errorf("accept clients on %s: %w", front.Addr(), front.port.Run(portsCtx)) })
-		accepting.Go(func() { f.server.Serve(front.port.GRPC) }) // ends when the server stops
+		accepting.Go(func() { s.grpc.Serve(front.port.GRPC) }) // ends when the server stops
 		if front.web != nil {
 			accepting.Go(func() { front.web.Serve(front.port.HTTP) })
 		}
 	}
-	defer f.self.server.Stop()
-	accepting.Go(func() { f.self.server.Serve(f.self.listener) })
+	defer s.loopback.server.Stop()
+	accepting.Go(func() { s.loopback.server.Serve(s.loopback.listener) })
 	select {
 	case err := <-failed:
 		if ctx.Err() == nil {
-			f.server.Stop()
-			f.stopWeb(ctx)
+			s.grpc.Stop()
+			s.stopHTTP(ctx)
 			return err
 		}
 	case <-ctx.Done():
 	}
-	f.health.Shutdown()
-	f.edge.Stop()
-	f.stop()
+	s.health.Shutdown()
+	s.edge.Stop()
+	s.stop()
 	return ctx.Err()
 }
 
-// stop lets calls under way end, for a moment: first those that came as HTTP,
-// which are gRPC calls too.
-func (f *face) stop() {
+// stop gives calls in flight stopGrace to finish. HTTP requests come first, because they make gRPC calls.
+func (s *clientServer) stop() {
 	grace, cancel := context.WithTimeout(context.Background(), stopGrace)
 	defer cancel()
-	f.stopWeb(grace)
-	defer f.self.conn.Close() // locks need it to the end
-	stop := context.AfterFunc(grace, func() { f.self.conn.Close(); f.server.Stop() })
+	s.stopHTTP(grace)
+	defer s.loopback.conn.Close() // locks need it to the end
+	stop := context.AfterFunc(grace, func() { s.loopback.conn.Close(); s.grpc.Stop() })
 	defer stop()
-	f.server.GracefulStop()
+	s.grpc.GracefulStop()
 }
 
-// watchHealth says SERVING as long as a quorum answers, asking once per
-// election timeout.
-func (f *face) watchHealth(ctx context.Context) error {
-	was := healthpb.HealthCheckResponse_NOT_SERVING
-	for {
-		next := clock.Next(f.election) // one round of the leader answers many gateways
-		now := healthpb.HealthCheckResponse_SERVING
-		if err := f.askQuorum(ctx); err != nil {
-			now = healthpb.HealthCheckResponse_NOT_SERVING
-		}
-		if ctx.Err() != nil {
-			return ctx.Err()
-		}
-		if now != was {
-			f.log.Info("health", "status", now.String())
-			f.health.SetServingStatus("", now)
-			f.quorate.Store(now == healthpb.HealthCheckResponse_SERVING)
-			was = now
-		}
-		select {
-		case <-next:
-		case <-ctx.Done():
-			return ctx.Err()
+// stopHTTP waits for HTTP requests in flight, and closes their connections when ctx ends.
+func (s *clientServer) stopHTTP(ctx context.Context) {
+	for _, front := range s.fronts {
+		if front.web != nil && front.web.Shutdown(ctx) != nil {
+			front.web.Close()
 		}
 	}
-}
-
-// askQuorum fails when no read index is to be had within an election timeout.
-func (f *face) askQuorum(ctx context.Context) error {
-	ctx, cancel := context.WithTimeout(ctx, f.election)
-	defer cancel()
-	_, _, err := f.index.Wait(ctx)
-	return err
 }

@@ -43,24 +43,16 @@ import (
 	"github.com/quartet-kv/quartet/services/store"
 )
 
-// Proposer puts a command into the log, once, and waits for its outcome.
-type Proposer interface {
-	Propose(ctx context.Context, kind logpb.Command_Kind, body []byte) (*storepb.Outcome, error)
-}
-
-// ReadIndexer says up to where a store must be for a linearizable read.
-type ReadIndexer interface {
-	Wait(ctx context.Context) (logid.ID, logid.Term, error)
-}
-
 // Deps is what a Guard asks.
 type Deps struct {
 	Edge    *rpc.Edge
-	Session Proposer
-	Index   ReadIndexer
+	Session rpc.Proposer
+	Index   rpc.ReadIndexer
 	Reader  rpc.Reader
 	Stores  Stores
-	Log     *slog.Logger
+	// LastStoreFenced reports whether the only store is fenced. It may be nil.
+	LastStoreFenced func(context.Context) bool
+	Log             *slog.Logger
 }
 
 // Config of a Guard.
@@ -243,9 +235,12 @@ func (g *Guard) Revision() uint64 {
 	return 0
 }
 
-// Admit is asked before each call. It returns the context that the call goes on
-// with, which names the caller, or why it may not.
-func (g *Guard) Admit(ctx context.Context, method string) (context.Context, error) {
+// CheckCaller authenticates the caller of a method and checks the access level that the method requires.
+// It returns a context that names the caller. Permissions on keys are checked later, by the store.
+func (g *Guard) CheckCaller(ctx context.Context, method string) (context.Context, error) {
+	if g.reportsFencedStore(ctx, method) {
+		return ctx, nil
+	}
 	level, ok := levels[method]
 	if !ok {
 		level = admin
@@ -254,29 +249,39 @@ func (g *Guard) Admit(ctx context.Context, method string) (context.Context, erro
 		g.confirm(ctx, briefPatience) // it names keys, and no store asks for whom
 	}
 	if withoutQuorum[method] {
-		return g.admit(ctx, level, needsNothing)
+		return g.requireLevel(ctx, level, needsNothing)
 	}
-	return g.admit(ctx, level, needsQuorum)
+	return g.requireLevel(ctx, level, needsQuorum)
+}
+
+// reportsFencedStore reports whether a call may skip authentication. If the only store was fenced at the start,
+// no user can authenticate. Alarm and Status then show the CORRUPT alarm to any caller, as /health does.
+func (g *Guard) reportsFencedStore(ctx context.Context, method string) bool {
+	if method != etcdserverpb.Maintenance_Alarm_FullMethodName && method != etcdserverpb.Maintenance_Status_FullMethodName {
+		return false
+	}
+	return g.state.Load() == nil && g.LastStoreFenced != nil && g.LastStoreFenced(ctx)
 }
 
 // Admin returns why the caller is no admin, for methods that ask it themselves.
 func (g *Guard) Admin(ctx context.Context) error {
-	_, err := g.admit(ctx, admin, needsQuorum)
+	_, err := g.requireLevel(ctx, admin, needsQuorum)
 	return err
 }
 
-// AdmitKeys is Admit for ranges and transactions, whose request says whether they need a quorum.
-// It also returns the copy: the store that serves a serializable one may be behind it.
-func (g *Guard) AdmitKeys(ctx context.Context, serializable bool) (context.Context, *auth.State, error) {
+// IdentifyCaller authenticates the caller of a range or transaction, which needs a quorum unless it is
+// serializable. It also returns the copy of users and roles, which may be newer than the serving store's.
+func (g *Guard) IdentifyCaller(ctx context.Context, serializable bool) (context.Context, *auth.State, error) {
 	need := needsQuorum
 	if serializable {
 		need = needsStore
 	}
-	ctx, err := g.admit(ctx, state, need)
+	ctx, err := g.requireLevel(ctx, state, need)
 	return ctx, g.state.Load(), err
 }
 
-func (g *Guard) admit(ctx context.Context, level level, need need) (context.Context, error) {
+// requireLevel authenticates the caller and fails unless the caller has the given access level.
+func (g *Guard) requireLevel(ctx context.Context, level level, need need) (context.Context, error) {
 	s, err := g.copied(ctx)
 	if err != nil || level == open || level == later {
 		return ctx, err

@@ -13,7 +13,7 @@ import (
 // a floor would notice. So the copy is held on a lease (Gray and Cheriton, Leases, 1989): it is
 // good for a term from when a linearizable read of it was asked, and a change is acknowledged
 // a term after it was applied. Who calls after that meets it at every gateway that has a
-// quorum; see admit and confirmRenewal for what is not made to wait.
+// quorum; see requireLevel and confirmRenewal for what is not made to wait.
 //
 // As with read indexes, one question is under way, and the next is for all who came meanwhile.
 // A gateway that nobody calls asks nothing, once it had an answer.

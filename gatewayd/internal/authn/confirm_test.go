@@ -95,7 +95,7 @@ func (m *members) alice(t *testing.T) context.Context {
 
 func admitted(method string) func(*Guard, context.Context) error {
 	return func(g *Guard, ctx context.Context) error {
-		_, err := g.Admit(ctx, method)
+		_, err := g.CheckCaller(ctx, method)
 		return err
 	}
 }
@@ -183,7 +183,7 @@ func TestWithoutQuorumReadsWaitOnceAndWritesAreRefused(t *testing.T) {
 		m.cutOff.Store(true)
 		began := time.Now()
 		for range 100 {
-			if _, _, err := g.AdmitKeys(m.alice(t), true); err != nil {
+			if _, _, err := g.IdentifyCaller(m.alice(t), true); err != nil {
 				t.Fatal(err)
 			}
 			synctest.Wait()
@@ -191,7 +191,7 @@ func TestWithoutQuorumReadsWaitOnceAndWritesAreRefused(t *testing.T) {
 		if took := time.Since(began); took != roundMax {
 			t.Errorf("100 serializable reads waited %v", took)
 		}
-		if _, _, err := g.AdmitKeys(m.alice(t), false); !errors.Is(err, rpctypes.ErrGRPCTimeout) {
+		if _, _, err := g.IdentifyCaller(m.alice(t), false); !errors.Is(err, rpctypes.ErrGRPCTimeout) {
 			t.Errorf("a write: %v", err)
 		}
 		m.cutOff.Store(false)

@@ -51,7 +51,7 @@ func staleGateway(t *testing.T) (*Guard, *partitionedStores) {
 
 // readAnonymously makes the checks that the KV service makes for a serializable range.
 func readAnonymously(t *testing.T, g *Guard) error {
-	ctx, users, err := g.AdmitKeys(t.Context(), true)
+	ctx, users, err := g.IdentifyCaller(t.Context(), true)
 	if err != nil {
 		return err
 	}

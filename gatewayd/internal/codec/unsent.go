@@ -27,10 +27,10 @@ type Unsent struct {
 	accounts map[context.Context]int64
 }
 
-// Admit counts r against the connection of the call ctx, until r is sent or dropped or the connection is closed.
-// It returns false if r is large and the connection has reached its limit. An admitted response must be passed to
+// Reserve counts r against the connection of the call ctx, until r is sent or dropped or the connection is closed.
+// It returns false if r is large and the connection has reached its limit. A reserved response must be passed to
 // gRPC, once.
-func (u *Unsent) Admit(ctx context.Context, r *Response) bool {
+func (u *Unsent) Reserve(ctx context.Context, r *Response) bool {
 	var bytes int64
 	for _, p := range r.Parts {
 		bytes += int64(len(p))
@@ -77,7 +77,7 @@ func (u *Unsent) setLocked(conn context.Context, held int64) {
 	u.accounts[conn] = held
 }
 
-// share is how much of a connection's bytes counts against the other connections. The last admitted response can
+// share is how much of a connection's bytes counts against the other connections. The last reserved response can
 // have any size, and must not use up their half.
 func (u *Unsent) share(held int64) int64 { return min(held, u.BytesMax/2) }
 

@@ -28,10 +28,10 @@ func TestResponseAboveTheLimitBlocksOnlyItsConnection(t *testing.T) {
 	u := Unsent{BytesMax: 1 << 20}
 	slow, _ := newCall(t)
 	other, _ := newCall(t)
-	if !u.Admit(slow, responseOf(2<<20)) || u.Admit(slow, responseOf(unsentBytesMin)) {
+	if !u.Reserve(slow, responseOf(2<<20)) || u.Reserve(slow, responseOf(unsentBytesMin)) {
 		t.Error("want the first response admitted and the second refused")
 	}
-	if !u.Admit(other, responseOf(unsentBytesMin)) {
+	if !u.Reserve(other, responseOf(unsentBytesMin)) {
 		t.Error("another connection was refused")
 	}
 }
@@ -45,7 +45,7 @@ func TestUnsentBytesAreReleased(t *testing.T) {
 				ctx, cancel := context.WithCancel(ctx)
 				defer cancel()
 				r := responseOf(unsentBytesMin)
-				u.Admit(ctx, r)
+				u.Reserve(ctx, r)
 				buffers := r.Buffers()
 				buffers.Ref() // gRPC queues the response
 				if end == "canceled while queuing" {

@@ -11,10 +11,10 @@ import (
 	"github.com/quartet-kv/quartet/services/cluster"
 )
 
-// Choose finds the member that a gateway speaks for: the one wanted, by name or
-// by id in hex, or else the living one that the fewest other gateways speak for. Among
-// equals the gateway's own name decides, so that gateways that start together
-// spread (numbered names evenly), and one that starts again chooses as before.
+// Choose returns the member that the gateway with the given name should bind to. If wanted is set, that is the
+// member with this name or hexadecimal ID. Otherwise it is the reachable voter with the fewest other gateways.
+// The gateway's name breaks ties, so gateways that start together spread over the members (evenly, if their names
+// are numbered), and a restarted gateway makes the same choice.
 func Choose(v cluster.View, gateways []*logpb.Gateway, name, wanted string) (uint64, error) {
 	if len(v.Members) == 0 {
 		return 0, fmt.Errorf("the cluster has no members yet")
@@ -22,21 +22,21 @@ func Choose(v cluster.View, gateways []*logpb.Gateway, name, wanted string) (uin
 	if wanted != "" {
 		return find(v, wanted)
 	}
-	speakers := make(map[uint64]int)
+	bound := make(map[uint64]int)
 	for _, g := range gateways {
 		if g.Name != name {
-			speakers[g.Member]++
+			bound[g.Member]++
 		}
 	}
-	anyLives := slices.ContainsFunc(v.Members, func(m cluster.Member) bool { return m.Reachable && !m.Learner })
+	anyReachable := slices.ContainsFunc(v.Members, func(m cluster.Member) bool { return m.Reachable && !m.Learner })
 	var least []uint64
 	for _, m := range v.Members {
 		switch {
 		case m.Learner: // serves little, or has not started
-		case anyLives && !m.Reachable: // it would seem well to who asks each member's endpoints
-		case len(least) == 0 || speakers[m.Id] < speakers[least[0]]:
+		case anyReachable && !m.Reachable: // a gateway would make the member look healthy to endpoint checks
+		case len(least) == 0 || bound[m.Id] < bound[least[0]]:
 			least = []uint64{m.Id}
-		case speakers[m.Id] == speakers[least[0]]:
+		case bound[m.Id] == bound[least[0]]:
 			least = append(least, m.Id)
 		}
 	}
@@ -46,31 +46,30 @@ func Choose(v cluster.View, gateways []*logpb.Gateway, name, wanted string) (uin
 	return least[ordinal(name)%uint64(len(least))], nil
 }
 
-// Neglected returns the voter that a gateway should speak for instead, or 0. Gateways that
-// start together choose without knowing of each other, and gateways and members come and go.
-// Of those that speak for the same member the pinned ones stay, or else the first, and the
-// others take the living voters that have none, in order; so all who see the same list, which
-// is in the order of names, come to different members.
+// Neglected returns the voter that the named gateway should rebind to, or 0. Gateways that start together choose
+// without knowing each other, and gateways and members come and go. Among the gateways of one member, the pinned
+// gateways stay; if none is pinned, the first stays. The remaining gateways take the reachable voters without a
+// gateway, in order. The list is sorted by name, so gateways that see the same list get different voters.
 func Neglected(v cluster.View, gateways []*logpb.Gateway, name string) uint64 {
-	spoken := make(map[uint64]bool)
+	covered := make(map[uint64]bool)
 	for _, g := range gateways {
-		spoken[g.Member] = spoken[g.Member] || g.Pinned
+		covered[g.Member] = covered[g.Member] || g.Pinned
 	}
-	var spare []string
+	var movable []string
 	for _, g := range gateways {
-		if spoken[g.Member] && !g.Pinned {
-			spare = append(spare, g.Name)
+		if covered[g.Member] && !g.Pinned {
+			movable = append(movable, g.Name)
 		}
-		spoken[g.Member] = true
+		covered[g.Member] = true
 	}
 	for _, m := range v.Members {
-		if m.Learner || !m.Reachable || spoken[m.Id] || len(spare) == 0 {
+		if m.Learner || !m.Reachable || covered[m.Id] || len(movable) == 0 {
 			continue
 		}
-		if spare[0] == name {
+		if movable[0] == name {
 			return m.Id
 		}
-		spare = spare[1:]
+		movable = movable[1:]
 	}
 	return 0
 }

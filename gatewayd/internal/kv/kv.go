@@ -16,24 +16,17 @@ import (
 	"github.com/quartet-kv/quartet/proto/storepb"
 	"github.com/quartet-kv/quartet/services/auth"
 	"github.com/quartet-kv/quartet/services/errs"
-	"github.com/quartet-kv/quartet/services/logid"
 	"github.com/quartet-kv/quartet/services/store"
 )
 
-// Proposer puts a command into the log, once, and waits for its outcome.
-// session.Session is one.
+// Proposer is like rpc.Proposer, but takes the time limit as an argument. rpc.Proposals implements it.
 type Proposer interface {
 	ProposeWithin(ctx context.Context, limit time.Duration, kind logpb.Command_Kind, body []byte) (*storepb.Outcome, error)
 }
 
-// ReadIndexer says up to where a store must be for a linearizable read.
-type ReadIndexer interface {
-	Wait(ctx context.Context) (logid.ID, logid.Term, error)
-}
-
 // Reader answers reads at a store. store.Reader is one.
 type Reader interface {
-	Read(ctx context.Context, read *storepb.ReadRequest, floor store.Floor) (store.Result, error)
+	rpc.Reader
 	Scan(ctx context.Context, req *storepb.ScanRequest, each func(*storepb.ScanChunk) error) error
 }
 
@@ -41,7 +34,7 @@ type Reader interface {
 type Deps struct {
 	Edge    *rpc.Edge
 	Session Proposer
-	Index   ReadIndexer
+	Index   rpc.ReadIndexer
 	Reader  Reader
 	// WaitCompacted returns when the space below a compact revision is
 	// reclaimable.
@@ -50,9 +43,9 @@ type Deps struct {
 	Compacted func(ctx context.Context, revision int64) error
 	// Cache answers ranges before a store is asked; nil is none.
 	Cache *cache.Cache
-	// Admit finds out who asks for a range or a transaction, and returns the context to go
-	// on with and what users may.
-	Admit func(ctx context.Context, serializable bool) (context.Context, *auth.State, error)
+	// IdentifyCaller authenticates the caller of a range or transaction. It returns a context that names the
+	// caller, and the gateway's copy of users and roles.
+	IdentifyCaller func(ctx context.Context, serializable bool) (context.Context, *auth.State, error)
 }
 
 // Config holds the limits of requests.
@@ -114,7 +107,7 @@ func (s *Server) propose(ctx context.Context, kind logpb.Command_Kind, body []by
 		return nil, rpc.WriteError(err)
 	}
 	r := s.Edge.Answer(outcome.Revision, 0, outcome.Body)
-	if !s.unsent.Admit(ctx, r) {
+	if !s.unsent.Reserve(ctx, r) {
 		// It was applied, so it cannot be refused: the client is told that its fate is unknown.
 		return nil, rpctypes.ErrGRPCTimeout
 	}
@@ -127,16 +120,16 @@ const commandOverheadBytes = 2 + 1 + 4
 
 // bounded refuses the answer to a read while too many are not taken.
 func (s *Server) bounded(ctx context.Context, r *codec.Response) (*codec.Response, error) {
-	if !s.unsent.Admit(ctx, r) {
+	if !s.unsent.Reserve(ctx, r) {
 		return nil, errs.ErrRequestTooManyRequests
 	}
 	return r, nil
 }
 
-// admitRange checks a serializable range here as well, since its store may not have heard that a
-// permission is gone.
-func (s *Server) admitRange(ctx context.Context, r *etcdserverpb.RangeRequest) (context.Context, error) {
-	ctx, users, err := s.Admit(ctx, r.Serializable)
+// authorizeRange authenticates the caller. For a serializable range it also checks the read permission, because
+// the store that serves the range may not have applied a revocation yet.
+func (s *Server) authorizeRange(ctx context.Context, r *etcdserverpb.RangeRequest) (context.Context, error) {
+	ctx, users, err := s.IdentifyCaller(ctx, r.Serializable)
 	if err == nil && r.Serializable {
 		err = users.Read(auth.CallerOf(ctx, auth.Anonymous), r.Key, r.RangeEnd)
 	}

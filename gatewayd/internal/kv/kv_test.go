@@ -91,7 +91,7 @@ type gateway struct {
 
 const requestBytesMax = 4096
 
-func admitBy(users *auth.State) func(context.Context, bool) (context.Context, *auth.State, error) {
+func identifyBy(users *auth.State) func(context.Context, bool) (context.Context, *auth.State, error) {
 	return func(ctx context.Context, _ bool) (context.Context, *auth.State, error) { return ctx, users, nil }
 }
 
@@ -113,7 +113,7 @@ func startWith(t *testing.T, requestTimeout time.Duration, users *auth.State) *g
 	server := grpc.NewServer(grpc.ForceServerCodecV2(codec.NewCodec()), grpc.UnaryInterceptor(g.edge.Unary), grpc.StreamInterceptor(g.edge.Stream),
 		grpc.MaxSendMsgSize(math.MaxInt32), grpc.Creds(listener.Credentials()))
 	kv.New(kv.Config{RequestBytesMax: requestBytesMax, TxnOpsMax: 8, UnsentBytesMax: 4 << 20}, kv.Deps{
-		Edge: g.edge, Session: g.circle, Index: g.circle, Reader: g.circle, Cache: g.cache, Admit: admitBy(users),
+		Edge: g.edge, Session: g.circle, Index: g.circle, Reader: g.circle, Cache: g.cache, IdentifyCaller: identifyBy(users),
 		WaitCompacted: func(ctx context.Context, revision int64) error { return g.compacted(ctx, revision) },
 	}).Register(server)
 	lis, err := net.Listen("tcp", "127.0.0.1:0")

@@ -20,7 +20,7 @@ func (s *Server) rangeKeys(ctx context.Context, r *rangeRequest) (*codec.Respons
 	if err := kv.CheckRange(&r.Msg); err != nil {
 		return nil, err
 	}
-	ctx, err := s.admitRange(ctx, &r.Msg)
+	ctx, err := s.authorizeRange(ctx, &r.Msg)
 	if err != nil {
 		return nil, err
 	}

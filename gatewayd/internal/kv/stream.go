@@ -22,7 +22,7 @@ func (s *Server) rangeStream(r *rangeRequest, stream grpc.ServerStream) error {
 	if err := checkRangeStream(&r.Msg); err != nil {
 		return err
 	}
-	ctx, err := s.admitRange(stream.Context(), &r.Msg)
+	ctx, err := s.authorizeRange(stream.Context(), &r.Msg)
 	if err != nil {
 		return err
 	}

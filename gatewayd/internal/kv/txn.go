@@ -81,8 +81,8 @@ func (s *Server) txn(ctx context.Context, r *txnRequest) (*codec.Response, error
 		return nil, err
 	}
 	readOnly, serializable := kindOfTxn(&r.Msg)
-	ctx, users, err := s.Admit(ctx, serializable)
-	if err == nil && serializable { // as in admitRange
+	ctx, users, err := s.IdentifyCaller(ctx, serializable)
+	if err == nil && serializable { // as in authorizeRange
 		err = users.Txn(auth.CallerOf(ctx, auth.Anonymous), &r.Msg, nil)
 	}
 	if err != nil {

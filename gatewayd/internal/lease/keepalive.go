@@ -29,7 +29,7 @@ type caller struct {
 // it does not exist. The first one is answered by itself: a client that keeps a
 // lease alive once opens a stream for it, which needs no more than that.
 func (s *Server) LeaseKeepAlive(stream etcdserverpb.Lease_LeaseKeepAliveServer) error {
-	if rpc.RequiresLeader(stream.Context()) { // the gate must be able to end it, and cannot end a Recv
+	if rpc.RequiresLeader(stream.Context()) { // the interceptor must be able to end it, and cannot end a Recv
 		return s.many(stream, nil)
 	}
 	first, err := stream.Recv()
@@ -56,7 +56,7 @@ func ended(err error) error {
 
 func (s *Server) once(stream etcdserverpb.Lease_LeaseKeepAliveServer, id int64) error {
 	ctx := stream.Context()
-	if err := s.Authorize(ctx, id, true); err != nil {
+	if err := s.checkAccess(ctx, id, true); err != nil {
 		return err
 	}
 	r, err := s.Renewer.renewOne(ctx, id)
@@ -104,7 +104,7 @@ func (s *Server) ask(ctx context.Context, stream etcdserverpb.Lease_LeaseKeepAli
 				return ended(err)
 			}
 		}
-		if err := s.Authorize(ctx, next.ID, true); err != nil {
+		if err := s.checkAccess(ctx, next.ID, true); err != nil {
 			return err
 		}
 		select {

@@ -17,28 +17,18 @@ import (
 	"github.com/quartet-kv/quartet/proto/leasepb"
 	"github.com/quartet-kv/quartet/proto/logpb"
 	"github.com/quartet-kv/quartet/proto/storepb"
-	"github.com/quartet-kv/quartet/services/logid"
 	"github.com/quartet-kv/quartet/services/store"
 )
-
-// Proposer puts a command into the log, once, and waits for its outcome.
-type Proposer interface {
-	Propose(ctx context.Context, kind logpb.Command_Kind, body []byte) (*storepb.Outcome, error)
-}
-
-// ReadIndexer says up to where a store must be for a linearizable read.
-type ReadIndexer interface {
-	Wait(ctx context.Context) (logid.ID, logid.Term, error)
-}
 
 // Deps is what the service asks.
 type Deps struct {
 	Edge    *rpc.Edge
-	Session Proposer
-	Index   ReadIndexer
+	Session rpc.Proposer
+	Index   rpc.ReadIndexer
 	Reader  rpc.Reader
 	// Lessors must be run by the caller.
 	Renewer *Renewer
+	Quorum  *rpc.Quorum
 	// Internal are the leases that are no client's.
 	Internal func(ctx context.Context) ([]int64, error)
 	// Authorize says whether the caller of ctx may write, or else read, all keys
@@ -109,10 +99,18 @@ func (s *Server) propose(ctx context.Context, kind logpb.Command_Kind, m proto.M
 	return outcome, rpc.WriteError(err)
 }
 
+// checkAccess checks the quorum, and then the caller's permission to write or read all keys of a lease.
+func (s *Server) checkAccess(ctx context.Context, id int64, write bool) error {
+	if err := s.Quorum.CheckLease(ctx); err != nil {
+		return err
+	}
+	return s.Authorize(ctx, id, write)
+}
+
 // LeaseTimeToLive answers -1 for a lease that does not exist.
 func (s *Server) LeaseTimeToLive(ctx context.Context, r *etcdserverpb.LeaseTimeToLiveRequest) (*etcdserverpb.LeaseTimeToLiveResponse, error) {
 	if r.Keys {
-		if err := s.Authorize(ctx, r.ID, false); err != nil {
+		if err := s.checkAccess(ctx, r.ID, false); err != nil {
 			return nil, err
 		}
 	}
@@ -123,7 +121,7 @@ func (s *Server) LeaseTimeToLive(ctx context.Context, r *etcdserverpb.LeaseTimeT
 		return nil, rpc.ReadError(ctx, err)
 	}
 	if len(resp.Keys) > 0 { // again, at a store that has them: the first may have been behind
-		if err := s.Authorize(ctx, r.ID, false); err != nil {
+		if err := s.checkAccess(ctx, r.ID, false); err != nil {
 			return nil, err
 		}
 	}
@@ -220,7 +218,7 @@ func (s *Server) authorizeAll(ctx context.Context, ids []int64) error {
 	for some := range slices.Chunk(ids, len(ids)/authorizingMax+1) {
 		all.Go(func() error {
 			for _, id := range some {
-				if err := s.Authorize(ctx, id, false); err != nil {
+				if err := s.checkAccess(ctx, id, false); err != nil {
 					return err
 				}
 			}

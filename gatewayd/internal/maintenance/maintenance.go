@@ -18,11 +18,9 @@ import (
 
 	"github.com/quartet-kv/quartet/gatewayd/internal/rpc"
 	"github.com/quartet-kv/quartet/proto/consensuspb"
-	"github.com/quartet-kv/quartet/proto/logpb"
 	"github.com/quartet-kv/quartet/proto/storepb"
 	"github.com/quartet-kv/quartet/services/cluster"
 	"github.com/quartet-kv/quartet/services/errs"
-	"github.com/quartet-kv/quartet/services/logid"
 )
 
 // Directory reaches the daemons of a member.
@@ -34,23 +32,13 @@ type Directory interface {
 	StoreBulk(member uint64) (storepb.StoreClient, error)
 }
 
-// Proposer puts a command into the log, once, and waits for its outcome.
-type Proposer interface {
-	Propose(ctx context.Context, kind logpb.Command_Kind, body []byte) (*storepb.Outcome, error)
-}
-
-// ReadIndexer says up to where a store must be for a linearizable read.
-type ReadIndexer interface {
-	Wait(ctx context.Context) (logid.ID, logid.Term, error)
-}
-
 // Deps is what the service asks.
 type Deps struct {
 	Edge      *rpc.Edge
 	Directory Directory
 	Reader    rpc.Reader
-	Session   Proposer
-	Index     ReadIndexer
+	Session   rpc.Proposer
+	Index     rpc.ReadIndexer
 	// Version and StorageVersion are those that the gateway reports.
 	Version        string
 	StorageVersion string

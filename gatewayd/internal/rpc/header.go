@@ -8,7 +8,7 @@ import (
 	"github.com/quartet-kv/quartet/gatewayd/internal/codec"
 )
 
-// Identity is whom the gateway speaks for in headers and member-bound calls.
+// Identity is the cluster and the member that a gateway is bound to.
 type Identity struct {
 	ClusterID uint64
 	MemberID  uint64
@@ -41,7 +41,7 @@ func (e *Edge) AppendHeader(b []byte, revision int64, term uint64) []byte {
 	b = protowire.AppendTag(b, 1, protowire.BytesType)
 	at := len(b)
 	b = append(b, 0) // the length, below 128
-	b = append(b, e.speaks.Load().prefix...)
+	b = append(b, e.bound.Load().prefix...)
 	if revision != 0 {
 		b = protowire.AppendTag(b, 3, protowire.VarintType)
 		b = protowire.AppendVarint(b, uint64(revision))
@@ -63,7 +63,7 @@ func (e *Edge) raise(revision int64, term uint64) uint64 {
 	return e.Floor.Raise(revision, term)
 }
 
-// headerPrefix is the part of a header that never changes.
+// headerPrefix encodes the header fields that depend only on the identity.
 func headerPrefix(id Identity) []byte {
 	var b []byte
 	if id.ClusterID != 0 {

@@ -17,13 +17,13 @@ import (
 	"github.com/quartet-kv/quartet/services/trace"
 )
 
-// Unary is the gate of unary calls.
+// Unary is the interceptor for unary calls.
 func (e *Edge) Unary(ctx context.Context, req any, info *grpc.UnaryServerInfo, handler grpc.UnaryHandler) (resp any, err error) {
 	ctx, reported := trace.Request(ctx, info.FullMethod)
 	defer func() { reported(err) }()
 	done := e.config.Metrics.start(info.FullMethod, kindUnary)
-	if ctx, _, err = e.admit(ctx, info.FullMethod, kindUnary); err == nil {
-		err = e.admitLearner(ctx, info.FullMethod, req)
+	if ctx, _, err = e.checkCall(ctx, info.FullMethod, kindUnary); err == nil {
+		err = e.checkLearner(ctx, info.FullMethod, req)
 	}
 	if err == nil {
 		resp, err = handler(ctx, req)
@@ -32,7 +32,7 @@ func (e *Edge) Unary(ctx context.Context, req any, info *grpc.UnaryServerInfo, h
 	return resp, err
 }
 
-// Stream is the gate of streams. A stream's context ends when the gateway stops
+// Stream is the interceptor for streams. A stream's context ends when the gateway stops
 // and, if it requires a leader, when none is known for too long; its handler
 // must return then, and the client sees why.
 func (e *Edge) Stream(srv any, stream grpc.ServerStream, info *grpc.StreamServerInfo, handler grpc.StreamHandler) error {
@@ -41,7 +41,7 @@ func (e *Edge) Stream(srv any, stream grpc.ServerStream, info *grpc.StreamServer
 		kind = kindBidi
 	}
 	done := e.config.Metrics.start(info.FullMethod, kind)
-	err := e.admitLearner(stream.Context(), info.FullMethod, nil)
+	err := e.checkLearner(stream.Context(), info.FullMethod, nil)
 	if err == nil {
 		err = e.stream(srv, stream, info.FullMethod, done.method, handler)
 	}
@@ -50,11 +50,11 @@ func (e *Edge) Stream(srv any, stream grpc.ServerStream, info *grpc.StreamServer
 }
 
 func (e *Edge) stream(srv any, stream grpc.ServerStream, name string, metrics *method, handler grpc.StreamHandler) error {
-	admitted, leaderRequired, err := e.admit(stream.Context(), name, "stream")
+	checked, leaderRequired, err := e.checkCall(stream.Context(), name, "stream")
 	if err != nil {
 		return err
 	}
-	return e.untilEnded(admitted, leaderRequired, func(ctx context.Context) error { return handler(srv, endedStream{stream, ctx, metrics}) })
+	return e.untilEnded(checked, leaderRequired, func(ctx context.Context) error { return handler(srv, endedStream{stream, ctx, metrics}) })
 }
 
 // UntilStop makes a unary call that may wait for ever, with a context that ends as a stream's
@@ -82,8 +82,9 @@ func (e *Edge) untilEnded(ctx context.Context, leaderRequired bool, call func(co
 // Stop ends every stream, and every one that comes after.
 func (e *Edge) Stop() { e.streams.end(rpctypes.ErrGRPCStopped, false) }
 
-// admit refuses what etcd refuses before it looks at the request.
-func (e *Edge) admit(ctx context.Context, method, kind string) (_ context.Context, leaderRequired bool, err error) {
+// checkCall runs the checks that do not depend on the request message: the client's API version, the
+// require-leader metadata, the quorum for methods that bypass the log, and the caller.
+func (e *Edge) checkCall(ctx context.Context, method, kind string) (_ context.Context, leaderRequired bool, err error) {
 	v := metadata.ValueFromIncomingContext(ctx, rpctypes.MetadataClientAPIVersionKey)
 	if len(v) > 0 && !utf8.ValidString(v[0]) {
 		return ctx, false, rpctypes.ErrGRPCInvalidClientAPIVersion
@@ -93,8 +94,13 @@ func (e *Edge) admit(ctx context.Context, method, kind string) (_ context.Contex
 	if leaderRequired && e.leaderless() {
 		return ctx, true, rpctypes.ErrGRPCNoLeader
 	}
-	if e.Admit != nil {
-		ctx, err = e.Admit(ctx, method)
+	if q := e.config.Quorum; q != nil {
+		if err := q.checkMethod(ctx, method); err != nil {
+			return ctx, leaderRequired, err
+		}
+	}
+	if e.CheckCaller != nil {
+		ctx, err = e.CheckCaller(ctx, method)
 	}
 	return ctx, leaderRequired, err
 }
@@ -108,10 +114,9 @@ func RequiresLeader(ctx context.Context) bool {
 // FromLearner is the key that the metadata of a learner's answers has.
 const FromLearner = "quartet-learner"
 
-// admitLearner refuses what a learner does not serve, if the gateway speaks for
-// one: everything but its status, serializable ranges, snapshots and, where the
-// operator allows them, watches. What it does serve is marked.
-func (e *Edge) admitLearner(ctx context.Context, method string, req any) error {
+// checkLearner applies when the gateway is bound to a learner. It rejects everything except status and health
+// requests, serializable ranges, snapshots and, with LearnerWatches, watches. It adds FromLearner to the response.
+func (e *Edge) checkLearner(ctx context.Context, method string, req any) error {
 	m, ok := e.directory.View().Member(e.Identity().MemberID)
 	if !ok || !m.Learner || m.PendingVoter {
 		return nil

@@ -23,6 +23,8 @@ type Directory interface {
 type Config struct {
 	Identity  Identity
 	Directory Directory
+	// Quorum is checked for the methods that bypass the log; nil skips the check.
+	Quorum *Quorum
 	// RequestTimeout bounds each request; ElectionTimeout is the unit of
 	// patience with a lost leader.
 	RequestTimeout  time.Duration
@@ -36,34 +38,34 @@ type Config struct {
 // concurrent use.
 type Edge struct {
 	Floor Floor
-	// Admit finds out who calls a method; the call goes on with its context. Set
-	// before the first call; nil admits everybody.
-	Admit     func(ctx context.Context, method string) (context.Context, error)
-	speaks    atomic.Pointer[speaker]
-	config    Config
-	streams   streams
-	changes   atomic.Int64
-	directory Directory
+	// CheckCaller authenticates the caller of a method and returns the context for the handler.
+	// Set it before the first call; nil accepts every caller.
+	CheckCaller func(ctx context.Context, method string) (context.Context, error)
+	bound       atomic.Pointer[binding]
+	config      Config
+	streams     streams
+	changes     atomic.Int64
+	directory   Directory
 }
 
 // New returns an Edge; Watch must run beside it.
 func New(c Config) *Edge {
 	e := &Edge{config: c, directory: c.Directory}
-	e.SpeakFor(c.Identity)
+	e.Bind(c.Identity)
 	return e
 }
 
-// speaker is an identity with the part of a header that it makes.
-type speaker struct {
+// binding is an identity and its encoded header fields.
+type binding struct {
 	Identity
 	prefix []byte
 }
 
-// SpeakFor changes whom the gateway speaks for.
-func (e *Edge) SpeakFor(id Identity) { e.speaks.Store(&speaker{id, headerPrefix(id)}) }
+// Bind changes the identity that response headers report.
+func (e *Edge) Bind(id Identity) { e.bound.Store(&binding{id, headerPrefix(id)}) }
 
-// Identity is whom the gateway speaks for.
-func (e *Edge) Identity() Identity { return e.speaks.Load().Identity }
+// Identity returns the member that the gateway is bound to.
+func (e *Edge) Identity() Identity { return e.bound.Load().Identity }
 
 // RequestTimeout is the time that Limit allows.
 func (e *Edge) RequestTimeout() time.Duration { return e.config.RequestTimeout }

@@ -1,0 +1,152 @@
+package gatewayd
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"sync/atomic"
+	"time"
+
+	"google.golang.org/grpc/health"
+	healthpb "google.golang.org/grpc/health/grpc_health_v1"
+
+	"go.etcd.io/etcd/api/v3/etcdserverpb"
+
+	"github.com/quartet-kv/quartet/gatewayd/internal/members"
+	"github.com/quartet-kv/quartet/gatewayd/internal/rpc"
+	"github.com/quartet-kv/quartet/services/clock"
+	"github.com/quartet-kv/quartet/services/cluster"
+	"github.com/quartet-kv/quartet/services/logid"
+)
+
+// readProbe tests whether the gateway can serve reads. It needs no permission.
+type readProbe struct {
+	edge   *rpc.Edge
+	index  rpc.ReadIndexer
+	reader rpc.Reader
+}
+
+// read reads one key from a store.
+func (p readProbe) read(ctx context.Context, serializable bool) error {
+	var at logid.ID
+	if !serializable {
+		var err error
+		if at, _, err = p.index.Wait(ctx); err != nil {
+			return err
+		}
+	}
+	return p.edge.Reach(ctx, p.reader, at)
+}
+
+// readiness decides when a gateway has finished starting.
+type readiness struct {
+	probe      readProbe
+	authLoaded <-chan struct{}
+	retry      time.Duration
+}
+
+// wait returns when users and roles are loaded and a linearizable read succeeds.
+func (r readiness) wait(ctx context.Context) error {
+	select {
+	case <-r.authLoaded:
+	case <-ctx.Done():
+		return fmt.Errorf("users and roles have not been loaded from a store yet: %w", ctx.Err())
+	}
+	for {
+		err := r.probe.read(ctx, false)
+		if err == nil {
+			return nil
+		}
+		if clock.Sleep(ctx, r.retry) != nil {
+			return fmt.Errorf("no linearizable read has succeeded yet: %w", err)
+		}
+	}
+}
+
+// grpcHealth keeps the status of the gRPC health service up to date.
+type grpcHealth struct {
+	server   *health.Server
+	index    rpc.ReadIndexer
+	election time.Duration
+	log      *slog.Logger
+	serving  atomic.Bool
+}
+
+func newGRPCHealth(index rpc.ReadIndexer, election time.Duration, log *slog.Logger) *grpcHealth {
+	h := &grpcHealth{server: health.NewServer(), index: index, election: election, log: log}
+	h.server.SetServingStatus("", healthpb.HealthCheckResponse_NOT_SERVING)
+	return h
+}
+
+// run requests a read index once per election timeout, and reports SERVING while those requests succeed.
+func (h *grpcHealth) run(ctx context.Context) error {
+	for {
+		next := clock.Next(h.election) // aligned, so that one heartbeat round of the leader serves many gateways
+		serving := h.reachesQuorum(ctx)
+		if ctx.Err() != nil {
+			return ctx.Err()
+		}
+		if serving != h.serving.Load() {
+			status := healthpb.HealthCheckResponse_NOT_SERVING
+			if serving {
+				status = healthpb.HealthCheckResponse_SERVING
+			}
+			h.log.Info("gRPC health status changed", "status", status.String())
+			h.server.SetServingStatus("", status)
+			h.serving.Store(serving)
+		}
+		select {
+		case <-next:
+		case <-ctx.Done():
+			return ctx.Err()
+		}
+	}
+}
+
+// reachesQuorum reports whether a read index arrives within one election timeout.
+func (h *grpcHealth) reachesQuorum(ctx context.Context) bool {
+	ctx, cancel := context.WithTimeout(ctx, h.election)
+	defer cancel()
+	_, _, err := h.index.Wait(ctx)
+	return err == nil
+}
+
+// httpHealth implements httpapi.Checker for /health, /livez and /readyz.
+type httpHealth struct {
+	directory *cluster.Directory
+	member    func() uint64
+	probe     readProbe
+	metrics   *healthMetrics
+}
+
+func (h *httpHealth) Alarms(ctx context.Context) ([]*etcdserverpb.AlarmMember, error) {
+	status, err := members.StoreStatus(ctx, h.directory, h.member())
+	if err != nil {
+		return nil, err
+	}
+	var alarms []*etcdserverpb.AlarmMember
+	for _, a := range status.Alarms {
+		alarms = append(alarms, &etcdserverpb.AlarmMember{MemberID: a.Member, Alarm: etcdserverpb.AlarmType(a.Type)})
+	}
+	return alarms, nil
+}
+
+func (h *httpHealth) HasLeader() bool { return h.directory.View().Leader != 0 }
+
+func (h *httpHealth) IsLearner() bool {
+	m, ok := h.directory.View().Member(h.member())
+	return ok && m.Learner && !m.PendingVoter
+}
+
+func (h *httpHealth) Read(ctx context.Context, serializable bool) error {
+	limited, cancel := h.probe.edge.Limit(ctx)
+	defer cancel()
+	err := h.probe.read(limited, serializable)
+	if err != nil && errors.Is(limited.Err(), context.DeadlineExceeded) {
+		return limited.Err()
+	}
+	return err
+}
+
+func (h *httpHealth) Count(kind, name string, ok bool) { h.metrics.count(kind, name, ok) }

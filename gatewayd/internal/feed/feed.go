@@ -1,0 +1,88 @@
+package feed
+
+import (
+	"context"
+	"errors"
+	"fmt"
+
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+
+	"github.com/quartet-kv/quartet/gatewayd/internal/cache"
+	"github.com/quartet-kv/quartet/gatewayd/internal/rpc"
+	"github.com/quartet-kv/quartet/gatewayd/internal/watch"
+	"github.com/quartet-kv/quartet/proto/buspb"
+	"github.com/quartet-kv/quartet/services/bus"
+	"github.com/quartet-kv/quartet/services/bus/follow"
+	"github.com/quartet-kv/quartet/services/logid"
+)
+
+// Consumers receive the change feed.
+type Consumers struct {
+	// AuthVersion receives the version of users and roles. It must not block.
+	AuthVersion func(version uint64)
+	// Cache is nil if the cache is disabled.
+	Cache *cache.Cache
+	Hub   *watch.Hub
+}
+
+// Feed delivers applied batches to the gateway's Consumers.
+type Feed struct {
+	reader *bus.Reader
+	sink   sink
+}
+
+// New returns a Feed that reads as c specifies. If c has no Subscriber, the Feed follows a store through c.Pull.
+// floor is the highest revision that the gateway has returned to a client.
+func New(c bus.ReaderConfig, floor *rpc.Floor, to Consumers) *Feed {
+	if c.Subscriber == nil {
+		c.Subscriber = follow.New(c.Pull, bus.QueueLimits{})
+	}
+	return &Feed{reader: bus.NewReader(c), sink: sink{Consumers: to, floor: floor}}
+}
+
+// Run delivers batches until ctx ends or the feed fails.
+func (f *Feed) Run(ctx context.Context) error {
+	err := f.reader.Run(ctx, &f.sink)
+	if errors.Is(err, rpctypes.ErrGRPCStopped) { // not a failure: the hub stops before the feed
+		<-ctx.Done()
+	}
+	if ctx.Err() != nil {
+		return ctx.Err()
+	}
+	return err
+}
+
+// Pulls returns how often missing batches were fetched from a store.
+func (f *Feed) Pulls() int64 { return f.reader.Pulls() }
+
+// sink implements bus.Sink.
+type sink struct {
+	Consumers
+	floor    *rpc.Floor
+	epoch    logid.Epoch // of the last Reset
+	revision int64       // of the last batch or Reset
+}
+
+func (s *sink) Accept(ctx context.Context, b *buspb.Batch) error {
+	s.revision = b.Revision
+	s.AuthVersion(b.AuthRevision)
+	if s.Cache != nil {
+		if err := s.Cache.Accept(b); err != nil {
+			return err
+		}
+	}
+	return s.Hub.Accept(ctx, b)
+}
+
+func (s *sink) Reset(ctx context.Context, p bus.Position) error {
+	// If the gateway continued, reads would wait for revisions that no longer exist while it looks healthy.
+	if floor := s.floor.Revision(); p.At.Epoch > s.epoch && p.Revision < min(floor, s.revision) {
+		return fmt.Errorf("the cluster was restored or recovered at revision %d, and this gateway has answered at %d: start it again", p.Revision, floor)
+	}
+	s.epoch, s.revision = p.At.Epoch, p.Revision
+	s.AuthVersion(p.AuthRevision)
+	if s.Cache != nil {
+		s.Cache.Reset(p)
+	}
+	return s.Hub.Reset(ctx, p)
+}

@@ -1,0 +1,130 @@
+package identity
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/quartet-kv/quartet/gatewayd/internal/members"
+	"github.com/quartet-kv/quartet/gatewayd/internal/rpc"
+	"github.com/quartet-kv/quartet/proto/logpb"
+	"github.com/quartet-kv/quartet/services/cluster"
+	"github.com/quartet-kv/quartet/services/store"
+)
+
+// A gateway without a configured member looks for a voter that has no gateway. The first checks are frequent,
+// because gateways that start together may have chosen the same member.
+const (
+	rebalanceEarlyChecks = 6
+	rebalanceEarlyPause  = 500 * time.Millisecond
+	// rebalanceElections is the pause between later checks, in election timeouts.
+	rebalanceElections = 5
+)
+
+// Binding keeps a running gateway bound to a member.
+type Binding struct {
+	selector Selector
+	edge     *rpc.Edge
+	reader   *store.Reader
+	election time.Duration
+	// rebound holds a token after the member has changed. The Registration consumes it.
+	rebound chan struct{}
+}
+
+// NewBinding returns a Binding that starts with the identity of e. When the member changes, the Binding updates
+// the headers that e writes and the store that r prefers.
+func NewBinding(s Selector, e *rpc.Edge, r *store.Reader, electionTimeout time.Duration) *Binding {
+	return &Binding{selector: s, edge: e, reader: r, election: electionTimeout, rebound: make(chan struct{}, 1)}
+}
+
+// Member returns the ID of the member that the gateway is bound to.
+func (b *Binding) Member() uint64 { return b.edge.Identity().MemberID }
+
+// Row returns a new copy of the gateway's entry in the list of gateways.
+func (b *Binding) Row() *logpb.Gateway {
+	g := b.selector.Gateway
+	return &logpb.Gateway{Name: g.Name, Member: b.Member(), ClientUrls: slices.Clone(g.ClientURLs), Pinned: g.Member != ""}
+}
+
+// Run rebinds the gateway when its member is removed, when the configured member is a voter again, or when a voter
+// has no gateway. It returns ctx's error when ctx ends.
+func (b *Binding) Run(ctx context.Context) error {
+	directory := b.selector.Directory
+	var check <-chan time.Time
+	if b.selector.Gateway.Member == "" {
+		check = time.After(rebalanceEarlyPause)
+	}
+	for checks := 0; ; {
+		changed := directory.Changed()
+		if view := directory.View(); view.Leader != 0 && b.mustRebind(view) {
+			id, err := b.selector.reselect(ctx)
+			if err != nil {
+				return err
+			}
+			b.selector.Log.Warn("cluster membership changed; binding to another member", "peer", fmt.Sprintf("%x", b.Member()), "member", fmt.Sprintf("%x", id.MemberID))
+			b.bind(id)
+		}
+		select {
+		case <-changed:
+		case <-check:
+			b.rebalance(ctx)
+			pause := rebalanceEarlyPause
+			if checks++; checks >= rebalanceEarlyChecks {
+				pause = rebalanceElections * b.election
+			}
+			check = time.After(pause)
+		case <-ctx.Done():
+			return ctx.Err()
+		}
+	}
+}
+
+// mustRebind reports whether the gateway's member was removed, or is a substitute for a configured member that
+// is now a voter.
+func (b *Binding) mustRebind(view cluster.View) bool {
+	configured := b.selector.Gateway.Member
+	current, exists := view.Member(b.Member())
+	if !exists || configured == "" || current.Name == configured {
+		return !exists
+	}
+	id, err := Choose(view, nil, "", configured)
+	wanted, _ := view.Member(id)
+	return err == nil && id != current.Id && !wanted.Learner
+}
+
+// rebalance binds to a voter without a gateway if Neglected assigns one to this gateway.
+func (b *Binding) rebalance(ctx context.Context) {
+	id := b.edge.Identity()
+	status, err := members.StoreStatus(ctx, b.selector.Directory, id.MemberID)
+	if err != nil {
+		return
+	}
+	if to := Neglected(b.selector.Directory.View(), status.Gateways, b.selector.Gateway.Name); to != 0 && to != id.MemberID {
+		b.selector.Log.Info("binding to a member that has no gateway", "member", fmt.Sprintf("%x", to))
+		id.MemberID = to
+		b.bind(id)
+	}
+}
+
+func (b *Binding) bind(id rpc.Identity) {
+	b.edge.Bind(id)
+	b.reader.Prefer(id.MemberID)
+	select {
+	case b.rebound <- struct{}{}:
+	default:
+	}
+}
+
+// GatewayLeases returns the IDs of the leases under which gateways are registered.
+func (b *Binding) GatewayLeases(ctx context.Context) ([]int64, error) {
+	status, err := members.StoreStatus(ctx, b.selector.Directory, b.Member())
+	if err != nil {
+		return nil, err
+	}
+	ids := make([]int64, len(status.Gateways))
+	for i, g := range status.Gateways {
+		ids[i] = g.Lease
+	}
+	return ids, nil
+}

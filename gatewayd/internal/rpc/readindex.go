@@ -1,0 +1,31 @@
+package rpc
+
+import (
+	"context"
+
+	"github.com/quartet-kv/quartet/services/logid"
+)
+
+// ReadIndexer returns the log position that a store must have applied to serve a linearizable read.
+type ReadIndexer interface {
+	Wait(ctx context.Context) (logid.ID, logid.Term, error)
+}
+
+// ReadIndexes is the ReadIndexer for client reads. It checks the quorum before it waits for the leader.
+type ReadIndexes struct {
+	indexer ReadIndexer
+	quorum  *Quorum
+}
+
+// NewReadIndexes returns a ReadIndexes that gets its read indexes from indexer.
+func NewReadIndexes(indexer ReadIndexer, q *Quorum) *ReadIndexes {
+	return &ReadIndexes{indexer: indexer, quorum: q}
+}
+
+// Wait implements ReadIndexer.
+func (r *ReadIndexes) Wait(ctx context.Context) (logid.ID, logid.Term, error) {
+	if err := r.quorum.check(ctx); err != nil {
+		return logid.ID{}, 0, err
+	}
+	return r.indexer.Wait(ctx)
+}

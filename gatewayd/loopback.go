@@ -1,0 +1,38 @@
+package gatewayd
+
+import (
+	"context"
+	"math"
+	"net"
+
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/credentials/insecure"
+	"google.golang.org/grpc/test/bufconn"
+
+	"github.com/quartet-kv/quartet/gatewayd/internal/codec"
+	"github.com/quartet-kv/quartet/gatewayd/internal/rpc"
+)
+
+// loopbackBytes is the buffer size of the loopback connection.
+const loopbackBytes = 256 << 10
+
+// loopback is a second gRPC server with an in-memory connection to it. JSON requests, locks, elections and the
+// console use the connection, so they pass the same interceptors as every client.
+type loopback struct {
+	server   *grpc.Server
+	listener *bufconn.Listener
+	conn     *grpc.ClientConn
+}
+
+func newLoopback(c Config, e *rpc.Edge, serverCodec codec.Codec) (*loopback, error) {
+	l := bufconn.Listen(loopbackBytes)
+	conn, err := grpc.NewClient("passthrough:///self",
+		grpc.WithContextDialer(func(ctx context.Context, _ string) (net.Conn, error) { return l.DialContext(ctx) }),
+		grpc.WithTransportCredentials(insecure.NewCredentials()),
+		grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(math.MaxInt32)),
+		grpc.WithNoProxy(), grpc.WithDisableServiceConfig(),
+	)
+	// All callers share the connection. With the limit for clients, waiting Lock calls could block the Unlock.
+	c.ConcurrentStreamsMax = math.MaxUint32
+	return &loopback{newServer(c, e, serverCodec, 0), l, conn}, err
+}
