@@ -15,16 +15,16 @@ import (
 // Command is a gateway's command line.
 func Command() *cobra.Command {
 	cfg := DefaultConfig()
-	cmd := daemon.Command("gatewayd", "the etcd face of a cluster", &cfg, func(env daemon.Env) (daemon.Service, error) {
+	cmd := daemon.Command("gatewayd", "Run a gateway that serves the etcd v3 API", &cfg, func(env daemon.Env) (daemon.Service, error) {
 		cfg.MemoryBudget = memoryPolicy.Apply(cfg.MemoryBudget, env.Log)
 		deps := Deps{Log: env.Log, Metrics: env.Metrics, Gatherer: env.Gatherer, Dialer: env.Dialer}
 		if cfg.NATS != "" {
 			// Open as long as the process.
-			news, err := nats.Connect(nats.Config{URLs: strings.Split(cfg.NATS, ","), Name: "gatewayd", TLS: env.BusTLS, Log: env.Log})
+			subscriber, err := nats.Connect(nats.Config{URLs: strings.Split(cfg.NATS, ","), Name: "gatewayd", TLS: env.BusTLS, Log: env.Log})
 			if err != nil {
 				return nil, fmt.Errorf("--nats=%s: %w", cfg.NATS, err)
 			}
-			deps.Bus = news
+			deps.Bus = subscriber
 		}
 		return New(cfg, deps)
 	})

@@ -134,41 +134,41 @@ func DefaultConfig() Config {
 
 // AddFlags implements daemon.Config; the defaults are what c holds.
 func (c *Config) AddFlags(fs *pflag.FlagSet) {
-	fs.StringSliceVar(&c.ClientListen, "client-listen", c.ClientListen, "addresses for clients (host:port, unix:path or URLs)")
-	fs.StringSliceVar(&c.ClientHTTPListen, "client-http-listen", c.ClientHTTPListen, "addresses for JSON and plain HTTP alone; --client-listen serves gRPC alone then")
-	fs.StringSliceVar(&c.MetricsListen, "listen-metrics-urls", c.MetricsListen, "further addresses for /metrics and health checks alone")
-	fs.StringSliceVar(&c.ConsoleListen, "console-listen", c.ConsoleListen, "addresses for a page that shows the cluster, its keys and events")
-	fs.StringSliceVar(&c.CORS, "cors", c.CORS, "origins that browsers may call from (default any)")
-	fs.StringSliceVar(&c.HostWhitelist, "host-whitelist", c.HostWhitelist, "host names that HTTP requests without TLS may be for (default any)")
+	fs.StringSliceVar(&c.ClientListen, "client-listen", c.ClientListen, "addresses on which to serve clients (host:port, unix:path or URL); an address without a scheme uses TLS if a certificate is configured")
+	fs.StringSliceVar(&c.ClientHTTPListen, "client-http-listen", c.ClientHTTPListen, "separate addresses for the JSON API and other HTTP routes; if set, --client-listen serves only gRPC")
+	fs.StringSliceVar(&c.MetricsListen, "listen-metrics-urls", c.MetricsListen, "additional addresses that serve only /metrics and the health checks")
+	fs.StringSliceVar(&c.ConsoleListen, "console-listen", c.ConsoleListen, "addresses on which to serve the web console, which shows the cluster's status, keys and events; empty disables the console")
+	fs.StringSliceVar(&c.CORS, "cors", c.CORS, "origins from which browsers may send cross-origin requests; empty allows any origin")
+	fs.StringSliceVar(&c.HostWhitelist, "host-whitelist", c.HostWhitelist, "host names accepted in HTTP requests without TLS; empty accepts any name")
 	c.TLS.addFlags(fs)
-	fs.StringSliceVar(&c.AdvertiseClientURLs, "advertise-client-urls", c.AdvertiseClientURLs, "URLs where clients reach this gateway (default made of --client-listen)")
-	fs.StringSliceVar(&c.Consensus, "consensus", c.Consensus, "addresses of members' consensusd, or their peer URLs; one that answers is enough")
-	fs.StringVar(&c.Name, "name", c.Name, "stable name of this gateway (default made of host name and --client-listen)")
-	fs.StringVar(&c.Member, "member", c.Member, "member to speak for, by name or id (default the one that the fewest gateways speak for)")
-	fs.BoolVar(&c.LearnerWatches, "learner-watches", c.LearnerWatches, "serve watches also while speaking for a learner, which may be behind")
-	fs.StringVar(&c.NATS, "nats", c.NATS, "URL of the NATS server that stores publish on; empty follows a store instead")
-	fs.IntVar(&c.RequestBytesMax, "max-request-bytes", c.RequestBytesMax, "largest request, encoded")
-	fs.IntVar(&c.TxnOpsMax, "max-txn-ops", c.TxnOpsMax, "most operations in a transaction")
-	fs.Uint32Var(&c.ConcurrentStreamsMax, "max-concurrent-streams", c.ConcurrentStreamsMax, "most calls under way on one connection")
-	fs.BoolVar(&c.ExtensiveMetrics, "extensive-metrics", c.ExtensiveMetrics, "measure how long calls take (grpc_server_handling_seconds)")
-	fs.StringVar(&c.AuthToken, "auth-token", c.AuthToken, "kind of tokens: simple, or jwt,sign-method=...,priv-key=...,pub-key=...,ttl=...")
+	fs.StringSliceVar(&c.AdvertiseClientURLs, "advertise-client-urls", c.AdvertiseClientURLs, "client URLs of this gateway in the member list; empty derives them from --client-listen")
+	fs.StringSliceVar(&c.Consensus, "consensus", c.Consensus, "consensusd addresses or peer URLs of the cluster's members (required); one reachable member is enough to discover the others")
+	fs.StringVar(&c.Name, "name", c.Name, "unique name of this gateway, stable across restarts; empty derives it from the host name and the first --client-listen address")
+	fs.StringVar(&c.Member, "member", c.Member, "name or hexadecimal ID of the member to bind to, whose ID and status this gateway reports; empty selects the voter with the fewest gateways")
+	fs.BoolVar(&c.LearnerWatches, "learner-watches", c.LearnerWatches, "serve watches while bound to a learner, which may lag behind the cluster")
+	fs.StringVar(&c.NATS, "nats", c.NATS, "comma-separated URLs of the NATS servers that carry the change feed; empty reads the change feed directly from a store")
+	fs.IntVar(&c.RequestBytesMax, "max-request-bytes", c.RequestBytesMax, "maximum size of an encoded client request, in bytes")
+	fs.IntVar(&c.TxnOpsMax, "max-txn-ops", c.TxnOpsMax, "maximum number of comparisons, and of operations in each branch, in a transaction")
+	fs.Uint32Var(&c.ConcurrentStreamsMax, "max-concurrent-streams", c.ConcurrentStreamsMax, "maximum number of concurrent gRPC streams on one client connection")
+	fs.BoolVar(&c.ExtensiveMetrics, "extensive-metrics", c.ExtensiveMetrics, "export histograms of gRPC request durations (grpc_server_handling_seconds)")
+	fs.StringVar(&c.AuthToken, "auth-token", c.AuthToken, "type of auth tokens: simple, or jwt,sign-method=...,priv-key=...,pub-key=...,ttl=...")
 	fs.DurationVar(&c.AuthTokenTTL, "auth-token-ttl", c.AuthTokenTTL, "time after its last use at which a simple token expires")
-	fs.IntVar(&c.BcryptCost, "bcrypt-cost", c.BcryptCost, "cost of hashing a new password")
-	fs.DurationVar(&c.PingIntervalMin, "grpc-keepalive-min-time", c.PingIntervalMin, "least time between pings of a client")
-	fs.DurationVar(&c.KeepaliveInterval, "grpc-keepalive-interval", c.KeepaliveInterval, "time after which a silent client is pinged")
-	fs.DurationVar(&c.KeepaliveTimeout, "grpc-keepalive-timeout", c.KeepaliveTimeout, "time that a pinged client has to answer")
-	fs.BoolVar(&c.WithoutJSON, "without-json", c.WithoutJSON, "leave out the API in JSON")
-	fs.BoolVar(&c.Profiles, "enable-pprof", c.Profiles, "serve Go's profiles under /debug/pprof, to whoever reaches the port")
-	fs.DurationVar(&c.ConnectionAgeMax, "max-connection-age", c.ConnectionAgeMax, "age at which clients are asked to connect anew, to spread them over new gateways (default never)")
-	fs.DurationVar(&c.ElectionTimeout, "election-timeout", c.ElectionTimeout, "election timeout of consensusd")
+	fs.IntVar(&c.BcryptCost, "bcrypt-cost", c.BcryptCost, "bcrypt cost factor for hashing new passwords, from 4 to 31")
+	fs.DurationVar(&c.PingIntervalMin, "grpc-keepalive-min-time", c.PingIntervalMin, "minimum interval between a client's keepalive pings; a client that pings more often is disconnected; 0 selects gRPC's default of 5m")
+	fs.DurationVar(&c.KeepaliveInterval, "grpc-keepalive-interval", c.KeepaliveInterval, "idle time after which the gateway pings a client connection")
+	fs.DurationVar(&c.KeepaliveTimeout, "grpc-keepalive-timeout", c.KeepaliveTimeout, "time to wait for the response to a ping before closing the connection")
+	fs.BoolVar(&c.WithoutJSON, "without-json", c.WithoutJSON, "disable the JSON API under /v3")
+	fs.BoolVar(&c.Profiles, "enable-pprof", c.Profiles, "serve Go runtime profiles under /debug/pprof, without authentication")
+	fs.DurationVar(&c.ConnectionAgeMax, "max-connection-age", c.ConnectionAgeMax, "connection age at which a client is asked to reconnect, which spreads clients over new gateways; 0 disables the limit")
+	fs.DurationVar(&c.ElectionTimeout, "election-timeout", c.ElectionTimeout, "the cluster's election timeout; determines the minimum lease TTL and how long the gateway tolerates a missing leader or quorum")
 	fs.DurationVar(&c.RegistrationTTL, "registration-ttl", c.RegistrationTTL, "TTL of the lease that keeps this gateway's URLs in member lists, in whole seconds; 0 means 15s")
-	fs.DurationVar(&c.RequestTimeout, "request-timeout", c.RequestTimeout, "longest time for a request (default 5s and two election timeouts)")
-	fs.DurationVar(&c.WatchProgressInterval, "watch-progress-notify-interval", c.WatchProgressInterval, "time between progress notifications of a watch")
+	fs.DurationVar(&c.RequestTimeout, "request-timeout", c.RequestTimeout, "maximum duration of a request; 0 means 5s plus two election timeouts")
+	fs.DurationVar(&c.WatchProgressInterval, "watch-progress-notify-interval", c.WatchProgressInterval, "interval between progress notifications to watchers that request them")
 	memoryPolicy.AddFlag(fs, &c.MemoryBudget)
-	budget.SizeVar(fs, &c.WatchRingBytesMax, "watch-ring-bytes", "memory for recent events; -1 selects a share of --memory-budget")
+	budget.SizeVar(fs, &c.WatchRingBytesMax, "watch-ring-bytes", "memory for the recent events from which watchers catch up without a store; -1 selects a share of --memory-budget")
 	budget.SizeVar(fs, &c.UnsentBytesMax, "unsent-bytes", "maximum size of all large responses that clients have not read; one connection may hold half, and further large responses are refused; -1 selects a share of --memory-budget")
 	budget.SizeVar(fs, &c.CacheBytes, "cache-bytes", "memory for the cache of keys, which serves reads without a store; 0 disables the cache; -1 selects a share of --memory-budget")
-	fs.StringSliceVar(&c.CachePrefixes, "cache-prefixes", c.CachePrefixes, "prefixes of the keys that are cached (default: all keys)")
+	fs.StringSliceVar(&c.CachePrefixes, "cache-prefixes", c.CachePrefixes, "key prefixes to cache; empty caches all keys")
 }
 
 // Validate implements daemon.Config.
@@ -178,13 +178,13 @@ func (c *Config) Validate() error {
 		all = append(all, fmt.Errorf("--%s=%v: %s", flag, value, remedy))
 	}
 	if len(c.ClientListen) == 0 {
-		refuse("client-listen", "", "give an address such as 127.0.0.1:2379")
+		refuse("client-listen", "", "specify an address such as 127.0.0.1:2379")
 	}
 	if c.RegistrationTTL < 0 || c.RegistrationTTL%time.Second != 0 {
 		refuse("registration-ttl", c.RegistrationTTL, "use a positive number of whole seconds, such as 15s")
 	}
 	if len(c.Consensus) == 0 {
-		refuse("consensus", "", "give the address of at least one consensusd")
+		refuse("consensus", "", "specify the address of at least one consensusd")
 	}
 	if err := c.TLS.Validate(); err != nil {
 		all = append(all, err)
@@ -211,7 +211,7 @@ func (c *Config) Validate() error {
 	}
 	for _, u := range c.AdvertiseClientURLs {
 		if !isClientURL(u) {
-			refuse("advertise-client-urls", u, "not a URL; use http://host:port")
+			refuse("advertise-client-urls", u, "invalid URL; use http://host:port")
 		}
 	}
 	shares := c.shares()
@@ -258,7 +258,7 @@ func (t *TLS) checkFiles() (err error) {
 		_, err = tlsutil.NewCertPool([]string{t.TrustedCAFile})
 	}
 	if err != nil {
-		return fmt.Errorf("TLS for clients (--cert-file, --key-file, --trusted-ca-file): %w", err)
+		return fmt.Errorf("load the client TLS files (--cert-file, --key-file, --trusted-ca-file): %w", err)
 	}
 	return nil
 }

@@ -95,7 +95,7 @@ func New(c Config, d Deps) (*Gatewayd, error) {
 	if g.name = c.Name; g.name == "" {
 		host, err := os.Hostname()
 		if err != nil {
-			return nil, errors.Join(fmt.Errorf("--name: give a name, the host has none: %w", err), g.close())
+			return nil, errors.Join(fmt.Errorf("--name is required because the host name is unavailable: %w", err), g.close())
 		}
 		g.name = "gatewayd@" + host + "/" + g.fronts[0].Addr().String()
 	}
@@ -161,6 +161,6 @@ func (g *Gatewayd) Ready(ctx context.Context) error {
 	case <-g.serving:
 		return g.readiness.wait(ctx)
 	case <-ctx.Done():
-		return fmt.Errorf("gateway %s has not reached a member at %s: %w", g.name, strings.Join(g.config.Consensus, ","), ctx.Err())
+		return fmt.Errorf("gateway %s has not connected to any member at %s: %w", g.name, strings.Join(g.config.Consensus, ","), ctx.Err())
 	}
 }

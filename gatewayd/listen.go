@@ -39,17 +39,17 @@ type TLS struct {
 
 // addFlags adds etcd's flags.
 func (t *TLS) addFlags(fs *pflag.FlagSet) {
-	fs.StringVar(&t.CertFile, "cert-file", t.CertFile, "certificate towards clients")
-	fs.StringVar(&t.KeyFile, "key-file", t.KeyFile, "key of --cert-file")
-	fs.StringVar(&t.TrustedCAFile, "trusted-ca-file", t.TrustedCAFile, "authority that clients' certificates must be from; makes one necessary")
-	fs.BoolVar(&t.ClientCertAuth, "client-cert-auth", t.ClientCertAuth, "demand certificates from clients; their common names are users")
-	fs.StringVar(&t.CRLFile, "client-crl-file", t.CRLFile, "list of revoked client certificates, in DER")
-	fs.StringSliceVar(&t.AllowedHostnames, "client-cert-allowed-hostname", t.AllowedHostnames, "names of which a client's certificate must have one")
-	fs.BoolVar(&t.Auto, "auto-tls", t.Auto, "make a certificate when --cert-file is not given")
-	fs.UintVar(&t.AutoYears, "self-signed-cert-validity", t.AutoYears, "years that a certificate of --auto-tls is valid for")
-	fs.StringSliceVar(&t.CipherSuites, "cipher-suites", t.CipherSuites, "cipher suites for TLS 1.2 (default Go's choice)")
-	fs.StringVar(&t.MinVersion, "tls-min-version", t.MinVersion, "TLS1.2 or TLS1.3")
-	fs.StringVar(&t.MaxVersion, "tls-max-version", t.MaxVersion, "TLS1.2 or TLS1.3 (default Go's choice)")
+	fs.StringVar(&t.CertFile, "cert-file", t.CertFile, "path of the TLS certificate presented to clients")
+	fs.StringVar(&t.KeyFile, "key-file", t.KeyFile, "path of the private key for --cert-file")
+	fs.StringVar(&t.TrustedCAFile, "trusted-ca-file", t.TrustedCAFile, "path of the CA certificates that verify client certificates; if set, every TLS client must present a certificate")
+	fs.BoolVar(&t.ClientCertAuth, "client-cert-auth", t.ClientCertAuth, "require client certificates, and use a certificate's common name as the user name")
+	fs.StringVar(&t.CRLFile, "client-crl-file", t.CRLFile, "path of the revocation list for client certificates, in DER format")
+	fs.StringSliceVar(&t.AllowedHostnames, "client-cert-allowed-hostname", t.AllowedHostnames, "host names of which a client's certificate must match at least one; empty allows any name")
+	fs.BoolVar(&t.Auto, "auto-tls", t.Auto, "generate a self-signed certificate if --cert-file is not set")
+	fs.UintVar(&t.AutoYears, "self-signed-cert-validity", t.AutoYears, "validity of the certificate that --auto-tls generates, in years")
+	fs.StringSliceVar(&t.CipherSuites, "cipher-suites", t.CipherSuites, "cipher suites allowed with TLS 1.2; empty uses Go's defaults")
+	fs.StringVar(&t.MinVersion, "tls-min-version", t.MinVersion, "minimum TLS version: TLS1.2 or TLS1.3")
+	fs.StringVar(&t.MaxVersion, "tls-max-version", t.MaxVersion, "maximum TLS version: TLS1.2 or TLS1.3; empty uses Go's default")
 }
 
 // Validate reads the names, and reports every violation at once.
@@ -67,16 +67,16 @@ func (t *TLS) Validate() error {
 		refuse("--tls-max-version=%s: %w", t.MaxVersion, err)
 	}
 	if t.TLSInfo.MaxVersion != 0 && t.TLSInfo.MinVersion > t.TLSInfo.MaxVersion {
-		refuse("--tls-min-version=%s: higher than --tls-max-version=%s", t.MinVersion, t.MaxVersion)
+		refuse("--tls-min-version=%s: must not be higher than --tls-max-version=%s", t.MinVersion, t.MaxVersion)
 	}
 	if t.MinVersion == "TLS1.3" && len(t.CipherSuites) > 0 {
 		refuse("--cipher-suites=%s: cannot be configured when only TLS1.3 is enabled", strings.Join(t.CipherSuites, ","))
 	}
 	if (t.CertFile == "") != (t.KeyFile == "") {
-		refuse("--cert-file=%s --key-file=%s: give both or none", t.CertFile, t.KeyFile)
+		refuse("--cert-file=%s --key-file=%s: set both flags or neither", t.CertFile, t.KeyFile)
 	}
 	if t.Auto && t.AutoYears == 0 {
-		refuse("--self-signed-cert-validity=0: use a number of years")
+		refuse("--self-signed-cert-validity=0: use at least 1 year")
 	}
 	return errors.Join(append(all, daemon.CheckRevocations("client-crl-file", t.CRLFile))...)
 }
@@ -163,7 +163,7 @@ func (f *front) open(t *TLS, log *slog.Logger) error {
 	if f.secure {
 		var err error
 		if config.TLS, err = t.ServerConfig(); err != nil {
-			return fmt.Errorf("TLS for clients: %w", err)
+			return fmt.Errorf("load the client TLS files: %w", err)
 		}
 		t.ConfigureCRLVerification(config.TLS)
 	}
@@ -231,9 +231,9 @@ func (g *Gatewayd) listen() error {
 			switch {
 			case secure || f.metrics:
 			case g.config.TLS.ClientCertAuth || g.config.TLS.TrustedCAFile != "":
-				g.log.Warn("this address has no TLS, so it asks nobody for a certificate; use https", "addr", s)
+				g.log.Warn("client certificates are not checked on this address because it does not use TLS; use an https URL", "addr", s)
 			case !daemon.OnlyHere(one.Addr()):
-				g.log.Warn("other machines reach this gateway without TLS; give --cert-file and --key-file", "addr", one.Addr().String())
+				g.log.Warn("other machines reach this gateway without TLS; set --cert-file and --key-file", "addr", one.Addr().String())
 			}
 		}
 		return nil

@@ -47,7 +47,7 @@ func TestConsole(t *testing.T) {
 	refusesStrangers(t, addr)
 	signIn(p)
 	p.must(nil, cluster.Kill(p.ctx, "quartet"))
-	p.sees("#state", "does not answer")
+	p.sees("#state", "not responding")
 }
 
 func fill(p *page, c *clientv3.Client) {
@@ -84,11 +84,11 @@ func browseKeys(p *page, c *clientv3.Client) {
 }
 
 func seeCluster(p *page) {
-	p.sees("#state.good", `m\d leads in term \d`)
-	p.sees("#figures", "^123 keys .*B live .*B history .*B on disk 1 leases")
-	p.sees("#members", `^(m\d (leader|follower).*term \d.*log at \d.*store at \d+, 0 behind.*){3}`)
+	p.sees("#state.good", `Leader: m\d, term \d`)
+	p.sees("#figures", "^123 keys .*B live data .*B history .*B on disk 1 leases")
+	p.sees("#members", `^(m\d (leader|follower).*term \d.*log committed \d.*store applied \d+, 0 behind.*){3}`)
 	p.sees("#gateways li:nth-child(2)", "3 watchers")
-	p.sees("#plots", `Writes \d.*Requests here \d.*Write latency – \d+ \w+ peak 0 Read latency \d.*Store lag \d+ [1-9]`)
+	p.sees("#plots", `Writes \d.*Gateway requests \d.*Write latency – \d+ \w+ peak 0 Read latency \d.*Store lag \d+ [1-9]`)
 }
 
 // seeLeases makes more leases, and more keys of one, than are shown.
@@ -113,7 +113,7 @@ func seeTrouble(p *page, c *clientv3.Client) {
 	p.must(added, err)
 	alarm := &pb.AlarmRequest{Action: pb.AlarmRequest_ACTIVATE, MemberID: added.Member.ID, Alarm: pb.AlarmType_NOSPACE}
 	p.must(pb.NewMaintenanceClient(c.ActiveConnection()).Alarm(p.ctx, alarm))
-	p.sees("#members .learner", "No vote yet: it has not started")
+	p.sees("#members .learner", "Not ready for promotion: it has not started")
 	p.sees("#alarms", "NOSPACE")
 	p.look("trouble")
 	p.must(c.MemberRemove(p.ctx, added.Member.ID))
@@ -154,14 +154,14 @@ func signIn(p *page) {
 	p.look("sign-in")
 
 	as("shop", "secret")
-	p.sees("#state", "Only the role root")
+	p.sees("#state", "requires the root role")
 	if got := run(p, chromedp.Evaluate[int](`(r => (r.open('GET', 'api/leases', false), r.setRequestHeader('Authorization', sessionStorage.token), r.send(), r.status))(new XMLHttpRequest)`)); got != http.StatusForbidden {
 		p.t.Errorf("leases for a user who is not root: status %d", got)
 	}
 	p.sees("#keys", "banner")
 	p.write("#prefix", "/registry/")
-	p.sees("#keys", "^Type a prefix that you may read")
-	p.sees("#live", "not permitted")
+	p.sees("#keys", "^Permission denied. Enter a prefix")
+	p.sees("#live", "permission denied")
 	p.click("#sign-out")
 
 	as("root", "secret")

@@ -32,24 +32,24 @@ func ParseTokens(spec string) (*JWT, error) {
 		return nil, nil
 	case "jwt":
 	default:
-		return nil, fmt.Errorf("%q is not a kind of token; use simple, or jwt with its options", kind)
+		return nil, fmt.Errorf("unknown token type %q; use simple, or jwt followed by its options", kind)
 	}
 	options := make(map[string]string)
 	for pair := range strings.SplitSeq(rest, ",") {
 		key, value, ok := strings.Cut(pair, "=")
 		if _, again := options[key]; !ok || again {
-			return nil, fmt.Errorf("%q is not an option given once as key=value", pair)
+			return nil, fmt.Errorf("invalid option %q; specify each option once, as key=value", pair)
 		}
 		options[key] = value
 	}
 	j := &JWT{method: jwt.GetSigningMethod(options["sign-method"]), ttl: 5 * time.Minute}
 	if j.method == nil {
-		return nil, fmt.Errorf("sign-method=%s: unknown; use RS256, ES256, EdDSA, HS256 or another of RFC 7518", options["sign-method"])
+		return nil, fmt.Errorf("sign-method=%s: unknown signing method; use RS256, ES256, EdDSA, HS256 or another algorithm of RFC 7518", options["sign-method"])
 	}
 	if ttl := options["ttl"]; ttl != "" {
 		var err error
 		if j.ttl, err = time.ParseDuration(ttl); err != nil || j.ttl <= 0 {
-			return nil, fmt.Errorf("ttl=%s: not a duration", ttl)
+			return nil, fmt.Errorf("ttl=%s: invalid duration; use a value such as 5m", ttl)
 		}
 	}
 	return j, j.readKeys(options["priv-key"], options["pub-key"])
@@ -74,7 +74,7 @@ func (j *JWT) readKeys(private, public string) error {
 	}
 	if _, ok := j.method.(*jwt.SigningMethodHMAC); ok {
 		if len(priv) == 0 {
-			return errors.New("priv-key must name the file of the shared key")
+			return errors.New("priv-key must name the file that contains the shared key")
 		}
 		j.signs, j.knows = priv, priv
 		return nil
@@ -93,7 +93,7 @@ func (j *JWT) readKeys(private, public string) error {
 		return fmt.Errorf("pub-key=%s: %w", public, err)
 	}
 	if own, ok := j.knows.(interface{ Equal(crypto.PublicKey) bool }); ok && !own.Equal(known) {
-		return errors.New("pub-key and priv-key are not a pair")
+		return errors.New("pub-key does not match priv-key")
 	}
 	j.knows = known
 	return nil

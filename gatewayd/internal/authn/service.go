@@ -47,7 +47,7 @@ func (g *Guard) change(ctx context.Context, r *etcdserverpb.InternalRaftRequest)
 	applied, term := time.Now(), termOn
 	s, err := g.latest(limited)
 	if err != nil {
-		g.Log.Warn("users or roles changed, and no store tells how", "err", err)
+		g.Log.Warn("reloading users and roles after a change failed; the change is applied, and the gateway will reload them later", "err", err)
 	}
 	switch {
 	case r.AuthEnable != nil:

@@ -230,7 +230,7 @@ func (c *Cache) Run(ctx context.Context) error {
 			if err == nil {
 				break
 			}
-			c.Log.Info("cache not loaded; tried again", "err", err)
+			c.Log.Info("loading the cache failed; retrying", "err", err)
 			select {
 			case <-time.After(loadPause):
 			case <-ctx.Done():

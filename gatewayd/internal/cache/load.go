@@ -15,7 +15,7 @@ import (
 )
 
 // errSuperseded ends a load that a Reset overtook; another is due.
-var errSuperseded = errors.New("cache: everything began anew")
+var errSuperseded = errors.New("cache: reset while loading")
 
 // load reads the keys from a store, one span after the other.
 func (c *Cache) load(ctx context.Context) error {
@@ -66,7 +66,7 @@ func (c *Cache) fill(life uint64, items []keyspace.Item, revision int64, last bo
 		return errSuperseded
 	}
 	if len(items) > 0 && !c.keys.Fill(items, revision) || last && !c.keys.Filled(revision) {
-		return errors.New("cache: too much changed while it was loaded")
+		return errors.New("cache: too many changes arrived while loading")
 	}
 	for i := range items {
 		c.need.Add(cost(items[i].Key, kv.Size(&items[i])))

@@ -11,7 +11,7 @@ import (
 )
 
 // errUnknown ends a read that a store must answer.
-var errUnknown = errors.New("cache: not known")
+var errUnknown = errors.New("cache: the requested data is not cached")
 
 // walkKeysMax bounds the keys that one read looks at, and so what a sort holds; and
 // likewise the changes that it takes back.

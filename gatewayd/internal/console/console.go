@@ -119,7 +119,7 @@ type credentials struct{ Name, Password string }
 func (c *Console) login(ctx context.Context, r *http.Request) (string, error) {
 	var given credentials
 	if err := json.NewDecoder(http.MaxBytesReader(nil, r.Body, 1<<16)).Decode(&given); err != nil {
-		return "", errors.New("expected name and password")
+		return "", errors.New("the request must contain a user name and a password")
 	}
 	resp, err := etcdserverpb.NewAuthClient(c.Conn).Authenticate(ctx, &etcdserverpb.AuthenticateRequest{Name: given.Name, Password: given.Password})
 	return resp.GetToken(), err

@@ -40,7 +40,7 @@ func (c *Console) leases(ctx context.Context, _ *http.Request) (leasePage, error
 		return leasePage{}, err
 	}
 	if now.Leases > leasesSortedMax {
-		return leasePage{}, fmt.Errorf("more than %d are not listed here: use etcdctl lease list", leasesSortedMax)
+		return leasePage{}, fmt.Errorf("the console cannot list more than %d leases; use etcdctl lease list", leasesSortedMax)
 	}
 	client := etcdserverpb.NewLeaseClient(c.Conn)
 	list, err := client.LeaseLeases(ctx, &etcdserverpb.LeaseLeasesRequest{})

@@ -116,7 +116,7 @@ func (r *Renewer) TimeToLive(ctx context.Context, id int64) (time.Duration, erro
 		return 0, err
 	}
 	if len(resp.RemainingMs) != 1 {
-		return 0, status.Errorf(codes.Unknown, "lessor answered for %d leases, want 1", len(resp.RemainingMs))
+		return 0, status.Errorf(codes.Unknown, "the lessor returned %d leases, expected 1", len(resp.RemainingMs))
 	}
 	if resp.RemainingMs[0] < 0 {
 		return -1, nil

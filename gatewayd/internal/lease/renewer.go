@@ -131,7 +131,7 @@ func (r *Renewer) Run(ctx context.Context) error {
 		if err := u.pass(ctx); ctx.Err() != nil {
 			return ctx.Err()
 		} else if err != nil {
-			r.log.Debug("keep-alives refused", "err", err)
+			r.log.Debug("no lessor accepted the keep-alives", "err", err)
 			u.failAll(err)
 		}
 	}
@@ -283,7 +283,7 @@ func (u *upstream) maybeSend(ctx context.Context, stream leasepb.Lessor_KeepAliv
 
 func (u *upstream) onResults(res *leasepb.KeepAliveResults) error {
 	if len(u.inflight) == 0 || len(res.Ttls) != len(u.inflight[0].renewals) {
-		return status.Errorf(codes.Unavailable, "lessor answered %d keep-alives that nobody asked", len(res.Ttls))
+		return status.Errorf(codes.Unavailable, "the lessor returned %d unexpected keep-alive results", len(res.Ttls))
 	}
 	for i, r := range u.inflight[0].renewals {
 		r.ttl, r.revision, r.term = res.Ttls[i], res.Revision, res.RaftTerm

@@ -143,7 +143,7 @@ func (s *Server) Downgrade(ctx context.Context, r *etcdserverpb.DowngradeRequest
 	switch r.Action {
 	case etcdserverpb.DowngradeRequest_CANCEL, etcdserverpb.DowngradeRequest_VALIDATE:
 	case etcdserverpb.DowngradeRequest_ENABLE:
-		return nil, status.Error(codes.Unimplemented, "Quartet's data is not etcd's: take a snapshot, and restore it in an older etcd")
+		return nil, status.Error(codes.Unimplemented, "downgrade is not supported because etcd cannot read Quartet's data directory; save a snapshot and restore it with the older etcd")
 	default:
 		return nil, rpctypes.ErrGRPCWrongDowngradeVersionFormat // etcd has no words for it
 	}

@@ -40,10 +40,10 @@ func (s *Server) Status(ctx context.Context, _ *etcdserverpb.StatusRequest) (*et
 	}()
 	ordered, err := s.consensusStatus(ctx)
 	if err != nil {
-		resp.Errors = append(resp.Errors, "consensusd of the member: "+status.Convert(err).Message())
+		resp.Errors = append(resp.Errors, "status request to consensusd failed: "+status.Convert(err).Message())
 	}
 	if err := <-asked; err != nil {
-		resp.Errors = append(resp.Errors, "store of the member: "+status.Convert(err).Message())
+		resp.Errors = append(resp.Errors, "status request to stored failed: "+status.Convert(err).Message())
 	}
 	s.fill(resp, ordered, kept)
 	return resp, nil

@@ -142,19 +142,19 @@ func trouble(m *consensuspb.Member, a answers) string {
 	case m.Log == 0:
 		return ""
 	case a.ordered == nil && a.kept == nil && a.lent == nil:
-		return "does not answer"
+		return "not responding"
 	case a.ordered == nil:
-		return "consensusd does not answer"
+		return "consensusd is not responding"
 	case a.kept == nil:
-		return "stored does not answer"
+		return "stored is not responding"
 	case a.kept.Fenced != "":
 		return "fenced: " + a.kept.Fenced
 	case a.kept.Activity != "":
-		return "its store is " + a.kept.Activity
+		return "store is " + a.kept.Activity
 	case a.kept.Filling:
-		return "its store is being filled"
+		return "store is receiving a state transfer"
 	case a.lent == nil:
-		return "leased does not answer"
+		return "leased is not responding"
 	default:
 		return ""
 	}

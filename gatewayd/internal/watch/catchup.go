@@ -197,7 +197,7 @@ func (h *Hub) onReadFailed(c *cohort, err error) {
 	h.metrics.historyFailures.Inc()
 	if !h.failing {
 		h.failing = true
-		h.deps.Log.Warn("read history for watchers", "revision", c.from, "err", err)
+		h.deps.Log.Warn("reading the event history for watchers failed; retrying", "revision", c.from, "err", err)
 	}
 }
 

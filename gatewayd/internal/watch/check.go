@@ -18,7 +18,7 @@ func (h *Hub) check() {
 		}
 		for id, w := range s.watchers {
 			states[w.state]++
-			invariant.Check(w.id == id && w.stream == s, "watcher %d is filed as %d", w.id, id)
+			invariant.Check(w.id == id && w.stream == s, "watcher %d is registered under ID %d", w.id, id)
 			h.checkWatcher(w)
 		}
 	}
@@ -31,17 +31,17 @@ func (h *Hub) checkWatcher(w *watcher) {
 	invariant.Check((w.cohort != nil) == (w.state == reading), "watcher %d in state %d, in a cohort: %v", w.id, w.state, w.cohort != nil)
 	switch w.state {
 	case synced:
-		invariant.Check(w.bucket.items[w.slot] == w, "watcher %d is not where the index has it", w.id)
+		invariant.Check(w.bucket.items[w.slot] == w, "watcher %d is not in its index slot", w.id)
 	case victim:
 		invariant.Check(w.stream.full, "watcher %d waits for an outbox that is not full", w.id)
 		invariant.Check(w.next <= h.current, "watcher %d waits for revision %d, current %d", w.id, w.next, h.current)
 	case unsynced:
 		_, filed := h.unsynced[w]
-		invariant.Check(filed && w.next <= h.current, "watcher %d waits for revision %d, current %d, filed %v", w.id, w.next, h.current, filed)
+		invariant.Check(filed && w.next <= h.current, "watcher %d waits for revision %d, current %d, registered %v", w.id, w.next, h.current, filed)
 	case reading:
 		// What a reader gave last may be all there is.
 		invariant.Check(w.next <= w.cohort.to+1 && w.next <= h.current+1, "watcher %d reads revision %d of %d, current %d", w.id, w.next, w.cohort.to, h.current)
 	case gone:
-		invariant.Check(false, "watcher %d is gone and filed", w.id)
+		invariant.Check(false, "watcher %d is canceled but still registered", w.id)
 	}
 }

@@ -81,7 +81,7 @@ func (h *Hub) readRing(ctx context.Context, c *cohort) error {
 	return nil
 }
 
-var errStalled = errors.New("watch: the store sent no history in time")
+var errStalled = errors.New("watch: timed out waiting for the event history from a store")
 
 // readHistory reads at a store. A store that stays silent is given up.
 func (h *Hub) readHistory(ctx context.Context, c *cohort) error {
@@ -140,7 +140,7 @@ type pages struct {
 func (p *pages) turn(chunk *storepb.HistoryChunk) ([]*entry, error) {
 	for _, r := range chunk.Revisions {
 		if r.Revision < p.next || len(p.held) > 0 && r.Revision < p.held[len(p.held)-1].Revision {
-			return nil, fmt.Errorf("watch: history went back to revision %d", r.Revision)
+			return nil, fmt.Errorf("watch: the event history is out of order at revision %d", r.Revision)
 		}
 		p.held = append(p.held, r)
 	}

@@ -92,10 +92,10 @@ async function refresh(signal = latest('cluster')) {
     if (signal.aborted) return
     if (err.status === 403) {
       $('cluster').hidden = true
-      state('', 'Only the role root sees the members')
+      state('', 'Cluster status requires the root role')
     } else {
       $('cluster').className = 'stale'
-      state('bad', err.status ? err.message : 'The gateway does not answer')
+      state('bad', err.status ? err.message : 'The gateway is not responding')
     }
   }
   show('main')
@@ -105,47 +105,47 @@ async function refresh(signal = latest('cluster')) {
 function showCluster(c) {
   const leader = c.members.find(m => m.role === 'leader')
   const well = leader && !c.alarms.length && !c.members.some(m => m.trouble)
-  state(well ? 'good' : 'bad', leader ? `${leader.name} leads in term ${c.term}` : 'No leader')
+  state(well ? 'good' : 'bad', leader ? `Leader: ${leader.name}, term ${c.term}` : 'No leader')
   $('alarms').textContent = c.alarms.length ? 'Alarm: ' + c.alarms.join(', ') : ''
   const most = bytes => size(Math.max(0, ...c.members.map(bytes)))
   $('figures').replaceChildren(...Object.entries({
     'keys': number(c.keys),
     'revision': number(c.revision),
-    'compacted at': number(c.compact_revision),
-    'live': most(m => m.live_bytes),
+    'compact revision': number(c.compact_revision),
+    'live data': most(m => m.live_bytes),
     'history': most(m => m.data_bytes - m.live_bytes),
     'on disk': most(m => m.disk_bytes),
     'leases': number(c.leases),
   }).map(([name, value]) => el('div', el('div.figure', value), el('div.soft', name))))
   $('members').replaceChildren(...c.members.sort((a, b) => !a.name - !b.name || a.name.localeCompare(b.name)).map(member))
   $('gateways').replaceChildren(...c.gateways.map(g => el('li',
-    el('span', g.name), el('span.soft', `for ${g.member} at ${g.client_urls.join(', ')}`), el('span', count(g.watchers, 'watcher')))))
+    el('span', g.name), el('span.soft', `bound to ${g.member}, serving ${g.client_urls.join(', ')}`), el('span', count(g.watchers, 'watcher')))))
 }
 
 function member(m) {
   const facts = Object.entries({
-    'id': m.id,
+    'ID': m.id,
     'term': m.term > 0 && number(m.term),
-    'log': m.commit > 0 && `at ${number(m.commit)}, ${number(m.log_entries)} kept`,
-    'store': m.engine && `at ${number(m.applied)}, ${number(m.behind)} behind`,
+    'log': m.commit > 0 && `committed ${number(m.commit)}, ${number(m.log_entries)} retained`,
+    'store': m.engine && `applied ${number(m.applied)}, ${number(m.behind)} behind`,
     'disk': m.engine && `${size(m.disk_bytes)}, ${m.engine}`,
     'release': m.release,
   }).filter(([, value]) => value)
   const learns = m.role === 'learner' || m.role === 'joining'
   return el('section.card.' + m.role,
-    el('h3', el('span', m.name || 'Not started'), el('span.soft', m.role + (m.lessor ? ', times leases' : ''))),
+    el('h3', el('span', m.name || 'Not started'), el('span.soft', m.role + (m.lessor ? ', primary lessor' : ''))),
     el('dl', ...facts.flatMap(([name, value]) => [el('dt', name), el('dd', value)])),
     el('p.bad', m.trouble || (learns ? '' : m.waits)),
-    el('p.soft', !learns ? '' : m.waits ? 'No vote yet: ' + m.waits : 'Ready to vote'))
+    el('p.soft', !learns ? '' : m.waits ? 'Not ready for promotion: ' + m.waits : 'Ready for promotion'))
 }
 
 function showPlots(samples) {
   $('plots').replaceChildren(
-    plot(samples, 'Writes', 'Writes', '/s', 'New revisions in the whole cluster'),
-    plot(samples, 'Requests', 'Requests here', '/s', 'Calls that this gateway has taken'),
-    plot(samples, 'WriteMillis', 'Write latency', ' ms', 'Mean of the writes through this gateway, where there were any'),
-    plot(samples, 'ReadMillis', 'Read latency', ' ms', 'One linearizable read by this gateway in each sample'),
-    plot(samples, 'Behind', 'Store lag', '', 'Log entries that the slowest store is behind'))
+    plot(samples, 'Writes', 'Writes', '/s', 'New revisions per second in the cluster'),
+    plot(samples, 'Requests', 'Gateway requests', '/s', 'Requests per second received by this gateway'),
+    plot(samples, 'WriteMillis', 'Write latency', ' ms', 'Mean latency of the writes through this gateway'),
+    plot(samples, 'ReadMillis', 'Read latency', ' ms', 'Latency of one linearizable read that this gateway makes per sample'),
+    plot(samples, 'Behind', 'Store lag', '', 'Committed log entries that the slowest store has not applied'))
 }
 
 // plot draws a sample without the field on the axis, and gives no figure for it.
@@ -169,10 +169,10 @@ async function listLeases() {
     const { Leases, Count } = await askJSON('leases', { signal })
     $('lease-count').textContent = `${count(Count, 'lease')} at ${new Date().toLocaleTimeString('en-GB')}`
     $('leases').replaceChildren(...Leases.map(lease))
-    if (Count > Leases.length) $('leases').append(el('li.soft', `and ${number(Count - Leases.length)} with more time left`))
+    if (Count > Leases.length) $('leases').append(el('li.soft', `and ${number(Count - Leases.length)} more with a longer remaining TTL`))
   } catch (err) {
     if (signal.aborted) return
-    $('lease-count').textContent = 'Not listed'
+    $('lease-count').textContent = 'Lease list unavailable'
     $('leases').replaceChildren(el('li.soft', err.message))
   }
 }
@@ -202,7 +202,7 @@ async function listKeys(after = '') {
   } catch (err) {
     if (signal.aborted) return
     $('count').textContent = 'Keys'
-    $('keys').replaceChildren(el('li.soft', err.status === 403 ? 'Type a prefix that you may read.' : err.message))
+    $('keys').replaceChildren(el('li.soft', err.status === 403 ? 'Permission denied. Enter a prefix that your user can read.' : err.message))
   }
 }
 
@@ -213,7 +213,7 @@ async function showHistory(key) {
     const versions = await askJSON('key?key=' + key.Query, { signal })
     $('history').replaceChildren(...versions.map(v => el('li',
       el('div.soft', `revision ${number(v.Modified)} · version ${number(v.Version)} · ${size(v.ValueSize)}${v.Lease ? ' · lease ' + v.Lease : ''}`), v.Value)))
-    if (!versions.length) $('history').append(el('li.soft', 'It has been deleted.'))
+    if (!versions.length) $('history').append(el('li.soft', 'The key has been deleted.'))
   } catch (err) {
     if (!signal.aborted) $('history').replaceChildren(el('li.bad', err.message))
   }
@@ -235,7 +235,7 @@ async function follow(signal = latest('events')) {
     throw new Error('the stream has ended')
   } catch (err) {
     if (signal.aborted) return
-    $('live').textContent = err.status === 403 ? 'not permitted' : 'interrupted'
+    $('live').textContent = err.status === 403 ? 'permission denied' : 'interrupted'
     setTimeout(follow, refreshEvery, signal)
   }
 }
