@@ -1,20 +1,21 @@
-// Package gatewayd is the etcd face of a Quartet cluster. A gateway owns
-// nothing: any of them can be killed or added at any moment.
+// Package gatewayd serves the etcd v3 API for a Quartet cluster. A gateway has no durable state, so gateways can
+// be added or killed at any time.
 //
-// # Paths
+// This package holds the configuration, the listeners, the servers, health checks and metrics. wiring.go
+// constructs the components from the internal packages and connects them. README.md lists those packages.
 //
-//	put      internal/kv/put.go: check → propose → answer
-//	range    internal/kv/range.go: check → floor → read → answer
-//	watch    internal/watch: bus → ring → watchers
-//	lease    internal/lease: grants through the log, keep-alives to the lessor
+// # Lifecycle
 //
-// # Life
+// New opens the listeners and contacts no other daemon. Run starts the cluster directory and waits for a member to
+// bind to. Until then, client connections wait unaccepted, so clients with several endpoints use the others.
+// Run then starts three stages at once:
 //
-//	New       listens, asks nobody
-//	Run       directory → choose the member to speak for → session, read
-//	          index, reader, renewer → watch hub, bus → gRPC server, health
-//	ctx ends  streams end, calls end or are cut off after a grace → hub, bus
-//	          → session (closed in the log) → directory
+//  1. The backend clients (session, read indexer, store reader, lease renewer), the quorum and leader trackers,
+//     and the refresh of users and roles.
+//  2. The change feed, the member binding, the gateway's registration, the cache and the console's sampler.
+//  3. The watch hub, the gRPC and HTTP servers, and the gRPC health status.
 //
-// Until the directory has seen a member, clients' connections wait unaccepted.
+// When Run's context ends or a component fails, the stages stop in reverse order and the directory stops last.
+// Streams end at once, so that their clients fail over. Other calls get a short grace period. The gateway then
+// deregisters and closes its session in the log.
 package gatewayd

@@ -1,4 +1,4 @@
-// Command gatewayd is the etcd face of a Quartet cluster, as a process.
+// Command gatewayd runs a Quartet gateway, which serves the etcd v3 API, as a standalone process.
 package main
 
 import (

@@ -1,20 +1,31 @@
-// Package authn finds out who calls and what they may, and is etcd's Auth service.
+// Package authn authenticates callers, checks their permissions where no store can, and implements etcd's Auth
+// service.
 //
-// Who may do what is part of the state: stores check every command and every read
-// of keys by it (services/auth). A gateway has a copy, for what only a gateway sees:
-// tokens, certificates, watches, leases that are kept alive, calls about
-// members, and reads at a store that may lag.
-// The copy is refreshed when the bus tells of another version, and is
-// trusted for less time than a change takes to be acknowledged (confirm.go).
+// Users and roles are part of the replicated state, and stores check every command and every read of keys against
+// them (services/auth). The gateway identifies the caller by token or client certificate and passes the user name
+// to the store. It also keeps a copy of the users and roles, for the checks that no store sees or that a lagging
+// store could get wrong: tokens, watches, keep-alives, membership and maintenance calls, cached reads and
+// serializable reads. levels.go lists the access level of each method.
+//
+// # Freshness of the copy
+//
+// The gateway reloads the copy when the change feed reports a new version. The feed can be late, so the gateway
+// trusts the copy only for a short term after a linearizable read has confirmed it. A change of users or roles is
+// acknowledged only after that term has passed. confirm.go also defines the fallbacks without a quorum.
 //
 // # Tokens
 //
-// A token is the user's name with an expiry and the generation of the password,
-// signed with a secret in the state, so every gateway can verify it. A password change,
-// the deletion of the user and disabling auth revoke it.
+// A simple token contains the user name, an expiry time and the generation of the password. It is signed with a
+// secret from the replicated state, so every gateway can verify it. Changing the password, deleting the user or
+// disabling authentication revokes the token.
 //
-// As in etcd, each use extends a token by the TTL. The gateway keeps the extended expiry in
-// memory and shares it with the other gateways (extend.go). A JWT is never extended.
+// As in etcd, each use extends a simple token by the TTL. The gateway keeps the extended expiry in memory and
+// shares it with the other gateways through the stores (extend.go). A JWT is never extended.
+//
+// # Goroutines
+//
+// Run reloads the copy, RunRounds confirms it, and RunSharing shares token expiries. The checks run on the
+// caller's goroutine.
 package authn
 
 import (

@@ -1,27 +1,27 @@
-// Package cache keeps the present generation of all keys, or of those with some prefixes, and
-// their last changes in a gateway's memory, within a budget,
-// and answers reads from it: serializable ones at once, linearizable
-// ones when it has reached the read index that was asked for them.
+// Package cache serves reads from a gateway's memory. Within a memory budget, it holds the current version of all
+// keys, or of the keys with the configured prefixes, and their most recent changes. It serves a serializable read
+// at once, and a linearizable read when it has reached that read's read index. It evaluates ranges with the same
+// code as a store (services/kv).
 //
 // # Stages
 //
-//  1. Accept: each batch from the bus changes the keyspace, in order. It is the same
-//     keyspace that a store has, fed by the same news.
-//  2. Load: what was there before comes from a store, by one scan for each prefix,
-//     while batches go on. Answers begin when the batches have reached the last scan's revision.
-//  3. Reset: after a gap that no store can fill, everything begins anew. So it does when
-//     keys that had exceeded the budget fit again.
-//  4. Range answers, or says that a store must: for keys or revisions that are not
-//     here, for a large answer, or because the cache is behind.
+//  1. Accept applies each batch of the change feed, in order, to the same keyspace structure that a store uses.
+//  2. Load fetches the existing keys from a store, with one scan per prefix, while batches continue to arrive.
+//     The cache starts to serve reads when the batches have reached the revision of the last scan.
+//  3. Reset discards the contents and starts a new load after a gap that no store can close. The cache also
+//     reloads when keys that had exceeded the budget fit again.
+//  4. Range returns a response, or reports a miss so that a store serves the read. It misses if the keys or the
+//     revision are not cached, if the read is too large, or if the cache is behind.
 //
 // # Invariants
 //
-//  1. An answer is what a store would say at the revision in its header.
-//  2. It is never below the floor that it was asked for.
-//  3. Who may read is asked after reading, of users and roles at least as new as
-//     what was read.
+//  1. A response equals the response of a store at the revision in its header.
+//  2. That revision is never below the minimum that the caller passed.
+//  3. Permissions are checked after the read, against users and roles that are at least as new as the data.
 //
-// One goroutine accepts, one loads, any number read.
+// # Goroutines
+//
+// The change feed's goroutine calls Accept and Reset, and Run loads. Any number of goroutines may call Range.
 package cache
 
 import (

@@ -1,16 +1,16 @@
-// Package codec lets encoded messages pass through the gRPC server: requests
-// that keep the bytes they came as, and responses that are bytes already.
+// Package codec lets encoded messages pass through the gRPC server without being decoded and encoded again.
 //
-// A store needs a client's request as it was encoded, and answers with an
-// encoded response that lacks only its header. To decode and encode it again
-// at the edge would cost more than all that the edge adds. So the server's
-// Codec knows two kinds of its own beside protobuf messages:
+// A store needs a client's request in encoded form, and returns an encoded response that lacks only the header.
+// Re-encoding both would cost more than the rest of the gateway's work on the call. Codec therefore supports two
+// types in addition to protobuf messages:
 //
-//   - Request holds the decoded message and the bytes that it was decoded from.
-//     The message's byte fields share memory with them: neither may be changed.
-//   - Encoded is any response that is buffers already; Response is one, a list of
-//     byte strings that are concatenated on the wire.
+//   - Request holds a decoded message and the bytes that it was decoded from. The message's byte fields share
+//     memory with those bytes, so neither may be modified.
+//   - Encoded is any response that already consists of buffers. Response is an Encoded whose byte strings are
+//     concatenated on the wire.
 //
-// Handlers for Requests are registered through Unary and Stream instead of the
-// generated code. To a client nothing differs.
+// Handlers that take a Request are registered through Unary and Stream instead of the generated code. Clients see
+// no difference.
+//
+// Unsent limits the memory held by large responses that clients have not read.
 package codec

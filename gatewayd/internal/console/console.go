@@ -1,9 +1,8 @@
-// Package console is a page that shows a cluster: members and how far they are,
-// gateways, leases, alarms, space, the last hour, keys with their history, and events as
-// they come. It changes nothing.
+// Package console serves a read-only web page that shows a cluster: its members and their progress, gateways,
+// leases, alarms, space usage, plots of the last hour, keys with their history, and live events.
 //
-// The page asks for JSON under /api, and everything there is asked of the gateway's
-// own gRPC server, as whoever has signed in. So permissions are those of the API.
+// The page requests JSON under /api. Each request calls the gateway's own gRPC server with the token of the
+// signed-in user, so the console has the same permissions as the etcd API. Run collects the samples for the plots.
 package console
 
 import (

@@ -1,9 +1,9 @@
-// Package httpapi is etcd's HTTP face: the API as JSON under /v3 (and /v3beta), health
-// checks, versions and metrics.
+// Package httpapi serves etcd's HTTP routes: the JSON API under /v3 and /v3beta, health checks, the version and
+// metrics.
 //
-// A JSON request becomes a gRPC call to the gateway's own server, through the
-// mapping that etcd generates from its protocol, so limits, permissions and errors
-// are those of gRPC. What this package adds is what etcd's server adds around it.
+// A JSON request becomes a gRPC call to the gateway's own server, through the mapping that etcd generates from its
+// protocol. Limits, permissions and errors are therefore the same as for gRPC. This package adds what etcd's
+// server adds around that mapping, such as CORS, the host whitelist and WebSocket streams.
 package httpapi
 
 import (

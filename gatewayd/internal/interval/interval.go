@@ -1,12 +1,10 @@
-// Package interval is an ordered map from half-open intervals of byte strings
-// to values that finds every interval which holds a given point.
+// Package interval implements an ordered map from half-open intervals of byte strings to values. It can find all
+// intervals that contain a given point.
 //
-// It is a treap ordered by (lo, hi), each node augmented with the greatest upper
-// bound below it, so that a search turns away from subtrees that end before the
-// point. Set, Get and Delete cost O(log n) expected; Stab costs O(log n + k) for
-// k hits among intervals that nest or lie apart, as prefixes do. The shape is a
-// function of the calls made: the priorities come from a counter, not from a
-// random source.
+// The map is a treap ordered by (lo, hi). Each node stores the greatest upper bound in its subtree, so a search
+// skips subtrees that end before the point. Set, Get and Delete take O(log n) expected time. Stab takes
+// O(log n + k) for k results if the intervals are nested or disjoint, as prefixes are. Priorities come from a
+// counter instead of a random source, so the same calls always build the same tree.
 package interval
 
 // Tree maps intervals [lo, hi) to values. An empty hi stands for no upper

@@ -1,29 +1,27 @@
-// Package kv is etcd's KV service on the circle.
+// Package kv implements etcd's KV service. It proposes writes to consensusd and serves reads from the cache or a
+// store. Requests and responses pass through as encoded bytes; no handler decodes a store's response.
 //
 // # Stages of a write (put.go, delete.go, txn.go, compact.go)
 //
-//	check    what can be seen without state: shape, limits, duplicate keys
-//	propose  the request's own bytes, through the session, exactly once
-//	answer   a complete header in front of the outcome's bytes
+//  1. Validate what needs no state: required fields, limits and duplicate keys.
+//  2. Propose the request's original bytes through the session, which applies them exactly once.
+//  3. Write a complete header in front of the outcome's bytes.
 //
 // # Stages of a read (range.go, stream.go, txn.go)
 //
-//	check    as above
-//	floor    a read index for a linearizable read; for every read the revision
-//	         that the gateway has answered with
-//	read     the request's own bytes, at a store that has reached the floor;
-//	         what is large is asked for again as a scan, in chunks
-//	answer   a complete header in front of the bytes
-//
-// No handler decodes what a store answers.
+//  1. Validate the request and authenticate the caller. For a serializable read, also check the permission.
+//  2. Determine the minimum position. Every read must reach the highest revision that the gateway has returned,
+//     and a linearizable read must also reach a read index.
+//  3. Read from the cache, or from a store that has reached that position. A large result is requested again as
+//     a scan, and its chunks are joined without copying.
+//  4. Write a complete header in front of the result's bytes.
 //
 // # Invariants
 //
-//  1. A request is checked exactly as etcd's v3rpc layer checks it, in the same
-//     order, so that of two faults the same one is named. What depends on state
-//     (revisions, leases, keys to be there) is the store's to refuse.
-//  2. A linearizable read is never served below a read index asked after it
-//     arrived.
-//  3. Headers inside a transaction's responses are the store's; only the
-//     outermost one is written here.
+//  1. Requests are validated in the same order as in etcd's v3rpc layer, so a request with two faults gets the
+//     same error. The store checks everything that depends on state, such as revisions, leases and existing keys.
+//  2. A linearizable read is served at or above a read index that was requested after the read arrived.
+//  3. The store writes the headers inside a transaction's response. This package writes only the outermost header.
+//  4. While a connection holds too many unread large responses (codec.Unsent), a read with a large response is
+//     rejected. A write with a large response has already been applied, so it is reported as timed out.
 package kv

@@ -1,33 +1,30 @@
-// Package lease is etcd's Lease service: grants and revokes go through the log
-// like any write, all that depends on time goes to the primary lessor.
+// Package lease implements etcd's Lease service. Grants and revocations go through the log like any write.
+// Requests that depend on time go to the primary lessor.
 //
-// # Paths
+// # Requests
 //
-//	grant, revoke   check → propose → header (lease.go)
-//	keep-alive      client streams → one queue → one stream to the primary
-//	                lessor, in batches → each client stream in order
-//	                (keepalive.go, renewer.go)
-//	time to live    a linearizable read of the record, then the primary's clock
-//	leases          the primary's list
+//   - LeaseGrant and LeaseRevoke are validated and proposed (lease.go).
+//   - LeaseKeepAlive checks the quorum and the caller's permissions for each request (keepalive.go). The requests
+//     of all clients then share one queue, and go to the primary lessor in batches on one stream (renewer.go).
+//   - LeaseTimeToLive reads the lease record linearizably, and gets the remaining time from the primary lessor.
+//   - LeaseLeases returns the primary lessor's list, without the leases under which gateways are registered.
 //
-// # Finding the primary (primary.go)
+// # Finding the primary lessor (primary.go)
 //
-// The lessor that answered last is asked first, then the one beside the raft
-// leader, then the others. One that is not primary says so and the next one is
-// asked, with pauses, for as long as the request may take: somebody is about to
-// claim. One that is stuck is left within a second (doubt).
-// When not a single lessor can be reached the answer is Unavailable at
-// once, so that the client tries another endpoint.
+// The gateway tries the lessor that responded last, then the lessor of the Raft leader, and then the others.
+// A lessor that is not primary rejects the request. The gateway keeps trying, with pauses, until the request times
+// out, because a lessor is about to claim the role. It fails over from an unresponsive lessor within a second.
+// If no lessor is reachable, the request fails at once with Unavailable, so that the client tries another endpoint.
 //
 // # Invariants
 //
-//  1. Responses of one client stream are in the order of its requests.
-//  2. A keep-alive whose fate is unknown is simply asked again: renewing twice
-//     is renewing.
-//  3. A half-closed stream is answered to its end, and then ends without error.
+//  1. The responses on a client stream are in the order of its requests.
+//  2. A keep-alive whose result is unknown is sent again. Renewing a lease twice is harmless.
+//  3. After a client half-closes its stream, the gateway responds to all pending requests and ends the stream
+//     without an error.
 //
 // # Goroutines
 //
-// Renewer.Run owns the queue's consumer and one receiver per upstream stream.
-// Each client stream has its handler, which sends, and one receiver.
+// Renewer.Run consumes the queue and starts one receiver for each stream to a lessor. The handler of a client
+// stream sends the responses, and starts one receiver unless the stream carries only a single request.
 package lease

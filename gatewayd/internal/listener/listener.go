@@ -1,16 +1,13 @@
-// Package listener serves gRPC and plain HTTP on one listening port, with or without
-// TLS, as etcd does.
+// Package listener serves gRPC and HTTP on one port, with or without TLS, as etcd does.
 //
-// Without TLS the first bytes tell: "PRI" begins HTTP/2, which only gRPC clients
-// speak unasked. With TLS the client's hello does: who offers HTTP/2 alone is a
-// gRPC client and gets gRPC's own transport; a browser or curl offers HTTP/1.1
-// too, and its requests go to the HTTP server, whatever the two agree on. Some
-// gRPC clients and proxies offer both as well. The HTTP server relays their calls to
-// the gRPC server (relay.go).
+// Without TLS, the first bytes identify the protocol: "PRI" starts the HTTP/2 preface, which only gRPC clients send
+// without negotiation. With TLS, the protocols that the client offers decide. A client that offers only HTTP/2 is
+// a gRPC client and gets gRPC's own transport. A client that also offers HTTP/1.1, such as a browser or curl, goes
+// to the HTTP server, whichever version is negotiated. Some gRPC clients and proxies offer both, so the HTTP server
+// relays their calls to the gRPC server (relay.go).
 //
-// A connection is read from here until its kind is known, in a goroutine of its
-// own and for a bounded time, so that silent clients hold up nobody. Nor do many of
-// them: their number is bounded too.
+// Each new connection is classified on its own goroutine and within arrivalMax, so a silent client delays no other
+// client. At most arrivalsMax connections wait to be classified.
 package listener
 
 import (

@@ -1,8 +1,8 @@
-// Package locks is etcd's Lock and Election services: etcd's own, on its client
-// package, over a connection to this gateway.
+// Package locks implements etcd's Lock and Election services. It runs etcd's own implementations on an etcd client
+// that is connected to this gateway.
 //
-// Each call gets a client of its own that acts for the caller. A shared one would
-// let callers share watches and keep-alives, and so permissions.
+// Each call gets a separate client with the caller's identity. With a shared client, callers would share watches
+// and keep-alives, and therefore permissions.
 package locks
 
 import (

@@ -1,5 +1,6 @@
-// Package maintenance is etcd's Maintenance service. Its calls are about the
-// member that the gateway speaks for: its consensusd and its store.
+// Package maintenance implements etcd's Maintenance service. Status, hashes, snapshots, defragmentation and
+// leadership transfer apply to the consensusd and the store of the member that the gateway is bound to. Alarms
+// apply to the whole cluster.
 package maintenance
 
 import (

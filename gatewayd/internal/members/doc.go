@@ -1,7 +1,6 @@
-// Package members is etcd's Cluster service, and the choice of the member that
-// a gateway speaks for.
+// Package members implements etcd's Cluster service.
 //
-// Membership lives in consensusd; where clients reach a member is what the
-// gateways that speak for it have put into the stores, under a lease. A
-// list joins the two, and gives a dead member what it had last.
+// consensusd holds the membership. A member's client URLs are the URLs of the gateways that are bound to it, which
+// each gateway registers under a lease (package identity). MemberList joins the two. An unreachable member without
+// a gateway keeps its last known URLs, as in etcd, so that a health check of all listed endpoints reports it.
 package members

@@ -1,5 +1,5 @@
-// Package overview tells how a whole cluster is, for people: the console and
-// `quartet status` show what it says.
+// Package overview summarizes the state of the whole cluster from the status of each member's daemons. The console
+// and `quartet status` display the summary.
 package overview
 
 import (

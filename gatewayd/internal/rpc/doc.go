@@ -1,27 +1,31 @@
-// Package rpc is what every service of the etcd face shares: who the gateway
-// speaks for, what it has answered so far, headers, errors, limits of time, and
-// the gate that each call passes.
+// Package rpc is the layer that all of a gateway's gRPC services share: interceptors, the quorum check,
+// back-pressure on writes, response headers, error translation and request metrics.
 //
-// # A call's stages
+// # Stages of a call
 //
-//  1. Gate (an interceptor): count it; refuse a client API version that is not
-//     UTF-8; refuse a call that requires a leader while none is known.
-//  2. The service's own handler: check, then ask the circle under Limit.
-//  3. Header: one complete header in front of the encoded body, or fields of a
-//     typed response; either way through Floor.
-//  4. Errors leave through WriteError or ReadError and nowhere else.
+//  1. The interceptor (interceptor.go) counts the call and checks it. checkCall rejects a client API version that
+//     is not UTF-8, a require-leader call while no leader is known, and a membership change or lease list while the
+//     quorum is lost. It then authenticates the caller through Edge.CheckCaller. checkLearner rejects the methods
+//     that a learner does not serve; it runs after checkCall for unary calls and before it for streams.
+//  2. The service's handler validates the request and calls the backend within the request timeout. Writes go
+//     through Proposals and linearizable reads through ReadIndexes. Both fail with ErrCutOff while the quorum is
+//     lost (quorum.go). Proposals also delays puts and transactions while the space quota is nearly used up.
+//  3. The handler adds the response header (header.go), either in front of an encoded body or as a field of a typed
+//     response. Writing a header raises the Floor: the highest revision and term that the gateway has returned.
+//  4. WriteError and ReadError (errors.go) translate backend errors to etcd's errors.
 //
 // # Invariants
 //
-//  1. Floor: no answer carries a revision or term below one that this gateway
-//     has answered with, except the revision of a historic read's own store,
-//     which the read's floor has kept at or above it.
-//  2. The identity does not change while the gateway runs.
-//  3. Every error that a client sees has a code and text that etcd has, or the
-//     code Unimplemented.
+//  1. The term in response headers never decreases. Each read carries the Floor's revision to the store or cache,
+//     so a read never observes an older state than a response that the gateway returned before the read began.
+//  2. The cluster ID never changes. The member ID changes when package identity calls Edge.Bind. A header contains
+//     either the old or the new identity.
+//  3. A backend error that has an equivalent in etcd reaches the client with etcd's code and text. A write whose
+//     result is unknown fails with "etcdserver: request timed out", which clients do not retry.
 //
 // # Goroutines
 //
-// Watch owns one loop that follows the directory: it raises the term, and ends
-// streams that require a leader after three election timeouts without one.
+// Edge.Watch follows the directory. It raises the term, counts leader changes, and ends require-leader streams
+// after three election timeouts without a leader. Quorum.Run follows the reachability of the voters. Everything
+// else runs on the caller's goroutine.
 package rpc

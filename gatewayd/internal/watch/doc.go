@@ -1,30 +1,28 @@
-// Package watch is etcd's Watch service over what the stores applied: live from
-// the bus, from history where a watcher is behind.
+// Package watch implements etcd's Watch service. A watcher that is up to date receives events from the change
+// feed. A watcher that is behind receives them from a ring of recent revisions or from a store's history.
 //
-// # Promise
+// # Guarantees
 //
-// A watcher gets every event of its range from its start revision on, in order,
-// each once, a whole transaction in one response; or it is told that it cannot
-// (compacted), or its stream ends. A client that does not read holds up nobody.
+// A watcher receives every event in its key range from its start revision on, in order and exactly once. All events
+// of a transaction are in one response, which is split only if the watcher allows fragments. If that is impossible,
+// the watcher is canceled as compacted or its stream ends. A client that does not read delays no other client.
 //
 // # Stages
 //
-//  1. accept (accept.go): a batch of the bus becomes entries of the ring, and
-//     the newest revision, current, moves up. A gap makes every synced watcher
-//     unsynced; it costs no event.
-//  2. dispatch (dispatch.go): the watchers of each event are looked up by key
-//     (index.go), and get the revision's events, encoded once (encode.go).
-//  3. offer (outbox.go): the response goes to the bounded outbox of the client's
-//     stream. If it does not fit, the watcher becomes a victim.
-//  4. wake (wake.go): after some entries the senders are woken, those of one
-//     connection together, so that what they write leaves in few pieces. Hundreds
-//     who watch one busy key get several revisions at a time (crowd.go).
-//  5. send (stream.go): the stream's own goroutine writes to the client.
+//  1. Accept (accept.go): the hub appends each revision of a batch to the ring and advances current, the newest
+//     revision. A gap in the change feed makes all synced watchers unsynced, so they lose no events.
+//  2. Dispatch (dispatch.go): the hub looks up the watchers of each event by key (index.go). The events of a
+//     revision are encoded once and shared by all watchers (encode.go).
+//  3. Offer (outbox.go): the hub adds the response to the bounded outbox of the client's stream. If the response
+//     does not fit, the watcher becomes a victim.
+//  4. Wake (wake.go): after several revisions the hub wakes the senders. It wakes the senders of one connection
+//     together, so that their responses need few writes. If hundreds of watchers share a frequently changed key,
+//     several revisions are coalesced into each response (crowd.go).
+//  5. Send (stream.go): the stream's goroutine writes the responses to the client.
 //
-// Beside that path, catch-up (catchup.go): unsynced watchers of similar position
-// form a cohort that shares one reader (reader.go) of the ring or of a store's
-// history, lowest revision first, and joins the synced ones when it has read all
-// that there is.
+// Catch-up (catchup.go) runs beside these stages. Unsynced watchers at similar revisions form a cohort, which
+// shares one reader (reader.go) of the ring or of a store's history. The cohort with the lowest revision goes
+// first. Its watchers become synced when the reader reaches current.
 //
 // # States of a watcher
 //
@@ -39,24 +37,20 @@
 //
 // # Invariants
 //
-//  1. next of a watcher is the least revision whose events it has not been given:
-//     everything below is in its stream's outbox or sent, nothing at or above.
-//     Of a synced watcher it is current+1, or its start where that is higher.
-//  2. The ring holds every revision from its first up to current.
-//  3. A stream's responses leave in the order in which the hub gave them, but for
-//     the events of a crowd's different watchers among each other: created
-//     before any event, no event after canceled, progress at R after every event
-//     up to R, nothing between the pieces of a response.
-//  4. A progress response is made only of current, and only for watchers that are
-//     synced, so it never runs ahead of events.
-//  5. What is encoded is shared and never changed.
+//  1. A watcher's next field is the lowest revision whose events it has not been given. All earlier events are in
+//     its stream's outbox or have been sent, and no later event is. For a synced watcher, next is current+1, or
+//     the start revision if that is higher.
+//  2. The ring holds every revision from its first revision to current.
+//  3. A stream sends responses in the order in which the hub produced them, except that coalescing may reorder the
+//     events of different watchers. The created response precedes all events, and no event follows the canceled
+//     response. A progress response at revision R follows all events up to R. Fragments are never interleaved.
+//  4. A progress response reports current and covers only synced watchers, so it never runs ahead of events.
+//  5. Encoded data is shared and never modified.
 //
-// # Who owns what
+// # Goroutines
 //
-// Hub.Run's goroutine owns every watcher, the ring, the index and the cohorts.
-// Readers (at most Config.HistoryReadersMax goroutines) see only immutable
-// descriptions of a cohort and entries, and hand over what they matched. A
-// client's stream has two goroutines, receiving and sending; its outbox is the
-// one piece that is shared with the hub, under its own lock. The hub waits for
-// nobody.
+// Hub.Run's goroutine owns the watchers, the ring, the index and the cohorts, and never waits for a client or a
+// store. At most Config.HistoryReadersMax reader goroutines see only immutable cohort descriptions and ring
+// entries, and pass their matches to the hub. Each client stream has a receiving and a sending goroutine. The
+// stream shares only its outbox with the hub, and the outbox has its own lock.
 package watch

@@ -1,0 +1,18 @@
+// Package feed delivers the change feed to a gateway's components, and fails over between stores for the requests
+// that stream from a store or wait on it.
+//
+// Feed reads applied batches through a bus.Reader, which orders them and fetches missing batches from a store.
+// Without a bus, the Feed follows a store directly. Stores opens the Follow, History and WaitCompacted requests,
+// and tries the stores in the order that the cluster directory gives.
+//
+// # Invariants
+//
+//  1. Each batch goes to authentication first, then to the cache, and then to the watch hub. A client that has
+//     received an event can therefore read that revision from the cache.
+//  2. If a restore or recovery starts a new epoch below a revision that the gateway has both received and served,
+//     Feed.Run fails and the gateway exits. It could not keep its reads monotonic otherwise.
+//
+// # Goroutines
+//
+// Feed.Run makes all calls to the Consumers, one at a time. The methods of Stores run on the caller's goroutine.
+package feed

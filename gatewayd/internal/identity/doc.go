@@ -1,0 +1,26 @@
+// Package identity binds a gateway to a member and registers the gateway in the cluster.
+//
+// etcd clients expect each endpoint to be a member. A gateway therefore reports the ID and status of one member,
+// and prefers that member's store for reads.
+//
+// # Binding
+//
+// At startup, Selector selects the configured member, or else the reachable voter with the fewest gateways. If a
+// cluster with a leader lacks the configured member for memberPatience, Selector selects another member.
+// Binding rebinds a running gateway in three cases:
+//
+//   - The gateway's member is removed.
+//   - The configured member is a voter again.
+//   - No member is configured, the gateway shares its member with another gateway, and a reachable voter has no
+//     gateway. Binding checks for this case every five election timeouts, and more often after startup.
+//
+// # Registration
+//
+// Registration writes the gateway's name, member and client URLs to the replicated state, under a lease.
+// MemberList takes each member's client URLs from these rows. A gateway that stops revokes the lease, and the row
+// of a gateway that crashes expires with the lease.
+//
+// # Goroutines
+//
+// Only Binding.Run changes the identity. It notifies Registration.Run, which owns the lease and writes a new row.
+package identity
