@@ -105,7 +105,7 @@ func seeLeases(p *page, c *clientv3.Client) {
 	p.click("#list-leases")
 	p.sees("#lease-count", "^22 leases")
 	p.sees("#leases", fmt.Sprintf(`^%x (/workers/\d,? ){3}and 2 more [89]\d\d of 900 s left .* of 3,600 s left `, first.ID)+
-		`(\w+ no keys \S+ of 7,200 s left ){18}and 2 with more time left$`)
+		`(\w+ no keys \S+ of 7,200 s left ){18}and 2 more with a longer remaining TTL$`)
 }
 
 func seeTrouble(p *page, c *clientv3.Client) {
