@@ -21,8 +21,9 @@
 //  5. Send (stream.go): the stream's goroutine writes the responses to the client.
 //
 // Catch-up (catchup.go) runs beside these stages. Unsynced watchers at similar revisions form a cohort, which
-// shares one reader (reader.go) of the ring or of a store's history. The cohort with the lowest revision goes
-// first. Its watchers become synced when the reader reaches current.
+// shares one reader (reader.go) of the ring or of a store's history. Every second cohort forms around the watcher that
+// is furthest behind and the others around an arbitrary watcher, so no watcher starves. A cohort's watchers become
+// synced when the reader reaches current.
 //
 // # States of a watcher
 //
