@@ -9,7 +9,7 @@ import (
 // Command is the daemon's command line.
 func Command() *cobra.Command {
 	cfg := DefaultConfig()
-	return daemon.Command("consensusd", "Order: raft log, term and membership", &cfg, func(env daemon.Env) (daemon.Service, error) {
+	return daemon.Command("consensusd", "Run the consensus daemon (Raft log and membership)", &cfg, func(env daemon.Env) (daemon.Service, error) {
 		return New(cfg, Deps{Log: env.Log, Metrics: env.Metrics, Dialer: env.Dialer})
 	})
 }

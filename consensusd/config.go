@@ -118,26 +118,26 @@ func DefaultConfig() Config {
 
 // AddFlags adds a flag for each field.
 func (c *Config) AddFlags(fs *pflag.FlagSet) {
-	fs.StringVar(&c.Name, "name", c.Name, "name of this member, one of those given by --member")
-	fs.StringVar(&c.DataDir, "data-dir", c.DataDir, "directory of the log")
-	fs.Var((*memberFlag)(&c.Members), "member", "one member: name=NAME,peer=URL[,peer=URL...][,consensus=ADDR][,store=ADDR][,lease=ADDR]; repeated for each")
-	fs.BoolVar(&c.Join, "join", c.Join, "this member was added to a running cluster, which the other --member belong to")
-	fs.IntVar(&c.LearnersMax, "max-learners", c.LearnersMax, "most learners")
-	fs.BoolVar(&c.PromoteLearners, "promote-learners", c.PromoteLearners, "learners become voters by themselves once they are ready")
-	fs.BoolVar(&c.StrictReconfig, "strict-reconfig-check", c.StrictReconfig, "refuse changes of the membership that could cost the quorum")
-	fs.StringVar(&c.ClusterToken, "cluster-token", c.ClusterToken, "keeps clusters with the same peer URLs apart")
-	fs.Var((*millis)(&c.HeartbeatInterval), "heartbeat-interval", "milliseconds between heartbeats of a leader")
-	fs.Var((*millis)(&c.ElectionTimeout), "election-timeout", "milliseconds without a leader before an election")
-	fs.IntVar(&c.PayloadBytesMax, "payload-bytes-max", c.PayloadBytesMax, "largest payload of one log entry; keep it 1 MiB above every gateway's --max-request-bytes")
-	budget.SizeVar(fs, &c.UncommittedBytesMax, "uncommitted-bytes-max", "maximum size of the uncommitted entries in the leader's log")
+	fs.StringVar(&c.Name, "name", c.Name, "name of this member; must match one --member")
+	fs.StringVar(&c.DataDir, "data-dir", c.DataDir, "directory of the Raft log; created if it does not exist")
+	fs.Var((*memberFlag)(&c.Members), "member", "a member of the cluster, as name=NAME,peer=URL[,peer=URL...][,consensus=ADDR][,store=ADDR][,lease=ADDR]; repeat the flag for each member")
+	fs.BoolVar(&c.Join, "join", c.Join, "join the running cluster of the other --member entries; the member must have been added to it first")
+	fs.IntVar(&c.LearnersMax, "max-learners", c.LearnersMax, "maximum number of learners, not counting new voters that are still catching up; 0 allows none")
+	fs.BoolVar(&c.PromoteLearners, "promote-learners", c.PromoteLearners, "promote learners to voters automatically once they have caught up")
+	fs.BoolVar(&c.StrictReconfig, "strict-reconfig-check", c.StrictReconfig, "reject membership changes that could cause a loss of quorum")
+	fs.StringVar(&c.ClusterToken, "cluster-token", c.ClusterToken, "token from which a new cluster derives its IDs; distinguishes clusters with the same peer URLs")
+	fs.Var((*millis)(&c.HeartbeatInterval), "heartbeat-interval", "interval between the leader's heartbeats, in milliseconds")
+	fs.Var((*millis)(&c.ElectionTimeout), "election-timeout", "time without a heartbeat after which a follower starts an election, in milliseconds")
+	fs.IntVar(&c.PayloadBytesMax, "payload-bytes-max", c.PayloadBytesMax, "maximum payload of one log entry, in bytes; keep it 1 MiB above every gateway's --max-request-bytes")
+	budget.SizeVar(fs, &c.UncommittedBytesMax, "uncommitted-bytes-max", "maximum size of the uncommitted entries in the leader's log; further proposals are rejected")
 	budget.SizeVar(fs, &c.InflightBytesMax, "inflight-bytes-max", "maximum size of the entries that one peer has not acknowledged")
 	budget.SizeVar(fs, &c.EntryCacheBytes, "entry-cache-bytes", "memory for the newest entries of the Raft log; older entries are read from disk; 0 selects 16MiB")
-	fs.Int64Var(&c.LogBytesMax, "log-bytes-max", c.LogBytesMax, "hard cap of the log; beyond it proposals are refused")
-	fs.Int64Var(&c.LogLagBytes, "log-lag-bytes", c.LogLagBytes, "size up to which the log is kept for members that are behind")
-	fs.Int64Var(&c.LogTailEntries, "log-tail-entries", c.LogTailEntries, "entries kept below what every store has synced")
-	fs.Int64Var(&c.LogTailBytes, "log-tail-bytes", c.LogTailBytes, "bytes kept below what every store has synced")
-	fs.Int64Var(&c.SegmentBytes, "segment-bytes", c.SegmentBytes, "size of one file of the log")
-	fs.DurationVar(&c.DiskStallMax, "disk-stall-max", c.DiskStallMax, "longest write of the log before a leader hands over")
+	fs.Int64Var(&c.LogBytesMax, "log-bytes-max", c.LogBytesMax, "maximum size of the Raft log, in bytes; proposals are rejected while any member's log is this large")
+	fs.Int64Var(&c.LogLagBytes, "log-lag-bytes", c.LogLagBytes, "log size up to which entries are kept for lagging members, in bytes; beyond it they need a state transfer; 0 keeps only the tail")
+	fs.Int64Var(&c.LogTailEntries, "log-tail-entries", c.LogTailEntries, "maximum number of already synced entries that truncation keeps as a tail for lagging members; 0 keeps none")
+	fs.Int64Var(&c.LogTailBytes, "log-tail-bytes", c.LogTailBytes, "maximum size of the tail that truncation keeps for lagging members, in bytes; 0 keeps none")
+	fs.Int64Var(&c.SegmentBytes, "segment-bytes", c.SegmentBytes, "size of one segment file of the Raft log, in bytes")
+	fs.DurationVar(&c.DiskStallMax, "disk-stall-max", c.DiskStallMax, "duration of one log write after which the leader transfers leadership to a member with a working disk")
 }
 
 // Validate reports every violation at once.
@@ -145,7 +145,7 @@ func (c *Config) Validate() error {
 	var all []error
 	bad := func(format string, args ...any) { all = append(all, fmt.Errorf(format, args...)) }
 	if c.DataDir == "" {
-		bad("--data-dir is empty: name a directory on a disk that survives this process")
+		bad("--data-dir is empty: specify a directory on a persistent disk")
 	}
 	if c.HeartbeatInterval < tickMin {
 		bad("--heartbeat-interval=%v: must be at least %v; 100 is usual", c.HeartbeatInterval, tickMin)
@@ -169,16 +169,16 @@ func (c *Config) Validate() error {
 		bad("--segment-bytes=%d: must be at least 1 MiB", c.SegmentBytes)
 	}
 	if c.DiskStallMax < c.HeartbeatInterval {
-		bad("--disk-stall-max=%v: must be at least a heartbeat; 2s is usual", c.DiskStallMax)
+		bad("--disk-stall-max=%v: must be at least --heartbeat-interval; 2s is usual", c.DiskStallMax)
 	}
 	if c.LearnersMax < 0 {
 		bad("--max-learners=%d: must not be negative", c.LearnersMax)
 	}
 	if c.Join && len(c.Members) < 2 {
-		bad("--join: name a --member of the running cluster beside this one")
+		bad("--join: needs at least one --member of the running cluster in addition to this member")
 	}
 	if c.LogBytesMax < 4*c.SegmentBytes {
-		bad("--log-bytes-max=%d: must be at least 4 segments of %d", c.LogBytesMax, c.SegmentBytes)
+		bad("--log-bytes-max=%d: must be at least 4 times --segment-bytes=%d", c.LogBytesMax, c.SegmentBytes)
 	}
 	if c.LogTailBytes < 0 || c.LogTailBytes > c.LogBytesMax/4 {
 		bad("--log-tail-bytes=%d: must be 0 to a quarter of --log-bytes-max=%d", c.LogTailBytes, c.LogBytesMax)
@@ -269,11 +269,11 @@ func (f *memberFlag) Set(s string) error {
 		case "lease":
 			m.Lease = value
 		default:
-			return fmt.Errorf("unknown key %q; name, peer, consensus, store and lease are known", key)
+			return fmt.Errorf("unknown key %q; use name, peer, consensus, store or lease", key)
 		}
 	}
 	if m.Name == "" || len(m.PeerURLs) == 0 {
-		return fmt.Errorf("%q needs name and peer", s)
+		return fmt.Errorf("%q must contain name= and peer=", s)
 	}
 	*f = append(*f, m)
 	return nil

@@ -72,7 +72,7 @@ type Consensusd struct {
 
 // ErrOtherFirstMembership is wrapped by the error of New if the log has no entries yet and was created
 // with other Members. New has changed nothing then, and may be called again with the same Deps.
-var ErrOtherFirstMembership = errors.New("was made for another first membership")
+var ErrOtherFirstMembership = errors.New("was created for a different initial membership")
 
 // New opens the log and prepares a member on it; one that joins asks the cluster
 // first, for ten seconds at most. The log stays open until Run returns, so a Consensusd
@@ -185,7 +185,7 @@ func (c *Consensusd) meet(store logid.ID, cluster uint64) error {
 	err := c.marker.CheckStore(store, c.hub.Ready() > 0)
 	if errors.Is(err, errs.ErrLogLost) {
 		c.lost.Do(func() {
-			c.log.Error("the log is new, and the member's store has followed another one", "index", uint64(store.Index), "term", uint64(store.Term))
+			c.log.Error("the Raft log is new but the local store holds data from an earlier log, which was lost; stopping this member", "index", uint64(store.Index), "term", uint64(store.Term))
 			c.node.Expelled(err)
 		})
 	}

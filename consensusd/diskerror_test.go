@@ -47,7 +47,7 @@ func TestCorruptEntryStopsTheLeaderWithoutAPanic(t *testing.T) {
 		t.Fatal(err)
 	}
 	c.grow()
-	if err := <-m.ended; err == nil || strings.Contains(err.Error(), "\n") || !strings.Contains(err.Error(), "is damaged") {
+	if err := <-m.ended; err == nil || strings.Contains(err.Error(), "\n") || !strings.Contains(err.Error(), "is corrupt") {
 		t.Errorf("stopped with %q", err)
 	}
 	m.clear()

@@ -78,7 +78,7 @@ func RepairLog(dataDir string, store logid.ID, log *slog.Logger, report progress
 	}
 	lost := marker.CheckLog(true)
 	if lost != nil && store.Index == 0 {
-		return r, errors.Join(lost, errors.New("and there is no store to go on from: give the member's own directory, which holds both"))
+		return r, errors.Join(lost, errors.New("there is no store to recover from: specify the member's data directory, which holds both the log and the store"))
 	}
 	if r.Damage, err = raftlog.Salvage(o, whole); r.Damage == nil {
 		r.Damage = lost

@@ -53,16 +53,16 @@ func DefaultConfig() Config {
 
 // AddFlags adds a flag for each field.
 func (c *Config) AddFlags(fs *pflag.FlagSet) {
-	fs.StringVar(&c.Consensus, "consensus", c.Consensus, "address of the own member's consensusd")
-	fs.StringVar(&c.Store, "store", c.Store, "address of the own member's store")
-	fs.StringSliceVar(&c.Seeds, "seed", c.Seeds, "addresses of other members' consensusd")
-	fs.DurationVar(&c.Grace, "grace", c.Grace, "added to leases without a checkpoint on becoming primary; about an election timeout")
-	fs.DurationVar(&c.SilenceMax, "silence-max", c.SilenceMax, "silence of the primary lessor after which this one claims")
-	fs.DurationVar(&c.ProbeInterval, "probe-interval", c.ProbeInterval, "how often the primary lessor is asked whether it is one")
-	fs.DurationVar(&c.FeedLossMax, "feed-loss-max", c.FeedLossMax, "how long to stay primary without the own store")
-	fs.StringVar(&c.AutoCompactionMode, "auto-compaction-mode", c.AutoCompactionMode, "periodic or revision")
-	fs.StringVar(&c.AutoCompactionRetention, "auto-compaction-retention", c.AutoCompactionRetention, "how much history to keep: hours or a duration such as 30m if periodic, else a number of revisions; 0 keeps all")
-	fs.DurationVar(&c.CheckpointInterval, "checkpoint-interval", c.CheckpointInterval, "how much longer than granted a lease may live for changes of the primary lessor")
+	fs.StringVar(&c.Consensus, "consensus", c.Consensus, "address of the local member's consensusd (required)")
+	fs.StringVar(&c.Store, "store", c.Store, "address of the local member's store (required)")
+	fs.StringSliceVar(&c.Seeds, "seed", c.Seeds, "addresses of other members' consensusd, used to discover the cluster; empty uses only --consensus")
+	fs.DurationVar(&c.Grace, "grace", c.Grace, "time that a new primary lessor adds to each lease without a checkpoint; set it to about one election timeout")
+	fs.DurationVar(&c.SilenceMax, "silence-max", c.SilenceMax, "time without a response from the primary lessor after which this lessor takes over")
+	fs.DurationVar(&c.ProbeInterval, "probe-interval", c.ProbeInterval, "interval between health checks of the primary lessor")
+	fs.DurationVar(&c.FeedLossMax, "feed-loss-max", c.FeedLossMax, "time for which this lessor stays primary after it loses the connection to the local store; 0 steps down at once")
+	fs.StringVar(&c.AutoCompactionMode, "auto-compaction-mode", c.AutoCompactionMode, "how to interpret --auto-compaction-retention: periodic or revision")
+	fs.StringVar(&c.AutoCompactionRetention, "auto-compaction-retention", c.AutoCompactionRetention, "history that automatic compaction keeps: hours or a duration such as 30m in periodic mode, a number of revisions in revision mode; 0 disables automatic compaction")
+	fs.DurationVar(&c.CheckpointInterval, "checkpoint-interval", c.CheckpointInterval, "interval between checkpoints of remaining TTLs; bounds how much a failover can extend a lease")
 }
 
 // Validate reports every violation at once.
@@ -70,10 +70,10 @@ func (c *Config) Validate() error {
 	var all []error
 	bad := func(format string, args ...any) { all = append(all, fmt.Errorf(format, args...)) }
 	if c.Consensus == "" {
-		bad("--consensus is empty: give the address of the own member's consensusd")
+		bad("--consensus is empty: specify the address of the local member's consensusd")
 	}
 	if c.Store == "" {
-		bad("--store is empty: give the address of the own member's store")
+		bad("--store is empty: specify the address of the local member's store")
 	}
 	if c.Grace < 10*time.Millisecond || c.Grace > time.Minute {
 		bad("--grace=%v: must be 10ms to 1m; an election timeout is usual", c.Grace)
@@ -82,7 +82,7 @@ func (c *Config) Validate() error {
 		bad("--probe-interval=%v: must be at least 10ms; 200ms is usual", c.ProbeInterval)
 	}
 	if c.SilenceMax < 2*c.ProbeInterval {
-		bad("--silence-max=%v: must be at least twice --probe-interval=%v, or one late answer makes a claim", c.SilenceMax, c.ProbeInterval)
+		bad("--silence-max=%v: must be at least twice --probe-interval=%v, or one late response causes a failover", c.SilenceMax, c.ProbeInterval)
 	}
 	if c.FeedLossMax < 0 {
 		bad("--feed-loss-max=%v: must not be negative; 2s is usual", c.FeedLossMax)
@@ -91,7 +91,7 @@ func (c *Config) Validate() error {
 		all = append(all, err)
 	}
 	if c.CheckpointInterval < time.Second {
-		bad("--checkpoint-interval=%v: must be at least 1s; 5m is usual, and a longer one writes less", c.CheckpointInterval)
+		bad("--checkpoint-interval=%v: must be at least 1s; 5m is usual, and a longer interval writes fewer checkpoints", c.CheckpointInterval)
 	}
 	return errors.Join(all...)
 }

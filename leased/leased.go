@@ -121,20 +121,20 @@ func (l *Leased) Run(ctx context.Context) error {
 func (l *Leased) openFeed(ctx context.Context) (uint64, storepb.Store_LeasesClient, error) {
 	conn, err := l.deps.Dialer.Dial(l.cfg.Consensus, dial.Control)
 	if err != nil {
-		return 0, nil, fmt.Errorf("own member: %w", err)
+		return 0, nil, fmt.Errorf("local consensusd: %w", err)
 	}
 	asked, cancel := context.WithTimeout(ctx, identifyMax)
 	defer cancel()
 	status, err := consensuspb.NewConsensusClient(conn).GetStatus(asked, &consensuspb.GetStatusRequest{})
 	if err != nil {
-		return 0, nil, fmt.Errorf("own member: %w", err)
+		return 0, nil, fmt.Errorf("local consensusd: %w", err)
 	}
 	if status.MemberId == 0 {
-		return 0, nil, errors.New("own member: it has no id yet")
+		return 0, nil, errors.New("the local consensusd has no member ID yet")
 	}
 	conn, err = l.deps.Dialer.Dial(l.cfg.Store, dial.Control)
 	if err != nil {
-		return 0, nil, fmt.Errorf("own store: %w", err)
+		return 0, nil, fmt.Errorf("local store: %w", err)
 	}
 	feed, err := storepb.NewStoreClient(conn).Leases(ctx, &storepb.LeasesRequest{})
 	return status.MemberId, feed, err

@@ -85,7 +85,7 @@ func (s *server) receive(ctx context.Context, stream leasepb.Lessor_KeepAliveSer
 
 func (s *server) ask(ctx context.Context, kind lessor.Kind, ids []int64) (lessor.Pending, error) {
 	if len(ids) > requestIDsMax {
-		return lessor.Pending{}, status.Errorf(codes.InvalidArgument, "%d leases in one message, at most %d may be", len(ids), requestIDsMax)
+		return lessor.Pending{}, status.Errorf(codes.InvalidArgument, "%d leases in one message exceed the limit of %d", len(ids), requestIDsMax)
 	}
 	return s.lessor.Ask(ctx, kind, ids)
 }

@@ -161,7 +161,7 @@ func (r *Reader) hear(ctx context.Context, heard chan<- news) {
 		if ctx.Err() != nil {
 			return
 		}
-		r.log.Debug("bus subscription ended", "err", err)
+		r.log.Debug("the change feed subscription ended; resubscribing", "err", err)
 		if retry.Wait(ctx) != nil {
 			return
 		}

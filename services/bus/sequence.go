@@ -132,10 +132,10 @@ func (s *sequence) onStore(ctx context.Context, n news) error {
 func (s *sequence) onPullEnd(ctx context.Context, err error) {
 	s.endPull()
 	if behind(err) {
-		s.reader.log.Info("stores no longer hold the position", "index", uint64(s.position.At.Index), "revision", s.position.Revision)
+		s.reader.log.Info("no store has the missing changes in memory; resetting the change feed", "index", uint64(s.position.At.Index), "revision", s.position.Revision)
 		s.rebase = true
 	} else {
-		s.reader.log.Debug("pull ended", "err", err)
+		s.reader.log.Debug("reading the change feed from a store ended; retrying", "err", err)
 	}
 	s.retryAt = time.After(s.retry.Next())
 }
@@ -156,7 +156,7 @@ func (s *sequence) onBase(ctx context.Context, b *buspb.Batch) error {
 }
 
 func (s *sequence) reset(ctx context.Context, p Position) error {
-	s.reader.log.Info("reset", "from", s.position.At.String(), "to", p.At.String(), "revision", p.Revision)
+	s.reader.log.Info("reset the change feed to a new position", "from", s.position.At.String(), "to", p.At.String(), "revision", p.Revision)
 	if err := s.sink.Reset(ctx, p); err != nil {
 		return err
 	}
@@ -215,7 +215,7 @@ func (s *sequence) onSamePlace(ctx context.Context, b *buspb.Batch, at logid.ID)
 		if s.contradicted {
 			return false, nil // a store is being asked where to go on
 		}
-		s.reader.log.Error("history differs", "mine", s.position.At.String(), "theirs", at.String())
+		s.reader.log.Error("the change feed has a different term at a known index; resetting the change feed from a store", "mine", s.position.At.String(), "theirs", at.String())
 		s.contradicted, s.rebase = true, true
 		s.restartPull(ctx)
 		return false, nil

@@ -127,7 +127,7 @@ func (d *Directory) Run(ctx context.Context) error {
 			return ctx.Err()
 		case e := <-d.events:
 			if err := m.on(e); err != nil {
-				d.log.Warn("refused a status", "peer", e.addr, "err", err)
+				d.log.Warn("ignoring the status of a member", "peer", e.addr, "err", err)
 			}
 		case <-ticker.C:
 			m.tick()
@@ -181,11 +181,11 @@ func (d *Directory) publish(v View) {
 		return
 	}
 	if v.Leader != before.view.Leader || v.Term != before.view.Term {
-		d.log.Debug("leadership", "term", uint64(v.Term), "leader", v.Leader, "reachable", v.Led())
+		d.log.Debug("leadership changed", "term", uint64(v.Term), "leader", v.Leader, "reachable", v.Led())
 	}
 	for _, m := range v.Members {
 		if m.StoreEjected != before.view.StoreEjected(m.Id) {
-			d.log.Info("store", "member", fmt.Sprintf("%x", m.Id), "ejected", m.StoreEjected)
+			d.log.Info("the health of a store changed", "member", fmt.Sprintf("%x", m.Id), "ejected", m.StoreEjected)
 		}
 	}
 	d.now.Store(&moment{view: v, changed: make(chan struct{})})
@@ -267,9 +267,9 @@ func (d *Directory) observe(ctx context.Context, addr string) {
 		err := d.observeOnce(ctx, addr, heard)
 		if d.View().ClusterID == 0 && time.Now().After(warnAt) && ctx.Err() == nil {
 			warnAt = time.Now().Add(unreachedEvery)
-			d.log.Warn("no member was reached yet; is this a consensusd's address, and do the TLS flags fit?", "peer", addr, "err", err)
+			d.log.Warn("no member has been reached yet; retrying (check that the address belongs to a consensusd and that the TLS flags match)", "peer", addr, "err", err)
 		}
-		d.log.Debug("observation ended", "peer", addr, "err", err)
+		d.log.Debug("the status stream of a member ended; reconnecting", "peer", addr, "err", err)
 		tell(ctx, d.events, event{addr: addr})
 	})
 }
@@ -324,13 +324,13 @@ func (d *Directory) observeOnce(ctx context.Context, addr string, heard func()) 
 
 // Why a status is refused.
 var (
-	errOtherCluster = errors.New("cluster: status of another cluster")
+	errOtherCluster = errors.New("cluster: the member belongs to a different cluster")
 	errOtherHistory = errors.New("cluster: the member has a different history")
 )
 
 // ErrReplaced says that the members have another history than was known, and not a later
 // epoch of it. What was kept of the old one cannot be told from the new.
-var ErrReplaced = errors.New("the cluster was restored or made anew while this daemon ran: start it again")
+var ErrReplaced = errors.New("the cluster was restored or recreated while this daemon was running; restart the daemon")
 
 // equal tells whether nothing differs that a reader of the View could see.
 func (v View) equal(o View) bool {

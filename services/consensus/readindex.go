@@ -161,7 +161,7 @@ func (r *ReadIndexer) answer(ctx context.Context) {
 			} else {
 				r.failed.Add(1)
 			}
-			r.log.Debug("read index", "member", view.Leader, "term", uint64(view.Term), "err", err)
+			r.log.Debug("a read index request failed", "member", view.Leader, "term", uint64(view.Term), "err", err)
 			pause(ctx, changed, askPause)
 			continue
 		}

@@ -78,8 +78,8 @@ type process struct {
 }
 
 func (p *process) addFlags(fs *pflag.FlagSet) {
-	fs.StringVar(&p.listen, "listen", "127.0.0.1:0", "address for the other daemons (host:port or unix:path)")
-	fs.StringVar(&p.metricsListen, "metrics-listen", "", "address of an HTTP server for /metrics; empty is none")
+	fs.StringVar(&p.listen, "listen", "127.0.0.1:0", "address on which to serve the other daemons, as host:port or unix:path; port 0 selects a free port")
+	fs.StringVar(&p.metricsListen, "metrics-listen", "", "address on which to serve /metrics over HTTP; empty disables the metrics server")
 	p.log.AddFlags(fs, "info")
 	p.tls.AddFlags(fs)
 	p.trace.AddFlags(fs)
@@ -112,9 +112,9 @@ func Command(name, short string, cfg Config, build func(Env) (Service, error)) *
 		Short: short,
 		Long: short + `.
 
-Runs this daemon as a process of its own, until SIGTERM. A flag that is not given is read from
+The daemon runs as a separate process until it receives SIGTERM. A flag that is not set is read from
 the environment (--log-level from QUARTET_` + strings.ToUpper(name) + `_LOG_LEVEL), then from --config-file.
-SIGHUP reads the log level from that file again.`,
+SIGHUP reloads the log level from that file.`,
 		Args:          cobra.NoArgs,
 		SilenceUsage:  true,
 		SilenceErrors: true,
@@ -262,7 +262,7 @@ func serve(ctx context.Context, lis net.Listener, front Front, log *slog.Logger,
 	})
 	log.Info("serving", "addr", lis.Addr().String(), "tls", front.TLS != nil)
 	if front.TLS == nil && !front.PlaintextExpected && !OnlyHere(lis.Addr()) {
-		log.Warn("other machines reach this daemon and it asks nobody for a certificate; give --tls-cert, --tls-key and --tls-ca", "addr", lis.Addr().String())
+		log.Warn("other machines reach this daemon without TLS or authentication; set --tls-cert, --tls-key and --tls-ca", "addr", lis.Addr().String())
 	}
 	err := g.Wait()
 	state.Shutdown()

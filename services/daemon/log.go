@@ -147,7 +147,7 @@ func reloadLevel(ctx context.Context, hangup chan os.Signal, log *slog.Logger, l
 		}
 		level.Set(next)
 		// The confirmation must be visible at the new level, but must not look like the end of the process.
-		log.Log(ctx, min(max(next, slog.LevelInfo), slog.LevelError), "log level taken from the file", "level", next)
+		log.Log(ctx, min(max(next, slog.LevelInfo), slog.LevelError), "reloaded the log level from the configuration file", "level", next)
 	}
 }
 

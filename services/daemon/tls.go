@@ -61,7 +61,7 @@ func CheckRevocations(flag, path string) error {
 		_, err = x509.ParseRevocationList(der)
 	}
 	if err != nil {
-		return fmt.Errorf("--%s=%s: %w; give a revocation list of version 2 in DER, as `openssl crl -outform DER` makes of one with a number", flag, path, err)
+		return fmt.Errorf("--%s=%s: %w; the file must be a DER-encoded version 2 revocation list; `openssl crl -outform DER` converts a PEM list that has a CRL number", flag, path, err)
 	}
 	return nil
 }
@@ -75,15 +75,15 @@ type TLSFlags struct{ cert, key, ca string }
 
 // AddFlags adds them.
 func (t *TLSFlags) AddFlags(fs *pflag.FlagSet) {
-	fs.StringVar(&t.cert, "tls-cert", "", "certificate towards other daemons, with this daemon's role as organizational unit; empty is plaintext")
-	fs.StringVar(&t.key, "tls-key", "", "key of --tls-cert")
-	fs.StringVar(&t.ca, "tls-ca", "", "authority that every daemon's certificate is from")
+	fs.StringVar(&t.cert, "tls-cert", "", "certificate file for connections between daemons, with this daemon's role as its organizational unit; empty disables TLS")
+	fs.StringVar(&t.key, "tls-key", "", "private key file for --tls-cert")
+	fs.StringVar(&t.ca, "tls-ca", "", "certificate file of the CA that signed the certificates of all daemons")
 }
 
 // Validate wants all or none.
 func (t *TLSFlags) Validate() error {
 	if given := t.cert != "" || t.key != "" || t.ca != ""; given && (t.cert == "" || t.key == "" || t.ca == "") {
-		return fmt.Errorf("--tls-cert=%s --tls-key=%s --tls-ca=%s: give all three or none", t.cert, t.key, t.ca)
+		return fmt.Errorf("--tls-cert=%s --tls-key=%s --tls-ca=%s: set all three flags or none", t.cert, t.key, t.ca)
 	}
 	return nil
 }

@@ -14,7 +14,7 @@ import (
 func WithTLS(info transport.TLSInfo) (grpc.DialOption, error) {
 	config, err := info.ClientConfig()
 	if err != nil {
-		return nil, fmt.Errorf("TLS towards other daemons: %w", err)
+		return nil, fmt.Errorf("configure TLS for connections to other daemons: %w", err)
 	}
 	info.ConfigureCRLVerification(config)
 	return grpc.WithTransportCredentials(credentials.NewTLS(config)), nil

@@ -43,13 +43,13 @@ func (f *follower) run(stream storepb.Store_OutcomesClient) error {
 		}
 		if f.who.id == 0 {
 			if b.Session == 0 || !f.session.window.opened(f.who.nonce, b.Session) {
-				return fmt.Errorf("store names session %d for an opened nonce", b.Session)
+				return fmt.Errorf("the store reported session %d, which matches no pending open", b.Session)
 			}
 			f.who.id = b.Session
 			f.session.log.Info("session opened", "session", b.Session)
 		}
 		if b.Session != f.who.id {
-			return fmt.Errorf("store answers for session %d instead of %d", b.Session, f.who.id)
+			return fmt.Errorf("the store sent outcomes of session %d instead of session %d", b.Session, f.who.id)
 		}
 		f.answered.Store(true)
 		last = b.Last

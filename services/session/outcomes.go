@@ -38,8 +38,8 @@ type penalty struct {
 // Why a store's stream is left.
 var (
 	errMoved   = errors.New("another store is preferred")
-	errStalled = errors.New("no outcomes")
-	errLost    = errors.New("outcomes are lost")
+	errStalled = errors.New("the store sent no outcomes in time")
+	errLost    = errors.New("the store no longer has the outcomes")
 	errEvicted = errors.New("the session is not open")
 )
 
@@ -166,7 +166,7 @@ func (r *reader) maybeGiveUp(v cluster.View) {
 	}
 	clear(r.lost)
 	if through != math.MaxUint64 {
-		r.log.Warn("outcomes are lost at every store", "session", r.ID(), "through", through)
+		r.log.Warn("no store has the outcomes of some applied commands; failing their requests with an unknown result", "session", r.ID(), "through", through)
 		r.window.giveUp(r.ID(), through)
 	}
 }
@@ -175,7 +175,7 @@ func (r *reader) onEvicted(id uint64) bool {
 	if !r.window.evicted(id) {
 		return false
 	}
-	r.log.Info("session is not open any more", "session", id) // also after its own close, at a normal stop
+	r.log.Info("session closed", "session", id) // also after its own close, at a normal stop
 	clear(r.lost)
 	return true
 }
@@ -290,7 +290,7 @@ func (r *reader) judge(ctx context.Context, client storepb.StoreClient, who iden
 		return statusErr
 	}
 	if status.GetApplied().GetIndex() < who.id {
-		return fmt.Errorf("store has not opened the session yet: %w", err)
+		return fmt.Errorf("the store has not opened the session yet: %w", err)
 	}
 	// Whoever has our name closes our session by opening its own, as we close its
 	// session: then neither should hurry.

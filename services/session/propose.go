@@ -34,7 +34,7 @@ func (s *Session) proposeLoop(ctx context.Context) {
 			continue
 		}
 		if errors.Is(err, errs.ErrPayloadTooLarge) {
-			s.log.Error("consensusd refuses what this session is allowed to send: raise its payload limit above the command limit",
+			s.log.Error("consensusd rejected a proposal as too large; raise its --payload-bytes-max above the gateway's --max-request-bytes",
 				"payload-bytes-max", s.config.CommandBytesMax, "err", err)
 		}
 		s.log.Debug("propose stream ended", "member", view.Leader, "term", uint64(view.Term), "err", err)

@@ -70,7 +70,7 @@ func (s *Session) Run(ctx context.Context) error {
 	closing, cancel := context.WithTimeout(loops, s.config.CloseTimeout)
 	defer cancel()
 	if err := s.close(closing); err != nil {
-		s.log.Info("session left open", "session", s.ID(), "err", err)
+		s.log.Info("closing the session failed; it stays open until it is evicted", "session", s.ID(), "err", err)
 	}
 	stop()
 	wg.Wait()
@@ -153,7 +153,7 @@ func (s *Session) close(ctx context.Context) error {
 		return c.err
 	case <-ctx.Done():
 		s.window.abandon(c)
-		return errors.New("its end was not confirmed in time")
+		return errors.New("no store confirmed the close in time")
 	}
 }
 

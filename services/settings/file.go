@@ -30,7 +30,7 @@ type Entry struct {
 func Read(path string) ([]Entry, error) {
 	entries, err := read(path, func(*yaml.Node) {})
 	if i := slices.IndexFunc(entries, func(e Entry) bool { return e.Nested }); i >= 0 {
-		return nil, fmt.Errorf("%s: line %d: %s: a list holds plain values, as its flag does", path, entries[i].Line, entries[i].Key)
+		return nil, fmt.Errorf("%s: line %d: %s: list items must be plain values, written as on the command line", path, entries[i].Line, entries[i].Key)
 	}
 	return entries, err
 }

@@ -34,8 +34,8 @@ type Source struct {
 // Commands.
 func New(command string, fs *pflag.FlagSet) *Source {
 	s := &Source{command: command, fs: fs, from: make(map[string]string)}
-	fs.StringVar(&s.file, fileFlag, "", "YAML file with flags by name, for this daemon or with a section for each of a cluster")
-	fs.BoolVar(&s.print, printFlag, false, "print the configuration and where it is from, check it and exit")
+	fs.StringVar(&s.file, fileFlag, "", "YAML file that sets flags by name, optionally in one section per command; empty reads no file")
+	fs.BoolVar(&s.print, printFlag, false, "print each setting and its source, validate the configuration, and exit")
 	return s
 }
 
@@ -96,7 +96,7 @@ func (s *Source) fromFile() error {
 		}
 		at := fmt.Sprintf("%s:%d", s.file, e.Line)
 		if s.fs.Lookup(e.Key) == nil || e.Key == fileFlag || e.Key == printFlag {
-			all = append(all, fmt.Errorf("%s: %s has no flag --%s; `quartet %s --help` lists them, and what is for others stands under their names", at, s.command, e.Key, s.command))
+			all = append(all, fmt.Errorf("%s: %s has no flag --%s; `quartet %s --help` lists its flags; put the flags of another command in a section named after that command", at, s.command, e.Key, s.command))
 			continue
 		}
 		s.from[e.Key] = at

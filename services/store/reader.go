@@ -201,7 +201,7 @@ func (r *Reader) Scan(ctx context.Context, req *storepb.ScanRequest, each func(*
 		if began || err == nil || !storeFailed(err) || ctx.Err() != nil {
 			return err
 		}
-		r.log.Debug("scan goes to another store", "member", l.member, "err", err)
+		r.log.Debug("a scan failed; retrying at another store", "member", l.member, "err", err)
 		tried = append(tried, l.member)
 	}
 }

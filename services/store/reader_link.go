@@ -18,7 +18,7 @@ import (
 )
 
 // errAskAnother ends a question at a store that broke, is not ready or is slow.
-var errAskAnother = errors.New("store: ask another one")
+var errAskAnother = errors.New("store: retry at another store")
 
 // slowTicks is how many ticks of a link's clock make SlowAfter.
 const slowTicks = 4

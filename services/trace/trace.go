@@ -34,8 +34,8 @@ type Config struct {
 
 // AddFlags adds a flag for each field that a daemon does not know itself.
 func (c *Config) AddFlags(fs *pflag.FlagSet) {
-	fs.StringVar(&c.Address, "trace-addr", c.Address, "OpenTelemetry collector (OTLP over gRPC, host:port) that traces go to; empty is none")
-	fs.IntVar(&c.PerMillion, "trace-samples", c.PerMillion, "requests in a million that are traced though no client asks for it")
+	fs.StringVar(&c.Address, "trace-addr", c.Address, "address (host:port) of the OpenTelemetry collector that receives traces by OTLP over gRPC; empty disables tracing")
+	fs.IntVar(&c.PerMillion, "trace-samples", c.PerMillion, "number of requests per million to trace; 0 traces only requests for which the client enables tracing")
 }
 
 // perMillionMax is all of them.

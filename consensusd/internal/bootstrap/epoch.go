@@ -37,7 +37,7 @@ func ReadEpoch(dataDir string) (uint64, error) {
 	}
 	epoch, err := strconv.ParseUint(strings.TrimSpace(string(raw)), 10, 64)
 	if err != nil || epoch == 0 {
-		return 0, fmt.Errorf("%s in %s: %q is no epoch", EpochFile, dataDir, raw)
+		return 0, fmt.Errorf("%s in %s: %q is not a valid epoch", EpochFile, dataDir, raw)
 	}
 	return epoch, nil
 }

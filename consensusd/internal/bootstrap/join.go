@@ -60,9 +60,9 @@ func askMembers(ctx context.Context, self string, seeds []*consensuspb.Member, d
 		st, err := askStatus(ctx, d, addr)
 		switch {
 		case err != nil:
-			failed = append(failed, fmt.Errorf("ask member %s at %s: %w", m.Name, addr, err))
+			failed = append(failed, fmt.Errorf("get the status of member %s at %s: %w", m.Name, addr, err))
 		case best != nil && best.ClusterId != st.ClusterId:
-			return nil, fmt.Errorf("member %s at %s belongs to cluster %x, another one to %x", m.Name, addr, st.ClusterId, best.ClusterId)
+			return nil, fmt.Errorf("member %s at %s belongs to cluster %x, but another configured member belongs to cluster %x", m.Name, addr, st.ClusterId, best.ClusterId)
 		case st.Role == consensuspb.Status_LEADER:
 			return st, nil
 		case best == nil || st.MembersIndex > best.MembersIndex:

@@ -49,9 +49,9 @@ func ReadMarker(dir string) (*Marker, error) {
 func (b *Marker) CheckLog(logExists bool) error {
 	switch {
 	case b.state == stateLost:
-		return fmt.Errorf("%s holds a new log in place of one that the member's store has followed: %w", b.dir, advice{errs.ErrLogLost, adviceOnLostLog})
+		return fmt.Errorf("%s holds a new log, but the member's store has data from an earlier log: %w", b.dir, advice{errs.ErrLogLost, adviceOnLostLog})
 	case b.state != "" && !logExists:
-		return fmt.Errorf("%s held a log, as %s in it says, and holds none now; bring it back if it was moved: %w", b.dir, MarkerFile, advice{errs.ErrLogLost, adviceOnNoLog})
+		return fmt.Errorf("%s holds no log, but its file %s shows that it once did; restore the log if it was moved: %w", b.dir, MarkerFile, advice{errs.ErrLogLost, adviceOnNoLog})
 	}
 	return nil
 }

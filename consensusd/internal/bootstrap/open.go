@@ -64,6 +64,6 @@ func checkName(dir string, self *consensuspb.Member, id membership.Identity, mem
 	if name == "" || name == self.Name || !taken || membership.Colocated(self) {
 		return nil
 	}
-	return fmt.Errorf("the log in %s is that of member %s (%x of cluster %x), not of %s, which is another member: check --name and --data-dir",
+	return fmt.Errorf("the log in %s belongs to member %s (%x of cluster %x), not to %s, which is another member: check --name and --data-dir",
 		dir, name, id.Member, id.Cluster, self.Name)
 }

@@ -106,7 +106,7 @@ func (s *Static) Resolve(name string) (Identity, error) {
 			all = append(all, fmt.Errorf("two members are named %q", m.Name))
 		}
 		if ids[m.Id] {
-			all = append(all, fmt.Errorf("member %s has the peer URLs of another", m.Name))
+			all = append(all, fmt.Errorf("member %s has the same peer URLs as another member", m.Name))
 		}
 		names[m.Name], ids[m.Id] = true, true
 		if m.Name == name {

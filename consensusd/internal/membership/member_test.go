@@ -52,7 +52,7 @@ func TestResolveReportsEveryFault(t *testing.T) {
 		{Name: "b"},
 	}}
 	_, err := s.Resolve("c")
-	for _, want := range []string{`two members are named "a"`, "peer URLs of another", "b has no peer URL", `"c", is not in`} {
+	for _, want := range []string{`two members are named "a"`, "same peer URLs as another", "b has no peer URL", `"c", is not in`} {
 		if err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%v does not say %q", err, want)
 		}

@@ -67,7 +67,7 @@ type writeReporter interface {
 func newAppender(s Storage, acks chan<- []*raftpb.Message, send func([]*raftpb.Message), c clock.Clock, m Metrics) (*appender, error) {
 	hs, _, err := s.InitialState()
 	if err != nil {
-		return nil, fmt.Errorf("read the log's state: %w", err)
+		return nil, fmt.Errorf("read the log's hard state: %w", err)
 	}
 	if disk, ok := s.(writeReporter); ok {
 		if o, ok := m.AppendSeconds.(WriteObserver); ok {

@@ -194,7 +194,11 @@ func (n *Node) measureLogs(own bool) {
 		}
 	}
 	if full = full && n.leads(); full != n.cluster.full {
-		n.deps.Log.Warn("a log at its cap: proposals are refused until stores have synced more", "full", full, "peer", fmt.Sprintf("%x", by), "synced", n.cluster.quorumSynced)
+		msg := "a member's Raft log has reached --log-bytes-max; rejecting proposals until the stores have synced enough to truncate it"
+		if !full {
+			msg = "this member no longer rejects proposals because of --log-bytes-max"
+		}
+		n.deps.Log.Warn(msg, "full", full, "peer", fmt.Sprintf("%x", by), "synced", n.cluster.quorumSynced)
 		n.cluster.full = full
 	}
 	if first, err := n.deps.Storage.FirstIndex(); err == nil {

@@ -76,7 +76,7 @@ func (n *Node) maybeChange() {
 			if n.delivered < c.end {
 				return
 			}
-			n.deps.Log.Warn("a membership change was dropped; it is proposed again", "index", c.end)
+			n.deps.Log.Warn("Raft dropped a membership change; proposing it again", "index", c.end)
 		}
 		cc, err := c.plan()
 		if err != nil || cc == nil {
@@ -115,7 +115,7 @@ func (n *Node) failChanges() {
 func (n *Node) applyConfChange(e *raftpb.Entry) {
 	cc := &raftpb.ConfChange{}
 	if err := proto.Unmarshal(e.Data, cc); e.GetType() != raftpb.EntryConfChange || err != nil {
-		panic(fmt.Sprintf("entry %d of type %v is no membership change that is known: %v", e.GetIndex(), e.GetType(), err))
+		panic(fmt.Sprintf("entry %d of type %v is not a known membership change: %v", e.GetIndex(), e.GetType(), err))
 	}
 	n.conf = n.raw.ApplyConfChange(cc)
 	state, err := n.state.Apply(e.GetIndex(), cc)

@@ -97,11 +97,11 @@ func EncodeMeta(id membership.Identity, m Meta) []byte {
 // DecodeMeta parses a record that EncodeMeta returned.
 func DecodeMeta(b []byte) (membership.Identity, Meta, error) {
 	if len(b) == 0 || b[0] != metaVersion {
-		return membership.Identity{}, Meta{}, errors.New("the log's metadata is of a version that is not known")
+		return membership.Identity{}, Meta{}, errors.New("the log's metadata has an unknown format version")
 	}
 	n, k := binary.Uvarint(b[1:])
 	if k <= 0 || n > uint64(len(b)-1-k) {
-		return membership.Identity{}, Meta{}, errors.New("the log's metadata is cut short")
+		return membership.Identity{}, Meta{}, errors.New("the log's metadata is truncated")
 	}
 	st, conf := &consensuspb.Status{}, &raftpb.ConfState{}
 	rest := b[1+k:]

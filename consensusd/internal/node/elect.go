@@ -69,6 +69,6 @@ func (n *Node) maybeCampaignAlone() {
 
 func (n *Node) campaign() {
 	if err := n.raw.Campaign(); err != nil {
-		n.deps.Log.Debug("campaign", "term", n.term, "err", err)
+		n.deps.Log.Debug("starting an election failed", "term", n.term, "err", err)
 	}
 }

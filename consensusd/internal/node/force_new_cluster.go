@@ -30,7 +30,7 @@ func Alone(s Storage, id membership.Identity) (membership.Identity, Meta, error)
 	}
 	self := state.Members.Find(id.Member)
 	if self == nil {
-		return id, meta, errors.New("its member was removed from the cluster, or never heard that it is one: take another member's")
+		return id, meta, errors.New("this member was removed from the cluster or never finished joining it; use the data directory of another member")
 	}
 	self = proto.CloneOf(self)
 	self.Learner, self.PendingVoter, self.AutoPromote = false, false, false

@@ -95,7 +95,7 @@ func (n *Node) updateView() {
 	close(old.next)
 	if old.status.Leader != status.Leader {
 		n.deps.Metrics.LeaderChanges.Inc()
-		n.deps.Log.Info("leader", "peer", fmt.Sprintf("%x", status.Leader), "term", status.Term)
+		n.deps.Log.Info("leader changed", "peer", fmt.Sprintf("%x", status.Leader), "term", status.Term)
 		n.updateCluster()
 	}
 }

@@ -123,7 +123,7 @@ func (n *Node) removal(id uint64, again bool) plan {
 		}
 		if id == n.cfg.ID.Member {
 			if to := n.successor(0); to != 0 {
-				n.handOverTo(to, "this member is removed")
+				n.handOverTo(to, "this member is being removed")
 				return nil, errs.ErrNotLeader
 			}
 		}

@@ -228,7 +228,7 @@ func (n *Node) open() error {
 	}
 	n.state, n.conf, n.savedIndex = start.State, start.Conf, start.Applied
 	if n.last, err = n.deps.Storage.LastIndex(); err != nil {
-		return fmt.Errorf("read the log's end: %w", err)
+		return fmt.Errorf("read the log's last index: %w", err)
 	}
 	n.delivered, n.deliveredTerm = start.Applied, start.AppliedTerm
 	n.raw, err = raft.NewRawNode(&raft.Config{
@@ -393,7 +393,7 @@ func (n *Node) onStored(acks []*raftpb.Message) {
 // no reason to stop.
 func (n *Node) step(m *raftpb.Message) {
 	if err := n.raw.Step(m); err != nil {
-		n.deps.Log.Debug("raft message refused", "type", m.GetType(), "peer", fmt.Sprintf("%x", m.GetFrom()), "err", err)
+		n.deps.Log.Debug("Raft rejected a message", "type", m.GetType(), "peer", fmt.Sprintf("%x", m.GetFrom()), "err", err)
 	}
 }
 

@@ -29,11 +29,11 @@ const (
 )
 
 var waitWords = map[string]string{
-	waitNotStarted:   "it has not started",
-	waitUnreachable:  "it is not heard",
-	waitLogBehind:    "its log is far behind",
-	waitStoreMissing: "its store is not there",
-	waitStoreBehind:  "its store is far behind",
+	waitNotStarted:   "the member has not started",
+	waitUnreachable:  "the member is unreachable",
+	waitLogBehind:    "the member's log is far behind",
+	waitStoreMissing: "the member's store is not connected",
+	waitStoreBehind:  "the member's store is far behind",
 	waitQuorum:       "too many voters are down",
 	waitCooldown:     "", // nothing is missing
 	waitReady:        "",
@@ -61,7 +61,7 @@ func (n *Node) maybePromote() {
 		if !m.Learner {
 			delete(n.candidacies, m.Id)
 			if m.Id != n.cfg.ID.Member && !n.heardWithin(m.Id, n.cfg.ElectionTicks) {
-				all[m.Id] = n.because("the leader does not hear it", m)
+				all[m.Id] = n.because("the leader cannot reach the member", m)
 			}
 			continue
 		}
@@ -88,7 +88,7 @@ func (n *Node) stand(m *consensuspb.Member, lacks string) (reason string) {
 		n.candidacies[m.Id] = c
 	}
 	if waits := n.explain(m, lacks); waits != c.waits {
-		n.deps.Log.Info("member is to become a voter", "peer", fmt.Sprintf("%x", m.Id), "name", m.Name, "waits", waits)
+		n.deps.Log.Info("member is waiting for promotion to voter", "peer", fmt.Sprintf("%x", m.Id), "name", m.Name, "waits", waits)
 		c.waits = waits
 	}
 	if lacks != "" {
@@ -129,7 +129,7 @@ func (n *Node) promoteByItself(id uint64) {
 		if m == nil || !m.Learner || n.behind(m) != "" {
 			return nil, nil
 		}
-		n.deps.Log.Info("member becomes a voter", "peer", fmt.Sprintf("%x", id), "name", m.Name)
+		n.deps.Log.Info("promoting member to voter", "peer", fmt.Sprintf("%x", id), "name", m.Name)
 		return n.promote(m)
 	}})
 }

@@ -60,7 +60,7 @@ func (n *Node) dispatch(messages []*raftpb.Message) {
 				n.countPreVotes("sought", 1)
 			case raftpb.MsgSnap:
 				n.deps.Metrics.Snapshots.Inc()
-				n.deps.Log.Info("a member needs entries that are gone; it is sent a snapshot",
+				n.deps.Log.Info("a member needs truncated log entries; sending a Raft snapshot",
 					"peer", fmt.Sprintf("%x", m.GetTo()), "index", m.GetSnapshot().GetMetadata().GetIndex())
 			}
 			if out == nil {
@@ -143,7 +143,7 @@ func (n *Node) begin() error {
 		peers[i] = raft.Peer{ID: m.Id, Context: row}
 	}
 	if err := n.raw.Bootstrap(peers); err != nil {
-		return fmt.Errorf("begin the log: %w", err)
+		return fmt.Errorf("bootstrap the log: %w", err)
 	}
 	return nil
 }

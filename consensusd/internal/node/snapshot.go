@@ -97,7 +97,7 @@ func (s raftStorage) Entries(lo, hi, maxSize uint64) ([]*raftpb.Entry, error) {
 func (n *Node) holdSnapshot(m *raftpb.Message) {
 	index := m.GetSnapshot().GetMetadata().GetIndex()
 	if index > n.delivered {
-		n.deps.Log.Info("a snapshot waits for the own store", "peer", fmt.Sprintf("%x", m.GetFrom()), "index", index, "delivered", n.delivered)
+		n.deps.Log.Info("received a Raft snapshot; waiting for the local store to reach its index", "peer", fmt.Sprintf("%x", m.GetFrom()), "index", index, "delivered", n.delivered)
 		n.deps.Hub.Await(index)
 	}
 	n.snapshots.held = m
@@ -130,7 +130,7 @@ func (n *Node) restore(s *raftpb.Snapshot) {
 	if err := proto.Unmarshal(s.Data, st); err != nil {
 		panic(fmt.Sprintf("decode the membership of the snapshot at %d: %v", index, err))
 	}
-	n.deps.Log.Info("the log begins with a snapshot", "index", index, "term", term)
+	n.deps.Log.Info("installed a Raft snapshot", "index", index, "term", term)
 	n.delivered, n.deliveredTerm = index, term
 	n.conf = s.GetMetadata().GetConfState()
 	n.deps.Hub.Restart(index)

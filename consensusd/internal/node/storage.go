@@ -86,11 +86,11 @@ func ReadStart(s Storage) (Start, error) {
 	}
 	hs, _, err := s.InitialState()
 	if err != nil {
-		return Start{}, fmt.Errorf("read the log's state: %w", err)
+		return Start{}, fmt.Errorf("read the log's hard state: %w", err)
 	}
 	last, err := s.LastIndex()
 	if err != nil {
-		return Start{}, fmt.Errorf("read the log's end: %w", err)
+		return Start{}, fmt.Errorf("read the log's last index: %w", err)
 	}
 	out := Start{Applied: meta.Applied, Conf: meta.Conf, State: meta.State}
 	// A log that begins with a snapshot and has nothing else is not empty.
@@ -100,7 +100,7 @@ func ReadStart(s Storage) (Start, error) {
 	}
 	if out.Applied > 0 {
 		if out.AppliedTerm, err = s.Term(out.Applied); err != nil {
-			return Start{}, fmt.Errorf("read the term of %d, which the metadata says is applied: %w", out.Applied, err)
+			return Start{}, fmt.Errorf("read the term of the applied index %d: %w", out.Applied, err)
 		}
 	}
 	return out, nil

@@ -45,7 +45,7 @@ func (n *Node) startHandover() {
 		return
 	}
 	n.handover.to, n.handover.ticks = to, min(n.cfg.ElectionTicks, int(handoverMax/n.cfg.Tick)+1)
-	n.handOverTo(to, "this member stops")
+	n.handOverTo(to, "this member is stopping")
 }
 
 // successor is the voter that has most of the log, at least from on, of those
@@ -63,7 +63,7 @@ func (n *Node) successor(from uint64) uint64 {
 }
 
 func (n *Node) handOverTo(peer uint64, why string) {
-	n.deps.Log.Info("handing leadership over", "peer", fmt.Sprintf("%x", peer), "term", n.term, "why", why)
+	n.deps.Log.Info("transferring leadership", "peer", fmt.Sprintf("%x", peer), "term", n.term, "why", why)
 	n.raw.TransferLeader(peer)
 }
 
@@ -116,13 +116,13 @@ func (n *Node) maybeYield() {
 	match := status.Progress[n.cfg.ID.Member].Match
 	if n.appender.writingFor() >= n.cfg.DiskStallMax {
 		if to := n.successor(match + 1); to != 0 {
-			n.yieldTo(to, "the disk stalls")
+			n.yieldTo(to, "a log write is stalled")
 		}
 		return
 	}
 	if time.Duration(n.storeless)*n.cfg.Tick >= storeLossMax {
 		if to := n.successor(0); to != 0 && n.cluster.reports[to].GetStoreAttached() {
-			n.yieldTo(to, "the store is gone")
+			n.yieldTo(to, "the local store is unavailable")
 		}
 	}
 }
@@ -173,7 +173,7 @@ func (n *Node) move(target uint64) error {
 	case m == nil || m.Learner:
 		return rpctypes.ErrGRPCBadLeaderTransferee
 	case target != n.cfg.ID.Member:
-		n.handOverTo(target, "asked to")
+		n.handOverTo(target, "requested by a client")
 	}
 	return nil
 }

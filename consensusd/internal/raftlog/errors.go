@@ -11,7 +11,7 @@ var (
 	ErrNotExist = fmt.Errorf("raftlog: no log: %w", fs.ErrNotExist)
 
 	// ErrExist is returned by Create when the directory holds a log already.
-	ErrExist = fmt.Errorf("raftlog: there is a log already: %w", fs.ErrExist)
+	ErrExist = fmt.Errorf("raftlog: a log already exists: %w", fs.ErrExist)
 
 	// ErrClosed is returned by every write and read after Close.
 	ErrClosed = errors.New("raftlog: closed")
@@ -27,9 +27,9 @@ type DamageError struct {
 }
 
 func (e *DamageError) Error() string {
-	return fmt.Sprintf("raftlog: %s is damaged at offset %d: %s; "+
-		"this member's log cannot be trusted any more: bring back the file if it was moved, or replace the member (quartet member replace); "+
-		"if it was the only one, quartet log repair keeps what is whole", e.File, e.Offset, e.Reason)
+	return fmt.Sprintf("raftlog: %s is corrupt at offset %d: %s; "+
+		"this member cannot use its log: restore the file if it was moved, or replace the member (quartet member replace); "+
+		"if this is the only member, quartet log repair recovers the intact part", e.File, e.Offset, e.Reason)
 }
 
 func damaged(file string, offset int64, format string, args ...any) error {

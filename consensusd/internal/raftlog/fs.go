@@ -99,7 +99,7 @@ func (OS) Lock(dir string) (io.Closer, error) {
 	}
 	if err := syscall.Flock(int(f.Fd()), syscall.LOCK_EX|syscall.LOCK_NB); err != nil {
 		f.Close()
-		return nil, fmt.Errorf("%s is held by another process: %w", path, err)
+		return nil, fmt.Errorf("%s is locked by another process: %w", path, err)
 	}
 	return f, nil
 }

@@ -51,12 +51,12 @@ func (x *index) push(s *segment) {
 func (x *index) check(i, term uint64) error {
 	switch {
 	case i <= x.base:
-		return fmt.Errorf("entry %d at or below the snapshot at %d", i, x.base)
+		return fmt.Errorf("entry %d is at or below the snapshot index %d", i, x.base)
 	case i > x.last+1:
-		return fmt.Errorf("entry %d after %d", i, x.last)
+		return fmt.Errorf("entry %d follows entry %d", i, x.last)
 	}
 	if prev := x.term(i - 1); prev > term {
-		return fmt.Errorf("entry %d of term %d after one of term %d", i, term, prev)
+		return fmt.Errorf("entry %d of term %d follows an entry of term %d", i, term, prev)
 	}
 	return nil
 }

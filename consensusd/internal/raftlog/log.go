@@ -240,7 +240,7 @@ func batchBytes(entries []*raftpb.Entry, snap *raftpb.Snapshot) (int64, error) {
 		size += int64(entrySize(e))
 	}
 	if size > batchBytesMax {
-		return 0, fmt.Errorf("raftlog: append: batch of %d bytes, at most %d fit", size, batchBytesMax)
+		return 0, fmt.Errorf("raftlog: append: batch of %d bytes exceeds the limit of %d", size, batchBytesMax)
 	}
 	return size, nil
 }
@@ -385,7 +385,7 @@ func (l *Log) Truncate(index uint64, conf *raftpb.ConfState, data []byte) error 
 func (l *Log) remove(dropped []*segment) {
 	for _, s := range dropped {
 		if err := errors.Join(l.o.FS.Remove(s.path), s.release()); err != nil {
-			l.o.Log.Warn("segment not removed", "file", s.path, "err", err)
+			l.o.Log.Warn("removing a truncated log segment failed; the next start retries", "file", s.path, "err", err)
 		}
 	}
 }
@@ -429,7 +429,7 @@ func (l *Log) fail(op, path string, err error) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if l.mu.err == nil {
-		l.mu.err = fmt.Errorf("raftlog: %s %s: %w (the log takes no more writes; the process must stop)", op, path, err)
+		l.mu.err = fmt.Errorf("raftlog: %s %s: %w (the log accepts no more writes; the process must stop)", op, path, err)
 	}
 	return l.mu.err
 }

@@ -236,7 +236,7 @@ func (hs hardState) proto() *raftpb.HardState {
 
 func (r record) hardState() (hardState, error) {
 	if len(r.payload) != hardStatePayload {
-		return hardState{}, fmt.Errorf("hard state of %d bytes", len(r.payload))
+		return hardState{}, fmt.Errorf("the hard state record has an invalid size of %d bytes", len(r.payload))
 	}
 	return hardState{
 		binary.LittleEndian.Uint64(r.payload),
@@ -250,7 +250,7 @@ func (r record) segment() (seq, last, lastTerm uint64, err error) {
 		return 0, 0, 0, fmt.Errorf("the segment does not begin with its header")
 	}
 	if v := binary.LittleEndian.Uint32(r.payload); v != formatVersion {
-		return 0, 0, 0, fmt.Errorf("format version %d, this build reads %d", v, formatVersion)
+		return 0, 0, 0, fmt.Errorf("unsupported format version %d; this release reads version %d", v, formatVersion)
 	}
 	return binary.LittleEndian.Uint64(r.payload[4:]), binary.LittleEndian.Uint64(r.payload[12:]), binary.LittleEndian.Uint64(r.payload[20:]), nil
 }

@@ -207,7 +207,7 @@ func (r *recovery) hold(rec record, off int64) error {
 // is what lies before that mark of any valid record behind it.
 func (r *recovery) judge(s *segment, end, off, size int64, last bool) error {
 	if end == 0 || !last {
-		return damaged(s.path, off, "no valid record where the segment must go on")
+		return damaged(s.path, off, "expected a valid record")
 	}
 	if off >= size {
 		r.torn = max(r.torn, off-end)
@@ -238,7 +238,7 @@ func (r *recovery) scan(s *segment, end, off, size int64) error {
 				return err
 			}
 			if ok && rec.synced > end {
-				return damaged(s.path, off, "the record is not valid, though the segment was durable up to offset %d (says the record at %d)", rec.synced, start)
+				return damaged(s.path, off, "the record is invalid, although the segment was synced up to offset %d (according to the record at offset %d)", rec.synced, start)
 			}
 		}
 	}
@@ -270,7 +270,7 @@ func (r *recovery) apply(s *segment, first bool) error {
 func (r *recovery) record(s *segment, p *pending, first bool) (err error) {
 	m := &r.l.mu
 	if (p.typ == recordSegment) != (p.off == 0) {
-		return errors.New("a segment's header and its beginning do not coincide")
+		return errors.New("the segment header is missing or misplaced")
 	}
 	switch p.typ {
 	case recordSegment:
@@ -290,7 +290,7 @@ func (r *recovery) record(s *segment, p *pending, first bool) (err error) {
 		m.index.add(p.head.index, p.head.term, p.slot)
 	case recordSeal:
 		if len(p.payload) != 8 || binary.LittleEndian.Uint64(p.payload) != s.seq+1 {
-			return errors.New("the seal names another segment than the next")
+			return errors.New("the seal record does not name the next segment")
 		}
 	}
 	return err
@@ -312,7 +312,7 @@ func (r *recovery) header(s *segment, p *pending, first bool) error {
 		}
 	}
 	if x.last != last || x.term(last) != lastTerm {
-		return fmt.Errorf("the segment continues entry %d of term %d, the one before it ends with %d of term %d", last, lastTerm, x.last, x.term(x.last))
+		return fmt.Errorf("the segment starts after entry %d of term %d, but the previous segment ends with entry %d of term %d", last, lastTerm, x.last, x.term(x.last))
 	}
 	return nil
 }
@@ -324,10 +324,10 @@ func (r *recovery) snapshot(p *pending, first bool) error {
 	}
 	x := &r.l.mu.index
 	if index < x.base || index > x.last {
-		return fmt.Errorf("snapshot at %d, outside the entries %d to %d", index, x.base, x.last)
+		return fmt.Errorf("the snapshot at index %d is outside the entries %d to %d", index, x.base, x.last)
 	}
 	if known := x.term(index); !first && known != 0 && known != term {
-		return fmt.Errorf("snapshot at %d of term %d, the entry is of term %d", index, term, known)
+		return fmt.Errorf("the snapshot at index %d has term %d, but the entry has term %d", index, term, known)
 	}
 	r.l.mu.snap = snap
 	r.stale = append(r.stale, x.forget(index, term)...)
@@ -358,10 +358,10 @@ func (r *recovery) check(end int64) error {
 	m := &r.l.mu
 	x := &m.index
 	if s := x.segments[0]; s.first > x.base+1 {
-		return damaged(s.path, 0, "entries %d to %d are missing, and with them the segments before this one", x.base+1, s.first-1)
+		return damaged(s.path, 0, "entries %d to %d are missing, because the segments before this one are missing", x.base+1, s.first-1)
 	}
 	if m.hs.commit > x.last {
-		return damaged(x.active().path, end, "entry %d was committed and the log ends with %d", m.hs.commit, x.last)
+		return damaged(x.active().path, end, "entry %d was committed, but the log ends at entry %d", m.hs.commit, x.last)
 	}
 	if err := r.l.checkWatermark(x.active(), end); err != nil {
 		return err
@@ -396,7 +396,7 @@ func (r *recovery) settle(end int64) error {
 	s := r.l.mu.index.active()
 	size, err := s.file.Size()
 	if err == nil && r.torn > 0 {
-		r.l.o.Log.Info("torn write cut off", "file", s.path, "offset", end, "bytes", r.torn)
+		r.l.o.Log.Info("discarded a torn write at the end of the log", "file", s.path, "offset", end, "bytes", r.torn)
 		err = s.file.Truncate(end)
 		size = end
 	}
@@ -407,7 +407,7 @@ func (r *recovery) settle(end int64) error {
 		err = s.file.Sync()
 	}
 	if err != nil {
-		return fmt.Errorf("raftlog: settle %s: %w", s.path, err)
+		return fmt.Errorf("raftlog: prepare %s for writing: %w", s.path, err)
 	}
 	r.l.w.pos, r.l.w.synced = end, end
 	if err := r.l.openWatermark(); err != nil {
@@ -431,7 +431,7 @@ func (r *recovery) sweep(seqs, run, tmps []uint64) error {
 	}
 	for _, name := range names {
 		if err := r.l.o.FS.Remove(filepath.Join(r.l.o.Dir, name)); err != nil {
-			return fmt.Errorf("raftlog: remove left-over: %w", err)
+			return fmt.Errorf("raftlog: remove a leftover file: %w", err)
 		}
 	}
 	x := &r.l.mu.index

@@ -70,7 +70,7 @@ func (l *Log) copyTo(dst *Log) error {
 		entries, err := l.Entries(next, last+1, salvageBytes)
 		if isDamage(err) {
 			// The record was whole when the log was opened.
-			return fmt.Errorf("the disk gives different answers: %w", err)
+			return fmt.Errorf("a second read of the log returned different data, so the disk may be failing: %w", err)
 		}
 		if err != nil {
 			return err

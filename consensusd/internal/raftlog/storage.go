@@ -223,7 +223,7 @@ func (s span) read(out []*raftpb.Entry) ([]*raftpb.Entry, error) {
 		}
 		head, data, err := r.entry()
 		if err != nil || head.index != s.first+uint64(i) {
-			return nil, damaged(s.segment.path, off, "entry %d where %d was written (%v)", head.index, s.first+uint64(i), err)
+			return nil, damaged(s.segment.path, off, "found entry %d, expected entry %d (%v)", head.index, s.first+uint64(i), err)
 		}
 		b := &block[i]
 		b.index, b.term, b.typ = head.index, head.term, head.typ

@@ -71,7 +71,7 @@ func (s *sender) run(ctx context.Context) {
 		}
 		s.peer.setTrouble(err)
 		if !down {
-			log.Info("peer stream lost", "addr", s.peer.address, "err", err)
+			log.Info("lost the stream to a peer; reconnecting", "addr", s.peer.address, "err", err)
 			down = true
 		}
 		s.transport.metrics.Failures.WithLabelValues(s.peer.describe()).Inc()

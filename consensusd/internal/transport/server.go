@@ -51,7 +51,7 @@ func (s server) Send(stream peerpb.Peer_SendServer) error {
 			return err
 		}
 		if err != nil {
-			t.log.Warn("peer stream refused", "from", batch.From, "err", refusalText(err))
+			t.log.Warn("rejected a stream from a peer", "from", batch.From, "err", refusalText(err))
 			return err
 		}
 		t.measure(batch, messages)

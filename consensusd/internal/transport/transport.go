@@ -166,7 +166,7 @@ func (t *Transport) welcome(m *consensuspb.Member, index uint64) {
 func (t *Transport) peerLocked(old *peer, m *consensuspb.Member) *peer {
 	address, err := membership.PeerAddress(m)
 	if err != nil {
-		t.log.Warn("a member without an address", "peer", fmt.Sprintf("%x", m.Id), "err", err)
+		t.log.Warn("a member has no valid peer address and cannot be reached", "peer", fmt.Sprintf("%x", m.Id), "err", err)
 	}
 	if old != nil && old.address == address {
 		return old

@@ -113,7 +113,7 @@ func seeTrouble(p *page, c *clientv3.Client) {
 	p.must(added, err)
 	alarm := &pb.AlarmRequest{Action: pb.AlarmRequest_ACTIVATE, MemberID: added.Member.ID, Alarm: pb.AlarmType_NOSPACE}
 	p.must(pb.NewMaintenanceClient(c.ActiveConnection()).Alarm(p.ctx, alarm))
-	p.sees("#members .learner", "Not ready for promotion: it has not started")
+	p.sees("#members .learner", "Not ready for promotion: the member has not started")
 	p.sees("#alarms", "NOSPACE")
 	p.look("trouble")
 	p.must(c.MemberRemove(p.ctx, added.Member.ID))

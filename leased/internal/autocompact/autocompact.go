@@ -163,9 +163,9 @@ func (c *Compactor) compact(ctx context.Context, revision int64) bool {
 		_, err = c.Propose(ctx, logpb.Command_COMPACT, body)
 	}
 	if err != nil && !errors.Is(err, rpctypes.ErrGRPCCompacted) {
-		c.Log.Warn("auto-compaction", "revision", revision, "err", err)
+		c.Log.Warn("automatic compaction failed; retrying later", "revision", revision, "err", err)
 		return false
 	}
-	c.Log.Info("auto-compaction", "revision", revision)
+	c.Log.Info("automatic compaction committed", "revision", revision)
 	return true
 }

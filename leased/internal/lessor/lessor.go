@@ -156,7 +156,7 @@ func (l *Lessor) pass(ctx context.Context, message func(*machine)) {
 	before := l.machine.primary
 	l.machine.step()
 	if now := l.machine.primary; now != before {
-		l.deps.Log.Info("primary lessor", "primary", now, "claim", l.machine.feed.claim, "member", fmt.Sprintf("%x", l.machine.feed.claimant), "leases", len(l.machine.leases))
+		l.deps.Log.Info("the role of this lessor changed", "primary", now, "claim", l.machine.feed.claim, "member", fmt.Sprintf("%x", l.machine.feed.claimant), "leases", len(l.machine.leases))
 	}
 	l.execute(ctx)
 }
@@ -215,7 +215,7 @@ func (l *Lessor) propose(ctx context.Context, p propose) {
 	defer cancel()
 	outcome, err := l.deps.Session.Propose(limited, p.kind, body)
 	if err != nil {
-		l.deps.Log.Debug("proposal", "kind", p.kind.String(), "err", err)
+		l.deps.Log.Debug("a proposal failed", "kind", p.kind.String(), "err", err)
 	}
 	l.post(ctx, func(m *machine) { p.done(m, outcome.GetIndex(), err) })
 }
@@ -229,7 +229,7 @@ func (l *Lessor) probe(ctx context.Context, member uint64) {
 		status, err = client.GetStatus(limited, &leasepb.GetStatusRequest{})
 	}
 	if err != nil {
-		l.deps.Log.Debug("primary lessor does not answer", "member", fmt.Sprintf("%x", member), "err", err)
+		l.deps.Log.Debug("the primary lessor did not respond", "member", fmt.Sprintf("%x", member), "err", err)
 	}
 	l.post(ctx, func(m *machine) { m.onProbed(member, status) })
 }
@@ -242,7 +242,7 @@ func (l *Lessor) follow(ctx context.Context) {
 		if !l.post(ctx, (*machine).onFeedLost) {
 			return
 		}
-		l.deps.Log.Debug("feed of leases ended", "err", err)
+		l.deps.Log.Debug("the lease feed from the local store ended; reconnecting", "err", err)
 		if retry.Wait(ctx) != nil {
 			return
 		}

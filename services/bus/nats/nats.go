@@ -101,10 +101,12 @@ func Connect(c Config) (*Bus, error) {
 	o.Timeout = connectTimeout
 	o.CustomDialer = dialer{}
 	o.FlusherTimeout = flushTimeout
-	o.DisconnectedErrCB = func(_ *natsgo.Conn, err error) { b.onLapse("bus disconnected", err) }
-	o.ReconnectedCB = func(*natsgo.Conn) { b.onLapse("bus connected again", nil) }
-	o.ConnectedCB = func(*natsgo.Conn) { b.onLapse("bus connected", nil) }
-	o.AsyncErrorCB = func(_ *natsgo.Conn, _ *natsgo.Subscription, err error) { b.onLapse("bus trouble", err) }
+	o.DisconnectedErrCB = func(_ *natsgo.Conn, err error) { b.onLapse("disconnected from NATS; reconnecting", err) }
+	o.ReconnectedCB = func(*natsgo.Conn) { b.onLapse("reconnected to NATS", nil) }
+	o.ConnectedCB = func(*natsgo.Conn) { b.onLapse("connected to NATS", nil) }
+	o.AsyncErrorCB = func(_ *natsgo.Conn, _ *natsgo.Subscription, err error) {
+		b.onLapse("the NATS client reported an error", err)
+	}
 	o.ClosedCB = b.onClosed
 	b.options = o
 	// Hold the lock, so that onClosed cannot replace the connection before it is stored.
@@ -200,7 +202,7 @@ func (b *Bus) Subscribe(context.Context) (bus.Subscription, error) {
 		delete(b.mu.queues, q)
 		b.mu.Unlock()
 		if err := sub.Unsubscribe(); err != nil {
-			b.log.Debug("unsubscribe", "err", err)
+			b.log.Debug("unsubscribing from NATS failed", "err", err)
 		}
 	})
 	b.mu.Lock()
@@ -221,7 +223,7 @@ func (b *Bus) subscribeLocked(q *bus.Queue) error {
 		return fmt.Errorf("subscribe to %s: %w", b.config.Subject, err)
 	}
 	if err := sub.SetPendingLimits(pendingMessagesMax, pendingBytesMax); err != nil {
-		return fmt.Errorf("limit subscription: %w", err)
+		return fmt.Errorf("set the limits of the subscription: %w", err)
 	}
 	b.mu.queues[q] = sub
 	return nil
@@ -230,7 +232,7 @@ func (b *Bus) subscribeLocked(q *bus.Queue) error {
 func (b *Bus) hear(q *bus.Queue, data []byte) {
 	batch, err := decodeBatch(data) // the library gives each message a buffer of its own
 	if err != nil {
-		b.log.Warn("not a batch", "subject", b.config.Subject, "bytes", len(data), "err", err)
+		b.log.Warn("decoding a change feed message failed; dropping the message", "subject", b.config.Subject, "bytes", len(data), "err", err)
 		q.Lapse()
 		return
 	}

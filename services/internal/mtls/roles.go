@@ -63,10 +63,10 @@ func Allowed(method string, roles []string) bool {
 func checkRole(ctx context.Context, method string) error {
 	cert := peerCertificate(ctx)
 	if cert == nil {
-		return status.Error(codes.Unauthenticated, "quartet: a certificate with a role is needed")
+		return status.Error(codes.Unauthenticated, "quartet: a client certificate with a role is required")
 	}
 	if !Allowed(method, cert.Subject.OrganizationalUnit) {
-		return status.Errorf(codes.PermissionDenied, "quartet: %s is not for the roles %q of %q", method, cert.Subject.OrganizationalUnit, cert.Subject.CommonName)
+		return status.Errorf(codes.PermissionDenied, "quartet: %s is not permitted for the roles %q of the certificate %q", method, cert.Subject.OrganizationalUnit, cert.Subject.CommonName)
 	}
 	return nil
 }

@@ -3,5 +3,5 @@ exec 2> >(tee daemons.log)
 ready
 eventually quartet health 127.0.0.1:2482
 {{configuration: -HUP}}
-reloaded() { test "$(grep -c 'log level taken.*DEBUG' daemons.log)" = 4; }
+reloaded() { test "$(grep -c 'reloaded the log level.*DEBUG' daemons.log)" = 4; }
 eventually reloaded
