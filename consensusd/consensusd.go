@@ -1,23 +1,59 @@
-// Package consensusd is the daemon that owns the order: the raft log, the term
-// and the membership. What it delivers is committed, in one order, for ever.
-// The promise is services/consensus; this package and those beneath keep it.
+// Package consensusd is the consensus daemon. It runs Raft for one member, and owns the Raft log, the term
+// and the membership. It orders payloads without reading them, and delivers the committed entries to the
+// stores. It implements the contract in services/consensus.
 //
-// # Path
+// # Packages
 //
-//	server.go    Propose, ReadIndex, Deliver, Observe, GetStatus
-//	members.go   who leads and who the members are, as an operator changes it
-//	internal/node        the loop around raft: propose, append, commit, read index
+//	server.go            the Consensus service: Propose, ReadIndex, Deliver, Observe, GetStatus
+//	server_members.go    the Members service: membership changes and leadership transfer
+//	tools.go             offline tools: ForceNewCluster, RepairLog, InspectLog
+//	seed.go              CreateLog: the first log of a cluster that continues from existing data
+//	internal/bootstrap   first start, join, and detection of a lost log
+//	internal/node        the Raft loop: elections, proposals, truncation, snapshots, membership changes
 //	internal/raftlog     the log on disk
-//	internal/transport   messages between members
-//	internal/deliver     committed entries to stores
-//	internal/membership  ids and the list of members
+//	internal/transport   Raft messages between members
+//	internal/deliver     delivery of committed entries to stores
+//	internal/membership  member IDs and the member list
 //
 // # Life cycle
 //
-//	New      opens the log, refuses one of another identity, starts nothing
-//	Run      transport ─▶ node ─▶ ... ctx ends ─▶ node hands leadership over and
-//	         stops ─▶ transport stops ─▶ the log is closed
-//	         a failed write ends Run with its error: the process must stop
+// New opens or creates the log, and starts no goroutines. Run starts the transport and the Raft loop. When
+// its context ends, a leader transfers its leadership, the loop and the transport stop, and the log is
+// closed. If a write to the log fails, Run returns the error and the process must exit.
+//
+// # Epochs
+//
+// Some operations can give an index to a different entry than before. Each of them starts a later epoch, so
+// that no daemon confuses old and new positions:
+//
+//   - A snapshot restore starts a new log in epoch 2.
+//   - ForceNewCluster turns one member into a single-member cluster after a permanent loss of quorum. All
+//     entries in its log count as committed, and the other members are removed.
+//   - RepairLog does the same for a corrupt or lost log. It uses the intact part of the log and the position
+//     of the local store, which may lack the last few seconds of writes.
+//
+// The last two record the fork, which is the last index that both epochs share. A store at or below the fork
+// continues. A store that has applied anything else is rejected and needs a state transfer.
+//
+// # Histories
+//
+// The epoch alone does not identify a sequence of entries. Two bootstraps with the same flags have the same
+// cluster ID, epoch and terms, and so do two restores. Each log therefore also has a random history ID. The
+// first leader proposes it as soon as it is elected, and ForceNewCluster and RepairLog replace it. The ID is
+// a field of the member rows, which release 0.1.0 preserves. A cluster of 0.1.0 gets its ID when an upgraded
+// member first becomes leader. A store saves the ID with the next command that it applies.
+//
+// If the epoch or the history ID of two daemons differs:
+//
+//   - Members reject each other's Raft streams, log an error once a minute, and keep running.
+//   - A member ignores a peer's claim that it was removed or has lost its log.
+//   - A store does not read the log of another member. Only its local member can move it to a later epoch.
+//   - Gateways and lessors ignore the member's status, and the member rejects their proposals.
+//   - A store rejects the streams of a gateway or lessor, which then ejects the store.
+//   - A gateway drops the batches of the change feed.
+//   - A store skips the other store in state transfers and hash comparisons.
+//
+// Daemons of release 0.1.0 do not compare history IDs.
 package consensusd
 
 import (

@@ -1,19 +1,20 @@
-// Package leased is the daemon that owns time: TTLs and expiry. A lease lives at
-// least as long as was acknowledged, and the daemon changes the world only by
-// proposing. The promise is services/lease; internal/lessor keeps it.
+// Package leased is the lease daemon. It serves keep-alives, expires leases and starts automatic
+// compactions. It implements the contract in services/lease.
 //
-// # Path
+// The daemon keeps nothing on disk, and changes the replicated state only by proposing commands. A new
+// primary lessor rebuilds the deadlines from the lease records of its local store.
 //
-//	server.go          KeepAlive, TimeToLive, List, GetStatus
-//	internal/lessor    the loop: feed, claim, renew, expire
-//	internal/expiry    the queue of what is due
+// # Packages
+//
+//	server.go             the Lessor service: KeepAlive, TimeToLive, List, GetStatus
+//	internal/lessor       the event loop: claims, renewals, checkpoints and expiry
+//	internal/expiry       the queue of deadlines
+//	internal/autocompact  etcd's automatic compaction
 //
 // # Life cycle
 //
-//	New   builds, starts nothing
-//	Run   directory ─▶ session and read indexes ─▶ lessor; when ctx ends they
-//	      stop in the reverse order. Nothing is kept on disk: whoever is primary
-//	      next gives every lease its time again.
+// New builds the daemon and starts nothing. Run starts the cluster directory, the session, the read index
+// client, the lessor and the compactor. When its context ends, it stops them in reverse order.
 package leased
 
 import (

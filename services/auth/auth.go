@@ -1,9 +1,10 @@
-// Package auth is who may do what: etcd's users, roles and permissions as one
-// immutable value, the rules over it, and how requests change it.
+// Package auth implements etcd's access control. A State is an immutable value that holds the users, roles
+// and permissions. The package checks permissions against a State, and derives a new State from an auth
+// request.
 //
-// The state machine holds the State and decides by it (stored/internal/apply); a
-// gateway has a copy, to find out who calls and to check what no store does. Both
-// use the same functions, so they cannot disagree on a rule.
+// The state machine (stored/internal/apply) holds the authoritative State and authorizes commands with it.
+// Each gateway keeps a copy, to authenticate callers and to authorize the requests that no store checks.
+// Both use the functions of this package, so they apply the same rules.
 package auth
 
 import (

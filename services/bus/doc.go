@@ -1,42 +1,43 @@
-// Package bus spreads the news of what stores applied, to any number of
-// receivers, and makes of that lossy news a sequence without loss.
+// Package bus distributes the change feed from the stores to the gateways. The change feed is the sequence
+// of applied batches: each batch holds the events of consecutive log entries. Gateways serve watches and
+// update their caches from it.
 //
-// The bus is an arrow, not a truth: delivery is at most once, and everything
-// that Quartet promises holds with the bus stopped. What makes that so is that
-// every batch says where it stands ({epoch, index, term}, the index and the
-// revision before it), that an idle publisher says so every HeartbeatEvery, and
-// that every store can be asked for what is missing.
+// The transport is unreliable. It may lose, repeat and reorder batches, and all of Quartet's guarantees
+// hold even while it is down. A Reader turns the received batches into a sequence without gaps. Three
+// properties make this possible:
+//
+//   - Every batch contains the log position at which it ends, and the index and revision before it.
+//   - An idle publisher sends its position every HeartbeatEvery, which reveals a lost final batch.
+//   - Every store can resend recent batches from memory (Store.Follow).
 //
 // # Stages
 //
-//  1. Publish: the store that the leader named says what each applied batch
-//     changed. There may be two such stores for a while.
-//  2. Hear: a Subscription queues what arrives, bounded in batches and bytes.
-//     What does not fit is dropped and ErrLapsed stands in its place.
-//  3. Read: a Reader takes a batch iff prev_index <= mine < at.index, leaves out
-//     the revisions that it has, and hands it to its Sink.
-//  4. Pull: a gap, a lapse, silence, or a bus that lags behind the stores makes
-//     the Reader follow a store as well, until bus and position meet again.
-//  5. Reset: where no store has the missing part in memory, or history was
-//     rewritten, the Sink is told to fetch the state instead.
+//  1. Publish. The store that the Raft leader has chosen publishes every batch that it applies. Two stores
+//     may publish at the same time while the choice changes.
+//  2. Receive. A Subscription queues incoming batches, up to a limit in batches and in bytes. If batches
+//     are dropped, the subscriber receives ErrLapsed in their place.
+//  3. Read. A Reader at index i accepts a batch if prev_index <= i < at.index. It removes the revisions
+//     that it has already delivered, and passes the batch to its Sink.
+//  4. Pull. After a gap, ErrLapsed or silence, or when the transport lags behind the stores, the Reader
+//     also reads directly from a store. It stops when the transport continues at its position again.
+//  5. Reset. If no store has the missing batches in memory, or if the history has been replaced, the Reader
+//     resets the Sink. The Sink must then read the state from a store.
 //
 // # Invariants
 //
-//  1. What a Sink accepts is contiguous: each batch begins where the one before
-//     ended, or a Reset lies between them.
-//  2. A Sink sees no revision twice, and none of another cluster.
-//  3. Within an epoch a Sink's position never goes back, unless the store's
-//     history contradicts it.
-//  4. A publisher never waits for a receiver.
+//  1. A Sink receives a contiguous sequence. Each batch starts where the previous batch ended, unless there
+//     was a Reset between them.
+//  2. A Sink never receives a revision twice, and never receives a batch of another cluster.
+//  3. Within one epoch, the position of a Sink never decreases, unless a store's history contradicts it.
+//  4. A publisher never waits for a subscriber.
 //
 // # Memory
 //
-// The keys and values of a batch can be parts of one buffer. A receiver copies what it keeps for
+// The keys and values of a batch may share one buffer. A subscriber must copy any part that it keeps for
 // longer than the rest of the batch.
 //
 // # Implementations
 //
-// memory joins daemons of one process, nats joins processes, follow needs no
-// bus at all: it listens at one store. bustest.Run is the suite that all three
-// pass.
+// Package memory connects the daemons of one process, and package nats connects processes. Package follow
+// needs no broker, because it reads from one store. All three pass bustest.Run.
 package bus

@@ -1,6 +1,5 @@
-// Package certs makes certificates for development and tests: an authority, and
-// what it signs. The authority's key lies beside its certificate, so nothing made
-// here is for a cluster that others can reach.
+// Package certs creates a CA and certificates signed by it, for development and tests. The CA's private key
+// is stored unencrypted beside its certificate, so these certificates are not suitable for production.
 package certs
 
 import (

@@ -1,8 +1,8 @@
-// Package clock is monotonic time as a dependency, so that whoever is driven
-// by time can be driven by a test instead.
+// Package clock provides monotonic time as an interface, so that tests can control time. It also provides
+// helpers for waiting, such as Backoff for the pauses between retries.
 //
-// Now is a duration since an origin of the Clock's own: it never jumps with the
-// wall clock, and two Clocks' values do not compare.
+// Now returns the time since an origin that is specific to each Clock. The value never jumps with the wall
+// clock, and values of different Clocks are not comparable.
 package clock
 
 import (

@@ -1,40 +1,34 @@
-// Package cluster is the directory of one cluster: who its members are, where
-// their daemons answer, and who leads.
+// Package cluster tracks a cluster from outside consensusd: its members, the addresses of their daemons, the
+// leader, and the health of the stores.
 //
-// Whoever is outside consensusd (gatewayd, leased, a session) needs the same
-// three answers: which member leads, at which term, and how its daemons are
-// reached. A Directory gives them without asking anybody at the time of the
-// question. It is their one balancer: sessions, read indexes, reads and
-// keep-alives all choose their peer by it.
+// A Directory keeps this information current in the background, so reading it needs no network call. It is
+// the only load balancer of gatewayd and leased. Sessions, read index requests, reads and keep-alives all
+// choose their destination from it.
 //
 // # Stages
 //
-//  1. Observe: one stream to each member's consensusd, the configured seeds
-//     first, then every member that a Status names. A broken stream is opened
-//     again with a growing pause.
-//  2. Merge: the statuses of all members become one View. The Directory follows
-//     one history (history.go), in which the highest term wins, and refuses a status
-//     of any other. When no member of that history is reachable and a later epoch
-//     has a leader, the Directory switches to it. If the history that replaces the
-//     followed one is not a later epoch, Run ends.
-//  3. Check: one stream of heartbeats from each member's store. One that is silent or
-//     stays behind the others is ejected until it keeps up again (stores.go).
-//  4. Publish: the View replaces the one before, and the channel of Changed
-//     closes.
+//  1. Observe. The Directory opens one status stream to each consensusd: first to the configured seeds, and
+//     then to every member that a status lists. It reopens a broken stream with backoff.
+//  2. Merge. The statuses are combined into one View, in which the highest term wins. The Directory follows
+//     one history (history.go) and ignores statuses of other histories. If no member of that history is
+//     reachable and a later epoch has a leader, the Directory switches to that epoch. If the history is
+//     replaced by one that is not a later epoch, Run returns ErrReplaced.
+//  3. Check. The Directory receives heartbeats from each member's store. It ejects a store that is silent
+//     or stays behind the others, until that store has caught up (stores.go).
+//  4. Publish. The new View replaces the previous View, and the channel that Changed returned is closed.
 //
 // # Invariants
 //
-//  1. A View never changes after it was published.
-//  2. {Epoch, Term} of successive Views never goes down.
-//  3. A term is led by the one that its members name; the word of the leader's
-//     own consensusd, while it is reachable, is the last word for its term. So
-//     a leader that is paused or cut off is dropped as soon as any member is
-//     seen at a higher term.
-//  4. The members are those of the most advanced status, never a mixture.
-//  5. At least one voter's store is not ejected.
+//  1. A published View is immutable.
+//  2. The pair of epoch and term never decreases from one View to the next.
+//  3. The leader of a term is the member that the statuses of that term name. While the leader is
+//     reachable, its own status takes precedence for its term. A paused or partitioned leader is dropped as
+//     soon as any member reports a higher term.
+//  4. The member list comes from the most advanced status. Lists of different statuses are never mixed.
+//  5. The store of at least one voter is not ejected.
 //
 // # Goroutines
 //
-// Run owns all state but the published View; each observer has one goroutine
-// that hands statuses to Run by channel.
+// Run owns all state except the published View. Each stream has one goroutine, which passes its messages to
+// Run through a channel.
 package cluster

@@ -1,115 +1,120 @@
-// Package consensus is the promise of the Consensus service, which consensusd
-// keeps: what it delivers is committed, in one order, for ever. Whoever serves
-// consensuspb.ConsensusServer keeps what is written here, and
-// consensustest.Run checks that it does. The package also holds what clients of
-// the service share (ReadIndexer).
+// Package consensus defines the contract of the Consensus and Members services, which consensusd
+// implements. It also provides ReadIndexer, a client that batches read index requests.
 //
-// An error below is one of package errs; errors.Is finds it. Any call may also
-// end with ErrStopped (the member is shutting down), with Unavailable (it
-// cannot be reached, or vanished) or with the end of the caller's context.
+// The service is a replicated Raft log without a state machine. Gateways and lessors propose opaque
+// payloads, and stores receive the committed entries and apply them. The main guarantee is that every
+// delivered entry is committed, that all members deliver the same entries in the same order, and that a
+// delivered entry never changes. consensustest.Run checks an implementation against this contract.
+//
+// The errors named below are in package errs and work with errors.Is. Any call may also fail with
+// ErrStopped (the member is shutting down), with the code Unavailable (the member is unreachable), or
+// because the caller's context ended.
 //
 // # Positions
 //
-// The log is a sequence of entries at indexes 1, 2, 3, … of one epoch. An entry
-// has an index, the term in which it was proposed, and a payload, which is
-// empty for entries that the cluster made for itself. Entries that have been
-// delivered, anywhere, never change. Terms never fall from one entry to the
-// next.
+// The log is a sequence of entries with the indexes 1, 2, 3 and so on. An entry has an index, the term in
+// which it was proposed, and a payload. The payload is empty in entries that consensusd creates itself,
+// such as membership changes. Terms never decrease along the log.
+//
+// A position (logid.ID) consists of an epoch, an index and a term. The epoch changes only when an operator
+// restores a snapshot, forces a new cluster or repairs a log, because these operations can reuse indexes.
+// Positions are comparable only within one history (logid.History): an epoch and a random history ID.
 //
 // # Propose
 //
-// A stream is bound to one term that the member leads. The member answers once,
-// with that term, and then takes requests.
+// A Propose stream is bound to one term in which the member is the leader. The member sends a single
+// response, which contains that term, and then accepts requests. Followers do not forward proposals.
 //
-//  1. Not leading, or leading without an entry of the own term delivered yet: the
-//     stream ends with ErrNotLeader before any answer. Ask Observe who leads.
-//  2. Taken: each payload becomes one entry, in the order sent, all in the stream's
-//     term. There is no acknowledgement: that an entry is committed is seen where
-//     it is delivered.
-//  3. Refused: the stream ends, with ErrTooManyRequests (too much is uncommitted,
-//     or a log is at its cap because no quorum of stores has synced for long), with
-//     ErrPayloadTooLarge, or with ErrNotLeader (also when the request says that it
-//     builds on another epoch). Of the refused request and of everything sent after
-//     it nothing is taken. So the entries of one stream are a prefix of what was
-//     sent, in requests that are taken whole but for the case below.
-//  4. The term ends: the stream ends with ErrNotLeader. What was taken may be
-//     committed, or lost, by the entry: a prefix survives. It cannot be told which
-//     one until an entry of a later term is delivered.
+//  1. If the member is not the leader, or has not yet delivered an entry of its current term, the stream
+//     fails with ErrNotLeader before any response. Observe reports the leader.
+//  2. Each accepted payload becomes one entry in the stream's term, in the order in which the payloads were
+//     sent. There is no acknowledgement. The caller learns from a store that an entry was committed.
+//  3. A rejected request ends the stream. The error is ErrTooManyRequests if too much data is uncommitted
+//     or a member's log has reached its maximum size. It is ErrPayloadTooLarge for an oversized payload,
+//     and ErrNotLeader if the request names another epoch. The member accepts nothing of the rejected
+//     request or of any later request on that stream.
+//  4. When the leadership ends, the stream fails with ErrNotLeader. A prefix of the accepted payloads is
+//     committed and the rest is lost. This prefix may end inside a request. Its length is unknown until an
+//     entry of a later term is delivered.
 //
-// Whoever must not lose or repeat a payload numbers it and, on every new
-// stream, begins again with the first one not seen delivered.
+// The committed entries of one stream are therefore always a prefix of the payloads sent on it. A caller
+// that must neither lose nor repeat a payload numbers its payloads, and starts each new stream with the
+// first payload that it has not seen delivered. Package session implements this.
 //
 // # ReadIndex
 //
-//  1. A position: every entry that was delivered anywhere before the call is at or
-//     below its index. Whoever has applied it may serve a linearizable read that
-//     was asked before the call. The term is the leader's and also the position's.
-//  2. ErrNotLeader: the member does not lead, or stopped leading while it asked its
-//     peers. There is no position without a quorum.
-//  3. ErrTooManyRequests: more callers wait than the member holds.
+// ReadIndex returns a position at or above every entry that any member had delivered before the call. A
+// store that has applied this position can serve a linearizable read that arrived before the call. The
+// term of the position is the leader's term. The call fails with:
 //
-// A leader that cannot reach a quorum answers nothing until it notices, within
-// an election timeout, that it does not lead; callers bound their wait.
+//   - ErrNotLeader if the member is not the leader, or loses its leadership before a quorum confirms it.
+//   - ErrTooManyRequests if too many requests are waiting.
+//
+// A leader that cannot reach a quorum does not respond until it steps down, which takes about one election
+// timeout. Callers should set a deadline.
 //
 // # Deliver
 //
-// The first message names the store and the position up to which it has
-// applied; then committed entries come, every index once and in order, starting
-// after that position.
+// A store calls Deliver to read the log. Its first message contains its name, the position that it has
+// applied, and whether it is the member's local store. The member then sends every committed entry after
+// that position, once and in order.
 //
-//  1. A first response comes at once, with or without entries, and says the
-//     cluster, the history, the term and whether the store is to publish. Later ones
-//     bring entries as soon as they are committed and on this member's disk, or a
-//     change of term or of the publishing.
-//  2. ErrLogMismatch: the position is not in this log's history (another cluster,
-//     another epoch, another history ID, another term at that index). The store
-//     replaces its data only if its own member's log has the same history or a later epoch.
-//  3. ErrLogTruncated: entries after the position are gone; also for an empty store
-//     (index 0) beside a log that does not begin at 1. The store must fill itself
-//     from another store. It may also come later on a stream.
-//  4. ErrNotReady: the position is beyond what this member knows to be committed,
-//     and stayed so for a few seconds. A store that is ahead of the log must not
-//     serve; it asks again, here or at another member.
-//  5. InvalidArgument: the first message lacks the start or the store's name.
-//  6. ErrTooManyRequests: too many stores.
-//  7. ErrLogLost, to the member's own store: it has followed another log of this
-//     member than the one that is there. The member ends; the store keeps what it has.
+// The first response is sent immediately, with or without entries. It contains the cluster ID, the history,
+// the term, and whether this store must publish the change feed (see package bus). Later responses carry
+// entries as soon as they are committed and on this member's disk. A response is also sent when the term
+// or the publisher changes. The call fails with:
 //
-// A store that does not receive holds up nobody but itself: entries wait in the
-// log. What the member's own store (Start says own) has not synced stays there, up to
-// the log's cap; a store reports its progress on the same stream, as often as it
-// likes, and never more than it would find again after a power cut.
+//   - ErrLogMismatch if the position is not part of this log: the cluster, the epoch, the history ID or
+//     the term at that index differs. The store replaces its data only if the log of its local member has
+//     the same history or a later epoch.
+//   - ErrLogTruncated if the entries after the position have been truncated. This includes an empty store
+//     if the log does not start at index 1. The store needs a state transfer from another store. The error
+//     can also end a running stream.
+//   - ErrNotReady if the position stays above this member's commit index for a few seconds. A store that is
+//     ahead of the log must not serve. It retries at this member or at another member.
+//   - InvalidArgument if the first message lacks the position or the name.
+//   - ErrTooManyRequests if the member has too many stores.
+//   - ErrLogLost, only for the local store, if the store's data came from an earlier log of this member.
+//     The member exits, and the store keeps its data.
 //
-// A member that joins, or was away for long, cannot go on before its own store has
-// what its log lacks. Then the log begins later than the store's position, which is
-// case 3. Filled, the store calls again, with a position that the log may not have yet;
-// its first progress, that this position is synced, is what the member waits for.
+// A slow store does not delay other stores, because its entries wait in the log. A store reports on the
+// same stream, as often as it likes, which index it has applied and which index it has synced. It must not
+// report an index as synced unless that index would survive a power failure. The member keeps the entries
+// that its local store has not synced, until the log approaches its maximum size.
 //
-// Publish is said to the stores of one member, which the leader chooses: its own
-// if a store is attached to it, else the one whose store is furthest. While a
-// choice changes there may be two, or none for about a heartbeat.
+// A new member, or a member that was down for long, receives a Raft snapshot. The snapshot contains no
+// keys, so the member cannot continue until its local store has the state. The member ends the store's
+// stream with ErrLogTruncated. After the state transfer, the store calls Deliver with its new position,
+// which the log may not contain yet, and reports that position as synced. The member then installs the
+// snapshot.
+//
+// The leader chooses the member whose stores publish the change feed. It chooses itself if a store is
+// attached to it, and otherwise the member with the most advanced store. While the choice changes, there
+// may be two publishers, or none, for about one heartbeat interval.
 //
 // # Members
 //
-// The Members service is the leader's alone; others answer ErrNotLeader, and so
-// does a leader that goes while it is asked. Then the change may have been made:
-// whoever asks again says so, and is not refused for it. Otherwise the errors are
-// etcd's, and change nothing.
+// Only the leader serves the Members service. Other members return ErrNotLeader, and so does a leader that
+// loses its leadership during the call. In the second case the change may have been committed. The caller
+// marks its retry as a retry, and the new leader does not reject it merely because the change is already
+// in effect. All other errors are etcd's and mean that nothing has changed.
 //
-// A member is added before it is started. One that is added as a voter is a pending
-// voter, which no quorum needs, until its log and its store have what the others
-// have; then it becomes a voter by itself. The id of a removed member is never a
-// member's again, and its consensusd ends with ErrMemberRemoved, also when it is
-// started again. One that returns without its log ends with ErrLogLost.
-// Both require evidence from the member's own history (logid.History). Members of
-// different histories refuse each other and keep running.
+// As in etcd, a member is added before it is started. Unlike in etcd, a member that is added as a voter
+// starts as a pending voter, which does not count towards the quorum. The leader promotes it automatically
+// once its log and its store have caught up.
+//
+// The ID of a removed member is never reused. Its consensusd exits with ErrMemberRemoved, also after every
+// restart. A member that returns without its log exits with ErrLogLost. Both exits require evidence from a
+// peer of the same history. Members of different histories reject each other and keep running.
 //
 // # Observe and GetStatus
 //
-// Observe sends the member's view at once, and again after each change of role,
-// term, leader, members or publisher; changes in quick succession may be shown
-// as one. GetStatus answers with the same view. Positions (first, last, commit,
-// applied, synced) are those of the moment of sending. A member is called leader
-// (by itself and by others) only after an entry of its own term was delivered
-// by the member that says so; until then leader is 0.
+// Observe sends the member's status immediately, and again after each change of role, term, leader,
+// membership or publisher. Changes in quick succession may be combined into one message. While nothing
+// changes, the stream carries an empty Status every cluster.AliveEvery as a sign of life. GetStatus returns
+// the status once. The indexes in a status (first, last, commit, applied, synced) are current when the
+// status is sent.
+//
+// A member reports a leader only after it has delivered an entry of that leader's term. Until then it
+// reports the leader ID 0.
 package consensus

@@ -1,8 +1,8 @@
-// Package datadir keeps a server from bootstrapping in a directory that holds other data.
+// Package datadir prevents a server from bootstrapping in a directory that holds other data.
 //
-// A server that took such a directory for a new one would serve an empty keyspace with auth
-// disabled, and would look healthy. Each server describes its files in a Layout and calls Check
-// before it creates anything.
+// A server that treated such a directory as new would serve an empty keyspace with auth disabled, and
+// would look healthy. Each server describes its files in a Layout and calls Check before it creates
+// anything.
 package datadir
 
 import (

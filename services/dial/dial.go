@@ -1,5 +1,5 @@
-// Package dial is how daemons reach each other: by address, without knowing
-// whether the other end is in this process or across a network.
+// Package dial connects daemons to each other by address. A daemon uses a Dialer and does not know whether
+// the other daemon runs in the same process (package inproc) or across a network (GRPC).
 package dial
 
 import (

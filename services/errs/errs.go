@@ -1,8 +1,9 @@
-// Package errs holds the errors that services promise each other, and the
-// table from etcd's error texts to the status that etcd answers with.
+// Package errs defines the errors in the contracts between the daemons. It also maps etcd's error texts to
+// the gRPC statuses that etcd returns for them.
 //
-// Every error here is a gRPC status, so that errors.Is finds it on both sides
-// of a connection and of an in-process call alike.
+// Every error is a gRPC status, so errors.Is recognizes it on both sides of a network connection or an
+// in-process call. The comparison includes the text. Changing a text would therefore break rolling
+// upgrades.
 package errs
 
 import (

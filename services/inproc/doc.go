@@ -1,29 +1,25 @@
-// Package inproc is gRPC without a wire: the same generated clients and
-// servers, joined by calls and channels inside one process.
+// Package inproc connects generated gRPC clients and servers within one process, using function calls and
+// channels instead of a network.
 //
-// A daemon registers its services on a Server exactly as it would on a
-// *grpc.Server, and its peers reach it through a Fabric, which is a
-// dial.Dialer. So no daemon can tell whether the other end is a process of its
-// own, and nothing is written twice for the two cases.
+// A daemon registers its services on a Server in the same way as on a *grpc.Server. Other daemons reach it
+// through a Fabric, which implements dial.Dialer. The same daemon code therefore runs in one process and
+// in separate processes.
 //
-// # What differs from a wire
+// # Differences from gRPC over a network
 //
-//  1. Messages are not copied: the receiver gets a message struct of its own
-//     whose fields share the sender's memory. So a message is immutable from
-//     the moment that it is sent, on both sides.
-//  2. There is no window in bytes. Each direction of a stream holds at most
-//     streamDepth messages; SendMsg blocks beyond that until the other end
-//     receives, the stream ends or its context does.
+//  1. Messages are not serialized. The receiver gets a shallow copy, whose fields share memory with the
+//     sender's message. Neither side may modify a message after it has been sent.
+//  2. Flow control counts messages instead of bytes. Each direction of a stream buffers at most streamDepth
+//     messages. SendMsg then blocks until the other side receives, the stream ends or its context ends.
 //
-// # What does not differ
+// # Behavior that is the same
 //
-//  1. Every error is a status; a context's end is Canceled or DeadlineExceeded.
-//  2. What a handler sent before it returned is received before its error.
+//  1. Every error is a gRPC status. An ended context is reported as Canceled or DeadlineExceeded.
+//  2. The client receives all messages that a handler sent before it receives the handler's error.
 //  3. After the handler has returned, SendMsg returns io.EOF.
 //  4. Outgoing metadata arrives as incoming metadata.
-//  5. A stopped Server answers Unavailable and ends its streams with it; an
-//     address can be served again by a new Server, and clients that dialled
-//     before reach the new one.
-//  6. Each handler runs on a goroutine of its own, which the Server owns, so a
-//     call ends with its context even if the handler does not.
+//  5. A stopped Server fails new calls and open streams with Unavailable. A new Server can take over the
+//     address, and existing clients then reach the new Server.
+//  6. Each handler runs on a separate goroutine, which the Server owns. A call therefore returns when its
+//     context ends, even if the handler does not.
 package inproc

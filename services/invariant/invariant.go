@@ -1,6 +1,6 @@
-// Package invariant holds assertions that are too dear for production. They
-// run when built with the tag "invariants", which tests and CI set; programmer
-// errors that are cheap to see panic without this package.
+// Package invariant provides assertions that are too expensive for production. They run only with the build
+// tag "invariants", which CI sets. Code that can detect a programming error cheaply panics directly and
+// does not use this package.
 package invariant
 
 import "fmt"

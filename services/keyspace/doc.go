@@ -1,39 +1,36 @@
-// Package keyspace holds the current generation of all keys in memory, within
-// a budget: what every put asks (previous version, create revision, lease) by
-// hash, ranges and counts by an ordered copy.
+// Package keyspace caches the current version of every key in memory, within a budget. A hash table serves
+// lookups of single keys, such as the previous version, create revision and lease that every put needs. An
+// ordered index serves ranges and counts.
 //
-// It never is the truth. An engine (or another store) has all of it and all of
-// history; every answer here is either the same or "not known". So nothing
-// waits for it to be filled, and giving it up costs time only.
+// A Keyspace is never the source of truth. The backing source (the storage of a store, or a store for a
+// gateway) has all keys and their history. Each query returns either the same result as that source or
+// "not known". Callers therefore never wait for the cache, and dropping it only costs time.
 //
-// Stages:
+// # States
 //
-//  1. Filling. Started empty beside an engine that is not, it is filled in key
-//     order in the background while writes go on. Ranges below the cursor are
-//     known already; deleted keys are remembered so that the fill does not
-//     bring them back. Counts are known at once if an earlier process left its
-//     Blocks.
-//  2. Complete. Every point, range and count is known.
-//  3. Partial, for good, once the budget is spent: the ordered copy is gone.
-//     Points stay while there is room, those not yet in the engine always. Of
-//     the order an index of blocks is left, a first key and a count for some
-//     hundred keys, so that counting a range costs a walk over its two ends.
+//  1. Warming up (fill.go). The cache starts empty and is loaded in key order in the background, while
+//     writes continue. Ranges below the cursor are already known. Deleted keys are remembered, so that the
+//     warm-up does not bring them back. Counts are known immediately if an earlier process saved its Blocks.
+//  2. Complete. Every key, range and count is known.
+//  3. Partial. When the budget is exhausted, the ordered index is dropped permanently. Single keys stay
+//     cached while there is room, and keys that the source does not have yet always stay. A sparse index
+//     remains, with the first key and the size of each block of a few hundred keys. Counting a range then
+//     only requires a scan of the blocks at its two ends.
 //
-// Invariants:
+// # Invariants
 //
-//  1. A known answer equals the engine's at the revision that comes with it.
-//  2. Readers see a command's writes all or not at all.
-//  3. An item that changed after the revision that a reader reads at is handed
-//     to it as such, deleted ones too, or the whole range is "not known".
-//  4. Bytes() stays within the budget but for what is not in the engine yet.
-//  5. No reader holds the lock for longer than one look-up or ChunkMax items.
+//  1. A known result equals the source's result at the revision that is returned with it.
+//  2. Readers see either all writes of a command or none.
+//  3. If a key was changed or deleted after the revision that a reader asks for, the reader is told so for
+//     that key, or the whole range is "not known".
+//  4. Bytes stays within the budget, except for keys that the source does not have yet.
+//  5. A reader holds the lock for at most one lookup or ChunkMax items.
 //
-// The one writer (the apply loop) owns changes, one goroutine fills, any number
-// read. There are no goroutines of its own.
+// # Goroutines and memory
 //
-// A key costs 108 B beside its own bytes and its value's; 80 of them are kept for
-// another key when it has gone, outside Bytes(). Processor time at 1,000,000
-// keys, by the benchmarks: overwrite with the look-up before it 0.7 µs and no
-// allocation, look-up 0.6 µs, create and delete 4 µs together, count of any
-// range 2 µs, ChunkMax items of a range 15 µs, a garbage collection 0.25 s.
+// One writer applies changes, one goroutine warms the cache up, and any number of goroutines read. The
+// package starts no goroutines.
+//
+// Cost returns the share of the budget that a key takes. The fixed-size entry of a deleted key is kept for
+// reuse and is not counted in Bytes. The benchmarks in bench_test.go measure the cost of each operation.
 package keyspace

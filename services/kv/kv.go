@@ -1,13 +1,12 @@
-// Package kv turns key-values into bytes and back. A row of a key holds an
-// encoded mvccpb.KeyValue, which is also what events and answers carry, so that
-// a key-value is encoded once, when its put is applied.
+// Package kv encodes and decodes key-values, and evaluates etcd's range requests.
 //
-// In memory a key-value is a keyspace.Item. Equal items have equal bytes: zero
-// fields are left out and fields stand in the order of their numbers, as the
-// protobuf library writes them.
+// A key's row holds an encoded mvccpb.KeyValue. Events and responses carry the same bytes, so a key-value
+// is encoded only once, when its put is applied. In memory a key-value is a keyspace.Item. Equal items have
+// equal encodings: zero fields are omitted and the other fields are in field number order, as the protobuf
+// library writes them.
 //
-// Range evaluates etcd's range request over any Source of key-values, so that stores and
-// the gateways' caches answer alike.
+// Range evaluates a range request over any Source of key-values. Stores and the gateways' caches both use
+// it, so they return the same responses.
 package kv
 
 import (

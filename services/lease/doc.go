@@ -1,62 +1,66 @@
-// Package lease is the promise of the Lessor service, which leased keeps: a
-// lease lives at least as long as was acknowledged. Whoever serves
-// leasepb.LessorServer keeps what is written here, and leasetest.Run checks
-// that it does.
+// Package lease defines the contract of the Lessor service, which leased implements.
 //
-// An error below is one of package errs; errors.Is finds it. Any call may also
-// end with ErrStopped (the lessor is shutting down), with Unavailable (it
-// cannot be reached, or vanished) or with the end of the caller's context.
+// The service handles keep-alives and expires leases. Its main guarantee is that a lease does not expire
+// before the TTL that was last acknowledged for it has elapsed. leasetest.Run checks an implementation
+// against this contract.
+//
+// The errors named below are in package errs and work with errors.Is. Any call may also fail with
+// ErrStopped (the lessor is shutting down), with the code Unavailable (the lessor is unreachable), or
+// because the caller's context ended.
 //
 // # Leases
 //
-// A lease is a record in the replicated state: an id, the seconds that it was
-// granted, and the index of the entry that granted it, which tells one life of
-// an id from the next. Grant and revoke are commands (LEASE_GRANT,
-// LEASE_REVOKE), proposed by whoever wants them; this service is about time
-// only. While a lease exists, it and its keys do so until a command removes
-// it; the lessor removes it by LEASE_EXPIRE when its time has passed.
+// A lease is a record in the replicated state. The record holds the lease ID, the granted TTL in seconds,
+// and the index of the log entry that granted the lease. The index distinguishes two leases that use the
+// same ID one after the other.
 //
-// # Primary
+// Gateways grant and revoke leases by proposing LEASE_GRANT and LEASE_REVOKE, without calling this
+// service. Stores never look at a clock: a lease and its keys exist until a command removes them. The
+// lessor tracks the deadlines in memory, and proposes LEASE_EXPIRE when a deadline has passed.
 //
-// One lessor per cluster is primary: the one whose LESSOR_CLAIM is the current
-// claim in the state. Its claim's index is the fence that its expiries and
-// checkpoints carry; those of an older claim are refused by every store. So
-// there may be two that believe to be primary, for a moment, and only one of
-// them can change anything.
+// # The primary lessor
 //
-//  1. A lessor that is not primary answers KeepAlive, TimeToLive and List with
-//     ErrNotPrimary. Ask another; likeliest is the one beside the raft leader.
-//     While nobody is primary, somebody is about to be.
-//  2. On becoming primary, a lessor gives every lease its full time again and a
-//     grace on top, or what is left by its checkpoint and the time since.
+// Every member runs a lessor, and one lessor is the primary. In etcd the primary is always the Raft leader.
+// Here a lessor becomes primary by committing a claim, which is a LESSOR_CLAIM command. Usually the lessor
+// of the leader's member holds the claim.
+//
+// The log index of the claim is a fencing token. Every expiry and checkpoint command carries the token, and
+// every store rejects a command with an outdated token. Two lessors may briefly both believe that they are
+// primary, but only one of them can change the state.
+//
+//  1. A lessor that is not primary fails KeepAlive, TimeToLive and List with ErrNotPrimary. The caller
+//     tries another lessor, starting at the leader's member. If there is no primary, a lessor claims the
+//     role shortly.
+//  2. A new primary does not know the deadlines of its predecessor. It gives each lease its full TTL plus a
+//     grace period. If the lease has a checkpoint (a remaining TTL that was written to the log), the lease
+//     gets that remaining TTL instead, less the time that is known to have passed since the checkpoint.
 //
 // # KeepAlive
 //
-// Each message of a stream renews the leases it names and is answered by one
-// message, in the order sent.
+// Each message on the stream renews a batch of leases. The lessor sends one response for each message, in
+// order, with one TTL for each lease.
 //
-//  1. A TTL above 0: the lease existed when the message arrived or later, and it
-//     will not expire for that many seconds from when the answer was given.
-//  2. TTL 0: the lease did not exist, or its expiry was under way. It is not
-//     known to have been removed, and no keep-alive has prolonged it.
-//  3. ErrNotPrimary ends the stream: nobody knows whether what was not answered
-//     has prolonged anything. Send it again, to the primary.
-//  4. InvalidArgument: too many leases in one message. ErrTooManyRequests: too
-//     many messages wait.
+//  1. A TTL above 0 means that the lease existed when the message arrived, or later. The lease will not
+//     expire for that many seconds from the time of the response.
+//  2. A TTL of 0 means that the lease did not exist or that its expiry was in flight. The lease was not
+//     renewed, but its removal may not be committed yet.
+//  3. ErrNotPrimary ends the stream. Messages without a response may or may not have renewed their leases.
+//     The caller sends them again to the new primary.
+//  4. InvalidArgument means that a message has too many leases. ErrTooManyRequests means that too many
+//     messages are waiting.
 //
-// An answer is based on a linearizable read: a lease that was revoked before
-// the message was sent is never renewed, on whichever lessor. Without a leader
-// a message waits, and its leases do not expire for some seconds meanwhile.
+// Each response is based on a linearizable read, so no lessor renews a lease that was revoked before the
+// message was sent. While the cluster has no leader, a message waits, and its leases are protected from
+// expiry for a few seconds.
 //
 // # TimeToLive and List
 //
-// Both are linearizable as KeepAlive is, and prolong nothing. Remaining time is
-// in milliseconds, 0 or more while the lease exists (also when its expiry is
-// under way), never above what was granted, and -1 when the lease does not
-// exist. List is sorted by what remains, then by id.
+// Both calls are linearizable and renew nothing. The remaining time is in milliseconds and never exceeds
+// the granted TTL. It is 0 or more while the lease exists, even if its expiry is in flight, and -1 if the
+// lease does not exist. List sorts by remaining time and then by ID.
 //
 // # GetStatus
 //
-// Never fails on a lessor that runs: whether it is primary, and the claim and
-// claimant that it last saw in the state.
+// GetStatus succeeds on every running lessor. It reports whether the lessor is primary, and the newest
+// claim and claimant that the lessor has seen in the replicated state.
 package lease

@@ -1,6 +1,12 @@
-// Package lint is Quartet's house rules as a test: what a compiler does not
-// see and a reviewer should not have to. The rules are few, each has its
-// reason beside it, and none is about taste.
+// Package lint checks the repository's structural rules, which the compiler does not enforce. A test runs
+// Check on the whole repository. The rules are:
+//
+//   - Imports between modules follow the order proto, services, daemons, deploy. No daemon imports another.
+//   - Every package has a package comment. Core packages need a detailed one.
+//   - No file is longer than fileLinesMax lines, unless it is generated.
+//   - No file or folder has a generic name such as "util".
+//   - There are no init functions.
+//   - Every to-do comment names an owner.
 package lint
 
 import (
@@ -141,8 +147,7 @@ func (t *tree) file(path string) error {
 	return nil
 }
 
-// imports holds the edges between modules, and test-only packages out of
-// daemons.
+// imports reports each import of another Quartet module that edges does not allow.
 func (t *tree) imports(path string, f *ast.File) {
 	module, _, _ := strings.Cut(t.rel(path), "/")
 	allowed, ok := edges[module]

@@ -1,6 +1,8 @@
-// Package logid names positions of the log. Everything that travels along the
-// circle says where it stands as an ID; two IDs are the same position only if
-// all three parts agree and they belong to the same History.
+// Package logid identifies positions in the Raft log.
+//
+// An ID consists of an epoch, an index and a term. Messages between the daemons carry an ID, so that the
+// receiver can detect gaps and diverged logs. Two IDs denote the same position only if all three parts are
+// equal and both IDs belong to the same History.
 package logid
 
 import (

@@ -1,11 +1,10 @@
-// Package pace keeps batches large while there are many callers.
+// Package pace computes a batching delay that keeps batches large while there are many concurrent callers.
 //
-// A batch is what gathered while the one before it was under way. That costs a few callers
-// nothing. Hundreds of them, though, come back one by one from a large batch, and the first few
-// begin the next: a trickle of small batches, each of which wakes every member. So while
-// batches have lately been large, a small one is held back until most callers have
-// returned. (PostgreSQL's group commit does the same with commit_delay and
-// commit_siblings.)
+// Normally a batch consists of the requests that arrived while the previous batch was in flight, which adds
+// no delay. With hundreds of callers this is not enough. The callers of a large batch return one by one,
+// and the first few start the next batch. The result is a series of small batches, each of which wakes
+// every member. So while recent batches were large, a small batch is delayed until most callers have
+// returned. PostgreSQL's group commit does the same with commit_delay and commit_siblings.
 package pace
 
 import (

@@ -1,7 +1,8 @@
-// Package planted holds faults that were put into the code on purpose, so that
-// the checkers of deploy/test/robustness can be shown to find them. They are compiled
-// in by the tag "planted" alone, and then the environment variable
-// QUARTET_PLANTED chooses one.
+// Package planted switches on seeded bugs for mutation tests. The tests show that the checkers in
+// deploy/test/robustness detect these bugs.
+//
+// The bugs are compiled in only with the build tag "planted". The environment variable QUARTET_PLANTED then
+// selects one of them.
 package planted
 
 // Fault names something that must never happen.

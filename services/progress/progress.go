@@ -1,5 +1,5 @@
-// Package progress is how work that lasts says how far it is, without knowing who
-// shows it.
+// Package progress lets a long-running operation report its progress without depending on how the progress
+// is displayed.
 package progress
 
 // Func hears that a step has done so much of its total, in any unit; a total of 0 is

@@ -1,14 +1,14 @@
-// Package settings fills the flags of a command from where operators write them:
+// Package settings sets the flags of a command from the environment and from a configuration file. The
+// sources are, in order of precedence:
 //
 //	command line   --data-dir=/data
 //	environment    QUARTET_STORED_DATA_DIR=/data
 //	file           --config-file=quartet.yaml
-//	default        what --help says
+//	default        the value that --help shows
 //
-// The first that names a flag wins. A file in YAML holds flags by their names, a
-// list where a flag may be given several times. What stands under the name of a
-// command is for that command alone and goes before what stands at the top, so
-// one file can serve a whole cluster:
+// The file is YAML and uses the flag names as keys. A repeatable flag takes a list. A section with the name
+// of a command applies only to that command, and overrides the top-level keys. One file can therefore
+// configure a whole cluster:
 //
 //	log-level: info
 //	consensusd:
@@ -20,5 +20,5 @@
 //	  data-dir: /data
 //	  member-consensus: [10.0.0.1:2480, 10.0.0.2:2480]
 //
-// Every violation is reported, with its line.
+// All invalid settings are reported together. An error in the file includes its line number.
 package settings

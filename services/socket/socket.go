@@ -1,17 +1,24 @@
-// Package socket makes connections whose reads and writes stay out of the scheduler's way.
+// Package socket provides listeners with connection limits, and connections with less scheduling overhead.
 //
-// Go takes every system call for one that may block. The first one of an idle process wakes the
-// runtime's monitor thread, which then looks every 20 µs, and gives the processor of a call that
-// lasts as long to another thread. A daemon that passes a message on and is idle again pays
-// that for each message, and it is more than the message costs. But Go's sockets never block,
-// so on Linux they are read and written without telling the scheduler; waiting, deadlines and
-// errors stay those of package net. Elsewhere connections are left as they are.
+// # Connection limits
 //
-// The price: the monitor is also who preempts. Long work that finds a process idle runs
-// undisturbed until the next timer or other system call, which in a daemon is within 100 ms.
+// A listener limits the connections that it accepts, so that the Raft log and the store always have file
+// descriptors left. The limits are derived from the process's limit of open files (see budget.go).
 //
-// Listeners also limit the connections that they accept, so that the Raft log and the store always have file
-// descriptors left; see budget.
+// # Direct system calls
+//
+// The Go runtime assumes that any system call may block. The first call in an idle process wakes the
+// runtime's monitor thread. The monitor then polls every 20 µs, and moves the processor of a call that
+// lasts this long to another thread. A daemon that forwards one message and becomes idle again pays this
+// overhead for every message, and the overhead exceeds the cost of the message.
+//
+// Go's sockets are non-blocking, so on Linux this package reads and writes them without notifying the
+// scheduler. Waiting, deadlines and errors still behave as in package net. On other systems, connections
+// are returned unchanged.
+//
+// The drawback is that the monitor also preempts goroutines. A long computation that starts in an idle
+// process is not preempted until the next timer or other system call. In a daemon this happens within
+// 100 ms.
 package socket
 
 import (

@@ -1,110 +1,115 @@
-// Package store is the promise of a store, and the side of it that asks: Reader
-// reads small things at the best store (reader.go).
+// Package store defines the contract of the Store service, which stored implements. It also provides
+// Reader, a client that batches small reads and fails over between stores.
 //
-// A store is a pure function of the log. Give two stores the same log and they
-// answer every question about a position in the same way, whatever engine they
-// keep their rows in, however often they were killed and started again, and
-// however entries were batched on the way. storetest holds them to it.
+// A store is the replicated state machine: it applies the Raft log and holds the keys, their history, the
+// leases, and the users and roles. Its state is a deterministic function of the log. Two stores that have
+// applied the same log return the same responses at every position. The storage engine, restarts and the
+// batching of entries make no difference. storetest.Run checks an implementation against this contract.
 //
-// # What a store promises, call by call
+// The errors named below are in package errs, unless they are etcd's. Package consensus defines positions
+// and epochs.
 //
-// Outcomes. Every command that a session proposed has one outcome, the same at
-// every store, and the stream tells each number above AfterSeq once and in
-// order. Four things may happen to a number:
+// # Outcomes
 //
-//   - APPLIED with an empty error: Revision is the store's after it, Body the
-//     etcd response without header.
-//   - APPLIED with an error: decided and refused, in etcd's words; nothing
-//     changed. Error is also errs.ErrUnknownSession's text for a command that
-//     was refused since its session was not open; such a number may come again.
-//     Only with errs.ErrOutcomeTooLarge's text the command has had its effect; a
-//     faster store might have built its answer in time.
-//   - LOST: it was applied and this store no longer knows how it ended, for
-//     instance since it was started after that. Another store may.
-//   - GAP: it was refused since a number before it has not come. The proposer
-//     starts over with the first number that is not answered.
+// An outcome is the result of one command of a session (see package session). Every command has one
+// outcome, which is the same at every store. The stream reports the sequence numbers above AfterSeq in
+// order. Each number has one of these results:
 //
-// The first message comes at once and names the session. The call waits for a
-// session that the store has not heard of yet; it ends with
-// errs.ErrUnknownSession for one that is closed, after what is still known of
-// it was sent. If the session is closed during the call, the call first reports refused
-// commands for a short time. No command above the last batch's Last was or will be applied.
+//   - APPLIED without an error. Revision is the store's revision after the command, and Body is etcd's
+//     response without its header.
+//   - APPLIED with an error. The state machine rejected the command and nothing changed. Error is etcd's
+//     error text. Two other texts are possible. ErrUnknownSession means that the session was not open, and
+//     the same number may be reported again. ErrOutcomeTooLarge means that the command did take effect but
+//     this store did not build its response; a faster store might have built it in time.
+//   - LOST. The command was applied, but this store no longer has the result, for example because it has
+//     restarted. Another store may still have the result.
+//   - GAP. The command was rejected because an earlier number has not arrived. The proposer resends its
+//     commands, starting at the first number without an outcome.
 //
-// Read. Each read of a batch is answered once, from a state at or beyond the
-// batch's position and revision: RANGE and TXN as of one revision, which the
-// answer names. Large says that the answer is to be asked of Scan, for its size or
-// for the work that it takes. The store
-// waits for its state as long as the stream lives; a position of an older epoch
-// is refused with errs.ErrNotReady.
+// The first message is sent immediately and identifies the session. If the store does not know the session
+// yet, the call waits for it. If the session is closed, the call sends the outcomes that the store still
+// has and fails with ErrUnknownSession. If the session is closed during the call, the stream first reports
+// rejected commands for a short time. No command above the field Last of the final batch was applied or
+// will be applied.
 //
-// Scan. The range at one revision, in key order unless the request sorts, in
-// chunks of at most ChunkBytes (one key may exceed it). The last chunk has more
-// and count. etcd's errors are the call's; ErrCompacted may come between chunks.
-// With Read, the body of that read in pieces, or errs.ErrAnswerTooLarge.
+// # Reads
 //
-// History. Every event of the range from From to To, as it was published:
-// revisions ascending, events in the order of their operations. Through says how
-// far the reader is, also where nothing matched; a large revision comes in several chunks,
-// and Through reaches it with the last. A delete at the compact revision
-// is there. PrevKv is absent where the previous revision is compacted.
+// Read serves batches of small reads. Each batch names a minimum position and a minimum revision, and the
+// store waits for both as long as the stream is open. A position of an older epoch fails with ErrNotReady.
+// Each read gets one response. A RANGE or TXN is evaluated at a single revision, which the response
+// contains. If a response is too large or needs too much work, the store sets Large and the caller must
+// use Scan.
 //
-// Follow. Every batch that is applied after a position, in order and without a
-// gap, and a heartbeat every 100 ms while there is none; errs.ErrFollowBehind
-// when the batches after the position are no longer in memory, or the next is too large for a
-// message. The zero position
-// is answered with a heartbeat that says where the store stands.
+// Scan streams a range at one revision, in key order unless the request sets another order. A chunk has at
+// most ChunkBytes, except that a single key may exceed this size. The last chunk contains etcd's fields
+// more and count. The call fails with etcd's errors, and ErrCompacted may occur between two chunks. If the
+// request contains a Read, Scan streams the encoded response of that read in pieces, or fails with
+// ErrAnswerTooLarge.
 //
-// Leases. Every lease as of a position, then each change, in order; positions
-// move on with every applied batch, changes or not. It ends with
-// errs.ErrFollowBehind for a caller that does not keep up.
+// # Events and leases
 //
-// Export. The whole state at one position, which is MinIndex or later, in chunks:
-// what may still be read of keys and their history, and the newest of everything
-// else. Rows come in order, and each chunk's crc covers all chunks so far, so that a
-// chunk that is missing, repeated or damaged shows. For half a minute after a
-// stream broke, Resume continues it with the same state; then it is
-// errs.ErrExportGone. ErrTooManyRequests when too many are being served.
+// History streams the events of a key range from revision From to revision To, as they were published.
+// Revisions ascend, and the events of one revision are in the order of their operations. Through is the
+// last revision that has been read completely, and it advances even if no event matched. A large revision
+// spans several chunks, and Through reaches it in the last chunk. Deletions at the compact revision are
+// included. PrevKv is absent if the previous revision has been compacted.
 //
-// Snapshot. A bbolt database with etcd's buckets: keys with their history from the
-// compact revision on, and leases, as of one revision. It is put together in a file
-// first, so the first chunk takes a while. ErrTooManyRequests while another one is.
+// Follow streams the change feed (see package bus) after a position, in order and without gaps. An idle
+// stream carries a heartbeat every 100 ms. For the zero position, the store sends a heartbeat with its
+// current position. The call fails with ErrFollowBehind if the next batch is no longer in memory or is too
+// large for one message.
 //
-// Observe. The applied position, at once and then every cluster.AliveEvery. Gateways and
-// lessors avoid a store that does not say it, or that stays behind the others.
+// Leases streams all leases as of one position, and then every change in order. The position advances with
+// each applied batch, even if no lease has changed. The call fails with ErrFollowBehind if the caller does
+// not keep up.
 //
-// Hash. Equal on every store at the same revision and compact revision. With
-// before_compaction, a compaction at the requested revision does not change it.
+// # Copies of the state
 //
-// Reclaim answers at once; the space of what was purged comes back afterwards.
+// Export is the sending side of a state transfer. It streams the whole state at one position, which is
+// MinIndex or later: the uncompacted history of the keys, and the newest version of all other rows. Rows
+// are sent in order. The CRC in each chunk covers all chunks so far, which reveals a missing, repeated or
+// corrupt chunk. For 30 seconds after a stream breaks, Resume continues it from the same state. After that
+// the call fails with ErrExportGone. It fails with ErrTooManyRequests if too many exports are running.
 //
-// WaitCompacted returns when what a compaction made unreachable was given up.
+// Snapshot streams a bbolt database in etcd's format as of one revision. The database includes the keys,
+// their history since the compact revision, and the leases. The store writes it to a file first, so the
+// first chunk is delayed. The call fails with ErrTooManyRequests while another snapshot is running.
 //
-// # Being filled
+// # Status and maintenance
 //
-// A store follows its own member's consensusd. When that answers Deliver with
-// errs.ErrLogTruncated or errs.ErrLogMismatch, the store's state is of no use: it
-// is filled from another member's store. Meanwhile GetStatus says Filling and every
-// other call is errs.ErrNotReady. It asks the same consensusd's GetStatus who is a
-// member (with StoreAddress), who leads, and with First what an export must hold at
-// least (First-1); so a member that is joining has to know these before its log
-// has anything. Filled, it calls Deliver again, after the position of the copy,
-// and its first progress says that this position is synced.
+// Observe sends the applied position immediately and then every cluster.AliveEvery. Gateways and lessors
+// avoid a store that stops sending or that stays behind the other stores.
 //
-// # Rebuilding
+// Hash returns the same value on every store for the same revision and compact revision. With
+// before_compaction, a compaction at the requested revision does not change the value.
 //
-// A store that rebuilds its index or converts its data format answers like one that is
-// being filled. GetStatus also names the work in Activity.
+// Reclaim returns immediately, and the store frees the space of purged data in the background.
 //
-// # Being fenced
+// WaitCompacted returns when the store has purged the data that a compaction made unreachable.
 //
-// A store that is damaged, or not what a majority is, answers GetStatus with the reason in
-// Fenced and every other call with errs.ErrNotReady, until its member's CORRUPT alarm is
-// disarmed.
+// # When a store does not serve
 //
-// # What it does not promise
+// In the following states, GetStatus responds and every other call fails with ErrNotReady.
 //
-// Follow and Outcomes tell what is applied, which is committed in the log but
-// may not be in a checkpoint yet; after a power cut the store applies it again. A
-// store that is behind answers questions without a position from where it is:
-// whoever must not see time go back passes the revision that it has seen.
+// State transfer. A store reads the log from the consensusd of its local member. If Deliver fails there
+// with ErrLogTruncated or ErrLogMismatch, the store cannot continue from its state and copies the state of
+// another member's store. GetStatus reports Filling. The store takes the members' store addresses and the
+// leader from the status of its local consensusd, and requires an export that reaches at least the index
+// First-1 of that status. A joining member must therefore report these values while its log is still
+// empty. After the transfer, the store calls Deliver with the position of the copy and reports that
+// position as synced.
+//
+// Rebuilding. A store that rebuilds its index or converts its data format behaves as during a state
+// transfer. GetStatus also names the work in Activity.
+//
+// Fenced. A store is fenced if it is corrupt or if its hash differs from the majority. GetStatus reports
+// the reason in Fenced. The store stays fenced until its member's CORRUPT alarm is disarmed.
+//
+// # What is not guaranteed
+//
+// Follow and Outcomes report applied entries. These entries are committed in the log, but the store may not
+// have synced them. After a power failure the store applies them again.
+//
+// A lagging store serves a request that names no minimum position from its current state. A caller that
+// needs monotonic reads passes the highest revision that it has seen (see Floor).
 package store

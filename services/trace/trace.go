@@ -1,9 +1,11 @@
-// Package trace follows single requests through all daemons, for OpenTelemetry.
+// Package trace traces individual requests across the daemons with OpenTelemetry.
 //
-// A request is followed when the client says so (W3C Trace Context in the call's metadata) or
-// when it is one of those sampled. Its mark then goes along with its command, through the log,
-// or with its keep-alive to the lessor, and each daemon reports its part when that is over. Nothing is
-// reported unless Start was called, and an unmarked request costs a comparison at each stage.
+// A request is traced if the client asks for it (W3C Trace Context in the gRPC metadata) or if the request
+// is sampled. Its trace context travels with its command through the Raft log, or with its keep-alive to
+// the lessor. Each daemon reports a span when its stage has finished.
+//
+// Nothing is reported unless Start was called. A request that is not traced costs one comparison at each
+// stage.
 package trace
 
 import (

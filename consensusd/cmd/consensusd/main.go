@@ -1,4 +1,4 @@
-// Command consensusd runs one member's share of the order.
+// Command consensusd runs the consensus daemon of one member.
 package main
 
 import (

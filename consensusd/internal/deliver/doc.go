@@ -1,39 +1,35 @@
-// Package deliver hands committed entries to stores: every index once and in
-// order, from the position that a store names, at the store's own pace.
+// Package deliver streams committed entries to stores. Each store receives every entry after the position
+// that it names, once and in order, as fast as it can consume them.
 //
-// # Path
+// # Data flow
 //
-//	raft loop ──Advance──▶ Hub: the ring of entries that a stream still needs, bounded in bytes
-//	                        │ wake
-//	                        ▼
-//	            one goroutine per stream: ring, or the log when the store is
-//	            behind the ring ──▶ batch, bounded in bytes and entries ──▶ store
-//	                        ▲
-//	store ──progress────────┘ applied and synced, which bound truncation
+// The Raft loop calls Hub.Advance with newly committed entries. The Hub keeps the entries that a stream
+// still needs in a ring of limited size, and wakes the streams. Each stream reads from the ring, or from
+// the log if its store is behind the ring. It sends batches that are limited in bytes and in entries.
+//
+// In the other direction, each store reports the indexes that it has applied and synced. The synced index
+// limits the truncation of the log.
 //
 // # Invariants
 //
-//  1. Only entries up to Hub.ready are sent: committed, and on this member's own
-//     disk.
-//  2. The ring is contiguous and ends at ready. Whatever is older is in the log,
-//     since the log is truncated below what the stores have synced.
-//  3. A stream's batches are contiguous: the first entry of each follows the last
-//     of the one before, and the first of all follows the position that the store
-//     named, whose term was compared with the log's.
-//  4. While the member waits for its store to have a snapshot's index (Await), the
-//     log is as good as truncated up to there. The own store's word for what it has
-//     synced is heard before its position is found in the log.
-//  5. Advance and SetState never wait for a stream: they take the lock for a few
-//     pointer moves and leave a token in each stream's wake channel.
+//  1. Only entries up to the ready index are sent. They are committed and on this member's disk.
+//  2. The ring is contiguous and ends at the ready index. Older entries are read from the log. If they have
+//     been truncated, the stream fails with ErrLogTruncated.
+//  3. The batches of a stream are contiguous. The first batch follows the position that the store named,
+//     whose term has been compared with the log.
+//  4. While the member waits for its store to reach the index of a snapshot (Await), the log is treated as
+//     truncated up to that index. The synced index that the local store reports counts even before the log
+//     contains the store's position.
+//  5. Advance and SetState never wait for a stream. They hold the lock only briefly, and wake each stream
+//     without blocking.
 //
 // # Goroutines
 //
-// Advance and SetState are called by the raft loop only. Each stream is served
-// by the goroutine of its gRPC handler and has a second one that receives the
-// store's progress; both end with the stream.
+// Only the Raft loop calls Advance and SetState. Each stream is served by the goroutine of its gRPC handler,
+// and has a second goroutine that receives the store's progress. Both end with the stream.
 //
 // # Memory
 //
-// An entry is converted once and shared by the ring and all streams; its
-// payload is raft's own. Nobody may write to either.
+// Each entry is converted once, and is shared by the ring and all streams. Its payload is shared with Raft.
+// Neither may be modified.
 package deliver

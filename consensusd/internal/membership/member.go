@@ -1,15 +1,15 @@
-// Package membership names members and clusters, and keeps the list of them.
+// Package membership computes member IDs and cluster IDs, and maintains the member list.
 //
-// Ids are etcd's own, so that tools which know a cluster by them keep working:
+// The IDs are computed as in etcd, so that tools that identify a cluster by its IDs keep working:
 //
-//	member id  = first 8 bytes, big endian, of SHA1(sorted peer URLs, joined, then the cluster token)
-//	cluster id = first 8 bytes, big endian, of SHA1(sorted member ids, 8 bytes each, big endian)
+//	member ID  = first 8 bytes, big endian, of SHA1(sorted peer URLs, joined, then the cluster token)
+//	cluster ID = first 8 bytes, big endian, of SHA1(sorted member IDs, 8 bytes each, big endian)
 //
-// A member that is added later has its time in Unix seconds instead of the token.
+// For a member that is added later, the time of the addition in Unix seconds replaces the token.
 //
-// The membership lives in the log: a cluster's first entries add its first
-// members, each with its row as context, and so every log begins with the same
-// ones. A State is rebuilt from the log's metadata and from the entries after it.
+// The membership is stored in the Raft log. The first entries of a cluster add its initial members, and
+// each entry carries the member's row as its context. A State is rebuilt from the log's metadata and the
+// entries after it.
 package membership
 
 import (

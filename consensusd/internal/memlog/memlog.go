@@ -1,6 +1,6 @@
-// Package memlog is a log in memory, for tests: raft's own memory storage with
-// the metadata beside it. It survives a restart of whoever uses it, and loses
-// nothing that was appended; a log that a crash may tear is raftlog's matter.
+// Package memlog is an in-memory node.Storage for tests. It combines raft.MemoryStorage with the log's
+// metadata. A log can be reused by a restarted node, and never loses appended data. The tests of package
+// raftlog cover torn writes.
 package memlog
 
 import (

@@ -1,61 +1,117 @@
-// Package node runs raft for one member: it takes proposals, agrees with the
-// peers, and hands over what is committed. The raft library appears here, in
-// transport (its messages) and in raftlog (its entries), and nowhere else.
+// Package node runs Raft for one member. It accepts proposals, replicates them to the peers, and passes
+// committed entries to deliver.Hub.
 //
-// # Path
+// It uses go.etcd.io/raft/v3 with pre-vote, check-quorum, asynchronous storage writes and quorum-confirmed
+// reads (ReadOnlySafe).
 //
-//	Propose ─┐                                   ┌─ messages ─▶ transport ─▶ peers
-//	ReadIndex┤                                   │
-//	Receive ─┼─▶ the loop: step ─▶ propose ─▶ ready ─ append ─▶ appender ─▶ storage
-//	tick ────┤     ▲                             │                │ one fdatasync for
-//	stored ──┘     │                             └─ committed ─▶ deliver.Hub   all that gathered
-//	               └──────── acknowledgements ◀───────────────────┘
+// # The loop
 //
-// The loop takes whatever gathered in its channels, steps raft once for it, and
-// gives away what raft wants done. It never touches the disk for writing and
-// never waits for the network or a store, so heartbeats are sent on time
-// whatever the disk does. It reads the log only for what a follower or the
-// delivery of committed entries needs; the storage keeps the recent tail in
-// memory.
+//	Propose ───┐                    ┌─ messages ──▶ transport ──▶ peers
+//	ReadIndex ─┤                    │
+//	Receive ───┼─▶ loop ──▶ Ready ──┼─ entries ───▶ appender ───▶ Storage
+//	tick ──────┘    ▲               │                  │
+//	                │               └─ committed ──────│────────▶ deliver.Hub
+//	                └───────── acknowledgements ◀──────┘
+//
+// One goroutine drives a raft.RawNode. In each pass it drains its channels, so that all accumulated
+// proposals share one message to each peer and one append. The appender writes all queued appends with one
+// fdatasync, in parallel with their replication. A changed commit index alone is not synced. It is written
+// with the next append or after commitDelay, because the leader sends it again after a crash.
+//
+// The loop never writes to the disk and never waits for the network or a store, so a slow write does not
+// delay heartbeats. It reads the log only for followers and for delivery, and the Storage caches the newest
+// entries.
+//
+// Followers reject proposals instead of forwarding them, and a rejection ends the proposer's stream. As a
+// result, only a leader change can drop a payload that was accepted. All waiting read index requests share
+// one round of heartbeats.
+//
+// # Elections
+//
+// An empty log is bootstrapped with entries that add the initial members. These entries are the same on
+// every member and count as committed.
+//
+// A single voter campaigns immediately. Any other member normally waits for a full election timeout after
+// it starts. It campaigns early only if every voter has reported that it knows no leader. The voters then
+// campaign in the order of their IDs, two ticks apart. A cluster that was stopped as a whole thus starts
+// quickly even with a long election timeout, and a member that restarts beside a leader disturbs nobody.
+//
+// # Leadership transfer
+//
+// A leader transfers its leadership (transfer.go) in these cases:
+//
+//   - It is stopping or being removed. It chooses the reachable voter with the longest log. A stopping
+//     member waits for at most one election timeout, and not much longer than handoverMax.
+//   - A client calls MoveLeader.
+//   - Its store has been detached for storeLossMax. The target must have a store.
+//   - One write to the log has taken longer than DiskStallMax. The target must have written entries that
+//     are still waiting here, because an election does not help if all disks are stalled.
+//
+// # Truncation
+//
+// The leader computes how far logs may be truncated (cluster.go). It never passes the index that the stores
+// of a quorum have synced, so the loss of a minority of disks loses no data. A tail below that index is kept
+// for members that return. The tail is limited in entries and in bytes, because a start reads the whole log.
+//
+// While the log is smaller than LogLagBytes, it also keeps the entries that lagging or stopped members need.
+// A member keeps the entries that its local store has not synced, until its log reaches 7/8 of LogBytesMax.
+// It then drops those that a quorum of other stores has, and the local store needs a state transfer. If the
+// log of any reachable member still reaches LogBytesMax, the leader rejects proposals with
+// ErrTooManyRequests.
+//
+// # Snapshots
+//
+// A Raft snapshot contains a position and the membership, but no keys (snapshot.go). The state is copied
+// from store to store, so bulk data never passes through the leader's Raft loop. A member that receives a
+// snapshot holds it back and reports to its store that the log starts later. The store then copies the state
+// of another store. When the store has synced the snapshot's index, the member passes the snapshot to Raft,
+// which acknowledges it. An acknowledged snapshot is therefore always on a disk.
+//
+// The leader places a snapshot at most snapshotTailBytes before the end of its log. A new member receives a
+// snapshot unless the whole log is shorter than that.
+//
+// # Membership changes
+//
+// The membership is stored only in the log, and uses etcd's IDs, rules and errors (members.go). Each member
+// sends its name, the addresses of its daemons and the ID of its log in its handshakes. The leader proposes
+// an update when these differ from the membership.
+//
+// The leader proposes one change at a time (conf_change.go). Raft silently replaces a second pending change
+// with an empty entry, so a change that the log has passed without applying is proposed again.
+//
+// A new voter is added to Raft as a learner and is called a pending voter (promote.go). Clients see a voter
+// that has not started. It does not count towards the quorum, so a wrong peer URL does no harm, and a
+// single member stays available while a second member is added. The leader promotes a pending voter after
+// its log and its store have been caught up for one election timeout. The same applies to learners with
+// automatic promotion. The leader logs what each promotion is waiting for, and counts the reasons in the
+// metric pending_voters.
+//
+// A removed member is told to exit only after a quorum of the remaining voters has the removal on disk.
+// Until then, members that do not know that the removal is committed may need its vote. If its log is too
+// long for it to grant that vote, it sends them the commit index instead (learnCommit). A removed member
+// that restarts is told to exit again. It cannot depose the leader, because members that hear from a leader
+// ignore pre-votes. It also exits if it has known of its removal for removedMax.
 //
 // # Invariants
 //
-//  1. Only the loop touches the raft state, and the fields of Node that are
-//     marked so.
-//  2. Nothing that depends on an append (a vote, an acknowledgement) leaves before
-//     the append is on disk: the appender sends it, in order.
-//  3. An entry is proposed only while the member leads the term that its stream is
-//     bound to, compared in the loop at the moment of proposing. When one request
-//     of a stream is refused, no later one of it is taken.
-//  4. Nobody is called leader, and no read index is asked of raft, before an entry
-//     of the current term has been handed to the Hub. (Raft itself answers a lone
-//     voter at once, when after a restart its commit index may lag behind.)
-//  5. A read index round uses a new context for every try and ends with the term.
-//     Whoever asks while a round is out waits for the next one.
-//  6. Committed entries are on this member's disk before they are handed over.
-//  7. Nothing is truncated that the stores of a quorum have not synced, and what this
-//     member's own store lacks only when the log nears its hard cap. While any
-//     member's log is at its cap, proposals are refused.
-//  8. A snapshot is stepped, and so acknowledged, only when this member's store has
-//     synced its index.
-//  9. The membership changes by one entry at a time, and by nothing else.
-//  10. After a failed append nothing is acknowledged any more: Run returns the
-//     error.
-//  11. A removed member is told to go only when a quorum of those that are left has
-//     the removal on disk.
+//  1. Only the loop accesses the Raft state and the fields of Node that are marked accordingly.
+//  2. A message that depends on an append, such as a vote or an acknowledgement, is sent only after the
+//     append is on disk. The appender sends these messages in order.
+//  3. A payload is proposed only while the member leads the term to which its stream is bound. The loop
+//     checks this when it proposes. After one request of a stream is rejected, all later ones are too.
+//  4. No leader is reported and no read index is requested before an entry of the current term has been
+//     passed to the Hub. Raft would answer a single voter immediately, although its commit index may be
+//     stale after a restart.
+//  5. Every attempt of a read index round uses a new context, and a round ends with its term. A request
+//     that arrives during a round waits for the next round.
+//  6. A committed entry is on this member's disk before it is passed to the Hub.
+//  7. No entry is truncated before the stores of a quorum have synced it.
+//  8. A snapshot is acknowledged only after the local store has synced its index.
+//  9. The membership changes only through log entries, one change at a time.
+//  10. After a failed append nothing is acknowledged, and Run returns the error.
 //
 // # Goroutines
 //
-// Run owns two: the loop (its own) and the appender. Propose, ReadIndex and
-// Receive run on their callers' and meet the loop in bounded channels.
-//
-// # Start and stop
-//
-// An empty log is begun with entries that add the first members; they are
-// committed by definition, the same on every member. A lone voter campaigns at
-// once. When every voter has greeted this one and none knows a leader, they
-// campaign in the order of their ids, a few ticks apart, rather than wait out the
-// election timeout; otherwise a starting member has its whole timeout before it.
-// When its context ends, a leader hands over to the furthest follower, within
-// one election timeout and five seconds, and then stops.
+// Run executes the loop and starts the appender. Propose, ReadIndex and Receive run on their callers'
+// goroutines and reach the loop through bounded channels.
 package node

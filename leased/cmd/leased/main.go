@@ -1,4 +1,4 @@
-// Command leased runs the lessor beside one member.
+// Command leased runs the lease daemon of one member.
 package main
 
 import (

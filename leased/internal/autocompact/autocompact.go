@@ -1,12 +1,11 @@
-// Package autocompact proposes compactions as time goes by, in the two modes of
-// etcd and with its intervals.
+// Package autocompact implements etcd's automatic compaction, with etcd's two modes and intervals.
 //
-//   - periodic: revisions are noted ten times per interval, which is the retention
-//     but at most an hour. Once the retention has passed, and then once per
-//     interval, everything before what stood a retention ago is compacted.
-//   - revision: every five minutes everything but the last so many revisions.
+//   - In periodic mode, the interval is the retention, but at most one hour. The compactor samples the
+//     revision ten times in each interval. Once the retention has passed, and then once in each interval,
+//     it compacts to the revision that was current one retention ago.
+//   - In revision mode, the compactor runs every five minutes and keeps the configured number of revisions.
 //
-// Every lessor notes revisions; only the primary one proposes.
+// Every lessor samples revisions, but only the primary lessor proposes compactions.
 package autocompact
 
 import (

@@ -1,11 +1,10 @@
-// Package expiry is a queue of items by the time at which each is due.
+// Package expiry is a priority queue of items by deadline.
 //
-// It is made for items that are postponed far more often than they come due:
-// to postpone is one store, and the heap learns of it when the item reaches the
-// top. Every postponement moves an item down at most once, so the whole costs
-// what an ordinary heap costs, at the time when it matters least.
-//
-//	placed ≤ due for every item; the heap is ordered by placed
+// The queue is optimized for deadlines that are postponed far more often than they are reached. Postponing
+// an item only writes its new deadline. The heap is ordered by the deadline that each item had when it was
+// placed, which is never later than its current deadline. When a postponed item reaches the top, it is
+// moved down once for all its postponements. The total cost is at most that of an ordinary heap, and none
+// of it is paid during a renewal.
 //
 // A Queue is not safe for concurrent use.
 package expiry

@@ -1,58 +1,86 @@
-// Package lessor is the one who owns time: it knows every lease, renews and
-// expires them while it is primary, and claims that place by a rule.
+// Package lessor tracks every lease. While it is the primary lessor, it renews, checkpoints and expires
+// them. It also decides when to claim the primary role.
 //
-// # Promise
+// # Guarantee
 //
-// A lease lives at least as long as was acknowledged, counted from when the
-// acknowledgement was given; and the lessor changes the world only by
-// proposing, under the fence of its claim.
+// A lease does not expire before its acknowledged TTL has elapsed, counted from the acknowledgement. The
+// lessor changes the replicated state only by proposing commands. Each expiry and checkpoint carries the
+// index of the lessor's claim and the grant index of each lease. Stores reject outdated values, so a
+// paused primary can do no harm when it resumes.
 //
 // # Stages
 //
-//	feed     own store's lease records, then every change, each with a position
-//	claim    rule (below) → LESSOR_CLAIM → its entry's index is the fence
-//	promote  the feed shows the own claim → every lease gets its time again
-//	renew    arrive → ask a read index → wait for the feed → clear checkpoints
-//	         → answer, whole messages in the order in which they came
-//	expire   due → one LEASE_EXPIRE each, or for many in a mass expiry → the feed
-//	         shows them revoked
+//  1. Feed (machine.go). The local store sends all lease records and then every change, each with its log
+//     position.
+//  2. Claim (claim.go). The lessor proposes LESSOR_CLAIM. The index of that entry is its fencing token.
+//  3. Promotion (machine.go). When the feed shows this lessor's claim, the lessor sets a deadline for every
+//     lease. It does so for startLeasesMax leases in each pass, and serves renewals in between. A lease
+//     without a deadline does not expire.
+//  4. Renewal (renew.go). The lessor requests a read index, waits until the feed has reached it, clears the
+//     checkpoints of the leases, and responds to whole messages in the order of their arrival. A renewal
+//     writes to the log only if it must clear a checkpoint.
+//  5. Expiry (expire.go). The lessor proposes LEASE_EXPIRE for leases that are due, and forgets them when
+//     the feed shows their removal.
 //
-// # The rule of claims
+// # Who claims
 //
-//  1. The lessor beside the raft leader claims, once in each term.
-//  2. A lessor that finds its own member's older claim claims anew.
-//  3. Any other claims when the primary was silent for SilenceMax and a moment
-//     more by its rank among the others. Silent is who does not answer
-//     GetStatus, answers that it is not primary under the current claim, or
-//     whose feed has not come to where the asker's was when it was last heard.
+//  1. The lessor of the Raft leader's member claims once in each term.
+//  2. A lessor that finds an older claim of its own member claims again.
+//  3. Any other lessor claims after the primary has been silent for SilenceMax, plus a delay that depends
+//     on the lessor's rank. The primary counts as silent if it does not respond to GetStatus, if it denies
+//     being primary under the current claim, or if its feed has not reached the position that the observer's
+//     feed had at the previous response.
 //
-// A claim says which one it saw; so of two that collide one is refused, and
-// sees the other in its feed. A lessor beside the leader that lost its place
-// within a term does not take it back by rule 1, so two that cannot see each
-// other do not take turns.
+// A claim names the claim that it replaces. If two claims race, the stores reject the second, and its
+// lessor sees the winner in its feed. If the leader's lessor loses the role within a term, rule 1 does not
+// apply again in that term. This keeps two lessors that cannot reach each other from taking turns.
+//
+// A demoted lessor never resumes its old claim. It makes a new claim, so all its earlier proposals precede
+// that claim in the log. If a store rejects a claim as stale, the lessor proposes nothing until its feed
+// shows the newer claim.
+//
+// # Checkpoints
+//
+// A new primary restarts a lease from its checkpoint, or from its full TTL if it has none. The primary
+// checkpoints a lease that has not been renewed for half of CheckpointInterval, and then once in each
+// interval. Short leases and frequently renewed leases thus cause no writes. Every lessor measures the time
+// since it saw each checkpoint, and after quick successive failovers a new primary also checkpoints the
+// leases that its predecessors had no time for. Any number of failovers therefore extends a lease by at
+// most one interval and one Grace, plus up to a second of rounding for each checkpoint. This holds as long
+// as the checkpoints can be written in time (checkpointLeasesMax in each checkpointPause).
+//
+// After a lessor or its store restarts, the lessor does not know how old each checkpoint is. If it then
+// becomes primary, a lease can be extended by up to one interval. To keep repeated restarts from extending
+// leases indefinitely, it checkpoints early: after 1/16 of the interval, then after 1/8, and so on. Until
+// the first of these checkpoints, its TimeToLive may exceed that of the next primary by up to one interval.
+//
+// # Mass expiry
+//
+// If many leases are due together, the lessor expires them at the lowest steady rate at which none is more
+// than lateAim late, but at least at the rate that expireEveryMax sets. It uses small commands, so that
+// client writes between them are delayed little. The commands grow if the log is slow.
 //
 // # Invariants
 //
-//  1. primary implies that the feed is complete and shows the own claim.
-//  2. A renewal is answered by a read index that was asked after it arrived and
-//     at most ackAgeMax ago, at a feed that has reached it. So a claim that was
-//     committed before the renewal arrived is seen, and a later one gives every
-//     lease its time again from then on, and grace on top, which covers that age.
-//  3. A lease for which an expiry may be under way is not renewed: it is
-//     answered with TTL 0.
-//  4. A lease with a checkpoint is renewed only after the checkpoint was cleared
-//     in the state, since the next primary would count from it.
-//  5. Time (machine.now) advances by at most passMax between two passes. What a
-//     pause took beyond that, every lease gets back: a process that slept
-//     expires nothing on waking.
-//  6. A renewal that has arrived holds its lease for holdMax, so that leases do
-//     not expire while nobody leads and their owners do what they should.
+//  1. A primary has a complete feed that shows its own claim.
+//  2. A renewal is acknowledged on the basis of a read index that the feed has reached. That read index was
+//     requested after the renewal arrived, and at most Grace ago. The lessor thus sees every claim that was
+//     committed before the renewal arrived. A later claimant restarts the lease with its TTL plus Grace,
+//     which covers the age of the read index.
+//  3. A lease whose expiry may be in flight is not renewed. The response has TTL 0, even if the expiry is
+//     rejected later.
+//  4. A lease with a checkpoint is renewed only after the checkpoint has been cleared in the replicated
+//     state, because the next primary would count from the checkpoint.
+//  5. The lessor's time (machine.now) advances by at most passMax between two passes of the loop. The rest
+//     of a longer pause is not counted, so a process that was suspended expires nothing when it resumes.
+//  6. A received renewal protects its lease for holdMax, so that leases of live clients do not expire while
+//     the cluster has no leader. After an outage of at least outageMin, no lease expires for returnPause,
+//     which gives clients time to reconnect.
 //
 // # Goroutines
 //
-// Lessor.Run owns the machine and is the only one to touch it; it reads the
-// clock once per pass. A goroutine follows the feed and one is made per
-// question that is under way (proposal, read index, probe); all come back to
-// Run by its inbox. The machine has no clock, no I/O and no goroutine: it takes
-// messages and leaves effects.
+// Lessor.Run owns the state machine (machine) and reads the clock once in each pass. One goroutine reads
+// the feed, and one is started for each request in flight (proposal, read index or probe). They all report
+// to Run through its inbox. The machine has no clock, I/O or goroutines. It consumes messages and produces
+// effects, so tests can simulate it deterministically.
 package lessor

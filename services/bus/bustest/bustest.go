@@ -1,5 +1,5 @@
-// Package bustest is what every bus must do, as one suite, and the faults that
-// a bus may have.
+// Package bustest is the conformance suite for implementations of the bus. It also provides a wrapper that
+// injects the faults that a bus is allowed to have.
 package bustest
 
 import (

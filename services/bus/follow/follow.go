@@ -1,6 +1,6 @@
-// Package follow is the bus without a bus: it listens to one store at a time,
-// over the stream that every store offers. Fit for a few receivers; each costs
-// the store a stream.
+// Package follow implements the bus without a broker. A subscriber reads the change feed directly from one
+// store at a time (Store.Follow). Each subscriber costs the store one stream, so this implementation suits
+// only a small number of gateways.
 package follow
 
 import (

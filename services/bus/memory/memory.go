@@ -1,5 +1,5 @@
-// Package memory is the bus inside one process: a batch is handed to each
-// subscriber's queue as it is, without a copy.
+// Package memory implements the bus within one process. It passes each batch to the queue of every
+// subscriber without copying it, so a batch must not be modified after it is published.
 package memory
 
 import (

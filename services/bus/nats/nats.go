@@ -1,12 +1,13 @@
-// Package nats is the bus between processes, over core NATS: at most once, in
-// order per publisher, and gone when the server is gone. JetStream is not used:
-// a bus here is no place to keep anything.
+// Package nats implements the bus between processes with core NATS. Delivery is at most once and in order
+// for each publisher. The package does not use JetStream, because the stores can resend what is lost.
 //
-// NATS hides trouble by default; the guards here make it visible, so that a
-// bus.Reader can ask a store instead: it reconnects for ever, pings often enough
-// to see a dead server within seconds, keeps nothing to publish after an outage
-// (old news would look like new), and turns each reconnect and each drop into
-// bus.ErrLapsed.
+// By default the NATS client hides failures. This package exposes them, so that a bus.Reader can read from
+// a store instead:
+//
+//   - The client reconnects indefinitely.
+//   - It pings often enough to detect a dead server within seconds.
+//   - It buffers nothing during an outage, because old batches would look current when they arrive.
+//   - Every reconnection and every dropped message is reported to the subscribers as bus.ErrLapsed.
 package nats
 
 import (

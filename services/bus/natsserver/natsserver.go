@@ -1,5 +1,5 @@
-// Package natsserver runs a NATS server inside a process of ours: for tests, and
-// for clusters that are started on one machine.
+// Package natsserver embeds a NATS server in the calling process. Tests and the command "quartet nats" use
+// it, so that no separate NATS installation is needed.
 package natsserver
 
 import (

@@ -1,7 +1,6 @@
-// Package consensustest checks that a cluster keeps the promise of the
-// Consensus service as package consensus writes it down. The suite knows
-// nothing of how members are reached, so it runs in process and over the
-// network alike.
+// Package consensustest is the conformance suite of the Consensus service. It checks the contract in package
+// consensus against a cluster. The suite does not depend on how the members are reached, so it runs both in
+// process and over the network.
 package consensustest
 
 import (

@@ -1,6 +1,5 @@
-// Package leasetest is the conformance suite of the Lessor service: what
-// package lease promises, case by case, against any cluster of lessors,
-// reached by calls or over a wire.
+// Package leasetest is the conformance suite of the Lessor service. It checks the contract in package lease
+// against a cluster of lessors, in process or over the network.
 package leasetest
 
 import (

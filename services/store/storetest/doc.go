@@ -1,7 +1,6 @@
-// Package storetest holds stores to the promise of package store. Run is the
-// suite; a store passes it in process and over a network alike.
+// Package storetest is the conformance suite of the Store service. Run checks the contract in package store,
+// in process or over the network.
 //
-// The store under test follows a Log, which stands for its member's consensusd:
-// what a test appends is committed. Session proposes commands straight into it,
-// which also allows what no gateway would do.
+// The store under test reads from a Log, a fake consensusd that commits whatever a test appends. Session
+// writes commands directly to the Log, so a test can also produce sequences that no gateway would send.
 package storetest
