@@ -15,7 +15,7 @@ func ClientAddresses(first string, n int) ([]string, error) {
 	}
 	p, err := strconv.Atoi(port)
 	if err != nil || p < 1 || p+n-1 > 65535 {
-		return nil, fmt.Errorf("port %q has no room for %d gateways", port, n)
+		return nil, fmt.Errorf("port %q is not a valid first port for %d gateways on consecutive ports", port, n)
 	}
 	addrs := make([]string, n)
 	for i := range addrs {

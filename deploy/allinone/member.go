@@ -138,7 +138,7 @@ func (m *member) daemons() ([]daemon.Service, error) {
 		if err != nil {
 			return nil, err
 		}
-		m.log.Warn("this member is a cluster of its own now; start it without --force-new-cluster from here on", "epoch", r.Epoch, "removed", len(r.Removed))
+		m.log.Warn("this member now forms a single-member cluster; remove --force-new-cluster before the next start", "epoch", r.Epoch, "removed", len(r.Removed))
 	}
 	c, err := m.consensus()
 	if errors.Is(err, consensusd.ErrOtherFirstMembership) { // the first start crashed, perhaps after it had queried DNS

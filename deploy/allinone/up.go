@@ -125,7 +125,7 @@ type whileMember struct {
 func (w whileMember) Run(ctx context.Context) error {
 	err := w.Consensusd.Run(ctx)
 	if errors.Is(err, errs.ErrMemberRemoved) {
-		w.log.Warn("the member was removed; its daemons stay without work until the process ends")
+		w.log.Warn("the member was removed from the cluster; its daemons stay idle until the process exits")
 		<-ctx.Done()
 		return nil
 	}

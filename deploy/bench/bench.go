@@ -156,7 +156,7 @@ func openTargets(ctx context.Context, cfg Config, log *slog.Logger) (targets []*
 				continue
 			}
 			if err := tg.cluster.Close(); err != nil {
-				log.Error("close cluster", "target", tg.name, "err", err)
+				log.Error("stopping the cluster failed", "target", tg.name, "err", err)
 			}
 		}
 		os.RemoveAll(dir)
@@ -248,7 +248,7 @@ func measure(ctx context.Context, cfg Config, tg *target, w workload) (sample, e
 		return sample{}, err
 	}
 	if s.ops == 0 {
-		return s, errors.New("no operation was done")
+		return s, errors.New("no operation completed")
 	}
 	s.serverCPU, s.leaderCPU, s.serverPeak = after.CPU-before.CPU, after.leader-before.leader, after.PeakRSS
 	slices.Sort(latencies)

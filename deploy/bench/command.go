@@ -21,9 +21,10 @@ func Command() *cobra.Command {
 	var markdown, csvPath, svg string
 	cmd := &cobra.Command{
 		Use:   "bench",
-		Short: "Measure a running cluster, or Quartet and etcd in turn",
-		Long: "Measures throughput, latency, and, for clusters that it starts (--targets), the servers' CPU per operation and\n" +
-			"peak memory. Several targets are measured in turn in one run. CPU and memory are read from /proc: Linux only.",
+		Short: "Benchmark a running cluster, or compare Quartet with etcd",
+		Long: `Measures throughput and latency. With --endpoints, it uses a running cluster. With --targets, it starts
+the clusters, alternates between them, and also measures the servers' CPU time per operation and their
+peak memory. CPU time and memory are read from /proc, which requires Linux.`,
 		Example: "  quartet bench --endpoints 127.0.0.1:2379 --workloads put,get\n" +
 			"  quartet bench --targets compact,split,etcd37,etcd34 --rounds 3 --csv bench.csv",
 		Args: cobra.NoArgs,
@@ -39,9 +40,9 @@ func Command() *cobra.Command {
 		},
 	}
 	cfg.AddFlags(cmd.Flags())
-	cmd.Flags().StringVar(&markdown, "markdown", "", "file for the table (default: standard output)")
-	cmd.Flags().StringVar(&csvPath, "csv", "", "file for the same figures as CSV")
-	cmd.Flags().StringVar(&svg, "svg", "", "file for plots of throughput, CPU and latency")
+	cmd.Flags().StringVar(&markdown, "markdown", "", "file for the results as a Markdown table; empty selects standard output")
+	cmd.Flags().StringVar(&csvPath, "csv", "", "file for the results as CSV; empty writes none")
+	cmd.Flags().StringVar(&svg, "svg", "", "file for SVG plots of throughput, CPU time and latency; empty writes none")
 	cmd.AddCommand(meanwhileCommand(), gatewaysCommand(), leasesCommand(), growthCommand(), scorecardCommand())
 	return cmd
 }

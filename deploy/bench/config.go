@@ -52,11 +52,11 @@ type Clusters struct {
 }
 
 func (c *Clusters) addFlags(f *pflag.FlagSet) {
-	f.StringVar(&c.targets, "targets", c.targets, "clusters to start and measure in turn: up, compact, split, etcd37, etcd34")
-	f.IntVar(&c.Members, "members", c.Members, "members of each started cluster")
-	f.StringVar(&c.Engine, "engine", c.Engine, "engine of Quartet's stores")
-	f.StringVar(&c.Quartet, "quartet-binary", c.Quartet, "quartet program to start (default: this one)")
-	f.StringVar(&c.Oracle, "etcd37-binary", c.Oracle, "etcd 3.7 program to start (default: built from deploy/test/etcd37, which needs the source tree)")
+	f.StringVar(&c.targets, "targets", c.targets, "comma-separated clusters to start and measure: up, compact, split, etcd37, etcd34")
+	f.IntVar(&c.Members, "members", c.Members, "number of members in each started cluster")
+	f.StringVar(&c.Engine, "engine", c.Engine, "storage engine of Quartet's stores: badger, pebble or memory")
+	f.StringVar(&c.Quartet, "quartet-binary", c.Quartet, "path of the quartet program to start; empty selects this program")
+	f.StringVar(&c.Oracle, "etcd37-binary", c.Oracle, "path of the etcd 3.7 program to start; empty builds deploy/test/etcd37, which requires the source tree")
 }
 
 func (c *Clusters) validate() error {
@@ -115,21 +115,21 @@ func DefaultConfig() Config {
 
 // AddFlags declares every field as a flag.
 func (c *Config) AddFlags(f *pflag.FlagSet) {
-	f.StringSliceVar(&c.Endpoints, "endpoints", c.Endpoints, "client addresses of a running cluster")
+	f.StringSliceVar(&c.Endpoints, "endpoints", c.Endpoints, "comma-separated client addresses of a running cluster")
 	c.addFlags(f)
-	f.StringSliceVar(&c.Workloads, "workloads", c.Workloads, "what to measure, in order")
-	f.StringVar(&c.At, "at", c.At, "where connections go: all endpoints in turn, or the leader")
-	f.IntVar(&c.Conns, "conns", c.Conns, "connections")
-	f.IntVar(&c.Clients, "clients", c.Clients, "callers, which share the connections")
-	f.Float64Var(&c.Rate, "rate", c.Rate, "operations that are begun a second (0: each caller's next one at once)")
-	f.IntVar(&c.Total, "total", c.Total, "operations per round (0: until --duration is over)")
-	f.DurationVar(&c.Duration, "duration", c.Duration, "longest time of a round (0: until --total is done)")
-	f.IntVar(&c.Rounds, "rounds", c.Rounds, "rounds of each workload; the median is reported")
-	f.BoolVar(&c.WarmUp, "warm-up", c.WarmUp, "begin with a round that does not count, in which processes get their memory")
-	f.IntVar(&c.Keys, "keys", c.Keys, "keys that reads work on")
-	f.IntVar(&c.KeySize, "key-size", c.KeySize, "bytes of a key")
-	f.IntVar(&c.ValueSize, "value-size", c.ValueSize, "bytes of a value")
-	f.IntVar(&c.Watchers, "watchers", c.Watchers, "watchers of the watch workload")
+	f.StringSliceVar(&c.Workloads, "workloads", c.Workloads, "workloads to run, in order; any of "+strings.Join(workloadNames(), ", "))
+	f.StringVar(&c.At, "at", c.At, "endpoints to connect to: all (round robin) or leader")
+	f.IntVar(&c.Conns, "conns", c.Conns, "number of gRPC connections")
+	f.IntVar(&c.Clients, "clients", c.Clients, "number of concurrent clients, which share the connections")
+	f.Float64Var(&c.Rate, "rate", c.Rate, "operations to start per second; 0 means no limit")
+	f.IntVar(&c.Total, "total", c.Total, "maximum number of operations per round; 0 runs until --duration has passed")
+	f.DurationVar(&c.Duration, "duration", c.Duration, "maximum duration of a round; 0 runs until --total operations have completed")
+	f.IntVar(&c.Rounds, "rounds", c.Rounds, "number of rounds of each workload; the median is reported")
+	f.BoolVar(&c.WarmUp, "warm-up", c.WarmUp, "run an unmeasured round first, in which the servers allocate their memory")
+	f.IntVar(&c.Keys, "keys", c.Keys, "number of keys that the read workloads use")
+	f.IntVar(&c.KeySize, "key-size", c.KeySize, "size of a key, in bytes")
+	f.IntVar(&c.ValueSize, "value-size", c.ValueSize, "size of a value, in bytes")
+	f.IntVar(&c.Watchers, "watchers", c.Watchers, "number of watchers in the watch workloads")
 }
 
 // Validate reports every violation at once, and reads the list of targets.
@@ -139,15 +139,15 @@ func (c *Config) Validate() error {
 		errs = append(errs, err)
 	}
 	if len(c.Endpoints) == 0 && len(c.Targets) == 0 {
-		errs = append(errs, errors.New("nothing to measure: give --endpoints of a running cluster or --targets to start"))
+		errs = append(errs, errors.New("nothing to measure: set --endpoints to use a running cluster, or --targets to start clusters"))
 	}
 	for _, w := range c.Workloads {
 		if _, ok := workloads[w]; !ok {
-			errs = append(errs, fmt.Errorf("--workloads %q: unknown; one of %s", w, strings.Join(workloadNames(), ", ")))
+			errs = append(errs, fmt.Errorf("--workloads %q: unknown name; use one of %s", w, strings.Join(workloadNames(), ", ")))
 		}
 	}
 	if !slices.Contains([]string{atAll, atLeader}, c.At) {
-		errs = append(errs, fmt.Errorf("--at %q: give %s or %s", c.At, atAll, atLeader))
+		errs = append(errs, fmt.Errorf("--at %q: use %s or %s", c.At, atAll, atLeader))
 	}
 	for _, least := range []struct {
 		flag     string
@@ -157,14 +157,14 @@ func (c *Config) Validate() error {
 		{"keys", c.Keys, 1}, {"key-size", c.KeySize, 8}, {"value-size", c.ValueSize, 16}, {"watchers", c.Watchers, 1},
 	} {
 		if least.got < least.min {
-			errs = append(errs, fmt.Errorf("--%s %d: give at least %d", least.flag, least.got, least.min))
+			errs = append(errs, fmt.Errorf("--%s %d: must be at least %d", least.flag, least.got, least.min))
 		}
 	}
 	if c.Rate < 0 {
-		errs = append(errs, fmt.Errorf("--rate %v: give 0 or more", c.Rate))
+		errs = append(errs, fmt.Errorf("--rate %v: must not be negative", c.Rate))
 	}
 	if c.Total <= 0 && c.Duration <= 0 {
-		errs = append(errs, errors.New("--total and --duration are both 0: give one, or it never ends"))
+		errs = append(errs, errors.New("--total and --duration are both 0: set at least one of them to limit a round"))
 	}
 	return errors.Join(errs...)
 }

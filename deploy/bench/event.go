@@ -32,14 +32,14 @@ type event struct {
 
 // events by name, as --events takes them.
 var events = map[string]event{
-	"nothing":    {title: func(Meanwhile) string { return "nothing else" }, prepare: fillKeys, run: nothing},
+	"nothing":    {title: func(Meanwhile) string { return "no event" }, prepare: fillKeys, run: nothing},
 	"list":       {title: listTitle, prepare: fillKeys, run: list},
 	"compact":    {title: titled("half of the history of %d keys is compacted", keysOf), prepare: overwrite, run: compact},
 	"defragment": {title: titled("space of %d overwritten keys is reclaimed", keysOf), prepare: fragment, run: defragment},
 	"snapshot":   {title: titled("a snapshot of %d keys is read", keysOf), prepare: fillKeys, run: snapshot},
-	"expire":     {title: titled("%d leases end in a second", func(c Meanwhile) int { return c.Leases }), prepare: grant, run: expire},
+	"expire":     {title: titled("%d leases expire within a second", func(c Meanwhile) int { return c.Leases }), prepare: grant, run: expire},
 	"catch-up":   {title: titled("a watcher reads %d revisions with prev_kv", func(c Meanwhile) int { return c.Revisions }), prepare: makeHistory, run: catchUp},
-	"join":       {title: titled("a member joins and gets %d MiB", func(c Meanwhile) int { return c.FillMiB }), grows: true, prepare: fillBytes, run: join},
+	"join":       {title: titled("a member joins and receives %d MiB", func(c Meanwhile) int { return c.FillMiB }), grows: true, prepare: fillBytes, run: join},
 }
 
 func eventNames() []string { return slices.Sorted(maps.Keys(events)) }
@@ -78,7 +78,7 @@ func nothing(ctx context.Context, s *scene) error { return clock.Sleep(ctx, s.cf
 func listTitle(c Meanwhile) string {
 	title := fmt.Sprintf("clients list %d keys without pause", c.Keys)
 	if c.ListRate > 0 {
-		title = fmt.Sprintf("clients list %d keys %v times a second", c.Keys, c.ListRate)
+		title = fmt.Sprintf("clients list %d keys %v times per second", c.Keys, c.ListRate)
 	}
 	if c.Elsewhere {
 		title += ", elsewhere"
@@ -196,7 +196,7 @@ func grant(ctx context.Context, s *scene) error {
 		return err
 	}
 	if late := time.Since(end); late > 0 {
-		return fmt.Errorf("granting went on for %v after the first leases had ended; give a longer --rest", late)
+		return fmt.Errorf("granting the leases finished %v after the first leases had expired; increase --rest", late)
 	}
 	s.gone = s.watchGone(ctx)
 	return clock.Sleep(ctx, time.Until(end.Add(-s.cfg.Rest)))

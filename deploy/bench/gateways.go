@@ -39,14 +39,14 @@ func DefaultGateways() Gateways {
 
 // AddFlags declares every field as a flag.
 func (c *Gateways) AddFlags(f *pflag.FlagSet) {
-	f.StringVar(&c.Quartet, "quartet-binary", c.Quartet, "quartet program to start (default: this one)")
-	f.IntVar(&c.Members, "members", c.Members, "members of each cluster")
-	f.IntSliceVar(&c.Counts, "gateways", c.Counts, "numbers of gateways, each in a cluster of its own")
-	f.IntVar(&c.Rounds, "rounds", c.Rounds, "rounds of all numbers, in turn; the median is reported")
-	f.IntVar(&c.Watchers, "watchers", c.Watchers, "watchers on each gateway")
-	f.IntVar(&c.Keys, "keys", c.Keys, "keys that are watched and written, each in turn")
-	f.IntVar(&c.Rate, "rate", c.Rate, "puts a second")
-	f.DurationVar(&c.Last, "last", c.Last, "time that is measured")
+	f.StringVar(&c.Quartet, "quartet-binary", c.Quartet, "path of the quartet program to start; empty selects this program")
+	f.IntVar(&c.Members, "members", c.Members, "number of members in each cluster")
+	f.IntSliceVar(&c.Counts, "gateways", c.Counts, "comma-separated gateway counts; each count is measured on a new cluster")
+	f.IntVar(&c.Rounds, "rounds", c.Rounds, "number of rounds of each gateway count; the median is reported")
+	f.IntVar(&c.Watchers, "watchers", c.Watchers, "number of watchers on each gateway")
+	f.IntVar(&c.Keys, "keys", c.Keys, "number of keys that are watched and written")
+	f.IntVar(&c.Rate, "rate", c.Rate, "puts per second")
+	f.DurationVar(&c.Last, "last", c.Last, "duration of each measurement")
 }
 
 // Validate reports every violation at once.
@@ -54,7 +54,7 @@ func (c *Gateways) Validate() error {
 	var errs []error
 	for flag, n := range map[string]int{"members": c.Members, "rounds": c.Rounds, "watchers": c.Watchers, "keys": c.Keys, "rate": c.Rate, "last": int(c.Last)} {
 		if n < 1 {
-			errs = append(errs, fmt.Errorf("--%s: give more than nothing", flag))
+			errs = append(errs, fmt.Errorf("--%s: must be greater than 0", flag))
 		}
 	}
 	for _, n := range c.Counts {
@@ -180,8 +180,8 @@ func spread(ctx context.Context, cfg Gateways, opts harness.Options) (w Work, er
 // WriteGateways writes a table.
 func WriteGateways(out io.Writer, cfg Gateways, all []Work) error {
 	var b strings.Builder
-	fmt.Fprintf(&b, "%d members, %d watchers of %d keys on each gateway, %d puts a second; ms of CPU a second, all processes of a kind together; median of %d\n\n", cfg.Members, cfg.Watchers, cfg.Keys, cfg.Rate, cfg.Rounds)
-	fmt.Fprintf(&b, "| gateways | events a second | %s |\n|---|---|%s\n", strings.Join(roles, " | "), strings.Repeat("---|", len(roles)))
+	fmt.Fprintf(&b, "%d members, %d watchers of %d keys on each gateway, %d puts per second; CPU in ms per second, summed over the processes of each daemon; median of %d\n\n", cfg.Members, cfg.Watchers, cfg.Keys, cfg.Rate, cfg.Rounds)
+	fmt.Fprintf(&b, "| gateways | events/s | %s |\n|---|---|%s\n", strings.Join(roles, " | "), strings.Repeat("---|", len(roles)))
 	for _, w := range all {
 		fmt.Fprintf(&b, "| %d | %.0f |", w.Gateways, w.Events)
 		for _, role := range roles {
@@ -197,8 +197,8 @@ func gatewaysCommand() *cobra.Command {
 	cfg := DefaultGateways()
 	cmd := &cobra.Command{
 		Use:   "gateways",
-		Short: "Measure what each daemon does for more gateways and watchers",
-		Long:  "Starts split clusters with more and more gateways, with as many watchers on each, and measures what\neach kind of daemon does while a client writes.",
+		Short: "Measure each daemon's CPU usage as gateways and watchers are added",
+		Long:  "Starts a split cluster for each gateway count, with the same number of watchers on every gateway.\nMeasures the CPU usage of each daemon while a client writes at a constant rate.",
 		Args:  cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			all, err := run(cmd, &cfg, &cfg.Clusters, RunGateways)

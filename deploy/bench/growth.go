@@ -60,16 +60,16 @@ func DefaultGrowth() Growth {
 func (c *Growth) Validate() error {
 	errs := []error{c.validate()}
 	if len(c.Targets) == 0 {
-		errs = append(errs, errors.New("nothing to measure: give --targets to start"))
+		errs = append(errs, errors.New("nothing to measure: set --targets to the clusters to start"))
 	}
 	for _, name := range c.Of {
 		if all := DefaultGrowth().Of; !slices.Contains(all, name) {
-			errs = append(errs, fmt.Errorf("--of %q: unknown; one of %s", name, strings.Join(all, ", ")))
+			errs = append(errs, fmt.Errorf("--of %q: unknown name; use one of %s", name, strings.Join(all, ", ")))
 		}
 	}
 	for flag, n := range map[string]int{"members": c.Members, "last": int(c.Last), "sizes": slices.Min(append([]int{1}, c.Sizes...))} {
 		if n < 1 {
-			errs = append(errs, fmt.Errorf("--%s: give more than nothing", flag))
+			errs = append(errs, fmt.Errorf("--%s: must be greater than 0", flag))
 		}
 	}
 	return errors.Join(errs...)
@@ -219,7 +219,7 @@ func timeRestart(ctx context.Context, c *harness.Cluster) (time.Duration, error)
 // WriteGrowth writes a table.
 func WriteGrowth(w io.Writer, points []Point) error {
 	var b strings.Builder
-	fmt.Fprintf(&b, "| of | size | target | workload | ops/s | server CPU µs/op | peak MB | restart, s | page of %d, ms |\n|---|---|---|---|---|---|---|---|---|\n", pageKeys)
+	fmt.Fprintf(&b, "| dimension | size | target | workload | ops/s | server CPU µs/op | peak MB | restart, s | page of %d, ms |\n|---|---|---|---|---|---|---|---|---|\n", pageKeys)
 	for _, p := range points {
 		fmt.Fprintf(&b, "| %s | %d | %s | %s | %.0f | %s | %d | %s | %s |\n", p.Of, p.Size, p.Target, p.Workload, p.PerSecond,
 			figure(micros(p.ServerCPU)), p.PeakRSS>>20, figure(p.Restart.Seconds()), figure(micros(p.Page)/1000))
@@ -249,9 +249,9 @@ func growthCommand() *cobra.Command {
 	var svg string
 	cmd := &cobra.Command{
 		Use:   "growth",
-		Short: "Measure how cost grows with keys, values, watchers and more",
-		Long: "Starts a cluster for each size of each dimension, and measures throughput, peak memory, a page of keys and a\n" +
-			"restart after a kill. Gateways are always those of a split cluster.",
+		Short: "Measure how performance scales with keys, value size, watchers and other dimensions",
+		Long: `Starts a cluster for each size of each dimension. Measures the throughput, the peak memory, the time to
+read a page of keys, and the time to restart after a kill. The gateways dimension always uses a split cluster.`,
 		Example: "  quartet bench growth --targets compact,etcd37 --of keys --sizes 10000,10000000 --svg growth.svg",
 		Args:    cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
@@ -264,9 +264,9 @@ func growthCommand() *cobra.Command {
 	}
 	f := cmd.Flags()
 	cfg.addFlags(f)
-	f.StringSliceVar(&cfg.Of, "of", cfg.Of, "what grows, one at a time")
-	f.IntSliceVar(&cfg.Sizes, "sizes", nil, "sizes to measure (default: each dimension's own)")
-	f.DurationVar(&cfg.Last, "last", cfg.Last, "time that a workload is measured, after as long a warm-up")
-	f.StringVar(&svg, "svg", "", "file for plots of the figures")
+	f.StringSliceVar(&cfg.Of, "of", cfg.Of, "comma-separated dimensions to vary, one at a time")
+	f.IntSliceVar(&cfg.Sizes, "sizes", nil, "comma-separated sizes to measure; empty selects each dimension's default sizes")
+	f.DurationVar(&cfg.Last, "last", cfg.Last, "duration of each measurement, and of the warm-up before it")
+	f.StringVar(&svg, "svg", "", "file for SVG plots of the results; empty writes none")
 	return cmd
 }

@@ -83,8 +83,8 @@ func (i instant) cores(since instant) float64 {
 // WriteMeanwhile writes a table.
 func WriteMeanwhile(w io.Writer, cfg Meanwhile, rows []Interference) error {
 	var b strings.Builder
-	fmt.Fprintf(&b, "%d members, %d puts and %d gets a second; before, during and after; latency counted from when the call was due; median of %d\n\n", cfg.Members, cfg.Rate, cfg.Rate, cfg.Rounds)
-	fmt.Fprintf(&b, "| meanwhile | target | took | puts' p50, ms | puts' p90, ms | puts' p99, ms | slowest put, ms | gets' p99, ms | slowest get, ms | events' p50, ms | events' p90, ms | events' p99, ms | cores in use, of %d | failed |\n|---|---|---|---|---|---|---|---|---|---|---|---|---|---|\n", runtime.NumCPU())
+	fmt.Fprintf(&b, "%d members, %d puts and %d gets per second; values before, during and after the event; latency is measured from each request's scheduled start; median of %d\n\n", cfg.Members, cfg.Rate, cfg.Rate, cfg.Rounds)
+	fmt.Fprintf(&b, "| event | target | duration | put p50, ms | put p90, ms | put p99, ms | slowest put, ms | get p99, ms | slowest get, ms | watch p50, ms | watch p90, ms | watch p99, ms | cores in use, of %d | failed |\n|---|---|---|---|---|---|---|---|---|---|---|---|---|---|\n", runtime.NumCPU())
 	for _, r := range rows {
 		failed := 0
 		for phase := range phases {

@@ -37,9 +37,9 @@ func DefaultLeases() Leases {
 // AddFlags declares every field as a flag.
 func (c *Leases) AddFlags(f *pflag.FlagSet) {
 	c.addFlags(f)
-	f.IntVar(&c.Leases, "leases", c.Leases, "leases that are granted")
-	f.IntVar(&c.Keys, "keys", c.Keys, "keys that are attached to each lease")
-	f.DurationVar(&c.Last, "last", c.Last, "time that renewals are measured, and calls before and after leadership moves")
+	f.IntVar(&c.Leases, "leases", c.Leases, "number of leases to grant")
+	f.IntVar(&c.Keys, "keys", c.Keys, "number of keys attached to each lease")
+	f.DurationVar(&c.Last, "last", c.Last, "duration of each measurement: of keep-alives, and of requests before and after the leadership transfer")
 }
 
 // attachedMax keys fit into one transaction.
@@ -49,17 +49,17 @@ const attachedMax = 128
 func (c *Leases) Validate() error {
 	errs := []error{c.validate()}
 	if len(c.Targets) == 0 {
-		errs = append(errs, errors.New("nothing to measure: give --targets to start"))
+		errs = append(errs, errors.New("nothing to measure: set --targets to the clusters to start"))
 	}
 	if c.Members < 2 {
-		errs = append(errs, fmt.Errorf("--members %d: leadership moves between 2 or more", c.Members))
+		errs = append(errs, fmt.Errorf("--members %d: a leadership transfer requires at least 2 members", c.Members))
 	}
 	if c.Keys < 0 || c.Keys > attachedMax {
-		errs = append(errs, fmt.Errorf("--keys %d: give 0 to %d", c.Keys, attachedMax))
+		errs = append(errs, fmt.Errorf("--keys %d: use 0 to %d", c.Keys, attachedMax))
 	}
 	for flag, n := range map[string]int{"leases": c.Leases, "last": int(c.Last)} {
 		if n < 1 {
-			errs = append(errs, fmt.Errorf("--%s: give more than nothing", flag))
+			errs = append(errs, fmt.Errorf("--%s: must be greater than 0", flag))
 		}
 	}
 	return errors.Join(errs...)
@@ -158,7 +158,7 @@ func (l *lessees) list(ctx context.Context) error {
 	began := time.Now()
 	all, err := l.client.Leases(ctx)
 	if l.costs.List = time.Since(began); err == nil && len(all.Leases) != l.cfg.Leases {
-		return fmt.Errorf("%d leases are listed", len(all.Leases))
+		return fmt.Errorf("the lease list has an unexpected length of %d", len(all.Leases))
 	}
 	return err
 }
@@ -213,7 +213,7 @@ func (l *lessees) renew(ctx context.Context) error {
 			_ = stream.Send(&etcdserverpb.LeaseKeepAliveRequest{ID: 1 + renewed.Add(1)%int64(l.cfg.Leases)}) // Recv knows why
 			var r *etcdserverpb.LeaseKeepAliveResponse
 			if r, err = stream.Recv(); err == nil && r.TTL != lesseeTTL {
-				err = fmt.Errorf("lease %d was renewed for %d s", r.ID, r.TTL)
+				err = fmt.Errorf("the keep-alive of lease %d returned an unexpected TTL of %d s", r.ID, r.TTL)
 			}
 		}
 		return err
@@ -230,8 +230,8 @@ func (l *lessees) renew(ctx context.Context) error {
 // WriteLeases writes a table.
 func WriteLeases(out io.Writer, cfg Leases, all []LeaseCosts) error {
 	var b strings.Builder
-	fmt.Fprintf(&b, "%d members, %d leases with %d keys each; the slowest calls before → after leadership moves\n\n", cfg.Members, cfg.Leases, cfg.Keys)
-	b.WriteString("| target | to grant all, s | to list all, s | slowest keep-alive, ms | slowest grant, ms | failed | renewals a second | server CPU µs each | a member's peak MB |\n|" + strings.Repeat("---|", 9) + "\n")
+	fmt.Fprintf(&b, "%d members, %d leases with %d keys each; slowest requests before → after a leadership transfer\n\n", cfg.Members, cfg.Leases, cfg.Keys)
+	b.WriteString("| target | grant all, s | list all, s | slowest keep-alive, ms | slowest grant, ms | failed | keep-alives/s | server CPU µs/keep-alive | peak MB per member |\n|" + strings.Repeat("---|", 9) + "\n")
 	for _, c := range all {
 		fmt.Fprintf(&b, "| %s | %.0f | %.1f |", c.Target, c.Grant.Seconds(), c.List.Seconds())
 		failed := 0
@@ -250,7 +250,7 @@ func leasesCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:     "leases",
 		Short:   "Measure clusters that hold many leases",
-		Long:    "Starts clusters, grants many leases with keys, lists them, moves leadership while clients renew and\ngrant, and renews as fast as streams that stay open allow.",
+		Long:    "Starts each target, grants many leases with attached keys, and lists them. Then transfers leadership\nwhile clients renew and grant leases. Finally measures the maximum rate of keep-alives on open streams.",
 		Example: "  quartet bench leases --targets compact,etcd37 --members 2 --leases 1000000",
 		Args:    cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {

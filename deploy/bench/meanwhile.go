@@ -49,43 +49,43 @@ func DefaultMeanwhile() Meanwhile {
 // AddFlags declares every field as a flag.
 func (c *Meanwhile) AddFlags(f *pflag.FlagSet) {
 	c.addFlags(f)
-	f.StringSliceVar(&c.Events, "events", c.Events, "what happens meanwhile, each in a cluster of its own")
-	f.IntVar(&c.Rounds, "rounds", c.Rounds, "rounds of all events, in turn; the median is reported")
-	f.IntVar(&c.Rate, "rate", c.Rate, "puts a second, and as many linearizable gets")
-	f.DurationVar(&c.Rest, "rest", c.Rest, "time measured before and after the event")
-	f.DurationVar(&c.Last, "last", c.Last, "time that listing lasts, and nothing")
-	f.IntVar(&c.Keys, "keys", c.Keys, "keys that are listed, overwritten and compacted")
-	f.IntVar(&c.Lists, "lists", c.Lists, "lists that are read at a time")
-	f.Float64Var(&c.ListRate, "list-rate", c.ListRate, "lists that are begun a second (0: the next one at once)")
-	f.BoolVar(&c.Elsewhere, "lists-elsewhere", c.Elsewhere, "who lists gives way to everybody else, as if on another machine (Linux)")
-	f.IntVar(&c.Revisions, "revisions", c.Revisions, "revisions that a watcher has to catch up with")
-	f.IntVar(&c.Leases, "leases", c.Leases, "leases that end within a second")
-	f.IntVar(&c.FillMiB, "fill", c.FillMiB, "MiB that a joining member has to get")
+	f.StringSliceVar(&c.Events, "events", c.Events, "comma-separated events; each event runs on a new cluster")
+	f.IntVar(&c.Rounds, "rounds", c.Rounds, "number of rounds of each event; the median is reported")
+	f.IntVar(&c.Rate, "rate", c.Rate, "puts per second, and also linearizable gets per second")
+	f.DurationVar(&c.Rest, "rest", c.Rest, "duration of the measurements before and after the event")
+	f.DurationVar(&c.Last, "last", c.Last, "duration of the list and nothing events")
+	f.IntVar(&c.Keys, "keys", c.Keys, "number of keys that are listed, overwritten and compacted")
+	f.IntVar(&c.Lists, "lists", c.Lists, "number of concurrent list requests")
+	f.Float64Var(&c.ListRate, "list-rate", c.ListRate, "list requests to start per second; 0 means no limit")
+	f.BoolVar(&c.Elsewhere, "lists-elsewhere", c.Elsewhere, "run the listing client at idle CPU priority (Linux only)")
+	f.IntVar(&c.Revisions, "revisions", c.Revisions, "number of revisions that the watcher reads in the catch-up event")
+	f.IntVar(&c.Leases, "leases", c.Leases, "number of leases that expire within one second in the expire event")
+	f.IntVar(&c.FillMiB, "fill", c.FillMiB, "data to preload for the join event, in MiB")
 }
 
 // Validate reports every violation at once, and reads the list of targets.
 func (c *Meanwhile) Validate() error {
 	errs := []error{c.validate()}
 	if len(c.Targets) == 0 {
-		errs = append(errs, errors.New("nothing to measure: give --targets to start"))
+		errs = append(errs, errors.New("nothing to measure: set --targets to the clusters to start"))
 	}
 	for _, name := range c.Events {
 		e, ok := events[name]
 		if !ok {
-			errs = append(errs, fmt.Errorf("--events %q: unknown; one of %s", name, strings.Join(eventNames(), ", ")))
+			errs = append(errs, fmt.Errorf("--events %q: unknown name; use one of %s", name, strings.Join(eventNames(), ", ")))
 		}
 		for _, kind := range c.Targets {
 			if e.grows && kind == harness.Up {
-				errs = append(errs, fmt.Errorf("--events %s: %s has no member to add; leave one of them out", name, kind))
+				errs = append(errs, fmt.Errorf("--events %s: the target %s cannot add a member; remove the event or the target", name, kind))
 			}
 		}
 	}
 	if c.ListRate < 0 {
-		errs = append(errs, fmt.Errorf("--list-rate %v: give 0 or more", c.ListRate))
+		errs = append(errs, fmt.Errorf("--list-rate %v: must not be negative", c.ListRate))
 	}
 	for flag, n := range map[string]int{"members": c.Members, "rounds": c.Rounds, "rate": c.Rate, "keys": c.Keys, "lists": c.Lists, "revisions": c.Revisions, "leases": c.Leases, "fill": c.FillMiB, "rest": int(c.Rest), "last": int(c.Last)} {
 		if n < 1 {
-			errs = append(errs, fmt.Errorf("--%s: give more than nothing", flag))
+			errs = append(errs, fmt.Errorf("--%s: must be greater than 0", flag))
 		}
 	}
 	return errors.Join(errs...)
@@ -130,7 +130,7 @@ func interfere(ctx context.Context, cfg Meanwhile, opts harness.Options, e event
 	}
 	defer func() {
 		if err := cluster.Close(); err != nil {
-			log.Error("close cluster", "target", opts.Kind, "err", err)
+			log.Error("stopping the cluster failed", "target", opts.Kind, "err", err)
 		}
 	}()
 	cl, err := cluster.Client()
@@ -281,9 +281,9 @@ func meanwhileCommand() *cobra.Command {
 	cfg := DefaultMeanwhile()
 	cmd := &cobra.Command{
 		Use:   "meanwhile",
-		Short: "Measure what clients notice while something large happens",
-		Long: "Starts clusters and lets clients write and read at a steady rate, before, while and after\n" +
-			"something happens that takes much of a cluster: " + strings.Join(eventNames(), ", ") + ".",
+		Short: "Measure how expensive operations affect the latency of other clients",
+		Long: "Starts each target and sends puts and gets at a constant rate. Reports their latency before, during and\n" +
+			"after an expensive event. The events are: " + strings.Join(eventNames(), ", ") + ".",
 		Example: "  quartet bench meanwhile --targets compact,etcd37 --events join,list",
 		Args:    cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {

@@ -47,7 +47,7 @@ func (c *Config) cluster() (problems []error) {
 	c.Existing = state == "existing" && !restored
 	if domain := c.values["discovery-srv"]; domain != "" {
 		if spec != "" {
-			return append(problems, errors.New("--discovery-srv and --initial-cluster both name the members; give one of them"))
+			return append(problems, errors.New("--discovery-srv and --initial-cluster both list the members; set only one of them"))
 		}
 		var err error
 		if spec, err = c.discover(domain); err != nil {
@@ -105,7 +105,7 @@ func (c *Config) parseCluster(spec string) (members []Member, err error) {
 		}
 	}
 	if !slices.ContainsFunc(members, c.isLocal) {
-		problems = append(problems, fmt.Errorf("--initial-cluster=%s: couldn't find local name %q in the initial cluster configuration; set --name to one of it", spec, c.Name))
+		problems = append(problems, fmt.Errorf("--initial-cluster=%s: couldn't find local name %q in the initial cluster configuration; set --name to one of the listed names", spec, c.Name))
 	}
 	return members, errors.Join(problems...)
 }

@@ -2,6 +2,7 @@ package etcdflags
 
 import (
 	"cmp"
+	"slices"
 	"strings"
 
 	"github.com/spf13/pflag"
@@ -10,16 +11,17 @@ import (
 // topics holds the help texts of etcd's flags, grouped as --help shows them.
 var topics = []struct {
 	title  string
+	own    string // Quartet's own flags on this topic, separated by spaces; the command defines them
 	usages map[string]string
 }{
-	{"Member", map[string]string{
+	{"Member", "print-config help", map[string]string{
 		"name":        "name of this member",
 		"data-dir":    "data directory; empty selects <name>.etcd",
 		"wal-dir":     "directory of etcd's write-ahead log, which is read when the member starts on etcd's data; Quartet keeps its log in --data-dir",
 		"config-file": "configuration file in etcd's format (YAML or JSON); etcd's other flags and variables are then ignored",
 		"version":     "print the version and exit",
 	}},
-	{"Addresses", map[string]string{
+	{"Addresses", "console-listen", map[string]string{
 		"listen-client-urls":          "comma-separated URLs to listen on for clients",
 		"listen-client-http-urls":     "URLs to listen on for the JSON API and other HTTP requests; if set, --listen-client-urls serves only gRPC",
 		"advertise-client-urls":       "client URLs of this member in the member list",
@@ -27,14 +29,14 @@ var topics = []struct {
 		"initial-advertise-peer-urls": "URLs at which other members reach this member",
 		"listen-metrics-urls":         "additional URLs that serve only metrics and health checks",
 	}},
-	{"First start (ignored once the member has data)", map[string]string{
+	{"First start (ignored once the member has data)", "", map[string]string{
 		"initial-cluster":       "comma-separated name=URL pairs of all members; empty creates a cluster of one member",
 		"initial-cluster-state": "new to bootstrap a cluster, or existing to join a cluster that this member was added to",
 		"initial-cluster-token": "token from which the cluster ID is derived; use a different token for each cluster",
 		"discovery-srv":         "DNS domain whose SRV records list the members; replaces --initial-cluster",
 		"discovery-srv-name":    "suffix of the service name in the SRV records",
 	}},
-	{"Raft and membership", map[string]string{
+	{"Raft and membership", "log-lag-bytes promote-learners learner-watches", map[string]string{
 		"heartbeat-interval":       "interval between the leader's heartbeats, in milliseconds",
 		"election-timeout":         "time without a heartbeat after which a follower starts an election, in milliseconds; 5 heartbeats to 50000",
 		"snapshot-catchup-entries": "minimum number of log entries that are kept for slow followers",
@@ -42,13 +44,15 @@ var topics = []struct {
 		"strict-reconfig-check":    "reject membership changes that could lose the quorum",
 		"force-new-cluster":        "remove all other members and start a cluster of one from this member's data; acknowledged writes may be lost",
 	}},
-	{"Storage", map[string]string{
+	{"Storage", "engine disk-reserve-bytes scrub-interval", map[string]string{
 		"quota-backend-bytes":       "size of keys and their history at which the NOSPACE alarm is raised, in bytes; 0 or less disables the quota",
 		"auto-compaction-mode":      "periodic keeps history by age, revision by number of revisions",
 		"auto-compaction-retention": "history to keep: hours or a duration such as 30m (periodic), or a number of revisions; 0 disables automatic compaction",
 		"corrupt-check-time":        "interval between comparisons of a hash of all keys with other members; 0 disables them",
 	}},
-	{"Client requests", map[string]string{
+	{"Memory", "memory-budget engine-profile keyspace-bytes batch-bytes-max outcome-bytes-max ring-bytes-max cache-bytes " +
+		"watch-ring-bytes unsent-bytes entry-cache-bytes uncommitted-bytes-max inflight-bytes-max", nil},
+	{"Client requests", "max-connection-age checkpoint-interval", map[string]string{
 		"max-request-bytes":              "maximum size of a request, in bytes; at most 32 MiB; 0 selects the default",
 		"max-txn-ops":                    "maximum number of operations in a transaction",
 		"max-concurrent-streams":         "maximum number of concurrent RPCs on one connection; 0 means no limit",
@@ -60,12 +64,12 @@ var topics = []struct {
 		"cors":                           "comma-separated origins that browsers may send requests from; * allows all",
 		"host-whitelist":                 "comma-separated Host headers that are accepted in HTTP requests without TLS; * allows all",
 	}},
-	{"Authentication", map[string]string{
+	{"Authentication", "", map[string]string{
 		"auth-token":     "token type: simple, or jwt,sign-method=...,priv-key=...,pub-key=...,ttl=...",
 		"auth-token-ttl": "time to live of a simple token, in seconds; 0 selects the default",
 		"bcrypt-cost":    "bcrypt cost for new passwords, 4 to 31; other values select the default",
 	}},
-	{"TLS for clients", map[string]string{
+	{"TLS for clients", "", map[string]string{
 		"cert-file":                    "server certificate for client connections",
 		"key-file":                     "private key of --cert-file",
 		"auto-tls":                     "generate a self-signed certificate if --cert-file is not set",
@@ -75,7 +79,7 @@ var topics = []struct {
 		"client-cert-allowed-cn":       "comma-separated common names; a client certificate must have one of them",
 		"client-cert-allowed-hostname": "comma-separated host names; a client certificate must be valid for one of them",
 	}},
-	{"TLS for peers", map[string]string{
+	{"TLS for peers", "", map[string]string{
 		"peer-cert-file":                    "certificate for connections between members",
 		"peer-key-file":                     "private key of --peer-cert-file",
 		"peer-auto-tls":                     "generate a self-signed certificate if --peer-cert-file is not set",
@@ -88,14 +92,14 @@ var topics = []struct {
 		"peer-cert-allowed-hostname":        "comma-separated host names; a peer certificate must be valid for one of them",
 		"peer-skip-client-san-verification": "do not check a connecting member's address against its certificate",
 	}},
-	{"TLS for clients and peers", map[string]string{
+	{"TLS for clients and peers", "", map[string]string{
 		"tls-min-version":           "lowest TLS version: TLS1.2 or TLS1.3",
 		"tls-max-version":           "highest TLS version: TLS1.2 or TLS1.3; empty allows the newest",
 		"cipher-suites":             "comma-separated cipher suites for TLS 1.2; empty selects Go's defaults",
 		"self-signed-cert-validity": "validity of generated certificates, in years",
 	}},
-	{"Logging", logUsages},
-	{"Metrics, profiling and tracing", map[string]string{
+	{"Logging", "", logUsages},
+	{"Metrics, profiling and tracing", "", map[string]string{
 		"metrics":                           "basic, or extensive to add histograms of RPC durations",
 		"enable-pprof":                      "serve Go profiles under /debug/pprof on the client URLs",
 		"enable-distributed-tracing":        "send traces to an OpenTelemetry collector",
@@ -114,21 +118,26 @@ func usage(f flag) (text string) {
 	return cmp.Or(text, "has no effect in Quartet")
 }
 
-// Usages returns the help for all visible flags, grouped by topic. Quartet's own flags come last.
+// Usages returns the help for all visible flags, grouped by topic. Flags without a topic come last.
 func (f *Flags) Usages() string {
 	var text strings.Builder
+	listed := map[string]bool{}
 	group := func(title string, contains func(name string) bool) {
 		fs := pflag.NewFlagSet(title, pflag.ContinueOnError)
 		f.fs.VisitAll(func(set *pflag.Flag) {
-			if contains(set.Name) {
+			if !listed[set.Name] && contains(set.Name) {
+				listed[set.Name] = true
 				fs.AddFlag(set)
 			}
 		})
-		text.WriteString("\n  " + title + ":\n" + fs.FlagUsages())
+		if fs.HasAvailableFlags() {
+			text.WriteString("\n  " + title + ":\n" + fs.FlagUsages())
+		}
 	}
 	for _, topic := range topics {
-		group(topic.title, func(name string) bool { return topic.usages[name] != "" })
+		own := strings.Fields(topic.own)
+		group(topic.title, func(name string) bool { return topic.usages[name] != "" || slices.Contains(own, name) })
 	}
-	group("Quartet's own flags", isOwn)
+	group("Other flags", func(string) bool { return true })
 	return text.String()
 }

@@ -94,7 +94,7 @@ func parseURLs(flag, list string, listen bool) (urls, addrs []string, err error)
 			return nil, nil, fmt.Errorf(`--%s=%s: URL address does not have the form "host:port"`, flag, s)
 		}
 		if !listen && host == "" {
-			return nil, nil, fmt.Errorf("--%s=%s: the host that others should use is missing", flag, s)
+			return nil, nil, fmt.Errorf("--%s=%s: an advertised URL must include a host", flag, s)
 		}
 		if listen && host != "localhost" && host != "" && net.ParseIP(host) == nil {
 			return nil, nil, fmt.Errorf("--%s=%s: expected IP in URL for binding", flag, s)

@@ -109,7 +109,7 @@ func (c *Cluster) Leader(ctx context.Context) (int, string, error) {
 			}
 			var n int
 			if _, err := fmt.Sscanf(m.Name[strings.LastIndexAny(m.Name, "-m")+1:], "%d", &n); err != nil {
-				return 0, "", fmt.Errorf("member name %q ends in no number", m.Name)
+				return 0, "", fmt.Errorf("member name %q does not end in a number", m.Name)
 			}
 			if n <= len(c.members) {
 				return n, c.members[n-1].Endpoint, nil
@@ -117,7 +117,7 @@ func (c *Cluster) Leader(ctx context.Context) (int, string, error) {
 			return n, "", nil
 		}
 	}
-	return 0, "", fmt.Errorf("no endpoint names a leader")
+	return 0, "", fmt.Errorf("no endpoint reports a leader")
 }
 
 // WaitHealthy waits until the named process serves: a daemon of split says so by
@@ -127,7 +127,7 @@ func (c *Cluster) WaitHealthy(ctx context.Context, name string) error {
 	p := c.process(name)
 	switch {
 	case p == nil:
-		return fmt.Errorf("no process %q", name)
+		return fmt.Errorf("unknown process %q", name)
 	case p.Address == "":
 		return c.WaitReady(ctx)
 	case strings.HasPrefix(name, "nats"):

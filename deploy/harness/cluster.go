@@ -204,7 +204,7 @@ func (c *Cluster) WaitReady(ctx context.Context) error {
 func (c *Cluster) checkRunning() error {
 	for _, name := range c.main {
 		if p := c.process(name); !p.running() && !p.told.Load() {
-			return fmt.Errorf("process %s ended", name)
+			return fmt.Errorf("process %s exited", name)
 		}
 	}
 	return nil
@@ -260,7 +260,7 @@ func (c *Cluster) Terminate(ctx context.Context, name string) error {
 func (c *Cluster) end(ctx context.Context, name string, sig syscall.Signal) error {
 	p := c.process(name)
 	if p == nil {
-		return fmt.Errorf("no process %q", name)
+		return fmt.Errorf("unknown process %q", name)
 	}
 	p.told.Store(true)
 	if err := p.signal(sig); err != nil {
@@ -287,7 +287,7 @@ func (c *Cluster) Resume(name string) error { return c.send(name, syscall.SIGCON
 func (c *Cluster) send(name string, sig syscall.Signal) error {
 	p := c.process(name)
 	if p == nil {
-		return fmt.Errorf("no process %q", name)
+		return fmt.Errorf("unknown process %q", name)
 	}
 	return p.signal(sig)
 }
@@ -313,10 +313,10 @@ func (c *Cluster) RestartWith(name string, args ...string) error {
 	defer c.mu.Unlock()
 	old := c.mu.procs[name]
 	if old == nil {
-		return fmt.Errorf("no process %q", name)
+		return fmt.Errorf("unknown process %q", name)
 	}
 	if old.running() {
-		return fmt.Errorf("restart: process %s still runs", name)
+		return fmt.Errorf("restart: process %s is still running", name)
 	}
 	p := &process{Process: Process{Name: name, Address: old.Address}, within: old.within, argv: append(slices.Clone(old.argv), args...)}
 	if err := c.starter.start(p, c.dir); err != nil {

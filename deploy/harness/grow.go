@@ -71,7 +71,7 @@ func (c *Cluster) join(ctx context.Context, first int, members []*pb.Member) (Me
 	return m, waitFor(ctx, "status of "+name, func() (bool, error) {
 		for _, process := range names {
 			if !c.process(process).running() {
-				return false, fmt.Errorf("process %s ended", process)
+				return false, fmt.Errorf("process %s exited", process)
 			}
 		}
 		st, err := cl.Status(ctx, m.Endpoint)

@@ -35,7 +35,7 @@ func ParseKinds(list string) ([]Kind, error) {
 			continue
 		}
 		if !slices.Contains(Kinds(), k) {
-			return nil, fmt.Errorf("unknown kind of cluster %q: one of %v", k, Kinds())
+			return nil, fmt.Errorf("unknown cluster kind %q; use one of %v", k, Kinds())
 		}
 		kinds = append(kinds, k)
 	}

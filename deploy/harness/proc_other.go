@@ -8,7 +8,7 @@ import (
 	"time"
 )
 
-var errNoProc = errors.New("usage of processes is read from /proc, which only Linux has")
+var errNoProc = errors.New("measuring the resource usage of processes requires Linux's /proc")
 
 func processAttr() *syscall.SysProcAttr { return &syscall.SysProcAttr{Setpgid: true} }
 

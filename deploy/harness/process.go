@@ -69,7 +69,7 @@ func (p *process) signal(sig syscall.Signal) error {
 func (p *process) waitExit(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, exitWithin)
 	defer cancel()
-	return waitFor(ctx, "end of process "+p.Name, func() (bool, error) { return !p.running(), nil })
+	return waitFor(ctx, "exit of process "+p.Name, func() (bool, error) { return !p.running(), nil })
 }
 
 // starter forks the processes of one cluster from one thread that lives as long

@@ -66,7 +66,7 @@ func openTUN(name string) (*os.File, error) {
 		err = unix.IoctlIfreq(fd, unix.TUNSETIFF, request)
 	}
 	if err != nil {
-		return nil, errors.Join(fmt.Errorf("make device %s: %w", name, err), unix.Close(fd))
+		return nil, errors.Join(fmt.Errorf("create device %s: %w", name, err), unix.Close(fd))
 	}
 	return os.NewFile(uintptr(fd), tunPath), nil
 }

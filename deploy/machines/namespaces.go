@@ -13,7 +13,7 @@ import (
 const inside = "QUARTET_TEST_INSIDE"
 
 // ErrUnavailable is returned where this machine does not let us make others.
-var ErrUnavailable = errors.New("no namespaces of our own")
+var ErrUnavailable = errors.New("cannot create namespaces")
 
 // InOwnNamespaces runs the calling test again, as a process that has its own network
 // and its own mounts, all of which end with it, and fails the caller if it fails. In
@@ -27,7 +27,7 @@ func InOwnNamespaces(t *testing.T, env ...string) (bool, error) {
 		return true, nil
 	}
 	if runtime.GOOS != "linux" {
-		return false, fmt.Errorf("%w: %s has none", ErrUnavailable, runtime.GOOS)
+		return false, fmt.Errorf("%w: %s does not support them", ErrUnavailable, runtime.GOOS)
 	}
 	self, err := os.Executable()
 	if err != nil {
@@ -45,7 +45,7 @@ func InOwnNamespaces(t *testing.T, env ...string) (bool, error) {
 		return false, fmt.Errorf("%w: %w", ErrUnavailable, err)
 	}
 	if err := again.Wait(); err != nil {
-		t.Errorf("in namespaces of its own: %v", err)
+		t.Errorf("test in new namespaces: %v", err)
 	}
 	return false, nil
 }

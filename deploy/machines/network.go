@@ -78,7 +78,7 @@ func (n *Network) Add(addr netip.Addr) (*Host, error) { return n.join(addr, true
 func (n *Network) join(addr netip.Addr, fresh bool) (*Host, error) {
 	h, err := newHost(addr, fresh)
 	if err != nil {
-		return nil, fmt.Errorf("make host %s: %w", addr, err)
+		return nil, fmt.Errorf("create host %s: %w", addr, err)
 	}
 	n.mu.Lock()
 	n.hosts[addr] = h

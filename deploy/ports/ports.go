@@ -69,7 +69,7 @@ func takeShare() error {
 		}
 		f.Close()
 	}
-	return fmt.Errorf("all ports from %d to %d are other processes'", lowest, highest)
+	return fmt.Errorf("all ports from %d to %d are reserved by other processes", lowest, highest)
 }
 
 func allFree(first, n int) bool {

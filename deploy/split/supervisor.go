@@ -107,7 +107,7 @@ func start(dir, self string, p process, log *slog.Logger) (*child, error) {
 			log.Info("process stopped", "name", p.name)
 			return
 		}
-		log.Warn("process ended; not started again", "name", p.name, "state", c.cmd.ProcessState.String(), "err", err)
+		log.Warn("process exited and will not be restarted", "name", p.name, "state", c.cmd.ProcessState.String(), "err", err)
 	}()
 	return c, nil
 }
@@ -124,7 +124,7 @@ func stopAll(children []*child, log *slog.Logger) {
 		select {
 		case <-c.done:
 		case <-deadline:
-			log.Warn("process did not end in time; killed", "name", c.name)
+			log.Warn("process did not stop in time and was killed", "name", c.name)
 			deadline = time.After(0)
 			_ = c.cmd.Process.Kill()
 			<-c.done

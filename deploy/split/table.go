@@ -42,7 +42,7 @@ func ReadTable(dir string) ([]Row, error) {
 	for scanner.Scan() {
 		cells := strings.Split(scanner.Text(), "\t")
 		if len(cells) != 4 {
-			return nil, fmt.Errorf("%s: %q is not name, pid, address and command line", f.Name(), scanner.Text())
+			return nil, fmt.Errorf("%s: %q does not have the four fields name, PID, address and command line", f.Name(), scanner.Text())
 		}
 		pid, err := strconv.Atoi(cells[1])
 		if err != nil {

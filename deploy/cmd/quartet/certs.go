@@ -17,30 +17,30 @@ func certsCommand() *cobra.Command {
 	dir, hosts, users := "./quartet-certs", []string{"127.0.0.1", "::1", "localhost"}, []string{"root"}
 	cmd := &cobra.Command{
 		Use:   "certs",
-		Short: "Make a development CA and every certificate of a cluster",
-		Long: `Makes a certificate authority (or uses the one that is there) and signs with it:
+		Short: "Create a development CA and all certificates for a cluster",
+		Long: `Creates a CA in --dir, or uses the CA that is already there, and issues these certificates:
 
-  server      for gateways, towards clients (--cert-file, --key-file)
-  peer        for the members of compact clusters (--peer-cert-file, --peer-key-file);
-              give --peer-cert-allowed-cn quartet-member too, or users' count as members'
+  server      for a gateway's client port (--cert-file, --key-file)
+  peer        for connections between members (--peer-cert-file, --peer-key-file); also set
+              --peer-cert-allowed-cn quartet-member, or members accept user certificates as peers
   consensusd, stored, leased, gatewayd, nats
-              for the daemons of split clusters, each with its role (--tls-cert, --tls-key)
-  user-NAME   for clients; the common name is the user
+              for separate daemons; each certificate names its role (--tls-cert, --tls-key)
+  user-NAME   for clients; the common name is the user name
 
-The authority's key lies beside them: this is for development.`,
+The CA's private key is stored in the same directory, so use these certificates only for development.`,
 		Args:          cobra.NoArgs,
 		SilenceUsage:  true,
 		SilenceErrors: true,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if len(hosts) == 0 {
-				return errors.New("--hosts is empty: name the hosts and addresses that the certificates are for")
+				return errors.New("--hosts is empty: list the host names and IP addresses for the certificates")
 			}
 			return makeCerts(cmd.OutOrStdout(), dir, hosts, users)
 		},
 	}
 	cmd.Flags().StringVar(&dir, "dir", dir, "directory for certificates and keys")
-	cmd.Flags().StringSliceVar(&hosts, "hosts", hosts, "names and addresses of the machines")
-	cmd.Flags().StringSliceVar(&users, "users", users, "users to make client certificates for")
+	cmd.Flags().StringSliceVar(&hosts, "hosts", hosts, "comma-separated host names and IP addresses for which the certificates are valid")
+	cmd.Flags().StringSliceVar(&users, "users", users, "comma-separated users for which client certificates are issued")
 	return cmd
 }
 
@@ -55,7 +55,7 @@ func makeCerts(out io.Writer, dir string, hosts, users []string) error {
 	}
 	for _, user := range users {
 		if user == "" || filepath.Base(user) != user {
-			return fmt.Errorf("--users=%s: not a name that a file can have", user)
+			return fmt.Errorf("--users=%s: a user name must be a valid file name", user)
 		}
 		all = append(all, certs.Request{File: "user-" + user, CommonName: user})
 	}

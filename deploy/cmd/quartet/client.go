@@ -37,11 +37,11 @@ var clientVariables = map[string]string{
 
 func addClientFlags(fs *pflag.FlagSet) *clientFlags {
 	f := &clientFlags{}
-	fs.StringSliceVar(&f.endpoints, "endpoints", []string{"127.0.0.1:2379"}, "addresses of the cluster for clients")
-	fs.StringVar(&f.tls.TrustedCAFile, "cacert", "", "authority that the cluster's certificates are from")
-	fs.StringVar(&f.tls.CertFile, "cert", "", "certificate to show")
-	fs.StringVar(&f.tls.KeyFile, "key", "", "key of --cert")
-	fs.StringVar(&f.user, "user", "", "name:password of a user")
+	fs.StringSliceVar(&f.endpoints, "endpoints", []string{"127.0.0.1:2379"}, "comma-separated client addresses of the cluster")
+	fs.StringVar(&f.tls.TrustedCAFile, "cacert", "", "CA certificates that the server's certificate is verified against")
+	fs.StringVar(&f.tls.CertFile, "cert", "", "client certificate for TLS")
+	fs.StringVar(&f.tls.KeyFile, "key", "", "private key of --cert")
+	fs.StringVar(&f.user, "user", "", "user to authenticate as, in the form name:password")
 	f.fs = fs
 	for name, variable := range clientVariables {
 		fs.Lookup(name).Usage += " ($" + variable + ")"
@@ -60,10 +60,10 @@ func (f *clientFlags) config() (clientv3.Config, error) {
 	}
 	c := clientv3.Config{Endpoints: f.endpoints, DialTimeout: askMax, Logger: zap.NewNop()}
 	if len(f.endpoints) == 0 {
-		return c, errors.New("--endpoints is empty: name an address of the cluster for clients")
+		return c, errors.New("--endpoints is empty: specify at least one client address")
 	}
 	if (f.tls.CertFile == "") != (f.tls.KeyFile == "") {
-		return c, fmt.Errorf("--cert=%s and --key=%s: give both or neither", f.tls.CertFile, f.tls.KeyFile)
+		return c, fmt.Errorf("--cert=%s and --key=%s: set both flags or neither", f.tls.CertFile, f.tls.KeyFile)
 	}
 	if f.tls.TrustedCAFile != "" || f.tls.CertFile != "" || strings.HasPrefix(f.endpoints[0], "https://") {
 		t, err := f.tls.ClientConfig()
@@ -75,7 +75,7 @@ func (f *clientFlags) config() (clientv3.Config, error) {
 	if f.user != "" {
 		name, password, ok := strings.Cut(f.user, ":")
 		if !ok {
-			return c, fmt.Errorf("--user=%s: give name:password", f.user)
+			return c, fmt.Errorf("--user=%s: use the form name:password", f.user)
 		}
 		c.Username, c.Password = name, password
 	}
@@ -99,9 +99,9 @@ func (f *clientFlags) connect() (*clientv3.Client, error) {
 func withRemedy(err error) error {
 	switch known := rpctypes.Error(err); {
 	case errors.Is(known, rpctypes.ErrUserEmpty), errors.Is(known, rpctypes.ErrPermissionDenied), errors.Is(known, rpctypes.ErrAuthFailed):
-		return fmt.Errorf("%w: give --user, or --cert and --key, of a user with the role root", known)
+		return fmt.Errorf("%w: authenticate as a user with the root role, with --user or with --cert and --key", known)
 	case errors.Is(err, context.DeadlineExceeded), status.Code(err) == codes.DeadlineExceeded, status.Code(err) == codes.Unavailable:
-		return fmt.Errorf("%w: check --endpoints, and with TLS --cacert, --cert and --key; quartet doctor says more", err)
+		return fmt.Errorf("%w: check --endpoints, and with TLS --cacert, --cert and --key; run quartet doctor for details", err)
 	}
 	return err
 }

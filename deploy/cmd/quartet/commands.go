@@ -13,23 +13,18 @@ import (
 // etcdVersion is the etcd whose API Quartet speaks.
 const etcdVersion = gatewayd.Version
 
-func commands() []*cobra.Command {
-	return []*cobra.Command{
-		upCommand(),
-		memberCommand(),
-		consensusd.Command(),
-		stored.Command(),
-		leased.Command(),
-		gatewayd.Command(),
-		natsCommand(),
-		certsCommand(),
-		healthCommand(),
-		statusCommand(),
-		doctorCommand(),
-		snapshotCommand(),
-		storeCommand(),
-		logCommand(),
-		bench.Command(),
-		manCommand(),
+// addCommands adds all commands to root, in the groups that its help shows.
+func addCommands(root *cobra.Command) {
+	group := func(id, title string, commands ...*cobra.Command) {
+		root.AddGroup(&cobra.Group{ID: id, Title: title})
+		for _, cmd := range commands {
+			cmd.GroupID = id
+			root.AddCommand(cmd)
+		}
 	}
+	group("cluster", "Cluster Commands:", upCommand(), memberCommand())
+	group("daemon", "Separate Daemon Commands:", consensusd.Command(), stored.Command(), leased.Command(), gatewayd.Command(), natsCommand())
+	group("diagnosis", "Diagnostic Commands:", statusCommand(), doctorCommand(), healthCommand(), bench.Command())
+	group("data", "Backup and Repair Commands:", snapshotCommand(), storeCommand(), logCommand())
+	root.AddCommand(certsCommand(), manCommand())
 }

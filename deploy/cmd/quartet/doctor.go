@@ -35,19 +35,22 @@ func doctorCommand() *cobra.Command {
 	dir, format, heartbeat := ".", "table", 100*time.Millisecond
 	cmd := &cobra.Command{
 		Use:   "doctor",
-		Short: "Check this machine and the cluster, and say what to do",
-		Long: `Checks the disk below --data-dir and the limits of this machine, then the cluster: whether every
-endpoint answers and how far it is, clocks, versions, and how members are placed. Run it on each
-machine of the cluster, with the endpoints of all gateways. It fails if something is wrong.`,
+		Short: "Check this machine and the cluster for common problems",
+		Long: `Checks this machine: the fsync latency and free space of the disk that holds --data-dir, and the
+limit on open files. Then checks the cluster: the reachability, latency, clock and version of each
+endpoint, the health and placement of the members, and the alarms. Each problem comes with a remedy.
+
+Run it on every machine of the cluster, with the endpoints of all gateways. The exit status is 1 if
+any check fails.`,
 		Args: cobra.NoArgs, SilenceUsage: true, SilenceErrors: true,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if format != "table" && format != "json" {
 				return fmt.Errorf("--write-out=%s: use table or json", format)
 			}
 			b := bar.New(cmd.ErrOrStderr())
-			b.Report("timing the disk", 0, 0)
+			b.Report("measuring fsync latency", 0, 0)
 			findings := checkMachine(dir, heartbeat)
-			b.Report("asking the cluster", 0, 0)
+			b.Report("checking the cluster", 0, 0)
 			findings = append(findings, checkCluster(cmd.Context(), flags)...)
 			b.Clear()
 			if err := writeFindings(cmd.OutOrStdout(), findings, format); err != nil {
@@ -60,26 +63,26 @@ machine of the cluster, with the endpoints of all gateways. It fails if somethin
 				}
 			}
 			if wrong > 0 {
-				return fmt.Errorf("%d of %d checks found something wrong", wrong, len(findings))
+				return fmt.Errorf("%d of %d checks failed", wrong, len(findings))
 			}
 			return nil
 		},
 	}
 	flags = addClientFlags(cmd.Flags())
-	cmd.Flags().StringVar(&dir, "data-dir", dir, "directory on the disk that a member's data is on")
-	cmd.Flags().DurationVar(&heartbeat, "heartbeat-interval", heartbeat, "that of the members")
-	cmd.Flags().StringVarP(&format, "write-out", "w", format, "table or json")
+	cmd.Flags().StringVar(&dir, "data-dir", dir, "writable directory on the disk that holds the member's data")
+	cmd.Flags().DurationVar(&heartbeat, "heartbeat-interval", heartbeat, "the cluster's heartbeat interval; fsync latency is checked against it")
+	cmd.Flags().StringVarP(&format, "write-out", "w", format, "output format: table or json")
 	return cmd
 }
 
 func checkCluster(ctx context.Context, flags *clientFlags) []finding {
 	config, err := flags.config()
 	if err != nil {
-		return []finding{{Check: "flags", Wrong: true, Result: err.Error(), Remedy: "correct them"}}
+		return []finding{{Check: "flags", Wrong: true, Result: err.Error(), Remedy: "correct the flags"}}
 	}
 	client, err := flags.connect()
 	if err != nil {
-		return []finding{{Check: "cluster", Wrong: true, Result: err.Error(), Remedy: "give --endpoints and --user that fit"}}
+		return []finding{{Check: "cluster", Wrong: true, Result: err.Error(), Remedy: "check --endpoints and --user"}}
 	}
 	defer client.Close()
 	all, answers := endpoints{client, config.TLS}.check(ctx)
@@ -88,7 +91,7 @@ func checkCluster(ctx context.Context, flags *clientFlags) []finding {
 	}
 	now, err := askStatus(ctx, client)
 	if err != nil {
-		return append(all, finding{Check: "members", Wrong: true, Result: err.Error(), Remedy: "while the cluster has users, give --user or the certificate of one with the role root"})
+		return append(all, finding{Check: "members", Wrong: true, Result: err.Error(), Remedy: "if auth is enabled, authenticate as a user with the root role"})
 	}
 	return append(all, judgeCluster(now)...)
 }
@@ -102,7 +105,7 @@ func writeFindings(to io.Writer, findings []finding, format string) error {
 	for _, f := range findings {
 		mark := "ok"
 		if f.Wrong {
-			mark = "WRONG"
+			mark = "FAIL"
 		}
 		fmt.Fprintf(w, "%s\t%s\t%s\t%s\n", mark, f.Check, f.Result, f.Remedy)
 	}

@@ -67,13 +67,13 @@ func (e endpoints) checkOne(ctx context.Context, endpoint string) ([]finding, bo
 	status, err := e.Status(ctx, endpoint)
 	if err != nil {
 		answer.Result = cmp.Or(unreached, err).Error()
-		return []finding{answer.or(true, "start it, open the way to it, or give --endpoints, --cacert, --cert and --key that fit")}, false
+		return []finding{answer.or(true, "check that the gateway is running and reachable, and check --endpoints, --cacert, --cert and --key")}, false
 	}
-	answer.Result = fmt.Sprintf("answers in %v", time.Since(begin).Round(10*time.Microsecond))
+	answer.Result = fmt.Sprintf("responds in %v", time.Since(begin).Round(10*time.Microsecond))
 	all := []finding{
-		answer.or(status.Leader == 0, "it knows no leader: a majority of the members must run and reach each other"),
+		answer.or(status.Leader == 0, "the endpoint has no leader; a quorum of the members must be running and able to reach each other"),
 		finding{Check: "version of " + endpoint, Result: status.Version}.
-			or(status.Version != etcdVersion, "this program speaks "+etcdVersion+": upgrade one after another until all are the same"),
+			or(status.Version != etcdVersion, "this program implements etcd "+etcdVersion+"; upgrade the members one at a time until all versions match"),
 	}
 	if unreached == nil {
 		all = append(all, judgeClock("clock of "+endpoint, apart))
@@ -82,12 +82,12 @@ func (e endpoints) checkOne(ctx context.Context, endpoint string) ([]finding, bo
 }
 
 func judgeClock(check string, apart time.Duration) finding {
-	result := "less than a second apart"
+	result := "offset below 1s"
 	if apart.Abs() >= time.Second {
-		result = fmt.Sprintf("%v apart", apart.Abs().Round(time.Second))
+		result = fmt.Sprintf("offset of %v", apart.Abs().Round(time.Second))
 	}
 	return finding{Check: check, Result: result}.
-		or(apart.Abs() > clockDifferenceMax, "run an NTP client on both machines: certificates and tokens count on clocks")
+		or(apart.Abs() > clockDifferenceMax, "run an NTP client on both machines; the validity of certificates and tokens depends on the clocks")
 }
 
 // clockDifference is how much later it is there than here, by the date of an
@@ -122,14 +122,14 @@ func judgeCluster(c *gatewaypb.Cluster) (all []finding) {
 		if m.Trouble != "" {
 			f.Result = m.Trouble
 		}
-		all = append(all, f.or(m.Trouble != "", "see its log and `quartet status`, and start what has ended; if its log is lost, quartet member replace"))
+		all = append(all, f.or(m.Trouble != "", "check the member's log output and restart any stopped daemon; if its Raft log is lost, run `quartet member replace`"))
 		if m.Role != "learner" && m.Role != "joining" {
 			voters++
 			if m.Trouble == "" && !slices.ContainsFunc(c.Gateways, func(g *gatewaypb.Gateway) bool { return g.Member == name }) {
-				all = append(all, finding{Check: "gateway of " + name, Result: "none speaks for it", Remedy: "start one more gateway, or `etcdctl endpoint --cluster` leaves this member out"})
+				all = append(all, finding{Check: "gateway of " + name, Result: "no gateway is bound to this member", Remedy: "start another gateway; until then, `etcdctl endpoint --cluster` omits this member"})
 			}
 			if m.Trouble == "" && m.Waits != "" {
-				all = append(all, finding{Check: "network to " + name, Wrong: true, Result: m.Waits, Remedy: "open the way between the members' peer URLs, in both directions"})
+				all = append(all, finding{Check: "network to " + name, Wrong: true, Result: m.Waits, Remedy: "allow connections between the members' peer URLs in both directions"})
 			}
 		}
 		if u, err := url.Parse(strings.Join(m.PeerUrls[:min(1, len(m.PeerUrls))], "")); err == nil {
@@ -138,16 +138,18 @@ func judgeCluster(c *gatewaypb.Cluster) (all []finding) {
 	}
 	all = append(all, judgeReleases(c.Members))
 	for _, alarm := range c.Alarms {
-		all = append(all, finding{Check: "alarm", Wrong: true, Result: alarm, Remedy: "for NOSPACE compact, or raise the quota or the disk: it ends by itself; for CORRUPT keep the member's data directory, and replace the member if another store is healthy; if the member is gone, run etcdctl alarm disarm"})
+		all = append(all, finding{Check: "alarm", Wrong: true, Result: alarm, Remedy: "NOSPACE: compact the history, raise the quota or free disk space, and the alarm clears automatically. " +
+			"CORRUPT: keep the member's data directory, and replace the member if another store is healthy; " +
+			"if the member was already removed, run `etcdctl alarm disarm`"})
 	}
-	size := finding{Check: "size", Result: fmt.Sprintf("%d voters: %d may be lost", voters, (voters-1)/2)}
+	size := finding{Check: "size", Result: fmt.Sprintf("%d voters, of which %d may fail", voters, (voters-1)/2)}
 	if voters%2 == 0 {
-		size.Remedy = "one more voter survives more, one less as much"
+		size.Remedy = "use an odd number of voters; an even number tolerates no more failures than the next smaller one"
 	}
 	all = append(all, size)
 	for host, names := range hosts {
 		if ip := net.ParseIP(host); len(names) > 1 && host != "localhost" && (ip == nil || !ip.IsLoopback()) {
-			all = append(all, finding{Check: "placement", Wrong: true, Result: strings.Join(names, " and ") + " are on " + host, Remedy: "move all but one to other machines: they fail together"})
+			all = append(all, finding{Check: "placement", Wrong: true, Result: strings.Join(names, " and ") + " are on " + host, Remedy: "run each member on a separate machine; members on one machine fail together"})
 		}
 	}
 	return all
@@ -161,5 +163,5 @@ func judgeReleases(members []*gatewaypb.Member) finding {
 		}
 	}
 	return finding{Check: "releases", Result: strings.Join(releases, " and ")}.
-		or(len(releases) > 1, "finish the upgrade, one member after another; quartet status shows which are left")
+		or(len(releases) > 1, "finish the upgrade one member at a time; `quartet status` shows each member's release")
 }

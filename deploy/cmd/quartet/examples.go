@@ -31,10 +31,12 @@ quartet status --watch
 quartet status -w json --endpoints db1:2379
 quartet doctor --data-dir /var/lib/quartet --endpoints db1:2379,db2:2379,db3:2379
 quartet snapshot save backup.db --endpoints db1:2379,db2:2379
+quartet snapshot status backup.db -w table
 quartet snapshot inspect backup.db
 quartet snapshot restore backup.db --data-dir /var/lib/quartet
 quartet snapshot restore backup.db --members 3
 quartet store verify --data-dir /var/lib/quartet/store
+quartet store rebuild --data-dir /var/lib/quartet/store
 quartet store convert --data-dir /var/lib/quartet/store --from badger --to pebble
 quartet store snapshot backup.db --data-dir /var/lib/quartet/store
 quartet log inspect --data-dir /var/lib/quartet

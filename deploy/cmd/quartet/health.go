@@ -25,9 +25,10 @@ func healthCommand() *cobra.Command {
 	timeout := 3 * time.Second
 	cmd := &cobra.Command{
 		Use:   "health ADDRESS",
-		Short: "Ask a daemon whether it serves",
-		Long: `Asks the daemon at ADDRESS (host:port) by grpc.health.v1, and fails if it does
-not serve. With nats://host:port it connects to a NATS server as a daemon does.`,
+		Short: "Check whether a daemon is serving",
+		Long: `Calls the gRPC health service (grpc.health.v1) of the daemon at ADDRESS, which has the form host:port.
+For an address of the form nats://host:port, it connects to that NATS server instead.
+The exit status is 0 if the server is serving, and 1 otherwise.`,
 		Args:          cobra.ExactArgs(1),
 		SilenceUsage:  true,
 		SilenceErrors: true,
@@ -47,10 +48,10 @@ not serve. With nats://host:port it connects to a NATS server as a daemon does.`
 			return checkHealth(ctx, args[0], secure)
 		},
 	}
-	cmd.Flags().DurationVar(&timeout, "timeout", timeout, "how long to wait for an answer")
-	cmd.Flags().StringVar(&files.CertFile, "tls-cert", "", "certificate to show; empty is plaintext")
-	cmd.Flags().StringVar(&files.KeyFile, "tls-key", "", "key of --tls-cert")
-	cmd.Flags().StringVar(&files.TrustedCAFile, "tls-ca", "", "authority that the daemon's certificate is from")
+	cmd.Flags().DurationVar(&timeout, "timeout", timeout, "maximum time to wait for a response")
+	cmd.Flags().StringVar(&files.CertFile, "tls-cert", "", "client certificate; empty disables TLS")
+	cmd.Flags().StringVar(&files.KeyFile, "tls-key", "", "private key of --tls-cert")
+	cmd.Flags().StringVar(&files.TrustedCAFile, "tls-ca", "", "CA certificates that the daemon's certificate is verified against")
 	return cmd
 }
 
@@ -77,7 +78,7 @@ func checkHealth(ctx context.Context, addr string, secure *tls.Config) error {
 		return err
 	}
 	if resp.Status != healthpb.HealthCheckResponse_SERVING {
-		return errors.New("the daemon says " + resp.Status.String())
+		return errors.New("the daemon reports the status " + resp.Status.String())
 	}
 	return nil
 }

@@ -18,7 +18,7 @@ import (
 
 // logCommand is about a member's log while the member is stopped.
 func logCommand() *cobra.Command {
-	cmd := &cobra.Command{Use: "log", Short: "Look into the log of a member that is stopped, or repair it"}
+	cmd := &cobra.Command{Use: "log", Short: "Inspect or repair the Raft log of a stopped member"}
 	cmd.AddCommand(logInspect(), logRepair())
 	return cmd
 }
@@ -27,7 +27,7 @@ func logInspect() *cobra.Command {
 	dir := ""
 	cmd := &cobra.Command{
 		Use:   "inspect",
-		Short: "Read every entry of a log, check it, and show whose it is",
+		Short: "Verify every entry of a Raft log, and print its state and membership",
 		Args:  cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			b := bar.New(cmd.ErrOrStderr())
@@ -43,9 +43,9 @@ func logInspect() *cobra.Command {
 				value any
 			}{
 				{"cluster", fmt.Sprintf("%x", st.ClusterId)}, {"member", fmt.Sprintf("%x", st.MemberId)}, {"epoch", st.Epoch},
-				{"entries", fmt.Sprintf("%d to %d, of term %d at the end", st.First, st.Last, info.LastTerm)},
-				{"payloads", fmt.Sprintf("%d of %d bytes", info.Payloads, info.DataLength)}, {"bytes", info.Bytes},
-				{"term", st.Term}, {"vote", fmt.Sprintf("%x", info.Vote)}, {"commit index, at least", max(st.Commit, st.Applied)},
+				{"entries", fmt.Sprintf("%d to %d, last term %d", st.First, st.Last, info.LastTerm)},
+				{"payloads", fmt.Sprintf("%d, with %d bytes in total", info.Payloads, info.DataLength)}, {"bytes", info.Bytes},
+				{"term", st.Term}, {"vote", fmt.Sprintf("%x", info.Vote)}, {"commit index (lower bound)", max(st.Commit, st.Applied)},
 			} {
 				fmt.Fprintf(w, "%s\t%v\n", line.name, line.value)
 			}
@@ -66,16 +66,17 @@ func logRepair() *cobra.Command {
 	dir, accept, engine := "", false, stored.EngineBadger
 	cmd := &cobra.Command{
 		Use:   "repair",
-		Short: "Go on with a damaged or lost log, when there is no other member",
-		Long: `Makes a cluster of one of a member whose log is damaged, or that says it has lost it:
-of what is whole of the log, and of its store, which has all but the last seconds.
-WHAT IS IN NEITHER IS LOST, though it was acknowledged. Where other members are left,
-replace this one instead (quartet member replace). The old log is kept beside the new
-one.`,
+		Short: "Rebuild a single-member cluster from a corrupt or missing Raft log",
+		Long: `Rebuilds a single-member cluster from a member whose Raft log is corrupt or missing. It uses the
+intact part of the log and the member's store, which may lack the last few seconds of writes.
+The old log is kept next to the new log.
+
+WARNING: acknowledged writes that are in neither the intact log nor the store are lost. If other
+members are still running, use "quartet member replace" instead.`,
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if !accept {
-				return errors.New("--accept-loss: say that writes may be lost")
+				return errors.New("--accept-loss is required, to confirm that acknowledged writes may be lost")
 			}
 			log := daemon.NewLog("warn")
 			b := bar.New(cmd.ErrOrStderr())
@@ -84,7 +85,7 @@ one.`,
 			if own := filepath.Join(dir, "store"); isDir(own) {
 				info, err := stored.Verify(own, engine, log, b.Report)
 				if err != nil {
-					return fmt.Errorf("the store is damaged, too: %w", err)
+					return fmt.Errorf("verify the member's store: %w", err)
 				}
 				at = info.Log
 			}
@@ -94,21 +95,21 @@ one.`,
 			case err != nil:
 				return err
 			case r.Damage == nil:
-				fmt.Fprintln(cmd.OutOrStdout(), "the log is whole; nothing was changed")
+				fmt.Fprintln(cmd.OutOrStdout(), "the log is intact; nothing was changed")
 			default:
-				fmt.Fprintf(cmd.OutOrStdout(), "kept everything up to index %d; the old log is in %s\n  %v\n", r.Last, r.Aside, r.Damage)
+				fmt.Fprintf(cmd.OutOrStdout(), "kept all entries up to index %d; the old log is in %s\n  %v\n", r.Last, r.Aside, r.Damage)
 			}
 			return nil
 		},
 	}
 	addConsensusDir(cmd, &dir)
-	cmd.Flags().StringVar(&engine, "engine", engine, "engine of the member's store: badger or pebble")
-	cmd.Flags().BoolVar(&accept, "accept-loss", false, "yes, I mean it")
+	cmd.Flags().StringVar(&engine, "engine", engine, "storage engine of the member's store: badger or pebble")
+	cmd.Flags().BoolVar(&accept, "accept-loss", false, "confirm that acknowledged writes may be lost (required)")
 	return cmd
 }
 
 func addConsensusDir(cmd *cobra.Command, dir *string) {
-	cmd.Flags().StringVar(dir, "data-dir", "", "the member's data directory, or consensusd's own in it")
+	cmd.Flags().StringVar(dir, "data-dir", "", "data directory of the member, or of its consensusd (required)")
 	_ = cmd.MarkFlagRequired("data-dir") // it was just added
 }
 

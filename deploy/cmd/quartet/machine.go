@@ -26,15 +26,15 @@ const (
 func checkMachine(dir string, heartbeat time.Duration) []finding {
 	times, err := syncTimes(dir)
 	if err != nil {
-		return []finding{{Check: "disk", Wrong: true, Result: err.Error(), Remedy: "name the directory of a member's data by --data-dir, as a user who may write there"}}
+		return []finding{{Check: "disk", Wrong: true, Result: err.Error(), Remedy: "set --data-dir to the member's data directory, and run as a user who can write to it"}}
 	}
 	all := []finding{judgeSyncs(times, heartbeat)}
 	if usage, err := vfs.Default.GetDiskUsage(dir); err == nil {
-		all = append(all, finding{Check: "disk space", Result: humanize.IBytes(usage.AvailBytes) + " left of " + humanize.IBytes(usage.TotalBytes)}.
-			or(usage.AvailBytes < diskFreeMin, "free space, or compact the history (--auto-compaction-retention); writes are refused when the disk is full"))
+		all = append(all, finding{Check: "disk space", Result: humanize.IBytes(usage.AvailBytes) + " free of " + humanize.IBytes(usage.TotalBytes)}.
+			or(usage.AvailBytes < diskFreeMin, "free disk space, or compact the history (--auto-compaction-retention); writes are rejected when the disk is full"))
 	}
 	if limit, ok := openFilesMax(); ok {
-		all = append(all, finding{Check: "open files", Result: fmt.Sprintf("at most %.0f", limit)}.
+		all = append(all, finding{Check: "open files", Result: fmt.Sprintf("the limit is %.0f", limit)}.
 			or(limit < openFilesMin, fmt.Sprintf("raise the limit to %d or more (LimitNOFILE of systemd, ulimit -Hn)", openFilesMin)))
 	}
 	return all
@@ -67,9 +67,9 @@ func syncTimes(dir string) (times []time.Duration, err error) {
 func judgeSyncs(times []time.Duration, heartbeat time.Duration) finding {
 	median, slow := times[len(times)/2], times[len(times)*95/100]
 	unit := 10 * time.Microsecond
-	result := fmt.Sprintf("a synced write takes %v, one in twenty %v or more", median.Round(unit), slow.Round(unit))
+	result := fmt.Sprintf("fsync latency: median %v, p95 %v", median.Round(unit), slow.Round(unit))
 	return finding{Check: "disk", Result: result}.or(slow > heartbeat, fmt.Sprintf(
-		"more than the heartbeat interval of %v: use an SSD that nothing else writes to, or raise --heartbeat-interval, and --election-timeout to ten times as much", heartbeat))
+		"the p95 exceeds the heartbeat interval of %v; use a dedicated SSD, or raise --heartbeat-interval and set --election-timeout to ten times that value", heartbeat))
 }
 
 // openFilesMax is the limit of this process, which Go raised as far as it may.

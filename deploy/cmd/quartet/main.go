@@ -1,6 +1,8 @@
-// Command quartet is every part of Quartet in one program: a whole cluster for
-// the first five minutes (up), one member in etcd's place (member), each daemon
-// alone, and the tools around them.
+// Command quartet contains all of Quartet in one program. "up" runs a complete cluster on one machine, and
+// "member" runs one member in place of etcd. Further commands run a single daemon, inspect a running cluster,
+// or work on the files of a stopped member.
+//
+// The tests of this package generate the pages flags.md and compatibility.md of deploy/docs/reference.
 package main
 
 import (
@@ -70,14 +72,18 @@ func exitCode(cmd *cobra.Command, err error) int {
 
 func command() *cobra.Command {
 	root := &cobra.Command{
-		Use:           "quartet",
-		Short:         "A strongly consistent key-value cluster that speaks the etcd v3 API",
+		Use:   "quartet",
+		Short: "A strongly consistent key-value cluster that serves the etcd v3 API",
+		Long: `Quartet is a strongly consistent key-value cluster that serves the etcd v3 API.
+
+To try it, run "quartet up" and connect with etcdctl or any other etcd client.
+To replace an etcd member, run "quartet member" with etcd's flags.`,
 		SilenceUsage:  true,
 		SilenceErrors: true,
 		Version:       versionText(),
 	}
 	root.SetVersionTemplate("{{.Version}}")
-	root.AddCommand(commands()...)
+	addCommands(root)
 	addExamples(root)
 	root.InitDefaultCompletionCmd()
 	root.InitDefaultHelpCmd()

@@ -20,11 +20,11 @@ func memberCommand() *cobra.Command {
 	own := allinone.DefaultOptions()
 	cmd := &cobra.Command{
 		Use:   "member",
-		Short: "Run one member in one process, with etcd's own flags",
+		Short: "Run one member in place of etcd, or change the membership",
 		Long: `Runs one member (its four daemons in one process) in place of etcd. It accepts the flags,
 ETCD_* environment variables and configuration file of etcd 3.4 to 3.7. Flags may have one
 dash or two. Flags of etcd that are not listed below have no effect; the log and
---print-config name them. Quartet's own flags have QUARTET_MEMBER_* variables.
+--print-config name them. The variables for Quartet's own flags are QUARTET_MEMBER_*.
 
 The program runs this command if it is invoked under the name etcd.
 
@@ -54,7 +54,7 @@ The exit status is 0 after SIGTERM or after the member was removed from the clus
 	cmd.AddCommand(memberTools()...)
 	flags = etcdflags.Register(cmd.Flags())
 	fs := ownMemberFlags(&own)
-	fs.BoolVar(&printConfig, "print-config", false, "print the configuration and the flags without effect, run the checks of a start, and exit")
+	fs.BoolVar(&printConfig, "print-config", false, "print the configuration and the flags that have no effect, run the startup checks, and exit")
 	fs.VisitAll(func(f *pflag.Flag) { f.Usage += " (Quartet's own flag)" })
 	cmd.Flags().AddFlagSet(fs)
 	cmd.SetFlagErrorFunc(func(_ *cobra.Command, err error) error { return &etcdflags.UsageError{Err: err} })
@@ -74,10 +74,10 @@ func ownMemberFlags(own *allinone.Options) *pflag.FlagSet {
 	fs.Int64Var(&own.DiskReserveBytes, "disk-reserve-bytes", own.DiskReserveBytes, "raise the NOSPACE alarm when free disk space falls below this many bytes; 0 disables the check")
 	fs.BoolVar(&own.PromoteLearners, "promote-learners", own.PromoteLearners, "promote learners automatically when they have caught up; set it on all members")
 	fs.BoolVar(&own.LearnerWatches, "learner-watches", own.LearnerWatches, "serve watches while this member is a learner; events may be delayed")
-	fs.StringSliceVar(&own.ConsoleListen, "console-listen", nil, "addresses for the web console, which shows the cluster, its keys and events")
+	fs.StringSliceVar(&own.ConsoleListen, "console-listen", nil, "addresses for the web console, which shows the cluster, its keys and events; empty disables the console")
 	fs.DurationVar(&own.ConnectionAgeMax, "max-connection-age", 0, "age at which a client is asked to reconnect, to spread clients over members; 0 means no limit")
 	fs.DurationVar(&own.CheckpointInterval, "checkpoint-interval", own.CheckpointInterval, "interval between checkpoints of remaining lease TTLs; bounds how much a failover can extend a lease")
-	fs.DurationVar(&own.ScrubInterval, "scrub-interval", own.ScrubInterval, "pause between two verifications of the store's segments and index, of which the first runs at the start; 0 disables them")
+	fs.DurationVar(&own.ScrubInterval, "scrub-interval", own.ScrubInterval, "pause between background verifications of the store's segments and index; the first runs at startup; 0 disables them")
 	own.Memory.AddFlags(fs)
 	return fs
 }

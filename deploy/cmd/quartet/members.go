@@ -32,18 +32,18 @@ func memberTools() []*cobra.Command {
 	var learner bool
 	promote := true
 	var urls []string
-	add := t.command("add NAME", "Add a member, which is to be started afterwards", 1, func(cmd *cobra.Command, args []string) error {
+	add := t.command("add NAME", "Add a member to the cluster and print the flags to start it with", 1, func(cmd *cobra.Command, args []string) error {
 		return t.add(cmd.Context(), cmd.OutOrStdout(), args[0], urls, learner, promote)
 	})
-	add.Flags().StringSliceVar(&urls, "peer-urls", nil, "where the other members will reach it")
+	add.Flags().StringSliceVar(&urls, "peer-urls", nil, "comma-separated peer URLs of the new member (required)")
 	_ = add.MarkFlagRequired("peer-urls") // it was just added
-	add.Flags().BoolVar(&learner, "learner", false, "add a learner, which needs no quorum and may lag")
-	add.Flags().BoolVar(&promote, "auto-promote", promote, "the learner becomes a voter by itself once it is ready")
-	list := t.command("list", "Show the members", 0, func(cmd *cobra.Command, _ []string) error { return t.list(cmd) })
-	promotion := t.command("promote NAME|ID", "Make a voter of a learner", 1, func(cmd *cobra.Command, args []string) error {
+	add.Flags().BoolVar(&learner, "learner", false, "add the member as a learner, which does not vote and does not count towards the quorum")
+	add.Flags().BoolVar(&promote, "auto-promote", promote, "with --learner, promote the learner automatically when it has caught up")
+	list := t.command("list", "List the members of the cluster", 0, func(cmd *cobra.Command, _ []string) error { return t.list(cmd) })
+	promotion := t.command("promote NAME|ID", "Promote a learner to a voter", 1, func(cmd *cobra.Command, args []string) error {
 		return t.each(cmd, args[0], func(ctx context.Context, id uint64) error { _, err := t.client.MemberPromote(ctx, id); return err })
 	})
-	remove := t.command("remove NAME|ID", "Remove a member for good", 1, func(cmd *cobra.Command, args []string) error {
+	remove := t.command("remove NAME|ID", "Remove a member from the cluster permanently", 1, func(cmd *cobra.Command, args []string) error {
 		return t.each(cmd, args[0], func(ctx context.Context, id uint64) error { _, err := t.client.MemberRemove(ctx, id); return err })
 	})
 	return []*cobra.Command{add, list, promotion, remove, t.replaceCommand(), recoverCommand()}
@@ -71,7 +71,7 @@ func (t *memberTool) members(ctx context.Context) ([]*pb.Member, error) {
 	defer cancel()
 	resp, err := t.client.MemberList(ctx)
 	if err != nil {
-		return nil, fmt.Errorf("ask %s for the members: %w", strings.Join(t.client.Endpoints(), ","), withRemedy(err))
+		return nil, fmt.Errorf("list the members at %s: %w", strings.Join(t.client.Endpoints(), ","), withRemedy(err))
 	}
 	return resp.Members, nil
 }
@@ -84,7 +84,7 @@ func find(members []*pb.Member, wanted string) (*pb.Member, error) {
 			return m, nil
 		}
 	}
-	return nil, fmt.Errorf("there is no member %s: quartet member list shows names and IDs", wanted)
+	return nil, fmt.Errorf("member %s not found; `quartet member list` shows the names and IDs", wanted)
 }
 
 func (t *memberTool) each(cmd *cobra.Command, wanted string, do func(context.Context, uint64) error) error {
@@ -118,7 +118,7 @@ func (t *memberTool) list(cmd *cobra.Command) error {
 		case m.IsLearner:
 			role = "learner"
 		case m.Name == "":
-			role = "to be started"
+			role = "unstarted"
 		}
 		fmt.Fprintf(w, "%x\t%s\t%s\t%s\t%s\n", m.ID, m.Name, role, strings.Join(m.PeerURLs, ","), strings.Join(m.ClientURLs, ","))
 	}
@@ -143,7 +143,7 @@ func (t *memberTool) add(ctx context.Context, out io.Writer, name string, urls [
 	for _, u := range urls {
 		fmt.Fprintf(out, "  %s: %s\n", u, probe(ctx, u))
 	}
-	fmt.Fprintf(out, "start it with a new data directory and\n  %s\n", startFlags(name, resp.Member, resp.Members))
+	fmt.Fprintf(out, "start it with an empty data directory and these flags:\n  %s\n", startFlags(name, resp.Member, resp.Members))
 	return nil
 }
 
@@ -158,10 +158,10 @@ func probe(ctx context.Context, peerURL string) string {
 	defer cancel()
 	conn, err := (&net.Dialer{}).DialContext(ctx, "tcp", u.Host)
 	if err != nil {
-		return fmt.Sprintf("nothing answers there yet (%v)", err)
+		return fmt.Sprintf("not reachable yet (%v)", err)
 	}
 	conn.Close()
-	return "something listens there already: is it the new member?"
+	return "a process already listens at this address; check that it is the new member"
 }
 
 func startFlags(name string, self *pb.Member, members []*pb.Member) string {
@@ -185,27 +185,30 @@ func recoverCommand() *cobra.Command {
 	dir, force := "", false
 	cmd := &cobra.Command{
 		Use:   "recover",
-		Short: "Make a cluster of one from a stopped member's data, when the quorum is lost for good",
-		Long: `Makes a cluster of one of the member whose data this is, for when most members are lost
-for good. THIS CAN LOSE WRITES: what the others had acknowledged and this member had not
-received is gone. Take the member with the longest log (quartet log inspect). Start it as before
-afterwards, and add new members; the old ones are refused. Stop any old member that still runs:
-gateways move to the recovered cluster only when no old member is reachable.`,
+		Short: "Create a single-member cluster from a stopped member after a permanent loss of quorum",
+		Long: `Turns a stopped member into a single-member cluster. Use it when a majority of the members is
+permanently lost. Choose the member with the longest Raft log; "quartet log inspect" shows the length.
+
+WARNING: acknowledged writes that this member had not received are lost.
+
+Afterwards, start the member with its usual flags and add new members. The recovered cluster rejects
+the old members. Stop any old member that is still running, because gateways move to the recovered
+cluster only when no old member is reachable.`,
 		Args: cobra.NoArgs, SilenceUsage: true, SilenceErrors: true,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if !force {
-				return errors.New("--force-new-cluster: say that writes may be lost, and that the other members are not coming back")
+				return errors.New("--force-new-cluster is required, to confirm that acknowledged writes may be lost and that the other members will not return")
 			}
 			r, err := consensusd.ForceNewCluster(consensusDir(dir), daemon.NewLog("warn"))
 			if err != nil {
 				return err
 			}
-			fmt.Fprintf(cmd.OutOrStdout(), "member %x is alone in cluster %x, epoch %d, with everything up to index %d; removed: %x\n",
+			fmt.Fprintf(cmd.OutOrStdout(), "member %x is now the only member of cluster %x, epoch %d, with all entries up to index %d; removed members: %x\n",
 				r.Member, r.Cluster, r.Epoch, r.Last, r.Removed)
 			return nil
 		},
 	}
 	addConsensusDir(cmd, &dir)
-	cmd.Flags().BoolVar(&force, "force-new-cluster", false, "yes, I mean it")
+	cmd.Flags().BoolVar(&force, "force-new-cluster", false, "confirm that acknowledged writes may be lost and that the other members will not return (required)")
 	return cmd
 }

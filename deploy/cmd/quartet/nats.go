@@ -26,9 +26,10 @@ func natsCommand() *cobra.Command {
 	var source *settings.Source
 	cmd := &cobra.Command{
 		Use:   "nats",
-		Short: "Run a NATS server for the bus of a cluster on this machine",
-		Long: `Runs an embedded NATS server with nothing on disk, as "up --split" does. A
-cluster across machines runs a NATS server of its own.`,
+		Short: "Run a NATS server that carries the change feed to the gateways",
+		Long: `Runs an embedded NATS server, which carries the change feed from the stores to the gateways. It
+stores nothing on disk. "quartet up --split" starts this command. For a cluster that spans several
+machines, run a standard NATS server.`,
 		Args:          cobra.NoArgs,
 		SilenceUsage:  true,
 		SilenceErrors: true,
@@ -44,7 +45,7 @@ cluster across machines runs a NATS server of its own.`,
 		},
 	}
 	source = settings.New("nats", cmd.Flags())
-	cmd.Flags().StringVar(&listen, "listen", "127.0.0.1:4222", "address to listen on")
+	cmd.Flags().StringVar(&listen, "listen", "127.0.0.1:4222", "host:port to listen on")
 	tls.AddFlags(cmd.Flags())
 	logs.AddFlags(cmd.Flags(), "info")
 	return cmd
@@ -71,7 +72,7 @@ func runNATS(ctx context.Context, listen string, tls *daemon.TLSFlags, log *slog
 	}
 	log.Info("serving", "addr", server.URL())
 	if addr, err := net.ResolveTCPAddr("tcp", listen); secure == nil && host != "" && err == nil && !daemon.OnlyHere(addr) { // no host is the loopback
-		log.Warn("other machines reach this bus and it asks nobody for a certificate; give --tls-cert, --tls-key and --tls-ca", "addr", listen)
+		log.Warn("the NATS server is reachable from other machines and does not authenticate clients; set --tls-cert, --tls-key and --tls-ca", "addr", listen)
 	}
 	notifier.Ready()
 	if err := server.Run(ctx); !errors.Is(err, ctx.Err()) {

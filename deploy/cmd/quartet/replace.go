@@ -32,19 +32,21 @@ const (
 
 func (t *memberTool) replaceCommand() *cobra.Command {
 	r := &replacement{tool: t, wait: 30 * time.Minute}
-	cmd := t.command("replace NAME|ID", "Put a new member in the place of one whose disks are lost or suspect", 1, func(cmd *cobra.Command, args []string) error {
+	cmd := t.command("replace NAME|ID", "Replace a member, for example after its disk has failed", 1, func(cmd *cobra.Command, args []string) error {
 		r.old, r.out, r.bar = args[0], cmd.OutOrStdout(), bar.New(cmd.ErrOrStderr())
 		return r.run(cmd.Context())
 	})
-	cmd.Long = `Adds a new member, says how to start it, waits until it has everything and votes, and
-then removes the old one: at no moment are fewer voters there than before. It may have
-the old one's address; then the old one must be stopped, and the leader is asked whether
-it is. If it has the old one's name too, give the old one's ID: nothing else tells the
-two apart. Whenever this is ended, the same command goes on from there, or says that
-all is done.`
-	cmd.Flags().StringVar(&r.name, "with", "", "name of the new member")
-	cmd.Flags().StringSliceVar(&r.urls, "peer-urls", nil, "where the other members will reach it")
-	cmd.Flags().DurationVar(&r.wait, "wait", r.wait, "how long to wait for the new member")
+	cmd.Long = `Adds a new member, prints the flags to start it with, waits until it has caught up and is a voter,
+and then removes the old member. The number of voters never falls below its initial value.
+
+The new member may reuse the old member's peer URLs. The old member must then be stopped, and the
+command confirms this with the leader. If the new member also reuses the name, identify the old
+member by its ID.
+
+If the command is interrupted, run it again. It resumes, or reports that the replacement is complete.`
+	cmd.Flags().StringVar(&r.name, "with", "", "name of the new member (required)")
+	cmd.Flags().StringSliceVar(&r.urls, "peer-urls", nil, "comma-separated peer URLs of the new member (required)")
+	cmd.Flags().DurationVar(&r.wait, "wait", r.wait, "maximum time to wait for the new member to become a voter")
 	return cmd
 }
 
@@ -62,7 +64,7 @@ type replacement struct {
 
 func (r *replacement) run(ctx context.Context) error {
 	if r.name == "" || len(r.urls) == 0 {
-		return errors.New("--with and --peer-urls: name the new member and where it will be")
+		return errors.New("--with and --peer-urls are required: specify the name and the peer URLs of the new member")
 	}
 	ctx, cancel := context.WithTimeout(ctx, r.wait)
 	defer cancel()
@@ -73,7 +75,7 @@ func (r *replacement) run(ctx context.Context) error {
 	leaves, comes := r.leaving(members), r.coming(members)
 	switch {
 	case leaves == nil && comes == nil:
-		return fmt.Errorf("there is no member %s", r.old)
+		return fmt.Errorf("member %s not found; `quartet member list` shows the names and IDs", r.old)
 	case leaves != nil && comes != nil && leaves.ID == comes.ID:
 		if r.old == r.name {
 			return r.ambiguous(ctx, leaves)
@@ -86,12 +88,12 @@ func (r *replacement) run(ctx context.Context) error {
 		}
 		comes = nil
 	case comes != nil && comes.Name != "" && comes.Name != r.name:
-		return fmt.Errorf("--peer-urls=%s: member %s is there; name where %s will be", strings.Join(r.urls, ","), comes.Name, r.name)
+		return fmt.Errorf("--peer-urls=%s: member %s already uses this address; specify the peer URLs of %s", strings.Join(r.urls, ","), comes.Name, r.name)
 	}
 	if comes == nil {
 		err = r.tool.add(ctx, r.out, r.name, r.urls, false, false)
 	} else if comes.Name == "" {
-		fmt.Fprintf(r.out, "member %x is added already; start it with a new data directory and\n  %s\n", comes.ID, startFlags(r.name, comes, members))
+		fmt.Fprintf(r.out, "member %x has already been added; start it with an empty data directory and these flags:\n  %s\n", comes.ID, startFlags(r.name, comes, members))
 	}
 	if err != nil {
 		return err
@@ -104,7 +106,7 @@ func (r *replacement) run(ctx context.Context) error {
 			return fmt.Errorf("remove the old member: %w", err)
 		}
 	}
-	fmt.Fprintf(r.out, "member %x has taken the place of %s\n", comes.ID, r.old)
+	fmt.Fprintf(r.out, "member %x has replaced %s\n", comes.ID, r.old)
 	return nil
 }
 
@@ -137,28 +139,28 @@ func (r *replacement) isAt(m *pb.Member) bool {
 func (r *replacement) ambiguous(ctx context.Context, m *pb.Member) error {
 	byID := fmt.Sprintf("quartet member replace %x --with %s --peer-urls %s", m.ID, r.name, strings.Join(r.urls, ","))
 	if row, err := r.status(ctx, m.ID); err == nil && row.Commit > 0 { // its consensusd answers
-		fmt.Fprintf(r.out, "nothing to do: %s runs as member %x; to replace that one, stop it and run\n  %s\n", m.Name, m.ID, byID)
+		fmt.Fprintf(r.out, "nothing to do: %s is running as member %x; to replace that member, stop it and run\n  %s\n", m.Name, m.ID, byID)
 		return nil
 	}
-	return fmt.Errorf("%s is down, and may be the old member or already the new one: they have one name and address. If its data is lost, name it by its ID:\n  %s", m.Name, byID)
+	return fmt.Errorf("%s is down and could be the old member or the new member, because both have the same name and address; if its data is lost, identify it by its ID:\n  %s", m.Name, byID)
 }
 
 // waitStopped returns nil once a member that is to give up its address has stopped. The
 // leader knows: from here it may only be out of reach. One that runs is not replaced.
 func (r *replacement) waitStopped(ctx context.Context, m *pb.Member) error {
-	fmt.Fprintf(r.out, "asking the leader whether member %x has stopped\n", m.ID)
+	fmt.Fprintf(r.out, "checking with the leader that member %x has stopped\n", m.ID)
 	defer r.bar.Clear()
 	for begun, heard := time.Now(), time.Now(); time.Since(heard) < silentMin; {
-		r.bar.Report("listening for it", time.Since(heard).Milliseconds(), silentMin.Milliseconds())
+		r.bar.Report("confirming that the member has stopped", time.Since(heard).Milliseconds(), silentMin.Milliseconds())
 		row, err := r.status(ctx, m.ID)
 		switch {
 		case err != nil || row.Waits == "":
 			heard = time.Now()
 		case row.Role != "follower":
-			return fmt.Errorf("member %x does not vote: remove it, and add another one", m.ID)
+			return fmt.Errorf("member %x is not a voter; remove it and add a new member instead", m.ID)
 		}
 		if heard.Sub(begun) > silentWithin {
-			return errors.Join(err, fmt.Errorf("member %x has not stopped: stop it first, or give the new one another address", m.ID))
+			return errors.Join(err, fmt.Errorf("member %x has not stopped; stop it first, or use other --peer-urls for the new member", m.ID))
 		}
 		if err := clock.Sleep(ctx, replacePause); err != nil {
 			return err
@@ -174,11 +176,11 @@ func (r *replacement) status(ctx context.Context, id uint64) (*gatewaypb.Member,
 		return nil, err
 	}
 	if !slices.ContainsFunc(now.Members, func(m *gatewaypb.Member) bool { return m.Role == "leader" && m.Commit > 0 }) {
-		return nil, errors.New("no leader answers")
+		return nil, errors.New("no leader is reachable")
 	}
 	i := slices.IndexFunc(now.Members, func(m *gatewaypb.Member) bool { return m.Id == fmt.Sprintf("%x", id) })
 	if i < 0 {
-		return nil, fmt.Errorf("member %x is not listed", id)
+		return nil, fmt.Errorf("member %x is not in the member list", id)
 	}
 	return now.Members[i], nil
 }
@@ -186,14 +188,14 @@ func (r *replacement) status(ctx context.Context, id uint64) (*gatewaypb.Member,
 // setAside takes its address from a member that has stopped: it can have one member.
 func (r *replacement) setAside(ctx context.Context, m *pb.Member) error {
 	if _, err := r.tool.client.MemberUpdate(ctx, m.ID, []string{fmt.Sprintf("http://%x%s:1", m.ID, asideDomain)}); err != nil {
-		return fmt.Errorf("take the address from the old member: %w", err)
+		return fmt.Errorf("release the old member's peer URLs: %w", err)
 	}
 	return nil
 }
 
 // waitVotes returns the new member once it votes, and says meanwhile what it waits for.
 func (r *replacement) waitVotes(ctx context.Context) (*pb.Member, error) {
-	fmt.Fprintln(r.out, "waiting until it votes")
+	fmt.Fprintln(r.out, "waiting for the new member to become a voter")
 	defer r.bar.Clear()
 	for said := ""; ; {
 		members, err := r.tool.members(ctx)
@@ -206,7 +208,7 @@ func (r *replacement) waitVotes(ctx context.Context) (*pb.Member, error) {
 			}
 		}
 		if clock.Sleep(ctx, replacePause) != nil {
-			return nil, errors.Join(err, errors.New("the new member does not vote yet, and the old one is still there: start the new one, and run this again"))
+			return nil, errors.Join(err, errors.New("the new member is not a voter yet, so the old member was not removed; start the new member and run this command again"))
 		}
 	}
 }

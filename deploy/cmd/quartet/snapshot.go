@@ -19,8 +19,8 @@ import (
 func snapshotCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "snapshot",
-		Short: "Save a cluster's state, look into such a file, make a new cluster of it",
-		Long:  "The files are etcd's: each side's tools take those of the other.",
+		Short: "Save, inspect and restore snapshots",
+		Long:  "Snapshots have etcd's file format. Quartet restores etcd's snapshots, and etcd restores Quartet's.",
 	}
 	cmd.AddCommand(snapshotSave(), snapshotStatus(), snapshotInspect(), snapshotRestore())
 	return cmd
@@ -30,7 +30,7 @@ func snapshotSave() *cobra.Command {
 	var flags *clientFlags
 	cmd := &cobra.Command{
 		Use:   "save FILE",
-		Short: "Write the state that the first endpoint that answers has to a file",
+		Short: "Save a snapshot from the first reachable endpoint to a file",
 		Args:  cobra.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			c, err := flags.config()
@@ -48,7 +48,7 @@ func snapshotSave() *cobra.Command {
 			}
 			c.Endpoints = []string{endpoint} // a snapshot is one member's
 			b := bar.New(cmd.ErrOrStderr())
-			b.Report("the member writes the snapshot", 0, 0)
+			b.Report("waiting for the member to create the snapshot", 0, 0)
 			c.DialOptions = append(c.DialOptions, grpc.WithChainStreamInterceptor(reportDownload(b)))
 			_, err = snapshot.SaveWithVersion(cmd.Context(), zap.NewNop(), c, args[0])
 			b.Clear()
@@ -94,7 +94,7 @@ func snapshotInspect() *cobra.Command {
 	unchecked := false
 	cmd := &cobra.Command{
 		Use:   "inspect FILE",
-		Short: "Check a file and show what is in it",
+		Short: "Verify a snapshot and summarize its contents",
 		Args:  cobra.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			b := bar.New(cmd.ErrOrStderr())
@@ -108,7 +108,7 @@ func snapshotInspect() *cobra.Command {
 				name  string
 				value any
 			}{
-				{"revision", info.Revision}, {"compact revision", max(0, info.Compact)}, {"versions of keys", info.Versions},
+				{"revision", info.Revision}, {"compact revision", max(0, info.Compact)}, {"key versions", info.Versions},
 				{"leases", info.Leases}, {"auth enabled", info.Auth}, {"bytes", info.Bytes}, {"sha256", fmt.Sprintf("%x", info.Sum)},
 			} {
 				fmt.Fprintf(w, "%s\t%v\n", line.name, line.value)
@@ -121,5 +121,5 @@ func snapshotInspect() *cobra.Command {
 }
 
 func addUnchecked(cmd *cobra.Command, to *bool) {
-	cmd.Flags().BoolVar(to, "skip-hash-check", false, "take a database that was copied out of etcd's data directory and has no checksum behind it")
+	cmd.Flags().BoolVar(to, "skip-hash-check", false, "accept a file without a checksum, such as a database copied from etcd's data directory")
 }

@@ -64,7 +64,7 @@ cluster, until auth is disabled and enabled again.`,
 	fs := cmd.Flags()
 	fs.StringVar(&o.dir, "data-dir", "quartet-data", "data directory to create; with --name, the default is <name>.etcd")
 	fs.IntVar(&o.members, "members", 0, `number of member directories to create for "quartet up"; 0 creates the directory of one member`)
-	fs.StringVar(&o.store.Engine, "engine", o.store.Engine, "storage engine that the members will be started with")
+	fs.StringVar(&o.store.Engine, "engine", o.store.Engine, "storage engine that the members will be started with: badger or pebble")
 	fs.Int64Var(&o.store.Bump, "bump-revision", o.store.Bump, "amount to add to the snapshot's revision; 0 keeps the revision and the history")
 	fs.BoolVar(&o.markCompacted, "mark-compacted", false, "accepted for etcdutl's scripts; a bumped revision is always marked as compacted")
 	fs.StringVar(&o.name, "name", "default", "name of this member")
@@ -144,7 +144,7 @@ func restoreMember(c stored.RestoreConfig, dir string, seed *consensusd.Seed, b 
 	if entries, err := datadir.Entries(dir); err != nil {
 		return err
 	} else if len(entries) > 0 {
-		return fmt.Errorf("%s is not empty: name another --data-dir", dir)
+		return fmt.Errorf("%s is not empty; use another --data-dir", dir)
 	}
 	log := daemon.NewLog("warn")
 	c.DataDir = filepath.Join(dir, "store")

@@ -31,9 +31,9 @@ func statusCommand() *cobra.Command {
 	format, watch := "table", false
 	cmd := &cobra.Command{
 		Use:   "status",
-		Short: "Show how a cluster is: members, who leads, lag, gateways, alarms, space",
-		Long: `Asks every daemon of the cluster through one gateway, and shows what is wrong, and what a
-member that joins waits for. While the cluster has users it takes one with the role root.`,
+		Short: "Show the members, leader, lag, storage, gateways and alarms of a cluster",
+		Long: `Queries every daemon of the cluster through one gateway. The STATE column shows a member's problem,
+or what a joining member is waiting for. If auth is enabled, the command requires the root role.`,
 		Args: cobra.NoArgs, SilenceUsage: true, SilenceErrors: true,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if format != "table" && format != "json" {
@@ -66,8 +66,8 @@ member that joins waits for. While the cluster has users it takes one with the r
 		},
 	}
 	flags = addClientFlags(cmd.Flags())
-	cmd.Flags().StringVarP(&format, "write-out", "w", format, "table or json")
-	cmd.Flags().BoolVar(&watch, "watch", false, "show it again and again")
+	cmd.Flags().StringVarP(&format, "write-out", "w", format, "output format: table or json")
+	cmd.Flags().BoolVar(&watch, "watch", false, "refresh the output every "+statusEvery.String()+" until interrupted")
 	return cmd
 }
 
@@ -76,7 +76,7 @@ func askStatus(ctx context.Context, client *clientv3.Client) (*gatewaypb.Cluster
 	defer cancel()
 	now, err := gatewaypb.NewOverviewClient(client.ActiveConnection()).Get(ctx, &gatewaypb.GetRequest{})
 	if err != nil {
-		return nil, fmt.Errorf("ask %s: %w", strings.Join(client.Endpoints(), ","), withRemedy(err))
+		return nil, fmt.Errorf("get the cluster status from %s: %w", strings.Join(client.Endpoints(), ","), withRemedy(err))
 	}
 	return now, nil
 }
@@ -92,20 +92,20 @@ func writeStatus(to io.Writer, c *gatewaypb.Cluster, format string) error {
 	}
 	leases := fmt.Sprintf("%d leases", c.Leases)
 	if !slices.ContainsFunc(c.Members, (*gatewaypb.Member).GetLessor) {
-		leases = "leases unknown: no leased is primary"
+		leases = "leases unknown (no primary lessor)"
 	}
 	fmt.Fprintf(to, "cluster %s, term %d, revision %d (compacted at %d), %d keys, %s\n\n", c.Id, c.Term, c.Revision, c.CompactRevision, c.Keys, leases)
 	w := tabwriter.NewWriter(to, 0, 0, 2, ' ', 0)
 	fmt.Fprintln(w, "MEMBER\tRELEASE\tROLE\tCOMMIT\tBEHIND\tENGINE\tLIVE\tHISTORY\tDISK\tSCRUBBED\tREBUILDS\tSTATE")
 	for _, m := range c.Members {
-		state := cmp.Or(m.Trouble, m.Waits, "well")
+		state := cmp.Or(m.Trouble, m.Waits, "healthy")
 		if m.Trouble == "" && m.Waits == "" && m.Role == "learner" {
 			state = "ready to be promoted"
 		}
 		fmt.Fprintf(w, "%s\t%s\t%s\t%d\t%d\t%s\t%s\t%s\t%s\t%s\t%d\t%s\n", cmp.Or(m.Name, m.Id), cmp.Or(m.Release, "-"), m.Role, m.Commit, m.Behind, cmp.Or(m.Engine, "-"),
 			size(m.LiveBytes), size(m.DataBytes-min(m.DataBytes, m.LiveBytes)), size(m.DiskBytes), scrubbed(m), m.IndexRebuilds, state)
 	}
-	fmt.Fprintln(w, "\nGATEWAY\tSPEAKS FOR\tWATCHERS\tCLIENTS")
+	fmt.Fprintln(w, "\nGATEWAY\tBOUND TO\tWATCHERS\tCLIENTS")
 	for _, g := range c.Gateways {
 		fmt.Fprintf(w, "%s\t%s\t%d\t%s\n", g.Name, g.Member, g.Watchers, strings.Join(g.ClientUrls, " "))
 	}

@@ -2,75 +2,78 @@ package main
 
 import (
 	"fmt"
+	"log/slog"
 
 	"github.com/spf13/cobra"
 
 	"github.com/quartet-kv/quartet/deploy/bar"
 	"github.com/quartet-kv/quartet/services/daemon"
+	"github.com/quartet-kv/quartet/services/progress"
 	"github.com/quartet-kv/quartet/stored"
 )
 
-// storeCommand is about a store's data directory while no store runs on it.
+// storeCommand groups the tools for the data directory of a stopped store.
 func storeCommand() *cobra.Command {
 	cmd := &cobra.Command{Use: "store", Short: "Verify, repair, convert or save the data directory of a stopped store"}
-	dir, from, to := "", stored.EngineBadger, stored.EnginePebble
-	show := func(cmd *cobra.Command, done string, i stored.StoreInfo) {
-		fmt.Fprintf(cmd.OutOrStdout(), "%s: %d keys of %d bytes at revision %d, compacted at %d; index %d, %d rows\n",
-			done, i.Keys, i.LiveBytes, i.Revision, max(0, i.Compact), i.Index, i.Rows)
-	}
-	verify := &cobra.Command{
+	cmd.AddCommand(storeVerify(), storeRebuild(), storeConvert(), storeSnapshot())
+	return cmd
+}
+
+func storeVerify() *cobra.Command {
+	var f storeFlags
+	cmd := &cobra.Command{
 		Use:   "verify",
 		Short: "Verify the segments, the index and every row of a store",
 		Args:  cobra.NoArgs,
-		RunE: func(cmd *cobra.Command, _ []string) error {
-			b := bar.New(cmd.ErrOrStderr())
-			info, err := stored.Verify(dir, from, daemon.NewLog("warn"), b.Report)
-			b.Clear()
-			if err == nil {
-				show(cmd, "intact", info)
-			}
-			return err
-		},
+		RunE:  func(cmd *cobra.Command, _ []string) error { return f.run(cmd, "intact", stored.Verify) },
 	}
-	rebuild := &cobra.Command{
+	f.add(cmd, "engine")
+	return cmd
+}
+
+func storeRebuild() *cobra.Command {
+	var f storeFlags
+	cmd := &cobra.Command{
 		Use:   "rebuild",
 		Short: "Build a new index from the segments of a store",
-		Long: `Replaces the index of a stopped store with a new one, and then verifies the store. The index holds no data of
-its own, so nothing is lost. A running store does this by itself when it finds that its index is corrupt.`,
+		Long: `Replaces the index of a stopped store with a new index, and then verifies the store. No data is lost,
+because the index is derived from the segments. A running store rebuilds a corrupt index automatically.`,
 		Args: cobra.NoArgs,
-		RunE: func(cmd *cobra.Command, _ []string) error {
-			b := bar.New(cmd.ErrOrStderr())
-			info, err := stored.Rebuild(dir, from, daemon.NewLog("warn"), b.Report)
-			b.Clear()
-			if err == nil {
-				show(cmd, "rebuilt", info)
-			}
-			return err
-		},
+		RunE: func(cmd *cobra.Command, _ []string) error { return f.run(cmd, "rebuilt", stored.Rebuild) },
 	}
-	convert := &cobra.Command{
+	f.add(cmd, "engine")
+	return cmd
+}
+
+func storeConvert() *cobra.Command {
+	var f storeFlags
+	var to string
+	convert := func(dir, from string, log *slog.Logger, report progress.Func) (stored.StoreInfo, error) {
+		return stored.Convert(dir, from, to, log, report)
+	}
+	cmd := &cobra.Command{
 		Use:   "convert",
-		Short: "Move a store to another engine, in its place",
+		Short: "Convert a store to another storage engine, in place",
 		Args:  cobra.NoArgs,
-		RunE: func(cmd *cobra.Command, _ []string) error {
-			b := bar.New(cmd.ErrOrStderr())
-			info, err := stored.Convert(dir, from, to, daemon.NewLog("warn"), b.Report)
-			b.Clear()
-			if err == nil {
-				show(cmd, "converted", info)
-			}
-			return err
-		},
+		RunE:  func(cmd *cobra.Command, _ []string) error { return f.run(cmd, "converted", convert) },
 	}
-	save := &cobra.Command{
+	f.add(cmd, "from")
+	cmd.Flags().StringVar(&to, "to", stored.EnginePebble, "storage engine to convert to: badger or pebble")
+	return cmd
+}
+
+func storeSnapshot() *cobra.Command {
+	var f storeFlags
+	cmd := &cobra.Command{
 		Use:   "snapshot FILE",
-		Short: "Write what a store has to a snapshot, as a running member gives it",
-		Long: `Makes a snapshot, in etcd's format, of a member that cannot be started any more. It has all that the
-store had applied when it was stopped. One that was killed may lack the last seconds: the log has them, not the store.`,
+		Short: "Save a snapshot of a stopped store to a file",
+		Long: `Saves a snapshot in etcd's format from a member that can no longer be started. The snapshot contains
+everything that the store had applied when it stopped. If the store was killed, the snapshot may lack
+the last few seconds of writes, which are only in the Raft log.`,
 		Args: cobra.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			b := bar.New(cmd.ErrOrStderr())
-			info, err := stored.SaveSnapshot(dir, from, args[0], daemon.NewLog("warn"), b.Report)
+			info, err := stored.SaveSnapshot(f.dir, f.engine, args[0], daemon.NewLog("warn"), b.Report)
 			b.Clear()
 			if err == nil {
 				fmt.Fprintf(cmd.OutOrStdout(), "Snapshot saved at %s: %d keys at revision %d, index %d\n", args[0], info.Keys, info.Revision, info.Index)
@@ -78,15 +81,30 @@ store had applied when it was stopped. One that was killed may lack the last sec
 			return err
 		},
 	}
-	for _, c := range []*cobra.Command{verify, rebuild, convert, save} {
-		c.Flags().StringVar(&dir, "data-dir", dir, "the store's own directory, for instance default.etcd/store")
-		_ = c.MarkFlagRequired("data-dir") // it was just added
-	}
-	for _, c := range []*cobra.Command{verify, rebuild, save} {
-		c.Flags().StringVar(&from, "engine", from, "engine of the store: badger or pebble")
-	}
-	convert.Flags().StringVar(&from, "from", from, "engine of the store")
-	convert.Flags().StringVar(&to, "to", to, "engine to have it in")
-	cmd.AddCommand(verify, rebuild, convert, save)
+	f.add(cmd, "engine")
 	return cmd
+}
+
+// storeFlags identifies the store that a tool works on.
+type storeFlags struct{ dir, engine string }
+
+func (f *storeFlags) add(cmd *cobra.Command, engineFlag string) {
+	cmd.Flags().StringVar(&f.dir, "data-dir", "", "data directory of the store, such as default.etcd/store (required)")
+	_ = cmd.MarkFlagRequired("data-dir") // it was just added
+	cmd.Flags().StringVar(&f.engine, engineFlag, stored.EngineBadger, "current storage engine of the store: badger or pebble")
+}
+
+// storeTool is the signature of stored.Verify and similar functions.
+type storeTool func(dir, engine string, log *slog.Logger, report progress.Func) (stored.StoreInfo, error)
+
+// run runs tool with a progress bar. On success it prints result and a summary of the store.
+func (f *storeFlags) run(cmd *cobra.Command, result string, tool storeTool) error {
+	b := bar.New(cmd.ErrOrStderr())
+	i, err := tool(f.dir, f.engine, daemon.NewLog("warn"), b.Report)
+	b.Clear()
+	if err == nil {
+		fmt.Fprintf(cmd.OutOrStdout(), "%s: %d keys of %d bytes at revision %d, compacted at %d; index %d, %d rows\n",
+			result, i.Keys, i.LiveBytes, i.Revision, max(0, i.Compact), i.Index, i.Rows)
+	}
+	return err
 }

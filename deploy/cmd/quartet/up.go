@@ -55,15 +55,14 @@ func upCommand() *cobra.Command {
 	var source *settings.Source
 	cmd := &cobra.Command{
 		Use:   "up",
-		Short: "Run a whole cluster on this machine",
-		Long: `Runs a whole cluster: in this process, or with --split every daemon (and a NATS
-server) as a process of its own. It says "ready to serve client requests" when a
-linearizable read works. Data stays in --data-dir; a second start continues from it.
-Ctrl-C stops everything.
+		Short: "Run a complete cluster on this machine",
+		Long: `Runs a complete cluster in one process. It prints "ready to serve client requests" when a
+linearizable read succeeds. The data is kept in --data-dir, and a later start continues with it.
+Ctrl-C stops the cluster.
 
-With --split, processes.tsv in the data directory lists name, pid, address and full
-command line of every process, and logs/ holds what they say: kill, pause and start
-again by hand what you like.`,
+With --split, each daemon and a NATS server run as separate processes. The file processes.tsv in the
+data directory lists the name, PID, address and command line of each process, and logs/ holds their
+output. You can kill, pause and restart these processes manually to test failures.`,
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if done, err := source.Load(cmd.OutOrStdout(), c.validate); done || err != nil {
@@ -76,14 +75,14 @@ again by hand what you like.`,
 	}
 	fs := cmd.Flags()
 	source = settings.New("up", fs)
-	fs.IntVar(&c.members, "members", 3, "number of members")
-	fs.IntVar(&c.gateways, "gateways", 0, "number of gateways; 0 is one for each member")
-	fs.StringVar(&c.clientAddr, "client-addr", "127.0.0.1:2379", "address of the first gateway; further ones are on the next ports")
-	fs.StringVar(&c.console, "console-addr", "", "address of a page that shows the cluster, such as 127.0.0.1:2378")
-	fs.StringVar(&c.dataDir, "data-dir", "./quartet-data", "directory for everything that is kept")
+	fs.IntVar(&c.members, "members", 3, fmt.Sprintf("number of members, 1 to %d", membersMax))
+	fs.IntVar(&c.gateways, "gateways", 0, "number of gateways; 0 starts one for each member")
+	fs.StringVar(&c.clientAddr, "client-addr", "127.0.0.1:2379", "host:port of the first gateway; the other gateways use the following ports")
+	fs.StringVar(&c.console, "console-addr", "", "host:port of the web console, such as 127.0.0.1:2378; empty disables the console")
+	fs.StringVar(&c.dataDir, "data-dir", "./quartet-data", "data directory of the cluster")
 	fs.StringVar(&c.engine, "engine", "badger", "storage engine: badger, pebble or memory")
-	fs.BoolVar(&c.tls, "tls", false, "with --split: mutual TLS between the processes, with certificates made in --data-dir")
-	fs.BoolVar(&c.split, "split", false, "every daemon, and a NATS server, as a process of its own")
+	fs.BoolVar(&c.tls, "tls", false, "with --split, use mutual TLS between the processes; the certificates are generated in --data-dir")
+	fs.BoolVar(&c.split, "split", false, "run each daemon and a NATS server as separate processes")
 	c.log.AddFlags(fs, "warn")
 	c.memory.AddFlags(fs)
 	return cmd
@@ -106,16 +105,16 @@ func (c *upConfig) memoryPolicy() budget.Policy {
 func (c *upConfig) validate() error {
 	var all []error
 	if c.members < 1 || c.members > membersMax {
-		all = append(all, fmt.Errorf("--members=%d: use 1 to %d, an odd number", c.members, membersMax))
+		all = append(all, fmt.Errorf("--members=%d: use 1 to %d, preferably an odd number", c.members, membersMax))
 	}
 	if c.gateways < 0 || c.gateways > gatewaysMax {
-		all = append(all, fmt.Errorf("--gateways=%d: use up to %d", c.gateways, gatewaysMax))
+		all = append(all, fmt.Errorf("--gateways=%d: use 0 to %d", c.gateways, gatewaysMax))
 	}
 	if _, err := allinone.ClientAddresses(c.clientAddr, min(max(c.gatewayCount(), 1), gatewaysMax)); err != nil {
 		all = append(all, fmt.Errorf("--client-addr=%s: %w; use host:port", c.clientAddr, err))
 	}
 	if c.dataDir == "" {
-		all = append(all, errors.New("--data-dir is empty: name a directory"))
+		all = append(all, errors.New("--data-dir is empty: specify a directory"))
 	}
 	if !slices.Contains([]string{"badger", "pebble", "memory"}, c.engine) {
 		all = append(all, fmt.Errorf("--engine=%s: use badger, pebble or memory", c.engine))
@@ -238,7 +237,7 @@ func (c *upConfig) remember(dir string) error {
 		return err
 	}
 	if string(got) != want {
-		return fmt.Errorf("--data-dir=%s holds a cluster of another shape (%s); start with the same flags or another directory",
+		return fmt.Errorf("--data-dir=%s holds a cluster with different settings (%s); start with the same flags or another directory",
 			dir, strings.TrimSpace(string(got)))
 	}
 	return nil

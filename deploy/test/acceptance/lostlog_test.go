@@ -56,7 +56,7 @@ func TestLostLog(t *testing.T) {
 			done <- out
 		}()
 		startAnew(t, tg, pieces)
-		if out := <-done; !strings.Contains(out, "has taken the place of "+lostID) {
+		if out := <-done; !strings.Contains(out, "has replaced "+lostID) {
 			t.Errorf("replace says %s", out)
 		}
 		w.more(t, 100)

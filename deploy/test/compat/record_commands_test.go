@@ -17,6 +17,7 @@ var (
 	helpFlag           = regexp.MustCompile(`(?m)^  (?:(-\w), |    )--([\w-]+)(\[=true\|false\]| \w+)?  `)
 	helpClientVariable = regexp.MustCompile(`\(\$(QUARTET_\w+)\)`)
 	// The help hides the flags of etcd that have no effect, so they come from the source.
+	helpCommandGroup = regexp.MustCompile(`(?m)^[A-Z][\w ]* Commands:\n((?:  .*\n)+)`)
 	sourceHiddenFlag = regexp.MustCompile(`\{"([\w-]+)", (?:ignored|refused), \w+, "(.*)"\}`)
 	sourceFileKey    = regexp.MustCompile(`(?m)^\t"([\w.-]+)": +"([\w-]*)",$`)
 )
@@ -45,10 +46,10 @@ func recordCommands(t *testing.T, program, source string) (lines []string) {
 		r := commandRecorder{cli: cli{program: program, name: queue[0], dir: t.TempDir()}, samples: map[string]string{}}
 		help, _, err := r.run(t, nil, "--help")
 		must(t, err)
-		_, subcommands, _ := strings.Cut(help, "\nAvailable Commands:\n")
-		subcommands, _, _ = strings.Cut(subcommands, "\n\n")
-		for _, m := range helpSubcommand.FindAllStringSubmatch(subcommands, -1) {
-			queue = append(queue, r.name+" "+m[1])
+		for _, group := range helpCommandGroup.FindAllStringSubmatch(help, -1) {
+			for _, m := range helpSubcommand.FindAllStringSubmatch(group[1], -1) {
+				queue = append(queue, r.name+" "+m[1])
+			}
 		}
 		r.add(kindCommand)
 		r.recordFlags(t, help)

@@ -7,7 +7,7 @@ start() {
   {{operations: member --name}} "${@:2}" &
 }
 serves() { cluster="--endpoints=https://$1 $(tls certs)" ready; }
-voters() { test "$(quartet status $cluster | grep -cE '(leader|follower) .* well')" = $1; }
+voters() { test "$(quartet status $cluster | grep -cE '(leader|follower) .* healthy')" = $1; }
 
 {{operations: quartet certs}}
 for n in 1 2 3; do start $n; done
