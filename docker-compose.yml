@@ -1,10 +1,11 @@
-# Three members, each as three daemons, a bus, and gateways that clients see:
+# A cluster of three members. Each member runs as three daemons. NATS carries the change feed, and clients
+# connect to the gateways.
 #
-#   docker compose up --build --detach          (or deploy/docker/build.sh first, where no base image can be pulled)
+#   docker compose up --build --detach          (if no base image can be pulled, run deploy/docker/build.sh first)
 #   etcdctl --endpoints=127.0.0.1:2379 put /hello world
-#   docker compose up --detach --scale gatewayd=3     more of them, on the next ports
+#   docker compose up --detach --scale gatewayd=3     (more gateways, on the following ports)
 #
-# Variables, the console, and the profiles single and observability: deploy/docs/getting-started.md.
+# deploy/docs/getting-started.md describes the variables, the console, and the profiles single and observability.
 
 x-daemon: &daemon
   image: ${QUARTET_IMAGE:-quartet:latest}
@@ -20,7 +21,7 @@ x-health: &health
   retries: 30
 
 services:
-  # Certificates for the daemons, each with its role. For development: whoever has the volume has the authority.
+  # Issues a certificate for each daemon's role. Use it only for development: the volume contains the CA's private key.
   certs:
     image: ${QUARTET_IMAGE:-quartet:latest}
     build: &build {context: ., dockerfile: deploy/docker/Dockerfile, args: {GO_IMAGE: "${QUARTET_GO_IMAGE:-golang:1.26}"}}

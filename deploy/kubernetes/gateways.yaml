@@ -1,4 +1,4 @@
-# What clients talk to. Gateways own nothing, so they come and go with the load.
+# The gateways, which clients connect to. They are stateless, so the autoscaler can add and remove them.
 apiVersion: v1
 kind: Service
 metadata:
@@ -15,7 +15,7 @@ metadata:
   name: quartet-gateway
   labels: {app.kubernetes.io/component: gateway}
 spec:
-  # Replicas are the autoscaler's.
+  # The autoscaler sets the number of replicas.
   strategy:
     rollingUpdate: {maxUnavailable: 0, maxSurge: 1}
   selector:
@@ -49,7 +49,7 @@ spec:
             - --client-listen=https://0.0.0.0:2379
             - --advertise-client-urls=https://quartet.$(POD_NAMESPACE).svc:2379
             - --listen-metrics-urls=http://0.0.0.0:2381
-            # So that clients that are connected spread over gateways that are added.
+            # Clients reconnect periodically, which spreads them over newly added gateways.
             - --max-connection-age=10m
             - --cert-file=/certs/server/tls.crt
             - --key-file=/certs/server/tls.key
@@ -66,7 +66,7 @@ spec:
           ports:
             - {name: client, containerPort: 2379}
             - {name: metrics, containerPort: 2381}
-          # Until a member answers, a gateway serves nobody and waits for it.
+          # A gateway serves no requests until it has reached a member.
           startupProbe:
             httpGet: {path: /livez, port: metrics}
             periodSeconds: 5
@@ -81,7 +81,7 @@ spec:
             periodSeconds: 5
             timeoutSeconds: 5
           lifecycle:
-            # New connections go elsewhere before this one ends.
+            # The delay lets the Service stop routing new connections to this pod before it exits.
             preStop: {sleep: {seconds: 5}}
           resources:
             requests: {cpu: 500m, memory: 512Mi}
@@ -115,7 +115,7 @@ spec:
         target: {type: Utilization, averageUtilization: 70}
   behavior:
     scaleDown:
-      # Every gateway that goes makes its clients connect anew.
+      # Scale down slowly, because the clients of a removed gateway must reconnect.
       stabilizationWindowSeconds: 600
 ---
 apiVersion: policy/v1

@@ -1,4 +1,4 @@
-# A cluster of three members, with gateways that grow with the load. README.md says what it needs.
+# A cluster of three members, with autoscaled gateways. README.md lists the requirements.
 #
 #   kubectl apply -k deploy/kubernetes
 apiVersion: kustomize.config.k8s.io/v1beta1

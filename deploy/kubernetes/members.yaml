@@ -1,5 +1,5 @@
-# The members. One pod is a whole member: its daemons share one disk, one life and one address, so nothing is gained by
-# parting them, and what is worth scaling, the gateways, scales beside them.
+# The members. Each pod runs all daemons of one member, because they share a disk, a lifecycle and an address.
+# The gateways scale separately; see gateways.yaml.
 apiVersion: v1
 kind: Service
 metadata:
@@ -7,7 +7,7 @@ metadata:
   labels: {app.kubernetes.io/component: member}
 spec:
   clusterIP: None
-  # Members find each other before any of them is ready.
+  # Members must resolve each other's names before any of them is ready.
   publishNotReadyAddresses: true
   selector: {app.kubernetes.io/component: member}
   ports:
@@ -21,9 +21,9 @@ metadata:
   labels: {app.kubernetes.io/component: member}
 spec:
   serviceName: quartet-members
-  # More replicas alone are no members: see "Change members" in deploy/docs/operations.md.
+  # Raising the number of replicas does not add members; see "Change members" in deploy/docs/operations.md.
   replicas: 3
-  # The first cannot be ready without the second.
+  # The pods start in parallel, because no pod is ready before a quorum runs.
   podManagementPolicy: Parallel
   selector:
     matchLabels: {app.kubernetes.io/component: member}
@@ -61,7 +61,7 @@ spec:
             - --initial-cluster=quartet-0=https://quartet-0.quartet-members:2380,quartet-1=https://quartet-1.quartet-members:2380,quartet-2=https://quartet-2.quartet-members:2380
             - --initial-advertise-peer-urls=https://$(POD_NAME).quartet-members:2380
             - --listen-peer-urls=https://0.0.0.0:2380
-            # Clients use gateways; this one is for `kubectl exec`.
+            # Clients use the gateways. This listener is only for `kubectl exec`.
             - --listen-client-urls=https://127.0.0.1:2379
             - --advertise-client-urls=https://quartet.$(POD_NAMESPACE).svc:2379
             - --listen-metrics-urls=http://0.0.0.0:2381
@@ -74,7 +74,7 @@ spec:
             - --peer-trusted-ca-file=/certs/peer/ca.crt
             - --peer-client-cert-auth
             - --peer-cert-allowed-cn=quartet-member
-            # Authority and name count: pods have no addresses that a certificate could name.
+            # Peers are verified by CA and common name, because a certificate cannot list the changing IPs of pods.
             - --peer-skip-client-san-verification
           env:
             - name: POD_NAME
@@ -84,7 +84,7 @@ spec:
           ports:
             - {name: peer, containerPort: 2380}
             - {name: metrics, containerPort: 2381}
-          # A member without a quorum is not ready, and a restart would not help it: only /livez restarts.
+          # A member without a quorum is not ready, but a restart would not help. Only a failing /livez causes a restart.
           startupProbe:
             httpGet: {path: /livez, port: metrics}
             periodSeconds: 5

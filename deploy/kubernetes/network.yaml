@@ -1,4 +1,4 @@
-# Who may talk to whom: clients to gateways, gateways to members, members to each other.
+# Network policies. They allow traffic from clients to gateways, from gateways to members, and between members.
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata:
@@ -35,7 +35,7 @@ spec:
     matchLabels: {app.kubernetes.io/component: gateway}
   policyTypes: [Ingress, Egress]
   ingress:
-    # Any pod of any namespace; whom the gateway serves is up to certificates.
+    # Any pod of any namespace may connect. The gateway authenticates clients by their certificates.
     - from: [{namespaceSelector: {}}]
       ports: [{port: client}]
     - from:

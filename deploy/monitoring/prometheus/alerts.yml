@@ -1,4 +1,5 @@
-# What to wake somebody for (page) and what to look at by day (ticket). Every alert says what to do.
+# Alerts with the severity "page" need immediate attention; those with "ticket" can wait for working hours.
+# The annotation "action" of each alert gives the remedy.
 # Jobs are named after the daemons, as in prometheus.yml. Name the job "member" if its targets are
 # `quartet member` processes or the gateways of `quartet up`.
 groups:
@@ -9,61 +10,61 @@ groups:
         for: 30s
         labels: {severity: page}
         annotations:
-          summary: No member leads, so nothing can be written
-          action: See which consensusd do not answer and start them. If most disks are lost for good, `quartet member recover` goes on with one member.
+          summary: The cluster has no leader and cannot accept writes
+          action: Restart the members or consensusd processes that are down. If a majority of the members is permanently lost, run `quartet member recover` on a remaining member.
       - alert: QuartetQuorumLost
         expr: count(up{job=~"consensusd|member"} == 1) <= count(up{job=~"consensusd|member"}) / 2
         for: 30s
         labels: {severity: page}
         annotations:
-          summary: "Only {{ $value }} consensusd answer, which is no majority"
-          action: Start those that are down.
+          summary: "Only {{ $value }} of the members are up, which is less than a quorum"
+          action: Restart the members that are down.
       - alert: QuartetDaemonDown
         expr: up{job=~"consensusd|stored|leased|gatewayd|member"} == 0
         for: 2m
         labels: {severity: ticket}
         annotations:
-          summary: "{{ $labels.job }} {{ $labels.instance }} does not answer"
-          action: Start it again, before another one of its kind fails. If its disk is lost, `quartet member replace`.
+          summary: "{{ $labels.job }} {{ $labels.instance }} is down"
+          action: Restart the process before a second one fails. If its disk is lost, run `quartet member replace`.
       - alert: QuartetGatewayWithoutQuorum
         expr: quartet_gatewayd_quorum_healthy == 0
         for: 1m
         labels: {severity: page}
         annotations:
-          summary: "Gateway {{ $labels.instance }} cannot read linearizably"
-          action: If others can, look at the network between this one and the members; clients should use another gateway meanwhile.
+          summary: "Gateway {{ $labels.instance }} cannot serve linearizable reads"
+          action: If other gateways are healthy, check the network between this gateway and the members, and direct clients to another gateway.
       - alert: QuartetLeaderChanges
         expr: increase(quartet_consensusd_leader_changes_total[15m]) > 4
         labels: {severity: ticket}
         annotations:
-          summary: "{{ $labels.instance }} saw {{ $value | humanize }} changes of the leader in 15 minutes"
-          action: Look for slow disks and a slow network with `quartet doctor`. Between regions, raise --election-timeout on every member.
+          summary: "{{ $labels.instance }} saw {{ $value | humanize }} leader changes in 15 minutes"
+          action: Check the disks and the network with `quartet doctor`. If the members are in different regions, raise --election-timeout on every member.
       - alert: QuartetMemberNotVoting
         expr: sum by (reason) (quartet_consensusd_pending_voters{reason!~"ready|cooldown"}) > 0
         for: 30m
         labels: {severity: ticket}
         annotations:
-          summary: "{{ $value }} added members do not vote yet: {{ $labels.reason }}"
-          action: "`quartet status` says more. If one was added by mistake, remove it; it costs nothing meanwhile."
+          summary: "{{ $value }} added members are not voters yet: {{ $labels.reason }}"
+          action: "`quartet status` shows what each member is waiting for. Remove any member that was added by mistake. These members do not count towards the quorum."
       - alert: QuartetSlowLog
         expr: histogram_quantile(0.99, sum by (instance, member, le) (rate(quartet_consensusd_append_seconds_bucket[5m]))) > 0.1
         for: 10m
         labels: {severity: ticket}
         annotations:
-          summary: "The log of {{ $labels.instance }} takes {{ $value | humanizeDuration }} to reach the disk"
-          action: Give the log a disk of its own, or a faster one. Every write waits for it.
+          summary: "The p99 latency of Raft log appends on {{ $labels.instance }} is {{ $value | humanizeDuration }}"
+          action: Move the Raft log to a dedicated or faster disk. Every write waits for the log to be synced.
       - alert: QuartetStoreBehind
         expr: scalar(max(quartet_consensusd_commit_index)) - quartet_stored_applied_index > 10000
         for: 5m
         labels: {severity: ticket}
         annotations:
-          summary: "Store {{ $labels.instance }} is {{ $value | humanize }} entries behind the log"
-          action: If it is being filled, wait. Else look at its disk, and at what reads from it.
+          summary: "Store {{ $labels.instance }} is {{ $value | humanize }} entries behind the Raft log"
+          action: If a state transfer is in progress, wait for it. Otherwise check the store's disk and its read load.
       - alert: QuartetStoreFenced
         expr: quartet_stored_fenced == 1
         labels: {severity: page}
         annotations:
-          summary: "Store {{ $labels.instance }} is damaged, or not what the others are, and serves nothing"
+          summary: "Store {{ $labels.instance }} is fenced and serves no requests, because its data is corrupt or differs from the majority"
           action: Keep its data directory. If quartet status shows a healthy store on another member, run etcdctl alarm disarm to copy that store. Otherwise restore a snapshot into a new directory.
       - alert: QuartetIndexRebuilt
         # A rebuild at the start can precede the first scrape, and then the counter never increases.
@@ -87,21 +88,21 @@ groups:
         for: 10m
         labels: {severity: page}
         annotations:
-          summary: "{{ $value | humanizePercentage }} of the space quota is in use; at all of it writes are refused"
+          summary: "{{ $value | humanizePercentage }} of the space quota is in use; writes are rejected when the quota is reached"
           action: Compact old revisions, delete keys, or raise the quota.
       - alert: QuartetNoPrimaryLessor
         expr: sum(quartet_leased_is_primary) < 1
         for: 1m
         labels: {severity: page}
         annotations:
-          summary: Nobody keeps the time of leases, so keep-alives wait and nothing expires
-          action: Start the leased that are down.
+          summary: There is no primary lessor, so keep-alives block and no lease expires
+          action: Restart the leased processes that are down.
       - alert: QuartetWritesLeftOpen
         expr: increase(quartet_session_lost_commands_total[15m]) > 0
         labels: {severity: ticket}
         annotations:
-          summary: "{{ $value | humanize }} writes of {{ $labels.instance }} ended without saying whether they were applied"
-          action: Look for stores that restarted or fell behind at that time. Clients have to read what became of their writes.
+          summary: "{{ $value | humanize }} writes at {{ $labels.instance }} ended with an unknown outcome"
+          action: Look for stores that restarted or fell behind at that time. Clients must read the keys to find out whether their writes were applied.
       - alert: QuartetFailedCalls
         expr: |
           sum by (instance, grpc_method) (rate(grpc_server_handled_total{grpc_code=~"Unknown|ResourceExhausted|Internal|Unavailable|DataLoss|DeadlineExceeded"}[5m]))
@@ -109,5 +110,5 @@ groups:
         for: 10m
         labels: {severity: ticket}
         annotations:
-          summary: "{{ $value | humanizePercentage }} of {{ $labels.grpc_method }} at {{ $labels.instance }} fail"
-          action: The gateway's log says why.
+          summary: "{{ $value | humanizePercentage }} of {{ $labels.grpc_method }} requests at {{ $labels.instance }} fail"
+          action: Check the gateway's log for the cause.

@@ -18,20 +18,20 @@ tests:
         exp_alerts:
           - exp_labels: {severity: ticket, job: consensusd, instance: b}
             exp_annotations:
-              summary: consensusd b does not answer
-              action: Start it again, before another one of its kind fails. If its disk is lost, `quartet member replace`.
+              summary: consensusd b is down
+              action: Restart the process before a second one fails. If its disk is lost, run `quartet member replace`.
       - eval_time: 6m
         alertname: QuartetNoLeader
         exp_alerts:
           - exp_labels: {severity: page}
             exp_annotations:
-              summary: No member leads, so nothing can be written
-              action: See which consensusd do not answer and start them. If most disks are lost for good, `quartet member recover` goes on with one member.
+              summary: The cluster has no leader and cannot accept writes
+              action: Restart the members or consensusd processes that are down. If a majority of the members is permanently lost, run `quartet member recover` on a remaining member.
       - eval_time: 6m
         alertname: QuartetQuorumLost
         exp_alerts:
           - exp_labels: {severity: page}
-            exp_annotations: {summary: "Only 1 consensusd answer, which is no majority", action: Start those that are down.}
+            exp_annotations: {summary: "Only 1 of the members are up, which is less than a quorum", action: Restart the members that are down.}
   - name: two of three compact members are down
     interval: 10s
     input_series:
@@ -44,13 +44,13 @@ tests:
         exp_alerts:
           - exp_labels: {severity: ticket, job: member, instance: b}
             exp_annotations:
-              summary: member b does not answer
-              action: Start it again, before another one of its kind fails. If its disk is lost, `quartet member replace`.
+              summary: member b is down
+              action: Restart the process before a second one fails. If its disk is lost, run `quartet member replace`.
       - eval_time: 4m
         alertname: QuartetQuorumLost
         exp_alerts:
           - exp_labels: {severity: page}
-            exp_annotations: {summary: "Only 1 consensusd answer, which is no majority", action: Start those that are down.}
+            exp_annotations: {summary: "Only 1 of the members are up, which is less than a quorum", action: Restart the members that are down.}
   - name: one member was added and never started, another one becomes a voter
     interval: 1m
     input_series:
@@ -64,8 +64,8 @@ tests:
         exp_alerts:
           - exp_labels: {severity: ticket, reason: not_started}
             exp_annotations:
-              summary: "1 added members do not vote yet: not_started"
-              action: "`quartet status` says more. If one was added by mistake, remove it; it costs nothing meanwhile."
+              summary: "1 added members are not voters yet: not_started"
+              action: "`quartet status` shows what each member is waiting for. Remove any member that was added by mistake. These members do not count towards the quorum."
   - name: a quota of 100 bytes, and none
     interval: 1m
     input_series:
@@ -79,7 +79,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: page, instance: a}
             exp_annotations:
-              summary: 95% of the space quota is in use; at all of it writes are refused
+              summary: 95% of the space quota is in use; writes are rejected when the quota is reached
               action: Compact old revisions, delete keys, or raise the quota.
   - name: one store rebuilds its index while it runs, and one before its first scrape
     interval: 1m

@@ -1,4 +1,5 @@
-# For the cluster of docker-compose.yml. Gateways answer /metrics on their client port, the other daemons at --metrics-listen.
+# Scrapes the cluster of docker-compose.yml. Gateways serve /metrics on their client port, and the other
+# daemons at --metrics-listen.
 global: {scrape_interval: 10s, evaluation_interval: 10s}
 rule_files: [alerts.yml]
 scrape_configs:
