@@ -13,6 +13,9 @@ import (
 	"github.com/quartet-kv/quartet/deploy/etcdflags"
 )
 
+// ownFlagSuffix marks the help of the flags that etcd does not have.
+const ownFlagSuffix = " (Quartet's own flag)"
+
 // memberCommand is one member in etcd's place.
 func memberCommand() *cobra.Command {
 	var flags *etcdflags.Flags
@@ -55,7 +58,7 @@ The exit status is 0 after SIGTERM or after the member was removed from the clus
 	flags = etcdflags.Register(cmd.Flags())
 	fs := ownMemberFlags(&own)
 	fs.BoolVar(&printConfig, "print-config", false, "print the configuration and the flags that have no effect, run the startup checks, and exit")
-	fs.VisitAll(func(f *pflag.Flag) { f.Usage += " (Quartet's own flag)" })
+	fs.VisitAll(func(f *pflag.Flag) { f.Usage += ownFlagSuffix })
 	cmd.Flags().AddFlagSet(fs)
 	cmd.SetFlagErrorFunc(func(_ *cobra.Command, err error) error { return &etcdflags.UsageError{Err: err} })
 
