@@ -1,16 +1,19 @@
-// Package allinone composes daemons inside one process: a whole cluster (Up),
-// or one member of a cluster of processes (Member).
+// Package allinone runs several daemons in one process: a complete cluster ([NewUp]), or one member of a
+// cluster of processes ([OpenMember]).
 //
-// The daemons are those of the split cluster, unchanged. Each is given
-// addresses and a Dialer; here the Dialer is an in-process fabric laid over the
-// network, so that a call to an address served in this process is a function
-// call and any other is gRPC.
+// The daemons are the same as in a split cluster. Each daemon receives addresses and a Dialer. Here the
+// Dialer turns a call to an address of the same process into a function call, and uses gRPC for all
+// other addresses.
 //
-//	Up      every daemon of every member at an address of its own on the fabric;
-//	        the bus is in memory; only gateways listen
-//	Member  one member's daemons at its peer address, on the fabric for each
-//	        other and on a listener for the other members; the gateway follows
-//	        its own store instead of a bus
+//   - In a complete cluster, every daemon has its own in-process address, and the change feed is in
+//     memory. Only the gateways listen on the network.
+//   - In a member, consensusd, stored and leased share the member's peer address. They call each other
+//     in-process, and serve the other members on the peer listeners. The gateway reads the change feed
+//     directly from the local store.
 //
-// Both run in stages (log, state, time, face) and stop in reverse.
+// Both start their daemons in stages (consensusd, stored, leased, gatewayd) and stop them in reverse order.
+// The run function owns the daemons' goroutines and returns when all of them have stopped.
+//
+// [Memory] divides one memory budget among the daemons. [CheckMember] runs a member's startup checks
+// without starting it.
 package allinone

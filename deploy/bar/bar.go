@@ -1,5 +1,5 @@
-// Package bar shows on one line of a terminal how far a command is. Pipes and files
-// get nothing, so scripts and logs stay clean.
+// Package bar shows the progress of a command on one line of a terminal. It writes nothing to pipes and
+// files, so that the output of scripts and logs contains no control characters.
 //
 //	b := bar.New(cmd.ErrOrStderr())
 //	err := work(b.Report)

@@ -1,17 +1,14 @@
-// Package bench measures clusters with etcd's client: throughput, latency, and,
-// for clusters that it starts itself, what the servers spend.
+// Package bench benchmarks clusters with etcd's client and implements "quartet bench". It measures
+// throughput and latency. For clusters that it starts, it also measures the servers' resource usage.
 //
-// The client is always a process of its own. In `up` the whole cluster is one
-// server process; in the other kinds there are several, and their sum counts.
-// CPU per operation (user and system time of all server processes, from /proc,
-// divided by the operations) is the figure that holds on a shared machine; the
-// client's own is shown apart. Peak memory is the sum over the server processes
-// of the largest resident set since their start.
+// The client never shares a process with a server. CPU per operation is the user and system time of all
+// server processes, read from /proc and divided by the number of operations. On a shared machine it is
+// more stable than throughput. The client's CPU time is reported separately. Peak memory is the sum of the
+// server processes' peak resident set sizes.
 //
-// Several targets in one run are measured in turn, workload by workload and
-// round by round, on the same disk, since a machine drifts within an hour by
-// more than what one wants to see. The median of the rounds is reported, and
-// the ratio to the better etcd of the run.
+// A run with several targets alternates between them for each workload and each round, on the same disk.
+// The speed of a machine can drift by more than the difference under test, and alternating spreads the
+// drift over all targets. The report gives the median of the rounds, and the ratio to the best etcd of the run.
 package bench
 
 import (

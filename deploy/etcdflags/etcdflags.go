@@ -1,10 +1,13 @@
-// Package etcdflags reads etcd's own command line, so that `quartet member`
-// can stand where etcd stood: the same flags in both spellings, the same
-// ETCD_* environment, the same defaults and the same complaints.
+// Package etcdflags parses etcd's configuration, so that "quartet member" can replace etcd. It reads flags
+// with one dash or two, the ETCD_* environment variables and the configuration file, with etcd's defaults
+// and validation rules.
 //
-// Every flag of etcd 3.4 to 3.7 is known here. A configuration that one of these versions starts
-// with is accepted, unless the member could not do its job: the v2 proxy, and a first start
-// through etcd's discovery service, are refused.
+// The table in table.go lists every flag of etcd 3.4 to 3.7. A configuration that one of these versions
+// accepts is accepted here too, with two exceptions: the v2 proxy, and a first start through etcd's
+// discovery service. A flag that has no effect in Quartet is reported in [Config].WithoutEffect.
+//
+// [Register] adds the flags to a flag set. After parsing, [Flags.Config] merges the three sources and
+// returns all errors together.
 package etcdflags
 
 import (

@@ -1,43 +1,38 @@
-// Package harness starts a cluster, Quartet in any of its compositions or a
-// real etcd, behind one type, so that one test or one benchmark runs unchanged
-// on all of them.
+// Package harness starts a cluster of Quartet, in any deployment mode, or of etcd. All clusters have the
+// same type, so that a test or a benchmark runs unchanged on each of them.
 //
-// # Promise
+// # Guarantees
 //
-// Start returns a cluster that answers a linearizable read on every endpoint,
-// or an error that carries the tail of every process's log. Everything runs on
-// the loopback interface, on ports that were free, in a directory of its own.
-// Close leaves no process behind, and neither does the death of the test
-// binary: every process is a group of its own that the kernel kills with its
-// parent.
+// Start returns a cluster that serves a linearizable read on every endpoint, or an error that includes the
+// last log lines of every process. A cluster has its own directory and, by default, uses free ports on the
+// loopback interface. Close stops all processes. On Linux, the kernel also kills them if the test binary dies.
 //
 // # Kinds
 //
-//	up       one `quartet up` process: the whole cluster in it
-//	compact  one `quartet member` process per member
-//	split    `quartet up --split`: a process per daemon, and NATS
+//	up       one "quartet up" process that contains the whole cluster
+//	compact  one "quartet member" process per member
+//	split    "quartet up --split": one process per daemon, and NATS
 //	etcd37   etcd 3.7.3, built from deploy/test/etcd37; one process per member
 //	etcd34   the etcd on the PATH (Debian's 3.4); one process per member
-//	running  whatever serves at Options.Endpoints; there are no processes to act on
+//	running  an existing cluster at Options.Endpoints; the harness controls no processes
 //
-// In every kind the servers are processes and the caller is another one, so
-// that what a server costs can be read from /proc without the client's share.
+// The servers never run in the caller's process. Their resource usage can therefore be read from /proc
+// without including the client's.
 //
 // # Processes
 //
-// A process is addressed by name: quartet (up), m1 m2 m3 (compact and etcd),
-// and in split the names of processes.tsv (consensusd-1 stored-1 leased-1
-// gatewayd-1 nats ...) below the supervising process quartet. Kill, Pause,
-// Resume and Restart act on one of them. A daemon of split that was killed is
-// started again by its own command line, as an operator would do it; it is then
-// a child of the harness.
+// Kill, Pause, Resume and Restart identify a process by its name. The names are quartet for the kind up,
+// and m1, m2 and so on for compact and etcd. In a split cluster, the supervisor is named quartet, and its
+// children have the names in processes.tsv, such as consensusd-1, gatewayd-1 and nats. Restart starts a
+// daemon of a split cluster with its recorded command line, as an operator would. The new process is a
+// child of the harness.
 //
 // # Invariants
 //
-//  1. Every wait takes a context and is bounded besides (readyWithin, exitWithin).
-//  2. Readiness is a condition that was seen (the ready line, a linearizable
-//     read), never a pause.
+//  1. Every wait takes a context and also has a timeout (readyWithin, exitWithin).
+//  2. Readiness is always observed, through the ready message or a linearizable read. The harness never
+//     assumes it after a fixed delay.
 //  3. No process outlives Close.
-//  4. One goroutine, locked to its thread, starts all processes of a cluster: the
-//     kernel sends the parent-death signal when the *thread* ends that forked.
+//  4. One goroutine, locked to its thread, starts all processes of a cluster. This is necessary because
+//     Linux sends the parent-death signal when the forking thread exits, not the forking process.
 package harness

@@ -1,6 +1,5 @@
-// Package kubernetes_test holds the manifests to the API that will read them and
-// to the program that they start. It is a module of its own, so that nothing of
-// Kubernetes reaches Quartet's builds.
+// Package kubernetes_test checks the manifests against the Kubernetes API types and against the flags of
+// the program that they start. It is a separate module, so that Quartet does not depend on Kubernetes.
 package kubernetes_test
 
 import (

@@ -1,19 +1,18 @@
-// Package machines makes several machines of one, for tests: hosts with a network
-// between them, and disks. What hosts send each other and what is written to a disk
-// passes through this process, which can lose it, hold it up or refuse it.
+// Package machines simulates several machines on one, for tests. It provides hosts, a network between
+// them, and disks. All packets and all disk writes pass through the test process, which can drop, delay
+// or reject them.
 //
-//	InOwnNamespaces  runs a test again where it may do all this and leaves nothing
-//	Network          hosts, and the links between them, each direction for itself
-//	Disk             a directory that is full, slow or broken when it is told to be
+//	InOwnNamespaces  reruns a test in new namespaces, where it has the necessary privileges
+//	Network          hosts and the links between them; each direction is controlled separately
+//	Disk             a directory that can be made full, slow or failing
 //
-// A Host is a network namespace whose only interface is a TUN device. What it sends
-// is read here and written to the device of the host that it is for: no kernel module
-// for delay and loss is needed, and every rule is a line of Go. Servers see true TCP
-// on a true interface, so lost, late and reordered packets show themselves as they do
-// between machines: as delay, and as connections that end or hang.
+// A Host is a network namespace that is connected through a TUN device. The package reads each packet
+// from the sender's device and writes it to the receiver's device, so delay and loss need no kernel
+// module. Servers use real TCP on a real interface. Lost, late and reordered packets therefore have the
+// same effects as between machines: latency, and connections that break or hang.
 //
-// A Disk is a FUSE file system over another directory. Files that are written through
-// a memory map meet its faults, too, when their pages are written back.
+// A Disk is a FUSE file system on top of another directory. Its faults also affect memory-mapped files,
+// when their pages are written back.
 //
-// Linux only, by root or by a user who may make user namespaces.
+// The package requires Linux, and either root or the permission to create user namespaces.
 package machines

@@ -1,10 +1,8 @@
-// Package ports finds free ports on the loopback for the clusters that this
-// machine runs.
+// Package ports finds free loopback ports for clusters that run on this machine.
 //
-// They are taken below the range from which the kernel gives ports to outgoing
-// connections, so that no connection sits on the port of a member that is down
-// for a moment. Each process takes them from a share of its own, held by a locked
-// file, so that no other one takes the port of such a member either.
+// A port must stay free while its member is down for a restart. The ports therefore lie below the
+// kernel's range of ephemeral ports, where no outgoing connection can take them. In addition, each
+// process reserves its own block of ports with a file lock, so that no other user of this package takes them.
 package ports
 
 import (

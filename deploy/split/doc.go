@@ -1,13 +1,12 @@
-// Package split runs a cluster with every daemon as a process of its own: a
-// cluster to kill pieces of.
+// Package split runs a cluster on one machine with each daemon in a separate process, so that a user or a
+// test can kill and pause single daemons. It implements "quartet up --split".
 //
-// Every process is this program again with a daemon's command line. Addresses
-// are chosen free on the first start and kept in processes.tsv, since members
-// remember each other by them; a later start uses the same. The table names for
-// each process its pid, address and full command line, so that a person can
-// kill, pause, and start it again by hand.
+// Each process is the current program, started with a daemon's command line. The first start chooses free
+// ports and records them in processes.tsv. Later starts reuse these ports, because the membership contains
+// the addresses. The file also lists the PID and the full command line of each process, so that a user can
+// restart the process manually.
 //
-// A process that ends is not started again. All are ended with this one: asked
-// to in the reverse order of the start, killed after a grace, and killed by the
-// kernel if this process dies without a word.
+// The supervisor does not restart a process that exits. On shutdown, it asks the processes to stop in the
+// reverse order of their start, and kills those that are still running after a grace period. On Linux, the
+// kernel also kills the processes if the supervisor dies.
 package split

@@ -1,5 +1,6 @@
-// Command simulate prints the table of deploy/docs/scale.md: how many puts one group
-// carries on machines that we do not have, and what bounds it.
+// Command simulate estimates the write throughput of one Raft group with a model, for hardware on which
+// Quartet has not been measured. It prints a Markdown table for the manual, with the utilization of the
+// CPU, the disk and the network in each scenario.
 package main
 
 import (

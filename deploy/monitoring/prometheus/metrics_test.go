@@ -1,5 +1,6 @@
-// Package prometheus tests that the alerts here and the dashboards of
-// deploy/monitoring/grafana ask for metrics that a running cluster has.
+// Package prometheus tests that the alerts in this directory and the dashboards in
+// deploy/monitoring/grafana query only metrics that a running cluster exports. It also generates the
+// metrics reference.
 package prometheus
 
 import (

@@ -1,34 +1,32 @@
-// Package acceptance holds the one suite that says what a client of etcd may
-// rely on. It runs, unchanged, on every composition of Quartet and on two
-// versions of etcd: what it asks of Quartet has been asked of etcd before.
+// Package acceptance tests the behaviour that a client of etcd may rely on. The same tests run on every
+// deployment mode of Quartet and on two versions of etcd, so the expectations are checked against etcd itself.
 //
 // # Running
 //
 //	go test ./deploy/test/acceptance
 //	go test ./deploy/test/acceptance -targets=split,etcd37 -run TestWatch
 //
-// ACCEPTANCE_TARGETS in the environment is the same as -targets. Without either,
-// the suite runs on compact, and with QUARTET_TESTS=etcd on both etcds too. Package
-// tier names the groups of tests that are skipped by default. -engine (ACCEPTANCE_ENGINE)
-// runs Quartet's stores on another storage engine. -endpoints runs what harms no
-// cluster on one that is there already, such as that of docker-compose.yml. -full (ACCEPTANCE_FULL) runs
-// everything at the size that the promises name.
+// By default the suite runs on a compact cluster, and with QUARTET_TESTS=etcd also on both versions of etcd.
+// Package tier lists the groups of tests that are skipped by default. The flags are:
 //
-// # How tests are written
+//	-targets    the kinds of cluster to test (or ACCEPTANCE_TARGETS)
+//	-engine     the storage engine of Quartet's stores (or ACCEPTANCE_ENGINE)
+//	-endpoints  a running cluster, such as that of docker-compose.yml; only harmless tests run on it
+//	-full       use the full data sizes (or ACCEPTANCE_FULL)
 //
-// A target's cluster is started once and shared, so every test has a key prefix
-// of its own and speaks of revisions relative to the one it began at. Its tests run
-// one after another: they count revisions, so nobody else may write. A test
-// that needs an untouched store starts a cluster for itself.
+// # Writing tests
 //
-// Most rules are rows of a table: a request as it goes over the wire, and the
-// text of the answer. scene.show defines that text; clientv3 hides too much
-// (codes, headers, empty fields) to be the only witness. Nothing waits by
-// sleeping: that something does *not* arrive is shown by a later message on the
-// same ordered stream.
+// Each target's cluster starts once and is shared. Every test therefore uses its own key prefix, and states
+// revisions relative to the revision at its start. The tests of one target run sequentially, because they
+// count revisions. A test that needs an empty store starts its own cluster.
+//
+// Most rules are rows of a table, with a gRPC request and the expected response as text. scene.show defines
+// that text. The tests use raw gRPC because clientv3 hides status codes, headers and empty fields.
+//
+// No test sleeps to wait for a condition. To show that a message does not arrive, a test waits for a later
+// message on the same ordered stream.
 //
 // # Differences
 //
-// differences_test.go is the one list of where a target is known to answer
-// otherwise, with the reason.
+// differences_test.go lists the known cases in which a target behaves differently, with the reasons.
 package acceptance

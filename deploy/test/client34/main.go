@@ -1,7 +1,6 @@
-// Command client34 puts a key again and again through the client package of etcd 3.4, as old
-// programs still do, and writes a line for each call: when it began, in nanoseconds of Unix
-// time, and "ok" or the error. It is a module of its own since that package cannot be linked
-// together with today's.
+// Command client34 repeatedly puts a key with the client package of etcd 3.4, which older programs still
+// use. For each request it prints one line: the start time in Unix nanoseconds, and "ok" or the error.
+// It is a separate module, because that package cannot be linked together with the current client.
 package main
 
 import (
@@ -17,13 +16,13 @@ import (
 )
 
 func main() {
-	endpoints := flag.String("endpoints", "", "URLs, comma-separated")
-	ca := flag.String("cacert", "", "authority of the servers' certificates")
+	endpoints := flag.String("endpoints", "", "comma-separated client URLs")
+	ca := flag.String("cacert", "", "CA certificates that the servers' certificates are verified against")
 	key := flag.String("key", "client34", "key to put")
-	within := flag.Duration("within", 2*time.Second, "longest time for a call")
-	pause := flag.Duration("pause", 50*time.Millisecond, "time between calls")
+	within := flag.Duration("within", 2*time.Second, "timeout of a request")
+	pause := flag.Duration("pause", 50*time.Millisecond, "pause between requests")
 	aliveTime := flag.Duration("keepalive-time", 0, "time after which a silent server is pinged; 0 is never")
-	aliveTimeout := flag.Duration("keepalive-timeout", 0, "time that it has to answer")
+	aliveTimeout := flag.Duration("keepalive-timeout", 0, "time to wait for the response to a ping")
 	flag.Parse()
 	if err := run(strings.Split(*endpoints, ","), *ca, *key, *within, *pause, *aliveTime, *aliveTimeout); err != nil {
 		fmt.Fprintln(os.Stderr, err)

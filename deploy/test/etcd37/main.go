@@ -1,6 +1,5 @@
-// Command oracle is the real etcd that Quartet is held against: etcd's own
-// main, at a pinned version, in a module of its own so that none of etcd's
-// server dependencies reach Quartet's builds.
+// Command etcd37 is etcd at a pinned version. Tests and benchmarks compare Quartet with it. It is a
+// separate module, so that its version and dependencies are independent of Quartet's.
 package main
 
 import (

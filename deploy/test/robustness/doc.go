@@ -1,42 +1,38 @@
-// Package robustness shows that a cluster keeps etcd's promises whatever happens to its
-// processes, its network and its disks, and whatever operators do meanwhile.
+// Package robustness tests that a cluster keeps etcd's guarantees while processes, the network and disks
+// fail, and while operators change the cluster.
 //
-// Clients read, put and delete keys and ranges, alone and in transactions, and grant and
-// revoke the leases of these keys, through every endpoint. They
-// note when each call began, when it ended and what it said; others watch, and
-// others hold leases. Faults come one after another, as a seed says (faults.go names
-// them). Then what everybody noted is compared with the history that the cluster has in
-// the end:
+// Clients use every endpoint to read, put and delete keys and ranges, both directly and in transactions,
+// and to grant and revoke leases. They record the start, the end and the result of each request. Other
+// clients watch the keys or keep leases alive. A seed determines the sequence of faults, which faults.go
+// lists. At the end, the records are checked against the cluster's final history:
 //
-//   - There is an order of all calls in which etcd would have answered like that and
-//     left that history, and every call took effect between its beginning and its end.
-//     Porcupine finds it for each group of four keys and a lease (model.go). A write of
-//     which the client does not know how it ended is where the history has it, or nowhere.
-//   - The same is so of the whole store: no call sees or makes a revision that is older
-//     than one that was seen before it began.
-//   - Every acknowledged write is in the history once, at the revision that the
-//     client was told; one that was refused is not, and every other one at most once.
-//   - Every read, a serializable one and one of the past too, saw the state of the
-//     revision that it named.
-//   - Every watcher got the whole history, once, in order, one revision at a time,
-//     with true previous values; progress never ran ahead.
-//   - No lease ended before the time that its client was told, and none is left.
-//   - The stores of all members hold the same.
+//   - The requests are linearizable: there is an order in which etcd would have returned the same responses
+//     and produced the same history, and each request takes effect between its start and its end. Porcupine
+//     searches for this order in each group of four keys and one lease (model.go). A write with an unknown
+//     outcome takes effect where the history contains it, or not at all.
+//   - Revisions are monotonic across the whole store: no request reads or creates a revision that is older
+//     than a revision that was observed before the request started.
+//   - The history contains each acknowledged write exactly once, at the revision that the client received.
+//     It contains no rejected write, and every other write at most once.
+//   - Every read, including serializable and historical reads, returned the state at its revision.
+//   - Every watcher received the whole history exactly once, in order, in complete revisions, and with
+//     correct previous values. No progress notification overtook an event.
+//   - No lease expired before the TTL that its client received, and no lease remains at the end.
+//   - The stores of all members have the same contents.
 //
-// Some faults have a promise of their own: a slow disk costs its member the lead, a failed
-// sync ends whoever asked for it, and a full disk refuses writes only as long as it is full.
+// Some faults have additional checks. A leader with a slow disk must lose its leadership. A process must
+// exit if its fsync fails. A full disk must cause writes to be rejected only while it is full.
 //
-// Each member, each gateway and NATS is on a machine of its own (package machines), so that
-// networks and disks can do wrong. Processes meet lost and reordered packets as they
-// do anywhere: TCP makes delay of them, and connections that hang or break. Where this is
-// not allowed, the rest happens on the loopback.
+// Each member, each gateway and NATS runs on its own simulated machine (package machines), which allows
+// network and disk faults. Without the permission to create namespaces, the test runs on the loopback
+// interface with the remaining faults.
 //
-// TestFaultsAreFound shows that the checks find what they are for: it builds the
-// program with faults of services/planted.
+// TestFaultsAreFound verifies the checks themselves. It builds the program with the seeded bugs of
+// services/planted and expects the checks to detect them.
 //
-//	go test ./deploy/test/robustness -duration 45s                      a short run, on split
+//	go test ./deploy/test/robustness -duration 45s                      a short run on a split cluster
 //	go test ./deploy/test/robustness -v -timeout 0 -duration 1h -targets compact -seed 7
-//	go test ./deploy/test/robustness -v -faults partition,leader        only these
-//	go test ./deploy/test/robustness -v -clocks                         wall clocks that jump, too
-//	go test ./deploy/test/robustness -v -endpoints host:port,host:port  what you disturb, until Ctrl-C
+//	go test ./deploy/test/robustness -v -faults partition,leader        only these faults
+//	go test ./deploy/test/robustness -v -clocks                         also make the wall clocks jump
+//	go test ./deploy/test/robustness -v -endpoints host:port,host:port  inject faults manually, until Ctrl-C
 package robustness

@@ -1,3 +1,3 @@
-// Package supervision tests what a service manager sees of the program: its logs, its notifications, and its next
-// start after a crash.
+// Package supervision tests the program as a service manager sees it: its logs, its readiness
+// notifications, and its restart after a crash.
 package supervision
