@@ -21,8 +21,8 @@ func TestLimitsThatAreKnown(t *testing.T) {
 }
 
 func TestDocsHaveThisTable(t *testing.T) {
-	text, err := os.ReadFile("../../docs/scale.md")
+	text, err := os.ReadFile("../../docs/scaling.md")
 	if want := table(); err != nil || !strings.Contains(string(text), want) {
-		t.Errorf("scale.md (%v) lacks\n%s", err, want)
+		t.Errorf("scaling.md (%v) lacks\n%s", err, want)
 	}
 }

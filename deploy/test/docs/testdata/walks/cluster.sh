@@ -6,40 +6,50 @@ start() {
   on $1
   {{operations: member --name}} "${@:2}" &
 }
+printed_flags() { grep -o -e '--initial-cluster-state[[:print:]]*' said; }
 serves() { cluster="--endpoints=https://$1 $(tls certs)" ready; }
 voters() { test "$(quartet status $cluster | grep -cE '(leader|follower) .* healthy')" = $1; }
 
 {{operations: quartet certs}}
+{{operations: members=db1}}
 for n in 1 2 3; do start $n; done
 for n in 1 2 3; do serves db$n:2379; done
 {{operations: quartet status}}
+cluster=$(echo $cluster) # one line, for the command that runs under "script"
 etcdctl $cluster put kept yes
 {{operations: quartet doctor}} | grep '3 voters' # this machine's disk may well be too slow for it
 {{operations: snapshot save}}
-{{scale: quartet gatewayd}} &
+{{scaling: quartet gatewayd}} &
 serves db3:3379
 
-{{operations: member add}}
-members=$members,db4=https://db4:2380 start 4 --initial-cluster-state existing
+{{operations: member add}} >said
+start 4 $(printed_flags)
 eventually voters 4
 cluster=${cluster/https:\/\/db1:2379,/}
 {{operations: member remove}}
 eventually voters 3
+rm said
 script -qec "{{operations: member replace db4}}" /dev/null >said & # on a terminal
 replacing=$!
 eventually grep -e --initial-cluster said
 eventually grep 'waiting for its store.*[0-9]s' said
-start 5 $(grep -o -e '--initial-cluster-state[[:print:]]*' said)
+start 5 $(printed_flags)
 wait $replacing
 over
 
 on 2
-{{operations: log inspect}}
-{{operations: store rebuild}}
-{{operations: store snapshot}}
-{{operations: log repair}}
-{{operations: member recover}}
-{{operations: store convert}}
+{{troubleshooting: log inspect}}
+{{troubleshooting: member recover}}
+start 2
+ready
+holds kept yes
+over
+
+{{troubleshooting: store verify}}
+{{troubleshooting: store rebuild}}
+{{troubleshooting: store snapshot}}
+{{troubleshooting: log repair}}
+{{storage: store convert}}
 start 2 --engine pebble
 ready
 holds kept yes
@@ -53,5 +63,3 @@ for n in 1 2 3; do
 done
 ready
 holds kept yes
-
-{{operations: quartet help}}

@@ -1,0 +1,125 @@
+package docs
+
+import (
+	"context"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/quartet-kv/quartet/deploy/harness"
+	"github.com/quartet-kv/quartet/deploy/test/tier"
+)
+
+const walkWithin = 3 * time.Minute
+
+var (
+	// quotation matches {{page: words}} in a walk.
+	quotation = regexp.MustCompile(`\{\{(\S+): (.+?)\}\}`)
+	// notWalked matches the blocks that run tests, and those that deploy/test/compose,
+	// deploy/kubernetes and deploy/cmd/simulate test.
+	notWalked = regexp.MustCompile(`docker compose |kubectl |deploy/cmd/simulate|go test |\.ci/`)
+)
+
+// block is a code block with commands.
+type block struct {
+	page, text string
+	walked     bool
+}
+
+// readBlocks returns the command blocks of the README and the guides.
+func readBlocks(t *testing.T) (all []*block) {
+	t.Helper()
+	guides, _ := filepath.Glob(repository + "/deploy/docs/*.md") // the pattern is well formed
+	for _, path := range append(guides, repository+"/README.md", repository+"/deploy/kubernetes/README.md") {
+		for _, m := range fence.FindAllStringSubmatch(readText(t, path), -1) {
+			indent, language, text := m[1], m[2], m[3]
+			if language == "" || language == "sh" {
+				text = strings.ReplaceAll("\n"+text, "\n"+indent, "\n")[1:]
+				all = append(all, &block{page: strings.TrimSuffix(filepath.Base(path), ".md"), text: text})
+			}
+		}
+	}
+	return all
+}
+
+// TestEveryBlockIsWalked needs none of the programs that the walks need, so it runs in every tier.
+func TestEveryBlockIsWalked(t *testing.T) {
+	blocks := readBlocks(t)
+	for _, path := range findFiles(t, "testdata/walks", ".sh") {
+		quote(t, readText(t, path), blocks)
+	}
+	for _, b := range blocks {
+		if !b.walked && !notWalked.MatchString(b.text) {
+			t.Errorf("%s: no script in testdata/walks runs\n%s", b.page, b.text)
+		}
+	}
+}
+
+// TestDocs runs the walks.
+func TestDocs(t *testing.T) {
+	tier.Docs.Require(t)
+	const probe = "type etcd etcdctl ip curl script && unshare --map-root-user --net --pid --fork --mount-proc true"
+	if out, err := exec.Command("bash", "-c", probe).CombinedOutput(); err != nil && os.Getenv("CI") != "true" {
+		t.Skipf("%v: %s", err, out)
+	}
+	program, err := harness.NewBinaries(t.TempDir()).Of(t.Context(), harness.Compact)
+	if err != nil {
+		t.Fatal(err)
+	}
+	blocks := readBlocks(t)
+	for _, path := range findFiles(t, "testdata/walks", ".sh") {
+		script := readText(t, "testdata/prelude.sh") + quote(t, readText(t, path), blocks)
+		t.Run(filepath.Base(path), func(t *testing.T) {
+			t.Parallel()
+			runApart(t, program, script)
+		})
+		if filepath.Base(path) == "migrating.sh" && tier.Etcd.Selected() {
+			t.Run("migrating.sh from etcd 3.7", func(t *testing.T) {
+				t.Parallel()
+				etcd, err := harness.NewBinaries(t.TempDir()).Of(t.Context(), harness.Etcd37)
+				if err != nil {
+					t.Fatal(err)
+				}
+				runApart(t, program, script, "ETCD="+etcd)
+			})
+		}
+	}
+}
+
+// adapt makes the only changes to what a reader types. The program is already installed, the
+// machines share one disk, and "set -e" would ignore a command that starts with "!".
+var adapt = strings.NewReplacer(
+	"go run ./deploy/cmd/quartet", "quartet", "go install ./deploy/cmd/quartet", "",
+	"/var/lib/quartet", "disks/$HOST", "\n! ", "\nfails ",
+)
+
+// quote replaces each quotation in a walk by its block, and marks that block as walked.
+func quote(t *testing.T, walk string, blocks []*block) string {
+	return quotation.ReplaceAllStringFunc(walk, func(q string) string {
+		m := quotation.FindStringSubmatch(q)
+		found := slices.DeleteFunc(slices.Clone(blocks), func(b *block) bool { return b.page != m[1] || !strings.Contains(b.text, m[2]) })
+		if len(found) != 1 {
+			t.Fatalf("%s fits %d blocks, want one", q, len(found))
+		}
+		found[0].walked = true
+		return adapt.Replace(found[0].text)
+	})
+}
+
+// runApart runs a script in new network, mount and PID namespaces. The default ports are therefore
+// free, and no process outlives the script.
+func runApart(t *testing.T, program, script string, env ...string) {
+	ctx, cancel := context.WithTimeout(t.Context(), walkWithin)
+	defer cancel()
+	cmd := exec.CommandContext(ctx, "unshare", "--map-root-user", "--net", "--pid", "--kill-child", "--mount-proc", "bash", "-c", script, "walk", program)
+	cmd.Dir, cmd.Env = t.TempDir(), append(env, "PATH="+os.Getenv("PATH"))
+	cmd.WaitDelay = time.Second
+	if out, err := cmd.CombinedOutput(); err != nil {
+		t.Errorf("%v\n%s", err, out)
+	}
+}
