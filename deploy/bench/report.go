@@ -90,7 +90,7 @@ func addRatios(rows []Row) {
 // WriteMarkdown writes the rows as one table.
 func WriteMarkdown(w io.Writer, cfg Config, rows []Row) error {
 	var b strings.Builder
-	fmt.Fprintf(&b, "%d members, %d connections, %d clients, at %s, %d B keys, %d B values, median of %d\n\n",
+	fmt.Fprintf(&b, "%d members, %d connections, %d clients, --at=%s, %d B keys, %d B values, median of %d\n\n",
 		cfg.Members, cfg.Conns, cfg.Clients, cfg.At, cfg.KeySize, cfg.ValueSize, cfg.Rounds)
 	b.WriteString("| workload | target | ops/s (spread) | × etcd (spread) | p50 | p99 | p99.9 | server CPU µs/op | × etcd | leader's CPU µs/op | client CPU µs/op | servers' peak MB |\n")
 	b.WriteString("|---|---|---|---|---|---|---|---|---|---|---|---|\n")
