@@ -55,9 +55,9 @@ func TestEachRuleCatchesItsViolation(t *testing.T) {
 	}
 }
 
-// TestTrackRecordNamesWhatExists: a table of tests is worth what they are.
-func TestTrackRecordNamesWhatExists(t *testing.T) {
-	record, err := os.ReadFile("../../TRACKRECORD.md")
+// TestTestingPageNamesWhatExists checks the tables of etcd's bugs.
+func TestTestingPageNamesWhatExists(t *testing.T) {
+	record, err := os.ReadFile("../../deploy/docs/testing.md")
 	if err != nil {
 		t.Fatal(err)
 	}
