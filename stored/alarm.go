@@ -23,29 +23,29 @@ import (
 // announceMax bounds one try to put an alarm into the log.
 const announceMax = 10 * time.Second
 
-// monitor watches the space of a life's store.
-func (s *Stored) monitor(l *life) *quota.Monitor {
+// monitor returns the monitor of an instance's quota and disk space.
+func (s *Stored) monitor(in *instance) *quota.Monitor {
 	c := quota.Config{QuotaBytes: s.config.QuotaBytes, ReserveBytes: s.config.DiskReserveBytes, KeepAlarm: s.config.KeepAlarm}
 	if s.config.Engine == EngineMemory {
 		c.ReserveBytes = 0
 	}
 	return &quota.Monitor{
-		Config: c, Clock: s.deps.Clock, Log: s.log, Data: l.state.RetainedBytes,
-		Delay: l.hub.SetDelay,
+		Config: c, Clock: s.deps.Clock, Log: s.log, Data: in.state.RetainedBytes,
+		Delay: in.hub.SetDelay,
 		Free:  func() (int64, error) { return diskspace.Free(s.config.DataDir) },
-		Ready: func() bool { return l.pipeline.Member() != 0 && l.pipeline.CaughtUp() },
+		Ready: func() bool { return in.pipeline.Member() != 0 && in.pipeline.CaughtUp() },
 		Raised: func() bool {
-			return l.raised(row.Alarm{Member: l.pipeline.Member(), Type: int32(etcdserverpb.AlarmType_NOSPACE)})
+			return in.raised(row.Alarm{Member: in.pipeline.Member(), Type: int32(etcdserverpb.AlarmType_NOSPACE)})
 		},
 		Announce: func(ctx context.Context, raise bool) error {
-			_, err := s.announce(ctx, l.pipeline.Member(), etcdserverpb.AlarmType_NOSPACE, raise)
+			_, err := s.announce(ctx, in.pipeline.Member(), etcdserverpb.AlarmType_NOSPACE, raise)
 			return err
 		},
 	}
 }
 
-func (l *life) raised(a row.Alarm) bool {
-	return slices.Contains(l.state.View().Alarms, a)
+func (in *instance) raised(a row.Alarm) bool {
+	return slices.Contains(in.state.View().Alarms, a)
 }
 
 // announce raises or lowers an alarm of a member, through the log. That happens so
@@ -79,16 +79,16 @@ func (s *Stored) announce(ctx context.Context, member uint64, t etcdserverpb.Ala
 // compareTimeout bounds how long another store may take to answer; it may be behind.
 const compareTimeout = 30 * time.Second
 
-// comparer compares a life's store with the others'.
-func (s *Stored) comparer(l *life) *hashcheck.Comparer {
+// comparer returns the check of an instance's hashes against those of the other stores.
+func (s *Stored) comparer(in *instance) *hashcheck.Comparer {
 	return &hashcheck.Comparer{
 		ChainEvery: s.config.CompareInterval, KeysEvery: s.config.CompareKeysInterval, Clock: s.deps.Clock, Log: s.log,
 		Own: func(ctx context.Context, keys bool) (hashcheck.Answer, error) {
-			h, err := l.reads.Hash(ctx, &storepb.HashRequest{ChainOnly: !keys})
+			h, err := in.reads.Hash(ctx, &storepb.HashRequest{ChainOnly: !keys})
 			return answer(h, keys), err
 		},
 		Others: func(ctx context.Context, revision int64, keys bool) ([]hashcheck.Answer, int, error) {
-			peers, cluster, err := s.filler.Peers(ctx)
+			peers, cluster, err := s.receiver.Peers(ctx)
 			if err != nil {
 				return nil, 0, err
 			}
@@ -104,7 +104,7 @@ func (s *Stored) comparer(l *life) *hashcheck.Comparer {
 			return all, max(len(cluster.Members), len(peers)+1), nil
 		},
 		Undecided: func(ctx context.Context) error {
-			_, err := s.announce(ctx, l.pipeline.Member(), etcdserverpb.AlarmType_CORRUPT, true)
+			_, err := s.announce(ctx, in.pipeline.Member(), etcdserverpb.AlarmType_CORRUPT, true)
 			return err
 		},
 	}

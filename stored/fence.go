@@ -42,11 +42,11 @@ func (s *Stored) fence(ctx context.Context, reason error) (*rowstore.Store, erro
 		if ctx.Err() != nil {
 			return nil, nil
 		}
-		told, err := s.toldToRefill(ctx, f, note)
+		disarmed, err := s.alarmDisarmed(ctx, f, note)
 		if err != nil {
 			s.log.Warn("fenced store", "err", err)
 		}
-		if told {
+		if disarmed {
 			break
 		}
 	}
@@ -61,10 +61,9 @@ func (s *Stored) fence(ctx context.Context, reason error) (*rowstore.Store, erro
 	return s.dir.Open(datadir.Quietly)
 }
 
-// toldToRefill raises the alarm if that is not done, and then tells whether another
-// store knows that it was disarmed.
-func (s *Stored) toldToRefill(ctx context.Context, f *fence, note *datadir.FenceNote) (bool, error) {
-	peers, cluster, err := s.filler.Peers(ctx)
+// alarmDisarmed raises the store's alarm if necessary, and reports whether a peer has seen it disarmed.
+func (s *Stored) alarmDisarmed(ctx context.Context, f *fence, note *datadir.FenceNote) (bool, error) {
+	peers, cluster, err := s.receiver.Peers(ctx)
 	if err != nil {
 		return false, err
 	}

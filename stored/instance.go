@@ -31,33 +31,32 @@ import (
 // engine need that much.
 const rewriteFreeBytes = 32 << 20
 
-// life is a store from the opening of its rows to its end: one history, applied
+// instance is an open store: the row store and all parts that use it. It applies one history
 // without a gap.
-type life struct {
-	log      *slog.Logger
-	rows     *rowstore.Store
-	state    *mvcc.State
-	hub      *outcome.Hub
-	pipeline *pipeline.Pipeline
-	publish  *publish.Publisher
-	leases   *leasefeed.Feed
-	compact  *compact.Compactor
-	reads    *read.Server
-	exports  *transfer.Server
-	pins     *transfer.Pins
-	space    *quota.Monitor
-	compare  *hashcheck.Comparer
-	scrubber *scrub.Scrubber
-	start    mvcc.View
+type instance struct {
+	log       *slog.Logger
+	rows      *rowstore.Store
+	state     *mvcc.State
+	hub       *outcome.Hub
+	pipeline  *pipeline.Pipeline
+	publish   *publish.Publisher
+	leases    *leasefeed.Feed
+	compact   *compact.Compactor
+	reads     *read.Server
+	sender    *transfer.Sender
+	pins      *transfer.Pins
+	quota     *quota.Monitor
+	hashcheck *hashcheck.Comparer
+	scrubber  *scrub.Scrubber
+	start     mvcc.View
 
-	// over ends when the life does, and with it the calls that it serves.
-	over context.Context
-	end  context.CancelFunc
+	// closed ends when the instance stops, and cancels the calls that the instance serves.
+	closed context.Context
+	end    context.CancelFunc
 }
 
-// newLife joins the parts around rows, which are the life's from here on
-// unless there is an error.
-func (s *Stored) newLife(rows *rowstore.Store) (*life, error) {
+// newInstance builds an instance on rows. The instance owns rows unless there is an error.
+func (s *Stored) newInstance(rows *rowstore.Store) (*instance, error) {
 	cfg, deps, m, shares := &s.config, &s.deps, s.metrics, s.config.shares()
 	start, err := apply.LoadView(rows)
 	if err != nil {
@@ -68,30 +67,30 @@ func (s *Stored) newLife(rows *rowstore.Store) (*life, error) {
 	if blocks, ok := s.dir.KeyCounts(start.Position, start.Keys); ok {
 		ks.Restore(blocks)
 	}
-	l := &life{log: deps.Log, rows: rows, state: mvcc.New(ks, rows, start), scrubber: &s.scrubber, start: start}
-	machine, err := apply.Load(l.state, start)
+	in := &instance{log: deps.Log, rows: rows, state: mvcc.New(ks, rows, start), scrubber: &s.scrubber, start: start}
+	machine, err := apply.Load(in.state, start)
 	if err != nil {
 		return nil, err
 	}
-	l.over, l.end = context.WithCancel(context.Background())
-	l.hub = outcome.NewHub(int(shares.outcomes), machine.Sessions(), outcome.Metrics{Bytes: m.outcomeBytes, Streams: m.outcomeStreams, Lost: m.outcomesLost})
+	in.closed, in.end = context.WithCancel(context.Background())
+	in.hub = outcome.NewHub(int(shares.outcomes), machine.Sessions(), outcome.Metrics{Bytes: m.outcomeBytes, Streams: m.outcomeStreams, Lost: m.outcomesLost})
 	ring := publish.NewRing(int(shares.ring), &buspb.Batch{
 		ClusterId: start.ClusterID, History: start.History.ID, At: start.Log.Proto(), PrevIndex: uint64(start.Log.Index), PrevRevision: start.Revision,
-		Revision: start.Revision, CompactRevision: start.Compact, AuthRevision: l.state.Auth().Version, RaftTerm: uint64(start.Term),
+		Revision: start.Revision, CompactRevision: start.Compact, AuthRevision: in.state.Auth().Version, RaftTerm: uint64(start.Term),
 	})
-	l.publish = &publish.Publisher{Ring: ring, Bus: deps.Bus, Clock: deps.Clock, Log: deps.Log, Batches: m.published, Failed: m.publishFailed}
-	l.leases = leasefeed.NewFeed(l.state)
-	l.reads = read.NewServer(l.state, deps.Log, read.Metrics{
+	in.publish = &publish.Publisher{Ring: ring, Bus: deps.Bus, Clock: deps.Clock, Log: deps.Log, Batches: m.published, Failed: m.publishFailed}
+	in.leases = leasefeed.NewFeed(in.state)
+	in.reads = read.NewServer(in.state, deps.Log, read.Metrics{
 		Reads: m.reads, Scans: m.scans, Histories: m.histories, Ranges: m.ranges, Txns: m.txns, Waiting: m.readsWaiting,
 	})
-	l.pipeline = pipeline.New(pipeline.Config{
+	in.pipeline = pipeline.New(pipeline.Config{
 		Consensus: cfg.MemberConsensus, Store: cfg.name(),
 		SyncEvery: cfg.SyncInterval, SyncBytes: cfg.SyncBytes,
 	}, pipeline.Deps{
-		Dialer: deps.Dialer, Clock: deps.Clock, Log: deps.Log, State: l.state, Machine: machine,
-		Hub: l.hub, Ring: ring, Leases: l.leases,
+		Dialer: deps.Dialer, Clock: deps.Clock, Log: deps.Log, State: in.state, Machine: machine,
+		Hub: in.hub, Ring: ring, Leases: in.leases,
 		Synced: func(at engine.Position) {
-			if err := l.saveKeyCounts(s.dir, at); err != nil {
+			if err := in.saveKeyCounts(s.dir, at); err != nil {
 				deps.Log.Warn("save the index of keys; the next start counts them", "err", err)
 			}
 		},
@@ -102,32 +101,31 @@ func (s *Stored) newLife(rows *rowstore.Store) (*life, error) {
 		},
 	})
 	machine.Observe = m.commandSeconds.observe
-	l.pins = transfer.NewPins(deps.Clock)
-	l.exports = transfer.NewServer(l.state, l.pins, l.pipeline.WaitSynced, cfg.ExportBytesPerSecond, m.exported, deps.Log)
-	l.compact = compact.New(compact.Deps{
-		State: l.state, Sync: l.pipeline.WaitSynced, Begin: l.pins.Begin, Log: deps.Log, Versions: m.purgedVersions,
+	in.pins = transfer.NewPins(deps.Clock)
+	in.sender = transfer.NewSender(in.state, in.pins, in.pipeline.WaitSynced, cfg.ExportBytesPerSecond, m.exported, deps.Log)
+	in.compact = compact.New(compact.Deps{
+		State: in.state, Sync: in.pipeline.WaitSynced, Begin: in.pins.Begin, Log: deps.Log, Versions: m.purgedVersions,
 		CheckSpace: func() error { return s.dir.CheckRoom(rewriteFreeBytes) },
 	})
-	l.space = s.monitor(l)
-	l.compare = s.comparer(l)
-	return l, nil
+	in.quota = s.monitor(in)
+	in.hashcheck = s.comparer(in)
+	return in, nil
 }
 
-// run follows the log until ctx ends or the life cannot go on, and closes the
-// rows.
-func (l *life) run(ctx context.Context) error {
-	v := &l.start
-	l.log.Info("store opened", "index", uint64(v.Log.Index), "term", uint64(v.Log.Term), "revision", v.Revision, "stamp", uint64(v.Stamp))
+// run follows the log until ctx ends or the instance fails, and then closes the row store.
+func (in *instance) run(ctx context.Context) error {
+	v := &in.start
+	in.log.Info("store opened", "index", uint64(v.Log.Index), "term", uint64(v.Log.Term), "revision", v.Revision, "stamp", uint64(v.Stamp))
 	err := daemon.RunStages(ctx,
-		daemon.Stage{l.pipeline.Run},
+		daemon.Stage{in.pipeline.Run},
 		daemon.Stage{
-			l.publish.Run, l.compact.Run, l.space.Run, l.compare.Run, l.rows.Watch,
-			func(ctx context.Context) error { return l.scrubber.Run(ctx, l.rows) },
-			func(ctx context.Context) error { return l.state.Keep(ctx, l.log) },
+			in.publish.Run, in.compact.Run, in.quota.Run, in.hashcheck.Run, in.rows.Watch,
+			func(ctx context.Context) error { return in.scrubber.Run(ctx, in.rows) },
+			func(ctx context.Context) error { return in.state.Keep(ctx, in.log) },
 		},
 	)
-	l.end()
-	if closed := l.rows.Close(); closed != nil {
+	in.end()
+	if closed := in.rows.Close(); closed != nil {
 		return errors.Join(err, fmt.Errorf("%w: %w", errDisk, closed))
 	}
 	return err
@@ -138,11 +136,11 @@ const savedKeysMin = 10_000
 
 // saveKeyCounts saves the number of keys in each block of the keyspace, as of a checkpoint. A start
 // from that checkpoint uses the numbers until it has read all keys.
-func (l *life) saveKeyCounts(dir *datadir.Dir, at engine.Position) error {
+func (in *instance) saveKeyCounts(dir *datadir.Dir, at engine.Position) error {
 	if dir.Engine == EngineMemory {
 		return nil
 	}
-	raw, _, err := l.rows.Get(row.MetaKey(), at.Stamp)
+	raw, _, err := in.rows.Get(row.MetaKey(), at.Stamp)
 	if errors.Is(err, engine.ErrNotFound) {
 		return nil // nothing was written yet
 	}
@@ -156,7 +154,7 @@ func (l *life) saveKeyCounts(dir *datadir.Dir, at engine.Position) error {
 	if meta.Keys < savedKeysMin {
 		return nil
 	}
-	blocks, ok := l.state.Keyspace.Blocks(meta.Revision)
+	blocks, ok := in.state.Keyspace.Blocks(meta.Revision)
 	if !ok {
 		return nil
 	}

@@ -13,27 +13,26 @@ import (
 	"github.com/quartet-kv/quartet/stored/internal/rowstore"
 )
 
-// refillPause is how long a store waits before it looks for a source again.
-const refillPause = time.Second
+// transferRetryPause is the pause after a failed attempt at a state transfer.
+const transferRetryPause = time.Second
 
 // adviceOnOtherLog is for a store whose member's log does not belong to the store's data.
 const adviceOnOtherLog = "the store is unchanged and may hold the only copy of its data; check --member-consensus and --data-dir"
 
-// errDisk ends a store where a failing source would be left for another.
+// errDisk marks a failure of the local disk. It stops the store, whereas a failed source is retried.
 var errDisk = errors.New("write the store")
 
-// refill returns the rows that the next life can begin with, after the log has
-// refused the position of the last one: the state of another store, or nothing,
-// if the log is a new one that is there from its beginning.
+// replaceState returns the row store for the next instance, after the log has refused the position of
+// the last one. The result is a copy of another store, or an empty store if the log is new and
+// complete from its first entry.
 //
-// What the last life had is put aside when it is of no use and removed when its
-// replacement is on its way. A store that belongs to another cluster or history keeps it and
-// returns the error. When ctx ends there is neither a store nor an error.
-func (s *Stored) refill(ctx context.Context, last *life, refused error) (*rowstore.Store, error) {
+// The previous data is removed when a transfer begins. A store that belongs to another cluster or
+// history keeps its data and returns an error. replaceState returns nil, nil when ctx ends.
+func (s *Stored) replaceState(ctx context.Context, last *instance, refused error) (*rowstore.Store, error) {
 	at := last.state.View()
 	s.log.Warn("the log does not continue this store; it is filled from another one", "index", uint64(at.Log.Index), "epoch", uint64(at.Log.Epoch), "err", refused)
-	for ; ctx.Err() == nil; _ = clock.Sleep(ctx, refillPause) {
-		cluster, err := s.filler.Cluster(ctx)
+	for ; ctx.Err() == nil; _ = clock.Sleep(ctx, transferRetryPause) {
+		cluster, err := s.receiver.Cluster(ctx)
 		if err != nil {
 			s.log.Warn("ask for the members", "err", err)
 			continue
@@ -51,7 +50,7 @@ func (s *Stored) refill(ctx context.Context, last *life, refused error) (*rowsto
 			}
 			return s.dir.Open(datadir.Quietly)
 		}
-		e, err := s.fillOnce(ctx)
+		e, err := s.transferOnce(ctx)
 		if err == nil || errors.Is(err, errDisk) {
 			return e, err
 		}
@@ -60,9 +59,9 @@ func (s *Stored) refill(ctx context.Context, last *life, refused error) (*rowsto
 	return nil, nil
 }
 
-// fillOnce copies the state of the best source.
-func (s *Stored) fillOnce(ctx context.Context) (*rowstore.Store, error) {
-	c, err := s.filler.Begin(ctx)
+// transferOnce copies the state of the best source.
+func (s *Stored) transferOnce(ctx context.Context) (*rowstore.Store, error) {
+	c, err := s.receiver.Begin(ctx)
 	if err != nil {
 		return nil, err
 	}

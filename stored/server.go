@@ -18,20 +18,20 @@ import (
 	"github.com/quartet-kv/quartet/stored/internal/rowstore"
 )
 
-// now is the life that serves a call.
-func (s *Stored) now() (*life, error) {
-	if l := s.life.Load(); l != nil {
-		return l, nil
+// currentInstance returns errs.ErrNotReady while the store has no instance.
+func (s *Stored) currentInstance() (*instance, error) {
+	if in := s.current.Load(); in != nil {
+		return in, nil
 	}
 	return nil, errs.ErrNotReady
 }
 
 // Outcomes implements storepb.StoreServer.
 func (s *Stored) Outcomes(req *storepb.OutcomesRequest, g grpc.ServerStreamingServer[storepb.OutcomeBatch]) error {
-	return serve(s, g, func(l *life, g grpc.ServerStreamingServer[storepb.OutcomeBatch]) error {
-		return l.hub.Serve(req, g, func(ctx context.Context, index uint64) error {
-			epoch := l.state.View().Log.Epoch
-			_, err := l.state.Wait(ctx, epoch, logid.Index(index), 0)
+	return serve(s, g, func(in *instance, g grpc.ServerStreamingServer[storepb.OutcomeBatch]) error {
+		return in.hub.Serve(req, g, func(ctx context.Context, index uint64) error {
+			epoch := in.state.View().Log.Epoch
+			_, err := in.state.Wait(ctx, epoch, logid.Index(index), 0)
 			return err
 		})
 	})
@@ -39,40 +39,46 @@ func (s *Stored) Outcomes(req *storepb.OutcomesRequest, g grpc.ServerStreamingSe
 
 // Read implements storepb.StoreServer.
 func (s *Stored) Read(g grpc.BidiStreamingServer[storepb.ReadBatch, storepb.ReadResults]) error {
-	l, err := s.lifeFor(g.Context())
+	in, err := s.instanceFor(g.Context())
 	if err != nil {
 		return err
 	}
-	ctx, cancel := l.during(g.Context())
+	ctx, cancel := in.during(g.Context())
 	defer cancel()
-	return l.ended(l.reads.Read(asked{g, ctx}))
+	return in.translateError(in.reads.Read(boundReads{g, ctx}))
 }
 
 // Scan implements storepb.StoreServer.
 func (s *Stored) Scan(req *storepb.ScanRequest, g grpc.ServerStreamingServer[storepb.ScanChunk]) error {
-	return serve(s, g, func(l *life, g grpc.ServerStreamingServer[storepb.ScanChunk]) error { return l.reads.Scan(req, g) })
+	return serve(s, g, func(in *instance, g grpc.ServerStreamingServer[storepb.ScanChunk]) error {
+		return in.reads.Scan(req, g)
+	})
 }
 
 // History implements storepb.StoreServer.
 func (s *Stored) History(req *storepb.HistoryRequest, g grpc.ServerStreamingServer[storepb.HistoryChunk]) error {
-	return serve(s, g, func(l *life, g grpc.ServerStreamingServer[storepb.HistoryChunk]) error {
-		return l.reads.History(req, g)
+	return serve(s, g, func(in *instance, g grpc.ServerStreamingServer[storepb.HistoryChunk]) error {
+		return in.reads.History(req, g)
 	})
 }
 
 // Follow implements storepb.StoreServer.
 func (s *Stored) Follow(req *storepb.FollowRequest, g grpc.ServerStreamingServer[buspb.Batch]) error {
-	return serve(s, g, func(l *life, g grpc.ServerStreamingServer[buspb.Batch]) error { return l.publish.Follow(req, g) })
+	return serve(s, g, func(in *instance, g grpc.ServerStreamingServer[buspb.Batch]) error { return in.publish.Follow(req, g) })
 }
 
 // Leases implements storepb.StoreServer.
 func (s *Stored) Leases(_ *storepb.LeasesRequest, g grpc.ServerStreamingServer[storepb.LeaseChanges]) error {
-	return serve(s, g, func(l *life, g grpc.ServerStreamingServer[storepb.LeaseChanges]) error { return l.leases.Serve(g) })
+	return serve(s, g, func(in *instance, g grpc.ServerStreamingServer[storepb.LeaseChanges]) error {
+		return in.leases.Serve(g)
+	})
 }
 
 // Export implements storepb.StoreServer.
 func (s *Stored) Export(req *storepb.ExportRequest, g grpc.ServerStreamingServer[storepb.ExportChunk]) error {
-	return serve(s, g, func(l *life, g grpc.ServerStreamingServer[storepb.ExportChunk]) error { return l.exports.Serve(req, g) })
+	return serve(s, g, func(in *instance, g grpc.ServerStreamingServer[storepb.ExportChunk]) error {
+		return in.sender.Serve(req, g)
+	})
 }
 
 // Snapshot implements storepb.StoreServer.
@@ -86,25 +92,25 @@ func (s *Stored) Snapshot(_ *storepb.SnapshotRequest, g grpc.ServerStreamingServ
 
 // Hash implements storepb.StoreServer.
 func (s *Stored) Hash(ctx context.Context, req *storepb.HashRequest) (*storepb.HashResponse, error) {
-	l, err := s.now()
+	in, err := s.currentInstance()
 	if err != nil {
 		return nil, err
 	}
-	ctx, cancel := l.during(ctx)
+	ctx, cancel := in.during(ctx)
 	defer cancel()
-	hash, err := l.reads.Hash(ctx, req)
-	return hash, l.ended(err)
+	hash, err := in.reads.Hash(ctx, req)
+	return hash, in.translateError(err)
 }
 
 // WaitCompacted implements storepb.StoreServer.
 func (s *Stored) WaitCompacted(ctx context.Context, req *storepb.WaitCompactedRequest) (*storepb.WaitCompactedResponse, error) {
-	l, err := s.now()
+	in, err := s.currentInstance()
 	if err != nil {
 		return nil, err
 	}
-	ctx, cancel := l.during(ctx)
+	ctx, cancel := in.during(ctx)
 	defer cancel()
-	if err := l.compact.Wait(ctx, req.CompactRevision); err != nil {
+	if err := in.compact.Wait(ctx, req.CompactRevision); err != nil {
 		return nil, err
 	}
 	return &storepb.WaitCompactedResponse{}, nil
@@ -112,19 +118,19 @@ func (s *Stored) WaitCompacted(ctx context.Context, req *storepb.WaitCompactedRe
 
 // Reclaim implements storepb.StoreServer.
 func (s *Stored) Reclaim(context.Context, *storepb.ReclaimRequest) (*storepb.ReclaimResponse, error) {
-	l, err := s.now()
+	in, err := s.currentInstance()
 	if err != nil {
 		return nil, err
 	}
-	l.compact.Defragment()
+	in.compact.Defragment()
 	return &storepb.ReclaimResponse{}, nil
 }
 
 // Observe implements storepb.StoreServer.
 func (s *Stored) Observe(_ *storepb.ObserveRequest, g grpc.ServerStreamingServer[storepb.Heartbeat]) error {
-	return serve(s, g, func(l *life, g grpc.ServerStreamingServer[storepb.Heartbeat]) error {
+	return serve(s, g, func(in *instance, g grpc.ServerStreamingServer[storepb.Heartbeat]) error {
 		for {
-			v := l.state.View()
+			v := in.state.View()
 			if err := g.Send(&storepb.Heartbeat{ClusterId: v.ClusterID, Applied: v.Log.Proto()}); err != nil {
 				return err
 			}
@@ -146,8 +152,8 @@ func (s *Stored) status() *storepb.Status {
 	// The count is read first, so that it never accompanies the position from before that rebuild.
 	rebuilds := s.rebuilds.Load()
 	var status *storepb.Status
-	if l, err := s.now(); err == nil {
-		status = s.serving(l)
+	if in, err := s.currentInstance(); err == nil {
+		status = s.serving(in)
 	} else {
 		status = s.idle()
 	}
@@ -158,9 +164,9 @@ func (s *Stored) status() *storepb.Status {
 	return status
 }
 
-// serving is the status of a store that has a life.
-func (s *Stored) serving(l *life) *storepb.Status {
-	v, sizes := l.state.View(), l.rows.Sizes()
+// serving is the status of a store that has an instance.
+func (s *Stored) serving(in *instance) *storepb.Status {
+	v, sizes := in.state.View(), in.rows.Sizes()
 	var alarms []*storepb.Alarm
 	var fenced []uint64
 	for _, a := range v.Alarms {
@@ -171,12 +177,12 @@ func (s *Stored) serving(l *life) *storepb.Status {
 		}
 	}
 	return &storepb.Status{
-		ClusterId: v.ClusterID, History: v.History.ID, MemberId: l.pipeline.Member(),
-		Applied: v.Log.Proto(), Synced: l.rows.Synced().Log.Proto(),
+		ClusterId: v.ClusterID, History: v.History.ID, MemberId: in.pipeline.Member(),
+		Applied: v.Log.Proto(), Synced: in.rows.Synced().Log.Proto(),
 		Revision: v.Revision, CompactRevision: v.Compact, RaftTerm: uint64(v.Term), Stamp: uint64(v.Stamp),
 		DiskBytes: sizes.Disk, LiveBytes: min(v.LiveBytes, sizes.Disk), Keys: v.Keys,
-		Engine: s.config.Engine, Gateways: l.state.Gateways(), Claim: v.Claim, ClaimMember: v.ClaimMember,
-		DataBytes: l.state.DataBytes(), QuotaBytes: s.config.QuotaBytes, Alarms: alarms, FencedMembers: fenced,
+		Engine: s.config.Engine, Gateways: in.state.Gateways(), Claim: v.Claim, ClaimMember: v.ClaimMember,
+		DataBytes: in.state.DataBytes(), QuotaBytes: s.config.QuotaBytes, Alarms: alarms, FencedMembers: fenced,
 	}
 }
 
@@ -195,24 +201,24 @@ func (s *Stored) idle() *storepb.Status {
 	return status
 }
 
-// serve serves a streaming call by the present life, and ends it with that.
-func serve[T any](s *Stored, g grpc.ServerStreamingServer[T], call func(*life, grpc.ServerStreamingServer[T]) error) error {
-	l, err := s.lifeFor(g.Context())
+// serve runs a streaming call on the current instance, and cancels it when that instance stops.
+func serve[T any](s *Stored, g grpc.ServerStreamingServer[T], call func(*instance, grpc.ServerStreamingServer[T]) error) error {
+	in, err := s.instanceFor(g.Context())
 	if err != nil {
 		return err
 	}
-	ctx, cancel := l.during(g.Context())
+	ctx, cancel := in.during(g.Context())
 	defer cancel()
-	return l.ended(call(l, told[T]{g, ctx}))
+	return in.translateError(call(in, boundStream[T]{g, ctx}))
 }
 
-// lifeFor returns the current store instance, unless the caller follows another history.
-func (s *Stored) lifeFor(call context.Context) (*life, error) {
-	l, err := s.now()
+// instanceFor returns the current store instance, unless the caller follows another history.
+func (s *Stored) instanceFor(call context.Context) (*instance, error) {
+	in, err := s.currentInstance()
 	if err != nil {
 		return nil, err
 	}
-	v, caller := l.state.View(), logid.CallerHistory(call)
+	v, caller := in.state.View(), logid.CallerHistory(call)
 	if caller.Differs(v.History) {
 		return nil, errs.ErrOtherHistory
 	}
@@ -221,42 +227,42 @@ func (s *Stored) lifeFor(call context.Context) (*life, error) {
 	if caller.Epoch != 0 && v.History.Epoch != 0 && caller.ID != v.History.ID && (caller.ID == 0 || v.Log.IsZero() && v.Stamp != 0) {
 		return nil, errs.ErrNotReady
 	}
-	return l, nil
+	return in, nil
 }
 
-// during returns a context that ends with the call's and with the life.
-func (l *life) during(call context.Context) (context.Context, context.CancelFunc) {
+// during returns a context that ends when the call ends or the instance stops.
+func (in *instance) during(call context.Context) (context.Context, context.CancelFunc) {
 	ctx, cancel := context.WithCancel(call)
-	stop := context.AfterFunc(l.over, cancel)
+	stop := context.AfterFunc(in.closed, cancel)
 	return ctx, func() { stop(); cancel() }
 }
 
-// ended replaces the error of a call with ErrNotReady if the instance has closed or is about to
+// translateError replaces the error of a call with ErrNotReady if the instance has closed or is about to
 // rebuild its index, so that the caller retries.
-func (l *life) ended(err error) error {
-	if err != nil && (l.over.Err() != nil || errors.Is(l.rows.Err(), rowstore.ErrIndex)) {
+func (in *instance) translateError(err error) error {
+	if err != nil && (in.closed.Err() != nil || errors.Is(in.rows.Err(), rowstore.ErrIndex)) {
 		return errs.ErrNotReady
 	}
 	return err
 }
 
-// told is a stream to a caller with another context.
-type told[T any] struct {
+// boundStream is a server stream with another context.
+type boundStream[T any] struct {
 	grpc.ServerStreamingServer[T]
 	ctx context.Context
 }
 
-func (t told[T]) Context() context.Context { return t.ctx }
+func (b boundStream[T]) Context() context.Context { return b.ctx }
 
-// asked is a stream of reads that are answered only while its context lasts.
-type asked struct {
+// boundReads is a stream of reads that fails once its context has ended.
+type boundReads struct {
 	grpc.BidiStreamingServer[storepb.ReadBatch, storepb.ReadResults]
 	ctx context.Context
 }
 
-func (a asked) Context() context.Context { return a.ctx }
+func (a boundReads) Context() context.Context { return a.ctx }
 
-func (a asked) Recv() (*storepb.ReadBatch, error) {
+func (a boundReads) Recv() (*storepb.ReadBatch, error) {
 	batch, err := a.BidiStreamingServer.Recv()
 	if err == nil {
 		err = a.ctx.Err()

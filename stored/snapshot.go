@@ -17,14 +17,14 @@ import (
 const snapshotChunkBytes = 32 << 10
 
 // snapshot sends the state, by way of a file.
-func (s *Stored) snapshot(l *life, g grpc.ServerStreamingServer[storepb.SnapshotChunk]) (err error) {
+func (s *Stored) snapshot(in *instance, g grpc.ServerStreamingServer[storepb.SnapshotChunk]) (err error) {
 	dir, err := s.dir.MkdirTemp()
 	if err != nil {
 		return err
 	}
 	defer func() { err = errors.Join(err, os.RemoveAll(dir)) }()
 	path := dir + "/snapshot.db"
-	if err := l.writeSnapshot(g, path); err != nil {
+	if err := in.writeSnapshot(g, path); err != nil {
 		return err
 	}
 	f, err := os.Open(path)
@@ -49,30 +49,30 @@ func (s *Stored) snapshot(l *life, g grpc.ServerStreamingServer[storepb.Snapshot
 	return nil
 }
 
-func (l *life) writeSnapshot(g grpc.ServerStreamingServer[storepb.SnapshotChunk], path string) error {
+func (in *instance) writeSnapshot(g grpc.ServerStreamingServer[storepb.SnapshotChunk], path string) error {
 	ctx := g.Context()
 	// What was applied before the call is in the file.
-	if err := l.pipeline.WaitSynced(ctx, l.state.View().Log.Index); err != nil {
+	if err := in.pipeline.WaitSynced(ctx, in.state.View().Log.Index); err != nil {
 		return err
 	}
-	pos := l.pins.Take(l.rows.Synced)
-	defer l.pins.Release(pos)
-	meta, floor, err := l.state.MetaAt(pos.Stamp)
+	pos := in.pins.Take(in.rows.Synced)
+	defer in.pins.Release(pos)
+	meta, floor, err := in.state.MetaAt(pos.Stamp)
 	if err != nil {
 		return err
 	}
 	err = etcdfile.Write(path, etcdfile.Source{
-		Rows: l.rows, At: pos.Stamp, Floor: floor, Meta: meta,
+		Rows: in.rows, At: pos.Stamp, Floor: floor, Meta: meta,
 		Proceed: func() error {
-			if !l.pins.Extend(pos) {
+			if !in.pins.Extend(pos) {
 				return errs.ErrExportGone
 			}
 			clock.Rest()
 			return ctx.Err()
 		},
 	})
-	if err != nil && !l.pins.Extend(pos) {
+	if err != nil && !in.pins.Extend(pos) {
 		return errs.ErrExportGone // a purge may have caused the error
 	}
-	return l.rows.Report(err)
+	return in.rows.Report(err)
 }

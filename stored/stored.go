@@ -11,10 +11,10 @@
 // A store is ready as soon as it is open: nothing is rebuilt before it serves.
 // What the keyspace does not know yet is read from the row store.
 //
-// A Stored lives one life (life.go) after another. A life ends when the log no
+// A Stored lives one instance (instance.go) after another. An instance ends when the log no
 // longer has what it needs, or is another history; then the state is copied from
-// another store (fill.go) and the next life begins with it. A store that is damaged, or not
-// what the others are, is fenced (fence.go) until it is told to do the same. A life also ends when
+// another store (fill.go) and the next instance begins with it. A store that is damaged, or not
+// what the others are, is fenced (fence.go) until it is told to do the same. An instance also ends when
 // the index is corrupt; the store then rebuilds it (rebuild.go).
 package stored
 
@@ -71,7 +71,7 @@ type Stored struct {
 	log      *slog.Logger
 	dir      *datadir.Dir
 	metrics  *metrics
-	filler   *transfer.Filler
+	receiver *transfer.Receiver
 	closeBus func() // nil unless the store made the bus
 	release  func() // of the data directory; nil before it is held
 
@@ -80,10 +80,10 @@ type Stored struct {
 	activity     atomic.Pointer[string] // the running conversion or rebuild
 	rebuilds     atomic.Uint64
 
-	// life is what serves; nil while the store is being filled, or fenced.
-	life   atomic.Pointer[life]
-	broken error // why there is no life
-	fenced atomic.Pointer[fence]
+	// current is nil during a state transfer, a rebuild or a conversion, and while the store is fenced.
+	current atomic.Pointer[instance]
+	broken  error // why there is no instance
+	fenced  atomic.Pointer[fence]
 
 	storepb.UnimplementedStoreServer
 }
@@ -105,7 +105,7 @@ func New(cfg Config, deps Deps) (*Stored, error) {
 	}
 	s := &Stored{config: cfg, log: deps.Log, dir: cfg.dir(deps.Log)}
 	s.dir.Memory, s.dir.WrapIndex = deps.memory, deps.wrapIndex
-	s.filler = &transfer.Filler{Dialer: deps.Dialer, Log: deps.Log, Consensus: cfg.MemberConsensus}
+	s.receiver = &transfer.Receiver{Dialer: deps.Dialer, Log: deps.Log, Consensus: cfg.MemberConsensus}
 	s.metrics = newMetrics(deps.Metrics, s.status, s.keyspaceBytes, s.keyspaceComplete, s.rowStats)
 	s.scrubber.Interval, s.scrubber.Log, s.scrubber.Bytes = cfg.ScrubInterval, s.log, s.metrics.scrubbed
 	if deps.Bus == nil && cfg.NATS != "" {
@@ -123,7 +123,7 @@ func New(cfg Config, deps Deps) (*Stored, error) {
 	return s, nil
 }
 
-// begin starts the first life, or finds that the store is to be fenced.
+// begin starts the first instance, or finds that the store is to be fenced.
 func (s *Stored) begin() (err error) {
 	if s.release, err = s.dir.Create(); err != nil {
 		return err
@@ -138,13 +138,13 @@ func (s *Stored) begin() (err error) {
 	return s.beginWith(s.dir.OpenQuickly())
 }
 
-// beginWith starts a life on rows, which are the result of opening the store. It leaves the errors
+// beginWith starts an instance on rows, which are the result of opening the store. It leaves the errors
 // that Run can deal with in s.broken.
 func (s *Stored) beginWith(rows *rowstore.Store, err error) error {
 	if err == nil {
-		var l *life
-		if l, err = s.newLife(rows); err == nil {
-			s.life.Store(l)
+		var in *instance
+		if in, err = s.newInstance(rows); err == nil {
+			s.current.Store(in)
 			return nil
 		}
 		err = errors.Join(err, rows.Close())
@@ -165,7 +165,7 @@ func (s *Stored) Register(r grpc.ServiceRegistrar) { storepb.RegisterStoreServer
 func (s *Stored) Run(ctx context.Context) error {
 	defer s.close()
 	for {
-		rows, err := s.live(ctx)
+		rows, err := s.runInstance(ctx)
 		if err != nil || rows == nil {
 			return err
 		}
@@ -184,16 +184,16 @@ func (s *Stored) close() {
 	}
 }
 
-// live lives one life to its end, and returns the rows for the next one; neither that
-// nor an error when ctx ended.
-func (s *Stored) live(ctx context.Context) (*rowstore.Store, error) {
-	l, err := s.life.Load(), s.broken
-	if l != nil {
-		err = l.run(ctx)
+// runInstance runs the current instance until it stops, and returns the row store for the next one.
+// It returns nil, nil when ctx ends.
+func (s *Stored) runInstance(ctx context.Context) (*rowstore.Store, error) {
+	in, err := s.current.Load(), s.broken
+	if in != nil {
+		err = in.run(ctx)
 	}
 	corrupt := errors.Is(err, engine.ErrCorrupt) || errors.Is(err, hashcheck.ErrDiverged)
 	if !corrupt && (errors.Is(err, rowstore.ErrIndex) || errors.Is(err, datadir.ErrSlowStart)) {
-		s.life.Store(nil)
+		s.current.Store(nil)
 		if errors.Is(err, errDisk) { // the old engine may still write to its directory, so the next start rebuilds
 			return nil, errors.Join(err, s.dir.DropIndex())
 		}
@@ -205,31 +205,31 @@ func (s *Stored) live(ctx context.Context) (*rowstore.Store, error) {
 	}
 	switch {
 	case corrupt:
-		s.life.Store(nil)
+		s.current.Store(nil)
 		return s.fence(ctx, err)
 	case errors.Is(err, errDisk): // whatever else ended it: this disk is not to be filled
 	case errors.Is(err, errs.ErrLogTruncated), errors.Is(err, errs.ErrLogMismatch):
-		s.life.Store(nil)
-		return s.refill(ctx, l, err)
+		s.current.Store(nil)
+		return s.replaceState(ctx, in, err)
 	}
 	return nil, err
 }
 
 func (s *Stored) rowStats() rowstore.Stats {
-	if l := s.life.Load(); l != nil {
-		return l.rows.Stats()
+	if in := s.current.Load(); in != nil {
+		return in.rows.Stats()
 	}
 	return rowstore.Stats{}
 }
 
 func (s *Stored) keyspaceBytes() float64 {
-	if l := s.life.Load(); l != nil {
-		return float64(l.state.Keyspace.Bytes())
+	if in := s.current.Load(); in != nil {
+		return float64(in.state.Keyspace.Bytes())
 	}
 	return 0
 }
 
 func (s *Stored) keyspaceComplete() float64 {
-	l := s.life.Load()
-	return oneIf(l != nil && l.state.Keyspace.Complete())
+	in := s.current.Load()
+	return oneIf(in != nil && in.state.Keyspace.Complete())
 }

@@ -25,7 +25,7 @@ const (
 	resumesMax  = 20
 )
 
-// Copy is the state of another store on its way here.
+// Copy is a state transfer in progress.
 type Copy struct {
 	// Position is where the state stands; Bytes is about what it takes on disk.
 	Position engine.Position
@@ -48,14 +48,14 @@ type Copy struct {
 
 // Begin returns the state of the best source, of which a first part was
 // received. The caller closes it. ErrNoSource if there is none.
-func (f *Filler) Begin(ctx context.Context) (*Copy, error) {
-	all, least, err := f.sources(ctx)
+func (r *Receiver) Begin(ctx context.Context) (*Copy, error) {
+	all, least, err := r.sources(ctx)
 	if err != nil {
 		return nil, err
 	}
 	var failed []error
 	for _, s := range all {
-		c, err := f.begin(ctx, &s, least)
+		c, err := r.begin(ctx, &s, least)
 		if err == nil {
 			return c, nil
 		}
@@ -64,8 +64,8 @@ func (f *Filler) Begin(ctx context.Context) (*Copy, error) {
 	return nil, errors.Join(failed...)
 }
 
-func (f *Filler) begin(ctx context.Context, s *source, least uint64) (*Copy, error) {
-	c := &Copy{From: s.Member.Name, log: f.Log, client: s.Client}
+func (r *Receiver) begin(ctx context.Context, s *source, least uint64) (*Copy, error) {
+	c := &Copy{From: s.Member.Name, log: r.Log, client: s.Client}
 	c.ctx, c.cancel = context.WithCancel(ctx)
 	first, err := c.open(&storepb.ExportRequest{MinIndex: least})
 	if err != nil {

@@ -27,8 +27,8 @@ const (
 // Sync returns when the store has a checkpoint at or after an index.
 type Sync func(ctx context.Context, index logid.Index) error
 
-// Server exports from one State.
-type Server struct {
+// Sender serves the Export calls of one store.
+type Sender struct {
 	state *mvcc.State
 	pins  *Pins
 	sync  Sync
@@ -38,9 +38,9 @@ type Server struct {
 	slots chan struct{}
 }
 
-// NewServer returns a Server that sends at most bytesPerSecond in all.
-func NewServer(state *mvcc.State, pins *Pins, sync Sync, bytesPerSecond int64, sent prometheus.Counter, log *slog.Logger) *Server {
-	return &Server{
+// NewSender returns a Sender whose transfers together send at most bytesPerSecond.
+func NewSender(state *mvcc.State, pins *Pins, sync Sync, bytesPerSecond int64, sent prometheus.Counter, log *slog.Logger) *Sender {
+	return &Sender{
 		state: state, pins: pins, sync: sync, bytes: sent, log: log,
 		limit: rate.NewLimiter(rate.Limit(bytesPerSecond), ChunkBytes),
 		slots: make(chan struct{}, exportsMax),
@@ -48,14 +48,14 @@ func NewServer(state *mvcc.State, pins *Pins, sync Sync, bytesPerSecond int64, s
 }
 
 // Serve serves one Export call.
-func (s *Server) Serve(req *storepb.ExportRequest, g grpc.ServerStreamingServer[storepb.ExportChunk]) error {
+func (s *Sender) Serve(req *storepb.ExportRequest, g grpc.ServerStreamingServer[storepb.ExportChunk]) error {
 	select {
 	case s.slots <- struct{}{}:
 		defer func() { <-s.slots }()
 	default:
 		return errs.ErrTooManyRequests
 	}
-	c := copying{Server: s, stream: g}
+	c := copying{Sender: s, stream: g}
 	if err := c.begin(req); err != nil {
 		return err
 	}
@@ -70,7 +70,7 @@ func (s *Server) Serve(req *storepb.ExportRequest, g grpc.ServerStreamingServer[
 
 // copying is one call.
 type copying struct {
-	*Server
+	*Sender
 	stream grpc.ServerStreamingServer[storepb.ExportChunk]
 	pos    engine.Position
 	rows   *Rows

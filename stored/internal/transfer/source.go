@@ -15,18 +15,17 @@ import (
 	"github.com/quartet-kv/quartet/services/logid"
 )
 
-// ErrNoSource is returned by Begin while no store has what is needed.
+// ErrNoSource is returned by Begin while no peer can serve a state transfer.
 var ErrNoSource = errors.New("fill: no store has what is needed")
 
 // askTimeout bounds each question before the export.
 const askTimeout = 3 * time.Second
 
-// Filler receives states of other stores.
-type Filler struct {
+// Receiver finds the stores of the other members and copies their state.
+type Receiver struct {
 	Dialer dial.Dialer
 	Log    *slog.Logger
-	// Consensus are addresses of consensusd, the own member's first. They know
-	// the members' stores.
+	// Consensus holds addresses of consensusd. The first is the local member, which lists the peers.
 	Consensus []string
 }
 
@@ -38,16 +37,16 @@ type source struct {
 
 // Cluster returns the status of the local member. Other members are not asked, because they may
 // have a different history.
-func (f *Filler) Cluster(ctx context.Context) (*consensuspb.Status, error) {
-	s, err := f.ask(ctx, f.Consensus[0])
+func (r *Receiver) Cluster(ctx context.Context) (*consensuspb.Status, error) {
+	s, err := r.ask(ctx, r.Consensus[0])
 	if err != nil {
-		return nil, fmt.Errorf("%s: %w", f.Consensus[0], err)
+		return nil, fmt.Errorf("%s: %w", r.Consensus[0], err)
 	}
 	return s, nil
 }
 
-func (f *Filler) ask(ctx context.Context, addr string) (*consensuspb.Status, error) {
-	conn, err := f.Dialer.Dial(addr, dial.Control)
+func (r *Receiver) ask(ctx context.Context, addr string) (*consensuspb.Status, error) {
+	conn, err := r.Dialer.Dial(addr, dial.Control)
 	if err != nil {
 		return nil, err
 	}
@@ -58,7 +57,7 @@ func (f *Filler) ask(ctx context.Context, addr string) (*consensuspb.Status, err
 
 // leader is who leads as far as any member knows: the own one, which waits for
 // this store, may not know it yet.
-func (f *Filler) leader(ctx context.Context, c *consensuspb.Status) uint64 {
+func (r *Receiver) leader(ctx context.Context, c *consensuspb.Status) uint64 {
 	leader := c.Leader
 	for _, m := range c.Members {
 		if leader != 0 {
@@ -67,7 +66,7 @@ func (f *Filler) leader(ctx context.Context, c *consensuspb.Status) uint64 {
 		if m.Id == c.MemberId || m.ConsensusAddress == "" {
 			continue
 		}
-		if s, err := f.ask(ctx, m.ConsensusAddress); err == nil {
+		if s, err := r.ask(ctx, m.ConsensusAddress); err == nil {
 			leader = s.Leader
 		}
 	}
@@ -83,8 +82,8 @@ type Peer struct {
 
 // Peers returns the other members' stores that answer and have no different history, and the
 // status of the local member.
-func (f *Filler) Peers(ctx context.Context) ([]Peer, *consensuspb.Status, error) {
-	c, err := f.Cluster(ctx)
+func (r *Receiver) Peers(ctx context.Context) ([]Peer, *consensuspb.Status, error) {
+	c, err := r.Cluster(ctx)
 	if err != nil {
 		return nil, nil, err
 	}
@@ -93,9 +92,9 @@ func (f *Filler) Peers(ctx context.Context) ([]Peer, *consensuspb.Status, error)
 		if m.Id == c.MemberId || m.StoreAddress == "" {
 			continue
 		}
-		conn, err := f.Dialer.Dial(m.StoreAddress, dial.Bulk)
+		conn, err := r.Dialer.Dial(m.StoreAddress, dial.Bulk)
 		if err != nil {
-			f.Log.Warn("no way to a store", "member", m.Name, "err", err)
+			r.Log.Warn("no way to a store", "member", m.Name, "err", err)
 			continue
 		}
 		p := Peer{Member: m, Client: storepb.NewStoreClient(conn)}
@@ -103,7 +102,7 @@ func (f *Filler) Peers(ctx context.Context) ([]Peer, *consensuspb.Status, error)
 			err = foreign(p.status, c)
 		}
 		if err != nil {
-			f.Log.Info("skipping a peer's store", "member", m.Name, "err", err)
+			r.Log.Info("skipping a peer's store", "member", m.Name, "err", err)
 			continue
 		}
 		all = append(all, p)
@@ -113,19 +112,19 @@ func (f *Filler) Peers(ctx context.Context) ([]Peer, *consensuspb.Status, error)
 
 // sources are the stores that can be copied, best first, and the least index
 // that is of use.
-func (f *Filler) sources(ctx context.Context) (all []source, least uint64, err error) {
-	peers, c, err := f.Peers(ctx)
+func (r *Receiver) sources(ctx context.Context) (all []source, least uint64, err error) {
+	peers, c, err := r.Peers(ctx)
 	if err != nil {
 		return nil, 0, err
 	}
 	if c.First > 0 {
 		least = c.First - 1
 	}
-	leader := f.leader(ctx, c)
+	leader := r.leader(ctx, c)
 	for _, p := range peers {
 		s := source{Peer: p, leads: p.Member.Id == leader}
 		if err := unfit(s.status, least); err != nil {
-			f.Log.Info("no source", "member", p.Member.Name, "err", err)
+			r.Log.Info("no source", "member", p.Member.Name, "err", err)
 			continue
 		}
 		all = append(all, s)
