@@ -103,26 +103,26 @@ func DefaultConfig() Config {
 
 // AddFlags adds a flag per field.
 func (c *Config) AddFlags(fs *pflag.FlagSet) {
-	fs.StringVar(&c.Name, "name", c.Name, "stable name of the store; empty is the data directory")
-	fs.StringVar(&c.DataDir, "data-dir", c.DataDir, "directory that the store owns")
-	fs.StringVar(&c.Engine, "engine", c.Engine, "storage engine: badger, pebble, or memory (which forgets everything at a stop)")
-	fs.StringVar(&c.EngineProfile, "engine-profile", c.EngineProfile, "size of the engine's buffers: default or small")
-	fs.StringSliceVar(&c.MemberConsensus, "member-consensus", c.MemberConsensus, "addresses of consensusd, the own member's first, then those to follow while it does not answer")
-	fs.StringVar(&c.NATS, "nats", c.NATS, "URL of the NATS server to publish on; empty is none, and gateways follow the store instead")
+	fs.StringVar(&c.Name, "name", c.Name, "stable name that identifies the store to consensusd; empty uses the path of --data-dir")
+	fs.StringVar(&c.DataDir, "data-dir", c.DataDir, "data directory of the store, which no other process may use")
+	fs.StringVar(&c.Engine, "engine", c.Engine, "storage engine of the index: badger, pebble, or memory (for tests; the store loses all data when it stops)")
+	fs.StringVar(&c.EngineProfile, "engine-profile", c.EngineProfile, "size of the storage engine's buffers: default or small")
+	fs.StringSliceVar(&c.MemberConsensus, "member-consensus", c.MemberConsensus, "addresses of consensusd: the local member first, then other members to read the log from while it is unreachable")
+	fs.StringVar(&c.NATS, "nats", c.NATS, "URL of the NATS server that carries the change feed; if empty, gateways read the changes directly from the stores")
 	memoryPolicy.AddFlag(fs, &c.MemoryBudget)
-	budget.SizeVar(fs, &c.KeyspaceBytes, "keyspace-bytes", "memory for the keys and values of the present revision; 0 selects a share of --memory-budget")
-	fs.DurationVar(&c.SyncInterval, "sync-interval", c.SyncInterval, "longest time between two checkpoints of the store")
-	fs.Int64Var(&c.SyncBytes, "sync-bytes", c.SyncBytes, "bytes of rows after which the store makes a checkpoint")
-	budget.SizeVar(fs, &c.BatchBytesMax, "batch-bytes-max", "memory for the write buffer; 0 selects a share of --memory-budget")
-	budget.SizeVar(fs, &c.OutcomeBytesMax, "outcome-bytes-max", "memory for outcomes that wait for their gateways; 0 selects a share of --memory-budget")
-	budget.SizeVar(fs, &c.RingBytesMax, "ring-bytes-max", "memory for recent batches of events, which gateways can request again; 0 selects a share of --memory-budget")
-	fs.Int64Var(&c.ExportBytesPerSecond, "export-bytes-per-second", c.ExportBytesPerSecond, "most bytes a second that are copied to other members' stores")
-	fs.DurationVar(&c.CompareInterval, "compare-interval", c.CompareInterval, "how often to compare what was applied with other members' stores; 0 is never")
-	fs.DurationVar(&c.CompareKeysInterval, "compare-keys-interval", c.CompareKeysInterval, "how often to compare a hash of all keys; 0 is never")
-	fs.DurationVar(&c.ScrubInterval, "scrub-interval", c.ScrubInterval, "pause between two verifications of the segments and the index, of which the first runs at the start; 0 disables them")
-	fs.Int64Var(&c.QuotaBytes, "quota-bytes", c.QuotaBytes, "most bytes of keys and their history before the NOSPACE alarm; 0 is no bound")
-	fs.Int64Var(&c.DiskReserveBytes, "disk-reserve-bytes", c.DiskReserveBytes, "least bytes left on the disk before the NOSPACE alarm; 0 does not look")
-	fs.BoolVar(&c.KeepAlarm, "keep-alarm", c.KeepAlarm, "leave a NOSPACE alarm raised when there is space again, until it is disarmed by hand")
+	budget.SizeVar(fs, &c.KeyspaceBytes, "keyspace-bytes", "memory in bytes for the keys and values of the current revision; 0 selects a share of --memory-budget")
+	fs.DurationVar(&c.SyncInterval, "sync-interval", c.SyncInterval, "maximum interval between two checkpoints of the store; after a crash, the store replays the Raft log from its last checkpoint")
+	fs.Int64Var(&c.SyncBytes, "sync-bytes", c.SyncBytes, "number of bytes written after which the store starts a checkpoint without waiting for --sync-interval")
+	budget.SizeVar(fs, &c.BatchBytesMax, "batch-bytes-max", "memory in bytes for the write buffer of the index; 0 selects a share of --memory-budget")
+	budget.SizeVar(fs, &c.OutcomeBytesMax, "outcome-bytes-max", "memory in bytes for command results (outcomes) that gateways have not acknowledged; 0 selects a share of --memory-budget")
+	budget.SizeVar(fs, &c.RingBytesMax, "ring-bytes-max", "memory in bytes for recent batches of the change feed, which gateways can request again; 0 selects a share of --memory-budget")
+	fs.Int64Var(&c.ExportBytesPerSecond, "export-bytes-per-second", c.ExportBytesPerSecond, "maximum total rate, in bytes per second, of state transfers to other members' stores")
+	fs.DurationVar(&c.CompareInterval, "compare-interval", c.CompareInterval, "interval between comparisons of the hash of all applied commands with the other members' stores; 0 disables them")
+	fs.DurationVar(&c.CompareKeysInterval, "compare-keys-interval", c.CompareKeysInterval, "interval between comparisons of the hash of all keys with the other members' stores, which read the whole store; 0 disables them")
+	fs.DurationVar(&c.ScrubInterval, "scrub-interval", c.ScrubInterval, "pause between two scrubs, which verify the segments and the index; the first scrub runs at startup; 0 disables them")
+	fs.Int64Var(&c.QuotaBytes, "quota-bytes", c.QuotaBytes, "raise the NOSPACE alarm when the keys, values and their history exceed this many bytes; 0 disables the quota")
+	fs.Int64Var(&c.DiskReserveBytes, "disk-reserve-bytes", c.DiskReserveBytes, "raise the NOSPACE alarm when the free disk space falls below this many bytes; 0 disables the check")
+	fs.BoolVar(&c.KeepAlarm, "keep-alarm", c.KeepAlarm, "keep a NOSPACE alarm raised until it is disarmed, as etcd does; by default the store clears it when space is available again")
 }
 
 // Validate reports every violation at once.
@@ -134,7 +134,7 @@ func (c *Config) Validate() error {
 	switch c.Engine {
 	case EngineBadger, EnginePebble:
 		if c.DataDir == "" {
-			bad("data-dir", c.DataDir, "name a directory for the store to own")
+			bad("data-dir", c.DataDir, "a data directory is required")
 		}
 	case EngineMemory:
 	default:
@@ -144,10 +144,10 @@ func (c *Config) Validate() error {
 		bad("engine-profile", c.EngineProfile, "choose default or small")
 	}
 	if len(c.MemberConsensus) == 0 || strings.TrimSpace(c.MemberConsensus[0]) == "" {
-		bad("member-consensus", c.MemberConsensus, "name the address of the member's consensusd")
+		bad("member-consensus", c.MemberConsensus, "the address of the local member's consensusd is required")
 	}
 	if c.SyncInterval <= 0 {
-		bad("sync-interval", c.SyncInterval, "must be above zero, for instance 5s")
+		bad("sync-interval", c.SyncInterval, "must be positive, for example 5s")
 	}
 	shares := c.shares()
 	for _, limit := range []struct {

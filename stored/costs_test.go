@@ -218,7 +218,7 @@ type filledLog struct {
 func (f filledLog) Enabled(context.Context, slog.Level) bool { return true }
 
 func (f filledLog) Handle(_ context.Context, r slog.Record) error {
-	if r.Message == "keyspace filled" {
+	if r.Message == "keyspace loaded into memory" {
 		f.done <- struct{}{}
 	}
 	return nil

@@ -43,14 +43,14 @@ func (s *Stored) fence(ctx context.Context, reason error) (*rowstore.Store, erro
 			return nil, nil
 		}
 		disarmed, err := s.alarmDisarmed(ctx, f, note)
-		if err != nil {
-			s.log.Warn("fenced store", "err", err)
+		if err != nil && ctx.Err() == nil {
+			s.log.Warn("raising or checking the CORRUPT alarm of the fenced store failed; retrying", "err", err)
 		}
 		if disarmed {
 			break
 		}
 	}
-	s.log.Info("the store begins anew")
+	s.log.Info("the CORRUPT alarm was disarmed; the store replaces its data")
 	if err := s.dir.PutAside(); err != nil {
 		return nil, err
 	}

@@ -91,7 +91,7 @@ func (s *Stored) newInstance(rows *rowstore.Store) (*instance, error) {
 		Hub: in.hub, Ring: ring, Leases: in.leases,
 		Synced: func(at engine.Position) {
 			if err := in.saveKeyCounts(s.dir, at); err != nil {
-				deps.Log.Warn("save the index of keys; the next start counts them", "err", err)
+				deps.Log.Warn("saving the key counts failed; the next start counts the keys again", "err", err)
 			}
 		},
 		Metrics: pipeline.Metrics{

@@ -11,16 +11,21 @@ import (
 	"github.com/quartet-kv/quartet/services/logid"
 	"github.com/quartet-kv/quartet/stored/internal/datadir"
 	"github.com/quartet-kv/quartet/stored/internal/rowstore"
+	"github.com/quartet-kv/quartet/stored/internal/transfer"
 )
 
 // transferRetryPause is the pause after a failed attempt at a state transfer.
 const transferRetryPause = time.Second
 
+// sourceWarnAfter is how long an empty store waits for a source without a warning. The members of an
+// imported cluster start in any order.
+const sourceWarnAfter = 30 * time.Second
+
 // adviceOnOtherLog is for a store whose member's log does not belong to the store's data.
 const adviceOnOtherLog = "the store is unchanged and may hold the only copy of its data; check --member-consensus and --data-dir"
 
 // errDisk marks a failure of the local disk. It stops the store, whereas a failed source is retried.
-var errDisk = errors.New("write the store")
+var errDisk = errors.New("writing the store failed")
 
 // replaceState returns the row store for the next instance, after the log has refused the position of
 // the last one. The result is a copy of another store, or an empty store if the log is new and
@@ -30,15 +35,22 @@ var errDisk = errors.New("write the store")
 // history keeps its data and returns an error. replaceState returns nil, nil when ctx ends.
 func (s *Stored) replaceState(ctx context.Context, last *instance, refused error) (*rowstore.Store, error) {
 	at := last.state.View()
-	s.log.Warn("the log does not continue this store; it is filled from another one", "index", uint64(at.Log.Index), "epoch", uint64(at.Log.Epoch), "err", refused)
+	empty, start := at.Stamp == 0, s.deps.Clock.Now()
+	if empty {
+		s.log.Info("the store is empty and the Raft log lacks earlier data; copying the state from another member")
+	} else {
+		s.log.Warn("the store cannot catch up from the Raft log and needs its state replaced", "index", uint64(at.Log.Index), "epoch", uint64(at.Log.Epoch), "err", refused)
+	}
 	for ; ctx.Err() == nil; _ = clock.Sleep(ctx, transferRetryPause) {
 		cluster, err := s.receiver.Cluster(ctx)
 		if err != nil {
-			s.log.Warn("ask for the members", "err", err)
+			if ctx.Err() == nil {
+				s.log.Warn("reading the member list for a state transfer failed; retrying", "err", err)
+			}
 			continue
 		}
 		if at.ClusterID != 0 && cluster.ClusterId != 0 && cluster.ClusterId != at.ClusterID {
-			return nil, fmt.Errorf("store %s belongs to cluster %x, the log to %x (%s): %w", s.config.name(), at.ClusterID, cluster.ClusterId, adviceOnOtherLog, refused)
+			return nil, fmt.Errorf("store %s belongs to cluster %x, but the Raft log belongs to cluster %x (%s): %w", s.config.name(), at.ClusterID, cluster.ClusterId, adviceOnOtherLog, refused)
 		}
 		// Only a later epoch, which an operator has started, may replace the store's data.
 		if log := logid.HistoryOf(cluster); log.Epoch <= at.History.Epoch && log.Differs(at.History) {
@@ -51,10 +63,16 @@ func (s *Stored) replaceState(ctx context.Context, last *instance, refused error
 			return s.dir.Open(datadir.Quietly)
 		}
 		e, err := s.transferOnce(ctx)
-		if err == nil || errors.Is(err, errDisk) {
+		switch {
+		case err == nil || errors.Is(err, errDisk):
 			return e, err
+		case ctx.Err() != nil:
+			s.log.Info("state transfer canceled by shutdown")
+		case empty && errors.Is(err, transfer.ErrNoSource) && s.deps.Clock.Now()-start < sourceWarnAfter:
+			s.log.Info("waiting for a source of the state transfer", "err", err)
+		default:
+			s.log.Warn("state transfer failed; retrying", "err", err)
 		}
-		s.log.Warn("fill the store", "err", err)
 	}
 	return nil, nil
 }
@@ -67,7 +85,7 @@ func (s *Stored) transferOnce(ctx context.Context) (*rowstore.Store, error) {
 	}
 	defer c.Close()
 	start := s.deps.Clock.Now()
-	s.log.Info("filling the store", "from", c.From, "index", uint64(c.Position.Log.Index), "bytes", c.Bytes)
+	s.log.Info("state transfer started", "from", c.From, "index", uint64(c.Position.Log.Index), "bytes", c.Bytes)
 	e, err := s.dir.Load(c.Position, c.Bytes, c.Rows, func(int64, int64) error { return ctx.Err() })
 	if err != nil && !c.Broken && ctx.Err() == nil {
 		return nil, fmt.Errorf("%w: %w", errDisk, err)
@@ -75,6 +93,6 @@ func (s *Stored) transferOnce(ctx context.Context) (*rowstore.Store, error) {
 	if err != nil {
 		return nil, err
 	}
-	s.log.Info("store filled", "from", c.From, "index", uint64(c.Position.Log.Index), "took", s.deps.Clock.Now()-start)
+	s.log.Info("state transfer finished", "from", c.From, "index", uint64(c.Position.Log.Index), "took", s.deps.Clock.Now()-start)
 	return e, nil
 }

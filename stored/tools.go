@@ -31,7 +31,7 @@ type StoreInfo struct {
 // stopped. After an interruption, another Convert or a start with the new engine completes the work.
 func Convert(dataDir, from, to string, log *slog.Logger, report progress.Func) (info StoreInfo, err error) {
 	if from == to || from == EngineMemory || to == EngineMemory {
-		return info, fmt.Errorf("convert from %s to %s: name two of %s and %s", from, to, EngineBadger, EnginePebble)
+		return info, fmt.Errorf("cannot convert from %s to %s: one engine must be %s and the other %s", from, to, EngineBadger, EnginePebble)
 	}
 	found, err := offline.Convert(toolDir(dataDir, from, log), toolDir(dataDir, to, log), report)
 	return StoreInfo(found), err

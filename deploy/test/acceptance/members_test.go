@@ -186,7 +186,7 @@ func TestMembersBeyondTheLog(t *testing.T) {
 		w.more(t, 100)
 		w.stop()
 		for _, m := range []harness.Member{joined, tg.Members()[2]} {
-			for begin := time.Now(); !strings.Contains(tg.Log(m.Name), "store filled"); time.Sleep(20 * time.Millisecond) {
+			for begin := time.Now(); !strings.Contains(tg.Log(m.Name), "state transfer finished"); time.Sleep(20 * time.Millisecond) {
 				if time.Since(begin) > testWithin {
 					t.Fatalf("the store of %s was not filled", m.Name)
 				}

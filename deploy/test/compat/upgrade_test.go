@@ -81,8 +81,8 @@ func (u upgrade) joinAndLeave(t *testing.T, program string) {
 	}
 	u.waitServing(t, m)
 	u.eventually(t, "the state transfer to "+m.name, func(context.Context) error {
-		if !slices.ContainsFunc(m.processes, func(p *process) bool { return strings.Contains(p.log(), "store filled") }) {
-			return errors.New(`no process logged "store filled"`)
+		if !slices.ContainsFunc(m.processes, func(p *process) bool { return strings.Contains(p.log(), "state transfer finished") }) {
+			return errors.New(`no process logged "state transfer finished"`)
 		}
 		return nil
 	})

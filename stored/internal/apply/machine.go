@@ -167,21 +167,21 @@ func (m *Machine) Apply(r *consensuspb.DeliverResponse) (*Effects, error) {
 	// A later epoch continues an earlier one where consensusd found the store's
 	// position in it.
 	if m.pos.Log.Index != 0 && logid.Epoch(r.Epoch) < m.history.Epoch {
-		return nil, fmt.Errorf("%w: epoch %d, store has %d", errs.ErrLogMismatch, r.Epoch, m.history.Epoch)
+		return nil, fmt.Errorf("%w: the log has epoch %d, but the store has epoch %d", errs.ErrLogMismatch, r.Epoch, m.history.Epoch)
 	}
 	if m.meta.ClusterID != 0 && r.ClusterId != m.meta.ClusterID {
-		return nil, fmt.Errorf("%w: cluster %x, store has %x", errs.ErrLogMismatch, r.ClusterId, m.meta.ClusterID)
+		return nil, fmt.Errorf("%w: the log belongs to cluster %x, but the store belongs to cluster %x", errs.ErrLogMismatch, r.ClusterId, m.meta.ClusterID)
 	}
 	if h := (logid.History{Epoch: logid.Epoch(r.Epoch), ID: r.History}); h.Epoch != m.history.Epoch || m.history.ID == 0 {
 		m.history = h
 	} else if h.Differs(m.history) {
-		return nil, fmt.Errorf("%w: history %s, store has %s", errs.ErrLogMismatch, h, m.history)
+		return nil, fmt.Errorf("%w: the log has history %s, but the store has history %s", errs.ErrLogMismatch, h, m.history)
 	}
 	m.meta.ClusterID, m.term = r.ClusterId, max(m.term, logid.Term(r.Term))
 	m.effects = &Effects{Prev: m.pos.Log, PrevRevision: m.meta.Revision, Outcomes: m.reuseOutcomes()}
 	for _, e := range r.Entries {
 		if logid.Index(e.Index) != m.pos.Log.Index+1 {
-			return nil, fmt.Errorf("%w: index %d after %d", errs.ErrLogMismatch, e.Index, m.pos.Log.Index)
+			return nil, fmt.Errorf("%w: received index %d after index %d", errs.ErrLogMismatch, e.Index, m.pos.Log.Index)
 		}
 		m.pos.Log = logid.ID{Epoch: m.history.Epoch, Index: logid.Index(e.Index), Term: logid.Term(e.Term)}
 		m.term = max(m.term, m.pos.Log.Term)
@@ -255,7 +255,7 @@ func (m *Machine) applyEntry(b []byte) error {
 	err := p.decode(b)
 	if p.needs > uint64(version.Protocol()) {
 		// To pass it by, or to take it for something else, would make another state of it.
-		return fmt.Errorf("it needs protocol %d, this program knows %d: %w", p.needs, version.Protocol(), errs.ErrTooOld)
+		return fmt.Errorf("the entry needs protocol %d, but this program supports protocol %d: %w", p.needs, version.Protocol(), errs.ErrTooOld)
 	}
 	if err != nil || len(p.commands) == 0 {
 		return nil //nolint:nilerr // the same on every store: an entry without commands

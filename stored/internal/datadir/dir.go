@@ -112,7 +112,7 @@ func (d *Dir) Find() error {
 		return err
 	}
 	if _, err := os.Stat(d.path("")); err != nil {
-		return fmt.Errorf("%w: give the store's own directory as --data-dir, such as default.etcd/store, and name its engine", err)
+		return fmt.Errorf("%w: set --data-dir to the store's directory, such as default.etcd/store, and specify the engine that the store uses", err)
 	}
 	return nil
 }

@@ -61,7 +61,7 @@ func (d *Dir) Fenced() (*FenceNote, error) {
 func (d *Dir) RefuseFenced() error {
 	note, err := d.Fenced()
 	if note != nil {
-		return fmt.Errorf("%s must not be believed, take another member's: %s", d.DataDir, note.Reason)
+		return fmt.Errorf("the store in %s is fenced because its data is corrupt; use another member's store: %s", d.DataDir, note.Reason)
 	}
 	return err
 }

@@ -17,7 +17,7 @@ import (
 func (d *Dir) SaveKeyCounts(at engine.Position, blocks keyspace.Blocks) error {
 	path := d.path(indexSuffix)
 	if err := os.WriteFile(path+".new", encodeIndex(at, blocks), 0o600); err != nil {
-		return fmt.Errorf("save the index of keys: %w", err)
+		return fmt.Errorf("save the key counts: %w", err)
 	}
 	return os.Rename(path+".new", path)
 }
@@ -37,7 +37,7 @@ func (d *Dir) KeyCounts(at engine.Position, keys int64) (b keyspace.Blocks, ok b
 		total += int64(n)
 	}
 	if err != nil || total != keys {
-		d.Log.Info("the saved index of keys is of no use", "keys", total, "err", err)
+		d.Log.Info("the saved key counts do not match the store; counting the keys again", "keys", total, "err", err)
 		return b, false
 	}
 	return b, true
@@ -65,21 +65,21 @@ func appendPosition(b []byte, at engine.Position) []byte {
 func decodeIndex(at engine.Position, raw []byte) (blocks keyspace.Blocks, err error) {
 	body := raw[:max(0, len(raw)-crc32.Size)]
 	if len(body) == len(raw) || binary.BigEndian.Uint32(raw[len(body):]) != crc32.Checksum(body, crc32.MakeTable(crc32.Castagnoli)) {
-		return blocks, errors.New("it is damaged")
+		return blocks, errors.New("the file fails its checksum")
 	}
 	here := appendPosition(nil, at)
 	if len(body) < len(here) || !slices.Equal(body[:len(here)], here) {
-		return blocks, errors.New("it is of another position")
+		return blocks, errors.New("the file belongs to another checkpoint")
 	}
 	for b := body[len(here):]; len(b) > 0; {
 		size, n := binary.Uvarint(b)
 		if n <= 0 || size > uint64(len(b)-n) {
-			return blocks, errors.New("it is cut off")
+			return blocks, errors.New("the file is truncated")
 		}
 		first := string(b[n : n+int(size)])
 		count, m := binary.Uvarint(b[n+int(size):])
 		if m <= 0 {
-			return blocks, errors.New("it is cut off")
+			return blocks, errors.New("the file is truncated")
 		}
 		blocks.Firsts, blocks.Counts = append(blocks.Firsts, first), append(blocks.Counts, int(count))
 		b = b[n+int(size)+m:]

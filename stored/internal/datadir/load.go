@@ -55,7 +55,7 @@ func (d *Dir) loadFilling(pos engine.Position, from engine.Rows, proceed func(do
 // refuses a directory that holds a store already.
 func (d *Dir) Restore(bytes int64, write func(*rowstore.Store) error) error {
 	if _, err := os.Stat(d.path("")); !errors.Is(err, os.ErrNotExist) {
-		return errors.Join(fmt.Errorf("%s holds a store already: name another directory", d.DataDir), err)
+		return errors.Join(fmt.Errorf("%s already holds a store; choose another directory", d.DataDir), err)
 	}
 	if err := d.makeRoom(bytes + bytes/2); err != nil {
 		return err

@@ -84,7 +84,7 @@ func hashState(r engine.Reader, step string, proceed ProceedFunc) (stateHash, er
 // matches compares the keys that were counted with the number that the store has recorded.
 func (i *Info) matches(want *Info) error {
 	if i.Keys != want.Keys || i.LiveBytes != want.LiveBytes {
-		return fmt.Errorf("%w: %d keys of %d bytes, the store says %d of %d", engine.ErrCorrupt, i.Keys, i.LiveBytes, want.Keys, want.LiveBytes)
+		return fmt.Errorf("%w: found %d keys with %d bytes, but the store records %d keys with %d bytes", engine.ErrCorrupt, i.Keys, i.LiveBytes, want.Keys, want.LiveBytes)
 	}
 	return nil
 }

@@ -28,7 +28,7 @@ func CheckRows(rows []Row) error {
 // what is synced.
 func CheckPurge(floor, synced Stamp, versions []Version) error {
 	if floor > synced {
-		return fmt.Errorf("engine: purge at floor %d beyond the synced stamp %d", floor, synced)
+		return fmt.Errorf("engine: purge at stamp %d beyond the synced stamp %d", floor, synced)
 	}
 	for _, v := range versions {
 		if v.Stamp > synced {

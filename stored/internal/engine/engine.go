@@ -17,7 +17,7 @@ var (
 	ErrCorrupt = errors.New("engine: corrupt")
 	// ErrPoisoned is returned by everything after a Commit, Purge or Sync
 	// failed: what is durable is unknown, so the process must stop.
-	ErrPoisoned = errors.New("engine: poisoned by an earlier failure")
+	ErrPoisoned = errors.New("engine: unusable after an earlier failure")
 	// ErrClosed is returned by everything after Close.
 	ErrClosed = errors.New("engine: closed")
 	// ErrTooLarge is returned by Commit for a row beyond KeyBytesMax or

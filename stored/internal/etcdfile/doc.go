@@ -73,7 +73,7 @@ func revisionKey(main, sub int64, deleted bool) []byte {
 
 func parseRevision(b []byte) (main int64, deleted bool, err error) {
 	if len(b) != revisionBytes && len(b) != revisionBytes+1 || b[8] != '_' || len(b) > revisionBytes && b[revisionBytes] != 't' {
-		return 0, false, fmt.Errorf("%w: revision %x", ErrNotASnapshot, b)
+		return 0, false, fmt.Errorf("%w: malformed revision %x", ErrNotASnapshot, b)
 	}
 	return int64(binary.BigEndian.Uint64(b)), len(b) > revisionBytes, nil
 }
@@ -103,11 +103,11 @@ func parseLease(b []byte) (l Lease, err error) {
 	for len(b) > 0 {
 		num, typ, n := protowire.ConsumeTag(b)
 		if n < 0 || typ != protowire.VarintType || int(num) > len(fields) {
-			return l, fmt.Errorf("%w: lease %x", ErrNotASnapshot, b)
+			return l, fmt.Errorf("%w: malformed lease %x", ErrNotASnapshot, b)
 		}
 		v, m := protowire.ConsumeVarint(b[n:])
 		if m < 0 {
-			return l, fmt.Errorf("%w: lease %x", ErrNotASnapshot, b)
+			return l, fmt.Errorf("%w: malformed lease %x", ErrNotASnapshot, b)
 		}
 		*fields[num-1] = int64(v)
 		b = b[n+m:]

@@ -100,7 +100,7 @@ func checksum(path string, unchecked bool, report progress.Func) (sum, secret []
 	if checked {
 		size -= sha256.Size
 	} else if !unchecked {
-		return nil, nil, fmt.Errorf("%w: %s has no checksum behind it", ErrNotASnapshot, path)
+		return nil, nil, fmt.Errorf("%w: %s does not end with a checksum", ErrNotASnapshot, path)
 	}
 	h, other := sha256.New(), hmac.New(sha256.New, []byte("quartet tokens"))
 	if _, err := io.CopyN(io.MultiWriter(h, other, report.Begin("checking the file", size)), f, size); err != nil {
@@ -213,7 +213,7 @@ func (f *File) compactRevision(name string) (revision int64, err error) {
 	err = f.db.View(func(tx *bbolt.Tx) (err error) {
 		b := tx.Bucket([]byte(bucketMeta))
 		if b == nil {
-			return fmt.Errorf("%w: no bucket %s", ErrNotASnapshot, bucketMeta)
+			return fmt.Errorf("%w: bucket %s is missing", ErrNotASnapshot, bucketMeta)
 		}
 		if v := b.Get([]byte(name)); len(v) > 0 {
 			revision, _, err = parseRevision(v)
@@ -280,7 +280,7 @@ func (f *File) each(bucket string, each func(k, v []byte) error) error {
 	return f.db.View(func(tx *bbolt.Tx) error {
 		b := tx.Bucket([]byte(bucket))
 		if b == nil {
-			return fmt.Errorf("%w: no bucket %s", ErrNotASnapshot, bucket)
+			return fmt.Errorf("%w: bucket %s is missing", ErrNotASnapshot, bucket)
 		}
 		return b.ForEach(each)
 	})

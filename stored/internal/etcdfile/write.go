@@ -191,7 +191,7 @@ func (w *writer) sort(s *extsort.Sorter) error {
 		}
 	}
 	if it.Err() == nil && existing != w.Meta.Keys {
-		return fmt.Errorf("%w: the store holds %d of %d keys", engine.ErrCorrupt, existing, w.Meta.Keys)
+		return fmt.Errorf("%w: the store holds %d keys instead of %d", engine.ErrCorrupt, existing, w.Meta.Keys)
 	}
 	return it.Err()
 }
@@ -227,7 +227,7 @@ func (w *writer) history(versions *extsort.Merged) error {
 			if c.Delete {
 				value = kv.EncodeDelete(c.Key, 0)
 			} else if !there {
-				return fmt.Errorf("%w: key %q at revision %d is not there", engine.ErrCorrupt, c.Key, revision)
+				return fmt.Errorf("%w: key %q at revision %d is missing", engine.ErrCorrupt, c.Key, revision)
 			}
 			if err := w.put(bucketKey, revisionKey(revision, sub, c.Delete), value); err != nil {
 				return err
@@ -261,7 +261,7 @@ func (w *writer) older(versions *extsort.Merged, revision int64, n *int64) error
 }
 
 // errUnnamed is for a version that would be missing, since no history names it.
-var errUnnamed = fmt.Errorf("%w: history does not name all versions", engine.ErrCorrupt)
+var errUnnamed = fmt.Errorf("%w: the history does not list all stored versions", engine.ErrCorrupt)
 
 // versionsOf fills changed with a revision's versions. Those of the one before must be written.
 func versionsOf(revision int64, versions *extsort.Merged, changed map[string][]byte) error {

@@ -20,7 +20,7 @@ import (
 )
 
 // ErrDiverged is returned by Run for a store that a majority contradicts.
-var ErrDiverged = errors.New("state differs from that of a majority of members")
+var ErrDiverged = errors.New("the store's hash differs from that of the majority of members")
 
 // Answer is what a store says about a revision.
 type Answer struct {
@@ -63,7 +63,7 @@ func (c *Comparer) Run(ctx context.Context) error {
 		if err := c.compare(ctx, all); errors.Is(err, ErrDiverged) {
 			return err
 		} else if err != nil && ctx.Err() == nil {
-			c.Log.Info("compare with other stores", "keys", all, "err", err)
+			c.Log.Info("comparing hashes with the other stores failed; retrying after the interval", "keys", all, "err", err)
 		}
 	}
 }
@@ -87,10 +87,10 @@ func (c *Comparer) compare(ctx context.Context, keys bool) error {
 	}
 	switch judge(own, others, members) {
 	case diverged:
-		c.Log.Error("this store is not what the others are", "revision", own.Revision, "hash", own.Hash, "others", others)
+		c.Log.Error("store hash differs from the majority; fencing the store", "revision", own.Revision, "hash", own.Hash, "others", others)
 		return ErrDiverged
 	case undecided:
-		c.Log.Error("stores differ, and no majority agrees", "revision", own.Revision, "hash", own.Hash, "others", others)
+		c.Log.Error("store hashes differ and no majority agrees; raising the CORRUPT alarm, which blocks all writes", "revision", own.Revision, "hash", own.Hash, "others", others)
 		return c.Undecided(ctx)
 	}
 	return nil

@@ -26,10 +26,10 @@ func (s *State) Keep(ctx context.Context, log *slog.Logger) error {
 			return nil
 		}
 		if err := s.fill(ctx); err != nil {
-			return fmt.Errorf("fill the keyspace: %w", err)
+			return fmt.Errorf("load the keyspace into memory: %w", err)
 		}
 	}
-	log.Info("keyspace filled", "complete", s.Keyspace.Complete(), "bytes", s.Keyspace.Bytes())
+	log.Info("keyspace loaded into memory", "complete", s.Keyspace.Complete(), "bytes", s.Keyspace.Bytes())
 	return s.splitBlocks(ctx)
 }
 

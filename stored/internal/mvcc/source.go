@@ -25,7 +25,7 @@ type Snapshot struct {
 }
 
 // ErrLongWalk ends a read of a Snapshot that has used up its steps.
-var ErrLongWalk = errors.New("mvcc: too many keys to walk")
+var ErrLongWalk = errors.New("mvcc: too many keys to scan")
 
 // Within has the Snapshot count the keys that it walks off steps, which several may share.
 func (s *Snapshot) Within(steps *int) *Snapshot {

@@ -46,7 +46,7 @@ func Restore(d *datadir.Dir, c RestoreOptions, report progress.Func) (err error)
 		return fmt.Errorf("--bump-revision=%d: the snapshot is at revision %d, and a restored revision must not exceed %d", c.Bump, info.Revision, int64(restoredRevisionMax))
 	}
 	if d.Engine == datadir.EngineMemory {
-		return errors.New("the memory engine keeps nothing")
+		return errors.New("cannot restore with the memory engine, which stores nothing on disk; choose badger or pebble")
 	}
 	release, err := d.Create()
 	if err != nil {

@@ -154,7 +154,7 @@ func (p *Pipeline) apply(ctx context.Context) (err error) {
 		case <-recall:
 			more, err := p.Machine.Recall()
 			if err != nil {
-				return fmt.Errorf("recall leases: %w", err)
+				return fmt.Errorf("preload the lease cache: %w", err)
 			}
 			if recall = nil; more {
 				recall = time.After(recallEvery)

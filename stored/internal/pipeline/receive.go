@@ -61,7 +61,7 @@ func (p *Pipeline) receive(ctx context.Context) error {
 		if at > 0 && errors.Is(err, errs.ErrLogMismatch) {
 			p.Log.Warn("a fallback member has a different history; the store does not follow it", "addr", p.Consensus[at], "history", r.history.String())
 		} else {
-			p.Log.Info("deliver stream ended", "addr", p.Consensus[max(at, 0)], "index", uint64(r.after.Index), "err", err)
+			p.Log.Info("the log stream from consensusd ended; reconnecting", "addr", p.Consensus[max(at, 0)], "index", uint64(r.after.Index), "err", err)
 		}
 		if retry.Wait(ctx) != nil {
 			return nil

@@ -77,7 +77,7 @@ func (m *Monitor) Run(ctx context.Context) error {
 	defer tick.Stop()
 	for {
 		if err := m.look(ctx); err != nil && ctx.Err() == nil {
-			m.Log.Warn("announce the state of the space", "err", err)
+			m.Log.Warn("updating the NOSPACE alarm failed; retrying", "err", err)
 			pause := m.Clock.Ticker(retryPause)
 			select {
 			case <-pause.C():
@@ -118,13 +118,13 @@ func (m *Monitor) look(ctx context.Context) error {
 	case m.lacking(data, free):
 		m.short = true
 		if !raised {
-			m.Log.Warn("out of space", "data", data, "quota", m.QuotaBytes, "free", free, "reserve", m.ReserveBytes)
+			m.Log.Warn("the quota is exceeded or the disk is nearly full; raising the NOSPACE alarm", "data", data, "quota", m.QuotaBytes, "free", free, "reserve", m.ReserveBytes)
 			return m.Announce(ctx, true)
 		}
 	case m.short && now-m.scarceAt >= disarmGrace:
 		// Whether it looks raised or not: this store may not have applied it yet.
 		if !m.KeepAlarm {
-			m.Log.Info("there is space again", "data", data, "quota", m.QuotaBytes, "free", free)
+			m.Log.Info("space is available again; clearing the NOSPACE alarm", "data", data, "quota", m.QuotaBytes, "free", free)
 			if err := m.Announce(ctx, false); err != nil {
 				return err
 			}

@@ -22,7 +22,7 @@ func (s *Store) Purge(floor engine.Stamp, proceed func() error) (versions int64,
 	s.purgeMu.Lock()
 	defer s.purgeMu.Unlock()
 	if synced := s.Synced().Stamp; floor > synced {
-		return 0, fmt.Errorf("rowstore: the floor %d is above the synced stamp %d", floor, synced)
+		return 0, fmt.Errorf("rowstore: the purge stamp %d is above the synced stamp %d", floor, synced)
 	}
 	if floor == 0 || s.purged(floor) {
 		return 0, nil

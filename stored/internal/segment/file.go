@@ -322,7 +322,7 @@ func (s *file) readPayload(info blockInfo, end int64, b *block) (err error) {
 		return s.corrupt(info.offset, err)
 	}
 	if d := (decoder{rest: b.payload}); headerBytes+len(b.payload) != len(b.buf) || d.uvarint() != info.seq {
-		return s.corrupt(info.offset, errors.New("the block belongs to another place"))
+		return s.corrupt(info.offset, errors.New("the block does not belong at this offset"))
 	}
 	return nil
 }

@@ -94,7 +94,7 @@ func (c *Copy) Rows() ([]engine.Row, error) {
 	chunk, err := c.receive()
 	if err != nil {
 		c.Broken = true
-		return nil, fmt.Errorf("export of member %s: %w", c.From, err)
+		return nil, fmt.Errorf("state transfer from member %s: %w", c.From, err)
 	}
 	c.resumes = 0
 	rows := make([]engine.Row, len(chunk.Rows))
@@ -120,17 +120,17 @@ func (c *Copy) receive() (*storepb.ExportChunk, error) {
 			return nil, err
 		}
 		c.resumes++
-		c.log.Warn("take the export up again", "member", c.From, "err", err)
+		c.log.Warn("state transfer interrupted; resuming", "member", c.From, "err", err)
 		if err := clock.Sleep(c.ctx, resumePause); err != nil {
 			return nil, err
 		}
 		chunk, err = c.open(&storepb.ExportRequest{Resume: proto.CloneOf(&c.resume)})
 	}
 	if at := logid.FromProto(chunk.At); at != c.Position.Log || chunk.Stamp != uint64(c.Position.Stamp) {
-		return nil, fmt.Errorf("%w: a part of %s@%d instead of %s@%d", engine.ErrCorrupt, at, chunk.Stamp, c.Position.Log, c.Position.Stamp)
+		return nil, fmt.Errorf("%w: received a chunk of position %s@%d instead of %s@%d", engine.ErrCorrupt, at, chunk.Stamp, c.Position.Log, c.Position.Stamp)
 	}
 	if sum := Sum(c.resume.Crc, chunk); sum != chunk.Crc {
-		return nil, fmt.Errorf("%w: checksum %08x instead of %08x", engine.ErrCorrupt, sum, chunk.Crc)
+		return nil, fmt.Errorf("%w: a chunk has checksum %08x instead of %08x", engine.ErrCorrupt, sum, chunk.Crc)
 	}
 	return chunk, nil
 }

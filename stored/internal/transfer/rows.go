@@ -77,7 +77,7 @@ func (r *Rows) Next() bool {
 		if r.it == nil {
 			if len(r.parts) == 0 {
 				if r.wantKeys >= 0 && r.keys != r.wantKeys {
-					r.err = fmt.Errorf("%w: the store holds %d of %d keys", engine.ErrCorrupt, r.keys, r.wantKeys)
+					r.err = fmt.Errorf("%w: the store holds %d keys instead of %d", engine.ErrCorrupt, r.keys, r.wantKeys)
 				}
 				return false
 			}

@@ -60,7 +60,7 @@ func (s *Sender) Serve(req *storepb.ExportRequest, g grpc.ServerStreamingServer[
 		return err
 	}
 	defer c.rows.Close()
-	s.log.Info("export", "index", uint64(c.pos.Log.Index), "stamp", uint64(c.pos.Stamp), "resumed", req.Resume != nil)
+	s.log.Info("sending a state transfer", "index", uint64(c.pos.Log.Index), "stamp", uint64(c.pos.Stamp), "resumed", req.Resume != nil)
 	if err := c.send(); err != nil {
 		return err
 	}

@@ -16,7 +16,7 @@ import (
 )
 
 // ErrNoSource is returned by Begin while no peer can serve a state transfer.
-var ErrNoSource = errors.New("fill: no store has what is needed")
+var ErrNoSource = errors.New("no other member's store can serve as the source of a state transfer")
 
 // askTimeout bounds each question before the export.
 const askTimeout = 3 * time.Second
@@ -94,7 +94,7 @@ func (r *Receiver) Peers(ctx context.Context) ([]Peer, *consensuspb.Status, erro
 		}
 		conn, err := r.Dialer.Dial(m.StoreAddress, dial.Bulk)
 		if err != nil {
-			r.Log.Warn("no way to a store", "member", m.Name, "err", err)
+			r.Log.Warn("connecting to a peer's store failed; skipping it", "member", m.Name, "err", err)
 			continue
 		}
 		p := Peer{Member: m, Client: storepb.NewStoreClient(conn)}
@@ -124,7 +124,7 @@ func (r *Receiver) sources(ctx context.Context) (all []source, least uint64, err
 	for _, p := range peers {
 		s := source{Peer: p, leads: p.Member.Id == leader}
 		if err := unfit(s.status, least); err != nil {
-			r.Log.Info("no source", "member", p.Member.Name, "err", err)
+			r.Log.Info("a peer's store cannot serve as the source of a state transfer", "member", p.Member.Name, "err", err)
 			continue
 		}
 		all = append(all, s)
@@ -136,7 +136,7 @@ func (r *Receiver) sources(ctx context.Context) (all []source, least uint64, err
 		return cmp.Compare(b.status.Applied.GetIndex(), a.status.Applied.GetIndex())
 	})
 	if len(all) == 0 {
-		return nil, least, fmt.Errorf("%w (index %d)", ErrNoSource, least)
+		return nil, least, fmt.Errorf("%w (it must have applied index %d)", ErrNoSource, least)
 	}
 	return all, least, nil
 }
@@ -151,10 +151,10 @@ func (p Peer) Status(ctx context.Context) (*storepb.Status, error) {
 // foreign returns an error if a store belongs to another cluster or history than the member c.
 func foreign(s *storepb.Status, c *consensuspb.Status) error {
 	if c.ClusterId != 0 && s.ClusterId != 0 && s.ClusterId != c.ClusterId {
-		return fmt.Errorf("it belongs to cluster %x", s.ClusterId)
+		return fmt.Errorf("the store belongs to cluster %x", s.ClusterId)
 	}
 	if h := (logid.History{Epoch: logid.Epoch(s.Applied.GetEpoch()), ID: s.History}); h.Differs(logid.HistoryOf(c)) {
-		return fmt.Errorf("it has a different history: %s, not %s", h, logid.HistoryOf(c))
+		return fmt.Errorf("the store has a different history: %s, not %s", h, logid.HistoryOf(c))
 	}
 	return nil
 }
@@ -163,11 +163,11 @@ func foreign(s *storepb.Status, c *consensuspb.Status) error {
 func unfit(s *storepb.Status, least uint64) error {
 	switch at := s.Applied; {
 	case s.Fenced != "":
-		return fmt.Errorf("it is fenced: %s", s.Fenced)
+		return fmt.Errorf("the store is fenced: %s", s.Fenced)
 	case s.Filling:
-		return errors.New("it is being filled itself")
+		return errors.New("the store is receiving a state transfer or rebuilding its index")
 	case at.GetIndex() == 0 || at.GetIndex() < least:
-		return fmt.Errorf("it stands at index %d, the log begins after %d", at.GetIndex(), least)
+		return fmt.Errorf("the store has applied index %d, but the local Raft log begins after index %d", at.GetIndex(), least)
 	}
 	return nil
 }

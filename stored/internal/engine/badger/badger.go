@@ -274,7 +274,7 @@ func (e *Engine) poison(err error) error {
 		err = fmt.Errorf("%w (%w)", err, engine.ErrPoisoned)
 	}
 	if e.poisoned.CompareAndSwap(nil, &failure{err}) {
-		e.log.Error("engine refuses everything from now on", "err", err)
+		e.log.Error("the storage engine failed and rejects all further operations", "err", err)
 		close(e.failed)
 	}
 	return e.poisoned.Load().err

@@ -49,7 +49,7 @@ func SmallConfig() Config {
 func (c Config) Validate() error {
 	var errs []error
 	if c.MemtableBytes < memtableBytesMin || c.MemtableBytes > memtableBytesMax {
-		errs = append(errs, fmt.Errorf("badger memtable of %d bytes: must be %d to %d", c.MemtableBytes, memtableBytesMin, memtableBytesMax))
+		errs = append(errs, fmt.Errorf("badger memtable of %d bytes: must be between %d and %d", c.MemtableBytes, memtableBytesMin, memtableBytesMax))
 	}
 	if c.Memtables < 1 {
 		errs = append(errs, fmt.Errorf("badger memtables %d: must be at least 1", c.Memtables))

@@ -60,14 +60,14 @@ func readMarker(dir string) (*marker, error) {
 	}
 	line, sum, ok := bytes.Cut(raw, []byte{'\n'})
 	if !ok || string(sum) != markerSum(line) {
-		return nil, fmt.Errorf("badger: checksum of %s: %w", markerName, engine.ErrCorrupt)
+		return nil, fmt.Errorf("badger: %s fails its checksum: %w", markerName, engine.ErrCorrupt)
 	}
 	m := &marker{}
 	if err := json.Unmarshal(line, m); err != nil {
 		return nil, fmt.Errorf("badger: %s: %w: %w", markerName, err, engine.ErrCorrupt)
 	}
 	if m.Version != markerVersion {
-		return nil, fmt.Errorf("badger: %s is of version %d, this program knows %d", markerName, m.Version, markerVersion)
+		return nil, fmt.Errorf("badger: %s has version %d, but this program supports version %d", markerName, m.Version, markerVersion)
 	}
 	return m, nil
 }

@@ -59,14 +59,14 @@ func appendValue(buf []byte, kind byte, key []byte, s engine.Stamp, body []byte)
 // pointer to it.
 func splitValue(raw, key []byte, s engine.Stamp) (kind byte, body []byte, err error) {
 	if len(raw) < headBytes {
-		return 0, nil, fmt.Errorf("badger: value of %q@%d has %d bytes: %w", key, s, len(raw), engine.ErrCorrupt)
+		return 0, nil, fmt.Errorf("badger: the value of %q@%d is too short (%d bytes): %w", key, s, len(raw), engine.ErrCorrupt)
 	}
 	kind, body = raw[0], raw[headBytes:]
 	switch {
 	case binary.BigEndian.Uint32(raw[1:]) != checksum(key, s, body):
-		return 0, nil, fmt.Errorf("badger: checksum of %q@%d: %w", key, s, engine.ErrCorrupt)
+		return 0, nil, fmt.Errorf("badger: row %q@%d fails its checksum: %w", key, s, engine.ErrCorrupt)
 	case kind != kindInline && (kind != kindApart || len(body) != pointerBytes):
-		return 0, nil, fmt.Errorf("badger: row %q@%d of kind %d: %w", key, s, kind, engine.ErrCorrupt)
+		return 0, nil, fmt.Errorf("badger: row %q@%d has the unknown kind %d: %w", key, s, kind, engine.ErrCorrupt)
 	}
 	return kind, body, nil
 }

@@ -62,13 +62,13 @@ func (e *Engine) waitForDisk(check func() error) error {
 	if err == nil {
 		return nil
 	}
-	e.log.Warn("the engine cannot write and pauses; the store stops if this lasts", "limit", e.diskWaitMax, "err", err)
+	e.log.Warn("the storage engine cannot write and has paused; the store stops if the pause reaches the limit", "limit", e.diskWaitMax, "err", err)
 	for deadline := time.Now().Add(e.diskWaitMax); err != nil; err = check() {
 		if e.closed.Load() || time.Now().After(deadline) {
 			return e.abandon(fmt.Errorf("badger: %w", err))
 		}
 		time.Sleep(diskPollInterval)
 	}
-	e.log.Info("the engine can write again")
+	e.log.Info("the storage engine can write again")
 	return nil
 }

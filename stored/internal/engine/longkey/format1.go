@@ -21,7 +21,7 @@ func (f Format1) Get(key []byte, at engine.Stamp) ([]byte, engine.Stamp, error) 
 		r, err = whole(r)
 	}
 	if err == nil && !bytes.Equal(r.Key, key) {
-		err = fmt.Errorf("another long key is in this one's place: %w", engine.ErrCorrupt)
+		err = fmt.Errorf("the row of a long key holds a different key: %w", engine.ErrCorrupt)
 	}
 	return r.Value, r.Stamp, err
 }
@@ -47,7 +47,7 @@ func whole(r engine.Row) (engine.Row, error) {
 	}
 	n, size := binary.Uvarint(r.Value)
 	if size <= 0 || n > uint64(len(r.Value)-size) {
-		return r, fmt.Errorf("the rest of a long key: %w", engine.ErrCorrupt)
+		return r, fmt.Errorf("the stored suffix of a long key is malformed: %w", engine.ErrCorrupt)
 	}
 	r.Key, r.Value = slices.Concat(r.Key[:HeadBytes], r.Value[size:][:n]), r.Value[size:][n:]
 	return r, nil

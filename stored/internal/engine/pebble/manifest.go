@@ -87,7 +87,7 @@ func (m *manifest) check(then prefix) error {
 	now := prefix{Name: then.Name}
 	err = errors.Join(now.extend(f, then.Bytes), f.Close())
 	if err == nil && now != then {
-		err = fmt.Errorf("%s is not what it was: %w", then.Name, engine.ErrCorrupt)
+		err = fmt.Errorf("%s differs from its content at the last sync: %w", then.Name, engine.ErrCorrupt)
 	}
 	return err
 }

@@ -120,7 +120,7 @@ func Open(dir string, c Config, log *slog.Logger) (engine.Engine, error) {
 			return nil, errors.Join(known(err), cutErr)
 		}
 		if damaged {
-			log.Warn("pebble: the log is damaged; the store goes back to an earlier sync", "err", err)
+			log.Warn("pebble: the write-ahead log is corrupt and was truncated; the store replays the changes since an earlier sync", "err", err)
 			db, err = pebble.Open(dir, o)
 		}
 	}

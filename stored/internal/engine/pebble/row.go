@@ -58,7 +58,7 @@ func bounds(lower, upper []byte) (from, to []byte) {
 func parseKey(b []byte) (key []byte, s engine.Stamp, err error) {
 	end := len(b) - stampBytes
 	if end < 3 || b[0] != rowPrefix || b[end-2] != escape || b[end-1] != escapeEnd {
-		return nil, 0, fmt.Errorf("pebble: key %x: %w", b, engine.ErrCorrupt)
+		return nil, 0, fmt.Errorf("pebble: malformed key %x: %w", b, engine.ErrCorrupt)
 	}
 	s = engine.Stamp(^binary.BigEndian.Uint64(b[end:]))
 	b = b[1 : end-2]
@@ -69,7 +69,7 @@ func parseKey(b []byte) (key []byte, s engine.Stamp, err error) {
 			return append(key, b...), s, nil
 		}
 		if i+1 == len(b) || b[i+1] != escapeZero {
-			return nil, 0, fmt.Errorf("pebble: key %x: %w", b, engine.ErrCorrupt)
+			return nil, 0, fmt.Errorf("pebble: malformed key %x: %w", b, engine.ErrCorrupt)
 		}
 		key = append(append(key, b[:i]...), escape)
 		b = b[i+2:]

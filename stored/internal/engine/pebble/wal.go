@@ -28,7 +28,7 @@ func cutLog(fs vfs.FS, dir string) (bool, error) {
 		}
 		for _, later := range files[i+1:] {
 			if err := fs.Remove(path(later)); err != nil {
-				return false, fmt.Errorf("pebble: remove a log behind damage: %w", err)
+				return false, fmt.Errorf("pebble: remove a write-ahead log that follows a corrupt one: %w", err)
 			}
 		}
 		return true, cut(fs, path(file), intact)
@@ -65,7 +65,7 @@ func cut(fs vfs.FS, path string, size int64) error {
 	}
 	_, err = io.Copy(to, io.NewSectionReader(from, 0, size))
 	if err := errors.Join(err, to.Sync(), to.Close()); err != nil {
-		return fmt.Errorf("pebble: cut a log: %w", err)
+		return fmt.Errorf("pebble: truncate a write-ahead log: %w", err)
 	}
 	return fs.Rename(path+".cut", path)
 }
