@@ -1,21 +1,39 @@
-// Package stored is the daemon that owns the state: a pure function of the log,
-// readable at any kept revision.
+// Package stored is the store daemon. It applies the Raft log to an MVCC key-value store and serves
+// reads at any retained revision. Its state is a deterministic function of the log. Package
+// services/store defines the contract with its callers.
 //
-// It follows its member's consensusd, applies each entry (internal/apply), keeps
-// the rows in segments with an index (internal/rowstore) and the present generation of keys in
-// memory (services/keyspace), tells gateways how their commands ended
-// (internal/outcome), publishes what changed (internal/publish), feeds lessors
-// (internal/leases) and answers reads (internal/read). Its promise to those who
-// call it is services/store.
+// The store receives committed entries from its member's consensusd (internal/pipeline) and applies
+// them (internal/apply). It writes the resulting rows to segments with an index (internal/rowstore),
+// and caches the current revision in memory (services/keyspace). It then returns the results of
+// commands (internal/outcome), publishes the change feed (internal/publish) and sends lease changes
+// to the lessors (internal/leasefeed). Package internal/read serves reads.
 //
-// A store is ready as soon as it is open: nothing is rebuilt before it serves.
-// What the keyspace does not know yet is read from the row store.
+// A store serves requests as soon as its row store is open. The keyspace is loaded in the
+// background, and until then reads use the row store.
 //
-// A Stored lives one instance (instance.go) after another. An instance ends when the log no
-// longer has what it needs, or is another history; then the state is copied from
-// another store (fill.go) and the next instance begins with it. A store that is damaged, or not
-// what the others are, is fenced (fence.go) until it is told to do the same. An instance also ends when
-// the index is corrupt; the store then rebuilds it (rebuild.go).
+// # Instances
+//
+// A Stored runs one instance (instance.go) at a time. An instance is an open row store with all the
+// parts that use it. There are three reasons to replace an instance:
+//
+//  1. The log no longer holds the entries that the store needs, or belongs to a later epoch. The
+//     store copies the state of another member (recovery.go).
+//  2. The index is corrupt. The store rebuilds it from the segments (rebuild.go). The conversion
+//     from data format 1 and a long replay at startup take the same path.
+//  3. A segment is corrupt, or the store's hash differs from the majority. The store fences itself
+//     (fence.go) until an operator disarms its CORRUPT alarm, and then replaces its data.
+//
+// Without an instance the store serves only GetStatus. It never discards data that belongs to another
+// cluster or history: Run returns an error instead.
+//
+// # Goroutines
+//
+// Run owns the instance and its background goroutines, and waits for them before it closes the row
+// store. Each call runs on its gRPC handler's goroutine, and is canceled when its instance stops.
+//
+// # Offline tools
+//
+// Convert, Verify, Rebuild, SaveSnapshot and Restore (tools.go) work on the directory of a stopped store.
 package stored
 
 import (

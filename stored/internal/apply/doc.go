@@ -1,45 +1,44 @@
-// Package apply is the state machine: what a store's state is after each entry
-// of the log. It is a pure function of the log. It reads no clock, draws no
-// random number, starts no goroutine, and does no I/O but appending rows and
-// reading those that the keyspace does not know.
+// Package apply is the state machine. It computes the store's state after each entry of the Raft log.
+//
+// The state is a deterministic function of the log. No result depends on a clock or a random number.
+// The only I/O is appending rows and reading the rows that the keyspace does not cache.
 //
 // # Stages of a command
 //
-//  1. Decode: the entry's payload becomes the commands of one session. They are
-//     not copied; whatever is kept is.
-//  2. Session rule: a number at or below the session's last is skipped, the
-//     next one is applied, one beyond is refused as a gap.
-//  3. Stamp: the command takes the next stamp, whether or not it writes.
-//  4. Evaluate: compares, previous versions, key ranges, all against the state
-//     below the stamp. It may refuse the command with etcd's error; then
-//     nothing was written.
-//  5. Write: all changes of a command make one revision. They go to the
-//     row store at the stamp, and then to the keyspace, where readers see them.
-//  6. Outcome: what is told to the proposer. Ranges within a transaction are
-//     only validated here; they are read when the outcome is sent, and only
-//     where somebody asks for it.
+//  1. Decode. An entry's payload holds the commands of one session. Decoding does not copy them, so
+//     any bytes that outlive the command must be copied.
+//  2. Check the sequence number. A number at or below the session's last one is a duplicate and is
+//     skipped. The next number is applied. A higher number is rejected as a gap.
+//  3. Assign a stamp. The command takes the next stamp, whether or not it writes.
+//  4. Evaluate. Alarms, permissions, compares and key ranges are checked against the state before
+//     the stamp. A command that fails here gets etcd's error and writes nothing.
+//  5. Write. The changes of the command form one revision. They go to the row store first, and then
+//     to the keyspace, where readers see them.
+//  6. Record the outcome for the proposer. Ranges in a transaction are only validated here. They are
+//     read when the outcome is sent, so only the store that the proposer listens to does that work.
 //
 // # Invariants
 //
-//  1. Indexes are contiguous; stamps and revisions never go down, and a revision
-//     is made by exactly one stamp.
-//  2. A command reads the state that all earlier writes have left, from the
-//     keyspace or from the row store.
-//  3. A command that fails changes nothing but its session's number.
-//  4. Whatever the payload holds, every store comes to the same result: a
-//     payload that cannot be decoded is an entry without commands, a body that
-//     cannot be is a refused command.
-//  5. A lease that expires with others takes a stamp of its own, as each makes
-//     a revision of its own.
-//  6. The constants below that bound state (sessions, keys) are part of the
-//     function: changing one needs a new epoch.
+//  1. Log indexes are contiguous. Stamps and revisions never decrease, and each revision is created
+//     at exactly one stamp.
+//  2. A command sees all earlier writes, either in the keyspace or in the row store.
+//  3. A command that fails changes nothing except its session's sequence number.
+//  4. All stores compute the same result for any payload. A payload that cannot be decoded counts as
+//     an entry without commands, and a command whose body cannot be decoded is rejected. An entry that
+//     needs a newer protocol stops the store, because skipping it would produce a different state.
+//  5. Leases that expire in one command share a revision, up to expireBytesMax of deleted keys. Each
+//     further revision of that command takes another stamp.
+//  6. The limits on the state, such as the number of sessions and gateways, affect results. They are
+//     therefore constants instead of flags, and changing one requires a new epoch.
 //
 // # Memory
 //
-// Sessions are all in memory, bounded in number. Lease records are, up to
-// leasesKnownMax, as they are asked for or recalled after a start. Keys are where
-// the keyspace has them.
+// All sessions are in memory, and their number is limited. Up to leasesKnownMax lease records are
+// cached. They are loaded on demand, and preloaded after a start by Machine.Recall. Keys are cached
+// by the keyspace.
 //
-// The apply loop of the pipeline owns a Machine; nothing in it is safe for
-// another goroutine.
+// # Goroutines
+//
+// The package starts no goroutine. The pipeline's apply loop owns the Machine, which is not safe for
+// concurrent use.
 package apply

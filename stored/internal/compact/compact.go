@@ -1,18 +1,19 @@
-// Package compact removes, in the background, what a compaction has made unreachable.
+// Package compact removes the versions that an MVCC compaction has made obsolete, in the background.
 //
 // Applying a compaction only moves the compact revision C. Each store then removes the obsolete
-// versions at its own pace. A delete at C itself stays, because a watch from C must show it.
+// versions independently. A delete at C itself stays, because a watch from C must show it.
 //
 // # Stages
 //
 //  1. Wait for a checkpoint of the compacting command. A store that loses the command in a power
 //     cut must still be able to read the older revisions.
-//  2. Wait until no export needs the obsolete versions. Then announce the revision to readers
-//     (mvcc.State.Purging), so that a read below it returns etcd's error.
+//  2. Wait until no state transfer or snapshot needs the obsolete versions. Then announce the
+//     revision to readers (mvcc.State.Purging), so that a read below it returns etcd's error.
 //  3. Purge the index, and notify the callers of Wait.
 //  4. Rewrite the segments and merge the engine's tables, if enough of them is garbage.
 //
-// The work can be interrupted anywhere. The next start repeats it.
+// The work can be interrupted anywhere. The next start repeats it. All stages run on the goroutine
+// that calls Run.
 package compact
 
 import (

@@ -1,2 +1,3 @@
-// Package dirlock keeps a second process out of a directory, without a file in it.
+// Package dirlock locks a directory against other processes. It locks the directory itself, and
+// creates no lock file.
 package dirlock

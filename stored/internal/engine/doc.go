@@ -1,35 +1,36 @@
-// Package engine is the contract of a storage engine: rows, each written at a stamp, that can be read
-// at any stamp that was not purged.
+// Package engine defines the interface of a storage engine. An engine stores versions of rows. Each
+// version is written at a stamp, and can be read at any stamp that has not been purged.
 //
 // A store keeps its index in an engine (package rowstore), so the values are a few bytes long. In data
-// format 1 the engine held the values too, and the conversion still reads such an engine. An engine
-// may lose what was committed since the last Sync, wholly or with holes, because the store replays
-// those rows. A commit therefore costs no fsync.
+// format 1 the engine held the values too, and the conversion still reads such an engine. In a crash,
+// an engine may lose any of the rows that were committed since the last Sync, because the store replays
+// those rows. A commit therefore needs no fsync.
 //
-// Invariants, which enginetest checks on every engine:
+// # Invariants
 //
-//  1. A read at stamp S returns, for each key, the newest version at or below
-//     S. Versions above S never show, whether they were committed, replayed or
-//     left over from before a crash.
-//  2. When Commit returns, its rows are readable by everyone.
-//  3. When Sync returns position P, all rows that were committed up to P survive a
-//     power cut, and Synced() of the next life is P or a later Sync's.
-//  4. Any of the rows that were committed later may exist after a crash. Writing a
-//     version again replaces it.
-//  5. Bytes that are not what was written are an error of the read, never an
-//     answer.
-//  6. After a failed Commit, Purge or Sync the engine refuses everything.
+// Package enginetest checks these on every engine.
+//
+//  1. A read at stamp S returns the newest version of each key at or below S. Versions above S are
+//     never visible, even if they remain from before a crash.
+//  2. When Commit returns, its rows are visible to all readers.
+//  3. When Sync returns position P, all rows committed up to P survive a power failure. After the
+//     engine is reopened, Synced returns P or the position of a later Sync.
+//  4. Any of the rows that were committed later may exist after a crash. Writing a version again
+//     replaces it.
+//  5. A read of corrupt bytes returns an error, never a wrong result.
+//  6. After a failed Commit, Purge or Sync, the engine rejects all further operations.
 //
 // The store does not rely on these invariants for correct results. It verifies what it reads, and
-// rebuilds the index if the engine has broken one.
+// rebuilds the index if the engine has violated one.
 //
-// An open iterator keeps memory and files of its engine alive, so no iterator may stay open while its
-// user waits for a client or a peer.
+// An open iterator holds memory and files of its engine, so no iterator may stay open while its user
+// waits for a client or a peer.
 //
-// Who owns which goroutine: Commit is called by one at a time; a sync loop calls
-// Sync and Purge; any goroutine reads. Engines own the goroutines of their
-// compactions and end them in Close.
+// # Goroutines
 //
-// Layout and on-disk format are each engine's own: see the package comments of
-// badger, pebble and memory.
+// Only one goroutine at a time may call Commit. Sync and Purge may run concurrently with Commit, and any
+// goroutine may read. An engine owns its compaction goroutines and stops them in Close.
+//
+// Packages badger, pebble and memory implement the interface, and each documents its layout. Packages
+// safeclose and longkey add safe closing and keys of any length.
 package engine

@@ -1,20 +1,20 @@
-// Package etcdfile writes a store's state as the file that etcd's tools know as a
-// snapshot, and reads such files from etcd 3.4 and later.
+// Package etcdfile writes a store's state in etcd's snapshot format, and reads the snapshots of etcd
+// 3.4 and later.
 //
-// It is a bbolt database with etcd's buckets, and the SHA-256 of all that behind it
-// (Checksum). What is used of it:
+// A snapshot is a bbolt database with etcd's buckets, followed by the SHA-256 of the database
+// (Checksum). This package uses these buckets:
 //
-//	key     revision (8 bytes, big endian) '_' number within it (8 bytes) → mvccpb.KeyValue;
-//	        a delete has 't' behind its key and only the key in its value;
-//	        an empty value is a placeholder that only holds the revision
-//	meta    scheduledCompactRev, finishedCompactRev: the compact revision, in the form of a key
+//	key     revision (8 bytes, big-endian) '_' sub-revision (8 bytes) → mvccpb.KeyValue;
+//	        the key of a delete ends with 't', and its value holds only the deleted key;
+//	        an empty value is a placeholder that only preserves the revision
+//	meta    scheduledCompactRev, finishedCompactRev: the compact revision, encoded like a key
 //	lease   id (8 bytes) → leasepb.Lease
 //	auth    authEnabled, authRevision (8 bytes)
 //	authUsers, authRoles    name → authpb.User, authpb.Role
 //	authUsersLongNames, authRolesLongNames    SHA-256 of the name → the same; see longNamesSuffix
 //
-// History from the compact revision on is in it. Sessions, claims and alarms are
-// not: they are about a cluster that the file outlives.
+// A snapshot contains the history from the compact revision on. It omits sessions, the lessor's claim
+// and alarms, because they belong to the running cluster and mean nothing after a restore.
 package etcdfile
 
 import (

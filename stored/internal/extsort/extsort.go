@@ -1,5 +1,5 @@
 // Package extsort sorts more values than fit in memory. It sorts them in runs, writes the runs to
-// a temporary file and merges them. Values of the same order stay in the order of their arrival.
+// a temporary file and merges them. The sort is stable.
 package extsort
 
 import (

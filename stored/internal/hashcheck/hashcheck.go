@@ -1,13 +1,18 @@
-// Package hashcheck finds a store whose state is not that of the others.
+// Package hashcheck detects a store whose state differs from that of the other members.
 //
-// Every revision has a hash that is chained from the one before and covers what it
-// wrote, so two stores that agree on the latest revision that both have agree on
-// everything that was ever applied: one number tells of a diverging apply. What an
-// engine did to rows since shows only in a hash over all keys, which is compared less
-// often.
+// It compares two hashes, each at its own interval:
 //
-// Each store asks the others and judges itself: the odd one out against a majority of
-// all members has diverged. Where no majority agrees, nobody can say who is right.
+//   - The chained hash. Each revision's hash covers the previous hash and the effects of all commands
+//     since. If two stores have the same hash at a revision, they have applied the whole log up to that
+//     revision identically.
+//   - The hash of all keys. It also detects rows that changed after they were written. Computing it
+//     reads the whole store, so its interval is longer.
+//
+// Each store requests the hashes of its peers and decides only about itself. If a majority of all
+// members agrees on a different hash, Run returns ErrDiverged, and the store fences itself. If all
+// members respond and no majority agrees, the correct state is unknown, and Run calls Undecided.
+//
+// The package starts no goroutine.
 package hashcheck
 
 import (

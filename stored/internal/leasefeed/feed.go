@@ -1,11 +1,15 @@
-// Package leasefeed feeds lessors: every lease record as of a position, then each
-// change after it, in order. A lessor keeps time for what it was told and has
-// nothing else to go by, so a feed that cannot keep up ends rather than leave
-// something out.
+// Package leasefeed streams leases to the lessors (leased). A stream first sends every lease record
+// as of one log position, and then each later change in order.
 //
-// A subscriber is registered between two batches of entries, at a known stamp;
-// its records are read from the row store at that stamp, while the changes after it
-// gather.
+// A lessor learns about leases only from this stream, so the stream never omits a change. If more than
+// pendingMax changes wait for a subscriber, its stream ends with errs.ErrFollowBehind, and the lessor
+// must subscribe again.
+//
+// A subscriber is registered between two batches of entries, at a known stamp. The records are read
+// from the row store at that stamp, while later changes are queued.
+//
+// The apply loop calls Add, which never waits for a subscriber. Each stream runs on its gRPC handler's
+// goroutine.
 package leasefeed
 
 import (

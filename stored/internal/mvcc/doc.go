@@ -1,28 +1,28 @@
-// Package mvcc reads the state: at the present, and at any revision that is
-// kept.
+// Package mvcc reads the state at the current revision or at any retained revision.
 //
-// There are two sources. The keyspace holds the present generation in memory, within
-// a budget. The row store holds every version, and receives each one before the
-// keyspace does. A revision is read from the keyspace where that knows the answer,
-// and else from the row store at the stamp that made the revision. Both give the
-// same answer, only at different cost.
+// There are two sources. The keyspace caches the current revision in memory, within a budget. The row
+// store holds every version, and receives each one before the keyspace does. A read uses the keyspace
+// where that has the result. Otherwise it uses the row store, at the stamp that created the revision.
+// Both sources give the same result.
 //
 // # Stages of a read
 //
-//  1. Wait until the asked position is applied (State.Wait).
-//  2. Fix the revision: the asked one, checked against the present and the
-//     compact revision, or the present one.
-//  3. Read: points by hash, ranges in chunks from the keyspace; what changed
-//     since the revision, or is not known in memory, from the row store.
-//  4. Check again that the revision was not compacted meanwhile; a read that
-//     ran beside a purge may have missed rows, so its answer is ErrCompacted.
+//  1. Wait until the requested log position has been applied (State.Wait).
+//  2. Choose the revision. This is the current one, or the requested one if it lies between the
+//     compact revision and the current revision.
+//  3. Read. The keyspace finds single keys by hash and returns ranges in chunks. The row store supplies
+//     the keys that have changed since the revision or are not cached.
+//  4. Check that the revision has not been purged in the meantime. A read that ran concurrently with
+//     a purge may have missed rows, so it returns ErrCompacted.
 //
 // # Invariants
 //
-//  1. A View is published after everything that it names was applied to the
-//     keyspace, and never changes.
-//  2. All parts of one answer are of one revision, and that revision is what
-//     the answer says.
-//  3. Nothing here holds a lock while it waits or reads the row store; readers
-//     pin nothing.
+//  1. A View is immutable. It is published after all its changes have reached the keyspace.
+//  2. All parts of a response belong to one revision.
+//  3. A reader holds no lock while it waits or reads the row store, and does not delay a purge.
+//
+// # Goroutines
+//
+// The apply loop publishes views, and any goroutine may read. State.Keep runs in the background. It
+// loads the keyspace after a start, and then splits the keyspace's blocks when they grow too large.
 package mvcc

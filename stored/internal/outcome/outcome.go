@@ -1,28 +1,28 @@
-// Package outcome keeps how commands ended until whoever proposed them has
-// heard it, and streams it to them.
+// Package outcome keeps the results of commands (outcomes) and streams them to their proposers.
 //
-// Outcomes are not replicated state: every store computes the same ones, and a
-// store that no longer has one says so (LOST), for the asker to ask another.
-// They are kept per session, above what the session's owner has acknowledged,
-// and within a bound on bytes for all sessions together; beyond it what was sent goes, and
-// then the largest session loses its oldest.
+// Outcomes are not replicated state, because every store computes the same ones. A store that no longer
+// has an outcome responds with LOST, and the proposer then asks another store.
+//
+// The hub keeps each session's outcomes until the session's owner acknowledges them. All sessions share
+// one memory limit. At that limit, the hub first drops the outcomes that it has already sent, and then
+// the oldest outcomes of the largest session.
 //
 // # Invariants
 //
-//  1. A session's kept outcomes are of consecutive numbers and end at its last
-//     applied number.
-//  2. A stream sends each number above the asked one once, in order: its
-//     outcome, or LOST.
-//  3. Refusals (GAP, unknown session) have no number of their own; they go to
-//     the streams that are attached when they happen.
-//  4. A stream of a closed session ends with errs.ErrUnknownSession after the session's
-//     last outcome, even if the session's owner proposes nothing.
+//  1. The retained outcomes of a session have consecutive sequence numbers, and end at the session's
+//     last applied number.
+//  2. For each number above the requested one, a stream sends either the outcome or LOST, once and in
+//     order.
+//  3. Rejections (GAP, unknown session) consume no sequence number. They go only to the streams that
+//     are attached at that time.
+//  4. A stream of a closed session ends with errs.ErrUnknownSession after the session's last outcome,
+//     even if the session's owner proposes nothing.
 //
 // # Goroutines
 //
-// The apply loop adds. Each stream is served by its gRPC handler, which builds
-// the bodies that were left unbuilt: so a store where nobody is attached builds
-// none. One mutex guards the hub; nothing is built or sent under it.
+// The apply loop adds outcomes. Each stream runs on its gRPC handler's goroutine, which also builds the
+// deferred response bodies (Lazy). A store without streams therefore builds none. One mutex protects
+// the hub, and it is not held while a body is built or sent.
 package outcome
 
 import (

@@ -1,27 +1,31 @@
-// Package pipeline carries entries from consensusd through apply into the
-// row store, and what came of them to those who wait for it.
+// Package pipeline receives committed entries from consensusd, applies them, publishes their effects
+// and makes checkpoints of the row store.
 //
-//	consensusd ──Deliver──▶ receive ──▶ apply ──▶ view, outcomes, ring, leases
+//	consensusd ──Deliver──▶ receive ──▶ apply ──▶ view, outcomes, change feed, lease feed
 //	     ▲                                │ rows
 //	     │ applied, synced                ▼
 //	  report ◀───────── checkpoint ◀── row store
 //
-// What was applied is published immediately, because the Raft log has made it durable.
-// A checkpoint makes the rows durable in the background, and limits what a start
-// replays. It begins every SyncEvery, after SyncBytes, when the write buffer is full,
-// and when a caller waits for one.
+// The effects of an entry are published immediately, because the Raft log has already made the entry
+// durable. A checkpoint makes the rows durable in the background, and limits what a start must replay.
+// It begins every SyncEvery, after SyncBytes, when the write buffer is full, and when a caller waits
+// for one.
+//
+// The pipeline reads from the local member. While that member is unreachable, it reads from another
+// member with the same epoch and history ID. An empty store reads only from the local member, because
+// it cannot recognize another cluster. A non-empty store beside a new log therefore proves that the
+// member has lost an earlier log.
 //
 // # Invariants
 //
-//  1. Entries are received once and in order: each stream starts after the last
-//     entry that was received.
-//  2. The write buffer is bounded: if it is full while a checkpoint runs, nothing is
-//     applied until that checkpoint ends, and then nothing is received.
-//  3. What is reported as synced survives a power cut.
-//  4. A failed checkpoint ends the store.
+//  1. Entries are received once and in order. Each stream starts after the last received entry.
+//  2. The write buffer is bounded. If it is full while a checkpoint runs, the apply loop pauses until
+//     that checkpoint ends, and the receiver then blocks too.
+//  3. A position that is reported as synced survives a power failure.
+//  4. A failed checkpoint stops the pipeline.
 //
 // # Goroutines
 //
-// Run owns three: receive (with a reporter per stream), apply, and the running
-// checkpoint. The apply loop owns the Machine and everything that it publishes.
+// Run owns the receiver, one progress reporter for each stream, the apply loop and the running
+// checkpoint. The apply loop owns the Machine, and is the only goroutine that publishes its effects.
 package pipeline

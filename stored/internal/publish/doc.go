@@ -1,22 +1,22 @@
-// Package publish spreads what was applied: to the bus while this store is the
-// named publisher, and to whoever follows it over gRPC at any time.
+// Package publish produces the change feed, from which gateways serve watches and update their caches.
+// It publishes on the bus while consensusd names this store as the publisher. Any store also serves
+// the feed over gRPC (Follow).
 //
-// Every batch of entries that the apply loop went through becomes one
-// buspb.Batch, empty ones too. Recent ones stand in a ring bounded in bytes; the
-// bus and each follower have a cursor in it. Events are encoded by the apply
-// loop, once; everything here passes pointers.
+// Each applied batch of entries becomes one buspb.Batch, even if it changed no key. A ring with a
+// memory limit holds the recent batches, and the bus and each follower have a position in it. The apply
+// loop encodes each event once, and this package only passes pointers.
 //
 // # Invariants
 //
-//  1. The ring is contiguous: each batch's previous position is the position of
-//     the one before it.
-//  2. A follower gets every batch after its position, or errs.ErrFollowBehind.
-//  3. Nobody who reads the ring can hold up the apply loop.
-//  4. While nothing is applied, the publisher says so every HeartbeatEvery, and
-//     so does each follower's stream.
+//  1. The ring is contiguous: each batch names the position of the preceding batch.
+//  2. A follower receives every batch after its position, or errs.ErrFollowBehind. The bus may lose
+//     batches, and its subscribers detect the gap from the positions.
+//  3. No reader of the ring can block the apply loop.
+//  4. While nothing is applied, the publisher and each follower's stream send a heartbeat every
+//     HeartbeatEvery.
 //
 // # Goroutines
 //
-// The apply loop adds. Run publishes to the bus. Each follower is served by its
-// gRPC handler.
+// The apply loop adds batches to the ring. Run publishes them on the bus. Each follower's stream runs
+// on its gRPC handler's goroutine.
 package publish

@@ -1,12 +1,18 @@
-// Package quota watches what a store takes and what its disk has left, and raises
-// and lowers the store's NOSPACE alarm.
+// Package quota monitors the size of a store and its free disk space, and raises and clears the
+// member's NOSPACE alarm.
 //
-// Shortly before the quota writers are slowed down, so that a compaction has time to come
-// first. The alarm is raised when keys and their kept history take more than the quota,
-// or when the disk has less left than the reserve: what comes next would break a
-// store, so it is refused while all is well. Deletes and compactions go on. An alarm
-// that this store raised is lowered when there is room again, with a margin, unless
-// that is left to people. It is lowered only after disarmGrace.
+// The monitor raises the alarm when the keys and their retained history exceed the quota, or when the
+// free disk space falls below the reserve. The alarm is replicated through the Raft log. While it is
+// raised, the cluster rejects requests that add data, but accepts deletes and compactions.
+//
+// In the last tenth of the quota, the monitor asks proposers to delay each write by up to delayMax.
+// This gives a compaction time to free space before the alarm is raised.
+//
+// Unless KeepAlarm is set, the monitor clears its alarm after there has been enough space for
+// disarmGrace. Enough space means that the data is below 90% of the quota and that 1.5 times the
+// reserve is free. The margin keeps the alarm from flapping.
+//
+// The package starts no goroutine.
 package quota
 
 import (

@@ -1,24 +1,24 @@
-// Package read answers questions about the state: many small ones per message,
-// large ranges in chunks, history, hashes.
+// Package read serves reads of the state: batches of small reads (Read), large ranges in chunks (Scan),
+// the event history (History) and hashes (Hash).
 //
 // # Path of a small read
 //
-//	ReadBatch ──▶ reached? ──yes──▶ evaluate each ──▶ ReadResults
+//	ReadBatch ──▶ position applied? ──yes──▶ evaluate each read ──▶ ReadResults
 //	                │ no
-//	                └─▶ a goroutine of its own waits, evaluates, answers
+//	                └─▶ a separate goroutine waits, evaluates and responds
 //
 // # Invariants
 //
-//  1. A batch is answered from a state at or beyond its position and revision.
-//  2. An answer is of one revision (see mvcc) and was not compacted when it was
-//     given.
-//  3. No answer exceeds SmallBytesMax; a larger one, or one that walks many keys, says so
-//     and is asked of Scan, which holds a chunk at a time of a range in key order.
-//  4. At most half of the cores scan at any time, chunk by chunk; beside them wholeMax
-//     large reads of other kinds are answered.
+//  1. A batch is served from a state at or after its requested log position and revision.
+//  2. A response belongs to one revision (see package mvcc), and no purge has removed any of its rows.
+//  3. The response to a small read does not exceed SmallBytesMax. If it would, or if the read visits
+//     too many keys, the result says so and the caller repeats the read with Scan. Scan holds one
+//     chunk at a time of a range in key order.
+//  4. At most half of the cores run scans, and a scan releases its slot while it sends a chunk. In
+//     addition, at most wholeMax large reads of other kinds run at a time.
 //
 // # Goroutines
 //
-// Each call is served by its gRPC handler; a Read stream has at most waitingMax
-// more for batches that wait.
+// Each call runs on its gRPC handler's goroutine. A Read stream starts at most waitingMax more
+// goroutines for batches that wait for their position.
 package read

@@ -1,31 +1,35 @@
-// Package transfer copies a store's whole state to another store: rows at stamps,
-// whatever engine either of them uses.
+// Package transfer copies the whole state of one store to another. A store needs a state transfer if it
+// cannot catch up from the Raft log, because the log was truncated or belongs to a later epoch.
 //
-// What is copied is a function of the position and the compact revision alone,
-// not of how far the store has purged: of keys every version that may still be
-// read, history from the compact revision on, and of everything else the newest
-// row. So copies made at one position by two stores are the same.
+// The stream consists of rows with their stamps, so the two stores may use different engines and data
+// formats. It holds every readable version of each key, the history from the compact revision on, and
+// the newest version of all other rows (rows.go). Its content depends on the position and the compact
+// revision, but not on how far the sender has purged.
 //
-// # Stages
+// # Receiving
 //
-//  1. Make a checkpoint, and pin its position (Pins).
-//  2. Walk the rows as of its stamp, in chunks of about ChunkBytes, no faster than
-//     the limit. Each chunk says the checksum of all rows so far.
-//  3. The last chunk gives the pin up.
+//  1. The Receiver gets the member list from the local consensusd, and each peer's status (source.go).
+//  2. A peer qualifies if it has the same cluster ID and history, is serving, and has applied all
+//     entries that the local log no longer holds. The most advanced follower is tried first. The leader
+//     is tried last, because it has the most work.
+//  3. Copy.Rows returns the chunks after it has verified their position and checksum (receive.go).
 //
-// An export that broke off is kept for Grace: whoever says what it had last gets
-// the rest of the same state. Purging for a later compaction waits meanwhile. A
-// reader that takes nothing for as long loses the export.
+// An interrupted stream resumes after the last received row. If the sender no longer has the position,
+// or resumesMax attempts fail, the caller starts a new transfer.
 //
-// A Filler finds a store that has everything and receives its state, for a
-// store whose own is of no use: it is empty, or behind what the log still has, or
-// of another epoch.
+// # Sending
 //
-// Any member's store may be the source that holds at least what the own member's
-// log no longer has, is of the same cluster and history, and is not being filled
-// itself. The leader's is asked last: it has enough to do. Of the others the
-// furthest is asked.
+//  1. The Sender makes a checkpoint and pins its position (send.go, pins.go). No purge starts while a
+//     position is pinned.
+//  2. It sends the rows at that stamp in chunks of about ChunkBytes, within the rate limit. Each chunk
+//     carries a checksum of all rows so far.
+//  3. It releases the pin after the last chunk.
 //
-// A stream that breaks is taken up where it ended, as long as the source keeps
-// the export; then another source is asked, from the beginning.
+// A pin expires when its transfer has made no progress for Grace, so a stalled receiver cannot block
+// compaction.
+//
+// # Goroutines
+//
+// The package starts no goroutine. Each outgoing transfer runs on its gRPC handler's goroutine. A Copy
+// is not safe for concurrent use.
 package transfer

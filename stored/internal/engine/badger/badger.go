@@ -1,41 +1,40 @@
-// Package badger is the engine on Badger in managed mode, where the stamp is
-// the timestamp: a row at a stamp is one of Badger's own versions.
+// Package badger implements engine.Engine on Badger in managed mode. A row's stamp is Badger's
+// timestamp, so each version of a row is a version in Badger.
 //
 // # Layout
 //
-// Every key of Badger's is one byte of ours and then the caller's key, at
-// version stamp+1 (Badger has no version 0):
+// A Badger key is a prefix byte followed by the caller's key. Its version is stamp+1, because Badger
+// has no version 0:
 //
 //	'r' key  version  kind=inline  crc32c  value
 //
-// The checksum is over stamp, key and value. Data format 1 has one more kind of row (format1.go).
+// The checksum covers the stamp, the key and the value. Data format 1 has one more kind of row
+// (format1.go).
 //
-// Beside Badger's files stands SYNCED: the position of the last Sync, the
-// purge floor, and up to which byte each write-ahead file was intact and
-// fsynced. It is replaced by rename. The empty file
-// CREATED proves that SYNCED must exist. It is renamed to CORRUPT when a merge has lost rows.
+// The file SYNCED, in Badger's directory, holds the position of the last Sync, the stamp of the last
+// purge, and the number of intact and synced bytes in each write-ahead file. It is replaced by a
+// rename. The empty file CREATED proves that SYNCED must exist. CREATED is renamed to CORRUPT when a
+// merge has lost rows.
 //
-// # What Badger does not promise, and what is done about it
+// # Limitations of Badger and their workarounds
 //
-//  1. Its Sync leaves out memtables queued for flush and holds the writer up.
-//     Ours fsyncs every write-ahead file of the directory through a file
-//     descriptor of its own, while commits go on.
-//  2. It cuts a write-ahead file at the first bad entry and says nothing. Open
-//     checks before Badger does that each is intact as far as SYNCED says, and
-//     cuts it itself, since some garbage keeps Badger from opening at all.
-//  3. A block that fails its checksum is a table that ends early, to reads and
-//     to compactions, and nobody is told. See corruption.go and tables.go.
-//  4. Batches of entries with their own versions are not atomic. Rows above
-//     Synced may be there with holes; engine.Engine promises no more.
-//  5. Superseded rows are dropped only when something makes it rewrite their
-//     table: Purge writes a delete marker over each version it is told, and
-//     the iterator skips the older versions behind a marker.
-//  6. The discard timestamp is forgotten at a restart. SYNCED keeps the floor.
+//  1. Badger's Sync omits memtables that are queued for a flush, and blocks the writer. This package
+//     syncs every write-ahead file through a separate file descriptor, while commits continue.
+//  2. Badger silently truncates a write-ahead file at the first invalid entry. Open first checks that
+//     each file is intact up to the length in SYNCED. Open also truncates the file itself, because
+//     some invalid bytes prevent Badger from opening.
+//  3. Reads and compactions silently treat a block with a wrong checksum as the end of its table. See
+//     corruption.go and tables.go.
+//  4. A batch of entries with explicit versions is not atomic. After a crash, any subset of the rows
+//     above Synced may exist, which engine.Engine allows.
+//  5. Badger drops superseded rows only when it rewrites their table. Purge writes a delete marker
+//     over each given version, and the iterator skips the older versions behind a marker.
+//  6. Badger forgets the discard timestamp at a restart, so SYNCED stores it.
 //  7. A merge that cannot write a table drops its rows and reports success. See merges.go.
-//  8. A full disk raises SIGBUS. See space.go.
-//  9. Badger opens without complaint when a write-ahead file or the end of its manifest is
-//     missing. SYNCED records the highest version in the tables and in each write-ahead file,
-//     and Open checks that these versions still exist. Purge keeps the highest version (anchorKey).
+//  8. Badger writes through memory mappings, so a full disk raises SIGBUS. See space.go.
+//  9. Badger opens without an error when a write-ahead file or the end of its manifest is missing.
+//     SYNCED records the highest version in the tables and in each write-ahead file, and Open checks
+//     that these versions still exist. Purge keeps the highest version (anchorKey).
 //  10. An open iterator keeps the write-ahead file of a flushed memtable, and Badger replays that
 //     file as the newest data after a crash. Open removes such files first. See wal.go.
 package badger

@@ -1,5 +1,5 @@
-// Package enginetest is the conformance suite of storage engines: what
-// engine.Engine promises, as tests that every engine passes.
+// Package enginetest is the conformance suite for storage engines. It tests the invariants that
+// package engine lists, and every engine must pass it.
 package enginetest
 
 import (

@@ -1,14 +1,13 @@
-// Package longkey lets an index hold keys of any length: engines take some up to
-// engine.KeyBytesMax, etcd whatever fits a request.
+// Package longkey lets an index hold keys of any length. Engines accept keys up to
+// engine.KeyBytesMax, whereas etcd accepts any key that fits in a request.
 //
-// A key of up to HeadBytes is indexed as it is. A longer one is indexed by its head and
-// the SHA-256 of the rest.
+// A key of up to HeadBytes is indexed unchanged. A longer key is indexed by its first HeadBytes (the
+// head) and the SHA-256 of the remainder.
 //
-// No other key begins with such a head and is longer, so what shares a head lies
-// together, in the place that order asks for, but among itself in the order of the
-// hashes. An iterator that comes to a head therefore sorts what shares it, groupBytes
-// at a time: keys that agree in their first 60 KiB cost a walk over them for each
-// groupBytes that they hold, and all others nothing.
+// Long keys with the same head are therefore adjacent in the index, and their group is at the correct
+// place in key order. Within the group they are in hash order. An iterator sorts each group that it
+// reaches, groupBytes at a time, and scans the group once for each such part. Short keys have no
+// extra cost.
 package longkey
 
 import (

@@ -1,6 +1,6 @@
-// Package memory is the engine that keeps everything in memory: the plainest
-// reading of engine.Engine's promises, for tests and for members that want no
-// disk. What outlives an Engine is its Disk, which a test can cut the power of.
+// Package memory implements engine.Engine in memory. It is the simplest implementation, and serves
+// tests and members that run without a disk. An Engine keeps its data in a Disk, which outlives the
+// Engine and can simulate a power failure.
 package memory
 
 import (

@@ -1,25 +1,25 @@
-// Package pebble is the engine on Pebble.
+// Package pebble implements engine.Engine on Pebble.
 //
 // # Layout
 //
-// A row at a stamp is a key of its own, so that versions of a row stand together and
-// the newest comes first:
+// Each version of a row is a separate Pebble key. The versions of a row are adjacent, newest first:
 //
 //	'r' key 00 01 ^stamp   the value
-//	"synced"               the mark of the last Sync
+//	"synced"               the position of the last Sync
 //
-// A zero byte in a key is 00 ff, which keeps any two keys in their order.
+// A zero byte in a key is escaped as 00 ff, which preserves the order of keys. Pebble does not know
+// that these keys are versions, so a version remains until Purge deletes it.
 //
-// # What Pebble promises
+// # Durability
 //
-// A commit that is synced makes every earlier one durable with it, so Sync is one
-// commit of the position, and what survives a power cut is a prefix of what was
-// committed. Blocks and log records carry checksums that every read verifies. A log that is
-// damaged is made to end there (wal.go): the engine then opens at an earlier Sync.
-// Pebble's list of tables is checked by ours (manifest.go).
+// A synced commit in Pebble also makes all earlier commits durable. Sync is therefore one synced commit
+// of the position, and a prefix of the commits survives a power failure.
 //
-// Pebble knows nothing of versions: they go when Purge names them.
-// It ends the process when it cannot write.
+// Pebble verifies the checksums of blocks and write-ahead log records on every read. Open truncates a
+// corrupt write-ahead log (wal.go), and the engine then opens at an earlier Sync. This package also
+// records a checksum of Pebble's manifest and verifies it in Open (manifest.go).
+//
+// The process exits when Pebble cannot write.
 package pebble
 
 import (

@@ -1,11 +1,14 @@
-// Package safeclose lets an engine be closed under its readers. A store stops while
-// calls are being served: a scan may stand in the middle of its range, waiting
-// for a slow client. An engine wants its iterators closed before it is; here they
-// are, and whoever uses one afterwards is told engine.ErrClosed.
+// Package safeclose wraps an engine so that it can be closed while it has readers.
 //
-// Locks: an iterator's own mutex is taken for each step, and by Close; the
-// engine's is held for reading by each Get, and for writing by Close. An
-// iterator's is never held while the engine's is taken.
+// A store can stop while it serves calls, but Pebble requires that all iterators are closed before
+// the database. The wrapper's Close closes the open iterators first. Any later use of them returns
+// engine.ErrClosed.
+//
+// # Locks
+//
+// Each iterator has a mutex, which each step and Close hold. Each Get holds the engine's lock for
+// reading, and Close holds it for writing. The engine's lock is never acquired while an iterator's
+// mutex is held.
 package safeclose
 
 import (
