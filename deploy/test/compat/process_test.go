@@ -28,7 +28,7 @@ func (p *process) start(t *testing.T, program string) {
 	defer log.Close()
 	cmd := command(t.Context(), p.dir, nil, append([]string{program}, p.args...)...)
 	cmd.Stdout, cmd.Stderr = log, log
-	cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
+	cmd.SysProcAttr = diesWithParent()
 	started, exited := make(chan error), make(chan struct{})
 	go func() {
 		defer close(exited)
