@@ -1,26 +1,30 @@
-// Package release tests `make release`. That compiles everything for another architecture, so:
+// Package release tests the scripts that make a release. The tests release the last commit in temporary clones.
+// That takes minutes, so they need a flag:
 //
-//	go test ./deploy/release -release -timeout 30m
+//	go test ./deploy/release -release -timeout 60m
 package release
 
 import (
-	"crypto/sha256"
-	"debug/buildinfo"
-	"debug/elf"
-	"encoding/json"
+	"context"
 	"flag"
-	"fmt"
 	"os"
 	"os/exec"
-	"runtime"
-	"slices"
 	"strings"
+	"sync"
+	"syscall"
 	"testing"
+	"time"
 
 	"github.com/quartet-kv/quartet/services/version"
 )
 
-var release = flag.Bool("release", false, "make a release of the last commit twice, which takes minutes")
+var (
+	release   = flag.Bool("release", false, "run the tests that make a release of the last commit, which takes minutes")
+	platforms = flag.String("platforms", "linux/amd64 linux/arm64 darwin/arm64", "platforms of the release, separated by spaces")
+)
+
+// waitTimeout limits the start and the stop of a server, and each request.
+const waitTimeout = 2 * time.Minute
 
 func TestChangelogBeginsWithThisRelease(t *testing.T) {
 	_, newest, _ := strings.Cut(strings.Replace(string(read(t, "../../CHANGELOG.md")), "\n## Unreleased", "", 1), "\n## ")
@@ -29,86 +33,70 @@ func TestChangelogBeginsWithThisRelease(t *testing.T) {
 	}
 }
 
-// TestRelease makes it in two clones. They share Go's build cache.
-func TestRelease(t *testing.T) {
+// clone returns a new clone of the last commit. It skips the test without -release.
+func clone(t *testing.T) string {
+	t.Helper()
 	if !*release {
 		t.Skip("only with -release")
 	}
-	dir := makeRelease(t)
-	for arch, machine := range map[string]elf.Machine{"amd64": elf.EM_X86_64, "arm64": elf.EM_AARCH64} {
-		program := dir + "/quartet-linux-" + arch
-		isStatic(t, program, machine)
-		hasSBOM(t, program)
-		for _, name := range []string{"quartet-linux-" + arch, "quartet-linux-" + arch + ".cdx.json"} {
-			if line := fmt.Sprintf("%x  %s\n", sha256.Sum256(read(t, dir+"/"+name)), name); !strings.Contains(string(read(t, dir+"/SHA256SUMS")), line) {
-				t.Errorf("SHA256SUMS lacks %s", line)
-			}
+	dir := t.TempDir()
+	run(t, "git", "clone", "--quiet", "--no-tags", "../..", dir)
+	return dir
+}
+
+// start starts a server. The returned function stops it with SIGTERM and returns the result of cmd.Wait.
+// The server's output is logged if the test fails.
+func start(t *testing.T, env []string, argv ...string) (stop func() error) {
+	t.Helper()
+	ctx, cancel := context.WithCancel(context.Background())
+	cmd := exec.CommandContext(ctx, argv[0], argv[1:]...)
+	var output strings.Builder
+	cmd.Env, cmd.Dir, cmd.Stdout, cmd.Stderr = env, t.TempDir(), &output, &output
+	cmd.Cancel = func() error { return cmd.Process.Signal(syscall.SIGTERM) }
+	cmd.WaitDelay = waitTimeout
+	t.Cleanup(cancel)
+	must(t, cmd.Start())
+	stop = sync.OnceValue(func() error {
+		cancel()
+		if err := cmd.Wait(); !cmd.ProcessState.Success() {
+			return err
 		}
-	}
-	if said := run(t, dir+"/quartet-linux-"+runtime.GOARCH, "--version"); !strings.Contains(said, version.Release) {
-		t.Errorf("the program says %q, want %s", said, version.Release)
-	}
-	run(t, "diff", "--recursive", dir, makeRelease(t))
+		return nil
+	})
+	t.Cleanup(func() {
+		if err := stop(); t.Failed() {
+			t.Logf("%v: %v\n%s", argv, err, &output)
+		}
+	})
+	return stop
 }
 
-func makeRelease(t *testing.T) (dir string) {
-	clone := t.TempDir()
-	run(t, "git", "clone", "--quiet", "../..", clone)
-	run(t, "make", "-C", clone, "release")
-	return clone + "/release"
-}
-
-func isStatic(t *testing.T, program string, machine elf.Machine) {
-	f, err := elf.Open(program)
+func run(t *testing.T, argv ...string) string {
+	t.Helper()
+	out, err := exec.CommandContext(t.Context(), argv[0], argv[1:]...).CombinedOutput()
 	if err != nil {
-		t.Fatal(err)
+		t.Fatalf("%v: %v\n%s", argv, err, out)
 	}
-	defer f.Close()
-	dynamic := slices.ContainsFunc(f.Progs, func(p *elf.Prog) bool { return p.Type == elf.PT_INTERP || p.Type == elf.PT_DYNAMIC })
-	if dynamic || f.Machine != machine {
-		t.Errorf("%s is for %v, dynamic: %t", program, f.Machine, dynamic)
-	}
-}
-
-// hasSBOM finds there every module of others that is linked into the program.
-func hasSBOM(t *testing.T, program string) {
-	type component struct{ Name, Version string }
-	var sbom struct {
-		BOMFormat  string
-		Metadata   struct{ Component component }
-		Components []component
-	}
-	if err := json.Unmarshal(read(t, program+".cdx.json"), &sbom); err != nil {
-		t.Fatal(err)
-	}
-	if sbom.BOMFormat != "CycloneDX" || sbom.Metadata.Component.Version != "v"+version.Release {
-		t.Errorf("the SBOM of %s is %q, of %v", program, sbom.BOMFormat, sbom.Metadata.Component)
-	}
-	info, err := buildinfo.ReadFile(program)
-	if err != nil || len(info.Deps) == 0 {
-		t.Fatalf("%s names no modules: %v", program, err)
-	}
-	for _, m := range info.Deps {
-		if m.Sum != "" && !slices.Contains(sbom.Components, component{m.Path, m.Version}) {
-			t.Errorf("the SBOM of %s lacks %s %s", program, m.Path, m.Version)
-		}
-	}
+	return string(out)
 }
 
 func read(t *testing.T, path string) []byte {
 	t.Helper()
 	content, err := os.ReadFile(path)
-	if err != nil {
-		t.Fatal(err)
-	}
+	must(t, err)
 	return content
 }
 
-func run(t *testing.T, name string, args ...string) string {
+func contains(t *testing.T, text, want string) {
 	t.Helper()
-	out, err := exec.CommandContext(t.Context(), name, args...).CombinedOutput()
-	if err != nil {
-		t.Fatalf("%s %v: %v\n%s", name, args, err, out)
+	if !strings.Contains(text, want) {
+		t.Errorf("want %q in:\n%s", want, text)
 	}
-	return string(out)
+}
+
+func must(t *testing.T, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
 }
