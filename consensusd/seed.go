@@ -59,11 +59,7 @@ func CreateLog(dataDir string, seed Seed, log *slog.Logger) (err error) {
 	if err := l.SetMeta(node.EncodeMeta(id, meta)); err != nil {
 		return err
 	}
-	marker, err := bootstrap.ReadMarker(dataDir)
-	if err != nil {
-		return err
-	}
-	return marker.Create(true)
+	return bootstrap.MarkNew(dataDir)
 }
 
 // entries returns one entry for each member, and the metadata after them.

@@ -45,6 +45,9 @@ func ReadMarker(dir string) (*Marker, error) {
 	return &Marker{dir: dir, state: strings.TrimSpace(string(raw))}, nil
 }
 
+// MarkNew records that the log in dir is the first log of a new cluster. It replaces the marker of an earlier log.
+func MarkNew(dir string) error { return (&Marker{dir: dir}).Create(true) }
+
 // CheckLog returns an error that wraps errs.ErrLogLost if the member must not start.
 func (b *Marker) CheckLog(logExists bool) error {
 	switch {
