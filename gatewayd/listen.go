@@ -233,7 +233,7 @@ func (g *Gatewayd) listen() error {
 			case g.config.TLS.ClientCertAuth || g.config.TLS.TrustedCAFile != "":
 				g.log.Warn("client certificates are not checked on this address because it does not use TLS; use an https URL", "addr", s)
 			case !daemon.OnlyHere(one.Addr()):
-				g.log.Warn("other machines reach this gateway without TLS; set --cert-file and --key-file", "addr", one.Addr().String())
+				g.log.Warn("listening on a non-loopback address without TLS; set --cert-file and --key-file", "addr", one.Addr().String())
 			}
 		}
 		return nil

@@ -100,7 +100,7 @@ var memberFamilies = func() map[string]memberFamily {
 	counter("server_leader_changes_seen_total", "Leader changes that the gateway has observed.")
 	gauge("server_proposals_pending", "Client writes that are waiting for their result.")
 	counter("server_proposals_failed_total", "Client writes that could not be proposed or got no result.")
-	counter("server_slow_read_indexes_total", "Read index requests that the leader did not answer in time.")
+	counter("server_slow_read_indexes_total", "Read index requests that got no response from the leader in time.")
 	counter("server_read_indexes_failed_total", "Read index requests that failed.")
 	counter("network_client_grpc_received_bytes_total", "Bytes of gRPC messages received from clients.")
 	counter("network_client_grpc_sent_bytes_total", "Bytes of gRPC messages sent to clients.")

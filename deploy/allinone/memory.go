@@ -47,7 +47,7 @@ func (m *Memory) sizeFlags() []sizeFlag {
 	return []sizeFlag{
 		{daemon.RoleStored, "keyspace-bytes", &m.KeyspaceBytes, "memory for the keys and values of the current revision" + share},
 		{daemon.RoleStored, "batch-bytes-max", &m.BatchBytesMax, "memory for the store's write buffer" + share},
-		{daemon.RoleStored, "outcome-bytes-max", &m.OutcomeBytesMax, "memory for outcomes that wait for their gateways" + share},
+		{daemon.RoleStored, "outcome-bytes-max", &m.OutcomeBytesMax, "memory for command results (outcomes) that gateways have not acknowledged" + share},
 		{daemon.RoleStored, "ring-bytes-max", &m.RingBytesMax, "memory for the store's recent batches of events" + share},
 		{daemon.RoleGatewayd, "cache-bytes", &m.CacheBytes, "memory for the gateway's cache of keys; 0 selects no cache in a process with a store, and otherwise a share of --memory-budget"},
 		{daemon.RoleGatewayd, "watch-ring-bytes", &m.WatchRingBytesMax, "memory for the gateway's recent events" + share},
@@ -61,7 +61,7 @@ func (m *Memory) sizeFlags() []sizeFlag {
 // AddFlags adds --memory-budget and the flags that override its shares.
 func (m *Memory) AddFlags(fs *pflag.FlagSet) {
 	MemoryPolicy(1, 1).AddFlag(fs, &m.Budget)
-	fs.StringVar(&m.EngineProfile, "engine-profile", cmp.Or(m.EngineProfile, stored.ProfileDefault), "size of the engine's buffers: default or small")
+	fs.StringVar(&m.EngineProfile, "engine-profile", cmp.Or(m.EngineProfile, stored.ProfileDefault), "size of the storage engine's buffers: default or small")
 	for _, f := range m.sizeFlags() {
 		budget.SizeVar(fs, f.bytes, f.name, f.usage)
 	}

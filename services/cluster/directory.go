@@ -330,7 +330,7 @@ var (
 
 // ErrReplaced says that the members have another history than was known, and not a later
 // epoch of it. What was kept of the old one cannot be told from the new.
-var ErrReplaced = errors.New("the cluster was restored or recreated while this daemon was running; start it again")
+var ErrReplaced = errors.New("the cluster was restored or recreated while this daemon was running; restart the daemon")
 
 // equal tells whether nothing differs that a reader of the View could see.
 func (v View) equal(o View) bool {

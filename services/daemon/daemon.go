@@ -262,7 +262,7 @@ func serve(ctx context.Context, lis net.Listener, front Front, log *slog.Logger,
 	})
 	log.Info("serving", "addr", lis.Addr().String(), "tls", front.TLS != nil)
 	if front.TLS == nil && !front.PlaintextExpected && !OnlyHere(lis.Addr()) {
-		log.Warn("other machines reach this daemon without TLS or authentication; set --tls-cert, --tls-key and --tls-ca", "addr", lis.Addr().String())
+		log.Warn("listening on a non-loopback address without TLS or authentication; set --tls-cert, --tls-key and --tls-ca", "addr", lis.Addr().String())
 	}
 	err := g.Wait()
 	state.Shutdown()

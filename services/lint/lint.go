@@ -70,7 +70,7 @@ func Check(root string) ([]string, error) {
 				return filepath.SkipDir
 			}
 			if bannedNames.MatchString(d.Name()) {
-				t.report(path, "folder name says nothing; name it after what it holds")
+				t.report(path, "folder name is too generic; name it after its contents")
 			}
 			return nil
 		}
@@ -137,10 +137,10 @@ func (t *tree) file(path string) error {
 		return nil
 	}
 	if bannedNames.MatchString(filepath.Base(path)) {
-		t.report(path, "file name says nothing; name it after what it holds")
+		t.report(path, "file name is too generic; name it after its contents")
 	}
 	if n := bytes.Count(src, []byte("\n")); n > fileLinesMax {
-		t.report(path, "%d lines, more than %d: find the seam", n, fileLinesMax)
+		t.report(path, "%d lines, more than %d: split the file", n, fileLinesMax)
 	}
 	t.functions(path, f)
 	t.lines(path, src)
@@ -204,9 +204,9 @@ func (t *tree) packageRules() {
 	}
 	for _, dir := range core {
 		if p := t.packages[dir]; p != nil && p.docLines < docLinesMin {
-			t.report(filepath.Join(t.root, dir), "package comment has %d lines; a core package explains promise, stages, invariants and ownership in at least %d", p.docLines, docLinesMin)
+			t.report(filepath.Join(t.root, dir), "package comment has %d lines; a core package explains guarantees, stages, invariants and ownership in at least %d", p.docLines, docLinesMin)
 		} else if p == nil {
-			t.report(filepath.Join(t.root, dir), "core package is missing; keep the list in services/lint true")
+			t.report(filepath.Join(t.root, dir), "core package is missing; update the list in services/lint")
 		}
 	}
 }

@@ -28,9 +28,9 @@ func TestEachRuleCatchesItsViolation(t *testing.T) {
 	for name, c := range map[string]struct{ path, source, want string }{
 		"edge":    {"leased/a.go", "// Package a is one.\npackage a\nimport _ \"github.com/quartet-kv/quartet/stored\"\n", "may not import stored"},
 		"comment": {"stored/a.go", "package a\n", "no package comment"},
-		"length":  {"stored/a.go", "// Package a is one.\npackage a\n" + strings.Repeat("\n", 801), "find the seam"},
-		"file":    {"stored/util.go", "// Package a is one.\npackage a\n", "file name says nothing"},
-		"folder":  {"stored/helpers/a.go", "// Package a is one.\npackage a\n", "folder name says nothing"},
+		"length":  {"stored/a.go", "// Package a is one.\npackage a\n" + strings.Repeat("\n", 801), "split the file"},
+		"file":    {"stored/util.go", "// Package a is one.\npackage a\n", "file name is too generic"},
+		"folder":  {"stored/helpers/a.go", "// Package a is one.\npackage a\n", "folder name is too generic"},
 		"init":    {"stored/a.go", "// Package a is one.\npackage a\nfunc init() {}\n", "init function"},
 		"todo":    {"stored/a.go", "// Package a is one.\npackage a\n// TO" + "DO later\n", "needs an owner"},
 		"core":    {"services/session/a.go", "// Package session is one.\npackage session\n", "package comment has 1 lines"},

@@ -1,11 +1,11 @@
-// Package version says which build this is, and which others it works with.
+// Package version identifies this build and decides which other builds it is compatible with.
 //
-// Builds are compared by protocol: a number that grows when daemons say something new to
-// each other, or write something new into the log. Members of two protocols serve together
-// while each is at least as new as the other's Oldest, so that a cluster is upgraded one
-// member after another. What only the new ones understand is not used before every member
-// is new, and says in the log which protocol it Needs: an older store stops there rather
-// than apply it otherwise.
+// Builds are compared by their protocol version. The protocol version increases when daemons send a new
+// kind of message to each other or write a new kind of entry to the log. Two members are compatible if the
+// protocol version of each is at least the other's Oldest, which allows a rolling upgrade.
+//
+// A feature of a new protocol version is not used until every member supports it. Its log entries record
+// the version that they need, so an older store stops at such an entry instead of applying it incorrectly.
 package version
 
 import (

@@ -12,8 +12,8 @@ import (
 
 func main() { fmt.Print(table()) }
 
-// usual is what every row begins with. Only the CPU of a put is measured (see
-// scale.md); the rest is assumed.
+// usual is the baseline that each row modifies. Only the CPU time of a put is measured; the other values are
+// assumptions (see deploy/docs/scaling.md).
 var usual = group{
 	members: 3, clients: 4000, valueBytes: 256,
 	cpuSeconds: 37e-6, cores: 2,
@@ -25,11 +25,11 @@ var rows = []struct {
 	name   string
 	change func(*group)
 }{
-	{"as above", func(*group) {}},
+	{"baseline", func(*group) {}},
 	{"one client", func(g *group) { g.clients = 1 }},
-	{"10 ms a sync", func(g *group) { g.syncSeconds = 10e-3 }},
-	{"10 ms a sync, 100 clients", func(g *group) { g.syncSeconds, g.clients = 10e-3, 100 }},
-	{"members 30 ms apart, 100 clients", func(g *group) { g.roundTripSeconds, g.clients = 30e-3, 100 }},
+	{"10 ms per fsync", func(g *group) { g.syncSeconds = 10e-3 }},
+	{"10 ms per fsync, 100 clients", func(g *group) { g.syncSeconds, g.clients = 10e-3, 100 }},
+	{"30 ms round trip, 100 clients", func(g *group) { g.roundTripSeconds, g.clients = 30e-3, 100 }},
 	{"16 KiB values", func(g *group) { g.valueBytes = 16 << 10 }},
 	{"16 KiB values, 1 Gbit/s", func(g *group) { g.valueBytes, g.networkBytesPerSecond = 16<<10, 1e9/8 }},
 	{"16 KiB values, 1 Gbit/s, five members", func(g *group) { g.valueBytes, g.networkBytesPerSecond, g.members = 16<<10, 1e9/8, 5 }},
@@ -37,7 +37,7 @@ var rows = []struct {
 
 func table() string {
 	var b strings.Builder
-	b.WriteString("| simulated | puts a second | mean latency, ms | CPU busy | disk's bandwidth used | leader's network used |\n|---|---|---|---|---|---|\n")
+	b.WriteString("| scenario | puts per second | mean latency, ms | CPU used | disk bandwidth used | leader's network used |\n|---|---|---|---|---|---|\n")
 	for _, row := range rows {
 		g := usual
 		row.change(&g)

@@ -1,7 +1,7 @@
 // Package etcdimport starts a member on the data directory of an etcd member.
 //
-// The members of a stopped etcd cluster are not equally far, and a member cannot tell which of its
-// last entries are committed. They therefore hold one Raft election over their etcd logs:
+// The members of a stopped etcd cluster may have logs of different lengths, and a member cannot tell which
+// of its last entries are committed. The members therefore hold one Raft election over their etcd logs:
 //
 //  1. Each voter converts its database and its whole log into a store. It then serves a ballot with the
 //     last entry of its log, and polls the ballots of its peers.

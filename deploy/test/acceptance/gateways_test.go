@@ -152,7 +152,7 @@ func testGatewayEnds(t *testing.T, restores ...string) {
 			must(tg.Quartet(ctx, "snapshot", "restore", file, "--data-dir", tg.DataDir("m1"), flag))
 			must(nil, errors.Join(tg.Restart("m1"), tg.WaitReady(ctx)))
 		}
-		if waitEnded(t, tg, "apart"); !strings.Contains(tg.Log("apart"), "start it again") {
+		if waitEnded(t, tg, "apart"); !strings.Contains(tg.Log("apart"), "; restart the ") {
 			t.Error(tg.Log("apart"))
 		}
 	}, harness.Compact)

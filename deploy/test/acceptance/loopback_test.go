@@ -47,7 +47,7 @@ func TestWithoutTLSOnlyThisMachine(t *testing.T) {
 			"nats --listen=0.0.0.0:0":                                   {false, true},
 		} {
 			addr, log := serveBriefly(t, program, strings.Fields(line))
-			if addr.IsLoopback() != want.loopback || strings.Contains(log, `WARN msg="other machines reach`) != want.warning {
+			if addr.IsLoopback() != want.loopback || strings.Contains(log, `WARN msg="listening on a non-loopback address`) != want.warning {
 				t.Errorf("%s: want %+v:\n%s", line, want, log)
 			}
 		}

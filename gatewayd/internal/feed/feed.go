@@ -77,7 +77,7 @@ func (s *sink) Accept(ctx context.Context, b *buspb.Batch) error {
 func (s *sink) Reset(ctx context.Context, p bus.Position) error {
 	// If the gateway continued, reads would wait for revisions that no longer exist while it looks healthy.
 	if floor := s.floor.Revision(); p.At.Epoch > s.epoch && p.Revision < min(floor, s.revision) {
-		return fmt.Errorf("the cluster was restored or recovered at revision %d, but this gateway has already served revision %d and must stop; start it again", p.Revision, floor)
+		return fmt.Errorf("the cluster was restored or recovered at revision %d, but this gateway has already served revision %d and must stop; restart the gateway", p.Revision, floor)
 	}
 	s.epoch, s.revision = p.At.Epoch, p.Revision
 	s.AuthVersion(p.AuthRevision)

@@ -1,4 +1,4 @@
-// Command stored is the daemon of the state, in a process of its own.
+// Command stored runs the storage daemon as a separate process.
 package main
 
 import (
