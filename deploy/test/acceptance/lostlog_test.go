@@ -31,7 +31,7 @@ func TestLostLog(t *testing.T) {
 		replace := func(ctx context.Context, old, name string, url string) (string, error) {
 			return tg.Quartet(ctx, "member", "replace", old, "--with", name, "--peer-urls", url, "--endpoints", strings.Join(tg.Endpoints()[:2], ","))
 		}
-		if out, err := replace(testContext(t), "m3", "m4", first.PeerURLs[0]); err == nil || !strings.Contains(err.Error(), "member m1 is there") {
+		if out, err := replace(testContext(t), "m3", "m4", first.PeerURLs[0]); err == nil || !strings.Contains(err.Error(), "member m1 already uses this address") {
 			t.Errorf("replaced by one at another's address: %v\n%s", err, out)
 		}
 

@@ -320,7 +320,7 @@ func TestLostMembers(t *testing.T) {
 				t.Fatal(err)
 			}
 			var first, end, term uint64
-			if _, err := fmt.Sscanf(out[strings.Index(out, "entries"):], "entries %d to %d, of term %d", &first, &end, &term); err != nil {
+			if _, err := fmt.Sscanf(out[strings.Index(out, "entries"):], "entries %d to %d, last term %d", &first, &end, &term); err != nil {
 				t.Fatalf("%v in %s", err, out)
 			}
 			if term > lastTerm || term == lastTerm && end > last {
