@@ -75,25 +75,32 @@ func (s *sender) verify(ctx context.Context, claim error) error {
 func (t *Transport) sharesHistory(peer *consensuspb.Status) bool {
 	r := t.roster.Load()
 	local, remote := t.history(r), logid.HistoryOf(peer)
-	if peer.ClusterId != t.id.Cluster || local.Epoch != remote.Epoch {
+	if peer.ClusterId != t.id.Cluster {
+		return false
+	}
+	if t.logIsNew() {
+		return true
+	}
+	if local.Epoch != remote.Epoch {
 		return false
 	}
 	if local.ID != 0 {
 		return local.ID == remote.ID
 	}
 	// Without a history ID, the log numbers in the membership identify the history.
-	recorded := false
 	for _, m := range r.members.Members {
 		if m.Id == peer.MemberId && m.Log != 0 {
 			return m.Log == peer.Log
 		}
-		recorded = recorded || m.Log != 0
 	}
-	if recorded {
-		return slices.ContainsFunc(peer.Members, func(m *consensuspb.Member) bool {
-			return m.Log != 0 && m.Log == r.members.Members.Find(m.Id).GetLog()
-		})
-	}
-	// The log is new. A restore starts a history of its own. Any other new log has no history.
-	return t.id.Origin <= 1
+	return slices.ContainsFunc(peer.Members, func(m *consensuspb.Member) bool {
+		return m.Log != 0 && m.Log == r.members.Members.Find(m.Id).GetLog()
+	})
+}
+
+// logIsNew reports whether the log has no history of its own: no leader has written to it, and it does
+// not continue from a restore. The membership of any epoch of the cluster then applies to this member.
+func (t *Transport) logIsNew() bool {
+	members := t.roster.Load().members
+	return t.id.Epoch <= 1 && members.History == 0 && !slices.ContainsFunc(members.Members, func(m *consensuspb.Member) bool { return m.Log != 0 })
 }

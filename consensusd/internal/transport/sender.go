@@ -47,6 +47,13 @@ func (s *sender) run(ctx context.Context) {
 		if ctx.Err() != nil {
 			return
 		}
+		// A peer of a restored cluster sees only that a new log has another epoch.
+		if errors.Is(err, errs.ErrOtherHistory) && s.transport.logIsNew() {
+			if lost := s.verify(ctx, errs.ErrLogLost); errors.Is(lost, errs.ErrLogLost) {
+				s.transport.receiver.Expelled(lost)
+				return
+			}
+		}
 		if errors.Is(err, errs.ErrMemberRemoved) || errors.Is(err, errs.ErrLogLost) {
 			claim := err
 			if err = s.verify(ctx, claim); errors.Is(err, claim) {

@@ -7,6 +7,7 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+	"time"
 
 	"go.uber.org/zap"
 
@@ -97,4 +98,23 @@ func TestRestoredMemberStartsWithForceNewCluster(t *testing.T) {
 		s := &swap{t: t, target: startFresh(t, harness.Options{Kind: harness.Compact, Members: 1, Dir: dir, Args: []string{"--force-new-cluster"}})}
 		s.wantValue("k", "saved")
 	}
+}
+
+// The emptied member bootstraps epoch 1 with the IDs of the restored cluster, which has a later epoch.
+func TestEmptiedMemberOfARestoredClusterExits(t *testing.T) {
+	t.Parallel()
+	dir := t.TempDir()
+	file := writeEtcdDB(t, filepath.Join(t.TempDir(), "db"), etcdPut(2, "k", "saved"))
+	run(t, quartetProgram(t), "snapshot", "restore", file, "--skip-hash-check", "--data-dir", filepath.Join(dir, "data"), "--members=3",
+		"--engine", cmp.Or(*engineFlag, "badger"))
+	s := &swap{t: t, target: startFresh(t, harness.Options{Kind: harness.Compact, Dir: dir})}
+	s.waitAllStarted()
+	s.kill("m1")
+	s.must(os.RemoveAll(s.DataDir("m1")))
+	s.must(s.Restart("m1"))
+	for ctx := testContext(t); !strings.Contains(s.Log("m1"), "quartet member replace"); time.Sleep(10 * time.Millisecond) {
+		s.must(ctx.Err())
+	}
+	s.client.SetEndpoints(s.Endpoints()[1:]...)
+	s.wantValue("k", "saved")
 }
