@@ -12,6 +12,11 @@ linters:
     - staticcheck
     - unconvert
     - unused
+  exclusions:
+    rules:
+      # The file's directive for staticcheck gives the reason.
+      - path: gatewayd/internal/listener/relay\.go
+        text: SA1019
 formatters:
   enable:
     - gofmt

@@ -44,3 +44,15 @@ func checkDataDir(c etcdflags.Config, o Options) error {
 	}
 	return nil
 }
+
+// DescribeImport returns one line about etcd's data in the data directory, or "" if a start would import nothing.
+func DescribeImport(c etcdflags.Config, o Options) string {
+	plan, err := planStart(c, o)
+	switch {
+	case errors.Is(err, etcddir.ErrInUse):
+		return "etcd is running on the data directory; its files can be checked once it has stopped"
+	case err == nil && plan.Imports():
+		return "the data directory holds etcd's data, which the first start imports"
+	}
+	return ""
+}

@@ -51,7 +51,7 @@ func makeRelease(t *testing.T, umask, platforms string) (dir string) {
 }
 
 func debianPackage(dir, goarch string) string {
-	return dir + "/quartet_" + version.Release + "_" + goarch + ".deb"
+	return dir + "/quartet_" + strings.Replace(version.Release, "-", "~", 1) + "_" + goarch + ".deb"
 }
 
 func isStatic(t *testing.T, program string, machine elf.Machine) {

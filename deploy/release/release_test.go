@@ -27,9 +27,13 @@ var (
 const waitTimeout = 2 * time.Minute
 
 func TestChangelogBeginsWithThisRelease(t *testing.T) {
-	_, newest, _ := strings.Cut(strings.Replace(string(read(t, "../../CHANGELOG.md")), "\n## Unreleased", "", 1), "\n## ")
-	if got := strings.TrimSuffix(strings.Fields(newest)[0], ","); got != version.Release {
-		t.Errorf("the newest release there is %s, want %s", got, version.Release)
+	_, sections, _ := strings.Cut(string(read(t, "../../CHANGELOG.md")), "\n## ")
+	want := version.Release
+	if strings.HasSuffix(want, "-dev") {
+		want = "Unreleased"
+	}
+	if got := strings.TrimSuffix(strings.Fields(sections)[0], ","); got != want {
+		t.Errorf("the changelog begins with %s, want %s", got, want)
 	}
 }
 

@@ -185,7 +185,11 @@ func (d *Directory) publish(v View) {
 	}
 	for _, m := range v.Members {
 		if m.StoreEjected != before.view.StoreEjected(m.Id) {
-			d.log.Info("the health of a store changed", "member", fmt.Sprintf("%x", m.Id), "ejected", m.StoreEjected)
+			text := "a store has caught up and is used again"
+			if m.StoreEjected {
+				text = "a store is unreachable or behind; other stores are used until it catches up"
+			}
+			d.log.Info(text, "member", fmt.Sprintf("%x", m.Id), "ejected", m.StoreEjected)
 		}
 	}
 	d.now.Store(&moment{view: v, changed: make(chan struct{})})

@@ -31,9 +31,9 @@ const (
 var waitWords = map[string]string{
 	waitNotStarted:   "the member has not started",
 	waitUnreachable:  "the member is unreachable",
-	waitLogBehind:    "the member's log is far behind",
+	waitLogBehind:    "the member's log is catching up",
 	waitStoreMissing: "the member's store is not connected",
-	waitStoreBehind:  "the member's store is far behind",
+	waitStoreBehind:  "the member's store is catching up",
 	waitQuorum:       "too many voters are down",
 	waitCooldown:     "", // nothing is missing
 	waitReady:        "",

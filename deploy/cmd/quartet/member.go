@@ -46,7 +46,7 @@ The exit status is 0 after SIGTERM or after the member was removed from the clus
 				err = allinone.CheckMember(c, own)
 			}
 			if printConfig {
-				return errors.Join(err, printMemberConfig(cmd, flags, c))
+				return errors.Join(err, printMemberConfig(cmd, flags, c, own))
 			}
 			if err != nil {
 				return err
@@ -101,7 +101,7 @@ func rejectMemberArguments(cmd *cobra.Command, args []string) error {
 
 // printMemberConfig prints the configuration as a file, with the flags without effect as comments.
 // Warnings go to standard error.
-func printMemberConfig(cmd *cobra.Command, flags *etcdflags.Flags, c etcdflags.Config) error {
+func printMemberConfig(cmd *cobra.Command, flags *etcdflags.Flags, c etcdflags.Config, own allinone.Options) error {
 	for _, warning := range c.Warnings {
 		fmt.Fprintln(cmd.ErrOrStderr(), "warning:", warning)
 	}
@@ -110,6 +110,9 @@ func printMemberConfig(cmd *cobra.Command, flags *etcdflags.Flags, c etcdflags.C
 	}
 	for _, flag := range c.WithoutEffect {
 		fmt.Fprintln(cmd.OutOrStdout(), "# has no effect:", strings.Join(strings.Fields(flag), " "))
+	}
+	if line := allinone.DescribeImport(c, own); line != "" {
+		fmt.Fprintln(cmd.OutOrStdout(), "#", line)
 	}
 	return nil
 }

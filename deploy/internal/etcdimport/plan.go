@@ -71,6 +71,9 @@ func NewPlan(c Config) (*Plan, error) {
 	return p, datadir.AdviseRestore(c.Layout.Check(dir), "", "--engine", c.Engine)
 }
 
+// Imports reports whether the start imports etcd's data.
+func (p *Plan) Imports() bool { return p.source != nil }
+
 // planRestart decides between the member's own data and files of etcd that have changed since the last start.
 func (p *Plan) planRestart() error {
 	// Release 0.1.0 wrote no record. It bootstrapped beside etcd's files, and clients may have written since.

@@ -342,8 +342,14 @@ func TestEtcdDataIsRefusedWhileEtcdRunsAndAfterItRanAgain(t *testing.T) {
 		if out := s.refusal(); !strings.Contains(out, "etcd still runs") {
 			t.Errorf("beside a running etcd: %s", out)
 		}
-		run(t, s.quartet, "--data-dir="+s.DataDir("m1"), "--print-config")
+		check := func(want string) {
+			if out := run(t, s.quartet, "--data-dir="+s.DataDir("m1"), "--print-config"); !strings.Contains(out, want) {
+				t.Errorf("--print-config does not say %q:\n%s", want, out)
+			}
+		}
+		check("etcd is running")
 		s.kill("m1")
+		check("the first start imports")
 		s.start(s.quartet, "m1")
 		s.put("k", "quartet")
 		s.kill("m1")

@@ -1,5 +1,7 @@
 package listener
 
+//lint:file-ignore SA1019 http.ClientConn cannot tell a GOAWAY from the limit of streams, which http2.ClientConn can.
+
 import (
 	"context"
 	"crypto/tls"

@@ -2,6 +2,7 @@ package rpc
 
 import (
 	"context"
+	"errors"
 	"io"
 	"testing"
 
@@ -98,7 +99,7 @@ func TestStreamsCountMessagesAndFailures(t *testing.T) {
 	watch := NewMetrics(r, false).method(pb.Watch_Watch_FullMethodName, kindBidi)
 	for _, err := range []error{nil, nil, io.EOF, status.Error(codes.Canceled, "client left"), status.Error(codes.ResourceExhausted, "too large")} {
 		s := endedStream{failingStream{err: err}, t.Context(), watch}
-		if sent, received := s.SendMsg(nil), s.RecvMsg(nil); sent != err || received != err {
+		if sent, received := s.SendMsg(nil), s.RecvMsg(nil); !errors.Is(sent, err) || !errors.Is(received, err) {
 			t.Errorf("got %v and %v, want %v", sent, received, err)
 		}
 	}
