@@ -208,7 +208,7 @@ func TestCorruptIndexHeals(t *testing.T) {
 			}
 		}
 		table, err := tg.Quartet(s.ctx, "status", "--endpoints", tg.Endpoints()[0])
-		if err != nil || !regexp.MustCompile(`SCRUBBED +REBUILDS +STATE\n.* \w+s +1 +well\n`).MatchString(table) {
+		if err != nil || !regexp.MustCompile(`SCRUBBED +REBUILDS +STATE\n.* \w+s +1 +healthy\n`).MatchString(table) {
 			t.Errorf("quartet status: %v\n%s", err, table)
 		}
 	}, harness.Compact)
