@@ -72,7 +72,7 @@ func runNATS(ctx context.Context, listen string, tls *daemon.TLSFlags, log *slog
 	}
 	log.Info("serving", "addr", server.URL())
 	if addr, err := net.ResolveTCPAddr("tcp", listen); secure == nil && host != "" && err == nil && !daemon.OnlyHere(addr) { // no host is the loopback
-		log.Warn("the NATS server is reachable from other machines and does not authenticate clients; set --tls-cert, --tls-key and --tls-ca", "addr", listen)
+		log.Warn("listening on a non-loopback address without TLS, so any machine can publish and subscribe; set --tls-cert, --tls-key and --tls-ca", "addr", listen)
 	}
 	notifier.Ready()
 	if err := server.Run(ctx); !errors.Is(err, ctx.Err()) {
