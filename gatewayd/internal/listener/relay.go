@@ -169,6 +169,11 @@ func (r *relay) connect(ctx context.Context) (*http2.ClientConn, error) {
 		near.Close()
 		return nil, err
 	}
+	// The response follows the server's SETTINGS. A call that is sent before them can exceed the limit of streams.
+	if err := conn.Ping(ctx); err != nil {
+		conn.Close()
+		return nil, err
+	}
 	r.conns = append(r.conns, conn)
 	return conn, nil
 }
