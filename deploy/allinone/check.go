@@ -16,8 +16,9 @@ import (
 	"github.com/quartet-kv/quartet/services/socket"
 )
 
-// CheckMember reports every reason why a member cannot start that is visible without opening its
-// data or contacting other members. It writes nothing. It does not check whether ports or the data
+// CheckMember reports every reason why a member cannot start that is visible without opening its log and
+// store or contacting other members. It reads etcd's files if a start would import them, and writes nothing.
+// It does not check whether ports or the data
 // directory are in use, because the process that the member replaces may still be running.
 func CheckMember(c etcdflags.Config, o Options) error {
 	const self = "local" // no daemon is dialed

@@ -16,6 +16,7 @@ import (
 
 	"github.com/quartet-kv/quartet/proto/consensuspb"
 	"github.com/quartet-kv/quartet/proto/importpb"
+	"github.com/quartet-kv/quartet/services/clock"
 )
 
 const (
@@ -59,10 +60,8 @@ func (im *importer) agree(ctx context.Context) (result *importpb.Result, elected
 			logged = time.Now()
 			im.logWait(self, seen, failures)
 		}
-		select {
-		case <-time.After(pollInterval):
-		case <-ctx.Done():
-			return nil, false, ctx.Err()
+		if err := clock.Sleep(ctx, pollInterval); err != nil {
+			return nil, false, err
 		}
 	}
 }

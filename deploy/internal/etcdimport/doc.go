@@ -10,7 +10,7 @@
 //  3. The member with a quorum of votes is the source. Its log contains every committed entry, by the
 //     argument that holds for a Raft leader. The others discard their stores.
 //  4. The source creates its Raft log with etcd's IDs and membership, and adds these to its ballot as
-//     the result. Every other member creates the same log, and its empty store is filled by state transfer.
+//     the result. Every other member creates the same log, and its empty store receives a state transfer.
 //
 // Only one store is kept, because two conversions of the same entries may differ: etcd 3.4 hashes
 // a password with a different salt on each member.

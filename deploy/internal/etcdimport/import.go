@@ -24,7 +24,7 @@ import (
 )
 
 const (
-	// epoch is that of a restored cluster. An empty store does not follow such a log, but is filled.
+	// epoch is the epoch of a restored cluster. An empty store needs a state transfer before it follows such a log.
 	epoch = 2
 	// lockName is the file that keeps two processes from importing into one directory.
 	lockName = "etcd-import.lock"

@@ -56,7 +56,7 @@ func (p *Pipeline) receive(ctx context.Context) error {
 		}
 		if got {
 			retry.Reset()
-			at = -1 // try the own member first
+			at = -1 // try the local member first
 		}
 		if at > 0 && errors.Is(err, errs.ErrLogMismatch) {
 			p.Log.Warn("a fallback member has a different history; the store does not follow it", "addr", p.Consensus[at], "history", r.history.String())
