@@ -3,12 +3,9 @@ package inproc
 import (
 	"context"
 	"errors"
-	"io"
-	"sync"
 
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/reflect/protoreflect"
@@ -85,146 +82,14 @@ func (c conn) NewStream(ctx context.Context, _ *grpc.StreamDesc, method string, 
 		s.handlers.Done()
 		return nil, toStatus(err)
 	}
-	p := &pipe{up: make(chan any, streamDepth), down: make(chan any, streamDepth), upClosed: make(chan struct{}), done: make(chan struct{})}
 	sctx, cancel := s.serverContext(ctx)
-	p.ctx = sctx
+	p := newPipe(sctx)
 	go func() {
 		defer s.handlers.Done()
-		p.finish(endError(sctx, desc.Handler(svc.impl, &serverStream{p})))
+		p.finish(endError(sctx, desc.Handler(svc.impl, serverStream{p})))
 		cancel(nil)
 	}()
-	return &clientStream{p}, nil
-}
-
-// pipe is one stream: two bounded channels and how it ended.
-type pipe struct {
-	ctx      context.Context // the handler's
-	up, down chan any
-
-	upOnce   sync.Once
-	upClosed chan struct{} // the client sends no more
-	done     chan struct{} // the handler has returned; err is set
-	err      error
-}
-
-func (p *pipe) finish(err error) {
-	p.err = err
-	close(p.done)
-}
-
-// ended is what a client sees once nothing is left to receive.
-func (p *pipe) ended() error {
-	if p.err == nil {
-		return io.EOF
-	}
-	return p.err
-}
-
-type clientStream struct{ *pipe }
-
-func (c *clientStream) Header() (metadata.MD, error) { return nil, nil }
-func (c *clientStream) Trailer() metadata.MD         { return nil }
-func (c *clientStream) Context() context.Context     { return c.ctx }
-
-func (c *clientStream) CloseSend() error {
-	c.upOnce.Do(func() { close(c.upClosed) })
-	return nil
-}
-
-// SendMsg blocks while streamDepth messages wait; io.EOF says that the stream
-// has ended and RecvMsg knows how.
-func (c *clientStream) SendMsg(m any) error {
-	select {
-	case <-c.done:
-		return io.EOF
-	default:
-	}
-	select {
-	case c.up <- m:
-		return nil
-	case <-c.done:
-		return io.EOF
-	case <-c.ctx.Done():
-		return io.EOF
-	}
-}
-
-func (c *clientStream) RecvMsg(m any) error {
-	select {
-	case got := <-c.down:
-		return assign(m, got)
-	default:
-	}
-	select {
-	case got := <-c.down:
-		return assign(m, got)
-	case <-c.ctx.Done():
-		return c.afterDone(m)
-	case <-c.done:
-		return c.afterDone(m)
-	}
-}
-
-// afterDone hands over what was sent before the end, then the end.
-func (c *clientStream) afterDone(m any) error {
-	select {
-	case got := <-c.down:
-		return assign(m, got)
-	default:
-	}
-	select {
-	case <-c.done:
-		// The handler may have sent between the two looks.
-		select {
-		case got := <-c.down:
-			return assign(m, got)
-		default:
-			return c.ended()
-		}
-	default:
-		return toStatus(context.Cause(c.ctx))
-	}
-}
-
-type serverStream struct{ *pipe }
-
-func (s *serverStream) SetHeader(metadata.MD) error  { return nil }
-func (s *serverStream) SendHeader(metadata.MD) error { return nil }
-func (s *serverStream) SetTrailer(metadata.MD)       {}
-func (s *serverStream) Context() context.Context     { return s.ctx }
-
-func (s *serverStream) SendMsg(m any) error {
-	if s.ctx.Err() != nil {
-		return toStatus(context.Cause(s.ctx))
-	}
-	select {
-	case s.down <- m:
-		return nil
-	case <-s.ctx.Done():
-		return toStatus(context.Cause(s.ctx))
-	}
-}
-
-func (s *serverStream) RecvMsg(m any) error {
-	select {
-	case got := <-s.up:
-		return assign(m, got)
-	default:
-	}
-	select {
-	case got := <-s.up:
-		return assign(m, got)
-	case <-s.ctx.Done():
-		return toStatus(context.Cause(s.ctx))
-	case <-s.upClosed:
-		// SendMsg before CloseSend: the channel may still hold messages.
-		select {
-		case got := <-s.up:
-			return assign(m, got)
-		default:
-			return io.EOF
-		}
-	}
+	return clientStream{p}, nil
 }
 
 // assign gives dst the fields of src, sharing their memory.

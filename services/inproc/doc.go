@@ -11,6 +11,8 @@
 //     sender's message. Neither side may modify a message after it has been sent.
 //  2. Flow control counts messages instead of bytes. Each direction of a stream buffers at most streamDepth
 //     messages. SendMsg then blocks until the other side receives, the stream ends or its context ends.
+//  3. If the other side waits in receive.Each, SendMsg calls the receiver's function with the sender's message,
+//     and returns after that function.
 //
 // # Behavior that is the same
 //
