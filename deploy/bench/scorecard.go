@@ -97,18 +97,25 @@ const (
 )
 
 // contenders returns what a scenario runs on.
-func (c *scorecard) contenders(s scenario, bins *harness.Binaries) (all []contender) {
-	for _, kind := range c.Targets {
-		switch {
-		case !kind.Quartet():
+func (c *scorecard) contenders(s scenario, bins *harness.Binaries) []contender {
+	return slices.DeleteFunc(contendersOf(c.Targets, bins, c.previous), func(who contender) bool {
+		return who.kind == harness.Split && !s.split
+	})
+}
+
+// contendersOf returns a contender for each target, and a second one for each target of Quartet if
+// previous names an older program.
+func contendersOf(targets []harness.Kind, bins *harness.Binaries, previous string) (all []contender) {
+	for _, kind := range targets {
+		if !kind.Quartet() {
 			all = append(all, contender{string(kind), kind, bins})
-		case kind != harness.Split || s.split:
-			all = append(all, contender{presentColumn, kind, bins})
-			if c.previous != "" {
-				previous := harness.NewBinaries("")
-				previous.Quartet = c.previous
-				all = append(all, contender{previousColumn, kind, previous})
-			}
+			continue
+		}
+		all = append(all, contender{presentColumn, kind, bins})
+		if previous != "" {
+			older := harness.NewBinaries("")
+			older.Quartet = previous
+			all = append(all, contender{previousColumn, kind, older})
 		}
 	}
 	return all

@@ -24,3 +24,7 @@ func processPeakRSS(int) (int64, error) { return 0, errNoProc }
 func pidStopped(int) bool { return true }
 
 func processFootprint(int) (Footprint, error) { return Footprint{}, errNoProc }
+
+func processActivity(int) (Activity, error) { return Activity{}, errNoProc }
+
+func segmentsBetween([]Process) (map[string]int64, error) { return nil, errNoProc }

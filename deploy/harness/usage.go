@@ -62,3 +62,34 @@ func (c *Cluster) Footprints() (map[string]Footprint, error) {
 	}
 	return all, nil
 }
+
+// Activity is what the kernel has counted for one process since the process started.
+type Activity struct {
+	// Segments is the number of TCP segments with data that the process has sent to other processes of the
+	// cluster, on the connections that are open now. One segment can carry several messages.
+	Segments int64
+	// Reads and Writes are the system calls of the read and write families, on files and sockets alike.
+	// The kernel does not count other system calls, such as fdatasync, futex and epoll_wait.
+	Reads, Writes int64
+	// ContextSwitches is the sum of the voluntary and involuntary context switches of the existing threads.
+	ContextSwitches int64
+}
+
+// Activities returns the Activity of each running process, by name. Linux only.
+func (c *Cluster) Activities() (map[string]Activity, error) {
+	processes := c.Processes()
+	segments, err := segmentsBetween(processes)
+	if err != nil {
+		return nil, fmt.Errorf("counting TCP segments: %w", err)
+	}
+	all := make(map[string]Activity)
+	for _, p := range processes {
+		a, err := processActivity(p.PID)
+		if err != nil {
+			return nil, fmt.Errorf("activity of process %s: %w", p.Name, err)
+		}
+		a.Segments = segments[p.Name]
+		all[p.Name] = a
+	}
+	return all, nil
+}
