@@ -5,6 +5,8 @@
 // and the first few start the next batch. The result is a series of small batches, each of which wakes
 // every member. So while recent batches were large, a small batch is delayed until most callers have
 // returned. PostgreSQL's group commit does the same with commit_delay and commit_siblings.
+//
+// A lone caller is never delayed, because it may be the only caller that is left after a burst.
 package pace
 
 import (
@@ -26,6 +28,8 @@ const (
 	holdMax = 15 * time.Millisecond
 	// lookEvery is how often a batch that is held back is counted again.
 	lookEvery = time.Millisecond
+	// burstGap is the time without a batch of several callers after which a lone caller ends a burst.
+	burstGap = 100 * time.Millisecond
 )
 
 // Pacer spaces the batches of one sender. The zero value is ready. It is not safe for
@@ -38,11 +42,13 @@ type Pacer struct {
 	last  time.Time
 }
 
-// Wait returns when the next batch should go: at once without a crowd, else when most of
-// the crowd or 320 have gathered, 15 ms after the last batch at the latest (30 if Patient), or when
-// ctx ends. Gathered counts those who wait for the batch.
+// Wait returns when the next batch should be sent. The function gathered counts the callers that wait for it.
+//
+// Wait returns immediately if recent batches were small, or if at most one caller waits. Otherwise it returns
+// when most of the recent callers or 320 callers wait, or when ctx ends. It returns at the latest 15 ms after
+// the last batch, or 30 ms if Patient is set.
 func (p *Pacer) Wait(ctx context.Context, gathered func() int) {
-	if p.crowd < crowdMin {
+	if p.crowd < crowdMin || gathered() <= 1 {
 		return
 	}
 	most, patience := p.crowd*3/4, time.Duration(1)
@@ -59,6 +65,13 @@ func (p *Pacer) Wait(ctx context.Context, gathered func() int) {
 
 // Sent notes that a batch of n callers has gone.
 func (p *Pacer) Sent(n int) {
+	if n <= 1 {
+		// During a burst, this is the first caller that has returned, and the others still follow.
+		if time.Since(p.last) >= burstGap {
+			p.crowd = 0
+		}
+		return
+	}
 	if n <= p.crowd/32 {
 		p.crowd /= 2 // they have left
 	}
