@@ -47,6 +47,9 @@ type Config struct {
 	CloseTimeout time.Duration
 }
 
+// stallTicks is the number of checks for a stalled store within StallAfter.
+const stallTicks = 4
+
 // stallRenewals is how many stores' silence makes the session propose again.
 const stallRenewals = 3
 

@@ -20,7 +20,8 @@
 //  2. Batched. When fewer than InflightPayloadsMax payloads are in flight, the sender numbers the queued
 //     commands and sends them as one payload, which becomes one log entry. The sender holds the commands
 //     back while they are fewer than half of the commands in flight. Batches thus grow with the load. Only
-//     many concurrent callers cause a batching delay (see package pace).
+//     many concurrent callers cause a batching delay (see package pace). If the session is idle, the
+//     caller sends its own command and the sender is not woken.
 //  3. In flight. The Session keeps the command until its outcome arrives, even if the caller gives up. Each
 //     new stream to a leader starts with the oldest command in flight.
 //  4. Completed. The Session reads outcomes in order from one store, preferably the leader's. It switches
@@ -52,4 +53,8 @@
 // Run owns two loops. The propose loop follows the leader, and runs a sender and a receiver for each
 // stream. The outcome loop follows one store, and runs a receiver for each stream. They all share the
 // window of commands (window.go). One mutex protects the window and is never held during I/O.
+//
+// The sender and the callers take turns on a stream: the next payload is numbered only after the previous
+// Send has returned. Within one process, the store's goroutine runs the receiver of outcomes (see package
+// receive). An unused session that reads from the leader's store has no running timer.
 package session

@@ -3,19 +3,24 @@ package session
 import (
 	"google.golang.org/protobuf/proto"
 
+	"github.com/quartet-kv/quartet/proto/consensuspb"
 	"github.com/quartet-kv/quartet/proto/logpb"
 )
 
-// begin makes a new Propose stream the current one: everything in flight is to
-// be sent again on it. It returns the stream's number.
-func (w *window) begin() uint64 {
+// proposeStream is the sending side of a Propose stream.
+type proposeStream interface {
+	Send(*consensuspb.ProposeRequest) error
+}
+
+// setStream replaces the current stream, after the sender of that stream has returned. All commands in flight
+// must be sent again. A nil stream means that there is none.
+func (w *window) setStream(stream proposeStream) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	w.mu.stream++
+	w.mu.stream, w.mu.drained = stream, false
 	w.mu.cursor = 0
 	w.mu.opening = false
 	w.mu.payloads.clear()
-	return w.mu.stream
 }
 
 // queued is how many commands wait to be sent for the first time.
@@ -25,37 +30,34 @@ func (w *window) queued() int {
 	return w.mu.queue.len()
 }
 
-// gather takes what is to be sent next on the stream, as one encoded
-// logpb.Batch. Nil says that there is nothing to send now; wake tells when to
-// look again. False says that the stream is no longer the current one.
-func (w *window) gather(stream uint64, scratch *logpb.Batch) (payload []byte, current bool) {
-	b, current := w.take(stream, scratch)
-	if b == nil {
-		return nil, current
-	}
+// encode returns the request that proposes a batch. It needs no lock, because commands never change.
+func (w *window) encode(b *logpb.Batch) *consensuspb.ProposeRequest {
 	payload, err := proto.Marshal(b)
 	if err != nil {
 		panic("session: a batch does not marshal: " + err.Error()) // bytes fields only: cannot
 	}
 	w.metric.payloads.Inc()
-	return payload, true
+	return &consensuspb.ProposeRequest{Payloads: [][]byte{payload}, Traces: marks(b)}
 }
 
-// take is gather without the encoding, which needs no lock: commands never
-// change.
-func (w *window) take(stream uint64, b *logpb.Batch) (*logpb.Batch, bool) {
+// take returns the sender's next batch, which may use the memory of scratch. If it returns nil, the sender
+// waits for the channel wake.
+func (w *window) take(scratch *logpb.Batch) (b *logpb.Batch) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if stream != w.mu.stream {
-		return nil, false
+	switch {
+	case w.holdsBackLocked():
+	case w.mu.identity.id == 0:
+		b = w.takeOpenLocked()
+	default:
+		b = w.fillLocked(scratch)
 	}
-	if w.mu.identity.id == 0 {
-		return w.takeOpenLocked(), true
-	}
-	if w.holdsBackLocked() {
-		w.mu.waiting = true
-		return nil, true
-	}
+	w.mu.waiting = b == nil
+	return b
+}
+
+// fillLocked puts the next commands of the stream into b and returns b. It returns nil if there are none.
+func (w *window) fillLocked(b *logpb.Batch) *logpb.Batch {
 	b.Session, b.Acked = w.mu.identity.id, w.mu.first-1
 	b.FirstSeq = w.mu.first + uint64(w.mu.cursor)
 	b.Commands = b.Commands[:0]
@@ -68,20 +70,21 @@ func (w *window) take(stream uint64, b *logpb.Batch) (*logpb.Batch, bool) {
 		b.Commands = append(b.Commands, c)
 	}
 	if len(b.Commands) == 0 {
-		w.mu.waiting = true
-		return nil, true
+		return nil
 	}
+	w.mu.drained, w.mu.lone = false, len(b.Commands) == 1
 	w.mu.payloads.push(b.FirstSeq + uint64(len(b.Commands)) - 1)
-	return b, true
+	return b
 }
 
-// holdsBackLocked reports whether the next payload must wait for an outcome or for more commands.
+// holdsBackLocked reports whether the next payload must wait for an outcome, for more commands, or for a
+// caller that is using the stream.
 //
 // Every payload costs each member a sync and several messages. So new commands are sent behind
 // unanswered ones only when they are at least half as many. The rule never delays a command that
 // has three or fewer ahead of it.
 func (w *window) holdsBackLocked() bool {
-	if w.mu.payloads.len() >= w.config.InflightPayloadsMax {
+	if w.mu.callerSending || w.mu.payloads.len() >= w.config.InflightPayloadsMax {
 		return true
 	}
 	resending := w.mu.cursor < w.mu.inflight.len()
@@ -141,11 +144,10 @@ func (w *window) maybeLaunchLocked(room int, first bool) bool {
 
 // takeOpenLocked is the batch that opens the session, once per stream.
 func (w *window) takeOpenLocked() *logpb.Batch {
-	w.mu.waiting = true
 	if w.mu.opening || w.mu.stopped || !w.wantsOpenLocked() {
 		return nil
 	}
-	w.mu.opening, w.mu.waiting = true, false
+	w.mu.opening, w.mu.drained = true, false
 	body, err := proto.Marshal(&logpb.SessionOpen{
 		Nonce: w.mu.identity.nonce,
 		Owner: w.config.Owner,

@@ -241,8 +241,7 @@ func (r *reader) readStream(ctx context.Context, client storepb.StoreClient, req
 
 // watch returns when the stream ends, or why it should be left.
 func (r *reader) watch(ctx context.Context, member uint64, f *follower, ended <-chan error) error {
-	tick := time.NewTicker(r.config.StallAfter / 4)
-	defer tick.Stop()
+	r.window.restartTicker()
 	for {
 		changed := r.directory.Changed()
 		view := r.directory.View()
@@ -258,18 +257,25 @@ func (r *reader) watch(ctx context.Context, member uint64, f *follower, ended <-
 		case err := <-ended:
 			return err
 		case <-changed:
-		case now := <-tick.C:
+			if r.directory.View().Leader != member {
+				r.window.startTicker()
+			}
+		case <-r.window.ticker.C:
 			if _, after := r.window.unansweredAfter(); r.huntEnded(after) {
 				clear(r.lost)
 			}
 			if f.expectsSlowBatch() && !ejected {
 				continue
 			}
-			if renew, next := r.stall.check(now, r.window, r.config.StallAfter, view.Led()); next {
+			answers := r.stall.answers // as of the previous tick
+			if renew, next := r.stall.check(time.Now(), r.window, r.config.StallAfter, view.Led()); next {
 				if renew {
 					r.renew()
 				}
 				return errStalled
+			}
+			if member == view.Leader { // otherwise a tick must notice when the leader's store can be tried again
+				r.window.stopTickerIfUnused(answers)
 			}
 		case <-ctx.Done():
 			return ctx.Err()

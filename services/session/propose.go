@@ -64,6 +64,7 @@ func wait(ctx context.Context, woken <-chan struct{}, pause time.Duration) {
 // asked for or ctx ends (nil), or the stream breaks or is refused (its error).
 func (s *Session) proposeTo(ctx context.Context, view cluster.View) error {
 	ctx, cancel := s.directory.AtLeader(ctx, view.Leader) // to connect may take long, too
+	defer s.window.setStream(nil)
 	var wg sync.WaitGroup
 	defer wg.Wait()
 	defer cancel()
@@ -80,8 +81,8 @@ func (s *Session) proposeTo(ctx context.Context, view cluster.View) error {
 	term.Store(uint64(view.Term))
 	ended := make(chan error, 1)
 	wg.Go(func() { ended <- receiveTerm(stream, &term) })
-	number := s.window.begin()
-	wg.Go(func() { s.send(ctx, stream, number) })
+	s.window.setStream(stream)
+	wg.Go(func() { s.send(ctx, stream) })
 
 	for {
 		changed := s.directory.Changed()
@@ -124,8 +125,8 @@ func marks(b *logpb.Batch) (all [][]byte) {
 	return all
 }
 
-// send sends what gathers, one payload at a time, until the stream ends.
-func (s *Session) send(ctx context.Context, stream consensuspb.Consensus_ProposeClient, number uint64) {
+// send is the sender. Until the stream ends, it sends the commands that their callers do not send themselves.
+func (s *Session) send(ctx context.Context, stream proposeStream) {
 	var scratch logpb.Batch
 	var pacer pace.Pacer
 	epoch := s.epoch.Load() // before anything is gathered that may be of a later one
@@ -134,13 +135,11 @@ func (s *Session) send(ctx context.Context, stream consensuspb.Consensus_Propose
 		// batches, and without load it returns at once.
 		runtime.Gosched()
 		pacer.Wait(ctx, s.window.queued)
-		payload, current := s.window.gather(number, &scratch)
-		if !current {
-			return
-		}
-		if payload != nil {
-			pacer.Sent(len(scratch.Commands))
-			if stream.Send(&consensuspb.ProposeRequest{Payloads: [][]byte{payload}, Traces: marks(&scratch), Epoch: epoch}) != nil {
+		if batch := s.window.take(&scratch); batch != nil {
+			pacer.Sent(len(batch.Commands))
+			request := s.window.encode(batch)
+			request.Epoch = epoch
+			if stream.Send(request) != nil {
 				return // the receiver knows why
 			}
 			epoch = 0

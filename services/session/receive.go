@@ -45,6 +45,10 @@ func (w *window) receive(id uint64, outcomes []*storepb.Outcome) (v verdict) {
 		case o.Error == unknownSession:
 			s.refused, v.unknown = true, true
 		default:
+			// The outcome of a command that was sent twice may come from an earlier stream.
+			if s.sends == 1 && o.Seq+1 == w.mu.first+uint64(w.mu.cursor) {
+				w.mu.drained = true
+			}
 			w.answerLocked(s, o, nil)
 		}
 	}

@@ -111,7 +111,7 @@ func (s *Session) ProposeWithin(ctx context.Context, limit time.Duration, kind l
 	if err := ctx.Err(); err != nil {
 		return nil, err
 	}
-	c, err := s.window.enqueue(kind, body, auth.CallerOf(ctx, s.config.Caller), trace.Mark(ctx))
+	c, err := s.window.submit(kind, body, auth.CallerOf(ctx, s.config.Caller), trace.Mark(ctx))
 	if err != nil {
 		return nil, err
 	}

@@ -587,3 +587,21 @@ func TestFewCommandsWaitBehindManyUnanswered(t *testing.T) {
 		}
 	})
 }
+
+func TestStalledStoreIsLeftOnTimeAfterAnIdlePeriod(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const stallAfter = 200 * time.Millisecond // before the directory ejects the store
+		m := newMemory(t, 3)
+		s, _ := start(t, m, session.Config{StallAfter: stallAfter})
+		if err := put(timeout(t), s, "before"); err != nil {
+			t.Fatal(err)
+		}
+		time.Sleep(10*time.Second + time.Millisecond)
+		m.do(func() { m.mu.stores[1].frozen = true })
+		began := time.Now()
+		err := put(timeout(t), s, "after")
+		if took := time.Since(began); err != nil || took != stallAfter {
+			t.Errorf("the put took %v, want %v: %v", took, stallAfter, err)
+		}
+	})
+}

@@ -29,6 +29,8 @@ type window struct {
 	calls  sync.Pool
 	// wake tells the sender that it may find something to send.
 	wake chan struct{}
+	// ticker drives the outcome loop's check for a stalled store. It is stopped while the session is unused.
+	ticker *time.Ticker
 
 	mu struct {
 		sync.Mutex
@@ -44,11 +46,17 @@ type window struct {
 		unanswered    int
 		answers       uint64 // commands answered since the start
 
-		stream   uint64 // number of the current Propose stream
+		stream   proposeStream // the current stream; nil between streams
 		cursor   int
 		opening  bool          // the current stream has been sent the open
 		payloads deque[uint64] // last number of each payload of the current stream
 		waiting  bool          // the sender found nothing to send
+
+		drained       bool // the leader has read every payload of the current stream
+		lone          bool // the last payload had one command
+		callerSending bool // a caller is sending its own payload, so the sender must not use the stream
+
+		tickingSince time.Time // zero while the ticker is stopped
 
 		evicted bool // an earlier session was evicted
 		stopped bool
@@ -130,7 +138,8 @@ const commandOverhead = 32
 func cost(c *logpb.Command) int { return len(c.Body) + commandOverhead }
 
 func newWindow(c Config, m *metrics) *window {
-	w := &window{config: c, metric: m, wake: make(chan struct{}, 1)}
+	w := &window{config: c, metric: m, wake: make(chan struct{}, 1), ticker: time.NewTicker(c.StallAfter / stallTicks)}
+	w.mu.tickingSince = time.Now()
 	w.mu.first = 1
 	w.mu.identity.nonce = newNonce()
 	return w
@@ -142,20 +151,58 @@ func newNonce() []byte {
 	return nonce
 }
 
-// enqueue adds a command to the queue; mark is trace.Mark's.
-func (w *window) enqueue(kind logpb.Command_Kind, body []byte, caller auth.Caller, mark []byte) (*call, error) {
+// submit adds a command to the queue, and sends it if the session is idle. The mark comes from trace.Mark.
+func (w *window) submit(kind logpb.Command_Kind, body []byte, caller auth.Caller, mark []byte) (*call, error) {
 	c := w.newCall(kind, body)
 	c.command.User, c.command.AuthRevision, c.command.Trace = caller.User, caller.Revision, mark
+	stream, batch, err := w.enqueue(c)
+	if err != nil {
+		return nil, err
+	}
+	if batch != nil {
+		_ = stream.Send(w.encode(batch)) // after a failure, the next stream sends the command again
+		w.callerSent()
+	}
+	return c, nil
+}
+
+// enqueue adds a call to the queue. If the session is idle, enqueue returns a batch with the call's command.
+// The caller must then send the batch on the returned stream, and call callerSent.
+func (w *window) enqueue(c *call) (proposeStream, *logpb.Batch, error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if w.mu.stopped {
-		return nil, errs.ErrStopped
+		return nil, nil, errs.ErrStopped
 	}
 	if w.mu.queue.len()-w.mu.withdrawn >= w.config.QueueCommandsMax || w.mu.queueBytes >= w.config.QueueBytesMax {
-		return nil, errs.ErrTooManyRequests
+		return nil, nil, errs.ErrTooManyRequests
 	}
+	idle := w.idleLocked()
 	w.enqueueLocked(c)
-	return c, nil
+	if !idle {
+		w.wakeIfSendableLocked()
+		return nil, nil, nil
+	}
+	w.mu.callerSending = true
+	return w.mu.stream, w.fillLocked(new(logpb.Batch)), nil
+}
+
+// idleLocked reports whether a caller may send its own command instead of waking the sender.
+//
+// Flow control cannot block that caller: gRPC blocks a message only behind earlier messages of the stream,
+// and the leader has read all of those. After a payload of several commands, more callers are likely to
+// follow, so the sender batches them.
+func (w *window) idleLocked() bool {
+	streamIsFree := w.mu.stream != nil && w.mu.drained && w.mu.waiting && !w.mu.callerSending
+	return streamIsFree && w.mu.lone && w.mu.identity.id != 0 && w.mu.inflight.len() == 0 && w.mu.queue.len() == 0
+}
+
+// callerSent returns the stream to the sender.
+func (w *window) callerSent() {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.mu.callerSending = false
+	w.wakeIfSendableLocked()
 }
 
 // enqueueClose adds the session's last command, after stop.
@@ -164,6 +211,7 @@ func (w *window) enqueueClose() *call {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.enqueueLocked(c)
+	w.wakeIfSendableLocked()
 	return c
 }
 
@@ -185,9 +233,7 @@ func (w *window) recycle(c *call) {
 func (w *window) enqueueLocked(c *call) {
 	w.mu.queue.push(c)
 	w.mu.queueBytes += cost(c.command)
-	if !w.holdsBackLocked() {
-		w.wakeLocked()
-	}
+	w.startTickerLocked()
 }
 
 // abandon says that nobody waits for c any more. It tells whether c was answered
@@ -236,20 +282,66 @@ func (w *window) unansweredAfter() (identity, uint64) {
 	return w.mu.identity, w.mu.first - 1
 }
 
-// load tells how many commands were ever answered, and whether any outcome or
-// the opening is awaited.
-func (w *window) load() (answers uint64, awaited bool) {
+// restartTicker starts the ticker, or postpones its next tick by a whole period.
+func (w *window) restartTicker() {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.startTickerLocked()
+	w.ticker.Reset(w.config.StallAfter / stallTicks)
+}
+
+// startTicker starts the ticker unless it is running.
+func (w *window) startTicker() {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.startTickerLocked()
+}
+
+func (w *window) startTickerLocked() {
+	if w.mu.tickingSince.IsZero() {
+		w.mu.tickingSince = time.Now()
+		w.ticker.Reset(w.config.StallAfter / stallTicks)
+	}
+}
+
+// stopTickerIfUnused stops the ticker if the window is empty and has completed no more than the given number
+// of commands. The next command starts the ticker again.
+func (w *window) stopTickerIfUnused(answers uint64) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if w.mu.answers == answers && w.emptyLocked() && !w.awaitsLocked() {
+		w.mu.tickingSince = time.Time{}
+		w.ticker.Stop()
+	}
+}
+
+// load returns the number of completed commands, whether a response of a store is due, and when the ticker
+// was started. It also updates the gauges.
+func (w *window) load() (answers uint64, awaited bool, tickingSince time.Time) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.metric.inflight.Set(float64(w.mu.unanswered))
 	w.metric.queued.Set(float64(w.mu.queue.len() - w.mu.withdrawn))
-	return w.mu.answers, w.mu.unanswered > 0 || w.mu.identity.id == 0 && w.wantsOpenLocked()
+	return w.mu.answers, w.awaitsLocked(), w.mu.tickingSince
+}
+
+// awaitsLocked reports whether the session waits for an outcome or for its opening.
+func (w *window) awaitsLocked() bool {
+	return w.mu.unanswered > 0 || w.mu.identity.id == 0 && w.wantsOpenLocked()
 }
 
 // wantsOpenLocked reports whether a session that is not open should be opened now. After an
 // eviction this waits for a command. Otherwise idle processes with the same owner name would evict
 // each other forever.
 func (w *window) wantsOpenLocked() bool { return !w.mu.evicted || w.mu.queue.len() > 0 }
+
+// wakeIfSendableLocked wakes the sender if it would find something to send.
+func (w *window) wakeIfSendableLocked() {
+	unsent := w.mu.queue.len() > 0 || w.mu.cursor < w.mu.inflight.len()
+	if unsent && !w.holdsBackLocked() {
+		w.wakeLocked()
+	}
+}
 
 // wakeLocked wakes the sender if it waits.
 func (w *window) wakeLocked() {
@@ -301,7 +393,7 @@ func (w *window) advanceLocked() {
 		invariant.Check(w.mu.cursor <= w.mu.inflight.len() && (w.mu.inflight.len() > 0 || w.mu.inflightBytes == 0),
 			"cursor %d of %d in flight, %d bytes", w.mu.cursor, w.mu.inflight.len(), w.mu.inflightBytes)
 	}
-	w.wakeLocked()
+	w.wakeIfSendableLocked()
 }
 
 func (w *window) emptyLocked() bool {
