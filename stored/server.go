@@ -45,7 +45,7 @@ func (s *Stored) Read(g grpc.BidiStreamingServer[storepb.ReadBatch, storepb.Read
 	}
 	ctx, cancel := in.during(g.Context())
 	defer cancel()
-	return in.translateError(in.reads.Read(boundReads{g, ctx}))
+	return in.translateError(in.reads.Read(ctx, g))
 }
 
 // Scan implements storepb.StoreServer.
@@ -253,19 +253,3 @@ type boundStream[T any] struct {
 }
 
 func (b boundStream[T]) Context() context.Context { return b.ctx }
-
-// boundReads is a stream of reads that fails once its context has ended.
-type boundReads struct {
-	grpc.BidiStreamingServer[storepb.ReadBatch, storepb.ReadResults]
-	ctx context.Context
-}
-
-func (a boundReads) Context() context.Context { return a.ctx }
-
-func (a boundReads) Recv() (*storepb.ReadBatch, error) {
-	batch, err := a.BidiStreamingServer.Recv()
-	if err == nil {
-		err = a.ctx.Err()
-	}
-	return batch, err
-}

@@ -38,7 +38,8 @@
 // store waits for both as long as the stream is open. A position of an older epoch fails with ErrNotReady.
 // Each read gets one response. A RANGE or TXN is evaluated at a single revision, which the response
 // contains. If a response is too large or needs too much work, the store sets Large and the caller must
-// use Scan.
+// use Scan. Within one process, a store may evaluate a batch inside the caller's Send (see package receive).
+// Send never waits for a position or for the disk.
 //
 // Scan streams a range at one revision, in key order unless the request sets another order. A chunk has at
 // most ChunkBytes, except that a single key may exceed this size. The last chunk contains etcd's fields

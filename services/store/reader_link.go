@@ -15,6 +15,7 @@ import (
 	"github.com/quartet-kv/quartet/services/clock"
 	"github.com/quartet-kv/quartet/services/errs"
 	"github.com/quartet-kv/quartet/services/logid"
+	"github.com/quartet-kv/quartet/services/receive"
 )
 
 // errAskAnother ends a question at a store that broke, is not ready or is slow.
@@ -28,11 +29,17 @@ const slowTicks = 4
 const slowStrikesMax = 4
 
 // link is a Reader's stream to one store.
+//
+// A caller that finds the link idle sends its own read. Within one process, the store then evaluates the read
+// and delivers the result on the caller's goroutine (see package receive). All other reads are queued, and
+// the sender goroutine sends them in batches.
 type link struct {
 	reader *Reader
 	member uint64
 	calls  sync.Pool
 	wake   chan struct{}
+	// ticker drives the check for slow reads. It is stopped while the link is unused.
+	ticker *time.Ticker
 	// avoidUntil is when the store may be asked first again. A Time, whose comparison
 	// does not go by the wall clock: that may be set back by an hour.
 	avoidUntil atomic.Pointer[time.Time]
@@ -46,6 +53,13 @@ type link struct {
 		tick    int
 		strikes int  // times that it was slow since it last answered
 		waiting bool // the sender found nothing to send
+
+		stream        storepb.Store_ReadClient // nil while no sender runs
+		lone          bool                     // the last batch of the current stream had one read
+		callerSending bool                     // a caller is sending its own read, so the sender must not use the stream
+
+		ticking bool
+		used    bool // a read has arrived since the last tick
 	}
 }
 
@@ -69,7 +83,8 @@ type question struct {
 }
 
 func newLink(r *Reader, member uint64) *link {
-	l := &link{reader: r, member: member, wake: make(chan struct{}, 1)}
+	l := &link{reader: r, member: member, wake: make(chan struct{}, 1), ticker: time.NewTicker(r.config.SlowAfter / slowTicks)}
+	l.ticker.Stop()
 	l.mu.pending = make(map[uint64]*question)
 	return l
 }
@@ -86,14 +101,27 @@ func (l *link) avoid(d time.Duration) {
 
 // ask waits for the answer of this store. errAskAnother says that it has none.
 func (l *link) ask(ctx context.Context, read *storepb.ReadRequest, floor Floor) (Result, error) {
-	q, id, err := l.enqueue(read, floor)
+	if err := ctx.Err(); err != nil {
+		return Result{}, err
+	}
+	q, ok := l.calls.Get().(*question)
+	if !ok {
+		q = &question{done: make(chan struct{}, 1)}
+	}
+	q.request = &storepb.ReadRequest{Kind: read.Kind, Body: read.Body, User: read.User, AuthRevision: read.AuthRevision}
+	q.floor = floor
+	stream, batch, err := l.enqueue(q)
 	if err != nil {
 		return Result{}, err
+	}
+	if batch != nil {
+		_ = stream.Send(batch) // after a failure, run fails the read
+		l.callerSent()
 	}
 	select {
 	case <-q.done:
 	case <-ctx.Done():
-		if l.withdraw(id) {
+		if l.withdraw(q.request.Id) {
 			return Result{}, ctx.Err()
 		}
 		<-q.done
@@ -125,31 +153,55 @@ func (l *link) stuck(ctx context.Context) bool {
 
 var notReady = errs.Text(errs.ErrNotReady)
 
-func (l *link) enqueue(read *storepb.ReadRequest, floor Floor) (*question, uint64, error) {
-	q, ok := l.calls.Get().(*question)
-	if !ok {
-		q = &question{done: make(chan struct{}, 1)}
-	}
+// enqueue numbers a read and adds it to its lane. If the link is idle, enqueue returns a batch with the read.
+// The caller must then send the batch on the returned stream, and call callerSent.
+func (l *link) enqueue(q *question) (storepb.Store_ReadClient, *storepb.ReadBatch, error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if l.mu.stopped {
-		return nil, 0, errs.ErrStopped
+		return nil, nil, errs.ErrStopped
 	}
 	if len(l.mu.pending) >= l.reader.config.PendingReadsMax {
-		return nil, 0, errs.ErrTooManyRequests
+		return nil, nil, errs.ErrTooManyRequests
 	}
+	idle := l.idleLocked()
 	l.mu.id++
-	id := l.mu.id
-	q.request = &storepb.ReadRequest{Id: id, Kind: read.Kind, Body: read.Body, User: read.User, AuthRevision: read.AuthRevision}
-	q.floor, q.tick = floor, l.mu.tick
+	q.request.Id, q.tick = l.mu.id, l.mu.tick
 	q.lane = &l.mu.lanes[0]
-	if floor.Index > 0 {
+	if q.floor.Index > 0 {
 		q.lane = &l.mu.lanes[1]
 	}
-	l.mu.pending[id] = q
+	l.mu.pending[l.mu.id] = q
 	q.lane.queue = append(q.lane.queue, q)
-	l.wakeLocked()
-	return q, id, nil
+	l.mu.used = true
+	if !l.mu.ticking {
+		l.mu.ticking = true
+		l.mu.tick++ // the start counts as a tick, so this read is slow after exactly SlowAfter
+		l.ticker.Reset(l.reader.config.SlowAfter / slowTicks)
+	}
+	if !idle {
+		l.wakeIfSendableLocked()
+		return nil, nil, nil
+	}
+	l.mu.callerSending = true
+	return l.mu.stream, q.lane.take(&l.reader.config), nil
+}
+
+// idleLocked reports whether a caller may send its own read instead of waking the sender.
+//
+// Flow control cannot block that caller: gRPC blocks a message only behind earlier messages of the stream,
+// and the store has responded to all of those. After a batch of several reads, more callers are likely to
+// follow, so the sender batches them.
+func (l *link) idleLocked() bool {
+	return l.mu.lone && l.mu.waiting && !l.mu.callerSending && len(l.mu.pending) == 0
+}
+
+// callerSent returns the stream to the sender.
+func (l *link) callerSent() {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.mu.callerSending = false
+	l.wakeIfSendableLocked()
 }
 
 // withdraw forgets a question whose asker has gone; false if it was answered.
@@ -181,8 +233,22 @@ func (l *link) dropLocked(id uint64, q *question) {
 	}
 }
 
-func (l *link) wakeLocked() {
-	if !l.mu.waiting {
+// sendableLocked returns a lane from which the sender can send a batch now, or nil.
+func (l *link) sendableLocked() *lane {
+	if l.mu.callerSending {
+		return nil
+	}
+	for i := range l.mu.lanes {
+		if a := &l.mu.lanes[i]; len(a.queue) > 0 && a.batches < l.reader.config.InflightBatchesMax {
+			return a
+		}
+	}
+	return nil
+}
+
+// wakeIfSendableLocked wakes the sender if it waits and would find something to send.
+func (l *link) wakeIfSendableLocked() {
+	if !l.mu.waiting || l.sendableLocked() == nil {
 		return
 	}
 	l.mu.waiting = false
@@ -194,11 +260,9 @@ func (l *link) wakeLocked() {
 
 // run opens a stream whenever there is something to ask, until ctx ends.
 func (l *link) run(ctx context.Context) {
-	tick := time.NewTicker(l.reader.config.SlowAfter / slowTicks)
-	defer tick.Stop()
 	defer l.stop()
 	for l.waitQuestion(ctx) {
-		err := l.stream(ctx, tick)
+		err := l.stream(ctx)
 		if ctx.Err() != nil {
 			return
 		}
@@ -228,7 +292,7 @@ func (l *link) waitQuestion(ctx context.Context) bool {
 }
 
 // stream carries questions on one stream until that ends, or the store is ejected.
-func (l *link) stream(ctx context.Context, tick *time.Ticker) error {
+func (l *link) stream(ctx context.Context) error {
 	ctx, cancel := l.reader.directory.AtStore(ctx, l.member, 0)
 	var wg sync.WaitGroup
 	defer wg.Wait()
@@ -242,7 +306,7 @@ func (l *link) stream(ctx context.Context, tick *time.Ticker) error {
 		stream, err := client.Read(ctx) // waits for a connection, while questions grow old
 		if err == nil {
 			wg.Go(func() { l.send(ctx, stream) })
-			err = l.receive(stream)
+			err = receive.Each(stream, l.onResults)
 		}
 		ended <- err
 	})
@@ -250,7 +314,7 @@ func (l *link) stream(ctx context.Context, tick *time.Ticker) error {
 		select {
 		case err := <-ended:
 			return err
-		case <-tick.C:
+		case <-l.ticker.C:
 			l.onTick()
 		case <-ctx.Done():
 			return ctx.Err()
@@ -258,7 +322,16 @@ func (l *link) stream(ctx context.Context, tick *time.Ticker) error {
 	}
 }
 
+func (l *link) setStream(stream storepb.Store_ReadClient) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.mu.stream, l.mu.lone = stream, false
+}
+
+// send is the sender. Until the stream ends, it sends the reads that their callers do not send themselves.
 func (l *link) send(ctx context.Context, stream storepb.Store_ReadClient) {
+	l.setStream(stream)
+	defer l.setStream(nil)
 	for ctx.Err() == nil {
 		runtime.Gosched() // let those who are about to ask do it now
 		batch := l.gather()
@@ -279,15 +352,13 @@ func (l *link) send(ctx context.Context, stream storepb.Store_ReadClient) {
 func (l *link) gather() *storepb.ReadBatch {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	for i := range l.mu.lanes {
-		a := &l.mu.lanes[i]
-		if len(a.queue) > 0 && a.batches < l.reader.config.InflightBatchesMax {
-			a.batches++
-			return a.take(&l.reader.config)
-		}
+	a := l.sendableLocked()
+	if l.mu.waiting = a == nil; a == nil {
+		return nil
 	}
-	l.mu.waiting = true
-	return nil
+	batch := a.take(&l.reader.config)
+	l.mu.lone = len(batch.Reads) == 1
+	return batch
 }
 
 // take makes a message of the head of the queue. Its floor is the highest of its
@@ -304,6 +375,7 @@ func (a *lane) take(c *ReaderConfig) *storepb.ReadBatch {
 		b.MinRevision = max(b.MinRevision, q.floor.Revision)
 		n++
 	}
+	a.batches++
 	left := n
 	b.Reads = make([]*storepb.ReadRequest, n)
 	for i, q := range a.queue[:n] {
@@ -316,17 +388,7 @@ func (a *lane) take(c *ReaderConfig) *storepb.ReadBatch {
 	return b
 }
 
-func (l *link) receive(stream storepb.Store_ReadClient) error {
-	for {
-		results, err := stream.Recv()
-		if err != nil {
-			return err
-		}
-		l.onResults(results)
-	}
-}
-
-func (l *link) onResults(results *storepb.ReadResults) {
+func (l *link) onResults(results *storepb.ReadResults) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.mu.strikes = 0
@@ -341,7 +403,8 @@ func (l *link) onResults(results *storepb.ReadResults) {
 		}
 		q.answer(Result{ReadResult: r, Term: logid.Term(results.RaftTerm), Member: l.member}, nil)
 	}
-	l.wakeLocked()
+	l.wakeIfSendableLocked()
+	return nil
 }
 
 // answer ends a question, unless it is the stand-in of one that was dropped.
@@ -352,10 +415,16 @@ func (q *question) answer(r Result, err error) {
 	}
 }
 
-// onTick sends the askers of old questions to another store.
+// onTick sends the askers of old questions to another store. It stops the ticker after a whole period
+// without reads.
 func (l *link) onTick() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
+	if !l.mu.used && len(l.mu.pending) == 0 {
+		l.mu.ticking = false
+		l.ticker.Stop()
+	}
+	l.mu.used = false
 	l.mu.tick++
 	slow := false
 	for id, q := range l.mu.pending {
@@ -385,6 +454,7 @@ func (l *link) failAll(err error) {
 func (l *link) stop() {
 	l.mu.Lock()
 	l.mu.stopped = true
+	l.ticker.Stop()
 	l.mu.Unlock()
 	l.failAll(errs.ErrStopped)
 }

@@ -22,6 +22,7 @@ type Snapshot struct {
 	stamp    engine.Stamp
 	stamped  bool
 	steps    *int // keys that may still be walked; nil is any number
+	inMemory bool // reading the row store is not allowed
 }
 
 // ErrLongWalk ends a read of a Snapshot that has used up its steps.
@@ -30,6 +31,15 @@ var ErrLongWalk = errors.New("mvcc: too many keys to scan")
 // Within has the Snapshot count the keys that it walks off steps, which several may share.
 func (s *Snapshot) Within(steps *int) *Snapshot {
 	s.steps = steps
+	return s
+}
+
+// ErrNotInMemory ends a read that needs the row store, if the Snapshot is restricted to memory.
+var ErrNotInMemory = errors.New("mvcc: the read needs the row store")
+
+// InMemory sets whether the Snapshot is restricted to the keyspace, so that it never waits for the disk.
+func (s *Snapshot) InMemory(only bool) *Snapshot {
+	s.inMemory = only
 	return s
 }
 
@@ -153,8 +163,11 @@ func (s *Snapshot) walkCount(lo, hi []byte) (n int64, err error) {
 	return n, err
 }
 
-// locate finds the stamp of the revision.
+// locate finds the stamp of the revision. It precedes every read of the row store.
 func (s *Snapshot) locate() (err error) {
+	if s.inMemory {
+		return ErrNotInMemory
+	}
 	if s.revision == 0 {
 		s.fix()
 	}

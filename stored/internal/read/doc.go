@@ -21,4 +21,8 @@
 //
 // Each call runs on its gRPC handler's goroutine. A Read stream starts at most waitingMax more
 // goroutines for batches that wait for their position.
+//
+// Within one process, a batch is evaluated on the goroutine of the client that sends it (see package
+// receive). That goroutine reads only the keyspace. From the first read that needs the row store, the batch
+// continues on one of the additional goroutines.
 package read

@@ -22,17 +22,28 @@ var (
 )
 
 // budget is what one read may take: bytes of its answer, and keys that are walked for it.
-type budget struct{ bytes, keys int }
+type budget struct {
+	bytes, keys int
+	inMemory    bool // the read must not use the row store
+}
 
-// evaluate answers one small read.
-func (s *Server) evaluate(ctx context.Context, r *storepb.ReadRequest, result *storepb.ReadResult) {
-	err := s.answerRead(r, &budget{SmallBytesMax, smallKeysMax}, result)
+// snapshot returns the state at a revision, limited by the budget.
+func (s *Server) snapshot(revision int64, b *budget) *mvcc.Snapshot {
+	return s.state.At(revision).Within(&b.keys).InMemory(b.inMemory)
+}
+
+// evaluate answers one small read. It returns false if inMemory is set and the read needs the row store.
+func (s *Server) evaluate(ctx context.Context, r *storepb.ReadRequest, result *storepb.ReadResult, inMemory bool) bool {
+	err := s.answerRead(r, &budget{bytes: SmallBytesMax, keys: smallKeysMax, inMemory: inMemory}, result)
+	if errors.Is(err, mvcc.ErrNotInMemory) {
+		return false
+	}
 	if errors.Is(err, errLarge) || errors.Is(err, mvcc.ErrLongWalk) {
 		result.Large, result.Body = true, nil
 		if r.Kind == storepb.ReadRequest_LEASE { // an older gateway would take it for one without keys
 			result.Error = errs.Text(errs.ErrAnswerTooLarge)
 		}
-		return
+		return true
 	}
 	if err != nil {
 		err = s.asStatus(err)
@@ -42,6 +53,7 @@ func (s *Server) evaluate(ctx context.Context, r *storepb.ReadRequest, result *s
 		result.Body, result.Error = nil, errs.Text(err)
 		result.Revision = max(result.Revision, s.state.View().Revision)
 	}
+	return true
 }
 
 // answerRead answers who may ask, as of what was read, or says errLarge.
@@ -104,7 +116,7 @@ func (s *Server) ranged(req *etcdserverpb.RangeRequest, b *budget) (*kv.Ranged, 
 	if err := view.CheckRevision(asked); err != nil {
 		return nil, view.Revision, err
 	}
-	snapshot := s.state.At(asked).Within(&b.keys)
+	snapshot := s.snapshot(asked, b)
 	answer, err := kv.Range(snapshot, req, b.bytes)
 	if err == nil {
 		err = s.state.Intact(snapshot.Revision())
@@ -135,7 +147,7 @@ func (s *Server) evaluateTxn(body []byte, b *budget, result *storepb.ReadResult)
 	if err := proto.Unmarshal(body, &req); err != nil {
 		return errMalformed
 	}
-	snapshot := s.state.At(0).Within(&b.keys)
+	snapshot := s.snapshot(0, b)
 	result.Revision = snapshot.Revision()
 	choices, err := mvcc.Choose(snapshot, &req)
 	if err == nil {
@@ -155,7 +167,7 @@ func (s *Server) evaluateTxn(body []byte, b *budget, result *storepb.ReadResult)
 	for _, r := range ranges {
 		src := snapshot
 		if r.Revision > 0 {
-			src = s.state.At(r.Revision).Within(&b.keys)
+			src = s.snapshot(r.Revision, b)
 		}
 		answer, err := kv.Range(src, r, max(b.bytes-len(out), 1))
 		if err == nil {
@@ -214,6 +226,9 @@ func (s *Server) evaluateAlarms(body []byte, result *storepb.ReadResult) error {
 // evaluateLease tells what was granted, and the keys. The remaining time is the
 // lessor's to tell: TTL is 0, or -1 when there is no such lease.
 func (s *Server) evaluateLease(body []byte, b *budget, result *storepb.ReadResult) error {
+	if b.inMemory {
+		return mvcc.ErrNotInMemory
+	}
 	var req etcdserverpb.LeaseTimeToLiveRequest
 	if err := proto.Unmarshal(body, &req); err != nil {
 		return errMalformed

@@ -41,7 +41,7 @@ func TestFailureOfTheEngineSendsTheAskerToAnotherStore(t *testing.T) {
 		state := mvcc.New(nil, disk.Open(t), mvcc.View{})
 		state.SetAuth(auth.New())
 		var result storepb.ReadResult
-		NewServer(state, slog.New(slog.DiscardHandler), Metrics{}).evaluate(t.Context(), &storepb.ReadRequest{Kind: storepb.ReadRequest_LEASE}, &result)
+		NewServer(state, slog.New(slog.DiscardHandler), Metrics{}).evaluate(t.Context(), &storepb.ReadRequest{Kind: storepb.ReadRequest_LEASE}, &result, false)
 		if result.Error != errs.Text(errs.ErrNotReady) {
 			t.Errorf("%v is told as %q", err, result.Error)
 		}

@@ -63,7 +63,7 @@ func (s *Server) sendWhole(r *storepb.ReadRequest, g grpc.ServerStreamingServer[
 		return g.Context().Err()
 	}
 	var result storepb.ReadResult
-	if err := s.answerRead(r, &budget{wholeBytesMax, math.MaxInt}, &result); errors.Is(err, errLarge) {
+	if err := s.answerRead(r, &budget{bytes: wholeBytesMax, keys: math.MaxInt}, &result); errors.Is(err, errLarge) {
 		return errs.ErrAnswerTooLarge
 	} else if err != nil {
 		return err

@@ -17,6 +17,7 @@ import (
 	"github.com/quartet-kv/quartet/services/auth"
 	"github.com/quartet-kv/quartet/services/errs"
 	"github.com/quartet-kv/quartet/services/logid"
+	"github.com/quartet-kv/quartet/services/receive"
 	"github.com/quartet-kv/quartet/stored/internal/engine"
 	"github.com/quartet-kv/quartet/stored/internal/mvcc"
 	"github.com/quartet-kv/quartet/stored/internal/rowstore"
@@ -35,7 +36,7 @@ const (
 	wholeMax      = 2
 	// resultsBytesMax bounds one message of answers; one answer may exceed it.
 	resultsBytesMax = 1 << 20
-	// waitingMax bounds the batches of one stream that wait for a position.
+	// waitingMax bounds the batches of one stream that wait for a position or for the disk.
 	waitingMax = 128
 	// ChunkBytesDefault is a chunk of Scan and History, if the caller does not
 	// say: what gRPC's pool has memory for, with room for the last key.
@@ -68,28 +69,26 @@ func NewServer(state *mvcc.State, log *slog.Logger, m Metrics) *Server {
 	return &Server{state: state, log: log, metrics: m, scans: make(chan struct{}, max(1, runtime.GOMAXPROCS(0)/2)), whole: make(chan struct{}, wholeMax)}
 }
 
-// Read serves one Read stream.
-func (s *Server) Read(g grpc.BidiStreamingServer[storepb.ReadBatch, storepb.ReadResults]) error {
-	ctx, cancel := context.WithCancel(g.Context())
+// Read serves one Read stream. Once ctx has ended, the next batch ends the stream.
+func (s *Server) Read(ctx context.Context, g grpc.BidiStreamingServer[storepb.ReadBatch, storepb.ReadResults]) error {
+	ctx, cancel := context.WithCancel(ctx)
 	var waiting sync.WaitGroup
 	defer waiting.Wait()
 	defer cancel()
 	a := answerer{server: s, ctx: ctx, stream: g}
 	slots := make(chan struct{}, waitingMax)
-	for {
-		batch, err := g.Recv()
-		if errors.Is(err, io.EOF) {
-			waiting.Wait()
-			return nil
-		}
-		if err != nil {
+	// Within one process the function below runs on the client's goroutine. The client must stay free to
+	// give up or to ask another store, so the function must not wait for the disk.
+	_, inMemory := g.Context().(receive.Direct)
+	err := receive.Each(g, func(batch *storepb.ReadBatch) (err error) {
+		if err := ctx.Err(); err != nil {
 			return err
 		}
+		reads := batch.Reads
 		if s.state.Reached(logid.Epoch(batch.Epoch), logid.Index(batch.MinIndex), batch.MinRevision) {
-			if err := a.answer(batch); err != nil {
+			if reads, err = a.answer(reads, inMemory); err != nil || len(reads) == 0 {
 				return err
 			}
-			continue
 		}
 		select {
 		case slots <- struct{}{}:
@@ -98,11 +97,17 @@ func (s *Server) Read(g grpc.BidiStreamingServer[storepb.ReadBatch, storepb.Read
 		}
 		waiting.Go(func() {
 			defer func() { <-slots }()
-			if a.waitAndAnswer(batch) != nil {
+			if a.waitAndAnswer(batch, reads) != nil {
 				cancel()
 			}
 		})
+		return nil
+	})
+	if errors.Is(err, io.EOF) {
+		waiting.Wait()
+		return nil
 	}
+	return err
 }
 
 // answerer answers batches of one stream.
@@ -113,45 +118,51 @@ type answerer struct {
 	mu     sync.Mutex // one sender at a time
 }
 
-func (a *answerer) waitAndAnswer(batch *storepb.ReadBatch) error {
+// waitAndAnswer waits for the position of a batch, and then evaluates the remaining reads of that batch.
+func (a *answerer) waitAndAnswer(batch *storepb.ReadBatch, reads []*storepb.ReadRequest) error {
 	s := a.server
 	s.metrics.Waiting.Inc()
-	defer s.metrics.Waiting.Dec()
 	_, err := s.state.Wait(a.ctx, logid.Epoch(batch.Epoch), logid.Index(batch.MinIndex), batch.MinRevision)
+	s.metrics.Waiting.Dec()
 	if err != nil && a.ctx.Err() == nil {
-		return a.refuse(batch, err)
+		return a.refuse(reads, err)
 	}
 	if err != nil {
 		return err
 	}
-	return a.answer(batch)
+	_, err = a.answer(reads, false)
+	return err
 }
 
-// answer evaluates each read of a batch.
-func (a *answerer) answer(batch *storepb.ReadBatch) error {
+// answer evaluates reads and sends their results. If inMemory is set, answer stops at the first read that
+// needs the row store, and returns the reads from there on.
+func (a *answerer) answer(reads []*storepb.ReadRequest, inMemory bool) (rest []*storepb.ReadRequest, err error) {
 	s := a.server
-	s.metrics.Reads.Add(float64(len(batch.Reads)))
-	rows := make([]storepb.ReadResult, len(batch.Reads))
-	results := make([]*storepb.ReadResult, 0, len(batch.Reads))
+	rows := make([]storepb.ReadResult, len(reads))
+	results := make([]*storepb.ReadResult, 0, len(reads))
 	size := 0
-	for i, r := range batch.Reads {
+	for i, r := range reads {
 		result := &rows[i]
 		result.Id = r.Id
-		s.evaluate(a.ctx, r, result)
+		if !s.evaluate(a.ctx, r, result, inMemory) {
+			rest = reads[i:]
+			break
+		}
 		results = append(results, result)
 		if size += len(result.Body); size > resultsBytesMax {
 			if err := a.send(results); err != nil {
-				return err
+				return nil, err
 			}
 			results, size = nil, 0
 		}
 	}
-	return a.send(results)
+	s.metrics.Reads.Add(float64(len(reads) - len(rest)))
+	return rest, a.send(results)
 }
 
-func (a *answerer) refuse(batch *storepb.ReadBatch, err error) error {
-	results := make([]*storepb.ReadResult, len(batch.Reads))
-	for i, r := range batch.Reads {
+func (a *answerer) refuse(reads []*storepb.ReadRequest, err error) error {
+	results := make([]*storepb.ReadResult, len(reads))
+	for i, r := range reads {
 		results[i] = &storepb.ReadResult{Id: r.Id, Error: errs.Text(err)}
 	}
 	return a.send(results)
