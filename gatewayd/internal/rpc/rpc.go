@@ -95,9 +95,10 @@ func (e *Edge) leaderless() bool { return e.directory.View().Leader == 0 }
 
 // Watch follows the directory until ctx ends, and returns ctx's error.
 func (e *Edge) Watch(ctx context.Context) error {
+	// The ticker runs only while no leader is known.
 	tick := time.NewTicker(e.config.ElectionTimeout)
 	defer tick.Stop()
-	leaderless, leader := 0, uint64(0)
+	ticking, leaderless, leader := true, 0, uint64(0)
 	for {
 		changed := e.directory.Changed()
 		view := e.directory.View()
@@ -106,11 +107,18 @@ func (e *Edge) Watch(ctx context.Context) error {
 			leader = view.Leader
 			e.changes.Add(1)
 		}
+		switch {
+		case view.Leader != 0:
+			ticking, leaderless = false, 0
+			tick.Stop()
+		case !ticking:
+			ticking = true
+			tick.Reset(e.config.ElectionTimeout)
+		}
 		select {
 		case <-changed:
 		case <-tick.C:
 			if !e.leaderless() {
-				leaderless = 0
 				continue
 			}
 			// Ending a stream costs far more than refusing a call, so streams
