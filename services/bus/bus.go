@@ -28,6 +28,14 @@ type Subscriber interface {
 	Subscribe(ctx context.Context) (Subscription, error)
 }
 
+// Listener is an optional interface of a Subscriber whose source keeps the batches that a slow receiver has not
+// read yet. A Reader uses it instead of Subscribe, which saves a queue and a goroutine hand-off for each batch.
+type Listener interface {
+	// Listen calls onBatch for each batch, and onLapse where batches may have been missed. It makes one call at
+	// a time, and returns after ctx has ended. The functions may wait, and must not modify a batch.
+	Listen(ctx context.Context, onBatch func(*buspb.Batch), onLapse func())
+}
+
 // Subscription is one receiver's queue, bounded: under pressure batches are
 // dropped, and Recv says ErrLapsed in their place.
 type Subscription interface {

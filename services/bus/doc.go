@@ -15,7 +15,7 @@
 //  1. Publish. The store that the Raft leader has chosen publishes every batch that it applies. Two stores
 //     may publish at the same time while the choice changes.
 //  2. Receive. A Subscription queues incoming batches, up to a limit in batches and in bytes. If batches
-//     are dropped, the subscriber receives ErrLapsed in their place.
+//     are dropped, the subscriber receives ErrLapsed in their place. A Listener needs no queue.
 //  3. Read. A Reader at index i accepts a batch if prev_index <= i < at.index. It removes the revisions
 //     that it has already delivered, and passes the batch to its Sink.
 //  4. Pull. After a gap, ErrLapsed or silence, or when the transport lags behind the stores, the Reader
@@ -30,6 +30,11 @@
 //  2. A Sink never receives a revision twice, and never receives a batch of another cluster.
 //  3. Within one epoch, the position of a Sink never decreases, unless a store's history contradicts it.
 //  4. A publisher never waits for a subscriber.
+//
+// # Goroutines
+//
+// The goroutine that receives a batch runs the Reader and the Sink, under the Reader's lock. If the store is in
+// the same process, that is the goroutine of the store's Follow handler. Reader.Run only handles timeouts.
 //
 // # Memory
 //

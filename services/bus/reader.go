@@ -1,10 +1,10 @@
 package bus
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"log/slog"
-	"sync"
 	"sync/atomic"
 	"time"
 
@@ -30,13 +30,30 @@ type Feed interface {
 	Recv() (*buspb.Batch, error)
 }
 
+// Each calls handle for each batch of a Feed, and returns the error that ends the Feed. If the Feed has a method
+// Each, that method makes the calls, so that a store in the same process can run handle (see package receive).
+func Each(feed Feed, handle func(*buspb.Batch)) error {
+	if direct, ok := feed.(interface {
+		Each(handle func(*buspb.Batch)) error
+	}); ok {
+		return direct.Each(handle)
+	}
+	for {
+		b, err := feed.Recv()
+		if err != nil {
+			return err
+		}
+		handle(b)
+	}
+}
+
 // Pull opens a Feed from the position after the given one, at any store; the
 // zero position asks from now on, and the feed's first batch then says where
 // that is. It ends with ctx. A store that no longer holds the position answers
 // errs.ErrFollowBehind (from Pull or the first Recv).
 type Pull func(ctx context.Context, after logid.ID) (Feed, error)
 
-// Sink is who reads. Its methods are called from one goroutine, one at a time.
+// Sink receives the batches of a Reader. Its methods are called one at a time, and only during Run.
 // They may wait: the bus meanwhile drops what its queue does not hold, and the
 // Reader fetches that afterwards.
 type Sink interface {
@@ -131,31 +148,33 @@ func (r *Reader) Pulls() int64 { return r.pulls.Load() }
 // Run reads until ctx ends or the Sink returns an error, and returns that. It is
 // called once.
 func (r *Reader) Run(ctx context.Context, sink Sink) error {
-	ctx, cancel := context.WithCancel(ctx)
-	var wg sync.WaitGroup
-	defer wg.Wait()
-	defer cancel()
-	heard := make(chan news)
-	wg.Go(func() { r.hear(ctx, heard) })
-	s := &sequence{reader: r, config: &r.config, sink: sink, wg: &wg, position: r.config.Start, cluster: r.config.ClusterID}
-	s.known = s.position != Position{}
-	s.retry = clock.NewBackoff(r.config.RetryMin, r.config.RetryMax)
-	return s.run(ctx, heard)
+	ctx, fail := context.WithCancel(ctx)
+	defer fail()
+	s := newSequence(r, sink, fail)
+	if !s.known {
+		s.do(ctx, func() error { s.startPull(ctx); return nil })
+	}
+	s.wg.Go(func() {
+		r.listen(ctx,
+			func(b *buspb.Batch) { s.do(ctx, func() error { return s.onBus(ctx, b) }) },
+			func() { s.do(ctx, func() error { s.onLapse(ctx); return nil }) })
+	})
+	s.runTimers(ctx)
+	s.wg.Wait()
+	return cmp.Or(s.err, ctx.Err())
 }
 
-// news is what the bus or a store brings: a batch, a lapse or an end.
-type news struct {
-	batch *buspb.Batch
-	err   error
-}
-
-// hear hands over what the bus says, and subscribes again when it ends.
-func (r *Reader) hear(ctx context.Context, heard chan<- news) {
+// listen passes on the batches and lapses of the bus until ctx ends. It subscribes again when a subscription ends.
+func (r *Reader) listen(ctx context.Context, onBatch func(*buspb.Batch), onLapse func()) {
+	if listener, ok := r.config.Subscriber.(Listener); ok {
+		listener.Listen(ctx, onBatch, onLapse)
+		return
+	}
 	retry := clock.NewBackoff(r.config.RetryMin, r.config.RetryMax)
 	for ctx.Err() == nil {
 		sub, err := r.config.Subscriber.Subscribe(ctx)
 		if err == nil {
-			err = forward(ctx, func() (*buspb.Batch, error) { return sub.Recv(ctx) }, heard, retry.Reset)
+			err = forward(ctx, sub, func(b *buspb.Batch) { retry.Reset(); onBatch(b) }, onLapse)
 			sub.Close()
 		}
 		if ctx.Err() != nil {
@@ -168,33 +187,19 @@ func (r *Reader) hear(ctx context.Context, heard chan<- news) {
 	}
 }
 
-// forward hands batches and lapses over until recv fails.
-func forward(ctx context.Context, recv func() (*buspb.Batch, error), to chan<- news, got func()) error {
-	for {
-		b, err := recv()
-		if err != nil && !errors.Is(err, ErrLapsed) {
+// forward passes on the batches and lapses of a subscription until the subscription or ctx ends.
+func forward(ctx context.Context, sub Subscription, onBatch func(*buspb.Batch), onLapse func()) error {
+	for ctx.Err() == nil {
+		switch b, err := sub.Recv(ctx); {
+		case err == nil:
+			onBatch(b)
+		case errors.Is(err, ErrLapsed):
+			onLapse()
+		default:
 			return err
 		}
-		got()
-		select {
-		case to <- news{batch: b, err: err}:
-		case <-ctx.Done():
-			return ctx.Err()
-		}
 	}
-}
-
-// follow hands over what a store says after a position, then the end.
-func (r *Reader) follow(ctx context.Context, after logid.ID, to chan<- news) {
-	r.pulls.Add(1)
-	feed, err := r.config.Pull(ctx, after)
-	if err == nil {
-		err = forward(ctx, feed.Recv, to, func() {})
-	}
-	select {
-	case to <- news{err: err}:
-	case <-ctx.Done():
-	}
+	return ctx.Err()
 }
 
 // behind tells whether a store said that it no longer holds a position.

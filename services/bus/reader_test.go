@@ -516,3 +516,43 @@ func (c *counter) reach(index uint64) error {
 	}
 	return nil
 }
+
+// directListener gives the test the function that a Reader passes to Listen.
+type directListener struct {
+	bus.Subscriber
+	onBatch chan func(*buspb.Batch)
+}
+
+func (l directListener) Listen(ctx context.Context, onBatch func(*buspb.Batch), _ func()) {
+	l.onBatch <- onBatch
+	<-ctx.Done()
+}
+
+// refusingSink fails each call of Accept, and counts these calls.
+type refusingSink struct {
+	bus.Sink
+	calls int
+	err   error
+}
+
+func (s *refusingSink) Accept(context.Context, *buspb.Batch) error {
+	s.calls++
+	return s.err
+}
+
+func TestListenerRunsTheSinkUntilTheSinkFails(t *testing.T) {
+	listener, sink := directListener{onBatch: make(chan func(*buspb.Batch))}, &refusingSink{err: errors.New("refused")}
+	r := bus.NewReader(bus.ReaderConfig{Subscriber: listener, Start: bus.Position{At: logid.ID{Epoch: 1, Index: 1}}, SilenceMax: time.Hour})
+	done := make(chan error, 1)
+	go func() { done <- r.Run(t.Context(), sink) }()
+	onBatch := <-listener.onBatch
+	for range 2 {
+		onBatch(&buspb.Batch{PrevIndex: 1, At: logid.ID{Epoch: 1, Index: 2}.Proto()})
+		if sink.calls != 1 {
+			t.Fatalf("the sink was called %d times, want 1", sink.calls)
+		}
+	}
+	if err := <-done; !errors.Is(err, sink.err) {
+		t.Errorf("Run returned %v, want the sink's error", err)
+	}
+}

@@ -11,12 +11,17 @@ import (
 	"github.com/quartet-kv/quartet/services/logid"
 )
 
-// sequence is the state of a Reader's Run, owned by one goroutine.
+// sequence is the state of a Reader's Run. The goroutine that receives a batch also passes it to the Sink.
 type sequence struct {
 	reader *Reader
 	config *ReaderConfig
 	sink   Sink
-	wg     *sync.WaitGroup
+	wg     sync.WaitGroup
+	fail   context.CancelFunc // ends Run
+
+	// mu guards the fields below, and is held during each call of the Sink.
+	mu  sync.Mutex
+	err error // of the Sink
 
 	cluster  uint64
 	known    bool // position is the Sink's
@@ -26,15 +31,15 @@ type sequence struct {
 	ahead      []*buspb.Batch
 	aheadBytes int
 
-	// pull is the feed of a store while the bus alone is not enough; rebase
-	// says that its first batch is the position to reset to.
-	pull     chan news
+	// stopPull ends the feed of a store, and is nil while the bus alone is enough.
+	// If rebase is set, the first batch of that feed is the position to reset to.
 	stopPull context.CancelFunc
 	rebase   bool
 	// contradicted: a store's history differs from the Sink's at its position.
 	contradicted bool
 	retry        *clock.Backoff
-	retryAt      <-chan time.Time
+	retrying     bool // no pull starts before retryAt fires
+	retryAt      *time.Timer
 	quiet        *time.Timer // fires when the feed says nothing
 	silence      *time.Timer // fires when the bus says nothing
 
@@ -51,36 +56,47 @@ const (
 	fromStore
 )
 
-func (s *sequence) run(ctx context.Context, heard <-chan news) error {
-	s.silence = time.NewTimer(s.config.SilenceMax)
-	defer s.silence.Stop()
-	s.quiet = time.NewTimer(s.config.SilenceMax)
-	defer s.quiet.Stop()
-	defer s.endPull()
-	if !s.known {
-		s.startPull(ctx)
+func newSequence(r *Reader, sink Sink, fail context.CancelFunc) *sequence {
+	c := &r.config
+	s := &sequence{
+		reader: r, config: c, sink: sink, fail: fail,
+		cluster: c.ClusterID, known: c.Start != Position{}, position: c.Start,
+		retry:   clock.NewBackoff(c.RetryMin, c.RetryMax),
+		retryAt: time.NewTimer(c.RetryMax), quiet: time.NewTimer(c.SilenceMax), silence: time.NewTimer(c.SilenceMax),
 	}
+	s.retryAt.Stop()
+	s.quiet.Stop()
+	return s
+}
+
+// do runs one step under the lock, unless ctx has ended. An error of the step ends Run.
+func (s *sequence) do(ctx context.Context, step func() error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.err != nil || ctx.Err() != nil {
+		return
+	}
+	if s.err = step(); s.err != nil {
+		s.fail()
+	}
+}
+
+// runTimers handles the timeouts until ctx ends.
+func (s *sequence) runTimers(ctx context.Context) {
 	for {
-		var err error
 		select {
 		case <-ctx.Done():
-			return ctx.Err()
-		case n := <-heard:
-			s.silence.Reset(s.config.SilenceMax)
-			err = s.onBus(ctx, n)
-		case n := <-s.pull:
-			s.quiet.Reset(pullQuietTimes * s.config.SilenceMax)
-			err = s.onStore(ctx, n)
+			return
 		case <-s.silence.C:
-			s.startPull(ctx)
+			s.do(ctx, func() error { s.startPull(ctx); return nil })
 		case <-s.quiet.C:
-			s.restartPull(ctx)
-		case <-s.retryAt:
-			s.retryAt = nil
-			s.startPull(ctx)
-		}
-		if err != nil {
-			return err
+			s.do(ctx, func() error { s.restartPull(ctx); return nil })
+		case <-s.retryAt.C:
+			s.do(ctx, func() error {
+				s.retrying = false
+				s.startPull(ctx)
+				return nil
+			})
 		}
 	}
 }
@@ -89,13 +105,16 @@ func (s *sequence) run(ctx context.Context, heard <-chan news) error {
 // before another one is asked.
 const pullQuietTimes = 4
 
-// onBus judges what the bus says.
-func (s *sequence) onBus(ctx context.Context, n news) error {
-	if n.err != nil { // a lapse
-		s.startPull(ctx)
-		return nil
-	}
-	joined, err := s.consider(ctx, n.batch, fromBus)
+// onLapse reads the batches that the bus may have missed from a store.
+func (s *sequence) onLapse(ctx context.Context) {
+	s.silence.Reset(s.config.SilenceMax)
+	s.startPull(ctx)
+}
+
+// onBus handles a batch from the bus.
+func (s *sequence) onBus(ctx context.Context, b *buspb.Batch) error {
+	s.silence.Reset(s.config.SilenceMax)
+	joined, err := s.consider(ctx, b, fromBus)
 	switch {
 	case s.lags():
 		s.startPull(ctx)
@@ -115,21 +134,18 @@ func (s *sequence) lags() bool {
 }
 
 // onStore judges what a followed store says.
-func (s *sequence) onStore(ctx context.Context, n news) error {
-	if n.err != nil {
-		s.onPullEnd(ctx, n.err)
-		return nil
-	}
+func (s *sequence) onStore(ctx context.Context, b *buspb.Batch) error {
+	s.quiet.Reset(pullQuietTimes * s.config.SilenceMax)
 	if s.rebase {
-		return s.onBase(ctx, n.batch)
+		return s.onBase(ctx, b)
 	}
-	if _, err := s.consider(ctx, n.batch, fromStore); err != nil {
+	if _, err := s.consider(ctx, b, fromStore); err != nil {
 		return err
 	}
 	return s.drain(ctx)
 }
 
-func (s *sequence) onPullEnd(ctx context.Context, err error) {
+func (s *sequence) onPullEnd(err error) {
 	s.endPull()
 	if behind(err) {
 		s.reader.log.Info("no store has the missing changes in memory; resetting the change feed", "index", uint64(s.position.At.Index), "revision", s.position.Revision)
@@ -137,7 +153,8 @@ func (s *sequence) onPullEnd(ctx context.Context, err error) {
 	} else {
 		s.reader.log.Debug("reading the change feed from a store ended; retrying", "err", err)
 	}
-	s.retryAt = time.After(s.retry.Next())
+	s.retrying = true
+	s.retryAt.Reset(s.retry.Next())
 }
 
 // onBase takes a store's current position as the new one, unless that store is
@@ -299,7 +316,7 @@ func (s *sequence) drain(ctx context.Context) error {
 
 // startPull follows a store from the position on, unless one is followed.
 func (s *sequence) startPull(ctx context.Context) {
-	if s.pull != nil || s.retryAt != nil {
+	if s.stopPull != nil || s.retrying {
 		return
 	}
 	after := s.position.At
@@ -307,26 +324,33 @@ func (s *sequence) startPull(ctx context.Context) {
 		s.rebase = true
 		after = logid.ID{}
 	}
-	ctx, s.stopPull = context.WithCancel(ctx)
-	pull := make(chan news)
-	s.pull = pull
+	pull, stop := context.WithCancel(ctx)
+	s.stopPull = stop
 	s.quiet.Reset(pullQuietTimes * s.config.SilenceMax)
-	s.wg.Go(func() { s.reader.follow(ctx, after, pull) })
+	s.reader.pulls.Add(1)
+	s.wg.Go(func() {
+		// The steps depend on the pull's context, so a pull that was ended has no further effect.
+		feed, err := s.config.Pull(pull, after)
+		if err == nil {
+			err = Each(feed, func(b *buspb.Batch) { s.do(pull, func() error { return s.onStore(ctx, b) }) })
+		}
+		s.do(pull, func() error { s.onPullEnd(err); return nil })
+	})
 }
 
 func (s *sequence) endPull() {
-	if s.pull == nil {
+	if s.stopPull == nil {
 		return
 	}
 	s.stopPull()
-	s.pull = nil
+	s.stopPull = nil
 	s.quiet.Stop()
 	// Silence may have passed unheeded while the store was followed.
 	s.silence.Reset(s.config.SilenceMax)
 }
 
 func (s *sequence) restartPull(ctx context.Context) {
-	if s.pull == nil && !s.rebase {
+	if s.stopPull == nil && !s.rebase {
 		return
 	}
 	s.endPull()

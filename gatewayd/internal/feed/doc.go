@@ -14,5 +14,6 @@
 //
 // # Goroutines
 //
-// Feed.Run makes all calls to the Consumers, one at a time. The methods of Stores run on the caller's goroutine.
+// The Consumers are called one at a time, on the goroutine that received the batch (see package bus).
+// The methods of Stores run on the caller's goroutine.
 package feed

@@ -17,6 +17,7 @@ import (
 	"github.com/quartet-kv/quartet/services/cluster"
 	"github.com/quartet-kv/quartet/services/errs"
 	"github.com/quartet-kv/quartet/services/logid"
+	"github.com/quartet-kv/quartet/services/receive"
 )
 
 // Stores opens long-running requests at a store and fails over to the other stores. It is safe for concurrent use.
@@ -102,6 +103,19 @@ func (f *peekedStream) Recv() (*buspb.Batch, error) {
 		f.cancel()
 	}
 	return b, err
+}
+
+// Each is called by bus.Each. It lets a store in the same process run handle.
+func (f *peekedStream) Each(handle func(*buspb.Batch)) error {
+	defer f.cancel()
+	if b := f.first; b != nil {
+		f.first = nil
+		handle(b)
+	}
+	return receive.Each(f.stream, func(b *buspb.Batch) error {
+		handle(b)
+		return nil
+	})
 }
 
 // historyDetour is how long history is read from another store after a store has failed to serve it.

@@ -8,6 +8,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/quartet-kv/quartet/proto/buspb"
 	"github.com/quartet-kv/quartet/services/bus"
 	"github.com/quartet-kv/quartet/services/clock"
 	"github.com/quartet-kv/quartet/services/logid"
@@ -39,24 +40,20 @@ func (s *Subscriber) Subscribe(ctx context.Context) (bus.Subscription, error) {
 		cancel()
 		wg.Wait()
 	})
-	wg.Go(func() { s.listen(ctx, q) })
+	wg.Go(func() { s.Listen(ctx, func(b *buspb.Batch) { q.Offer(b, bus.SizeOf(b)) }, q.Lapse) })
 	return q, nil
 }
 
-// listen follows one store after another; a lapse lies between two of them.
-func (s *Subscriber) listen(ctx context.Context, q *bus.Queue) {
+// Listen implements bus.Listener. It follows one store after another, and reports a lapse after each store.
+func (s *Subscriber) Listen(ctx context.Context, onBatch func(*buspb.Batch), onLapse func()) {
 	retry := clock.NewBackoff(retryMin, retryMax)
 	for ctx.Err() == nil {
 		if feed, err := s.pull(ctx, logid.ID{}); err == nil {
-			for {
-				b, err := feed.Recv()
-				if err != nil {
-					break
-				}
-				q.Offer(b, bus.SizeOf(b))
+			_ = bus.Each(feed, func(b *buspb.Batch) { // every error is a lapse
+				onBatch(b)
 				retry.Reset()
-			}
-			q.Lapse()
+			})
+			onLapse()
 		}
 		if retry.Wait(ctx) != nil {
 			return
