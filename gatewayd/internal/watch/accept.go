@@ -28,6 +28,7 @@ func (h *Hub) accept(epoch logid.Epoch, prev, revision, compact int64, revisions
 		h.compactTo(compact)
 	}
 	h.answerWaiting()
+	h.readyOnce.Do(func() { close(h.ready) })
 }
 
 // take gives the next revisions to the watchers.

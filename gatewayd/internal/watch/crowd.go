@@ -25,7 +25,7 @@ type crowds struct {
 	held      []*stream
 	responses int // given to them
 	until     time.Time
-	due       <-chan time.Time // at until, while some are held
+	due       *time.Timer // fires at until, while some are held
 }
 
 func (c *crowds) hold(s *stream) {
@@ -42,9 +42,7 @@ func (h *Hub) maybeRelease() {
 		return
 	}
 	if left := time.Until(c.until); left > 0 {
-		if c.due == nil {
-			c.due = time.After(left)
-		}
+		c.due.Reset(left)
 		return
 	}
 	for _, s := range c.held {
@@ -52,7 +50,9 @@ func (h *Hub) maybeRelease() {
 		h.wakeLater(s)
 	}
 	clear(c.held)
-	*c = crowds{held: c.held[:0], until: time.Now().Add(min(time.Duration(c.responses)*holdPerResponse, holdMax))}
+	c.until = time.Now().Add(min(time.Duration(c.responses)*holdPerResponse, holdMax))
+	c.held, c.responses = c.held[:0], 0
+	c.due.Stop()
 }
 
 // coalesce makes one response of those that a crowd's watcher has among a stream's, in place.

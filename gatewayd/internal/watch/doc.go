@@ -50,8 +50,9 @@
 //
 // # Goroutines
 //
-// Hub.Run's goroutine owns the watchers, the ring, the index and the cohorts, and never waits for a client or a
-// store. At most Config.HistoryReadersMax reader goroutines see only immutable cohort descriptions and ring
+// One lock guards the watchers, the ring, the index and the cohorts. Its holder never waits for a client or a store.
+// The caller of Accept dispatches the batch itself. Hub.Run handles the requests of streams, the results of readers
+// and the timers. At most Config.HistoryReadersMax reader goroutines see only immutable cohort descriptions and ring
 // entries, and pass their matches to the hub. Each client stream has a receiving and a sending goroutine. The
 // stream shares only its outbox with the hub, and the outbox has its own lock.
 package watch

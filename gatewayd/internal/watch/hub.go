@@ -66,16 +66,18 @@ type Hub struct {
 	deps    Deps
 	metrics *metrics
 
-	news     chan news
 	requests chan request
 	results  chan result
+	// tickerStarted wakes Run, so that it waits for the new ticker.
+	tickerStarted chan struct{}
 
 	ready     chan struct{} // closed when current is known
 	readyOnce sync.Once
 	stopping  chan struct{} // closed when Run is about to return
 	readers   sync.WaitGroup
 
-	// The rest belongs to Run's goroutine.
+	// mu guards the fields below, and all watchers and cohorts.
+	mu sync.Mutex
 
 	begun   bool // the rest is known
 	epoch   logid.Epoch
@@ -99,17 +101,11 @@ type Hub struct {
 	crowds      crowds                 // have senders to wake later
 	dispatch    dispatchState          // memory that dispatch reuses
 	runCtx      context.Context        // of the readers
+	ticker      clock.Ticker           // nil while no progress notification or retry is pending
 }
 
 // dueTime is a time of Deps.Clock.
 type dueTime = time.Duration
-
-// news is what the bus brings: a batch, or a position to start anew from.
-type news struct {
-	batch   *buspb.Batch
-	reset   *bus.Position
-	compact int64 // with neither: see Compacted
-}
 
 type requestKind int
 
@@ -147,12 +143,13 @@ func New(cfg Config, deps Deps) (*Hub, error) {
 	}
 	return &Hub{
 		cfg: cfg, deps: deps, metrics: newMetrics(deps.Metrics),
-		news: make(chan news), requests: make(chan request), results: make(chan result),
+		requests: make(chan request), results: make(chan result), tickerStarted: make(chan struct{}, 1),
 		ready: make(chan struct{}), stopping: make(chan struct{}),
 		ring:    ring{bytesMax: cfg.RingBytesMax},
 		streams: make(map[*stream]struct{}), index: newIndex[*watcher](), unsynced: make(map[*watcher]struct{}),
 		cohorts: make(map[*cohort]struct{}), waiting: make(map[*stream]struct{}), notified: make(map[*stream]struct{}),
 		connections: make(map[string]*connection),
+		crowds:      crowds{due: time.NewTimer(0)},
 		rand:        rand.New(rand.NewPCG(rand.Uint64(), rand.Uint64())),
 	}, nil
 }
@@ -161,29 +158,71 @@ func New(cfg Config, deps Deps) (*Hub, error) {
 // clients ask after it returned finds the batch there. It returns ctx's error,
 // or etcd's "server stopped" once Run has ended.
 func (h *Hub) Accept(ctx context.Context, b *buspb.Batch) error {
-	return h.tell(ctx, news{batch: b})
+	return h.update(ctx, func() {
+		prev, revisions := b.PrevRevision, b.Revisions
+		if b.Pull {
+			prev, revisions = b.Revision, nil
+		}
+		h.accept(logid.Epoch(b.GetAt().GetEpoch()), prev, b.Revision, b.CompactRevision, revisions)
+	})
 }
 
 // Reset says that batches up to p are not to be had; watchers read the history
 // up to there. It waits and fails as Accept does.
 func (h *Hub) Reset(ctx context.Context, p bus.Position) error {
-	return h.tell(ctx, news{reset: &p})
+	return h.update(ctx, func() { h.accept(p.At.Epoch, p.Revision, p.Revision, p.CompactRevision, nil) })
 }
 
 // Compacted tells of a compaction ahead of its batch, for the client that asked for it. It
 // waits and fails as Accept does.
 func (h *Hub) Compacted(ctx context.Context, revision int64) error {
-	return h.tell(ctx, news{compact: revision})
+	return h.update(ctx, func() {
+		if revision > h.compact {
+			h.compactTo(revision)
+		}
+	})
 }
 
-func (h *Hub) tell(ctx context.Context, n news) error {
+// update runs change on the caller's goroutine, unless the hub has stopped or ctx has ended.
+func (h *Hub) update(ctx context.Context, change func()) error {
+	h.mu.Lock()
+	defer h.mu.Unlock()
 	select {
-	case h.news <- n:
-		return nil
-	case <-ctx.Done():
-		return ctx.Err()
 	case <-h.stopping:
 		return rpctypes.ErrGRPCStopped
+	case <-ctx.Done():
+		return ctx.Err()
+	default:
+	}
+	change()
+	h.settle()
+	return nil
+}
+
+// settle starts the work that a change has made possible.
+func (h *Hub) settle() {
+	h.maybeRead()
+	h.maybeRelease()
+	h.wake()
+	h.adjustTicker()
+	h.metrics.observe(h)
+	if invariant.On {
+		h.check()
+	}
+}
+
+// adjustTicker runs the ticker only while a stream has periodic progress or a watcher waits for a reader.
+func (h *Hub) adjustTicker() {
+	switch needed := len(h.notified) > 0 || len(h.unsynced) > 0; {
+	case needed && h.ticker == nil:
+		h.ticker = h.deps.Clock.Ticker(min(tickMax, h.cfg.ProgressInterval/10))
+		select {
+		case h.tickerStarted <- struct{}{}:
+		default:
+		}
+	case !needed && h.ticker != nil:
+		h.ticker.Stop()
+		h.ticker = nil
 	}
 }
 
@@ -202,31 +241,17 @@ func (h *Hub) post(r request) bool {
 // stopped", on which clients resume elsewhere, and returns ctx's error.
 func (h *Hub) Run(ctx context.Context) error {
 	runCtx, cancel := context.WithCancel(ctx)
+	h.mu.Lock()
 	h.runCtx = runCtx
-	ticker := h.deps.Clock.Ticker(min(tickMax, h.cfg.ProgressInterval/10))
-	defer ticker.Stop()
 	for ctx.Err() == nil {
-		select {
-		case n := <-h.news:
-			h.onNews(n)
-		case r := <-h.requests:
-			h.onRequest(r)
-		case r := <-h.results:
-			h.onResult(r)
-		case <-ticker.C():
-			h.onTick(h.deps.Clock.Now())
-		case <-h.crowds.due:
-		case <-ctx.Done():
-		}
-		h.maybeRead()
-		h.maybeRelease()
-		h.wake()
-		h.metrics.observe(h)
-		if invariant.On {
-			h.check()
-		}
+		h.serveNext(ctx)
+		h.settle()
 	}
-	close(h.stopping)
+	close(h.stopping) // update changes nothing from here on
+	if h.ticker != nil {
+		h.ticker.Stop()
+	}
+	h.mu.Unlock()
 	cancel()
 	h.readers.Wait()
 	for s := range h.streams {
@@ -235,21 +260,27 @@ func (h *Hub) Run(ctx context.Context) error {
 	return ctx.Err()
 }
 
-func (h *Hub) onNews(n news) {
-	if n.reset == nil && n.batch == nil {
-		if n.compact > h.compact {
-			h.compactTo(n.compact)
-		}
-		return
+// serveNext handles one request, result or timer. The caller holds the lock, which serveNext releases while it waits.
+func (h *Hub) serveNext(ctx context.Context) {
+	var tick <-chan time.Time
+	if h.ticker != nil {
+		tick = h.ticker.C()
 	}
-	if n.reset != nil {
-		h.accept(n.reset.At.Epoch, n.reset.Revision, n.reset.Revision, n.reset.CompactRevision, nil)
-	} else if b := n.batch; !b.Pull {
-		h.accept(logid.Epoch(b.GetAt().GetEpoch()), b.PrevRevision, b.Revision, b.CompactRevision, b.Revisions)
-	} else {
-		h.accept(logid.Epoch(b.GetAt().GetEpoch()), b.Revision, b.Revision, b.CompactRevision, nil)
+	handle := func() {}
+	h.mu.Unlock()
+	select {
+	case r := <-h.requests:
+		handle = func() { h.onRequest(r) }
+	case r := <-h.results:
+		handle = func() { h.onResult(r) }
+	case <-tick:
+		handle = func() { h.onTick(h.deps.Clock.Now()) }
+	case <-h.tickerStarted:
+	case <-h.crowds.due.C:
+	case <-ctx.Done():
 	}
-	h.readyOnce.Do(func() { close(h.ready) })
+	h.mu.Lock()
+	handle()
 }
 
 func (h *Hub) onRequest(r request) {
