@@ -18,5 +18,5 @@
 // # Goroutines
 //
 // The apply loop adds batches to the ring. Run publishes them on the bus. Each follower's stream runs
-// on its gRPC handler's goroutine.
+// on its gRPC handler's goroutine, which also runs the receiver if the gateway is in the same process.
 package publish

@@ -3,6 +3,7 @@ package publish
 import (
 	"context"
 	"log/slog"
+	"math"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -44,33 +45,50 @@ func (p *Publisher) Run(ctx context.Context) error {
 		<-ctx.Done()
 		return nil
 	}
+	var failing outage
+	for ctx.Err() == nil {
+		v := p.Ring.after(math.MaxUint64)
+		if v.publish {
+			p.publishWhileChosen(ctx, v.chosenAfter, &failing)
+			continue
+		}
+		select { // a store that does not publish wakes neither for batches nor for heartbeats
+		case <-v.chosen:
+		case <-ctx.Done():
+		}
+	}
+	return nil
+}
+
+// publishWhileChosen publishes the batches after index at, until another store is chosen or ctx ends.
+func (p *Publisher) publishWhileChosen(ctx context.Context, at logid.Index, failing *outage) {
 	tick := p.Clock.Ticker(HeartbeatEvery)
 	defer tick.Stop()
-	at := logid.FromProto(p.Ring.after(0).end.At).Index
-	var failing outage
 	idle := true
 	for {
 		v := p.Ring.after(at)
-		batches := v.batches
-		if v.behind || !v.publish {
-			batches, at = nil, logid.Index(v.end.At.GetIndex())
+		if !v.publish {
+			return
 		}
-		for _, b := range batches {
-			p.publish(ctx, b, &failing)
+		if v.behind {
+			at = logid.Index(v.end.At.GetIndex())
+		}
+		for _, b := range v.batches {
+			p.publish(ctx, b, failing)
 			at, idle = logid.Index(b.At.Index), false
 		}
-		if len(batches) > 0 {
+		if len(v.batches) > 0 {
 			continue
 		}
 		select {
 		case <-v.added:
 		case <-tick.C():
-			if v.publish && idle {
-				p.publish(ctx, v.end, &failing)
+			if idle {
+				p.publish(ctx, v.end, failing)
 			}
 			idle = true
 		case <-ctx.Done():
-			return nil
+			return
 		}
 	}
 }

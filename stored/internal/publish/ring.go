@@ -20,11 +20,13 @@ type Ring struct {
 
 	mu struct {
 		sync.Mutex
-		entries []ringEntry // the oldest first
-		bytes   int
-		end     *buspb.Batch  // the state after the last batch, as a heartbeat
-		added   chan struct{} // closed and replaced when a batch is added
-		publish bool
+		entries     []ringEntry // the oldest first
+		bytes       int
+		end         *buspb.Batch  // the state after the last batch, as a heartbeat
+		added       chan struct{} // closed and replaced when a batch is added
+		publish     bool
+		chosen      chan struct{} // closed and replaced when publish becomes true
+		chosenAfter logid.Index   // the position before the batch that made publish true
 	}
 }
 
@@ -41,6 +43,7 @@ func NewRing(bytesMax int, at *buspb.Batch) *Ring {
 	r := &Ring{bytesMax: bytesMax}
 	r.mu.end = at
 	r.mu.added = make(chan struct{})
+	r.mu.chosen = make(chan struct{})
 	return r
 }
 
@@ -51,6 +54,10 @@ func (r *Ring) Add(b *buspb.Batch, bytes int, publish bool) {
 	defer r.mu.Unlock()
 	invariant.Check(b.PrevIndex == r.mu.end.At.Index, "batch after %d added at %d", b.PrevIndex, r.mu.end.At.Index)
 	changed := r.mu.publish != publish
+	if changed && publish {
+		close(r.mu.chosen)
+		r.mu.chosen, r.mu.chosenAfter = make(chan struct{}), logid.Index(b.PrevIndex)
+	}
 	r.mu.publish = publish
 	r.mu.end = heartbeat(b)
 	if b.At.Index > b.PrevIndex {
@@ -86,10 +93,12 @@ func heartbeat(b *buspb.Batch) *buspb.Batch {
 
 // view is what a reader finds after its position.
 type view struct {
-	batches []*buspb.Batch
-	end     *buspb.Batch
-	added   <-chan struct{}
-	publish bool
+	batches     []*buspb.Batch
+	end         *buspb.Batch
+	added       <-chan struct{}
+	publish     bool
+	chosen      <-chan struct{}
+	chosenAfter logid.Index
 	// behind: the ring no longer has what follows the position.
 	behind bool
 }
@@ -101,7 +110,7 @@ const batchesPerLook = 256
 func (r *Ring) after(index logid.Index) view {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	v := view{end: r.mu.end, added: r.mu.added, publish: r.mu.publish}
+	v := view{end: r.mu.end, added: r.mu.added, publish: r.mu.publish, chosen: r.mu.chosen, chosenAfter: r.mu.chosenAfter}
 	if uint64(index) >= r.mu.end.At.GetIndex() {
 		return v
 	}
