@@ -207,7 +207,10 @@ func (u *upstream) serve(ctx context.Context, member uint64) (answered bool, err
 			queue = nil // the next batch gathers there
 			if trust == nil {
 				trust = u.doubt(ctx, member, client, leave)
+				stall.Reset(stalledBatchChecked)
 			}
+		} else {
+			stall.Stop() // nothing can stall, so an idle gateway need not wake up
 		}
 		select {
 		case n := <-queue:
