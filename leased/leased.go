@@ -7,6 +7,7 @@
 // # Packages
 //
 //	server.go             the Lessor service: KeepAlive, TimeToLive, List, GetStatus
+//	feed.go               the client of the local store's lease feed
 //	internal/lessor       the event loop: claims, renewals, checkpoints and expiry
 //	internal/expiry       the queue of deadlines
 //	internal/autocompact  etcd's automatic compaction
@@ -30,7 +31,6 @@ import (
 	"github.com/quartet-kv/quartet/leased/internal/lessor"
 	"github.com/quartet-kv/quartet/proto/consensuspb"
 	"github.com/quartet-kv/quartet/proto/leasepb"
-	"github.com/quartet-kv/quartet/proto/storepb"
 	"github.com/quartet-kv/quartet/services/clock"
 	"github.com/quartet-kv/quartet/services/cluster"
 	"github.com/quartet-kv/quartet/services/consensus"
@@ -119,7 +119,7 @@ func (l *Leased) Run(ctx context.Context) error {
 
 // openFeed opens the feed of the own member's store. The member's id is asked
 // of its consensusd each time: it is what the claims of this lessor carry.
-func (l *Leased) openFeed(ctx context.Context) (uint64, storepb.Store_LeasesClient, error) {
+func (l *Leased) openFeed(ctx context.Context) (uint64, lessor.Feed, error) {
 	conn, err := l.deps.Dialer.Dial(l.cfg.Consensus, dial.Control)
 	if err != nil {
 		return 0, nil, fmt.Errorf("local consensusd: %w", err)
@@ -137,6 +137,6 @@ func (l *Leased) openFeed(ctx context.Context) (uint64, storepb.Store_LeasesClie
 	if err != nil {
 		return 0, nil, fmt.Errorf("local store: %w", err)
 	}
-	feed, err := storepb.NewStoreClient(conn).Leases(ctx, &storepb.LeasesRequest{})
+	feed, err := subscribe(ctx, conn, l.cfg.ProbeInterval/positionsPerProbe)
 	return status.MemberId, feed, err
 }

@@ -26,6 +26,7 @@ import (
 type world struct {
 	fabric  *inproc.Fabric
 	members int
+	stores  map[uint64]*inproc.Server
 
 	mu struct {
 		sync.Mutex
@@ -55,7 +56,7 @@ type memorySession struct {
 func address(daemon string, member uint64) string { return fmt.Sprintf("%s-%d", daemon, member) }
 
 func newWorld(t *testing.T, members int) *world {
-	w := &world{fabric: inproc.NewFabric(), members: members}
+	w := &world{fabric: inproc.NewFabric(), members: members, stores: make(map[uint64]*inproc.Server)}
 	w.mu.changed = make(chan struct{})
 	w.mu.term, w.mu.leader = 1, 1
 	w.mu.leases = make(map[int64]*storepb.LeaseChange)
@@ -64,6 +65,7 @@ func newWorld(t *testing.T, members int) *world {
 		c, s := w.fabric.Server(address("consensus", id)), w.fabric.Server(address("store", id))
 		consensuspb.RegisterConsensusServer(c, &consensusServer{w: w, id: id})
 		storepb.RegisterStoreServer(s, &storeServer{w: w, id: id})
+		w.stores[id] = s
 		t.Cleanup(c.Stop)
 		t.Cleanup(s.Stop)
 	}

@@ -74,6 +74,22 @@ func (s *Stored) Leases(_ *storepb.LeasesRequest, g grpc.ServerStreamingServer[s
 	})
 }
 
+// leaseFeedServer implements storepb.LeaseFeedServer.
+type leaseFeedServer struct {
+	storepb.UnimplementedLeaseFeedServer
+	stored *Stored
+}
+
+func (l leaseFeedServer) Subscribe(g storepb.LeaseFeed_SubscribeServer) error {
+	first, err := g.Recv()
+	if err != nil {
+		return err
+	}
+	return serve(l.stored, g, func(in *instance, out grpc.ServerStreamingServer[storepb.LeaseChanges]) error {
+		return in.leases.ServeRequests(first, g, out)
+	})
+}
+
 // Export implements storepb.StoreServer.
 func (s *Stored) Export(req *storepb.ExportRequest, g grpc.ServerStreamingServer[storepb.ExportChunk]) error {
 	return serve(s, g, func(in *instance, g grpc.ServerStreamingServer[storepb.ExportChunk]) error {

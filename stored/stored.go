@@ -174,8 +174,11 @@ func (s *Stored) beginWith(rows *rowstore.Store, err error) error {
 	return fmt.Errorf("open the store: %w", err)
 }
 
-// Register adds the Store service.
-func (s *Stored) Register(r grpc.ServiceRegistrar) { storepb.RegisterStoreServer(r, s) }
+// Register adds the Store and LeaseFeed services.
+func (s *Stored) Register(r grpc.ServiceRegistrar) {
+	storepb.RegisterStoreServer(r, s)
+	storepb.RegisterLeaseFeedServer(r, leaseFeedServer{stored: s})
+}
 
 // Run follows the log until ctx ends, and returns nil; or until the store cannot
 // go on, and returns why. It syncs and closes the store before it returns; calls

@@ -185,7 +185,7 @@ func (x LeaseChange_Op) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use LeaseChange_Op.Descriptor instead.
 func (LeaseChange_Op) EnumDescriptor() ([]byte, []int) {
-	return file_storepb_store_proto_rawDescGZIP(), []int{15, 0}
+	return file_storepb_store_proto_rawDescGZIP(), []int{16, 0}
 }
 
 type OutcomesRequest struct {
@@ -1198,6 +1198,62 @@ func (*LeasesRequest) Descriptor() ([]byte, []int) {
 	return file_storepb_store_proto_rawDescGZIP(), []int{13}
 }
 
+type LeaseFeedRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The store reports its position as soon as it has applied this index. Each
+	// request replaces the previous index. 0 requests no position.
+	WantedIndex uint64 `protobuf:"varint,1,opt,name=wanted_index,json=wantedIndex,proto3" json:"wanted_index,omitempty"`
+	// The minimum interval in nanoseconds between messages that carry only a
+	// position which was not requested. Only the first request's value is used.
+	PositionInterval int64 `protobuf:"varint,2,opt,name=position_interval,json=positionInterval,proto3" json:"position_interval,omitempty"`
+	unknownFields    protoimpl.UnknownFields
+	sizeCache        protoimpl.SizeCache
+}
+
+func (x *LeaseFeedRequest) Reset() {
+	*x = LeaseFeedRequest{}
+	mi := &file_storepb_store_proto_msgTypes[14]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *LeaseFeedRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*LeaseFeedRequest) ProtoMessage() {}
+
+func (x *LeaseFeedRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_storepb_store_proto_msgTypes[14]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use LeaseFeedRequest.ProtoReflect.Descriptor instead.
+func (*LeaseFeedRequest) Descriptor() ([]byte, []int) {
+	return file_storepb_store_proto_rawDescGZIP(), []int{14}
+}
+
+func (x *LeaseFeedRequest) GetWantedIndex() uint64 {
+	if x != nil {
+		return x.WantedIndex
+	}
+	return 0
+}
+
+func (x *LeaseFeedRequest) GetPositionInterval() int64 {
+	if x != nil {
+		return x.PositionInterval
+	}
+	return 0
+}
+
 type LeaseChanges struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	At    *logpb.LogID           `protobuf:"bytes,1,opt,name=at,proto3" json:"at,omitempty"`
@@ -1215,7 +1271,7 @@ type LeaseChanges struct {
 
 func (x *LeaseChanges) Reset() {
 	*x = LeaseChanges{}
-	mi := &file_storepb_store_proto_msgTypes[14]
+	mi := &file_storepb_store_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1227,7 +1283,7 @@ func (x *LeaseChanges) String() string {
 func (*LeaseChanges) ProtoMessage() {}
 
 func (x *LeaseChanges) ProtoReflect() protoreflect.Message {
-	mi := &file_storepb_store_proto_msgTypes[14]
+	mi := &file_storepb_store_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1240,7 +1296,7 @@ func (x *LeaseChanges) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LeaseChanges.ProtoReflect.Descriptor instead.
 func (*LeaseChanges) Descriptor() ([]byte, []int) {
-	return file_storepb_store_proto_rawDescGZIP(), []int{14}
+	return file_storepb_store_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *LeaseChanges) GetAt() *logpb.LogID {
@@ -1300,7 +1356,7 @@ type LeaseChange struct {
 
 func (x *LeaseChange) Reset() {
 	*x = LeaseChange{}
-	mi := &file_storepb_store_proto_msgTypes[15]
+	mi := &file_storepb_store_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1312,7 +1368,7 @@ func (x *LeaseChange) String() string {
 func (*LeaseChange) ProtoMessage() {}
 
 func (x *LeaseChange) ProtoReflect() protoreflect.Message {
-	mi := &file_storepb_store_proto_msgTypes[15]
+	mi := &file_storepb_store_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1325,7 +1381,7 @@ func (x *LeaseChange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LeaseChange.ProtoReflect.Descriptor instead.
 func (*LeaseChange) Descriptor() ([]byte, []int) {
-	return file_storepb_store_proto_rawDescGZIP(), []int{15}
+	return file_storepb_store_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *LeaseChange) GetOp() LeaseChange_Op {
@@ -1376,7 +1432,7 @@ type ExportRequest struct {
 
 func (x *ExportRequest) Reset() {
 	*x = ExportRequest{}
-	mi := &file_storepb_store_proto_msgTypes[16]
+	mi := &file_storepb_store_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1388,7 +1444,7 @@ func (x *ExportRequest) String() string {
 func (*ExportRequest) ProtoMessage() {}
 
 func (x *ExportRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_storepb_store_proto_msgTypes[16]
+	mi := &file_storepb_store_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1401,7 +1457,7 @@ func (x *ExportRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExportRequest.ProtoReflect.Descriptor instead.
 func (*ExportRequest) Descriptor() ([]byte, []int) {
-	return file_storepb_store_proto_rawDescGZIP(), []int{16}
+	return file_storepb_store_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *ExportRequest) GetMinIndex() uint64 {
@@ -1434,7 +1490,7 @@ type ExportResume struct {
 
 func (x *ExportResume) Reset() {
 	*x = ExportResume{}
-	mi := &file_storepb_store_proto_msgTypes[17]
+	mi := &file_storepb_store_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1446,7 +1502,7 @@ func (x *ExportResume) String() string {
 func (*ExportResume) ProtoMessage() {}
 
 func (x *ExportResume) ProtoReflect() protoreflect.Message {
-	mi := &file_storepb_store_proto_msgTypes[17]
+	mi := &file_storepb_store_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1459,7 +1515,7 @@ func (x *ExportResume) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExportResume.ProtoReflect.Descriptor instead.
 func (*ExportResume) Descriptor() ([]byte, []int) {
-	return file_storepb_store_proto_rawDescGZIP(), []int{17}
+	return file_storepb_store_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *ExportResume) GetAt() *logpb.LogID {
@@ -1516,7 +1572,7 @@ type ExportChunk struct {
 
 func (x *ExportChunk) Reset() {
 	*x = ExportChunk{}
-	mi := &file_storepb_store_proto_msgTypes[18]
+	mi := &file_storepb_store_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1528,7 +1584,7 @@ func (x *ExportChunk) String() string {
 func (*ExportChunk) ProtoMessage() {}
 
 func (x *ExportChunk) ProtoReflect() protoreflect.Message {
-	mi := &file_storepb_store_proto_msgTypes[18]
+	mi := &file_storepb_store_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1541,7 +1597,7 @@ func (x *ExportChunk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExportChunk.ProtoReflect.Descriptor instead.
 func (*ExportChunk) Descriptor() ([]byte, []int) {
-	return file_storepb_store_proto_rawDescGZIP(), []int{18}
+	return file_storepb_store_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *ExportChunk) GetAt() *logpb.LogID {
@@ -1594,7 +1650,7 @@ type SnapshotRequest struct {
 
 func (x *SnapshotRequest) Reset() {
 	*x = SnapshotRequest{}
-	mi := &file_storepb_store_proto_msgTypes[19]
+	mi := &file_storepb_store_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1606,7 +1662,7 @@ func (x *SnapshotRequest) String() string {
 func (*SnapshotRequest) ProtoMessage() {}
 
 func (x *SnapshotRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_storepb_store_proto_msgTypes[19]
+	mi := &file_storepb_store_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1619,7 +1675,7 @@ func (x *SnapshotRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotRequest.ProtoReflect.Descriptor instead.
 func (*SnapshotRequest) Descriptor() ([]byte, []int) {
-	return file_storepb_store_proto_rawDescGZIP(), []int{19}
+	return file_storepb_store_proto_rawDescGZIP(), []int{20}
 }
 
 type SnapshotChunk struct {
@@ -1633,7 +1689,7 @@ type SnapshotChunk struct {
 
 func (x *SnapshotChunk) Reset() {
 	*x = SnapshotChunk{}
-	mi := &file_storepb_store_proto_msgTypes[20]
+	mi := &file_storepb_store_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1645,7 +1701,7 @@ func (x *SnapshotChunk) String() string {
 func (*SnapshotChunk) ProtoMessage() {}
 
 func (x *SnapshotChunk) ProtoReflect() protoreflect.Message {
-	mi := &file_storepb_store_proto_msgTypes[20]
+	mi := &file_storepb_store_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1658,7 +1714,7 @@ func (x *SnapshotChunk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotChunk.ProtoReflect.Descriptor instead.
 func (*SnapshotChunk) Descriptor() ([]byte, []int) {
-	return file_storepb_store_proto_rawDescGZIP(), []int{20}
+	return file_storepb_store_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *SnapshotChunk) GetBlob() []byte {
@@ -1686,7 +1742,7 @@ type Row struct {
 
 func (x *Row) Reset() {
 	*x = Row{}
-	mi := &file_storepb_store_proto_msgTypes[21]
+	mi := &file_storepb_store_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1698,7 +1754,7 @@ func (x *Row) String() string {
 func (*Row) ProtoMessage() {}
 
 func (x *Row) ProtoReflect() protoreflect.Message {
-	mi := &file_storepb_store_proto_msgTypes[21]
+	mi := &file_storepb_store_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1711,7 +1767,7 @@ func (x *Row) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Row.ProtoReflect.Descriptor instead.
 func (*Row) Descriptor() ([]byte, []int) {
-	return file_storepb_store_proto_rawDescGZIP(), []int{21}
+	return file_storepb_store_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *Row) GetKey() []byte {
@@ -1743,7 +1799,7 @@ type GetStatusRequest struct {
 
 func (x *GetStatusRequest) Reset() {
 	*x = GetStatusRequest{}
-	mi := &file_storepb_store_proto_msgTypes[22]
+	mi := &file_storepb_store_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1755,7 +1811,7 @@ func (x *GetStatusRequest) String() string {
 func (*GetStatusRequest) ProtoMessage() {}
 
 func (x *GetStatusRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_storepb_store_proto_msgTypes[22]
+	mi := &file_storepb_store_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1768,7 +1824,7 @@ func (x *GetStatusRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStatusRequest.ProtoReflect.Descriptor instead.
 func (*GetStatusRequest) Descriptor() ([]byte, []int) {
-	return file_storepb_store_proto_rawDescGZIP(), []int{22}
+	return file_storepb_store_proto_rawDescGZIP(), []int{23}
 }
 
 type Status struct {
@@ -1819,7 +1875,7 @@ type Status struct {
 
 func (x *Status) Reset() {
 	*x = Status{}
-	mi := &file_storepb_store_proto_msgTypes[23]
+	mi := &file_storepb_store_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1831,7 +1887,7 @@ func (x *Status) String() string {
 func (*Status) ProtoMessage() {}
 
 func (x *Status) ProtoReflect() protoreflect.Message {
-	mi := &file_storepb_store_proto_msgTypes[23]
+	mi := &file_storepb_store_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1844,7 +1900,7 @@ func (x *Status) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Status.ProtoReflect.Descriptor instead.
 func (*Status) Descriptor() ([]byte, []int) {
-	return file_storepb_store_proto_rawDescGZIP(), []int{23}
+	return file_storepb_store_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *Status) GetClusterId() uint64 {
@@ -2040,7 +2096,7 @@ type Alarm struct {
 
 func (x *Alarm) Reset() {
 	*x = Alarm{}
-	mi := &file_storepb_store_proto_msgTypes[24]
+	mi := &file_storepb_store_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2052,7 +2108,7 @@ func (x *Alarm) String() string {
 func (*Alarm) ProtoMessage() {}
 
 func (x *Alarm) ProtoReflect() protoreflect.Message {
-	mi := &file_storepb_store_proto_msgTypes[24]
+	mi := &file_storepb_store_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2065,7 +2121,7 @@ func (x *Alarm) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Alarm.ProtoReflect.Descriptor instead.
 func (*Alarm) Descriptor() ([]byte, []int) {
-	return file_storepb_store_proto_rawDescGZIP(), []int{24}
+	return file_storepb_store_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *Alarm) GetMember() uint64 {
@@ -2098,7 +2154,7 @@ type HashRequest struct {
 
 func (x *HashRequest) Reset() {
 	*x = HashRequest{}
-	mi := &file_storepb_store_proto_msgTypes[25]
+	mi := &file_storepb_store_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2110,7 +2166,7 @@ func (x *HashRequest) String() string {
 func (*HashRequest) ProtoMessage() {}
 
 func (x *HashRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_storepb_store_proto_msgTypes[25]
+	mi := &file_storepb_store_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2123,7 +2179,7 @@ func (x *HashRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HashRequest.ProtoReflect.Descriptor instead.
 func (*HashRequest) Descriptor() ([]byte, []int) {
-	return file_storepb_store_proto_rawDescGZIP(), []int{25}
+	return file_storepb_store_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *HashRequest) GetRevision() int64 {
@@ -2162,7 +2218,7 @@ type HashResponse struct {
 
 func (x *HashResponse) Reset() {
 	*x = HashResponse{}
-	mi := &file_storepb_store_proto_msgTypes[26]
+	mi := &file_storepb_store_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2174,7 +2230,7 @@ func (x *HashResponse) String() string {
 func (*HashResponse) ProtoMessage() {}
 
 func (x *HashResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_storepb_store_proto_msgTypes[26]
+	mi := &file_storepb_store_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2187,7 +2243,7 @@ func (x *HashResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HashResponse.ProtoReflect.Descriptor instead.
 func (*HashResponse) Descriptor() ([]byte, []int) {
-	return file_storepb_store_proto_rawDescGZIP(), []int{26}
+	return file_storepb_store_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *HashResponse) GetHash() uint32 {
@@ -2240,7 +2296,7 @@ type ReclaimRequest struct {
 
 func (x *ReclaimRequest) Reset() {
 	*x = ReclaimRequest{}
-	mi := &file_storepb_store_proto_msgTypes[27]
+	mi := &file_storepb_store_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2252,7 +2308,7 @@ func (x *ReclaimRequest) String() string {
 func (*ReclaimRequest) ProtoMessage() {}
 
 func (x *ReclaimRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_storepb_store_proto_msgTypes[27]
+	mi := &file_storepb_store_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2265,7 +2321,7 @@ func (x *ReclaimRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReclaimRequest.ProtoReflect.Descriptor instead.
 func (*ReclaimRequest) Descriptor() ([]byte, []int) {
-	return file_storepb_store_proto_rawDescGZIP(), []int{27}
+	return file_storepb_store_proto_rawDescGZIP(), []int{28}
 }
 
 type ReclaimResponse struct {
@@ -2276,7 +2332,7 @@ type ReclaimResponse struct {
 
 func (x *ReclaimResponse) Reset() {
 	*x = ReclaimResponse{}
-	mi := &file_storepb_store_proto_msgTypes[28]
+	mi := &file_storepb_store_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2288,7 +2344,7 @@ func (x *ReclaimResponse) String() string {
 func (*ReclaimResponse) ProtoMessage() {}
 
 func (x *ReclaimResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_storepb_store_proto_msgTypes[28]
+	mi := &file_storepb_store_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2301,7 +2357,7 @@ func (x *ReclaimResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReclaimResponse.ProtoReflect.Descriptor instead.
 func (*ReclaimResponse) Descriptor() ([]byte, []int) {
-	return file_storepb_store_proto_rawDescGZIP(), []int{28}
+	return file_storepb_store_proto_rawDescGZIP(), []int{29}
 }
 
 type WaitCompactedRequest struct {
@@ -2313,7 +2369,7 @@ type WaitCompactedRequest struct {
 
 func (x *WaitCompactedRequest) Reset() {
 	*x = WaitCompactedRequest{}
-	mi := &file_storepb_store_proto_msgTypes[29]
+	mi := &file_storepb_store_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2325,7 +2381,7 @@ func (x *WaitCompactedRequest) String() string {
 func (*WaitCompactedRequest) ProtoMessage() {}
 
 func (x *WaitCompactedRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_storepb_store_proto_msgTypes[29]
+	mi := &file_storepb_store_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2338,7 +2394,7 @@ func (x *WaitCompactedRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WaitCompactedRequest.ProtoReflect.Descriptor instead.
 func (*WaitCompactedRequest) Descriptor() ([]byte, []int) {
-	return file_storepb_store_proto_rawDescGZIP(), []int{29}
+	return file_storepb_store_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *WaitCompactedRequest) GetCompactRevision() int64 {
@@ -2356,7 +2412,7 @@ type WaitCompactedResponse struct {
 
 func (x *WaitCompactedResponse) Reset() {
 	*x = WaitCompactedResponse{}
-	mi := &file_storepb_store_proto_msgTypes[30]
+	mi := &file_storepb_store_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2368,7 +2424,7 @@ func (x *WaitCompactedResponse) String() string {
 func (*WaitCompactedResponse) ProtoMessage() {}
 
 func (x *WaitCompactedResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_storepb_store_proto_msgTypes[30]
+	mi := &file_storepb_store_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2381,7 +2437,7 @@ func (x *WaitCompactedResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WaitCompactedResponse.ProtoReflect.Descriptor instead.
 func (*WaitCompactedResponse) Descriptor() ([]byte, []int) {
-	return file_storepb_store_proto_rawDescGZIP(), []int{30}
+	return file_storepb_store_proto_rawDescGZIP(), []int{31}
 }
 
 type ObserveRequest struct {
@@ -2392,7 +2448,7 @@ type ObserveRequest struct {
 
 func (x *ObserveRequest) Reset() {
 	*x = ObserveRequest{}
-	mi := &file_storepb_store_proto_msgTypes[31]
+	mi := &file_storepb_store_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2404,7 +2460,7 @@ func (x *ObserveRequest) String() string {
 func (*ObserveRequest) ProtoMessage() {}
 
 func (x *ObserveRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_storepb_store_proto_msgTypes[31]
+	mi := &file_storepb_store_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2417,7 +2473,7 @@ func (x *ObserveRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ObserveRequest.ProtoReflect.Descriptor instead.
 func (*ObserveRequest) Descriptor() ([]byte, []int) {
-	return file_storepb_store_proto_rawDescGZIP(), []int{31}
+	return file_storepb_store_proto_rawDescGZIP(), []int{32}
 }
 
 // Heartbeat is the sign of life of a store that serves.
@@ -2432,7 +2488,7 @@ type Heartbeat struct {
 
 func (x *Heartbeat) Reset() {
 	*x = Heartbeat{}
-	mi := &file_storepb_store_proto_msgTypes[32]
+	mi := &file_storepb_store_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2444,7 +2500,7 @@ func (x *Heartbeat) String() string {
 func (*Heartbeat) ProtoMessage() {}
 
 func (x *Heartbeat) ProtoReflect() protoreflect.Message {
-	mi := &file_storepb_store_proto_msgTypes[32]
+	mi := &file_storepb_store_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2457,7 +2513,7 @@ func (x *Heartbeat) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Heartbeat.ProtoReflect.Descriptor instead.
 func (*Heartbeat) Descriptor() ([]byte, []int) {
-	return file_storepb_store_proto_rawDescGZIP(), []int{32}
+	return file_storepb_store_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *Heartbeat) GetClusterId() uint64 {
@@ -2486,7 +2542,7 @@ type TokenExpiries_Token struct {
 
 func (x *TokenExpiries_Token) Reset() {
 	*x = TokenExpiries_Token{}
-	mi := &file_storepb_store_proto_msgTypes[33]
+	mi := &file_storepb_store_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2498,7 +2554,7 @@ func (x *TokenExpiries_Token) String() string {
 func (*TokenExpiries_Token) ProtoMessage() {}
 
 func (x *TokenExpiries_Token) ProtoReflect() protoreflect.Message {
-	mi := &file_storepb_store_proto_msgTypes[33]
+	mi := &file_storepb_store_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2625,7 +2681,10 @@ const file_storepb_store_proto_rawDesc = "" +
 	"\brevision\x18\x04 \x01(\x03R\brevision\"<\n" +
 	"\rFollowRequest\x12+\n" +
 	"\x05after\x18\x01 \x01(\v2\x15.quartet.log.v1.LogIDR\x05after\"\x0f\n" +
-	"\rLeasesRequest\"\xdf\x01\n" +
+	"\rLeasesRequest\"b\n" +
+	"\x10LeaseFeedRequest\x12!\n" +
+	"\fwanted_index\x18\x01 \x01(\x04R\vwantedIndex\x12+\n" +
+	"\x11position_interval\x18\x02 \x01(\x03R\x10positionInterval\"\xdf\x01\n" +
 	"\fLeaseChanges\x12%\n" +
 	"\x02at\x18\x01 \x01(\v2\x15.quartet.log.v1.LogIDR\x02at\x12\x1a\n" +
 	"\bcomplete\x18\x02 \x01(\bR\bcomplete\x127\n" +
@@ -2740,7 +2799,9 @@ const file_storepb_store_proto_rawDesc = "" +
 	"\aObserve\x12 .quartet.store.v1.ObserveRequest\x1a\x1b.quartet.store.v1.Heartbeat0\x01\x12E\n" +
 	"\x04Hash\x12\x1d.quartet.store.v1.HashRequest\x1a\x1e.quartet.store.v1.HashResponse\x12N\n" +
 	"\aReclaim\x12 .quartet.store.v1.ReclaimRequest\x1a!.quartet.store.v1.ReclaimResponse\x12`\n" +
-	"\rWaitCompacted\x12&.quartet.store.v1.WaitCompactedRequest\x1a'.quartet.store.v1.WaitCompactedResponseB-Z+github.com/quartet-kv/quartet/proto/storepbb\x06proto3"
+	"\rWaitCompacted\x12&.quartet.store.v1.WaitCompactedRequest\x1a'.quartet.store.v1.WaitCompactedResponse2`\n" +
+	"\tLeaseFeed\x12S\n" +
+	"\tSubscribe\x12\".quartet.store.v1.LeaseFeedRequest\x1a\x1e.quartet.store.v1.LeaseChanges(\x010\x01B-Z+github.com/quartet-kv/quartet/proto/storepbb\x06proto3"
 
 var (
 	file_storepb_store_proto_rawDescOnce sync.Once
@@ -2755,7 +2816,7 @@ func file_storepb_store_proto_rawDescGZIP() []byte {
 }
 
 var file_storepb_store_proto_enumTypes = make([]protoimpl.EnumInfo, 3)
-var file_storepb_store_proto_msgTypes = make([]protoimpl.MessageInfo, 34)
+var file_storepb_store_proto_msgTypes = make([]protoimpl.MessageInfo, 35)
 var file_storepb_store_proto_goTypes = []any{
 	(Outcome_Fate)(0),             // 0: quartet.store.v1.Outcome.Fate
 	(ReadRequest_Kind)(0),         // 1: quartet.store.v1.ReadRequest.Kind
@@ -2774,81 +2835,84 @@ var file_storepb_store_proto_goTypes = []any{
 	(*HistoryChunk)(nil),          // 14: quartet.store.v1.HistoryChunk
 	(*FollowRequest)(nil),         // 15: quartet.store.v1.FollowRequest
 	(*LeasesRequest)(nil),         // 16: quartet.store.v1.LeasesRequest
-	(*LeaseChanges)(nil),          // 17: quartet.store.v1.LeaseChanges
-	(*LeaseChange)(nil),           // 18: quartet.store.v1.LeaseChange
-	(*ExportRequest)(nil),         // 19: quartet.store.v1.ExportRequest
-	(*ExportResume)(nil),          // 20: quartet.store.v1.ExportResume
-	(*ExportChunk)(nil),           // 21: quartet.store.v1.ExportChunk
-	(*SnapshotRequest)(nil),       // 22: quartet.store.v1.SnapshotRequest
-	(*SnapshotChunk)(nil),         // 23: quartet.store.v1.SnapshotChunk
-	(*Row)(nil),                   // 24: quartet.store.v1.Row
-	(*GetStatusRequest)(nil),      // 25: quartet.store.v1.GetStatusRequest
-	(*Status)(nil),                // 26: quartet.store.v1.Status
-	(*Alarm)(nil),                 // 27: quartet.store.v1.Alarm
-	(*HashRequest)(nil),           // 28: quartet.store.v1.HashRequest
-	(*HashResponse)(nil),          // 29: quartet.store.v1.HashResponse
-	(*ReclaimRequest)(nil),        // 30: quartet.store.v1.ReclaimRequest
-	(*ReclaimResponse)(nil),       // 31: quartet.store.v1.ReclaimResponse
-	(*WaitCompactedRequest)(nil),  // 32: quartet.store.v1.WaitCompactedRequest
-	(*WaitCompactedResponse)(nil), // 33: quartet.store.v1.WaitCompactedResponse
-	(*ObserveRequest)(nil),        // 34: quartet.store.v1.ObserveRequest
-	(*Heartbeat)(nil),             // 35: quartet.store.v1.Heartbeat
-	(*TokenExpiries_Token)(nil),   // 36: quartet.store.v1.TokenExpiries.Token
-	(*buspb.Revision)(nil),        // 37: quartet.bus.v1.Revision
-	(*logpb.LogID)(nil),           // 38: quartet.log.v1.LogID
-	(*logpb.Gateway)(nil),         // 39: quartet.log.v1.Gateway
-	(*buspb.Batch)(nil),           // 40: quartet.bus.v1.Batch
+	(*LeaseFeedRequest)(nil),      // 17: quartet.store.v1.LeaseFeedRequest
+	(*LeaseChanges)(nil),          // 18: quartet.store.v1.LeaseChanges
+	(*LeaseChange)(nil),           // 19: quartet.store.v1.LeaseChange
+	(*ExportRequest)(nil),         // 20: quartet.store.v1.ExportRequest
+	(*ExportResume)(nil),          // 21: quartet.store.v1.ExportResume
+	(*ExportChunk)(nil),           // 22: quartet.store.v1.ExportChunk
+	(*SnapshotRequest)(nil),       // 23: quartet.store.v1.SnapshotRequest
+	(*SnapshotChunk)(nil),         // 24: quartet.store.v1.SnapshotChunk
+	(*Row)(nil),                   // 25: quartet.store.v1.Row
+	(*GetStatusRequest)(nil),      // 26: quartet.store.v1.GetStatusRequest
+	(*Status)(nil),                // 27: quartet.store.v1.Status
+	(*Alarm)(nil),                 // 28: quartet.store.v1.Alarm
+	(*HashRequest)(nil),           // 29: quartet.store.v1.HashRequest
+	(*HashResponse)(nil),          // 30: quartet.store.v1.HashResponse
+	(*ReclaimRequest)(nil),        // 31: quartet.store.v1.ReclaimRequest
+	(*ReclaimResponse)(nil),       // 32: quartet.store.v1.ReclaimResponse
+	(*WaitCompactedRequest)(nil),  // 33: quartet.store.v1.WaitCompactedRequest
+	(*WaitCompactedResponse)(nil), // 34: quartet.store.v1.WaitCompactedResponse
+	(*ObserveRequest)(nil),        // 35: quartet.store.v1.ObserveRequest
+	(*Heartbeat)(nil),             // 36: quartet.store.v1.Heartbeat
+	(*TokenExpiries_Token)(nil),   // 37: quartet.store.v1.TokenExpiries.Token
+	(*buspb.Revision)(nil),        // 38: quartet.bus.v1.Revision
+	(*logpb.LogID)(nil),           // 39: quartet.log.v1.LogID
+	(*logpb.Gateway)(nil),         // 40: quartet.log.v1.Gateway
+	(*buspb.Batch)(nil),           // 41: quartet.bus.v1.Batch
 }
 var file_storepb_store_proto_depIdxs = []int32{
 	5,  // 0: quartet.store.v1.OutcomeBatch.outcomes:type_name -> quartet.store.v1.Outcome
 	0,  // 1: quartet.store.v1.Outcome.fate:type_name -> quartet.store.v1.Outcome.Fate
 	7,  // 2: quartet.store.v1.ReadBatch.reads:type_name -> quartet.store.v1.ReadRequest
 	1,  // 3: quartet.store.v1.ReadRequest.kind:type_name -> quartet.store.v1.ReadRequest.Kind
-	36, // 4: quartet.store.v1.TokenExpiries.tokens:type_name -> quartet.store.v1.TokenExpiries.Token
+	37, // 4: quartet.store.v1.TokenExpiries.tokens:type_name -> quartet.store.v1.TokenExpiries.Token
 	10, // 5: quartet.store.v1.ReadResults.results:type_name -> quartet.store.v1.ReadResult
 	7,  // 6: quartet.store.v1.ScanRequest.read:type_name -> quartet.store.v1.ReadRequest
-	37, // 7: quartet.store.v1.HistoryChunk.revisions:type_name -> quartet.bus.v1.Revision
-	38, // 8: quartet.store.v1.FollowRequest.after:type_name -> quartet.log.v1.LogID
-	38, // 9: quartet.store.v1.LeaseChanges.at:type_name -> quartet.log.v1.LogID
-	18, // 10: quartet.store.v1.LeaseChanges.changes:type_name -> quartet.store.v1.LeaseChange
+	38, // 7: quartet.store.v1.HistoryChunk.revisions:type_name -> quartet.bus.v1.Revision
+	39, // 8: quartet.store.v1.FollowRequest.after:type_name -> quartet.log.v1.LogID
+	39, // 9: quartet.store.v1.LeaseChanges.at:type_name -> quartet.log.v1.LogID
+	19, // 10: quartet.store.v1.LeaseChanges.changes:type_name -> quartet.store.v1.LeaseChange
 	2,  // 11: quartet.store.v1.LeaseChange.op:type_name -> quartet.store.v1.LeaseChange.Op
-	20, // 12: quartet.store.v1.ExportRequest.resume:type_name -> quartet.store.v1.ExportResume
-	38, // 13: quartet.store.v1.ExportResume.at:type_name -> quartet.log.v1.LogID
-	38, // 14: quartet.store.v1.ExportChunk.at:type_name -> quartet.log.v1.LogID
-	24, // 15: quartet.store.v1.ExportChunk.rows:type_name -> quartet.store.v1.Row
-	38, // 16: quartet.store.v1.Status.applied:type_name -> quartet.log.v1.LogID
-	38, // 17: quartet.store.v1.Status.synced:type_name -> quartet.log.v1.LogID
-	39, // 18: quartet.store.v1.Status.gateways:type_name -> quartet.log.v1.Gateway
-	27, // 19: quartet.store.v1.Status.alarms:type_name -> quartet.store.v1.Alarm
-	38, // 20: quartet.store.v1.Heartbeat.applied:type_name -> quartet.log.v1.LogID
+	21, // 12: quartet.store.v1.ExportRequest.resume:type_name -> quartet.store.v1.ExportResume
+	39, // 13: quartet.store.v1.ExportResume.at:type_name -> quartet.log.v1.LogID
+	39, // 14: quartet.store.v1.ExportChunk.at:type_name -> quartet.log.v1.LogID
+	25, // 15: quartet.store.v1.ExportChunk.rows:type_name -> quartet.store.v1.Row
+	39, // 16: quartet.store.v1.Status.applied:type_name -> quartet.log.v1.LogID
+	39, // 17: quartet.store.v1.Status.synced:type_name -> quartet.log.v1.LogID
+	40, // 18: quartet.store.v1.Status.gateways:type_name -> quartet.log.v1.Gateway
+	28, // 19: quartet.store.v1.Status.alarms:type_name -> quartet.store.v1.Alarm
+	39, // 20: quartet.store.v1.Heartbeat.applied:type_name -> quartet.log.v1.LogID
 	3,  // 21: quartet.store.v1.Store.Outcomes:input_type -> quartet.store.v1.OutcomesRequest
 	6,  // 22: quartet.store.v1.Store.Read:input_type -> quartet.store.v1.ReadBatch
 	11, // 23: quartet.store.v1.Store.Scan:input_type -> quartet.store.v1.ScanRequest
 	13, // 24: quartet.store.v1.Store.History:input_type -> quartet.store.v1.HistoryRequest
 	15, // 25: quartet.store.v1.Store.Follow:input_type -> quartet.store.v1.FollowRequest
 	16, // 26: quartet.store.v1.Store.Leases:input_type -> quartet.store.v1.LeasesRequest
-	19, // 27: quartet.store.v1.Store.Export:input_type -> quartet.store.v1.ExportRequest
-	22, // 28: quartet.store.v1.Store.Snapshot:input_type -> quartet.store.v1.SnapshotRequest
-	25, // 29: quartet.store.v1.Store.GetStatus:input_type -> quartet.store.v1.GetStatusRequest
-	34, // 30: quartet.store.v1.Store.Observe:input_type -> quartet.store.v1.ObserveRequest
-	28, // 31: quartet.store.v1.Store.Hash:input_type -> quartet.store.v1.HashRequest
-	30, // 32: quartet.store.v1.Store.Reclaim:input_type -> quartet.store.v1.ReclaimRequest
-	32, // 33: quartet.store.v1.Store.WaitCompacted:input_type -> quartet.store.v1.WaitCompactedRequest
-	4,  // 34: quartet.store.v1.Store.Outcomes:output_type -> quartet.store.v1.OutcomeBatch
-	9,  // 35: quartet.store.v1.Store.Read:output_type -> quartet.store.v1.ReadResults
-	12, // 36: quartet.store.v1.Store.Scan:output_type -> quartet.store.v1.ScanChunk
-	14, // 37: quartet.store.v1.Store.History:output_type -> quartet.store.v1.HistoryChunk
-	40, // 38: quartet.store.v1.Store.Follow:output_type -> quartet.bus.v1.Batch
-	17, // 39: quartet.store.v1.Store.Leases:output_type -> quartet.store.v1.LeaseChanges
-	21, // 40: quartet.store.v1.Store.Export:output_type -> quartet.store.v1.ExportChunk
-	23, // 41: quartet.store.v1.Store.Snapshot:output_type -> quartet.store.v1.SnapshotChunk
-	26, // 42: quartet.store.v1.Store.GetStatus:output_type -> quartet.store.v1.Status
-	35, // 43: quartet.store.v1.Store.Observe:output_type -> quartet.store.v1.Heartbeat
-	29, // 44: quartet.store.v1.Store.Hash:output_type -> quartet.store.v1.HashResponse
-	31, // 45: quartet.store.v1.Store.Reclaim:output_type -> quartet.store.v1.ReclaimResponse
-	33, // 46: quartet.store.v1.Store.WaitCompacted:output_type -> quartet.store.v1.WaitCompactedResponse
-	34, // [34:47] is the sub-list for method output_type
-	21, // [21:34] is the sub-list for method input_type
+	20, // 27: quartet.store.v1.Store.Export:input_type -> quartet.store.v1.ExportRequest
+	23, // 28: quartet.store.v1.Store.Snapshot:input_type -> quartet.store.v1.SnapshotRequest
+	26, // 29: quartet.store.v1.Store.GetStatus:input_type -> quartet.store.v1.GetStatusRequest
+	35, // 30: quartet.store.v1.Store.Observe:input_type -> quartet.store.v1.ObserveRequest
+	29, // 31: quartet.store.v1.Store.Hash:input_type -> quartet.store.v1.HashRequest
+	31, // 32: quartet.store.v1.Store.Reclaim:input_type -> quartet.store.v1.ReclaimRequest
+	33, // 33: quartet.store.v1.Store.WaitCompacted:input_type -> quartet.store.v1.WaitCompactedRequest
+	17, // 34: quartet.store.v1.LeaseFeed.Subscribe:input_type -> quartet.store.v1.LeaseFeedRequest
+	4,  // 35: quartet.store.v1.Store.Outcomes:output_type -> quartet.store.v1.OutcomeBatch
+	9,  // 36: quartet.store.v1.Store.Read:output_type -> quartet.store.v1.ReadResults
+	12, // 37: quartet.store.v1.Store.Scan:output_type -> quartet.store.v1.ScanChunk
+	14, // 38: quartet.store.v1.Store.History:output_type -> quartet.store.v1.HistoryChunk
+	41, // 39: quartet.store.v1.Store.Follow:output_type -> quartet.bus.v1.Batch
+	18, // 40: quartet.store.v1.Store.Leases:output_type -> quartet.store.v1.LeaseChanges
+	22, // 41: quartet.store.v1.Store.Export:output_type -> quartet.store.v1.ExportChunk
+	24, // 42: quartet.store.v1.Store.Snapshot:output_type -> quartet.store.v1.SnapshotChunk
+	27, // 43: quartet.store.v1.Store.GetStatus:output_type -> quartet.store.v1.Status
+	36, // 44: quartet.store.v1.Store.Observe:output_type -> quartet.store.v1.Heartbeat
+	30, // 45: quartet.store.v1.Store.Hash:output_type -> quartet.store.v1.HashResponse
+	32, // 46: quartet.store.v1.Store.Reclaim:output_type -> quartet.store.v1.ReclaimResponse
+	34, // 47: quartet.store.v1.Store.WaitCompacted:output_type -> quartet.store.v1.WaitCompactedResponse
+	18, // 48: quartet.store.v1.LeaseFeed.Subscribe:output_type -> quartet.store.v1.LeaseChanges
+	35, // [35:49] is the sub-list for method output_type
+	21, // [21:35] is the sub-list for method input_type
 	21, // [21:21] is the sub-list for extension type_name
 	21, // [21:21] is the sub-list for extension extendee
 	0,  // [0:21] is the sub-list for field type_name
@@ -2865,9 +2929,9 @@ func file_storepb_store_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_storepb_store_proto_rawDesc), len(file_storepb_store_proto_rawDesc)),
 			NumEnums:      3,
-			NumMessages:   34,
+			NumMessages:   35,
 			NumExtensions: 0,
-			NumServices:   1,
+			NumServices:   2,
 		},
 		GoTypes:           file_storepb_store_proto_goTypes,
 		DependencyIndexes: file_storepb_store_proto_depIdxs,

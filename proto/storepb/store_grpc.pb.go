@@ -648,3 +648,109 @@ var Store_ServiceDesc = grpc.ServiceDesc{
 	},
 	Metadata: "storepb/store.proto",
 }
+
+const (
+	LeaseFeed_Subscribe_FullMethodName = "/quartet.store.v1.LeaseFeed/Subscribe"
+)
+
+// LeaseFeedClient is the client API for LeaseFeed service.
+//
+// For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
+//
+// LeaseFeed is served beside Store, except by stores of release 0.1.0.
+type LeaseFeedClient interface {
+	// Subscribe sends the same records and changes as Store.Leases, after the
+	// first request. It reports a position without changes less often, unless the
+	// lessor has requested that position.
+	Subscribe(ctx context.Context, opts ...grpc.CallOption) (grpc.BidiStreamingClient[LeaseFeedRequest, LeaseChanges], error)
+}
+
+type leaseFeedClient struct {
+	cc grpc.ClientConnInterface
+}
+
+func NewLeaseFeedClient(cc grpc.ClientConnInterface) LeaseFeedClient {
+	return &leaseFeedClient{cc}
+}
+
+func (c *leaseFeedClient) Subscribe(ctx context.Context, opts ...grpc.CallOption) (grpc.BidiStreamingClient[LeaseFeedRequest, LeaseChanges], error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	stream, err := c.cc.NewStream(ctx, &LeaseFeed_ServiceDesc.Streams[0], LeaseFeed_Subscribe_FullMethodName, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	x := &grpc.GenericClientStream[LeaseFeedRequest, LeaseChanges]{ClientStream: stream}
+	return x, nil
+}
+
+// This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
+type LeaseFeed_SubscribeClient = grpc.BidiStreamingClient[LeaseFeedRequest, LeaseChanges]
+
+// LeaseFeedServer is the server API for LeaseFeed service.
+// All implementations must embed UnimplementedLeaseFeedServer
+// for forward compatibility.
+//
+// LeaseFeed is served beside Store, except by stores of release 0.1.0.
+type LeaseFeedServer interface {
+	// Subscribe sends the same records and changes as Store.Leases, after the
+	// first request. It reports a position without changes less often, unless the
+	// lessor has requested that position.
+	Subscribe(grpc.BidiStreamingServer[LeaseFeedRequest, LeaseChanges]) error
+	mustEmbedUnimplementedLeaseFeedServer()
+}
+
+// UnimplementedLeaseFeedServer must be embedded to have
+// forward compatible implementations.
+//
+// NOTE: this should be embedded by value instead of pointer to avoid a nil
+// pointer dereference when methods are called.
+type UnimplementedLeaseFeedServer struct{}
+
+func (UnimplementedLeaseFeedServer) Subscribe(grpc.BidiStreamingServer[LeaseFeedRequest, LeaseChanges]) error {
+	return status.Error(codes.Unimplemented, "method Subscribe not implemented")
+}
+func (UnimplementedLeaseFeedServer) mustEmbedUnimplementedLeaseFeedServer() {}
+func (UnimplementedLeaseFeedServer) testEmbeddedByValue()                   {}
+
+// UnsafeLeaseFeedServer may be embedded to opt out of forward compatibility for this service.
+// Use of this interface is not recommended, as added methods to LeaseFeedServer will
+// result in compilation errors.
+type UnsafeLeaseFeedServer interface {
+	mustEmbedUnimplementedLeaseFeedServer()
+}
+
+func RegisterLeaseFeedServer(s grpc.ServiceRegistrar, srv LeaseFeedServer) {
+	// If the following call panics, it indicates UnimplementedLeaseFeedServer was
+	// embedded by pointer and is nil.  This will cause panics if an
+	// unimplemented method is ever invoked, so we test this at initialization
+	// time to prevent it from happening at runtime later due to I/O.
+	if t, ok := srv.(interface{ testEmbeddedByValue() }); ok {
+		t.testEmbeddedByValue()
+	}
+	s.RegisterService(&LeaseFeed_ServiceDesc, srv)
+}
+
+func _LeaseFeed_Subscribe_Handler(srv interface{}, stream grpc.ServerStream) error {
+	return srv.(LeaseFeedServer).Subscribe(&grpc.GenericServerStream[LeaseFeedRequest, LeaseChanges]{ServerStream: stream})
+}
+
+// This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
+type LeaseFeed_SubscribeServer = grpc.BidiStreamingServer[LeaseFeedRequest, LeaseChanges]
+
+// LeaseFeed_ServiceDesc is the grpc.ServiceDesc for LeaseFeed service.
+// It's only intended for direct use with grpc.RegisterService,
+// and not to be introspected or modified (even as a copy)
+var LeaseFeed_ServiceDesc = grpc.ServiceDesc{
+	ServiceName: "quartet.store.v1.LeaseFeed",
+	HandlerType: (*LeaseFeedServer)(nil),
+	Methods:     []grpc.MethodDesc{},
+	Streams: []grpc.StreamDesc{
+		{
+			StreamName:    "Subscribe",
+			Handler:       _LeaseFeed_Subscribe_Handler,
+			ServerStreams: true,
+			ClientStreams: true,
+		},
+	},
+	Metadata: "storepb/store.proto",
+}

@@ -6,6 +6,7 @@ import (
 
 	"github.com/quartet-kv/quartet/leased/internal/expiry"
 	"github.com/quartet-kv/quartet/proto/logpb"
+	"github.com/quartet-kv/quartet/services/logid"
 )
 
 // The next primary counts a lease's time from its checkpoint, or anew if it has none. So that
@@ -202,7 +203,11 @@ func (m *machine) onCheckpoint(named []*lease, index uint64, err error) {
 // checkpointed lets go of the leases whose command the feed has shown.
 func (m *machine) checkpointed() {
 	c := &m.checkpoint
-	if len(c.named) == 0 || uint64(m.feed.at.Index) < c.through {
+	if len(c.named) == 0 {
+		return
+	}
+	if through := logid.Index(c.through); m.feed.at.Index < through {
+		m.want(through)
 		return
 	}
 	for _, l := range c.named {

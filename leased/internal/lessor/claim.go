@@ -91,6 +91,7 @@ func (m *machine) maybeProbe() {
 	}
 	m.claims.probing = true
 	m.claims.probeAt = m.now + m.cfg.ProbeInterval
+	m.refresh() // for the next mark
 	m.emit(probe{member: other})
 }
 

@@ -11,7 +11,8 @@
 // # Stages
 //
 //  1. Feed (machine.go). The local store sends all lease records and then every change, each with its log
-//     position.
+//     position. The store reports a position without changes only twice in each ProbeInterval, so the lessor
+//     requests each position that it waits for.
 //  2. Claim (claim.go). The lessor proposes LESSOR_CLAIM. The index of that entry is its fencing token.
 //  3. Promotion (machine.go). When the feed shows this lessor's claim, the lessor sets a deadline for every
 //     lease. It does so for startLeasesMax leases in each pass, and serves renewals in between. A lease

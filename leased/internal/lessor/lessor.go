@@ -37,6 +37,15 @@ type Directory interface {
 	Lessor(member uint64) (leasepb.LessorClient, error)
 }
 
+// Feed is an open lease feed of the local store.
+type Feed interface {
+	// Each calls handle for each message, as receive.Each does.
+	Each(handle func(*storepb.LeaseChanges) error) error
+	// Want asks the store to report its position as soon as it has applied index. Want does not wait for the
+	// store, and may be called while Each runs.
+	Want(index logid.Index)
+}
+
 // Metrics are those of the machine. Granted, Revoked and TTLs are what its feed
 // showed, whether it is primary or not.
 type Metrics struct {
@@ -53,7 +62,7 @@ type Deps struct {
 	Directory Directory
 	// OpenFeed reaches the own member's store: it returns the member's id and
 	// the stream of lease records and changes.
-	OpenFeed func(ctx context.Context) (self uint64, feed storepb.Store_LeasesClient, err error)
+	OpenFeed func(ctx context.Context) (self uint64, feed Feed, err error)
 	Clock    clock.Clock
 	Log      *slog.Logger
 	Metrics  Metrics
@@ -90,6 +99,9 @@ type Lessor struct {
 	stopped chan struct{}
 	// tasks are what the loop started and waits for.
 	tasks sync.WaitGroup
+	// feed is the feed that was opened last, and wanted is the last position requested on it. Run owns both.
+	feed   Feed
+	wanted logid.Index
 }
 
 // New returns a Lessor that does nothing before Run.
@@ -185,6 +197,10 @@ func (l *Lessor) post(ctx context.Context, message func(*machine)) bool {
 
 // execute does what the machine wants done.
 func (l *Lessor) execute(ctx context.Context) {
+	if wanted := l.machine.feed.wanted; wanted != l.wanted {
+		l.wanted = wanted
+		l.feed.Want(wanted)
+	}
 	for _, e := range l.machine.take() {
 		switch e := e.(type) {
 		case answer:
@@ -256,14 +272,14 @@ func (l *Lessor) followOnce(ctx context.Context, heard func()) error {
 	if err != nil {
 		return err
 	}
-	for first := true; ; first = false {
-		changes, err := stream.Recv()
-		if err != nil {
-			return err
-		}
+	opened := false
+	return stream.Each(func(changes *storepb.LeaseChanges) error {
 		heard()
+		first := !opened
+		opened = true
 		ok := l.post(ctx, func(m *machine) {
 			if first {
+				l.feed, l.wanted = stream, 0
 				m.onFeedOpen(self)
 			}
 			m.onFeed(changes)
@@ -271,7 +287,8 @@ func (l *Lessor) followOnce(ctx context.Context, heard func()) error {
 		if !ok {
 			return ctx.Err()
 		}
-	}
+		return nil
+	})
 }
 
 // Pending is the answer that will come to a request.

@@ -92,6 +92,8 @@ type feed struct {
 	revision int64
 	claim    uint64
 	claimant uint64
+	// wanted is the position that the store is to report as soon as it has applied it.
+	wanted logid.Index
 	// arriving has the initial records until they are complete. Leases that are
 	// known already are in both rosters then, and nothing leaves the old one.
 	arriving *roster
@@ -306,10 +308,22 @@ func (m *machine) status() *leasepb.Status {
 // onFeedOpen begins a feed anew: its records replace all that is known.
 func (m *machine) onFeedOpen(self uint64) {
 	m.self = self
-	m.feed.attached = true
+	m.feed.attached, m.feed.wanted = true, 0
 	arriving := newRoster(len(m.all))
 	m.feed.arriving = &arriving
 }
+
+// want requests a position that the feed has not reached. Only one request is open at a time, so that a later
+// position cannot delay an earlier one. A step that still needs its position calls want again in the next pass.
+func (m *machine) want(index logid.Index) {
+	if f := &m.feed; f.attached && f.arriving == nil && f.wanted <= f.at.Index && index > f.at.Index {
+		f.wanted = index
+	}
+}
+
+// refresh requests the store's current position. While the store applies nothing, the request stays open, so
+// further calls cause no messages.
+func (m *machine) refresh() { m.want(m.feed.at.Index + 1) }
 
 func (m *machine) onFeedLost() {
 	if m.feed.attached {

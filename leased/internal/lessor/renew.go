@@ -113,6 +113,7 @@ func (m *machine) maybeAsk() {
 	next := &round{requests: r.arrived, asked: m.real}
 	r.arrived = nil
 	r.rounds = append(r.rounds, next)
+	m.refresh() // the position then usually arrives before the read index
 	m.emit(ask{next})
 }
 
@@ -153,8 +154,12 @@ func (m *machine) again(old *round) {
 // maybeAnswer answers the rounds that the feed has reached.
 func (m *machine) maybeAnswer() {
 	r := &m.renewal
-	for len(r.rounds) > 0 && r.rounds[0].indexed && m.reachedBy(r.rounds[0].read) {
+	for len(r.rounds) > 0 && r.rounds[0].indexed {
 		first := r.rounds[0]
+		if !m.reachedBy(first.read) {
+			m.want(first.read.Index)
+			return
+		}
 		if m.real-first.asked > m.cfg.Grace {
 			m.takeBack()
 			return

@@ -45,6 +45,7 @@ var callers = map[string][]string{
 	"quartet.store.v1.Store/Leases":            {RoleLeased},
 	"quartet.store.v1.Store/Hash":              {RoleGatewayd, RoleStored},
 	"quartet.store.v1.Store/Export":            {RoleStored},
+	"quartet.store.v1.LeaseFeed":               {RoleLeased},
 	"quartet.lease.v1.Lessor":                  {RoleGatewayd, RoleLeased},
 	"grpc.health.v1.Health":                    {RoleGatewayd, RoleLeased, RoleStored, RoleConsensusd},
 }

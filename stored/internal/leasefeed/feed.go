@@ -8,6 +8,10 @@
 // A subscriber is registered between two batches of entries, at a known stamp. The records are read
 // from the row store at that stamp, while later changes are queued.
 //
+// Most entries change no lease and only advance the position. A message for each of them would wake every
+// lessor for every put, so a stream spaces these messages by an interval. A lessor that waits for a position
+// requests it, and receives it as soon as the store has applied it.
+//
 // The apply loop calls Add, which never waits for a subscriber. Each stream runs on its gRPC handler's
 // goroutine.
 package leasefeed
@@ -21,6 +25,8 @@ import (
 
 	"github.com/quartet-kv/quartet/proto/storepb"
 	"github.com/quartet-kv/quartet/services/errs"
+	"github.com/quartet-kv/quartet/services/logid"
+	"github.com/quartet-kv/quartet/services/receive"
 	"github.com/quartet-kv/quartet/stored/internal/apply"
 	"github.com/quartet-kv/quartet/stored/internal/engine"
 	"github.com/quartet-kv/quartet/stored/internal/mvcc"
@@ -33,8 +39,8 @@ const (
 	pendingMax = 1 << 20
 	// messageChangesMax bounds the changes in one message.
 	messageChangesMax = 4096
-	// positionEvery spaces the messages that tell of nothing but the position, or each put
-	// would wake every lessor. A keep-alive beside writes waits that long at most.
+	// positionEvery is the shortest interval between messages that carry only an unrequested position. It
+	// applies to lessors of release 0.1.0, which cannot request a position.
 	positionEvery = 10 * time.Millisecond
 )
 
@@ -50,11 +56,30 @@ type Feed struct {
 }
 
 type subscriber struct {
-	// One token each: leases or the claim have changed; only the position has.
+	// interval spaces the messages that carry only an unrequested position.
+	interval time.Duration
+	// changed has a token if a message is due at once, and moved if the position has advanced.
 	changed, moved chan struct{}
-	// pending and behind are guarded by the feed.
+	// The remaining fields are guarded by the feed.
 	pending []*storepb.LeaseChange
 	behind  bool
+	wanted  logid.Index // the requested position; 0 for none
+}
+
+// signal leaves a token in c, unless c has one.
+func signal(c chan<- struct{}) {
+	select {
+	case c <- struct{}{}:
+	default:
+	}
+}
+
+// maybeReport wakes the stream if the store has applied the requested position.
+func (s *subscriber) maybeReport(applied logid.Index) {
+	if s.wanted != 0 && s.wanted <= applied {
+		s.wanted = 0
+		signal(s.changed)
+	}
 }
 
 // NewFeed returns a Feed without subscribers.
@@ -75,21 +100,49 @@ func (f *Feed) Add(e *apply.Effects, v *mvcc.View) {
 		if len(s.pending) > pendingMax {
 			s.pending, s.behind = nil, true
 		}
-		wake := s.moved
+		s.maybeReport(v.Log.Index)
 		if len(e.Leases) > 0 || e.Claimed {
-			wake = s.changed
-		}
-		select {
-		case wake <- struct{}{}:
-		default:
+			signal(s.changed)
+		} else {
+			signal(s.moved)
 		}
 	}
 }
 
-// Serve runs one Leases call until its context ends.
+// Serve runs one Store.Leases call until its context ends.
 func (f *Feed) Serve(g grpc.ServerStreamingServer[storepb.LeaseChanges]) error {
-	s, view := f.subscribe()
+	s, view := f.subscribe(positionEvery)
 	defer f.unsubscribe(s)
+	return f.send(g, s, view)
+}
+
+// ServeRequests runs one LeaseFeed.Subscribe call until the context of g ends. The caller has received the first
+// request, and must end the stream of requests afterwards.
+func (f *Feed) ServeRequests(
+	first *storepb.LeaseFeedRequest, requests receive.Stream[*storepb.LeaseFeedRequest], g grpc.ServerStreamingServer[storepb.LeaseChanges],
+) error {
+	s, view := f.subscribe(max(time.Duration(first.PositionInterval), positionEvery))
+	defer f.unsubscribe(s)
+	f.want(s, logid.Index(first.WantedIndex))
+	go func() {
+		// A broken stream also ends the context of g.
+		_ = receive.Each(requests, func(r *storepb.LeaseFeedRequest) error {
+			f.want(s, logid.Index(r.WantedIndex))
+			return nil
+		})
+	}()
+	return f.send(g, s, view)
+}
+
+func (f *Feed) want(s *subscriber, index logid.Index) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	s.wanted = index
+	s.maybeReport(f.mu.view.Log.Index)
+}
+
+// send sends the records as of view, and then the subscriber's changes and positions.
+func (f *Feed) send(g grpc.ServerStreamingServer[storepb.LeaseChanges], s *subscriber, view mvcc.View) error {
 	if err := f.sendRecords(g, view); err != nil {
 		return err
 	}
@@ -123,7 +176,7 @@ func (s *subscriber) wait(ctx context.Context) error {
 	for moved, due := s.moved, (<-chan time.Time)(nil); ; {
 		select {
 		case <-moved:
-			moved, due = nil, time.After(positionEvery-time.Since(sent))
+			moved, due = nil, time.After(s.interval-time.Since(sent))
 		case <-due:
 			return nil
 		case <-s.changed:
@@ -134,10 +187,10 @@ func (s *subscriber) wait(ctx context.Context) error {
 	}
 }
 
-func (f *Feed) subscribe() (*subscriber, mvcc.View) {
+func (f *Feed) subscribe(interval time.Duration) (*subscriber, mvcc.View) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	s := &subscriber{changed: make(chan struct{}, 1), moved: make(chan struct{}, 1)}
+	s := &subscriber{interval: interval, changed: make(chan struct{}, 1), moved: make(chan struct{}, 1)}
 	f.mu.subscribers[s] = struct{}{}
 	return s, f.mu.view
 }
@@ -153,6 +206,12 @@ func (f *Feed) take(s *subscriber) ([]*storepb.LeaseChange, mvcc.View, bool) {
 	defer f.mu.Unlock()
 	changes := s.pending
 	s.pending = nil
+	for _, token := range []chan struct{}{s.changed, s.moved} { // the next message covers both
+		select {
+		case <-token:
+		default:
+		}
+	}
 	return changes, f.mu.view, s.behind
 }
 

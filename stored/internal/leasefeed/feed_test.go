@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/quartet-kv/quartet/proto/storepb"
+	"github.com/quartet-kv/quartet/services/logid"
 	"github.com/quartet-kv/quartet/stored/internal/apply"
 	"github.com/quartet-kv/quartet/stored/internal/mvcc"
 )
@@ -23,7 +24,7 @@ func TestOnlyBarePositionsLinger(t *testing.T) {
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			f := NewFeed(mvcc.New(nil, nil, mvcc.View{}))
-			s, view := f.subscribe()
+			s, view := f.subscribe(positionEvery)
 			began := time.Now()
 			time.AfterFunc(c.comes, func() {
 				f.Add(&apply.Effects{}, &view)
@@ -31,6 +32,37 @@ func TestOnlyBarePositionsLinger(t *testing.T) {
 			})
 			if err := s.wait(t.Context()); err != nil || time.Since(began) != c.told {
 				t.Errorf("%s is told after %v, want %v; %v", name, time.Since(began), c.told, err)
+			}
+		})
+	}
+}
+
+func TestRequestedPositionIsReportedOnceApplied(t *testing.T) {
+	const interval, entryEvery = time.Second, time.Millisecond
+	for name, c := range map[string]struct {
+		wanted logid.Index
+		after  time.Duration
+	}{
+		"no request":      {0, interval},
+		"already applied": {1, 0},
+		"applied later":   {3, 2 * entryEvery},
+		"never applied":   {9, interval},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			f := NewFeed(mvcc.New(nil, nil, mvcc.View{}))
+			s, _ := f.subscribe(interval)
+			add := func(index logid.Index) {
+				var view mvcc.View
+				view.Log.Index = index
+				f.Add(&apply.Effects{}, &view)
+			}
+			add(1)
+			f.want(s, c.wanted)
+			time.AfterFunc(entryEvery, func() { add(2) })
+			time.AfterFunc(2*entryEvery, func() { add(3) })
+			began := time.Now()
+			if err := s.wait(t.Context()); err != nil || time.Since(began) != c.after {
+				t.Errorf("%s: reported after %v, want %v; %v", name, time.Since(began), c.after, err)
 			}
 		})
 	}
