@@ -17,8 +17,10 @@ import (
 type scenario struct {
 	name string
 	// split makes the scenario run on split clusters as well.
-	split   bool
-	figures []score
+	split bool
+	// membersMin is the smallest cluster on which the scenario runs. The scorecard skips it on a smaller one.
+	membersMin int
+	figures    []score
 	// run returns one value for each figure.
 	run func(context.Context, *trial) []float64
 }
@@ -29,6 +31,8 @@ type score struct {
 	// betterEtcd compares with the better of both etcds instead of etcd 3.7.
 	betterEtcd     bool
 	higherIsBetter bool
+	// summed reports the sum of the rounds instead of their median, which would hide a rare event.
+	summed bool
 }
 
 // The sizes of the workloads.
@@ -85,6 +89,10 @@ var scenarios = []scenario{
 	{name: "updates", split: true, run: runUpdateScenario, figures: []score{
 		{workload: updateTitle, measure: "CPU, µs per update"},
 		{workload: updateTitle, measure: "memory, MiB"},
+	}},
+	{name: "failover", split: true, membersMin: 3, run: runFailoverScenario, figures: []score{
+		{workload: failoverTitle, measure: "longest time without a successful put, s"},
+		{workload: failoverTitle, measure: "failed puts, sum of all rounds", summed: true},
 	}},
 }
 

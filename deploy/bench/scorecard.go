@@ -36,10 +36,13 @@ func scorecardCommand() *cobra.Command {
 	c := defaultScorecard()
 	cmd := &cobra.Command{
 		Use:   "scorecard",
-		Short: "Compare CPU, memory, disk writes and latency with etcd and with an older Quartet",
+		Short: "Compare CPU, memory, disk writes, latency and failover with etcd and with an older Quartet",
 		Long: `Runs each scenario on a new cluster of each target, in turn, and prints the median of the rounds.
 CPU is the user and system time of all server processes. Memory is the sum of their peak anonymous
 memory. Disk is the number of bytes that they sent to the storage layer. Linux only.
+
+The failover scenario kills the leader, which in a split cluster is one consensusd. Election timeouts
+are random, so its median needs ten rounds or more.
 
 Each figure of Quartet is followed by its ratio to etcd 3.7. In the rows marked †, the ratio is to
 the better of etcd 3.7 and 3.4. With the default flags the run takes over half an hour.`,
@@ -136,6 +139,10 @@ func runScorecard(ctx context.Context, c scorecard, log *slog.Logger) (lines []s
 	err = c.withBinaries(func(bins *harness.Binaries) error {
 		for _, name := range c.scenarios {
 			s := scenarios[slices.Index(scenarioNames(), name)]
+			if c.Members < s.membersMin {
+				log.Warn("the cluster is too small; skipping the scenario", "scenario", name, "members_min", s.membersMin)
+				continue
+			}
 			contenders := c.contenders(s, bins)
 			step := c.Progress.Begin(name, int64(c.rounds*len(contenders)))
 			rounds := make([][][]float64, len(contenders))
@@ -157,7 +164,7 @@ func runScorecard(ctx context.Context, c scorecard, log *slog.Logger) (lines []s
 	return lines, err
 }
 
-// scoreLines reduces the rounds of each contender to medians. Every line has the values of etcd.
+// scoreLines reduces the rounds of each contender to one value per figure. Every line has the values of etcd.
 func scoreLines(figures []score, contenders []contender, rounds [][][]float64) (lines []scoreLine) {
 	var modes []harness.Kind
 	for _, who := range contenders {
@@ -173,13 +180,24 @@ func scoreLines(figures []score, contenders []contender, rounds [][][]float64) (
 			line := scoreLine{score: f, mode: mode, values: make(map[string]float64)}
 			for i, who := range contenders {
 				if who.kind == mode || !who.kind.Quartet() {
-					line.values[who.column] = median(rounds[i], func(values []float64) float64 { return values[n] })
+					line.values[who.column] = f.reduce(rounds[i], n)
 				}
 			}
 			lines = append(lines, line)
 		}
 	}
 	return lines
+}
+
+// reduce returns the median or the sum of the nth value of the rounds.
+func (s score) reduce(rounds [][]float64, n int) (sum float64) {
+	if !s.summed {
+		return median(rounds, func(values []float64) float64 { return values[n] })
+	}
+	for _, values := range rounds {
+		sum += values[n]
+	}
+	return sum
 }
 
 // reference returns the value of etcd that the line's ratios refer to, or 0 if it was not measured.

@@ -61,7 +61,9 @@ func TestEveryScenarioRuns(t *testing.T) {
 	must(t, err)
 	figures := 0
 	for _, s := range scenarios {
-		figures += len(s.figures)
+		if s.membersMin <= c.Members {
+			figures += len(s.figures)
+		}
 	}
 	if len(lines) != figures {
 		t.Fatalf("%d lines for %d figures", len(lines), figures)

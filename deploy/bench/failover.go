@@ -1,0 +1,84 @@
+package bench
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/quartet-kv/quartet/deploy/harness"
+	"github.com/quartet-kv/quartet/services/clock"
+)
+
+const (
+	failoverTitle         = "SIGKILL of the leader, 100 puts per second"
+	failoverPutsPerSecond = 100
+	// Puts start for failoverLead before the kill and for failoverTail after it.
+	failoverLead = time.Second
+	failoverTail = 4 * time.Second
+	// failoverPutTimeout is longer than the request timeout of the servers, so that their errors come first.
+	failoverPutTimeout = 10 * time.Second
+)
+
+// runFailoverScenario kills the leader while one client with all endpoints sends puts at a constant rate.
+// In a split cluster it kills only the leader's consensusd.
+func runFailoverScenario(ctx context.Context, t *trial) []float64 {
+	var (
+		mu        sync.Mutex
+		succeeded []time.Time
+		failed    int
+	)
+	cluster := t.target.cluster
+	client, err := cluster.Client()
+	if t.err = err; err != nil {
+		return nil
+	}
+	defer client.Close()
+	leader, _, err := cluster.Leader(ctx)
+	if t.err = err; err != nil {
+		return nil
+	}
+	victim := fmt.Sprintf("m%d", leader)
+	if cluster.Kind() == harness.Split {
+		victim = fmt.Sprintf("consensusd-%d", leader)
+	}
+	puts := newPulse(failoverPutsPerSecond, func(_ context.Context, n int) error {
+		// A put outlasts the end of the pulse, so that a put without a response counts as failed.
+		ctx, cancel := context.WithTimeout(ctx, failoverPutTimeout)
+		defer cancel()
+		_, err := client.Put(ctx, podKey(n), randomValue(podValueBytes))
+		mu.Lock()
+		defer mu.Unlock()
+		if err != nil {
+			failed++
+		} else {
+			succeeded = append(succeeded, time.Now())
+		}
+		return err
+	})
+	sending, stop := context.WithCancel(ctx)
+	var sender sync.WaitGroup
+	sender.Go(func() { puts.run(sending) })
+	errLead := clock.Sleep(ctx, failoverLead)
+	killed := time.Now()
+	t.err = errors.Join(errLead, cluster.Kill(ctx, victim), clock.Sleep(ctx, failoverTail))
+	ended := time.Now()
+	stop()
+	sender.Wait()
+	return []float64{longestGap(succeeded, killed, ended).Seconds(), float64(failed)}
+}
+
+// longestGap returns the longest interval without an event that starts between from and to. The events are
+// sorted. If no event follows to, the last interval ends there.
+func longestGap(events []time.Time, from, to time.Time) (longest time.Duration) {
+	first, _ := slices.BinarySearchFunc(events, from, time.Time.Compare)
+	for _, e := range events[first:] {
+		if from.After(to) {
+			break
+		}
+		longest, from = max(longest, e.Sub(from)), e
+	}
+	return max(longest, to.Sub(from))
+}
