@@ -229,8 +229,11 @@ func (p *pulse) run(ctx context.Context) {
 }
 
 func (p *pulse) beat(ctx context.Context, n int, due time.Time) {
-	limited, cancel := context.WithTimeout(ctx, pulseWithin)
+	// The call must not inherit a deadline of ctx. gRPC compares a deadline with the clock, so it can fail the
+	// call before ctx has ended, and the end of the measurement would count as a failure of the cluster.
+	limited, cancel := context.WithTimeout(context.WithoutCancel(ctx), pulseWithin)
 	defer cancel()
+	defer context.AfterFunc(ctx, cancel)()
 	err := p.call(limited, n)
 	if ctx.Err() != nil {
 		return // cut off by the end
