@@ -97,7 +97,7 @@ func (c *Compactor) Run(ctx context.Context) error {
 			}
 		} else {
 			select {
-			case <-view.Changed():
+			case <-view.CompactChanged():
 			case <-c.defragment:
 				err = c.reclaim(ctx, true)
 			case <-ctx.Done():

@@ -30,6 +30,8 @@ type View struct {
 	// Term is the highest raft term that the store has heard of.
 	Term logid.Term
 	next chan struct{} // closed when there is a later view
+	// compacted is closed when there is a later view with another compact revision.
+	compacted chan struct{}
 	// History is the history that the position belongs to.
 	History logid.History
 }
@@ -51,7 +53,7 @@ func New(ks *keyspace.Keyspace, rows *rowstore.Store, start View) *State {
 	s := &State{Keyspace: ks, Rows: rows}
 	s.auth.Store(auth.New())
 	s.SetGateways(nil)
-	start.next = make(chan struct{})
+	start.next, start.compacted = make(chan struct{}), make(chan struct{})
 	s.view.Store(&start)
 	return s
 }
@@ -76,8 +78,14 @@ func (s *State) SetGateways(all []*logpb.Gateway) { s.gateways.Store(&all) }
 
 // Publish replaces the view. Called by the apply loop.
 func (s *State) Publish(v View) {
-	v.next = make(chan struct{})
-	close(s.view.Swap(&v).next)
+	old := s.View()
+	v.next, v.compacted = make(chan struct{}), old.compacted
+	if v.Compact != old.Compact {
+		v.compacted = make(chan struct{})
+		defer close(old.compacted)
+	}
+	s.view.Store(&v)
+	close(old.next)
 }
 
 // Wait returns a view at or beyond the index and the revision. Index 0 asks for
@@ -112,6 +120,9 @@ func (v *View) reached(epoch logid.Epoch, index logid.Index, revision int64) boo
 
 // Changed is closed when there is a view after v.
 func (v *View) Changed() <-chan struct{} { return v.next }
+
+// CompactChanged is closed when there is a view after v with another compact revision.
+func (v *View) CompactChanged() <-chan struct{} { return v.compacted }
 
 // StampOf returns the stamp that made a revision, which must not be compacted or in the future.
 func (s *State) StampOf(revision int64) (engine.Stamp, error) {
