@@ -31,22 +31,43 @@ func (p *Pipeline) WaitSynced(ctx context.Context, index logid.Index) error {
 	return nil
 }
 
-// checkpoint starts a checkpoint of everything that was applied. The channel receives its result.
-// The apply loop calls it while no other checkpoint runs.
-func (p *Pipeline) checkpoint() <-chan error {
-	done := make(chan error, 1)
-	pos, err := p.Machine.Seal()
-	if err != nil || pos == p.synced.Load().Position {
-		done <- err
-		return done
+// runCheckpoints makes one checkpoint at a time, every SyncEvery and on request, until ctx ends.
+func (p *Pipeline) runCheckpoints(ctx context.Context) error {
+	tick := p.Clock.Ticker(p.SyncEvery)
+	defer tick.Stop()
+	for {
+		select {
+		case <-tick.C():
+		case <-p.wakeSync:
+		case <-ctx.Done():
+			return nil
+		}
+		if err := p.checkpoint(); err != nil {
+			return err
+		}
 	}
-	c, err := p.State.Rows.Begin(pos)
-	if err != nil {
-		done <- fmt.Errorf("begin a checkpoint: %w", err)
-		return done
+}
+
+// checkpoint makes everything durable that was applied. Entries can be applied while it waits for the disk.
+func (p *Pipeline) checkpoint() error {
+	var pos engine.Position
+	var c *rowstore.Checkpoint
+	err := p.withMachine(func() (err error) {
+		close(p.mu.begun)
+		p.mu.begun = make(chan struct{})
+		if pos, err = p.Machine.Seal(); err != nil || pos == p.synced.Load().Position {
+			return err
+		}
+		if c, err = p.State.Rows.Begin(pos); err != nil {
+			return fmt.Errorf("begin a checkpoint: %w", err)
+		}
+		return nil
+	})
+	if err != nil || c == nil {
+		return err
 	}
-	go func() { done <- p.complete(c, pos) }()
-	return done
+	err = p.complete(c, pos)
+	return p.withMachine(func() error { return err })
 }
 
 func (p *Pipeline) complete(c *rowstore.Checkpoint, pos engine.Position) error {

@@ -19,13 +19,14 @@
 // # Invariants
 //
 //  1. Entries are received once and in order. Each stream starts after the last received entry.
-//  2. The write buffer is bounded. If it is full while a checkpoint runs, the apply loop pauses until
-//     that checkpoint ends, and the receiver then blocks too.
+//  2. The write buffer is bounded. If it is full while a checkpoint runs, no entry is received or applied
+//     until that checkpoint ends.
 //  3. A position that is reported as synced survives a power failure.
 //  4. A failed checkpoint stops the pipeline.
 //
 // # Goroutines
 //
-// Run owns the receiver, one progress reporter for each stream, the apply loop and the running
-// checkpoint. The apply loop owns the Machine, and is the only goroutine that publishes its effects.
+// Run owns the receiver, one progress reporter for each stream, the checkpoints and the preload of the
+// lease cache. Entries are applied on the receiver's goroutine or, within one process, on the goroutine that
+// delivers them (see package receive). One lock protects the Machine, and effects are published under it.
 package pipeline

@@ -1,10 +1,12 @@
 package pipeline
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"log/slog"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -23,9 +25,6 @@ import (
 	"github.com/quartet-kv/quartet/stored/internal/outcome"
 	"github.com/quartet-kv/quartet/stored/internal/publish"
 )
-
-// receivedMax is how many responses of Deliver wait to be applied.
-const receivedMax = 4
 
 // recallEvery spaces the calls of Machine.Recall after a start: 100,000 leases take 16 s.
 const recallEvery = 10 * time.Millisecond
@@ -74,13 +73,19 @@ type Pipeline struct {
 	Config
 	Deps
 
-	received chan *consensuspb.DeliverResponse
 	wakeSync chan struct{}
 	progress chan struct{} // one token: there is progress to report
 	member   atomic.Uint64
 	// backlog is the commit index that was heard first.
 	backlog atomic.Uint64
 	synced  atomic.Pointer[syncPoint]
+
+	// mu protects the Machine and the writing side of the row store.
+	mu struct {
+		sync.Mutex
+		begun  chan struct{} // closed and replaced when a checkpoint begins
+		failed error         // the Machine must not be used any more
+	}
 }
 
 // syncPoint is the last checkpoint; next is closed when there is a later one.
@@ -94,10 +99,10 @@ func New(c Config, d Deps) *Pipeline {
 	p := &Pipeline{
 		Config:   c,
 		Deps:     d,
-		received: make(chan *consensuspb.DeliverResponse, receivedMax),
 		wakeSync: make(chan struct{}, 1),
 		progress: make(chan struct{}, 1),
 	}
+	p.mu.begun = make(chan struct{})
 	p.synced.Store(&syncPoint{d.State.Rows.Synced(), make(chan struct{})})
 	return p
 }
@@ -117,59 +122,64 @@ func (p *Pipeline) CaughtUp() bool {
 func (p *Pipeline) Run(ctx context.Context) error {
 	g, ctx := errgroup.WithContext(ctx)
 	g.Go(func() error { return p.receive(ctx) })
-	g.Go(func() error { return p.apply(ctx) })
-	if err := g.Wait(); !errors.Is(err, context.Canceled) {
-		return err
+	g.Go(func() error { return p.recall(ctx) })
+	g.Go(func() error { return p.runCheckpoints(ctx) })
+	err := g.Wait()
+	if errors.Is(err, context.Canceled) {
+		err = nil
 	}
-	return nil
+	if p.failure() != nil {
+		return p.failure()
+	}
+	return cmp.Or(err, p.checkpoint())
 }
 
-// apply is the apply loop.
-func (p *Pipeline) apply(ctx context.Context) (err error) {
-	var running <-chan error // nil unless a checkpoint runs
-	defer func() {
-		if running != nil {
-			err = errors.Join(err, <-running)
-		}
-		if err == nil {
-			err = <-p.checkpoint()
-		}
-	}()
-	tick := p.Clock.Ticker(p.SyncEvery)
-	defer tick.Stop()
-	recall := time.After(recallEvery)
-	for due := false; ; {
-		received := p.received
-		full := p.State.Rows.Full() || p.State.Rows.Unsynced() >= p.SyncBytes
-		if running == nil && (due || full) {
-			running, due = p.checkpoint(), false
-		} else if full {
-			received = nil
-		}
-		select {
-		case r := <-received:
-			if err := p.applyResponse(r); err != nil {
-				return err
-			}
-		case <-recall:
-			more, err := p.Machine.Recall()
-			if err != nil {
+// withMachine calls use under the lock. After an error, it returns that error without calling use.
+func (p *Pipeline) withMachine(use func() error) error {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if p.mu.failed == nil {
+		p.mu.failed = use()
+	}
+	return p.mu.failed
+}
+
+// failure returns the error that has stopped the pipeline, or nil.
+func (p *Pipeline) failure() error { return p.withMachine(func() error { return nil }) }
+
+// recall preloads the Machine's lease cache in small steps.
+func (p *Pipeline) recall(ctx context.Context) (err error) {
+	for more := true; more && err == nil && clock.Sleep(ctx, recallEvery) == nil; {
+		err = p.withMachine(func() (err error) {
+			if more, err = p.Machine.Recall(); err != nil {
 				return fmt.Errorf("preload the lease cache: %w", err)
 			}
-			if recall = nil; more {
-				recall = time.After(recallEvery)
-			}
-		case <-tick.C():
-			due = true
-		case <-p.wakeSync:
-			due = true
-		case err := <-running:
-			if running = nil; err != nil {
-				return err
-			}
-		case <-ctx.Done():
 			return nil
+		})
+	}
+	return err
+}
+
+// apply applies a response on the caller's goroutine. If that fills the write buffer, apply returns only
+// after a checkpoint has replaced the buffer, or when ctx ends.
+func (p *Pipeline) apply(ctx context.Context, r *consensuspb.DeliverResponse) error {
+	var begun <-chan struct{}
+	err := p.withMachine(func() error {
+		err := p.applyResponse(r)
+		if p.State.Rows.Full() || p.State.Rows.Unsynced() >= p.SyncBytes {
+			begun = p.mu.begun
+			token(p.wakeSync)
 		}
+		return err
+	})
+	if err != nil || begun == nil {
+		return err
+	}
+	select {
+	case <-begun:
+		return nil
+	case <-ctx.Done():
+		return ctx.Err()
 	}
 }
 

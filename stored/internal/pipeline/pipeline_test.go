@@ -2,6 +2,7 @@ package pipeline
 
 import (
 	"context"
+	"log/slog"
 	"math"
 	"strings"
 	"sync"
@@ -16,8 +17,10 @@ import (
 	"github.com/quartet-kv/quartet/proto/consensuspb"
 	"github.com/quartet-kv/quartet/proto/logpb"
 	"github.com/quartet-kv/quartet/services/clock"
+	"github.com/quartet-kv/quartet/services/inproc"
 	"github.com/quartet-kv/quartet/services/keyspace"
 	"github.com/quartet-kv/quartet/services/logid"
+	"github.com/quartet-kv/quartet/services/receive"
 	"github.com/quartet-kv/quartet/services/store/storetest"
 	"github.com/quartet-kv/quartet/stored/internal/apply"
 	"github.com/quartet-kv/quartet/stored/internal/engine"
@@ -30,15 +33,42 @@ import (
 
 const syncEvery = time.Second
 
+// rig is a pipeline and the consensusd that it follows.
+type rig struct {
+	consensuspb.UnimplementedConsensusServer
+	*Pipeline
+	responses chan *consensuspb.DeliverResponse
+}
+
+func (r *rig) Deliver(stream consensuspb.Consensus_DeliverServer) error {
+	go func() { _ = receive.Each(stream, func(*consensuspb.DeliverRequest) error { return nil }) }()
+	for {
+		select {
+		case response := <-r.responses:
+			if err := stream.Send(response); err != nil {
+				return err
+			}
+		case <-stream.Context().Done():
+			return stream.Context().Err()
+		}
+	}
+}
+
 // applying returns a pipeline that applies what the test delivers, and a function that stops it.
-func applying(t *testing.T, disk *rowstoretest.Disk, syncBytes int64) (p *Pipeline, stop func()) {
+func applying(t *testing.T, disk *rowstoretest.Disk, syncBytes int64) (p *rig, stop func()) {
 	state := mvcc.New(keyspace.New(keyspace.Config{}), disk.Open(t), mvcc.View{})
 	machine, err := apply.Load(state, mvcc.View{})
 	if err != nil {
 		t.Fatal(err)
 	}
 	n, seconds := prometheus.NewGauge(prometheus.GaugeOpts{}), prometheus.ObserverFunc(func(float64) {})
-	p = New(Config{SyncEvery: syncEvery, SyncBytes: syncBytes}, Deps{
+	p = &rig{responses: make(chan *consensuspb.DeliverResponse, 4)}
+	fabric := inproc.NewFabric()
+	server := fabric.Server("member")
+	t.Cleanup(server.Stop)
+	consensuspb.RegisterConsensusServer(server, p)
+	p.Pipeline = New(Config{Consensus: []string{"member"}, SyncEvery: syncEvery, SyncBytes: syncBytes}, Deps{
+		Dialer: fabric, Log: slog.New(slog.DiscardHandler),
 		Clock: clock.Real(), State: state, Machine: machine, Leases: leasefeed.NewFeed(state), Synced: func(engine.Position) {},
 		Hub: outcome.NewHub(0, nil, outcome.Metrics{Bytes: n}), Ring: publish.NewRing(1<<20, &buspb.Batch{At: logid.ID{}.Proto()}),
 		Metrics: Metrics{
@@ -49,7 +79,7 @@ func applying(t *testing.T, disk *rowstoretest.Disk, syncBytes int64) (p *Pipeli
 	ctx, cancel := context.WithCancel(t.Context())
 	var running sync.WaitGroup
 	running.Go(func() {
-		if err := p.apply(ctx); err != nil {
+		if err := p.Run(ctx); err != nil {
 			t.Error(err)
 		}
 	})
@@ -63,7 +93,7 @@ func applying(t *testing.T, disk *rowstoretest.Disk, syncBytes int64) (p *Pipeli
 
 // deliver delivers one entry and waits until the pipeline is idle. Entry 1 opens a session, and each
 // later entry puts a key.
-func deliver(t *testing.T, p *Pipeline, index uint64, key, value string) {
+func deliver(t *testing.T, p *rig, index uint64, key, value string) {
 	t.Helper()
 	batch := &logpb.Batch{Session: 1, FirstSeq: index - 1, Commands: []*logpb.Command{storetest.Put(key, value)}}
 	if index == 1 {
@@ -73,11 +103,11 @@ func deliver(t *testing.T, p *Pipeline, index uint64, key, value string) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	p.received <- &consensuspb.DeliverResponse{Epoch: 1, Entries: []*consensuspb.Entry{{Index: index, Term: 1, Payload: payload}}}
+	p.responses <- &consensuspb.DeliverResponse{Epoch: 1, Entries: []*consensuspb.Entry{{Index: index, Term: 1, Payload: payload}}}
 	synctest.Wait()
 }
 
-func wantPosition(t *testing.T, p *Pipeline, when string, applied, synced logid.Index) {
+func wantPosition(t *testing.T, p *rig, when string, applied, synced logid.Index) {
 	t.Helper()
 	synctest.Wait()
 	if a, s := p.State.View().Log.Index, p.State.Rows.Synced().Log.Index; a != applied || s != synced {

@@ -11,6 +11,7 @@ import (
 	"github.com/quartet-kv/quartet/services/dial"
 	"github.com/quartet-kv/quartet/services/errs"
 	"github.com/quartet-kv/quartet/services/logid"
+	"github.com/quartet-kv/quartet/services/receive"
 )
 
 // Pauses of the receiver.
@@ -19,7 +20,7 @@ const (
 	retryMin = 20 * time.Millisecond
 	retryMax = time.Second
 	// reportEvery bounds how often progress is reported.
-	reportEvery = 50 * time.Millisecond
+	reportEvery = 100 * time.Millisecond
 	// ownEvery is how often a store that follows another member tries its own
 	// again.
 	ownEvery = 5 * time.Second
@@ -48,8 +49,8 @@ func (p *Pipeline) receive(ctx context.Context) error {
 			at = 0
 		}
 		got, err := r.follow(ctx, at)
-		if ctx.Err() != nil {
-			return nil
+		if failed := p.failure(); failed != nil || ctx.Err() != nil {
+			return failed
 		}
 		if at == 0 && (errors.Is(err, errs.ErrLogMismatch) || errors.Is(err, errs.ErrLogTruncated)) {
 			return fmt.Errorf("follow the log after %s: %w", r.after, err)
@@ -72,8 +73,8 @@ func (p *Pipeline) receive(ctx context.Context) error {
 
 // follow receives from one consensusd until its stream ends; got tells whether
 // anything came.
-func (r *receiver) follow(ctx context.Context, at int) (got bool, err error) {
-	ctx, cancel := context.WithCancel(ctx)
+func (r *receiver) follow(running context.Context, at int) (got bool, err error) {
+	ctx, cancel := context.WithCancel(running)
 	defer cancel()
 	if at > 0 {
 		// Another's log is as good, but the own member counts on its store.
@@ -98,17 +99,13 @@ func (r *receiver) follow(ctx context.Context, at int) (got bool, err error) {
 	reported := make(chan struct{})
 	go func() { defer close(reported); r.report(ctx, stream) }()
 	defer func() { cancel(); <-reported }()
-	for {
-		response, err := stream.Recv()
-		if err != nil {
-			return got, err
-		}
+	err = receive.Each(stream, func(response *consensuspb.DeliverResponse) error {
 		history := logid.History{Epoch: logid.Epoch(response.Epoch), ID: response.History}
 		if at == 0 {
 			r.member.Store(response.MemberId)
 		} else if !got && history != r.history {
 			// Only the local member may move the store to a later epoch or give it a history ID.
-			return false, errs.ErrLogMismatch
+			return errs.ErrLogMismatch
 		}
 		if history.Epoch != r.history.Epoch || r.history.ID == 0 {
 			r.history = history
@@ -118,12 +115,10 @@ func (r *receiver) follow(ctx context.Context, at int) (got bool, err error) {
 			last := response.Entries[n-1]
 			r.after = logid.ID{Epoch: logid.Epoch(response.Epoch), Index: logid.Index(last.Index), Term: logid.Term(last.Term)}
 		}
-		select {
-		case r.received <- response:
-		case <-ctx.Done():
-			return got, ctx.Err()
-		}
-	}
+		// A new stream must not get past a full write buffer, so the wait outlasts this stream.
+		return r.apply(running, response)
+	})
+	return got, err
 }
 
 // streamError is why a stream ended, when Send only says that it did.
@@ -140,7 +135,12 @@ func (r *receiver) report(ctx context.Context, stream consensuspb.Consensus_Deli
 		err := stream.Send(&consensuspb.DeliverRequest{Progress: &consensuspb.DeliverProgress{
 			Applied: r.State.View().Log.Proto(), Synced: r.synced.Load().Log.Proto(),
 		}})
-		if err != nil || clock.Sleep(ctx, reportEvery) != nil {
+		if err != nil {
+			return
+		}
+		select {
+		case <-clock.Next(reportEvery): // at the same time as the process's other periodic work
+		case <-ctx.Done():
 			return
 		}
 		select {
