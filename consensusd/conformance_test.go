@@ -94,7 +94,9 @@ func openConformance(t *testing.T, addrs []string, d dial.Dialer, server func(i 
 		if err != nil {
 			t.Fatal(err)
 		}
-		out.Members = append(out.Members, consensustest.Member{Client: consensuspb.NewConsensusClient(conn), Stop: stop})
+		out.Members = append(out.Members, consensustest.Member{
+			Client: consensuspb.NewConsensusClient(conn), ReadIndexes: consensuspb.NewReadIndexesClient(conn), Stop: stop,
+		})
 	}
 	return out
 }

@@ -9,7 +9,7 @@
 //	tools.go             offline tools: ForceNewCluster, RepairLog, InspectLog
 //	seed.go              CreateLog: the first log of a cluster that continues from existing data
 //	internal/bootstrap   first start, join, and detection of a lost log
-//	internal/node        the Raft loop: elections, proposals, truncation, snapshots, membership changes
+//	internal/node        the Raft node: elections, proposals, truncation, snapshots, membership changes
 //	internal/raftlog     the log on disk
 //	internal/transport   Raft messages between members
 //	internal/deliver     delivery of committed entries to stores
@@ -17,8 +17,8 @@
 //
 // # Life cycle
 //
-// New opens or creates the log, and starts no goroutines. Run starts the transport and the Raft loop. When
-// its context ends, a leader transfers its leadership, the loop and the transport stop, and the log is
+// New opens or creates the log, and starts no goroutines. Run starts the transport and the Raft node. When
+// its context ends, a leader transfers its leadership, the node and the transport stop, and the log is
 // closed. If a write to the log fails, Run returns the error and the process must exit.
 //
 // # Epochs
@@ -207,6 +207,7 @@ func (c *Consensusd) Membership() (self uint64, rows []*consensuspb.Member) {
 // Register adds the services for gateways, stores and lessors, and for peers.
 func (c *Consensusd) Register(r grpc.ServiceRegistrar) {
 	consensuspb.RegisterConsensusServer(r, &server{c: c})
+	consensuspb.RegisterReadIndexesServer(r, &readIndexes{c: c})
 	consensuspb.RegisterMembersServer(r, &members{c: c})
 	peerpb.RegisterPeerServer(r, c.transport.Server())
 }

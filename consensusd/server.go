@@ -8,13 +8,12 @@ import (
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
 
-	"github.com/quartet-kv/quartet/consensusd/internal/node"
 	"github.com/quartet-kv/quartet/proto/consensuspb"
-	"github.com/quartet-kv/quartet/proto/logpb"
 	"github.com/quartet-kv/quartet/services/clock"
 	"github.com/quartet-kv/quartet/services/cluster"
 	"github.com/quartet-kv/quartet/services/errs"
 	"github.com/quartet-kv/quartet/services/logid"
+	"github.com/quartet-kv/quartet/services/receive"
 )
 
 // server is the Consensus service as gRPC wants it.
@@ -37,7 +36,7 @@ func (s *server) Propose(stream consensuspb.Consensus_ProposeServer) error {
 	// Receiving has a goroutine of its own, since nothing else can end a Recv but
 	// the end of the call.
 	ended := make(chan error, 1)
-	go func() { ended <- s.takeProposals(stream, n.Proposer(lead.Term)) }()
+	go func() { ended <- s.takeProposals(stream, lead.Term) }()
 	select {
 	case err := <-ended:
 		return asStatus(err)
@@ -54,15 +53,9 @@ func (s *server) Propose(stream consensuspb.Consensus_ProposeServer) error {
 	}
 }
 
-func (s *server) takeProposals(stream consensuspb.Consensus_ProposeServer, p *node.Proposer) error {
-	for {
-		req, err := stream.Recv()
-		if errors.Is(err, io.EOF) {
-			return nil
-		}
-		if err != nil {
-			return err
-		}
+// takeProposals ends at the first request that is refused, so that no later one is proposed.
+func (s *server) takeProposals(stream consensuspb.Consensus_ProposeServer, term uint64) error {
+	return withoutEOF(receive.Each(stream, func(req *consensuspb.ProposeRequest) error {
 		if req.Epoch != 0 && req.Epoch != s.c.storage.ID.Epoch {
 			return errs.ErrNotLeader
 		}
@@ -72,25 +65,26 @@ func (s *server) takeProposals(stream consensuspb.Consensus_ProposeServer, p *no
 			}
 		}
 		if len(req.Payloads) == 0 {
-			continue
+			return nil
 		}
-		if err := p.Propose(stream.Context(), req.Payloads, req.Traces); err != nil {
-			return err
-		}
+		return s.c.node.Propose(term, req.Payloads, req.Traces)
+	}))
+}
+
+func withoutEOF(err error) error {
+	if errors.Is(err, io.EOF) {
+		return nil
 	}
+	return err
 }
 
 // ReadIndex implements consensuspb.ConsensusServer.
 func (s *server) ReadIndex(ctx context.Context, _ *consensuspb.ReadIndexRequest) (*consensuspb.ReadIndexResponse, error) {
-	point, err := s.c.node.ReadIndex(ctx)
+	point, err := s.c.node.LeaderReadIndex(ctx)
 	if err != nil {
 		return nil, asStatus(err)
 	}
-	st, _ := s.c.node.Observe()
-	return &consensuspb.ReadIndexResponse{
-		Read: &logpb.LogID{Epoch: st.Epoch, Index: uint64(point.Index), Term: uint64(point.Term)},
-		Term: uint64(point.Term),
-	}, nil
+	return s.c.readIndexResponse(point), nil
 }
 
 // Deliver implements consensuspb.ConsensusServer.

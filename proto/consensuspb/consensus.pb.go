@@ -1591,7 +1591,9 @@ const file_consensuspb_consensus_proto_rawDesc = "" +
 	"\tReadIndex\x12&.quartet.consensus.v1.ReadIndexRequest\x1a'.quartet.consensus.v1.ReadIndexResponse\x12Z\n" +
 	"\aDeliver\x12$.quartet.consensus.v1.DeliverRequest\x1a%.quartet.consensus.v1.DeliverResponse(\x010\x01\x12O\n" +
 	"\aObserve\x12$.quartet.consensus.v1.ObserveRequest\x1a\x1c.quartet.consensus.v1.Status0\x01\x12Q\n" +
-	"\tGetStatus\x12&.quartet.consensus.v1.GetStatusRequest\x1a\x1c.quartet.consensus.v1.Status2\xce\x04\n" +
+	"\tGetStatus\x12&.quartet.consensus.v1.GetStatusRequest\x1a\x1c.quartet.consensus.v1.Status2l\n" +
+	"\vReadIndexes\x12]\n" +
+	"\x06Stream\x12&.quartet.consensus.v1.ReadIndexRequest\x1a'.quartet.consensus.v1.ReadIndexResponse(\x010\x012\xce\x04\n" +
 	"\aMembers\x12^\n" +
 	"\vListMembers\x12(.quartet.consensus.v1.ListMembersRequest\x1a%.quartet.consensus.v1.MembersResponse\x12Z\n" +
 	"\tAddMember\x12&.quartet.consensus.v1.AddMemberRequest\x1a%.quartet.consensus.v1.MembersResponse\x12`\n" +
@@ -1658,25 +1660,27 @@ var file_consensuspb_consensus_proto_depIdxs = []int32{
 	13, // 13: quartet.consensus.v1.Consensus.Deliver:input_type -> quartet.consensus.v1.DeliverRequest
 	18, // 14: quartet.consensus.v1.Consensus.Observe:input_type -> quartet.consensus.v1.ObserveRequest
 	19, // 15: quartet.consensus.v1.Consensus.GetStatus:input_type -> quartet.consensus.v1.GetStatusRequest
-	1,  // 16: quartet.consensus.v1.Members.ListMembers:input_type -> quartet.consensus.v1.ListMembersRequest
-	2,  // 17: quartet.consensus.v1.Members.AddMember:input_type -> quartet.consensus.v1.AddMemberRequest
-	3,  // 18: quartet.consensus.v1.Members.UpdateMember:input_type -> quartet.consensus.v1.UpdateMemberRequest
-	4,  // 19: quartet.consensus.v1.Members.PromoteMember:input_type -> quartet.consensus.v1.PromoteMemberRequest
-	5,  // 20: quartet.consensus.v1.Members.RemoveMember:input_type -> quartet.consensus.v1.RemoveMemberRequest
-	7,  // 21: quartet.consensus.v1.Members.MoveLeader:input_type -> quartet.consensus.v1.MoveLeaderRequest
-	10, // 22: quartet.consensus.v1.Consensus.Propose:output_type -> quartet.consensus.v1.ProposeResponse
-	12, // 23: quartet.consensus.v1.Consensus.ReadIndex:output_type -> quartet.consensus.v1.ReadIndexResponse
-	16, // 24: quartet.consensus.v1.Consensus.Deliver:output_type -> quartet.consensus.v1.DeliverResponse
-	20, // 25: quartet.consensus.v1.Consensus.Observe:output_type -> quartet.consensus.v1.Status
-	20, // 26: quartet.consensus.v1.Consensus.GetStatus:output_type -> quartet.consensus.v1.Status
-	6,  // 27: quartet.consensus.v1.Members.ListMembers:output_type -> quartet.consensus.v1.MembersResponse
-	6,  // 28: quartet.consensus.v1.Members.AddMember:output_type -> quartet.consensus.v1.MembersResponse
-	6,  // 29: quartet.consensus.v1.Members.UpdateMember:output_type -> quartet.consensus.v1.MembersResponse
-	6,  // 30: quartet.consensus.v1.Members.PromoteMember:output_type -> quartet.consensus.v1.MembersResponse
-	6,  // 31: quartet.consensus.v1.Members.RemoveMember:output_type -> quartet.consensus.v1.MembersResponse
-	8,  // 32: quartet.consensus.v1.Members.MoveLeader:output_type -> quartet.consensus.v1.MoveLeaderResponse
-	22, // [22:33] is the sub-list for method output_type
-	11, // [11:22] is the sub-list for method input_type
+	11, // 16: quartet.consensus.v1.ReadIndexes.Stream:input_type -> quartet.consensus.v1.ReadIndexRequest
+	1,  // 17: quartet.consensus.v1.Members.ListMembers:input_type -> quartet.consensus.v1.ListMembersRequest
+	2,  // 18: quartet.consensus.v1.Members.AddMember:input_type -> quartet.consensus.v1.AddMemberRequest
+	3,  // 19: quartet.consensus.v1.Members.UpdateMember:input_type -> quartet.consensus.v1.UpdateMemberRequest
+	4,  // 20: quartet.consensus.v1.Members.PromoteMember:input_type -> quartet.consensus.v1.PromoteMemberRequest
+	5,  // 21: quartet.consensus.v1.Members.RemoveMember:input_type -> quartet.consensus.v1.RemoveMemberRequest
+	7,  // 22: quartet.consensus.v1.Members.MoveLeader:input_type -> quartet.consensus.v1.MoveLeaderRequest
+	10, // 23: quartet.consensus.v1.Consensus.Propose:output_type -> quartet.consensus.v1.ProposeResponse
+	12, // 24: quartet.consensus.v1.Consensus.ReadIndex:output_type -> quartet.consensus.v1.ReadIndexResponse
+	16, // 25: quartet.consensus.v1.Consensus.Deliver:output_type -> quartet.consensus.v1.DeliverResponse
+	20, // 26: quartet.consensus.v1.Consensus.Observe:output_type -> quartet.consensus.v1.Status
+	20, // 27: quartet.consensus.v1.Consensus.GetStatus:output_type -> quartet.consensus.v1.Status
+	12, // 28: quartet.consensus.v1.ReadIndexes.Stream:output_type -> quartet.consensus.v1.ReadIndexResponse
+	6,  // 29: quartet.consensus.v1.Members.ListMembers:output_type -> quartet.consensus.v1.MembersResponse
+	6,  // 30: quartet.consensus.v1.Members.AddMember:output_type -> quartet.consensus.v1.MembersResponse
+	6,  // 31: quartet.consensus.v1.Members.UpdateMember:output_type -> quartet.consensus.v1.MembersResponse
+	6,  // 32: quartet.consensus.v1.Members.PromoteMember:output_type -> quartet.consensus.v1.MembersResponse
+	6,  // 33: quartet.consensus.v1.Members.RemoveMember:output_type -> quartet.consensus.v1.MembersResponse
+	8,  // 34: quartet.consensus.v1.Members.MoveLeader:output_type -> quartet.consensus.v1.MoveLeaderResponse
+	23, // [23:35] is the sub-list for method output_type
+	11, // [11:23] is the sub-list for method input_type
 	11, // [11:11] is the sub-list for extension type_name
 	11, // [11:11] is the sub-list for extension extendee
 	0,  // [0:11] is the sub-list for field type_name
@@ -1695,7 +1699,7 @@ func file_consensuspb_consensus_proto_init() {
 			NumEnums:      1,
 			NumMessages:   22,
 			NumExtensions: 0,
-			NumServices:   2,
+			NumServices:   3,
 		},
 		GoTypes:           file_consensuspb_consensus_proto_goTypes,
 		DependencyIndexes: file_consensuspb_consensus_proto_depIdxs,

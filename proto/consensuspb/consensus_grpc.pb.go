@@ -294,6 +294,112 @@ var Consensus_ServiceDesc = grpc.ServiceDesc{
 }
 
 const (
+	ReadIndexes_Stream_FullMethodName = "/quartet.consensus.v1.ReadIndexes/Stream"
+)
+
+// ReadIndexesClient is the client API for ReadIndexes service.
+//
+// For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
+//
+// ReadIndexes serves read indexes at any member. Release 0.1.0 lacks this service.
+type ReadIndexesClient interface {
+	// Stream sends one response for each request, in order. A response is valid
+	// for the reads that arrived before its request was sent. A follower or a
+	// learner obtains the position from the leader. A failure ends the stream.
+	Stream(ctx context.Context, opts ...grpc.CallOption) (grpc.BidiStreamingClient[ReadIndexRequest, ReadIndexResponse], error)
+}
+
+type readIndexesClient struct {
+	cc grpc.ClientConnInterface
+}
+
+func NewReadIndexesClient(cc grpc.ClientConnInterface) ReadIndexesClient {
+	return &readIndexesClient{cc}
+}
+
+func (c *readIndexesClient) Stream(ctx context.Context, opts ...grpc.CallOption) (grpc.BidiStreamingClient[ReadIndexRequest, ReadIndexResponse], error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	stream, err := c.cc.NewStream(ctx, &ReadIndexes_ServiceDesc.Streams[0], ReadIndexes_Stream_FullMethodName, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	x := &grpc.GenericClientStream[ReadIndexRequest, ReadIndexResponse]{ClientStream: stream}
+	return x, nil
+}
+
+// This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
+type ReadIndexes_StreamClient = grpc.BidiStreamingClient[ReadIndexRequest, ReadIndexResponse]
+
+// ReadIndexesServer is the server API for ReadIndexes service.
+// All implementations must embed UnimplementedReadIndexesServer
+// for forward compatibility.
+//
+// ReadIndexes serves read indexes at any member. Release 0.1.0 lacks this service.
+type ReadIndexesServer interface {
+	// Stream sends one response for each request, in order. A response is valid
+	// for the reads that arrived before its request was sent. A follower or a
+	// learner obtains the position from the leader. A failure ends the stream.
+	Stream(grpc.BidiStreamingServer[ReadIndexRequest, ReadIndexResponse]) error
+	mustEmbedUnimplementedReadIndexesServer()
+}
+
+// UnimplementedReadIndexesServer must be embedded to have
+// forward compatible implementations.
+//
+// NOTE: this should be embedded by value instead of pointer to avoid a nil
+// pointer dereference when methods are called.
+type UnimplementedReadIndexesServer struct{}
+
+func (UnimplementedReadIndexesServer) Stream(grpc.BidiStreamingServer[ReadIndexRequest, ReadIndexResponse]) error {
+	return status.Error(codes.Unimplemented, "method Stream not implemented")
+}
+func (UnimplementedReadIndexesServer) mustEmbedUnimplementedReadIndexesServer() {}
+func (UnimplementedReadIndexesServer) testEmbeddedByValue()                     {}
+
+// UnsafeReadIndexesServer may be embedded to opt out of forward compatibility for this service.
+// Use of this interface is not recommended, as added methods to ReadIndexesServer will
+// result in compilation errors.
+type UnsafeReadIndexesServer interface {
+	mustEmbedUnimplementedReadIndexesServer()
+}
+
+func RegisterReadIndexesServer(s grpc.ServiceRegistrar, srv ReadIndexesServer) {
+	// If the following call panics, it indicates UnimplementedReadIndexesServer was
+	// embedded by pointer and is nil.  This will cause panics if an
+	// unimplemented method is ever invoked, so we test this at initialization
+	// time to prevent it from happening at runtime later due to I/O.
+	if t, ok := srv.(interface{ testEmbeddedByValue() }); ok {
+		t.testEmbeddedByValue()
+	}
+	s.RegisterService(&ReadIndexes_ServiceDesc, srv)
+}
+
+func _ReadIndexes_Stream_Handler(srv interface{}, stream grpc.ServerStream) error {
+	return srv.(ReadIndexesServer).Stream(&grpc.GenericServerStream[ReadIndexRequest, ReadIndexResponse]{ServerStream: stream})
+}
+
+// This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
+type ReadIndexes_StreamServer = grpc.BidiStreamingServer[ReadIndexRequest, ReadIndexResponse]
+
+// ReadIndexes_ServiceDesc is the grpc.ServiceDesc for ReadIndexes service.
+// It's only intended for direct use with grpc.RegisterService,
+// and not to be introspected or modified (even as a copy)
+var ReadIndexes_ServiceDesc = grpc.ServiceDesc{
+	ServiceName: "quartet.consensus.v1.ReadIndexes",
+	HandlerType: (*ReadIndexesServer)(nil),
+	Methods:     []grpc.MethodDesc{},
+	Streams: []grpc.StreamDesc{
+		{
+			StreamName:    "Stream",
+			Handler:       _ReadIndexes_Stream_Handler,
+			ServerStreams: true,
+			ClientStreams: true,
+		},
+	},
+	Metadata: "consensuspb/consensus.proto",
+}
+
+const (
 	Members_ListMembers_FullMethodName   = "/quartet.consensus.v1.Members/ListMembers"
 	Members_AddMember_FullMethodName     = "/quartet.consensus.v1.Members/AddMember"
 	Members_UpdateMember_FullMethodName  = "/quartet.consensus.v1.Members/UpdateMember"

@@ -207,6 +207,15 @@ func (d *Directory) Consensus(member uint64) (consensuspb.ConsensusClient, error
 	return consensuspb.NewConsensusClient(conn), nil
 }
 
+// ReadIndexes is the client through which a member's consensusd serves read indexes.
+func (d *Directory) ReadIndexes(member uint64) (consensuspb.ReadIndexesClient, error) {
+	conn, err := d.dial(member, dial.Control, (*consensuspb.Member).GetConsensusAddress)
+	if err != nil {
+		return nil, err
+	}
+	return consensuspb.NewReadIndexesClient(conn), nil
+}
+
 // Members is the client through which a member, if it leads, changes who leads
 // and who the members are.
 func (d *Directory) Members(member uint64) (consensuspb.MembersClient, error) {
@@ -339,5 +348,5 @@ var ErrReplaced = errors.New("the cluster was restored or recreated while this d
 // equal tells whether nothing differs that a reader of the View could see.
 func (v View) equal(o View) bool {
 	return v.ClusterID == o.ClusterID && v.Epoch == o.Epoch && v.HistoryID == o.HistoryID && v.Term == o.Term && v.Leader == o.Leader &&
-		v.Publisher == o.Publisher && slices.Equal(v.Members, o.Members)
+		v.Publisher == o.Publisher && v.Local == o.Local && slices.Equal(v.Members, o.Members)
 }

@@ -163,6 +163,9 @@ func (m *merge) view() View {
 		v.Members = append(v.Members, row)
 	}
 	slices.SortFunc(v.Members, func(a, b Member) int { return cmp.Compare(a.Id, b.Id) })
+	if local := m.at[m.local]; local != nil {
+		v.Local = local.status.GetMemberId()
+	}
 	v.Leader = m.leader()
 	v.Publisher = m.publisher(v.Leader)
 	return v

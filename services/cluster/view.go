@@ -19,6 +19,8 @@ type View struct {
 	Leader uint64
 	// Publisher is the member whose store publishes on the bus, 0 when unknown.
 	Publisher uint64
+	// Local is the member at Config.Local, 0 if there is none or it has not answered yet.
+	Local uint64
 	// Members in ascending order of their ids.
 	Members []Member
 }

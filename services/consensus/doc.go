@@ -1,5 +1,5 @@
-// Package consensus defines the contract of the Consensus and Members services, which consensusd
-// implements. It also provides ReadIndexer, a client that batches read index requests.
+// Package consensus defines the contract of the Consensus, ReadIndexes and Members services, which
+// consensusd implements. It also provides ReadIndexer, a client that batches read index requests.
 //
 // The service is a replicated Raft log without a state machine. Gateways and lessors propose opaque
 // payloads, and stores receive the committed entries and apply them. The main guarantee is that every
@@ -52,6 +52,10 @@
 //
 // A leader that cannot reach a quorum does not respond until it steps down, which takes about one election
 // timeout. Callers should set a deadline.
+//
+// The ReadIndexes service gives the same guarantee on a stream, and every member serves it. Each request gets
+// one response. ErrNotLeader there means that the member knows no leader, that the leader has changed, or
+// that the caller follows another history. An error ends the stream.
 //
 // # Deliver
 //

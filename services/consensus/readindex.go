@@ -2,8 +2,10 @@ package consensus
 
 import (
 	"context"
+	"errors"
 	"log/slog"
 	"runtime"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -28,19 +30,26 @@ const (
 	askPause = 10 * time.Millisecond
 )
 
-// ReadIndexer answers "up to where must a store be before a read that arrives
-// now is linearizable?" by asking the leader. One question is in flight at a
-// time, and its answer serves every read that arrived before it was asked; reads
-// that arrive meanwhile share the next question. A question is asked again,
-// afresh, when the leader changes or does not answer within askTimeout; the
-// reads that arrived meanwhile then join it.
+// ReadIndexer returns the position that a store must have applied to serve a linearizable read. It asks the
+// local member if the Directory has one, because the leader can answer a voter without a round of heartbeats.
+// Otherwise, and after a failure, it asks the leader.
+//
+// One request is in flight at a time, and its response serves every read that arrived before it was sent.
+// Reads that arrive meanwhile share the next request. A request is sent again when the leader changes, or
+// after askTimeout without a response. The reads that arrived meanwhile then join it.
 type ReadIndexer struct {
 	directory *cluster.Directory
 	log       *slog.Logger
 	wake      chan struct{}
 	slow      atomic.Int64
 	failed    atomic.Int64
-	pacer     pace.Pacer // Run's own
+
+	// Only Run uses these fields.
+	pacer  pace.Pacer
+	shared bool  // the last request served several reads
+	link   *link // nil before the first request and after a failure
+	// legacy holds the routes whose member lacks the ReadIndexes service. They are all of one term.
+	legacy []route
 
 	mu struct {
 		sync.Mutex
@@ -123,8 +132,9 @@ func (r *ReadIndexer) Run(ctx context.Context) error {
 		case <-ctx.Done():
 			return ctx.Err()
 		}
-		// Let those who are about to read join, as in a session's sender.
-		runtime.Gosched()
+		if r.shared {
+			runtime.Gosched() // let the callers that are about to read join
+		}
 		r.pacer.Wait(ctx, r.waiters)
 		r.answer(ctx)
 	}
@@ -144,7 +154,7 @@ func (r *ReadIndexer) waiters() int {
 // waiters, or ctx ends.
 func (r *ReadIndexer) answer(ctx context.Context) {
 	var rounds []*round
-	for ctx.Err() == nil {
+	for retry := false; ctx.Err() == nil; retry = true {
 		if rounds = r.gather(rounds); len(rounds) == 0 {
 			return
 		}
@@ -154,14 +164,20 @@ func (r *ReadIndexer) answer(ctx context.Context) {
 			pause(ctx, changed, askTimeout) // waiters may all be gone by then
 			continue
 		}
-		res, err := r.ask(ctx, view, changed)
-		if err != nil {
-			if status.Code(err) == codes.DeadlineExceeded {
+		to := r.route(view, retry)
+		res, err := r.ask(ctx, to)
+		switch {
+		case err == nil:
+		case status.Code(err) == codes.Unimplemented && !to.unary:
+			r.legacy = append(r.legacy, to)
+			continue
+		default:
+			if errors.Is(err, context.DeadlineExceeded) {
 				r.slow.Add(1)
 			} else {
 				r.failed.Add(1)
 			}
-			r.log.Debug("a read index request failed", "member", view.Leader, "term", uint64(view.Term), "err", err)
+			r.log.Debug("a read index request failed", "member", to.member, "term", uint64(to.term), "err", err)
 			pause(ctx, changed, askPause)
 			continue
 		}
@@ -186,45 +202,46 @@ func (r *ReadIndexer) gather(rounds []*round) []*round {
 	}
 	if w := r.mu.next; w != nil && w.waiters > 0 {
 		r.pacer.Sent(w.waiters)
+		r.shared = w.waiters > 1
 		kept = append(kept, w)
 	}
 	r.mu.next = nil
 	return kept
 }
 
-// ask asks the leader of view once; it gives up when another one leads.
-func (r *ReadIndexer) ask(ctx context.Context, view cluster.View, changed <-chan struct{}) (*consensuspb.ReadIndexResponse, error) {
-	client, err := r.directory.Consensus(view.Leader)
+// route chooses the member to ask under the leader of the view.
+func (r *ReadIndexer) route(v cluster.View, retry bool) route {
+	r.legacy = slices.DeleteFunc(r.legacy, func(old route) bool { return !old.usable(v) })
+	to := route{member: v.Local, leader: v.Leader, term: v.Term}
+	if retry || !to.usable(v) || slices.Contains(r.legacy, to) {
+		to.member = v.Leader
+	}
+	to.unary = slices.Contains(r.legacy, to)
+	return to
+}
+
+// ask sends one request along a route. It keeps the link open for the next request.
+func (r *ReadIndexer) ask(ctx context.Context, to route) (*consensuspb.ReadIndexResponse, error) {
+	if r.link == nil || r.link.route != to || r.link.ctx.Err() != nil {
+		r.closeLink()
+		r.link = newLink(ctx, r.directory, to)
+	}
+	res, err := r.link.ask()
 	if err != nil {
-		return nil, err
+		r.closeLink()
 	}
-	ctx, cancel := context.WithTimeoutCause(ctx, askTimeout, context.DeadlineExceeded)
-	defer cancel()
-	type answer struct {
-		res *consensuspb.ReadIndexResponse
-		err error
-	}
-	answers := make(chan answer, 1)
-	go func() {
-		res, err := client.ReadIndex(ctx, &consensuspb.ReadIndexRequest{})
-		answers <- answer{res, err}
-	}()
-	for {
-		select {
-		case a := <-answers:
-			return a.res, a.err
-		case <-changed:
-			changed = r.directory.Changed()
-			if v := r.directory.View(); v.Leader != view.Leader || v.Term != view.Term {
-				cancel()
-				a := <-answers // a call ends with its context
-				return a.res, a.err
-			}
-		}
+	return res, err
+}
+
+func (r *ReadIndexer) closeLink() {
+	if r.link != nil {
+		r.link.close()
+		r.link = nil
 	}
 }
 
 func (r *ReadIndexer) stop() {
+	r.closeLink()
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.mu.stopped = true

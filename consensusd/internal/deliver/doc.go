@@ -3,7 +3,7 @@
 //
 // # Data flow
 //
-// The Raft loop calls Hub.Advance with newly committed entries. The Hub keeps the entries that a stream
+// The node calls Hub.Advance with newly committed entries. The Hub keeps the entries that a stream
 // still needs in a ring of limited size, and wakes the streams. Each stream reads from the ring, or from
 // the log if its store is behind the ring. It sends batches that are limited in bytes and in entries.
 //
@@ -25,7 +25,7 @@
 //
 // # Goroutines
 //
-// Only the Raft loop calls Advance and SetState. Each stream is served by the goroutine of its gRPC handler,
+// Only the node calls Advance and SetState. Each stream is served by the goroutine of its gRPC handler,
 // and has a second goroutine that receives the store's progress. Both end with the stream.
 //
 // # Memory

@@ -122,7 +122,7 @@ func NewHub(id membership.Identity, log Log, ready uint64, attached func(), logg
 }
 
 // Advance adds committed entries, which follow those of the call before.
-// Called by the raft loop.
+// Called by the node.
 func (h *Hub) Advance(entries []*raftpb.Entry) {
 	if len(entries) == 0 {
 		return
@@ -149,7 +149,7 @@ func (h *Hub) advancedLocked() {
 	h.wakeLocked()
 }
 
-// SetState says what idle stores should know too. Called by the raft loop.
+// SetState says what idle stores should know too. Called by the node.
 func (h *Hub) SetState(s State) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -162,7 +162,7 @@ func (h *Hub) SetState(s State) {
 }
 
 // Await refuses stores that have less than index as if the log were truncated up
-// to there, so that they are filled; 0 ends that. Called by the raft loop.
+// to there, so that they are filled; 0 ends that. Called by the node.
 func (h *Hub) Await(index uint64) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -171,7 +171,7 @@ func (h *Hub) Await(index uint64) {
 }
 
 // Restart makes the log begin after an index that is ahead of what was delivered.
-// Called by the raft loop.
+// Called by the node.
 func (h *Hub) Restart(index uint64) {
 	h.mu.Lock()
 	defer h.mu.Unlock()

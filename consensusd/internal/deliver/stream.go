@@ -12,6 +12,7 @@ import (
 	"github.com/quartet-kv/quartet/proto/consensuspb"
 	"github.com/quartet-kv/quartet/services/errs"
 	"github.com/quartet-kv/quartet/services/logid"
+	"github.com/quartet-kv/quartet/services/receive"
 )
 
 // stream is one attached store.
@@ -126,18 +127,16 @@ func (h *Hub) response(entries []*consensuspb.Entry, state State) *consensuspb.D
 
 // receive takes the store's progress until it leaves.
 func (s *stream) receive() error {
-	for {
-		req, err := s.grpc.Recv()
-		if errors.Is(err, io.EOF) {
-			return nil
-		}
-		if err != nil {
-			return err
-		}
+	err := receive.Each(s.grpc, func(req *consensuspb.DeliverRequest) error {
 		if p := req.Progress; p != nil {
 			s.hub.progress(s, logid.FromProto(p.Applied), logid.FromProto(p.Synced))
 		}
+		return nil
+	})
+	if errors.Is(err, io.EOF) {
+		return nil
 	}
+	return err
 }
 
 // progress moves a store forward, never beyond what was delivered: a store

@@ -14,17 +14,13 @@ import (
 	"github.com/quartet-kv/quartet/services/clock"
 )
 
-// commitDelay bounds how long a commit index, which alone needs no durability,
-// waits for an append to travel with.
-const commitDelay = time.Second
-
 // appender writes what raft wants stored, and sends what depended on it.
 //
 // Its queue is not bounded by itself: it never holds more than raft's limits
-// on uncommitted and inflight bytes allow, and the loop must not wait for it.
+// on uncommitted and inflight bytes allow, and Raft must not wait for it.
 type appender struct {
 	storage Storage
-	acks    chan<- []*raftpb.Message
+	stored  func([]*raftpb.Message) // receives the responses for this member
 	send    func([]*raftpb.Message)
 	clock   clock.Clock
 	seconds prometheus.Observer
@@ -51,6 +47,7 @@ type appender struct {
 type chore struct {
 	meta     *Meta
 	truncate uint64 // 0: no
+	commit   bool   // write the commit index, even without entries
 }
 
 // WriteObserver is an optional interface of Metrics.AppendSeconds. It receives the size of each write to
@@ -64,7 +61,7 @@ type writeReporter interface {
 	OnWrite(func(bytes int, write, sync time.Duration))
 }
 
-func newAppender(s Storage, acks chan<- []*raftpb.Message, send func([]*raftpb.Message), c clock.Clock, m Metrics) (*appender, error) {
+func newAppender(s Storage, stored, send func([]*raftpb.Message), c clock.Clock, m Metrics) (*appender, error) {
 	hs, _, err := s.InitialState()
 	if err != nil {
 		return nil, fmt.Errorf("read the log's hard state: %w", err)
@@ -75,7 +72,7 @@ func newAppender(s Storage, acks chan<- []*raftpb.Message, send func([]*raftpb.M
 		}
 	}
 	return &appender{
-		storage: s, acks: acks, send: send, clock: c, seconds: m.AppendSeconds, entries: m.AppendEntries, wake: make(chan struct{}, 1),
+		storage: s, stored: stored, send: send, clock: c, seconds: m.AppendSeconds, entries: m.AppendEntries, wake: make(chan struct{}, 1),
 		term: hs.GetTerm(), vote: hs.GetVote(),
 	}, nil
 }
@@ -95,10 +92,21 @@ func (a *appender) begin() (end func()) {
 	return func() { a.since.Store(0) }
 }
 
-// push queues a MsgStorageAppend.
+// push queues a MsgStorageAppend. A message that nothing waits for holds only a hard state. It does not wake
+// the appender, and is written with the next message or by saveCommit.
 func (a *appender) push(m *raftpb.Message) {
 	a.mu.Lock()
 	a.mu.queue = append(a.mu.queue, m)
+	a.mu.Unlock()
+	if len(m.Responses) > 0 {
+		a.signal()
+	}
+}
+
+// saveCommit has the commit index written.
+func (a *appender) saveCommit() {
+	a.mu.Lock()
+	a.mu.chore.commit = true
 	a.mu.Unlock()
 	a.signal()
 }
@@ -129,43 +137,32 @@ func (a *appender) take() ([]*raftpb.Message, chore) {
 
 // run writes until ctx ends or a write fails.
 func (a *appender) run(ctx context.Context) error {
-	timer := time.NewTimer(commitDelay)
-	defer timer.Stop()
 	for {
-		late := false
 		select {
 		case <-a.wake:
-		case <-timer.C:
-			late = true
-			timer.Reset(commitDelay)
 		case <-ctx.Done():
 			// What is queued was promised to nobody; only what was held back is written.
 			_, c := a.take()
-			return a.finish(c)
+			c.commit = true
+			return a.do(c)
 		}
-		if err := a.step(ctx, late); err != nil {
+		if err := a.step(); err != nil {
 			return err
 		}
 	}
 }
 
-// step works off what is queued; late writes a commit index that has waited,
-// too.
-func (a *appender) step(ctx context.Context, late bool) error {
+// step works off what is queued.
+func (a *appender) step() error {
 	queue, c := a.take()
-	if err := a.write(ctx, queue); err != nil {
+	if err := a.write(queue); err != nil {
 		return err
-	}
-	if late && len(queue) == 0 {
-		if err := a.flush(); err != nil {
-			return err
-		}
 	}
 	return a.do(c)
 }
 
 // write makes the queue durable with one append, then sends what waited for it.
-func (a *appender) write(ctx context.Context, queue []*raftpb.Message) error {
+func (a *appender) write(queue []*raftpb.Message) error {
 	if len(queue) == 0 {
 		return nil
 	}
@@ -187,7 +184,8 @@ func (a *appender) write(ctx context.Context, queue []*raftpb.Message) error {
 			return err
 		}
 	}
-	return a.acknowledge(ctx, queue)
+	a.acknowledge(queue)
+	return nil
 }
 
 func (a *appender) append(entries []*raftpb.Entry, snap *raftpb.Snapshot) error {
@@ -207,8 +205,8 @@ func (a *appender) append(entries []*raftpb.Entry, snap *raftpb.Snapshot) error 
 }
 
 // acknowledge sends the responses of the queue, in order: those for this
-// member to the loop, the others to the peers.
-func (a *appender) acknowledge(ctx context.Context, queue []*raftpb.Message) error {
+// member to Raft, the others to the peers.
+func (a *appender) acknowledge(queue []*raftpb.Message) {
 	var local, remote []*raftpb.Message
 	for _, m := range queue {
 		for _, r := range m.Responses {
@@ -222,25 +220,17 @@ func (a *appender) acknowledge(ctx context.Context, queue []*raftpb.Message) err
 	if len(remote) > 0 {
 		a.send(remote)
 	}
-	if len(local) == 0 {
-		return nil
+	if len(local) > 0 {
+		a.stored(local)
 	}
-	select {
-	case a.acks <- local:
-	case <-ctx.Done():
-	}
-	return nil
-}
-
-// flush writes a commit index that has waited.
-func (a *appender) flush() error {
-	if a.unsaved == nil {
-		return nil
-	}
-	return a.append(nil, nil)
 }
 
 func (a *appender) do(c chore) error {
+	if c.commit && a.unsaved != nil {
+		if err := a.append(nil, nil); err != nil {
+			return err
+		}
+	}
 	if c.meta == nil && c.truncate == 0 {
 		return nil
 	}
@@ -257,13 +247,6 @@ func (a *appender) do(c chore) error {
 		}
 	}
 	return nil
-}
-
-func (a *appender) finish(c chore) error {
-	if err := a.flush(); err != nil {
-		return err
-	}
-	return a.do(c)
 }
 
 // overlay appends more to entries, which it owns; where they overlap, more is

@@ -4,27 +4,56 @@
 // It uses go.etcd.io/raft/v3 with pre-vote, check-quorum, asynchronous storage writes and quorum-confirmed
 // reads (ReadOnlySafe).
 //
-// # The loop
+// # Events
 //
 //	Propose ───┐                    ┌─ messages ──▶ transport ──▶ peers
 //	ReadIndex ─┤                    │
-//	Receive ───┼─▶ loop ──▶ Ready ──┼─ entries ───▶ appender ───▶ Storage
-//	tick ──────┘    ▲               │                  │
-//	                │               └─ committed ──────│────────▶ deliver.Hub
-//	                └───────── acknowledgements ◀──────┘
+//	Receive ───┼─▶ do ────▶ Ready ──┼─ entries ───▶ appender ───▶ Storage
+//	tick ──────┘   ▲                │                  │
+//	               │                └─ committed ──────│────────▶ deliver.Hub
+//	               └────────── acknowledgements ◀──────┘
 //
-// One goroutine drives a raft.RawNode. In each pass it drains its channels, so that all accumulated
-// proposals share one message to each peer and one append. The appender writes all queued appends with one
-// fdatasync, in parallel with their replication. A changed commit index alone is not synced. It is written
-// with the next append or after commitDelay, because the leader sends it again after a crash.
+// One lock protects a raft.RawNode. The goroutine that brings an event takes the lock, steps Raft and passes
+// the results on (run.go). The appender writes all queued appends with one fdatasync, in parallel with their
+// replication. A changed commit index alone is not synced. It is written with the next append or after
+// commitDelay, because the leader sends it again after a crash. A follower does not acknowledge an append
+// that carries only a commit index.
 //
-// The loop never writes to the disk and never waits for the network or a store, so a slow write does not
-// delay heartbeats. It reads the log only for followers and for delivery, and the Storage caches the newest
-// entries.
+// The holder of the lock never writes to the disk and never waits for the network or a store, so a slow
+// write does not delay heartbeats. It reads the log only for followers and for delivery, and the Storage
+// caches the newest entries.
 //
 // Followers reject proposals instead of forwarding them, and a rejection ends the proposer's stream. As a
-// result, only a leader change can drop a payload that was accepted. All waiting read index requests share
-// one round of heartbeats.
+// result, only a leader change can drop a payload that was accepted.
+//
+// # Read indexes
+//
+// All requests that wait at a member share one round (read.go). The leader starts a round by sending
+// heartbeats to the quickest followers that complete a quorum. Any other member starts a round by sending a
+// request with its term to the leader. If the sender is a voter, and it forms a quorum with the leader, the
+// leader responds immediately with its commit index. Otherwise the leader first exchanges heartbeats.
+//
+// The immediate response is safe for these reasons. Let a read arrive at the voter V at time t, and let the
+// leader L lead the term T.
+//
+//  1. V sends its request after t, and is then in term T. L receives the request later, and responds only if
+//     it is still the leader of T. Terms never decrease, so neither V nor L had entered a later term at t.
+//  2. V and L are a quorum. A leader of a later term needs a vote from that quorum, and a member enters the
+//     term before it votes. So no leader of a later term existed at t.
+//  3. L has committed an entry of T, so its commit index covers all entries of earlier terms that were ever
+//     committed. Only L commits entries in T. Its commit index therefore covers every write before t.
+//
+// The request thus proves exactly what V's response to a heartbeat would prove: that V was in term T at a
+// moment after t. No step depends on a clock, so pauses and delayed messages do no harm. In detail:
+//
+//   - A learner does not vote, so its request proves nothing. With four or more voters, V and L are no
+//     quorum. Both cases use heartbeats.
+//   - During a membership change, L counts the voters of the configuration that Raft has applied, as Raft
+//     does for heartbeat responses. A change adds or removes one voter, and the next one is proposed only
+//     after it has been applied. So every quorum that can elect the next leader overlaps that of V and L.
+//   - The target of a leadership transfer needs the votes of a quorum in a later term, like any candidate.
+//   - V accepts a response only in term T, and only with the context of a request of the current round.
+//     Contexts start at a random number, so this also holds after a restart of V.
 //
 // # Elections
 //
@@ -62,7 +91,7 @@
 // # Snapshots
 //
 // A Raft snapshot contains a position and the membership, but no keys (snapshot.go). The state is copied
-// from store to store, so bulk data never passes through the leader's Raft loop. A member that receives a
+// from store to store, so bulk data never passes through the leader's Raft connections. A member that receives a
 // snapshot holds it back and reports to its store that the log starts later. The store then copies the state
 // of another store. When the store has synced the snapshot's index, the member passes the snapshot to Raft,
 // which acknowledges it. An acknowledged snapshot is therefore always on a disk.
@@ -94,16 +123,15 @@
 //
 // # Invariants
 //
-//  1. Only the loop accesses the Raft state and the fields of Node that are marked accordingly.
+//  1. Only the holder of the lock accesses the Raft state and the fields of Node that are marked accordingly.
 //  2. A message that depends on an append, such as a vote or an acknowledgement, is sent only after the
 //     append is on disk. The appender sends these messages in order.
-//  3. A payload is proposed only while the member leads the term to which its stream is bound. The loop
-//     checks this when it proposes. After one request of a stream is rejected, all later ones are too.
+//  3. A payload is proposed only while the member leads the term to which its stream is bound.
 //  4. No leader is reported and no read index is requested before an entry of the current term has been
 //     passed to the Hub. Raft would answer a single voter immediately, although its commit index may be
 //     stale after a restart.
-//  5. Every attempt of a read index round uses a new context, and a round ends with its term. A request
-//     that arrives during a round waits for the next round.
+//  5. Every attempt of a read index round uses a new context, and a round ends with its term or leader.
+//     A request that arrives during a round waits for the next round.
 //  6. A committed entry is on this member's disk before it is passed to the Hub.
 //  7. No entry is truncated before the stores of a quorum have synced it.
 //  8. A snapshot is acknowledged only after the local store has synced its index.
@@ -112,6 +140,6 @@
 //
 // # Goroutines
 //
-// Run executes the loop and starts the appender. Propose, ReadIndex and Receive run on their callers'
-// goroutines and reach the loop through bounded channels.
+// Run starts the appender, and a loop for ticks and for events that are reported under other locks. Propose,
+// ReadIndex and Receive run Raft on their callers' goroutines.
 package node

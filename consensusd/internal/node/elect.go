@@ -56,7 +56,7 @@ func (n *Node) maybeCampaign() {
 }
 
 // maybeCampaignAlone makes a lone voter the leader at once: there is nobody to
-// listen for. It is called on each pass of the loop.
+// listen for. It is called after each event.
 func (n *Node) maybeCampaignAlone() {
 	e, voters := &n.election, n.conf.GetVoters()
 	if e.over || len(voters) != 1 || voters[0] != n.cfg.ID.Member || n.delivered < n.commit {

@@ -1,8 +1,6 @@
 package node
 
 import (
-	"context"
-
 	"go.etcd.io/raft/v3/raftpb"
 
 	"github.com/quartet-kv/quartet/consensusd/internal/membership"
@@ -18,7 +16,7 @@ func (n *Node) Tick() { n.tick(); n.pass() }
 
 // Take takes what a peer sent; Pass works off all that gathered.
 func (n *Node) Take(from uint64, messages []*raftpb.Message, report *peerpb.Report) {
-	n.onPeer(peerBatch{from, messages, report})
+	n.onPeer(from, messages, report)
 }
 
 // Pass is one of the loop.
@@ -35,7 +33,8 @@ func (n *Node) Write() (bool, error) {
 	if idle {
 		return false, nil
 	}
-	if err := n.appender.step(context.Background(), false); err != nil {
+	n.appender.stored = n.onStored
+	if err := n.appender.step(); err != nil {
 		return true, err
 	}
 	n.pass()
@@ -54,16 +53,14 @@ func (n *Node) Offer(payloads ...[]byte) error { return n.OfferIn(n.term, payloa
 
 // OfferIn does so for a stream that is bound to a term.
 func (n *Node) OfferIn(term uint64, payloads ...[]byte) error {
-	p := &proposal{term: term, payloads: payloads, done: make(chan error, 1)}
-	n.gather(p)
-	n.pass()
-	return <-p.done
+	defer n.pass()
+	return n.propose(term, payloads, nil)
 }
 
 // AskRead asks for a read index; the answer comes with later events.
 func (n *Node) AskRead() func() (point ReadPoint, err error, answered bool) {
 	ask := &readAsk{make(chan readAnswer, 1)}
-	n.onReadAsk(ask)
+	n.onReadAsk(ask, false)
 	n.pass()
 	return func() (ReadPoint, error, bool) {
 		select {
@@ -74,6 +71,9 @@ func (n *Node) AskRead() func() (point ReadPoint, err error, answered bool) {
 		}
 	}
 }
+
+// Commit returns the commit index.
+func (n *Node) Commit() uint64 { return n.commit }
 
 // Plans of membership changes, for Change.
 var (
@@ -120,7 +120,7 @@ func (n *Node) Move(target uint64) error {
 func (n *Node) Busy() bool { return len(n.changes) > 0 || n.raw.BasicStatus().LeadTransferee != 0 }
 
 // StoreMoved says that the own store is further than it was.
-func (n *Node) StoreMoved() { n.updateCluster(); n.maybeTakeSnapshot(); n.pass() }
+func (n *Node) StoreMoved() { n.onAttached(); n.pass() }
 
 // Ended is why the member ends, if it does.
 func (n *Node) Ended() error {

@@ -7,7 +7,6 @@ import (
 	"go.etcd.io/raft/v3"
 
 	"github.com/quartet-kv/quartet/proto/consensuspb"
-	"github.com/quartet-kv/quartet/services/errs"
 )
 
 // Leadership is one term that this member leads.
@@ -28,24 +27,20 @@ func (n *Node) updateLeadership() {
 	if l := n.leadership.Load(); l != nil && (!leading || l.Term != n.term) {
 		n.stopLeading()
 	}
-	if !leading && len(n.round.waiting)+len(n.round.out) > 0 {
-		n.failReads(errs.ErrNotLeader)
-	}
+	n.failOutdatedReads()
 	if leading && !n.leads() && n.deliveredTerm == n.term {
 		n.leadership.Store(&Leadership{Term: n.term, Ended: make(chan struct{})})
 		n.deps.Metrics.IsLeader.Set(1)
-		n.maybeAskRead()
 	}
 	n.updateView()
 }
 
-// stopLeading ends every stream and read of the term.
+// stopLeading ends every stream and membership change of the term.
 func (n *Node) stopLeading() {
 	if l := n.leadership.Swap(nil); l != nil {
 		close(l.Ended)
 	}
 	n.deps.Metrics.IsLeader.Set(0)
-	n.failReads(errs.ErrNotLeader)
 	n.failChanges()
 }
 

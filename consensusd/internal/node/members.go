@@ -134,7 +134,7 @@ func (n *Node) removal(id uint64, again bool) plan {
 // ListMembers returns the membership as of now: whatever was changed before the
 // call is in it.
 func (n *Node) ListMembers(ctx context.Context) (membership.State, error) {
-	point, err := n.ReadIndex(ctx)
+	point, err := n.LeaderReadIndex(ctx)
 	if err != nil {
 		return membership.State{}, err
 	}
@@ -142,7 +142,7 @@ func (n *Node) ListMembers(ctx context.Context) (membership.State, error) {
 	for {
 		var state membership.State
 		var delivered uint64
-		if err := n.do(ctx, func() { state, delivered = n.state, n.delivered }); err != nil {
+		if err := n.do(func() { state, delivered = n.state, n.delivered }); err != nil {
 			return membership.State{}, err
 		}
 		if delivered >= uint64(point.Index) {

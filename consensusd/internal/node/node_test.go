@@ -128,9 +128,9 @@ func filled(t *testing.T, entries int) *memlog.Log {
 	log := memlog.New()
 	n := lone(t, log)
 	stop := run(n)
-	p := n.Proposer(waitLeads(t, n).Term)
+	term := waitLeads(t, n).Term
 	for range entries {
-		if err := p.Propose(context.Background(), [][]byte{[]byte("x")}, nil); err != nil {
+		if err := n.Propose(term, [][]byte{[]byte("x")}, nil); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -197,14 +197,14 @@ func TestProposalOfAnotherTermIsRefused(t *testing.T) {
 	stop := run(n)
 	term := waitLeads(t, n).Term
 	for _, other := range []uint64{term - 1, term + 1} {
-		if err := n.Proposer(other).Propose(context.Background(), [][]byte{[]byte("x")}, nil); !errors.Is(err, errs.ErrNotLeader) {
+		if err := n.Propose(other, [][]byte{[]byte("x")}, nil); !errors.Is(err, errs.ErrNotLeader) {
 			t.Errorf("term %d while %d leads: %v", other, term, err)
 		}
 	}
 	if err := stop(); err != nil {
 		t.Fatal(err)
 	}
-	if err := n.Proposer(term).Propose(context.Background(), [][]byte{[]byte("x")}, nil); !errors.Is(err, errs.ErrStopped) {
+	if err := n.Propose(term, [][]byte{[]byte("x")}, nil); !errors.Is(err, errs.ErrStopped) {
 		t.Errorf("after the end: %v", err)
 	}
 }
@@ -218,7 +218,7 @@ func TestFailedAppendEndsRun(t *testing.T) {
 	broken := errors.New("broken disk")
 	log.Fail(broken)
 	// Taken for the log is not committed; it never will be.
-	_ = n.Proposer(lead.Term).Propose(context.Background(), [][]byte{[]byte("x")}, nil)
+	_ = n.Propose(lead.Term, [][]byte{[]byte("x")}, nil)
 	if err := <-ended; !errors.Is(err, broken) {
 		t.Errorf("Run returned %v", err)
 	}

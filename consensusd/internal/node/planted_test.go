@@ -1,6 +1,7 @@
 package node_test
 
 import (
+	"cmp"
 	"fmt"
 	"runtime"
 	"strings"
@@ -33,6 +34,8 @@ func TestSimulationSeesWhatIsWrong(t *testing.T) {
 		{"a member speaks for another", "was delivered without a quorum", func(w *world) { w.forge = w.speakForAnother(raftpb.MsgAppResp) }},
 		{"a member votes for another", "without the votes of a quorum", func(w *world) { w.forge = w.speakForAnother(raftpb.MsgVoteResp) }},
 		{"a member acknowledges a leader for another", "before it was asked", func(w *world) { w.forge = w.speakForAnother(raftpb.MsgHeartbeatResp) }},
+		{"a leader takes itself and any asking member for a quorum", "before it was asked", func(w *world) { w.forge = w.answerReadsAtOnce }},
+		{"a member takes an earlier response for its read", "before it was asked", func(w *world) { w.forge = w.reuseReadResponses() }},
 		{"a member campaigns in spite of its leader", "with a quorum, and", func(w *world) { w.forge = w.incite }},
 	} {
 		t.Run(c.fault, func(t *testing.T) {
@@ -139,4 +142,31 @@ func (w *world) incite(p packet) []packet {
 		}
 	}
 	return []packet{p}
+}
+
+// answerReadsAtOnce responds for a leader of the request's term, even to a learner or in a large cluster.
+func (w *world) answerReadsAtOnce(p packet) []packet {
+	lead := w.find(p.to)
+	if len(p.messages) != 1 || p.messages[0].GetType() != raftpb.MsgReadIndex || lead == nil || !lead.up() || w.cut != nil && w.cut(p.from, p.to) {
+		return []packet{p}
+	}
+	m := p.messages[0]
+	if l := lead.node.Leadership(); l == nil || l.Term != m.GetTerm() {
+		return []packet{p}
+	}
+	response := &raftpb.Message{Type: raftpb.MsgReadIndexResp.Enum(), From: m.To, To: m.From, Term: m.Term, Index: new(lead.node.Commit()), Entries: m.Entries}
+	return []packet{{from: p.to, to: p.from, messages: []*raftpb.Message{response}}}
+}
+
+// reuseReadResponses gives each response the index of the previous response to the same member.
+func (w *world) reuseReadResponses() func(packet) []packet {
+	previous := map[uint64]*uint64{}
+	return func(p packet) []packet {
+		for _, m := range p.messages {
+			if m.GetType() == raftpb.MsgReadIndexResp {
+				m.Index, previous[p.to] = cmp.Or(previous[p.to], m.Index), m.Index
+			}
+		}
+		return []packet{p}
+	}
 }

@@ -2,6 +2,8 @@ package node
 
 import (
 	"fmt"
+	"slices"
+	"time"
 
 	"go.etcd.io/raft/v3"
 	"go.etcd.io/raft/v3/raftpb"
@@ -54,6 +56,7 @@ func (n *Node) dispatch(messages []*raftpb.Message) {
 			local[0] = m
 		case m.GetTo() == raft.LocalApplyThread:
 			local[1] = m
+		case m.GetType() == raftpb.MsgHeartbeat && n.skipsHeartbeat(m):
 		default:
 			switch m.GetType() {
 			case raftpb.MsgPreVote:
@@ -73,6 +76,7 @@ func (n *Node) dispatch(messages []*raftpb.Message) {
 		n.deps.Sender.Send(out)
 	}
 	if local[0] != nil {
+		local[0].Responses = slices.DeleteFunc(local[0].Responses, n.repeatsAck)
 		n.notePreVotes(local[0].Responses)
 		if k := len(local[0].Entries); k > 0 {
 			n.last = local[0].Entries[k-1].GetIndex()
@@ -130,6 +134,21 @@ const metaEvery = 10_000
 func (n *Node) saveMeta(truncate uint64) {
 	n.savedIndex, n.metaDue = n.delivered, false
 	n.appender.saveMeta(Meta{Applied: n.delivered, Conf: n.conf, State: n.state}, truncate)
+}
+
+// commitDelay bounds how long a commit index, which alone needs no durability,
+// waits for an append to travel with.
+const commitDelay = time.Second
+
+// maybeSaveCommit has a changed commit index written after commitDelay. It is called each tick.
+func (n *Node) maybeSaveCommit() {
+	if n.commit == n.savedCommit {
+		return
+	}
+	if n.commitTicks++; time.Duration(n.commitTicks)*n.cfg.Tick >= commitDelay {
+		n.savedCommit, n.commitTicks = n.commit, 0
+		n.appender.saveCommit()
+	}
 }
 
 // begin makes the first entries of an empty log: one for each first member.

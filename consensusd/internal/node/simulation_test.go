@@ -181,10 +181,10 @@ func (s *simulation) offer() {
 	}
 }
 
-// read asks whoever leads, or believes so, and looks at the answers that have come.
+// read asks members of every role for read indexes, and checks the answers that have arrived.
 func (s *simulation) read() {
 	for _, m := range s.machines {
-		if m.up() && m.node.Leadership() != nil && s.rng.IntN(3) == 0 {
+		if m.up() && s.rng.IntN(3) == 0 {
 			s.reads = append(s.reads, simulatedRead{m, len(s.history), m.node.AskRead()})
 		}
 	}

@@ -41,7 +41,7 @@ type raftStorage struct {
 // tail that is kept, so that other stores have as much already, and a store that
 // was filled for one leader need not be filled again for the next; but by no more
 // bytes than its receiver can soon be sent. It cannot stand before the last change
-// of the membership. Called by the loop.
+// of the membership. The caller holds the lock.
 func (s raftStorage) Snapshot() (*raftpb.Snapshot, error) {
 	n := s.node
 	if n.state.Index > n.delivered {
@@ -81,7 +81,7 @@ func (s raftStorage) Term(i uint64) (uint64, error) {
 }
 
 // readFailure carries an error of the storage through raft, which would panic with it anyway.
-// The loop recovers it and returns it, so that the process stops without a stack trace.
+// Node.do recovers it and Run returns it, so that the process stops without a stack trace.
 type readFailure struct{ error }
 
 // Entries implements raft.Storage.

@@ -3,7 +3,7 @@
 //
 // # Data flow
 //
-// The Raft loop and the appender call Send, which adds each message to a bounded outbox. There is one outbox
+// The node and its appender call Send, which adds each message to a bounded outbox. There is one outbox
 // and one sender goroutine for each peer and connection class. The sender writes the accumulated messages
 // as one batch to a peerpb.Peer.Send stream. On the peer, the stream's handler passes the messages to
 // Receiver.Receive.

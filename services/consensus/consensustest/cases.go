@@ -2,6 +2,7 @@ package consensustest
 
 import (
 	"errors"
+	"fmt"
 	"runtime"
 	"slices"
 
@@ -148,6 +149,31 @@ func (s *suite) readIndexCovers() {
 		s.must(err)
 		if r.Read.Index < d.last || r.Term != term || r.Read.Term != term || r.Read.Epoch != s.status(lead).Epoch {
 			s.Fatalf("read index %v of term %d, after delivery of %d in term %d", r.Read, r.Term, d.last, term)
+		}
+	}
+}
+
+func (s *suite) readIndexesAtEveryMember() {
+	lead := s.leader()
+	stream, term := s.propose(lead)
+	d := s.attach(lead, nil)
+	for i, m := range s.Members {
+		if m.ReadIndexes == nil {
+			s.Skip("the implementation has no ReadIndexes service")
+		}
+		s.observe(m, func(st *consensuspb.Status) bool { return st.Leader != 0 })
+		reads, err := m.ReadIndexes.Stream(s.ctx)
+		s.must(err)
+		for _, p := range numbered(10) {
+			p = fmt.Sprint(p, " for member ", i)
+			s.must(send(stream, p))
+			d.until(p)
+			s.must(reads.Send(&consensuspb.ReadIndexRequest{}))
+			r, err := reads.Recv()
+			s.must(err)
+			if r.Read.Index < d.last || r.Term != term || r.Read.Term != term || r.Read.Epoch != s.status(lead).Epoch {
+				s.Fatalf("member %d: read index %v of term %d, after delivery of %d in term %d", i, r.Read, r.Term, d.last, term)
+			}
 		}
 	}
 }

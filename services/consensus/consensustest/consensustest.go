@@ -21,6 +21,8 @@ import (
 // Member is one member of the cluster under test.
 type Member struct {
 	Client consensuspb.ConsensusClient
+	// ReadIndexes may be nil, which skips the test of that service.
+	ReadIndexes consensuspb.ReadIndexesClient
 	// Stop stops the member in good order and waits for it. It is called at most
 	// once; the cluster's own end must bear both.
 	Stop func()
@@ -50,6 +52,7 @@ func Run(t *testing.T, open func(t *testing.T) Cluster) {
 		{"DeliverRefusesOtherHistories", (*suite).deliverRefuses},
 		{"DeliverNeedsAStart", (*suite).deliverNeedsAStart},
 		{"ReadIndexCoversWhatWasDelivered", (*suite).readIndexCovers},
+		{"ReadIndexesAreServedByEveryMember", (*suite).readIndexesAtEveryMember},
 		{"RefusedPayloadEndsTheStream", (*suite).refusedPayloadEnds},
 		{"StreamEndsWithItsTerm", (*suite).streamEndsWithItsTerm},
 		{"NothingDeliveredIsLostWithTheLeader", (*suite).nothingLost},

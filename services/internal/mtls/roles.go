@@ -37,6 +37,7 @@ var callers = map[string][]string{
 	"quartet.consensus.v1.Consensus/Propose":   {RoleGatewayd, RoleLeased},
 	"quartet.consensus.v1.Consensus/ReadIndex": {RoleGatewayd, RoleLeased},
 	"quartet.consensus.v1.Consensus/Deliver":   {RoleStored},
+	"quartet.consensus.v1.ReadIndexes":         {RoleGatewayd, RoleLeased},
 	"quartet.consensus.v1.Members":             {RoleGatewayd},
 	"quartet.store.v1.Store":                   {RoleGatewayd},
 	"quartet.store.v1.Store/Outcomes":          {RoleGatewayd, RoleLeased, RoleStored},

@@ -1,0 +1,93 @@
+package node
+
+import (
+	"context"
+	"fmt"
+
+	"go.etcd.io/raft/v3/raftpb"
+
+	"github.com/quartet-kv/quartet/proto/peerpb"
+	"github.com/quartet-kv/quartet/services/errs"
+)
+
+// Receive implements transport.Receiver.
+func (n *Node) Receive(_ context.Context, from uint64, messages []*raftpb.Message, report *peerpb.Report) error {
+	arrived := n.deps.Clock.Now()
+	return n.do(func() {
+		n.onPeer(from, messages, report)
+		if n.cluster.heard[from]-arrived > n.cfg.Tick {
+			n.deps.Metrics.MessagesLate.Add(float64(len(messages)))
+		}
+	})
+}
+
+// onPeer steps what a peer sent.
+func (n *Node) onPeer(from uint64, messages []*raftpb.Message, report *peerpb.Report) {
+	n.cluster.heard[from] = n.deps.Clock.Now()
+	if report != nil {
+		n.onReport(from, report)
+	}
+	for _, m := range messages {
+		if expectsAck(m) {
+			n.lastAck = nil
+		}
+		switch t := m.GetType(); {
+		case t == raftpb.MsgSnap:
+			n.holdSnapshot(m)
+		case t == raftpb.MsgHeartbeat && m.GetCommit() > n.last:
+			// It names what this member has acknowledged, and no more than that.
+			n.Expelled(errs.ErrLogLost)
+		case t == raftpb.MsgHeartbeatResp && m.GetLogTerm() != 0:
+			n.learnCommit(from, m.GetCommit(), m.GetLogTerm())
+			n.step(m)
+		case t == raftpb.MsgHeartbeatResp:
+			n.rankFollower(m)
+			n.step(m)
+		case t == raftpb.MsgPreVote:
+			n.preVotes++
+			n.step(m)
+		case t == raftpb.MsgReadIndex:
+			n.onReadRequest(m)
+		case t == raftpb.MsgReadIndexResp:
+			n.onReadResponse(m)
+		default:
+			n.step(m)
+		}
+	}
+}
+
+// expectsAck reports whether the leader may need the next acknowledgement even if it repeats the previous
+// one. The leader recovers from a lost acknowledgement with a heartbeat, which an empty append follows.
+func expectsAck(m *raftpb.Message) bool {
+	t := m.GetType()
+	return t == raftpb.MsgHeartbeat || t == raftpb.MsgSnap || t == raftpb.MsgApp && len(m.Entries) > 0
+}
+
+// repeatsAck reports whether an outgoing message only repeats the previous acknowledgement, and otherwise
+// remembers it. Raft acknowledges every append, including those that only carry a new commit index.
+func (n *Node) repeatsAck(m *raftpb.Message) bool {
+	if m.GetType() != raftpb.MsgAppResp || m.GetReject() || m.GetTo() == n.cfg.ID.Member {
+		return false
+	}
+	last := n.lastAck
+	n.lastAck = m
+	return last != nil && last.GetTo() == m.GetTo() && last.GetTerm() == m.GetTerm() && last.GetIndex() == m.GetIndex()
+}
+
+// onStored steps the appender's acknowledgements.
+func (n *Node) onStored(acks []*raftpb.Message) {
+	for _, m := range acks {
+		n.step(m)
+		if s := m.GetSnapshot(); s != nil {
+			n.restore(s)
+		}
+	}
+}
+
+// step gives raft a message. What raft refuses is old news or a stranger's, and
+// no reason to stop.
+func (n *Node) step(m *raftpb.Message) {
+	if err := n.raw.Step(m); err != nil {
+		n.deps.Log.Debug("Raft rejected a message", "type", m.GetType(), "peer", fmt.Sprintf("%x", m.GetFrom()), "err", err)
+	}
+}
