@@ -24,17 +24,16 @@ type Ticker interface {
 	Stop()
 }
 
-// Real is the machine's monotonic clock.
+// Real returns the machine's monotonic clock.
+//
+// Its tickers with a period of up to one second are aligned: they fire at the wall clock's multiples of the
+// period. Tickers with related periods then share one wake-up, which is most of what an idle process costs. The
+// first tick can come at any time within the first period.
 func Real() Clock { return realClock{time.Now()} }
 
 type realClock struct{ origin time.Time }
 
-func (r realClock) Now() time.Duration            { return time.Since(r.origin) }
-func (r realClock) Ticker(d time.Duration) Ticker { return realTicker{time.NewTicker(d)} }
-
-type realTicker struct{ *time.Ticker }
-
-func (r realTicker) C() <-chan time.Time { return r.Ticker.C }
+func (r realClock) Now() time.Duration { return time.Since(r.origin) }
 
 // Manual moves only when told. The zero value stands at 0.
 type Manual struct {

@@ -20,6 +20,5 @@ func Sleep(ctx context.Context, d time.Duration) error {
 // Next tells of the wall clock's next multiple of d, within d whatever that clock does. Those
 // who do the same again and again then do it together, and share wake-ups and batches.
 func Next(d time.Duration) <-chan time.Time {
-	now := time.Now()
-	return time.After(now.Truncate(d).Add(d).Sub(now))
+	return time.After(untilMultiple(time.Now(), d))
 }

@@ -5,6 +5,8 @@ import (
 	"sync"
 
 	"golang.org/x/sync/errgroup"
+
+	"github.com/quartet-kv/quartet/proto/consensuspb"
 )
 
 // Run drives Raft's clock and writes the log. It returns after ctx has ended and the leadership has been
@@ -24,13 +26,14 @@ func (n *Node) Run(ctx context.Context) error {
 
 // loop handles the ticks, and the events whose senders cannot wait for the lock.
 func (n *Node) loop(ctx, inner context.Context) error {
-	ticker := n.deps.Clock.Ticker(n.cfg.Tick)
+	ticker := newRaftTicker(n.deps.Clock, n.cfg.Tick)
 	defer ticker.Stop()
 	done := ctx.Done()
 	for event := func() {}; ; {
 		_ = n.do(event) // after a failure, the next case is n.expelled
 		select {
 		case <-ticker.C():
+			ticker.setLeading(n.view.Load().status.GetRole() == consensuspb.Status_LEADER)
 			event = n.tick
 		case peer := <-n.unreachable:
 			event = func() { n.onUnreachable(peer) }

@@ -27,7 +27,7 @@ import (
 const (
 	everyWithQuota = 100 * time.Millisecond
 	every          = time.Second
-	// retryPause is the wait after an announcement that failed.
+	// retryPause is the longest wait after an announcement that failed.
 	retryPause = time.Second
 )
 
