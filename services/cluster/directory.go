@@ -19,6 +19,7 @@ import (
 	"github.com/quartet-kv/quartet/services/dial"
 	"github.com/quartet-kv/quartet/services/errs"
 	"github.com/quartet-kv/quartet/services/logid"
+	"github.com/quartet-kv/quartet/services/receive"
 )
 
 // Config is what a Directory needs.
@@ -58,9 +59,14 @@ type Directory struct {
 	config Config
 	log    *slog.Logger
 	events chan event
-	beats  chan beat
 
-	// Both are replaced by Run only; readers take no lock.
+	mu struct {
+		sync.Mutex
+		merge  *merge
+		stores stores
+	}
+
+	// Both are replaced while mu is held; readers take no lock.
 	now     atomic.Pointer[moment]
 	applied atomic.Pointer[logid.ID]
 }
@@ -88,7 +94,8 @@ func New(c Config) *Directory {
 	if c.Local != "" && !slices.Contains(c.Seeds, c.Local) {
 		c.Seeds = append([]string{c.Local}, c.Seeds...)
 	}
-	d := &Directory{config: c, log: c.Log, events: make(chan event), beats: make(chan beat)}
+	d := &Directory{config: c, log: c.Log, events: make(chan event)}
+	d.mu.merge, d.mu.stores = newMerge(c), make(stores)
 	d.applied.Store(&logid.ID{})
 	d.now.Store(&moment{changed: make(chan struct{})})
 	return d
@@ -102,54 +109,52 @@ func (d *Directory) Run(ctx context.Context) error {
 	defer observers.Wait()
 	defer cancel()
 
-	m := newMerge(d.config)
 	observe := func(addr string) context.CancelFunc {
 		octx, stop := context.WithCancel(ctx)
 		observers.Go(func() { d.observe(octx, addr) })
 		return stop
 	}
-	checked := make(stores)
 	check := func(s *store) context.CancelFunc {
 		octx, stop := context.WithCancel(ctx)
 		observers.Go(func() { d.observeStore(octx, s) })
 		return stop
 	}
-	for _, addr := range d.config.Seeds {
-		if m.at[addr] == nil {
-			m.at[addr] = &observed{stop: observe(addr), seed: true}
-		}
-	}
-	ticker := time.NewTicker(d.config.SilenceMax)
-	defer ticker.Stop()
-	for {
-		select {
-		case <-ctx.Done():
-			return ctx.Err()
-		case e := <-d.events:
-			if err := m.on(e); err != nil {
-				d.log.Warn("ignoring the status of a member", "peer", e.addr, "err", err)
-			}
-		case <-ticker.C:
-			m.tick()
-		case b := <-d.beats:
-			// A store of release 0.1.0 does not refuse a caller of another epoch.
-			if m.history.Differs(logid.History{Epoch: b.applied.Epoch}) {
-				b = beat{store: b.store, err: errOtherHistory}
-			}
-			if checked.on(b, time.Now()) {
-				d.publish(checked.eject(m.view()))
-			}
-			d.applied.Store(new(checked.furthest()))
-			continue
-		}
-		if m.replaced() {
+	// update changes the merged statuses, adjusts the observers to them, and publishes the resulting View.
+	update := func(change func(*merge)) error {
+		d.mu.Lock()
+		defer d.mu.Unlock()
+		m := d.mu.merge
+		if change(m); m.replaced() {
 			return ErrReplaced
 		}
 		m.follow(observe)
 		v := m.view()
-		checked.follow(v, check)
-		d.publish(checked.eject(v))
+		d.mu.stores.follow(v, check)
+		d.publish(d.mu.stores.eject(v))
+		return nil
 	}
+
+	seedsTimeout := time.After(d.config.SilenceMax)
+	ticker := clock.Real().Ticker(d.config.SilenceMax)
+	defer ticker.Stop()
+	err := update(func(m *merge) { m.observeSeeds(observe) })
+	for err == nil {
+		select {
+		case <-ctx.Done():
+			err = ctx.Err()
+		case e := <-d.events:
+			err = update(func(m *merge) {
+				if err := m.on(e); err != nil {
+					d.log.Warn("ignoring the status of a member", "peer", e.addr, "err", err)
+				}
+			})
+		case <-seedsTimeout:
+			err = update((*merge).onSeedsTimeout)
+		case <-ticker.C():
+			err = update((*merge).tick)
+		}
+	}
+	return err
 }
 
 // View is the cluster as it is seen now.
@@ -283,7 +288,7 @@ func (d *Directory) observe(ctx context.Context, addr string) {
 			d.log.Warn("no member has been reached yet; retrying (check that the address belongs to a consensusd and that the TLS flags match)", "peer", addr, "err", err)
 		}
 		d.log.Debug("the status stream of a member ended; reconnecting", "peer", addr, "err", err)
-		tell(ctx, d.events, event{addr: addr})
+		d.report(ctx, event{addr: addr})
 	})
 }
 
@@ -298,13 +303,13 @@ func (d *Directory) repeat(ctx context.Context, observe func(heard func())) {
 	}
 }
 
-// tell hands something to Run, unless the observer was stopped.
-func tell[T any](ctx context.Context, to chan<- T, what T) {
+// report passes an event to Run, unless the observer was stopped.
+func (d *Directory) report(ctx context.Context, e event) {
 	if ctx.Err() != nil {
 		return
 	}
 	select {
-	case to <- what:
+	case d.events <- e:
 	case <-ctx.Done():
 	}
 }
@@ -322,17 +327,14 @@ func (d *Directory) observeOnce(ctx context.Context, addr string, heard func()) 
 	}
 	silence := time.AfterFunc(d.config.SilenceMax, cancel)
 	defer silence.Stop()
-	for {
-		status, err := stream.Recv()
-		if err != nil {
-			return err
-		}
+	return receive.Each(stream, func(status *consensuspb.Status) error {
 		silence.Reset(d.config.SilenceMax)
 		heard()
 		if status.MemberId != 0 { // else nothing is new
-			tell(ctx, d.events, event{addr, status})
+			d.report(ctx, event{addr, status})
 		}
-	}
+		return nil
+	})
 }
 
 // Why a status is refused.

@@ -339,3 +339,19 @@ func TestRunEndsWhenItStartedWithALeaderlessHistory(t *testing.T) {
 		t.Error(err)
 	}
 }
+
+// The Directory starts just before a tick of its aligned ticker, which must not end the wait.
+func TestSilentSeedIsAwaitedForSilenceMax(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f := inproc.NewFabric()
+		tell(t, f, "c1", status(1, 4, 0))
+		tell(t, f, "c2", &consensuspb.Status{}) // sends signs of life, but no status
+		time.Sleep(900 * time.Millisecond)
+		began := time.Now()
+		d := runWith(t, cluster.Config{Seeds: []string{"c1", "c2"}, Dialer: f})
+		until(t, d, "the history of c1 is chosen", func(v cluster.View) bool { return v.ClusterID == 7 })
+		if took := time.Since(began); took != time.Second {
+			t.Errorf("waited %v for the silent seed, want 1s", took)
+		}
+	})
+}

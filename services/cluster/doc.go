@@ -29,6 +29,7 @@
 //
 // # Goroutines
 //
-// Run owns all state except the published View. Each stream has one goroutine, which passes its messages to
-// Run through a channel.
+// Each stream has one goroutine. A changed status passes to Run through a channel, because Run starts and
+// stops the observers. Heartbeats are frequent, so the goroutine that receives a heartbeat also handles it.
+// One mutex protects all state except the published View.
 package cluster

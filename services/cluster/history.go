@@ -16,9 +16,14 @@ import (
 // at once, but counts as one tick.
 const absentTicksMin = 3
 
+// onSeedsTimeout is called Config.SilenceMax after the start.
+func (m *merge) onSeedsTimeout() {
+	m.seedsTimedOut = true
+	m.choose()
+}
+
 // tick is called once per Config.SilenceMax.
 func (m *merge) tick() {
-	m.seedsTimedOut = true
 	if !m.anyReachable() {
 		m.absentTicks++
 	}

@@ -9,7 +9,7 @@ import (
 	"github.com/quartet-kv/quartet/services/logid"
 )
 
-// merge is Run's state: what each address said last, and the best of it.
+// merge holds the last status of each address, and combines these statuses into a View.
 type merge struct {
 	clusterID uint64
 	seeds     []string
@@ -45,6 +45,15 @@ type observed struct {
 
 func newMerge(c Config) *merge {
 	return &merge{clusterID: c.ClusterID, seeds: c.Seeds, local: c.Local, at: make(map[string]*observed), logs: make(map[uint64]uint64)}
+}
+
+// observeSeeds starts one observer for each seed.
+func (m *merge) observeSeeds(observe func(addr string) context.CancelFunc) {
+	for _, addr := range m.seeds {
+		if m.at[addr] == nil {
+			m.at[addr] = &observed{stop: observe(addr), seed: true}
+		}
+	}
 }
 
 // on takes one event in. It returns the reason if it refuses the event's status.

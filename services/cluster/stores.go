@@ -10,6 +10,7 @@ import (
 	"github.com/quartet-kv/quartet/proto/storepb"
 	"github.com/quartet-kv/quartet/services/dial"
 	"github.com/quartet-kv/quartet/services/logid"
+	"github.com/quartet-kv/quartet/services/receive"
 )
 
 // Stores are checked actively, so that no client's request is spent on finding out whether
@@ -24,7 +25,7 @@ const (
 	storeLagMax = 7 * AliveEvery / 4
 )
 
-// stores are Run's knowledge of them, by member.
+// stores holds the state of each member's store.
 type stores map[uint64]*store
 
 type store struct {
@@ -129,10 +130,29 @@ func (all stores) eject(v View) View {
 	return v
 }
 
-// observeStore hands the heartbeats of one store to Run until ctx ends.
+// onBeat updates the health of the stores, unless the observer was stopped.
+func (d *Directory) onBeat(ctx context.Context, b beat) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if ctx.Err() != nil {
+		return
+	}
+	// A store of release 0.1.0 does not refuse a caller of another epoch.
+	if d.mu.merge.history.Differs(logid.History{Epoch: b.applied.Epoch}) {
+		b = beat{store: b.store, err: errOtherHistory}
+	}
+	if d.mu.stores.on(b, time.Now()) {
+		d.publish(d.mu.stores.eject(d.mu.merge.view()))
+	}
+	if furthest := d.mu.stores.furthest(); furthest != d.Applied() {
+		d.applied.Store(new(furthest))
+	}
+}
+
+// observeStore receives the heartbeats of one store until ctx ends.
 func (d *Directory) observeStore(ctx context.Context, s *store) {
 	d.repeat(ctx, func(heard func()) {
-		tell(ctx, d.beats, beat{store: s, err: d.observeStoreOnce(ctx, s, heard)})
+		d.onBeat(ctx, beat{store: s, err: d.observeStoreOnce(ctx, s, heard)})
 	})
 }
 
@@ -149,18 +169,15 @@ func (d *Directory) observeStoreOnce(ctx context.Context, s *store, heard func()
 	if err != nil {
 		return err
 	}
-	for {
-		h, err := stream.Recv()
-		if err != nil {
-			return err
-		}
+	return receive.Each(stream, func(h *storepb.Heartbeat) error {
 		if h.ClusterId != 0 && h.ClusterId != s.cluster {
 			return errOtherCluster
 		}
 		silence.Reset(storeSilenceMax)
 		heard()
-		tell(ctx, d.beats, beat{store: s, applied: logid.FromProto(h.Applied)})
-	}
+		d.onBeat(ctx, beat{store: s, applied: logid.FromProto(h.Applied)})
+		return nil
+	})
 }
 
 // Applied is the furthest position of the stores that are heard, about AliveEvery old at most;
