@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"io"
+	"time"
 
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
@@ -94,6 +95,8 @@ func (s *server) Deliver(stream consensuspb.Consensus_DeliverServer) error {
 
 // Observe implements consensuspb.ConsensusServer.
 func (s *server) Observe(_ *consensuspb.ObserveRequest, stream consensuspb.Consensus_ObserveServer) error {
+	alive := time.NewTimer(clock.UntilNext(cluster.AliveEvery))
+	defer alive.Stop()
 	for {
 		_, next := s.c.node.Observe()
 		st, err := s.status()
@@ -107,7 +110,8 @@ func (s *server) Observe(_ *consensuspb.ObserveRequest, stream consensuspb.Conse
 			select {
 			case <-next:
 				changed = true
-			case <-clock.Next(cluster.AliveEvery):
+			case <-alive.C:
+				alive.Reset(clock.UntilNext(cluster.AliveEvery))
 				if err := stream.Send(&consensuspb.Status{}); err != nil {
 					return err
 				}

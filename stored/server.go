@@ -3,6 +3,7 @@ package stored
 import (
 	"context"
 	"errors"
+	"time"
 
 	"google.golang.org/grpc"
 
@@ -145,13 +146,16 @@ func (s *Stored) Reclaim(context.Context, *storepb.ReclaimRequest) (*storepb.Rec
 // Observe implements storepb.StoreServer.
 func (s *Stored) Observe(_ *storepb.ObserveRequest, g grpc.ServerStreamingServer[storepb.Heartbeat]) error {
 	return serve(s, g, func(in *instance, g grpc.ServerStreamingServer[storepb.Heartbeat]) error {
+		next := time.NewTimer(clock.UntilNext(cluster.AliveEvery))
+		defer next.Stop()
 		for {
 			v := in.state.View()
 			if err := g.Send(&storepb.Heartbeat{ClusterId: v.ClusterID, Applied: v.Log.Proto()}); err != nil {
 				return err
 			}
 			select {
-			case <-clock.Next(cluster.AliveEvery):
+			case <-next.C:
+				next.Reset(clock.UntilNext(cluster.AliveEvery))
 			case <-g.Context().Done():
 				return g.Context().Err()
 			}

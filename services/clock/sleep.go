@@ -20,5 +20,9 @@ func Sleep(ctx context.Context, d time.Duration) error {
 // Next tells of the wall clock's next multiple of d, within d whatever that clock does. Those
 // who do the same again and again then do it together, and share wake-ups and batches.
 func Next(d time.Duration) <-chan time.Time {
-	return time.After(untilMultiple(time.Now(), d))
+	return time.After(UntilNext(d))
 }
+
+// UntilNext returns the wait of Next, which is at most d. A frequent loop passes it to the Reset method of
+// one timer, so that an idle process does not allocate.
+func UntilNext(d time.Duration) time.Duration { return untilMultiple(time.Now(), d) }
