@@ -55,6 +55,7 @@
 // window of commands (window.go). One mutex protects the window and is never held during I/O.
 //
 // The sender and the callers take turns on a stream: the next payload is numbered only after the previous
-// Send has returned. Within one process, the store's goroutine runs the receiver of outcomes (see package
-// receive). An unused session that reads from the leader's store has no running timer.
+// Send has returned. A new stream does not wait for a Send on an earlier stream. Within one process, the
+// store's goroutine runs the receiver of outcomes (see package receive). An unused session that reads from the
+// leader's store has no running timer.
 package session

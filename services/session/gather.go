@@ -12,12 +12,12 @@ type proposeStream interface {
 	Send(*consensuspb.ProposeRequest) error
 }
 
-// setStream replaces the current stream, after the sender of that stream has returned. All commands in flight
+// setStream replaces the current stream, whose sender must not use the window any more. All commands in flight
 // must be sent again. A nil stream means that there is none.
 func (w *window) setStream(stream proposeStream) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	w.mu.stream, w.mu.drained = stream, false
+	w.mu.stream, w.mu.drained, w.mu.callerBatch = stream, false, nil
 	w.mu.cursor = 0
 	w.mu.opening = false
 	w.mu.payloads.clear()
@@ -84,7 +84,7 @@ func (w *window) fillLocked(b *logpb.Batch) *logpb.Batch {
 // unanswered ones only when they are at least half as many. The rule never delays a command that
 // has three or fewer ahead of it.
 func (w *window) holdsBackLocked() bool {
-	if w.mu.callerSending || w.mu.payloads.len() >= w.config.InflightPayloadsMax {
+	if w.mu.callerBatch != nil || w.mu.payloads.len() >= w.config.InflightPayloadsMax {
 		return true
 	}
 	resending := w.mu.cursor < w.mu.inflight.len()

@@ -20,6 +20,8 @@ import (
 // proposeLoop keeps one Propose stream to the leader, for as long as there is
 // one.
 func (s *Session) proposeLoop(ctx context.Context) {
+	var senders sync.WaitGroup
+	defer senders.Wait()
 	retry := clock.NewBackoff(s.config.RetryMin, s.config.RetryMax)
 	for ctx.Err() == nil {
 		changed := s.directory.Changed()
@@ -29,7 +31,7 @@ func (s *Session) proposeLoop(ctx context.Context) {
 			continue
 		}
 		began := time.Now()
-		err := s.proposeTo(ctx, view)
+		err := s.proposeTo(ctx, view, &senders)
 		if err == nil { // it was left, not refused
 			continue
 		}
@@ -62,9 +64,17 @@ func wait(ctx context.Context, woken <-chan struct{}, pause time.Duration) {
 
 // proposeTo proposes to the leader of view until another one leads, a renewal is
 // asked for or ctx ends (nil), or the stream breaks or is refused (its error).
-func (s *Session) proposeTo(ctx context.Context, view cluster.View) error {
+//
+// proposeTo does not wait for a sender that is inside Send. Within one process, Send runs the leader's Raft code,
+// which may wait for a failing disk. The session must then still move to the next leader.
+func (s *Session) proposeTo(ctx context.Context, view cluster.View, senders *sync.WaitGroup) error {
 	ctx, cancel := s.directory.AtLeader(ctx, view.Leader) // to connect may take long, too
-	defer s.window.setStream(nil)
+	var active sync.Mutex                                 // held by the sender, except during Send
+	defer func() {
+		active.Lock()
+		defer active.Unlock()
+		s.window.setStream(nil)
+	}()
 	var wg sync.WaitGroup
 	defer wg.Wait()
 	defer cancel()
@@ -82,7 +92,7 @@ func (s *Session) proposeTo(ctx context.Context, view cluster.View) error {
 	ended := make(chan error, 1)
 	wg.Go(func() { ended <- receiveTerm(stream, &term) })
 	s.window.setStream(stream)
-	wg.Go(func() { s.send(ctx, stream) })
+	senders.Go(func() { s.send(ctx, stream, &active) })
 
 	for {
 		changed := s.directory.Changed()
@@ -126,7 +136,10 @@ func marks(b *logpb.Batch) (all [][]byte) {
 }
 
 // send is the sender. Until the stream ends, it sends the commands that their callers do not send themselves.
-func (s *Session) send(ctx context.Context, stream proposeStream) {
+// It holds active except during Send. After it has locked active, it uses the window only if ctx has not ended.
+func (s *Session) send(ctx context.Context, stream proposeStream, active *sync.Mutex) {
+	active.Lock()
+	defer active.Unlock()
 	var scratch logpb.Batch
 	var pacer pace.Pacer
 	epoch := s.epoch.Load() // before anything is gathered that may be of a later one
@@ -139,7 +152,10 @@ func (s *Session) send(ctx context.Context, stream proposeStream) {
 			pacer.Sent(len(batch.Commands))
 			request := s.window.encode(batch)
 			request.Epoch = epoch
-			if stream.Send(request) != nil {
+			active.Unlock()
+			err := stream.Send(request)
+			active.Lock()
+			if err != nil {
 				return // the receiver knows why
 			}
 			epoch = 0

@@ -52,9 +52,11 @@ type window struct {
 		payloads deque[uint64] // last number of each payload of the current stream
 		waiting  bool          // the sender found nothing to send
 
-		drained       bool // the leader has read every payload of the current stream
-		lone          bool // the last payload had one command
-		callerSending bool // a caller is sending its own payload, so the sender must not use the stream
+		drained bool // the leader has read every payload of the current stream
+		lone    bool // the last payload had one command
+		// callerBatch is the batch that a caller is sending on the current stream, or nil. While it is set, the
+		// sender must not use the stream.
+		callerBatch *logpb.Batch
 
 		tickingSince time.Time // zero while the ticker is stopped
 
@@ -161,7 +163,7 @@ func (w *window) submit(kind logpb.Command_Kind, body []byte, caller auth.Caller
 	}
 	if batch != nil {
 		_ = stream.Send(w.encode(batch)) // after a failure, the next stream sends the command again
-		w.callerSent()
+		w.callerSent(batch)
 	}
 	return c, nil
 }
@@ -183,8 +185,8 @@ func (w *window) enqueue(c *call) (proposeStream, *logpb.Batch, error) {
 		w.wakeIfSendableLocked()
 		return nil, nil, nil
 	}
-	w.mu.callerSending = true
-	return w.mu.stream, w.fillLocked(new(logpb.Batch)), nil
+	w.mu.callerBatch = w.fillLocked(new(logpb.Batch))
+	return w.mu.stream, w.mu.callerBatch, nil
 }
 
 // idleLocked reports whether a caller may send its own command instead of waking the sender.
@@ -193,16 +195,18 @@ func (w *window) enqueue(c *call) (proposeStream, *logpb.Batch, error) {
 // and the leader has read all of those. After a payload of several commands, more callers are likely to
 // follow, so the sender batches them.
 func (w *window) idleLocked() bool {
-	streamIsFree := w.mu.stream != nil && w.mu.drained && w.mu.waiting && !w.mu.callerSending
+	streamIsFree := w.mu.stream != nil && w.mu.drained && w.mu.waiting && w.mu.callerBatch == nil
 	return streamIsFree && w.mu.lone && w.mu.identity.id != 0 && w.mu.inflight.len() == 0 && w.mu.queue.len() == 0
 }
 
-// callerSent returns the stream to the sender.
-func (w *window) callerSent() {
+// callerSent returns the stream to the sender, unless the stream has been replaced.
+func (w *window) callerSent(batch *logpb.Batch) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	w.mu.callerSending = false
-	w.wakeIfSendableLocked()
+	if w.mu.callerBatch == batch {
+		w.mu.callerBatch = nil
+		w.wakeIfSendableLocked()
+	}
 }
 
 // enqueueClose adds the session's last command, after stop.
