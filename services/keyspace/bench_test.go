@@ -110,7 +110,7 @@ func BenchmarkCount(b *testing.B) {
 }
 
 // BenchmarkChunk reads ChunkMax items from a random place, and so long a reader holds
-// the lock which the apply loop needs.
+// the lock which the writer needs.
 func BenchmarkChunk(b *testing.B) {
 	k, keys := filledKeyspace(b, 0)
 	items := make([]Item, 0, ChunkMax)

@@ -62,7 +62,8 @@
 //
 // Leases streams all leases as of one position, and then every change in order. The position advances with
 // each applied batch, even if no lease has changed. The call fails with ErrFollowBehind if the caller does
-// not keep up.
+// not keep up. LeaseFeed.Subscribe streams the same data. It reports a position without changes at the
+// interval that the caller sets, or as soon as the store has applied a position that the caller has requested.
 //
 // # Copies of the state
 //

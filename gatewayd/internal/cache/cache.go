@@ -21,7 +21,7 @@
 //
 // # Goroutines
 //
-// The change feed's goroutine calls Accept and Reset, and Run loads. Any number of goroutines may call Range.
+// The change feed calls Accept and Reset one at a time, and Run loads. Any number of goroutines may call Range.
 package cache
 
 import (

@@ -83,7 +83,7 @@ func (s *stream) receive(h *Hub) {
 }
 
 // read turns what the client sent into a request to the hub; what is unknown is
-// ignored, as in etcd. Permission is asked for here, off the hub's goroutine.
+// ignored, as in etcd. Permissions are checked here, without the hub's lock.
 func (s *stream) read(h *Hub, in *pb.WatchRequest) (request, bool) {
 	if create := in.GetCreateRequest(); create != nil {
 		r := request{stream: s, kind: created, create: create}

@@ -39,6 +39,6 @@
 //
 // # Goroutines
 //
-// The package starts no goroutine. The pipeline's apply loop owns the Machine, which is not safe for
+// The package starts no goroutine. The pipeline's lock protects the Machine, which is not safe for
 // concurrent use.
 package apply

@@ -12,7 +12,7 @@
 // lessor for every put, so a stream spaces these messages by an interval. A lessor that waits for a position
 // requests it, and receives it as soon as the store has applied it.
 //
-// The apply loop calls Add, which never waits for a subscriber. Each stream runs on its gRPC handler's
+// The pipeline calls Add, which never waits for a subscriber. Each stream runs on its gRPC handler's
 // goroutine.
 package leasefeed
 
@@ -90,7 +90,7 @@ func NewFeed(state *mvcc.State) *Feed {
 	return f
 }
 
-// Add tells of what was applied. Called by the apply loop.
+// Add tells of what was applied. The caller holds the pipeline's lock.
 func (f *Feed) Add(e *apply.Effects, v *mvcc.View) {
 	f.mu.Lock()
 	defer f.mu.Unlock()

@@ -23,6 +23,6 @@
 //
 // # Goroutines
 //
-// The apply loop publishes views, and any goroutine may read. State.Keep runs in the background. It
+// The pipeline publishes views, and any goroutine may read. State.Keep runs in the background. It
 // loads the keyspace after a start, and then splits the keyspace's blocks when they grow too large.
 package mvcc

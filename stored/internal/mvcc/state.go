@@ -36,7 +36,7 @@ type View struct {
 	History logid.History
 }
 
-// State is what readers read. One goroutine publishes, any number read.
+// State is what readers read. One goroutine at a time publishes, and any number read.
 type State struct {
 	Keyspace *keyspace.Keyspace
 	Rows     *rowstore.Store
@@ -66,17 +66,17 @@ func (s *State) View() *View { return s.view.Load() }
 // might.
 func (s *State) Auth() *auth.State { return s.auth.Load() }
 
-// SetAuth replaces it. Called by the apply loop.
+// SetAuth replaces it. The caller holds the pipeline's lock.
 func (s *State) SetAuth(a *auth.State) { s.auth.Store(a) }
 
 // Gateways are those that are listed now, in order of their names. Neither the
 // slice nor what it holds is ever changed.
 func (s *State) Gateways() []*logpb.Gateway { return *s.gateways.Load() }
 
-// SetGateways replaces them. Called by the apply loop.
+// SetGateways replaces them. The caller holds the pipeline's lock.
 func (s *State) SetGateways(all []*logpb.Gateway) { s.gateways.Store(&all) }
 
-// Publish replaces the view. Called by the apply loop.
+// Publish replaces the view. The caller holds the pipeline's lock.
 func (s *State) Publish(v View) {
 	old := s.View()
 	v.next, v.compacted = make(chan struct{}), old.compacted

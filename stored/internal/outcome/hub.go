@@ -89,7 +89,7 @@ func NewHub(bytesMax int, open []Effect, m Metrics) *Hub {
 }
 
 // Apply adds what a batch of entries did, in order, and the highest raft term.
-// Called by the apply loop.
+// The caller holds the pipeline's lock.
 func (h *Hub) Apply(effects []Effect, term logid.Term) {
 	h.mu.Lock()
 	defer h.mu.Unlock()

@@ -20,7 +20,7 @@
 //
 // # Goroutines
 //
-// The apply loop adds outcomes. Each stream runs on its gRPC handler's goroutine, which also builds the
+// The pipeline adds outcomes. Each stream runs on its gRPC handler's goroutine, which also builds the
 // deferred response bodies (Lazy). A store without streams therefore builds none. One mutex protects
 // the hub, and it is not held while a body is built or sent.
 package outcome

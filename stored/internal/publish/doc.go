@@ -3,20 +3,20 @@
 // the feed over gRPC (Follow).
 //
 // Each applied batch of entries becomes one buspb.Batch, even if it changed no key. A ring with a
-// memory limit holds the recent batches, and the bus and each follower have a position in it. The apply
-// loop encodes each event once, and this package only passes pointers.
+// memory limit holds the recent batches, and the bus and each follower have a position in it. The state
+// machine encodes each event once, and this package only passes pointers.
 //
 // # Invariants
 //
 //  1. The ring is contiguous: each batch names the position of the preceding batch.
 //  2. A follower receives every batch after its position, or errs.ErrFollowBehind. The bus may lose
 //     batches, and its subscribers detect the gap from the positions.
-//  3. No reader of the ring can block the apply loop.
+//  3. No reader of the ring can block the pipeline.
 //  4. While nothing is applied, the publisher and each follower's stream send a heartbeat every
 //     HeartbeatEvery.
 //
 // # Goroutines
 //
-// The apply loop adds batches to the ring. Run publishes them on the bus. Each follower's stream runs
+// The pipeline adds batches to the ring. Run publishes them on the bus. Each follower's stream runs
 // on its gRPC handler's goroutine, which also runs the receiver if the gateway is in the same process.
 package publish

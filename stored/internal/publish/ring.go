@@ -48,7 +48,7 @@ func NewRing(bytesMax int, at *buspb.Batch) *Ring {
 }
 
 // Add appends a batch, whose events take about the given bytes. An empty one
-// that goes nowhere only renews the state. Called by the apply loop.
+// that goes nowhere only renews the state. The caller holds the pipeline's lock.
 func (r *Ring) Add(b *buspb.Batch, bytes int, publish bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()

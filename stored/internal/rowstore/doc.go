@@ -55,6 +55,6 @@
 //
 // # Concurrency
 //
-// One goroutine calls Append and Begin. Checkpoints run one at a time, on any goroutine. Readers take
+// Calls of Append and Begin must not overlap. Checkpoints run one at a time, on any goroutine. Readers take
 // an immutable view of the blocks, and hold no lock and no iterator of the engine between calls.
 package rowstore

@@ -54,7 +54,7 @@ func TestStalledIteratorSkipsCollectedVersions(t *testing.T) {
 	}
 }
 
-// Checkpoints and purges can stall the apply loop, so they must not have to sort long keys.
+// Checkpoints and purges can stall the pipeline, so they must not have to sort long keys.
 func TestLongKeysCostCheckpointsAndPurgesNoReads(t *testing.T) {
 	var reads atomic.Int64
 	f := newFixture(t, 1, countingReads(&reads))
