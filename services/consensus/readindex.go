@@ -28,11 +28,14 @@ const (
 	// askPause is between a refusal and the next question, unless the directory
 	// changes first.
 	askPause = 10 * time.Millisecond
+	// localPause is how long the leader is asked directly after a request to the local follower has failed.
+	// A follower that cannot send to the leader would otherwise delay every read by askTimeout.
+	localPause = 10 * time.Second
 )
 
 // ReadIndexer returns the position that a store must have applied to serve a linearizable read. It asks the
 // local member if the Directory has one, because the leader can answer a voter without a round of heartbeats.
-// Otherwise, and after a failure, it asks the leader.
+// Otherwise, and for localPause after a failure, it asks the leader.
 //
 // One request is in flight at a time, and its response serves every read that arrived before it was sent.
 // Reads that arrive meanwhile share the next request. A request is sent again when the leader changes, or
@@ -50,6 +53,9 @@ type ReadIndexer struct {
 	link   *link // nil before the first request and after a failure
 	// legacy holds the routes whose member lacks the ReadIndexes service. They are all of one term.
 	legacy []route
+	// avoided is the last route through a follower that failed. It is not used before avoidedUntil.
+	avoided      route
+	avoidedUntil time.Time
 
 	mu struct {
 		sync.Mutex
@@ -177,6 +183,9 @@ func (r *ReadIndexer) answer(ctx context.Context) {
 			} else {
 				r.failed.Add(1)
 			}
+			if to.member != to.leader {
+				r.avoided, r.avoidedUntil = to, time.Now().Add(localPause)
+			}
 			r.log.Debug("a read index request failed", "member", to.member, "term", uint64(to.term), "err", err)
 			pause(ctx, changed, askPause)
 			continue
@@ -213,7 +222,7 @@ func (r *ReadIndexer) gather(rounds []*round) []*round {
 func (r *ReadIndexer) route(v cluster.View, retry bool) route {
 	r.legacy = slices.DeleteFunc(r.legacy, func(old route) bool { return !old.usable(v) })
 	to := route{member: v.Local, leader: v.Leader, term: v.Term}
-	if retry || !to.usable(v) || slices.Contains(r.legacy, to) {
+	if retry || !to.usable(v) || slices.Contains(r.legacy, to) || to == r.avoided && time.Now().Before(r.avoidedUntil) {
 		to.member = v.Leader
 	}
 	to.unary = slices.Contains(r.legacy, to)

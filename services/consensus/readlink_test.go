@@ -62,11 +62,13 @@ func TestWhichMemberIsAsked(t *testing.T) {
 		index            uint64
 		streams          []int // opened at each member
 		slow, failed     int64
+		apart            time.Duration // between the reads
 	}{
 		{name: "no local member", index: 1, streams: []int{1, 0}},
 		{name: "local follower", local: "c2", index: 2, streams: []int{0, 1}},
-		{name: "local follower refuses", local: "c2", follower: refuses, index: 1, streams: []int{reads, reads}, failed: reads},
-		{name: "local follower hangs", local: "c2", follower: hangs, index: 1, streams: []int{reads, reads}, slow: reads},
+		{name: "local follower refuses", local: "c2", follower: refuses, index: 1, streams: []int{1, 1}, failed: 1},
+		{name: "local follower hangs", local: "c2", follower: hangs, index: 1, streams: []int{1, 1}, slow: 1},
+		{name: "local follower is tried again", local: "c2", follower: hangs, apart: 11 * time.Second, index: 1, streams: []int{reads, reads}, slow: reads},
 		{name: "old local follower", local: "c2", follower: lacks, index: 1, streams: []int{1, 1}},
 		{name: "old cluster", local: "c2", leader: lacks, follower: lacks, index: unary, streams: []int{1, 1}},
 	} {
@@ -94,6 +96,7 @@ func TestWhichMemberIsAsked(t *testing.T) {
 					if id, _, err := r.Wait(ctx); err != nil || uint64(id.Index) != c.index {
 						t.Fatalf("got %v, %v, want index %d", id, err, c.index)
 					}
+					time.Sleep(c.apart)
 				}
 				if !slices.Equal(streams, c.streams) || r.Slow() != c.slow || r.Failed() != c.failed {
 					t.Errorf("streams %v, slow %d, failed %d; want %v, %d, %d", streams, r.Slow(), r.Failed(), c.streams, c.slow, c.failed)
