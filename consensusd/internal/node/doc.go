@@ -17,7 +17,7 @@
 // the results on (run.go). The appender writes all queued appends with one fdatasync, in parallel with their
 // replication. A changed commit index alone is not synced. It is written with the next append or after
 // commitDelay, because the leader sends it again after a crash. A follower does not acknowledge an append
-// that carries only a commit index.
+// that carries only a commit index, unless the append follows a heartbeat (see expectsAck).
 //
 // The holder of the lock never writes to the disk and never waits for the network or a store, so a slow
 // write does not delay heartbeats. It reads the log only for followers and for delivery, and the Storage
@@ -37,9 +37,10 @@
 // leader L lead the term T.
 //
 //  1. V sends its request after t, and is then in term T. L receives the request later, and responds only if
-//     it is still the leader of T. Terms never decrease, so neither V nor L had entered a later term at t.
-//  2. V and L are a quorum. A leader of a later term needs a vote from that quorum, and a member enters the
-//     term before it votes. So no leader of a later term existed at t.
+//     it is still the leader of T. A term on disk never decreases, so neither V nor L had written a later
+//     term at t. (A crash can lose a term that was only in memory.)
+//  2. V and L are a quorum. A leader of a later term needs a vote from that quorum, and a vote counts only
+//     after the voter has written its term (invariant 2). So no leader of a later term existed at t.
 //  3. L has committed an entry of T, so its commit index covers all entries of earlier terms that were ever
 //     committed. Only L commits entries in T. Its commit index therefore covers every write before t.
 //

@@ -14,23 +14,22 @@ import (
 // Tick passes a heartbeat.
 func (n *Node) Tick() { n.tick(); n.pass() }
 
-// Take takes what a peer sent; Pass works off all that gathered.
+// Take steps the messages of a peer. Pass must follow.
 func (n *Node) Take(from uint64, messages []*raftpb.Message, report *peerpb.Report) {
 	n.onPeer(from, messages, report)
 }
 
-// Pass is one of the loop.
+// Pass does the work that follows from the events since the last pass.
 func (n *Node) Pass() { n.pass() }
 
 // Lost says that messages to a peer were lost.
 func (n *Node) Lost(peer uint64) { n.onUnreachable(peer); n.pass() }
 
-// Write makes durable what is queued, if anything is.
+// Write runs one step of the appender, if the appender has been woken.
 func (n *Node) Write() (bool, error) {
-	n.appender.mu.Lock()
-	idle := len(n.appender.mu.queue) == 0 && n.appender.mu.chore == chore{}
-	n.appender.mu.Unlock()
-	if idle {
+	select {
+	case <-n.appender.wake:
+	default:
 		return false, nil
 	}
 	n.appender.stored = n.onStored

@@ -5,6 +5,7 @@ import (
 	"maps"
 	"slices"
 	"testing"
+	"time"
 
 	"go.etcd.io/raft/v3/raftpb"
 
@@ -187,4 +188,21 @@ func TestLostAcknowledgementIsRepeated(t *testing.T) {
 	w.settle()
 	w.cut = nil
 	w.until("the entry is committed", 1, func() bool { return lead.store.has("x") })
+}
+
+func TestCommitIndexIsWrittenLate(t *testing.T) {
+	w := newWorld(t, 1, 3)
+	lead, others := w.quiet()
+	if err := lead.node.Offer([]byte("x")); err != nil {
+		t.Fatal(err)
+	}
+	w.settle()
+	written := func() bool {
+		hs, _, err := others[0].log.InitialState()
+		return err == nil && hs.GetCommit() == lead.node.Commit()
+	}
+	if written() {
+		t.Fatal("the commit index was written at once")
+	}
+	w.until("the commit index is written", int(time.Second/worldTick), written)
 }
