@@ -68,7 +68,7 @@ func (s *server) takeProposals(stream consensuspb.Consensus_ProposeServer, term 
 		if len(req.Payloads) == 0 {
 			return nil
 		}
-		return s.c.node.Propose(term, req.Payloads, req.Traces)
+		return s.c.node.Propose(stream.Context(), term, req.Payloads, req.Traces)
 	}))
 }
 

@@ -9,6 +9,9 @@ import (
 // starts work that the members should not all do at the same time.
 const alignedPeriodMax = time.Second
 
+// A tick that comes up to 1/earlyTickShare of a period before a multiple counts as the tick of that multiple.
+const earlyTickShare = 64
+
 // Ticker implements Clock.
 func (realClock) Ticker(d time.Duration) Ticker {
 	if d <= 0 || d > alignedPeriodMax {
@@ -49,7 +52,7 @@ type plainTicker struct{ *time.Ticker }
 func (t plainTicker) C() <-chan time.Time { return t.Ticker.C }
 
 // alignedTicker reads the wall clock only to compute the length of the next wait. A jump of the wall clock
-// therefore shortens one interval, and never lengthens one.
+// can therefore shorten one interval, but lengthen it only by the margin for early ticks.
 type alignedTicker struct {
 	period time.Duration
 	c      chan time.Time
@@ -77,8 +80,9 @@ func (t *alignedTicker) fire() {
 	if t.mu.stopped {
 		return
 	}
-	now := time.Now()
-	t.scheduleLocked(now)
+	// If the wall clock is a little slower than the timer, the multiple that this tick stands for is still ahead.
+	now, margin := time.Now(), t.period/earlyTickShare
+	t.mu.timer.Reset(margin + untilMultiple(now.Add(margin-t.mu.phase), t.period))
 	select {
 	case t.c <- now:
 	default:

@@ -44,7 +44,7 @@ type changed struct {
 // changeMembers has a change made, and returns the membership after it.
 func (n *Node) changeMembers(ctx context.Context, p plan) (membership.State, error) {
 	c := &change{plan: p, done: make(chan changed, 1)}
-	if err := n.do(func() { n.queueChange(c) }); err != nil {
+	if err := n.do(ctx, func() { n.queueChange(c) }); err != nil {
 		return membership.State{}, err
 	}
 	select {

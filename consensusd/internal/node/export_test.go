@@ -137,3 +137,9 @@ func (n *Node) Ending() bool { return len(n.expelled) > 0 }
 // HandOver begins the orderly end, and Done tells that it is reached.
 func (n *Node) HandOver()  { n.startHandover(); n.pass() }
 func (n *Node) Done() bool { return n.handover.done(n) }
+
+// Hold takes the lock, like a goroutine that reads the log from a stalled disk.
+func (n *Node) Hold() (release func()) {
+	n.lock <- struct{}{}
+	return n.unlock
+}

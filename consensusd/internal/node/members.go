@@ -142,7 +142,7 @@ func (n *Node) ListMembers(ctx context.Context) (membership.State, error) {
 	for {
 		var state membership.State
 		var delivered uint64
-		if err := n.do(func() { state, delivered = n.state, n.delivered }); err != nil {
+		if err := n.do(ctx, func() { state, delivered = n.state, n.delivered }); err != nil {
 			return membership.State{}, err
 		}
 		if delivered >= uint64(point.Index) {

@@ -1,6 +1,7 @@
 package node
 
 import (
+	"context"
 	"fmt"
 	"log/slog"
 	"math/rand/v2"
@@ -129,8 +130,10 @@ type Node struct {
 	leadership atomic.Pointer[Leadership] // nil unless leading, established
 	view       atomic.Pointer[view]
 
-	// mu protects all following fields.
-	mu raftLock
+	// lock protects all following fields. It is a channel so that a caller can give up while the holder reads
+	// the log from a stalled disk.
+	lock  chan struct{}
+	ended bool // no more events are handled
 
 	raw *raft.RawNode
 
@@ -180,6 +183,7 @@ func New(cfg Config, deps Deps) (*Node, error) {
 	n := &Node{
 		cfg: cfg, deps: deps,
 		unreachable: make(chan uint64, unreachableDepth),
+		lock:        make(chan struct{}, 1),
 		expelled:    make(chan error, 1),
 		attached:    make(chan struct{}, 1),
 		stopped:     make(chan struct{}),
@@ -192,7 +196,9 @@ func New(cfg Config, deps Deps) (*Node, error) {
 	if err := n.open(); err != nil {
 		return nil, err
 	}
-	stored := func(acks []*raftpb.Message) { _ = n.do(func() { n.onStored(acks) }) } // not needed after the end
+	stored := func(acks []*raftpb.Message) {
+		_ = n.do(context.Background(), func() { n.onStored(acks) }) // not needed after the end
+	}
 	var err error
 	if n.appender, err = newAppender(deps.Storage, stored, deps.Sender.Send, deps.Clock, deps.Metrics); err != nil {
 		return nil, err

@@ -130,7 +130,7 @@ func filled(t *testing.T, entries int) *memlog.Log {
 	stop := run(n)
 	term := waitLeads(t, n).Term
 	for range entries {
-		if err := n.Propose(term, [][]byte{[]byte("x")}, nil); err != nil {
+		if err := n.Propose(context.Background(), term, [][]byte{[]byte("x")}, nil); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -197,14 +197,14 @@ func TestProposalOfAnotherTermIsRefused(t *testing.T) {
 	stop := run(n)
 	term := waitLeads(t, n).Term
 	for _, other := range []uint64{term - 1, term + 1} {
-		if err := n.Propose(other, [][]byte{[]byte("x")}, nil); !errors.Is(err, errs.ErrNotLeader) {
+		if err := n.Propose(context.Background(), other, [][]byte{[]byte("x")}, nil); !errors.Is(err, errs.ErrNotLeader) {
 			t.Errorf("term %d while %d leads: %v", other, term, err)
 		}
 	}
 	if err := stop(); err != nil {
 		t.Fatal(err)
 	}
-	if err := n.Propose(term, [][]byte{[]byte("x")}, nil); !errors.Is(err, errs.ErrStopped) {
+	if err := n.Propose(context.Background(), term, [][]byte{[]byte("x")}, nil); !errors.Is(err, errs.ErrStopped) {
 		t.Errorf("after the end: %v", err)
 	}
 }
@@ -218,7 +218,7 @@ func TestFailedAppendEndsRun(t *testing.T) {
 	broken := errors.New("broken disk")
 	log.Fail(broken)
 	// Taken for the log is not committed; it never will be.
-	_ = n.Propose(lead.Term, [][]byte{[]byte("x")}, nil)
+	_ = n.Propose(context.Background(), lead.Term, [][]byte{[]byte("x")}, nil)
 	if err := <-ended; !errors.Is(err, broken) {
 		t.Errorf("Run returned %v", err)
 	}
@@ -251,5 +251,17 @@ func TestReadsShareRounds(t *testing.T) {
 	}
 	if err := stop(); err != nil {
 		t.Fatal(err)
+	}
+}
+
+func TestCallersGiveUpWhileTheLockIsHeld(t *testing.T) {
+	n := lone(t, memlog.New())
+	defer n.Hold()()
+	ctx, cancel := context.WithTimeout(t.Context(), time.Millisecond)
+	defer cancel()
+	_, read := n.ReadIndex(ctx)
+	proposed := n.Propose(ctx, 1, [][]byte{[]byte("x")}, nil)
+	if !errors.Is(read, context.DeadlineExceeded) || !errors.Is(proposed, context.DeadlineExceeded) {
+		t.Fatalf("ReadIndex returned %v and Propose %v, want the context's error", read, proposed)
 	}
 }

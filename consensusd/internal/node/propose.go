@@ -1,6 +1,7 @@
 package node
 
 import (
+	"context"
 	"errors"
 
 	"go.etcd.io/raft/v3"
@@ -15,9 +16,9 @@ var errStopped = errs.ErrStopped
 // the network. The error is ErrNotLeader unless this member leads the given term, and ErrTooManyRequests if
 // the log may not grow. After an error, the caller must propose nothing more of the same stream. For traces,
 // see services/trace.
-func (n *Node) Propose(term uint64, payloads, traces [][]byte) (err error) {
-	if stopped := n.do(func() { err = n.propose(term, payloads, traces) }); stopped != nil {
-		return stopped
+func (n *Node) Propose(ctx context.Context, term uint64, payloads, traces [][]byte) (err error) {
+	if failed := n.do(ctx, func() { err = n.propose(term, payloads, traces) }); failed != nil {
+		return failed
 	}
 	return err
 }

@@ -52,7 +52,7 @@ func (n *Node) LeaderReadIndex(ctx context.Context) (ReadPoint, error) {
 
 func (n *Node) readIndex(ctx context.Context, leaderOnly bool) (ReadPoint, error) {
 	ask := &readAsk{make(chan readAnswer, 1)}
-	if err := n.do(func() { n.onReadAsk(ask, leaderOnly) }); err != nil {
+	if err := n.do(ctx, func() { n.onReadAsk(ask, leaderOnly) }); err != nil {
 		return ReadPoint{}, err
 	}
 	select {

@@ -11,9 +11,9 @@ import (
 )
 
 // Receive implements transport.Receiver.
-func (n *Node) Receive(_ context.Context, from uint64, messages []*raftpb.Message, report *peerpb.Report) error {
+func (n *Node) Receive(ctx context.Context, from uint64, messages []*raftpb.Message, report *peerpb.Report) error {
 	arrived := n.deps.Clock.Now()
-	return n.do(func() {
+	return n.do(ctx, func() {
 		n.onPeer(from, messages, report)
 		if n.cluster.heard[from]-arrived > n.cfg.Tick {
 			n.deps.Metrics.MessagesLate.Add(float64(len(messages)))

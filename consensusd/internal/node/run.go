@@ -2,7 +2,6 @@ package node
 
 import (
 	"context"
-	"sync"
 
 	"golang.org/x/sync/errgroup"
 
@@ -30,7 +29,7 @@ func (n *Node) loop(ctx, inner context.Context) error {
 	defer ticker.Stop()
 	done := ctx.Done()
 	for event := func() {}; ; {
-		_ = n.do(event) // after a failure, the next case is n.expelled
+		_ = n.do(inner, event) // after a failure, the next case is n.expelled
 		select {
 		case <-ticker.C():
 			ticker.setLeading(n.view.Load().status.GetRole() == consensuspb.Status_LEADER)
@@ -51,35 +50,36 @@ func (n *Node) loop(ctx, inner context.Context) error {
 
 // end refuses all later events, and returns err.
 func (n *Node) end(err error) error {
-	n.mu.Lock()
-	defer n.mu.Unlock()
-	n.mu.ended = true
+	n.lock <- struct{}{}
+	defer n.unlock()
+	n.ended = true
 	n.stopLeading()
 	return err
 }
 
-// raftLock protects the Raft state.
-type raftLock struct {
-	sync.Mutex
-	ended bool // no more events are handled
-}
+func (n *Node) unlock() { <-n.lock }
 
 // do handles an event on the caller's goroutine, and then everything that Raft wants done as a result. It
-// returns errStopped if the member has ended. The caller must not hold a lock of the Hub or the Sender.
-func (n *Node) do(event func()) (err error) {
-	n.mu.Lock()
-	defer n.mu.Unlock()
-	if n.mu.ended {
+// returns errStopped if the member has ended, and ctx's error if ctx ends while do waits for the lock. The
+// caller must not hold a lock of the Hub or the Sender.
+func (n *Node) do(ctx context.Context, event func()) (err error) {
+	select {
+	case n.lock <- struct{}{}:
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+	defer n.unlock()
+	if n.ended {
 		return errStopped
 	}
 	defer func() {
 		switch p := recover().(type) {
 		case nil:
 		case readFailure:
-			n.mu.ended, err = true, errStopped
+			n.ended, err = true, errStopped
 			n.Expelled(p.error)
 		default:
-			n.mu.ended = true
+			n.ended = true
 			panic(p)
 		}
 	}()
@@ -87,7 +87,7 @@ func (n *Node) do(event func()) (err error) {
 	n.pass()
 	if n.handover.done(n) {
 		n.saveMeta(0)
-		n.mu.ended = true
+		n.ended = true
 		n.Expelled(nil)
 	}
 	return nil

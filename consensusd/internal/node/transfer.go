@@ -137,7 +137,7 @@ func (n *Node) yieldTo(peer uint64, why string) {
 // lead, etcd's own errors for a target that cannot, or does not in time.
 func (n *Node) MoveLeader(ctx context.Context, target uint64) error {
 	var refused error
-	err := n.do(func() { refused = n.move(target) })
+	err := n.do(ctx, func() { refused = n.move(target) })
 	if err == nil {
 		err = refused
 	}
