@@ -5,7 +5,6 @@ import (
 	"errors"
 	"log/slog"
 	"runtime"
-	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -51,8 +50,8 @@ type ReadIndexer struct {
 	pacer  pace.Pacer
 	shared bool  // the last request served several reads
 	link   *link // nil before the first request and after a failure
-	// legacy holds the routes whose member lacks the ReadIndexes service. They are all of one term.
-	legacy []route
+	// oldFollower and oldLeader are the routes, if any, whose member lacks the ReadIndexes service.
+	oldFollower, oldLeader route
 	// avoided is the last route through a follower that failed. It is not used before avoidedUntil.
 	avoided      route
 	avoidedUntil time.Time
@@ -174,8 +173,11 @@ func (r *ReadIndexer) answer(ctx context.Context) {
 		res, err := r.ask(ctx, to)
 		switch {
 		case err == nil:
+		case status.Code(err) == codes.Unimplemented && to.member != to.leader:
+			r.oldFollower = to
+			continue
 		case status.Code(err) == codes.Unimplemented && !to.unary:
-			r.legacy = append(r.legacy, to)
+			r.oldLeader = to
 			continue
 		default:
 			if errors.Is(err, context.DeadlineExceeded) {
@@ -220,12 +222,14 @@ func (r *ReadIndexer) gather(rounds []*round) []*round {
 
 // route chooses the member to ask under the leader of the view.
 func (r *ReadIndexer) route(v cluster.View, retry bool) route {
-	r.legacy = slices.DeleteFunc(r.legacy, func(old route) bool { return !old.usable(v) })
+	if !r.oldFollower.usable(v) {
+		r.oldFollower = route{} // the member may return as a newer build
+	}
 	to := route{member: v.Local, leader: v.Leader, term: v.Term}
-	if retry || !to.usable(v) || slices.Contains(r.legacy, to) || to == r.avoided && time.Now().Before(r.avoidedUntil) {
+	if retry || !to.usable(v) || to == r.oldFollower || to == r.avoided && time.Now().Before(r.avoidedUntil) {
 		to.member = v.Leader
 	}
-	to.unary = slices.Contains(r.legacy, to)
+	to.unary = to == r.oldLeader
 	return to
 }
 
