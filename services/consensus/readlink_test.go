@@ -4,6 +4,7 @@ import (
 	"context"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -32,11 +33,11 @@ type streamer struct {
 	consensuspb.UnimplementedReadIndexesServer
 	id       uint64
 	behavior behavior
-	streams  *int
+	streams  *atomic.Int64
 }
 
 func (s streamer) Stream(stream consensuspb.ReadIndexes_StreamServer) error {
-	*s.streams++
+	s.streams.Add(1)
 	if s.behavior == lacks {
 		return s.UnimplementedReadIndexesServer.Stream(stream)
 	}
@@ -74,7 +75,7 @@ func TestWhichMemberIsAsked(t *testing.T) {
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				p, fabric, streams := &pair{}, inproc.NewFabric(), make([]int, 2)
+				p, fabric, streams := &pair{}, inproc.NewFabric(), make([]atomic.Int64, 2)
 				p.term.Store(1)
 				p.index.Store(unary)
 				for i, b := range []behavior{c.leader, c.follower} {
@@ -98,8 +99,9 @@ func TestWhichMemberIsAsked(t *testing.T) {
 					}
 					time.Sleep(c.apart)
 				}
-				if !slices.Equal(streams, c.streams) || r.Slow() != c.slow || r.Failed() != c.failed {
-					t.Errorf("streams %v, slow %d, failed %d; want %v, %d, %d", streams, r.Slow(), r.Failed(), c.streams, c.slow, c.failed)
+				opened := []int{int(streams[0].Load()), int(streams[1].Load())}
+				if !slices.Equal(opened, c.streams) || r.Slow() != c.slow || r.Failed() != c.failed {
+					t.Errorf("streams %v, slow %d, failed %d; want %v, %d, %d", opened, r.Slow(), r.Failed(), c.streams, c.slow, c.failed)
 				}
 			})
 		})
