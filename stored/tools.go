@@ -84,8 +84,11 @@ type RestoreConfig struct {
 // Restore creates the store of a new cluster from a snapshot. If Restore fails or is killed while
 // it writes, a store refuses to start in the directory.
 func Restore(c RestoreConfig, log *slog.Logger, report progress.Func) (err error) {
-	o := offline.RestoreOptions{File: c.File, Unchecked: c.Unchecked, Epoch: c.Epoch, Bump: c.Bump}
-	return offline.Restore(toolDir(c.DataDir, c.Engine, log), o, report)
+	return offline.Restore(toolDir(c.DataDir, c.Engine, log), c.options(), report)
+}
+
+func (c RestoreConfig) options() offline.RestoreOptions {
+	return offline.RestoreOptions{File: c.File, Unchecked: c.Unchecked, Epoch: c.Epoch, Bump: c.Bump}
 }
 
 // toolDir returns a data directory with the default memory limits.

@@ -5,7 +5,7 @@
 //
 //	<engine>            the segments and the index; see package rowstore
 //	<engine>.filling    a new store while it is written; a start removes it
-//	<engine>.restoring  a snapshot while it is restored
+//	<engine>.restoring  a store while it is restored or imported
 //	<engine>.converted  the verified result of a conversion from format 1; see upgrade.go
 //	<engine>.format1    the store before that conversion, until the result has been opened
 //	<engine>.aside      a store that was fenced or that the log rejected, until it is replaced

@@ -51,25 +51,6 @@ func (d *Dir) loadFilling(pos engine.Position, from engine.Rows, proceed func(do
 	return errors.Join(rows.Load(pos, from, temporary, proceed), rows.Close())
 }
 
-// Restore creates a store with what write puts into it, which takes about the given bytes. It
-// refuses a directory that holds a store already.
-func (d *Dir) Restore(bytes int64, write func(*rowstore.Store) error) error {
-	if _, err := os.Stat(d.path("")); !errors.Is(err, os.ErrNotExist) {
-		return errors.Join(fmt.Errorf("%s already holds a store; choose another directory", d.DataDir), err)
-	}
-	if err := d.makeRoom(bytes + bytes/2); err != nil {
-		return err
-	}
-	e, err := d.createAndOpen(d.path(restoringSuffix))
-	if err != nil {
-		return err
-	}
-	if err := errors.Join(write(e), e.Close()); err != nil {
-		return err
-	}
-	return d.rename(restoringSuffix, "")
-}
-
 // PutAside renames the store to <engine>.aside, so that the next Open creates an empty one. The store
 // must be closed.
 func (d *Dir) PutAside() error {

@@ -15,6 +15,7 @@ import (
 	"github.com/quartet-kv/quartet/stored/internal/engine"
 	"github.com/quartet-kv/quartet/stored/internal/engine/memory"
 	"github.com/quartet-kv/quartet/stored/internal/row"
+	"github.com/quartet-kv/quartet/stored/internal/rowstore"
 	"github.com/quartet-kv/quartet/stored/internal/rowstore/rowstoretest"
 )
 
@@ -57,7 +58,16 @@ func TestAuthStaysEnabled(t *testing.T) {
 			t.Fatal(err)
 		}
 		e := rowstoretest.Memory(t).Open(t)
-		if err := errors.Join(f.Restore(e, 2, 0), f.Close()); err != nil {
+		info, err := f.Info()
+		if err != nil {
+			t.Fatal(err)
+		}
+		r, err := f.Restore(info, rowstore.NewImporter(e, func() error { return nil }))
+		if err != nil {
+			t.Fatal(err)
+		}
+		_, err = r.Finish(FinishOptions{Epoch: 2})
+		if err := errors.Join(err, f.Close()); err != nil {
 			t.Fatal(err)
 		}
 		value, _, err := e.Get(row.AuthKey(row.AuthHead, ""), e.Synced().Stamp)

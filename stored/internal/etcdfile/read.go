@@ -2,7 +2,6 @@ package etcdfile
 
 import (
 	"bytes"
-	"crypto/hmac"
 	"crypto/sha256"
 	"encoding/binary"
 	"errors"
@@ -23,6 +22,9 @@ import (
 	"github.com/quartet-kv/quartet/services/kv"
 	"github.com/quartet-kv/quartet/services/progress"
 )
+
+// secretLabel separates the secret that signs tokens from other hashes of the same data.
+const secretLabel = "quartet tokens"
 
 // File is a snapshot that is open for reading.
 type File struct {
@@ -102,8 +104,8 @@ func checksum(path string, unchecked bool, report progress.Func) (sum, secret []
 	} else if !unchecked {
 		return nil, nil, fmt.Errorf("%w: %s does not end with a checksum", ErrNotASnapshot, path)
 	}
-	h, other := sha256.New(), hmac.New(sha256.New, []byte("quartet tokens"))
-	if _, err := io.CopyN(io.MultiWriter(h, other, report.Begin("checking the file", size)), f, size); err != nil {
+	h := sha256.New()
+	if _, err := io.CopyN(io.MultiWriter(h, report.Begin("checking the file", size)), f, size); err != nil {
 		return nil, nil, err
 	}
 	sum = h.Sum(nil)
@@ -116,18 +118,16 @@ func checksum(path string, unchecked bool, report progress.Func) (sum, secret []
 			return nil, nil, fmt.Errorf("%w: %s does not match its checksum", ErrNotASnapshot, path)
 		}
 	}
-	return sum, other.Sum(nil), nil
+	// A length extension of sum would have to include the padding, so sum does not reveal this hash.
+	h.Write([]byte(secretLabel))
+	return sum, h.Sum(nil), nil
 }
 
-// Info reads the whole file. Call it before any other method: bbolt panics or faults on a
-// corrupt page, and only Info turns that into ErrNotASnapshot.
+// Info reads the whole file. Call it before Versions and Leases: bbolt panics or faults on a
+// corrupt page, and only Info and AuthState turn that into ErrNotASnapshot.
 func (f *File) Info() (info Info, err error) {
 	defer debug.SetPanicOnFault(debug.SetPanicOnFault(true))
-	defer func() {
-		if cause := recover(); cause != nil {
-			err = fmt.Errorf("%w: %s has a corrupt page: %v", ErrNotASnapshot, f.db.Path(), cause)
-		}
-	}()
+	defer f.recoverCorruption(&err)
 	info = Info{Sum: f.sum, Compact: -1}
 	err = f.db.View(func(tx *bbolt.Tx) error {
 		info.Bytes = tx.Size()
@@ -163,6 +163,13 @@ func (f *File) Info() (info Info, err error) {
 	return info, err
 }
 
+// recoverCorruption must be deferred. It turns a panic of bbolt into an error.
+func (f *File) recoverCorruption(err *error) {
+	if cause := recover(); cause != nil {
+		*err = fmt.Errorf("%w: %s has a corrupt page: %v", ErrNotASnapshot, f.db.Path(), cause)
+	}
+}
+
 // Version is what one revision made of one key.
 type Version struct {
 	Revision int64
@@ -171,8 +178,6 @@ type Version struct {
 	Placeholder bool
 	// Item has the key only if it was deleted. Its bytes are gone after the call.
 	Item keyspace.Item
-	// Encoded is the item as it stands in the file.
-	Encoded []byte
 }
 
 // Versions calls each for every version, in order of revisions.
@@ -203,7 +208,7 @@ func (f *File) Versions(each func(Version) error) error {
 		if deleted && revision <= compacted && string(item.Key) == placeholder {
 			return each(Version{Revision: revision, Placeholder: true})
 		}
-		return each(Version{Revision: revision, Deleted: deleted, Item: item, Encoded: value})
+		return each(Version{Revision: revision, Deleted: deleted, Item: item})
 	})
 }
 
@@ -225,10 +230,12 @@ func (f *File) compactRevision(name string) (revision int64, err error) {
 
 // AuthState is who may do what, nil if nobody ever said. Tokens are signed with a
 // secret that every restore of the same file finds.
-func (f *File) AuthState() (*auth.State, error) {
+func (f *File) AuthState() (_ *auth.State, err error) {
+	defer debug.SetPanicOnFault(debug.SetPanicOnFault(true))
+	defer f.recoverCorruption(&err)
 	s := auth.New()
 	found := false
-	err := f.db.View(func(tx *bbolt.Tx) error {
+	err = f.db.View(func(tx *bbolt.Tx) error {
 		b := tx.Bucket([]byte(bucketAuth))
 		if b == nil {
 			return nil

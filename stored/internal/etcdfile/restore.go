@@ -1,193 +1,244 @@
 package etcdfile
 
 import (
-	"bytes"
 	"encoding/binary"
+	"errors"
 	"fmt"
-	"math"
+
+	"github.com/cespare/xxhash/v2"
+	"go.etcd.io/etcd/api/v3/mvccpb"
 
 	"github.com/quartet-kv/quartet/services/auth"
+	"github.com/quartet-kv/quartet/services/keyspace"
 	"github.com/quartet-kv/quartet/services/kv"
-	"github.com/quartet-kv/quartet/services/logid"
+	"github.com/quartet-kv/quartet/services/progress"
 	"github.com/quartet-kv/quartet/stored/internal/engine"
+	"github.com/quartet-kv/quartet/stored/internal/mvcc"
 	"github.com/quartet-kv/quartet/stored/internal/row"
 	"github.com/quartet-kv/quartet/stored/internal/rowstore"
 )
 
-// Restore fills an empty store with a snapshot, as the state before
-// the first entry of a new log. Every store that restores the same file alike has the
-// same state.
+// searchedChangesMax is the number of changes in a revision above which a map finds repeated keys.
+const searchedChangesMax = 8
+
+var errFinished = errors.New("the import is already finished")
+
+// Restorer fills an empty store with a snapshot and with the revisions after it. The result is the
+// state before the first entry of a new log. A Restorer is not safe for concurrent use.
 //
-// With a bump the revision goes on from that much later and everything before it is
-// compacted: whoever watched the old cluster is told that it missed something, and never
-// sees a revision twice. Without one, revisions and history are the file's.
-//
-// The stamp of a revision is its number.
-func (f *File) Restore(rows *rowstore.Store, epoch uint64, bump int64) error {
-	info, err := f.Info()
-	if err != nil {
-		return err
+// The stamp of a revision is its number. The history row of the latest revision is written only when
+// the next revision begins or at Finish, because the last row must hold the final hash and sizes.
+// All other history rows hold neither, so they do not depend on the snapshot.
+type Restorer struct {
+	rows   *rowstore.Importer
+	report progress.Func
+	err    error // makes the Restorer unusable
+
+	revision int64
+	compact  int64        // of the snapshot
+	history  []row.Change // of revision
+	pending  changes
+	written  int64          // bytes of all versions
+	source   *xxhash.Digest // covers the snapshot and all later changes
+
+	live   liveKeys
+	leases leases
+	auth   *auth.State // nil if authentication was never configured
+}
+
+// change is the last version of one key in a revision.
+type change struct {
+	key   []byte // the row's key
+	value []byte // empty for a delete
+	lease int64
+}
+
+// changes collects a revision. etcd may have several versions of a key in one revision, and a store
+// keeps only the last version.
+type changes struct {
+	list    []change
+	indexes map[string]int // of list, if it is long
+	values  []byte         // memory for the values
+}
+
+func (c *changes) add(item *keyspace.Item, deleted bool) {
+	next := change{key: row.Key(item.Key)}
+	if !deleted {
+		start := len(c.values)
+		c.values = kv.Append(c.values, item)
+		next.value, next.lease = c.values[start:], item.Lease
 	}
-	r := &restorer{rows: rows, compact: info.Compact, changed: make(map[string]int)}
-	step := f.report.Begin("restoring", int64(info.Versions))
-	err = f.Versions(func(v Version) error {
-		step.Add(1)
-		return r.add(v)
-	})
-	if err != nil {
-		return err
+	if i, ok := c.find(next.key); ok {
+		c.list[i] = next
+		return
 	}
-	if err := r.begin(math.MaxInt64); err != nil {
-		return err
+	if c.indexes != nil {
+		c.indexes[string(next.key)] = len(c.list)
 	}
-	m := row.Meta{Revision: info.Revision + bump, Compact: info.Compact, Hash: binary.BigEndian.Uint64(info.Sum), Written: r.written}
-	at := engine.Stamp(m.Revision)
-	if bump > 0 {
-		m.Compact = m.Revision
-		h := row.History{Stamp: uint64(at), Hash: m.Hash}
-		if err := r.row(row.HistoryKey(m.Revision), h.Encode(), at); err != nil {
-			return err
+	c.list = append(c.list, next)
+}
+
+func (c *changes) find(key []byte) (int, bool) {
+	if len(c.list) <= searchedChangesMax {
+		for i := range c.list {
+			if string(c.list[i].key) == string(key) {
+				return i, true
+			}
+		}
+		return 0, false
+	}
+	if c.indexes == nil {
+		c.indexes = make(map[string]int)
+		for i := range c.list {
+			c.indexes[string(c.list[i].key)] = i
 		}
 	}
-	err = f.Leases(func(l Lease) error {
-		// No entry of the new log granted it, so nothing of that log can name it.
-		record := row.Lease{TTL: l.TTL, Remaining: l.Remaining}
-		return r.row(row.LeaseKey(l.ID), record.Encode(), at)
+	i, ok := c.indexes[string(key)]
+	return i, ok
+}
+
+// Restore writes the keys of the snapshot to an empty store. info is the result of Info. The
+// Restorer does not use the file afterwards.
+func (f *File) Restore(info Info, rows *rowstore.Importer) (*Restorer, error) {
+	r := &Restorer{rows: rows, report: f.report, revision: mvcc.FirstRevision, compact: info.Compact, source: xxhash.New()}
+	r.source.Write(info.Sum)
+	r.leases.granted = make(map[int64]row.Lease, info.Leases)
+	step := f.report.Begin("restoring", int64(info.Versions))
+	err := f.Versions(func(v Version) error {
+		step.Add(1)
+		if err := r.skipTo(v.Revision); err != nil || v.Placeholder {
+			return err
+		}
+		r.pending.add(&v.Item, v.Deleted)
+		return nil
 	})
 	if err == nil {
-		err = r.auth(f, at)
+		err = r.skipTo(info.Revision)
 	}
 	if err == nil {
-		f.report.Report("counting the keys", 0, 0)
-		err = r.present(&m, at)
+		err = r.writeChanges()
 	}
-	if err != nil {
-		return err
+	if err == nil {
+		err = f.Leases(func(l Lease) error {
+			// No entry of the new log granted the lease, so it has no grant index.
+			r.leases.granted[l.ID] = row.Lease{TTL: l.TTL, Remaining: l.Remaining}
+			return nil
+		})
 	}
-	m.CompactStamp = uint64(at)
-	if err := r.row(row.MetaKey(), m.Encode(), at); err != nil {
-		return err
+	if err == nil {
+		r.auth, err = f.AuthState()
 	}
-	return rows.Checkpoint(engine.Position{Log: logid.ID{Epoch: logid.Epoch(epoch)}, Stamp: at})
+	return r, err
 }
 
-type restorer struct {
-	rows    *rowstore.Store
-	compact int64
-	written int64
-
-	// The versions of one revision are collected, because etcd may have several for one key.
-	revision int64
-	versions []engine.Row
-	changed  map[string]int // indexes of versions
-}
-
-func (r *restorer) row(key, value []byte, at engine.Stamp) error {
-	return r.rows.Import(engine.Row{Key: key, Value: value, Stamp: at})
-}
-
-func (r *restorer) add(v Version) error {
-	if err := r.begin(v.Revision); err != nil || v.Placeholder {
-		return err
-	}
-	version := engine.Row{Key: row.Key(v.Item.Key), Stamp: engine.Stamp(v.Revision)}
-	if !v.Deleted {
-		version.Value = bytes.Clone(v.Encoded)
-		r.written += int64(len(version.Value))
-	}
-	if i, ok := r.changed[string(version.Key)]; ok {
-		r.versions[i] = version
-		return nil
-	}
-	r.changed[string(version.Key)] = len(r.versions)
-	r.versions = append(r.versions, version)
-	return nil
-}
-
-// begin writes the collected revision if another one begins.
-func (r *restorer) begin(revision int64) error {
+// skipTo completes the current revision of the snapshot, unless it is the given revision.
+func (r *Restorer) skipTo(revision int64) error {
 	if revision == r.revision {
 		return nil
 	}
-	if r.revision != 0 {
-		if err := r.writeRevision(); err != nil {
+	if err := r.writeChanges(); err != nil {
+		return err
+	}
+	// The compact revision needs a history row. Before 3.4.34, etcd dropped the deletes at that
+	// revision, so the snapshot may have no record of it.
+	if r.revision < r.compact && r.compact < revision {
+		if err := r.begin(r.compact); err != nil {
 			return err
 		}
 	}
-	// Before 3.4.34 etcd dropped deletes at the compact revision, and so all that it did.
-	if r.compact > 1 && r.revision < r.compact && r.compact < revision {
-		r.revision = r.compact
-		if err := r.writeRevision(); err != nil {
-			return err
-		}
-	}
-	r.revision = revision
-	return nil
+	return r.begin(revision)
 }
 
-// writeRevision writes the collected versions and their history.
-func (r *restorer) writeRevision() error {
-	at := engine.Stamp(r.revision)
-	changes := make([]row.Change, len(r.versions))
-	for i, v := range r.versions {
-		if err := r.rows.Import(v); err != nil {
-			return err
-		}
-		changes[i] = row.Change{Key: v.Key[1:], Delete: len(v.Value) == 0}
-		delete(r.changed, string(v.Key))
+// begin writes the history of the current revision and moves to a later revision.
+func (r *Restorer) begin(revision int64) error {
+	err := r.writeHistory(row.History{})
+	r.revision, r.history = revision, r.history[:0]
+	return err
+}
+
+func (r *Restorer) writeHistory(h row.History) error {
+	if r.revision < r.compact || r.revision == mvcc.FirstRevision && len(r.history) == 0 {
+		return nil
 	}
-	r.versions = r.versions[:0]
-	h := row.History{Stamp: uint64(at), Changes: changes}
+	h.Stamp, h.Changes = uint64(r.revision), r.history
 	for key, value := range h.Rows(r.revision) {
-		if err := r.row(key, value, at); err != nil {
+		if err := r.write(key, value); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// auth writes users, roles and permissions as the state machine does.
-func (r *restorer) auth(f *File, at engine.Stamp) error {
-	s, err := f.AuthState()
-	if err != nil || s == nil {
-		return err
-	}
-	if err := r.row(row.AuthKey(row.AuthHead, ""), s.EncodeHead(), at); err != nil {
-		return err
-	}
-	for name, u := range s.Users {
-		if err := r.row(row.AuthKey(row.AuthUser, name), u.Encode(), at); err != nil {
+// writeChanges writes the pending changes at the current revision.
+func (r *Restorer) writeChanges() error {
+	for i := range r.pending.list {
+		c := &r.pending.list[i]
+		if err := r.track(c); err != nil {
 			return err
 		}
-	}
-	for name, role := range s.Roles {
-		if err := r.row(row.AuthKey(row.AuthRole, name), auth.EncodeRole(role), at); err != nil {
+		if err := r.write(c.key, c.value); err != nil {
 			return err
 		}
+		r.written += int64(len(c.value))
+		r.history = append(r.history, row.Change{Key: c.key[1:], Delete: len(c.value) == 0})
 	}
+	r.pending = changes{list: r.pending.list[:0], values: r.pending.values[:0]}
 	return nil
 }
 
-// present counts the keys that are there in the end, and attaches them to leases.
-func (r *restorer) present(m *row.Meta, at engine.Stamp) error {
-	it := r.rows.Iterate(engine.IterOptions{Lower: []byte{row.PrefixKey}, Upper: []byte{row.PrefixKey + 1}, At: at})
-	defer it.Close()
-	for it.Next() {
-		k := it.Row()
-		if len(k.Value) == 0 {
-			continue
-		}
-		item, err := kv.Parse(k.Value)
-		if err != nil {
-			return fmt.Errorf("%w: key row %q: %w", engine.ErrCorrupt, k.Key, err)
-		}
-		m.Keys++
-		m.LiveBytes += int64(len(k.Value))
-		if item.Lease != 0 {
-			if err := r.row(row.AttachmentKey(item.Lease, item.Key), row.Present(), at); err != nil {
-				return err
-			}
+// write adds a row at the current revision.
+func (r *Restorer) write(key, value []byte) error {
+	return r.rows.Import(engine.Row{Key: key, Value: value, Stamp: engine.Stamp(r.revision)})
+}
+
+// Revision returns the latest revision.
+func (r *Restorer) Revision() int64 { return r.revision }
+
+// Apply adds the next revision. Invalid events change nothing. A failed write makes the Restorer
+// unusable.
+func (r *Restorer) Apply(revision int64, events []*mvccpb.Event) error {
+	if r.err != nil {
+		return r.err
+	}
+	if err := r.check(revision, events); err != nil {
+		return fmt.Errorf("cannot apply revision %d: %w", revision, err)
+	}
+	for _, e := range events {
+		item := keyspace.Item{Key: e.Kv.Key, Value: e.Kv.Value, Create: e.Kv.CreateRevision, Mod: revision, Version: e.Kv.Version, Lease: e.Kv.Lease}
+		r.pending.add(&item, e.Type == mvccpb.DELETE)
+	}
+	for _, c := range r.pending.list {
+		var sizes [16]byte
+		binary.BigEndian.PutUint64(sizes[:], uint64(revision))
+		binary.BigEndian.PutUint64(sizes[8:], uint64(len(c.key))<<32|uint64(len(c.value)))
+		r.source.Write(sizes[:])
+		r.source.Write(c.key)
+		r.source.Write(c.value)
+	}
+	if r.err = r.begin(revision); r.err == nil {
+		r.err = r.writeChanges()
+	}
+	return r.err
+}
+
+func (r *Restorer) check(revision int64, events []*mvccpb.Event) error {
+	if revision != r.revision+1 {
+		return fmt.Errorf("the next revision is %d", r.revision+1)
+	}
+	if len(events) == 0 {
+		return errors.New("it has no events")
+	}
+	for _, e := range events {
+		switch item := e.GetKv(); {
+		case len(item.GetKey()) == 0:
+			return errors.New("an event has no key")
+		case e.Type != mvccpb.PUT && e.Type != mvccpb.DELETE:
+			return fmt.Errorf("the event of key %.80q has the unknown type %d", item.Key, e.Type)
+		case item.ModRevision != revision:
+			return fmt.Errorf("the event of key %.80q has mod revision %d", item.Key, item.ModRevision)
+		case e.Type == mvccpb.PUT && (item.Version < 1 || item.CreateRevision < 1 || item.CreateRevision > revision):
+			return fmt.Errorf("the put of key %.80q has version %d and create revision %d", item.Key, item.Version, item.CreateRevision)
 		}
 	}
-	return it.Err()
+	return nil
 }

@@ -7,7 +7,6 @@ import (
 	"github.com/quartet-kv/quartet/services/progress"
 	"github.com/quartet-kv/quartet/stored/internal/datadir"
 	"github.com/quartet-kv/quartet/stored/internal/etcdfile"
-	"github.com/quartet-kv/quartet/stored/internal/rowstore"
 )
 
 // restoredRevisionMax leaves a restored cluster half of the int64 range for new revisions.
@@ -31,9 +30,39 @@ func InspectSnapshot(path string, unchecked bool, report progress.Func) (etcdfil
 	return info, errors.Join(err, f.Close())
 }
 
-// Restore creates the store of a new cluster from a snapshot.
-func Restore(d *datadir.Dir, c RestoreOptions, report progress.Func) (err error) {
-	f, err := etcdfile.Open(c.File, c.Unchecked, report)
+// Restore creates the store of a new cluster from a snapshot. After a failed write it leaves the
+// unfinished store, so that no empty store starts in the directory.
+func Restore(d *datadir.Dir, c RestoreOptions, report progress.Func) error {
+	i := &Import{options: c}
+	err := i.load(d, report)
+	if err == nil {
+		_, err = i.finish(etcdfile.FinishOptions{KeepOrphans: true})
+	}
+	if i.target != nil {
+		err = errors.Join(err, i.target.Close())
+	}
+	return err
+}
+
+// Import is an unfinished store in a locked directory. See stored.Import.
+type Import struct {
+	*etcdfile.Restorer
+	options RestoreOptions
+	target  *datadir.Unfinished
+}
+
+// OpenImport loads a snapshot into a new, unfinished store.
+func OpenImport(d *datadir.Dir, c RestoreOptions, report progress.Func) (*Import, error) {
+	i := &Import{options: c}
+	if err := i.load(d, report); err != nil {
+		return nil, errors.Join(err, i.Close())
+	}
+	return i, nil
+}
+
+// load checks the snapshot and the options before it changes the directory.
+func (i *Import) load(d *datadir.Dir, report progress.Func) (err error) {
+	f, err := etcdfile.Open(i.options.File, i.options.Unchecked, report)
 	if err != nil {
 		return err
 	}
@@ -42,16 +71,59 @@ func Restore(d *datadir.Dir, c RestoreOptions, report progress.Func) (err error)
 	if err != nil {
 		return err
 	}
-	if c.Bump > restoredRevisionMax-info.Revision {
-		return fmt.Errorf("--bump-revision=%d: the snapshot is at revision %d, and a restored revision must not exceed %d", c.Bump, info.Revision, int64(restoredRevisionMax))
+	if err := i.checkBump(info.Revision); err != nil {
+		return err
 	}
-	if d.Engine == datadir.EngineMemory {
-		return errors.New("cannot restore with the memory engine, which stores nothing on disk; choose badger or pebble")
+	if i.target, err = d.BeginRestore(info.Bytes); err != nil {
+		return err
 	}
-	release, err := d.Create()
+	i.Restorer, err = f.Restore(info, i.target.Rows)
+	return err
+}
+
+func (i *Import) checkBump(revision int64) error {
+	switch bump := i.options.Bump; {
+	case bump < 0:
+		return fmt.Errorf("--bump-revision=%d: the value must not be negative", bump)
+	case bump > restoredRevisionMax-revision:
+		return fmt.Errorf("--bump-revision=%d: the snapshot is at revision %d, and a restored revision must not exceed %d", bump, revision, int64(restoredRevisionMax))
+	}
+	return nil
+}
+
+// ReplaceAuth replaces the users, the roles and the authentication settings with those of a snapshot.
+func (i *Import) ReplaceAuth(path string) error {
+	f, err := etcdfile.Open(path, i.options.Unchecked, nil)
 	if err != nil {
 		return err
 	}
-	defer release()
-	return d.Restore(info.Bytes, func(rows *rowstore.Store) error { return f.Restore(rows, c.Epoch, c.Bump) })
+	return errors.Join(i.Restorer.ReplaceAuth(f), f.Close())
+}
+
+// Finish completes the store and unlocks the directory.
+func (i *Import) Finish(shared bool, compact int64) (etcdfile.Result, error) {
+	return i.finish(etcdfile.FinishOptions{Shared: shared, Compact: compact})
+}
+
+func (i *Import) finish(o etcdfile.FinishOptions) (etcdfile.Result, error) {
+	if err := i.checkBump(i.Revision()); err != nil {
+		return etcdfile.Result{}, err
+	}
+	o.Epoch, o.Bump = i.options.Epoch, i.options.Bump
+	result, err := i.Restorer.Finish(o)
+	if err == nil {
+		err = i.target.Commit()
+	}
+	if err != nil {
+		return etcdfile.Result{}, err
+	}
+	return result, nil
+}
+
+// Close removes the store, unless Finish has succeeded.
+func (i *Import) Close() error {
+	if i.target == nil {
+		return nil
+	}
+	return i.target.Discard()
 }

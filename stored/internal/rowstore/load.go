@@ -34,7 +34,7 @@ func (s *Store) Load(pos engine.Position, rows engine.Rows, tempDir string, proc
 		}
 		keyBytes, n := binary.Uvarint(it.Value)
 		key, value := it.Value[n:][:keyBytes], it.Value[n:][keyBytes:]
-		if err := s.Import(engine.Row{Key: bytes.Clone(key), Value: value, Stamp: engine.Stamp(it.Order >> 1)}); err != nil {
+		if err := s.importRow(engine.Row{Key: bytes.Clone(key), Value: value, Stamp: engine.Stamp(it.Order >> 1)}); err != nil {
 			return err
 		}
 		if s.unsynced == 0 {
@@ -46,9 +46,8 @@ func (s *Store) Load(pos engine.Position, rows engine.Rows, tempDir string, proc
 	return s.Checkpoint(pos)
 }
 
-// Import is Append for a store that is being built and has no position yet. It makes the checkpoints
-// that are due.
-func (s *Store) Import(r engine.Row) error {
+// importRow is Append for a store that has no position yet. It makes the checkpoints that are due.
+func (s *Store) importRow(r engine.Row) error {
 	if err := s.Append(r); err != nil || !s.Full() && s.unsynced < unsavedBytesMax {
 		return err
 	}

@@ -1,0 +1,182 @@
+package etcdfile
+
+import (
+	"crypto/sha256"
+	"encoding/binary"
+	"encoding/hex"
+	"errors"
+	"fmt"
+
+	"github.com/quartet-kv/quartet/services/auth"
+	"github.com/quartet-kv/quartet/services/logid"
+	"github.com/quartet-kv/quartet/stored/internal/engine"
+	"github.com/quartet-kv/quartet/stored/internal/row"
+)
+
+// digestBytes is the length of Result.Digest before it is encoded.
+const digestBytes = 16
+
+var errNoPassword = errors.New("authentication is enabled and no user has a password, so the new members cannot derive a common " +
+	"secret for their tokens; add a user with a password (the user needs no role), and try again")
+
+// FinishOptions determine the final state.
+type FinishOptions struct {
+	// Epoch is the epoch of the new log.
+	Epoch uint64
+	// Bump is added to the revision, and all earlier revisions are compacted. A client of the old
+	// cluster then learns that it has missed changes, and never sees a revision twice.
+	Bump int64
+	// Shared makes the state independent of the snapshot. Compact is then the compact revision.
+	Shared  bool
+	Compact int64
+	// KeepOrphans leaves a key without expiry if its lease is missing, as etcd's restore does.
+	KeepOrphans bool
+}
+
+// Result describes a finished store.
+type Result struct {
+	Revision, Keys, Leases int64
+	// Digest starts with the store's chained hash.
+	Digest string
+}
+
+// ReplaceAuth replaces the users, the roles and the authentication settings with those of a snapshot.
+func (r *Restorer) ReplaceAuth(f *File) error {
+	if r.err != nil {
+		return r.err
+	}
+	s, err := f.AuthState()
+	if err == nil {
+		r.auth = s
+	}
+	return err
+}
+
+// CheckShared returns an error if the current users do not allow FinishOptions.Shared.
+func (r *Restorer) CheckShared() error {
+	_, err := sharedSecret(r.auth)
+	return err
+}
+
+// sharedSecret derives the secret that signs tokens from the password hashes. Each of those holds a
+// random salt of 128 bits, which only a snapshot reveals.
+func sharedSecret(s *auth.State) ([]byte, error) {
+	if s == nil || !s.Enabled {
+		return nil, nil
+	}
+	h, found := sha256.New(), false
+	h.Write([]byte(secretLabel))
+	for _, name := range auth.Names(s.Users) {
+		password := s.Users[name].Password
+		h.Write(password)
+		found = found || len(password) > 0
+	}
+	if !found {
+		return nil, errNoPassword
+	}
+	return h.Sum(nil), nil
+}
+
+// CheckFinish returns an error if Finish would refuse the options.
+func (r *Restorer) CheckFinish(o FinishOptions) error {
+	switch {
+	case r.err != nil || !o.Shared:
+		return r.err
+	case o.Compact > r.revision:
+		return fmt.Errorf("the compact revision %d is above the imported revision %d", o.Compact, r.revision)
+	case max(o.Compact, 0) < r.compact:
+		return fmt.Errorf("the compact revision %d is below the snapshot's compact revision %d", o.Compact, r.compact)
+	}
+	return r.CheckShared()
+}
+
+// Finish writes the remaining rows and makes a checkpoint. The Restorer is unusable afterwards,
+// unless CheckFinish refuses the options.
+func (r *Restorer) Finish(o FinishOptions) (Result, error) {
+	if err := r.CheckFinish(o); err != nil {
+		return Result{}, err
+	}
+	if err := r.Prepare(); err != nil {
+		return Result{}, err
+	}
+	r.err = errFinished
+	return r.finish(o)
+}
+
+func (r *Restorer) finish(o FinishOptions) (result Result, err error) {
+	m := r.meta(o)
+	if o.Bump > 0 {
+		if err := r.begin(m.Revision); err != nil {
+			return result, err
+		}
+	}
+	r.leases.settle(r.live.attached, o)
+	if o.Shared && r.auth != nil {
+		if r.auth.Secret, err = sharedSecret(r.auth); err != nil {
+			return result, err
+		}
+	}
+
+	digest := sha256.New()
+	digest.Write(binary.BigEndian.AppendUint64(m.Encode(), r.live.sum))
+	if !o.Shared {
+		digest.Write(r.source.Sum(nil))
+	}
+	r.settings(func(key, value []byte) {
+		digest.Write(binary.BigEndian.AppendUint64(nil, uint64(len(key))<<32|uint64(len(value))))
+		digest.Write(key)
+		digest.Write(value)
+		if err == nil {
+			err = r.write(key, value)
+		}
+	})
+	sum := digest.Sum(nil)
+	m.Hash = binary.BigEndian.Uint64(sum)
+
+	if err == nil {
+		err = r.writeHistory(row.History{Hash: m.Hash, Live: m.LiveBytes, Written: m.Written})
+	}
+	if err == nil {
+		err = r.write(row.MetaKey(), m.Encode())
+	}
+	if err == nil {
+		err = r.rows.Finish(engine.Position{Log: logid.ID{Epoch: logid.Epoch(o.Epoch)}, Stamp: engine.Stamp(m.Revision)})
+	}
+	return Result{Revision: m.Revision, Keys: m.Keys, Leases: int64(len(r.leases.granted)), Digest: hex.EncodeToString(sum[:digestBytes])}, err
+}
+
+// meta returns the meta row without its hash. The chained hash covers the whole row, so with Shared
+// no field may depend on the snapshot.
+func (r *Restorer) meta(o FinishOptions) row.Meta {
+	m := row.Meta{Revision: r.revision + o.Bump, Compact: r.compact, Keys: r.live.keys, LiveBytes: r.live.bytes, Written: r.written}
+	m.CompactStamp = uint64(m.Revision)
+	if o.Shared {
+		// Snapshots hold different amounts of old versions, so the quota ignores the imported history.
+		m.Compact, m.Written = -1, m.LiveBytes
+		if o.Compact > 0 {
+			m.Compact = o.Compact
+		}
+	}
+	if o.Bump > 0 {
+		m.Compact, m.Written = m.Revision, m.LiveBytes
+	}
+	return m
+}
+
+// settings calls each with the rows of the leases and of authentication, in a fixed order.
+func (r *Restorer) settings(each func(key, value []byte)) {
+	for _, id := range r.Leases() {
+		lease := r.leases.granted[id]
+		each(row.LeaseKey(id), lease.Encode())
+	}
+	if r.auth == nil {
+		return
+	}
+	each(row.AuthKey(row.AuthHead, ""), r.auth.EncodeHead())
+	for _, name := range auth.Names(r.auth.Roles) {
+		each(row.AuthKey(row.AuthRole, name), auth.EncodeRole(r.auth.Roles[name]))
+	}
+	for _, name := range auth.Names(r.auth.Users) {
+		each(row.AuthKey(row.AuthUser, name), r.auth.Users[name].Encode())
+	}
+}
