@@ -329,9 +329,14 @@ func (c *Cluster) RestartWith(name string, args ...string) error {
 // Add starts a further process of the cluster's program, which is known by name from then
 // on as a daemon is. It does not wait for it to be ready.
 func (c *Cluster) Add(name string, args ...string) error {
+	return c.AddProgram(name, c.program, args...)
+}
+
+// AddProgram is Add with another program, such as a tool of Quartet beside a cluster of etcd.
+func (c *Cluster) AddProgram(name, program string, args ...string) error {
 	c.mu.Lock()
 	c.daemons = append(c.daemons, name)
-	c.mu.procs[name] = &process{Process: Process{Name: name}, argv: append([]string{c.program}, args...)}
+	c.mu.procs[name] = &process{Process: Process{Name: name}, argv: append([]string{program}, args...)}
 	c.mu.Unlock()
 	return c.Restart(name)
 }
