@@ -1,0 +1,144 @@
+package follow
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"math"
+	"slices"
+	"time"
+
+	"google.golang.org/grpc"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	clientv3 "go.etcd.io/etcd/client/v3"
+)
+
+// firstKey is the smallest key. As the end of a range, it means that the range has no end.
+var firstKey = []byte{0}
+
+// member is a connection to one endpoint, with its own auth token.
+type member struct {
+	endpoint string
+	limits   limits
+	conn     *grpc.ClientConn
+	close    func()
+}
+
+// dial connects to one endpoint. ctx bounds only the login.
+func (s *Source) dial(ctx context.Context, endpoint string) (*member, error) {
+	if s.client.Ctx().Err() != nil {
+		return nil, localError{errors.New("the source has been closed")}
+	}
+	lifetime, cancel := context.WithCancel(s.client.Ctx())
+	defer context.AfterFunc(ctx, cancel)()
+	c := s.config
+	c.Context, c.Endpoints, c.AutoSyncInterval = lifetime, []string{endpoint}, 0
+	c.DialTimeout, c.MaxUnaryRetries, c.Logger = s.limits.call, callAttempts, s.client.GetLogger()
+	c.DialOptions = append(slices.Clone(c.DialOptions),
+		grpc.WithStaticStreamWindowSize(windowBytes),
+		grpc.WithStaticConnWindowSize(2*windowBytes),
+		grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(math.MaxInt32)),
+		grpc.WithChainUnaryInterceptor(failFast))
+	client, err := clientv3.New(c)
+	if err != nil {
+		cancel()
+		return nil, err
+	}
+	closeClient := func() {
+		_ = client.Close() // No write is in flight.
+		cancel()
+	}
+	return &member{endpoint: endpoint, limits: s.limits, conn: client.ActiveConnection(), close: closeClient}, nil
+}
+
+// failFast makes clientv3's login fail at once if the endpoint is down, so that the next endpoint is tried.
+func failFast(ctx context.Context, method string, request, response any, conn *grpc.ClientConn, invoke grpc.UnaryInvoker, options ...grpc.CallOption) error {
+	return invoke(ctx, method, request, response, conn, append(options, grpc.WaitForReady(false))...)
+}
+
+// unary makes one call that requires a leader, and converts the error to one of rpctypes if possible.
+func unary[Request, Response any](ctx context.Context, timeout time.Duration,
+	method func(context.Context, Request, ...grpc.CallOption) (Response, error), request Request,
+) (Response, error) {
+	ctx, cancel := context.WithTimeout(clientv3.WithRequireLeader(ctx), timeout)
+	defer cancel()
+	response, err := method(ctx, request)
+	return response, rpctypes.Error(err)
+}
+
+// header makes a linearizable read. Afterwards, the member has applied everything that was committed before.
+func (m *member) header(ctx context.Context) (*pb.ResponseHeader, error) {
+	response, err := unary(ctx, m.limits.call, pb.NewKVClient(m.conn).Range, &pb.RangeRequest{Key: firstKey, CountOnly: true})
+	if err != nil {
+		return nil, fmt.Errorf("read the current revision: %w", err)
+	}
+	return response.GetHeader(), nil
+}
+
+// compactionReached reports whether the compact revision is the given revision or a later one.
+func (m *member) compactionReached(ctx context.Context, revision int64) (bool, error) {
+	if revision <= 1 {
+		return false, nil // Revision 0 would mean the current revision, and revision 1 has no events.
+	}
+	request := &pb.RangeRequest{Key: firstKey, CountOnly: true, Revision: revision - 1}
+	_, err := unary(ctx, m.limits.call, pb.NewKVClient(m.conn).Range, request)
+	if errors.Is(err, rpctypes.ErrCompacted) {
+		return true, nil
+	}
+	return false, err
+}
+
+// check makes a linearizable read, and fails if the cluster cannot be the one that has reached p.
+func (m *member) check(ctx context.Context, p Position) (*pb.ResponseHeader, error) {
+	for checks := 1; ; checks++ {
+		header, err := m.header(ctx)
+		switch {
+		case err != nil:
+			return nil, err
+		case header.GetClusterId() != p.ClusterID:
+			return nil, otherCluster(header, p)
+		case header.GetRevision() < p.Revision:
+			return nil, fmt.Errorf("%w: its revision went back from %d to %d", ErrOtherHistory, p.Revision, header.GetRevision())
+		case header.GetRaftTerm() >= p.Term:
+			return header, nil
+		case checks == termChecks:
+			return nil, fmt.Errorf("%w: its Raft term went back from %d to %d", ErrOtherHistory, p.Term, header.GetRaftTerm())
+		}
+		// etcd reports the term of the last entry that it applied, which is stale if the member has
+		// caught up from a Raft snapshot. Listing the alarms makes the member apply a new entry.
+		if _, err := unary(ctx, m.limits.call, pb.NewMaintenanceClient(m.conn).Alarm, &pb.AlarmRequest{Action: pb.AlarmRequest_GET}); err != nil {
+			return nil, fmt.Errorf("confirm the Raft term: %w", err)
+		}
+		if err := sleep(ctx, m.limits.retry); err != nil {
+			return nil, err
+		}
+	}
+}
+
+func otherCluster(header *pb.ResponseHeader, p Position) error {
+	return fmt.Errorf("%w: its ID is %x, not %x", ErrOtherCluster, header.GetClusterId(), p.ClusterID)
+}
+
+// dropsDeletes reports whether the member omits the deletes of the compact revision from a watch.
+func (m *member) dropsDeletes(ctx context.Context) (bool, error) {
+	status, err := unary(ctx, m.limits.call, pb.NewMaintenanceClient(m.conn).Status, &pb.StatusRequest{})
+	if err != nil {
+		return false, fmt.Errorf("read the server's version: %w", err)
+	}
+	var minor, patch int
+	if _, err := fmt.Sscanf(status.GetVersion(), "3.%d.%d", &minor, &patch); err != nil {
+		return true, nil // The additional checks are safe with any server.
+	}
+	return minor < 4 || minor == 4 && patch < 34 || minor == 5 && patch < 16, nil
+}
+
+func sleep(ctx context.Context, d time.Duration) error {
+	select {
+	case <-time.After(d):
+		return nil
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+}
