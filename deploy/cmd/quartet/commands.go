@@ -25,6 +25,6 @@ func addCommands(root *cobra.Command) {
 	group("cluster", "Cluster Commands:", upCommand(), memberCommand())
 	group("daemon", "Separate Daemon Commands:", consensusd.Command(), stored.Command(), leased.Command(), gatewayd.Command(), natsCommand())
 	group("diagnosis", "Diagnostic Commands:", statusCommand(), doctorCommand(), healthCommand(), bench.Command())
-	group("data", "Backup and Repair Commands:", snapshotCommand(), storeCommand(), logCommand())
+	group("data", "Backup and Repair Commands:", snapshotCommand(), backupCommand(), storeCommand(), logCommand())
 	root.AddCommand(certsCommand(), manCommand())
 }

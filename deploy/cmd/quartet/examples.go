@@ -35,6 +35,12 @@ quartet snapshot status backup.db -w table
 quartet snapshot inspect backup.db
 quartet snapshot restore backup.db --data-dir /var/lib/quartet
 quartet snapshot restore backup.db --members 3
+quartet backup run --endpoints db1:2379,db2:2379 --to /var/backups/quartet
+quartet backup run --to s3://backups/quartet --retention 72h --metrics-listen 127.0.0.1:2390
+quartet backup list --from /var/backups/quartet
+quartet backup verify --from s3://backups/quartet
+quartet backup restore --from /var/backups/quartet --data-dir /var/lib/quartet --to-time 2026-01-31T14:05:00Z
+quartet backup restore --from /var/backups/quartet --to-revision 41200 --output backup.db
 quartet store verify --data-dir /var/lib/quartet/store
 quartet store rebuild --data-dir /var/lib/quartet/store
 quartet store convert --data-dir /var/lib/quartet/store --from badger --to pebble

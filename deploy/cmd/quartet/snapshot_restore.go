@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"log/slog"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -27,7 +28,10 @@ import (
 // restoredEpoch is the epoch of every restored cluster.
 const restoredEpoch = 2
 
-// restoreOptions holds the flags of "snapshot restore".
+// membershipFlags make a restore write the membership into the data directory.
+var membershipFlags = []string{"name", "initial-cluster", "initial-cluster-token", "initial-advertise-peer-urls"}
+
+// restoreOptions holds the flags that "snapshot restore" and "backup restore" share.
 type restoreOptions struct {
 	store         stored.RestoreConfig
 	dir           string
@@ -38,7 +42,7 @@ type restoreOptions struct {
 }
 
 func snapshotRestore() *cobra.Command {
-	o := restoreOptions{store: stored.RestoreConfig{Engine: stored.EngineBadger, Epoch: restoredEpoch, Bump: 1_000_000_000}}
+	var o restoreOptions
 	cmd := &cobra.Command{
 		Use:   "restore FILE",
 		Short: "Create the data directory of a new cluster from a snapshot",
@@ -61,7 +65,13 @@ cluster, until auth is disabled and enabled again.`,
 			return o.run(cmd.Flags(), cmd.OutOrStdout(), cmd.ErrOrStderr())
 		},
 	}
-	fs := cmd.Flags()
+	o.addFlags(cmd.Flags())
+	addUnchecked(cmd, &o.store.Unchecked)
+	return cmd
+}
+
+func (o *restoreOptions) addFlags(fs *pflag.FlagSet) {
+	o.store = stored.RestoreConfig{Engine: stored.EngineBadger, Epoch: restoredEpoch, Bump: 1_000_000_000}
 	fs.StringVar(&o.dir, "data-dir", "quartet-data", "data directory to create; with --name, the default is <name>.etcd")
 	fs.IntVar(&o.members, "members", 0, `number of member directories to create for "quartet up"; 0 creates the directory of one member`)
 	fs.StringVar(&o.store.Engine, "engine", o.store.Engine, "storage engine that the members will be started with: badger or pebble")
@@ -73,36 +83,12 @@ cluster, until auth is disabled and enabled again.`,
 	fs.StringVar(&o.peerURLs, "initial-advertise-peer-urls", "http://localhost:2380", "peer URLs of this member, separated by commas")
 	fs.String("wal-dir", "", "accepted for etcdutl's scripts; the Raft log is always in the data directory")
 	fs.Uint64("initial-memory-map-size", 0, "accepted for etcdutl's scripts; it has no effect")
-	addUnchecked(cmd, &o.store.Unchecked)
-	return cmd
 }
 
 func (o *restoreOptions) run(fs *pflag.FlagSet, out, progress io.Writer) error {
-	if o.store.Bump < 0 {
-		return fmt.Errorf("--bump-revision=%d: must not be negative", o.store.Bump)
-	}
-	if o.markCompacted && o.store.Bump == 0 {
-		return errors.New("--mark-compacted requires a --bump-revision above 0")
-	}
-	var seed *consensusd.Seed
-	if slices.ContainsFunc([]string{"name", "initial-cluster", "initial-cluster-token", "initial-advertise-peer-urls"}, fs.Changed) {
-		if o.members > 0 {
-			return errors.New(`--members creates the directories of "quartet up", which takes no --name and no --initial-* flag`)
-		}
-		var err error
-		if seed, err = o.seed(); err != nil {
-			return err
-		}
-	}
-	if o.dir == "" || fs.Changed("name") && !fs.Changed("data-dir") {
-		o.dir = o.name + ".etcd"
-	}
-	dirs := []string{o.dir}
-	if o.members > 0 {
-		dirs = nil
-		for i := 1; i <= o.members; i++ {
-			dirs = append(dirs, filepath.Join(o.dir, fmt.Sprintf("m%d", i)))
-		}
+	dirs, seed, err := o.resolve(fs)
+	if err != nil {
+		return err
 	}
 	for _, dir := range dirs {
 		if err := restoreMember(o.store, dir, seed, bar.New(progress)); err != nil {
@@ -111,6 +97,35 @@ func (o *restoreOptions) run(fs *pflag.FlagSet, out, progress io.Writer) error {
 		fmt.Fprintln(out, "restored", dir)
 	}
 	return nil
+}
+
+// resolve validates the flags, and returns the directories to create and their membership, which may be nil.
+func (o *restoreOptions) resolve(fs *pflag.FlagSet) (dirs []string, seed *consensusd.Seed, err error) {
+	if o.store.Bump < 0 {
+		return nil, nil, fmt.Errorf("--bump-revision=%d: must not be negative", o.store.Bump)
+	}
+	if o.markCompacted && o.store.Bump == 0 {
+		return nil, nil, errors.New("--mark-compacted requires a --bump-revision above 0")
+	}
+	if slices.ContainsFunc(membershipFlags, fs.Changed) {
+		if o.members > 0 {
+			return nil, nil, errors.New(`--members creates the directories of "quartet up", which takes no --name and no --initial-* flag`)
+		}
+		if seed, err = o.seed(); err != nil {
+			return nil, nil, err
+		}
+	}
+	if o.dir == "" || fs.Changed("name") && !fs.Changed("data-dir") {
+		o.dir = o.name + ".etcd"
+	}
+	dirs = []string{o.dir}
+	if o.members > 0 {
+		dirs = nil
+		for i := 1; i <= o.members; i++ {
+			dirs = append(dirs, filepath.Join(o.dir, fmt.Sprintf("m%d", i)))
+		}
+	}
+	return dirs, seed, nil
 }
 
 // seed validates the membership flags and derives the IDs, both with etcd's own code.
@@ -138,21 +153,33 @@ func (o *restoreOptions) seed() (*consensusd.Seed, error) {
 	return seed, nil
 }
 
-// restoreMember creates the data directory of one member. Without a seed, the first start creates the log.
+// restoreMember creates the data directory of one member.
 func restoreMember(c stored.RestoreConfig, dir string, seed *consensusd.Seed, b *bar.Bar) error {
 	defer b.Clear()
-	if entries, err := datadir.Entries(dir); err != nil {
+	if err := requireEmpty(dir); err != nil {
 		return err
-	} else if len(entries) > 0 {
-		return fmt.Errorf("%s is not empty; use another --data-dir", dir)
 	}
 	log := daemon.NewLog("warn")
 	c.DataDir = filepath.Join(dir, "store")
 	if err := stored.Restore(c, log, b.Report); err != nil {
 		return err
 	}
+	return createConsensus(dir, seed, log)
+}
+
+func requireEmpty(dir string) error {
+	if entries, err := datadir.Entries(dir); err != nil {
+		return err
+	} else if len(entries) > 0 {
+		return fmt.Errorf("%s is not empty; use another --data-dir", dir)
+	}
+	return nil
+}
+
+// createConsensus creates the consensus directory of a restored member. Without a seed, the first start creates the log.
+func createConsensus(dir string, seed *consensusd.Seed, log *slog.Logger) error {
 	if seed == nil {
-		return consensusd.SetEpoch(filepath.Join(dir, "consensus"), c.Epoch)
+		return consensusd.SetEpoch(filepath.Join(dir, "consensus"), restoredEpoch)
 	}
 	return consensusd.CreateLog(filepath.Join(dir, "consensus"), *seed, log)
 }

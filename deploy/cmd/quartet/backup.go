@@ -1,0 +1,130 @@
+package main
+
+import (
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"text/tabwriter"
+
+	"github.com/dustin/go-humanize"
+	"github.com/spf13/cobra"
+
+	"github.com/quartet-kv/quartet/deploy/bar"
+	"github.com/quartet-kv/quartet/deploy/internal/backup"
+	"github.com/quartet-kv/quartet/deploy/internal/objects"
+)
+
+const backupURLForms = "a directory, or s3://BUCKET/PREFIX?endpoint=URL&region=REGION"
+
+func backupCommand() *cobra.Command {
+	cmd := &cobra.Command{
+		Use:   "backup",
+		Short: "Back up a cluster continuously, and restore any revision or time",
+		Long: `A backup consists of chains. A chain has base snapshots and every revision after its oldest base.
+The source is Quartet or etcd 3.4 to 3.7. The target is a directory or an S3-compatible bucket.`,
+	}
+	cmd.AddCommand(backupRun(), backupList(), backupVerify(), backupRestore())
+	return cmd
+}
+
+func addBackupFrom(cmd *cobra.Command, url *string) {
+	cmd.Flags().StringVar(url, "from", "", "location of the backup: "+backupURLForms+" (required)")
+}
+
+// openBackup opens the value of --from or --to. Its errors omit the URL, which might contain a secret.
+func openBackup(flag, url string) (objects.Store, error) {
+	if url == "" {
+		return nil, fmt.Errorf("%s is required: %s", flag, backupURLForms)
+	}
+	target, err := objects.Open(url)
+	if err != nil {
+		return nil, fmt.Errorf("%s: %w", flag, err)
+	}
+	return target, nil
+}
+
+func withBackupRemedy(err error) error {
+	if errors.Is(err, backup.ErrNoBackup) {
+		return fmt.Errorf(`%w: check that --from is the --to of "quartet backup run", and that its first base is complete`, err)
+	}
+	return err
+}
+
+func printWarnings(w io.Writer, warnings []error) {
+	for _, warning := range warnings {
+		fmt.Fprintln(w, "warning:", warning)
+	}
+}
+
+func backupList() *cobra.Command {
+	var from, format string
+	cmd := &cobra.Command{
+		Use:   "list",
+		Short: "Show the revisions and times that a backup can restore",
+		Long: `Shows the ranges of revisions and times that a backup can restore, oldest first. The command
+warns of missing files. It reads no base and no changes; "quartet backup verify" finds corrupt files.`,
+		Args: cobra.NoArgs,
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			if format != "table" && format != "json" {
+				return fmt.Errorf("--write-out=%s: use table or json", format)
+			}
+			target, err := openBackup("--from", from)
+			if err != nil {
+				return err
+			}
+			ranges, problems, err := backup.List(cmd.Context(), target)
+			if err != nil {
+				return withBackupRemedy(err)
+			}
+			printWarnings(cmd.ErrOrStderr(), problems)
+			if format == "json" {
+				return json.NewEncoder(cmd.OutOrStdout()).Encode(append([]backup.Range{}, ranges...))
+			}
+			w := tabwriter.NewWriter(cmd.OutOrStdout(), 0, 0, 2, ' ', 0)
+			fmt.Fprintln(w, "CHAIN\tFIRST REVISION\tLAST REVISION\tFIRST TIME\tLAST TIME\tBASES\tSIZE")
+			for _, r := range ranges {
+				fmt.Fprintf(w, "%s\t%d\t%d\t%s\t%s\t%d\t%s\n", r.Chain, r.FirstRevision, r.LastRevision,
+					backup.FormatTime(r.FirstTime), backup.FormatTime(r.LastTime), r.Bases, humanize.IBytes(uint64(r.Bytes)))
+			}
+			return w.Flush()
+		},
+	}
+	addBackupFrom(cmd, &from)
+	cmd.Flags().StringVarP(&format, "write-out", "w", "table", "output format: table or json")
+	return cmd
+}
+
+func backupVerify() *cobra.Command {
+	var from string
+	cmd := &cobra.Command{
+		Use:   "verify",
+		Short: "Read a whole backup and name every corrupt or missing file",
+		Long: `Reads every file of a backup, and checks the checksums and that no revision is missing. The exit
+status is 1 if a file is corrupt or missing. The backup process may continue to run.`,
+		Args: cobra.NoArgs,
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			target, err := openBackup("--from", from)
+			if err != nil {
+				return err
+			}
+			b := bar.New(cmd.ErrOrStderr())
+			v, err := backup.Verify(cmd.Context(), target, b.Report)
+			b.Clear()
+			for _, problem := range v.Problems {
+				fmt.Fprintln(cmd.OutOrStdout(), problem)
+			}
+			if err != nil {
+				return withBackupRemedy(err)
+			}
+			if len(v.Problems) > 0 {
+				return fmt.Errorf("the backup has corrupt or missing files: %d", len(v.Problems))
+			}
+			fmt.Fprintf(cmd.OutOrStdout(), "the backup is intact: chains %d, bases %d, change files %d, revisions %d, size %s\n",
+				v.Chains, v.Bases, v.Files, v.Revisions, humanize.IBytes(uint64(v.Bytes)))
+			return nil
+		},
+	}
+	addBackupFrom(cmd, &from)
+	return cmd
+}

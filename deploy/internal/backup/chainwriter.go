@@ -1,0 +1,148 @@
+package backup
+
+import (
+	"context"
+	"errors"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/quartet-kv/quartet/deploy/internal/follow"
+)
+
+// chainWriter extends one chain. Three goroutines read the stream, upload the changes, and take bases.
+type chainWriter struct {
+	*Writer
+	name           string
+	buffer         *buffer
+	bytesSinceBase atomic.Int64
+
+	// uploaded belongs to the goroutine that uploads the changes.
+	uploaded head
+
+	// These fields belong to the goroutine that takes bases.
+	bases         []baseFile
+	baseNeeded    string     // the reason for a base that is due, or empty
+	baseUnchecked bool       // the newest base is from an earlier process and has not been read
+	pruned        string     // the base up to which pruning is complete
+	olderBases    []baseFile // the bases of earlier chains
+	olderLoaded   bool
+	unusable      map[string]bool // the bases that pruning has found corrupt or missing
+}
+
+func newChainWriter(w *Writer, bases []baseFile, position follow.Position, h head) *chainWriter {
+	return &chainWriter{Writer: w, name: h.Chain, bases: bases, uploaded: h, buffer: newBuffer(position, h.Time)}
+}
+
+// run returns nil when ctx has ended or the source cannot continue the chain, and all changes are uploaded.
+func (c *chainWriter) run(ctx, uploads context.Context) error {
+	ctx, stop := context.WithCancel(ctx)
+	defer stop()
+	streamEnded := make(chan struct{})
+	var group sync.WaitGroup
+	group.Go(func() { c.maintain(ctx) })
+	group.Go(func() {
+		defer close(streamEnded)
+		defer stop()
+		c.stream(ctx)
+	})
+	err := c.uploadChanges(uploads, streamEnded)
+	stop()
+	group.Wait()
+	if err != nil {
+		return err
+	}
+	return c.retry(uploads, "writing the manifest", func() error { return c.writeManifest(uploads) })
+}
+
+// chainEnd returns why an error of the stream ends the chain, or "" if the chain can continue.
+func chainEnd(err error) string {
+	switch {
+	case errors.Is(err, follow.ErrCompacted):
+		return "the source has compacted revisions that the backup lacks"
+	case errors.Is(err, follow.ErrOtherCluster):
+		return "the source is another cluster"
+	case errors.Is(err, follow.ErrOtherHistory):
+		return "the source has another history, for example after a restore"
+	}
+	return ""
+}
+
+// stream fills the buffer until ctx ends or the source cannot continue the chain.
+func (c *chainWriter) stream(ctx context.Context) {
+	_ = c.retry(ctx, "reading changes from the source", func() error {
+		leases, err := c.source.Leases(ctx, "")
+		if err != nil {
+			return err
+		}
+		first := true
+		err = c.source.Stream(ctx, c.buffer.position(), leases, func(batch follow.Batch) error {
+			if first { // the stream has now checked that the leases are those of the chain's cluster
+				c.buffer.retainLeases(leases)
+				first = false
+			}
+			c.status.sawSource(batch.SourceRevision)
+			return c.buffer.add(ctx, batch)
+		})
+		if reason := chainEnd(err); reason != "" {
+			c.log.Error(reason+"; the chain ends here and a new chain begins", "chain", c.name, "revision", c.buffer.position().Revision, "error", err)
+			return nil
+		}
+		return err
+	})
+}
+
+// uploadChanges empties the buffer at every flush interval, whenever it is full, and after the stream has ended.
+func (c *chainWriter) uploadChanges(ctx context.Context, streamEnded <-chan struct{}) error {
+	ticker := time.NewTicker(c.config.FlushInterval)
+	defer ticker.Stop()
+	for {
+		flush := true
+		select {
+		case <-streamEnded:
+			return c.upload(ctx, true)
+		case <-c.buffer.ready:
+			flush = false
+		case <-ticker.C:
+		}
+		if err := c.upload(ctx, flush); err != nil {
+			return err
+		}
+	}
+}
+
+func (c *chainWriter) upload(ctx context.Context, flush bool) error {
+	p, ok := c.buffer.take(flush)
+	if !ok {
+		return nil
+	}
+	if len(p.contents) > 0 {
+		p.file.chain = c.name
+		name := p.file.name()
+		data := seal(name, p.position, p.contents)
+		if err := c.retry(ctx, "uploading changes", func() error { return putBytes(ctx, c.target, name, data) }); err != nil {
+			return err
+		}
+		c.bytesSinceBase.Add(int64(len(data)))
+		c.uploaded.Revision, c.uploaded.File = p.file.last, name
+	}
+	c.uploaded.Time = p.seen
+	c.status.advance(c.uploaded, p.complete)
+	return nil
+}
+
+func (c *chainWriter) writeManifest(ctx context.Context) error {
+	return c.putManifest(ctx, c.name, manifest{Bases: baseNames(c.bases), Head: c.status.currentHead()})
+}
+
+func (w *Writer) putManifest(ctx context.Context, chain string, m manifest) error {
+	return putBytes(ctx, w.target, chain+manifestName, seal(chain+manifestName, m, nil))
+}
+
+func baseNames(bases []baseFile) []string {
+	names := make([]string, len(bases))
+	for i, b := range bases {
+		names[i] = b.name()
+	}
+	return names
+}

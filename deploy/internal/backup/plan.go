@@ -1,0 +1,141 @@
+package backup
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/quartet-kv/quartet/deploy/internal/objects"
+)
+
+// Point selects the state to restore. Without a revision and a time, it selects the end of the newest chain.
+type Point struct {
+	Revision int64
+	Time     time.Time
+	// Chain is the name or the number of a chain. If it is empty, the revision or the time determines the chain.
+	Chain string
+	// AcceptEarlier accepts the last state before the point that the backup can restore.
+	AcceptEarlier bool
+}
+
+func (p Point) String() string {
+	switch {
+	case p.Revision > 0:
+		return fmt.Sprintf("revision %d", p.Revision)
+	case !p.Time.IsZero():
+		return "time " + FormatTime(p.Time)
+	}
+	return "the newest revision"
+}
+
+// Plan is a point in one chain. Changes that the writer adds later do not move it.
+type Plan struct {
+	// Warnings describe files that are missing or corrupt and do not prevent the restore.
+	Warnings []error
+
+	target objects.Store
+	point  Point
+	chain  *chain
+	// end and endTime are the end of the chain, including revisions whose files are missing.
+	end     int64
+	endTime time.Time
+}
+
+// NewPlan finds the chain that holds the point.
+func NewPlan(ctx context.Context, target objects.Store, point Point) (*Plan, error) {
+	cat, err := loadCatalog(ctx, target)
+	if err != nil {
+		return nil, err
+	}
+	chains := cat.chains
+	if point.Chain != "" {
+		chains = slices.DeleteFunc(chains, func(c *chain) bool {
+			return c.name != point.Chain && strconv.Itoa(chainNumber(c.name)) != strings.TrimLeft(point.Chain, "0")
+		})
+		if len(chains) == 0 {
+			return nil, fmt.Errorf(`--chain=%s: the backup has no such chain; "quartet backup list" shows the chains`, point.Chain)
+		}
+	}
+	if point.Revision == 0 && point.Time.IsZero() {
+		if chains = chains[len(chains)-1:]; len(chains[0].bases) == 0 {
+			return nil, fmt.Errorf("%w; select an older chain with --chain", chains[0].errNoBase())
+		}
+	}
+	plan, err := choose(ctx, target, chains, point)
+	if err != nil {
+		return nil, err
+	}
+	for _, problem := range []error{cat.problem, plan.chain.problem} {
+		if problem != nil {
+			plan.Warnings = append(plan.Warnings, fmt.Errorf("%w; the loss of the chain's newest files would go unnoticed", problem))
+		}
+	}
+	return plan, nil
+}
+
+func choose(ctx context.Context, target objects.Store, chains []*chain, point Point) (*Plan, error) {
+	var holding, earlier []*Plan // newest first
+	var extents []string
+	for _, c := range slices.Backward(chains) {
+		if len(c.bases) == 0 {
+			extents = append(extents, c.errNoBase().Error())
+			continue
+		}
+		p, err := planChain(ctx, target, c, point)
+		if err != nil {
+			return nil, err
+		}
+		extents = append(extents, fmt.Sprintf("%s: revisions %d to %d, times %s to %s",
+			c.name, c.start(), p.end, FormatTime(c.bases[0].time), FormatTime(p.endTime)))
+		switch {
+		case !p.includes(c.start(), c.bases[0].time):
+		case p.beyondEnd():
+			earlier = append(earlier, p)
+		default:
+			holding = append(holding, p)
+		}
+	}
+	list := "\n  " + strings.Join(extents, "\n  ")
+	switch {
+	case len(holding) > 1 && point.Revision > 0:
+		// A chain repeats the revisions of an older chain only if the source was replaced or restored.
+		return nil, fmt.Errorf("%s is in %d chains, whose histories may differ; select one with --chain:%s", point, len(holding), list)
+	case len(holding) > 0:
+		return holding[0], nil
+	case len(earlier) > 0 && point.AcceptEarlier:
+		return earlier[0], nil
+	case len(earlier) > 0:
+		return nil, fmt.Errorf("%s is outside the backup; --accept-earlier restores the last state before it. The backup holds:%s", point, list)
+	}
+	return nil, fmt.Errorf("%s is outside the backup, which holds:%s", point, list)
+}
+
+func planChain(ctx context.Context, target objects.Store, c *chain, point Point) (*Plan, error) {
+	newest := c.bases[len(c.bases)-1]
+	p := &Plan{target: target, point: point, chain: c, end: max(newest.revision, c.head.Revision), endTime: later(newest.time, c.head.Time)}
+	for file, err := range listChanges(ctx, target, c.name, p.end-1) {
+		if err != nil {
+			return nil, err
+		}
+		p.end, p.endTime = file.last, later(p.endTime, file.lastTime)
+	}
+	return p, nil
+}
+
+// includes reports whether a revision or a base with the given time is at or before the point.
+func (p *Plan) includes(revision int64, t time.Time) bool {
+	return revision <= p.last() && (p.point.Time.IsZero() || !t.After(p.point.Time))
+}
+
+// last returns the highest revision that the restore may reach.
+func (p *Plan) last() int64 {
+	if p.point.Revision > 0 {
+		return min(p.point.Revision, p.end)
+	}
+	return p.end
+}
+
+func (p *Plan) beyondEnd() bool { return p.point.Revision > p.end || p.point.Time.After(p.endTime) }

@@ -1,0 +1,96 @@
+package backup
+
+import (
+	"context"
+
+	"github.com/quartet-kv/quartet/deploy/internal/objects"
+	"github.com/quartet-kv/quartet/services/progress"
+)
+
+// verifyAttempts bounds how often a chain is read again because the writer pruned it during the verification.
+const verifyAttempts = 3
+
+// Verification is the result of Verify.
+type Verification struct {
+	Chains, Bases, Files, Revisions, Bytes int64
+	// Problems holds a *FileError for everything that is missing or corrupt.
+	Problems []error
+}
+
+// Verify reads and decodes every file of a target. It returns an error only if it could not complete the check.
+func Verify(ctx context.Context, target objects.Store, report progress.Func) (Verification, error) {
+	var total Verification
+	cat, err := loadCatalog(ctx, target)
+	if err != nil {
+		return total, err
+	}
+	if cat.problem != nil {
+		total.Problems = append(total.Problems, cat.problem)
+	}
+	for _, c := range cat.chains {
+		v, err := verifyDespitePruning(ctx, target, c, report)
+		if err != nil {
+			return total, err
+		}
+		total.Chains += v.Chains
+		total.Bases += v.Bases
+		total.Files += v.Files
+		total.Revisions += v.Revisions
+		total.Bytes += v.Bytes
+		total.Problems = append(total.Problems, v.Problems...)
+	}
+	return total, nil
+}
+
+func verifyDespitePruning(ctx context.Context, target objects.Store, c *chain, report progress.Func) (Verification, error) {
+	for attempt := 1; ; attempt++ {
+		v, err := verifyChain(ctx, target, c, report)
+		if err != nil || len(v.Problems) == 0 || len(c.bases) == 0 || attempt == verifyAttempts {
+			return v, err
+		}
+		now, err := loadChain(ctx, target, c.name, c.head)
+		switch {
+		case err != nil:
+			return v, err
+		case len(now.bases) == 0 && (now.pruned || c.problem == nil && isMissing(now.problem)):
+			return Verification{}, nil
+		case len(now.bases) == 0 || now.bases[0].name() == c.bases[0].name():
+			return v, nil
+		}
+		c = now
+	}
+}
+
+func verifyChain(ctx context.Context, target objects.Store, c *chain, report progress.Func) (Verification, error) {
+	v := Verification{Chains: 1}
+	for _, b := range c.bases {
+		if b.size == 0 {
+			continue // chain.missing reports it
+		}
+		if _, err := readBase(ctx, target, b, "", report); isFileError(err) {
+			v.Problems = append(v.Problems, err)
+		} else if err != nil {
+			return v, err
+		}
+		v.Bases, v.Bytes = v.Bases+1, v.Bytes+b.size
+	}
+	var listed spans
+	for f, err := range prefetch(ctx, target, listChanges(ctx, target, c.name, c.start())) {
+		if err != nil {
+			return v, err
+		}
+		if _, err := f.decode(); isFileError(err) {
+			v.Problems = append(v.Problems, err)
+		} else if err != nil {
+			return v, err
+		}
+		listed.add(f.changeFile)
+		v.Files, v.Bytes = v.Files+1, v.Bytes+f.size
+		report.Report("reading the changes", f.last-c.start(), max(c.head.Revision, f.last)-c.start())
+	}
+	for _, run := range listed {
+		v.Revisions += run.to - max(run.from, c.start())
+	}
+	v.Problems = append(v.Problems, c.missing(listed)...)
+	return v, nil
+}
