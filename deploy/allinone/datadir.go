@@ -2,12 +2,15 @@ package allinone
 
 import (
 	"errors"
+	"fmt"
+	"os"
 	"path/filepath"
 
 	"github.com/quartet-kv/quartet/consensusd"
 	"github.com/quartet-kv/quartet/deploy/etcdflags"
 	"github.com/quartet-kv/quartet/deploy/internal/etcddir"
 	"github.com/quartet-kv/quartet/deploy/internal/etcdimport"
+	"github.com/quartet-kv/quartet/deploy/internal/migrate"
 	"github.com/quartet-kv/quartet/services/datadir"
 	"github.com/quartet-kv/quartet/stored"
 )
@@ -24,6 +27,9 @@ func MemberDirLayout() datadir.Layout {
 
 // planStart inspects the data directory and changes nothing.
 func planStart(c etcdflags.Config, o Options) (*etcdimport.Plan, error) {
+	if _, err := os.Lstat(filepath.Join(c.DataDir, migrate.WorkDir)); err == nil {
+		return nil, fmt.Errorf(`%s holds an unfinished migration: wait until "quartet migrate" has finished, or run it again`, c.DataDir)
+	}
 	layout := MemberDirLayout()
 	layout.Scratch = append(layout.Scratch, c.Logs.Outputs.EntriesIn(c.DataDir)...)
 	if wal := filepath.Clean(c.WALDir); filepath.Dir(wal) == filepath.Clean(c.DataDir) {

@@ -20,6 +20,9 @@ quartet member remove db1
 quartet member replace db1 --with db4 --peer-urls https://db4:2380
 quartet member replace 8e9e05c52164694d --with db1 --peer-urls https://db1:2380
 quartet member recover --data-dir /var/lib/quartet --force-new-cluster
+quartet migrate --from-endpoints db1:2379,db2:2379,db3:2379 --data-dir /var/lib/quartet --name db1 --initial-advertise-peer-urls http://db1:2380 --initial-cluster db1=http://db1:2380,db2=http://db2:2380,db3=http://db3:2380
+quartet migrate cut-over --from-endpoints db1:2379,db2:2379,db3:2379
+quartet migrate abort --from-endpoints db1:2379,db2:2379,db3:2379
 quartet consensusd --name m1 --data-dir log --listen 127.0.0.1:2480 --member name=m1,peer=http://127.0.0.1:2480,store=127.0.0.1:2481,lease=127.0.0.1:2482
 quartet stored --data-dir store --listen 127.0.0.1:2481 --member-consensus 127.0.0.1:2480
 quartet leased --listen 127.0.0.1:2482 --consensus 127.0.0.1:2480 --store 127.0.0.1:2481

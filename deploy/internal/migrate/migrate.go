@@ -1,0 +1,284 @@
+package migrate
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"os"
+	"sync"
+	"time"
+
+	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"github.com/quartet-kv/quartet/consensusd"
+	"github.com/quartet-kv/quartet/deploy/internal/follow"
+	"github.com/quartet-kv/quartet/services/progress"
+	"github.com/quartet-kv/quartet/stored"
+)
+
+const (
+	// freezePollInterval is the time between two checks for a cut-over. It adds to the time without writes.
+	freezePollInterval = 50 * time.Millisecond
+	// authPollInterval is the time between two checks of the users and roles.
+	authPollInterval = 2 * time.Second
+	// lagLogInterval is the time between two log lines with the lag.
+	lagLogInterval = 10 * time.Second
+	// queuedBatchesMax limits the batches that have been received and not yet applied.
+	queuedBatchesMax = 16
+)
+
+// Config describes the migration of one member.
+type Config struct {
+	// Source must have a DialTimeout. All migrations of one cluster should list all members in its Endpoints.
+	Source          clientv3.Config
+	DataDir, Engine string
+	// Seed is the membership of the new cluster. Run sets its term, and changes its cluster ID.
+	Seed consensusd.Seed
+	Log  *slog.Logger
+	// Progress may be nil.
+	Progress progress.Func
+	// Ready is called when all keys have been compared and the store has caught up. Run calls it again if it
+	// had to start again.
+	Ready func(revision int64)
+}
+
+// Result describes a finished data directory. It is the same for all members of one cut-over.
+type Result struct {
+	stored.ImportInfo
+	ClusterID uint64
+}
+
+// Run keeps a new data directory current with the source, and completes it when the source is frozen.
+func Run(ctx context.Context, c Config) (Result, error) {
+	src, err := connect(ctx, c.Source, c.Log)
+	if err != nil {
+		return Result{}, fmt.Errorf("connect to the source: %w", err)
+	}
+	defer src.close()
+	dir, err := openDirectory(c.DataDir)
+	if err != nil {
+		return Result{}, err
+	}
+	defer dir.close()
+	for {
+		m := &migration{Config: c, source: src, dir: dir}
+		result, err := m.run(ctx)
+		if err == nil {
+			return result, dir.publish()
+		}
+		if !errors.Is(err, follow.ErrCompacted) && !errors.Is(err, errFinishedStale) {
+			return Result{}, errors.Join(err, dir.clear())
+		}
+		c.Log.Warn("the copy cannot continue; starting again from a new snapshot, so do not cut over yet", "reason", err)
+	}
+}
+
+// migration is one attempt, which starts from one snapshot. Only the goroutine of run uses the store.
+type migration struct {
+	Config
+	source *source
+	dir    *directory
+	store  *stored.Import
+
+	// batches is closed when the stream has ended, and streamErr is then set.
+	batches   chan follow.Batch
+	streamErr error
+	// sourceRevision is the latest revision that the source is known to have.
+	sourceRevision int64
+	// auth was read before the snapshot that the store's users and roles come from.
+	auth   authState
+	recent recentKeys
+}
+
+func (m *migration) run(ctx context.Context) (Result, error) {
+	position, err := m.load(ctx)
+	if err != nil {
+		return Result{}, err
+	}
+	defer m.store.Close()
+	if err := m.store.CheckShared(); err != nil {
+		return Result{}, err
+	}
+	defer m.startStream(ctx, position)()
+	if err := m.store.Prepare(); err != nil {
+		return Result{}, err
+	}
+	if err := m.compareAll(ctx); err != nil {
+		return Result{}, err
+	}
+	if err := m.catchUp(ctx); err != nil {
+		return Result{}, err
+	}
+	m.Ready(m.store.Revision())
+	for {
+		if err := m.followUntilFrozen(ctx); err != nil {
+			return Result{}, err
+		}
+		if result, err := m.cutOver(ctx); !errors.Is(err, errAborted) {
+			return result, err
+		}
+		m.Log.Warn("the cut-over was aborted; following the source again")
+	}
+}
+
+// load opens the store from a new snapshot.
+func (m *migration) load(ctx context.Context) (position follow.Position, err error) {
+	if err := m.dir.clear(); err != nil {
+		return position, err
+	}
+	if _, err := m.source.frozen(ctx); err != nil {
+		return position, err
+	}
+	if m.auth, err = m.source.auth(ctx); err != nil {
+		return position, err
+	}
+	if !m.auth.exact {
+		m.Log.Warn("the source does not report password changes; the cut-over will take another snapshot, which stops writes for longer")
+	}
+	if position, err = m.snapshot(ctx); err != nil {
+		return position, err
+	}
+	m.Log.Info("importing a snapshot", "revision", position.Revision)
+	c := stored.RestoreConfig{File: m.dir.work(snapshotEntry), DataDir: m.dir.work(storeEntry), Engine: m.Engine, Epoch: m.Seed.Epoch}
+	if m.store, err = stored.OpenImport(c, m.Log, m.Progress); err != nil {
+		return position, err
+	}
+	if err := os.Remove(c.File); err != nil {
+		return position, errors.Join(err, m.store.Close())
+	}
+	return position, nil
+}
+
+func (m *migration) snapshot(ctx context.Context) (position follow.Position, err error) {
+	err = m.source.retry(ctx, "save a snapshot", func() error {
+		member, err := m.source.lowestMember(ctx)
+		if err == nil {
+			position, err = m.source.Snapshot(ctx, member.address, m.dir.work(snapshotEntry), m.Progress)
+		}
+		return err
+	})
+	return position, err
+}
+
+// copyAuth replaces the store's users and roles with those of a new snapshot. The caller has just read current.
+func (m *migration) copyAuth(ctx context.Context, current authState) error {
+	m.Log.Info("copying the users and roles from a new snapshot")
+	if _, err := m.snapshot(ctx); err != nil {
+		return err
+	}
+	if err := m.store.ReplaceAuth(m.dir.work(snapshotEntry)); err != nil {
+		return err
+	}
+	m.auth = current
+	return errors.Join(os.Remove(m.dir.work(snapshotEntry)), m.store.CheckShared())
+}
+
+// startStream fills m.batches until stop is called.
+func (m *migration) startStream(ctx context.Context, from follow.Position) (stop func()) {
+	ctx, cancel := context.WithCancel(ctx)
+	m.batches = make(chan follow.Batch, queuedBatchesMax)
+	var wg sync.WaitGroup
+	wg.Go(func() {
+		defer close(m.batches)
+		err := m.source.Stream(ctx, from, nil, func(b follow.Batch) error {
+			select {
+			case m.batches <- b:
+				return nil
+			case <-ctx.Done():
+				return ctx.Err()
+			}
+		})
+		m.streamErr = fmt.Errorf("follow the source: %w", errors.Join(err, ctx.Err()))
+	})
+	return func() { cancel(); wg.Wait() }
+}
+
+// apply takes the result of a receive from m.batches. It ignores the batch's leases, because the cut-over copies
+// all leases.
+func (m *migration) apply(b follow.Batch, open bool) error {
+	if !open {
+		return m.streamErr
+	}
+	for _, r := range b.Revisions {
+		if err := m.store.Apply(r.Number, r.Events); err != nil {
+			return err
+		}
+		for _, e := range r.Events {
+			m.recent.add(e.Kv.Key)
+		}
+	}
+	m.sourceRevision = max(m.sourceRevision, b.SourceRevision, m.store.Revision())
+	return nil
+}
+
+// applyQueued applies the batches that have arrived, and waits for none.
+func (m *migration) applyQueued() error {
+	for range len(m.batches) {
+		b, open := <-m.batches
+		if err := m.apply(b, open); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// applyThrough waits until the store has at least the given revision.
+func (m *migration) applyThrough(revision int64) error {
+	for from := m.store.Revision(); m.store.Revision() < revision; {
+		m.Progress.Report("applying revisions", m.store.Revision()-from, revision-from)
+		b, open := <-m.batches
+		if err := m.apply(b, open); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// catchUp applies all revisions that the source has now.
+func (m *migration) catchUp(ctx context.Context) error {
+	var revision int64
+	err := m.source.call(ctx, "read the revision", func(ctx context.Context) (err error) {
+		revision, err = m.source.Revision(ctx)
+		return err
+	})
+	if err != nil {
+		return err
+	}
+	return m.applyThrough(revision)
+}
+
+// followUntilFrozen keeps the keys, users and roles current until the cut-over begins.
+func (m *migration) followUntilFrozen(ctx context.Context) error {
+	freezePoll, authPoll, lagLog := time.NewTicker(freezePollInterval), time.NewTicker(authPollInterval), time.NewTicker(lagLogInterval)
+	defer freezePoll.Stop()
+	defer authPoll.Stop()
+	defer lagLog.Stop()
+	for {
+		var err error
+		select {
+		case b, open := <-m.batches:
+			err = m.apply(b, open)
+		case <-lagLog.C:
+			m.Log.Info("following the source", "revision", m.store.Revision(), "lag_revisions", m.lag())
+		case <-authPoll.C:
+			var current authState
+			if current, err = m.source.auth(ctx); err == nil && current != m.auth {
+				err = m.copyAuth(ctx, current)
+			}
+		case <-freezePoll.C:
+			m.Progress.Report(fmt.Sprintf("waiting for the cut-over, %d revisions behind", m.lag()), 0, 0)
+			if !m.source.mayBeFrozen(ctx) {
+				// A slow Status call must not limit the store to one batch for each call.
+				err = m.applyQueued()
+			} else if frozen, err := m.source.frozen(ctx); frozen || err != nil {
+				return err
+			}
+		}
+		if err != nil {
+			return err
+		}
+	}
+}
+
+func (m *migration) lag() int64 { return max(m.sourceRevision-m.store.Revision(), 0) }
