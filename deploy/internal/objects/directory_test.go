@@ -27,10 +27,6 @@ func TestMissingRootIsAnError(t *testing.T) {
 		}
 	}
 	expectContent(t, open(t, "file://"+root), "a", "new")
-
-	created, err := Create(root + "2")
-	must(t, err)
-	expectList(t, created, "", "")
 }
 
 func TestFilesArePrivateAndEmptyDirectoriesAreRemoved(t *testing.T) {

@@ -43,7 +43,7 @@ type Store interface {
 	Delete(ctx context.Context, name string) error
 }
 
-// ErrNoDirectory reports that the root of a directory store is missing. Create and Put create the root.
+// ErrNoDirectory reports that the root of a directory store is missing. Put creates the root.
 var ErrNoDirectory = errors.New("directory does not exist")
 
 // Open returns the store at a location, which is a path, file:///path or s3://bucket/prefix. Open creates nothing and
@@ -81,17 +81,6 @@ func Open(location string) (Store, error) {
 		return openBucket(u)
 	}
 	return nil, fmt.Errorf("the URL scheme %q is not supported; use a path, file:///path or s3://bucket/prefix", u.Scheme)
-}
-
-// Create is Open for a writer: it also creates the root of a directory store. It never creates a bucket.
-func Create(location string) (Store, error) {
-	s, err := Open(location)
-	if d, ok := s.(*directory); ok {
-		if err := createDirectories(d.path); err != nil {
-			return nil, err
-		}
-	}
-	return s, err
 }
 
 var errCredentialsInURL = errors.New("the URL must not contain credentials; set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY")
