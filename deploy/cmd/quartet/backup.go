@@ -45,6 +45,9 @@ func openBackup(flag, url string) (objects.Store, error) {
 }
 
 func withBackupRemedy(err error) error {
+	if errors.Is(err, objects.ErrNoDirectory) {
+		return fmt.Errorf("%w: the directory of --from does not exist", backup.ErrNoBackup)
+	}
 	if errors.Is(err, backup.ErrNoBackup) {
 		return fmt.Errorf(`%w: check that --from is the --to of "quartet backup run", and that its first base is complete`, err)
 	}

@@ -1,7 +1,9 @@
 package main
 
 import (
+	"cmp"
 	"context"
+	"crypto/tls"
 	"errors"
 	"fmt"
 	"io"
@@ -17,6 +19,8 @@ import (
 	"github.com/prometheus/client_golang/prometheus/promhttp"
 	"github.com/spf13/cobra"
 
+	clientv3 "go.etcd.io/etcd/client/v3"
+
 	"github.com/quartet-kv/quartet/deploy/internal/backup"
 	"github.com/quartet-kv/quartet/deploy/internal/follow"
 	"github.com/quartet-kv/quartet/services/daemon"
@@ -30,6 +34,8 @@ type backupRunOptions struct {
 	backup.Config
 	to, metricsListen string
 	client            *clientFlags
+	password          string
+	skipVerify        bool
 	log               daemon.LogFlags
 }
 
@@ -64,6 +70,8 @@ next process waits 10 seconds before it takes the target over.`,
 	fs.StringVar(&o.metricsListen, "metrics-listen", "", "address that serves /metrics, /health and /livez over HTTP; empty disables it")
 	fs.StringVar(&o.TempDir, "temp-dir", "", "directory that holds a snapshot and its compressed copy until the upload; the default is $TMPDIR or /tmp")
 	o.client = addClientFlags(fs)
+	fs.StringVar(&o.password, "password", "", "password of --user, which is then only the name; $QUARTET_USER keeps a password out of the process list")
+	fs.BoolVar(&o.skipVerify, "insecure-skip-tls-verify", false, "connect with TLS, and do not verify the server's certificate")
 	o.log.AddFlags(fs, "info")
 	return cmd
 }
@@ -89,11 +97,33 @@ func (o *backupRunOptions) validate() error {
 	return errors.Join(os.Remove(probe), o.log.Validate())
 }
 
+// clientConfig adds --password and --insecure-skip-tls-verify to the client flags.
+func (o *backupRunOptions) clientConfig() (clientv3.Config, error) {
+	name := cmp.Or(o.client.user, os.Getenv(clientVariables["user"]))
+	if o.password != "" {
+		if name == "" {
+			return clientv3.Config{}, errors.New("--password requires --user")
+		}
+		if err := o.client.fs.Set("user", name+":"); err != nil {
+			return clientv3.Config{}, err
+		}
+	}
+	c, err := o.client.config()
+	if o.password != "" {
+		c.Username, c.Password = name, o.password
+	}
+	if o.skipVerify {
+		c.TLS = cmp.Or(c.TLS, &tls.Config{MinVersion: tls.VersionTLS12})
+		c.TLS.InsecureSkipVerify = true
+	}
+	return c, err
+}
+
 func (o *backupRunOptions) run(ctx context.Context, logOutput io.Writer) error {
 	if err := o.validate(); err != nil {
 		return err
 	}
-	config, err := o.client.config()
+	config, err := o.clientConfig()
 	if err != nil {
 		return err
 	}

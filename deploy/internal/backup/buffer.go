@@ -8,6 +8,8 @@ import (
 	"sync"
 	"time"
 
+	"go.etcd.io/etcd/api/v3/mvccpb"
+
 	"github.com/quartet-kv/quartet/deploy/internal/follow"
 )
 
@@ -45,6 +47,10 @@ type buffer struct {
 	retained []leaseChange
 	granted  map[int64]int64 // TTLs by ID
 	revoked  map[int64]bool
+	// ttls has the leases that the stream has reported and that have not ended.
+	ttls map[int64]int64
+	// resumed is the time of the chain's head when the buffer was created.
+	resumed time.Time
 	// The source was at goalRevision at goalTime. Under load no batch may reach the source's current revision, so the
 	// lag is measured against this earlier one.
 	goalRevision int64
@@ -54,7 +60,7 @@ type buffer struct {
 func newBuffer(position follow.Position, seen time.Time) *buffer {
 	return &buffer{
 		ready: make(chan struct{}, 1), taken: make(chan struct{}, 1), pending: pending{position: position, seen: seen.Round(0)},
-		granted: map[int64]int64{}, revoked: map[int64]bool{},
+		granted: map[int64]int64{}, revoked: map[int64]bool{}, ttls: map[int64]int64{}, resumed: seen,
 	}
 }
 
@@ -91,7 +97,7 @@ func (b *buffer) appendLocked(batch follow.Batch) error {
 		return fmt.Errorf("the source reported revision %d after revision %d", batch.Position.Revision, want)
 	}
 	for _, lease := range batch.Granted {
-		b.granted[lease.ID] = lease.TTL
+		b.granted[lease.ID], b.ttls[lease.ID] = lease.TTL, lease.TTL
 	}
 	if len(batch.Revisions) == 0 {
 		b.revokeLocked(batch.Revoked)
@@ -106,7 +112,9 @@ func (b *buffer) appendLocked(batch follow.Batch) error {
 			p.file.first, p.file.firstTime = r.Number, p.seen
 		}
 		p.file.last, p.file.lastTime = r.Number, p.seen
-		p.contents = appendRecord(p.contents, record{time: p.seen, leases: b.takeLeasesLocked(), events: r.Events})
+		p.contents = appendRecord(p.contents, record{
+			time: p.seen, earliest: later(p.complete, b.resumed), leases: b.takeLeasesLocked(r.Events), events: r.Events,
+		})
 	}
 	p.position = batch.Position
 	if p.position.Revision >= b.goalRevision {
@@ -121,6 +129,7 @@ func (b *buffer) appendLocked(batch follow.Batch) error {
 
 func (b *buffer) revokeLocked(ids []int64) {
 	for _, id := range ids {
+		delete(b.ttls, id)
 		if _, unstored := b.granted[id]; unstored {
 			delete(b.granted, id)
 		} else {
@@ -129,8 +138,14 @@ func (b *buffer) revokeLocked(ids []int64) {
 	}
 }
 
-// takeLeasesLocked puts the grants last, because a revoked ID may have been granted again.
-func (b *buffer) takeLeasesLocked() []leaseChange {
+// takeLeasesLocked puts the grants last, because a revoked ID may have been granted again. It repeats the grant of every
+// lease that the events name: the first grant may be stored with a revision before a base that lacks the lease.
+func (b *buffer) takeLeasesLocked(events []*mvccpb.Event) []leaseChange {
+	for _, e := range events {
+		if ttl, ok := b.ttls[e.Kv.Lease]; ok {
+			b.granted[e.Kv.Lease] = ttl
+		}
+	}
 	changes := b.retained
 	b.retained = nil
 	if len(b.revoked) > 0 {
@@ -151,6 +166,7 @@ func (b *buffer) retainLeases(ids []int64) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	b.retained = []leaseChange{{kind: leaseRetain, ids: ids}}
+	clear(b.ttls) // the new stream reports the leases again
 }
 
 // take empties the buffer. Unless flush is set, it leaves a partly filled buffer unchanged and returns false.

@@ -10,16 +10,18 @@ import (
 )
 
 // The header of a change file holds the follow.Position after its last revision. The contents are one record for each
-// revision. All numbers are signed varints, and a key or a value is preceded by its length.
+// revision. All numbers are signed varints, and a key or a value is preceded by its length. Times are Unix
+// nanoseconds.
 //
-//	record:       arrival time in Unix nanoseconds | count | lease changes | count | events
+//	record:       arrival time | earliest time | count | lease changes | count | events
 //	lease change: kind | TTL | count | lease IDs
 //	event:        type | key | value | create revision | version | lease ID
 type record struct {
 	revision int64
-	time     time.Time
-	leases   []leaseChange
-	events   []*mvccpb.Event
+	// The source wrote the revision after earliest, and the revision reached the writer at time.
+	earliest, time time.Time
+	leases         []leaseChange
+	events         []*mvccpb.Event
 }
 
 type leaseKind int64
@@ -38,7 +40,7 @@ type leaseChange struct {
 }
 
 func appendRecord(b []byte, r record) []byte {
-	b = binary.AppendVarint(b, r.time.UnixNano())
+	b = appendNumbers(b, r.time.UnixNano(), r.earliest.UnixNano())
 	b = binary.AppendVarint(b, int64(len(r.leases)))
 	for _, change := range r.leases {
 		b = appendNumbers(b, int64(change.kind), change.ttl, int64(len(change.ids)))
@@ -89,7 +91,7 @@ type decoder struct {
 }
 
 func (d *decoder) record(revision int64) record {
-	r := record{revision: revision, time: time.Unix(0, d.number())}
+	r := record{revision: revision, time: time.Unix(0, d.number()), earliest: time.Unix(0, d.number())}
 	for range d.count() {
 		change := leaseChange{kind: leaseKind(d.number()), ttl: d.number(), ids: make([]int64, d.count())}
 		for i := range change.ids {

@@ -25,14 +25,13 @@ type span struct {
 	from, to     int64
 	end          time.Time
 	files, bytes int64
-	lastFile     string
 }
 
 // spans folds change files, which must be added in the order of their last revisions. Its size grows only with the gaps.
 type spans []span
 
 func (s *spans) add(c changeFile) {
-	next := span{from: c.first - 1, to: c.last, end: c.lastTime, files: 1, bytes: c.size, lastFile: c.name()}
+	next := span{from: c.first - 1, to: c.last, end: c.lastTime, files: 1, bytes: c.size}
 	for n := len(*s); n > 0 && (*s)[n-1].to >= next.from; n-- {
 		previous := (*s)[n-1]
 		next.from, next.end = min(next.from, previous.from), later(next.end, previous.end)
@@ -101,15 +100,15 @@ func (c *chain) missing(s spans) []error {
 			problems = append(problems, &FileError{Name: b.name(), Problem: "is missing or empty"})
 		}
 	}
-	reached, previous := c.start(), c.bases[0].name()
+	reached := c.start()
 	for _, run := range s {
 		if run.from > reached {
-			problems = append(problems, c.errGap(reached+1, run.from, previous))
+			problems = append(problems, c.errGap(reached+1, run.from))
 		}
-		reached, previous = run.to, run.lastFile
+		reached = run.to
 	}
 	if end := max(c.head.Revision, c.bases[len(c.bases)-1].revision); end > reached {
-		problems = append(problems, c.errGap(reached+1, end, previous))
+		problems = append(problems, c.errGap(reached+1, end))
 	}
 	return problems
 }
@@ -119,12 +118,12 @@ func (c *chain) errNoBase() error {
 }
 
 // errGap names the last file of a gap. Unless that file is the head, only the beginning of its name is known.
-func (c *chain) errGap(first, last int64, previous string) error {
+func (c *chain) errGap(first, last int64) error {
 	name := changesFrom(c.name, last) + "-*.changes"
 	if last == c.head.Revision && c.head.File != "" {
 		name = c.head.File
 	}
-	return &FileError{Name: name, Problem: fmt.Sprintf("is missing: no file holds revisions %d to %d, which follow %s", first, last, previous)}
+	return &FileError{Name: name, Problem: fmt.Sprintf("is missing: no file holds revisions %d to %d", first, last)}
 }
 
 // List returns the restorable ranges, oldest first, and the files that are missing. It reads no base and no change file.

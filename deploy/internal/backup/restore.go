@@ -12,8 +12,12 @@ import (
 	"github.com/quartet-kv/quartet/services/progress"
 )
 
-// overlapFilesMax is how many files after a gap are searched for an overlapping file that closes the gap.
-const overlapFilesMax = 64
+const (
+	// overlapFilesMax is how many files after a gap are searched for an overlapping file that closes the gap.
+	overlapFilesMax = 64
+	// A restore to a time warns if it may lack writes that precede the time by more than timeUncertaintyMax.
+	timeUncertaintyMax = 5 * time.Second
+)
 
 // Importer is a store that a restore fills. *stored.Import implements it.
 type Importer interface {
@@ -32,7 +36,7 @@ type Restored struct {
 	Time time.Time
 	// Earlier is the reason why the point was not reached. It is nil unless Point.AcceptEarlier is set.
 	Earlier error
-	// Warnings describe newer bases that could not be used.
+	// Warnings describe newer bases that could not be used, and a time at which the backup was behind the source.
 	Warnings []error
 }
 
@@ -95,7 +99,7 @@ func (p *Plan) fetchBase(ctx context.Context, snapshot string, result *Restored,
 
 // applyChanges advances store and result to the point. It returns a *FileError if no intact file holds the next revision.
 func (p *Plan) applyChanges(ctx context.Context, store Importer, result *Restored, report progress.Func) error {
-	start, previous := result.Revision, result.Base
+	start := result.Revision
 	if start == p.last() {
 		return nil
 	}
@@ -109,12 +113,12 @@ func (p *Plan) applyChanges(ctx context.Context, store Importer, result *Restore
 		if f.last < next {
 			continue
 		}
-		if f.first == next && !p.includes(next, f.firstTime) {
-			return nil
-		}
 		records, err := f.decode()
+		if isFileError(err) && f.first == next && !p.includes(next, f.firstTime) {
+			return nil // the file's name shows that the restore does not need the file
+		}
 		if f.first > next {
-			err = p.chain.errGap(next, f.first-1, previous)
+			err = p.chain.errGap(next, f.first-1)
 		}
 		if err != nil {
 			if !isFileError(err) {
@@ -128,9 +132,14 @@ func (p *Plan) applyChanges(ctx context.Context, store Importer, result *Restore
 			}
 			continue
 		}
-		obstacle, skipped, previous = nil, 0, f.name()
+		obstacle, skipped = nil, 0
 		for _, r := range records[next-f.first:] {
 			if !p.includes(r.revision, r.time) {
+				if !p.point.Time.IsZero() && p.point.Time.Sub(r.earliest) > timeUncertaintyMax {
+					result.Warnings = append(result.Warnings, fmt.Errorf(
+						"the backup was behind the source from %s to %s, so revision %d and later ones may have been written before %s; --to-revision restores them",
+						FormatTime(r.earliest), FormatTime(r.time), r.revision, FormatTime(p.point.Time)))
+				}
 				return nil
 			}
 			if err := apply(store, r); err != nil {
@@ -146,7 +155,7 @@ func (p *Plan) applyChanges(ctx context.Context, store Importer, result *Restore
 	if obstacle != nil {
 		return obstacle
 	}
-	return p.chain.errGap(result.Revision+1, p.end, previous)
+	return p.chain.errGap(result.Revision+1, p.end)
 }
 
 func apply(store Importer, r record) error {

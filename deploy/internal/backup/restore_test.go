@@ -216,3 +216,24 @@ func TestBucketWithSmallPages(t *testing.T) {
 	f.wantRestore(bucket, Point{Revision: 7}, 7)
 	f.wantRestore(bucket, Point{}, 29)
 }
+
+func TestRestoreWarnsOfATimeInAnOutage(t *testing.T) {
+	simulate(t, func(f *fixture) {
+		stop := f.start()
+		f.load(2)
+		time.Sleep(time.Minute)
+		idle := time.Now()
+		time.Sleep(time.Minute)
+		f.load(2)
+		f.must(stop())
+		f.load(2)
+		time.Sleep(time.Minute)
+		outage := time.Now()
+		f.record(2)
+		if _, result := f.wantRestore(f.target, Point{Time: idle}, 3); len(result.Warnings) > 0 {
+			f.Fatalf("got the warnings %v for a time without writes", result.Warnings)
+		}
+		_, result := f.wantRestore(f.target, Point{Time: outage}, 5)
+		f.wantError(errors.Join(result.Warnings...), "revision 6", "--to-revision")
+	})
+}

@@ -265,7 +265,7 @@ func TestBufferForgetsLeasesWithoutRevisions(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	if changes := b.takeLeasesLocked(); len(changes) != 2 || len(changes[0].ids) != 1 {
+	if changes := b.takeLeasesLocked(nil); len(changes) != 2 || len(changes[0].ids) != 1 {
 		t.Fatalf("got %v, want one revocation and one grant", changes)
 	}
 }
@@ -301,6 +301,28 @@ func TestPruningDoesNotRelyOnACorruptBase(t *testing.T) {
 		f.wantRestore(f.target, Point{Revision: 9}, 9)
 		if bases := f.target.names(".base"); len(bases) != 3 {
 			f.Fatalf("got %v, want the first base, the corrupt base and its replacement", bases)
+		}
+	})
+}
+
+// The stream reports a lease once, and may do so with a revision that precedes the base of a restore.
+func TestRevisionHoldsTheTTLsOfItsLeases(t *testing.T) {
+	simulate(t, func(f *fixture) {
+		f.source.ttls[-1] = 30 // the lease of revision 4
+		for range 3 {
+			f.source.write()
+		}
+		batch, err := f.source.next(f.source.positionLocked(1), map[int64]bool{})
+		f.must(err)
+		b := newBuffer(follow.Position{Revision: 1}, time.Time{})
+		f.must(b.add(f.Context(), batch))
+		p, _ := b.take(true)
+		records, _, err := decodeChanges(p.file, seal(p.file.name(), p.position, p.contents))
+		f.must(err)
+		base := f.source.at(3)
+		clear(base.TTLs)
+		if f.must(apply(base, records[2])); base.TTLs[-1] != 30 {
+			f.Fatalf("got the leases %v", base.TTLs)
 		}
 	})
 }
