@@ -1,5 +1,5 @@
 // Package etcdfile writes a store's state in etcd's snapshot format, and reads the snapshots of etcd
-// 3.4 and later.
+// 3.4 and later. A Restorer turns a snapshot and the revisions after it into a store.
 //
 // A snapshot is a bbolt database with etcd's buckets, followed by the SHA-256 of the database
 // (Checksum). This package uses these buckets:

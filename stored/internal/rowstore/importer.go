@@ -1,13 +1,21 @@
 package rowstore
 
 import (
+	"cmp"
+	"slices"
+
 	"github.com/quartet-kv/quartet/stored/internal/engine"
 	"github.com/quartet-kv/quartet/stored/internal/engine/longkey"
 )
 
-// importUnsyncedBytesMax is the size of the rows after which an Importer starts a checkpoint. It
-// limits the time that the last sync takes.
-const importUnsyncedBytesMax = 16 << 20
+const (
+	// An Importer starts a checkpoint after this many bytes or index rows. They limit the time that the
+	// last checkpoint takes.
+	importUnsyncedBytesMax = 16 << 20
+	importRowsMax          = 48 << 10
+	// surveyBytesMax limits the memory for the entries whose values Survey has not read yet.
+	surveyBytesMax = 32 << 20
+)
 
 // Importer fills a store that has no position yet. It makes the checkpoints that are due in the
 // background, one at a time. It is not safe for concurrent use.
@@ -27,8 +35,11 @@ func NewImporter(s *Store, checkRoom func() error) *Importer {
 // Import adds a version, under the rules of Store.Append.
 func (i *Importer) Import(r engine.Row) error {
 	s := i.store
-	if err := s.Append(r); err != nil || !s.Full() && s.unsynced < importUnsyncedBytesMax {
+	if err := s.Append(r); err != nil {
 		return err
+	}
+	if !s.Full() && s.unsynced < importUnsyncedBytesMax && len(s.buffer.all()) < importRowsMax {
+		return nil
 	}
 	if err := i.Wait(); err != nil {
 		return err
@@ -79,19 +90,43 @@ func (i *Importer) Finish(pos engine.Position) error {
 func (i *Importer) Survey(opts engine.IterOptions, needsValue func(engine.Stamp) bool, each func(r engine.Row, size int) error) error {
 	it := iterator{entries: i.store.newCursor(opts)}
 	defer it.Close()
+	var unread []entry
+	unreadBytes := 0
 	for e := it.entries.next(); e != nil; e = it.entries.next() {
-		if e.size == 0 {
-			continue
-		}
-		it.row = engine.Row{Key: e.key, Stamp: e.stamp}
-		if needsValue(e.stamp) || len(e.key) > longkey.HeadBytes {
-			if _, err := it.read(e); err != nil { // nothing is purged during an import
-				return err
+		var err error
+		switch {
+		case e.size == 0:
+		case !needsValue(e.stamp) && len(e.key) <= longkey.HeadBytes:
+			err = each(engine.Row{Key: e.key, Stamp: e.stamp}, int(e.size))
+		default:
+			unread = append(unread, *e)
+			if unreadBytes += len(e.key) + entryOverheadBytes; unreadBytes >= surveyBytesMax {
+				err = it.readAll(unread, each)
+				unread, unreadBytes = unread[:0], 0
 			}
 		}
-		if err := each(it.row, int(e.size)); err != nil {
+		if err != nil {
 			return err
 		}
 	}
-	return it.Err()
+	if err := it.Err(); err != nil {
+		return err
+	}
+	return it.readAll(unread, each)
+}
+
+// readAll reads rows in the order of the segments, so that neighbors share one read of the file. The
+// store must not have been purged.
+func (i *iterator) readAll(entries []entry, each func(r engine.Row, size int) error) error {
+	slices.SortFunc(entries, func(a, b entry) int { return cmp.Compare(a.seq, b.seq) })
+	for _, e := range entries {
+		i.row = engine.Row{Key: e.key, Stamp: e.stamp}
+		if _, err := i.read(&e); err != nil {
+			return err
+		}
+		if err := each(i.row, int(e.size)); err != nil {
+			return err
+		}
+	}
+	return nil
 }
