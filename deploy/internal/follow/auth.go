@@ -7,23 +7,25 @@ import (
 	"fmt"
 	"slices"
 
-	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/status"
-
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 )
 
 // AuthVersion returns a text that changes whenever the users, the roles or the enabled flag change.
-// exact is false if a changed password could go unnoticed, which is the case on etcd 3.4 with users.
+// exact is false if a changed password could go unnoticed, which is the case if there are users
+// and the cluster may have members of etcd 3.4.
 // On etcd, each call adds an entry to the Raft log; on etcd 3.4, also one for each user and role.
 func (s *Source) AuthVersion(ctx context.Context) (version string, exact bool, err error) {
 	err = s.call(ctx, func(m *member) error {
-		response, err := unary(ctx, m.limits.call, pb.NewAuthClient(m.conn).AuthStatus, &pb.AuthStatusRequest{})
-		if status.Code(err) == codes.Unimplemented {
+		supported, err := s.supportsAuthStatus(ctx, m)
+		if err != nil {
+			return err
+		}
+		if !supported {
 			version, exact, err = m.authDigest(ctx)
 			return err
 		}
+		response, err := unary(ctx, m.limits.call, pb.NewAuthClient(m.conn).AuthStatus, &pb.AuthStatusRequest{})
 		version, exact = fmt.Sprintf("revision=%d,enabled=%t", response.GetAuthRevision(), response.GetEnabled()), true
 		return err
 	})

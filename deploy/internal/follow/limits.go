@@ -16,12 +16,14 @@ const (
 	lookupsMax = 16
 	// callAttempts lets clientv3 renew an expired token and repeat the call.
 	callAttempts = 3
-	// termChecks is how often a lower term must be read before it counts as a different history.
-	termChecks = 3
+	// regressionChecks is how often a lower term or revision must be read to count as a different history.
+	regressionChecks = 3
 )
 
-// limits are the timeouts and intervals. Tests shorten them.
+// limits are the bounds that tests lower.
 type limits struct {
+	// responseBytes is the largest watch response that is accepted without fragments.
+	responseBytes int
 	// call bounds a short call, and the creation of a connection or a watch.
 	call time.Duration
 	// bulk bounds a list of all leases, and the wait for each part of a snapshot.
@@ -30,7 +32,7 @@ type limits struct {
 	poll time.Duration
 	// sweep is the interval between lists of the leases.
 	sweep time.Duration
-	// retry is the pause after every endpoint has failed, and between checks of a lower term.
+	// retry is the pause after every endpoint has failed, and between checks of a regression.
 	retry time.Duration
 	// warn is the minimum interval between warnings about an unreachable source.
 	warn time.Duration
@@ -41,6 +43,7 @@ type limits struct {
 }
 
 var defaultLimits = limits{
+	responseBytes:    128 << 20,
 	call:             5 * time.Second,
 	bulk:             time.Minute,
 	poll:             900 * time.Millisecond,

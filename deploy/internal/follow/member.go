@@ -41,7 +41,7 @@ func (s *Source) dial(ctx context.Context, endpoint string) (*member, error) {
 		grpc.WithStaticConnWindowSize(2*windowBytes),
 		grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(math.MaxInt32)),
 		grpc.WithChainUnaryInterceptor(failFast))
-	client, err := clientv3.New(c)
+	client, err := newClient(c)
 	if err != nil {
 		cancel()
 		return nil, err
@@ -51,6 +51,27 @@ func (s *Source) dial(ctx context.Context, endpoint string) (*member, error) {
 		cancel()
 	}
 	return &member{endpoint: endpoint, limits: s.limits, conn: client.ActiveConnection(), close: closeClient}, nil
+}
+
+// newClient returns a client that can renew its token on etcd 3.4. clientv3 sends the invalid token
+// with the login, which that version rejects, and then repeats the login until the context ends.
+func newClient(c clientv3.Config) (*clientv3.Client, error) {
+	anonymous := c
+	anonymous.Username, anonymous.Password = "", ""
+	login := func(ctx context.Context, method string, request, response any, conn *grpc.ClientConn, invoke grpc.UnaryInvoker, options ...grpc.CallOption) error {
+		err := invoke(ctx, method, request, response, conn, options...)
+		if method != pb.Auth_Authenticate_FullMethodName || !errors.Is(rpctypes.Error(err), rpctypes.ErrInvalidAuthToken) {
+			return err
+		}
+		client, err := clientv3.New(anonymous)
+		if err != nil {
+			return err
+		}
+		defer client.Close()
+		return client.ActiveConnection().Invoke(ctx, method, request, response, options...)
+	}
+	c.DialOptions = append(slices.Clone(c.DialOptions), grpc.WithChainUnaryInterceptor(login))
+	return clientv3.New(c)
 }
 
 // failFast makes clientv3's login fail at once if the endpoint is down, so that the next endpoint is tried.
@@ -99,17 +120,17 @@ func (m *member) check(ctx context.Context, p Position) (*pb.ResponseHeader, err
 			return nil, err
 		case header.GetClusterId() != p.ClusterID:
 			return nil, otherCluster(header, p)
-		case header.GetRevision() < p.Revision:
-			return nil, fmt.Errorf("%w: its revision went back from %d to %d", ErrOtherHistory, p.Revision, header.GetRevision())
-		case header.GetRaftTerm() >= p.Term:
+		case header.GetRevision() >= p.Revision && header.GetRaftTerm() >= p.Term:
 			return header, nil
-		case checks == termChecks:
+		case checks == regressionChecks && header.GetRevision() < p.Revision:
+			return nil, fmt.Errorf("%w: its revision went back from %d to %d", ErrOtherHistory, p.Revision, header.GetRevision())
+		case checks == regressionChecks:
 			return nil, fmt.Errorf("%w: its Raft term went back from %d to %d", ErrOtherHistory, p.Term, header.GetRaftTerm())
 		}
 		// etcd reports the term of the last entry that it applied, which is stale if the member has
 		// caught up from a Raft snapshot. Listing the alarms makes the member apply a new entry.
 		if _, err := unary(ctx, m.limits.call, pb.NewMaintenanceClient(m.conn).Alarm, &pb.AlarmRequest{Action: pb.AlarmRequest_GET}); err != nil {
-			return nil, fmt.Errorf("confirm the Raft term: %w", err)
+			return nil, fmt.Errorf("confirm that the term or the revision went back: %w", err)
 		}
 		if err := sleep(ctx, m.limits.retry); err != nil {
 			return nil, err
@@ -119,19 +140,6 @@ func (m *member) check(ctx context.Context, p Position) (*pb.ResponseHeader, err
 
 func otherCluster(header *pb.ResponseHeader, p Position) error {
 	return fmt.Errorf("%w: its ID is %x, not %x", ErrOtherCluster, header.GetClusterId(), p.ClusterID)
-}
-
-// dropsDeletes reports whether the member omits the deletes of the compact revision from a watch.
-func (m *member) dropsDeletes(ctx context.Context) (bool, error) {
-	status, err := unary(ctx, m.limits.call, pb.NewMaintenanceClient(m.conn).Status, &pb.StatusRequest{})
-	if err != nil {
-		return false, fmt.Errorf("read the server's version: %w", err)
-	}
-	var minor, patch int
-	if _, err := fmt.Sscanf(status.GetVersion(), "3.%d.%d", &minor, &patch); err != nil {
-		return true, nil // The additional checks are safe with any server.
-	}
-	return minor < 4 || minor == 4 && patch < 34 || minor == 5 && patch < 16, nil
 }
 
 func sleep(ctx context.Context, d time.Duration) error {

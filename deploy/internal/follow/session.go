@@ -30,6 +30,8 @@ type session struct {
 	// whole has the revisions of the next batch, and wholeBytes is their size.
 	whole      []Revision
 	wholeBytes int64
+	// lastBytes is the size of the last revision that followed the start position.
+	lastBytes int64
 	// received is the last whole revision, and announced is the highest revision in a response's header.
 	received, announced int64
 	// inFragments is true if the last response with events was not the final fragment.
@@ -39,19 +41,21 @@ type session struct {
 }
 
 // follow streams from one endpoint until an error occurs.
-func (st *stream) follow(ctx context.Context, endpoint string) error {
+func (st *stream) follow(ctx context.Context, endpoint string, fragments bool) error {
 	m, err := st.source.dial(ctx, endpoint)
 	if err != nil {
 		return err
 	}
 	defer m.close()
-	s := &session{stream: st, member: m, watch: newWatch(), start: st.position, received: st.position.Revision}
+	s := &session{stream: st, member: m, watch: newWatch(fragments), start: st.position, received: st.position.Revision}
 	if s.poller, err = newPoller(ctx, m, s.start); err != nil {
 		return err
 	}
-	if s.dropsDeletes, err = m.dropsDeletes(ctx); err != nil {
+	server, err := m.version(ctx)
+	if err != nil {
 		return err
 	}
+	s.dropsDeletes = server.dropsDeletes()
 	var workers sync.WaitGroup
 	defer workers.Wait()
 	ctx, cancel := context.WithCancel(ctx)
@@ -176,9 +180,11 @@ func (s *session) complete(ctx context.Context) error {
 	}
 	s.received = revision.Number
 	s.whole = append(s.whole, revision)
+	s.lastBytes = 0
 	for _, event := range revision.Events {
-		s.wholeBytes += eventBytes(event)
+		s.lastBytes += eventBytes(event)
 	}
+	s.wholeBytes += s.lastBytes
 	if s.wholeBytes >= batchBytes || len(s.whole) >= batchRevisions {
 		return s.flush(ctx)
 	}
@@ -237,6 +243,9 @@ func (s *session) onPoll(ctx context.Context) error {
 	missing := latest.revision - s.received
 	allowance := time.Duration(min(missing, int64(limits.stallMax/limits.stallPerRevision))) * limits.stallPerRevision
 	switch {
+	case missing <= 0 && s.watch.fragments && s.lastBytes > 0 && s.lastBytes < int64(limits.responseBytes):
+		// The next watch begins with the last revision, which therefore has to fit into a response.
+		return errToggleFragments
 	case missing <= 0 && s.verified:
 		s.silentSince, s.stall = time.Time{}, limits.stall
 	case s.silentSince.IsZero():

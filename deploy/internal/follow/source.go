@@ -7,6 +7,7 @@ import (
 	"log/slog"
 	"slices"
 	"sync"
+	"sync/atomic"
 
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
@@ -36,6 +37,9 @@ type Source struct {
 	log    *slog.Logger
 	limits limits
 
+	// upgraded is true once the cluster version is known to be 3.5 or later.
+	upgraded atomic.Bool
+
 	mu sync.Mutex
 	// shared serves the short calls. It is nil before the first call and after a failure.
 	shared *member
@@ -49,7 +53,7 @@ func New(c clientv3.Config, log *slog.Logger) (*Source, error) {
 	if c.DialTimeout == 0 {
 		c.DialTimeout = defaultLimits.call
 	}
-	client, err := clientv3.New(c)
+	client, err := newClient(c)
 	if err != nil {
 		return nil, fmt.Errorf("connect to the source: %w", err)
 	}

@@ -37,6 +37,9 @@ type Batch struct {
 // errStalled ends a connection whose watch is silent although the source is ahead.
 var errStalled = errors.New("the watch has stalled")
 
+// errToggleFragments ends a connection whose watch needs fragments, or no longer needs them.
+var errToggleFragments = errors.New("the watch has to turn fragments on or off")
+
 // stream is the state of a Stream call that outlives a connection.
 type stream struct {
 	source   *Source
@@ -66,7 +69,10 @@ func (s *Source) Stream(ctx context.Context, from Position, known []int64, handl
 	st := &stream{source: s, handle: handle, position: from, leases: newLeaseTable(known), stall: s.limits.stall}
 	for {
 		err := s.tryEndpoints(ctx, func(endpoint string) error {
-			err := st.follow(ctx, endpoint)
+			err := st.follow(ctx, endpoint, false)
+			for fragments := true; errors.Is(err, errToggleFragments); fragments = !fragments {
+				err = st.follow(ctx, endpoint, fragments)
+			}
 			if ctx.Err() == nil && !isFinal(err) && (st.started || !isDenied(err)) {
 				st.warn(endpoint, err)
 			}

@@ -8,6 +8,10 @@ import (
 	"sync/atomic"
 	"time"
 
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/mvccpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
@@ -16,6 +20,7 @@ import (
 
 // watch reads the events of all keys into a bounded queue.
 type watch struct {
+	fragments bool
 	// responses ends with a response that has an error.
 	responses chan response
 	// queuedBytes is the size of the queued responses. taken wakes a reader that waits for space.
@@ -30,8 +35,8 @@ type response struct {
 	err     error
 }
 
-func newWatch() *watch {
-	return &watch{responses: make(chan response, readAheadResponses), taken: make(chan struct{}, 1)}
+func newWatch(fragments bool) *watch {
+	return &watch{fragments: fragments, responses: make(chan response, readAheadResponses), taken: make(chan struct{}, 1)}
 }
 
 // run watches from the position's revision, inclusive, until the watch fails or ctx ends.
@@ -48,17 +53,23 @@ func (w *watch) read(ctx context.Context, m *member, from Position) error {
 	defer cancel()
 	creation := time.AfterFunc(m.limits.call, cancel)
 	defer creation.Stop()
-	rpc, err := pb.NewWatchClient(m.conn).Watch(ctx)
+	var options []grpc.CallOption
+	if !w.fragments {
+		options = append(options, grpc.MaxCallRecvMsgSize(m.limits.responseBytes))
+	}
+	rpc, err := pb.NewWatchClient(m.conn).Watch(ctx, options...)
 	if err != nil {
 		return fmt.Errorf("create a watch: %w", rpctypes.Error(err))
 	}
-	create := &pb.WatchCreateRequest{Key: firstKey, RangeEnd: firstKey, StartRevision: from.Revision, Fragment: true}
+	create := &pb.WatchCreateRequest{Key: firstKey, RangeEnd: firstKey, StartRevision: from.Revision, Fragment: w.fragments}
 	// If Send fails, Recv returns the cause.
 	_ = rpc.Send(&pb.WatchRequest{RequestUnion: &pb.WatchRequest_CreateRequest{CreateRequest: create}})
 	for {
 		message, err := rpc.Recv()
 		creation.Stop()
 		switch {
+		case status.Code(err) == codes.ResourceExhausted && !w.fragments:
+			return errToggleFragments
 		case err != nil:
 			return fmt.Errorf("watch: %w", rpctypes.Error(err))
 		case message.GetHeader().GetClusterId() != 0 && message.Header.ClusterId != from.ClusterID:
