@@ -53,8 +53,9 @@ func (s *source) state(ctx context.Context) (state frozenState, err error) {
 	return state, err
 }
 
-// compactRevision finds the oldest readable revision by binary search, and returns 0 if that is the first revision.
-// Only HashKV returns the compact revision directly, and it reads the whole database.
+// compactRevision finds the oldest readable revision by binary search. A source without a compaction counts as
+// compacted at revision 1, which hides nothing. Only HashKV returns the compact revision directly, and it reads
+// the whole database.
 func (s *source) compactRevision(ctx context.Context, current int64) (int64, error) {
 	compacted, readable := int64(0), current
 	for probe := int64(1); readable-compacted > 1; probe = compacted + (readable-compacted)/2 {
@@ -66,9 +67,6 @@ func (s *source) compactRevision(ctx context.Context, current int64) (int64, err
 		default:
 			return 0, err
 		}
-	}
-	if compacted == 0 {
-		return 0, nil
 	}
 	return readable, nil
 }

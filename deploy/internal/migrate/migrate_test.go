@@ -3,9 +3,11 @@ package migrate
 import (
 	"context"
 	"errors"
+	"log/slog"
 	"net/http"
 	"os"
 	"path/filepath"
+	"slices"
 	"sync"
 	"testing"
 	"time"
@@ -16,6 +18,7 @@ import (
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
+	"github.com/quartet-kv/quartet/deploy/internal/follow"
 	"github.com/quartet-kv/quartet/deploy/test/tier"
 	"github.com/quartet-kv/quartet/services/clock"
 )
@@ -263,5 +266,50 @@ func TestRealCorruptAlarmIsNoCutOver(t *testing.T) {
 		if wasFrozen || len(alarms.Alarms) != 1 {
 			f.Errorf("Unfreeze returned %v and left the alarms %v", wasFrozen, alarms.Alarms)
 		}
+	})
+}
+
+func TestMigrationOutlivesTheMemberThatItReads(t *testing.T) {
+	forEachSource(t, tier.Long, 3, func(f *fixture) {
+		r := f.start(0, nil).waitReady()
+		src, err := connect(f.ctx, f.config, slog.New(slog.DiscardHandler))
+		f.must(err)
+		defer src.close()
+		lowest, err := src.lowestMember(f.ctx)
+		f.must(err)
+		f.must(f.cluster.Kill(f.ctx, f.cluster.Members()[slices.Index(f.cluster.Endpoints(), lowest.address)].Name))
+		f.must(src.call(f.ctx, "put", func(ctx context.Context) error {
+			_, err := f.client.Put(ctx, "key", "value")
+			return err
+		}))
+		revision, err := Freeze(f.ctx, f.client)
+		f.must(err)
+		if got := r.wait(); got.Revision != revision || got.Keys != 1 {
+			f.Errorf("got %+v, want revision %d and 1 key", got, revision)
+		}
+	})
+}
+
+func TestFreezeOutlivesARestartOfTheSource(t *testing.T) {
+	forEachSource(t, tier.Long, 1, func(f *fixture) {
+		f.do(f.client.Compact(f.ctx, 1))
+		f.do(Freeze(f.ctx, f.client))
+		f.must(f.cluster.Kill(f.ctx, "m1"))
+		f.must(f.cluster.Launch(f.ctx))
+		f.start(0, nil).wait()
+		if _, err := f.client.Put(f.ctx, "key", "value"); !errors.Is(err, rpctypes.ErrCorrupt) {
+			f.Errorf("a put returned %v", err)
+		}
+	})
+}
+
+func TestAnotherHistoryIsAnError(t *testing.T) {
+	forEachSource(t, tier.Long, 1, func(f *fixture) {
+		f.put("key")
+		r := f.start(0, nil).waitReady()
+		f.must(f.cluster.Kill(f.ctx, "m1"))
+		f.must(os.RemoveAll(f.cluster.DataDir("m1")))
+		f.must(f.cluster.Launch(f.ctx))
+		r.waitFailure(follow.ErrOtherHistory)
 	})
 }
