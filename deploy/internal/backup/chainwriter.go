@@ -36,23 +36,43 @@ func newChainWriter(w *Writer, bases []baseFile, position follow.Position, h hea
 
 // run returns nil when ctx has ended or the source cannot continue the chain, and all changes are uploaded.
 func (c *chainWriter) run(ctx, uploads context.Context) error {
+	streaming, stopStream := context.WithCancel(uploads)
+	defer stopStream()
 	ctx, stop := context.WithCancel(ctx)
 	defer stop()
 	streamEnded := make(chan struct{})
 	var group sync.WaitGroup
 	group.Go(func() { c.maintain(ctx) })
 	group.Go(func() {
-		defer close(streamEnded)
-		defer stop()
-		c.stream(ctx)
+		c.stream(streaming)
+		stopStream()
+		stop()
+		close(streamEnded)
+	})
+	group.Go(func() {
+		<-ctx.Done()
+		c.drain(streaming)
+		stopStream()
 	})
 	err := c.uploadChanges(uploads, streamEnded)
-	stop()
-	group.Wait()
+	group.Wait() // uploadChanges fails only after the end of uploads, which ends the stream
 	if err != nil {
 		return err
 	}
 	return c.retry(uploads, "writing the manifest", func() error { return c.writeManifest(uploads) })
+}
+
+// drain waits until the stream has delivered the writes that the source acknowledged before the request to stop.
+func (c *chainWriter) drain(streaming context.Context) {
+	ctx, cancel := context.WithTimeout(streaming, drainTimeout)
+	defer cancel()
+	revision, err := c.source.Revision(ctx)
+	for err == nil && c.buffer.position().Revision < revision {
+		err = sleep(ctx, retryMin)
+	}
+	if err != nil && streaming.Err() == nil {
+		c.log.Warn("reading the source's last revisions failed; the next start continues with them", "error", err)
+	}
 }
 
 // chainEnd returns why an error of the stream ends the chain, or "" if the chain can continue.

@@ -204,6 +204,8 @@ func (s *fakeSource) AuthVersion(context.Context) (version string, exact bool, e
 	return version, true, nil
 }
 
+func (s *fakeSource) Revision(context.Context) (int64, error) { return s.revision(), nil }
+
 func (s *fakeSource) Leases(context.Context, string) ([]int64, error) { return s.at(1).Leases(), nil }
 
 func (s *fakeSource) Stream(ctx context.Context, from follow.Position, known []int64, handle func(follow.Batch) error) error {

@@ -20,6 +20,8 @@ import (
 const (
 	// stopTimeout bounds the uploads that follow a request to stop.
 	stopTimeout = 8 * time.Second
+	// drainTimeout is the part of stopTimeout in which the writer reads the last revisions of the source.
+	drainTimeout = 2 * time.Second
 	// healthyLagMax is the lag, beyond the flush interval, up to which the backup is healthy.
 	healthyLagMax = 30 * time.Second
 )
@@ -28,6 +30,7 @@ const (
 type Source interface {
 	Snapshot(ctx context.Context, endpoint, path string, report progress.Func) (follow.Position, error)
 	Stream(ctx context.Context, from follow.Position, known []int64, handle func(follow.Batch) error) error
+	Revision(ctx context.Context) (int64, error)
 	AuthVersion(ctx context.Context) (version string, exact bool, err error)
 	Leases(ctx context.Context, endpoint string) ([]int64, error)
 }

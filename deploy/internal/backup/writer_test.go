@@ -293,12 +293,12 @@ func TestPruningKeepsTheRetentionPeriodAndForeignFiles(t *testing.T) {
 func TestPruningDoesNotRelyOnACorruptBase(t *testing.T) {
 	simulate(t, func(f *fixture) {
 		f.config.BaseInterval = 2 * time.Second
-		f.record(8)
+		f.record(12)
 		f.target.files[f.target.names(".base")[1]][40] ^= 1
 		time.Sleep(time.Hour)
 		f.config.BaseInterval, f.config.Retention = 0, time.Minute
 		f.record(4)
-		f.wantRestore(f.target, Point{Revision: 9}, 9)
+		f.wantRestore(f.target, Point{Revision: 13}, 13)
 		if bases := f.target.names(".base"); len(bases) != 3 {
 			f.Fatalf("got %v, want the first base, the corrupt base and its replacement", bases)
 		}
@@ -324,5 +324,14 @@ func TestRevisionHoldsTheTTLsOfItsLeases(t *testing.T) {
 		if f.must(apply(base, records[2])); base.TTLs[-1] != 30 {
 			f.Fatalf("got the leases %v", base.TTLs)
 		}
+	})
+}
+
+func TestStopIncludesEveryAcknowledgedWrite(t *testing.T) {
+	simulate(t, func(f *fixture) {
+		stop := f.start()
+		f.source.write()
+		f.must(stop())
+		f.wantComplete()
 	})
 }
