@@ -1,0 +1,13 @@
+// Package backup tests "quartet backup" through the real program, with Quartet, etcd 3.4 and etcd 3.7 as sources.
+//
+// A test writes a random history to a source. The model of that history is the list of the source's keys at
+// every revision, which the test reads with Range. The backup uses Watch and Snapshot, so the two share no code.
+// The test then restores revisions, starts a member on each result, and compares the member with the model.
+//
+// One small case is in the group "slow". The other cases are in "long" for Quartet, and in "etcd" for etcd:
+//
+//	QUARTET_TESTS=slow,long,etcd go test ./deploy/test/backup
+//
+// Every test logs its seed, and -seed=N repeats the test's requests and kills. The moments at which leases
+// expire and at which the backup writes its files depend on the clock.
+package backup

@@ -1,0 +1,47 @@
+package backup
+
+import (
+	"path/filepath"
+	"testing"
+	"time"
+
+	"github.com/quartet-kv/quartet/deploy/harness"
+	"github.com/quartet-kv/quartet/deploy/test/tier"
+)
+
+func toTime(t time.Time) string { return "--to-time=" + t.Format(time.RFC3339Nano) }
+
+func TestRestoreToTime(t *testing.T) {
+	onEachSource(t, func(f *fixture) {
+		tooEarly := time.Now()
+		f.startBackup(manyBases)
+		moments := map[int64]time.Time{}
+		for range 3 {
+			f.write(20)
+			revision := f.catchUp()
+			// The backup has received this revision, and the next one does not exist yet.
+			moments[revision] = time.Now()
+		}
+		f.write(20)
+		f.catchUp()
+		for revision, moment := range moments {
+			f.checkRestore(revision, toTime(moment))
+		}
+		f.checkRefused(toTime(tooEarly))
+	})
+}
+
+func TestEtcdRestoresTheOutput(t *testing.T) {
+	tier.Etcd.Require(t)
+	onEachSource(t, func(f *fixture) {
+		f.write(30)
+		f.startBackup()
+		middle := f.write(60)
+		f.write(30)
+		f.catchUp()
+		file, dir := filepath.Join(f.t.TempDir(), "restored.db"), f.t.TempDir()
+		f.run(f.program, "backup", "restore", "--from", f.target, "--output", file, toRevision(middle), unbumped)
+		f.run("etcdctl", "snapshot", "restore", file, "--data-dir", memberDir(dir))
+		f.compare(f.connect(f.startMember(harness.Etcd34, dir), "", ""), middle, false)
+	})
+}
