@@ -43,7 +43,7 @@ peak memory. CPU time and memory are read from /proc, which requires Linux.`,
 	cmd.Flags().StringVar(&markdown, "markdown", "", "file for the results as a Markdown table; empty selects standard output")
 	cmd.Flags().StringVar(&csvPath, "csv", "", "file for the results as CSV; empty writes none")
 	cmd.Flags().StringVar(&svg, "svg", "", "file for SVG plots of throughput, CPU time and latency; empty writes none")
-	cmd.AddCommand(meanwhileCommand(), gatewaysCommand(), leasesCommand(), growthCommand(), scorecardCommand(), countsCommand(), migrateCommand())
+	cmd.AddCommand(meanwhileCommand(), gatewaysCommand(), leasesCommand(), growthCommand(), scorecardCommand(), countsCommand(), backupCommand(), migrateCommand())
 	return cmd
 }
 
