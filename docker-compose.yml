@@ -5,7 +5,7 @@
 #   etcdctl --endpoints=127.0.0.1:2379 put /hello world
 #   docker compose up --detach --scale gatewayd=3     (more gateways, on the following ports)
 #
-# deploy/docs/getting-started.md describes the variables, the console, and the profiles single and observability.
+# deploy/docs/getting-started.md describes the variables, the console, and the profiles single, backup and observability.
 
 x-daemon: &daemon
   image: ${QUARTET_IMAGE:-quartet:latest}
@@ -153,6 +153,15 @@ services:
     networks: [clients]
     healthcheck: {<<: *health, test: [CMD, /quartet, health, "127.0.0.1:2379"]}
 
+  # Backs up the cluster continuously to the volume "backups". deploy/docs/backup.md explains the commands.
+  backup:
+    <<: *daemon
+    profiles: [backup]
+    command: [backup, run, "--endpoints=gatewayd:2379", --to=/data/backups, --temp-dir=/data, "--metrics-listen=0.0.0.0:2490"]
+    volumes: ["backups:/data"]
+    networks: [clients]
+    depends_on: {gatewayd: {condition: service_healthy}}
+
   prometheus:
     image: prom/prometheus:latest
     profiles: [observability]
@@ -175,4 +184,4 @@ networks:
   bus: {internal: true}
   clients: {}
 
-volumes: {certs: , consensus-1: , consensus-2: , consensus-3: , store-1: , store-2: , store-3: , single: }
+volumes: {certs: , consensus-1: , consensus-2: , consensus-3: , store-1: , store-2: , store-3: , single: , backups: }

@@ -19,6 +19,7 @@ import (
 	"k8s.io/pod-security-admission/api"
 	"k8s.io/pod-security-admission/policy"
 	"sigs.k8s.io/kustomize/api/krusty"
+	"sigs.k8s.io/kustomize/api/resource"
 	"sigs.k8s.io/kustomize/kyaml/filesys"
 	"sigs.k8s.io/yaml"
 )
@@ -43,12 +44,16 @@ func (c *cluster) object(kind string) any {
 // build runs kustomize and reads every manifest with no field unknown.
 func build(t *testing.T) *cluster {
 	t.Helper()
-	made, err := krusty.MakeKustomizer(krusty.MakeDefaultOptions()).Run(filesys.MakeFsOnDisk(), ".")
-	if err != nil {
-		t.Fatal(err)
+	var resources []*resource.Resource
+	for _, dir := range []string{".", "backup"} {
+		made, err := krusty.MakeKustomizer(krusty.MakeDefaultOptions()).Run(filesys.MakeFsOnDisk(), dir)
+		if err != nil {
+			t.Fatal(err)
+		}
+		resources = append(resources, made.Resources()...)
 	}
 	c := &cluster{pods: map[string]*corev1.PodTemplateSpec{}, selected: map[string]metav1.LabelSelector{}}
-	for _, r := range made.Resources() {
+	for _, r := range resources {
 		id := r.GetKind() + " " + r.GetName()
 		text, err := r.AsYAML()
 		if err != nil {
@@ -143,7 +148,11 @@ func TestProgramTakesArguments(t *testing.T) {
 			for _, a := range c.Args {
 				args = append(args, expand.Replace(a))
 			}
-			out, err := exec.CommandContext(t.Context(), program, append(args, "--print-config")...).CombinedOutput()
+			check := "--print-config"
+			if args[0] == "backup" {
+				check = "--help" // the command has no --print-config; this still refuses unknown flags and malformed values
+			}
+			out, err := exec.CommandContext(t.Context(), program, append(args, check)...).CombinedOutput()
 			if err != nil || bytes.Contains(out, []byte("$(")) {
 				t.Errorf("%s: quartet %s: %v\n%s", id, strings.Join(args, " "), err, out)
 			}

@@ -147,7 +147,7 @@ func (s *apiServer) mounted(volumes []corev1.Volume, mounts []corev1.VolumeMount
 	return files
 }
 
-// followREADME runs its block in a home of its own, where kubectl knows no other server.
+// followREADME runs its blocks in a home of its own, where kubectl knows no other server.
 func followREADME(t *testing.T, server string) {
 	const prelude = `ln -s "$PWD/.." ~/deploy; cd
 kubectl config set-cluster test --server "$SERVER"
@@ -157,7 +157,9 @@ kubectl config use-context test`
 	if err != nil {
 		t.Fatal(err)
 	}
-	cmd := exec.CommandContext(t.Context(), "bash", "-ec", prelude+strings.Split(string(text), "```")[1])
+	parts := strings.Split(string(text), "```")
+	cluster, backup := parts[1], parts[3]
+	cmd := exec.CommandContext(t.Context(), "bash", "-ec", prelude+cluster+backup)
 	cmd.Env = []string{"HOME=" + t.TempDir(), "SERVER=" + server, "PATH=" + filepath.Dir(compile(t)) + ":" + os.Getenv("PATH")}
 	out, err := cmd.CombinedOutput()
 	if t.Logf("%s", out); err != nil {

@@ -112,3 +112,18 @@ groups:
         annotations:
           summary: "{{ $value | humanizePercentage }} of {{ $labels.grpc_method }} requests at {{ $labels.instance }} fail"
           action: Check the gateway's log for the cause.
+      - alert: QuartetBackupBehind
+        expr: quartet_backup_lag_seconds > 60
+        for: 5m
+        labels: {severity: ticket}
+        annotations:
+          summary: "The backup {{ $labels.instance }} lacks the changes of the last {{ $value | humanizeDuration }}"
+          action: Check the backup's log. It cannot reach the cluster or the target, or the target is too slow or full.
+      - alert: QuartetBackupDown
+        # The second term finds a backup that has disappeared from service discovery.
+        expr: max by (job) (up{job="backup"}) == 0 or (group by (job) (max_over_time(up{job="backup"}[1d])) unless on (job) up)
+        for: 5m
+        labels: {severity: ticket}
+        annotations:
+          summary: No backup process is running
+          action: Start `quartet backup run` before the cluster compacts the revisions that the backup lacks.

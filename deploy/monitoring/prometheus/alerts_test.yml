@@ -117,3 +117,34 @@ tests:
             exp_annotations:
               summary: Store a has not finished a scrub for more than a day
               action: Corruption of data that no client reads stays undetected. Check --scrub-interval and the read throughput of the disk.
+  - name: one backup loses its target for ten minutes, and another one for three
+    interval: 1m
+    input_series:
+      - {series: 'quartet_backup_lag_seconds{instance="a"}', values: '0+60x10 1x5'}
+      - {series: 'quartet_backup_lag_seconds{instance="b"}', values: '0+60x3 1x12'}
+    alert_rule_test:
+      - {eval_time: 6m, alertname: QuartetBackupBehind}
+      - eval_time: 8m
+        alertname: QuartetBackupBehind
+        exp_alerts:
+          - exp_labels: {severity: ticket, instance: a}
+            exp_annotations:
+              summary: The backup a lacks the changes of the last 8m 0s
+              action: Check the backup's log. It cannot reach the cluster or the target, or the target is too slow or full.
+      - {eval_time: 12m, alertname: QuartetBackupBehind}
+  - name: a backup moves to another address, fails, returns, and disappears
+    interval: 1m
+    input_series:
+      - {series: 'up{job="backup", instance="a"}', values: '1 stale'}
+      - {series: 'up{job="backup", instance="b"}', values: '_ 1x8 0x9 1x4 stale'}
+    alert_rule_test:
+      - {eval_time: 9m, alertname: QuartetBackupDown}
+      - eval_time: 16m
+        alertname: QuartetBackupDown
+        exp_alerts: &backupDown
+          - exp_labels: {severity: ticket, job: backup}
+            exp_annotations:
+              summary: No backup process is running
+              action: Start `quartet backup run` before the cluster compacts the revisions that the backup lacks.
+      - {eval_time: 22m, alertname: QuartetBackupDown}
+      - {eval_time: 35m, alertname: QuartetBackupDown, exp_alerts: *backupDown}

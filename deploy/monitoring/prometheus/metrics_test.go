@@ -20,7 +20,9 @@ import (
 	"go.yaml.in/yaml/v3"
 
 	"github.com/quartet-kv/quartet/deploy/harness"
+	"github.com/quartet-kv/quartet/deploy/ports"
 	"github.com/quartet-kv/quartet/deploy/test/tier"
+	"github.com/quartet-kv/quartet/services/clock"
 )
 
 func TestAlertsAndDashboardsAskForWhatIsThere(t *testing.T) {
@@ -64,7 +66,7 @@ func TestAlertsFire(t *testing.T) {
 	}
 }
 
-// scrape returns the names of all samples of a cluster's four daemons.
+// scrape returns the names of all samples of a cluster's four daemons and of its backup.
 func scrape(t *testing.T, kind harness.Kind) map[string]bool {
 	dir := t.TempDir()
 	for _, daemon := range []string{"consensusd", "stored", "leased"} {
@@ -101,7 +103,26 @@ func scrape(t *testing.T, kind harness.Kind) map[string]bool {
 		}
 	}
 	read("tcp", strings.TrimPrefix(c.Endpoints()[0], "http://"))
+	read("tcp", startBackup(ctx, t, c))
 	return names
+}
+
+// startBackup returns the address of the backup's metrics, once it accepts connections.
+func startBackup(ctx context.Context, t *testing.T, c *harness.Cluster) string {
+	port, err := ports.Free(1)
+	if err != nil {
+		t.Fatal(err)
+	}
+	addr := ports.Loopback(port)
+	err = c.Add("backup", "backup", "run", "--endpoints", c.Endpoints()[0], "--to", "backups", "--temp-dir", c.Dir(), "--metrics-listen", addr)
+	for ; err == nil; err = clock.Sleep(ctx, 10*time.Millisecond) {
+		if conn, err := net.Dial("tcp", addr); err == nil {
+			conn.Close()
+			return addr
+		}
+	}
+	t.Fatalf("%v\n%s", err, c.LogTails(10))
+	return ""
 }
 
 var (

@@ -11,3 +11,6 @@ scrape_configs:
     static_configs: [{targets: ["stored-1:2490", "stored-2:2490", "stored-3:2490"]}]
   - job_name: leased
     static_configs: [{targets: ["leased-1:2490", "leased-2:2490", "leased-3:2490"]}]
+  # The name resolves only while the profile "backup" runs, so a cluster without it has no target that is down.
+  - job_name: backup
+    dns_sd_configs: [{names: [backup], type: A, port: 2490}]

@@ -22,6 +22,7 @@ import (
 	"google.golang.org/grpc/credentials/insecure"
 
 	"github.com/quartet-kv/quartet/consensusd"
+	"github.com/quartet-kv/quartet/deploy/internal/backup"
 	"github.com/quartet-kv/quartet/gatewayd"
 	"github.com/quartet-kv/quartet/leased"
 	"github.com/quartet-kv/quartet/services/daemon"
@@ -48,6 +49,7 @@ process serves it at ~--metrics-listen~. The deployment mode determines what an 
 | ~quartet member~ | all four daemons | ~daemon~ |
 | ~quartet up~ | one gateway and its member | ~daemon~ and ~member~, except on the gateway's metrics |
 | separate daemons | one daemon | none |
+| ~quartet backup run~, at ~--metrics-listen~ | the backup | none |
 
 Metrics with etcd's names never get additional labels, and the metrics of the whole process (daemon "all") get none either.
 If ~quartet up~ has fewer gateways than members, the ~quartet_*~ metrics of the remaining members are distributed over the gateways.
@@ -197,6 +199,7 @@ func runDaemons(t *testing.T) map[string]*recorder {
 		return registries[name]
 	}
 	dir, fabric, log := t.TempDir(), inproc.NewFabric(), slog.New(slog.DiscardHandler)
+	backup.NewWriter(backup.Config{}, nil, nil, log, registry("backup"))
 
 	cc := consensusd.DefaultConfig()
 	cc.Name, cc.DataDir = "m1", filepath.Join(dir, "consensus")

@@ -232,7 +232,7 @@ func newComposed(t *testing.T) *composed {
 		if t.Failed() {
 			t.Logf("%s", c.compose("logs", "--tail=15", "--no-color"))
 		}
-		c.compose("--profile", "single", "down", "--volumes", "--timeout", "5")
+		c.compose("--profile", "single", "--profile", "backup", "down", "--volumes", "--timeout", "5")
 		c.docker("rmi", c.image)
 	})
 	return c

@@ -49,6 +49,7 @@ func (c *composed) follow(page string) {
 			if !strings.Contains(services, "prometheus") || !strings.Contains(services, "grafana") {
 				c.t.Errorf("%s would start %s", line[0], services)
 			}
+		case slices.Contains(args, "backup") && page != backupPage: // TestBackupProfile starts it
 		case args[0] == "port" && slices.Contains(args, "2379"):
 			c.put(c.client(strings.TrimSpace(c.compose(args...))), line[0])
 		default:
