@@ -3,9 +3,11 @@ package stored_test
 import (
 	"bytes"
 	"cmp"
+	"encoding/binary"
 	"errors"
 	"fmt"
 	"io"
+	"log/slog"
 	"os"
 	"path/filepath"
 	"slices"
@@ -313,5 +315,23 @@ func TestUnfinishedImportNeverStarts(t *testing.T) {
 	}
 	if _, err := i.Finish(stored.FinishOptions{}); err == nil {
 		t.Error("Finish succeeded after Close")
+	}
+}
+
+// Members that restore one snapshot with different releases must pass the comparison of their hashes.
+func TestRestoreKeepsTheHashOfTheFirstRelease(t *testing.T) {
+	file := randomHistory(10).snapshot(t, etcdSnapshot{revision: 10})
+	info, err := stored.InspectSnapshot(file, true, nil)
+	noError(t, err)
+	for bump, want := range map[int64]uint64{0: 0, 1000: binary.BigEndian.Uint64(info.Sum)} {
+		dir := t.TempDir()
+		restore := stored.RestoreConfig{File: file, Unchecked: true, DataDir: dir, Engine: stored.EnginePebble, Epoch: 2, Bump: bump}
+		noError(t, stored.Restore(restore, slog.New(slog.DiscardHandler), nil))
+		c := newImportedCluster(t)
+		client := c.start("restored", config(stored.EnginePebble, dir)).client
+		c.revision(client)
+		if hash, err := client.Hash(c.ctx, &storepb.HashRequest{ChainOnly: true}); err != nil || hash.Chain != want {
+			t.Errorf("bump %d: got %v, %v, want the chained hash %d", bump, hash, err, want)
+		}
 	}
 }

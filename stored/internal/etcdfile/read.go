@@ -2,6 +2,7 @@ package etcdfile
 
 import (
 	"bytes"
+	"crypto/hmac"
 	"crypto/sha256"
 	"encoding/binary"
 	"errors"
@@ -104,8 +105,8 @@ func checksum(path string, unchecked bool, report progress.Func) (sum, secret []
 	} else if !unchecked {
 		return nil, nil, fmt.Errorf("%w: %s does not end with a checksum", ErrNotASnapshot, path)
 	}
-	h := sha256.New()
-	if _, err := io.CopyN(io.MultiWriter(h, report.Begin("checking the file", size)), f, size); err != nil {
+	h, other := sha256.New(), hmac.New(sha256.New, []byte(secretLabel))
+	if _, err := io.CopyN(io.MultiWriter(h, other, report.Begin("checking the file", size)), f, size); err != nil {
 		return nil, nil, err
 	}
 	sum = h.Sum(nil)
@@ -118,9 +119,7 @@ func checksum(path string, unchecked bool, report progress.Func) (sum, secret []
 			return nil, nil, fmt.Errorf("%w: %s does not match its checksum", ErrNotASnapshot, path)
 		}
 	}
-	// A length extension of sum would have to include the padding, so sum does not reveal this hash.
-	h.Write([]byte(secretLabel))
-	return sum, h.Sum(nil), nil
+	return sum, other.Sum(nil), nil
 }
 
 // Info reads the whole file. Call it before Versions and Leases: bbolt panics or faults on a

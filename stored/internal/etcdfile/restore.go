@@ -34,6 +34,8 @@ type Restorer struct {
 	report progress.Func
 	err    error // makes the Restorer unusable
 
+	snapshotSum []byte
+
 	revision int64
 	compact  int64        // of the snapshot
 	history  []row.Change // of revision
@@ -100,7 +102,7 @@ func (c *changes) find(key []byte) (int, bool) {
 // Restore writes the keys of the snapshot to an empty store. info is the result of Info. The
 // Restorer does not use the file afterwards.
 func (f *File) Restore(info Info, rows *rowstore.Importer) (*Restorer, error) {
-	r := &Restorer{rows: rows, report: f.report, revision: mvcc.FirstRevision, compact: info.Compact, source: xxhash.New()}
+	r := &Restorer{rows: rows, report: f.report, revision: mvcc.FirstRevision, compact: info.Compact, snapshotSum: info.Sum, source: xxhash.New()}
 	r.source.Write(info.Sum)
 	r.leases.granted = make(map[int64]row.Lease, info.Leases)
 	step := f.report.Begin("restoring", int64(info.Versions))

@@ -29,8 +29,9 @@ type FinishOptions struct {
 	// Shared makes the state independent of the snapshot. Compact is then the compact revision.
 	Shared  bool
 	Compact int64
-	// KeepOrphans leaves a key without expiry if its lease is missing, as etcd's restore does.
-	KeepOrphans bool
+	// SnapshotOnly states that nothing was added to the snapshot. The store then gets the same hash as in release
+	// 0.1.0, so that members can restore with different releases. A key whose lease is missing does not expire.
+	SnapshotOnly bool
 }
 
 // Result describes a finished store.
@@ -131,10 +132,17 @@ func (r *Restorer) finish(o FinishOptions) (result Result, err error) {
 		}
 	})
 	sum := digest.Sum(nil)
+	if o.SnapshotOnly {
+		sum = r.snapshotSum
+	}
 	m.Hash = binary.BigEndian.Uint64(sum)
+	last := row.History{Hash: m.Hash, Live: m.LiveBytes, Written: m.Written}
+	if o.SnapshotOnly && o.Bump == 0 {
+		last.Hash = 0
+	}
 
 	if err == nil {
-		err = r.writeHistory(row.History{Hash: m.Hash, Live: m.LiveBytes, Written: m.Written})
+		err = r.writeHistory(last)
 	}
 	if err == nil {
 		err = r.write(row.MetaKey(), m.Encode())
@@ -158,7 +166,7 @@ func (r *Restorer) meta(o FinishOptions) row.Meta {
 		}
 	}
 	if o.Bump > 0 {
-		m.Compact, m.Written = m.Revision, m.LiveBytes
+		m.Compact = m.Revision
 	}
 	return m
 }

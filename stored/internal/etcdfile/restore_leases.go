@@ -56,7 +56,7 @@ func (l *leases) settle(attached map[int64]int64, o FinishOptions) {
 		}
 	}
 	for id := range attached {
-		if _, ok := l.granted[id]; !ok && !o.KeepOrphans {
+		if _, ok := l.granted[id]; !ok && !o.SnapshotOnly {
 			l.granted[id] = row.Lease{TTL: cmp.Or(l.revoked[id], l.revokedEarlier[id], FallbackTTL)}
 		}
 	}

@@ -36,7 +36,7 @@ func Restore(d *datadir.Dir, c RestoreOptions, report progress.Func) error {
 	i := &Import{options: c}
 	err := i.load(d, report)
 	if err == nil {
-		_, err = i.finish(etcdfile.FinishOptions{KeepOrphans: true})
+		_, err = i.finish(etcdfile.FinishOptions{SnapshotOnly: true})
 	}
 	if i.target != nil {
 		err = errors.Join(err, i.target.Close())
