@@ -171,13 +171,14 @@ func sourceConfig(f *clientFlags) (clientv3.Config, error) {
 	return f.config()
 }
 
-// withSourceRemedy is withRemedy for the commands that have --from-endpoints.
+// withSourceRemedy names the flags that can fix a failed call. Unlike withRemedy, it keeps the text of err, which
+// can say that the source is frozen.
 func withSourceRemedy(err error) error {
 	if migrate.IsUnavailable(err) {
 		return fmt.Errorf("%w: check --from-endpoints, and with TLS --cacert, --cert and --key", err)
 	}
-	if known, ok := errors.AsType[rpctypes.EtcdError](err); ok && !errors.Is(known, withRemedy(known)) {
-		return withRemedy(known)
+	if errors.Is(err, rpctypes.ErrUserEmpty) || errors.Is(err, rpctypes.ErrPermissionDenied) || errors.Is(err, rpctypes.ErrAuthFailed) {
+		return fmt.Errorf("%w: authenticate as a user with the root role, with --user or with --cert and --key", err)
 	}
 	return err
 }

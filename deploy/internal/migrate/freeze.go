@@ -19,6 +19,11 @@ var ErrCorrupt = errors.New("the source has a CORRUPT alarm that is not a cut-ov
 // Freeze makes the source refuse all changes of keys and leases, and returns its final revision.
 // Freezing a frozen source changes nothing.
 func Freeze(ctx context.Context, client *clientv3.Client) (revision int64, err error) {
+	// etcd 3.4 accepts alarms from any client. Without this read, a caller without permissions would freeze the
+	// source and then get an error.
+	if _, err := client.Get(ctx, probeKey, clientv3.WithCountOnly()); err != nil {
+		return 0, fmt.Errorf("read from the source: %w", err)
+	}
 	alarms, err := client.AlarmList(ctx)
 	if err != nil {
 		return 0, fmt.Errorf("list the alarms: %w", err)

@@ -187,7 +187,11 @@ func TestChangesOfAuthArrive(t *testing.T) {
 		f.do(f.client.RoleAdd(f.ctx, "root"))
 		f.do(f.client.UserGrantRole(f.ctx, "root", "root"))
 		f.do(f.client.AuthEnable(f.ctx))
+		if _, err := Freeze(f.ctx, f.client); !errors.Is(err, rpctypes.ErrUserEmpty) {
+			f.Fatalf("Freeze without a user returned %v", err)
+		}
 		f.login("root", "secret")
+		f.put("not frozen")
 		copying := make(chan struct{})
 		first := f.start(0, map[string]func(){"copying the users": func() { close(copying) }}).waitReady()
 		f.do(f.client.UserAdd(f.ctx, "app", "old"))
