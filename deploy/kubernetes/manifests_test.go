@@ -141,7 +141,13 @@ func compile(t *testing.T) string {
 // TestProgramTakesArguments lets the program itself read and check them.
 func TestProgramTakesArguments(t *testing.T) {
 	program := compile(t)
-	expand := strings.NewReplacer("$(POD_NAME)", "quartet-0", "$(POD_NAMESPACE)", "quartet")
+	// --print-config loads the TLS files, so real certificates replace the mounted secrets.
+	certs := t.TempDir()
+	if out, err := exec.CommandContext(t.Context(), program, "certs", "--dir", certs).CombinedOutput(); err != nil {
+		t.Fatalf("%v\n%s", err, out)
+	}
+	expand := strings.NewReplacer("$(POD_NAME)", "quartet-0", "$(POD_NAMESPACE)", "quartet",
+		"/certs/server/tls", certs+"/server", "/certs/server/ca", certs+"/ca", "/certs/peer/tls", certs+"/peer", "/certs/peer/ca", certs+"/ca")
 	for id, pod := range build(t).pods {
 		for _, c := range pod.Spec.Containers {
 			var args []string
