@@ -3,6 +3,7 @@ package backup
 import (
 	"os"
 	"path/filepath"
+	"strings"
 	"testing"
 
 	"github.com/quartet-kv/quartet/deploy/harness"
@@ -95,10 +96,9 @@ func TestSecondWriterIsRefused(t *testing.T) {
 		f.startBackup()
 		f.write(30)
 		out, err := f.try(f.program, "backup", "run", "--endpoints", f.source.Endpoints()[0], "--to", f.target)
-		if err == nil {
-			f.t.Fatalf("the second writer succeeded:\n%s", out)
+		if err == nil || !strings.Contains(out, "another backup process writes to this target") {
+			f.t.Fatalf("the second writer ended with %v:\n%s", err, out)
 		}
-		f.t.Log(out)
 		f.write(30)
 		f.checkRestore(f.catchUp())
 		f.run(f.program, "backup", "verify", "--from", f.target)

@@ -9,5 +9,6 @@
 //	QUARTET_TESTS=slow,long,etcd go test ./deploy/test/backup
 //
 // Every test logs its seed, and -seed=N repeats the test's requests and kills. The moments at which leases
-// expire and at which the backup writes its files depend on the clock.
+// expire and at which the backup writes its files depend on the clock. A history gets further rounds until the
+// backup has taken three bases, so its length can differ too.
 package backup
