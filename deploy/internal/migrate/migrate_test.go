@@ -55,10 +55,17 @@ func TestMembersFromDifferentSnapshotsContinueTheSource(t *testing.T) {
 		}
 		f.do(f.client.Get(f.ctx, "a", clientv3.WithRev(compacted)))
 		f.put("a")
-		for _, want := range []int64{revision, revision + 1} {
-			if resp := <-events; len(resp.Events) != 1 || resp.Events[0].Kv.ModRevision != want {
-				f.Fatalf("the watch returned %v, %v; want revision %d", resp.Events, resp.Err(), want)
+		var watched []int64
+		for resp := range events {
+			for _, e := range resp.Events {
+				watched = append(watched, e.Kv.ModRevision)
 			}
+			if len(watched) >= 2 {
+				break
+			}
+		}
+		if want := []int64{revision, revision + 1}; !slices.Equal(watched, want) {
+			f.Errorf("the watch returned the revisions %v, want %v", watched, want)
 		}
 	})
 }
