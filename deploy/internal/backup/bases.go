@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"os"
 	"path/filepath"
 	"time"
@@ -42,18 +43,45 @@ func (w *Writer) beginChain(ctx context.Context, number int) (*chainWriter, erro
 	}
 	s.chain = newChainName(number, s.time, s.position.ClusterID)
 	w.status.sawSource(s.revision)
-	if err := w.uploadBase(ctx, s); err != nil {
+	if err := s.pack(); err != nil {
 		return nil, err
 	}
-	h := head{Chain: s.chain, Revision: s.revision, Time: s.time}
-	m := manifest{Bases: []string{s.name()}, Head: h}
-	if err := w.retry(ctx, "writing the manifest", func() error { return w.putManifest(ctx, s.chain, m) }); err != nil {
+	putManifest := func(m manifest) error {
+		return w.retry(ctx, "writing the manifest", func() error { return w.putManifest(ctx, s.chain, m) })
+	}
+	if err := putManifest(manifest{Unfinished: true}); err != nil {
+		return nil, err
+	}
+	c := newChainWriter(w, []baseFile{s.baseFile}, s.position, head{Chain: s.chain, Revision: s.revision, Time: s.time})
+	if err := c.uploadFirstBase(ctx, s); err != nil {
+		return nil, err
+	}
+	if err := putManifest(manifest{Bases: baseNames(c.bases), Head: c.uploaded}); err != nil {
 		return nil, err
 	}
 	w.status.chainsStarted.Inc()
-	w.status.advance(h, start)
+	w.status.advance(c.uploaded, start)
 	w.log.Info("new chain started", "chain", s.chain, "revision", s.revision, "bytes", s.size)
-	return newChainWriter(w, []baseFile{s.baseFile}, s.position, h), nil
+	return c, nil
+}
+
+// uploadFirstBase also uploads the changes that follow the base, because the source may compact them before a slow
+// upload ends.
+func (c *chainWriter) uploadFirstBase(ctx context.Context, s *snapshot) error {
+	c.unfinished = true
+	defer func() { c.unfinished = false }()
+	streaming, stopStream := context.WithCancel(ctx)
+	defer stopStream()
+	streamEnded, changesUploaded := make(chan struct{}), make(chan error, 1)
+	go func() {
+		c.stream(streaming)
+		close(streamEnded)
+	}()
+	go func() { changesUploaded <- c.uploadChanges(ctx, streamEnded) }()
+	err := c.uploadBase(ctx, s)
+	stopStream()
+	<-streamEnded
+	return errors.Join(err, <-changesUploaded)
 }
 
 // download reads the version of the users and roles first, so that a change during the snapshot causes another base.
@@ -90,21 +118,28 @@ func (w *Writer) authHash(ctx context.Context) (string, error) {
 	return authHash(version), nil
 }
 
-// uploadBase retries until ctx ends, so that an unreachable target does not cause further snapshots.
+// pack writes the base file beside the snapshot, and sets its size.
+func (s *snapshot) pack() error {
+	f, err := os.OpenFile(s.packedPath(), os.O_WRONLY|os.O_CREATE|os.O_TRUNC, 0o600)
+	if err != nil {
+		return err
+	}
+	if err = packBase(f, s.name(), s.position, s.path); err == nil {
+		s.size, err = f.Seek(0, io.SeekCurrent)
+	}
+	return errors.Join(err, f.Close())
+}
+
+func (s *snapshot) packedPath() string { return s.path + ".base" }
+
+// uploadBase uploads a packed snapshot. It retries until ctx ends, so that an unreachable target does not cause further
+// snapshots.
 func (w *Writer) uploadBase(ctx context.Context, s *snapshot) error {
-	f, err := os.OpenFile(s.path+".base", os.O_RDWR|os.O_CREATE|os.O_TRUNC, 0o600)
+	f, err := os.Open(s.packedPath())
 	if err != nil {
 		return err
 	}
 	defer f.Close()
-	if err := packBase(f, s.name(), s.position, s.path); err != nil {
-		return err
-	}
-	info, err := f.Stat()
-	if err != nil {
-		return err
-	}
-	s.size = info.Size()
 	return w.retry(ctx, "uploading a base", func() error { return put(ctx, w.target, s.name(), f, s.size) })
 }
 
@@ -136,10 +171,15 @@ func (c *chainWriter) maintain(ctx context.Context) {
 	}
 }
 
-// checkNewestBase sets baseNeeded if the newest base is corrupt or has outdated users and roles.
+// checkNewestBase sets baseNeeded if the newest base is missing, is corrupt, or has outdated users and roles.
 func (c *chainWriter) checkNewestBase(ctx context.Context) error {
 	newest := c.bases[len(c.bases)-1]
-	if c.baseUnchecked {
+	// A target that has been emptied, or whose volume has been unmounted, still accepts changes.
+	listed, err := isListed(ctx, c.target, newest.name())
+	if err != nil {
+		return err
+	}
+	if c.baseUnchecked || !listed {
 		if _, err := readBase(ctx, c.target, newest, "", nil); isFileError(err) {
 			c.status.errors.Inc()
 			c.baseNeeded = err.Error()
@@ -181,6 +221,9 @@ func (c *chainWriter) addBase(ctx context.Context, reason string) (time.Duration
 	}
 	s.chain, s.time = c.name, later(s.time, newest.time.Add(1))
 	if err := c.checkHistory(ctx, s.position); err != nil {
+		return took, err
+	}
+	if err := s.pack(); err != nil {
 		return took, err
 	}
 	if err := c.uploadBase(ctx, s); err != nil {

@@ -22,11 +22,12 @@ type head struct {
 	Time time.Time
 }
 
-// manifest lists the bases of a chain, oldest first. Pruned marks a chain that is being deleted.
+// manifest lists the bases of a chain, oldest first.
 type manifest struct {
-	Bases  []string
-	Head   head
-	Pruned bool
+	Bases []string
+	Head  head
+	// Pruned marks a chain that is being deleted, and Unfinished a chain whose first base is being uploaded.
+	Pruned, Unfinished bool
 }
 
 // chain is what the manifest, the writer object and the listing of the bases show about a chain.
@@ -35,6 +36,8 @@ type chain struct {
 	bases  []baseFile // oldest first; a missing base has size 0
 	head   head
 	pruned bool
+	// unfinished is set if the upload of the first base has not ended, or was interrupted.
+	unfinished bool
 	// problem is set if the manifest is missing or corrupt.
 	problem error
 }
@@ -86,7 +89,17 @@ func loadChain(ctx context.Context, target objects.Store, name string, current h
 			c.bases = slices.Insert(c.bases, i, b)
 		}
 	}
+	c.unfinished = m.Unfinished && len(c.bases) == 0 && current.Chain != name
 	return c, nil
+}
+
+func isListed(ctx context.Context, target objects.Store, name string) (bool, error) {
+	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
+	defer cancel()
+	for object, err := range target.List(ctx, name, "") {
+		return object.Name == name, err
+	}
+	return false, nil
 }
 
 func listBases(ctx context.Context, target objects.Store, chain string) iter.Seq2[baseFile, error] {
@@ -119,7 +132,7 @@ func listFiles[F any](ctx context.Context, target objects.Store, chain, dir, aft
 // ErrNoBackup reports a target without a chain.
 var ErrNoBackup = errors.New("no backup found")
 
-// catalog holds the chains of a target that are not pruned, oldest first.
+// catalog holds the chains of a target that are neither pruned nor unfinished, oldest first.
 type catalog struct {
 	chains []*chain
 	// problem is set if the writer object is missing or corrupt.
@@ -145,7 +158,7 @@ func loadCatalog(ctx context.Context, target objects.Store) (*catalog, error) {
 		if err != nil {
 			return nil, err
 		}
-		if !c.pruned {
+		if !c.pruned && !c.unfinished {
 			cat.chains = append(cat.chains, c)
 		}
 	}

@@ -19,6 +19,8 @@ type chainWriter struct {
 
 	// uploaded belongs to the goroutine that uploads the changes.
 	uploaded head
+	// unfinished is set during the upload of the first base. The uploaded changes cannot be restored yet.
+	unfinished bool
 
 	// These fields belong to the goroutine that takes bases.
 	bases         []baseFile
@@ -147,7 +149,9 @@ func (c *chainWriter) upload(ctx context.Context, flush bool) error {
 		c.uploaded.Revision, c.uploaded.File = p.file.last, name
 	}
 	c.uploaded.Time = p.seen
-	c.status.advance(c.uploaded, p.complete)
+	if !c.unfinished {
+		c.status.advance(c.uploaded, p.complete)
+	}
 	return nil
 }
 

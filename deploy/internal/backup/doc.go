@@ -20,6 +20,7 @@
 //  2. Change files may overlap, because a paused writer can complete an upload after a takeover. Overlapping files hold
 //     the same events, so the target needs no conditional write.
 //  3. A base is uploaded after the changes up to its revision, and after a check that it has the chain's history.
+//     The first base is uploaded together with the changes that follow it. Readers ignore the chain until then.
 //  4. The manifest and the writer object name only files that were uploaded. A reader loads both before it lists a
 //     chain, so a file that they name and the listing lacks is missing.
 //  5. Pruning removes bases from the manifest before it deletes a file. Readers ignore all files that precede the

@@ -30,6 +30,8 @@ type memoryTarget struct {
 	mu    sync.Mutex
 	files map[string][]byte
 	down  bool
+	// baseDelay is how long the upload of a base takes.
+	baseDelay time.Duration
 	// states, unless nil, receives the files after every change. Each is a state that a kill could leave.
 	states *[]map[string][]byte
 }
@@ -55,6 +57,9 @@ func (m *memoryTarget) change(ctx context.Context, f func()) error {
 
 func (m *memoryTarget) Put(ctx context.Context, name string, r io.ReadSeeker, _ int64) error {
 	data, err := io.ReadAll(r)
+	if err == nil && m.baseDelay > 0 && strings.HasSuffix(name, ".base") {
+		err = sleep(ctx, m.baseDelay)
+	}
 	if err != nil {
 		return err
 	}
