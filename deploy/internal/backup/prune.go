@@ -25,8 +25,13 @@ func (c *chainWriter) prune(ctx context.Context) error {
 		}
 	}
 	cutoff := time.Now().Add(-c.config.Retention)
-	for _, b := range slices.Backward(slices.Concat(c.olderBases, c.bases)) {
-		if b.time.After(cutoff) || c.unusable[b.name()] {
+	bases := slices.Concat(c.olderBases, c.bases)
+	// A chain that was begun with a slow clock appears older than its predecessors, which must still be kept.
+	if recent := slices.IndexFunc(bases, func(b baseFile) bool { return b.time.After(cutoff) }); recent >= 0 {
+		bases = bases[:recent]
+	}
+	for _, b := range slices.Backward(bases) {
+		if c.unusable[b.name()] {
 			continue
 		}
 		if b.name() == c.pruned {

@@ -73,7 +73,8 @@ func (s *status) advance(h head, complete time.Time) {
 	if h.Chain != s.head.Chain || h.Revision >= s.head.Revision {
 		s.head = h
 	}
-	if time.Since(s.written) < targetSilenceMax {
+	// A time in the future comes from an earlier writer's clock, and would hide an outage until that time.
+	if time.Since(s.written) < targetSilenceMax && !complete.After(time.Now()) {
 		s.complete = later(s.complete, complete)
 	}
 }
