@@ -73,7 +73,24 @@ func NewPlan(ctx context.Context, target objects.Store, point Point) (*Plan, err
 			plan.Warnings = append(plan.Warnings, fmt.Errorf("%w; the loss of the chain's newest files would go unnoticed", problem))
 		}
 	}
+	if point.Chain == "" && point.Revision == 0 && point.Time.IsZero() {
+		if older := replacedChain(cat.chains, plan.end); older != nil {
+			plan.Warnings = append(plan.Warnings, fmt.Errorf(
+				"%s reached revision %d, and the newest chain ends at revision %d: the source was replaced or restored; --chain selects the older chain",
+				older.name, older.head.Revision, plan.end))
+		}
+	}
 	return plan, nil
+}
+
+// replacedChain returns the last chain that reached a higher revision than end, where the newest chain ends, or nil.
+func replacedChain(chains []*chain, end int64) *chain {
+	for _, c := range slices.Backward(chains[:len(chains)-1]) {
+		if c.head.Revision > end {
+			return c
+		}
+	}
+	return nil
 }
 
 func choose(ctx context.Context, target objects.Store, chains []*chain, point Point) (*Plan, error) {

@@ -237,3 +237,26 @@ func TestRestoreWarnsOfATimeInAnOutage(t *testing.T) {
 		f.wantError(errors.Join(result.Warnings...), "revision 6", "--to-revision")
 	})
 }
+
+// After the loss of a cluster, the writer backs up the empty cluster that replaces it.
+func TestDefaultPointWarnsOfAReplacedSource(t *testing.T) {
+	simulate(t, func(f *fixture) {
+		f.record(8)
+		first := f.wantComplete().Chain
+		warnings := func(point Point) error {
+			plan, err := NewPlan(f.Context(), f.target, point)
+			f.must(err)
+			return errors.Join(plan.Warnings...)
+		}
+		f.load(2)
+		f.source.compacted = 11
+		f.record(0)
+		f.must(warnings(Point{}))
+		f.source.restoreTo(1)
+		f.source.compacted = 0
+		f.record(1)
+		f.wantError(warnings(Point{}), "--chain", "revision 11")
+		f.must(warnings(Point{Chain: "3"}))
+		f.must(warnings(Point{Chain: first}))
+	})
+}
