@@ -181,8 +181,8 @@ func walk(root *os.Root, parent, prefix, startAfter string, visit func(Object) e
 	for _, name := range names {
 		var err error
 		switch isDirectory := strings.HasSuffix(name, "/"); {
-		case !strings.HasPrefix(name, prefix) && !(isDirectory && strings.HasPrefix(prefix, name)):
-		case name <= startAfter && !(isDirectory && strings.HasPrefix(startAfter, name)):
+		case !strings.HasPrefix(name, prefix) && (!isDirectory || !strings.HasPrefix(prefix, name)):
+		case name <= startAfter && (!isDirectory || !strings.HasPrefix(startAfter, name)):
 		case isDirectory:
 			err = walk(root, name, prefix, startAfter, visit)
 		default:
