@@ -57,7 +57,7 @@ func TestStalledCallsFail(t *testing.T) {
 		"before the response": func(http.ResponseWriter) {},
 		"in the body": func(w http.ResponseWriter) {
 			w.Header().Set("Last-Modified", time.Now().UTC().Format(http.TimeFormat))
-			_, _ = io.WriteString(w, "<ListBucketResult>"+strings.Repeat(" ", listingHeadBytes))
+			_, _ = io.WriteString(w, "<ListBucketResult>"+strings.Repeat(" ", documentHeadBytes))
 			w.(http.Flusher).Flush()
 		},
 	} {
@@ -225,5 +225,16 @@ func TestStoppedListingLeavesNothingRunning(t *testing.T) {
 	stacks := make([]byte, 1<<20)
 	if stacks = stacks[:runtime.Stack(stacks, true)]; bytes.Contains(stacks, []byte("minio-go/v7.(*Client)")) {
 		t.Errorf("the S3 client is still running:\n%s", stacks)
+	}
+}
+
+func TestProxysNotFoundPageIsNotAMissingObject(t *testing.T) {
+	b, server := newBucket(t)
+	put(t, b, "a", "old")
+	server.SetHook(func(w http.ResponseWriter, r *http.Request, _ http.Handler) { http.NotFound(w, r) })
+	for call, err := range eachCall(t.Context(), b) {
+		if err == nil || errors.Is(err, fs.ErrNotExist) {
+			t.Errorf("%s: %v", call, err)
+		}
 	}
 }

@@ -133,7 +133,8 @@ func (f *sharedFile) RetrieveWithCredContext(c *credentials.CredContext) (creden
 	value, err := f.FileAWSCredentials.RetrieveWithCredContext(c)
 	if err != nil || value.AccessKeyID == "" {
 		return credentials.Value{}, fmt.Errorf("no S3 credentials: AWS_ACCESS_KEY_ID is not set, and %s is unreadable or has no valid "+
-			"profile %q; to use an IAM role, add credentials=iam to the URL",
+			"profile %q; if the profile in ~/.aws/config uses SSO or credential_process, check that it still works; "+
+			"to use an IAM role, add credentials=iam to the URL",
 			cmp.Or(os.Getenv("AWS_SHARED_CREDENTIALS_FILE"), "~/.aws/credentials"), cmp.Or(os.Getenv("AWS_PROFILE"), "default"))
 	}
 	return value, nil

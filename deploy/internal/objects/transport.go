@@ -11,6 +11,7 @@ import (
 	"io"
 	"net/http"
 	"os"
+	"slices"
 	"time"
 
 	"github.com/minio/minio-go/v7"
@@ -21,8 +22,8 @@ const (
 	// A request to a server that is silent fails after requestAttemptsMax such periods.
 	stallTimeout = 20 * time.Second
 
-	// listingHeadBytes is the part of a listing in which its root element must begin.
-	listingHeadBytes = 512
+	// documentHeadBytes is the part of a document in which its root element must begin.
+	documentHeadBytes = 512
 )
 
 var errStalled = errors.New("the S3 server made no progress")
@@ -74,25 +75,30 @@ func (t *transport) RoundTrip(request *http.Request) (*http.Response, error) {
 	receiving := time.AfterFunc(t.stallTimeout, stalled)
 	receiving.Stop()
 	response.Body = responseBody{response.Body, receiving, t.stallTimeout, cancel}
-	if response.StatusCode == http.StatusOK && request.URL.Query().Has("list-type") {
-		if err := checkListing(response); err != nil {
-			response.Body.Close()
-			return nil, err
-		}
+	// The S3 client would take any XML document for an empty listing, and any 404 response for a missing object.
+	switch {
+	case response.StatusCode == http.StatusOK && request.URL.Query().Has("list-type"):
+		err = checkDocument(response, "listing", "ListBucket", "ListObjects")
+	case response.StatusCode == http.StatusNotFound && request.Method != http.MethodHead:
+		err = checkDocument(response, "error, although its status is 404", "<Error")
+	}
+	if err != nil {
+		response.Body.Close()
+		return nil, err
 	}
 	return response, nil
 }
 
-// checkListing refuses a response that is not a listing, such as the page of a proxy or a web console. The S3 client
-// would decode any XML document as a complete, empty listing.
-func checkListing(response *http.Response) error {
+// checkDocument refuses a response that begins with none of the root elements, such as the page of a proxy or a web
+// console.
+func checkDocument(response *http.Response, kind string, roots ...string) error {
 	buffered := bufio.NewReader(response.Body)
-	head, err := buffered.Peek(listingHeadBytes)
+	head, err := buffered.Peek(documentHeadBytes)
 	if err != nil && !errors.Is(err, io.EOF) {
 		return err
 	}
-	if !bytes.Contains(head, []byte("ListBucket")) && !bytes.Contains(head, []byte("ListObjects")) {
-		return errors.New("the response is not an S3 listing")
+	if !slices.ContainsFunc(roots, func(root string) bool { return bytes.Contains(head, []byte(root)) }) {
+		return errors.New("the response is not an S3 " + kind)
 	}
 	response.Body = struct {
 		io.Reader
