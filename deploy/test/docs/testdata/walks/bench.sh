@@ -9,6 +9,7 @@ grep -q '<svg' growth.svg
 # These commands take long even in short form, so they are only parsed.
 quartet() { command quartet "$@" --help >/dev/null; }
 {{performance: --of watchers}}
+{{performance: bench backup}}
 {{performance: bench counts}}
 {{performance: bench gateways}}
 {{performance: bench leases}}
