@@ -19,8 +19,9 @@ import (
 	"github.com/quartet-kv/quartet/deploy/internal/objects/objectstest"
 )
 
-func init() {
+func TestMain(m *testing.M) {
 	minio.DefaultRetryUnit = time.Millisecond
+	m.Run()
 }
 
 func newBucket(t *testing.T) (*bucket, *objectstest.Server) {
