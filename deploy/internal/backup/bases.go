@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/quartet-kv/quartet/deploy/internal/follow"
+	"github.com/quartet-kv/quartet/services/clock"
 )
 
 const (
@@ -146,7 +147,7 @@ func (w *Writer) uploadBase(ctx context.Context, s *snapshot) error {
 // maintain takes bases and prunes until ctx ends.
 func (c *chainWriter) maintain(ctx context.Context) {
 	var nextAuthPoll, nextBase, nextPrune time.Time
-	for sleep(ctx, maintainInterval) == nil {
+	for clock.Sleep(ctx, maintainInterval) == nil {
 		if time.Now().After(nextAuthPoll) {
 			nextAuthPoll = time.Now().Add(authPollInterval)
 			if err := c.checkNewestBase(ctx); err != nil {
@@ -244,7 +245,7 @@ func (c *chainWriter) checkHistory(ctx context.Context, snapshot follow.Position
 		return fmt.Errorf("the snapshot is of cluster %x: %w", snapshot.ClusterID, follow.ErrOtherCluster)
 	}
 	for c.status.currentHead().Revision < snapshot.Revision || c.buffer.position().Revision < snapshot.Revision {
-		if err := sleep(ctx, retryMin); err != nil {
+		if err := clock.Sleep(ctx, retryMin); err != nil {
 			return fmt.Errorf("wait for the changes up to revision %d: %w", snapshot.Revision, err)
 		}
 	}

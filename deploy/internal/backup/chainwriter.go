@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/quartet-kv/quartet/deploy/internal/follow"
+	"github.com/quartet-kv/quartet/services/clock"
 )
 
 // chainWriter extends one chain. Three goroutines read the stream, upload the changes, and take bases.
@@ -70,7 +71,7 @@ func (c *chainWriter) drain(streaming context.Context) {
 	defer cancel()
 	revision, err := c.source.Revision(ctx)
 	for err == nil && c.buffer.position().Revision < revision {
-		err = sleep(ctx, retryMin)
+		err = clock.Sleep(ctx, retryMin)
 	}
 	if err != nil && streaming.Err() == nil {
 		c.log.Warn("reading the source's last revisions failed; the next start continues with them", "error", err)

@@ -20,6 +20,7 @@ import (
 
 	"github.com/quartet-kv/quartet/deploy/internal/follow"
 	"github.com/quartet-kv/quartet/deploy/internal/objects"
+	"github.com/quartet-kv/quartet/services/clock"
 	"github.com/quartet-kv/quartet/services/progress"
 )
 
@@ -58,7 +59,7 @@ func (m *memoryTarget) change(ctx context.Context, f func()) error {
 func (m *memoryTarget) Put(ctx context.Context, name string, r io.ReadSeeker, _ int64) error {
 	data, err := io.ReadAll(r)
 	if err == nil && m.baseDelay > 0 && strings.HasSuffix(name, ".base") {
-		err = sleep(ctx, m.baseDelay)
+		err = clock.Sleep(ctx, m.baseDelay)
 	}
 	if err != nil {
 		return err
@@ -227,7 +228,7 @@ func (s *fakeSource) Stream(ctx context.Context, from follow.Position, known []i
 		if err != nil && !errors.Is(err, errDown) {
 			return err
 		}
-		if err := sleep(ctx, 50*time.Millisecond); err != nil {
+		if err := clock.Sleep(ctx, 50*time.Millisecond); err != nil {
 			return err
 		}
 	}

@@ -15,6 +15,7 @@ import (
 	"github.com/klauspost/compress/zstd"
 
 	"github.com/quartet-kv/quartet/deploy/internal/objects"
+	"github.com/quartet-kv/quartet/services/clock"
 )
 
 // Every object has this envelope:
@@ -162,7 +163,7 @@ func get(ctx context.Context, target objects.Store, name string, size int64, rea
 		if err == nil || isFileError(err) {
 			return err
 		}
-		if attempt == readAttempts || errors.Is(err, objects.ErrNoDirectory) || sleep(ctx, retryMin<<(attempt-1)) != nil {
+		if attempt == readAttempts || errors.Is(err, objects.ErrNoDirectory) || clock.Sleep(ctx, retryMin<<(attempt-1)) != nil {
 			return fmt.Errorf("read %s: %w", name, err)
 		}
 	}
@@ -186,13 +187,4 @@ func getMeta(ctx context.Context, target objects.Store, name string, meta any) e
 		_, err = unseal(name, data, meta)
 	}
 	return err
-}
-
-func sleep(ctx context.Context, d time.Duration) error {
-	select {
-	case <-ctx.Done():
-		return context.Cause(ctx)
-	case <-time.After(d):
-		return nil
-	}
 }

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/quartet-kv/quartet/deploy/internal/objects"
+	"github.com/quartet-kv/quartet/services/clock"
 )
 
 const (
@@ -82,7 +83,7 @@ func acquire(ctx context.Context, target objects.Store, log *slog.Logger) (*lock
 
 func awaitTakeover(ctx context.Context, target objects.Store, seen writerState) (writerState, error) {
 	for start := time.Now(); time.Since(start) < takeoverAfter; {
-		if err := sleep(ctx, claimDelay); err != nil {
+		if err := clock.Sleep(ctx, claimDelay); err != nil {
 			return seen, err
 		}
 		var now writerState

@@ -14,6 +14,7 @@ import (
 
 	"github.com/quartet-kv/quartet/deploy/internal/follow"
 	"github.com/quartet-kv/quartet/deploy/internal/objects"
+	"github.com/quartet-kv/quartet/services/clock"
 	"github.com/quartet-kv/quartet/services/progress"
 )
 
@@ -98,7 +99,7 @@ func (w *Writer) Run(ctx context.Context) error {
 	defer stop()
 	context.AfterFunc(uploads, stop)
 	context.AfterFunc(ctx, func() {
-		_ = sleep(uploads, stopTimeout)
+		_ = clock.Sleep(uploads, stopTimeout)
 		abort(fmt.Errorf("the target did not accept the last writes within %v", stopTimeout))
 	})
 
@@ -181,7 +182,7 @@ func (w *Writer) retry(ctx context.Context, action string, f func() error) error
 			return nil
 		}
 		w.failed(ctx, action, err)
-		if err := sleep(ctx, delay); err != nil {
+		if err := clock.Sleep(ctx, delay); err != nil {
 			return err
 		}
 	}

@@ -13,6 +13,8 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"github.com/quartet-kv/quartet/services/clock"
 )
 
 // firstKey is the smallest key. As the end of a range, it means that the range has no end.
@@ -132,7 +134,7 @@ func (m *member) check(ctx context.Context, p Position) (*pb.ResponseHeader, err
 		if _, err := unary(ctx, m.limits.call, pb.NewMaintenanceClient(m.conn).Alarm, &pb.AlarmRequest{Action: pb.AlarmRequest_GET}); err != nil {
 			return nil, fmt.Errorf("confirm that the term or the revision went back: %w", err)
 		}
-		if err := sleep(ctx, m.limits.retry); err != nil {
+		if err := clock.Sleep(ctx, m.limits.retry); err != nil {
 			return nil, err
 		}
 	}
@@ -140,13 +142,4 @@ func (m *member) check(ctx context.Context, p Position) (*pb.ResponseHeader, err
 
 func otherCluster(header *pb.ResponseHeader, p Position) error {
 	return fmt.Errorf("%w: its ID is %x, not %x", ErrOtherCluster, header.GetClusterId(), p.ClusterID)
-}
-
-func sleep(ctx context.Context, d time.Duration) error {
-	select {
-	case <-time.After(d):
-		return nil
-	case <-ctx.Done():
-		return ctx.Err()
-	}
 }

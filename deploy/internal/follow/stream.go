@@ -7,6 +7,8 @@ import (
 	"time"
 
 	"go.etcd.io/etcd/api/v3/mvccpb"
+
+	"github.com/quartet-kv/quartet/services/clock"
 )
 
 // Revision holds all events of one revision.
@@ -89,7 +91,7 @@ func (s *Source) Stream(ctx context.Context, from Position, known []int64, handl
 		if isDenied(err) {
 			pause = s.limits.call // Each login costs the source a password hash.
 		}
-		if err := sleep(ctx, pause); err != nil {
+		if err := clock.Sleep(ctx, pause); err != nil {
 			return err
 		}
 	}
