@@ -33,6 +33,7 @@ func (s *Stored) Outcomes(req *storepb.OutcomesRequest, g grpc.ServerStreamingSe
 		return in.hub.Serve(req, g, func(ctx context.Context, index uint64) error {
 			epoch := in.state.View().Log.Epoch
 			_, err := in.state.Wait(ctx, epoch, logid.Index(index), 0)
+			in.pipeline.WaitPublished() // the hub learns of a session after the view has advanced
 			return err
 		})
 	})
@@ -65,12 +66,16 @@ func (s *Stored) History(req *storepb.HistoryRequest, g grpc.ServerStreamingServ
 
 // Follow implements storepb.StoreServer.
 func (s *Stored) Follow(req *storepb.FollowRequest, g grpc.ServerStreamingServer[buspb.Batch]) error {
-	return serve(s, g, func(in *instance, g grpc.ServerStreamingServer[buspb.Batch]) error { return in.publish.Follow(req, g) })
+	return serve(s, g, func(in *instance, g grpc.ServerStreamingServer[buspb.Batch]) error {
+		in.pipeline.WaitPublished()
+		return in.publish.Follow(req, g)
+	})
 }
 
 // Leases implements storepb.StoreServer.
 func (s *Stored) Leases(_ *storepb.LeasesRequest, g grpc.ServerStreamingServer[storepb.LeaseChanges]) error {
 	return serve(s, g, func(in *instance, g grpc.ServerStreamingServer[storepb.LeaseChanges]) error {
+		in.pipeline.WaitPublished()
 		return in.leases.Serve(g)
 	})
 }
@@ -87,6 +92,7 @@ func (l leaseFeedServer) Subscribe(g storepb.LeaseFeed_SubscribeServer) error {
 		return err
 	}
 	return serve(l.stored, g, func(in *instance, out grpc.ServerStreamingServer[storepb.LeaseChanges]) error {
+		in.pipeline.WaitPublished()
 		return in.leases.ServeRequests(first, g, out)
 	})
 }

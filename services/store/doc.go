@@ -65,6 +65,9 @@
 // not keep up. LeaseFeed.Subscribe streams the same data. It reports a position without changes at the
 // interval that the caller sets, or as soon as the store has applied a position that the caller has requested.
 //
+// If a store has reported a position in any response, a later Follow from the zero position or a later lease
+// stream starts at that position or after it. Only a restart of the store can move the position back.
+//
 // # Copies of the state
 //
 // Export is the sending side of a state transfer. It streams the whole state at one position, which is

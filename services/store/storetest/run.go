@@ -55,6 +55,7 @@ func Run(t *testing.T, open Open) {
 		{"UnknownSessionIsSaid", unknownSessionIsSaid},
 		{"GapIsSaid", gapIsSaid},
 		{"LeasesAreFed", leasesAreFed},
+		{"NewStreamsReflectAppliedEntries", newStreamsReflectAppliedEntries},
 		{"StatusNamesGateways", statusNamesGateways},
 		{"RestartLosesNothingApplied", restartLosesNothingApplied},
 		{"SyncedIsReported", syncedIsReported},

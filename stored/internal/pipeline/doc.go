@@ -23,6 +23,8 @@
 //     until that checkpoint ends.
 //  3. A position that is reported as synced survives a power failure.
 //  4. A failed checkpoint stops the pipeline.
+//  5. The view, the outcomes and the two feeds receive an entry one after another. A stream that starts
+//     after WaitPublished cannot observe that order.
 //
 // # Goroutines
 //

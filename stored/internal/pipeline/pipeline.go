@@ -80,6 +80,10 @@ type Pipeline struct {
 	backlog atomic.Uint64
 	synced  atomic.Pointer[syncPoint]
 
+	// publishing is held while the effects of a response become visible. Unlike mu, it is not held while entries
+	// are applied, which can take seconds.
+	publishing sync.Mutex
+
 	// mu protects the Machine and the writing side of the row store.
 	mu struct {
 		sync.Mutex
@@ -191,17 +195,32 @@ func (p *Pipeline) applyResponse(r *consensuspb.DeliverResponse) error {
 		return err
 	}
 	view := p.Machine.View()
-	p.State.Publish(view)
-	p.backlog.CompareAndSwap(0, r.Commit)
-	p.Hub.Apply(effects.Outcomes, view.Term)
-	p.Ring.Add(batchOf(effects, &view, p.State.Auth().Version), effects.Bytes, r.Publish)
-	p.Leases.Add(effects, &view)
+	p.publish(r, effects, &view)
 	p.observe(r, effects, &view, start)
 	for _, mark := range effects.Traces {
 		trace.Part(mark, "stored", "apply", began)
 	}
 	token(p.progress)
 	return nil
+}
+
+// publish makes the effects of a response visible. The view comes first, because a receiver of an outcome or an
+// event may read the state immediately.
+func (p *Pipeline) publish(r *consensuspb.DeliverResponse, effects *apply.Effects, view *mvcc.View) {
+	p.publishing.Lock()
+	defer p.publishing.Unlock()
+	p.State.Publish(*view)
+	p.backlog.CompareAndSwap(0, r.Commit)
+	p.Hub.Apply(effects.Outcomes, view.Term)
+	p.Ring.Add(batchOf(effects, view, p.State.Auth().Version), effects.Bytes, r.Publish)
+	p.Leases.Add(effects, view)
+}
+
+// WaitPublished returns when the outcome hub, the change feed and the lease feed contain every entry that was
+// visible in one of them, or in the view, before the call.
+func (p *Pipeline) WaitPublished() {
+	p.publishing.Lock()
+	defer p.publishing.Unlock()
 }
 
 func (p *Pipeline) observe(r *consensuspb.DeliverResponse, effects *apply.Effects, view *mvcc.View, start time.Duration) {
