@@ -119,6 +119,21 @@ groups:
         annotations:
           summary: "The backup {{ $labels.instance }} lacks the changes of the last {{ $value | humanizeDuration }}"
           action: Check the backup's log. It cannot reach the cluster or the target, or the target is too slow or full.
+      - alert: QuartetBackupFailing
+        # The lag stays low while only new bases or the pruning fail.
+        expr: increase(quartet_backup_errors_total[30m]) > 0
+        for: 2h
+        labels: {severity: ticket}
+        annotations:
+          summary: "Operations of the backup {{ $labels.instance }} have been failing for two hours"
+          action: Check the backup's log and the space in --temp-dir. Without new bases, a restore has outdated users and the target grows.
+      - alert: QuartetBackupGaps
+        # increase extrapolates, so two new chains can count as slightly more than 2.
+        expr: round(increase(quartet_backup_chains_started_total[6h])) >= 3
+        labels: {severity: ticket}
+        annotations:
+          summary: "The backup {{ $labels.instance }} keeps beginning new chains"
+          action: The revisions between two chains cannot be restored. Make the cluster keep its history for longer than a snapshot takes.
       - alert: QuartetBackupDown
         # The second term finds a backup that has disappeared from service discovery.
         expr: max by (job) (up{job="backup"}) == 0 or (group by (job) (max_over_time(up{job="backup"}[1d])) unless on (job) up)

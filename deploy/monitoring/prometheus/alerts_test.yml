@@ -132,6 +132,36 @@ tests:
               summary: The backup a lacks the changes of the last 8m 0s
               action: Check the backup's log. It cannot reach the cluster or the target, or the target is too slow or full.
       - {eval_time: 12m, alertname: QuartetBackupBehind}
+  - name: the bases of one backup fail for three hours, and those of another one for an hour
+    interval: 1m
+    input_series:
+      - {series: 'quartet_backup_errors_total{instance="a"}', values: '0+6x180 1080x60'}
+      - {series: 'quartet_backup_errors_total{instance="b"}', values: '0+6x60 360x180'}
+    alert_rule_test:
+      - {eval_time: 115m, alertname: QuartetBackupFailing}
+      - eval_time: 125m
+        alertname: QuartetBackupFailing
+        exp_alerts:
+          - exp_labels: {severity: ticket, instance: a}
+            exp_annotations:
+              summary: Operations of the backup a have been failing for two hours
+              action: Check the backup's log and the space in --temp-dir. Without new bases, a restore has outdated users and the target grows.
+      - {eval_time: 220m, alertname: QuartetBackupFailing}
+  - name: one backup begins three chains within an hour, and another one begins two
+    interval: 1m
+    input_series:
+      - {series: 'quartet_backup_chains_started_total{instance="a"}', values: '0x9 1x9 2x9 3x400'}
+      - {series: 'quartet_backup_chains_started_total{instance="b"}', values: '0x9 1x9 2x410'}
+    alert_rule_test:
+      - {eval_time: 25m, alertname: QuartetBackupGaps}
+      - eval_time: 35m
+        alertname: QuartetBackupGaps
+        exp_alerts:
+          - exp_labels: {severity: ticket, instance: a}
+            exp_annotations:
+              summary: The backup a keeps beginning new chains
+              action: The revisions between two chains cannot be restored. Make the cluster keep its history for longer than a snapshot takes.
+      - {eval_time: 400m, alertname: QuartetBackupGaps}
   - name: a backup moves to another address, fails, returns, and disappears
     interval: 1m
     input_series:
