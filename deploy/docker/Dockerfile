@@ -6,13 +6,16 @@ WORKDIR /src
 COPY . .
 # An image that was pulled some time ago may have an older Go than go.work asks for.
 RUN GOTOOLCHAIN=auto CGO_ENABLED=0 go build -trimpath -ldflags=-s -o /image/quartet ./deploy/cmd/quartet && \
-    mkdir /image/data /image/certs /image/bin && ln -s /quartet /image/bin/etcd
+    mkdir /image/data /image/certs /image/bin && ln -s /quartet /image/bin/etcd && \
+    cp /etc/ssl/certs/ca-certificates.crt /image
 
 FROM scratch
 COPY --from=build /image/quartet /quartet
 # Under the name etcd the program is `quartet member`. The link is where etcd's images have etcd.
 COPY --from=build /image/bin /usr/local/bin
 ENV PATH=/usr/local/bin
+# A backup needs the public CAs to reach a bucket over HTTPS.
+COPY --from=build /image/ca-certificates.crt /etc/ssl/certs/ca-certificates.crt
 # Volumes take their owner from these.
 COPY --from=build --chown=65532:65532 /image/data /data
 COPY --from=build --chown=65532:65532 /image/certs /certs

@@ -8,6 +8,12 @@ context=$(mktemp -d)
 trap 'rm -rf "$context"' EXIT
 mkdir -p "$context"/image/{data,certs,bin}
 ln -s /quartet "$context/image/bin/etcd"
+# The CA bundle of Debian, of Fedora, or of macOS.
+for bundle in /etc/ssl/certs/ca-certificates.crt /etc/pki/tls/certs/ca-bundle.crt /etc/ssl/cert.pem; do
+  [ ! -f "$bundle" ] || break
+done
+[ -f "$bundle" ] || { echo "this machine has no CA bundle; install the package ca-certificates" >&2; exit 1; }
+install -m 644 "$bundle" "$context/image/ca-certificates.crt"
 CGO_ENABLED=0 GOOS=linux go build -trimpath -ldflags=-s -o "$context/image/quartet" ./deploy/cmd/quartet
 # The Dockerfile's last stage, with this directory in place of the first one.
 sed -n '/^FROM scratch/,$p' deploy/docker/Dockerfile | sed 's/--from=build //' >"$context/Dockerfile"

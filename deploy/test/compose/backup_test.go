@@ -2,7 +2,10 @@ package compose
 
 import (
 	"context"
+	"crypto/x509"
+	"os"
 	"os/exec"
+	"path/filepath"
 	"regexp"
 	"testing"
 	"time"
@@ -28,6 +31,7 @@ func TestBackupProfile(t *testing.T) {
 		}
 	}
 	c.follow(backupPage)
+	c.requirePublicCAs("backup")
 
 	c.docker("run", "--rm", "--network=none", "--volume", c.name+"_backups:/certs:ro", "--volume", c.name+"_single:/data",
 		c.image, "backup", "restore", "--from=/certs/backups", "--data-dir=/data")
@@ -43,4 +47,17 @@ func (c *composed) backupHasWrite(ctx context.Context) bool {
 	list := exec.CommandContext(ctx, "docker", "exec", c.container("backup"), "/quartet", "backup", "list", "--from=/data/backups", "-w=json")
 	out, _ := list.Output() // it fails until the first base is complete
 	return regexp.MustCompile(`"lastRevision":([2-9]|\d\d)`).Match(out)
+}
+
+// requirePublicCAs checks that a service has a CA bundle where Go looks for it first.
+func (c *composed) requirePublicCAs(service string) {
+	copied := filepath.Join(c.t.TempDir(), "bundle")
+	c.docker("cp", c.container(service)+":/etc/ssl/certs/ca-certificates.crt", copied)
+	bundle, err := os.ReadFile(copied)
+	if err != nil {
+		c.t.Fatal(err)
+	}
+	if !x509.NewCertPool().AppendCertsFromPEM(bundle) {
+		c.t.Fatalf("the CA bundle of %s contains no certificate", service)
+	}
 }

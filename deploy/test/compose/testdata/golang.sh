@@ -6,8 +6,8 @@ export CGO_ENABLED=0
 goroot=$(go env GOROOT) cache=$(go env GOCACHE) modules=$(go env GOMODCACHE)
 needed() { go list -trimpath -deps -export -f "$1" ./deploy/cmd/quartet; }
 {
-  printf '%s\n' /tmp /bin/sh /bin/mkdir "$goroot"/{VERSION,go.env}
-  ldd /bin/sh /bin/mkdir | grep -o '/[^ ]*\.so[^ ]*'
+  printf '%s\n' /tmp /bin/{sh,mkdir,ln,cp} /etc/ssl/certs/ca-certificates.crt "$goroot"/{VERSION,go.env}
+  ldd /bin/{sh,mkdir,ln,cp} | grep -o '/[^ ]*\.so[^ ]*'
   find -L "$goroot"/{bin,pkg,src} -name testdata -prune -o -type f ! -name '*_test.go' -print
   find "$modules/cache/download" -name '*.mod'
   needed '{{with .Module}}{{if not .Main}}{{.GoMod}}{{end}}{{end}}' | sed 's/mod$/zip/'
