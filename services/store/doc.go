@@ -65,8 +65,10 @@
 // not keep up. LeaseFeed.Subscribe streams the same data. It reports a position without changes at the
 // interval that the caller sets, or as soon as the store has applied a position that the caller has requested.
 //
-// If a store has reported a position in any response, a later Follow from the zero position or a later lease
-// stream starts at that position or after it. Only a restart of the store can move the position back.
+// If a store has reported a log position, or has served a read with that minimum position, a later Follow from
+// the zero position or a later lease stream starts at that position or after it. This does not hold for revisions,
+// because a read can return a revision of an entry that the store is still applying. The position can move back
+// when the store restarts, rebuilds its index or replaces its state.
 //
 // # Copies of the state
 //
