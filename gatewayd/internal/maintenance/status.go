@@ -10,10 +10,8 @@ import (
 	"go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 
-	"github.com/quartet-kv/quartet/gatewayd/internal/rpc"
 	"github.com/quartet-kv/quartet/proto/consensuspb"
 	"github.com/quartet-kv/quartet/proto/storepb"
-	"github.com/quartet-kv/quartet/services/clock"
 )
 
 // askMax bounds each of the two questions behind a Status, so that it answers
@@ -93,24 +91,4 @@ func (s *Server) storeStatus(ctx context.Context) (*storepb.Status, error) {
 		return nil, err
 	}
 	return client.GetStatus(ctx, &storepb.GetStatusRequest{})
-}
-
-// catchUpPause is between two looks at a store that is behind.
-const catchUpPause = 10 * time.Millisecond
-
-// catchUp waits, for a request's time, until the member's store has what the gateway has
-// acknowledged, which it heard from the leader's. One that serves nothing is not waited for,
-// nor any without a leader: what it has may be all that is left.
-func (s *Server) catchUp(ctx context.Context) error {
-	limited, cancel := s.Edge.Limit(ctx)
-	defer cancel()
-	for floor := s.Edge.Floor.Revision(); ; {
-		kept, err := s.storeStatus(limited)
-		if err != nil || kept.Revision >= floor || kept.Filling || kept.Fenced != "" || !s.Edge.Led() {
-			return rpc.ReadError(ctx, err)
-		}
-		if err := clock.Sleep(limited, catchUpPause); err != nil {
-			return rpc.ReadError(ctx, err)
-		}
-	}
 }

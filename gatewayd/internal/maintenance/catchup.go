@@ -1,0 +1,53 @@
+package maintenance
+
+import (
+	"context"
+	"errors"
+	"time"
+
+	"github.com/quartet-kv/quartet/gatewayd/internal/rpc"
+	"github.com/quartet-kv/quartet/services/clock"
+	"github.com/quartet-kv/quartet/services/logid"
+)
+
+// catchUpPause is the interval between two checks of a store that is behind.
+const catchUpPause = 10 * time.Millisecond
+
+// catchUp waits, for at most the request timeout, until the member's store has applied every acknowledged change.
+// It compares log positions, because changes of leases, users and roles create no revision.
+//
+// It does not wait for a store that serves no requests. It does not wait without a leader or a quorum either, because
+// the store's data may then be all that is left of the cluster.
+func (s *Server) catchUp(ctx context.Context) error {
+	limited, cancel := s.Edge.Limit(ctx)
+	defer cancel()
+	var readIndex logid.ID
+	for known := false; s.Edge.Led(); {
+		status, err := s.storeStatus(limited)
+		if err != nil || status.Filling || status.Fenced != "" {
+			return rpc.ReadError(ctx, err)
+		}
+		if !known {
+			readIndex, err = s.tryReadIndex(limited)
+			if errors.Is(err, rpc.ErrCutOff) {
+				return nil
+			}
+			known = err == nil
+		}
+		if known && !logid.FromProto(status.Applied).Before(readIndex) {
+			return nil
+		}
+		if err := clock.Sleep(limited, catchUpPause); err != nil {
+			return rpc.ReadError(ctx, err)
+		}
+	}
+	return nil
+}
+
+// tryReadIndex gives up after askMax, so that the caller notices when the leader steps down.
+func (s *Server) tryReadIndex(ctx context.Context) (logid.ID, error) {
+	ctx, cancel := context.WithTimeout(ctx, askMax)
+	defer cancel()
+	at, _, err := s.Index.Wait(ctx)
+	return at, err
+}
