@@ -186,6 +186,11 @@ func (s *Server) LeaseLeases(ctx context.Context, _ *etcdserverpb.LeaseLeasesReq
 	}
 	limited, cancel := s.Edge.Limit(ctx)
 	defer cancel()
+	// A gateway's lease that ends during the call is in this set, and one that begins is in the later set.
+	earlier, err := s.Internal(limited)
+	if err != nil {
+		return nil, rpc.ReadError(ctx, err)
+	}
 	var list *leasepb.ListResponse
 	err = s.Renewer.atPrimary(limited, func(ctx context.Context, c leasepb.LessorClient) error {
 		list, err = c.List(ctx, &leasepb.ListRequest{})
@@ -195,11 +200,11 @@ func (s *Server) LeaseLeases(ctx context.Context, _ *etcdserverpb.LeaseLeasesReq
 		return nil, rpc.ReadError(ctx, err)
 	}
 	resp := &etcdserverpb.LeaseLeasesResponse{Header: header}
-	own, err := s.Internal(limited)
+	later, err := s.currentInternal(limited)
 	if err != nil {
 		return nil, rpc.ReadError(ctx, err)
 	}
-	ids := slices.DeleteFunc(list.Ids, func(id int64) bool { return slices.Contains(own, id) })
+	ids := slices.DeleteFunc(list.Ids, func(id int64) bool { return slices.Contains(earlier, id) || slices.Contains(later, id) })
 	if err := s.authorizeAll(ctx, ids); err != nil {
 		return nil, err
 	}
@@ -207,6 +212,18 @@ func (s *Server) LeaseLeases(ctx context.Context, _ *etcdserverpb.LeaseLeasesReq
 		resp.Leases = append(resp.Leases, &etcdserverpb.LeaseStatus{ID: id})
 	}
 	return resp, nil
+}
+
+// currentInternal returns the gateways' leases after the preferred store has applied all committed entries.
+func (s *Server) currentInternal(ctx context.Context) ([]int64, error) {
+	at, _, err := s.Index.Wait(ctx)
+	if err == nil {
+		err = s.Edge.Reach(ctx, s.Reader, at)
+	}
+	if err != nil {
+		return nil, err
+	}
+	return s.Internal(ctx)
 }
 
 // authorizingMax leases are asked about at a time. For a user who is not root each takes a read
