@@ -20,7 +20,7 @@ func (s *members) response(id uint64, state membership.State, err error) (*conse
 		return nil, asStatus(err)
 	}
 	st, _ := s.c.node.Observe()
-	return &consensuspb.MembersResponse{Members: state.Members, Id: id, Term: st.Term}, nil
+	return &consensuspb.MembersResponse{Members: state.Members, Id: id, Term: st.Term, MembersIndex: state.Index}, nil
 }
 
 // ListMembers implements consensuspb.MembersServer.

@@ -347,7 +347,9 @@ type MembersResponse struct {
 	// Id is the member that was asked for.
 	Id uint64 `protobuf:"varint,2,opt,name=id,proto3" json:"id,omitempty"`
 	// Term is the leader's.
-	Term          uint64 `protobuf:"varint,3,opt,name=term,proto3" json:"term,omitempty"`
+	Term uint64 `protobuf:"varint,3,opt,name=term,proto3" json:"term,omitempty"`
+	// MembersIndex is the field of Status for these members. Release 0.1.0 sends 0.
+	MembersIndex  uint64 `protobuf:"varint,4,opt,name=members_index,json=membersIndex,proto3" json:"members_index,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -399,6 +401,13 @@ func (x *MembersResponse) GetId() uint64 {
 func (x *MembersResponse) GetTerm() uint64 {
 	if x != nil {
 		return x.Term
+	}
+	return 0
+}
+
+func (x *MembersResponse) GetMembersIndex() uint64 {
+	if x != nil {
+		return x.MembersIndex
 	}
 	return 0
 }
@@ -1491,11 +1500,12 @@ const file_consensuspb_consensus_proto_rawDesc = "" +
 	"\x05again\x18\x02 \x01(\bR\x05again\";\n" +
 	"\x13RemoveMemberRequest\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x14\n" +
-	"\x05again\x18\x02 \x01(\bR\x05again\"m\n" +
+	"\x05again\x18\x02 \x01(\bR\x05again\"\x92\x01\n" +
 	"\x0fMembersResponse\x126\n" +
 	"\amembers\x18\x01 \x03(\v2\x1c.quartet.consensus.v1.MemberR\amembers\x12\x0e\n" +
 	"\x02id\x18\x02 \x01(\x04R\x02id\x12\x12\n" +
-	"\x04term\x18\x03 \x01(\x04R\x04term\"+\n" +
+	"\x04term\x18\x03 \x01(\x04R\x04term\x12#\n" +
+	"\rmembers_index\x18\x04 \x01(\x04R\fmembersIndex\"+\n" +
 	"\x11MoveLeaderRequest\x12\x16\n" +
 	"\x06target\x18\x01 \x01(\x04R\x06target\"\x14\n" +
 	"\x12MoveLeaderResponse\"Z\n" +

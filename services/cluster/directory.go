@@ -350,5 +350,5 @@ var ErrReplaced = errors.New("the cluster was restored or recreated while this d
 // equal tells whether nothing differs that a reader of the View could see.
 func (v View) equal(o View) bool {
 	return v.ClusterID == o.ClusterID && v.Epoch == o.Epoch && v.HistoryID == o.HistoryID && v.Term == o.Term && v.Leader == o.Leader &&
-		v.Publisher == o.Publisher && v.Local == o.Local && slices.Equal(v.Members, o.Members)
+		v.Publisher == o.Publisher && v.Local == o.Local && v.MembersIndex == o.MembersIndex && slices.Equal(v.Members, o.Members)
 }

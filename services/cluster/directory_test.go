@@ -355,3 +355,16 @@ func TestSilentSeedIsAwaitedForSilenceMax(t *testing.T) {
 		}
 	})
 }
+
+// A member reports a change of the membership before it reports the commit index of that change.
+func TestLaterMembershipWinsAtTheSameCommitIndex(t *testing.T) {
+	f := inproc.NewFabric()
+	one := tell(t, f, "c1", status(1, 4, 1))
+	tell(t, f, "c3", status(3, 4, 1))
+	d := run(t, f, "c1", "c3")
+	until(t, d, "member 3 is reachable", func(v cluster.View) bool { return len(v.Members) == 3 && v.Members[2].Reachable })
+	removed := status(1, 4, 1)
+	removed.Members, removed.MembersIndex = members[:2], removed.Commit+1
+	one.say(removed)
+	until(t, d, "member 3 is removed", func(v cluster.View) bool { return len(v.Members) == 2 && v.MembersIndex == removed.MembersIndex })
+}

@@ -155,8 +155,12 @@ func (m *merge) advanced() *consensuspb.Status {
 	return best
 }
 
+// compareAdvance also compares MembersIndex, because a status can have a new membership before its commit index.
 func compareAdvance(a, b *consensuspb.Status) int {
-	return cmp.Or(cmp.Compare(a.Commit, b.Commit), cmp.Compare(a.Term, b.Term), cmp.Compare(len(a.Members), len(b.Members)))
+	return cmp.Or(
+		cmp.Compare(a.Commit, b.Commit), cmp.Compare(a.MembersIndex, b.MembersIndex),
+		cmp.Compare(a.Term, b.Term), cmp.Compare(len(a.Members), len(b.Members)),
+	)
 }
 
 // view is the merged state, in structures of its own.
@@ -166,6 +170,7 @@ func (m *merge) view() View {
 	if best == nil {
 		return v
 	}
+	v.MembersIndex = best.MembersIndex
 	for _, member := range best.Members {
 		row := Member{Member: member}
 		row.Status, row.Reachable = m.saidBy(member.Id)

@@ -23,6 +23,8 @@ type View struct {
 	Local uint64
 	// Members in ascending order of their ids.
 	Members []Member
+	// MembersIndex is the index of the log entry that last changed Members.
+	MembersIndex uint64
 }
 
 // Member is one member of a View.

@@ -116,6 +116,7 @@ func (s *Server) change(ctx context.Context, ask question) (*etcdserverpb.Respon
 		return nil, nil, 0, rpc.WriteError(err)
 	}
 	s.Edge.Floor.RaiseTerm(r.Term)
+	s.awaitDirectory(limited, r.MembersIndex)
 	return s.Edge.Header(0, r.Term), s.list(limited, r.Members), r.Id, nil
 }
 
@@ -158,4 +159,25 @@ func passing(err error) bool {
 	}
 	// What etcd itself calls unavailable is an answer.
 	return status.Code(err) == codes.Unavailable && status.Code(errs.FromText(errs.Text(err))) == codes.Unknown
+}
+
+// directoryLagMax is how long the response to a change waits for the directory.
+const directoryLagMax = time.Second
+
+// awaitDirectory waits until the directory has the membership of a log index, so that a later serializable MemberList
+// at this gateway includes the change. The change is committed, so a timeout is no error.
+func (s *Server) awaitDirectory(ctx context.Context, membersIndex uint64) {
+	ctx, cancel := context.WithTimeout(ctx, directoryLagMax)
+	defer cancel()
+	for {
+		changed := s.Directory.Changed()
+		if s.Directory.View().MembersIndex >= membersIndex {
+			return
+		}
+		select {
+		case <-changed:
+		case <-ctx.Done():
+			return
+		}
+	}
 }
