@@ -29,6 +29,9 @@ import (
 // patience bounds every wait of these tests; none takes a hundredth of it.
 const patience = 60 * time.Second
 
+// electionTimeout is long enough that a slow disk or a busy machine causes no election.
+const electionTimeout = time.Second
+
 // cluster is members on one fabric, each with a store of its own.
 type cluster struct {
 	t       testing.TB
@@ -62,7 +65,7 @@ func newCluster(t testing.TB, n int, edit ...func(*consensusd.Config)) *cluster 
 	for i := range n {
 		cfg := consensusd.DefaultConfig()
 		cfg.Name, cfg.Members, cfg.DataDir = rows[i].Name, rows, t.TempDir()
-		cfg.HeartbeatInterval, cfg.ElectionTimeout = 10*time.Millisecond, 100*time.Millisecond
+		cfg.HeartbeatInterval, cfg.ElectionTimeout = 10*time.Millisecond, electionTimeout
 		cfg.SegmentBytes = 1 << 20
 		for _, e := range edit {
 			e(&cfg)

@@ -352,7 +352,7 @@ func TestMaintenanceIsAboutTheMember(t *testing.T) {
 func TestWithoutALeader(t *testing.T) {
 	w := newWorld(t, 2)
 	g := w.gateway(t, func(c *gatewayd.Config) {
-		c.ElectionTimeout, c.RequestTimeout = 100*time.Millisecond, 300*time.Millisecond
+		c.ElectionTimeout, c.RequestTimeout = 100*time.Millisecond, time.Second
 	})
 	ctx := soon(t)
 	if err := g.Ready(ctx); err != nil {

@@ -138,7 +138,13 @@ func TestRunStopsCleanly(t *testing.T) {
 // awaitPrimary waits for a lessor that says it is primary.
 func (ls *lessors) awaitPrimary() int {
 	ls.t.Helper()
-	for began := time.Now(); time.Since(began) < 20*time.Second; ls.pass(10 * time.Millisecond) {
+	return ls.awaitPrimaryInSteps(10 * time.Millisecond)
+}
+
+// awaitPrimaryInSteps advances the lessors' clock by step between two checks.
+func (ls *lessors) awaitPrimaryInSteps(step time.Duration) int {
+	ls.t.Helper()
+	for began := time.Now(); time.Since(began) < 20*time.Second; ls.pass(step) {
 		for i, c := range ls.clients {
 			s, err := c.GetStatus(context.Background(), &leasepb.GetStatusRequest{})
 			if err == nil && s.Primary {
@@ -153,7 +159,8 @@ func (ls *lessors) awaitPrimary() int {
 // The leader's lessor is gone for good: another takes over, by silence.
 func TestAnotherClaimsWhenThePrimaryIsSilent(t *testing.T) {
 	ls := start(t, 3, 3*time.Second, inProcess)
-	if p := ls.awaitPrimary(); p != 0 {
+	// The clock stands still, so that no other lessor takes a slow start for silence.
+	if p := ls.awaitPrimaryInSteps(0); p != 0 {
 		t.Fatalf("lessor %d is primary, not the leader's", p)
 	}
 	ls.stop[0]()

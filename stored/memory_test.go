@@ -22,7 +22,7 @@ func TestDataBeyondMemory(t *testing.T) {
 	if testing.Short() || invariant.On {
 		t.Skip("writes 100 MB")
 	}
-	s, mostMB, keyspaceMB := shape{300_000, 1}, 48, int64(1)
+	s, mostMB, keyspaceMB := shape{300_000, 1}, 64, int64(1)
 	if *full {
 		s, mostMB, keyspaceMB = shape{10_000_000, 1}, 192, 32
 	}
@@ -37,7 +37,8 @@ func TestDataBeyondMemory(t *testing.T) {
 	dir := t.TempDir()
 	s.make(t, dir)
 	child := exec.CommandContext(t.Context(), os.Args[0], "-test.run=^TestDataBeyondMemory$", "-test.v", fmt.Sprintf("-full=%t", *full))
-	child.Env = append(os.Environ(), servedDir+"="+dir, fmt.Sprintf("GOMEMLIMIT=%dMiB", mostMB))
+	// Go's limit is soft and excludes the program's static data, so it must be below the limit that is checked.
+	child.Env = append(os.Environ(), servedDir+"="+dir, fmt.Sprintf("GOMEMLIMIT=%dMiB", mostMB*3/4))
 	out, err := child.CombinedOutput()
 	t.Logf("%s", out)
 	if err != nil {

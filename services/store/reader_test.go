@@ -232,21 +232,23 @@ func TestReadGoesElsewhereWhenAStoreIsSlowGoneOrNotReady(t *testing.T) {
 		"not ready": func(e *echoes) { e.stores[1].unready.Store(true) },
 	} {
 		t.Run(name, func(t *testing.T) {
-			e := newEchoes(t, store.ReaderConfig{Prefer: 1, SlowAfter: 40 * time.Millisecond, BrokenPause: 5 * time.Millisecond})
-			if r, err := e.reader.Read(within(t), ask("before"), store.Floor{}); err != nil || r.Member != 1 {
-				t.Fatal(r, err)
-			}
-			breakIt(e)
-			var wg sync.WaitGroup
-			for i := range 20 {
-				wg.Go(func() {
-					r, err := e.reader.Read(within(t), ask(fmt.Sprint(i)), store.Floor{})
-					if err != nil || r.Member == 1 {
-						t.Errorf("answer %v, %v", r, err)
-					}
-				})
-			}
-			wg.Wait()
+			synctest.Test(t, func(t *testing.T) {
+				e := newEchoes(t, store.ReaderConfig{Prefer: 1, SlowAfter: 40 * time.Millisecond, BrokenPause: 5 * time.Millisecond})
+				if r, err := e.reader.Read(within(t), ask("before"), store.Floor{}); err != nil || r.Member != 1 {
+					t.Fatal(r, err)
+				}
+				breakIt(e)
+				var wg sync.WaitGroup
+				for i := range 20 {
+					wg.Go(func() {
+						r, err := e.reader.Read(within(t), ask(fmt.Sprint(i)), store.Floor{})
+						if err != nil || r.Member == 1 {
+							t.Errorf("answer %v, %v", r, err)
+						}
+					})
+				}
+				wg.Wait()
+			})
 		})
 	}
 }

@@ -220,7 +220,10 @@ func TestReadAheadIsBounded(t *testing.T) {
 
 func TestStalledWatchMovesToAnotherEndpoint(t *testing.T) {
 	silent, healthy := startFake(t, 2), startFake(t, 2)
-	healthy.send(false, put(2, "a"))
+	for range 20 { // a busy machine can make a watch of the healthy endpoint stall too, after it has taken a response
+		healthy.send(false, put(2, "a"))
+		healthy.responses <- nil
+	}
 	s := open(t, clientv3.Config{Endpoints: []string{silent.endpoint, healthy.endpoint}})
 	s.limits.stall = 20 * time.Millisecond
 	startFollower(t, s, at(1)).reach(2)

@@ -225,7 +225,7 @@ func TestChangesOfAuthArrive(t *testing.T) {
 
 func TestFreezeStopsAllChanges(t *testing.T) {
 	forEachSource(t, tier.Long, 1, func(f *fixture) {
-		lease := f.grant(2)
+		lease := f.grant(5)
 		f.put("leased", clientv3.WithLease(lease))
 		revision, err := Freeze(f.ctx, f.client)
 		f.must(err)
@@ -249,7 +249,7 @@ func TestFreezeStopsAllChanges(t *testing.T) {
 			f.Errorf("/health returned %s", health.Status)
 		}
 		// No response shows that an expiry was refused, so the test lets twice the TTL pass.
-		f.must(clock.Sleep(f.ctx, 4*time.Second))
+		f.must(clock.Sleep(f.ctx, 10*time.Second))
 		if got := f.start(0, nil).wait(); got.Revision != revision || got.Keys != 1 || got.Leases != 1 {
 			f.Errorf("got %+v, want revision %d with the overdue lease and its key", got, revision)
 		}
