@@ -14,8 +14,8 @@ COPY --from=build /image/quartet /quartet
 # Under the name etcd the program is `quartet member`. The link is where etcd's images have etcd.
 COPY --from=build /image/bin /usr/local/bin
 ENV PATH=/usr/local/bin
-# A backup needs the public CAs to reach a bucket over HTTPS.
-COPY --from=build /image/ca-certificates.crt /etc/ssl/certs/ca-certificates.crt
+# Only the S3 client reads these public CAs. In /etc/ssl, they could also verify clients and peers.
+COPY --from=build /image/ca-certificates.crt /usr/share/quartet/ca-certificates.crt
 # Volumes take their owner from these.
 COPY --from=build --chown=65532:65532 /image/data /data
 COPY --from=build --chown=65532:65532 /image/certs /certs

@@ -5,12 +5,10 @@ import (
 	"bytes"
 	"context"
 	"crypto/tls"
-	"crypto/x509"
 	"errors"
 	"fmt"
 	"io"
 	"net/http"
-	"os"
 	"slices"
 	"time"
 
@@ -39,22 +37,11 @@ func newTransport() (*transport, error) {
 	if err != nil {
 		return nil, err
 	}
-	next.TLSClientConfig = &tls.Config{MinVersion: tls.VersionTLS12}
-	// Go ignores SSL_CERT_FILE on macOS, and the S3 client ignores a file that it cannot use.
-	if file := os.Getenv("SSL_CERT_FILE"); file != "" {
-		pem, err := os.ReadFile(file)
-		if err != nil {
-			return nil, errors.New("SSL_CERT_FILE: " + err.Error())
-		}
-		roots, err := x509.SystemCertPool()
-		if err != nil {
-			roots = x509.NewCertPool()
-		}
-		if !roots.AppendCertsFromPEM(pem) {
-			return nil, fmt.Errorf("SSL_CERT_FILE: %s contains no PEM certificate", file)
-		}
-		next.TLSClientConfig.RootCAs = roots
+	roots, err := rootCAs(imageCAs)
+	if err != nil {
+		return nil, err
 	}
+	next.TLSClientConfig = &tls.Config{MinVersion: tls.VersionTLS12, RootCAs: roots}
 	return &transport{next: next, stallTimeout: stallTimeout}, nil
 }
 

@@ -49,10 +49,10 @@ func (c *composed) backupHasWrite(ctx context.Context) bool {
 	return regexp.MustCompile(`"lastRevision":([2-9]|\d\d)`).Match(out)
 }
 
-// requirePublicCAs checks that a service has a CA bundle where Go looks for it first.
+// requirePublicCAs checks that a service has a CA bundle where the S3 client looks for it.
 func (c *composed) requirePublicCAs(service string) {
 	copied := filepath.Join(c.t.TempDir(), "bundle")
-	c.docker("cp", c.container(service)+":/etc/ssl/certs/ca-certificates.crt", copied)
+	c.docker("cp", c.container(service)+":/usr/share/quartet/ca-certificates.crt", copied)
 	bundle, err := os.ReadFile(copied)
 	if err != nil {
 		c.t.Fatal(err)
