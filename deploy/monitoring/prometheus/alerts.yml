@@ -125,15 +125,15 @@ groups:
         for: 2h
         labels: {severity: ticket}
         annotations:
-          summary: "Operations of the backup {{ $labels.instance }} have been failing for two hours"
+          summary: "Operations of the backup {{ $labels.instance }} keep failing"
           action: Check the backup's log and the space in --temp-dir. Without new bases, a restore has outdated users and the target grows.
       - alert: QuartetBackupGaps
         # increase extrapolates, so two new chains can count as slightly more than 2.
         expr: round(increase(quartet_backup_chains_started_total[6h])) >= 3
         labels: {severity: ticket}
         annotations:
-          summary: "The backup {{ $labels.instance }} keeps beginning new chains"
-          action: The revisions between two chains cannot be restored. Make the cluster keep its history for longer than a snapshot takes.
+          summary: "The backup {{ $labels.instance }} keeps starting new chains"
+          action: The backup's log gives the reason. If it is a compaction, make the cluster keep its history for longer than a snapshot takes.
       - alert: QuartetBackupDown
         # The second term finds a backup that has disappeared from service discovery.
         expr: max by (job) (up{job="backup"}) == 0 or (group by (job) (max_over_time(up{job="backup"}[1d])) unless on (job) up)

@@ -144,10 +144,10 @@ tests:
         exp_alerts:
           - exp_labels: {severity: ticket, instance: a}
             exp_annotations:
-              summary: Operations of the backup a have been failing for two hours
+              summary: Operations of the backup a keep failing
               action: Check the backup's log and the space in --temp-dir. Without new bases, a restore has outdated users and the target grows.
       - {eval_time: 220m, alertname: QuartetBackupFailing}
-  - name: one backup begins three chains within an hour, and another one begins two
+  - name: one backup starts three chains within an hour, and another one starts two
     interval: 1m
     input_series:
       - {series: 'quartet_backup_chains_started_total{instance="a"}', values: '0x9 1x9 2x9 3x400'}
@@ -159,8 +159,8 @@ tests:
         exp_alerts:
           - exp_labels: {severity: ticket, instance: a}
             exp_annotations:
-              summary: The backup a keeps beginning new chains
-              action: The revisions between two chains cannot be restored. Make the cluster keep its history for longer than a snapshot takes.
+              summary: The backup a keeps starting new chains
+              action: The backup's log gives the reason. If it is a compaction, make the cluster keep its history for longer than a snapshot takes.
       - {eval_time: 400m, alertname: QuartetBackupGaps}
   - name: a backup moves to another address, fails, returns, and disappears
     interval: 1m
