@@ -195,34 +195,38 @@ func oldNewsIsNotRepeated(t *testing.T, p bus.Publisher, s bus.Subscriber) {
 func slowReceiverLapses(t *testing.T, p bus.Publisher, s bus.Subscriber) {
 	slow, quick := subscribe(t, s), subscribe(t, s)
 	join(t, p, slow, quick)
-	const n = 300 // does not fit in Limits
-	for i := uint64(2); i < 2+n; i++ {
-		publish(t, p, Batch(i)) // never waits for the slow one
-		if b := mustRecv(t, quick); b.At.Index != i {
-			t.Fatalf("the quick receiver got index %d, want %d", b.At.Index, i)
+	const n, roundsMax = 300, 100 // n does not fit in Limits
+	published, last, lapsed := uint64(1), uint64(1), false
+	// A bus that delivers asynchronously may reach the slow receiver's queue only while that queue is being read.
+	// Such a round causes no lapse.
+	for round := 0; !lapsed; round++ {
+		if round == roundsMax {
+			t.Fatal("the slow receiver never lapsed")
 		}
-	}
-	publishUntil := uint64(2 + n)
-	var last uint64
-	lapsed := false
-	for last != publishUntil {
-		b, err := recv(t, slow)
-		switch {
-		case errors.Is(err, bus.ErrLapsed):
-			lapsed = true
-			publish(t, p, Batch(publishUntil))
-		case err != nil:
-			t.Fatal(err)
-		case b.At.Index <= last:
-			t.Fatalf("index %d after %d", b.At.Index, last)
-		case b.At.Index > max(last, 1)+1 && !lapsed:
-			t.Fatalf("index %d after %d without a lapse", b.At.Index, last)
-		default:
-			last = b.At.Index
+		for range n {
+			published++
+			publish(t, p, Batch(published)) // never waits for the slow one
+			if b := mustRecv(t, quick); b.At.Index != published {
+				t.Fatalf("the quick receiver got index %d, want %d", b.At.Index, published)
+			}
 		}
-	}
-	if !lapsed {
-		t.Error("the slow receiver never lapsed")
+		for last != published {
+			b, err := recv(t, slow)
+			switch {
+			case errors.Is(err, bus.ErrLapsed):
+				lapsed = true
+				published++
+				publish(t, p, Batch(published))
+			case err != nil:
+				t.Fatal(err)
+			case b.At.Index <= last:
+				t.Fatalf("index %d after %d", b.At.Index, last)
+			case b.At.Index > last+1 && !lapsed:
+				t.Fatalf("index %d after %d without a lapse", b.At.Index, last)
+			default:
+				last = b.At.Index
+			}
+		}
 	}
 }
 
