@@ -151,7 +151,8 @@ func newBackend(c Config, d Deps, directory *cluster.Directory, name string, mem
 func newServices(c Config, d Deps, b backend, edge *rpc.Edge, binding *identity.Binding, stores *feed.Stores) (s services, err error) {
 	shares := c.shares()
 	s.maintenance = maintenance.New(maintenance.Deps{
-		Edge: edge, Directory: b.directory, Reader: b.reader, Session: b.proposals, Index: b.indexes, Version: Version, StorageVersion: StorageVersion,
+		Edge: edge, Directory: b.directory, Reader: b.reader, Session: b.proposals, Index: b.indexes, LeaderIndex: b.indexer,
+		Version: Version, StorageVersion: StorageVersion,
 	})
 	s.auth = authn.New(authn.Config{JWT: c.jwt, TokenTTL: c.AuthTokenTTL, BcryptCost: c.BcryptCost, CertNames: c.TLS.ClientCertAuth}, authn.Deps{
 		Edge: edge, Session: b.proposals, Index: b.indexes, Reader: b.reader, Stores: authn.AllStores{Directory: b.directory}, Log: d.Log,

@@ -348,7 +348,7 @@ type MembersResponse struct {
 	Id uint64 `protobuf:"varint,2,opt,name=id,proto3" json:"id,omitempty"`
 	// Term is the leader's.
 	Term uint64 `protobuf:"varint,3,opt,name=term,proto3" json:"term,omitempty"`
-	// MembersIndex is the field of Status for these members. Release 0.1.0 sends 0.
+	// MembersIndex is the index of the log entry that last changed Members. Release 0.1.0 sends 0.
 	MembersIndex  uint64 `protobuf:"varint,4,opt,name=members_index,json=membersIndex,proto3" json:"members_index,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

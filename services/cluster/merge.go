@@ -155,7 +155,8 @@ func (m *merge) advanced() *consensuspb.Status {
 	return best
 }
 
-// compareAdvance also compares MembersIndex, because a status can have a new membership before its commit index.
+// compareAdvance also compares MembersIndex, because a member can report a new membership before it reports the
+// commit index of that change.
 func compareAdvance(a, b *consensuspb.Status) int {
 	return cmp.Or(
 		cmp.Compare(a.Commit, b.Commit), cmp.Compare(a.MembersIndex, b.MembersIndex),

@@ -10,6 +10,7 @@ import (
 	"github.com/quartet-kv/quartet/gatewayd/internal/rpc"
 	"github.com/quartet-kv/quartet/proto/logpb"
 	"github.com/quartet-kv/quartet/services/cluster"
+	"github.com/quartet-kv/quartet/services/logid"
 	"github.com/quartet-kv/quartet/services/store"
 )
 
@@ -116,9 +117,10 @@ func (b *Binding) bind(id rpc.Identity) {
 	}
 }
 
-// GatewayLeases returns the IDs of the leases under which gateways are registered.
-func (b *Binding) GatewayLeases(ctx context.Context) ([]int64, error) {
-	status, err := members.StoreStatus(ctx, b.selector.Directory, b.Member())
+// GatewayLeases returns the IDs of the leases under which gateways are registered, from a store that has applied a
+// position.
+func (b *Binding) GatewayLeases(ctx context.Context, at logid.ID) ([]int64, error) {
+	status, err := members.StoreStatusAt(ctx, b.selector.Directory, b.Member(), at)
 	if err != nil {
 		return nil, err
 	}

@@ -17,6 +17,7 @@ import (
 	"github.com/quartet-kv/quartet/proto/leasepb"
 	"github.com/quartet-kv/quartet/proto/logpb"
 	"github.com/quartet-kv/quartet/proto/storepb"
+	"github.com/quartet-kv/quartet/services/logid"
 	"github.com/quartet-kv/quartet/services/store"
 )
 
@@ -29,8 +30,8 @@ type Deps struct {
 	// Lessors must be run by the caller.
 	Renewer *Renewer
 	Quorum  *rpc.Quorum
-	// Internal are the leases that are no client's.
-	Internal func(ctx context.Context) ([]int64, error)
+	// Internal returns the gateways' leases, from a store that has applied a position.
+	Internal func(ctx context.Context, at logid.ID) ([]int64, error)
 	// Authorize says whether the caller of ctx may write, or else read, all keys
 	// of a lease.
 	Authorize func(ctx context.Context, lease int64, write bool) error
@@ -186,8 +187,8 @@ func (s *Server) LeaseLeases(ctx context.Context, _ *etcdserverpb.LeaseLeasesReq
 	}
 	limited, cancel := s.Edge.Limit(ctx)
 	defer cancel()
-	// A gateway's lease that ends during the call is in this set, and one that begins is in the later set.
-	earlier, err := s.Internal(limited)
+	// earlier has the gateways' leases that are revoked during the call, and later has those that are granted during it.
+	earlier, err := s.Internal(limited, logid.ID{})
 	if err != nil {
 		return nil, rpc.ReadError(ctx, err)
 	}
@@ -214,7 +215,7 @@ func (s *Server) LeaseLeases(ctx context.Context, _ *etcdserverpb.LeaseLeasesReq
 	return resp, nil
 }
 
-// currentInternal returns the gateways' leases after the preferred store has applied all committed entries.
+// currentInternal returns the gateways' leases from a store that has applied all committed entries.
 func (s *Server) currentInternal(ctx context.Context) ([]int64, error) {
 	at, _, err := s.Index.Wait(ctx)
 	if err == nil {
@@ -223,7 +224,7 @@ func (s *Server) currentInternal(ctx context.Context) ([]int64, error) {
 	if err != nil {
 		return nil, err
 	}
-	return s.Internal(ctx)
+	return s.Internal(ctx, at)
 }
 
 // authorizingMax leases are asked about at a time. For a user who is not root each takes a read

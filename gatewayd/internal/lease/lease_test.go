@@ -239,7 +239,7 @@ func start(t testing.TB, n int, patience time.Duration) *gateway {
 	e := rpc.New(rpc.Config{Directory: g.members, RequestTimeout: patience, ElectionTimeout: time.Second, Metrics: rpc.NewMetrics(nil, false)})
 	renewer := lease.NewRenewer(g.members, patience, slog.New(slog.DiscardHandler))
 	server := grpc.NewServer(grpc.ForceServerCodecV2(codec.NewCodec()), grpc.UnaryInterceptor(e.Unary), grpc.StreamInterceptor(e.Stream))
-	pb.RegisterLeaseServer(server, lease.New(lease.Deps{Edge: e, Quorum: rpc.NewQuorum(g.members, time.Second), Session: g.circle, Index: g.circle, Reader: g.circle, Renewer: renewer, Authorize: func(context.Context, int64, bool) error { return nil }, Internal: func(context.Context) ([]int64, error) { return nil, nil }}, time.Second))
+	pb.RegisterLeaseServer(server, lease.New(lease.Deps{Edge: e, Quorum: rpc.NewQuorum(g.members, time.Second), Session: g.circle, Index: g.circle, Reader: g.circle, Renewer: renewer, Authorize: func(context.Context, int64, bool) error { return nil }, Internal: func(context.Context, logid.ID) ([]int64, error) { return nil, nil }}, time.Second))
 	lis, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)

@@ -11,6 +11,7 @@ import (
 	"github.com/quartet-kv/quartet/gatewayd/internal/lease"
 	"github.com/quartet-kv/quartet/gatewayd/internal/rpc"
 	"github.com/quartet-kv/quartet/proto/storepb"
+	"github.com/quartet-kv/quartet/services/logid"
 	"github.com/quartet-kv/quartet/services/store"
 )
 
@@ -26,8 +27,8 @@ func (s *laggingStore) Read(ctx context.Context, r *storepb.ReadRequest, floor s
 	return s.circle.Read(ctx, r, floor)
 }
 
-func (s *laggingStore) gatewayLeases(context.Context) ([]int64, error) {
-	if s.current {
+func (s *laggingStore) gatewayLeases(_ context.Context, at logid.ID) ([]int64, error) {
+	if s.current && !at.IsZero() {
 		return []int64{3}, nil
 	}
 	return []int64{9}, nil

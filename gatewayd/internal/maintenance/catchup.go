@@ -2,7 +2,6 @@ package maintenance
 
 import (
 	"context"
-	"errors"
 	"time"
 
 	"github.com/quartet-kv/quartet/gatewayd/internal/rpc"
@@ -16,7 +15,7 @@ const catchUpPause = 10 * time.Millisecond
 // catchUp waits, for at most the request timeout, until the member's store has applied every acknowledged change.
 // It compares log positions, because changes of leases, users and roles create no revision.
 //
-// It does not wait for a store that serves no requests. It does not wait without a leader or a quorum either, because
+// It does not wait for a store that serves no requests. It does not wait without a reachable leader either, because
 // the store's data may then be all that is left of the cluster.
 func (s *Server) catchUp(ctx context.Context) error {
 	limited, cancel := s.Edge.Limit(ctx)
@@ -29,9 +28,6 @@ func (s *Server) catchUp(ctx context.Context) error {
 		}
 		if !known {
 			readIndex, err = s.tryReadIndex(limited)
-			if errors.Is(err, rpc.ErrCutOff) {
-				return nil
-			}
 			known = err == nil
 		}
 		if known && !logid.FromProto(status.Applied).Before(readIndex) {
@@ -48,6 +44,6 @@ func (s *Server) catchUp(ctx context.Context) error {
 func (s *Server) tryReadIndex(ctx context.Context) (logid.ID, error) {
 	ctx, cancel := context.WithTimeout(ctx, askMax)
 	defer cancel()
-	at, _, err := s.Index.Wait(ctx)
+	at, _, err := s.LeaderIndex.Wait(ctx)
 	return at, err
 }

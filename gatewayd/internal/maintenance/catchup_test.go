@@ -28,7 +28,7 @@ type laggingCluster struct {
 	storepb.StoreClient
 	start               time.Time
 	applied, leaderLost time.Duration
-	noQuorum, cutOff    bool
+	noQuorum            bool
 	fenced              string
 }
 
@@ -49,9 +49,6 @@ func (c *laggingCluster) GetStatus(context.Context, *storepb.GetStatusRequest, .
 }
 
 func (c *laggingCluster) Wait(ctx context.Context) (logid.ID, logid.Term, error) {
-	if c.cutOff {
-		return logid.ID{}, 0, rpc.ErrCutOff
-	}
 	if c.noQuorum {
 		<-ctx.Done()
 		return logid.ID{}, 0, ctx.Err()
@@ -70,7 +67,6 @@ func TestCatchUpWaitsForEntriesWithoutRevision(t *testing.T) {
 		"stuck store":           {cluster: laggingCluster{applied: never, leaderLost: never}, wantWait: requestTimeout, wantErr: true},
 		"fenced store":          {cluster: laggingCluster{applied: never, leaderLost: never, fenced: "corrupt"}},
 		"no leader":             {cluster: laggingCluster{applied: never, noQuorum: true}},
-		"no reachable majority": {cluster: laggingCluster{applied: never, leaderLost: never, cutOff: true}},
 		"leader steps down":     {cluster: laggingCluster{applied: never, leaderLost: askMax / 2, noQuorum: true}, wantWait: askMax + catchUpPause},
 		"no read index in time": {cluster: laggingCluster{leaderLost: never, noQuorum: true}, wantWait: requestTimeout, wantErr: true},
 	} {
@@ -78,7 +74,7 @@ func TestCatchUpWaitsForEntriesWithoutRevision(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				c.cluster.start = time.Now()
 				edge := rpc.New(rpc.Config{Directory: &c.cluster, RequestTimeout: requestTimeout, Metrics: rpc.NewMetrics(nil, false)})
-				err := New(Deps{Edge: edge, Directory: &c.cluster, Index: &c.cluster}).catchUp(t.Context())
+				err := New(Deps{Edge: edge, Directory: &c.cluster, LeaderIndex: &c.cluster}).catchUp(t.Context())
 				if waited := time.Since(c.cluster.start); waited != c.wantWait || (err != nil) != c.wantErr {
 					t.Errorf("catchUp returned %v after %v; want an error: %t, after %v", err, waited, c.wantErr, c.wantWait)
 				}

@@ -40,6 +40,8 @@ type Deps struct {
 	Reader    rpc.Reader
 	Session   rpc.Proposer
 	Index     rpc.ReadIndexer
+	// LeaderIndex needs only a reachable leader. Index also fails if the gateway reaches no majority.
+	LeaderIndex rpc.ReadIndexer
 	// Version and StorageVersion are those that the gateway reports.
 	Version        string
 	StorageVersion string

@@ -9,6 +9,7 @@ import (
 	"github.com/quartet-kv/quartet/proto/consensuspb"
 	"github.com/quartet-kv/quartet/proto/storepb"
 	"github.com/quartet-kv/quartet/services/cluster"
+	"github.com/quartet-kv/quartet/services/logid"
 )
 
 // Directory says who the members are and reaches their daemons.
@@ -27,8 +28,13 @@ const askMax = time.Second
 // StoreStatus is the status of the preferred member's store, or of the first
 // other one that answers.
 func StoreStatus(ctx context.Context, d Directory, prefer uint64) (*storepb.Status, error) {
+	return StoreStatusAt(ctx, d, prefer, logid.ID{})
+}
+
+// StoreStatusAt is like StoreStatus, but skips the stores that have not applied a position.
+func StoreStatusAt(ctx context.Context, d Directory, prefer uint64, at logid.ID) (*storepb.Status, error) {
 	for _, member := range d.View().Stores(prefer) {
-		if s, err := statusOf(ctx, d, member); err == nil {
+		if s, err := statusOf(ctx, d, member); err == nil && !logid.FromProto(s.Applied).Before(at) {
 			return s, nil
 		}
 	}
