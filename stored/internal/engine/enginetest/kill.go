@@ -22,6 +22,10 @@ const livesFull = 300
 // purgeAfter is how far behind the last Sync a child purges.
 const purgeAfter = 500
 
+// aheadMax is the number of stamps that a child writes during one sync and purge. Pebble runs a manual compaction only
+// when no automatic compaction is due, so unlimited writes can delay Reclaim indefinitely.
+const aheadMax = 2000
+
 // goneVersions is the number of versions of each key that a child purges completely.
 const goneVersions = 100
 
@@ -128,22 +132,21 @@ func oneLife(t *testing.T, dir string) progress {
 func writeUntilKilled(e engine.Engine) error {
 	var p progress
 	var syncing chan error // nil while no Sync runs
+	var began engine.Stamp // the stamp at which that Sync began
 	for s := e.Synced().Stamp + 1; ; s++ {
 		if err := e.Commit(at(s), rowsOf(s)); err != nil {
 			return err
 		}
 		if s%200 == 0 && syncing == nil {
 			done := make(chan error, 1)
-			syncing = done
+			syncing, began = done, s
 			go func() { done <- p.syncAndPurge(e, os.Stdout) }()
 		}
-		select {
-		case err := <-syncing:
-			if err != nil {
+		if len(syncing) > 0 || syncing != nil && s >= began+aheadMax {
+			if err := <-syncing; err != nil {
 				return err
 			}
 			syncing = nil
-		default:
 		}
 	}
 }

@@ -305,7 +305,8 @@ func (e *Engine) deleteVersions(b *pebble.Batch, v engine.Version) error {
 	return it.Error()
 }
 
-// Reclaim implements engine.Reclaimer: it merges all tables.
+// Reclaim implements engine.Reclaimer: it merges all tables. Pebble runs its automatic compactions first, so
+// Reclaim waits as long as writes keep them busy.
 func (e *Engine) Reclaim() error {
 	if err := e.enter(); err != nil {
 		return err
