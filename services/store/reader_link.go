@@ -428,15 +428,16 @@ func (l *link) onTick() {
 	l.mu.tick++
 	slow := false
 	for id, q := range l.mu.pending {
-		if q.done != nil && l.mu.tick-q.tick > slowTicks {
-			l.dropLocked(id, q)
-			q.answer(Result{}, errAskAnother)
-			slow = true
+		if q.done == nil || l.mu.tick-q.tick <= slowTicks {
+			continue
 		}
-	}
-	if slow {
-		l.avoid(l.reader.config.SlowAfter << min(l.mu.strikes, slowStrikesMax))
-		l.mu.strikes++
+		if !slow { // before a caller is woken, so that its next read already avoids this store
+			slow = true
+			l.avoid(l.reader.config.SlowAfter << min(l.mu.strikes, slowStrikesMax))
+			l.mu.strikes++
+		}
+		l.dropLocked(id, q)
+		q.answer(Result{}, errAskAnother)
 	}
 }
 
