@@ -32,6 +32,7 @@ func TestMain(m *testing.M) {
 	}
 	defer os.RemoveAll(dir)
 	binaries = harness.NewBinaries(dir)
+	binaries.Fetch = true
 	m.Run()
 }
 

@@ -46,6 +46,7 @@ func TestMain(m *testing.M) {
 	}
 	defer os.RemoveAll(dir)
 	binaries = harness.NewBinaries(dir)
+	binaries.Fetch = true
 	m.Run()
 }
 

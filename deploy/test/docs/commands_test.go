@@ -81,7 +81,9 @@ func TestDocs(t *testing.T) {
 		if filepath.Base(path) == "migrating.sh" && tier.Etcd.Selected() {
 			t.Run("migrating.sh from etcd 3.7", func(t *testing.T) {
 				t.Parallel()
-				etcd, err := harness.NewBinaries(t.TempDir()).Of(t.Context(), harness.Etcd37)
+				binaries := harness.NewBinaries(t.TempDir())
+				binaries.Fetch = true
+				etcd, err := binaries.Of(t.Context(), harness.Etcd37)
 				if err != nil {
 					t.Fatal(err)
 				}
