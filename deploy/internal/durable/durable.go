@@ -17,16 +17,17 @@ func WriteFile(path string, content []byte, mode fs.FileMode) error {
 	if err := os.WriteFile(temp, content, mode); err != nil {
 		return err
 	}
-	if err := sync(temp); err != nil {
+	if err := Sync(temp); err != nil {
 		return err
 	}
 	if err := os.Rename(temp, path); err != nil {
 		return err
 	}
-	return sync(filepath.Dir(path))
+	return Sync(filepath.Dir(path))
 }
 
-func sync(path string) error {
+// Sync returns when a file's content, or a directory's entries, are on disk.
+func Sync(path string) error {
 	f, err := os.Open(path)
 	if err != nil {
 		return err

@@ -18,6 +18,7 @@ import (
 	"go.etcd.io/etcd/client/pkg/v3/types"
 
 	"github.com/quartet-kv/quartet/consensusd"
+	"github.com/quartet-kv/quartet/deploy/internal/durable"
 	"github.com/quartet-kv/quartet/deploy/internal/etcddir"
 	"github.com/quartet-kv/quartet/proto/importpb"
 	"github.com/quartet-kv/quartet/services/daemon"
@@ -175,7 +176,7 @@ func (im *importer) moveAside() error {
 		}
 	}
 	im.log.Warn("etcd's files replace the member's previous data, which was moved aside", "to", aside)
-	return errors.Join(syncDir(aside), syncDir(c.Etcd.DataDir))
+	return errors.Join(durable.Sync(aside), durable.Sync(c.Etcd.DataDir))
 }
 
 // finish creates the log, and puts the converted store in its place if this member is the source.
@@ -197,7 +198,7 @@ func (im *importer) finish(result *importpb.Result, elected bool) error {
 		return fmt.Errorf("create the Raft log: %w", err)
 	}
 	// A peer must not learn the result while the new directories could still be lost.
-	if err := syncDir(im.config.Etcd.DataDir); err != nil {
+	if err := durable.Sync(im.config.Etcd.DataDir); err != nil {
 		return err
 	}
 	self.Result = result

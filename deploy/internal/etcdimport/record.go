@@ -66,11 +66,3 @@ func writeRecord(dir string, files etcddir.Fingerprint, ballot *importpb.Ballot)
 	_ = os.Chtimes(path, time.Time{}, time.Unix(0, files.Modified))
 	return nil
 }
-
-func syncDir(dir string) error {
-	d, err := os.Open(dir)
-	if err != nil {
-		return err
-	}
-	return errors.Join(d.Sync(), d.Close())
-}

@@ -19,6 +19,7 @@ import (
 	"go.etcd.io/etcd/api/v3/mvccpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 
+	"github.com/quartet-kv/quartet/deploy/internal/durable"
 	"github.com/quartet-kv/quartet/services/progress"
 	"github.com/quartet-kv/quartet/stored"
 )
@@ -47,20 +48,12 @@ func (s *Source) Snapshot(ctx context.Context, endpoint, path string, report pro
 		err = os.Rename(part, path)
 	}
 	if err == nil {
-		err = syncDirectory(filepath.Dir(path))
+		err = durable.Sync(filepath.Dir(path))
 	}
 	if err != nil {
 		return Position{}, fmt.Errorf("save a snapshot of the source: %w", err)
 	}
 	return position, nil
-}
-
-func syncDirectory(path string) error {
-	directory, err := os.Open(path)
-	if err != nil {
-		return err
-	}
-	return errors.Join(directory.Sync(), directory.Close())
 }
 
 func (m *member) snapshot(ctx context.Context, path string, report progress.Func) (Position, error) {
