@@ -8,35 +8,46 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 
 	"github.com/quartet-kv/quartet/consensusd/internal/memlog"
-	"github.com/quartet-kv/quartet/proto/consensuspb"
+	"github.com/quartet-kv/quartet/consensusd/internal/node"
 )
 
-// What must be true in a world at any moment:
+// check verifies the first two of the invariants that hold in a world at every moment:
 //
-//  1. A term has one leader at most, voted for by a quorum of voters; see checkLeader.
-//  2. That leader has everything that was delivered before.
-//  3. Two logs that have an entry of the same index and term are the same up to it; see
-//     entries.
-//  4. What was delivered stays as it was, and was on the disks of a quorum of voters
-//     before; see history.
+//  1. A term has at most one leader. That leader is elected once, by a quorum of voters.
+//  2. The leader has every entry that was delivered before; see checkLeader.
+//  3. Two logs that have an entry with the same index and term are equal up to that entry; see entries.
+//  4. A delivered entry never changes, and was on the disks of a quorum of voters; see history.
 func (w *world) check() {
 	for _, m := range w.machines {
-		if m.node == nil {
+		if m.node == nil || m.node.Elected() == 0 {
 			continue
 		}
-		st, _ := m.node.Observe()
-		if st.Role != consensuspb.Status_LEADER {
-			continue
+		term := m.node.Elected()
+		e, known := w.leaders[term]
+		switch {
+		case !known:
+			e = &election{member: m.id, node: m.node}
+			w.leaders[term] = e
+		case e.member != m.id:
+			w.t.Fatalf("term %d is led by %d and by %d", term, e.member, m.id)
+		case e.node != m.node:
+			w.t.Fatalf("member %d was elected twice in term %d", m.id, term)
 		}
-		other, known := w.leaders[st.Term]
-		if known && other != m.id {
-			w.t.Fatalf("term %d is led by %d and by %d", st.Term, other, m.id)
+		if !e.established && m.node.Leadership() != nil {
+			e.established = true
+			w.checkLeader(m, term)
 		}
-		if !known {
-			w.leaders[st.Term] = m.id
-			w.checkLeader(m, st.Term)
+		if !known && w.elected != nil {
+			w.elected(m)
 		}
 	}
+}
+
+// election is the winner of a term.
+type election struct {
+	member      uint64
+	node        *node.Node // differs after a restart of the member
+	established bool       // the leader has delivered an entry of the term
 }
 
 // checkLeader looks at a new one.

@@ -61,6 +61,21 @@
 // An empty log is bootstrapped with entries that add the initial members. These entries are the same on
 // every member and count as committed.
 //
+// A candidate requests votes only after its term, its own vote and its whole log are on its disk. Raft alone
+// would send the requests earlier, and would accept a quorum of other members' votes. The candidate could then
+// lose its term in a crash, win the same term again with a shorter log, and write different entries with the
+// same index and term. It is not enough to delay the responses instead, because a response can arrive after
+// the restart. The rule also applies to the target of a leadership transfer. A single voter waits for its own
+// vote, which Raft counts only after the append.
+//
+// The other messages that Raft sends before an append is complete promise nothing about the sender's disk:
+//
+//   - A leader's term is on its disk, by the rule above. Its own copy of an entry counts towards the quorum
+//     only after the append, and a leader that crashes never leads that term again.
+//   - A pre-vote request changes no state.
+//   - A heartbeat response or a read request shows that the sender has not written a later term. The term on
+//     its disk is never above the term in its memory.
+//
 // A single voter campaigns immediately. Any other member normally waits for a full election timeout after
 // it starts. It campaigns early only if every voter has reported that it knows no leader. The voters then
 // campaign in the order of their IDs, two ticks apart. A cluster that was stopped as a whole thus starts
@@ -138,6 +153,8 @@
 //  8. A snapshot is acknowledged only after the local store has synced its index.
 //  9. The membership changes only through log entries, one change at a time.
 //  10. After a failed append nothing is acknowledged, and Run returns the error.
+//  11. A vote request is sent only after its term is on the candidate's disk. A member is therefore elected
+//     at most once in a term.
 //
 // # Goroutines
 //

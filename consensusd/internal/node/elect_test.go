@@ -125,6 +125,71 @@ func TestRestartedQuorumKeepsTheLeader(t *testing.T) {
 	}
 }
 
+// A candidate that could lose its term in a crash must not win that term, whatever started its campaign.
+func TestCandidateWaitsForItsDisk(t *testing.T) {
+	for name, campaign := range map[string]func(w *world, lead, candidate *machine){
+		"election timeout": func(w *world, lead, candidate *machine) {
+			for _, m := range w.machines {
+				if m != candidate {
+					m.crash()
+					m.start(nil)
+				}
+			}
+			for term := lead.term(); candidate.term() == term; w.settle() {
+				candidate.node.Tick()
+			}
+		},
+		"leadership transfer": func(w *world, lead, candidate *machine) {
+			if err := lead.node.Move(candidate.id); err != nil {
+				w.t.Fatal(err)
+			}
+			w.settle()
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			w := newWorld(t, 1, 3)
+			w.listed()
+			lead := w.waitLeader()
+			term, candidate := lead.term(), w.machines[lead.id%3]
+			candidate.stalled = true
+			campaign(w, lead, candidate)
+			if candidate.term() != term+1 {
+				t.Fatalf("the candidate is in term %d, want %d", candidate.term(), term+1)
+			}
+			if candidate.node.Elected() != 0 || lead.term() != term {
+				t.Fatalf("the candidate requested votes for term %d before that term was on its disk", term+1)
+			}
+			candidate.stalled = false
+			w.settle()
+			if got := candidate.node.Elected(); got != term+1 {
+				t.Errorf("after its write the candidate leads term %d, want %d", got, term+1)
+			}
+		})
+	}
+}
+
+func TestSingleVoterWaitsForItsDisk(t *testing.T) {
+	w := newWorld(t, 1, 1)
+	m := w.waitLeader()
+	term := m.term()
+	m.crash()
+	m.start(nil)
+	for m.node.Tick(); m.term() == term; { // the pre-vote passes through the appender too
+		if wrote, err := m.node.Write(); err != nil || !wrote {
+			t.Fatalf("the member does not campaign: %v", err)
+		}
+	}
+	m.stalled = true
+	for range electionTicks / 2 {
+		w.tick()
+	}
+	if m.term() != term+1 || m.node.Elected() != 0 {
+		t.Fatalf("with a stalled disk the member is in term %d and leads term %d, want a candidate of term %d", m.term(), m.node.Elected(), term+1)
+	}
+	m.stalled = false
+	w.waitLeader()
+}
+
 func TestStalledDiskHandsOver(t *testing.T) {
 	w := newWorld(t, 1, 3)
 	lead := w.waitLeader()

@@ -1,6 +1,9 @@
 package node
 
 import (
+	"slices"
+
+	"go.etcd.io/raft/v3"
 	"go.etcd.io/raft/v3/raftpb"
 
 	"github.com/quartet-kv/quartet/consensusd/internal/membership"
@@ -69,6 +72,27 @@ func (n *Node) AskRead() func() (point ReadPoint, err error, answered bool) {
 			return ReadPoint{}, nil, false
 		}
 	}
+}
+
+// Elected returns the term that Raft leads, or 0. Unlike Leadership, it does not wait for a committed entry.
+func (n *Node) Elected() uint64 {
+	if n.role != raft.StateLeader {
+		return 0
+	}
+	return n.term
+}
+
+// TakeVoteRequests removes the vote requests that wait for the disk, and returns them.
+func (n *Node) TakeVoteRequests() (votes []*raftpb.Message) {
+	for _, m := range n.appender.mu.queue {
+		m.Responses = slices.DeleteFunc(m.Responses, func(r *raftpb.Message) bool {
+			if r.GetType() == raftpb.MsgVote {
+				votes = append(votes, r)
+			}
+			return r.GetType() == raftpb.MsgVote
+		})
+	}
+	return votes
 }
 
 // Commit returns the commit index.

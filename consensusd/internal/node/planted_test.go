@@ -29,6 +29,7 @@ func TestSimulationSeesWhatIsWrong(t *testing.T) {
 		plant func(*world)
 	}{
 		{"a vote is forgotten", "is led by", func(w *world) { w.forget = forgetVote }},
+		{"a candidate requests votes before its term is on disk", "elected twice", func(w *world) { w.hurry = requestVotesEarly }},
 		{"a log is lost", "which was delivered", func(w *world) { w.forget = forgetLog }},
 		{"an entry is changed on its way", "in one log, and", func(w *world) { w.forge = w.changeEntries }},
 		{"a member speaks for another", "was delivered without a quorum", func(w *world) { w.forge = w.speakForAnother(raftpb.MsgAppResp) }},
@@ -95,6 +96,9 @@ func forgetVote(m *machine) {
 		m.world.t.Fatal(err)
 	}
 }
+
+// requestVotesEarly sends vote requests when Raft hands them over, without waiting for the disk.
+func requestVotesEarly(m *machine) { m.Send(m.node.TakeVoteRequests()) }
 
 // forgetLog leaves the membership alone.
 func forgetLog(m *machine) {

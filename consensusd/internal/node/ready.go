@@ -44,11 +44,15 @@ func (n *Node) note(rd raft.Ready) {
 	}
 }
 
-// dispatch sends messages to peers first, so that they travel while this
-// member writes, then gives the appender its work, then hands over what is
-// committed.
+// dispatch distributes the messages of one Ready. Messages for peers leave first, so that they travel while
+// this member writes. The appender then receives its work, and the Hub the committed entries.
+//
+// Raft allows vote requests to leave at once too, but they must wait for the append that holds the
+// candidate's term and vote (invariant 11). Every Ready with a vote request has that append, because the
+// candidate's own vote is one of its responses.
 func (n *Node) dispatch(messages []*raftpb.Message) {
 	var local [2]*raftpb.Message
+	var votes []*raftpb.Message
 	out := messages[:0:0]
 	for _, m := range messages {
 		switch {
@@ -56,6 +60,8 @@ func (n *Node) dispatch(messages []*raftpb.Message) {
 			local[0] = m
 		case m.GetTo() == raft.LocalApplyThread:
 			local[1] = m
+		case m.GetType() == raftpb.MsgVote:
+			votes = append(votes, m)
 		case m.GetType() == raftpb.MsgHeartbeat && n.skipsHeartbeat(m):
 		default:
 			switch m.GetType() {
@@ -76,7 +82,7 @@ func (n *Node) dispatch(messages []*raftpb.Message) {
 		n.deps.Sender.Send(out)
 	}
 	if local[0] != nil {
-		local[0].Responses = slices.DeleteFunc(local[0].Responses, n.repeatsAck)
+		local[0].Responses = append(slices.DeleteFunc(local[0].Responses, n.repeatsAck), votes...)
 		n.notePreVotes(local[0].Responses)
 		if k := len(local[0].Entries); k > 0 {
 			n.last = local[0].Entries[k-1].GetIndex()

@@ -96,6 +96,8 @@ func (s *simulation) run() {
 func (s *simulation) chaos(ticks int) {
 	s.delay = func() int { return s.rng.IntN(s.slow + 1) }
 	s.cut = func(uint64, uint64) bool { return s.rng.Float64() < s.loss }
+	s.elected = s.maybeCutPower
+	defer func() { s.elected = nil }()
 	for range ticks {
 		s.offer()
 		s.read()
@@ -239,6 +241,8 @@ func (s *simulation) maybeBreak() {
 		s.loseStore(m)
 	case 9:
 		s.moveLeader(m)
+	case 10:
+		s.stallInElection(m)
 	}
 	for _, m := range s.machines {
 		if s.rng.IntN(10) == 0 {
@@ -247,9 +251,9 @@ func (s *simulation) maybeBreak() {
 	}
 }
 
-// breakOne has something happen to one machine.
+// breakOne crashes or pauses a machine, or stalls its disk. Half of the stalls end in a crash.
 func (s *simulation) breakOne(m *machine) {
-	switch s.rng.IntN(4) {
+	switch s.rng.IntN(5) {
 	case 0, 1:
 		s.crash(m)
 	case 2:
@@ -259,14 +263,52 @@ func (s *simulation) breakOne(m *machine) {
 			s.later(func() { m.paused = false })
 		}
 	case 3:
-		if m.up() && !m.stalled {
-			s.note("the disk of %d stalls", m.id)
-			m.stalled = true
-			n := m.node
-			n.Stall()
-			s.later(func() { m.stalled = false; n.Unstall() })
-		}
+		s.stall(m, false)
+	case 4:
+		s.stall(m, true)
 	}
+}
+
+// stall keeps a machine's writes from completing for a while. If fatal is set, the machine then crashes and
+// loses these writes.
+func (s *simulation) stall(m *machine, fatal bool) {
+	if !m.up() || m.stalled {
+		return
+	}
+	s.note("the disk of %d stalls", m.id)
+	m.stalled = true
+	n := m.node
+	n.Stall()
+	s.later(func() {
+		switch {
+		case m.node != n: // it has crashed already
+		case fatal:
+			s.crash(m)
+		default:
+			m.stalled = false
+			n.Unstall()
+		}
+	})
+}
+
+// stallInElection stalls a machine's disk and crashes the leader, so that an election meets the stalled disk.
+func (s *simulation) stallInElection(m *machine) {
+	s.stall(m, true)
+	if lead := s.leader(); lead != nil {
+		s.crash(lead)
+	}
+}
+
+// maybeCutPower crashes some members at the moment of their election, and starts them again at once. The
+// packets that they had sent are lost.
+func (s *simulation) maybeCutPower(m *machine) {
+	if !m.stalled && s.rng.IntN(8) != 0 {
+		return
+	}
+	s.crash(m)
+	s.packets = slices.DeleteFunc(s.packets, func(p packet) bool { return p.from == m.id })
+	s.note("%d starts", m.id)
+	m.start(nil)
 }
 
 // moveLeader does so as an operator, or as a leader that stops; one that cannot stays.

@@ -44,14 +44,17 @@ type world struct {
 	noFills bool // stores are not filled
 	// edit changes the configuration of nodes that start; it may be nil.
 	edit func(*node.Config)
-	// leaders is who led each term.
-	leaders map[uint64]uint64
+	// leaders records the election of each term.
+	leaders map[uint64]*election
+	// elected is called when a member wins an election; it may be nil.
+	elected func(*machine)
 	history history
 	quorums quorums
 	entries entries
 	// Faults that must never happen; see planted_test.go. They may be nil.
 	forge  func(packet) []packet // sent in place of one
 	forget func(*machine)        // before it starts again
+	hurry  func(*machine)        // while its disk is stalled
 }
 
 // machine is what a member has: its disk, its store, and its node while it is
@@ -81,7 +84,7 @@ type packet struct {
 
 func newWorld(t testing.TB, seed uint64, members int, edit ...func(*node.Config)) *world {
 	t.Helper()
-	w := &world{t: t, clock: &clock.Manual{}, rng: rand.New(rand.NewPCG(seed, 0)), leaders: map[uint64]uint64{}, entries: entries{}}
+	w := &world{t: t, clock: &clock.Manual{}, rng: rand.New(rand.NewPCG(seed, 0)), leaders: map[uint64]*election{}, entries: entries{}}
 	// The raft library draws its election timeouts from here.
 	reader := cryptorand.Reader
 	cryptorand.Reader = rand.NewChaCha8([32]byte{byte(seed), byte(seed >> 8), byte(seed >> 16), byte(seed >> 24)})
@@ -226,6 +229,9 @@ func (w *world) settle() {
 	for busy := true; busy; {
 		busy = w.deliver()
 		for _, m := range w.machines {
+			if m.up() && m.stalled && w.hurry != nil {
+				w.hurry(m)
+			}
 			if !m.up() || m.stalled {
 				continue
 			}
