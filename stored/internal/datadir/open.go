@@ -179,22 +179,26 @@ func (d *Dir) openReplayed(dir string, proceed ProceedFunc) (*rowstore.Store, er
 }
 
 // OpenEngine opens the configured engine in dir.
-func (d *Dir) OpenEngine(dir string) (engine.Engine, error) {
-	small := d.SmallProfile
+func (d *Dir) OpenEngine(dir string) (engine.Engine, error) { return d.openEngine(dir, false) }
+
+// openEngine is OpenEngine with the option SoleCopy of the engines.
+func (d *Dir) openEngine(dir string, soleCopy bool) (engine.Engine, error) {
 	switch d.Engine {
 	case EngineMemory:
 		return memory.New(), nil
 	case EnginePebble:
 		profile := pebble.DefaultConfig()
-		if small {
+		if d.SmallProfile {
 			profile = pebble.SmallConfig()
 		}
+		profile.SoleCopy = soleCopy
 		return pebble.Open(dir, profile, d.Log)
 	}
 	profile := badger.DefaultConfig()
-	if small {
+	if d.SmallProfile {
 		profile = badger.SmallConfig()
 	}
+	profile.SoleCopy = soleCopy
 	e, err := badger.Open(dir, profile, d.Log)
 	if err != nil {
 		return nil, err

@@ -34,8 +34,9 @@ func (d *Dir) IsFormat1() bool {
 	return d.Engine != EngineMemory && err == nil && !rowstore.Exists(vfs.Default, d.path(""))
 }
 
+// openFormat1 opens the engine as the sole copy of its rows.
 func (d *Dir) openFormat1() (Reader, error) {
-	e, err := d.OpenEngine(d.path(""))
+	e, err := d.openEngine(d.path(""), true)
 	if err != nil {
 		return nil, err
 	}

@@ -37,6 +37,8 @@
 //     that these versions still exist. Purge keeps the highest version (anchorKey).
 //  10. An open iterator keeps the write-ahead file of a flushed memtable, and Badger replays that
 //     file as the newest data after a crash. Open removes such files first. See wal.go.
+//  11. Badger ends the process when a write-ahead file does not fit into a memtable, when it cannot
+//     open the file DISCARD, or when a table has a negative number. Open rules these cases out first.
 package badger
 
 import (
@@ -62,6 +64,8 @@ type Engine struct {
 	dir  string
 	held *os.File // the lock of dir
 	log  *slog.Logger
+	// config is the Config that Badger runs with.
+	config Config
 
 	batch batch // of who commits
 
@@ -71,9 +75,7 @@ type Engine struct {
 	// maxVersion is the highest version of any row.
 	maxVersion atomic.Uint64
 
-	unverified unverifiedTables
-	verifying  sync.WaitGroup // for verifyInBackground
-	merges     mergeAudit
+	merges mergeAudit
 
 	// flushBytes is the free space that Badger needs to flush a memtable while it fills the next.
 	flushBytes  int64
@@ -107,16 +109,29 @@ type failure struct{ err error }
 
 var _ engine.Engine = (*Engine)(nil)
 
-// Open opens or creates the engine in dir, which it locks against a second
-// one. engine.ErrCorrupt says that what was synced is not all there.
-func Open(dir string, c Config, log *slog.Logger) (e *Engine, err error) {
+// Open opens or creates the engine in dir, and locks the directory. The files may have been written
+// with any Config. Open returns engine.ErrCorrupt if a synced row is missing or corrupt.
+func Open(dir string, c Config, log *slog.Logger) (*Engine, error) {
 	if err := c.Validate(); err != nil {
 		return nil, err
 	}
+	e, err := openForReplay(dir, c, log)
+	if err != nil || e.config == c {
+		return e, err
+	}
+	// Close turns the write-ahead files into tables, so the second attempt has nothing to replay.
+	if err := e.Close(); err != nil {
+		return nil, err
+	}
+	return openForReplay(dir, c, log)
+}
+
+// openForReplay is like Open, but enlarges c as far as the write-ahead files require.
+func openForReplay(dir string, c Config, log *slog.Logger) (e *Engine, err error) {
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return nil, fmt.Errorf("badger: create directory: %w", err)
 	}
-	// Before anything is looked at: what follows cuts files that another process may use.
+	// The lock comes first, because prepare truncates files that another process may be using.
 	held, err := dirlock.Lock(dir)
 	if err != nil {
 		return nil, fmt.Errorf("badger: lock: %w", err)
@@ -131,8 +146,7 @@ func Open(dir string, c Config, log *slog.Logger) (e *Engine, err error) {
 		return nil, err
 	}
 	e = &Engine{
-		dir: dir, held: held, log: log, fsync: (*os.File).Sync,
-		flushBytes: 2 * c.MemtableBytes, diskWaitMax: diskWaitMax,
+		dir: dir, held: held, log: log, config: c, fsync: (*os.File).Sync, diskWaitMax: diskWaitMax,
 		failed: make(chan struct{}), stuck: make(chan struct{}),
 	}
 	if err := e.prepare(m); err != nil {
@@ -142,34 +156,40 @@ func Open(dir string, c Config, log *slog.Logger) (e *Engine, err error) {
 	e.committed.Store(&m.Position)
 	e.purge.floor = m.Floor
 	e.sound.begin()
-	if e.db, err = open(c.options(dir, logger{log, e.onFailure, e.onDebug})); err != nil {
+	if e.db, err = open(e.config.options(dir, logger{log, e.onFailure, e.onDebug})); err != nil {
 		e.sound.end()
 		return nil, err
 	}
 	e.merges.start(e.db.Tables)
 	e.maxVersion.Store(e.db.MaxVersion())
 	e.db.SetDiscardTs(version(m.Floor))
-	e.verifying.Go(e.verifyInBackground)
 	return e, nil
 }
 
-// prepare refuses a corrupt directory, and removes the write-ahead files that Badger must not
-// replay. It then rewrites the marker without the files that are gone, because Badger reuses
-// their names.
+// prepare checks the directory and fits e.config to its write-ahead files. It changes no file until
+// all checks have passed. It then removes the files that Badger must not see, and rewrites the marker
+// without them, because Badger reuses their names.
 func (e *Engine) prepare(m *marker) error {
-	if err := e.checkSpace(0); err != nil {
-		return fmt.Errorf("badger: %w", err)
-	}
-	tables, err := inspectTables(e.dir, m)
+	tables, flushed, err := verifyTables(e.dir, m)
 	if err != nil {
 		return err
 	}
-	e.unverified.set(tables)
-	flushed := uint64(0)
-	for _, t := range tables {
-		flushed = max(flushed, t.maxVersion)
+	files, err := scanWAL(e.dir)
+	if err != nil {
+		return err
 	}
-	if err := m.recoverWAL(e.dir, flushed); err != nil {
+	if err := m.checkWAL(files, flushed); err != nil {
+		return err
+	}
+	e.config = e.config.replaying(files)
+	e.flushBytes = 2 * e.config.MemtableBytes
+	if err := e.checkSpace(0); err != nil {
+		return fmt.Errorf("badger: %w", err)
+	}
+	if err := m.recoverWAL(e.dir, files, flushed); err != nil {
+		return err
+	}
+	if err := dropUnlisted(e.dir, tables, e.config.SoleCopy); err != nil {
 		return err
 	}
 	if err := removeUnused(e.dir); err != nil {
@@ -184,14 +204,14 @@ func (e *Engine) prepare(m *marker) error {
 	return nil
 }
 
-// removeUnused removes Badger's value logs and its registry of encryption keys. The engine stores
-// nothing in them, but Badger does not open if a crash has left one of them empty.
+// removeUnused removes Badger's value logs, their statistics and the registry of encryption keys. The
+// engine stores nothing in these files, but Badger does not open if one of them is empty or unreadable.
 func removeUnused(dir string) error {
 	names, err := filesOf(dir, ".vlog")
 	if err != nil {
 		return err
 	}
-	for _, name := range append(names, badger.KeyRegistryFileName) {
+	for _, name := range append(names, "DISCARD", badger.KeyRegistryFileName) {
 		if err := os.RemoveAll(filepath.Join(dir, name)); err != nil {
 			return fmt.Errorf("badger: %w", err)
 		}
@@ -316,7 +336,6 @@ func (e *Engine) Close() error {
 
 // closeFiles waits for the running calls and closes Badger, which flushes its memtable.
 func (e *Engine) closeFiles() error {
-	e.verifying.Wait()
 	// Later calls see closed, and must not wait for a Badger that is stuck.
 	e.open.Lock()
 	e.batch = batch{}

@@ -31,14 +31,17 @@ func withTable(t *testing.T, rows engine.Stamp) (dir, table string) {
 	return dir, tables[0]
 }
 
+// flip changes one bit of a file in place, so an engine that has mapped the file sees the change.
 func flip(t *testing.T, path string, at int64) {
 	t.Helper()
-	data, err := os.ReadFile(path)
+	f, err := os.OpenFile(path, os.O_RDWR, 0)
 	if err != nil {
 		t.Fatal(err)
 	}
-	data[at] ^= 1
-	if err := os.WriteFile(path, data, 0o600); err != nil {
+	var b [1]byte
+	_, readErr := f.ReadAt(b[:], at)
+	_, err = f.WriteAt([]byte{b[0] ^ 1}, at)
+	if err := errors.Join(readErr, err, f.Close()); err != nil {
 		t.Fatal(err)
 	}
 }
@@ -47,17 +50,13 @@ func flip(t *testing.T, path string, at int64) {
 // that had them. Nothing may be synced or answered after it.
 func TestDamageMetByCompaction(t *testing.T) {
 	dir, table := withTable(t, 500)
-	flip(t, table, 9000)
-	tables := SmallConfig().options(dir, nil).NumLevelZeroTables
-	for life := 1; life < tables; life++ { // each leaves one more table in level 0
-		e := mustOpen(t, dir)
-		write(t, e, engine.Stamp(500+life), engine.Stamp(500+life))
-		if err := e.Close(); err != nil {
-			t.Fatal(err)
-		}
-	}
 	e := mustOpen(t, dir)
 	defer e.Close()
+	flip(t, table, 9000)
+	s := engine.Stamp(501)
+	for range e.db.Opts().NumLevelZeroTables - 1 { // the last table starts a merge
+		s = flushMemtable(t, e, s)
+	}
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 	defer cancel()
 	for {
@@ -78,9 +77,9 @@ func TestDamageMetByCompaction(t *testing.T) {
 // damage is one engine's.
 func TestDamageOfAnotherEngine(t *testing.T) {
 	dir, table := withTable(t, 500)
-	flip(t, table, 9000)
 	damaged := mustOpen(t, dir)
 	defer damaged.Close()
+	flip(t, table, 9000)
 	sound := mustOpen(t, t.TempDir())
 	defer sound.Close()
 	write(t, sound, 1, 10)

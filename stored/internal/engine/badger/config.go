@@ -3,6 +3,7 @@ package badger
 import (
 	"errors"
 	"fmt"
+	"math"
 
 	"github.com/dgraph-io/badger/v4"
 	"github.com/dgraph-io/badger/v4/options"
@@ -25,6 +26,9 @@ type Config struct {
 	// Compactors work in the background; at least 3, since one minds level 0
 	// and one is needed to rewrite the last level, or purged rows stay for ever.
 	Compactors int
+	// SoleCopy marks a directory whose rows exist nowhere else, and which the caller only reads.
+	// The engine then neither merges nor deletes tables.
+	SoleCopy bool
 }
 
 // Limits of a Config.
@@ -34,6 +38,10 @@ const (
 	tableBytesMin    = 8 << 20
 	compactorsMin    = 3
 )
+
+// memtableEntryBytes is how much more an entry needs in a memtable than in a write-ahead file. The
+// amount is random with a mean of 23 bytes, and Badger allocates 30% more than a memtable's size.
+const memtableEntryBytes = 32
 
 // DefaultConfig is the profile of a member's own store.
 func DefaultConfig() Config {
@@ -63,6 +71,17 @@ func (c Config) Validate() error {
 	return errors.Join(errs...)
 }
 
+// replaying returns c with room for the given write-ahead files. Badger replays each file into one
+// memtable, and ends the process if that memtable is too small. Open would also wait without a limit
+// for a flush if there were more files than memtables.
+func (c Config) replaying(files []markerFile) Config {
+	for _, f := range files {
+		c.MemtableBytes = max(c.MemtableBytes, f.Bytes+f.entries*memtableEntryBytes)
+	}
+	c.Memtables = max(c.Memtables, len(files))
+	return c
+}
+
 // options turns a profile into Badger's options. Each departure from its
 // defaults answers one of its traps.
 func (c Config) options(dir string, log badger.Logger) badger.Options {
@@ -90,6 +109,9 @@ func (c Config) options(dir string, log badger.Logger) badger.Options {
 		// are answered with an empty value. Its file is mapped whole, so small.
 		WithValueThreshold(valueLogThreshold).
 		WithValueLogFileSize(4 << 20)
+	if c.SoleCopy {
+		o.NumCompactors, o.NumLevelZeroTablesStall = 0, math.MaxInt
+	}
 	o.LmaxCompaction = true
 	o.BypassLockGuard = dirlock.Works
 	return o

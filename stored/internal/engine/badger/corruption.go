@@ -66,7 +66,7 @@ func (e *Engine) verify() error {
 		return nil
 	}
 	count := processMismatches.count.Load()
-	err := e.verifyTables()
+	err := e.verifyChecksums()
 	if err == nil && processMismatches.engines.Load() > 1 {
 		e.sound.seen.Store(count)
 		return nil
@@ -74,7 +74,7 @@ func (e *Engine) verify() error {
 	return e.poison(fmt.Errorf("badger: a block failed its checksum (%v): %w", err, engine.ErrCorrupt))
 }
 
-func (e *Engine) verifyTables() (err error) {
+func (e *Engine) verifyChecksums() (err error) {
 	defer func() {
 		if p := recover(); p != nil {
 			err = fmt.Errorf("verify: %v", p)

@@ -30,14 +30,11 @@ type iterator struct {
 	purged  []byte
 	skipped int
 	kept    []byte // the memory of the last rows
-	// unverified is the lowest of Badger's keys at which the iterator may reach a table that is
-	// not verified yet, or nil if there is none.
-	unverified []byte
 }
 
 // Iterate implements engine.Engine.
 func (e *Engine) Iterate(opts engine.IterOptions) engine.Iterator {
-	i := &iterator{e: e, opts: opts, unverified: []byte{}}
+	i := &iterator{e: e, opts: opts}
 	if i.err = e.enter(); i.err != nil {
 		return i
 	}
@@ -108,28 +105,7 @@ func (i *iterator) step() (err error) {
 		}
 	}()
 	i.advance()
-	if i.unverified != nil {
-		if err := i.verifyPassed(); err != nil {
-			return err
-		}
-	}
 	return i.e.usable()
-}
-
-// verifyPassed verifies the tables that overlap the keys which the iterator has passed. A reverse
-// iterator verifies its whole range at the first step.
-func (i *iterator) verifyPassed() (err error) {
-	var through []byte
-	if i.opts.Upper != nil {
-		through = appendRowKey(nil, i.opts.Upper)
-	}
-	if !i.opts.Reverse && i.it.Valid() && !i.beyond(i.it.Item().Key()[1:]) {
-		through = i.it.Item().Key()
-	}
-	if through == nil || bytes.Compare(through, i.unverified) >= 0 {
-		i.unverified, err = i.e.verifyRange(appendRowKey(nil, i.opts.Lower), through)
-	}
-	return err
 }
 
 func (i *iterator) advance() {

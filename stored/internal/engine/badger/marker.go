@@ -41,6 +41,8 @@ type markerFile struct {
 	Bytes int64
 	// MaxVersion is the highest of Badger's versions among the rows of a write-ahead file.
 	MaxVersion uint64 `json:",omitempty"`
+
+	entries int64 // in the intact bytes; not stored
 }
 
 // readMarker returns the marker of dir; the zero one if there was no Sync.

@@ -14,7 +14,7 @@ import (
 // deletes the inputs and reports success. Its debug messages are the only view of a merge. It sends
 // them synchronously from the merge's goroutines, so the engine uses them for two purposes:
 //
-//   - It holds a merge back until the output can be written and the inputs are verified.
+//   - It holds a merge back until the output can be written.
 //   - It checks that every table that a merge built has become a part of the database.
 const (
 	// messageTableBuilt precedes the creation of an output file. Its first arguments are the
@@ -47,12 +47,6 @@ func (e *Engine) onTableBuilt(compactor int, rows uint32) {
 
 func (e *Engine) onInputRead() {
 	e.merges.observe()
-	e.holdMerge(func() error {
-		if _, err := e.verifyRange(nil, nil); !errors.Is(err, engine.ErrCorrupt) {
-			return err
-		}
-		return nil
-	})
 	if errors.Is(e.failure(), engine.ErrCorrupt) {
 		e.markCorrupt() // the merge is about to delete the evidence
 	}

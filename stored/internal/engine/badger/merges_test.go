@@ -125,26 +125,6 @@ func TestMergeThatLosesATableIsCorruption(t *testing.T) {
 	wantCorruptAtOpen(t, dir)
 }
 
-func TestCorruptBlockIsFoundWithoutARead(t *testing.T) {
-	dir := t.TempDir()
-	writeTables(t, dir, 1)
-	e := mustOpen(t, enginetest.Copied(t, dir, func(name string, data []byte) []byte {
-		if filepath.Ext(name) == ".sst" {
-			clear(data[8<<10 : 12<<10])
-		}
-		return data
-	}))
-	defer e.Close()
-	select {
-	case <-e.Failed():
-	case <-time.After(time.Minute):
-		t.Fatal("the engine has not failed")
-	}
-	if _, err := e.Sync(); !errors.Is(err, engine.ErrCorrupt) {
-		t.Errorf("sync: %v, want corruption", err)
-	}
-}
-
 func TestManifestWithoutItsLastTableIsCorruption(t *testing.T) {
 	dir := t.TempDir()
 	writeTables(t, dir, 2)

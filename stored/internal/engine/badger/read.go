@@ -34,9 +34,6 @@ func (e *Engine) Get(key []byte, at engine.Stamp) ([]byte, engine.Stamp, error) 
 
 // find returns the newest version of one of Badger's keys.
 func (e *Engine) find(key []byte, version uint64) (*badger.Item, error) {
-	if _, err := e.verifyRange(key, key); err != nil {
-		return nil, err
-	}
 	txn := e.db.NewTransactionAt(version, false)
 	defer txn.Discard()
 	item, err := txn.Get(key)

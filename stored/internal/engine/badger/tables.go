@@ -1,116 +1,70 @@
 package badger
 
 import (
-	"bytes"
 	"errors"
 	"fmt"
 	"io/fs"
 	"os"
 	"path/filepath"
-	"slices"
-	"sync"
-	"sync/atomic"
 
 	"github.com/dgraph-io/badger/v4"
 	"github.com/dgraph-io/badger/v4/table"
 
-	"github.com/quartet-kv/quartet/services/clock"
 	"github.com/quartet-kv/quartet/stored/internal/engine"
 )
 
-// inspectTables returns the tables that Badger's manifest lists. It changes no file. Badger itself
-// takes a missing or truncated manifest for the truth, and deletes the tables that are not listed.
-func inspectTables(dir string, m *marker) ([]tableFile, error) {
+// unlistedExtension is appended to the name of a table that the manifest of a sole copy does not list.
+const unlistedExtension = ".unlisted"
+
+// verifyTables reads all tables that Badger's manifest lists, and returns their file names and their
+// highest version. It changes no file. It must run before Badger starts, because a corrupt block can
+// make a merge panic in a goroutine of Badger.
+func verifyTables(dir string, m *marker) (listed map[string]bool, maxVersion uint64, err error) {
 	f, err := os.Open(filepath.Join(dir, badger.ManifestFilename))
 	if errors.Is(err, fs.ErrNotExist) {
 		if m.Position == (engine.Position{}) {
-			return nil, nil
+			return nil, 0, nil
 		}
-		return nil, fmt.Errorf("badger: %s is missing: %w", badger.ManifestFilename, engine.ErrCorrupt)
+		return nil, 0, fmt.Errorf("badger: %s is missing: %w", badger.ManifestFilename, engine.ErrCorrupt)
 	}
 	if err != nil {
-		return nil, fmt.Errorf("badger: %w", err)
+		return nil, 0, fmt.Errorf("badger: %w", err)
 	}
 	defer f.Close()
 	manifest, _, err := badger.ReplayManifestFile(f, 0, badger.Options{})
 	if err != nil {
-		return nil, fmt.Errorf("badger: %s: %w: %w", badger.ManifestFilename, err, engine.ErrCorrupt)
+		return nil, 0, fmt.Errorf("badger: %s: %w: %w", badger.ManifestFilename, err, engine.ErrCorrupt)
 	}
-	tables := make([]tableFile, 0, len(manifest.Tables))
+	listed = make(map[string]bool, len(manifest.Tables))
 	for id := range manifest.Tables {
-		t, err := inspectTable(table.NewFilename(id, dir))
+		version, err := verifyTable(table.NewFilename(id, dir))
 		if err != nil {
-			return nil, err
+			return nil, 0, err
 		}
-		tables = append(tables, t)
+		listed[table.IDToFilename(id)], maxVersion = true, max(maxVersion, version)
 	}
-	return tables, nil
+	return listed, maxVersion, nil
 }
 
-// unverifiedTables are the tables that existed at Open and whose blocks were not verified yet.
-// No read returns and no merge completes before the tables that it depends on are verified. A
-// background goroutine verifies the rest, so Open does not have to read all data.
-type unverifiedTables struct {
-	none atomic.Bool // lets reads skip the mutex once every table is verified
-	mu   struct {
-		sync.Mutex
-		tables []tableFile // ordered by first key
+// dropUnlisted removes the tables that the manifest does not list, or renames them if keep is set.
+// Such a table is usually the output of an interrupted merge. If the manifest has lost its end,
+// however, the table holds rows that exist nowhere else.
+func dropUnlisted(dir string, listed map[string]bool, keep bool) error {
+	names, err := filesOf(dir, ".sst")
+	if err != nil {
+		return err
 	}
-}
-
-func (u *unverifiedTables) set(tables []tableFile) {
-	slices.SortFunc(tables, func(a, b tableFile) int { return bytes.Compare(a.first, b.first) })
-	u.mu.tables = tables
-	u.none.Store(len(tables) == 0)
-}
-
-// verifyOne verifies one table that may hold a key in [from, through]. Both are Badger's keys, and
-// a nil through is no bound. If no such table is left, done is true, and next is the first key of the
-// next unverified table, or nil.
-func (u *unverifiedTables) verifyOne(from, through []byte) (next []byte, done bool, err error) {
-	u.mu.Lock()
-	defer u.mu.Unlock()
-	for i, t := range u.mu.tables {
-		if through != nil && bytes.Compare(t.first, through) > 0 {
-			return t.first, true, nil
+	for _, name := range names {
+		switch path := filepath.Join(dir, name); {
+		case listed[name]:
+		case keep:
+			err = os.Rename(path, path+unlistedExtension)
+		default:
+			err = os.RemoveAll(path)
 		}
-		if bytes.Compare(t.last, from) < 0 {
-			continue
+		if err != nil {
+			return fmt.Errorf("badger: %w", err)
 		}
-		if err := t.verifyBlocks(); err != nil {
-			return nil, false, err
-		}
-		u.mu.tables = slices.Delete(u.mu.tables, i, i+1)
-		u.none.Store(len(u.mu.tables) == 0)
-		return nil, false, nil
 	}
-	return nil, true, nil
-}
-
-// verifyRange verifies all tables that may hold a key in [from, through], as verifyOne defines it.
-func (e *Engine) verifyRange(from, through []byte) (next []byte, err error) {
-	for done := e.unverified.none.Load(); !done && err == nil; {
-		next, done, err = e.unverified.verifyOne(from, through)
-	}
-	return next, e.poisonIfCorrupt(err)
-}
-
-// verifyInBackground verifies the tables that no read has needed yet. After an error that is not
-// corruption it leaves the remaining tables to reads and merges.
-func (e *Engine) verifyInBackground() {
-	for !e.unverified.none.Load() && e.enter() == nil {
-		_, _, err := e.unverified.verifyOne(nil, nil)
-		e.leave()
-		if e.poisonIfCorrupt(err) != nil {
-			return
-		}
-		clock.Rest()
-	}
-}
-
-func (e *Engine) poisonIfCorrupt(err error) error {
-	if errors.Is(err, engine.ErrCorrupt) {
-		return e.poison(err)
-	}
-	return err
+	return nil
 }

@@ -56,6 +56,7 @@ func (w *walScan) scan(f *os.File, name string) (markerFile, error) {
 			return file, nil
 		}
 		file.Bytes, file.MaxVersion = file.Bytes+int64(n), max(file.MaxVersion, version)
+		file.entries++
 	}
 }
 
@@ -104,22 +105,15 @@ func (w *walScan) entry(r *bufio.Reader) (bytes int, version uint64, err error) 
 	return len(body), version, nil
 }
 
-// recoverWAL leaves in dir the write-ahead files that Badger must replay, and removes the others
-// from the marker. flushed is the highest version in Badger's tables. It cuts each file after its
-// last intact entry, because Badger cannot open a file that ends in arbitrary bytes. If anything
-// that the last Sync made durable is missing, it changes nothing and returns engine.ErrCorrupt.
-func (m *marker) recoverWAL(dir string, flushed uint64) error {
-	files, err := scanWAL(dir)
-	if err != nil {
-		return err
-	}
-	if err := m.checkWAL(files, flushed); err != nil {
-		return err
-	}
+// recoverWAL leaves in dir those of the files that Badger must replay, and removes the others from
+// the marker too. flushed is the highest version in Badger's tables. It truncates each file after its
+// last intact entry, because Badger cannot open a file that ends in arbitrary bytes.
+func (m *marker) recoverWAL(dir string, files []markerFile, flushed uint64) error {
 	firstUnflushed := flushedPrefix(files, flushed)
 	kept := make(map[string]bool)
 	for i, file := range files {
 		path := filepath.Join(dir, file.Name)
+		var err error
 		// Badger would remove a file without entries too, but it would leave a gap in the numbers.
 		if i < firstUnflushed || file.Bytes == walHeadBytes {
 			err = os.Remove(path)

@@ -19,7 +19,8 @@
 // corrupt write-ahead log (wal.go), and the engine then opens at an earlier Sync. This package also
 // records a checksum of Pebble's manifest and verifies it in Open (manifest.go).
 //
-// The process exits when Pebble cannot write.
+// If Pebble cannot write during Open, Open returns an error. If it cannot write later, the process
+// exits (logger.go).
 package pebble
 
 import (
@@ -29,7 +30,6 @@ import (
 	"fmt"
 	"io/fs"
 	"log/slog"
-	"os"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -50,6 +50,9 @@ type Config struct {
 	CacheBytes int64
 	// FS is where the files are; nil is the machine's disk.
 	FS vfs.FS
+	// SoleCopy marks a directory whose rows exist nowhere else, and which the caller only reads. The
+	// engine then changes no file of an existing database, and refuses a corrupt write-ahead log.
+	SoleCopy bool
 }
 
 // DefaultConfig is the profile of a member's own store.
@@ -84,20 +87,48 @@ type Engine struct {
 	synced    atomic.Pointer[engine.Position]
 }
 
-// Open opens or creates the engine in dir, which it locks against a second one.
-// engine.ErrCorrupt says that its files are not what was written. It may be closed
-// under its readers.
+// Open opens or creates the engine in dir, and locks the directory. The files may have been written
+// with any Config. Open returns engine.ErrCorrupt if they are corrupt. The engine may be closed while
+// it has readers.
 func Open(dir string, c Config, log *slog.Logger) (engine.Engine, error) {
+	l := logger{Logger: log, fatal: make(chan error), opened: make(chan struct{})}
+	var e *Engine
+	done := make(chan error, 1)
+	go func() {
+		var err error
+		e, err = open(dir, c, l)
+		done <- err
+	}()
+	select {
+	case err := <-l.fatal:
+		// Pebble stays blocked and keeps the directory locked until the process ends.
+		return nil, err
+	case err := <-done:
+		if err != nil {
+			return nil, err
+		}
+		close(l.opened)
+		return safeclose.New(e), nil
+	}
+}
+
+// open does the work of Open. It never returns if Pebble reports a fatal error.
+func open(dir string, c Config, log logger) (e *Engine, err error) {
+	defer func() {
+		if p := recover(); p != nil {
+			e, err = nil, fmt.Errorf("pebble: open: %v: %w", p, engine.ErrCorrupt)
+		}
+	}()
 	o := &pebble.Options{
-		FS: c.FS, Logger: logger{log}, CacheSize: c.CacheBytes,
+		FS: c.FS, Logger: log, CacheSize: c.CacheBytes,
 		FormatMajorVersion: pebble.FormatTableFormatV6,
 		MemTableSize:       c.MemtableBytes, MemTableStopWritesThreshold: memtablesMax,
 		L0CompactionThreshold: 2,
 	}
 	o.EnsureDefaults()
 	// On a full disk Pebble would panic in a commit, and repeat a flush without end.
-	o.FS = vfs.OnDiskFull(o.FS, func() { o.Logger.Fatalf("write to %s: %v", dir, syscall.ENOSPC) })
-	e := &Engine{manifest: manifest{fs: o.FS, dir: dir}, failed: make(chan struct{})}
+	o.FS = vfs.OnDiskFull(o.FS, func() { log.stop(fmt.Errorf("pebble: write to %s: %w", dir, syscall.ENOSPC)) })
+	e = &Engine{manifest: manifest{fs: o.FS, dir: dir}, failed: make(chan struct{})}
 	o.EventListener = &pebble.EventListener{
 		ManifestCreated: func(i pebble.ManifestCreateInfo) {
 			if i.Err == nil {
@@ -113,8 +144,9 @@ func Open(dir string, c Config, log *slog.Logger) (engine.Engine, error) {
 	if err := e.manifest.find(); err != nil {
 		return nil, err
 	}
+	o.ReadOnly = c.SoleCopy && e.manifest.name.Load() != nil
 	db, err := pebble.Open(dir, o)
-	if pebble.IsCorruptionError(err) {
+	if pebble.IsCorruptionError(err) && !o.ReadOnly {
 		damaged, cutErr := cutLog(o.FS, dir)
 		if cutErr != nil {
 			return nil, errors.Join(known(err), cutErr)
@@ -129,14 +161,15 @@ func Open(dir string, c Config, log *slog.Logger) (engine.Engine, error) {
 	}
 	e.db = db
 	pos, err := e.readSynced()
-	if err == nil {
-		e.committed.Store(&pos)
+	e.committed.Store(&pos)
+	e.synced.Store(&pos)
+	if err == nil && !o.ReadOnly {
 		_, err = e.Sync() // marks the new list of tables
 	}
 	if err != nil {
 		return nil, errors.Join(err, db.Close())
 	}
-	return safeclose.New(e), nil
+	return e, nil
 }
 
 // readSynced returns where the last Sync stood, if the tables are those that it saw or later
@@ -340,19 +373,4 @@ func (e *Engine) Close() error {
 		return fmt.Errorf("pebble: close: %w", err)
 	}
 	return nil
-}
-
-// logger is Pebble's way to the log.
-type logger struct{ *slog.Logger }
-
-func (l logger) Infof(format string, args ...any) { l.Debug("pebble: " + fmt.Sprintf(format, args...)) }
-func (l logger) Errorf(format string, args ...any) {
-	l.Error("pebble: " + fmt.Sprintf(format, args...))
-}
-
-// Fatalf is called when Pebble cannot go on, for instance after a failed fsync. It
-// must not return, and Pebble may call it from its own goroutines, so it ends the process.
-func (l logger) Fatalf(format string, args ...any) {
-	l.Error("the engine cannot continue; the process exits", "err", "pebble: "+fmt.Sprintf(format, args...))
-	os.Exit(1)
 }
