@@ -40,5 +40,11 @@ func WriteFormat1(cfg Config, at engine.Position, rows []engine.Row) error {
 	if err = e.Commit(at, rows); err == nil {
 		_, err = e.Sync()
 	}
-	return errors.Join(err, e.Close())
+	if err = errors.Join(err, e.Close()); err != nil {
+		return err
+	}
+	if e, err = d.OpenEngine(d.StorePath()); err != nil { // Pebble turns its write-ahead log into a table
+		return err
+	}
+	return e.Close()
 }

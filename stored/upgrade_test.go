@@ -145,8 +145,6 @@ func TestCorruptFormat1IsFenced(t *testing.T) {
 	for _, kind := range diskEngines {
 		t.Run(kind, func(t *testing.T) {
 			o := newOldStore(t, kind)
-			_, err := stored.Verify(o.config.DataDir, kind, slog.New(slog.DiscardHandler), nil) // makes a table of Pebble's log
-			must(t, err)
 			damage(t, filepath.Join(o.path(""), "*.sst"))
 			r := o.start("store", o.config)
 			o.waitUntil("the store is fenced", func() bool { return o.status(r.client).Fenced != "" })
