@@ -54,9 +54,24 @@
 //   - A store skips the other store in state transfers and hash comparisons.
 //
 // Daemons of release 0.1.0 do not compare history IDs.
+//
+// # Seeds
+//
+// The log of a restored, imported or migrated cluster begins after data that the stores already hold. Such a
+// log has no history ID until a leader is elected, so it also has a seed ID, which is a hash of that data.
+// The seed ID cannot replace the history ID, because two restores of one snapshot diverge as soon as clients
+// write. Two rules keep members with different data apart:
+//
+//   - Members with different seed IDs reject each other's Raft streams, and gateways and lessors treat them as
+//     different histories. A member that joins later takes the seed ID of its cluster.
+//   - A seeded log delivers nothing until a leader has established its history. Until then the local store serves
+//     no gateway, neither starts a state transfer nor is the source of one, and so needs no seed ID itself.
+//
+// A log that release 0.1.0 or 0.2.0 has seeded has the seed ID 0, which matches any other.
 package consensusd
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -130,12 +145,17 @@ func New(cfg Config, deps Deps) (*Consensusd, error) {
 	if id.Epoch, err = bootstrap.ReadEpoch(cfg.DataDir); err != nil {
 		return nil, err
 	}
+	if id.Seed, err = bootstrap.ReadSeed(cfg.DataDir); err != nil {
+		return nil, err
+	}
 	id.Origin = id.Epoch
 	options := raftlog.Options{Dir: cfg.DataDir, SegmentBytes: cfg.SegmentBytes, CacheBytes: cfg.EntryCacheBytes, Log: deps.Log}
 	store, marker, err := bootstrap.OpenLog(options, cfg.self(), func() (membership.Identity, node.Meta, error) {
 		if cfg.Join {
 			bootstrap.RouteSeeds(deps.Router, members, id.Member)
-			return bootstrap.Join(cfg.self(), cfg.rows(), deps.Dialer)
+			joined, meta, err := bootstrap.Join(cfg.self(), cfg.rows(), deps.Dialer)
+			joined.Seed = cmp.Or(id.Seed, joined.Seed) // a restored store must match the cluster's seed
+			return joined, meta, err
 		}
 		return id, node.Meta{}, nil
 	})

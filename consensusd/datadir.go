@@ -11,7 +11,7 @@ import (
 // DirLayout describes the files in the data directory of consensusd.
 func DirLayout() datadir.Layout {
 	return datadir.Layout{
-		State: []string{"????????????????.seg", bootstrap.MarkerFile, bootstrap.EpochFile},
+		State: []string{"????????????????.seg", bootstrap.MarkerFile, bootstrap.EpochFile, bootstrap.SeedFile},
 		// SYNCED and a renamed BEGUN remain when an operator follows the advice for a missing log.
 		Scratch: []string{"LOCK", "SYNCED", "????????????????.seg.tmp", bootstrap.MarkerFile + "?*"},
 	}
@@ -34,3 +34,7 @@ func Restored(dataDir string) bool {
 // with restored data of that epoch. An empty store cannot replay the log from its first entry, and needs
 // a state transfer.
 func SetEpoch(dataDir string, epoch uint64) error { return bootstrap.WriteEpoch(dataDir, epoch) }
+
+// SetSeedID sets the seed ID of the log that will be created in dataDir; see Seed.ID. Call it before
+// SetEpoch, so that a crash cannot leave a restored directory without the ID.
+func SetSeedID(dataDir string, id uint64) error { return bootstrap.WriteSeed(dataDir, id) }

@@ -24,6 +24,9 @@ type Seed struct {
 	Cluster, Member uint64
 	// Epoch is the epoch of the restored stores; see SetEpoch.
 	Epoch uint64
+	// ID identifies the restored data, and must follow from that data alone. Members with different IDs
+	// refuse each other. 0 matches any ID.
+	ID uint64
 	// Term is the Raft term to continue from; 0 selects the first.
 	Term    uint64
 	Members []SeedMember
@@ -44,10 +47,13 @@ func CreateLog(dataDir string, seed Seed, log *slog.Logger) (err error) {
 	if err != nil {
 		return err
 	}
+	if err := SetSeedID(dataDir, seed.ID); err != nil {
+		return err
+	}
 	if err := SetEpoch(dataDir, seed.Epoch); err != nil {
 		return err
 	}
-	id := membership.Identity{Cluster: seed.Cluster, Member: seed.Member, Epoch: seed.Epoch, Origin: seed.Epoch, Log: rand.Uint64() | 1}
+	id := membership.Identity{Cluster: seed.Cluster, Member: seed.Member, Epoch: seed.Epoch, Origin: seed.Epoch, Seed: seed.ID, Log: rand.Uint64() | 1}
 	l, err := raftlog.Create(raftlog.Options{Dir: dataDir, Log: log}, node.EncodeMeta(id, node.Meta{}))
 	if err != nil {
 		return err

@@ -27,3 +27,22 @@ func TestCreateLogReplacesTheMarkerOfAnEarlierLog(t *testing.T) {
 		t.Errorf("the marker holds %q (%v), want new", got, err)
 	}
 }
+
+// A member that joined may lead, and must then refuse members of another seed like the first members do.
+func TestSeedIDSurvivesARestartAndReachesNewMembers(t *testing.T) {
+	const seed = 77
+	c := newCluster(t, 1, func(cfg *consensusd.Config) {
+		if err := consensusd.SetSeedID(cfg.DataDir, seed); err != nil {
+			t.Fatal(err)
+		}
+	})
+	c.leader()
+	c.grow()
+	c.stopAll()
+	for _, m := range c.members {
+		info, err := consensusd.InspectLog(m.cfg.DataDir, discard, nil)
+		if err != nil || info.Status.Seed != seed {
+			t.Errorf("%s has the seed ID %d (%v), want %d", m.addr, info.Status.GetSeed(), err, seed)
+		}
+	}
+}

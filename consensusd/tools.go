@@ -188,7 +188,7 @@ func InspectLog(dataDir string, log *slog.Logger, report progress.Func) (info Lo
 	}
 	info.Status = meta.State.Status()
 	st := info.Status
-	st.ClusterId, st.MemberId, st.Epoch, st.Log, st.Fork, st.Origin = id.Cluster, id.Member, id.Epoch, id.Log, id.Fork, id.Origin
+	id.Describe(st)
 	st.Term, st.Commit, st.First, st.Last, st.Applied = hs.GetTerm(), hs.GetCommit(), first, last, meta.Applied
 	info.Vote, info.Bytes = hs.GetVote(), l.Bytes()
 	if info.LastTerm, err = l.Term(last); err != nil {

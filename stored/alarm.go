@@ -88,6 +88,9 @@ func (s *Stored) comparer(in *instance) *hashcheck.Comparer {
 			return answer(h, keys), err
 		},
 		Others: func(ctx context.Context, revision int64, keys bool) ([]hashcheck.Answer, int, error) {
+			if in.state.View().Log.IsZero() {
+				return nil, 1, nil // the store's history is not known yet
+			}
 			peers, cluster, err := s.receiver.Peers(ctx)
 			if err != nil {
 				return nil, 0, err

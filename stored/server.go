@@ -248,9 +248,10 @@ func (s *Stored) instanceFor(call context.Context) (*instance, error) {
 	if caller.Differs(v.History) {
 		return nil, errs.ErrOtherHistory
 	}
-	// If only one side has a history ID, the other side may belong to a new bootstrap or a restore.
-	// A caller of release 0.1.0 states no epoch, and a store that follows it has applied entries.
-	if caller.Epoch != 0 && v.History.Epoch != 0 && caller.ID != v.History.ID && (caller.ID == 0 || v.Log.IsZero() && v.Stamp != 0) {
+	// Restored data may differ from the other members' data until the local log has confirmed it. A caller
+	// without a history ID may belong to a new bootstrap or a restore. A caller of release 0.1.0 states no epoch.
+	unconfirmed := v.History.ID == 0 && v.Log.IsZero() && v.Stamp != 0
+	if caller.Epoch != 0 && v.History.Epoch != 0 && (unconfirmed || caller.ID == 0 && v.History.ID != 0) {
 		return nil, errs.ErrNotReady
 	}
 	return in, nil

@@ -84,7 +84,14 @@ type RestoreConfig struct {
 // Restore creates the store of a new cluster from a snapshot. If Restore fails or is killed while
 // it writes, a store refuses to start in the directory.
 func Restore(c RestoreConfig, log *slog.Logger, report progress.Func) (err error) {
-	return offline.Restore(toolDir(c.DataDir, c.Engine, log), c.options(), report)
+	_, err = RestoreWithInfo(c, log, report)
+	return err
+}
+
+// RestoreWithInfo is like Restore, and also describes the new store. The digest is that of the snapshot file.
+func RestoreWithInfo(c RestoreConfig, log *slog.Logger, report progress.Func) (ImportInfo, error) {
+	result, err := offline.Restore(toolDir(c.DataDir, c.Engine, log), c.options(), report)
+	return ImportInfo(result), err
 }
 
 func (c RestoreConfig) options() offline.RestoreOptions {

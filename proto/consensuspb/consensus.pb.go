@@ -1155,7 +1155,10 @@ type Status struct {
 	// History is a random ID that distinguishes this log from those of other bootstraps,
 	// restores and recoveries with the same cluster ID and epoch. It is 0 until a leader has
 	// committed one. Release 0.1.0 leaves it 0: use logid.HistoryOf, which also reads members.
-	History       uint64 `protobuf:"varint,20,opt,name=history,proto3" json:"history,omitempty"`
+	History uint64 `protobuf:"varint,20,opt,name=history,proto3" json:"history,omitempty"`
+	// Seed identifies the restored or imported data from which the log began. It is 0 if the log
+	// began empty, or if release 0.1.0 or 0.2.0 created it.
+	Seed          uint64 `protobuf:"varint,21,opt,name=seed,proto3" json:"seed,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1326,6 +1329,13 @@ func (x *Status) GetWaits() map[uint64]string {
 func (x *Status) GetHistory() uint64 {
 	if x != nil {
 		return x.History
+	}
+	return 0
+}
+
+func (x *Status) GetSeed() uint64 {
+	if x != nil {
+		return x.Seed
 	}
 	return 0
 }
@@ -1547,7 +1557,7 @@ const file_consensuspb_consensus_proto_rawDesc = "" +
 	"\x04term\x18\x02 \x01(\x04R\x04term\x12\x18\n" +
 	"\apayload\x18\x03 \x01(\fR\apayload\"\x10\n" +
 	"\x0eObserveRequest\"\x12\n" +
-	"\x10GetStatusRequest\"\xd5\x05\n" +
+	"\x10GetStatusRequest\"\xe9\x05\n" +
 	"\x06Status\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\x04R\tclusterId\x12\x1b\n" +
@@ -1570,7 +1580,8 @@ const file_consensuspb_consensus_proto_rawDesc = "" +
 	"\x04fork\x18\x11 \x01(\x04R\x04fork\x12\x16\n" +
 	"\x06origin\x18\x12 \x01(\x04R\x06origin\x12=\n" +
 	"\x05waits\x18\x13 \x03(\v2'.quartet.consensus.v1.Status.WaitsEntryR\x05waits\x12\x18\n" +
-	"\ahistory\x18\x14 \x01(\x04R\ahistory\x1a8\n" +
+	"\ahistory\x18\x14 \x01(\x04R\ahistory\x12\x12\n" +
+	"\x04seed\x18\x15 \x01(\x04R\x04seed\x1a8\n" +
 	"\n" +
 	"WaitsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\x04R\x03key\x12\x14\n" +

@@ -180,7 +180,11 @@ type Result struct {
 	Term    uint64    `protobuf:"varint,2,opt,name=term,proto3" json:"term,omitempty"`
 	Members []*Member `protobuf:"bytes,3,rep,name=members,proto3" json:"members,omitempty"`
 	// LastIndex is the last entry of etcd's log that the imported data contains.
-	LastIndex     uint64 `protobuf:"varint,4,opt,name=last_index,json=lastIndex,proto3" json:"last_index,omitempty"`
+	LastIndex uint64 `protobuf:"varint,4,opt,name=last_index,json=lastIndex,proto3" json:"last_index,omitempty"`
+	// LastTerm is the term of that entry. Release 0.2.0 leaves it 0.
+	LastTerm uint64 `protobuf:"varint,5,opt,name=last_term,json=lastTerm,proto3" json:"last_term,omitempty"`
+	// Seed is the seed ID of the source's store. Release 0.2.0 leaves it 0.
+	Seed          uint64 `protobuf:"varint,6,opt,name=seed,proto3" json:"seed,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -239,6 +243,20 @@ func (x *Result) GetMembers() []*Member {
 func (x *Result) GetLastIndex() uint64 {
 	if x != nil {
 		return x.LastIndex
+	}
+	return 0
+}
+
+func (x *Result) GetLastTerm() uint64 {
+	if x != nil {
+		return x.LastTerm
+	}
+	return 0
+}
+
+func (x *Result) GetSeed() uint64 {
+	if x != nil {
+		return x.Seed
 	}
 	return 0
 }
@@ -392,13 +410,15 @@ const file_importpb_import_proto_rawDesc = "" +
 	"\x10committed_voters\x18\x06 \x03(\x04R\x0fcommittedVoters\x12#\n" +
 	"\rlatest_voters\x18\a \x03(\x04R\flatestVoters\x12\x12\n" +
 	"\x04vote\x18\b \x01(\x04R\x04vote\x125\n" +
-	"\x06result\x18\t \x01(\v2\x1d.quartet.etcdimport.v1.ResultR\x06result\"\x8c\x01\n" +
+	"\x06result\x18\t \x01(\v2\x1d.quartet.etcdimport.v1.ResultR\x06result\"\xbd\x01\n" +
 	"\x06Result\x12\x16\n" +
 	"\x06source\x18\x01 \x01(\x04R\x06source\x12\x12\n" +
 	"\x04term\x18\x02 \x01(\x04R\x04term\x127\n" +
 	"\amembers\x18\x03 \x03(\v2\x1d.quartet.etcdimport.v1.MemberR\amembers\x12\x1d\n" +
 	"\n" +
-	"last_index\x18\x04 \x01(\x04R\tlastIndex\"c\n" +
+	"last_index\x18\x04 \x01(\x04R\tlastIndex\x12\x1b\n" +
+	"\tlast_term\x18\x05 \x01(\x04R\blastTerm\x12\x12\n" +
+	"\x04seed\x18\x06 \x01(\x04R\x04seed\"c\n" +
 	"\x06Member\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x1b\n" +

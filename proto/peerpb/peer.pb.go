@@ -38,7 +38,9 @@ type Messages struct {
 	Epoch   uint64 `protobuf:"varint,6,opt,name=epoch,proto3" json:"epoch,omitempty"`
 	History uint64 `protobuf:"varint,7,opt,name=history,proto3" json:"history,omitempty"`
 	// To_log is the log number that the sender's membership records for the receiver; 0 if none.
-	ToLog         uint64 `protobuf:"varint,8,opt,name=to_log,json=toLog,proto3" json:"to_log,omitempty"`
+	ToLog uint64 `protobuf:"varint,8,opt,name=to_log,json=toLog,proto3" json:"to_log,omitempty"`
+	// Seed is the sender's seed ID; see Status in consensus.proto.
+	Seed          uint64 `protobuf:"varint,9,opt,name=seed,proto3" json:"seed,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -125,6 +127,13 @@ func (x *Messages) GetHistory() uint64 {
 func (x *Messages) GetToLog() uint64 {
 	if x != nil {
 		return x.ToLog
+	}
+	return 0
+}
+
+func (x *Messages) GetSeed() uint64 {
+	if x != nil {
+		return x.Seed
 	}
 	return 0
 }
@@ -318,7 +327,7 @@ var File_peerpb_peer_proto protoreflect.FileDescriptor
 
 const file_peerpb_peer_proto_rawDesc = "" +
 	"\n" +
-	"\x11peerpb/peer.proto\x12\x0fquartet.peer.v1\x1a\x1bconsensuspb/consensus.proto\"\xe1\x01\n" +
+	"\x11peerpb/peer.proto\x12\x0fquartet.peer.v1\x1a\x1bconsensuspb/consensus.proto\"\xf5\x01\n" +
 	"\bMessages\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\x04R\tclusterId\x12\x12\n" +
@@ -328,7 +337,8 @@ const file_peerpb_peer_proto_rawDesc = "" +
 	"\x06report\x18\x05 \x01(\v2\x17.quartet.peer.v1.ReportR\x06report\x12\x14\n" +
 	"\x05epoch\x18\x06 \x01(\x04R\x05epoch\x12\x18\n" +
 	"\ahistory\x18\a \x01(\x04R\ahistory\x12\x15\n" +
-	"\x06to_log\x18\b \x01(\x04R\x05toLog\"\xf5\x02\n" +
+	"\x06to_log\x18\b \x01(\x04R\x05toLog\x12\x12\n" +
+	"\x04seed\x18\t \x01(\x04R\x04seed\"\xf5\x02\n" +
 	"\x06Report\x12%\n" +
 	"\x0estore_attached\x18\x01 \x01(\bR\rstoreAttached\x12\x18\n" +
 	"\aapplied\x18\x02 \x01(\x04R\aapplied\x12\x16\n" +

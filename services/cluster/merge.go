@@ -84,7 +84,7 @@ func (m *merge) accept(o *observed, s *consensuspb.Status) {
 }
 
 func (m *merge) record(s *consensuspb.Status) {
-	m.history.ID = cmp.Or(m.history.ID, logid.HistoryOf(s).ID)
+	m.history.ID, m.history.Seed = cmp.Or(m.history.ID, logid.HistoryOf(s).ID), cmp.Or(m.history.Seed, s.Seed)
 	m.term, m.led = max(m.term, logid.Term(s.Term)), m.led || s.Leader != 0
 	for _, member := range s.Members {
 		m.logs[member.Id] = cmp.Or(m.logs[member.Id], member.Log)

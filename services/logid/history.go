@@ -21,11 +21,15 @@ type History struct {
 	// ID is a random number. The first leader commits it, and a forced recovery replaces it. It
 	// is 0 before that commit, and in daemons of release 0.1.0.
 	ID uint64
+	// Seed is a hash of the restored or imported data from which the log began. It distinguishes
+	// logs that have no ID yet. It is 0 if the log began empty, or if it is unknown: only a
+	// member's status has it, and releases before 0.3.0 do not record it.
+	Seed uint64
 }
 
 // HistoryOf returns the history that a member's status describes.
 func HistoryOf(s *consensuspb.Status) History {
-	h := History{Epoch(s.GetEpoch()), s.GetHistory()}
+	h := History{Epoch: Epoch(s.GetEpoch()), ID: s.GetHistory(), Seed: s.GetSeed()}
 	// Release 0.1.0 does not set Status.History, but it preserves the field in the member rows.
 	for _, m := range s.GetMembers() {
 		if h.ID == 0 {
@@ -37,7 +41,8 @@ func HistoryOf(s *consensuspb.Status) History {
 
 // Differs reports whether h and o are known to be different histories.
 func (h History) Differs(o History) bool {
-	return h.Epoch != 0 && o.Epoch != 0 && h.Epoch != o.Epoch || h.ID != 0 && o.ID != 0 && h.ID != o.ID
+	differ := func(a, b uint64) bool { return a != 0 && b != 0 && a != b }
+	return differ(uint64(h.Epoch), uint64(o.Epoch)) || differ(h.ID, o.ID) || differ(h.Seed, o.Seed)
 }
 
 // String returns the epoch and the hexadecimal ID, as epoch/ID.
@@ -63,5 +68,5 @@ func CallerHistory(ctx context.Context) History {
 		}
 		return n
 	}
-	return History{Epoch(number(epochKey)), number(historyKey)}
+	return History{Epoch: Epoch(number(epochKey)), ID: number(historyKey)}
 }

@@ -9,7 +9,8 @@
 //   - Join. There is no log, and the member was added to a running cluster. Join asks that cluster for the
 //     member's identity and the current membership.
 //   - Restore. The log is new, but the stores hold restored data. EpochFile gives the log an epoch above 1,
-//     so that an empty store does not mistake the log for the complete history.
+//     so that an empty store does not mistake the log for the complete history. SeedFile
+//     identifies the restored data, so that members with different data refuse each other.
 //
 // # Lost logs
 //

@@ -33,7 +33,9 @@ func Join(self *consensuspb.Member, seeds []*consensuspb.Member, d dial.Dialer) 
 		st, err := askMembers(ctx, self.Name, seeds, d)
 		if err == nil {
 			if m := memberAt(ctx, st.Members, self.PeerUrls); m != nil {
-				return membership.Identity{Cluster: st.ClusterId, Member: m.Id, Epoch: st.Epoch, Fork: st.Fork, Origin: st.Origin}, node.Meta{State: membership.StateOf(st)}, nil
+				id := membership.IdentityOf(st)
+				id.Member, id.Log = m.Id, 0
+				return id, node.Meta{State: membership.StateOf(st)}, nil
 			}
 			err = fmt.Errorf("cluster %x has no member with the peer URLs %q: add it first (etcdctl member add)", st.ClusterId, self.PeerUrls)
 			if st.Role == consensuspb.Status_LEADER {

@@ -56,6 +56,9 @@ type State struct {
 	Commit, Term uint64
 	// History is the log's history ID; 0 until one is committed.
 	History uint64
+	// Unconfirmed is set while the log continues from restored or imported data, and no leader has
+	// established its history. The other members may hold different data.
+	Unconfirmed bool
 	// Publish tells the attached stores to publish.
 	Publish bool
 }
@@ -94,7 +97,7 @@ type Hub struct {
 		ring      []*consensuspb.Entry // ends at ready
 		ringBytes int
 		state     State
-		advanced  chan struct{} // closed and replaced when ready moves; nil unless awaited
+		advanced  chan struct{} // closed when ready, state or awaited changes; nil unless a stream waits
 		streams   map[*stream]struct{}
 		stores    map[string]*storeProgress
 		// awaited is the index that stores must have before the log can go on; 0 when it
@@ -158,7 +161,7 @@ func (h *Hub) SetState(s State) {
 		return
 	}
 	h.mu.state = s
-	h.wakeLocked()
+	h.advancedLocked()
 }
 
 // Await refuses stores that have less than index as if the log were truncated up
@@ -167,7 +170,7 @@ func (h *Hub) Await(index uint64) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	h.mu.awaited = index
-	h.wakeLocked()
+	h.advancedLocked()
 }
 
 // Restart makes the log begin after an index that is ahead of what was delivered.
@@ -297,6 +300,13 @@ func (h *Hub) locate(ctx context.Context, id logid.ID, cluster uint64) error {
 	if cluster != 0 && cluster != h.id.Cluster || id.Index != 0 && uint64(id.Epoch) != h.id.Epoch && !inherited {
 		return errs.ErrLogMismatch
 	}
+	if id.Index == 0 {
+		// A store that has applied no entry serves nothing and is no source of a state transfer. It stays
+		// in that state until a leader has shown, by entries or a snapshot, that a quorum has the same seed.
+		if err := h.wait(ctx, func() bool { return !h.mu.state.Unconfirmed || h.mu.awaited != 0 }); err != nil {
+			return err
+		}
+	}
 	if id.Index == 0 && h.id.Origin > 1 && (uint64(id.Epoch) < h.id.Origin || uint64(id.Epoch) > h.id.Epoch) {
 		// The log of a restored cluster begins where the snapshot ended. Only a restored store has that state.
 		return errs.ErrLogTruncated
@@ -311,7 +321,7 @@ func (h *Hub) locate(ctx context.Context, id logid.ID, cluster uint64) error {
 	if id.Index == 0 {
 		return nil
 	}
-	if err := h.waitReady(ctx, uint64(id.Index)); err != nil {
+	if err := h.wait(ctx, func() bool { return h.mu.ready >= uint64(id.Index) }); err != nil {
 		return err
 	}
 	term, err := h.log.Term(uint64(id.Index))
@@ -335,15 +345,14 @@ func (h *Hub) otherHistory(start *consensuspb.DeliverStart) bool {
 	return start.After.GetEpoch() == h.id.Epoch && logid.History{ID: start.History}.Differs(logid.History{ID: h.mu.state.History})
 }
 
-// waitReady waits until index may be delivered. A store that is ahead of the
-// log learns nothing but ErrNotReady: whether its position will ever be part of
-// this history is not known.
-func (h *Hub) waitReady(ctx context.Context, index uint64) error {
+// wait waits until done, which is called with the lock held, reports true. After waitMax it returns
+// ErrNotReady, because it is still unknown whether the store's position belongs to this history.
+func (h *Hub) wait(ctx context.Context, done func() bool) error {
 	timeout := time.NewTimer(h.waitMax)
 	defer timeout.Stop()
 	for {
 		h.mu.Lock()
-		if h.mu.ready >= index {
+		if done() {
 			h.mu.Unlock()
 			return nil
 		}

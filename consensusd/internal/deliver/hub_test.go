@@ -257,6 +257,35 @@ func TestLogOfALaterEpochBeginsWithAState(t *testing.T) {
 	}
 }
 
+// Neither a restored nor an empty store may start on a seeded log that a quorum has not accepted.
+func TestUnconfirmedSeedKeepsStoresWaiting(t *testing.T) {
+	for name, c := range map[string]struct {
+		store   logid.ID
+		confirm func(*Hub)
+		want    error
+	}{
+		"restored store":        {logid.ID{Epoch: 2}, func(h *Hub) { h.SetState(State{History: 5}) }, nil},
+		"empty store":           {logid.ID{}, func(h *Hub) { h.SetState(State{History: 5}) }, errs.ErrLogTruncated},
+		"empty store, snapshot": {logid.ID{}, func(h *Hub) { h.Await(100) }, errs.ErrLogTruncated},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			h := newHub(raft.NewMemoryStorage(), 0)
+			h.id.Epoch, h.id.Origin = 2, 2
+			h.SetState(State{Unconfirmed: true})
+			if err := h.locate(t.Context(), c.store, 0); !errors.Is(err, errs.ErrNotReady) {
+				t.Errorf("%s, unconfirmed: %v", name, err)
+			}
+			located := make(chan error)
+			go func() { located <- h.locate(t.Context(), c.store, 0) }()
+			synctest.Wait()
+			c.confirm(h)
+			if err := <-located; !errors.Is(err, c.want) {
+				t.Errorf("%s, confirmed: %v, want %v", name, err, c.want)
+			}
+		})
+	}
+}
+
 // TestLaterEpochContinues: what an earlier epoch had up to the fork is history, and
 // what came after it elsewhere is not.
 func TestLaterEpochContinues(t *testing.T) {

@@ -82,6 +82,19 @@ type Identity struct {
 	Fork uint64
 	// Origin is the epoch that the log began with: above 1 with a restored state.
 	Origin uint64
+	// Seed identifies that restored state; see logid.History.
+	Seed uint64
+}
+
+// Describe writes the identity into a status. IdentityOf is the reverse.
+func (id Identity) Describe(st *consensuspb.Status) {
+	st.ClusterId, st.MemberId, st.Epoch, st.Log = id.Cluster, id.Member, id.Epoch, id.Log
+	st.Fork, st.Origin, st.Seed = id.Fork, id.Origin, id.Seed
+}
+
+// IdentityOf returns the identity of the log that a status describes.
+func IdentityOf(st *consensuspb.Status) Identity {
+	return Identity{Cluster: st.ClusterId, Member: st.MemberId, Epoch: st.Epoch, Log: st.Log, Fork: st.Fork, Origin: st.Origin, Seed: st.Seed}
 }
 
 // Static is the first membership of a cluster, from configuration.

@@ -23,6 +23,12 @@ type State struct {
 	History uint64
 }
 
+// Established reports whether a leader has committed anything that identifies the history: the history ID,
+// or the log number of a member. A leader of release 0.1.0 commits only log numbers.
+func (s State) Established() bool {
+	return s.History != 0 || slices.ContainsFunc(s.Members, func(m *consensuspb.Member) bool { return m.Log != 0 })
+}
+
 // Status is the state as a Status has it; StateOf is the reverse. That is also how
 // it is stored.
 func (s State) Status() *consensuspb.Status {

@@ -81,7 +81,7 @@ const metaVersion = 2
 func EncodeMeta(id membership.Identity, m Meta) []byte {
 	opts := proto.MarshalOptions{Deterministic: true}
 	st := m.State.Status()
-	st.ClusterId, st.MemberId, st.Epoch, st.Log, st.Fork, st.Origin = id.Cluster, id.Member, id.Epoch, id.Log, id.Fork, id.Origin
+	id.Describe(st)
 	st.Applied = m.Applied
 	// Neither can fail: they hold no required fields and only valid UTF-8, or the
 	// configuration would have been refused.
@@ -108,6 +108,5 @@ func DecodeMeta(b []byte) (membership.Identity, Meta, error) {
 	if err := errors.Join(proto.Unmarshal(rest[:n], st), proto.Unmarshal(rest[n:], conf)); err != nil {
 		return membership.Identity{}, Meta{}, fmt.Errorf("decode the log's metadata: %w", err)
 	}
-	id := membership.Identity{Cluster: st.ClusterId, Member: st.MemberId, Epoch: st.Epoch, Log: st.Log, Fork: st.Fork, Origin: st.Origin}
-	return id, Meta{Applied: st.Applied, Conf: conf, State: membership.StateOf(st)}, nil
+	return membership.IdentityOf(st), Meta{Applied: st.Applied, Conf: conf, State: membership.StateOf(st)}, nil
 }

@@ -1,6 +1,7 @@
 package node
 
 import (
+	"cmp"
 	"fmt"
 	"maps"
 
@@ -72,17 +73,17 @@ func (n *Node) updateView() {
 	old := n.view.Load()
 	if old != nil {
 		s := old.status
-		if s.Role == n.statusRole() && s.Term == n.term && s.Leader == n.knownLeader() &&
+		if s.Role == n.statusRole() && s.Term == n.term && s.Leader == n.knownLeader() && s.History == n.history() &&
 			s.Publisher == n.cluster.publisher && s.MembersIndex == n.state.Index && maps.Equal(s.Waits, n.waits) {
 			return
 		}
 	}
 	status := &consensuspb.Status{
-		ClusterId: n.cfg.ID.Cluster, MemberId: n.cfg.ID.Member, Epoch: n.cfg.ID.Epoch, Log: n.cfg.ID.Log, Fork: n.cfg.ID.Fork, Origin: n.cfg.ID.Origin,
 		Role: n.statusRole(), Term: n.term, Leader: n.knownLeader(),
-		Members: n.state.Members, MembersIndex: n.state.Index, Removed: n.state.Removed, History: n.state.History,
+		Members: n.state.Members, MembersIndex: n.state.Index, Removed: n.state.Removed, History: n.history(),
 		Publisher: n.cluster.publisher, Waits: n.waits,
 	}
+	n.cfg.ID.Describe(status)
 	n.view.Store(&view{status, make(chan struct{})})
 	if old == nil {
 		return
@@ -94,6 +95,10 @@ func (n *Node) updateView() {
 		n.updateCluster()
 	}
 }
+
+// history returns the history ID. A log that has none yet uses the ID of a snapshot that it has received,
+// so that the local store copies only a store of that history.
+func (n *Node) history() uint64 { return cmp.Or(n.state.History, n.snapshots.history) }
 
 func (n *Node) statusRole() consensuspb.Status_Role {
 	switch {

@@ -173,12 +173,13 @@ func (n *Node) begin() error {
 	return nil
 }
 
-// hubState tells idle stores where this member stands.
+// hubState passes the state that accompanies the entries to the Hub.
 func (n *Node) hubState() {
 	n.deps.Hub.SetState(deliver.State{
-		Commit:  n.delivered,
-		Term:    n.term,
-		History: n.state.History,
-		Publish: n.cluster.publisher == n.cfg.ID.Member,
+		Commit:      n.delivered,
+		Term:        n.term,
+		History:     n.state.History,
+		Unconfirmed: n.cfg.ID.Origin > 1 && !n.state.Established(),
+		Publish:     n.cluster.publisher == n.cfg.ID.Member,
 	})
 }

@@ -22,6 +22,8 @@ import (
 type snapshots struct {
 	// held waits for the own store; nil is none.
 	held *raftpb.Message
+	// history is the history ID of the last snapshot that was held.
+	history uint64
 	// sent is, on the leader, how many ticks ago a member was sent one.
 	sent map[uint64]int
 }
@@ -93,11 +95,15 @@ func (s raftStorage) Entries(lo, hi, maxSize uint64) ([]*raftpb.Entry, error) {
 	return entries, err
 }
 
-// holdSnapshot keeps a snapshot until the own store has as much.
+// holdSnapshot keeps a snapshot from Raft until the local store has synced its index.
 func (n *Node) holdSnapshot(m *raftpb.Message) {
 	index := m.GetSnapshot().GetMetadata().GetIndex()
 	if index > n.delivered {
 		n.deps.Log.Info("received a Raft snapshot; waiting for the local store to reach its index", "peer", fmt.Sprintf("%x", m.GetFrom()), "index", index, "delivered", n.delivered)
+		if st := (&consensuspb.Status{}); proto.Unmarshal(m.GetSnapshot().GetData(), st) == nil {
+			n.snapshots.history = membership.StateOf(st).History
+			n.updateView() // before the store chooses a source
+		}
 		n.deps.Hub.Await(index)
 	}
 	n.snapshots.held = m

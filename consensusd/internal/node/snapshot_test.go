@@ -135,3 +135,19 @@ func TestNewMemberIsFilled(t *testing.T) {
 		t.Errorf("it knows %v", st.Members)
 	}
 }
+
+// The store chooses its source by the member's history ID, before the log has any entry with that ID.
+func TestHeldSnapshotRevealsTheHistory(t *testing.T) {
+	w := newWorld(t, 1, 3, shortLog)
+	late := w.machines[2]
+	late.crash()
+	w.fillLog(600)
+	w.noFills = true
+	late.start(nil)
+	w.until("a snapshot is held", 5*electionTicks, func() bool { return late.store.awaited != 0 })
+	got, _ := late.node.Observe()
+	want, _ := w.machines[0].node.Observe()
+	if got.History == 0 || got.History != want.History {
+		t.Errorf("the history ID is %d, want %d", got.History, want.History)
+	}
+}

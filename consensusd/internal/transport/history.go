@@ -20,27 +20,40 @@ const (
 	otherHistoryLogInterval = time.Minute
 )
 
+const (
+	otherHistoryText = "a peer has a different history, so this member and the peer refuse each other: one of them was restored, " +
+		"recovered or bootstrapped separately; keep both data directories until you know which history has your data"
+	otherSeedText = "a peer was restored or imported from different data, so this member and the peer refuse each other and keep their data. " +
+		"Stop the member that has the wrong data. If it imported etcd's files, move its consensus and store directories away and start it again. " +
+		"If it was restored, move its data directory away, and restore it from the same file and with the same --bump-revision as the others. " +
+		"If it is still refused, run quartet member replace"
+)
+
 func (t *Transport) history(r *roster) logid.History {
-	return logid.History{Epoch: logid.Epoch(t.id.Epoch), ID: r.members.History}
+	return logid.History{Epoch: logid.Epoch(t.id.Epoch), ID: r.members.History, Seed: t.id.Seed}
 }
 
 // fromOtherHistory reports whether a batch was sent in a different history. A member with a new
 // log has no history ID yet. It recognizes an established history by the log number that the
 // sender expects it to have.
 func (t *Transport) fromOtherHistory(r *roster, batch *peerpb.Messages) bool {
-	return t.history(r).Differs(logid.History{Epoch: logid.Epoch(batch.Epoch), ID: batch.History}) ||
+	return t.history(r).Differs(logid.History{Epoch: logid.Epoch(batch.Epoch), ID: batch.History, Seed: batch.Seed}) ||
 		batch.ToLog != 0 && batch.ToLog != t.id.Log
 }
 
-// logOtherHistory reports a peer of a different history, at a limited rate.
-func (t *Transport) logOtherHistory(peer uint64) {
-	now, last := time.Now(), t.otherHistoryLogged.Load()
-	if last != nil && now.Sub(*last) < otherHistoryLogInterval || !t.otherHistoryLogged.CompareAndSwap(last, &now) {
+// logOtherHistory reports a peer of a different history, at a limited rate. seed is the peer's seed ID, or 0
+// if it is unknown.
+func (t *Transport) logOtherHistory(peer, seed uint64) {
+	r := t.roster.Load()
+	text, logged := otherHistoryText, &t.otherHistoryLogged
+	if t.history(r).Differs(logid.History{Seed: seed}) {
+		text, logged = otherSeedText, &t.otherSeedLogged
+	}
+	now, last := time.Now(), logged.Load()
+	if last != nil && now.Sub(*last) < otherHistoryLogInterval || !logged.CompareAndSwap(last, &now) {
 		return
 	}
-	t.log.Error("a peer has a different history, so this member and the peer refuse each other: one of them was restored, "+
-		"recovered or bootstrapped separately; keep both data directories until you know which history has your data",
-		"peer", fmt.Sprintf("%x", peer), "history", t.history(t.roster.Load()).String())
+	t.log.Error(text, "peer", fmt.Sprintf("%x", peer), "history", t.history(r).String(), "seed", fmt.Sprintf("%x", t.id.Seed))
 }
 
 // verify checks a peer's claim that this member was removed or has lost its log. It returns the
@@ -81,7 +94,7 @@ func (t *Transport) sharesHistory(peer *consensuspb.Status) bool {
 	if t.logIsNew() {
 		return true
 	}
-	if local.Epoch != remote.Epoch {
+	if local.Epoch != remote.Epoch || local.Differs(remote) {
 		return false
 	}
 	if local.ID != 0 {
@@ -101,6 +114,5 @@ func (t *Transport) sharesHistory(peer *consensuspb.Status) bool {
 // logIsNew reports whether the log has no history of its own: no leader has written to it, and it does
 // not continue from a restore. The membership of any epoch of the cluster then applies to this member.
 func (t *Transport) logIsNew() bool {
-	members := t.roster.Load().members
-	return t.id.Epoch <= 1 && members.History == 0 && !slices.ContainsFunc(members.Members, func(m *consensuspb.Member) bool { return m.Log != 0 })
+	return t.id.Epoch <= 1 && !t.roster.Load().members.Established()
 }

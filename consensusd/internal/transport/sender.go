@@ -62,7 +62,7 @@ func (s *sender) run(ctx context.Context) {
 			}
 		}
 		if errors.Is(err, errs.ErrOtherHistory) {
-			s.transport.logOtherHistory(s.peer.id)
+			s.transport.logOtherHistory(s.peer.id, 0)
 			retry.Saturate()
 		} else if wrongServer(err) {
 			retry.Saturate()
@@ -214,6 +214,6 @@ func (s *sender) message(encoded [][]byte, report *peerpb.Report) *peerpb.Messag
 	return &peerpb.Messages{
 		ClusterId: s.transport.id.Cluster, From: s.transport.id.Member, To: s.peer.id,
 		Messages: encoded, Report: report, Epoch: s.transport.id.Epoch,
-		History: members.History, ToLog: members.Members.Find(s.peer.id).GetLog(),
+		History: members.History, Seed: s.transport.id.Seed, ToLog: members.Members.Find(s.peer.id).GetLog(),
 	}
 }

@@ -47,7 +47,7 @@ func (s server) Send(stream peerpb.Peer_SendServer) error {
 		}
 		messages, err := t.decode(batch)
 		if errors.Is(err, errs.ErrOtherHistory) {
-			t.logOtherHistory(batch.From)
+			t.logOtherHistory(batch.From, batch.Seed)
 			return err
 		}
 		if err != nil {

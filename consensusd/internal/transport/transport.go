@@ -61,7 +61,7 @@ type Transport struct {
 	self   atomic.Pointer[consensuspb.Member]
 	roster atomic.Pointer[roster]
 
-	otherHistoryLogged atomic.Pointer[time.Time] // see logOtherHistory
+	otherHistoryLogged, otherSeedLogged atomic.Pointer[time.Time] // see logOtherHistory
 
 	// mu is taken to change the roster; reading it takes no lock.
 	mu struct {

@@ -186,7 +186,7 @@ func (o *backupRestoreOptions) writeMembers(ctx context.Context, plan *backup.Pl
 			return first, err
 		}
 		filled = append(filled, dir)
-		result, err := o.writeStore(ctx, plan, filepath.Join(dir, "store"), cmp.Or(o.tempDir, dir), b)
+		result, info, err := o.writeStore(ctx, plan, filepath.Join(dir, "store"), cmp.Or(o.tempDir, dir), b)
 		if err != nil {
 			return first, err
 		}
@@ -195,7 +195,7 @@ func (o *backupRestoreOptions) writeMembers(ctx context.Context, plan *backup.Pl
 		} else if result.Base != first.Base || result.Revision != first.Revision {
 			return first, errors.New("the backup's files changed during the restore, so the members would differ; run the command again")
 		}
-		if err := createConsensus(dir, seed, daemon.NewLog("warn")); err != nil {
+		if err := createConsensus(dir, seed, info.SeedID(), daemon.NewLog("warn")); err != nil {
 			return first, err
 		}
 	}
@@ -217,17 +217,20 @@ func (o *backupRestoreOptions) writeSnapshot(ctx context.Context, plan *backup.P
 	}
 	defer os.RemoveAll(temp)
 	store := filepath.Join(temp, "store")
-	result, err := o.writeStore(ctx, plan, store, temp, b)
+	result, _, err := o.writeStore(ctx, plan, store, temp, b)
 	if err == nil {
 		_, err = stored.SaveSnapshot(store, o.store.Engine, o.output, daemon.NewLog("warn"), b.Report)
 	}
 	return result, err
 }
 
-func (o *backupRestoreOptions) writeStore(ctx context.Context, plan *backup.Plan, dir, tempDir string, b *bar.Bar) (result backup.Restored, err error) {
+// writeStore carries out the plan in a new store in dir.
+func (o *backupRestoreOptions) writeStore(ctx context.Context, plan *backup.Plan, dir, tempDir string,
+	b *bar.Bar,
+) (result backup.Restored, info stored.ImportInfo, err error) {
 	temp, err := os.MkdirTemp(tempDir, "quartet-restore-")
 	if err != nil {
-		return result, err
+		return result, info, err
 	}
 	defer os.RemoveAll(temp)
 	c := o.store
@@ -238,10 +241,10 @@ func (o *backupRestoreOptions) writeStore(ctx context.Context, plan *backup.Plan
 		return store, err
 	}, b.Report)
 	if err = cmp.Or(err, context.Cause(ctx)); err == nil {
-		_, err = store.Finish(stored.FinishOptions{})
+		info, err = store.Finish(stored.FinishOptions{})
 	}
 	if store != nil {
 		err = errors.Join(err, store.Close())
 	}
-	return result, err
+	return result, info, err
 }

@@ -161,10 +161,11 @@ func restoreMember(c stored.RestoreConfig, dir string, seed *consensusd.Seed, b 
 	}
 	log := daemon.NewLog("warn")
 	c.DataDir = filepath.Join(dir, "store")
-	if err := stored.Restore(c, log, b.Report); err != nil {
+	info, err := stored.RestoreWithInfo(c, log, b.Report)
+	if err != nil {
 		return err
 	}
-	return createConsensus(dir, seed, log)
+	return createConsensus(dir, seed, info.SeedID(), log)
 }
 
 func requireEmpty(dir string) error {
@@ -176,10 +177,17 @@ func requireEmpty(dir string) error {
 	return nil
 }
 
-// createConsensus creates the consensus directory of a restored member. Without a seed, the first start creates the log.
-func createConsensus(dir string, seed *consensusd.Seed, log *slog.Logger) error {
-	if seed == nil {
-		return consensusd.SetEpoch(filepath.Join(dir, "consensus"), restoredEpoch)
+// createConsensus creates the consensus directory for the restored store with the given seed ID. If seed is
+// nil, the membership is unknown, and the first start creates the log.
+func createConsensus(dir string, seed *consensusd.Seed, id uint64, log *slog.Logger) error {
+	dir = filepath.Join(dir, "consensus")
+	if seed != nil {
+		identified := *seed
+		identified.ID = id
+		return consensusd.CreateLog(dir, identified, log)
 	}
-	return consensusd.CreateLog(filepath.Join(dir, "consensus"), *seed, log)
+	if err := consensusd.SetSeedID(dir, id); err != nil {
+		return err
+	}
+	return consensusd.SetEpoch(dir, restoredEpoch)
 }

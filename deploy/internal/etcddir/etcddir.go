@@ -48,6 +48,8 @@ type Dir struct {
 	Last Position
 	// Commit is the index of the last entry that the member knows to be committed.
 	Commit uint64
+	// CommitTerm is the term of that entry.
+	CommitTerm uint64
 	// Committed is the membership after the entries that the member knows to be committed. Latest is
 	// the membership after all entries.
 	Committed, Latest Members
@@ -81,6 +83,7 @@ func Read(c Config) (d *Dir, err error) {
 	}
 	d.ClusterID, d.MemberID, d.Last = d.log.cluster, d.log.member, d.log.last()
 	d.Term, d.Commit = max(d.log.term, d.Last.Term), min(max(d.log.commit, d.db.applied), d.Last.Index)
+	d.CommitTerm = d.log.termAt(d.Commit)
 	d.Restored = d.Term == 1 && d.Last.Index > 0 && len(d.log.entries) == 0
 	if slices.Contains(d.db.corrupt, d.MemberID) || slices.Contains(d.db.corrupt, 0) {
 		return nil, errors.New("etcd has raised a CORRUPT alarm for this member: repair or replace the member with etcd, and disarm the alarm")

@@ -32,6 +32,16 @@ func (l *raftLog) last() Position {
 	return Position{Term: e.GetTerm(), Index: e.GetIndex()}
 }
 
+// termAt returns the term of an entry that is at or after the snapshot.
+func (l *raftLog) termAt(index uint64) uint64 {
+	for _, e := range l.entries {
+		if e.GetIndex() == index {
+			return e.GetTerm()
+		}
+	}
+	return l.snapshot.Term
+}
+
 // readWAL reads a WAL. Like etcd, it ignores a torn record at the end of the last file.
 func readWAL(dir string) (*raftLog, error) {
 	if err := checkClosedFiles(dir); err != nil {

@@ -1,6 +1,7 @@
 package etcdimport
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -14,6 +15,7 @@ import (
 
 	"go.etcd.io/etcd/server/v3/etcdserver/api/membership"
 
+	"github.com/quartet-kv/quartet/deploy/internal/etcddir"
 	"github.com/quartet-kv/quartet/proto/consensuspb"
 	"github.com/quartet-kv/quartet/proto/importpb"
 	"github.com/quartet-kv/quartet/services/clock"
@@ -115,8 +117,8 @@ func (im *importer) getBallot(ctx context.Context, peer membership.Member) (*imp
 // checkResult refuses the result of an earlier import. Such a result has the same IDs if the cluster was
 // restored with the same flags, or if etcd has run again.
 func (im *importer) checkResult(ctx context.Context, peer grpc.ClientConnInterface, result *importpb.Result) error {
-	if result.LastIndex < im.source.Commit {
-		return fmt.Errorf("it serves an earlier import, which ends at entry %d of etcd's log, while entry %d is committed", result.LastIndex, im.source.Commit)
+	if err := coversCommit(result, etcddir.Position{Term: im.source.CommitTerm, Index: im.source.Commit}); err != nil {
+		return err
 	}
 	st, err := consensuspb.NewConsensusClient(peer).GetStatus(ctx, &consensuspb.GetStatusRequest{})
 	if err != nil {
@@ -128,6 +130,17 @@ func (im *importer) checkResult(ctx context.Context, peer grpc.ClientConnInterfa
 			"restore the other members too, or add this machine as a new member with an empty --data-dir")
 	}
 	return nil
+}
+
+// coversCommit returns an error if a result cannot contain a committed entry of etcd's log. The index alone
+// does not show this: if etcd ran again without the source, it has replaced the source's uncommitted entries.
+func coversCommit(result *importpb.Result, commit etcddir.Position) error {
+	term := cmp.Or(result.LastTerm, result.Term) // Term is an upper bound
+	if result.LastIndex >= commit.Index && term >= commit.Term {
+		return nil
+	}
+	return fmt.Errorf("it serves an earlier import, which ends at entry %d in term %d of etcd's log, while entry %d of term %d is committed",
+		result.LastIndex, term, commit.Index, commit.Term)
 }
 
 func (im *importer) logWait(self *importpb.Ballot, seen ballots, failures []string) {

@@ -29,9 +29,11 @@ func (im *importer) convert() error {
 		return err
 	}
 	restore := stored.RestoreConfig{File: path, Unchecked: true, DataDir: im.convertedDir(), Engine: im.config.Engine, Epoch: epoch}
-	if err := stored.Restore(restore, im.log, report); err != nil {
+	info, err := stored.RestoreWithInfo(restore, im.log, report)
+	if err != nil {
 		return fmt.Errorf("convert etcd's database: %w", err)
 	}
+	im.seed = info.SeedID()
 	return nil
 }
 

@@ -17,6 +17,11 @@
 //
 // A member keeps serving the result, so that a peer can start any time later.
 //
+// An operator can abandon an import and go back to etcd while one member stays down. That member later returns
+// with an outdated result. A peer does not accept a result that lacks an entry that the peer knows to be
+// committed. The result also holds the seed ID of the source's store, so the Raft logs of two imports refuse
+// each other.
+//
 // etcd's files are only read. The file etcd-import.json remembers their fingerprint, so that a member
 // notices when etcd has run on them again or a restore has replaced them.
 package etcdimport

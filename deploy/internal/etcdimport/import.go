@@ -66,6 +66,7 @@ type importer struct {
 	network Network
 	log     *slog.Logger
 	service *Service
+	seed    uint64 // of the converted store
 }
 
 // keep records the present files of etcd beside the member's own data.
@@ -182,7 +183,10 @@ func (im *importer) moveAside() error {
 // finish creates the log, and puts the converted store in its place if this member is the source.
 func (im *importer) finish(result *importpb.Result, elected bool) error {
 	self := proto.CloneOf(im.service.ballot.Load())
-	seed := consensusd.Seed{Cluster: self.ClusterId, Member: self.MemberId, Epoch: epoch, Term: result.Term}
+	if elected {
+		result.Seed = im.seed
+	}
+	seed := consensusd.Seed{Cluster: self.ClusterId, Member: self.MemberId, Epoch: epoch, ID: result.Seed, Term: result.Term}
 	for _, m := range result.Members {
 		seed.Members = append(seed.Members, consensusd.SeedMember{ID: m.Id, Name: m.Name, PeerURLs: m.PeerUrls, Learner: m.Learner})
 	}
@@ -219,7 +223,7 @@ func (im *importer) finish(result *importpb.Result, elected bool) error {
 // resultOf returns the result for a source. The term does not go back, because some clients take a
 // lower term in the same cluster for a stale member.
 func resultOf(source uint64, seen ballots, members etcddir.Members) *importpb.Result {
-	result := &importpb.Result{Source: source, LastIndex: seen[source].LastIndex}
+	result := &importpb.Result{Source: source, LastIndex: seen[source].LastIndex, LastTerm: seen[source].LastTerm}
 	for _, ballot := range seen {
 		result.Term = max(result.Term, ballot.Term)
 	}

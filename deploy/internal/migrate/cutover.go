@@ -50,7 +50,7 @@ func (m *migration) cutOver(ctx context.Context) (Result, error) {
 			errDiffers, state.revision, info.Keys, info.Leases, keys, len(state.leases))
 	}
 	seed := m.Seed
-	seed.Cluster, seed.Term = clusterID(seed.Cluster, info), state.term
+	seed.Cluster, seed.ID, seed.Term = clusterID(seed.Cluster, info), info.SeedID(), state.term
 	if err := consensusd.CreateLog(m.dir.work(consensusEntry), seed, m.Log); err != nil {
 		return Result{}, err
 	}

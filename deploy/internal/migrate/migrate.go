@@ -33,7 +33,7 @@ type Config struct {
 	// Source must have a DialTimeout. All migrations of one cluster should list all members in its Endpoints.
 	Source          clientv3.Config
 	DataDir, Engine string
-	// Seed is the membership of the new cluster. Run sets its term, and changes its cluster ID.
+	// Seed is the membership of the new cluster. Run sets its term and its ID, and changes its cluster ID.
 	Seed consensusd.Seed
 	Log  *slog.Logger
 	// Progress may be nil.

@@ -32,16 +32,15 @@ func InspectSnapshot(path string, unchecked bool, report progress.Func) (etcdfil
 
 // Restore creates the store of a new cluster from a snapshot. After a failed write it leaves the
 // unfinished store, so that no empty store starts in the directory.
-func Restore(d *datadir.Dir, c RestoreOptions, report progress.Func) error {
+func Restore(d *datadir.Dir, c RestoreOptions, report progress.Func) (result etcdfile.Result, err error) {
 	i := &Import{options: c}
-	err := i.load(d, report)
-	if err == nil {
-		_, err = i.finish(etcdfile.FinishOptions{SnapshotOnly: true})
+	if err = i.load(d, report); err == nil {
+		result, err = i.finish(etcdfile.FinishOptions{SnapshotOnly: true})
 	}
 	if i.target != nil {
 		err = errors.Join(err, i.target.Close())
 	}
-	return err
+	return result, err
 }
 
 // Import is an unfinished store in a locked directory. See stored.Import.

@@ -103,7 +103,7 @@ func (r *receiver) follow(running context.Context, at int) (got bool, err error)
 		history := logid.History{Epoch: logid.Epoch(response.Epoch), ID: response.History}
 		if at == 0 {
 			r.member.Store(response.MemberId)
-		} else if !got && history != r.history {
+		} else if history != r.history {
 			// Only the local member may move the store to a later epoch or give it a history ID.
 			return errs.ErrLogMismatch
 		}

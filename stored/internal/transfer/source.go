@@ -148,8 +148,12 @@ func (p Peer) Status(ctx context.Context) (*storepb.Status, error) {
 	return p.Client.GetStatus(ctx, &storepb.GetStatusRequest{})
 }
 
-// foreign returns an error if a store belongs to another cluster or history than the member c.
+// foreign returns an error if a store belongs to another cluster or history than the member c. That is also
+// possible for a restored store that has not applied an entry yet.
 func foreign(s *storepb.Status, c *consensuspb.Status) error {
+	if s.Applied.GetEpoch() > 1 && s.Applied.GetIndex() == 0 {
+		return errors.New("the store has not applied a log entry yet")
+	}
 	if c.ClusterId != 0 && s.ClusterId != 0 && s.ClusterId != c.ClusterId {
 		return fmt.Errorf("the store belongs to cluster %x", s.ClusterId)
 	}
