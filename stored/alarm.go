@@ -14,7 +14,6 @@ import (
 	"github.com/quartet-kv/quartet/services/cluster"
 	"github.com/quartet-kv/quartet/services/errs"
 	"github.com/quartet-kv/quartet/services/session"
-	"github.com/quartet-kv/quartet/stored/internal/diskspace"
 	"github.com/quartet-kv/quartet/stored/internal/hashcheck"
 	"github.com/quartet-kv/quartet/stored/internal/quota"
 	"github.com/quartet-kv/quartet/stored/internal/row"
@@ -23,16 +22,21 @@ import (
 // announceMax bounds one try to put an alarm into the log.
 const announceMax = 10 * time.Second
 
+// reserveBytes returns the free disk space below which the store raises NOSPACE.
+func (s *Stored) reserveBytes() int64 {
+	if s.config.Engine == EngineMemory {
+		return 0
+	}
+	return s.config.DiskReserveBytes
+}
+
 // monitor returns the monitor of an instance's quota and disk space.
 func (s *Stored) monitor(in *instance) *quota.Monitor {
-	c := quota.Config{QuotaBytes: s.config.QuotaBytes, ReserveBytes: s.config.DiskReserveBytes, KeepAlarm: s.config.KeepAlarm}
-	if s.config.Engine == EngineMemory {
-		c.ReserveBytes = 0
-	}
+	c := quota.Config{QuotaBytes: s.config.QuotaBytes, ReserveBytes: s.reserveBytes(), KeepAlarm: s.config.KeepAlarm}
 	return &quota.Monitor{
 		Config: c, Clock: s.deps.Clock, Log: s.log, Data: in.state.RetainedBytes,
 		Delay: in.hub.SetDelay,
-		Free:  func() (int64, error) { return diskspace.Free(s.config.DataDir) },
+		Free:  func() (int64, error) { return s.deps.freeSpace(s.config.DataDir) },
 		Ready: func() bool { return in.pipeline.Member() != 0 && in.pipeline.CaughtUp() },
 		Raised: func() bool {
 			return in.raised(row.Alarm{Member: in.pipeline.Member(), Type: int32(etcdserverpb.AlarmType_NOSPACE)})

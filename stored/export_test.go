@@ -21,6 +21,12 @@ func (d Deps) WithMemory(files *vfs.MemFS) Deps {
 	return d
 }
 
+// WithFreeSpace makes a store take the free space of its disk from a function.
+func (d Deps) WithFreeSpace(free func() int64) Deps {
+	d.freeSpace = func(string) (int64, error) { return free(), nil }
+	return d
+}
+
 // Load writes a state into the data directory of cfg, as a state transfer does.
 func Load(cfg Config, at engine.Position, rows engine.Rows) error {
 	store, err := cfg.dir(slog.New(slog.DiscardHandler)).Load(at, 0, rows, func(int64, int64) error { return nil })

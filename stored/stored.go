@@ -55,6 +55,7 @@ import (
 	"github.com/quartet-kv/quartet/services/dial"
 	"github.com/quartet-kv/quartet/services/errs"
 	"github.com/quartet-kv/quartet/stored/internal/datadir"
+	"github.com/quartet-kv/quartet/stored/internal/diskspace"
 	"github.com/quartet-kv/quartet/stored/internal/engine"
 	"github.com/quartet-kv/quartet/stored/internal/hashcheck"
 	"github.com/quartet-kv/quartet/stored/internal/rowstore"
@@ -80,6 +81,8 @@ type Deps struct {
 	wrapIndex func(engine.Engine) engine.Engine
 	// memory lets tests keep the files of the memory engine's store over a restart.
 	memory *vfs.MemFS
+	// freeSpace lets tests simulate a disk that is nearly full.
+	freeSpace func(dir string) (int64, error)
 }
 
 // Stored is one store.
@@ -120,6 +123,9 @@ func New(cfg Config, deps Deps) (*Stored, error) {
 	}
 	if deps.memory == nil {
 		deps.memory = vfs.NewMem()
+	}
+	if deps.freeSpace == nil {
+		deps.freeSpace = diskspace.Free
 	}
 	s := &Stored{config: cfg, log: deps.Log, dir: cfg.dir(deps.Log)}
 	s.dir.Memory, s.dir.WrapIndex = deps.memory, deps.wrapIndex

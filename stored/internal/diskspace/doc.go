@@ -1,2 +1,3 @@
-// Package diskspace reports the free space of the file system that holds a directory.
+// Package diskspace reports the free space of the file system that holds a directory, and
+// releases the space of parts of files.
 package diskspace

@@ -1,5 +1,6 @@
 // Package extsort sorts more values than fit in memory. It sorts them in runs, writes the runs to
-// a temporary file and merges them. The sort is stable.
+// a temporary file and merges them. The sort is stable. On Linux the file gives its space back during
+// the merge, so the input and a copy of it do not both need their full size.
 package extsort
 
 import (
@@ -12,6 +13,8 @@ import (
 	"io"
 	"os"
 	"slices"
+
+	"github.com/quartet-kv/quartet/stored/internal/diskspace"
 )
 
 const (
@@ -21,6 +24,8 @@ const (
 	itemOverheadBytes = 64
 	// bufferBytes is how much is read from a run at a time.
 	bufferBytes = 16 << 10
+	// releaseBytes is how much is read from a run before its disk space is released.
+	releaseBytes = 512 << 10
 	// headerBytes precede each value in the file: the order, the length and a CRC-32C of all three.
 	headerBytes = 16
 )
@@ -98,7 +103,7 @@ func (s *Sorter) Merge() (*Merged, error) {
 	runs := make([]*run, 0, len(s.ends)+1)
 	begin := int64(0)
 	for _, end := range s.ends {
-		runs = append(runs, &run{file: bufio.NewReaderSize(io.NewSectionReader(s.file, begin, end-begin), bufferBytes), left: end - begin})
+		runs = append(runs, &run{file: bufio.NewReaderSize(&section{file: s.file, kept: begin, next: begin, end: end}, bufferBytes), left: end - begin})
 		begin = end
 	}
 	runs = append(runs, &run{items: s.items})
@@ -119,6 +124,25 @@ func (s *Sorter) Close() error {
 		return nil
 	}
 	return s.file.Close()
+}
+
+// section reads a part of the file once, and releases the disk space behind it.
+type section struct {
+	file            *os.File
+	kept, next, end int64 // offsets; the bytes before kept are released
+}
+
+// Read implements io.Reader.
+func (s *section) Read(b []byte) (int, error) {
+	if s.next == s.end {
+		return 0, io.EOF
+	}
+	n, err := s.file.ReadAt(b[:min(int64(len(b)), s.end-s.next)], s.next)
+	if s.next += int64(n); s.next-s.kept >= releaseBytes || s.next == s.end {
+		diskspace.Release(s.file, s.kept, s.next-s.kept)
+		s.kept = s.next
+	}
+	return n, err
 }
 
 // run is a sorted sequence in the file or in memory.
