@@ -2,6 +2,7 @@ package stored
 
 import (
 	"context"
+	"math"
 	"slices"
 	"time"
 
@@ -28,6 +29,16 @@ func (s *Stored) reserveBytes() int64 {
 		return 0
 	}
 	return s.config.DiskReserveBytes
+}
+
+// headroom returns how far the free disk space is above the level at which the NOSPACE alarm clears.
+// Without a reserve, that level is the space that a rewrite of segments needs.
+func (s *Stored) headroom() (int64, error) {
+	if s.config.Engine == EngineMemory {
+		return math.MaxInt64, nil
+	}
+	free, err := s.deps.freeSpace(s.config.DataDir)
+	return free - max(quota.AmpleBytes(s.reserveBytes()), 2*rewriteFreeBytes), err
 }
 
 // monitor returns the monitor of an instance's quota and disk space.

@@ -105,7 +105,7 @@ func (s *Stored) newInstance(rows *rowstore.Store) (*instance, error) {
 	in.sender = transfer.NewSender(in.state, in.pins, in.pipeline.WaitSynced, cfg.ExportBytesPerSecond, m.exported, deps.Log)
 	in.compact = compact.New(compact.Deps{
 		State: in.state, Sync: in.pipeline.WaitSynced, Begin: in.pins.Begin, Log: deps.Log, Versions: m.purgedVersions,
-		CheckSpace: func() error { return s.dir.CheckRoom(rewriteFreeBytes) },
+		CheckSpace: func() error { return s.dir.CheckRoom(rewriteFreeBytes) }, Headroom: s.headroom, Clock: deps.Clock,
 	})
 	in.quota = s.monitor(in)
 	in.hashcheck = s.comparer(in)

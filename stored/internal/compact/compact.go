@@ -1,9 +1,9 @@
-// Package compact removes the versions that an MVCC compaction has made obsolete, in the background.
+// Package compact removes obsolete versions and reclaims their disk space, in the background.
 //
 // Applying a compaction only moves the compact revision C. Each store then removes the obsolete
 // versions independently. A delete at C itself stays, because a watch from C must show it.
 //
-// # Stages
+// # Stages of a compaction
 //
 //  1. Wait for a checkpoint of the compacting command. A store that loses the command in a power
 //     cut must still be able to read the older revisions.
@@ -14,6 +14,13 @@
 //
 // The work can be interrupted anywhere. The next start repeats it. All stages run on the goroutine
 // that calls Run.
+//
+// # Work without a compaction
+//
+// Leases, sessions, gateways, users and the meta row change without a new revision, so a compaction
+// may never cover their old versions. These bookkeeping rows are purged up to the last checkpoint
+// whenever they have grown by a quarter. The garbage is also compared with the free disk space every
+// second, because a disk can fill up between two compactions (reclaim.go).
 package compact
 
 import (
@@ -21,6 +28,7 @@ import (
 	"fmt"
 	"log/slog"
 	"sync/atomic"
+	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
 
@@ -39,7 +47,11 @@ type Deps struct {
 	Begin func(ctx context.Context, begin func()) error
 	// CheckSpace returns an error if the disk is too full to rewrite a segment.
 	CheckSpace func() error
-	Log        *slog.Logger
+	// Headroom returns how far the free disk space is above the level at which the NOSPACE alarm
+	// clears. It is negative below that level.
+	Headroom func() (int64, error)
+	Clock    clock.Clock
+	Log      *slog.Logger
 	// Versions counts the purged versions.
 	Versions prometheus.Counter
 }
@@ -49,6 +61,16 @@ type Compactor struct {
 	Deps
 	done       atomic.Pointer[progress]
 	defragment chan struct{} // one token
+
+	// The fields below belong to Run.
+
+	// residue is what rowstore.Store.Garbage reported after the last rewrite. It is the error of that
+	// estimate, so another rewrite would not gain it.
+	residue int64
+	// bookkeeping is the smallest size of the bookkeeping rows since their last purge.
+	bookkeeping int64
+	// retryAt is the end of the pause after a failed rewrite.
+	retryAt time.Duration
 }
 
 type progress struct {
@@ -87,27 +109,40 @@ func (c *Compactor) Defragment() {
 	}
 }
 
-// Run purges after each compaction, until ctx ends or the row store fails.
+// Run purges after each compaction and reclaims space when that is due, until ctx ends or the row
+// store fails.
 func (c *Compactor) Run(ctx context.Context) error {
+	tick := c.Clock.Ticker(checkInterval)
+	defer tick.Stop()
 	for ctx.Err() == nil {
 		var err error
 		if view := c.State.View(); view.Compact > c.done.Load().revision {
 			if err = c.purge(ctx, view); err == nil {
-				err = c.reclaim(ctx, false)
+				err = c.reclaim(ctx, afterCompaction)
 			}
 		} else {
 			select {
 			case <-view.CompactChanged():
 			case <-c.defragment:
-				err = c.reclaim(ctx, true)
+				err = c.reclaim(ctx, onRequest)
+			case <-tick.C():
+				err = c.reclaim(ctx, periodic)
 			case <-ctx.Done():
 			}
 		}
 		if err != nil && ctx.Err() == nil {
-			return fmt.Errorf("remove compacted revisions: %w", err)
+			return fmt.Errorf("remove obsolete versions: %w", err)
 		}
 	}
 	return nil
+}
+
+// resting returns a function that lets other work have the CPU, and fails when ctx has ended.
+func resting(ctx context.Context) func() error {
+	return func() error {
+		clock.Rest()
+		return ctx.Err()
+	}
 }
 
 func (c *Compactor) purge(ctx context.Context, view *mvcc.View) error {
@@ -121,10 +156,7 @@ func (c *Compactor) purge(ctx context.Context, view *mvcc.View) error {
 	if err := c.Begin(ctx, func() { c.State.Purging(view.Compact) }); err != nil {
 		return err
 	}
-	versions, err := c.State.Rows.Purge(floor, func() error {
-		clock.Rest()
-		return ctx.Err()
-	})
+	versions, err := c.State.Rows.Purge(floor, resting(ctx))
 	c.Versions.Add(float64(versions))
 	if err != nil {
 		return err
@@ -135,39 +167,4 @@ func (c *Compactor) purge(ctx context.Context, view *mvcc.View) error {
 	close(c.done.Swap(&progress{view.Compact, make(chan struct{})}).next)
 	c.Log.Info("finished scheduled compaction", "revision", view.Compact)
 	return nil
-}
-
-// reclaim returns disk space. It returns an error only if the row store has failed.
-func (c *Compactor) reclaim(ctx context.Context, always bool) error {
-	rows, compact := c.State.Rows, c.done.Load().revision
-	var err error
-	if compact > mvcc.FirstRevision && (always || rows.Wasteful(compact)) {
-		err = c.collect(ctx, compact)
-	}
-	if err == nil {
-		err = rows.ReclaimIndex(always)
-	}
-	if err != nil && rows.Err() == nil && ctx.Err() == nil {
-		c.Log.Warn("reclaiming disk space failed; the next compaction or defragmentation tries again", "err", err)
-	}
-	return rows.Err()
-}
-
-func (c *Compactor) collect(ctx context.Context, compact int64) error {
-	if err := c.CheckSpace(); err != nil {
-		return err
-	}
-	if err := c.State.Rows.Seal(); err != nil {
-		return err
-	}
-	if err := c.Sync(ctx, c.State.View().Log.Index); err != nil {
-		return err
-	}
-	return c.State.Rows.Collect(compact, func() error {
-		clock.Rest()
-		if err := ctx.Err(); err != nil {
-			return err
-		}
-		return c.CheckSpace()
-	})
 }

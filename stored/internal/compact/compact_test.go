@@ -8,6 +8,7 @@ import (
 	"math/rand/v2"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"syscall"
 	"testing"
 	"testing/synctest"
@@ -18,6 +19,7 @@ import (
 	"go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"github.com/quartet-kv/quartet/proto/logpb"
+	"github.com/quartet-kv/quartet/services/clock"
 	"github.com/quartet-kv/quartet/services/logid"
 	"github.com/quartet-kv/quartet/services/store/storetest"
 	"github.com/quartet-kv/quartet/stored/internal/apply/applytest"
@@ -36,6 +38,7 @@ type store struct {
 	t         *testing.T
 	disk      *rowstoretest.Disk
 	compactor *compact.Compactor
+	headroom  atomic.Int64
 	purged    sum
 	log       strings.Builder
 }
@@ -51,11 +54,14 @@ func (s *sum) Add(n float64) { s.total += int(n) }
 // open starts a store on a disk. Its Compactor does not run yet.
 func open(t *testing.T, disk *rowstoretest.Disk) *store {
 	s := &store{Store: applytest.Load(t, disk.Open(t)), t: t, disk: disk}
+	s.headroom.Store(1 << 40)
 	s.compactor = compact.New(compact.Deps{
 		State:      s.State,
 		Sync:       func(context.Context, logid.Index) error { return s.Checkpoint() },
 		Begin:      func(_ context.Context, begin func()) error { begin(); return nil },
 		CheckSpace: func() error { return nil },
+		Headroom:   func() (int64, error) { return s.headroom.Load(), nil },
+		Clock:      clock.Real(),
 		Log:        slog.New(slog.NewTextHandler(&s.log, nil)),
 		Versions:   &s.purged,
 	})
@@ -64,7 +70,7 @@ func open(t *testing.T, disk *rowstoretest.Disk) *store {
 
 // settle returns when the Compactor has nothing to do but wait. The Compactor sleeps between its
 // steps, so synctest.Wait would return too early.
-func settle() { time.Sleep(time.Hour) }
+func settle() { time.Sleep(time.Minute + time.Second/2) }
 
 // start runs the Compactor until it waits. stop ends it and returns its error.
 func (s *store) start(ctx context.Context) (stop func() error) {
@@ -315,21 +321,30 @@ func TestFullDiskPostponesTheRewrite(t *testing.T) {
 		s := open(t, rowstoretest.Memory(t).WithDefaultSizes())
 		s.overwrite(60)
 		s.compactTo(s.View().Revision)
-		before, full := s.Rows.Sizes().Disk, error(syscall.ENOSPC)
-		s.compactor.CheckSpace = func() error { return full }
-		stop := s.start(t.Context())
-		if now := s.Rows.Sizes().Disk; !s.finished() || now < before || !strings.Contains(s.log.String(), "reclaiming disk space failed") {
-			t.Errorf("finished %v, with %d bytes of %d; log:\n%s", s.finished(), now, before, &s.log)
+		before := s.Rows.Sizes().Disk
+		var refusals atomic.Int64
+		var hasRoom atomic.Bool
+		s.compactor.CheckSpace = func() error {
+			if hasRoom.Load() {
+				return nil
+			}
+			refusals.Add(1)
+			return syscall.ENOSPC
 		}
-		full = nil
-		s.Apply(storetest.Put("last", "1"))
-		s.compactTo(s.View().Revision)
+		stop := s.start(t.Context())
+		if now, n := s.Rows.Sizes().Disk, refusals.Load(); !s.finished() || now < before || n < 2 || n > 10 {
+			t.Errorf("finished %v, with %d bytes of %d after %d attempts", s.finished(), now, before, n)
+		}
+		hasRoom.Store(true)
 		settle()
 		if err, now := stop(), s.Rows.Sizes().Disk; err != nil || now > before/10 {
-			t.Errorf("the next compaction made %d bytes of %d: %v", now, before, err)
+			t.Errorf("the next attempt made %d bytes of %d: %v", now, before, err)
 		}
-		if keys := s.rows(false, name, row.PrefixKey); len(keys) != 101 {
-			t.Errorf("%d keys are left, want 101", len(keys))
+		if !strings.Contains(s.log.String(), "reclaiming disk space failed") {
+			t.Errorf("the log has no warning:\n%s", &s.log)
+		}
+		if keys := s.rows(false, name, row.PrefixKey); len(keys) != 100 {
+			t.Errorf("%d keys are left, want 100", len(keys))
 		}
 	})
 }

@@ -18,6 +18,7 @@ package leasefeed
 
 import (
 	"context"
+	"errors"
 	"sync"
 	"time"
 
@@ -31,6 +32,7 @@ import (
 	"github.com/quartet-kv/quartet/stored/internal/engine"
 	"github.com/quartet-kv/quartet/stored/internal/mvcc"
 	"github.com/quartet-kv/quartet/stored/internal/row"
+	"github.com/quartet-kv/quartet/stored/internal/rowstore"
 )
 
 // Limits of a Feed.
@@ -240,8 +242,8 @@ func (f *Feed) sendRecords(g grpc.ServerStreamingServer[storepb.LeaseChanges], v
 			changes = nil
 		}
 	}
-	if f.state.Intact(view.Revision) != nil {
-		return errs.ErrNotReady // a purge may have removed records, so the lessor must subscribe again
+	if errors.Is(it.Err(), rowstore.ErrPurged) {
+		return errs.ErrNotReady // a purge has overtaken the read, so the lessor must subscribe again
 	}
 	if err := it.Err(); err != nil {
 		return err

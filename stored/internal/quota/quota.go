@@ -152,8 +152,11 @@ func (m *Monitor) delay(data int64) time.Duration {
 	return 0
 }
 
-// ample: a tenth of the quota and half of the reserve are to spare.
+// ample reports whether there is enough space to clear the alarm.
 func (m *Monitor) ample(data, free int64) bool {
 	return (m.QuotaBytes <= 0 || data < m.QuotaBytes-m.QuotaBytes/10) &&
-		(m.ReserveBytes <= 0 || free >= m.ReserveBytes+m.ReserveBytes/2)
+		(m.ReserveBytes <= 0 || free >= AmpleBytes(m.ReserveBytes))
 }
+
+// AmpleBytes returns the free disk space at which an alarm can clear.
+func AmpleBytes(reserve int64) int64 { return reserve + reserve/2 }

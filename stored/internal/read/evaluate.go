@@ -13,6 +13,7 @@ import (
 	"github.com/quartet-kv/quartet/services/errs"
 	"github.com/quartet-kv/quartet/services/kv"
 	"github.com/quartet-kv/quartet/stored/internal/mvcc"
+	"github.com/quartet-kv/quartet/stored/internal/rowstore"
 )
 
 var (
@@ -68,7 +69,9 @@ func (s *Server) answerRead(r *storepb.ReadRequest, b *budget, result *storepb.R
 	case storepb.ReadRequest_TXN:
 		err = s.evaluateTxn(r.Body, b, result)
 	case storepb.ReadRequest_LEASE:
-		err = s.evaluateLease(r.Body, b, result)
+		if err = s.evaluateLease(r.Body, b, result); errors.Is(err, rowstore.ErrPurged) {
+			err = errs.ErrNotReady // a purge has overtaken the read, so the gateway repeats it
+		}
 	case storepb.ReadRequest_ALARMS:
 		err = s.evaluateAlarms(r.Body, result)
 	case storepb.ReadRequest_AUTH:

@@ -137,8 +137,8 @@ func (s *summary) exceeds(blockRows int, factor int64) bool {
 type block struct {
 	first bound
 	summary
-	// floor determines which rows of the engine are obsolete.
-	floor engine.Stamp
+	// floors determine which rows of the engine are obsolete.
+	floors floors
 	// changed is at least the stamp of every entry, and of first if that lies within a key.
 	changed engine.Stamp
 	// end is above the sequence numbers of the entries. Later rows of the engine are not part of the block.
@@ -148,16 +148,16 @@ type block struct {
 
 // obsolescence finds the obsolete versions among the consecutive entries of a block.
 type obsolescence struct {
-	floor engine.Stamp
+	floors floors
 	// hidden is the key whose remaining versions are obsolete.
 	hidden []byte
 }
 
-func (b *block) obsolescenceAt(floor engine.Stamp) obsolescence {
-	if b.first.below <= floor {
-		return obsolescence{floor, b.first.key}
+func (b *block) obsolescenceAt(f floors) obsolescence {
+	if b.first.below <= f.of(b.first.key) {
+		return obsolescence{f, b.first.key}
 	}
-	return obsolescence{floor: floor}
+	return obsolescence{floors: f}
 }
 
 // obsolete must be called for all entries in order.
@@ -165,11 +165,12 @@ func (o *obsolescence) obsolete(e *entry) bool {
 	if o.hidden != nil && bytes.Equal(e.key, o.hidden) {
 		return true
 	}
-	if e.stamp > o.floor {
+	floor := o.floors.of(e.key)
+	if e.stamp > floor {
 		return false
 	}
 	o.hidden = e.key
-	return e.size == 0 && e.stamp < o.floor
+	return e.size == 0 && e.stamp < floor
 }
 
 // view is an immutable state of the index.

@@ -1,6 +1,7 @@
 package rowstore
 
 import (
+	"bytes"
 	"encoding/binary"
 	"fmt"
 	"slices"
@@ -12,17 +13,23 @@ import (
 )
 
 // The file BLOCKS is a sequence of unsigned varints and bytes, followed by a CRC-32C. It begins with
-// the sequence number up to which records are indexed. Each block then has:
+// the sequence number up to which records are indexed, and the number twoFloors. Each block then has:
 //
 //	the length of the prefix that its first key shares with that of the previous block
 //	the length of the rest of the key, and that rest
 //	the stamp of the first bound plus 1, which wraps to 0 for allStamps
-//	digest, rows, bytes of keys, bytes of values, floor, changed
+//	digest, rows, bytes of keys, bytes of values, floor of the keys, changed, floor of the bookkeeping
 const blocksName = "BLOCKS"
+
+// twoFloors marks the present layout of BLOCKS. Release 0.2.0 wrote neither this number nor the second
+// floor, and its first block begins with 0. That release takes the present layout for a malformed
+// file, and rebuilds the index.
+const twoFloors = 1
 
 func encodeBlocks(v *view) []byte {
 	const blockBytesUsual = 40
 	raw := binary.AppendUvarint(make([]byte, 0, blockBytesUsual*(1+len(v.blocks))), v.indexed)
+	raw = append(raw, twoFloors)
 	var last []byte
 	for _, b := range v.blocks {
 		key, shared := b.first.key, 0
@@ -32,7 +39,8 @@ func encodeBlocks(v *view) []byte {
 		raw = binary.AppendUvarint(binary.AppendUvarint(raw, uint64(shared)), uint64(len(key)-shared))
 		raw, last = append(raw, key[shared:]...), key
 		for _, n := range [...]uint64{
-			uint64(b.first.below + 1), b.digest, uint64(b.rows), uint64(b.keyBytes), uint64(b.valueBytes), uint64(b.floor), uint64(b.changed),
+			uint64(b.first.below + 1), b.digest, uint64(b.rows), uint64(b.keyBytes), uint64(b.valueBytes),
+			uint64(b.floors.keys), uint64(b.changed), uint64(b.floors.bookkeeping),
 		} {
 			raw = binary.AppendUvarint(raw, n)
 		}
@@ -61,6 +69,7 @@ func decodeBlocks(raw []byte) (v *view, ok bool) {
 		return n
 	}
 	v = &view{indexed: number()}
+	raw, hasTwoFloors := bytes.CutPrefix(raw, []byte{twoFloors})
 	var blocks []*block
 	var last []byte
 	for ok && len(raw) > 0 {
@@ -74,7 +83,10 @@ func decodeBlocks(raw []byte) (v *view, ok bool) {
 		raw = raw[rest:]
 		b := &block{first: bound{last, engine.Stamp(number() - 1)}, end: v.indexed, lookup: &lookup{}}
 		b.summary = summary{digest: number(), rows: int64(number()), keyBytes: int64(number()), valueBytes: int64(number())}
-		b.floor, b.changed = engine.Stamp(number()), engine.Stamp(number())
+		b.floors.keys, b.changed = engine.Stamp(number()), engine.Stamp(number())
+		if b.floors.bookkeeping = b.floors.keys; hasTwoFloors {
+			b.floors.bookkeeping = engine.Stamp(number())
+		}
 		ok = ok && (len(blocks) == 0 || blocks[len(blocks)-1].first.compare(b.first) < 0)
 		blocks = append(blocks, b)
 	}

@@ -257,7 +257,7 @@ func (s *Store) addToBlocks(v *view, entries []entry, end uint64, rest func()) (
 func (s *Store) appendSplit(blocks []*block, b *block, entries []entry, withLookups bool) []*block {
 	rowsMax := len(entries)/max(1, len(entries)/s.config.BlockRows) + 1
 	for first := b.first; len(entries) > 0; {
-		part := &block{first: first, floor: b.floor, end: b.end, lookup: &lookup{}}
+		part := &block{first: first, floors: b.floors, end: b.end, lookup: &lookup{}}
 		if first.withinKey() {
 			part.changed = first.below
 		}

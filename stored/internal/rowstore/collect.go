@@ -10,8 +10,6 @@ import (
 )
 
 const (
-	// wasteBytesMin is the garbage that is never worth a rewrite.
-	wasteBytesMin = 2 << 20
 	// indexRowBytes estimates what a row takes in the engine besides its key.
 	indexRowBytes = 32
 	// indexSlackBytes is what an engine's write-ahead files take, whatever it holds.
@@ -20,10 +18,12 @@ const (
 	proceedBytes = 4 << 20
 )
 
-// Wasteful reports whether about a third of the segments is garbage, after a purge to the compact revision.
-func (s *Store) Wasteful(compact int64) bool {
-	live := s.liveBytes(compact)
-	return s.segmentBytes() > live+live/2+wasteBytesMin
+// Garbage estimates the bytes of the segments that Collect would drop and keep, after a purge to the
+// compact revision. The garbage is the difference of two sizes, so its error grows with the store, and
+// it can be negative.
+func (s *Store) Garbage(compact int64) (garbage, live int64) {
+	live = s.liveBytes(compact)
+	return s.segmentBytes() - live, live
 }
 
 // liveBytes estimates what the segments would take after Collect.
@@ -72,8 +72,8 @@ func (s *Store) Collect(compact int64, proceed func() error) error {
 		if info.Next > indexed {
 			break
 		}
-		if candidates = append(candidates, info); info.Revision > compact {
-			break // all later records are above the floor
+		if candidates = append(candidates, info); info.Revision > compact && info.Next >= s.bookkeepingEnd {
+			break // all later records are above the floors
 		}
 	}
 	// The addresses of the live records take at most as much memory as two write buffers.

@@ -41,9 +41,11 @@
 // # Purging
 //
 // A version is obsolete at a floor if a newer version of its key is at or below the floor, or if it
-// is a tombstone below the floor. Every block has its own floor, and readers ignore obsolete rows, so
-// it does not matter when the engine removes them. Purge raises the floors, saves BLOCKS, and only then
-// tells the engine. Collect rewrites the segments without the records that the index no longer needs.
+// is a tombstone below the floor. The users' keys have one floor, which follows the compact revision.
+// The bookkeeping rows (leases, sessions, users and so on) have another, which may rise to any
+// checkpoint. Every block has its own floors, and readers ignore obsolete rows, so it does not matter
+// when the engine removes them. A purge raises the floors, saves BLOCKS, and only then tells the
+// engine. Collect rewrites the segments without the records that the index no longer needs.
 // It works from the oldest segment to the newest, so a tombstone outlasts all older versions of its
 // key, and a rebuild cannot revive a deleted key.
 //

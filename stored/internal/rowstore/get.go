@@ -37,14 +37,11 @@ func (s *Store) Get(key []byte, at engine.Stamp) ([]byte, engine.Stamp, error) {
 	if errors.Is(err, errNotNewest) {
 		value, stamp, err = s.getByIterator(key, at)
 	}
-	if s.purged(at) {
+	if at < s.floors.Load().of(key) { // after the read, which a purge may have overtaken
 		return nil, 0, ErrPurged
 	}
 	return value, stamp, err
 }
-
-// purged reports whether a read at a stamp may have missed rows. Call it after the read.
-func (s *Store) purged(at engine.Stamp) bool { return uint64(at) < s.floor.Load() }
 
 // errNotNewest means that the write buffers and the lookup table cannot answer a Get.
 var errNotNewest = errors.New("rowstore: the version is not the newest one")

@@ -177,7 +177,7 @@ func (c *cursor) advance() error {
 	if err := c.store.Err(); err != nil {
 		return err
 	}
-	if c.store.purged(c.opts.At) {
+	if c.opts.At < c.store.floors.Load().ofRange(c.opts.Lower, c.opts.Upper) {
 		return ErrPurged
 	}
 	end := v.limit(i)

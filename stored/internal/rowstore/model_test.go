@@ -28,10 +28,12 @@ type model struct {
 	versions map[string][]engine.Row // oldest first
 	stamp    engine.Stamp
 	floor    engine.Stamp // reads below it are not checked
+	// bookkeepingFloor is the same for the bookkeeping rows, if it is above floor.
+	bookkeepingFloor engine.Stamp
 }
 
 func (m *model) truncated(at engine.Stamp) *model {
-	c := &model{versions: make(map[string][]engine.Row), stamp: at, floor: m.floor}
+	c := &model{versions: make(map[string][]engine.Row), stamp: at, floor: m.floor, bookkeepingFloor: m.bookkeepingFloor}
 	for key, versions := range m.versions {
 		c.versions[key] = slices.DeleteFunc(slices.Clone(versions), func(r engine.Row) bool { return r.Stamp > at })
 	}
@@ -66,7 +68,12 @@ type fixture struct {
 	store  *Store
 	// longKeys makes some keys longer than an engine takes.
 	longKeys bool
+	// bookkeeping adds a bookkeeping row to each revision, and makes step purge these rows.
+	bookkeeping bool
 }
+
+// bookkeepingPrefixes lie on both sides of the users' keys.
+var bookkeepingPrefixes = []byte{row.PrefixAttachment, row.PrefixLease}
 
 func must(t testing.TB, err error) {
 	t.Helper()
@@ -165,6 +172,13 @@ func (f *fixture) writeRevision() error {
 		}
 		rows, h.Changes = append(rows, r), append(h.Changes, row.Change{Key: key, Delete: r.Value == nil})
 	}
+	if f.bookkeeping {
+		r := engine.Row{Key: append([]byte{bookkeepingPrefixes[f.random.IntN(len(bookkeepingPrefixes))]}, f.key()...), Stamp: f.stamp}
+		if len(f.get(string(r.Key), f.stamp).Value) == 0 || f.random.IntN(2) > 0 {
+			r.Value = fmt.Append(nil, f.stamp)
+		}
+		rows = append(rows, r)
+	}
 	for _, r := range append(rows, engine.Row{Key: row.HistoryKey(int64(f.stamp)), Value: h.Encode(), Stamp: f.stamp}) {
 		f.versions[string(r.Key)] = append(f.versions[string(r.Key)], r)
 		if err := f.store.Append(r); err != nil {
@@ -187,6 +201,11 @@ func (f *fixture) readable() engine.Stamp {
 // compact raises the floor and reclaims space. It interrupts the work at the given call of proceed.
 func (f *fixture) compact(floor engine.Stamp, stopAt int) error {
 	f.floor = floor
+	return f.reclaim(f.store.Purge, floor, stopAt)
+}
+
+// reclaim purges to a floor and rewrites the segments. It interrupts the work at the given call of proceed.
+func (f *fixture) reclaim(purge func(engine.Stamp, func() error) (int64, error), floor engine.Stamp, stopAt int) error {
 	stop := errors.New("stop")
 	proceed := func() error {
 		if stopAt--; stopAt == 0 {
@@ -194,12 +213,12 @@ func (f *fixture) compact(floor engine.Stamp, stopAt int) error {
 		}
 		return nil
 	}
-	_, err := f.store.Purge(floor, proceed)
+	_, err := purge(floor, proceed)
 	if err == nil {
 		err = f.store.Seal()
 	}
 	if err == nil {
-		err = f.store.Collect(int64(floor), proceed)
+		err = f.store.Collect(int64(f.floor), proceed)
 	}
 	if errors.Is(err, stop) {
 		return nil
@@ -333,6 +352,12 @@ func (f *fixture) checkAll() {
 		must(f.t, f.checkRange(allKeys[0], allKeys[1], at))
 	}
 	must(f.t, f.checkVersions(allKeys[0], allKeys[1], f.stamp))
+	for _, prefix := range bookkeepingPrefixes {
+		for _, at := range []engine.Stamp{max(f.floor, f.bookkeepingFloor), f.stamp} {
+			must(f.t, f.checkRange([]byte{prefix}, []byte{prefix + 1}, at))
+			must(f.t, f.checkGet([]byte{prefix, 'm', '0'}, at))
+		}
+	}
 	must(f.t, f.checkHistory(f.readable()))
 	must(f.t, f.checkSome())
 	must(f.t, f.store.Scrub(func(int) error { return nil }))
@@ -357,6 +382,9 @@ func (f *fixture) step() error {
 			err = c.Finish()
 		}
 		return err
+	case f.bookkeeping && n == 8:
+		f.bookkeepingFloor = f.store.Synced().Stamp
+		return f.reclaim(f.store.PurgeBookkeeping, f.bookkeepingFloor, f.random.IntN(6))
 	default:
 		if synced := f.store.Synced().Stamp; synced >= f.floor {
 			return f.compact(f.floor+engine.Stamp(f.random.Uint64N(uint64(synced-f.floor)+1)), f.random.IntN(6))

@@ -21,14 +21,29 @@ const (
 func (s *Store) Purge(floor engine.Stamp, proceed func() error) (versions int64, err error) {
 	s.purgeMu.Lock()
 	defer s.purgeMu.Unlock()
-	if synced := s.Synced().Stamp; floor > synced {
-		return 0, fmt.Errorf("rowstore: the purge stamp %d is above the synced stamp %d", floor, synced)
-	}
-	if floor == 0 || s.purged(floor) {
+	if floor == 0 || floor < s.floors.Load().keys {
 		return 0, nil
 	}
-	s.floor.Store(uint64(floor))
-	p := purge{store: s, floor: floor}
+	return s.raiseFloors(floors{keys: floor, bookkeeping: floor}, proceed)
+}
+
+// PurgeBookkeeping is Purge for all rows except the users' keys and their history, which stay
+// readable below the floor.
+func (s *Store) PurgeBookkeeping(floor engine.Stamp, proceed func() error) (versions int64, err error) {
+	s.purgeMu.Lock()
+	defer s.purgeMu.Unlock()
+	s.bookkeepingEnd = s.view.Load().indexed
+	return s.raiseFloors(floors{bookkeeping: floor}, proceed)
+}
+
+// raiseFloors purges all blocks. It lowers no floor. The caller holds purgeMu.
+func (s *Store) raiseFloors(f floors, proceed func() error) (versions int64, err error) {
+	if synced := s.Synced().Stamp; f.bookkeeping > synced {
+		return 0, fmt.Errorf("rowstore: the purge stamp %d is above the synced stamp %d", f.bookkeeping, synced)
+	}
+	f = f.raisedTo(*s.floors.Load())
+	s.floors.Store(&f)
+	p := purge{store: s, floors: f}
 	for to := (*bound)(nil); err == nil; {
 		if to, err = p.step(to); err != nil {
 			return p.versions, s.Report(err)
@@ -49,7 +64,7 @@ func (s *Store) Purge(floor engine.Stamp, proceed func() error) (versions int64,
 // purge is one run of Purge.
 type purge struct {
 	store    *Store
-	floor    engine.Stamp
+	floors   floors
 	versions int64
 	// names has the newest obsolete version of each key.
 	names      []engine.Version
@@ -70,14 +85,14 @@ func (p *purge) step(to *bound) (*bound, error) {
 	}
 	start := end
 	for affected := 0; start > 0 && affected < purgeStepBlocks; {
-		if start--; p.affects(v.blocks[start]) {
+		if start--; p.affects(v, start) {
 			affected++
 		}
 	}
 	var purged []*block
 	for i := start; i < end; i++ {
 		b := v.blocks[i]
-		if p.affects(b) {
+		if p.affects(v, i) {
 			entries, err := s.verify(b, v.limit(i))
 			if err != nil {
 				return nil, err
@@ -93,16 +108,19 @@ func (p *purge) step(to *bound) (*bound, error) {
 	return &v.blocks[start].first, nil
 }
 
-// affects reports whether the new floor may change a block. A block without a version at or above
-// its floor is the same at every higher floor.
-func (p *purge) affects(b *block) bool {
-	return b.rows > 0 && b.floor < p.floor && b.changed >= b.floor
+// affects reports whether the new floors may change block i. A block without a version at or above a
+// floor is the same at every higher floor.
+func (p *purge) affects(v *view, i int) bool {
+	b := v.blocks[i]
+	keys, bookkeeping := v.kinds(i)
+	raises := func(from, to engine.Stamp) bool { return b.rows > 0 && from < to && b.changed >= from }
+	return keys && raises(b.floors.keys, p.floors.keys) || bookkeeping && raises(b.floors.bookkeeping, p.floors.bookkeeping)
 }
 
-// raise returns a block without the entries that are obsolete at the new floor.
+// raise returns a block without the entries that are obsolete at the new floors.
 func (p *purge) raise(old *block, entries []entry) *block {
-	b, o := *old, old.obsolescenceAt(p.floor)
-	b.floor, b.summary = p.floor, summary{}
+	b, o := *old, old.obsolescenceAt(p.floors)
+	b.floors, b.summary = p.floors, summary{}
 	for i := range entries {
 		e := &entries[i]
 		if !o.obsolete(e) {
@@ -110,7 +128,8 @@ func (p *purge) raise(old *block, entries []entry) *block {
 			continue
 		}
 		p.versions++
-		if n := len(p.names); n == 0 || !bytes.Equal(p.names[n-1].Key, e.key) {
+		// The previous step may have named an older version of the same key.
+		if n := len(p.names); n == 0 || !bytes.Equal(p.names[n-1].Key, e.key) || p.names[n-1].Stamp < e.stamp {
 			p.names = append(p.names, engine.Version{Key: bytes.Clone(e.key), Stamp: e.stamp})
 			p.namesBytes += len(e.key) + entryOverheadBytes
 		}
@@ -124,7 +143,7 @@ func (p *purge) appendOrJoin(blocks []*block, b *block) []*block {
 	}
 	last := blocks[len(blocks)-1]
 	joined := &block{
-		first: last.first, summary: last.summary, floor: p.floor,
+		first: last.first, summary: last.summary, floors: p.floors,
 		changed: max(last.changed, b.changed), end: max(last.end, b.end), lookup: &lookup{},
 	}
 	if joined.merge(b.summary); last.rows > 0 && b.rows > 0 && joined.exceeds(p.store.config.BlockRows, 1) {
@@ -139,7 +158,7 @@ func (p *purge) appendOrJoin(blocks []*block, b *block) []*block {
 // finish releases the last versions and syncs the engine. If a crash comes between a release and that
 // sync, some obsolete rows can stay in the engine until the next rebuild. Readers ignore them.
 func (p *purge) finish() error {
-	if err := p.release(p.floor); err != nil {
+	if err := p.release(p.floors.keys); err != nil {
 		return err
 	}
 	p.store.writeMu.Lock()

@@ -66,7 +66,7 @@ type Store struct {
 	viewMu sync.Mutex // serializes changes of view
 	view   atomic.Pointer[view]
 	synced atomic.Pointer[engine.Position]
-	floor  atomic.Uint64 // the highest floor of any block
+	floors atomic.Pointer[floors] // the highest floors of any block
 
 	// Owned by the goroutine that appends.
 	buffer   *buffer
@@ -77,7 +77,9 @@ type Store struct {
 	indexedAt engine.Position // of the engine: Log.Index is the sequence number that it has reached
 	unsaved   struct{ rows, bytes int64 }
 
-	purgeMu sync.Mutex // serializes Purge and Collect
+	purgeMu sync.Mutex // serializes the purges and Collect, and guards bookkeepingEnd
+	// bookkeepingEnd is above the sequence numbers of the records that PurgeBookkeeping has purged.
+	bookkeepingEnd uint64
 
 	readers     sync.Pool // of *segment.Reader
 	recent      recentBlocks
@@ -165,8 +167,13 @@ func (s *Store) openIndex() error {
 	s.index = e
 	v.buffers = []*buffer{s.buffer}
 	s.view.Store(v)
+	var highest floors
 	for _, b := range v.blocks {
-		s.floor.Store(max(s.floor.Load(), uint64(b.floor)))
+		highest = highest.raisedTo(b.floors)
+	}
+	s.floors.Store(&highest)
+	if highest.bookkeeping > highest.keys {
+		s.bookkeepingEnd = v.indexed
 	}
 	return nil
 }

@@ -43,7 +43,7 @@ func TestStoreAgreesWithModel(t *testing.T) {
 			t.Run(fmt.Sprint(name, "/", seed), func(t *testing.T) {
 				t.Parallel()
 				f := newFixture(t, seed, small(c.config(t)))
-				f.longKeys = seed%2 == 1
+				f.longKeys, f.bookkeeping = seed%2 == 1, true
 				for i := 1; i <= 90; i++ {
 					must(t, f.step())
 					must(t, f.checkSome())
@@ -72,6 +72,7 @@ func TestPowerCutAtAnyOperation(t *testing.T) {
 			t.Parallel()
 			disk := &cuttableDisk{mem: vfs.NewCrashableMem(), random: rand.New(rand.NewPCG(seed, 1))}
 			f := newFixture(t, seed, small(onPebble(disk.fs())))
+			f.bookkeeping = true
 			for range 12 {
 				disk.cutAfter(1 + f.random.Int64N(150))
 				var synced engine.Stamp
@@ -309,11 +310,15 @@ func TestKeptHistoryIsNotWaste(t *testing.T) {
 		must(t, s.Append(engine.Row{Key: row.Key(key), Value: value, Stamp: stamp}))
 		must(t, s.Append(engine.Row{Key: row.HistoryKey(int64(stamp)), Value: append(h.Encode(), make([]byte, 30)...), Stamp: stamp}))
 	}
-	if s.Wasteful(2) {
+	wasteful := func(compact int64) bool {
+		garbage, live := s.Garbage(compact)
+		return garbage > live/4
+	}
+	if wasteful(2) {
 		t.Error("rows in the write buffer count as garbage")
 	}
 	must(t, s.Checkpoint(engine.Position{Stamp: revisions}))
-	if early, late := s.Wasteful(revisions/10), s.Wasteful(revisions); early || !late {
-		t.Errorf("Wasteful is %t after a tenth of the history and %t after all of it", early, late)
+	if early, late := wasteful(revisions/10), wasteful(revisions); early || !late {
+		t.Errorf("much is garbage: %t after a tenth of the history and %t after all of it", early, late)
 	}
 }

@@ -56,14 +56,14 @@ func (s *Store) verifyCurrent(v *view, i int) ([]entry, error) {
 
 // verify reads the readable entries of a block from the engine and compares them with its digest.
 func (s *Store) verify(b *block, limit *bound) ([]entry, error) {
-	w := blockWalk{block: b, limit: limit, obsolescence: b.obsolescenceAt(b.floor), entries: make([]entry, 0, b.rows)}
+	w := blockWalk{block: b, limit: limit, obsolescence: b.obsolescenceAt(b.floors), entries: make([]entry, 0, b.rows)}
 	opts := engine.IterOptions{Lower: b.first.key, At: allStamps, AllVersions: true}
 	err := s.withIndex(func(e engine.Engine) error {
 		s.iterators.Add(1)
 		defer s.iterators.Add(-1)
 		if b.first.withinKey() {
 			opts.Lower = successor(b.first.key)
-			if b.first.below > b.floor {
+			if b.first.below > b.floors.of(b.first.key) {
 				if err := w.read(e, engine.IterOptions{Lower: b.first.key, Upper: opts.Lower, At: b.first.below - 1, AllVersions: true}); err != nil {
 					return err
 				}

@@ -29,7 +29,8 @@
 //     above Synced may exist, which engine.Engine allows.
 //  5. Badger drops superseded rows only when it rewrites their table. Purge writes a delete marker
 //     over each given version, and the iterator skips the older versions behind a marker.
-//  6. Badger forgets the discard timestamp at a restart, so SYNCED stores it.
+//  6. A merge keeps every marker above the discard timestamp, and the rows behind it. Purged versions
+//     may lie above the floor, so that timestamp is the highest one, and only markers remove rows.
 //  7. A merge that cannot write a table drops its rows and reports success. See merges.go.
 //  8. Badger writes through memory mappings, so a full disk raises SIGBUS. See space.go.
 //  9. Badger opens without an error when a write-ahead file or the end of its manifest is missing.
@@ -45,6 +46,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"math"
 	"os"
 	"path/filepath"
 	"strings"
@@ -96,10 +98,6 @@ type Engine struct {
 	reclaiming atomic.Bool
 	sound      corruptionWatch
 
-	purge struct {
-		sync.Mutex
-		floor engine.Stamp
-	}
 	// fsync is os.File.Sync; tests make it fail.
 	fsync func(*os.File) error
 }
@@ -154,7 +152,6 @@ func openForReplay(dir string, c Config, log *slog.Logger) (e *Engine, err error
 	}
 	e.synced.Store(m)
 	e.committed.Store(&m.Position)
-	e.purge.floor = m.Floor
 	e.sound.begin()
 	if e.db, err = open(e.config.options(dir, logger{log, e.onFailure, e.onDebug})); err != nil {
 		e.sound.end()
@@ -162,7 +159,7 @@ func openForReplay(dir string, c Config, log *slog.Logger) (e *Engine, err error
 	}
 	e.merges.start(e.db.Tables)
 	e.maxVersion.Store(e.db.MaxVersion())
-	e.db.SetDiscardTs(version(m.Floor))
+	e.db.SetDiscardTs(math.MaxUint64)
 	return e, nil
 }
 

@@ -102,8 +102,8 @@ func (c Config) options(dir string, log badger.Logger) badger.Options {
 		WithChecksumVerificationMode(options.OnBlockRead).
 		// Else replaying an old version ends the process, and conflict sets grow.
 		WithDetectConflicts(false).
-		WithMetricsEnabled(false). // process-wide variables
-		WithNumVersionsToKeep(1).  // below the floor; above it all stay
+		WithMetricsEnabled(false).          // process-wide variables
+		WithNumVersionsToKeep(math.MaxInt). // only the markers of Purge remove versions
 		WithCompactL0OnClose(false).
 		// No value reaches the value log (see engine.ValueBytesMax), whose failed reads
 		// are answered with an empty value. Its file is mapped whole, so small.

@@ -25,7 +25,6 @@ const (
 type marker struct {
 	Version  int
 	Position engine.Position
-	Floor    engine.Stamp
 	Files    []markerFile // write-ahead files
 	// Values and NextValues describe the value files of data format 1. Open preserves them, so that
 	// release 0.1.0 can still use a directory whose conversion has failed.

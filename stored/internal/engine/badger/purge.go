@@ -10,7 +10,7 @@ import (
 
 // Purge implements engine.Engine. A delete marker replaces each named version
 // in place, at that version, and iterators skip the older versions behind it. A
-// merge drops the marker and the older versions once the floor has reached the marker.
+// merge drops the marker and the older versions, whatever the floor is.
 func (e *Engine) Purge(floor engine.Stamp, versions []engine.Version) error {
 	if err := e.enter(); err != nil {
 		return err
@@ -19,12 +19,6 @@ func (e *Engine) Purge(floor engine.Stamp, versions []engine.Version) error {
 	if err := engine.CheckPurge(floor, e.Synced().Stamp, versions); err != nil {
 		return err
 	}
-	e.purge.Lock()
-	if floor > e.purge.floor {
-		e.purge.floor = floor
-		e.db.SetDiscardTs(version(floor))
-	}
-	e.purge.Unlock()
 	if len(versions) == 0 {
 		return nil
 	}
@@ -43,7 +37,7 @@ func (e *Engine) markDeleted(versions []engine.Version) error {
 	for _, v := range versions {
 		if version(v.Stamp) >= e.maxVersion.Load() {
 			// Open takes the highest version as proof that no file is missing, and a merge drops markers.
-			if err := wb.SetEntryAt(badger.NewEntry([]byte{anchorKey}, nil), version(v.Stamp)); err != nil {
+			if err := wb.SetEntryAt(badger.NewEntry([]byte{anchorKey}, nil).WithDiscard(), version(v.Stamp)); err != nil {
 				return err
 			}
 		}

@@ -24,7 +24,7 @@ func (e *Engine) Sync() (engine.Position, error) {
 		return engine.Position{}, err
 	}
 	defer e.leave()
-	m := &marker{Version: markerVersion, Position: *e.committed.Load(), Floor: e.floor()}
+	m := &marker{Version: markerVersion, Position: *e.committed.Load()}
 	if err := e.sync(m); err != nil {
 		return engine.Position{}, e.poison(fmt.Errorf("badger: sync at %d: %w", m.Position.Stamp, err))
 	}
@@ -76,10 +76,4 @@ func (e *Engine) syncFile(name string) (markerFile, error) {
 		err = e.fsync(f)
 	}
 	return file, errors.Join(err, f.Close())
-}
-
-func (e *Engine) floor() engine.Stamp {
-	e.purge.Lock()
-	defer e.purge.Unlock()
-	return e.purge.floor
 }

@@ -1,0 +1,121 @@
+package compact_test
+
+import (
+	"context"
+	"fmt"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+
+	"github.com/quartet-kv/quartet/proto/logpb"
+	"github.com/quartet-kv/quartet/services/store/storetest"
+	"github.com/quartet-kv/quartet/stored/internal/mvcc"
+	"github.com/quartet-kv/quartet/stored/internal/row"
+	"github.com/quartet-kv/quartet/stored/internal/rowstore/rowstoretest"
+)
+
+func (s *store) checkpoint() {
+	s.t.Helper()
+	if err := s.Checkpoint(); err != nil {
+		s.t.Fatal(err)
+	}
+}
+
+func TestFullDiskReclaimsLittleGarbageOnce(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const keys, overwritten, valueBytes = 40, 10, 1 << 20
+		s := open(t, rowstoretest.Memory(t))
+		for i := range keys + overwritten {
+			s.Apply(storetest.Put(fmt.Sprint("key", i%keys), strings.Repeat("v", valueBytes)))
+		}
+		s.compactTo(s.View().Revision)
+		var checks atomic.Int64 // a rewrite checks the space first
+		s.compactor.CheckSpace = func() error { checks.Add(1); return nil }
+		s.headroom.Store((overwritten + 1) * valueBytes)
+		stop := s.start(t.Context())
+		if !s.finished() || checks.Load() > 0 {
+			t.Errorf("with enough headroom: finished %v, %d checks of the space", s.finished(), checks.Load())
+		}
+
+		s.headroom.Store((overwritten - 1) * valueBytes) // NOSPACE is not raised yet
+		settle()
+		if size := s.Rows.Sizes().Disk; size > (keys+1)*valueBytes {
+			t.Errorf("the store has %d MiB for %d MiB of keys", size>>20, keys*valueBytes>>20)
+		}
+
+		s.headroom.Store(-1 << 30)
+		checks.Store(0)
+		settle()
+		if err := stop(); err != nil || checks.Load() > 0 {
+			t.Errorf("without garbage: %d checks of the space, %v", checks.Load(), err)
+		}
+	})
+}
+
+func TestBookkeepingIsReclaimedWithoutACompaction(t *testing.T) {
+	gateway := func(i int) []*logpb.Command {
+		g := &logpb.Gateway{Name: "g", Lease: 7, Ttl: 60, Watchers: int64(i), ClientUrls: []string{strings.Repeat("u", 1000)}}
+		return []*logpb.Command{storetest.Command(logpb.Command_GATEWAY, g)}
+	}
+	leases := func(i int) []*logpb.Command { return []*logpb.Command{grant(int64(100 + i)), revoke(int64(100 + i))} }
+	for name, c := range map[string]struct {
+		commands func(i int) []*logpb.Command
+		n        int
+		prefix   byte
+	}{
+		"leases":   {leases, 70_000, row.PrefixLease},
+		"gateways": {gateway, 4000, row.PrefixGateway},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				s := open(t, rowstoretest.Memory(t).WithDefaultSizes())
+				s.Apply(storetest.Put("k", "2"), grant(1), attach("k", 1))
+				var commands []*logpb.Command
+				for i := range c.n {
+					commands = append(commands, c.commands(i)...)
+				}
+				s.Apply(commands...)
+				s.checkpoint()
+				s.run()
+				if size := s.Rows.Sizes().Live; size > 64<<10 {
+					t.Errorf("%d KiB are in use", size>>10)
+				}
+
+				s.disk.DropIndex(t) // so that the versions are those of the segments
+				s = open(t, s.disk)
+				if versions := s.rows(true, version, c.prefix); len(versions) > 2 {
+					t.Errorf("the segments hold %d versions", len(versions))
+				}
+				if it, err := s.At(2).Get([]byte("k")); err != nil || string(it.Value) != "2" {
+					t.Errorf("the key at its first revision: %q, %v", it.Value, err)
+				}
+				if _, ok, err := mvcc.StoredLease(s.Rows, 1, s.View().Stamp); !ok {
+					t.Errorf("the lease of the key is gone: %v", err)
+				}
+			})
+		})
+	}
+}
+
+func TestBookkeepingPurgeWaitsForExports(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := open(t, rowstoretest.Memory(t))
+		s.Apply(grant(1), revoke(1), grant(2), grant(3))
+		exported := make(chan struct{})
+		s.compactor.Begin = func(_ context.Context, begin func()) error {
+			<-exported
+			begin()
+			return nil
+		}
+		s.compactor.Defragment()
+		stop := s.start(t.Context())
+		s.wantVersions(row.PrefixLease, "-1", "1", "2", "3")
+		close(exported)
+		settle()
+		if err := stop(); err != nil {
+			t.Error(err)
+		}
+		s.wantVersions(row.PrefixLease, "2", "3")
+	})
+}
