@@ -28,6 +28,8 @@ const (
 type buffer struct {
 	seed  maphash.Seed
 	bytes atomic.Int64 // with the discount
+	// recordBytes estimates what the records of the entries take in the segments.
+	recordBytes atomic.Int64
 
 	mu      sync.Mutex
 	entries []entry // in the order of their arrival; an element never changes
@@ -58,6 +60,7 @@ func (b *buffer) add(e entry) {
 		bytes /= tombstoneDiscount
 	}
 	b.bytes.Add(bytes)
+	b.recordBytes.Add(max(int64(e.size), int64(len(e.key))) + recordOverheadBytes)
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	if len(b.entries) == cap(b.entries) { // append would grow a long list in small steps

@@ -22,8 +22,9 @@ const (
 // compact revision. The garbage is the difference of two sizes, so its error grows with the store, and
 // it can be negative.
 func (s *Store) Garbage(compact int64) (garbage, live int64) {
+	all := s.segmentBytes() // first, so that concurrent appends do not count as garbage
 	live = s.liveBytes(compact)
-	return s.segmentBytes() - live, live
+	return all - live, live
 }
 
 // liveBytes estimates what the segments would take after Collect.
@@ -31,11 +32,11 @@ func (s *Store) liveBytes(compact int64) int64 {
 	v := s.view.Load()
 	// The value of a user's key contains the key. Other rows have short values.
 	live := max(v.valueBytes, v.keyBytes) + v.rows*recordOverheadBytes
+	for _, b := range v.buffers {
+		live += b.recordBytes.Load()
+	}
 	previous := int64(0)
 	for _, info := range s.log.Segments() {
-		if info.Next > v.indexed { // the blocks do not count these records yet
-			live += share(info.DataBytes-info.HistoryBytes, info.Next-max(v.indexed, info.First), info.Next-info.First)
-		}
 		if info.Revision >= compact {
 			live += share(info.HistoryBytes, uint64(info.Revision-max(compact, previous)), uint64(info.Revision-previous))
 		}

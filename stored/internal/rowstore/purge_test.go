@@ -74,3 +74,18 @@ func TestBlocksFileWithOneFloorIsRead(t *testing.T) {
 		t.Errorf("%d records and the block %+v", v.indexed, b)
 	}
 }
+
+func TestLargeBufferedRowsAreNotGarbage(t *testing.T) {
+	const small, large, largeBytes = 1000, 10, 1 << 20
+	s := newFixture(t, 1, onMemory()).store
+	for id := range int64(small) {
+		must(t, s.Append(engine.Row{Key: row.LeaseKey(id), Value: []byte("v"), Stamp: 1}))
+	}
+	must(t, s.Checkpoint(engine.Position{Stamp: 1}))
+	for id := range int64(large) {
+		must(t, s.Append(engine.Row{Key: row.LeaseKey(small + id), Value: make([]byte, largeBytes), Stamp: 2}))
+	}
+	if garbage, _ := s.Garbage(0); garbage > largeBytes/10 {
+		t.Errorf("%d KiB count as garbage", garbage>>10)
+	}
+}
