@@ -42,6 +42,9 @@ const (
 	Command_ALARM            Command_Kind = 12 // body: etcdserverpb.AlarmRequest that raises or lowers
 	Command_AUTH             Command_Kind = 13 // body: AuthChange
 	Command_GATEWAY          Command_Kind = 14 // body: Gateway
+	// A TXN that NOSPACE does not refuse if it is the transaction of Kubernetes'
+	// compactor. It is refused as unknown unless its batch needs protocol 2.
+	Command_COMPACTOR_TXN Command_Kind = 15
 )
 
 // Enum value maps for Command_Kind.
@@ -62,6 +65,7 @@ var (
 		12: "ALARM",
 		13: "AUTH",
 		14: "GATEWAY",
+		15: "COMPACTOR_TXN",
 	}
 	Command_Kind_value = map[string]int32{
 		"KIND_UNSPECIFIED": 0,
@@ -79,6 +83,7 @@ var (
 		"ALARM":            12,
 		"AUTH":             13,
 		"GATEWAY":          14,
+		"COMPACTOR_TXN":    15,
 	}
 )
 
@@ -984,13 +989,13 @@ const file_logpb_log_proto_rawDesc = "" +
 	"\tfirst_seq\x18\x02 \x01(\x04R\bfirstSeq\x12\x14\n" +
 	"\x05acked\x18\x03 \x01(\x04R\x05acked\x123\n" +
 	"\bcommands\x18\x04 \x03(\v2\x17.quartet.log.v1.CommandR\bcommands\x12\x14\n" +
-	"\x05needs\x18\x05 \x01(\rR\x05needs\"\x92\x03\n" +
+	"\x05needs\x18\x05 \x01(\rR\x05needs\"\xa5\x03\n" +
 	"\aCommand\x120\n" +
 	"\x04kind\x18\x01 \x01(\x0e2\x1c.quartet.log.v1.Command.KindR\x04kind\x12\x12\n" +
 	"\x04body\x18\x02 \x01(\fR\x04body\x12\x12\n" +
 	"\x04user\x18\x03 \x01(\tR\x04user\x12#\n" +
 	"\rauth_revision\x18\x04 \x01(\x04R\fauthRevision\x12\x14\n" +
-	"\x05trace\x18\x05 \x01(\fR\x05trace\"\xf1\x01\n" +
+	"\x05trace\x18\x05 \x01(\fR\x05trace\"\x84\x02\n" +
 	"\x04Kind\x12\x14\n" +
 	"\x10KIND_UNSPECIFIED\x10\x00\x12\x10\n" +
 	"\fSESSION_OPEN\x10\x01\x12\x11\n" +
@@ -1007,7 +1012,8 @@ const file_logpb_log_proto_rawDesc = "" +
 	"\fLESSOR_CLAIM\x10\v\x12\t\n" +
 	"\x05ALARM\x10\f\x12\b\n" +
 	"\x04AUTH\x10\r\x12\v\n" +
-	"\aGATEWAY\x10\x0e\">\n" +
+	"\aGATEWAY\x10\x0e\x12\x11\n" +
+	"\rCOMPACTOR_TXN\x10\x0f\">\n" +
 	"\n" +
 	"AuthChange\x12\x18\n" +
 	"\arequest\x18\x01 \x01(\fR\arequest\x12\x16\n" +

@@ -56,6 +56,12 @@ func (v View) Led() bool {
 	return ok && m.Reachable
 }
 
+// Supports reports whether the members are known, and all of them run a build with that protocol
+// version or a later one. A member that has never started does not.
+func (v View) Supports(protocol uint32) bool {
+	return len(v.Members) > 0 && !slices.ContainsFunc(v.Members, func(m Member) bool { return m.Protocol < protocol })
+}
+
 // StoreEjected is the member's; false for one that is not known.
 func (v View) StoreEjected(id uint64) bool {
 	m, _ := v.Member(id)

@@ -5,6 +5,7 @@ import (
 
 	"github.com/quartet-kv/quartet/proto/consensuspb"
 	"github.com/quartet-kv/quartet/proto/logpb"
+	"github.com/quartet-kv/quartet/services/version"
 )
 
 // proposeStream is the sending side of a Propose stream.
@@ -60,7 +61,7 @@ func (w *window) take(scratch *logpb.Batch) (b *logpb.Batch) {
 func (w *window) fillLocked(b *logpb.Batch) *logpb.Batch {
 	b.Session, b.Acked = w.mu.identity.id, w.mu.first-1
 	b.FirstSeq = w.mu.first + uint64(w.mu.cursor)
-	b.Commands = b.Commands[:0]
+	b.Commands, b.Needs = b.Commands[:0], 0
 	for size := 0; len(b.Commands) < w.config.PayloadCommandsMax; {
 		c := w.nextLocked(w.config.PayloadBytesMax-size, size == 0)
 		if c == nil {
@@ -68,6 +69,9 @@ func (w *window) fillLocked(b *logpb.Batch) *logpb.Batch {
 		}
 		size += cost(c)
 		b.Commands = append(b.Commands, c)
+		if c.Kind == logpb.Command_COMPACTOR_TXN {
+			b.Needs = version.CompactorTxn
+		}
 	}
 	if len(b.Commands) == 0 {
 		return nil

@@ -156,3 +156,21 @@ func TestTickerRunsOnlyWhileTheSessionIsUsed(t *testing.T) {
 		}
 	})
 }
+
+func TestOnlyABatchWithANewCommandNeedsItsProtocol(t *testing.T) {
+	d := newDriven(t)
+	var scratch logpb.Batch
+	for _, c := range []struct {
+		kind  logpb.Command_Kind
+		needs uint32
+	}{{logpb.Command_COMPACTOR_TXN, 2}, {logpb.Command_TXN, 0}} {
+		if _, err := d.submit(c.kind, nil, auth.Caller{}, nil); err != nil {
+			t.Fatal(err)
+		}
+		d.setStream(d) // the sender sends the command again
+		if b := d.take(&scratch); len(b.GetCommands()) != 1 || b.Needs != c.needs {
+			t.Errorf("the batch of a %v is %v", c.kind, b)
+		}
+		d.complete()
+	}
+}

@@ -18,7 +18,10 @@ import (
 var Release = "0.3.0-dev"
 
 // They are text so that a linker can set them (-X), as tests of upgrades do.
-var protocol, oldest = "1", "1"
+var protocol, oldest = "2", "1"
+
+// CompactorTxn is the protocol version that added the command logpb.Command_COMPACTOR_TXN.
+const CompactorTxn = 2
 
 // Protocol is this build's.
 func Protocol() uint32 { return number(protocol) }

@@ -220,3 +220,45 @@ func TestHealthChecksFail(t *testing.T) {
 		soon("/livez", "ok 200")
 	}, harness.Compact, harness.Etcd37)
 }
+
+// Kubernetes puts compact_rev_key before each compaction. etcd refuses that put under NOSPACE.
+func TestKubernetesCompactsUnderNoSpace(t *testing.T) {
+	t.Parallel()
+	opts := harness.Options{Members: 1, Args: []string{"--quota-backend-bytes", "1048576"}}
+	onFresh(t, opts, func(t *testing.T, tg *target) {
+		if !tg.Kind().Quartet() {
+			t.Skip("etcd refuses the put")
+		}
+		const key = "compact_rev_key"
+		ctx := patientContext(t)
+		var err error
+		for err == nil {
+			_, err = tg.client.Put(ctx, "k", strings.Repeat("v", 300<<10))
+		}
+		if !errors.Is(err, rpctypes.ErrNoSpace) {
+			t.Fatal(err)
+		}
+		claim := func(version int64, value string) (*clientv3.TxnResponse, error) {
+			return tg.client.Txn(ctx).If(clientv3.Compare(clientv3.Version(key), "=", version)).
+				Then(clientv3.OpPut(key, value)).Else(clientv3.OpGet(key)).Commit()
+		}
+		if _, err := claim(0, strings.Repeat("9", 21)); !errors.Is(err, rpctypes.ErrNoSpace) {
+			t.Errorf("a value that is longer than a revision: %v", err)
+		}
+		var won *clientv3.TxnResponse
+		eventually(ctx, t, "the gateway knows the member's protocol", func() bool {
+			won, err = claim(0, "0")
+			return !errors.Is(err, rpctypes.ErrNoSpace)
+		})
+		if err != nil || !won.Succeeded {
+			t.Fatalf("the first API server got %v, %v", won, err)
+		}
+		lost, err := claim(0, "0")
+		if err != nil || lost.Succeeded || lost.Responses[0].GetResponseRange().Kvs[0].Version != 1 {
+			t.Fatalf("the second API server got %v, %v", lost, err)
+		}
+		if _, err := tg.client.Compact(ctx, won.Header.Revision); err != nil {
+			t.Error(err)
+		}
+	})
+}

@@ -46,6 +46,8 @@ type Deps struct {
 	// IdentifyCaller authenticates the caller of a range or transaction. It returns a context that names the
 	// caller, and the gateway's copy of users and roles.
 	IdentifyCaller func(ctx context.Context, serializable bool) (context.Context, *auth.State, error)
+	// Supports reports whether all members support a protocol version.
+	Supports func(protocol uint32) bool
 }
 
 // Config holds the limits of requests.

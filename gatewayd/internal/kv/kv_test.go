@@ -11,6 +11,7 @@ import (
 	"net"
 	"runtime"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -54,6 +55,8 @@ type circle struct {
 	index   logid.ID
 	term    logid.Term
 	indexer error
+
+	members atomic.Pointer[cluster.View]
 }
 
 func (c *circle) ProposeWithin(ctx context.Context, limit time.Duration, kind logpb.Command_Kind, body []byte) (*storepb.Outcome, error) {
@@ -115,6 +118,7 @@ func startWith(t *testing.T, requestTimeout time.Duration, users *auth.State) *g
 	kv.New(kv.Config{RequestBytesMax: requestBytesMax, TxnOpsMax: 8, UnsentBytesMax: 4 << 20}, kv.Deps{
 		Edge: g.edge, Session: g.circle, Index: g.circle, Reader: g.circle, Cache: g.cache, IdentifyCaller: identifyBy(users),
 		WaitCompacted: func(ctx context.Context, revision int64) error { return g.compacted(ctx, revision) },
+		Supports:      func(protocol uint32) bool { return g.members.Load().Supports(protocol) },
 	}).Register(server)
 	lis, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {

@@ -2,6 +2,7 @@ package kv
 
 import (
 	"context"
+	"errors"
 	"iter"
 	"slices"
 
@@ -15,6 +16,8 @@ import (
 	"github.com/quartet-kv/quartet/proto/logpb"
 	"github.com/quartet-kv/quartet/proto/storepb"
 	"github.com/quartet-kv/quartet/services/auth"
+	"github.com/quartet-kv/quartet/services/kv"
+	"github.com/quartet-kv/quartet/services/version"
 )
 
 // OpsInAllMax bounds the compares and operations of a transaction with all that are nested in it.
@@ -89,11 +92,22 @@ func (s *Server) txn(ctx context.Context, r *txnRequest) (*codec.Response, error
 		return nil, err
 	}
 	if !readOnly {
-		return s.propose(ctx, logpb.Command_TXN, r.Raw)
+		return s.writeTxn(ctx, r)
 	}
 	past := func(op *etcdserverpb.RequestOp) bool { return op.GetRequestRange().Revision > 0 }
 	present := !slices.ContainsFunc(r.Msg.Success, past) && !slices.ContainsFunc(r.Msg.Failure, past)
 	return outrunCompaction(present, func() (*codec.Response, error) { return s.readTxn(ctx, r, serializable) })
+}
+
+// writeTxn proposes a transaction. If NOSPACE refuses the transaction that precedes a compaction by
+// Kubernetes, writeTxn proposes it again as a command that the alarm allows. An older store would stop at
+// that command, so it enters the log only when it is needed and all members support it.
+func (s *Server) writeTxn(ctx context.Context, r *txnRequest) (*codec.Response, error) {
+	response, err := s.propose(ctx, logpb.Command_TXN, r.Raw)
+	if errors.Is(err, rpctypes.ErrGRPCNoSpace) && kv.IsCompactorTxn(&r.Msg) && s.Supports(version.CompactorTxn) {
+		return s.propose(ctx, logpb.Command_COMPACTOR_TXN, r.Raw)
+	}
+	return response, err
 }
 
 // readTxn evaluates a transaction of ranges at a store, past the log.

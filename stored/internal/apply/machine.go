@@ -339,7 +339,7 @@ func (m *Machine) dispatch(id uint64, c *command) (result, error) {
 	case logpb.Command_DELETE_RANGE:
 		return m.applyDeleteRange(c.body)
 	case logpb.Command_TXN:
-		return m.applyTxn(c.body)
+		return m.applyTxn(c.body, c.compactor)
 	case logpb.Command_COMPACT:
 		return m.applyCompact(c.body)
 	case logpb.Command_LEASE_GRANT:

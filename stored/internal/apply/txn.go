@@ -27,12 +27,14 @@ type txn struct {
 	ops, ranges int // that ran, in nested transactions too
 }
 
-func (m *Machine) applyTxn(body []byte) (result, error) {
+// applyTxn applies a transaction. Under NOSPACE it refuses one that contains a put, unless compactor is
+// true and the transaction is that of Kubernetes' compactor.
+func (m *Machine) applyTxn(body []byte, compactor bool) (result, error) {
 	var req etcdserverpb.TxnRequest
 	if err := proto.Unmarshal(body, &req); err != nil {
 		return refused(errMalformedBody)
 	}
-	if m.raised(etcdserverpb.AlarmType_NOSPACE) && mayPut(&req) {
+	if m.raised(etcdserverpb.AlarmType_NOSPACE) && mayPut(&req) && (!compactor || !kv.IsCompactorTxn(&req)) {
 		return refused(rpctypes.ErrGRPCNoSpace)
 	}
 	t := txn{m: m, src: present{m}}
