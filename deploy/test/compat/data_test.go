@@ -10,7 +10,7 @@ import (
 )
 
 // fixture is the path of an archive without its extension. The expected contents are in a file
-// beside the archive. The base name is MODE-ENGINE, MODE-ENGINE-killed or MODE-ENGINE-snapshot.
+// beside the archive. The base name is MODE-ENGINE, optionally followed by -killed, -snapshot or -backup.
 type fixture string
 
 const archiveExtension = ".tar.gz"
@@ -24,7 +24,13 @@ func (f fixture) killed() bool { return strings.HasSuffix(string(f), "-killed") 
 // snapshot reports whether the archive holds snapshotFile and no data directory.
 func (f fixture) snapshot() bool { return strings.HasSuffix(string(f), "-snapshot") }
 
-const snapshotFile = "snapshot.db"
+// backup reports whether the archive holds backupDir and no data directory.
+func (f fixture) backup() bool { return strings.HasSuffix(string(f), "-backup") }
+
+const (
+	snapshotFile = "snapshot.db"
+	backupDir    = "backup"
+)
 
 func (f fixture) layout() layout {
 	parts := strings.Split(filepath.Base(string(f)), "-")
@@ -45,6 +51,10 @@ func (f fixture) open(t *testing.T, program string) *cluster {
 	c := f.extract(t)
 	if f.snapshot() {
 		run(t, c.dir, program, "snapshot", "restore", snapshotFile, "--data-dir=data/m1", "--engine="+c.engine, "--bump-revision=0")
+	}
+	if f.backup() {
+		run(t, c.dir, program, "backup", "verify", "--from="+backupDir)
+		run(t, c.dir, program, "backup", "restore", "--from="+backupDir, "--data-dir=data/m1", "--engine="+c.engine, "--bump-revision=0")
 	}
 	c.start(t, program)
 	return c

@@ -115,8 +115,7 @@ func entries(t *testing.T, dir string) (names []string) {
 func TestReleaseAndDataFormats(t *testing.T) {
 	tier.Compat.Require(t)
 	t.Parallel()
-	release, _ := buildCommit(t, releaseCommit)
-	present := presentProgram(t)
+	release, present := releasedProgram(t, release1), presentProgram(t)
 	for _, engine := range engines {
 		for name, test := range map[string]func(t *testing.T, engine, release, present string){
 			"too little space": testTooLittleSpace, "between the renames": testBetweenTheRenames, "single member": testSingleMemberGoesBack,

@@ -18,7 +18,7 @@ const (
 	up      = "up"      // one process for three members, which the tests treat as one member
 )
 
-// layout describes a cluster. This file turns it into command lines that are valid for 0.1.0.
+// layout describes a cluster. This file turns it into command lines that are valid for every release.
 type layout struct {
 	mode   string
 	engine string // empty selects Badger

@@ -7,18 +7,35 @@ import (
 	"os/exec"
 	"path/filepath"
 	"strings"
+	"sync"
 	"testing"
 
 	"github.com/quartet-kv/quartet/deploy/harness"
 )
 
-// releaseCommit is release 0.1.0.
-const releaseCommit = "d592a2e"
+// release is a released version of Quartet.
+type release struct {
+	name, commit string
+	dataFormat   int
+	transferDone string // what a store logs at the end of a state transfer
+
+	build   sync.Once
+	program string
+}
+
+var (
+	release1 = &release{name: "0.1.0", commit: "d592a2e", dataFormat: 1, transferDone: "store filled"}
+	release2 = &release{name: "0.2.0", commit: "75aa4d6", dataFormat: 2, transferDone: "state transfer finished"}
+	releases = []*release{release1, release2}
+)
 
 // repository is the root of the repository, relative to this package.
 const repository = "../../.."
 
-var binaries *harness.Binaries
+var (
+	binaries    *harness.Binaries
+	programsDir string // holds the programs that the tests share
+)
 
 func TestMain(m *testing.M) {
 	dir, err := os.MkdirTemp("", "compat-bin-")
@@ -27,7 +44,7 @@ func TestMain(m *testing.M) {
 		os.Exit(1)
 	}
 	defer os.RemoveAll(dir)
-	binaries = harness.NewBinaries(dir)
+	binaries, programsDir = harness.NewBinaries(dir), dir
 	m.Run()
 }
 
@@ -39,6 +56,16 @@ func presentProgram(t *testing.T) string {
 	return program
 }
 
+// releasedProgram returns the program of a release. All tests share the build.
+func releasedProgram(t *testing.T, r *release) string {
+	t.Helper()
+	r.build.Do(func() { r.program, _ = buildCommit(t, r.commit) })
+	if r.program == "" {
+		t.Fatalf("another test failed to build release %s", r.name)
+	}
+	return r.program
+}
+
 // buildCommit builds the program of a commit. It also returns the commit's source tree.
 func buildCommit(t *testing.T, commit string) (program, source string) {
 	t.Helper()
@@ -48,7 +75,7 @@ func buildCommit(t *testing.T, commit string) (program, source string) {
 	source = t.TempDir()
 	run(t, repository, "git", "archive", "--output", filepath.Join(source, "source.tar"), commit)
 	run(t, source, "tar", "-xf", "source.tar")
-	program = filepath.Join(t.TempDir(), "quartet")
+	program = filepath.Join(programsDir, "quartet-"+commit)
 	// With -trimpath, the build cache does not depend on the name of the temporary directory.
 	run(t, source, "env", "GOWORK="+filepath.Join(source, "go.work"),
 		"go", "build", "-trimpath", "-buildvcs=false", "-o", program, "./deploy/cmd/quartet")

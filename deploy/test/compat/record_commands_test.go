@@ -25,7 +25,8 @@ var (
 // samples has a value for each type of flag that the help names. No setting defaults to its sample.
 var samples = map[string]string{
 	"[=true|false]": "true", "string": "sample", "strings": "sample", "stringArray": "sample", "duration": "7s", "float": "0.5",
-	"int": "7", "ints": "7", "uint": "7", "uint32": "7", "milliseconds": "7", "member": "name=m,peer=http://127.0.0.1:0",
+	"int": "7", "ints": "7", "uint": "7", "uint32": "7", "milliseconds": "7", "size": "700MiB",
+	"member": "name=m,peer=http://127.0.0.1:0",
 }
 
 // commandRecorder collects the lines of commandsFile for one command.

@@ -24,11 +24,14 @@ const (
 func recordData(t *testing.T, program, dir string) {
 	for _, name := range []string{
 		"compact-badger", "compact-pebble", "split-badger", "split-pebble", "up-badger",
-		"compact-badger-killed", "split-pebble-killed", "compact-badger-snapshot",
+		"compact-badger-killed", "split-pebble-killed", "compact-badger-snapshot", "compact-badger-backup",
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			f := fixture(filepath.Join(dir, name))
+			if f.backup() && !strings.Contains(run(t, dir, program, "--help"), "\n  backup ") {
+				t.Skip("the program has no backup command")
+			}
 			c := newCluster(t, f.layout())
 			c.start(t, program)
 			writeKeys(t, c.members[0].client)
@@ -38,7 +41,11 @@ func recordData(t *testing.T, program, dir string) {
 				// Once the log is truncated, a build cannot ignore the store and replay the log instead.
 				truncateLogs(t, c, root)
 			}
-			writeHistory(t, root)
+			if f.backup() {
+				backUpHistory(t, c, program, root)
+			} else {
+				writeHistory(t, root)
+			}
 
 			var live contents // the lines that the archive must preserve
 			archived := "data"
@@ -51,6 +58,9 @@ func recordData(t *testing.T, program, dir string) {
 				live = live[1:] // the first line has the hash, which a restore need not preserve
 				archived = snapshotFile
 				run(t, c.dir, program, "snapshot", "save", snapshotFile, "--endpoints="+c.members[0].endpoint, "--user=root:"+password("root"))
+			case f.backup():
+				must(t, live.readKeys(t.Context(), root))
+				live, archived = live[1:], backupDir
 			default:
 				raiseAlarm(t, root)
 				live = readContents(t, c)
@@ -133,6 +143,27 @@ func writeHistory(t *testing.T, client *clientv3.Client) {
 		clientv3.OpTxn(nil, []clientv3.Op{clientv3.OpPut("txn/z", "1"), clientv3.OpDelete("small/02"), clientv3.OpPut("txn/a", "2")}, nil))
 	_, err := client.Revoke(t.Context(), leaseRevoked)
 	must(t, err)
+}
+
+// backUpHistory runs writeHistory while a backup runs, so the backup has a base and change files.
+func backUpHistory(t *testing.T, c *cluster, program string, root *clientv3.Client) {
+	t.Helper()
+	backup := &process{name: "backup", dir: c.dir, args: []string{
+		"backup", "run", "--to=" + backupDir, "--flush-interval=100ms", "--endpoints=" + c.members[0].endpoint, "--user=root:" + password("root"),
+	}}
+	waitRestorable := func() {
+		t.Helper()
+		revision := apply(t, root, clientv3.OpGet("any"))
+		c.eventually(t, fmt.Sprint("the backup of revision ", revision), func(ctx context.Context) error {
+			return command(ctx, c.dir, nil, program, "backup", "restore", "--from="+backupDir,
+				fmt.Sprint("--to-revision=", revision), "--output="+filepath.Join(t.TempDir(), snapshotFile)).Run()
+		})
+	}
+	backup.start(t, program)
+	waitRestorable()
+	writeHistory(t, root)
+	waitRestorable()
+	backup.stop(t)
 }
 
 // writeUsers adds users and roles, and enables authentication.

@@ -18,31 +18,41 @@ import (
 	"github.com/quartet-kv/quartet/proto/storepb"
 )
 
-// TestRollingUpgrade upgrades a three-member cluster of release 0.1.0 under load. First a new member
-// of this build joins and receives its state from an old member. Then the test upgrades one process
-// at a time, and finally it downgrades one member.
 func TestRollingUpgrade(t *testing.T) {
 	tier.Compat.Require(t)
 	t.Parallel()
-	release, _ := buildCommit(t, releaseCommit)
-	present := presentProgram(t)
-	for _, mode := range []string{compact, split} {
-		t.Run(mode, func(t *testing.T) {
-			t.Parallel()
-			u := startUpgrade(t, mode, release)
-			u.joinAndLeave(t, present)
-			if u.nats != nil {
-				u.nats.stop(t)
-				u.nats.start(t, present)
-			}
-			for _, m := range u.members {
-				u.replace(t, m, present)
-			}
-			u.downgrade(t, u.members[0], release)
-			u.load.stop()
-			u.verify(t)
-		})
-	}
+	rollingUpgrade(t, release2, split)
+	rollingUpgrade(t, release2, compact)
+	rollingUpgrade(t, release1, compact)
+}
+
+func TestRollingUpgradeOfOlderDaemons(t *testing.T) {
+	tier.Long.Require(t)
+	t.Parallel()
+	rollingUpgrade(t, release1, split)
+}
+
+// rollingUpgrade starts a parallel subtest that upgrades a three-member cluster of a release under
+// load. First a new member of this build joins and receives its state from an old member. Then the
+// test upgrades one process at a time, and finally it downgrades one member.
+func rollingUpgrade(t *testing.T, from *release, mode string) {
+	t.Helper()
+	t.Run(from.name+"/"+mode, func(t *testing.T) {
+		t.Parallel()
+		present := presentProgram(t)
+		u := startUpgrade(t, mode, releasedProgram(t, from))
+		u.joinAndLeave(t, present)
+		if u.nats != nil {
+			u.nats.stop(t)
+			u.nats.start(t, present)
+		}
+		for _, m := range u.members {
+			u.replace(t, m, present)
+		}
+		u.downgrade(t, u.members[0], from)
+		u.load.stop()
+		u.verify(t)
+	})
 }
 
 // upgrade is a three-member cluster with one writer at each member.
@@ -110,22 +120,25 @@ func (u upgrade) replace(t *testing.T, m *member, program string) {
 	u.rotateLeadership(t)
 }
 
-// downgrade takes a member back to a release that cannot read its store. The member keeps its Raft
-// log, and its new store copies the state from another member.
-func (u upgrade) downgrade(t *testing.T, m *member, release string) {
+// downgrade takes a member back to a release. The member keeps its Raft log, and its new store copies
+// the state from an upgraded member.
+func (u upgrade) downgrade(t *testing.T, m *member, to *release) {
 	t.Helper()
+	program := releasedProgram(t, to)
 	for _, p := range slices.Backward(m.processes) {
 		p.stop(t)
 	}
-	m.storeProcess().requireRefusal(t, release)
-	must(t, os.Rename(u.storeDir(m), u.storeDir(m)+".format2"))
+	if to.dataFormat == 1 {
+		m.storeProcess().requireRefusal(t, program)
+	}
+	must(t, os.Rename(u.storeDir(m), u.storeDir(m)+".upgraded"))
 	earlier := len(m.storeProcess().log())
 	for _, p := range m.processes {
-		p.start(t, release)
+		p.start(t, program)
 	}
 	u.eventually(t, "the state transfer to "+m.name, func(context.Context) error {
-		if !strings.Contains(m.storeProcess().log()[earlier:], "store filled") {
-			return errors.New(`the store did not log "store filled"`)
+		if !strings.Contains(m.storeProcess().log()[earlier:], to.transferDone) {
+			return fmt.Errorf("the store did not log %q", to.transferDone)
 		}
 		return nil
 	})

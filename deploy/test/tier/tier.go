@@ -23,7 +23,7 @@ const (
 	Slow Group = "slow"
 	// Long tests need only Go, but take too long for continuous integration.
 	Long Group = "long"
-	// Compat tests compare this build with release 0.1.0, which they build from the Git history.
+	// Compat tests compare this build with the releases, which they build from the Git history.
 	Compat Group = "compat"
 	// Docs tests run the commands of the manual.
 	Docs Group = "docs"
