@@ -282,7 +282,7 @@ func (s *store) follow(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if err := stream.Send(&consensuspb.DeliverRequest{Start: &consensuspb.DeliverStart{After: s.position().Proto(), Store: s.m.addr, Own: true}}); err != nil {
+	if err := stream.Send(&consensuspb.DeliverRequest{Start: &consensuspb.DeliverStart{After: s.position().Proto(), Store: s.m.addr, Own: true, Receipt: s.receipt()}}); err != nil {
 		return err
 	}
 	if err := s.report(stream); err != nil && !errors.Is(err, io.EOF) {
@@ -366,6 +366,17 @@ func (s *store) position() logid.ID {
 	}
 	e := s.entries[len(s.entries)-1]
 	return logid.ID{Epoch: logid.Epoch(s.response.Epoch), Index: logid.Index(e.Index), Term: logid.Term(e.Term)}
+}
+
+// receipt names the store's last entry, which it has from its local member.
+func (s *store) receipt() *consensuspb.Receipt {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if len(s.entries) == 0 {
+		return nil
+	}
+	r := s.response
+	return &consensuspb.Receipt{MemberId: r.MemberId, Epoch: r.Epoch, History: r.History, Index: s.entries[len(s.entries)-1].Index}
 }
 
 // payloads are those of clients, in order.

@@ -119,6 +119,8 @@ type Consensusd struct {
 	node      *node.Node
 	transport *transport.Transport
 	lost      sync.Once // said that the log is
+	// openedLast is the last index of the log when it was opened.
+	openedLast uint64
 }
 
 // ErrOtherFirstMembership is wrapped by the error of New if the log has no entries yet and was created
@@ -186,6 +188,9 @@ func assemble(cfg Config, id membership.Identity, members membership.List, store
 	}
 	m := newMetrics(deps.Metrics)
 	c := &Consensusd{cfg: cfg, log: log, storage: store, marker: marker}
+	if c.openedLast, err = store.LastIndex(); err != nil {
+		return nil, err
+	}
 	c.transport = transport.New(id, deps.Dialer, log, m.transport)
 	c.transport.SetRouter(deps.Router)
 	c.hub = deliver.NewHub(id, store, start.Applied, func() { c.node.Attached() }, log, m.deliver)
@@ -232,21 +237,35 @@ func (c *Consensusd) Register(r grpc.ServiceRegistrar) {
 	peerpb.RegisterPeerServer(r, c.transport.Server())
 }
 
-// meet is called with the position of the member's own store before that is served.
-func (c *Consensusd) meet(store logid.ID, cluster uint64) error {
-	id := c.storage.ID
-	// A later epoch than the log's is this member's, too: the log that knew of it is gone.
-	if store.Index != 0 && (uint64(store.Epoch) < id.Epoch || cluster != 0 && cluster != id.Cluster) {
-		return nil // another history, and none of this log's
+// meet compares the log with the first message of the local store. If the store shows that the log has
+// lost entries, meet records that permanently and stops the member.
+func (c *Consensusd) meet(start *consensuspb.DeliverStart) error {
+	id, store := c.storage.ID, logid.FromProto(start.After)
+	// A store of a later epoch belongs to this member too: the log of that epoch is gone.
+	if store.Index != 0 && (uint64(store.Epoch) < id.Epoch || start.ClusterId != 0 && start.ClusterId != id.Cluster) {
+		return nil
 	}
 	err := c.marker.CheckStore(store, c.hub.Ready() > 0)
+	if err == nil && c.lacks(start.Receipt) {
+		err = c.marker.MarkLost()
+	}
 	if errors.Is(err, errs.ErrLogLost) {
 		c.lost.Do(func() {
-			c.log.Error("the Raft log is new but the local store holds data from an earlier log, which was lost; stopping this member", "index", uint64(store.Index), "term", uint64(store.Term))
+			c.log.Error("the Raft log was lost or rolled back, because the local store has received entries that it lacks; stopping this member",
+				"index", uint64(store.Index), "term", uint64(store.Term))
 			c.node.Expelled(err)
 		})
 	}
 	return err
+}
+
+// lacks reports whether an earlier process of this member delivered an entry that the log did not have
+// when it was opened. The present end of the log says nothing, because an election has extended it.
+func (c *Consensusd) lacks(r *consensuspb.Receipt) bool {
+	st, _ := c.node.Observe()
+	id := c.storage.ID
+	return r.GetMemberId() == id.Member && r.Epoch == id.Epoch && !logid.HistoryOf(st).Differs(logid.History{ID: r.History}) &&
+		r.Index > max(c.openedLast, c.hub.Sent())
 }
 
 // Run blocks until ctx ends or the log cannot be written. A leader hands over

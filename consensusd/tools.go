@@ -8,6 +8,7 @@ import (
 	"os"
 	"time"
 
+	"go.etcd.io/raft/v3"
 	"go.etcd.io/raft/v3/raftpb"
 	"google.golang.org/protobuf/proto"
 
@@ -61,12 +62,12 @@ type Repaired struct {
 	Aside  string
 }
 
-// RepairLog makes a cluster of one of a member whose log is damaged, or is a new one
-// in place of one that was lost, for when there is no other member to replace it with.
-// What is whole of the log is kept; where the member's store has more, the log begins
-// anew after the store's position, which is the zero ID without a store. What was
-// acknowledged and is in neither is lost. As with ForceNewCluster a later epoch
-// begins, and other members are none any more.
+// RepairLog turns a member whose log is corrupt, rolled back or lost into a single-member cluster. store
+// is the position of the member's store, or the zero ID if there is none.
+//
+// The intact part of a corrupt log is kept. If the store is further, or the log is not the one that the
+// store has followed, the new log begins after the store's position. Acknowledged entries that are in
+// neither are lost. As with ForceNewCluster, a later epoch begins and the other members are removed.
 func RepairLog(dataDir string, store logid.ID, log *slog.Logger, report progress.Func) (r Repaired, err error) {
 	o, whole := raftlog.Options{Dir: dataDir, Log: log, FS: raftlog.ReportingFS(report)}, dataDir+".repaired"
 	if err := os.RemoveAll(whole); err != nil { // of a repair that was ended
@@ -83,7 +84,7 @@ func RepairLog(dataDir string, store logid.ID, log *slog.Logger, report progress
 	if r.Damage, err = raftlog.Salvage(o, whole); r.Damage == nil {
 		r.Damage = lost
 	}
-	if err != nil || r.Damage == nil {
+	if err != nil {
 		return r, errors.Join(err, os.RemoveAll(whole))
 	}
 	o.Dir = whole
@@ -91,12 +92,37 @@ func RepairLog(dataDir string, store logid.ID, log *slog.Logger, report progress
 	if err != nil {
 		return r, err
 	}
+	if r.Damage == nil {
+		lost = checkRollback(l, store)
+		if r.Damage = lost; lost == nil {
+			return r, errors.Join(l.Close(), os.RemoveAll(whole))
+		}
+	}
 	r.Last, err = restart(l, store, lost != nil)
 	if err = errors.Join(err, l.Close()); err != nil {
 		return r, err
 	}
 	r.Aside = dataDir + time.Now().Format(".damaged-20060102-150405.000")
 	return r, errors.Join(os.Rename(dataDir, r.Aside), os.Rename(whole, dataDir))
+}
+
+// checkRollback returns an error if the position of the member's store proves that an intact log has
+// lost entries. A store can be ahead of its log only if the cluster has other members.
+func checkRollback(l *raftlog.Log, store logid.ID) error {
+	id, meta, err := node.DecodeMeta(l.Meta())
+	if err != nil || uint64(store.Epoch) != id.Epoch {
+		return err
+	}
+	hs, _, err := l.InitialState()
+	if err != nil {
+		return err
+	}
+	index, alone := uint64(store.Index), len(meta.State.Members) == 1
+	term, err := l.Term(index)
+	if errors.Is(err, raft.ErrUnavailable) && alone || err == nil && term != uint64(store.Term) && (alone || index <= hs.GetCommit()) {
+		return fmt.Errorf("the log was rolled back: it lacks the entry %s, which the store has applied", store)
+	}
+	return nil
 }
 
 // restart makes a log that was cut that of a cluster of one, which goes on after its

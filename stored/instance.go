@@ -85,11 +85,14 @@ func (s *Stored) newInstance(rows *rowstore.Store) (*instance, error) {
 	})
 	in.pipeline = pipeline.New(pipeline.Config{
 		Consensus: cfg.MemberConsensus, Store: cfg.name(),
-		SyncEvery: cfg.SyncInterval, SyncBytes: cfg.SyncBytes,
+		SyncEvery: cfg.SyncInterval, SyncBytes: cfg.SyncBytes, SavedReceipt: s.dir.Receipt(),
 	}, pipeline.Deps{
 		Dialer: deps.Dialer, Clock: deps.Clock, Log: deps.Log, State: in.state, Machine: machine,
 		Hub: in.hub, Ring: ring, Leases: in.leases,
 		Synced: func(at engine.Position) {
+			if err := s.dir.SaveReceipt(in.pipeline.Receipt()); err != nil {
+				deps.Log.Warn("saving the receipt of the Raft log failed; the next checkpoint tries again", "err", err)
+			}
 			if err := in.saveKeyCounts(s.dir, at); err != nil {
 				deps.Log.Warn("saving the key counts failed; the next start counts the keys again", "err", err)
 			}
@@ -119,7 +122,7 @@ func (in *instance) run(ctx context.Context) error {
 	err := daemon.RunStages(ctx,
 		daemon.Stage{in.pipeline.Run},
 		daemon.Stage{
-			in.publish.Run, in.compact.Run, in.quota.Run, in.hashcheck.Run, in.rows.Watch,
+			in.publish.Run, in.runCompactor, in.quota.Run, in.hashcheck.Run, in.rows.Watch,
 			func(ctx context.Context) error { return in.scrubber.Run(ctx, in.rows) },
 			func(ctx context.Context) error { return in.state.Keep(ctx, in.log) },
 		},
@@ -129,6 +132,17 @@ func (in *instance) run(ctx context.Context) error {
 		return errors.Join(err, fmt.Errorf("%w: %w", errDisk, closed))
 	}
 	return err
+}
+
+// runCompactor starts the compactor when a Raft log has accepted the store's position. Until then the
+// segments must not change, because the bytes beyond their manifest may be the only copy of some data.
+func (in *instance) runCompactor(ctx context.Context) error {
+	select {
+	case <-in.pipeline.Accepted():
+		return in.compact.Run(ctx)
+	case <-ctx.Done():
+		return nil
+	}
 }
 
 // savedKeysMin is the number of keys below which counting them at a start is fast enough.

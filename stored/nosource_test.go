@@ -1,13 +1,10 @@
 package stored_test
 
 import (
-	"context"
 	"errors"
-	"os"
 	"sync/atomic"
 	"syscall"
 	"testing"
-	"time"
 
 	"github.com/quartet-kv/quartet/proto/storepb"
 	"github.com/quartet-kv/quartet/services/errs"
@@ -53,28 +50,16 @@ type closes struct {
 
 func (c closes) Close() error { return errors.Join(c.Engine.Close(), c.badly()) }
 
-// TestFailingDiskEndsAStoreThatIsToBeFilled: it must not try again for ever, as it does when
-// a source fails.
+// An engine that cannot be closed may still write, so this process must not replace its files.
 func TestFailingDiskEndsAStoreThatIsToBeFilled(t *testing.T) {
 	c := newCluster(t)
 	c.write(c.start("source", config(stored.EngineMemory, "")).client)
 	c.log.SetMembers(0, member(2, "source"))
 	c.log.Truncate(uint64(c.log.Last().Index))
-	for want, fail := range map[error]func(dir string) error{
-		syscall.EIO:     func(string) error { return syscall.EIO },
-		syscall.ENOTDIR: func(dir string) error { return errors.Join(os.RemoveAll(dir), os.WriteFile(dir, nil, 0o600)) },
-	} {
-		dir := t.TempDir()
-		cfg := config(stored.EngineBadger, dir)
-		wrap := func(e engine.Engine) engine.Engine { return closes{e, func() error { return fail(dir) }} }
-		s, err := stored.New(cfg, stored.Deps{Dialer: c.fabric}.WithIndex(wrap))
-		if err != nil {
-			t.Fatal(err)
-		}
-		ctx, cancel := context.WithTimeout(c.ctx, 10*time.Second)
-		defer cancel()
-		if err := s.Run(ctx); !errors.Is(err, want) {
-			t.Errorf("it ends with %v, want %v", err, want)
-		}
+	wrap := func(e engine.Engine) engine.Engine { return closes{e, func() error { return syscall.EIO }} }
+	s, err := stored.New(config(stored.EngineBadger, t.TempDir()), stored.Deps{Dialer: c.fabric}.WithIndex(wrap))
+	must(t, err)
+	if err := s.Run(c.ctx); !errors.Is(err, syscall.EIO) {
+		t.Errorf("Run returned %v", err)
 	}
 }

@@ -10,43 +10,35 @@ import (
 	"github.com/quartet-kv/quartet/stored/internal/rowstore"
 )
 
-const (
-	// rebuildAttemptsMax is how often in a row a new index may turn out corrupt.
-	rebuildAttemptsMax = 3
-	// progressLogInterval is the time between two log lines of a conversion or a rebuild.
-	progressLogInterval = 5 * time.Second
-)
+// progressLogInterval is the time between two log lines of a conversion or a rebuild.
+const progressLogInterval = 5 * time.Second
 
-// recover converts the store or rebuilds its index, as the cause requires, and opens it. When ctx
-// ends it returns neither rows nor an error, and the next start continues.
-func (s *Stored) recover(ctx context.Context, cause error) (rows *rowstore.Store, err error) {
-	defer s.activity.Store(nil)
-	start, proceed := time.Now(), s.reportProgress(ctx)
-	if s.dir.IsFormat1() {
-		s.log.Info("converting the store to data format 2; it serves no requests until that is done")
-		if err = s.dir.Upgrade(proceed); err == nil {
-			s.log.Info("the store has data format 2", "took", time.Since(start))
+// open converts the store if it has data format 1, drops its index if rebuild is true, and replays its
+// segments. If ctx ends, the next start continues the work.
+func (r *repair) open(ctx context.Context, rebuild bool) (*rowstore.Store, error) {
+	defer r.activity.Store(nil)
+	r.waiting.Store(nil)
+	start, proceed := time.Now(), r.reportProgress(ctx)
+	if r.dir.IsFormat1() {
+		r.log.Info("converting the store to data format 2; it serves no requests until that is done")
+		if err := r.dir.Upgrade(proceed); err != nil {
+			return nil, err
+		}
+		r.log.Info("the store has data format 2", "took", time.Since(start))
+	}
+	if rebuild {
+		r.log.Error("the index is corrupt; the store rebuilds it from its segments and serves no requests until that is done", "err", r.cause)
+		r.attempts++
+		r.rebuilds.Add(1)
+		if err := errors.Join(proceed(datadir.StepRebuild, 0, 0), r.dir.DropIndex()); err != nil {
+			return nil, err
 		}
 	}
-	for attempt := 1; err == nil; attempt++ {
-		if errors.Is(cause, rowstore.ErrIndex) {
-			s.log.Error("the index is corrupt; the store rebuilds it from its segments and serves no requests until that is done", "err", cause)
-			s.rebuilds.Add(1)
-			if err = errors.Join(proceed(datadir.StepRebuild, 0, 0), s.dir.DropIndex()); err != nil {
-				break
-			}
-		}
-		if rows, err = s.dir.Open(proceed); errors.Is(err, rowstore.ErrIndex) && attempt < rebuildAttemptsMax {
-			cause, err = err, nil
-		} else if err == nil {
-			s.log.Info("the index is complete", "took", time.Since(start))
-			return rows, nil
-		}
+	rows, err := r.dir.Open(proceed)
+	if err == nil {
+		r.log.Info("the index is complete", "took", time.Since(start))
 	}
-	if ctx.Err() != nil {
-		return nil, nil
-	}
-	return nil, err
+	return rows, err
 }
 
 // reportProgress returns a datadir.ProceedFunc that updates the status, logs, and stops when ctx ends.

@@ -1,98 +1,225 @@
 package stored
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 	"time"
 
+	"github.com/quartet-kv/quartet/proto/consensuspb"
 	"github.com/quartet-kv/quartet/services/clock"
 	"github.com/quartet-kv/quartet/services/errs"
 	"github.com/quartet-kv/quartet/services/logid"
 	"github.com/quartet-kv/quartet/stored/internal/datadir"
+	"github.com/quartet-kv/quartet/stored/internal/engine"
+	"github.com/quartet-kv/quartet/stored/internal/hashcheck"
+	"github.com/quartet-kv/quartet/stored/internal/recovery"
 	"github.com/quartet-kv/quartet/stored/internal/rowstore"
 	"github.com/quartet-kv/quartet/stored/internal/transfer"
 )
 
-// transferRetryPause is the pause after a failed attempt at a state transfer.
-const transferRetryPause = time.Second
+const (
+	// recoveryPoll is how often a waiting store collects new evidence.
+	recoveryPoll = time.Second
+	// waitLogInterval is the time between two log lines of a waiting store.
+	waitLogInterval = 30 * time.Second
+	// transferPauseMax limits the pause after a failed state transfer, which doubles with each failure.
+	transferPauseMax = 5 * time.Minute
+	// rebuildsMax is how often one recovery rebuilds the index.
+	rebuildsMax = 3
+)
 
-// sourceWarnAfter is how long an empty store waits for a source without a warning. The members of an
-// imported cluster start in any order.
-const sourceWarnAfter = 30 * time.Second
-
-// adviceOnOtherLog is for a store whose member's log does not belong to the store's data.
-const adviceOnOtherLog = "the store is unchanged and may hold the only copy of its data; check --member-consensus and --data-dir"
-
-// errDisk marks a failure of the local disk. It stops the store, whereas a failed source is retried.
+// errDisk marks a row store that could not be closed. Its engine may still write to its directory, so
+// this process must not open the store again.
 var errDisk = errors.New("writing the store failed")
 
-// replaceState returns the row store for the next instance, after the log has refused the position of
-// the last one. The result is a copy of another store, or an empty store if the log is new and
-// complete from its first entry.
-//
-// The previous data is removed when a transfer begins. A store that belongs to another cluster or
-// history keeps its data and returns an error. replaceState returns nil, nil when ctx ends.
-func (s *Stored) replaceState(ctx context.Context, last *instance, refused error) (*rowstore.Store, error) {
-	at := last.state.View()
-	empty, start := at.Stamp == 0, s.deps.Clock.Now()
-	if empty {
-		s.log.Info("the store is empty and the Raft log lacks earlier data; copying the state from another member")
-	} else {
-		s.log.Warn("the store cannot catch up from the Raft log and needs its state replaced", "index", uint64(at.Log.Index), "epoch", uint64(at.Log.Epoch), "err", refused)
+// faultOf returns the fault that an error shows. It returns false for an error that must end the daemon.
+func faultOf(err error) (recovery.Fault, bool) {
+	var stale *rowstore.StaleError
+	switch {
+	case errors.As(err, &stale):
+		return recovery.StaleManifest, true
+	case errors.Is(err, engine.ErrCorrupt):
+		return recovery.Corrupt, true
+	case errors.Is(err, hashcheck.ErrDiverged):
+		return recovery.Diverged, true
+	case errors.Is(err, errDisk):
+		return 0, false
+	case errors.Is(err, rowstore.ErrIndex):
+		return recovery.BadIndex, true
+	case errors.Is(err, datadir.ErrSlowStart):
+		return recovery.SlowStart, true
+	case errors.Is(err, errs.ErrLogMismatch):
+		return recovery.Mismatch, true
 	}
-	for ; ctx.Err() == nil; _ = clock.Sleep(ctx, transferRetryPause) {
-		cluster, err := s.receiver.Cluster(ctx)
+	return recovery.Truncated, errors.Is(err, errs.ErrLogTruncated)
+}
+
+// repair is one recovery of a store, from a fault until the next instance.
+type repair struct {
+	*Stored
+	cause error
+	// last describes the data of the instance that has failed. It is zero if there was none.
+	last recovery.Store
+	// empty is true if that instance had no data.
+	empty bool
+	note  *datadir.FenceNote // nil unless the store is fenced
+
+	// local and sources belong to the latest evidence.
+	local   *consensuspb.Status
+	sources []transfer.Peer
+
+	began, logDue time.Duration
+	attempts      int // to rebuild the index
+	pauses        *clock.Backoff
+}
+
+// recover returns the row store for the next instance. last is the instance that has failed with cause,
+// or nil. The result is nil, nil when ctx ends.
+func (s *Stored) recover(ctx context.Context, last *instance, cause error) (rows *rowstore.Store, err error) {
+	defer s.waiting.Store(nil)
+	r := &repair{Stored: s, cause: cause, began: s.deps.Clock.Now(), pauses: clock.NewBackoff(recoveryPoll, transferPauseMax)}
+	if last != nil {
+		v := last.state.View()
+		r.last, r.empty = recovery.Store{Cluster: v.ClusterID, History: v.History, Index: v.Log.Index}, v.Stamp == 0
+	}
+	if r.note, err = s.dir.Fenced(); r.note != nil {
+		err = r.fence()
+	}
+	for rows == nil && err == nil && ctx.Err() == nil {
+		fault, ok := faultOf(r.cause)
+		if !ok {
+			return nil, r.cause
+		}
+		e := r.look(ctx, fault)
+		rows, err = r.act(ctx, e, recovery.Decide(e))
+	}
+	if rows == nil && ctx.Err() != nil {
+		return nil, nil
+	}
+	return rows, err
+}
+
+// look collects the evidence for a fault. It changes none of the store's files.
+func (r *repair) look(ctx context.Context, fault recovery.Fault) *recovery.Evidence {
+	e := &recovery.Evidence{Fault: fault, Store: r.last, Fenced: r.note != nil}
+	if stale := (*rowstore.StaleError)(nil); errors.As(r.cause, &stale) {
+		e.Store.History.Epoch, e.Store.Index = stale.Position.Log.Epoch, stale.Position.Log.Index
+	}
+	if !fault.NeedsCluster(e.Fenced) {
+		return e
+	}
+	peers, local, err := r.receiver.Peers(ctx)
+	if err != nil {
+		r.log.Debug("reading the status of the local member failed", "err", err)
+		return e
+	}
+	e.Log = &recovery.Log{Cluster: local.ClusterId, History: logid.HistoryOf(local), First: logid.Index(local.First)}
+	for _, m := range local.Members {
+		if votes(m) {
+			e.Log.Voters++
+		}
+	}
+	if e.Fenced {
+		e.Disarmed = r.alarmDisarmed(ctx, local.MemberId, peers)
+	}
+	r.local, r.sources = local, transfer.Sources(peers, e.Needed())
+	var bytes int64
+	for _, p := range r.sources {
+		if e.Sources++; votes(p.Member) {
+			e.VotingSources++
+		}
+		bytes = max(bytes, cmp.Or(p.Status.CopyBytes, p.Status.DiskBytes))
+	}
+	if e.Sources > 0 {
+		if e.CopyBytes, e.FreeBytes, e.StoreBytes, err = r.dir.Room(bytes); err != nil {
+			r.log.Warn("measuring the disk failed; the store assumes that it is full", "err", err)
+			e.StoreBytes = 0
+		}
+	}
+	return e
+}
+
+func votes(m *consensuspb.Member) bool { return !m.Learner && !m.PendingVoter }
+
+// act carries out a decision. It returns nil, nil if the store must decide again.
+func (r *repair) act(ctx context.Context, e *recovery.Evidence, d recovery.Decision) (*rowstore.Store, error) {
+	switch d.Action {
+	case recovery.Refuse:
+		return nil, fmt.Errorf("store %s: %s: %w", r.config.name(), d.Reason, r.cause)
+	case recovery.Open, recovery.Rebuild:
+		if r.attempts == rebuildsMax {
+			return nil, r.cause
+		}
+		rows, err := r.open(ctx, d.Action == recovery.Rebuild)
 		if err != nil {
-			if ctx.Err() == nil {
-				s.log.Warn("reading the member list for a state transfer failed; retrying", "err", err)
-			}
-			continue
+			r.cause = err
 		}
-		if at.ClusterID != 0 && cluster.ClusterId != 0 && cluster.ClusterId != at.ClusterID {
-			return nil, fmt.Errorf("store %s belongs to cluster %x, but the Raft log belongs to cluster %x (%s): %w", s.config.name(), at.ClusterID, cluster.ClusterId, adviceOnOtherLog, refused)
+		return rows, nil
+	case recovery.Fence:
+		r.note = &datadir.FenceNote{Reason: r.cause.Error(), Diverged: e.Fault == recovery.Diverged}
+		return nil, r.fence()
+	case recovery.Replay:
+		r.log.Warn("the Raft log belongs to a later epoch and does not continue from the store; applying the log from its start", "err", r.cause)
+		if err := r.dir.Keep(); err != nil {
+			return nil, err
 		}
-		// Only a later epoch, which an operator has started, may replace the store's data.
-		if log := logid.HistoryOf(cluster); log.Epoch <= at.History.Epoch && log.Differs(at.History) {
-			return nil, fmt.Errorf("store %s and its member's log have a different history, %s and %s (%s): %w", s.config.name(), at.History, log, adviceOnOtherLog, refused)
-		}
-		if errors.Is(refused, errs.ErrLogMismatch) && cluster.First == 1 {
-			if err := s.dir.PutAside(); err != nil {
-				return nil, err
-			}
-			return s.dir.Open(datadir.Quietly)
-		}
-		e, err := s.transferOnce(ctx)
-		switch {
-		case err == nil || errors.Is(err, errDisk):
-			return e, err
-		case ctx.Err() != nil:
-			s.log.Info("state transfer canceled by shutdown")
-		case empty && errors.Is(err, transfer.ErrNoSource) && s.deps.Clock.Now()-start < sourceWarnAfter:
-			s.log.Info("waiting for a source of the state transfer", "err", err)
-		default:
-			s.log.Warn("state transfer failed; retrying", "err", err)
-		}
+		return r.dir.Open(datadir.Quietly)
+	case recovery.Copy, recovery.RemoveAndCopy:
+		return r.copy(ctx, e, d), nil
 	}
+	r.wait(ctx, d.Reason, recoveryPoll)
 	return nil, nil
 }
 
-// transferOnce copies the state of the best source.
-func (s *Stored) transferOnce(ctx context.Context) (*rowstore.Store, error) {
-	c, err := s.receiver.Begin(ctx)
+// wait shows the reason in the status and in the log, and then pauses. The first line of an empty store
+// is no warning, because the members of a new cluster start in any order.
+func (r *repair) wait(ctx context.Context, reason string, pause time.Duration) {
+	r.waiting.Store(&reason)
+	if now := r.deps.Clock.Now(); now >= r.logDue && ctx.Err() == nil {
+		level := slog.LevelWarn
+		if r.empty && now-r.began < waitLogInterval {
+			level = slog.LevelInfo
+		}
+		r.log.Log(ctx, level, "the store serves no requests and waits", "reason", reason, "cause", r.cause)
+		r.logDue = now + waitLogInterval
+	}
+	_ = clock.Sleep(ctx, pause) // the caller checks ctx
+}
+
+// copy replaces the store with the state of the best source. After a failure it pauses and returns nil.
+func (r *repair) copy(ctx context.Context, e *recovery.Evidence, d recovery.Decision) *rowstore.Store {
+	c, err := r.receiver.Begin(ctx, r.local, r.sources, e.Needed())
 	if err != nil {
-		return nil, err
+		r.wait(ctx, err.Error(), recoveryPoll)
+		return nil
 	}
-	defer c.Close()
-	start := s.deps.Clock.Now()
-	s.log.Info("state transfer started", "from", c.From, "index", uint64(c.Position.Log.Index), "bytes", c.Bytes)
-	e, err := s.dir.Load(c.Position, c.Bytes, c.Rows, func(int64, int64) error { return ctx.Err() })
-	if err != nil && !c.Broken && ctx.Err() == nil {
-		return nil, fmt.Errorf("%w: %w", errDisk, err)
+	r.waiting.Store(nil)
+	if !r.empty {
+		r.log.Warn("the store cannot catch up from the Raft log and replaces its state", "index", uint64(e.Store.Index), "err", r.cause)
 	}
-	if err != nil {
-		return nil, err
+	start := r.deps.Clock.Now()
+	r.log.Info("state transfer started", "from", c.From, "index", uint64(c.Position.Log.Index), "bytes", c.Bytes)
+	if d.Action == recovery.RemoveAndCopy {
+		r.log.Warn("the disk cannot hold two stores; removing the present store, whose data a quorum of other members has")
+		err = r.dir.Remove()
 	}
-	s.log.Info("state transfer finished", "from", c.From, "index", uint64(c.Position.Log.Index), "took", s.deps.Clock.Now()-start)
-	return e, nil
+	var rows *rowstore.Store
+	if err == nil {
+		rows, err = r.dir.Load(c.Position, c.Rows, d.Keep, func(int64, int64) error { return ctx.Err() })
+	}
+	c.Close()
+	switch {
+	case err == nil:
+		r.log.Info("state transfer finished", "from", c.From, "index", uint64(c.Position.Log.Index), "took", r.deps.Clock.Now()-start)
+		r.fenced.Store(nil)
+	case ctx.Err() != nil:
+		r.log.Info("state transfer canceled by shutdown")
+	default:
+		r.empty, r.logDue = false, 0
+		r.wait(ctx, "the last state transfer failed: "+err.Error(), r.pauses.Next())
+	}
+	return rows
 }

@@ -424,39 +424,6 @@ func (w witness) Export(req *storepb.ExportRequest, g grpc.ServerStreamingServer
 	return w.StoreServer.Export(req, g)
 }
 
-// huge is a store that says it takes more than any disk has.
-type huge struct{ storepb.StoreServer }
-
-func (h huge) Export(req *storepb.ExportRequest, g grpc.ServerStreamingServer[storepb.ExportChunk]) error {
-	return h.StoreServer.Export(req, enlarged{g})
-}
-
-type enlarged struct {
-	grpc.ServerStreamingServer[storepb.ExportChunk]
-}
-
-func (e enlarged) Send(c *storepb.ExportChunk) error {
-	c.Bytes = 1 << 60
-	return e.ServerStreamingServer.Send(c)
-}
-
-func TestStoreTooLargeForItsDiskIsRefused(t *testing.T) {
-	c := newCluster(t)
-	c.spoil = func(s storepb.StoreServer) storepb.StoreServer { return huge{s} }
-	source := c.start("source", config(stored.EngineMemory, ""))
-	c.write(source.client)
-	c.log.SetMembers(0, member(2, "source"))
-	c.log.Truncate(uint64(c.log.Last().Index))
-	cfg := config(stored.EngineBadger, t.TempDir())
-	s, err := stored.New(cfg, stored.Deps{Dialer: c.fabric})
-	if err != nil {
-		t.Fatal(err)
-	}
-	if err := s.Run(c.ctx); err == nil || !strings.Contains(err.Error(), "too small") {
-		t.Errorf("run: %v", err)
-	}
-}
-
 func TestStoreOfAnotherClusterIsKept(t *testing.T) {
 	c := newCluster(t)
 	cfg := config(stored.EngineBadger, t.TempDir())

@@ -186,6 +186,9 @@ func (s *Stored) status() *storepb.Status {
 	if activity := s.activity.Load(); activity != nil {
 		status.Activity = *activity
 	}
+	if waiting := s.waiting.Load(); waiting != nil {
+		status.Waiting = *waiting
+	}
 	status.IndexRebuilds, status.Scrubbing, status.Scrubbed = rebuilds, s.scrubber.Running(), s.scrubber.Finished()
 	return status
 }
@@ -206,7 +209,7 @@ func (s *Stored) serving(in *instance) *storepb.Status {
 		ClusterId: v.ClusterID, History: v.History.ID, MemberId: in.pipeline.Member(),
 		Applied: v.Log.Proto(), Synced: in.rows.Synced().Log.Proto(),
 		Revision: v.Revision, CompactRevision: v.Compact, RaftTerm: uint64(v.Term), Stamp: uint64(v.Stamp),
-		DiskBytes: sizes.Disk, LiveBytes: min(v.LiveBytes, sizes.Disk), Keys: v.Keys,
+		DiskBytes: sizes.Disk, LiveBytes: min(v.LiveBytes, sizes.Disk), Keys: v.Keys, CopyBytes: in.rows.LoadBytes(),
 		Engine: s.config.Engine, Gateways: in.state.Gateways(), Claim: v.Claim, ClaimMember: v.ClaimMember,
 		DataBytes: in.state.DataBytes(), QuotaBytes: s.config.QuotaBytes, Alarms: alarms, FencedMembers: fenced,
 	}

@@ -14,17 +14,16 @@
 // # Instances
 //
 // A Stored runs one instance (instance.go) at a time. An instance is an open row store with all the
-// parts that use it. There are three reasons to replace an instance:
+// parts that use it. If an instance fails, or none can be opened, the store collects evidence and
+// carries out what package internal/recovery decides (recovery.go):
 //
-//  1. The log no longer holds the entries that the store needs, or belongs to a later epoch. The
-//     store copies the state of another member (recovery.go).
-//  2. The index is corrupt. The store rebuilds it from the segments (rebuild.go). The conversion
-//     from data format 1 and a long replay at startup take the same path.
-//  3. A segment is corrupt, or the store's hash differs from the majority. The store fences itself
-//     (fence.go) until an operator disarms its CORRUPT alarm, and then replaces its data.
+//   - It rebuilds the index from the segments (rebuild.go). The conversion from data format 1 and a long
+//     replay at startup take the same path.
+//   - It fences itself (fence.go) until an operator disarms its CORRUPT alarm.
+//   - It copies the state of another member.
 //
-// Without an instance the store serves only GetStatus. It never discards data that belongs to another
-// cluster or history: Run returns an error instead.
+// Without an instance the store serves only GetStatus. It never discards data that the Raft log
+// contradicts.
 //
 // # Goroutines
 //
@@ -53,7 +52,6 @@ import (
 	"github.com/quartet-kv/quartet/services/bus/nats"
 	"github.com/quartet-kv/quartet/services/clock"
 	"github.com/quartet-kv/quartet/services/dial"
-	"github.com/quartet-kv/quartet/services/errs"
 	"github.com/quartet-kv/quartet/stored/internal/datadir"
 	"github.com/quartet-kv/quartet/stored/internal/diskspace"
 	"github.com/quartet-kv/quartet/stored/internal/engine"
@@ -105,6 +103,7 @@ type Stored struct {
 	current atomic.Pointer[instance]
 	broken  error // why there is no instance
 	fenced  atomic.Pointer[fence]
+	waiting atomic.Pointer[string] // why the recovery cannot continue
 
 	storepb.UnimplementedStoreServer
 }
@@ -128,7 +127,7 @@ func New(cfg Config, deps Deps) (*Stored, error) {
 		deps.freeSpace = diskspace.Free
 	}
 	s := &Stored{config: cfg, log: deps.Log, dir: cfg.dir(deps.Log)}
-	s.dir.Memory, s.dir.WrapIndex = deps.memory, deps.wrapIndex
+	s.dir.Memory, s.dir.WrapIndex, s.dir.FreeSpace = deps.memory, deps.wrapIndex, deps.freeSpace
 	s.receiver = &transfer.Receiver{Dialer: deps.Dialer, Log: deps.Log, Consensus: cfg.MemberConsensus}
 	s.metrics = newMetrics(deps.Metrics, s.status, s.keyspaceBytes, s.keyspaceComplete, s.rowStats)
 	s.scrubber.Interval, s.scrubber.Log, s.scrubber.Bytes = cfg.ScrubInterval, s.log, s.metrics.scrubbed
@@ -155,6 +154,9 @@ func (s *Stored) begin() (err error) {
 	before, err := s.dir.Fenced()
 	if before != nil {
 		s.broken = fmt.Errorf("%w: %s", engine.ErrCorrupt, before.Reason)
+		if before.Diverged {
+			s.broken = hashcheck.ErrDiverged
+		}
 	}
 	if before != nil || err != nil {
 		return err
@@ -173,7 +175,7 @@ func (s *Stored) beginWith(rows *rowstore.Store, err error) error {
 		}
 		err = errors.Join(err, rows.Close())
 	}
-	if errors.Is(err, engine.ErrCorrupt) || errors.Is(err, rowstore.ErrIndex) || errors.Is(err, datadir.ErrSlowStart) {
+	if _, ok := faultOf(err); ok {
 		s.broken = err
 		return nil
 	}
@@ -211,33 +213,19 @@ func (s *Stored) close() {
 	}
 }
 
-// runInstance runs the current instance until it stops, and returns the row store for the next one.
-// It returns nil, nil when ctx ends.
+// runInstance runs the current instance until it fails, recovers the store, and returns the row store
+// for the next instance. It returns nil, nil when ctx ends.
 func (s *Stored) runInstance(ctx context.Context) (*rowstore.Store, error) {
 	in, err := s.current.Load(), s.broken
 	if in != nil {
 		err = in.run(ctx)
 	}
-	corrupt := errors.Is(err, engine.ErrCorrupt) || errors.Is(err, hashcheck.ErrDiverged)
-	if !corrupt && (errors.Is(err, rowstore.ErrIndex) || errors.Is(err, datadir.ErrSlowStart)) {
+	if _, ok := faultOf(err); ok {
 		s.current.Store(nil)
-		if errors.Is(err, errDisk) { // the old engine may still write to its directory, so the next start rebuilds
-			return nil, errors.Join(err, s.dir.DropIndex())
-		}
-		rows, err := s.recover(ctx, err)
-		if errors.Is(err, engine.ErrCorrupt) {
-			return s.fence(ctx, err)
-		}
-		return rows, err
+		return s.recover(ctx, in, err)
 	}
-	switch {
-	case corrupt:
-		s.current.Store(nil)
-		return s.fence(ctx, err)
-	case errors.Is(err, errDisk): // whatever else ended it: this disk is not to be filled
-	case errors.Is(err, errs.ErrLogTruncated), errors.Is(err, errs.ErrLogMismatch):
-		s.current.Store(nil)
-		return s.replaceState(ctx, in, err)
+	if errors.Is(err, rowstore.ErrIndex) { // the engine could not be closed, so the next start rebuilds
+		err = errors.Join(err, s.dir.DropIndex())
 	}
 	return nil, err
 }

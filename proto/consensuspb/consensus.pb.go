@@ -74,7 +74,7 @@ func (x Status_Role) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Status_Role.Descriptor instead.
 func (Status_Role) EnumDescriptor() ([]byte, []int) {
-	return file_consensuspb_consensus_proto_rawDescGZIP(), []int{19, 0}
+	return file_consensuspb_consensus_proto_rawDescGZIP(), []int{20, 0}
 }
 
 type ListMembersRequest struct {
@@ -755,7 +755,9 @@ type DeliverStart struct {
 	// follow while theirs does not answer.
 	Own bool `protobuf:"varint,4,opt,name=own,proto3" json:"own,omitempty"`
 	// History is the history ID of the position in after; 0 if the store does not know it.
-	History       uint64 `protobuf:"varint,5,opt,name=history,proto3" json:"history,omitempty"`
+	History uint64 `protobuf:"varint,5,opt,name=history,proto3" json:"history,omitempty"`
+	// Receipt is set only for the local member. Releases 0.1.0 and 0.2.0 do not send it.
+	Receipt       *Receipt `protobuf:"bytes,6,opt,name=receipt,proto3" json:"receipt,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -825,6 +827,84 @@ func (x *DeliverStart) GetHistory() uint64 {
 	return 0
 }
 
+func (x *DeliverStart) GetReceipt() *Receipt {
+	if x != nil {
+		return x.Receipt
+	}
+	return nil
+}
+
+// Receipt names the last entry that a store has received from its local member. That entry was on the
+// member's disk, so a log that ends before it has lost entries. The store's position proves nothing,
+// because a state transfer or another member can take the store ahead of the local log.
+type Receipt struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	MemberId      uint64                 `protobuf:"varint,1,opt,name=member_id,json=memberId,proto3" json:"member_id,omitempty"`
+	Epoch         uint64                 `protobuf:"varint,2,opt,name=epoch,proto3" json:"epoch,omitempty"`
+	History       uint64                 `protobuf:"varint,3,opt,name=history,proto3" json:"history,omitempty"`
+	Index         uint64                 `protobuf:"varint,4,opt,name=index,proto3" json:"index,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Receipt) Reset() {
+	*x = Receipt{}
+	mi := &file_consensuspb_consensus_proto_msgTypes[14]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Receipt) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Receipt) ProtoMessage() {}
+
+func (x *Receipt) ProtoReflect() protoreflect.Message {
+	mi := &file_consensuspb_consensus_proto_msgTypes[14]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Receipt.ProtoReflect.Descriptor instead.
+func (*Receipt) Descriptor() ([]byte, []int) {
+	return file_consensuspb_consensus_proto_rawDescGZIP(), []int{14}
+}
+
+func (x *Receipt) GetMemberId() uint64 {
+	if x != nil {
+		return x.MemberId
+	}
+	return 0
+}
+
+func (x *Receipt) GetEpoch() uint64 {
+	if x != nil {
+		return x.Epoch
+	}
+	return 0
+}
+
+func (x *Receipt) GetHistory() uint64 {
+	if x != nil {
+		return x.History
+	}
+	return 0
+}
+
+func (x *Receipt) GetIndex() uint64 {
+	if x != nil {
+		return x.Index
+	}
+	return 0
+}
+
 type DeliverProgress struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
 	Applied *logpb.LogID           `protobuf:"bytes,1,opt,name=applied,proto3" json:"applied,omitempty"`
@@ -836,7 +916,7 @@ type DeliverProgress struct {
 
 func (x *DeliverProgress) Reset() {
 	*x = DeliverProgress{}
-	mi := &file_consensuspb_consensus_proto_msgTypes[14]
+	mi := &file_consensuspb_consensus_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -848,7 +928,7 @@ func (x *DeliverProgress) String() string {
 func (*DeliverProgress) ProtoMessage() {}
 
 func (x *DeliverProgress) ProtoReflect() protoreflect.Message {
-	mi := &file_consensuspb_consensus_proto_msgTypes[14]
+	mi := &file_consensuspb_consensus_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -861,7 +941,7 @@ func (x *DeliverProgress) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeliverProgress.ProtoReflect.Descriptor instead.
 func (*DeliverProgress) Descriptor() ([]byte, []int) {
-	return file_consensuspb_consensus_proto_rawDescGZIP(), []int{14}
+	return file_consensuspb_consensus_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *DeliverProgress) GetApplied() *logpb.LogID {
@@ -900,7 +980,7 @@ type DeliverResponse struct {
 
 func (x *DeliverResponse) Reset() {
 	*x = DeliverResponse{}
-	mi := &file_consensuspb_consensus_proto_msgTypes[15]
+	mi := &file_consensuspb_consensus_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -912,7 +992,7 @@ func (x *DeliverResponse) String() string {
 func (*DeliverResponse) ProtoMessage() {}
 
 func (x *DeliverResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_consensuspb_consensus_proto_msgTypes[15]
+	mi := &file_consensuspb_consensus_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -925,7 +1005,7 @@ func (x *DeliverResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeliverResponse.ProtoReflect.Descriptor instead.
 func (*DeliverResponse) Descriptor() ([]byte, []int) {
-	return file_consensuspb_consensus_proto_rawDescGZIP(), []int{15}
+	return file_consensuspb_consensus_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *DeliverResponse) GetEpoch() uint64 {
@@ -995,7 +1075,7 @@ type Entry struct {
 
 func (x *Entry) Reset() {
 	*x = Entry{}
-	mi := &file_consensuspb_consensus_proto_msgTypes[16]
+	mi := &file_consensuspb_consensus_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1007,7 +1087,7 @@ func (x *Entry) String() string {
 func (*Entry) ProtoMessage() {}
 
 func (x *Entry) ProtoReflect() protoreflect.Message {
-	mi := &file_consensuspb_consensus_proto_msgTypes[16]
+	mi := &file_consensuspb_consensus_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1020,7 +1100,7 @@ func (x *Entry) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Entry.ProtoReflect.Descriptor instead.
 func (*Entry) Descriptor() ([]byte, []int) {
-	return file_consensuspb_consensus_proto_rawDescGZIP(), []int{16}
+	return file_consensuspb_consensus_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *Entry) GetIndex() uint64 {
@@ -1052,7 +1132,7 @@ type ObserveRequest struct {
 
 func (x *ObserveRequest) Reset() {
 	*x = ObserveRequest{}
-	mi := &file_consensuspb_consensus_proto_msgTypes[17]
+	mi := &file_consensuspb_consensus_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1064,7 +1144,7 @@ func (x *ObserveRequest) String() string {
 func (*ObserveRequest) ProtoMessage() {}
 
 func (x *ObserveRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_consensuspb_consensus_proto_msgTypes[17]
+	mi := &file_consensuspb_consensus_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1077,7 +1157,7 @@ func (x *ObserveRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ObserveRequest.ProtoReflect.Descriptor instead.
 func (*ObserveRequest) Descriptor() ([]byte, []int) {
-	return file_consensuspb_consensus_proto_rawDescGZIP(), []int{17}
+	return file_consensuspb_consensus_proto_rawDescGZIP(), []int{18}
 }
 
 type GetStatusRequest struct {
@@ -1088,7 +1168,7 @@ type GetStatusRequest struct {
 
 func (x *GetStatusRequest) Reset() {
 	*x = GetStatusRequest{}
-	mi := &file_consensuspb_consensus_proto_msgTypes[18]
+	mi := &file_consensuspb_consensus_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1100,7 +1180,7 @@ func (x *GetStatusRequest) String() string {
 func (*GetStatusRequest) ProtoMessage() {}
 
 func (x *GetStatusRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_consensuspb_consensus_proto_msgTypes[18]
+	mi := &file_consensuspb_consensus_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1113,7 +1193,7 @@ func (x *GetStatusRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStatusRequest.ProtoReflect.Descriptor instead.
 func (*GetStatusRequest) Descriptor() ([]byte, []int) {
-	return file_consensuspb_consensus_proto_rawDescGZIP(), []int{18}
+	return file_consensuspb_consensus_proto_rawDescGZIP(), []int{19}
 }
 
 type Status struct {
@@ -1165,7 +1245,7 @@ type Status struct {
 
 func (x *Status) Reset() {
 	*x = Status{}
-	mi := &file_consensuspb_consensus_proto_msgTypes[19]
+	mi := &file_consensuspb_consensus_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1177,7 +1257,7 @@ func (x *Status) String() string {
 func (*Status) ProtoMessage() {}
 
 func (x *Status) ProtoReflect() protoreflect.Message {
-	mi := &file_consensuspb_consensus_proto_msgTypes[19]
+	mi := &file_consensuspb_consensus_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1190,7 +1270,7 @@ func (x *Status) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Status.ProtoReflect.Descriptor instead.
 func (*Status) Descriptor() ([]byte, []int) {
-	return file_consensuspb_consensus_proto_rawDescGZIP(), []int{19}
+	return file_consensuspb_consensus_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *Status) GetClusterId() uint64 {
@@ -1372,7 +1452,7 @@ type Member struct {
 
 func (x *Member) Reset() {
 	*x = Member{}
-	mi := &file_consensuspb_consensus_proto_msgTypes[20]
+	mi := &file_consensuspb_consensus_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1384,7 +1464,7 @@ func (x *Member) String() string {
 func (*Member) ProtoMessage() {}
 
 func (x *Member) ProtoReflect() protoreflect.Message {
-	mi := &file_consensuspb_consensus_proto_msgTypes[20]
+	mi := &file_consensuspb_consensus_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1397,7 +1477,7 @@ func (x *Member) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Member.ProtoReflect.Descriptor instead.
 func (*Member) Descriptor() ([]byte, []int) {
-	return file_consensuspb_consensus_proto_rawDescGZIP(), []int{20}
+	return file_consensuspb_consensus_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *Member) GetId() uint64 {
@@ -1531,14 +1611,20 @@ const file_consensuspb_consensus_proto_rawDesc = "" +
 	"\x04term\x18\x02 \x01(\x04R\x04term\"\x8d\x01\n" +
 	"\x0eDeliverRequest\x128\n" +
 	"\x05start\x18\x01 \x01(\v2\".quartet.consensus.v1.DeliverStartR\x05start\x12A\n" +
-	"\bprogress\x18\x02 \x01(\v2%.quartet.consensus.v1.DeliverProgressR\bprogress\"\x9c\x01\n" +
+	"\bprogress\x18\x02 \x01(\v2%.quartet.consensus.v1.DeliverProgressR\bprogress\"\xd5\x01\n" +
 	"\fDeliverStart\x12+\n" +
 	"\x05after\x18\x01 \x01(\v2\x15.quartet.log.v1.LogIDR\x05after\x12\x14\n" +
 	"\x05store\x18\x02 \x01(\tR\x05store\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x03 \x01(\x04R\tclusterId\x12\x10\n" +
 	"\x03own\x18\x04 \x01(\bR\x03own\x12\x18\n" +
-	"\ahistory\x18\x05 \x01(\x04R\ahistory\"q\n" +
+	"\ahistory\x18\x05 \x01(\x04R\ahistory\x127\n" +
+	"\areceipt\x18\x06 \x01(\v2\x1d.quartet.consensus.v1.ReceiptR\areceipt\"l\n" +
+	"\aReceipt\x12\x1b\n" +
+	"\tmember_id\x18\x01 \x01(\x04R\bmemberId\x12\x14\n" +
+	"\x05epoch\x18\x02 \x01(\x04R\x05epoch\x12\x18\n" +
+	"\ahistory\x18\x03 \x01(\x04R\ahistory\x12\x14\n" +
+	"\x05index\x18\x04 \x01(\x04R\x05index\"q\n" +
 	"\x0fDeliverProgress\x12/\n" +
 	"\aapplied\x18\x01 \x01(\v2\x15.quartet.log.v1.LogIDR\aapplied\x12-\n" +
 	"\x06synced\x18\x02 \x01(\v2\x15.quartet.log.v1.LogIDR\x06synced\"\xfa\x01\n" +
@@ -1637,7 +1723,7 @@ func file_consensuspb_consensus_proto_rawDescGZIP() []byte {
 }
 
 var file_consensuspb_consensus_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_consensuspb_consensus_proto_msgTypes = make([]protoimpl.MessageInfo, 22)
+var file_consensuspb_consensus_proto_msgTypes = make([]protoimpl.MessageInfo, 23)
 var file_consensuspb_consensus_proto_goTypes = []any{
 	(Status_Role)(0),             // 0: quartet.consensus.v1.Status.Role
 	(*ListMembersRequest)(nil),   // 1: quartet.consensus.v1.ListMembersRequest
@@ -1654,57 +1740,59 @@ var file_consensuspb_consensus_proto_goTypes = []any{
 	(*ReadIndexResponse)(nil),    // 12: quartet.consensus.v1.ReadIndexResponse
 	(*DeliverRequest)(nil),       // 13: quartet.consensus.v1.DeliverRequest
 	(*DeliverStart)(nil),         // 14: quartet.consensus.v1.DeliverStart
-	(*DeliverProgress)(nil),      // 15: quartet.consensus.v1.DeliverProgress
-	(*DeliverResponse)(nil),      // 16: quartet.consensus.v1.DeliverResponse
-	(*Entry)(nil),                // 17: quartet.consensus.v1.Entry
-	(*ObserveRequest)(nil),       // 18: quartet.consensus.v1.ObserveRequest
-	(*GetStatusRequest)(nil),     // 19: quartet.consensus.v1.GetStatusRequest
-	(*Status)(nil),               // 20: quartet.consensus.v1.Status
-	(*Member)(nil),               // 21: quartet.consensus.v1.Member
-	nil,                          // 22: quartet.consensus.v1.Status.WaitsEntry
-	(*logpb.LogID)(nil),          // 23: quartet.log.v1.LogID
+	(*Receipt)(nil),              // 15: quartet.consensus.v1.Receipt
+	(*DeliverProgress)(nil),      // 16: quartet.consensus.v1.DeliverProgress
+	(*DeliverResponse)(nil),      // 17: quartet.consensus.v1.DeliverResponse
+	(*Entry)(nil),                // 18: quartet.consensus.v1.Entry
+	(*ObserveRequest)(nil),       // 19: quartet.consensus.v1.ObserveRequest
+	(*GetStatusRequest)(nil),     // 20: quartet.consensus.v1.GetStatusRequest
+	(*Status)(nil),               // 21: quartet.consensus.v1.Status
+	(*Member)(nil),               // 22: quartet.consensus.v1.Member
+	nil,                          // 23: quartet.consensus.v1.Status.WaitsEntry
+	(*logpb.LogID)(nil),          // 24: quartet.log.v1.LogID
 }
 var file_consensuspb_consensus_proto_depIdxs = []int32{
-	21, // 0: quartet.consensus.v1.MembersResponse.members:type_name -> quartet.consensus.v1.Member
-	23, // 1: quartet.consensus.v1.ReadIndexResponse.read:type_name -> quartet.log.v1.LogID
+	22, // 0: quartet.consensus.v1.MembersResponse.members:type_name -> quartet.consensus.v1.Member
+	24, // 1: quartet.consensus.v1.ReadIndexResponse.read:type_name -> quartet.log.v1.LogID
 	14, // 2: quartet.consensus.v1.DeliverRequest.start:type_name -> quartet.consensus.v1.DeliverStart
-	15, // 3: quartet.consensus.v1.DeliverRequest.progress:type_name -> quartet.consensus.v1.DeliverProgress
-	23, // 4: quartet.consensus.v1.DeliverStart.after:type_name -> quartet.log.v1.LogID
-	23, // 5: quartet.consensus.v1.DeliverProgress.applied:type_name -> quartet.log.v1.LogID
-	23, // 6: quartet.consensus.v1.DeliverProgress.synced:type_name -> quartet.log.v1.LogID
-	17, // 7: quartet.consensus.v1.DeliverResponse.entries:type_name -> quartet.consensus.v1.Entry
-	0,  // 8: quartet.consensus.v1.Status.role:type_name -> quartet.consensus.v1.Status.Role
-	21, // 9: quartet.consensus.v1.Status.members:type_name -> quartet.consensus.v1.Member
-	22, // 10: quartet.consensus.v1.Status.waits:type_name -> quartet.consensus.v1.Status.WaitsEntry
-	9,  // 11: quartet.consensus.v1.Consensus.Propose:input_type -> quartet.consensus.v1.ProposeRequest
-	11, // 12: quartet.consensus.v1.Consensus.ReadIndex:input_type -> quartet.consensus.v1.ReadIndexRequest
-	13, // 13: quartet.consensus.v1.Consensus.Deliver:input_type -> quartet.consensus.v1.DeliverRequest
-	18, // 14: quartet.consensus.v1.Consensus.Observe:input_type -> quartet.consensus.v1.ObserveRequest
-	19, // 15: quartet.consensus.v1.Consensus.GetStatus:input_type -> quartet.consensus.v1.GetStatusRequest
-	11, // 16: quartet.consensus.v1.ReadIndexes.Stream:input_type -> quartet.consensus.v1.ReadIndexRequest
-	1,  // 17: quartet.consensus.v1.Members.ListMembers:input_type -> quartet.consensus.v1.ListMembersRequest
-	2,  // 18: quartet.consensus.v1.Members.AddMember:input_type -> quartet.consensus.v1.AddMemberRequest
-	3,  // 19: quartet.consensus.v1.Members.UpdateMember:input_type -> quartet.consensus.v1.UpdateMemberRequest
-	4,  // 20: quartet.consensus.v1.Members.PromoteMember:input_type -> quartet.consensus.v1.PromoteMemberRequest
-	5,  // 21: quartet.consensus.v1.Members.RemoveMember:input_type -> quartet.consensus.v1.RemoveMemberRequest
-	7,  // 22: quartet.consensus.v1.Members.MoveLeader:input_type -> quartet.consensus.v1.MoveLeaderRequest
-	10, // 23: quartet.consensus.v1.Consensus.Propose:output_type -> quartet.consensus.v1.ProposeResponse
-	12, // 24: quartet.consensus.v1.Consensus.ReadIndex:output_type -> quartet.consensus.v1.ReadIndexResponse
-	16, // 25: quartet.consensus.v1.Consensus.Deliver:output_type -> quartet.consensus.v1.DeliverResponse
-	20, // 26: quartet.consensus.v1.Consensus.Observe:output_type -> quartet.consensus.v1.Status
-	20, // 27: quartet.consensus.v1.Consensus.GetStatus:output_type -> quartet.consensus.v1.Status
-	12, // 28: quartet.consensus.v1.ReadIndexes.Stream:output_type -> quartet.consensus.v1.ReadIndexResponse
-	6,  // 29: quartet.consensus.v1.Members.ListMembers:output_type -> quartet.consensus.v1.MembersResponse
-	6,  // 30: quartet.consensus.v1.Members.AddMember:output_type -> quartet.consensus.v1.MembersResponse
-	6,  // 31: quartet.consensus.v1.Members.UpdateMember:output_type -> quartet.consensus.v1.MembersResponse
-	6,  // 32: quartet.consensus.v1.Members.PromoteMember:output_type -> quartet.consensus.v1.MembersResponse
-	6,  // 33: quartet.consensus.v1.Members.RemoveMember:output_type -> quartet.consensus.v1.MembersResponse
-	8,  // 34: quartet.consensus.v1.Members.MoveLeader:output_type -> quartet.consensus.v1.MoveLeaderResponse
-	23, // [23:35] is the sub-list for method output_type
-	11, // [11:23] is the sub-list for method input_type
-	11, // [11:11] is the sub-list for extension type_name
-	11, // [11:11] is the sub-list for extension extendee
-	0,  // [0:11] is the sub-list for field type_name
+	16, // 3: quartet.consensus.v1.DeliverRequest.progress:type_name -> quartet.consensus.v1.DeliverProgress
+	24, // 4: quartet.consensus.v1.DeliverStart.after:type_name -> quartet.log.v1.LogID
+	15, // 5: quartet.consensus.v1.DeliverStart.receipt:type_name -> quartet.consensus.v1.Receipt
+	24, // 6: quartet.consensus.v1.DeliverProgress.applied:type_name -> quartet.log.v1.LogID
+	24, // 7: quartet.consensus.v1.DeliverProgress.synced:type_name -> quartet.log.v1.LogID
+	18, // 8: quartet.consensus.v1.DeliverResponse.entries:type_name -> quartet.consensus.v1.Entry
+	0,  // 9: quartet.consensus.v1.Status.role:type_name -> quartet.consensus.v1.Status.Role
+	22, // 10: quartet.consensus.v1.Status.members:type_name -> quartet.consensus.v1.Member
+	23, // 11: quartet.consensus.v1.Status.waits:type_name -> quartet.consensus.v1.Status.WaitsEntry
+	9,  // 12: quartet.consensus.v1.Consensus.Propose:input_type -> quartet.consensus.v1.ProposeRequest
+	11, // 13: quartet.consensus.v1.Consensus.ReadIndex:input_type -> quartet.consensus.v1.ReadIndexRequest
+	13, // 14: quartet.consensus.v1.Consensus.Deliver:input_type -> quartet.consensus.v1.DeliverRequest
+	19, // 15: quartet.consensus.v1.Consensus.Observe:input_type -> quartet.consensus.v1.ObserveRequest
+	20, // 16: quartet.consensus.v1.Consensus.GetStatus:input_type -> quartet.consensus.v1.GetStatusRequest
+	11, // 17: quartet.consensus.v1.ReadIndexes.Stream:input_type -> quartet.consensus.v1.ReadIndexRequest
+	1,  // 18: quartet.consensus.v1.Members.ListMembers:input_type -> quartet.consensus.v1.ListMembersRequest
+	2,  // 19: quartet.consensus.v1.Members.AddMember:input_type -> quartet.consensus.v1.AddMemberRequest
+	3,  // 20: quartet.consensus.v1.Members.UpdateMember:input_type -> quartet.consensus.v1.UpdateMemberRequest
+	4,  // 21: quartet.consensus.v1.Members.PromoteMember:input_type -> quartet.consensus.v1.PromoteMemberRequest
+	5,  // 22: quartet.consensus.v1.Members.RemoveMember:input_type -> quartet.consensus.v1.RemoveMemberRequest
+	7,  // 23: quartet.consensus.v1.Members.MoveLeader:input_type -> quartet.consensus.v1.MoveLeaderRequest
+	10, // 24: quartet.consensus.v1.Consensus.Propose:output_type -> quartet.consensus.v1.ProposeResponse
+	12, // 25: quartet.consensus.v1.Consensus.ReadIndex:output_type -> quartet.consensus.v1.ReadIndexResponse
+	17, // 26: quartet.consensus.v1.Consensus.Deliver:output_type -> quartet.consensus.v1.DeliverResponse
+	21, // 27: quartet.consensus.v1.Consensus.Observe:output_type -> quartet.consensus.v1.Status
+	21, // 28: quartet.consensus.v1.Consensus.GetStatus:output_type -> quartet.consensus.v1.Status
+	12, // 29: quartet.consensus.v1.ReadIndexes.Stream:output_type -> quartet.consensus.v1.ReadIndexResponse
+	6,  // 30: quartet.consensus.v1.Members.ListMembers:output_type -> quartet.consensus.v1.MembersResponse
+	6,  // 31: quartet.consensus.v1.Members.AddMember:output_type -> quartet.consensus.v1.MembersResponse
+	6,  // 32: quartet.consensus.v1.Members.UpdateMember:output_type -> quartet.consensus.v1.MembersResponse
+	6,  // 33: quartet.consensus.v1.Members.PromoteMember:output_type -> quartet.consensus.v1.MembersResponse
+	6,  // 34: quartet.consensus.v1.Members.RemoveMember:output_type -> quartet.consensus.v1.MembersResponse
+	8,  // 35: quartet.consensus.v1.Members.MoveLeader:output_type -> quartet.consensus.v1.MoveLeaderResponse
+	24, // [24:36] is the sub-list for method output_type
+	12, // [12:24] is the sub-list for method input_type
+	12, // [12:12] is the sub-list for extension type_name
+	12, // [12:12] is the sub-list for extension extendee
+	0,  // [0:12] is the sub-list for field type_name
 }
 
 func init() { file_consensuspb_consensus_proto_init() }
@@ -1718,7 +1806,7 @@ func file_consensuspb_consensus_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_consensuspb_consensus_proto_rawDesc), len(file_consensuspb_consensus_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   22,
+			NumMessages:   23,
 			NumExtensions: 0,
 			NumServices:   3,
 		},

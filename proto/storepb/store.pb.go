@@ -1868,7 +1868,11 @@ type Status struct {
 	// Scrubbing is true while the store verifies its files.
 	Scrubbing bool `protobuf:"varint,25,opt,name=scrubbing,proto3" json:"scrubbing,omitempty"`
 	// Scrubbed is the Unix time of the last complete scrub; 0 if there was none since the start.
-	Scrubbed      int64 `protobuf:"varint,26,opt,name=scrubbed,proto3" json:"scrubbed,omitempty"`
+	Scrubbed int64 `protobuf:"varint,26,opt,name=scrubbed,proto3" json:"scrubbed,omitempty"`
+	// Copy_bytes estimates the disk space that a copy of this store needs. Releases 0.1.0 and 0.2.0 send 0.
+	CopyBytes int64 `protobuf:"varint,27,opt,name=copy_bytes,json=copyBytes,proto3" json:"copy_bytes,omitempty"`
+	// Waiting is why a store that serves nothing cannot continue its recovery at the moment.
+	Waiting       string `protobuf:"bytes,28,opt,name=waiting,proto3" json:"waiting,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2083,6 +2087,20 @@ func (x *Status) GetScrubbed() int64 {
 		return x.Scrubbed
 	}
 	return 0
+}
+
+func (x *Status) GetCopyBytes() int64 {
+	if x != nil {
+		return x.CopyBytes
+	}
+	return 0
+}
+
+func (x *Status) GetWaiting() string {
+	if x != nil {
+		return x.Waiting
+	}
+	return ""
 }
 
 // Alarm is one that is raised; type is an etcdserverpb.AlarmType.
@@ -2727,7 +2745,7 @@ const file_storepb_store_proto_rawDesc = "" +
 	"\x03key\x18\x01 \x01(\fR\x03key\x12\x14\n" +
 	"\x05stamp\x18\x02 \x01(\x04R\x05stamp\x12\x14\n" +
 	"\x05value\x18\x03 \x01(\fR\x05value\"\x12\n" +
-	"\x10GetStatusRequest\"\xd7\x06\n" +
+	"\x10GetStatusRequest\"\x90\a\n" +
 	"\x06Status\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\x04R\tclusterId\x12\x1b\n" +
@@ -2760,7 +2778,10 @@ const file_storepb_store_proto_rawDesc = "" +
 	"\bactivity\x18\x17 \x01(\tR\bactivity\x12%\n" +
 	"\x0eindex_rebuilds\x18\x18 \x01(\x04R\rindexRebuilds\x12\x1c\n" +
 	"\tscrubbing\x18\x19 \x01(\bR\tscrubbing\x12\x1a\n" +
-	"\bscrubbed\x18\x1a \x01(\x03R\bscrubbed\"3\n" +
+	"\bscrubbed\x18\x1a \x01(\x03R\bscrubbed\x12\x1d\n" +
+	"\n" +
+	"copy_bytes\x18\x1b \x01(\x03R\tcopyBytes\x12\x18\n" +
+	"\awaiting\x18\x1c \x01(\tR\awaiting\"3\n" +
 	"\x05Alarm\x12\x16\n" +
 	"\x06member\x18\x01 \x01(\x04R\x06member\x12\x12\n" +
 	"\x04type\x18\x02 \x01(\x05R\x04type\"u\n" +

@@ -70,7 +70,7 @@
 //
 //   - ErrLogMismatch if the position is not part of this log: the cluster, the epoch, the history ID or
 //     the term at that index differs. The store replaces its data only if the log of its local member has
-//     the same history or a later epoch.
+//     a later epoch, and then keeps its old files.
 //   - ErrLogTruncated if the entries after the position have been truncated. This includes an empty store
 //     if the log does not start at index 1. The store needs a state transfer from another store. The error
 //     can also end a running stream.
@@ -78,8 +78,8 @@
 //     ahead of the log must not serve. It retries at this member or at another member.
 //   - InvalidArgument if the first message lacks the position or the name.
 //   - ErrTooManyRequests if the member has too many stores.
-//   - ErrLogLost, only for the local store, if the store's data came from an earlier log of this member.
-//     The member exits, and the store keeps its data.
+//   - ErrLogLost, only for the local store, if the store's data came from an earlier log of this member,
+//     or if its receipt names an entry that the log has lost. The member exits, and the store keeps its data.
 //
 // A slow store does not delay other stores, because its entries wait in the log. A store reports on the
 // same stream, as often as it likes, which index it has applied and which index it has synced. It must not

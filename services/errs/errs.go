@@ -40,7 +40,7 @@ var (
 	ErrNotReady = status.Error(codes.Unavailable, "quartet: not ready")
 
 	// ErrLogMismatch is returned by Consensus.Deliver when the position that a
-	// store names is not in this log's history: the store must discard itself.
+	// store names is not in this log's history.
 	ErrLogMismatch = status.Error(codes.DataLoss, "quartet: position is not in the log's history")
 
 	// ErrLogTruncated is returned by Consensus.Deliver when the entries after

@@ -16,7 +16,7 @@
 //
 // A member that has lost its log has forgotten its votes and the entries that it acknowledged. If it
 // took part in Raft again, the cluster could lose committed entries. It must be removed, and a new member
-// added. Three checks detect the loss, and each ends the member with errs.ErrLogLost:
+// added. Four checks detect the loss, and each ends the member with errs.ErrLogLost:
 //
 //  1. MarkerFile is written before the member sends its first Raft message. OpenLog refuses a directory
 //     that has this file but no log.
@@ -24,6 +24,8 @@
 //     a member that presents a different ID (see packages node and transport).
 //  3. If most members, or the only member, lost the whole directory, no peer knows the old ID. The local
 //     store then reveals the loss: see Marker.CheckStore.
+//  4. If the directory was rolled back, the local store has a receipt for an entry that the log lacks: see
+//     Marker.MarkLost.
 //
 // The package starts no goroutine that outlives a call.
 package bootstrap

@@ -1,6 +1,7 @@
 package bootstrap
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -24,8 +25,8 @@ const (
 	stateNew = "new"
 	// stateFollowed: the store has read from this log, or receives its state by a state transfer.
 	stateFollowed = "followed"
-	// stateLost: the store had read from an earlier log. That log was lost, together with the member's
-	// votes and acknowledged entries.
+	// stateLost: the store has received entries that the log lacks. The log was lost or rolled back,
+	// together with the member's votes and acknowledged entries.
 	stateLost = "lost"
 )
 
@@ -52,7 +53,7 @@ func MarkNew(dir string) error { return (&Marker{dir: dir}).Create(true) }
 func (b *Marker) CheckLog(logExists bool) error {
 	switch {
 	case b.state == stateLost:
-		return fmt.Errorf("%s holds a new log, but the member's store has data from an earlier log: %w", b.dir, advice{errs.ErrLogLost, adviceOnLostLog})
+		return fmt.Errorf("%s holds a new or rolled-back log, which lacks entries that the member's store has applied: %w", b.dir, advice{errs.ErrLogLost, adviceOnLostLog})
 	case b.state != "" && !logExists:
 		return fmt.Errorf("%s holds no log, but its file %s shows that it once did; restore the log if it was moved: %w", b.dir, MarkerFile, advice{errs.ErrLogLost, adviceOnNoLog})
 	}
@@ -91,10 +92,14 @@ func (b *Marker) CheckStore(store logid.ID, membersKnown bool) error {
 	case !membersKnown:
 		return errs.ErrNotReady
 	}
-	if err := b.setLocked(stateLost); err != nil {
-		return err
-	}
-	return errs.ErrLogLost
+	return cmp.Or(b.setLocked(stateLost), errs.ErrLogLost)
+}
+
+// MarkLost records that the log has lost entries, and returns errs.ErrLogLost.
+func (b *Marker) MarkLost() error {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	return cmp.Or(b.setLocked(stateLost), errs.ErrLogLost)
 }
 
 // setLocked replaces the file atomically and durably.

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"log/slog"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -87,9 +88,11 @@ type Hub struct {
 	waitMax  time.Duration
 	attached func() // called when a store attaches or detaches; must not block
 
-	// Meet is told where the member's own store stands, and of which cluster, before
-	// that is served; its error ends the stream. It may be set before the first Serve.
-	Meet func(store logid.ID, cluster uint64) error
+	// Meet receives the first message of the local store before that store is served. An error ends the
+	// stream. Meet may be set before the first Serve.
+	Meet func(*consensuspb.DeliverStart) error
+	// sent is the last index that this process has sent to the local store.
+	sent atomic.Uint64
 
 	mu struct {
 		sync.Mutex
@@ -225,6 +228,9 @@ func (h *Hub) Ready() uint64 {
 	defer h.mu.Unlock()
 	return h.mu.ready
 }
+
+// Sent returns the last index that this process has sent to the local store.
+func (h *Hub) Sent() uint64 { return h.sent.Load() }
 
 // takenLocked returns the last index that every attached stream has taken, or 0 if there is no stream.
 func (h *Hub) takenLocked() uint64 {

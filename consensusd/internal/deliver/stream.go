@@ -19,6 +19,7 @@ import (
 type stream struct {
 	hub  *Hub
 	name string
+	own  bool
 	grpc consensuspb.Consensus_DeliverServer
 	wake chan struct{} // one token: there is something to look at
 
@@ -47,10 +48,10 @@ func (h *Hub) Serve(g consensuspb.Consensus_DeliverServer, stop <-chan struct{})
 		}
 	}()
 	after := logid.FromProto(start.After)
-	s := &stream{hub: h, name: start.Store, grpc: g, wake: make(chan struct{}, 1)}
+	s := &stream{hub: h, name: start.Store, own: start.Own, grpc: g, wake: make(chan struct{}, 1)}
 	if start.Own {
 		if h.Meet != nil {
-			if err := h.Meet(after, start.ClusterId); err != nil {
+			if err := h.Meet(start); err != nil {
 				return err
 			}
 		}
@@ -109,6 +110,9 @@ func (s *stream) send(ctx context.Context, pos uint64, gone <-chan error) error 
 		if len(entries) > 0 {
 			pos = entries[len(entries)-1].Index
 			s.taken.Store(pos)
+			if s.own && pos > s.hub.sent.Load() {
+				s.hub.sent.Store(pos)
+			}
 		}
 		if err := s.grpc.Send(s.hub.response(entries, state)); err != nil {
 			return err

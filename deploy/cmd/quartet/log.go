@@ -66,10 +66,10 @@ func logRepair() *cobra.Command {
 	dir, accept, engine := "", false, stored.EngineBadger
 	cmd := &cobra.Command{
 		Use:   "repair",
-		Short: "Rebuild a single-member cluster from a corrupt or missing Raft log",
-		Long: `Rebuilds a single-member cluster from a member whose Raft log is corrupt or missing. It uses the
-intact part of the log and the member's store, which may lack the last few seconds of writes.
-The old log is kept next to the new log.
+		Short: "Rebuild a single-member cluster from a corrupt, rolled-back or missing Raft log",
+		Long: `Rebuilds a single-member cluster from a member whose Raft log is corrupt, rolled back or missing.
+It uses the intact part of the log and the member's store, which may lack the last few seconds of
+writes. The old log is kept next to the new log.
 
 WARNING: acknowledged writes that are in neither the intact log nor the store are lost. If other
 members are still running, use "quartet member replace" instead.`,

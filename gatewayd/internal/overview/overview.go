@@ -149,6 +149,8 @@ func trouble(m *consensuspb.Member, a answers) string {
 		return "stored is not responding"
 	case a.kept.Fenced != "":
 		return "fenced: " + a.kept.Fenced
+	case a.kept.Waiting != "":
+		return "store is waiting: " + a.kept.Waiting
 	case a.kept.Activity != "":
 		return "store is " + a.kept.Activity
 	case a.kept.Filling:

@@ -35,6 +35,7 @@ import (
 	"github.com/quartet-kv/quartet/services/clock"
 	"github.com/quartet-kv/quartet/services/errs"
 	"github.com/quartet-kv/quartet/services/logid"
+	"github.com/quartet-kv/quartet/stored/internal/engine"
 	"github.com/quartet-kv/quartet/stored/internal/mvcc"
 )
 
@@ -43,8 +44,8 @@ type Deps struct {
 	State *mvcc.State
 	// Sync returns when a checkpoint covers an index.
 	Sync func(ctx context.Context, index logid.Index) error
-	// Begin calls begin as soon as no export needs the obsolete versions.
-	Begin func(ctx context.Context, begin func()) error
+	// Begin calls begin as soon as no export reads the state below a stamp.
+	Begin func(ctx context.Context, spared engine.Stamp, begin func()) error
 	// CheckSpace returns an error if the disk is too full to rewrite a segment.
 	CheckSpace func() error
 	// Headroom returns how far the free disk space is above the level at which the NOSPACE alarm
@@ -153,7 +154,7 @@ func (c *Compactor) purge(ctx context.Context, view *mvcc.View) error {
 	if err != nil {
 		return err
 	}
-	if err := c.Begin(ctx, func() { c.State.Purging(view.Compact) }); err != nil {
+	if err := c.Begin(ctx, c.State.Rows.Synced().Stamp, func() { c.State.Purging(view.Compact) }); err != nil {
 		return err
 	}
 	versions, err := c.State.Rows.Purge(floor, resting(ctx))

@@ -58,7 +58,7 @@ func open(t *testing.T, disk *rowstoretest.Disk) *store {
 	s.compactor = compact.New(compact.Deps{
 		State:      s.State,
 		Sync:       func(context.Context, logid.Index) error { return s.Checkpoint() },
-		Begin:      func(_ context.Context, begin func()) error { begin(); return nil },
+		Begin:      func(_ context.Context, _ engine.Stamp, begin func()) error { begin(); return nil },
 		CheckSpace: func() error { return nil },
 		Headroom:   func() (int64, error) { return s.headroom.Load(), nil },
 		Clock:      clock.Real(),
@@ -260,7 +260,7 @@ func TestPurgeWaitsForACheckpointAndForExports(t *testing.T) {
 			<-synced
 			return s.Checkpoint()
 		}
-		s.compactor.Begin = func(_ context.Context, begin func()) error {
+		s.compactor.Begin = func(_ context.Context, _ engine.Stamp, begin func()) error {
 			<-exported
 			begin()
 			return nil

@@ -3,8 +3,6 @@ package compact
 import (
 	"context"
 	"time"
-
-	"github.com/quartet-kv/quartet/stored/internal/engine"
 )
 
 const (
@@ -74,8 +72,8 @@ func (c *Compactor) purgeBookkeeping(ctx context.Context, always bool) (purged b
 	if err := c.Sync(ctx, c.State.View().Log.Index); err != nil {
 		return false, err
 	}
-	var floor engine.Stamp // every later export begins at or above it
-	if err := c.Begin(ctx, func() { floor = rows.Synced().Stamp }); err != nil {
+	floor := rows.Synced().Stamp // every later export begins at or above it
+	if err := c.Begin(ctx, floor, func() {}); err != nil {
 		return false, err
 	}
 	if _, err := rows.PurgeBookkeeping(floor, resting(ctx)); err != nil {

@@ -10,6 +10,7 @@ import (
 
 	"github.com/quartet-kv/quartet/proto/logpb"
 	"github.com/quartet-kv/quartet/services/store/storetest"
+	"github.com/quartet-kv/quartet/stored/internal/engine"
 	"github.com/quartet-kv/quartet/stored/internal/mvcc"
 	"github.com/quartet-kv/quartet/stored/internal/row"
 	"github.com/quartet-kv/quartet/stored/internal/rowstore/rowstoretest"
@@ -103,7 +104,7 @@ func TestBookkeepingPurgeWaitsForExports(t *testing.T) {
 		s := open(t, rowstoretest.Memory(t))
 		s.Apply(grant(1), revoke(1), grant(2), grant(3))
 		exported := make(chan struct{})
-		s.compactor.Begin = func(_ context.Context, begin func()) error {
+		s.compactor.Begin = func(_ context.Context, _ engine.Stamp, begin func()) error {
 			<-exported
 			begin()
 			return nil

@@ -32,13 +32,15 @@ type Dir struct {
 	SmallProfile bool
 	// BufferBytes and LookupBytes limit the row store's write buffer and lookup tables.
 	BufferBytes, LookupBytes int64
-	// ReserveBytes is the disk space that must remain free during a conversion from format 1.
+	// ReserveBytes is the disk space that must remain free during a state transfer or a conversion.
 	ReserveBytes int64
 	Log          *slog.Logger
 	// Memory holds the files of a store with the memory engine.
 	Memory *vfs.MemFS
 	// WrapIndex, if set, lets tests put their own engine around the index.
 	WrapIndex func(engine.Engine) engine.Engine
+	// FreeSpace, if set, lets tests simulate a disk that is nearly full.
+	FreeSpace func(dir string) (int64, error)
 }
 
 const (
@@ -47,6 +49,7 @@ const (
 	convertedSuffix = ".converted"
 	format1Suffix   = ".format1"
 	asideSuffix     = ".aside"
+	keptSuffix      = ".kept-"
 	fencedSuffix    = ".fenced"
 	indexSuffix     = ".index"
 
@@ -57,7 +60,7 @@ const (
 func Layout() dirlayout.Layout {
 	l := dirlayout.Layout{Scratch: []string{temporaryPrefix + "*"}}
 	for _, name := range []string{EngineBadger, EnginePebble} {
-		l.State = append(l.State, name, name+fillingSuffix, name+convertedSuffix, name+format1Suffix, name+asideSuffix, name+fencedSuffix, name+indexSuffix)
+		l.State = append(l.State, name, name+fillingSuffix, name+convertedSuffix, name+format1Suffix, name+asideSuffix, name+keptSuffix+"*", name+fencedSuffix, name+indexSuffix)
 		l.Scratch = append(l.Scratch, name+fencedSuffix+".new", name+indexSuffix+".new")
 	}
 	return l

@@ -6,9 +6,11 @@
 //	<engine>            the segments and the index; see package rowstore
 //	<engine>.filling    a new store while it is written; a start removes it
 //	<engine>.restoring  a store while it is restored or imported
-//	<engine>.converted  the verified result of a conversion from format 1; see upgrade.go
+//	<engine>.converted  the complete result of a state transfer or a conversion, before its last rename
 //	<engine>.format1    the store before that conversion, until the result has been opened
-//	<engine>.aside      a store that was fenced or that the log rejected, until it is replaced
+//	<engine>.aside      the store before a state transfer, until the copy has been opened
+//	<engine>.kept-*     a replaced store with data that no other member has; an operator removes it
+//	<engine>/RECEIPT    the last entry from the local member; optional
 //	<engine>.fenced     the reason why the store is fenced
 //	<engine>.index      the number of keys in each block of the keyspace; optional
 //	temporary-*         sort files and snapshots; a start removes them
@@ -22,6 +24,8 @@
 //     unknown files. Layout omits <engine>.restoring on purpose, so that a store refuses to start
 //     empty after an interrupted restore.
 //  4. A conversion from format 1 keeps the old store until the new one has been verified and opened.
+//  5. A state transfer keeps the old store until the new one has been opened, unless the caller has
+//     called Remove.
 //
 // The package starts no goroutine, and its caller must not replace the store from two goroutines.
 package datadir

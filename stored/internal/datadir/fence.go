@@ -10,6 +10,8 @@ import (
 // FenceNote records why a store is fenced. It survives restarts.
 type FenceNote struct {
 	Reason string
+	// Diverged is true if the store's files are intact, but its hash differs from the majority.
+	Diverged bool `json:",omitempty"`
 	// Raised is the index at which the alarm was raised; 0 if it was not yet.
 	Raised uint64
 }
@@ -66,7 +68,7 @@ func (d *Dir) RefuseFenced() error {
 	return err
 }
 
-// Unfence removes the note. The store must be empty.
+// Unfence removes the note. The store must have been replaced.
 func (d *Dir) Unfence() error {
 	if d.Engine == EngineMemory {
 		return nil

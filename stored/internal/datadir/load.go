@@ -2,27 +2,40 @@ package datadir
 
 import (
 	"errors"
-	"fmt"
 	"os"
+	"strings"
+	"time"
 
-	"github.com/quartet-kv/quartet/stored/internal/diskspace"
 	"github.com/quartet-kv/quartet/stored/internal/engine"
 	"github.com/quartet-kv/quartet/stored/internal/rowstore"
 )
 
-// errNoRoom is returned for a state that the disk cannot hold.
-var errNoRoom = errors.New("the disk is too small for the store")
+// loadFreeBytes is the free disk space below which Load fails, so that the Raft log can still grow.
+const loadFreeBytes = 16 << 20
 
-// Load replaces the store with the state at pos, whose rows take about the given bytes, and opens
-// it. The previous store must be closed. It is removed first, to free its disk space.
-func (d *Dir) Load(pos engine.Position, bytes int64, from engine.Rows, proceed func(done, total int64) error) (*rowstore.Store, error) {
-	if err := d.makeRoom(loadBytes(bytes)); err != nil {
-		return nil, err
-	}
-	if err := d.loadFilling(pos, from, proceed); err != nil {
+// Load replaces the store with the state at pos, and opens it. The previous store must be closed. It
+// stays in place until the new store is complete and synced, and is removed when the new store has been
+// opened. If keep is true, it is moved aside instead. Load also ends the fencing of the store.
+func (d *Dir) Load(pos engine.Position, from engine.Rows, keep bool, proceed func(done, total int64) error) (*rowstore.Store, error) {
+	err := d.loadFilling(pos, func() ([]engine.Row, error) {
+		if err := d.CheckRoom(loadFreeBytes); err != nil {
+			return nil, err
+		}
+		return from()
+	}, func(done, total int64) error {
+		return errors.Join(d.CheckRoom(loadFreeBytes), proceed(done, total))
+	})
+	if err != nil {
 		return nil, errors.Join(err, d.fs().RemoveAll(d.path(fillingSuffix)))
 	}
-	if err := d.rename(fillingSuffix, ""); err != nil {
+	old := asideSuffix
+	if keep {
+		old = newKeptSuffix()
+	}
+	if err := d.activate(old); err != nil {
+		return nil, err
+	}
+	if err := d.Unfence(); err != nil {
 		return nil, err
 	}
 	if d.Engine == EngineMemory { // its index has not survived Close
@@ -32,10 +45,6 @@ func (d *Dir) Load(pos engine.Position, bytes int64, from engine.Rows, proceed f
 	}
 	return d.Open(Quietly)
 }
-
-// loadBytes is the disk space that loadFilling needs for rows of the given size: the temporary file
-// of the sort, the segments, and the index.
-func loadBytes(rowBytes int64) int64 { return 2*rowBytes + rowBytes/2 }
 
 // loadFilling writes a state to <engine>.filling.
 func (d *Dir) loadFilling(pos engine.Position, from engine.Rows, proceed func(done, total int64) error) (err error) {
@@ -51,47 +60,48 @@ func (d *Dir) loadFilling(pos engine.Position, from engine.Rows, proceed func(do
 	return errors.Join(rows.Load(pos, from, temporary, proceed), rows.Close())
 }
 
-// PutAside renames the store to <engine>.aside, so that the next Open creates an empty one. The store
-// must be closed.
-func (d *Dir) PutAside() error {
-	if d.Engine == EngineMemory {
-		return d.Memory.RemoveAll(d.path(""))
-	}
-	if err := os.RemoveAll(d.path(asideSuffix)); err != nil {
-		return err
-	}
-	err := os.Rename(d.path(""), d.path(asideSuffix))
-	if err != nil && !errors.Is(err, os.ErrNotExist) {
-		return err
-	}
-	return syncDir(d.DataDir)
-}
-
-// makeRoom removes the previous store, and checks that the disk can hold the new one.
-func (d *Dir) makeRoom(bytes int64) error {
-	// The rename comes first, because a start would take a partly removed store for a corrupt one.
-	if err := d.PutAside(); err != nil || d.Engine == EngineMemory {
-		return err
-	}
-	for _, suffix := range []string{fillingSuffix, asideSuffix} {
-		if err := os.RemoveAll(d.path(suffix)); err != nil {
+// activate makes the complete store in <engine>.filling the directory's store, and gives the previous
+// store the suffix old. After a kill, a start completes or undoes the renames (finishUpgrade).
+func (d *Dir) activate(old string) error {
+	for _, suffix := range []string{old, convertedSuffix} {
+		if err := d.fs().RemoveAll(d.path(suffix)); err != nil {
 			return err
 		}
 	}
-	return d.CheckRoom(bytes)
+	if err := d.rename(fillingSuffix, convertedSuffix); err != nil {
+		return err
+	}
+	if err := d.moveStore(old); err != nil {
+		return err
+	}
+	return d.rename(convertedSuffix, "")
 }
 
-// CheckRoom returns an error unless the disk has that many bytes free.
-func (d *Dir) CheckRoom(bytes int64) error {
-	if d.Engine == EngineMemory {
-		return nil
+// Keep moves the closed store aside permanently. The next Open creates an empty store.
+func (d *Dir) Keep() error { return d.moveStore(newKeptSuffix()) }
+
+func newKeptSuffix() string { return keptSuffix + time.Now().UTC().Format("20060102-150405.000") }
+
+// moveStore gives the store a suffix, if the store exists.
+func (d *Dir) moveStore(suffix string) error {
+	if err := d.rename("", suffix); err != nil {
+		return ignoreNotExist(err)
 	}
-	free, err := diskspace.Free(d.DataDir)
-	if err != nil {
-		return fmt.Errorf("free space of %s: %w", d.DataDir, err)
-	}
-	if free < bytes {
-		return fmt.Errorf("%w: %s has %d MiB free and needs %d MiB", errNoRoom, d.DataDir, free>>20, bytes>>20+1)
+	if strings.HasPrefix(suffix, keptSuffix) {
+		d.Log.Warn("the files of the previous store are kept, because they hold data that the new store lacks; "+
+			"remove them when you no longer need them", "dir", d.path(suffix))
 	}
 	return nil
+}
+
+// Remove removes the closed store. The caller must know that other members have all its data.
+func (d *Dir) Remove() error {
+	if err := d.fs().RemoveAll(d.path(fillingSuffix)); err != nil {
+		return err
+	}
+	// The rename comes first, because a start would take a partly removed store for a corrupt one.
+	if err := d.moveStore(fillingSuffix); err != nil {
+		return err
+	}
+	return errors.Join(d.fs().RemoveAll(d.path(fillingSuffix)), d.fs().RemoveAll(d.path(asideSuffix)))
 }

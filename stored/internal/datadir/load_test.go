@@ -8,7 +8,7 @@ import (
 )
 
 // A crash can preserve any state that the test observes, and a start would fence a partly removed engine.
-func TestMakeRoomRemovesTheEngineInOneStep(t *testing.T) {
+func TestRemoveTakesTheStoreAwayInOneStep(t *testing.T) {
 	const files = 2000
 	d := &Dir{DataDir: t.TempDir(), Engine: EngineBadger}
 	if err := os.Mkdir(d.path(""), 0o700); err != nil {
@@ -25,7 +25,7 @@ func TestMakeRoomRemovesTheEngineInOneStep(t *testing.T) {
 		return err == nil
 	}
 	done := make(chan error, 1)
-	go func() { done <- d.makeRoom(0) }()
+	go func() { done <- d.Remove() }()
 	for i := 0; len(done) == 0; i++ {
 		if !exists(name(i)) && exists(d.path("")) {
 			t.Error("the engine's directory exists without some of its files")

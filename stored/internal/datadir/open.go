@@ -76,6 +76,18 @@ func (d *Dir) OpenAnyFormat(proceed ProceedFunc) (Reader, error) {
 	return d.openReplayed(d.path(""), proceed)
 }
 
+// CheckSegments opens and closes the store, and returns any error that is not the index's fault.
+func (d *Dir) CheckSegments() error {
+	rows, err := d.openRows(d.path(""))
+	if err == nil {
+		err = rows.Close()
+	}
+	if errors.Is(err, rowstore.ErrIndex) {
+		return nil
+	}
+	return err
+}
+
 // DropIndex removes the index of the store. The next open rebuilds it from the segments.
 func (d *Dir) DropIndex() error { return rowstore.DropIndex(d.fs(), d.path("")) }
 

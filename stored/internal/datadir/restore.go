@@ -45,7 +45,7 @@ func (u *Unfinished) open(bytes int64) (err error) {
 	if _, err := os.Stat(d.path("")); !errors.Is(err, os.ErrNotExist) {
 		return errors.Join(fmt.Errorf("%s already holds a store; choose another directory", d.DataDir), err)
 	}
-	if err := d.makeRoom(bytes + bytes/2); err != nil {
+	if err := errors.Join(d.sweep(), d.CheckRoom(bytes+bytes/2)); err != nil {
 		return err
 	}
 	if u.store, err = d.createAndOpen(d.path(restoringSuffix)); err != nil {

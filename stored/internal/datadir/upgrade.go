@@ -48,19 +48,10 @@ func (d *Dir) Upgrade(proceed ProceedFunc) error {
 	if err := d.copyFormat1(proceed); err != nil {
 		return errors.Join(fmt.Errorf("convert %s to data format 2 (it still has format 1): %w", d.path(""), err), os.RemoveAll(d.path(fillingSuffix)))
 	}
-	if err := os.RemoveAll(d.path(format1Suffix)); err != nil {
-		return err
-	}
-	if err := d.rename(fillingSuffix, convertedSuffix); err != nil {
-		return err
-	}
-	if err := d.rename("", format1Suffix); err != nil {
-		return err
-	}
-	return d.rename(convertedSuffix, "")
+	return d.activate(format1Suffix)
 }
 
-// finishUpgrade deals with a conversion that was killed between its renames.
+// finishUpgrade deals with a conversion or a state transfer that was killed between its renames.
 func (d *Dir) finishUpgrade() error {
 	if _, err := os.Stat(d.path(convertedSuffix)); err != nil {
 		return ignoreNotExist(err)

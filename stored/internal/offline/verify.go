@@ -20,6 +20,7 @@ func Verify(d *datadir.Dir, report progress.Func) (info datadir.Info, err error)
 }
 
 // Rebuild replaces the index with one that it builds from the segments, and then verifies the store.
+// It keeps an index that is the evidence of a stale manifest.
 func Rebuild(d *datadir.Dir, report progress.Func) (info datadir.Info, err error) {
 	release, err := d.Lock()
 	if err != nil {
@@ -31,6 +32,9 @@ func Rebuild(d *datadir.Dir, report progress.Func) (info datadir.Info, err error
 	}
 	if d.IsFormat1() {
 		return info, fmt.Errorf("%s has data format 1, which has no separate index; the next start converts it", d.StorePath())
+	}
+	if err := d.CheckSegments(); err != nil {
+		return info, err
 	}
 	if err := d.DropIndex(); err != nil {
 		return info, err

@@ -38,6 +38,8 @@ type Config struct {
 	// SyncEvery and SyncBytes bound what is not synced.
 	SyncEvery time.Duration
 	SyncBytes int64
+	// SavedReceipt is the result of Receipt in an earlier process, or nil.
+	SavedReceipt *consensuspb.Receipt
 }
 
 // slowApply is what etcd calls slow, too.
@@ -76,6 +78,8 @@ type Pipeline struct {
 	wakeSync chan struct{}
 	progress chan struct{} // one token: there is progress to report
 	member   atomic.Uint64
+	receipt  atomic.Pointer[consensuspb.Receipt]
+	accepted chan struct{} // closed at the first response of a log
 	// backlog is the commit index that was heard first.
 	backlog atomic.Uint64
 	synced  atomic.Pointer[syncPoint]
@@ -105,7 +109,9 @@ func New(c Config, d Deps) *Pipeline {
 		Deps:     d,
 		wakeSync: make(chan struct{}, 1),
 		progress: make(chan struct{}, 1),
+		accepted: make(chan struct{}),
 	}
+	p.receipt.Store(c.SavedReceipt)
 	p.mu.begun = make(chan struct{})
 	p.synced.Store(&syncPoint{d.State.Rows.Synced(), make(chan struct{})})
 	return p
@@ -114,6 +120,12 @@ func New(c Config, d Deps) *Pipeline {
 // Member is the id of the member whose log is followed first; 0 until it is
 // known.
 func (p *Pipeline) Member() uint64 { return p.member.Load() }
+
+// Receipt names the last entry that the local member has delivered. It is nil if none is known.
+func (p *Pipeline) Receipt() *consensuspb.Receipt { return p.receipt.Load() }
+
+// Accepted is closed when a Raft log has confirmed that it continues from the store's position.
+func (p *Pipeline) Accepted() <-chan struct{} { return p.accepted }
 
 // CaughtUp tells whether what was committed at the store's start has been applied.
 func (p *Pipeline) CaughtUp() bool {

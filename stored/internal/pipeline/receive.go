@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"sync"
 	"time"
 
 	"github.com/quartet-kv/quartet/proto/consensuspb"
@@ -32,6 +33,7 @@ type receiver struct {
 	after   logid.ID
 	cluster uint64
 	history logid.History
+	accept  func() // closes accepted once
 }
 
 // receive follows the own member's consensusd and, while that does not answer,
@@ -43,6 +45,7 @@ type receiver struct {
 func (p *Pipeline) receive(ctx context.Context) error {
 	view := p.State.View()
 	r := &receiver{Pipeline: p, after: view.Log, cluster: view.ClusterID, history: view.History}
+	r.accept = sync.OnceFunc(func() { close(p.accepted) })
 	retry := clock.NewBackoff(retryMin, retryMax)
 	for at := 0; ctx.Err() == nil; at = (at + 1) % len(p.Consensus) {
 		if r.after.Index == 0 {
@@ -71,8 +74,8 @@ func (p *Pipeline) receive(ctx context.Context) error {
 	return nil
 }
 
-// follow receives from one consensusd until its stream ends; got tells whether
-// anything came.
+// follow applies the responses of the consensusd at Consensus[at] until its stream ends. got reports
+// whether any response arrived.
 func (r *receiver) follow(running context.Context, at int) (got bool, err error) {
 	ctx, cancel := context.WithCancel(running)
 	defer cancel()
@@ -92,6 +95,9 @@ func (r *receiver) follow(running context.Context, at int) (got bool, err error)
 	start := &consensuspb.DeliverStart{After: r.after.Proto(), Store: r.Store, ClusterId: r.cluster, Own: at == 0}
 	if r.history.Epoch == r.after.Epoch {
 		start.History = r.history.ID
+	}
+	if start.Own {
+		start.Receipt = r.Receipt()
 	}
 	if err := stream.Send(&consensuspb.DeliverRequest{Start: start}); err != nil {
 		return false, streamError(stream, err)
@@ -114,7 +120,11 @@ func (r *receiver) follow(running context.Context, at int) (got bool, err error)
 		if n := len(response.Entries); n > 0 {
 			last := response.Entries[n-1]
 			r.after = logid.ID{Epoch: logid.Epoch(response.Epoch), Index: logid.Index(last.Index), Term: logid.Term(last.Term)}
+			if start.Own {
+				r.receipt.Store(&consensuspb.Receipt{MemberId: response.MemberId, Epoch: response.Epoch, History: response.History, Index: last.Index})
+			}
 		}
+		r.accept()
 		// A new stream must not get past a full write buffer, so the wait outlasts this stream.
 		return r.apply(running, response)
 	})

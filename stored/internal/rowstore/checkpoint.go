@@ -1,9 +1,7 @@
 package rowstore
 
 import (
-	"errors"
 	"fmt"
-	"io"
 
 	"github.com/quartet-kv/quartet/services/clock"
 	"github.com/quartet-kv/quartet/services/kv"
@@ -136,37 +134,6 @@ func (s *Store) Checkpoint(pos engine.Position) error {
 
 func noRest() {}
 
-// Replay adds the records to the index that it lacks. It calls proceed with its progress from time
-// to time, and stops if proceed returns an error. A later Replay continues from about that point.
-func (s *Store) Replay(proceed func(done, total int64) error) error {
-	end, start := s.log.Synced(), s.view.Load().indexed
-	reader := s.log.NewReader()
-	reader.Seek(start)
-	for {
-		var r segment.Record
-		if err := reader.Next(&r); errors.Is(err, io.EOF) {
-			break
-		} else if err != nil {
-			return s.fail(err)
-		}
-		if r.Kind != row.PrefixHistory {
-			s.buffer.add(entry{key: longkey.Short(keyOf(&r)), stamp: engine.Stamp(r.Stamp), seq: r.Seq, size: uint32(len(r.Value))})
-		}
-		if s.unsynced += int64(len(r.Value)); !s.Full() && s.unsynced < unsavedBytesMax {
-			continue
-		}
-		s.unsynced = 0
-		if err := s.flush(s.replaceBuffer(), r.Seq+1, engine.Stamp(r.Stamp), noRest); err != nil {
-			return err
-		}
-		if err := proceed(int64(r.Seq-start), int64(end.Next-start)); err != nil {
-			return err
-		}
-	}
-	s.unsynced = 0
-	return s.flush(s.replaceBuffer(), end.Next, engine.Stamp(end.Stamp), noRest)
-}
-
 // flush moves a buffer into the engine and the blocks. It holds the synced records before end.
 // It calls rest after every few milliseconds of work.
 func (s *Store) flush(b *buffer, end uint64, stamp engine.Stamp, rest func()) error {
@@ -283,7 +250,7 @@ func (s *Store) save() error {
 	if err == nil {
 		err = durable.Write(s.config.FS, s.config.path(blocksName), encodeBlocks(s.view.Load()))
 	}
-	s.unsaved.rows, s.unsaved.bytes = 0, 0
+	s.unsaved.rows, s.unsaved.bytes, s.saved = 0, 0, s.view.Load().indexed
 	return s.fail(err)
 }
 

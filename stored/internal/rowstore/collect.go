@@ -67,7 +67,10 @@ func (s *Store) Collect(compact int64, proceed func() error) error {
 		return err
 	}
 	c := collection{store: s, compact: compact, proceed: proceed}
-	indexed := s.view.Load().indexed
+	indexed, err := s.saveIndexed() // see Replay
+	if err != nil {
+		return err
+	}
 	var candidates []segment.Info
 	for _, info := range s.log.Rewritable() {
 		if info.Next > indexed {

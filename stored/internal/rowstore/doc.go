@@ -13,6 +13,7 @@
 //	segments/   the data; see package segment
 //	index/      the engine's own files
 //	BLOCKS      the blocks of the index and their digests; see blockfile.go
+//	REBUILD     exists while the index is being rebuilt; see replay.go
 //
 // An index row has the key (see package longkey) and the stamp of the version. Its value is two unsigned varints: the
 // sequence number of the record and the length of its value, which is 0 for a tombstone. History
@@ -53,7 +54,8 @@
 //
 // The first error that leaves the store unusable is returned by every later call and by Watch.
 // ErrIndex is repaired by DropIndex and a new Open. engine.ErrCorrupt means that the segments are
-// corrupt, and the data must come from another member or from a snapshot.
+// corrupt, and the data must come from another member or from a snapshot. If that error is a StaleError,
+// the Raft log may still have the missing data.
 //
 // # Concurrency
 //

@@ -1,8 +1,6 @@
 package rowstore
 
 import (
-	"bytes"
-	"encoding/binary"
 	"errors"
 	"fmt"
 	"io"
@@ -10,12 +8,14 @@ import (
 
 	"github.com/quartet-kv/quartet/stored/internal/engine"
 	"github.com/quartet-kv/quartet/stored/internal/extsort"
+	"github.com/quartet-kv/quartet/stored/internal/segment"
 )
 
 // Load fills an empty store with the state of another store at pos. The rows arrive in the order of
-// their keys, so Load sorts them by stamp in a temporary file in tempDir, which takes as much space
-// as the rows. It calls proceed while it writes the sorted rows, and stops if proceed returns an
-// error. After an error or a crash the store must be discarded.
+// their keys, so Load sorts them by stamp in a temporary file in tempDir. That file takes as much
+// space as the rows, and shrinks while the segments grow if the file system allows. Load calls proceed
+// while it writes the sorted rows, and stops if proceed returns an error. After an error or a crash the
+// store must be discarded.
 func (s *Store) Load(pos engine.Position, rows engine.Rows, tempDir string, proceed func(done, total int64) error) (err error) {
 	sorter := extsort.New(tempDir, extsort.RunBytes)
 	defer func() { err = errors.Join(err, sorter.Close()) }()
@@ -32,9 +32,11 @@ func (s *Store) Load(pos engine.Position, rows engine.Rows, tempDir string, proc
 		if err != nil {
 			return err
 		}
-		keyBytes, n := binary.Uvarint(it.Value)
-		key, value := it.Value[n:][:keyBytes], it.Value[n:][keyBytes:]
-		if err := s.importRow(engine.Row{Key: bytes.Clone(key), Value: value, Stamp: engine.Stamp(it.Order >> 1)}); err != nil {
+		r, err := segment.Unmarshal(it.Value)
+		if err != nil {
+			return err
+		}
+		if err := s.importRow(engine.Row{Key: keyOf(&r), Value: r.Value, Stamp: engine.Stamp(it.Order >> 1)}); err != nil {
 			return err
 		}
 		if s.unsynced == 0 {
@@ -44,6 +46,16 @@ func (s *Store) Load(pos engine.Position, rows engine.Rows, tempDir string, proc
 		}
 	}
 	return s.Checkpoint(pos)
+}
+
+// loadRowBytes is what Load needs for each row beyond its record and its key: first the header in the
+// temporary file, and then the row in the index.
+const loadRowBytes = 64
+
+// LoadBytes estimates the disk space that Load needs for this store's state, if the temporary file shrinks.
+func (s *Store) LoadBytes() int64 {
+	v := s.view.Load()
+	return s.Sizes().Live + v.keyBytes + v.rows*loadRowBytes
 }
 
 // importRow is Append for a store that has no position yet. It makes the checkpoints that are due.
@@ -67,7 +79,7 @@ func sortByStamp(sorter *extsort.Sorter, rows engine.Rows, at engine.Stamp) (tot
 		}
 		for _, r := range run {
 			next := entry{key: r.Key, stamp: r.Stamp}
-			if total > 0 && compareEntries(last, next) >= 0 || r.Stamp > min(at, math.MaxInt64) {
+			if len(r.Key) == 0 || total > 0 && compareEntries(last, next) >= 0 || r.Stamp > min(at, math.MaxInt64) {
 				return total, fmt.Errorf("%w: row %.80q at stamp %d is out of order", engine.ErrCorrupt, r.Key, r.Stamp)
 			}
 			last, total = next, total+1
@@ -75,8 +87,8 @@ func sortByStamp(sorter *extsort.Sorter, rows engine.Rows, at engine.Stamp) (tot
 			if isHistory(r.Key) {
 				order++ // after the key rows of the stamp
 			}
-			value := binary.AppendUvarint(make([]byte, 0, binary.MaxVarintLen32+len(r.Key)+len(r.Value)), uint64(len(r.Key)))
-			if err := sorter.Add(extsort.Item{Order: order, Value: append(append(value, r.Key...), r.Value...)}); err != nil {
+			value := segment.Marshal(&segment.Record{Kind: r.Key[0], Name: r.Key[1:], Value: r.Value})
+			if err := sorter.Add(extsort.Item{Order: order, Value: value}); err != nil {
 				return total, err
 			}
 		}

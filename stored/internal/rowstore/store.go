@@ -8,6 +8,7 @@ import (
 	"hash/maphash"
 	"sync"
 	"sync/atomic"
+	"syscall"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
@@ -24,9 +25,27 @@ var (
 	ErrPurged = rpctypes.ErrGRPCCompacted
 )
 
+// StaleError means that the index knows records which the manifest of the segments does not list. The
+// manifest has therefore lost updates. The error wraps engine.ErrCorrupt.
+type StaleError struct {
+	// Position is the position in the manifest.
+	Position engine.Position
+	// Listed and Indexed are the numbers of records in the manifest and in the index.
+	Listed, Indexed uint64
+}
+
+func (e *StaleError) Error() string {
+	return fmt.Sprintf("the manifest of the segments is older than the index: it lists %d of %d records", e.Listed, e.Indexed)
+}
+
+// Unwrap returns engine.ErrCorrupt.
+func (e *StaleError) Unwrap() error { return engine.ErrCorrupt }
+
 const (
 	segmentsDir = "segments"
 	indexDir    = "index"
+	// rebuildName exists from DropIndex until the index has all records.
+	rebuildName = "REBUILD"
 
 	defaultBufferBytes = 4 << 20
 	defaultLookupBytes = 64 << 20
@@ -76,6 +95,7 @@ type Store struct {
 	writeMu   sync.Mutex
 	indexedAt engine.Position // of the engine: Log.Index is the sequence number that it has reached
 	unsaved   struct{ rows, bytes int64 }
+	saved     uint64 // the sequence number up to which BLOCKS has the records
 
 	purgeMu sync.Mutex // serializes the purges and Collect, and guards bookkeepingEnd
 	// bookkeepingEnd is above the sequence numbers of the records that PurgeBookkeeping has purged.
@@ -125,6 +145,9 @@ func DropIndex(disk vfs.FS, dir string) error {
 	if err := durable.SyncDir(disk, dir); err != nil {
 		return err
 	}
+	if err := durable.Write(disk, disk.PathJoin(dir, rebuildName), []byte(rebuildName)); err != nil {
+		return err
+	}
 	return durable.Write(disk, disk.PathJoin(dir, blocksName), encodeBlocks(emptyView()))
 }
 
@@ -142,29 +165,37 @@ func Open(c Config) (*Store, error) {
 	s := &Store{config: c, log: log, seed: maphash.MakeSeed(), failed: make(chan struct{})}
 	s.buffer = newBuffer(s.seed)
 	if err := s.openIndex(); err != nil {
-		return nil, errors.Join(asIndexError(err), log.Close())
+		return nil, errors.Join(err, log.Close())
 	}
 	pos := log.Synced().Position
 	s.synced.Store(&pos)
 	return s, nil
 }
 
+// openIndex opens BLOCKS and the engine, and compares both with the manifest. The index is derived
+// data, so any failure to read it is ErrIndex. The exception is a full disk, which a rebuild cannot cure.
 func (s *Store) openIndex() error {
+	unreadable := func(err error) error {
+		if errors.Is(err, syscall.ENOSPC) || errors.Is(err, ErrIndex) {
+			return err
+		}
+		return fmt.Errorf("%w: %s", ErrIndex, err.Error())
+	}
 	v, err := readBlocks(s.config.FS, s.config.path(blocksName))
 	if err != nil {
-		return err
+		return unreadable(err)
 	}
-	if end := s.log.Synced().Next; v.indexed > end {
-		return fmt.Errorf("%w: it has %d records and the segments have %d", ErrIndex, v.indexed, end)
+	if end := s.log.Synced(); v.indexed > end.Next {
+		return &StaleError{Position: end.Position, Listed: end.Next, Indexed: v.indexed}
 	}
 	e, err := s.config.OpenIndex(s.config.path(indexDir))
 	if err != nil {
-		return err
+		return unreadable(err)
 	}
 	if s.indexedAt = e.Synced(); uint64(s.indexedAt.Log.Index) < v.indexed {
-		return errors.Join(fmt.Errorf("%w: it has %d of %d synced records", ErrIndex, s.indexedAt.Log.Index, v.indexed), e.Close())
+		return errors.Join(fmt.Errorf("%w: it has %d of %d synced records", ErrIndex, s.indexedAt.Log.Index, v.indexed), asIndexError(e.Close()))
 	}
-	s.index = e
+	s.index, s.saved = e, v.indexed
 	v.buffers = []*buffer{s.buffer}
 	s.view.Store(v)
 	var highest floors

@@ -58,6 +58,15 @@ func appendRecord(b []byte, r *Record, last numbers) []byte {
 	return append(b, r.Value...)
 }
 
+// Marshal encodes one record alone. If its value contains its name, the name takes no space.
+func Marshal(r *Record) []byte { return appendRecord(nil, r, numbers{}) }
+
+// Unmarshal decodes the result of Marshal. The record's slices point into b.
+func Unmarshal(b []byte) (r Record, err error) {
+	err = (&decoder{rest: b}).next(&r)
+	return r, err
+}
+
 // decoder reads the records of one payload.
 type decoder struct {
 	rest []byte

@@ -12,8 +12,12 @@
 //	00000001.seg    blocks of records, then a footer if the segment is sealed
 //
 // The manifest lists the segments in order with their durable lengths, and the position in the Raft
-// log that these bytes amount to. Open ignores all other bytes and removes all other files, because
-// the store replays them from the Raft log. Only the last segment may lack a footer.
+// log that these bytes amount to. Only the last segment may lack a footer.
+//
+// Open ignores all other bytes and files, but keeps them. Usually a crash has left them, and the store
+// replays their content from the Raft log. If the manifest was rolled back, they may be the only copy of
+// the data. The first Append, Seal or Rewrite removes them, so a store calls these methods only after
+// the Raft log has accepted its position.
 //
 // A block holds about 4 KiB of records, or one larger record. Integers are big-endian:
 //

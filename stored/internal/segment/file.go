@@ -221,6 +221,18 @@ func (s *file) flush(seal bool) error {
 	return nil
 }
 
+// truncate removes the bytes that an earlier process wrote after the last Sync. Overwriting them is not
+// enough: if their write failed, ext4 keeps their blocks marked as unwritten while the pages are cached,
+// and later data in these blocks reads as zeros after a reboot.
+func (s *file) truncate() error {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if onDisk, ok := s.f.(interface{ Truncate(int64) error }); ok {
+		return onDisk.Truncate(s.written)
+	}
+	return nil
+}
+
 // sync makes the first n bytes durable. The caller holds Log.manifestMu, which keeps the file open.
 func (s *file) sync(n int64) error {
 	if n <= s.synced {

@@ -65,6 +65,9 @@ type Log struct {
 
 	manifestMu sync.Mutex // taken before appendMu
 	synced     Mark
+
+	// prepareWrite calls discardUnlisted once, before the first change of a file.
+	prepareWrite func() error
 }
 
 // Create makes an empty log in dir.
@@ -75,7 +78,8 @@ func Create(disk vfs.FS, dir string) error {
 	return writeManifest(disk, dir, &manifest{Format: format, NextID: 1})
 }
 
-// Open opens the log in dir at its last Sync. It returns engine.ErrCorrupt if synced data is missing.
+// Open opens the log in dir at its last Sync, and changes no file. It returns engine.ErrCorrupt if
+// synced data is missing.
 func Open(disk vfs.FS, dir string, segmentBytes int64) (*Log, error) {
 	m, err := readManifest(disk, dir)
 	if err != nil {
@@ -96,7 +100,10 @@ func Open(disk vfs.FS, dir string, segmentBytes int64) (*Log, error) {
 		}
 	}
 	l.synced = l.end
-	if err := l.removeUnlisted(m); err != nil {
+	tail := l.tail
+	l.prepareWrite = sync.OnceValue(func() error { return l.discardUnlisted(m, tail) })
+	// After a kill, the rename of the manifest may not be durable yet.
+	if err := durable.SyncDir(disk, dir); err != nil {
 		return nil, errors.Join(err, l.Close())
 	}
 	return l, nil
@@ -126,11 +133,13 @@ func writeManifest(disk vfs.FS, dir string, m *manifest) error {
 	return durable.Write(disk, disk.PathJoin(dir, manifestName), raw)
 }
 
-// removeUnlisted removes the segments that a crash has left behind.
-func (l *Log) removeUnlisted(m *manifest) error {
-	// After a kill, the rename of the manifest may not be durable yet.
-	if err := durable.SyncDir(l.disk, l.dir); err != nil {
-		return err
+// discardUnlisted removes the segments that m does not list, and the bytes of tail after its listed
+// length. tail may be nil.
+func (l *Log) discardUnlisted(m *manifest, tail *file) error {
+	if tail != nil {
+		if err := tail.truncate(); err != nil {
+			return err
+		}
 	}
 	names, err := l.disk.List(l.dir)
 	if err != nil {
@@ -161,6 +170,9 @@ func (l *Log) Append(r *Record) error {
 	if r.Stamp < l.end.Stamp {
 		return fmt.Errorf("segment: a record of stamp %d follows stamp %d", r.Stamp, l.end.Stamp)
 	}
+	if err := l.prepareWrite(); err != nil {
+		return err
+	}
 	r.Seq, r.Revision = l.end.Next, max(r.Revision, l.end.Revision)
 	if l.tail == nil {
 		f, err := createFile(l.disk, l.dir, l.nextID.Add(1)-1, r.Seq)
@@ -186,6 +198,9 @@ func (l *Log) Append(r *Record) error {
 func (l *Log) Seal() error {
 	l.appendMu.Lock()
 	defer l.appendMu.Unlock()
+	if err := l.prepareWrite(); err != nil {
+		return err
+	}
 	return l.sealTail()
 }
 

@@ -25,6 +25,9 @@ func (l *Log) Rewritable() []Info {
 //
 // The log stays usable after an error, unless the error wraps engine.ErrPoisoned.
 func (l *Log) Rewrite(inputs []Info, keep func(*Record) (bool, error)) (replaced int, err error) {
+	if err := l.prepareWrite(); err != nil {
+		return 0, err
+	}
 	w := rewriter{log: l, reader: l.NewReader(), keep: keep}
 	for replaced < len(inputs) && w.bytes < l.segmentBytes/2 && err == nil {
 		err = w.copy(inputs[replaced])

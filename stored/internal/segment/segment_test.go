@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"math/rand/v2"
+	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
@@ -322,4 +323,36 @@ func FuzzSegment(f *testing.F) {
 			}
 		}
 	})
+}
+
+func TestUnlistedBytesStayUntilTheFirstWrite(t *testing.T) {
+	dir := t.TempDir()
+	must(t, Create(vfs.Default, dir))
+	size := func() (bytes int64) {
+		names, err := filepath.Glob(filepath.Join(dir, "*"+extension))
+		must(t, err)
+		for _, name := range names {
+			bytes += int64(len(readFile(t, vfs.Default, name)))
+		}
+		return bytes
+	}
+	l, err := Open(vfs.Default, dir, testSegmentBytes)
+	must(t, err)
+	appendRecords(t, l, 0, 20)
+	syncAt(t, l, 1)
+	listed := size()
+	appendRecords(t, l, 20, 500)
+	must(t, l.Close())
+	written := size()
+
+	l, err = Open(vfs.Default, dir, testSegmentBytes)
+	must(t, err)
+	defer l.Close()
+	if wantRecords(t, l, 20, all); size() != written || written < listed+2*testSegmentBytes {
+		t.Errorf("Open has left %d of %d bytes, of which the manifest lists %d", size(), written, listed)
+	}
+	// Pages that a failed write has left in the cache must not be reused.
+	if appendRecords(t, l, 20, 21); size() != listed {
+		t.Errorf("the first Append has left %d bytes, and the manifest lists %d", size(), listed)
+	}
 }

@@ -19,14 +19,14 @@
 //
 // # Sending
 //
-//  1. The Sender makes a checkpoint and pins its position (send.go, pins.go). No purge starts while a
-//     position is pinned.
+//  1. The Sender makes a checkpoint and pins its position (send.go, pins.go). A purge that would change
+//     the state at a pinned position waits.
 //  2. It sends the rows at that stamp in chunks of about ChunkBytes, within the rate limit. Each chunk
 //     carries a checksum of all rows so far.
 //  3. It releases the pin after the last chunk.
 //
-// A pin expires when its transfer has made no progress for Grace, so a stalled receiver cannot block
-// compaction.
+// A pin expires when its transfer has made no progress for Grace, and delays a purge for at most
+// purgeWaitMax. A failing receiver therefore cannot block compaction.
 //
 // # Goroutines
 //

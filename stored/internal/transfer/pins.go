@@ -9,8 +9,12 @@ import (
 	"github.com/quartet-kv/quartet/stored/internal/engine"
 )
 
-// Grace is how long an export that does not move is kept.
-const Grace = 30 * time.Second
+const (
+	// Grace is how long a pin outlasts the last progress of its transfer.
+	Grace = 30 * time.Second
+	// purgeWaitMax is how long a purge waits for transfers that make progress.
+	purgeWaitMax = time.Hour
+)
 
 // Pins keep the positions that are being copied from being purged.
 type Pins struct {
@@ -74,9 +78,12 @@ func (p *Pins) Release(pos engine.Position) {
 	}
 }
 
-// Begin calls begin, which lets purging start, as soon as nothing is pinned.
-func (p *Pins) Begin(ctx context.Context, begin func()) error {
-	if p.maybeBegin(begin) {
+// Begin calls begin, which starts a purge, when no position below the stamp is pinned. The purge must
+// spare the state at that stamp and at all later ones. New transfers therefore never delay it, however
+// often a receiver retries. After purgeWaitMax, Begin drops the older pins, and their transfers fail.
+func (p *Pins) Begin(ctx context.Context, spared engine.Stamp, begin func()) error {
+	deadline := p.clock.Now() + purgeWaitMax
+	if p.maybeBegin(spared, deadline, begin) {
 		return nil
 	}
 	tick := p.clock.Ticker(time.Second)
@@ -84,7 +91,7 @@ func (p *Pins) Begin(ctx context.Context, begin func()) error {
 	for {
 		select {
 		case <-tick.C():
-			if p.maybeBegin(begin) {
+			if p.maybeBegin(spared, deadline, begin) {
 				return nil
 			}
 		case <-ctx.Done():
@@ -93,18 +100,20 @@ func (p *Pins) Begin(ctx context.Context, begin func()) error {
 	}
 }
 
-func (p *Pins) maybeBegin(begin func()) bool {
+// maybeBegin drops the expired pins, and calls begin unless a pin below spared remains.
+func (p *Pins) maybeBegin(spared engine.Stamp, deadline time.Duration, begin func()) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	now := p.clock.Now()
+	now, blocked := p.clock.Now(), false
 	for pos, h := range p.mu.held {
-		if h.until <= now {
+		if older := pos.Stamp < spared; h.until <= now || older && deadline <= now {
 			delete(p.mu.held, pos)
+		} else if older {
+			blocked = true
 		}
 	}
-	if len(p.mu.held) > 0 {
-		return false
+	if !blocked {
+		begin()
 	}
-	begin()
-	return true
+	return !blocked
 }

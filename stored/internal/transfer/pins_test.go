@@ -3,6 +3,7 @@ package transfer
 import (
 	"context"
 	"testing"
+	"time"
 
 	"github.com/quartet-kv/quartet/services/clock"
 	"github.com/quartet-kv/quartet/stored/internal/engine"
@@ -17,7 +18,7 @@ func TestPurgingWaitsForExports(t *testing.T) {
 	begun := 0
 	maybe := func(want bool) {
 		t.Helper()
-		if got := p.maybeBegin(func() { begun++ }); got != want {
+		if got := p.maybeBegin(3, time.Hour, func() { begun++ }); got != want {
 			t.Errorf("purging may begin: %v", got)
 		}
 	}
@@ -49,7 +50,28 @@ func TestBeginEndsWithItsContext(t *testing.T) {
 	p.Take(func() engine.Position { return engine.Position{} })
 	ctx, cancel := context.WithCancel(context.Background())
 	cancel()
-	if err := p.Begin(ctx, func() { t.Error("began") }); err == nil {
+	if err := p.Begin(ctx, 1, func() { t.Error("began") }); err == nil {
 		t.Error("no error")
+	}
+}
+
+func TestReceiversCannotBlockAPurge(t *testing.T) {
+	var now clock.Manual
+	p := NewPins(&now)
+	older := p.Take(func() engine.Position { return engine.Position{Stamp: 1} })
+	newer := p.Take(func() engine.Position { return engine.Position{Stamp: 2} })
+	if !p.maybeBegin(1, purgeWaitMax, func() {}) {
+		t.Error("a pin blocks a purge that spares its position")
+	}
+	for !p.maybeBegin(2, purgeWaitMax, func() {}) {
+		if now.Now() >= purgeWaitMax {
+			t.Fatal("a slow receiver blocks the purge beyond the limit")
+		}
+		p.Extend(older)
+		p.Extend(newer)
+		now.Advance(Grace / 2)
+	}
+	if now.Now() != purgeWaitMax || p.Extend(older) || !p.Extend(newer) {
+		t.Errorf("the purge began after %v; it must drop only the older pin, at the limit", now.Now())
 	}
 }

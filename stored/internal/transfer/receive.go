@@ -11,6 +11,7 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/quartet-kv/quartet/proto/consensuspb"
 	"github.com/quartet-kv/quartet/proto/storepb"
 	"github.com/quartet-kv/quartet/services/clock"
 	"github.com/quartet-kv/quartet/services/errs"
@@ -32,8 +33,6 @@ type Copy struct {
 	Bytes    int64
 	// From is the source's name.
 	From string
-	// Broken tells that Rows has failed.
-	Broken bool
 
 	ctx     context.Context
 	cancel  context.CancelFunc
@@ -46,25 +45,22 @@ type Copy struct {
 	done    bool
 }
 
-// Begin returns the state of the best source, of which a first part was
-// received. The caller closes it. ErrNoSource if there is none.
-func (r *Receiver) Begin(ctx context.Context) (*Copy, error) {
-	all, least, err := r.sources(ctx)
-	if err != nil {
-		return nil, err
-	}
+// Begin starts a transfer from the best of the sources that sends a first chunk. local is the status of
+// the local member, and the copy will have applied the index. The caller closes the Copy.
+func (r *Receiver) Begin(ctx context.Context, local *consensuspb.Status, sources []Peer, index logid.Index) (*Copy, error) {
+	rank(sources, r.leader(ctx, local))
 	var failed []error
-	for _, s := range all {
-		c, err := r.begin(ctx, &s, least)
+	for _, s := range sources {
+		c, err := r.begin(ctx, s, uint64(index))
 		if err == nil {
 			return c, nil
 		}
 		failed = append(failed, fmt.Errorf("member %s: %w", s.Member.Name, err))
 	}
-	return nil, errors.Join(failed...)
+	return nil, fmt.Errorf("no source has started the state transfer: %w", errors.Join(failed...))
 }
 
-func (r *Receiver) begin(ctx context.Context, s *source, least uint64) (*Copy, error) {
+func (r *Receiver) begin(ctx context.Context, s Peer, least uint64) (*Copy, error) {
 	c := &Copy{From: s.Member.Name, log: r.Log, client: s.Client}
 	c.ctx, c.cancel = context.WithCancel(ctx)
 	first, err := c.open(&storepb.ExportRequest{MinIndex: least})
@@ -93,7 +89,6 @@ func (c *Copy) Rows() ([]engine.Row, error) {
 	}
 	chunk, err := c.receive()
 	if err != nil {
-		c.Broken = true
 		return nil, fmt.Errorf("state transfer from member %s: %w", c.From, err)
 	}
 	c.resumes = 0

@@ -1,0 +1,56 @@
+package consensusd_test
+
+import (
+	"errors"
+	"os"
+	"slices"
+	"testing"
+
+	"github.com/quartet-kv/quartet/consensusd"
+	"github.com/quartet-kv/quartet/services/errs"
+)
+
+// rolledBack returns a stopped single member whose store has "a", "b" and "c", and whose log has only "a".
+func rolledBack(t *testing.T) (*cluster, *member) {
+	c := newCluster(t, 1)
+	m := c.leader()
+	propose(t, m, "a")
+	m.halt()
+	older := t.TempDir()
+	if err := os.CopyFS(older, os.DirFS(m.cfg.DataDir)); err != nil {
+		t.Fatal(err)
+	}
+	m.start()
+	propose(t, c.leader(), "b", "c")
+	m.halt()
+	m.cfg.DataDir = older
+	return c, m
+}
+
+func repairKeepsTheStore(t *testing.T, c *cluster, m *member) {
+	at := m.store.position()
+	if r, err := consensusd.RepairLog(m.cfg.DataDir, at, discard, nil); err != nil || r.Damage == nil || r.Last != uint64(at.Index) {
+		t.Fatalf("RepairLog returned %+v, %v; the store is at %v", r, err, at)
+	}
+	m.start()
+	propose(t, c.leader(), "d")
+	if got := m.store.payloads(); !slices.Equal(got, []string{"a", "b", "c", "d"}) {
+		t.Errorf("the store has %q", got)
+	}
+}
+
+func TestRolledBackLogStopsTheMember(t *testing.T) {
+	c, m := rolledBack(t)
+	m.start()
+	if err := <-m.ended; !errors.Is(err, errs.ErrLogLost) {
+		t.Fatalf("Run returned %v", err)
+	}
+	m.clear()
+	m.mustNotStart()
+	repairKeepsTheStore(t, c, m)
+}
+
+func TestRepairFindsARolledBackLog(t *testing.T) {
+	c, m := rolledBack(t)
+	repairKeepsTheStore(t, c, m)
+}

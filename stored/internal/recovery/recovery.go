@@ -1,0 +1,180 @@
+// Package recovery decides what a store does after a fault. It does no I/O: the caller collects the
+// Evidence, calls Decide, and carries out the Action. After Fence and after a Wait it does so again.
+//
+// # Rules
+//
+//  1. No file changes before the decision.
+//  2. The store's files may be the only copy of their data. They are removed after a complete copy has
+//     been opened. If the disk cannot hold both, they are removed earlier, but only if the copy will then
+//     fit and a quorum of other members has all the data.
+//  3. Data that the log contradicts exists nowhere else, and is never removed.
+//  4. A store that cannot continue waits. It costs the other members only status requests.
+package recovery
+
+import (
+	"fmt"
+
+	"github.com/quartet-kv/quartet/services/logid"
+)
+
+// Fault is why a store cannot serve.
+type Fault int
+
+const (
+	// SlowStart means that the store needs a conversion or a long replay of its segments.
+	SlowStart Fault = iota
+	// BadIndex means that the index is corrupt, stale, missing or unreadable.
+	BadIndex
+	// StaleManifest means that the manifest of the segments is older than the index.
+	StaleManifest
+	// Corrupt means that a segment or the manifest is corrupt.
+	Corrupt
+	// Diverged means that the store's hash differs from that of the majority.
+	Diverged
+	// Truncated means that the Raft log no longer has the entries that the store needs.
+	Truncated
+	// Mismatch means that the store's position is not part of the Raft log.
+	Mismatch
+)
+
+// NeedsCluster reports whether the decision depends on more than the fault and the fencing of the store.
+func (f Fault) NeedsCluster(fenced bool) bool {
+	return fenced || f == StaleManifest || f == Truncated || f == Mismatch
+}
+
+// Store describes the data of the local store. Fields that are unknown are 0.
+type Store struct {
+	Cluster uint64
+	History logid.History
+	Index   logid.Index
+}
+
+// Log describes the Raft log of the local member.
+type Log struct {
+	Cluster uint64
+	History logid.History
+	// First is the first index that the log can deliver.
+	First logid.Index
+	// Voters is the number of voting members.
+	Voters int
+}
+
+// Evidence is everything that a decision depends on.
+type Evidence struct {
+	Fault Fault
+	Store Store
+	// Fenced is true once the store is fenced, and Disarmed once its CORRUPT alarm was disarmed.
+	Fenced, Disarmed bool
+	// Log is nil if the local consensusd does not respond.
+	Log *Log
+	// Sources counts the serving stores of other members that have applied Needed. VotingSources counts
+	// those of them whose members vote.
+	Sources, VotingSources int
+	// CopyBytes is the disk space that a state transfer needs. StoreBytes is what the local store takes.
+	CopyBytes, FreeBytes, StoreBytes int64
+}
+
+// Needed returns the index that a replacement of the store must have applied. Log must not be nil.
+func (e *Evidence) Needed() logid.Index {
+	needed := max(e.Log.First, 2) - 1
+	if e.Store.History.Epoch == e.Log.History.Epoch {
+		return max(needed, e.Store.Index)
+	}
+	return needed
+}
+
+// Action is what a store does next.
+type Action int
+
+const (
+	// Wait changes nothing.
+	Wait Action = iota
+	// Refuse changes nothing, and ends the daemon.
+	Refuse
+	// Open converts the store if necessary, and replays its segments into the index.
+	Open
+	// Rebuild replaces the index with an empty one, and then does the same as Open.
+	Rebuild
+	// Fence records durably that the store must not serve, and raises the CORRUPT alarm.
+	Fence
+	// Replay moves the store aside, and lets an empty store apply the whole Raft log.
+	Replay
+	// Copy copies another member's store, and then replaces the local store.
+	Copy
+	// RemoveAndCopy removes the local store to make room, and then copies another member's store.
+	RemoveAndCopy
+)
+
+// Decision is an Action with its details.
+type Decision struct {
+	Action Action
+	// Keep is true if the files of the replaced store must stay on the disk.
+	Keep bool
+	// Reason explains Wait and Refuse to an operator.
+	Reason string
+}
+
+const keptAdvice = "the store is unchanged and may hold the only copy of its data"
+
+// Decide maps the evidence to an action.
+func Decide(e *Evidence) Decision {
+	switch {
+	case e.Fault == SlowStart:
+		return Decision{Action: Open}
+	case e.Fault == BadIndex:
+		return Decision{Action: Rebuild}
+	case (e.Fault == Corrupt || e.Fault == Diverged) && !e.Fenced:
+		return Decision{Action: Fence}
+	case e.Log == nil:
+		return wait("the member's consensusd does not respond")
+	}
+	store, log := &e.Store, e.Log
+	// Only an operator starts a later epoch.
+	superseded := log.History.Epoch > store.History.Epoch
+	switch {
+	case store.Cluster != 0 && log.Cluster != 0 && store.Cluster != log.Cluster:
+		return refuse("the store belongs to cluster %x, but the Raft log belongs to cluster %x; %s: check --member-consensus and --data-dir",
+			store.Cluster, log.Cluster, keptAdvice)
+	case !superseded && log.History.Differs(store.History):
+		return refuse("the store and its member's log have a different history, %s and %s; %s: check --member-consensus and --data-dir",
+			store.History, log.History, keptAdvice)
+	case e.Fault == Mismatch && !superseded:
+		return refuse("the Raft log has lost entries that the store has applied; %s. If the other members have a quorum, "+
+			"run quartet member replace. Otherwise quartet log repair continues from the store", keptAdvice)
+	case e.Fault == Mismatch && log.First == 1:
+		return Decision{Action: Replay, Keep: true}
+	case e.Fault == StaleManifest && !e.Fenced && !superseded && log.First <= store.Index+1:
+		return Decision{Action: Rebuild} // the log has everything after the manifest
+	case e.Fault == StaleManifest && !e.Fenced:
+		return Decision{Action: Fence}
+	case e.Fenced && !e.Disarmed:
+		return wait("disarm the CORRUPT alarm to copy the data from another member, or restore a snapshot if there is none")
+	}
+	return decideCopy(e)
+}
+
+// decideCopy decides for a store that needs the state of another member.
+func decideCopy(e *Evidence) Decision {
+	const mib = 1 << 20
+	keep := e.Fault == Mismatch || e.Fault == Diverged
+	switch {
+	case e.Sources == 0:
+		return wait("no other member's store can serve as the source of a state transfer; it must have applied index %d", e.Needed())
+	case e.CopyBytes <= e.FreeBytes:
+		return Decision{Action: Copy, Keep: keep}
+	case e.Fault == Mismatch || e.CopyBytes > e.FreeBytes+e.StoreBytes:
+		return wait("the disk is too small for a state transfer, which needs %d MiB: %d MiB are free, and the present store takes %d MiB",
+			e.CopyBytes/mib+1, e.FreeBytes/mib, e.StoreBytes/mib)
+	case e.VotingSources <= e.Log.Voters/2:
+		return wait("a state transfer needs the disk space of the present store, which stays until a quorum of other members has its data")
+	}
+	return Decision{Action: RemoveAndCopy}
+}
+
+func wait(format string, args ...any) Decision {
+	return Decision{Action: Wait, Reason: fmt.Sprintf(format, args...)}
+}
+
+func refuse(format string, args ...any) Decision {
+	return Decision{Action: Refuse, Reason: fmt.Sprintf(format, args...)}
+}

@@ -1,0 +1,64 @@
+package recovery
+
+import (
+	"strings"
+	"testing"
+
+	"github.com/quartet-kv/quartet/services/logid"
+)
+
+func TestDecide(t *testing.T) {
+	history := logid.History{Epoch: 1, ID: 7}
+	later := func(e *Evidence) { e.Log.History = logid.History{Epoch: 2, ID: 8} }
+	fenced := func(e *Evidence) { e.Fenced = true }
+	disarmed := func(e *Evidence) { e.Fenced, e.Disarmed = true, true }
+	alone := func(e *Evidence) { e.Sources, e.VotingSources, e.Log.Voters = 0, 0, 1 }
+	silent := func(e *Evidence) { e.Log = nil }
+	first := func(index logid.Index) func(*Evidence) { return func(e *Evidence) { e.Log.First = index } }
+	free := func(bytes int64) func(*Evidence) { return func(e *Evidence) { e.FreeBytes = bytes } }
+	type changes = []func(*Evidence)
+	for name, c := range map[string]struct {
+		fault   Fault
+		changes changes
+		want    Action
+		keep    bool
+		reason  string
+	}{
+		"slow start":                        {SlowStart, changes{silent}, Open, false, ""},
+		"bad index":                         {BadIndex, changes{silent}, Rebuild, false, ""},
+		"corrupt":                           {Corrupt, changes{silent}, Fence, false, ""},
+		"corrupt, fenced":                   {Corrupt, changes{fenced}, Wait, false, "disarm"},
+		"corrupt, disarmed":                 {Corrupt, changes{disarmed, first(1)}, Copy, false, ""},
+		"diverged":                          {Diverged, nil, Fence, false, ""},
+		"diverged, disarmed":                {Diverged, changes{disarmed}, Copy, true, ""},
+		"stale manifest, log unknown":       {StaleManifest, changes{silent}, Wait, false, "consensusd"},
+		"stale manifest, log has the rest":  {StaleManifest, changes{alone, first(101)}, Rebuild, false, ""},
+		"stale manifest, log is truncated":  {StaleManifest, changes{alone, first(102)}, Fence, false, ""},
+		"stale manifest, later epoch":       {StaleManifest, changes{later, first(1)}, Fence, false, ""},
+		"truncated":                         {Truncated, nil, Copy, false, ""},
+		"truncated, alone":                  {Truncated, changes{alone}, Wait, false, "index 199"},
+		"room for both":                     {Truncated, changes{free(1000)}, Copy, false, ""},
+		"room for one":                      {Truncated, changes{free(200)}, RemoveAndCopy, false, ""},
+		"room for none":                     {Truncated, changes{free(199)}, Wait, false, "too small"},
+		"room for one, no quorum":           {Truncated, changes{free(999), func(e *Evidence) { e.VotingSources = 1 }}, Wait, false, "quorum"},
+		"room for one, two of five":         {Truncated, changes{free(999), func(e *Evidence) { e.Log.Voters = 5 }}, Wait, false, "quorum"},
+		"other cluster":                     {Mismatch, changes{later, func(e *Evidence) { e.Log.Cluster++ }}, Refuse, false, "belongs to cluster"},
+		"other history":                     {Truncated, changes{func(e *Evidence) { e.Log.History.ID++ }}, Refuse, false, "different history"},
+		"earlier epoch":                     {Mismatch, changes{func(e *Evidence) { e.Store.History.Epoch++ }}, Refuse, false, "different history"},
+		"rolled-back log":                   {Mismatch, changes{first(1)}, Refuse, false, "log repair"},
+		"later epoch with a complete log":   {Mismatch, changes{later, first(1)}, Replay, true, ""},
+		"later epoch":                       {Mismatch, changes{later}, Copy, true, ""},
+		"later epoch, room for one of them": {Mismatch, changes{later, free(999)}, Wait, false, "too small"},
+	} {
+		e := &Evidence{
+			Fault: c.fault, Store: Store{Cluster: 1, History: history, Index: 100}, Log: &Log{Cluster: 1, History: history, First: 200, Voters: 3},
+			Sources: 2, VotingSources: 2, CopyBytes: 1000, FreeBytes: 5000, StoreBytes: 800,
+		}
+		for _, change := range c.changes {
+			change(e)
+		}
+		if got := Decide(e); got.Action != c.want || got.Keep != c.keep || !strings.Contains(got.Reason, c.reason) {
+			t.Errorf("%s: got %+v, want action %d, keep %v and a reason with %q", name, got, c.want, c.keep, c.reason)
+		}
+	}
+}
