@@ -116,6 +116,9 @@ func (b *Marker) setLocked(state string) error {
 	if err := os.Rename(path+".new", path); err != nil {
 		return err
 	}
+	if err := (raftlog.OS{}).SyncDir(b.dir); err != nil {
+		return err // the state stays, so that the next call writes the file again
+	}
 	b.state = state
-	return raftlog.OS{}.SyncDir(b.dir)
+	return nil
 }

@@ -24,9 +24,42 @@ type disk struct {
 
 	// fail, when set, is asked before each operation that changes something.
 	fail func(op, path string) error
+	// failedSyncLoses makes a failed sync lose the unsynced pages. Otherwise they stay dirty, as after a kill.
+	failedSyncLoses bool
 }
 
-type inode struct{ data, synced []byte }
+type inode struct {
+	data, synced []byte
+	// lost holds the pages whose writeback has failed. Linux serves them from its cache as if they were on the
+	// disk. The model is that of a preallocated file on ext4: writing such a page again does not help until
+	// it has been evicted.
+	lost map[int]bool
+}
+
+// losePages marks the unsynced pages as lost.
+func (n *inode) losePages(page int) {
+	if n.lost == nil {
+		n.lost = map[int]bool{}
+	}
+	for at, b := range n.data {
+		if at < len(n.synced) && b != n.synced[at] || at >= len(n.synced) && b != 0 {
+			n.lost[at/page] = true
+		}
+	}
+}
+
+// withoutLost returns the data with the disk's content in place of the lost pages.
+func (n *inode) withoutLost(page int) []byte {
+	out := slices.Clone(n.data)
+	for p := range n.lost {
+		if at := p * page; at < len(out) {
+			part := out[at:min(at+page, len(out))]
+			clear(part)
+			copy(part, n.synced[min(at, len(n.synced)):])
+		}
+	}
+	return out
+}
 
 type dirOp struct {
 	op, from, to string
@@ -149,6 +182,7 @@ func (d *disk) cut(r *rand.Rand) {
 }
 
 func (n *inode) cut(r *rand.Rand, page int) {
+	n.data, n.lost = n.withoutLost(page), nil
 	size := len(n.data)
 	if len(n.synced) != size && r.IntN(2) == 0 {
 		size = len(n.synced)
@@ -213,8 +247,19 @@ func (n *inode) grow(size int64) {
 }
 
 func (h *handle) Sync() error {
-	return h.d.do("sync", h.path, func() error {
-		h.n.synced = append([]byte(nil), h.n.data...)
+	err := h.d.do("sync", h.path, func() error {
+		h.n.synced = h.n.withoutLost(h.d.page)
+		return nil
+	})
+	if err != nil && h.d.failedSyncLoses {
+		h.n.losePages(h.d.page)
+	}
+	return err
+}
+
+func (h *handle) Evict() error {
+	return h.d.do("evict", h.path, func() error {
+		h.n.data, h.n.lost = h.n.withoutLost(h.d.page), nil
 		return nil
 	})
 }

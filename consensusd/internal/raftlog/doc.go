@@ -48,6 +48,8 @@
 //  6. After a failed write, sync or verified read, the log accepts no more writes.
 //  7. Every synced batch is followed by a mark, a record that only serves rule 2. A corrupt acknowledged
 //     batch is therefore not mistaken for a torn write.
+//  8. Open writes again what no record shows to be synced, because the page cache may hold data whose write
+//     has failed (tail.go). Everything that Open returns is therefore durable, also after a kill.
 //
 // A corrupt page or a truncated file can destroy the last batches together with their marks. So a separate
 // file, SYNCED, also records the synced end of the log (watermark.go).

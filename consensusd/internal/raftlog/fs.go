@@ -35,6 +35,8 @@ type File interface {
 	// Sync makes the data durable, and the size as far as reading it back
 	// needs (fdatasync).
 	Sync() error
+	// Evict drops the file's clean pages from the page cache, if the system supports that.
+	Evict() error
 	Size() (int64, error)
 	// Truncate cuts the file, or extends it with zeros.
 	Truncate(size int64) error

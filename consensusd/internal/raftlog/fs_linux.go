@@ -4,7 +4,17 @@ import (
 	"errors"
 	"os"
 	"syscall"
+
+	"golang.org/x/sys/unix"
 )
+
+func (f file) Evict() error {
+	err := unix.Fadvise(int(f.Fd()), 0, 0, unix.FADV_DONTNEED)
+	if errors.Is(err, syscall.ENOSYS) {
+		return nil
+	}
+	return os.NewSyscallError("fadvise", err)
+}
 
 func (f file) Sync() error {
 	for {

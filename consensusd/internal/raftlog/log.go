@@ -28,8 +28,8 @@ import (
 //
 // The first failure of a write or a sync ends all writing: what the disk holds
 // is unknown from then on, and a second fsync may well succeed without having
-// written anything. The owner stops the process, and recovery reads what there
-// is.
+// written anything. The owner stops the process, and the next Open writes the
+// unsynced tail again.
 type Log struct {
 	o    Options
 	lock io.Closer

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"math/rand/v2"
 	"slices"
+	"strings"
 	"syscall"
 	"testing"
 
@@ -51,9 +52,10 @@ func TestPowerCutsKeepWhatWasAcknowledged(t *testing.T) {
 	})
 }
 
-// step runs one write, maybe with the power failing in the middle of it.
-func (m *machine) step(t *rapid.T, next content, synced bool, write func() error) {
-	if n := rapid.IntRange(-12, 6).Draw(t, "fails after"); n >= 0 {
+// maybeFail may make all operations of the disk fail, after some that succeed.
+func (m *machine) maybeFail(t *rapid.T, from, to int) {
+	m.d.fail, m.d.failedSyncLoses = nil, rapid.Bool().Draw(t, "a failed sync loses pages")
+	if n := rapid.IntRange(from, to).Draw(t, "fails after"); n >= 0 {
 		m.d.fail = func(string, string) error {
 			if n--; n < 0 {
 				return syscall.EIO
@@ -61,10 +63,18 @@ func (m *machine) step(t *rapid.T, next content, synced bool, write func() error
 			return nil
 		}
 	}
-	err := write()
-	if err != nil {
+}
+
+// step runs one write, which may fail at any of its operations. A power cut or a restart follows a failure.
+func (m *machine) step(t *rapid.T, next content, synced bool, write func() error) {
+	m.maybeFail(t, -12, 12)
+	if err := write(); err != nil {
 		m.may = append(m.may, next)
-		m.cut(t, 1)
+		if rapid.Bool().Draw(t, "power cut") {
+			m.cut(t, 1)
+		} else {
+			m.restart(t)
+		}
 		return
 	}
 	m.d.fail = nil
@@ -150,9 +160,24 @@ func (m *machine) open(t *rapid.T) {
 	m.l = l
 }
 
-// cut: extra is how many of m.may were never acknowledged, whatever is there.
+// restart starts the process again, with the page cache of the previous one. The first start may fail too.
+// Whatever the log holds after the start must be durable.
+func (m *machine) restart(t *rapid.T) {
+	m.maybeFail(t, -8, 8)
+	m.d.locked = false
+	_, _ = Open(m.o) // the next Open shows the result
+	m.d.fail, m.d.locked = nil, false
+	m.recovered(t, 1)
+}
+
+// cut cuts the power and opens the log.
 func (m *machine) cut(t *rapid.T, extra int) {
 	m.d.cut(rand.New(rand.NewPCG(rapid.Uint64().Draw(t, "seed"), 0)))
+	m.recovered(t, extra)
+}
+
+// recovered opens the log, which must hold one of m.may. The last extra of these were never acknowledged.
+func (m *machine) recovered(t *rapid.T, extra int) {
 	m.open(t)
 	got := contentOfRapid(t, m.l)
 	for _, c := range m.may {
@@ -200,4 +225,45 @@ func contentOfRapid(t *rapid.T, l *Log) content {
 		}
 	}
 	return c
+}
+
+// TestRestartAfterAFailedOperation fails each operation of a series of appends once, restarts without a
+// reboot, appends more, and then cuts the power. The appends span many pages and several segments.
+func TestRestartAfterAFailedOperation(t *testing.T) {
+	for _, loses := range []bool{false, true} {
+		for failing, failed := 0, true; failed; failing++ {
+			d := newDisk()
+			d.page, d.failedSyncLoses = testPageBytes, loses
+			o := Options{Dir: "d", FS: d, SegmentBytes: 8 * testPageBytes}
+			l := create(t, o)
+			grow := func() error {
+				last, _ := l.LastIndex()
+				return l.Append(hard(1, 1, last), []*raftpb.Entry{ent(last+1, 1, strings.Repeat("x", 3*testPageBytes))}, nil)
+			}
+			left := failing
+			d.fail = func(string, string) error {
+				if left--; left == -1 {
+					return syscall.EIO
+				}
+				return nil
+			}
+			failed = false
+			for i := 0; i < 5 && !failed; i++ {
+				failed = grow() != nil
+			}
+			d.fail = nil
+			crash(t, l)
+			l = open(t, o)
+			must(t, grow())
+			want := contentOf(t, l)
+			d.cut(rand.New(rand.NewPCG(uint64(failing), 0)))
+			l, err := Open(o)
+			if err != nil {
+				t.Fatalf("operation %d failed, lost pages %v: %v", failing, loses, err)
+			}
+			if diff := want.diff(contentOf(t, l)); diff != "" {
+				t.Fatalf("operation %d failed, lost pages %v: %s", failing, loses, diff)
+			}
+		}
+	}
 }

@@ -22,7 +22,8 @@ type recovery struct {
 	batch []pending // records of a batch whose end was not seen yet
 	stale []*segment
 
-	torn int64 // bytes cut from the tail
+	torn   int64 // bytes cut from the tail
+	synced int64 // the offset up to which the segment that was read last is known to be durable
 }
 
 // pending is a record of an unfinished batch.
@@ -33,13 +34,9 @@ type pending struct {
 	slot slot
 }
 
-// recover is the whole of Open:
-//
-//	take the last unbroken run of segments → apply each record of each whole
-//	batch → cut the torn tail, or refuse → check the whole → sync → drop files
-//	that are no longer needed
-//
-// It changes nothing on disk before it has found the log sound.
+// recover carries out Open. It reads the last unbroken run of segments, applies each whole batch, and checks
+// the result. Only then does it change the disk: it discards a torn write, makes everything that it has read
+// durable, finishes an interrupted rotation, and removes the files that are no longer needed.
 func (l *Log) recover(names []string) (err error) {
 	seqs, tmps := sortNames(names)
 	run := lastRun(seqs)
@@ -62,6 +59,7 @@ func (l *Log) recover(names []string) (err error) {
 			return l.unlessSalvaging(err)
 		}
 	}
+	last, lastSynced, lastEnd := l.mu.index.active(), r.synced, end
 	if sealed {
 		if end, err = r.successor(tmps); err != nil {
 			return l.unlessSalvaging(err)
@@ -71,7 +69,11 @@ func (l *Log) recover(names []string) (err error) {
 		return l.unlessSalvaging(err)
 	}
 	if sealed {
-		if err := l.reveal(l.mu.index.active()); err != nil {
+		// The successor gets its name only after the seal is durable.
+		if err = last.rewriteTail(lastSynced, lastEnd); err == nil {
+			err = l.reveal(l.mu.index.active())
+		}
+		if err != nil {
 			return fmt.Errorf("raftlog: finish rotation in %s: %w", l.o.Dir, err)
 		}
 	}
@@ -117,7 +119,7 @@ func (l *Log) openSegment(name string, seq uint64) (*segment, error) {
 	return s, nil
 }
 
-// segment applies one segment and returns the end of its last whole batch.
+// segment applies one segment, sets r.synced, and returns the end of the segment's last whole batch.
 func (r *recovery) segment(s *segment, last bool) (end int64, sealed bool, err error) {
 	x := &r.l.mu.index
 	first := len(x.segments) == 0
@@ -151,6 +153,7 @@ func (r *recovery) segment(s *segment, last bool) (end int64, sealed bool, err e
 			if s.headerEnd == 0 {
 				s.headerEnd = end
 			}
+			r.synced = max(s.headerEnd, rec.synced) // see invariants 2 and 3
 		}
 	}
 	r.batch = r.batch[:0]
@@ -390,8 +393,8 @@ func (r *recovery) successor(tmps []uint64) (end int64, err error) {
 	return end, err
 }
 
-// settle makes the active segment ready to be written to: nothing but zeros
-// behind the last whole batch, all before it durable, and a mark that says so.
+// settle prepares the active segment for writing. Afterwards everything before end is durable, and a mark
+// that says so is followed by zeros.
 func (r *recovery) settle(end int64) error {
 	s := r.l.mu.index.active()
 	size, err := s.file.Size()
@@ -404,7 +407,10 @@ func (r *recovery) settle(end int64) error {
 		err = s.file.Allocate(r.l.o.SegmentBytes)
 	}
 	if err == nil {
-		err = s.file.Sync()
+		err = s.rewriteTail(r.synced, end)
+	}
+	if err == nil {
+		err = r.l.syncNames()
 	}
 	if err != nil {
 		return fmt.Errorf("raftlog: prepare %s for writing: %w", s.path, err)
