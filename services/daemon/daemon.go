@@ -209,7 +209,7 @@ func StopTracing(stop func(context.Context) error) {
 // NewRegistry is a registry with the process' own metrics.
 func NewRegistry() *prometheus.Registry {
 	r := prometheus.NewRegistry()
-	r.MustRegister(collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}), newConnectionMetrics())
+	r.MustRegister(collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}), newConnectionMetrics(), newLogMetric())
 	return r
 }
 

@@ -94,12 +94,17 @@ func (f *LogFlags) New(ctx context.Context, out io.Writer, readLevel func() (str
 	return log
 }
 
-// Run calls serve with a logger on standard error, which also receives the output of libraries. Unless the
-// format is text, Run logs the error of serve, so that standard error holds only log records.
-func (f *LogFlags) Run(ctx context.Context, readLevel func() (string, error), serve func(*slog.Logger) error) error {
-	log := f.New(ctx, os.Stderr, readLevel)
+// Run calls serve with a queued logger on standard error, which also receives the output of libraries. Unless
+// the format is text, Run logs the error of serve, so that standard error holds only log records.
+func (f *LogFlags) Run(ctx context.Context, readLevel func() (string, error), serve func(*slog.Logger) error) (err error) {
+	log, flush := f.NewQueued(ctx, os.Stderr, readLevel)
+	defer func() {
+		if !flush() && err != nil {
+			err = LoggedError{err} // printing it would keep the process from exiting
+		}
+	}()
 	SetDefaultLog(log)
-	err := serve(log)
+	err = serve(log)
 	if err == nil || f.Text() {
 		return err
 	}

@@ -21,7 +21,7 @@ import (
 
 // runMember runs a member until it fails or the process is told to stop. readLevel returns the log
 // level after a SIGHUP; it is nil without a configuration file.
-func runMember(cmd *cobra.Command, c etcdflags.Config, own allinone.Options, readLevel func() (string, error)) error {
+func runMember(cmd *cobra.Command, c etcdflags.Config, own allinone.Options, readLevel func() (string, error)) (err error) {
 	ctx, stop := signal.NotifyContext(cmd.Context(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
 	outputs := c.Logs.Outputs
@@ -29,7 +29,6 @@ func runMember(cmd *cobra.Command, c etcdflags.Config, own allinone.Options, rea
 	if err != nil {
 		return err
 	}
-	defer out.Close()
 	if read := readLevel; read != nil {
 		readLevel = func() (string, error) {
 			value, err := read()
@@ -37,7 +36,14 @@ func runMember(cmd *cobra.Command, c etcdflags.Config, own allinone.Options, rea
 		}
 	}
 	flags := daemon.LogFlags{Level: c.LogLevel, Format: c.Logs.Format}
-	log := flags.New(ctx, out, readLevel)
+	log, flush := flags.NewQueued(ctx, out, readLevel)
+	defer func() {
+		if flush() { // closing a stalled file could block too
+			_ = out.Close()
+		} else if err != nil && outputs.Stderr {
+			err = daemon.LoggedError{Err: err} // printing it could keep the process from exiting
+		}
+	}()
 	daemon.SetDefaultLog(log)
 
 	// Supervisors often merge the two standard streams, so plain text on either would corrupt a structured log.
