@@ -20,7 +20,8 @@
 // # Invariants
 //
 //  1. A known result equals the source's result at the revision that is returned with it.
-//  2. Readers see either all writes of a command or none.
+//  2. Readers see either all writes of a command or none. While a large command is written in steps
+//     (Writer.Pause), every result is "not known".
 //  3. If a key was changed or deleted after the revision that a reader asks for, the reader is told so for
 //     that key, or the whole range is "not known".
 //  4. Bytes stays within the budget, except for keys that the source does not have yet.

@@ -121,8 +121,12 @@ func (k *Keyspace) Overfull() (lo, hi []byte, ok bool) {
 // SplitMax is how many keys Split is given at most.
 const SplitMax = 16 * blockMax
 
-// Split cuts the block that begins at lo. Keys are the first that existed in it
-// at a revision, none left out. It does nothing if too much changed since.
+// SplitEvery is the number of keys in the blocks that Split makes.
+func (k *Keyspace) SplitEvery() int { return k.config.indexBlock }
+
+// Split divides the block that begins at lo. keys has an element for each of the block's first keys at a revision.
+// Split reads only the elements whose position is a multiple of SplitEvery, so the others may be nil. It does
+// nothing if the changes since the revision are forgotten.
 func (k *Keyspace) Split(lo []byte, keys [][]byte, at int64) {
 	k.mu.Lock()
 	defer k.mu.Unlock()

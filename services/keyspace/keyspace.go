@@ -10,6 +10,10 @@ const (
 	// RecentMaxDefault is how many creates and deletes are remembered, so that
 	// readers can tell what changed since the revision that they read at.
 	RecentMaxDefault = 1 << 16
+	// The keys of these creates and deletes take at most 1/recentShare of the budget in addition to it, or
+	// recentBytesMin if that is more.
+	recentShare    = 4
+	recentBytesMin = 4 << 20
 	// ChunkMax is how many items one call of Chunk returns at most, which
 	// bounds how long it keeps the writer waiting.
 	ChunkMax = 256
@@ -61,6 +65,8 @@ type state struct {
 	revision  int64
 	committed int64
 	bytes     int64
+	// paused is true between two steps of a command. Nothing is known then.
+	paused bool
 
 	items *table
 	// order has the existing keys and the remembered ones that went. Once the budget is
@@ -115,7 +121,7 @@ func (k *Keyspace) Reset() {
 		items:   items,
 		order:   &order{entries: items},
 		crowded: k.crowded,
-		recent:  recent{max: k.config.RecentMax},
+		recent:  recent{max: k.config.RecentMax, bytesMax: max(k.config.BudgetBytes/recentShare, recentBytesMin)},
 	}
 }
 
@@ -149,12 +155,14 @@ func (k *Keyspace) Bytes() int64 {
 	return k.mu.bytes
 }
 
-// Get returns the key and the revision at which that holds. If known is false,
-// ask the engine; if known and not Exists, there is no such key.
+// Get returns the key and the revision at which the result holds. If known is false, the caller must ask
+// the source. If known is true and the item does not exist, there is no such key.
 func (k *Keyspace) Get(key []byte) (it Item, revision int64, known bool) {
 	k.mu.RLock()
 	defer k.mu.RUnlock()
-	it, known = k.mu.get(key)
+	if !k.mu.paused {
+		it, known = k.mu.get(key)
+	}
 	return it, k.mu.revision, known
 }
 
@@ -257,8 +265,8 @@ func (k *Keyspace) Count(lo, hi []byte, at int64) Counted {
 	return c
 }
 
-// remembers tells whether all creates and deletes since a revision are known.
-func (s *state) remembers(at int64) bool { return at >= s.forgotten && at <= s.revision }
+// remembers reports whether readers can be told of all creates and deletes since a revision.
+func (s *state) remembers(at int64) bool { return !s.paused && at >= s.forgotten && at <= s.revision }
 
 // Committed says that everything up to revision can be read from the engine
 // (or that there is none), so that it need not be kept for want of memory.

@@ -15,22 +15,33 @@ type recent struct {
 	first int
 	n     int
 	max   int
+	// bytes is the length of all keys.
+	bytes, bytesMax int64
 }
 
-// push remembers one more, and returns the one that must be forgotten for it.
-func (r *recent) push(x existence) (forgotten existence, ok bool) {
-	if r.n == r.max {
-		forgotten, ok = r.ring[r.first], true
-		r.ring[r.first] = x
-		r.first = (r.first + 1) % r.max
-		return forgotten, ok
-	}
+// full reports whether the oldest change must be forgotten before the change of a key is added.
+func (r *recent) full(key string) bool {
+	return r.n == r.max || r.n > 0 && r.bytes+int64(len(key)) > r.bytesMax
+}
+
+// push adds a change. The ring must not be full.
+func (r *recent) push(x existence) {
 	if r.n == len(r.ring) {
 		r.grow()
 	}
 	r.ring[(r.first+r.n)%len(r.ring)] = x
 	r.n++
-	return existence{}, false
+	r.bytes += int64(len(x.key))
+}
+
+// pop removes and returns the oldest change.
+func (r *recent) pop() existence {
+	x := r.ring[r.first]
+	r.ring[r.first] = existence{}
+	r.first = (r.first + 1) % len(r.ring)
+	r.n--
+	r.bytes -= int64(len(x.key))
+	return x
 }
 
 func (r *recent) grow() {

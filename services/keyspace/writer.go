@@ -77,8 +77,7 @@ func (w *Writer) Delete(key []byte, revision int64) {
 	s.remember(e, -1, revision)
 }
 
-// remember notes that a key came or went, and forgets the oldest such note if
-// there are too many.
+// remember counts the create or delete of a key and adds it to the recent changes, whose oldest ones make room.
 func (s *state) remember(changed *entry, delta int, revision int64) {
 	key := changed.key
 	if s.saved != nil {
@@ -93,10 +92,14 @@ func (s *state) remember(changed *entry, delta int, revision int64) {
 			}
 		}
 	}
-	old, full := s.recent.push(existence{key: key, revision: revision, delta: int32(delta), entry: changed.id})
-	if !full {
-		return
+	for s.recent.full(key) {
+		s.forget(s.recent.pop())
 	}
+	s.recent.push(existence{key: key, revision: revision, delta: int32(delta), entry: changed.id})
+}
+
+// forget handles a change that has left the recent ones. The entry of a deleted key is not needed any more.
+func (s *state) forget(old existence) {
 	s.forgotten = max(s.forgotten, old.revision)
 	if s.partial() || old.delta > 0 {
 		return
@@ -132,15 +135,24 @@ func (w *Writer) Learn(it Item) {
 	}
 }
 
-// Commit publishes the command as of revision (which stays the same for a
-// command that wrote no key) and lets readers in.
+// Pause releases the lock within a command that is too large for one step. The next Begin continues the command,
+// and every query returns "not known" until Commit. The source must have all changes up to the command's
+// revision, because Pause evicts them to stay within the budget.
+func (w *Writer) Pause(revision int64) {
+	w.k.mu.paused = true
+	w.k.mu.Unlock()
+	w.k.Committed(revision)
+}
+
+// Commit makes the command visible at a revision, and releases the lock. The revision stays the same if the
+// command wrote no key.
 func (w *Writer) Commit(revision int64) {
 	k := w.k
 	if k.mu.revision == 0 {
 		// What changed before the first command here was never remembered.
 		k.mu.forgotten = max(k.mu.forgotten, revision)
 	}
-	k.mu.revision = revision
+	k.mu.revision, k.mu.paused = revision, false
 	k.mu.spend(&k.config)
 	k.mu.Unlock()
 }

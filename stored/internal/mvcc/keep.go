@@ -45,6 +45,9 @@ func (s *State) splitBlocks(ctx context.Context) error {
 			at := s.View()
 			keys := make([][]byte, 0, keyspace.SplitMax)
 			err := StoredKeys(s.Rows, lo, hi, at.Stamp, func(key []byte) bool {
+				if len(keys)%s.Keyspace.SplitEvery() != 0 {
+					key = nil // thousands of long keys would not fit in memory
+				}
 				keys = append(keys, key)
 				return len(keys) < keyspace.SplitMax
 			})
@@ -80,8 +83,14 @@ func (s *State) fill(ctx context.Context) error {
 	if errors.Is(err, rpctypes.ErrGRPCCompacted) {
 		return nil // the next call reads at a later revision
 	}
-	if err == nil && s.Keyspace.Fill(items, at.Revision) && last {
-		s.Keyspace.Filled(at.Revision)
+	if err != nil {
+		return err
 	}
-	return err
+	if !s.Keyspace.Fill(items, at.Revision) || last && !s.Keyspace.Filled(at.Revision) {
+		select { // the keyspace is ahead of the view, which lasts long during a large delete
+		case <-at.Changed():
+		case <-ctx.Done():
+		}
+	}
+	return nil
 }
