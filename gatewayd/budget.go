@@ -11,6 +11,9 @@ const MemoryBudgetMin = 32 << 20
 // defaultMemoryBudget sizes the cache and the ring when Config.MemoryBudget is 0.
 const defaultMemoryBudget = 256 << 20
 
+// watchRevisionBytesMin is the size up to which a revision is one watch response with any budget.
+const watchRevisionBytesMin = 8 << 20
+
 // shares are the memory limits of a gateway's parts, in bytes.
 type shares struct {
 	// Every write goes to these two, so they are always full.

@@ -163,6 +163,7 @@ func newServices(c Config, d Deps, b backend, edge *rpc.Edge, binding *identity.
 	}
 	limits := watch.DefaultConfig()
 	limits.RingBytesMax, limits.WatcherBytesMax = int(shares.ring), int(shares.watchers)
+	limits.RevisionBytesMax = int(max(shares.unsent/int64(limits.HistoryReadersMax), watchRevisionBytesMin))
 	limits.ProgressInterval, limits.RequestBytesMax = c.WatchProgressInterval, c.RequestBytesMax
 	s.watchMetrics = prometheus.NewRegistry()
 	s.watch, err = watch.New(limits, watch.Deps{

@@ -251,6 +251,8 @@ func (h *Hub) giveGroup(c *cohort, g *group, found catchUp, header mem.Buffer) {
 			continue
 		}
 		switch {
+		case found.streamed:
+			made = h.streamedResponse(w, found.first)
 		case w.told > h.current:
 			made, madeFor = respond(headerField(h.deps.Header(w.told)), w.idField, found.events, h.fragmentBytes(w)), nil
 		case madeFor == nil || madeFor.id != w.id:

@@ -19,6 +19,9 @@ type Config struct {
 	WatcherBytesMax int
 	// HistoryReadersMax bounds the cohorts that catch up at a time. Default 4.
 	HistoryReadersMax int
+	// RevisionBytesMax bounds the events of one revision that a cohort keeps in memory. Beyond it they are
+	// streamed to the watchers in fragments. Default 512 MiB.
+	RevisionBytesMax int
 	// HistoryStallMax is how long a store may send nothing before its history
 	// is asked for again. Default 3 s.
 	HistoryStallMax time.Duration
@@ -64,6 +67,7 @@ func DefaultConfig() Config {
 		OutboxBytesMax:    2 << 20,
 		WatcherBytesMax:   256 << 20,
 		HistoryReadersMax: 4,
+		RevisionBytesMax:  512 << 20,
 		HistoryStallMax:   3 * time.Second,
 		HistoryRetry:      100 * time.Millisecond,
 		ProgressInterval:  10 * time.Minute,
@@ -83,6 +87,7 @@ func (c Config) Validate() error {
 	least("outbox bytes", int64(c.OutboxBytesMax), 1)
 	least("watcher bytes", int64(c.WatcherBytesMax), 1)
 	least("history readers", int64(c.HistoryReadersMax), 1)
+	least("revision bytes", int64(c.RevisionBytesMax), 1)
 	least("request bytes", int64(c.RequestBytesMax), 1)
 	if c.HistoryStallMax <= 0 || c.HistoryRetry <= 0 {
 		all = append(all, errors.New("watch: history stall and retry must be positive"))

@@ -4,8 +4,9 @@
 // # Guarantees
 //
 // A watcher receives every event in its key range from its start revision on, in order and exactly once. All events
-// of a transaction are in one response, which is split only if the watcher allows fragments. If that is impossible,
-// the watcher is canceled as compacted or its stream ends. A client that does not read delays no other client.
+// of a transaction are in one response, which is split only if the watcher allows fragments or if the response does
+// not fit in memory (streamed.go). If that is impossible, the watcher is canceled as compacted or its stream ends.
+// A client that does not read delays no other client.
 //
 // # Stages
 //

@@ -151,8 +151,10 @@ func size(events []mem.Buffer) int {
 type response struct {
 	message *Message
 	rest    []*Message
-	bytes   int
-	events  int
+	// streamed replaces the messages.
+	streamed *streamed
+	bytes    int
+	events   int
 	// crowd: it may wait for more of its watcher's, whose id that is; see crowd.go.
 	crowd bool
 	id    int64

@@ -5,11 +5,11 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"sort"
 	"time"
 
 	"google.golang.org/grpc/mem"
 
-	"github.com/quartet-kv/quartet/proto/buspb"
 	"github.com/quartet-kv/quartet/proto/storepb"
 )
 
@@ -34,6 +34,8 @@ type catchUp struct {
 	first  int64
 	events []mem.Buffer // perhaps joined into one
 	count  int
+	// streamed is true for one revision whose events were too large to keep; see streamed.go.
+	streamed bool
 }
 
 // gather is what is being found for one group.
@@ -83,34 +85,59 @@ func (h *Hub) readRing(ctx context.Context, c *cohort) error {
 
 var errStalled = errors.New("watch: timed out waiting for the event history from a store")
 
-// readHistory reads at a store. A store that stays silent is given up.
+// readHistory reads a cohort's revisions from a store. A store may send a large revision in several chunks.
+// The groups keep their events of such a revision until it is complete.
 func (h *Hub) readHistory(ctx context.Context, c *cohort) error {
+	key, end := c.span.wire()
+	request := &storepb.HistoryRequest{Key: key, RangeEnd: end, From: c.from, To: c.to, PrevKv: c.prev, MinRevision: c.to}
+	incomplete := c.from // nothing is handed over until the store has sent all of this revision
+	return h.eachChunk(ctx, request, func(entries []*entry, through int64) error {
+		if through >= incomplete {
+			n := sort.Search(len(entries), func(i int) bool { return entries[i].revision > through })
+			if err := h.handOver(ctx, result{cohort: c, matched: c.match(entries[:n]), through: through}); err != nil {
+				return err
+			}
+			entries = entries[n:]
+		}
+		if len(entries) > 0 {
+			incomplete = entries[len(entries)-1].revision
+			c.gather(entries)
+			c.shed(h.cfg.RevisionBytesMax)
+		}
+		return nil
+	})
+}
+
+// eachChunk calls each with every chunk of a store's history, and with the revision up to which the history is
+// complete. It fails if the store sends nothing for HistoryStallMax. The time that each takes does not count.
+func (h *Hub) eachChunk(ctx context.Context, r *storepb.HistoryRequest, each func(entries []*entry, through int64) error) error {
 	h.metrics.historyReads.Inc()
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	watchdog := time.AfterFunc(h.cfg.HistoryStallMax, func() { cancel(errStalled) })
 	defer watchdog.Stop()
 
-	key, end := c.span.wire()
-	from, err := h.deps.History(ctx, &storepb.HistoryRequest{
-		Key: key, RangeEnd: end, From: c.from, To: c.to, PrevKv: c.prev, MinRevision: c.to,
-	})
+	stream, err := h.deps.History(ctx, r)
 	if err != nil {
 		return err
 	}
-	p := pages{next: c.from, to: c.to}
-	for p.next <= c.to {
-		chunk, err := from.Recv()
+	for through, lowest := r.From-1, r.From; through < r.To; lowest = max(lowest, through+1) {
+		chunk, err := stream.Recv()
 		if err != nil {
 			return historyError(ctx, err)
 		}
-		entries, err := p.turn(chunk)
-		if err != nil {
-			return err
+		var entries []*entry
+		for _, revision := range chunk.Revisions {
+			if revision.Revision < lowest {
+				return fmt.Errorf("watch: the event history is out of order at revision %d", revision.Revision)
+			}
+			if lowest = revision.Revision; lowest <= r.To {
+				entries = append(entries, newEntry(revision))
+			}
 		}
-		// The hub's own pace is not the store's.
+		through = max(through, min(chunk.Through, r.To))
 		watchdog.Stop()
-		if err := h.handOver(ctx, result{cohort: c, matched: c.match(entries), through: p.next - 1}); err != nil {
+		if err := each(entries, through); err != nil {
 			return err
 		}
 		watchdog.Reset(h.cfg.HistoryStallMax)
@@ -128,35 +155,8 @@ func historyError(ctx context.Context, err error) error {
 	return err
 }
 
-// pages turns chunks of history into entries. A store may send a large
-// transaction in several chunks; its parts are held back until it is whole, and
-// then come out together, as several entries of one revision.
-type pages struct {
-	next, to int64 // what is still to come
-	held     []*buspb.Revision
-}
-
-// turn returns the entries that the chunk completes.
-func (p *pages) turn(chunk *storepb.HistoryChunk) ([]*entry, error) {
-	for _, r := range chunk.Revisions {
-		if r.Revision < p.next || len(p.held) > 0 && r.Revision < p.held[len(p.held)-1].Revision {
-			return nil, fmt.Errorf("watch: the event history is out of order at revision %d", r.Revision)
-		}
-		p.held = append(p.held, r)
-	}
-	var entries []*entry
-	for len(p.held) > 0 && p.held[0].Revision <= chunk.Through {
-		if p.held[0].Revision <= p.to {
-			entries = append(entries, newEntry(p.held[0]))
-		}
-		p.held = p.held[1:]
-	}
-	p.next = max(p.next, min(chunk.Through, p.to)+1)
-	return entries, nil
-}
-
-// match finds what each group wants of the entries, cut into responses.
-func (c *cohort) match(entries []*entry) [][]catchUp {
+// gather adds the events of some entries to the groups that want them.
+func (c *cohort) gather(entries []*entry) {
 	for _, e := range entries {
 		for i, ev := range e.events {
 			c.visit(ev.Key, func(g *group) {
@@ -166,6 +166,11 @@ func (c *cohort) match(entries []*entry) [][]catchUp {
 			})
 		}
 	}
+}
+
+// match gathers some entries, and returns the responses of each group. The last revision must be complete.
+func (c *cohort) match(entries []*entry) [][]catchUp {
+	c.gather(entries)
 	matched := make([][]catchUp, len(c.groups))
 	for i, g := range c.groups {
 		g.gather.cut(c.joins(g))
@@ -200,10 +205,11 @@ func (c *cohort) visit(key []byte, f func(*group)) {
 	}
 }
 
-// add takes the group's next event; a new revision may begin a new response.
+// add takes the group's next event. A new revision may begin a new response. The events of a streamed revision
+// are only counted.
 func (g *gather) add(revision int64, ev mem.Buffer, joins bool) {
 	if revision != g.last {
-		if g.revisions == catchUpRevisionsMax || g.bytes >= catchUpBytesMax {
+		if g.streamed || g.revisions == catchUpRevisionsMax || g.bytes >= catchUpBytesMax {
 			g.cut(joins)
 		}
 		if g.count == 0 {
@@ -212,9 +218,10 @@ func (g *gather) add(revision int64, ev mem.Buffer, joins bool) {
 		g.last = revision
 		g.revisions++
 	}
-	g.events = append(g.events, ev)
-	g.count++
-	g.bytes += ev.Len()
+	if g.count++; !g.streamed {
+		g.events = append(g.events, ev)
+		g.bytes += ev.Len()
+	}
 }
 
 // cut ends the response that is being gathered.
@@ -222,7 +229,7 @@ func (g *gather) cut(joins bool) {
 	if g.count == 0 {
 		return
 	}
-	if joins && g.bytes <= g.count*joinedEventBytesMax {
+	if joins && !g.streamed && g.bytes <= g.count*joinedEventBytesMax {
 		g.events = append(g.events[:0], join(g.events))
 	}
 	g.found = append(g.found, g.catchUp)

@@ -115,7 +115,7 @@ func (s *stream) send(h *Hub) error {
 		}
 		taken = coalesce(taken)
 		for _, r := range taken {
-			if err := s.write(r); err != nil {
+			if err := s.write(h, r); err != nil {
 				return s.writeEnd(err)
 			}
 			h.metrics.pending.Add(-int64(r.events))
@@ -130,7 +130,11 @@ func (s *stream) send(h *Hub) error {
 	}
 }
 
-func (s *stream) write(r response) error {
+// write sends all messages of a response.
+func (s *stream) write(h *Hub, r response) error {
+	if r.streamed != nil {
+		return s.writeStreamed(h, r.streamed)
+	}
 	if err := s.rpc.SendMsg(r.message); err != nil {
 		return err
 	}
