@@ -27,9 +27,12 @@ func (r *repair) open(ctx context.Context, rebuild bool) (*rowstore.Store, error
 		r.log.Info("the store has data format 2", "took", time.Since(start))
 	}
 	if rebuild {
-		r.log.Error("the index is corrupt; the store rebuilds it from its segments and serves no requests until that is done", "err", r.cause)
-		r.attempts++
-		r.rebuilds.Add(1)
+		if r.attempts++; errors.Is(r.cause, rowstore.ErrSpilled) {
+			r.log.Warn("the store stopped during a large delete; it rebuilds its index and serves no requests until that is done")
+		} else {
+			r.log.Error("the index is corrupt; the store rebuilds it from its segments and serves no requests until that is done", "err", r.cause)
+			r.rebuilds.Add(1)
+		}
 		if err := errors.Join(proceed(datadir.StepRebuild, 0, 0), r.dir.DropIndex()); err != nil {
 			return nil, err
 		}

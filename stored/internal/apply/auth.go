@@ -90,25 +90,22 @@ func (m *Machine) permitted(c *command) (reason, err error) {
 	if !state.Enabled || c.caller.Revision == 0 {
 		return nil, nil
 	}
-	lease := func(id int64) error {
+	lease := func(id int64) (reason error) {
 		if state.Admin(c.caller) == nil {
 			return nil
 		}
-		var keys []keyspace.Item
 		l, exists, failed := m.lookupLease(id)
 		if exists {
-			keys, failed = m.attachedKeys(nil, id, &l)
+			failed = m.attached(id, &l)(func(it *keyspace.Item) bool {
+				reason = state.Write(c.caller, it.Key, nil)
+				return reason == nil
+			})
 		}
 		if failed != nil {
 			err = failed
 			return failed
 		}
-		for i := range keys {
-			if reason := state.Write(c.caller, keys[i].Key, nil); reason != nil {
-				return reason
-			}
-		}
-		return nil
+		return reason
 	}
 	switch c.kind {
 	case logpb.Command_PUT:

@@ -37,6 +37,11 @@
 // cached. They are loaded on demand, and preloaded after a start by Machine.Recall. Keys are cached
 // by the keyspace.
 //
+// One call of Apply holds at most heldBytesMax of previous versions and events. A delete, revocation or
+// expiry beyond that limit becomes a sweep (sweep.go), which reads and writes its keys one at a time.
+// The call then reports a gap instead of its events, and gateways read them from the history. The rows,
+// the hash and the responses are the same in both cases.
+//
 // # Goroutines
 //
 // The package starts no goroutine. The pipeline's lock protects the Machine, which is not safe for

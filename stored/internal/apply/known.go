@@ -14,6 +14,8 @@ const (
 	// attachedFewMax is how many keys of a lease are remembered. The row store is asked for
 	// those of a lease that has more, once for many.
 	attachedFewMax = 4
+	// attachedKeyBytesMax is the longest key that is remembered.
+	attachedKeyBytesMax = 1 << 10
 	// prefetchLeases is how many leases are fetched at a time before they end.
 	prefetchLeases = 128
 	// recallLeases is how many one call of Recall reads: about half a millisecond.
@@ -79,13 +81,13 @@ func (m *Machine) knownLease(id int64, l leaseRecord) {
 	}
 }
 
-// knownAttachment remembers a key of a lease, while it has few.
+// knownAttachment remembers a key of a lease, as long as the lease has only a few short keys.
 func (m *Machine) knownAttachment(id int64, key []byte) {
 	l := m.leases[id]
 	switch {
 	case !l.few:
 		return
-	case len(l.keys) < attachedFewMax:
+	case len(l.keys) < attachedFewMax && len(key) <= attachedKeyBytesMax:
 		l.keys = append(l.keys, bytes.Clone(key)) // key is a part of something larger
 	default:
 		l.few, l.keys = false, nil

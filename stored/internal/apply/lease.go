@@ -73,29 +73,73 @@ func (m *Machine) applyRevoke(body []byte) (result, error) {
 
 // revoke ends a lease and deletes its keys, in one revision.
 func (m *Machine) revoke(id int64, l leaseRecord) error {
-	keys, err := m.attachedKeys(nil, id, &l)
-	if err != nil {
+	m.write.begin()
+	if _, err := m.gatherWalk(m.attached(id, &l)); err != nil {
 		return err
 	}
-	m.deleteAll(keys)
+	m.commit()
 	m.end(id, l.Lease)
 	return nil
 }
 
-// deleteAll deletes the keys of leases that end, in one revision and in order, and lets go of
-// their values.
-func (m *Machine) deleteAll(keys []keyspace.Item) {
-	ordered := make([]*keyspace.Item, len(keys)) // items are too large to be moved about
-	for i := range keys {
-		ordered[i] = &keys[i]
+// expiry collects the keys of the leases that expire in one revision.
+type expiry struct {
+	keys []keyspace.Item
+	// bytes is the encoded size of the keys, as far as it is needed for a comparison with expireBytesMax.
+	bytes int
+	// last walks the keys of the last lease if that lease completes the revision. They are not in keys.
+	last walk
+}
+
+// add adds the keys of a lease. It keeps at most expireBytesMax of keys in memory.
+func (e *expiry) add(attached walk) error {
+	from := len(e.keys)
+	err := attached(func(it *keyspace.Item) bool {
+		e.keys, e.bytes = append(e.keys, *it), e.bytes+kv.Size(it)
+		return e.bytes < expireBytesMax
+	})
+	if e.bytes >= expireBytesMax {
+		clear(e.keys[from:])
+		e.keys, e.last = e.keys[:from], attached
+	}
+	return err
+}
+
+// deleteExpired deletes the keys of an expiry in one revision and in order, and empties the expiry.
+func (m *Machine) deleteExpired(e *expiry) error {
+	ordered := make([]*keyspace.Item, len(e.keys)) // items are too large to be moved about
+	for i := range e.keys {
+		ordered[i] = &e.keys[i]
 	}
 	slices.SortFunc(ordered, func(a, b *keyspace.Item) int { return bytes.Compare(a.Key, b.Key) })
 	m.write.begin()
-	for _, it := range ordered {
-		m.write.delete(*it, m.meta.Revision+1)
+	if _, err := m.gatherWalk(merged(ordered, e.last)); err != nil {
+		return err
 	}
 	m.commit()
-	clear(keys)
+	clear(e.keys)
+	*e = expiry{keys: e.keys[:0]}
+	return nil
+}
+
+// merged returns the walk over some ordered items and those of another walk, which may be nil.
+func merged(items []*keyspace.Item, other walk) walk {
+	return func(each func(*keyspace.Item) bool) (err error) {
+		rest, more := items, true
+		if other != nil {
+			err = other(func(it *keyspace.Item) bool {
+				for ; more && len(rest) > 0 && bytes.Compare(rest[0].Key, it.Key) < 0; rest = rest[1:] {
+					more = each(rest[0])
+				}
+				more = more && each(it)
+				return more
+			})
+		}
+		for ; err == nil && more && len(rest) > 0; rest = rest[1:] {
+			more = each(rest[0])
+		}
+		return err
+	}
 }
 
 // end ends a lease without keys.
@@ -114,9 +158,9 @@ func (m *Machine) applyExpire(body []byte) (result, error) {
 	if req.claim != m.meta.Claim {
 		return refused(errs.ErrStaleClaim)
 	}
-	// Leases that end together share revisions: each costs rows and news of its own.
-	keys := m.expired[:0]
-	size := 0
+	// Leases that expire together share revisions, because each revision costs a history row and a response
+	// to every watcher.
+	e := expiry{keys: m.expired[:0]}
 	for i, fence := range req.fences {
 		if i%prefetchLeases == 0 {
 			m.prefetch(req.fences[i:min(i+prefetchLeases, len(req.fences))])
@@ -128,25 +172,22 @@ func (m *Machine) applyExpire(body []byte) (result, error) {
 		if !ok {
 			continue
 		}
-		if size >= expireBytesMax {
-			m.deleteAll(keys)
+		if e.bytes >= expireBytesMax {
+			if err := m.deleteExpired(&e); err != nil {
+				return result{}, err
+			}
 			m.pos.Stamp++ // the next revision has a stamp of its own
-			keys, size = keys[:0], 0
 		}
-		from := len(keys)
-		if keys, err = m.attachedKeys(keys, fence.id, &l); err != nil {
+		if err := e.add(m.attached(fence.id, &l)); err != nil {
 			return result{}, err
-		}
-		for i := from; i < len(keys); i++ {
-			size += kv.Size(&keys[i])
 		}
 		m.end(fence.id, l.Lease)
 	}
-	m.deleteAll(keys)
-	if cap(keys) <= scratchMax {
-		m.expired = keys
+	err := m.deleteExpired(&e)
+	if cap(e.keys) <= scratchMax {
+		m.expired = e.keys
 	}
-	return result{}, nil
+	return result{}, err
 }
 
 func (m *Machine) applyCheckpoint(body []byte) (result, error) {

@@ -40,6 +40,7 @@ type Machine struct {
 	leases    map[int64]leaseRecord
 	leasesMax int // leasesKnownMax, but for tests
 	recalled  recalled
+	heldMax   int // heldBytesMax, but for tests
 
 	// sealed is the stamp of the last meta row. changedSessions are those whose rows are older.
 	sealed          engine.Stamp
@@ -63,12 +64,14 @@ type Effects struct {
 	Prev, At     logid.ID
 	PrevRevision int64
 	Revisions    []*buspb.Revision
-	// Puts and Deletes count their events.
-	Puts, Deletes int
+	// Gap is true if the events were too large to keep. Revisions is empty then, and gateways read the history.
+	Gap bool
+	// RevisionCount, Puts and Deletes count the revisions and their events, also those of a gap.
+	RevisionCount, Puts, Deletes int
 	// Txns counts transactions that ran more than one operation, as etcd does; Ranges those
 	// operations of any transaction that read.
 	Txns, Ranges int
-	// Bytes is about what Revisions take.
+	// Bytes is about what Revisions take, unless there is a gap.
 	Bytes int
 	// Outcomes are valid until the next call of Apply.
 	Outcomes []outcome.Effect
@@ -92,6 +95,7 @@ func Load(state *mvcc.State, view mvcc.View) (*Machine, error) {
 		sessions:     newSessions(),
 		leases:       make(map[int64]leaseRecord),
 		leasesMax:    leasesKnownMax,
+		heldMax:      heldBytesMax,
 		recalled:     recalled{from: row.LeaseKey(0)},
 
 		sealed:          view.Stamp,
@@ -191,6 +195,7 @@ func (m *Machine) Apply(r *consensuspb.DeliverResponse) (*Effects, error) {
 		}
 	}
 	m.effects.At = m.pos.Log
+	m.write.begin() // the last command's changes must not stay in memory
 	m.learn()
 	m.state.Keyspace.Committed(m.meta.Revision)
 	return m.effects, nil

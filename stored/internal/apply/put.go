@@ -3,9 +3,7 @@ package apply
 import (
 	"errors"
 
-	"go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
-	"google.golang.org/protobuf/proto"
 
 	"github.com/quartet-kv/quartet/services/keyspace"
 	"github.com/quartet-kv/quartet/services/kv"
@@ -77,43 +75,5 @@ func (m *Machine) gatherPut(r *putRequest, prev keyspace.Item) {
 	if r.ignoreLease {
 		lease = prev.Lease
 	}
-	m.write.put(r.key, value, lease, m.meta.Revision+1, prev)
-}
-
-func (m *Machine) applyDeleteRange(body []byte) (result, error) {
-	var req etcdserverpb.DeleteRangeRequest
-	if err := proto.Unmarshal(body, &req); err != nil {
-		return refused(errMalformedBody)
-	}
-	if len(req.Key) == 0 {
-		return refused(rpctypes.ErrGRPCEmptyKey)
-	}
-	m.write.begin()
-	if err := m.gatherDelete(present{m}, &req); err != nil {
-		return result{}, err
-	}
-	op := deleted(&req, m.write.changes)
-	m.commit()
-	return result{body: op.appendDelete(nil)}, nil
-}
-
-// gatherDelete adds the delete of every key of the range.
-func (m *Machine) gatherDelete(src kv.Source, req *etcdserverpb.DeleteRangeRequest) error {
-	lo, hi, single := kv.Bounds(req.Key, req.RangeEnd)
-	if single {
-		prev, err := src.Get(lo)
-		if err == nil && prev.Exists() {
-			m.write.delete(prev, m.meta.Revision+1)
-		}
-		return err
-	}
-	var found []keyspace.Item
-	err := src.Ascend(lo, hi, 0, func(it *keyspace.Item) bool {
-		found = append(found, *it)
-		return true
-	})
-	for _, prev := range found {
-		m.write.delete(prev, m.meta.Revision+1)
-	}
-	return err
+	m.write.put(r.key, value, lease, m.meta.Revision+1, prev, m.room() >= 0)
 }

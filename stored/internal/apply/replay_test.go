@@ -121,6 +121,10 @@ func life(t *testing.T, log []*consensuspb.Entry, rows *rowstore.Store, faults b
 	if r.IntN(2) == 0 {
 		m.KnowFewLeases()
 	}
+	sweeps := faults && r.IntN(2) == 0
+	if sweeps {
+		m.HoldAtMost(r.IntN(3) * r.IntN(4000)) // all or some deletes are sweeps
+	}
 	var pending []outcome.Effect // their responses are built after more was applied
 	respond := func() {
 		gather(t, pending, sum)
@@ -140,6 +144,9 @@ func life(t *testing.T, log []*consensuspb.Entry, rows *rowstore.Store, faults b
 		if r.IntN(3) == 0 {
 			_, err := m.Recall()
 			must(t, err)
+		}
+		if sweeps {
+			advance(len(steps)) // a spill would wait for the checkpoint
 		}
 		n := min(1+r.IntN(40), len(log)-at)
 		effects, err := m.Apply(&consensuspb.DeliverResponse{Epoch: 1, ClusterId: 7, Term: 1, Entries: log[at : at+n]})

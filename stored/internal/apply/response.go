@@ -1,7 +1,9 @@
 package apply
 
 import (
+	"cmp"
 	"context"
+	"slices"
 
 	"go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/protobuf/encoding/protowire"
@@ -35,6 +37,7 @@ type opResponse struct {
 	revision int64            // the header's
 	deleted  int64
 	prev     []keyspace.Item // prev_kv of a put, prev_kvs of a delete
+	swept    *sweptResponse  // replaces deleted and prev
 	ranged   *pendingRange
 	txn      *txnResponse
 }
@@ -61,50 +64,46 @@ type pendingRange struct {
 	answer   *kv.Ranged // set when it could be answered at no cost
 }
 
-// deleted is the response to a delete of the changes.
-func deleted(req *etcdserverpb.DeleteRangeRequest, changes []change) opResponse {
-	op := opResponse{kind: fieldOpDelete, deleted: int64(len(changes))}
-	if req.PrevKv {
-		op.prev = make([]keyspace.Item, len(changes))
-		for i := range changes {
-			op.prev[i] = changes[i].prev
-		}
-	}
-	return op
-}
-
 // Bytes implements outcome.Lazy.
 func (t *lazyTxn) Bytes() int { return t.bytes }
 
 // Build implements outcome.Lazy.
 func (t *lazyTxn) Build(ctx context.Context) ([]byte, error) {
+	if t.bytes > outcome.BodyBytesMax { // txn.keep has dropped items
+		return nil, errs.ErrOutcomeTooLarge
+	}
 	return t.append(ctx, nil, t.state, outcome.BodyBytesMax)
 }
 
-// append appends the TxnResponse, without header, in about room bytes.
+// append appends the TxnResponse without its header. It fails if b would exceed room bytes.
 func (t *txnResponse) append(ctx context.Context, b []byte, state *mvcc.State, room int) ([]byte, error) {
 	if t.succeeded {
 		b = kv.AppendInt(b, fieldTxnSucceeded, 1)
 	}
-	var scratch, op []byte
 	for i := range t.ops {
+		op, start := &t.ops[i], len(b)
 		var err error
-		if scratch, err = t.ops[i].append(ctx, scratch[:0], state, room-len(b)); err != nil {
+		if b, err = op.append(ctx, b, state, room); err != nil {
 			return nil, err
 		}
-		op = op[:0]
-		if t.ops[i].kind != 0 {
-			op = kv.AppendMessage(op, t.ops[i].kind, scratch)
+		if op.kind != 0 {
+			b = enclose(b, start, op.kind)
 		}
-		b = kv.AppendMessage(b, fieldTxnResponses, op)
-		if len(b) > room {
+		if b = enclose(b, start, fieldTxnResponses); len(b) > room {
 			return nil, errs.ErrOutcomeTooLarge
 		}
 	}
 	return b, nil
 }
 
-// append appends the operation's own response.
+// enclose turns the encoded message b[start:] into a field. It works in place, because the message may be large.
+func enclose(b []byte, start int, field protowire.Number) []byte {
+	var head [16]byte
+	tag := protowire.AppendTag(head[:0], field, protowire.BytesType)
+	return slices.Insert(b, start, protowire.AppendVarint(tag, uint64(len(b)-start))...)
+}
+
+// append appends the response of one operation. room limits the length of b.
 func (o *opResponse) append(ctx context.Context, b []byte, state *mvcc.State, room int) ([]byte, error) {
 	switch o.kind {
 	case fieldOpTxn:
@@ -114,7 +113,7 @@ func (o *opResponse) append(ctx context.Context, b []byte, state *mvcc.State, ro
 		answer := o.ranged.answer
 		if answer == nil {
 			var err error
-			if answer, err = o.ranged.evaluate(ctx, state, room); err != nil {
+			if answer, err = o.ranged.evaluate(ctx, state, room-len(b)); err != nil {
 				return nil, err
 			}
 		}
@@ -126,16 +125,60 @@ func (o *opResponse) append(ctx context.Context, b []byte, state *mvcc.State, ro
 		}
 		return b, nil
 	case fieldOpDelete:
-		return o.appendDelete(kv.AppendHeader(b, o.revision)), nil
+		if b = kv.AppendHeader(b, o.revision); o.swept != nil {
+			return o.swept.append(b, room)
+		}
+		return o.appendDelete(b), nil
 	default:
 		return b, nil
 	}
 }
 
+// appendDelete appends the DeleteRangeResponse of a delete that was no sweep, without its header.
 func (o *opResponse) appendDelete(b []byte) []byte {
 	b = kv.AppendInt(b, fieldDeleted, o.deleted)
 	for i := range o.prev {
 		b = kv.AppendField(b, fieldDeletePrevKVs, &o.prev[i])
 	}
 	return b
+}
+
+// sweptResponse is the response to a delete that was a sweep. It reads the deleted key-values from the previous
+// revision when it is sent, so only the store that the proposer listens to needs memory for them.
+type sweptResponse struct {
+	*sweep
+	state    *mvcc.State
+	prevKV   bool
+	revision int64    // before the command
+	over     []change // the earlier changes of the transaction
+}
+
+// Bytes implements outcome.Lazy. It includes the body, so that the hub refuses a body beyond its limit.
+func (r *sweptResponse) Bytes() int {
+	if !r.prevKV {
+		return 0
+	}
+	return r.fieldBytes
+}
+
+// Build implements outcome.Lazy.
+func (r *sweptResponse) Build(context.Context) ([]byte, error) {
+	return r.append(nil, outcome.BodyBytesMax)
+}
+
+// append appends the DeleteRangeResponse without its header. It fails if b would exceed room bytes.
+func (r *sweptResponse) append(b []byte, room int) ([]byte, error) {
+	if b = kv.AppendInt(b, fieldDeleted, r.keys); !r.prevKV {
+		return b, nil
+	}
+	if len(b)+r.fieldBytes > room {
+		return nil, errs.ErrOutcomeTooLarge
+	}
+	const followingBytes = 64 << 10 // the rest of a transaction's response should not cause a copy
+	b = slices.Grow(b, r.fieldBytes+min(r.fieldBytes, followingBytes))
+	err := r.keyRange.walk(r.state.At(r.revision), r.over)(func(it *keyspace.Item) bool {
+		b = kv.AppendField(b, fieldDeletePrevKVs, it)
+		return true
+	})
+	return b, cmp.Or(err, r.state.Intact(r.revision))
 }

@@ -2,7 +2,7 @@ package apply
 
 import (
 	"bytes"
-	"math"
+	"cmp"
 	"slices"
 
 	"github.com/quartet-kv/quartet/services/keyspace"
@@ -13,21 +13,28 @@ import (
 // without its own writes.
 type present struct{ m *Machine }
 
+// learnedBytesMax limits the keys that one call of Apply reads from the row store and then adds to the keyspace.
+const learnedBytesMax = 4 << 20
+
 // Get implements kv.Source.
 func (p present) Get(key []byte) (keyspace.Item, error) {
-	m := p.m
-	it, _, known := m.state.Keyspace.Get(key)
-	if known {
-		if !it.Exists() {
-			return keyspace.Item{}, nil
-		}
-		return it, nil
-	}
-	it, err := mvcc.StoredGet(m.state.Rows, key, m.pos.Stamp)
-	if err == nil && it.Exists() {
-		m.write.learned = append(m.write.learned, it)
+	it, stored, err := p.m.get(key)
+	if w := &p.m.write; stored && it.Exists() && w.learnedBytes < learnedBytesMax {
+		w.learned = append(w.learned, it)
+		w.learnedBytes += keyspace.Cost(len(it.Key), len(it.Value))
 	}
 	return it, err
+}
+
+// get returns the current version of a key, and whether it was read from the row store.
+func (m *Machine) get(key []byte) (it keyspace.Item, stored bool, err error) {
+	it, _, known := m.state.Keyspace.Get(key)
+	if !known {
+		it, err = mvcc.StoredGet(m.state.Rows, key, m.pos.Stamp)
+	} else if !it.Exists() {
+		it = keyspace.Item{}
+	}
+	return it, !known, err
 }
 
 // Ascend implements kv.Source.
@@ -64,29 +71,28 @@ func (p present) Count(lo, hi []byte) (int64, error) {
 	})
 }
 
-// attachedKeys appends the keys that are attached to a lease that exists, in order.
-func (m *Machine) attachedKeys(items []keyspace.Item, lease int64, l *leaseRecord) ([]keyspace.Item, error) {
-	candidates := append(make([][]byte, 0, attachedFewMax), l.keys...)
-	if !l.few {
-		var err error
-		if candidates, _, err = m.attachments(lease, l, math.MaxInt); err != nil {
-			return nil, err
+// attached returns the walk over the keys that are attached to a lease.
+func (m *Machine) attached(id int64, l *leaseRecord) walk {
+	return func(each func(*keyspace.Item) bool) (err error) {
+		var it keyspace.Item
+		visit := func(key []byte) bool {
+			it, _, err = m.get(key)
+			// The key may have been detached or deleted since.
+			return err == nil && (!it.Exists() || it.Lease != id || each(&it))
 		}
+		if !l.few {
+			walkErr := mvcc.StoredAttached(m.state.Rows, id, l.Lease, m.pos.Stamp, visit)
+			return cmp.Or(err, walkErr)
+		}
+		keys := append(make([][]byte, 0, attachedFewMax), l.keys...)
+		slices.SortFunc(keys, bytes.Compare)
+		for _, key := range slices.CompactFunc(keys, bytes.Equal) {
+			if !visit(key) {
+				break
+			}
+		}
+		return err
 	}
-	slices.SortFunc(candidates, bytes.Compare)
-	candidates = slices.CompactFunc(candidates, bytes.Equal)
-	items = slices.Grow(items, len(candidates))
-	for _, key := range candidates {
-		it, err := present{m}.Get(key)
-		if err != nil {
-			return nil, err
-		}
-		// One that was detached or deleted since is told by the key itself.
-		if it.Exists() && it.Lease == lease {
-			items = append(items, it)
-		}
-	}
-	return items, nil
 }
 
 // learn gives to the keyspace what the row store had to be asked for.
@@ -101,5 +107,10 @@ func (m *Machine) learn() {
 		}
 	}
 	w.Commit(m.meta.Revision)
-	m.write.learned = m.write.learned[:0]
+	m.write.forgetLearned()
+}
+
+func (w *write) forgetLearned() {
+	clear(w.learned)
+	w.learned, w.learnedBytes = w.learned[:0], 0
 }

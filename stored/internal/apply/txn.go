@@ -1,9 +1,7 @@
 package apply
 
 import (
-	"bytes"
 	"context"
-	"slices"
 
 	"go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
@@ -13,6 +11,7 @@ import (
 	"github.com/quartet-kv/quartet/services/keyspace"
 	"github.com/quartet-kv/quartet/services/kv"
 	"github.com/quartet-kv/quartet/stored/internal/mvcc"
+	"github.com/quartet-kv/quartet/stored/internal/outcome"
 )
 
 // opOverheadBytes is what a kept operation's response costs.
@@ -23,6 +22,8 @@ type txn struct {
 	m     *Machine
 	src   kv.Source // the state before it
 	bytes int       // what keeping its response costs
+	// swept are the sweeps that the responses include. Their sizes are known after the commit.
+	swept []*sweep
 
 	ops, ranges int // that ran, in nested transactions too
 }
@@ -52,6 +53,9 @@ func (m *Machine) applyTxn(body []byte, compactor bool) (result, error) {
 		return result{refused: reason}, err
 	}
 	m.commit()
+	for _, s := range t.swept {
+		t.bytes += s.bytes + int(s.keys)*opOverheadBytes
+	}
 	m.effects.Ranges += t.ranges
 	if t.ops > 1 {
 		m.effects.Txns++
@@ -107,11 +111,7 @@ func (t *txn) gather(req *etcdserverpb.TxnRequest, c *mvcc.Choices) (_ *txnRespo
 			o.kind = fieldOpPut
 			reason, err = t.gatherPut(o, t.m.put.of(r.RequestPut))
 		case *etcdserverpb.RequestOp_RequestDeleteRange:
-			before := len(t.m.write.changes)
-			if reason, err = t.gatherDelete(r.RequestDeleteRange); err == nil && reason == nil {
-				*o = deleted(r.RequestDeleteRange, t.m.write.changes[before:])
-				t.keep(o.prev)
-			}
+			reason, err = t.gatherDelete(o, r.RequestDeleteRange)
 		case *etcdserverpb.RequestOp_RequestTxn:
 			o.kind = fieldOpTxn
 			o.txn, reason, err = t.gather(r.RequestTxn, nested[0])
@@ -134,44 +134,55 @@ func (t *txn) revision() int64 {
 	return t.m.meta.Revision
 }
 
-func (t *txn) keep(items []keyspace.Item) {
+// keep counts the items of a response and returns them. It returns nil once the transaction's response is too
+// large to be sent.
+func (t *txn) keep(items []keyspace.Item) []keyspace.Item {
 	for i := range items {
 		t.bytes += len(items[i].Key) + len(items[i].Value) + opOverheadBytes
 	}
+	if t.bytes > outcome.BodyBytesMax {
+		return nil
+	}
+	return items
 }
 
+// gatherPut adds a put, unless the transaction has already changed its key.
 func (t *txn) gatherPut(o *opResponse, put *putRequest) (reason, err error) {
-	if _, changed := t.m.write.find(put.key); changed {
+	w := &t.m.write
+	if _, changed := w.find(put.key); changed {
 		return rpctypes.ErrGRPCDuplicateKey, nil
 	}
 	prev, err := t.src.Get(put.key)
 	if err != nil {
 		return nil, err
 	}
+	if w.sweeps > 0 && prev.Exists() && swept(w.changes, put.key) {
+		return rpctypes.ErrGRPCDuplicateKey, nil
+	}
 	t.m.gatherPut(put, prev)
 	if put.prevKV && prev.Exists() {
-		o.prev = []keyspace.Item{prev}
-		t.keep(o.prev)
+		o.prev = t.keep([]keyspace.Item{prev})
 	}
 	return nil, nil
 }
 
-// gatherDelete deletes what is there after the transaction's earlier changes.
-func (t *txn) gatherDelete(req *etcdserverpb.DeleteRangeRequest) (reason, err error) {
+// gatherDelete deletes the keys of a range that exist after the transaction's earlier changes. It refuses a range
+// in which the transaction has put a key.
+func (t *txn) gatherDelete(o *opResponse, req *etcdserverpb.DeleteRangeRequest) (reason, err error) {
 	w := &t.m.write
-	before := len(w.changes)
-	if before == 0 {
-		return nil, t.m.gatherDelete(t.src, req)
-	}
-	lo, hi, single := kv.Bounds(req.Key, req.RangeEnd)
+	r := rangeOf(req)
 	for i := range w.changes {
-		key, put := w.changes[i].key, w.changes[i].item.Exists()
-		if put && (single && bytes.Equal(key, lo) || !single && mvcc.Within(key, lo, hi)) {
+		if c := &w.changes[i]; c.item.Exists() && r.holds(c.key) {
 			return rpctypes.ErrGRPCDuplicateKey, nil
 		}
 	}
-	over := overlaid{base: t.src, over: w.changes}
-	return nil, t.m.gatherDelete(&over, req)
+	if *o, err = t.m.gatherDelete(r, req.PrevKv); err != nil {
+		return nil, err
+	}
+	if o.prev = t.keep(o.prev); o.swept != nil && req.PrevKv {
+		t.swept = append(t.swept, o.swept.sweep)
+	}
+	return nil, nil
 }
 
 // gatherRange notes what a range is of. It is read later, unless it is of one
@@ -191,7 +202,7 @@ func (t *txn) gatherRange(o *opResponse, req *etcdserverpb.RangeRequest) error {
 	var err error
 	p.answer, err = kv.Range(&overlaid{base: t.src, over: p.over}, req, 0)
 	if err == nil {
-		t.keep(p.answer.Items)
+		p.answer.Items = t.keep(p.answer.Items)
 	}
 	return err
 }
@@ -209,68 +220,6 @@ func (p *pendingRange) evaluate(ctx context.Context, state *mvcc.State, room int
 		return nil, errs.ErrOutcomeTooLarge
 	}
 	return r, state.Intact(p.revision)
-}
-
-// overlaid is a Source with a transaction's changes laid over it.
-type overlaid struct {
-	base   kv.Source
-	over   []change
-	sorted []keyspace.Item
-}
-
-// Get implements kv.Source.
-func (s *overlaid) Get(key []byte) (keyspace.Item, error) {
-	for i := range s.over {
-		if bytes.Equal(s.over[i].key, key) {
-			return s.over[i].item, nil
-		}
-	}
-	return s.base.Get(key)
-}
-
-// Ascend implements kv.Source.
-func (s *overlaid) Ascend(lo, hi []byte, want int, each func(*keyspace.Item) bool) error {
-	over := s.sortedWithin(lo, hi)
-	if len(over) == 0 {
-		return s.base.Ascend(lo, hi, want, each)
-	}
-	base := func(each func(*keyspace.Item) bool) error { return s.base.Ascend(lo, hi, 0, each) }
-	return mvcc.Overlay(base, over, each)
-}
-
-// Count implements kv.Source.
-func (s *overlaid) Count(lo, hi []byte) (int64, error) {
-	n, err := s.base.Count(lo, hi)
-	for i := range s.over {
-		c := &s.over[i]
-		if !mvcc.Within(c.key, lo, hi) {
-			continue
-		}
-		if c.item.Exists() {
-			n++
-		}
-		if c.prev.Exists() {
-			n--
-		}
-	}
-	return n, err
-}
-
-func (s *overlaid) sortedWithin(lo, hi []byte) []keyspace.Item {
-	if s.sorted == nil {
-		s.sorted = make([]keyspace.Item, len(s.over))
-		for i := range s.over {
-			s.sorted[i] = s.over[i].item
-			s.sorted[i].Key = s.over[i].key
-		}
-		slices.SortFunc(s.sorted, func(a, b keyspace.Item) int { return bytes.Compare(a.Key, b.Key) })
-	}
-	from, _ := slices.BinarySearchFunc(s.sorted, lo, func(it keyspace.Item, key []byte) int { return bytes.Compare(it.Key, key) })
-	to := len(s.sorted)
-	if hi != nil {
-		to, _ = slices.BinarySearchFunc(s.sorted, hi, func(it keyspace.Item, key []byte) int { return bytes.Compare(it.Key, key) })
-	}
-	return s.sorted[from:max(from, to)]
 }
 
 // of fills the request from etcd's, for a put within a transaction.

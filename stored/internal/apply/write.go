@@ -1,7 +1,9 @@
 package apply
 
 import (
+	"cmp"
 	"encoding/binary"
+	"iter"
 
 	"github.com/cespare/xxhash/v2"
 
@@ -13,29 +15,49 @@ import (
 	"github.com/quartet-kv/quartet/stored/internal/row"
 )
 
-// eventOverheadBytes is what an event costs in memory beside its bytes.
-const eventOverheadBytes = 160
+const (
+	// eventOverheadBytes is what an event costs in memory beside its bytes.
+	eventOverheadBytes = 160
+	// changeOverheadBytes is what a change and its event cost in memory beside their key-values.
+	changeOverheadBytes = 512
+	// heldBytesMax limits the memory for the changes and events of one call of Apply. Beyond it, deletes become
+	// sweeps and the call returns no events. No result depends on this limit.
+	heldBytesMax = 16 << 20
+)
 
 // write gathers the changes of one command. They are written together, or not
 // at all.
 type write struct {
 	changes []change
+	// bytes is the memory of the changes' previous versions and of their events.
+	bytes int
+	// sweeps counts the changes that are sweeps.
+	sweeps int
 	// kept is true if a response refers to changes, so that the next command must not reuse them.
 	kept bool
 	// index finds the changes of long commands by key.
 	index   map[string]int
 	learned []keyspace.Item
-	history []row.Change // scratch
-	digest  xxhash.Digest
+	// learnedBytes is the memory of learned.
+	learnedBytes int64
+	digest       xxhash.Digest
 }
 
-// change is one key's: what it was and what it becomes. A deleted one has an
-// item with Version 0.
+// change is the put or the delete of one key, or a sweep. The item of a delete has Version 0.
 type change struct {
 	key        []byte
 	item, prev keyspace.Item
 	encoded    []byte // the item's, or what a delete's event carries
+	// prevBytes is the encoded size of prev, whose value is dropped if no event needs it.
+	prevBytes int
+	sweep     *sweep // if set, the other fields are empty
 }
+
+// heldBytes is the memory that the change of an existing key takes until its event is published.
+func heldBytes(prev *keyspace.Item) int { return 2*kv.Size(prev) + changeOverheadBytes }
+
+// room returns the memory that is left for further changes of the command. It is negative beyond the limit.
+func (m *Machine) room() int { return m.heldMax - m.effects.Bytes - m.write.bytes }
 
 // indexAbove is how many changes are looked through one by one.
 const indexAbove = 8
@@ -48,7 +70,7 @@ func (w *write) begin() {
 		clear(w.changes)
 		w.changes = w.changes[:0]
 	}
-	w.kept, w.index = false, nil
+	w.kept, w.index, w.bytes, w.sweeps = false, nil, 0, 0
 }
 
 func (w *write) find(key []byte) (int, bool) {
@@ -77,34 +99,58 @@ func (w *write) add(c change) {
 	}
 }
 
-// put adds the put of a key, whose bytes need not outlive the command.
-func (w *write) put(key, value []byte, lease, revision int64, prev keyspace.Item) {
+// put adds the put of a key, whose bytes need not outlive the command. It keeps the previous value only
+// if withEvent is true.
+func (w *write) put(key, value []byte, lease, revision int64, prev keyspace.Item, withEvent bool) {
 	it := keyspace.Item{Key: key, Value: value, Create: revision, Mod: revision, Version: 1, Lease: lease}
 	if prev.Exists() {
 		it.Create, it.Version = prev.Create, prev.Version+1
+		w.bytes += heldBytes(&prev)
 	}
 	encoded := kv.Encode(&it)
 	// The item lives in the encoded form from here on.
 	own, err := kv.Parse(encoded)
 	invariant.Check(err == nil, "encoded key-value does not parse: %v", err)
-	w.add(change{key: own.Key, item: own, prev: prev, encoded: encoded})
+	c := change{key: own.Key, item: own, prev: prev, encoded: encoded, prevBytes: kv.Size(&prev)}
+	if !withEvent {
+		c.prev.Key, c.prev.Value = nil, nil
+	}
+	w.add(c)
 }
 
 // delete adds the delete of a key that exists.
-func (w *write) delete(prev keyspace.Item, revision int64) {
-	w.add(change{key: prev.Key, prev: prev, encoded: kv.EncodeDelete(prev.Key, revision)})
+func (w *write) delete(prev *keyspace.Item, revision int64) {
+	w.bytes += heldBytes(prev)
+	w.add(deletion(prev, revision))
 }
 
-// commit makes the gathered changes a revision.
+func deletion(prev *keyspace.Item, revision int64) change {
+	return change{key: prev.Key, prev: *prev, encoded: kv.EncodeDelete(prev.Key, revision), prevBytes: kv.Size(prev)}
+}
+
+// commit makes the gathered changes a revision. Apply returns a failure.
 func (m *Machine) commit() {
 	changes := m.write.changes
 	if len(changes) == 0 {
 		return
 	}
 	m.meta.Revision++
-	m.toRows(changes) // first, because a reader of the keyspace may turn to the rows of its revision
-	m.toKeyspace(changes)
-	m.toEvents(changes)
+	m.effects.RevisionCount++
+	// The rows come first, because a reader of the keyspace may turn to the rows of its revision.
+	if m.write.sweeps > 0 {
+		m.failed = cmp.Or(m.failed, m.commitSweeps(changes))
+	} else {
+		m.toRows(changes)
+		m.toKeyspace(changes)
+	}
+	if m.write.sweeps > 0 || m.room() < 0 {
+		m.effects.Gap, m.effects.Revisions = true, nil
+	}
+	if m.effects.Gap {
+		m.effects.Bytes += m.write.bytes // responses and the write buffer still hold a part of it
+	} else {
+		m.toEvents(changes)
+	}
 }
 
 // toKeyspace makes the changes visible to readers, all at once.
@@ -120,22 +166,32 @@ func (m *Machine) toKeyspace(changes []change) {
 	w.Commit(m.meta.Revision)
 }
 
-// toRows writes the keys, their attachments and the revision's history.
+// toRows writes the rows of changes without a sweep, and then the revision's history.
 func (m *Machine) toRows(changes []change) {
 	d := m.digest()
 	for i := range changes {
-		c := &changes[i]
-		value := c.encoded
-		if !c.item.Exists() {
-			value = nil
-		}
-		m.appendRow(row.Key(c.key), value)
-		m.toAttachments(c)
-		m.count(c)
-		d.Write(c.encoded)
+		m.toRow(&changes[i], d)
 	}
 	m.meta.Hash = d.Sum64()
-	m.toHistory(changes)
+	m.toHistory(func(yield func(row.Change) bool) {
+		for i := range changes {
+			if !yield(row.Change{Key: changes[i].key, Delete: !changes[i].item.Exists()}) {
+				return
+			}
+		}
+	})
+}
+
+// toRow writes one key and its attachments, and adds the change to the totals and to the revision's hash.
+func (m *Machine) toRow(c *change, d *xxhash.Digest) {
+	value := c.encoded
+	if !c.item.Exists() {
+		value = nil
+	}
+	m.appendRow(row.Key(c.key), value)
+	m.toAttachments(c)
+	m.count(c)
+	d.Write(c.encoded)
 }
 
 // digest continues the chained hash.
@@ -175,19 +231,11 @@ func (m *Machine) chain(session, seq uint64, kind logpb.Command_Kind) {
 	m.meta.Hash = d.Sum64()
 }
 
-// toHistory writes the revision's history, in as many rows as it takes.
-func (m *Machine) toHistory(changes []change) {
-	h := row.History{
-		Stamp: uint64(m.pos.Stamp), Hash: m.meta.Hash, Live: m.meta.LiveBytes, Written: m.meta.Written, Changes: m.write.history[:0],
-	}
-	for i := range changes {
-		h.Changes = append(h.Changes, row.Change{Key: changes[i].key, Delete: !changes[i].item.Exists()})
-	}
-	for key, value := range h.Rows(m.meta.Revision) {
+// toHistory writes the history rows of the revision. They contain its final hash and totals.
+func (m *Machine) toHistory(changes iter.Seq[row.Change]) {
+	h := row.History{Stamp: uint64(m.pos.Stamp), Hash: m.meta.Hash, Live: m.meta.LiveBytes, Written: m.meta.Written}
+	for key, value := range h.RowsOf(m.meta.Revision, changes) {
 		m.appendRow(key, value)
-	}
-	if cap(h.Changes) <= scratchMax {
-		m.write.history = h.Changes
 	}
 }
 
@@ -216,7 +264,7 @@ func (m *Machine) count(c *change) {
 	}
 	if c.prev.Exists() {
 		m.meta.Keys--
-		m.meta.LiveBytes -= int64(kv.Size(&c.prev))
+		m.meta.LiveBytes -= int64(c.prevBytes)
 	}
 }
 

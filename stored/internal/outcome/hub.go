@@ -109,7 +109,7 @@ func (h *Hub) Apply(effects []Effect, term logid.Term) {
 		case Acked:
 			h.forgetLocked(q, e.Outcome.Seq)
 		case Decided:
-			if o := &e.Outcome; o.bytes() > BodyBytesMax { // it would push out its neighbours
+			if o := &e.Outcome; o.bytes() > min(BodyBytesMax, h.bytesMax) { // it would push out its neighbours
 				o.Body, o.Lazy, o.Error = nil, nil, errs.Text(errs.ErrOutcomeTooLarge)
 			}
 			q.last = e.Outcome.Seq

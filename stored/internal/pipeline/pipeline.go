@@ -224,7 +224,11 @@ func (p *Pipeline) publish(r *consensuspb.DeliverResponse, effects *apply.Effect
 	p.State.Publish(*view)
 	p.backlog.CompareAndSwap(0, r.Commit)
 	p.Hub.Apply(effects.Outcomes, view.Term)
-	p.Ring.Add(batchOf(effects, view, p.State.Auth().Version), effects.Bytes, r.Publish)
+	eventBytes := effects.Bytes
+	if effects.Gap {
+		eventBytes = 0
+	}
+	p.Ring.Add(batchOf(effects, view, p.State.Auth().Version), eventBytes, r.Publish)
 	p.Leases.Add(effects, view)
 }
 
@@ -247,7 +251,7 @@ func (p *Pipeline) observe(r *consensuspb.DeliverResponse, effects *apply.Effect
 	}
 	m.Entries.Add(float64(len(r.Entries)))
 	m.Commands.Add(float64(len(effects.Outcomes)))
-	m.Revisions.Add(float64(len(effects.Revisions)))
+	m.Revisions.Add(float64(effects.RevisionCount))
 	m.Puts.Add(float64(effects.Puts))
 	m.Deletes.Add(float64(effects.Deletes))
 	m.Ranges.Add(float64(effects.Ranges))
@@ -256,12 +260,12 @@ func (p *Pipeline) observe(r *consensuspb.DeliverResponse, effects *apply.Effect
 	m.Revision.Set(float64(view.Revision))
 }
 
-// batchOf is the news of what was applied.
+// batchOf returns the batch of the change feed for some effects.
 func batchOf(e *apply.Effects, v *mvcc.View, auth uint64) *buspb.Batch {
 	return &buspb.Batch{
 		ClusterId: v.ClusterID, History: v.History.ID, At: v.Log.Proto(), PrevIndex: uint64(e.Prev.Index),
 		PrevRevision: e.PrevRevision, Revision: v.Revision, CompactRevision: v.Compact,
-		AuthRevision: auth, RaftTerm: uint64(v.Term), Revisions: e.Revisions,
+		AuthRevision: auth, RaftTerm: uint64(v.Term), Revisions: e.Revisions, Pull: e.Gap,
 	}
 }
 

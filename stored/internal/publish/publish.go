@@ -138,7 +138,7 @@ func (p *Publisher) Follow(req *storepb.FollowRequest, g grpc.ServerStreamingSer
 			return errs.ErrFollowBehind
 		}
 		for _, b := range v.batches {
-			if bus.SizeOf(b) > followBytesMax {
+			if b.Pull || bus.SizeOf(b) > followBytesMax {
 				return errs.ErrFollowBehind
 			}
 			if err := g.Send(b); err != nil {

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"iter"
+	"slices"
 
 	"github.com/quartet-kv/quartet/services/logid"
 )
@@ -281,20 +282,24 @@ func (h *History) Encode() []byte {
 // Rows returns the keys and values of the rows that hold the history of a revision. There is one row
 // unless the changes exceed HistoryChangesMax or HistoryBytesMax.
 func (h History) Rows(revision int64) iter.Seq2[[]byte, []byte] {
+	return h.RowsOf(revision, slices.Values(h.Changes))
+}
+
+// RowsOf is Rows for a sequence of changes instead of h.Changes. It keeps the changes of one row at a time.
+func (h History) RowsOf(revision int64, changes iter.Seq[Change]) iter.Seq2[[]byte, []byte] {
 	return func(yield func(key, value []byte) bool) {
-		key, rest := HistoryKey(revision), h.Changes
-		for part := 1; ; part++ {
-			n := 0
-			for bytes := 0; n < min(len(rest), HistoryChangesMax) && bytes < HistoryBytesMax; n++ {
-				bytes += len(rest[n].Key)
+		some, key, part, bytes := h, HistoryKey(revision), 1, 0
+		some.Changes = nil
+		for c := range changes {
+			if len(some.Changes) == HistoryChangesMax || bytes >= HistoryBytesMax {
+				if !yield(key, some.Encode()) {
+					return
+				}
+				some.Changes, key, part, bytes = some.Changes[:0], HistoryPartKey(revision, part), part+1, 0
 			}
-			some := h
-			some.Changes, rest = rest[:n], rest[n:]
-			if !yield(key, some.Encode()) || len(rest) == 0 {
-				return
-			}
-			key = HistoryPartKey(revision, part)
+			some.Changes, bytes = append(some.Changes, c), bytes+len(c.Key)
 		}
+		yield(key, some.Encode())
 	}
 }
 

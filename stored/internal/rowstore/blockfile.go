@@ -53,6 +53,9 @@ func readBlocks(disk vfs.FS, path string) (*view, error) {
 	if err != nil {
 		return nil, err
 	}
+	if string(raw) == spilledBlocks {
+		return nil, ErrSpilled
+	}
 	v, ok := decodeBlocks(raw)
 	if !ok {
 		return nil, fmt.Errorf("%w: %s is malformed", ErrIndex, path)

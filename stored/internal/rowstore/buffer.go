@@ -18,6 +18,8 @@ const (
 	// tombstoneDiscount lets a buffer hold that many times more tombstones than other entries. A mass
 	// expiry of leases then ends before the engine takes CPU time for its rows.
 	tombstoneDiscount = 8
+	// discountKeyBytesMax is the longest key whose tombstone gets the discount.
+	discountKeyBytesMax = 1 << 10
 )
 
 // buffer holds the entries that the engine does not have yet. One goroutine adds to it, and any
@@ -30,6 +32,8 @@ type buffer struct {
 	bytes atomic.Int64 // with the discount
 	// recordBytes estimates what the records of the entries take in the segments.
 	recordBytes atomic.Int64
+	// memory is bytes without the discount. Only the goroutine that adds uses it.
+	memory int64
 
 	mu      sync.Mutex
 	entries []entry // in the order of their arrival; an element never changes
@@ -56,7 +60,7 @@ func newBuffer(seed maphash.Seed) *buffer {
 // add keeps the entry's key.
 func (b *buffer) add(e entry) {
 	bytes := int64(len(e.key)) + entryOverheadBytes
-	if e.size == 0 {
+	if b.memory += bytes; e.size == 0 && len(e.key) <= discountKeyBytesMax {
 		bytes /= tombstoneDiscount
 	}
 	b.bytes.Add(bytes)

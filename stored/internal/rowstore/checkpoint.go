@@ -37,6 +37,7 @@ func (s *Store) Append(r engine.Row) error {
 	if err != nil {
 		return s.fail(err)
 	}
+	s.next = record.Seq + 1
 	s.unsynced += int64(len(r.Key) + len(r.Value))
 	if !isHistory(r.Key) {
 		s.buffer.add(entry{key: longkey.Short(r.Key), stamp: r.Stamp, seq: record.Seq, size: uint32(len(r.Value))})
@@ -64,8 +65,8 @@ func recordOf(r engine.Row) (segment.Record, error) {
 	return record, nil
 }
 
-// Full reports whether the write buffer has reached its size, so that a checkpoint is due.
-func (s *Store) Full() bool { return s.buffer.bytes.Load() >= s.config.BufferBytes }
+// Full reports whether a checkpoint is due, because the write buffer has reached its size or was spilled.
+func (s *Store) Full() bool { return s.spilled || s.buffer.bytes.Load() >= s.config.BufferBytes }
 
 // Unsynced returns the bytes that were appended since the last Begin.
 func (s *Store) Unsynced() int64 { return s.unsynced }
@@ -75,6 +76,7 @@ type Checkpoint struct {
 	store  *Store
 	mark   segment.Mark
 	buffer *buffer
+	done   chan struct{}
 }
 
 // Begin starts a checkpoint of all rows that were appended, which amount to pos. The caller then
@@ -87,8 +89,8 @@ func (s *Store) Begin(pos engine.Position) (*Checkpoint, error) {
 	if err != nil {
 		return nil, s.fail(err)
 	}
-	s.unsynced = 0
-	return &Checkpoint{store: s, mark: mark, buffer: s.replaceBuffer()}, nil
+	s.unsynced, s.spilled, s.checkpointed = 0, false, make(chan struct{})
+	return &Checkpoint{store: s, mark: mark, buffer: s.replaceBuffer(), done: s.checkpointed}, nil
 }
 
 // replaceBuffer starts a new write buffer and returns the old one, which readers still see.
@@ -117,6 +119,7 @@ func (c *Checkpoint) finish(rest func()) error {
 		return err
 	}
 	c.store.synced.Store(&c.mark.Position)
+	close(c.done)
 	return nil
 }
 
@@ -134,13 +137,26 @@ func (s *Store) Checkpoint(pos engine.Position) error {
 
 func noRest() {}
 
-// flush moves a buffer into the engine and the blocks. It holds the synced records before end.
+// flush moves a buffer with the synced records before end into the index, and saves BLOCKS if that is due.
 // It calls rest after every few milliseconds of work.
 func (s *Store) flush(b *buffer, end uint64, stamp engine.Stamp, rest func()) error {
 	s.writeMu.Lock()
 	defer s.writeMu.Unlock()
-	entries := b.sorted()
 	s.indexedAt = engine.Position{Log: logid.ID{Index: logid.Index(end)}, Stamp: max(s.indexedAt.Stamp, stamp)}
+	if err := s.moveToIndex(b, end, rest); err != nil {
+		return err
+	}
+	rowsMax := int64(max(unsavedRowsMax, len(s.view.Load().blocks)))
+	if !s.blocksInvalid && s.unsaved.rows < rowsMax && s.unsaved.bytes < unsavedBytesMax {
+		return nil
+	}
+	s.blocksInvalid = false
+	return s.save()
+}
+
+// moveToIndex moves a buffer with the records before end into the engine and the blocks. The caller holds writeMu.
+func (s *Store) moveToIndex(b *buffer, end uint64, rest func()) error {
+	entries := b.sorted()
 	if err := s.commit(entries, rest); err != nil {
 		return s.fail(err)
 	}
@@ -157,10 +173,7 @@ func (s *Store) flush(b *buffer, end uint64, stamp engine.Stamp, rest func()) er
 	s.evictLookups()
 	s.unsaved.rows += int64(len(entries))
 	s.unsaved.bytes += now.valueBytes - old.valueBytes
-	if s.unsaved.rows < int64(max(unsavedRowsMax, len(blocks))) && s.unsaved.bytes < unsavedBytesMax {
-		return nil
-	}
-	return s.save()
+	return nil
 }
 
 // commit writes ordered entries to the engine. The caller holds writeMu.
@@ -244,10 +257,10 @@ func (s *Store) appendSplit(blocks []*block, b *block, entries []entry, withLook
 	return blocks
 }
 
-// save syncs the engine and writes BLOCKS. The caller holds writeMu.
+// save syncs the engine and writes BLOCKS. It does not write blocks that have spilled rows. The caller holds writeMu.
 func (s *Store) save() error {
 	err := s.syncIndex()
-	if err == nil {
+	if err == nil && !s.blocksInvalid {
 		err = durable.Write(s.config.FS, s.config.path(blocksName), encodeBlocks(s.view.Load()))
 	}
 	s.unsaved.rows, s.unsaved.bytes, s.saved = 0, 0, s.view.Load().indexed

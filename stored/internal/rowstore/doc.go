@@ -27,6 +27,10 @@
 // back. The engine is synced and BLOCKS is saved less often. A start replays the records that are
 // newer than BLOCKS. A rebuild is the same replay, from an empty index.
 //
+// No checkpoint can begin within a command. A command that deletes very many keys therefore spills
+// the write buffer to the engine before its records are synced (spill.go). If the process stops between
+// a spill and the next checkpoint, the next start rebuilds the index.
+//
 // # Verified reads
 //
 // The index is divided into blocks of at most a few hundred versions. For each block the store keeps

@@ -88,14 +88,19 @@ type Store struct {
 	floors atomic.Pointer[floors] // the highest floors of any block
 
 	// Owned by the goroutine that appends.
-	buffer   *buffer
-	unsynced int64
+	buffer       *buffer
+	unsynced     int64
+	next         uint64        // the sequence number of the next record
+	spilled      bool          // since the last Begin
+	checkpointed chan struct{} // closed when the last checkpoint that has begun is finished
 
 	// writeMu is held while the blocks or the engine change. It guards the fields below.
 	writeMu   sync.Mutex
 	indexedAt engine.Position // of the engine: Log.Index is the sequence number that it has reached
 	unsaved   struct{ rows, bytes int64 }
 	saved     uint64 // the sequence number up to which BLOCKS has the records
+	// blocksInvalid is true from a spill until the next checkpoint.
+	blocksInvalid bool
 
 	purgeMu sync.Mutex // serializes the purges and Collect, and guards bookkeepingEnd
 	// bookkeepingEnd is above the sequence numbers of the records that PurgeBookkeeping has purged.
@@ -169,6 +174,7 @@ func Open(c Config) (*Store, error) {
 	}
 	pos := log.Synced().Position
 	s.synced.Store(&pos)
+	s.next = log.Synced().Next
 	return s, nil
 }
 

@@ -123,7 +123,7 @@ func (s *Store) Scrub(proceed func(bytes int) error) error {
 	s.writeMu.Lock()
 	_, err := readBlocks(s.config.FS, s.config.path(blocksName))
 	s.writeMu.Unlock()
-	if err != nil {
+	if err != nil && !errors.Is(err, ErrSpilled) {
 		return s.Report(asIndexError(err))
 	}
 	return s.eachBlock(func(b *block, _ []entry) error { return proceed(int(b.keyBytes + b.rows*entryOverheadBytes)) })

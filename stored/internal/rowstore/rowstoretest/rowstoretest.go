@@ -2,6 +2,7 @@
 package rowstoretest
 
 import (
+	"errors"
 	"log/slog"
 	"math/rand/v2"
 	"testing"
@@ -88,7 +89,10 @@ func (d *Disk) Open(t testing.TB) *rowstore.Store {
 	t.Helper()
 	d.Close(t)
 	var err error
-	d.store, err = rowstore.Open(d.Config)
+	if d.store, err = rowstore.Open(d.Config); errors.Is(err, rowstore.ErrSpilled) {
+		d.DropIndex(t)
+		d.store, err = rowstore.Open(d.Config)
+	}
 	must(t, err)
 	must(t, d.store.Replay(func(_, _ int64) error { return nil }))
 	return d.store

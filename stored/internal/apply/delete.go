@@ -1,0 +1,119 @@
+package apply
+
+import (
+	"bytes"
+	"slices"
+
+	"go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	"google.golang.org/protobuf/proto"
+
+	"github.com/quartet-kv/quartet/services/keyspace"
+	"github.com/quartet-kv/quartet/services/kv"
+	"github.com/quartet-kv/quartet/stored/internal/mvcc"
+)
+
+// walk calls each with some existing keys in order, until each returns false. It can be repeated.
+type walk func(each func(*keyspace.Item) bool) error
+
+// keyRange is the keys of [lo, hi), or the key lo if single is true. A nil hi is no bound.
+type keyRange struct {
+	lo, hi []byte
+	single bool
+}
+
+func rangeOf(req *etcdserverpb.DeleteRangeRequest) keyRange {
+	lo, hi, single := kv.Bounds(req.Key, req.RangeEnd)
+	return keyRange{lo, hi, single}
+}
+
+func (r keyRange) holds(key []byte) bool {
+	if r.single {
+		return bytes.Equal(key, r.lo)
+	}
+	return mvcc.Within(key, r.lo, r.hi)
+}
+
+// walk returns the walk over the keys of the range that exist in src after some changes.
+func (r keyRange) walk(src kv.Source, over []change) walk {
+	return func(each func(*keyspace.Item) bool) error {
+		src := src
+		if len(over) > 0 {
+			src = &overlaid{base: src, over: over}
+		}
+		if !r.single {
+			return src.Ascend(r.lo, r.hi, 0, each)
+		}
+		it, err := src.Get(r.lo)
+		if err == nil && it.Exists() {
+			each(&it)
+		}
+		return err
+	}
+}
+
+func (m *Machine) applyDeleteRange(body []byte) (result, error) {
+	var req etcdserverpb.DeleteRangeRequest
+	if err := proto.Unmarshal(body, &req); err != nil {
+		return refused(errMalformedBody)
+	}
+	if len(req.Key) == 0 {
+		return refused(rpctypes.ErrGRPCEmptyKey)
+	}
+	m.write.begin()
+	op, err := m.gatherDelete(rangeOf(&req), req.PrevKv)
+	if err != nil {
+		return result{}, err
+	}
+	if m.commit(); op.swept != nil {
+		return result{lazy: op.swept}, nil
+	}
+	return result{body: op.appendDelete(nil)}, nil
+}
+
+// gatherDelete adds the deletes of the keys of a range that exist after the command's earlier changes, and returns
+// the response.
+func (m *Machine) gatherDelete(r keyRange, prevKV bool) (opResponse, error) {
+	w := &m.write
+	earlier := slices.Clip(w.changes)
+	s, err := m.gatherWalk(r.walk(present{m}, earlier))
+	op := opResponse{kind: fieldOpDelete}
+	if s != nil {
+		s.keyRange = r
+		op.swept = &sweptResponse{sweep: s, state: m.state, prevKV: prevKV}
+		if prevKV {
+			op.swept.revision, op.swept.over, w.kept = m.meta.Revision, earlier, true
+		}
+		return op, err
+	}
+	deletes := w.changes[len(earlier):]
+	if op.deleted = int64(len(deletes)); prevKV {
+		op.prev = make([]keyspace.Item, len(deletes))
+		for i := range deletes {
+			op.prev[i] = deletes[i].prev
+		}
+	}
+	return op, err
+}
+
+// gatherWalk adds the delete of every key of a walk. If the keys do not fit in memory, it adds and returns a
+// sweep instead.
+func (m *Machine) gatherWalk(keys walk) (*sweep, error) {
+	w := &m.write
+	before, bytesBefore := len(w.changes), w.bytes
+	fits := true
+	err := keys(func(it *keyspace.Item) bool {
+		if fits = heldBytes(it) <= m.room(); fits {
+			w.delete(it, m.meta.Revision+1)
+		}
+		return fits
+	})
+	if err != nil || fits {
+		return nil, err
+	}
+	clear(w.changes[before:])
+	s := &sweep{walk: keys}
+	w.changes, w.bytes, w.index = append(w.changes[:before], change{sweep: s}), bytesBefore, nil
+	w.sweeps++
+	return s, nil
+}
