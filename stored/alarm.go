@@ -31,14 +31,12 @@ func (s *Stored) reserveBytes() int64 {
 	return s.config.DiskReserveBytes
 }
 
-// headroom returns how far the free disk space is above the level at which the NOSPACE alarm clears.
-// Without a reserve, that level is the space that a rewrite of segments needs.
-func (s *Stored) headroom() (int64, error) {
+// freeBytes returns the free space of the store's disk.
+func (s *Stored) freeBytes() (int64, error) {
 	if s.config.Engine == EngineMemory {
 		return math.MaxInt64, nil
 	}
-	free, err := s.deps.freeSpace(s.config.DataDir)
-	return free - max(quota.AmpleBytes(s.reserveBytes()), 2*rewriteFreeBytes), err
+	return s.deps.freeSpace(s.config.DataDir)
 }
 
 // monitor returns the monitor of an instance's quota and disk space.
@@ -47,7 +45,7 @@ func (s *Stored) monitor(in *instance) *quota.Monitor {
 	return &quota.Monitor{
 		Config: c, Clock: s.deps.Clock, Log: s.log, Data: in.state.RetainedBytes,
 		Delay: in.hub.SetDelay,
-		Free:  func() (int64, error) { return s.deps.freeSpace(s.config.DataDir) },
+		Free:  s.freeBytes,
 		Ready: func() bool { return in.pipeline.Member() != 0 && in.pipeline.CaughtUp() },
 		Raised: func() bool {
 			return in.raised(row.Alarm{Member: in.pipeline.Member(), Type: int32(etcdserverpb.AlarmType_NOSPACE)})

@@ -27,10 +27,6 @@ import (
 	"github.com/quartet-kv/quartet/stored/internal/transfer"
 )
 
-// rewriteFreeBytes is the free disk space below which no segment is rewritten. The Raft log and the
-// engine need that much.
-const rewriteFreeBytes = 32 << 20
-
 // instance is an open store: the row store and all parts that use it. It applies one history
 // without a gap.
 type instance struct {
@@ -108,7 +104,7 @@ func (s *Stored) newInstance(rows *rowstore.Store) (*instance, error) {
 	in.sender = transfer.NewSender(in.state, in.pins, in.pipeline.WaitSynced, cfg.ExportBytesPerSecond, m.exported, deps.Log)
 	in.compact = compact.New(compact.Deps{
 		State: in.state, Sync: in.pipeline.WaitSynced, Begin: in.pins.Begin, Log: deps.Log, Versions: m.purgedVersions,
-		CheckSpace: func() error { return s.dir.CheckRoom(rewriteFreeBytes) }, Headroom: s.headroom, Clock: deps.Clock,
+		Free: s.freeBytes, AmpleBytes: quota.AmpleBytes(s.reserveBytes()), Clock: deps.Clock,
 	})
 	in.quota = s.monitor(in)
 	in.hashcheck = s.comparer(in)

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"hash/fnv"
+	"math"
 	"math/rand/v2"
 	"reflect"
 	"strings"
@@ -262,7 +263,7 @@ func purge(t *testing.T, state *mvcc.State, r *rand.Rand) {
 	must(t, err)
 	if r.IntN(3) > 0 {
 		must(t, state.Rows.Seal())
-		must(t, state.Rows.Collect(view.Compact, proceed))
+		must(t, state.Rows.Collect(view.Compact, func() int64 { return math.MaxInt64 }, proceed))
 	}
 }
 

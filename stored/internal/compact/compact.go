@@ -46,13 +46,11 @@ type Deps struct {
 	Sync func(ctx context.Context, index logid.Index) error
 	// Begin calls begin as soon as no export reads the state below a stamp.
 	Begin func(ctx context.Context, spared engine.Stamp, begin func()) error
-	// CheckSpace returns an error if the disk is too full to rewrite a segment.
-	CheckSpace func() error
-	// Headroom returns how far the free disk space is above the level at which the NOSPACE alarm
-	// clears. It is negative below that level.
-	Headroom func() (int64, error)
-	Clock    clock.Clock
-	Log      *slog.Logger
+	// Free returns the free disk space. AmpleBytes is the free space at which the NOSPACE alarm clears.
+	Free       func() (int64, error)
+	AmpleBytes int64
+	Clock      clock.Clock
+	Log        *slog.Logger
 	// Versions counts the purged versions.
 	Versions prometheus.Counter
 }
@@ -70,8 +68,8 @@ type Compactor struct {
 	residue int64
 	// bookkeeping is the smallest size of the bookkeeping rows since their last purge.
 	bookkeeping int64
-	// retryAt is the end of the pause after a failed rewrite.
-	retryAt time.Duration
+	// retryAt is the end of the pause after a failed rewrite, and pause is its length.
+	retryAt, pause time.Duration
 }
 
 type progress struct {

@@ -9,7 +9,6 @@ import (
 	"slices"
 	"strings"
 	"sync/atomic"
-	"syscall"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -32,13 +31,15 @@ import (
 	"github.com/quartet-kv/quartet/stored/internal/transfer"
 )
 
+const ampleBytes = 192 << 20
+
 // store is a store with a Compactor. It runs in a synctest bubble.
 type store struct {
 	*applytest.Store
 	t         *testing.T
 	disk      *rowstoretest.Disk
 	compactor *compact.Compactor
-	headroom  atomic.Int64
+	free      atomic.Int64
 	purged    sum
 	log       strings.Builder
 }
@@ -54,13 +55,13 @@ func (s *sum) Add(n float64) { s.total += int(n) }
 // open starts a store on a disk. Its Compactor does not run yet.
 func open(t *testing.T, disk *rowstoretest.Disk) *store {
 	s := &store{Store: applytest.Load(t, disk.Open(t)), t: t, disk: disk}
-	s.headroom.Store(1 << 40)
+	s.free.Store(1 << 40)
 	s.compactor = compact.New(compact.Deps{
 		State:      s.State,
 		Sync:       func(context.Context, logid.Index) error { return s.Checkpoint() },
 		Begin:      func(_ context.Context, _ engine.Stamp, begin func()) error { begin(); return nil },
-		CheckSpace: func() error { return nil },
-		Headroom:   func() (int64, error) { return s.headroom.Load(), nil },
+		Free:       func() (int64, error) { return s.free.Load(), nil },
+		AmpleBytes: ampleBytes,
 		Clock:      clock.Real(),
 		Log:        slog.New(slog.NewTextHandler(&s.log, nil)),
 		Versions:   &s.purged,
@@ -322,26 +323,18 @@ func TestFullDiskPostponesTheRewrite(t *testing.T) {
 		s.overwrite(60)
 		s.compactTo(s.View().Revision)
 		before := s.Rows.Sizes().Disk
-		var refusals atomic.Int64
-		var hasRoom atomic.Bool
-		s.compactor.CheckSpace = func() error {
-			if hasRoom.Load() {
-				return nil
-			}
-			refusals.Add(1)
-			return syscall.ENOSPC
-		}
+		s.free.Store(1 << 20)
 		stop := s.start(t.Context())
-		if now, n := s.Rows.Sizes().Disk, refusals.Load(); !s.finished() || now < before || n < 2 || n > 10 {
-			t.Errorf("finished %v, with %d bytes of %d after %d attempts", s.finished(), now, before, n)
+		if now := s.Rows.Sizes().Disk; !s.finished() || now < before {
+			t.Errorf("finished %v, with %d bytes of %d", s.finished(), now, before)
 		}
-		hasRoom.Store(true)
+		s.free.Store(10 << 20)
 		settle()
 		if err, now := stop(), s.Rows.Sizes().Disk; err != nil || now > before/10 {
 			t.Errorf("the next attempt made %d bytes of %d: %v", now, before, err)
 		}
-		if !strings.Contains(s.log.String(), "reclaiming disk space failed") {
-			t.Errorf("the log has no warning:\n%s", &s.log)
+		if n := strings.Count(s.log.String(), "reclaiming disk space failed"); n != 3 { // after 0, 10 and 30 s
+			t.Errorf("the log has %d warnings:\n%s", n, &s.log)
 		}
 		if keys := s.rows(false, name, row.PrefixKey); len(keys) != 100 {
 			t.Errorf("%d keys are left, want 100", len(keys))

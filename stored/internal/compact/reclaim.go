@@ -3,13 +3,21 @@ package compact
 import (
 	"context"
 	"time"
+
+	"github.com/quartet-kv/quartet/stored/internal/rowstore"
 )
 
 const (
 	// checkInterval is the time between two checks of the garbage and the free disk space.
 	checkInterval = time.Second
-	// retryPause is how long the periodic checks pause after a rewrite has failed.
-	retryPause = 10 * time.Second
+	// The periodic checks pause after a rewrite has failed. Each further failure doubles the pause.
+	retryPauseMin = 10 * time.Second
+	retryPauseMax = 10 * time.Minute
+	// rewriteFreeBytes is the free disk space below which no rewrite starts.
+	rewriteFreeBytes = 4 << 20
+	// mergeFreeBytes is the free disk space below which the engine is not asked to merge its tables,
+	// because a merge without room stops the engine.
+	mergeFreeBytes = 96 << 20
 	// garbageBytesMin is the garbage that is never worth a rewrite.
 	garbageBytesMin = 2 << 20
 	// urgentBytesMin is the least garbage for which a full disk starts a rewrite of the whole store.
@@ -41,24 +49,34 @@ func (c *Compactor) reclaim(ctx context.Context, why occasion) error {
 	if urgent || garbage > live/2+garbageBytesMin {
 		err = c.collect(ctx, compact)
 	}
-	if err == nil && (urgent || purged || why == afterCompaction) {
+	if err == nil && (urgent || purged || why == afterCompaction) && c.free() >= mergeFreeBytes {
 		err = rows.ReclaimIndex(urgent)
 	}
 	if err != nil && rows.Err() == nil && ctx.Err() == nil {
-		c.Log.Warn("reclaiming disk space failed; retrying while enough of it is garbage", "err", err)
-		c.retryAt = c.Clock.Now() + retryPause
+		c.pause = min(max(2*c.pause, retryPauseMin), retryPauseMax)
+		c.retryAt = c.Clock.Now() + c.pause
+		c.Log.Warn("reclaiming disk space failed; retrying after a pause or the next compaction", "pause", c.pause, "free", c.free(), "err", err)
+	} else {
+		c.pause = 0
 	}
 	return rows.Err()
 }
 
-// shortOfSpace reports whether the garbage exceeds the disk's headroom. A rewrite then begins while
-// half of the usable space is still free, so it can usually finish before the alarm is raised.
+// shortOfSpace reports whether the garbage exceeds the headroom, which is the free disk space above
+// the level of the alarm. A rewrite then begins while half of the usable space is still free, so it
+// can usually finish before the alarm is raised.
 func (c *Compactor) shortOfSpace(garbage int64) bool {
-	if garbage < urgentBytesMin {
-		return false
+	return garbage >= urgentBytesMin && garbage > c.free()-max(c.AmpleBytes, mergeFreeBytes)
+}
+
+// free returns the free disk space, or 0 if it cannot be read.
+func (c *Compactor) free() int64 {
+	free, err := c.Free()
+	if err != nil {
+		c.Log.Warn("reading the free disk space failed; no space is reclaimed until it can be read", "err", err)
+		return 0
 	}
-	headroom, err := c.Headroom()
-	return err != nil || garbage > headroom // collect reports that the free space cannot be read
+	return free
 }
 
 // purgeBookkeeping purges the bookkeeping rows if they have grown by a quarter, or if always is true.
@@ -83,11 +101,12 @@ func (c *Compactor) purgeBookkeeping(ctx context.Context, always bool) (purged b
 	return true, nil
 }
 
-// collect rewrites the segments that hold garbage.
+// collect rewrites the segments that hold garbage. A new segment takes at most half of the free disk
+// space, because the Raft log and the engine need the rest.
 func (c *Compactor) collect(ctx context.Context, compact int64) error {
-	rows, rest := c.State.Rows, resting(ctx)
-	if err := c.CheckSpace(); err != nil {
-		return err
+	rows := c.State.Rows
+	if c.free() < rewriteFreeBytes {
+		return rowstore.ErrNoRoom
 	}
 	if err := rows.Seal(); err != nil {
 		return err
@@ -95,12 +114,7 @@ func (c *Compactor) collect(ctx context.Context, compact int64) error {
 	if err := c.Sync(ctx, c.State.View().Log.Index); err != nil {
 		return err
 	}
-	err := rows.Collect(compact, func() error {
-		if err := rest(); err != nil {
-			return err
-		}
-		return c.CheckSpace()
-	})
+	err := rows.Collect(compact, func() int64 { return c.free() / 2 }, resting(ctx))
 	if err == nil {
 		c.residue, _ = rows.Garbage(compact)
 	}

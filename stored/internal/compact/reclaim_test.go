@@ -9,6 +9,7 @@ import (
 	"testing/synctest"
 
 	"github.com/quartet-kv/quartet/proto/logpb"
+	"github.com/quartet-kv/quartet/services/logid"
 	"github.com/quartet-kv/quartet/services/store/storetest"
 	"github.com/quartet-kv/quartet/stored/internal/engine"
 	"github.com/quartet-kv/quartet/stored/internal/mvcc"
@@ -31,25 +32,25 @@ func TestFullDiskReclaimsLittleGarbageOnce(t *testing.T) {
 			s.Apply(storetest.Put(fmt.Sprint("key", i%keys), strings.Repeat("v", valueBytes)))
 		}
 		s.compactTo(s.View().Revision)
-		var checks atomic.Int64 // a rewrite checks the space first
-		s.compactor.CheckSpace = func() error { checks.Add(1); return nil }
-		s.headroom.Store((overwritten + 1) * valueBytes)
+		var syncs atomic.Int64 // a purge and a rewrite each begin with a checkpoint
+		s.compactor.Sync = func(context.Context, logid.Index) error { syncs.Add(1); return s.Checkpoint() }
+		s.free.Store(ampleBytes + (overwritten+1)*valueBytes)
 		stop := s.start(t.Context())
-		if !s.finished() || checks.Load() > 0 {
-			t.Errorf("with enough headroom: finished %v, %d checks of the space", s.finished(), checks.Load())
+		if size := s.Rows.Sizes().Disk; !s.finished() || size < (keys+overwritten)*valueBytes {
+			t.Errorf("with enough headroom: finished %v, and the store has %d MiB", s.finished(), size>>20)
 		}
 
-		s.headroom.Store((overwritten - 1) * valueBytes) // NOSPACE is not raised yet
+		s.free.Store(ampleBytes + (overwritten-1)*valueBytes) // NOSPACE is not raised yet
 		settle()
 		if size := s.Rows.Sizes().Disk; size > (keys+1)*valueBytes {
 			t.Errorf("the store has %d MiB for %d MiB of keys", size>>20, keys*valueBytes>>20)
 		}
 
-		s.headroom.Store(-1 << 30)
-		checks.Store(0)
+		s.free.Store(ampleBytes / 2)
+		syncs.Store(0)
 		settle()
-		if err := stop(); err != nil || checks.Load() > 0 {
-			t.Errorf("without garbage: %d checks of the space, %v", checks.Load(), err)
+		if err := stop(); err != nil || syncs.Load() > 0 {
+			t.Errorf("without garbage: %d rewrites, %v", syncs.Load(), err)
 		}
 	})
 }

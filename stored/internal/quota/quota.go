@@ -23,10 +23,12 @@ import (
 	"github.com/quartet-kv/quartet/services/clock"
 )
 
-// Intervals between looks: a quota is to be noticed before much more is written.
 const (
-	everyWithQuota = 100 * time.Millisecond
+	// The monitor checks the space at everyNearLimit if there is a quota, or if the disk is within
+	// nearBytes of its reserve. Fast writers would otherwise use up the reserve between two checks.
+	everyNearLimit = 100 * time.Millisecond
 	every          = time.Second
+	nearBytes      = 1 << 30
 	// retryPause is the longest wait after an announcement that failed.
 	retryPause = time.Second
 )
@@ -71,16 +73,15 @@ type Monitor struct {
 	begun bool // short means something
 	// scarceAt is when the space was last found not to be ample.
 	scarceAt time.Duration
+	// near is true if the disk was within nearBytes of its reserve at the last check.
+	near bool
 }
 
-// Run looks at the space until ctx ends.
+// Run checks the space until ctx ends.
 func (m *Monitor) Run(ctx context.Context) error {
-	interval := every
-	if m.QuotaBytes > 0 {
-		interval = everyWithQuota
-	}
+	interval := m.interval()
 	tick := m.Clock.Ticker(interval)
-	defer tick.Stop()
+	defer func() { tick.Stop() }()
 	for {
 		if err := m.look(ctx); err != nil && ctx.Err() == nil {
 			m.Log.Warn("updating the NOSPACE alarm failed; retrying", "err", err)
@@ -91,6 +92,10 @@ func (m *Monitor) Run(ctx context.Context) error {
 			}
 			pause.Stop()
 		}
+		if next := m.interval(); next != interval {
+			tick.Stop()
+			interval, tick = next, m.Clock.Ticker(next)
+		}
 		select {
 		case <-tick.C():
 		case <-ctx.Done():
@@ -99,9 +104,18 @@ func (m *Monitor) Run(ctx context.Context) error {
 	}
 }
 
+// interval returns the time between two checks.
+func (m *Monitor) interval() time.Duration {
+	if m.QuotaBytes > 0 || m.near {
+		return everyNearLimit
+	}
+	return every
+}
+
 func (m *Monitor) look(ctx context.Context) error {
 	if !m.begun {
 		if !m.Ready() {
+			m.near = m.ReserveBytes > 0 // writes may begin at any moment
 			return nil
 		}
 		m.begun, m.short, m.scarceAt = true, m.Raised(), m.Clock.Now()
@@ -115,6 +129,7 @@ func (m *Monitor) look(ctx context.Context) error {
 		if free, err = m.Free(); err != nil {
 			return err
 		}
+		m.near = free-m.ReserveBytes < nearBytes
 	}
 	now := m.Clock.Now()
 	if !m.ample(data, free) {

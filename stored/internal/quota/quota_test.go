@@ -4,7 +4,9 @@ import (
 	"context"
 	"errors"
 	"log/slog"
+	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/quartet-kv/quartet/services/clock"
@@ -138,4 +140,26 @@ func TestAlarmStaysForTheGracePeriod(t *testing.T) {
 			t.Errorf("step %d: raised %t, error %v", i, raised, err)
 		}
 	}
+}
+
+func TestNearlyFullDiskIsCheckedOften(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const reserve = 128 << 20
+		var free, checks atomic.Int64
+		m := &Monitor{
+			Config: Config{ReserveBytes: reserve}, Clock: clock.Real(), Log: slog.New(slog.DiscardHandler),
+			Data: func() int64 { return 0 }, Free: func() (int64, error) { checks.Add(1); return free.Load(), nil },
+			Delay: func(time.Duration) {}, Ready: func() bool { return true }, Raised: func() bool { return false },
+		}
+		free.Store(reserve + nearBytes)
+		go m.Run(t.Context()) //nolint:errcheck // it returns nil
+		for _, step := range []struct{ free, checks int64 }{{reserve + nearBytes, 10}, {reserve + nearBytes - 1, 100}, {1 << 40, 10}} {
+			free.Store(step.free)
+			time.Sleep(2*every + time.Millisecond)
+			checks.Store(0)
+			if time.Sleep(10 * time.Second); checks.Load() != step.checks {
+				t.Errorf("%d MiB free: %d checks in 10 s, want %d", step.free>>20, checks.Load(), step.checks)
+			}
+		}
+	})
 }

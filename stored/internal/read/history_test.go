@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"math"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -142,7 +143,7 @@ func (s *recorded) compact(revision int64) {
 	must(s.t, err)
 	must(s.t, s.Rows.Seal())
 	before := s.Rows.Sizes().Disk
-	if must(s.t, s.Rows.Collect(revision, proceed)); s.Rows.Sizes().Disk >= before {
+	if must(s.t, s.Rows.Collect(revision, func() int64 { return math.MaxInt64 }, proceed)); s.Rows.Sizes().Disk >= before {
 		s.t.Fatal("no segment was rewritten")
 	}
 }

@@ -93,7 +93,7 @@ func BenchmarkStore(b *testing.B) {
 					_, err := s.Purge(s.stamp, proceed)
 					must(b, err)
 					must(b, s.Seal())
-					must(b, s.Collect(int64(s.stamp), proceed))
+					must(b, s.Collect(int64(s.stamp), ampleRoom, proceed))
 				}
 				b.ReportMetric(float64(b.Elapsed().Nanoseconds())/float64(b.N*keys), "ns/key")
 			})

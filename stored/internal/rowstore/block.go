@@ -38,6 +38,11 @@ func compareEntries(a, b entry) int {
 	return cmp.Compare(b.stamp, a.stamp)
 }
 
+// recordBytes estimates the size of the entry's record. The value of a user's key contains the key.
+func (e *entry) recordBytes() int64 {
+	return max(int64(e.size), int64(len(e.key))) + recordOverheadBytes
+}
+
 func (e *entry) appendValue(b []byte) []byte {
 	return binary.AppendUvarint(binary.AppendUvarint(b, e.seq), uint64(e.size))
 }

@@ -64,7 +64,7 @@ func (b *buffer) add(e entry) {
 		bytes /= tombstoneDiscount
 	}
 	b.bytes.Add(bytes)
-	b.recordBytes.Add(max(int64(e.size), int64(len(e.key))) + recordOverheadBytes)
+	b.recordBytes.Add(e.recordBytes())
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	if len(b.entries) == cap(b.entries) { // append would grow a long list in small steps

@@ -1,6 +1,7 @@
 package rowstore
 
 import (
+	"errors"
 	"slices"
 	"sort"
 
@@ -17,6 +18,9 @@ const (
 	// proceedBytes is how much Collect reads between two calls of proceed.
 	proceedBytes = 4 << 20
 )
+
+// ErrNoRoom is returned by Collect if the free disk space is too small to rewrite some segments.
+var ErrNoRoom = errors.New("the disk has too little free space to rewrite some segments")
 
 // Garbage estimates the bytes of the segments that Collect would drop and keep, after a purge to the
 // compact revision. The garbage is the difference of two sizes, so its error grows with the store, and
@@ -58,15 +62,32 @@ func (s *Store) Seal() error {
 }
 
 // Collect rewrites the segments without the purged versions and without the history below the compact
-// revision. It calls proceed from time to time, and stops if proceed returns an error. An error for
-// lack of space leaves the store usable.
-func (s *Store) Collect(compact int64, proceed func() error) error {
+// revision. It calls proceed from time to time, and stops if proceed returns an error.
+//
+// Before each new segment, Collect calls room for the most bytes that it may write. It passes over the
+// segments that do not fit, and returns to them if the others have freed space. It returns ErrNoRoom
+// if some remain. An error for lack of space leaves the store usable.
+func (s *Store) Collect(compact int64, room func() int64, proceed func() error) error {
 	s.purgeMu.Lock()
 	defer s.purgeMu.Unlock()
+	for {
+		c := collection{store: s, compact: compact, room: room, proceed: proceed}
+		before := room()
+		if err := c.run(); err != nil || !c.skipped {
+			return err
+		}
+		if room()-before < s.config.SegmentBytes/32 {
+			return ErrNoRoom
+		}
+	}
+}
+
+// run makes one pass over the segments.
+func (c *collection) run() error {
+	s, compact := c.store, c.compact
 	if err := s.Err(); err != nil {
 		return err
 	}
-	c := collection{store: s, compact: compact, proceed: proceed}
 	indexed, err := s.saveIndexed() // see Replay
 	if err != nil {
 		return err
@@ -95,31 +116,36 @@ func (s *Store) Collect(compact int64, proceed func() error) error {
 	return nil
 }
 
-// collection is one run of Collect.
+// collection is one pass of Collect.
 type collection struct {
 	store   *Store
 	compact int64
+	room    func() int64
 	proceed func() error
-	read    int      // bytes since proceed was called
-	live    []uint64 // the ordered addresses that the index has for the current segments
+	read    int // bytes since proceed was called
+
+	live      []uint64         // the ordered addresses that the index has for the current segments
+	liveBytes map[uint64]int64 // estimates their records, by the ID of the segment
+	roomLeft  int64            // of the current rewrite
+	// skipped is true once a segment with garbage was passed over. That segment may hold a version
+	// that only a later tombstone hides from a rebuild, so all later tombstones must stay.
+	skipped bool
 }
 
 // collect rewrites those of some consecutive segments that hold garbage or are small.
 func (c *collection) collect(segments []segment.Info) error {
-	if err := c.mark(segments[0].First, segments[len(segments)-1].Next); err != nil {
+	if err := c.mark(segments); err != nil {
 		return err
 	}
 	for len(segments) > 0 {
-		n := 0
-		for n < len(segments) && (c.hasGarbage(segments[n]) || segments[n].Bytes() < c.store.config.SegmentBytes/8) {
-			n++
+		c.roomLeft = c.room()
+		replaced, err := 0, ErrNoRoom
+		if n := c.batch(segments); n > 1 || n == 1 && c.hasGarbage(segments[0]) {
+			replaced, err = c.store.log.Rewrite(segments[:n], c.keep)
 		}
-		if n == 0 || n == 1 && !c.hasGarbage(segments[0]) {
-			segments = segments[1:]
-			continue
-		}
-		replaced, err := c.store.log.Rewrite(segments[:n], c.keep)
-		if err != nil {
+		if errors.Is(err, ErrNoRoom) {
+			replaced, c.skipped = 1, c.skipped || c.hasGarbage(segments[0])
+		} else if err != nil {
 			return err
 		}
 		segments = segments[replaced:]
@@ -127,13 +153,30 @@ func (c *collection) collect(segments []segment.Info) error {
 	return nil
 }
 
-// mark finds the addresses in [from, to) that the index needs.
-func (c *collection) mark(from, to uint64) error {
-	c.live = c.live[:0]
+// batch returns how many of the first segments are worth a rewrite and are expected to fit.
+func (c *collection) batch(segments []segment.Info) int {
+	bytes := int64(0)
+	for n, info := range segments {
+		if bytes += c.liveBytes[info.ID]; info.Revision >= c.compact {
+			bytes += info.HistoryBytes
+		}
+		if bytes > c.roomLeft || !c.hasGarbage(info) && info.Bytes() >= c.store.config.SegmentBytes/8 {
+			return n
+		}
+	}
+	return len(segments)
+}
+
+// mark finds the records of some consecutive segments that the index needs.
+func (c *collection) mark(segments []segment.Info) error {
+	c.live, c.liveBytes = c.live[:0], make(map[uint64]int64, len(segments))
+	from, to := segments[0].First, segments[len(segments)-1].Next
 	err := c.store.eachBlock(func(b *block, entries []entry) error {
 		for i := range entries {
-			if seq := entries[i].seq; seq >= from && seq < to {
-				c.live = append(c.live, seq)
+			if e := &entries[i]; e.seq >= from && e.seq < to {
+				in := sort.Search(len(segments), func(j int) bool { return segments[j].Next > e.seq })
+				c.live = append(c.live, e.seq)
+				c.liveBytes[segments[in].ID] += e.recordBytes()
 			}
 		}
 		return c.pace(int(b.keyBytes + b.rows*entryOverheadBytes))
@@ -149,13 +192,21 @@ func (c *collection) hasGarbage(info segment.Info) bool {
 	return int64(to-from) < info.Records
 }
 
-func (c *collection) keep(r *segment.Record) (bool, error) {
-	err := c.pace(len(r.Name) + len(r.Value))
+// keep reports whether a rewrite keeps a record. It returns ErrNoRoom if the kept records exceed the
+// room, which the estimate of batch cannot rule out.
+func (c *collection) keep(r *segment.Record) (keep bool, err error) {
 	if r.Kind == row.PrefixHistory {
-		return r.Revision >= c.compact, err
+		keep = r.Revision >= c.compact
+	} else {
+		_, keep = slices.BinarySearch(c.live, r.Seq)
+		keep = keep || c.skipped && len(r.Value) == 0
 	}
-	_, live := slices.BinarySearch(c.live, r.Seq)
-	return live, err
+	if keep {
+		if c.roomLeft -= int64(max(len(r.Name), len(r.Value)) + recordOverheadBytes); c.roomLeft < 0 {
+			return false, ErrNoRoom
+		}
+	}
+	return keep, c.pace(len(r.Name) + len(r.Value))
 }
 
 func (c *collection) pace(bytes int) error {

@@ -52,7 +52,8 @@
 // when the engine removes them. A purge raises the floors, saves BLOCKS, and only then tells the
 // engine. Collect rewrites the segments without the records that the index no longer needs.
 // It works from the oldest segment to the newest, so a tombstone outlasts all older versions of its
-// key, and a rebuild cannot revive a deleted key.
+// key, and a rebuild cannot revive a deleted key. If it passes over a segment for lack of space, it
+// keeps all later tombstones.
 //
 // # Errors
 //

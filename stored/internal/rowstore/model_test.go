@@ -70,6 +70,8 @@ type fixture struct {
 	longKeys bool
 	// bookkeeping adds a bookkeeping row to each revision, and makes step purge these rows.
 	bookkeeping bool
+	// tight makes some rewrites lack the room for some segments.
+	tight bool
 }
 
 // bookkeepingPrefixes lie on both sides of the users' keys.
@@ -83,6 +85,8 @@ func must(t testing.TB, err error) {
 }
 
 func proceed() error { return nil }
+
+func ampleRoom() int64 { return 1 << 40 }
 
 var discard = slog.New(slog.DiscardHandler)
 
@@ -218,9 +222,14 @@ func (f *fixture) reclaim(purge func(engine.Stamp, func() error) (int64, error),
 		err = f.store.Seal()
 	}
 	if err == nil {
-		err = f.store.Collect(int64(f.floor), proceed)
+		room := ampleRoom
+		if f.tight && f.random.IntN(2) == 0 {
+			bytes := f.random.Int64N(f.config.SegmentBytes)
+			room = func() int64 { return bytes }
+		}
+		err = f.store.Collect(int64(f.floor), room, proceed)
 	}
-	if errors.Is(err, stop) {
+	if errors.Is(err, stop) || errors.Is(err, ErrNoRoom) {
 		return nil
 	}
 	return err

@@ -32,7 +32,7 @@ func TestBookkeepingHasItsOwnFloor(t *testing.T) {
 		f.open()
 	}
 	must(t, f.store.Seal())
-	must(t, f.store.Collect(0, proceed))
+	must(t, f.store.Collect(0, ampleRoom, proceed))
 	f.rebuild()
 	f.checkAll()
 	all, err := collect(f.store.Iterate(engine.IterOptions{Lower: []byte{row.PrefixLease}, At: f.stamp, AllVersions: true}),

@@ -43,7 +43,7 @@ func TestStoreAgreesWithModel(t *testing.T) {
 			t.Run(fmt.Sprint(name, "/", seed), func(t *testing.T) {
 				t.Parallel()
 				f := newFixture(t, seed, small(c.config(t)))
-				f.longKeys, f.bookkeeping = seed%2 == 1, true
+				f.longKeys, f.bookkeeping, f.tight = seed%2 == 1, true, true
 				for i := 1; i <= 90; i++ {
 					must(t, f.step())
 					must(t, f.checkSome())
@@ -72,7 +72,7 @@ func TestPowerCutAtAnyOperation(t *testing.T) {
 			t.Parallel()
 			disk := &cuttableDisk{mem: vfs.NewCrashableMem(), random: rand.New(rand.NewPCG(seed, 1))}
 			f := newFixture(t, seed, small(onPebble(disk.fs())))
-			f.bookkeeping = true
+			f.bookkeeping, f.tight = true, true
 			for range 12 {
 				disk.cutAfter(1 + f.random.Int64N(150))
 				var synced engine.Stamp
@@ -262,7 +262,7 @@ func TestReadersBesideCheckpointsAndCompactions(t *testing.T) {
 	compact := func() error {
 		floor := s.Synced().Stamp
 		_, err := s.Purge(floor, proceed)
-		return errors.Join(err, s.Seal(), s.Collect(int64(floor), proceed), s.Scrub(func(int) error { return nil }))
+		return errors.Join(err, s.Seal(), s.Collect(int64(floor), ampleRoom, proceed), s.Scrub(func(int) error { return nil }))
 	}
 	for _, work := range []func() error{read, read, compact} {
 		running.Go(func() {
