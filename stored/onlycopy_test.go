@@ -200,3 +200,26 @@ func TestIndexThatCannotBeOpenedIsRebuilt(t *testing.T) {
 		c.sameHash(witness.client, r.client)
 	}
 }
+
+func TestFencedStoreReclaimsAKilledTransfer(t *testing.T) {
+	c := newCluster(t)
+	cfg, a, _ := behind(t, c)
+	dir := filepath.Join(cfg.DataDir, cfg.Engine)
+	must(t, os.WriteFile(dir+".fenced", []byte(`{"Reason":"test","Raised":1}`), 0o600))
+	left := []string{dir + ".filling", filepath.Join(cfg.DataDir, "temporary-1")}
+	for _, path := range left {
+		must(t, errors.Join(os.Mkdir(path, 0o700), os.WriteFile(filepath.Join(path, "rows"), []byte("rows"), 0o600)))
+	}
+	r := startWith(t, c.log, cfg, stored.Deps{Dialer: c.fabric}.WithFreeSpace(func() int64 {
+		if _, err := os.Stat(left[1]); err == nil {
+			return 0
+		}
+		return 1 << 30
+	}), inprocServer)
+	c.waitUntil("the store has decided", func() bool { s := c.status(r.client); return s.Waiting != "" || s.Applied.GetIndex() > 0 })
+	if reason := c.status(r.client).Waiting; reason != "" {
+		t.Fatal(reason)
+	}
+	c.revision(r.client)
+	c.sameRows(a.client, r.client)
+}

@@ -146,22 +146,23 @@ func New(cfg Config, deps Deps) (*Stored, error) {
 	return s, nil
 }
 
-// begin starts the first instance, or finds that the store is to be fenced.
+// begin locks the data directory, and starts the first instance unless the store is fenced.
 func (s *Stored) begin() (err error) {
 	if s.release, err = s.dir.Create(); err != nil {
 		return err
 	}
-	before, err := s.dir.Fenced()
-	if before != nil {
-		s.broken = fmt.Errorf("%w: %s", engine.ErrCorrupt, before.Reason)
-		if before.Diverged {
-			s.broken = hashcheck.ErrDiverged
-		}
-	}
-	if before != nil || err != nil {
+	note, err := s.dir.Fenced()
+	if err != nil {
 		return err
 	}
-	return s.beginWith(s.dir.OpenQuickly())
+	if note == nil {
+		return s.beginWith(s.dir.OpenQuickly())
+	}
+	s.broken = fmt.Errorf("%w: %s", engine.ErrCorrupt, note.Reason)
+	if note.Diverged {
+		s.broken = hashcheck.ErrDiverged
+	}
+	return s.dir.Tidy() // the files of a killed state transfer take the space that the next one needs
 }
 
 // beginWith starts an instance on rows, which are the result of opening the store. It leaves the errors

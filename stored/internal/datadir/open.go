@@ -91,15 +91,23 @@ func (d *Dir) CheckSegments() error {
 // DropIndex removes the index of the store. The next open rebuilds it from the segments.
 func (d *Dir) DropIndex() error { return rowstore.DropIndex(d.fs(), d.path("")) }
 
-// prepare removes what an earlier process left half done, and creates an empty store if there is none.
+// Tidy completes or removes what an earlier process left half done. Open and OpenQuickly include it.
+func (d *Dir) Tidy() error {
+	if d.Engine == EngineMemory {
+		return nil
+	}
+	if err := d.finishUpgrade(); err != nil {
+		return err
+	}
+	return d.sweep()
+}
+
+// prepare calls Tidy, and creates an empty store if there is none.
 func (d *Dir) prepare() error {
+	if err := d.Tidy(); err != nil {
+		return err
+	}
 	if d.Engine != EngineMemory {
-		if err := d.finishUpgrade(); err != nil {
-			return err
-		}
-		if err := d.sweep(); err != nil {
-			return err
-		}
 		if err := d.refuseOther(); err != nil {
 			return err
 		}
