@@ -7,7 +7,7 @@
 //  2. The store's files may be the only copy of their data. They are removed after a complete copy has
 //     been opened. If the disk cannot hold both, they are removed earlier, but only if the copy will then
 //     fit and a quorum of other members has all the data.
-//  3. Data that the log contradicts exists nowhere else, and is never removed.
+//  3. Data that the log or the majority contradicts exists nowhere else, and is never removed.
 //  4. A store that cannot continue waits. It costs the other members only status requests.
 package recovery
 
@@ -162,7 +162,7 @@ func decideCopy(e *Evidence) Decision {
 		return wait("no other member's store can serve as the source of a state transfer; it must have applied index %d", e.Needed())
 	case e.CopyBytes <= e.FreeBytes:
 		return Decision{Action: Copy, Keep: keep}
-	case e.Fault == Mismatch || e.CopyBytes > e.FreeBytes+e.StoreBytes:
+	case keep || e.CopyBytes > e.FreeBytes+e.StoreBytes:
 		return wait("the disk is too small for a state transfer, which needs %d MiB: %d MiB are free, and the present store takes %d MiB",
 			e.CopyBytes/mib+1, e.FreeBytes/mib, e.StoreBytes/mib)
 	case e.VotingSources <= e.Log.Voters/2:

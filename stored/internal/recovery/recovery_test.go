@@ -31,6 +31,7 @@ func TestDecide(t *testing.T) {
 		"corrupt, disarmed":                 {Corrupt, changes{disarmed, first(1)}, Copy, false, ""},
 		"diverged":                          {Diverged, nil, Fence, false, ""},
 		"diverged, disarmed":                {Diverged, changes{disarmed}, Copy, true, ""},
+		"diverged, room for one":            {Diverged, changes{disarmed, free(999)}, Wait, false, "too small"},
 		"stale manifest, log unknown":       {StaleManifest, changes{silent}, Wait, false, "consensusd"},
 		"stale manifest, log has the rest":  {StaleManifest, changes{alone, first(101)}, Rebuild, false, ""},
 		"stale manifest, log is truncated":  {StaleManifest, changes{alone, first(102)}, Fence, false, ""},
