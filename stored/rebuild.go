@@ -27,7 +27,7 @@ func (r *repair) open(ctx context.Context, rebuild bool) (*rowstore.Store, error
 		r.log.Info("the store has data format 2", "took", time.Since(start))
 	}
 	if rebuild {
-		if r.attempts++; errors.Is(r.cause, rowstore.ErrSpilled) {
+		if errors.Is(r.cause, rowstore.ErrSpilled) {
 			r.log.Warn("the store stopped during a large delete; it rebuilds its index and serves no requests until that is done")
 		} else {
 			r.log.Error("the index is corrupt; the store rebuilds it from its segments and serves no requests until that is done", "err", r.cause)

@@ -27,8 +27,8 @@ const (
 	waitLogInterval = 30 * time.Second
 	// transferPauseMax limits the pause after a failed state transfer, which doubles with each failure.
 	transferPauseMax = 5 * time.Minute
-	// rebuildsMax is how often one recovery rebuilds the index.
-	rebuildsMax = 3
+	// opensMax is how often one recovery tries to convert the store or to complete its index.
+	opensMax = 4
 )
 
 // errDisk marks a row store that could not be closed. Its engine may still write to its directory, so
@@ -72,7 +72,7 @@ type repair struct {
 	sources []transfer.Peer
 
 	began, logDue time.Duration
-	attempts      int // to rebuild the index
+	opens         int
 	pauses        *clock.Backoff
 }
 
@@ -150,7 +150,7 @@ func (r *repair) act(ctx context.Context, e *recovery.Evidence, d recovery.Decis
 	case recovery.Refuse:
 		return nil, fmt.Errorf("store %s: %s: %w", r.config.name(), d.Reason, r.cause)
 	case recovery.Open, recovery.Rebuild:
-		if r.attempts == rebuildsMax {
+		if r.opens++; r.opens > opensMax {
 			return nil, r.cause
 		}
 		rows, err := r.open(ctx, d.Action == recovery.Rebuild)

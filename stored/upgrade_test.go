@@ -1,6 +1,7 @@
 package stored_test
 
 import (
+	"context"
 	"fmt"
 	"log/slog"
 	"math/rand/v2"
@@ -183,4 +184,27 @@ func TestConvertRefusesAFencedStore(t *testing.T) {
 	if err == nil || !strings.Contains(err.Error(), "its hash differs") {
 		t.Errorf("Convert returns %v", err)
 	}
+}
+
+// failingIndex is an engine that cannot store rows.
+type failingIndex struct{ engine.Engine }
+
+func (failingIndex) Commit(engine.Position, []engine.Row) error { return engine.ErrCorrupt }
+
+func TestConversionWithAFailingIndexEnds(t *testing.T) {
+	o := newOldStore(t, stored.EnginePebble)
+	ctx, cancel := context.WithCancel(o.ctx)
+	defer cancel()
+	opened := 0
+	s, err := stored.New(o.config, stored.Deps{Dialer: o.fabric}.WithIndex(func(e engine.Engine) engine.Engine {
+		if opened++; opened == 10 {
+			cancel()
+		}
+		return failingIndex{e}
+	}))
+	must(t, err)
+	if err := s.Run(ctx); err == nil || !strings.Contains(err.Error(), "still has format 1") {
+		t.Fatalf("after %d conversions, Run returned %v", opened, err)
+	}
+	o.requireServes()
 }
