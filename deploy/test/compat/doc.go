@@ -9,9 +9,9 @@
 //	TestReleaseAndDataFormats   runs 0.1.0 on directories that this build has left
 //	TestProtocolWindow          checks which protocol versions may run in one cluster
 //
-// The first four tests need only the files in testdata. The others build more programs, so they run
-// only with QUARTET_TESTS=compat. QUARTET_TESTS=long adds variants with more data, engines and modes.
-// The script .ci/compat checks exported Go names and protos.
+// The first four tests need only the files in testdata. The next three build the releases, so they run
+// only with QUARTET_TESTS=compat. QUARTET_TESTS=long runs the last test, and variants with more data,
+// engines and modes. The script .ci/compat checks exported Go names and protos.
 //
 // # Recording
 //

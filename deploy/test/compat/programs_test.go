@@ -76,9 +76,10 @@ func buildCommit(t *testing.T, commit string) (program, source string) {
 	run(t, repository, "git", "archive", "--output", filepath.Join(source, "source.tar"), commit)
 	run(t, source, "tar", "-xf", "source.tar")
 	program = filepath.Join(programsDir, "quartet-"+commit)
-	// With -trimpath, the build cache does not depend on the name of the temporary directory.
+	// With -trimpath, the build cache does not depend on the name of the temporary directory. Unlike
+	// "go build", "go run" also caches the linked program, which the -exec command copies.
 	run(t, source, "env", "GOWORK="+filepath.Join(source, "go.work"),
-		"go", "build", "-trimpath", "-buildvcs=false", "-o", program, "./deploy/cmd/quartet")
+		"go", "run", "-trimpath", "-buildvcs=false", "-exec", `sh -c 'cp "$0" "$1"'`, "./deploy/cmd/quartet", program)
 	return program, source
 }
 

@@ -27,7 +27,7 @@ func buildWithProtocol(t *testing.T, release string, protocol, oldest uint32) st
 // TestProtocolWindow simulates the next two releases. Members of consecutive releases serve together.
 // A member that is two releases ahead of the others, or two behind, exits and logs the reason.
 func TestProtocolWindow(t *testing.T) {
-	tier.Compat.Require(t)
+	tier.Long.Require(t)
 	t.Parallel()
 	v := version.Protocol()
 	present, next, later := presentProgram(t), buildWithProtocol(t, "next", v+1, v), buildWithProtocol(t, "later", v+2, v+1)
