@@ -127,6 +127,23 @@ func TestConversionKeepsARefusedStore(t *testing.T) {
 	}
 }
 
+// Without its marker, a Badger store of release 0.1.0 looks empty, although its tables hold all rows.
+func TestConversionKeepsAStoreWithoutItsMarker(t *testing.T) {
+	o := newOldStore(t, stored.EngineBadger)
+	must(t, os.Remove(filepath.Join(o.path(""), "SYNCED")))
+	must(t, os.Remove(filepath.Join(o.path(""), "CREATED"))) // release 0.1.0 does not write it
+	r := o.start("store", o.config)
+	o.waitUntil("the conversion has ended", func() bool {
+		_, err := os.Stat(filepath.Join(o.path(""), "segments"))
+		return err == nil
+	})
+	r.stop()
+	o.start("store", o.config).stop()
+	if tables, err := filepath.Glob(filepath.Join(o.path(".format1"), "*.sst")); len(tables) == 0 {
+		t.Errorf("the old tables are gone, and the data directory holds %v: %v", o.entries(), err)
+	}
+}
+
 func TestConversionNeedsFreeSpace(t *testing.T) {
 	o := newOldStore(t, stored.EngineBadger)
 	tight := o.config

@@ -137,12 +137,13 @@ func (d *Dir) refuseOther() error {
 	return nil
 }
 
-// removeAside removes the previous store once rows replace it. After an error, rows are closed.
+// removeAside removes the previous stores once rows replace them. An empty store replaces nothing: a
+// store of format 1 that has lost its synced position converts to one. After an error, rows are closed.
 func (d *Dir) removeAside(rows *rowstore.Store) error {
-	err := d.fs().RemoveAll(d.path(format1Suffix))
-	if err == nil && rows.Synced() != (engine.Position{}) {
-		err = d.fs().RemoveAll(d.path(asideSuffix))
+	if rows.Synced() == (engine.Position{}) {
+		return nil
 	}
+	err := errors.Join(d.fs().RemoveAll(d.path(format1Suffix)), d.fs().RemoveAll(d.path(asideSuffix)))
 	if err != nil {
 		return errors.Join(err, rows.Close())
 	}
