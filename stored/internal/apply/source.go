@@ -66,7 +66,7 @@ func (p present) Ascend(lo, hi []byte, want int, each func(*keyspace.Item) bool)
 // Count implements kv.Source.
 func (p present) Count(lo, hi []byte) (int64, error) {
 	return mvcc.CountRest(p.m.state.Keyspace.Count(lo, hi, 0), lo, hi, func(lo, hi []byte) (n int64, err error) {
-		err = mvcc.StoredKeys(p.m.state.Rows, lo, hi, p.m.pos.Stamp, func([]byte) bool { n++; return true })
+		err = mvcc.StoredCount(p.m.state.Rows, lo, hi, p.m.pos.Stamp, func() bool { n++; return true })
 		return n, err
 	})
 }

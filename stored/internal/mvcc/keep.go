@@ -11,10 +11,10 @@ import (
 	"github.com/quartet-kv/quartet/services/keyspace"
 )
 
-// What is read for the keyspace in one iteration. Each begins at the present
-// stamp, so that none holds old versions for long.
 const (
-	fillKeys  = 8192
+	// fillKeys is how many keys are read for the keyspace at one revision.
+	fillKeys = 8192
+	// fillBytes is how much of them is in memory before the keyspace takes it.
 	fillBytes = 4 << 20
 )
 
@@ -64,18 +64,22 @@ func (s *State) splitBlocks(ctx context.Context) error {
 
 // fill gives the keyspace the next keys, and tells it when they were the last.
 func (s *State) fill(ctx context.Context) error {
-	at := s.View()
+	at, partial := s.View(), s.Keyspace.Partial()
 	var items []keyspace.Item
-	bytes := 0
-	last := true
+	keys, bytes := 0, 0
+	accepted, last := true, true
 	take := func(it *keyspace.Item) bool {
-		items = append(items, *it)
-		bytes += len(it.Key) + len(it.Value)
-		last = len(items) < fillKeys && bytes < fillBytes && ctx.Err() == nil
+		items, keys = append(items, *it), keys+1
+		if bytes += len(it.Key) + len(it.Value); bytes >= fillBytes {
+			accepted = s.Keyspace.Fill(items, at.Revision)
+			items, bytes = nil, 0
+			last = accepted && partial == s.Keyspace.Partial()
+		}
+		last = last && keys < fillKeys && ctx.Err() == nil
 		return last
 	}
 	var err error
-	if s.Keyspace.Partial() { // it only counts the keys
+	if partial { // it only counts the keys
 		err = StoredKeys(s.Rows, s.Keyspace.Cursor(), nil, at.Stamp, func(key []byte) bool { return take(&keyspace.Item{Key: key}) })
 	} else {
 		err = StoredAscend(s.Rows, s.Keyspace.Cursor(), nil, at.Stamp, take)
@@ -86,7 +90,7 @@ func (s *State) fill(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if !s.Keyspace.Fill(items, at.Revision) || last && !s.Keyspace.Filled(at.Revision) {
+	if !accepted || !s.Keyspace.Fill(items, at.Revision) || last && !s.Keyspace.Filled(at.Revision) {
 		select { // the keyspace is ahead of the view, which lasts long during a large delete
 		case <-at.Changed():
 		case <-ctx.Done():

@@ -156,7 +156,7 @@ func (s *Snapshot) walkCount(lo, hi []byte) (n int64, err error) {
 	if err := s.locate(); err != nil {
 		return 0, err
 	}
-	err = StoredKeys(s.state.Rows, lo, hi, s.stamp, func([]byte) bool { n++; return s.walk(1) })
+	err = StoredCount(s.state.Rows, lo, hi, s.stamp, func() bool { n++; return s.walk(1) })
 	if err == nil && !s.walk(0) {
 		err = ErrLongWalk
 	}
@@ -212,6 +212,11 @@ func StoredGet(rows *rowstore.Store, key []byte, at engine.Stamp) (keyspace.Item
 // StoredKeys calls each with the keys of [lo, hi) that exist at a stamp. It reads no values.
 func StoredKeys(rows *rowstore.Store, lo, hi []byte, at engine.Stamp, each func(key []byte) bool) error {
 	return rows.Keys(row.Key(lo), upperRow(hi), at, func(key []byte) bool { return each(key[1:]) })
+}
+
+// StoredCount calls each once for every key of [lo, hi) that exists at a stamp, until it returns false.
+func StoredCount(rows *rowstore.Store, lo, hi []byte, at engine.Stamp, each func() bool) error {
+	return rows.Count(row.Key(lo), upperRow(hi), at, each)
 }
 
 // upperRow returns the end of the rows of the keys below hi.

@@ -10,6 +10,7 @@ import (
 	"github.com/cespare/xxhash/v2"
 
 	"github.com/quartet-kv/quartet/stored/internal/engine"
+	"github.com/quartet-kv/quartet/stored/internal/engine/longkey"
 )
 
 const (
@@ -23,7 +24,7 @@ const (
 	recordOverheadBytes = 8
 )
 
-// entry is one row of the index, whose key is shortened by longkey.Short. Entries are ordered by key, and the newest version comes first.
+// entry is one row of the index, whose key is shortened by package longkey. Entries are ordered by key, and the newest version comes first.
 type entry struct {
 	key   []byte
 	stamp engine.Stamp
@@ -186,10 +187,12 @@ type view struct {
 	// the buffers, of which the newest comes first.
 	indexed uint64
 	buffers []*buffer
+	// head is the length up to which the index holds keys unchanged. Only a rebuild changes it.
+	head longkey.Head
 }
 
 func emptyView() *view {
-	return &view{blocks: []*block{{first: bound{[]byte{}, allStamps}, lookup: &lookup{}}}}
+	return &view{head: longkey.NewHead, blocks: []*block{{first: bound{[]byte{}, allStamps}, lookup: &lookup{}}}}
 }
 
 // find returns the number of the block that holds the entries directly after a bound.

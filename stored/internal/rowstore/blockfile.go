@@ -10,10 +10,12 @@ import (
 
 	"github.com/quartet-kv/quartet/stored/internal/durable"
 	"github.com/quartet-kv/quartet/stored/internal/engine"
+	"github.com/quartet-kv/quartet/stored/internal/engine/longkey"
 )
 
 // The file BLOCKS is a sequence of unsigned varints and bytes, followed by a CRC-32C. It begins with
-// the sequence number up to which records are indexed, and the number twoFloors. Each block then has:
+// the sequence number up to which records are indexed, the number twoFloors, and the index's longkey.Head.
+// Each block then has:
 //
 //	the length of the prefix that its first key shares with that of the previous block
 //	the length of the rest of the key, and that rest
@@ -21,15 +23,15 @@ import (
 //	digest, rows, bytes of keys, bytes of values, floor of the keys, changed, floor of the bookkeeping
 const blocksName = "BLOCKS"
 
-// twoFloors marks the present layout of BLOCKS. Release 0.2.0 wrote neither this number nor the second
-// floor, and its first block begins with 0. That release takes the present layout for a malformed
+// twoFloors marks the present layout of BLOCKS. Release 0.2.0 wrote neither this number, the Head nor the
+// second floor, and its first block begins with 0. That release takes the present layout for a malformed
 // file, and rebuilds the index.
 const twoFloors = 1
 
 func encodeBlocks(v *view) []byte {
 	const blockBytesUsual = 40
 	raw := binary.AppendUvarint(make([]byte, 0, blockBytesUsual*(1+len(v.blocks))), v.indexed)
-	raw = append(raw, twoFloors)
+	raw = binary.AppendUvarint(append(raw, twoFloors), uint64(v.head))
 	var last []byte
 	for _, b := range v.blocks {
 		key, shared := b.first.key, 0
@@ -73,6 +75,10 @@ func decodeBlocks(raw []byte) (v *view, ok bool) {
 	}
 	v = &view{indexed: number()}
 	raw, hasTwoFloors := bytes.CutPrefix(raw, []byte{twoFloors})
+	if v.head = longkey.OldHead; hasTwoFloors {
+		v.head = longkey.Head(number())
+		ok = ok && v.head > 0 && v.head <= longkey.OldHead
+	}
 	var blocks []*block
 	var last []byte
 	for ok && len(raw) > 0 {

@@ -8,7 +8,6 @@ import (
 	"github.com/quartet-kv/quartet/services/logid"
 	"github.com/quartet-kv/quartet/stored/internal/durable"
 	"github.com/quartet-kv/quartet/stored/internal/engine"
-	"github.com/quartet-kv/quartet/stored/internal/engine/longkey"
 	"github.com/quartet-kv/quartet/stored/internal/row"
 	"github.com/quartet-kv/quartet/stored/internal/segment"
 )
@@ -40,7 +39,7 @@ func (s *Store) Append(r engine.Row) error {
 	s.next = record.Seq + 1
 	s.unsynced += int64(len(r.Key) + len(r.Value))
 	if !isHistory(r.Key) {
-		s.buffer.add(entry{key: longkey.Short(r.Key), stamp: r.Stamp, seq: record.Seq, size: uint32(len(r.Value))})
+		s.buffer.add(entry{key: s.head.Short(r.Key), stamp: r.Stamp, seq: record.Seq, size: uint32(len(r.Value))})
 	}
 	return nil
 }

@@ -6,7 +6,6 @@ import (
 	"hash/maphash"
 
 	"github.com/quartet-kv/quartet/stored/internal/engine"
-	"github.com/quartet-kv/quartet/stored/internal/engine/longkey"
 	"github.com/quartet-kv/quartet/stored/internal/row"
 	"github.com/quartet-kv/quartet/stored/internal/segment"
 )
@@ -50,7 +49,7 @@ func (s *Store) getNewest(key []byte, at engine.Stamp) ([]byte, engine.Stamp, er
 	if isHistory(key) {
 		return nil, 0, errNotNewest
 	}
-	short := longkey.Short(key)
+	short := s.head.Short(key)
 	v, hash := s.view.Load(), maphash.Bytes(s.seed, short)
 	for _, b := range v.buffers {
 		switch e := b.newest(hash); {
@@ -113,7 +112,7 @@ func (s *Store) readVersion(seq uint64, key []byte, at engine.Stamp) ([]byte, en
 }
 
 func (s *Store) getByIterator(key []byte, at engine.Stamp) ([]byte, engine.Stamp, error) {
-	short := longkey.Short(key)
+	short := s.head.Short(key)
 	it := s.walk(engine.IterOptions{Lower: short, Upper: successor(short), At: at})
 	defer it.Close()
 	if it.Next() && len(it.Row().Value) > 0 {
@@ -133,7 +132,7 @@ func (s *Store) GetUnverified(key []byte, at engine.Stamp) []byte {
 	if !errors.Is(err, errNotNewest) {
 		return value
 	}
-	short := longkey.Short(key)
+	short := s.head.Short(key)
 	for _, b := range s.view.Load().buffers {
 		if e, ok := b.first(before(short, at)); ok && bytes.Equal(e.key, short) {
 			value, _, _ = s.readVersion(e.seq, key, at)

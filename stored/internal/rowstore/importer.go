@@ -5,7 +5,6 @@ import (
 	"slices"
 
 	"github.com/quartet-kv/quartet/stored/internal/engine"
-	"github.com/quartet-kv/quartet/stored/internal/engine/longkey"
 )
 
 const (
@@ -96,7 +95,7 @@ func (i *Importer) Survey(opts engine.IterOptions, needsValue func(engine.Stamp)
 		var err error
 		switch {
 		case e.size == 0:
-		case !needsValue(e.stamp) && len(e.key) <= longkey.HeadBytes:
+		case !needsValue(e.stamp) && len(e.key) <= int(i.store.head):
 			err = each(engine.Row{Key: e.key, Stamp: e.stamp}, int(e.size))
 		default:
 			unread = append(unread, *e)

@@ -8,7 +8,6 @@ import (
 	"sort"
 
 	"github.com/quartet-kv/quartet/stored/internal/engine"
-	"github.com/quartet-kv/quartet/stored/internal/engine/longkey"
 	"github.com/quartet-kv/quartet/stored/internal/segment"
 )
 
@@ -19,7 +18,7 @@ const bufferedStepMax = 128
 // rows or none, and opts.Reverse must be false. The iterator keeps no resources, so its user may
 // wait for a client between two rows.
 func (s *Store) Iterate(opts engine.IterOptions) engine.Iterator {
-	return longkey.Iterate(s.walk, opts)
+	return s.head.Iterate(s.walk, opts)
 }
 
 // walk is a longkey.Walk.
@@ -36,7 +35,7 @@ func (s *Store) Keys(lower, upper []byte, at engine.Stamp, each func(key []byte)
 	existing := func(opts engine.IterOptions) engine.Iterator {
 		return &iterator{entries: s.newCursor(opts), existingOnly: true}
 	}
-	it := longkey.Iterate(existing, engine.IterOptions{Lower: lower, Upper: upper, At: at, KeysOnly: true})
+	it := s.head.Iterate(existing, engine.IterOptions{Lower: lower, Upper: upper, At: at, KeysOnly: true})
 	defer it.Close()
 	for it.Next() {
 		if !each(it.Row().Key) {
@@ -44,6 +43,21 @@ func (s *Store) Keys(lower, upper []byte, at engine.Stamp, each func(key []byte)
 		}
 	}
 	return it.Err()
+}
+
+// Count calls each once for every key of [lower, upper) that exists at a stamp, until it returns false. Unlike
+// Keys, it neither reads nor sorts long keys, unless a bound is a long key.
+func (s *Store) Count(lower, upper []byte, at engine.Stamp, each func() bool) error {
+	if max(len(lower), len(upper)) > int(s.head) {
+		return s.Keys(lower, upper, at, func([]byte) bool { return each() })
+	}
+	c := s.newCursor(engine.IterOptions{Lower: lower, Upper: upper, At: at})
+	for e := c.next(); e != nil; e = c.next() {
+		if e.size > 0 && !each() {
+			break
+		}
+	}
+	return c.err
 }
 
 // iterator adds the values and the whole keys to the entries of a cursor.
@@ -62,7 +76,7 @@ func (i *iterator) Next() bool {
 			continue
 		}
 		i.row = engine.Row{Key: e.key, Stamp: e.stamp}
-		if (e.size == 0 || c.opts.KeysOnly) && len(e.key) <= longkey.HeadBytes {
+		if (e.size == 0 || c.opts.KeysOnly) && len(e.key) <= int(c.store.head) {
 			return true
 		}
 		var found bool
@@ -88,10 +102,10 @@ func (i *iterator) read(e *entry) (bool, error) {
 	if err != nil {
 		return false, s.Report(err)
 	}
-	if len(e.key) > longkey.HeadBytes {
+	if len(e.key) > int(s.head) {
 		i.row.Key = keyOf(&record)
 	}
-	if !hasKey(&record, i.row.Key) || !bytes.Equal(longkey.Short(i.row.Key), e.key) || engine.Stamp(record.Stamp) != e.stamp {
+	if !hasKey(&record, i.row.Key) || !bytes.Equal(s.head.Short(i.row.Key), e.key) || engine.Stamp(record.Stamp) != e.stamp {
 		return false, s.lacks(e)
 	}
 	if e.size > 0 && !i.entries.opts.KeysOnly {

@@ -10,8 +10,10 @@ import (
 	"sync/atomic"
 	"testing"
 
+	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
 
+	"github.com/quartet-kv/quartet/stored/internal/durable"
 	"github.com/quartet-kv/quartet/stored/internal/engine"
 	"github.com/quartet-kv/quartet/stored/internal/engine/longkey"
 	"github.com/quartet-kv/quartet/stored/internal/row"
@@ -59,7 +61,7 @@ func TestLongKeysCostCheckpointsAndPurgesNoReads(t *testing.T) {
 	var reads atomic.Int64
 	f := newFixture(t, 1, countingReads(&reads))
 	const keys, versions = 40, 4
-	head := bytes.Repeat([]byte{'p'}, longkey.HeadBytes)
+	head := bytes.Repeat([]byte{'p'}, int(longkey.NewHead))
 	for i := range keys * versions {
 		f.put(fmt.Appendf(slices.Clip(head), "%03d", i%keys), 1)
 	}
@@ -70,10 +72,56 @@ func TestLongKeysCostCheckpointsAndPurgesNoReads(t *testing.T) {
 	if purged, err := f.store.Purge(f.stamp, proceed); err != nil || purged != keys*(versions-1) || reads.Load() > 0 {
 		t.Errorf("Purge returned %d and %v after %d reads", purged, err, reads.Load())
 	}
+	counted := 0
+	count := func() bool { counted++; return true }
+	if must(t, f.store.Count(nil, nil, f.stamp, count)); counted != keys || reads.Load() > 0 {
+		t.Errorf("Count found %d keys with %d reads", counted, reads.Load())
+	}
+	counted = 0
+	if must(t, f.store.Count(fmt.Appendf(slices.Clip(head), "%03d", keys-5), nil, f.stamp, count)); counted != 5 {
+		t.Errorf("Count found %d keys from a long bound", counted)
+	}
 	var listed [][]byte
 	must(t, f.store.Keys(nil, nil, f.stamp, func(key []byte) bool { listed = append(listed, key); return true }))
 	if len(listed) != keys || !slices.IsSortedFunc(listed, bytes.Compare) || string(listed[0][len(head):]) != "000" {
 		t.Errorf("Keys listed %d keys, or not in order", len(listed))
+	}
+}
+
+func TestIndexKeepsItsHeadUntilItIsRebuilt(t *testing.T) {
+	f := newFixture(t, 1, onPebble(vfs.NewMem()))
+	must(t, f.store.Close())
+	old := emptyView()
+	old.head = longkey.OldHead
+	must(t, durable.Write(f.config.FS, f.config.path(blocksName), encodeBlocks(old)))
+	f.open()
+	const keys, keyBytes = 10, 50_000
+	for i := range keys {
+		f.put(fmt.Appendf(bytes.Repeat([]byte{'p'}, keyBytes), "%d", i), 1)
+	}
+	f.checkpoint()
+	must(t, f.store.Close())
+	f.open()
+	wantKeys := func() {
+		t.Helper()
+		listed := 0
+		must(t, f.store.Keys(nil, nil, f.stamp, func(key []byte) bool {
+			if _, _, err := f.store.Get(key, f.stamp); err != nil || string(key[keyBytes:]) != fmt.Sprint(listed) {
+				t.Errorf("key %d ends with %q: %v", listed, key[keyBytes:], err)
+			}
+			listed++
+			return true
+		}))
+		if listed != keys {
+			t.Errorf("%d of %d keys", listed, keys)
+		}
+	}
+	if wantKeys(); f.store.view.Load().keyBytes < keys*keyBytes {
+		t.Errorf("the old index has %d bytes of keys", f.store.view.Load().keyBytes)
+	}
+	f.rebuild()
+	if wantKeys(); f.store.view.Load().keyBytes > keys*2*int64(longkey.NewHead) {
+		t.Errorf("the new index has %d bytes of keys", f.store.view.Load().keyBytes)
 	}
 }
 

@@ -144,7 +144,7 @@ func (f *fixture) key() []byte {
 	case n < 25:
 		return []byte{'m', byte('0' + n%2)}
 	case n == 99 && f.longKeys:
-		return fmt.Appendf(bytes.Repeat([]byte{'l'}, longkey.HeadBytes), "%d", f.random.IntN(4))
+		return fmt.Appendf(bytes.Repeat([]byte{'l'}, int(longkey.OldHead)), "%d", f.random.IntN(4))
 	}
 	key := []byte{byte('a' + f.random.IntN(26))}
 	for range f.random.IntN(3) {

@@ -6,7 +6,6 @@ import (
 	"io"
 
 	"github.com/quartet-kv/quartet/stored/internal/engine"
-	"github.com/quartet-kv/quartet/stored/internal/engine/longkey"
 	"github.com/quartet-kv/quartet/stored/internal/row"
 	"github.com/quartet-kv/quartet/stored/internal/segment"
 )
@@ -40,7 +39,7 @@ func (s *Store) Replay(proceed func(done, total int64) error) error {
 			return err
 		}
 		if records++; r.Kind != row.PrefixHistory {
-			s.buffer.add(entry{key: longkey.Short(keyOf(&r)), stamp: engine.Stamp(r.Stamp), seq: r.Seq, size: uint32(len(r.Value))})
+			s.buffer.add(entry{key: s.head.Short(keyOf(&r)), stamp: engine.Stamp(r.Stamp), seq: r.Seq, size: uint32(len(r.Value))})
 		}
 		if s.unsynced += int64(len(r.Value)); !s.Full() && s.unsynced < unsavedBytesMax {
 			continue

@@ -15,6 +15,7 @@ import (
 
 	"github.com/quartet-kv/quartet/stored/internal/durable"
 	"github.com/quartet-kv/quartet/stored/internal/engine"
+	"github.com/quartet-kv/quartet/stored/internal/engine/longkey"
 	"github.com/quartet-kv/quartet/stored/internal/segment"
 )
 
@@ -75,6 +76,7 @@ func (c *Config) path(name string) string { return c.FS.PathJoin(c.Dir, name) }
 type Store struct {
 	config Config
 	log    *segment.Log
+	head   longkey.Head // that of the views
 	seed   maphash.Seed // of the hashes in write buffers and lookup tables
 
 	// indexMu is held for reading by every call of the engine, and for writing by Close.
@@ -201,7 +203,7 @@ func (s *Store) openIndex() error {
 	if s.indexedAt = e.Synced(); uint64(s.indexedAt.Log.Index) < v.indexed {
 		return errors.Join(fmt.Errorf("%w: it has %d of %d synced records", ErrIndex, s.indexedAt.Log.Index, v.indexed), asIndexError(e.Close()))
 	}
-	s.index, s.saved = e, v.indexed
+	s.index, s.saved, s.head = e, v.indexed, v.head
 	v.buffers = []*buffer{s.buffer}
 	s.view.Store(v)
 	var highest floors

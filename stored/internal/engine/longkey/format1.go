@@ -15,7 +15,7 @@ type Format1 struct{ Engine engine.Engine }
 
 // Get implements engine.Reader.
 func (f Format1) Get(key []byte, at engine.Stamp) ([]byte, engine.Stamp, error) {
-	r := engine.Row{Key: Short(key)}
+	r := engine.Row{Key: OldHead.Short(key)}
 	var err error
 	if r.Value, r.Stamp, err = f.Engine.Get(r.Key, at); err == nil {
 		r, err = whole(r)
@@ -29,7 +29,7 @@ func (f Format1) Get(key []byte, at engine.Stamp) ([]byte, engine.Stamp, error) 
 // Iterate implements engine.Reader. It ignores opts.KeysOnly.
 func (f Format1) Iterate(opts engine.IterOptions) engine.Iterator {
 	opts.KeysOnly = false
-	return Iterate(func(opts engine.IterOptions) engine.Iterator {
+	return OldHead.Iterate(func(opts engine.IterOptions) engine.Iterator {
 		return &format1Iterator{Iterator: f.Engine.Iterate(opts)}
 	}, opts)
 }
@@ -42,14 +42,14 @@ func (f Format1) Close() error { return f.Engine.Close() }
 
 // whole moves the rest of a long key from the value to the key.
 func whole(r engine.Row) (engine.Row, error) {
-	if len(r.Key) <= HeadBytes {
+	if len(r.Key) <= int(OldHead) {
 		return r, nil
 	}
 	n, size := binary.Uvarint(r.Value)
 	if size <= 0 || n > uint64(len(r.Value)-size) {
 		return r, fmt.Errorf("the stored suffix of a long key is malformed: %w", engine.ErrCorrupt)
 	}
-	r.Key, r.Value = slices.Concat(r.Key[:HeadBytes], r.Value[size:][:n]), r.Value[size:][n:]
+	r.Key, r.Value = slices.Concat(r.Key[:OldHead], r.Value[size:][:n]), r.Value[size:][n:]
 	return r, nil
 }
 

@@ -3,125 +3,223 @@ package longkey
 import (
 	"bytes"
 	"cmp"
+	"crypto/sha256"
 	"slices"
 
 	"github.com/quartet-kv/quartet/stored/internal/engine"
 )
 
-func (l limits) iterate(walk Walk, opts engine.IterOptions) engine.Iterator {
+// windowBytes is how much of a key a rank holds.
+const windowBytes = 32
+
+func (h Head) iterate(walk Walk, opts engine.IterOptions, keptMax int) engine.Iterator {
 	own := opts
-	if len(opts.Lower) > l.head {
-		own.Lower = append(bytes.Clone(opts.Lower[:l.head]), 0)
+	if len(opts.Lower) > int(h) {
+		own.Lower = append(bytes.Clone(opts.Lower[:h]), 0)
 	}
-	if len(opts.Upper) > l.head {
-		own.Upper = behind(opts.Upper[:l.head])
+	if len(opts.Upper) > int(h) {
+		own.Upper = behind(opts.Upper[:h])
 	}
-	return &iterator{Iterator: walk(own), walk: walk, limits: l, opts: opts}
+	return &iterator{Iterator: walk(own), walk: walk, headBytes: int(h), keptMax: keptMax, opts: opts}
 }
 
 // behind is a bound above all keys that share a head.
 func behind(head []byte) []byte {
-	const hash = 32
-	return append(bytes.Clone(head), bytes.Repeat([]byte{0xff}, hash+1)...)
+	return append(bytes.Clone(head), bytes.Repeat([]byte{0xff}, sha256.Size+1)...)
 }
 
-// iterator is the index's, with what shares a head put in order.
+// iterator wraps the iterator of an index, and puts each group of long keys in order.
 type iterator struct {
 	engine.Iterator
-	walk   Walk
-	limits limits
-	opts   engine.IterOptions
+	walk               Walk
+	headBytes, keptMax int
+	opts               engine.IterOptions
 
-	row  engine.Row
-	head []byte // that was come to last
-	// group is what shares it and comes next; more tells that others follow.
-	group []engine.Row
-	more  bool
-	err   error
+	row engine.Row
+	// ahead is true if the wrapped iterator is at a row that was not taken yet, and ended if it has no more rows.
+	ahead, ended bool
+	head         []byte   // of the group
+	group        []member // the keys of the group that are still to come
+	// The rows of the current key that are still to come are either kept, or those of reread.
+	kept   []engine.Row
+	reread engine.Iterator
+	err    error
+}
+
+// member is one key of a group.
+type member struct {
+	hash [sha256.Size]byte
+	rows []engine.Row // nil if they are not kept
+	rank rank
+}
+
+// rank orders a key without holding it, by the place at which it differs from a pivot key. Keys with equal ranks
+// must be ranked again, with a pivot among them.
+type rank struct {
+	side   int    // the result of comparing the key with the pivot
+	shared int    // the length of their common prefix
+	window string // the key's bytes after that prefix
+}
+
+func rankOf(key, pivot []byte) rank {
+	const stride = 256
+	n, limit := 0, min(len(key), len(pivot))
+	for n+stride <= limit && bytes.Equal(key[n:n+stride], pivot[n:n+stride]) {
+		n += stride
+	}
+	for n < limit && key[n] == pivot[n] {
+		n++
+	}
+	return rank{bytes.Compare(key[n:], pivot[n:]), n, string(key[n:min(len(key), n+windowBytes)])}
+}
+
+// compareMembers orders by rank. On each side of the pivot, the key that shares more with the pivot is closer to it.
+func compareMembers(x, y member) int {
+	a, b := &x.rank, &y.rank
+	return cmp.Or(cmp.Compare(a.side, b.side), a.side*cmp.Compare(b.shared, a.shared), cmp.Compare(a.window, b.window))
 }
 
 // Next implements engine.Iterator.
 func (i *iterator) Next() bool {
 	for i.err == nil {
-		if len(i.group) == 0 && i.more {
-			i.err = i.gather()
-			continue
-		}
-		if len(i.group) > 0 {
-			i.row, i.group = i.group[0], i.group[1:]
+		switch {
+		case len(i.kept) > 0:
+			i.row, i.kept = i.kept[0], i.kept[1:]
 			return true
-		}
-		if !i.Iterator.Next() {
+		case i.reread != nil && i.reread.Next():
+			i.row = i.reread.Row()
+			return true
+		case i.reread != nil:
+			i.err = i.reread.Err()
+			i.reread.Close()
+			i.reread = nil
+		case len(i.group) > 0:
+			if i.kept = i.group[0].rows; i.kept == nil {
+				i.reread = i.read(&i.group[0])
+			}
+			i.group = i.group[1:]
+		case !i.peek():
 			return false
-		}
-		row := i.Iterator.Row()
-		if len(row.Key) <= i.limits.head {
-			i.row = row
-			return true
-		}
-		if head := row.Key[:i.limits.head]; !bytes.Equal(head, i.head) {
-			i.head, i.row, i.more = head, engine.Row{}, true
+		default:
+			if i.row = i.Iterator.Row(); len(i.row.Key) <= i.headBytes {
+				i.ahead = false
+				return true
+			}
+			i.err = i.gather()
 		}
 	}
 	return false
 }
 
-// gather finds the rows that come next among those that share the head.
-func (i *iterator) gather() error {
-	i.more = false
-	it := i.walk(engine.IterOptions{
-		Lower: append(bytes.Clone(i.head), 0), Upper: behind(i.head), At: i.opts.At, AllVersions: i.opts.AllVersions, KeysOnly: i.opts.KeysOnly,
-	})
-	defer it.Close()
-	var last engine.Row // to be kept, once there is more
-	size := 0
-	for it.Next() {
-		row := it.Row()
-		if !i.toCome(&row) || i.more && i.compare(last, row) < 0 {
-			continue
-		}
-		i.group = append(i.group, row)
-		if size += len(row.Key) + len(row.Value); size > 2*i.limits.group {
-			size = i.keep(i.limits.group)
-			last = i.group[len(i.group)-1]
-		}
+// peek reports whether the wrapped iterator has a row that was not taken yet.
+func (i *iterator) peek() bool {
+	if !i.ahead && !i.ended {
+		i.ahead = i.Iterator.Next()
+		i.ended = !i.ahead
 	}
-	i.sort()
-	return it.Err()
+	return i.ahead
 }
 
-// toCome tells whether a row is in the range and behind the one that was returned last.
-func (i *iterator) toCome(r *engine.Row) bool {
-	return bytes.Compare(r.Key, i.opts.Lower) >= 0 && (i.opts.Upper == nil || bytes.Compare(r.Key, i.opts.Upper) < 0) &&
-		(i.row.Key == nil || i.compare(i.row, *r) < 0)
-}
-
-// keep gives up all but the first rows of about that many bytes, and returns how many
-// those have.
-func (i *iterator) keep(most int) int {
-	i.sort()
-	size := 0
-	for n, r := range i.group {
-		if size += len(r.Key) + len(r.Value); size >= most {
-			i.more = i.more || n+1 < len(i.group)
-			clear(i.group[n+1:])
-			i.group = i.group[:n+1]
+// gather takes the group that begins at the wrapped iterator's row, and sorts its keys within the bounds.
+func (i *iterator) gather() error {
+	var pivot, last []byte
+	i.head, i.group = i.Iterator.Row().Key[:i.headBytes], nil
+	for kept := 0; i.peek(); i.ahead = false {
+		r := i.Iterator.Row()
+		if len(r.Key) <= i.headBytes || !bytes.HasPrefix(r.Key, i.head) {
 			break
 		}
+		if bytes.Compare(r.Key, i.opts.Lower) < 0 || i.opts.Upper != nil && bytes.Compare(r.Key, i.opts.Upper) >= 0 {
+			continue
+		}
+		if pivot == nil {
+			pivot = r.Key
+		}
+		if !bytes.Equal(r.Key, last) {
+			i.group, last = append(i.group, member{hash: sha256.Sum256(r.Key[i.headBytes:]), rank: rankOf(r.Key, pivot)}), r.Key
+		}
+		m := &i.group[len(i.group)-1]
+		if kept += len(r.Key) + len(r.Value); kept <= i.keptMax {
+			m.rows = append(m.rows, r)
+		} else {
+			m.rows = nil
+		}
 	}
-	return size
+	if err := i.Iterator.Err(); err != nil {
+		return err
+	}
+	err := i.sort(i.group)
+	if i.opts.Reverse {
+		slices.Reverse(i.group)
+	}
+	return err
 }
 
-func (i *iterator) sort() { slices.SortFunc(i.group, i.compare) }
-
-func (i *iterator) compare(a, b engine.Row) int {
-	if c := bytes.Compare(a.Key, b.Key); c != 0 {
-		if i.opts.Reverse {
-			return -c
+// sort puts ranked members in key order. Their order before is that of their hashes, so the pivots are random.
+func (i *iterator) sort(members []member) error {
+	slices.SortStableFunc(members, compareMembers)
+	for n := 0; len(members) > 0; members = members[n:] {
+		for n = 1; n < len(members) && members[n].rank == members[0].rank; {
+			n++
 		}
-		return c
+		if n == 1 || members[0].rank.side == 0 {
+			continue
+		}
+		if err := i.rankAgain(members[:n]); err != nil {
+			return err
+		}
+		if err := i.sort(members[:n]); err != nil {
+			return err
+		}
 	}
-	return cmp.Compare(b.Stamp, a.Stamp)
+	return nil
+}
+
+// rankAgain ranks members with the first of them as the pivot.
+func (i *iterator) rankAgain(members []member) error {
+	var pivot []byte
+	for n := range members {
+		m := &members[n]
+		key, err := i.keyOf(m)
+		if err != nil {
+			return err
+		}
+		if pivot == nil {
+			pivot = key
+		}
+		if m.rank = (rank{}); key != nil {
+			m.rank = rankOf(key, pivot)
+		}
+	}
+	return nil
+}
+
+// keyOf returns the key of a member, or nil if a purge has removed its rows.
+func (i *iterator) keyOf(m *member) ([]byte, error) {
+	if m.rows != nil {
+		return m.rows[0].Key, nil
+	}
+	it := i.read(m)
+	defer it.Close()
+	if !it.Next() {
+		return nil, it.Err()
+	}
+	return it.Row().Key, nil
+}
+
+// read returns the rows of a member from the index.
+func (i *iterator) read(m *member) engine.Iterator {
+	upper := slices.Concat(i.head, m.hash[:], []byte{0})
+	return i.walk(engine.IterOptions{Lower: upper[:len(upper)-1], Upper: upper, At: i.opts.At, AllVersions: i.opts.AllVersions, KeysOnly: i.opts.KeysOnly})
+}
+
+// Close implements engine.Iterator.
+func (i *iterator) Close() {
+	if i.reread != nil {
+		i.reread.Close()
+	}
+	i.kept, i.reread, i.group, i.ahead = nil, nil, nil, false
+	i.Iterator.Close()
 }
 
 // Row implements engine.Iterator.

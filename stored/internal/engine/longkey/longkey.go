@@ -1,13 +1,13 @@
-// Package longkey lets an index hold keys of any length. Engines accept keys up to
-// engine.KeyBytesMax, whereas etcd accepts any key that fits in a request.
+// Package longkey lets an index hold keys of any length. etcd accepts any key that fits in a request. An engine
+// accepts keys up to engine.KeyBytesMax, and needs several times their length in memory when it writes a table.
 //
-// A key of up to HeadBytes is indexed unchanged. A longer key is indexed by its first HeadBytes (the
-// head) and the SHA-256 of the remainder.
+// A key up to the length of the index's Head is indexed unchanged. A longer key is indexed by its first bytes
+// (the head) and the SHA-256 of the remainder.
 //
 // Long keys with the same head are therefore adjacent in the index, and their group is at the correct
-// place in key order. Within the group they are in hash order. An iterator sorts each group that it
-// reaches, groupBytes at a time, and scans the group once for each such part. Short keys have no
-// extra cost.
+// place in key order. Within the group they are in hash order. An iterator reads and sorts each whole group
+// that it reaches. It needs about 200 bytes for each key of the group, and keeps up to keptBytesMax of the
+// rows. Short keys have no extra cost.
 package longkey
 
 import (
@@ -16,24 +16,26 @@ import (
 	"github.com/quartet-kv/quartet/stored/internal/engine"
 )
 
-// HeadBytes is the length up to which a key is indexed as it is.
-const HeadBytes = 60 << 10
+// Head is the length up to which an index holds keys unchanged.
+type Head int
 
-// groupBytes bounds what an iterator sorts at a time; one row may exceed it.
-const groupBytes = 16 << 20
+const (
+	// NewHead is the Head of a new index. Two such keys fit in a block of an engine.
+	NewHead Head = 1792
+	// OldHead is the Head of data format 1, and of an index that release 0.2.0 has built.
+	OldHead Head = 60 << 10
+)
 
-// limits are HeadBytes and groupBytes, except in tests.
-type limits struct{ head, group int }
+// keptBytesMax bounds the rows of a group that an iterator keeps. It reads the others again when their turn comes.
+const keptBytesMax = 4 << 20
 
 // Short returns the key under which a key is indexed.
-func Short(key []byte) []byte { return limits{HeadBytes, groupBytes}.short(key) }
-
-func (l limits) short(key []byte) []byte {
-	if len(key) <= l.head {
+func (h Head) Short(key []byte) []byte {
+	if len(key) <= int(h) {
 		return key
 	}
-	rest := sha256.Sum256(key[l.head:])
-	return append(append(make([]byte, 0, l.head+len(rest)), key[:l.head]...), rest[:]...)
+	rest := sha256.Sum256(key[h:])
+	return append(append(make([]byte, 0, int(h)+len(rest)), key[:h]...), rest[:]...)
 }
 
 // Walk iterates an index. The bounds and the order are those of short keys, but the rows have their
@@ -41,6 +43,6 @@ func (l limits) short(key []byte) []byte {
 type Walk func(engine.IterOptions) engine.Iterator
 
 // Iterate returns the rows of an index with the bounds and the order of whole keys.
-func Iterate(walk Walk, opts engine.IterOptions) engine.Iterator {
-	return limits{HeadBytes, groupBytes}.iterate(walk, opts)
+func (h Head) Iterate(walk Walk, opts engine.IterOptions) engine.Iterator {
+	return h.iterate(walk, opts, keptBytesMax)
 }

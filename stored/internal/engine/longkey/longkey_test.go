@@ -5,6 +5,7 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
+	"math/rand/v2"
 	"slices"
 	"sync"
 	"testing"
@@ -19,33 +20,34 @@ import (
 // keys beside the engine, as the segments of a store do.
 type shortened struct {
 	engine.Engine
-	limits
-	whole *sync.Map
+	head    Head
+	keptMax int
+	whole   *sync.Map
 }
 
 func (e shortened) Commit(pos engine.Position, rows []engine.Row) error {
 	rows = slices.Clone(rows)
 	for i, r := range rows {
-		rows[i].Key = e.short(r.Key)
+		rows[i].Key = e.head.Short(r.Key)
 		e.whole.Store(string(rows[i].Key), bytes.Clone(r.Key))
 	}
 	return e.Engine.Commit(pos, rows)
 }
 
 func (e shortened) Get(key []byte, at engine.Stamp) ([]byte, engine.Stamp, error) {
-	return e.Engine.Get(e.short(key), at)
+	return e.Engine.Get(e.head.Short(key), at)
 }
 
 func (e shortened) Purge(floor engine.Stamp, versions []engine.Version) error {
 	versions = slices.Clone(versions)
 	for i := range versions {
-		versions[i].Key = e.short(versions[i].Key)
+		versions[i].Key = e.head.Short(versions[i].Key)
 	}
 	return e.Engine.Purge(floor, versions)
 }
 
 func (e shortened) Iterate(opts engine.IterOptions) engine.Iterator {
-	return e.iterate(func(opts engine.IterOptions) engine.Iterator { return wholeKeys{e.Engine.Iterate(opts), e.whole} }, opts)
+	return e.head.iterate(func(opts engine.IterOptions) engine.Iterator { return wholeKeys{e.Engine.Iterate(opts), e.whole} }, opts, e.keptMax)
 }
 
 type wholeKeys struct {
@@ -71,7 +73,7 @@ func (d disk) Open(t testing.TB) engine.Engine {
 	if err != nil {
 		t.Fatal(err)
 	}
-	return safeclose.New(shortened{e, limits{head: 1, group: 256 << 10}, d.whole})
+	return safeclose.New(shortened{e, 1, 256 << 10, d.whole})
 }
 
 func TestEngineOfLongKeys(t *testing.T) {
@@ -80,7 +82,7 @@ func TestEngineOfLongKeys(t *testing.T) {
 
 // keys that an engine alone would refuse, in order, many with the same head.
 func keys() [][]byte {
-	head := bytes.Repeat([]byte{'k'}, HeadBytes)
+	head := bytes.Repeat([]byte{'k'}, int(OldHead))
 	all := [][]byte{[]byte("a"), head}
 	for i := range 40 {
 		all = append(all, append(bytes.Clone(head), fmt.Sprintf("%03d%s", i, make([]byte, 20_000))...))
@@ -89,7 +91,7 @@ func keys() [][]byte {
 }
 
 func TestGroupsLargerThanMemoryAreInOrder(t *testing.T) {
-	e, want := shortened{memory.New(), limits{head: HeadBytes, group: 100_000}, &sync.Map{}}, keys()
+	e, want := shortened{memory.New(), OldHead, 100_000, &sync.Map{}}, keys()
 	rows := rowsOf(want)
 	if err := e.Engine.Commit(engine.Position{Stamp: 1}, rows); !errors.Is(err, engine.ErrTooLarge) {
 		t.Fatalf("the engine alone: %v", err)
@@ -100,13 +102,52 @@ func TestGroupsLargerThanMemoryAreInOrder(t *testing.T) {
 	wantKeys(t, e, want)
 }
 
+// TestGroupIsSortedWithFewReads uses keys that differ at any place, and that are prefixes of each other.
+func TestGroupIsSortedWithFewReads(t *testing.T) {
+	random := rand.New(rand.NewPCG(1, 1))
+	want := [][]byte{bytes.Repeat([]byte{'k'}, int(NewHead)+1)}
+	for range 1000 {
+		from := want[random.IntN(len(want))]
+		from = from[:len(from)-random.IntN(len(from)-int(NewHead))/2]
+		want = append(want, slices.Concat(from, bytes.Repeat([]byte{byte(random.IntN(3))}, 1+random.IntN(400))))
+	}
+	slices.SortFunc(want, bytes.Compare)
+	want = slices.CompactFunc(want, bytes.Equal)
+	e := shortened{memory.New(), NewHead, 10_000, &sync.Map{}}
+	if err := e.Commit(engine.Position{Stamp: 1}, rowsOf(want)); err != nil {
+		t.Fatal(err)
+	}
+	wantKeys(t, e, want)
+
+	reads := 0
+	it := NewHead.iterate(func(opts engine.IterOptions) engine.Iterator {
+		return countedRows{wholeKeys{e.Engine.Iterate(opts), e.whole}, &reads}
+	}, engine.IterOptions{At: 1}, e.keptMax)
+	defer it.Close()
+	for it.Next() {
+	}
+	if reads > 10*len(want) {
+		t.Errorf("%d rows were read for %d keys", reads, len(want))
+	}
+}
+
+type countedRows struct {
+	engine.Iterator
+	reads *int
+}
+
+func (i countedRows) Next() bool {
+	*i.reads++
+	return i.Iterator.Next()
+}
+
 func TestFormat1HoldsTheRestOfTheKeyInTheValue(t *testing.T) {
 	e, want := Format1{memory.New()}, keys()
 	rows := rowsOf(want[:len(want)-1]) // the last key's rest exceeds engine.ValueBytesMax
 	for i, r := range rows {
-		if len(r.Key) > HeadBytes {
-			rest := r.Key[HeadBytes:]
-			rows[i].Key, rows[i].Value = Short(r.Key), slices.Concat(binary.AppendUvarint(nil, uint64(len(rest))), rest, r.Value)
+		if len(r.Key) > int(OldHead) {
+			rest := r.Key[OldHead:]
+			rows[i].Key, rows[i].Value = OldHead.Short(r.Key), slices.Concat(binary.AppendUvarint(nil, uint64(len(rest))), rest, r.Value)
 		}
 	}
 	if err := e.Engine.Commit(engine.Position{Stamp: 1}, rows); err != nil {
@@ -117,7 +158,7 @@ func TestFormat1HoldsTheRestOfTheKeyInTheValue(t *testing.T) {
 		t.Errorf("get a long key: %.20q, %v", v, err)
 	}
 	for name, value := range map[string][]byte{"empty": nil, "truncated": rows[5].Value[:100], "another key's": rows[6].Value} {
-		if err := e.Engine.Commit(engine.Position{Stamp: 1}, []engine.Row{{Key: Short(want[5]), Value: value, Stamp: 1}}); err != nil {
+		if err := e.Engine.Commit(engine.Position{Stamp: 1}, []engine.Row{{Key: OldHead.Short(want[5]), Value: value, Stamp: 1}}); err != nil {
 			t.Fatal(err)
 		}
 		if _, _, err := e.Get(want[5], 1); !errors.Is(err, engine.ErrCorrupt) {
