@@ -2,6 +2,7 @@ package kv
 
 import (
 	"context"
+	"sync/atomic"
 	"time"
 
 	"google.golang.org/grpc"
@@ -67,6 +68,8 @@ type Server struct {
 	config Config
 	unsent codec.Unsent
 	scans  chan struct{} // one token for each large response being put together
+	// noSpace is true from a write that NOSPACE refused until a read shows that the alarm is gone.
+	noSpace atomic.Bool
 }
 
 // New returns the service, to be registered.
@@ -98,9 +101,9 @@ type (
 	compactRequest = codec.Request[etcdserverpb.CompactionRequest, *etcdserverpb.CompactionRequest]
 )
 
-// propose is the way of every write.
+// propose appends a write to the log and returns its response.
 func (s *Server) propose(ctx context.Context, kind logpb.Command_Kind, body []byte) (*codec.Response, error) {
-	if len(body)+commandOverheadBytes > s.config.RequestBytesMax {
+	if s.tooLarge(body) {
 		return nil, rpctypes.ErrGRPCRequestTooLarge
 	}
 	outcome, err := s.Session.ProposeWithin(ctx, s.Edge.RequestTimeout(), kind, body)
@@ -114,6 +117,11 @@ func (s *Server) propose(ctx context.Context, kind logpb.Command_Kind, body []by
 		return nil, rpctypes.ErrGRPCTimeout
 	}
 	return r, nil
+}
+
+// tooLarge reports whether the command with a body exceeds the limit of a request.
+func (s *Server) tooLarge(body []byte) bool {
+	return len(body)+commandOverheadBytes > s.config.RequestBytesMax
 }
 
 // commandOverheadBytes is what a command adds to its body: two tags, a kind and

@@ -7,10 +7,10 @@ import (
 	"github.com/quartet-kv/quartet/proto/logpb"
 )
 
-// put checks and proposes; the outcome is the answer.
+// put validates a put and proposes it.
 func (s *Server) put(ctx context.Context, r *putRequest) (*codec.Response, error) {
 	if err := checkPut(&r.Msg); err != nil {
 		return nil, err
 	}
-	return s.propose(ctx, logpb.Command_PUT, r.Raw)
+	return s.proposePut(ctx, logpb.Command_PUT, r.Raw)
 }

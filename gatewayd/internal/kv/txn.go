@@ -2,7 +2,6 @@ package kv
 
 import (
 	"context"
-	"errors"
 	"iter"
 	"slices"
 
@@ -13,11 +12,8 @@ import (
 
 	"github.com/quartet-kv/quartet/gatewayd/internal/codec"
 	"github.com/quartet-kv/quartet/gatewayd/internal/rpc"
-	"github.com/quartet-kv/quartet/proto/logpb"
 	"github.com/quartet-kv/quartet/proto/storepb"
 	"github.com/quartet-kv/quartet/services/auth"
-	"github.com/quartet-kv/quartet/services/kv"
-	"github.com/quartet-kv/quartet/services/version"
 )
 
 // OpsInAllMax bounds the compares and operations of a transaction with all that are nested in it.
@@ -97,17 +93,6 @@ func (s *Server) txn(ctx context.Context, r *txnRequest) (*codec.Response, error
 	past := func(op *etcdserverpb.RequestOp) bool { return op.GetRequestRange().Revision > 0 }
 	present := !slices.ContainsFunc(r.Msg.Success, past) && !slices.ContainsFunc(r.Msg.Failure, past)
 	return outrunCompaction(present, func() (*codec.Response, error) { return s.readTxn(ctx, r, serializable) })
-}
-
-// writeTxn proposes a transaction. If NOSPACE refuses the transaction that precedes a compaction by
-// Kubernetes, writeTxn proposes it again as a command that the alarm allows. An older store would stop at
-// that command, so it enters the log only when it is needed and all members support it.
-func (s *Server) writeTxn(ctx context.Context, r *txnRequest) (*codec.Response, error) {
-	response, err := s.propose(ctx, logpb.Command_TXN, r.Raw)
-	if errors.Is(err, rpctypes.ErrGRPCNoSpace) && kv.IsCompactorTxn(&r.Msg) && s.Supports(version.CompactorTxn) {
-		return s.propose(ctx, logpb.Command_COMPACTOR_TXN, r.Raw)
-	}
-	return response, err
 }
 
 // readTxn evaluates a transaction of ranges at a store, past the log.

@@ -73,15 +73,3 @@ func (m *Machine) alarmed(kind logpb.Command_Kind) error {
 	}
 	return nil
 }
-
-// mayPut tells whether any branch of a transaction has a put, chosen or not.
-func mayPut(req *etcdserverpb.TxnRequest) bool {
-	for _, branch := range [][]*etcdserverpb.RequestOp{req.Success, req.Failure} {
-		for _, op := range branch {
-			if op.GetRequestPut() != nil || op.GetRequestTxn() != nil && mayPut(op.GetRequestTxn()) {
-				return true
-			}
-		}
-	}
-	return false
-}

@@ -35,7 +35,7 @@ func (m *Machine) applyTxn(body []byte, compactor bool) (result, error) {
 	if err := proto.Unmarshal(body, &req); err != nil {
 		return refused(errMalformedBody)
 	}
-	if m.raised(etcdserverpb.AlarmType_NOSPACE) && mayPut(&req) && (!compactor || !kv.IsCompactorTxn(&req)) {
+	if m.raised(etcdserverpb.AlarmType_NOSPACE) && kv.MayPut(&req) && (!compactor || !kv.IsCompactorTxn(&req)) {
 		return refused(rpctypes.ErrGRPCNoSpace)
 	}
 	t := txn{m: m, src: present{m}}

@@ -9,6 +9,19 @@ const (
 	compactorValueBytesMax = 20
 )
 
+// MayPut reports whether any branch of a transaction has a put. NOSPACE refuses such a transaction,
+// whichever branch would be chosen.
+func MayPut(r *etcdserverpb.TxnRequest) bool {
+	for _, branch := range [][]*etcdserverpb.RequestOp{r.Success, r.Failure} {
+		for _, op := range branch {
+			if op.GetRequestPut() != nil || op.GetRequestTxn() != nil && MayPut(op.GetRequestTxn()) {
+				return true
+			}
+		}
+	}
+	return false
+}
+
 // IsCompactorTxn reports whether a transaction is the one that Kubernetes sends before each compaction.
 // That transaction compares the version of compactorKey, and then either puts a revision or reads the key.
 //
