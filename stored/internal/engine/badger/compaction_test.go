@@ -137,3 +137,37 @@ func TestDiskStaysBounded(t *testing.T) {
 	}
 	t.Logf("%d MB written, %d MB on disk", s*300>>20, e.Sizes().Disk>>20)
 }
+
+// Leases end without a compaction, so their versions are purged while the floor stays at 0.
+func TestMergeDropsPurgedVersionsAboveTheFloor(t *testing.T) {
+	const keys, rounds = 1000, 6
+	dir := t.TempDir()
+	e := mustOpen(t, dir)
+	defer func() { e.Close() }()
+	for round := engine.Stamp(1); round <= rounds; round++ {
+		rows := []engine.Row{{Key: []byte("kept"), Value: []byte("v"), Stamp: round}}
+		var ended []engine.Version
+		for i := range engine.Stamp(keys) {
+			rows = append(rows, engine.Row{Key: key(round*keys + i), Value: []byte("v"), Stamp: round})
+			ended = append(ended, engine.Version{Key: key(round*keys + i), Stamp: round})
+		}
+		err := e.Commit(position(round), rows)
+		if err == nil {
+			_, err = e.Sync()
+		}
+		if err = errors.Join(err, e.Purge(0, ended), e.Close()); err != nil { // Close writes a table
+			t.Fatal(err)
+		}
+		e = mustOpen(t, dir)
+	}
+	if err := e.Reclaim(); err != nil {
+		t.Fatal(err)
+	}
+	rows := uint32(0)
+	for _, table := range e.db.Tables() {
+		rows += table.KeyCount
+	}
+	if _, _, err := e.Get([]byte("kept"), 1); err != nil || rows > 2*rounds {
+		t.Errorf("the tables hold %d rows; the oldest version of a key that was not purged: %v", rows, err)
+	}
+}
