@@ -229,13 +229,10 @@ func upperRow(hi []byte) []byte {
 
 // StoredAscend walks the keys of [lo, hi) that exist at a stamp.
 func StoredAscend(rows *rowstore.Store, lo, hi []byte, at engine.Stamp, each func(*keyspace.Item) bool) error {
-	it := rows.Iterate(engine.IterOptions{Lower: row.Key(lo), Upper: upperRow(hi), At: at})
+	it := rows.Existing(engine.IterOptions{Lower: row.Key(lo), Upper: upperRow(hi), At: at})
 	defer it.Close()
 	for it.Next() {
 		r := it.Row()
-		if len(r.Value) == 0 {
-			continue // a tombstone
-		}
 		item, err := parse(r.Key, r.Value)
 		if err != nil {
 			return err

@@ -29,13 +29,18 @@ func (s *Store) walk(opts engine.IterOptions) engine.Iterator {
 	return &iterator{entries: s.newCursor(opts)}
 }
 
+// Existing is Iterate without tombstones, for rows other than history rows and without opts.AllVersions. It passes
+// over blocks of deleted keys without reading them.
+func (s *Store) Existing(opts engine.IterOptions) engine.Iterator {
+	return s.head.Iterate(func(opts engine.IterOptions) engine.Iterator {
+		return &iterator{entries: cursor{store: s, opts: opts, from: before(opts.Lower, opts.At), existingOnly: true}}
+	}, opts)
+}
+
 // Keys calls each with the keys of [lower, upper) that exist at a stamp, until it returns false. It
 // reads no values.
 func (s *Store) Keys(lower, upper []byte, at engine.Stamp, each func(key []byte) bool) error {
-	existing := func(opts engine.IterOptions) engine.Iterator {
-		return &iterator{entries: s.newCursor(opts), existingOnly: true}
-	}
-	it := s.head.Iterate(existing, engine.IterOptions{Lower: lower, Upper: upper, At: at, KeysOnly: true})
+	it := s.Existing(engine.IterOptions{Lower: lower, Upper: upper, At: at, KeysOnly: true})
 	defer it.Close()
 	for it.Next() {
 		if !each(it.Row().Key) {
@@ -52,8 +57,8 @@ func (s *Store) Count(lower, upper []byte, at engine.Stamp, each func() bool) er
 		return s.Keys(lower, upper, at, func([]byte) bool { return each() })
 	}
 	c := s.newCursor(engine.IterOptions{Lower: lower, Upper: upper, At: at})
-	for e := c.next(); e != nil; e = c.next() {
-		if e.size > 0 && !each() {
+	for c.existingOnly = true; c.next() != nil; {
+		if !each() {
 			break
 		}
 	}
@@ -62,19 +67,15 @@ func (s *Store) Count(lower, upper []byte, at engine.Stamp, each func() bool) er
 
 // iterator adds the values and the whole keys to the entries of a cursor.
 type iterator struct {
-	entries      cursor
-	existingOnly bool // leaves out tombstones
-	reader       *segment.Reader
-	row          engine.Row
+	entries cursor
+	reader  *segment.Reader
+	row     engine.Row
 }
 
 // Next implements engine.Iterator.
 func (i *iterator) Next() bool {
 	c := &i.entries
 	for e := c.next(); e != nil; e = c.next() {
-		if e.size == 0 && i.existingOnly {
-			continue
-		}
 		i.row = engine.Row{Key: e.key, Stamp: e.stamp}
 		if (e.size == 0 || c.opts.KeysOnly) && len(e.key) <= int(c.store.head) {
 			return true
@@ -152,7 +153,8 @@ type cursor struct {
 	last  []byte  // the key of the entry that was returned last
 	err   error
 
-	merged []entry // memory for step
+	existingOnly bool    // leaves out tombstones
+	merged       []entry // memory for step
 }
 
 func (s *Store) newCursor(opts engine.IterOptions) cursor {
@@ -166,8 +168,9 @@ func (c *cursor) next() *entry {
 			e := &c.step[0]
 			c.step = c.step[1:]
 			if e.stamp <= c.opts.At && (c.opts.AllVersions || !bytes.Equal(e.key, c.last)) {
-				c.last = e.key
-				return e
+				if c.last = e.key; e.size > 0 || !c.existingOnly {
+					return e
+				}
 			}
 		}
 		if c.done {
@@ -184,7 +187,7 @@ func (c *cursor) next() *entry {
 func (c *cursor) advance() error {
 	v := c.store.view.Load()
 	i := v.find(c.from)
-	entries, err := c.store.entriesOf(v, i)
+	entries, err := c.entriesOf(v, i)
 	if err != nil {
 		return err
 	}
@@ -210,6 +213,24 @@ func (c *cursor) advance() error {
 	}
 	c.moveTo(end)
 	return nil
+}
+
+// entriesOf returns the entries of block i that the cursor needs. A large delete leaves thousands of blocks without
+// an existing key until the next compaction. Their lookup tables are empty, and save later cursors from reading them.
+func (c *cursor) entriesOf(v *view, i int) ([]entry, error) {
+	b := v.blocks[i]
+	if !c.existingOnly {
+		return c.store.entriesOf(v, i)
+	}
+	if b.lookup.allDeleted(b, c.opts.At) {
+		return nil, nil
+	}
+	entries, err := c.store.entriesOf(v, i)
+	exists := false
+	if eachNewest(b, entries, func(e *entry) { exists = exists || e.size > 0 }); err == nil && !exists {
+		c.store.makeLookup(b, entries)
+	}
+	return entries, err
 }
 
 // takeBuffered adds the entries of a buffer up to end, and returns an earlier end if they are too many.

@@ -16,6 +16,7 @@ import (
 	"github.com/quartet-kv/quartet/stored/internal/durable"
 	"github.com/quartet-kv/quartet/stored/internal/engine"
 	"github.com/quartet-kv/quartet/stored/internal/engine/longkey"
+	"github.com/quartet-kv/quartet/stored/internal/engine/memory"
 	"github.com/quartet-kv/quartet/stored/internal/row"
 )
 
@@ -123,6 +124,46 @@ func TestIndexKeepsItsHeadUntilItIsRebuilt(t *testing.T) {
 	if wantKeys(); f.store.view.Load().keyBytes > keys*2*int64(longkey.NewHead) {
 		t.Errorf("the new index has %d bytes of keys", f.store.view.Load().keyBytes)
 	}
+}
+
+func TestRangesPassOverDeletedBlocks(t *testing.T) {
+	c, iterations := onMemory(), 0
+	c.OpenIndex = func(string) (engine.Engine, error) { return countingEngine{memory.New(), &iterations}, nil }
+	f := newFixture(t, 1, c)
+	const keys, spared = 10_000, 5_000
+	for _, valueBytes := range []int{1, 0} {
+		for i := range keys {
+			if valueBytes > 0 || i != spared {
+				f.put(fmt.Appendf(nil, "p%05d", i), valueBytes)
+			}
+		}
+		f.checkpoint()
+	}
+	wantCount := func(at engine.Stamp, want int) {
+		t.Helper()
+		got := 0
+		if must(t, f.store.Count(nil, nil, at, func() bool { got++; return true })); got != want {
+			t.Errorf("%d keys at stamp %d, want %d", got, at, want)
+		}
+	}
+	wantCount(f.stamp, 1)
+	iterations = 0
+	if wantCount(f.stamp, 1); iterations > 2 {
+		t.Errorf("the second count read the engine %d times", iterations)
+	}
+	for _, deleted := range []int{0, 1, 127, 128, 3000, keys - 2} {
+		wantCount(keys+engine.Stamp(deleted), keys-deleted)
+	}
+}
+
+type countingEngine struct {
+	engine.Engine
+	iterations *int
+}
+
+func (e countingEngine) Iterate(opts engine.IterOptions) engine.Iterator {
+	*e.iterations++
+	return e.Engine.Iterate(opts)
 }
 
 func TestPurgeStepsEndWithinAKey(t *testing.T) {

@@ -57,6 +57,15 @@ func (l *lookup) find(b *block, hash uint64) (r lookupResult, ok bool) {
 	return r, true
 }
 
+// allDeleted reports whether the table proves that no key of a block exists at a stamp.
+func (l *lookup) allDeleted(b *block, at engine.Stamp) bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	// The table does not cover the older versions of a key that begins in the previous block.
+	covered := !b.first.withinKey() || b.first.below <= at
+	return covered && l.end >= b.end && len(l.addresses) == 0 && l.deleted <= at
+}
+
 func (l *lookup) current(b *block) bool {
 	_, ok := l.find(b, 0)
 	return ok
