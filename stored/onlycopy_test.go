@@ -10,6 +10,7 @@ import (
 	"slices"
 	"strings"
 	"sync/atomic"
+	"syscall"
 	"testing"
 
 	"github.com/quartet-kv/quartet/proto/consensuspb"
@@ -17,6 +18,7 @@ import (
 	"github.com/quartet-kv/quartet/services/store/storetest"
 	"github.com/quartet-kv/quartet/stored"
 	"github.com/quartet-kv/quartet/stored/internal/diskspace"
+	"github.com/quartet-kv/quartet/stored/internal/engine"
 )
 
 // segmentFiles returns the content of all segments below a data directory, by name.
@@ -222,4 +224,24 @@ func TestFencedStoreReclaimsAKilledTransfer(t *testing.T) {
 	}
 	c.revision(r.client)
 	c.sameRows(a.client, r.client)
+}
+
+func TestFailedWriteOfATransferEndsTheDaemon(t *testing.T) {
+	c := newCluster(t)
+	cfg, _, _ := behind(t, c)
+	dir := filepath.Join(cfg.DataDir, cfg.Engine)
+	before := segmentFiles(t, dir)
+	var opened atomic.Int64
+	wrap := func(e engine.Engine) engine.Engine {
+		if opened.Add(1) == 1 {
+			return e
+		}
+		return closes{e, func() error { return syscall.EIO }}
+	}
+	s, err := stored.New(cfg, stored.Deps{Dialer: c.fabric}.WithIndex(wrap))
+	must(t, err)
+	if err := s.Run(c.ctx); !errors.Is(err, syscall.EIO) {
+		t.Errorf("Run returned %v", err)
+	}
+	sameSegments(t, dir, before)
 }

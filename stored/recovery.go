@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"syscall"
 	"time"
 
 	"github.com/quartet-kv/quartet/proto/consensuspb"
@@ -168,7 +169,7 @@ func (r *repair) act(ctx context.Context, e *recovery.Evidence, d recovery.Decis
 		}
 		return r.dir.Open(datadir.Quietly)
 	case recovery.Copy, recovery.RemoveAndCopy:
-		return r.copy(ctx, e, d), nil
+		return r.copy(ctx, e, d)
 	}
 	r.wait(ctx, d.Reason, recoveryPoll)
 	return nil, nil
@@ -189,12 +190,13 @@ func (r *repair) wait(ctx context.Context, reason string, pause time.Duration) {
 	_ = clock.Sleep(ctx, pause) // the caller checks ctx
 }
 
-// copy replaces the store with the state of the best source. After a failure it pauses and returns nil.
-func (r *repair) copy(ctx context.Context, e *recovery.Evidence, d recovery.Decision) *rowstore.Store {
+// copy replaces the store with the state of the best source. An I/O error of the local disk ends the
+// daemon, as after any failed write. After another failure, copy pauses and returns nil, nil.
+func (r *repair) copy(ctx context.Context, e *recovery.Evidence, d recovery.Decision) (*rowstore.Store, error) {
 	c, err := r.receiver.Begin(ctx, r.local, r.sources, e.Needed())
 	if err != nil {
 		r.wait(ctx, err.Error(), recoveryPoll)
-		return nil
+		return nil, nil
 	}
 	r.waiting.Store(nil)
 	if !r.empty {
@@ -217,9 +219,11 @@ func (r *repair) copy(ctx context.Context, e *recovery.Evidence, d recovery.Deci
 		r.fenced.Store(nil)
 	case ctx.Err() != nil:
 		r.log.Info("state transfer canceled by shutdown")
+	case errors.Is(err, syscall.EIO):
+		return nil, fmt.Errorf("write the state transfer: %w", err)
 	default:
 		r.empty, r.logDue = false, 0
 		r.wait(ctx, "the last state transfer failed: "+err.Error(), r.pauses.Next())
 	}
-	return rows
+	return rows, nil
 }
