@@ -31,7 +31,11 @@ import (
 	"github.com/quartet-kv/quartet/stored/internal/rowstore/rowstoretest"
 )
 
-const syncEvery = time.Second
+const (
+	syncEvery = time.Second
+	// bufferBytes is small enough for one key to fill the write buffer, which holds only the head of a longer key.
+	bufferBytes = 1 << 10
+)
 
 // rig is a pipeline and the consensusd that it follows.
 type rig struct {
@@ -56,6 +60,7 @@ func (r *rig) Deliver(stream consensuspb.Consensus_DeliverServer) error {
 
 // applying returns a pipeline that applies what the test delivers, and a function that stops it.
 func applying(t *testing.T, disk *rowstoretest.Disk, syncBytes int64) (p *rig, stop func()) {
+	disk.Config.BufferBytes = bufferBytes
 	state := mvcc.New(keyspace.New(keyspace.Config{}), disk.Open(t), mvcc.View{})
 	machine, err := apply.Load(state, mvcc.View{})
 	if err != nil {
@@ -139,7 +144,7 @@ func TestWhatStartsACheckpoint(t *testing.T) {
 
 		deliver(t, p, 5, "k", strings.Repeat("v", syncBytes))
 		wantPosition(t, p, "with many unsynced bytes", 5, 5)
-		deliver(t, p, 6, strings.Repeat("k", int(disk.Config.BufferBytes)), "v")
+		deliver(t, p, 6, strings.Repeat("k", bufferBytes), "v")
 		wantPosition(t, p, "with a full write buffer", 6, 6)
 
 		deliver(t, p, 7, "k", "v")
@@ -170,7 +175,7 @@ func TestApplyPausesWhenBothWriteBuffersAreFull(t *testing.T) {
 		release := sync.OnceFunc(func() { close(open) })
 		defer release()
 		for index := range uint64(4) {
-			deliver(t, p, index+1, strings.Repeat("k", int(disk.Config.BufferBytes)), "v")
+			deliver(t, p, index+1, strings.Repeat("k", bufferBytes), "v")
 		}
 		wantPosition(t, p, "while the engine is blocked", 3, 0)
 		release()
