@@ -226,9 +226,6 @@ func TestKubernetesCompactsUnderNoSpace(t *testing.T) {
 	t.Parallel()
 	opts := harness.Options{Members: 1, Args: []string{"--quota-backend-bytes", "1048576"}}
 	onFresh(t, opts, func(t *testing.T, tg *target) {
-		if !tg.Kind().Quartet() {
-			t.Skip("etcd refuses the put")
-		}
 		const key = "compact_rev_key"
 		ctx := patientContext(t)
 		var err error
@@ -260,5 +257,5 @@ func TestKubernetesCompactsUnderNoSpace(t *testing.T) {
 		if _, err := tg.client.Compact(ctx, won.Header.Revision); err != nil {
 			t.Error(err)
 		}
-	})
+	}, harness.Compact)
 }
