@@ -32,18 +32,6 @@ import (
 // noResponseWithin is how long a test waits for a response that it expects to be an error.
 const noResponseWithin = time.Second
 
-// eventually polls until holds returns true.
-func eventually(ctx context.Context, t *testing.T, what string, holds func() bool) {
-	t.Helper()
-	for !holds() {
-		select {
-		case <-time.After(20 * time.Millisecond):
-		case <-ctx.Done():
-			t.Fatalf("timed out waiting until %s", what)
-		}
-	}
-}
-
 // pidOf returns 0 for a process that has ended.
 func pidOf(tg *target, name string) int {
 	for _, p := range tg.Processes() {
