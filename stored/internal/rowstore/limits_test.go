@@ -210,3 +210,31 @@ func TestSegmentsArePrivate(t *testing.T) {
 		t.Errorf("the segment has mode %v", info.Mode())
 	}
 }
+
+// A block of deleted keys can end within a key, whose older versions are then in the next block.
+func TestPassedBlockRevivesNoKey(t *testing.T) {
+	for seed := range seeds(20) {
+		f := newFixture(t, seed, small(onMemory()))
+		existing, counts := make(map[int]bool), []int{0} // counts[s] is the number of keys at stamp s
+		for range 300 {
+			key := f.random.IntN(6)
+			if existing[key] && f.random.IntN(3) == 0 {
+				f.put([]byte{'p', byte(key)}, 0)
+				delete(existing, key)
+			} else {
+				f.put([]byte{'p', byte(key)}, 1)
+				existing[key] = true
+			}
+			if counts = append(counts, len(existing)); f.random.IntN(5) == 0 {
+				f.checkpoint()
+			}
+			// The first count makes the lookup tables that the others use.
+			for _, at := range []engine.Stamp{f.stamp, f.stamp, f.readable()} {
+				got := 0
+				if must(t, f.store.Count(nil, nil, at, func() bool { got++; return true })); got != counts[at] {
+					t.Fatalf("seed %d: %d keys at stamp %d, want %d", seed, got, at, counts[at])
+				}
+			}
+		}
+	}
+}
