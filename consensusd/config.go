@@ -40,6 +40,11 @@ type Config struct {
 	// Join makes the log of a member that was added to a running cluster, which
 	// must know it by its peer URLs.
 	Join bool
+	// SelfHeal lets a member without a usable log join its cluster under a new ID, and lets a leader admit
+	// such members. Members is then the list of peers to ask, and Join is ignored.
+	SelfHeal bool
+	// RepairsPerDay limits how often this member replaces itself within 24 hours.
+	RepairsPerDay int
 	// ClusterToken keeps clusters with the same peer URLs apart.
 	ClusterToken string
 	// HeartbeatInterval is how often a leader is heard at least.
@@ -113,6 +118,7 @@ func DefaultConfig() Config {
 		DiskStallMax:        2 * time.Second,
 		LearnersMax:         1,
 		StrictReconfig:      true,
+		RepairsPerDay:       2,
 	}
 }
 
@@ -122,6 +128,8 @@ func (c *Config) AddFlags(fs *pflag.FlagSet) {
 	fs.StringVar(&c.DataDir, "data-dir", c.DataDir, "directory of the Raft log; created if it does not exist")
 	fs.Var((*memberFlag)(&c.Members), "member", "a member of the cluster, as name=NAME,peer=URL[,peer=URL...][,consensus=ADDR][,store=ADDR][,lease=ADDR]; repeat the flag for each member")
 	fs.BoolVar(&c.Join, "join", c.Join, "join the running cluster of the other --member entries; the member must have been added to it first")
+	fs.BoolVar(&c.SelfHeal, "self-heal", c.SelfHeal, "join the cluster of the --member entries automatically if the Raft log is missing or unusable; set it on all members")
+	fs.IntVar(&c.RepairsPerDay, "repairs-per-day", c.RepairsPerDay, "with --self-heal, how often this member may replace itself within 24 hours; 0 means never")
 	fs.IntVar(&c.LearnersMax, "max-learners", c.LearnersMax, "maximum number of learners, not counting new voters that are still catching up; 0 allows none")
 	fs.BoolVar(&c.PromoteLearners, "promote-learners", c.PromoteLearners, "promote learners to voters automatically once they have caught up")
 	fs.BoolVar(&c.StrictReconfig, "strict-reconfig-check", c.StrictReconfig, "reject membership changes that could cause a loss of quorum")
@@ -174,7 +182,10 @@ func (c *Config) Validate() error {
 	if c.LearnersMax < 0 {
 		bad("--max-learners=%d: must not be negative", c.LearnersMax)
 	}
-	if c.Join && len(c.Members) < 2 {
+	if c.RepairsPerDay < 0 {
+		bad("--repairs-per-day=%d: must not be negative", c.RepairsPerDay)
+	}
+	if c.Join && !c.SelfHeal && len(c.Members) < 2 {
 		bad("--join: needs at least one --member of the running cluster in addition to this member")
 	}
 	if c.LogBytesMax < 4*c.SegmentBytes {

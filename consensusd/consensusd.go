@@ -6,9 +6,13 @@
 //
 //	server.go            the Consensus service: Propose, ReadIndex, Deliver, Observe, GetStatus
 //	server_members.go    the Members service: membership changes and leadership transfer
+//	register.go          the routing of calls to the open log, and the Recovery service
+//	instance.go          an open log with its Raft node
+//	recovery.go          what a member with SelfHeal does without a usable log
 //	tools.go             offline tools: ForceNewCluster, RepairLog, InspectLog
 //	seed.go              CreateLog: the first log of a cluster that continues from existing data
 //	internal/bootstrap   first start, join, and detection of a lost log
+//	internal/heal        the decision of a member without a usable log
 //	internal/node        the Raft node: elections, proposals, truncation, snapshots, membership changes
 //	internal/raftlog     the log on disk
 //	internal/transport   Raft messages between members
@@ -20,6 +24,9 @@
 // New opens or creates the log, and starts no goroutines. Run starts the transport and the Raft node. When
 // its context ends, a leader transfers its leadership, the node and the transport stop, and the log is
 // closed. If a write to the log fails, Run returns the error and the process must exit.
+//
+// With SelfHeal, Run can open several logs in turn, each under a new member ID. The member's other daemons keep
+// running, and its store keeps its data.
 //
 // # Epochs
 //
@@ -71,30 +78,21 @@
 package consensusd
 
 import (
-	"cmp"
 	"context"
 	"errors"
-	"fmt"
 	"log/slog"
 	"sync"
+	"sync/atomic"
 
 	"github.com/prometheus/client_golang/prometheus"
-	"golang.org/x/sync/errgroup"
-	"google.golang.org/grpc"
 
 	"github.com/quartet-kv/quartet/consensusd/internal/bootstrap"
-	"github.com/quartet-kv/quartet/consensusd/internal/deliver"
+	"github.com/quartet-kv/quartet/consensusd/internal/heal"
 	"github.com/quartet-kv/quartet/consensusd/internal/membership"
-	"github.com/quartet-kv/quartet/consensusd/internal/node"
-	"github.com/quartet-kv/quartet/consensusd/internal/raftlog"
-	"github.com/quartet-kv/quartet/consensusd/internal/transport"
 	"github.com/quartet-kv/quartet/proto/consensuspb"
-	"github.com/quartet-kv/quartet/proto/peerpb"
 	"github.com/quartet-kv/quartet/services/clock"
 	"github.com/quartet-kv/quartet/services/datadir"
 	"github.com/quartet-kv/quartet/services/dial"
-	"github.com/quartet-kv/quartet/services/errs"
-	"github.com/quartet-kv/quartet/services/logid"
 )
 
 // Deps are what a consensusd runs on.
@@ -107,29 +105,47 @@ type Deps struct {
 	Router dial.Router
 	// Clock drives heartbeats and elections; nil is the real one.
 	Clock clock.Clock
+	// Backup is the member's backup location, or nil. It is used only with Config.SelfHeal.
+	Backup Backup
 }
 
-// Consensusd is one member's.
-type Consensusd struct {
-	cfg       Config
-	log       *slog.Logger
-	storage   *node.DiskStorage
-	marker    *bootstrap.Marker
-	hub       *deliver.Hub
-	node      *node.Node
-	transport *transport.Transport
-	lost      sync.Once // said that the log is
-	// openedLast is the last index of the log when it was opened.
-	openedLast uint64
+// Backup is a backup location. A member whose backup exists never forms an empty cluster.
+type Backup interface {
+	Exists(ctx context.Context) (bool, error)
 }
+
+// Consensusd is the consensus daemon of one member.
+type Consensusd struct {
+	cfg  Config
+	deps Deps
+	// members is the configured membership, and firstID this member's identity in a new cluster.
+	members membership.List
+	firstID membership.Identity
+	// metrics registers the metrics at its first call, so that a failed New can be repeated.
+	metrics func() metrics
+
+	// current is nil while a member with SelfHeal has no usable log.
+	current atomic.Pointer[instance]
+	// unusable is why New has opened no log.
+	unusable error
+	peers    *heal.Peers
+	// store is the latest first message of the local store, and inquiry the response to Inquire. Both are
+	// nil while current is not.
+	store   atomic.Pointer[consensuspb.DeliverStart]
+	inquiry atomic.Pointer[consensuspb.InquireResponse]
+}
+
+// ErrRestore is returned by Run on one member if all members are empty and Deps.Backup exists. The caller may
+// restore the backup as a single-member cluster and start the member again. The other members then join it.
+var ErrRestore = errors.New("all members are empty, but the backup location is not; restore the backup with quartet backup restore")
 
 // ErrOtherFirstMembership is wrapped by the error of New if the log has no entries yet and was created
 // with other Members. New has changed nothing then, and may be called again with the same Deps.
 var ErrOtherFirstMembership = errors.New("was created for a different initial membership")
 
-// New opens the log and prepares a member on it; one that joins asks the cluster
-// first, for ten seconds at most. The log stays open until Run returns, so a Consensusd
-// that is made is to be run.
+// New opens or creates the log. A member with Join first queries its cluster, for at most ten seconds. With
+// SelfHeal, a missing or unusable log is no error, because Run obtains a new one. The caller must call Run,
+// which closes the log.
 func New(cfg Config, deps Deps) (*Consensusd, error) {
 	if err := cfg.Validate(); err != nil {
 		return nil, err
@@ -144,146 +160,45 @@ func New(cfg Config, deps Deps) (*Consensusd, error) {
 	if err := DirLayout().Check(cfg.DataDir); err != nil {
 		return nil, datadir.AdviseRestore(err, "consensus")
 	}
-	if id.Epoch, err = bootstrap.ReadEpoch(cfg.DataDir); err != nil {
-		return nil, err
+	c := &Consensusd{
+		cfg: cfg, deps: deps, members: members, firstID: id,
+		metrics: sync.OnceValue(func() metrics { return newMetrics(deps.Metrics) }),
+		peers:   heal.NewPeers(members.Find(id.Member), members, deps.Dialer, deps.Router),
 	}
-	if id.Seed, err = bootstrap.ReadSeed(cfg.DataDir); err != nil {
-		return nil, err
-	}
-	id.Origin = id.Epoch
-	options := raftlog.Options{Dir: cfg.DataDir, SegmentBytes: cfg.SegmentBytes, CacheBytes: cfg.EntryCacheBytes, Log: deps.Log}
-	store, marker, err := bootstrap.OpenLog(options, cfg.self(), func() (membership.Identity, node.Meta, error) {
-		if cfg.Join {
-			bootstrap.RouteSeeds(deps.Router, members, id.Member)
-			joined, meta, err := bootstrap.Join(cfg.self(), cfg.rows(), deps.Dialer)
-			joined.Seed = cmp.Or(id.Seed, joined.Seed) // a restored store must match the cluster's seed
-			return joined, meta, err
-		}
-		return id, node.Meta{}, nil
-	})
-	if err != nil {
-		return nil, err
-	}
-	log := deps.Log.With("member", fmt.Sprintf("%x", store.ID.Member))
-	// A log that was made and never begun is still the configuration's.
-	id.Log = store.ID.Log
-	start, err := node.ReadStart(store)
-	if err == nil && start.Empty && id != store.ID {
-		err = fmt.Errorf("the log in %s %w: it has no entries; start with the original flags, or move that directory aside", cfg.DataDir, ErrOtherFirstMembership)
-	}
-	if err != nil {
-		return nil, errors.Join(err, store.Close())
-	}
-	c, err := assemble(cfg, store.ID, members, store, marker, deps, log)
-	if err != nil {
-		return nil, errors.Join(err, store.Close())
+	if c.unusable = c.open(c.configuredLog); c.unusable != nil && !c.heals(c.unusable) {
+		return nil, c.unusable
 	}
 	return c, nil
 }
 
-func assemble(cfg Config, id membership.Identity, members membership.List, store *node.DiskStorage, marker *bootstrap.Marker, deps Deps, log *slog.Logger) (*Consensusd, error) {
-	start, err := node.ReadStart(store)
-	if err != nil {
-		return nil, err
-	}
-	m := newMetrics(deps.Metrics)
-	c := &Consensusd{cfg: cfg, log: log, storage: store, marker: marker}
-	if c.openedLast, err = store.LastIndex(); err != nil {
-		return nil, err
-	}
-	c.transport = transport.New(id, deps.Dialer, log, m.transport)
-	c.transport.SetRouter(deps.Router)
-	c.hub = deliver.NewHub(id, store, start.Applied, func() { c.node.Attached() }, log, m.deliver)
-	c.hub.Meet = c.meet
-	c.node, err = node.New(node.Config{
-		ID: id, Members: members, Self: cfg.self(),
-		Tick:                cfg.HeartbeatInterval,
-		ElectionTicks:       int(cfg.ElectionTimeout / cfg.HeartbeatInterval),
-		AppendBytesMax:      appendBytesMax,
-		InflightBytesMax:    uint64(cfg.InflightBytesMax),
-		InflightMessagesMax: inflightMessagesMax,
-		UncommittedBytesMax: uint64(cfg.UncommittedBytesMax),
-		LogBytesMax:         uint64(cfg.LogBytesMax),
-		LogLagBytes:         uint64(cfg.LogLagBytes),
-		LogTailEntries:      uint64(cfg.LogTailEntries),
-		LogTailBytes:        uint64(cfg.LogTailBytes),
-		DiskStallMax:        cfg.DiskStallMax,
-		LearnersMax:         cfg.LearnersMax,
-		PromoteLearners:     cfg.PromoteLearners,
-		StrictReconfig:      cfg.StrictReconfig,
-	}, node.Deps{
-		Storage: store, Hub: c.hub, Sender: c.transport,
-		Clock: deps.Clock, Log: log, Metrics: m.node,
-	})
-	if err != nil {
-		return nil, err
-	}
-	c.transport.Bind(c.node)
-	return c, marker.Create(start.Empty)
-}
-
 // Membership returns the ID of this member and the members that its log has applied so far. The rows
-// must not be modified.
+// must not be modified. A member without a usable log has the ID 0 and no rows.
 func (c *Consensusd) Membership() (self uint64, rows []*consensuspb.Member) {
-	st, _ := c.node.Observe()
-	return c.storage.ID.Member, st.Members
-}
-
-// Register adds the services for gateways, stores and lessors, and for peers.
-func (c *Consensusd) Register(r grpc.ServiceRegistrar) {
-	consensuspb.RegisterConsensusServer(r, &server{c: c})
-	consensuspb.RegisterReadIndexesServer(r, &readIndexes{c: c})
-	consensuspb.RegisterMembersServer(r, &members{c: c})
-	peerpb.RegisterPeerServer(r, c.transport.Server())
-}
-
-// meet compares the log with the first message of the local store. If the store shows that the log has
-// lost entries, meet records that permanently and stops the member.
-func (c *Consensusd) meet(start *consensuspb.DeliverStart) error {
-	id, store := c.storage.ID, logid.FromProto(start.After)
-	// A store of a later epoch belongs to this member too: the log of that epoch is gone.
-	if store.Index != 0 && (uint64(store.Epoch) < id.Epoch || start.ClusterId != 0 && start.ClusterId != id.Cluster) {
-		return nil
+	in := c.current.Load()
+	if in == nil {
+		return 0, nil
 	}
-	err := c.marker.CheckStore(store, c.hub.Ready() > 0)
-	if err == nil && c.lacks(start.Receipt) {
-		err = c.marker.MarkLost()
-	}
-	if errors.Is(err, errs.ErrLogLost) {
-		c.lost.Do(func() {
-			c.log.Error("the Raft log was lost or rolled back, because the local store has received entries that it lacks; stopping this member",
-				"index", uint64(store.Index), "term", uint64(store.Term))
-			c.node.Expelled(err)
-		})
-	}
-	return err
+	st, _ := in.node.Observe()
+	return st.MemberId, st.Members
 }
 
-// lacks reports whether an earlier process of this member delivered an entry that the log did not have
-// when it was opened. The present end of the log says nothing, because an election has extended it.
-func (c *Consensusd) lacks(r *consensuspb.Receipt) bool {
-	st, _ := c.node.Observe()
-	id := c.storage.ID
-	return r.GetMemberId() == id.Member && r.Epoch == id.Epoch && !logid.HistoryOf(st).Differs(logid.History{ID: r.History}) &&
-		r.Index > max(c.openedLast, c.hub.Sent())
-}
-
-// Run blocks until ctx ends or the log cannot be written. A leader hands over
-// first, within one election timeout. It returns errs.ErrMemberRemoved or
-// errs.ErrLogLost when the member has no place in the cluster any more.
+// Run blocks until ctx ends or the log cannot be written. A leader first transfers its leadership, within
+// one election timeout. Run returns errs.ErrMemberRemoved if the member was removed. If the log has lost
+// entries, a member with SelfHeal replaces itself, and any other member returns errs.ErrLogLost.
 func (c *Consensusd) Run(ctx context.Context) error {
-	peersCtx, stopPeers := context.WithCancel(context.WithoutCancel(ctx))
-	defer stopPeers()
-	var g errgroup.Group
-	g.Go(func() error { return c.transport.Run(peersCtx) })
-	g.Go(func() error {
-		defer stopPeers()
-		return c.node.Run(ctx)
-	})
-	err := bootstrap.WithAdvice(g.Wait())
-	if failed := c.storage.Err(); failed != nil && errors.Is(err, failed) {
-		_ = c.storage.Close() // it would return the same failure again
-		return err
+	for err := c.unusable; ; {
+		if in := c.current.Load(); in != nil {
+			if err = in.run(ctx); c.heals(err) {
+				err = c.retire(ctx, in, err)
+			} else {
+				return bootstrap.WithAdvice(err)
+			}
+		}
+		if c.heals(err) {
+			err = c.recover(ctx, err)
+		}
+		if c.current.Load() == nil {
+			return bootstrap.WithAdvice(err)
+		}
 	}
-	return errors.Join(err, c.storage.Close())
 }

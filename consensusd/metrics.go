@@ -16,6 +16,8 @@ type metrics struct {
 	node      node.Metrics
 	deliver   deliver.Metrics
 	transport transport.Metrics
+
+	lastRepair, repairBlocked prometheus.Gauge
 }
 
 func newMetrics(r prometheus.Registerer) metrics {
@@ -53,6 +55,8 @@ func newMetrics(r prometheus.Registerer) metrics {
 	r.MustRegister(candidates)
 	appendSeconds := histogram("append_seconds", "Time to write and sync one batch of log entries.", prometheus.ExponentialBuckets(50e-6, 2, 16))
 	return metrics{
+		lastRepair:    gauge("last_repair_timestamp_seconds", "Unix time at which this member last replaced itself; 0 if it never did."),
+		repairBlocked: gauge("repair_blocked", "1 while this member has no usable Raft log and waits, otherwise 0."),
 		node: node.Metrics{
 			Proposed:      counter("proposed_entries_total", "Log entries that this member accepted from proposers while it was the leader."),
 			Refused:       counter("refused_requests_total", "Propose requests that were rejected."),

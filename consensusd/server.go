@@ -20,7 +20,7 @@ import (
 // server is the Consensus service as gRPC wants it.
 type server struct {
 	consensuspb.UnimplementedConsensusServer
-	c *Consensusd
+	c *instance
 }
 
 // Propose binds a stream to the term that this member leads, and ends it when
@@ -129,7 +129,7 @@ func (s *server) GetStatus(context.Context, *consensuspb.GetStatusRequest) (*con
 	return s.status()
 }
 
-// status is the view with the positions of this moment.
+// status returns the node's view with the current log positions.
 func (s *server) status() (*consensuspb.Status, error) {
 	view, _ := s.c.node.Observe()
 	st := proto.CloneOf(view)
@@ -141,7 +141,7 @@ func (s *server) status() (*consensuspb.Status, error) {
 		return nil, asStatus(err)
 	}
 	progress := s.c.hub.Progress()
-	st.Commit = s.c.hub.Ready()
+	st.Commit, st.SelfHeal = s.c.hub.Ready(), s.c.cfg.SelfHeal
 	st.Applied, st.Synced = uint64(progress.Applied), uint64(progress.Synced)
 	return st, nil
 }

@@ -12,7 +12,7 @@ import (
 // members is the Members service as gRPC wants it.
 type members struct {
 	consensuspb.UnimplementedMembersServer
-	c *Consensusd
+	c *instance
 }
 
 func (s *members) response(id uint64, state membership.State, err error) (*consensuspb.MembersResponse, error) {

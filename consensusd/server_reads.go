@@ -12,7 +12,7 @@ import (
 // readIndexes implements the ReadIndexes service.
 type readIndexes struct {
 	consensuspb.UnimplementedReadIndexesServer
-	c *Consensusd
+	c *instance
 }
 
 // Stream implements consensuspb.ReadIndexesServer.
@@ -31,7 +31,7 @@ func (s *readIndexes) Stream(stream consensuspb.ReadIndexes_StreamServer) error 
 	})))
 }
 
-func (c *Consensusd) readIndexResponse(point node.ReadPoint) *consensuspb.ReadIndexResponse {
+func (c *instance) readIndexResponse(point node.ReadPoint) *consensuspb.ReadIndexResponse {
 	return &consensuspb.ReadIndexResponse{
 		Read: &logpb.LogID{Epoch: c.storage.ID.Epoch, Index: uint64(point.Index), Term: uint64(point.Term)},
 		Term: uint64(point.Term),

@@ -25,6 +25,62 @@ const (
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
 
+type InquireResponse_Content int32
+
+const (
+	// The member has a log, or has not yet heard from its store or its backup location.
+	InquireResponse_UNKNOWN InquireResponse_Content = 0
+	// The member has no log, an empty store and no backup.
+	InquireResponse_EMPTY InquireResponse_Content = 1
+	// The member has the remains of a log, or a store with data.
+	InquireResponse_DATA InquireResponse_Content = 2
+	// The member is empty, but its backup location is not.
+	InquireResponse_BACKUP InquireResponse_Content = 3
+)
+
+// Enum value maps for InquireResponse_Content.
+var (
+	InquireResponse_Content_name = map[int32]string{
+		0: "UNKNOWN",
+		1: "EMPTY",
+		2: "DATA",
+		3: "BACKUP",
+	}
+	InquireResponse_Content_value = map[string]int32{
+		"UNKNOWN": 0,
+		"EMPTY":   1,
+		"DATA":    2,
+		"BACKUP":  3,
+	}
+)
+
+func (x InquireResponse_Content) Enum() *InquireResponse_Content {
+	p := new(InquireResponse_Content)
+	*p = x
+	return p
+}
+
+func (x InquireResponse_Content) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (InquireResponse_Content) Descriptor() protoreflect.EnumDescriptor {
+	return file_consensuspb_consensus_proto_enumTypes[0].Descriptor()
+}
+
+func (InquireResponse_Content) Type() protoreflect.EnumType {
+	return &file_consensuspb_consensus_proto_enumTypes[0]
+}
+
+func (x InquireResponse_Content) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use InquireResponse_Content.Descriptor instead.
+func (InquireResponse_Content) EnumDescriptor() ([]byte, []int) {
+	return file_consensuspb_consensus_proto_rawDescGZIP(), []int{1, 0}
+}
+
 type Status_Role int32
 
 const (
@@ -61,11 +117,11 @@ func (x Status_Role) String() string {
 }
 
 func (Status_Role) Descriptor() protoreflect.EnumDescriptor {
-	return file_consensuspb_consensus_proto_enumTypes[0].Descriptor()
+	return file_consensuspb_consensus_proto_enumTypes[1].Descriptor()
 }
 
 func (Status_Role) Type() protoreflect.EnumType {
-	return &file_consensuspb_consensus_proto_enumTypes[0]
+	return &file_consensuspb_consensus_proto_enumTypes[1]
 }
 
 func (x Status_Role) Number() protoreflect.EnumNumber {
@@ -74,7 +130,213 @@ func (x Status_Role) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Status_Role.Descriptor instead.
 func (Status_Role) EnumDescriptor() ([]byte, []int) {
-	return file_consensuspb_consensus_proto_rawDescGZIP(), []int{20, 0}
+	return file_consensuspb_consensus_proto_rawDescGZIP(), []int{24, 0}
+}
+
+type InquireRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *InquireRequest) Reset() {
+	*x = InquireRequest{}
+	mi := &file_consensuspb_consensus_proto_msgTypes[0]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *InquireRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*InquireRequest) ProtoMessage() {}
+
+func (x *InquireRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_consensuspb_consensus_proto_msgTypes[0]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use InquireRequest.ProtoReflect.Descriptor instead.
+func (*InquireRequest) Descriptor() ([]byte, []int) {
+	return file_consensuspb_consensus_proto_rawDescGZIP(), []int{0}
+}
+
+type InquireResponse struct {
+	state   protoimpl.MessageState  `protogen:"open.v1"`
+	Content InquireResponse_Content `protobuf:"varint,1,opt,name=content,proto3,enum=quartet.consensus.v1.InquireResponse_Content" json:"content,omitempty"`
+	// Cluster_id is the ID of the cluster that the member's configuration would create.
+	ClusterId uint64 `protobuf:"varint,2,opt,name=cluster_id,json=clusterId,proto3" json:"cluster_id,omitempty"`
+	// Waits tells an operator why the member has no log, and what it waits for.
+	Waits         string `protobuf:"bytes,3,opt,name=waits,proto3" json:"waits,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *InquireResponse) Reset() {
+	*x = InquireResponse{}
+	mi := &file_consensuspb_consensus_proto_msgTypes[1]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *InquireResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*InquireResponse) ProtoMessage() {}
+
+func (x *InquireResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_consensuspb_consensus_proto_msgTypes[1]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use InquireResponse.ProtoReflect.Descriptor instead.
+func (*InquireResponse) Descriptor() ([]byte, []int) {
+	return file_consensuspb_consensus_proto_rawDescGZIP(), []int{1}
+}
+
+func (x *InquireResponse) GetContent() InquireResponse_Content {
+	if x != nil {
+		return x.Content
+	}
+	return InquireResponse_UNKNOWN
+}
+
+func (x *InquireResponse) GetClusterId() uint64 {
+	if x != nil {
+		return x.ClusterId
+	}
+	return 0
+}
+
+func (x *InquireResponse) GetWaits() string {
+	if x != nil {
+		return x.Waits
+	}
+	return ""
+}
+
+type AdmitRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Member has the caller's name, peer URLs and addresses, and the cause of the replacement.
+	Member *Member `protobuf:"bytes,1,opt,name=member,proto3" json:"member,omitempty"`
+	// History is the history ID that the caller has seen at the leader.
+	History uint64 `protobuf:"varint,2,opt,name=history,proto3" json:"history,omitempty"`
+	// Replace_only is set by a caller that was a member once. It is refused if an operator has removed it.
+	ReplaceOnly bool `protobuf:"varint,3,opt,name=replace_only,json=replaceOnly,proto3" json:"replace_only,omitempty"`
+	// Repairs_per_day limits the replacements of the caller within 24 hours.
+	RepairsPerDay int64 `protobuf:"varint,4,opt,name=repairs_per_day,json=repairsPerDay,proto3" json:"repairs_per_day,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *AdmitRequest) Reset() {
+	*x = AdmitRequest{}
+	mi := &file_consensuspb_consensus_proto_msgTypes[2]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *AdmitRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*AdmitRequest) ProtoMessage() {}
+
+func (x *AdmitRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_consensuspb_consensus_proto_msgTypes[2]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use AdmitRequest.ProtoReflect.Descriptor instead.
+func (*AdmitRequest) Descriptor() ([]byte, []int) {
+	return file_consensuspb_consensus_proto_rawDescGZIP(), []int{2}
+}
+
+func (x *AdmitRequest) GetMember() *Member {
+	if x != nil {
+		return x.Member
+	}
+	return nil
+}
+
+func (x *AdmitRequest) GetHistory() uint64 {
+	if x != nil {
+		return x.History
+	}
+	return 0
+}
+
+func (x *AdmitRequest) GetReplaceOnly() bool {
+	if x != nil {
+		return x.ReplaceOnly
+	}
+	return false
+}
+
+func (x *AdmitRequest) GetRepairsPerDay() int64 {
+	if x != nil {
+		return x.RepairsPerDay
+	}
+	return 0
+}
+
+type AdmitResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *AdmitResponse) Reset() {
+	*x = AdmitResponse{}
+	mi := &file_consensuspb_consensus_proto_msgTypes[3]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *AdmitResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*AdmitResponse) ProtoMessage() {}
+
+func (x *AdmitResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_consensuspb_consensus_proto_msgTypes[3]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use AdmitResponse.ProtoReflect.Descriptor instead.
+func (*AdmitResponse) Descriptor() ([]byte, []int) {
+	return file_consensuspb_consensus_proto_rawDescGZIP(), []int{3}
 }
 
 type ListMembersRequest struct {
@@ -85,7 +347,7 @@ type ListMembersRequest struct {
 
 func (x *ListMembersRequest) Reset() {
 	*x = ListMembersRequest{}
-	mi := &file_consensuspb_consensus_proto_msgTypes[0]
+	mi := &file_consensuspb_consensus_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -97,7 +359,7 @@ func (x *ListMembersRequest) String() string {
 func (*ListMembersRequest) ProtoMessage() {}
 
 func (x *ListMembersRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_consensuspb_consensus_proto_msgTypes[0]
+	mi := &file_consensuspb_consensus_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -110,7 +372,7 @@ func (x *ListMembersRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListMembersRequest.ProtoReflect.Descriptor instead.
 func (*ListMembersRequest) Descriptor() ([]byte, []int) {
-	return file_consensuspb_consensus_proto_rawDescGZIP(), []int{0}
+	return file_consensuspb_consensus_proto_rawDescGZIP(), []int{4}
 }
 
 type AddMemberRequest struct {
@@ -129,7 +391,7 @@ type AddMemberRequest struct {
 
 func (x *AddMemberRequest) Reset() {
 	*x = AddMemberRequest{}
-	mi := &file_consensuspb_consensus_proto_msgTypes[1]
+	mi := &file_consensuspb_consensus_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -141,7 +403,7 @@ func (x *AddMemberRequest) String() string {
 func (*AddMemberRequest) ProtoMessage() {}
 
 func (x *AddMemberRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_consensuspb_consensus_proto_msgTypes[1]
+	mi := &file_consensuspb_consensus_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -154,7 +416,7 @@ func (x *AddMemberRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AddMemberRequest.ProtoReflect.Descriptor instead.
 func (*AddMemberRequest) Descriptor() ([]byte, []int) {
-	return file_consensuspb_consensus_proto_rawDescGZIP(), []int{1}
+	return file_consensuspb_consensus_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *AddMemberRequest) GetPeerUrls() []string {
@@ -195,7 +457,7 @@ type UpdateMemberRequest struct {
 
 func (x *UpdateMemberRequest) Reset() {
 	*x = UpdateMemberRequest{}
-	mi := &file_consensuspb_consensus_proto_msgTypes[2]
+	mi := &file_consensuspb_consensus_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -207,7 +469,7 @@ func (x *UpdateMemberRequest) String() string {
 func (*UpdateMemberRequest) ProtoMessage() {}
 
 func (x *UpdateMemberRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_consensuspb_consensus_proto_msgTypes[2]
+	mi := &file_consensuspb_consensus_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -220,7 +482,7 @@ func (x *UpdateMemberRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateMemberRequest.ProtoReflect.Descriptor instead.
 func (*UpdateMemberRequest) Descriptor() ([]byte, []int) {
-	return file_consensuspb_consensus_proto_rawDescGZIP(), []int{2}
+	return file_consensuspb_consensus_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *UpdateMemberRequest) GetId() uint64 {
@@ -247,7 +509,7 @@ type PromoteMemberRequest struct {
 
 func (x *PromoteMemberRequest) Reset() {
 	*x = PromoteMemberRequest{}
-	mi := &file_consensuspb_consensus_proto_msgTypes[3]
+	mi := &file_consensuspb_consensus_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -259,7 +521,7 @@ func (x *PromoteMemberRequest) String() string {
 func (*PromoteMemberRequest) ProtoMessage() {}
 
 func (x *PromoteMemberRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_consensuspb_consensus_proto_msgTypes[3]
+	mi := &file_consensuspb_consensus_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -272,7 +534,7 @@ func (x *PromoteMemberRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PromoteMemberRequest.ProtoReflect.Descriptor instead.
 func (*PromoteMemberRequest) Descriptor() ([]byte, []int) {
-	return file_consensuspb_consensus_proto_rawDescGZIP(), []int{3}
+	return file_consensuspb_consensus_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *PromoteMemberRequest) GetId() uint64 {
@@ -299,7 +561,7 @@ type RemoveMemberRequest struct {
 
 func (x *RemoveMemberRequest) Reset() {
 	*x = RemoveMemberRequest{}
-	mi := &file_consensuspb_consensus_proto_msgTypes[4]
+	mi := &file_consensuspb_consensus_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -311,7 +573,7 @@ func (x *RemoveMemberRequest) String() string {
 func (*RemoveMemberRequest) ProtoMessage() {}
 
 func (x *RemoveMemberRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_consensuspb_consensus_proto_msgTypes[4]
+	mi := &file_consensuspb_consensus_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -324,7 +586,7 @@ func (x *RemoveMemberRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveMemberRequest.ProtoReflect.Descriptor instead.
 func (*RemoveMemberRequest) Descriptor() ([]byte, []int) {
-	return file_consensuspb_consensus_proto_rawDescGZIP(), []int{4}
+	return file_consensuspb_consensus_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *RemoveMemberRequest) GetId() uint64 {
@@ -356,7 +618,7 @@ type MembersResponse struct {
 
 func (x *MembersResponse) Reset() {
 	*x = MembersResponse{}
-	mi := &file_consensuspb_consensus_proto_msgTypes[5]
+	mi := &file_consensuspb_consensus_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -368,7 +630,7 @@ func (x *MembersResponse) String() string {
 func (*MembersResponse) ProtoMessage() {}
 
 func (x *MembersResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_consensuspb_consensus_proto_msgTypes[5]
+	mi := &file_consensuspb_consensus_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -381,7 +643,7 @@ func (x *MembersResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MembersResponse.ProtoReflect.Descriptor instead.
 func (*MembersResponse) Descriptor() ([]byte, []int) {
-	return file_consensuspb_consensus_proto_rawDescGZIP(), []int{5}
+	return file_consensuspb_consensus_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *MembersResponse) GetMembers() []*Member {
@@ -421,7 +683,7 @@ type MoveLeaderRequest struct {
 
 func (x *MoveLeaderRequest) Reset() {
 	*x = MoveLeaderRequest{}
-	mi := &file_consensuspb_consensus_proto_msgTypes[6]
+	mi := &file_consensuspb_consensus_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -433,7 +695,7 @@ func (x *MoveLeaderRequest) String() string {
 func (*MoveLeaderRequest) ProtoMessage() {}
 
 func (x *MoveLeaderRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_consensuspb_consensus_proto_msgTypes[6]
+	mi := &file_consensuspb_consensus_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -446,7 +708,7 @@ func (x *MoveLeaderRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MoveLeaderRequest.ProtoReflect.Descriptor instead.
 func (*MoveLeaderRequest) Descriptor() ([]byte, []int) {
-	return file_consensuspb_consensus_proto_rawDescGZIP(), []int{6}
+	return file_consensuspb_consensus_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *MoveLeaderRequest) GetTarget() uint64 {
@@ -464,7 +726,7 @@ type MoveLeaderResponse struct {
 
 func (x *MoveLeaderResponse) Reset() {
 	*x = MoveLeaderResponse{}
-	mi := &file_consensuspb_consensus_proto_msgTypes[7]
+	mi := &file_consensuspb_consensus_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -476,7 +738,7 @@ func (x *MoveLeaderResponse) String() string {
 func (*MoveLeaderResponse) ProtoMessage() {}
 
 func (x *MoveLeaderResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_consensuspb_consensus_proto_msgTypes[7]
+	mi := &file_consensuspb_consensus_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -489,7 +751,7 @@ func (x *MoveLeaderResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MoveLeaderResponse.ProtoReflect.Descriptor instead.
 func (*MoveLeaderResponse) Descriptor() ([]byte, []int) {
-	return file_consensuspb_consensus_proto_rawDescGZIP(), []int{7}
+	return file_consensuspb_consensus_proto_rawDescGZIP(), []int{11}
 }
 
 type ProposeRequest struct {
@@ -508,7 +770,7 @@ type ProposeRequest struct {
 
 func (x *ProposeRequest) Reset() {
 	*x = ProposeRequest{}
-	mi := &file_consensuspb_consensus_proto_msgTypes[8]
+	mi := &file_consensuspb_consensus_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -520,7 +782,7 @@ func (x *ProposeRequest) String() string {
 func (*ProposeRequest) ProtoMessage() {}
 
 func (x *ProposeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_consensuspb_consensus_proto_msgTypes[8]
+	mi := &file_consensuspb_consensus_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -533,7 +795,7 @@ func (x *ProposeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ProposeRequest.ProtoReflect.Descriptor instead.
 func (*ProposeRequest) Descriptor() ([]byte, []int) {
-	return file_consensuspb_consensus_proto_rawDescGZIP(), []int{8}
+	return file_consensuspb_consensus_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *ProposeRequest) GetPayloads() [][]byte {
@@ -566,7 +828,7 @@ type ProposeResponse struct {
 
 func (x *ProposeResponse) Reset() {
 	*x = ProposeResponse{}
-	mi := &file_consensuspb_consensus_proto_msgTypes[9]
+	mi := &file_consensuspb_consensus_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -578,7 +840,7 @@ func (x *ProposeResponse) String() string {
 func (*ProposeResponse) ProtoMessage() {}
 
 func (x *ProposeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_consensuspb_consensus_proto_msgTypes[9]
+	mi := &file_consensuspb_consensus_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -591,7 +853,7 @@ func (x *ProposeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ProposeResponse.ProtoReflect.Descriptor instead.
 func (*ProposeResponse) Descriptor() ([]byte, []int) {
-	return file_consensuspb_consensus_proto_rawDescGZIP(), []int{9}
+	return file_consensuspb_consensus_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *ProposeResponse) GetTerm() uint64 {
@@ -609,7 +871,7 @@ type ReadIndexRequest struct {
 
 func (x *ReadIndexRequest) Reset() {
 	*x = ReadIndexRequest{}
-	mi := &file_consensuspb_consensus_proto_msgTypes[10]
+	mi := &file_consensuspb_consensus_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -621,7 +883,7 @@ func (x *ReadIndexRequest) String() string {
 func (*ReadIndexRequest) ProtoMessage() {}
 
 func (x *ReadIndexRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_consensuspb_consensus_proto_msgTypes[10]
+	mi := &file_consensuspb_consensus_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -634,7 +896,7 @@ func (x *ReadIndexRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReadIndexRequest.ProtoReflect.Descriptor instead.
 func (*ReadIndexRequest) Descriptor() ([]byte, []int) {
-	return file_consensuspb_consensus_proto_rawDescGZIP(), []int{10}
+	return file_consensuspb_consensus_proto_rawDescGZIP(), []int{14}
 }
 
 type ReadIndexResponse struct {
@@ -648,7 +910,7 @@ type ReadIndexResponse struct {
 
 func (x *ReadIndexResponse) Reset() {
 	*x = ReadIndexResponse{}
-	mi := &file_consensuspb_consensus_proto_msgTypes[11]
+	mi := &file_consensuspb_consensus_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -660,7 +922,7 @@ func (x *ReadIndexResponse) String() string {
 func (*ReadIndexResponse) ProtoMessage() {}
 
 func (x *ReadIndexResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_consensuspb_consensus_proto_msgTypes[11]
+	mi := &file_consensuspb_consensus_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -673,7 +935,7 @@ func (x *ReadIndexResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReadIndexResponse.ProtoReflect.Descriptor instead.
 func (*ReadIndexResponse) Descriptor() ([]byte, []int) {
-	return file_consensuspb_consensus_proto_rawDescGZIP(), []int{11}
+	return file_consensuspb_consensus_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *ReadIndexResponse) GetRead() *logpb.LogID {
@@ -701,7 +963,7 @@ type DeliverRequest struct {
 
 func (x *DeliverRequest) Reset() {
 	*x = DeliverRequest{}
-	mi := &file_consensuspb_consensus_proto_msgTypes[12]
+	mi := &file_consensuspb_consensus_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -713,7 +975,7 @@ func (x *DeliverRequest) String() string {
 func (*DeliverRequest) ProtoMessage() {}
 
 func (x *DeliverRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_consensuspb_consensus_proto_msgTypes[12]
+	mi := &file_consensuspb_consensus_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -726,7 +988,7 @@ func (x *DeliverRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeliverRequest.ProtoReflect.Descriptor instead.
 func (*DeliverRequest) Descriptor() ([]byte, []int) {
-	return file_consensuspb_consensus_proto_rawDescGZIP(), []int{12}
+	return file_consensuspb_consensus_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *DeliverRequest) GetStart() *DeliverStart {
@@ -764,7 +1026,7 @@ type DeliverStart struct {
 
 func (x *DeliverStart) Reset() {
 	*x = DeliverStart{}
-	mi := &file_consensuspb_consensus_proto_msgTypes[13]
+	mi := &file_consensuspb_consensus_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -776,7 +1038,7 @@ func (x *DeliverStart) String() string {
 func (*DeliverStart) ProtoMessage() {}
 
 func (x *DeliverStart) ProtoReflect() protoreflect.Message {
-	mi := &file_consensuspb_consensus_proto_msgTypes[13]
+	mi := &file_consensuspb_consensus_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -789,7 +1051,7 @@ func (x *DeliverStart) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeliverStart.ProtoReflect.Descriptor instead.
 func (*DeliverStart) Descriptor() ([]byte, []int) {
-	return file_consensuspb_consensus_proto_rawDescGZIP(), []int{13}
+	return file_consensuspb_consensus_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *DeliverStart) GetAfter() *logpb.LogID {
@@ -849,7 +1111,7 @@ type Receipt struct {
 
 func (x *Receipt) Reset() {
 	*x = Receipt{}
-	mi := &file_consensuspb_consensus_proto_msgTypes[14]
+	mi := &file_consensuspb_consensus_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -861,7 +1123,7 @@ func (x *Receipt) String() string {
 func (*Receipt) ProtoMessage() {}
 
 func (x *Receipt) ProtoReflect() protoreflect.Message {
-	mi := &file_consensuspb_consensus_proto_msgTypes[14]
+	mi := &file_consensuspb_consensus_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -874,7 +1136,7 @@ func (x *Receipt) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Receipt.ProtoReflect.Descriptor instead.
 func (*Receipt) Descriptor() ([]byte, []int) {
-	return file_consensuspb_consensus_proto_rawDescGZIP(), []int{14}
+	return file_consensuspb_consensus_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *Receipt) GetMemberId() uint64 {
@@ -916,7 +1178,7 @@ type DeliverProgress struct {
 
 func (x *DeliverProgress) Reset() {
 	*x = DeliverProgress{}
-	mi := &file_consensuspb_consensus_proto_msgTypes[15]
+	mi := &file_consensuspb_consensus_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -928,7 +1190,7 @@ func (x *DeliverProgress) String() string {
 func (*DeliverProgress) ProtoMessage() {}
 
 func (x *DeliverProgress) ProtoReflect() protoreflect.Message {
-	mi := &file_consensuspb_consensus_proto_msgTypes[15]
+	mi := &file_consensuspb_consensus_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -941,7 +1203,7 @@ func (x *DeliverProgress) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeliverProgress.ProtoReflect.Descriptor instead.
 func (*DeliverProgress) Descriptor() ([]byte, []int) {
-	return file_consensuspb_consensus_proto_rawDescGZIP(), []int{15}
+	return file_consensuspb_consensus_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *DeliverProgress) GetApplied() *logpb.LogID {
@@ -980,7 +1242,7 @@ type DeliverResponse struct {
 
 func (x *DeliverResponse) Reset() {
 	*x = DeliverResponse{}
-	mi := &file_consensuspb_consensus_proto_msgTypes[16]
+	mi := &file_consensuspb_consensus_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -992,7 +1254,7 @@ func (x *DeliverResponse) String() string {
 func (*DeliverResponse) ProtoMessage() {}
 
 func (x *DeliverResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_consensuspb_consensus_proto_msgTypes[16]
+	mi := &file_consensuspb_consensus_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1005,7 +1267,7 @@ func (x *DeliverResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeliverResponse.ProtoReflect.Descriptor instead.
 func (*DeliverResponse) Descriptor() ([]byte, []int) {
-	return file_consensuspb_consensus_proto_rawDescGZIP(), []int{16}
+	return file_consensuspb_consensus_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *DeliverResponse) GetEpoch() uint64 {
@@ -1075,7 +1337,7 @@ type Entry struct {
 
 func (x *Entry) Reset() {
 	*x = Entry{}
-	mi := &file_consensuspb_consensus_proto_msgTypes[17]
+	mi := &file_consensuspb_consensus_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1087,7 +1349,7 @@ func (x *Entry) String() string {
 func (*Entry) ProtoMessage() {}
 
 func (x *Entry) ProtoReflect() protoreflect.Message {
-	mi := &file_consensuspb_consensus_proto_msgTypes[17]
+	mi := &file_consensuspb_consensus_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1100,7 +1362,7 @@ func (x *Entry) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Entry.ProtoReflect.Descriptor instead.
 func (*Entry) Descriptor() ([]byte, []int) {
-	return file_consensuspb_consensus_proto_rawDescGZIP(), []int{17}
+	return file_consensuspb_consensus_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *Entry) GetIndex() uint64 {
@@ -1132,7 +1394,7 @@ type ObserveRequest struct {
 
 func (x *ObserveRequest) Reset() {
 	*x = ObserveRequest{}
-	mi := &file_consensuspb_consensus_proto_msgTypes[18]
+	mi := &file_consensuspb_consensus_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1144,7 +1406,7 @@ func (x *ObserveRequest) String() string {
 func (*ObserveRequest) ProtoMessage() {}
 
 func (x *ObserveRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_consensuspb_consensus_proto_msgTypes[18]
+	mi := &file_consensuspb_consensus_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1157,7 +1419,7 @@ func (x *ObserveRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ObserveRequest.ProtoReflect.Descriptor instead.
 func (*ObserveRequest) Descriptor() ([]byte, []int) {
-	return file_consensuspb_consensus_proto_rawDescGZIP(), []int{18}
+	return file_consensuspb_consensus_proto_rawDescGZIP(), []int{22}
 }
 
 type GetStatusRequest struct {
@@ -1168,7 +1430,7 @@ type GetStatusRequest struct {
 
 func (x *GetStatusRequest) Reset() {
 	*x = GetStatusRequest{}
-	mi := &file_consensuspb_consensus_proto_msgTypes[19]
+	mi := &file_consensuspb_consensus_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1180,7 +1442,7 @@ func (x *GetStatusRequest) String() string {
 func (*GetStatusRequest) ProtoMessage() {}
 
 func (x *GetStatusRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_consensuspb_consensus_proto_msgTypes[19]
+	mi := &file_consensuspb_consensus_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1193,7 +1455,7 @@ func (x *GetStatusRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStatusRequest.ProtoReflect.Descriptor instead.
 func (*GetStatusRequest) Descriptor() ([]byte, []int) {
-	return file_consensuspb_consensus_proto_rawDescGZIP(), []int{19}
+	return file_consensuspb_consensus_proto_rawDescGZIP(), []int{23}
 }
 
 type Status struct {
@@ -1238,14 +1500,16 @@ type Status struct {
 	History uint64 `protobuf:"varint,20,opt,name=history,proto3" json:"history,omitempty"`
 	// Seed identifies the restored or imported data from which the log began. It is 0 if the log
 	// began empty, or if release 0.1.0 or 0.2.0 created it.
-	Seed          uint64 `protobuf:"varint,21,opt,name=seed,proto3" json:"seed,omitempty"`
+	Seed uint64 `protobuf:"varint,21,opt,name=seed,proto3" json:"seed,omitempty"`
+	// Self_heal is true if the member runs with --self-heal.
+	SelfHeal      bool `protobuf:"varint,22,opt,name=self_heal,json=selfHeal,proto3" json:"self_heal,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Status) Reset() {
 	*x = Status{}
-	mi := &file_consensuspb_consensus_proto_msgTypes[20]
+	mi := &file_consensuspb_consensus_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1257,7 +1521,7 @@ func (x *Status) String() string {
 func (*Status) ProtoMessage() {}
 
 func (x *Status) ProtoReflect() protoreflect.Message {
-	mi := &file_consensuspb_consensus_proto_msgTypes[20]
+	mi := &file_consensuspb_consensus_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1270,7 +1534,7 @@ func (x *Status) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Status.ProtoReflect.Descriptor instead.
 func (*Status) Descriptor() ([]byte, []int) {
-	return file_consensuspb_consensus_proto_rawDescGZIP(), []int{20}
+	return file_consensuspb_consensus_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *Status) GetClusterId() uint64 {
@@ -1420,6 +1684,13 @@ func (x *Status) GetSeed() uint64 {
 	return 0
 }
 
+func (x *Status) GetSelfHeal() bool {
+	if x != nil {
+		return x.SelfHeal
+	}
+	return false
+}
+
 // Member is one row of the membership, which lives in the log and nowhere else.
 type Member struct {
 	state    protoimpl.MessageState `protogen:"open.v1"`
@@ -1445,14 +1716,18 @@ type Member struct {
 	Release  string `protobuf:"bytes,12,opt,name=release,proto3" json:"release,omitempty"`
 	// History is the history ID, the same in every row that has it. It is replicated in the
 	// rows because release 0.1.0 stores and forwards their unknown fields.
-	History       uint64 `protobuf:"varint,13,opt,name=history,proto3" json:"history,omitempty"`
+	History uint64 `protobuf:"varint,13,opt,name=history,proto3" json:"history,omitempty"`
+	// Replaced holds the Unix times at which this member replaced itself: the latest, and those of the
+	// 24 hours before it, in ascending order. Replace_cause is the cause of the latest.
+	Replaced      []int64 `protobuf:"varint,14,rep,packed,name=replaced,proto3" json:"replaced,omitempty"`
+	ReplaceCause  string  `protobuf:"bytes,15,opt,name=replace_cause,json=replaceCause,proto3" json:"replace_cause,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Member) Reset() {
 	*x = Member{}
-	mi := &file_consensuspb_consensus_proto_msgTypes[21]
+	mi := &file_consensuspb_consensus_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1464,7 +1739,7 @@ func (x *Member) String() string {
 func (*Member) ProtoMessage() {}
 
 func (x *Member) ProtoReflect() protoreflect.Message {
-	mi := &file_consensuspb_consensus_proto_msgTypes[21]
+	mi := &file_consensuspb_consensus_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1477,7 +1752,7 @@ func (x *Member) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Member.ProtoReflect.Descriptor instead.
 func (*Member) Descriptor() ([]byte, []int) {
-	return file_consensuspb_consensus_proto_rawDescGZIP(), []int{21}
+	return file_consensuspb_consensus_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *Member) GetId() uint64 {
@@ -1571,11 +1846,43 @@ func (x *Member) GetHistory() uint64 {
 	return 0
 }
 
+func (x *Member) GetReplaced() []int64 {
+	if x != nil {
+		return x.Replaced
+	}
+	return nil
+}
+
+func (x *Member) GetReplaceCause() string {
+	if x != nil {
+		return x.ReplaceCause
+	}
+	return ""
+}
+
 var File_consensuspb_consensus_proto protoreflect.FileDescriptor
 
 const file_consensuspb_consensus_proto_rawDesc = "" +
 	"\n" +
-	"\x1bconsensuspb/consensus.proto\x12\x14quartet.consensus.v1\x1a\x0flogpb/log.proto\"\x14\n" +
+	"\x1bconsensuspb/consensus.proto\x12\x14quartet.consensus.v1\x1a\x0flogpb/log.proto\"\x10\n" +
+	"\x0eInquireRequest\"\xc8\x01\n" +
+	"\x0fInquireResponse\x12G\n" +
+	"\acontent\x18\x01 \x01(\x0e2-.quartet.consensus.v1.InquireResponse.ContentR\acontent\x12\x1d\n" +
+	"\n" +
+	"cluster_id\x18\x02 \x01(\x04R\tclusterId\x12\x14\n" +
+	"\x05waits\x18\x03 \x01(\tR\x05waits\"7\n" +
+	"\aContent\x12\v\n" +
+	"\aUNKNOWN\x10\x00\x12\t\n" +
+	"\x05EMPTY\x10\x01\x12\b\n" +
+	"\x04DATA\x10\x02\x12\n" +
+	"\n" +
+	"\x06BACKUP\x10\x03\"\xa9\x01\n" +
+	"\fAdmitRequest\x124\n" +
+	"\x06member\x18\x01 \x01(\v2\x1c.quartet.consensus.v1.MemberR\x06member\x12\x18\n" +
+	"\ahistory\x18\x02 \x01(\x04R\ahistory\x12!\n" +
+	"\freplace_only\x18\x03 \x01(\bR\vreplaceOnly\x12&\n" +
+	"\x0frepairs_per_day\x18\x04 \x01(\x03R\rrepairsPerDay\"\x0f\n" +
+	"\rAdmitResponse\"\x14\n" +
 	"\x12ListMembersRequest\"\x80\x01\n" +
 	"\x10AddMemberRequest\x12\x1b\n" +
 	"\tpeer_urls\x18\x01 \x03(\tR\bpeerUrls\x12\x18\n" +
@@ -1643,7 +1950,7 @@ const file_consensuspb_consensus_proto_rawDesc = "" +
 	"\x04term\x18\x02 \x01(\x04R\x04term\x12\x18\n" +
 	"\apayload\x18\x03 \x01(\fR\apayload\"\x10\n" +
 	"\x0eObserveRequest\"\x12\n" +
-	"\x10GetStatusRequest\"\xe9\x05\n" +
+	"\x10GetStatusRequest\"\x86\x06\n" +
 	"\x06Status\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\x04R\tclusterId\x12\x1b\n" +
@@ -1667,7 +1974,8 @@ const file_consensuspb_consensus_proto_rawDesc = "" +
 	"\x06origin\x18\x12 \x01(\x04R\x06origin\x12=\n" +
 	"\x05waits\x18\x13 \x03(\v2'.quartet.consensus.v1.Status.WaitsEntryR\x05waits\x12\x18\n" +
 	"\ahistory\x18\x14 \x01(\x04R\ahistory\x12\x12\n" +
-	"\x04seed\x18\x15 \x01(\x04R\x04seed\x1a8\n" +
+	"\x04seed\x18\x15 \x01(\x04R\x04seed\x12\x1b\n" +
+	"\tself_heal\x18\x16 \x01(\bR\bselfHeal\x1a8\n" +
 	"\n" +
 	"WaitsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\x04R\x03key\x12\x14\n" +
@@ -1677,7 +1985,7 @@ const file_consensuspb_consensus_proto_rawDesc = "" +
 	"\tCANDIDATE\x10\x01\x12\n" +
 	"\n" +
 	"\x06LEADER\x10\x02\x12\v\n" +
-	"\aLEARNER\x10\x03\"\x84\x03\n" +
+	"\aLEARNER\x10\x03\"\xc5\x03\n" +
 	"\x06Member\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x1b\n" +
@@ -1692,7 +2000,9 @@ const file_consensuspb_consensus_proto_rawDesc = "" +
 	" \x01(\x04R\x03log\x12\x1a\n" +
 	"\bprotocol\x18\v \x01(\rR\bprotocol\x12\x18\n" +
 	"\arelease\x18\f \x01(\tR\arelease\x12\x18\n" +
-	"\ahistory\x18\r \x01(\x04R\ahistory2\xc5\x03\n" +
+	"\ahistory\x18\r \x01(\x04R\ahistory\x12\x1a\n" +
+	"\breplaced\x18\x0e \x03(\x03R\breplaced\x12#\n" +
+	"\rreplace_cause\x18\x0f \x01(\tR\freplaceCause2\xc5\x03\n" +
 	"\tConsensus\x12Z\n" +
 	"\aPropose\x12$.quartet.consensus.v1.ProposeRequest\x1a%.quartet.consensus.v1.ProposeResponse(\x010\x01\x12\\\n" +
 	"\tReadIndex\x12&.quartet.consensus.v1.ReadIndexRequest\x1a'.quartet.consensus.v1.ReadIndexResponse\x12Z\n" +
@@ -1708,7 +2018,10 @@ const file_consensuspb_consensus_proto_rawDesc = "" +
 	"\rPromoteMember\x12*.quartet.consensus.v1.PromoteMemberRequest\x1a%.quartet.consensus.v1.MembersResponse\x12`\n" +
 	"\fRemoveMember\x12).quartet.consensus.v1.RemoveMemberRequest\x1a%.quartet.consensus.v1.MembersResponse\x12_\n" +
 	"\n" +
-	"MoveLeader\x12'.quartet.consensus.v1.MoveLeaderRequest\x1a(.quartet.consensus.v1.MoveLeaderResponseB1Z/github.com/quartet-kv/quartet/proto/consensuspbb\x06proto3"
+	"MoveLeader\x12'.quartet.consensus.v1.MoveLeaderRequest\x1a(.quartet.consensus.v1.MoveLeaderResponse2\xb4\x01\n" +
+	"\bRecovery\x12V\n" +
+	"\aInquire\x12$.quartet.consensus.v1.InquireRequest\x1a%.quartet.consensus.v1.InquireResponse\x12P\n" +
+	"\x05Admit\x12\".quartet.consensus.v1.AdmitRequest\x1a#.quartet.consensus.v1.AdmitResponseB1Z/github.com/quartet-kv/quartet/proto/consensuspbb\x06proto3"
 
 var (
 	file_consensuspb_consensus_proto_rawDescOnce sync.Once
@@ -1722,77 +2035,88 @@ func file_consensuspb_consensus_proto_rawDescGZIP() []byte {
 	return file_consensuspb_consensus_proto_rawDescData
 }
 
-var file_consensuspb_consensus_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_consensuspb_consensus_proto_msgTypes = make([]protoimpl.MessageInfo, 23)
+var file_consensuspb_consensus_proto_enumTypes = make([]protoimpl.EnumInfo, 2)
+var file_consensuspb_consensus_proto_msgTypes = make([]protoimpl.MessageInfo, 27)
 var file_consensuspb_consensus_proto_goTypes = []any{
-	(Status_Role)(0),             // 0: quartet.consensus.v1.Status.Role
-	(*ListMembersRequest)(nil),   // 1: quartet.consensus.v1.ListMembersRequest
-	(*AddMemberRequest)(nil),     // 2: quartet.consensus.v1.AddMemberRequest
-	(*UpdateMemberRequest)(nil),  // 3: quartet.consensus.v1.UpdateMemberRequest
-	(*PromoteMemberRequest)(nil), // 4: quartet.consensus.v1.PromoteMemberRequest
-	(*RemoveMemberRequest)(nil),  // 5: quartet.consensus.v1.RemoveMemberRequest
-	(*MembersResponse)(nil),      // 6: quartet.consensus.v1.MembersResponse
-	(*MoveLeaderRequest)(nil),    // 7: quartet.consensus.v1.MoveLeaderRequest
-	(*MoveLeaderResponse)(nil),   // 8: quartet.consensus.v1.MoveLeaderResponse
-	(*ProposeRequest)(nil),       // 9: quartet.consensus.v1.ProposeRequest
-	(*ProposeResponse)(nil),      // 10: quartet.consensus.v1.ProposeResponse
-	(*ReadIndexRequest)(nil),     // 11: quartet.consensus.v1.ReadIndexRequest
-	(*ReadIndexResponse)(nil),    // 12: quartet.consensus.v1.ReadIndexResponse
-	(*DeliverRequest)(nil),       // 13: quartet.consensus.v1.DeliverRequest
-	(*DeliverStart)(nil),         // 14: quartet.consensus.v1.DeliverStart
-	(*Receipt)(nil),              // 15: quartet.consensus.v1.Receipt
-	(*DeliverProgress)(nil),      // 16: quartet.consensus.v1.DeliverProgress
-	(*DeliverResponse)(nil),      // 17: quartet.consensus.v1.DeliverResponse
-	(*Entry)(nil),                // 18: quartet.consensus.v1.Entry
-	(*ObserveRequest)(nil),       // 19: quartet.consensus.v1.ObserveRequest
-	(*GetStatusRequest)(nil),     // 20: quartet.consensus.v1.GetStatusRequest
-	(*Status)(nil),               // 21: quartet.consensus.v1.Status
-	(*Member)(nil),               // 22: quartet.consensus.v1.Member
-	nil,                          // 23: quartet.consensus.v1.Status.WaitsEntry
-	(*logpb.LogID)(nil),          // 24: quartet.log.v1.LogID
+	(InquireResponse_Content)(0), // 0: quartet.consensus.v1.InquireResponse.Content
+	(Status_Role)(0),             // 1: quartet.consensus.v1.Status.Role
+	(*InquireRequest)(nil),       // 2: quartet.consensus.v1.InquireRequest
+	(*InquireResponse)(nil),      // 3: quartet.consensus.v1.InquireResponse
+	(*AdmitRequest)(nil),         // 4: quartet.consensus.v1.AdmitRequest
+	(*AdmitResponse)(nil),        // 5: quartet.consensus.v1.AdmitResponse
+	(*ListMembersRequest)(nil),   // 6: quartet.consensus.v1.ListMembersRequest
+	(*AddMemberRequest)(nil),     // 7: quartet.consensus.v1.AddMemberRequest
+	(*UpdateMemberRequest)(nil),  // 8: quartet.consensus.v1.UpdateMemberRequest
+	(*PromoteMemberRequest)(nil), // 9: quartet.consensus.v1.PromoteMemberRequest
+	(*RemoveMemberRequest)(nil),  // 10: quartet.consensus.v1.RemoveMemberRequest
+	(*MembersResponse)(nil),      // 11: quartet.consensus.v1.MembersResponse
+	(*MoveLeaderRequest)(nil),    // 12: quartet.consensus.v1.MoveLeaderRequest
+	(*MoveLeaderResponse)(nil),   // 13: quartet.consensus.v1.MoveLeaderResponse
+	(*ProposeRequest)(nil),       // 14: quartet.consensus.v1.ProposeRequest
+	(*ProposeResponse)(nil),      // 15: quartet.consensus.v1.ProposeResponse
+	(*ReadIndexRequest)(nil),     // 16: quartet.consensus.v1.ReadIndexRequest
+	(*ReadIndexResponse)(nil),    // 17: quartet.consensus.v1.ReadIndexResponse
+	(*DeliverRequest)(nil),       // 18: quartet.consensus.v1.DeliverRequest
+	(*DeliverStart)(nil),         // 19: quartet.consensus.v1.DeliverStart
+	(*Receipt)(nil),              // 20: quartet.consensus.v1.Receipt
+	(*DeliverProgress)(nil),      // 21: quartet.consensus.v1.DeliverProgress
+	(*DeliverResponse)(nil),      // 22: quartet.consensus.v1.DeliverResponse
+	(*Entry)(nil),                // 23: quartet.consensus.v1.Entry
+	(*ObserveRequest)(nil),       // 24: quartet.consensus.v1.ObserveRequest
+	(*GetStatusRequest)(nil),     // 25: quartet.consensus.v1.GetStatusRequest
+	(*Status)(nil),               // 26: quartet.consensus.v1.Status
+	(*Member)(nil),               // 27: quartet.consensus.v1.Member
+	nil,                          // 28: quartet.consensus.v1.Status.WaitsEntry
+	(*logpb.LogID)(nil),          // 29: quartet.log.v1.LogID
 }
 var file_consensuspb_consensus_proto_depIdxs = []int32{
-	22, // 0: quartet.consensus.v1.MembersResponse.members:type_name -> quartet.consensus.v1.Member
-	24, // 1: quartet.consensus.v1.ReadIndexResponse.read:type_name -> quartet.log.v1.LogID
-	14, // 2: quartet.consensus.v1.DeliverRequest.start:type_name -> quartet.consensus.v1.DeliverStart
-	16, // 3: quartet.consensus.v1.DeliverRequest.progress:type_name -> quartet.consensus.v1.DeliverProgress
-	24, // 4: quartet.consensus.v1.DeliverStart.after:type_name -> quartet.log.v1.LogID
-	15, // 5: quartet.consensus.v1.DeliverStart.receipt:type_name -> quartet.consensus.v1.Receipt
-	24, // 6: quartet.consensus.v1.DeliverProgress.applied:type_name -> quartet.log.v1.LogID
-	24, // 7: quartet.consensus.v1.DeliverProgress.synced:type_name -> quartet.log.v1.LogID
-	18, // 8: quartet.consensus.v1.DeliverResponse.entries:type_name -> quartet.consensus.v1.Entry
-	0,  // 9: quartet.consensus.v1.Status.role:type_name -> quartet.consensus.v1.Status.Role
-	22, // 10: quartet.consensus.v1.Status.members:type_name -> quartet.consensus.v1.Member
-	23, // 11: quartet.consensus.v1.Status.waits:type_name -> quartet.consensus.v1.Status.WaitsEntry
-	9,  // 12: quartet.consensus.v1.Consensus.Propose:input_type -> quartet.consensus.v1.ProposeRequest
-	11, // 13: quartet.consensus.v1.Consensus.ReadIndex:input_type -> quartet.consensus.v1.ReadIndexRequest
-	13, // 14: quartet.consensus.v1.Consensus.Deliver:input_type -> quartet.consensus.v1.DeliverRequest
-	19, // 15: quartet.consensus.v1.Consensus.Observe:input_type -> quartet.consensus.v1.ObserveRequest
-	20, // 16: quartet.consensus.v1.Consensus.GetStatus:input_type -> quartet.consensus.v1.GetStatusRequest
-	11, // 17: quartet.consensus.v1.ReadIndexes.Stream:input_type -> quartet.consensus.v1.ReadIndexRequest
-	1,  // 18: quartet.consensus.v1.Members.ListMembers:input_type -> quartet.consensus.v1.ListMembersRequest
-	2,  // 19: quartet.consensus.v1.Members.AddMember:input_type -> quartet.consensus.v1.AddMemberRequest
-	3,  // 20: quartet.consensus.v1.Members.UpdateMember:input_type -> quartet.consensus.v1.UpdateMemberRequest
-	4,  // 21: quartet.consensus.v1.Members.PromoteMember:input_type -> quartet.consensus.v1.PromoteMemberRequest
-	5,  // 22: quartet.consensus.v1.Members.RemoveMember:input_type -> quartet.consensus.v1.RemoveMemberRequest
-	7,  // 23: quartet.consensus.v1.Members.MoveLeader:input_type -> quartet.consensus.v1.MoveLeaderRequest
-	10, // 24: quartet.consensus.v1.Consensus.Propose:output_type -> quartet.consensus.v1.ProposeResponse
-	12, // 25: quartet.consensus.v1.Consensus.ReadIndex:output_type -> quartet.consensus.v1.ReadIndexResponse
-	17, // 26: quartet.consensus.v1.Consensus.Deliver:output_type -> quartet.consensus.v1.DeliverResponse
-	21, // 27: quartet.consensus.v1.Consensus.Observe:output_type -> quartet.consensus.v1.Status
-	21, // 28: quartet.consensus.v1.Consensus.GetStatus:output_type -> quartet.consensus.v1.Status
-	12, // 29: quartet.consensus.v1.ReadIndexes.Stream:output_type -> quartet.consensus.v1.ReadIndexResponse
-	6,  // 30: quartet.consensus.v1.Members.ListMembers:output_type -> quartet.consensus.v1.MembersResponse
-	6,  // 31: quartet.consensus.v1.Members.AddMember:output_type -> quartet.consensus.v1.MembersResponse
-	6,  // 32: quartet.consensus.v1.Members.UpdateMember:output_type -> quartet.consensus.v1.MembersResponse
-	6,  // 33: quartet.consensus.v1.Members.PromoteMember:output_type -> quartet.consensus.v1.MembersResponse
-	6,  // 34: quartet.consensus.v1.Members.RemoveMember:output_type -> quartet.consensus.v1.MembersResponse
-	8,  // 35: quartet.consensus.v1.Members.MoveLeader:output_type -> quartet.consensus.v1.MoveLeaderResponse
-	24, // [24:36] is the sub-list for method output_type
-	12, // [12:24] is the sub-list for method input_type
-	12, // [12:12] is the sub-list for extension type_name
-	12, // [12:12] is the sub-list for extension extendee
-	0,  // [0:12] is the sub-list for field type_name
+	0,  // 0: quartet.consensus.v1.InquireResponse.content:type_name -> quartet.consensus.v1.InquireResponse.Content
+	27, // 1: quartet.consensus.v1.AdmitRequest.member:type_name -> quartet.consensus.v1.Member
+	27, // 2: quartet.consensus.v1.MembersResponse.members:type_name -> quartet.consensus.v1.Member
+	29, // 3: quartet.consensus.v1.ReadIndexResponse.read:type_name -> quartet.log.v1.LogID
+	19, // 4: quartet.consensus.v1.DeliverRequest.start:type_name -> quartet.consensus.v1.DeliverStart
+	21, // 5: quartet.consensus.v1.DeliverRequest.progress:type_name -> quartet.consensus.v1.DeliverProgress
+	29, // 6: quartet.consensus.v1.DeliverStart.after:type_name -> quartet.log.v1.LogID
+	20, // 7: quartet.consensus.v1.DeliverStart.receipt:type_name -> quartet.consensus.v1.Receipt
+	29, // 8: quartet.consensus.v1.DeliverProgress.applied:type_name -> quartet.log.v1.LogID
+	29, // 9: quartet.consensus.v1.DeliverProgress.synced:type_name -> quartet.log.v1.LogID
+	23, // 10: quartet.consensus.v1.DeliverResponse.entries:type_name -> quartet.consensus.v1.Entry
+	1,  // 11: quartet.consensus.v1.Status.role:type_name -> quartet.consensus.v1.Status.Role
+	27, // 12: quartet.consensus.v1.Status.members:type_name -> quartet.consensus.v1.Member
+	28, // 13: quartet.consensus.v1.Status.waits:type_name -> quartet.consensus.v1.Status.WaitsEntry
+	14, // 14: quartet.consensus.v1.Consensus.Propose:input_type -> quartet.consensus.v1.ProposeRequest
+	16, // 15: quartet.consensus.v1.Consensus.ReadIndex:input_type -> quartet.consensus.v1.ReadIndexRequest
+	18, // 16: quartet.consensus.v1.Consensus.Deliver:input_type -> quartet.consensus.v1.DeliverRequest
+	24, // 17: quartet.consensus.v1.Consensus.Observe:input_type -> quartet.consensus.v1.ObserveRequest
+	25, // 18: quartet.consensus.v1.Consensus.GetStatus:input_type -> quartet.consensus.v1.GetStatusRequest
+	16, // 19: quartet.consensus.v1.ReadIndexes.Stream:input_type -> quartet.consensus.v1.ReadIndexRequest
+	6,  // 20: quartet.consensus.v1.Members.ListMembers:input_type -> quartet.consensus.v1.ListMembersRequest
+	7,  // 21: quartet.consensus.v1.Members.AddMember:input_type -> quartet.consensus.v1.AddMemberRequest
+	8,  // 22: quartet.consensus.v1.Members.UpdateMember:input_type -> quartet.consensus.v1.UpdateMemberRequest
+	9,  // 23: quartet.consensus.v1.Members.PromoteMember:input_type -> quartet.consensus.v1.PromoteMemberRequest
+	10, // 24: quartet.consensus.v1.Members.RemoveMember:input_type -> quartet.consensus.v1.RemoveMemberRequest
+	12, // 25: quartet.consensus.v1.Members.MoveLeader:input_type -> quartet.consensus.v1.MoveLeaderRequest
+	2,  // 26: quartet.consensus.v1.Recovery.Inquire:input_type -> quartet.consensus.v1.InquireRequest
+	4,  // 27: quartet.consensus.v1.Recovery.Admit:input_type -> quartet.consensus.v1.AdmitRequest
+	15, // 28: quartet.consensus.v1.Consensus.Propose:output_type -> quartet.consensus.v1.ProposeResponse
+	17, // 29: quartet.consensus.v1.Consensus.ReadIndex:output_type -> quartet.consensus.v1.ReadIndexResponse
+	22, // 30: quartet.consensus.v1.Consensus.Deliver:output_type -> quartet.consensus.v1.DeliverResponse
+	26, // 31: quartet.consensus.v1.Consensus.Observe:output_type -> quartet.consensus.v1.Status
+	26, // 32: quartet.consensus.v1.Consensus.GetStatus:output_type -> quartet.consensus.v1.Status
+	17, // 33: quartet.consensus.v1.ReadIndexes.Stream:output_type -> quartet.consensus.v1.ReadIndexResponse
+	11, // 34: quartet.consensus.v1.Members.ListMembers:output_type -> quartet.consensus.v1.MembersResponse
+	11, // 35: quartet.consensus.v1.Members.AddMember:output_type -> quartet.consensus.v1.MembersResponse
+	11, // 36: quartet.consensus.v1.Members.UpdateMember:output_type -> quartet.consensus.v1.MembersResponse
+	11, // 37: quartet.consensus.v1.Members.PromoteMember:output_type -> quartet.consensus.v1.MembersResponse
+	11, // 38: quartet.consensus.v1.Members.RemoveMember:output_type -> quartet.consensus.v1.MembersResponse
+	13, // 39: quartet.consensus.v1.Members.MoveLeader:output_type -> quartet.consensus.v1.MoveLeaderResponse
+	3,  // 40: quartet.consensus.v1.Recovery.Inquire:output_type -> quartet.consensus.v1.InquireResponse
+	5,  // 41: quartet.consensus.v1.Recovery.Admit:output_type -> quartet.consensus.v1.AdmitResponse
+	28, // [28:42] is the sub-list for method output_type
+	14, // [14:28] is the sub-list for method input_type
+	14, // [14:14] is the sub-list for extension type_name
+	14, // [14:14] is the sub-list for extension extendee
+	0,  // [0:14] is the sub-list for field type_name
 }
 
 func init() { file_consensuspb_consensus_proto_init() }
@@ -1805,10 +2129,10 @@ func file_consensuspb_consensus_proto_init() {
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_consensuspb_consensus_proto_rawDesc), len(file_consensuspb_consensus_proto_rawDesc)),
-			NumEnums:      1,
-			NumMessages:   23,
+			NumEnums:      2,
+			NumMessages:   27,
 			NumExtensions: 0,
-			NumServices:   3,
+			NumServices:   4,
 		},
 		GoTypes:           file_consensuspb_consensus_proto_goTypes,
 		DependencyIndexes: file_consensuspb_consensus_proto_depIdxs,

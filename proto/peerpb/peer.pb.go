@@ -168,7 +168,10 @@ type Report struct {
 	Dismiss uint64 `protobuf:"varint,12,opt,name=dismiss,proto3" json:"dismiss,omitempty"`
 	// Self is set in the first message of a stream: the member as it would have
 	// itself listed.
-	Self          *consensuspb.Member `protobuf:"bytes,7,opt,name=self,proto3" json:"self,omitempty"`
+	Self *consensuspb.Member `protobuf:"bytes,7,opt,name=self,proto3" json:"self,omitempty"`
+	// Acknowledged holds pairs of a member ID and a committed index that the member has had on its disk.
+	// Releases 0.1.0 and 0.2.0 do not send it.
+	Acknowledged  []uint64 `protobuf:"fixed64,13,rep,packed,name=acknowledged,proto3" json:"acknowledged,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -287,6 +290,13 @@ func (x *Report) GetSelf() *consensuspb.Member {
 	return nil
 }
 
+func (x *Report) GetAcknowledged() []uint64 {
+	if x != nil {
+		return x.Acknowledged
+	}
+	return nil
+}
+
 type SendResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	unknownFields protoimpl.UnknownFields
@@ -338,7 +348,7 @@ const file_peerpb_peer_proto_rawDesc = "" +
 	"\x05epoch\x18\x06 \x01(\x04R\x05epoch\x12\x18\n" +
 	"\ahistory\x18\a \x01(\x04R\ahistory\x12\x15\n" +
 	"\x06to_log\x18\b \x01(\x04R\x05toLog\x12\x12\n" +
-	"\x04seed\x18\t \x01(\x04R\x04seed\"\xf5\x02\n" +
+	"\x04seed\x18\t \x01(\x04R\x04seed\"\x99\x03\n" +
 	"\x06Report\x12%\n" +
 	"\x0estore_attached\x18\x01 \x01(\bR\rstoreAttached\x12\x18\n" +
 	"\aapplied\x18\x02 \x01(\x04R\aapplied\x12\x16\n" +
@@ -352,7 +362,8 @@ const file_peerpb_peer_proto_rawDesc = "" +
 	"\bsnapshot\x18\b \x01(\x04R\bsnapshot\x12\x18\n" +
 	"\amembers\x18\v \x01(\x04R\amembers\x12\x18\n" +
 	"\adismiss\x18\f \x01(\x04R\adismiss\x120\n" +
-	"\x04self\x18\a \x01(\v2\x1c.quartet.consensus.v1.MemberR\x04self\"\x0e\n" +
+	"\x04self\x18\a \x01(\v2\x1c.quartet.consensus.v1.MemberR\x04self\x12\"\n" +
+	"\facknowledged\x18\r \x03(\x06R\facknowledged\"\x0e\n" +
 	"\fSendResponse2J\n" +
 	"\x04Peer\x12B\n" +
 	"\x04Send\x12\x19.quartet.peer.v1.Messages\x1a\x1d.quartet.peer.v1.SendResponse(\x01B,Z*github.com/quartet-kv/quartet/proto/peerpbb\x06proto3"

@@ -23,6 +23,9 @@ var protocol, oldest = "2", "1"
 // CompactorTxn is the protocol version that added the command logpb.Command_COMPACTOR_TXN.
 const CompactorTxn = 2
 
+// SelfHeal is the protocol version from which a member may replace itself.
+const SelfHeal = 2
+
 // Protocol is this build's.
 func Protocol() uint32 { return number(protocol) }
 

@@ -27,5 +27,8 @@
 //  4. If the directory was rolled back, the local store has a receipt for an entry that the log lacks: see
 //     Marker.MarkLost.
 //
+// Package node adds a fifth check: the peers remember which entries the member has acknowledged. Replace moves a
+// lost log aside, and creates the log of the new member.
+//
 // The package starts no goroutine that outlives a call.
 package bootstrap

@@ -33,9 +33,8 @@ func Join(self *consensuspb.Member, seeds []*consensuspb.Member, d dial.Dialer) 
 		st, err := askMembers(ctx, self.Name, seeds, d)
 		if err == nil {
 			if m := memberAt(ctx, st.Members, self.PeerUrls); m != nil {
-				id := membership.IdentityOf(st)
-				id.Member, id.Log = m.Id, 0
-				return id, node.Meta{State: membership.StateOf(st)}, nil
+				id, meta := joined(st, m.Id)
+				return id, meta, nil
 			}
 			err = fmt.Errorf("cluster %x has no member with the peer URLs %q: add it first (etcdctl member add)", st.ClusterId, self.PeerUrls)
 			if st.Role == consensuspb.Status_LEADER {
@@ -48,6 +47,13 @@ func Join(self *consensuspb.Member, seeds []*consensuspb.Member, d dial.Dialer) 
 			return membership.Identity{}, node.Meta{}, fmt.Errorf("join the cluster: %w", err)
 		}
 	}
+}
+
+// joined returns the identity and the metadata of a new log for a member of the cluster that st describes.
+func joined(st *consensuspb.Status, member uint64) (membership.Identity, node.Meta) {
+	id := membership.IdentityOf(st)
+	id.Member, id.Log = member, 0
+	return id, node.Meta{State: membership.StateOf(st)}
 }
 
 // askMembers returns the status of the leader, or else of the member with the newest membership.

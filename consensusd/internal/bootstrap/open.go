@@ -32,14 +32,8 @@ func OpenLog(o raftlog.Options, self *consensuspb.Member, first func() (membersh
 		if err != nil {
 			return nil, nil, err
 		}
-		for id.Log == 0 {
-			id.Log = rand.Uint64()
-		}
-		l, err := raftlog.Create(o, node.EncodeMeta(id, meta))
-		if err != nil {
-			return nil, nil, err
-		}
-		return &node.DiskStorage{Log: l, ID: id}, marker, nil
+		store, err := create(o, id, meta)
+		return store, marker, err
 	}
 	l, err := raftlog.Open(o)
 	if err != nil {
@@ -53,6 +47,18 @@ func OpenLog(o raftlog.Options, self *consensuspb.Member, first func() (membersh
 		return nil, nil, errors.Join(err, l.Close())
 	}
 	return &node.DiskStorage{Log: l, ID: id}, marker, nil
+}
+
+// create creates a log with a random log number.
+func create(o raftlog.Options, id membership.Identity, meta node.Meta) (*node.DiskStorage, error) {
+	for id.Log == 0 {
+		id.Log = rand.Uint64()
+	}
+	l, err := raftlog.Create(o, node.EncodeMeta(id, meta))
+	if err != nil {
+		return nil, err
+	}
+	return &node.DiskStorage{Log: l, ID: id}, nil
 }
 
 // checkName refuses to start a standalone consensusd under the name of another member. The data

@@ -29,6 +29,9 @@ type clusterView struct {
 	truncate     uint64 // what no member needs any more
 	quorumSynced uint64 // what the stores of a quorum have
 
+	// acknowledged holds, for each member, the highest committed index that it is known to have had on disk.
+	acknowledged map[uint64]uint64
+
 	full bool // on the leader: some member's log is at its cap
 }
 
@@ -57,14 +60,13 @@ func (n *Node) onUnreachable(peer uint64) {
 	}
 }
 
-// updateCluster renews what this member reports and, on the leader, who
-// publishes, how far logs may be truncated and whether they may grow. It is called
-// each tick and when a store comes or goes.
+// updateCluster renews this member's report. The leader also chooses the publisher, and decides how far the logs
+// may be truncated and whether they may grow. It runs at each tick, and when a store attaches or detaches.
 func (n *Node) updateCluster() {
 	own, size := n.deps.Hub.Progress(), n.deps.Storage.Size()
 	report := &peerpb.Report{
 		StoreAttached: own.Attached, Applied: uint64(own.Applied), Synced: uint64(own.Synced), Leader: n.lead,
-		LogFull: size >= n.cfg.LogBytesMax, Members: n.appender.members.Load(),
+		LogFull: size >= n.cfg.LogBytesMax, Members: n.appender.members.Load(), Acknowledged: n.acknowledgements(),
 	}
 	if m := n.snapshots.held; m != nil {
 		report.Snapshot = m.GetSnapshot().GetMetadata().GetIndex()

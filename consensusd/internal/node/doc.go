@@ -137,6 +137,9 @@
 // that restarts is told to exit again. It cannot depose the leader, because members that hear from a leader
 // ignore pre-votes. It also exits if it has known of its removal for removedMax.
 //
+// A member that has lost its log can ask the leader for a new ID (admit.go). The members remind each other of the
+// entries that each has acknowledged, which reveals a log that was rolled back (rollback.go).
+//
 // # Invariants
 //
 //  1. Only the holder of the lock accesses the Raft state and the fields of Node that are marked accordingly.

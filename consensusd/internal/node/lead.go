@@ -22,7 +22,7 @@ func (n *Node) Leadership() *Leadership { return n.leadership.Load() }
 // leads tells whether the member leads, with an entry of the term delivered.
 func (n *Node) leads() bool { return n.leadership.Load() != nil }
 
-// updateLeadership follows what raft last said.
+// updateLeadership begins or ends this member's leadership according to Raft's state.
 func (n *Node) updateLeadership() {
 	leading := n.role == raft.StateLeader
 	if l := n.leadership.Load(); l != nil && (!leading || l.Term != n.term) {
@@ -31,6 +31,7 @@ func (n *Node) updateLeadership() {
 	n.failOutdatedReads()
 	if leading && !n.leads() && n.deliveredTerm == n.term {
 		n.leadership.Store(&Leadership{Term: n.term, Ended: make(chan struct{})})
+		n.ledSince = n.deps.Clock.Now()
 		n.deps.Metrics.IsLeader.Set(1)
 	}
 	n.updateView()

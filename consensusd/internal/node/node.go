@@ -156,6 +156,7 @@ type Node struct {
 	candidacies map[uint64]*candidacy
 	waits       map[uint64]string // as the status has it; never changed, but replaced
 	reasons     map[string]int    // for waiting, as last measured
+	ledSince    time.Duration     // when the present leadership began
 	sinceChange int               // ticks since the quorum changed
 	storeless   int               // ticks without an attached store
 	farewell    int               // ticks since this member was removed
@@ -191,6 +192,7 @@ func New(cfg Config, deps Deps) (*Node, error) {
 	n.cluster.reports = make(map[uint64]*peerpb.Report)
 	n.cluster.selves = make(map[uint64]*consensuspb.Member)
 	n.cluster.heard = make(map[uint64]time.Duration)
+	n.cluster.acknowledged = make(map[uint64]uint64)
 	n.snapshots.sent = make(map[uint64]int)
 	n.candidacies = make(map[uint64]*candidacy)
 	if err := n.open(); err != nil {

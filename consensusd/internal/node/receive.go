@@ -7,7 +7,6 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 
 	"github.com/quartet-kv/quartet/proto/peerpb"
-	"github.com/quartet-kv/quartet/services/errs"
 )
 
 // Receive implements transport.Receiver.
@@ -21,10 +20,14 @@ func (n *Node) Receive(ctx context.Context, from uint64, messages []*raftpb.Mess
 	})
 }
 
-// onPeer steps what a peer sent.
+// onPeer handles one batch of a peer. It stops the member if the batch shows that the log has lost entries.
 func (n *Node) onPeer(from uint64, messages []*raftpb.Message, report *peerpb.Report) {
 	n.cluster.heard[from] = n.deps.Clock.Now()
 	if report != nil {
+		if n.learnAcknowledgements(report.Acknowledged); n.cluster.acknowledged[n.cfg.ID.Member] > n.last {
+			n.onLogLost()
+			return
+		}
 		n.onReport(from, report)
 	}
 	for _, m := range messages {
@@ -35,8 +38,9 @@ func (n *Node) onPeer(from uint64, messages []*raftpb.Message, report *peerpb.Re
 		case t == raftpb.MsgSnap:
 			n.holdSnapshot(m)
 		case t == raftpb.MsgHeartbeat && m.GetCommit() > n.last:
-			// It names what this member has acknowledged, and no more than that.
-			n.Expelled(errs.ErrLogLost)
+			// A heartbeat commits only what this member has acknowledged.
+			n.onLogLost()
+			return
 		case t == raftpb.MsgHeartbeatResp && m.GetLogTerm() != 0:
 			n.learnCommit(from, m.GetCommit(), m.GetLogTerm())
 			n.step(m)

@@ -1,0 +1,210 @@
+package consensusd
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"sync"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+
+	"github.com/quartet-kv/quartet/consensusd/internal/bootstrap"
+	"github.com/quartet-kv/quartet/consensusd/internal/deliver"
+	"github.com/quartet-kv/quartet/consensusd/internal/membership"
+	"github.com/quartet-kv/quartet/consensusd/internal/node"
+	"github.com/quartet-kv/quartet/consensusd/internal/raftlog"
+	"github.com/quartet-kv/quartet/consensusd/internal/transport"
+	"github.com/quartet-kv/quartet/proto/consensuspb"
+	"github.com/quartet-kv/quartet/services/errs"
+	"github.com/quartet-kv/quartet/services/logid"
+)
+
+// instance is an open log with the parts that use it. It has one member ID.
+type instance struct {
+	cfg       Config
+	log       *slog.Logger
+	metrics   metrics
+	storage   *node.DiskStorage
+	marker    *bootstrap.Marker
+	hub       *deliver.Hub
+	node      *node.Node
+	transport *transport.Transport
+	lost      sync.Once // reports a lost log
+	// openedLast is the last index of the log when it was opened.
+	openedLast uint64
+	// connect closes connected, after which the instance exchanges Raft messages.
+	connect   func()
+	connected chan struct{}
+}
+
+// configuredLog returns the identity and the metadata of a first log according to the configuration. With
+// SelfHeal it returns errNoLog unless the directory was restored, because only the peers know the rest.
+func (c *Consensusd) configuredLog() (membership.Identity, node.Meta, error) {
+	id, meta, err := c.newClusterLog()
+	switch {
+	case err != nil:
+	case c.cfg.SelfHeal && id.Epoch == 1:
+		err = errNoLog
+	case c.cfg.Join && !c.cfg.SelfHeal:
+		bootstrap.RouteSeeds(c.deps.Router, c.members, id.Member)
+		seed := id.Seed
+		id, meta, err = bootstrap.Join(c.cfg.self(), c.cfg.rows(), c.deps.Dialer)
+		id.Seed = cmp.Or(seed, id.Seed) // a restored store must match the cluster's seed
+	}
+	return id, meta, err
+}
+
+// newClusterLog returns the identity and the metadata of the first log of a new or restored cluster.
+func (c *Consensusd) newClusterLog() (id membership.Identity, _ node.Meta, err error) {
+	id = c.firstID
+	if id.Epoch, err = bootstrap.ReadEpoch(c.cfg.DataDir); err == nil {
+		id.Seed, err = bootstrap.ReadSeed(c.cfg.DataDir)
+	}
+	id.Origin = id.Epoch
+	return id, node.Meta{}, err
+}
+
+func (c *Consensusd) logOptions() raftlog.Options {
+	return raftlog.Options{Dir: c.cfg.DataDir, SegmentBytes: c.cfg.SegmentBytes, CacheBytes: c.cfg.EntryCacheBytes, Log: c.deps.Log}
+}
+
+// open opens the log and makes it the current instance. If there is no log, first describes the new one.
+func (c *Consensusd) open(first func() (membership.Identity, node.Meta, error)) error {
+	store, marker, err := bootstrap.OpenLog(c.logOptions(), c.cfg.self(), first)
+	if err != nil {
+		return err
+	}
+	start, err := node.ReadStart(store)
+	if err == nil && start.Empty {
+		err = c.checkFirstMembership(store.ID)
+	}
+	if err == nil {
+		err = c.assemble(store, marker, start)
+	}
+	if err != nil {
+		return errors.Join(err, store.Close())
+	}
+	return nil
+}
+
+// checkFirstMembership checks that a log without entries still matches the configuration.
+func (c *Consensusd) checkFirstMembership(created membership.Identity) error {
+	id, _, err := c.newClusterLog()
+	if id.Log = created.Log; err == nil && id != created {
+		return fmt.Errorf("the log in %s %w: it has no entries; start with the original flags, or move that directory aside", c.cfg.DataDir, ErrOtherFirstMembership)
+	}
+	return err
+}
+
+// assemble builds the current instance on an open log.
+func (c *Consensusd) assemble(store *node.DiskStorage, marker *bootstrap.Marker, start node.Start) (err error) {
+	cfg, deps, m, id := c.cfg, c.deps, c.metrics(), store.ID
+	log := deps.Log.With("member", fmt.Sprintf("%x", id.Member))
+	in := &instance{cfg: cfg, log: log, metrics: m, storage: store, marker: marker, connected: make(chan struct{})}
+	in.connect = sync.OnceFunc(func() { close(in.connected) })
+	if in.openedLast, err = store.LastIndex(); err != nil {
+		return err
+	}
+	in.transport = transport.New(id, deps.Dialer, log, m.transport)
+	in.transport.SetRouter(deps.Router)
+	in.hub = deliver.NewHub(id, store, start.Applied, func() { in.node.Attached() }, log, m.deliver)
+	in.hub.Meet = in.meet
+	in.node, err = node.New(node.Config{
+		ID: id, Members: c.members, Self: cfg.self(),
+		Tick:                cfg.HeartbeatInterval,
+		ElectionTicks:       int(cfg.ElectionTimeout / cfg.HeartbeatInterval),
+		AppendBytesMax:      appendBytesMax,
+		InflightBytesMax:    uint64(cfg.InflightBytesMax),
+		InflightMessagesMax: inflightMessagesMax,
+		UncommittedBytesMax: uint64(cfg.UncommittedBytesMax),
+		LogBytesMax:         uint64(cfg.LogBytesMax),
+		LogLagBytes:         uint64(cfg.LogLagBytes),
+		LogTailEntries:      uint64(cfg.LogTailEntries),
+		LogTailBytes:        uint64(cfg.LogTailBytes),
+		DiskStallMax:        cfg.DiskStallMax,
+		LearnersMax:         cfg.LearnersMax,
+		PromoteLearners:     cfg.PromoteLearners,
+		StrictReconfig:      cfg.StrictReconfig,
+	}, node.Deps{
+		Storage: store, Hub: in.hub, Sender: in.transport,
+		Clock: deps.Clock, Log: log, Metrics: m.node,
+	})
+	if err != nil {
+		return err
+	}
+	in.transport.Bind(in.node)
+	if err := marker.Create(start.Empty); err != nil {
+		return err
+	}
+	c.current.Store(in)
+	return nil
+}
+
+// meet compares the log with the first message of the local store. If the store shows that the log has
+// lost entries, meet records that permanently and stops the instance. Otherwise the instance may connect.
+func (in *instance) meet(start *consensuspb.DeliverStart) error {
+	id, store := in.storage.ID, logid.FromProto(start.After)
+	// A store of a later epoch belongs to this member too: the log of that epoch is gone.
+	if store.Index != 0 && (uint64(store.Epoch) < id.Epoch || start.ClusterId != 0 && start.ClusterId != id.Cluster) {
+		in.connect()
+		return nil
+	}
+	err := in.marker.CheckStore(store, in.hub.Ready() > 0)
+	if err == nil && in.lacks(start.Receipt) {
+		err = in.marker.MarkLost()
+	}
+	if errors.Is(err, errs.ErrLogLost) {
+		in.lost.Do(func() {
+			in.log.Error("the Raft log was lost or rolled back, because the local store has received entries that it lacks; this member stops using the log",
+				"index", uint64(store.Index), "term", uint64(store.Term))
+			in.node.Expelled(err)
+		})
+	} else {
+		in.connect()
+	}
+	return err
+}
+
+// lacks reports whether an earlier process of this member delivered an entry that the log did not have
+// when it was opened. The present end of the log says nothing, because an election has extended it.
+func (in *instance) lacks(r *consensuspb.Receipt) bool {
+	st, _ := in.node.Observe()
+	id := in.storage.ID
+	return r.GetMemberId() == id.Member && r.Epoch == id.Epoch && !logid.HistoryOf(st).Differs(logid.History{ID: r.History}) &&
+		r.Index > max(in.openedLast, in.hub.Sent())
+}
+
+// run runs the Raft node until ctx ends or the node fails, and closes the log. With SelfHeal, an existing
+// log takes part in no election until the local store has had listenTime to reveal a rollback.
+func (in *instance) run(ctx context.Context) error {
+	if !in.cfg.SelfHeal || in.openedLast == 0 {
+		in.connect()
+	}
+	defer time.AfterFunc(listenTime, in.connect).Stop()
+	running, stop := context.WithCancel(context.WithoutCancel(ctx))
+	defer stop()
+	var g errgroup.Group
+	g.Go(func() error {
+		select {
+		case <-in.connected:
+		case <-running.Done():
+		}
+		return in.transport.Run(running)
+	})
+	if in.cfg.SelfHeal {
+		g.Go(func() error { in.watchDirectory(running); return nil })
+	}
+	g.Go(func() error {
+		defer stop()
+		return in.node.Run(ctx)
+	})
+	err := g.Wait()
+	if failed := in.storage.Err(); failed != nil && errors.Is(err, failed) {
+		_ = in.storage.Close() // it would return the same failure again
+		return err
+	}
+	return errors.Join(err, in.storage.Close())
+}

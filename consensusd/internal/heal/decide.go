@@ -1,0 +1,209 @@
+// Package heal decides how a member with self-healing continues when it has no usable Raft log. The member
+// collects the Evidence, calls Decide, which does no I/O, and carries out the Action. It repeats these steps
+// until it has a log.
+//
+// # Rules
+//
+//  1. No file changes before the action is Form or Join.
+//  2. A member enters an existing history only under an ID that has never voted. The leader assigns that ID, so
+//     nothing happens without a quorum.
+//  3. A new cluster forms only if every peer is empty and has the same member list. An empty member has no log,
+//     no data in its store, and no backup. A peer that has just formed that cluster counts as empty until the
+//     first election begins, because nobody has voted before then.
+//  4. A member that an operator has removed does not return with its directory.
+package heal
+
+import (
+	"fmt"
+
+	"github.com/quartet-kv/quartet/consensusd/internal/membership"
+	"github.com/quartet-kv/quartet/proto/consensuspb"
+	"github.com/quartet-kv/quartet/services/logid"
+)
+
+// Fault is why a member has no usable log. Its value is a text for operators.
+type Fault string
+
+// The faults.
+const (
+	NoLog   Fault = "the data directory has no Raft log"
+	Corrupt Fault = "the Raft log is corrupt or unreadable"
+	Lost    Fault = "the Raft log has lost entries"
+	Removed Fault = "the Raft log belongs to a former member"
+)
+
+// Peer is the response of another member. At most one of Status, Inquiry and Err is set.
+type Peer struct {
+	Member *consensuspb.Member
+	// Status is set if the peer has a log, and Inquiry if it has none.
+	Status  *consensuspb.Status
+	Inquiry *consensuspb.InquireResponse
+	Err     error
+}
+
+// HasHistory reports whether the peer has a log that may have seen a vote or continues from restored data.
+func (p Peer) HasHistory() bool {
+	return p.Status != nil && (p.Status.Term > 1 || p.Status.Epoch > 1 || membership.StateOf(p.Status).Established())
+}
+
+// Evidence is everything that a decision depends on.
+type Evidence struct {
+	Fault Fault
+	// Self is this member's row in the configured cluster, and Cluster the ID of that cluster.
+	Self    *consensuspb.Member
+	Cluster uint64
+	// Store is the position of the local store, or nil if the store has not connected.
+	Store *consensuspb.DeliverStart
+	// Backup is true if the backup location is not empty. BackupErr is set if that is unknown.
+	Backup    bool
+	BackupErr error
+	Peers     []Peer
+	// Listened is true once a running store, and running members that are not listed, have had time to connect.
+	Listened bool
+}
+
+// Content returns what this member tells its peers about its data.
+func (e *Evidence) Content() consensuspb.InquireResponse_Content {
+	switch at := e.Store.GetAfter(); {
+	case e.Fault != NoLog || at.GetIndex() > 0 || at.GetEpoch() > 1:
+		return consensuspb.InquireResponse_DATA
+	case e.Store == nil || e.BackupErr != nil:
+		return consensuspb.InquireResponse_UNKNOWN
+	case e.Backup:
+		return consensuspb.InquireResponse_BACKUP
+	}
+	return consensuspb.InquireResponse_EMPTY
+}
+
+// Action is what the member does next.
+type Action int
+
+const (
+	// Wait changes nothing.
+	Wait Action = iota
+	// Exit ends a member that an operator has removed.
+	Exit
+	// Form creates the first log of the configured cluster.
+	Form
+	// Restore creates a single-member cluster from the backup.
+	Restore
+	// Request asks the leader for a vacant row.
+	Request
+	// Join moves the old log aside, and creates a log for a vacant row.
+	Join
+)
+
+// Decision is an Action with its details.
+type Decision struct {
+	Action Action
+	// Leader is set for Request and Join, and Row for Join.
+	Leader Peer
+	Row    *consensuspb.Member
+	// Reason explains Wait to an operator.
+	Reason string
+}
+
+// Decide maps the evidence to an action.
+func Decide(e *Evidence) Decision {
+	var leader, newest Peer
+	for _, p := range e.Peers {
+		if !p.HasHistory() {
+			continue
+		}
+		if p.Status.MembersIndex >= newest.Status.GetMembersIndex() {
+			newest = p
+		}
+		if p.Status.Role != consensuspb.Status_LEADER || !membership.StateOf(p.Status).Established() {
+			continue
+		}
+		if l := leader.Status; l != nil && (l.ClusterId != p.Status.ClusterId || logid.HistoryOf(l).Differs(logid.HistoryOf(p.Status))) {
+			return wait("the peers %q and %q lead different histories; stop the one that has the wrong data", leader.Member.Name, p.Member.Name)
+		}
+		if p.Status.Term > leader.Status.GetTerm() {
+			leader = p
+		}
+	}
+	switch {
+	case e.Fault == Removed && !replacedItself(e.Self, newest.Status):
+		return Decision{Action: Exit}
+	case leader.Status != nil:
+		return decideJoin(e, leader)
+	case newest.Status != nil:
+		return wait("the peer %q has the cluster's data, but no leader responds. Start the other members. If most of them have lost "+
+			"their data, restart the member with the newest data once with --force-new-cluster", newest.Member.Name)
+	}
+	return decideForm(e)
+}
+
+// replacedItself reports whether the cluster has a successor of self. The log of a removed member then comes
+// from a directory that was rolled back, and no operator has removed the member.
+func replacedItself(self *consensuspb.Member, cluster *consensuspb.Status) bool {
+	for _, m := range cluster.GetMembers() {
+		if len(m.Replaced) > 0 && membership.SameURLs(m, self) {
+			return true
+		}
+	}
+	return false
+}
+
+// decideJoin decides for a member whose peers have a leader.
+func decideJoin(e *Evidence, leader Peer) Decision {
+	st, members := leader.Status, membership.List(leader.Status.Members)
+	store := logid.History{Epoch: logid.Epoch(e.Store.GetAfter().GetEpoch()), ID: e.Store.GetHistory()}
+	vacant, old := members.Match(e.Self)
+	switch cluster := e.Store.GetClusterId(); {
+	case e.Store == nil && !e.Listened:
+		return wait("the local store has not connected")
+	case cluster != 0 && cluster != st.ClusterId, uint64(store.Epoch) >= st.Epoch && store.Differs(logid.HistoryOf(st)):
+		return wait("the local store has a different history than the peer %q, and may hold the only copy of its data; "+
+			"check the member list, or move the store's directory away", leader.Member.Name)
+	case vacant != nil && len(old) == 0:
+		return Decision{Action: Join, Leader: leader, Row: vacant}
+	case st.SelfHeal && members.SupportsSelfHeal():
+		return Decision{Action: Request, Leader: leader}
+	case e.Content() != consensuspb.InquireResponse_DATA && len(old) == 1 && old[0].Log == 0 && membership.SameURLs(old[0], e.Self):
+		// This is the late first start of a founding member, as without self-healing.
+		return Decision{Action: Join, Leader: leader, Row: old[0]}
+	}
+	return wait("the leader runs without --self-heal, or a member runs an older release; run quartet member replace, or quartet member add for a new member")
+}
+
+// decideForm decides for a member that has found no peer with a history.
+func decideForm(e *Evidence) Decision {
+	switch {
+	case e.Content() == consensuspb.InquireResponse_DATA:
+		return wait("no peer with a Raft log responds, and this member's files may be the only copy of the data. If no other member will return, " +
+			"stop this member: quartet log repair continues from a damaged log and the store, and quartet snapshot save --data-dir saves a store without a log")
+	case e.Store == nil:
+		return wait("the local store has not connected, so it may have data")
+	case e.BackupErr != nil:
+		return wait("the backup location may have data: %v", e.BackupErr)
+	case len(e.Peers) == 0 && !e.Listened:
+		return wait("members that are not listed may still connect")
+	}
+	const rule = "a new cluster forms only when all listed members are empty, and the peer %q "
+	for _, p := range e.Peers {
+		switch name, content := p.Member.Name, p.Inquiry.GetContent(); {
+		case p.Err != nil:
+			return wait(rule+"does not respond: %v", name, p.Err)
+		case content == consensuspb.InquireResponse_DATA:
+			return wait(rule+"has data but no usable Raft log", name)
+		case p.Status == nil && content == consensuspb.InquireResponse_UNKNOWN:
+			return wait(rule+"has not checked its store and its backup location yet", name)
+		case p.Status.GetClusterId() != e.Cluster && p.Inquiry.GetClusterId() != e.Cluster:
+			return wait("the peer %q has a different member list or cluster token", name)
+		case p.Status != nil && e.Backup:
+			return wait("the peer %q has begun an empty cluster, although the backup location is not empty", name)
+		case content == consensuspb.InquireResponse_BACKUP && (!e.Backup || p.Member.Id < e.Self.Id):
+			return wait("the peer %q must restore the backup", name)
+		}
+	}
+	if e.Backup {
+		return Decision{Action: Restore}
+	}
+	return Decision{Action: Form}
+}
+
+func wait(format string, args ...any) Decision {
+	return Decision{Action: Wait, Reason: fmt.Sprintf(format, args...)}
+}

@@ -1,0 +1,110 @@
+package node
+
+import (
+	"context"
+	"fmt"
+	"math/rand/v2"
+	"slices"
+	"time"
+
+	"go.etcd.io/raft/v3/raftpb"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	"github.com/quartet-kv/quartet/proto/consensuspb"
+	"github.com/quartet-kv/quartet/services/errs"
+)
+
+// repairWindow is the period in which the replacements of a member are counted.
+const repairWindow = 24 * time.Hour
+
+// Admit gives a member without a log a vacant row, and then removes the row that the member replaces. The
+// addition comes first, so that an interrupted replacement never looks like a removal by an operator.
+func (n *Node) Admit(ctx context.Context, r *consensuspb.AdmitRequest) error {
+	step := n.admission(r, rand.Uint64()>>1|1, time.Now())
+	_, err := n.changeMembers(ctx, step)
+	if err == nil {
+		_, err = n.changeMembers(ctx, step)
+	}
+	return err
+}
+
+// admission plans the next step of Admit. A new row gets the ID id.
+func (n *Node) admission(r *consensuspb.AdmitRequest, id uint64, now time.Time) plan {
+	return func() (*raftpb.ConfChange, error) {
+		self := r.Member
+		vacant, old := n.state.Members.Match(self)
+		row := &consensuspb.Member{
+			Id: id, Name: self.Name, PeerUrls: self.PeerUrls, ConsensusAddress: self.ConsensusAddress, Learner: true, PendingVoter: true,
+		}
+		switch {
+		case r.History != n.state.History || !n.state.Members.SupportsSelfHeal():
+			return nil, refusal("the cluster has changed since the request was made")
+		case len(old) > 1:
+			return nil, refusal("the name and the peer URLs belong to the two members %x and %x; check the flags, or remove one of them", old[0].Id, old[1].Id)
+		case len(old) == 0 && vacant != nil:
+			return nil, nil
+		case len(old) == 0 && r.ReplaceOnly:
+			return nil, errs.ErrMemberRemoved
+		case len(old) == 0 && n.mayAdd(true) != nil:
+			return nil, refusal("other new members must become voters first")
+		case len(old) == 0:
+			n.deps.Log.Info("adding a member at its own request", "peer", fmt.Sprintf("%x", id), "name", self.Name)
+			return confChange(raftpb.ConfChangeAddLearnerNode, row)
+		}
+		if err := n.mayReplace(old[0], vacant != nil); err != nil {
+			return nil, err
+		}
+		if vacant != nil {
+			n.deps.Log.Info("replacing a member at its own request", "name", self.Name,
+				"peer", fmt.Sprintf("%x", old[0].Id), "replacement", fmt.Sprintf("%x", vacant.Id), "cause", self.ReplaceCause)
+			return confChange(raftpb.ConfChangeRemoveNode, &consensuspb.Member{Id: old[0].Id})
+		}
+		if err := inherit(row, old[0], r, now); err != nil {
+			return nil, err
+		}
+		return confChange(raftpb.ConfChangeAddLearnerNode, row)
+	}
+}
+
+// mayReplace returns why the member old cannot be replaced now. begun is true if its replacement has a row.
+func (n *Node) mayReplace(old *consensuspb.Member, begun bool) error {
+	ticks := n.cfg.ElectionTicks
+	switch {
+	case old.Id == n.cfg.ID.Member || n.heardWithin(old.Id, ticks):
+		return refusal("the member %x has the same name or peer URL, and still responds", old.Id)
+	case n.deps.Clock.Now()-n.ledSince < time.Duration(ticks)*n.cfg.Tick:
+		return refusal("the new leader does not know yet whether the member %x responds", old.Id)
+	case n.activeVoters() < quorum(len(n.conf.GetVoters())):
+		return refusal("the other members are not a healthy quorum")
+	}
+	for _, m := range n.state.Members {
+		repairing := m.PendingVoter && len(m.Replaced) > 0 && (n.heardWithin(m.Id, ticks) || n.sinceChange < ticks)
+		if repairing && m != old && !begun {
+			return refusal("the repair of the member %q must finish first", m.Name)
+		}
+	}
+	return nil
+}
+
+// inherit gives row the role and the repair record of the member that it replaces. The record is part of the
+// membership, because the member's own disk cannot be trusted with it. A member that never started, or whose
+// last repair is unfinished, needs no further repair.
+func inherit(row, old *consensuspb.Member, r *consensuspb.AdmitRequest, now time.Time) error {
+	row.PendingVoter, row.AutoPromote = !old.Learner || old.PendingVoter, old.AutoPromote
+	row.Replaced, row.ReplaceCause = old.Replaced, old.ReplaceCause
+	if old.Log == 0 || old.PendingVoter {
+		return nil
+	}
+	recent := slices.DeleteFunc(slices.Clone(old.Replaced), func(at int64) bool { return now.Sub(time.Unix(at, 0)) >= repairWindow })
+	if int64(len(recent)) >= r.RepairsPerDay {
+		return refusal("the member has replaced itself %d times within 24 hours, which is the limit of --repairs-per-day; "+
+			"check its disk, and then run quartet member replace", len(recent))
+	}
+	row.Replaced, row.ReplaceCause = append(recent, now.Unix()), r.Member.ReplaceCause
+	return nil
+}
+
+func refusal(format string, args ...any) error {
+	return status.Errorf(codes.FailedPrecondition, format, args...)
+}
