@@ -36,6 +36,10 @@ const AutoPromote = members.AutoPromote
 // learner: they may be behind.
 const FromLearner = rpc.FromLearner
 
+// LocalMember, as Config.Member, binds the gateway to the member at Config.LocalConsensus, also after that
+// member has replaced itself.
+const LocalMember = identity.Local
+
 // Deps is what a gateway needs from its process.
 type Deps struct {
 	Log *slog.Logger

@@ -117,8 +117,8 @@ func (l *Leased) Run(ctx context.Context) error {
 	)
 }
 
-// openFeed opens the feed of the own member's store. The member's id is asked
-// of its consensusd each time: it is what the claims of this lessor carry.
+// openFeed opens the feed of the local store, and returns it with the member ID for this lessor's claims. The
+// feed ends when the member has replaced itself, so that the lessor learns the new ID.
 func (l *Leased) openFeed(ctx context.Context) (uint64, lessor.Feed, error) {
 	conn, err := l.deps.Dialer.Dial(l.cfg.Consensus, dial.Control)
 	if err != nil {
@@ -137,6 +137,6 @@ func (l *Leased) openFeed(ctx context.Context) (uint64, lessor.Feed, error) {
 	if err != nil {
 		return 0, nil, fmt.Errorf("local store: %w", err)
 	}
-	feed, err := subscribe(ctx, conn, l.cfg.ProbeInterval/positionsPerProbe)
+	feed, err := subscribe(l.directory.WhileMember(ctx, status.MemberId), conn, l.cfg.ProbeInterval/positionsPerProbe)
 	return status.MemberId, feed, err
 }

@@ -17,6 +17,7 @@ func (m *member) consensusConfig() consensusd.Config {
 	cc.DiskStallMax = max(cc.DiskStallMax, m.Heartbeat) // etcd allows heartbeat intervals of up to 10 s
 	cc.LearnersMax, cc.StrictReconfig = m.LearnersMax, m.Strict
 	cc.LogTailEntries, cc.LogLagBytes, cc.PromoteLearners = m.TailEntries, m.LogLagBytes, m.PromoteLearners
+	cc.SelfHeal, cc.RepairsPerDay = m.SelfHeal, m.RepairsPerDay
 	m.Memory.configureConsensus(&cc, 1)
 	return cc
 }

@@ -48,6 +48,10 @@ type Options struct {
 	ConnectionAgeMax, CheckpointInterval time.Duration
 	// ScrubInterval is the pause between two verifications of the store's files; 0 disables them.
 	ScrubInterval time.Duration
+	// SelfHeal lets the member join its cluster automatically if it has no usable Raft log.
+	SelfHeal bool
+	// RepairsPerDay limits the automatic replacements of the log, and those of the store, within 24 hours.
+	RepairsPerDay int
 	// Memory is the member's memory budget.
 	Memory Memory
 }
@@ -58,6 +62,7 @@ func DefaultOptions() Options {
 	return Options{
 		Engine: store.Engine, DiskReserveBytes: store.DiskReserveBytes, LogLagBytes: consensusd.DefaultConfig().LogLagBytes,
 		CheckpointInterval: leased.DefaultConfig().CheckpointInterval, ScrubInterval: store.ScrubInterval,
+		RepairsPerDay: consensusd.DefaultConfig().RepairsPerDay,
 	}
 }
 
@@ -128,8 +133,8 @@ type member struct {
 	fabric  *inproc.Fabric
 	network *peerNetwork
 	dialer  dial.Dialer
-	// id is the member ID in hexadecimal. uniqueName is a name that no other member uses.
-	id, uniqueName string
+	// uniqueName is a name that no other member uses.
+	uniqueName string
 }
 
 func (m *member) daemons() ([]daemon.Service, error) {
@@ -175,30 +180,34 @@ func (m *member) gateway() (*gatewayd.Gatewayd, error) {
 	return gatewayd.New(cfg, gatewayd.Deps{Log: m.log.With("daemon", "gatewayd"), Metrics: m.metrics("gatewayd"), Gatherer: m.gatherer(), Dialer: m.dialer})
 }
 
-// placeConsensus sets the membership of the first start. consensusd ignores it if a log exists.
+// placeConsensus sets the configured membership. consensusd ignores it if a usable log exists.
 func (m *member) placeConsensus(cc *consensusd.Config) {
-	cc.Join = m.Existing
+	cc.Join = m.Existing && !m.SelfHeal
 	for _, row := range m.Members {
 		addr := etcdflags.Address(row.PeerURLs[0])
 		cc.Members = append(cc.Members, consensusd.Member{Name: row.Name, PeerURLs: row.PeerURLs, Consensus: addr, Store: addr, Lease: addr})
 	}
 }
 
-// placeGateway binds the gateway to the local member by ID, because names can change and need not be
-// unique. The gateway learns the other members from the local consensusd.
+// placeGateway binds the gateway to the local member, whose name and ID can both change. The gateway
+// learns the other members from the local consensusd.
 func (m *member) placeGateway(cfg *gatewayd.Config) {
 	cfg.Consensus, cfg.LocalConsensus = []string{m.self}, m.self
-	cfg.Name, cfg.Member = m.uniqueName, m.id
+	cfg.Name, cfg.Member = m.uniqueName, gatewayd.LocalMember
 }
 
-// identify sets id, self and uniqueName from the log.
+// identify sets self and uniqueName from the log. With SelfHeal the member ID can be unknown or can change, so
+// the peer address takes its place.
 //
 // etcd lets members share a name, but gateways or stores with the same name close each other's sessions.
 // So uniqueName has the ID as a suffix if another member has the name or may be taking it right now,
 // which is possible for a new name and for the default name.
 func (m *member) identify(self uint64, rows []*consensuspb.Member) {
-	m.id = strconv.FormatUint(self, 16)
-	m.self, m.uniqueName = "member-"+m.id, m.Name
+	id := strconv.FormatUint(self, 16)
+	if m.SelfHeal {
+		id = etcdflags.Address(m.AdvertisePeer[0])
+	}
+	m.self, m.uniqueName = "member-"+id, m.Name
 	ambiguous := slices.ContainsFunc(rows, func(row *consensuspb.Member) bool {
 		if row.Id == self {
 			return row.Name != "" && row.Name != m.Name
@@ -206,6 +215,6 @@ func (m *member) identify(self uint64, rows []*consensuspb.Member) {
 		return row.Name == m.Name
 	})
 	if ambiguous || m.Name == "" || m.Name == consensusd.DefaultConfig().Name && max(len(rows), len(m.Members)) > 1 {
-		m.uniqueName += "-" + m.id
+		m.uniqueName += "-" + id
 	}
 }

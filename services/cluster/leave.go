@@ -24,6 +24,12 @@ func (d *Directory) AtStore(ctx context.Context, member, back uint64) (context.C
 	})
 }
 
+// WhileMember returns a context that ends with ctx, or when the local member has an ID other than member.
+func (d *Directory) WhileMember(ctx context.Context, member uint64) context.Context {
+	ctx, _ = d.until(ctx, errs.ErrNotReady, func(_, now View) bool { return now.Local != 0 && now.Local != member })
+	return ctx
+}
+
 func (d *Directory) until(ctx context.Context, cause error, over func(before, now View) bool) (context.Context, context.CancelFunc) {
 	ctx, leave := context.WithCancelCause(ctx)
 	now := d.now.Load()

@@ -81,6 +81,8 @@ func ownMemberFlags(own *allinone.Options) *pflag.FlagSet {
 	fs.DurationVar(&own.ConnectionAgeMax, "max-connection-age", 0, "age at which a client is asked to reconnect, to spread clients over members; 0 means no limit")
 	fs.DurationVar(&own.CheckpointInterval, "checkpoint-interval", own.CheckpointInterval, "interval between checkpoints of remaining lease TTLs; bounds how much a failover can extend a lease")
 	fs.DurationVar(&own.ScrubInterval, "scrub-interval", own.ScrubInterval, "pause between background verifications of the store's segments and index; the first runs at startup; 0 disables them")
+	fs.BoolVar(&own.SelfHeal, "self-heal", false, "join the cluster of --initial-cluster automatically if the Raft log is missing or unusable; set it on all members")
+	fs.IntVar(&own.RepairsPerDay, "repairs-per-day", own.RepairsPerDay, "how often within 24 hours this member may replace its corrupt store, and how often its Raft log; 0 means never")
 	own.Memory.AddFlags(fs)
 	return fs
 }

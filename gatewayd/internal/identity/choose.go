@@ -86,10 +86,14 @@ func ordinal(name string) uint64 {
 	return h.Sum64()
 }
 
+// Local stands for the member of cluster.View.Local, whatever its name and ID are.
+const Local = "=local"
+
+// find returns the ID of the member with the wanted name or hexadecimal ID.
 func find(v cluster.View, wanted string) (uint64, error) {
 	id, hexErr := strconv.ParseUint(wanted, 16, 64)
 	for _, m := range v.Members {
-		if m.Name == wanted || hexErr == nil && m.Id == id {
+		if m.Name == wanted || hexErr == nil && m.Id == id || wanted == Local && m.Id == v.Local {
 			return m.Id, nil
 		}
 	}
