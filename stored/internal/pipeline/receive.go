@@ -36,17 +36,17 @@ type receiver struct {
 	accept  func() // closes accepted once
 }
 
-// receive follows the own member's consensusd and, while that does not answer,
-// the others, in turn. It returns ErrLogMismatch or ErrLogTruncated when the own
-// one says that it does not continue what the store has.
+// receive follows the local consensusd, or the others in turn while the local one does not respond. It returns
+// ErrLogMismatch or ErrLogTruncated if the local log does not continue from the store.
 //
-// An empty store follows its own member only: it would take any cluster for its
-// own, and what it has tells a member that has lost its log that there was one.
+// An empty store follows only the local consensusd. It could not recognize another cluster, and data in
+// the store must prove that the local member once had a log.
 func (p *Pipeline) receive(ctx context.Context) error {
 	view := p.State.View()
 	r := &receiver{Pipeline: p, after: view.Log, cluster: view.ClusterID, history: view.History}
 	r.accept = sync.OnceFunc(func() { close(p.accepted) })
 	retry := clock.NewBackoff(retryMin, retryMax)
+	logged := false // a consensusd without a log can refuse the store for a long time
 	for at := 0; ctx.Err() == nil; at = (at + 1) % len(p.Consensus) {
 		if r.after.Index == 0 {
 			at = 0
@@ -64,7 +64,8 @@ func (p *Pipeline) receive(ctx context.Context) error {
 		}
 		if at > 0 && errors.Is(err, errs.ErrLogMismatch) {
 			p.Log.Warn("a fallback member has a different history; the store does not follow it", "addr", p.Consensus[at], "history", r.history.String())
-		} else {
+		} else if got || !logged || !errors.Is(err, errs.ErrNotReady) {
+			logged = true
 			p.Log.Info("the log stream from consensusd ended; reconnecting", "addr", p.Consensus[max(at, 0)], "index", uint64(r.after.Index), "err", err)
 		}
 		if retry.Wait(ctx) != nil {
