@@ -136,10 +136,11 @@ func Decide(e *Evidence) Decision {
 }
 
 // replacedItself reports whether the cluster has a successor of self. The log of a removed member then comes
-// from a directory that was rolled back, and no operator has removed the member.
+// from a directory that was rolled back, and no operator has removed the member. The successor of a pending
+// voter has no repair record. A row that an operator has added has no name until it starts.
 func replacedItself(self *consensuspb.Member, cluster *consensuspb.Status) bool {
 	for _, m := range cluster.GetMembers() {
-		if len(m.Replaced) > 0 && membership.SameURLs(m, self) {
+		if m.Name != "" && membership.SameURLs(m, self) {
 			return true
 		}
 	}

@@ -93,9 +93,10 @@ func TestDecide(t *testing.T) {
 		"added by an operator":       {[]edit{led, manual, vacant}, Join, ""},
 		"late founder, no flag":      {[]edit{led, manual, unstarted}, Join, ""},
 		"a member of release 0.2.0":  {[]edit{led, func(e *Evidence) { e.Peers[0].Status.Members[2].Protocol = 1 }}, Wait, "older release"},
-		"removed":                    {[]edit{led, fault(Removed)}, Exit, ""},
+		"removed":                    {[]edit{led, fault(Removed), func(e *Evidence) { e.Peers[0].Status.Members[1] = row(4) }}, Exit, ""},
+		"removed and added again":    {[]edit{led, fault(Removed), vacant, func(e *Evidence) { own(e).Name = "" }}, Exit, ""},
 		"removed, nobody responds":   {[]edit{alone, fault(Removed)}, Exit, ""},
-		"rolled back to a former ID": {[]edit{led, fault(Removed), func(e *Evidence) { own(e).Replaced = []int64{1} }}, Request, ""},
+		"rolled back to a former ID": {[]edit{led, fault(Removed), func(e *Evidence) { own(e).Id = 4 }}, Request, ""},
 	} {
 		e := &Evidence{Fault: NoLog, Self: row(2), Cluster: cluster, Store: &consensuspb.DeliverStart{}, Listened: true}
 		for _, id := range []uint64{1, 3} {
