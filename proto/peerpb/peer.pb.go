@@ -169,7 +169,7 @@ type Report struct {
 	// Self is set in the first message of a stream: the member as it would have
 	// itself listed.
 	Self *consensuspb.Member `protobuf:"bytes,7,opt,name=self,proto3" json:"self,omitempty"`
-	// Acknowledged holds pairs of a member ID and a committed index that the member has had on its disk.
+	// Acknowledged holds triples: a member ID, and the index and term of a committed entry that it has had on disk.
 	// Releases 0.1.0 and 0.2.0 do not send it.
 	Acknowledged  []uint64 `protobuf:"fixed64,13,rep,packed,name=acknowledged,proto3" json:"acknowledged,omitempty"`
 	unknownFields protoimpl.UnknownFields

@@ -29,8 +29,8 @@ type clusterView struct {
 	truncate     uint64 // what no member needs any more
 	quorumSynced uint64 // what the stores of a quorum have
 
-	// acknowledged holds, for each member, the highest committed index that it is known to have had on disk.
-	acknowledged map[uint64]uint64
+	// acknowledged holds, for each member, the last committed entry that it is known to have had on disk.
+	acknowledged map[uint64]position
 
 	full bool // on the leader: some member's log is at its cap
 }

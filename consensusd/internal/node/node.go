@@ -192,7 +192,7 @@ func New(cfg Config, deps Deps) (*Node, error) {
 	n.cluster.reports = make(map[uint64]*peerpb.Report)
 	n.cluster.selves = make(map[uint64]*consensuspb.Member)
 	n.cluster.heard = make(map[uint64]time.Duration)
-	n.cluster.acknowledged = make(map[uint64]uint64)
+	n.cluster.acknowledged = make(map[uint64]position)
 	n.snapshots.sent = make(map[uint64]int)
 	n.candidacies = make(map[uint64]*candidacy)
 	if err := n.open(); err != nil {

@@ -24,7 +24,7 @@ func (n *Node) Receive(ctx context.Context, from uint64, messages []*raftpb.Mess
 func (n *Node) onPeer(from uint64, messages []*raftpb.Message, report *peerpb.Report) {
 	n.cluster.heard[from] = n.deps.Clock.Now()
 	if report != nil {
-		if n.learnAcknowledgements(report.Acknowledged); n.cluster.acknowledged[n.cfg.ID.Member] > n.last {
+		if n.learnAcknowledgements(report.Acknowledged) {
 			n.onLogLost()
 			return
 		}
