@@ -11,6 +11,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"github.com/quartet-kv/quartet/consensusd/internal/membership"
 	"github.com/quartet-kv/quartet/proto/consensuspb"
 	"github.com/quartet-kv/quartet/services/errs"
 )
@@ -71,7 +72,7 @@ func (n *Node) admission(r *consensuspb.AdmitRequest, id uint64, now time.Time) 
 func (n *Node) mayReplace(old *consensuspb.Member, begun bool) error {
 	ticks := n.cfg.ElectionTicks
 	switch {
-	case old.Id == n.cfg.ID.Member || n.heardWithin(old.Id, ticks):
+	case n.responds(old):
 		return refusal("the member %x has the same name or peer URL, and still responds", old.Id)
 	case n.deps.Clock.Now()-n.ledSince < time.Duration(ticks)*n.cfg.Tick:
 		return refusal("the new leader does not know yet whether the member %x responds", old.Id)
@@ -87,6 +88,41 @@ func (n *Node) mayReplace(old *consensuspb.Member, begun bool) error {
 	return nil
 }
 
+// maybeCancelReplacement removes the vacant row of a member that responds again under its old ID. The member's log
+// has then returned between the two steps of Admit, and nobody would ever use the row. It is called each tick.
+func (n *Node) maybeCancelReplacement() {
+	if !n.leads() || len(n.changes) > 0 {
+		return
+	}
+	for _, m := range n.state.Members {
+		if !n.abandoned(m) {
+			continue
+		}
+		n.queueChange(&change{done: make(chan changed, 1), plan: func() (*raftpb.ConfChange, error) {
+			if !n.abandoned(n.state.Members.Find(m.Id)) {
+				return nil, nil
+			}
+			n.deps.Log.Info("canceling the replacement of a member that responds again", "name", m.Name, "replacement", fmt.Sprintf("%x", m.Id))
+			return confChange(raftpb.ConfChangeRemoveNode, &consensuspb.Member{Id: m.Id})
+		}})
+		return
+	}
+}
+
+// abandoned reports whether row is vacant, and was added to replace a member that responds. Only Admit
+// gives two rows the same peer URLs.
+func (n *Node) abandoned(row *consensuspb.Member) bool {
+	if !row.GetLearner() || row.Log != 0 {
+		return false
+	}
+	_, old := n.state.Members.Match(row)
+	return len(old) == 1 && old[0] != row && membership.SameURLs(old[0], row) && n.responds(old[0])
+}
+
+func (n *Node) responds(m *consensuspb.Member) bool {
+	return m.Id == n.cfg.ID.Member || n.heardWithin(m.Id, n.cfg.ElectionTicks)
+}
+
 // inherit gives row the role and the repair record of the member that it replaces. The record is part of the
 // membership, because the member's own disk cannot be trusted with it. A member that never started, or whose
 // last repair is unfinished, needs no further repair.
@@ -99,7 +135,7 @@ func inherit(row, old *consensuspb.Member, r *consensuspb.AdmitRequest, now time
 	recent := slices.DeleteFunc(slices.Clone(old.Replaced), func(at int64) bool { return now.Sub(time.Unix(at, 0)) >= repairWindow })
 	if int64(len(recent)) >= r.RepairsPerDay {
 		return refusal("the member has replaced itself %d times within 24 hours, which is the limit of --repairs-per-day; "+
-			"check its disk, and then run quartet member replace", len(recent))
+			"check its disk, and then restart it with a higher limit", len(recent))
 	}
 	row.Replaced, row.ReplaceCause = append(recent, now.Unix()), r.Member.ReplaceCause
 	return nil

@@ -115,6 +115,7 @@ func (n *Node) tick() {
 	n.maybeUrge()
 	n.maybeList()
 	n.maybePromote()
+	n.maybeCancelReplacement()
 	n.checkSnapshots()
 	n.updateCluster()
 	n.handover.ticks--
