@@ -4,6 +4,7 @@
 package memlog
 
 import (
+	"errors"
 	"math"
 	"sync"
 
@@ -27,6 +28,26 @@ type Log struct {
 
 // New returns an empty log.
 func New() *Log { return &Log{MemoryStorage: raft.NewMemoryStorage()} }
+
+// Clone returns an independent copy of the log. No write may run at the same time.
+func (l *Log) Clone() (*Log, error) {
+	// These reads of a MemoryStorage cannot fail.
+	hs, _, _ := l.MemoryStorage.InitialState()
+	first, _ := l.FirstIndex()
+	last, _ := l.LastIndex()
+	term, _ := l.Term(first - 1)
+	var entries []*raftpb.Entry
+	if first <= last {
+		entries, _ = l.Entries(first, last+1, math.MaxUint64)
+	}
+	var base *raftpb.Snapshot
+	if first > 1 {
+		base = &raftpb.Snapshot{Metadata: &raftpb.SnapshotMetadata{Index: new(first - 1), Term: &term}}
+	}
+	c := New()
+	meta, err := l.Meta()
+	return c, errors.Join(err, c.SaveMeta(meta), c.Append(hs, entries, base))
+}
 
 // Fail makes every write from now on return err.
 func (l *Log) Fail(err error) {

@@ -3,6 +3,7 @@ package node_test
 import (
 	"bytes"
 	"errors"
+	"slices"
 
 	"go.etcd.io/raft/v3"
 	"go.etcd.io/raft/v3/raftpb"
@@ -63,11 +64,7 @@ func (w *world) checkLeader(m *machine, term uint64) {
 		w.t.Fatalf("member %d leads term %d without entry %d of term %d, which was delivered: it has term %d, %v",
 			m.id, term, e.GetIndex(), e.GetTerm(), got, err)
 	}
-	if !w.quorums.any(func(id uint64) bool {
-		voter := w.find(id)
-		if voter == nil {
-			return false
-		}
+	if !w.hasQuorum(func(voter *machine) bool {
 		hs, _, err := voter.log.InitialState()
 		if err != nil {
 			w.t.Fatal(err)
@@ -78,12 +75,13 @@ func (w *world) checkLeader(m *machine, term uint64) {
 	}
 }
 
-// any tells whether most of one of the sets hold something.
-func (q *quorums) any(holds func(id uint64) bool) bool {
-	for _, voters := range [][]uint64{q.now, q.before} {
+// hasQuorum reports whether a condition holds for a majority of the current or the previous voters. Every log
+// that a voter has ever had counts.
+func (w *world) hasQuorum(holds func(*machine) bool) bool {
+	for _, voters := range [][]uint64{w.quorums.now, w.quorums.before} {
 		count := 0
 		for _, id := range voters {
-			if holds(id) {
+			if slices.ContainsFunc(w.machines, func(m *machine) bool { return m.id == id && holds(m) }) {
 				count++
 			}
 		}

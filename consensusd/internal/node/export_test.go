@@ -2,6 +2,7 @@ package node
 
 import (
 	"slices"
+	"time"
 
 	"go.etcd.io/raft/v3"
 	"go.etcd.io/raft/v3/raftpb"
@@ -95,11 +96,15 @@ func (n *Node) TakeVoteRequests() (votes []*raftpb.Message) {
 	return votes
 }
 
+// Heard returns the node's own record of when each peer last sent a message.
+func (n *Node) Heard() map[uint64]time.Duration { return n.cluster.heard }
+
 // Commit returns the commit index.
 func (n *Node) Commit() uint64 { return n.commit }
 
 // Plans of membership changes, for Change.
 var (
+	Admission  = (*Node).admission
 	Addition   = (*Node).addition
 	Relocation = (*Node).relocation
 	Promotion  = (*Node).promotion

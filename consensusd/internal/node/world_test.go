@@ -69,6 +69,7 @@ type machine struct {
 	node    *node.Node   // nil while down
 	paused  bool         // neither ticks nor takes anything
 	stalled bool         // writes do not end
+	retired bool         // the log is lost or replaced, and only the checks still read it
 	report  *peerpb.Report
 	self    *consensuspb.Member
 	refused []uint64 // members that are told to go
@@ -80,6 +81,7 @@ type packet struct {
 	due, seq int
 	messages []*raftpb.Message
 	report   *peerpb.Report
+	accept   func() bool // decides on arrival whether the packet is delivered; it may be nil
 }
 
 func newWorld(t testing.TB, seed uint64, members int, edit ...func(*node.Config)) *world {
@@ -110,10 +112,13 @@ func firstMembers(n int) (all membership.List) {
 	return all
 }
 
-// start opens the machine's disk; first is used if that is empty.
+// start runs a node on the machine's log, unless the log is retired. An empty log begins with the members first.
 func (m *machine) start(first membership.List) {
 	w := m.world
 	w.t.Helper()
+	if m.retired {
+		return
+	}
 	if w.forget != nil && first == nil {
 		w.forget(m)
 	}
@@ -259,6 +264,9 @@ func (w *world) deliver() bool {
 	})
 	slices.SortStableFunc(due, func(a, b packet) int { return cmp.Or(cmp.Compare(a.due, b.due), cmp.Compare(a.seq, b.seq)) })
 	for _, p := range due {
+		if p.accept != nil && !p.accept() {
+			continue
+		}
 		m := w.find(p.to)
 		if m != nil && m.up() && slices.Contains(m.refused, p.from) {
 			if from := w.find(p.from); from != nil && from.node != nil {

@@ -163,15 +163,11 @@ func (w *world) checkCommitted(e *raftpb.Entry) {
 	if e.GetTerm() == 1 {
 		return // the first entries, which every log begins with
 	}
-	has := func(id uint64) bool {
-		m := w.find(id)
-		if m == nil {
-			return false
-		}
+	has := func(m *machine) bool {
 		term, err := m.log.Term(e.GetIndex())
 		return err == nil && term == e.GetTerm() || errors.Is(err, raft.ErrCompacted)
 	}
-	if w.quorums.any(has) {
+	if w.hasQuorum(has) {
 		return
 	}
 	w.t.Fatalf("entry %d of term %d was delivered without a quorum of %v or %v", e.GetIndex(), e.GetTerm(), w.quorums.now, w.quorums.before)
