@@ -101,6 +101,12 @@ func (c *collection) run() error {
 			break // all later records are above the floors
 		}
 	}
+	return c.collectAll(candidates)
+}
+
+// collectAll rewrites consecutive segments in groups, oldest first.
+func (c *collection) collectAll(candidates []segment.Info) error {
+	s := c.store
 	// The addresses of the live records take at most as much memory as two write buffers.
 	recordsMax := s.config.BufferBytes / 4
 	for len(candidates) > 0 {
@@ -122,7 +128,8 @@ type collection struct {
 	compact int64
 	room    func() int64
 	proceed func() error
-	read    int // bytes since proceed was called
+	read    int      // bytes since proceed was called
+	corrupt []uint64 // the IDs of segments that are rewritten even without garbage
 
 	live      []uint64         // the ordered addresses that the index has for the current segments
 	liveBytes map[uint64]int64 // estimates their records, by the ID of the segment
@@ -189,7 +196,7 @@ func (c *collection) mark(segments []segment.Info) error {
 func (c *collection) hasGarbage(info segment.Info) bool {
 	from := sort.Search(len(c.live), func(i int) bool { return c.live[i] >= info.First })
 	to := sort.Search(len(c.live), func(i int) bool { return c.live[i] >= info.Next })
-	return int64(to-from) < info.Records
+	return int64(to-from) < info.Records || slices.Contains(c.corrupt, info.ID)
 }
 
 // keep reports whether a rewrite keeps a record. It returns ErrNoRoom if the kept records exceed the

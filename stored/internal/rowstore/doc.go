@@ -59,7 +59,7 @@
 //
 // The first error that leaves the store unusable is returned by every later call and by Watch.
 // ErrIndex is repaired by DropIndex and a new Open. engine.ErrCorrupt means that the segments are
-// corrupt, and the data must come from another member or from a snapshot. If that error is a StaleError,
+// corrupt, and need a Repair, a copy from another member or a salvage. If that error is a StaleError,
 // the Raft log may still have the missing data.
 //
 // # Concurrency

@@ -161,18 +161,27 @@ func DropIndex(disk vfs.FS, dir string) error {
 // Open opens a store at its last checkpoint. The caller must call Replay before anything else
 // except Backlog and Close.
 func Open(c Config) (*Store, error) {
+	log, err := segment.Open(c.FS, c.path(segmentsDir), cmp.Or(c.SegmentBytes, segment.DefaultBytes))
+	if err != nil {
+		return nil, err
+	}
+	s, err := openOn(c, log)
+	if err != nil {
+		return nil, errors.Join(err, log.Close())
+	}
+	return s, nil
+}
+
+// openOn opens the index for a log. After an error, the log is still open.
+func openOn(c Config, log *segment.Log) (*Store, error) {
 	c.BufferBytes = cmp.Or(c.BufferBytes, defaultBufferBytes)
 	c.LookupBytes = cmp.Or(c.LookupBytes, defaultLookupBytes)
 	c.BlockRows = cmp.Or(c.BlockRows, defaultBlockRows)
 	c.SegmentBytes = cmp.Or(c.SegmentBytes, segment.DefaultBytes)
-	log, err := segment.Open(c.FS, c.path(segmentsDir), c.SegmentBytes)
-	if err != nil {
-		return nil, err
-	}
 	s := &Store{config: c, log: log, seed: maphash.MakeSeed(), failed: make(chan struct{})}
 	s.buffer = newBuffer(s.seed)
 	if err := s.openIndex(); err != nil {
-		return nil, errors.Join(err, log.Close())
+		return nil, err
 	}
 	pos := log.Synced().Position
 	s.synced.Store(&pos)

@@ -2,8 +2,8 @@
 // found before a client needs the data.
 //
 // A scrub runs when the store opens and again after each interval, at a limited read rate. If the
-// row store reports corruption, Run returns that error, and the store rebuilds its index or fences
-// itself. An I/O error proves no corruption, so Run logs it and tries again after the interval.
+// row store reports corruption, Run returns that error, and the store begins a recovery. A lasting
+// read error of a segment is corruption. Run logs any other I/O error and tries again after the interval.
 // The package starts no goroutine.
 package scrub
 
@@ -56,7 +56,7 @@ func (s *Scrubber) Run(ctx context.Context, rows *rowstore.Store) error {
 		if failure := rows.Err(); failure != nil {
 			return fmt.Errorf("scrub: %w", failure)
 		}
-		// An I/O error may be temporary. It proves no corruption, and a restart would only meet it again.
+		// Other errors, such as a lack of file descriptors, prove no corruption.
 		if err != nil && ctx.Err() == nil {
 			s.Log.Error("the scrub could not read a file; it starts again after its interval", "interval", s.Interval, "err", err)
 		}

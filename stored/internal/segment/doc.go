@@ -40,6 +40,12 @@
 // the offset, the first sequence number and the last revision, each as the difference from the
 // previous block. It is read when the segment is first used.
 //
+// # Corruption
+//
+// A wrong checksum, a short or missing file and a lasting read error are all engine.ErrCorrupt.
+// OpenCorrupt finds the intact blocks of such a log, with one segment in memory at a time. The manifest
+// also lists some earlier marks, so that a store can return to a position before the corruption.
+//
 // # Concurrency
 //
 // One goroutine calls Append and Mark. Any goroutine may call the other methods. Files are read

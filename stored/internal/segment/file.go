@@ -11,6 +11,7 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 
+	"github.com/quartet-kv/quartet/stored/internal/durable"
 	"github.com/quartet-kv/quartet/stored/internal/engine"
 	"github.com/quartet-kv/quartet/stored/internal/row"
 )
@@ -45,6 +46,8 @@ func (i *Info) Bytes() int64 { return i.DataBytes + i.FooterBytes }
 type file struct {
 	path  string
 	first uint64 // equals info.First and needs no lock
+	// damage is nil unless OpenCorrupt has found the segment corrupt. It needs no lock.
+	damage *findings
 
 	mu      sync.RWMutex
 	info    Info
@@ -79,7 +82,8 @@ func createFile(disk vfs.FS, dir string, id, first uint64) (*file, error) {
 // openFile opens a segment that the manifest lists.
 func openFile(disk vfs.FS, dir string, info Info) (*file, error) {
 	s := &file{path: disk.PathJoin(dir, fileName(info.ID)), first: info.First, info: info, written: info.Bytes(), synced: info.Bytes()}
-	stat, err := disk.Stat(s.path)
+	var stat fs.FileInfo
+	err := durable.RetryRead(func() (err error) { stat, err = disk.Stat(s.path); return err })
 	switch {
 	case errors.Is(err, fs.ErrNotExist):
 		return nil, fmt.Errorf("%w: %s is missing", engine.ErrCorrupt, s.path)
@@ -135,10 +139,12 @@ func (s *file) corrupt(offset int64, finding error) error {
 	return fmt.Errorf("%w: %s at offset %d: %w", engine.ErrCorrupt, s.path, offset, finding)
 }
 
-// readAt reads n bytes of the file into buf, which it enlarges if necessary.
+// readAt reads n bytes of the file into buf, which it enlarges if necessary. A short file and a
+// lasting read error are corruption.
 func (s *file) readAt(buf []byte, offset, n int64) ([]byte, error) {
 	buf = slices.Grow(buf[:0], int(n))[:n]
-	got, err := s.f.ReadAt(buf, offset)
+	var got int
+	err := durable.RetryRead(func() (err error) { got, err = s.f.ReadAt(buf, offset); return err })
 	switch {
 	case got == len(buf):
 		return buf, nil
@@ -227,7 +233,7 @@ func (s *file) flush(seal bool) error {
 func (s *file) truncate() error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if onDisk, ok := s.f.(interface{ Truncate(int64) error }); ok {
+	if onDisk, ok := s.f.(interface{ Truncate(int64) error }); ok && s.damage == nil {
 		return onDisk.Truncate(s.written)
 	}
 	return nil
@@ -260,6 +266,9 @@ func (s *file) retire() error {
 // lock is not held.
 func (s *file) lockForReading() error {
 	s.mu.RLock()
+	if s.damage != nil && s.damage.records == 0 {
+		return nil // the segment has no block to read, and its file may be missing
+	}
 	if s.blocks == nil && s.info.sealed() {
 		s.mu.RUnlock()
 		if err := s.loadFooter(); err != nil {
@@ -314,6 +323,9 @@ func (s *file) readBlock(seq uint64, b *block) error {
 	info, end := s.blocks[i], blockInfo{offset: s.info.DataBytes, seq: s.info.Next}
 	if i+1 < len(s.blocks) {
 		end = s.blocks[i+1]
+	}
+	if s.damage != nil {
+		end.offset = s.damage.ends[i]
 	}
 	b.from, b.to = 0, 0
 	if info.offset >= s.written {

@@ -35,6 +35,8 @@ type manifest struct {
 	Stamp    uint64
 	Revision int64
 	Segments []Info
+	// Earlier has some of the marks since the last rewrite, oldest first. Release 0.2.0 drops them.
+	Earlier []Mark `json:",omitempty"`
 }
 
 // Mark is the end of the log at one moment. Sync makes the records before it durable.
@@ -65,6 +67,7 @@ type Log struct {
 
 	manifestMu sync.Mutex // taken before appendMu
 	synced     Mark
+	earlier    []Mark
 
 	// prepareWrite calls discardUnlisted once, before the first change of a file.
 	prepareWrite func() error
@@ -81,17 +84,21 @@ func Create(disk vfs.FS, dir string) error {
 // Open opens the log in dir at its last Sync, and changes no file. It returns engine.ErrCorrupt if
 // synced data is missing.
 func Open(disk vfs.FS, dir string, segmentBytes int64) (*Log, error) {
+	return openLog(disk, dir, segmentBytes, func(_ *manifest, info Info) (*file, error) { return openFile(disk, dir, info) })
+}
+
+func openLog(disk vfs.FS, dir string, segmentBytes int64, openSegment func(*manifest, Info) (*file, error)) (*Log, error) {
 	m, err := readManifest(disk, dir)
 	if err != nil {
 		return nil, err
 	}
-	l := &Log{disk: disk, dir: dir, segmentBytes: segmentBytes}
+	l := &Log{disk: disk, dir: dir, segmentBytes: segmentBytes, earlier: m.Earlier}
 	l.nextID.Store(m.NextID)
 	l.end = Mark{Position: m.Position, Next: m.Next, Stamp: m.Stamp, Revision: m.Revision}
 	var files []*file
 	l.files.Store(&files)
 	for _, info := range m.Segments {
-		f, err := openFile(disk, dir, info)
+		f, err := openSegment(m, info)
 		if err != nil {
 			return nil, errors.Join(err, l.Close())
 		}
@@ -111,7 +118,8 @@ func Open(disk vfs.FS, dir string, segmentBytes int64) (*Log, error) {
 
 func readManifest(disk vfs.FS, dir string) (*manifest, error) {
 	path := disk.PathJoin(dir, manifestName)
-	raw, err := durable.Read(disk, path)
+	var raw []byte
+	err := durable.RetryRead(func() (err error) { raw, err = durable.Read(disk, path); return err })
 	if err != nil {
 		return nil, err
 	}
@@ -230,6 +238,7 @@ func (l *Log) Mark(pos engine.Position) (Mark, error) {
 func (l *Log) Sync(m Mark) error {
 	l.manifestMu.Lock()
 	defer l.manifestMu.Unlock()
+	l.remember(m)
 	if err := l.commit(m, *l.files.Load()); err != nil {
 		return err
 	}
@@ -243,6 +252,7 @@ func (l *Log) commit(mark Mark, files []*file) error {
 		return engine.ErrClosed
 	}
 	m := &manifest{Format: format, Position: mark.Position, Next: mark.Next, NextID: l.nextID.Load(), Stamp: mark.Stamp, Revision: mark.Revision}
+	m.Earlier = l.earlier
 	created := false
 	for _, f := range files {
 		if f.first >= mark.Next {

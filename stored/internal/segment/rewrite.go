@@ -61,7 +61,7 @@ type rewriter struct {
 func (w *rewriter) copy(input Info) error {
 	w.reader.Seek(input.First)
 	var r Record
-	for range input.Records {
+	for range w.reader.log.readable(input) {
 		if err := w.reader.Next(&r); errors.Is(err, io.EOF) || err == nil && r.Seq >= input.Next {
 			return fmt.Errorf("%w: segment %d has fewer than %d records", engine.ErrCorrupt, input.ID, input.Records)
 		} else if err != nil {
@@ -103,6 +103,7 @@ func (l *Log) replace(inputs []Info, outputs []*file) error {
 	files := *l.files.Load()
 	from := slices.IndexFunc(files, func(f *file) bool { return f.first == inputs[0].First })
 	to := from + len(inputs)
+	l.earlier = nil // their states may need the dropped records
 	if err := l.commit(l.synced, slices.Concat(files[:from], outputs, files[to:])); err != nil {
 		for _, f := range outputs {
 			err = errors.Join(err, f.retire()) // the manifest may list it, so the next Open decides
@@ -119,7 +120,7 @@ func (l *Log) replace(inputs []Info, outputs []*file) error {
 
 func (l *Log) remove(files []*file) (err error) {
 	for _, f := range files {
-		err = errors.Join(err, f.retire(), l.disk.Remove(f.path))
+		err = errors.Join(err, f.retire(), l.disk.RemoveAll(f.path))
 	}
 	return err
 }
