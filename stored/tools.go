@@ -57,6 +57,18 @@ func SaveSnapshot(dataDir, kind, path string, log *slog.Logger, report progress.
 	return StoreInfo(found), err
 }
 
+// SalvageOptions holds the options of Salvage.
+type SalvageOptions = offline.SalvageOptions
+
+// Salvaged describes the result of Salvage.
+type Salvaged = offline.Salvaged
+
+// Salvage writes the readable data of a corrupt store to a snapshot, and lists what is lost. The store
+// must be stopped, and may be fenced. Salvage changes none of its files.
+func Salvage(dataDir, kind string, o SalvageOptions, log *slog.Logger, report progress.Func) (Salvaged, error) {
+	return offline.Salvage(toolDir(dataDir, kind, log), o, report)
+}
+
 // SnapshotInfo describes the contents of a snapshot.
 type SnapshotInfo = etcdfile.Info
 

@@ -48,6 +48,7 @@ quartet store verify --data-dir /var/lib/quartet/store
 quartet store rebuild --data-dir /var/lib/quartet/store
 quartet store convert --data-dir /var/lib/quartet/store --from badger --to pebble
 quartet store snapshot backup.db --data-dir /var/lib/quartet/store
+quartet store salvage salvaged.db --data-dir /var/lib/quartet/store
 quartet log inspect --data-dir /var/lib/quartet
 quartet log repair --data-dir /var/lib/quartet --accept-loss
 `

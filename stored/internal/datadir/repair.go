@@ -3,6 +3,7 @@ package datadir
 import (
 	"errors"
 
+	"github.com/quartet-kv/quartet/services/progress"
 	"github.com/quartet-kv/quartet/stored/internal/engine"
 	"github.com/quartet-kv/quartet/stored/internal/rowstore"
 )
@@ -99,6 +100,11 @@ func (d *Dir) fillIntact(r *rowstore.Repair, proceed ProceedFunc) error {
 	}
 	_, err = Inspect(rows, "verifying the store", proceed)
 	return errors.Join(err, rows.Close())
+}
+
+// OpenSalvage reads the closed store, and writes only to the empty directory tempDir.
+func (d *Dir) OpenSalvage(tempDir string, report progress.Func) (*rowstore.Salvage, error) {
+	return rowstore.OpenSalvage(d.rowsConfig(d.path("")), tempDir, report)
 }
 
 // refence writes the note again if a repair has failed with err. The note may be nil.

@@ -40,13 +40,11 @@ type Source struct {
 
 // Write makes the database at path, which must not exist, without the checksum.
 func Write(path string, s Source) (err error) {
-	// It is read back at once by whoever made it, and useless after a crash.
-	db, err := bbolt.Open(path, 0o600, &bbolt.Options{NoSync: true, FreelistType: bbolt.FreelistMapType})
+	w, err := newWriter(path, s)
 	if err != nil {
-		return fmt.Errorf("etcdfile: create: %w", err)
+		return err
 	}
-	w := &writer{Source: s, db: db}
-	defer func() { err = errors.Join(err, w.end(), db.Close()) }()
+	defer func() { err = errors.Join(err, w.end(), w.db.Close()) }()
 	for _, step := range []func() error{w.buckets, w.meta, w.keys, w.leases, w.auth} {
 		if err := step(); err != nil {
 			return err
@@ -74,6 +72,15 @@ type writer struct {
 	tx      *bbolt.Tx
 	bytes   int // written in tx
 	unasked int // bytes since Proceed was asked
+}
+
+// newWriter creates the database. Its transactions are not synced, because only a complete file is useful.
+func newWriter(path string, s Source) (*writer, error) {
+	db, err := bbolt.Open(path, 0o600, &bbolt.Options{NoSync: true, FreelistType: bbolt.FreelistMapType})
+	if err != nil {
+		return nil, fmt.Errorf("etcdfile: create: %w", err)
+	}
+	return &writer{Source: s, db: db}, nil
 }
 
 // put writes into the open transaction, or the next one.
@@ -346,14 +353,17 @@ func (w *writer) leases() error {
 		if len(r.Value) == 0 {
 			continue
 		}
-		l, err := row.DecodeLease(r.Value)
-		if err != nil {
-			return fmt.Errorf("%w: %w", engine.ErrCorrupt, err)
-		}
-		id := int64(row.Number(r.Key))
-		if err := w.put(bucketLease, r.Key[1:], Lease{ID: id, TTL: l.TTL, Remaining: l.Remaining}.encode()); err != nil {
+		if err := w.leaseRow(r); err != nil {
 			return err
 		}
 	}
 	return it.Err()
+}
+
+func (w *writer) leaseRow(r engine.Row) error {
+	l, err := row.DecodeLease(r.Value)
+	if err != nil {
+		return fmt.Errorf("%w: %w", engine.ErrCorrupt, err)
+	}
+	return w.put(bucketLease, r.Key[1:], Lease{ID: int64(row.Number(r.Key)), TTL: l.TTL, Remaining: l.Remaining}.encode())
 }

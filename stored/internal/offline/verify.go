@@ -6,6 +6,7 @@ import (
 
 	"github.com/quartet-kv/quartet/services/progress"
 	"github.com/quartet-kv/quartet/stored/internal/datadir"
+	"github.com/quartet-kv/quartet/stored/internal/engine"
 	"github.com/quartet-kv/quartet/stored/internal/rowstore"
 )
 
@@ -49,6 +50,8 @@ func verify(d *datadir.Dir, report progress.Func) (info datadir.Info, err error)
 	defer func() {
 		if errors.Is(err, rowstore.ErrIndex) {
 			err = fmt.Errorf("%w; the index holds no data of its own, and \"quartet store rebuild\" or the next start replaces it", err)
+		} else if errors.Is(err, engine.ErrCorrupt) && !d.IsFormat1() {
+			err = fmt.Errorf("%w; if the next start cannot repair the store, \"quartet store salvage\" saves its readable data", err)
 		}
 	}()
 	store, err := d.OpenAnyFormat(reporting(report))

@@ -13,6 +13,9 @@ import (
 	"github.com/quartet-kv/quartet/stored/internal/segment"
 )
 
+// firstWrite is the first revision that has a history row.
+const firstWrite = 2
+
 // errNeeded means that the store cannot prove that all unreadable records are obsolete.
 var errNeeded = errors.New("the store may need an unreadable record")
 
@@ -104,7 +107,6 @@ func (r *Repair) ProveObsolete(retention func(engine.Reader) (Retention, error),
 
 // checkHistory returns nil if all history rows of the retained revisions are readable.
 func (r *Repair) checkHistory(keep Retention, gaps segment.Gaps) error {
-	const firstWrite = 2 // the revision of an empty store has no history
 	reader, next := r.log.NewReader(), max(keep.Compact, firstWrite)
 	err := reader.SeekRevision(next)
 	for err == nil {

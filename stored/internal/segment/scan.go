@@ -24,9 +24,12 @@ type Gap struct{ From, To uint64 }
 type Gaps []Gap
 
 // Contain reports whether a sequence number lies in one of the gaps.
-func (g Gaps) Contain(seq uint64) bool {
-	i := sort.Search(len(g), func(i int) bool { return g[i].To > seq })
-	return i < len(g) && g[i].From <= seq
+func (g Gaps) Contain(seq uint64) bool { return g.Overlap(seq, seq+1) }
+
+// Overlap reports whether any sequence number of [from, to) lies in one of the gaps.
+func (g Gaps) Overlap(from, to uint64) bool {
+	i := sort.Search(len(g), func(i int) bool { return g[i].To > from })
+	return i < len(g) && g[i].From < to
 }
 
 // image is the readable content of one segment that may be corrupt.
@@ -110,10 +113,10 @@ func (m *image) scan(info Info, each func(*Record) error) (found findings, err e
 		} else if !skipped && uint64(info.Records) == info.Next-info.First {
 			to = min(to, next+1)
 		}
-		payload := m.payloadAt(offset, end, from, to)
-		if info.Records == 0 && offset > 0 && m.payloadAt(offset, end, 0, 1) != nil {
-			break // only a footer and the very first block begin with 0
+		if offset > 0 {
+			from = max(from, 1) // a footer begins with 0
 		}
+		payload := m.payloadAt(offset, end, from, to)
 		if payload == nil {
 			switch {
 			case i < len(footer):
