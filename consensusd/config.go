@@ -43,6 +43,9 @@ type Config struct {
 	// SelfHeal lets a member without a usable log join its cluster under a new ID, and lets a leader admit
 	// such members. Members is then the list of peers to ask, and Join is ignored.
 	SelfHeal bool
+	// AllListed promises that the cluster never has other members than Members. With SelfHeal, a new cluster
+	// then forms without waiting for such members to connect.
+	AllListed bool
 	// RepairsPerDay limits how often this member replaces itself within 24 hours.
 	RepairsPerDay int
 	// ClusterToken keeps clusters with the same peer URLs apart.

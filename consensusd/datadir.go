@@ -13,7 +13,7 @@ func DirLayout() datadir.Layout {
 	return datadir.Layout{
 		State: []string{"????????????????.seg", bootstrap.MarkerFile, bootstrap.EpochFile, bootstrap.SeedFile},
 		// SYNCED and a renamed BEGUN remain when an operator follows the advice for a missing log.
-		Scratch: []string{"LOCK", "SYNCED", "????????????????.seg.tmp", bootstrap.MarkerFile + "?*", bootstrap.AsidePattern},
+		Scratch: []string{"LOCK", "SYNCED", "????????????????.seg.tmp", bootstrap.MarkerFile + "?*", bootstrap.AsidePattern, bootstrap.KeptPattern},
 	}
 }
 

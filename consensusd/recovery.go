@@ -89,7 +89,7 @@ func (c *Consensusd) recover(ctx context.Context, cause error) error {
 	blocked := c.metrics().repairBlocked
 	defer blocked.Set(0)
 	defer c.inquiry.Store(nil)
-	e := &heal.Evidence{Fault: faultOf(cause), Self: c.members.Find(c.firstID.Member), Cluster: c.firstID.Cluster}
+	e := &heal.Evidence{Fault: faultOf(cause), Self: c.members.Find(c.firstID.Member), Cluster: c.firstID.Cluster, AllListed: c.cfg.AllListed}
 	if c.deps.Backup != nil {
 		e.BackupErr = errBackupUnchecked
 	}
@@ -154,7 +154,7 @@ func (c *Consensusd) act(ctx context.Context, e *heal.Evidence, d heal.Decision)
 		self := c.cfg.self()
 		self.ReplaceCause = string(e.Fault)
 		switch err := c.peers.Admit(ctx, d.Leader, &consensuspb.AdmitRequest{
-			Member: self, History: logid.HistoryOf(d.Leader.Status).ID, ReplaceOnly: e.Fault != heal.NoLog, RepairsPerDay: int64(c.cfg.RepairsPerDay),
+			Member: self, History: logid.HistoryOf(d.Leader.Status).ID, ReplaceOnly: d.ReplaceOnly, RepairsPerDay: int64(c.cfg.RepairsPerDay),
 		}); {
 		case errors.Is(err, errs.ErrMemberRemoved):
 			return "", err
@@ -163,7 +163,7 @@ func (c *Consensusd) act(ctx context.Context, e *heal.Evidence, d heal.Decision)
 		}
 		return "the leader has admitted this member", nil
 	case heal.Join:
-		if err := bootstrap.Replace(c.logOptions(), d.Leader.Status, d.Row.Id); errors.Is(err, syscall.ENOSPC) {
+		if err := bootstrap.Replace(c.logOptions(), d.Leader.Status, d.Row.Id, d.KeepLog); errors.Is(err, syscall.ENOSPC) {
 			return "the disk has no space for a new Raft log: " + err.Error(), nil
 		} else if err != nil {
 			return "", fmt.Errorf("create a new Raft log: %w", err)

@@ -17,7 +17,7 @@ import (
 // healingCluster returns three self-healing voters whose stores have the payload "a", and one of the followers.
 func healingCluster(t *testing.T) (*cluster, *member) {
 	t.Parallel()
-	c := newCluster(t, 3, func(cfg *consensusd.Config) { cfg.SelfHeal = true })
+	c := newCluster(t, 3, func(cfg *consensusd.Config) { cfg.SelfHeal, cfg.AllListed = true, true })
 	c.awaitVoters(3)
 	c.replicate("a")
 	return c, c.members[(slices.Index(c.members, c.leader())+1)%3]
@@ -101,6 +101,7 @@ func TestMemberReplacesItself(t *testing.T) {
 		"list with only itself": func(m *member) {
 			m.kill()
 			m.empty()
+			m.cfg.AllListed = false
 			m.cfg.Members = []consensusd.Member{{Name: m.addr, PeerURLs: []string{m.addr}}}
 			m.start()
 		},
@@ -144,6 +145,33 @@ func TestCorruptLogStaysWithoutAQuorum(t *testing.T) {
 	}
 	lead.start()
 	m.awaitReplaced(old)
+}
+
+func TestCorruptMemberJoinsAForcedCluster(t *testing.T) {
+	c, m := healingCluster(t)
+	lead := c.leader()
+	m.kill()
+	c.stopAll()
+	m.must(os.Truncate(m.segment(), 400))
+	_, err := consensusd.ForceNewCluster(lead.cfg.DataDir, discard)
+	m.must(err)
+	lead.start()
+	m.start()
+	c.awaitVoters(2)
+	if kept, _ := filepath.Glob(filepath.Join(m.cfg.DataDir, "kept-log-*", "*.seg")); len(kept) != 1 {
+		t.Errorf("the kept segments are %q", kept)
+	}
+}
+
+func TestNamesakeDoesNotReplaceARestartingMember(t *testing.T) {
+	c, m := healingCluster(t)
+	m.kill()
+	m.empty()
+	m.addr = "elsewhere"
+	m.cfg.Members = slices.Clone(m.cfg.Members)
+	m.cfg.Members[slices.Index(c.members, m)].PeerURLs = []string{m.addr}
+	m.start()
+	m.awaitReason("must be silent")
 }
 
 func TestRemovedMemberDoesNotHeal(t *testing.T) {

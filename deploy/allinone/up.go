@@ -90,7 +90,7 @@ func (u *up) member(i int, order, state, time *daemon.Stage) error {
 
 	cc := consensusd.DefaultConfig()
 	cc.Name, cc.DataDir, cc.Members = fmt.Sprintf("m%d", i), filepath.Join(dir, "consensus"), u.members
-	cc.SelfHeal = u.Members > 1
+	cc.SelfHeal, cc.AllListed = u.Members > 1, true
 	u.Memory.configureConsensus(&cc, u.Members)
 	c, err := consensusd.New(cc, consensusd.Deps{Log: log("consensusd"), Metrics: u.metrics("consensusd", i), Dialer: u.fabric})
 	if err != nil {

@@ -6,32 +6,56 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
+	"syscall"
 
 	"github.com/quartet-kv/quartet/consensusd/internal/raftlog"
 	"github.com/quartet-kv/quartet/proto/consensuspb"
 )
 
-// AsidePattern matches the subdirectories that hold replaced logs. They are inside the data directory, which
-// may be a mount point.
-const AsidePattern = "replaced-log-*"
+// These patterns match the subdirectories that hold replaced logs. They are inside the data directory, which
+// may be a mount point. Only an operator removes a kept log.
+const (
+	AsidePattern = "replaced-log-*"
+	KeptPattern  = "kept-log-*"
+)
 
 // Replace moves any log in the directory aside, and creates a log for a member of the cluster that leader
 // describes. The marker calls the log lost until the last step, so the next start repeats an interrupted call.
-func Replace(o raftlog.Options, leader *consensuspb.Status, member uint64) error {
-	marker := &Marker{dir: o.Dir}
-	if err := moveAside(marker); err != nil {
+//
+// Unless keep is true, the old log is removed at once if the new one needs its space. A quorum of other members
+// has committed the new member's row, and therefore has every committed entry of the old log.
+func Replace(o raftlog.Options, leader *consensuspb.Status, member uint64, keep bool) error {
+	marker, pattern := &Marker{dir: o.Dir}, AsidePattern
+	if keep {
+		pattern = KeptPattern
+	}
+	if err := moveAside(marker, pattern); err != nil {
 		return err
 	}
 	id, meta := joined(leader, member)
 	store, err := create(o, id, meta)
+	if errors.Is(err, syscall.ENOSPC) && asideBytes(o.Dir) >= o.SegmentBytes && RemoveAside(o.Dir) == nil {
+		store, err = create(o, id, meta)
+	}
 	if err != nil {
 		return err
 	}
 	return errors.Join(marker.setLocked(stateFollowed), store.Close())
 }
 
-// moveAside marks the log as lost, and moves its files to a new subdirectory.
-func moveAside(marker *Marker) error {
+// asideBytes returns the size of the files that RemoveAside would remove.
+func asideBytes(dir string) (bytes int64) {
+	names, _ := fs.Glob(os.DirFS(dir), AsidePattern+"/*") // the pattern is valid
+	for _, name := range names {
+		if info, err := os.Stat(filepath.Join(dir, name)); err == nil {
+			bytes += info.Size()
+		}
+	}
+	return bytes
+}
+
+// moveAside marks the log as lost, and moves its files to a new subdirectory that matches pattern.
+func moveAside(marker *Marker, pattern string) error {
 	disk, dir := raftlog.OS{}, marker.dir
 	if err := disk.MkdirAll(dir); err != nil {
 		return err
@@ -54,7 +78,7 @@ func moveAside(marker *Marker) error {
 			continue
 		}
 		if aside == "" {
-			if aside, err = os.MkdirTemp(dir, AsidePattern); err != nil {
+			if aside, err = os.MkdirTemp(dir, pattern); err != nil {
 				return err
 			}
 		}

@@ -14,6 +14,7 @@
 package heal
 
 import (
+	"cmp"
 	"fmt"
 
 	"github.com/quartet-kv/quartet/consensusd/internal/membership"
@@ -60,6 +61,8 @@ type Evidence struct {
 	Peers     []Peer
 	// Listened is true once a running store, and running members that are not listed, have had time to connect.
 	Listened bool
+	// AllListed is true if the cluster cannot have members that are not listed.
+	AllListed bool
 }
 
 // Content returns what this member tells its peers about its data.
@@ -99,6 +102,10 @@ type Decision struct {
 	// Leader is set for Request and Join, and Row for Join.
 	Leader Peer
 	Row    *consensuspb.Member
+	// ReplaceOnly forbids the leader to answer a Request by adding a further member.
+	ReplaceOnly bool
+	// KeepLog is true if the old log must stay after a Join, because the cluster may lack some of its entries.
+	KeepLog bool
 	// Reason explains Wait to an operator.
 	Reason string
 }
@@ -110,7 +117,7 @@ func Decide(e *Evidence) Decision {
 		if !p.HasHistory() {
 			continue
 		}
-		if p.Status.MembersIndex >= newest.Status.GetMembersIndex() {
+		if cmp.Or(cmp.Compare(p.Status.MembersIndex, newest.Status.GetMembersIndex()), cmp.Compare(p.Status.Commit, newest.Status.GetCommit())) >= 0 {
 			newest = p
 		}
 		if p.Status.Role != consensuspb.Status_LEADER || !membership.StateOf(p.Status).Established() {
@@ -152,6 +159,8 @@ func decideJoin(e *Evidence, leader Peer) Decision {
 	st, members := leader.Status, membership.List(leader.Status.Members)
 	store := logid.History{Epoch: logid.Epoch(e.Store.GetAfter().GetEpoch()), ID: e.Store.GetHistory()}
 	vacant, old := members.Match(e.Self)
+	// A forced recovery begins a later epoch, and removes all other members although no operator has chosen them.
+	superseded := store.Epoch != 0 && uint64(store.Epoch) < st.Epoch
 	switch cluster := e.Store.GetClusterId(); {
 	case e.Store == nil && !e.Listened:
 		return wait("the local store has not connected")
@@ -159,9 +168,9 @@ func decideJoin(e *Evidence, leader Peer) Decision {
 		return wait("the local store has a different history than the peer %q, and may hold the only copy of its data; "+
 			"check the member list, or move the store's directory away", leader.Member.Name)
 	case vacant != nil && len(old) == 0:
-		return Decision{Action: Join, Leader: leader, Row: vacant}
+		return Decision{Action: Join, Leader: leader, Row: vacant, KeepLog: superseded}
 	case st.SelfHeal && members.SupportsSelfHeal():
-		return Decision{Action: Request, Leader: leader}
+		return Decision{Action: Request, Leader: leader, ReplaceOnly: e.Content() == consensuspb.InquireResponse_DATA && !superseded}
 	case e.Content() != consensuspb.InquireResponse_DATA && len(old) == 1 && old[0].Log == 0 && membership.SameURLs(old[0], e.Self):
 		// This is the late first start of a founding member, as without self-healing.
 		return Decision{Action: Join, Leader: leader, Row: old[0]}
@@ -174,12 +183,12 @@ func decideForm(e *Evidence) Decision {
 	switch {
 	case e.Content() == consensuspb.InquireResponse_DATA:
 		return wait("no peer with a Raft log responds, and this member's files may be the only copy of the data. If no other member will return, " +
-			"stop this member: quartet log repair continues from a damaged log and the store, and quartet snapshot save --data-dir saves a store without a log")
+			"stop this member: quartet log repair continues from a damaged log and the store, and quartet store snapshot saves a store without a log")
 	case e.Store == nil:
 		return wait("the local store has not connected, so it may have data")
 	case e.BackupErr != nil:
 		return wait("the backup location may have data: %v", e.BackupErr)
-	case len(e.Peers) == 0 && !e.Listened:
+	case !e.Listened && !e.AllListed:
 		return wait("members that are not listed may still connect")
 	}
 	const rule = "a new cluster forms only when all listed members are empty, and the peer %q "

@@ -56,7 +56,9 @@ func TestDecide(t *testing.T) {
 		want   Action
 		reason string
 	}{
-		"all empty":                {[]edit{early}, Form, ""},
+		"all empty":                {nil, Form, ""},
+		"all empty, just started":  {[]edit{early}, Wait, "not listed"},
+		"all empty and all listed": {[]edit{early, func(e *Evidence) { e.AllListed = true }}, Form, ""},
 		"a peer has just formed":   {[]edit{formed(1, 1)}, Form, ""},
 		"a peer has campaigned":    {[]edit{formed(1, 2)}, Wait, "no leader"},
 		"a peer was restored":      {[]edit{formed(2, 1)}, Wait, "no leader"},
@@ -65,7 +67,7 @@ func TestDecide(t *testing.T) {
 		"a peer does not know":     {[]edit{content(1, consensuspb.InquireResponse_UNKNOWN)}, Wait, "not checked"},
 		"another list":             {[]edit{func(e *Evidence) { e.Cluster++ }}, Wait, "different member list"},
 		"the store is silent":      {[]edit{noStore}, Wait, "has not connected"},
-		"the store has data":       {[]edit{store(cluster, 1, history)}, Wait, "snapshot save"},
+		"the store has data":       {[]edit{store(cluster, 1, history)}, Wait, "store snapshot"},
 		"alone":                    {[]edit{alone}, Form, ""},
 		"alone, just started":      {[]edit{alone, early}, Wait, "not listed"},
 		"alone and corrupt":        {[]edit{alone, fault(Corrupt)}, Wait, "log repair"},

@@ -19,6 +19,10 @@ import (
 // repairWindow is the period in which the replacements of a member are counted.
 const repairWindow = 24 * time.Hour
 
+// moveSilence is how long a member must be silent before a process at other peer URLs may replace it. That
+// process may have the member's name by mistake, and must not take over during a restart.
+const moveSilence = time.Minute
+
 // Admit gives a member without a log a vacant row, and then removes the row that the member replaces. The
 // addition comes first, so that an interrupted replacement never looks like a removal by an operator.
 func (n *Node) Admit(ctx context.Context, r *consensuspb.AdmitRequest) error {
@@ -53,7 +57,7 @@ func (n *Node) admission(r *consensuspb.AdmitRequest, id uint64, now time.Time) 
 			n.deps.Log.Info("adding a member at its own request", "peer", fmt.Sprintf("%x", id), "name", self.Name)
 			return confChange(raftpb.ConfChangeAddLearnerNode, row)
 		}
-		if err := n.mayReplace(old[0], vacant != nil); err != nil {
+		if err := n.mayReplace(old[0], self, vacant != nil); err != nil {
 			return nil, err
 		}
 		if vacant != nil {
@@ -68,14 +72,16 @@ func (n *Node) admission(r *consensuspb.AdmitRequest, id uint64, now time.Time) 
 	}
 }
 
-// mayReplace returns why the member old cannot be replaced now. begun is true if its replacement has a row.
-func (n *Node) mayReplace(old *consensuspb.Member, begun bool) error {
+// mayReplace returns why self cannot replace the member old now. begun is true if self has a row.
+func (n *Node) mayReplace(old, self *consensuspb.Member, begun bool) error {
 	ticks := n.cfg.ElectionTicks
 	switch {
 	case n.responds(old):
 		return refusal("the member %x has the same name or peer URL, and still responds", old.Id)
 	case n.deps.Clock.Now()-n.ledSince < time.Duration(ticks)*n.cfg.Tick:
 		return refusal("the new leader does not know yet whether the member %x responds", old.Id)
+	case !membership.SameURLs(old, self) && n.deps.Clock.Now()-max(n.ledSince, n.cluster.heard[old.Id]) < moveSilence:
+		return refusal("the member %x has other peer URLs, so it must be silent for %v first", old.Id, moveSilence)
 	case n.activeVoters() < quorum(len(n.conf.GetVoters())):
 		return refusal("the other members are not a healthy quorum")
 	}

@@ -174,7 +174,7 @@ func (h *host) act(e *heal.Evidence, d heal.Decision, hadData bool) {
 	case heal.Request:
 		if o := s.owner[d.Leader.Status.MemberId]; o.m != nil && h.reaches(o) {
 			h.request(o.m.node, &consensuspb.AdmitRequest{
-				Member: h.self, History: d.Leader.Status.History, ReplaceOnly: e.Fault != heal.NoLog, RepairsPerDay: repairsPerDay + s.bug.extraRepairs,
+				Member: h.self, History: d.Leader.Status.History, ReplaceOnly: d.ReplaceOnly, RepairsPerDay: repairsPerDay + s.bug.extraRepairs,
 			})
 		}
 	case heal.Join:

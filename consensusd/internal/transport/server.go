@@ -91,8 +91,11 @@ func (t *Transport) measure(batch *peerpb.Messages, messages []*raftpb.Message) 
 	t.metrics.From.WithLabelValues(p.describe()).Add(float64(size))
 }
 
-// decode checks whom a batch is from and for, and decodes its messages.
+// decode checks the sender and the recipient of a batch, and decodes its messages.
 func (t *Transport) decode(batch *peerpb.Messages) ([]*raftpb.Message, error) {
+	if batch.ClusterId == t.id.Cluster && batch.To != t.id.Member && slices.Contains(t.roster.Load().members.Removed, batch.From) {
+		return nil, errs.ErrMemberRemoved // the sender may know none of the present member IDs
+	}
 	if batch.ClusterId != t.id.Cluster || batch.To != t.id.Member {
 		return nil, status.Errorf(codes.FailedPrecondition, "this is member %x of cluster %x, not member %x of cluster %x",
 			t.id.Member, t.id.Cluster, batch.To, batch.ClusterId)

@@ -192,19 +192,20 @@ func TestStrangersAreRefused(t *testing.T) {
 		batch *peerpb.Messages
 		want  codes.Code
 	}{
-		"another cluster": {&peerpb.Messages{ClusterId: 8, From: 2, To: 1}, codes.FailedPrecondition},
-		"another member":  {&peerpb.Messages{ClusterId: 9, From: 2, To: 3}, codes.FailedPrecondition},
-		"no member":       {&peerpb.Messages{ClusterId: 9, From: 3, To: 1}, codes.PermissionDenied},
-		"forged":          {&peerpb.Messages{ClusterId: 9, From: 2, To: 1, Messages: [][]byte{encoded}}, codes.InvalidArgument},
-		"removed":         {&peerpb.Messages{ClusterId: 9, From: 4, To: 1}, codes.PermissionDenied},
-		"left behind":     {&peerpb.Messages{ClusterId: 9, From: 2, To: 1, Epoch: 1}, codes.Unavailable},
-		"a later epoch":   {&peerpb.Messages{ClusterId: 9, From: 2, To: 1, Epoch: 3}, codes.Unavailable},
-		"another history": {&peerpb.Messages{ClusterId: 9, From: 4, To: 1, Epoch: 2, History: 6}, codes.Unavailable},
-		"for another log": {&peerpb.Messages{ClusterId: 9, From: 2, To: 1, ToLog: 12}, codes.Unavailable},
-		"without its log": {&peerpb.Messages{ClusterId: 9, From: 2, To: 1, Report: &peerpb.Report{Self: &consensuspb.Member{Id: 2, Log: 23}}}, codes.DataLoss},
-		"a new member":    {&peerpb.Messages{ClusterId: 9, From: 5, To: 1, Report: &peerpb.Report{Self: &consensuspb.Member{Id: 5, PeerUrls: []string{"m5"}}}}, codes.OK},
-		"garbage":         {&peerpb.Messages{ClusterId: 9, From: 2, To: 1, Messages: [][]byte{{0xff}}}, codes.InvalidArgument},
-		"a greeting":      {&peerpb.Messages{ClusterId: 9, From: 2, To: 1}, codes.OK},
+		"another cluster":  {&peerpb.Messages{ClusterId: 8, From: 2, To: 1}, codes.FailedPrecondition},
+		"another member":   {&peerpb.Messages{ClusterId: 9, From: 2, To: 3}, codes.FailedPrecondition},
+		"no member":        {&peerpb.Messages{ClusterId: 9, From: 3, To: 1}, codes.PermissionDenied},
+		"forged":           {&peerpb.Messages{ClusterId: 9, From: 2, To: 1, Messages: [][]byte{encoded}}, codes.InvalidArgument},
+		"removed":          {&peerpb.Messages{ClusterId: 9, From: 4, To: 1}, codes.PermissionDenied},
+		"removed long ago": {&peerpb.Messages{ClusterId: 9, From: 4, To: 3}, codes.PermissionDenied},
+		"left behind":      {&peerpb.Messages{ClusterId: 9, From: 2, To: 1, Epoch: 1}, codes.Unavailable},
+		"a later epoch":    {&peerpb.Messages{ClusterId: 9, From: 2, To: 1, Epoch: 3}, codes.Unavailable},
+		"another history":  {&peerpb.Messages{ClusterId: 9, From: 4, To: 1, Epoch: 2, History: 6}, codes.Unavailable},
+		"for another log":  {&peerpb.Messages{ClusterId: 9, From: 2, To: 1, ToLog: 12}, codes.Unavailable},
+		"without its log":  {&peerpb.Messages{ClusterId: 9, From: 2, To: 1, Report: &peerpb.Report{Self: &consensuspb.Member{Id: 2, Log: 23}}}, codes.DataLoss},
+		"a new member":     {&peerpb.Messages{ClusterId: 9, From: 5, To: 1, Report: &peerpb.Report{Self: &consensuspb.Member{Id: 5, PeerUrls: []string{"m5"}}}}, codes.OK},
+		"garbage":          {&peerpb.Messages{ClusterId: 9, From: 2, To: 1, Messages: [][]byte{{0xff}}}, codes.InvalidArgument},
+		"a greeting":       {&peerpb.Messages{ClusterId: 9, From: 2, To: 1}, codes.OK},
 	} {
 		if _, err := one.decode(c.batch); status.Code(err) != c.want {
 			t.Errorf("%s: %v", name, err)
