@@ -6,6 +6,7 @@ import (
 	"github.com/quartet-kv/quartet/services/progress"
 	"github.com/quartet-kv/quartet/stored/internal/engine"
 	"github.com/quartet-kv/quartet/stored/internal/rowstore"
+	"github.com/quartet-kv/quartet/stored/internal/segment"
 )
 
 const (
@@ -49,7 +50,7 @@ func (d *Dir) Excise(proceed ProceedFunc) (*rowstore.Store, error) {
 			err = d.Unfence()
 		}
 		if err == nil {
-			err = r.Excise(step)
+			err = r.Excise(func() error { return errors.Join(d.CheckRoom(loadFreeBytes), step()) })
 		}
 		return d.refence(note, err)
 	})
@@ -86,6 +87,9 @@ func (d *Dir) Rewind(proceed ProceedFunc) (*rowstore.Store, error) {
 func (d *Dir) fillIntact(r *rowstore.Repair, proceed ProceedFunc) error {
 	if _, intact := r.Positions(); intact.Stamp == 0 {
 		return errors.New("the store has no checkpoint before the corruption")
+	}
+	if err := d.CheckRoom(loadFreeBytes + segment.DefaultBytes); err != nil {
+		return err
 	}
 	dir := d.path(fillingSuffix)
 	if err := d.createRows(dir); err != nil {

@@ -150,6 +150,9 @@ func (r *Repair) Excise(proceed func() error) error {
 	if _, err := s.PurgeBookkeeping(s.Synced().Stamp, proceed); err != nil {
 		return err
 	}
+	if err := proceed(); err != nil {
+		return err
+	}
 	_, corrupt := r.log.Damage()
 	segments := r.log.Segments()
 	last := slices.IndexFunc(segments, func(info segment.Info) bool { return info.ID == corrupt[len(corrupt)-1] })
