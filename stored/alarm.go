@@ -4,18 +4,22 @@ import (
 	"context"
 	"math"
 	"slices"
+	"strconv"
 	"time"
 
 	"google.golang.org/protobuf/proto"
 
 	"go.etcd.io/etcd/api/v3/etcdserverpb"
 
+	"github.com/quartet-kv/quartet/proto/consensuspb"
 	"github.com/quartet-kv/quartet/proto/logpb"
 	"github.com/quartet-kv/quartet/proto/storepb"
+	"github.com/quartet-kv/quartet/services/clock"
 	"github.com/quartet-kv/quartet/services/cluster"
 	"github.com/quartet-kv/quartet/services/errs"
 	"github.com/quartet-kv/quartet/services/session"
 	"github.com/quartet-kv/quartet/stored/internal/hashcheck"
+	"github.com/quartet-kv/quartet/stored/internal/mvcc"
 	"github.com/quartet-kv/quartet/stored/internal/quota"
 	"github.com/quartet-kv/quartet/stored/internal/row"
 )
@@ -59,6 +63,49 @@ func (s *Stored) monitor(in *instance) *quota.Monitor {
 
 func (in *instance) raised(a row.Alarm) bool {
 	return slices.Contains(in.state.View().Alarms, a)
+}
+
+// alarmCheckInterval is the pause between two checks for obsolete alarms.
+const alarmCheckInterval = time.Second
+
+// clearAlarms clears obsolete alarms until ctx ends. It keeps no state, so it also completes a repair
+// that was killed before its alarm was cleared.
+func (s *Stored) clearAlarms(ctx context.Context, in *instance) error {
+	for {
+		select {
+		case <-clock.Next(alarmCheckInterval):
+		case <-ctx.Done():
+			return nil
+		}
+		alarms := in.state.View().Alarms
+		if len(alarms) == 0 || !in.pipeline.CaughtUp() {
+			continue
+		}
+		local, err := s.receiver.Local(ctx)
+		if err != nil {
+			continue // the pipeline reports an unreachable consensusd
+		}
+		for _, a := range alarms {
+			if !s.obsolete(a, local) {
+				continue
+			}
+			log := s.log.With("member", strconv.FormatUint(a.Member, 16))
+			if _, err := s.announce(ctx, a.Member, etcdserverpb.AlarmType(a.Type), false); err == nil {
+				log.Info("cleared the alarm of a repaired store or a removed member")
+			} else if ctx.Err() == nil {
+				log.Warn("clearing an obsolete alarm failed; retrying", "err", err)
+			}
+		}
+	}
+}
+
+// obsolete reports whether a serving store clears an alarm: that of its own fence, or that of a removed member.
+func (s *Stored) obsolete(a row.Alarm, local *consensuspb.Status) bool {
+	if a.Member == local.MemberId {
+		return a.Type == int32(mvcc.Fenced)
+	}
+	kept := s.config.KeepAlarm && a.Type == int32(etcdserverpb.AlarmType_NOSPACE)
+	return !kept && slices.Contains(local.Removed, a.Member) && !hasOldRelease(local)
 }
 
 // announce raises or lowers an alarm of a member, through the log. That happens so

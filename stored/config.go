@@ -59,6 +59,9 @@ type Config struct {
 
 	// ScrubInterval is the pause between two verifications of all files; 0 disables them.
 	ScrubInterval time.Duration
+	// RepairsPerDay limits the automatic repairs within 24 hours. Beyond the limit, a fenced store waits
+	// until its alarm is disarmed.
+	RepairsPerDay int
 
 	// QuotaBytes bounds what keys and their kept history take; 0 is no bound.
 	// Beyond it the store raises the NOSPACE alarm.
@@ -98,6 +101,7 @@ func DefaultConfig() Config {
 		CompareInterval:      10 * time.Second,
 		CompareKeysInterval:  24 * time.Hour,
 		ScrubInterval:        time.Hour,
+		RepairsPerDay:        2,
 	}
 }
 
@@ -120,6 +124,7 @@ func (c *Config) AddFlags(fs *pflag.FlagSet) {
 	fs.DurationVar(&c.CompareInterval, "compare-interval", c.CompareInterval, "interval between comparisons of the hash of all applied commands with the other members' stores; 0 disables them")
 	fs.DurationVar(&c.CompareKeysInterval, "compare-keys-interval", c.CompareKeysInterval, "interval between comparisons of the hash of all keys with the other members' stores, which read the whole store; 0 disables them")
 	fs.DurationVar(&c.ScrubInterval, "scrub-interval", c.ScrubInterval, "pause between two scrubs, which verify the segments and the index; the first scrub runs at startup; 0 disables them")
+	fs.IntVar(&c.RepairsPerDay, "repairs-per-day", c.RepairsPerDay, "how often within 24 hours a fenced store may copy another member's store without waiting for its alarm to be disarmed; 0 means never")
 	fs.Int64Var(&c.QuotaBytes, "quota-bytes", c.QuotaBytes, "raise the NOSPACE alarm when the keys, values and their history exceed this many bytes; 0 disables the quota")
 	fs.Int64Var(&c.DiskReserveBytes, "disk-reserve-bytes", c.DiskReserveBytes, "raise the NOSPACE alarm when the free disk space falls below this many bytes; 0 disables the check")
 	fs.BoolVar(&c.KeepAlarm, "keep-alarm", c.KeepAlarm, "keep a NOSPACE alarm raised until it is disarmed, as etcd does; by default the store clears it when space is available again")
@@ -162,6 +167,7 @@ func (c *Config) Validate() error {
 		{"outcome-bytes-max", shares.outcomes, 1 << 20},
 		{"ring-bytes-max", shares.ring, 1 << 20},
 		{"export-bytes-per-second", c.ExportBytesPerSecond, 1 << 20},
+		{"repairs-per-day", int64(c.RepairsPerDay), 0},
 		{"quota-bytes", c.QuotaBytes, 0},
 		{"compare-interval", int64(c.CompareInterval), 0},
 		{"compare-keys-interval", int64(c.CompareKeysInterval), 0},

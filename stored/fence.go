@@ -2,10 +2,10 @@ package stored
 
 import (
 	"context"
-	"errors"
 	"slices"
 	"sync/atomic"
 
+	"github.com/quartet-kv/quartet/proto/consensuspb"
 	"github.com/quartet-kv/quartet/services/logid"
 	"github.com/quartet-kv/quartet/stored/internal/mvcc"
 	"github.com/quartet-kv/quartet/stored/internal/transfer"
@@ -17,36 +17,46 @@ type fence struct {
 	member atomic.Uint64 // 0 until consensusd has named it
 }
 
-// fence saves the note, which keeps the store from serving until its data has been replaced, also after
-// a restart.
-func (r *repair) fence() error {
-	if err := r.dir.Fence(*r.note); err != nil {
-		return errors.Join(r.cause, err)
-	}
+// fence keeps the store from serving until its data has been replaced.
+func (r *repair) fence() {
+	r.saveNote()
 	r.fenced.Store(&fence{reason: r.note.Reason})
-	r.log.Error("the store is corrupt and serves no requests", "err", r.cause)
-	return nil
+	r.log.Error("the store is fenced and serves no requests until it is repaired", "cause", r.note.Reason)
 }
 
-// alarmDisarmed raises the CORRUPT alarm of a fenced store once, and reports whether a peer has seen it
-// disarmed since.
-func (r *repair) alarmDisarmed(ctx context.Context, member uint64, peers []transfer.Peer) bool {
+// saveNote makes the fence outlast a restart. A full or failing disk must not prevent the repair, so a
+// failure is only logged.
+func (r *repair) saveNote() {
+	err := r.dir.Fence(*r.note)
+	if err != nil && !r.unsaved {
+		r.log.Warn("saving the fence failed; the store stays fenced and tries again", "err", err)
+	}
+	r.unsaved = err != nil
+}
+
+// alarmDisarmed raises the CORRUPT alarm of a fenced store once for each member ID and epoch. It reports
+// whether a peer has seen the alarm disarmed since.
+func (r *repair) alarmDisarmed(ctx context.Context, local *consensuspb.Status, peers []transfer.Peer) bool {
+	member, note := local.MemberId, r.note
 	r.fenced.Load().member.Store(member)
-	sources := transfer.Sources(peers, logid.Index(r.note.Raised))
-	listed := slices.IndexFunc(sources, func(p transfer.Peer) bool { return slices.Contains(p.Status.FencedMembers, member) })
-	var err error
+	if note.Member != 0 && (note.Member != member || note.Epoch != local.Epoch) {
+		note.Raised = 0
+	}
+	note.Member, note.Epoch = member, local.Epoch
+	sources := transfer.Sources(peers, logid.Index(note.Raised))
+	listed := slices.ContainsFunc(sources, func(p transfer.Peer) bool { return slices.Contains(p.Status.FencedMembers, member) })
 	switch {
-	case r.note.Raised > 0:
-		return len(sources) > 0 && listed < 0
-	case listed >= 0: // an earlier process raised it, and ended before it saved the index
-		r.note.Raised = sources[listed].Status.Applied.GetIndex()
-	default:
-		r.note.Raised, err = r.announce(ctx, member, mvcc.Fenced, true)
+	case len(sources) == 0: // no store could apply the alarm
+		return false
+	case note.Raised > 0:
+		return !listed
 	}
+	// An alarm that is already listed may belong to the previous repair, so its index would prove nothing.
+	index, err := r.announce(ctx, member, mvcc.Fenced, true)
 	if err == nil {
-		err = r.dir.Fence(*r.note)
-	}
-	if err != nil && ctx.Err() == nil {
+		note.Raised = index
+		r.saveNote()
+	} else if ctx.Err() == nil {
 		r.log.Warn("raising the CORRUPT alarm of the fenced store failed; retrying", "err", err)
 	}
 	return false

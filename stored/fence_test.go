@@ -58,6 +58,7 @@ func (c *cluster) waitFenced(odd, other storepb.StoreClient) {
 func isFencedAndCured(t *testing.T, c *cluster, odd, other running, s *storetest.Session) {
 	t.Helper()
 	c.waitFenced(odd.client, other.client)
+	c.waitBlocked(odd.client, "--repairs-per-day")
 	if _, err := odd.client.Hash(c.ctx, &storepb.HashRequest{}); status.Code(err) != codes.Unavailable {
 		t.Errorf("a fenced store answers: %v", err)
 	}
@@ -96,6 +97,7 @@ func TestOddStoreIsFencedAndCured(t *testing.T) {
 	cfg := config(stored.EngineBadger, t.TempDir())
 
 	c.astray(cfg)
+	cfg.RepairsPerDay = 0
 	cfg.CompareInterval = 20 * time.Millisecond
 	odd := c.start("odd", cfg)
 	c.waitFenced(odd.client, a.client)
@@ -114,7 +116,7 @@ func TestDamagedStoreIsFencedAndCured(t *testing.T) {
 			c.revision(odd.client)
 			odd.stop()
 			damage(t, filepath.Join(cfg.DataDir, engine, "segments", "*.seg"))
-			cfg.ScrubInterval = 0
+			cfg.ScrubInterval, cfg.RepairsPerDay = 0, 0
 			cfg.CompareInterval, cfg.CompareKeysInterval = 0, 20*time.Millisecond // reads everything
 			isFencedAndCured(t, c, c.start("odd", cfg), a, s)
 		})

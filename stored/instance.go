@@ -111,8 +111,9 @@ func (s *Stored) newInstance(rows *rowstore.Store) (*instance, error) {
 	return in, nil
 }
 
-// run follows the log until ctx ends or the instance fails, and then closes the row store.
-func (in *instance) run(ctx context.Context) error {
+// run follows the log until ctx ends or the instance fails, and then closes the row store. The tasks of
+// watchers run beside the instance, and an error of theirs stops it.
+func (in *instance) run(ctx context.Context, watchers daemon.Stage) error {
 	v := &in.start
 	in.log.Info("store opened", "index", uint64(v.Log.Index), "term", uint64(v.Log.Term), "revision", v.Revision, "stamp", uint64(v.Stamp))
 	err := daemon.RunStages(ctx,
@@ -122,6 +123,7 @@ func (in *instance) run(ctx context.Context) error {
 			func(ctx context.Context) error { return in.scrubber.Run(ctx, in.rows) },
 			func(ctx context.Context) error { return in.state.Keep(ctx, in.log) },
 		},
+		watchers,
 	)
 	in.end()
 	if closed := in.rows.Close(); closed != nil {

@@ -24,6 +24,7 @@ type metrics struct {
 	published, publishFailed                 prometheus.Counter
 	reads, scans, histories                  prometheus.Counter
 	readsWaiting                             prometheus.Gauge
+	received                                 prometheus.Counter
 	purgedVersions, exported, scrubbed       prometheus.Counter
 	keyspaceBytes, keyspaceComplete          prometheus.GaugeFunc
 }
@@ -59,8 +60,19 @@ func newMetrics(r prometheus.Registerer, status func() *storepb.Status, keyspace
 	asked("live_bytes", "Size of the current keys and values, without history.", func() float64 { return float64(status().LiveBytes) })
 	asked("data_bytes", "Size of the keys and values, including their retained history.", func() float64 { return float64(status().DataBytes) })
 	asked("disk_bytes", "Size of the segments and the index on disk.", func() float64 { return float64(status().DiskBytes) })
-	asked("filling", "1 while the store receives a state transfer, otherwise 0.", func() float64 { return oneIf(status().Filling && status().Activity == "") })
+	asked("filling", "1 while the store receives a state transfer, otherwise 0.", func() float64 {
+		s := status()
+		return oneIf(s.Transfer != "" || s.Filling && s.Activity == "")
+	})
 	asked("fenced", "1 while the store is fenced because it is corrupt or differs from the other stores, otherwise 0.", func() float64 { return oneIf(status().Fenced != "") })
+	asked("repair_blocked", "1 while the store serves no requests and cannot repair itself, otherwise 0.", func() float64 { return oneIf(status().RepairBlocked) })
+	asked("kept_stores", "Replaced stores whose files stay in the data directory until an operator removes them.", func() float64 { return float64(len(status().Kept)) })
+	asked("last_repair_timestamp_seconds", "Unix time of the store's last repair; 0 if there was none.", func() float64 {
+		if repairs := status().Repairs; len(repairs) > 0 {
+			return float64(repairs[len(repairs)-1].Time)
+		}
+		return 0
+	})
 	asked("open_iterators", "Open iterators over the store's rows.", func() float64 { return float64(rows().Iterators) })
 	asked("rows_behind", "Index rows in the write buffer that have not been flushed to the engine.", func() float64 { return float64(rows().BufferedRows) })
 	asked("lookup_bytes", "Memory used by the tables that map keys to their addresses in the segments.", func() float64 { return float64(rows().LookupBytes) })
@@ -103,6 +115,7 @@ func newMetrics(r prometheus.Registerer, status func() *storepb.Status, keyspace
 		readsWaiting:     gauge("waiting_read_batches", "Batches of reads that are waiting for the store to catch up."),
 		purgedVersions:   counter("purged_versions_total", "Row versions removed after compactions."),
 		exported:         counter("exported_bytes_total", "Bytes sent to other stores in state transfers."),
+		received:         counter("received_bytes_total", "Bytes received from other stores in state transfers."),
 		scrubbed:         counter("scrubbed_bytes_total", "Bytes of segments and index rows that scrubs have verified."),
 		keyspaceBytes:    asked("keyspace_bytes", "Memory used by the in-memory copy of the current keys.", keyspaceBytes),
 		keyspaceComplete: asked("keyspace_complete", "1 if all current keys are indexed in memory, otherwise 0.", keyspaceComplete),

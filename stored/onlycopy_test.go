@@ -67,7 +67,7 @@ func TestStaleManifestDestroysNothing(t *testing.T) {
 		reason    string
 	}{
 		"the log has the rest": {stale: []string{"segments/MANIFEST"}},
-		"the index is newer":   {stale: []string{"segments/MANIFEST"}, truncated: true, reason: "disarm"},
+		"the index is newer":   {stale: []string{"segments/MANIFEST"}, truncated: true, reason: "salvage"},
 		"the index is as old":  {stale: []string{"segments/MANIFEST", "BLOCKS", "index"}, truncated: true, reason: "no other member"},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -95,7 +95,7 @@ func TestStaleManifestDestroysNothing(t *testing.T) {
 				return
 			}
 			c.log.Truncate(uint64(c.log.Last().Index))
-			if _, err := stored.Rebuild(cfg.DataDir, cfg.Engine, slog.New(slog.DiscardHandler), nil); (err != nil) != (k.reason == "disarm") {
+			if _, err := stored.Rebuild(cfg.DataDir, cfg.Engine, slog.New(slog.DiscardHandler), nil); (err != nil) != (k.reason == "salvage") {
 				t.Errorf("Rebuild returned %v", err)
 			}
 			r = c.start("store", cfg)

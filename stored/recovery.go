@@ -6,6 +6,8 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"math/rand/v2"
+	"slices"
 	"syscall"
 	"time"
 
@@ -13,6 +15,7 @@ import (
 	"github.com/quartet-kv/quartet/services/clock"
 	"github.com/quartet-kv/quartet/services/errs"
 	"github.com/quartet-kv/quartet/services/logid"
+	"github.com/quartet-kv/quartet/services/version"
 	"github.com/quartet-kv/quartet/stored/internal/datadir"
 	"github.com/quartet-kv/quartet/stored/internal/engine"
 	"github.com/quartet-kv/quartet/stored/internal/hashcheck"
@@ -22,8 +25,11 @@ import (
 )
 
 const (
-	// recoveryPoll is how often a waiting store collects new evidence.
-	recoveryPoll = time.Second
+	// usualWaitMax is the wait that an election or the start of a cluster explains. After it, a repair is blocked.
+	usualWaitMax = 10 * time.Second
+	// recoveryPollMin and recoveryPoll bound the pause before a waiting store collects new evidence.
+	recoveryPollMin = 50 * time.Millisecond
+	recoveryPoll    = time.Second
 	// waitLogInterval is the time between two log lines of a waiting store.
 	waitLogInterval = 30 * time.Second
 	// transferPauseMax limits the pause after a failed state transfer, which doubles with each failure.
@@ -40,6 +46,8 @@ var errDisk = errors.New("writing the store failed")
 func faultOf(err error) (recovery.Fault, bool) {
 	var stale *rowstore.StaleError
 	switch {
+	case errors.Is(err, errRemoved):
+		return recovery.Removed, true
 	case errors.As(err, &stale):
 		return recovery.StaleManifest, true
 	case errors.Is(err, engine.ErrCorrupt):
@@ -67,6 +75,8 @@ type repair struct {
 	// empty is true if that instance had no data.
 	empty bool
 	note  *datadir.FenceNote // nil unless the store is fenced
+	// unsaved is true while the note is not on the disk, and failed after a state transfer has failed.
+	unsaved, failed bool
 
 	// local and sources belong to the latest evidence.
 	local   *consensuspb.Status
@@ -74,25 +84,37 @@ type repair struct {
 
 	began, logDue time.Duration
 	opens         int
-	pauses        *clock.Backoff
+	polls, pauses *clock.Backoff
 }
 
 // recover returns the row store for the next instance. last is the instance that has failed with cause,
 // or nil. The result is nil, nil when ctx ends.
 func (s *Stored) recover(ctx context.Context, last *instance, cause error) (rows *rowstore.Store, err error) {
 	defer s.waiting.Store(nil)
+	defer s.turnEnds.Store(nil)
+	defer s.blocked.Store(false)
 	r := &repair{Stored: s, cause: cause, began: s.deps.Clock.Now(), pauses: clock.NewBackoff(recoveryPoll, transferPauseMax)}
+	r.polls = clock.NewBackoff(recoveryPollMin, recoveryPoll)
 	if last != nil {
 		v := last.state.View()
 		r.last, r.empty = recovery.Store{Cluster: v.ClusterID, History: v.History, Index: v.Log.Index}, v.Stamp == 0
 	}
 	if r.note, err = s.dir.Fenced(); r.note != nil {
-		err = r.fence()
+		r.fence()
 	}
 	for rows == nil && err == nil && ctx.Err() == nil {
 		fault, ok := faultOf(r.cause)
 		if !ok {
 			return nil, r.cause
+		}
+		if fault == recovery.Removed && clock.Sleep(ctx, directoryCheckInterval) != nil { // lets the removal finish
+			break
+		}
+		if err := s.lockDirectory(); err != nil {
+			return nil, err
+		}
+		if r.unsaved {
+			r.saveNote()
 		}
 		e := r.look(ctx, fault)
 		rows, err = r.act(ctx, e, recovery.Decide(e))
@@ -105,7 +127,8 @@ func (s *Stored) recover(ctx context.Context, last *instance, cause error) (rows
 
 // look collects the evidence for a fault. It changes none of the store's files.
 func (r *repair) look(ctx context.Context, fault recovery.Fault) *recovery.Evidence {
-	e := &recovery.Evidence{Fault: fault, Store: r.last, Fenced: r.note != nil}
+	e := &recovery.Evidence{Fault: fault, Store: r.last, Fenced: r.note != nil, HasTurn: r.hasTurn()}
+	e.Repairs, e.RepairsPerDay = len(r.repairs.Load().Recent(time.Now())), r.config.RepairsPerDay
 	if stale := (*rowstore.StaleError)(nil); errors.As(r.cause, &stale) {
 		e.Store.History.Epoch, e.Store.Index = stale.Position.Log.Epoch, stale.Position.Log.Index
 	}
@@ -118,13 +141,22 @@ func (r *repair) look(ctx context.Context, fault recovery.Fault) *recovery.Evide
 		return e
 	}
 	e.Log = &recovery.Log{Cluster: local.ClusterId, History: logid.HistoryOf(local), First: logid.Index(local.First)}
+	e.Log.Members, e.Log.OldRelease = len(local.Members), hasOldRelease(local)
 	for _, m := range local.Members {
 		if votes(m) {
 			e.Log.Voters++
 		}
 	}
 	if e.Fenced {
-		e.Disarmed = r.alarmDisarmed(ctx, local.MemberId, peers)
+		e.Disarmed = r.alarmDisarmed(ctx, local, peers)
+		e.Raised = logid.Index(r.note.Raised)
+		if i := slices.IndexFunc(peers, func(p transfer.Peer) bool { return p.Status.Repairing }); i >= 0 {
+			e.Repairing = peers[i].Member.Name
+		}
+		// If the store cannot be opened, only its receipt shows which history it belongs to.
+		if receipt := r.dir.Receipt(); receipt != nil && e.Store.History.Epoch == 0 {
+			e.Store.History = logid.History{Epoch: logid.Epoch(receipt.Epoch), ID: receipt.History}
+		}
 	}
 	r.local, r.sources = local, transfer.Sources(peers, e.Needed())
 	var bytes int64
@@ -145,23 +177,34 @@ func (r *repair) look(ctx context.Context, fault recovery.Fault) *recovery.Evide
 
 func votes(m *consensuspb.Member) bool { return !m.Learner && !m.PendingVoter }
 
+// hasOldRelease reports whether a member that has started runs a release without automatic repairs.
+func hasOldRelease(local *consensuspb.Status) bool {
+	return slices.ContainsFunc(local.Members, func(m *consensuspb.Member) bool { return m.Log != 0 && m.Protocol < version.SelfHeal })
+}
+
 // act carries out a decision. It returns nil, nil if the store must decide again.
 func (r *repair) act(ctx context.Context, e *recovery.Evidence, d recovery.Decision) (*rowstore.Store, error) {
 	switch d.Action {
 	case recovery.Refuse:
 		return nil, fmt.Errorf("store %s: %s: %w", r.config.name(), d.Reason, r.cause)
-	case recovery.Open, recovery.Rebuild:
+	case recovery.Open, recovery.Reopen, recovery.Rebuild:
 		if r.opens++; r.opens > opensMax {
 			return nil, r.cause
 		}
 		rows, err := r.open(ctx, d.Action == recovery.Rebuild)
 		if err != nil {
 			r.cause = err
+		} else if d.Action == recovery.Reopen {
+			r.recordRepair(r.cause.Error())
 		}
 		return rows, nil
 	case recovery.Fence:
 		r.note = &datadir.FenceNote{Reason: r.cause.Error(), Diverged: e.Fault == recovery.Diverged}
-		return nil, r.fence()
+		r.fence()
+		return nil, nil
+	case recovery.TakeTurn:
+		r.renewTurn()
+		return nil, nil
 	case recovery.Replay:
 		r.log.Warn("the Raft log belongs to a later epoch and does not continue from the store; applying the log from its start", "err", r.cause)
 		if err := r.dir.Keep(); err != nil {
@@ -171,21 +214,34 @@ func (r *repair) act(ctx context.Context, e *recovery.Evidence, d recovery.Decis
 	case recovery.Copy, recovery.RemoveAndCopy:
 		return r.copy(ctx, e, d)
 	}
-	r.wait(ctx, d.Reason, recoveryPoll)
+	pause := r.polls.Next()
+	if d.Queued { // two stores that have given up their turns must not collide again
+		pause += rand.N(recoveryPoll)
+	}
+	r.wait(ctx, d, pause)
 	return nil, nil
 }
 
-// wait shows the reason in the status and in the log, and then pauses. The first line of an empty store
-// is no warning, because the members of a new cluster start in any order.
-func (r *repair) wait(ctx context.Context, reason string, pause time.Duration) {
-	r.waiting.Store(&reason)
-	if now := r.deps.Clock.Now(); now >= r.logDue && ctx.Err() == nil {
-		level := slog.LevelWarn
-		if r.empty && now-r.began < waitLogInterval {
+// wait gives up the turn, shows the reason in the status and in the log, and then pauses. A short wait of an
+// empty store is no warning, because the members of a new cluster start in any order.
+func (r *repair) wait(ctx context.Context, d recovery.Decision, pause time.Duration) {
+	r.turnEnds.Store(nil)
+	now := r.deps.Clock.Now()
+	blocked := d.NeedsOperator || !d.Queued && now-r.began >= usualWaitMax
+	changed := r.blocked.Swap(blocked) != blocked
+	r.waiting.Store(&d.Reason)
+	if (changed || now >= r.logDue) && ctx.Err() == nil {
+		level, message := slog.LevelWarn, "the store serves no requests and waits"
+		if r.note != nil && blocked {
+			level, message = slog.LevelError, "the store is corrupt and cannot repair itself"
+		} else if r.empty && now-r.began < waitLogInterval {
 			level = slog.LevelInfo
 		}
-		r.log.Log(ctx, level, "the store serves no requests and waits", "reason", reason, "cause", r.cause)
-		r.logDue = now + waitLogInterval
+		// The first look of a fenced store precedes its alarm, so that reason would mislead.
+		if r.note == nil || blocked || d.Queued || r.failed {
+			r.log.Log(ctx, level, message, "reason", d.Reason, "cause", r.cause)
+			r.logDue = now + waitLogInterval
+		}
 	}
 	_ = clock.Sleep(ctx, pause) // the caller checks ctx
 }
@@ -195,11 +251,12 @@ func (r *repair) wait(ctx context.Context, reason string, pause time.Duration) {
 func (r *repair) copy(ctx context.Context, e *recovery.Evidence, d recovery.Decision) (*rowstore.Store, error) {
 	c, err := r.receiver.Begin(ctx, r.local, r.sources, e.Needed())
 	if err != nil {
-		r.wait(ctx, err.Error(), recoveryPoll)
+		r.wait(ctx, recovery.Decision{Reason: err.Error()}, recoveryPoll)
 		return nil, nil
 	}
 	r.waiting.Store(nil)
-	if !r.empty {
+	r.blocked.Store(r.failed) // transfers that keep failing must not reset the alert
+	if !r.empty && !e.Fenced {
 		r.log.Warn("the store cannot catch up from the Raft log and replaces its state", "index", uint64(e.Store.Index), "err", r.cause)
 	}
 	start := r.deps.Clock.Now()
@@ -210,20 +267,48 @@ func (r *repair) copy(ctx context.Context, e *recovery.Evidence, d recovery.Deci
 	}
 	var rows *rowstore.Store
 	if err == nil {
-		rows, err = r.dir.Load(c.Position, c.Rows, d.Keep, func(int64, int64) error { return ctx.Err() })
+		rows, err = r.load(ctx, c, d.Keep)
 	}
 	c.Close()
 	switch {
 	case err == nil:
 		r.log.Info("state transfer finished", "from", c.From, "index", uint64(c.Position.Log.Index), "took", r.deps.Clock.Now()-start)
+		if e.Fenced {
+			r.recordRepair(r.note.Reason)
+		}
 		r.fenced.Store(nil)
 	case ctx.Err() != nil:
 		r.log.Info("state transfer canceled by shutdown")
 	case errors.Is(err, syscall.EIO):
 		return nil, fmt.Errorf("write the state transfer: %w", err)
 	default:
-		r.empty, r.logDue = false, 0
-		r.wait(ctx, "the last state transfer failed: "+err.Error(), r.pauses.Next())
+		r.empty, r.failed, r.logDue = false, true, 0
+		r.wait(ctx, recovery.Decision{Reason: "the last state transfer failed: " + err.Error()}, r.pauses.Next())
 	}
 	return rows, nil
+}
+
+// load writes a copy to the disk and activates it. Each step updates the status and renews the turn.
+func (r *repair) load(ctx context.Context, c *transfer.Copy, keep bool) (*rowstore.Store, error) {
+	defer r.transfer.Store(nil)
+	report := func(step string) {
+		r.transfer.Store(new(fmt.Sprintf("copying the store of %s (%s)", c.From, step)))
+		if r.note != nil {
+			r.renewTurn()
+		}
+	}
+	var received int64
+	return r.dir.Load(c.Position, func() ([]engine.Row, error) {
+		report(fmt.Sprintf("%d MiB received", received>>20))
+		rows, err := c.Rows()
+		before := received
+		for _, row := range rows {
+			received += int64(len(row.Key) + len(row.Value))
+		}
+		r.metrics.received.Add(float64(received - before))
+		return rows, err
+	}, keep, func(done, total int64) error {
+		report(fmt.Sprintf("%d%% written", 100*done/max(total, 1)))
+		return ctx.Err()
+	})
 }

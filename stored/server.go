@@ -2,7 +2,6 @@ package stored
 
 import (
 	"context"
-	"errors"
 	"time"
 
 	"google.golang.org/grpc"
@@ -16,7 +15,6 @@ import (
 	"github.com/quartet-kv/quartet/services/errs"
 	"github.com/quartet-kv/quartet/services/logid"
 	"github.com/quartet-kv/quartet/stored/internal/mvcc"
-	"github.com/quartet-kv/quartet/stored/internal/rowstore"
 )
 
 // currentInstance returns errs.ErrNotReady while the store has no instance.
@@ -183,12 +181,8 @@ func (s *Stored) status() *storepb.Status {
 	} else {
 		status = s.idle()
 	}
-	if activity := s.activity.Load(); activity != nil {
-		status.Activity = *activity
-	}
-	if waiting := s.waiting.Load(); waiting != nil {
-		status.Waiting = *waiting
-	}
+	status.Activity = valueOf(s.activity.Load())
+	s.describeRepairs(status)
 	status.IndexRebuilds, status.Scrubbing, status.Scrubbed = rebuilds, s.scrubber.Running(), s.scrubber.Finished()
 	return status
 }
@@ -267,10 +261,10 @@ func (in *instance) during(call context.Context) (context.Context, context.Cance
 	return ctx, func() { stop(); cancel() }
 }
 
-// translateError replaces the error of a call with ErrNotReady if the instance has closed or is about to
-// rebuild its index, so that the caller retries.
+// translateError replaces the error of a call with ErrNotReady if the instance has closed or its row store
+// has failed, so that the caller retries at another store.
 func (in *instance) translateError(err error) error {
-	if err != nil && (in.closed.Err() != nil || errors.Is(in.rows.Err(), rowstore.ErrIndex)) {
+	if err != nil && (in.closed.Err() != nil || in.rows.Err() != nil) {
 		return errs.ErrNotReady
 	}
 	return err

@@ -19,8 +19,8 @@
 //
 //   - It rebuilds the index from the segments (rebuild.go). The conversion from data format 1 and a long
 //     replay at startup take the same path.
-//   - It fences itself (fence.go) until an operator disarms its CORRUPT alarm.
-//   - It copies the state of another member.
+//   - It fences itself (fence.go) and raises its CORRUPT alarm. The next instance clears the alarm.
+//   - It copies the state of another member. repairs.go counts and reports the repairs.
 //
 // Without an instance the store serves only GetStatus. It never discards data that the Raft log
 // contradicts.
@@ -41,7 +41,9 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"os"
 	"sync/atomic"
+	"time"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/prometheus/client_golang/prometheus"
@@ -51,6 +53,7 @@ import (
 	"github.com/quartet-kv/quartet/services/bus"
 	"github.com/quartet-kv/quartet/services/bus/nats"
 	"github.com/quartet-kv/quartet/services/clock"
+	"github.com/quartet-kv/quartet/services/daemon"
 	"github.com/quartet-kv/quartet/services/dial"
 	"github.com/quartet-kv/quartet/stored/internal/datadir"
 	"github.com/quartet-kv/quartet/stored/internal/diskspace"
@@ -91,8 +94,9 @@ type Stored struct {
 	dir      *datadir.Dir
 	metrics  *metrics
 	receiver *transfer.Receiver
-	closeBus func() // nil unless the store made the bus
-	release  func() // of the data directory; nil before it is held
+	closeBus func()      // nil unless the store made the bus
+	release  func()      // of the data directory; nil before it is held
+	locked   os.FileInfo // the directory that release unlocks
 
 	snapshotting atomic.Bool
 	scrubber     scrub.Scrubber
@@ -104,6 +108,12 @@ type Stored struct {
 	broken  error // why there is no instance
 	fenced  atomic.Pointer[fence]
 	waiting atomic.Pointer[string] // why the recovery cannot continue
+	blocked atomic.Bool            // the wait is longer than usual, or needs an operator
+
+	transfer atomic.Pointer[string] // the progress of the state transfer
+	turnEnds atomic.Pointer[time.Duration]
+	repairs  atomic.Pointer[datadir.Repairs]
+	kept     atomic.Pointer[[]string]
 
 	storepb.UnimplementedStoreServer
 }
@@ -147,10 +157,11 @@ func New(cfg Config, deps Deps) (*Stored, error) {
 }
 
 // begin locks the data directory, and starts the first instance unless the store is fenced.
-func (s *Stored) begin() (err error) {
-	if s.release, err = s.dir.Create(); err != nil {
+func (s *Stored) begin() error {
+	if err := s.lockDirectory(); err != nil {
 		return err
 	}
+	s.loadRepairs()
 	note, err := s.dir.Fenced()
 	if err != nil {
 		return err
@@ -219,7 +230,11 @@ func (s *Stored) close() {
 func (s *Stored) runInstance(ctx context.Context) (*rowstore.Store, error) {
 	in, err := s.current.Load(), s.broken
 	if in != nil {
-		err = in.run(ctx)
+		err = in.run(ctx, daemon.Stage{s.watchDirectory, func(ctx context.Context) error { return s.clearAlarms(ctx, in) }})
+		if err != nil && (s.dir.Removed() || errors.Is(err, os.ErrNotExist) && !errors.Is(err, engine.ErrCorrupt)) {
+			s.log.Error("files of the running store were removed; the store opens its directory again", "err", err)
+			err = errRemoved
+		}
 	}
 	if _, ok := faultOf(err); ok {
 		s.current.Store(nil)

@@ -27,7 +27,7 @@ func (m *member) storeConfig() stored.Config {
 	sc.Name, sc.DataDir, sc.Engine = m.Name, filepath.Join(m.DataDir, "store"), m.Engine
 	sc.MemberConsensus = []string{m.self}
 	sc.QuotaBytes, sc.DiskReserveBytes, sc.CompareKeysInterval = m.QuotaBytes, m.DiskReserveBytes, m.CorruptCheck
-	sc.ScrubInterval = m.ScrubInterval
+	sc.ScrubInterval, sc.RepairsPerDay = m.ScrubInterval, m.RepairsPerDay
 	m.Memory.configureStore(&sc, 1)
 	return sc
 }

@@ -71,8 +71,10 @@ type Cluster struct {
 	Members         []*Member              `protobuf:"bytes,7,rep,name=members,proto3" json:"members,omitempty"`
 	Gateways        []*Gateway             `protobuf:"bytes,8,rep,name=gateways,proto3" json:"gateways,omitempty"`
 	Alarms          []string               `protobuf:"bytes,9,rep,name=alarms,proto3" json:"alarms,omitempty"`
-	unknownFields   protoimpl.UnknownFields
-	sizeCache       protoimpl.SizeCache
+	// Advice says what an operator must do if the cluster has no quorum.
+	Advice        string `protobuf:"bytes,10,opt,name=advice,proto3" json:"advice,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Cluster) Reset() {
@@ -168,6 +170,13 @@ func (x *Cluster) GetAlarms() []string {
 	return nil
 }
 
+func (x *Cluster) GetAdvice() string {
+	if x != nil {
+		return x.Advice
+	}
+	return ""
+}
+
 type Member struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Id    string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
@@ -204,7 +213,9 @@ type Member struct {
 	// Scrubbing is true while the store verifies its files.
 	Scrubbing bool `protobuf:"varint,20,opt,name=scrubbing,proto3" json:"scrubbing,omitempty"`
 	// Scrubbed is the Unix time of the last complete scrub; 0 if there was none since the store started.
-	Scrubbed      int64 `protobuf:"varint,21,opt,name=scrubbed,proto3" json:"scrubbed,omitempty"`
+	Scrubbed int64 `protobuf:"varint,21,opt,name=scrubbed,proto3" json:"scrubbed,omitempty"`
+	// Repairs describes the member's latest repairs, and the old files that they have kept.
+	Repairs       []string `protobuf:"bytes,22,rep,name=repairs,proto3" json:"repairs,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -386,6 +397,13 @@ func (x *Member) GetScrubbed() int64 {
 	return 0
 }
 
+func (x *Member) GetRepairs() []string {
+	if x != nil {
+		return x.Repairs
+	}
+	return nil
+}
+
 type Gateway struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Name  string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
@@ -462,7 +480,7 @@ const file_gatewaypb_gateway_proto_rawDesc = "" +
 	"\n" +
 	"\x17gatewaypb/gateway.proto\x12\x12quartet.gateway.v1\"\f\n" +
 	"\n" +
-	"GetRequest\"\xa7\x02\n" +
+	"GetRequest\"\xbf\x02\n" +
 	"\aCluster\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
 	"\x04term\x18\x02 \x01(\x04R\x04term\x12\x1a\n" +
@@ -472,7 +490,9 @@ const file_gatewaypb_gateway_proto_rawDesc = "" +
 	"\x06leases\x18\x06 \x01(\x03R\x06leases\x124\n" +
 	"\amembers\x18\a \x03(\v2\x1a.quartet.gateway.v1.MemberR\amembers\x127\n" +
 	"\bgateways\x18\b \x03(\v2\x1b.quartet.gateway.v1.GatewayR\bgateways\x12\x16\n" +
-	"\x06alarms\x18\t \x03(\tR\x06alarms\"\xb0\x04\n" +
+	"\x06alarms\x18\t \x03(\tR\x06alarms\x12\x16\n" +
+	"\x06advice\x18\n" +
+	" \x01(\tR\x06advice\"\xca\x04\n" +
 	"\x06Member\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x12\n" +
@@ -499,7 +519,8 @@ const file_gatewaypb_gateway_proto_rawDesc = "" +
 	"\bactivity\x18\x12 \x01(\tR\bactivity\x12%\n" +
 	"\x0eindex_rebuilds\x18\x13 \x01(\x04R\rindexRebuilds\x12\x1c\n" +
 	"\tscrubbing\x18\x14 \x01(\bR\tscrubbing\x12\x1a\n" +
-	"\bscrubbed\x18\x15 \x01(\x03R\bscrubbed\"r\n" +
+	"\bscrubbed\x18\x15 \x01(\x03R\bscrubbed\x12\x18\n" +
+	"\arepairs\x18\x16 \x03(\tR\arepairs\"r\n" +
 	"\aGateway\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x16\n" +
 	"\x06member\x18\x02 \x01(\tR\x06member\x12\x1f\n" +

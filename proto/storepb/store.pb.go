@@ -1872,7 +1872,17 @@ type Status struct {
 	// Copy_bytes estimates the disk space that a copy of this store needs. Releases 0.1.0 and 0.2.0 send 0.
 	CopyBytes int64 `protobuf:"varint,27,opt,name=copy_bytes,json=copyBytes,proto3" json:"copy_bytes,omitempty"`
 	// Waiting is why a store that serves nothing cannot continue its recovery at the moment.
-	Waiting       string `protobuf:"bytes,28,opt,name=waiting,proto3" json:"waiting,omitempty"`
+	Waiting string `protobuf:"bytes,28,opt,name=waiting,proto3" json:"waiting,omitempty"`
+	// Transfer describes the state transfer that the store receives, with its progress.
+	Transfer string `protobuf:"bytes,29,opt,name=transfer,proto3" json:"transfer,omitempty"`
+	// Repairing is true while a fenced store begins a copy or makes progress with it. Other fenced stores wait.
+	Repairing bool `protobuf:"varint,30,opt,name=repairing,proto3" json:"repairing,omitempty"`
+	// Repair_blocked is true while the store serves nothing and cannot repair itself.
+	RepairBlocked bool `protobuf:"varint,31,opt,name=repair_blocked,json=repairBlocked,proto3" json:"repair_blocked,omitempty"`
+	// Repairs holds the latest repair and those of the 24 hours before it, oldest first.
+	Repairs []*Repair `protobuf:"bytes,32,rep,name=repairs,proto3" json:"repairs,omitempty"`
+	// Kept lists the directories of replaced stores that only an operator may remove.
+	Kept          []string `protobuf:"bytes,33,rep,name=kept,proto3" json:"kept,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2103,6 +2113,95 @@ func (x *Status) GetWaiting() string {
 	return ""
 }
 
+func (x *Status) GetTransfer() string {
+	if x != nil {
+		return x.Transfer
+	}
+	return ""
+}
+
+func (x *Status) GetRepairing() bool {
+	if x != nil {
+		return x.Repairing
+	}
+	return false
+}
+
+func (x *Status) GetRepairBlocked() bool {
+	if x != nil {
+		return x.RepairBlocked
+	}
+	return false
+}
+
+func (x *Status) GetRepairs() []*Repair {
+	if x != nil {
+		return x.Repairs
+	}
+	return nil
+}
+
+func (x *Status) GetKept() []string {
+	if x != nil {
+		return x.Kept
+	}
+	return nil
+}
+
+// Repair is a finished repair of a store.
+type Repair struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Time is a Unix time.
+	Time          int64  `protobuf:"varint,1,opt,name=time,proto3" json:"time,omitempty"`
+	Cause         string `protobuf:"bytes,2,opt,name=cause,proto3" json:"cause,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Repair) Reset() {
+	*x = Repair{}
+	mi := &file_storepb_store_proto_msgTypes[25]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Repair) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Repair) ProtoMessage() {}
+
+func (x *Repair) ProtoReflect() protoreflect.Message {
+	mi := &file_storepb_store_proto_msgTypes[25]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Repair.ProtoReflect.Descriptor instead.
+func (*Repair) Descriptor() ([]byte, []int) {
+	return file_storepb_store_proto_rawDescGZIP(), []int{25}
+}
+
+func (x *Repair) GetTime() int64 {
+	if x != nil {
+		return x.Time
+	}
+	return 0
+}
+
+func (x *Repair) GetCause() string {
+	if x != nil {
+		return x.Cause
+	}
+	return ""
+}
+
 // Alarm is one that is raised; type is an etcdserverpb.AlarmType.
 type Alarm struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -2114,7 +2213,7 @@ type Alarm struct {
 
 func (x *Alarm) Reset() {
 	*x = Alarm{}
-	mi := &file_storepb_store_proto_msgTypes[25]
+	mi := &file_storepb_store_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2126,7 +2225,7 @@ func (x *Alarm) String() string {
 func (*Alarm) ProtoMessage() {}
 
 func (x *Alarm) ProtoReflect() protoreflect.Message {
-	mi := &file_storepb_store_proto_msgTypes[25]
+	mi := &file_storepb_store_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2139,7 +2238,7 @@ func (x *Alarm) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Alarm.ProtoReflect.Descriptor instead.
 func (*Alarm) Descriptor() ([]byte, []int) {
-	return file_storepb_store_proto_rawDescGZIP(), []int{25}
+	return file_storepb_store_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *Alarm) GetMember() uint64 {
@@ -2172,7 +2271,7 @@ type HashRequest struct {
 
 func (x *HashRequest) Reset() {
 	*x = HashRequest{}
-	mi := &file_storepb_store_proto_msgTypes[26]
+	mi := &file_storepb_store_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2184,7 +2283,7 @@ func (x *HashRequest) String() string {
 func (*HashRequest) ProtoMessage() {}
 
 func (x *HashRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_storepb_store_proto_msgTypes[26]
+	mi := &file_storepb_store_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2197,7 +2296,7 @@ func (x *HashRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HashRequest.ProtoReflect.Descriptor instead.
 func (*HashRequest) Descriptor() ([]byte, []int) {
-	return file_storepb_store_proto_rawDescGZIP(), []int{26}
+	return file_storepb_store_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *HashRequest) GetRevision() int64 {
@@ -2236,7 +2335,7 @@ type HashResponse struct {
 
 func (x *HashResponse) Reset() {
 	*x = HashResponse{}
-	mi := &file_storepb_store_proto_msgTypes[27]
+	mi := &file_storepb_store_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2248,7 +2347,7 @@ func (x *HashResponse) String() string {
 func (*HashResponse) ProtoMessage() {}
 
 func (x *HashResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_storepb_store_proto_msgTypes[27]
+	mi := &file_storepb_store_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2261,7 +2360,7 @@ func (x *HashResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HashResponse.ProtoReflect.Descriptor instead.
 func (*HashResponse) Descriptor() ([]byte, []int) {
-	return file_storepb_store_proto_rawDescGZIP(), []int{27}
+	return file_storepb_store_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *HashResponse) GetHash() uint32 {
@@ -2314,7 +2413,7 @@ type ReclaimRequest struct {
 
 func (x *ReclaimRequest) Reset() {
 	*x = ReclaimRequest{}
-	mi := &file_storepb_store_proto_msgTypes[28]
+	mi := &file_storepb_store_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2326,7 +2425,7 @@ func (x *ReclaimRequest) String() string {
 func (*ReclaimRequest) ProtoMessage() {}
 
 func (x *ReclaimRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_storepb_store_proto_msgTypes[28]
+	mi := &file_storepb_store_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2339,7 +2438,7 @@ func (x *ReclaimRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReclaimRequest.ProtoReflect.Descriptor instead.
 func (*ReclaimRequest) Descriptor() ([]byte, []int) {
-	return file_storepb_store_proto_rawDescGZIP(), []int{28}
+	return file_storepb_store_proto_rawDescGZIP(), []int{29}
 }
 
 type ReclaimResponse struct {
@@ -2350,7 +2449,7 @@ type ReclaimResponse struct {
 
 func (x *ReclaimResponse) Reset() {
 	*x = ReclaimResponse{}
-	mi := &file_storepb_store_proto_msgTypes[29]
+	mi := &file_storepb_store_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2362,7 +2461,7 @@ func (x *ReclaimResponse) String() string {
 func (*ReclaimResponse) ProtoMessage() {}
 
 func (x *ReclaimResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_storepb_store_proto_msgTypes[29]
+	mi := &file_storepb_store_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2375,7 +2474,7 @@ func (x *ReclaimResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReclaimResponse.ProtoReflect.Descriptor instead.
 func (*ReclaimResponse) Descriptor() ([]byte, []int) {
-	return file_storepb_store_proto_rawDescGZIP(), []int{29}
+	return file_storepb_store_proto_rawDescGZIP(), []int{30}
 }
 
 type WaitCompactedRequest struct {
@@ -2387,7 +2486,7 @@ type WaitCompactedRequest struct {
 
 func (x *WaitCompactedRequest) Reset() {
 	*x = WaitCompactedRequest{}
-	mi := &file_storepb_store_proto_msgTypes[30]
+	mi := &file_storepb_store_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2399,7 +2498,7 @@ func (x *WaitCompactedRequest) String() string {
 func (*WaitCompactedRequest) ProtoMessage() {}
 
 func (x *WaitCompactedRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_storepb_store_proto_msgTypes[30]
+	mi := &file_storepb_store_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2412,7 +2511,7 @@ func (x *WaitCompactedRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WaitCompactedRequest.ProtoReflect.Descriptor instead.
 func (*WaitCompactedRequest) Descriptor() ([]byte, []int) {
-	return file_storepb_store_proto_rawDescGZIP(), []int{30}
+	return file_storepb_store_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *WaitCompactedRequest) GetCompactRevision() int64 {
@@ -2430,7 +2529,7 @@ type WaitCompactedResponse struct {
 
 func (x *WaitCompactedResponse) Reset() {
 	*x = WaitCompactedResponse{}
-	mi := &file_storepb_store_proto_msgTypes[31]
+	mi := &file_storepb_store_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2442,7 +2541,7 @@ func (x *WaitCompactedResponse) String() string {
 func (*WaitCompactedResponse) ProtoMessage() {}
 
 func (x *WaitCompactedResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_storepb_store_proto_msgTypes[31]
+	mi := &file_storepb_store_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2455,7 +2554,7 @@ func (x *WaitCompactedResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WaitCompactedResponse.ProtoReflect.Descriptor instead.
 func (*WaitCompactedResponse) Descriptor() ([]byte, []int) {
-	return file_storepb_store_proto_rawDescGZIP(), []int{31}
+	return file_storepb_store_proto_rawDescGZIP(), []int{32}
 }
 
 type ObserveRequest struct {
@@ -2466,7 +2565,7 @@ type ObserveRequest struct {
 
 func (x *ObserveRequest) Reset() {
 	*x = ObserveRequest{}
-	mi := &file_storepb_store_proto_msgTypes[32]
+	mi := &file_storepb_store_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2478,7 +2577,7 @@ func (x *ObserveRequest) String() string {
 func (*ObserveRequest) ProtoMessage() {}
 
 func (x *ObserveRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_storepb_store_proto_msgTypes[32]
+	mi := &file_storepb_store_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2491,7 +2590,7 @@ func (x *ObserveRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ObserveRequest.ProtoReflect.Descriptor instead.
 func (*ObserveRequest) Descriptor() ([]byte, []int) {
-	return file_storepb_store_proto_rawDescGZIP(), []int{32}
+	return file_storepb_store_proto_rawDescGZIP(), []int{33}
 }
 
 // Heartbeat is the sign of life of a store that serves.
@@ -2506,7 +2605,7 @@ type Heartbeat struct {
 
 func (x *Heartbeat) Reset() {
 	*x = Heartbeat{}
-	mi := &file_storepb_store_proto_msgTypes[33]
+	mi := &file_storepb_store_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2518,7 +2617,7 @@ func (x *Heartbeat) String() string {
 func (*Heartbeat) ProtoMessage() {}
 
 func (x *Heartbeat) ProtoReflect() protoreflect.Message {
-	mi := &file_storepb_store_proto_msgTypes[33]
+	mi := &file_storepb_store_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2531,7 +2630,7 @@ func (x *Heartbeat) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Heartbeat.ProtoReflect.Descriptor instead.
 func (*Heartbeat) Descriptor() ([]byte, []int) {
-	return file_storepb_store_proto_rawDescGZIP(), []int{33}
+	return file_storepb_store_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *Heartbeat) GetClusterId() uint64 {
@@ -2560,7 +2659,7 @@ type TokenExpiries_Token struct {
 
 func (x *TokenExpiries_Token) Reset() {
 	*x = TokenExpiries_Token{}
-	mi := &file_storepb_store_proto_msgTypes[34]
+	mi := &file_storepb_store_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2572,7 +2671,7 @@ func (x *TokenExpiries_Token) String() string {
 func (*TokenExpiries_Token) ProtoMessage() {}
 
 func (x *TokenExpiries_Token) ProtoReflect() protoreflect.Message {
-	mi := &file_storepb_store_proto_msgTypes[34]
+	mi := &file_storepb_store_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2745,7 +2844,7 @@ const file_storepb_store_proto_rawDesc = "" +
 	"\x03key\x18\x01 \x01(\fR\x03key\x12\x14\n" +
 	"\x05stamp\x18\x02 \x01(\x04R\x05stamp\x12\x14\n" +
 	"\x05value\x18\x03 \x01(\fR\x05value\"\x12\n" +
-	"\x10GetStatusRequest\"\x90\a\n" +
+	"\x10GetStatusRequest\"\xb9\b\n" +
 	"\x06Status\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\x04R\tclusterId\x12\x1b\n" +
@@ -2781,7 +2880,15 @@ const file_storepb_store_proto_rawDesc = "" +
 	"\bscrubbed\x18\x1a \x01(\x03R\bscrubbed\x12\x1d\n" +
 	"\n" +
 	"copy_bytes\x18\x1b \x01(\x03R\tcopyBytes\x12\x18\n" +
-	"\awaiting\x18\x1c \x01(\tR\awaiting\"3\n" +
+	"\awaiting\x18\x1c \x01(\tR\awaiting\x12\x1a\n" +
+	"\btransfer\x18\x1d \x01(\tR\btransfer\x12\x1c\n" +
+	"\trepairing\x18\x1e \x01(\bR\trepairing\x12%\n" +
+	"\x0erepair_blocked\x18\x1f \x01(\bR\rrepairBlocked\x122\n" +
+	"\arepairs\x18  \x03(\v2\x18.quartet.store.v1.RepairR\arepairs\x12\x12\n" +
+	"\x04kept\x18! \x03(\tR\x04kept\"2\n" +
+	"\x06Repair\x12\x12\n" +
+	"\x04time\x18\x01 \x01(\x03R\x04time\x12\x14\n" +
+	"\x05cause\x18\x02 \x01(\tR\x05cause\"3\n" +
 	"\x05Alarm\x12\x16\n" +
 	"\x06member\x18\x01 \x01(\x04R\x06member\x12\x12\n" +
 	"\x04type\x18\x02 \x01(\x05R\x04type\"u\n" +
@@ -2837,7 +2944,7 @@ func file_storepb_store_proto_rawDescGZIP() []byte {
 }
 
 var file_storepb_store_proto_enumTypes = make([]protoimpl.EnumInfo, 3)
-var file_storepb_store_proto_msgTypes = make([]protoimpl.MessageInfo, 35)
+var file_storepb_store_proto_msgTypes = make([]protoimpl.MessageInfo, 36)
 var file_storepb_store_proto_goTypes = []any{
 	(Outcome_Fate)(0),             // 0: quartet.store.v1.Outcome.Fate
 	(ReadRequest_Kind)(0),         // 1: quartet.store.v1.ReadRequest.Kind
@@ -2867,76 +2974,78 @@ var file_storepb_store_proto_goTypes = []any{
 	(*Row)(nil),                   // 25: quartet.store.v1.Row
 	(*GetStatusRequest)(nil),      // 26: quartet.store.v1.GetStatusRequest
 	(*Status)(nil),                // 27: quartet.store.v1.Status
-	(*Alarm)(nil),                 // 28: quartet.store.v1.Alarm
-	(*HashRequest)(nil),           // 29: quartet.store.v1.HashRequest
-	(*HashResponse)(nil),          // 30: quartet.store.v1.HashResponse
-	(*ReclaimRequest)(nil),        // 31: quartet.store.v1.ReclaimRequest
-	(*ReclaimResponse)(nil),       // 32: quartet.store.v1.ReclaimResponse
-	(*WaitCompactedRequest)(nil),  // 33: quartet.store.v1.WaitCompactedRequest
-	(*WaitCompactedResponse)(nil), // 34: quartet.store.v1.WaitCompactedResponse
-	(*ObserveRequest)(nil),        // 35: quartet.store.v1.ObserveRequest
-	(*Heartbeat)(nil),             // 36: quartet.store.v1.Heartbeat
-	(*TokenExpiries_Token)(nil),   // 37: quartet.store.v1.TokenExpiries.Token
-	(*buspb.Revision)(nil),        // 38: quartet.bus.v1.Revision
-	(*logpb.LogID)(nil),           // 39: quartet.log.v1.LogID
-	(*logpb.Gateway)(nil),         // 40: quartet.log.v1.Gateway
-	(*buspb.Batch)(nil),           // 41: quartet.bus.v1.Batch
+	(*Repair)(nil),                // 28: quartet.store.v1.Repair
+	(*Alarm)(nil),                 // 29: quartet.store.v1.Alarm
+	(*HashRequest)(nil),           // 30: quartet.store.v1.HashRequest
+	(*HashResponse)(nil),          // 31: quartet.store.v1.HashResponse
+	(*ReclaimRequest)(nil),        // 32: quartet.store.v1.ReclaimRequest
+	(*ReclaimResponse)(nil),       // 33: quartet.store.v1.ReclaimResponse
+	(*WaitCompactedRequest)(nil),  // 34: quartet.store.v1.WaitCompactedRequest
+	(*WaitCompactedResponse)(nil), // 35: quartet.store.v1.WaitCompactedResponse
+	(*ObserveRequest)(nil),        // 36: quartet.store.v1.ObserveRequest
+	(*Heartbeat)(nil),             // 37: quartet.store.v1.Heartbeat
+	(*TokenExpiries_Token)(nil),   // 38: quartet.store.v1.TokenExpiries.Token
+	(*buspb.Revision)(nil),        // 39: quartet.bus.v1.Revision
+	(*logpb.LogID)(nil),           // 40: quartet.log.v1.LogID
+	(*logpb.Gateway)(nil),         // 41: quartet.log.v1.Gateway
+	(*buspb.Batch)(nil),           // 42: quartet.bus.v1.Batch
 }
 var file_storepb_store_proto_depIdxs = []int32{
 	5,  // 0: quartet.store.v1.OutcomeBatch.outcomes:type_name -> quartet.store.v1.Outcome
 	0,  // 1: quartet.store.v1.Outcome.fate:type_name -> quartet.store.v1.Outcome.Fate
 	7,  // 2: quartet.store.v1.ReadBatch.reads:type_name -> quartet.store.v1.ReadRequest
 	1,  // 3: quartet.store.v1.ReadRequest.kind:type_name -> quartet.store.v1.ReadRequest.Kind
-	37, // 4: quartet.store.v1.TokenExpiries.tokens:type_name -> quartet.store.v1.TokenExpiries.Token
+	38, // 4: quartet.store.v1.TokenExpiries.tokens:type_name -> quartet.store.v1.TokenExpiries.Token
 	10, // 5: quartet.store.v1.ReadResults.results:type_name -> quartet.store.v1.ReadResult
 	7,  // 6: quartet.store.v1.ScanRequest.read:type_name -> quartet.store.v1.ReadRequest
-	38, // 7: quartet.store.v1.HistoryChunk.revisions:type_name -> quartet.bus.v1.Revision
-	39, // 8: quartet.store.v1.FollowRequest.after:type_name -> quartet.log.v1.LogID
-	39, // 9: quartet.store.v1.LeaseChanges.at:type_name -> quartet.log.v1.LogID
+	39, // 7: quartet.store.v1.HistoryChunk.revisions:type_name -> quartet.bus.v1.Revision
+	40, // 8: quartet.store.v1.FollowRequest.after:type_name -> quartet.log.v1.LogID
+	40, // 9: quartet.store.v1.LeaseChanges.at:type_name -> quartet.log.v1.LogID
 	19, // 10: quartet.store.v1.LeaseChanges.changes:type_name -> quartet.store.v1.LeaseChange
 	2,  // 11: quartet.store.v1.LeaseChange.op:type_name -> quartet.store.v1.LeaseChange.Op
 	21, // 12: quartet.store.v1.ExportRequest.resume:type_name -> quartet.store.v1.ExportResume
-	39, // 13: quartet.store.v1.ExportResume.at:type_name -> quartet.log.v1.LogID
-	39, // 14: quartet.store.v1.ExportChunk.at:type_name -> quartet.log.v1.LogID
+	40, // 13: quartet.store.v1.ExportResume.at:type_name -> quartet.log.v1.LogID
+	40, // 14: quartet.store.v1.ExportChunk.at:type_name -> quartet.log.v1.LogID
 	25, // 15: quartet.store.v1.ExportChunk.rows:type_name -> quartet.store.v1.Row
-	39, // 16: quartet.store.v1.Status.applied:type_name -> quartet.log.v1.LogID
-	39, // 17: quartet.store.v1.Status.synced:type_name -> quartet.log.v1.LogID
-	40, // 18: quartet.store.v1.Status.gateways:type_name -> quartet.log.v1.Gateway
-	28, // 19: quartet.store.v1.Status.alarms:type_name -> quartet.store.v1.Alarm
-	39, // 20: quartet.store.v1.Heartbeat.applied:type_name -> quartet.log.v1.LogID
-	3,  // 21: quartet.store.v1.Store.Outcomes:input_type -> quartet.store.v1.OutcomesRequest
-	6,  // 22: quartet.store.v1.Store.Read:input_type -> quartet.store.v1.ReadBatch
-	11, // 23: quartet.store.v1.Store.Scan:input_type -> quartet.store.v1.ScanRequest
-	13, // 24: quartet.store.v1.Store.History:input_type -> quartet.store.v1.HistoryRequest
-	15, // 25: quartet.store.v1.Store.Follow:input_type -> quartet.store.v1.FollowRequest
-	16, // 26: quartet.store.v1.Store.Leases:input_type -> quartet.store.v1.LeasesRequest
-	20, // 27: quartet.store.v1.Store.Export:input_type -> quartet.store.v1.ExportRequest
-	23, // 28: quartet.store.v1.Store.Snapshot:input_type -> quartet.store.v1.SnapshotRequest
-	26, // 29: quartet.store.v1.Store.GetStatus:input_type -> quartet.store.v1.GetStatusRequest
-	35, // 30: quartet.store.v1.Store.Observe:input_type -> quartet.store.v1.ObserveRequest
-	29, // 31: quartet.store.v1.Store.Hash:input_type -> quartet.store.v1.HashRequest
-	31, // 32: quartet.store.v1.Store.Reclaim:input_type -> quartet.store.v1.ReclaimRequest
-	33, // 33: quartet.store.v1.Store.WaitCompacted:input_type -> quartet.store.v1.WaitCompactedRequest
-	17, // 34: quartet.store.v1.LeaseFeed.Subscribe:input_type -> quartet.store.v1.LeaseFeedRequest
-	4,  // 35: quartet.store.v1.Store.Outcomes:output_type -> quartet.store.v1.OutcomeBatch
-	9,  // 36: quartet.store.v1.Store.Read:output_type -> quartet.store.v1.ReadResults
-	12, // 37: quartet.store.v1.Store.Scan:output_type -> quartet.store.v1.ScanChunk
-	14, // 38: quartet.store.v1.Store.History:output_type -> quartet.store.v1.HistoryChunk
-	41, // 39: quartet.store.v1.Store.Follow:output_type -> quartet.bus.v1.Batch
-	18, // 40: quartet.store.v1.Store.Leases:output_type -> quartet.store.v1.LeaseChanges
-	22, // 41: quartet.store.v1.Store.Export:output_type -> quartet.store.v1.ExportChunk
-	24, // 42: quartet.store.v1.Store.Snapshot:output_type -> quartet.store.v1.SnapshotChunk
-	27, // 43: quartet.store.v1.Store.GetStatus:output_type -> quartet.store.v1.Status
-	36, // 44: quartet.store.v1.Store.Observe:output_type -> quartet.store.v1.Heartbeat
-	30, // 45: quartet.store.v1.Store.Hash:output_type -> quartet.store.v1.HashResponse
-	32, // 46: quartet.store.v1.Store.Reclaim:output_type -> quartet.store.v1.ReclaimResponse
-	34, // 47: quartet.store.v1.Store.WaitCompacted:output_type -> quartet.store.v1.WaitCompactedResponse
-	18, // 48: quartet.store.v1.LeaseFeed.Subscribe:output_type -> quartet.store.v1.LeaseChanges
-	35, // [35:49] is the sub-list for method output_type
-	21, // [21:35] is the sub-list for method input_type
-	21, // [21:21] is the sub-list for extension type_name
-	21, // [21:21] is the sub-list for extension extendee
-	0,  // [0:21] is the sub-list for field type_name
+	40, // 16: quartet.store.v1.Status.applied:type_name -> quartet.log.v1.LogID
+	40, // 17: quartet.store.v1.Status.synced:type_name -> quartet.log.v1.LogID
+	41, // 18: quartet.store.v1.Status.gateways:type_name -> quartet.log.v1.Gateway
+	29, // 19: quartet.store.v1.Status.alarms:type_name -> quartet.store.v1.Alarm
+	28, // 20: quartet.store.v1.Status.repairs:type_name -> quartet.store.v1.Repair
+	40, // 21: quartet.store.v1.Heartbeat.applied:type_name -> quartet.log.v1.LogID
+	3,  // 22: quartet.store.v1.Store.Outcomes:input_type -> quartet.store.v1.OutcomesRequest
+	6,  // 23: quartet.store.v1.Store.Read:input_type -> quartet.store.v1.ReadBatch
+	11, // 24: quartet.store.v1.Store.Scan:input_type -> quartet.store.v1.ScanRequest
+	13, // 25: quartet.store.v1.Store.History:input_type -> quartet.store.v1.HistoryRequest
+	15, // 26: quartet.store.v1.Store.Follow:input_type -> quartet.store.v1.FollowRequest
+	16, // 27: quartet.store.v1.Store.Leases:input_type -> quartet.store.v1.LeasesRequest
+	20, // 28: quartet.store.v1.Store.Export:input_type -> quartet.store.v1.ExportRequest
+	23, // 29: quartet.store.v1.Store.Snapshot:input_type -> quartet.store.v1.SnapshotRequest
+	26, // 30: quartet.store.v1.Store.GetStatus:input_type -> quartet.store.v1.GetStatusRequest
+	36, // 31: quartet.store.v1.Store.Observe:input_type -> quartet.store.v1.ObserveRequest
+	30, // 32: quartet.store.v1.Store.Hash:input_type -> quartet.store.v1.HashRequest
+	32, // 33: quartet.store.v1.Store.Reclaim:input_type -> quartet.store.v1.ReclaimRequest
+	34, // 34: quartet.store.v1.Store.WaitCompacted:input_type -> quartet.store.v1.WaitCompactedRequest
+	17, // 35: quartet.store.v1.LeaseFeed.Subscribe:input_type -> quartet.store.v1.LeaseFeedRequest
+	4,  // 36: quartet.store.v1.Store.Outcomes:output_type -> quartet.store.v1.OutcomeBatch
+	9,  // 37: quartet.store.v1.Store.Read:output_type -> quartet.store.v1.ReadResults
+	12, // 38: quartet.store.v1.Store.Scan:output_type -> quartet.store.v1.ScanChunk
+	14, // 39: quartet.store.v1.Store.History:output_type -> quartet.store.v1.HistoryChunk
+	42, // 40: quartet.store.v1.Store.Follow:output_type -> quartet.bus.v1.Batch
+	18, // 41: quartet.store.v1.Store.Leases:output_type -> quartet.store.v1.LeaseChanges
+	22, // 42: quartet.store.v1.Store.Export:output_type -> quartet.store.v1.ExportChunk
+	24, // 43: quartet.store.v1.Store.Snapshot:output_type -> quartet.store.v1.SnapshotChunk
+	27, // 44: quartet.store.v1.Store.GetStatus:output_type -> quartet.store.v1.Status
+	37, // 45: quartet.store.v1.Store.Observe:output_type -> quartet.store.v1.Heartbeat
+	31, // 46: quartet.store.v1.Store.Hash:output_type -> quartet.store.v1.HashResponse
+	33, // 47: quartet.store.v1.Store.Reclaim:output_type -> quartet.store.v1.ReclaimResponse
+	35, // 48: quartet.store.v1.Store.WaitCompacted:output_type -> quartet.store.v1.WaitCompactedResponse
+	18, // 49: quartet.store.v1.LeaseFeed.Subscribe:output_type -> quartet.store.v1.LeaseChanges
+	36, // [36:50] is the sub-list for method output_type
+	22, // [22:36] is the sub-list for method input_type
+	22, // [22:22] is the sub-list for extension type_name
+	22, // [22:22] is the sub-list for extension extendee
+	0,  // [0:22] is the sub-list for field type_name
 }
 
 func init() { file_storepb_store_proto_init() }
@@ -2950,7 +3059,7 @@ func file_storepb_store_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_storepb_store_proto_rawDesc), len(file_storepb_store_proto_rawDesc)),
 			NumEnums:      3,
-			NumMessages:   35,
+			NumMessages:   36,
 			NumExtensions: 0,
 			NumServices:   2,
 		},

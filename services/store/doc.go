@@ -110,7 +110,7 @@
 // transfer. GetStatus also names the work in Activity.
 //
 // Fenced. A store is fenced if it is corrupt or if its hash differs from the majority. GetStatus reports
-// the reason in Fenced. The store stays fenced until its member's CORRUPT alarm is disarmed.
+// the reason in Fenced. The store stays fenced until it has repaired itself, and then clears its CORRUPT alarm.
 //
 // # What is not guaranteed
 //

@@ -14,6 +14,7 @@ import (
 	"github.com/spf13/cobra"
 	"google.golang.org/protobuf/encoding/protojson"
 
+	"go.etcd.io/etcd/api/v3/etcdserverpb"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/quartet-kv/quartet/proto/gatewaypb"
@@ -71,14 +72,25 @@ or what a joining member is waiting for. If auth is enabled, the command require
 	return cmd
 }
 
+// askStatus returns the overview of the cluster. A gateway that has never reached a store cannot authenticate
+// the caller, and refuses the overview. The error then includes the problems that the member reports to anybody.
 func askStatus(ctx context.Context, client *clientv3.Client) (*gatewaypb.Cluster, error) {
 	ctx, cancel := context.WithTimeout(ctx, askMax)
 	defer cancel()
+	problems := make(chan []string, 1)
+	go func() {
+		member, _ := etcdserverpb.NewMaintenanceClient(client.ActiveConnection()).Status(ctx, &etcdserverpb.StatusRequest{})
+		problems <- member.GetErrors()
+	}()
 	now, err := gatewaypb.NewOverviewClient(client.ActiveConnection()).Get(ctx, &gatewaypb.GetRequest{})
-	if err != nil {
-		return nil, fmt.Errorf("get the cluster status from %s: %w", strings.Join(client.Endpoints(), ","), withRemedy(err))
+	if err == nil {
+		return now, nil
 	}
-	return now, nil
+	err = fmt.Errorf("get the cluster status from %s: %w", strings.Join(client.Endpoints(), ","), withRemedy(err))
+	if reported := <-problems; len(reported) > 0 {
+		err = fmt.Errorf("%w\nthe member reports: %s", err, strings.Join(reported, "; "))
+	}
+	return nil, err
 }
 
 func writeStatus(to io.Writer, c *gatewaypb.Cluster, format string) error {
@@ -111,6 +123,14 @@ func writeStatus(to io.Writer, c *gatewaypb.Cluster, format string) error {
 	}
 	for _, a := range c.Alarms {
 		fmt.Fprintf(w, "\nALARM %s\n", a)
+	}
+	for _, m := range c.Members {
+		for _, r := range m.Repairs {
+			fmt.Fprintf(w, "\nREPAIR %s %s\n", cmp.Or(m.Name, m.Id), r)
+		}
+	}
+	if c.Advice != "" {
+		fmt.Fprintf(w, "\n%s\n", c.Advice)
 	}
 	return w.Flush()
 }

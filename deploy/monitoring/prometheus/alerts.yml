@@ -62,10 +62,27 @@ groups:
           action: If a state transfer is in progress, wait for it. Otherwise check the store's disk and its read load.
       - alert: QuartetStoreFenced
         expr: quartet_stored_fenced == 1
+        for: 30m
         labels: {severity: page}
         annotations:
           summary: "Store {{ $labels.instance }} is fenced and serves no requests, because its data is corrupt or differs from the majority"
-          action: Keep its data directory. If quartet status shows a healthy store on another member, run etcdctl alarm disarm to copy that store. Otherwise restore a snapshot into a new directory.
+          action: Keep its data directory. quartet status shows the progress of the repair, or what it waits for.
+      - alert: QuartetRepairBlocked
+        expr: quartet_stored_repair_blocked == 1 or quartet_consensusd_repair_blocked == 1
+        for: 2m
+        labels: {severity: page}
+        annotations:
+          summary: "{{ $labels.instance }} cannot repair itself"
+          action: Keep its data directory. quartet status says what the member waits for, and what to do.
+      - alert: QuartetMemberRepaired
+        expr: |
+          time() - (quartet_stored_last_repair_timestamp_seconds > 0) < 3600
+            or time() - (quartet_consensusd_last_repair_timestamp_seconds > 0) < 3600
+            or quartet_stored_kept_stores > 0
+        labels: {severity: ticket}
+        annotations:
+          summary: "{{ $labels.instance }} has repaired itself"
+          action: quartet status gives the cause. Check the disk and the memory of the machine. Remove the files of a kept store when you no longer need them.
       - alert: QuartetIndexRebuilt
         # A rebuild at the start can precede the first scrape, and then the counter never increases.
         expr: |

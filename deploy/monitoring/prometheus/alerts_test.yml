@@ -178,3 +178,47 @@ tests:
               action: Start `quartet backup run` before the cluster compacts the revisions that the backup lacks.
       - {eval_time: 22m, alertname: QuartetBackupDown}
       - {eval_time: 35m, alertname: QuartetBackupDown, exp_alerts: *backupDown}
+  - name: repairs
+    interval: 1m
+    input_series:
+      - {series: 'quartet_stored_last_repair_timestamp_seconds{instance="a"}', values: '0x4 300x90'}
+      - {series: 'quartet_consensusd_last_repair_timestamp_seconds{instance="b"}', values: '0x4 300x90'}
+      - {series: 'quartet_stored_kept_stores{instance="c"}', values: '0x4 1x90'}
+      - {series: 'quartet_stored_repair_blocked{instance="a"}', values: '1x4 0x90'}
+      - {series: 'quartet_consensusd_repair_blocked{instance="b"}', values: '1x4 0x90'}
+    alert_rule_test:
+      - {eval_time: 1m, alertname: QuartetRepairBlocked}
+      - {eval_time: 1m, alertname: QuartetMemberRepaired}
+      - eval_time: 3m
+        alertname: QuartetRepairBlocked
+        exp_alerts:
+          - exp_labels: {severity: page, instance: a}
+            exp_annotations:
+              summary: a cannot repair itself
+              action: Keep its data directory. quartet status says what the member waits for, and what to do.
+          - exp_labels: {severity: page, instance: b}
+            exp_annotations:
+              summary: b cannot repair itself
+              action: Keep its data directory. quartet status says what the member waits for, and what to do.
+      - eval_time: 6m
+        alertname: QuartetMemberRepaired
+        exp_alerts:
+          - exp_labels: {severity: ticket, instance: a}
+            exp_annotations:
+              summary: a has repaired itself
+              action: quartet status gives the cause. Check the disk and the memory of the machine. Remove the files of a kept store when you no longer need them.
+          - exp_labels: {severity: ticket, instance: b}
+            exp_annotations:
+              summary: b has repaired itself
+              action: quartet status gives the cause. Check the disk and the memory of the machine. Remove the files of a kept store when you no longer need them.
+          - exp_labels: {severity: ticket, instance: c}
+            exp_annotations:
+              summary: c has repaired itself
+              action: quartet status gives the cause. Check the disk and the memory of the machine. Remove the files of a kept store when you no longer need them.
+      - eval_time: 80m
+        alertname: QuartetMemberRepaired
+        exp_alerts:
+          - exp_labels: {severity: ticket, instance: c}
+            exp_annotations:
+              summary: c has repaired itself
+              action: quartet status gives the cause. Check the disk and the memory of the machine. Remove the files of a kept store when you no longer need them.

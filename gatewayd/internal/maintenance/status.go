@@ -69,6 +69,11 @@ func (s *Server) fill(resp *etcdserverpb.StatusResponse, ordered *consensuspb.St
 	for _, a := range kept.GetAlarms() {
 		resp.Errors = append(resp.Errors, fmt.Sprintf("memberID:%d alarm:%s", a.Member, etcdserverpb.AlarmType(a.Type)))
 	}
+	if kept.GetFenced() != "" {
+		// The cause can quote keys, and the caller may not be authenticated.
+		resp.Errors = append(resp.Errors, "the store is fenced, and its log gives the cause; if no other member has a healthy store, "+
+			"stop the member and run quartet store salvage, or restore a snapshot")
+	}
 	revision := max(kept.GetRevision(), s.Edge.Floor.Revision())
 	resp.Header = s.Edge.Header(revision, max(ordered.GetTerm(), uint64(view.Term)))
 	resp.RaftTerm = resp.Header.RaftTerm

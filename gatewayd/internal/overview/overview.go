@@ -25,6 +25,7 @@ const askMax = 2 * time.Second
 type Directory interface {
 	View() cluster.View
 	Consensus(member uint64) (consensuspb.ConsensusClient, error)
+	Inquire(ctx context.Context, member uint64) (*consensuspb.InquireResponse, error)
 	Store(member uint64) (storepb.StoreClient, error)
 	Lessor(member uint64) (leasepb.LessorClient, error)
 }
@@ -40,6 +41,8 @@ type answers struct {
 	ordered *consensuspb.Status
 	kept    *storepb.Status
 	lent    *leasepb.Status
+	// inquiry is set if the consensusd runs without a usable log.
+	inquiry *consensuspb.InquireResponse
 }
 
 // Get asks every daemon at once.
@@ -56,6 +59,8 @@ func (s *Server) Get(ctx context.Context, _ *gatewaypb.GetRequest) (*gatewaypb.C
 				// One that was added with a wrong address may be another cluster's.
 				if st.GetClusterId() == view.ClusterID && st.GetMemberId() == m.Id {
 					all[i].ordered = st
+				} else if st == nil {
+					all[i].inquiry, _ = s.Directory.Inquire(ctx, m.Id)
 				}
 			}
 		})
@@ -75,7 +80,7 @@ func (s *Server) Get(ctx context.Context, _ *gatewaypb.GetRequest) (*gatewaypb.C
 }
 
 func summarize(view cluster.View, all []answers) *gatewaypb.Cluster {
-	c := &gatewaypb.Cluster{Id: hex(view.ClusterID), Term: uint64(view.Term)}
+	c := &gatewaypb.Cluster{Id: hex(view.ClusterID), Term: uint64(view.Term), Advice: advice(view, all)}
 	var commit uint64
 	var waits map[uint64]string
 	for _, a := range all {
@@ -107,7 +112,7 @@ func summarize(view cluster.View, all []answers) *gatewaypb.Cluster {
 		c.Gateways = append(c.Gateways, &gatewaypb.Gateway{Name: g.Name, Member: names[g.Member], ClientUrls: g.ClientUrls, Watchers: g.Watchers})
 	}
 	for _, a := range furthest.Alarms {
-		c.Alarms = append(c.Alarms, fmt.Sprintf("%v on %s", etcdserverpb.AlarmType(a.Type), names[a.Member]))
+		c.Alarms = append(c.Alarms, fmt.Sprintf("%v on %s", etcdserverpb.AlarmType(a.Type), cmp.Or(names[a.Member], hex(a.Member))))
 	}
 	return c
 }
@@ -119,7 +124,7 @@ func member(m *consensuspb.Member, a answers) *gatewaypb.Member {
 		LogEntries: a.ordered.GetLast() - min(a.ordered.GetFirst(), a.ordered.GetLast()),
 		Engine:     a.kept.GetEngine(), LiveBytes: a.kept.GetLiveBytes(), DataBytes: a.kept.GetDataBytes(), DiskBytes: a.kept.GetDiskBytes(),
 		Activity: a.kept.GetActivity(), IndexRebuilds: a.kept.GetIndexRebuilds(), Scrubbing: a.kept.GetScrubbing(), Scrubbed: a.kept.GetScrubbed(),
-		Lessor: a.lent.GetPrimary(), Trouble: trouble(m, a),
+		Lessor: a.lent.GetPrimary(), Trouble: trouble(m, a), Repairs: repairs(m, a.kept),
 	}
 }
 
@@ -139,6 +144,8 @@ func role(m *consensuspb.Member, leader uint64) string {
 // trouble is the worst that is wrong with a member that has started.
 func trouble(m *consensuspb.Member, a answers) string {
 	switch {
+	case a.inquiry.GetWaits() != "":
+		return "consensusd is waiting: " + oneLine(a.inquiry.Waits)
 	case m.Log == 0:
 		return ""
 	case a.ordered == nil && a.kept == nil && a.lent == nil:
@@ -148,9 +155,11 @@ func trouble(m *consensuspb.Member, a answers) string {
 	case a.kept == nil:
 		return "stored is not responding"
 	case a.kept.Fenced != "":
-		return "fenced: " + a.kept.Fenced
+		return oneLine("fenced: " + a.kept.Fenced + "; " + cmp.Or(a.kept.Transfer, a.kept.Activity, a.kept.Waiting, "starting the repair"))
 	case a.kept.Waiting != "":
-		return "store is waiting: " + a.kept.Waiting
+		return "store is waiting: " + oneLine(a.kept.Waiting)
+	case a.kept.Transfer != "":
+		return "store is receiving a state transfer: " + a.kept.Transfer
 	case a.kept.Activity != "":
 		return "store is " + a.kept.Activity
 	case a.kept.Filling:

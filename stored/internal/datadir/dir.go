@@ -13,6 +13,7 @@ import (
 	"github.com/quartet-kv/quartet/stored/internal/dirlock"
 	"github.com/quartet-kv/quartet/stored/internal/durable"
 	"github.com/quartet-kv/quartet/stored/internal/engine"
+	"github.com/quartet-kv/quartet/stored/internal/rowstore"
 )
 
 // The engines that can hold the index.
@@ -51,6 +52,7 @@ const (
 	asideSuffix     = ".aside"
 	keptSuffix      = ".kept-"
 	fencedSuffix    = ".fenced"
+	repairsSuffix   = ".repairs"
 	indexSuffix     = ".index"
 
 	temporaryPrefix = "temporary-"
@@ -61,7 +63,7 @@ func Layout() dirlayout.Layout {
 	l := dirlayout.Layout{Scratch: []string{temporaryPrefix + "*"}}
 	for _, name := range []string{EngineBadger, EnginePebble} {
 		l.State = append(l.State, name, name+fillingSuffix, name+convertedSuffix, name+format1Suffix, name+asideSuffix, name+keptSuffix+"*", name+fencedSuffix, name+indexSuffix)
-		l.Scratch = append(l.Scratch, name+fencedSuffix+".new", name+indexSuffix+".new")
+		l.Scratch = append(l.Scratch, name+fencedSuffix+".new", name+indexSuffix+".new", name+repairsSuffix+"*")
 	}
 	return l
 }
@@ -119,6 +121,9 @@ func (d *Dir) Find() error {
 	}
 	return nil
 }
+
+// Removed reports whether the files of a store that was open are gone.
+func (d *Dir) Removed() bool { return !rowstore.Exists(d.fs(), d.path("")) }
 
 // MkdirTemp creates a temporary directory on the store's disk. The next start removes it.
 func (d *Dir) MkdirTemp() (string, error) {

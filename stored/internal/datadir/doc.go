@@ -12,6 +12,7 @@
 //	<engine>.kept-*     a replaced store with data that no other member has; an operator removes it
 //	<engine>/RECEIPT    the last entry from the local member; optional
 //	<engine>.fenced     the reason why the store is fenced
+//	<engine>.repairs    the times and causes of the latest repairs; optional
 //	<engine>.index      the number of keys in each block of the keyspace; optional
 //	temporary-*         sort files and snapshots; a start removes them
 //

@@ -4,6 +4,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"hash/crc32"
 	"os"
 )
 
@@ -14,6 +15,14 @@ type FenceNote struct {
 	Diverged bool `json:",omitempty"`
 	// Raised is the index at which the alarm was raised; 0 if it was not yet.
 	Raised uint64
+	// Member and Epoch are those for which Raised holds. Releases 0.1.0 and 0.2.0 leave them and Sum 0.
+	Member, Epoch uint64 `json:",omitempty"`
+	// Sum is the checksum of the fields that decide about the repair. Fence sets it.
+	Sum uint32 `json:",omitempty"`
+}
+
+func (n *FenceNote) sum() uint32 {
+	return crc32.ChecksumIEEE(fmt.Append(nil, n.Diverged, n.Raised, n.Member, n.Epoch))
 }
 
 // Fence writes the note durably, and replaces an earlier one.
@@ -21,6 +30,7 @@ func (d *Dir) Fence(n FenceNote) error {
 	if d.Engine == EngineMemory {
 		return nil
 	}
+	n.Sum = n.sum()
 	raw, err := json.Marshal(n)
 	if err != nil {
 		return err
@@ -40,7 +50,8 @@ func (d *Dir) Fence(n FenceNote) error {
 	return syncDir(d.DataDir)
 }
 
-// Fenced returns the note that Fence wrote, or nil if the store is not fenced.
+// Fenced returns the note that Fence wrote, or nil if the store is not fenced. If the note is corrupt or
+// unreadable, the store counts as diverged, so that its repair keeps the files.
 func (d *Dir) Fenced() (*FenceNote, error) {
 	if d.Engine == EngineMemory {
 		return nil, nil
@@ -49,12 +60,12 @@ func (d *Dir) Fenced() (*FenceNote, error) {
 	if errors.Is(err, os.ErrNotExist) {
 		return nil, nil
 	}
-	if err != nil {
+	if errors.Is(err, os.ErrPermission) {
 		return nil, err
 	}
 	n := &FenceNote{}
-	if err := json.Unmarshal(raw, n); err != nil {
-		return nil, fmt.Errorf("%s: %w", d.path(fencedSuffix), err)
+	if err != nil || json.Unmarshal(raw, n) != nil || n.Reason == "" || n.Sum != 0 && n.Sum != n.sum() {
+		return &FenceNote{Reason: d.path(fencedSuffix) + " is corrupt or unreadable", Diverged: true}, nil
 	}
 	return n, nil
 }

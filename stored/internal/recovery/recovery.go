@@ -1,5 +1,5 @@
 // Package recovery decides what a store does after a fault. It does no I/O: the caller collects the
-// Evidence, calls Decide, and carries out the Action. After Fence and after a Wait it does so again.
+// Evidence, calls Decide, and carries out the Action. After Fence, TakeTurn and Wait it does so again.
 //
 // # Rules
 //
@@ -9,6 +9,10 @@
 //     fit and a quorum of other members has all the data.
 //  3. Data that the log or the majority contradicts exists nowhere else, and is never removed.
 //  4. A store that cannot continue waits. It costs the other members only status requests.
+//  5. A fenced store copies another store if a quorum of other members has applied its alarm, and if it is
+//     within its daily limit. An operator overrides both conditions by disarming the alarm.
+//  6. One fenced store copies at a time. A store announces its turn and then collects the evidence again, so
+//     of two stores at least one sees the other. Wait gives the turn up.
 package recovery
 
 import (
@@ -35,6 +39,8 @@ const (
 	Truncated
 	// Mismatch means that the store's position is not part of the Raft log.
 	Mismatch
+	// Removed means that files disappeared while the store was open.
+	Removed
 )
 
 // NeedsCluster reports whether the decision depends on more than the fault and the fencing of the store.
@@ -55,8 +61,10 @@ type Log struct {
 	History logid.History
 	// First is the first index that the log can deliver.
 	First logid.Index
-	// Voters is the number of voting members.
-	Voters int
+	// Members counts all members, and Voters those that vote.
+	Members, Voters int
+	// OldRelease is true if a member runs a release without automatic repairs.
+	OldRelease bool
 }
 
 // Evidence is everything that a decision depends on.
@@ -65,6 +73,14 @@ type Evidence struct {
 	Store Store
 	// Fenced is true once the store is fenced, and Disarmed once its CORRUPT alarm was disarmed.
 	Fenced, Disarmed bool
+	// Raised is the index of that alarm, or 0 if it has not been raised.
+	Raised logid.Index
+	// Repairs counts the repairs of the last 24 hours, and RepairsPerDay is their limit.
+	Repairs, RepairsPerDay int
+	// HasTurn is true if the store had announced its turn before it queried its peers. Repairing is the name
+	// of a peer that has done the same.
+	HasTurn   bool
+	Repairing string
 	// Log is nil if the local consensusd does not respond.
 	Log *Log
 	// Sources counts the serving stores of other members that have applied Needed. VotingSources counts
@@ -76,7 +92,7 @@ type Evidence struct {
 
 // Needed returns the index that a replacement of the store must have applied. Log must not be nil.
 func (e *Evidence) Needed() logid.Index {
-	needed := max(e.Log.First, 2) - 1
+	needed := max(max(e.Log.First, 2)-1, e.Raised)
 	if e.Store.History.Epoch == e.Log.History.Epoch {
 		return max(needed, e.Store.Index)
 	}
@@ -103,6 +119,10 @@ const (
 	Copy
 	// RemoveAndCopy removes the local store to make room, and then copies another member's store.
 	RemoveAndCopy
+	// TakeTurn announces to the other stores that this store is about to copy.
+	TakeTurn
+	// Reopen opens the files that are left, or an empty store if there are none.
+	Reopen
 )
 
 // Decision is an Action with its details.
@@ -112,6 +132,8 @@ type Decision struct {
 	Keep bool
 	// Reason explains Wait and Refuse to an operator.
 	Reason string
+	// NeedsOperator marks a Wait that the other members cannot end. Queued marks a Wait for another repair.
+	NeedsOperator, Queued bool
 }
 
 const keptAdvice = "the store is unchanged and may hold the only copy of its data"
@@ -121,6 +143,8 @@ func Decide(e *Evidence) Decision {
 	switch {
 	case e.Fault == SlowStart:
 		return Decision{Action: Open}
+	case e.Fault == Removed:
+		return Decision{Action: Reopen}
 	case e.Fault == BadIndex:
 		return Decision{Action: Rebuild}
 	case (e.Fault == Corrupt || e.Fault == Diverged) && !e.Fenced:
@@ -147,16 +171,47 @@ func Decide(e *Evidence) Decision {
 		return Decision{Action: Rebuild} // the log has everything after the manifest
 	case e.Fault == StaleManifest && !e.Fenced:
 		return Decision{Action: Fence}
-	case e.Fenced && !e.Disarmed:
-		return wait("disarm the CORRUPT alarm to copy the data from another member, or restore a snapshot if there is none")
+	case e.Fenced:
+		return decideFenced(e)
 	}
 	return decideCopy(e)
+}
+
+// decideFenced applies rules 5 and 6.
+func decideFenced(e *Evidence) Decision {
+	const (
+		salvage = "stop the member and run quartet store salvage, or restore a snapshot"
+		disarm  = "etcdctl alarm disarm makes the store copy another member's data"
+	)
+	switch {
+	case e.Disarmed:
+	case e.Log.Members == 1:
+		return needOperator("no other member has the data; %s", salvage)
+	case e.Raised == 0 || e.VotingSources <= e.Log.Voters/2:
+		return wait("the other members are not a healthy quorum; start them. If one store is healthy, %s. If none is, %s", disarm, salvage)
+	case e.Log.OldRelease:
+		return needOperator("a member runs a release without automatic repairs; %s", disarm)
+	case e.Repairs >= e.RepairsPerDay:
+		return needOperator("the store has reached its limit, --repairs-per-day=%d; check the disk, and then %s", e.RepairsPerDay, disarm)
+	}
+	switch d := decideCopy(e); {
+	case d.Action == Wait:
+		return d
+	case e.Repairing != "":
+		return Decision{Action: Wait, Queued: true, Reason: fmt.Sprintf("the store of member %q is repaired first", e.Repairing)}
+	case !e.HasTurn:
+		return Decision{Action: TakeTurn}
+	default:
+		return d
+	}
 }
 
 // decideCopy decides for a store that needs the state of another member.
 func decideCopy(e *Evidence) Decision {
 	const mib = 1 << 20
-	keep := e.Fault == Mismatch || e.Fault == Diverged
+	// A fenced store of an earlier epoch may be ahead of the point from which the log continues.
+	epoch := e.Store.History.Epoch
+	keep := e.Fault == Mismatch || e.Fault == Diverged || e.Fenced && epoch != 0 && epoch < e.Log.History.Epoch
 	switch {
 	case e.Sources == 0:
 		return wait("no other member's store can serve as the source of a state transfer; it must have applied index %d", e.Needed())
@@ -173,6 +228,10 @@ func decideCopy(e *Evidence) Decision {
 
 func wait(format string, args ...any) Decision {
 	return Decision{Action: Wait, Reason: fmt.Sprintf(format, args...)}
+}
+
+func needOperator(format string, args ...any) Decision {
+	return Decision{Action: Wait, Reason: fmt.Sprintf(format, args...), NeedsOperator: true}
 }
 
 func refuse(format string, args ...any) Decision {

@@ -10,9 +10,13 @@ import (
 func TestDecide(t *testing.T) {
 	history := logid.History{Epoch: 1, ID: 7}
 	later := func(e *Evidence) { e.Log.History = logid.History{Epoch: 2, ID: 8} }
-	fenced := func(e *Evidence) { e.Fenced = true }
+	fenced := func(e *Evidence) { e.Fenced, e.Raised = true, 300 }
+	minority := func(e *Evidence) { e.VotingSources = 1 }
+	third := func(e *Evidence) { e.Repairs = 2 }
+	old := func(e *Evidence) { e.Log.OldRelease = true }
+	noTurn := func(e *Evidence) { e.HasTurn = false }
 	disarmed := func(e *Evidence) { e.Fenced, e.Disarmed = true, true }
-	alone := func(e *Evidence) { e.Sources, e.VotingSources, e.Log.Voters = 0, 0, 1 }
+	alone := func(e *Evidence) { e.Sources, e.VotingSources, e.Log.Voters, e.Log.Members = 0, 0, 1, 1 }
 	silent := func(e *Evidence) { e.Log = nil }
 	first := func(index logid.Index) func(*Evidence) { return func(e *Evidence) { e.Log.First = index } }
 	free := func(bytes int64) func(*Evidence) { return func(e *Evidence) { e.FreeBytes = bytes } }
@@ -27,7 +31,22 @@ func TestDecide(t *testing.T) {
 		"slow start":                        {SlowStart, changes{silent}, Open, false, ""},
 		"bad index":                         {BadIndex, changes{silent}, Rebuild, false, ""},
 		"corrupt":                           {Corrupt, changes{silent}, Fence, false, ""},
-		"corrupt, fenced":                   {Corrupt, changes{fenced}, Wait, false, "disarm"},
+		"corrupt, fenced":                   {Corrupt, changes{fenced}, Copy, false, ""},
+		"removed":                           {Removed, changes{silent}, Reopen, false, ""},
+		"fenced, alone":                     {Corrupt, changes{fenced, alone}, Wait, false, "quartet store salvage"},
+		"fenced, no quorum":                 {Corrupt, changes{fenced, minority}, Wait, false, "quartet store salvage"},
+		"fenced, alarm not raised":          {Corrupt, changes{fenced, func(e *Evidence) { e.Raised = 0 }}, Wait, false, "quorum"},
+		"fenced, old release":               {Corrupt, changes{fenced, old}, Wait, false, "release"},
+		"fenced, third repair":              {Corrupt, changes{fenced, third}, Wait, false, "--repairs-per-day=2"},
+		"fenced, before its turn":           {Corrupt, changes{fenced, noTurn}, TakeTurn, false, ""},
+		"fenced, a peer repairs":            {Corrupt, changes{fenced, func(e *Evidence) { e.Repairing = "m2" }}, Wait, false, "m2"},
+		"fenced, no room":                   {Corrupt, changes{fenced, noTurn, free(0)}, Wait, false, "too small"},
+		"fenced, room for one":              {Corrupt, changes{fenced, free(200)}, RemoveAndCopy, false, ""},
+		"fenced, later epoch":               {Corrupt, changes{fenced, later}, Copy, true, ""},
+		"the disarm overrides":              {Corrupt, changes{disarmed, minority, third, old}, Copy, false, ""},
+		"stale manifest, fenced":            {StaleManifest, changes{fenced}, Copy, false, ""},
+		"diverged, fenced":                  {Diverged, changes{fenced}, Copy, true, ""},
+		"diverged, no quorum":               {Diverged, changes{fenced, minority}, Wait, false, "quorum"},
 		"corrupt, disarmed":                 {Corrupt, changes{disarmed, first(1)}, Copy, false, ""},
 		"diverged":                          {Diverged, nil, Fence, false, ""},
 		"diverged, disarmed":                {Diverged, changes{disarmed}, Copy, true, ""},
@@ -52,8 +71,8 @@ func TestDecide(t *testing.T) {
 		"later epoch, room for one of them": {Mismatch, changes{later, free(999)}, Wait, false, "too small"},
 	} {
 		e := &Evidence{
-			Fault: c.fault, Store: Store{Cluster: 1, History: history, Index: 100}, Log: &Log{Cluster: 1, History: history, First: 200, Voters: 3},
-			Sources: 2, VotingSources: 2, CopyBytes: 1000, FreeBytes: 5000, StoreBytes: 800,
+			Fault: c.fault, Store: Store{Cluster: 1, History: history, Index: 100}, Log: &Log{Cluster: 1, History: history, First: 200, Members: 3, Voters: 3},
+			Sources: 2, VotingSources: 2, CopyBytes: 1000, FreeBytes: 5000, StoreBytes: 800, Repairs: 1, RepairsPerDay: 2, HasTurn: true,
 		}
 		for _, change := range c.changes {
 			change(e)

@@ -26,6 +26,11 @@ type Receiver struct {
 	Consensus []string
 }
 
+// Local returns the status of the local member.
+func (r *Receiver) Local(ctx context.Context) (*consensuspb.Status, error) {
+	return r.ask(ctx, r.Consensus[0])
+}
+
 func (r *Receiver) ask(ctx context.Context, addr string) (*consensuspb.Status, error) {
 	conn, err := r.Dialer.Dial(addr, dial.Control)
 	if err != nil {
@@ -64,7 +69,7 @@ type Peer struct {
 // Peers returns the other members' stores that answer and have no different history, and the
 // status of the local member.
 func (r *Receiver) Peers(ctx context.Context) ([]Peer, *consensuspb.Status, error) {
-	c, err := r.ask(ctx, r.Consensus[0]) // the other members may have a different history
+	c, err := r.Local(ctx) // the other members may have a different history
 	if err != nil {
 		return nil, nil, fmt.Errorf("%s: %w", r.Consensus[0], err)
 	}

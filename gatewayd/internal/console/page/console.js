@@ -106,7 +106,7 @@ function showCluster(c) {
   const leader = c.members.find(m => m.role === 'leader')
   const well = leader && !c.alarms.length && !c.members.some(m => m.trouble)
   state(well ? 'good' : 'bad', leader ? `Leader: ${leader.name}, term ${c.term}` : 'No leader')
-  $('alarms').textContent = c.alarms.length ? 'Alarm: ' + c.alarms.join(', ') : ''
+  $('alarms').textContent = [c.advice, c.alarms.length && 'Alarm: ' + c.alarms.join(', ')].filter(Boolean).join(' ')
   const most = bytes => size(Math.max(0, ...c.members.map(bytes)))
   $('figures').replaceChildren(...Object.entries({
     'keys': number(c.keys),
@@ -136,6 +136,7 @@ function member(m) {
     el('h3', el('span', m.name || 'Not started'), el('span.soft', m.role + (m.lessor ? ', primary lessor' : ''))),
     el('dl', ...facts.flatMap(([name, value]) => [el('dt', name), el('dd', value)])),
     el('p.bad', m.trouble || (learns ? '' : m.waits)),
+    ...m.repairs.map(r => el('p.soft', 'This member ' + r)),
     el('p.soft', !learns ? '' : m.waits ? 'Not ready for promotion: ' + m.waits : 'Ready for promotion'))
 }
 

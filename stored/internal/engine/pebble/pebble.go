@@ -193,9 +193,13 @@ func (e *Engine) readSynced() (engine.Position, error) {
 	return m.Position, nil
 }
 
-// known makes engine.ErrCorrupt of Pebble's errors that say so.
+// known adds engine.ErrCorrupt to an error that reports corruption or an unreadable sector.
 func known(err error) error {
-	if err != nil && pebble.IsCorruptionError(err) {
+	if err == nil {
+		return nil
+	}
+	file, _ := errors.AsType[*fs.PathError](err)
+	if pebble.IsCorruptionError(err) || file != nil && file.Op == "read" && errors.Is(file.Err, syscall.EIO) {
 		return fmt.Errorf("%w: %w", err, engine.ErrCorrupt)
 	}
 	return err

@@ -1,0 +1,54 @@
+package overview
+
+import (
+	"fmt"
+	"strings"
+	"time"
+	"unicode"
+
+	"github.com/quartet-kv/quartet/proto/consensuspb"
+	"github.com/quartet-kv/quartet/proto/storepb"
+	"github.com/quartet-kv/quartet/services/cluster"
+)
+
+// repairs describes the finished repairs of a member. store is nil if the store does not respond.
+func repairs(m *consensuspb.Member, store *storepb.Status) (lines []string) {
+	date := func(unix int64) string { return time.Unix(unix, 0).UTC().Format(time.RFC3339) }
+	for _, at := range m.Replaced {
+		lines = append(lines, "replaced its Raft log at "+date(at))
+	}
+	if len(lines) > 0 {
+		lines[len(lines)-1] += ": " + oneLine(m.ReplaceCause)
+	}
+	for _, r := range store.GetRepairs() {
+		lines = append(lines, fmt.Sprintf("repaired its store at %s: %s", date(r.Time), oneLine(r.Cause)))
+	}
+	for _, path := range store.GetKept() {
+		lines = append(lines, fmt.Sprintf("keeps a replaced store in %q; remove it when you no longer need its data", path))
+	}
+	return lines
+}
+
+// advice says what to do if the voters that respond with a Raft log are not a quorum.
+func advice(view cluster.View, all []answers) string {
+	voters, running := 0, 0
+	for i, m := range view.Members {
+		if m.Learner || m.PendingVoter {
+			continue
+		}
+		if voters++; all[i].ordered != nil {
+			running++
+		}
+	}
+	if running > voters/2 || running == 0 {
+		return ""
+	}
+	return fmt.Sprintf("Only %d of %d voters respond with a Raft log, which is no quorum. Start the others with their data, and check the network. "+
+		"If their data is permanently lost, stop the member with the newest data, copy its directory, and run "+
+		"quartet member recover --force-new-cluster on it. Writes that this member has not received are then lost.", running, voters)
+}
+
+// oneLine replaces the control characters in the text of an error, which could break a table or drive a terminal.
+func oneLine(text string) string {
+	return strings.Join(strings.FieldsFunc(text, unicode.IsControl), " ")
+}
