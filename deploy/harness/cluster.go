@@ -46,6 +46,9 @@ type Options struct {
 	GatewayTTL time.Duration
 	// Env is added to the environment of every process, as KEY=value.
 	Env []string
+	// SelfHeal passes --self-heal to every compact member and consensusd that the harness starts or restarts.
+	// It does not affect what `quartet up` starts.
+	SelfHeal bool
 }
 
 func (o *Options) setDefaults() {

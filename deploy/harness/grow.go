@@ -46,9 +46,9 @@ func (c *Cluster) Grow(ctx context.Context, learner bool) (Member, error) {
 // stored and its leased.
 const growPorts = 4
 
-// join starts a member that was added with the peer URL of the second of its ports, and
-// waits until it serves.
-func (c *Cluster) join(ctx context.Context, first int, members []*pb.Member) (Member, error) {
+// startNext starts another member on the ports from first on, and returns the names of its processes.
+// The list must have the new member's peer URL, which uses the second port.
+func (c *Cluster) startNext(first int, members []*pb.Member) ([]string, error) {
 	number := len(c.members) + 1
 	name := fmt.Sprintf("m%d", number)
 	names := []string{name}
@@ -57,18 +57,27 @@ func (c *Cluster) join(ctx context.Context, first int, members []*pb.Member) (Me
 	} else {
 		c.addMember(name, first, initialCluster(name, "http://"+ports.Loopback(first+1), members), "existing")
 	}
-	m := c.members[len(c.members)-1]
 	for _, process := range names {
 		if err := c.Restart(process); err != nil {
-			return m, err
+			return nil, err
 		}
+	}
+	return names, nil
+}
+
+// join starts a member that has been added to the cluster, and waits until it serves.
+func (c *Cluster) join(ctx context.Context, first int, members []*pb.Member) (Member, error) {
+	names, err := c.startNext(first, members)
+	m := c.members[len(c.members)-1]
+	if err != nil {
+		return m, err
 	}
 	cl, err := c.Client(m.Endpoint)
 	if err != nil {
 		return m, err
 	}
 	defer cl.Close()
-	return m, waitFor(ctx, "status of "+name, func() (bool, error) {
+	return m, waitFor(ctx, "status of "+m.Name, func() (bool, error) {
 		for _, process := range names {
 			if !c.process(process).running() {
 				return false, fmt.Errorf("process %s exited", process)

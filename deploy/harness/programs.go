@@ -56,7 +56,7 @@ func (c *Cluster) planDaemons() error {
 		return err
 	}
 	for _, r := range rows {
-		c.add(r.Name, append(r.Command, c.opts.Args...))
+		c.add(r.Name, append(c.opts.daemonCommand(r.Command), c.opts.Args...))
 		c.process(r.Name).Address = r.Address
 	}
 	return nil
@@ -126,6 +126,9 @@ func (c *Cluster) addMember(name string, port int, initial, state string) {
 	switch c.opts.Kind {
 	case Compact:
 		argv = append([]string{argv[0], "member", "--engine", c.opts.Engine}, argv[1:]...)
+		if c.opts.SelfHeal {
+			argv = append(argv, selfHealFlag)
+		}
 	case Etcd34:
 		argv = append(argv, "--logger", "zap", "--log-outputs", "stderr")
 	case Etcd37:

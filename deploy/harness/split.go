@@ -24,7 +24,7 @@ func (c *Cluster) adopt() (bool, error) {
 		c.daemons = append(c.daemons, r.Name)
 		c.mu.procs[r.Name] = &process{
 			Process: Process{Name: r.Name, PID: r.PID, Address: r.Address, Command: strings.Join(r.Command, " ")},
-			argv:    r.Command,
+			argv:    c.opts.daemonCommand(r.Command),
 		}
 	}
 	return true, nil

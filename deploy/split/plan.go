@@ -140,6 +140,9 @@ func (c Config) plan(addrs addresses) ([]process, error) {
 		members = append(members, fmt.Sprintf("--member=name=m%d,peer=http://%s,store=%s,lease=%s",
 			i, consensus, addr(fmt.Sprintf("stored-%d", i)), addr(fmt.Sprintf("leased-%d", i))))
 	}
+	if c.Members > 1 { // a single member has no peer to heal from
+		members = append(members, "--self-heal")
+	}
 	start := func(kind string, i int, args ...string) {
 		name := fmt.Sprintf("%s-%d", kind, i)
 		args = append([]string{kind, "--listen=" + addr(name), "--log-level=" + c.LogLevel}, args...)
