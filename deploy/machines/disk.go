@@ -30,8 +30,10 @@ type DiskFault struct {
 
 // Disk is a file system of its own at a directory.
 type Disk struct {
-	server *fuse.Server
-	fault  atomic.Pointer[DiskFault]
+	server  *fuse.Server
+	fault   atomic.Pointer[DiskFault]
+	backing string
+	bad     atomic.Pointer[badSector]
 }
 
 // Mount puts a disk at dir; what is written to it is kept in the directory backing.
@@ -46,7 +48,7 @@ func Mount(dir, backing string) (*Disk, error) {
 	if err != nil {
 		return nil, err
 	}
-	d := &Disk{}
+	d := &Disk{backing: backing}
 	d.fault.Store(&DiskFault{})
 	second := time.Second // nobody else changes it
 	d.server, err = fs.Mount(dir, d.wrap(root), &fs.Options{
@@ -108,6 +110,9 @@ func (n *node) Create(ctx context.Context, name string, flags, mode uint32, out 
 		return nil, nil, 0, errno
 	}
 	inode, f, fuseFlags, errno := n.LoopbackNode.Create(ctx, name, flags, mode, out)
+	if bad := n.disk.bad.Load(); errno == fs.OK && bad != nil && bad.inode == out.Ino {
+		n.disk.bad.Store(nil) // the new file reuses the inode of the removed one
+	}
 	return inode, n.disk.open(f, filepath.Join(n.Path(nil), name)), fuseFlags, errno
 }
 
@@ -132,6 +137,7 @@ func (f *file) Write(ctx context.Context, data []byte, off int64) (uint32, sysca
 	if errno := f.disk.grow(); errno != fs.OK {
 		return 0, errno
 	}
+	f.overwrite(ctx, off, int64(len(data)))
 	return f.LoopbackFile.Write(ctx, data, off)
 }
 

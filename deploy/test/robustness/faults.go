@@ -37,6 +37,7 @@ var faults = map[string]fault{
 	"slow-disk": slowDisk, "failing-sync": failingSync, "full-disk": fullDisk,
 	"compaction": compact, "defragmentation": defragment, "snapshot": snapshot,
 	"new-member": replaceMember, "engine-swap": swapEngine, "repeating-bus": repeatingBus,
+	"wipe": wipeAny, "damage": damageAny,
 }
 
 // possible leaves out what cannot happen to a cluster.
@@ -49,6 +50,8 @@ func (s *scene) possible(names []string) []string {
 			return s.Kind() != harness.Split
 		case "leader", "leader-loop", "new-member": // all members are one process
 			return s.Kind() == harness.Up
+		case "wipe", "damage":
+			return s.Kind() != harness.Compact && s.Kind() != harness.Split
 		}
 		return false
 	})

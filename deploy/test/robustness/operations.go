@@ -117,7 +117,7 @@ func swapEngine(_ context.Context, s *scene, r *rand.Rand, say func(string, ...a
 	if err := s.Terminate(ctx, name); err != nil {
 		return err
 	}
-	if err := os.RemoveAll(filepath.Join(s.dataOf(fmt.Sprintf("m%d", n)), "store")); err != nil {
+	if err := os.RemoveAll(filepath.Join(s.MemberDir(fmt.Sprintf("m%d", n)), "store")); err != nil {
 		return err
 	}
 	if err := s.RestartWith(name, "--engine="+engine); err != nil {
@@ -133,12 +133,7 @@ func replaceMember(_ context.Context, s *scene, r *rand.Rand, say func(string, .
 	say("%s is replaced", name)
 	return s.operate(func(ctx context.Context, cl *clientv3.Client) error {
 		processes := s.keepers(name)
-		for _, p := range processes {
-			if err := s.Kill(ctx, p); err != nil {
-				return err
-			}
-		}
-		if err := s.wipe(name); err != nil {
+		if err := s.Wipe(ctx, name); err != nil {
 			return err
 		}
 		args, err := exchange(ctx, cl, name)

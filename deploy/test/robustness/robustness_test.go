@@ -27,7 +27,7 @@ import (
 var (
 	targets  = flag.String("targets", "split", "comma-separated kinds of cluster")
 	duration = flag.Duration("duration", 45*time.Second, "how long to disturb each cluster")
-	chosen   = flag.String("faults", strings.Join(slices.Sorted(maps.Keys(faults)), ","), "what is to happen")
+	chosen   = flag.String("faults", strings.Join(defaultFaults(), ","), "what is to happen")
 	running  = flag.String("endpoints", "", "comma-separated host:port of a Quartet that runs already, and that somebody else disturbs until this is interrupted")
 	clocks   = flag.Bool("clocks", false, "let the wall clocks of all processes jump; Go's library is compiled for it")
 	seed     = flag.Uint64("seed", 0, "of faults and calls; 0 takes a new one")
@@ -88,6 +88,11 @@ func TestPromisesUnderFaults(t *testing.T) {
 	}
 }
 
+// defaultFaults returns all faults in the Long tier, and otherwise those that do not need --self-heal.
+func defaultFaults() []string {
+	return slices.DeleteFunc(slices.Sorted(maps.Keys(faults)), func(name string) bool { return needsSelfHeal(name) && !tier.Long.Selected() })
+}
+
 // chosenByFlag reports whether the command line has a flag of this package, which asks for a run.
 func chosenByFlag() (chosen bool) {
 	flag.Visit(func(f *flag.Flag) { chosen = chosen || !strings.HasPrefix(f.Name, "test.") })
@@ -102,6 +107,23 @@ type trial struct {
 	own       bool // on machines of its own
 	faults    []string
 	lasts     time.Duration
+	members   int // 0 means 3
+	// script replaces the random faults, and the load ends when it returns. prepare runs before the load starts.
+	script, prepare func(*testing.T, *scene)
+}
+
+// options describes the cluster of the trial. go test -artifacts keeps the data and logs of a script.
+func (tr trial) options(t *testing.T) harness.Options {
+	o := harness.Options{Kind: tr.kind, Endpoints: tr.endpoints, Binaries: tr.bins, Members: tr.members, Dir: t.TempDir()}
+	o.SelfHeal = tr.script != nil || slices.ContainsFunc(tr.faults, needsSelfHeal)
+	for _, command := range []string{"MEMBER", "CONSENSUSD", "STORED"} {
+		o.Env = append(o.Env, "QUARTET_"+command+"_REPAIRS_PER_DAY=10000")
+	}
+	if tr.script != nil {
+		o.Dir = t.ArtifactDir()
+		o.Place = func(string) harness.Place { return harness.Place{Host: "127.0.0.1"} } // no supervisor
+	}
+	return o
 }
 
 // run disturbs a cluster for a while, or until it is interrupted, and returns the
@@ -111,10 +133,12 @@ func run(t *testing.T, trial trial) (findings []string) {
 	if seed == 0 {
 		seed = uint64(time.Now().UnixNano())
 	}
-	t.Logf("again: go test ./deploy/test/robustness -targets %s -duration %v -seed %d", trial.kind, trial.lasts, seed)
+	if trial.script == nil {
+		t.Logf("again: go test ./deploy/test/robustness -targets %s -duration %v -seed %d -faults=%s", trial.kind, trial.lasts, seed, strings.Join(trial.faults, ","))
+	}
 	startCtx, cancel := context.WithTimeout(t.Context(), startWithin)
 	defer cancel()
-	s, err := start(startCtx, harness.Options{Kind: trial.kind, Endpoints: trial.endpoints, Binaries: trial.bins, Dir: t.TempDir()}, trial.own && trial.kind != harness.Up)
+	s, err := start(startCtx, trial.options(t), trial.own && trial.kind != harness.Up)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -126,6 +150,9 @@ func run(t *testing.T, trial trial) (findings []string) {
 			t.Error(err)
 		}
 	}()
+	if trial.prepare != nil {
+		trial.prepare(t, s)
+	}
 	all, cancel := context.WithTimeout(t.Context(), trial.lasts+endWithin)
 	defer cancel()
 	watched, err := startWatchers(all, s, last)
@@ -145,6 +172,10 @@ func run(t *testing.T, trial trial) (findings []string) {
 	h, err := startLeases(ctx, s, seed)
 	if err != nil {
 		t.Fatal(err)
+	}
+	if trial.script != nil {
+		trial.script(t, s)
+		stop()
 	}
 	done, err := disturb(ctx, s, s.possible(trial.faults), rand.New(rand.NewPCG(seed, math.MaxUint64)))
 	stop()

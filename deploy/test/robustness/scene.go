@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"maps"
 	"net/netip"
-	"os"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -103,23 +102,6 @@ func (s *scene) on(host string) (names []string) {
 // the log.
 func (s *scene) keepers(member string) []string {
 	return slices.DeleteFunc(s.on(member), func(name string) bool { return strings.HasPrefix(name, "leased") })
-}
-
-// dataOf is a member's directory.
-func (s *scene) dataOf(member string) string {
-	if s.Kind() == harness.Split {
-		return filepath.Join(s.DataDir("quartet"), member)
-	}
-	return s.DataDir(member)
-}
-
-// wipe leaves a member an empty disk.
-func (s *scene) wipe(member string) error {
-	entries, err := os.ReadDir(s.dataOf(member))
-	for _, e := range entries {
-		err = errors.Join(err, os.RemoveAll(filepath.Join(s.dataOf(member), e.Name())))
-	}
-	return err
 }
 
 // hostNames are in the same order each time, for the seed's sake.

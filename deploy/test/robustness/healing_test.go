@@ -1,0 +1,193 @@
+package robustness
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"github.com/quartet-kv/quartet/deploy/harness"
+	"github.com/quartet-kv/quartet/deploy/machines"
+	"github.com/quartet-kv/quartet/deploy/test/tier"
+)
+
+const (
+	scriptWithin = 10 * time.Minute
+	waitsLine    = "this member has no usable Raft log and waits"
+)
+
+// inBothModes runs a scripted trial on a compact and on a split cluster.
+func inBothModes(t *testing.T, scripted trial) {
+	scripted.bins, scripted.lasts = harness.NewBinaries(t.TempDir()), scriptWithin
+	for _, scripted.kind = range []harness.Kind{harness.Compact, harness.Split} {
+		t.Run(string(scripted.kind), func(t *testing.T) {
+			for _, finding := range run(t, scripted) {
+				t.Error(finding)
+			}
+		})
+	}
+}
+
+func must(t *testing.T, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
+// stepContext limits one step of a script.
+func stepContext(t *testing.T) context.Context {
+	ctx, cancel := context.WithTimeout(t.Context(), healWithin)
+	t.Cleanup(cancel)
+	return ctx
+}
+
+func leaderOf(t *testing.T, s *scene) harness.Member {
+	t.Helper()
+	n, _, err := s.Leader(stepContext(t))
+	must(t, err)
+	return s.Members()[n-1]
+}
+
+func TestWipedMembersHeal(t *testing.T) {
+	tier.Long.Require(t)
+	inBothModes(t, trial{script: func(t *testing.T, s *scene) {
+		for _, m := range s.Members() {
+			must(t, s.wipe(m.Name, false))
+		}
+		must(t, s.wipe(leaderOf(t, s).Name, false))
+		must(t, s.wipe(leaderOf(t, s).Name, true))
+	}})
+}
+
+func TestDamagedFilesHeal(t *testing.T) {
+	tier.Long.Require(t)
+	for _, d := range []damage{flipped, truncated, deleted, rolledBack} {
+		t.Run(string(d), func(t *testing.T) { inBothModes(t, trial{script: d.toEachTarget}) })
+	}
+}
+
+func TestUnreadableFilesHeal(t *testing.T) {
+	tier.Long.Require(t)
+	programs, err := harness.NewBinaries(t.TempDir()).Environment(t.Context(), []harness.Kind{harness.Compact})
+	must(t, err)
+	own, err := machines.InOwnNamespaces(t, programs...)
+	if err != nil && os.Getenv("CI") == "" {
+		t.Skip(err)
+	}
+	if must(t, err); own {
+		inBothModes(t, trial{own: true, script: unreadable.toEachTarget})
+	}
+}
+
+// toEachTarget damages one kind of file of m1 after the other. After a failure it continues with a wiped m1.
+func (d damage) toEachTarget(t *testing.T, s *scene) {
+	for _, target := range d.targets("badger") {
+		t.Run(strings.ReplaceAll(target, "/", ":"), func(t *testing.T) {
+			if err := s.damage(0, target, d); err != nil {
+				t.Errorf("%v\n%s", err, s.LogTails(5))
+				must(t, errors.Join(s.Wipe(stepContext(t), "m1"), s.RestartMember("m1")))
+			}
+		})
+	}
+}
+
+func TestGrowByStartingAndShrink(t *testing.T) {
+	tier.Long.Require(t)
+	inBothModes(t, trial{members: 1, script: func(t *testing.T, s *scene) {
+		for len(s.Members()) < 5 {
+			must(t, errors.Join(s.StartMember(), s.StartMember()))
+			must(t, s.waitIntact(stepContext(t)))
+		}
+		for _, member := range []string{"m5", "m4"} {
+			ctx := stepContext(t)
+			id, err := s.WaitVoter(ctx, member, 0)
+			must(t, err)
+			s.Forget(member)
+			must(t, s.operate(func(ctx context.Context, cl *clientv3.Client) error {
+				_, err := cl.MemberRemove(ctx, id)
+				if errors.Is(err, rpctypes.ErrMemberNotFound) { // an earlier attempt succeeded
+					return nil
+				}
+				return err
+			}))
+			exited := func() bool { return !s.runs(s.DataProcesses(member)[0]) }
+			must(t, until(ctx, "the exit of the removed "+member, exited))
+			must(t, s.RestartMember(member))
+			must(t, until(ctx, "the exit of the restarted "+member, exited))
+			must(t, s.waitIntact(ctx))
+		}
+	}})
+}
+
+// The leader survives, because only the leader is sure to have every acknowledged write.
+func TestTwoWipedMembersWaitForTheOperator(t *testing.T) {
+	tier.Long.Require(t)
+	inBothModes(t, trial{script: func(t *testing.T, s *scene) {
+		ctx := stepContext(t)
+		must(t, until(ctx, "some writes", func() bool { return s.watchers[0].reached.Load() > 100 }))
+		survivor := leaderOf(t, s)
+		wiped := slices.DeleteFunc(slices.Clone(s.Members()), func(m harness.Member) bool { return m == survivor })
+		for _, m := range wiped {
+			must(t, s.Wipe(ctx, m.Name))
+		}
+		for _, m := range wiped {
+			startWaiting(t, s, m.Name)
+		}
+		var status string
+		if until(ctx, "the advice", func() bool {
+			status = fmt.Sprint(s.Quartet(ctx, "status", "--endpoints="+survivor.Endpoint))
+			return strings.Contains(status, "--force-new-cluster")
+		}) != nil {
+			t.Fatalf("the status of the survivor does not say what to do:\n%s", status)
+		}
+		must(t, s.whileStopped(ctx, survivor.Name, "*", func() error {
+			// The empty majority must not form a cluster while the survivor is down either.
+			must(t, s.Wipe(ctx, wiped[0].Name))
+			startWaiting(t, s, wiped[0].Name)
+			_, err := s.Quartet(ctx, "member", "recover", "--force-new-cluster", "--data-dir", s.MemberDir(survivor.Name))
+			return err
+		}))
+		must(t, s.waitIntact(ctx))
+	}})
+}
+
+// startWaiting starts an empty member, which must neither form nor join a cluster.
+func startWaiting(t *testing.T, s *scene, member string) {
+	t.Helper()
+	waits := s.logsNext(s.DataProcesses(member)[0], waitsLine)
+	must(t, s.RestartMember(member))
+	must(t, until(stepContext(t), member+" to log that it waits", waits))
+}
+
+func TestEmptyMembersFormOneCluster(t *testing.T) {
+	tier.Long.Require(t)
+	for _, order := range []string{"m1,m2,m3", "m1,m3,m2", "m2,m1,m3", "m2,m3,m1", "m3,m1,m2", "m3,m2,m1"} {
+		names := strings.Split(order, ",")
+		prepare := func(t *testing.T, s *scene) {
+			ctx := stepContext(t)
+			for _, member := range names {
+				must(t, s.Wipe(ctx, member))
+			}
+			for _, p := range s.Processes() { // no daemon may remember the first cluster
+				must(t, errors.Join(s.Kill(ctx, p.Name), s.Restart(p.Name)))
+			}
+		}
+		script := func(t *testing.T, s *scene) {
+			ctx := stepContext(t)
+			startWaiting(t, s, names[0])
+			startWaiting(t, s, names[1])
+			must(t, s.RestartMember(names[2]))
+			must(t, s.waitIntact(ctx))
+			must(t, until(ctx, "some writes", func() bool { return s.watchers[0].reached.Load() > 100 }))
+		}
+		t.Run(order, func(t *testing.T) { inBothModes(t, trial{prepare: prepare, script: script}) })
+	}
+}
