@@ -18,6 +18,8 @@ type scenario struct {
 	name string
 	// split makes the scenario run on split clusters as well.
 	split bool
+	// selfHeal runs the scenario with --self-heal, and therefore only on this build.
+	selfHeal bool
 	// membersMin is the smallest cluster on which the scenario runs. The scorecard skips it on a smaller one.
 	membersMin int
 	figures    []score
@@ -93,6 +95,9 @@ var scenarios = []scenario{
 	{name: "failover", split: true, membersMin: 3, run: runFailoverScenario, figures: []score{
 		{workload: failoverTitle, measure: "longest time without a successful put, s"},
 		{workload: failoverTitle, measure: "failed puts, sum of all rounds", summed: true},
+	}},
+	{name: "repair", split: true, selfHeal: true, membersMin: 3, run: runRepairScenario, figures: []score{
+		{workload: "repair of a wiped leader, 100,000 keys", measure: "time until it votes again, s"},
 	}},
 }
 

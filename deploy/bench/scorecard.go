@@ -42,7 +42,8 @@ CPU is the user and system time of all server processes. Memory is the sum of th
 memory. Disk is the number of bytes that they sent to the storage layer. Linux only.
 
 The failover scenario kills the leader, which in a split cluster is one consensusd. Election timeouts
-are random, so its median needs ten rounds or more.
+are random, so its median needs ten rounds or more. The repair scenario restarts the leader with an
+empty directory and --self-heal. It runs only on this build.
 
 Each figure of Quartet is followed by its ratio to etcd 3.7. In the rows marked †, the ratio is to
 the better of etcd 3.7 and 3.4. With the default flags the run takes over half an hour.`,
@@ -102,7 +103,7 @@ const (
 // contenders returns what a scenario runs on.
 func (c *scorecard) contenders(s scenario, bins *harness.Binaries) []contender {
 	return slices.DeleteFunc(contendersOf(c.Targets, bins, c.previous), func(who contender) bool {
-		return who.kind == harness.Split && !s.split
+		return who.kind == harness.Split && !s.split || s.selfHeal && who.column != presentColumn
 	})
 }
 
@@ -144,6 +145,10 @@ func runScorecard(ctx context.Context, c scorecard, log *slog.Logger) (lines []s
 				continue
 			}
 			contenders := c.contenders(s, bins)
+			if len(contenders) == 0 {
+				log.Warn("the scenario runs on none of the targets; skipping it", "scenario", name)
+				continue
+			}
 			step := c.Progress.Begin(name, int64(c.rounds*len(contenders)))
 			rounds := make([][][]float64, len(contenders))
 			for range c.rounds {

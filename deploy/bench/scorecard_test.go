@@ -76,3 +76,19 @@ func TestEveryScenarioRuns(t *testing.T) {
 		}
 	}
 }
+
+func TestRepairTakesAtMost15Seconds(t *testing.T) {
+	tier.Long.Require(t)
+	c := defaultScorecard()
+	c.scenarios, c.rounds = []string{"repair"}, 1
+	lines, err := runScorecard(t.Context(), c, slog.New(slog.DiscardHandler))
+	must(t, err)
+	if len(lines) != 2 {
+		t.Fatalf("got %v, want one line for each deployment mode", lines)
+	}
+	for _, l := range lines {
+		if seconds := l.values[presentColumn]; seconds <= 0 || seconds > 15 {
+			t.Errorf("the repair of a %s member took %.1f s", l.mode, seconds)
+		}
+	}
+}

@@ -34,7 +34,9 @@ type trial struct {
 
 // runTrial returns one value for each figure of the scenario.
 func (c *scorecard) runTrial(ctx context.Context, s scenario, who contender) (values []float64, err error) {
-	cluster, err := harness.Start(ctx, c.options(who.kind, who.bins))
+	options := c.options(who.kind, who.bins)
+	options.SelfHeal = s.selfHeal
+	cluster, err := harness.Start(ctx, options)
 	if err != nil {
 		return nil, err
 	}
