@@ -5,7 +5,7 @@
 #   etcdctl --endpoints=127.0.0.1:2379 put /hello world
 #   docker compose up --detach --scale gatewayd=3     (more gateways, on the following ports)
 #
-# deploy/docs/getting-started.md describes the variables, the console, and the profiles single, backup and observability.
+# deploy/docs/getting-started.md describes the variables, the console, and the profiles compact, single, backup and observability.
 
 x-daemon: &daemon
   image: ${QUARTET_IMAGE:-quartet:latest}
@@ -19,6 +19,14 @@ x-health: &health
   interval: 2s
   timeout: 5s
   retries: 30
+
+x-member: &member
+  <<: *daemon
+  profiles: [compact]
+  networks: [members]
+  healthcheck: {<<: *health, test: [CMD, /quartet, health, "127.0.0.1:2379"]}
+
+x-initial-cluster: &initial-cluster --initial-cluster=m1=http://member-1:2380,m2=http://member-2:2380,m3=http://member-3:2380
 
 services:
   # Issues a certificate for each daemon's role. Use it only for development: the volume contains the CA's private key.
@@ -40,7 +48,7 @@ services:
 
   consensusd-1:
     <<: *daemon
-    command: [consensusd, --name=m1, --data-dir=/data, "--listen=0.0.0.0:2480", "--metrics-listen=0.0.0.0:2490", "--log-level=${QUARTET_LOG_LEVEL:-info}",
+    command: [consensusd, --self-heal, --name=m1, --data-dir=/data, "--listen=0.0.0.0:2480", "--metrics-listen=0.0.0.0:2490", "--log-level=${QUARTET_LOG_LEVEL:-info}",
       "--member=name=m1,peer=https://consensusd-1:2480,store=stored-1:2481,lease=leased-1:2482", "--member=name=m2,peer=https://consensusd-2:2480,store=stored-2:2481,lease=leased-2:2482", "--member=name=m3,peer=https://consensusd-3:2480,store=stored-3:2481,lease=leased-3:2482",
       --tls-cert=/certs/consensusd.crt, --tls-key=/certs/consensusd.key, --tls-ca=/certs/ca.crt]
     volumes: ["consensus-1:/data", "certs:/certs:ro"]
@@ -70,7 +78,7 @@ services:
 
   consensusd-2:
     <<: *daemon
-    command: [consensusd, --name=m2, --data-dir=/data, "--listen=0.0.0.0:2480", "--metrics-listen=0.0.0.0:2490", "--log-level=${QUARTET_LOG_LEVEL:-info}",
+    command: [consensusd, --self-heal, --name=m2, --data-dir=/data, "--listen=0.0.0.0:2480", "--metrics-listen=0.0.0.0:2490", "--log-level=${QUARTET_LOG_LEVEL:-info}",
       "--member=name=m1,peer=https://consensusd-1:2480,store=stored-1:2481,lease=leased-1:2482", "--member=name=m2,peer=https://consensusd-2:2480,store=stored-2:2481,lease=leased-2:2482", "--member=name=m3,peer=https://consensusd-3:2480,store=stored-3:2481,lease=leased-3:2482",
       --tls-cert=/certs/consensusd.crt, --tls-key=/certs/consensusd.key, --tls-ca=/certs/ca.crt]
     volumes: ["consensus-2:/data", "certs:/certs:ro"]
@@ -100,7 +108,7 @@ services:
 
   consensusd-3:
     <<: *daemon
-    command: [consensusd, --name=m3, --data-dir=/data, "--listen=0.0.0.0:2480", "--metrics-listen=0.0.0.0:2490", "--log-level=${QUARTET_LOG_LEVEL:-info}",
+    command: [consensusd, --self-heal, --name=m3, --data-dir=/data, "--listen=0.0.0.0:2480", "--metrics-listen=0.0.0.0:2490", "--log-level=${QUARTET_LOG_LEVEL:-info}",
       "--member=name=m1,peer=https://consensusd-1:2480,store=stored-1:2481,lease=leased-1:2482", "--member=name=m2,peer=https://consensusd-2:2480,store=stored-2:2481,lease=leased-2:2482", "--member=name=m3,peer=https://consensusd-3:2480,store=stored-3:2481,lease=leased-3:2482",
       --tls-cert=/certs/consensusd.crt, --tls-key=/certs/consensusd.key, --tls-ca=/certs/ca.crt]
     volumes: ["consensus-3:/data", "certs:/certs:ro"]
@@ -141,6 +149,32 @@ services:
       stored-2: {condition: service_healthy}
       stored-3: {condition: service_healthy}
     healthcheck: {<<: *health, test: [CMD, /quartet, health, "127.0.0.1:2379"]}
+
+  # Three members with one container each, without TLS. They are a cluster of their own.
+  member-1:
+    <<: *member
+    build: *build
+    command: [member, --self-heal, --name=m1, --data-dir=/data, "--engine=${QUARTET_ENGINE_1:-badger}", "--log-level=${QUARTET_LOG_LEVEL:-info}",
+      "--listen-client-urls=http://0.0.0.0:2379", "--advertise-client-urls=http://127.0.0.1:${QUARTET_COMPACT_PORT_1:-2391}", "--console-listen=0.0.0.0:2378",
+      "--listen-peer-urls=http://0.0.0.0:2380", "--initial-advertise-peer-urls=http://member-1:2380", *initial-cluster]
+    ports: ["127.0.0.1:${QUARTET_COMPACT_PORT_1:-2391}:2379", "127.0.0.1::2378"]
+    volumes: ["member-1:/data"]
+
+  member-2:
+    <<: *member
+    command: [member, --self-heal, --name=m2, --data-dir=/data, "--engine=${QUARTET_ENGINE_2:-badger}", "--log-level=${QUARTET_LOG_LEVEL:-info}",
+      "--listen-client-urls=http://0.0.0.0:2379", "--advertise-client-urls=http://127.0.0.1:${QUARTET_COMPACT_PORT_2:-2392}", "--console-listen=0.0.0.0:2378",
+      "--listen-peer-urls=http://0.0.0.0:2380", "--initial-advertise-peer-urls=http://member-2:2380", *initial-cluster]
+    ports: ["127.0.0.1:${QUARTET_COMPACT_PORT_2:-2392}:2379", "127.0.0.1::2378"]
+    volumes: ["member-2:/data"]
+
+  member-3:
+    <<: *member
+    command: [member, --self-heal, --name=m3, --data-dir=/data, "--engine=${QUARTET_ENGINE_3:-badger}", "--log-level=${QUARTET_LOG_LEVEL:-info}",
+      "--listen-client-urls=http://0.0.0.0:2379", "--advertise-client-urls=http://127.0.0.1:${QUARTET_COMPACT_PORT_3:-2393}", "--console-listen=0.0.0.0:2378",
+      "--listen-peer-urls=http://0.0.0.0:2380", "--initial-advertise-peer-urls=http://member-3:2380", *initial-cluster]
+    ports: ["127.0.0.1:${QUARTET_COMPACT_PORT_3:-2393}:2379", "127.0.0.1::2378"]
+    volumes: ["member-3:/data"]
 
   single:
     <<: *daemon
@@ -183,5 +217,6 @@ networks:
   daemons: {internal: true}
   bus: {internal: true}
   clients: {}
+  members: {}
 
-volumes: {certs: , consensus-1: , consensus-2: , consensus-3: , store-1: , store-2: , store-3: , single: , backups: }
+volumes: {certs: , consensus-1: , consensus-2: , consensus-3: , store-1: , store-2: , store-3: , member-1: , member-2: , member-3: , single: , backups: }

@@ -6,6 +6,7 @@ import (
 	"bytes"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 
@@ -26,6 +27,7 @@ import (
 
 // cluster is what the manifests make.
 type cluster struct {
+	members  *appsv1.StatefulSet
 	services []*corev1.Service
 	pods     map[string]*corev1.PodTemplateSpec // by kind and name
 	selected map[string]metav1.LabelSelector    // by who selects pods
@@ -77,6 +79,7 @@ func (c *cluster) add(id string, o any) {
 		c.services = append(c.services, o)
 		c.selected[id] = metav1.LabelSelector{MatchLabels: o.Spec.Selector}
 	case *appsv1.StatefulSet:
+		c.members = o
 		c.pods[id], c.selected[id] = &o.Spec.Template, *o.Spec.Selector
 	case *appsv1.Deployment:
 		c.pods[id], c.selected[id] = &o.Spec.Template, *o.Spec.Selector
@@ -163,5 +166,21 @@ func TestProgramTakesArguments(t *testing.T) {
 				t.Errorf("%s: quartet %s: %v\n%s", id, strings.Join(args, " "), err, out)
 			}
 		}
+	}
+}
+
+// TestEmptyMembersFindEachOther checks what --self-heal needs: all listed members run and resolve while unready.
+func TestEmptyMembersFindEachOther(t *testing.T) {
+	c := build(t)
+	spec := c.members.Spec
+	args := strings.Join(spec.Template.Spec.Containers[0].Args, " ")
+	if !strings.Contains(args, "--self-heal") || strings.Count(args, "=https://quartet-") != int(*spec.Replicas) {
+		t.Errorf("the arguments lack --self-heal, or do not list %d replicas: %s", *spec.Replicas, args)
+	}
+	if spec.PodManagementPolicy != appsv1.ParallelPodManagement {
+		t.Error("the pods do not start in parallel")
+	}
+	if !slices.ContainsFunc(c.services, func(s *corev1.Service) bool { return s.Name == spec.ServiceName && s.Spec.PublishNotReadyAddresses }) {
+		t.Error("unready members have no DNS names")
 	}
 }

@@ -21,9 +21,9 @@ metadata:
   labels: {app.kubernetes.io/component: member}
 spec:
   serviceName: quartet-members
-  # Raising the number of replicas does not add members; see "Change members" in deploy/docs/operations.md.
+  # --initial-cluster must list every replica; see "Change the number of members" in README.md.
   replicas: 3
-  # The pods start in parallel, because no pod is ready before a quorum runs.
+  # The pods start in parallel, because a new cluster forms only when all its members run.
   podManagementPolicy: Parallel
   selector:
     matchLabels: {app.kubernetes.io/component: member}
@@ -56,6 +56,7 @@ spec:
           image: quartet
           args:
             - member
+            - --self-heal
             - --name=$(POD_NAME)
             - --data-dir=/data
             - --initial-cluster=quartet-0=https://quartet-0.quartet-members:2380,quartet-1=https://quartet-1.quartet-members:2380,quartet-2=https://quartet-2.quartet-members:2380
@@ -84,7 +85,8 @@ spec:
           ports:
             - {name: peer, containerPort: 2380}
             - {name: metrics, containerPort: 2381}
-          # A member without a quorum is not ready, but a restart would not help. Only a failing /livez causes a restart.
+          # A member that lacks a quorum or waits for its repair is not ready, but a restart would not help.
+          # Only a failing /livez causes a restart.
           startupProbe:
             httpGet: {path: /livez, port: metrics}
             periodSeconds: 5

@@ -227,12 +227,15 @@ func newComposed(t *testing.T) *composed {
 	c.image = "quartet-test:" + c.name
 	c.env = append(os.Environ(), "QUARTET_IMAGE="+c.image, fmt.Sprintf("QUARTET_PORTS=%d-%d", first, first+gatewaysMax-1),
 		fmt.Sprintf("QUARTET_SINGLE_PORT=%d", first+gatewaysMax), "QUARTET_ENGINE_3=pebble")
+	for i := range gatewaysMax { // no test runs the gateways and the profile compact together
+		c.env = append(c.env, fmt.Sprintf("QUARTET_COMPACT_PORT_%d=%d", i+1, first+i))
+	}
 	t.Cleanup(func() {
 		c.ctx = context.Background() // the test's has ended
 		if t.Failed() {
 			t.Logf("%s", c.compose("logs", "--tail=15", "--no-color"))
 		}
-		c.compose("--profile", "single", "--profile", "backup", "down", "--volumes", "--timeout", "5")
+		c.compose("--profile", "compact", "--profile", "single", "--profile", "backup", "down", "--volumes", "--timeout", "5")
 		c.docker("rmi", c.image)
 	})
 	return c

@@ -42,7 +42,8 @@ func (c *composed) follow(page string) {
 	if err != nil {
 		c.t.Fatal(err)
 	}
-	for _, line := range composeLine.FindAllStringSubmatch(string(text), -1) {
+	walked, _, _ := strings.Cut(string(text), healingHeading)
+	for _, line := range composeLine.FindAllStringSubmatch(walked, -1) {
 		switch args := strings.Fields(line[1]); {
 		case slices.Contains(args, "observability"): // its images would have to be pulled
 			services := c.compose(append(args[:slices.Index(args, "up")], "config", "--services")...)
@@ -50,6 +51,7 @@ func (c *composed) follow(page string) {
 				c.t.Errorf("%s would start %s", line[0], services)
 			}
 		case slices.Contains(args, "backup") && page != backupPage: // TestBackupProfile starts it
+		case slices.Contains(args, "member-1"): // TestMemberWithoutVolumesHeals starts it
 		case args[0] == "port" && slices.Contains(args, "2379"):
 			c.put(c.client(strings.TrimSpace(c.compose(args...))), line[0])
 		default:
