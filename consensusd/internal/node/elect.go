@@ -1,6 +1,12 @@
 package node
 
-import "slices"
+import (
+	"slices"
+	"time"
+)
+
+// electionMax is how long a running election may take before an early campaign interrupts it.
+const electionMax = time.Second
 
 // Pauses of the first election, in ticks.
 const (
@@ -17,17 +23,15 @@ const (
 type firstElection struct {
 	ticks int // since all voters have met, none knowing a leader, or the last try
 	tries int
-	over  bool // a leader was known
+	term  uint64 // at the previous tick
+	over  bool   // a leader was known
 }
 
 // maybeCampaign starts the first election early. It is called each tick.
 //
-// A member that starts has its whole election timeout before it, whatever its
-// length. It is spared the wait only when every voter has greeted it and said
-// that it knows no leader: then there is none to disturb. (etcd advances the
-// timeout once two peers are connected, whatever these know, and so never in a
-// cluster of two.) Pre-vote comes on top: a term is spent only when a quorum has
-// promised its votes.
+// A member normally waits for a whole election timeout after its start. It campaigns earlier only if every voter
+// has reported that it knows no leader, so no leader can be disturbed. A new term shows that an election is
+// running, which then gets electionMax to finish.
 func (n *Node) maybeCampaign() {
 	e := &n.election
 	voters := n.conf.GetVoters()
@@ -46,6 +50,10 @@ func (n *Node) maybeCampaign() {
 			rank++
 		}
 	}
+	if e.term != 0 && e.term != n.term {
+		e.ticks = -int(electionMax / n.cfg.Tick)
+	}
+	e.term = n.term
 	e.ticks++
 	if e.ticks < (electAfter+electApart*rank)<<min(e.tries, electTriesMax) {
 		return

@@ -265,3 +265,19 @@ func TestOrderlyEndHandsOver(t *testing.T) {
 
 var _ node.Sender = (*machine)(nil)
 var _ node.Hub = (*worldStore)(nil)
+
+// A candidate with a slow disk must not be overtaken by the next early campaign.
+func TestFirstElectionIsNotInterrupted(t *testing.T) {
+	for seed := range uint64(10) {
+		w := newWorld(t, seed, 3, func(c *node.Config) { c.Tick, c.ElectionTicks = worldTick/10, 10*electionTicks })
+		w.until("a leader", 50*electionTicks, func() bool {
+			for _, m := range w.machines {
+				m.stalled = (w.now+int(m.id+seed))%8 != 0
+			}
+			return w.leader() != nil
+		})
+		if term := w.leader().term(); int(term) > 2+w.now/(10*electionTicks) { // a split vote costs an election timeout
+			t.Errorf("seed %d: the first leader has the term %d", seed, term)
+		}
+	}
+}
