@@ -124,7 +124,7 @@ func (c *Config) AddFlags(fs *pflag.FlagSet) {
 	fs.DurationVar(&c.CompareInterval, "compare-interval", c.CompareInterval, "interval between comparisons of the hash of all applied commands with the other members' stores; 0 disables them")
 	fs.DurationVar(&c.CompareKeysInterval, "compare-keys-interval", c.CompareKeysInterval, "interval between comparisons of the hash of all keys with the other members' stores, which read the whole store; 0 disables them")
 	fs.DurationVar(&c.ScrubInterval, "scrub-interval", c.ScrubInterval, "pause between two scrubs, which verify the segments and the index; the first scrub runs at startup; 0 disables them")
-	fs.IntVar(&c.RepairsPerDay, "repairs-per-day", c.RepairsPerDay, "how often within 24 hours a fenced store may copy another member's store without waiting for its alarm to be disarmed; 0 means never")
+	fs.IntVar(&c.RepairsPerDay, "repairs-per-day", c.RepairsPerDay, "how often within 24 hours a fenced store may repair itself without waiting for its alarm to be disarmed; 0 means never")
 	fs.Int64Var(&c.QuotaBytes, "quota-bytes", c.QuotaBytes, "raise the NOSPACE alarm when the keys, values and their history exceed this many bytes; 0 disables the quota")
 	fs.Int64Var(&c.DiskReserveBytes, "disk-reserve-bytes", c.DiskReserveBytes, "raise the NOSPACE alarm when the free disk space falls below this many bytes; 0 disables the check")
 	fs.BoolVar(&c.KeepAlarm, "keep-alarm", c.KeepAlarm, "keep a NOSPACE alarm raised until it is disarmed, as etcd does; by default the store clears it when space is available again")

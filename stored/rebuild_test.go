@@ -328,7 +328,7 @@ func TestScrubFindsWhatNobodyReads(t *testing.T) {
 	begin := func(t *testing.T, deps stored.Deps) (*cluster, running, stored.Config) {
 		t.Helper()
 		c, cfg := newCluster(t), config(stored.EnginePebble, t.TempDir())
-		cfg.ScrubInterval = 10 * time.Millisecond
+		cfg.ScrubInterval, cfg.RepairsPerDay = 10*time.Millisecond, 0
 		r := startWith(t, c.log, cfg, deps, inprocServer)
 		s := c.write(r.client)
 		_, err := r.client.WaitCompacted(c.ctx, &storepb.WaitCompactedRequest{CompactRevision: 200})

@@ -27,6 +27,8 @@ import (
 const (
 	// usualWaitMax is the wait that an election or the start of a cluster explains. After it, a repair is blocked.
 	usualWaitMax = 10 * time.Second
+	// peerWait is how long a corrupt store waits for a healthy quorum before it replays the Raft log.
+	peerWait = usualWaitMax / 2
 	// recoveryPollMin and recoveryPoll bound the pause before a waiting store collects new evidence.
 	recoveryPollMin = 50 * time.Millisecond
 	recoveryPoll    = time.Second
@@ -73,8 +75,9 @@ type repair struct {
 	// last describes the data of the instance that has failed. It is zero if there was none.
 	last recovery.Store
 	// empty is true if that instance had no data.
-	empty bool
-	note  *datadir.FenceNote // nil unless the store is fenced
+	empty  bool
+	note   *datadir.FenceNote // nil unless the store is fenced
+	damage *recovery.Damage
 	// unsaved is true while the note is not on the disk, and failed after a state transfer has failed.
 	unsaved, failed bool
 
@@ -129,6 +132,7 @@ func (s *Stored) recover(ctx context.Context, last *instance, cause error) (rows
 func (r *repair) look(ctx context.Context, fault recovery.Fault) *recovery.Evidence {
 	e := &recovery.Evidence{Fault: fault, Store: r.last, Fenced: r.note != nil, HasTurn: r.hasTurn()}
 	e.Repairs, e.RepairsPerDay = len(r.repairs.Load().Recent(time.Now())), r.config.RepairsPerDay
+	e.Damage, e.Waited = r.damage, r.deps.Clock.Now()-r.began >= peerWait
 	if stale := (*rowstore.StaleError)(nil); errors.As(r.cause, &stale) {
 		e.Store.History.Epoch, e.Store.Index = stale.Position.Log.Epoch, stale.Position.Log.Index
 	}
@@ -141,6 +145,7 @@ func (r *repair) look(ctx context.Context, fault recovery.Fault) *recovery.Evide
 		return e
 	}
 	e.Log = &recovery.Log{Cluster: local.ClusterId, History: logid.HistoryOf(local), First: logid.Index(local.First)}
+	e.Log.Last, e.Log.Restored = logid.Index(local.Last), local.Origin > 1
 	e.Log.Members, e.Log.OldRelease = len(local.Members), hasOldRelease(local)
 	for _, m := range local.Members {
 		if votes(m) {
@@ -156,6 +161,7 @@ func (r *repair) look(ctx context.Context, fault recovery.Fault) *recovery.Evide
 		// If the store cannot be opened, only its receipt shows which history it belongs to.
 		if receipt := r.dir.Receipt(); receipt != nil && e.Store.History.Epoch == 0 {
 			e.Store.History = logid.History{Epoch: logid.Epoch(receipt.Epoch), ID: receipt.History}
+			e.Store.Index = logid.Index(receipt.Index)
 		}
 	}
 	r.local, r.sources = local, transfer.Sources(peers, e.Needed())
@@ -205,12 +211,17 @@ func (r *repair) act(ctx context.Context, e *recovery.Evidence, d recovery.Decis
 	case recovery.TakeTurn:
 		r.renewTurn()
 		return nil, nil
+	case recovery.Survey:
+		r.survey(ctx)
+		return nil, nil
+	case recovery.Excise, recovery.Rewind:
+		return r.repairLocally(ctx, d.Action), nil
 	case recovery.Replay:
-		r.log.Warn("the Raft log belongs to a later epoch and does not continue from the store; applying the log from its start", "err", r.cause)
-		if err := r.dir.Keep(); err != nil {
-			return nil, err
+		if r.damage != nil {
+			return r.repairLocally(ctx, d.Action), nil
 		}
-		return r.dir.Open(datadir.Quietly)
+		r.log.Warn("the Raft log belongs to a later epoch and does not continue from the store; applying the log from its start", "err", r.cause)
+		return r.dir.StartOver(datadir.Quietly)
 	case recovery.Copy, recovery.RemoveAndCopy:
 		return r.copy(ctx, e, d)
 	}

@@ -9,6 +9,9 @@ import (
 	"testing"
 	"time"
 
+	"go.etcd.io/etcd/api/v3/etcdserverpb"
+
+	"github.com/quartet-kv/quartet/proto/logpb"
 	"github.com/quartet-kv/quartet/proto/storepb"
 	"github.com/quartet-kv/quartet/services/store/storetest"
 	"github.com/quartet-kv/quartet/stored"
@@ -141,6 +144,46 @@ func TestDirectoryOfARunningStoreIsRemoved(t *testing.T) {
 			if len(segmentFiles(t, filepath.Join(cfg.DataDir, kind))) == 0 {
 				t.Error("the store has no segments")
 			}
+		})
+	}
+}
+
+func TestOnlyStoreRepairsItself(t *testing.T) {
+	t.Parallel()
+	for _, damaged := range []string{"obsolete value", "recent value", "manifest"} {
+		t.Run(damaged, func(t *testing.T) {
+			t.Parallel()
+			c, cfg := newCluster(t), config(stored.EnginePebble, t.TempDir())
+			c.log.SetMembers(storetest.MemberID, member(storetest.MemberID, "only"))
+			witness, r := c.start("witness", config(stored.EngineMemory, "")), c.start("only", cfg)
+			s := storetest.OpenSession(t, c.ctx, c.log, witness.client, &logpb.SessionOpen{Nonce: []byte("n")})
+			s.Put("ballast", strings.Repeat("v", 1<<20))
+			c.waitSynced(r.client)
+			truncate := uint64(c.log.Last().Index)
+			s.Put("k", strings.Repeat(damaged, 1000))
+			if damaged == "obsolete value" {
+				s.Put("k", "1")
+				s.Put("k", "2")
+				revision := c.revision(r.client)
+				s.Do(storetest.Command(logpb.Command_COMPACT, &etcdserverpb.CompactionRequest{Revision: revision}))
+				_, err := r.client.WaitCompacted(c.ctx, &storepb.WaitCompactedRequest{CompactRevision: revision})
+				must(t, err)
+				s.Put("k", "3")
+				s.Put("k", "4")
+				truncate = uint64(c.log.Last().Index)
+			}
+			c.waitSynced(r.client)
+			r.stop()
+			dir := filepath.Join(cfg.DataDir, cfg.Engine)
+			if damaged == "manifest" {
+				damage(t, filepath.Join(dir, "segments", "MANIFEST"))
+			} else {
+				c.log.Truncate(truncate)
+				for name, content := range segmentFiles(t, dir) {
+					must(t, os.WriteFile(filepath.Join(dir, "segments", name), []byte(strings.Replace(content, "value", "VALUE", 1)), 0o600))
+				}
+			}
+			c.waitRepaired(c.start("only", cfg), witness, 1)
 		})
 	}
 }

@@ -20,6 +20,7 @@
 //   - It rebuilds the index from the segments (rebuild.go). The conversion from data format 1 and a long
 //     replay at startup take the same path.
 //   - It fences itself (fence.go) and raises its CORRUPT alarm. The next instance clears the alarm.
+//   - It repairs corrupt segments from its own files and the Raft log (localrepair.go).
 //   - It copies the state of another member. repairs.go counts and reports the repairs.
 //
 // Without an instance the store serves only GetStatus. It never discards data that the Raft log

@@ -123,7 +123,7 @@ func overwritePage(t *testing.T, dir, suffix string) {
 func TestCorruptPageFencesTheStore(t *testing.T) {
 	t.Parallel()
 	const keys = 20_000
-	onFresh(t, harness.Options{Members: 1}, func(t *testing.T, tg *target) {
+	onFresh(t, harness.Options{Members: 1, Args: []string{"--repairs-per-day=0"}}, func(t *testing.T, tg *target) {
 		s := newScene(t, tg)
 		s.fillKeys(keys, 8, 256)
 		noError(t, tg.Halt(s.ctx))
@@ -149,7 +149,7 @@ func TestCorruptPageFencesTheStore(t *testing.T) {
 
 func TestScrubFindsACorruptPageOfARunningMember(t *testing.T) {
 	t.Parallel()
-	onFresh(t, harness.Options{Members: 1, Args: []string{"--scrub-interval=50ms"}}, func(t *testing.T, tg *target) {
+	onFresh(t, harness.Options{Members: 1, Args: []string{"--scrub-interval=50ms", "--repairs-per-day=0"}}, func(t *testing.T, tg *target) {
 		s := newScene(t, tg)
 		s.fillKeys(1000, 8, 256)
 		s.must(&pb.CompactionRequest{Revision: s.revision(), Physical: true}) // waits for a checkpoint

@@ -80,6 +80,18 @@ func (d *Dir) activate(old string) error {
 // Keep moves the closed store aside permanently. The next Open creates an empty store.
 func (d *Dir) Keep() error { return d.moveStore(newKeptSuffix()) }
 
+// StartOver moves the closed store aside permanently, ends the fencing, and opens an empty store. The Raft
+// log must have all entries. The fence ends first: after a kill, the old store detects its corruption again.
+func (d *Dir) StartOver(proceed ProceedFunc) (*rowstore.Store, error) {
+	if err := d.Unfence(); err != nil {
+		return nil, err
+	}
+	if err := d.Keep(); err != nil {
+		return nil, err
+	}
+	return d.Open(proceed)
+}
+
 func newKeptSuffix() string { return keptSuffix + time.Now().UTC().Format("20060102-150405.000") }
 
 // moveStore gives the store a suffix, if the store exists.

@@ -1,5 +1,5 @@
 // Package recovery decides what a store does after a fault. It does no I/O: the caller collects the
-// Evidence, calls Decide, and carries out the Action. After Fence, TakeTurn and Wait it does so again.
+// Evidence, calls Decide, and carries out the Action. It repeats that until a store is open.
 //
 // # Rules
 //
@@ -13,10 +13,12 @@
 //     within its daily limit. An operator overrides both conditions by disarming the alarm.
 //  6. One fenced store copies at a time. A store announces its turn and then collects the evidence again, so
 //     of two stores at least one sees the other. Wait gives the turn up.
+//  7. A corrupt store prefers a copy to a replay of the log, because a replay leaves old files for an operator.
 package recovery
 
 import (
 	"fmt"
+	"slices"
 
 	"github.com/quartet-kv/quartet/services/logid"
 )
@@ -59,12 +61,25 @@ type Store struct {
 type Log struct {
 	Cluster uint64
 	History logid.History
-	// First is the first index that the log can deliver.
-	First logid.Index
+	// First and Last are the bounds of the entries that the log has.
+	First, Last logid.Index
+	// Restored is true if the log began with data that is in none of its entries.
+	Restored bool
 	// Members counts all members, and Voters those that vote.
 	Members, Voters int
 	// OldRelease is true if a member runs a release without automatic repairs.
 	OldRelease bool
+}
+
+// Damage is the result of a Survey. Fields that are unknown are zero.
+type Damage struct {
+	// Obsolete is true if the store needs none of the unreadable records.
+	Obsolete bool
+	// Reached is the index of the last checkpoint, and Resume the last checkpoint before the corruption.
+	Reached logid.Index
+	Resume  logid.ID
+	// Tried lists the local repairs that have failed.
+	Tried []Action
 }
 
 // Evidence is everything that a decision depends on.
@@ -81,6 +96,10 @@ type Evidence struct {
 	// of a peer that has done the same.
 	HasTurn   bool
 	Repairing string
+	// Damage is nil before the Survey.
+	Damage *Damage
+	// Waited is true once the other members have had time to start and to elect a leader.
+	Waited bool
 	// Log is nil if the local consensusd does not respond.
 	Log *Log
 	// Sources counts the serving stores of other members that have applied Needed. VotingSources counts
@@ -123,6 +142,12 @@ const (
 	TakeTurn
 	// Reopen opens the files that are left, or an empty store if there are none.
 	Reopen
+	// Survey reads all segments to find the Damage.
+	Survey
+	// Excise rewrites the corrupt segments without their obsolete records.
+	Excise
+	// Rewind returns to the last checkpoint before the corruption, and applies the Raft log from there.
+	Rewind
 )
 
 // Decision is an Action with its details.
@@ -177,14 +202,43 @@ func Decide(e *Evidence) Decision {
 	return decideCopy(e)
 }
 
-// decideFenced applies rules 5 and 6.
+// decideFenced chooses between the local repairs and a copy.
 func decideFenced(e *Evidence) Decision {
+	d := decideFencedCopy(e)
+	switch {
+	case e.Fault == Diverged || e.Disarmed || e.Log.OldRelease || e.Repairs >= e.RepairsPerDay:
+		return d
+	case e.Damage == nil:
+		return Decision{Action: Survey}
+	}
+	damage, log := e.Damage, e.Log
+	untried := func(a Action) bool { return !slices.Contains(damage.Tried, a) }
+	reached := max(damage.Reached, e.Store.Index)
+	switch {
+	case damage.Obsolete && untried(Excise):
+		return Decision{Action: Excise}
+	case d.Action != Wait || d.Queued || !d.NeedsOperator && !e.Waited:
+		return d
+	case reached == 0 || reached > log.Last: // the log may lack entries that the store has applied
+		return d
+	case damage.Resume.Epoch == log.History.Epoch && log.First <= damage.Resume.Index+1 && untried(Rewind):
+		return Decision{Action: Rewind, Keep: true}
+	case e.Store.History == log.History && log.First == 1 && !log.Restored && untried(Replay):
+		return Decision{Action: Replay, Keep: true}
+	}
+	return d
+}
+
+// decideFencedCopy applies rules 5 and 6.
+func decideFencedCopy(e *Evidence) Decision {
 	const (
 		salvage = "stop the member and run quartet store salvage, or restore a snapshot"
 		disarm  = "etcdctl alarm disarm makes the store copy another member's data"
 	)
 	switch {
 	case e.Disarmed:
+	case e.Log.Members == 1 && e.Repairs >= e.RepairsPerDay:
+		return needOperator("the store has reached its limit, --repairs-per-day=%d; check the disk and raise the limit, or %s", e.RepairsPerDay, salvage)
 	case e.Log.Members == 1:
 		return needOperator("no other member has the data; %s", salvage)
 	case e.Raised == 0 || e.VotingSources <= e.Log.Voters/2:

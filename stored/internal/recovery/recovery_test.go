@@ -20,6 +20,9 @@ func TestDecide(t *testing.T) {
 	silent := func(e *Evidence) { e.Log = nil }
 	first := func(index logid.Index) func(*Evidence) { return func(e *Evidence) { e.Log.First = index } }
 	free := func(bytes int64) func(*Evidence) { return func(e *Evidence) { e.FreeBytes = bytes } }
+	obsolete := func(e *Evidence) { e.Damage.Obsolete = true }
+	covered := func(e *Evidence) { e.Damage.Resume, e.Log.First = logid.ID{Epoch: 1, Index: 50}, 51 }
+	tried := func(a ...Action) func(*Evidence) { return func(e *Evidence) { e.Damage.Tried = a } }
 	type changes = []func(*Evidence)
 	for name, c := range map[string]struct {
 		fault   Fault
@@ -32,6 +35,22 @@ func TestDecide(t *testing.T) {
 		"bad index":                         {BadIndex, changes{silent}, Rebuild, false, ""},
 		"corrupt":                           {Corrupt, changes{silent}, Fence, false, ""},
 		"corrupt, fenced":                   {Corrupt, changes{fenced}, Copy, false, ""},
+		"not surveyed":                      {Corrupt, changes{fenced, func(e *Evidence) { e.Damage = nil }}, Survey, false, ""},
+		"obsolete":                          {Corrupt, changes{fenced, obsolete}, Excise, false, ""},
+		"obsolete, alone":                   {Corrupt, changes{fenced, obsolete, alone}, Excise, false, ""},
+		"obsolete, third repair":            {Corrupt, changes{fenced, obsolete, alone, third}, Wait, false, "raise the limit"},
+		"obsolete, failed":                  {Corrupt, changes{fenced, obsolete, tried(Excise)}, Copy, false, ""},
+		"covered":                           {Corrupt, changes{fenced, covered}, Copy, false, ""},
+		"covered, alone":                    {Corrupt, changes{fenced, covered, alone}, Rewind, true, ""},
+		"covered, peers may start":          {Corrupt, changes{fenced, covered, minority}, Wait, false, "quorum"},
+		"covered, no quorum":                {Corrupt, changes{fenced, covered, minority, func(e *Evidence) { e.Waited = true }}, Rewind, true, ""},
+		"covered but for one entry":         {Corrupt, changes{fenced, covered, alone, first(52)}, Wait, false, "salvage"},
+		"covered, short log":                {Corrupt, changes{fenced, covered, alone, func(e *Evidence) { e.Damage.Reached = 401 }}, Wait, false, "salvage"},
+		"whole log":                         {Corrupt, changes{fenced, alone, first(1)}, Replay, true, ""},
+		"whole log, all failed":             {Corrupt, changes{fenced, covered, alone, first(1), tried(Rewind, Replay)}, Wait, false, "salvage"},
+		"whole log, restored":               {Corrupt, changes{fenced, alone, first(1), func(e *Evidence) { e.Log.Restored = true }}, Wait, false, "salvage"},
+		"whole log, unknown history":        {Corrupt, changes{fenced, alone, first(1), func(e *Evidence) { e.Store.History.ID = 0 }}, Wait, false, "salvage"},
+		"whole log, diverged":               {Diverged, changes{fenced, alone, first(1)}, Wait, false, "salvage"},
 		"removed":                           {Removed, changes{silent}, Reopen, false, ""},
 		"fenced, alone":                     {Corrupt, changes{fenced, alone}, Wait, false, "quartet store salvage"},
 		"fenced, no quorum":                 {Corrupt, changes{fenced, minority}, Wait, false, "quartet store salvage"},
@@ -71,8 +90,8 @@ func TestDecide(t *testing.T) {
 		"later epoch, room for one of them": {Mismatch, changes{later, free(999)}, Wait, false, "too small"},
 	} {
 		e := &Evidence{
-			Fault: c.fault, Store: Store{Cluster: 1, History: history, Index: 100}, Log: &Log{Cluster: 1, History: history, First: 200, Members: 3, Voters: 3},
-			Sources: 2, VotingSources: 2, CopyBytes: 1000, FreeBytes: 5000, StoreBytes: 800, Repairs: 1, RepairsPerDay: 2, HasTurn: true,
+			Fault: c.fault, Store: Store{Cluster: 1, History: history, Index: 100}, Log: &Log{Cluster: 1, History: history, First: 200, Last: 400, Members: 3, Voters: 3},
+			Sources: 2, VotingSources: 2, CopyBytes: 1000, FreeBytes: 5000, StoreBytes: 800, Repairs: 1, RepairsPerDay: 2, HasTurn: true, Damage: &Damage{},
 		}
 		for _, change := range c.changes {
 			change(e)
