@@ -7,6 +7,7 @@ import (
 	"log/slog"
 	"os"
 	"strings"
+	"sync"
 
 	"github.com/prometheus/client_golang/prometheus"
 	"google.golang.org/grpc"
@@ -59,6 +60,7 @@ type Gatewayd struct {
 	log       *slog.Logger
 	name      string
 	urls      []string
+	seeds     []string
 	fronts    []*front
 	directory *cluster.Directory
 	// removeCert removes a certificate that was made for this run.
@@ -103,11 +105,10 @@ func New(c Config, d Deps) (*Gatewayd, error) {
 		}
 		g.name = "gatewayd@" + host + "/" + g.fronts[0].Addr().String()
 	}
-	var seeds []string
 	for _, addr := range c.Consensus { // or a peer URL, as member lists show it
-		seeds = append(seeds, strings.TrimPrefix(strings.TrimPrefix(addr, "http://"), "https://"))
+		g.seeds = append(g.seeds, strings.TrimPrefix(strings.TrimPrefix(addr, "http://"), "https://"))
 	}
-	g.directory = cluster.New(cluster.Config{Seeds: seeds, Local: c.LocalConsensus, Dialer: d.Dialer, Log: d.Log})
+	g.directory = cluster.New(cluster.Config{Seeds: g.seeds, Local: c.LocalConsensus, Dialer: d.Dialer, Log: d.Log})
 	return g, nil
 }
 
@@ -144,7 +145,12 @@ func (g *Gatewayd) serve(ctx context.Context) error {
 	selector := identity.Selector{
 		Gateway: identity.Gateway{Name: g.name, ClientURLs: g.urls, Member: g.config.Member}, Directory: g.directory, Log: g.log,
 	}
+	unbound, endStandby := context.WithCancel(ctx)
+	var standby sync.WaitGroup
+	standby.Go(func() { g.standBy(unbound) })
 	id, err := selector.Select(ctx)
+	endStandby()
+	standby.Wait()
 	if err != nil {
 		return err
 	}

@@ -1,6 +1,7 @@
 package gatewayd
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -9,6 +10,7 @@ import (
 	"net/url"
 	"os"
 	"strings"
+	"sync"
 
 	"github.com/spf13/pflag"
 	"go.uber.org/zap"
@@ -119,6 +121,17 @@ type front struct {
 	console bool
 	port    *listener.Port
 	web     *http.Server // nil without http
+	// accepted is nil until the port runs. It waits until the listener is closed, and returns the port's error.
+	accepted func() error
+}
+
+// accept starts the port, unless it runs already. Closing the listener stops the port.
+func (f *front) accept() {
+	if f.accepted == nil {
+		ended := make(chan error, 1)
+		go func() { ended <- f.port.Run(context.Background()) }()
+		f.accepted = sync.OnceValue(func() error { return <-ended })
+	}
 }
 
 // url is where clients reach the front. One that listens on every address is
@@ -268,6 +281,9 @@ func (g *Gatewayd) close() error {
 	for _, f := range g.fronts {
 		if err := f.Close(); err != nil && !errors.Is(err, net.ErrClosed) {
 			all = append(all, err)
+		}
+		if f.accepted != nil {
+			_ = f.accepted() // the error says that the listener is closed
 		}
 	}
 	if g.removeCert != nil {

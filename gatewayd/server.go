@@ -93,7 +93,9 @@ func (s *clientServer) run(ctx context.Context) error {
 	defer accepting.Wait()
 	defer closePorts()
 	for _, front := range s.fronts {
-		accepting.Go(func() { failed <- fmt.Errorf("accept clients on %s: %w", front.Addr(), front.port.Run(portsCtx)) })
+		front.accept()
+		context.AfterFunc(portsCtx, func() { _ = front.Close() })
+		accepting.Go(func() { failed <- fmt.Errorf("accept clients on %s: %w", front.Addr(), front.accepted()) })
 		accepting.Go(func() { s.grpc.Serve(front.port.GRPC) }) // ends when the server stops
 		if front.web != nil {
 			accepting.Go(func() { front.web.Serve(front.port.HTTP) })

@@ -82,10 +82,14 @@ func (f *clientFlags) config() (clientv3.Config, error) {
 	return c, nil
 }
 
-// connect returns a client, which is to be closed.
+// connect returns a client, which the caller must close. It fails with the reasons if only members that wait for
+// a Raft log are running.
 func (f *clientFlags) connect() (*clientv3.Client, error) {
 	c, err := f.config()
 	if err != nil {
+		return nil, err
+	}
+	if err := checkWaiting(c); err != nil {
 		return nil, err
 	}
 	client, err := clientv3.New(c)

@@ -112,6 +112,11 @@ func (c *checks) serveHealth(w http.ResponseWriter, r *http.Request) {
 	query := r.URL.Query()
 	reason := c.unhealthy(r.Context(), query["exclude"], query.Get("serializable") == "true")
 	c.Count("health", "", reason == "")
+	writeHealth(w, reason)
+}
+
+// writeHealth writes the response of /health. An empty reason means healthy.
+func writeHealth(w http.ResponseWriter, reason string) {
 	body, err := json.Marshal(struct {
 		Health string `json:"health"`
 		Reason string `json:"reason"`

@@ -30,6 +30,8 @@ const (
 	// arrivalsMax is how many may be about to say so. One more closes the oldest: a
 	// client speaks at once, so those that wait longest have nothing to say.
 	arrivalsMax = 10_000
+	// holdMax is how long a connection waits for a server that has not started. gRPC clients give up earlier.
+	holdMax = 30 * time.Second
 	// acceptPause follows a failed accept, such as one for want of file
 	// descriptors.
 	acceptPause = 50 * time.Millisecond
@@ -58,6 +60,7 @@ type Port struct {
 	// is closed is closed.
 	GRPC, HTTP *Line
 
+	standby atomic.Pointer[Line]
 	refused atomic.Int64 // when a refusal was last logged, in Unix nanoseconds
 }
 
@@ -67,9 +70,17 @@ func New(l net.Listener, c Config) *Port {
 	if c.TLS != nil {
 		p.config.TLS = c.TLS.Clone()
 		p.config.TLS.NextProtos = []string{"h2", "http/1.1"}
-		p.config.TLS.GetConfigForClient = noteProtocols
+		p.config.TLS.GetConfigForClient = p.negotiate
 	}
 	return p
+}
+
+// Standby returns a line that receives the HTTP/1 connections until it is closed. The server of that line
+// never receives HTTP/2, because a gRPC client sends calls to every endpoint that completes that handshake.
+func (p *Port) Standby() *Line {
+	line := newLine(p.listener.Addr())
+	p.standby.Store(line)
+	return line
 }
 
 // Run accepts connections until ctx ends, and returns its error, or until the
@@ -113,7 +124,7 @@ func (p *Port) Run(ctx context.Context) error {
 	}
 }
 
-// arrive finds out what a connection is for and hands it over.
+// arrive classifies a connection, and reports whether a server has accepted it.
 func (p *Port) arrive(ctx context.Context, conn net.Conn) bool {
 	if err := conn.SetDeadline(time.Now().Add(arrivalMax)); err != nil {
 		return false
@@ -123,7 +134,17 @@ func (p *Port) arrive(ctx context.Context, conn net.Conn) bool {
 	if !stop() || line == nil || conn.SetDeadline(time.Time{}) != nil {
 		return false
 	}
+	ctx, cancel := context.WithTimeout(ctx, holdMax)
+	defer cancel()
+	if standby := p.standby.Load(); standby != nil && line == p.HTTP && !negotiatedHTTP2(found) && standby.hand(ctx, found) {
+		return true
+	}
 	return line.hand(ctx, found)
+}
+
+func negotiatedHTTP2(conn net.Conn) bool {
+	secure, ok := conn.(*tls.Conn)
+	return ok && secure.ConnectionState().NegotiatedProtocol == "h2"
 }
 
 func (p *Port) recognize(ctx context.Context, conn net.Conn) (net.Conn, *Line) {
@@ -150,7 +171,7 @@ func (p *Port) handshake(ctx context.Context, a *arrival) (net.Conn, *Line) {
 		p.maybeLog(a, err)
 		return nil, nil
 	}
-	if secure.ConnectionState().NegotiatedProtocol != "h2" {
+	if !negotiatedHTTP2(secure) {
 		return secure, p.HTTP
 	}
 	if p.HTTP.closed() || !a.speaksHTTP1 && !p.GRPC.closed() {
@@ -183,9 +204,15 @@ func (a *arrival) Read(b []byte) (int, error) {
 	return n, nil
 }
 
-func noteProtocols(hello *tls.ClientHelloInfo) (*tls.Config, error) {
+// negotiate records whether the client offers HTTP/1.1, and selects that protocol while a standby line is open.
+func (p *Port) negotiate(hello *tls.ClientHelloInfo) (*tls.Config, error) {
 	if a, ok := hello.Conn.(*arrival); ok {
 		a.speaksHTTP1 = slices.Contains(hello.SupportedProtos, "http/1.1")
+		if standby := p.standby.Load(); a.speaksHTTP1 && standby != nil && !standby.closed() {
+			config := p.config.TLS.Clone()
+			config.NextProtos = []string{"http/1.1"}
+			return config, nil
+		}
 	}
 	return nil, nil
 }

@@ -9,6 +9,7 @@ import (
 	"net/http"
 	"os"
 	"path/filepath"
+	"sync"
 	"testing"
 	"time"
 
@@ -125,4 +126,28 @@ func TestEveryProtocolOnOnePort(t *testing.T) {
 			}
 		})
 	}
+}
+
+func TestStandbyServesOnlyHTTP1UntilItCloses(t *testing.T) {
+	server, client := certificate(t)
+	l, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	p := listener.New(l, listener.Config{TLS: server})
+	standby := p.Standby()
+	var running sync.WaitGroup
+	defer running.Wait()
+	defer l.Close()
+	running.Go(func() { p.Run(t.Context()) })
+	for name, line := range map[string]*listener.Line{"standby ": standby, "bound ": p.HTTP} {
+		h := &http.Server{Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { io.WriteString(w, name+r.Proto) })}
+		defer h.Close()
+		running.Go(func() { h.Serve(line) })
+	}
+	url := "https://" + l.Addr().String()
+	checkHTTP(t, url, client.Clone(), true, "standby HTTP/1.1")
+	standby.Close()
+	checkHTTP(t, url, client.Clone(), true, "bound HTTP/2.0")
+	checkHTTP(t, url, client.Clone(), false, "bound HTTP/1.1")
 }

@@ -1,0 +1,27 @@
+package httpapi
+
+import (
+	"fmt"
+	"net/http"
+)
+
+// WaitingHeader marks a response whose body says why the gateway has no member to bind to.
+const WaitingHeader = "Quartet-Waiting"
+
+// NewStandby returns the routes of a gateway whose members wait for a Raft log. /livez succeeds, because a restart
+// would not end the wait. /metrics is served unless metrics is nil. Any other request fails with the reason.
+func NewStandby(c Config, metrics http.Handler, reason func() string) http.Handler {
+	mux := http.NewServeMux()
+	if metrics != nil {
+		mux.Handle("/metrics", metrics)
+	}
+	alive := func(w http.ResponseWriter, _ *http.Request) { fmt.Fprintln(w, "ok") }
+	mux.HandleFunc("/livez", alive)
+	mux.HandleFunc("/livez/serializable_read", alive)
+	mux.HandleFunc("/health", func(w http.ResponseWriter, _ *http.Request) { writeHealth(w, reason()) })
+	mux.HandleFunc("/", func(w http.ResponseWriter, _ *http.Request) {
+		w.Header().Set(WaitingHeader, "true")
+		http.Error(w, reason(), http.StatusServiceUnavailable)
+	})
+	return &access{config: c, namesUsers: func() bool { return false }, next: mux}
+}
