@@ -1,15 +1,73 @@
 package consensusd
 
 import (
+	"context"
+	"errors"
+	"fmt"
+
 	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
 
 	"github.com/quartet-kv/quartet/services/daemon"
 )
 
-// Command is the daemon's command line.
-func Command() *cobra.Command {
-	cfg := DefaultConfig()
-	return daemon.Command("consensusd", "Run the consensus daemon (Raft log and membership)", &cfg, func(env daemon.Env) (daemon.Service, error) {
-		return New(cfg, Deps{Log: env.Log, Metrics: env.Metrics, Dialer: env.Dialer})
+// Command returns the daemon's command line without --restore-from.
+func Command() *cobra.Command { return CommandWithBackup(nil) }
+
+// CommandWithBackup returns the daemon's command line. open parses the value of --restore-from, and does no I/O.
+func CommandWithBackup(open func(url string) (Backup, error)) *cobra.Command {
+	cfg := &commandConfig{Config: DefaultConfig(), open: open}
+	return daemon.Command("consensusd", "Run the consensus daemon (Raft log and membership)", cfg, func(env daemon.Env) (daemon.Service, error) {
+		backup, err := cfg.backup()
+		if err != nil {
+			return nil, err
+		}
+		c, err := New(cfg.Config, Deps{Log: env.Log, Metrics: env.Metrics, Dialer: env.Dialer, Backup: backup})
+		return standalone{c}, err
 	})
+}
+
+// commandConfig adds --restore-from to Config.
+type commandConfig struct {
+	Config
+	restoreFrom string
+	open        func(url string) (Backup, error)
+}
+
+// AddFlags implements daemon.Config.
+func (c *commandConfig) AddFlags(fs *pflag.FlagSet) {
+	c.Config.AddFlags(fs)
+	if c.open != nil {
+		fs.StringVar(&c.restoreFrom, "restore-from", "", "with --self-heal, location of the cluster's backup; no empty cluster forms unless the location is empty")
+	}
+}
+
+// Validate implements daemon.Config.
+func (c *commandConfig) Validate() error {
+	_, err := c.backup()
+	return errors.Join(c.Config.Validate(), err)
+}
+
+// backup returns the location of --restore-from, or nil without that flag.
+func (c *commandConfig) backup() (Backup, error) {
+	switch {
+	case c.restoreFrom == "":
+		return nil, nil
+	case !c.SelfHeal:
+		return nil, errors.New("--restore-from requires --self-heal")
+	}
+	return c.open(c.restoreFrom)
+}
+
+// standalone is a consensusd that cannot restore a backup, because another process owns the store's directory.
+type standalone struct{ *Consensusd }
+
+// Run adds the operator's steps to ErrRestore.
+func (s standalone) Run(ctx context.Context) error {
+	err := s.Consensusd.Run(ctx)
+	if errors.Is(err, ErrRestore) {
+		return fmt.Errorf(`%w: stop all daemons, run "quartet backup restore --from URL --to-revision N --data-dir DIR" for each member `+
+			"with the same N, and start its consensusd on DIR/consensus and its stored on DIR/store", err)
+	}
+	return err
 }

@@ -20,7 +20,10 @@ func MemberDirLayout() datadir.Layout {
 	return datadir.Layout{
 		// The fixtures are the certificates of --auto-tls and --peer-auto-tls. The start scripts of Bitnami's
 		// etcd chart write the last three files before they start a member.
-		Scratch: []string{"fixtures", etcdimport.Entries, "new_member_envs", "member_id", "member_removal.log"},
+		Scratch: []string{
+			"fixtures", etcdimport.Entries, restoreStaging, restoreCommitted, restoreReplaced + "*", forcedMarker + "*",
+			"new_member_envs", "member_id", "member_removal.log",
+		},
 		Subdirs: map[string]datadir.Layout{"consensus": consensusd.DirLayout(), "store": stored.DirLayout()},
 	}
 }
@@ -38,7 +41,7 @@ func planStart(c etcdflags.Config, o Options) (*etcdimport.Plan, error) {
 	return etcdimport.NewPlan(etcdimport.Config{
 		Etcd:         etcddir.Config{DataDir: c.DataDir, WALDir: c.EtcdWALDir(), LearnersMax: c.LearnersMax, ElectionTimeout: c.Election},
 		ConsensusDir: c.ConsensusDir(), StoreDir: filepath.Join(c.DataDir, "store"), Layout: layout,
-		Engine: o.Engine, ForceNewCluster: c.ForceNew,
+		Engine: o.Engine, ForceNewCluster: c.ForceNew, SelfHeal: o.SelfHeal,
 	})
 }
 

@@ -52,6 +52,8 @@ type Options struct {
 	SelfHeal bool
 	// RepairsPerDay limits the automatic replacements of the log, and those of the store, within 24 hours.
 	RepairsPerDay int
+	// Backup is the backup location, or nil. With SelfHeal, Member.Run can then return consensusd.ErrRestore.
+	Backup consensusd.Backup
 	// Memory is the member's memory budget.
 	Memory Memory
 }
@@ -71,10 +73,13 @@ func NewMember(c etcdflags.Config, o Options, log *slog.Logger) (*Member, error)
 	return OpenMember(context.Background(), c, o, log)
 }
 
-// OpenMember opens one member's data.
+// OpenMember opens one member's data. It first completes a committed restore, or imports etcd's data.
 func OpenMember(ctx context.Context, c etcdflags.Config, o Options, log *slog.Logger) (*Member, error) {
 	if len(c.AdvertisePeer) == 0 || len(c.ListenPeer) == 0 || len(c.Gateway.ClientListen) == 0 {
 		return nil, fmt.Errorf("--listen-peer-urls, --initial-advertise-peer-urls and --listen-client-urls must not be empty")
+	}
+	if err := installRestore(c.DataDir); err != nil {
+		return nil, fmt.Errorf("--data-dir=%s: %w", c.DataDir, err)
 	}
 	plan, err := planStart(c, o)
 	if err == nil && !c.HasData() {
@@ -138,12 +143,14 @@ type member struct {
 }
 
 func (m *member) daemons() ([]daemon.Service, error) {
-	if m.ForceNew && consensusd.Begun(m.ConsensusDir()) { // as in etcd, the flag has no effect without a log
-		r, err := consensusd.ForceNewCluster(m.ConsensusDir(), m.log)
-		if err != nil {
+	if err := m.forceNewCluster(); err != nil {
+		return nil, err
+	}
+	if m.SelfHeal && m.HasData() && !consensusd.Begun(m.ConsensusDir()) { // etcd's old WAL has suppressed the discovery
+		var err error
+		if m.Members, err = m.Rediscover(); err != nil {
 			return nil, err
 		}
-		m.log.Warn("this member now forms a single-member cluster; remove --force-new-cluster before the next start", "epoch", r.Epoch, "removed", len(r.Removed))
 	}
 	c, err := m.consensus()
 	if errors.Is(err, consensusd.ErrOtherFirstMembership) { // the first start crashed, perhaps after it had queried DNS
@@ -171,7 +178,9 @@ func (m *member) daemons() ([]daemon.Service, error) {
 func (m *member) consensus() (*consensusd.Consensusd, error) {
 	cfg := m.consensusConfig()
 	m.placeConsensus(&cfg)
-	return consensusd.New(cfg, consensusd.Deps{Log: m.log.With("daemon", "consensusd"), Metrics: m.metrics("consensusd"), Dialer: m.dialer, Router: m.network.dialer})
+	return consensusd.New(cfg, consensusd.Deps{
+		Log: m.log.With("daemon", "consensusd"), Metrics: m.metrics("consensusd"), Dialer: m.dialer, Router: m.network.dialer, Backup: m.backup(),
+	})
 }
 
 func (m *member) gateway() (*gatewayd.Gatewayd, error) {

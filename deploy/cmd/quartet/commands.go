@@ -23,7 +23,7 @@ func addCommands(root *cobra.Command) {
 		}
 	}
 	group("cluster", "Cluster Commands:", upCommand(), memberCommand(), migrateCommand())
-	group("daemon", "Separate Daemon Commands:", consensusd.Command(), stored.Command(), leased.Command(), gatewayd.Command(), natsCommand())
+	group("daemon", "Separate Daemon Commands:", consensusd.CommandWithBackup(openRestoreSource), stored.Command(), leased.Command(), gatewayd.Command(), natsCommand())
 	group("diagnosis", "Diagnostic Commands:", statusCommand(), doctorCommand(), healthCommand(), bench.Command())
 	group("data", "Backup and Repair Commands:", snapshotCommand(), backupCommand(), storeCommand(), logCommand())
 	root.AddCommand(certsCommand(), manCommand())

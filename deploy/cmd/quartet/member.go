@@ -20,6 +20,7 @@ const ownFlagSuffix = " (Quartet's own flag)"
 func memberCommand() *cobra.Command {
 	var flags *etcdflags.Flags
 	var printConfig bool
+	var restoreFrom string
 	own := allinone.DefaultOptions()
 	cmd := &cobra.Command{
 		Use:   "member",
@@ -42,7 +43,8 @@ The exit status is 0 after SIGTERM or after the member was removed from the clus
 				return nil
 			}
 			c, err := flags.Config(os.Environ())
-			if err = errors.Join(err, own.Memory.Validate()); err == nil && printConfig { // a start checks once its log is open
+			restore, restoreErr := newAutoRestore(restoreFrom, c, own)
+			if err = errors.Join(err, restoreErr, own.Memory.Validate()); err == nil && printConfig { // a start checks once its log is open
 				err = allinone.CheckMember(c, own)
 			}
 			if printConfig {
@@ -51,12 +53,13 @@ The exit status is 0 after SIGTERM or after the member was removed from the clus
 			if err != nil {
 				return err
 			}
-			return runMember(cmd, c, own, flags.LevelFrom())
+			return runMember(cmd, c, own, restore, flags.LevelFrom())
 		},
 	}
 	cmd.AddCommand(memberTools()...)
 	flags = etcdflags.Register(cmd.Flags())
 	fs := ownMemberFlags(&own)
+	fs.StringVar(&restoreFrom, "restore-from", "", "with --self-heal, location of a backup that is restored if all members are empty: a directory or an s3:// URL")
 	fs.BoolVar(&printConfig, "print-config", false, "print the configuration and the flags that have no effect, run the startup checks, and exit")
 	fs.VisitAll(func(f *pflag.Flag) { f.Usage += ownFlagSuffix })
 	cmd.Flags().AddFlagSet(fs)

@@ -8,6 +8,7 @@ import (
 	"os"
 	"os/signal"
 	"strings"
+	"sync"
 	"syscall"
 
 	"github.com/spf13/cobra"
@@ -21,7 +22,7 @@ import (
 
 // runMember runs a member until it fails or the process is told to stop. readLevel returns the log
 // level after a SIGHUP; it is nil without a configuration file.
-func runMember(cmd *cobra.Command, c etcdflags.Config, own allinone.Options, readLevel func() (string, error)) (err error) {
+func runMember(cmd *cobra.Command, c etcdflags.Config, own allinone.Options, restore *autoRestore, readLevel func() (string, error)) (err error) {
 	ctx, stop := signal.NotifyContext(cmd.Context(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
 	outputs := c.Logs.Outputs
@@ -51,7 +52,7 @@ func runMember(cmd *cobra.Command, c etcdflags.Config, own allinone.Options, rea
 	if flags.Text() {
 		banner = cmd.OutOrStdout()
 	}
-	err = serveMember(ctx, c, own, log, banner)
+	err = serveMember(ctx, c, own, restore, log, banner)
 	switch {
 	case err == nil || ctx.Err() != nil && errors.Is(err, context.Canceled):
 		return nil
@@ -65,8 +66,10 @@ func runMember(cmd *cobra.Command, c etcdflags.Config, own allinone.Options, rea
 	return err
 }
 
-func serveMember(ctx context.Context, c etcdflags.Config, own allinone.Options, log *slog.Logger, banner io.Writer) error {
-	g, ctx := errgroup.WithContext(ctx)
+// serveMember prepares the process and runs the member. restore is nil without --restore-from.
+func serveMember(ctx context.Context, c etcdflags.Config, own allinone.Options, restore *autoRestore, log *slog.Logger, banner io.Writer) error {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
 	notifier := daemon.NewNotifier(ctx, log)
 	defer notifier.Stopping()
 	for _, f := range c.WithoutEffect {
@@ -87,19 +90,30 @@ func serveMember(ctx context.Context, c etcdflags.Config, own allinone.Options, 
 	if err := c.DiscardIncompleteCertificates(); err != nil {
 		return err
 	}
+	announce := sync.OnceFunc(func() {
+		log.Info(readyMessage, "endpoints", strings.Join(c.Gateway.ClientListen, ","))
+		printBanner(banner, c.Gateway.ClientListen)
+		notifier.Ready()
+	})
+	if restore != nil {
+		return restore.run(ctx, log, own, announce)
+	}
 	member, err := allinone.OpenMember(ctx, c, own, log)
 	if err != nil {
 		return err
 	}
+	return runOpenMember(ctx, member, announce)
+}
+
+// runOpenMember runs a member, and calls ready when it serves clients. The wait for a quorum has no limit.
+func runOpenMember(ctx context.Context, member *allinone.Member, ready func()) error {
+	g, ctx := errgroup.WithContext(ctx)
 	g.Go(func() error { return member.Run(ctx) })
 	g.Go(func() error {
-		// A member alone waits for the others as long as it takes.
 		if err := member.Ready(ctx); err != nil {
 			return unlessStopped(ctx, err)
 		}
-		log.Info(readyMessage, "endpoints", strings.Join(c.Gateway.ClientListen, ","))
-		printBanner(banner, c.Gateway.ClientListen)
-		notifier.Ready()
+		ready()
 		return nil
 	})
 	return g.Wait()

@@ -167,3 +167,12 @@ func loadCatalog(ctx context.Context, target objects.Store) (*catalog, error) {
 	}
 	return cat, nil
 }
+
+// Exists reports whether the target holds a backup, which may be corrupt. A target that cannot be read is an error.
+func Exists(ctx context.Context, target objects.Store) (bool, error) {
+	_, err := loadCatalog(ctx, target)
+	if errors.Is(err, ErrNoBackup) {
+		return false, nil
+	}
+	return err == nil, err
+}

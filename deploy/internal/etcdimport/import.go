@@ -71,6 +71,9 @@ type importer struct {
 
 // keep records the present files of etcd beside the member's own data.
 func (im *importer) keep() error {
+	if im.recordErr != nil {
+		im.log.Warn("reading "+recordName+" failed; this member imports nothing and replaces the file", "err", im.recordErr)
+	}
 	ballot := im.record.GetBallot()
 	if !consensusd.Begun(im.config.ConsensusDir) {
 		ballot = nil // the operator has removed the imported data

@@ -18,6 +18,8 @@ type Config struct {
 	Engine                 string
 	// ForceNewCluster imports this member's data without asking its peers.
 	ForceNewCluster bool
+	// SelfHeal reports that the member can get its data from its peers. It then never imports the same files twice.
+	SelfHeal bool
 }
 
 // scratchName is the directory for the copy of etcd's database and for the store until it is chosen.
@@ -30,7 +32,9 @@ const Entries = "etcd-import.*"
 type Plan struct {
 	config Config
 	record record
-	files  etcddir.Fingerprint
+	// recordErr is why the record cannot be read. It is set only with SelfHeal.
+	recordErr error
+	files     etcddir.Fingerprint
 	// unreadable reports that etcd's database exists, but files does not describe it.
 	unreadable bool
 	// source is nil if there is nothing to import.
@@ -48,8 +52,8 @@ func NewPlan(c Config) (*Plan, error) {
 		return nil, err
 	}
 	p := &Plan{config: c}
-	if p.record, err = readRecord(dir); err != nil {
-		return nil, err
+	if p.record, p.recordErr = readRecord(dir); p.recordErr != nil && !c.SelfHeal {
+		return nil, p.recordErr
 	}
 	p.files, err = etcddir.ReadFingerprint(c.Etcd)
 	switch {
@@ -60,6 +64,9 @@ func NewPlan(c Config) (*Plan, error) {
 			return p, nil
 		}
 		return p, p.planRestart()
+	case c.SelfHeal && c.Etcd.HasWAL() && p.mayBeOutdated(err == nil):
+		p.unreadable = err != nil
+		return p, nil
 	case c.Etcd.HasWAL():
 		p.replace = used
 		p.source, err = etcddir.Read(c.Etcd)
@@ -69,6 +76,12 @@ func NewPlan(c Config) (*Plan, error) {
 			"put etcd's files back, or use another --data-dir", dir, c.Etcd.WALDir)
 	}
 	return p, datadir.AdviseRestore(c.Layout.Check(dir), "", "--engine", c.Engine)
+}
+
+// mayBeOutdated reports whether the member may have served clients since etcd's files were last written.
+// readable is false if those files have no fingerprint.
+func (p *Plan) mayBeOutdated(readable bool) bool {
+	return p.recordErr != nil || p.record.GetTransaction() != 0 && !p.record.pending() && (!readable || p.unchanged())
 }
 
 // Imports reports whether the start imports etcd's data.

@@ -1,0 +1,65 @@
+package allinone
+
+import (
+	"context"
+	"fmt"
+	"os"
+	"path/filepath"
+
+	"github.com/quartet-kv/quartet/consensusd"
+	"github.com/quartet-kv/quartet/deploy/internal/durable"
+	"github.com/quartet-kv/quartet/deploy/internal/etcddir"
+)
+
+// forcedMarker is the file that shows that the previous start had --force-new-cluster and --self-heal.
+const forcedMarker = "force-new-cluster.done"
+
+// forceNewCluster carries out --force-new-cluster. With SelfHeal, only the first of consecutive starts with the
+// flag does so. The other members rejoin by themselves, so a flag that was left on would split the cluster.
+func (m *member) forceNewCluster() error {
+	marker := filepath.Join(m.DataDir, forcedMarker)
+	if !m.ForceNew {
+		return os.RemoveAll(marker)
+	}
+	if _, err := os.Lstat(marker); err == nil && m.SelfHeal {
+		m.log.Warn("--force-new-cluster is ignored because the previous start had it too; remove the flag, or remove the file to force a new cluster again", "file", marker)
+		return nil
+	}
+	if consensusd.Begun(m.ConsensusDir()) { // as in etcd, the flag has no effect without a log
+		r, err := consensusd.ForceNewCluster(m.ConsensusDir(), m.log)
+		if err != nil {
+			return err
+		}
+		m.log.Warn("this member now forms a single-member cluster; remove --force-new-cluster before the next start", "epoch", r.Epoch, "removed", len(r.Removed))
+	}
+	if !m.SelfHeal {
+		return nil
+	}
+	return durable.WriteFile(marker, nil, 0o600)
+}
+
+// backup returns what keeps this member from forming an empty cluster, or nil.
+func (m *member) backup() consensusd.Backup {
+	if etcd := (etcddir.Config{DataDir: m.DataDir, WALDir: m.EtcdWALDir()}); etcd.HasWAL() {
+		return etcdFiles{etcd: etcd, configured: m.Backup}
+	}
+	return m.Backup
+}
+
+// etcdFiles treats the files that remain after an import as a backup that only an operator may restore.
+type etcdFiles struct {
+	etcd       etcddir.Config
+	configured consensusd.Backup // nil without a backup location
+}
+
+// Exists implements consensusd.Backup.
+func (f etcdFiles) Exists(ctx context.Context) (exists bool, err error) {
+	if f.configured != nil {
+		exists, err = f.configured.Exists(ctx)
+	}
+	if exists || err != nil || !f.etcd.HasWAL() {
+		return exists, err
+	}
+	return false, fmt.Errorf("%s holds etcd's data without the writes since the import. If no member has newer data, stop all members, "+
+		"move consensus, store and etcd-import.json out of each data directory, and start the members to import again", f.etcd.MemberDir())
+}
