@@ -132,6 +132,16 @@ func (h *httpHealth) Alarms(ctx context.Context) ([]*etcdserverpb.AlarmMember, e
 	return alarms, nil
 }
 
+// fencedCheckMax keeps a stalled store from delaying /livez.
+const fencedCheckMax = 250 * time.Millisecond
+
+func (h *httpHealth) Fenced(ctx context.Context) bool {
+	ctx, cancel := context.WithTimeout(ctx, fencedCheckMax)
+	defer cancel()
+	status, err := members.StoreStatus(ctx, h.directory, h.member())
+	return err == nil && status.Fenced != ""
+}
+
 func (h *httpHealth) HasLeader() bool { return h.directory.View().Leader != 0 }
 
 func (h *httpHealth) IsLearner() bool {

@@ -19,6 +19,8 @@ type Checker interface {
 	// HasLeader and IsLearner are about the member that the gateway speaks for.
 	HasLeader() bool
 	IsLearner() bool
+	// Fenced reports whether the nearest store is fenced.
+	Fenced(context.Context) bool
 	// Read reads a key, linearizably or not, within the time of a request.
 	Read(ctx context.Context, serializable bool) error
 	// Count is told of every check: kind is health, livez or readyz.
@@ -38,7 +40,7 @@ func newChecks(c Checker) *checks { return &checks{c} }
 func (c *checks) handle(mux *http.ServeMux) {
 	mux.HandleFunc("/health", c.serveHealth)
 	local := check{"serializable_read", func(ctx context.Context) error { return c.Read(ctx, true) }}
-	c.handleKind(mux, "livez", local)
+	c.handleKind(mux, "livez", check{local.name, c.alive})
 	c.handleKind(mux, "readyz",
 		check{"data_corruption", c.corruption},
 		local,
@@ -50,6 +52,14 @@ func (c *checks) handle(mux *http.ServeMux) {
 			return nil
 		}},
 	)
+}
+
+// alive accepts a fenced store, because a restart would not repair the store and would interrupt its repair.
+func (c *checks) alive(ctx context.Context) error {
+	if c.Fenced(ctx) {
+		return nil
+	}
+	return c.Read(ctx, true)
 }
 
 func (c *checks) corruption(ctx context.Context) error {
