@@ -91,7 +91,7 @@ func (r *Repair) ProveObsolete(retention func(engine.Reader) (Retention, error),
 		o := b.obsolescenceAt(floors{keys: keep.Floor, bookkeeping: s.Synced().Stamp})
 		for i := range entries {
 			if e := &entries[i]; !o.obsolete(e) && gaps.Contain(e.seq) {
-				return fmt.Errorf("%w: it holds row %.80q", errNeeded, e.key)
+				return fmt.Errorf("%w: it holds %.80q, a row of kind %c", errNeeded, e.key[1:], e.key[0])
 			}
 		}
 		return proceed()
