@@ -221,18 +221,39 @@ func InspectLog(dataDir string, log *slog.Logger, report progress.Func) (info Lo
 	if info.LastTerm, err = l.Term(last); err != nil {
 		return info, err
 	}
-	for next := first; next <= last; {
+	err = eachPayload(l, 0, func(payload []byte) error {
+		info.Payloads++
+		info.DataLength += uint64(len(payload))
+		return nil
+	})
+	return info, err
+}
+
+// ReadLog calls each with the payload of every retained entry after an index. The member must be stopped.
+func ReadLog(dataDir string, after uint64, log *slog.Logger, each func(payload []byte) error) (err error) {
+	l, err := raftlog.Open(raftlog.Options{Dir: dataDir, Log: log})
+	if err != nil {
+		return err
+	}
+	defer func() { err = errors.Join(err, l.Close()) }()
+	return eachPayload(l, after, each)
+}
+
+func eachPayload(l *raftlog.Log, after uint64, each func(payload []byte) error) error {
+	first, _ := l.FirstIndex() // neither call can fail
+	last, _ := l.LastIndex()
+	for next := max(first, after+1); next <= last; {
 		entries, err := l.Entries(next, last+1, appendBytesMax)
 		if err != nil {
-			return info, err
+			return err
 		}
 		for _, e := range entries {
-			next = e.GetIndex() + 1
-			if e.GetType() == raftpb.EntryNormal && len(e.Data) > 0 {
-				info.Payloads++
-				info.DataLength += uint64(len(e.Data))
+			if next = e.GetIndex() + 1; e.GetType() == raftpb.EntryNormal && len(e.Data) > 0 {
+				if err := each(e.Data); err != nil {
+					return err
+				}
 			}
 		}
 	}
-	return info, nil
+	return nil
 }

@@ -187,7 +187,7 @@ func decideForm(e *Evidence) Decision {
 	case e.Store == nil:
 		return wait("the local store has not connected, so it may have data")
 	case e.BackupErr != nil:
-		return wait("the backup location may have data: %v", e.BackupErr)
+		return wait("a copy of the data may exist: %v", e.BackupErr)
 	case !e.Listened && !e.AllListed:
 		return wait("members that are not listed may still connect")
 	}

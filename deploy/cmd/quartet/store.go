@@ -2,9 +2,7 @@ package main
 
 import (
 	"fmt"
-	"io"
 	"log/slog"
-	"strings"
 
 	"github.com/spf13/cobra"
 
@@ -85,63 +83,6 @@ the last few seconds of writes, which are only in the Raft log.`,
 	}
 	f.add(cmd, "engine")
 	return cmd
-}
-
-func storeSalvage() *cobra.Command {
-	var f storeFlags
-	var o stored.SalvageOptions
-	cmd := &cobra.Command{
-		Use:   "salvage FILE",
-		Short: "Save the readable data of a corrupt store as a snapshot, and list the lost keys",
-		Long: `Saves the current keys, leases, users and roles of a stopped store as a snapshot in etcd's format, without
-the history. Use it if the store is corrupt and no other member has its data. It changes no file of the store.
-FILE must not exist, and its disk needs free space of up to three times the store's size.
-
-The output lists each affected item. A "lost" item is not in the snapshot. An "uncertain" item is in the
-snapshot with its last readable value, but an unreadable record may have changed or deleted it.`,
-		Args: cobra.ExactArgs(1),
-		RunE: func(cmd *cobra.Command, args []string) error {
-			b := bar.New(cmd.ErrOrStderr())
-			o.File, o.List = args[0], clearingWriter{cmd.OutOrStdout(), b.Clear}
-			result, err := stored.Salvage(f.dir, f.engine, o, daemon.NewLog("warn"), b.Report)
-			b.Clear()
-			if err == nil {
-				printSalvaged(cmd.OutOrStdout(), result, o.File, f.engine)
-			}
-			return err
-		},
-	}
-	f.add(cmd, "engine")
-	cmd.Flags().BoolVar(&o.DisableAuth, "disable-auth", false, "turn authentication off in the snapshot; required if the user root is lost")
-	return cmd
-}
-
-// clearingWriter removes a progress bar from the terminal before it writes.
-type clearingWriter struct {
-	out      io.Writer
-	clearBar func()
-}
-
-func (w clearingWriter) Write(p []byte) (int, error) {
-	w.clearBar()
-	return w.out.Write(p)
-}
-
-func printSalvaged(out io.Writer, s stored.Salvaged, file, engine string) {
-	fmt.Fprintf(out, "Snapshot saved at %s: %d keys at revision %d; %d lost, %d uncertain\n", file, s.Keys, s.Revision, s.Lost, s.Uncertain)
-	if s.Incomplete {
-		fmt.Fprintln(out, "WARNING: some records could not be identified, so the snapshot may lack changes that are not listed.")
-	}
-	state := "disabled"
-	if s.AuthEnabled {
-		state = "enabled"
-	} else if s.Incomplete {
-		fmt.Fprintln(out, "WARNING: if the cluster used authentication, enable it again before clients can connect.")
-	}
-	fmt.Fprintf(out, `Authentication is %s in the snapshot. Writes that are only in the Raft log are not included.
-Keep the old directory. Restore the snapshot to a new one, and start the member there:
-  quartet snapshot restore '%s' --engine %s --data-dir NEW_DIRECTORY
-`, state, strings.ReplaceAll(file, "'", `'\''`), engine)
 }
 
 // storeFlags identifies the store that a tool works on.

@@ -38,6 +38,8 @@ type SalvageOptions struct {
 type Salvaged struct {
 	// Keys and Revision are those of the snapshot.
 	Keys, Revision int64
+	// Index is the log index of the last checkpoint, or 0 if it is unknown. The snapshot may lack later entries.
+	Index uint64
 	// Lost and Uncertain count the lines of the list. The snapshot includes the uncertain items.
 	Lost, Uncertain int64
 	// Incomplete is true if items may be missing that the list does not name.
@@ -89,7 +91,7 @@ func Salvage(d *datadir.Dir, o SalvageOptions, report progress.Func) (result Sal
 	if err := os.Rename(part, o.File); err != nil {
 		return result, err
 	}
-	s.Incomplete = rows.Incomplete
+	s.Incomplete, s.Index = rows.Incomplete, uint64(rows.Position.Log.Index)
 	return s.Salvaged, durable.SyncDir(vfs.Default, filepath.Dir(o.File))
 }
 

@@ -38,6 +38,8 @@ const (
 type Salvage struct {
 	// Revision is the highest revision that the store is known to have reached.
 	Revision int64
+	// Position is that of the last checkpoint, or zero if the manifest is corrupt.
+	Position engine.Position
 	// Incomplete is true after Each if rows may be missing for which Each has no key.
 	Incomplete bool
 
@@ -112,7 +114,7 @@ func (s *Salvage) read(c Config, tempDir string, report progress.Func) (err erro
 	if err != nil {
 		return err
 	}
-	s.Revision, s.Incomplete = remains.Revision, !remains.HasManifest
+	s.Revision, s.Position, s.Incomplete = remains.Revision, remains.Position, !remains.HasManifest
 	indexed, next := s.original.view.Load().indexed, uint64(0)
 	// skipTo passes over absent records. Only the manifest can show that a rewrite has dropped them.
 	skipTo := func(seq uint64, stamp engine.Stamp) {

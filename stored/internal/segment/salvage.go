@@ -15,7 +15,8 @@ import (
 type Remains struct {
 	// HasManifest is false if the manifest is corrupt. The other fields are then zero.
 	HasManifest bool
-	// Next and Revision are those of the last Sync.
+	// Position, Next and Revision are those of the last Sync.
+	Position engine.Position
 	Next     uint64
 	Revision int64
 	// Gaps are the unreadable records before Next.
@@ -32,7 +33,7 @@ func Salvage(disk vfs.FS, dir string, each func(*Record) error, report func(done
 	} else if err != nil {
 		return Remains{}, err
 	}
-	remains := Remains{HasManifest: err == nil, Next: m.Next, Revision: m.Revision}
+	remains := Remains{HasManifest: err == nil, Position: m.Position, Next: m.Next, Revision: m.Revision}
 	unlisted, err := disk.List(dir)
 	if err != nil {
 		return remains, err
