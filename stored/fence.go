@@ -3,6 +3,7 @@ package stored
 import (
 	"context"
 	"slices"
+	"strings"
 	"sync/atomic"
 
 	"github.com/quartet-kv/quartet/proto/consensuspb"
@@ -15,6 +16,18 @@ import (
 type fence struct {
 	reason string
 	member atomic.Uint64 // 0 until consensusd has named it
+}
+
+// reasonOf returns the text of an error in one line. Several tasks of an instance report the same failure,
+// so a line that is part of another line is omitted.
+func reasonOf(err error) string {
+	var lines []string
+	for line := range strings.SplitSeq(err.Error(), "\n") {
+		if !slices.ContainsFunc(lines, func(l string) bool { return strings.Contains(l, line) }) {
+			lines = append(slices.DeleteFunc(lines, func(l string) bool { return strings.Contains(line, l) }), line)
+		}
+	}
+	return strings.Join(lines, "; ")
 }
 
 // fence keeps the store from serving until its data has been replaced.

@@ -205,7 +205,7 @@ func (r *repair) act(ctx context.Context, e *recovery.Evidence, d recovery.Decis
 		}
 		return rows, nil
 	case recovery.Fence:
-		r.note = &datadir.FenceNote{Reason: r.cause.Error(), Diverged: e.Fault == recovery.Diverged}
+		r.note = &datadir.FenceNote{Reason: reasonOf(r.cause), Diverged: e.Fault == recovery.Diverged}
 		r.fence()
 		return nil, nil
 	case recovery.TakeTurn:
