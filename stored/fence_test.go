@@ -58,7 +58,7 @@ func (c *cluster) waitFenced(odd, other storepb.StoreClient) {
 func isFencedAndCured(t *testing.T, c *cluster, odd, other running, s *storetest.Session) {
 	t.Helper()
 	c.waitFenced(odd.client, other.client)
-	c.waitBlocked(odd.client, "--repairs-per-day")
+	c.waitBlocked(odd.client, "has reached its limit")
 	if _, err := odd.client.Hash(c.ctx, &storepb.HashRequest{}); status.Code(err) != codes.Unavailable {
 		t.Errorf("a fenced store answers: %v", err)
 	}

@@ -200,8 +200,6 @@ func (r *repair) act(ctx context.Context, e *recovery.Evidence, d recovery.Decis
 		rows, err := r.open(ctx, d.Action == recovery.Rebuild)
 		if err != nil {
 			r.cause = err
-		} else if d.Action == recovery.Reopen {
-			r.recordRepair(r.cause.Error())
 		}
 		return rows, nil
 	case recovery.Fence:
@@ -214,7 +212,7 @@ func (r *repair) act(ctx context.Context, e *recovery.Evidence, d recovery.Decis
 	case recovery.Survey:
 		r.survey(ctx)
 		return nil, nil
-	case recovery.Excise, recovery.Rewind:
+	case recovery.Verify, recovery.Excise, recovery.Rewind:
 		return r.repairLocally(ctx, d.Action), nil
 	case recovery.Replay:
 		if r.damage != nil {

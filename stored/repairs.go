@@ -1,6 +1,7 @@
 package stored
 
 import (
+	"context"
 	"time"
 
 	"github.com/quartet-kv/quartet/proto/storepb"
@@ -30,6 +31,7 @@ func (s *Stored) loadRepairs() {
 
 // recordRepair logs a finished repair, and counts it toward the daily limit.
 func (s *Stored) recordRepair(cause string) {
+	s.removed = false
 	now := time.Now()
 	repairs := append(s.repairs.Load().Recent(now), datadir.Repair{Time: now, Cause: cause})
 	if err := s.dir.SaveRepairs(repairs); err != nil {
@@ -37,6 +39,20 @@ func (s *Stored) recordRepair(cause string) {
 	}
 	s.repairs.Store(&repairs)
 	s.log.Warn("the store has repaired itself; check the disk and the memory of the machine", "cause", cause, "repairs_in_24h", len(repairs))
+}
+
+// recordRemoval records the repair after a removal of files, once the Raft log continues from the instance.
+// It returns when ctx ends.
+func (s *Stored) recordRemoval(ctx context.Context, in *instance) error {
+	select {
+	case <-in.pipeline.Accepted():
+		if s.removed {
+			s.recordRepair(errRemoved.Error())
+		}
+	case <-ctx.Done():
+	}
+	<-ctx.Done()
+	return nil
 }
 
 // describeRepairs adds the present and the past repairs to a status.

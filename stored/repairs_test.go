@@ -54,7 +54,7 @@ func TestThirdRepairWaitsForTheDisarm(t *testing.T) {
 	}
 	c.corruptStore(t, odd, cfg, a, b)
 	odd = c.start("odd", cfg)
-	c.waitBlocked(odd.client, "--repairs-per-day")
+	c.waitBlocked(odd.client, "has reached its limit")
 	if got := c.status(odd.client); !got.RepairBlocked || len(got.Kept) > 0 || !strings.Contains(got.Repairs[0].Cause, "corrupt") {
 		t.Errorf("status: %v", got)
 	}
@@ -185,5 +185,28 @@ func TestOnlyStoreRepairsItself(t *testing.T) {
 			}
 			c.waitRepaired(c.start("only", cfg), witness, 1)
 		})
+	}
+}
+
+func TestOnlyStoreLosesItsFiles(t *testing.T) {
+	t.Parallel()
+	c, cfg, witness := stoppedStore(t, stored.EnginePebble)
+	c.log.SetMembers(storetest.MemberID, member(storetest.MemberID, "only"))
+	r := c.start("only", cfg)
+	c.revision(r.client)
+	r.stop()
+	putBack := saveFiles(t, cfg.DataDir, cfg.Engine)
+	c.corruptStore(t, c.start("only", cfg), cfg, witness)
+	r = c.start("only", cfg)
+	c.waitBlocked(r.client, "salvage")
+	r.stop()
+	putBack()
+	r = c.start("only", cfg)
+	c.waitRepaired(r, witness, 1)
+
+	must(t, os.Rename(cfg.DataDir, filepath.Join(t.TempDir(), "gone")))
+	c.waitBlocked(r.client, "put the store's files back")
+	if repairs := c.status(r.client).Repairs; len(repairs) != 1 {
+		t.Errorf("a store without data reports the repairs %v", repairs)
 	}
 }

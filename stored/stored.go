@@ -98,6 +98,7 @@ type Stored struct {
 	closeBus func()      // nil unless the store made the bus
 	release  func()      // of the data directory; nil before it is held
 	locked   os.FileInfo // the directory that release unlocks
+	removed  bool        // files were removed, and no repair has been recorded since
 
 	snapshotting atomic.Bool
 	scrubber     scrub.Scrubber
@@ -231,10 +232,14 @@ func (s *Stored) close() {
 func (s *Stored) runInstance(ctx context.Context) (*rowstore.Store, error) {
 	in, err := s.current.Load(), s.broken
 	if in != nil {
-		err = in.run(ctx, daemon.Stage{s.watchDirectory, func(ctx context.Context) error { return s.clearAlarms(ctx, in) }})
+		err = in.run(ctx, daemon.Stage{
+			s.watchDirectory,
+			func(ctx context.Context) error { return s.clearAlarms(ctx, in) },
+			func(ctx context.Context) error { return s.recordRemoval(ctx, in) },
+		})
 		if err != nil && (s.dir.Removed() || errors.Is(err, os.ErrNotExist) && !errors.Is(err, engine.ErrCorrupt)) {
 			s.log.Error("files of the running store were removed; the store opens its directory again", "err", err)
-			err = errRemoved
+			err, s.removed = errRemoved, true
 		}
 	}
 	if _, ok := faultOf(err); ok {

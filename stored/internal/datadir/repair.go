@@ -16,6 +16,8 @@ const (
 
 // Damage describes how a store with corrupt segments can be repaired without another member.
 type Damage struct {
+	// Intact is true if no segment is corrupt any more. Verify then ends the fencing.
+	Intact bool
 	// Obsolete is true if the store needs none of the unreadable records. Excise then repairs it.
 	Obsolete bool
 	// Position is the store's last checkpoint. Resume is the checkpoint to which Rewind returns, or zero.
@@ -26,6 +28,9 @@ type Damage struct {
 func (d *Dir) Survey(proceed ProceedFunc) (found Damage, err error) {
 	err = d.withRepair(proceed, func(r *rowstore.Repair) error {
 		found.Position, found.Resume = r.Positions()
+		if found.Intact = r.Intact(); found.Intact {
+			return nil
+		}
 		reason := r.ProveObsolete(retentionOf, func() error { return proceed(stepSurvey, 1, 1) })
 		if found.Obsolete = reason == nil; !found.Obsolete {
 			d.Log.Info("a rewrite of the segments cannot repair the store", "reason", reason)
@@ -33,6 +38,28 @@ func (d *Dir) Survey(proceed ProceedFunc) (found Damage, err error) {
 		return nil
 	})
 	return found, err
+}
+
+// Verify opens the store and reads all its rows. If they are intact, it ends the fencing.
+func (d *Dir) Verify(proceed ProceedFunc) (*rowstore.Store, error) {
+	// A stale manifest shows only beside the old index. The rebuild then reads every record.
+	if err := d.CheckSegments(); err != nil {
+		return nil, err
+	}
+	if err := d.DropIndex(); err != nil {
+		return nil, err
+	}
+	rows, err := d.openReplayed(d.path(""), proceed)
+	if err != nil {
+		return nil, err
+	}
+	if _, err = Inspect(rows, "verifying the store", proceed); err == nil {
+		err = d.Unfence()
+	}
+	if err != nil {
+		return nil, errors.Join(err, rows.Close())
+	}
+	return rows, nil
 }
 
 // Excise removes corruption that affects only obsolete records, ends the fencing, and opens the store.

@@ -73,13 +73,16 @@ type Log struct {
 
 // Damage is the result of a Survey. Fields that are unknown are zero.
 type Damage struct {
+	// Intact is true if all segments are readable again.
+	Intact bool
 	// Obsolete is true if the store needs none of the unreadable records.
 	Obsolete bool
 	// Reached is the index of the last checkpoint, and Resume the last checkpoint before the corruption.
 	Reached logid.Index
 	Resume  logid.ID
-	// Tried lists the local repairs that have failed.
-	Tried []Action
+	// Tried lists the local repairs that have failed, and Failure is the error of the last one.
+	Tried   []Action
+	Failure string
 }
 
 // Evidence is everything that a decision depends on.
@@ -148,6 +151,8 @@ const (
 	Excise
 	// Rewind returns to the last checkpoint before the corruption, and applies the Raft log from there.
 	Rewind
+	// Verify reads the whole store, and ends the fencing if it is intact.
+	Verify
 )
 
 // Decision is an Action with its details.
@@ -219,12 +224,16 @@ func decideFenced(e *Evidence) Decision {
 		return Decision{Action: Excise}
 	case d.Action != Wait || d.Queued || !d.NeedsOperator && !e.Waited:
 		return d
+	case damage.Intact && untried(Verify):
+		return Decision{Action: Verify}
 	case reached == 0 || reached > log.Last: // the log may lack entries that the store has applied
-		return d
 	case damage.Resume.Epoch == log.History.Epoch && log.First <= damage.Resume.Index+1 && untried(Rewind):
 		return Decision{Action: Rewind, Keep: true}
 	case e.Store.History == log.History && log.First == 1 && !log.Restored && untried(Replay):
 		return Decision{Action: Replay, Keep: true}
+	}
+	if damage.Failure != "" {
+		d.Reason = fmt.Sprintf("a local repair failed (%s); if the disk is full, free space and restart the member. Otherwise: %s", damage.Failure, d.Reason)
 	}
 	return d
 }
@@ -241,6 +250,9 @@ func decideFencedCopy(e *Evidence) Decision {
 		return needOperator("the store has reached its limit, --repairs-per-day=%d; check the disk and raise the limit, or %s", e.RepairsPerDay, salvage)
 	case e.Log.Members == 1:
 		return needOperator("no other member has the data; %s", salvage)
+	case e.VotingSources <= e.Log.Voters/2 && e.Repairs >= e.RepairsPerDay:
+		return wait("the other members are not a healthy quorum, and --repairs-per-day=%d prevents a local repair; start them, or raise the limit. "+
+			"If neither helps, %s", e.RepairsPerDay, salvage)
 	case e.Raised == 0 || e.VotingSources <= e.Log.Voters/2:
 		return wait("the other members are not a healthy quorum; start them. If one store is healthy, %s. If none is, %s", disarm, salvage)
 	case e.Log.OldRelease:
@@ -268,7 +280,8 @@ func decideCopy(e *Evidence) Decision {
 	keep := e.Fault == Mismatch || e.Fault == Diverged || e.Fenced && epoch != 0 && epoch < e.Log.History.Epoch
 	switch {
 	case e.Sources == 0:
-		return wait("no other member's store can serve as the source of a state transfer; it must have applied index %d", e.Needed())
+		return wait("no other member's store can serve as the source of a state transfer; it must have applied index %d. "+
+			"Start the other members. If none has the data, put the store's files back or restore a snapshot", e.Needed())
 	case e.CopyBytes <= e.FreeBytes:
 		return Decision{Action: Copy, Keep: keep}
 	case keep || e.CopyBytes > e.FreeBytes+e.StoreBytes:
