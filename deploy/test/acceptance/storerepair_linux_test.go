@@ -20,15 +20,16 @@ func TestCorruptStoreRepairsItself(t *testing.T) {
 		onFresh(t, harness.Options{Members: 3}, func(t *testing.T, tg *target) {
 			s := newScene(t, tg)
 			s.ctx = patientContext(t)
-			s.fillKeys(keys, 8, 2000) // more than --sync-bytes, so the first segments are synced
 			noError(t, tg.Kill(s.ctx, victim))
 			noError(t, tg.RestartWith(victim, "--scrub-interval=50ms", "--memory-budget=128MiB"))
 			noError(t, tg.WaitReady(s.ctx))
-			dir := tg.DataDir(victim)
-			if kind == harness.Compact {
-				dir = filepath.Join(dir, "store")
-			}
-			overwritePage(t, dir, ".seg")
+			s.fillKeys(keys, 8, 2000)
+			store := filepath.Join(tg.MemberDir("m3"), "store")
+			eventually(s.ctx, t, "the first segment is complete", func() bool {
+				segments, _ := filepath.Glob(filepath.Join(store, "*", "segments", "*.seg"))
+				return len(segments) > 2
+			})
+			overwritePage(t, store, ".seg")
 			eventually(s.ctx, t, "the status shows the repair, and the alarm is cleared", func() bool {
 				s.must(s.put("during", "v"))
 				s.must(s.get("during"))
