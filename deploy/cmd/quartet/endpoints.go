@@ -139,8 +139,7 @@ func judgeCluster(c *gatewaypb.Cluster) (all []finding) {
 	all = append(all, judgeReleases(c.Members))
 	for _, alarm := range c.Alarms {
 		all = append(all, finding{Check: "alarm", Wrong: true, Result: alarm, Remedy: "NOSPACE: compact the history, raise the quota or free disk space, and the alarm clears automatically. " +
-			"CORRUPT: keep the member's data directory, and replace the member if another store is healthy; " +
-			"if the member was already removed, run `etcdctl alarm disarm`"})
+			"CORRUPT: keep the member's data directory; `quartet status` shows the repair, or what it waits for"})
 	}
 	size := finding{Check: "size", Result: fmt.Sprintf("%d voters, of which %d may fail", voters, (voters-1)/2)}
 	if voters%2 == 0 {
