@@ -152,6 +152,13 @@ func TestTwoWipedMembersWaitForTheOperator(t *testing.T) {
 			// The empty majority must not form a cluster while the survivor is down either.
 			must(t, s.Wipe(ctx, wiped[0].Name))
 			startWaiting(t, s, wiped[0].Name)
+			// A gateway that outlives a forced recovery cancels its watches. After a restart the watchers
+			// resume, and so check that the history has survived.
+			for _, p := range s.Processes() {
+				if strings.HasPrefix(p.Name, "gatewayd") {
+					must(t, errors.Join(s.Kill(ctx, p.Name), s.Restart(p.Name)))
+				}
+			}
 			_, err := s.Quartet(ctx, "member", "recover", "--force-new-cluster", "--data-dir", s.MemberDir(survivor.Name))
 			return err
 		}))
