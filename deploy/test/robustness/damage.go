@@ -49,6 +49,12 @@ func damageAny(_ context.Context, s *scene, r *rand.Rand, say func(string, ...an
 	}
 	n, d := r.IntN(members), kinds[r.IntN(len(kinds))]
 	targets := d.targets(cmp.Or(s.engines[fmt.Sprint("stored-", n+1)], "badger"))
+	targets = slices.DeleteFunc(targets, func(pattern string) bool { // a new index has no table yet
+		return eachMatch(s.MemberDir(s.Members()[n].Name), pattern, func(string) error { return nil }) != nil
+	})
+	if len(targets) == 0 {
+		return fmt.Errorf("m%d has no files", n+1)
+	}
 	target := targets[r.IntN(len(targets))]
 	say("%s of m%d %s", target, n+1, d)
 	return s.damage(n, target, d)
