@@ -79,7 +79,9 @@ func (c *cluster) add(id string, o any) {
 		c.services = append(c.services, o)
 		c.selected[id] = metav1.LabelSelector{MatchLabels: o.Spec.Selector}
 	case *appsv1.StatefulSet:
-		c.members = o
+		if o.Name == "quartet" {
+			c.members = o
+		}
 		c.pods[id], c.selected[id] = &o.Spec.Template, *o.Spec.Selector
 	case *appsv1.Deployment:
 		c.pods[id], c.selected[id] = &o.Spec.Template, *o.Spec.Selector
