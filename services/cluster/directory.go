@@ -278,12 +278,12 @@ type event struct {
 	status *consensuspb.Status
 }
 
-// observe hands the statuses of one consensusd to Run until ctx ends.
+// observe passes the statuses of one consensusd to Run until ctx ends. A consensusd that waits for a log logs its own warning.
 func (d *Directory) observe(ctx context.Context, addr string) {
 	warnAt := time.Now().Add(unreachedAfter)
 	d.repeat(ctx, func(heard func()) {
 		err := d.observeOnce(ctx, addr, heard)
-		if d.View().ClusterID == 0 && time.Now().After(warnAt) && ctx.Err() == nil {
+		if d.View().ClusterID == 0 && time.Now().After(warnAt) && ctx.Err() == nil && !errors.Is(err, errs.ErrNotReady) {
 			warnAt = time.Now().Add(unreachedEvery)
 			d.log.Warn("no member has been reached yet; retrying (check that the address belongs to a consensusd and that the TLS flags match)", "peer", addr, "err", err)
 		}

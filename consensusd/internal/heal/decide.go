@@ -161,15 +161,16 @@ func decideJoin(e *Evidence, leader Peer) Decision {
 	vacant, old := members.Match(e.Self)
 	// A forced recovery begins a later epoch, and removes all other members although no operator has chosen them.
 	superseded := store.Epoch != 0 && uint64(store.Epoch) < st.Epoch
+	automatic := st.SelfHeal && members.SupportsSelfHeal()
 	switch cluster := e.Store.GetClusterId(); {
 	case e.Store == nil && !e.Listened:
 		return wait("the local store has not connected")
 	case cluster != 0 && cluster != st.ClusterId, uint64(store.Epoch) >= st.Epoch && store.Differs(logid.HistoryOf(st)):
 		return wait("the local store has a different history than the peer %q, and may hold the only copy of its data; "+
 			"check the member list, or move the store's directory away", leader.Member.Name)
-	case vacant != nil && len(old) == 0:
+	case vacant != nil && (len(old) == 0 || !automatic): // an operator removes the old member after the new one votes
 		return Decision{Action: Join, Leader: leader, Row: vacant, KeepLog: superseded}
-	case st.SelfHeal && members.SupportsSelfHeal():
+	case automatic:
 		return Decision{Action: Request, Leader: leader, ReplaceOnly: e.Content() == consensuspb.InquireResponse_DATA && !superseded}
 	case e.Content() != consensuspb.InquireResponse_DATA && len(old) == 1 && old[0].Log == 0 && membership.SameURLs(old[0], e.Self):
 		// This is the late first start of a founding member, as without self-healing.
