@@ -277,3 +277,10 @@ func TestDeadPrimaryIsReplacedAtOnceIfItWasReachable(t *testing.T) {
 	b.pass(0, func(m *machine) { m.onProbed(9, &leasepb.Status{Primary: true, Claim: m.feed.claim}) })
 	one[propose](t, b.pass(0, gone))
 }
+
+func TestNewLeaderClaimsSoonAfterAnEarlierClaim(t *testing.T) {
+	b := newBench(t)
+	b.accept(one[propose](t, b.pass(0, func(m *machine) { m.onFeedOpen(1) }, b.changed(), leads(1, 5))))
+	b.pass(0, b.claimed(2))
+	one[propose](t, b.pass(0, leads(1, 6)))
+}
