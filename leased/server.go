@@ -11,7 +11,6 @@ import (
 
 	"github.com/quartet-kv/quartet/leased/internal/lessor"
 	"github.com/quartet-kv/quartet/proto/leasepb"
-	"github.com/quartet-kv/quartet/services/cluster"
 	"github.com/quartet-kv/quartet/services/trace"
 )
 
@@ -26,18 +25,7 @@ const (
 
 type server struct {
 	leasepb.UnimplementedLessorServer
-	lessor    *lessor.Lessor
-	directory *cluster.Directory
-}
-
-// relay returns the lessor of the leading member if the caller has asked for a relay, and otherwise nil.
-func (s *server) relay(ctx context.Context) leasepb.LessorClient {
-	if cluster.WantsRelay(ctx) {
-		if to, err := s.directory.LeaderLessor(); err == nil {
-			return to
-		}
-	}
-	return nil
+	lessor *lessor.Lessor
 }
 
 // renewing is a message of keep-alives that waits for its answer.
@@ -49,9 +37,6 @@ type renewing struct {
 
 // KeepAlive answers each message by one, in order.
 func (s *server) KeepAlive(stream leasepb.Lessor_KeepAliveServer) error {
-	if to := s.relay(stream.Context()); to != nil {
-		return toStatus(cluster.Relay(stream, to.KeepAlive))
-	}
 	ctx, cancel := context.WithCancel(stream.Context())
 	defer cancel()
 	asked := make(chan renewing, streamRequestsMax)
@@ -116,9 +101,6 @@ func (s *server) call(ctx context.Context, kind lessor.Kind, ids []int64) (lesso
 
 // TimeToLive answers with what remains of each lease.
 func (s *server) TimeToLive(ctx context.Context, r *leasepb.TimeToLiveRequest) (*leasepb.TimeToLiveResponse, error) {
-	if to := s.relay(ctx); to != nil {
-		return to.TimeToLive(cluster.Relayed(ctx), r)
-	}
 	res, err := s.call(ctx, lessor.Remaining, r.Ids)
 	if err != nil {
 		return nil, err
@@ -134,10 +116,7 @@ func (s *server) TimeToLive(ctx context.Context, r *leasepb.TimeToLiveRequest) (
 }
 
 // List answers with every lease, the soonest to expire first.
-func (s *server) List(ctx context.Context, r *leasepb.ListRequest) (*leasepb.ListResponse, error) {
-	if to := s.relay(ctx); to != nil {
-		return to.List(cluster.Relayed(ctx), r)
-	}
+func (s *server) List(ctx context.Context, _ *leasepb.ListRequest) (*leasepb.ListResponse, error) {
 	res, err := s.call(ctx, lessor.All, nil)
 	if err != nil {
 		return nil, err
@@ -146,10 +125,7 @@ func (s *server) List(ctx context.Context, r *leasepb.ListRequest) (*leasepb.Lis
 }
 
 // GetStatus tells whether this lessor is primary.
-func (s *server) GetStatus(ctx context.Context, r *leasepb.GetStatusRequest) (*leasepb.Status, error) {
-	if to := s.relay(ctx); to != nil {
-		return to.GetStatus(cluster.Relayed(ctx), r)
-	}
+func (s *server) GetStatus(ctx context.Context, _ *leasepb.GetStatusRequest) (*leasepb.Status, error) {
 	res, err := s.lessor.Status(ctx)
 	return res, toStatus(err)
 }
