@@ -1,6 +1,7 @@
 package stored_test
 
 import (
+	"context"
 	"os"
 	"path/filepath"
 	"slices"
@@ -25,13 +26,35 @@ import (
 // member's.
 func withMajority(t *testing.T) (c *cluster, a, b running, s *storetest.Session) {
 	c = newCluster(t)
-	a, b = c.start("a", config(stored.EngineMemory, "")), c.start("b", config(stored.EngineMemory, ""))
+	a, b = c.startPeer(2, "a"), c.startPeer(3, "b")
 	odd := member(storetest.MemberID, "odd")
 	odd.ConsensusAddress = "consensus"
 	c.log.SetMembers(storetest.MemberID, odd, member(2, "a"), member(3, "b"))
 	s = c.write(a.client)
 	c.revision(b.client)
 	return c, a, b, s
+}
+
+// peerLog is the shared log as the consensusd of another member reports it.
+type peerLog struct {
+	*storetest.Log
+	id uint64
+}
+
+func (l peerLog) GetStatus(ctx context.Context, r *consensuspb.GetStatusRequest) (*consensuspb.Status, error) {
+	st, err := l.Log.GetStatus(ctx, r)
+	if err == nil {
+		st.MemberId = l.id
+	}
+	return st, err
+}
+
+// startPeer starts the store of another member. With the first member's ID, it would clear that member's alarm.
+func (c *cluster) startPeer(id uint64, name string) running {
+	cfg := config(stored.EngineMemory, "")
+	cfg.MemberConsensus = []string{"consensus-" + name}
+	consensuspb.RegisterConsensusServer(c.fabric.Server(cfg.MemberConsensus[0]), peerLog{c.log, id})
+	return c.start(name, cfg)
 }
 
 // waitFenced waits until a store is fenced and the others know it.
