@@ -9,8 +9,8 @@ import (
 	"time"
 
 	"github.com/quartet-kv/quartet/consensusd"
-	"github.com/quartet-kv/quartet/deploy/internal/durable"
 	"github.com/quartet-kv/quartet/deploy/internal/staging"
+	"github.com/quartet-kv/quartet/services/durable"
 )
 
 // The directories of a restore are inside the data directory, which may be a mount point.
@@ -26,7 +26,7 @@ func RestoreDir(dataDir string) string { return filepath.Join(dataDir, restoreSt
 
 // CommitRestore atomically makes the content of RestoreDir the data that the next OpenMember opens.
 func CommitRestore(dataDir string) error {
-	if err := durable.Sync(RestoreDir(dataDir)); err != nil {
+	if err := durable.SyncDir(RestoreDir(dataDir)); err != nil {
 		return err
 	}
 	return moveDurably(RestoreDir(dataDir), filepath.Join(dataDir, restoreCommitted))
@@ -61,5 +61,5 @@ func moveDurably(from, to string) error {
 	if err := os.Rename(from, to); err != nil {
 		return err
 	}
-	return errors.Join(durable.Sync(filepath.Dir(to)), durable.Sync(filepath.Dir(from)))
+	return errors.Join(durable.SyncDir(filepath.Dir(to)), durable.SyncDir(filepath.Dir(from)))
 }

@@ -7,8 +7,8 @@ import (
 	"path/filepath"
 
 	"github.com/quartet-kv/quartet/consensusd"
-	"github.com/quartet-kv/quartet/deploy/internal/durable"
 	"github.com/quartet-kv/quartet/deploy/internal/etcddir"
+	"github.com/quartet-kv/quartet/services/durable"
 )
 
 // forcedMarker is the file that shows that the previous start had --force-new-cluster and --self-heal.

@@ -11,8 +11,8 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/quartet-kv/quartet/deploy/internal/durable"
 	"github.com/quartet-kv/quartet/deploy/ports"
+	"github.com/quartet-kv/quartet/services/durable"
 )
 
 // TableName is the file in the data directory that lists the processes.

@@ -18,10 +18,10 @@ import (
 	"go.etcd.io/etcd/client/pkg/v3/types"
 
 	"github.com/quartet-kv/quartet/consensusd"
-	"github.com/quartet-kv/quartet/deploy/internal/durable"
 	"github.com/quartet-kv/quartet/deploy/internal/etcddir"
 	"github.com/quartet-kv/quartet/proto/importpb"
 	"github.com/quartet-kv/quartet/services/daemon"
+	"github.com/quartet-kv/quartet/services/durable"
 )
 
 const (
@@ -180,7 +180,7 @@ func (im *importer) moveAside() error {
 		}
 	}
 	im.log.Warn("etcd's files replace the member's previous data, which was moved aside", "to", aside)
-	return errors.Join(durable.Sync(aside), durable.Sync(c.Etcd.DataDir))
+	return errors.Join(durable.SyncDir(aside), durable.SyncDir(c.Etcd.DataDir))
 }
 
 // finish creates the log, and puts the converted store in its place if this member is the source.
@@ -205,7 +205,7 @@ func (im *importer) finish(result *importpb.Result, elected bool) error {
 		return fmt.Errorf("create the Raft log: %w", err)
 	}
 	// A peer must not learn the result while the new directories could still be lost.
-	if err := durable.Sync(im.config.Etcd.DataDir); err != nil {
+	if err := durable.SyncDir(im.config.Etcd.DataDir); err != nil {
 		return err
 	}
 	self.Result = result

@@ -18,7 +18,7 @@ import (
 	"go.etcd.io/etcd/api/v3/mvccpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 
-	"github.com/quartet-kv/quartet/deploy/internal/durable"
+	"github.com/quartet-kv/quartet/services/durable"
 	"github.com/quartet-kv/quartet/services/progress"
 	"github.com/quartet-kv/quartet/stored"
 )
@@ -47,7 +47,7 @@ func (s *Source) Snapshot(ctx context.Context, endpoint, path string, report pro
 		err = os.Rename(part, path)
 	}
 	if err == nil {
-		err = durable.Sync(filepath.Dir(path))
+		err = durable.SyncDir(filepath.Dir(path))
 	}
 	if err != nil {
 		return Position{}, fmt.Errorf("save a snapshot of the source: %w", err)

@@ -7,8 +7,8 @@ import (
 	"path/filepath"
 	"syscall"
 
-	"github.com/quartet-kv/quartet/deploy/internal/durable"
 	"github.com/quartet-kv/quartet/services/datadir"
+	"github.com/quartet-kv/quartet/services/durable"
 )
 
 // WritePlaceholder atomically creates member/snap/db with the content datadir.Placeholder. It does nothing if the
@@ -24,10 +24,10 @@ func WritePlaceholder(dataDir string) error {
 	if err := os.MkdirAll(filepath.Join(temp, "snap"), 0o700); err != nil {
 		return err
 	}
-	if err := errors.Join(durable.WriteFile(filepath.Join(temp, "snap", "db"), []byte(datadir.Placeholder), 0o600), durable.Sync(temp)); err != nil {
+	if err := errors.Join(durable.WriteFile(filepath.Join(temp, "snap", "db"), []byte(datadir.Placeholder), 0o600), durable.SyncDir(temp)); err != nil {
 		return err
 	}
-	return errors.Join(os.Rename(temp, member), durable.Sync(dataDir))
+	return errors.Join(os.Rename(temp, member), durable.SyncDir(dataDir))
 }
 
 // RemovePlaceholder atomically removes the directory "member" if it holds only the placeholder.
@@ -36,5 +36,5 @@ func RemovePlaceholder(dataDir string) error {
 		return nil
 	}
 	temp := filepath.Join(dataDir, datadir.PlaceholderTemp)
-	return errors.Join(os.RemoveAll(temp), os.Rename(filepath.Join(dataDir, "member"), temp), durable.Sync(dataDir), os.RemoveAll(temp))
+	return errors.Join(os.RemoveAll(temp), os.Rename(filepath.Join(dataDir, "member"), temp), durable.SyncDir(dataDir), os.RemoveAll(temp))
 }

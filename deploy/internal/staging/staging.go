@@ -15,8 +15,8 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/quartet-kv/quartet/deploy/internal/durable"
 	"github.com/quartet-kv/quartet/services/datadir"
+	"github.com/quartet-kv/quartet/services/durable"
 )
 
 // ReplacedPrefix begins the name of a store or a log that was moved aside in a data directory.
@@ -97,13 +97,13 @@ func (d *Dir) create() error {
 	}
 	dataDir, name := filepath.Dir(d.Work), filepath.Base(d.Work)
 	if !slices.Contains(d.created, dataDir) {
-		return errors.Join(os.MkdirAll(d.Work, 0o700), durable.Sync(dataDir))
+		return errors.Join(os.MkdirAll(d.Work, 0o700), durable.SyncDir(dataDir))
 	}
 	temp := dataDir + "." + name
 	if err := os.MkdirAll(filepath.Join(temp, name), 0o700); err != nil {
 		return err
 	}
-	return errors.Join(durable.Sync(temp), os.Rename(temp, dataDir), durable.Sync(filepath.Dir(dataDir)))
+	return errors.Join(durable.SyncDir(temp), os.Rename(temp, dataDir), durable.SyncDir(filepath.Dir(dataDir)))
 }
 
 // Clear empties the work directory.
@@ -123,13 +123,13 @@ func (d *Dir) Publish() error {
 			return err
 		}
 	}
-	if err := errors.Join(WritePlaceholder(dataDir), durable.Sync(dataDir)); err != nil {
+	if err := errors.Join(WritePlaceholder(dataDir), durable.SyncDir(dataDir)); err != nil {
 		return err
 	}
 	if err := os.RemoveAll(d.Work); err != nil {
 		return err
 	}
-	return durable.Sync(dataDir)
+	return durable.SyncDir(dataDir)
 }
 
 // Withdraw removes the directories that Claim has created, if they are empty.

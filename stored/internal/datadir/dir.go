@@ -10,8 +10,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 
 	dirlayout "github.com/quartet-kv/quartet/services/datadir"
-	"github.com/quartet-kv/quartet/stored/internal/dirlock"
-	"github.com/quartet-kv/quartet/stored/internal/durable"
+	"github.com/quartet-kv/quartet/services/durable"
 	"github.com/quartet-kv/quartet/stored/internal/engine"
 	"github.com/quartet-kv/quartet/stored/internal/rowstore"
 )
@@ -88,7 +87,7 @@ func (d *Dir) fs() vfs.FS {
 // Lock keeps other stores and tools out of the data directory until release is called. The engine's
 // lock is not enough, because no engine is open during a state transfer or while the store is fenced.
 func (d *Dir) Lock() (release func(), err error) {
-	held, err := dirlock.Lock(d.DataDir)
+	held, err := durable.Lock(d.DataDir)
 	if err != nil {
 		return nil, err
 	}
@@ -151,7 +150,7 @@ func (d *Dir) rename(fromSuffix, toSuffix string) error {
 	if err := d.fs().Rename(d.path(fromSuffix), d.path(toSuffix)); err != nil {
 		return err
 	}
-	return durable.SyncDir(d.fs(), filepath.Dir(d.path("")))
+	return durable.SyncDirIn(d.fs(), filepath.Dir(d.path("")))
 }
 
 // MoveTo hands the store's segments to the engine of target, which has the same DataDir. It removes
@@ -173,4 +172,4 @@ func ignoreNotExist(err error) error {
 	return err
 }
 
-func syncDir(dir string) error { return durable.SyncDir(vfs.Default, dir) }
+func syncDir(dir string) error { return durable.SyncDir(dir) }

@@ -8,7 +8,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/quartet-kv/quartet/stored/internal/durable"
+	"github.com/quartet-kv/quartet/stored/internal/checked"
 )
 
 // repairWindow is the time for which a repair counts toward the limit.
@@ -34,7 +34,7 @@ func (d *Dir) SaveRepairs(r Repairs) error {
 	if err != nil {
 		return err
 	}
-	return durable.Write(d.fs(), d.path(repairsSuffix), raw)
+	return checked.Write(d.fs(), d.path(repairsSuffix), raw)
 }
 
 // Repairs returns what SaveRepairs wrote, or nil if the store was never repaired.
@@ -42,7 +42,7 @@ func (d *Dir) Repairs() (r Repairs, err error) {
 	if _, err := d.fs().Stat(d.path(repairsSuffix)); err != nil {
 		return nil, ignoreNotExist(err)
 	}
-	raw, err := durable.Read(d.fs(), d.path(repairsSuffix))
+	raw, err := checked.Read(d.fs(), d.path(repairsSuffix))
 	if err == nil {
 		err = json.Unmarshal(raw, &r)
 	}

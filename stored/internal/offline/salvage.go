@@ -11,9 +11,9 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"github.com/quartet-kv/quartet/services/auth"
+	"github.com/quartet-kv/quartet/services/durable"
 	"github.com/quartet-kv/quartet/services/progress"
 	"github.com/quartet-kv/quartet/stored/internal/datadir"
-	"github.com/quartet-kv/quartet/stored/internal/durable"
 	"github.com/quartet-kv/quartet/stored/internal/engine"
 	"github.com/quartet-kv/quartet/stored/internal/etcdfile"
 	"github.com/quartet-kv/quartet/stored/internal/mvcc"
@@ -92,7 +92,7 @@ func Salvage(d *datadir.Dir, o SalvageOptions, report progress.Func) (result Sal
 		return result, err
 	}
 	s.Incomplete, s.Index = rows.Incomplete, uint64(rows.Position.Log.Index)
-	return s.Salvaged, durable.SyncDir(vfs.Default, filepath.Dir(o.File))
+	return s.Salvaged, durable.SyncDir(filepath.Dir(o.File))
 }
 
 // salvager passes rows to the snapshot and to the list.

@@ -5,11 +5,9 @@ import (
 	"os"
 	"path/filepath"
 
-	"github.com/cockroachdb/pebble/v2/vfs"
-
+	"github.com/quartet-kv/quartet/services/durable"
 	"github.com/quartet-kv/quartet/services/progress"
 	"github.com/quartet-kv/quartet/stored/internal/datadir"
-	"github.com/quartet-kv/quartet/stored/internal/durable"
 	"github.com/quartet-kv/quartet/stored/internal/etcdfile"
 	"github.com/quartet-kv/quartet/stored/internal/rowstore"
 )
@@ -54,7 +52,7 @@ func SaveSnapshot(d *datadir.Dir, path string, report progress.Func) (info datad
 	if err != nil {
 		return info, errors.Join(err, os.RemoveAll(part))
 	}
-	return datadir.InfoOf(&view), durable.SyncDir(vfs.Default, filepath.Dir(path))
+	return datadir.InfoOf(&view), durable.SyncDir(filepath.Dir(path))
 }
 
 func openWithNewIndex(d *datadir.Dir, report progress.Func) (datadir.Reader, error) {

@@ -8,7 +8,7 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 
-	"github.com/quartet-kv/quartet/stored/internal/durable"
+	"github.com/quartet-kv/quartet/stored/internal/checked"
 	"github.com/quartet-kv/quartet/stored/internal/engine"
 	"github.com/quartet-kv/quartet/stored/internal/engine/longkey"
 )
@@ -51,7 +51,7 @@ func encodeBlocks(v *view) []byte {
 }
 
 func readBlocks(disk vfs.FS, path string) (*view, error) {
-	raw, err := durable.Read(disk, path)
+	raw, err := checked.Read(disk, path)
 	if err != nil {
 		return nil, err
 	}

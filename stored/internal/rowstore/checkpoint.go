@@ -6,7 +6,7 @@ import (
 	"github.com/quartet-kv/quartet/services/clock"
 	"github.com/quartet-kv/quartet/services/kv"
 	"github.com/quartet-kv/quartet/services/logid"
-	"github.com/quartet-kv/quartet/stored/internal/durable"
+	"github.com/quartet-kv/quartet/stored/internal/checked"
 	"github.com/quartet-kv/quartet/stored/internal/engine"
 	"github.com/quartet-kv/quartet/stored/internal/row"
 	"github.com/quartet-kv/quartet/stored/internal/segment"
@@ -260,7 +260,7 @@ func (s *Store) appendSplit(blocks []*block, b *block, entries []entry, withLook
 func (s *Store) save() error {
 	err := s.syncIndex()
 	if err == nil && !s.blocksInvalid {
-		err = durable.Write(s.config.FS, s.config.path(blocksName), encodeBlocks(s.view.Load()))
+		err = checked.Write(s.config.FS, s.config.path(blocksName), encodeBlocks(s.view.Load()))
 	}
 	s.unsaved.rows, s.unsaved.bytes, s.saved = 0, 0, s.view.Load().indexed
 	return s.fail(err)

@@ -13,7 +13,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
 
-	"github.com/quartet-kv/quartet/stored/internal/durable"
+	"github.com/quartet-kv/quartet/stored/internal/checked"
 	"github.com/quartet-kv/quartet/stored/internal/engine"
 	"github.com/quartet-kv/quartet/stored/internal/engine/longkey"
 	"github.com/quartet-kv/quartet/stored/internal/engine/memory"
@@ -94,7 +94,7 @@ func TestIndexKeepsItsHeadUntilItIsRebuilt(t *testing.T) {
 	must(t, f.store.Close())
 	old := emptyView()
 	old.head = longkey.OldHead
-	must(t, durable.Write(f.config.FS, f.config.path(blocksName), encodeBlocks(old)))
+	must(t, checked.Write(f.config.FS, f.config.path(blocksName), encodeBlocks(old)))
 	f.open()
 	const keys, keyBytes = 10, 50_000
 	for i := range keys {

@@ -3,7 +3,7 @@ package rowstore
 import (
 	"fmt"
 
-	"github.com/quartet-kv/quartet/stored/internal/durable"
+	"github.com/quartet-kv/quartet/stored/internal/checked"
 	"github.com/quartet-kv/quartet/stored/internal/engine"
 	"github.com/quartet-kv/quartet/stored/internal/segment"
 )
@@ -52,7 +52,7 @@ func (s *Store) invalidateBlocks() error {
 		return err
 	}
 	s.blocksInvalid = true
-	return s.fail(durable.Write(s.config.FS, s.config.path(blocksName), []byte(spilledBlocks)))
+	return s.fail(checked.Write(s.config.FS, s.config.path(blocksName), []byte(spilledBlocks)))
 }
 
 // Appended is a place in the sequence of all appended rows.

@@ -13,7 +13,8 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 
-	"github.com/quartet-kv/quartet/stored/internal/durable"
+	"github.com/quartet-kv/quartet/services/durable"
+	"github.com/quartet-kv/quartet/stored/internal/checked"
 	"github.com/quartet-kv/quartet/stored/internal/engine"
 	"github.com/quartet-kv/quartet/stored/internal/engine/longkey"
 	"github.com/quartet-kv/quartet/stored/internal/segment"
@@ -143,19 +144,19 @@ func DropIndex(disk vfs.FS, dir string) error {
 	if err := disk.RemoveAll(disk.PathJoin(dir, blocksName)); err != nil {
 		return err
 	}
-	if err := durable.SyncDir(disk, dir); err != nil {
+	if err := durable.SyncDirIn(disk, dir); err != nil {
 		return err
 	}
 	if err := disk.RemoveAll(disk.PathJoin(dir, indexDir)); err != nil {
 		return err
 	}
-	if err := durable.SyncDir(disk, dir); err != nil {
+	if err := durable.SyncDirIn(disk, dir); err != nil {
 		return err
 	}
-	if err := durable.Write(disk, disk.PathJoin(dir, rebuildName), []byte(rebuildName)); err != nil {
+	if err := checked.Write(disk, disk.PathJoin(dir, rebuildName), []byte(rebuildName)); err != nil {
 		return err
 	}
-	return durable.Write(disk, disk.PathJoin(dir, blocksName), encodeBlocks(emptyView()))
+	return checked.Write(disk, disk.PathJoin(dir, blocksName), encodeBlocks(emptyView()))
 }
 
 // Open opens a store at its last checkpoint. The caller must call Replay before anything else

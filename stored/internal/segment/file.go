@@ -11,7 +11,7 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 
-	"github.com/quartet-kv/quartet/stored/internal/durable"
+	"github.com/quartet-kv/quartet/stored/internal/checked"
 	"github.com/quartet-kv/quartet/stored/internal/engine"
 	"github.com/quartet-kv/quartet/stored/internal/row"
 )
@@ -83,7 +83,7 @@ func createFile(disk vfs.FS, dir string, id, first uint64) (*file, error) {
 func openFile(disk vfs.FS, dir string, info Info) (*file, error) {
 	s := &file{path: disk.PathJoin(dir, fileName(info.ID)), first: info.First, info: info, written: info.Bytes(), synced: info.Bytes()}
 	var stat fs.FileInfo
-	err := durable.RetryRead(func() (err error) { stat, err = disk.Stat(s.path); return err })
+	err := checked.RetryRead(func() (err error) { stat, err = disk.Stat(s.path); return err })
 	switch {
 	case errors.Is(err, fs.ErrNotExist):
 		return nil, fmt.Errorf("%w: %s is missing", engine.ErrCorrupt, s.path)
@@ -144,7 +144,7 @@ func (s *file) corrupt(offset int64, finding error) error {
 func (s *file) readAt(buf []byte, offset, n int64) ([]byte, error) {
 	buf = slices.Grow(buf[:0], int(n))[:n]
 	var got int
-	err := durable.RetryRead(func() (err error) { got, err = s.f.ReadAt(buf, offset); return err })
+	err := checked.RetryRead(func() (err error) { got, err = s.f.ReadAt(buf, offset); return err })
 	switch {
 	case got == len(buf):
 		return buf, nil

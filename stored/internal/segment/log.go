@@ -11,7 +11,8 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 
-	"github.com/quartet-kv/quartet/stored/internal/durable"
+	"github.com/quartet-kv/quartet/services/durable"
+	"github.com/quartet-kv/quartet/stored/internal/checked"
 	"github.com/quartet-kv/quartet/stored/internal/engine"
 )
 
@@ -110,7 +111,7 @@ func openLog(disk vfs.FS, dir string, segmentBytes int64, openSegment func(*mani
 	tail := l.tail
 	l.prepareWrite = sync.OnceValue(func() error { return l.discardUnlisted(m, tail) })
 	// After a kill, the rename of the manifest may not be durable yet.
-	if err := durable.SyncDir(disk, dir); err != nil {
+	if err := durable.SyncDirIn(disk, dir); err != nil {
 		return nil, errors.Join(err, l.Close())
 	}
 	return l, nil
@@ -119,7 +120,7 @@ func openLog(disk vfs.FS, dir string, segmentBytes int64, openSegment func(*mani
 func readManifest(disk vfs.FS, dir string) (*manifest, error) {
 	path := disk.PathJoin(dir, manifestName)
 	var raw []byte
-	err := durable.RetryRead(func() (err error) { raw, err = durable.Read(disk, path); return err })
+	err := checked.RetryRead(func() (err error) { raw, err = checked.Read(disk, path); return err })
 	if err != nil {
 		return nil, err
 	}
@@ -138,7 +139,7 @@ func writeManifest(disk vfs.FS, dir string, m *manifest) error {
 	if err != nil {
 		return err
 	}
-	return durable.Write(disk, disk.PathJoin(dir, manifestName), raw)
+	return checked.Write(disk, disk.PathJoin(dir, manifestName), raw)
 }
 
 // discardUnlisted removes the segments that m does not list, and the bytes of tail after its listed
@@ -269,7 +270,7 @@ func (l *Log) commit(mark Mark, files []*file) error {
 		m.Segments = append(m.Segments, info)
 	}
 	if created {
-		if err := durable.SyncDir(l.disk, l.dir); err != nil {
+		if err := durable.SyncDirIn(l.disk, l.dir); err != nil {
 			return err
 		}
 	}

@@ -10,7 +10,7 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 
-	"github.com/quartet-kv/quartet/stored/internal/durable"
+	"github.com/quartet-kv/quartet/stored/internal/checked"
 	"github.com/quartet-kv/quartet/stored/internal/engine"
 )
 
@@ -42,7 +42,7 @@ type image struct {
 func (m *image) load(disk vfs.FS, path string) error {
 	m.raw, m.bad = m.raw[:0], nil
 	var f vfs.File
-	err := durable.RetryRead(func() (err error) { f, err = disk.Open(path); return err })
+	err := checked.RetryRead(func() (err error) { f, err = disk.Open(path); return err })
 	if errors.Is(err, fs.ErrNotExist) || errors.Is(err, engine.ErrCorrupt) {
 		return nil
 	} else if err != nil {
@@ -60,7 +60,7 @@ func (m *image) load(disk vfs.FS, path string) error {
 	}
 	for offset := int64(0); offset < size; offset += pageBytes {
 		page := m.raw[offset:min(size, offset+pageBytes)]
-		err := durable.RetryRead(func() error { _, err := f.ReadAt(page, offset); return err })
+		err := checked.RetryRead(func() error { _, err := f.ReadAt(page, offset); return err })
 		if errors.Is(err, engine.ErrCorrupt) || errors.Is(err, io.EOF) {
 			clear(page)
 			m.bad = append(m.bad, offset)

@@ -9,7 +9,7 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 
-	"github.com/quartet-kv/quartet/stored/internal/durable"
+	"github.com/quartet-kv/quartet/services/durable"
 	"github.com/quartet-kv/quartet/stored/internal/engine"
 	"github.com/quartet-kv/quartet/stored/internal/engine/badger"
 	"github.com/quartet-kv/quartet/stored/internal/engine/memory"
@@ -61,7 +61,7 @@ func newDisk(t testing.TB, fs vfs.FS, parent string) *Disk {
 		FS: fs, Dir: fs.PathJoin(parent, "store"), BlockRows: 4, SegmentBytes: 8 << 10, BufferBytes: 4 << 10,
 	}}
 	must(t, rowstore.Create(fs, d.Config.Dir))
-	must(t, durable.SyncDir(fs, parent))
+	must(t, durable.SyncDirIn(fs, parent))
 	t.Cleanup(func() { d.Close(t) })
 	return d
 }

@@ -1,5 +1,5 @@
-// Package durable writes small files that are replaced atomically and carry a checksum.
-package durable
+// Package checked adds checksums to a store's small files, and reports unreadable data as engine.ErrCorrupt.
+package checked
 
 import (
 	"encoding/binary"
@@ -11,6 +11,7 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 
+	"github.com/quartet-kv/quartet/services/durable"
 	"github.com/quartet-kv/quartet/stored/internal/engine"
 )
 
@@ -19,21 +20,10 @@ var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 // Write replaces the file at path with content and its CRC-32C. After a power cut the file has
 // either the old or the new content.
 func Write(disk vfs.FS, path string, content []byte) error {
-	f, err := disk.Create(path+".new", vfs.WriteCategoryUnspecified)
-	if err != nil {
-		return err
-	}
-	_, err = f.Write(binary.BigEndian.AppendUint32(content, crc32.Checksum(content, castagnoli)))
-	if err == nil {
-		err = f.Sync()
-	}
-	if err := errors.Join(err, f.Close()); err != nil {
-		return err
-	}
-	if err := disk.Rename(path+".new", path); err != nil {
-		return err
-	}
-	return SyncDir(disk, disk.PathDir(path))
+	content = binary.BigEndian.AppendUint32(content, crc32.Checksum(content, castagnoli))
+	return durable.WriteFileIn(disk, path, content, func(temp string) (vfs.File, error) {
+		return disk.Create(temp, vfs.WriteCategoryUnspecified)
+	})
 }
 
 // Read returns the content that Write stored. It returns engine.ErrCorrupt if the file is missing
@@ -55,13 +45,4 @@ func Read(disk vfs.FS, path string) ([]byte, error) {
 		return nil, fmt.Errorf("%w: %s fails its checksum", engine.ErrCorrupt, path)
 	}
 	return raw[:end], nil
-}
-
-// SyncDir makes the creations, renames and removals in a directory durable.
-func SyncDir(disk vfs.FS, dir string) error {
-	d, err := disk.OpenDir(dir)
-	if err != nil {
-		return err
-	}
-	return errors.Join(d.Sync(), d.Close())
 }

@@ -1,0 +1,11 @@
+//go:build !unix
+
+package durable
+
+import "os"
+
+// CanLock reports whether Lock excludes other processes on this system.
+const CanLock = false
+
+// Lock only opens the path, because this system has no flock(2).
+func Lock(path string) (*os.File, error) { return os.Open(path) }
