@@ -14,7 +14,6 @@ import (
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
-
 	"go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"github.com/quartet-kv/quartet/proto/logpb"
@@ -28,7 +27,6 @@ import (
 	"github.com/quartet-kv/quartet/stored/internal/row"
 	"github.com/quartet-kv/quartet/stored/internal/rowstore"
 	"github.com/quartet-kv/quartet/stored/internal/rowstore/rowstoretest"
-	"github.com/quartet-kv/quartet/stored/internal/transfer"
 )
 
 const ampleBytes = 192 << 20
@@ -229,7 +227,7 @@ func TestEndedLeasesAndSessionsAreRemoved(t *testing.T) {
 			t.Errorf("lease 1 has the keys %q: %v", attached, err)
 		}
 		var exported []string
-		rows := transfer.NewRows(s.Rows, at, 0, -1)
+		rows := mvcc.NewRows(s.Rows, at, 0, -1)
 		defer rows.Close()
 		for rows.Next() {
 			if rows.Row().Key[0] == row.PrefixAttachment {

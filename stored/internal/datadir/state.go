@@ -14,7 +14,6 @@ import (
 	"github.com/quartet-kv/quartet/stored/internal/engine"
 	"github.com/quartet-kv/quartet/stored/internal/mvcc"
 	"github.com/quartet-kv/quartet/stored/internal/row"
-	"github.com/quartet-kv/quartet/stored/internal/transfer"
 )
 
 // Info describes the state of a store.
@@ -110,12 +109,12 @@ func (i *Info) count(r *engine.Row, newest bool) (err error) {
 }
 
 // stateOf returns the rows of a store's state at its last checkpoint.
-func stateOf(e engine.Reader) (*transfer.Rows, Info, error) {
+func stateOf(e engine.Reader) (*mvcc.Rows, Info, error) {
 	view, floor, err := LoadView(e)
 	if err != nil {
 		return nil, Info{}, err
 	}
-	rows := transfer.NewRows(e, view.Stamp, floor, view.Compact)
+	rows := mvcc.NewRows(e, view.Stamp, floor, view.Compact)
 	rows.ExpectKeys(view.Keys)
 	return rows, InfoOf(&view), nil
 }

@@ -13,8 +13,8 @@ import (
 	"github.com/quartet-kv/quartet/stored/internal/engine/badger"
 	"github.com/quartet-kv/quartet/stored/internal/engine/longkey"
 	"github.com/quartet-kv/quartet/stored/internal/engine/pebble"
+	"github.com/quartet-kv/quartet/stored/internal/mvcc"
 	"github.com/quartet-kv/quartet/stored/internal/rowstore"
-	"github.com/quartet-kv/quartet/stored/internal/transfer"
 )
 
 // In data format 1 the directory <engine> belongs to the engine, which holds all rows with their
@@ -158,10 +158,10 @@ func keepOutFormat1(dir string) error {
 }
 
 // inRuns returns rows as rowstore.Store.Load takes them.
-func inRuns(rows *transfer.Rows) engine.Rows {
+func inRuns(rows *mvcc.Rows) engine.Rows {
 	return func() ([]engine.Row, error) {
 		var run []engine.Row
-		for size := 0; size < transfer.ChunkBytes && rows.Next(); {
+		for size := 0; size < mvcc.ChunkBytes && rows.Next(); {
 			r := rows.Row()
 			run, size = append(run, r), size+len(r.Key)+len(r.Value)
 		}

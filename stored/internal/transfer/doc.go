@@ -21,7 +21,7 @@
 //
 //  1. The Sender makes a checkpoint and pins its position (send.go, pins.go). A purge that would change
 //     the state at a pinned position waits.
-//  2. It sends the rows at that stamp in chunks of about ChunkBytes, within the rate limit. Each chunk
+//  2. It sends the rows at that stamp in chunks of about mvcc.ChunkBytes, within the rate limit. Each chunk
 //     carries a checksum of all rows so far.
 //  3. It releases the pin after the last chunk.
 //

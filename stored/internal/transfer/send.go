@@ -2,7 +2,9 @@ package transfer
 
 import (
 	"context"
+	"encoding/binary"
 	"errors"
+	"hash/crc32"
 	"log/slog"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -16,13 +18,8 @@ import (
 	"github.com/quartet-kv/quartet/stored/internal/mvcc"
 )
 
-// Limits of exports.
-const (
-	// ChunkBytes is about the size of a chunk; one row may exceed it.
-	ChunkBytes = 128 << 10
-	// exportsMax bounds the exports at a time.
-	exportsMax = 4
-)
+// exportsMax limits the concurrent exports.
+const exportsMax = 4
 
 // Sync returns when the store has a checkpoint at or after an index.
 type Sync func(ctx context.Context, index logid.Index) error
@@ -42,7 +39,7 @@ type Sender struct {
 func NewSender(state *mvcc.State, pins *Pins, sync Sync, bytesPerSecond int64, sent prometheus.Counter, log *slog.Logger) *Sender {
 	return &Sender{
 		state: state, pins: pins, sync: sync, bytes: sent, log: log,
-		limit: rate.NewLimiter(rate.Limit(bytesPerSecond), ChunkBytes),
+		limit: rate.NewLimiter(rate.Limit(bytesPerSecond), mvcc.ChunkBytes),
 		slots: make(chan struct{}, exportsMax),
 	}
 }
@@ -73,7 +70,7 @@ type copying struct {
 	*Sender
 	stream grpc.ServerStreamingServer[storepb.ExportChunk]
 	pos    engine.Position
-	rows   *Rows
+	rows   *mvcc.Rows
 	crc    uint32
 }
 
@@ -94,7 +91,7 @@ func (c *copying) begin(req *storepb.ExportRequest) error {
 	if err != nil {
 		return err
 	}
-	c.rows = NewRows(c.state.Rows, c.pos.Stamp, floor, meta.Compact)
+	c.rows = mvcc.NewRows(c.state.Rows, c.pos.Stamp, floor, meta.Compact)
 	c.rows.ExpectKeys(meta.Keys)
 	if r := req.Resume; r != nil && len(r.Key) > 0 && !c.rows.SkipTo(r.Key, engine.Stamp(r.RowStamp)) {
 		c.rows.Close()
@@ -108,7 +105,7 @@ func (c *copying) send() error {
 	for {
 		chunk := &storepb.ExportChunk{At: c.pos.Log.Proto(), Stamp: uint64(c.pos.Stamp), Bytes: bytes}
 		size := 0
-		for size < ChunkBytes {
+		for size < mvcc.ChunkBytes {
 			if !c.rows.Next() {
 				chunk.Last = true
 				break
@@ -142,11 +139,34 @@ func (c *copying) send() error {
 // wait holds the exports of this store to their limit.
 func (c *copying) wait(ctx context.Context, size int) error {
 	for size > 0 {
-		n := min(size, ChunkBytes)
+		n := min(size, mvcc.ChunkBytes)
 		if err := c.limit.WaitN(ctx, n); err != nil {
 			return err
 		}
 		size -= n
 	}
 	return nil
+}
+
+// Sum continues the checksum of an export with a chunk: its rows, the state that they
+// are of, and whether they end it.
+func Sum(crc uint32, c *storepb.ExportChunk) uint32 {
+	table := crc32.MakeTable(crc32.Castagnoli)
+	var head [40]byte
+	for i, v := range []uint64{c.At.GetEpoch(), c.At.GetIndex(), c.At.GetTerm(), c.Stamp} {
+		binary.BigEndian.PutUint64(head[8*i:], v)
+	}
+	if c.Last {
+		head[32] = 1
+	}
+	crc = crc32.Update(crc, table, head[:])
+	for _, r := range c.Rows {
+		binary.BigEndian.PutUint64(head[:], r.Stamp)
+		binary.BigEndian.PutUint32(head[8:], uint32(len(r.Key)))
+		binary.BigEndian.PutUint32(head[12:], uint32(len(r.Value)))
+		crc = crc32.Update(crc, table, head[:16])
+		crc = crc32.Update(crc, table, r.Key)
+		crc = crc32.Update(crc, table, r.Value)
+	}
+	return crc
 }

@@ -1,17 +1,16 @@
-package transfer
+package mvcc
 
 import (
 	"bytes"
-	"encoding/binary"
 	"errors"
 	"fmt"
-	"hash/crc32"
 
-	"github.com/quartet-kv/quartet/proto/storepb"
 	"github.com/quartet-kv/quartet/stored/internal/engine"
-	"github.com/quartet-kv/quartet/stored/internal/mvcc"
 	"github.com/quartet-kv/quartet/stored/internal/row"
 )
+
+// ChunkBytes is the approximate size of the chunks in which a state is copied. One row may exceed it.
+const ChunkBytes = 128 << 10
 
 // Rows walks the rows that make up the state at a stamp.
 type Rows struct {
@@ -28,7 +27,7 @@ type Rows struct {
 	err   error
 	// settled: the newest version at or below the floor of row's key was met.
 	settled bool
-	owners  *mvcc.Owners
+	owners  *Owners
 
 	// keys counts the existing keys. It must reach wantKeys, unless that is negative.
 	keys, wantKeys int64
@@ -44,7 +43,7 @@ type part struct {
 // NewRows returns the walk over the state at a stamp, whose compact revision is
 // given with its stamp. The caller closes it.
 func NewRows(e engine.Reader, at, floor engine.Stamp, compact int64) *Rows {
-	return &Rows{engine: e, at: at, floor: floor, owners: mvcc.NewOwners(e, at), wantKeys: -1, parts: []part{
+	return &Rows{engine: e, at: at, floor: floor, owners: NewOwners(e, at), wantKeys: -1, parts: []part{
 		{nil, []byte{row.PrefixHistory}, false},
 		{row.HistoryKey(max(compact, 0)), []byte{row.PrefixHistory + 1}, false},
 		{[]byte{row.PrefixHistory + 1}, []byte{row.PrefixKey}, false},
@@ -136,27 +135,4 @@ func (r *Rows) Close() {
 		r.it.Close()
 		r.it = nil
 	}
-}
-
-// Sum continues the checksum of an export with a chunk: its rows, the state that they
-// are of, and whether they end it.
-func Sum(crc uint32, c *storepb.ExportChunk) uint32 {
-	table := crc32.MakeTable(crc32.Castagnoli)
-	var head [40]byte
-	for i, v := range []uint64{c.At.GetEpoch(), c.At.GetIndex(), c.At.GetTerm(), c.Stamp} {
-		binary.BigEndian.PutUint64(head[8*i:], v)
-	}
-	if c.Last {
-		head[32] = 1
-	}
-	crc = crc32.Update(crc, table, head[:])
-	for _, r := range c.Rows {
-		binary.BigEndian.PutUint64(head[:], r.Stamp)
-		binary.BigEndian.PutUint32(head[8:], uint32(len(r.Key)))
-		binary.BigEndian.PutUint32(head[12:], uint32(len(r.Value)))
-		crc = crc32.Update(crc, table, head[:16])
-		crc = crc32.Update(crc, table, r.Key)
-		crc = crc32.Update(crc, table, r.Value)
-	}
-	return crc
 }
