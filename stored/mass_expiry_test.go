@@ -86,19 +86,20 @@ func (s *storm) wantKeys(want int) {
 	}
 }
 
-// TestStormReachesTheEngineLater, and meanwhile readers cannot tell, and the log is kept for it.
-func TestStormReachesTheEngineLater(t *testing.T) {
+func TestCheckpointTriggers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newStorm(t)
-		before := s.end()
-		s.wantSynced("after a second", time.Second, before)
+		s.wantSynced("within the interval", time.Second, s.end())
 		s.wantKeys(0)
-		s.wantSynced("after five", 4*time.Second, s.log.Last())
-		s.wantKeys(0)
+		s.wantSynced("after the interval", stormSyncInterval-time.Second, s.log.Last())
+		revision := s.session.Put("large", string(make([]byte, stormSyncBytes)))
+		s.wantSynced("after SyncBytes", time.Second, s.log.Last())
+		s.session.Do(storetest.Command(logpb.Command_COMPACT, &etcdserverpb.CompactionRequest{Revision: revision}))
+		s.wantSynced("after a compaction", time.Second, s.log.Last())
 	})
 }
 
-func TestStormIsNotLostWithItsBacklog(t *testing.T) {
+func TestMassExpiryIsReplayedAfterACrash(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newStorm(t)
 		before := s.end()
@@ -112,43 +113,6 @@ func TestStormIsNotLostWithItsBacklog(t *testing.T) {
 		s.stop()
 		s.open() // with nothing to replay
 		s.wantKeys(1)
-	})
-}
-
-// TestSyncIsNotPostponedForEver: bursts follow each other so that there always is a backlog.
-func TestSyncIsNotPostponedForEver(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		s := newStorm(t)
-		before := s.end()
-		for range 16 {
-			for i := range stormLeases {
-				s.session.Put(fmt.Sprint("more/", i), "v")
-			}
-			s.session.Do(storetest.Delete("more/", "more0"))
-			time.Sleep(2 * time.Second)
-		}
-		if _, synced := s.log.Progress(); synced.Index <= before.Index {
-			t.Errorf("after 32 s the store has synced %s, as before", synced)
-		}
-	})
-}
-
-func TestSyncByBytesWaitsForNoBacklog(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		s := newStorm(t)
-		s.end()
-		s.session.Put("large", string(make([]byte, stormSyncBytes)))
-		s.wantSynced("after that many bytes", time.Second, s.log.Last())
-	})
-}
-
-// TestCompactionWaitsForNoBacklog: it may purge only what is synced.
-func TestCompactionWaitsForNoBacklog(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		s := newStorm(t)
-		s.end()
-		s.session.Do(storetest.Command(logpb.Command_COMPACT, &etcdserverpb.CompactionRequest{Revision: s.session.Put("later", "v")}))
-		s.wantSynced("after a compaction", time.Second, s.log.Last())
 	})
 }
 
