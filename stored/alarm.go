@@ -7,9 +7,8 @@ import (
 	"strconv"
 	"time"
 
-	"google.golang.org/protobuf/proto"
-
 	"go.etcd.io/etcd/api/v3/etcdserverpb"
+	"google.golang.org/protobuf/proto"
 
 	"github.com/quartet-kv/quartet/proto/consensuspb"
 	"github.com/quartet-kv/quartet/proto/logpb"
@@ -18,6 +17,7 @@ import (
 	"github.com/quartet-kv/quartet/services/cluster"
 	"github.com/quartet-kv/quartet/services/errs"
 	"github.com/quartet-kv/quartet/services/session"
+	"github.com/quartet-kv/quartet/services/version"
 	"github.com/quartet-kv/quartet/stored/internal/hashcheck"
 	"github.com/quartet-kv/quartet/stored/internal/mvcc"
 	"github.com/quartet-kv/quartet/stored/internal/quota"
@@ -178,4 +178,9 @@ func answer(h *storepb.HashResponse, keys bool) hashcheck.Answer {
 		return hashcheck.Answer{Epoch: h.GetEpoch(), Revision: h.GetHashRevision(), Compact: h.GetCompactRevision(), Hash: uint64(h.GetHash())}
 	}
 	return hashcheck.Answer{Epoch: h.GetEpoch(), Revision: h.GetHashRevision(), Hash: h.GetChain()}
+}
+
+// hasOldRelease reports whether a member that has started runs a release without automatic repairs.
+func hasOldRelease(local *consensuspb.Status) bool {
+	return slices.ContainsFunc(local.Members, func(m *consensuspb.Member) bool { return m.Log != 0 && m.Protocol < version.SelfHeal })
 }

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/quartet-kv/quartet/services/clock"
+	"github.com/quartet-kv/quartet/stored/internal/datadir"
 )
 
 // directoryCheckInterval is the pause between two checks of the data directory.
@@ -46,4 +47,40 @@ func (s *Stored) watchDirectory(ctx context.Context) error {
 		}
 	}
 	return errRemoved
+}
+
+// loadRepairs reads the repairs of earlier processes, and the stores that they kept.
+func (s *Stored) loadRepairs() {
+	repairs, err := s.dir.Repairs()
+	if err != nil {
+		s.log.Warn("reading the list of repairs failed; earlier repairs do not count toward the daily limit", "err", err)
+	}
+	s.repairs.Store(&repairs)
+	s.kept.Store(new(s.dir.Kept()))
+}
+
+// recordRepair logs a finished repair, and counts it toward the daily limit.
+func (s *Stored) recordRepair(cause string) {
+	s.removed = false
+	now := time.Now()
+	repairs := append(s.repairs.Load().Recent(now), datadir.Repair{Time: now, Cause: cause})
+	if err := s.dir.SaveRepairs(repairs); err != nil {
+		s.log.Warn("saving the list of repairs failed; a restart forgets this repair", "err", err)
+	}
+	s.repairs.Store(&repairs)
+	s.log.Warn("the store has repaired itself; check the disk and the memory of the machine", "cause", cause, "repairs_in_24h", len(repairs))
+}
+
+// recordRemoval records the repair after a removal of files, once the Raft log continues from the instance.
+// It returns when ctx ends.
+func (s *Stored) recordRemoval(ctx context.Context, in *instance) error {
+	select {
+	case <-in.pipeline.Accepted():
+		if s.removed {
+			s.recordRepair(errRemoved.Error())
+		}
+	case <-ctx.Done():
+	}
+	<-ctx.Done()
+	return nil
 }

@@ -1,9 +1,6 @@
 package stored
 
 import (
-	"crypto/sha256"
-	"encoding/binary"
-	"fmt"
 	"log/slog"
 
 	"go.etcd.io/etcd/api/v3/mvccpb"
@@ -33,23 +30,6 @@ type FinishOptions struct {
 	// Compact is the source's compact revision, or 0 if it has none. Only Shared uses it. It must not be
 	// below the snapshot's compact revision. The store purges the older versions after its start.
 	Compact int64
-}
-
-// ImportInfo describes a finished store.
-type ImportInfo struct {
-	// Revision includes RestoreConfig.Bump.
-	Revision, Keys, Leases int64
-	// Digest is equal for stores that can form one cluster. It covers the revision, the compact
-	// revision, the leases, the users and roles, and each key with its mod revision and size. Without
-	// Shared, it also covers the snapshot and all events.
-	Digest string
-}
-
-// SeedID returns the value for consensusd.Seed.ID. It is equal for stores that can form one cluster, and never 0.
-// Members may be restored by different releases, so the formula must not change.
-func (i ImportInfo) SeedID() uint64 {
-	sum := sha256.Sum256(fmt.Appendf(nil, "%d %s", i.Revision, i.Digest))
-	return max(binary.BigEndian.Uint64(sum[:]), 1)
 }
 
 // OpenImport loads the snapshot c.File into a new, unfinished store. c.Bump applies at Finish. The

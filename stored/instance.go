@@ -6,10 +6,7 @@ import (
 	"fmt"
 	"log/slog"
 
-	"github.com/quartet-kv/quartet/proto/buspb"
 	"github.com/quartet-kv/quartet/services/daemon"
-	"github.com/quartet-kv/quartet/services/keyspace"
-	"github.com/quartet-kv/quartet/stored/internal/apply"
 	"github.com/quartet-kv/quartet/stored/internal/compact"
 	"github.com/quartet-kv/quartet/stored/internal/datadir"
 	"github.com/quartet-kv/quartet/stored/internal/engine"
@@ -49,66 +46,6 @@ type instance struct {
 	// closed ends when the instance stops, and cancels the calls that the instance serves.
 	closed context.Context
 	end    context.CancelFunc
-}
-
-// newInstance builds an instance on rows. The instance owns rows unless there is an error.
-func (s *Stored) newInstance(rows *rowstore.Store) (*instance, error) {
-	cfg, deps, m, shares := &s.config, &s.deps, s.metrics, s.config.shares()
-	start, err := apply.LoadView(rows)
-	if err != nil {
-		return nil, err
-	}
-	ks := keyspace.New(keyspace.Config{BudgetBytes: shares.keyspace})
-	ks.Begin().Commit(start.Revision)
-	if blocks, ok := s.dir.KeyCounts(start.Position, start.Keys); ok {
-		ks.Restore(blocks)
-	}
-	in := &instance{log: deps.Log, rows: rows, state: mvcc.New(ks, rows, start), scrubber: &s.scrubber, start: start}
-	machine, err := apply.Load(in.state, start)
-	if err != nil {
-		return nil, err
-	}
-	in.closed, in.end = context.WithCancel(context.Background())
-	in.hub = outcome.NewHub(int(shares.outcomes), machine.Sessions(), outcome.Metrics{Bytes: m.outcomeBytes, Streams: m.outcomeStreams, Lost: m.outcomesLost})
-	ring := publish.NewRing(int(shares.ring), &buspb.Batch{
-		ClusterId: start.ClusterID, History: start.History.ID, At: start.Log.Proto(), PrevIndex: uint64(start.Log.Index), PrevRevision: start.Revision,
-		Revision: start.Revision, CompactRevision: start.Compact, AuthRevision: in.state.Auth().Version, RaftTerm: uint64(start.Term),
-	})
-	in.publish = &publish.Publisher{Ring: ring, Bus: deps.Bus, Clock: deps.Clock, Log: deps.Log, Batches: m.published, Failed: m.publishFailed}
-	in.leases = leasefeed.NewFeed(in.state)
-	in.reads = read.NewServer(in.state, deps.Log, read.Metrics{
-		Reads: m.reads, Scans: m.scans, Histories: m.histories, Ranges: m.ranges, Txns: m.txns, Waiting: m.readsWaiting,
-	})
-	in.pipeline = pipeline.New(pipeline.Config{
-		Consensus: cfg.MemberConsensus, Store: cfg.name(),
-		SyncEvery: cfg.SyncInterval, SyncBytes: cfg.SyncBytes, SavedReceipt: s.dir.Receipt(),
-	}, pipeline.Deps{
-		Dialer: deps.Dialer, Clock: deps.Clock, Log: deps.Log, State: in.state, Machine: machine,
-		Hub: in.hub, Ring: ring, Leases: in.leases,
-		Synced: func(at engine.Position) {
-			if err := s.dir.SaveReceipt(in.pipeline.Receipt()); err != nil {
-				deps.Log.Warn("saving the receipt of the Raft log failed; the next checkpoint tries again", "err", err)
-			}
-			if err := in.saveKeyCounts(s.dir, at); err != nil {
-				deps.Log.Warn("saving the key counts failed; the next start counts the keys again", "err", err)
-			}
-		},
-		Metrics: pipeline.Metrics{
-			Entries: m.entries, Commands: m.commands, Revisions: m.revisions, Puts: m.puts, Deletes: m.deletes, Ranges: m.ranges, Txns: m.txns,
-			ApplySeconds: m.applySeconds, SlowApplies: m.slowApplies,
-			CommitSeconds: m.commitSeconds, SyncSeconds: m.syncSeconds, Applied: m.applied, Synced: m.synced, Revision: m.revision,
-		},
-	})
-	machine.Observe = m.observeCommand
-	in.pins = transfer.NewPins(deps.Clock)
-	in.sender = transfer.NewSender(in.state, in.pins, in.pipeline.WaitSynced, cfg.ExportBytesPerSecond, m.exported, deps.Log)
-	in.compact = compact.New(compact.Deps{
-		State: in.state, Sync: in.pipeline.WaitSynced, Begin: in.pins.Begin, Log: deps.Log, Versions: m.purgedVersions, Metrics: m.compactions,
-		Free: s.freeBytes, AmpleBytes: quota.AmpleBytes(s.reserveBytes()), Clock: deps.Clock,
-	})
-	in.quota = s.monitor(in)
-	in.hashcheck = s.comparer(in)
-	return in, nil
 }
 
 // run follows the log until ctx ends or the instance fails, and then closes the row store. The tasks of
@@ -172,3 +109,7 @@ func (in *instance) saveKeyCounts(dir *datadir.Dir, at engine.Position) error {
 	}
 	return dir.SaveKeyCounts(at, blocks)
 }
+
+// errDisk marks a row store that could not be closed. Its engine may still write to its directory, so
+// this process must not open the store again.
+var errDisk = errors.New("writing the store failed")

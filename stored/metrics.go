@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
+	"github.com/prometheus/client_golang/prometheus/promauto"
 
 	"github.com/quartet-kv/quartet/proto/logpb"
 	"github.com/quartet-kv/quartet/proto/storepb"
@@ -28,37 +29,29 @@ type metrics struct {
 	readsWaiting                             prometheus.Gauge
 	received                                 prometheus.Counter
 	purgedVersions, exported, scrubbed       prometheus.Counter
-	keyspaceBytes, keyspaceComplete          prometheus.GaugeFunc
 }
 
-// newMetrics registers them; a nil registerer keeps them to itself. Those that are
-// asked for answer by status, which is cheap.
+// newMetrics registers the metrics with r, which may be nil. Each scrape calls the functions, so they must be cheap.
 func newMetrics(r prometheus.Registerer, status func() *storepb.Status, keyspaceBytes, keyspaceComplete func() float64, rows func() rowstore.Stats) *metrics {
 	if r == nil {
 		r = prometheus.NewRegistry()
 	}
+	const prefix = "quartet_stored_"
+	auto := promauto.With(r)
 	counter := func(name, help string) prometheus.Counter {
-		c := prometheus.NewCounter(prometheus.CounterOpts{Namespace: "quartet", Subsystem: "stored", Name: name, Help: help})
-		r.MustRegister(c)
-		return c
+		return auto.NewCounter(prometheus.CounterOpts{Name: prefix + name, Help: help})
 	}
 	gauge := func(name, help string) prometheus.Gauge {
-		g := prometheus.NewGauge(prometheus.GaugeOpts{Namespace: "quartet", Subsystem: "stored", Name: name, Help: help})
-		r.MustRegister(g)
-		return g
+		return auto.NewGauge(prometheus.GaugeOpts{Name: prefix + name, Help: help})
 	}
 	seconds := func(name, help string) prometheus.Histogram {
-		h := prometheus.NewHistogram(prometheus.HistogramOpts{
-			Namespace: "quartet", Subsystem: "stored", Name: name, Help: help, Buckets: prometheus.ExponentialBuckets(0.00005, 2, 18),
-		})
-		r.MustRegister(h)
-		return h
+		return auto.NewHistogram(prometheus.HistogramOpts{Name: prefix + name, Help: help, Buckets: prometheus.ExponentialBuckets(0.00005, 2, 18)})
 	}
-	asked := func(name, help string, f func() float64) prometheus.GaugeFunc {
-		g := prometheus.NewGaugeFunc(prometheus.GaugeOpts{Namespace: "quartet", Subsystem: "stored", Name: name, Help: help}, f)
-		r.MustRegister(g)
-		return g
+	asked := func(name, help string, f func() float64) {
+		auto.NewGaugeFunc(prometheus.GaugeOpts{Name: prefix + name, Help: help}, f)
 	}
+	asked("keyspace_bytes", "Memory used by the in-memory copy of the current keys.", keyspaceBytes)
+	asked("keyspace_complete", "1 if all current keys are indexed in memory, otherwise 0.", keyspaceComplete)
 	asked("live_bytes", "Size of the current keys and values, without history.", func() float64 { return float64(status().LiveBytes) })
 	asked("data_bytes", "Size of the keys and values, including their retained history.", func() float64 { return float64(status().DataBytes) })
 	asked("disk_bytes", "Size of the segments and the index on disk.", func() float64 { return float64(status().DiskBytes) })
@@ -86,42 +79,39 @@ func newMetrics(r prometheus.Registerer, status func() *storepb.Status, keyspace
 	}, func() float64 { return float64(status().IndexRebuilds) }))
 	const commitHelp = "Time that a checkpoint takes to flush the write buffer to the engine."
 	// This histogram has etcd's buckets, so it cannot be a copy of Quartet's.
-	etcdCommits := prometheus.NewHistogram(prometheus.HistogramOpts{
+	etcdCommits := auto.NewHistogram(prometheus.HistogramOpts{
 		Name: "etcd_disk_backend_commit_duration_seconds", Help: commitHelp, Buckets: prometheus.ExponentialBuckets(0.001, 2, 14),
 	})
-	r.MustRegister(etcdCommits)
 	return &metrics{
-		entries:          counter("entries_total", "Log entries applied."),
-		commands:         counter("commands_total", "Commands and session changes that were applied or rejected."),
-		revisions:        counter("revisions_total", "Revisions created."),
-		puts:             counter("puts_total", "Keys written by puts, including puts in transactions."),
-		deletes:          counter("deletes_total", "Keys deleted."),
-		ranges:           counter("ranges_total", "Ranges that the store has read, including ranges in transactions. Compares and ranges served from a gateway's cache are not counted."),
-		txns:             counter("txns_total", "Transactions that executed more than one operation."),
-		applySeconds:     seconds("apply_seconds", "Time to apply one batch of committed log entries."),
-		commandSeconds:   newCommandMetrics(r),
-		compactions:      compact.NewMetrics(r),
-		slowApplies:      counter("slow_applies_total", "Batches of committed log entries that took more than 100 ms to apply."),
-		commitSeconds:    observeBoth(seconds("commit_seconds", commitHelp), etcdCommits),
-		syncSeconds:      seconds("sync_seconds", "Time that a checkpoint takes to sync the segments."),
-		applied:          gauge("applied_index", "Index of the last applied log entry."),
-		synced:           gauge("synced_index", "Index of the last log entry whose effects are durable in the store."),
-		revision:         gauge("revision", "Current revision of the store."),
-		outcomeBytes:     gauge("outcome_bytes", "Memory used by command results that gateways have not acknowledged."),
-		outcomeStreams:   gauge("outcome_streams", "Open streams that deliver command results to gateways and lessors."),
-		outcomesLost:     counter("outcomes_lost_total", "Requested command results that this store does not have."),
-		published:        counter("published_batches_total", "Applied batches published on the change feed."),
-		publishFailed:    counter("publish_failures_total", "Applied batches that could not be published on the change feed."),
-		reads:            counter("reads_total", "Read requests served in batches."),
-		scans:            counter("scans_total", "Large ranges served as streams."),
-		histories:        counter("histories_total", "Requests for the event history."),
-		readsWaiting:     gauge("waiting_read_batches", "Batches of reads that are waiting for the store to catch up."),
-		purgedVersions:   counter("purged_versions_total", "Row versions removed after compactions."),
-		exported:         counter("exported_bytes_total", "Bytes sent to other stores in state transfers."),
-		received:         counter("received_bytes_total", "Bytes received from other stores in state transfers."),
-		scrubbed:         counter("scrubbed_bytes_total", "Bytes of segments and index rows that scrubs have verified."),
-		keyspaceBytes:    asked("keyspace_bytes", "Memory used by the in-memory copy of the current keys.", keyspaceBytes),
-		keyspaceComplete: asked("keyspace_complete", "1 if all current keys are indexed in memory, otherwise 0.", keyspaceComplete),
+		entries:        counter("entries_total", "Log entries applied."),
+		commands:       counter("commands_total", "Commands and session changes that were applied or rejected."),
+		revisions:      counter("revisions_total", "Revisions created."),
+		puts:           counter("puts_total", "Keys written by puts, including puts in transactions."),
+		deletes:        counter("deletes_total", "Keys deleted."),
+		ranges:         counter("ranges_total", "Ranges that the store has read, including ranges in transactions. Compares and ranges served from a gateway's cache are not counted."),
+		txns:           counter("txns_total", "Transactions that executed more than one operation."),
+		applySeconds:   seconds("apply_seconds", "Time to apply one batch of committed log entries."),
+		commandSeconds: newCommandMetrics(r),
+		compactions:    compact.NewMetrics(r),
+		slowApplies:    counter("slow_applies_total", "Batches of committed log entries that took more than 100 ms to apply."),
+		commitSeconds:  observeBoth(seconds("commit_seconds", commitHelp), etcdCommits),
+		syncSeconds:    seconds("sync_seconds", "Time that a checkpoint takes to sync the segments."),
+		applied:        gauge("applied_index", "Index of the last applied log entry."),
+		synced:         gauge("synced_index", "Index of the last log entry whose effects are durable in the store."),
+		revision:       gauge("revision", "Current revision of the store."),
+		outcomeBytes:   gauge("outcome_bytes", "Memory used by command results that gateways have not acknowledged."),
+		outcomeStreams: gauge("outcome_streams", "Open streams that deliver command results to gateways and lessors."),
+		outcomesLost:   counter("outcomes_lost_total", "Requested command results that this store does not have."),
+		published:      counter("published_batches_total", "Applied batches published on the change feed."),
+		publishFailed:  counter("publish_failures_total", "Applied batches that could not be published on the change feed."),
+		reads:          counter("reads_total", "Read requests served in batches."),
+		scans:          counter("scans_total", "Large ranges served as streams."),
+		histories:      counter("histories_total", "Requests for the event history."),
+		readsWaiting:   gauge("waiting_read_batches", "Batches of reads that are waiting for the store to catch up."),
+		purgedVersions: counter("purged_versions_total", "Row versions removed after compactions."),
+		exported:       counter("exported_bytes_total", "Bytes sent to other stores in state transfers."),
+		received:       counter("received_bytes_total", "Bytes received from other stores in state transfers."),
+		scrubbed:       counter("scrubbed_bytes_total", "Bytes of segments and index rows that scrubs have verified."),
 	}
 }
 

@@ -15,7 +15,6 @@ import (
 	"github.com/quartet-kv/quartet/services/clock"
 	"github.com/quartet-kv/quartet/services/errs"
 	"github.com/quartet-kv/quartet/services/logid"
-	"github.com/quartet-kv/quartet/services/version"
 	"github.com/quartet-kv/quartet/stored/internal/datadir"
 	"github.com/quartet-kv/quartet/stored/internal/engine"
 	"github.com/quartet-kv/quartet/stored/internal/hashcheck"
@@ -40,10 +39,6 @@ const (
 	opensMax = 4
 )
 
-// errDisk marks a row store that could not be closed. Its engine may still write to its directory, so
-// this process must not open the store again.
-var errDisk = errors.New("writing the store failed")
-
 // faultOf returns the fault that an error shows. It returns false for an error that must end the daemon.
 func faultOf(err error) (recovery.Fault, bool) {
 	var stale *rowstore.StaleError
@@ -66,28 +61,6 @@ func faultOf(err error) (recovery.Fault, bool) {
 		return recovery.Mismatch, true
 	}
 	return recovery.Truncated, errors.Is(err, errs.ErrLogTruncated)
-}
-
-// repair is one recovery of a store, from a fault until the next instance.
-type repair struct {
-	*Stored
-	cause error
-	// last describes the data of the instance that has failed. It is zero if there was none.
-	last recovery.Store
-	// empty is true if that instance had no data.
-	empty  bool
-	note   *datadir.FenceNote // nil unless the store is fenced
-	damage *recovery.Damage
-	// unsaved is true while the note is not on the disk, and failed after a state transfer has failed.
-	unsaved, failed bool
-
-	// local and sources belong to the latest evidence.
-	local   *consensuspb.Status
-	sources []transfer.Peer
-
-	began, logDue time.Duration
-	opens         int
-	polls, pauses *clock.Backoff
 }
 
 // recover returns the row store for the next instance. last is the instance that has failed with cause,
@@ -182,11 +155,6 @@ func (r *repair) look(ctx context.Context, fault recovery.Fault) *recovery.Evide
 }
 
 func votes(m *consensuspb.Member) bool { return !m.Learner && !m.PendingVoter }
-
-// hasOldRelease reports whether a member that has started runs a release without automatic repairs.
-func hasOldRelease(local *consensuspb.Status) bool {
-	return slices.ContainsFunc(local.Members, func(m *consensuspb.Member) bool { return m.Log != 0 && m.Protocol < version.SelfHeal })
-}
 
 // act carries out a decision. It returns nil, nil if the store must decide again.
 func (r *repair) act(ctx context.Context, e *recovery.Evidence, d recovery.Decision) (*rowstore.Store, error) {

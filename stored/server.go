@@ -4,9 +4,8 @@ import (
 	"context"
 	"time"
 
-	"google.golang.org/grpc"
-
 	"go.etcd.io/etcd/api/v3/etcdserverpb"
+	"google.golang.org/grpc"
 
 	"github.com/quartet-kv/quartet/proto/buspb"
 	"github.com/quartet-kv/quartet/proto/storepb"
@@ -277,3 +276,26 @@ type boundStream[T any] struct {
 }
 
 func (b boundStream[T]) Context() context.Context { return b.ctx }
+
+// Register adds the Store and LeaseFeed services.
+func (s *Stored) Register(r grpc.ServiceRegistrar) {
+	storepb.RegisterStoreServer(r, s)
+	storepb.RegisterLeaseFeedServer(r, leaseFeedServer{stored: s})
+}
+
+// describeRepairs adds the present and the past repairs to a status.
+func (s *Stored) describeRepairs(status *storepb.Status) {
+	status.Waiting, status.Transfer, status.Kept = valueOf(s.waiting.Load()), valueOf(s.transfer.Load()), valueOf(s.kept.Load())
+	status.Repairing, status.RepairBlocked = s.hasTurn(), s.blocked.Load()
+	for _, r := range valueOf(s.repairs.Load()) {
+		status.Repairs = append(status.Repairs, &storepb.Repair{Time: r.Time.Unix(), Cause: r.Cause})
+	}
+}
+
+// valueOf returns *p, or the zero value if p is nil.
+func valueOf[T any](p *T) (value T) {
+	if p != nil {
+		value = *p
+	}
+	return value
+}

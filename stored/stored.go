@@ -15,13 +15,13 @@
 //
 // A Stored runs one instance (instance.go) at a time. An instance is an open row store with all the
 // parts that use it. If an instance fails, or none can be opened, the store collects evidence and
-// carries out what package internal/recovery decides (recovery.go):
+// carries out what package internal/recovery decides (recovery.go, repair.go):
 //
-//   - It rebuilds the index from the segments (rebuild.go). The conversion from data format 1 and a long
-//     replay at startup take the same path.
-//   - It fences itself (fence.go) and raises its CORRUPT alarm. The next instance clears the alarm.
-//   - It repairs corrupt segments from its own files and the Raft log (localrepair.go).
-//   - It copies the state of another member. repairs.go counts and reports the repairs.
+//   - It rebuilds the index from the segments. The conversion from data format 1 and a long replay at
+//     startup take the same path.
+//   - It fences itself and raises its CORRUPT alarm. The next instance clears the alarm.
+//   - It repairs corrupt segments from its own files and the Raft log.
+//   - It copies the state of another member.
 //
 // Without an instance the store serves only GetStatus. It never discards data that the Raft log
 // contradicts.
@@ -37,10 +37,7 @@
 package stored
 
 import (
-	"context"
 	"crypto/tls"
-	"errors"
-	"fmt"
 	"log/slog"
 	"os"
 	"sync/atomic"
@@ -48,19 +45,14 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/prometheus/client_golang/prometheus"
-	"google.golang.org/grpc"
 
 	"github.com/quartet-kv/quartet/proto/storepb"
 	"github.com/quartet-kv/quartet/services/bus"
-	"github.com/quartet-kv/quartet/services/bus/nats"
 	"github.com/quartet-kv/quartet/services/clock"
-	"github.com/quartet-kv/quartet/services/daemon"
 	"github.com/quartet-kv/quartet/services/dial"
 	"github.com/quartet-kv/quartet/services/trust"
 	"github.com/quartet-kv/quartet/stored/internal/datadir"
-	"github.com/quartet-kv/quartet/stored/internal/diskspace"
 	"github.com/quartet-kv/quartet/stored/internal/engine"
-	"github.com/quartet-kv/quartet/stored/internal/hashcheck"
 	"github.com/quartet-kv/quartet/stored/internal/rowstore"
 	"github.com/quartet-kv/quartet/stored/internal/scrub"
 	"github.com/quartet-kv/quartet/stored/internal/transfer"
@@ -123,138 +115,6 @@ type Stored struct {
 	storepb.UnimplementedStoreServer
 }
 
-// New opens the store and finds where it stands. Run closes it: a Stored that
-// is never run keeps its directory locked.
-func New(cfg Config, deps Deps) (*Stored, error) {
-	if err := cfg.Validate(); err != nil {
-		return nil, err
-	}
-	if deps.Log == nil {
-		deps.Log = slog.New(slog.DiscardHandler)
-	}
-	if deps.Clock == nil {
-		deps.Clock = clock.Real()
-	}
-	if deps.memory == nil {
-		deps.memory = vfs.NewMem()
-	}
-	if deps.freeSpace == nil {
-		deps.freeSpace = diskspace.Free
-	}
-	s := &Stored{config: cfg, log: deps.Log, dir: cfg.dir(deps.Log)}
-	s.dir.Memory, s.dir.WrapIndex, s.dir.FreeSpace = deps.memory, deps.wrapIndex, deps.freeSpace
-	s.receiver = &transfer.Receiver{Dialer: deps.Dialer, Log: deps.Log, Consensus: cfg.MemberConsensus}
-	s.metrics = newMetrics(deps.Metrics, s.status, s.keyspaceBytes, s.keyspaceComplete, s.rowStats)
-	s.scrubber.Interval, s.scrubber.Log, s.scrubber.Bytes = cfg.ScrubInterval, s.log, s.metrics.scrubbed
-	if deps.Bus == nil && cfg.NATS != "" {
-		b, err := nats.Connect(nats.Config{URLs: []string{cfg.NATS}, Name: "stored " + cfg.name(), TLS: deps.BusTLS, CAs: deps.BusCAs, Log: deps.Log})
-		if err != nil {
-			return nil, err
-		}
-		deps.Bus, s.closeBus = b, b.Close
-	}
-	s.deps = deps
-	if err := s.begin(); err != nil {
-		s.close()
-		return nil, err
-	}
-	return s, nil
-}
-
-// begin locks the data directory, and starts the first instance unless the store is fenced.
-func (s *Stored) begin() error {
-	if err := s.lockDirectory(); err != nil {
-		return err
-	}
-	s.loadRepairs()
-	note, err := s.dir.Fenced()
-	if err != nil {
-		return err
-	}
-	if note == nil {
-		return s.beginWith(s.dir.OpenQuickly())
-	}
-	s.broken = fmt.Errorf("%w: %s", engine.ErrCorrupt, note.Reason)
-	if note.Diverged {
-		s.broken = hashcheck.ErrDiverged
-	}
-	return s.dir.Tidy() // the files of a killed state transfer take the space that the next one needs
-}
-
-// beginWith starts an instance on rows, which are the result of opening the store. It leaves the errors
-// that Run can deal with in s.broken.
-func (s *Stored) beginWith(rows *rowstore.Store, err error) error {
-	if err == nil {
-		var in *instance
-		if in, err = s.newInstance(rows); err == nil {
-			s.current.Store(in)
-			return nil
-		}
-		err = errors.Join(err, rows.Close())
-	}
-	if _, ok := faultOf(err); ok {
-		s.broken = err
-		return nil
-	}
-	return fmt.Errorf("open the store: %w", err)
-}
-
-// Register adds the Store and LeaseFeed services.
-func (s *Stored) Register(r grpc.ServiceRegistrar) {
-	storepb.RegisterStoreServer(r, s)
-	storepb.RegisterLeaseFeedServer(r, leaseFeedServer{stored: s})
-}
-
-// Run follows the log until ctx ends, and returns nil; or until the store cannot
-// go on, and returns why. It syncs and closes the store before it returns; calls
-// that still need it fail.
-func (s *Stored) Run(ctx context.Context) error {
-	defer s.close()
-	for {
-		rows, err := s.runInstance(ctx)
-		if err != nil || rows == nil {
-			return err
-		}
-		if err := s.beginWith(rows, nil); err != nil {
-			return err
-		}
-	}
-}
-
-func (s *Stored) close() {
-	if s.closeBus != nil {
-		s.closeBus()
-	}
-	if s.release != nil {
-		s.release()
-	}
-}
-
-// runInstance runs the current instance until it fails, recovers the store, and returns the row store
-// for the next instance. It returns nil, nil when ctx ends.
-func (s *Stored) runInstance(ctx context.Context) (*rowstore.Store, error) {
-	in, err := s.current.Load(), s.broken
-	if in != nil {
-		err = in.run(ctx, daemon.Stage{
-			s.watchDirectory,
-			func(ctx context.Context) error { return s.clearAlarms(ctx, in) },
-			func(ctx context.Context) error { return s.recordRemoval(ctx, in) },
-		})
-		if err != nil && (s.dir.Removed() || errors.Is(err, os.ErrNotExist) && !errors.Is(err, engine.ErrCorrupt)) {
-			s.log.Error("files of the running store were removed; the store opens its directory again", "err", err)
-			err, s.removed = errRemoved, true
-		}
-	}
-	if _, ok := faultOf(err); ok {
-		s.current.Store(nil)
-		return s.recover(ctx, in, err)
-	}
-	if errors.Is(err, rowstore.ErrIndex) { // the engine could not be closed, so the next start rebuilds
-		err = errors.Join(err, s.dir.DropIndex())
-	}
-	return nil, err
-}
-
 func (s *Stored) rowStats() rowstore.Stats {
 	if in := s.current.Load(); in != nil {
 		return in.rows.Stats()
@@ -272,4 +132,21 @@ func (s *Stored) keyspaceBytes() float64 {
 func (s *Stored) keyspaceComplete() float64 {
 	in := s.current.Load()
 	return oneIf(in != nil && in.state.Keyspace.Complete())
+}
+
+// fence is why a store serves nothing.
+type fence struct {
+	reason string
+	member atomic.Uint64 // 0 until consensusd has named it
+}
+
+// turnTTL is how long a repair without progress keeps other stores from starting theirs.
+const turnTTL = time.Minute
+
+// renewTurn announces in the status that this store is being repaired.
+func (s *Stored) renewTurn() { s.turnEnds.Store(new(s.deps.Clock.Now() + turnTTL)) }
+
+func (s *Stored) hasTurn() bool {
+	ends := s.turnEnds.Load()
+	return ends != nil && s.deps.Clock.Now() < *ends
 }

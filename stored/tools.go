@@ -1,6 +1,8 @@
 package stored
 
 import (
+	"crypto/sha256"
+	"encoding/binary"
 	"fmt"
 	"log/slog"
 
@@ -113,4 +115,21 @@ func (c RestoreConfig) options() offline.RestoreOptions {
 // toolDir returns a data directory with the default memory limits.
 func toolDir(dataDir, kind string, log *slog.Logger) *datadir.Dir {
 	return (&Config{DataDir: dataDir, Engine: kind}).dir(log)
+}
+
+// ImportInfo describes a finished store.
+type ImportInfo struct {
+	// Revision includes RestoreConfig.Bump.
+	Revision, Keys, Leases int64
+	// Digest is equal for stores that can form one cluster. It covers the revision, the compact
+	// revision, the leases, the users and roles, and each key with its mod revision and size. Without
+	// Shared, it also covers the snapshot and all events.
+	Digest string
+}
+
+// SeedID returns the value for consensusd.Seed.ID. It is equal for stores that can form one cluster, and never 0.
+// Members may be restored by different releases, so the formula must not change.
+func (i ImportInfo) SeedID() uint64 {
+	sum := sha256.Sum256(fmt.Appendf(nil, "%d %s", i.Revision, i.Digest))
+	return max(binary.BigEndian.Uint64(sum[:]), 1)
 }
