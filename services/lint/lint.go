@@ -2,6 +2,7 @@
 // Check on the whole repository. The rules are:
 //
 //   - Imports between modules follow the order proto, services, daemons, deploy. No daemon imports another.
+//   - No package of stored imports a higher layer, except in tests.
 //   - Every package has a package comment. Core packages need a detailed one.
 //   - No file is longer than fileLinesMax lines, unless it is generated.
 //   - No file or folder has a generic name such as "util".
@@ -19,6 +20,7 @@ import (
 	"os"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strings"
 )
 
@@ -40,6 +42,25 @@ var edges = map[string][]string{
 	"leased":     {"proto", "services"},
 	"gatewayd":   {"proto", "services"},
 	"deploy":     {"proto", "services", "consensusd", "stored", "leased", "gatewayd"},
+}
+
+// storedLayers lists the folders of stored/internal by layer, from the bottom up. All other packages of
+// stored belong to the top layer, serving.
+var storedLayers = [][]string{
+	{"engine", "checked", "dirlock", "diskspace", "extsort"},       // files
+	{"rowstore", "segment", "row", "scrub"},                        // rows
+	{"apply", "outcome", "mvcc", "compact", "etcdfile", "datadir"}, // the state machine
+}
+
+// storedLayer returns the layer of a file or a package of stored.
+func storedLayer(path string) int {
+	folder, _, _ := strings.Cut(strings.TrimPrefix(path, "stored/internal/"), "/")
+	for i, layer := range storedLayers {
+		if slices.Contains(layer, folder) {
+			return i
+		}
+	}
+	return len(storedLayers)
 }
 
 // core packages are those whose comment must explain promise, stages,
@@ -147,7 +168,7 @@ func (t *tree) file(path string) error {
 	return nil
 }
 
-// imports reports each import of another Quartet module that edges does not allow.
+// imports reports each import that edges or storedLayers forbids.
 func (t *tree) imports(path string, f *ast.File) {
 	module, _, _ := strings.Cut(t.rel(path), "/")
 	allowed, ok := edges[module]
@@ -160,14 +181,10 @@ func (t *tree) imports(path string, f *ast.File) {
 			continue
 		}
 		other, _, _ := strings.Cut(target, "/")
-		if other == module {
-			continue
+		if other == "stored" && storedLayer(target) > storedLayer(t.rel(path)) && !strings.HasSuffix(path, "_test.go") {
+			t.report(path, "%s is in a higher layer (see storedLayers in services/lint)", target)
 		}
-		found := false
-		for _, a := range allowed {
-			found = found || a == other
-		}
-		if !found {
+		if other != module && !slices.Contains(allowed, other) {
 			t.report(path, "%s may not import %s (imports run proto ← services ← daemons ← deploy)", module, other)
 		}
 	}

@@ -27,6 +27,7 @@ func TestHouseRules(t *testing.T) {
 func TestEachRuleCatchesItsViolation(t *testing.T) {
 	for name, c := range map[string]struct{ path, source, want string }{
 		"edge":    {"leased/a.go", "// Package a is one.\npackage a\nimport _ \"github.com/quartet-kv/quartet/stored\"\n", "may not import stored"},
+		"layer":   {"stored/internal/engine/a/a.go", "package a\nimport _ \"github.com/quartet-kv/quartet/stored/internal/row\"\n", "higher layer"},
 		"comment": {"stored/a.go", "package a\n", "no package comment"},
 		"length":  {"stored/a.go", "// Package a is one.\npackage a\n" + strings.Repeat("\n", 801), "split the file"},
 		"file":    {"stored/util.go", "// Package a is one.\npackage a\n", "file name is too generic"},
