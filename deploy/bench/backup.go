@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"io"
 	"log/slog"
-	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -35,56 +34,35 @@ type backupResult struct {
 }
 
 func (c *backupConfig) check() error {
-	errs := []error{c.validate()}
-	if len(c.Targets) == 0 {
-		errs = append(errs, errors.New("nothing to measure: set --targets to the clusters to start"))
-	}
-	for flag, n := range map[string]int{
-		"members": c.Members, "rate": c.rate, "rounds": c.rounds, "period": int(c.period), "revisions": c.revisions, "keys": c.keys,
-	} {
-		if n < 1 {
-			errs = append(errs, fmt.Errorf("--%s: must be greater than 0", flag))
-		}
-	}
-	return errors.Join(errs...)
+	return errors.Join(c.checkClusters(1, harness.Kinds()...), positive("rate", c.rate), positive("rounds", c.rounds),
+		positive("period", c.period), positive("revisions", c.revisions), positive("keys", c.keys))
 }
 
 func runBackup(ctx context.Context, cfg backupConfig, log *slog.Logger) (results []backupResult, err error) {
 	if err := cfg.check(); err != nil {
 		return nil, err
 	}
-	err = cfg.withBinaries(func(bins *harness.Binaries) error {
-		for _, kind := range cfg.Targets {
-			r, err := measureBackup(ctx, cfg, cfg.options(kind, bins), log)
-			if err != nil {
-				return fmt.Errorf("backup of %s: %w", kind, err)
-			}
-			results = append(results, r)
-		}
-		return nil
-	})
-	return results, err
+	return runTargets(ctx, &cfg.Clusters, log, cfg.measure)
 }
 
-func measureBackup(ctx context.Context, cfg backupConfig, opts harness.Options, log *slog.Logger) (r backupResult, err error) {
-	r.source = opts.Kind
-	t, err := startBackupTrial(ctx, cfg, opts)
+func (c *backupConfig) measure(ctx context.Context, f *fixture) (r backupResult, err error) {
+	r.source = f.cluster.Kind()
+	t, err := startBackupTrial(ctx, *c, f)
 	if err != nil {
 		return r, err
 	}
-	defer func() { err = errors.Join(err, t.close()) }()
 	if _, _, err := t.measurePeriod(ctx, true); err != nil {
 		return r, fmt.Errorf("warm-up: %w", err)
 	}
-	for i := range 2 * cfg.rounds {
-		cfg.Progress.Report("periods", int64(i), int64(2*cfg.rounds))
+	for i := range 2 * c.rounds {
+		c.Progress.Report("periods", int64(i), int64(2*c.rounds))
 		// The order is with, without, without, with, so that a drift affects both sides equally.
 		withBackup := i%4 == 0 || i%4 == 3
 		puts, lag, err := t.measurePeriod(ctx, withBackup)
 		if err != nil {
 			return r, err
 		}
-		log.Info("measured", "target", opts.Kind, "backup", withBackup, "p50", puts.P50, "p99", puts.P99, "lag", lag)
+		f.log.Info("measured", "target", r.source, "backup", withBackup, "p50", puts.P50, "p99", puts.P99, "lag", lag)
 		if withBackup {
 			r.with, r.lagMax = append(r.with, puts), max(r.lagMax, lag)
 		} else {
@@ -101,22 +79,16 @@ func measureBackup(ctx context.Context, cfg backupConfig, opts harness.Options, 
 }
 
 func writeBackup(w io.Writer, cfg backupConfig, results []backupResult) error {
-	if len(results) == 0 {
-		return nil
-	}
-	var b strings.Builder
-	fmt.Fprintf(&b, "%d members, %d puts per second of %d B, median (range) of %d periods of %v\n\n",
+	caption := fmt.Sprintf("%d members, %d puts per second of %d B, median (range) of %d periods of %v\n\n",
 		cfg.Members, cfg.rate, backupValueBytes, cfg.rounds, cfg.period)
-	b.WriteString("| source | longest lag, s | p99 without backup, ms | p99 with backup, ms | change of p99 " +
-		"| restored revisions | restore, revisions/s | restore's peak memory, MiB |\n|---|---|---|---|---|---|---|---|\n")
-	for _, r := range results {
+	const header = "source | longest lag, s | p99 without backup, ms | p99 with backup, ms | change of p99 " +
+		"| restored revisions | restore, revisions/s | restore's peak memory, MiB"
+	return writeTable(w, caption, header, results, func(r backupResult) string {
 		without, withoutText := medianP99(r.without)
 		with, withText := medianP99(r.with)
-		fmt.Fprintf(&b, "| %s | %.2f | %s | %s | %+.0f %% | %d | %.0f | %d |\n", r.source, r.lagMax.Seconds(), withoutText, withText,
+		return fmt.Sprintf("%s | %.2f | %s | %s | %+.0f %% | %d | %.0f | %d", r.source, r.lagMax.Seconds(), withoutText, withText,
 			100*(with/without-1), r.restored, float64(r.restored)/r.restoreTook.Seconds(), r.restorePeakMem>>20)
-	}
-	_, err := io.WriteString(w, b.String())
-	return err
+	})
 }
 
 // medianP99 returns the median of the periods' 99th percentiles in milliseconds, and a text that adds their range.
@@ -146,10 +118,7 @@ Then it extends the history to --revisions, stops the cluster, and times "quarte
 its start to its exit. The memory is the peak of the anonymous memory. The command requires Linux.`,
 		Example: "  quartet bench backup --targets compact,etcd37",
 		Args:    cobra.NoArgs,
-		RunE: func(cmd *cobra.Command, _ []string) error {
-			results, err := run(cmd, &cfg, &cfg.Clusters, runBackup)
-			return errors.Join(err, writeBackup(cmd.OutOrStdout(), cfg, results))
-		},
+		RunE:    runAndWrite(&cfg, &cfg.Clusters, runBackup, writeBackup),
 	}
 	f := cmd.Flags()
 	cfg.addFlags(f)

@@ -1,11 +1,9 @@
 package bench
 
 import (
-	"bufio"
 	"context"
 	"errors"
 	"fmt"
-	"net/http"
 	"path/filepath"
 	"slices"
 	"strconv"
@@ -13,8 +11,6 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
-
-	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/quartet-kv/quartet/deploy/harness"
 	"github.com/quartet-kv/quartet/deploy/ports"
@@ -36,11 +32,9 @@ const (
 
 // backupTrial is a source cluster and its backup.
 type backupTrial struct {
+	*fixture
 	cfg     backupConfig
-	bins    *harness.Binaries
 	program string // quartet
-	cluster *harness.Cluster
-	client  *clientv3.Client
 	target  string // the backup's directory
 	metrics string // the address of the backup's metrics
 	base    int64  // the revision of the only base snapshot
@@ -48,22 +42,11 @@ type backupTrial struct {
 }
 
 // startBackupTrial returns when the backup has stored a base snapshot of the empty cluster.
-func startBackupTrial(ctx context.Context, cfg backupConfig, opts harness.Options) (_ *backupTrial, err error) {
-	t := &backupTrial{cfg: cfg, bins: opts.Binaries}
+func startBackupTrial(ctx context.Context, cfg backupConfig, f *fixture) (_ *backupTrial, err error) {
+	t := &backupTrial{fixture: f, cfg: cfg}
 	if t.program, err = t.bins.Of(ctx, harness.Compact); err != nil {
 		return nil, err
 	}
-	if t.cluster, err = harness.Start(ctx, opts); err != nil {
-		return nil, err
-	}
-	if t.client, err = t.cluster.Client(); err != nil {
-		return nil, errors.Join(err, t.cluster.Close())
-	}
-	defer func() {
-		if err != nil {
-			err = errors.Join(err, t.close())
-		}
-	}()
 	port, err := ports.Free(1)
 	if err != nil {
 		return nil, err
@@ -79,8 +62,6 @@ func startBackupTrial(ctx context.Context, cfg backupConfig, opts harness.Option
 	return t, err
 }
 
-func (t *backupTrial) close() error { return errors.Join(t.client.Close(), t.cluster.Close()) }
-
 func (t *backupTrial) runs(process string) bool {
 	return slices.ContainsFunc(t.cluster.Processes(), func(p harness.Process) bool { return p.Name == process })
 }
@@ -95,17 +76,12 @@ func (t *backupTrial) put(ctx context.Context) (revision int64, err error) {
 
 // storedRevision returns the newest revision that the backup's target holds.
 func (t *backupTrial) storedRevision(ctx context.Context) (int64, error) {
-	req, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+t.metrics+"/metrics", nil)
+	metrics, err := httpGet(ctx, "http://"+t.metrics+"/metrics")
 	if err != nil {
 		return 0, err
 	}
-	resp, err := http.DefaultClient.Do(req)
-	if err != nil {
-		return 0, err
-	}
-	defer resp.Body.Close()
-	for lines := bufio.NewScanner(resp.Body); lines.Scan(); {
-		if value, ok := strings.CutPrefix(lines.Text(), "quartet_backup_revision "); ok {
+	for line := range strings.SplitSeq(string(metrics), "\n") {
+		if value, ok := strings.CutPrefix(line, "quartet_backup_revision "); ok {
 			revision, err := strconv.ParseFloat(value, 64)
 			return int64(revision), err
 		}
@@ -146,16 +122,14 @@ func (t *backupTrial) measurePeriod(ctx context.Context, withBackup bool) (_ Spr
 		return Spread{}, 0, err
 	}
 	var acknowledged sync.Map // the time of each revision
-	puts := newPulse(t.cfg.rate, func(ctx context.Context, _ int) error {
+	began := time.Now()
+	sending, stop := context.WithTimeout(ctx, t.cfg.period)
+	defer stop()
+	puts := t.startPulse(sending, t.cfg.rate, func(ctx context.Context, _ int) error {
 		revision, err := t.put(ctx)
 		acknowledged.Store(revision, time.Now())
 		return err
 	})
-	began := time.Now()
-	sending, stop := context.WithTimeout(ctx, t.cfg.period)
-	defer stop()
-	var sender sync.WaitGroup
-	sender.Go(func() { puts.run(sending) })
 	for withBackup && err == nil && clock.Sleep(sending, backupPollInterval) == nil {
 		// The revision after the previous reading may have been missing until this reading.
 		oldestMissing := stored + 1
@@ -164,7 +138,7 @@ func (t *backupTrial) measurePeriod(ctx context.Context, withBackup bool) (_ Spr
 			lag = max(lag, time.Since(at.(time.Time)))
 		}
 	}
-	sender.Wait()
+	t.tasks.Wait()
 	spread := puts.spreads(began, time.Now())[during]
 	if spread.Failed > 0 {
 		err = errors.Join(err, fmt.Errorf("%d puts failed", spread.Failed))
@@ -209,26 +183,21 @@ func (t *backupTrial) measureRestore(ctx context.Context, last int64) (took time
 	if took = time.Since(began); err != nil {
 		return 0, 0, err
 	}
-	if err := t.checkRestored(ctx, dir, last); err != nil {
+	member := harness.Options{Kind: harness.Compact, Members: 1, Binaries: t.bins, Engine: t.cfg.Engine, Dir: dir}
+	revision, err := job[int64]{options: member, measure: currentRevision}.run(ctx, t.log)
+	if err == nil && revision != last {
+		err = fmt.Errorf("the restored member has revision %d, want %d", revision, last)
+	}
+	if err != nil {
 		return 0, 0, fmt.Errorf("%w\nthe output of the restore:\n%s", err, t.cluster.Log(restoreProcess))
 	}
 	return took, peakBytes, nil
 }
 
-func (t *backupTrial) checkRestored(ctx context.Context, dir string, want int64) error {
-	member, err := harness.Start(ctx, harness.Options{Kind: harness.Compact, Members: 1, Binaries: t.bins, Engine: t.cfg.Engine, Dir: dir})
+func currentRevision(ctx context.Context, f *fixture) (int64, error) {
+	resp, err := f.client.Get(ctx, "revision")
 	if err != nil {
-		return err
+		return 0, err
 	}
-	defer member.Close()
-	client, err := member.Client()
-	if err != nil {
-		return err
-	}
-	defer client.Close()
-	resp, err := client.Get(ctx, "revision")
-	if err == nil && resp.Header.Revision != want {
-		err = fmt.Errorf("the restored member has revision %d, want %d", resp.Header.Revision, want)
-	}
-	return err
+	return resp.Header.Revision, nil
 }

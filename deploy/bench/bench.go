@@ -9,17 +9,22 @@
 // A run with several targets alternates between them for each workload and each round, on the same disk.
 // The speed of a machine can drift by more than the difference under test, and alternating spreads the
 // drift over all targets. The report gives the median of the rounds, and the ratio to the best etcd of the run.
+//
+// The subcommands describe their measurements as jobs, which runJobs runs on new clusters. To add a
+// measurement, add an entry to scenarios: the scorecard provides the flags, the rounds and the table.
 package bench
 
 import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"log/slog"
 	"math"
-	"os"
+	"net/http"
 	"slices"
 	"strconv"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -38,9 +43,16 @@ type load struct {
 	stop    chan struct{} // closed when the time is up
 	left    atomic.Int64  // operations that nobody has begun
 	begun   atomic.Int64  // operations that have had their turn
+	value   string        // of cfg.ValueSize bytes
 	leases  []clientv3.LeaseID
 	watches []clientv3.WatchChan
 	past    int64 // first revision of writePast
+}
+
+func newLoad(cfg Config, clients ...*clientv3.Client) *load {
+	l := &load{cfg: cfg, clients: clients, stop: make(chan struct{}), value: strings.Repeat("v", cfg.ValueSize)}
+	l.left.Store(int64(cfg.Total))
+	return l
 }
 
 // take reports whether one more operation is to be begun.
@@ -80,6 +92,8 @@ type target struct {
 	cluster   *harness.Cluster // nil if it is not ours
 }
 
+func targetOf(c *harness.Cluster) *target { return &target{string(c.Kind()), c.Endpoints(), c} }
+
 // sample is the outcome of one round of a workload on a target.
 type sample struct {
 	ops            int64
@@ -96,21 +110,32 @@ func Run(ctx context.Context, cfg Config, log *slog.Logger) ([]Row, error) {
 	if err := cfg.Validate(); err != nil {
 		return nil, err
 	}
-	targets, stop, err := openTargets(ctx, cfg, log)
-	defer stop()
-	if err != nil {
-		return nil, err
-	}
 	var rows []Row
-	for _, name := range cfg.Workloads {
-		more, err := compare(ctx, cfg, targets, name, log)
-		if err != nil {
-			return rows, err
+	err := cfg.withBinaries(func(bins *harness.Binaries) (failed error) {
+		var targets []*target
+		if len(cfg.Endpoints) > 0 {
+			targets = append(targets, &target{name: "endpoints", endpoints: cfg.Endpoints})
 		}
-		rows = append(rows, more...)
-	}
+		for _, kind := range cfg.Targets {
+			c, err := harness.Start(ctx, cfg.options(kind, bins))
+			if err != nil {
+				return err
+			}
+			defer func() { failed = errors.Join(failed, c.Close()) }()
+			log.Info("started", "target", kind, "endpoints", c.Endpoints(), "processes", len(c.Processes()))
+			targets = append(targets, targetOf(c))
+		}
+		for _, name := range cfg.Workloads {
+			more, err := compare(ctx, cfg, targets, name, log)
+			if err != nil {
+				return err
+			}
+			rows = append(rows, more...)
+		}
+		return nil
+	})
 	addRatios(rows)
-	return rows, nil
+	return rows, err
 }
 
 // compare measures one workload on the targets in turn, and returns a row for each.
@@ -138,39 +163,6 @@ func compare(ctx context.Context, cfg Config, targets []*target, name string, lo
 		rows = append(rows, newRow(name, tg.name, samples[tg.name]))
 	}
 	return rows, nil
-}
-
-// openTargets starts the clusters that cfg asks for. stop ends them; it may be
-// called whatever the error.
-func openTargets(ctx context.Context, cfg Config, log *slog.Logger) (targets []*target, stop func(), err error) {
-	dir, err := os.MkdirTemp("", "bench-")
-	if err != nil {
-		return nil, func() {}, err
-	}
-	stop = func() {
-		for _, tg := range targets {
-			if tg.cluster == nil {
-				continue
-			}
-			if err := tg.cluster.Close(); err != nil {
-				log.Error("stopping the cluster failed", "target", tg.name, "err", err)
-			}
-		}
-		os.RemoveAll(dir)
-	}
-	if len(cfg.Endpoints) > 0 {
-		targets = append(targets, &target{name: "endpoints", endpoints: cfg.Endpoints})
-	}
-	bins := cfg.binaries(dir)
-	for _, kind := range cfg.Targets {
-		c, err := harness.Start(ctx, cfg.options(kind, bins))
-		if err != nil {
-			return targets, stop, err
-		}
-		log.Info("started", "target", kind, "endpoints", c.Endpoints(), "processes", len(c.Processes()))
-		targets = append(targets, &target{name: string(kind), endpoints: c.Endpoints(), cluster: c})
-	}
-	return targets, stop, nil
 }
 
 // connect opens cfg.Conns connections, each to one endpoint, in turn over all
@@ -204,16 +196,11 @@ func connect(ctx context.Context, cfg Config, tg *target) ([]*clientv3.Client, e
 // measure runs one round of a workload. Preparation is not counted.
 func measure(ctx context.Context, cfg Config, tg *target, w workload) (sample, error) {
 	clients, err := connect(ctx, cfg, tg)
-	defer func() {
-		for _, cl := range clients {
-			cl.Close()
-		}
-	}()
+	defer closeAll(clients)
 	if err != nil {
 		return sample{}, err
 	}
-	l := &load{cfg: cfg, clients: clients, stop: make(chan struct{})}
-	l.left.Store(int64(cfg.Total))
+	l := newLoad(cfg, clients...)
 	if w.prepare != nil {
 		if err := w.prepare(ctx, l); err != nil {
 			return sample{}, fmt.Errorf("prepare: %w", err)
@@ -319,4 +306,22 @@ func each(ctx context.Context, l *load, op func(ctx context.Context, worker, n i
 		return nil, err
 	}
 	return slices.Concat(perWorker...), nil
+}
+
+// httpGet returns the body of a response with status 200. It leaves no connection open.
+func httpGet(ctx context.Context, url string) ([]byte, error) {
+	req, err := http.NewRequestWithContext(ctx, http.MethodGet, url, nil)
+	if err != nil {
+		return nil, err
+	}
+	req.Close = true
+	resp, err := http.DefaultClient.Do(req)
+	if err != nil {
+		return nil, err
+	}
+	defer resp.Body.Close()
+	if resp.StatusCode != http.StatusOK {
+		return nil, fmt.Errorf("GET %s: %s", url, resp.Status)
+	}
+	return io.ReadAll(resp.Body)
 }

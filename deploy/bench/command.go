@@ -28,16 +28,12 @@ peak memory. CPU time and memory are read from /proc, which requires Linux.`,
 		Example: "  quartet bench --endpoints 127.0.0.1:2379 --workloads put,get\n" +
 			"  quartet bench --targets compact,split,etcd37,etcd34 --rounds 3 --csv bench.csv",
 		Args: cobra.NoArgs,
-		RunE: func(cmd *cobra.Command, _ []string) error {
-			rows, err := run(cmd, &cfg, &cfg.Clusters, Run)
-			if err != nil {
-				return err
-			}
+		RunE: runAndWrite(&cfg, &cfg.Clusters, Run, func(out io.Writer, cfg Config, rows []Row) error {
 			return errors.Join(
-				writeTo(markdown, cmd.OutOrStdout(), func(w io.Writer) error { return WriteMarkdown(w, cfg, rows) }),
+				writeTo(markdown, out, func(w io.Writer) error { return WriteMarkdown(w, cfg, rows) }),
 				writeTo(csvPath, io.Discard, func(w io.Writer) error { return WriteCSV(w, rows) }),
 				writeTo(svg, io.Discard, func(w io.Writer) error { return Plot(w, rows) }))
-		},
+		}),
 	}
 	cfg.AddFlags(cmd.Flags())
 	cmd.Flags().StringVar(&markdown, "markdown", "", "file for the results as a Markdown table; empty selects standard output")
@@ -47,18 +43,25 @@ peak memory. CPU time and memory are read from /proc, which requires Linux.`,
 	return cmd
 }
 
-// run measures for a command: the running program unless another is named, with a log and a
-// bar on standard error. Clusters is the part of cfg.
-func run[C, R any](cmd *cobra.Command, cfg *C, c *Clusters, measure func(context.Context, C, *slog.Logger) ([]R, error)) (_ []R, err error) {
-	if c.Quartet == "" {
-		if c.Quartet, err = os.Executable(); err != nil {
-			return nil, err
+// runAndWrite returns the body of a command. It measures with a log and a progress bar on standard error,
+// and writes the completed results even after an error. c points into cfg.
+func runAndWrite[C, R any](cfg *C, c *Clusters, measure func(context.Context, C, *slog.Logger) ([]R, error),
+	write func(io.Writer, C, []R) error) func(*cobra.Command, []string) error {
+	return func(cmd *cobra.Command, _ []string) (err error) {
+		if c.Quartet == "" {
+			if c.Quartet, err = os.Executable(); err != nil {
+				return err
+			}
 		}
+		b := bar.New(cmd.ErrOrStderr())
+		c.Progress = b.Report
+		results, err := measure(cmd.Context(), *cfg, slog.New(slog.NewTextHandler(overBar{cmd.ErrOrStderr(), b}, nil)))
+		b.Clear()
+		if len(results) == 0 {
+			return err
+		}
+		return errors.Join(err, write(cmd.OutOrStdout(), *cfg, results))
 	}
-	b := bar.New(cmd.ErrOrStderr())
-	defer b.Clear()
-	c.Progress = b.Report
-	return measure(cmd.Context(), *cfg, slog.New(slog.NewTextHandler(overBar{cmd.ErrOrStderr(), b}, nil)))
 }
 
 // overBar writes lines where a bar stood.
@@ -81,11 +84,7 @@ func writeTo(path string, fallback io.Writer, write func(io.Writer) error) error
 	if err != nil {
 		return err
 	}
-	if err := write(f); err != nil {
-		f.Close()
-		return err
-	}
-	return f.Close()
+	return errors.Join(write(f), f.Close())
 }
 
 // ownCPU is the user and system time of this process: the clients' cost.

@@ -1,6 +1,7 @@
 package bench
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"os"
@@ -87,20 +88,9 @@ func (c *Clusters) withBinaries(do func(*harness.Binaries) error) error {
 		return err
 	}
 	defer os.RemoveAll(dir)
-	return do(c.binaries(dir))
-}
-
-// binaries are the programs; what must be built goes to dir.
-func (c *Clusters) binaries(dir string) *harness.Binaries {
 	bins := harness.NewBinaries(dir)
-	bins.Fetch = true
-	if c.Quartet != "" {
-		bins.Quartet = c.Quartet
-	}
-	if c.Oracle != "" {
-		bins.Oracle = c.Oracle
-	}
-	return bins
+	bins.Fetch, bins.Quartet, bins.Oracle = true, cmp.Or(c.Quartet, bins.Quartet), cmp.Or(c.Oracle, bins.Oracle)
+	return do(bins)
 }
 
 // DefaultConfig is a load that two cores bear: a minute for all workloads of one
@@ -134,37 +124,47 @@ func (c *Config) AddFlags(f *pflag.FlagSet) {
 
 // Validate reports every violation at once, and reads the list of targets.
 func (c *Config) Validate() error {
-	var errs []error
-	if err := c.validate(); err != nil {
-		errs = append(errs, err)
-	}
+	errs := []error{c.validate(), oneOf("workloads", workloadNames(), c.Workloads...), oneOf("at", []string{atAll, atLeader}, c.At),
+		atLeast("members", c.Members, 1), positive("conns", c.Conns), positive("clients", c.Clients), positive("rounds", c.Rounds),
+		positive("keys", c.Keys), atLeast("key-size", c.KeySize, 8), atLeast("value-size", c.ValueSize, 16),
+		positive("watchers", c.Watchers), atLeast("rate", c.Rate, 0)}
 	if len(c.Endpoints) == 0 && len(c.Targets) == 0 {
 		errs = append(errs, errors.New("nothing to measure: set --endpoints to use a running cluster, or --targets to start clusters"))
-	}
-	for _, w := range c.Workloads {
-		if _, ok := workloads[w]; !ok {
-			errs = append(errs, fmt.Errorf("--workloads %q: unknown name; use one of %s", w, strings.Join(workloadNames(), ", ")))
-		}
-	}
-	if !slices.Contains([]string{atAll, atLeader}, c.At) {
-		errs = append(errs, fmt.Errorf("--at %q: use %s or %s", c.At, atAll, atLeader))
-	}
-	for _, least := range []struct {
-		flag     string
-		got, min int
-	}{
-		{"members", c.Members, 1}, {"conns", c.Conns, 1}, {"clients", c.Clients, 1}, {"rounds", c.Rounds, 1},
-		{"keys", c.Keys, 1}, {"key-size", c.KeySize, 8}, {"value-size", c.ValueSize, 16}, {"watchers", c.Watchers, 1},
-	} {
-		if least.got < least.min {
-			errs = append(errs, fmt.Errorf("--%s %d: must be at least %d", least.flag, least.got, least.min))
-		}
-	}
-	if c.Rate < 0 {
-		errs = append(errs, fmt.Errorf("--rate %v: must not be negative", c.Rate))
 	}
 	if c.Total <= 0 && c.Duration <= 0 {
 		errs = append(errs, errors.New("--total and --duration are both 0: set at least one of them to limit a round"))
 	}
 	return errors.Join(errs...)
+}
+
+// checkClusters reads --targets, which must name only supported kinds, and checks --members.
+func (c *Clusters) checkClusters(membersMin int, supported ...harness.Kind) error {
+	err := c.validate()
+	if err == nil && len(c.Targets) == 0 {
+		err = errors.New("nothing to measure: set --targets to the clusters to start")
+	}
+	return errors.Join(err, oneOf("targets", supported, c.Targets...), atLeast("members", c.Members, membersMin))
+}
+
+func oneOf[S ~string](flag string, allowed []S, values ...S) (err error) {
+	for _, v := range values {
+		if !slices.Contains(allowed, v) {
+			err = errors.Join(err, fmt.Errorf("--%s %q: use one of %v", flag, v, allowed))
+		}
+	}
+	return err
+}
+
+func positive[N int | time.Duration](flag string, values ...N) error {
+	if len(values) > 0 && slices.Min(values) <= 0 {
+		return fmt.Errorf("--%s %v: must be greater than 0", flag, slices.Min(values))
+	}
+	return nil
+}
+
+func atLeast[N int | float64](flag string, value, least N) error {
+	if value < least {
+		return fmt.Errorf("--%s %v: must be at least %v", flag, value, least)
+	}
+	return nil
 }

@@ -9,7 +9,6 @@ import (
 	"io"
 	"log/slog"
 	"maps"
-	"net/http"
 	"slices"
 	"strings"
 	"time"
@@ -95,13 +94,9 @@ goroutines of the Go runtime. They are missing for split clusters, whose daemons
 		Example: "  quartet bench counts --previous-binary old/quartet\n" +
 			"  quartet bench counts --targets compact --workloads put-leader --verbose",
 		Args: cobra.NoArgs,
-		RunE: func(cmd *cobra.Command, _ []string) error {
-			lines, err := run(cmd, &c, &c.Clusters, runCounts)
-			if len(lines) == 0 {
-				return err
-			}
-			return errors.Join(err, writeCounts(cmd.OutOrStdout(), lines, c.verbose))
-		},
+		RunE: runAndWrite(&c, &c.Clusters, runCounts, func(w io.Writer, c counts, lines []countLine) error {
+			return writeCounts(w, lines, c.verbose)
+		}),
 	}
 	f := cmd.Flags()
 	c.addFlags(f)
@@ -115,24 +110,10 @@ goroutines of the Go runtime. They are missing for split clusters, whose daemons
 
 // check reports every invalid flag, and reads the list of targets.
 func (c *counts) check() error {
-	errs := []error{c.validate()}
-	supported := []harness.Kind{harness.Compact, harness.Split, harness.Etcd37}
-	if len(c.Targets) == 0 || slices.ContainsFunc(c.Targets, func(k harness.Kind) bool { return !slices.Contains(supported, k) }) {
-		errs = append(errs, errors.New("--targets: use compact, split or etcd37"))
-	}
-	for _, name := range c.workloads {
-		if !slices.Contains(countedWorkloadNames(), name) {
-			errs = append(errs, fmt.Errorf("--workloads %q: use %s", name, strings.Join(countedWorkloadNames(), ", ")))
-		}
-	}
-	if c.Members < 2 {
-		errs = append(errs, fmt.Errorf("--members %d: a follower requires at least 2 members", c.Members))
-	}
+	errs := []error{c.checkClusters(2, harness.Compact, harness.Split, harness.Etcd37),
+		oneOf("workloads", countedWorkloadNames(), c.workloads...), atLeast("rate", c.rate, 0)}
 	if c.duration < time.Second || c.duration%time.Second != 0 {
 		errs = append(errs, fmt.Errorf("--duration %v: use a whole number of seconds, at least 1s", c.duration))
-	}
-	if c.rate < 0 {
-		errs = append(errs, fmt.Errorf("--rate %v: must not be negative", c.rate))
 	}
 	return errors.Join(errs...)
 }
@@ -145,42 +126,32 @@ type countLine struct {
 	leader, followers map[wakeUp]float64
 }
 
-// runCounts returns the lines that have been measured, also with an error.
+// runCounts returns the lines of the targets that have completed, also with an error.
 func runCounts(ctx context.Context, c counts, log *slog.Logger) (lines []countLine, err error) {
 	if err := c.check(); err != nil {
 		return nil, err
 	}
-	err = c.withBinaries(func(bins *harness.Binaries) error {
-		for _, who := range contendersOf(c.Targets, bins, c.previous) {
-			name := string(who.kind)
-			if who.column == previousColumn {
-				name += ", " + previousColumn
-			}
-			more, err := c.countCluster(ctx, who, name)
-			if lines = append(lines, more...); err != nil {
-				return fmt.Errorf("%s: %w", name, err)
-			}
-			log.Info("measured", "target", name)
+	var jobs []job[[]countLine]
+	for _, who := range contendersOf(c.Targets, nil, c.previous) {
+		options := c.options(who.kind, who.bins)
+		if who.kind != harness.Split {
+			options.Args = append(options.Args, "--enable-pprof")
 		}
-		return nil
-	})
+		jobs = append(jobs, job[[]countLine]{who.name(), options,
+			func(ctx context.Context, f *fixture) ([]countLine, error) {
+				return c.countCluster(ctx, f.cluster, who.name())
+			}})
+	}
+	results, err := runJobs(ctx, &c.Clusters, log, 1, jobs)
+	lines = slices.Concat(slices.Concat(results...)...)
 	slices.SortStableFunc(lines, func(a, b countLine) int {
 		return slices.Index(c.workloads, a.workload) - slices.Index(c.workloads, b.workload)
 	})
 	return lines, err
 }
 
-// countCluster runs the selected workloads on a new cluster.
-func (c *counts) countCluster(ctx context.Context, who contender, name string) (lines []countLine, err error) {
-	opts := c.options(who.kind, who.bins)
-	if who.kind != harness.Split {
-		opts.Args = append(opts.Args, "--enable-pprof")
-	}
-	cluster, err := harness.Start(ctx, opts)
-	if err != nil {
-		return nil, err
-	}
-	defer func() { err = errors.Join(err, cluster.Close()) }()
+// countCluster runs the selected workloads.
+func (c *counts) countCluster(ctx context.Context, cluster *harness.Cluster, name string) (lines []countLine, err error) {
 	for _, w := range countedWorkloads {
 		if !slices.Contains(c.workloads, w.name) {
 			continue
@@ -237,7 +208,7 @@ func (s singleClient) during(ctx context.Context, observe func() error) (units f
 	if s.op == nil {
 		return func(from, to time.Time) float64 { return to.Sub(from).Seconds() }, observe()
 	}
-	l := &load{cfg: Config{Clients: 1, Rate: s.rate}, clients: []*clientv3.Client{s.client}, stop: make(chan struct{})}
+	l := newLoad(Config{Clients: 1, Rate: s.rate}, s.client)
 	var observer errgroup.Group
 	observer.Go(func() error {
 		defer close(l.stop)
@@ -314,47 +285,32 @@ func fetchTrace(ctx context.Context, endpoint string, d time.Duration) ([]byte, 
 	ctx, cancel := context.WithTimeout(ctx, d+traceTimeout)
 	defer cancel()
 	url := fmt.Sprintf("http://%s/debug/pprof/trace?seconds=%d", endpoint, d/time.Second)
-	req, err := http.NewRequestWithContext(ctx, http.MethodGet, url, nil)
-	if err != nil {
-		return nil, err
-	}
-	req.Close = true
-	resp, err := http.DefaultClient.Do(req)
-	if err != nil {
-		return nil, err
-	}
-	defer resp.Body.Close()
-	if resp.StatusCode != http.StatusOK {
-		return nil, fmt.Errorf("GET %s: %s", url, resp.Status)
-	}
-	return io.ReadAll(resp.Body)
+	return httpGet(ctx, url)
 }
 
 // writeCounts writes the lines as a Markdown table. With verbose, a list of the wake-ups follows.
 func writeCounts(w io.Writer, lines []countLine, verbose bool) error {
 	var b strings.Builder
-	b.WriteString("Counts per request, or per second when idle, over all servers. The leader's part is in parentheses.\n\n" +
-		"| workload | target | TCP segments | reads | writes | context switches " +
-		"| stage hand-offs | gRPC hand-offs | timer wake-ups | network wake-ups |\n|" + strings.Repeat("---|", 10) + "\n")
-	for _, l := range lines {
-		fmt.Fprintf(&b, "| %s | %s | %.1f | %.1f | %.1f | %.1f |", l.workload, l.target, l.segments, l.reads, l.writes, l.contextSwitches)
-		for _, c := range []cause{byStage, byGRPC, byTimer, byNetwork} {
-			if l.leader == nil {
-				b.WriteString(" – |")
-				continue
-			}
-			fmt.Fprintf(&b, " %.1f (%.1f) |", total(l.leader, c)+total(l.followers, c), total(l.leader, c))
-		}
-		b.WriteString("\n")
-	}
 	for _, l := range lines {
 		if verbose && l.leader != nil {
 			listWakeUps(&b, fmt.Sprintf("%s on %s, the leader", l.workload, l.target), l.leader)
 			listWakeUps(&b, fmt.Sprintf("%s on %s, all followers", l.workload, l.target), l.followers)
 		}
 	}
+	const caption = "Counts per request, or per second when idle, over all servers. The leader's part is in parentheses.\n\n"
+	const header = "workload | target | TCP segments | reads | writes | context switches | stage hand-offs | gRPC hand-offs | timer wake-ups | network wake-ups"
+	errTable := writeTable(w, caption, header, lines, func(l countLine) string {
+		row := fmt.Sprintf("%s | %s | %.1f | %.1f | %.1f | %.1f", l.workload, l.target, l.segments, l.reads, l.writes, l.contextSwitches)
+		if l.leader == nil {
+			return row + " | – | – | – | –"
+		}
+		for _, c := range []cause{byStage, byGRPC, byTimer, byNetwork} {
+			row += fmt.Sprintf(" | %.1f (%.1f)", total(l.leader, c)+total(l.followers, c), total(l.leader, c))
+		}
+		return row
+	})
 	_, err := io.WriteString(w, b.String())
-	return err
+	return errors.Join(errTable, err)
 }
 
 func total(counts map[wakeUp]float64, c cause) (sum float64) {

@@ -1,18 +1,16 @@
 package bench
 
 import (
-	"bytes"
 	"context"
+	"crypto/rand"
 	"errors"
 	"fmt"
 	"io"
 	"maps"
-	"math/rand/v2"
 	"os/exec"
 	"slices"
 	"strconv"
 	"strings"
-	"sync"
 	"time"
 
 	"go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -52,10 +50,8 @@ func keysOf(c Meanwhile) int { return c.Keys }
 
 // scene is where an event happens.
 type scene struct {
+	*fixture
 	cfg     Meanwhile
-	bins    *harness.Binaries
-	cluster *harness.Cluster
-	client  *clientv3.Client
 	history *load        // catching up: what was written
 	gone    <-chan error // expiry: when the last key is
 }
@@ -63,12 +59,7 @@ type scene struct {
 // load is the scene as workloads know it.
 func (s *scene) load() *load {
 	const keySize, valueSize, clients = 32, 256, 32
-	l := &load{
-		cfg:     Config{Keys: s.cfg.Keys, KeySize: keySize, ValueSize: valueSize, Clients: clients, Total: s.cfg.Keys},
-		clients: []*clientv3.Client{s.client}, stop: make(chan struct{}),
-	}
-	l.left.Store(int64(l.cfg.Total))
-	return l
+	return newLoad(Config{Keys: s.cfg.Keys, KeySize: keySize, ValueSize: valueSize, Clients: clients}, s.client)
 }
 
 func fillKeys(ctx context.Context, s *scene) error { return fill(ctx, s.load()) }
@@ -113,12 +104,7 @@ func overwrite(ctx context.Context, s *scene) error {
 	if err := fill(ctx, l); err != nil {
 		return err
 	}
-	value := l.value()
-	_, err := each(ctx, l, func(ctx context.Context, w, n int) error {
-		_, err := s.client.Put(ctx, l.key((n*l.cfg.Clients+w)%s.cfg.Keys), value)
-		return err
-	})
-	return err
+	return l.putRevisions(ctx, s.cfg.Keys, l.cfg.Clients)
 }
 
 func compact(ctx context.Context, s *scene) error {
@@ -164,11 +150,10 @@ func makeHistory(ctx context.Context, s *scene) error {
 
 // catchUp has a connection of its own, or others would stand behind its responses.
 func catchUp(ctx context.Context, s *scene) error {
-	cl, err := s.cluster.Client()
+	cl, err := s.connect()
 	if err != nil {
 		return err
 	}
-	defer cl.Close()
 	s.history.clients = []*clientv3.Client{cl}
 	_, err = runWatchPast(ctx, s.history)
 	return err
@@ -179,17 +164,14 @@ const leasePrefix = "leased/"
 // grant makes leases with a key each that end within the same second, and waits
 // until shortly before.
 func grant(ctx context.Context, s *scene) error {
-	const perLease, spare = time.Millisecond / 4, 2 * time.Second
+	const perLease, spare, callers = time.Millisecond / 4, 2 * time.Second, 512
 	end := time.Now().Add(time.Duration(s.cfg.Leases)*perLease + s.cfg.Rest + spare)
-	l := s.load()
-	l.cfg.Total, l.cfg.Clients = s.cfg.Leases, 512
-	l.left.Store(int64(s.cfg.Leases))
-	_, err := each(ctx, l, func(ctx context.Context, w, n int) error {
+	err := times(ctx, s.cfg.Leases, callers, func(ctx context.Context, n int) error {
 		lease, err := s.client.Grant(ctx, int64(time.Until(end)/time.Second)+1)
 		if err != nil {
 			return err
 		}
-		_, err = s.client.Put(ctx, fmt.Sprintf("%s%d/%d", leasePrefix, w, n), "", clientv3.WithLease(lease.ID))
+		_, err = s.client.Put(ctx, fmt.Sprintf("%s%d/%d", leasePrefix, n%callers, n/callers), "", clientv3.WithLease(lease.ID))
 		return err
 	})
 	if err != nil {
@@ -224,21 +206,13 @@ func expire(_ context.Context, s *scene) error { return <-s.gone } // which ends
 
 // fillBytes writes values that cannot be compressed.
 func fillBytes(ctx context.Context, s *scene) error {
-	const valueBytes = 64 << 10
-	l := s.load()
-	l.cfg.Total = s.cfg.FillMiB << 20 / valueBytes
-	l.left.Store(int64(l.cfg.Total))
-	random := rand.NewChaCha8([32]byte{})
-	var mu sync.Mutex
-	_, err := each(ctx, l, func(ctx context.Context, w, n int) error {
-		value := bytes.NewBuffer(make([]byte, 0, valueBytes))
-		mu.Lock()
-		io.CopyN(value, random, valueBytes) // which does not fail
-		mu.Unlock()
-		_, err := s.client.Put(ctx, fmt.Sprintf("large/%d/%d", w, n), value.String())
+	const valueBytes, callers = 64 << 10, 32
+	return times(ctx, s.cfg.FillMiB<<20/valueBytes, callers, func(ctx context.Context, n int) error {
+		value := make([]byte, valueBytes)
+		_, _ = rand.Read(value) // it never fails
+		_, err := s.client.Put(ctx, fmt.Sprintf("large/%d/%d", n%callers, n/callers), string(value))
 		return err
 	})
-	return err
 }
 
 // join adds a learner and is over when it has become a voter.

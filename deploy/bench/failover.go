@@ -8,7 +8,6 @@ import (
 	"sync"
 	"time"
 
-	"github.com/quartet-kv/quartet/deploy/harness"
 	"github.com/quartet-kv/quartet/services/clock"
 )
 
@@ -30,25 +29,16 @@ func runFailoverScenario(ctx context.Context, t *trial) []float64 {
 		succeeded []time.Time
 		failed    int
 	)
-	cluster := t.target.cluster
-	client, err := cluster.Client()
+	leader, _, err := t.cluster.Leader(ctx)
 	if t.err = err; err != nil {
 		return nil
 	}
-	defer client.Close()
-	leader, _, err := cluster.Leader(ctx)
-	if t.err = err; err != nil {
-		return nil
-	}
-	victim := fmt.Sprintf("m%d", leader)
-	if cluster.Kind() == harness.Split {
-		victim = fmt.Sprintf("consensusd-%d", leader)
-	}
-	puts := newPulse(failoverPutsPerSecond, func(_ context.Context, n int) error {
+	victim := t.cluster.DataProcesses(fmt.Sprintf("m%d", leader))[0]
+	puts := t.startPulse(ctx, failoverPutsPerSecond, func(_ context.Context, n int) error {
 		// A put outlasts the end of the pulse, so that a put without a response counts as failed.
 		ctx, cancel := context.WithTimeout(ctx, failoverPutTimeout)
 		defer cancel()
-		_, err := client.Put(ctx, podKey(n), randomValue(podValueBytes))
+		_, err := t.client.Put(ctx, podKey(n), randomValue(podValueBytes))
 		mu.Lock()
 		defer mu.Unlock()
 		if err != nil {
@@ -58,15 +48,11 @@ func runFailoverScenario(ctx context.Context, t *trial) []float64 {
 		}
 		return err
 	})
-	sending, stop := context.WithCancel(ctx)
-	var sender sync.WaitGroup
-	sender.Go(func() { puts.run(sending) })
 	errLead := clock.Sleep(ctx, failoverLead)
 	killed := time.Now()
-	t.err = errors.Join(errLead, cluster.Kill(ctx, victim), clock.Sleep(ctx, failoverTail))
+	t.err = errors.Join(errLead, t.cluster.Kill(ctx, victim), clock.Sleep(ctx, failoverTail))
 	ended := time.Now()
-	stop()
-	sender.Wait()
+	puts.stop()
 	return []float64{longestGap(succeeded, killed, ended).Seconds(), float64(failed)}
 }
 

@@ -7,7 +7,6 @@ import (
 	"io"
 	"log/slog"
 	"strings"
-	"sync"
 	"sync/atomic"
 	"time"
 
@@ -51,18 +50,8 @@ func (c *Gateways) AddFlags(f *pflag.FlagSet) {
 
 // Validate reports every violation at once.
 func (c *Gateways) Validate() error {
-	var errs []error
-	for flag, n := range map[string]int{"members": c.Members, "rounds": c.Rounds, "watchers": c.Watchers, "keys": c.Keys, "rate": c.Rate, "last": int(c.Last)} {
-		if n < 1 {
-			errs = append(errs, fmt.Errorf("--%s: must be greater than 0", flag))
-		}
-	}
-	for _, n := range c.Counts {
-		if n < 1 {
-			errs = append(errs, fmt.Errorf("--gateways %d: use 1 or more", n))
-		}
-	}
-	return errors.Join(errs...)
+	return errors.Join(positive("members", c.Members), positive("gateways", c.Counts...), positive("rounds", c.Rounds),
+		positive("watchers", c.Watchers), positive("keys", c.Keys), positive("rate", c.Rate), positive("last", c.Last))
 }
 
 // roles of the processes of a split cluster, as their names begin.
@@ -80,93 +69,69 @@ func RunGateways(ctx context.Context, cfg Gateways, log *slog.Logger) ([]Work, e
 	if err := cfg.Validate(); err != nil {
 		return nil, err
 	}
-	rows := make([][]Work, len(cfg.Counts))
-	err := cfg.withBinaries(func(bins *harness.Binaries) error {
-		for i := range cfg.Rounds * len(rows) {
-			n := cfg.Counts[i%len(rows)]
-			cfg.Progress.Report("gateways", int64(i), int64(cfg.Rounds*len(rows)))
-			w, err := spread(ctx, cfg, harness.Options{Kind: harness.Split, Members: cfg.Members, Gateways: n, Binaries: bins, Engine: cfg.Engine})
-			if err != nil {
-				return fmt.Errorf("%d gateways: %w", n, err)
-			}
-			log.Info("measured", "gateways", n, "events", w.Events)
-			rows[i%len(rows)] = append(rows[i%len(rows)], w)
-		}
-		return nil
-	})
-	var all []Work
-	for _, rounds := range rows {
-		if len(rounds) == 0 {
-			break
-		}
+	var jobs []job[Work]
+	for _, n := range cfg.Counts {
+		options := cfg.options(harness.Split, nil)
+		options.Gateways = n
+		jobs = append(jobs, job[Work]{fmt.Sprint(n, " gateways"), options, cfg.measure})
+	}
+	results, err := runJobs(ctx, &cfg.Clusters, log, cfg.Rounds, jobs)
+	return reduceRounds(results, func(rounds []Work) Work {
 		m := Work{Gateways: rounds[0].Gateways, CPU: make(map[string]time.Duration), Events: median(rounds, func(w Work) float64 { return w.Events })}
 		for role := range rounds[0].CPU {
 			m.CPU[role] = median(rounds, func(w Work) time.Duration { return w.CPU[role] })
 		}
-		all = append(all, m)
-	}
-	return all, err
+		return m
+	}), err
 }
 
-func spread(ctx context.Context, cfg Gateways, opts harness.Options) (w Work, err error) {
-	cluster, err := harness.Start(ctx, opts)
-	if err != nil {
-		return w, err
-	}
-	defer func() { err = errors.Join(err, cluster.Close()) }()
-	watching, stop := context.WithCancel(ctx)
-	key := func(n int) string { return fmt.Sprint("watched/", n%cfg.Keys) }
+func (c *Gateways) measure(ctx context.Context, f *fixture) (w Work, err error) {
+	key := func(n int) string { return fmt.Sprint("watched/", n%c.Keys) }
 	var events atomic.Int64
-	var running sync.WaitGroup
-	defer running.Wait()
-	defer stop()
-	for _, endpoint := range cluster.Endpoints() {
-		cl, err := cluster.Client(endpoint)
+	for _, endpoint := range f.cluster.Endpoints() {
+		cl, err := f.connect(endpoint)
 		if err != nil {
 			return w, err
 		}
-		defer cl.Close()
-		for n := range cfg.Watchers {
-			responses := cl.Watch(watching, key(n), clientv3.WithCreatedNotify())
+		for n := range c.Watchers {
+			responses := cl.Watch(ctx, key(n), clientv3.WithCreatedNotify())
 			if created := <-responses; created.Err() != nil || !created.Created {
 				return w, fmt.Errorf("watch at %s: %w", endpoint, errors.Join(created.Err(), ctx.Err()))
 			}
-			running.Go(func() {
+			f.tasks.Go(func() {
 				for r := range responses {
 					events.Add(int64(len(r.Events)))
 				}
 			})
 		}
 	}
-	writer, err := cluster.Client(cluster.Endpoints()[0])
+	writer, err := f.connect(f.cluster.Endpoints()[0])
 	if err != nil {
 		return w, err
 	}
-	defer writer.Close()
-	puts := newPulse(cfg.Rate, func(ctx context.Context, n int) error {
+	f.startPulse(ctx, c.Rate, func(ctx context.Context, n int) error {
 		_, err := writer.Put(ctx, key(n), "changed")
 		return err
 	})
-	running.Go(func() { puts.run(watching) })
 
 	const settle = 2 * time.Second // connections and caches, which are not the matter
 	if err := clock.Sleep(ctx, settle); err != nil {
 		return w, err
 	}
-	before, err := cluster.CPU()
+	before, err := f.cluster.CPU()
 	if err != nil {
 		return w, err
 	}
 	from, began := events.Load(), time.Now()
-	if err := clock.Sleep(ctx, cfg.Last); err != nil {
+	if err := clock.Sleep(ctx, c.Last); err != nil {
 		return w, err
 	}
-	after, err := cluster.CPU()
+	after, err := f.cluster.CPU()
 	if err != nil {
 		return w, err
 	}
 	seconds := time.Since(began).Seconds()
-	w = Work{Gateways: opts.Gateways, CPU: make(map[string]time.Duration), Events: float64(events.Load()-from) / seconds}
+	w = Work{Gateways: len(f.cluster.Endpoints()), CPU: make(map[string]time.Duration), Events: float64(events.Load()-from) / seconds}
 	for process, used := range after {
 		for _, role := range roles {
 			if strings.HasPrefix(process, role) {
@@ -179,18 +144,14 @@ func spread(ctx context.Context, cfg Gateways, opts harness.Options) (w Work, er
 
 // WriteGateways writes a table.
 func WriteGateways(out io.Writer, cfg Gateways, all []Work) error {
-	var b strings.Builder
-	fmt.Fprintf(&b, "%d members, %d watchers of %d keys on each gateway, %d puts per second; CPU in ms per second, summed over the processes of each daemon; median of %d\n\n", cfg.Members, cfg.Watchers, cfg.Keys, cfg.Rate, cfg.Rounds)
-	fmt.Fprintf(&b, "| gateways | events/s | %s |\n|---|---|%s\n", strings.Join(roles, " | "), strings.Repeat("---|", len(roles)))
-	for _, w := range all {
-		fmt.Fprintf(&b, "| %d | %.0f |", w.Gateways, w.Events)
+	caption := fmt.Sprintf("%d members, %d watchers of %d keys on each gateway, %d puts per second; CPU in ms per second, summed over the processes of each daemon; median of %d\n\n", cfg.Members, cfg.Watchers, cfg.Keys, cfg.Rate, cfg.Rounds)
+	return writeTable(out, caption, "gateways | events/s | "+strings.Join(roles, " | "), all, func(w Work) string {
+		row := fmt.Sprintf("%d | %.0f", w.Gateways, w.Events)
 		for _, role := range roles {
-			fmt.Fprintf(&b, " %.1f |", micros(w.CPU[role])/1000)
+			row += fmt.Sprintf(" | %.1f", micros(w.CPU[role])/1000)
 		}
-		b.WriteString("\n")
-	}
-	_, err := io.WriteString(out, b.String())
-	return err
+		return row
+	})
 }
 
 func gatewaysCommand() *cobra.Command {
@@ -200,10 +161,7 @@ func gatewaysCommand() *cobra.Command {
 		Short: "Measure each daemon's CPU usage as gateways and watchers are added",
 		Long:  "Starts a split cluster for each gateway count, with the same number of watchers on every gateway.\nMeasures the CPU usage of each daemon while a client writes at a constant rate.",
 		Args:  cobra.NoArgs,
-		RunE: func(cmd *cobra.Command, _ []string) error {
-			all, err := run(cmd, &cfg, &cfg.Clusters, RunGateways)
-			return errors.Join(WriteGateways(cmd.OutOrStdout(), cfg, all), err)
-		},
+		RunE:  runAndWrite(&cfg, &cfg.Clusters, RunGateways, WriteGateways),
 	}
 	cfg.AddFlags(cmd.Flags())
 	return cmd

@@ -6,10 +6,8 @@ import (
 	"fmt"
 	"io"
 	"log/slog"
-	"net/http"
 	"slices"
 	"strconv"
-	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -58,21 +56,8 @@ func DefaultGrowth() Growth {
 
 // Validate reports every violation at once, and reads the list of targets.
 func (c *Growth) Validate() error {
-	errs := []error{c.validate()}
-	if len(c.Targets) == 0 {
-		errs = append(errs, errors.New("nothing to measure: set --targets to the clusters to start"))
-	}
-	for _, name := range c.Of {
-		if all := DefaultGrowth().Of; !slices.Contains(all, name) {
-			errs = append(errs, fmt.Errorf("--of %q: unknown name; use one of %s", name, strings.Join(all, ", ")))
-		}
-	}
-	for flag, n := range map[string]int{"members": c.Members, "last": int(c.Last), "sizes": slices.Min(append([]int{1}, c.Sizes...))} {
-		if n < 1 {
-			errs = append(errs, fmt.Errorf("--%s: must be greater than 0", flag))
-		}
-	}
-	return errors.Join(errs...)
+	return errors.Join(c.checkClusters(1, harness.Kinds()...), oneOf("of", DefaultGrowth().Of, c.Of...),
+		positive("last", c.Last), positive("sizes", c.Sizes...))
 }
 
 // Point is what a target costs at one size.
@@ -90,33 +75,31 @@ func RunGrowth(ctx context.Context, cfg Growth, log *slog.Logger) (points []Poin
 	if err := cfg.Validate(); err != nil {
 		return nil, err
 	}
-	err = cfg.withBinaries(func(bins *harness.Binaries) (failed error) {
-		for _, d := range dimensions {
-			if !slices.Contains(cfg.Of, d.name) {
-				continue
-			}
-			kinds := cfg.Targets
-			if d.name == "gateways" {
-				kinds = []harness.Kind{harness.Split} // nothing else has any to add
-			}
-			if len(cfg.Sizes) > 0 {
-				d.sizes = cfg.Sizes
-			}
-			for i := 0; i < len(d.sizes)*len(kinds) && ctx.Err() == nil; i++ {
-				size, kind := d.sizes[i/len(kinds)], kinds[i%len(kinds)]
-				cfg.Progress.Report(d.name, int64(i), int64(len(d.sizes)*len(kinds)))
-				p, err := cfg.measure(ctx, cfg.options(kind, bins), d, size)
-				if err != nil {
-					failed = errors.Join(failed, fmt.Errorf("%s %d on %s: %w", d.name, size, kind, err))
-					continue
-				}
-				log.Info("measured", "of", d.name, "size", size, "target", kind)
-				points = append(points, p)
+	var jobs []job[Point]
+	for _, d := range dimensions {
+		if !slices.Contains(cfg.Of, d.name) {
+			continue
+		}
+		kinds := cfg.Targets
+		if d.name == "gateways" {
+			kinds = []harness.Kind{harness.Split} // nothing else has any to add
+		}
+		if len(cfg.Sizes) > 0 {
+			d.sizes = cfg.Sizes
+		}
+		for _, size := range d.sizes {
+			s := shape{keys: 1000, valueSize: 256, watchers: 1, members: cfg.Members}
+			d.set(&s, size)
+			for _, kind := range kinds {
+				options := cfg.options(kind, nil)
+				options.Members, options.Gateways = s.members, s.gateways
+				jobs = append(jobs, job[Point]{fmt.Sprintf("%s %d on %s", d.name, size, kind), options,
+					func(ctx context.Context, f *fixture) (Point, error) { return cfg.measure(ctx, f, s, d, size) }})
 			}
 		}
-		return failed
-	})
-	return points, err
+	}
+	results, err := runJobs(ctx, &cfg.Clusters, log, 1, jobs)
+	return slices.Concat(results...), err
 }
 
 const (
@@ -125,36 +108,23 @@ const (
 	inflightBytesMax = 8 << 20
 )
 
-func (c *Growth) measure(ctx context.Context, opts harness.Options, d dimension, size int) (p Point, err error) {
-	s := shape{keys: 1000, valueSize: 256, watchers: 1, members: c.Members}
-	d.set(&s, size)
-	opts.Members, opts.Gateways = s.members, s.gateways
-	cluster, err := harness.Start(ctx, opts)
-	if err != nil {
-		return p, err
-	}
-	defer func() { err = errors.Join(err, cluster.Close()) }()
-	cl, err := cluster.Client()
-	if err != nil {
-		return p, err
-	}
-	defer cl.Close()
+func (c *Growth) measure(ctx context.Context, f *fixture, s shape, d dimension, size int) (p Point, err error) {
 	cfg := DefaultConfig()
 	cfg.Keys, cfg.KeySize, cfg.ValueSize, cfg.Watchers = s.keys, 16, max(s.valueSize, 16), s.watchers
 	cfg.Clients = min(cfg.Clients, 1+inflightBytesMax/cfg.ValueSize)
 	cfg.Total, cfg.Duration, cfg.WarmUp = 0, c.Last, true
-	if err := s.grow(ctx, &load{cfg: cfg, clients: []*clientv3.Client{cl}}); err != nil {
+	if err := s.grow(ctx, newLoad(cfg, f.client)); err != nil {
 		return p, fmt.Errorf("grow: %w", err)
 	}
-	rows, err := compare(ctx, cfg, []*target{{string(opts.Kind), cluster.Endpoints(), cluster}}, d.workload, slog.New(slog.DiscardHandler))
+	rows, err := compare(ctx, cfg, []*target{targetOf(f.cluster)}, d.workload, slog.New(slog.DiscardHandler))
 	if err != nil {
 		return p, err
 	}
 	p = Point{Row: rows[0], Of: d.name, Size: size}
-	if p.Page, err = timePage(ctx, cl); err != nil {
+	if p.Page, err = timePage(ctx, f.client); err != nil {
 		return p, err
 	}
-	p.Restart, err = timeRestart(ctx, cluster)
+	p.Restart, err = timeRestart(ctx, f.cluster)
 	return p, err
 }
 
@@ -163,12 +133,7 @@ func (s shape) grow(ctx context.Context, l *load) error {
 	if err := fill(ctx, l); err != nil {
 		return err
 	}
-	value := l.value()
-	return errors.Join(
-		times(ctx, s.revisions, l.cfg.Clients, func(ctx context.Context, n int) error {
-			_, err := l.client(n).Put(ctx, l.key(n%s.keys), value)
-			return err
-		}),
+	return errors.Join(l.putRevisions(ctx, s.revisions, l.cfg.Clients),
 		times(ctx, s.leases, l.cfg.Clients, func(ctx context.Context, n int) error {
 			_, err := l.client(n).Grant(ctx, leaseTTL)
 			return err
@@ -198,7 +163,7 @@ func timeRestart(ctx context.Context, c *harness.Cluster) (time.Duration, error)
 	servers := slices.DeleteFunc(c.Processes(), func(p harness.Process) bool {
 		return c.Kind() == harness.Split && p.Address == "" // the supervisor
 	})
-	ask, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+c.Endpoints()[0]+"/health", nil)
+	var err error
 	for _, p := range servers {
 		err = errors.Join(err, c.Kill(ctx, p.Name))
 	}
@@ -207,10 +172,8 @@ func timeRestart(ctx context.Context, c *harness.Cluster) (time.Duration, error)
 		err = errors.Join(err, c.Restart(p.Name))
 	}
 	for ; err == nil; err = clock.Sleep(ctx, askEvery) {
-		if resp, err := http.DefaultClient.Do(ask); err == nil {
-			if resp.Body.Close(); resp.StatusCode == http.StatusOK {
-				return time.Since(began), nil
-			}
+		if _, err := httpGet(ctx, "http://"+c.Endpoints()[0]+"/health"); err == nil {
+			return time.Since(began), nil
 		}
 	}
 	return 0, fmt.Errorf("restart: %w", err)
@@ -218,14 +181,11 @@ func timeRestart(ctx context.Context, c *harness.Cluster) (time.Duration, error)
 
 // WriteGrowth writes a table.
 func WriteGrowth(w io.Writer, points []Point) error {
-	var b strings.Builder
-	fmt.Fprintf(&b, "| dimension | size | target | workload | ops/s | server CPU µs/op | peak MB | restart, s | page of %d, ms |\n|---|---|---|---|---|---|---|---|---|\n", pageKeys)
-	for _, p := range points {
-		fmt.Fprintf(&b, "| %s | %d | %s | %s | %.0f | %s | %d | %s | %s |\n", p.Of, p.Size, p.Target, p.Workload, p.PerSecond,
+	header := fmt.Sprintf("dimension | size | target | workload | ops/s | server CPU µs/op | peak MB | restart, s | page of %d, ms", pageKeys)
+	return writeTable(w, "", header, points, func(p Point) string {
+		return fmt.Sprintf("%s | %d | %s | %s | %.0f | %s | %d | %s | %s", p.Of, p.Size, p.Target, p.Workload, p.PerSecond,
 			figure(micros(p.ServerCPU)), p.PeakRSS>>20, figure(p.Restart.Seconds()), figure(micros(p.Page)/1000))
-	}
-	_, err := io.WriteString(w, b.String())
-	return err
+	})
 }
 
 // PlotGrowth draws a row of plots for each dimension, as SVG.
@@ -254,13 +214,9 @@ func growthCommand() *cobra.Command {
 read a page of keys, and the time to restart after a kill. The gateways dimension always uses a split cluster.`,
 		Example: "  quartet bench growth --targets compact,etcd37 --of keys --sizes 10000,10000000 --svg growth.svg",
 		Args:    cobra.NoArgs,
-		RunE: func(cmd *cobra.Command, _ []string) error {
-			points, err := run(cmd, &cfg, &cfg.Clusters, RunGrowth)
-			if len(points) == 0 {
-				return err
-			}
-			return errors.Join(err, WriteGrowth(cmd.OutOrStdout(), points), writeTo(svg, io.Discard, func(w io.Writer) error { return PlotGrowth(w, points) }))
-		},
+		RunE: runAndWrite(&cfg, &cfg.Clusters, RunGrowth, func(out io.Writer, _ Growth, points []Point) error {
+			return errors.Join(WriteGrowth(out, points), writeTo(svg, io.Discard, func(w io.Writer) error { return PlotGrowth(w, points) }))
+		}),
 	}
 	f := cmd.Flags()
 	cfg.addFlags(f)

@@ -3,9 +3,7 @@ package bench
 import (
 	"encoding/json"
 	"flag"
-	"io"
 	"math"
-	"net/http"
 	"os"
 	"regexp"
 	"runtime"
@@ -87,10 +85,7 @@ func costOf(t *testing.T, cluster *harness.Cluster, w workload) cost {
 var mallocs = regexp.MustCompile(`(?m)^go_memstats_mallocs_total (\S+)$`)
 
 func allocations(t *testing.T, cluster *harness.Cluster) float64 {
-	resp, err := http.Get("http://" + cluster.Endpoints()[0] + "/metrics")
-	must(t, err)
-	defer resp.Body.Close()
-	text, err := io.ReadAll(resp.Body)
+	text, err := httpGet(t.Context(), "http://"+cluster.Endpoints()[0]+"/metrics")
 	must(t, err)
 	found := mallocs.FindSubmatch(text)
 	if found == nil {

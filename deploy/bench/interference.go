@@ -82,20 +82,17 @@ func (i instant) cores(since instant) float64 {
 
 // WriteMeanwhile writes a table.
 func WriteMeanwhile(w io.Writer, cfg Meanwhile, rows []Interference) error {
-	var b strings.Builder
-	fmt.Fprintf(&b, "%d members, %d puts and %d gets per second; values before, during and after the event; latency is measured from each request's scheduled start; median of %d\n\n", cfg.Members, cfg.Rate, cfg.Rate, cfg.Rounds)
-	fmt.Fprintf(&b, "| event | target | duration | put p50, ms | put p90, ms | put p99, ms | slowest put, ms | get p99, ms | slowest get, ms | watch p50, ms | watch p90, ms | watch p99, ms | cores in use, of %d | failed |\n|---|---|---|---|---|---|---|---|---|---|---|---|---|---|\n", runtime.NumCPU())
-	for _, r := range rows {
+	caption := fmt.Sprintf("%d members, %d puts and %d gets per second; values before, during and after the event; latency is measured from each request's scheduled start; median of %d\n\n", cfg.Members, cfg.Rate, cfg.Rate, cfg.Rounds)
+	header := fmt.Sprintf("event | target | duration | put p50, ms | put p90, ms | put p99, ms | slowest put, ms | get p99, ms | slowest get, ms | watch p50, ms | watch p90, ms | watch p99, ms | cores in use, of %d | failed", runtime.NumCPU())
+	return writeTable(w, caption, header, rows, func(r Interference) string {
 		failed := 0
 		for phase := range phases {
 			failed += r.Puts[phase].Failed + r.Gets[phase].Failed
 		}
-		fmt.Fprintf(&b, "| %s | %s | %.1f s | %s | %s | %s | %s | %s | %s | %s | %s | %s | %s | %d |\n", events[r.Event].title(cfg), r.Target, r.Took.Seconds(),
+		return fmt.Sprintf("%s | %s | %.1f s | %s | %s | %s | %s | %s | %s | %s | %s | %s | %s | %d", events[r.Event].title(cfg), r.Target, r.Took.Seconds(),
 			millis(r.Puts, p50), millis(r.Puts, p90), millis(r.Puts, p99), millis(r.Puts, slowest), millis(r.Gets, p99), millis(r.Gets, slowest),
 			millis(r.Events, p50), millis(r.Events, p90), millis(r.Events, p99), course(r.Cores), failed)
-	}
-	_, err := io.WriteString(w, b.String())
-	return err
+	})
 }
 
 func p50(s Spread) time.Duration     { return s.P50 }

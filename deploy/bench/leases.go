@@ -6,8 +6,6 @@ import (
 	"fmt"
 	"io"
 	"log/slog"
-	"strings"
-	"sync"
 	"sync/atomic"
 	"time"
 
@@ -47,20 +45,9 @@ const attachedMax = 128
 
 // Validate reports every violation at once, and reads the list of targets.
 func (c *Leases) Validate() error {
-	errs := []error{c.validate()}
-	if len(c.Targets) == 0 {
-		errs = append(errs, errors.New("nothing to measure: set --targets to the clusters to start"))
-	}
-	if c.Members < 2 {
-		errs = append(errs, fmt.Errorf("--members %d: a leadership transfer requires at least 2 members", c.Members))
-	}
+	errs := []error{c.checkClusters(2, harness.Kinds()...), positive("leases", c.Leases), positive("last", c.Last)}
 	if c.Keys < 0 || c.Keys > attachedMax {
 		errs = append(errs, fmt.Errorf("--keys %d: use 0 to %d", c.Keys, attachedMax))
-	}
-	for flag, n := range map[string]int{"leases": c.Leases, "last": int(c.Last)} {
-		if n < 1 {
-			errs = append(errs, fmt.Errorf("--%s: must be greater than 0", flag))
-		}
 	}
 	return errors.Join(errs...)
 }
@@ -81,26 +68,22 @@ func RunLeases(ctx context.Context, cfg Leases, log *slog.Logger) (all []LeaseCo
 	if err := cfg.Validate(); err != nil {
 		return nil, err
 	}
-	err = cfg.withBinaries(func(bins *harness.Binaries) error {
-		for _, kind := range cfg.Targets {
-			l := &lessees{cfg: cfg, costs: LeaseCosts{Target: kind}}
-			if err := l.measure(ctx, cfg.options(kind, bins)); err != nil {
-				return fmt.Errorf("%s: %w", kind, err)
+	return runTargets(ctx, &cfg.Clusters, log, func(ctx context.Context, f *fixture) (LeaseCosts, error) {
+		l := &lessees{fixture: f, cfg: cfg, costs: LeaseCosts{Target: f.cluster.Kind()}}
+		for _, step := range []func(context.Context) error{l.grant, l.list, l.move, l.renew} {
+			if err := step(ctx); err != nil {
+				return LeaseCosts{}, err
 			}
-			log.Info("measured", "target", kind, "granted_in", l.costs.Grant)
-			all = append(all, l.costs)
 		}
-		return nil
+		return l.costs, nil
 	})
-	return all, err
 }
 
 // lessees hold the leases 1 to cfg.Leases.
 type lessees struct {
-	cfg     Leases
-	cluster *harness.Cluster
-	client  *clientv3.Client
-	costs   LeaseCosts
+	*fixture
+	cfg   Leases
+	costs LeaseCosts
 }
 
 const (
@@ -109,45 +92,18 @@ const (
 	lesseeRate    = 50           // keep-alives a second around the move, and grants
 )
 
-func (l *lessees) measure(ctx context.Context, opts harness.Options) (err error) {
-	if l.cluster, err = harness.Start(ctx, opts); err != nil {
-		return err
-	}
-	defer func() { err = errors.Join(err, l.cluster.Close()) }()
-	if l.client, err = l.cluster.Client(); err != nil {
-		return err
-	}
-	defer l.client.Close()
-	for _, step := range []func(context.Context) error{l.grant, l.list, l.move, l.renew} {
-		if err := step(ctx); err != nil {
-			return err
-		}
-	}
-	return nil
-}
-
-// each calls op so many times, from all clients, with the numbers from 1 on.
-func (l *lessees) each(ctx context.Context, times int, op func(ctx context.Context, n int64) error) error {
-	load := &load{cfg: Config{Clients: lesseeClients, Total: times}, stop: make(chan struct{})}
-	load.left.Store(int64(times))
-	var last atomic.Int64
-	_, err := each(ctx, load, func(ctx context.Context, _, _ int) error { return op(ctx, last.Add(1)) })
-	return err
-}
-
 func (l *lessees) grant(ctx context.Context) error {
 	began, leases := time.Now(), etcdserverpb.NewLeaseClient(l.client.ActiveConnection())
 	defer func() { l.costs.Grant = time.Since(began) }()
-	return l.each(ctx, l.cfg.Leases, func(ctx context.Context, id int64) error {
+	var last atomic.Int64
+	return times(ctx, l.cfg.Leases, lesseeClients, func(ctx context.Context, _ int) error {
+		id := last.Add(1)
 		if _, err := leases.LeaseGrant(ctx, &etcdserverpb.LeaseGrantRequest{ID: id, TTL: lesseeTTL}); err != nil || l.cfg.Keys == 0 {
 			return err
 		}
-		puts := make([]clientv3.Op, l.cfg.Keys)
-		for i := range puts {
-			puts[i] = clientv3.OpPut(fmt.Sprintf("%s%08d/%d", leasePrefix, id, i), "", clientv3.WithLease(clientv3.LeaseID(id)))
-		}
-		_, err := l.client.Txn(ctx).Then(puts...).Commit()
-		return err
+		return putBatch(ctx, l.client, 0, l.cfg.Keys, func(i int) clientv3.Op {
+			return clientv3.OpPut(fmt.Sprintf("%s%08d/%d", leasePrefix, id, i), "", clientv3.WithLease(clientv3.LeaseID(id)))
+		})
 	})
 }
 
@@ -173,28 +129,24 @@ func (l *lessees) move(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	leader, err := l.cluster.Client(endpoint)
+	leader, err := l.connect(endpoint)
 	if err != nil {
 		return err
 	}
-	defer leader.Close()
-	keepAlives := newPulse(lesseeRate, func(ctx context.Context, n int) error {
+	beating, stop := context.WithTimeout(ctx, 2*l.cfg.Last)
+	defer stop()
+	keepAlives := l.startPulse(beating, lesseeRate, func(ctx context.Context, n int) error {
 		_, err := l.client.KeepAliveOnce(ctx, clientv3.LeaseID(1+n%l.cfg.Leases))
 		return err
 	})
-	grants := newPulse(lesseeRate, func(ctx context.Context, _ int) error {
+	grants := l.startPulse(beating, lesseeRate, func(ctx context.Context, _ int) error {
 		_, err := l.client.Grant(ctx, lesseeTTL)
 		return err
 	})
-	beating, stop := context.WithTimeout(ctx, 2*l.cfg.Last)
-	defer stop()
-	var clients sync.WaitGroup
-	clients.Go(func() { keepAlives.run(beating) })
-	clients.Go(func() { grants.run(beating) })
 	_ = clock.Sleep(ctx, l.cfg.Last) // the call fails as well
 	began := time.Now()
 	_, err = leader.MoveLeader(ctx, next.Header.MemberId)
-	clients.Wait()
+	l.tasks.Wait()
 	l.costs.KeepAlives, l.costs.Grants = keepAlives.spreads(began, time.Now()), grants.spreads(began, time.Now())
 	return err
 }
@@ -207,7 +159,7 @@ func (l *lessees) renew(ctx context.Context) error {
 	}
 	began := time.Now()
 	var renewed atomic.Int64
-	err = l.each(ctx, lesseeClients, func(ctx context.Context, _ int64) error {
+	err = times(ctx, lesseeClients, lesseeClients, func(ctx context.Context, _ int) error {
 		stream, err := etcdserverpb.NewLeaseClient(l.client.ActiveConnection()).LeaseKeepAlive(ctx)
 		for err == nil && time.Since(began) < l.cfg.Last {
 			_ = stream.Send(&etcdserverpb.LeaseKeepAliveRequest{ID: 1 + renewed.Add(1)%int64(l.cfg.Leases)}) // Recv knows why
@@ -229,20 +181,16 @@ func (l *lessees) renew(ctx context.Context) error {
 
 // WriteLeases writes a table.
 func WriteLeases(out io.Writer, cfg Leases, all []LeaseCosts) error {
-	var b strings.Builder
-	fmt.Fprintf(&b, "%d members, %d leases with %d keys each; slowest requests before → after a leadership transfer\n\n", cfg.Members, cfg.Leases, cfg.Keys)
-	b.WriteString("| target | grant all, s | list all, s | slowest keep-alive, ms | slowest grant, ms | failed | keep-alives/s | server CPU µs/keep-alive | peak MB per member |\n|" + strings.Repeat("---|", 9) + "\n")
-	for _, c := range all {
-		fmt.Fprintf(&b, "| %s | %.0f | %.1f |", c.Target, c.Grant.Seconds(), c.List.Seconds())
-		failed := 0
+	caption := fmt.Sprintf("%d members, %d leases with %d keys each; slowest requests before → after a leadership transfer\n\n", cfg.Members, cfg.Leases, cfg.Keys)
+	const header = "target | grant all, s | list all, s | slowest keep-alive, ms | slowest grant, ms | failed | keep-alives/s | server CPU µs/keep-alive | peak MB per member"
+	return writeTable(out, caption, header, all, func(c LeaseCosts) string {
+		row, failed := fmt.Sprintf("%s | %.0f | %.1f", c.Target, c.Grant.Seconds(), c.List.Seconds()), 0
 		for _, s := range [][phases]Spread{c.KeepAlives, c.Grants} {
-			fmt.Fprintf(&b, " %d → %d |", s[before].Max.Milliseconds(), s[during].Max.Milliseconds())
+			row += fmt.Sprintf(" | %d → %d", s[before].Max.Milliseconds(), s[during].Max.Milliseconds())
 			failed += s[before].Failed + s[during].Failed
 		}
-		fmt.Fprintf(&b, " %d | %.0f | %.1f | %d |\n", failed, c.Renewals, micros(c.RenewalCPU), c.PeakRSS/int64(cfg.Members)>>20)
-	}
-	_, err := io.WriteString(out, b.String())
-	return err
+		return fmt.Sprintf("%s | %d | %.0f | %.1f | %d", row, failed, c.Renewals, micros(c.RenewalCPU), c.PeakRSS/int64(cfg.Members)>>20)
+	})
 }
 
 func leasesCommand() *cobra.Command {
@@ -253,10 +201,7 @@ func leasesCommand() *cobra.Command {
 		Long:    "Starts each target, grants many leases with attached keys, and lists them. Then transfers leadership\nwhile clients renew and grant leases. Finally measures the maximum rate of keep-alives on open streams.",
 		Example: "  quartet bench leases --targets compact,etcd37 --members 2 --leases 1000000",
 		Args:    cobra.NoArgs,
-		RunE: func(cmd *cobra.Command, _ []string) error {
-			all, err := run(cmd, &cfg, &cfg.Clusters, RunLeases)
-			return errors.Join(WriteLeases(cmd.OutOrStdout(), cfg, all), err)
-		},
+		RunE:    runAndWrite(&cfg, &cfg.Clusters, RunLeases, WriteLeases),
 	}
 	cfg.AddFlags(cmd.Flags())
 	return cmd

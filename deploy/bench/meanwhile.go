@@ -65,30 +65,15 @@ func (c *Meanwhile) AddFlags(f *pflag.FlagSet) {
 
 // Validate reports every violation at once, and reads the list of targets.
 func (c *Meanwhile) Validate() error {
-	errs := []error{c.validate()}
-	if len(c.Targets) == 0 {
-		errs = append(errs, errors.New("nothing to measure: set --targets to the clusters to start"))
-	}
+	err := errors.Join(c.checkClusters(1, harness.Kinds()...), oneOf("events", eventNames(), c.Events...), atLeast("list-rate", c.ListRate, 0),
+		positive("rounds", c.Rounds), positive("rate", c.Rate), positive("keys", c.Keys), positive("lists", c.Lists),
+		positive("revisions", c.Revisions), positive("leases", c.Leases), positive("fill", c.FillMiB), positive("rest", c.Rest), positive("last", c.Last))
 	for _, name := range c.Events {
-		e, ok := events[name]
-		if !ok {
-			errs = append(errs, fmt.Errorf("--events %q: unknown name; use one of %s", name, strings.Join(eventNames(), ", ")))
-		}
-		for _, kind := range c.Targets {
-			if e.grows && kind == harness.Up {
-				errs = append(errs, fmt.Errorf("--events %s: the target %s cannot add a member; remove the event or the target", name, kind))
-			}
+		if events[name].grows && slices.Contains(c.Targets, harness.Up) {
+			err = errors.Join(err, fmt.Errorf("--events %s: the target up cannot add a member; remove the event or the target", name))
 		}
 	}
-	if c.ListRate < 0 {
-		errs = append(errs, fmt.Errorf("--list-rate %v: must not be negative", c.ListRate))
-	}
-	for flag, n := range map[string]int{"members": c.Members, "rounds": c.Rounds, "rate": c.Rate, "keys": c.Keys, "lists": c.Lists, "revisions": c.Revisions, "leases": c.Leases, "fill": c.FillMiB, "rest": int(c.Rest), "last": int(c.Last)} {
-		if n < 1 {
-			errs = append(errs, fmt.Errorf("--%s: must be greater than 0", flag))
-		}
-	}
-	return errors.Join(errs...)
+	return err
 }
 
 // RunMeanwhile measures each event on each target, round by round.
@@ -96,70 +81,37 @@ func RunMeanwhile(ctx context.Context, cfg Meanwhile, log *slog.Logger) ([]Inter
 	if err := cfg.Validate(); err != nil {
 		return nil, err
 	}
-	rows := make([][]Interference, len(cfg.Events)*len(cfg.Targets))
-	err := cfg.withBinaries(func(bins *harness.Binaries) error {
-		for round := range cfg.Rounds {
-			for i := range rows {
-				name, kind := cfg.Events[i/len(cfg.Targets)], cfg.Targets[i%len(cfg.Targets)]
-				cfg.Progress.Report("events", int64(round*len(rows)+i), int64(cfg.Rounds*len(rows)))
-				got, err := interfere(ctx, cfg, cfg.options(kind, bins), events[name], log)
-				if err != nil {
-					return fmt.Errorf("%s on %s: %w", name, kind, err)
-				}
-				got.Event, got.Target = name, string(kind)
-				log.Info("measured", "event", name, "target", kind, "round", round+1, "took", got.Took, "puts_p99_ms", millis(got.Puts, p99), "gets_p99_ms", millis(got.Gets, p99), "cores", course(got.Cores))
-				rows[i] = append(rows[i], got)
-			}
-		}
-		return nil
-	})
-	var all []Interference
-	for _, rounds := range rows {
-		if len(rounds) > 0 {
-			all = append(all, middle(rounds))
+	var jobs []job[Interference]
+	for _, name := range cfg.Events {
+		for _, kind := range cfg.Targets {
+			jobs = append(jobs, job[Interference]{name + " on " + string(kind), cfg.options(kind, nil),
+				func(ctx context.Context, f *fixture) (Interference, error) { return interfere(ctx, cfg, f, name) }})
 		}
 	}
-	return all, err
+	results, err := runJobs(ctx, &cfg.Clusters, log, cfg.Rounds, jobs)
+	return reduceRounds(results, middle), err
 }
 
-// interfere measures one event in a cluster of its own.
-func interfere(ctx context.Context, cfg Meanwhile, opts harness.Options, e event, log *slog.Logger) (Interference, error) {
-	cluster, err := harness.Start(ctx, opts)
-	if err != nil {
-		return Interference{}, err
-	}
-	defer func() {
-		if err := cluster.Close(); err != nil {
-			log.Error("stopping the cluster failed", "target", opts.Kind, "err", err)
-		}
-	}()
-	cl, err := cluster.Client()
-	if err != nil {
-		return Interference{}, err
-	}
-	defer cl.Close()
-	s := &scene{cfg: cfg, bins: opts.Binaries, cluster: cluster, client: cl}
+// interfere measures the latency of puts, gets and a watch before, during and after the named event.
+func interfere(ctx context.Context, cfg Meanwhile, f *fixture, name string) (Interference, error) {
+	e, s, cl := events[name], &scene{fixture: f, cfg: cfg}, f.client
 	if err := e.prepare(ctx, s); err != nil {
 		return Interference{}, fmt.Errorf("prepare: %w", err)
 	}
 	beating, stop := context.WithCancel(ctx)
+	defer stop()
 	start := now()
 	var heard pulse
 	news := cl.Watch(beating, "pulse/", clientv3.WithPrefix())
-	puts := newPulse(cfg.Rate, func(ctx context.Context, n int) error {
+	puts := f.startPulse(beating, cfg.Rate, func(ctx context.Context, n int) error {
 		_, err := cl.Put(ctx, fmt.Sprintf("pulse/%d", n%cfg.Keys), strconv.FormatInt(int64(time.Since(start.Time)), 10))
 		return err
 	})
-	gets := newPulse(cfg.Rate, func(ctx context.Context, n int) error {
+	gets := f.startPulse(beating, cfg.Rate, func(ctx context.Context, n int) error {
 		_, err := cl.Get(ctx, fmt.Sprintf("pulse/%d", rand.IntN(max(n, 1))%cfg.Keys))
 		return err
 	})
-	var clients sync.WaitGroup
-	defer clients.Wait()
-	defer stop()
-	clients.Go(func() { puts.run(beating) })
-	clients.Go(func() { heard.hear(news, start.Time) })
-	clients.Go(func() { gets.run(beating) })
+	f.tasks.Go(func() { heard.hear(news, start.Time) })
 	if err := clock.Sleep(ctx, cfg.Rest); err != nil {
 		return Interference{}, err
 	}
@@ -173,9 +125,11 @@ func interfere(ctx context.Context, cfg Meanwhile, opts harness.Options, e event
 	}
 	cores := [phases]float64{began.cores(start), ended.cores(began), now().cores(ended)}
 	stop()
-	clients.Wait()
-	return Interference{Took: ended.Sub(began.Time), Puts: puts.spreads(began.Time, ended.Time), Gets: gets.spreads(began.Time, ended.Time),
-		Events: heard.spreads(began.Time, ended.Time), Cores: cores}, nil
+	f.tasks.Wait()
+	r := Interference{Event: name, Target: string(f.cluster.Kind()), Took: ended.Sub(began.Time), Cores: cores,
+		Puts: puts.spreads(began.Time, ended.Time), Gets: gets.spreads(began.Time, ended.Time), Events: heard.spreads(began.Time, ended.Time)}
+	f.log.Info("measured", "took", r.Took, "puts_p99_ms", millis(r.Puts, p99), "gets_p99_ms", millis(r.Gets, p99), "cores", course(cores))
+	return r, nil
 }
 
 // pulse makes calls at a steady rate, whatever the answers take, so that a call
@@ -183,6 +137,7 @@ func interfere(ctx context.Context, cfg Meanwhile, opts harness.Options, e event
 type pulse struct {
 	period time.Duration
 	call   func(ctx context.Context, n int) error
+	stop   func() // cancels the calls and waits for them; set by startPulse
 	mu     sync.Mutex
 	beats  []beat
 }
@@ -289,10 +244,7 @@ func meanwhileCommand() *cobra.Command {
 			"after an expensive event. The events are: " + strings.Join(eventNames(), ", ") + ".",
 		Example: "  quartet bench meanwhile --targets compact,etcd37 --events join,list",
 		Args:    cobra.NoArgs,
-		RunE: func(cmd *cobra.Command, _ []string) error {
-			rows, err := run(cmd, &cfg, &cfg.Clusters, RunMeanwhile)
-			return errors.Join(WriteMeanwhile(cmd.OutOrStdout(), cfg, rows), err)
-		},
+		RunE:    runAndWrite(&cfg, &cfg.Clusters, RunMeanwhile, WriteMeanwhile),
 	}
 	cfg.AddFlags(cmd.Flags())
 	return cmd

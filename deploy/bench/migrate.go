@@ -11,7 +11,6 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
-	"slices"
 	"strings"
 	"time"
 
@@ -60,16 +59,16 @@ another watches. The new members take over the addresses of the old ones, which 
 The command fails if writes stop for more than 5 s, an acknowledged write is lost, or the watch misses an event.`,
 		Example: "  quartet bench migrate\n  quartet bench migrate --targets etcd37 --keys 10000",
 		Args:    cobra.NoArgs,
-		RunE: func(cmd *cobra.Command, _ []string) error {
-			results, err := run(cmd, &c, &c.Clusters, runMigrations)
+		RunE: runAndWrite(&c, &c.Clusters, runMigrations, func(w io.Writer, c migrateConfig, results []migrateResult) error {
+			err := writeMigrations(w, c, results)
 			for _, r := range results {
 				err = errors.Join(err, r.check())
 				if r.stopped > migrateStopMax {
 					err = errors.Join(err, fmt.Errorf("%s: writes stopped for %v, and the goal is %v", r.source, r.stopped, migrateStopMax))
 				}
 			}
-			return errors.Join(err, writeMigrations(cmd.OutOrStdout(), c, results))
-		},
+			return err
+		}),
 	}
 	c.addFlags(cmd.Flags())
 	cmd.Flags().Lookup("targets").Usage = "comma-separated clusters to start and migrate from: etcd34, etcd37, compact"
@@ -80,51 +79,37 @@ The command fails if writes stop for more than 5 s, an acknowledged write is los
 }
 
 func runMigrations(ctx context.Context, c migrateConfig, log *slog.Logger) (results []migrateResult, err error) {
-	if err := c.validate(); err != nil {
+	err = errors.Join(c.checkClusters(1, harness.Etcd34, harness.Etcd37, harness.Compact), atLeast("keys", c.keys, 0), positive("rate", c.rate))
+	if err != nil {
 		return nil, err
 	}
-	if len(c.Targets) == 0 || slices.Contains(c.Targets, harness.Up) || slices.Contains(c.Targets, harness.Split) {
-		return nil, fmt.Errorf("--targets=%s: use etcd34, etcd37 or compact", c.targets)
-	}
-	if c.keys < 0 || c.rate < 1 || c.Members < 1 {
-		return nil, errors.New("--keys must not be negative, and --rate and --members must be greater than 0")
-	}
-	err = c.withBinaries(func(bins *harness.Binaries) error {
-		for _, kind := range c.Targets {
-			result, err := c.measure(ctx, kind, bins, log)
-			if err != nil {
-				return fmt.Errorf("%s: %w", kind, err)
-			}
-			results = append(results, result)
-		}
-		return nil
-	})
-	return results, err
+	return runTargets(ctx, &c.Clusters, log, c.measure)
 }
 
-func (c *migrateConfig) measure(ctx context.Context, kind harness.Kind, bins *harness.Binaries, log *slog.Logger) (r migrateResult, err error) {
+func (c *migrateConfig) measure(ctx context.Context, f *fixture) (r migrateResult, err error) {
 	ctx, cancel := context.WithTimeout(ctx, migrateTimeout)
 	defer cancel()
-	program, err := bins.Of(ctx, harness.Compact)
+	program, err := f.bins.Of(ctx, harness.Compact)
 	if err != nil {
 		return r, err
 	}
-	cluster, err := harness.Start(ctx, c.options(kind, bins))
+	cluster := f.cluster
+	f.log.Info("preloading", "keys", c.keys)
+	err = putBatches(ctx, f.client, c.keys, loadPutsPerTxn, loadClients, func(n int) clientv3.Op {
+		if n%loadPutsPerTxn == 0 {
+			c.Progress.Report("preloading", int64(n), int64(c.keys))
+		}
+		return clientv3.OpPut(podKey(n), randomValue(podValueBytes))
+	})
 	if err != nil {
 		return r, err
 	}
-	defer cluster.Close()
-	log.Info("preloading", "source", kind, "keys", c.keys)
-	if err := c.preload(ctx, cluster); err != nil {
-		return r, err
-	}
-	load, err := startMigrateLoad(ctx, cluster, c.rate)
+	load, err := startMigrateLoad(ctx, f, c.rate)
 	if err != nil {
 		return r, err
 	}
-	defer load.close()
 
-	log.Info("migrating")
+	f.log.Info("migrating")
 	began := time.Now()
 	migrations, running := errgroup.WithContext(ctx)
 	defer func() { cancel(); _ = migrations.Wait() }() // an error of a migration is returned below
@@ -139,12 +124,12 @@ func (c *migrateConfig) measure(ctx context.Context, kind harness.Kind, bins *ha
 			return r, migrations.Wait()
 		}
 	}
-	r.source, r.ready = kind, time.Since(began)
+	r.source, r.ready = cluster.Kind(), time.Since(began)
 	if err := clock.Sleep(ctx, migrateLoadMargin); err != nil {
 		return r, err
 	}
 
-	log.Info("cutting over")
+	f.log.Info("cutting over")
 	began = time.Now()
 	if out, err := exec.CommandContext(ctx, program, "migrate", "cut-over", fromEndpoints(cluster)).CombinedOutput(); err != nil {
 		return r, fmt.Errorf("cut over: %w: %s", err, out)
@@ -159,24 +144,6 @@ func (c *migrateConfig) measure(ctx context.Context, kind harness.Kind, bins *ha
 	r.serving = time.Since(began)
 	r.loadResult, err = load.finish(ctx, began)
 	return r, err
-}
-
-func (c *migrateConfig) preload(ctx context.Context, cluster *harness.Cluster) error {
-	client, err := cluster.Client()
-	if err != nil {
-		return err
-	}
-	defer client.Close()
-	txns := (c.keys + loadPutsPerTxn - 1) / loadPutsPerTxn
-	return times(ctx, txns, loadClients, func(ctx context.Context, txn int) error {
-		c.Progress.Report("preloading", int64(txn), int64(txns))
-		var puts []clientv3.Op
-		for n := txn * loadPutsPerTxn; n < min((txn+1)*loadPutsPerTxn, c.keys); n++ {
-			puts = append(puts, clientv3.OpPut(podKey(n), randomValue(podValueBytes)))
-		}
-		_, err := client.Txn(ctx).Then(puts...).Commit()
-		return err
-	})
 }
 
 func fromEndpoints(cluster *harness.Cluster) string {
@@ -255,16 +222,10 @@ func (r migrateResult) check() error {
 }
 
 func writeMigrations(w io.Writer, c migrateConfig, results []migrateResult) error {
-	if len(results) == 0 {
-		return nil
-	}
-	var b strings.Builder
-	b.WriteString("| source | keys | ready after, s | cut-over to finished, s | cut-over to serving, s | writes stopped, s " +
-		"| acknowledged writes | lost | events missed |\n|---|---|---|---|---|---|---|---|---|\n")
-	for _, r := range results {
-		fmt.Fprintf(&b, "| %s | %d | %.1f | %.2f | %.2f | %.2f | %d | %d | %d |\n", r.source, c.keys,
+	const header = "source | keys | ready after, s | cut-over to finished, s | cut-over to serving, s | writes stopped, s " +
+		"| acknowledged writes | lost | events missed"
+	return writeTable(w, "", header, results, func(r migrateResult) string {
+		return fmt.Sprintf("%s | %d | %.1f | %.2f | %.2f | %.2f | %d | %d | %d", r.source, c.keys,
 			r.ready.Seconds(), r.finished.Seconds(), r.serving.Seconds(), r.stopped.Seconds(), r.acknowledged, r.lost, r.missed)
-	}
-	_, err := io.WriteString(w, b.String())
-	return err
+	})
 }

@@ -10,7 +10,6 @@ import (
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 
-	"github.com/quartet-kv/quartet/deploy/harness"
 	"github.com/quartet-kv/quartet/services/clock"
 )
 
@@ -24,9 +23,8 @@ const (
 // migrateLoad puts new keys at a constant rate and watches them. Both clients have clientv3's default settings,
 // and stay open during the cut-over.
 type migrateLoad struct {
-	writer, watcher *clientv3.Client
-	stopPuts        context.CancelFunc
-	puts, watch     sync.WaitGroup
+	writer *clientv3.Client
+	puts   *pulse
 
 	mu sync.Mutex
 	// acknowledged and watched map keys to their revisions.
@@ -44,19 +42,16 @@ type loadResult struct {
 	acknowledged, lost, missed int
 }
 
-func startMigrateLoad(ctx context.Context, cluster *harness.Cluster, rate int) (_ *migrateLoad, err error) {
-	l := &migrateLoad{acknowledged: map[string]int64{}, watched: map[string]int64{}}
-	if l.writer, err = cluster.Client(); err != nil {
+func startMigrateLoad(ctx context.Context, f *fixture, rate int) (*migrateLoad, error) {
+	l := &migrateLoad{writer: f.client, acknowledged: map[string]int64{}, watched: map[string]int64{}}
+	watcher, err := f.connect()
+	if err != nil {
 		return nil, err
 	}
-	if l.watcher, err = cluster.Client(); err != nil {
-		return nil, errors.Join(err, l.writer.Close())
-	}
-	events := l.watcher.Watch(ctx, migrateLoadPrefix, clientv3.WithPrefix(), clientv3.WithCreatedNotify())
+	events := watcher.Watch(ctx, migrateLoadPrefix, clientv3.WithPrefix(), clientv3.WithCreatedNotify())
 	<-events
-	l.watch.Go(func() { l.record(events) })
-	ctx, l.stopPuts = context.WithCancel(ctx)
-	l.puts.Go(func() { newPulse(rate, l.put).run(ctx) })
+	f.tasks.Go(func() { l.record(events) })
+	l.puts = f.startPulse(ctx, rate, l.put)
 	return l, nil
 }
 
@@ -99,8 +94,7 @@ func (l *migrateLoad) finish(ctx context.Context, cutOver time.Time) (r loadResu
 		return r, fmt.Errorf("wait for a write to the new cluster: %w", err)
 	}
 	ended := time.Now()
-	l.stopPuts()
-	l.puts.Wait()
+	l.puts.stop()
 	resp, err := l.writer.Get(ctx, migrateLoadPrefix, clientv3.WithPrefix(), clientv3.WithKeysOnly())
 	if err != nil {
 		return r, err
@@ -142,12 +136,4 @@ func countAbsent(want, got map[string]int64) (n int) {
 		}
 	}
 	return n
-}
-
-func (l *migrateLoad) close() {
-	l.stopPuts()
-	l.puts.Wait()
-	l.writer.Close()
-	l.watcher.Close()
-	l.watch.Wait()
 }

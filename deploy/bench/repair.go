@@ -15,7 +15,7 @@ const repairTimeout = 2 * time.Minute
 func runRepairScenario(ctx context.Context, t *trial) []float64 {
 	var took time.Duration
 	if loadPods(ctx, t, podKeys, podValueBytes); t.err == nil {
-		took, t.err = timeRepair(ctx, t.target.cluster)
+		took, t.err = timeRepair(ctx, t.cluster)
 	}
 	return []float64{took.Seconds()}
 }

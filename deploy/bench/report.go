@@ -89,19 +89,15 @@ func addRatios(rows []Row) {
 
 // WriteMarkdown writes the rows as one table.
 func WriteMarkdown(w io.Writer, cfg Config, rows []Row) error {
-	var b strings.Builder
-	fmt.Fprintf(&b, "%d members, %d connections, %d clients, --at=%s, %d B keys, %d B values, median of %d\n\n",
+	caption := fmt.Sprintf("%d members, %d connections, %d clients, --at=%s, %d B keys, %d B values, median of %d\n\n",
 		cfg.Members, cfg.Conns, cfg.Clients, cfg.At, cfg.KeySize, cfg.ValueSize, cfg.Rounds)
-	b.WriteString("| workload | target | ops/s (spread) | × etcd (spread) | p50 | p99 | p99.9 | server CPU µs/op | × etcd | leader's CPU µs/op | client CPU µs/op | servers' peak MB |\n")
-	b.WriteString("|---|---|---|---|---|---|---|---|---|---|---|---|\n")
-	for _, r := range rows {
-		fmt.Fprintf(&b, "| %s | %s | %.0f (%.0f–%.0f) | %s | %s | %s | %s | %s | %s | %s | %.1f | %s |\n",
+	const header = "workload | target | ops/s (spread) | × etcd (spread) | p50 | p99 | p99.9 | server CPU µs/op | × etcd | leader's CPU µs/op | client CPU µs/op | servers' peak MB"
+	return writeTable(w, caption, header, rows, func(r Row) string {
+		return fmt.Sprintf("%s | %s | %.0f (%.0f–%.0f) | %s | %s | %s | %s | %s | %s | %s | %.1f | %s",
 			workloads[r.Workload].title, r.Target, r.PerSecond, r.Lowest, r.Highest, r.speedRatios(),
 			latency(r.P50), latency(r.P99), latency(r.P999), known(micros(r.ServerCPU), 1), ratio(r.CPURatio),
 			known(micros(r.LeaderCPU), 1), micros(r.ClientCPU), known(float64(r.PeakRSS)/(1<<20), 0))
-	}
-	_, err := io.WriteString(w, b.String())
-	return err
+	})
 }
 
 // WriteCSV writes the rows with plain numbers: durations in microseconds, memory
@@ -155,4 +151,14 @@ func known(f float64, digits int) string {
 		return "–"
 	}
 	return strconv.FormatFloat(f, 'f', digits, 64)
+}
+
+// writeTable writes a caption and a Markdown table. In the header and in each row, " | " separates the cells.
+func writeTable[R any](w io.Writer, caption, header string, rows []R, format func(R) string) error {
+	text := fmt.Appendf(nil, "%s| %s |\n|%s\n", caption, header, strings.Repeat("---|", 1+strings.Count(header, "|")))
+	for _, r := range rows {
+		text = fmt.Appendf(text, "| %s |\n", format(r))
+	}
+	_, err := w.Write(text)
+	return err
 }

@@ -165,12 +165,9 @@ func loadPods(ctx context.Context, t *trial, keys, valueBytes int) reading {
 	cfg := Config{Conns: loadClients, Clients: loadClients, Total: (keys + loadPutsPerTxn - 1) / loadPutsPerTxn}
 	r := t.run(ctx, cfg, func(ctx context.Context, l *load, worker int) error {
 		end := int(taken.Add(loadPutsPerTxn))
-		puts := make([]clientv3.Op, 0, loadPutsPerTxn)
-		for n := end - loadPutsPerTxn; n < min(end, keys); n++ {
-			puts = append(puts, clientv3.OpPut(podKey(n), randomValue(valueBytes)))
-		}
-		_, err := l.client(worker).Txn(ctx).Then(puts...).Commit()
-		return err
+		return putBatch(ctx, l.client(worker), end-loadPutsPerTxn, min(end, keys), func(n int) clientv3.Op {
+			return clientv3.OpPut(podKey(n), randomValue(valueBytes))
+		})
 	})
 	t.settle(ctx, &r)
 	return r

@@ -50,13 +50,7 @@ the better of etcd 3.7 and 3.4. With the default flags the run takes over half a
 		Example: "  quartet bench scorecard --previous-binary old/quartet\n" +
 			"  quartet bench scorecard --scenarios put --targets compact,etcd37",
 		Args: cobra.NoArgs,
-		RunE: func(cmd *cobra.Command, _ []string) error {
-			lines, err := run(cmd, &c, &c.Clusters, runScorecard)
-			if len(lines) == 0 {
-				return err
-			}
-			return errors.Join(err, writeScorecard(cmd.OutOrStdout(), lines))
-		},
+		RunE: runAndWrite(&c, &c.Clusters, runScorecard, func(w io.Writer, _ scorecard, lines []scoreLine) error { return writeScorecard(w, lines) }),
 	}
 	f := cmd.Flags()
 	c.addFlags(f)
@@ -70,21 +64,8 @@ the better of etcd 3.7 and 3.4. With the default flags the run takes over half a
 
 // check reports every invalid flag, and reads the list of targets.
 func (c *scorecard) check() error {
-	errs := []error{c.validate()}
-	if len(c.Targets) == 0 || slices.Contains(c.Targets, harness.Up) {
-		errs = append(errs, errors.New("--targets: use compact, split, etcd37 or etcd34"))
-	}
-	for _, name := range c.scenarios {
-		if !slices.Contains(scenarioNames(), name) {
-			errs = append(errs, fmt.Errorf("--scenarios %q: use %s", name, strings.Join(scenarioNames(), ", ")))
-		}
-	}
-	for flag, n := range map[string]int64{"members": int64(c.Members), "rounds": int64(c.rounds), "duration": int64(c.duration), "load-keys": int64(c.loadKeys)} {
-		if n < 1 {
-			errs = append(errs, fmt.Errorf("--%s: use a value above 0", flag))
-		}
-	}
-	return errors.Join(errs...)
+	return errors.Join(c.checkClusters(1, harness.Compact, harness.Split, harness.Etcd37, harness.Etcd34),
+		oneOf("scenarios", scenarioNames(), c.scenarios...), positive("rounds", c.rounds), positive("duration", c.duration), positive("load-keys", c.loadKeys))
 }
 
 // contender is one program in one deployment mode.
@@ -92,6 +73,13 @@ type contender struct {
 	column string
 	kind   harness.Kind
 	bins   *harness.Binaries
+}
+
+func (c contender) name() string {
+	if c.column == previousColumn {
+		return string(c.kind) + ", " + previousColumn
+	}
+	return string(c.kind)
 }
 
 // The columns of Quartet's programs. Those of etcd are named by their kind.
@@ -149,18 +137,13 @@ func runScorecard(ctx context.Context, c scorecard, log *slog.Logger) (lines []s
 				log.Warn("the scenario runs on none of the targets; skipping it", "scenario", name)
 				continue
 			}
-			step := c.Progress.Begin(name, int64(c.rounds*len(contenders)))
-			rounds := make([][][]float64, len(contenders))
-			for range c.rounds {
-				for i, who := range contenders {
-					values, err := c.runTrial(ctx, s, who)
-					if err != nil {
-						return fmt.Errorf("%s on %s (%s): %w", name, who.column, who.kind, err)
-					}
-					log.Info("measured", "scenario", name, "program", who.column, "target", who.kind, "values", fmt.Sprintf("%.4g", values))
-					rounds[i] = append(rounds[i], values)
-					step.Add(1)
-				}
+			var jobs []job[[]float64]
+			for _, who := range contenders {
+				jobs = append(jobs, c.trialJob(s, who))
+			}
+			rounds, err := runJobs(ctx, &c.Clusters, log, c.rounds, jobs)
+			if err != nil {
+				return err
 			}
 			lines = append(lines, scoreLines(s.figures, contenders, rounds)...)
 		}
@@ -225,9 +208,7 @@ func writeScorecard(w io.Writer, lines []scoreLine) error {
 			columns = append(columns, column)
 		}
 	}
-	var b strings.Builder
-	fmt.Fprintf(&b, "| workload | mode | measure | %s |\n|%s\n", strings.Join(columns, " | "), strings.Repeat("---|", 3+len(columns)))
-	for _, l := range lines {
+	return writeTable(w, "", "workload | mode | measure | "+strings.Join(columns, " | "), lines, func(l scoreLine) string {
 		cells := []string{l.workload, string(l.mode), l.measure}
 		if l.betterEtcd {
 			cells[2] += " †"
@@ -235,10 +216,8 @@ func writeScorecard(w io.Writer, lines []scoreLine) error {
 		for _, column := range columns {
 			cells = append(cells, l.cell(column))
 		}
-		fmt.Fprintf(&b, "| %s |\n", strings.Join(cells, " | "))
-	}
-	_, err := io.WriteString(w, b.String())
-	return err
+		return strings.Join(cells, " | ")
+	})
 }
 
 func (l scoreLine) cell(column string) string {

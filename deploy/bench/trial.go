@@ -3,10 +3,10 @@ package bench
 import (
 	"context"
 	"errors"
+	"fmt"
 	"sync"
 	"time"
 
-	"github.com/quartet-kv/quartet/deploy/harness"
 	"github.com/quartet-kv/quartet/services/clock"
 )
 
@@ -22,9 +22,9 @@ const (
 
 // trial is one round of a scenario on a new cluster. After the first error it measures nothing.
 type trial struct {
-	card   *scorecard
-	target *target
-	err    error
+	*fixture
+	card *scorecard
+	err  error
 
 	mu struct {
 		sync.Mutex
@@ -32,33 +32,29 @@ type trial struct {
 	}
 }
 
-// runTrial returns one value for each figure of the scenario.
-func (c *scorecard) runTrial(ctx context.Context, s scenario, who contender) (values []float64, err error) {
+// trialJob returns a job that yields one value for each figure of the scenario.
+func (c *scorecard) trialJob(s scenario, who contender) job[[]float64] {
 	options := c.options(who.kind, who.bins)
 	options.SelfHeal = s.selfHeal
-	cluster, err := harness.Start(ctx, options)
-	if err != nil {
-		return nil, err
-	}
-	defer func() { err = errors.Join(err, cluster.Close()) }()
-	t := &trial{card: c, target: &target{name: who.column, endpoints: cluster.Endpoints(), cluster: cluster}}
-	t.mu.anonPeak = make(map[string]int64)
-	ctx, cancel := context.WithCancel(ctx)
-	var polling sync.WaitGroup
-	defer polling.Wait()
-	defer cancel()
-	polling.Go(func() {
-		for clock.Sleep(ctx, memoryPollInterval) == nil {
-			_, _, _ = t.footprint() // the reading after each workload reports errors
+	return job[[]float64]{s.name + " on " + who.name(), options, func(ctx context.Context, f *fixture) ([]float64, error) {
+		t := &trial{fixture: f, card: c}
+		t.mu.anonPeak = make(map[string]int64)
+		f.tasks.Go(func() {
+			for clock.Sleep(ctx, memoryPollInterval) == nil {
+				_, _, _ = t.footprint() // the reading after each workload reports errors
+			}
+		})
+		values := s.run(ctx, t)
+		if t.err == nil {
+			f.log.Info("measured", "scenario", s.name, "program", who.column, "target", who.kind, "values", fmt.Sprintf("%.4g", values))
 		}
-	})
-	values = s.run(ctx, t)
-	return values, t.err
+		return values, t.err
+	}}
 }
 
 // footprint returns the bytes that the servers have written, and the sum of their memory peaks so far.
 func (t *trial) footprint() (written, anonPeak int64, err error) {
-	all, err := t.target.cluster.Footprints()
+	all, err := t.cluster.Footprints()
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	for name, f := range all {
@@ -84,7 +80,7 @@ type operation func(ctx context.Context, l *load, worker int) error
 
 // run repeats op at all endpoints. Without cfg.Total it lasts for the scorecard's duration.
 func (t *trial) run(ctx context.Context, cfg Config, op operation) reading {
-	return t.runAt(ctx, t.target, cfg, op)
+	return t.runAt(ctx, targetOf(t.cluster), cfg, op)
 }
 
 func (t *trial) runAt(ctx context.Context, at *target, cfg Config, op operation) (r reading) {
@@ -127,7 +123,7 @@ func (t *trial) settle(ctx context.Context, r *reading) {
 // singleClientP50 returns the mean over the endpoints of one client's median latency, in
 // milliseconds. The leader and the followers differ.
 func (t *trial) singleClientP50(ctx context.Context, op operation) (mean float64) {
-	endpoints := t.target.endpoints
+	endpoints := t.cluster.Endpoints()
 	cfg := Config{Conns: 1, Clients: 1, Duration: t.card.duration / time.Duration(len(endpoints))}
 	for _, endpoint := range endpoints {
 		mean += t.runAt(ctx, &target{endpoints: []string{endpoint}}, cfg, op).p50Millis() / float64(len(endpoints))

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"slices"
-	"strings"
 	"sync"
 	"time"
 
@@ -64,8 +63,6 @@ func (l *load) key(n int) string {
 
 func (l *load) anyKey() string { return l.key(rand.IntN(l.cfg.Keys)) }
 
-func (l *load) value() string { return strings.Repeat("v", l.cfg.ValueSize) }
-
 // fill writes every key that is missing.
 func fill(ctx context.Context, l *load) error {
 	cl := l.client(0)
@@ -73,21 +70,38 @@ func fill(ctx context.Context, l *load) error {
 	if err != nil || have.Count >= int64(l.cfg.Keys) {
 		return err
 	}
-	value, perTxn := l.value(), min(putsPerTxn, 1+bytesPerTxn/l.cfg.ValueSize)
-	return times(ctx, (l.cfg.Keys+perTxn-1)/perTxn, fillers, func(ctx context.Context, i int) error {
-		var puts []clientv3.Op
-		for n := i * perTxn; n < min((i+1)*perTxn, l.cfg.Keys); n++ {
-			puts = append(puts, clientv3.OpPut(l.key(n), value))
-		}
-		_, err := cl.Txn(ctx).Then(puts...).Commit()
+	perTxn := min(putsPerTxn, 1+bytesPerTxn/l.cfg.ValueSize)
+	return putBatches(ctx, cl, l.cfg.Keys, perTxn, fillers, func(n int) clientv3.Op { return clientv3.OpPut(l.key(n), l.value) })
+}
+
+// putBatches runs the puts 0 to n-1 in concurrent transactions.
+func putBatches(ctx context.Context, client *clientv3.Client, n, perTxn, callers int, put func(n int) clientv3.Op) error {
+	return times(ctx, (n+perTxn-1)/perTxn, callers, func(ctx context.Context, i int) error {
+		return putBatch(ctx, client, i*perTxn, min((i+1)*perTxn, n), put)
+	})
+}
+
+// putBatch runs the puts first to end-1 in one transaction.
+func putBatch(ctx context.Context, client *clientv3.Client, first, end int, put func(n int) clientv3.Op) error {
+	puts := make([]clientv3.Op, end-first)
+	for i := range puts {
+		puts[i] = put(first + i)
+	}
+	_, err := client.Txn(ctx).Then(puts...).Commit()
+	return err
+}
+
+// putRevisions creates revisions by writing the keys in turn.
+func (l *load) putRevisions(ctx context.Context, revisions, callers int) error {
+	return times(ctx, revisions, callers, func(ctx context.Context, n int) error {
+		_, err := l.client(n).Put(ctx, l.key(n%l.cfg.Keys), l.value)
 		return err
 	})
 }
 
 func runPut(ctx context.Context, l *load) ([]time.Duration, error) {
-	value := l.value()
 	return each(ctx, l, func(ctx context.Context, w, _ int) error {
-		_, err := l.client(w).Put(ctx, l.anyKey(), value)
+		_, err := l.client(w).Put(ctx, l.anyKey(), l.value)
 		return err
 	})
 }
@@ -116,7 +130,6 @@ func runRange(limit int64) func(context.Context, *load) ([]time.Duration, error)
 }
 
 func runTxnMixed(ctx context.Context, l *load) ([]time.Duration, error) {
-	value := l.value()
 	return each(ctx, l, func(ctx context.Context, w, n int) error {
 		txn := l.client(w).Txn(ctx)
 		key := l.anyKey()
@@ -124,7 +137,7 @@ func runTxnMixed(ctx context.Context, l *load) ([]time.Duration, error) {
 			_, err := txn.Then(clientv3.OpGet(key)).Commit()
 			return err
 		}
-		_, err := txn.If(clientv3.Compare(clientv3.Version(key), ">", 0)).Then(clientv3.OpPut(key, value)).Commit()
+		_, err := txn.If(clientv3.Compare(clientv3.Version(key), ">", 0)).Then(clientv3.OpPut(key, l.value)).Commit()
 		return err
 	})
 }
@@ -132,14 +145,9 @@ func runTxnMixed(ctx context.Context, l *load) ([]time.Duration, error) {
 // runTxnPut puts so many neighbouring keys with each transaction.
 func runTxnPut(keys int) func(context.Context, *load) ([]time.Duration, error) {
 	return func(ctx context.Context, l *load) ([]time.Duration, error) {
-		value := l.value()
 		return each(ctx, l, func(ctx context.Context, w, _ int) error {
-			puts, first := make([]clientv3.Op, keys), rand.IntN(max(1, l.cfg.Keys-keys))
-			for i := range puts {
-				puts[i] = clientv3.OpPut(l.key(first+i), value)
-			}
-			_, err := l.client(w).Txn(ctx).Then(puts...).Commit()
-			return err
+			first := rand.IntN(max(1, l.cfg.Keys-keys))
+			return putBatch(ctx, l.client(w), first, first+keys, func(n int) clientv3.Op { return clientv3.OpPut(l.key(n), l.value) })
 		})
 	}
 }
@@ -177,7 +185,7 @@ func runWatch(ctx context.Context, l *load) ([]time.Duration, error) {
 	for i, ch := range l.watches {
 		wg.Go(func() { perWatcher[i] = takeEvents(ch, began) })
 	}
-	value, puts := []byte(l.value()), 0
+	value, puts := []byte(l.value), 0
 	for ; l.take(); puts++ {
 		binary.BigEndian.PutUint64(value, uint64(time.Since(began)))
 		if _, err := l.client(0).Put(ctx, watchedKey, string(value)); err != nil {
@@ -215,11 +223,7 @@ func writePast(ctx context.Context, l *load) error {
 		return err
 	}
 	l.past = before.Header.Revision + 1
-	value := l.value()
-	return times(ctx, l.cfg.Total, writers, func(ctx context.Context, n int) error {
-		_, err := l.client(n).Put(ctx, l.key(n%l.cfg.Keys), value)
-		return err
-	})
+	return l.putRevisions(ctx, l.cfg.Total, writers)
 }
 
 // runWatchPast has all watchers begin at once where writePast did, as after a restart of

@@ -62,26 +62,23 @@ func (c *Cluster) waitServes(ctx context.Context, endpoint string) error {
 func (c *Cluster) Etcdctl(ctx context.Context, args ...string) (string, error) {
 	cmd := exec.CommandContext(ctx, "etcdctl", args...)
 	cmd.Env = append(os.Environ(), "ETCDCTL_API=3", "ETCDCTL_ENDPOINTS="+strings.Join(c.Endpoints(), ","))
-	var stderr bytes.Buffer
-	cmd.Stderr = &stderr
-	out, err := cmd.Output()
-	if err != nil {
-		return string(out), fmt.Errorf("etcdctl %s: %w: %s", strings.Join(args, " "), err, strings.TrimSpace(stderr.String()))
-	}
-	return string(out), nil
+	return output("etcdctl", cmd)
 }
 
 // Quartet runs one of the program's own commands and returns its standard output.
 // The error holds its standard error.
 func (c *Cluster) Quartet(ctx context.Context, args ...string) (string, error) {
-	cmd := exec.CommandContext(ctx, c.program, args...)
+	return output("quartet", exec.CommandContext(ctx, c.program, args...))
+}
+
+func output(name string, cmd *exec.Cmd) (string, error) {
 	var stderr bytes.Buffer
 	cmd.Stderr = &stderr
 	out, err := cmd.Output()
 	if err != nil {
-		return string(out), fmt.Errorf("quartet %s: %w: %s", strings.Join(args, " "), err, strings.TrimSpace(stderr.String()))
+		err = fmt.Errorf("%s %s: %w: %s", name, strings.Join(cmd.Args[1:], " "), err, strings.TrimSpace(stderr.String()))
 	}
-	return string(out), nil
+	return string(out), err
 }
 
 // DataDir is where a member (compact, etcd) keeps its data.

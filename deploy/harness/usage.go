@@ -13,15 +13,7 @@ type Usage struct {
 
 // CPU is what each process that runs now has used since it started, by name. Linux only.
 func (c *Cluster) CPU() (map[string]time.Duration, error) {
-	all := make(map[string]time.Duration)
-	for _, p := range c.Processes() {
-		cpu, err := processCPU(p.PID)
-		if err != nil {
-			return nil, fmt.Errorf("usage of process %s: %w", p.Name, err)
-		}
-		all[p.Name] = cpu
-	}
-	return all, nil
+	return perProcess(c.Processes(), func(p Process) (time.Duration, error) { return processCPU(p.PID) })
 }
 
 // Usage sums over all processes that run now. Linux only.
@@ -52,15 +44,7 @@ type Footprint struct {
 
 // Footprints returns the Footprint of each running process, by name. Linux only.
 func (c *Cluster) Footprints() (map[string]Footprint, error) {
-	all := make(map[string]Footprint)
-	for _, p := range c.Processes() {
-		f, err := processFootprint(p.PID)
-		if err != nil {
-			return nil, fmt.Errorf("footprint of process %s: %w", p.Name, err)
-		}
-		all[p.Name] = f
-	}
-	return all, nil
+	return perProcess(c.Processes(), func(p Process) (Footprint, error) { return processFootprint(p.PID) })
 }
 
 // Activity is what the kernel has counted for one process since the process started.
@@ -82,14 +66,20 @@ func (c *Cluster) Activities() (map[string]Activity, error) {
 	if err != nil {
 		return nil, fmt.Errorf("counting TCP segments: %w", err)
 	}
-	all := make(map[string]Activity)
-	for _, p := range processes {
+	return perProcess(processes, func(p Process) (Activity, error) {
 		a, err := processActivity(p.PID)
-		if err != nil {
-			return nil, fmt.Errorf("activity of process %s: %w", p.Name, err)
-		}
 		a.Segments = segments[p.Name]
-		all[p.Name] = a
+		return a, err
+	})
+}
+
+// perProcess returns a reading of each process, by name.
+func perProcess[T any](processes []Process, read func(Process) (T, error)) (_ map[string]T, err error) {
+	all := make(map[string]T)
+	for _, p := range processes {
+		if all[p.Name], err = read(p); err != nil {
+			return nil, fmt.Errorf("usage of process %s: %w", p.Name, err)
+		}
 	}
 	return all, nil
 }
