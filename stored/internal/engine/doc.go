@@ -31,6 +31,6 @@
 // Only one goroutine at a time may call Commit. Sync and Purge may run concurrently with Commit, and any
 // goroutine may read. An engine owns its compaction goroutines and stops them in Close.
 //
-// Packages badger, pebble and memory implement the interface, and each documents its layout. Packages
-// safeclose and longkey add safe closing and keys of any length.
+// Packages badger, pebble and memory implement the interface, and each documents its layout. Package
+// longkey adds keys of any length.
 package engine

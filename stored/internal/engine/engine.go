@@ -68,13 +68,10 @@ type IterOptions struct {
 	At Stamp
 	// AllVersions yields each version at or below At, newest first within a
 	// key, instead of the newest one only. Versions that the floor of a Purge
-	// made obsolete may still be among them, even if they were named. Not with
-	// Reverse.
+	// made obsolete may still be among them, even if they were named.
 	AllVersions bool
-	// KeysOnly leaves Row.Value nil and is cheaper.
+	// KeysOnly allows the reader to leave Row.Value nil. Engines ignore it.
 	KeysOnly bool
-	// Reverse walks from Upper down to Lower.
-	Reverse bool
 }
 
 // Reader reads rows. Engines and rowstore.Store implement it.
@@ -95,9 +92,8 @@ type Reader interface {
 // Engine is a durable multi-version map of rows. See the package comment for
 // the promises; enginetest is the suite that every engine passes.
 //
-// Get, Iterate, Synced and Sizes may be called by any goroutine at any time,
-// beside Close and after it too. Commit is called by one goroutine at a time; Sync and Purge
-// each by one goroutine, which may be another one.
+// Any goroutine may call Get, Iterate, Synced and Sizes. Calls of Commit must not overlap, nor may
+// calls of Sync or calls of Purge.
 type Engine interface {
 	Reader
 
@@ -131,17 +127,15 @@ type Engine interface {
 	// second.
 	Sizes() Sizes
 
-	// Close waits for the calls that run, then stops the engine's goroutines. It
-	// syncs nothing that Sync did not; rows committed later may still be there
-	// after it. An iterator that is open stops with ErrClosed at its next row.
+	// Close stops the engine's goroutines without a Sync. All other calls must have returned, and
+	// all iterators must be closed.
 	Close() error
 }
 
 // Reclaimer is an Engine that can be told to give back the space of purged
 // versions now, which it otherwise does in its own time.
 type Reclaimer interface {
-	// Reclaim returns when that is done, or at once if it is under way. Close
-	// waits for it.
+	// Reclaim returns when that is done, or at once if it is under way.
 	Reclaim() error
 }
 
@@ -157,8 +151,7 @@ func Reclaim(e Engine) error {
 type Sizes struct {
 	// Disk is what the files occupy.
 	Disk int64
-	// Live is the engine's estimate of what would remain after everything that
-	// was purged is gone; never more than Disk.
+	// Live is a row store's estimate of the rows that can still be read. Engines leave it 0.
 	Live int64
 }
 

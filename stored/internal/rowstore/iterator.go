@@ -15,7 +15,7 @@ import (
 const bufferedStepMax = 128
 
 // Iterate walks the rows of a range, tombstones included. The range must hold either only history
-// rows or none, and opts.Reverse must be false. The iterator keeps no resources, so its user may
+// rows or none. The iterator keeps no resources, so its user may
 // wait for a client between two rows.
 func (s *Store) Iterate(opts engine.IterOptions) engine.Iterator {
 	return s.head.Iterate(s.walk, opts)

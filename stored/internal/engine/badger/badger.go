@@ -84,9 +84,6 @@ type Engine struct {
 	diskWaitMax time.Duration
 	probing     sync.Mutex // guards the file of checkCreate
 
-	// open is held, shared, by every call while it touches Badger, which unmaps
-	// its files in Close whoever reads them.
-	open     sync.RWMutex
 	closed   atomic.Bool
 	poisoned atomic.Pointer[failure]
 	failed   chan struct{} // closed when poisoned is set
@@ -248,18 +245,6 @@ func stamp(version uint64) engine.Stamp { return engine.Stamp(version - 1) }
 // Synced implements engine.Engine.
 func (e *Engine) Synced() engine.Position { return e.synced.Load().Position }
 
-// enter is nil if the engine may be used until leave.
-func (e *Engine) enter() error {
-	e.open.RLock()
-	if err := e.usable(); err != nil {
-		e.open.RUnlock()
-		return err
-	}
-	return nil
-}
-
-func (e *Engine) leave() { e.open.RUnlock() }
-
 // usable is nil while the engine answers and takes writes.
 func (e *Engine) usable() error {
 	if e.closed.Load() {
@@ -331,12 +316,8 @@ func (e *Engine) Close() error {
 	}
 }
 
-// closeFiles waits for the running calls and closes Badger, which flushes its memtable.
+// closeFiles closes Badger, which flushes its memtable.
 func (e *Engine) closeFiles() error {
-	// Later calls see closed, and must not wait for a Badger that is stuck.
-	e.open.Lock()
-	e.batch = batch{}
-	e.open.Unlock()
 	if err := e.waitForSpace(0); err != nil {
 		return err
 	}

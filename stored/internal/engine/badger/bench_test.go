@@ -99,26 +99,22 @@ func BenchmarkGet(b *testing.B) {
 	done()
 }
 
-// BenchmarkIterate: an item is one key of all, with its value and without.
+// BenchmarkIterate: an item is one key of all, with its value.
 func BenchmarkIterate(b *testing.B) {
-	for _, keysOnly := range []bool{false, true} {
-		b.Run(fmt.Sprintf("KeysOnly=%v", keysOnly), func(b *testing.B) {
-			e, r := benchEngine(b)
-			done := cpu(b, benchKeys)
-			for b.Loop() {
-				it := e.Iterate(engine.IterOptions{Lower: []byte("k"), Upper: []byte("l"), At: r.stamp, KeysOnly: keysOnly})
-				n := 0
-				for it.Next() {
-					n++
-				}
-				it.Close()
-				if it.Err() != nil || n < benchKeys*9/10 {
-					b.Fatalf("%d keys, %v", n, it.Err())
-				}
-			}
-			done()
-		})
+	e, r := benchEngine(b)
+	done := cpu(b, benchKeys)
+	for b.Loop() {
+		it := e.Iterate(engine.IterOptions{Lower: []byte("k"), Upper: []byte("l"), At: r.stamp})
+		n := 0
+		for it.Next() {
+			n++
+		}
+		it.Close()
+		if it.Err() != nil || n < benchKeys*9/10 {
+			b.Fatalf("%d keys, %v", n, it.Err())
+		}
 	}
+	done()
 }
 
 // BenchmarkSync: of 1 MB committed since the last.

@@ -46,10 +46,9 @@ func (b *batch) entry(key, value int) *badger.Entry {
 
 // Commit implements engine.Engine.
 func (e *Engine) Commit(pos engine.Position, rows []engine.Row) error {
-	if err := e.enter(); err != nil {
+	if err := e.usable(); err != nil {
 		return err
 	}
-	defer e.leave()
 	if err := engine.CheckRows(rows); err != nil {
 		return err
 	}

@@ -35,15 +35,13 @@ type iterator struct {
 // Iterate implements engine.Engine.
 func (e *Engine) Iterate(opts engine.IterOptions) engine.Iterator {
 	i := &iterator{e: e, opts: opts}
-	if i.err = e.enter(); i.err != nil {
+	if i.err = e.usable(); i.err != nil {
 		return i
 	}
-	defer e.leave()
 	i.txn = e.db.NewTransactionAt(version(opts.At), false)
 	o := badger.IteratorOptions{
 		// Values are in the tables; prefetching starts a goroutine for each.
 		PrefetchValues: false,
-		Reverse:        opts.Reverse,
 		AllVersions:    opts.AllVersions,
 		// Tables without such keys are left out.
 		Prefix: appendRowKey(nil, shared(opts.Lower, opts.Upper)),
@@ -66,10 +64,9 @@ func (i *iterator) Next() bool {
 	if i.err != nil || i.it == nil {
 		return false
 	}
-	if i.err = i.e.enter(); i.err != nil {
+	if i.err = i.e.usable(); i.err != nil {
 		return false
 	}
-	defer i.e.leave()
 	for {
 		if i.err = i.step(); i.err != nil {
 			return false
@@ -79,11 +76,8 @@ func (i *iterator) Next() bool {
 		}
 		item := i.it.Item()
 		key := item.Key()[1:]
-		if i.beyond(key) {
+		if i.opts.Upper != nil && bytes.Compare(key, i.opts.Upper) >= 0 {
 			return false
-		}
-		if i.opts.Reverse && i.opts.Upper != nil && bytes.Compare(key, i.opts.Upper) >= 0 {
-			continue // the bound itself
 		}
 		if i.skipped > 0 && bytes.Equal(item.Key(), i.purged) {
 			i.skipped++
@@ -119,33 +113,12 @@ func (i *iterator) advance() {
 		return
 	}
 	i.started = true
-	switch {
-	case !i.opts.Reverse:
-		i.it.Seek(appendRowKey(nil, i.opts.Lower))
-	case i.opts.Upper != nil:
-		i.it.Seek(appendRowKey(nil, i.opts.Upper))
-	default:
-		i.it.Seek([]byte{rowPrefix + 1})
-		if i.it.Valid() {
-			return
-		}
-	}
-}
-
-// beyond tells whether key lies behind the range in the walk's direction.
-func (i *iterator) beyond(key []byte) bool {
-	if i.opts.Reverse {
-		return bytes.Compare(key, i.opts.Lower) < 0
-	}
-	return i.opts.Upper != nil && bytes.Compare(key, i.opts.Upper) >= 0
+	i.it.Seek(appendRowKey(nil, i.opts.Lower))
 }
 
 // take makes the item the current row, unless there is an error.
 func (i *iterator) take(item *badger.Item, key []byte) bool {
 	i.row = engine.Row{Key: i.keep(key), Stamp: stamp(item.Version())}
-	if i.opts.KeysOnly {
-		return true
-	}
 	if i.err = item.Value(i.takeValue); i.err != nil {
 		i.err = fmt.Errorf("badger: read %q@%d: %w", key, i.row.Stamp, i.err)
 	}
@@ -178,11 +151,7 @@ func (i *iterator) Close() {
 	if i.it == nil {
 		return
 	}
-	i.e.open.RLock()
-	defer i.e.open.RUnlock()
-	if !i.e.closed.Load() { // else what it holds is gone already
-		i.it.Close()
-		i.txn.Discard()
-	}
+	i.it.Close()
+	i.txn.Discard()
 	i.it = nil
 }

@@ -12,10 +12,9 @@ import (
 // in place, at that version, and iterators skip the older versions behind it. A
 // merge drops the marker and the older versions, whatever the floor is.
 func (e *Engine) Purge(floor engine.Stamp, versions []engine.Version) error {
-	if err := e.enter(); err != nil {
+	if err := e.usable(); err != nil {
 		return err
 	}
-	defer e.leave()
 	if err := engine.CheckPurge(floor, e.Synced().Stamp, versions); err != nil {
 		return err
 	}

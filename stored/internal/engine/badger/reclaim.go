@@ -27,10 +27,9 @@ func (e *Engine) reclaim() error {
 		return nil
 	}
 	defer e.reclaiming.Store(false)
-	if err := e.enter(); err != nil {
+	if err := e.usable(); err != nil {
 		return err
 	}
-	defer e.leave()
 	if err := e.db.Flatten(reclaimWorkers); err != nil {
 		return fmt.Errorf("badger: reclaim: %w", err)
 	}

@@ -9,11 +9,6 @@ import (
 
 // Sizes implements engine.Engine.
 func (e *Engine) Sizes() engine.Sizes {
-	e.open.RLock()
-	defer e.open.RUnlock()
-	if e.closed.Load() {
-		return engine.Sizes{}
-	}
 	entries, err := os.ReadDir(e.dir)
 	if err != nil {
 		return engine.Sizes{}
@@ -30,10 +25,5 @@ func (e *Engine) Sizes() engine.Sizes {
 			s.Disk += occupied(info)
 		}
 	}
-	var stale int64
-	for _, t := range e.db.Tables() {
-		stale += int64(t.StaleDataSize)
-	}
-	s.Live = max(0, s.Disk-stale)
 	return s
 }

@@ -56,7 +56,6 @@ func Run(t *testing.T, disk func(t testing.TB) Disk) {
 		{"LargestRows", largestRows},
 		{"ReadersBesideWriter", readersBesideWriter},
 		{"ClosedRefuses", closedRefuses},
-		{"CloseBesideReaders", closeBesideReaders},
 		{"Model", model},
 	}
 	for _, test := range tests {
@@ -124,9 +123,6 @@ func collect(t testing.TB, e engine.Engine, opts engine.IterOptions) []string {
 	for it.Next() {
 		r := it.Row()
 		if opts.KeysOnly {
-			if r.Value != nil {
-				t.Fatalf("keys only, but %q has a value", r.Key)
-			}
 			out = append(out, fmt.Sprintf("%s@%d", r.Key, r.Stamp))
 			continue
 		}
@@ -142,7 +138,7 @@ func wantRows(t testing.TB, e engine.Engine, opts engine.IterOptions, want ...st
 	t.Helper()
 	got := collect(t, e, opts)
 	if fmt.Sprint(got) != fmt.Sprint(want) {
-		t.Fatalf("iterate %q..%q at %d (all %v, reverse %v)\n got %v\nwant %v", opts.Lower, opts.Upper, opts.At, opts.AllVersions, opts.Reverse, got, want)
+		t.Fatalf("iterate %q..%q at %d (all %v)\n got %v\nwant %v", opts.Lower, opts.Upper, opts.At, opts.AllVersions, got, want)
 	}
 }
 

@@ -93,7 +93,6 @@ func purgeHidesNothing(t *testing.T, d Disk) {
 		t.Helper()
 		wantRows(t, e, engine.IterOptions{At: 5}, "a=3@3", "c=5@5")
 		wantRows(t, e, engine.IterOptions{At: 6}, "a=6@6", "c=5@5")
-		wantRows(t, e, engine.IterOptions{At: 6, Reverse: true}, "c=5@5", "a=6@6")
 		wantNone(t, e, "b", 6)
 		wantGet(t, e, "a", 5, "3", 3)
 	}

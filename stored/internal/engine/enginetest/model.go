@@ -46,9 +46,6 @@ func (n *naive) iterate(o engine.IterOptions) []string {
 		}
 	}
 	sort.Strings(keys)
-	if o.Reverse {
-		sort.Sort(sort.Reverse(sort.StringSlice(keys)))
-	}
 	var out []string
 	for _, key := range keys {
 		if value, s, ok := n.get(key, o.At); ok {
@@ -137,13 +134,13 @@ func (m *modelRun) get(rt *rapid.T, key *rapid.Generator[string]) {
 }
 
 func (m *modelRun) iterate(rt *rapid.T, key *rapid.Generator[string]) {
-	o := engine.IterOptions{Lower: []byte(key.Draw(rt, "lower")), At: m.at(rt), Reverse: rapid.Bool().Draw(rt, "reverse")}
+	o := engine.IterOptions{Lower: []byte(key.Draw(rt, "lower")), At: m.at(rt)}
 	if rapid.Bool().Draw(rt, "bounded") {
 		o.Upper = []byte(key.Draw(rt, "upper"))
 	}
 	got, want := collect(m.t, m.e, o), m.naive.iterate(o)
 	if fmt.Sprint(got) != fmt.Sprint(want) {
-		rt.Fatalf("iterate %q..%q at %d, reverse %v\n got %v\nwant %v", o.Lower, o.Upper, o.At, o.Reverse, got, want)
+		rt.Fatalf("iterate %q..%q at %d\n got %v\nwant %v", o.Lower, o.Upper, o.At, got, want)
 	}
 }
 

@@ -55,7 +55,6 @@ func purgeRemovesOlderVersions(t *testing.T, d Disk) {
 		wantRows(t, e, engine.IterOptions{At: 9, AllVersions: true}, "a=7@7", "a\x00=1@1", "c=6@6", "d=9@9", "d=1@1")
 		wantRows(t, e, engine.IterOptions{At: 5, AllVersions: true}, "a\x00=1@1", "d=1@1")
 		wantRows(t, e, engine.IterOptions{At: 6}, "a\x00=1@1", "c=6@6", "d=1@1")
-		wantRows(t, e, engine.IterOptions{At: 6, Reverse: true}, "d=1@1", "c=6@6", "a\x00=1@1")
 		wantNone(t, e, "a", 6)
 		wantNone(t, e, "b", 9)
 	})
@@ -76,7 +75,6 @@ func purgeHighestStamp(t *testing.T, d Disk) {
 	mustPurge(t, e, last, named("gone", last))
 	checkAcrossRestarts(t, d, e, func(e engine.Engine) {
 		wantRows(t, e, engine.IterOptions{At: last, AllVersions: true}, "kept=1@1")
-		wantRows(t, e, engine.IterOptions{At: last, Reverse: true}, "kept=1@1")
 		wantNone(t, e, "gone", last)
 	})
 }

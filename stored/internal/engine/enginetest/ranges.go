@@ -1,7 +1,6 @@
 package enginetest
 
 import (
-	"errors"
 	"fmt"
 	"sync"
 	"testing"
@@ -31,12 +30,6 @@ func iterateBounds(t *testing.T, d Disk) {
 	} {
 		opts := engine.IterOptions{Lower: c.lower, Upper: c.upper, At: 1, KeysOnly: true}
 		wantRows(t, e, opts, c.want...)
-		var reversed []string
-		for i := len(c.want) - 1; i >= 0; i-- {
-			reversed = append(reversed, c.want[i])
-		}
-		opts.Reverse = true
-		wantRows(t, e, opts, reversed...)
 	}
 }
 
@@ -50,8 +43,6 @@ func iterateAtOldStamps(t *testing.T, d Disk) {
 	wantRows(t, e, engine.IterOptions{At: 3}, "a=1@1", "b=2@2", "c=3@3")
 	wantRows(t, e, engine.IterOptions{At: 4}, "a=4@4", "b=2@2", "c=3@3")
 	wantRows(t, e, engine.IterOptions{At: 6}, "a=4@4", "b=5@5", "c=3@3", "d=6@6")
-	wantRows(t, e, engine.IterOptions{At: 4, Reverse: true}, "c=3@3", "b=2@2", "a=4@4")
-	wantRows(t, e, engine.IterOptions{At: 1, Reverse: true}, "a=1@1")
 }
 
 func iterateAllVersions(t *testing.T, d Disk) {
@@ -101,7 +92,6 @@ func manyVersions(t *testing.T, d Disk) {
 	for _, a := range []engine.Stamp{1, 99, 100, 101, 1234, versions} {
 		wantGet(t, e, "hot", a, fmt.Sprint(a), a)
 		wantRows(t, e, engine.IterOptions{At: a}, fmt.Sprintf("hot=%d@%d", a, a))
-		wantRows(t, e, engine.IterOptions{At: a, Reverse: true}, fmt.Sprintf("hot=%d@%d", a, a))
 	}
 	if n := len(collect(t, e, engine.IterOptions{At: versions, AllVersions: true})); n != versions {
 		t.Fatalf("%d versions, want %d", n, versions)
@@ -168,61 +158,4 @@ func oneStamp(e engine.Engine, s engine.Stamp, keys int) error {
 		return fmt.Errorf("%d keys, %v", n, it.Err())
 	}
 	return it.Err()
-}
-
-// closeBesideReaders closes under running reads and open iterators, which must
-// end with ErrClosed and nothing worse.
-func closeBesideReaders(t *testing.T, d Disk) {
-	e := d.Open(t)
-	const keys = 500
-	rows := make([]engine.Row, keys)
-	for k := range rows {
-		rows[k] = row(fmt.Sprintf("key%03d", k), "value", 1)
-	}
-	mustCommit(t, e, 1, rows...)
-	mustClose(t, e) // so that rows are where the engine keeps what is old
-	e = d.Open(t)
-	mustCommit(t, e, 1, rows...)
-	var wg sync.WaitGroup
-	reading := make(chan struct{}, 8)
-	for reader := range 4 {
-		wg.Add(1)
-		go func() {
-			defer wg.Done()
-			read := func() error { _, _, err := e.Get([]byte("key123"), 1); return err }
-			if reader%2 == 0 {
-				read = func() error {
-					it := e.Iterate(engine.IterOptions{At: 1})
-					defer it.Close()
-					for it.Next() {
-					}
-					return it.Err()
-				}
-			}
-			for n := 0; ; n++ {
-				if err := read(); err != nil {
-					if !errors.Is(err, engine.ErrClosed) {
-						t.Errorf("beside Close: %v", err)
-					}
-					return
-				}
-				if n == 10 {
-					reading <- struct{}{}
-				}
-			}
-		}()
-	}
-	open := e.Iterate(engine.IterOptions{At: 1})
-	if !open.Next() {
-		t.Fatal(open.Err())
-	}
-	for range 4 {
-		<-reading
-	}
-	mustClose(t, e)
-	wg.Wait()
-	if open.Next() || !errors.Is(open.Err(), engine.ErrClosed) {
-		t.Errorf("an open iterator after Close: %v", open.Err())
-	}
-	open.Close()
 }

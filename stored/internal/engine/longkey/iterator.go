@@ -148,11 +148,7 @@ func (i *iterator) gather() error {
 	if err := i.Iterator.Err(); err != nil {
 		return err
 	}
-	err := i.sort(i.group)
-	if i.opts.Reverse {
-		slices.Reverse(i.group)
-	}
-	return err
+	return i.sort(i.group)
 }
 
 // sort puts ranked members in key order. Their order before is that of their hashes, so the pivots are random.

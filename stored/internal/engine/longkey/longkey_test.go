@@ -13,7 +13,6 @@ import (
 	"github.com/quartet-kv/quartet/stored/internal/engine"
 	"github.com/quartet-kv/quartet/stored/internal/engine/enginetest"
 	"github.com/quartet-kv/quartet/stored/internal/engine/memory"
-	"github.com/quartet-kv/quartet/stored/internal/engine/safeclose"
 )
 
 // shortened is an engine that indexes all keys of more than one byte as long ones. It keeps the whole
@@ -62,7 +61,6 @@ func (i wholeKeys) Row() engine.Row {
 	return r
 }
 
-// disk opens guarded engines, since what is in memory already outlasts Close.
 type disk struct {
 	*memory.Disk
 	whole *sync.Map
@@ -73,7 +71,7 @@ func (d disk) Open(t testing.TB) engine.Engine {
 	if err != nil {
 		t.Fatal(err)
 	}
-	return safeclose.New(shortened{e, 1, 256 << 10, d.whole})
+	return shortened{e, 1, 256 << 10, d.whole}
 }
 
 func TestEngineOfLongKeys(t *testing.T) {
@@ -177,21 +175,16 @@ func rowsOf(keys [][]byte) []engine.Row {
 
 func wantKeys(t *testing.T, e engine.Reader, want [][]byte) {
 	t.Helper()
-	for _, reverse := range []bool{false, true} {
-		it := e.Iterate(engine.IterOptions{At: 1, KeysOnly: true, Reverse: reverse})
-		var got [][]byte
-		for it.Next() {
-			got = append(got, it.Row().Key)
-		}
-		if err := it.Err(); err != nil {
-			t.Fatal(err)
-		}
-		it.Close()
-		if reverse {
-			slices.Reverse(got)
-		}
-		if !slices.EqualFunc(got, want, bytes.Equal) {
-			t.Errorf("%d keys, want %d in their order (reverse %v)", len(got), len(want), reverse)
-		}
+	it := e.Iterate(engine.IterOptions{At: 1, KeysOnly: true})
+	var got [][]byte
+	for it.Next() {
+		got = append(got, it.Row().Key)
+	}
+	if err := it.Err(); err != nil {
+		t.Fatal(err)
+	}
+	it.Close()
+	if !slices.EqualFunc(got, want, bytes.Equal) {
+		t.Errorf("%d keys, want %d in their order", len(got), len(want))
 	}
 }

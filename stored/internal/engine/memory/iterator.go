@@ -10,7 +10,6 @@ import (
 
 // iterator walks a copy of the tree, which shares its nodes until they change.
 type iterator struct {
-	e    *Engine
 	opts engine.IterOptions
 	it   btree.IterG[engine.Row]
 	row  engine.Row
@@ -19,7 +18,6 @@ type iterator struct {
 	open    bool
 	started bool
 	ended   bool
-	ahead   bool // it stands on a row that Next has not looked at
 }
 
 // Iterate implements engine.Engine.
@@ -30,19 +28,13 @@ func (e *Engine) Iterate(opts engine.IterOptions) engine.Iterator {
 	if e.failed != nil {
 		return &iterator{err: e.failed}
 	}
-	return &iterator{e: e, opts: opts, it: d.mu.rows.IsoCopy().Iter(), open: true}
+	return &iterator{opts: opts, it: d.mu.rows.IsoCopy().Iter(), open: true}
 }
 
 // Next implements engine.Iterator.
 func (i *iterator) Next() bool {
-	if i.err == nil {
-		i.err = i.e.refuses()
-	}
 	if i.err != nil {
 		return false
-	}
-	if i.opts.Reverse {
-		return i.previous()
 	}
 	for i.step() {
 		r := i.it.Item()
@@ -62,69 +54,18 @@ func (i *iterator) Next() bool {
 	return false
 }
 
-// previous finds the next key downwards; its versions come oldest first.
-func (i *iterator) previous() bool {
-	var found *engine.Row
-	for i.step() {
-		r := i.it.Item()
-		if bytes.Compare(r.Key, i.opts.Lower) < 0 {
-			i.ahead = true
-			break
-		}
-		if found != nil && !bytes.Equal(found.Key, r.Key) {
-			i.ahead = true
-			break
-		}
-		if r.Stamp <= i.opts.At {
-			found = &r
-		}
-	}
-	if found == nil {
-		i.row = engine.Row{}
-		return false
-	}
-	i.row = *found
-	return true
-}
-
-// step moves the tree's iterator one row on, or keeps it where it is ahead. The
-// tree's iterator must not be moved again after its end.
+// step moves to the next version. The tree's iterator must not be moved after its end.
 func (i *iterator) step() bool {
-	if i.ahead {
-		i.ahead = false
-		return true
+	if i.started {
+		i.ended = i.ended || !i.it.Next()
+	} else {
+		i.started, i.ended = true, !i.it.Seek(engine.Row{Key: i.opts.Lower, Stamp: i.opts.At})
 	}
-	i.ended = i.ended || !i.move()
 	return !i.ended
 }
 
-func (i *iterator) move() bool {
-	if i.started {
-		if i.opts.Reverse {
-			return i.it.Prev()
-		}
-		return i.it.Next()
-	}
-	i.started = true
-	if !i.opts.Reverse {
-		return i.it.Seek(engine.Row{Key: i.opts.Lower, Stamp: i.opts.At})
-	}
-	if i.opts.Upper == nil {
-		return i.it.Last()
-	}
-	if i.it.Seek(engine.Row{Key: i.opts.Upper, Stamp: ^engine.Stamp(0)}) {
-		return i.it.Prev()
-	}
-	return i.it.Last()
-}
-
 // Row implements engine.Iterator.
-func (i *iterator) Row() engine.Row {
-	if i.opts.KeysOnly {
-		return engine.Row{Key: i.row.Key, Stamp: i.row.Stamp}
-	}
-	return i.row
-}
+func (i *iterator) Row() engine.Row { return i.row }
 
 // Err implements engine.Iterator.
 func (i *iterator) Err() error { return i.err }

@@ -26,7 +26,6 @@ type Disk struct {
 		rows      *btree.BTreeG[engine.Row]
 		committed engine.Position
 		synced    engine.Position
-		floor     engine.Stamp
 		size      int64
 		undo      []change // since the last Sync, oldest first
 		open      *Engine
@@ -119,13 +118,6 @@ type Engine struct {
 
 var _ engine.Engine = (*Engine)(nil)
 
-// refuses is why the engine answers nothing any more, nil if it does.
-func (e *Engine) refuses() error {
-	e.disk.mu.RLock()
-	defer e.disk.mu.RUnlock()
-	return e.failed
-}
-
 // New returns an Engine on a Disk of its own.
 func New() *Engine {
 	e, err := NewDisk().Open()
@@ -214,7 +206,6 @@ func (e *Engine) Purge(floor engine.Stamp, versions []engine.Version) error {
 	if err := engine.CheckPurge(floor, d.mu.synced.Stamp, versions); err != nil {
 		return err
 	}
-	d.mu.floor = max(d.mu.floor, floor)
 	for _, v := range versions {
 		for _, row := range d.versionsLocked(v) {
 			d.purgeLocked(row)
@@ -248,7 +239,7 @@ func (e *Engine) Failed() <-chan struct{} { return nil }
 func (e *Engine) Sizes() engine.Sizes {
 	e.disk.mu.RLock()
 	defer e.disk.mu.RUnlock()
-	return engine.Sizes{Disk: e.disk.mu.size, Live: e.disk.mu.size}
+	return engine.Sizes{Disk: e.disk.mu.size}
 }
 
 // Close implements engine.Engine. What was committed stays on the Disk, but

@@ -31,7 +31,6 @@ import (
 	"io/fs"
 	"log/slog"
 	"strings"
-	"sync"
 	"sync/atomic"
 	"syscall"
 
@@ -39,7 +38,6 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"github.com/quartet-kv/quartet/stored/internal/engine"
-	"github.com/quartet-kv/quartet/stored/internal/engine/safeclose"
 )
 
 // Config is the memory profile.
@@ -77,10 +75,7 @@ type Engine struct {
 	db       *pebble.DB
 	manifest manifest // of the one goroutine that syncs
 
-	// open is held, shared, by every call while it touches Pebble, which panics
-	// when it is used after its Close.
-	open      sync.RWMutex
-	closed    bool
+	closed    atomic.Bool
 	poisoned  atomic.Pointer[error]
 	failed    chan struct{} // closed when poisoned is set
 	committed atomic.Pointer[engine.Position]
@@ -88,8 +83,7 @@ type Engine struct {
 }
 
 // Open opens or creates the engine in dir, and locks the directory. The files may have been written
-// with any Config. Open returns engine.ErrCorrupt if they are corrupt. The engine may be closed while
-// it has readers.
+// with any Config. Open returns engine.ErrCorrupt if they are corrupt.
 func Open(dir string, c Config, log *slog.Logger) (engine.Engine, error) {
 	l := logger{Logger: log, fatal: make(chan error), opened: make(chan struct{})}
 	var e *Engine
@@ -108,7 +102,7 @@ func Open(dir string, c Config, log *slog.Logger) (engine.Engine, error) {
 			return nil, err
 		}
 		close(l.opened)
-		return safeclose.New(e), nil
+		return e, nil
 	}
 }
 
@@ -214,22 +208,16 @@ func knownAtOpen(err error) error {
 	return known(err)
 }
 
-// enter is nil if the engine may be used until leave.
-func (e *Engine) enter() error {
-	e.open.RLock()
-	err := error(nil)
-	if e.closed {
-		err = engine.ErrClosed
-	} else if p := e.poisoned.Load(); p != nil {
-		err = *p
+// usable returns an error if the engine is closed or has failed. Pebble panics if it is used after Close.
+func (e *Engine) usable() error {
+	if e.closed.Load() {
+		return engine.ErrClosed
 	}
-	if err != nil {
-		e.open.RUnlock()
+	if err := e.poisoned.Load(); err != nil {
+		return *err
 	}
-	return err
+	return nil
 }
-
-func (e *Engine) leave() { e.open.RUnlock() }
 
 // poison makes the engine refuse everything from now on, for the first reason.
 func (e *Engine) poison(err error) error {
@@ -247,10 +235,9 @@ func (e *Engine) Failed() <-chan struct{} { return e.failed }
 
 // Commit implements engine.Engine.
 func (e *Engine) Commit(pos engine.Position, rows []engine.Row) error {
-	if err := e.enter(); err != nil {
+	if err := e.usable(); err != nil {
 		return err
 	}
-	defer e.leave()
 	if err := engine.CheckRows(rows); err != nil {
 		return err
 	}
@@ -273,10 +260,9 @@ func (e *Engine) Commit(pos engine.Position, rows []engine.Row) error {
 
 // Sync implements engine.Engine.
 func (e *Engine) Sync() (engine.Position, error) {
-	if err := e.enter(); err != nil {
+	if err := e.usable(); err != nil {
 		return engine.Position{}, err
 	}
-	defer e.leave()
 	pos := *e.committed.Load()
 	err := e.writeMark(pos)
 	if err != nil {
@@ -303,10 +289,9 @@ func (e *Engine) Synced() engine.Position { return *e.synced.Load() }
 
 // Purge implements engine.Engine.
 func (e *Engine) Purge(floor engine.Stamp, versions []engine.Version) error {
-	if err := e.enter(); err != nil {
+	if err := e.usable(); err != nil {
 		return err
 	}
-	defer e.leave()
 	if err := engine.CheckPurge(floor, e.Synced().Stamp, versions); err != nil {
 		return err
 	}
@@ -345,10 +330,9 @@ func (e *Engine) deleteVersions(b *pebble.Batch, v engine.Version) error {
 // Reclaim implements engine.Reclaimer: it merges all tables. Pebble runs its automatic compactions first, so
 // Reclaim waits as long as writes keep them busy.
 func (e *Engine) Reclaim() error {
-	if err := e.enter(); err != nil {
+	if err := e.usable(); err != nil {
 		return err
 	}
-	defer e.leave()
 	if err := e.db.Compact(context.Background(), []byte{rowPrefix}, []byte{rowPrefix + 1}, false); err != nil {
 		return fmt.Errorf("pebble: reclaim: %w", known(err))
 	}
@@ -357,22 +341,17 @@ func (e *Engine) Reclaim() error {
 
 // Sizes implements engine.Engine.
 func (e *Engine) Sizes() engine.Sizes {
-	if e.enter() != nil {
+	if e.usable() != nil {
 		return engine.Sizes{}
 	}
-	defer e.leave()
-	disk := int64(e.db.Metrics().DiskSpaceUsage())
-	return engine.Sizes{Disk: disk, Live: disk}
+	return engine.Sizes{Disk: int64(e.db.Metrics().DiskSpaceUsage())}
 }
 
 // Close implements engine.Engine. Its iterators must be closed.
 func (e *Engine) Close() error {
-	e.open.Lock()
-	defer e.open.Unlock()
-	if e.closed {
+	if e.closed.Swap(true) {
 		return nil
 	}
-	e.closed = true
 	if err := e.db.Close(); err != nil {
 		return fmt.Errorf("pebble: close: %w", err)
 	}

@@ -11,10 +11,9 @@ import (
 
 // Get implements engine.Engine.
 func (e *Engine) Get(key []byte, at engine.Stamp) ([]byte, engine.Stamp, error) {
-	if err := e.enter(); err != nil {
+	if err := e.usable(); err != nil {
 		return nil, 0, err
 	}
-	defer e.leave()
 	it, err := e.db.NewIter(&pebble.IterOptions{LowerBound: appendKey(nil, key, at), UpperBound: appendEnd(nil, key)})
 	if err != nil {
 		return nil, 0, fmt.Errorf("pebble: get: %w", known(err))
@@ -50,10 +49,9 @@ type iterator struct {
 // Iterate implements engine.Engine.
 func (e *Engine) Iterate(opts engine.IterOptions) engine.Iterator {
 	i := &iterator{e: e, opts: opts}
-	if i.err = e.enter(); i.err != nil {
+	if i.err = e.usable(); i.err != nil {
 		return i
 	}
-	defer e.leave()
 	from, to := bounds(opts.Lower, opts.Upper)
 	if bytes.Compare(from, to) >= 0 {
 		return i
@@ -72,29 +70,14 @@ func (i *iterator) Next() bool {
 	if i.err != nil || i.it == nil {
 		return false
 	}
-	if i.err = i.e.enter(); i.err != nil {
+	if i.err = i.e.usable(); i.err != nil {
 		return false
 	}
-	defer i.e.leave()
 	for valid := i.advance(); valid; {
 		key, s, err := parseKey(i.it.Key())
 		if err != nil {
 			i.err = err
 			return false
-		}
-		if i.opts.Reverse {
-			// This is the oldest version; the one to be shown stands before it, if any.
-			if i.it.SeekGE(appendKey(nil, key, i.opts.At)) {
-				var found []byte
-				if found, s, i.err = parseKey(i.it.Key()); i.err != nil {
-					return false
-				}
-				if bytes.Equal(found, key) {
-					return i.take(key, s)
-				}
-			}
-			valid = i.it.SeekLT(appendPrefix(nil, key))
-			continue
 		}
 		if s <= i.opts.At {
 			return i.take(key, s)
@@ -112,12 +95,8 @@ func (i *iterator) advance() bool {
 	first := !i.started
 	i.started = true
 	switch {
-	case first && i.opts.Reverse:
-		return i.it.Last()
 	case first:
 		return i.it.First()
-	case i.opts.Reverse:
-		return i.it.SeekLT(appendPrefix(nil, i.row.Key))
 	case i.opts.AllVersions:
 		return i.it.Next()
 	default:
@@ -127,9 +106,6 @@ func (i *iterator) advance() bool {
 
 func (i *iterator) take(key []byte, s engine.Stamp) bool {
 	i.row = engine.Row{Key: key, Stamp: s}
-	if i.opts.KeysOnly {
-		return true
-	}
 	value, err := i.it.ValueAndErr()
 	if err != nil {
 		i.err = fmt.Errorf("pebble: read %q@%d: %w", key, s, known(err))
