@@ -8,6 +8,7 @@ import (
 
 	"github.com/quartet-kv/quartet/stored/internal/engine"
 	"github.com/quartet-kv/quartet/stored/internal/engine/badger"
+	"github.com/quartet-kv/quartet/stored/internal/engine/format1"
 	"github.com/quartet-kv/quartet/stored/internal/engine/memory"
 	"github.com/quartet-kv/quartet/stored/internal/engine/pebble"
 	"github.com/quartet-kv/quartet/stored/internal/rowstore"
@@ -202,8 +203,8 @@ func (d *Dir) openReplayed(dir string, proceed ProceedFunc) (*rowstore.Store, er
 // OpenEngine opens the configured engine in dir.
 func (d *Dir) OpenEngine(dir string) (engine.Engine, error) { return d.openEngine(dir, false) }
 
-// openEngine is OpenEngine with the option SoleCopy of the engines.
-func (d *Dir) openEngine(dir string, soleCopy bool) (engine.Engine, error) {
+// openEngine opens an index, or the engine of a store of data format 1.
+func (d *Dir) openEngine(dir string, isFormat1 bool) (engine.Engine, error) {
 	switch d.Engine {
 	case EngineMemory:
 		return memory.New(), nil
@@ -212,14 +213,18 @@ func (d *Dir) openEngine(dir string, soleCopy bool) (engine.Engine, error) {
 		if d.SmallProfile {
 			profile = pebble.SmallConfig()
 		}
-		profile.SoleCopy = soleCopy
+		if isFormat1 {
+			return format1.OpenPebble(dir, profile, d.Log)
+		}
 		return pebble.Open(dir, profile, d.Log)
 	}
 	profile := badger.DefaultConfig()
 	if d.SmallProfile {
 		profile = badger.SmallConfig()
 	}
-	profile.SoleCopy = soleCopy
+	if isFormat1 {
+		return format1.OpenBadger(dir, profile, d.Log)
+	}
 	e, err := badger.Open(dir, profile, d.Log)
 	if err != nil {
 		return nil, err

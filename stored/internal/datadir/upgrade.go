@@ -10,9 +10,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"github.com/quartet-kv/quartet/stored/internal/engine"
-	"github.com/quartet-kv/quartet/stored/internal/engine/badger"
-	"github.com/quartet-kv/quartet/stored/internal/engine/longkey"
-	"github.com/quartet-kv/quartet/stored/internal/engine/pebble"
+	"github.com/quartet-kv/quartet/stored/internal/engine/format1"
 	"github.com/quartet-kv/quartet/stored/internal/mvcc"
 	"github.com/quartet-kv/quartet/stored/internal/rowstore"
 )
@@ -40,7 +38,7 @@ func (d *Dir) openFormat1() (Reader, error) {
 	if err != nil {
 		return nil, err
 	}
-	return longkey.Format1{Engine: e}, nil
+	return format1.Store{Engine: e}, nil
 }
 
 // Upgrade converts the store from format 1 to format 2.
@@ -144,7 +142,7 @@ func asCopyError(err error) error {
 // keepOutFormat1 makes release 0.1.0 refuse a directory of format 2. That release would otherwise
 // start an empty engine in it.
 func keepOutFormat1(dir string) error {
-	for name, content := range map[string][]byte{badger.RefusalName: badger.Refusal(), pebble.RefusalName: nil} {
+	for name, content := range format1.RefusalFiles() {
 		f, err := os.OpenFile(filepath.Join(dir, name), os.O_WRONLY|os.O_CREATE|os.O_TRUNC, 0o600)
 		if err != nil {
 			return err

@@ -2,7 +2,7 @@
 // version is written at a stamp, and can be read at any stamp that has not been purged.
 //
 // A store keeps its index in an engine (package rowstore), so the values are a few bytes long. In data
-// format 1 the engine held the values too, and the conversion still reads such an engine. In a crash,
+// format 1 the engine held the values too, and package format1 still reads such an engine. In a crash,
 // an engine may lose any of the rows that were committed since the last Sync, because the store replays
 // those rows. A commit therefore needs no fsync.
 //
@@ -17,7 +17,7 @@
 //     engine is reopened, Synced returns P or the position of a later Sync.
 //  4. Any of the rows that were committed later may exist after a crash. Writing a version again
 //     replaces it.
-//  5. A read of corrupt bytes returns an error, never a wrong result.
+//  5. Corrupt files do not end the process at a start. They cause ErrCorrupt, or rows are missing.
 //  6. After a failed Commit, Purge or Sync, the engine rejects all further operations.
 //
 // The store does not rely on these invariants for correct results. It verifies what it reads, and

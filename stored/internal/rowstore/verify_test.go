@@ -5,6 +5,8 @@ import (
 	"errors"
 	"fmt"
 	"math/rand/v2"
+	"os"
+	"path/filepath"
 	"slices"
 	"testing"
 
@@ -126,4 +128,22 @@ func TestScrubFindsALostOldVersion(t *testing.T) {
 	if err := f.store.Scrub(func(int) error { return nil }); !errors.Is(err, ErrIndex) {
 		t.Errorf("the scrub returned %v", err)
 	}
+}
+
+// Badger opens without an error after its manifest has lost a table.
+func TestScrubFindsATableThatBadgerHasLost(t *testing.T) {
+	f := newFixture(t, 1, onBadger(t))
+	f.write(200)
+	f.checkpoint()
+	must(t, f.store.Close())
+	manifest := filepath.Join(f.config.path(indexDir), "MANIFEST")
+	info, err := os.Stat(manifest)
+	must(t, err)
+	must(t, os.Truncate(manifest, info.Size()-1))
+	f.open()
+	if err := f.store.Scrub(func(int) error { return nil }); !errors.Is(err, ErrIndex) {
+		t.Errorf("the scrub returned %v", err)
+	}
+	f.rebuild()
+	f.checkAll()
 }

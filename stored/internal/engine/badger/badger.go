@@ -9,37 +9,30 @@
 //	'r' key  version  kind=inline  crc32c  value
 //
 // The checksum covers the stamp, the key and the value. Data format 1 has one more kind of row
-// (format1.go).
+// (package format1).
 //
-// The file SYNCED, in Badger's directory, holds the position of the last Sync, the stamp of the last
-// purge, and the number of intact and synced bytes in each write-ahead file. It is replaced by a
-// rename. The empty file CREATED proves that SYNCED must exist. CREATED is renamed to CORRUPT when a
-// merge has lost rows.
+// The file SYNCED, in Badger's directory, holds the position of the last Sync. The empty file CREATED
+// proves that SYNCED must exist.
 //
 // # Limitations of Badger and their workarounds
 //
+// Badger loses rows without an error if a block, a write-ahead file or its manifest is corrupt, or if
+// a merge cannot create a table. The row store's digests detect that. This package handles the rest:
+//
 //  1. Badger's Sync omits memtables that are queued for a flush, and blocks the writer. This package
 //     syncs every write-ahead file through a separate file descriptor, while commits continue.
-//  2. Badger silently truncates a write-ahead file at the first invalid entry. Open first checks that
-//     each file is intact up to the length in SYNCED. Open also truncates the file itself, because
-//     some invalid bytes prevent Badger from opening.
-//  3. Reads and compactions silently treat a block with a wrong checksum as the end of its table. See
-//     corruption.go and tables.go.
+//  2. Badger ends the process or cannot open if a table is corrupt or has a negative number, if a
+//     write-ahead file ends in arbitrary bytes or exceeds a memtable, or if the file DISCARD is
+//     unreadable. Open rules these cases out first.
+//  3. Badger writes through memory mappings, so a full disk raises SIGBUS. See space.go.
 //  4. A batch of entries with explicit versions is not atomic. After a crash, any subset of the rows
 //     above Synced may exist, which engine.Engine allows.
 //  5. Badger drops superseded rows only when it rewrites their table. Purge writes a delete marker
 //     over each given version, and the iterator skips the older versions behind a marker.
 //  6. A merge keeps every marker above the discard timestamp, and the rows behind it. Purged versions
 //     may lie above the floor, so that timestamp is the highest one, and only markers remove rows.
-//  7. A merge that cannot write a table drops its rows and reports success. See merges.go.
-//  8. Badger writes through memory mappings, so a full disk raises SIGBUS. See space.go.
-//  9. Badger opens without an error when a write-ahead file or the end of its manifest is missing.
-//     SYNCED records the highest version in the tables and in each write-ahead file, and Open checks
-//     that these versions still exist. Purge keeps the highest version (anchorKey).
-//  10. An open iterator keeps the write-ahead file of a flushed memtable, and Badger replays that
+//  7. An open iterator keeps the write-ahead file of a flushed memtable, and Badger replays that
 //     file as the newest data after a crash. Open removes such files first. See wal.go.
-//  11. Badger ends the process when a write-ahead file does not fit into a memtable, when it cannot
-//     open the file DISCARD, or when a table has a negative number. Open rules these cases out first.
 package badger
 
 import (
@@ -49,6 +42,7 @@ import (
 	"math"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -56,7 +50,7 @@ import (
 
 	"github.com/dgraph-io/badger/v4"
 
-	"github.com/quartet-kv/quartet/stored/internal/dirlock"
+	"github.com/quartet-kv/quartet/services/durable"
 	"github.com/quartet-kv/quartet/stored/internal/engine"
 )
 
@@ -72,18 +66,13 @@ type Engine struct {
 	batch batch // of who commits
 
 	committed atomic.Pointer[engine.Position]
-	synced    atomic.Pointer[marker]
-	wal       walScan // of the one goroutine that syncs
-	// maxVersion is the highest version of any row.
-	maxVersion atomic.Uint64
-
-	merges mergeAudit
+	synced    atomic.Pointer[Marker]
 
 	// flushBytes is the free space that Badger needs to flush a memtable while it fills the next.
 	flushBytes  int64
 	diskWaitMax time.Duration
-	probing     sync.Mutex // guards the file of checkCreate
 
+	opened   atomic.Bool // db is set; merges can begin earlier
 	closed   atomic.Bool
 	poisoned atomic.Pointer[failure]
 	failed   chan struct{} // closed when poisoned is set
@@ -93,7 +82,6 @@ type Engine struct {
 	stuckOnce sync.Once
 
 	reclaiming atomic.Bool
-	sound      corruptionWatch
 
 	// fsync is os.File.Sync; tests make it fail.
 	fsync func(*os.File) error
@@ -105,7 +93,7 @@ type failure struct{ err error }
 var _ engine.Engine = (*Engine)(nil)
 
 // Open opens or creates the engine in dir, and locks the directory. The files may have been written
-// with any Config. Open returns engine.ErrCorrupt if a synced row is missing or corrupt.
+// with any Config. Open returns engine.ErrCorrupt if a table or the marker is missing or corrupt.
 func Open(dir string, c Config, log *slog.Logger) (*Engine, error) {
 	if err := c.Validate(); err != nil {
 		return nil, err
@@ -127,7 +115,7 @@ func openForReplay(dir string, c Config, log *slog.Logger) (e *Engine, err error
 		return nil, fmt.Errorf("badger: create directory: %w", err)
 	}
 	// The lock comes first, because prepare truncates files that another process may be using.
-	held, err := dirlock.Lock(dir)
+	held, err := durable.Lock(dir)
 	if err != nil {
 		return nil, fmt.Errorf("badger: lock: %w", err)
 	}
@@ -136,7 +124,7 @@ func openForReplay(dir string, c Config, log *slog.Logger) (e *Engine, err error
 			held.Close()
 		}
 	}()
-	m, err := readMarker(dir)
+	files, err := Inspect(dir)
 	if err != nil {
 		return nil, err
 	}
@@ -144,68 +132,75 @@ func openForReplay(dir string, c Config, log *slog.Logger) (e *Engine, err error
 		dir: dir, held: held, log: log, config: c, fsync: (*os.File).Sync, diskWaitMax: diskWaitMax,
 		failed: make(chan struct{}), stuck: make(chan struct{}),
 	}
-	if err := e.prepare(m); err != nil {
+	if err := e.prepare(files); err != nil {
 		return nil, err
 	}
-	e.synced.Store(m)
-	e.committed.Store(&m.Position)
-	e.sound.begin()
-	if e.db, err = open(e.config.options(dir, logger{log, e.onFailure, e.onDebug})); err != nil {
-		e.sound.end()
+	e.synced.Store(files.Marker)
+	e.committed.Store(&files.Marker.Position)
+	if e.db, err = open(e.config.options(dir, logger{log, e.onFailure, e.holdMerge})); err != nil {
 		return nil, err
 	}
-	e.merges.start(e.db.Tables)
-	e.maxVersion.Store(e.db.MaxVersion())
+	e.opened.Store(true)
 	e.db.SetDiscardTs(math.MaxUint64)
 	return e, nil
 }
 
-// prepare checks the directory and fits e.config to its write-ahead files. It changes no file until
-// all checks have passed. It then removes the files that Badger must not see, and rewrites the marker
-// without them, because Badger reuses their names.
-func (e *Engine) prepare(m *marker) error {
-	tables, flushed, err := verifyTables(e.dir, m)
-	if err != nil {
-		return err
+// Files describes the content of an engine's directory.
+type Files struct {
+	Marker *Marker
+	// Unlisted has the names of the tables that Badger's manifest does not list.
+	Unlisted []string
+	// Flushed is the highest of Badger's versions in the listed tables.
+	Flushed uint64
+	// WAL has the intact part of each write-ahead file, oldest first.
+	WAL []FilePrefix
+}
+
+// Inspect reads a directory and verifies its marker and its tables. It changes no file.
+func Inspect(dir string) (f Files, err error) {
+	if f.Marker, err = readMarker(dir); err != nil {
+		return f, err
 	}
-	files, err := scanWAL(e.dir)
-	if err != nil {
-		return err
+	if f.Unlisted, f.Flushed, err = verifyTables(dir, f.Marker); err != nil {
+		return f, err
 	}
-	if err := m.checkWAL(files, flushed); err != nil {
-		return err
+	f.WAL, err = scanWAL(dir)
+	return f, err
+}
+
+// prepare fits e.config to the write-ahead files and removes the files that Badger must not see. It
+// rewrites the marker without them, because Badger reuses their names.
+func (e *Engine) prepare(f Files) error {
+	if sole := e.config.SoleCopy; sole != nil {
+		if err := sole.Protect(f); err != nil {
+			return err
+		}
 	}
-	e.config = e.config.replaying(files)
+	e.config = e.config.replaying(f.WAL)
 	e.flushBytes = 2 * e.config.MemtableBytes
 	if err := e.checkSpace(0); err != nil {
 		return fmt.Errorf("badger: %w", err)
 	}
-	if err := m.recoverWAL(e.dir, files, flushed); err != nil {
+	if err := f.Marker.recoverWAL(e.dir, f.WAL, f.Flushed); err != nil {
 		return err
 	}
-	if err := dropUnlisted(e.dir, tables, e.config.SoleCopy); err != nil {
+	if err := removeUnused(e.dir, f.Unlisted); err != nil {
 		return err
 	}
-	if err := removeUnused(e.dir); err != nil {
-		return err
-	}
-	if err = e.writeMarker(m); err == nil {
-		err = e.markCreated()
-	}
-	if err != nil {
+	if err := e.writeMarker(f.Marker); err != nil {
 		return fmt.Errorf("badger: write marker: %w", err)
 	}
-	return nil
+	return os.WriteFile(filepath.Join(e.dir, createdName), nil, 0o600)
 }
 
-// removeUnused removes Badger's value logs, their statistics and the registry of encryption keys. The
-// engine stores nothing in these files, but Badger does not open if one of them is empty or unreadable.
-func removeUnused(dir string) error {
+// removeUnused removes the given tables, and Badger's value logs, their statistics and its registry of encryption
+// keys. The engine stores nothing in these files, but Badger does not open if one of them is empty or unreadable.
+func removeUnused(dir string, tables []string) error {
 	names, err := filesOf(dir, ".vlog")
 	if err != nil {
 		return err
 	}
-	for _, name := range append(names, "DISCARD", badger.KeyRegistryFileName) {
+	for _, name := range slices.Concat(tables, names, []string{"DISCARD", badger.KeyRegistryFileName}) {
 		if err := os.RemoveAll(filepath.Join(dir, name)); err != nil {
 			return fmt.Errorf("badger: %w", err)
 		}
@@ -245,29 +240,19 @@ func stamp(version uint64) engine.Stamp { return engine.Stamp(version - 1) }
 // Synced implements engine.Engine.
 func (e *Engine) Synced() engine.Position { return e.synced.Load().Position }
 
-// usable is nil while the engine answers and takes writes.
+// usable returns an error if the engine is closed or has failed.
 func (e *Engine) usable() error {
 	if e.closed.Load() {
 		return engine.ErrClosed
 	}
-	return e.failure()
+	if f := e.poisoned.Load(); f != nil {
+		return f.err
+	}
+	return nil
 }
 
 // Failed implements engine.Engine.
 func (e *Engine) Failed() <-chan struct{} { return e.failed }
-
-// failure returns the reason why the engine refuses every call, or nil.
-func (e *Engine) failure() error {
-	if f := e.poisoned.Load(); f != nil {
-		return f.err
-	}
-	if e.sound.suspicious() {
-		if err := e.verify(); err != nil {
-			return err
-		}
-	}
-	return nil
-}
 
 // poison makes the engine refuse everything from now on, for the first reason.
 func (e *Engine) poison(err error) error {
@@ -300,16 +285,20 @@ func (e *Engine) Close() error {
 	if !e.closed.CompareAndSwap(false, true) {
 		return nil
 	}
-	defer e.sound.end()
 	select {
 	case <-e.stuck:
 		return e.poisoned.Load().err
 	default:
 	}
-	closed := make(chan error, 1)
-	go func() { closed <- e.closeFiles() }()
+	return e.unlessStuck(e.closeFiles)
+}
+
+// unlessStuck runs a call that never returns if Badger cannot write. It returns the engine's failure in that case.
+func (e *Engine) unlessStuck(call func() error) error {
+	done := make(chan error, 1)
+	go func() { done <- call() }()
 	select {
-	case err := <-closed:
+	case err := <-done:
 		return err
 	case <-e.stuck:
 		return e.poisoned.Load().err

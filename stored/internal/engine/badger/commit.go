@@ -64,14 +64,12 @@ func (e *Engine) Commit(pos engine.Position, rows []engine.Row) error {
 	return nil
 }
 
-// admit waits until the disk has room for rows, and records their highest version.
+// admit waits until the disk has room for rows.
 func (e *Engine) admit(rows []engine.Row) error {
-	bytes, highest := 0, e.maxVersion.Load()
+	bytes := 0
 	for i := range rows {
 		bytes += len(rows[i].Key) + len(rows[i].Value)
-		highest = max(highest, version(rows[i].Stamp))
 	}
-	e.maxVersion.Store(highest)
 	return e.waitForSpace(int64(bytes))
 }
 
@@ -95,6 +93,6 @@ func (b *batch) set(wb *badger.WriteBatch, r *engine.Row) error {
 	at := len(b.slab)
 	b.slab = appendRowKey(b.slab, r.Key)
 	value := len(b.slab)
-	b.slab = appendValue(b.slab, kindInline, r.Key, r.Stamp, r.Value)
+	b.slab = appendValue(b.slab, r.Key, r.Stamp, r.Value)
 	return wb.SetEntryAt(b.entry(at, value), version(r.Stamp))
 }

@@ -1,100 +1,13 @@
 package badger
 
 import (
-	"context"
 	"encoding/binary"
 	"errors"
-	"os"
-	"path/filepath"
 	"testing"
 	"time"
 
 	"github.com/quartet-kv/quartet/stored/internal/engine"
 )
-
-// withTable is a directory whose engine has one table, and the table's path.
-func withTable(t *testing.T, rows engine.Stamp) (dir, table string) {
-	t.Helper()
-	dir = t.TempDir()
-	e := mustOpen(t, dir)
-	write(t, e, 1, rows)
-	if _, err := e.Sync(); err != nil {
-		t.Fatal(err)
-	}
-	if err := e.Close(); err != nil {
-		t.Fatal(err)
-	}
-	tables, err := filepath.Glob(filepath.Join(dir, "*.sst"))
-	if err != nil || len(tables) != 1 {
-		t.Fatalf("tables %v, %v, want one", tables, err)
-	}
-	return dir, tables[0]
-}
-
-// flip changes one bit of a file in place, so an engine that has mapped the file sees the change.
-func flip(t *testing.T, path string, at int64) {
-	t.Helper()
-	f, err := os.OpenFile(path, os.O_RDWR, 0)
-	if err != nil {
-		t.Fatal(err)
-	}
-	var b [1]byte
-	_, readErr := f.ReadAt(b[:], at)
-	_, err = f.WriteAt([]byte{b[0] ^ 1}, at)
-	if err := errors.Join(readErr, err, f.Close()); err != nil {
-		t.Fatal(err)
-	}
-}
-
-// TestDamageMetByCompaction: the compaction drops rows and deletes the table
-// that had them. Nothing may be synced or answered after it.
-func TestDamageMetByCompaction(t *testing.T) {
-	dir, table := withTable(t, 500)
-	e := mustOpen(t, dir)
-	defer e.Close()
-	flip(t, table, 9000)
-	s := engine.Stamp(501)
-	for range e.db.Opts().NumLevelZeroTables - 1 { // the last table starts a merge
-		s = flushMemtable(t, e, s)
-	}
-	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
-	defer cancel()
-	for {
-		_, err := e.Sync()
-		if errors.Is(err, engine.ErrCorrupt) {
-			break
-		}
-		if err != nil || ctx.Err() != nil {
-			t.Fatalf("sync, though a compaction met damage: %v; tables %v", err, e.db.LevelsToString())
-		}
-	}
-	if _, _, err := e.Get(key(1), 500); !errors.Is(err, engine.ErrCorrupt) {
-		t.Fatalf("get after a compaction met damage: %v", err)
-	}
-}
-
-// TestDamageOfAnotherEngine: the count of mismatches is the process's, the
-// damage is one engine's.
-func TestDamageOfAnotherEngine(t *testing.T) {
-	dir, table := withTable(t, 500)
-	damaged := mustOpen(t, dir)
-	defer damaged.Close()
-	flip(t, table, 9000)
-	sound := mustOpen(t, t.TempDir())
-	defer sound.Close()
-	write(t, sound, 1, 10)
-	it := damaged.Iterate(engine.IterOptions{At: 500})
-	defer it.Close()
-	for it.Next() {
-	}
-	if !errors.Is(it.Err(), engine.ErrCorrupt) {
-		t.Fatalf("iterate over damage: %v", it.Err())
-	}
-	check(t, sound, 1, 10)
-	if _, err := sound.Sync(); err != nil {
-		t.Fatalf("sync of the sound engine: %v", err)
-	}
-}
 
 // TestDiskStaysBounded overwrites few keys for long and purges as a store
 // does: each superseded version and each history row below the floor.

@@ -8,7 +8,8 @@ import (
 	"github.com/dgraph-io/badger/v4"
 	"github.com/dgraph-io/badger/v4/options"
 
-	"github.com/quartet-kv/quartet/stored/internal/dirlock"
+	"github.com/quartet-kv/quartet/services/durable"
+	"github.com/quartet-kv/quartet/stored/internal/engine"
 )
 
 // Config is the memory profile. DefaultConfig is right for a member of its
@@ -26,9 +27,17 @@ type Config struct {
 	// Compactors work in the background; at least 3, since one minds level 0
 	// and one is needed to rewrite the last level, or purged rows stay for ever.
 	Compactors int
-	// SoleCopy marks a directory whose rows exist nowhere else, and which the caller only reads.
-	// The engine then neither merges nor deletes tables.
-	SoleCopy bool
+	// SoleCopy is nil for an index. If it is set, the engine merges no tables.
+	SoleCopy SoleCopy
+}
+
+// SoleCopy adapts the engine to a directory of data format 1, which the caller only reads. The
+// implementation must be comparable.
+type SoleCopy interface {
+	// Protect runs before Open changes any file. An error refuses the directory.
+	Protect(Files) error
+	// ReadValue returns the value of a row that holds a pointer.
+	ReadValue(pointer, key []byte, s engine.Stamp) ([]byte, error)
 }
 
 // Limits of a Config.
@@ -74,7 +83,7 @@ func (c Config) Validate() error {
 // replaying returns c with room for the given write-ahead files. Badger replays each file into one
 // memtable, and ends the process if that memtable is too small. Open would also wait without a limit
 // for a flush if there were more files than memtables.
-func (c Config) replaying(files []markerFile) Config {
+func (c Config) replaying(files []FilePrefix) Config {
 	for _, f := range files {
 		c.MemtableBytes = max(c.MemtableBytes, f.Bytes+f.entries*memtableEntryBytes)
 	}
@@ -109,10 +118,10 @@ func (c Config) options(dir string, log badger.Logger) badger.Options {
 		// are answered with an empty value. Its file is mapped whole, so small.
 		WithValueThreshold(valueLogThreshold).
 		WithValueLogFileSize(4 << 20)
-	if c.SoleCopy {
+	if c.SoleCopy != nil {
 		o.NumCompactors, o.NumLevelZeroTablesStall = 0, math.MaxInt
 	}
 	o.LmaxCompaction = true
-	o.BypassLockGuard = dirlock.Works
+	o.BypassLockGuard = durable.CanLock
 	return o
 }

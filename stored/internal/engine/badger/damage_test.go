@@ -3,7 +3,6 @@ package badger
 import (
 	"errors"
 	"fmt"
-	"log/slog"
 	"os"
 	"path/filepath"
 	"strings"
@@ -53,10 +52,10 @@ func TestPowerCutLosesNothingSynced(t *testing.T) {
 	if _, err := e.Sync(); err != nil {
 		t.Fatal(err)
 	}
-	synced := e.synced.Load().Files
+	synced, err := scanWAL(dir)
 	write(t, e, 301, 400)
 	if len(synced) != 1 {
-		t.Fatalf("write-ahead files %v, want one", synced)
+		t.Fatalf("write-ahead files %v, %v, want one", synced, err)
 	}
 	end := int(synced[0].Bytes)
 	// The tail may be lost, be zeros, be older bytes, or be there in part.
@@ -100,13 +99,13 @@ func TestOpenRefusesDamagedMarker(t *testing.T) {
 	if err := e.Close(); err != nil {
 		t.Fatal(err)
 	}
-	raw, err := os.ReadFile(filepath.Join(dir, markerName))
+	raw, err := os.ReadFile(filepath.Join(dir, MarkerName))
 	if err != nil {
 		t.Fatal(err)
 	}
 	for at := range raw {
 		damaged := enginetest.Copied(t, dir, func(name string, data []byte) []byte {
-			if name == markerName {
+			if name == MarkerName {
 				data[at] ^= 0x04
 			}
 			return data
@@ -117,15 +116,9 @@ func TestOpenRefusesDamagedMarker(t *testing.T) {
 	}
 }
 
-// TestDamage: whatever Badger makes of it, nothing damaged is believed.
 func TestDamage(t *testing.T) {
-	enginetest.Damage(t, func(dir string) (engine.Engine, error) {
-		e, err := Open(dir, SmallConfig(), slog.New(slog.DiscardHandler))
-		if err != nil {
-			return nil, err
-		}
-		return e, nil
-	})
+	open := opener(SmallConfig())
+	enginetest.Damage(t, enginetest.Killed(t, open), open, true)
 }
 
 func TestFailedFsyncPoisons(t *testing.T) {

@@ -91,7 +91,7 @@ func (i *iterator) Next() bool {
 	}
 }
 
-// step advances Badger's iterator, and returns an error if it may have skipped a corrupt block.
+// step advances Badger's iterator, which panics on some corrupt blocks.
 func (i *iterator) step() (err error) {
 	defer func() {
 		if p := recover(); p != nil {
@@ -99,7 +99,7 @@ func (i *iterator) step() (err error) {
 		}
 	}()
 	i.advance()
-	return i.e.usable()
+	return nil
 }
 
 func (i *iterator) advance() {

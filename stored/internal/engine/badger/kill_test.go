@@ -1,10 +1,12 @@
 package badger
 
 import (
+	"errors"
 	"log/slog"
 	"math/rand/v2"
 	"os"
 	"path/filepath"
+	"strings"
 	"testing"
 
 	"github.com/quartet-kv/quartet/stored/internal/engine"
@@ -25,19 +27,46 @@ func openSmall(dir string) (engine.Engine, error) {
 func TestKill(t *testing.T) { enginetest.Kill(t, kills(), openSmall, nil) }
 
 // TestPowerCut kills, and takes away any part of what was not synced.
-func TestPowerCut(t *testing.T) { enginetest.Kill(t, kills(), openSmall, loseUnsynced) }
+func TestPowerCut(t *testing.T) { enginetest.Kill(t, kills(), openRecording, loseUnsynced) }
 
-// loseUnsynced empties pages at random behind what the marker says is synced, or removes
-// files that it does not know. Tables and the manifest are synced by Badger.
+// syncedExtension ends the name of a file whose size is the synced length of a write-ahead file.
+const syncedExtension = ".synced"
+
+// openRecording opens an engine that records how far it has synced each write-ahead file.
+func openRecording(dir string) (engine.Engine, error) {
+	e, err := Open(dir, SmallConfig(), slog.New(slog.DiscardHandler))
+	if err != nil {
+		return nil, err
+	}
+	e.fsync = func(f *os.File) error {
+		if filepath.Ext(f.Name()) != walExtension {
+			return nil
+		}
+		intact, scanErr := new(walScan).scan(f, f.Name())
+		record, err := os.OpenFile(f.Name()+syncedExtension, os.O_WRONLY|os.O_CREATE, 0o600)
+		if err != nil {
+			return err
+		}
+		return errors.Join(scanErr, record.Truncate(intact.Bytes), record.Close())
+	}
+	return e, nil
+}
+
+// loseUnsynced empties pages at random after the synced part of each write-ahead file, or removes
+// files that were never synced. Tables and the manifest are synced by Badger.
 func loseUnsynced(t *testing.T, dir string) {
 	t.Helper()
-	m, err := readMarker(dir)
+	records, err := filesOf(dir, syncedExtension)
 	if err != nil {
 		t.Fatal(err)
 	}
 	synced := make(map[string]int64)
-	for _, file := range m.Files {
-		synced[file.Name] = file.Bytes
+	for _, name := range records {
+		info, err := os.Stat(filepath.Join(dir, name))
+		if err := errors.Join(err, os.Remove(filepath.Join(dir, name))); err != nil {
+			t.Fatal(err)
+		}
+		synced[strings.TrimSuffix(name, syncedExtension)] = info.Size()
 	}
 	names, err := filesOf(dir, walExtension)
 	if err != nil {

@@ -12,8 +12,8 @@ type logger struct {
 	log *slog.Logger
 	// failed hears of background writes that did not work.
 	failed func(message string)
-	// debug receives debug messages, which are not logged.
-	debug func(format string, args []any)
+	// tableBuilt is called before a merge writes a table with that many rows.
+	tableBuilt func(rows uint64)
 }
 
 // fatal are the words with which Badger's background work says that it could
@@ -39,7 +39,15 @@ func (l logger) Infof(format string, args ...any) {
 	l.log.Debug("badger", "message", l.text(format, args))
 }
 
-func (l logger) Debugf(format string, args ...any) { l.debug(format, args) }
+// messageTableBuilt is the only hook that Badger offers before a merge writes a table. The merge's
+// goroutine sends it.
+const messageTableBuilt = "[%d] LOG Compact. Added %d keys. Skipped %d keys. Iteration took: %v"
+
+func (l logger) Debugf(format string, args ...any) {
+	if format == messageTableBuilt {
+		l.tableBuilt(args[1].(uint64))
+	}
+}
 
 func (l logger) text(format string, args []any) string {
 	return strings.TrimSpace(fmt.Sprintf(format, args...))

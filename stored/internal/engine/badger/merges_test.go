@@ -6,14 +6,12 @@ import (
 	"math"
 	"os"
 	"os/exec"
-	"path/filepath"
 	"slices"
 	"syscall"
 	"testing"
 	"time"
 
 	"github.com/dgraph-io/badger/v4"
-	"github.com/dgraph-io/badger/v4/table"
 
 	"github.com/quartet-kv/quartet/stored/internal/engine"
 	"github.com/quartet-kv/quartet/stored/internal/engine/enginetest"
@@ -100,48 +98,6 @@ func openMergeable(t *testing.T, dir string) *Engine {
 	return e
 }
 
-func TestMergeThatLosesATableIsCorruption(t *testing.T) {
-	dir := t.TempDir()
-	e := openMergeable(t, dir)
-	next := uint64(0)
-	for _, info := range e.db.Tables() {
-		next = max(next, info.ID+1)
-	}
-	if err := os.Mkdir(table.NewFilename(next, dir), 0o700); err != nil { // Badger cannot create that table
-		t.Fatal(err)
-	}
-	_ = e.Reclaim() // Badger reports success
-	select {
-	case <-e.Failed():
-	default:
-		t.Error("the engine has not failed")
-	}
-	if _, _, err := e.Get(key(1), math.MaxUint64); !errors.Is(err, engine.ErrCorrupt) {
-		t.Errorf("get: %v, want corruption", err)
-	}
-	if err := e.Close(); err != nil {
-		t.Fatal(err)
-	}
-	wantCorruptAtOpen(t, dir)
-}
-
-func TestManifestWithoutItsLastTableIsCorruption(t *testing.T) {
-	dir := t.TempDir()
-	writeTables(t, dir, 2)
-	manifest := filepath.Join(dir, "MANIFEST")
-	info, err := os.Stat(manifest)
-	if err != nil {
-		t.Fatal(err)
-	}
-	if err := os.Truncate(manifest, info.Size()-1); err != nil {
-		t.Fatal(err)
-	}
-	wantCorruptAtOpen(t, dir)
-	if tables, err := filesOf(dir, ".sst"); len(tables) != 2 {
-		t.Errorf("tables after the refusal: %v, %v", tables, err)
-	}
-}
-
 func TestFlushedMemtableIsNotReplayed(t *testing.T) {
 	dir := t.TempDir()
 	e := mustOpen(t, dir)
@@ -207,11 +163,7 @@ func TestReclaimReturnsWhenItsMergeIsHeld(t *testing.T) {
 		return
 	}
 	e := openMergeable(t, dir)
-	e.diskWaitMax = 0
-	probe := filepath.Join(dir, probeName)
-	if err := os.Mkdir(probe, 0o700); err != nil { // checkCreate fails
-		t.Fatal(err)
-	}
+	e.flushBytes, e.diskWaitMax = math.MaxInt64/2, 0
 	reclaimed := make(chan error, 1)
 	go func() { reclaimed <- e.Reclaim() }()
 	select {
@@ -224,8 +176,5 @@ func TestReclaimReturnsWhenItsMergeIsHeld(t *testing.T) {
 	}
 	if err := e.Close(); !errors.Is(err, engine.ErrPoisoned) {
 		t.Fatalf("close: %v, want the engine's failure", err)
-	}
-	if err := os.Remove(probe); err != nil {
-		t.Fatal(err)
 	}
 }

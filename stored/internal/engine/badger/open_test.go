@@ -1,7 +1,6 @@
 package badger
 
 import (
-	"bytes"
 	"encoding/binary"
 	"log/slog"
 	"os"
@@ -18,17 +17,10 @@ func opener(c Config) enginetest.OpenFunc {
 	return func(dir string) (engine.Engine, error) { return Open(dir, c, slog.New(slog.DiscardHandler)) }
 }
 
-func soleCopy() Config {
-	c := SmallConfig()
-	c.SoleCopy = true
-	return c
-}
-
 func TestSmallerBuffers(t *testing.T) {
 	large := DefaultConfig()
 	large.MemtableBytes = 32 << 20 // as in release 0.1.0
 	enginetest.SmallerBuffers(t, opener(large), map[string]enginetest.OpenFunc{
-		"sole copy": opener(soleCopy()),
 		"index": func(dir string) (engine.Engine, error) {
 			e, err := Open(dir, SmallConfig(), slog.New(slog.DiscardHandler))
 			if err == nil && e.db.Opts().MemTableSize != SmallConfig().MemtableBytes {
@@ -90,33 +82,6 @@ func firstBlockBytes(t *testing.T, path string) int {
 	var first fb.BlockOffset
 	index.Offsets(&first, 0)
 	return int(first.Len())
-}
-
-// The marker of release 0.1.0 does not reveal that the manifest has lost its end.
-func TestSoleCopyKeepsATableThatTheManifestHasLost(t *testing.T) {
-	dir := t.TempDir()
-	writeTables(t, dir, 2)
-	lost, err := os.ReadFile(filepath.Join(dir, "000002.sst"))
-	if err != nil {
-		t.Fatal(err)
-	}
-	dir = enginetest.Copied(t, dir, func(name string, data []byte) []byte {
-		if name == "MANIFEST" {
-			return data[:len(data)-1]
-		}
-		return data
-	})
-	if err := (&Engine{dir: dir, fsync: (*os.File).Sync}).writeMarker(&marker{Version: markerVersion, Position: position(2 * rowsPerTable)}); err != nil {
-		t.Fatal(err)
-	}
-	e, err := opener(soleCopy())(dir)
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer e.Close()
-	if kept, err := os.ReadFile(filepath.Join(dir, "000002.sst"+unlistedExtension)); !bytes.Equal(kept, lost) {
-		t.Errorf("%d of the table's %d bytes remain: %v", len(kept), len(lost), err)
-	}
 }
 
 func BenchmarkOpen(b *testing.B) {

@@ -3,8 +3,6 @@ package badger
 import (
 	"fmt"
 
-	"github.com/dgraph-io/badger/v4"
-
 	"github.com/quartet-kv/quartet/stored/internal/engine"
 )
 
@@ -34,12 +32,6 @@ func (e *Engine) markDeleted(versions []engine.Version) error {
 	wb := e.db.NewManagedWriteBatch()
 	defer wb.Cancel()
 	for _, v := range versions {
-		if version(v.Stamp) >= e.maxVersion.Load() {
-			// Open takes the highest version as proof that no file is missing, and a merge drops markers.
-			if err := wb.SetEntryAt(badger.NewEntry([]byte{anchorKey}, nil).WithDiscard(), version(v.Stamp)); err != nil {
-				return err
-			}
-		}
 		if err := wb.DeleteAt(appendRowKey(nil, v.Key), version(v.Stamp)); err != nil {
 			return err
 		}

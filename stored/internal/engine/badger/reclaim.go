@@ -2,25 +2,14 @@ package badger
 
 import "fmt"
 
-// reclaimWorkers is the number of concurrent merges. Badger gives all of them one compactor ID,
-// so mergeAudit could not tell two apart.
+// reclaimWorkers is the number of concurrent merges.
 const reclaimWorkers = 1
 
 // Reclaim implements engine.Reclaimer: it moves everything to the last level. The
 // delete markers of purged versions meet what they delete on the way. Badger's own
 // compactions, which would do so when a level is full, pause meanwhile; level 0 is
 // merged first, so that commits go on.
-func (e *Engine) Reclaim() error {
-	// A merge that holdMerge has blocked never ends, and the store cannot stop until Reclaim returns.
-	done := make(chan error, 1)
-	go func() { done <- e.reclaim() }()
-	select {
-	case err := <-done:
-		return err
-	case <-e.stuck:
-		return e.poisoned.Load().err
-	}
-}
+func (e *Engine) Reclaim() error { return e.unlessStuck(e.reclaim) }
 
 func (e *Engine) reclaim() error {
 	if !e.reclaiming.CompareAndSwap(false, true) {

@@ -12,14 +12,10 @@ import (
 // own, so a caller's key never stands first.
 const rowPrefix = 'r'
 
-// anchorKey is the only key that is not a row. It keeps the highest version in existence when Purge
-// removes the row that had it.
-const anchorKey = 'a'
-
 // First byte of every value, which also keeps it from being empty.
 const (
 	kindInline = 1
-	kindApart  = 2 // a pointer; see format1.go
+	kindApart  = 2 // a pointer; see SoleCopy
 )
 
 const (
@@ -32,8 +28,8 @@ const (
 
 func castagnoli() *crc32.Table { return crc32.MakeTable(crc32.Castagnoli) }
 
-// checksum of a row: of all that identifies it and all it holds.
-func checksum(key []byte, s engine.Stamp, body []byte) uint32 {
+// Checksum returns the CRC-32C of a row's stamp, key and value.
+func Checksum(key []byte, s engine.Stamp, body []byte) uint32 {
 	// The stamp, big endian, by the table: as a slice it would be an allocation for every row.
 	table, sum := castagnoli(), ^uint32(0)
 	for shift := 56; shift >= 0; shift -= 8 {
@@ -49,24 +45,21 @@ func appendRowKey(buf, key []byte) []byte {
 }
 
 // appendValue appends one of Badger's values.
-func appendValue(buf []byte, kind byte, key []byte, s engine.Stamp, body []byte) []byte {
-	buf = append(buf, kind)
-	buf = binary.BigEndian.AppendUint32(buf, checksum(key, s, body))
+func appendValue(buf []byte, key []byte, s engine.Stamp, body []byte) []byte {
+	buf = append(buf, kindInline)
+	buf = binary.BigEndian.AppendUint32(buf, Checksum(key, s, body))
 	return append(buf, body...)
 }
 
-// splitValue checks one of Badger's values and returns what it holds: a value, or a
-// pointer to it.
-func splitValue(raw, key []byte, s engine.Stamp) (kind byte, body []byte, err error) {
-	if len(raw) < headBytes {
-		return 0, nil, fmt.Errorf("badger: the value of %q@%d is too short (%d bytes): %w", key, s, len(raw), engine.ErrCorrupt)
-	}
-	kind, body = raw[0], raw[headBytes:]
+// decode verifies one of Badger's values and returns the row's value, which may be a part of raw.
+func (e *Engine) decode(raw, key []byte, s engine.Stamp) ([]byte, error) {
 	switch {
-	case binary.BigEndian.Uint32(raw[1:]) != checksum(key, s, body):
-		return 0, nil, fmt.Errorf("badger: row %q@%d fails its checksum: %w", key, s, engine.ErrCorrupt)
-	case kind != kindInline && (kind != kindApart || len(body) != pointerBytes):
-		return 0, nil, fmt.Errorf("badger: row %q@%d has the unknown kind %d: %w", key, s, kind, engine.ErrCorrupt)
+	case len(raw) < headBytes || binary.BigEndian.Uint32(raw[1:]) != Checksum(key, s, raw[headBytes:]):
+		return nil, fmt.Errorf("badger: row %q@%d fails its checksum: %w", key, s, engine.ErrCorrupt)
+	case raw[0] == kindInline:
+		return raw[headBytes:], nil
+	case raw[0] == kindApart && e.config.SoleCopy != nil:
+		return e.config.SoleCopy.ReadValue(raw[headBytes:], key, s)
 	}
-	return kind, body, nil
+	return nil, fmt.Errorf("badger: row %q@%d has the unknown kind %d: %w", key, s, raw[0], engine.ErrCorrupt)
 }

@@ -1,10 +1,7 @@
 package badger
 
 import (
-	"errors"
 	"fmt"
-	"os"
-	"path/filepath"
 	"syscall"
 	"time"
 
@@ -20,8 +17,6 @@ const (
 	diskWaitMax = 30 * time.Second
 	// diskPollInterval is the time between two checks during that wait.
 	diskPollInterval = 100 * time.Millisecond
-	// probeName is the file with which checkCreate tests the directory.
-	probeName = "PROBE"
 )
 
 // checkSpace returns an error unless the disk has room for bytes and for Badger to flush a memtable.
@@ -36,34 +31,28 @@ func (e *Engine) checkSpace(bytes int64) error {
 	return nil
 }
 
-// checkCreate returns an error unless a file of the given size can be created and written.
-func (e *Engine) checkCreate(bytes int64) error {
-	if err := e.checkSpace(bytes); err != nil {
-		return err
+// holdMerge blocks the calling merge until the disk has room for a table. A merge cannot be canceled.
+// If the engine fails, the merge stays blocked until the process ends, and its inputs remain on disk.
+func (e *Engine) holdMerge(rows uint64) {
+	var allBytes, allRows int64
+	if e.opened.Load() {
+		for _, t := range e.db.Tables() {
+			allBytes, allRows = allBytes+int64(t.OnDiskSize), allRows+int64(t.KeyCount)
+		}
 	}
-	e.probing.Lock()
-	defer e.probing.Unlock()
-	f, err := os.Create(filepath.Join(e.dir, probeName))
-	if err != nil {
-		return err
+	if rows > 0 && e.waitForSpace(int64(rows)*(allBytes/max(allRows, 1))) != nil {
+		select {}
 	}
-	return errors.Join(f.Truncate(bytes), f.Close(), os.Remove(f.Name()))
 }
 
-// waitForSpace blocks until checkSpace passes. If it does not pass in time, the engine fails.
+// waitForSpace blocks until checkSpace passes. The engine fails if that takes too long, or during Close.
 func (e *Engine) waitForSpace(bytes int64) error {
-	return e.waitForDisk(func() error { return e.checkSpace(bytes) })
-}
-
-// waitForDisk blocks until check passes. If it does not pass in time, or before Close, the engine
-// fails with the last error of check.
-func (e *Engine) waitForDisk(check func() error) error {
-	err := check()
+	err := e.checkSpace(bytes)
 	if err == nil {
 		return nil
 	}
 	e.log.Warn("the storage engine cannot write and has paused; the store stops if the pause reaches the limit", "limit", e.diskWaitMax, "err", err)
-	for deadline := time.Now().Add(e.diskWaitMax); err != nil; err = check() {
+	for deadline := time.Now().Add(e.diskWaitMax); err != nil; err = e.checkSpace(bytes) {
 		if e.closed.Load() || time.Now().After(deadline) {
 			return e.abandon(fmt.Errorf("badger: %w", err))
 		}

@@ -14,35 +14,29 @@ import (
 	"strings"
 
 	"github.com/dgraph-io/badger/v4/y"
-
-	"github.com/quartet-kv/quartet/stored/internal/engine"
 )
 
 // Badger's write-ahead file of a memtable, as its memtable.go writes it: a
-// head of walHeadBytes, then entries of
+// head of WALHeadBytes, then entries of
 //
 //	meta, user meta, uvarint key bytes, uvarint value bytes, uvarint expiry, key, value, crc32c
 //
 // and zeros. The file is mapped at twice a memtable's size.
 const (
-	walExtension    = ".mem"
-	walHeadBytes    = 20
+	walExtension = ".mem"
+	// WALHeadBytes is the length of a write-ahead file without entries.
+	WALHeadBytes    = 20
 	walKeyBytesMax  = 1 << 16
 	walEntryBufSize = 64 << 10
 	walDeleteBit    = 1 // in meta
 )
 
-// walScan knows how far each write-ahead file is intact.
-type walScan struct {
-	intact map[string]markerFile
-	body   []byte
-}
+// walScan reads write-ahead files.
+type walScan struct{ body []byte }
 
-// scan extends what is known of f to its last intact entry. The file may be
-// written to meanwhile: what a Commit that returned has written is complete.
-func (w *walScan) scan(f *os.File, name string) (markerFile, error) {
-	file := w.intact[name]
-	file.Name, file.Bytes = name, max(file.Bytes, walHeadBytes)
+// scan returns the part of f up to its last intact entry.
+func (w *walScan) scan(f *os.File, name string) (FilePrefix, error) {
+	file := FilePrefix{Name: name, Bytes: WALHeadBytes}
 	if _, err := f.Seek(file.Bytes, io.SeekStart); err != nil {
 		return file, fmt.Errorf("badger: seek in %s: %w", name, err)
 	}
@@ -108,14 +102,14 @@ func (w *walScan) entry(r *bufio.Reader) (bytes int, version uint64, err error) 
 // recoverWAL leaves in dir those of the files that Badger must replay, and removes the others from
 // the marker too. flushed is the highest version in Badger's tables. It truncates each file after its
 // last intact entry, because Badger cannot open a file that ends in arbitrary bytes.
-func (m *marker) recoverWAL(dir string, files []markerFile, flushed uint64) error {
+func (m *Marker) recoverWAL(dir string, files []FilePrefix, flushed uint64) error {
 	firstUnflushed := flushedPrefix(files, flushed)
 	kept := make(map[string]bool)
 	for i, file := range files {
 		path := filepath.Join(dir, file.Name)
 		var err error
 		// Badger would remove a file without entries too, but it would leave a gap in the numbers.
-		if i < firstUnflushed || file.Bytes == walHeadBytes {
+		if i < firstUnflushed || file.Bytes == WALHeadBytes {
 			err = os.Remove(path)
 		} else {
 			kept[file.Name], err = true, os.Truncate(path, file.Bytes)
@@ -124,27 +118,8 @@ func (m *marker) recoverWAL(dir string, files []markerFile, flushed uint64) erro
 			return fmt.Errorf("badger: recover write-ahead file: %w", err)
 		}
 	}
-	m.Files = slices.DeleteFunc(m.Files, func(f markerFile) bool { return !kept[f.Name] })
+	m.Files = slices.DeleteFunc(m.Files, func(f FilePrefix) bool { return !kept[f.Name] })
 	m.Flushed = flushed
-	return nil
-}
-
-// checkWAL checks that every synced row is in a write-ahead file or has reached the tables.
-func (m *marker) checkWAL(files []markerFile, flushed uint64) error {
-	if flushed < m.Flushed {
-		return fmt.Errorf("badger: the tables end at version %d, but version %d was synced: %w", flushed, m.Flushed, engine.ErrCorrupt)
-	}
-	for _, synced := range m.Files {
-		intact := int64(walHeadBytes)
-		if i := slices.IndexFunc(files, func(f markerFile) bool { return f.Name == synced.Name }); i >= 0 {
-			intact = files[i].Bytes
-		}
-		// Badger empties and removes a file after it has flushed the memtable.
-		gone := intact == walHeadBytes && synced.MaxVersion <= flushed
-		if intact < synced.Bytes && !gone {
-			return fmt.Errorf("badger: %s is intact for %d of %d synced bytes: %w", synced.Name, intact, synced.Bytes, engine.ErrCorrupt)
-		}
-	}
 	return nil
 }
 
@@ -152,10 +127,10 @@ func (m *marker) checkWAL(files []markerFile, flushed uint64) error {
 // numbers the files consecutively and flushes them in order, so a file that is missing or emptied
 // proves that all older files were flushed. The comparison of versions protects against the gaps
 // that release 0.1.0 can leave when it is killed during a start.
-func flushedPrefix(files []markerFile, flushed uint64) int {
+func flushedPrefix(files []FilePrefix, flushed uint64) int {
 	prefix := 0
 	for i := 0; i+1 < len(files) && files[i].MaxVersion <= flushed; i++ {
-		if files[i].Bytes == walHeadBytes || walNumber(files[i+1].Name) != walNumber(files[i].Name)+1 {
+		if files[i].Bytes == WALHeadBytes || walNumber(files[i+1].Name) != walNumber(files[i].Name)+1 {
 			prefix = i + 1
 		}
 	}
@@ -169,13 +144,13 @@ func walNumber(name string) int {
 }
 
 // scanWAL returns how far each write-ahead file is intact, oldest first.
-func scanWAL(dir string) ([]markerFile, error) {
+func scanWAL(dir string) ([]FilePrefix, error) {
 	names, err := filesOf(dir, walExtension)
 	if err != nil {
 		return nil, err
 	}
 	slices.SortFunc(names, func(a, b string) int { return walNumber(a) - walNumber(b) })
-	files := make([]markerFile, len(names))
+	files := make([]FilePrefix, len(names))
 	for i, name := range names {
 		f, err := os.Open(filepath.Join(dir, name))
 		if err != nil {

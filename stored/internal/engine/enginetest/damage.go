@@ -46,10 +46,7 @@ func Copied(t testing.TB, from string, change func(name string, data []byte) []b
 	return to
 }
 
-// Replay is how damage ends that makes an engine go back to an earlier Sync.
-const Replay = "costs a replay"
-
-// Stamps that Damage writes: the first become a table, the last stand in the log.
+// Stamps that Killed writes: the first become a table, the last stand in the log.
 const (
 	damageTable  = 400
 	damageStamps = 600
@@ -81,11 +78,8 @@ var harms = []harm{
 
 var removal = harm{"removal", func([]byte, int) []byte { return nil }}
 
-// Damage corrupts every file of an engine at several offsets and in several ways, and removes
-// each file. The engine must return engine.ErrCorrupt from Open or from a read, or else be at the
-// last Sync or an earlier one with all rows that were written until then. Damage returns the
-// number of each result by file.
-func Damage(t *testing.T, open func(dir string) (engine.Engine, error)) map[string]map[string]int {
+// Killed returns the directory of a killed engine, with synced rows in a table and in the write-ahead log.
+func Killed(t *testing.T, open OpenFunc) string {
 	dir := t.TempDir()
 	mustOpen := func() engine.Engine {
 		e, err := open(dir)
@@ -108,7 +102,13 @@ func Damage(t *testing.T, open func(dir string) (engine.Engine, error)) map[stri
 	e = mustOpen()
 	write(damageTable+1, damageStamps)
 	defer mustClose(t, e)
+	return Copied(t, dir, func(_ string, data []byte) []byte { return data })
+}
 
+// Damage corrupts every file of a directory from Killed at several offsets and in several ways, and
+// removes each file. The engine must return engine.ErrCorrupt from Open or from a read, or else have
+// the rows up to its synced position. If mayLose is set, rows may also be missing without an error.
+func Damage(t *testing.T, dir string, open OpenFunc, mayLose bool) {
 	offsets := 3
 	if *Full {
 		offsets = 100
@@ -117,13 +117,11 @@ func Damage(t *testing.T, open func(dir string) (engine.Engine, error)) map[stri
 	if err != nil {
 		t.Fatal(err)
 	}
-	all := make(map[string]map[string]int)
 	for _, entry := range entries {
 		if entry.Name() == lockName {
 			continue
 		}
 		ends := make(map[string]int)
-		all[entry.Name()] = ends
 		try := func(h harm, part int) {
 			at := 0
 			damaged := Copied(t, dir, func(name string, data []byte) []byte {
@@ -134,7 +132,7 @@ func Damage(t *testing.T, open func(dir string) (engine.Engine, error)) map[stri
 				return data
 			})
 			end, err := readDamaged(t, damaged, open)
-			if err != nil {
+			if err != nil && (!mayLose || !errors.Is(err, engine.ErrNotFound)) {
 				t.Errorf("%s with %s at byte %d: %v", entry.Name(), h.name, at, err)
 			}
 			ends[end]++
@@ -150,7 +148,6 @@ func Damage(t *testing.T, open func(dir string) (engine.Engine, error)) map[stri
 		}
 		t.Logf("%s: %v", entry.Name(), ends)
 	}
-	return all
 }
 
 // readDamaged tells how an engine took its damage; an error is an answer that is not
@@ -171,8 +168,11 @@ func readDamaged(t *testing.T, dir string, open func(dir string) (engine.Engine,
 		if errors.Is(err, engine.ErrCorrupt) {
 			return "found", nil
 		}
-		if err != nil || !bytes.Equal(got, want.Value) {
-			return "wrong", fmt.Errorf("synced at %d: get %s = %.20q, %v", synced, want.Key, got, err)
+		if err != nil {
+			return "lost", fmt.Errorf("synced at %d: get %s: %w", synced, want.Key, err)
+		}
+		if !bytes.Equal(got, want.Value) {
+			return "wrong", fmt.Errorf("synced at %d: get %s = %.20q", synced, want.Key, got)
 		}
 	}
 	it := e.Iterate(engine.IterOptions{At: synced, Lower: []byte("own")})
@@ -190,7 +190,7 @@ func readDamaged(t *testing.T, dir string, open func(dir string) (engine.Engine,
 	case it.Err() != nil || n != synced:
 		return "wrong", fmt.Errorf("%d rows of %d, %v", n, synced, it.Err())
 	case synced < damageStamps:
-		return Replay, nil
+		return "costs a replay", nil
 	}
 	return "harmless", nil
 }

@@ -2,7 +2,6 @@ package longkey
 
 import (
 	"bytes"
-	"encoding/binary"
 	"errors"
 	"fmt"
 	"math/rand/v2"
@@ -137,32 +136,6 @@ type countedRows struct {
 func (i countedRows) Next() bool {
 	*i.reads++
 	return i.Iterator.Next()
-}
-
-func TestFormat1HoldsTheRestOfTheKeyInTheValue(t *testing.T) {
-	e, want := Format1{memory.New()}, keys()
-	rows := rowsOf(want[:len(want)-1]) // the last key's rest exceeds engine.ValueBytesMax
-	for i, r := range rows {
-		if len(r.Key) > int(OldHead) {
-			rest := r.Key[OldHead:]
-			rows[i].Key, rows[i].Value = OldHead.Short(r.Key), slices.Concat(binary.AppendUvarint(nil, uint64(len(rest))), rest, r.Value)
-		}
-	}
-	if err := e.Engine.Commit(engine.Position{Stamp: 1}, rows); err != nil {
-		t.Fatal(err)
-	}
-	wantKeys(t, e, want[:len(rows)])
-	if v, _, err := e.Get(want[5], 1); err != nil || string(v) != "k" {
-		t.Errorf("get a long key: %.20q, %v", v, err)
-	}
-	for name, value := range map[string][]byte{"empty": nil, "truncated": rows[5].Value[:100], "another key's": rows[6].Value} {
-		if err := e.Engine.Commit(engine.Position{Stamp: 1}, []engine.Row{{Key: OldHead.Short(want[5]), Value: value, Stamp: 1}}); err != nil {
-			t.Fatal(err)
-		}
-		if _, _, err := e.Get(want[5], 1); !errors.Is(err, engine.ErrCorrupt) {
-			t.Errorf("%s value: %v, want corruption", name, err)
-		}
-	}
 }
 
 func rowsOf(keys [][]byte) []engine.Row {

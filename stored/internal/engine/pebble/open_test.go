@@ -23,7 +23,7 @@ func opener(c Config) enginetest.OpenFunc {
 
 func soleCopy() Config {
 	c := SmallConfig()
-	c.SoleCopy = true
+	c.SoleCopy = func([]byte) error { return nil }
 	return c
 }
 
@@ -82,12 +82,6 @@ func TestSoleCopyIsNotChanged(t *testing.T) {
 		"corrupt log": {func(name string, data []byte) []byte {
 			if filepath.Ext(name) == ".log" && len(data) > 1000 {
 				data[1000] ^= 1
-			}
-			return data
-		}, engine.ErrCorrupt},
-		"truncated manifest": {func(name string, data []byte) []byte {
-			if strings.HasPrefix(name, "MANIFEST") {
-				return data[:len(data)-1]
 			}
 			return data
 		}, engine.ErrCorrupt},

@@ -15,9 +15,8 @@
 // A synced commit in Pebble also makes all earlier commits durable. Sync is therefore one synced commit
 // of the position, and a prefix of the commits survives a power failure.
 //
-// Pebble verifies the checksums of blocks and write-ahead log records on every read. Open truncates a
-// corrupt write-ahead log (wal.go), and the engine then opens at an earlier Sync. This package also
-// records a checksum of Pebble's manifest and verifies it in Open (manifest.go).
+// Pebble verifies the checksums of blocks and write-ahead log records on every read. It takes a
+// corrupt record for the end of its manifest, and the row store's digests detect the lost tables.
 //
 // If Pebble cannot write during Open, Open returns an error. If it cannot write later, the process
 // exits (logger.go).
@@ -48,9 +47,9 @@ type Config struct {
 	CacheBytes int64
 	// FS is where the files are; nil is the machine's disk.
 	FS vfs.FS
-	// SoleCopy marks a directory whose rows exist nowhere else, and which the caller only reads. The
-	// engine then changes no file of an existing database, and refuses a corrupt write-ahead log.
-	SoleCopy bool
+	// SoleCopy is nil for an index. If it is set, the database must exist and is opened read-only. Open
+	// calls SoleCopy with the JSON record of the last Sync, and fails if it returns an error.
+	SoleCopy func(synced []byte) error
 }
 
 // DefaultConfig is the profile of a member's own store.
@@ -66,14 +65,9 @@ const memtablesMax = 4
 // range, which is quicker to write but slows down reads until the next merge.
 const pointDeletesMax = 256
 
-// RefusalName is an empty file that makes Pebble refuse a directory. It announces a format version
-// that Pebble does not know.
-const RefusalName = "marker.format-version.000001.999"
-
 // Engine implements engine.Engine and engine.Reclaimer. Open makes one.
 type Engine struct {
-	db       *pebble.DB
-	manifest manifest // of the one goroutine that syncs
+	db *pebble.DB
 
 	closed    atomic.Bool
 	poisoned  atomic.Pointer[error]
@@ -117,48 +111,28 @@ func open(dir string, c Config, log logger) (e *Engine, err error) {
 		FS: c.FS, Logger: log, CacheSize: c.CacheBytes,
 		FormatMajorVersion: pebble.FormatTableFormatV6,
 		MemTableSize:       c.MemtableBytes, MemTableStopWritesThreshold: memtablesMax,
-		L0CompactionThreshold: 2,
+		L0CompactionThreshold: 2, ReadOnly: c.SoleCopy != nil,
 	}
 	o.EnsureDefaults()
 	// On a full disk Pebble would panic in a commit, and repeat a flush without end.
 	o.FS = vfs.OnDiskFull(o.FS, func() { log.stop(fmt.Errorf("pebble: write to %s: %w", dir, syscall.ENOSPC)) })
-	e = &Engine{manifest: manifest{fs: o.FS, dir: dir}, failed: make(chan struct{})}
+	e = &Engine{failed: make(chan struct{})}
 	o.EventListener = &pebble.EventListener{
-		ManifestCreated: func(i pebble.ManifestCreateInfo) {
-			if i.Err == nil {
-				name := o.FS.PathBase(i.Path)
-				e.manifest.name.Store(&name)
-			}
-		},
 		// Whoever reads is told as well; a compaction would try again for ever.
 		DataCorruption: func(i pebble.DataCorruptionInfo) {
 			_ = e.poison(fmt.Errorf("pebble: %s: %w", i.Path, engine.ErrCorrupt))
 		},
 	}
-	if err := e.manifest.find(); err != nil {
-		return nil, err
-	}
-	o.ReadOnly = c.SoleCopy && e.manifest.name.Load() != nil
 	db, err := pebble.Open(dir, o)
-	if pebble.IsCorruptionError(err) && !o.ReadOnly {
-		damaged, cutErr := cutLog(o.FS, dir)
-		if cutErr != nil {
-			return nil, errors.Join(known(err), cutErr)
-		}
-		if damaged {
-			log.Warn("pebble: the write-ahead log is corrupt and was truncated; the store replays the changes since an earlier sync", "err", err)
-			db, err = pebble.Open(dir, o)
-		}
-	}
 	if err != nil {
 		return nil, fmt.Errorf("pebble: open: %w", knownAtOpen(err))
 	}
 	e.db = db
-	pos, err := e.readSynced()
+	pos, err := e.readSynced(c.SoleCopy)
 	e.committed.Store(&pos)
 	e.synced.Store(&pos)
 	if err == nil && !o.ReadOnly {
-		_, err = e.Sync() // marks the new list of tables
+		_, err = e.Sync() // a write that fails during Open does not end the process
 	}
 	if err != nil {
 		return nil, errors.Join(err, db.Close())
@@ -166,25 +140,24 @@ func open(dir string, c Config, log logger) (e *Engine, err error) {
 	return e, nil
 }
 
-// readSynced returns where the last Sync stood, if the tables are those that it saw or later
-// ones.
-func (e *Engine) readSynced() (engine.Position, error) {
-	var m mark
+// readSynced returns the position of the last Sync. It passes the record to check, unless check is nil.
+func (e *Engine) readSynced(check func([]byte) error) (engine.Position, error) {
+	var pos engine.Position
 	raw, done, err := e.db.Get(syncedKey)
 	if errors.Is(err, pebble.ErrNotFound) {
-		return m.Position, nil
+		return pos, nil
 	}
 	if err != nil {
-		return m.Position, fmt.Errorf("pebble: read the synced position: %w", known(err))
+		return pos, fmt.Errorf("pebble: read the synced position: %w", known(err))
 	}
 	defer done.Close()
-	if err := json.Unmarshal(raw, &m); err != nil {
-		return m.Position, fmt.Errorf("pebble: synced position: %w: %w", err, engine.ErrCorrupt)
+	if err := json.Unmarshal(raw, &pos); err != nil {
+		return pos, fmt.Errorf("pebble: synced position: %w: %w", err, engine.ErrCorrupt)
 	}
-	if err := e.manifest.check(m.Manifest); err != nil {
-		return m.Position, fmt.Errorf("pebble: %w", err)
+	if check != nil {
+		return pos, check(raw)
 	}
-	return m.Position, nil
+	return pos, nil
 }
 
 // known adds engine.ErrCorrupt to an error that reports corruption or an unreadable sector.
@@ -264,24 +237,15 @@ func (e *Engine) Sync() (engine.Position, error) {
 		return engine.Position{}, err
 	}
 	pos := *e.committed.Load()
-	err := e.writeMark(pos)
+	raw, err := json.Marshal(pos)
+	if err == nil {
+		err = e.db.Set(syncedKey, raw, pebble.Sync)
+	}
 	if err != nil {
 		return engine.Position{}, e.poison(fmt.Errorf("pebble: sync at %d: %w", pos.Stamp, err))
 	}
 	e.synced.Store(&pos)
 	return pos, nil
-}
-
-func (e *Engine) writeMark(pos engine.Position) error {
-	tables, err := e.manifest.durable()
-	if err != nil {
-		return err
-	}
-	raw, err := json.Marshal(mark{pos, tables})
-	if err != nil {
-		return err
-	}
-	return e.db.Set(syncedKey, raw, pebble.Sync)
 }
 
 // Synced implements engine.Engine.

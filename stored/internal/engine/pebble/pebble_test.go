@@ -2,7 +2,6 @@ package pebble
 
 import (
 	"log/slog"
-	"path/filepath"
 	"testing"
 
 	"github.com/quartet-kv/quartet/services/invariant"
@@ -35,14 +34,7 @@ func TestKill(t *testing.T) {
 	}, nil)
 }
 
-// TestDamage: in the log it costs a replay, not more.
 func TestDamage(t *testing.T) {
-	ends := enginetest.Damage(t, func(dir string) (engine.Engine, error) {
-		return Open(dir, SmallConfig(), slog.New(slog.DiscardHandler))
-	})
-	for file, ends := range ends {
-		if filepath.Ext(file) == ".log" && (len(ends) != 1 || ends[enginetest.Replay] == 0) {
-			t.Errorf("damage of %s: %v", file, ends)
-		}
-	}
+	open := opener(SmallConfig())
+	enginetest.Damage(t, enginetest.Killed(t, open), open, true)
 }
