@@ -6,7 +6,6 @@ import (
 	"log/slog"
 	"math/rand/v2"
 	"os"
-	"path/filepath"
 	"time"
 
 	"go.etcd.io/raft/v3"
@@ -17,6 +16,7 @@ import (
 	"github.com/quartet-kv/quartet/consensusd/internal/node"
 	"github.com/quartet-kv/quartet/consensusd/internal/raftlog"
 	"github.com/quartet-kv/quartet/proto/consensuspb"
+	"github.com/quartet-kv/quartet/services/durable"
 	"github.com/quartet-kv/quartet/services/logid"
 	"github.com/quartet-kv/quartet/services/progress"
 )
@@ -104,7 +104,7 @@ func RepairLog(dataDir string, store logid.ID, log *slog.Logger, report progress
 		return r, err
 	}
 	r.Aside = dataDir + time.Now().Format(".damaged-20060102-150405.000")
-	return r, errors.Join(os.Rename(dataDir, r.Aside), os.Rename(whole, dataDir), raftlog.OS{}.SyncDir(filepath.Dir(dataDir)))
+	return r, errors.Join(os.Rename(dataDir, r.Aside), durable.Rename(whole, dataDir))
 }
 
 // checkRollback returns an error if the position of the member's store proves that an intact log has

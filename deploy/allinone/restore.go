@@ -29,7 +29,7 @@ func CommitRestore(dataDir string) error {
 	if err := durable.SyncDir(RestoreDir(dataDir)); err != nil {
 		return err
 	}
-	return moveDurably(RestoreDir(dataDir), filepath.Join(dataDir, restoreCommitted))
+	return durable.Rename(RestoreDir(dataDir), filepath.Join(dataDir, restoreCommitted))
 }
 
 // installRestore moves the directories of a committed restore into place. It resumes after a crash at any step.
@@ -47,19 +47,12 @@ func installRestore(dataDir string) error {
 			return fmt.Errorf("the member has a Raft log and an unfinished restore; move %s away to keep the member's data", committed)
 		}
 		aside := filepath.Join(dataDir, restoreReplaced+time.Now().Format("20060102-150405.000-")+name)
-		if err := moveDurably(to, aside); err != nil && !errors.Is(err, fs.ErrNotExist) {
+		if err := durable.Rename(to, aside); err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return err
 		}
-		if err := moveDurably(from, to); err != nil {
+		if err := durable.Rename(from, to); err != nil {
 			return err
 		}
 	}
 	return os.RemoveAll(committed)
-}
-
-func moveDurably(from, to string) error {
-	if err := os.Rename(from, to); err != nil {
-		return err
-	}
-	return errors.Join(durable.SyncDir(filepath.Dir(to)), durable.SyncDir(filepath.Dir(from)))
 }

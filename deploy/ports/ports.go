@@ -6,13 +6,15 @@
 package ports
 
 import (
+	"errors"
 	"fmt"
 	"net"
 	"os"
 	"path/filepath"
 	"strconv"
 	"sync"
-	"syscall"
+
+	"github.com/quartet-kv/quartet/services/durable"
 )
 
 // The ports that are given out, and how many a process holds.
@@ -57,17 +59,14 @@ func Free(n int) (int, error) {
 // takeShare locks the first part that no other process holds.
 func takeShare() error {
 	for first := lowest; first+shareSize <= highest; first += shareSize {
-		f, err := os.OpenFile(filepath.Join(os.TempDir(), fmt.Sprintf("quartet-ports-%d.lock", first)), os.O_CREATE|os.O_RDWR, 0o666)
-		if os.IsPermission(err) { // the file belongs to another user
+		f, err := durable.LockFile(filepath.Join(os.TempDir(), fmt.Sprintf("quartet-ports-%d.lock", first)), 0o666)
+		if errors.Is(err, durable.ErrLocked) || os.IsPermission(err) { // the file may belong to another user
 			continue
 		} else if err != nil {
 			return err
 		}
-		if syscall.Flock(int(f.Fd()), syscall.LOCK_EX|syscall.LOCK_NB) == nil {
-			own.share, own.first = f, first
-			return nil
-		}
-		f.Close()
+		own.share, own.first = f, first
+		return nil
 	}
 	return fmt.Errorf("all ports from %d to %d are reserved by other processes", lowest, highest)
 }

@@ -17,6 +17,8 @@ import (
 	"os"
 	"path/filepath"
 	"time"
+
+	"github.com/quartet-kv/quartet/services/durable"
 )
 
 // Lifetimes, from a little before now, since clocks differ.
@@ -143,7 +145,7 @@ func (a *Authority) Revoke(path string, revoked ...*x509.Certificate) error {
 	if err != nil {
 		return err
 	}
-	return replace(path, der, 0o644)
+	return durable.WriteFile(path, der, 0o644)
 }
 
 func template(subject pkix.Name, years int) (*x509.Certificate, error) {
@@ -163,16 +165,8 @@ func (a *Authority) write(file string, der []byte, key *ecdsa.PrivateKey) error 
 	if err != nil {
 		return err
 	}
-	if err := replace(a.path(file, ".key"), pem.EncodeToMemory(&pem.Block{Type: "EC PRIVATE KEY", Bytes: encoded}), 0o600); err != nil {
+	if err := durable.WriteFile(a.path(file, ".key"), pem.EncodeToMemory(&pem.Block{Type: "EC PRIVATE KEY", Bytes: encoded}), 0o600); err != nil {
 		return err
 	}
-	return replace(a.path(file, ".crt"), pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: der}), 0o644)
-}
-
-// replace never leaves half a file for a process that reads it meanwhile.
-func replace(path string, content []byte, mode fs.FileMode) error {
-	if err := os.WriteFile(path+".new", content, mode); err != nil {
-		return err
-	}
-	return os.Rename(path+".new", path)
+	return durable.WriteFile(a.path(file, ".crt"), pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: der}), 0o644)
 }

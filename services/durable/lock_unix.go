@@ -40,7 +40,7 @@ func openLocked(path string, flag int, mode fs.FileMode) (*os.File, error) {
 func TryLock(f *os.File) error {
 	switch err := syscall.Flock(int(f.Fd()), syscall.LOCK_EX|syscall.LOCK_NB); {
 	case errors.Is(err, syscall.EWOULDBLOCK):
-		return fmt.Errorf("%s is %w: %w", f.Name(), ErrLocked, err)
+		return fmt.Errorf("%s is %w", f.Name(), ErrLocked)
 	case err != nil:
 		return &fs.PathError{Op: "lock", Path: f.Name(), Err: err}
 	}

@@ -9,7 +9,7 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/quartet-kv/quartet/consensusd/internal/raftlog"
+	"github.com/quartet-kv/quartet/services/durable"
 )
 
 // These files exist in the data directory of a member whose cluster continues from restored or imported
@@ -49,7 +49,7 @@ func writeNumber(dataDir, name string, n uint64) error {
 		return err
 	}
 	_, err = fmt.Fprintln(f, n)
-	return errors.Join(err, f.Sync(), f.Close(), raftlog.OS{}.SyncDir(dataDir), raftlog.OS{}.SyncDir(filepath.Dir(dataDir)))
+	return errors.Join(err, f.Sync(), f.Close(), durable.SyncDir(dataDir), durable.SyncDir(filepath.Dir(dataDir)))
 }
 
 // readNumber returns 0 if the file does not exist.

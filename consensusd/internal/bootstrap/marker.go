@@ -10,7 +10,7 @@ import (
 	"strings"
 	"sync"
 
-	"github.com/quartet-kv/quartet/consensusd/internal/raftlog"
+	"github.com/quartet-kv/quartet/services/durable"
 	"github.com/quartet-kv/quartet/services/errs"
 	"github.com/quartet-kv/quartet/services/logid"
 )
@@ -113,17 +113,5 @@ func (b *Marker) setLocked(state string) error {
 
 // replaceFile replaces the content of a file with one line, atomically and durably.
 func replaceFile(dir, name, line string) error {
-	path := filepath.Join(dir, name)
-	f, err := os.OpenFile(path+".new", os.O_WRONLY|os.O_CREATE|os.O_TRUNC, 0o600)
-	if err != nil {
-		return err
-	}
-	_, err = fmt.Fprintln(f, line)
-	if err := errors.Join(err, f.Sync(), f.Close()); err != nil {
-		return err
-	}
-	if err := os.Rename(path+".new", path); err != nil {
-		return err
-	}
-	return raftlog.OS{}.SyncDir(dir)
+	return durable.WriteFile(filepath.Join(dir, name), []byte(line+"\n"), 0o600)
 }

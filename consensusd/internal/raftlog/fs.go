@@ -1,12 +1,11 @@
 package raftlog
 
 import (
-	"errors"
-	"fmt"
 	"io"
 	"os"
 	"path/filepath"
-	"syscall"
+
+	"github.com/quartet-kv/quartet/services/durable"
 )
 
 // FS is what a log needs of a file system. Tests inject faults through it.
@@ -84,24 +83,13 @@ func (OS) Rename(from, to string) error { return os.Rename(from, to) }
 func (OS) Remove(path string) error { return os.Remove(path) }
 
 // SyncDir implements FS.
-func (OS) SyncDir(dir string) error {
-	d, err := os.Open(dir)
-	if err != nil {
-		return err
-	}
-	return errors.Join(d.Sync(), d.Close())
-}
+func (OS) SyncDir(dir string) error { return durable.SyncDir(dir) }
 
 // Lock implements FS.
 func (OS) Lock(dir string) (io.Closer, error) {
-	path := filepath.Join(dir, lockName)
-	f, err := os.OpenFile(path, os.O_RDWR|os.O_CREATE, fileMode)
+	f, err := durable.LockFile(filepath.Join(dir, lockName), fileMode)
 	if err != nil {
 		return nil, err
-	}
-	if err := syscall.Flock(int(f.Fd()), syscall.LOCK_EX|syscall.LOCK_NB); err != nil {
-		f.Close()
-		return nil, fmt.Errorf("%s is locked by another process: %w", path, err)
 	}
 	return f, nil
 }

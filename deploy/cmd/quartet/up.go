@@ -144,11 +144,13 @@ func (c *upConfig) run(ctx context.Context, log *slog.Logger, out io.Writer) err
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return err
 	}
-	unlock, err := lockDir(dir)
-	if err != nil {
+	lock, err := durable.LockFile(filepath.Join(dir, "lock"), 0o600)
+	if errors.Is(err, durable.ErrLocked) {
+		return fmt.Errorf("--data-dir=%s is in use by another process", dir)
+	} else if err != nil {
 		return err
 	}
-	defer unlock()
+	defer lock.Close()
 	c.memory.Budget = c.memoryPolicy().Apply(c.memory.Budget, log)
 	run, err := c.cluster(dir, addrs, log)
 	if err != nil {
@@ -245,19 +247,6 @@ func (c *upConfig) remember(dir string) error {
 			dir, strings.TrimSpace(string(got)))
 	}
 	return nil
-}
-
-// lockDir keeps a second `up` off the same directory.
-func lockDir(dir string) (unlock func(), err error) {
-	f, err := os.OpenFile(filepath.Join(dir, "lock"), os.O_CREATE|os.O_RDWR, 0o600)
-	if err != nil {
-		return nil, err
-	}
-	if err := syscall.Flock(int(f.Fd()), syscall.LOCK_EX|syscall.LOCK_NB); err != nil {
-		f.Close()
-		return nil, fmt.Errorf("--data-dir=%s is in use by another process", dir)
-	}
-	return func() { f.Close() }, nil
 }
 
 // readyMessage is etcd's log message, which scripts wait for.

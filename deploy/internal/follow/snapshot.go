@@ -8,7 +8,6 @@ import (
 	"fmt"
 	"io"
 	"os"
-	"path/filepath"
 	"time"
 
 	"go.etcd.io/bbolt"
@@ -44,10 +43,7 @@ func (s *Source) Snapshot(ctx context.Context, endpoint, path string, report pro
 		err = fmt.Errorf("%s: %w", endpoint, err)
 	}
 	if err == nil {
-		err = os.Rename(part, path)
-	}
-	if err == nil {
-		err = durable.SyncDir(filepath.Dir(path))
+		err = durable.Rename(part, path)
 	}
 	if err != nil {
 		return Position{}, fmt.Errorf("save a snapshot of the source: %w", err)

@@ -6,7 +6,8 @@ import (
 	"io/fs"
 	"os"
 	"strings"
-	"syscall"
+
+	"github.com/quartet-kv/quartet/services/durable"
 )
 
 // tempPrefix begins the name of a temporary file. Temporary files are in the root, and their writers hold a lock on
@@ -23,7 +24,7 @@ func createTemp(root *os.Root) (*os.File, string, error) {
 		}
 		// Another process can take the file for abandoned before it is locked. Other lock errors mean that the file
 		// system has no locks, and then no process removes the file.
-		if !errors.Is(tryLock(f), syscall.EWOULDBLOCK) {
+		if !errors.Is(durable.TryLock(f), durable.ErrLocked) {
 			if _, err := root.Stat(name); !errors.Is(err, fs.ErrNotExist) {
 				return f, name, nil
 			}
@@ -45,13 +46,9 @@ func removeAbandonedTemps(root *os.Root) {
 		if err != nil {
 			continue
 		}
-		if tryLock(f) == nil {
+		if durable.TryLock(f) == nil {
 			_ = root.Remove(entry.Name())
 		}
 		f.Close()
 	}
-}
-
-func tryLock(f *os.File) error {
-	return syscall.Flock(int(f.Fd()), syscall.LOCK_EX|syscall.LOCK_NB)
 }

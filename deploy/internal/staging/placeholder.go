@@ -27,7 +27,7 @@ func WritePlaceholder(dataDir string) error {
 	if err := errors.Join(durable.WriteFile(filepath.Join(temp, "snap", "db"), []byte(datadir.Placeholder), 0o600), durable.SyncDir(temp)); err != nil {
 		return err
 	}
-	return errors.Join(os.Rename(temp, member), durable.SyncDir(dataDir))
+	return durable.Rename(temp, member)
 }
 
 // RemovePlaceholder atomically removes the directory "member" if it holds only the placeholder.
@@ -36,5 +36,5 @@ func RemovePlaceholder(dataDir string) error {
 		return nil
 	}
 	temp := filepath.Join(dataDir, datadir.PlaceholderTemp)
-	return errors.Join(os.RemoveAll(temp), os.Rename(filepath.Join(dataDir, "member"), temp), durable.SyncDir(dataDir), os.RemoveAll(temp))
+	return errors.Join(os.RemoveAll(temp), durable.Rename(filepath.Join(dataDir, "member"), temp), os.RemoveAll(temp))
 }

@@ -12,7 +12,6 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
-	"syscall"
 	"time"
 
 	"github.com/quartet-kv/quartet/services/datadir"
@@ -46,12 +45,10 @@ func Claim(dataDir, name string) (*Dir, error) {
 	if err := d.create(); err != nil {
 		return nil, fmt.Errorf("create %s: %w", d.Work, err)
 	}
-	if d.lock, err = os.Open(d.Work); err != nil {
-		return nil, err
+	if d.lock, err = durable.Lock(d.Work); err != nil {
+		return nil, fmt.Errorf("lock %s, in which another migration or restore may be running: %w", dataDir, err)
 	}
-	if err = syscall.Flock(int(d.lock.Fd()), syscall.LOCK_EX|syscall.LOCK_NB); err != nil {
-		err = fmt.Errorf("lock %s, in which another migration or restore may be running: %w", dataDir, err)
-	} else if err = d.Clear(); err == nil { // Clear fails if the previous holder of the lock has published
+	if err = d.Clear(); err == nil { // Clear fails if the previous holder of the lock has published
 		err = moveAside(dataDir)
 	}
 	if err != nil {
@@ -103,7 +100,7 @@ func (d *Dir) create() error {
 	if err := os.MkdirAll(filepath.Join(temp, name), 0o700); err != nil {
 		return err
 	}
-	return errors.Join(durable.SyncDir(temp), os.Rename(temp, dataDir), durable.SyncDir(filepath.Dir(dataDir)))
+	return errors.Join(durable.SyncDir(temp), durable.Rename(temp, dataDir))
 }
 
 // Clear empties the work directory.

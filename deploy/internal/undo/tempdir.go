@@ -5,7 +5,8 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
-	"syscall"
+
+	"github.com/quartet-kv/quartet/services/durable"
 )
 
 const (
@@ -46,12 +47,9 @@ func TempDir(parent string) (dir string, cleanup func() error, err error) {
 }
 
 func lockDir(dir string) (cleanup func() error, err error) {
-	f, err := os.Open(dir)
+	f, err := durable.Lock(dir)
 	if err != nil {
 		return nil, err
-	}
-	if err := syscall.Flock(int(f.Fd()), syscall.LOCK_EX|syscall.LOCK_NB); err != nil {
-		return nil, errors.Join(err, f.Close())
 	}
 	return func() error { return errors.Join(os.RemoveAll(dir), f.Close()) }, nil
 }

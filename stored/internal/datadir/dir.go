@@ -62,7 +62,7 @@ func Layout() dirlayout.Layout {
 	l := dirlayout.Layout{Scratch: []string{temporaryPrefix + "*"}}
 	for _, name := range []string{EngineBadger, EnginePebble} {
 		l.State = append(l.State, name, name+fillingSuffix, name+convertedSuffix, name+format1Suffix, name+asideSuffix, name+keptSuffix+"*", name+fencedSuffix, name+indexSuffix)
-		l.Scratch = append(l.Scratch, name+fencedSuffix+".new", name+indexSuffix+".new", name+repairsSuffix+"*")
+		l.Scratch = append(l.Scratch, name+fencedSuffix+durable.TempSuffix, name+indexSuffix+durable.TempSuffix, name+repairsSuffix+"*")
 	}
 	return l
 }
@@ -147,10 +147,7 @@ func (d *Dir) sweep() error {
 }
 
 func (d *Dir) rename(fromSuffix, toSuffix string) error {
-	if err := d.fs().Rename(d.path(fromSuffix), d.path(toSuffix)); err != nil {
-		return err
-	}
-	return durable.SyncDirIn(d.fs(), filepath.Dir(d.path("")))
+	return durable.RenameIn(d.fs(), d.path(fromSuffix), d.path(toSuffix))
 }
 
 // MoveTo hands the store's segments to the engine of target, which has the same DataDir. It removes
@@ -159,10 +156,7 @@ func (d *Dir) MoveTo(target *Dir) error {
 	if err := errors.Join(d.DropIndex(), os.RemoveAll(d.path(format1Suffix))); err != nil {
 		return err
 	}
-	if err := os.Rename(d.path(""), target.path("")); err != nil {
-		return err
-	}
-	return syncDir(d.DataDir)
+	return durable.Rename(d.path(""), target.path(""))
 }
 
 func ignoreNotExist(err error) error {
@@ -171,5 +165,3 @@ func ignoreNotExist(err error) error {
 	}
 	return err
 }
-
-func syncDir(dir string) error { return durable.SyncDir(dir) }

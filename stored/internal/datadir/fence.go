@@ -6,6 +6,8 @@ import (
 	"fmt"
 	"hash/crc32"
 	"os"
+
+	"github.com/quartet-kv/quartet/services/durable"
 )
 
 // FenceNote records why a store is fenced. It survives restarts.
@@ -35,19 +37,7 @@ func (d *Dir) Fence(n FenceNote) error {
 	if err != nil {
 		return err
 	}
-	path := d.path(fencedSuffix)
-	f, err := os.OpenFile(path+".new", os.O_WRONLY|os.O_CREATE|os.O_TRUNC, 0o600)
-	if err != nil {
-		return err
-	}
-	_, err = f.Write(raw)
-	if err := errors.Join(err, f.Sync(), f.Close()); err != nil {
-		return err
-	}
-	if err := os.Rename(path+".new", path); err != nil {
-		return err
-	}
-	return syncDir(d.DataDir)
+	return durable.WriteFile(d.path(fencedSuffix), raw, 0o600)
 }
 
 // Fenced returns the note that Fence wrote, or nil if the store is not fenced. If the note is corrupt or
@@ -87,5 +77,5 @@ func (d *Dir) Unfence() error {
 	if err := os.Remove(d.path(fencedSuffix)); err != nil && !errors.Is(err, os.ErrNotExist) {
 		return err
 	}
-	return syncDir(d.DataDir)
+	return durable.SyncDir(d.DataDir)
 }

@@ -8,6 +8,7 @@ import (
 	"os"
 	"slices"
 
+	"github.com/quartet-kv/quartet/services/durable"
 	"github.com/quartet-kv/quartet/services/keyspace"
 	"github.com/quartet-kv/quartet/stored/internal/engine"
 )
@@ -16,10 +17,10 @@ import (
 // a checkpoint. The file is not synced, because a start can count the keys without it.
 func (d *Dir) SaveKeyCounts(at engine.Position, blocks keyspace.Blocks) error {
 	path := d.path(indexSuffix)
-	if err := os.WriteFile(path+".new", encodeIndex(at, blocks), 0o600); err != nil {
+	if err := os.WriteFile(path+durable.TempSuffix, encodeIndex(at, blocks), 0o600); err != nil {
 		return fmt.Errorf("save the key counts: %w", err)
 	}
-	return os.Rename(path+".new", path)
+	return os.Rename(path+durable.TempSuffix, path)
 }
 
 // KeyCounts returns what SaveKeyCounts wrote, if that was for this position and this number of keys.

@@ -88,11 +88,11 @@ func Salvage(d *datadir.Dir, o SalvageOptions, report progress.Func) (result Sal
 	if err := etcdfile.Seal(part); err != nil {
 		return result, err
 	}
-	if err := os.Rename(part, o.File); err != nil {
+	if err := durable.Rename(part, o.File); err != nil {
 		return result, err
 	}
 	s.Incomplete, s.Index = rows.Incomplete, uint64(rows.Position.Log.Index)
-	return s.Salvaged, durable.SyncDir(filepath.Dir(o.File))
+	return s.Salvaged, nil
 }
 
 // salvager passes rows to the snapshot and to the list.

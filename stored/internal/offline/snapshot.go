@@ -3,7 +3,6 @@ package offline
 import (
 	"errors"
 	"os"
-	"path/filepath"
 
 	"github.com/quartet-kv/quartet/services/durable"
 	"github.com/quartet-kv/quartet/services/progress"
@@ -47,12 +46,12 @@ func SaveSnapshot(d *datadir.Dir, path string, report progress.Func) (info datad
 		err = etcdfile.Seal(part)
 	}
 	if err == nil {
-		err = os.Rename(part, path)
+		err = durable.Rename(part, path)
 	}
 	if err != nil {
 		return info, errors.Join(err, os.RemoveAll(part))
 	}
-	return datadir.InfoOf(&view), durable.SyncDir(filepath.Dir(path))
+	return datadir.InfoOf(&view), nil
 }
 
 func openWithNewIndex(d *datadir.Dir, report progress.Func) (datadir.Reader, error) {
