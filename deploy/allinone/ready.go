@@ -9,6 +9,7 @@ import (
 	"go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 
+	"github.com/quartet-kv/quartet/services/clock"
 	"github.com/quartet-kv/quartet/services/dial"
 )
 
@@ -37,9 +38,7 @@ func WaitReady(ctx context.Context, addrs []string) error {
 			if err == nil || errors.Is(err, rpctypes.ErrGRPCUserEmpty) || errors.Is(err, rpctypes.ErrGRPCNotSupportedForLearner) {
 				break
 			}
-			select {
-			case <-time.After(readyPause):
-			case <-ctx.Done():
+			if clock.Sleep(ctx, readyPause) != nil {
 				return fmt.Errorf("%s is not ready: %w", addr, err)
 			}
 		}

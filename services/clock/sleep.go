@@ -5,11 +5,16 @@ import (
 	"time"
 )
 
-// Sleep returns after d, or with ctx's error when that ends first.
-func Sleep(ctx context.Context, d time.Duration) error {
+// Sleep waits for d. It returns ctx's error if ctx ends first.
+func Sleep(ctx context.Context, d time.Duration) error { return SleepOrWake(ctx, d, nil) }
+
+// SleepOrWake is like Sleep, but returns nil early if wake is signaled or closed. wake may be nil.
+func SleepOrWake(ctx context.Context, d time.Duration, wake <-chan struct{}) error {
 	t := time.NewTimer(d)
 	defer t.Stop()
 	select {
+	case <-wake:
+		return nil
 	case <-t.C:
 		return nil
 	case <-ctx.Done():

@@ -13,6 +13,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/quartet-kv/quartet/proto/consensuspb"
+	"github.com/quartet-kv/quartet/services/clock"
 	"github.com/quartet-kv/quartet/services/cluster"
 	"github.com/quartet-kv/quartet/services/errs"
 	"github.com/quartet-kv/quartet/services/logid"
@@ -169,7 +170,7 @@ func (r *ReadIndexer) answer(ctx context.Context) {
 		changed := r.directory.Changed()
 		view := r.directory.View()
 		if view.Via() == 0 {
-			pause(ctx, changed, askTimeout) // waiters may all be gone by then
+			_ = clock.SleepOrWake(ctx, askTimeout, changed) // waiters may all be gone by then
 			continue
 		}
 		to := r.route(view, retry)
@@ -193,7 +194,7 @@ func (r *ReadIndexer) answer(ctx context.Context) {
 				r.avoided, r.avoidedUntil = to, time.Now().Add(localPause)
 			}
 			r.log.Debug("a read index request failed", "member", to.member, "term", uint64(to.term), "err", err)
-			pause(ctx, changed, askPause)
+			_ = clock.SleepOrWake(ctx, askPause, changed)
 			continue
 		}
 		for _, w := range rounds {
@@ -272,16 +273,5 @@ func finish(rounds []*round, err error) {
 	for _, w := range rounds {
 		w.err = err
 		close(w.done)
-	}
-}
-
-// pause returns after d, or when woken.
-func pause(ctx context.Context, woken <-chan struct{}, d time.Duration) {
-	t := time.NewTimer(d)
-	defer t.Stop()
-	select {
-	case <-t.C:
-	case <-woken:
-	case <-ctx.Done():
 	}
 }

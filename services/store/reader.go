@@ -148,7 +148,7 @@ func (r *Reader) Read(ctx context.Context, read *storepb.ReadRequest, floor Floo
 		}
 		if l == nil {
 			tried = tried[:0]
-			if err := waitChange(ctx, changed, r.config.BrokenPause/4); err != nil {
+			if err := clock.SleepOrWake(ctx, r.config.BrokenPause/4, changed); err != nil {
 				return Result{}, err
 			}
 			continue
@@ -190,7 +190,7 @@ func (r *Reader) Scan(ctx context.Context, req *storepb.ScanRequest, each func(*
 		}
 		if l == nil {
 			tried = tried[:0]
-			if err := waitChange(ctx, changed, r.config.BrokenPause); err != nil {
+			if err := clock.SleepOrWake(ctx, r.config.BrokenPause, changed); err != nil {
 				return err
 			}
 			continue
@@ -305,18 +305,4 @@ func (r *Reader) linkLocked(member uint64) *link {
 		r.mu.start(l)
 	}
 	return l
-}
-
-// waitChange returns after d or when the directory changes; ctx's error when it
-// ends first.
-func waitChange(ctx context.Context, changed <-chan struct{}, d time.Duration) error {
-	t := time.NewTimer(d)
-	defer t.Stop()
-	select {
-	case <-t.C:
-	case <-changed:
-	case <-ctx.Done():
-		return ctx.Err()
-	}
-	return nil
 }

@@ -14,6 +14,7 @@ import (
 	"github.com/quartet-kv/quartet/consensusd/internal/membership"
 	"github.com/quartet-kv/quartet/consensusd/internal/node"
 	"github.com/quartet-kv/quartet/proto/consensuspb"
+	"github.com/quartet-kv/quartet/services/clock"
 	"github.com/quartet-kv/quartet/services/dial"
 )
 
@@ -41,9 +42,7 @@ func Join(self *consensuspb.Member, seeds []*consensuspb.Member, d dial.Dialer) 
 				return membership.Identity{}, node.Meta{}, err // the leader's membership is current
 			}
 		}
-		select {
-		case <-time.After(joinPause): // a follower may not have applied the addition yet
-		case <-ctx.Done():
+		if clock.Sleep(ctx, joinPause) != nil { // a follower may not have applied the addition yet
 			return membership.Identity{}, node.Meta{}, fmt.Errorf("join the cluster: %w", err)
 		}
 	}

@@ -11,6 +11,7 @@ import (
 
 	"github.com/quartet-kv/quartet/consensusd/internal/membership"
 	"github.com/quartet-kv/quartet/proto/consensuspb"
+	"github.com/quartet-kv/quartet/services/clock"
 	"github.com/quartet-kv/quartet/services/errs"
 )
 
@@ -148,10 +149,8 @@ func (n *Node) ListMembers(ctx context.Context) (membership.State, error) {
 		if delivered >= uint64(point.Index) {
 			return state, nil
 		}
-		select {
-		case <-time.After(time.Millisecond):
-		case <-ctx.Done():
-			return membership.State{}, ctx.Err()
+		if err := clock.Sleep(ctx, time.Millisecond); err != nil {
+			return membership.State{}, err
 		}
 	}
 }

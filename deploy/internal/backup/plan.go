@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/quartet-kv/quartet/deploy/internal/objects"
+	"github.com/quartet-kv/quartet/services/clock"
 )
 
 // Point selects the state to restore. Without a revision and a time, it selects the end of the newest chain.
@@ -171,7 +172,7 @@ const catchUpWaitMax = 3 * time.Second
 
 // AwaitRevision returns the number of the newest chain once that chain holds a cluster's revision.
 func AwaitRevision(ctx context.Context, target objects.Store, cluster uint64, revision int64) (int, error) {
-	for start := time.Now(); ; pause(ctx, maintainInterval, nil) {
+	for start := time.Now(); ; _ = clock.Sleep(ctx, maintainInterval) {
 		p, err := NewPlan(ctx, target, Point{})
 		switch {
 		case err != nil:

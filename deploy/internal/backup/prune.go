@@ -12,6 +12,8 @@ import (
 	"time"
 
 	"golang.org/x/sync/errgroup"
+
+	"github.com/quartet-kv/quartet/services/clock"
 )
 
 // deletesMax is the number of concurrent deletions.
@@ -45,11 +47,11 @@ func (p *pruner) run(ctx context.Context) {
 		wait, err := p.prune(ctx)
 		if err != nil {
 			p.failed(ctx, "pruning", err)
-			pause(ctx, pauses.next(), nil)
+			_ = clock.Sleep(ctx, pauses.next())
 			continue
 		}
 		pauses = 0
-		pause(ctx, wait, p.baseAdded)
+		_ = clock.SleepOrWake(ctx, wait, p.baseAdded)
 	}
 }
 

@@ -49,18 +49,9 @@ func (w *Writer) retryCostly(ctx context.Context, action string, step func() err
 			return nil
 		}
 		w.failed(ctx, action, err)
-		pause(ctx, pauses.next(), w.pruner.freed)
+		_ = clock.SleepOrWake(ctx, pauses.next(), w.pruner.freed)
 	}
 	return ctx.Err()
-}
-
-// pause returns after d, after a signal on wake, or when ctx ends.
-func pause(ctx context.Context, d time.Duration, wake <-chan struct{}) {
-	select {
-	case <-time.After(d):
-	case <-wake:
-	case <-ctx.Done():
-	}
 }
 
 func (w *Writer) failed(ctx context.Context, action string, err error) {

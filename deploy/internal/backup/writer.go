@@ -183,7 +183,7 @@ func (w *Writer) writeChains(ctx, uploads context.Context, previous head) error 
 			if time.Since(begun) > 2*time.Duration(pauses)+time.Minute {
 				pauses = 0
 			} else {
-				pause(ctx, time.Until(begun.Add(time.Duration(pauses))), nil)
+				_ = clock.Sleep(ctx, time.Until(begun.Add(time.Duration(pauses))))
 				pauses.next()
 			}
 			number++

@@ -13,6 +13,8 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.uber.org/zap"
 	"google.golang.org/grpc"
+
+	"github.com/quartet-kv/quartet/services/clock"
 )
 
 const (
@@ -67,10 +69,7 @@ func startCalls(ctx context.Context, c *scene, seed uint64) (*load, error) {
 				} else {
 					u.call(u.choose(g, fmt.Sprintf("%d-%d", id, n)))
 				}
-				select {
-				case <-time.After(callPause):
-				case <-ctx.Done():
-				}
+				_ = clock.Sleep(ctx, callPause)
 			}
 		})
 	}

@@ -54,6 +54,7 @@ import (
 	"github.com/quartet-kv/quartet/proto/logpb"
 	"github.com/quartet-kv/quartet/proto/storepb"
 	"github.com/quartet-kv/quartet/services/auth"
+	"github.com/quartet-kv/quartet/services/clock"
 	"github.com/quartet-kv/quartet/services/logid"
 	"github.com/quartet-kv/quartet/services/store"
 )
@@ -141,10 +142,8 @@ func (g *Guard) Run(ctx context.Context) error {
 			}
 			continue
 		}
-		select {
-		case <-time.After(refreshPause):
-		case <-ctx.Done():
-			return ctx.Err()
+		if err := clock.Sleep(ctx, refreshPause); err != nil {
+			return err
 		}
 	}
 }

@@ -36,6 +36,7 @@ import (
 	"github.com/quartet-kv/quartet/proto/buspb"
 	"github.com/quartet-kv/quartet/proto/storepb"
 	"github.com/quartet-kv/quartet/services/bus"
+	"github.com/quartet-kv/quartet/services/clock"
 	"github.com/quartet-kv/quartet/services/keyspace"
 	"github.com/quartet-kv/quartet/services/kv"
 	"github.com/quartet-kv/quartet/services/logid"
@@ -231,10 +232,7 @@ func (c *Cache) Run(ctx context.Context) error {
 				break
 			}
 			c.Log.Info("loading the cache failed; retrying", "err", err)
-			select {
-			case <-time.After(loadPause):
-			case <-ctx.Done():
-			}
+			_ = clock.Sleep(ctx, loadPause)
 		}
 	}
 }

@@ -14,6 +14,7 @@ import (
 	"github.com/quartet-kv/quartet/proto/buspb"
 	"github.com/quartet-kv/quartet/proto/storepb"
 	"github.com/quartet-kv/quartet/services/bus"
+	"github.com/quartet-kv/quartet/services/clock"
 	"github.com/quartet-kv/quartet/services/cluster"
 	"github.com/quartet-kv/quartet/services/errs"
 	"github.com/quartet-kv/quartet/services/logid"
@@ -183,10 +184,8 @@ func (s *Stores) WaitCompacted(ctx context.Context, revision int64) error {
 		if err == nil {
 			return nil
 		}
-		select {
-		case <-time.After(compactedRetry):
-		case <-ctx.Done():
-			return ctx.Err()
+		if err := clock.Sleep(ctx, compactedRetry); err != nil {
+			return err
 		}
 	}
 }

@@ -84,11 +84,7 @@ func (r *Registration) Run(ctx context.Context) error {
 // Wait waits up to one election timeout for the first registration. The gateway calls it before it accepts
 // clients, so that a client that reaches the gateway also finds it in the member list.
 func (r *Registration) Wait(ctx context.Context) {
-	select {
-	case <-r.registered:
-	case <-time.After(r.binding.election):
-	case <-ctx.Done():
-	}
+	_ = clock.SleepOrWake(ctx, r.binding.election, r.registered)
 }
 
 func (r *Registration) register(ctx context.Context, lease, watchers int64) error {

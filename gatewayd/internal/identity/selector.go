@@ -9,6 +9,7 @@ import (
 	"github.com/quartet-kv/quartet/gatewayd/internal/members"
 	"github.com/quartet-kv/quartet/gatewayd/internal/rpc"
 	"github.com/quartet-kv/quartet/proto/logpb"
+	"github.com/quartet-kv/quartet/services/clock"
 	"github.com/quartet-kv/quartet/services/cluster"
 )
 
@@ -80,11 +81,8 @@ func (s Selector) await(ctx context.Context, wanted string) (rpc.Identity, error
 				wanted = "" // any other will do
 			}
 		}
-		select {
-		case <-changed:
-		case <-time.After(selectRetry):
-		case <-ctx.Done():
-			return rpc.Identity{}, ctx.Err()
+		if err := clock.SleepOrWake(ctx, selectRetry, changed); err != nil {
+			return rpc.Identity{}, err
 		}
 	}
 }

@@ -154,12 +154,7 @@ func (r *round) end(ctx context.Context) error {
 	if !r.alive {
 		return errNoLessor
 	}
-	select {
-	case <-time.After(passPause):
-		return nil
-	case <-ctx.Done():
-		return ctx.Err()
-	}
+	return clock.Sleep(ctx, passPause)
 }
 
 // errNoLessor sends the client to another endpoint.

@@ -21,6 +21,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/quartet-kv/quartet/services/clock"
 	"github.com/quartet-kv/quartet/services/trust"
 )
 
@@ -107,10 +108,7 @@ func (p *Port) Run(ctx context.Context) error {
 		case errors.Is(err, net.ErrClosed):
 			return err
 		case err != nil:
-			select {
-			case <-time.After(acceptPause):
-			case <-ctx.Done():
-			}
+			_ = clock.Sleep(ctx, acceptPause)
 			continue
 		}
 		if giveUp[i] != nil {

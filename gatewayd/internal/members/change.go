@@ -16,6 +16,7 @@ import (
 
 	"github.com/quartet-kv/quartet/gatewayd/internal/rpc"
 	"github.com/quartet-kv/quartet/proto/consensuspb"
+	"github.com/quartet-kv/quartet/services/clock"
 	"github.com/quartet-kv/quartet/services/errs"
 )
 
@@ -143,11 +144,8 @@ func (s *Server) askLeader(ctx context.Context, ask question) (*consensuspb.Memb
 		if !passing(err) {
 			return nil, err
 		}
-		select {
-		case <-changed:
-		case <-time.After(askRetry):
-		case <-ctx.Done():
-			return nil, ctx.Err()
+		if err := clock.SleepOrWake(ctx, askRetry, changed); err != nil {
+			return nil, err
 		}
 	}
 }

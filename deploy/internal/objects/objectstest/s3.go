@@ -13,6 +13,8 @@ import (
 
 	"github.com/johannesboyne/gofakes3"
 	"github.com/johannesboyne/gofakes3/backend/s3mem"
+
+	"github.com/quartet-kv/quartet/services/clock"
 )
 
 // Bucket is the name of the server's only bucket.
@@ -73,9 +75,7 @@ func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		panic(http.ErrAbortHandler)
 	}
 	if delay := time.Duration(s.delay.Load()); delay > 0 {
-		select {
-		case <-time.After(delay):
-		case <-r.Context().Done():
+		if clock.Sleep(r.Context(), delay) != nil {
 			panic(http.ErrAbortHandler)
 		}
 	}
