@@ -21,14 +21,14 @@ func (w *window) setStream(stream proposeStream) {
 	w.mu.stream, w.mu.drained, w.mu.callerBatch = stream, false, nil
 	w.mu.cursor = 0
 	w.mu.opening = false
-	w.mu.payloads.clear()
+	w.mu.payloads.Clear()
 }
 
 // queued is how many commands wait to be sent for the first time.
 func (w *window) queued() int {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	return w.mu.queue.len()
+	return w.mu.queue.Len()
 }
 
 // encode returns the request that proposes a batch. It needs no lock, because commands never change.
@@ -77,7 +77,7 @@ func (w *window) fillLocked(b *logpb.Batch) *logpb.Batch {
 		return nil
 	}
 	w.mu.drained, w.mu.lone = false, len(b.Commands) == 1
-	w.mu.payloads.push(b.FirstSeq + uint64(len(b.Commands)) - 1)
+	w.mu.payloads.Push(b.FirstSeq + uint64(len(b.Commands)) - 1)
 	return b
 }
 
@@ -88,21 +88,21 @@ func (w *window) fillLocked(b *logpb.Batch) *logpb.Batch {
 // unanswered ones only when they are at least half as many. The rule never delays a command that
 // has three or fewer ahead of it.
 func (w *window) holdsBackLocked() bool {
-	if w.mu.callerBatch != nil || w.mu.payloads.len() >= w.config.InflightPayloadsMax {
+	if w.mu.callerBatch != nil || w.mu.payloads.Len() >= w.config.InflightPayloadsMax {
 		return true
 	}
-	resending := w.mu.cursor < w.mu.inflight.len()
-	return !resending && w.mu.queue.len()-w.mu.withdrawn < w.mu.unanswered/2
+	resending := w.mu.cursor < w.mu.inflight.Len()
+	return !resending && w.mu.queue.Len()-w.mu.withdrawn < w.mu.unanswered/2
 }
 
 // nextLocked takes the next command of the stream: one in flight that this
 // stream was not sent yet, else the head of the queue. Nil when there is none or
 // it is larger than room; the first of a payload may be.
 func (w *window) nextLocked(room int, first bool) *logpb.Command {
-	if w.mu.cursor == w.mu.inflight.len() && !w.maybeLaunchLocked(room, first) {
+	if w.mu.cursor == w.mu.inflight.Len() && !w.maybeLaunchLocked(room, first) {
 		return nil
 	}
-	s := w.mu.inflight.at(w.mu.cursor)
+	s := w.mu.inflight.At(w.mu.cursor)
 	if s.call != nil && s.call.abandoned && s.command.Kind != logpb.Command_SESSION_CLOSE {
 		// Else a write that timed out in a partition would land when that heals, on top of newer ones.
 		w.mu.inflightBytes -= len(s.command.Body)
@@ -121,27 +121,27 @@ func (w *window) nextLocked(room int, first bool) *logpb.Command {
 // maybeLaunchLocked gives the head of the queue the next number, if the limits
 // allow it.
 func (w *window) maybeLaunchLocked(room int, first bool) bool {
-	for w.mu.queue.len() > 0 && (*w.mu.queue.at(0)).abandoned {
-		w.mu.queue.pop()
+	for w.mu.queue.Len() > 0 && (*w.mu.queue.At(0)).abandoned {
+		w.mu.queue.Pop()
 		w.mu.withdrawn--
 	}
-	if w.mu.queue.len() == 0 {
+	if w.mu.queue.Len() == 0 {
 		return false
 	}
-	c := *w.mu.queue.at(0)
+	c := *w.mu.queue.At(0)
 	size := cost(c.command)
 	if size > room && !first {
 		return false
 	}
-	if n := w.mu.inflight.len(); n >= w.config.InflightCommandsMax || n > 0 && w.mu.inflightBytes+size > w.config.InflightBytesMax {
+	if n := w.mu.inflight.Len(); n >= w.config.InflightCommandsMax || n > 0 && w.mu.inflightBytes+size > w.config.InflightBytesMax {
 		return false
 	}
-	w.mu.queue.pop()
+	w.mu.queue.Pop()
 	w.mu.queueBytes -= size
 	w.mu.inflightBytes += size
 	w.mu.unanswered++
 	c.place = inflight
-	w.mu.inflight.push(slot{command: c.command, call: c})
+	w.mu.inflight.Push(slot{command: c.command, call: c})
 	w.metric.commands.Inc()
 	return true
 }

@@ -8,6 +8,7 @@ import (
 	"github.com/quartet-kv/quartet/proto/logpb"
 	"github.com/quartet-kv/quartet/proto/storepb"
 	"github.com/quartet-kv/quartet/services/errs"
+	"github.com/quartet-kv/quartet/services/internal/fifo"
 )
 
 // verdict is what a batch of outcomes tells beside its answers.
@@ -31,10 +32,10 @@ func (w *window) receive(id uint64, outcomes []*storepb.Outcome) (v verdict) {
 	}
 	answers := w.mu.answers
 	for _, o := range outcomes {
-		if o.Seq < w.mu.first || o.Seq-w.mu.first >= uint64(w.mu.inflight.len()) {
+		if o.Seq < w.mu.first || o.Seq-w.mu.first >= uint64(w.mu.inflight.Len()) {
 			continue
 		}
-		s := w.mu.inflight.at(int(o.Seq - w.mu.first))
+		s := w.mu.inflight.At(int(o.Seq - w.mu.first))
 		switch {
 		case s.call == nil: // answered already
 		case o.Fate == storepb.Outcome_LOST:
@@ -93,8 +94,8 @@ func (w *window) closedAfter(id, last uint64) {
 	if id != w.mu.identity.id {
 		return
 	}
-	for i := range w.mu.inflight.len() {
-		w.mu.inflight.at(i).unapplied = w.mu.first+uint64(i) > last
+	for i := range w.mu.inflight.Len() {
+		w.mu.inflight.At(i).unapplied = w.mu.first+uint64(i) > last
 	}
 }
 
@@ -115,8 +116,8 @@ func (w *window) evicted(id uint64) bool {
 	w.mu.opening, w.mu.evicted = false, true
 	var again []*call
 	refused := false
-	for i := range w.mu.inflight.len() {
-		s := w.mu.inflight.at(i)
+	for i := range w.mu.inflight.Len() {
+		s := w.mu.inflight.At(i)
 		refused = refused || s.refused && s.sends == 1
 		switch {
 		case s.call == nil:
@@ -132,8 +133,8 @@ func (w *window) evicted(id uint64) bool {
 		}
 	}
 	w.requeueLocked(again)
-	w.mu.inflight.clear()
-	w.mu.payloads.clear()
+	w.mu.inflight.Clear()
+	w.mu.payloads.Clear()
 	w.mu.inflightBytes, w.mu.cursor, w.mu.first = 0, 0, 1
 	w.advanceLocked()
 	return true
@@ -148,14 +149,14 @@ func (w *window) requeueLocked(calls []*call) {
 		return
 	}
 	behind := w.mu.queue
-	w.mu.queue = deque[*call]{}
+	w.mu.queue = fifo.Queue[*call]{}
 	for _, c := range calls {
 		c.place = queued
 		w.mu.queueBytes += cost(c.command)
-		w.mu.queue.push(c)
+		w.mu.queue.Push(c)
 	}
-	for behind.len() > 0 {
-		w.mu.queue.push(behind.pop())
+	for behind.Len() > 0 {
+		w.mu.queue.Push(behind.Pop())
 	}
 }
 
@@ -166,8 +167,8 @@ func (w *window) giveUp(id, through uint64) {
 	if id != w.mu.identity.id {
 		return
 	}
-	for i := 0; i < w.mu.inflight.len() && w.mu.first+uint64(i) <= through; i++ {
-		if s := w.mu.inflight.at(i); s.call != nil {
+	for i := 0; i < w.mu.inflight.Len() && w.mu.first+uint64(i) <= through; i++ {
+		if s := w.mu.inflight.At(i); s.call != nil {
 			w.answerLocked(s, nil, rpctypes.ErrGRPCTimeout)
 			w.metric.lost.Inc()
 		}

@@ -12,6 +12,7 @@ import (
 	"github.com/quartet-kv/quartet/proto/storepb"
 	"github.com/quartet-kv/quartet/services/auth"
 	"github.com/quartet-kv/quartet/services/errs"
+	"github.com/quartet-kv/quartet/services/internal/fifo"
 	"github.com/quartet-kv/quartet/services/invariant"
 )
 
@@ -36,21 +37,21 @@ type window struct {
 		sync.Mutex
 		identity identity
 
-		queue      deque[*call]
+		queue      fifo.Queue[*call]
 		queueBytes int
 		withdrawn  int // abandoned commands that are still in queue
 
 		first         uint64
-		inflight      deque[slot]
+		inflight      fifo.Queue[slot]
 		inflightBytes int
 		unanswered    int
 		answers       uint64 // commands answered since the start
 
 		stream   proposeStream // the current stream; nil between streams
 		cursor   int
-		opening  bool          // the current stream has been sent the open
-		payloads deque[uint64] // last number of each payload of the current stream
-		waiting  bool          // the sender found nothing to send
+		opening  bool               // the current stream has been sent the open
+		payloads fifo.Queue[uint64] // last number of each payload of the current stream
+		waiting  bool               // the sender found nothing to send
 
 		drained bool // the leader has read every payload of the current stream
 		lone    bool // the last payload had one command
@@ -176,7 +177,7 @@ func (w *window) enqueue(c *call) (proposeStream, *logpb.Batch, error) {
 	if w.mu.stopped {
 		return nil, nil, errs.ErrStopped
 	}
-	if w.mu.queue.len()-w.mu.withdrawn >= w.config.QueueCommandsMax || w.mu.queueBytes >= w.config.QueueBytesMax {
+	if w.mu.queue.Len()-w.mu.withdrawn >= w.config.QueueCommandsMax || w.mu.queueBytes >= w.config.QueueBytesMax {
 		return nil, nil, errs.ErrTooManyRequests
 	}
 	idle := w.idleLocked()
@@ -196,7 +197,7 @@ func (w *window) enqueue(c *call) (proposeStream, *logpb.Batch, error) {
 // follow, so the sender batches them.
 func (w *window) idleLocked() bool {
 	streamIsFree := w.mu.stream != nil && w.mu.drained && w.mu.waiting && w.mu.callerBatch == nil
-	return streamIsFree && w.mu.lone && w.mu.identity.id != 0 && w.mu.inflight.len() == 0 && w.mu.queue.len() == 0
+	return streamIsFree && w.mu.lone && w.mu.identity.id != 0 && w.mu.inflight.Len() == 0 && w.mu.queue.Len() == 0
 }
 
 // callerSent returns the stream to the sender, unless the stream has been replaced.
@@ -235,7 +236,7 @@ func (w *window) recycle(c *call) {
 }
 
 func (w *window) enqueueLocked(c *call) {
-	w.mu.queue.push(c)
+	w.mu.queue.Push(c)
 	w.mu.queueBytes += cost(c.command)
 	w.startTickerLocked()
 }
@@ -262,12 +263,12 @@ func (w *window) abandon(c *call) (answered bool) {
 // maybeCompactLocked drops withdrawn commands once they are the most, so that
 // callers that give up while nobody leads do not fill the queue.
 func (w *window) maybeCompactLocked() {
-	if w.mu.withdrawn < 64 || 2*w.mu.withdrawn < w.mu.queue.len() {
+	if w.mu.withdrawn < 64 || 2*w.mu.withdrawn < w.mu.queue.Len() {
 		return
 	}
-	for range w.mu.queue.len() {
-		if c := w.mu.queue.pop(); !c.abandoned {
-			w.mu.queue.push(c)
+	for range w.mu.queue.Len() {
+		if c := w.mu.queue.Pop(); !c.abandoned {
+			w.mu.queue.Push(c)
 		}
 	}
 	w.mu.withdrawn = 0
@@ -325,7 +326,7 @@ func (w *window) load() (answers uint64, awaited bool, tickingSince time.Time) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.metric.inflight.Set(float64(w.mu.unanswered))
-	w.metric.queued.Set(float64(w.mu.queue.len() - w.mu.withdrawn))
+	w.metric.queued.Set(float64(w.mu.queue.Len() - w.mu.withdrawn))
 	return w.mu.answers, w.awaitsLocked(), w.mu.tickingSince
 }
 
@@ -337,11 +338,11 @@ func (w *window) awaitsLocked() bool {
 // wantsOpenLocked reports whether a session that is not open should be opened now. After an
 // eviction this waits for a command. Otherwise idle processes with the same owner name would evict
 // each other forever.
-func (w *window) wantsOpenLocked() bool { return !w.mu.evicted || w.mu.queue.len() > 0 }
+func (w *window) wantsOpenLocked() bool { return !w.mu.evicted || w.mu.queue.Len() > 0 }
 
 // wakeIfSendableLocked wakes the sender if it would find something to send.
 func (w *window) wakeIfSendableLocked() {
-	unsent := w.mu.queue.len() > 0 || w.mu.cursor < w.mu.inflight.len()
+	unsent := w.mu.queue.Len() > 0 || w.mu.cursor < w.mu.inflight.Len()
 	if unsent && !w.holdsBackLocked() {
 		w.wakeLocked()
 	}
@@ -381,27 +382,27 @@ func (c *call) answer(o *storepb.Outcome, err error) {
 
 // advanceLocked moves first beyond what is answered.
 func (w *window) advanceLocked() {
-	for w.mu.inflight.len() > 0 && w.mu.inflight.at(0).call == nil {
-		w.mu.inflightBytes -= cost(w.mu.inflight.pop().command)
+	for w.mu.inflight.Len() > 0 && w.mu.inflight.At(0).call == nil {
+		w.mu.inflightBytes -= cost(w.mu.inflight.Pop().command)
 		w.mu.first++
 		w.mu.cursor = max(0, w.mu.cursor-1)
 	}
-	for w.mu.payloads.len() > 0 && *w.mu.payloads.at(0) < w.mu.first {
-		w.mu.payloads.pop()
+	for w.mu.payloads.Len() > 0 && *w.mu.payloads.At(0) < w.mu.first {
+		w.mu.payloads.Pop()
 	}
 	if w.mu.emptied != nil && w.emptyLocked() {
 		close(w.mu.emptied)
 		w.mu.emptied = nil
 	}
 	if invariant.On {
-		invariant.Check(w.mu.cursor <= w.mu.inflight.len() && (w.mu.inflight.len() > 0 || w.mu.inflightBytes == 0),
-			"cursor %d of %d in flight, %d bytes", w.mu.cursor, w.mu.inflight.len(), w.mu.inflightBytes)
+		invariant.Check(w.mu.cursor <= w.mu.inflight.Len() && (w.mu.inflight.Len() > 0 || w.mu.inflightBytes == 0),
+			"cursor %d of %d in flight, %d bytes", w.mu.cursor, w.mu.inflight.Len(), w.mu.inflightBytes)
 	}
 	w.wakeIfSendableLocked()
 }
 
 func (w *window) emptyLocked() bool {
-	return w.mu.inflight.len() == 0 && w.mu.queue.len() == w.mu.withdrawn
+	return w.mu.inflight.Len() == 0 && w.mu.queue.Len() == w.mu.withdrawn
 }
 
 // stop refuses commands from now on; those that are here go on.
@@ -437,12 +438,12 @@ func (w *window) fail() {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.mu.stopped = true
-	for i := range w.mu.inflight.len() {
-		w.answerLocked(w.mu.inflight.at(i), nil, rpctypes.ErrGRPCTimeout)
+	for i := range w.mu.inflight.Len() {
+		w.answerLocked(w.mu.inflight.At(i), nil, rpctypes.ErrGRPCTimeout)
 	}
 	w.advanceLocked()
-	for w.mu.queue.len() > 0 {
-		if c := w.mu.queue.pop(); !c.abandoned {
+	for w.mu.queue.Len() > 0 {
+		if c := w.mu.queue.Pop(); !c.abandoned {
 			c.answer(nil, errs.ErrStopped)
 		}
 	}

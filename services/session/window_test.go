@@ -63,7 +63,7 @@ func (d *driven) runSender() (commands int) {
 // complete delivers the outcomes of all commands in flight.
 func (d *driven) complete() {
 	var outcomes []*storepb.Outcome
-	for i := range d.mu.inflight.len() {
+	for i := range d.mu.inflight.Len() {
 		outcomes = append(outcomes, &storepb.Outcome{Seq: d.mu.first + uint64(i)})
 	}
 	d.receive(drivenID, outcomes)
