@@ -50,7 +50,9 @@ func TestAlarms(t *testing.T) {
 			c.ok(pb.NewMaintenanceClient(c.client.ActiveConnection()).Alarm(ctx, request))
 		}
 		f := c.follow(from).reach(last)
-		if revision, _ := c.source.Revision(ctx); revision > last {
+		revision, err := c.source.Revision(ctx)
+		must(t, err)
+		if revision > last {
 			t.Skip("the lease expired before the alarm was raised")
 		}
 		// A remaining TTL is truncated to seconds, so the first TTL of 0 or less may precede the expiry.

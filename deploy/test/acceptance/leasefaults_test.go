@@ -136,7 +136,7 @@ func TestWithoutLessors(t *testing.T) {
 	onFaultTargets(t, func(t *testing.T, tg *target) {
 		ctx, cancel := context.WithTimeout(t.Context(), 3*testWithin)
 		defer cancel()
-		cl := tg.client
+		cl, requested := tg.client, time.Now()
 		lease, err := cl.Grant(ctx, 2)
 		if err != nil {
 			t.Fatal(err)
@@ -154,8 +154,13 @@ func TestWithoutLessors(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		if resp, err := cl.Get(ctx, key); err != nil || len(resp.Kvs) == 0 {
-			t.Skipf("the lease ended before its lessors did: %v", err)
+		if resp, err := cl.Get(ctx, key); err != nil {
+			t.Fatalf("read without a lessor: %v", err)
+		} else if len(resp.Kvs) == 0 {
+			if age := time.Since(requested); age < time.Duration(lease.TTL)*time.Second {
+				t.Fatalf("a lease of %d s expired within %v", lease.TTL, age)
+			}
+			t.Skip("killing the lessors took longer than the lease's TTL")
 		}
 		began := time.Now()
 		_, err = cl.KeepAliveOnce(ctx, lease.ID)

@@ -84,7 +84,7 @@ func onOwnMachines(t *testing.T, script func(*testing.T, *scene)) {
 	programs, err := harness.NewBinaries(t.TempDir()).Environment(t.Context(), []harness.Kind{harness.Compact})
 	must(t, err)
 	own, err := machines.InOwnNamespaces(t, programs...)
-	if err != nil && os.Getenv("CI") == "" {
+	if errors.Is(err, machines.ErrUnavailable) && os.Getenv("CI") == "" {
 		t.Skip(err)
 	}
 	if must(t, err); own {

@@ -174,8 +174,11 @@ func TestAnswersAreAStores(t *testing.T) {
 			"tell":  func(*rapid.T) { step() },
 			"reset": reset,
 			"load": func(*rapid.T) {
-				if err := c.load(t.Context()); err != nil && !errors.Is(err, errBroken) {
-					t.Skip(err)
+				before := m.revision()
+				err := c.load(t.Context())
+				overtaken := errors.Is(err, errScanTooOld) && c.Stats().Revision > before
+				if err != nil && !errors.Is(err, errBroken) && !overtaken {
+					t.Fatal(err)
 				}
 			},
 			"read": func(t *rapid.T) {

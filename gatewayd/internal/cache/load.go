@@ -17,6 +17,9 @@ import (
 // errSuperseded ends a load that a Reset overtook; another is due.
 var errSuperseded = errors.New("cache: reset while loading")
 
+// errScanTooOld means that the keyspace has forgotten changes after the scan's revision. The next load resumes the scan.
+var errScanTooOld = errors.New("cache: too many changes arrived while loading")
+
 // load reads the keys from a store, one span after the other.
 func (c *Cache) load(ctx context.Context) error {
 	c.loading.Lock()
@@ -66,7 +69,7 @@ func (c *Cache) fill(life uint64, items []keyspace.Item, revision int64, last bo
 		return errSuperseded
 	}
 	if len(items) > 0 && !c.keys.Fill(items, revision) || last && !c.keys.Filled(revision) {
-		return errors.New("cache: too many changes arrived while loading")
+		return errScanTooOld
 	}
 	for i := range items {
 		c.need.Add(cost(items[i].Key, kv.Size(&items[i])))
