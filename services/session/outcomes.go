@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/quartet-kv/quartet/proto/storepb"
+	"github.com/quartet-kv/quartet/services/clock"
 	"github.com/quartet-kv/quartet/services/cluster"
 	"github.com/quartet-kv/quartet/services/errs"
 )
@@ -56,11 +57,11 @@ func (s *Session) outcomeLoop(ctx context.Context) {
 		r.onView(view)
 		member, until := r.pick(view, time.Now())
 		if member == 0 {
-			pause := time.Duration(0) // until the directory knows a member
+			pause := untilWoken // until the directory knows a member
 			if !until.IsZero() {
 				pause = max(time.Until(until), time.Microsecond)
 			}
-			wait(ctx, changed, pause)
+			_ = clock.SleepOrWake(ctx, pause, changed)
 			continue
 		}
 		err := r.read(ctx, member)
@@ -307,7 +308,7 @@ func (r *reader) judge(ctx context.Context, client storepb.StoreClient, who iden
 	// Whoever has our name closes our session by opening its own, as we close its
 	// session: then neither should hurry.
 	if time.Since(r.evictedAt) < evictionsApart {
-		wait(ctx, nil, r.config.RetryMax)
+		_ = clock.Sleep(ctx, r.config.RetryMax)
 	}
 	r.evictedAt = time.Now()
 	r.onEvicted(who.id)

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"io"
+	"math"
 	"runtime"
 	"sync"
 	"sync/atomic"
@@ -27,7 +28,7 @@ func (s *Session) proposeLoop(ctx context.Context) {
 		changed := s.directory.Changed()
 		view := s.directory.View()
 		if view.Via() == 0 {
-			wait(ctx, changed, 0)
+			_ = clock.SleepOrWake(ctx, untilWoken, changed)
 			continue
 		}
 		began := time.Now()
@@ -43,24 +44,12 @@ func (s *Session) proposeLoop(ctx context.Context) {
 		if time.Since(began) > 2*s.config.RetryMax {
 			retry.Reset()
 		}
-		wait(ctx, changed, retry.Next())
+		_ = clock.SleepOrWake(ctx, retry.Next(), changed)
 	}
 }
 
-// wait returns after the pause (0 is for ever), or when woken.
-func wait(ctx context.Context, woken <-chan struct{}, pause time.Duration) {
-	var after <-chan time.Time
-	if pause > 0 {
-		t := time.NewTimer(pause)
-		defer t.Stop()
-		after = t.C
-	}
-	select {
-	case <-after:
-	case <-woken:
-	case <-ctx.Done():
-	}
-}
+// untilWoken is a pause that never elapses.
+const untilWoken = time.Duration(math.MaxInt64)
 
 // proposeTo proposes to the leader of view until the leader or the relay changes, a renewal is
 // asked for or ctx ends (nil), or the stream breaks or is refused (its error).
