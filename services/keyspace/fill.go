@@ -86,7 +86,7 @@ func (s *state) giveUp(block int) {
 		s.index = newIndex(block, s.order, s.filled, s.cursor)
 	}
 	for e := range s.order.ascend("", bound{}, true) {
-		s.evictable.push(e.id)
+		s.evictable.Push(e.id)
 	}
 	s.order, s.stale = nil, nil
 }

@@ -1,6 +1,10 @@
 package keyspace
 
-import "sync"
+import (
+	"sync"
+
+	"github.com/quartet-kv/quartet/services/internal/fifo"
+)
 
 // Defaults and limits.
 const (
@@ -87,7 +91,7 @@ type state struct {
 	stale  []string // keys that went, to be buried when the fill is over
 
 	// evictable are the entries of a partial keyspace, longest there first.
-	evictable queue
+	evictable fifo.Queue[id]
 	// triesOwed keeps eviction up with large commands: two for each entry since Committed, as one
 	// that was used gets a second chance.
 	triesOwed int
@@ -298,9 +302,9 @@ func (s *state) spend(c *Config) {
 	if !s.partial() {
 		s.giveUp(c.indexBlock)
 	}
-	for tries := evictTries; tries > 0 && s.bytes > budget && s.evictable.n > 0; tries-- {
-		if e := s.items.at(s.evictable.pop()); e.mod > s.committed || e.used.Swap(false) {
-			s.evictable.push(e.id)
+	for tries := evictTries; tries > 0 && s.bytes > budget && s.evictable.Len() > 0; tries-- {
+		if e := s.items.at(s.evictable.Pop()); e.mod > s.committed || e.used.Swap(false) {
+			s.evictable.Push(e.id)
 		} else {
 			s.bytes -= e.bytes()
 			s.items.remove(e)

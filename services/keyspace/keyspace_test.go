@@ -317,8 +317,8 @@ func (r *run) check(rt *rapid.T) {
 		rt.Fatalf("%d bytes, %d of them pinned, with a budget of %d", s.bytes, pinned, r.budget)
 	}
 	if s.partial() {
-		if s.evictable.n != entries {
-			rt.Fatalf("%d of %d entries can be evicted", s.evictable.n, entries)
+		if s.evictable.Len() != entries {
+			rt.Fatalf("%d of %d entries can be evicted", s.evictable.Len(), entries)
 		}
 		r.checkIndex(rt, s.index)
 		return

@@ -50,7 +50,7 @@ func (s *state) enter(it *Item) *entry {
 	s.bytes += e.bytes()
 	s.triesOwed += 2
 	if s.partial() {
-		s.evictable.push(e.id)
+		s.evictable.Push(e.id)
 	} else {
 		s.order.insert(e)
 	}
