@@ -119,7 +119,7 @@ func (s *Stored) beginWith(rows *rowstore.Store, err error) error {
 // newInstance builds an instance on rows. The instance owns rows unless there is an error.
 func (s *Stored) newInstance(rows *rowstore.Store) (*instance, error) {
 	cfg, deps, m, shares := &s.config, &s.deps, s.metrics, s.config.shares()
-	start, err := apply.LoadView(rows)
+	start, err := mvcc.LoadView(rows)
 	if err != nil {
 		return nil, err
 	}

@@ -120,48 +120,6 @@ func Load(state *mvcc.State, view mvcc.View) (*Machine, error) {
 	return m, errors.Join(m.loadAuth(), m.loadGateways())
 }
 
-// LoadView returns the state at the last checkpoint, for Load and mvcc.New.
-func LoadView(e engine.Reader) (mvcc.View, error) {
-	pos := e.Synced()
-	v := mvcc.View{Position: pos, Meta: row.Meta{Revision: mvcc.FirstRevision, Compact: -1}, Term: pos.Log.Term}
-	var err error
-	if v.History, err = loadHistory(e, pos); err != nil {
-		return v, err
-	}
-	value, _, err := e.Get(row.MetaKey(), pos.Stamp)
-	switch {
-	case errors.Is(err, engine.ErrNotFound) && pos.Stamp == 0:
-		return v, nil
-	case err != nil:
-		return v, fmt.Errorf("meta row: %w", err)
-	}
-	if v.Meta, err = row.DecodeMeta(value); err != nil {
-		return v, fmt.Errorf("%w: %w", engine.ErrCorrupt, err)
-	}
-	v.Term = max(v.Term, v.Meta.Term)
-	return v, nil
-}
-
-// loadHistory returns the history of a position.
-func loadHistory(e engine.Reader, pos engine.Position) (logid.History, error) {
-	unknown := logid.History{Epoch: pos.Log.Epoch}
-	value, _, err := e.Get(row.HistoryIDKey(), pos.Stamp)
-	if errors.Is(err, engine.ErrNotFound) {
-		return unknown, nil
-	}
-	if err != nil {
-		return unknown, fmt.Errorf("history ID row: %w", err)
-	}
-	h, err := row.DecodeHistoryID(value)
-	if err != nil {
-		return unknown, fmt.Errorf("%w: %w", engine.ErrCorrupt, err)
-	}
-	if h.Epoch != pos.Log.Epoch { // the row is rewritten with the first command of a new epoch
-		return unknown, nil
-	}
-	return h, nil
-}
-
 // Sessions are those that are open, for the outcome hub of a store that starts.
 func (m *Machine) Sessions() []outcome.Effect { return m.sessions.effects() }
 

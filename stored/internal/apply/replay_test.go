@@ -20,7 +20,6 @@ import (
 	"github.com/quartet-kv/quartet/proto/logpb"
 	"github.com/quartet-kv/quartet/services/errs"
 	"github.com/quartet-kv/quartet/services/version"
-	"github.com/quartet-kv/quartet/stored/internal/apply"
 	"github.com/quartet-kv/quartet/stored/internal/engine"
 	"github.com/quartet-kv/quartet/stored/internal/mvcc"
 	"github.com/quartet-kv/quartet/stored/internal/outcome"
@@ -196,7 +195,7 @@ func gather(t *testing.T, effects []outcome.Effect, sum *summary) {
 // digest hashes the keys at every revision that may be read, and all else. What was deleted
 // may or may not have a row.
 func digest(t *testing.T, e *rowstore.Store) (uint64, row.Meta) {
-	view, err := apply.LoadView(e)
+	view, err := mvcc.LoadView(e)
 	must(t, err)
 	checkAttachments(t, e, view.Stamp)
 	h := fnv.New64a()

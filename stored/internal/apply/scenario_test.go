@@ -69,7 +69,7 @@ func (w *world) load() {
 
 // load returns the machine at the last checkpoint of rows, with a filled or an empty keyspace.
 func load(t testing.TB, rows *rowstore.Store, filled bool) (*mvcc.State, *apply.Machine) {
-	view, err := apply.LoadView(rows)
+	view, err := mvcc.LoadView(rows)
 	must(t, err)
 	ks := keyspace.New(keyspace.Config{})
 	ks.Begin().Commit(view.Revision)

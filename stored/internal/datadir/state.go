@@ -10,7 +10,6 @@ import (
 
 	"github.com/quartet-kv/quartet/services/kv"
 	"github.com/quartet-kv/quartet/services/logid"
-	"github.com/quartet-kv/quartet/stored/internal/apply"
 	"github.com/quartet-kv/quartet/stored/internal/engine"
 	"github.com/quartet-kv/quartet/stored/internal/mvcc"
 	"github.com/quartet-kv/quartet/stored/internal/row"
@@ -126,7 +125,7 @@ func InfoOf(v *mvcc.View) Info {
 
 // LoadView returns a store's view at its last checkpoint, and the stamp of its compact revision.
 func LoadView(e engine.Reader) (view mvcc.View, floor engine.Stamp, err error) {
-	if view, err = apply.LoadView(e); err != nil || view.Compact <= mvcc.FirstRevision {
+	if view, err = mvcc.LoadView(e); err != nil || view.Compact <= mvcc.FirstRevision {
 		return view, 0, err
 	}
 	value, _, err := e.Get(row.HistoryKey(view.Compact), view.Stamp)

@@ -28,7 +28,7 @@ type Store struct {
 // Load returns the Store at the last checkpoint of rows.
 func Load(t testing.TB, rows *rowstore.Store) *Store {
 	t.Helper()
-	view, err := apply.LoadView(rows)
+	view, err := mvcc.LoadView(rows)
 	if err != nil {
 		t.Fatal(err)
 	}
