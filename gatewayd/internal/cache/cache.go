@@ -25,7 +25,6 @@
 package cache
 
 import (
-	"bytes"
 	"context"
 	"log/slog"
 	"slices"
@@ -170,7 +169,6 @@ func (c *Cache) apply(r *buspb.Revision) error {
 			if it, err = kv.Parse(e.Kv); err != nil {
 				return err
 			}
-			it.Value = bytes.Clone(it.Value) // the event can be part of a large message
 		}
 		items = append(items, it)
 	}

@@ -406,20 +406,3 @@ func TestRangesComeBackWhenKeysFitAgain(t *testing.T) {
 		}
 	})
 }
-
-// A value that points into its batch would keep the whole message of the bus in memory.
-func TestKeyspaceSharesNoMemoryWithBatches(t *testing.T) {
-	c := loaded(t, Config{Bytes: 1 << 20})
-	encoded, err := proto.Marshal(&mvccpb.KeyValue{Key: []byte("k"), Value: []byte("v"), CreateRevision: 2, ModRevision: 2, Version: 1})
-	if err != nil {
-		t.Fatal(err)
-	}
-	put := &buspb.Revision{Revision: 2, Events: []*buspb.Event{{Key: []byte("k"), Kv: encoded}}}
-	if err := c.Accept(&buspb.Batch{Revision: 2, Revisions: []*buspb.Revision{put}}); err != nil {
-		t.Fatal(err)
-	}
-	clear(encoded)
-	if it, _, _ := c.keys.Get([]byte("k")); string(it.Key) != "k" || string(it.Value) != "v" {
-		t.Errorf("the keyspace has %q = %q", it.Key, it.Value)
-	}
-}

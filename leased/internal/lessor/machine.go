@@ -341,7 +341,6 @@ func (m *machine) onFeed(c *storepb.LeaseChanges) {
 		m.onRecords(c)
 		return
 	}
-	m.prefetch(c.Changes)
 	for _, change := range c.Changes {
 		m.onChange(change)
 	}

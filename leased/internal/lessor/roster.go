@@ -1,11 +1,5 @@
 package lessor
 
-import (
-	"runtime"
-
-	"github.com/quartet-kv/quartet/proto/storepb"
-)
-
 // roster is a set of leases that can be walked in steps while it changes.
 type roster struct {
 	leases map[int64]*lease
@@ -21,18 +15,6 @@ func (r *roster) add(l *lease) {
 	r.leases[l.id] = l
 	l.at = len(r.all)
 	r.all = append(r.all, l)
-}
-
-// prefetch has the processor fetch the leases that changes are about to look at, side by side;
-// see keyspace.Prefetch.
-func (r *roster) prefetch(changes []*storepb.LeaseChange) {
-	var sum uint64
-	for _, c := range changes {
-		if l := r.leases[c.Id]; l != nil {
-			sum += l.grant + uint64(l.queued.Due())
-		}
-	}
-	runtime.KeepAlive(sum)
 }
 
 // remove takes a lease out that is there; the last one takes its place.

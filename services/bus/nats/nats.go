@@ -238,8 +238,8 @@ func (b *Bus) subscribeLocked(q *bus.Queue) error {
 }
 
 func (b *Bus) hear(q *bus.Queue, data []byte) {
-	batch, err := decodeBatch(data) // the library gives each message a buffer of its own
-	if err != nil {
+	batch := &buspb.Batch{}
+	if err := proto.Unmarshal(data, batch); err != nil {
 		b.log.Warn("decoding a change feed message failed; dropping the message", "subject", b.config.Subject, "bytes", len(data), "err", err)
 		q.Lapse()
 		return

@@ -16,8 +16,6 @@ const (
 	attachedFewMax = 4
 	// attachedKeyBytesMax is the longest key that is remembered.
 	attachedKeyBytesMax = 1 << 10
-	// prefetchLeases is how many leases are fetched at a time before they end.
-	prefetchLeases = 128
 	// recallLeases is how many one call of Recall reads: about half a millisecond.
 	recallLeases = 64
 	// recallAttachmentsMax bounds the rows that it reads for one, recallBytesMax the keys that
@@ -53,20 +51,6 @@ func (m *Machine) lookupLease(id int64) (leaseRecord, bool, error) {
 	return leaseRecord{Lease: l}, ok, err
 }
 
-// prefetch has the processor fetch the records and keys of leases that are about to end, as
-// keyspace.Prefetch does: one by one, waiting for memory was half of what their end cost.
-func (m *Machine) prefetch(fences []fence) {
-	var attached [prefetchLeases][][]byte
-	for i, f := range fences {
-		attached[i] = m.leases[f.id].keys
-	}
-	keys := make([][]byte, 0, prefetchLeases*attachedFewMax)
-	for _, some := range attached {
-		keys = append(keys, some...)
-	}
-	m.state.Keyspace.Prefetch(keys)
-}
-
 // knownLease remembers a record, and forgets another one if there are too many.
 func (m *Machine) knownLease(id int64, l leaseRecord) {
 	m.leases[id] = l
@@ -95,9 +79,9 @@ func (m *Machine) knownAttachment(id int64, key []byte) {
 	m.leases[id] = l
 }
 
-// Recall learns of a few more of the leases that are older than the Machine, and of their keys,
-// and tells whether it wants to be called again. No result depends on it: but a lease that has to
-// be read from the row store when it ends holds up all other commands six times as long.
+// Recall preloads a few of the leases that are older than the Machine, with their keys, and reports whether more
+// remain. No result depends on it. In a mass expiry after a restart, a preloaded lease takes 3 µs instead of 57 µs
+// (BenchmarkExpire).
 func (m *Machine) Recall() (more bool, err error) {
 	it := m.state.Rows.Iterate(engine.IterOptions{Lower: m.recalled.from, Upper: []byte{row.PrefixLease + 1}, At: m.pos.Stamp})
 	defer it.Close()

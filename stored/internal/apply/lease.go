@@ -161,10 +161,7 @@ func (m *Machine) applyExpire(body []byte) (result, error) {
 	// Leases that expire together share revisions, because each revision costs a history row and a response
 	// to every watcher.
 	e := expiry{keys: m.expired[:0]}
-	for i, fence := range req.fences {
-		if i%prefetchLeases == 0 {
-			m.prefetch(req.fences[i:min(i+prefetchLeases, len(req.fences))])
-		}
+	for _, fence := range req.fences {
 		l, ok, err := m.fenced(fence)
 		if err != nil {
 			return result{}, err
