@@ -80,6 +80,10 @@ func TestSnapshotOfAStoppedStore(t *testing.T) {
 				t.Error("saved a store that runs")
 			}
 			r.stop()
+			if engine == stored.EngineBadger { // opens without its tables, so only a read finds the loss
+				const headerBytes = 8
+				noError(t, os.Truncate(filepath.Join(cfg.DataDir, engine, "index", "MANIFEST"), headerBytes))
+			}
 			saved, err := stored.SaveSnapshot(cfg.DataDir, engine, file, log, nil)
 			if err != nil || saved.Revision != revision || saved.Keys == 0 {
 				t.Fatalf("saved %+v, %v; want revision %d", saved, err, revision)

@@ -12,6 +12,7 @@ import (
 )
 
 // SaveSnapshot writes the state at the store's last checkpoint to path, in etcd's snapshot format.
+// It rebuilds a corrupt index, which any read can reveal.
 func SaveSnapshot(d *datadir.Dir, path string, report progress.Func) (info datadir.Info, err error) {
 	release, err := d.Lock()
 	if err != nil {
@@ -24,10 +25,25 @@ func SaveSnapshot(d *datadir.Dir, path string, report progress.Func) (info datad
 	if err := d.RefuseFenced(); err != nil {
 		return info, err
 	}
-	e, err := d.OpenAnyFormat(reporting(report))
+	part := path + ".part"
+	info, err = writeSnapshot(d, part, report)
 	if errors.Is(err, rowstore.ErrIndex) {
-		e, err = openWithNewIndex(d, report)
+		if err = d.DropIndex(); err == nil {
+			info, err = writeSnapshot(d, part, report)
+		}
 	}
+	if err == nil {
+		err = durable.Rename(part, path)
+	}
+	if err != nil {
+		return datadir.Info{}, errors.Join(err, os.RemoveAll(part))
+	}
+	return info, nil
+}
+
+// writeSnapshot opens the store, replaces the file at path with its snapshot, and closes the store.
+func writeSnapshot(d *datadir.Dir, path string, report progress.Func) (info datadir.Info, err error) {
+	e, err := d.OpenAnyFormat(reporting(report))
 	if err != nil {
 		return info, err
 	}
@@ -36,27 +52,13 @@ func SaveSnapshot(d *datadir.Dir, path string, report progress.Func) (info datad
 	if err != nil {
 		return info, err
 	}
-	part := path + ".part"
-	if err := os.RemoveAll(part); err != nil { // of a try that was killed
+	if err := os.RemoveAll(path); err != nil {
 		return info, err
 	}
 	report.Report("writing the snapshot", 0, 0)
-	err = etcdfile.Write(part, etcdfile.Source{Rows: e, At: view.Stamp, Floor: floor, Meta: view.Meta, Proceed: func() error { return nil }})
-	if err == nil {
-		err = etcdfile.Seal(part)
-	}
-	if err == nil {
-		err = durable.Rename(part, path)
-	}
+	err = etcdfile.Write(path, etcdfile.Source{Rows: e, At: view.Stamp, Floor: floor, Meta: view.Meta, Proceed: func() error { return nil }})
 	if err != nil {
-		return info, errors.Join(err, os.RemoveAll(part))
+		return info, err
 	}
-	return datadir.InfoOf(&view), nil
-}
-
-func openWithNewIndex(d *datadir.Dir, report progress.Func) (datadir.Reader, error) {
-	if err := d.DropIndex(); err != nil {
-		return nil, err
-	}
-	return d.OpenAnyFormat(reporting(report))
+	return datadir.InfoOf(&view), etcdfile.Seal(path)
 }
