@@ -89,10 +89,13 @@ func (l *load) client(worker int) *clientv3.Client { return l.clients[worker%len
 type target struct {
 	name      string
 	endpoints []string
-	cluster   *harness.Cluster // nil if it is not ours
+	cluster   *harness.Cluster   // nil if it is not ours
+	clients   []*clientv3.Client // if set, measure uses these instead of new connections
 }
 
-func targetOf(c *harness.Cluster) *target { return &target{string(c.Kind()), c.Endpoints(), c} }
+func targetOf(c *harness.Cluster) *target {
+	return &target{name: string(c.Kind()), endpoints: c.Endpoints(), cluster: c}
+}
 
 // sample is the outcome of one round of a workload on a target.
 type sample struct {
@@ -194,9 +197,12 @@ func connect(ctx context.Context, cfg Config, tg *target) ([]*clientv3.Client, e
 }
 
 // measure runs one round of a workload. Preparation is not counted.
-func measure(ctx context.Context, cfg Config, tg *target, w workload) (sample, error) {
-	clients, err := connect(ctx, cfg, tg)
-	defer closeAll(clients)
+func measure(ctx context.Context, cfg Config, tg *target, w workload) (_ sample, err error) {
+	clients := tg.clients
+	if clients == nil {
+		clients, err = connect(ctx, cfg, tg)
+		defer closeAll(clients)
+	}
 	if err != nil {
 		return sample{}, err
 	}

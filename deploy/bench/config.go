@@ -17,6 +17,9 @@ import (
 
 const dialWithin = 5 * time.Second
 
+// etcdQuotaBytes replaces etcd's default of 2 GiB. Quartet has no quota by default.
+const etcdQuotaBytes uint64 = 8 << 30
+
 // Where connections go.
 const (
 	atAll    = "all"
@@ -76,7 +79,7 @@ func (c *Clusters) validate() error {
 func (c *Clusters) options(kind harness.Kind, bins *harness.Binaries) harness.Options {
 	opts := harness.Options{Kind: kind, Members: c.Members, Binaries: bins, Engine: c.Engine}
 	if !kind.Quartet() {
-		opts.Args = []string{"--quota-backend-bytes=8589934592"} // etcd's own default is 2 GiB
+		opts.Args = []string{fmt.Sprint("--quota-backend-bytes=", etcdQuotaBytes)}
 	}
 	return opts
 }

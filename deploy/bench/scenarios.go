@@ -20,6 +20,10 @@ type scenario struct {
 	split bool
 	// selfHeal runs the scenario with --self-heal, and therefore only on this build.
 	selfHeal bool
+	// mutualTLS makes clients and peers use certificates.
+	mutualTLS bool
+	// large runs the scenario only on request, on one member with space for --pod-bytes.
+	large bool
 	// membersMin is the smallest cluster on which the scenario runs. The scorecard skips it on a smaller one.
 	membersMin int
 	figures    []score
@@ -67,11 +71,20 @@ const (
 var manyClients = Config{Conns: 100, Clients: 1000}
 
 var scenarios = []scenario{
+	{name: "kubernetes", mutualTLS: true, run: randomObjects.runKubernetes, figures: kubernetesFigures("random 8 KiB")},
+	{name: "pods", mutualTLS: true, run: generatedPods.runKubernetes, figures: kubernetesFigures("pods")},
+	{name: "size", large: true, run: runSizeScenario, figures: sizeFigures},
 	{name: "put", split: true, run: runPutScenario, figures: []score{
 		{workload: putTitle, measure: "CPU, µs per put", betterEtcd: true},
 		{workload: putTitle, measure: "puts per second", betterEtcd: true, higherIsBetter: true},
 		{workload: putTitle, measure: "disk, bytes per put", betterEtcd: true},
 		{workload: putTitle, measure: "memory, MiB"},
+	}},
+	{name: "moderate", run: runModerateScenario, figures: []score{
+		{workload: "1000 puts per second, 200 clients", measure: "CPU, µs per put"},
+		{workload: "1000 puts per second, 200 clients", measure: "p99, ms"},
+		{workload: "4000 puts per second, 200 clients", measure: "CPU, µs per put"},
+		{workload: "4000 puts per second, 200 clients", measure: "p99, ms"},
 	}},
 	{name: "load", run: runLoadScenario, figures: []score{
 		{workload: loadTitle, measure: "time, s"},
@@ -104,6 +117,15 @@ var scenarios = []scenario{
 func scenarioNames() (names []string) {
 	for _, s := range scenarios {
 		names = append(names, s.name)
+	}
+	return names
+}
+
+func defaultScenarioNames() (names []string) {
+	for _, s := range scenarios {
+		if !s.large {
+			names = append(names, s.name)
+		}
 	}
 	return names
 }
@@ -141,20 +163,19 @@ func runLightScenario(ctx context.Context, t *trial) []float64 {
 	}
 }
 
-// runUpdateScenario updates keys as Kubernetes does: a get, then a put if the key is unchanged.
+func runModerateScenario(ctx context.Context, t *trial) (values []float64) {
+	for _, rate := range []float64{1000, 4000} {
+		r := t.run(ctx, Config{Conns: 20, Clients: 200, Rate: rate}, putAnyPod)
+		values = append(values, r.cpuMicrosPerOp(), r.p99Millis())
+	}
+	return values
+}
+
 func runUpdateScenario(ctx context.Context, t *trial) []float64 {
 	loadPods(ctx, t, updateKeys, updateValueBytes)
 	cfg := Config{Conns: updateClients, Clients: updateClients, Rate: updatesPerSecond}
-	r := t.run(ctx, cfg, func(ctx context.Context, l *load, worker int) error {
-		client, key := l.client(worker), podKey(rand.IntN(updateKeys))
-		old, err := getExisting(ctx, client, key)
-		if err != nil {
-			return err
-		}
-		unchanged := clientv3.Compare(clientv3.ModRevision(key), "=", old.Kvs[0].ModRevision)
-		_, err = client.Txn(ctx).If(unchanged).Then(clientv3.OpPut(key, randomValue(updateValueBytes))).Commit()
-		return err
-	})
+	data := dataset{podKey, func(int, int) string { return randomValue(updateValueBytes) }}
+	r := t.run(ctx, cfg, data.updateAny(updateKeys))
 	return []float64{r.cpuMicrosPerOp(), r.memoryMiB()}
 }
 

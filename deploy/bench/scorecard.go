@@ -10,6 +10,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/dustin/go-humanize"
 	"github.com/spf13/cobra"
 
 	"github.com/quartet-kv/quartet/deploy/harness"
@@ -23,12 +24,15 @@ type scorecard struct {
 	rounds    int
 	duration  time.Duration
 	loadKeys  int
+	objects   int
+	podSize   string
+	podBytes  uint64 // parsed from podSize by check
 }
 
 func defaultScorecard() scorecard {
 	return scorecard{
 		Clusters:  Clusters{Members: 3, Engine: "badger", targets: "compact,split,etcd37,etcd34"},
-		scenarios: scenarioNames(), rounds: 3, duration: 15 * time.Second, loadKeys: 1_000_000,
+		scenarios: defaultScenarioNames(), rounds: 3, duration: 15 * time.Second, loadKeys: 1_000_000, objects: 50_000, podSize: "1GB",
 	}
 }
 
@@ -41,12 +45,18 @@ func scorecardCommand() *cobra.Command {
 CPU is the user and system time of all server processes. Memory is the sum of their peak anonymous
 memory. Disk is the number of bytes that they sent to the storage layer. Linux only.
 
+The kubernetes scenario updates and lists random values of 8 KiB over mutual TLS, with three watches
+and a compaction every 10 s. The pods scenario does the same with generated pods of 8 to 20 KB.
+The size scenario runs only if --scenarios names it. It loads one member with --pod-bytes of pods and
+times a restart, a snapshot, a restore, a compaction and a new member's copy. Allow five times that
+size on disk.
+
 The failover scenario kills the leader, which in a split cluster is one consensusd. Election timeouts
 are random, so its median needs ten rounds or more. The repair scenario restarts the leader with an
 empty directory and --self-heal. It runs only on this build.
 
 Each figure of Quartet is followed by its ratio to etcd 3.7. In the rows marked †, the ratio is to
-the better of etcd 3.7 and 3.4. With the default flags the run takes over half an hour.`,
+the better of etcd 3.7 and 3.4. With the default flags the run takes about an hour.`,
 		Example: "  quartet bench scorecard --previous-binary old/quartet\n" +
 			"  quartet bench scorecard --scenarios put --targets compact,etcd37",
 		Args: cobra.NoArgs,
@@ -59,12 +69,17 @@ the better of etcd 3.7 and 3.4. With the default flags the run takes over half a
 	f.IntVar(&c.rounds, "rounds", c.rounds, "number of rounds of each scenario")
 	f.DurationVar(&c.duration, "duration", c.duration, "duration of each measurement; below 15s it can miss flushes and merges")
 	f.IntVar(&c.loadKeys, "load-keys", c.loadKeys, "number of keys that the load scenario writes")
+	f.IntVar(&c.objects, "objects", c.objects, "number of keys in the kubernetes and pods scenarios")
+	f.StringVar(&c.podSize, "pod-bytes", c.podSize, "total size of the pods that the size scenario writes")
 	return cmd
 }
 
-// check reports every invalid flag, and reads the list of targets.
-func (c *scorecard) check() error {
-	return errors.Join(c.checkClusters(1, harness.Compact, harness.Split, harness.Etcd37, harness.Etcd34),
+// check reports every invalid flag, and reads the list of targets and --pod-bytes.
+func (c *scorecard) check() (err error) {
+	if c.podBytes, err = humanize.ParseBytes(c.podSize); err != nil || c.podBytes == 0 {
+		err = fmt.Errorf("--pod-bytes %q: use a size such as 500MB or 10GB", c.podSize)
+	}
+	return errors.Join(err, positive("objects", c.objects), c.checkClusters(1, harness.Compact, harness.Split, harness.Etcd37, harness.Etcd34),
 		oneOf("scenarios", scenarioNames(), c.scenarios...), positive("rounds", c.rounds), positive("duration", c.duration), positive("load-keys", c.loadKeys))
 }
 

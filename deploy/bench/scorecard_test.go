@@ -45,8 +45,9 @@ func TestScorecardComparesWithTheRightEtcd(t *testing.T) {
 func TestScorecardReportsEveryInvalidFlag(t *testing.T) {
 	c := defaultScorecard()
 	c.targets, c.scenarios, c.rounds = "up", []string{"putt"}, 0
+	c.objects, c.podSize = 0, "much"
 	err := c.check()
-	for _, flag := range []string{"--targets", `--scenarios "putt"`, "--rounds"} {
+	for _, flag := range []string{"--targets", `--scenarios "putt"`, "--rounds", "--objects", "--pod-bytes"} {
 		if err == nil || !strings.Contains(err.Error(), flag) {
 			t.Errorf("%v does not name %s", err, flag)
 		}
@@ -57,6 +58,7 @@ func TestEveryScenarioRuns(t *testing.T) {
 	tier.Long.Require(t)
 	c := defaultScorecard()
 	c.targets, c.Members, c.rounds, c.duration, c.loadKeys = "compact", 1, 1, time.Second, 1000
+	c.scenarios, c.objects, c.podSize = scenarioNames(), 1200, "5MB"
 	lines, err := runScorecard(t.Context(), c, slog.New(slog.DiscardHandler))
 	must(t, err)
 	figures := 0

@@ -36,6 +36,13 @@ type trial struct {
 func (c *scorecard) trialJob(s scenario, who contender) job[[]float64] {
 	options := c.options(who.kind, who.bins)
 	options.SelfHeal = s.selfHeal
+	options.MutualTLS = s.mutualTLS
+	if s.large {
+		options.Members = 1
+		if !who.kind.Quartet() {
+			options.Args = append(options.Args, fmt.Sprint("--quota-backend-bytes=", etcdQuotaBytes+4*c.podBytes))
+		}
+	}
 	return job[[]float64]{s.name + " on " + who.name(), options, func(ctx context.Context, f *fixture) ([]float64, error) {
 		t := &trial{fixture: f, card: c}
 		t.mu.anonPeak = make(map[string]int64)
@@ -64,16 +71,37 @@ func (t *trial) footprint() (written, anonPeak int64, err error) {
 	return written, anonPeak, err
 }
 
+func (t *trial) resetMemoryPeaks() {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	clear(t.mu.anonPeak)
+}
+
+// dataMiB returns the disk space of all data directories.
+func (t *trial) dataMiB() float64 {
+	bytes, err := t.cluster.DataBytes()
+	t.err = errors.Join(t.err, err)
+	return float64(bytes) / (1 << 20)
+}
+
+// pause gives the servers a fixed time for deferred work. Unlike settle, it does not require them to become idle.
+func (t *trial) pause(ctx context.Context) {
+	if t.err == nil {
+		t.err = clock.Sleep(ctx, min(settleInterval, t.card.duration/3))
+	}
+}
+
 // reading is the result of one workload.
 type reading struct {
 	sample
 	written  int64 // bytes, during the workload
-	anonPeak int64 // bytes, since the cluster started
+	anonPeak int64 // bytes, since the cluster started or resetMemoryPeaks was called
 }
 
 func (r reading) cpuMicrosPerOp() float64 { return micros(r.serverCPU) / float64(r.ops) }
 func (r reading) memoryMiB() float64      { return float64(r.anonPeak) / (1 << 20) }
 func (r reading) p50Millis() float64      { return micros(r.p50) / 1000 }
+func (r reading) p99Millis() float64      { return micros(r.p99) / 1000 }
 
 // operation is one request, or a few that belong together. worker is the number of its caller.
 type operation func(ctx context.Context, l *load, worker int) error

@@ -53,6 +53,8 @@ type Options struct {
 	// TLS makes the initial members of compact and etcd use https URLs, and configures Client.
 	// Args must name the members' certificates.
 	TLS *tls.Config
+	// MutualTLS generates a certificate for the loopback address, and sets TLS and Args so that clients and peers need it.
+	MutualTLS bool
 }
 
 func (o *Options) setDefaults() {

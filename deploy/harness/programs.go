@@ -102,6 +102,11 @@ func (c *Cluster) planUp() error {
 }
 
 func (c *Cluster) planMembers() error {
+	if c.opts.MutualTLS {
+		if err := c.setUpMutualTLS(); err != nil {
+			return err
+		}
+	}
 	first, err := ports.Free(2 * c.opts.Members)
 	if err != nil {
 		return err

@@ -1,7 +1,11 @@
 package harness
 
 import (
+	"errors"
 	"fmt"
+	"io/fs"
+	"path/filepath"
+	"syscall"
 	"time"
 )
 
@@ -45,6 +49,23 @@ type Footprint struct {
 // Footprints returns the Footprint of each running process, by name. Linux only.
 func (c *Cluster) Footprints() (map[string]Footprint, error) {
 	return perProcess(c.Processes(), func(p Process) (Footprint, error) { return processFootprint(p.PID) })
+}
+
+// DataBytes returns the disk space that is allocated to all data directories.
+func (c *Cluster) DataBytes() (total int64, err error) {
+	const blockBytes = 512
+	err = filepath.WalkDir(c.dataDir(""), func(path string, _ fs.DirEntry, err error) error {
+		var stat syscall.Stat_t
+		if err == nil {
+			err = syscall.Lstat(path, &stat)
+		}
+		if errors.Is(err, fs.ErrNotExist) {
+			return nil // a server has just removed the file
+		}
+		total += stat.Blocks * blockBytes
+		return err
+	})
+	return total, err
 }
 
 // Activity is what the kernel has counted for one process since the process started.

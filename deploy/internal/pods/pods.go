@@ -10,13 +10,15 @@ import (
 	"math"
 )
 
-// BytesMin and BytesMax bound the size of an encoded pod.
+// The bounds and the approximate mean of the size of an encoded pod.
 const (
-	BytesMin = 8_000
-	BytesMax = 20_000
+	BytesMin  = 8_000
+	BytesMean = 11_000
+	BytesMax  = 20_000
 )
 
 const (
+	ownBytesMax    = 4000 // capacity for the parts that replicas do not share
 	nodes          = 2000
 	firstCreation  = 1_780_000_000 // Unix time
 	creationPeriod = 30 * 24 * 3600
@@ -51,12 +53,12 @@ func Key(n int) string {
 func Encode(n, version int) []byte {
 	p, r := newPod(n), newRandom(n, version+1)
 	updated := p.created + 60*version + r.IntN(60)
-	object := message(nil).sub(1, p.metadata(updated)).sub(2, p.spec()).sub(3, p.status(r, updated))
-	return message("k8s\x00").sub(1, text(1, "v1").text(2, "Pod")).sub(2, object).text(3, "").text(4, "")
+	object := make(message, 0, p.size()+ownBytesMax).sub(1, p.metadata(updated)).sub(2, p.spec()).sub(3, p.status(r, updated))
+	return append(make(message, 0, cap(object)), "k8s\x00"...).sub(1, text(1, "v1").text(2, "Pod")).sub(2, object).text(3, "").text(4, "")
 }
 
 func (p pod) metadata(updated int) message {
-	m := text(1, p.name).text(2, p.replicaSet+"-").text(3, p.namespace).text(5, p.uid).time(8, p.created)
+	m := make(message, 0, len(p.labels)+len(p.fields)+ownBytesMax).text(1, p.name).text(2, p.replicaSet+"-").text(3, p.namespace).text(5, p.uid).time(8, p.created)
 	return append(m, p.labels...).
 		pair(12, "cni.projectcalico.org/containerID", p.sandbox).pair(12, "cni.projectcalico.org/podIP", p.ip+"/32").
 		sub(13, p.owner).
@@ -71,7 +73,7 @@ func managedFields(manager, subresource string, at int, fields string) message {
 
 func (p pod) spec() message {
 	token := sub(1, sub(4, number(2, 3607).text(3, "token"))).sub(1, sub(3, sub(1, text(1, "kube-root-ca.crt"))))
-	m := append(message(nil), p.volumes...).sub(1, text(1, p.tokenVolume).sub(2, sub(26, token)))
+	m := append(make(message, 0, p.size()-len(p.fields)+ownBytesMax), p.volumes...).sub(1, text(1, p.tokenVolume).sub(2, sub(26, token)))
 	mount := text(1, p.tokenVolume).number(2, 1).text(3, "/var/run/secrets/kubernetes.io/serviceaccount")
 	for _, c := range p.containers {
 		m = m.sub(2, append(message(nil), c.spec...).sub(9, mount))

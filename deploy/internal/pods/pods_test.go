@@ -9,6 +9,7 @@ import (
 
 func TestPodsAreDistinctRepeatableAndBounded(t *testing.T) {
 	keys := make(map[string]bool)
+	total := 0
 	for n := range 5000 {
 		value := Encode(n, 0)
 		if len(value) < BytesMin || len(value) > BytesMax {
@@ -21,6 +22,10 @@ func TestPodsAreDistinctRepeatableAndBounded(t *testing.T) {
 			t.Fatalf("the key %s occurs twice", Key(n))
 		}
 		keys[Key(n)] = true
+		total += len(value)
+	}
+	if mean := total / len(keys); mean < BytesMean*98/100 || mean > BytesMean*102/100 {
+		t.Errorf("the mean size is %d bytes, want about %d", mean, BytesMean)
 	}
 }
 
@@ -37,5 +42,12 @@ func TestPodsDoNotFlatterCompression(t *testing.T) {
 	}
 	if ratio := float64(plain) / float64(compressed.Len()); ratio < 2.5 || ratio > 4 {
 		t.Errorf("a pod compresses %.1f times, want 2.5 to 4", ratio)
+	}
+}
+
+func BenchmarkEncode(b *testing.B) {
+	workloads()
+	for n := 0; b.Loop(); n++ {
+		Encode(n, 0)
 	}
 }

@@ -1,0 +1,190 @@
+package bench
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"sync/atomic"
+	"time"
+
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	clientv3 "go.etcd.io/etcd/client/v3"
+	"golang.org/x/sync/errgroup"
+
+	"github.com/quartet-kv/quartet/deploy/internal/pods"
+	"github.com/quartet-kv/quartet/services/clock"
+)
+
+const (
+	apiServers         = 3 // each has one connection and one watch
+	listClients        = 4
+	compactionInterval = 10 * time.Second
+	// The preload has little data in flight, so that it does not determine the servers' memory.
+	preloadClients    = 8
+	preloadPutsPerTxn = 16
+)
+
+var (
+	steadyUpdates    = Config{Conns: apiServers, Clients: 50, Rate: 500}
+	unlimitedUpdates = Config{Conns: apiServers, Clients: 200}
+)
+
+// dataset generates numbered objects under podPrefix.
+type dataset struct {
+	key   func(n int) string
+	value func(n, version int) string
+}
+
+var (
+	randomObjects = dataset{podKey, func(int, int) string { return randomValue(8 << 10) }}
+	generatedPods = dataset{pods.Key, func(n, version int) string { return string(pods.Encode(n, version)) }}
+)
+
+func kubernetesFigures(data string) []score {
+	steady, pages := data+": 500 updates per second, 50 clients", data+": pages of 500, 4 clients"
+	return []score{
+		{workload: steady, measure: "CPU, µs per update"},
+		{workload: steady, measure: "p99, ms"},
+		{workload: steady, measure: "memory, MiB"},
+		{workload: data + ": updates, 200 clients", measure: "updates per second", higherIsBetter: true},
+		{workload: pages, measure: "pages per second", higherIsBetter: true},
+		{workload: pages, measure: "CPU, ms per page"},
+		{workload: pages, measure: "memory, MiB"},
+		{workload: data + ": after these loads", measure: "data directories, MiB"},
+	}
+}
+
+// runKubernetes updates and lists the objects while they are watched and compacted.
+func (d dataset) runKubernetes(ctx context.Context, t *trial) []float64 {
+	keys, at := t.card.objects, targetOf(t.cluster)
+	for i := range apiServers {
+		client, err := t.connect(at.endpoints[i%len(at.endpoints)])
+		at.clients, t.err = append(at.clients, client), errors.Join(t.err, err)
+	}
+	if d.preload(ctx, t, at, keys); t.err != nil {
+		return nil
+	}
+	running, stop := context.WithCancel(ctx)
+	defer stop()
+	var background errgroup.Group
+	for _, client := range at.clients {
+		background.Go(func() error { return t.watchPods(running, client) })
+	}
+	background.Go(func() error { return compactPeriodically(running, at.clients[0]) })
+	phase := func(cfg Config, op operation) reading {
+		t.resetMemoryPeaks()
+		return t.runAt(ctx, at, cfg, op)
+	}
+	t.pause(ctx)
+	steady := phase(steadyUpdates, d.updateAny(keys))
+	unlimited := phase(unlimitedUpdates, d.updateAny(keys))
+	t.pause(ctx)
+	var listers [listClients]lister
+	pages := phase(Config{Clients: listClients}, func(ctx context.Context, l *load, worker int) error {
+		return listers[worker].readPage(ctx, l.client(worker), keys)
+	})
+	stop()
+	t.err = errors.Join(t.err, background.Wait())
+	return []float64{
+		steady.cpuMicrosPerOp(), steady.p99Millis(), steady.memoryMiB(), perSecond(unlimited.sample),
+		perSecond(pages.sample), pages.cpuMicrosPerOp() / 1000, pages.memoryMiB(), t.dataMiB(),
+	}
+}
+
+// preload writes the first keys once each.
+func (d dataset) preload(ctx context.Context, t *trial, at *target, keys int) reading {
+	var taken atomic.Int64
+	cfg := Config{Conns: apiServers, Clients: preloadClients, Total: (keys + preloadPutsPerTxn - 1) / preloadPutsPerTxn}
+	return t.runAt(ctx, at, cfg, func(ctx context.Context, l *load, worker int) error {
+		end := int(taken.Add(preloadPutsPerTxn))
+		return putBatch(ctx, l.client(worker), end-preloadPutsPerTxn, min(end, keys), func(n int) clientv3.Op {
+			return clientv3.OpPut(d.key(n), d.value(n, 0))
+		})
+	})
+}
+
+// updateAny updates a random key as Kubernetes does: a get, then a put if the key is unchanged.
+func (d dataset) updateAny(keys int) operation {
+	return func(ctx context.Context, l *load, worker int) error {
+		n := rand.IntN(keys)
+		client, key := l.client(worker), d.key(n)
+		old, err := getExisting(ctx, client, key)
+		if err != nil {
+			return err
+		}
+		unchanged := clientv3.Compare(clientv3.ModRevision(key), "=", old.Kvs[0].ModRevision)
+		_, err = client.Txn(ctx).If(unchanged).Then(clientv3.OpPut(key, d.value(n, int(old.Kvs[0].Version)))).Commit()
+		return err
+	}
+}
+
+// lister reads all of podPrefix in pages, at the revision of the first page, and then starts again.
+type lister struct {
+	after    string // appended to podPrefix, it is the start of the next page
+	revision int64
+	received int
+}
+
+func (l *lister) readPage(ctx context.Context, client *clientv3.Client, keys int) error {
+	page, err := client.Get(ctx, podPrefix+l.after,
+		clientv3.WithRange(clientv3.GetPrefixRangeEnd(podPrefix)), clientv3.WithLimit(pageKeys), clientv3.WithRev(l.revision))
+	if err != nil {
+		return err
+	}
+	if l.revision == 0 {
+		l.revision = page.Header.Revision
+	}
+	l.received += len(page.Kvs)
+	switch {
+	case page.More && len(page.Kvs) > 0:
+		l.after = string(page.Kvs[len(page.Kvs)-1].Key[len(podPrefix):]) + "\x00"
+	case l.received != keys:
+		return fmt.Errorf("a list returned %d keys, want %d", l.received, keys)
+	default:
+		*l = lister{}
+	}
+	return nil
+}
+
+// watchPods receives events with their previous values until ctx ends.
+func (t *trial) watchPods(ctx context.Context, client *clientv3.Client) error {
+	for {
+		err := errors.New("the stream was closed")
+		for resp := range client.Watch(ctx, podPrefix, clientv3.WithPrefix(), clientv3.WithPrevKV()) {
+			if resp.Err() != nil {
+				err = resp.Err()
+			}
+		}
+		if !errors.Is(err, rpctypes.ErrCompacted) {
+			return unlessCanceled(ctx, fmt.Errorf("watch: %w", err))
+		}
+		t.log.Warn("a watch fell behind a compaction and missed events; restarting it", "target", t.cluster.Kind())
+	}
+}
+
+// compactPeriodically compacts to the revision of one interval ago, as Kubernetes does, until ctx ends.
+func compactPeriodically(ctx context.Context, client *clientv3.Client) error {
+	for compacted := int64(0); ; {
+		resp, err := client.Get(ctx, podPrefix)
+		if err == nil {
+			err = clock.Sleep(ctx, compactionInterval)
+		}
+		if err == nil && resp.Header.Revision > compacted {
+			compacted = resp.Header.Revision
+			_, err = client.Compact(ctx, compacted)
+		}
+		if err != nil {
+			return unlessCanceled(ctx, fmt.Errorf("compaction: %w", err))
+		}
+	}
+}
+
+func unlessCanceled(ctx context.Context, err error) error {
+	select {
+	case <-ctx.Done():
+		return nil
+	default:
+		return err
+	}
+}
