@@ -5,7 +5,6 @@ import (
 	"log/slog"
 	"os"
 	"path/filepath"
-	"strings"
 	"syscall"
 	"testing"
 
@@ -13,6 +12,7 @@ import (
 	"github.com/quartet-kv/quartet/services/store/storetest"
 	"github.com/quartet-kv/quartet/stored"
 	"github.com/quartet-kv/quartet/stored/internal/datadir"
+	"github.com/quartet-kv/quartet/stored/internal/rowstore/rowstoretest"
 )
 
 func TestExciseAndRewindLoseNothing(t *testing.T) {
@@ -22,7 +22,7 @@ func TestExciseAndRewindLoseNothing(t *testing.T) {
 			c, cfg, witness := stoppedStore(t, stored.EnginePebble)
 			d := &datadir.Dir{DataDir: cfg.DataDir, Engine: cfg.Engine, Log: slog.New(slog.DiscardHandler)}
 			s := storetest.OpenSession(t, c.ctx, c.log, witness.client, &logpb.SessionOpen{Nonce: []byte("later"), Owner: "gateway"})
-			s.Put("later", strings.Repeat("CURRENT", 1000))
+			s.Put("later", "CURRENT"+rowstoretest.Noise(7000))
 			r := c.start("store", cfg)
 			c.revision(r.client)
 			r.stop()

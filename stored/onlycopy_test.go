@@ -19,6 +19,7 @@ import (
 	"github.com/quartet-kv/quartet/stored"
 	"github.com/quartet-kv/quartet/stored/internal/diskspace"
 	"github.com/quartet-kv/quartet/stored/internal/engine"
+	"github.com/quartet-kv/quartet/stored/internal/rowstore/rowstoretest"
 )
 
 // segmentFiles returns the content of all segments below a data directory, by name.
@@ -81,7 +82,7 @@ func TestStaleManifestDestroysNothing(t *testing.T) {
 			r.stop()
 			rollBack := saveFiles(t, dir, k.stale...)
 			for i := range 35 { // more than a segment
-				s.Put(fmt.Sprint("new", i), strings.Repeat("v", 1<<20))
+				s.Put(fmt.Sprint("new", i), rowstoretest.Noise(1<<20))
 			}
 			r = c.start("store", cfg)
 			c.revision(r.client)

@@ -26,6 +26,7 @@ import (
 	"github.com/quartet-kv/quartet/services/inproc"
 	"github.com/quartet-kv/quartet/services/store/storetest"
 	"github.com/quartet-kv/quartet/stored"
+	"github.com/quartet-kv/quartet/stored/internal/rowstore/rowstoretest"
 )
 
 // cluster is a log with some members' stores, all reached through one fabric.
@@ -74,12 +75,12 @@ func (c *cluster) write(client storepb.StoreClient) *storetest.Session {
 	s.Do(storetest.Command(logpb.Command_LEASE_GRANT, &etcdserverpb.LeaseGrantRequest{ID: 7, TTL: 60}))
 	s.Do(storetest.Command(logpb.Command_PUT, &etcdserverpb.PutRequest{Key: []byte("leased"), Value: []byte("v"), Lease: 7}))
 	for i := range 400 {
-		s.Propose(storetest.Put(fmt.Sprintf("key%03d", i%100), strings.Repeat(fmt.Sprint(i, " "), 500)))
+		s.Propose(storetest.Put(fmt.Sprintf("key%03d", i%100), strings.Repeat(fmt.Sprint(i, " "), 5)+rowstoretest.Noise(1500)))
 	}
 	for range 400 {
 		s.Outcome()
 	}
-	s.Put("large", strings.Repeat("large", 100_000))
+	s.Put("large", rowstoretest.Noise(500_000))
 	s.Do(storetest.Delete("key010", "key020"))
 	if o := s.Do(storetest.Command(logpb.Command_COMPACT, &etcdserverpb.CompactionRequest{Revision: 200})); o.Error != "" {
 		c.t.Fatal(o.Error)

@@ -107,11 +107,11 @@ func (r *repair) open(ctx context.Context, rebuild bool) (*rowstore.Store, error
 	r.waiting.Store(nil)
 	start, proceed := time.Now(), r.reportProgress(ctx)
 	if r.dir.IsFormat1() {
-		r.log.Info("converting the store to data format 2; it serves no requests until that is done")
+		r.log.Info("converting the store to data format 3; it serves no requests until that is done")
 		if err := r.dir.Upgrade(proceed); err != nil {
 			return nil, err
 		}
-		r.log.Info("the store has data format 2", "took", time.Since(start))
+		r.log.Info("the store has data format 3", "took", time.Since(start))
 	}
 	if rebuild {
 		if errors.Is(r.cause, rowstore.ErrSpilled) {

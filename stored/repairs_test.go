@@ -15,6 +15,7 @@ import (
 	"github.com/quartet-kv/quartet/proto/storepb"
 	"github.com/quartet-kv/quartet/services/store/storetest"
 	"github.com/quartet-kv/quartet/stored"
+	"github.com/quartet-kv/quartet/stored/internal/rowstore/rowstoretest"
 )
 
 // corruptStore stops a store and corrupts data that only its peers still have.
@@ -157,10 +158,10 @@ func TestOnlyStoreRepairsItself(t *testing.T) {
 			c.log.SetMembers(storetest.MemberID, member(storetest.MemberID, "only"))
 			witness, r := c.start("witness", config(stored.EngineMemory, "")), c.start("only", cfg)
 			s := storetest.OpenSession(t, c.ctx, c.log, witness.client, &logpb.SessionOpen{Nonce: []byte("n")})
-			s.Put("ballast", strings.Repeat("v", 1<<20))
+			s.Put("ballast", rowstoretest.Noise(1<<20))
 			c.waitSynced(r.client)
 			truncate := uint64(c.log.Last().Index)
-			s.Put("k", strings.Repeat(damaged, 1000))
+			s.Put("k", damaged+rowstoretest.Noise(5000))
 			if damaged == "obsolete value" {
 				s.Put("k", "1")
 				s.Put("k", "2")

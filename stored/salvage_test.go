@@ -19,6 +19,7 @@ import (
 	"github.com/quartet-kv/quartet/stored/internal/datadir"
 	"github.com/quartet-kv/quartet/stored/internal/engine"
 	"github.com/quartet-kv/quartet/stored/internal/row"
+	"github.com/quartet-kv/quartet/stored/internal/rowstore/rowstoretest"
 )
 
 // flipText corrupts the first occurrence of text in the first segment of the store in dir.
@@ -52,7 +53,7 @@ func salvageFixture(t *testing.T) *datadir.Dir {
 	add(row.AuthKey(row.AuthHead, ""), auth.New().EncodeHead())
 	add(row.AuthKey(row.AuthUser, auth.Root), (&auth.User{User: &authpb.User{Name: []byte(auth.Root), Password: []byte("PASSWORD")}}).Encode())
 	endCommand()
-	for _, c := range [][2]string{{"a\n", "outdated"}, {"gone", "outdated"}, {"gone", ""}, {"a\n", strings.Repeat("UPDATE", 1000)}, {"b", "CREATE"}} {
+	for _, c := range [][2]string{{"a\n", "outdated"}, {"gone", "outdated"}, {"gone", ""}, {"a\n", "UPDATE" + rowstoretest.Noise(6000)}, {"b", "CREATE"}} {
 		if change(c[0], c[1]); c[1] == "" {
 			add(row.GatewayKey("DELETE"), row.Present())
 		}

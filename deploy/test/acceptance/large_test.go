@@ -1,6 +1,7 @@
 package acceptance
 
 import (
+	"crypto/rand"
 	"errors"
 	"fmt"
 	"slices"
@@ -15,12 +16,13 @@ import (
 	"github.com/quartet-kv/quartet/deploy/test/tier"
 )
 
-// fillKeys puts n keys of the scene, with names and values of about so many bytes.
+// fillKeys puts n keys of the scene, with names and values of about the given sizes. The values do not compress.
 func (s *scene) fillKeys(n, nameBytes, valueBytes int, opts ...clientv3.OpOption) {
 	s.t.Helper()
-	value, puts := strings.Repeat("v", valueBytes), make([]clientv3.Op, n)
+	value, puts := make([]byte, valueBytes), make([]clientv3.Op, n)
 	for i := range puts {
-		puts[i] = clientv3.OpPut(fmt.Sprintf("%s%0*d", s.prefix, nameBytes, i), value, opts...)
+		_, _ = rand.Read(value) // it never fails
+		puts[i] = clientv3.OpPut(fmt.Sprintf("%s%0*d", s.prefix, nameBytes, i), string(value), opts...)
 	}
 	for some := range slices.Chunk(puts, min(100, 1+1<<20/(nameBytes+valueBytes))) {
 		if _, err := s.tg.client.Txn(s.ctx).Then(some...).Commit(); err != nil {

@@ -1,12 +1,12 @@
 // Package compat tests that this build is compatible with releases 0.1.0 and 0.2.0.
 //
 //	TestData                    opens data directories, snapshots and backups that the releases wrote
-//	TestKillDuringConversion    kills a store while it converts a directory of 0.1.0 to data format 2
+//	TestKillDuringConversion    kills a store while it converts a directory of 0.1.0 to data format 3
 //	TestCommandLine             checks their commands, flags, environment variables and configuration keys
 //	TestHTTP                    checks their HTTP routes and metrics
 //	TestRollingUpgrade          upgrades a cluster of each release under load, and downgrades a member
 //	TestUpgradeOfAKilledMember  upgrades a member that was killed with a full memtable
-//	TestReleaseAndDataFormats   runs 0.1.0 on directories that this build has left
+//	TestReleaseAndDataFormats   runs the releases on directories that this build has left
 //	TestProtocolWindow          checks which protocol versions may run in one cluster
 //
 // The first four tests need only the files in testdata. The next three build the releases, so they run

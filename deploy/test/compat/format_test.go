@@ -70,7 +70,7 @@ func TestManyKillsDuringConversion(t *testing.T) {
 // runs until the end, so the state must stay exactly the same.
 func killConversions(t *testing.T, rounds int) {
 	t.Helper()
-	steps := []string{"reading the store of data format 1", "sorting the rows", "verifying data format 2", "the store has data format 2"}
+	steps := []string{"reading the store of data format 1", "sorting the rows", "verifying data format 3", "the store has data format 3"}
 	for _, engine := range engines {
 		t.Run(engine, func(t *testing.T) {
 			t.Parallel()
@@ -111,12 +111,16 @@ func entries(t *testing.T, dir string) (names []string) {
 	return names
 }
 
-// TestReleaseAndDataFormats checks what release 0.1.0 does with the directories that this build leaves.
+// TestReleaseAndDataFormats checks what the releases do with the directories that this build leaves.
 func TestReleaseAndDataFormats(t *testing.T) {
 	tier.Compat.Require(t)
 	t.Parallel()
 	release, present := releasedProgram(t, release1), presentProgram(t)
 	for _, engine := range engines {
+		t.Run(engine+"/single member to 0.2.0", func(t *testing.T) {
+			t.Parallel()
+			testSingleMemberGoesBack(t, engine, releasedProgram(t, release2), present)
+		})
 		for name, test := range map[string]func(t *testing.T, engine, release, present string){
 			"too little space": testTooLittleSpace, "between the renames": testBetweenTheRenames, "single member": testSingleMemberGoesBack,
 		} {
@@ -160,7 +164,7 @@ func testBetweenTheRenames(t *testing.T, engine, release, present string) {
 	readContents(t, c).requireEqual(t, "after the release has run", readLines(t, f.expected()))
 }
 
-// testSingleMemberGoesBack checks that the release refuses format 2 and leaves it usable, and then
+// testSingleMemberGoesBack checks that the release refuses format 3 and leaves it usable, and then
 // downgrades by way of a snapshot.
 func testSingleMemberGoesBack(t *testing.T, engine, release, present string) {
 	t.Helper()
@@ -169,14 +173,18 @@ func testSingleMemberGoesBack(t *testing.T, engine, release, present string) {
 	writeAfterOpen(t, c)
 	before := readContents(t, c)
 	c.stop(t)
+	files := entries(t, c.storeDir(m))
 	t.Log(m.storeProcess().requireRefusal(t, release))
+	if now := entries(t, c.storeDir(m)); !slices.Equal(now, files) {
+		t.Fatalf("the release has changed %v to %v", files, now)
+	}
 	c.start(t, present)
 	readContents(t, c).requireEqual(t, "after the refusal", before)
 
 	run(t, c.dir, present, "snapshot", "save", snapshotFile, "--endpoints="+m.endpoint, "--user=root:"+password("root"))
 	want := readRestorable(t, c)
 	c.stop(t)
-	must(t, os.Rename(filepath.Join(c.dir, "data"), filepath.Join(c.dir, "data.format2")))
+	must(t, os.Rename(filepath.Join(c.dir, "data"), filepath.Join(c.dir, "data.format3")))
 	run(t, c.dir, release, "snapshot", "restore", snapshotFile, "--data-dir=data/m1", "--engine="+engine, "--bump-revision=0")
 	c.start(t, release)
 	readRestorable(t, c).requireEqual(t, "in the release", want)

@@ -16,7 +16,6 @@ import (
 // release is a released version of Quartet.
 type release struct {
 	name, commit string
-	dataFormat   int
 	transferDone string // what a store logs at the end of a state transfer
 
 	build   sync.Once
@@ -24,8 +23,8 @@ type release struct {
 }
 
 var (
-	release1 = &release{name: "0.1.0", commit: "d592a2e", dataFormat: 1, transferDone: "store filled"}
-	release2 = &release{name: "0.2.0", commit: "75aa4d6", dataFormat: 2, transferDone: "state transfer finished"}
+	release1 = &release{name: "0.1.0", commit: "d592a2e", transferDone: "store filled"}
+	release2 = &release{name: "0.2.0", commit: "75aa4d6", transferDone: "state transfer finished"}
 	releases = []*release{release1, release2}
 )
 

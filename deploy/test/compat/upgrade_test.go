@@ -128,9 +128,7 @@ func (u upgrade) downgrade(t *testing.T, m *member, to *release) {
 	for _, p := range slices.Backward(m.processes) {
 		p.stop(t)
 	}
-	if to.dataFormat == 1 {
-		m.storeProcess().requireRefusal(t, program)
-	}
+	m.storeProcess().requireRefusal(t, program)
 	must(t, os.Rename(u.storeDir(m), u.storeDir(m)+".upgraded"))
 	earlier := len(m.storeProcess().log())
 	for _, p := range m.processes {

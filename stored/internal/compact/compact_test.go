@@ -105,10 +105,10 @@ func (s *store) compactTo(revision int64) {
 
 // overwrite puts 100 keys with values of 1 KiB, several times.
 func (s *store) overwrite(rounds int) {
-	for round := range rounds {
+	for range rounds {
 		var puts []*logpb.Command
 		for k := range 100 {
-			puts = append(puts, storetest.Put(fmt.Sprintf("key%02d", k), fmt.Sprintf("%01024d", round)))
+			puts = append(puts, storetest.Put(fmt.Sprintf("key%02d", k), rowstoretest.Noise(1024)))
 		}
 		s.Apply(puts...)
 	}

@@ -2,8 +2,8 @@ package compact_test
 
 import (
 	"context"
+	"encoding/hex"
 	"fmt"
-	"strings"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -29,7 +29,7 @@ func TestFullDiskReclaimsLittleGarbageOnce(t *testing.T) {
 		const keys, overwritten, valueBytes = 40, 10, 1 << 20
 		s := open(t, rowstoretest.Memory(t))
 		for i := range keys + overwritten {
-			s.Apply(storetest.Put(fmt.Sprint("key", i%keys), strings.Repeat("v", valueBytes)))
+			s.Apply(storetest.Put(fmt.Sprint("key", i%keys), rowstoretest.Noise(valueBytes)))
 		}
 		s.compactTo(s.View().Revision)
 		var syncs atomic.Int64 // a purge and a rewrite each begin with a checkpoint
@@ -57,7 +57,7 @@ func TestFullDiskReclaimsLittleGarbageOnce(t *testing.T) {
 
 func TestBookkeepingIsReclaimedWithoutACompaction(t *testing.T) {
 	gateway := func(i int) []*logpb.Command {
-		g := &logpb.Gateway{Name: "g", Lease: 7, Ttl: 60, Watchers: int64(i), ClientUrls: []string{strings.Repeat("u", 1000)}}
+		g := &logpb.Gateway{Name: "g", Lease: 7, Ttl: 60, Watchers: int64(i), ClientUrls: []string{hex.EncodeToString([]byte(rowstoretest.Noise(500)))}}
 		return []*logpb.Command{storetest.Command(logpb.Command_GATEWAY, g)}
 	}
 	leases := func(i int) []*logpb.Command { return []*logpb.Command{grant(int64(100 + i)), revoke(int64(100 + i))} }

@@ -16,7 +16,7 @@ import (
 )
 
 // In data format 1 the directory <engine> belongs to the engine, which holds all rows with their
-// values. The conversion to format 2 has these steps, and can be killed at any of them:
+// values. The conversion to format 3 has these steps, and can be killed at any of them:
 //
 //  1. Read and hash the old state, and check the free space.
 //  2. Copy the state to <engine>.filling, which a start removes.
@@ -41,10 +41,10 @@ func (d *Dir) openFormat1() (Reader, error) {
 	return format1.Store{Engine: e}, nil
 }
 
-// Upgrade converts the store from format 1 to format 2.
+// Upgrade converts the store from format 1 to format 3.
 func (d *Dir) Upgrade(proceed ProceedFunc) error {
 	if err := d.copyFormat1(proceed); err != nil {
-		return errors.Join(fmt.Errorf("convert %s to data format 2 (it still has format 1): %w", d.path(""), err), os.RemoveAll(d.path(fillingSuffix)))
+		return errors.Join(fmt.Errorf("convert %s to data format 3 (it still has format 1): %w", d.path(""), err), os.RemoveAll(d.path(fillingSuffix)))
 	}
 	return d.activate(format1Suffix)
 }
@@ -110,13 +110,13 @@ func (d *Dir) copyFormat1(proceed ProceedFunc) (err error) {
 	done := int64(0)
 	runs := inRuns(rows)
 	err = d.loadFilling(want.position, func() ([]engine.Row, error) {
-		if err := proceed("sorting the rows for data format 2", done, want.info.Rows); err != nil {
+		if err := proceed("sorting the rows for data format 3", done, want.info.Rows); err != nil {
 			return nil, err
 		}
 		run, err := runs()
 		done += int64(len(run))
 		return run, err
-	}, func(done, total int64) error { return proceed("writing data format 2", done, total) })
+	}, func(done, total int64) error { return proceed("writing data format 3", done, total) })
 	if err != nil {
 		return err
 	}
@@ -124,7 +124,7 @@ func (d *Dir) copyFormat1(proceed ProceedFunc) (err error) {
 	if err != nil {
 		return asCopyError(err)
 	}
-	got, err := hashState(copied, "verifying data format 2", proceed)
+	got, err := hashState(copied, "verifying data format 3", proceed)
 	if err = errors.Join(err, copied.Close()); err == nil && got != want {
 		err = fmt.Errorf("the copy has %d rows with hash %016x instead of %d with %016x", got.info.Rows, got.hash, want.info.Rows, want.hash)
 	}
@@ -139,7 +139,7 @@ func asCopyError(err error) error {
 	return err
 }
 
-// keepOutFormat1 makes release 0.1.0 refuse a directory of format 2. That release would otherwise
+// keepOutFormat1 makes release 0.1.0 refuse a directory of format 3. That release would otherwise
 // start an empty engine in it.
 func keepOutFormat1(dir string) error {
 	for name, content := range format1.RefusalFiles() {

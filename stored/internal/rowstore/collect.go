@@ -20,18 +20,18 @@ const (
 )
 
 // ErrNoRoom is returned by Collect if the free disk space is too small to rewrite some segments.
-var ErrNoRoom = errors.New("the disk has too little free space to rewrite some segments")
+var ErrNoRoom = segment.ErrNoRoom
 
-// Garbage estimates the bytes of the segments that Collect would drop and keep, after a purge to the
-// compact revision. The garbage is the difference of two sizes, so its error grows with the store, and
-// it can be negative.
+// Garbage estimates the uncompressed bytes that Collect would drop and keep, after a purge to the compact
+// revision. The garbage takes at most that much disk space. It is the difference of two sizes, so its
+// error grows with the store, and it can be negative.
 func (s *Store) Garbage(compact int64) (garbage, live int64) {
-	all := s.segmentBytes() // first, so that concurrent appends do not count as garbage
+	all := s.plainBytes(0) // first, so that concurrent appends do not count as garbage
 	live = s.liveBytes(compact)
 	return all - live, live
 }
 
-// liveBytes estimates what the segments would take after Collect.
+// liveBytes estimates the uncompressed size of the segments after Collect.
 func (s *Store) liveBytes(compact int64) int64 {
 	v := s.view.Load()
 	// The value of a user's key contains the key. Other rows have short values.
@@ -104,15 +104,16 @@ func (c *collection) run() error {
 	return c.collectAll(candidates)
 }
 
-// collectAll rewrites consecutive segments in groups, oldest first.
+// collectAll rewrites consecutive segments in groups, oldest first. Each group needs one scan of the index.
+// Its live sets take at most the memory of four write buffers, which by default covers 134 million
+// sequence numbers.
 func (c *collection) collectAll(candidates []segment.Info) error {
 	s := c.store
-	// The addresses of the live records take at most as much memory as two write buffers.
-	recordsMax := s.config.BufferBytes / 4
+	wordsMax := s.config.BufferBytes / 2
 	for len(candidates) > 0 {
-		n, records := 1, candidates[0].Records
-		for ; n < len(candidates) && records+candidates[n].Records <= recordsMax; n++ {
-			records += candidates[n].Records
+		n, words := 1, liveSetWords(candidates[0])
+		for ; n < len(candidates) && words+liveSetWords(candidates[n]) <= wordsMax; n++ {
+			words += liveSetWords(candidates[n])
 		}
 		if err := c.collect(candidates[:n]); err != nil {
 			return s.Report(err)
@@ -131,9 +132,7 @@ type collection struct {
 	read    int      // bytes since proceed was called
 	corrupt []uint64 // the IDs of segments that are rewritten even without garbage
 
-	live      []uint64         // the ordered addresses that the index has for the current segments
-	liveBytes map[uint64]int64 // estimates their records, by the ID of the segment
-	roomLeft  int64            // of the current rewrite
+	live []liveSet // of the current group, in order
 	// skipped is true once a segment with garbage was passed over. That segment may hold a version
 	// that only a later tombstone hides from a rebuild, so all later tombstones must stay.
 	skipped bool
@@ -145,10 +144,10 @@ func (c *collection) collect(segments []segment.Info) error {
 		return err
 	}
 	for len(segments) > 0 {
-		c.roomLeft = c.room()
+		room := c.room()
 		replaced, err := 0, ErrNoRoom
-		if n := c.batch(segments); n > 1 || n == 1 && c.hasGarbage(segments[0]) {
-			replaced, err = c.store.log.Rewrite(segments[:n], c.keep)
+		if n := c.batch(segments, room); n > 1 || n == 1 && c.hasGarbage(segments[0]) {
+			replaced, err = c.store.log.Rewrite(segments[:n], room, c.keep)
 		}
 		if errors.Is(err, ErrNoRoom) {
 			replaced, c.skipped = 1, c.skipped || c.hasGarbage(segments[0])
@@ -161,57 +160,58 @@ func (c *collection) collect(segments []segment.Info) error {
 }
 
 // batch returns how many of the first segments are worth a rewrite and are expected to fit.
-func (c *collection) batch(segments []segment.Info) int {
-	bytes := int64(0)
+func (c *collection) batch(segments []segment.Info, room int64) int {
 	for n, info := range segments {
-		if bytes += c.liveBytes[info.ID]; info.Revision >= c.compact {
-			bytes += info.HistoryBytes
+		plain := c.liveAt(info.First).bytes
+		if info.Revision >= c.compact {
+			plain += info.HistoryBytes
 		}
-		if bytes > c.roomLeft || !c.hasGarbage(info) && info.Bytes() >= c.store.config.SegmentBytes/8 {
+		room -= share(plain, uint64(info.Bytes()), uint64(info.PlainBytes()))
+		if room < 0 || !c.hasGarbage(info) && info.PlainBytes() >= c.store.config.SegmentBytes/8 {
 			return n
 		}
 	}
 	return len(segments)
 }
 
-// mark finds the records of some consecutive segments that the index needs.
+// mark scans the index and builds the live sets of some consecutive segments.
 func (c *collection) mark(segments []segment.Info) error {
-	c.live, c.liveBytes = c.live[:0], make(map[uint64]int64, len(segments))
-	from, to := segments[0].First, segments[len(segments)-1].Next
+	c.live = make([]liveSet, len(segments))
+	for i, info := range segments {
+		c.live[i] = newLiveSet(info)
+	}
 	err := c.store.eachBlock(func(b *block, entries []entry) error {
 		for i := range entries {
-			if e := &entries[i]; e.seq >= from && e.seq < to {
-				in := sort.Search(len(segments), func(j int) bool { return segments[j].Next > e.seq })
-				c.live = append(c.live, e.seq)
-				c.liveBytes[segments[in].ID] += e.recordBytes()
+			e := &entries[i]
+			in := sort.Search(len(segments), func(j int) bool { return segments[j].Next > e.seq })
+			if in < len(segments) && e.seq >= segments[in].First {
+				c.live[in].add(e.seq)
+				c.live[in].bytes += e.recordBytes()
 			}
 		}
 		return c.pace(int(b.keyBytes + b.rows*entryOverheadBytes))
 	})
-	slices.Sort(c.live)
-	c.live = slices.Compact(c.live)
+	for i := range c.live {
+		c.live[i].finish()
+	}
 	return err
 }
 
-func (c *collection) hasGarbage(info segment.Info) bool {
-	from := sort.Search(len(c.live), func(i int) bool { return c.live[i] >= info.First })
-	to := sort.Search(len(c.live), func(i int) bool { return c.live[i] >= info.Next })
-	return int64(to-from) < info.Records || slices.Contains(c.corrupt, info.ID)
+// liveAt returns the live set of the segment that holds a record of the current group.
+func (c *collection) liveAt(seq uint64) *liveSet {
+	return &c.live[sort.Search(len(c.live), func(i int) bool { return c.live[i].first > seq })-1]
 }
 
-// keep reports whether a rewrite keeps a record. It returns ErrNoRoom if the kept records exceed the
-// room, which the estimate of batch cannot rule out.
+func (c *collection) hasGarbage(info segment.Info) bool {
+	return c.liveAt(info.First).records < info.Records || slices.Contains(c.corrupt, info.ID)
+}
+
+// keep reports whether a rewrite keeps a record.
 func (c *collection) keep(r *segment.Record) (keep bool, err error) {
 	if r.Kind == row.PrefixHistory {
 		keep = r.Revision >= c.compact
 	} else {
-		_, keep = slices.BinarySearch(c.live, r.Seq)
-		keep = keep || c.skipped && len(r.Value) == 0
-	}
-	if keep {
-		if c.roomLeft -= int64(max(len(r.Name), len(r.Value)) + recordOverheadBytes); c.roomLeft < 0 {
-			return false, ErrNoRoom
-		}
+		keep = c.liveAt(r.Seq).has(r.Seq) || c.skipped && len(r.Value) == 0
 	}
 	return keep, c.pace(len(r.Name) + len(r.Value))
 }

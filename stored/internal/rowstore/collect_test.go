@@ -17,7 +17,7 @@ func TestCollectOnANearlyFullDisk(t *testing.T) {
 			f := newFixture(t, 1, small(onMemory()))
 			s := f.store
 			for id := range int64(all) {
-				must(t, s.Append(engine.Row{Key: row.LeaseKey(id), Value: make([]byte, valueBytes), Stamp: 1}))
+				must(t, s.Append(engine.Row{Key: row.LeaseKey(id), Value: f.noise(valueBytes), Stamp: 1}))
 			}
 			for id := range int64(all) {
 				if id == 0 || id >= live {
@@ -45,5 +45,40 @@ func TestCollectOnANearlyFullDisk(t *testing.T) {
 				t.Errorf("%d leases exist after a rebuild, want %d: %v", len(leases), live-1, err)
 			}
 		})
+	}
+}
+
+// The second round finds segments with so few records that their live sets are lists.
+func TestEstimatesAndCollectWithCompression(t *testing.T) {
+	const all, valueBytes = 1600, 1 << 10
+	f := newFixture(t, 1, small(onMemory()))
+	s := f.store
+	for id := range int64(all) {
+		must(t, s.Append(engine.Row{Key: row.LeaseKey(id), Value: make([]byte, valueBytes), Stamp: 1}))
+	}
+	if sizes := s.Sizes(); sizes.Disk > all*valueBytes/4 || sizes.Live < all*valueBytes || s.Backlog() < all*valueBytes {
+		t.Errorf("the sizes are %+v, and the backlog is %d", sizes, s.Backlog())
+	}
+	previous := int64(1)
+	for _, every := range []int64{200, 400} {
+		stamp := engine.Stamp(every)
+		for id := int64(0); id < all; id += previous {
+			if id%every != 0 {
+				must(t, s.Append(engine.Row{Key: row.LeaseKey(id), Stamp: stamp}))
+			}
+		}
+		must(t, s.Checkpoint(engine.Position{Stamp: stamp + 1}))
+		_, err := s.PurgeBookkeeping(stamp+1, proceed)
+		must(t, errors.Join(err, s.Seal()))
+		want := (all/previous - all/every) * valueBytes
+		if garbage, _ := s.Garbage(0); garbage < want*9/10 || garbage > want*11/10 {
+			t.Errorf("the garbage is %d, want about %d", garbage, want)
+		}
+		must(t, s.Collect(0, ampleRoom, proceed))
+		leases, err := collect(s.Iterate(engine.IterOptions{Lower: []byte{row.PrefixLease}, At: stamp + 1}), exists)
+		if err != nil || int64(len(leases)) != all/every || s.plainBytes(0)/valueBytes != all/every {
+			t.Errorf("%d leases take %d bytes, want %d leases: %v", len(leases), s.plainBytes(0), all/every, err)
+		}
+		previous = every
 	}
 }

@@ -1,4 +1,4 @@
-// Package rowstore holds the versions of a store's rows in data format 2.
+// Package rowstore holds the versions of a store's rows in data format 3.
 //
 // Segments (package segment) hold the data. Every version is appended to them once. An engine holds
 // only an index from key and stamp to the version's address in the segments. The index is derived

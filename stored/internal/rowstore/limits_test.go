@@ -24,7 +24,7 @@ import (
 func (f *fixture) put(key []byte, valueBytes int) {
 	f.t.Helper()
 	f.stamp++
-	must(f.t, f.store.Append(engine.Row{Key: key, Value: make([]byte, valueBytes), Stamp: f.stamp}))
+	must(f.t, f.store.Append(engine.Row{Key: key, Value: f.noise(valueBytes), Stamp: f.stamp}))
 }
 
 // countingReads returns a configuration that counts the reads of segments.

@@ -153,6 +153,23 @@ func (f *fixture) key() []byte {
 	return key
 }
 
+// value draws a user's value. Some are large enough for their block to be compressed.
+func (f *fixture) value() []byte {
+	if f.random.IntN(20) == 0 {
+		return bytes.Repeat(fmt.Append(nil, "stamp ", f.stamp), 80)
+	}
+	return make([]byte, f.random.IntN(200))
+}
+
+// noise returns bytes that do not compress.
+func (f *fixture) noise(size int) []byte {
+	b := make([]byte, size)
+	for i := range b {
+		b[i] = byte(f.random.Uint32())
+	}
+	return b
+}
+
 // write appends n revisions.
 func (f *fixture) write(n int) {
 	f.t.Helper()
@@ -172,7 +189,7 @@ func (f *fixture) writeRevision() error {
 		}
 		r := engine.Row{Key: row.Key(key), Stamp: f.stamp}
 		if len(f.get(string(r.Key), f.stamp).Value) == 0 || f.random.IntN(3) > 0 {
-			r.Value = kv.Encode(&keyspace.Item{Key: key, Value: make([]byte, f.random.IntN(200)), Create: 1, Mod: int64(f.stamp), Version: 1})
+			r.Value = kv.Encode(&keyspace.Item{Key: key, Value: f.value(), Create: 1, Mod: int64(f.stamp), Version: 1})
 		}
 		rows, h.Changes = append(rows, r), append(h.Changes, row.Change{Key: key, Delete: r.Value == nil})
 	}

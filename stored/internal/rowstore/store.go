@@ -65,7 +65,7 @@ type Config struct {
 	BufferBytes int64
 	// LookupBytes limits the lookup tables. Beyond it, a point read may have to verify a block.
 	LookupBytes int64
-	// SegmentBytes is the size of a segment.
+	// SegmentBytes is the uncompressed size of a segment.
 	SegmentBytes int64
 	// BlockRows is the number of versions in a new block. A block is split at twice that number.
 	BlockRows int
@@ -120,7 +120,7 @@ type Store struct {
 
 var _ engine.Reader = (*Store)(nil)
 
-// Exists reports whether dir has format 2.
+// Exists reports whether dir has data format 2 or later.
 func Exists(disk vfs.FS, dir string) bool {
 	for _, name := range []string{segmentsDir, indexDir, blocksName} {
 		if _, err := disk.Stat(disk.PathJoin(dir, name)); err == nil {
@@ -294,10 +294,9 @@ func (s *Store) Watch(ctx context.Context) error {
 // Synced returns the position of the last checkpoint.
 func (s *Store) Synced() engine.Position { return *s.synced.Load() }
 
-// Sizes returns the size of all files, and an estimate of the rows that can still be read.
+// Sizes returns the size of all files, and estimates the uncompressed size of the rows that can still be read.
 func (s *Store) Sizes() engine.Sizes {
-	data := s.segmentBytes()
-	return engine.Sizes{Disk: data + s.indexBytes(), Live: min(data, s.liveBytes(0))}
+	return engine.Sizes{Disk: s.segmentBytes() + s.log.DictionaryBytes() + s.indexBytes(), Live: min(s.plainBytes(0), s.liveBytes(0))}
 }
 
 func (s *Store) segmentBytes() (bytes int64) {
@@ -315,12 +314,14 @@ func (s *Store) indexBytes() (bytes int64) {
 	return bytes
 }
 
-// Backlog returns the size of the segments that have records which are not in the engine.
-func (s *Store) Backlog() (bytes int64) {
-	indexed := s.view.Load().indexed
+// Backlog returns the uncompressed size of the segments that have records which are not in the engine.
+func (s *Store) Backlog() int64 { return s.plainBytes(s.view.Load().indexed) }
+
+// plainBytes returns the uncompressed size of the segments that have records at or above a sequence number.
+func (s *Store) plainBytes(from uint64) (bytes int64) {
 	for _, info := range s.log.Segments() {
-		if info.Next > indexed {
-			bytes += info.Bytes()
+		if info.Next > from {
+			bytes += info.PlainBytes()
 		}
 	}
 	return bytes

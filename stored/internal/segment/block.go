@@ -12,6 +12,8 @@ const (
 	blockBytes = 4 << 10
 	// headerBytes is the size of a block's length and checksum.
 	headerBytes = 8
+	// compressedFlag is set in the length of a compressed block.
+	compressedFlag uint32 = 1 << 31
 	// nameOffsetMax is how far into a value the encoder looks for the record's name.
 	nameOffsetMax = 8
 )
@@ -116,10 +118,11 @@ func (d *decoder) take(n uint64) []byte {
 }
 
 // fillHeader writes the length and the checksum of a block that has room for them at its start.
-func fillHeader(block []byte) {
+// flag is 0 or compressedFlag. It seeds the checksum, which therefore covers it.
+func fillHeader(block []byte, flag uint32) {
 	payload := block[headerBytes:]
-	binary.BigEndian.PutUint32(block, uint32(len(payload)))
-	binary.BigEndian.PutUint32(block[4:], crc32.Checksum(payload, castagnoli))
+	binary.BigEndian.PutUint32(block, uint32(len(payload))|flag)
+	binary.BigEndian.PutUint32(block[4:], crc32.Update(flag, castagnoli, payload))
 }
 
 // firstPayload verifies the block at the start of b and returns its payload.
@@ -127,12 +130,13 @@ func firstPayload(b []byte) ([]byte, error) {
 	if len(b) < headerBytes {
 		return nil, errMalformed
 	}
-	n := uint64(binary.BigEndian.Uint32(b))
+	length := binary.BigEndian.Uint32(b)
+	n := uint64(length &^ compressedFlag)
 	if n == 0 || n > uint64(len(b)-headerBytes) {
 		return nil, errMalformed
 	}
 	payload := b[headerBytes:][:n]
-	if binary.BigEndian.Uint32(b[4:]) != crc32.Checksum(payload, castagnoli) {
+	if binary.BigEndian.Uint32(b[4:]) != crc32.Update(length&compressedFlag, castagnoli, payload) {
 		return nil, errChecksum
 	}
 	return payload, nil
@@ -155,7 +159,7 @@ func appendFooter(b []byte, blocks []blockInfo) []byte {
 		b = binary.AppendUvarint(b, uint64(info.revision-last.revision))
 		last = info
 	}
-	fillHeader(b[start:])
+	fillHeader(b[start:], 0)
 	return b
 }
 

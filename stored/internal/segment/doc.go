@@ -6,10 +6,12 @@
 //
 // # Format
 //
-// The directory holds a manifest and segment files:
+// The directory holds a manifest, segments and dictionaries:
 //
 //	MANIFEST        JSON of the type manifest, then its CRC-32C
 //	00000001.seg    blocks of records, then a footer if the segment is sealed
+//	8bed4f2b.dict1  a compression dictionary, then its CRC-32C, which is also its ID and its name
+//	8bed4f2b.dict2  a copy of that file
 //
 // The manifest lists the segments in order with their durable lengths, and the position in the Raft
 // log that these bytes amount to. Only the last segment may lack a footer.
@@ -21,8 +23,8 @@
 //
 // A block holds about 4 KiB of records, or one larger record. Integers are big-endian:
 //
-//	uint32   length of the payload
-//	uint32   CRC-32C of the payload
+//	uint32   length of the payload, plus the flag 1<<31 if it is compressed
+//	uint32   CRC-32C of the payload, continued from the flag
 //	payload
 //
 // A record's numbers are unsigned varints. The first three are differences from the previous record
@@ -39,6 +41,21 @@
 // The footer is one more block. Its payload is a sparse index with three varints for each block:
 // the offset, the first sequence number and the last revision, each as the difference from the
 // previous block. It is read when the segment is first used.
+//
+// # Compression
+//
+// A block is compressed when it is finished, if it has a large value and shrinks by a third. Its payload is then:
+//
+//	varint   the first sequence number
+//	uint32   the ID of a dictionary, or 0
+//	the records, as one S2 block
+//
+// A dictionary is a sample of earlier blocks, and is durable before its first use. Segments share
+// dictionaries, so their memory does not grow with the log. Sealing counts uncompressed bytes, which
+// limits the work of opening or rewriting a segment.
+//
+// Data format 2 has no compressed blocks and is otherwise the same. The first Sync or Rewrite raises
+// the number in its manifest to 3.
 //
 // # Corruption
 //

@@ -19,6 +19,9 @@ import (
 // pendingBytesMax is how many bytes of finished blocks a segment keeps before it writes them.
 const pendingBytesMax = 128 << 10
 
+// readAheadBytes is how much a Reader reads at once while it moves forward through a segment.
+const readAheadBytes = 24 << 10
+
 // errRetired is returned by a segment that a rewrite has replaced or that was closed.
 var errRetired = errors.New("segment: retired")
 
@@ -33,8 +36,12 @@ type Info struct {
 	Revision int64
 	// DataBytes is the length of the blocks. FooterBytes is 0 until the segment is sealed.
 	DataBytes, FooterBytes int64
-	// HistoryBytes is the part of DataBytes that history rows take.
+	// SavedBytes is how much longer the blocks would be without compression.
+	SavedBytes int64 `json:",omitempty"`
+	// HistoryBytes is the uncompressed size of the history rows.
 	HistoryBytes int64
+	// Dictionaries are those that the blocks need, in the order of their first use.
+	Dictionaries []dictionaryID `json:",omitempty"`
 }
 
 func (i *Info) sealed() bool { return i.FooterBytes > 0 }
@@ -42,7 +49,10 @@ func (i *Info) sealed() bool { return i.FooterBytes > 0 }
 // Bytes is the length of the file.
 func (i *Info) Bytes() int64 { return i.DataBytes + i.FooterBytes }
 
-// file is one segment.
+// PlainBytes is the length that the file would have without compression.
+func (i *Info) PlainBytes() int64 { return i.Bytes() + i.SavedBytes }
+
+// file is one segment. It has one writer at a time, which may read the fields that it alone changes without mu.
 type file struct {
 	path  string
 	first uint64 // equals info.First and needs no lock
@@ -57,6 +67,7 @@ type file struct {
 	pending []byte      // the blocks after them
 	open    bool        // the last pending block takes more records and has no header yet
 	last    numbers     // of the last record in the open block
+	largest int         // the size of the largest value in the open block
 
 	synced int64 // durable bytes; guarded by Log.manifestMu
 }
@@ -80,7 +91,13 @@ func createFile(disk vfs.FS, dir string, id, first uint64) (*file, error) {
 }
 
 // openFile opens a segment that the manifest lists.
-func openFile(disk vfs.FS, dir string, info Info) (*file, error) {
+func (l *Log) openFile(info Info) (*file, error) {
+	disk, dir := l.disk, l.dir
+	for _, id := range info.Dictionaries {
+		if !l.dictionaries.has(id) {
+			return nil, fmt.Errorf("%w: %s and its copy are corrupt or missing", engine.ErrCorrupt, l.dictionaries.path(id, 0))
+		}
+	}
 	s := &file{path: disk.PathJoin(dir, fileName(info.ID)), first: info.First, info: info, written: info.Bytes(), synced: info.Bytes()}
 	var stat fs.FileInfo
 	err := checked.RetryRead(func() (err error) { stat, err = disk.Stat(s.path); return err })
@@ -96,7 +113,7 @@ func openFile(disk vfs.FS, dir string, info Info) (*file, error) {
 		return nil, err
 	}
 	if !info.sealed() {
-		if err := s.scanBlocks(); err != nil {
+		if err := s.scanBlocks(l.dictionaries); err != nil {
 			return nil, errors.Join(err, s.f.Close())
 		}
 	}
@@ -104,9 +121,9 @@ func openFile(disk vfs.FS, dir string, info Info) (*file, error) {
 }
 
 // scanBlocks builds the index of a segment that has no footer.
-func (s *file) scanBlocks() error {
+func (s *file) scanBlocks(dicts *dictionaries) error {
 	const readAhead = 1 << 20
-	var buf, rest []byte
+	var buf, rest, plain []byte
 	for offset, size := int64(0), int64(readAhead); offset < s.info.DataBytes; {
 		payload, err := firstPayload(rest)
 		if left := s.info.DataBytes - offset; errors.Is(err, errMalformed) && int64(len(rest)) < left {
@@ -117,10 +134,14 @@ func (s *file) scanBlocks() error {
 			rest = buf
 			continue
 		}
+		var records []byte
+		if err == nil {
+			records, err = dicts.records(rest[:headerBytes+len(payload)], &plain)
+		}
 		info := blockInfo{offset: offset}
 		var r Record
-		for d := (decoder{rest: payload}); err == nil && len(d.rest) > 0; {
-			first := len(d.rest) == len(payload)
+		for d := (decoder{rest: records}); err == nil && len(d.rest) > 0; {
+			first := len(d.rest) == len(records)
 			if err = d.next(&r); first {
 				info.seq = r.Seq
 			}
@@ -161,41 +182,70 @@ func (s *file) describe() Info {
 	return s.info
 }
 
-// append adds a record, which can be read immediately. It returns the new length of the segment.
-func (s *file) append(r *Record) (int64, error) {
+// append adds a record, which can be read immediately. It returns the segment's uncompressed length.
+func (s *file) append(r *Record, c *compressor) (int64, error) {
+	if s.open && len(s.openBlock())+len(r.Value) > blockBytes {
+		if err := s.finishBlock(c); err != nil {
+			return 0, err
+		}
+	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.f == nil {
 		return 0, engine.ErrClosed
 	}
-	if s.open && s.info.DataBytes-s.blocks[len(s.blocks)-1].offset+int64(len(r.Value)) > blockBytes {
-		if s.finishBlock(); len(s.pending) >= pendingBytesMax {
-			if err := s.writePending(); err != nil {
-				return 0, err
-			}
+	if !s.open && len(s.pending) >= pendingBytesMax {
+		if err := s.writePending(); err != nil {
+			return 0, err
 		}
 	}
 	if !s.open {
 		s.blocks = append(s.blocks, blockInfo{offset: s.info.DataBytes, seq: r.Seq})
 		s.pending = append(s.pending, make([]byte, headerBytes)...)
-		s.open, s.last = true, numbers{}
+		s.open, s.last, s.largest = true, numbers{}, 0
 	}
 	start := len(s.pending)
 	if s.pending = appendRecord(s.pending, r, s.last); r.Kind == row.PrefixHistory {
 		s.info.HistoryBytes += int64(len(s.pending) - start)
 	}
-	s.last = numbers{r.Seq, r.Stamp, r.Revision}
+	s.last, s.largest = numbers{r.Seq, r.Stamp, r.Revision}, max(s.largest, len(r.Value))
 	s.blocks[len(s.blocks)-1].revision = r.Revision
 	s.info.Next, s.info.Revision, s.info.DataBytes = r.Seq+1, r.Revision, s.written+int64(len(s.pending))
 	s.info.Records++
-	return s.info.DataBytes, nil
+	return s.info.PlainBytes(), nil
 }
 
-func (s *file) finishBlock() {
-	if s.open {
-		fillHeader(s.pending[s.blocks[len(s.blocks)-1].offset-s.written:])
-		s.open = false
+func (s *file) openBlock() []byte { return s.pending[s.blocks[len(s.blocks)-1].offset-s.written:] }
+
+// finishBlock completes the open block, if there is one. Readers continue while it is compressed.
+func (s *file) finishBlock(c *compressor) (err error) {
+	if !s.open {
+		return nil
 	}
+	block := s.openBlock()
+	var compressed []byte
+	var id dictionaryID
+	if s.largest >= compressValueBytesMin && s.f != nil {
+		if compressed, id, err = c.compress(block[headerBytes:]); err != nil {
+			return err
+		}
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.open = false; compressed == nil {
+		fillHeader(block, 0)
+		return nil
+	}
+	size := headerBytes + copy(block[headerBytes:], compressed)
+	fillHeader(block[:size], compressedFlag)
+	saved := len(block) - size
+	s.pending = s.pending[:len(s.pending)-saved]
+	s.info.DataBytes -= int64(saved)
+	s.info.SavedBytes += int64(saved)
+	if id != 0 && !slices.Contains(s.info.Dictionaries, id) {
+		s.info.Dictionaries = append(s.info.Dictionaries, id)
+	}
+	return nil
 }
 
 func (s *file) writePending() error {
@@ -210,13 +260,16 @@ func (s *file) writePending() error {
 }
 
 // flush writes all records to the file, and the footer too if seal is true.
-func (s *file) flush(seal bool) error {
+func (s *file) flush(seal bool, c *compressor) error {
+	if err := s.finishBlock(c); err != nil {
+		return err
+	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.f == nil {
 		return engine.ErrClosed
 	}
-	if s.finishBlock(); seal {
+	if seal {
 		s.pending = appendFooter(s.pending, s.blocks)
 	}
 	if err := s.writePending(); err != nil || !seal {
@@ -302,16 +355,22 @@ func (s *file) loadFooter() error {
 	return nil
 }
 
-// block is a verified payload in a reader's buffer.
+// block is a verified, uncompressed payload in a reader's buffers.
 type block struct {
-	buf, payload []byte
+	// buf has the bytes at an offset of the segment with an ID. The ID is 0 if they are not from a file.
+	buf     []byte
+	segment uint64
+	offset  int64
+
+	plain   []byte // the output of the decompression
+	payload []byte // within buf or plain
 	// The payload holds every existing record with a sequence number in [from, to).
 	from, to uint64
 }
 
 // readBlock reads the block that covers seq, or the first block if seq is below all records. It
 // returns io.EOF if seq is above all records.
-func (s *file) readBlock(seq uint64, b *block) error {
+func (s *file) readBlock(seq uint64, b *block, dicts *dictionaries) error {
 	if err := s.lockForReading(); err != nil {
 		return err
 	}
@@ -328,27 +387,44 @@ func (s *file) readBlock(seq uint64, b *block) error {
 		end.offset = s.damage.ends[i]
 	}
 	b.from, b.to = 0, 0
-	if info.offset >= s.written {
-		b.buf = append(b.buf[:0], s.pending[info.offset-s.written:end.offset-s.written]...)
-		b.payload = b.buf[headerBytes:]
-	} else if err := s.readPayload(info, end.offset, b); err != nil {
+	stored, err := s.readStored(info, end.offset, b)
+	if err != nil {
 		return err
+	}
+	if b.payload, err = dicts.records(stored, &b.plain); err != nil {
+		return s.corrupt(info.offset, err)
 	}
 	b.from, b.to = info.seq, end.seq
 	return nil
 }
 
-func (s *file) readPayload(info blockInfo, end int64, b *block) (err error) {
-	if b.buf, err = s.readAt(b.buf, info.offset, end-info.offset); err != nil {
-		return err
+// readStored returns a block with its header, within b.buf. It verifies a block that comes from the file.
+func (s *file) readStored(info blockInfo, end int64, b *block) (stored []byte, err error) {
+	if info.offset >= s.written {
+		b.segment, b.buf = 0, append(b.buf[:0], s.pending[info.offset-s.written:end-s.written]...)
+		return b.buf, nil
 	}
-	if b.payload, err = firstPayload(b.buf); err != nil {
-		return s.corrupt(info.offset, err)
+	forward, buffered := b.segment == s.info.ID && info.offset >= b.offset, b.offset+int64(len(b.buf))
+	if !forward || end > buffered {
+		n := end - info.offset
+		if forward && info.offset < buffered+blockBytes && n <= readAheadBytes/4 && s.damage == nil {
+			n = min(readAheadBytes, s.written-info.offset)
+		}
+		b.segment = 0
+		if b.buf, err = s.readAt(b.buf, info.offset, n); err != nil {
+			return nil, err
+		}
+		b.segment, b.offset = s.info.ID, info.offset
 	}
-	if d := (decoder{rest: b.payload}); headerBytes+len(b.payload) != len(b.buf) || d.uvarint() != info.seq {
-		return s.corrupt(info.offset, errors.New("the block does not belong at this offset"))
+	stored = b.buf[info.offset-b.offset : end-b.offset]
+	payload, err := firstPayload(stored)
+	if err != nil {
+		return nil, s.corrupt(info.offset, err)
 	}
-	return nil
+	if d := (decoder{rest: payload}); headerBytes+len(payload) != len(stored) || d.uvarint() != info.seq {
+		return nil, s.corrupt(info.offset, errors.New("the block does not belong at this offset"))
+	}
+	return stored, nil
 }
 
 // findRevision returns the first sequence number of the first block that reaches a revision.

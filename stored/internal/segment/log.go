@@ -17,13 +17,14 @@ import (
 )
 
 const (
-	// DefaultBytes is the size at which a segment is sealed.
+	// DefaultBytes is the uncompressed size at which a segment is sealed.
 	DefaultBytes = 32 << 20
 
 	extension    = ".seg"
 	manifestName = "MANIFEST"
-	// format is the number of the data format.
-	format = 2
+	// format is the data format that is written. formatMin differs only in having no compressed blocks.
+	format    = 3
+	formatMin = 2
 )
 
 // manifest is the durable state of a Log.
@@ -36,7 +37,7 @@ type manifest struct {
 	Stamp    uint64
 	Revision int64
 	Segments []Info
-	// Earlier has some of the marks since the last rewrite, oldest first. Release 0.2.0 drops them.
+	// Earlier has some of the marks since the last rewrite, oldest first.
 	Earlier []Mark `json:",omitempty"`
 }
 
@@ -57,14 +58,16 @@ type Log struct {
 	disk         vfs.FS
 	dir          string
 	segmentBytes int64
+	dictionaries *dictionaries
 
 	files  atomic.Pointer[[]*file] // ordered; replaced under appendMu
 	nextID atomic.Uint64
 	closed atomic.Bool
 
-	appendMu sync.Mutex
-	tail     *file // takes the next record; nil if the last segment is sealed
-	end      Mark
+	appendMu   sync.Mutex
+	tail       *file // takes the next record; nil if the last segment is sealed
+	end        Mark
+	compressor compressor
 
 	manifestMu sync.Mutex // taken before appendMu
 	synced     Mark
@@ -85,23 +88,32 @@ func Create(disk vfs.FS, dir string) error {
 // Open opens the log in dir at its last Sync, and changes no file. It returns engine.ErrCorrupt if
 // synced data is missing.
 func Open(disk vfs.FS, dir string, segmentBytes int64) (*Log, error) {
-	return openLog(disk, dir, segmentBytes, func(_ *manifest, info Info) (*file, error) { return openFile(disk, dir, info) })
+	return openLog(disk, dir, segmentBytes, (*Log).openFile)
 }
 
-func openLog(disk vfs.FS, dir string, segmentBytes int64, openSegment func(*manifest, Info) (*file, error)) (*Log, error) {
+func openLog(disk vfs.FS, dir string, segmentBytes int64, openSegment func(*Log, Info) (*file, error)) (*Log, error) {
 	m, err := readManifest(disk, dir)
 	if err != nil {
 		return nil, err
 	}
 	l := &Log{disk: disk, dir: dir, segmentBytes: segmentBytes, earlier: m.Earlier}
+	if l.dictionaries, err = loadDictionaries(disk, dir); err != nil {
+		return nil, err
+	}
+	l.compressor.trainer = &trainer{dictionaries: l.dictionaries, segmentBytes: segmentBytes}
 	l.nextID.Store(m.NextID)
 	l.end = Mark{Position: m.Position, Next: m.Next, Stamp: m.Stamp, Revision: m.Revision}
 	var files []*file
 	l.files.Store(&files)
 	for _, info := range m.Segments {
-		f, err := openSegment(m, info)
+		f, err := openSegment(l, info)
 		if err != nil {
 			return nil, errors.Join(err, l.Close())
+		}
+		for _, id := range info.Dictionaries {
+			if dict, ok := l.dictionaries.all()[id]; ok {
+				l.compressor.encoder = newEncoder(dict.content)
+			}
 		}
 		if files = append(files, f); !info.sealed() {
 			l.tail, l.end.tail = f, info
@@ -128,8 +140,8 @@ func readManifest(disk vfs.FS, dir string) (*manifest, error) {
 	if err := json.Unmarshal(raw, m); err != nil {
 		return nil, fmt.Errorf("%w: %s: %w", engine.ErrCorrupt, path, err)
 	}
-	if m.Format != format {
-		return nil, fmt.Errorf("%s has data format %d, and this program supports format %d", dir, m.Format, format)
+	if m.Format < formatMin || m.Format > format {
+		return nil, fmt.Errorf("%s has data format %d, and this program supports formats %d to %d", dir, m.Format, formatMin, format)
 	}
 	return m, nil
 }
@@ -142,8 +154,8 @@ func writeManifest(disk vfs.FS, dir string, m *manifest) error {
 	return checked.Write(disk, disk.PathJoin(dir, manifestName), raw)
 }
 
-// discardUnlisted removes the segments that m does not list, and the bytes of tail after its listed
-// length. tail may be nil.
+// discardUnlisted removes the segments and dictionaries that m does not list, and the bytes of tail
+// after its listed length. tail may be nil.
 func (l *Log) discardUnlisted(m *manifest, tail *file) error {
 	if tail != nil {
 		if err := tail.truncate(); err != nil {
@@ -165,7 +177,7 @@ func (l *Log) discardUnlisted(m *manifest, tail *file) error {
 			}
 		}
 	}
-	return nil
+	return l.dictionaries.retain(m.Segments, 0)
 }
 
 // Append adds a record and sets its Seq. A revision below that of the previous record is raised to
@@ -192,7 +204,7 @@ func (l *Log) Append(r *Record) error {
 		l.files.Store(&files)
 		l.tail = f
 	}
-	size, err := l.tail.append(r)
+	size, err := l.tail.append(r, &l.compressor)
 	if err != nil {
 		return err
 	}
@@ -218,7 +230,7 @@ func (l *Log) sealTail() error {
 	if l.tail = nil; tail == nil {
 		return nil
 	}
-	return tail.flush(true)
+	return tail.flush(true, &l.compressor)
 }
 
 // Mark returns the current end of the log, which amounts to the given position.
@@ -227,7 +239,7 @@ func (l *Log) Mark(pos engine.Position) (Mark, error) {
 	defer l.appendMu.Unlock()
 	l.end.Position, l.end.tail = pos, Info{}
 	if l.tail != nil {
-		if err := l.tail.flush(false); err != nil {
+		if err := l.tail.flush(false, &l.compressor); err != nil {
 			return Mark{}, err
 		}
 		l.end.tail = l.tail.describe()

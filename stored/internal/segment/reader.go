@@ -25,7 +25,7 @@ type Reader struct {
 func (l *Log) NewReader() *Reader { return &Reader{log: l} }
 
 // BufferBytes is the memory that the Reader keeps.
-func (r *Reader) BufferBytes() int { return cap(r.block.buf) }
+func (r *Reader) BufferBytes() int { return cap(r.block.buf) + cap(r.block.plain) }
 
 // Read returns the record with a sequence number.
 func (r *Reader) Read(seq uint64, record *Record) error {
@@ -101,7 +101,7 @@ func (r *Reader) readBlock(seq uint64) error {
 		i := max(0, sort.Search(len(files), func(i int) bool { return files[i].first > seq })-1)
 		err := io.EOF
 		for ; i < len(files) && errors.Is(err, io.EOF); i++ {
-			err = files[i].readBlock(seq, &r.block)
+			err = files[i].readBlock(seq, &r.block, r.log.dictionaries)
 		}
 		if err == nil {
 			r.decoder = decoder{rest: r.block.payload}
@@ -113,10 +113,14 @@ func (r *Reader) readBlock(seq uint64) error {
 }
 
 // Verify reads every synced block, every footer and the manifest from the disk. It calls proceed
-// with the size of each block, and stops if proceed returns an error.
+// with the uncompressed size of each block, and stops if proceed returns an error. It also replaces
+// corrupt copies of dictionaries.
 func (l *Log) Verify(proceed func(bytes int) error) error {
 	l.manifestMu.Lock()
 	_, err := readManifest(l.disk, l.dir)
+	if err == nil && !l.closed.Load() {
+		err = l.dictionaries.heal()
+	}
 	end := l.synced.Next
 	l.manifestMu.Unlock()
 	if err != nil {
@@ -135,7 +139,7 @@ func (l *Log) Verify(proceed func(bytes int) error) error {
 		} else if err != nil {
 			return err
 		}
-		if err := proceed(len(r.block.buf)); err != nil {
+		if err := proceed(headerBytes + len(r.block.payload)); err != nil {
 			return err
 		}
 	}

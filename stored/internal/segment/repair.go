@@ -15,17 +15,17 @@ const earlierMarksMax = 24
 // the corrupt blocks. The caller must not append to that log. Rewrite accepts all its segments.
 func OpenCorrupt(disk vfs.FS, dir string, segmentBytes int64, proceed func(done, total int64) error) (*Log, error) {
 	var content image
-	return openLog(disk, dir, segmentBytes, func(m *manifest, info Info) (*file, error) {
+	return openLog(disk, dir, segmentBytes, func(l *Log, info Info) (*file, error) {
 		path := disk.PathJoin(dir, fileName(info.ID))
-		if err := errors.Join(proceed(int64(info.First), int64(m.Next)), content.load(disk, path)); err != nil {
+		if err := errors.Join(proceed(int64(info.First), int64(l.end.Next)), content.load(disk, path)); err != nil {
 			return nil, err
 		}
-		found, err := content.scan(info, func(*Record) error { return nil })
+		found, err := content.scan(info, l.dictionaries, func(*Record) error { return nil })
 		if err != nil {
 			return nil, err
 		}
 		if !found.corrupt {
-			return openFile(disk, dir, info)
+			return l.openFile(info)
 		}
 		s := &file{path: path, first: info.First, info: info, written: info.Bytes(), synced: info.Bytes(), blocks: found.blocks, damage: &found}
 		if found.records > 0 {
@@ -126,9 +126,17 @@ func (l *Log) copyFile(f *file, target *Log, end uint64) (*file, error) {
 		if err := vfs.LinkOrCopy(l.disk, f.path, l.disk.PathJoin(target.dir, fileName(info.ID))); err != nil {
 			return nil, err
 		}
-		return openFile(l.disk, target.dir, info)
+		for _, id := range info.Dictionaries {
+			if target.dictionaries.has(id) {
+				continue
+			}
+			if err := target.dictionaries.save(l.dictionaries.all()[id].content); err != nil {
+				return nil, err
+			}
+		}
+		return target.openFile(info)
 	}
-	w := rewriter{log: target, reader: l.NewReader(), keep: func(r *Record) (bool, error) { return r.Seq < end, nil }}
+	w := rewriter{log: target, reader: l.NewReader(), room: math.MaxInt64, keep: func(r *Record) (bool, error) { return r.Seq < end, nil }}
 	if err := w.copy(info); err != nil || w.output == nil {
 		return w.output, err
 	}

@@ -9,6 +9,9 @@ import (
 	"github.com/quartet-kv/quartet/stored/internal/engine"
 )
 
+// ErrNoRoom is returned by Rewrite if the new segment would be larger than allowed.
+var ErrNoRoom = errors.New("the disk has too little free space to rewrite some segments")
+
 // Rewritable describes the segments that Rewrite accepts: the sealed ones whose records are all synced.
 func (l *Log) Rewritable() []Info {
 	end := l.Synced().Next
@@ -21,14 +24,16 @@ func (l *Log) Rewritable() []Info {
 
 // Rewrite replaces the first of some consecutive, rewritable segments with one segment that holds
 // the records for which keep returns true. It stops when that segment is full, and returns how many
-// it has replaced. One goroutine at a time calls Rewrite.
+// it has replaced. The new blocks take at most room bytes. One goroutine at a time calls Rewrite.
 //
 // The log stays usable after an error, unless the error wraps engine.ErrPoisoned.
-func (l *Log) Rewrite(inputs []Info, keep func(*Record) (bool, error)) (replaced int, err error) {
+func (l *Log) Rewrite(inputs []Info, room int64, keep func(*Record) (bool, error)) (replaced int, err error) {
 	if err := l.prepareWrite(); err != nil {
 		return 0, err
 	}
-	w := rewriter{log: l, reader: l.NewReader(), keep: keep}
+	l.appendMu.Lock()
+	w := rewriter{log: l, reader: l.NewReader(), room: room, keep: keep, compressor: compressor{encoder: l.compressor.encoder}}
+	l.appendMu.Unlock()
 	for replaced < len(inputs) && w.bytes < l.segmentBytes/2 && err == nil {
 		err = w.copy(inputs[replaced])
 		replaced++
@@ -55,7 +60,10 @@ type rewriter struct {
 	reader *Reader
 	keep   func(*Record) (bool, error)
 	output *file // nil until a record is kept
-	bytes  int64
+	bytes  int64 // of output, uncompressed
+	room   int64
+
+	compressor compressor
 }
 
 func (w *rewriter) copy(input Info) error {
@@ -84,13 +92,15 @@ func (w *rewriter) append(r *Record) (err error) {
 			return err
 		}
 	}
-	w.bytes, err = w.output.append(r)
+	if w.bytes, err = w.output.append(r, &w.compressor); err == nil && w.output.info.DataBytes > w.room {
+		return ErrNoRoom
+	}
 	return err
 }
 
 // finish seals the output and syncs its data, so that replace holds its lock only briefly.
 func (w *rewriter) finish() error {
-	if err := w.output.flush(true); err != nil {
+	if err := w.output.flush(true, &w.compressor); err != nil {
 		return err
 	}
 	return w.output.f.SyncData()
@@ -115,7 +125,15 @@ func (l *Log) replace(inputs []Info, outputs []*file) error {
 	replaced := slices.Concat(files[:from], outputs, files[to:])
 	l.files.Store(&replaced)
 	l.appendMu.Unlock()
-	return l.remove(files[from:to])
+	if err := l.remove(files[from:to]); err != nil {
+		return err
+	}
+	l.appendMu.Lock()
+	defer l.appendMu.Unlock()
+	if len(l.dictionaries.all()) == 0 {
+		return nil
+	}
+	return l.dictionaries.retain(l.Segments(), l.compressor.encoder.id)
 }
 
 func (l *Log) remove(files []*file) (err error) {

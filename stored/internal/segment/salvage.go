@@ -39,6 +39,10 @@ func Salvage(disk vfs.FS, dir string, each func(*Record) error, report func(done
 		return remains, err
 	}
 	unlisted = slices.DeleteFunc(unlisted, func(name string) bool { return !strings.HasSuffix(name, extension) })
+	dicts, err := loadDictionaries(disk, dir)
+	if err != nil {
+		return remains, err
+	}
 	var content image
 	for i, info := range m.Segments {
 		report(int64(i), int64(len(m.Segments)))
@@ -46,7 +50,7 @@ func Salvage(disk vfs.FS, dir string, each func(*Record) error, report func(done
 		if err := content.load(disk, disk.PathJoin(dir, name)); err != nil {
 			return remains, err
 		}
-		found, err := content.scan(info, each)
+		found, err := content.scan(info, dicts, each)
 		if err != nil {
 			return remains, err
 		}
@@ -59,7 +63,7 @@ func Salvage(disk vfs.FS, dir string, each func(*Record) error, report func(done
 		if err := content.load(disk, disk.PathJoin(dir, name)); err != nil {
 			return remains, err
 		}
-		if _, err := content.scan(Info{Next: math.MaxUint64, DataBytes: int64(len(content.raw))}, each); err != nil {
+		if _, err := content.scan(Info{Next: math.MaxUint64, DataBytes: int64(len(content.raw))}, dicts, each); err != nil {
 			return remains, err
 		}
 	}

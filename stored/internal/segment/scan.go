@@ -99,8 +99,9 @@ type findings struct {
 
 // scan calls each with the records of all intact blocks. If info does not come from a manifest, its
 // Records is 0, and its other fields are only bounds.
-func (m *image) scan(info Info, each func(*Record) error) (found findings, err error) {
+func (m *image) scan(info Info, dicts *dictionaries, each func(*Record) error) (found findings, err error) {
 	var footer []blockInfo
+	var plain []byte
 	if info.sealed() && int64(len(m.raw)) >= info.Bytes() && m.payloadAt(info.DataBytes, info.Bytes(), 0, 1) != nil {
 		footer, _ = decodeFooter(m.raw[info.DataBytes:info.Bytes()], info.DataBytes) // nil if malformed
 	}
@@ -131,6 +132,11 @@ func (m *image) scan(info Info, each func(*Record) error) (found findings, err e
 			skipped = true
 			continue
 		}
+		after := offset + int64(headerBytes+len(payload))
+		if payload, err = dicts.records(m.raw[offset:after], &plain); err != nil {
+			offset, skipped = after, true
+			continue
+		}
 		first, _ := binary.Uvarint(payload)
 		if skipped {
 			found.gaps, skipped = append(found.gaps, Gap{next, first}), false
@@ -145,7 +151,7 @@ func (m *image) scan(info Info, each func(*Record) error) (found findings, err e
 			}
 		}
 		found.blocks = append(found.blocks, blockInfo{offset, first, r.Revision})
-		offset, next = offset+int64(headerBytes+len(payload)), r.Seq+1
+		offset, next = after, r.Seq+1
 		found.ends = append(found.ends, offset)
 	}
 	if skipped || end < info.DataBytes {
@@ -161,7 +167,7 @@ func (m *image) scan(info Info, each func(*Record) error) (found findings, err e
 // the data. Otherwise it returns the next offset, from which the caller searches.
 func (m *image) skipBlock(offset, end int64, from, to uint64) int64 {
 	if offset+headerBytes < end {
-		after := offset + headerBytes + int64(binary.BigEndian.Uint32(m.raw[offset:]))
+		after := offset + headerBytes + int64(binary.BigEndian.Uint32(m.raw[offset:])&^compressedFlag)
 		if after == end || m.payloadAt(after, end, from, to) != nil {
 			return after
 		}

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"math"
 	"math/rand/v2"
 	"path/filepath"
 	"slices"
@@ -30,6 +31,7 @@ func recordAt(seq uint64) Record {
 		size = 5000 + int(seq)*40
 	}
 	r.Value = bytes.Repeat([]byte{byte(seq)}, size)
+	copy(r.Value, text(1, 600)) // makes a dictionary worthwhile
 	if seq%4 == 1 {
 		r.Value = slices.Concat([]byte{10, 7}, r.Name, r.Value)
 	}
@@ -202,12 +204,12 @@ func TestRewriteKeepsAddresses(t *testing.T) {
 			must(t, l.Seal())
 			before := len(l.Segments())
 			for inputs := l.Rewritable(); len(inputs) > 0; {
-				n, err := l.Rewrite(inputs, func(r *Record) (bool, error) { return exists(r.Seq), nil })
+				n, err := l.Rewrite(inputs, math.MaxInt64, func(r *Record) (bool, error) { return exists(r.Seq), nil })
 				must(t, err)
 				inputs = inputs[n:]
 			}
 			names, err := disk.List(testDir)
-			if after := len(l.Segments()); err != nil || after >= before || len(names) != after+1 {
+			if after := len(l.Segments()); err != nil || after >= before || len(names) != after+1+dictionaryCopies*len(l.dictionaries.all()) {
 				t.Errorf("%d segments became %d, in the files %v (%v)", before, after, names, err)
 			}
 			wantRecords(t, l, 1000, exists)
@@ -225,7 +227,7 @@ func TestFailedRewriteChangesNothing(t *testing.T) {
 	syncAt(t, l, 1)
 	before, _ := disk.List(testDir)
 	stop := errors.New("stop")
-	_, err := l.Rewrite(l.Rewritable(), func(r *Record) (bool, error) {
+	_, err := l.Rewrite(l.Rewritable(), math.MaxInt64, func(r *Record) (bool, error) {
 		if r.Seq == 20 {
 			return false, stop
 		}
@@ -245,6 +247,9 @@ func TestEveryDamageIsFound(t *testing.T) {
 	names, err := intact.List(testDir)
 	must(t, err)
 	for _, name := range names {
+		if idInName(name) != 0 {
+			continue // see TestCorruptionOfCompressedData
+		}
 		path := intact.PathJoin(testDir, name)
 		content := readFile(t, intact, path)
 		damaged := map[string][]byte{"missing": nil, "truncated": content[:len(content)-1], "empty": {}}
@@ -315,7 +320,7 @@ func FuzzSegment(f *testing.F) {
 		}
 		const dataBytes = 1 << 20
 		footer := append(make([]byte, headerBytes), payload...)
-		fillHeader(footer)
+		fillHeader(footer, 0)
 		blocks, _ := decodeFooter(footer, dataBytes)
 		for i, b := range blocks {
 			if b.offset < 0 || b.offset >= dataBytes || i > 0 && b.offset <= blocks[i-1].offset {
@@ -348,7 +353,7 @@ func TestUnlistedBytesStayUntilTheFirstWrite(t *testing.T) {
 	l, err = Open(vfs.Default, dir, testSegmentBytes)
 	must(t, err)
 	defer l.Close()
-	if wantRecords(t, l, 20, all); size() != written || written < listed+2*testSegmentBytes {
+	if wantRecords(t, l, 20, all); size() != written || written < 10*listed {
 		t.Errorf("Open has left %d of %d bytes, of which the manifest lists %d", size(), written, listed)
 	}
 	// Pages that a failed write has left in the cache must not be reused.

@@ -20,7 +20,7 @@ import (
 // Each announces a version that one of the engines does not know.
 func RefusalFiles() map[string][]byte {
 	return map[string][]byte{
-		badger.MarkerName:                  badger.SealMarker([]byte(`{"Version":3,"Note":"This store has data format 2. Release 0.1.0 cannot open it."}`)),
+		badger.MarkerName:                  badger.SealMarker([]byte(`{"Version":3,"Note":"This store has data format 2 or later. Release 0.1.0 cannot open it."}`)),
 		"marker.format-version.000001.999": nil,
 	}
 }

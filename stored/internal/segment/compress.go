@@ -1,0 +1,124 @@
+package segment
+
+import (
+	"encoding/binary"
+	"errors"
+	"math/bits"
+	"slices"
+
+	"github.com/klauspost/compress/s2"
+)
+
+const (
+	// compressValueBytesMin is the size that one value must reach for its block to be compressed. A
+	// read of a small value would spend most of its time on decoding the rest of the block.
+	compressValueBytesMin = 512
+	// plainBytesMax limits the decoder. Larger blocks are stored uncompressed.
+	plainBytesMax = 16 << 20
+	// For every failuresPerSkip consecutive blocks that do not shrink, the compressor skips one more
+	// block between its attempts, up to skipBlocksMax.
+	failuresPerSkip = 16
+	skipBlocksMax   = 64
+)
+
+var errNoDictionary = errors.New("the block's dictionary is corrupt or missing")
+
+// compressor compresses the blocks of one writer.
+type compressor struct {
+	encoder encoder
+	trainer *trainer // nil if the dictionary never changes
+	buf     []byte
+
+	failures, skip int
+}
+
+// compress returns the compressed form of a payload and the ID of its dictionary. It returns nil unless
+// that saves a third. The result is valid until the next call.
+func (c *compressor) compress(plain []byte) (payload []byte, id dictionaryID, err error) {
+	if len(plain) > plainBytesMax || looksRandom(plain) {
+		return nil, 0, nil
+	}
+	if c.skip > 0 {
+		c.skip--
+		return nil, 0, nil
+	}
+	_, seqBytes := binary.Uvarint(plain)
+	id = c.encoder.id
+	payload = binary.BigEndian.AppendUint32(append(c.buf[:0], plain[:seqBytes]...), uint32(id))
+	if payload = c.encoder.append(payload, plain); cap(payload) <= pendingBytesMax {
+		c.buf = payload
+	}
+	if c.trainer != nil {
+		err = c.trainer.observe(plain, len(payload), &c.encoder)
+	}
+	if !worthwhile(len(payload), len(plain)) {
+		c.failures++
+		c.skip = min(c.failures/failuresPerSkip, skipBlocksMax)
+		return nil, 0, err
+	}
+	c.failures = 0
+	return payload, id, err
+}
+
+func worthwhile(compressed, plain int) bool { return compressed <= plain-plain/3 }
+
+// looksRandom recognizes encrypted and compressed data from a sample. 128 random bytes have about 101
+// different values, and 128 bytes of text have at most about 70.
+func looksRandom(b []byte) bool {
+	const samples, distinctMin = 128, 84
+	var seen [4]uint64
+	for i := range samples {
+		v := b[i*len(b)/samples]
+		seen[v/64] |= 1 << (v % 64)
+	}
+	distinct := 0
+	for _, word := range seen {
+		distinct += bits.OnesCount64(word)
+	}
+	return distinct >= distinctMin
+}
+
+// encoder writes S2 blocks. The zero value uses no dictionary.
+type encoder struct {
+	id   dictionaryID
+	dict *s2.Dict
+}
+
+// newEncoder makes its own s2.Dict, because encoding attaches tables of 288 KiB to it.
+func newEncoder(content []byte) encoder { return encoder{idOf(content), s2.MakeDict(content, nil)} }
+
+func (e encoder) append(b, plain []byte) []byte {
+	b = slices.Grow(b, s2.MaxEncodedLen(len(plain)))
+	if e.dict == nil {
+		return append(b, s2.Encode(b[len(b):cap(b)], plain)...)
+	}
+	return append(b, e.dict.EncodeBetter(b[len(b):cap(b)], plain)...)
+}
+
+// records returns the encoded records of a verified block. If the block is compressed, they are in
+// *buf, which grows as necessary.
+func (d *dictionaries) records(block []byte, buf *[]byte) ([]byte, error) {
+	payload := block[headerBytes:]
+	if binary.BigEndian.Uint32(block)&compressedFlag == 0 {
+		return payload, nil
+	}
+	in := decoder{rest: payload}
+	seq, rawID := in.uvarint(), in.take(4)
+	size, err := s2.DecodedLen(in.rest)
+	if in.bad || err != nil || size > plainBytesMax {
+		return nil, errMalformed
+	}
+	*buf = slices.Grow((*buf)[:0], size)
+	var plain []byte
+	if id := dictionaryID(binary.BigEndian.Uint32(rawID)); id == 0 {
+		plain, err = s2.Decode(*buf, in.rest)
+	} else if dict, ok := d.all()[id]; ok {
+		plain, err = dict.decoder.Decode(*buf, in.rest)
+	} else {
+		return nil, errNoDictionary
+	}
+	if first, n := binary.Uvarint(plain); err != nil || n <= 0 || first != seq {
+		return nil, errMalformed
+	}
+	return plain, nil
+}
