@@ -29,7 +29,7 @@ func (d Deps) WithFreeSpace(free func() int64) Deps {
 
 // Load writes a state into the data directory of cfg, as a state transfer does.
 func Load(cfg Config, at engine.Position, rows engine.Rows) error {
-	store, err := cfg.dir(slog.New(slog.DiscardHandler)).Load(at, rows, false, func(int64, int64) error { return nil })
+	store, err := cfg.dir(slog.New(slog.DiscardHandler)).Load(at, false, rows, false, func(int64, int64) error { return nil })
 	if err != nil {
 		return err
 	}

@@ -138,15 +138,17 @@ func (r *repair) look(ctx context.Context, fault recovery.Fault) *recovery.Evide
 		}
 	}
 	r.local, r.sources = local, transfer.Sources(peers, e.Needed())
-	var bytes int64
+	var ordered, unordered int64
 	for _, p := range r.sources {
 		if e.Sources++; votes(p.Member) {
 			e.VotingSources++
 		}
-		bytes = max(bytes, cmp.Or(p.Status.CopyBytes, p.Status.DiskBytes))
+		if ordered = max(ordered, p.Status.PackedCopyBytes); p.Status.PackedCopyBytes == 0 {
+			unordered = max(unordered, cmp.Or(p.Status.CopyBytes, p.Status.DiskBytes))
+		}
 	}
 	if e.Sources > 0 {
-		if e.CopyBytes, e.FreeBytes, e.StoreBytes, err = r.dir.Room(bytes); err != nil {
+		if e.CopyBytes, e.FreeBytes, e.StoreBytes, err = r.dir.Room(ordered, unordered); err != nil {
 			r.log.Warn("measuring the disk failed; the store assumes that it is full", "err", err)
 			e.StoreBytes = 0
 		}
@@ -274,15 +276,11 @@ func (r *repair) load(ctx context.Context, c *transfer.Copy, keep bool) (*rowsto
 			r.renewTurn()
 		}
 	}
-	var received int64
-	return r.dir.Load(c.Position, func() ([]engine.Row, error) {
-		report(fmt.Sprintf("%d MiB received", received>>20))
+	return r.dir.Load(c.Position, c.Ordered, func() ([]engine.Row, error) {
+		before := c.Received
+		report(fmt.Sprintf("%d MiB received", before>>20))
 		rows, err := c.Rows()
-		before := received
-		for _, row := range rows {
-			received += int64(len(row.Key) + len(row.Value))
-		}
-		r.metrics.received.Add(float64(received - before))
+		r.metrics.received.Add(float64(c.Received - before))
 		return rows, err
 	}, keep, func(done, total int64) error {
 		report(fmt.Sprintf("%d%% written", 100*done/max(total, 1)))

@@ -58,7 +58,7 @@ func New(cfg Config, deps Deps) (*Stored, error) {
 	if deps.freeSpace == nil {
 		deps.freeSpace = diskspace.Free
 	}
-	s := &Stored{config: cfg, log: deps.Log, dir: cfg.dir(deps.Log)}
+	s := &Stored{config: cfg, log: deps.Log, dir: cfg.dir(deps.Log), snapshotTurns: make(chan struct{}, snapshotsRunningMax)}
 	s.dir.Memory, s.dir.WrapIndex, s.dir.FreeSpace = deps.memory, deps.wrapIndex, deps.freeSpace
 	s.receiver = &transfer.Receiver{Dialer: deps.Dialer, Log: deps.Log, Consensus: cfg.MemberConsensus}
 	s.metrics = newMetrics(deps.Metrics, s.status, s.keyspaceBytes, s.keyspaceComplete, s.rowStats)

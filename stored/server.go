@@ -103,10 +103,6 @@ func (s *Stored) Export(req *storepb.ExportRequest, g grpc.ServerStreamingServer
 
 // Snapshot implements storepb.StoreServer.
 func (s *Stored) Snapshot(_ *storepb.SnapshotRequest, g grpc.ServerStreamingServer[storepb.SnapshotChunk]) error {
-	if !s.snapshotting.CompareAndSwap(false, true) {
-		return errs.ErrTooManyRequests
-	}
-	defer s.snapshotting.Store(false)
 	return serve(s, g, s.snapshot)
 }
 
@@ -202,7 +198,8 @@ func (s *Stored) serving(in *instance) *storepb.Status {
 		ClusterId: v.ClusterID, History: v.History.ID, MemberId: in.pipeline.Member(),
 		Applied: v.Log.Proto(), Synced: in.rows.Synced().Log.Proto(),
 		Revision: v.Revision, CompactRevision: v.Compact, RaftTerm: uint64(v.Term), Stamp: uint64(v.Stamp),
-		DiskBytes: sizes.Disk, LiveBytes: min(v.LiveBytes, sizes.Disk), Keys: v.Keys, CopyBytes: in.rows.LoadBytes(),
+		DiskBytes: sizes.Disk, LiveBytes: min(v.LiveBytes, sizes.Disk), Keys: v.Keys,
+		CopyBytes: in.rows.LoadBytes(), PackedCopyBytes: in.rows.OrderedLoadBytes(),
 		Engine: s.config.Engine, Gateways: in.state.Gateways(), Claim: v.Claim, ClaimMember: v.ClaimMember,
 		DataBytes: in.state.DataBytes(), QuotaBytes: s.config.QuotaBytes, Alarms: alarms, FencedMembers: fenced,
 	}

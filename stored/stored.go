@@ -95,10 +95,12 @@ type Stored struct {
 	locked   os.FileInfo // the directory that release unlocks
 	removed  bool        // files were removed, and no repair has been recorded since
 
-	snapshotting atomic.Bool
-	scrubber     scrub.Scrubber
-	activity     atomic.Pointer[string] // the running conversion or rebuild
-	rebuilds     atomic.Uint64
+	snapshotCalls atomic.Int64
+	snapshotTurns chan struct{} // holds a token for each running snapshot
+
+	scrubber scrub.Scrubber
+	activity atomic.Pointer[string] // the running conversion or rebuild
+	rebuilds atomic.Uint64
 
 	// current is nil during a state transfer, a rebuild or a conversion, and while the store is fenced.
 	current atomic.Pointer[instance]

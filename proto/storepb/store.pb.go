@@ -1425,7 +1425,9 @@ type ExportRequest struct {
 	// holds it.
 	MinIndex uint64 `protobuf:"varint,1,opt,name=min_index,json=minIndex,proto3" json:"min_index,omitempty"`
 	// Resume continues an export that broke off; absent begins one.
-	Resume        *ExportResume `protobuf:"bytes,2,opt,name=resume,proto3" json:"resume,omitempty"`
+	Resume *ExportResume `protobuf:"bytes,2,opt,name=resume,proto3" json:"resume,omitempty"`
+	// Packed asks for ExportChunk.packed. Releases 0.1.0 and 0.2.0 ignore it.
+	Packed        bool `protobuf:"varint,3,opt,name=packed,proto3" json:"packed,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1474,6 +1476,13 @@ func (x *ExportRequest) GetResume() *ExportResume {
 	return nil
 }
 
+func (x *ExportRequest) GetPacked() bool {
+	if x != nil {
+		return x.Packed
+	}
+	return false
+}
+
 // ExportResume says how far an export has come. It repeats what the last
 // chunk said.
 type ExportResume struct {
@@ -1481,9 +1490,11 @@ type ExportResume struct {
 	At    *logpb.LogID           `protobuf:"bytes,1,opt,name=at,proto3" json:"at,omitempty"`
 	Stamp uint64                 `protobuf:"varint,2,opt,name=stamp,proto3" json:"stamp,omitempty"`
 	// Key and row_stamp name the last row received.
-	Key           []byte `protobuf:"bytes,3,opt,name=key,proto3" json:"key,omitempty"`
-	RowStamp      uint64 `protobuf:"varint,4,opt,name=row_stamp,json=rowStamp,proto3" json:"row_stamp,omitempty"`
-	Crc           uint32 `protobuf:"varint,5,opt,name=crc,proto3" json:"crc,omitempty"`
+	Key      []byte `protobuf:"bytes,3,opt,name=key,proto3" json:"key,omitempty"`
+	RowStamp uint64 `protobuf:"varint,4,opt,name=row_stamp,json=rowStamp,proto3" json:"row_stamp,omitempty"`
+	Crc      uint32 `protobuf:"varint,5,opt,name=crc,proto3" json:"crc,omitempty"`
+	// Next is PackedRows.next, and replaces key and row_stamp.
+	Next          uint64 `protobuf:"varint,6,opt,name=next,proto3" json:"next,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1553,6 +1564,13 @@ func (x *ExportResume) GetCrc() uint32 {
 	return 0
 }
 
+func (x *ExportResume) GetNext() uint64 {
+	if x != nil {
+		return x.Next
+	}
+	return 0
+}
+
 type ExportChunk struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// At and stamp are the position of the state that is copied, the same in
@@ -1565,7 +1583,9 @@ type ExportChunk struct {
 	Crc  uint32 `protobuf:"varint,4,opt,name=crc,proto3" json:"crc,omitempty"`
 	Last bool   `protobuf:"varint,5,opt,name=last,proto3" json:"last,omitempty"`
 	// Bytes is about what the whole state takes on disk.
-	Bytes         int64 `protobuf:"varint,6,opt,name=bytes,proto3" json:"bytes,omitempty"`
+	Bytes int64 `protobuf:"varint,6,opt,name=bytes,proto3" json:"bytes,omitempty"`
+	// Packed replaces rows, in all chunks of an export or in none.
+	Packed        *PackedRows `protobuf:"bytes,7,opt,name=packed,proto3" json:"packed,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1642,6 +1662,78 @@ func (x *ExportChunk) GetBytes() int64 {
 	return 0
 }
 
+func (x *ExportChunk) GetPacked() *PackedRows {
+	if x != nil {
+		return x.Packed
+	}
+	return nil
+}
+
+// PackedRows are rows in the order of the sender's segments.
+type PackedRows struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Data holds for each row the stamp, the key's length, the key, the value's length and the value.
+	// The numbers are varints.
+	Data []byte `protobuf:"bytes,1,opt,name=data,proto3" json:"data,omitempty"`
+	// Compressed is true if data is an S2 block.
+	Compressed bool `protobuf:"varint,2,opt,name=compressed,proto3" json:"compressed,omitempty"`
+	// Next is the sender's sequence number at which the export continues.
+	Next          uint64 `protobuf:"varint,3,opt,name=next,proto3" json:"next,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *PackedRows) Reset() {
+	*x = PackedRows{}
+	mi := &file_storepb_store_proto_msgTypes[20]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *PackedRows) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*PackedRows) ProtoMessage() {}
+
+func (x *PackedRows) ProtoReflect() protoreflect.Message {
+	mi := &file_storepb_store_proto_msgTypes[20]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use PackedRows.ProtoReflect.Descriptor instead.
+func (*PackedRows) Descriptor() ([]byte, []int) {
+	return file_storepb_store_proto_rawDescGZIP(), []int{20}
+}
+
+func (x *PackedRows) GetData() []byte {
+	if x != nil {
+		return x.Data
+	}
+	return nil
+}
+
+func (x *PackedRows) GetCompressed() bool {
+	if x != nil {
+		return x.Compressed
+	}
+	return false
+}
+
+func (x *PackedRows) GetNext() uint64 {
+	if x != nil {
+		return x.Next
+	}
+	return 0
+}
+
 type SnapshotRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	unknownFields protoimpl.UnknownFields
@@ -1650,7 +1742,7 @@ type SnapshotRequest struct {
 
 func (x *SnapshotRequest) Reset() {
 	*x = SnapshotRequest{}
-	mi := &file_storepb_store_proto_msgTypes[20]
+	mi := &file_storepb_store_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1662,7 +1754,7 @@ func (x *SnapshotRequest) String() string {
 func (*SnapshotRequest) ProtoMessage() {}
 
 func (x *SnapshotRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_storepb_store_proto_msgTypes[20]
+	mi := &file_storepb_store_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1675,7 +1767,7 @@ func (x *SnapshotRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotRequest.ProtoReflect.Descriptor instead.
 func (*SnapshotRequest) Descriptor() ([]byte, []int) {
-	return file_storepb_store_proto_rawDescGZIP(), []int{20}
+	return file_storepb_store_proto_rawDescGZIP(), []int{21}
 }
 
 type SnapshotChunk struct {
@@ -1689,7 +1781,7 @@ type SnapshotChunk struct {
 
 func (x *SnapshotChunk) Reset() {
 	*x = SnapshotChunk{}
-	mi := &file_storepb_store_proto_msgTypes[21]
+	mi := &file_storepb_store_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1701,7 +1793,7 @@ func (x *SnapshotChunk) String() string {
 func (*SnapshotChunk) ProtoMessage() {}
 
 func (x *SnapshotChunk) ProtoReflect() protoreflect.Message {
-	mi := &file_storepb_store_proto_msgTypes[21]
+	mi := &file_storepb_store_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1714,7 +1806,7 @@ func (x *SnapshotChunk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotChunk.ProtoReflect.Descriptor instead.
 func (*SnapshotChunk) Descriptor() ([]byte, []int) {
-	return file_storepb_store_proto_rawDescGZIP(), []int{21}
+	return file_storepb_store_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *SnapshotChunk) GetBlob() []byte {
@@ -1742,7 +1834,7 @@ type Row struct {
 
 func (x *Row) Reset() {
 	*x = Row{}
-	mi := &file_storepb_store_proto_msgTypes[22]
+	mi := &file_storepb_store_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1754,7 +1846,7 @@ func (x *Row) String() string {
 func (*Row) ProtoMessage() {}
 
 func (x *Row) ProtoReflect() protoreflect.Message {
-	mi := &file_storepb_store_proto_msgTypes[22]
+	mi := &file_storepb_store_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1767,7 +1859,7 @@ func (x *Row) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Row.ProtoReflect.Descriptor instead.
 func (*Row) Descriptor() ([]byte, []int) {
-	return file_storepb_store_proto_rawDescGZIP(), []int{22}
+	return file_storepb_store_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *Row) GetKey() []byte {
@@ -1799,7 +1891,7 @@ type GetStatusRequest struct {
 
 func (x *GetStatusRequest) Reset() {
 	*x = GetStatusRequest{}
-	mi := &file_storepb_store_proto_msgTypes[23]
+	mi := &file_storepb_store_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1811,7 +1903,7 @@ func (x *GetStatusRequest) String() string {
 func (*GetStatusRequest) ProtoMessage() {}
 
 func (x *GetStatusRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_storepb_store_proto_msgTypes[23]
+	mi := &file_storepb_store_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1824,7 +1916,7 @@ func (x *GetStatusRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStatusRequest.ProtoReflect.Descriptor instead.
 func (*GetStatusRequest) Descriptor() ([]byte, []int) {
-	return file_storepb_store_proto_rawDescGZIP(), []int{23}
+	return file_storepb_store_proto_rawDescGZIP(), []int{24}
 }
 
 type Status struct {
@@ -1882,14 +1974,16 @@ type Status struct {
 	// Repairs holds the latest repair and those of the 24 hours before it, oldest first.
 	Repairs []*Repair `protobuf:"bytes,32,rep,name=repairs,proto3" json:"repairs,omitempty"`
 	// Kept lists the directories of replaced stores that only an operator may remove.
-	Kept          []string `protobuf:"bytes,33,rep,name=kept,proto3" json:"kept,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Kept []string `protobuf:"bytes,33,rep,name=kept,proto3" json:"kept,omitempty"`
+	// Packed_copy_bytes is copy_bytes for a packed export. It is 0 if the store cannot send one.
+	PackedCopyBytes int64 `protobuf:"varint,34,opt,name=packed_copy_bytes,json=packedCopyBytes,proto3" json:"packed_copy_bytes,omitempty"`
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
 }
 
 func (x *Status) Reset() {
 	*x = Status{}
-	mi := &file_storepb_store_proto_msgTypes[24]
+	mi := &file_storepb_store_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1901,7 +1995,7 @@ func (x *Status) String() string {
 func (*Status) ProtoMessage() {}
 
 func (x *Status) ProtoReflect() protoreflect.Message {
-	mi := &file_storepb_store_proto_msgTypes[24]
+	mi := &file_storepb_store_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1914,7 +2008,7 @@ func (x *Status) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Status.ProtoReflect.Descriptor instead.
 func (*Status) Descriptor() ([]byte, []int) {
-	return file_storepb_store_proto_rawDescGZIP(), []int{24}
+	return file_storepb_store_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *Status) GetClusterId() uint64 {
@@ -2148,6 +2242,13 @@ func (x *Status) GetKept() []string {
 	return nil
 }
 
+func (x *Status) GetPackedCopyBytes() int64 {
+	if x != nil {
+		return x.PackedCopyBytes
+	}
+	return 0
+}
+
 // Repair is a finished repair of a store.
 type Repair struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -2160,7 +2261,7 @@ type Repair struct {
 
 func (x *Repair) Reset() {
 	*x = Repair{}
-	mi := &file_storepb_store_proto_msgTypes[25]
+	mi := &file_storepb_store_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2172,7 +2273,7 @@ func (x *Repair) String() string {
 func (*Repair) ProtoMessage() {}
 
 func (x *Repair) ProtoReflect() protoreflect.Message {
-	mi := &file_storepb_store_proto_msgTypes[25]
+	mi := &file_storepb_store_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2185,7 +2286,7 @@ func (x *Repair) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Repair.ProtoReflect.Descriptor instead.
 func (*Repair) Descriptor() ([]byte, []int) {
-	return file_storepb_store_proto_rawDescGZIP(), []int{25}
+	return file_storepb_store_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *Repair) GetTime() int64 {
@@ -2213,7 +2314,7 @@ type Alarm struct {
 
 func (x *Alarm) Reset() {
 	*x = Alarm{}
-	mi := &file_storepb_store_proto_msgTypes[26]
+	mi := &file_storepb_store_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2225,7 +2326,7 @@ func (x *Alarm) String() string {
 func (*Alarm) ProtoMessage() {}
 
 func (x *Alarm) ProtoReflect() protoreflect.Message {
-	mi := &file_storepb_store_proto_msgTypes[26]
+	mi := &file_storepb_store_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2238,7 +2339,7 @@ func (x *Alarm) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Alarm.ProtoReflect.Descriptor instead.
 func (*Alarm) Descriptor() ([]byte, []int) {
-	return file_storepb_store_proto_rawDescGZIP(), []int{26}
+	return file_storepb_store_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *Alarm) GetMember() uint64 {
@@ -2271,7 +2372,7 @@ type HashRequest struct {
 
 func (x *HashRequest) Reset() {
 	*x = HashRequest{}
-	mi := &file_storepb_store_proto_msgTypes[27]
+	mi := &file_storepb_store_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2283,7 +2384,7 @@ func (x *HashRequest) String() string {
 func (*HashRequest) ProtoMessage() {}
 
 func (x *HashRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_storepb_store_proto_msgTypes[27]
+	mi := &file_storepb_store_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2296,7 +2397,7 @@ func (x *HashRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HashRequest.ProtoReflect.Descriptor instead.
 func (*HashRequest) Descriptor() ([]byte, []int) {
-	return file_storepb_store_proto_rawDescGZIP(), []int{27}
+	return file_storepb_store_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *HashRequest) GetRevision() int64 {
@@ -2335,7 +2436,7 @@ type HashResponse struct {
 
 func (x *HashResponse) Reset() {
 	*x = HashResponse{}
-	mi := &file_storepb_store_proto_msgTypes[28]
+	mi := &file_storepb_store_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2347,7 +2448,7 @@ func (x *HashResponse) String() string {
 func (*HashResponse) ProtoMessage() {}
 
 func (x *HashResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_storepb_store_proto_msgTypes[28]
+	mi := &file_storepb_store_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2360,7 +2461,7 @@ func (x *HashResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HashResponse.ProtoReflect.Descriptor instead.
 func (*HashResponse) Descriptor() ([]byte, []int) {
-	return file_storepb_store_proto_rawDescGZIP(), []int{28}
+	return file_storepb_store_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *HashResponse) GetHash() uint32 {
@@ -2413,7 +2514,7 @@ type ReclaimRequest struct {
 
 func (x *ReclaimRequest) Reset() {
 	*x = ReclaimRequest{}
-	mi := &file_storepb_store_proto_msgTypes[29]
+	mi := &file_storepb_store_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2425,7 +2526,7 @@ func (x *ReclaimRequest) String() string {
 func (*ReclaimRequest) ProtoMessage() {}
 
 func (x *ReclaimRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_storepb_store_proto_msgTypes[29]
+	mi := &file_storepb_store_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2438,7 +2539,7 @@ func (x *ReclaimRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReclaimRequest.ProtoReflect.Descriptor instead.
 func (*ReclaimRequest) Descriptor() ([]byte, []int) {
-	return file_storepb_store_proto_rawDescGZIP(), []int{29}
+	return file_storepb_store_proto_rawDescGZIP(), []int{30}
 }
 
 type ReclaimResponse struct {
@@ -2449,7 +2550,7 @@ type ReclaimResponse struct {
 
 func (x *ReclaimResponse) Reset() {
 	*x = ReclaimResponse{}
-	mi := &file_storepb_store_proto_msgTypes[30]
+	mi := &file_storepb_store_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2461,7 +2562,7 @@ func (x *ReclaimResponse) String() string {
 func (*ReclaimResponse) ProtoMessage() {}
 
 func (x *ReclaimResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_storepb_store_proto_msgTypes[30]
+	mi := &file_storepb_store_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2474,7 +2575,7 @@ func (x *ReclaimResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReclaimResponse.ProtoReflect.Descriptor instead.
 func (*ReclaimResponse) Descriptor() ([]byte, []int) {
-	return file_storepb_store_proto_rawDescGZIP(), []int{30}
+	return file_storepb_store_proto_rawDescGZIP(), []int{31}
 }
 
 type WaitCompactedRequest struct {
@@ -2486,7 +2587,7 @@ type WaitCompactedRequest struct {
 
 func (x *WaitCompactedRequest) Reset() {
 	*x = WaitCompactedRequest{}
-	mi := &file_storepb_store_proto_msgTypes[31]
+	mi := &file_storepb_store_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2498,7 +2599,7 @@ func (x *WaitCompactedRequest) String() string {
 func (*WaitCompactedRequest) ProtoMessage() {}
 
 func (x *WaitCompactedRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_storepb_store_proto_msgTypes[31]
+	mi := &file_storepb_store_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2511,7 +2612,7 @@ func (x *WaitCompactedRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WaitCompactedRequest.ProtoReflect.Descriptor instead.
 func (*WaitCompactedRequest) Descriptor() ([]byte, []int) {
-	return file_storepb_store_proto_rawDescGZIP(), []int{31}
+	return file_storepb_store_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *WaitCompactedRequest) GetCompactRevision() int64 {
@@ -2529,7 +2630,7 @@ type WaitCompactedResponse struct {
 
 func (x *WaitCompactedResponse) Reset() {
 	*x = WaitCompactedResponse{}
-	mi := &file_storepb_store_proto_msgTypes[32]
+	mi := &file_storepb_store_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2541,7 +2642,7 @@ func (x *WaitCompactedResponse) String() string {
 func (*WaitCompactedResponse) ProtoMessage() {}
 
 func (x *WaitCompactedResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_storepb_store_proto_msgTypes[32]
+	mi := &file_storepb_store_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2554,7 +2655,7 @@ func (x *WaitCompactedResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WaitCompactedResponse.ProtoReflect.Descriptor instead.
 func (*WaitCompactedResponse) Descriptor() ([]byte, []int) {
-	return file_storepb_store_proto_rawDescGZIP(), []int{32}
+	return file_storepb_store_proto_rawDescGZIP(), []int{33}
 }
 
 type ObserveRequest struct {
@@ -2565,7 +2666,7 @@ type ObserveRequest struct {
 
 func (x *ObserveRequest) Reset() {
 	*x = ObserveRequest{}
-	mi := &file_storepb_store_proto_msgTypes[33]
+	mi := &file_storepb_store_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2577,7 +2678,7 @@ func (x *ObserveRequest) String() string {
 func (*ObserveRequest) ProtoMessage() {}
 
 func (x *ObserveRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_storepb_store_proto_msgTypes[33]
+	mi := &file_storepb_store_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2590,7 +2691,7 @@ func (x *ObserveRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ObserveRequest.ProtoReflect.Descriptor instead.
 func (*ObserveRequest) Descriptor() ([]byte, []int) {
-	return file_storepb_store_proto_rawDescGZIP(), []int{33}
+	return file_storepb_store_proto_rawDescGZIP(), []int{34}
 }
 
 // Heartbeat is the sign of life of a store that serves.
@@ -2605,7 +2706,7 @@ type Heartbeat struct {
 
 func (x *Heartbeat) Reset() {
 	*x = Heartbeat{}
-	mi := &file_storepb_store_proto_msgTypes[34]
+	mi := &file_storepb_store_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2617,7 +2718,7 @@ func (x *Heartbeat) String() string {
 func (*Heartbeat) ProtoMessage() {}
 
 func (x *Heartbeat) ProtoReflect() protoreflect.Message {
-	mi := &file_storepb_store_proto_msgTypes[34]
+	mi := &file_storepb_store_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2630,7 +2731,7 @@ func (x *Heartbeat) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Heartbeat.ProtoReflect.Descriptor instead.
 func (*Heartbeat) Descriptor() ([]byte, []int) {
-	return file_storepb_store_proto_rawDescGZIP(), []int{34}
+	return file_storepb_store_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *Heartbeat) GetClusterId() uint64 {
@@ -2662,7 +2763,7 @@ type TokenExpiries_Token struct {
 
 func (x *TokenExpiries_Token) Reset() {
 	*x = TokenExpiries_Token{}
-	mi := &file_storepb_store_proto_msgTypes[35]
+	mi := &file_storepb_store_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2674,7 +2775,7 @@ func (x *TokenExpiries_Token) String() string {
 func (*TokenExpiries_Token) ProtoMessage() {}
 
 func (x *TokenExpiries_Token) ProtoReflect() protoreflect.Message {
-	mi := &file_storepb_store_proto_msgTypes[35]
+	mi := &file_storepb_store_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2830,23 +2931,33 @@ const file_storepb_store_proto_rawDesc = "" +
 	"\x02Op\x12\v\n" +
 	"\aGRANTED\x10\x00\x12\v\n" +
 	"\aREVOKED\x10\x01\x12\x10\n" +
-	"\fCHECKPOINTED\x10\x02\"d\n" +
+	"\fCHECKPOINTED\x10\x02\"|\n" +
 	"\rExportRequest\x12\x1b\n" +
 	"\tmin_index\x18\x01 \x01(\x04R\bminIndex\x126\n" +
-	"\x06resume\x18\x02 \x01(\v2\x1e.quartet.store.v1.ExportResumeR\x06resume\"\x8c\x01\n" +
+	"\x06resume\x18\x02 \x01(\v2\x1e.quartet.store.v1.ExportResumeR\x06resume\x12\x16\n" +
+	"\x06packed\x18\x03 \x01(\bR\x06packed\"\xa0\x01\n" +
 	"\fExportResume\x12%\n" +
 	"\x02at\x18\x01 \x01(\v2\x15.quartet.log.v1.LogIDR\x02at\x12\x14\n" +
 	"\x05stamp\x18\x02 \x01(\x04R\x05stamp\x12\x10\n" +
 	"\x03key\x18\x03 \x01(\fR\x03key\x12\x1b\n" +
 	"\trow_stamp\x18\x04 \x01(\x04R\browStamp\x12\x10\n" +
-	"\x03crc\x18\x05 \x01(\rR\x03crc\"\xb1\x01\n" +
+	"\x03crc\x18\x05 \x01(\rR\x03crc\x12\x12\n" +
+	"\x04next\x18\x06 \x01(\x04R\x04next\"\xe7\x01\n" +
 	"\vExportChunk\x12%\n" +
 	"\x02at\x18\x01 \x01(\v2\x15.quartet.log.v1.LogIDR\x02at\x12\x14\n" +
 	"\x05stamp\x18\x02 \x01(\x04R\x05stamp\x12)\n" +
 	"\x04rows\x18\x03 \x03(\v2\x15.quartet.store.v1.RowR\x04rows\x12\x10\n" +
 	"\x03crc\x18\x04 \x01(\rR\x03crc\x12\x12\n" +
 	"\x04last\x18\x05 \x01(\bR\x04last\x12\x14\n" +
-	"\x05bytes\x18\x06 \x01(\x03R\x05bytes\"\x11\n" +
+	"\x05bytes\x18\x06 \x01(\x03R\x05bytes\x124\n" +
+	"\x06packed\x18\a \x01(\v2\x1c.quartet.store.v1.PackedRowsR\x06packed\"T\n" +
+	"\n" +
+	"PackedRows\x12\x12\n" +
+	"\x04data\x18\x01 \x01(\fR\x04data\x12\x1e\n" +
+	"\n" +
+	"compressed\x18\x02 \x01(\bR\n" +
+	"compressed\x12\x12\n" +
+	"\x04next\x18\x03 \x01(\x04R\x04next\"\x11\n" +
 	"\x0fSnapshotRequest\"A\n" +
 	"\rSnapshotChunk\x12\x12\n" +
 	"\x04blob\x18\x01 \x01(\fR\x04blob\x12\x1c\n" +
@@ -2855,7 +2966,7 @@ const file_storepb_store_proto_rawDesc = "" +
 	"\x03key\x18\x01 \x01(\fR\x03key\x12\x14\n" +
 	"\x05stamp\x18\x02 \x01(\x04R\x05stamp\x12\x14\n" +
 	"\x05value\x18\x03 \x01(\fR\x05value\"\x12\n" +
-	"\x10GetStatusRequest\"\xb9\b\n" +
+	"\x10GetStatusRequest\"\xe5\b\n" +
 	"\x06Status\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\x04R\tclusterId\x12\x1b\n" +
@@ -2896,7 +3007,8 @@ const file_storepb_store_proto_rawDesc = "" +
 	"\trepairing\x18\x1e \x01(\bR\trepairing\x12%\n" +
 	"\x0erepair_blocked\x18\x1f \x01(\bR\rrepairBlocked\x122\n" +
 	"\arepairs\x18  \x03(\v2\x18.quartet.store.v1.RepairR\arepairs\x12\x12\n" +
-	"\x04kept\x18! \x03(\tR\x04kept\"2\n" +
+	"\x04kept\x18! \x03(\tR\x04kept\x12*\n" +
+	"\x11packed_copy_bytes\x18\" \x01(\x03R\x0fpackedCopyBytes\"2\n" +
 	"\x06Repair\x12\x12\n" +
 	"\x04time\x18\x01 \x01(\x03R\x04time\x12\x14\n" +
 	"\x05cause\x18\x02 \x01(\tR\x05cause\"3\n" +
@@ -2955,7 +3067,7 @@ func file_storepb_store_proto_rawDescGZIP() []byte {
 }
 
 var file_storepb_store_proto_enumTypes = make([]protoimpl.EnumInfo, 3)
-var file_storepb_store_proto_msgTypes = make([]protoimpl.MessageInfo, 36)
+var file_storepb_store_proto_msgTypes = make([]protoimpl.MessageInfo, 37)
 var file_storepb_store_proto_goTypes = []any{
 	(Outcome_Fate)(0),             // 0: quartet.store.v1.Outcome.Fate
 	(ReadRequest_Kind)(0),         // 1: quartet.store.v1.ReadRequest.Kind
@@ -2980,83 +3092,85 @@ var file_storepb_store_proto_goTypes = []any{
 	(*ExportRequest)(nil),         // 20: quartet.store.v1.ExportRequest
 	(*ExportResume)(nil),          // 21: quartet.store.v1.ExportResume
 	(*ExportChunk)(nil),           // 22: quartet.store.v1.ExportChunk
-	(*SnapshotRequest)(nil),       // 23: quartet.store.v1.SnapshotRequest
-	(*SnapshotChunk)(nil),         // 24: quartet.store.v1.SnapshotChunk
-	(*Row)(nil),                   // 25: quartet.store.v1.Row
-	(*GetStatusRequest)(nil),      // 26: quartet.store.v1.GetStatusRequest
-	(*Status)(nil),                // 27: quartet.store.v1.Status
-	(*Repair)(nil),                // 28: quartet.store.v1.Repair
-	(*Alarm)(nil),                 // 29: quartet.store.v1.Alarm
-	(*HashRequest)(nil),           // 30: quartet.store.v1.HashRequest
-	(*HashResponse)(nil),          // 31: quartet.store.v1.HashResponse
-	(*ReclaimRequest)(nil),        // 32: quartet.store.v1.ReclaimRequest
-	(*ReclaimResponse)(nil),       // 33: quartet.store.v1.ReclaimResponse
-	(*WaitCompactedRequest)(nil),  // 34: quartet.store.v1.WaitCompactedRequest
-	(*WaitCompactedResponse)(nil), // 35: quartet.store.v1.WaitCompactedResponse
-	(*ObserveRequest)(nil),        // 36: quartet.store.v1.ObserveRequest
-	(*Heartbeat)(nil),             // 37: quartet.store.v1.Heartbeat
-	(*TokenExpiries_Token)(nil),   // 38: quartet.store.v1.TokenExpiries.Token
-	(*buspb.Revision)(nil),        // 39: quartet.bus.v1.Revision
-	(*logpb.LogID)(nil),           // 40: quartet.log.v1.LogID
-	(*logpb.Gateway)(nil),         // 41: quartet.log.v1.Gateway
-	(*buspb.Batch)(nil),           // 42: quartet.bus.v1.Batch
+	(*PackedRows)(nil),            // 23: quartet.store.v1.PackedRows
+	(*SnapshotRequest)(nil),       // 24: quartet.store.v1.SnapshotRequest
+	(*SnapshotChunk)(nil),         // 25: quartet.store.v1.SnapshotChunk
+	(*Row)(nil),                   // 26: quartet.store.v1.Row
+	(*GetStatusRequest)(nil),      // 27: quartet.store.v1.GetStatusRequest
+	(*Status)(nil),                // 28: quartet.store.v1.Status
+	(*Repair)(nil),                // 29: quartet.store.v1.Repair
+	(*Alarm)(nil),                 // 30: quartet.store.v1.Alarm
+	(*HashRequest)(nil),           // 31: quartet.store.v1.HashRequest
+	(*HashResponse)(nil),          // 32: quartet.store.v1.HashResponse
+	(*ReclaimRequest)(nil),        // 33: quartet.store.v1.ReclaimRequest
+	(*ReclaimResponse)(nil),       // 34: quartet.store.v1.ReclaimResponse
+	(*WaitCompactedRequest)(nil),  // 35: quartet.store.v1.WaitCompactedRequest
+	(*WaitCompactedResponse)(nil), // 36: quartet.store.v1.WaitCompactedResponse
+	(*ObserveRequest)(nil),        // 37: quartet.store.v1.ObserveRequest
+	(*Heartbeat)(nil),             // 38: quartet.store.v1.Heartbeat
+	(*TokenExpiries_Token)(nil),   // 39: quartet.store.v1.TokenExpiries.Token
+	(*buspb.Revision)(nil),        // 40: quartet.bus.v1.Revision
+	(*logpb.LogID)(nil),           // 41: quartet.log.v1.LogID
+	(*logpb.Gateway)(nil),         // 42: quartet.log.v1.Gateway
+	(*buspb.Batch)(nil),           // 43: quartet.bus.v1.Batch
 }
 var file_storepb_store_proto_depIdxs = []int32{
 	5,  // 0: quartet.store.v1.OutcomeBatch.outcomes:type_name -> quartet.store.v1.Outcome
 	0,  // 1: quartet.store.v1.Outcome.fate:type_name -> quartet.store.v1.Outcome.Fate
 	7,  // 2: quartet.store.v1.ReadBatch.reads:type_name -> quartet.store.v1.ReadRequest
 	1,  // 3: quartet.store.v1.ReadRequest.kind:type_name -> quartet.store.v1.ReadRequest.Kind
-	38, // 4: quartet.store.v1.TokenExpiries.tokens:type_name -> quartet.store.v1.TokenExpiries.Token
+	39, // 4: quartet.store.v1.TokenExpiries.tokens:type_name -> quartet.store.v1.TokenExpiries.Token
 	10, // 5: quartet.store.v1.ReadResults.results:type_name -> quartet.store.v1.ReadResult
 	7,  // 6: quartet.store.v1.ScanRequest.read:type_name -> quartet.store.v1.ReadRequest
-	39, // 7: quartet.store.v1.HistoryChunk.revisions:type_name -> quartet.bus.v1.Revision
-	40, // 8: quartet.store.v1.FollowRequest.after:type_name -> quartet.log.v1.LogID
-	40, // 9: quartet.store.v1.LeaseChanges.at:type_name -> quartet.log.v1.LogID
+	40, // 7: quartet.store.v1.HistoryChunk.revisions:type_name -> quartet.bus.v1.Revision
+	41, // 8: quartet.store.v1.FollowRequest.after:type_name -> quartet.log.v1.LogID
+	41, // 9: quartet.store.v1.LeaseChanges.at:type_name -> quartet.log.v1.LogID
 	19, // 10: quartet.store.v1.LeaseChanges.changes:type_name -> quartet.store.v1.LeaseChange
 	2,  // 11: quartet.store.v1.LeaseChange.op:type_name -> quartet.store.v1.LeaseChange.Op
 	21, // 12: quartet.store.v1.ExportRequest.resume:type_name -> quartet.store.v1.ExportResume
-	40, // 13: quartet.store.v1.ExportResume.at:type_name -> quartet.log.v1.LogID
-	40, // 14: quartet.store.v1.ExportChunk.at:type_name -> quartet.log.v1.LogID
-	25, // 15: quartet.store.v1.ExportChunk.rows:type_name -> quartet.store.v1.Row
-	40, // 16: quartet.store.v1.Status.applied:type_name -> quartet.log.v1.LogID
-	40, // 17: quartet.store.v1.Status.synced:type_name -> quartet.log.v1.LogID
-	41, // 18: quartet.store.v1.Status.gateways:type_name -> quartet.log.v1.Gateway
-	29, // 19: quartet.store.v1.Status.alarms:type_name -> quartet.store.v1.Alarm
-	28, // 20: quartet.store.v1.Status.repairs:type_name -> quartet.store.v1.Repair
-	40, // 21: quartet.store.v1.Heartbeat.applied:type_name -> quartet.log.v1.LogID
-	3,  // 22: quartet.store.v1.Store.Outcomes:input_type -> quartet.store.v1.OutcomesRequest
-	6,  // 23: quartet.store.v1.Store.Read:input_type -> quartet.store.v1.ReadBatch
-	11, // 24: quartet.store.v1.Store.Scan:input_type -> quartet.store.v1.ScanRequest
-	13, // 25: quartet.store.v1.Store.History:input_type -> quartet.store.v1.HistoryRequest
-	15, // 26: quartet.store.v1.Store.Follow:input_type -> quartet.store.v1.FollowRequest
-	16, // 27: quartet.store.v1.Store.Leases:input_type -> quartet.store.v1.LeasesRequest
-	20, // 28: quartet.store.v1.Store.Export:input_type -> quartet.store.v1.ExportRequest
-	23, // 29: quartet.store.v1.Store.Snapshot:input_type -> quartet.store.v1.SnapshotRequest
-	26, // 30: quartet.store.v1.Store.GetStatus:input_type -> quartet.store.v1.GetStatusRequest
-	36, // 31: quartet.store.v1.Store.Observe:input_type -> quartet.store.v1.ObserveRequest
-	30, // 32: quartet.store.v1.Store.Hash:input_type -> quartet.store.v1.HashRequest
-	32, // 33: quartet.store.v1.Store.Reclaim:input_type -> quartet.store.v1.ReclaimRequest
-	34, // 34: quartet.store.v1.Store.WaitCompacted:input_type -> quartet.store.v1.WaitCompactedRequest
-	17, // 35: quartet.store.v1.LeaseFeed.Subscribe:input_type -> quartet.store.v1.LeaseFeedRequest
-	4,  // 36: quartet.store.v1.Store.Outcomes:output_type -> quartet.store.v1.OutcomeBatch
-	9,  // 37: quartet.store.v1.Store.Read:output_type -> quartet.store.v1.ReadResults
-	12, // 38: quartet.store.v1.Store.Scan:output_type -> quartet.store.v1.ScanChunk
-	14, // 39: quartet.store.v1.Store.History:output_type -> quartet.store.v1.HistoryChunk
-	42, // 40: quartet.store.v1.Store.Follow:output_type -> quartet.bus.v1.Batch
-	18, // 41: quartet.store.v1.Store.Leases:output_type -> quartet.store.v1.LeaseChanges
-	22, // 42: quartet.store.v1.Store.Export:output_type -> quartet.store.v1.ExportChunk
-	24, // 43: quartet.store.v1.Store.Snapshot:output_type -> quartet.store.v1.SnapshotChunk
-	27, // 44: quartet.store.v1.Store.GetStatus:output_type -> quartet.store.v1.Status
-	37, // 45: quartet.store.v1.Store.Observe:output_type -> quartet.store.v1.Heartbeat
-	31, // 46: quartet.store.v1.Store.Hash:output_type -> quartet.store.v1.HashResponse
-	33, // 47: quartet.store.v1.Store.Reclaim:output_type -> quartet.store.v1.ReclaimResponse
-	35, // 48: quartet.store.v1.Store.WaitCompacted:output_type -> quartet.store.v1.WaitCompactedResponse
-	18, // 49: quartet.store.v1.LeaseFeed.Subscribe:output_type -> quartet.store.v1.LeaseChanges
-	36, // [36:50] is the sub-list for method output_type
-	22, // [22:36] is the sub-list for method input_type
-	22, // [22:22] is the sub-list for extension type_name
-	22, // [22:22] is the sub-list for extension extendee
-	0,  // [0:22] is the sub-list for field type_name
+	41, // 13: quartet.store.v1.ExportResume.at:type_name -> quartet.log.v1.LogID
+	41, // 14: quartet.store.v1.ExportChunk.at:type_name -> quartet.log.v1.LogID
+	26, // 15: quartet.store.v1.ExportChunk.rows:type_name -> quartet.store.v1.Row
+	23, // 16: quartet.store.v1.ExportChunk.packed:type_name -> quartet.store.v1.PackedRows
+	41, // 17: quartet.store.v1.Status.applied:type_name -> quartet.log.v1.LogID
+	41, // 18: quartet.store.v1.Status.synced:type_name -> quartet.log.v1.LogID
+	42, // 19: quartet.store.v1.Status.gateways:type_name -> quartet.log.v1.Gateway
+	30, // 20: quartet.store.v1.Status.alarms:type_name -> quartet.store.v1.Alarm
+	29, // 21: quartet.store.v1.Status.repairs:type_name -> quartet.store.v1.Repair
+	41, // 22: quartet.store.v1.Heartbeat.applied:type_name -> quartet.log.v1.LogID
+	3,  // 23: quartet.store.v1.Store.Outcomes:input_type -> quartet.store.v1.OutcomesRequest
+	6,  // 24: quartet.store.v1.Store.Read:input_type -> quartet.store.v1.ReadBatch
+	11, // 25: quartet.store.v1.Store.Scan:input_type -> quartet.store.v1.ScanRequest
+	13, // 26: quartet.store.v1.Store.History:input_type -> quartet.store.v1.HistoryRequest
+	15, // 27: quartet.store.v1.Store.Follow:input_type -> quartet.store.v1.FollowRequest
+	16, // 28: quartet.store.v1.Store.Leases:input_type -> quartet.store.v1.LeasesRequest
+	20, // 29: quartet.store.v1.Store.Export:input_type -> quartet.store.v1.ExportRequest
+	24, // 30: quartet.store.v1.Store.Snapshot:input_type -> quartet.store.v1.SnapshotRequest
+	27, // 31: quartet.store.v1.Store.GetStatus:input_type -> quartet.store.v1.GetStatusRequest
+	37, // 32: quartet.store.v1.Store.Observe:input_type -> quartet.store.v1.ObserveRequest
+	31, // 33: quartet.store.v1.Store.Hash:input_type -> quartet.store.v1.HashRequest
+	33, // 34: quartet.store.v1.Store.Reclaim:input_type -> quartet.store.v1.ReclaimRequest
+	35, // 35: quartet.store.v1.Store.WaitCompacted:input_type -> quartet.store.v1.WaitCompactedRequest
+	17, // 36: quartet.store.v1.LeaseFeed.Subscribe:input_type -> quartet.store.v1.LeaseFeedRequest
+	4,  // 37: quartet.store.v1.Store.Outcomes:output_type -> quartet.store.v1.OutcomeBatch
+	9,  // 38: quartet.store.v1.Store.Read:output_type -> quartet.store.v1.ReadResults
+	12, // 39: quartet.store.v1.Store.Scan:output_type -> quartet.store.v1.ScanChunk
+	14, // 40: quartet.store.v1.Store.History:output_type -> quartet.store.v1.HistoryChunk
+	43, // 41: quartet.store.v1.Store.Follow:output_type -> quartet.bus.v1.Batch
+	18, // 42: quartet.store.v1.Store.Leases:output_type -> quartet.store.v1.LeaseChanges
+	22, // 43: quartet.store.v1.Store.Export:output_type -> quartet.store.v1.ExportChunk
+	25, // 44: quartet.store.v1.Store.Snapshot:output_type -> quartet.store.v1.SnapshotChunk
+	28, // 45: quartet.store.v1.Store.GetStatus:output_type -> quartet.store.v1.Status
+	38, // 46: quartet.store.v1.Store.Observe:output_type -> quartet.store.v1.Heartbeat
+	32, // 47: quartet.store.v1.Store.Hash:output_type -> quartet.store.v1.HashResponse
+	34, // 48: quartet.store.v1.Store.Reclaim:output_type -> quartet.store.v1.ReclaimResponse
+	36, // 49: quartet.store.v1.Store.WaitCompacted:output_type -> quartet.store.v1.WaitCompactedResponse
+	18, // 50: quartet.store.v1.LeaseFeed.Subscribe:output_type -> quartet.store.v1.LeaseChanges
+	37, // [37:51] is the sub-list for method output_type
+	23, // [23:37] is the sub-list for method input_type
+	23, // [23:23] is the sub-list for extension type_name
+	23, // [23:23] is the sub-list for extension extendee
+	0,  // [0:23] is the sub-list for field type_name
 }
 
 func init() { file_storepb_store_proto_init() }
@@ -3070,7 +3184,7 @@ func file_storepb_store_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_storepb_store_proto_rawDesc), len(file_storepb_store_proto_rawDesc)),
 			NumEnums:      3,
-			NumMessages:   36,
+			NumMessages:   37,
 			NumExtensions: 0,
 			NumServices:   2,
 		},

@@ -16,8 +16,11 @@ const loadFreeBytes = 16 << 20
 // Load replaces the store with the state at pos, and opens it. The previous store must be closed. It
 // stays in place until the new store is complete and synced, and is removed when the new store has been
 // opened. If keep is true, it is moved aside instead. Load also ends the fencing of the store.
-func (d *Dir) Load(pos engine.Position, from engine.Rows, keep bool, proceed func(done, total int64) error) (*rowstore.Store, error) {
-	err := d.loadFilling(pos, func() ([]engine.Row, error) {
+//
+// If ordered is true, the rows have the order of segments. Otherwise they are in key order, and Load calls
+// proceed while it writes them after a sort.
+func (d *Dir) Load(pos engine.Position, ordered bool, from engine.Rows, keep bool, proceed func(done, total int64) error) (*rowstore.Store, error) {
+	err := d.loadFilling(pos, ordered, func() ([]engine.Row, error) {
 		if err := d.CheckRoom(loadFreeBytes); err != nil {
 			return nil, err
 		}
@@ -47,7 +50,7 @@ func (d *Dir) Load(pos engine.Position, from engine.Rows, keep bool, proceed fun
 }
 
 // loadFilling writes a state to <engine>.filling.
-func (d *Dir) loadFilling(pos engine.Position, from engine.Rows, proceed func(done, total int64) error) (err error) {
+func (d *Dir) loadFilling(pos engine.Position, ordered bool, from engine.Rows, proceed func(done, total int64) error) (err error) {
 	temporary, err := d.MkdirTemp()
 	if err != nil {
 		return err
@@ -56,6 +59,9 @@ func (d *Dir) loadFilling(pos engine.Position, from engine.Rows, proceed func(do
 	rows, err := d.createAndOpen(d.path(fillingSuffix))
 	if err != nil {
 		return err
+	}
+	if ordered {
+		return errors.Join(rows.LoadOrdered(pos, from), rows.Close())
 	}
 	return errors.Join(rows.Load(pos, from, temporary, proceed), rows.Close())
 }

@@ -109,7 +109,7 @@ func (d *Dir) copyFormat1(proceed ProceedFunc) (err error) {
 	defer rows.Close()
 	done := int64(0)
 	runs := inRuns(rows)
-	err = d.loadFilling(want.position, func() ([]engine.Row, error) {
+	err = d.loadFilling(want.position, false, func() ([]engine.Row, error) {
 		if err := proceed("sorting the rows for data format 3", done, want.info.Rows); err != nil {
 			return nil, err
 		}

@@ -40,10 +40,7 @@ func save(t testing.TB) string {
 		t.Fatal(err)
 	}
 	path := filepath.Join(t.TempDir(), "snapshot.db")
-	if err := Write(path, Source{Rows: e, At: 5, Meta: meta, Proceed: func() error { return nil }}); err != nil {
-		t.Fatal(err)
-	}
-	if err := Seal(path); err != nil {
+	if err := Write(path, Source{Rows: e, At: 5, Meta: meta}); err != nil {
 		t.Fatal(err)
 	}
 	return path

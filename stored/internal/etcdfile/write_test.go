@@ -31,7 +31,7 @@ func TestFileIsCompact(t *testing.T) {
 		t.Fatal(err)
 	}
 	path := filepath.Join(t.TempDir(), "snapshot.db")
-	if err := Write(path, Source{Rows: e, At: 2, Floor: 2, Meta: meta, Proceed: func() error { return nil }}); err != nil {
+	if err := Write(path, Source{Rows: e, At: 2, Floor: 2, Meta: meta}); err != nil {
 		t.Fatal(err)
 	}
 	f, err := Open(path, true, nil)

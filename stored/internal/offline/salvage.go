@@ -85,9 +85,6 @@ func Salvage(d *datadir.Dir, o SalvageOptions, report progress.Func) (result Sal
 	if err := errors.Join(err, s.list.Flush()); err != nil {
 		return result, err
 	}
-	if err := etcdfile.Seal(part); err != nil {
-		return result, err
-	}
 	if err := durable.Rename(part, o.File); err != nil {
 		return result, err
 	}

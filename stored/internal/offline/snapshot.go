@@ -56,9 +56,5 @@ func writeSnapshot(d *datadir.Dir, path string, report progress.Func) (info data
 		return info, err
 	}
 	report.Report("writing the snapshot", 0, 0)
-	err = etcdfile.Write(path, etcdfile.Source{Rows: e, At: view.Stamp, Floor: floor, Meta: view.Meta, Proceed: func() error { return nil }})
-	if err != nil {
-		return info, err
-	}
-	return datadir.InfoOf(&view), etcdfile.Seal(path)
+	return datadir.InfoOf(&view), etcdfile.Write(path, etcdfile.Source{Rows: e, At: view.Stamp, Floor: floor, Meta: view.Meta})
 }

@@ -48,12 +48,43 @@ func (s *Store) Load(pos engine.Position, rows engine.Rows, tempDir string, proc
 	return s.Checkpoint(pos)
 }
 
+// LoadOrdered is Load for rows in the order that Append requires. It needs no temporary file, and does not
+// keep the rows' values.
+func (s *Store) LoadOrdered(pos engine.Position, rows engine.Rows) (err error) {
+	importer := NewImporter(s, func() error { return nil })
+	defer func() { err = errors.Join(err, importer.Wait()) }()
+	for {
+		run, err := rows()
+		if errors.Is(err, io.EOF) {
+			return importer.Finish(pos)
+		}
+		if err != nil {
+			return err
+		}
+		for _, r := range run {
+			if r.Stamp > pos.Stamp {
+				return fmt.Errorf("%w: row %.80q at stamp %d is newer than its state", engine.ErrCorrupt, r.Key, r.Stamp)
+			}
+			if err := importer.Import(r); err != nil {
+				return err
+			}
+		}
+	}
+}
+
 // loadRowBytes is what Load needs for each row beyond its record and its key: first the header in the
 // temporary file, and then the row in the index.
 const loadRowBytes = 64
 
 // LoadBytes estimates the disk space that Load needs for this store's state, if the temporary file shrinks.
+// That file is not compressed.
 func (s *Store) LoadBytes() int64 {
+	v := s.view.Load()
+	return max(s.Sizes().Live, v.valueBytes) + v.keyBytes + v.rows*loadRowBytes
+}
+
+// OrderedLoadBytes estimates the disk space that LoadOrdered needs for this store's state.
+func (s *Store) OrderedLoadBytes() int64 {
 	v := s.view.Load()
 	return s.Sizes().Live + v.keyBytes + v.rows*loadRowBytes
 }

@@ -3,8 +3,10 @@
 //
 // The stream consists of rows with their stamps, so the two stores may use different engines and data
 // formats. It holds every readable version of each key, the history from the compact revision on, and
-// the newest version of all other rows (rows.go). Its content depends on the position and the compact
-// revision, but not on how far the sender has purged.
+// the newest version of all other rows.
+//
+// The rows are compressed (pack.go) and have the order of the sender's segments, so both sides work
+// sequentially. If either side is release 0.1.0 or 0.2.0, they are uncompressed and in key order.
 //
 // # Receiving
 //

@@ -33,6 +33,10 @@ type Copy struct {
 	Bytes    int64
 	// From is the source's name.
 	From string
+	// Ordered is true if the rows arrive in the order of their stamps instead of their keys.
+	Ordered bool
+	// Received is the size of the chunks so far, as they were sent.
+	Received int64
 
 	ctx     context.Context
 	cancel  context.CancelFunc
@@ -43,6 +47,7 @@ type Copy struct {
 	resume  storepb.ExportResume
 	resumes int // since the last chunk
 	done    bool
+	unpacker
 }
 
 // Begin starts a transfer from the best of the sources that sends a first chunk. local is the status of
@@ -63,12 +68,12 @@ func (r *Receiver) Begin(ctx context.Context, local *consensuspb.Status, sources
 func (r *Receiver) begin(ctx context.Context, s Peer, least uint64) (*Copy, error) {
 	c := &Copy{From: s.Member.Name, log: r.Log, client: s.Client}
 	c.ctx, c.cancel = context.WithCancel(ctx)
-	first, err := c.open(&storepb.ExportRequest{MinIndex: least})
+	first, err := c.open(&storepb.ExportRequest{MinIndex: least, Packed: true})
 	if err != nil {
 		c.Close()
 		return nil, err
 	}
-	c.next, c.Bytes = first, first.Bytes
+	c.next, c.Bytes, c.Ordered = first, first.Bytes, first.Packed != nil
 	c.Position = engine.Position{Log: logid.FromProto(first.At), Stamp: engine.Stamp(first.Stamp)}
 	c.resume.At, c.resume.Stamp = first.At, first.Stamp
 	return c, nil
@@ -82,16 +87,27 @@ func (c *Copy) open(req *storepb.ExportRequest) (*storepb.ExportChunk, error) {
 	return c.stream.Recv()
 }
 
-// Rows is the engine.Rows of the copy.
+// Rows is the engine.Rows of the copy. If Ordered is true, the values are valid until the next call.
 func (c *Copy) Rows() ([]engine.Row, error) {
 	if c.done {
 		return nil, io.EOF
 	}
 	chunk, err := c.receive()
+	if errors.Is(err, io.EOF) {
+		err = io.ErrUnexpectedEOF // the caller would take io.EOF for the end of the rows
+	}
 	if err != nil {
 		return nil, fmt.Errorf("state transfer from member %s: %w", c.From, err)
 	}
-	c.resumes = 0
+	c.resumes, c.resume.Crc, c.done = 0, chunk.Crc, chunk.Last
+	c.Received += int64(proto.Size(chunk))
+	if c.Ordered != (chunk.Packed != nil) {
+		return nil, fmt.Errorf("%w: member %s has changed the encoding of the state transfer", engine.ErrCorrupt, c.From)
+	}
+	if c.Ordered {
+		c.resume.Next = chunk.Packed.Next
+		return c.unpack(chunk.Packed)
+	}
 	rows := make([]engine.Row, len(chunk.Rows))
 	for i, r := range chunk.Rows {
 		rows[i] = engine.Row{Key: r.Key, Value: r.Value, Stamp: engine.Stamp(r.Stamp)}
@@ -99,7 +115,6 @@ func (c *Copy) Rows() ([]engine.Row, error) {
 	if n := len(chunk.Rows); n > 0 {
 		c.resume.Key, c.resume.RowStamp = chunk.Rows[n-1].Key, chunk.Rows[n-1].Stamp
 	}
-	c.resume.Crc, c.done = chunk.Crc, chunk.Last
 	return rows, nil
 }
 
@@ -119,7 +134,7 @@ func (c *Copy) receive() (*storepb.ExportChunk, error) {
 		if err := clock.Sleep(c.ctx, resumePause); err != nil {
 			return nil, err
 		}
-		chunk, err = c.open(&storepb.ExportRequest{Resume: proto.CloneOf(&c.resume)})
+		chunk, err = c.open(&storepb.ExportRequest{Resume: proto.CloneOf(&c.resume), Packed: c.Ordered})
 	}
 	if at := logid.FromProto(chunk.At); at != c.Position.Log || chunk.Stamp != uint64(c.Position.Stamp) {
 		return nil, fmt.Errorf("%w: received a chunk of position %s@%d instead of %s@%d", engine.ErrCorrupt, at, chunk.Stamp, c.Position.Log, c.Position.Stamp)

@@ -10,12 +10,14 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"golang.org/x/time/rate"
 	"google.golang.org/grpc"
+	"google.golang.org/protobuf/proto"
 
 	"github.com/quartet-kv/quartet/proto/storepb"
 	"github.com/quartet-kv/quartet/services/errs"
 	"github.com/quartet-kv/quartet/services/logid"
 	"github.com/quartet-kv/quartet/stored/internal/engine"
 	"github.com/quartet-kv/quartet/stored/internal/mvcc"
+	"github.com/quartet-kv/quartet/stored/internal/row"
 )
 
 // exportsMax limits the concurrent exports.
@@ -56,10 +58,16 @@ func (s *Sender) Serve(req *storepb.ExportRequest, g grpc.ServerStreamingServer[
 	if err := c.begin(req); err != nil {
 		return err
 	}
-	defer c.rows.Close()
 	s.log.Info("sending a state transfer", "index", uint64(c.pos.Log.Index), "stamp", uint64(c.pos.Stamp), "resumed", req.Resume != nil)
-	if err := c.send(); err != nil {
-		return err
+	send := c.sendInKeyOrder
+	if req.Packed {
+		send = c.sendPacked
+	}
+	if err := send(req.Resume); err != nil {
+		if !s.pins.Extend(c.pos) {
+			return errs.ErrExportGone // a purge may have caused the error
+		}
+		return s.state.Rows.Report(err)
 	}
 	s.pins.Release(c.pos)
 	return nil
@@ -68,14 +76,16 @@ func (s *Sender) Serve(req *storepb.ExportRequest, g grpc.ServerStreamingServer[
 // copying is one call.
 type copying struct {
 	*Sender
-	stream grpc.ServerStreamingServer[storepb.ExportChunk]
-	pos    engine.Position
-	rows   *mvcc.Rows
-	crc    uint32
+	stream    grpc.ServerStreamingServer[storepb.ExportChunk]
+	pos       engine.Position
+	meta      row.Meta
+	floor     engine.Stamp
+	diskBytes int64
+	crc       uint32
 }
 
-// begin pins the state that is copied and finds the first row to send.
-func (c *copying) begin(req *storepb.ExportRequest) error {
+// begin pins the state that is copied.
+func (c *copying) begin(req *storepb.ExportRequest) (err error) {
 	if r := req.Resume; r != nil {
 		c.pos, c.crc = engine.Position{Log: logid.FromProto(r.At), Stamp: engine.Stamp(r.Stamp)}, r.Crc
 		if !c.pins.Extend(c.pos) {
@@ -87,53 +97,77 @@ func (c *copying) begin(req *storepb.ExportRequest) error {
 		}
 		c.pos = c.pins.Take(c.state.Rows.Synced)
 	}
-	meta, floor, err := c.state.MetaAt(c.pos.Stamp)
+	c.diskBytes = c.state.Rows.Sizes().Live
+	c.meta, c.floor, err = c.state.MetaAt(c.pos.Stamp)
+	return err
+}
+
+// sendPacked sends compressed rows in the order of the segments.
+func (c *copying) sendPacked(resume *storepb.ExportResume) error {
+	rows, err := c.state.Rows.Select(c.pos.Stamp, c.floor, c.meta, c.proceed)
 	if err != nil {
 		return err
 	}
-	c.rows = mvcc.NewRows(c.state.Rows, c.pos.Stamp, floor, meta.Compact)
-	c.rows.ExpectKeys(meta.Keys)
-	if r := req.Resume; r != nil && len(r.Key) > 0 && !c.rows.SkipTo(r.Key, engine.Stamp(r.RowStamp)) {
-		c.rows.Close()
-		return errors.Join(c.rows.Err(), errs.ErrExportGone)
+	var p packer
+	err = rows.Each(resume.GetNext(), func(seq uint64, r engine.Row) error {
+		if p.add(r); len(p.rows) < mvcc.ChunkBytes {
+			return nil
+		}
+		return c.send(&storepb.ExportChunk{Packed: p.take(seq + 1)})
+	})
+	if err != nil {
+		return err
 	}
-	return nil
+	return c.send(&storepb.ExportChunk{Packed: p.take(0), Last: true})
 }
 
-func (c *copying) send() error {
-	bytes := c.state.Rows.Sizes().Live
-	for {
-		chunk := &storepb.ExportChunk{At: c.pos.Log.Proto(), Stamp: uint64(c.pos.Stamp), Bytes: bytes}
-		size := 0
-		for size < mvcc.ChunkBytes {
-			if !c.rows.Next() {
-				chunk.Last = true
-				break
+// sendInKeyOrder serves receivers of releases 0.1.0 and 0.2.0.
+func (c *copying) sendInKeyOrder(resume *storepb.ExportResume) error {
+	rows := mvcc.NewRows(c.state.Rows, c.pos.Stamp, c.floor, c.meta.Compact)
+	defer rows.Close()
+	rows.ExpectKeys(c.meta.Keys)
+	if len(resume.GetKey()) > 0 && !rows.SkipTo(resume.Key, engine.Stamp(resume.RowStamp)) {
+		return errors.Join(rows.Err(), errs.ErrExportGone)
+	}
+	var chunk []*storepb.Row
+	for size := 0; rows.Next(); {
+		r := rows.Row()
+		chunk = append(chunk, &storepb.Row{Key: r.Key, Stamp: uint64(r.Stamp), Value: r.Value})
+		if size += len(r.Key) + len(r.Value); size >= mvcc.ChunkBytes {
+			if err := c.send(&storepb.ExportChunk{Rows: chunk}); err != nil {
+				return err
 			}
-			r := c.rows.Row()
-			chunk.Rows = append(chunk.Rows, &storepb.Row{Key: r.Key, Stamp: uint64(r.Stamp), Value: r.Value})
-			size += len(r.Key) + len(r.Value)
-		}
-		if err := c.rows.Err(); err != nil {
-			if !c.pins.Extend(c.pos) {
-				return errs.ErrExportGone // a purge may have caused the error
-			}
-			return c.state.Rows.Report(err)
-		}
-		c.crc = Sum(c.crc, chunk)
-		chunk.Crc = c.crc
-		if err := c.wait(c.stream.Context(), size); err != nil {
-			return err
-		}
-		// Rows that were read while nothing was pinned may lack some.
-		if !c.pins.Extend(c.pos) {
-			return errs.ErrExportGone
-		}
-		c.bytes.Add(float64(size)) // first: who has the last chunk may ask how many there were
-		if err := c.stream.Send(chunk); err != nil || chunk.Last {
-			return err
+			chunk, size = nil, 0
 		}
 	}
+	if err := rows.Err(); err != nil {
+		return err
+	}
+	return c.send(&storepb.ExportChunk{Rows: chunk, Last: true})
+}
+
+// send adds the position and the checksum to a chunk, and sends it within the rate limit.
+func (c *copying) send(chunk *storepb.ExportChunk) error {
+	chunk.At, chunk.Stamp, chunk.Bytes = c.pos.Log.Proto(), uint64(c.pos.Stamp), c.diskBytes
+	c.crc = Sum(c.crc, chunk)
+	chunk.Crc = c.crc
+	size := proto.Size(chunk)
+	if err := c.wait(c.stream.Context(), size); err != nil {
+		return err
+	}
+	if err := c.proceed(); err != nil {
+		return err
+	}
+	c.bytes.Add(float64(size)) // before Send, so that the count is complete when the last chunk arrives
+	return c.stream.Send(chunk)
+}
+
+// proceed renews the pin. If the pin has expired, the rows since the last call may be incomplete.
+func (c *copying) proceed() error {
+	if !c.pins.Extend(c.pos) {
+		return errs.ErrExportGone
+	}
+	return c.stream.Context().Err()
 }
 
 // wait holds the exports of this store to their limit.
@@ -160,6 +194,11 @@ func Sum(crc uint32, c *storepb.ExportChunk) uint32 {
 		head[32] = 1
 	}
 	crc = crc32.Update(crc, table, head[:])
+	if p := c.Packed; p != nil {
+		binary.BigEndian.PutUint64(head[:], p.Next)
+		head[8] = byte(btoi(p.Compressed))
+		crc = crc32.Update(crc32.Update(crc, table, head[:9]), table, p.Data)
+	}
 	for _, r := range c.Rows {
 		binary.BigEndian.PutUint64(head[:], r.Stamp)
 		binary.BigEndian.PutUint32(head[8:], uint32(len(r.Key)))
