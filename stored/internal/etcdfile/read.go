@@ -27,12 +27,15 @@ import (
 // secretLabel separates the secret that signs tokens from other hashes of the same data.
 const secretLabel = "quartet tokens"
 
+// mappedBytesMax is how much of a bucket is read between two calls of adviseScan.
+const mappedBytesMax = 32 << 20
+
 // File is a snapshot that is open for reading.
 type File struct {
-	db  *bbolt.DB
-	sum []byte
-	// secret is as hard to find as the whole file is to have.
-	secret []byte
+	db     *bbolt.DB
+	sum    []byte
+	bytes  int64  // without the checksum
+	secret []byte // nil until it is needed
 	report progress.Func
 }
 
@@ -53,7 +56,7 @@ type Info struct {
 // was copied out of etcd's data directory has none: unchecked takes such files.
 // report hears how far this is, and Restore.
 func Open(path string, unchecked bool, report progress.Func) (*File, error) {
-	sum, secret, err := checksum(path, unchecked, report)
+	sum, size, err := checksum(path, unchecked, report)
 	if err != nil {
 		return nil, err
 	}
@@ -67,7 +70,7 @@ func Open(path string, unchecked bool, report progress.Func) (*File, error) {
 	if err := checkLength(db); err != nil {
 		return nil, errors.Join(err, db.Close())
 	}
-	return &File{db: db, sum: sum, secret: secret, report: report}, nil
+	return &File{db: db, sum: sum, bytes: size, report: report}, nil
 }
 
 // checkLength refuses a file that is shorter than its meta page declares. bbolt maps the file
@@ -85,41 +88,58 @@ func checkLength(db *bbolt.DB) error {
 	})
 }
 
-// checksum is the SHA-256 of the database in a file, and a second one that the
-// first does not give away.
-func checksum(path string, unchecked bool, report progress.Func) (sum, secret []byte, err error) {
+// checksum verifies a file, and returns the SHA-256 and the size of its database.
+func checksum(path string, unchecked bool, report progress.Func) (sum []byte, size int64, err error) {
 	f, err := os.Open(path)
 	if err != nil {
-		return nil, nil, err
+		return nil, 0, err
 	}
 	defer f.Close()
 	info, err := f.Stat()
 	if err != nil {
-		return nil, nil, err
+		return nil, 0, err
 	}
-	size := info.Size()
+	size = info.Size()
 	const sectorBytes = 512 // a database is whole sectors
 	checked := size%sectorBytes == sha256.Size
 	if checked {
 		size -= sha256.Size
 	} else if !unchecked {
-		return nil, nil, fmt.Errorf("%w: %s does not end with a checksum", ErrNotASnapshot, path)
+		return nil, 0, fmt.Errorf("%w: %s does not end with a checksum", ErrNotASnapshot, path)
 	}
-	h, other := sha256.New(), hmac.New(sha256.New, []byte(secretLabel))
-	if _, err := io.CopyN(io.MultiWriter(h, other, report.Begin("checking the file", size)), f, size); err != nil {
-		return nil, nil, err
+	h := sha256.New()
+	if _, err := io.CopyN(io.MultiWriter(h, report.Begin("checking the file", size)), f, size); err != nil {
+		return nil, 0, err
 	}
 	sum = h.Sum(nil)
 	if checked {
 		want, err := io.ReadAll(f)
 		if err != nil {
-			return nil, nil, err
+			return nil, 0, err
 		}
 		if !bytes.Equal(sum, want) {
-			return nil, nil, fmt.Errorf("%w: %s does not match its checksum", ErrNotASnapshot, path)
+			return nil, 0, fmt.Errorf("%w: %s does not match its checksum", ErrNotASnapshot, path)
 		}
 	}
-	return sum, other.Sum(nil), nil
+	return sum, size, nil
+}
+
+// tokenSecret returns a hash of the database that cannot be derived from its checksum.
+func (f *File) tokenSecret() ([]byte, error) {
+	if f.secret != nil {
+		return f.secret, nil
+	}
+	file, err := os.Open(f.db.Path())
+	if err != nil {
+		return nil, err
+	}
+	defer file.Close()
+	h := hmac.New(sha256.New, []byte(secretLabel))
+	if _, err := io.CopyN(h, file, f.bytes); err != nil {
+		return nil, err
+	}
+	f.secret = h.Sum(nil)
+	return f.secret, nil
 }
 
 // Info reads the whole file. Call it before Versions and Leases: bbolt panics or faults on a
@@ -266,9 +286,9 @@ func (f *File) AuthState() (_ *auth.State, err error) {
 	}
 	s.Version = 1
 	if s.Enabled {
-		s.Secret = f.secret
+		s.Secret, err = f.tokenSecret()
 	}
-	return s, nil
+	return s, err
 }
 
 // Leases calls each for every lease.
@@ -288,7 +308,14 @@ func (f *File) each(bucket string, each func(k, v []byte) error) error {
 		if b == nil {
 			return fmt.Errorf("%w: bucket %s is missing", ErrNotASnapshot, bucket)
 		}
-		return b.ForEach(each)
+		mapped := mappedBytesMax
+		return b.ForEach(func(k, v []byte) error {
+			if mapped += elementBytes + len(k) + len(v); mapped > mappedBytesMax {
+				adviseScan(tx)
+				mapped = 0
+			}
+			return each(k, v)
+		})
 	})
 }
 
