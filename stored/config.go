@@ -121,7 +121,7 @@ func (c *Config) AddFlags(fs *pflag.FlagSet) {
 	budget.SizeVar(fs, &c.BatchBytesMax, "batch-bytes-max", "memory in bytes for the write buffer of the index; 0 selects a share of --memory-budget")
 	budget.SizeVar(fs, &c.OutcomeBytesMax, "outcome-bytes-max", "memory in bytes for command results (outcomes) that gateways have not acknowledged; 0 selects a share of --memory-budget")
 	budget.SizeVar(fs, &c.RingBytesMax, "ring-bytes-max", "memory in bytes for recent batches of the change feed, which gateways can request again; 0 selects a share of --memory-budget")
-	fs.Int64Var(&c.ExportBytesPerSecond, "export-bytes-per-second", c.ExportBytesPerSecond, "maximum total rate, in bytes per second, of state transfers to other members' stores")
+	fs.Int64Var(&c.ExportBytesPerSecond, "export-bytes-per-second", c.ExportBytesPerSecond, "maximum total rate, in compressed bytes per second, of state transfers to other members' stores")
 	fs.DurationVar(&c.CompareInterval, "compare-interval", c.CompareInterval, "interval between comparisons of the hash of all applied commands with the other members' stores; 0 disables them")
 	fs.DurationVar(&c.CompareKeysInterval, "compare-keys-interval", c.CompareKeysInterval, "interval between comparisons of the hash of all keys with the other members' stores, which read the whole store; 0 disables them")
 	fs.DurationVar(&c.ScrubInterval, "scrub-interval", c.ScrubInterval, "pause between two scrubs, which verify the segments and the index; the first scrub runs at startup; 0 disables them")

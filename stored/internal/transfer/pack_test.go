@@ -1,0 +1,62 @@
+package transfer
+
+import (
+	"bytes"
+	"crypto/rand"
+	"errors"
+	"slices"
+	"testing"
+
+	"github.com/klauspost/compress/s2"
+
+	"github.com/quartet-kv/quartet/proto/storepb"
+	"github.com/quartet-kv/quartet/stored/internal/engine"
+)
+
+func roundTrip(t testing.TB, rows ...engine.Row) *storepb.PackedRows {
+	t.Helper()
+	var p packer
+	for _, r := range rows {
+		p.add(r)
+	}
+	packed := p.take(0)
+	got, err := new(unpacker).unpack(packed)
+	if err != nil || !slices.EqualFunc(got, rows, func(a, b engine.Row) bool {
+		return a.Stamp == b.Stamp && bytes.Equal(a.Key, b.Key) && bytes.Equal(a.Value, b.Value)
+	}) {
+		t.Fatalf("the unpacked rows differ: %v", err)
+	}
+	return packed
+}
+
+func TestPackedSizes(t *testing.T) {
+	key, value := []byte("k"), make([]byte, 100_000)
+	if n := len(roundTrip(t, engine.Row{Key: key, Value: value}).Data); n > 1000 {
+		t.Errorf("zeros take %d bytes", n)
+	}
+	rand.Read(value)
+	if roundTrip(t, engine.Row{Key: key, Value: value}).Compressed {
+		t.Error("random bytes are compressed")
+	}
+	large := roundTrip(t, engine.Row{Key: key, Value: make([]byte, decompressedBytesMax)})
+	if _, err := new(unpacker).unpack(&storepb.PackedRows{Data: s2.Encode(nil, large.Data), Compressed: true}); !errors.Is(err, engine.ErrCorrupt) {
+		t.Errorf("a chunk that expands beyond the limit: %v", err)
+	}
+}
+
+func FuzzUnpack(f *testing.F) {
+	for _, n := range []int{1, 300} {
+		packed := roundTrip(f, engine.Row{Key: []byte("ka"), Value: make([]byte, n), Stamp: 500}, engine.Row{Key: []byte("kb")})
+		for end := range len(packed.Data) + 1 {
+			f.Add(packed.Data[:end], packed.Compressed)
+		}
+	}
+	f.Fuzz(func(t *testing.T, data []byte, compressed bool) {
+		var u unpacker
+		rows, err := u.unpack(&storepb.PackedRows{Data: data, Compressed: compressed})
+		if len(u.buffer) > decompressedBytesMax || err != nil && !errors.Is(err, engine.ErrCorrupt) {
+			t.Fatalf("%d bytes, %v", len(u.buffer), err)
+		}
+		roundTrip(t, rows...)
+	})
+}
