@@ -1,6 +1,7 @@
 package allinone
 
 import (
+	"cmp"
 	"path/filepath"
 
 	"github.com/quartet-kv/quartet/consensusd"
@@ -28,6 +29,7 @@ func (m *member) storeConfig() stored.Config {
 	sc.MemberConsensus = []string{m.self}
 	sc.QuotaBytes, sc.DiskReserveBytes, sc.CompareKeysInterval = m.QuotaBytes, m.DiskReserveBytes, m.CorruptCheck
 	sc.ScrubInterval, sc.RepairsPerDay = m.ScrubInterval, m.RepairsPerDay
+	sc.ExportBytesPerSecond = cmp.Or(m.ExportBytesPerSecond, sc.ExportBytesPerSecond)
 	m.Memory.configureStore(&sc, 1)
 	return sc
 }

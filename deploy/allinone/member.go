@@ -60,6 +60,8 @@ type Options struct {
 	LeaderPriority uint32
 	// Memory is the member's memory budget.
 	Memory Memory
+	// ExportBytesPerSecond limits the state transfers that the member sends; 0 selects the default.
+	ExportBytesPerSecond int64
 }
 
 // DefaultOptions are the daemons' own.
@@ -68,7 +70,7 @@ func DefaultOptions() Options {
 	return Options{
 		Engine: store.Engine, DiskReserveBytes: store.DiskReserveBytes, LogLagBytes: consensusd.DefaultConfig().LogLagBytes,
 		CheckpointInterval: leased.DefaultConfig().CheckpointInterval, ScrubInterval: store.ScrubInterval,
-		RepairsPerDay: consensusd.DefaultConfig().RepairsPerDay,
+		RepairsPerDay: consensusd.DefaultConfig().RepairsPerDay, ExportBytesPerSecond: store.ExportBytesPerSecond,
 	}
 }
 

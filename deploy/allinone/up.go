@@ -33,6 +33,8 @@ type UpConfig struct {
 	Log         *slog.Logger
 	// Memory is the memory budget of the whole cluster.
 	Memory Memory
+	// ExportBytesPerSecond limits the state transfers that each member sends; 0 selects the default.
+	ExportBytesPerSecond int64
 }
 
 // NewUp opens the cluster's data and returns a function that runs the cluster until its context ends. A nil Log
@@ -100,6 +102,7 @@ func (u *up) member(i int, order, state, time *daemon.Stage) error {
 	}
 	sc := stored.DefaultConfig()
 	sc.Name, sc.DataDir, sc.Engine = address("stored", i), filepath.Join(dir, "store"), u.Engine
+	sc.ExportBytesPerSecond = cmp.Or(u.ExportBytesPerSecond, sc.ExportBytesPerSecond)
 	sc.MemberConsensus = []string{address("consensusd", i)}
 	u.Memory.configureStore(&sc, u.Members)
 	s, err := stored.New(sc, stored.Deps{Log: log("stored"), Metrics: u.metrics("stored", i), Dialer: u.fabric, Bus: u.bus})

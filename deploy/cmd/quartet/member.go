@@ -76,12 +76,15 @@ The exit status is 0 after SIGTERM or after the member was removed from the clus
 	return cmd
 }
 
+const exportRateUsage = "maximum total rate of the state transfers that a member sends, in compressed bytes per second; 0 selects the default"
+
 // ownMemberFlags returns the flags that etcd does not have.
 func ownMemberFlags(own *allinone.Options) *pflag.FlagSet {
 	fs := pflag.NewFlagSet("member", pflag.ContinueOnError)
 	fs.StringVar(&own.Engine, "engine", own.Engine, "storage engine: badger, pebble or memory")
 	fs.Int64Var(&own.LogLagBytes, "log-lag-bytes", own.LogLagBytes, "size up to which the Raft log is kept for slow followers, in bytes")
 	fs.Int64Var(&own.DiskReserveBytes, "disk-reserve-bytes", own.DiskReserveBytes, "raise the NOSPACE alarm when free disk space falls below this many bytes; 0 disables the check")
+	fs.Int64Var(&own.ExportBytesPerSecond, "export-bytes-per-second", own.ExportBytesPerSecond, exportRateUsage)
 	fs.BoolVar(&own.PromoteLearners, "promote-learners", own.PromoteLearners, "promote learners automatically when they have caught up; set it on all members")
 	fs.BoolVar(&own.LearnerWatches, "learner-watches", own.LearnerWatches, "serve watches while this member is a learner; events may be delayed")
 	fs.StringSliceVar(&own.ConsoleListen, "console-listen", nil, "addresses for the web console, which shows the cluster, its keys and events; empty disables the console")

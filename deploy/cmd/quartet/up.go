@@ -48,6 +48,7 @@ type upConfig struct {
 	tls        bool
 	log        daemon.LogFlags
 	memory     allinone.Memory
+	exportRate int64
 }
 
 func upCommand() *cobra.Command {
@@ -83,6 +84,7 @@ output. You can kill, pause and restart these processes manually to test failure
 	fs.StringVar(&c.engine, "engine", "badger", "storage engine: badger, pebble or memory")
 	fs.BoolVar(&c.tls, "tls", false, "with --split, use mutual TLS between the processes; the certificates are generated in --data-dir")
 	fs.BoolVar(&c.split, "split", false, "run each daemon and a NATS server as separate processes")
+	fs.Int64Var(&c.exportRate, "export-bytes-per-second", allinone.DefaultOptions().ExportBytesPerSecond, exportRateUsage)
 	c.log.AddFlags(fs, "warn")
 	c.memory.AddFlags(fs)
 	return cmd
@@ -112,6 +114,9 @@ func (c *upConfig) validate() error {
 	}
 	if _, err := allinone.ClientAddresses(c.clientAddr, min(max(c.gatewayCount(), 1), gatewaysMax)); err != nil {
 		all = append(all, fmt.Errorf("--client-addr=%s: %w; use host:port", c.clientAddr, err))
+	}
+	if c.exportRate != 0 && c.exportRate < 1<<20 {
+		all = append(all, fmt.Errorf("--export-bytes-per-second=%d: use at least %d", c.exportRate, 1<<20))
 	}
 	if c.dataDir == "" {
 		all = append(all, errors.New("--data-dir is empty: specify a directory"))
@@ -187,12 +192,19 @@ func (c *upConfig) cluster(dir string, addrs []string, log *slog.Logger) (func(c
 		return nil, err
 	}
 	if c.split {
+		flags := c.memory.DaemonFlags(c.members, len(addrs))
+		if c.exportRate != 0 {
+			flags[daemon.RoleStored] = append(flags[daemon.RoleStored], fmt.Sprint("--export-bytes-per-second=", c.exportRate))
+		}
 		return split.New(split.Config{
 			Members: c.members, ClientAddrs: addrs, ConsoleAddr: c.console, DataDir: dir, Engine: c.engine,
-			LogLevel: c.log.Level, LogFormat: c.log.Format, TLS: c.tls, Log: log, Flags: c.memory.DaemonFlags(c.members, len(addrs)),
+			LogLevel: c.log.Level, LogFormat: c.log.Format, TLS: c.tls, Log: log, Flags: flags,
 		})
 	}
-	return allinone.NewUp(allinone.UpConfig{Members: c.members, ClientAddrs: addrs, ConsoleAddr: c.console, DataDir: dir, Engine: c.engine, Log: log, Memory: c.memory})
+	return allinone.NewUp(allinone.UpConfig{
+		Members: c.members, ClientAddrs: addrs, ConsoleAddr: c.console, DataDir: dir, Engine: c.engine, Log: log, Memory: c.memory,
+		ExportBytesPerSecond: c.exportRate,
+	})
 }
 
 // checkDir refuses a directory that holds other data, in itself or in a member's subdirectory.
