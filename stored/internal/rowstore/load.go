@@ -78,15 +78,17 @@ const loadRowBytes = 64
 
 // LoadBytes estimates the disk space that Load needs for this store's state, if the temporary file shrinks.
 // That file is not compressed.
-func (s *Store) LoadBytes() int64 {
-	v := s.view.Load()
-	return max(s.Sizes().Live, v.valueBytes) + v.keyBytes + v.rows*loadRowBytes
+func (s *Store) LoadBytes() int64 { return s.Sizes().Live + s.loadIndexBytes() }
+
+// OrderedLoadBytes estimates the disk space that LoadOrdered needs for this store's state. It does not scale the
+// live rows by a compression ratio, because they may shrink less than the garbage.
+func (s *Store) OrderedLoadBytes() int64 {
+	return min(s.Sizes().Live, s.segmentBytes()) + s.loadIndexBytes()
 }
 
-// OrderedLoadBytes estimates the disk space that LoadOrdered needs for this store's state.
-func (s *Store) OrderedLoadBytes() int64 {
+func (s *Store) loadIndexBytes() int64 {
 	v := s.view.Load()
-	return s.Sizes().Live + v.keyBytes + v.rows*loadRowBytes
+	return v.keyBytes + v.rows*loadRowBytes
 }
 
 // importRow is Append for a store that has no position yet. It makes the checkpoints that are due.
