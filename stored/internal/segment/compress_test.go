@@ -11,6 +11,7 @@ import (
 	"testing"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
+	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
 
 	"github.com/quartet-kv/quartet/stored/internal/engine"
 )
@@ -213,4 +214,35 @@ func FuzzCompressedBlock(f *testing.F) {
 			}
 		}
 	})
+}
+
+func TestPowerCutWhileDictionariesChange(t *testing.T) {
+	const perFamily = 130
+	var values [][]byte
+	for i := range uint64(2 * perFamily) {
+		values = append(values, object(1+i/perFamily, i))
+	}
+	value := func(i uint64) []byte { return values[i] }
+	disk, random := vfs.NewCrashableMem(), rand.New(rand.NewPCG(1, 0))
+	must(t, create(t, disk).Close())
+	var synced uint64
+	l := open(t, errorfs.Wrap(disk, errorfs.InjectorFunc(func(errorfs.Op) error {
+		after := open(t, disk.CrashClone(vfs.CrashCloneCfg{UnsyncedDataPercent: 50, RNG: random}))
+		wantValues(t, after, max(synced, after.Synced().Next), value)
+		appendValues(t, after, 1, pod)
+		return nil
+	})))
+	for range 2 {
+		appendValues(t, l, perFamily, func(i uint64) []byte { return value(synced + i) })
+		synced += perFamily
+	}
+	before := len(l.dictionaries.all())
+	for inputs := l.Rewritable(); len(inputs) > 0 && len(l.dictionaries.all()) == before; {
+		n, err := l.Rewrite(inputs, math.MaxInt64, func(*Record) (bool, error) { return true, nil })
+		must(t, err)
+		inputs = inputs[n:]
+	}
+	if len(l.dictionaries.all()) >= before {
+		t.Errorf("the rewrites have removed none of %d dictionaries", before)
+	}
 }
