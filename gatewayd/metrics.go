@@ -114,7 +114,7 @@ var memberFamilies = func() map[string]memberFamily {
 	gauge("server_proposals_applied_total", "Index of the last log entry that this member's store has applied.")
 	gauge("server_snapshot_apply_in_progress_total", "1 while this member's store receives a state transfer, otherwise 0.")
 	gauge("server_quota_backend_bytes", "Space quota, which limits etcd_mvcc_db_total_size_in_use_in_bytes. +Inf if there is no quota.")
-	gauge("mvcc_db_total_size_in_bytes", "Size of the store's files on disk.")
+	gauge("mvcc_db_total_size_in_bytes", "Size of the store's files on disk, or the size in use if that is larger.")
 	gauge("mvcc_db_total_size_in_use_in_bytes", "Size of the keys and values, including their retained history.")
 	gauge("debugging_mvcc_keys_total", "Keys in the store.")
 	gauge("debugging_mvcc_current_revision", "Current revision of the store.")
@@ -189,7 +189,7 @@ func (m *memberMetrics) store(out memberSamples, s *storepb.Status) {
 		quota = float64(s.QuotaBytes)
 	}
 	out.send("server_quota_backend_bytes", quota)
-	out.send("mvcc_db_total_size_in_bytes", float64(s.DiskBytes))
+	out.send("mvcc_db_total_size_in_bytes", float64(max(s.DiskBytes, s.DataBytes)))
 	out.send("mvcc_db_total_size_in_use_in_bytes", float64(s.DataBytes))
 	out.send("debugging_mvcc_keys_total", float64(s.Keys))
 	out.send("debugging_mvcc_current_revision", float64(s.Revision))

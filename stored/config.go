@@ -115,7 +115,7 @@ func (c *Config) AddFlags(fs *pflag.FlagSet) {
 	fs.StringSliceVar(&c.MemberConsensus, "member-consensus", c.MemberConsensus, "addresses of consensusd: the local member first, then other members to read the log from while it is unreachable")
 	fs.StringVar(&c.NATS, "nats", c.NATS, "URL of the NATS server that carries the change feed; if empty, gateways read the changes directly from the stores")
 	memoryPolicy.AddFlag(fs, &c.MemoryBudget)
-	budget.SizeVar(fs, &c.KeyspaceBytes, "keyspace-bytes", "memory in bytes for the keys and values of the current revision; 0 selects a share of --memory-budget")
+	budget.SizeVar(fs, &c.KeyspaceBytes, "keyspace-bytes", "memory in bytes for the keys and short values of the current revision; 0 selects a share of --memory-budget")
 	fs.DurationVar(&c.SyncInterval, "sync-interval", c.SyncInterval, "maximum interval between two checkpoints of the store; after a crash, the store replays the Raft log from its last checkpoint")
 	fs.Int64Var(&c.SyncBytes, "sync-bytes", c.SyncBytes, "number of bytes written after which the store starts a checkpoint without waiting for --sync-interval")
 	budget.SizeVar(fs, &c.BatchBytesMax, "batch-bytes-max", "memory in bytes for the write buffer of the index; 0 selects a share of --memory-budget")

@@ -123,11 +123,13 @@ func (s *Stored) newInstance(rows *rowstore.Store) (*instance, error) {
 	if err != nil {
 		return nil, err
 	}
-	ks := keyspace.New(keyspace.Config{BudgetBytes: shares.keyspace})
+	half := max(shares.keyspace/2, 1)
+	ks := keyspace.New(keyspace.Config{BudgetBytes: half, ValueCacheBytes: half})
 	ks.Begin().Commit(start.Revision)
 	if blocks, ok := s.dir.KeyCounts(start.Position, start.Keys); ok {
 		ks.Restore(blocks)
 	}
+	ks.Expect(start.Keys)
 	in := &instance{log: deps.Log, rows: rows, state: mvcc.New(ks, rows, start), scrubber: &s.scrubber, start: start}
 	machine, err := apply.Load(in.state, start)
 	if err != nil {

@@ -198,7 +198,7 @@ func (s *Stored) serving(in *instance) *storepb.Status {
 		ClusterId: v.ClusterID, History: v.History.ID, MemberId: in.pipeline.Member(),
 		Applied: v.Log.Proto(), Synced: in.rows.Synced().Log.Proto(),
 		Revision: v.Revision, CompactRevision: v.Compact, RaftTerm: uint64(v.Term), Stamp: uint64(v.Stamp),
-		DiskBytes: sizes.Disk, LiveBytes: min(v.LiveBytes, sizes.Disk), Keys: v.Keys,
+		DiskBytes: sizes.Disk, LiveBytes: v.LiveBytes, Keys: v.Keys,
 		CopyBytes: in.rows.LoadBytes(), PackedCopyBytes: in.rows.OrderedLoadBytes(),
 		Engine: s.config.Engine, Gateways: in.state.Gateways(), Claim: v.Claim, ClaimMember: v.ClaimMember,
 		DataBytes: in.state.DataBytes(), QuotaBytes: s.config.QuotaBytes, Alarms: alarms, FencedMembers: fenced,

@@ -6,6 +6,9 @@
 // gateway) has all keys and their history. Each query returns either the same result as that source or
 // "not known". Callers therefore never wait for the cache, and dropping it only costs time.
 //
+// A gateway's keyspace holds whole values. A store's keyspace holds the metadata of its keys, and has a separate
+// cache for short values (values.go). The store reads all other values from its files, through the page cache.
+//
 // # States
 //
 //  1. Warming up (fill.go). The cache starts empty and is loaded in key order in the background, while

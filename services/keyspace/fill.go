@@ -36,6 +36,16 @@ func (k *Keyspace) fill(items []Item, at int64) bool {
 	return true
 }
 
+// Expect makes the keyspace partial at once if that many keys cannot fit, so that the warm-up reads no values in
+// vain. Call it after Restore.
+func (k *Keyspace) Expect(keys int64) {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	if keys*entryBytes > k.config.BudgetBytes && !k.mu.partial() {
+		k.mu.giveUp(k.config.indexBlock)
+	}
+}
+
 // Settled tells that nothing is left to Fill.
 func (k *Keyspace) Settled() bool {
 	k.mu.RLock()

@@ -31,6 +31,9 @@ const (
 type Config struct {
 	// BudgetBytes bounds Bytes(), but for what is pinned.
 	BudgetBytes int64
+	// ValueCacheBytes, if not 0, is the size of a cache for short values, in addition to BudgetBytes. The keyspace
+	// then holds no other values, and readers must check Item.ValueOmitted.
+	ValueCacheBytes int64
 	// RecentMax bounds the creates and deletes remembered.
 	RecentMax int
 	// indexBlock is how many keys a block of the index has when it is made;
@@ -48,6 +51,8 @@ type Item struct {
 	Mod     int64
 	Version int64
 	Lease   int64
+	// ValueOmitted is true if the key has a value that only the source holds. See Config.ValueCacheBytes.
+	ValueOmitted bool
 }
 
 // Exists tells whether the key is there.
@@ -72,7 +77,8 @@ type state struct {
 	// paused is true between two steps of a command. Nothing is known then.
 	paused bool
 
-	items *table
+	items  *table
+	values *valueCache // nil if the entries hold the values
 	// order has the existing keys and the remembered ones that went. Once the budget is
 	// spent there is an index in its place.
 	order *order
@@ -112,6 +118,9 @@ func New(c Config) *Keyspace {
 	}
 	k := &Keyspace{config: c, crowded: make(chan struct{}, 1)}
 	k.writer.k = k
+	if c.ValueCacheBytes > 0 {
+		k.mu.values = newValueCache(c.ValueCacheBytes)
+	}
 	k.Reset()
 	return k
 }
@@ -123,6 +132,7 @@ func (k *Keyspace) Reset() {
 	items := newTable()
 	k.mu.state = state{
 		items:   items,
+		values:  k.mu.values,
 		order:   &order{entries: items},
 		crowded: k.crowded,
 		recent:  recent{max: k.config.RecentMax, bytesMax: max(k.config.BudgetBytes/recentShare, recentBytesMin)},
@@ -152,10 +162,13 @@ func (k *Keyspace) Partial() bool {
 	return k.mu.partial()
 }
 
-// Bytes is the memory that keys, values and their overhead take.
+// Bytes is the memory that the entries and the used part of the value cache take.
 func (k *Keyspace) Bytes() int64 {
 	k.mu.RLock()
 	defer k.mu.RUnlock()
+	if c := k.mu.values; c != nil {
+		return k.mu.bytes + min(int64(c.end), int64(len(c.ring)))
+	}
 	return k.mu.bytes
 }
 
@@ -175,7 +188,7 @@ func (s *state) get(key []byte) (it Item, known bool) {
 		if s.partial() && !e.used.Load() {
 			e.used.Store(true)
 		}
-		return e.item(), true
+		return s.item(e), true
 	}
 	if s.partial() || !s.filled && string(key) >= s.cursor {
 		return Item{}, false
@@ -221,7 +234,7 @@ func (s *state) chunk(lo string, hi bound, at int64, n int, items []Item) (out [
 			return items, true
 		}
 		n--
-		items = append(items, e.item())
+		items = append(items, s.item(e))
 	}
 	return items, false
 }
@@ -306,7 +319,7 @@ func (s *state) spend(c *Config) {
 		if e := s.items.at(s.evictable.Pop()); e.mod > s.committed || e.used.Swap(false) {
 			s.evictable.Push(e.id)
 		} else {
-			s.bytes -= e.bytes()
+			s.bytes -= s.cost(e)
 			s.items.remove(e)
 		}
 	}

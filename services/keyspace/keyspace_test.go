@@ -305,9 +305,9 @@ func (r *run) check(rt *rapid.T) {
 			rt.Fatalf("%q is not found", e.key)
 		}
 		entries++
-		bytes += e.bytes()
+		bytes += s.cost(e)
 		if e.mod > r.pinned {
-			pinned += e.bytes()
+			pinned += s.cost(e)
 		}
 	}
 	if bytes != s.bytes {

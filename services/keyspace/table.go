@@ -3,8 +3,8 @@ package keyspace
 import "hash/maphash"
 
 const (
-	// slabEntries fill five of the allocator's pages.
-	slabEntries = 512
+	// slabEntries fill eleven of the allocator's pages.
+	slabEntries = 1024
 	// entriesMax leaves room in a slot for as many again, which may be pinned.
 	entriesMax = 1 << 30
 )

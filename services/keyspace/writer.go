@@ -15,10 +15,9 @@ func (k *Keyspace) Begin() *Writer {
 // key.
 func (w *Writer) Get(key []byte) (it Item, known bool) { return w.k.mu.get(key) }
 
-// Put sets the item of a key. The keyspace keeps the value's slice, so give it
-// one that pins nothing larger than the encoded key-value.
-// Mod is the revision of this command, and Create the same if the key did not
-// exist before.
+// Put sets the item of a key. Without a value cache the keyspace keeps the value's slice, which must therefore not be
+// part of anything larger than the encoded key-value. Mod is the revision of this command. Create equals Mod if the
+// key did not exist.
 func (w *Writer) Put(it Item) {
 	s := &w.k.mu.state
 	e := s.items.find(text(it.Key))
@@ -30,8 +29,7 @@ func (w *Writer) Put(it Item) {
 		return
 	}
 	existed := e.exists()
-	s.bytes += int64(len(it.Value) - len(e.value))
-	e.set(&it)
+	s.set(e, &it)
 	if existed {
 		return
 	}
@@ -46,8 +44,8 @@ func (s *state) enter(it *Item) *entry {
 	// A key of its own: the given one is a part of the first value's memory,
 	// which would live as long as the key does.
 	e := s.items.add(string(it.Key))
-	e.set(it)
-	s.bytes += e.bytes()
+	s.bytes += s.cost(e)
+	s.set(e, it)
 	s.triesOwed += 2
 	if s.partial() {
 		s.evictable.Push(e.id)
@@ -68,8 +66,7 @@ func (w *Writer) Delete(key []byte, revision int64) {
 	case !e.exists():
 		return
 	default:
-		s.bytes -= int64(len(e.value))
-		e.set(&gone)
+		s.set(e, &gone)
 		if !s.partial() {
 			s.order.flip(e)
 		}
@@ -122,7 +119,7 @@ func (s *state) bury(e *entry) {
 		return
 	}
 	s.order.remove(e)
-	s.bytes -= e.bytes()
+	s.bytes -= s.cost(e)
 	s.items.remove(e)
 }
 

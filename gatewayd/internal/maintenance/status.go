@@ -62,9 +62,10 @@ func (s *Server) fill(resp *etcdserverpb.StatusResponse, ordered *consensuspb.St
 	resp.RaftAppliedIndex = kept.GetApplied().GetIndex()
 	// The store may have applied past the commit index that was asked before.
 	resp.RaftIndex = max(resp.RaftIndex, resp.RaftAppliedIndex)
-	resp.DbSize = kept.GetDiskBytes()
 	// etcd never reports 0 bytes in use. JSON would omit the field, and scripts divide by it.
-	resp.DbSizeInUse = min(max(kept.GetDataBytes(), 1), resp.DbSize)
+	resp.DbSizeInUse = max(kept.GetDataBytes(), 1)
+	// Compressed files can be smaller than the usage, but etcd's users compare this size with the quota.
+	resp.DbSize = max(kept.GetDiskBytes(), resp.DbSizeInUse)
 	resp.DbSizeQuota = kept.GetQuotaBytes()
 	for _, a := range kept.GetAlarms() {
 		resp.Errors = append(resp.Errors, fmt.Sprintf("memberID:%d alarm:%s", a.Member, etcdserverpb.AlarmType(a.Type)))

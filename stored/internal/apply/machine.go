@@ -40,7 +40,8 @@ type Machine struct {
 	leases    map[int64]leaseRecord
 	leasesMax int // leasesKnownMax, but for tests
 	recalled  recalled
-	heldMax   int // heldBytesMax, but for tests
+	lastRead  keyspace.Item // see readStored
+	heldMax   int           // heldBytesMax, but for tests
 
 	// sealed is the stamp of the last meta row. changedSessions are those whose rows are older.
 	sealed          engine.Stamp

@@ -26,15 +26,25 @@ func (p present) Get(key []byte) (keyspace.Item, error) {
 	return it, err
 }
 
-// get returns the current version of a key, and whether it was read from the row store.
+// get returns the current version of a key, and whether the keyspace lacks the key.
 func (m *Machine) get(key []byte) (it keyspace.Item, stored bool, err error) {
 	it, _, known := m.state.Keyspace.Get(key)
-	if !known {
-		it, err = mvcc.StoredGet(m.state.Rows, key, m.pos.Stamp)
-	} else if !it.Exists() {
+	switch {
+	case !known || it.ValueOmitted:
+		it, err = m.readStored(key)
+	case !it.Exists():
 		it = keyspace.Item{}
 	}
 	return it, !known, err
+}
+
+// readStored reads the current version of a key from the row store. It remembers the last result until a key is
+// written, because a conditional put reads its key twice.
+func (m *Machine) readStored(key []byte) (_ keyspace.Item, err error) {
+	if !bytes.Equal(m.lastRead.Key, key) {
+		m.lastRead, err = mvcc.StoredGet(m.state.Rows, key, m.pos.Stamp)
+	}
+	return m.lastRead, err
 }
 
 // Ascend implements kv.Source.
@@ -50,9 +60,14 @@ func (p present) Ascend(lo, hi []byte, want int, each func(*keyspace.Item) bool)
 		if !known {
 			return mvcc.StoredAscend(m.state.Rows, lo, hi, m.pos.Stamp, each)
 		}
-		for i := range chunk {
-			if chunk[i].Exists() && !each(&chunk[i]) {
-				return nil
+		var it keyspace.Item // a copy, so that the chunk does not keep the values in memory
+		for _, it = range chunk {
+			var err error
+			if it.ValueOmitted {
+				it, err = m.readStored(it.Key)
+			}
+			if err != nil || it.Exists() && !each(&it) {
+				return err
 			}
 		}
 		if !more || len(chunk) == 0 {

@@ -212,7 +212,7 @@ func (p *pendingRange) evaluate(ctx context.Context, state *mvcc.State, room int
 	if ctx.Err() != nil {
 		return nil, context.Cause(ctx)
 	}
-	r, err := kv.Range(&overlaid{base: state.At(p.revision), over: p.over}, p.req, max(room, 1))
+	r, err := kv.Range(&overlaid{base: state.At(p.revision).For(p.req), over: p.over}, p.req, max(room, 1))
 	if err != nil {
 		return nil, err
 	}

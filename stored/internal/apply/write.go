@@ -189,6 +189,7 @@ func (m *Machine) toRow(c *change, d *xxhash.Digest) {
 		value = nil
 	}
 	m.appendRow(row.Key(c.key), value)
+	m.lastRead = keyspace.Item{}
 	m.toAttachments(c)
 	m.count(c)
 	d.Write(c.encoded)

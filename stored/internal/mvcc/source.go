@@ -4,6 +4,9 @@ import (
 	"bytes"
 	"errors"
 	"fmt"
+	"math"
+
+	"go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"github.com/quartet-kv/quartet/services/invariant"
 	"github.com/quartet-kv/quartet/services/keyspace"
@@ -23,6 +26,10 @@ type Snapshot struct {
 	stamped  bool
 	steps    *int // keys that may still be walked; nil is any number
 	inMemory bool // reading the row store is not allowed
+	noValues bool // items may lack their values
+	// transient is true if the value of an item is valid only until the next item is read into buffer.
+	transient bool
+	buffer    []byte
 }
 
 // ErrLongWalk ends a read of a Snapshot that has used up its steps.
@@ -40,6 +47,19 @@ var ErrNotInMemory = errors.New("mvcc: the read needs the row store")
 // InMemory sets whether the Snapshot is restricted to the keyspace, so that it never waits for the disk.
 func (s *Snapshot) InMemory(only bool) *Snapshot {
 	s.inMemory = only
+	return s
+}
+
+// For prepares the Snapshot for a range. If the range needs no values, the Snapshot reads none for the keys that
+// the keyspace has.
+func (s *Snapshot) For(r *etcdserverpb.RangeRequest) *Snapshot {
+	s.noValues = r.CountOnly || r.KeysOnly && r.SortTarget != etcdserverpb.RangeRequest_VALUE
+	return s
+}
+
+// Transient lets the Snapshot reuse the memory of an item's value for the next item.
+func (s *Snapshot) Transient() *Snapshot {
+	s.transient = true
 	return s
 }
 
@@ -69,18 +89,47 @@ func (s *Snapshot) fix() {
 	s.revision, s.stamp, s.stamped = v.Revision, v.Stamp, true
 }
 
-// Get implements Source.
+// Get implements kv.Source.
 func (s *Snapshot) Get(key []byte) (keyspace.Item, error) {
 	it, revision, known := s.state.Keyspace.Get(key)
-	switch {
-	case known && s.revision == 0:
+	if known && s.revision == 0 {
 		s.revision = revision
-		return it, nil
-	case known && (revision == s.revision || it.Mod != 0 && it.Mod <= s.revision):
-		return it, nil
 	}
-	// Changed since, or gone for so long that nobody remembers when.
-	return s.storedGet(key)
+	// An absent key without a Mod may have existed at an earlier revision.
+	if !known || revision != s.revision && it.Mod == 0 {
+		return s.storedGet(key)
+	}
+	err := s.complete(&it)
+	return it, err
+}
+
+// complete turns an item of the keyspace into the version at the Snapshot's revision, with its value.
+func (s *Snapshot) complete(it *keyspace.Item) (err error) {
+	if it.Mod > s.revision || it.ValueOmitted && !s.noValues && !s.readValue(it) {
+		*it, err = s.storedGet(it.Key)
+	}
+	return err
+}
+
+// readValue adds the value to an item that is still the newest version of its key. Unlike storedGet, it does not
+// need the stamp of the revision. After any failure it returns false, and storedGet reports the error.
+func (s *Snapshot) readValue(it *keyspace.Item) bool {
+	if s.inMemory {
+		return false
+	}
+	encoded, _, err := s.state.Rows.GetInto(s.buffer, row.Key(it.Key), math.MaxInt64)
+	if err != nil {
+		return false
+	}
+	if s.transient {
+		s.buffer = encoded
+	}
+	newest, err := kv.Parse(encoded)
+	if err != nil || newest.Mod != it.Mod {
+		return false
+	}
+	it.Value, it.ValueOmitted = newest.Value, false
+	return true
 }
 
 // Ascend implements Source.
@@ -100,16 +149,12 @@ func (s *Snapshot) Ascend(lo, hi []byte, want int, each func(*keyspace.Item) boo
 		if !s.walk(len(chunk)) {
 			return ErrLongWalk
 		}
-		for i := range chunk {
-			it := &chunk[i]
-			if it.Mod > s.revision {
-				old, err := s.storedGet(it.Key)
-				if err != nil {
-					return err
-				}
-				it = &old
+		var it keyspace.Item // a copy, so that the chunk does not keep the values in memory
+		for _, it = range chunk {
+			if err := s.complete(&it); err != nil {
+				return err
 			}
-			if it.Exists() && !each(it) {
+			if it.Exists() && !each(&it) {
 				return nil
 			}
 		}

@@ -120,7 +120,7 @@ func (s *Server) ranged(req *etcdserverpb.RangeRequest, b *budget) (*kv.Ranged, 
 		return nil, view.Revision, err
 	}
 	snapshot := s.snapshot(asked, b)
-	answer, err := kv.Range(snapshot, req, b.bytes)
+	answer, err := kv.Range(snapshot.For(req), req, b.bytes)
 	if err == nil {
 		err = s.state.Intact(snapshot.Revision())
 	}
@@ -172,7 +172,7 @@ func (s *Server) evaluateTxn(body []byte, b *budget, result *storepb.ReadResult)
 		if r.Revision > 0 {
 			src = s.snapshot(r.Revision, b)
 		}
-		answer, err := kv.Range(src, r, max(b.bytes-len(out), 1))
+		answer, err := kv.Range(src.For(r), r, max(b.bytes-len(out), 1))
 		if err == nil {
 			err = s.state.Intact(src.Revision())
 		}

@@ -106,7 +106,7 @@ type chunker struct {
 }
 
 func (c *chunker) run(r *etcdserverpb.RangeRequest) error {
-	c.src = c.server.state.At(max(0, r.Revision))
+	c.src = c.server.state.At(max(0, r.Revision)).For(r)
 	if r.Revision <= 0 {
 		c.revision = c.src.Revision()
 	}
@@ -152,7 +152,7 @@ func (c *chunker) streamed(lo, hi []byte, limit int64) error {
 	if limit > 0 {
 		want = int(min(limit+1, int64(keyspace.ChunkMax)))
 	}
-	err := c.src.Ascend(lo, hi, want, func(it *keyspace.Item) bool {
+	err := c.src.Transient().Ascend(lo, hi, want, func(it *keyspace.Item) bool {
 		if limit > 0 && c.sent+int64(c.keys) == limit {
 			last.More = true
 			return false

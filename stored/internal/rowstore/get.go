@@ -29,10 +29,15 @@ func (s *Store) returnReader(r *segment.Reader) {
 // Get returns the newest version of key at or below a stamp, and the stamp of that version. It
 // returns engine.ErrNotFound if there is none, or if the version is a tombstone.
 func (s *Store) Get(key []byte, at engine.Stamp) ([]byte, engine.Stamp, error) {
+	return s.GetInto(nil, key, at)
+}
+
+// GetInto is Get, but the value may use the memory of buf.
+func (s *Store) GetInto(buf, key []byte, at engine.Stamp) ([]byte, engine.Stamp, error) {
 	if err := s.Err(); err != nil {
 		return nil, 0, err
 	}
-	value, stamp, err := s.getNewest(key, at)
+	value, stamp, err := s.getNewest(buf, key, at)
 	if errors.Is(err, errNotNewest) {
 		value, stamp, err = s.getByIterator(key, at)
 	}
@@ -45,7 +50,7 @@ func (s *Store) Get(key []byte, at engine.Stamp) ([]byte, engine.Stamp, error) {
 // errNotNewest means that the write buffers and the lookup table cannot answer a Get.
 var errNotNewest = errors.New("rowstore: the version is not the newest one")
 
-func (s *Store) getNewest(key []byte, at engine.Stamp) ([]byte, engine.Stamp, error) {
+func (s *Store) getNewest(buf, key []byte, at engine.Stamp) ([]byte, engine.Stamp, error) {
 	if isHistory(key) {
 		return nil, 0, errNotNewest
 	}
@@ -59,7 +64,7 @@ func (s *Store) getNewest(key []byte, at engine.Stamp) ([]byte, engine.Stamp, er
 		case e.size == 0:
 			return nil, 0, engine.ErrNotFound
 		default:
-			return s.readVersion(e.seq, key, at)
+			return s.readVersion(buf, e.seq, key, at)
 		}
 	}
 	found, err := s.lookUp(v, short, hash)
@@ -71,7 +76,7 @@ func (s *Store) getNewest(key []byte, at engine.Stamp) ([]byte, engine.Stamp, er
 	case !found.exists:
 		return nil, 0, errNotNewest
 	}
-	return s.readVersion(found.seq, key, at)
+	return s.readVersion(buf, found.seq, key, at)
 }
 
 // lookUp finds a key in the lookup table of its block, which it makes if necessary.
@@ -96,8 +101,8 @@ func (s *Store) lookUp(v *view, key []byte, hash uint64) (lookupResult, error) {
 	return lookupResult{}, errNotNewest // another reader has evicted the table
 }
 
-// readVersion returns the record at an address if it is a version of key at or below a stamp.
-func (s *Store) readVersion(seq uint64, key []byte, at engine.Stamp) ([]byte, engine.Stamp, error) {
+// readVersion copies the value at an address to buf if it is a version of key at or below a stamp.
+func (s *Store) readVersion(buf []byte, seq uint64, key []byte, at engine.Stamp) ([]byte, engine.Stamp, error) {
 	r := s.takeReader()
 	defer s.returnReader(r)
 	var record segment.Record
@@ -108,7 +113,7 @@ func (s *Store) readVersion(seq uint64, key []byte, at engine.Stamp) ([]byte, en
 	if err != nil {
 		return nil, 0, s.Report(err)
 	}
-	return bytes.Clone(record.Value), engine.Stamp(record.Stamp), nil
+	return append(buf[:0], record.Value...), engine.Stamp(record.Stamp), nil
 }
 
 func (s *Store) getByIterator(key []byte, at engine.Stamp) ([]byte, engine.Stamp, error) {
@@ -128,14 +133,14 @@ func (s *Store) getByIterator(key []byte, at engine.Stamp) ([]byte, engine.Stamp
 // an old version. The value is intact, but only the engine vouches that it is the newest such
 // version, so the caller must be able to recognize the right one.
 func (s *Store) GetUnverified(key []byte, at engine.Stamp) []byte {
-	value, _, err := s.getNewest(key, at)
+	value, _, err := s.getNewest(nil, key, at)
 	if !errors.Is(err, errNotNewest) {
 		return value
 	}
 	short := s.head.Short(key)
 	for _, b := range s.view.Load().buffers {
 		if e, ok := b.first(before(short, at)); ok && bytes.Equal(e.key, short) {
-			value, _, _ = s.readVersion(e.seq, key, at)
+			value, _, _ = s.readVersion(nil, e.seq, key, at)
 			return value
 		}
 	}
@@ -147,7 +152,7 @@ func (s *Store) GetUnverified(key []byte, at engine.Stamp) []byte {
 		return err
 	})
 	if ok {
-		value, _, _ = s.readVersion(e.seq, key, at)
+		value, _, _ = s.readVersion(nil, e.seq, key, at)
 	}
 	return value
 }

@@ -32,7 +32,7 @@ func Load(t testing.TB, rows *rowstore.Store) *Store {
 	if err != nil {
 		t.Fatal(err)
 	}
-	ks := keyspace.New(keyspace.Config{})
+	ks := keyspace.New(keyspace.Config{ValueCacheBytes: 1 << 20})
 	ks.Begin().Commit(view.Revision)
 	s := &Store{State: mvcc.New(ks, rows, view), t: t}
 	if s.machine, err = apply.Load(s.State, view); err != nil {
