@@ -20,9 +20,7 @@ const (
 	apiServers         = 3 // each has one connection and one watch
 	listClients        = 4
 	compactionInterval = 10 * time.Second
-	// The preload has little data in flight, so that it does not determine the servers' memory.
-	preloadClients    = 8
-	preloadPutsPerTxn = 16
+	preloadClients     = 100
 )
 
 var (
@@ -92,15 +90,14 @@ func (d dataset) runKubernetes(ctx context.Context, t *trial) []float64 {
 	}
 }
 
-// preload writes the first keys once each.
+// preload writes the first keys once each, one per request as Kubernetes does. Transactions of many puts would
+// inflate the memory of etcd, which keeps thousands of log entries whatever their size.
 func (d dataset) preload(ctx context.Context, t *trial, at *target, keys int) reading {
 	var taken atomic.Int64
-	cfg := Config{Conns: apiServers, Clients: preloadClients, Total: (keys + preloadPutsPerTxn - 1) / preloadPutsPerTxn}
-	return t.runAt(ctx, at, cfg, func(ctx context.Context, l *load, worker int) error {
-		end := int(taken.Add(preloadPutsPerTxn))
-		return putBatch(ctx, l.client(worker), end-preloadPutsPerTxn, min(end, keys), func(n int) clientv3.Op {
-			return clientv3.OpPut(d.key(n), d.value(n, 0))
-		})
+	return t.runAt(ctx, at, Config{Conns: apiServers, Clients: preloadClients, Total: keys}, func(ctx context.Context, l *load, worker int) error {
+		n := int(taken.Add(1)) - 1
+		_, err := l.client(worker).Put(ctx, d.key(n), d.value(n, 0))
+		return err
 	})
 }
 

@@ -3,12 +3,12 @@ package inproc
 import (
 	"context"
 	"errors"
+	"reflect"
 
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
-	"google.golang.org/protobuf/reflect/protoreflect"
 )
 
 // conn finds its Server anew for each call, so that it outlives a Server.
@@ -92,7 +92,8 @@ func (c conn) NewStream(ctx context.Context, _ *grpc.StreamDesc, method string, 
 	return clientStream{p}, nil
 }
 
-// assign gives dst the fields of src, sharing their memory.
+// assign gives dst the fields of src, which then share their memory. It does not use protoreflect for the fields,
+// because a byte slice would lose its capacity and could not return to its pool.
 func assign(dst, src any) error {
 	d, ok := dst.(proto.Message)
 	s, ok2 := src.(proto.Message)
@@ -103,10 +104,12 @@ func assign(dst, src any) error {
 	if to.Descriptor() != from.Descriptor() {
 		return status.Errorf(codes.Internal, "inproc: %T received as %T", src, dst)
 	}
-	from.Range(func(field protoreflect.FieldDescriptor, v protoreflect.Value) bool {
-		to.Set(field, v)
-		return true
-	})
+	fields, values := reflect.ValueOf(d).Elem(), reflect.ValueOf(s).Elem()
+	for i := 0; values.IsValid() && i < fields.NumField(); i++ {
+		if field := fields.Field(i); field.CanSet() {
+			field.Set(values.Field(i))
+		}
+	}
 	to.SetUnknown(from.GetUnknown())
 	return nil
 }

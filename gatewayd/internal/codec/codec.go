@@ -8,6 +8,8 @@ import (
 	grpcproto "google.golang.org/grpc/encoding/proto"
 	"google.golang.org/grpc/mem"
 	"google.golang.org/protobuf/proto"
+
+	"github.com/quartet-kv/quartet/services/store"
 )
 
 // Codec is protobuf that also knows Request and whatever is Encoded.
@@ -96,7 +98,7 @@ func (r *Response) Buffers() mem.BufferSlice {
 		switch {
 		case len(p) == 0:
 		case r.Spent:
-			out = append(out, mem.NewBuffer(&p, mem.DefaultBufferPool()))
+			out = append(out, mem.NewBuffer(&p, store.ChunkPool{}))
 		default:
 			out = append(out, mem.SliceBuffer(p))
 		}

@@ -8,7 +8,6 @@ import (
 
 	"go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/grpc"
-	"google.golang.org/grpc/mem"
 	"google.golang.org/protobuf/proto"
 
 	"github.com/quartet-kv/quartet/proto/storepb"
@@ -18,6 +17,7 @@ import (
 	"github.com/quartet-kv/quartet/services/keyspace"
 	"github.com/quartet-kv/quartet/services/kv"
 	"github.com/quartet-kv/quartet/services/logid"
+	"github.com/quartet-kv/quartet/services/store"
 	"github.com/quartet-kv/quartet/stored/internal/mvcc"
 )
 
@@ -194,14 +194,12 @@ func (c *chunker) add(it *keyspace.Item) error {
 	return c.send(&storepb.ScanChunk{})
 }
 
-// room is for a chunk of about limit bytes: memory of an earlier one, if a gateway of
-// this process has sent that (see wire.Response). New memory would cost more than what is
-// written to it.
+// room returns an empty buffer for a chunk of about limit bytes, or nil for a short first chunk.
 func (c *chunker) room(limit int) []byte {
 	if !c.any && c.request.FirstKeys > 0 {
 		return nil
 	}
-	return (*mem.DefaultBufferPool().Get(limit + limit/16))[:0]
+	return (*store.ChunkPool{}.Get(limit + limit/16))[:0]
 }
 
 // send sends what is open. Others may scan while it waits for the receiver.

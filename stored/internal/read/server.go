@@ -39,7 +39,7 @@ const (
 	// waitingMax bounds the batches of one stream that wait for a position or for the disk.
 	waitingMax = 128
 	// ChunkBytesDefault is a chunk of Scan and History, if the caller does not
-	// say: what gRPC's pool has memory for, with room for the last key.
+	// say: 1 MiB, less some room for the last key.
 	// chunkBytesMax is the most that is taken from a caller.
 	ChunkBytesDefault = 960 << 10
 	chunkBytesMax     = 8 << 20
