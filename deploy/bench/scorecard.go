@@ -49,7 +49,7 @@ The kubernetes scenario updates and lists random values of 8 KiB over mutual TLS
 and a compaction every 10 s. The pods scenario does the same with generated pods of 8 to 20 KB.
 The size scenario runs only if --scenarios names it. It loads one member with --pod-bytes of pods and
 times a restart, a snapshot, a restore, a compaction and a new member's copy. Allow five times that
-size on disk.
+size on disk. The copy lasts until the new member serves reads, which a retry in etcd can delay by 7 s.
 
 The failover scenario kills the leader, which in a split cluster is one consensusd. Election timeouts
 are random, so its median needs ten rounds or more. The repair scenario restarts the leader with an
