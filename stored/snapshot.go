@@ -5,16 +5,18 @@ import (
 
 	"github.com/quartet-kv/quartet/proto/storepb"
 	"github.com/quartet-kv/quartet/services/errs"
-	"github.com/quartet-kv/quartet/stored/internal/engine"
 	"github.com/quartet-kv/quartet/stored/internal/etcdfile"
+	"github.com/quartet-kv/quartet/stored/internal/transfer"
 )
 
 const (
 	// snapshotChunkBytes is the size of one message.
 	snapshotChunkBytes = 128 << 10
-	// A store accepts snapshotCallsMax calls, and serves snapshotsRunningMax of them at a time.
+	// A store accepts snapshotCallsMax calls, and reads for snapshotsRunningMax of them at a time.
 	snapshotCallsMax    = 32
 	snapshotsRunningMax = 4
+	// snapshotHeadroomBytes is the free space above the reserve that a snapshot needs to delay a purge for long.
+	snapshotHeadroomBytes = 256 << 20
 )
 
 // snapshot waits for its turn, and streams a checkpoint with everything that was applied before the call.
@@ -32,10 +34,14 @@ func (s *Stored) snapshot(in *instance, g grpc.ServerStreamingServer[storepb.Sna
 	if err := in.pipeline.WaitSynced(g.Context(), in.state.View().Log.Index); err != nil {
 		return err
 	}
-	out := snapshotStream{in: in, stream: g, pos: in.pins.Take(in.rows.Synced)}
-	defer in.pins.Release(out.pos)
+	hold := in.pins.Hold(in.rows.Synced, func() bool {
+		free, err := s.freeBytes()
+		return err == nil && free < s.reserveBytes()+snapshotHeadroomBytes
+	})
+	defer hold.Release()
+	out := snapshotStream{in: in, stream: g, hold: hold, turns: s.snapshotTurns}
 	err := out.send()
-	if err != nil && !in.pins.Extend(out.pos) {
+	if err != nil && hold.Dropped() {
 		return errs.ErrExportGone // a purge may have caused the error
 	}
 	return in.rows.Report(err)
@@ -45,21 +51,22 @@ func (s *Stored) snapshot(in *instance, g grpc.ServerStreamingServer[storepb.Sna
 type snapshotStream struct {
 	in     *instance
 	stream grpc.ServerStreamingServer[storepb.SnapshotChunk]
-	pos    engine.Position
+	hold   *transfer.Hold
+	turns  chan struct{}
 	chunk  []byte
 	left   int64 // bytes that Write has not received yet
 }
 
 func (s *snapshotStream) send() error {
-	meta, floor, err := s.in.state.MetaAt(s.pos.Stamp)
+	meta, floor, err := s.in.state.MetaAt(s.hold.Stamp)
 	if err != nil {
 		return err
 	}
-	rows, err := s.in.rows.Select(s.pos.Stamp, floor, meta, s.proceed)
+	rows, err := s.in.rows.Select(s.hold.Stamp, floor, meta, s.proceed)
 	if err != nil {
 		return err
 	}
-	snapshot, err := etcdfile.Plan(etcdfile.Source{Rows: s.in.rows, At: s.pos.Stamp, Floor: floor, Meta: meta}, rows)
+	snapshot, err := etcdfile.Plan(etcdfile.Source{Rows: s.in.rows, At: s.hold.Stamp, Floor: floor, Meta: meta}, rows)
 	if err != nil {
 		return err
 	}
@@ -67,9 +74,9 @@ func (s *snapshotStream) send() error {
 	return snapshot.Write(s)
 }
 
-// proceed renews the pin. It fails if the pin has expired or the call has ended.
+// proceed fails if a purge has dropped the hold or the call has ended.
 func (s *snapshotStream) proceed() error {
-	if !s.in.pins.Extend(s.pos) {
+	if s.hold.Dropped() {
 		return errs.ErrExportGone
 	}
 	return s.stream.Context().Err()
@@ -86,7 +93,9 @@ func (s *snapshotStream) Write(b []byte) (written int, err error) {
 		written, s.left = written+n, s.left-int64(n)
 		if len(s.chunk) == snapshotChunkBytes || s.left == 0 {
 			if err = s.proceed(); err == nil {
+				<-s.turns // a paused client must not hold up the others
 				err = s.stream.Send(&storepb.SnapshotChunk{Blob: s.chunk, Remaining: uint64(s.left)})
+				s.turns <- struct{}{}
 			}
 			s.chunk = nil
 		}

@@ -22,7 +22,8 @@ type Pins struct {
 
 	mu struct {
 		sync.Mutex
-		held map[engine.Position]*pin
+		held  map[engine.Position]*pin
+		holds map[*Hold]bool
 	}
 }
 
@@ -35,7 +36,7 @@ type pin struct {
 // NewPins returns Pins that hold nothing.
 func NewPins(c clock.Clock) *Pins {
 	p := &Pins{clock: c}
-	p.mu.held = make(map[engine.Position]*pin)
+	p.mu.held, p.mu.holds = make(map[engine.Position]*pin), make(map[*Hold]bool)
 	return p
 }
 
@@ -78,6 +79,37 @@ func (p *Pins) Release(pos engine.Position) {
 	}
 }
 
+// Hold is the pin of one snapshot. It needs no renewal, because a client may pause and cannot resume.
+type Hold struct {
+	engine.Position
+	pins    *Pins
+	since   time.Duration
+	diskLow func() bool
+}
+
+// Hold is Take for a snapshot. Once the Hold is older than Grace, a purge drops it if diskLow returns true.
+func (p *Pins) Hold(where func() engine.Position, diskLow func() bool) *Hold {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	h := &Hold{Position: where(), pins: p, since: p.clock.Now(), diskLow: diskLow}
+	p.mu.holds[h] = true
+	return h
+}
+
+// Dropped reports whether a purge may have changed the state at the position.
+func (h *Hold) Dropped() bool {
+	h.pins.mu.Lock()
+	defer h.pins.mu.Unlock()
+	return !h.pins.mu.holds[h]
+}
+
+// Release lets purges proceed.
+func (h *Hold) Release() {
+	h.pins.mu.Lock()
+	defer h.pins.mu.Unlock()
+	delete(h.pins.mu.holds, h)
+}
+
 // Begin calls begin, which starts a purge, when no position below the stamp is pinned. The purge must
 // spare the state at that stamp and at all later ones. New transfers therefore never delay it, however
 // often a receiver retries. After purgeWaitMax, Begin drops the older pins, and their transfers fail.
@@ -100,7 +132,7 @@ func (p *Pins) Begin(ctx context.Context, spared engine.Stamp, begin func()) err
 	}
 }
 
-// maybeBegin drops the expired pins, and calls begin unless a pin below spared remains.
+// maybeBegin drops the expired pins and holds, and calls begin unless one below spared remains.
 func (p *Pins) maybeBegin(spared engine.Stamp, deadline time.Duration, begin func()) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -109,6 +141,15 @@ func (p *Pins) maybeBegin(spared engine.Stamp, deadline time.Duration, begin fun
 		if older := pos.Stamp < spared; h.until <= now || older && deadline <= now {
 			delete(p.mu.held, pos)
 		} else if older {
+			blocked = true
+		}
+	}
+	for h := range p.mu.holds {
+		switch {
+		case h.Stamp >= spared:
+		case deadline <= now || h.since+Grace <= now && h.diskLow():
+			delete(p.mu.holds, h)
+		default:
 			blocked = true
 		}
 	}

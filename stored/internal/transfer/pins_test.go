@@ -75,3 +75,20 @@ func TestReceiversCannotBlockAPurge(t *testing.T) {
 		t.Errorf("the purge began after %v; it must drop only the older pin, at the limit", now.Now())
 	}
 }
+
+func TestSnapshotsCannotBlockAPurge(t *testing.T) {
+	for diskLow, limit := range map[bool]time.Duration{false: purgeWaitMax, true: Grace} {
+		var now clock.Manual
+		p := NewPins(&now)
+		hold := func(s engine.Stamp) *Hold {
+			return p.Hold(func() engine.Position { return engine.Position{Stamp: s} }, func() bool { return diskLow })
+		}
+		older, newer := hold(1), hold(2)
+		for now.Now() <= limit && !p.maybeBegin(2, purgeWaitMax, func() {}) {
+			now.Advance(Grace / 2)
+		}
+		if now.Now() != limit || !older.Dropped() || newer.Dropped() {
+			t.Errorf("the purge began after %v; it must drop only the older hold, after %v", now.Now(), limit)
+		}
+	}
+}
