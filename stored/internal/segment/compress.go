@@ -95,6 +95,15 @@ func (e encoder) append(b, plain []byte) []byte {
 	return append(b, e.dict.EncodeBetter(b[len(b):cap(b)], plain)...)
 }
 
+// dictionaryOf returns the dictionary of a block that records has accepted.
+func dictionaryOf(block []byte) dictionaryID {
+	if binary.BigEndian.Uint32(block)&compressedFlag == 0 {
+		return 0
+	}
+	_, seqBytes := binary.Uvarint(block[headerBytes:])
+	return dictionaryID(binary.BigEndian.Uint32(block[headerBytes+seqBytes:]))
+}
+
 // records returns the encoded records of a verified block. If the block is compressed, they are in
 // *buf, which grows as necessary.
 func (d *dictionaries) records(block []byte, buf *[]byte) ([]byte, error) {

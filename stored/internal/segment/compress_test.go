@@ -8,6 +8,7 @@ import (
 	"math"
 	"math/rand/v2"
 	"slices"
+	"syscall"
 	"testing"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
@@ -51,8 +52,13 @@ func appendValues(t testing.TB, l *Log, n uint64, value func(uint64) []byte) flo
 
 func wantValues(t *testing.T, l *Log, n uint64, value func(uint64) []byte) {
 	t.Helper()
+	wantRange(t, l, 0, n, value)
+}
+
+func wantRange(t *testing.T, l *Log, from, to uint64, value func(uint64) []byte) {
+	t.Helper()
 	reader := l.NewReader()
-	for i := range n {
+	for i := from; i < to; i++ {
 		var r Record
 		if err := reader.Read(i, &r); err != nil || !bytes.Equal(r.Value, value(i)) {
 			t.Fatalf("record %d has a wrong value: %v", i, err)
@@ -225,10 +231,10 @@ func TestPowerCutWhileDictionariesChange(t *testing.T) {
 	value := func(i uint64) []byte { return values[i] }
 	disk, random := vfs.NewCrashableMem(), rand.New(rand.NewPCG(1, 0))
 	must(t, create(t, disk).Close())
-	var synced uint64
+	var dropped, synced uint64
 	l := open(t, errorfs.Wrap(disk, errorfs.InjectorFunc(func(errorfs.Op) error {
 		after := open(t, disk.CrashClone(vfs.CrashCloneCfg{UnsyncedDataPercent: 50, RNG: random}))
-		wantValues(t, after, max(synced, after.Synced().Next), value)
+		wantRange(t, after, dropped, max(synced, after.Synced().Next), value)
 		appendValues(t, after, 1, pod)
 		return nil
 	})))
@@ -237,12 +243,51 @@ func TestPowerCutWhileDictionariesChange(t *testing.T) {
 		synced += perFamily
 	}
 	before := len(l.dictionaries.all())
+	dropped = perFamily - 1 // the last value of the first family moves to the second dictionary
 	for inputs := l.Rewritable(); len(inputs) > 0 && len(l.dictionaries.all()) == before; {
-		n, err := l.Rewrite(inputs, math.MaxInt64, func(*Record) (bool, error) { return true, nil })
+		n, err := l.Rewrite(inputs, math.MaxInt64, func(r *Record) (bool, error) { return r.Seq >= dropped, nil })
 		must(t, err)
 		inputs = inputs[n:]
 	}
 	if len(l.dictionaries.all()) >= before {
 		t.Errorf("the rewrites have removed none of %d dictionaries", before)
+	}
+}
+
+func TestRewriteDoesNotInflateOlderValues(t *testing.T) {
+	l := create(t, vfs.NewMem())
+	appendValues(t, l, 600, pod)
+	inputs := l.Rewritable()
+	appendValues(t, l, 300, func(i uint64) []byte { return object(2, i) })
+	size := func() (bytes int64) {
+		for _, info := range l.Segments() {
+			bytes += info.Bytes()
+		}
+		return bytes
+	}
+	before := size()
+	for len(inputs) > 0 {
+		n, err := l.Rewrite(inputs, math.MaxInt64, func(*Record) (bool, error) { return true, nil })
+		must(t, err)
+		inputs = inputs[n:]
+	}
+	if wantValues(t, l, 600, pod); size() > before+before/4 { // one block in each small segment may grow
+		t.Errorf("the segments grew from %d to %d bytes", before, size())
+	}
+}
+
+func TestVerifyContinuesIfADictionaryCannotBeHealed(t *testing.T) {
+	disk := vfs.NewMem()
+	appendValues(t, create(t, disk), 200, pod)
+	l := open(t, errorfs.Wrap(disk, errorfs.InjectorFunc(func(op errorfs.Op) error {
+		if op.Kind == errorfs.OpCreate {
+			return syscall.ENOSPC
+		}
+		return nil
+	})))
+	must(t, disk.Remove(l.dictionaries.path(l.compressor.encoder.id, 0)))
+	blocks := 0
+	if err := l.Verify(func(int) error { blocks++; return nil }); !errors.Is(err, syscall.ENOSPC) || blocks != 200 {
+		t.Errorf("Verify read %d blocks and returned %v", blocks, err)
 	}
 }

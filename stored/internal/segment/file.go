@@ -362,6 +362,7 @@ type block struct {
 	segment uint64
 	offset  int64
 
+	stored  []byte // the block with its header, within buf
 	plain   []byte // the output of the decompression
 	payload []byte // within buf or plain
 	// The payload holds every existing record with a sequence number in [from, to).
@@ -394,7 +395,7 @@ func (s *file) readBlock(seq uint64, b *block, dicts *dictionaries) error {
 	if b.payload, err = dicts.records(stored, &b.plain); err != nil {
 		return s.corrupt(info.offset, err)
 	}
-	b.from, b.to = info.seq, end.seq
+	b.stored, b.from, b.to = stored, info.seq, end.seq
 	return nil
 }
 

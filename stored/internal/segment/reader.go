@@ -114,12 +114,13 @@ func (r *Reader) readBlock(seq uint64) error {
 
 // Verify reads every synced block, every footer and the manifest from the disk. It calls proceed
 // with the uncompressed size of each block, and stops if proceed returns an error. It also replaces
-// corrupt copies of dictionaries.
+// corrupt copies of dictionaries. If that fails, it still verifies the segments.
 func (l *Log) Verify(proceed func(bytes int) error) error {
 	l.manifestMu.Lock()
 	_, err := readManifest(l.disk, l.dir)
+	var healErr error
 	if err == nil && !l.closed.Load() {
-		err = l.dictionaries.heal()
+		healErr = l.dictionaries.heal()
 	}
 	end := l.synced.Next
 	l.manifestMu.Unlock()
@@ -135,7 +136,7 @@ func (l *Log) Verify(proceed func(bytes int) error) error {
 	}
 	for r := l.NewReader(); r.block.to < end; {
 		if err := r.readBlock(r.block.to); errors.Is(err, io.EOF) {
-			return nil
+			break
 		} else if err != nil {
 			return err
 		}
@@ -143,5 +144,5 @@ func (l *Log) Verify(proceed func(bytes int) error) error {
 			return err
 		}
 	}
-	return nil
+	return healErr
 }

@@ -9,6 +9,10 @@ import (
 	"github.com/quartet-kv/quartet/stored/internal/engine"
 )
 
+// growthDivisor limits what a rewrite spends on moving records to the newest dictionary: the size of a
+// segment divided by it.
+const growthDivisor = 512
+
 // ErrNoRoom is returned by Rewrite if the new segment would be larger than allowed.
 var ErrNoRoom = errors.New("the disk has too little free space to rewrite some segments")
 
@@ -32,7 +36,7 @@ func (l *Log) Rewrite(inputs []Info, room int64, keep func(*Record) (bool, error
 		return 0, err
 	}
 	l.appendMu.Lock()
-	w := rewriter{log: l, reader: l.NewReader(), room: room, keep: keep, compressor: compressor{encoder: l.compressor.encoder}}
+	w := rewriter{log: l, reader: l.NewReader(), room: room, keep: keep, newest: l.compressor.encoder}
 	l.appendMu.Unlock()
 	for replaced < len(inputs) && w.bytes < l.segmentBytes/2 && err == nil {
 		err = w.copy(inputs[replaced])
@@ -64,6 +68,9 @@ type rewriter struct {
 	room   int64
 
 	compressor compressor
+	newest     encoder
+	older      map[dictionaryID]encoder
+	inputBytes int64 // the disk space that the records of output took before
 }
 
 func (w *rewriter) copy(input Info) error {
@@ -92,10 +99,36 @@ func (w *rewriter) append(r *Record) (err error) {
 			return err
 		}
 	}
-	if w.bytes, err = w.output.append(r, &w.compressor); err == nil && w.output.info.DataBytes > w.room {
+	before, input := w.bytes, &w.reader.block
+	if w.bytes, err = w.output.append(r, &w.compressor); err != nil {
+		return err
+	}
+	if w.output.info.DataBytes > w.room {
 		return ErrNoRoom
 	}
-	return err
+	if len(r.Value) >= compressValueBytesMin {
+		w.compressor.encoder = w.chooseEncoder(dictionaryOf(input.stored))
+	}
+	w.inputBytes += (w.bytes - before) * int64(len(input.stored)) / int64(headerBytes+len(input.payload))
+	return nil
+}
+
+// chooseEncoder returns the encoder for the open block, given the dictionary that its last record had.
+// It prefers the newest dictionary, so that older ones can be removed. That one may not suit older
+// records, so they keep their own while the output is larger than the input.
+func (w *rewriter) chooseEncoder(id dictionaryID) encoder {
+	growth := w.output.info.DataBytes - int64(len(w.output.openBlock())) - w.inputBytes
+	dict, ok := w.log.dictionaries.all()[id]
+	if !ok || id == w.newest.id || growth <= w.log.segmentBytes/growthDivisor {
+		return w.newest
+	}
+	if w.older == nil {
+		w.older = map[dictionaryID]encoder{}
+	}
+	if _, ok := w.older[id]; !ok {
+		w.older[id] = newEncoder(dict.content)
+	}
+	return w.older[id]
 }
 
 // finish seals the output and syncs its data, so that replace holds its lock only briefly.
