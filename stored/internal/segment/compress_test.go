@@ -291,3 +291,20 @@ func TestVerifyContinuesIfADictionaryCannotBeHealed(t *testing.T) {
 		t.Errorf("Verify read %d blocks and returned %v", blocks, err)
 	}
 }
+
+func TestFilesWithValuesArePrivate(t *testing.T) {
+	dir := t.TempDir()
+	must(t, Create(vfs.Default, dir))
+	l, err := Open(vfs.Default, dir, testSegmentBytes)
+	must(t, err)
+	defer l.Close()
+	appendValues(t, l, 100, pod)
+	id := l.compressor.encoder.id
+	must(t, errors.Join(l.disk.Remove(l.dictionaries.path(id, 0)), l.dictionaries.heal()))
+	for _, path := range []string{l.dictionaries.path(id, 0), l.dictionaries.path(id, 1), l.disk.PathJoin(dir, fileName(1))} {
+		info, err := l.disk.Stat(path)
+		if must(t, err); info.Mode().Perm() != 0o600 {
+			t.Errorf("%s has mode %v", path, info.Mode())
+		}
+	}
+}
