@@ -142,7 +142,8 @@ func (r *Ranged) gather(src Source, lo, hi []byte, limit, bytesMax int) error {
 	return err
 }
 
-// sort gathers the whole range, filters, sorts and cuts.
+// sort collects the whole range, and applies the filters, the order and the limit. It then gets the values that
+// Ascend has omitted.
 func (r *Ranged) sort(src Source, req *etcdserverpb.RangeRequest, lo, hi []byte, bytesMax int) error {
 	err := src.Ascend(lo, hi, 0, func(it *keyspace.Item) bool {
 		r.Count++
@@ -164,12 +165,15 @@ func (r *Ranged) sort(src Source, req *etcdserverpb.RangeRequest, lo, hi []byte,
 	if req.Limit > 0 && int64(len(r.Items)) > req.Limit {
 		r.Items, r.More = r.Items[:req.Limit], true
 	}
-	size := 0
-	for i := range r.Items {
-		size += r.size(&r.Items[i])
+	for i, size := 0, 0; i < len(r.Items) && !r.Large && err == nil; i++ {
+		it := &r.Items[i]
+		if it.ValueOmitted && !r.KeysOnly {
+			*it, err = src.Get(it.Key)
+		}
+		size += r.size(it)
+		r.Large = bytesMax > 0 && size > bytesMax
 	}
-	r.Large = bytesMax > 0 && size > bytesMax
-	return nil
+	return err
 }
 
 func comparer(target etcdserverpb.RangeRequest_SortTarget) func(a, b *keyspace.Item) int {

@@ -47,7 +47,7 @@ var edges = map[string][]string{
 // storedLayers lists the folders of stored/internal by layer, from the bottom up. All other packages of
 // stored belong to the top layer, serving.
 var storedLayers = [][]string{
-	{"engine", "checked", "diskspace", "extsort"},       // files
+	{"engine", "checked", "diskspace", "extsort"},                  // files
 	{"rowstore", "segment", "row", "scrub"},                        // rows
 	{"apply", "outcome", "mvcc", "compact", "etcdfile", "datadir"}, // the state machine
 }

@@ -27,6 +27,7 @@ type Snapshot struct {
 	steps    *int // keys that may still be walked; nil is any number
 	inMemory bool // reading the row store is not allowed
 	noValues bool // items may lack their values
+	sorting  bool // the items of Ascend may lack their values
 	// transient is true if the value of an item is valid only until the next item is read into buffer.
 	transient bool
 	buffer    []byte
@@ -51,9 +52,10 @@ func (s *Snapshot) InMemory(only bool) *Snapshot {
 }
 
 // For prepares the Snapshot for a range. If the range needs no values, the Snapshot reads none for the keys that
-// the keyspace has.
+// the keyspace has. A range that is sorted or filtered gets only the values of its result.
 func (s *Snapshot) For(r *etcdserverpb.RangeRequest) *Snapshot {
-	s.noValues = r.CountOnly || r.KeysOnly && r.SortTarget != etcdserverpb.RangeRequest_VALUE
+	byValue := r.SortTarget == etcdserverpb.RangeRequest_VALUE
+	s.noValues, s.sorting = r.CountOnly || r.KeysOnly && !byValue, !kv.InKeyOrder(r) && !byValue
 	return s
 }
 
@@ -99,13 +101,13 @@ func (s *Snapshot) Get(key []byte) (keyspace.Item, error) {
 	if !known || revision != s.revision && it.Mod == 0 {
 		return s.storedGet(key)
 	}
-	err := s.complete(&it)
+	err := s.complete(&it, !s.noValues)
 	return it, err
 }
 
-// complete turns an item of the keyspace into the version at the Snapshot's revision, with its value.
-func (s *Snapshot) complete(it *keyspace.Item) (err error) {
-	if it.Mod > s.revision || it.ValueOmitted && !s.noValues && !s.readValue(it) {
+// complete turns an item of the keyspace into the version at the Snapshot's revision.
+func (s *Snapshot) complete(it *keyspace.Item, withValue bool) (err error) {
+	if it.Mod > s.revision || it.ValueOmitted && withValue && !s.readValue(it) {
 		*it, err = s.storedGet(it.Key)
 	}
 	return err
@@ -151,7 +153,7 @@ func (s *Snapshot) Ascend(lo, hi []byte, want int, each func(*keyspace.Item) boo
 		}
 		var it keyspace.Item // a copy, so that the chunk does not keep the values in memory
 		for _, it = range chunk {
-			if err := s.complete(&it); err != nil {
+			if err := s.complete(&it, !s.noValues && !s.sorting); err != nil {
 				return err
 			}
 			if it.Exists() && !each(&it) {

@@ -29,9 +29,10 @@ func storeWithLongValues(t *testing.T) *applytest.Store {
 func TestRangeReadsValuesOnlyIfItNeedsThem(t *testing.T) {
 	s := storeWithLongValues(t)
 	for req, want := range map[*etcdserverpb.RangeRequest]error{
-		{KeysOnly: true}:  nil,
-		{CountOnly: true}: nil,
-		{Limit: 1}:        mvcc.ErrNotInMemory,
+		{KeysOnly: true}:      nil,
+		{CountOnly: true}:     nil,
+		{MinModRevision: 100}: nil,
+		{Limit: 1}:            mvcc.ErrNotInMemory,
 		{KeysOnly: true, SortTarget: etcdserverpb.RangeRequest_VALUE}: mvcc.ErrNotInMemory,
 	} {
 		req.Key, req.RangeEnd = []byte("a"), []byte("z")
@@ -52,5 +53,13 @@ func TestWalkKeepsItsRevisionWhenValuesChange(t *testing.T) {
 	})
 	if err != nil || got != long("a")+long("b")+long("c") {
 		t.Errorf("the walk returned %d bytes, of which %d are newer; error %v", len(got), strings.Count(got, "x"), err)
+	}
+}
+
+func TestSortedRangeHasTheValuesOfItsResult(t *testing.T) {
+	req := &etcdserverpb.RangeRequest{Key: []byte("a"), RangeEnd: []byte("z"), Limit: 1, SortOrder: etcdserverpb.RangeRequest_DESCEND}
+	r, err := kv.Range(storeWithLongValues(t).At(0).For(req), req, 0)
+	if err != nil || len(r.Items) != 1 || string(r.Items[0].Value) != long("c") {
+		t.Errorf("the range lacks the value of its last key; error %v", err)
 	}
 }
