@@ -8,6 +8,7 @@ package ports
 import (
 	"errors"
 	"fmt"
+	"math/rand/v2"
 	"net"
 	"os"
 	"path/filepath"
@@ -56,7 +57,8 @@ func Free(n int) (int, error) {
 	return 0, fmt.Errorf("no %d consecutive free ports from %d to %d", n, own.first, own.first+shareSize)
 }
 
-// takeShare locks the first part that no other process holds.
+// takeShare locks the first block that no other process holds. It starts at a random port of the block, because
+// a stopped cluster may have used this block and needs its ports again when it restarts.
 func takeShare() error {
 	for first := lowest; first+shareSize <= highest; first += shareSize {
 		f, err := durable.LockFile(filepath.Join(os.TempDir(), fmt.Sprintf("quartet-ports-%d.lock", first)), 0o666)
@@ -65,7 +67,7 @@ func takeShare() error {
 		} else if err != nil {
 			return err
 		}
-		own.share, own.first = f, first
+		own.share, own.first, own.next = f, first, rand.IntN(shareSize)
 		return nil
 	}
 	return fmt.Errorf("all ports from %d to %d are reserved by other processes", lowest, highest)
