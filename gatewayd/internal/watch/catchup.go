@@ -1,6 +1,7 @@
 package watch
 
 import (
+	"cmp"
 	"context"
 	"errors"
 
@@ -61,9 +62,11 @@ func (h *Hub) maybeRead() {
 	}
 }
 
-// chooseCohort takes the unsynced watchers around the one that is furthest
-// behind; every other time around any of them, so that none waits for ever
-// behind new ones from far back. Those of a full stream are set aside.
+// chooseCohort groups the unsynced watchers around a pivot. The pivot alternates between the watcher that is furthest
+// behind and any watcher, so that new watchers from far back cannot starve the others.
+//
+// Events that do not fit in an outbox are dropped and read again later. So a watcher with a known stride waits until
+// half of its outbox is free, and then reads one stride of the history.
 func (h *Hub) chooseCohort() *cohort {
 	first := h.ring.first(h.current)
 	var pivot *watcher
@@ -73,6 +76,8 @@ func (h *Hub) chooseCohort() *cohort {
 			h.becomeVictim(w, w.next)
 		case w.next < min(h.compact, first):
 			h.cancelCompacted(w)
+		case w.next < first && w.stride > 0 && w.stream.out.refuseIfHalfFull():
+			h.becomeVictim(w, w.next)
 		case pivot == nil || h.lowest && w.next < pivot.next:
 			pivot = w
 		}
@@ -84,8 +89,8 @@ func (h *Hub) chooseCohort() *cohort {
 	low, to := pivot.next, h.current
 	last := to
 	if low < first {
-		// Well into the ring: a full one moves on meanwhile, and who read up to its tail would never reach it.
-		to = min(first-1+int64(len(h.ring.entries))/ringOverlapShare, low+readRevisionsMax-1)
+		// The read extends into the ring, because the ring's tail advances during the read.
+		to = min(first-1+int64(len(h.ring.entries))/ringOverlapShare, low+cmp.Or(pivot.stride, readRevisionsMax)-1)
 		last = min(to, first-1, low+cohortSpread)
 	}
 	var members []*watcher
@@ -223,11 +228,15 @@ func (h *Hub) joinSynced(c *cohort) {
 	}
 }
 
-// giveMatched offers the members what was found for their groups up to through.
-// As in etcd the header says the current revision, not the last event's.
+// giveMatched offers each member the events of its group up to a revision, and updates its stride.
+// As in etcd, the header has the current revision.
 func (h *Hub) giveMatched(c *cohort, matched [][]catchUp, through int64) {
 	var header mem.Buffer
 	for i, g := range c.groups {
+		stride := h.strideOf(matched[i], through)
+		for _, w := range g.watchers {
+			w.stride = stride
+		}
 		for _, found := range matched[i] {
 			if header == nil {
 				header = headerField(h.deps.Header(h.current))
@@ -240,6 +249,20 @@ func (h *Hub) giveMatched(c *cohort, matched [][]catchUp, through int64) {
 			}
 		}
 	}
+}
+
+// strideOf estimates how many revisions fill half an outbox, from the events that were found up to a revision.
+// It returns 0 if there are no events.
+func (h *Hub) strideOf(found []catchUp, through int64) int64 {
+	var bytes int64
+	for _, f := range found {
+		bytes += int64(size(f.events))
+	}
+	if bytes == 0 {
+		return 0
+	}
+	room := int64(h.cfg.OutboxBytesMax) * 7 / 16 // leaves a margin for headers and for larger events
+	return min(max((through-found[0].first+1)*room/bytes, 1), readRevisionsMax)
 }
 
 func (h *Hub) giveGroup(c *cohort, g *group, found catchUp, header mem.Buffer) {

@@ -44,6 +44,17 @@ func (o *outbox) offer(r response) (fits, wake bool) {
 	return true, o.putLocked(r)
 }
 
+// refuseIfHalfFull reports whether more than half of the outbox is used. If so, sent reports when that has changed.
+func (o *outbox) refuseIfHalfFull() bool {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	if o.mu.bytes <= o.bytesMax/2 {
+		return false
+	}
+	o.mu.refused = max(o.mu.refused, 1)
+	return true
+}
+
 // tryPut puts a response in unless the outbox is full; nothing follows if it is.
 func (o *outbox) tryPut(r response) (wake bool) {
 	o.mu.Lock()

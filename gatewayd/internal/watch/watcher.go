@@ -22,6 +22,9 @@ const (
 
 // watcher is one watch of one stream. It belongs to the hub.
 type watcher struct {
+	// stride is the number of revisions in the next read of the history; 0 if unknown.
+	stride int64
+
 	stream  *stream
 	id      int64
 	idField mem.Buffer
