@@ -6,6 +6,7 @@ import (
 	"io"
 	"os"
 	"path/filepath"
+	"sync"
 	"time"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
@@ -114,10 +115,18 @@ func (t *trial) updateDuringCompaction(ctx context.Context, keys int) (took time
 	return took, updates
 }
 
-// copyToLearner adds a learner and waits until it serves the current revision.
+// copyToLearner adds a learner and waits until it serves the current revision. It keeps writing one small key,
+// because a learner of etcd 3.7 may not begin to serve until a log entry follows its snapshot.
 func (t *trial) copyToLearner(ctx context.Context) error {
+	var writer sync.WaitGroup
+	defer writer.Wait()
 	ctx, cancel := context.WithTimeout(ctx, copyTimeout)
 	defer cancel()
+	writer.Go(func() {
+		for clock.Sleep(ctx, copyPollInterval) == nil {
+			_, _ = t.client.Put(ctx, "/heartbeat", "") // the next put replaces a failed one
+		}
+	})
 	current, err := t.client.Get(ctx, podPrefix)
 	if err != nil {
 		return err
