@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/quartet-kv/quartet/gatewayd/internal/console"
+	"github.com/quartet-kv/quartet/gatewayd/internal/listener"
 )
 
 // Timeouts of the HTTP servers.
@@ -60,7 +61,7 @@ func (f *front) relayGRPC(c Config) {
 
 func newHTTPServer(h http.Handler) *http.Server {
 	return &http.Server{
-		Handler: withBodyDeadline(h), ReadHeaderTimeout: headerMax, IdleTimeout: idleMax,
+		Handler: withBodyDeadline(h), ReadHeaderTimeout: headerMax, IdleTimeout: idleMax, ConnContext: listener.WithClientAddress,
 		ErrorLog: log.New(discard{}, "", 0), // clients' errors
 	}
 }

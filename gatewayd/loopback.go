@@ -10,6 +10,7 @@ import (
 	"google.golang.org/grpc/test/bufconn"
 
 	"github.com/quartet-kv/quartet/gatewayd/internal/codec"
+	"github.com/quartet-kv/quartet/gatewayd/internal/listener"
 	"github.com/quartet-kv/quartet/gatewayd/internal/rpc"
 )
 
@@ -30,9 +31,18 @@ func newLoopback(c Config, e *rpc.Edge, serverCodec codec.Codec) (*loopback, err
 		grpc.WithContextDialer(func(ctx context.Context, _ string) (net.Conn, error) { return l.DialContext(ctx) }),
 		grpc.WithTransportCredentials(insecure.NewCredentials()),
 		grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(math.MaxInt32)),
+		grpc.WithUnaryInterceptor(forwardUnary), grpc.WithStreamInterceptor(forwardStream),
 		grpc.WithNoProxy(), grpc.WithDisableServiceConfig(),
 	)
 	// All callers share the connection. With the limit for clients, waiting Lock calls could block the Unlock.
 	c.ConcurrentStreamsMax = math.MaxUint32
 	return &loopback{newServer(c, e, serverCodec, 0), l, conn}, err
+}
+
+func forwardUnary(ctx context.Context, method string, req, reply any, conn *grpc.ClientConn, invoke grpc.UnaryInvoker, opts ...grpc.CallOption) error {
+	return invoke(listener.Forward(ctx), method, req, reply, conn, opts...)
+}
+
+func forwardStream(ctx context.Context, desc *grpc.StreamDesc, conn *grpc.ClientConn, method string, open grpc.Streamer, opts ...grpc.CallOption) (grpc.ClientStream, error) {
+	return open(listener.Forward(ctx), desc, conn, method, opts...)
 }

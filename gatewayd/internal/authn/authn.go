@@ -50,6 +50,7 @@ import (
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 
 	"github.com/quartet-kv/quartet/gatewayd/internal/listener"
+	"github.com/quartet-kv/quartet/gatewayd/internal/request"
 	"github.com/quartet-kv/quartet/gatewayd/internal/rpc"
 	"github.com/quartet-kv/quartet/proto/logpb"
 	"github.com/quartet-kv/quartet/proto/storepb"
@@ -293,6 +294,7 @@ func (g *Guard) IdentifyCaller(ctx context.Context, serializable bool) (context.
 		need = needsStore
 	}
 	ctx, err := g.requireLevel(ctx, state, need)
+	request.Of(ctx).Lap(request.Auth)
 	return ctx, g.state.Load(), err
 }
 
@@ -327,8 +329,8 @@ func (g *Guard) requireLevel(ctx context.Context, level level, need need) (conte
 	return auth.WithCaller(ctx, caller), err
 }
 
-// caller finds out who calls, by token or certificate. In a stream a token holds
-// for as long as the stream does, unless the password changes.
+// caller authenticates the caller by token or certificate, and adds the user to the request's Record.
+// A token stays valid for the life of a stream, unless the password changes.
 func (g *Guard) caller(ctx context.Context, s *auth.State) (auth.Caller, error) {
 	if c := auth.CallerOf(ctx, auth.Caller{}); c.Revision != 0 {
 		return c, nil
@@ -336,6 +338,7 @@ func (g *Guard) caller(ctx context.Context, s *auth.State) (auth.Caller, error) 
 	token, ok := tokenOf(ctx)
 	if !ok {
 		if name := commonName(ctx); g.CertNames && name != "" {
+			request.Of(ctx).SetUser(name)
 			return auth.Caller{User: name, Revision: auth.AnyRevision}, nil
 		}
 		return auth.Anonymous, nil
@@ -351,6 +354,7 @@ func (g *Guard) caller(ctx context.Context, s *auth.State) (auth.Caller, error) 
 			return c, rpctypes.ErrGRPCInvalidAuthToken
 		}
 	}
+	request.Of(ctx).SetUser(c.User)
 	return c, nil
 }
 

@@ -81,6 +81,8 @@ var levels = map[string]level{
 	"/v3electionpb.Election/Resign":   later,
 
 	"/quartet.gateway.v1.Overview/Get": admin,
+	"/quartet.gateway.v1.Load/Get":     admin,
+	"/quartet.gateway.v1.Usage/Get":    admin,
 
 	"/grpc.health.v1.Health/Check": open,
 	"/grpc.health.v1.Health/Watch": open,
@@ -96,4 +98,6 @@ var withoutQuorum = map[string]bool{
 	"/etcdserverpb.Maintenance/HashKV":     true,
 	"/etcdserverpb.Maintenance/Snapshot":   true,
 	"/quartet.gateway.v1.Overview/Get":     true,
+	"/quartet.gateway.v1.Load/Get":         true,
+	"/quartet.gateway.v1.Usage/Get":        true,
 }

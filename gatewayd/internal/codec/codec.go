@@ -70,6 +70,15 @@ type Request[M any, P Message[M]] struct {
 // Message is the decoded message.
 func (r *Request[M, P]) Message() P { return P(&r.Msg) }
 
+// Decoded is implemented by every Request.
+type Decoded interface {
+	// Decoded returns the message and the size of its encoding.
+	Decoded() (proto.Message, int)
+}
+
+// Decoded implements Decoded.
+func (r *Request[M, P]) Decoded() (proto.Message, int) { return r.Message(), len(r.Raw) }
+
 func (r *Request[M, P]) receive(raw []byte) error {
 	r.Raw = raw
 	if r.screen != nil {

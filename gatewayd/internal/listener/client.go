@@ -33,7 +33,7 @@ func (c creds) ServerHandshake(conn net.Conn) (net.Conn, credentials.AuthInfo, e
 	if err != nil {
 		return nil, nil, err
 	}
-	known := &client{Conn: conn}
+	known := &client{Conn: conn, address: addressOf(conn)}
 	known.ctx, known.cancel = context.WithCancel(context.Background())
 	known.mu.sent = time.Now()
 	return known, clientInfo{info, known}, nil
@@ -85,8 +85,9 @@ func SendAway(ctx context.Context, again time.Duration) {
 // GOAWAY to all of its clients or to none.
 type client struct {
 	net.Conn
-	ctx    context.Context // see ConnContext
-	cancel context.CancelFunc
+	ctx     context.Context // see ConnContext
+	cancel  context.CancelFunc
+	address string // see ClientAddress
 
 	mu struct {
 		sync.Mutex

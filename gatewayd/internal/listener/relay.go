@@ -43,6 +43,7 @@ func (p *Port) Relay(s *http.Server) {
 	s.Protocols.SetUnencryptedHTTP2(true)
 	var relays sync.Map // from net.Conn to *relay
 	s.ConnContext = func(ctx context.Context, conn net.Conn) context.Context {
+		ctx = WithClientAddress(ctx, conn)
 		secure := tlsConn(conn)
 		if secure == nil {
 			return ctx

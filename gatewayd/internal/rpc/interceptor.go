@@ -13,21 +13,28 @@ import (
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 
 	"github.com/quartet-kv/quartet/gatewayd/internal/codec"
+	"github.com/quartet-kv/quartet/gatewayd/internal/request"
 	"github.com/quartet-kv/quartet/proto/gatewaypb"
 	"github.com/quartet-kv/quartet/services/trace"
 )
 
-// Unary is the interceptor for unary calls.
+// Unary is the interceptor for unary calls. It traces, counts, checks and records each call.
 func (e *Edge) Unary(ctx context.Context, req any, info *grpc.UnaryServerInfo, handler grpc.UnaryHandler) (resp any, err error) {
 	ctx, reported := trace.Request(ctx, info.FullMethod)
 	defer func() { reported(err) }()
 	done := e.config.Metrics.start(info.FullMethod, kindUnary)
+	ctx, record := beginRecord(ctx, info.FullMethod)
+	recordRequest(record, req)
 	if ctx, _, err = e.checkCall(ctx, info.FullMethod, kindUnary); err == nil {
 		err = e.checkLearner(ctx, info.FullMethod, req)
 	}
-	if err == nil {
+	if record.Lap(request.Auth); err == nil {
 		resp, err = handler(ctx, req)
 	}
+	if err == nil {
+		recordResponse(record, resp)
+	}
+	e.endRecord(record, err)
 	done.endUnary(req, err)
 	return resp, err
 }
@@ -49,8 +56,14 @@ func (e *Edge) Stream(srv any, stream grpc.ServerStream, info *grpc.StreamServer
 	return err
 }
 
-func (e *Edge) stream(srv any, stream grpc.ServerStream, name string, metrics *method, handler grpc.StreamHandler) error {
-	checked, leaderRequired, err := e.checkCall(stream.Context(), name, "stream")
+// stream checks and serves a stream. Every stream has a Record, but the observers receive only those of ranges.
+func (e *Edge) stream(srv any, stream grpc.ServerStream, name string, metrics *method, handler grpc.StreamHandler) (err error) {
+	ctx, record := beginRecord(stream.Context(), name)
+	if name == etcdserverpb.KV_RangeStream_FullMethodName {
+		stream = recordedStream{stream, record}
+		defer func() { e.endRecord(record, err) }()
+	}
+	checked, leaderRequired, err := e.checkCall(ctx, name, "stream")
 	if err != nil {
 		return err
 	}

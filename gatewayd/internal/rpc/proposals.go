@@ -5,6 +5,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/quartet-kv/quartet/gatewayd/internal/request"
 	"github.com/quartet-kv/quartet/proto/logpb"
 	"github.com/quartet-kv/quartet/proto/storepb"
 	"github.com/quartet-kv/quartet/services/clock"
@@ -36,6 +37,9 @@ func (p *Proposals) Propose(ctx context.Context, kind logpb.Command_Kind, body [
 // ProposeWithin checks the quorum, delays a put or transaction while the quota is nearly used up, and
 // then proposes it. The delay counts against the limit.
 func (p *Proposals) ProposeWithin(ctx context.Context, limit time.Duration, kind logpb.Command_Kind, body []byte) (*storepb.Outcome, error) {
+	record := request.Of(ctx)
+	record.Lap(request.Serve)
+	defer record.Lap(request.Commit)
 	if err := p.quorum.check(ctx); err != nil {
 		return nil, err
 	}
@@ -47,7 +51,8 @@ func (p *Proposals) ProposeWithin(ctx context.Context, limit time.Duration, kind
 			ctx, cancel = context.WithTimeout(ctx, limit)
 			defer cancel()
 		}
-		if err := clock.Sleep(ctx, d); err != nil {
+		err := clock.Sleep(ctx, d)
+		if record.Lap(request.Queue); err != nil {
 			return nil, err
 		}
 	}

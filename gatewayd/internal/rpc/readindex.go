@@ -3,6 +3,7 @@ package rpc
 import (
 	"context"
 
+	"github.com/quartet-kv/quartet/gatewayd/internal/request"
 	"github.com/quartet-kv/quartet/services/logid"
 )
 
@@ -24,6 +25,7 @@ func NewReadIndexes(indexer ReadIndexer, q *Quorum) *ReadIndexes {
 
 // Wait implements ReadIndexer.
 func (r *ReadIndexes) Wait(ctx context.Context) (logid.ID, logid.Term, error) {
+	defer request.Of(ctx).Lap(request.ReadIndex)
 	if err := r.quorum.check(ctx); err != nil {
 		return logid.ID{}, 0, err
 	}

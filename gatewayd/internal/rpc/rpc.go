@@ -7,6 +7,7 @@ import (
 
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 
+	"github.com/quartet-kv/quartet/gatewayd/internal/request"
 	"github.com/quartet-kv/quartet/proto/storepb"
 	"github.com/quartet-kv/quartet/services/auth"
 	"github.com/quartet-kv/quartet/services/cluster"
@@ -41,11 +42,14 @@ type Edge struct {
 	// CheckCaller authenticates the caller of a method and returns the context for the handler.
 	// Set it before the first call; nil accepts every caller.
 	CheckCaller func(ctx context.Context, method string) (context.Context, error)
-	bound       atomic.Pointer[binding]
-	config      Config
-	streams     streams
-	changes     atomic.Int64
-	directory   Directory
+	// Observers receive each finished request. Set them before the first call.
+	Observers []request.Observer
+
+	bound     atomic.Pointer[binding]
+	config    Config
+	streams   streams
+	changes   atomic.Int64
+	directory Directory
 }
 
 // New returns an Edge; Watch must run beside it.
