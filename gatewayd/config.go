@@ -13,6 +13,7 @@ import (
 
 	"go.etcd.io/etcd/client/pkg/v3/tlsutil"
 
+	"github.com/quartet-kv/quartet/gatewayd/internal/audit"
 	"github.com/quartet-kv/quartet/gatewayd/internal/authn"
 	"github.com/quartet-kv/quartet/services/budget"
 )
@@ -74,6 +75,11 @@ type Config struct {
 	// ExtensiveMetrics measures how long calls take, as etcd's --metrics=extensive.
 	ExtensiveMetrics bool
 
+	// WarningApplyDuration and WarningUnaryDuration are the thresholds of the slow-request log; 0 disables one.
+	WarningApplyDuration, WarningUnaryDuration time.Duration
+	// AuditLogFile receives the audit log. "-" is the standard output, and empty disables the log.
+	AuditLogFile string
+
 	// AuthToken is etcd's kind of tokens: "simple", or "jwt," and options.
 	AuthToken    string
 	AuthTokenTTL time.Duration
@@ -130,6 +136,8 @@ func DefaultConfig() Config {
 		BcryptCost:            bcrypt.DefaultCost,
 		ElectionTimeout:       time.Second,
 		WatchProgressInterval: 10 * time.Minute,
+		WarningApplyDuration:  100 * time.Millisecond,
+		WarningUnaryDuration:  300 * time.Millisecond,
 		WatchRingBytesMax:     FromBudget,
 		UnsentBytesMax:        FromBudget,
 		CacheBytes:            FromBudget,
@@ -155,6 +163,9 @@ func (c *Config) AddFlags(fs *pflag.FlagSet) {
 	fs.IntVar(&c.TxnOpsMax, "max-txn-ops", c.TxnOpsMax, "maximum number of comparisons, and of operations in each branch, in a transaction")
 	fs.Uint32Var(&c.ConcurrentStreamsMax, "max-concurrent-streams", c.ConcurrentStreamsMax, "maximum number of concurrent gRPC streams on one client connection")
 	fs.BoolVar(&c.ExtensiveMetrics, "extensive-metrics", c.ExtensiveMetrics, "export histograms of gRPC request durations (grpc_server_handling_seconds)")
+	fs.DurationVar(&c.WarningApplyDuration, "warning-apply-duration", c.WarningApplyDuration, "log a key-value or lease request on which the cluster has worked for longer than this; 0 disables the threshold")
+	fs.DurationVar(&c.WarningUnaryDuration, "warning-unary-request-duration", c.WarningUnaryDuration, "log any request that has taken longer than this in total; 0 disables the threshold")
+	fs.StringVar(&c.AuditLogFile, "audit-log-file", c.AuditLogFile, "file to which writes and changes of users, roles and members are appended as JSON; - is standard output; empty disables the audit log")
 	fs.StringVar(&c.AuthToken, "auth-token", c.AuthToken, "type of auth tokens: simple, or jwt,sign-method=...,priv-key=...,pub-key=...,ttl=...")
 	fs.DurationVar(&c.AuthTokenTTL, "auth-token-ttl", c.AuthTokenTTL, "time after its last use at which a simple token expires")
 	fs.IntVar(&c.BcryptCost, "bcrypt-cost", c.BcryptCost, "bcrypt cost factor for hashing new passwords, from 4 to 31")
@@ -201,6 +212,9 @@ func (c *Config) Validate() error {
 	if c.rootPassword, err = authn.ReadPassword(c.RootPasswordFile); err != nil {
 		refuse("root-password-file", c.RootPasswordFile, err.Error())
 	}
+	if err := audit.CheckPath(c.AuditLogFile); err != nil {
+		refuse("audit-log-file", c.AuditLogFile, err.Error())
+	}
 	if c.BcryptCost < bcrypt.MinCost || c.BcryptCost > bcrypt.MaxCost {
 		refuse("bcrypt-cost", c.BcryptCost, fmt.Sprintf("use %d to %d", bcrypt.MinCost, bcrypt.MaxCost))
 	}
@@ -240,6 +254,8 @@ func (c *Config) Validate() error {
 		{"grpc-keepalive-min-time", int64(c.PingIntervalMin), 0},
 		{"grpc-keepalive-interval", int64(c.KeepaliveInterval), int64(time.Second)},
 		{"grpc-keepalive-timeout", int64(c.KeepaliveTimeout), 1},
+		{"warning-apply-duration", int64(c.WarningApplyDuration), 0},
+		{"warning-unary-request-duration", int64(c.WarningUnaryDuration), 0},
 		{"max-connection-age", int64(c.ConnectionAgeMax), 0},
 		{"auth-token-ttl", int64(c.AuthTokenTTL), int64(time.Second)},
 		{"watch-progress-notify-interval", int64(c.WatchProgressInterval), int64(100 * time.Millisecond)},

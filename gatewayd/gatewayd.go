@@ -140,8 +140,13 @@ func (g *Gatewayd) Run(ctx context.Context) error {
 	return nil
 }
 
-// serve waits for a member to bind to, constructs the gateway and runs it.
+// serve opens the request logs, waits for a member to bind to, constructs the gateway and runs it.
 func (g *Gatewayd) serve(ctx context.Context) error {
+	logs, closeLogs, err := g.openRequestLogs()
+	if err != nil {
+		return err
+	}
+	defer closeLogs()
 	selector := identity.Selector{
 		Gateway: identity.Gateway{Name: g.name, ClientURLs: g.urls, Member: g.config.Member}, Directory: g.directory, Log: g.log,
 	}
@@ -154,7 +159,7 @@ func (g *Gatewayd) serve(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	stages, ready, err := wire(g.config, g.deps, g.directory, g.fronts, selector, id)
+	stages, ready, err := wire(g.config, g.deps, g.directory, g.fronts, selector, id, logs)
 	if err != nil {
 		return err
 	}

@@ -23,6 +23,7 @@ import (
 	"github.com/quartet-kv/quartet/gatewayd/internal/maintenance"
 	"github.com/quartet-kv/quartet/gatewayd/internal/members"
 	"github.com/quartet-kv/quartet/gatewayd/internal/overview"
+	"github.com/quartet-kv/quartet/gatewayd/internal/request"
 	"github.com/quartet-kv/quartet/gatewayd/internal/rpc"
 	"github.com/quartet-kv/quartet/gatewayd/internal/watch"
 	"github.com/quartet-kv/quartet/proto/gatewaypb"
@@ -64,7 +65,9 @@ type services struct {
 
 // wire constructs a gateway that is bound to id. It starts nothing: the caller runs the returned stages, which
 // stop in reverse order.
-func wire(c Config, d Deps, directory *cluster.Directory, fronts []*front, selector identity.Selector, id rpc.Identity) ([]daemon.Stage, readiness, error) {
+func wire(c Config, d Deps, directory *cluster.Directory, fronts []*front, selector identity.Selector, id rpc.Identity,
+	logs []request.Observer,
+) ([]daemon.Stage, readiness, error) {
 	b := newBackend(c, d, directory, selector.Gateway.Name, id.MemberID)
 	calls := rpc.NewMetrics(d.Metrics, c.ExtensiveMetrics)
 	edge := rpc.New(rpc.Config{
@@ -77,7 +80,7 @@ func wire(c Config, d Deps, directory *cluster.Directory, fronts []*front, selec
 	if err != nil {
 		return nil, readiness{}, err
 	}
-	edge.CheckCaller = s.auth.CheckCaller
+	edge.CheckCaller, edge.Observers = s.auth.CheckCaller, logs
 	changes := feed.New(bus.ReaderConfig{
 		ClusterID: id.ClusterID, History: directory.History, Subscriber: d.Bus, Pull: stores.Follow, Applied: directory.Applied, Log: d.Log,
 	}, &edge.Floor, feed.Consumers{AuthVersion: s.auth.Heard, Cache: s.cache, Hub: s.watch})

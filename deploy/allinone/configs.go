@@ -46,7 +46,7 @@ func (m *member) gatewayConfig() gatewayd.Config {
 	cfg := m.Gateway
 	cfg.Name, cfg.Member, cfg.LearnerWatches = m.Name, m.Name, m.LearnerWatches
 	cfg.ConsoleListen, cfg.ConnectionAgeMax = m.ConsoleListen, m.ConnectionAgeMax
-	cfg.RootPasswordFile = m.RootPasswordFile
+	cfg.RootPasswordFile, cfg.AuditLogFile = m.RootPasswordFile, m.AuditLogFile
 	m.Memory.configureGateway(&cfg, 1)
 	return cfg
 }

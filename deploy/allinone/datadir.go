@@ -11,6 +11,7 @@ import (
 	"github.com/quartet-kv/quartet/deploy/etcdflags"
 	"github.com/quartet-kv/quartet/deploy/internal/etcddir"
 	"github.com/quartet-kv/quartet/deploy/internal/etcdimport"
+	"github.com/quartet-kv/quartet/deploy/internal/logoutput"
 	"github.com/quartet-kv/quartet/deploy/internal/staging"
 	"github.com/quartet-kv/quartet/services/datadir"
 	"github.com/quartet-kv/quartet/stored"
@@ -39,6 +40,9 @@ func planStart(c etcdflags.Config, o Options) (*etcdimport.Plan, error) {
 	}
 	layout := MemberDirLayout()
 	layout.Scratch = append(layout.Scratch, c.Logs.Outputs.EntriesIn(c.DataDir)...)
+	if o.AuditLogFile != "" {
+		layout.Scratch = append(layout.Scratch, logoutput.Outputs{Files: []string{o.AuditLogFile + "*"}}.EntriesIn(c.DataDir)...)
+	}
 	if wal := filepath.Clean(c.WALDir); filepath.Dir(wal) == filepath.Clean(c.DataDir) {
 		layout.Scratch = append(layout.Scratch, filepath.Base(wal))
 	}

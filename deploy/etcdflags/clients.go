@@ -28,6 +28,8 @@ func (c *Config) clients() {
 			c.warn("--watch-progress-notify-interval=%v is below the minimum; using %v", d, progressIntervalMin)
 		}
 	}
+	g.WarningApplyDuration = cmp.Or(max(0, c.duration("warning-apply-duration")), g.WarningApplyDuration)
+	g.WarningUnaryDuration = cmp.Or(max(0, c.duration("warning-unary-request-duration")), g.WarningUnaryDuration)
 	g.PingIntervalMin = max(0, c.duration("grpc-keepalive-min-time"))
 	if interval, timeout := c.duration("grpc-keepalive-interval"), c.duration("grpc-keepalive-timeout"); interval > 0 && timeout > 0 {
 		g.KeepaliveInterval, g.KeepaliveTimeout = max(interval, keepaliveIntervalMin), timeout

@@ -81,7 +81,7 @@ func (f *Flags) etcdEnvironment(environ []string) (warnings []string, problems [
 func (f flag) inAllVersions() bool {
 	changed := []string{
 		"corrupt-check-time", "debug", "max-learners", "peer-skip-client-san-verification",
-		"snapshot-catchup-entries", "watch-progress-notify-interval",
+		"snapshot-catchup-entries", "warning-apply-duration", "warning-unary-request-duration", "watch-progress-notify-interval",
 	}
 	return f.kind == used && !slices.Contains(changed, f.name) && !strings.Contains(f.name, "distributed-tracing")
 }

@@ -99,6 +99,10 @@ var topics = []struct {
 		"self-signed-cert-validity": "validity of generated certificates, in years",
 	}},
 	{"Logging", "", logUsages},
+	{"Request logs", "audit-log-file", map[string]string{
+		"warning-apply-duration":         "log a key-value or lease request on which the cluster has worked for longer than this; 0 selects the default",
+		"warning-unary-request-duration": "log any request that has taken longer than this in total; 0 selects the default",
+	}},
 	{"Metrics, profiling and tracing", "", map[string]string{
 		"metrics":                           "basic, or extensive to add histograms of RPC durations",
 		"enable-pprof":                      "serve Go profiles under /debug/pprof on the client URLs",

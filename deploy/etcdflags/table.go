@@ -51,6 +51,8 @@ var table = append([]flag{
 	{"strict-reconfig-check", used, true, "true"},
 	{"max-request-bytes", used, false, "1572864"},
 	{"max-txn-ops", used, false, "128"},
+	{"warning-apply-duration", used, false, "100ms"},
+	{"warning-unary-request-duration", used, false, "300ms"},
 	{"watch-progress-notify-interval", used, false, "10m"},
 	{"listen-metrics-urls", used, false, ""},
 	{"cors", used, false, "*"},
@@ -120,8 +122,6 @@ var table = append([]flag{
 	{"socket-reuse-address", ignored, true, "false"},
 	{"socket-reuse-port", ignored, true, "false"},
 	{"unsafe-no-fsync", ignored, true, "false"}, // what is written is synced all the same
-	{"warning-apply-duration", ignored, false, "100ms"},
-	{"warning-unary-request-duration", ignored, false, "300ms"},
 
 	// Flags with --experimental- in front that became feature gates. Stores always
 	// compare what they applied, and no lease is lost or longer for a new leader.
