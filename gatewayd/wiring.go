@@ -19,6 +19,7 @@ import (
 	"github.com/quartet-kv/quartet/gatewayd/internal/identity"
 	"github.com/quartet-kv/quartet/gatewayd/internal/kv"
 	"github.com/quartet-kv/quartet/gatewayd/internal/lease"
+	"github.com/quartet-kv/quartet/gatewayd/internal/load"
 	"github.com/quartet-kv/quartet/gatewayd/internal/locks"
 	"github.com/quartet-kv/quartet/gatewayd/internal/maintenance"
 	"github.com/quartet-kv/quartet/gatewayd/internal/members"
@@ -56,6 +57,7 @@ type services struct {
 	kv          *kv.Server
 	watch       *watch.Hub
 	lease       *lease.Server
+	meter       *load.Meter
 	members     *members.Server
 	maintenance *maintenance.Server
 	overview    *overview.Server
@@ -103,6 +105,8 @@ func wire(c Config, d Deps, directory *cluster.Directory, fronts []*front, selec
 	server.auth = newInitialAuth(c, d, fronts, s.auth)
 	both := servers{server.grpc, self.server}
 	registerServices(both, s)
+	loads := &load.Server{Name: selector.Gateway.Name, Meter: s.meter, Directory: directory, LateWatchers: s.watch.LateWatchers, Log: d.Log}
+	gatewaypb.RegisterLoadServer(both, loads)
 	locks.Register(both, locks.Deps{Conn: self.conn, Identity: s.auth.Pass, UntilStop: edge.UntilStop})
 	healthpb.RegisterHealthServer(both, monitor.server)
 	calls.Expect(server.grpc.GetServiceInfo())
@@ -113,7 +117,7 @@ func wire(c Config, d Deps, directory *cluster.Directory, fronts []*front, selec
 	if err != nil {
 		return nil, readiness{}, err
 	}
-	background := daemon.Stage{changes.Run, registration.Run, binding.Run}
+	background := daemon.Stage{changes.Run, registration.Run, binding.Run, loads.Run}
 	if s.cache != nil {
 		background = append(background, s.cache.Run)
 	}
@@ -170,9 +174,11 @@ func newServices(c Config, d Deps, b backend, edge *rpc.Edge, binding *identity.
 	limits.RingBytesMax, limits.WatcherBytesMax = int(shares.ring), int(shares.watchers)
 	limits.RevisionBytesMax = int(max(shares.unsent/int64(limits.HistoryReadersMax), watchRevisionBytesMin))
 	limits.ProgressInterval, limits.RequestBytesMax = c.WatchProgressInterval, c.RequestBytesMax
+	s.meter = &load.Meter{}
+	edge.Observers = append(edge.Observers, s.meter.Observe)
 	s.watchMetrics = prometheus.NewRegistry()
 	s.watch, err = watch.New(limits, watch.Deps{
-		Log: d.Log, Metrics: s.watchMetrics, Floor: edge.Floor.Revision, History: stores.History, Authorize: s.auth.Watch,
+		Log: d.Log, Metrics: s.watchMetrics, Floor: edge.Floor.Revision, History: stores.History, Authorize: s.auth.Watch, Load: s.meter,
 		Header: func(revision int64) *etcdserverpb.ResponseHeader { return edge.Header(revision, 0) },
 	})
 	if err != nil {
@@ -185,7 +191,7 @@ func newServices(c Config, d Deps, b backend, edge *rpc.Edge, binding *identity.
 	})
 	s.lease = lease.New(lease.Deps{
 		Edge: edge, Session: b.proposals, Index: b.indexes, Reader: b.reader, Renewer: b.renewer,
-		Authorize: s.auth.Lease, Quorum: b.quorum, Internal: binding.GatewayLeases,
+		Authorize: s.auth.Lease, Quorum: b.quorum, Internal: binding.GatewayLeases, Load: s.meter,
 	}, c.ElectionTimeout)
 	s.members = members.New(members.Deps{Edge: edge, Directory: b.directory, Self: binding.Row, Admin: s.auth.Admin})
 	s.overview = &overview.Server{Directory: b.directory}

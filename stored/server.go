@@ -274,9 +274,10 @@ type boundStream[T any] struct {
 
 func (b boundStream[T]) Context() context.Context { return b.ctx }
 
-// Register adds the Store and LeaseFeed services.
+// Register adds the store's gRPC services.
 func (s *Stored) Register(r grpc.ServiceRegistrar) {
 	storepb.RegisterStoreServer(r, s)
+	storepb.RegisterLoadBoardServer(r, &s.loads)
 	storepb.RegisterLeaseFeedServer(r, leaseFeedServer{stored: s})
 }
 

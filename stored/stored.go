@@ -53,6 +53,7 @@ import (
 	"github.com/quartet-kv/quartet/services/trust"
 	"github.com/quartet-kv/quartet/stored/internal/datadir"
 	"github.com/quartet-kv/quartet/stored/internal/engine"
+	"github.com/quartet-kv/quartet/stored/internal/loadboard"
 	"github.com/quartet-kv/quartet/stored/internal/rowstore"
 	"github.com/quartet-kv/quartet/stored/internal/scrub"
 	"github.com/quartet-kv/quartet/stored/internal/transfer"
@@ -115,6 +116,8 @@ type Stored struct {
 	kept     atomic.Pointer[[]string]
 
 	storepb.UnimplementedStoreServer
+
+	loads loadboard.Board
 }
 
 func (s *Stored) rowStats() rowstore.Stats {

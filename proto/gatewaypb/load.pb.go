@@ -70,6 +70,55 @@ func (LoadRequest_Order) EnumDescriptor() ([]byte, []int) {
 	return file_gatewaypb_load_proto_rawDescGZIP(), []int{0, 0}
 }
 
+type LoadSample_Scope int32
+
+const (
+	LoadSample_NONE   LoadSample_Scope = 0
+	LoadSample_KEY    LoadSample_Scope = 1
+	LoadSample_PREFIX LoadSample_Scope = 2
+)
+
+// Enum value maps for LoadSample_Scope.
+var (
+	LoadSample_Scope_name = map[int32]string{
+		0: "NONE",
+		1: "KEY",
+		2: "PREFIX",
+	}
+	LoadSample_Scope_value = map[string]int32{
+		"NONE":   0,
+		"KEY":    1,
+		"PREFIX": 2,
+	}
+)
+
+func (x LoadSample_Scope) Enum() *LoadSample_Scope {
+	p := new(LoadSample_Scope)
+	*p = x
+	return p
+}
+
+func (x LoadSample_Scope) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (LoadSample_Scope) Descriptor() protoreflect.EnumDescriptor {
+	return file_gatewaypb_load_proto_enumTypes[1].Descriptor()
+}
+
+func (LoadSample_Scope) Type() protoreflect.EnumType {
+	return &file_gatewaypb_load_proto_enumTypes[1]
+}
+
+func (x LoadSample_Scope) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use LoadSample_Scope.Descriptor instead.
+func (LoadSample_Scope) EnumDescriptor() ([]byte, []int) {
+	return file_gatewaypb_load_proto_rawDescGZIP(), []int{5, 0}
+}
+
 type LoadRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Order LoadRequest_Order      `protobuf:"varint,1,opt,name=order,proto3,enum=quartet.gateway.v1.LoadRequest_Order" json:"order,omitempty"`
@@ -131,10 +180,11 @@ type LoadReport struct {
 	Gateways        []string `protobuf:"bytes,2,rep,name=gateways,proto3" json:"gateways,omitempty"`
 	MissingGateways []string `protobuf:"bytes,3,rep,name=missing_gateways,json=missingGateways,proto3" json:"missing_gateways,omitempty"`
 	Total           *Rates   `protobuf:"bytes,4,opt,name=total,proto3" json:"total,omitempty"`
-	// Each list has the busiest entry first.
-	Prefixes      []*Rates       `protobuf:"bytes,5,rep,name=prefixes,proto3" json:"prefixes,omitempty"`
-	Keys          []*Rates       `protobuf:"bytes,6,rep,name=keys,proto3" json:"keys,omitempty"`
-	Users         []*Rates       `protobuf:"bytes,7,rep,name=users,proto3" json:"users,omitempty"`
+	// Each list has the busiest entry first. A request counts for one prefix only, and not for its ancestors.
+	Prefixes []*Rates `protobuf:"bytes,5,rep,name=prefixes,proto3" json:"prefixes,omitempty"`
+	Keys     []*Rates `protobuf:"bytes,6,rep,name=keys,proto3" json:"keys,omitempty"`
+	Users    []*Rates `protobuf:"bytes,7,rep,name=users,proto3" json:"users,omitempty"`
+	// A client is "host:port", or "host:*" for the other connections of a host.
 	Clients       []*Rates       `protobuf:"bytes,8,rep,name=clients,proto3" json:"clients,omitempty"`
 	LateWatchers  []*LateWatcher `protobuf:"bytes,9,rep,name=late_watchers,json=lateWatchers,proto3" json:"late_watchers,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -415,6 +465,169 @@ func (x *LateWatcher) GetBlocked() bool {
 	return false
 }
 
+// LoadPeriod is the load of one gateway during a few seconds. Gateways exchange it through the stores.
+type LoadPeriod struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Seconds       float64                `protobuf:"fixed64,1,opt,name=seconds,proto3" json:"seconds,omitempty"`
+	Samples       []*LoadSample          `protobuf:"bytes,2,rep,name=samples,proto3" json:"samples,omitempty"`
+	LateWatchers  []*LateWatcher         `protobuf:"bytes,3,rep,name=late_watchers,json=lateWatchers,proto3" json:"late_watchers,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *LoadPeriod) Reset() {
+	*x = LoadPeriod{}
+	mi := &file_gatewaypb_load_proto_msgTypes[4]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *LoadPeriod) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*LoadPeriod) ProtoMessage() {}
+
+func (x *LoadPeriod) ProtoReflect() protoreflect.Message {
+	mi := &file_gatewaypb_load_proto_msgTypes[4]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use LoadPeriod.ProtoReflect.Descriptor instead.
+func (*LoadPeriod) Descriptor() ([]byte, []int) {
+	return file_gatewaypb_load_proto_rawDescGZIP(), []int{4}
+}
+
+func (x *LoadPeriod) GetSeconds() float64 {
+	if x != nil {
+		return x.Seconds
+	}
+	return 0
+}
+
+func (x *LoadPeriod) GetSamples() []*LoadSample {
+	if x != nil {
+		return x.Samples
+	}
+	return nil
+}
+
+func (x *LoadPeriod) GetLateWatchers() []*LateWatcher {
+	if x != nil {
+		return x.LateWatchers
+	}
+	return nil
+}
+
+// LoadSample is a request or a watch response. Its counts include the unsampled load that it represents.
+type LoadSample struct {
+	state    protoimpl.MessageState `protogen:"open.v1"`
+	Client   string                 `protobuf:"bytes,1,opt,name=client,proto3" json:"client,omitempty"`
+	User     string                 `protobuf:"bytes,2,opt,name=user,proto3" json:"user,omitempty"`
+	Scope    LoadSample_Scope       `protobuf:"varint,3,opt,name=scope,proto3,enum=quartet.gateway.v1.LoadSample_Scope" json:"scope,omitempty"`
+	Key      []byte                 `protobuf:"bytes,4,opt,name=key,proto3" json:"key,omitempty"`
+	Requests float64                `protobuf:"fixed64,5,opt,name=requests,proto3" json:"requests,omitempty"`
+	Bytes    float64                `protobuf:"fixed64,6,opt,name=bytes,proto3" json:"bytes,omitempty"`
+	Events   float64                `protobuf:"fixed64,7,opt,name=events,proto3" json:"events,omitempty"`
+	// Probability is the chance that the sample had of being selected.
+	Probability   float64 `protobuf:"fixed64,8,opt,name=probability,proto3" json:"probability,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *LoadSample) Reset() {
+	*x = LoadSample{}
+	mi := &file_gatewaypb_load_proto_msgTypes[5]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *LoadSample) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*LoadSample) ProtoMessage() {}
+
+func (x *LoadSample) ProtoReflect() protoreflect.Message {
+	mi := &file_gatewaypb_load_proto_msgTypes[5]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use LoadSample.ProtoReflect.Descriptor instead.
+func (*LoadSample) Descriptor() ([]byte, []int) {
+	return file_gatewaypb_load_proto_rawDescGZIP(), []int{5}
+}
+
+func (x *LoadSample) GetClient() string {
+	if x != nil {
+		return x.Client
+	}
+	return ""
+}
+
+func (x *LoadSample) GetUser() string {
+	if x != nil {
+		return x.User
+	}
+	return ""
+}
+
+func (x *LoadSample) GetScope() LoadSample_Scope {
+	if x != nil {
+		return x.Scope
+	}
+	return LoadSample_NONE
+}
+
+func (x *LoadSample) GetKey() []byte {
+	if x != nil {
+		return x.Key
+	}
+	return nil
+}
+
+func (x *LoadSample) GetRequests() float64 {
+	if x != nil {
+		return x.Requests
+	}
+	return 0
+}
+
+func (x *LoadSample) GetBytes() float64 {
+	if x != nil {
+		return x.Bytes
+	}
+	return 0
+}
+
+func (x *LoadSample) GetEvents() float64 {
+	if x != nil {
+		return x.Events
+	}
+	return 0
+}
+
+func (x *LoadSample) GetProbability() float64 {
+	if x != nil {
+		return x.Probability
+	}
+	return 0
+}
+
 var File_gatewaypb_load_proto protoreflect.FileDescriptor
 
 const file_gatewaypb_load_proto_rawDesc = "" +
@@ -453,7 +666,27 @@ const file_gatewaypb_load_proto_rawDesc = "" +
 	"\x03key\x18\x04 \x01(\fR\x03key\x12\x1b\n" +
 	"\trange_end\x18\x05 \x01(\fR\brangeEnd\x12)\n" +
 	"\x10revisions_behind\x18\x06 \x01(\x03R\x0frevisionsBehind\x12\x18\n" +
-	"\ablocked\x18\a \x01(\bR\ablocked2N\n" +
+	"\ablocked\x18\a \x01(\bR\ablocked\"\xa6\x01\n" +
+	"\n" +
+	"LoadPeriod\x12\x18\n" +
+	"\aseconds\x18\x01 \x01(\x01R\aseconds\x128\n" +
+	"\asamples\x18\x02 \x03(\v2\x1e.quartet.gateway.v1.LoadSampleR\asamples\x12D\n" +
+	"\rlate_watchers\x18\x03 \x03(\v2\x1f.quartet.gateway.v1.LateWatcherR\flateWatchers\"\x9a\x02\n" +
+	"\n" +
+	"LoadSample\x12\x16\n" +
+	"\x06client\x18\x01 \x01(\tR\x06client\x12\x12\n" +
+	"\x04user\x18\x02 \x01(\tR\x04user\x12:\n" +
+	"\x05scope\x18\x03 \x01(\x0e2$.quartet.gateway.v1.LoadSample.ScopeR\x05scope\x12\x10\n" +
+	"\x03key\x18\x04 \x01(\fR\x03key\x12\x1a\n" +
+	"\brequests\x18\x05 \x01(\x01R\brequests\x12\x14\n" +
+	"\x05bytes\x18\x06 \x01(\x01R\x05bytes\x12\x16\n" +
+	"\x06events\x18\a \x01(\x01R\x06events\x12 \n" +
+	"\vprobability\x18\b \x01(\x01R\vprobability\"&\n" +
+	"\x05Scope\x12\b\n" +
+	"\x04NONE\x10\x00\x12\a\n" +
+	"\x03KEY\x10\x01\x12\n" +
+	"\n" +
+	"\x06PREFIX\x10\x022N\n" +
 	"\x04Load\x12F\n" +
 	"\x03Get\x12\x1f.quartet.gateway.v1.LoadRequest\x1a\x1e.quartet.gateway.v1.LoadReportB/Z-github.com/quartet-kv/quartet/proto/gatewaypbb\x06proto3"
 
@@ -469,30 +702,36 @@ func file_gatewaypb_load_proto_rawDescGZIP() []byte {
 	return file_gatewaypb_load_proto_rawDescData
 }
 
-var file_gatewaypb_load_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_gatewaypb_load_proto_msgTypes = make([]protoimpl.MessageInfo, 4)
+var file_gatewaypb_load_proto_enumTypes = make([]protoimpl.EnumInfo, 2)
+var file_gatewaypb_load_proto_msgTypes = make([]protoimpl.MessageInfo, 6)
 var file_gatewaypb_load_proto_goTypes = []any{
 	(LoadRequest_Order)(0), // 0: quartet.gateway.v1.LoadRequest.Order
-	(*LoadRequest)(nil),    // 1: quartet.gateway.v1.LoadRequest
-	(*LoadReport)(nil),     // 2: quartet.gateway.v1.LoadReport
-	(*Rates)(nil),          // 3: quartet.gateway.v1.Rates
-	(*LateWatcher)(nil),    // 4: quartet.gateway.v1.LateWatcher
+	(LoadSample_Scope)(0),  // 1: quartet.gateway.v1.LoadSample.Scope
+	(*LoadRequest)(nil),    // 2: quartet.gateway.v1.LoadRequest
+	(*LoadReport)(nil),     // 3: quartet.gateway.v1.LoadReport
+	(*Rates)(nil),          // 4: quartet.gateway.v1.Rates
+	(*LateWatcher)(nil),    // 5: quartet.gateway.v1.LateWatcher
+	(*LoadPeriod)(nil),     // 6: quartet.gateway.v1.LoadPeriod
+	(*LoadSample)(nil),     // 7: quartet.gateway.v1.LoadSample
 }
 var file_gatewaypb_load_proto_depIdxs = []int32{
-	0, // 0: quartet.gateway.v1.LoadRequest.order:type_name -> quartet.gateway.v1.LoadRequest.Order
-	3, // 1: quartet.gateway.v1.LoadReport.total:type_name -> quartet.gateway.v1.Rates
-	3, // 2: quartet.gateway.v1.LoadReport.prefixes:type_name -> quartet.gateway.v1.Rates
-	3, // 3: quartet.gateway.v1.LoadReport.keys:type_name -> quartet.gateway.v1.Rates
-	3, // 4: quartet.gateway.v1.LoadReport.users:type_name -> quartet.gateway.v1.Rates
-	3, // 5: quartet.gateway.v1.LoadReport.clients:type_name -> quartet.gateway.v1.Rates
-	4, // 6: quartet.gateway.v1.LoadReport.late_watchers:type_name -> quartet.gateway.v1.LateWatcher
-	1, // 7: quartet.gateway.v1.Load.Get:input_type -> quartet.gateway.v1.LoadRequest
-	2, // 8: quartet.gateway.v1.Load.Get:output_type -> quartet.gateway.v1.LoadReport
-	8, // [8:9] is the sub-list for method output_type
-	7, // [7:8] is the sub-list for method input_type
-	7, // [7:7] is the sub-list for extension type_name
-	7, // [7:7] is the sub-list for extension extendee
-	0, // [0:7] is the sub-list for field type_name
+	0,  // 0: quartet.gateway.v1.LoadRequest.order:type_name -> quartet.gateway.v1.LoadRequest.Order
+	4,  // 1: quartet.gateway.v1.LoadReport.total:type_name -> quartet.gateway.v1.Rates
+	4,  // 2: quartet.gateway.v1.LoadReport.prefixes:type_name -> quartet.gateway.v1.Rates
+	4,  // 3: quartet.gateway.v1.LoadReport.keys:type_name -> quartet.gateway.v1.Rates
+	4,  // 4: quartet.gateway.v1.LoadReport.users:type_name -> quartet.gateway.v1.Rates
+	4,  // 5: quartet.gateway.v1.LoadReport.clients:type_name -> quartet.gateway.v1.Rates
+	5,  // 6: quartet.gateway.v1.LoadReport.late_watchers:type_name -> quartet.gateway.v1.LateWatcher
+	7,  // 7: quartet.gateway.v1.LoadPeriod.samples:type_name -> quartet.gateway.v1.LoadSample
+	5,  // 8: quartet.gateway.v1.LoadPeriod.late_watchers:type_name -> quartet.gateway.v1.LateWatcher
+	1,  // 9: quartet.gateway.v1.LoadSample.scope:type_name -> quartet.gateway.v1.LoadSample.Scope
+	2,  // 10: quartet.gateway.v1.Load.Get:input_type -> quartet.gateway.v1.LoadRequest
+	3,  // 11: quartet.gateway.v1.Load.Get:output_type -> quartet.gateway.v1.LoadReport
+	11, // [11:12] is the sub-list for method output_type
+	10, // [10:11] is the sub-list for method input_type
+	10, // [10:10] is the sub-list for extension type_name
+	10, // [10:10] is the sub-list for extension extendee
+	0,  // [0:10] is the sub-list for field type_name
 }
 
 func init() { file_gatewaypb_load_proto_init() }
@@ -505,8 +744,8 @@ func file_gatewaypb_load_proto_init() {
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_gatewaypb_load_proto_rawDesc), len(file_gatewaypb_load_proto_rawDesc)),
-			NumEnums:      1,
-			NumMessages:   4,
+			NumEnums:      2,
+			NumMessages:   6,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -268,6 +268,15 @@ func (d *Directory) Lessor(member uint64) (leasepb.LessorClient, error) {
 	return leasepb.NewLessorClient(conn), nil
 }
 
+// LoadBoard returns the client for the load reports at a member's stored.
+func (d *Directory) LoadBoard(member uint64) (storepb.LoadBoardClient, error) {
+	conn, err := d.dial(member, dial.Control, (*consensuspb.Member).GetStoreAddress)
+	if err != nil {
+		return nil, err
+	}
+	return storepb.NewLoadBoardClient(conn), nil
+}
+
 func (d *Directory) store(member uint64, class dial.Class) (storepb.StoreClient, error) {
 	conn, err := d.dial(member, class, (*consensuspb.Member).GetStoreAddress)
 	if err != nil {

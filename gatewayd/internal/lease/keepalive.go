@@ -16,6 +16,9 @@ import (
 // for an answer; beyond it the stream is not read.
 const keepAlivesPerStreamMax = 256
 
+// keepAliveBytes is the typical size of a keep-alive request and its response.
+const keepAliveBytes = 50
+
 // caller is a client stream's part in the Renewer's work.
 type caller struct {
 	// room has a token for each keep-alive that the client waits for.
@@ -54,9 +57,16 @@ func ended(err error) error {
 	return err
 }
 
+// admitKeepAlive checks a keep-alive, and then counts it, because the check identifies the user.
+func (s *Server) admitKeepAlive(ctx context.Context, id int64) error {
+	err := s.checkAccess(ctx, id, true)
+	s.Load.Caller(ctx).Request(nil, nil, keepAliveBytes)
+	return err
+}
+
 func (s *Server) once(stream etcdserverpb.Lease_LeaseKeepAliveServer, id int64) error {
 	ctx := stream.Context()
-	if err := s.checkAccess(ctx, id, true); err != nil {
+	if err := s.admitKeepAlive(ctx, id); err != nil {
 		return err
 	}
 	r, err := s.Renewer.renewOne(ctx, id)
@@ -104,7 +114,7 @@ func (s *Server) ask(ctx context.Context, stream etcdserverpb.Lease_LeaseKeepAli
 				return ended(err)
 			}
 		}
-		if err := s.checkAccess(ctx, next.ID, true); err != nil {
+		if err := s.admitKeepAlive(ctx, next.ID); err != nil {
 			return err
 		}
 		select {

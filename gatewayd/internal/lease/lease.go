@@ -13,6 +13,7 @@ import (
 
 	"go.etcd.io/etcd/api/v3/etcdserverpb"
 
+	"github.com/quartet-kv/quartet/gatewayd/internal/load"
 	"github.com/quartet-kv/quartet/gatewayd/internal/rpc"
 	"github.com/quartet-kv/quartet/proto/leasepb"
 	"github.com/quartet-kv/quartet/proto/logpb"
@@ -30,6 +31,8 @@ type Deps struct {
 	// Lessors must be run by the caller.
 	Renewer *Renewer
 	Quorum  *rpc.Quorum
+	// Load counts the keep-alives of each client; nil counts nothing.
+	Load *load.Meter
 	// Internal returns the gateways' leases, from a store that has applied a position.
 	Internal func(ctx context.Context, at logid.ID) ([]int64, error)
 	// Authorize says whether the caller of ctx may write, or else read, all keys

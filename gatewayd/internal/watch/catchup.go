@@ -289,6 +289,9 @@ func (h *Hub) giveGroup(c *cohort, g *group, found catchUp, header mem.Buffer) {
 		}
 		w.quiet = false
 		given += found.count
+		if !found.streamed { // sendFragment counts the events of a streamed revision
+			w.stream.countEvents(w.want.span, made.events, made.bytes)
+		}
 	}
 	h.metrics.given(given)
 }

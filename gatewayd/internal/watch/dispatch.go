@@ -100,6 +100,11 @@ func (h *Hub) give(w *watcher, e *entry, events []mem.Buffer, crowd bool) {
 	}
 	w.quiet = false
 	d.events += len(events)
+	if len(e.events) == 1 {
+		w.stream.caller.Events(e.events[0].Key, nil, 1, r.bytes)
+	} else {
+		w.stream.countEvents(w.want.span, r.events, r.bytes)
+	}
 }
 
 // responseOf makes the response, or takes the one that was made for another

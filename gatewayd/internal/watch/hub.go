@@ -14,6 +14,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 
+	"github.com/quartet-kv/quartet/gatewayd/internal/load"
 	"github.com/quartet-kv/quartet/proto/buspb"
 	"github.com/quartet-kv/quartet/proto/storepb"
 	"github.com/quartet-kv/quartet/services/bus"
@@ -31,6 +32,8 @@ type Deps struct {
 	Metrics prometheus.Registerer
 	// Clock times progress and retries; nil is the machine's.
 	Clock clock.Clock
+	// Load counts the requests and the events of each client; nil counts nothing.
+	Load *load.Meter
 
 	// Header fills a response's header: cluster, member, raft term, and exactly
 	// the revision given, 0 included. The client is about to be told this

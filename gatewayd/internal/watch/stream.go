@@ -7,15 +7,19 @@ import (
 
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
+	"google.golang.org/protobuf/proto"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+
+	"github.com/quartet-kv/quartet/gatewayd/internal/load"
 )
 
 // stream is one client's Watch call.
 type stream struct {
-	rpc pb.Watch_WatchServer
-	out *outbox
+	rpc    pb.Watch_WatchServer
+	out    *outbox
+	caller load.Caller
 
 	// The rest belongs to the hub.
 
@@ -46,7 +50,7 @@ func (h *Hub) Watch(rpc pb.Watch_WatchServer) error {
 	case <-ctx.Done():
 		return endOf(ctx)
 	}
-	s := &stream{rpc: rpc, out: newOutbox(h.cfg.OutboxBytesMax), watchers: make(map[int64]*watcher)}
+	s := &stream{rpc: rpc, out: newOutbox(h.cfg.OutboxBytesMax), caller: h.deps.Load.Caller(ctx), watchers: make(map[int64]*watcher)}
 	if !h.post(request{stream: s, kind: opened}) {
 		return rpctypes.ErrGRPCStopped
 	}
@@ -76,6 +80,7 @@ func (s *stream) receive(h *Hub) {
 			return
 		}
 		r, ok := s.read(h, in)
+		s.caller.Request(r.create.GetKey(), r.create.GetRangeEnd(), proto.Size(in))
 		if ok && (!s.out.waitRoom() || !h.post(r)) {
 			return
 		}

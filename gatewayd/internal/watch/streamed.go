@@ -107,6 +107,7 @@ func (s *stream) sendFragment(h *Hub, r *streamed, events []mem.Buffer, more boo
 	case <-h.stopping:
 		return rpctypes.ErrGRPCStopped
 	default:
+		s.countEvents(r.want.span, len(events), size(events))
 		return s.rpc.SendMsg(newMessage(r.header, r.id, more, []mem.Buffer{join(events)}))
 	}
 }

@@ -1,0 +1,39 @@
+package watch
+
+import (
+	"cmp"
+	"slices"
+
+	"github.com/quartet-kv/quartet/proto/gatewaypb"
+)
+
+// countEvents attributes events to the watched range. It is for responses whose events may have different keys.
+func (s *stream) countEvents(watched span, events, bytes int) {
+	key, end := watched.wire()
+	s.caller.Events(key, end, events, bytes)
+}
+
+// LateWatchers returns at most limit watchers that are not synced. The watcher that is furthest behind is first.
+func (h *Hub) LateWatchers(limit int) []*gatewaypb.LateWatcher {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	if h.states[unsynced]+h.states[reading]+h.states[victim] == 0 {
+		return nil
+	}
+	var furthest []*watcher
+	for s := range h.streams {
+		for _, w := range s.watchers {
+			if w.state == synced || w.next > h.current || len(furthest) == limit && w.next >= furthest[limit-1].next {
+				continue
+			}
+			i, _ := slices.BinarySearchFunc(furthest, w, func(a, b *watcher) int { return cmp.Compare(a.next, b.next) })
+			furthest = slices.Insert(furthest, i, w)[:min(len(furthest)+1, limit)]
+		}
+	}
+	late := make([]*gatewaypb.LateWatcher, len(furthest))
+	for i, w := range furthest {
+		key, end := w.want.span.wire()
+		late[i] = w.stream.caller.LateWatcher(key, end, h.current-w.next+1, w.state == victim)
+	}
+	return late
+}
