@@ -82,7 +82,7 @@ func wire(c Config, d Deps, directory *cluster.Directory, fronts []*front, selec
 	if err != nil {
 		return nil, readiness{}, err
 	}
-	edge.CheckCaller, edge.Observers = s.auth.CheckCaller, logs
+	edge.CheckCaller, edge.Observers = s.auth.CheckCaller, append(edge.Observers, logs...)
 	changes := feed.New(bus.ReaderConfig{
 		ClusterID: id.ClusterID, History: directory.History, Subscriber: d.Bus, Pull: stores.Follow, Applied: directory.Applied, Log: d.Log,
 	}, &edge.Floor, feed.Consumers{AuthVersion: s.auth.Heard, Cache: s.cache, Hub: s.watch})

@@ -72,7 +72,7 @@ func users(samples []*sample, m measure) []*group {
 
 // clients returns the connections that stand out on their host, and the other connections of each host as "host:*".
 func clients(samples []*sample, m measure) (found []*group) {
-	hostOf := func(s *sample) string { return s.client[:strings.LastIndexAny(s.client, ":#")+1] + "*" }
+	hostOf := func(s *sample) string { return s.client[:strings.LastIndex(s.client, ":")+1] + "*" }
 	for _, host := range groupBy(samples, m, hostOf) {
 		connections, rest := host.split(m, func(s *sample) string { return s.client })
 		found = append(append(found, connections...), rest)
