@@ -9,9 +9,11 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"github.com/quartet-kv/quartet/deploy/harness"
+	"github.com/quartet-kv/quartet/deploy/test/tier"
 )
 
 func TestTopShowsTheClientsOfAllGateways(t *testing.T) {
+	tier.Long.Require(t)
 	t.Parallel() // it mostly waits
 	onFresh(t, harness.Options{Members: 3, Args: []string{"--bcrypt-cost=4"}}, func(t *testing.T, tg *target) {
 		u := newUsers(t, tg)

@@ -79,12 +79,13 @@ const (
 )
 
 // split divides a group into parts. It returns the parts that stand out, and the rest under the group's name.
-func (g *group) split(m measure, nameOf func(*sample) string) (outstanding []*group, rest *group) {
+// share is usually shareMin.
+func (g *group) split(m measure, share float64, nameOf func(*sample) string) (outstanding []*group, rest *group) {
 	rest = &group{name: g.name}
 	parts, left := groupBy(g.samples, m, nameOf), g.amount[m]
 	for _, part := range parts {
 		load, median := part.amount[m], parts[len(parts)/2].amount[m]
-		large := load >= shareMin*left || load >= outlierShareMin*left && load >= outlierFactor*median
+		large := load >= share*left || load >= outlierShareMin*left && load >= outlierFactor*median
 		if part.name != g.name && load > 0 && large && part.relativeError(m) <= partErrorMax {
 			outstanding, left = append(outstanding, part), left-load
 		} else {

@@ -29,7 +29,11 @@ func descend(prefix *group, m measure, levels int) []*group {
 	if levels == 0 {
 		return []*group{prefix}
 	}
-	children, rest := prefix.split(m, func(s *sample) string { return s.nextPrefix(len(prefix.name)) })
+	share := shareMin
+	if prefix.name == "" || prefix.name == "/" {
+		share = outlierShareMin // the root does not help to identify an application
+	}
+	children, rest := prefix.split(m, share, func(s *sample) string { return s.nextPrefix(len(prefix.name)) })
 	found := []*group{rest}
 	for _, child := range children {
 		found = append(found, descend(child, m, levels-1)...)

@@ -74,7 +74,7 @@ func users(samples []*sample, m measure) []*group {
 func clients(samples []*sample, m measure) (found []*group) {
 	hostOf := func(s *sample) string { return s.client[:strings.LastIndex(s.client, ":")+1] + "*" }
 	for _, host := range groupBy(samples, m, hostOf) {
-		connections, rest := host.split(m, func(s *sample) string { return s.client })
+		connections, rest := host.split(m, shareMin, func(s *sample) string { return s.client })
 		found = append(append(found, connections...), rest)
 	}
 	return found

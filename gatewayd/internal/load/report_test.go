@@ -73,6 +73,11 @@ func TestFloodLeadsToItsPrefixAndHost(t *testing.T) {
 	}
 }
 
+func TestEquallyBusyApplicationsAreListed(t *testing.T) {
+	r := reportOf(byRequests, 80, func(m *Meter, i int) { get(m, "h:1", fmt.Sprintf("/%d/%d", i%8, i), 10) })
+	wantNames(t, r.Prefixes, "/0/", "/1/", "/2/", "/3/", "/4/", "/5/", "/6/", "/7/")
+}
+
 func TestSmallRequestsDoNotDisplaceOtherLoad(t *testing.T) {
 	step := func(m *Meter, i int) {
 		if get(m, "a:1", "/small", 10); i%50_000 == 0 {
