@@ -24,7 +24,9 @@ const (
 )
 
 type GetRequest struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Allow_stale returns the previous summary instead of waiting for a daemon that is slow to respond.
+	AllowStale    bool `protobuf:"varint,1,opt,name=allow_stale,json=allowStale,proto3" json:"allow_stale,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -59,6 +61,13 @@ func (*GetRequest) Descriptor() ([]byte, []int) {
 	return file_gatewaypb_gateway_proto_rawDescGZIP(), []int{0}
 }
 
+func (x *GetRequest) GetAllowStale() bool {
+	if x != nil {
+		return x.AllowStale
+	}
+	return false
+}
+
 // Cluster is as the gateway sees it. Ids are in hex, as etcdctl shows them.
 type Cluster struct {
 	state           protoimpl.MessageState `protogen:"open.v1"`
@@ -72,7 +81,9 @@ type Cluster struct {
 	Gateways        []*Gateway             `protobuf:"bytes,8,rep,name=gateways,proto3" json:"gateways,omitempty"`
 	Alarms          []string               `protobuf:"bytes,9,rep,name=alarms,proto3" json:"alarms,omitempty"`
 	// Advice says what an operator must do if the cluster has no quorum.
-	Advice        string `protobuf:"bytes,10,opt,name=advice,proto3" json:"advice,omitempty"`
+	Advice string `protobuf:"bytes,10,opt,name=advice,proto3" json:"advice,omitempty"`
+	// Collected is the Unix time of this summary on the gateway's clock.
+	Collected     int64 `protobuf:"varint,11,opt,name=collected,proto3" json:"collected,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -177,6 +188,13 @@ func (x *Cluster) GetAdvice() string {
 	return ""
 }
 
+func (x *Cluster) GetCollected() int64 {
+	if x != nil {
+		return x.Collected
+	}
+	return 0
+}
+
 type Member struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Id    string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
@@ -215,7 +233,13 @@ type Member struct {
 	// Scrubbed is the Unix time of the last complete scrub; 0 if there was none since the store started.
 	Scrubbed int64 `protobuf:"varint,21,opt,name=scrubbed,proto3" json:"scrubbed,omitempty"`
 	// Repairs describes the member's latest repairs, and the old files that they have kept.
-	Repairs       []string `protobuf:"bytes,22,rep,name=repairs,proto3" json:"repairs,omitempty"`
+	Repairs []string `protobuf:"bytes,22,rep,name=repairs,proto3" json:"repairs,omitempty"`
+	// Raft_running is true if the member's consensusd responds and has a Raft log.
+	RaftRunning bool `protobuf:"varint,23,opt,name=raft_running,json=raftRunning,proto3" json:"raft_running,omitempty"`
+	// Last_seen is the Unix time of the gateway's last summary to which a daemon of the member responded; 0 if none.
+	LastSeen int64 `protobuf:"varint,24,opt,name=last_seen,json=lastSeen,proto3" json:"last_seen,omitempty"`
+	// Running_repair describes the repair or state transfer in progress.
+	RunningRepair string `protobuf:"bytes,25,opt,name=running_repair,json=runningRepair,proto3" json:"running_repair,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -404,6 +428,27 @@ func (x *Member) GetRepairs() []string {
 	return nil
 }
 
+func (x *Member) GetRaftRunning() bool {
+	if x != nil {
+		return x.RaftRunning
+	}
+	return false
+}
+
+func (x *Member) GetLastSeen() int64 {
+	if x != nil {
+		return x.LastSeen
+	}
+	return 0
+}
+
+func (x *Member) GetRunningRepair() string {
+	if x != nil {
+		return x.RunningRepair
+	}
+	return ""
+}
+
 type Gateway struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Name  string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
@@ -478,9 +523,11 @@ var File_gatewaypb_gateway_proto protoreflect.FileDescriptor
 
 const file_gatewaypb_gateway_proto_rawDesc = "" +
 	"\n" +
-	"\x17gatewaypb/gateway.proto\x12\x12quartet.gateway.v1\"\f\n" +
+	"\x17gatewaypb/gateway.proto\x12\x12quartet.gateway.v1\"-\n" +
 	"\n" +
-	"GetRequest\"\xbf\x02\n" +
+	"GetRequest\x12\x1f\n" +
+	"\vallow_stale\x18\x01 \x01(\bR\n" +
+	"allowStale\"\xdd\x02\n" +
 	"\aCluster\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
 	"\x04term\x18\x02 \x01(\x04R\x04term\x12\x1a\n" +
@@ -492,7 +539,8 @@ const file_gatewaypb_gateway_proto_rawDesc = "" +
 	"\bgateways\x18\b \x03(\v2\x1b.quartet.gateway.v1.GatewayR\bgateways\x12\x16\n" +
 	"\x06alarms\x18\t \x03(\tR\x06alarms\x12\x16\n" +
 	"\x06advice\x18\n" +
-	" \x01(\tR\x06advice\"\xca\x04\n" +
+	" \x01(\tR\x06advice\x12\x1c\n" +
+	"\tcollected\x18\v \x01(\x03R\tcollected\"\xb1\x05\n" +
 	"\x06Member\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x12\n" +
@@ -520,7 +568,10 @@ const file_gatewaypb_gateway_proto_rawDesc = "" +
 	"\x0eindex_rebuilds\x18\x13 \x01(\x04R\rindexRebuilds\x12\x1c\n" +
 	"\tscrubbing\x18\x14 \x01(\bR\tscrubbing\x12\x1a\n" +
 	"\bscrubbed\x18\x15 \x01(\x03R\bscrubbed\x12\x18\n" +
-	"\arepairs\x18\x16 \x03(\tR\arepairs\"r\n" +
+	"\arepairs\x18\x16 \x03(\tR\arepairs\x12!\n" +
+	"\fraft_running\x18\x17 \x01(\bR\vraftRunning\x12\x1b\n" +
+	"\tlast_seen\x18\x18 \x01(\x03R\blastSeen\x12%\n" +
+	"\x0erunning_repair\x18\x19 \x01(\tR\rrunningRepair\"r\n" +
 	"\aGateway\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x16\n" +
 	"\x06member\x18\x02 \x01(\tR\x06member\x12\x1f\n" +

@@ -9,6 +9,8 @@ import (
 	"sync"
 	"time"
 
+	"golang.org/x/sync/singleflight"
+
 	"go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"github.com/quartet-kv/quartet/proto/consensuspb"
@@ -34,6 +36,10 @@ type Directory interface {
 type Server struct {
 	Directory Directory
 	gatewaypb.UnimplementedOverviewServer
+
+	refreshes singleflight.Group
+	mu        sync.Mutex
+	latest    *gatewaypb.Cluster // immutable; nil before the first summary
 }
 
 // answers are what a member's daemons say; nil for one that does not.
@@ -45,8 +51,8 @@ type answers struct {
 	inquiry *consensuspb.InquireResponse
 }
 
-// Get asks every daemon at once.
-func (s *Server) Get(ctx context.Context, _ *gatewaypb.GetRequest) (*gatewaypb.Cluster, error) {
+// collect queries all daemons concurrently, and summarizes the responses that arrive within askMax.
+func (s *Server) collect(ctx context.Context) *gatewaypb.Cluster {
 	ctx, cancel := context.WithTimeout(ctx, askMax)
 	defer cancel()
 	view := s.Directory.View()
@@ -76,11 +82,11 @@ func (s *Server) Get(ctx context.Context, _ *gatewaypb.GetRequest) (*gatewaypb.C
 		})
 	}
 	asked.Wait()
-	return summarize(view, all), nil
+	return summarize(view, all)
 }
 
 func summarize(view cluster.View, all []answers) *gatewaypb.Cluster {
-	c := &gatewaypb.Cluster{Id: hex(view.ClusterID), Term: uint64(view.Term), Advice: advice(view, all)}
+	c := &gatewaypb.Cluster{Id: hex(view.ClusterID), Term: uint64(view.Term), Advice: advice(view, all), Collected: time.Now().Unix()}
 	var commit uint64
 	var waits map[uint64]string
 	for _, a := range all {
@@ -95,6 +101,9 @@ func summarize(view cluster.View, all []answers) *gatewaypb.Cluster {
 		names[v.Id] = cmp.Or(v.Name, hex(v.Id))
 		m := member(v.Member, all[i])
 		m.Role, m.Behind, m.Waits = role(v.Member, view.Leader), commit-min(commit, m.Applied), waits[v.Id]
+		if all[i] != (answers{}) {
+			m.LastSeen = c.Collected
+		}
 		c.Members = append(c.Members, m)
 		if m.Lessor {
 			c.Leases = all[i].lent.Leases
@@ -125,6 +134,7 @@ func member(m *consensuspb.Member, a answers) *gatewaypb.Member {
 		Engine:     a.kept.GetEngine(), LiveBytes: a.kept.GetLiveBytes(), DataBytes: a.kept.GetDataBytes(), DiskBytes: a.kept.GetDiskBytes(),
 		Activity: a.kept.GetActivity(), IndexRebuilds: a.kept.GetIndexRebuilds(), Scrubbing: a.kept.GetScrubbing(), Scrubbed: a.kept.GetScrubbed(),
 		Lessor: a.lent.GetPrimary(), Trouble: trouble(m, a), Repairs: repairs(m, a.kept),
+		RaftRunning: a.ordered != nil, RunningRepair: runningRepair(m, a.kept),
 	}
 }
 

@@ -1,6 +1,7 @@
 package overview
 
 import (
+	"cmp"
 	"fmt"
 	"strings"
 	"time"
@@ -27,6 +28,20 @@ func repairs(m *consensuspb.Member, store *storepb.Status) (lines []string) {
 		lines = append(lines, fmt.Sprintf("keeps a replaced store in %q; remove it when you no longer need its data", path))
 	}
 	return lines
+}
+
+// runningRepair describes the repair that a member is running, or returns "". store is nil if it does not respond.
+func runningRepair(m *consensuspb.Member, store *storepb.Status) string {
+	switch {
+	case store.GetTransfer() != "":
+		return "state transfer: " + oneLine(store.Transfer)
+	case store.GetActivity() != "":
+		return oneLine(store.Activity)
+	case store != nil && m.PendingVoter && len(m.Replaced) > 0:
+		return "replacing the Raft log: " + oneLine(cmp.Or(m.ReplaceCause, "the log was lost"))
+	default:
+		return ""
+	}
 }
 
 // advice says what to do if the voters that respond with a Raft log are not a quorum.

@@ -20,6 +20,7 @@ func TestSummaryExplainsRepairs(t *testing.T) {
 	for _, text := range []struct{ got, want string }{
 		{c.Advice, "--force-new-cluster"},
 		{c.Members[0].Trouble, "fenced: bad block; copying"},
+		{c.Members[0].RunningRepair, "state transfer: copying"},
 		{c.Members[1].Trouble, "consensusd is waiting: no leader"},
 		{strings.Join(c.Members[0].Repairs, "|"), `1970-01-01T00:01:00Z: no log|keeps a replaced store in "old"`},
 	} {
