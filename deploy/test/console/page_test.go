@@ -26,6 +26,7 @@ const (
 type page struct {
 	t   *testing.T
 	ctx context.Context
+	url string // of the console
 }
 
 func newPage(t *testing.T) *page {
@@ -53,7 +54,7 @@ func newPage(t *testing.T) *page {
 			}
 		}
 	}()
-	return &page{t, ctx}
+	return &page{t: t, ctx: ctx}
 }
 
 func (p *page) must(_ any, err error) {
@@ -82,6 +83,25 @@ func (p *page) click(element chromedp.CSS) {
 	p.do(chromedp.Click(element))
 }
 
+// open changes the address, as a user does in the address bar.
+func (p *page) open(address string) {
+	p.t.Helper()
+	run(p, chromedp.Evaluate[string](fmt.Sprintf("location.hash = %q", address)))
+}
+
+// follow clicks the first link in an element whose text starts with label.
+func (p *page) follow(element, label string) {
+	p.t.Helper()
+	p.sees(element, regexp.QuoteMeta(label))
+	run(p, chromedp.Evaluate[bool](fmt.Sprintf("[...document.querySelectorAll(%q)].find(a => a.textContent.startsWith(%q)).click(), true", element+" a", label)))
+}
+
+// press focuses an element and types keys.
+func (p *page) press(element chromedp.CSS, keys string) {
+	p.t.Helper()
+	p.do(chromedp.Focus(element), chromedp.KeyEvent(keys))
+}
+
 // write replaces what a field holds, at once as pasting does.
 func (p *page) write(field chromedp.CSS, text string) {
 	p.t.Helper()
@@ -106,14 +126,13 @@ func (p *page) sees(element, pattern string) {
 	}
 }
 
-// look takes screenshots, and finds whether the page fits each screen. It ends on the
-// phone's.
+// look saves a screenshot for a phone and for a desktop, and checks that the page fits both widths.
 func (p *page) look(name string) {
 	p.t.Helper()
 	for _, s := range []struct {
 		name, scheme string
 		width        int64
-	}{{"desk", "light", 1280}, {"phone", "dark", 375}} {
+	}{{"phone", "dark", 375}, {"desk", "light", 1280}} {
 		p.do(chromedp.EmulateViewport(s.width, 800))
 		p.must(chromedp.Call(p.ctx, emulation.SetEmulatedMedia, emulation.SetEmulatedMediaParams{
 			Features: []*emulation.MediaFeature{{Name: "prefers-color-scheme", Value: s.scheme}},

@@ -10,6 +10,8 @@ import (
 	"github.com/quartet-kv/quartet/proto/gatewaypb"
 )
 
+var protoJSON = protojson.MarshalOptions{EmitUnpopulated: true, UseProtoNames: true}
+
 // clusterState is what the page shows of the cluster.
 type clusterState struct {
 	Cluster json.RawMessage // a gatewaypb.Cluster
@@ -17,10 +19,10 @@ type clusterState struct {
 }
 
 func (c *Console) cluster(ctx context.Context, _ *http.Request) (clusterState, error) {
-	now, err := gatewaypb.NewOverviewClient(c.Conn).Get(ctx, &gatewaypb.GetRequest{})
+	now, err := gatewaypb.NewOverviewClient(c.Conn).Get(ctx, &gatewaypb.GetRequest{AllowStale: true})
 	if err != nil {
 		return clusterState{}, err
 	}
-	encoded, err := protojson.MarshalOptions{EmitUnpopulated: true, UseProtoNames: true}.Marshal(now)
+	encoded, err := protoJSON.Marshal(now)
 	return clusterState{encoded, c.samples.all()}, err
 }

@@ -1,5 +1,7 @@
-// Package console serves a read-only web page that shows a cluster: its members and their progress, gateways,
-// leases, alarms, space usage, plots of the last hour, keys with their history, and live events.
+// Package console serves a read-only web page that shows a cluster: its status, its keys with their history and
+// live events, its load and space usage, its leases, and its users and roles.
+//
+// The folder page holds ES modules that browsers load unchanged. page/console.js selects the view for an address.
 //
 // The page requests JSON under /api. Each request calls the gateway's own gRPC server with the token of the
 // signed-in user, so the console has the same permissions as the etcd API. Run collects the samples for the plots.
@@ -27,7 +29,7 @@ import (
 //go:embed page
 var page embed.FS
 
-// askMax bounds one request of the page, but for events.
+// askMax is the timeout of a request, except for events and usage.
 const askMax = 5 * time.Second
 
 // Deps is what the console asks.
@@ -65,6 +67,12 @@ func New(d Deps) *Console {
 	mux.HandleFunc("GET /api/leases", answer(c.leases))
 	mux.HandleFunc("GET /api/keys", answer(c.keys))
 	mux.HandleFunc("GET /api/key", answer(c.key))
+	mux.HandleFunc("GET /api/tree", answer(c.tree))
+	mux.HandleFunc("GET /api/search", answer(c.search))
+	mux.HandleFunc("GET /api/value", answer(c.value))
+	mux.HandleFunc("GET /api/load", answer(c.load))
+	mux.HandleFunc("GET /api/usage", answerWithin(usageTimeout, c.usage))
+	mux.HandleFunc("GET /api/access", answer(c.access))
 	mux.HandleFunc("GET /api/events", c.events)
 	mux.HandleFunc("POST /api/login", answer(c.login))
 	c.Handler = mux
@@ -76,11 +84,15 @@ func serveFile(w http.ResponseWriter, r *http.Request) {
 	http.ServeFileFS(w, r, page, "page/"+cmp.Or(r.PathValue("file"), "index.html"))
 }
 
-// answer makes a handler of a question whose answer is JSON. The caller's token
-// goes with every call that the question makes.
+// answer is answerWithin with the default timeout.
 func answer[A any](ask func(context.Context, *http.Request) (A, error)) http.HandlerFunc {
+	return answerWithin(askMax, ask)
+}
+
+// answerWithin returns a handler that responds with the result of ask as JSON. The context carries the caller's token.
+func answerWithin[A any](timeout time.Duration, ask func(context.Context, *http.Request) (A, error)) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
-		ctx, cancel := context.WithTimeout(caller(r), askMax)
+		ctx, cancel := context.WithTimeout(caller(r), timeout)
 		defer cancel()
 		a, err := ask(ctx, r)
 		if err != nil {
@@ -100,7 +112,10 @@ func caller(r *http.Request) context.Context {
 	return r.Context()
 }
 
-// refuse tells the page what the API said; the page asks to sign in for 401.
+// badRequest reports an invalid parameter. It avoids InvalidArgument, which etcd returns for a missing user.
+func badRequest(message string) error { return status.Error(codes.OutOfRange, message) }
+
+// refuse translates a gRPC error to an HTTP error. The page responds to 401 with the sign-in form.
 func refuse(w http.ResponseWriter, err error) {
 	code := http.StatusBadGateway
 	switch status.Code(err) {
@@ -108,6 +123,10 @@ func refuse(w http.ResponseWriter, err error) {
 		code = http.StatusUnauthorized
 	case codes.PermissionDenied:
 		code = http.StatusForbidden
+	case codes.OutOfRange:
+		code = http.StatusBadRequest
+	case codes.NotFound:
+		code = http.StatusNotFound
 	}
 	http.Error(w, status.Convert(err).Message(), code)
 }

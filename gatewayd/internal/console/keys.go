@@ -1,6 +1,7 @@
 package console
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"net/http"
@@ -30,6 +31,8 @@ type keyState struct {
 	Modified  int64
 	Version   int64
 	Deleted   bool
+	// ReadAt is a revision at which this version can be read. Modified may already be compacted.
+	ReadAt int64 `json:",omitzero"`
 }
 
 func shown(kv *mvccpb.KeyValue) keyState {
@@ -89,12 +92,12 @@ func prefixEnd(prefix string) []byte {
 	return []byte{0}
 }
 
-// key is a key's versions, the latest first, as far as they are kept.
+// key returns the latest versions of a key, newest first. It stops at a deletion or at the compact revision.
 func (c *Console) key(ctx context.Context, r *http.Request) ([]keyState, error) {
 	client := etcdserverpb.NewKVClient(c.Conn)
 	versions := []keyState{}
 	for revision := int64(0); len(versions) < versionsMax; {
-		resp, err := client.Range(ctx, &etcdserverpb.RangeRequest{Key: []byte(r.FormValue("key")), Revision: revision})
+		resp, err := client.Range(ctx, &etcdserverpb.RangeRequest{Key: []byte(r.FormValue("key")), Revision: revision, Serializable: true})
 		if err != nil && revision > 0 {
 			break // compacted
 		}
@@ -104,7 +107,9 @@ func (c *Console) key(ctx context.Context, r *http.Request) ([]keyState, error) 
 		if len(resp.Kvs) == 0 {
 			break
 		}
-		versions = append(versions, shown(resp.Kvs[0]))
+		version := shown(resp.Kvs[0])
+		version.ReadAt = cmp.Or(revision, resp.Header.GetRevision())
+		versions = append(versions, version)
 		if revision = resp.Kvs[0].ModRevision - 1; revision == 0 {
 			break
 		}

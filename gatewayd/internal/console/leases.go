@@ -25,6 +25,7 @@ type leaseState struct {
 	ID             string // in hex
 	TTL, Remaining int64  // seconds
 	Keys           []string
+	RawKeys        [][]byte // the exact bytes of Keys
 	KeyCount       int
 }
 
@@ -35,7 +36,7 @@ type leasePage struct {
 
 // leases are those that expire first. Like the members, they take the role root.
 func (c *Console) leases(ctx context.Context, _ *http.Request) (leasePage, error) {
-	now, err := gatewaypb.NewOverviewClient(c.Conn).Get(ctx, &gatewaypb.GetRequest{})
+	now, err := gatewaypb.NewOverviewClient(c.Conn).Get(ctx, &gatewaypb.GetRequest{AllowStale: true})
 	if err != nil {
 		return leasePage{}, err
 	}
@@ -66,6 +67,7 @@ func shownLease(r *etcdserverpb.LeaseTimeToLiveResponse) leaseState {
 	l := leaseState{ID: strconv.FormatInt(r.ID, 16), TTL: r.GrantedTTL, Remaining: r.TTL, Keys: []string{}, KeyCount: len(r.Keys)}
 	for _, key := range r.Keys[:min(len(r.Keys), leaseKeysMax)] {
 		l.Keys = append(l.Keys, shown(&mvccpb.KeyValue{Key: key}).Key)
+		l.RawKeys = append(l.RawKeys, key)
 	}
 	return l
 }

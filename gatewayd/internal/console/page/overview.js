@@ -1,0 +1,98 @@
+// The overview: health, totals, members, plots and gateways.
+
+import { status } from './cluster.js'
+import { el, refill } from './dom.js'
+import { count, duration, number, plural, size, time } from './format.js'
+import { health, isVoter } from './health.js'
+import { Plot } from './plot.js'
+import { visible } from './text.js'
+import { card, figures, rootFailure, table } from './widgets.js'
+
+const series = [
+  { field: 'Writes', name: 'Writes', unit: '/s', help: 'New revisions per second in the cluster' },
+  { field: 'Requests', name: 'Gateway requests', unit: '/s', help: 'Requests per second at this gateway' },
+  { field: 'WriteMillis', name: 'Write latency', unit: ' ms', help: 'Mean latency of the writes through this gateway' },
+  { field: 'ReadMillis', name: 'Read latency', unit: ' ms', help: 'Latency of one linearizable read per sample' },
+  { field: 'Behind', name: 'Store lag', unit: '', help: 'Committed log entries that the slowest store has not applied' },
+]
+
+export function overviewView(root, _params, signal) {
+  const [problem, summary, totals, members, gateways] = ['div#problem', 'div#health', 'div#figures', 'div#members.grid', 'div'].map(s => el(s))
+  const plots = series.map(s => new Plot(s))
+  const content = el('div.stack', summary, totals, members, el('div#plots', plots.map(p => p.element)), card('gateways', 'Gateways', gateways))
+  root.append(problem, content)
+
+  function update() {
+    const { cluster, samples, error } = status
+    content.hidden = !cluster
+    content.classList.toggle('stale', Boolean(error))
+    if (!cluster) return refill(problem, error ? rootFailure(error) : el('p.empty', 'Loading…'))
+    refill(problem, error && el('p.notice.bad', `${error.message}. This is the status of ${time(cluster.collected)}.`))
+    refill(summary, banner(cluster))
+    refill(totals, clusterFigures(cluster))
+    refill(members, cluster.members.toSorted(byName).map(m => memberCard(m, cluster.collected)))
+    refill(gateways, gatewayTable(cluster.gateways))
+    for (const plot of plots) plot.update(samples)
+  }
+  status.addEventListener('change', update, { signal })
+  update()
+}
+
+const byName = (a, b) => !a.name - !b.name || a.name.localeCompare(b.name, 'en', { numeric: true })
+
+function banner(cluster) {
+  const { level, title, members, meaning } = health(cluster)
+  const leader = !cluster.advice && cluster.members.find(m => m.role === 'leader' && m.raft_running)
+  return el(`section.banner.${level}`,
+    el('div.heading', el('h1', `${title}: ${members}`), leader && el('span.soft', `Leader ${visible(leader.name)}, term ${cluster.term}`)),
+    el('p', meaning),
+    el('p', cluster.advice),
+    cluster.alarms.map(alarm => el('p', el('strong', `Alarm: ${visible(alarm)}`))),
+    cluster.members.filter(m => m.running_repair).map(m => el('p', el('strong', `Repair running on ${visible(m.name)}: `), m.running_repair)))
+}
+
+function clusterFigures(cluster) {
+  const stores = cluster.members.filter(m => m.engine)
+  const largest = bytes => size(Math.max(...stores.map(bytes)))
+  return stores.length > 0 && figures([
+    [number(cluster.keys), plural(cluster.keys, 'key')],
+    [number(cluster.revision), 'revision'],
+    [number(cluster.compact_revision), 'compact revision'],
+    [largest(m => m.live_bytes), 'live data'],
+    [largest(m => m.data_bytes - m.live_bytes), 'history'],
+    [largest(m => m.disk_bytes), 'on disk'],
+    [cluster.members.some(m => m.lessor) ? number(cluster.leases) : '–', plural(cluster.leases, 'lease')],
+  ])
+}
+
+function lastSeen(member, now) {
+  return member.last_seen > 0 ? `${time(member.last_seen)}, ${duration(now - member.last_seen)} ago` : 'not since this gateway started'
+}
+
+function memberCard(m, now) {
+  const down = m.name && Number(m.last_seen) < Number(now)
+  const facts = Object.entries({
+    'Last seen': down && lastSeen(m, now),
+    'ID': m.id,
+    'Peer': down && visible(m.peer_urls.join(', ')),
+    'Log': m.raft_running && `term ${m.term}, committed ${number(m.commit)}`,
+    'Retained': m.raft_running && count(m.log_entries, 'entry', 'entries'),
+    'Store': m.engine && `applied ${number(m.applied)}, ${number(m.behind)} behind`,
+    'Disk': m.engine && `${size(m.disk_bytes)}, ${m.engine}${m.scrubbing ? ', scrubbing' : ''}`,
+    'Release': m.release,
+  }).filter(([, value]) => value)
+  return el(`section.card.${down ? 'down' : m.role}`,
+    el('h2', el('span', visible(m.name) || 'Not started'),
+      m.lessor && el('span.badge', 'primary lessor'),
+      m.running_repair && el('span.badge.warn', 'repairing'),
+      down ? el('span.badge.bad', 'down') : el(m.role === 'leader' ? 'span.badge.accent' : 'span.badge', m.role)),
+    el('p.trouble.bad', m.trouble || isVoter(m) && m.waits),
+    el('dl', facts.map(([name, value]) => [el('dt', name), el('dd', value)])),
+    m.repairs.map(repair => el('p.soft', `This member ${repair}`)),
+    !isVoter(m) && el('p.soft', m.waits ? `Not ready for promotion: ${m.waits}` : 'Ready for promotion'))
+}
+
+function gatewayTable(gateways) {
+  const rows = gateways.map(g => [g.name, g.member, g.client_urls.join(', '), number(g.watchers)].map(visible))
+  return table(['Name', 'Member', 'Client URLs', '>Watchers'], rows, 'No gateway is registered.')
+}

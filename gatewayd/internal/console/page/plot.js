@@ -1,0 +1,86 @@
+// A line plot with a time axis. The pointer or the arrow keys select a sample and show its value.
+
+import { el, fill, svg } from './dom.js'
+import { number, time } from './format.js'
+
+// axisTop rounds up to a number whose half is also round.
+function axisTop(peak) {
+  const power = 10 ** Math.floor(Math.log10(peak || 1))
+  return [1, 2, 4, 6, 8, 10].find(factor => factor * power >= peak) * power
+}
+
+export class Plot {
+  #series
+  #samples = []
+  #selected = null // Unix time
+  #value = el('output')
+  #cursor = el('div.cursor', { hidden: true })
+  #drawing = svg('svg', { viewBox: '0 0 100 100', preserveAspectRatio: 'none', 'aria-hidden': true })
+  #values = el('div.value-axis')
+  #times = el('div.time-axis')
+
+  constructor(series) {
+    this.#series = series
+    const point = event => this.#select(this.#timeAt(event.offsetX / area.clientWidth))
+    const area = el('div.area', {
+      tabIndex: 0, role: 'group', ariaLabel: `${series.help}. The arrow keys select a sample.`,
+      onpointermove: point, onpointerdown: point,
+      onpointerleave: event => event.pointerType === 'touch' || this.#select(null),
+      onblur: () => this.#select(null),
+      onkeydown: event => this.#step({ ArrowLeft: -1, ArrowRight: 1 }[event.key]),
+    }, this.#drawing, this.#cursor)
+    this.element = el('section.card.plot', el('h2', el('span', { title: series.help }, series.name), this.#value), this.#values, area, this.#times)
+  }
+
+  update(samples) {
+    this.#samples = samples
+    const top = axisTop(Math.max(0, ...samples.map(s => s[this.#series.field] ?? 0)))
+    fill(this.#values, [top, top / 2, 0].map(n => el('span', n.toLocaleString('en', { notation: 'compact' }))))
+    fill(this.#times, samples.length > 1 ? [0, 0.5, 1].map(share => el('span', time(this.#timeAt(share)))) : 'Collecting samples…')
+    fill(this.#drawing, svg('path', { d: 'M0 0H100M0 50H100M0 100H100' }), this.#lines(top).map(points => [
+      svg('polygon', { points: `${points[0][0]},100 ${points.join(' ')} ${points.at(-1)[0]},100` }),
+      svg('polyline', { points: [points[0], ...points].join(' ') }), // the repeated point draws a lone sample as a dot
+    ]))
+    this.#select(this.#selected)
+  }
+
+  // #lines returns lists of points. A sample without a value interrupts the line.
+  #lines(top) {
+    const lines = [[]]
+    for (const sample of this.#samples) {
+      const value = sample[this.#series.field]
+      if (value === undefined) lines.push([])
+      else lines.at(-1).push([this.#percentOf(sample), 100 - value / top * 100])
+    }
+    return lines.filter(points => points.length)
+  }
+
+  #timeAt(share) {
+    return this.#samples[0]?.Unix * (1 - share) + this.#samples.at(-1)?.Unix * share
+  }
+
+  #percentOf(sample) {
+    return (sample.Unix - this.#timeAt(0)) / (this.#timeAt(1) - this.#timeAt(0) || 1) * 100
+  }
+
+  // #index finds the sample nearest to the selected time, or else the last sample.
+  #index() {
+    const distances = this.#samples.map(s => this.#selected ? Math.abs(s.Unix - this.#selected) : 0)
+    return distances.lastIndexOf(Math.min(...distances))
+  }
+
+  #step(direction) {
+    if (direction) this.#select(this.#samples[this.#index() + direction]?.Unix ?? this.#selected)
+  }
+
+  #select(unix) {
+    this.#selected = unix
+    const sample = this.#samples[this.#index()]
+    const value = sample?.[this.#series.field]
+    const marked = Boolean(unix && sample)
+    this.#value.ariaLive = marked ? 'polite' : 'off'
+    fill(this.#value, marked && el('span.soft', `${time(sample.Unix)} `), value === undefined ? '–' : number(value) + this.#series.unit)
+    this.#cursor.hidden = !marked
+    if (marked) this.#cursor.style.left = `${this.#percentOf(sample)}%`
+  }
+}
