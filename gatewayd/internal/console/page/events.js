@@ -48,7 +48,7 @@ export function eventsCard(prefix, viewSignal) {
     fill(button, watching ? 'Stop' : 'Watch')
     fill(state)
     if (!watching) return
-    poll(signal, () => follow(signal), err => fill(state, err.status === 403 ? 'Permission denied for this prefix' : 'Interrupted; reconnecting'))
+    poll(signal, () => follow(signal), err => fill(state, err.status === 403 ? 'Permission denied' : 'Interrupted; reconnecting'))
   }
 
   return card('feed', [el('span', 'Live events'), state, button], list)

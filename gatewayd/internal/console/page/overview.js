@@ -44,7 +44,7 @@ function banner(cluster) {
   const { level, title, members, meaning } = health(cluster)
   const leader = !cluster.advice && cluster.members.find(m => m.role === 'leader' && m.raft_running)
   return el(`section.banner.${level}`,
-    el('div.heading', el('h1', `${title}: ${members}`), leader && el('span.soft', `Leader ${visible(leader.name)}, term ${cluster.term}`)),
+    el('div.heading', el('h1', `${title}: ${members} available`), leader && el('span.soft', `Leader ${visible(leader.name)}, term ${cluster.term}`)),
     el('p', meaning),
     el('p', cluster.advice),
     cluster.alarms.map(alarm => el('p', el('strong', `Alarm: ${visible(alarm)}`))),

@@ -28,9 +28,12 @@ export function usageView(root, { prefix = '' }, viewSignal) {
   show()
 }
 
-// partsOf divides a space into its child prefixes and the remainder. It skips levels that have only one part.
+// deepest descends from a space while one child has all of its bytes.
+const deepest = space => space.children.length === 1 && bytesOf(space.children[0]) === bytesOf(space) ? deepest(space.children[0]) : space
+
+// partsOf divides a space into its child prefixes and the remainder.
 function partsOf(space) {
-  const parts = space.children.map(child => {
+  const parts = space.children.map(deepest).map(child => {
     const prefix = atob(child.name)
     return { ...child, label: keyText(prefix), shortLabel: keyText(prefix.slice(atob(space.name).length)), href: usageAddress(prefix) }
   })
@@ -38,7 +41,7 @@ function partsOf(space) {
   for (const field of ['keys', 'live_bytes', 'history_bytes']) rest[field] = space[field] - sum(parts.map(part => part[field]))
   rest.label = space.omitted_children > 0 ? `other keys and ${count(space.omitted_children, 'prefix', 'prefixes')}` : 'keys at this level'
   if (bytesOf(rest) > 0) parts.push(rest)
-  return parts.length === 1 && parts[0].children.length ? partsOf(parts[0]) : parts
+  return parts
 }
 
 function tile(part) {
@@ -51,7 +54,7 @@ function tile(part) {
 
 function usageReport(report) {
   const { total } = report
-  const parts = partsOf(total)
+  const parts = partsOf(deepest(total))
   const measured = el('span.soft', `Live data and history at revision ${number(report.revision)}, ${time(report.received / 1000)}`)
   const rows = parts.map(p => [
     [el(p.isRest ? 'a' : 'a.key', { href: p.href }, p.label), bar(bytesOf(p) / bytesOf(total))], number(p.keys), size(p.live_bytes), size(p.history_bytes),
@@ -61,7 +64,7 @@ function usageReport(report) {
       [number(total.keys), plural(total.keys, 'key')], [size(total.live_bytes), 'live data'],
       [size(total.history_bytes), 'history'], [number(total.versions), plural(total.versions, 'version')],
     ]),
-    parts.length > 0 && card('space', [el('span', 'Space'), measured], treemap(parts.map(tile))),
+    parts.length > 0 && card('space', [el('span', 'Space'), measured], treemap(parts.map(part => ({ ...tile(part), label: part.label })))),
     card('prefixes', [el('span', 'Largest prefixes'), el('span.soft', link(address('keys', { prefix: report.prefix }), 'Browse these keys'))],
       el('div.scroll', table(['Prefix', '>Keys', '>Live', '>History'], rows, 'No keys have this prefix.'))),
     el('div.grid.halves', card('largest', 'Largest keys', keyTable(report.largest_keys)), card('versions', 'Most versions', keyTable(report.most_versions))),
