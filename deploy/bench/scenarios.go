@@ -105,6 +105,7 @@ var scenarios = []scenario{
 		{workload: updateTitle, measure: "CPU, µs per update"},
 		{workload: updateTitle, measure: "memory, MiB"},
 	}},
+	{name: "flood", membersMin: 3, run: runFloodScenario, figures: floodFigures()},
 	{name: "failover", split: true, membersMin: 3, run: runFailoverScenario, figures: []score{
 		{workload: failoverTitle, measure: "longest time without a successful put, s"},
 		{workload: failoverTitle, measure: "failed puts, sum of all rounds", summed: true},

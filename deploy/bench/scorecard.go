@@ -51,6 +51,9 @@ The size scenario runs only if --scenarios names it. It loads one member with --
 times a restart, a snapshot, a restore, a compaction and a new member's copy. Allow five times that
 size on disk. The copy lasts until the new member serves reads, which a retry in etcd can delay by 7 s.
 
+The flood scenario sends large puts and then large lists to the leader on one connection. Two quiet
+clients each make 50 conditional updates per second, and keep ten leases of 2 s alive.
+
 The failover scenario kills the leader, which in a split cluster is one consensusd. Election timeouts
 are random, so its median needs ten rounds or more. The repair scenario restarts the leader with an
 empty directory and --self-heal. It runs only on this build.
