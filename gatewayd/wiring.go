@@ -184,7 +184,7 @@ func newServices(c Config, d Deps, b backend, edge *rpc.Edge, binding *identity.
 	if err != nil {
 		return services{}, err
 	}
-	s.kv = kv.New(kv.Config{RequestBytesMax: c.RequestBytesMax, TxnOpsMax: c.TxnOpsMax, UnsentBytesMax: shares.unsent}, kv.Deps{
+	s.kv = kv.New(kv.Config{RequestBytesMax: c.RequestBytesMax, TxnOpsMax: c.TxnOpsMax, UnsentBytesMax: shares.unsent, WaitingBytesMax: shares.waiting}, kv.Deps{
 		Edge: edge, Session: b.proposals, Index: b.indexes, Reader: b.reader, Cache: s.cache,
 		WaitCompacted: stores.WaitCompacted, Compacted: s.watch.Compacted, IdentifyCaller: s.auth.IdentifyCaller,
 		Supports: func(protocol uint32) bool { return b.directory.View().Supports(protocol) },

@@ -1,6 +1,7 @@
 package acceptance
 
 import (
+	"context"
 	"encoding/base64"
 	"fmt"
 	"io"
@@ -17,8 +18,11 @@ import (
 	"github.com/quartet-kv/quartet/deploy/test/tier"
 )
 
-// requestWithoutReading sends n copies of req on a new connection and reads none of the responses. It returns once
-// the server has queued or refused every response.
+// unreadPatience is the time after which a read counts as delayed.
+const unreadPatience = 200 * time.Millisecond
+
+// requestWithoutReading sends up to n copies of req on a new connection and reads none of the responses. It returns once
+// the server has queued every response, or has delayed one for unreadPatience.
 func requestWithoutReading(s *scene, req *pb.RangeRequest, n int) *grpc.ClientConn {
 	s.t.Helper()
 	conn, err := grpc.NewClient(s.tg.Endpoints()[0],
@@ -35,7 +39,13 @@ func requestWithoutReading(s *scene, req *pb.RangeRequest, n int) *grpc.ClientCo
 		if err := stream.SendMsg(req); err != nil {
 			s.t.Fatal(err)
 		}
-		_, _ = stream.Header() // waits for the response or the refusal
+		queued := make(chan struct{})
+		go func() { _, _ = stream.Header(); close(queued) }()
+		select {
+		case <-queued:
+		case <-time.After(unreadPatience):
+			return conn
+		}
 	}
 	return conn
 }
@@ -46,14 +56,19 @@ func TestUnreadResponsesDoNotAffectOtherConnections(t *testing.T) {
 	onFresh(t, harness.Options{Members: 1}, func(t *testing.T, tg *target) {
 		s := newScene(t, tg)
 		s.must(s.put("large", strings.Repeat("v", 1<<20)))
-		get := func() error { _, err := s.kv.Range(s.ctx, s.get("large")); return err }
+		get := func(within time.Duration) error {
+			ctx, cancel := context.WithTimeout(s.ctx, within)
+			defer cancel()
+			_, err := s.kv.Range(ctx, s.get("large"))
+			return err
+		}
 
 		conns := []*grpc.ClientConn{requestWithoutReading(s, s.get("large"), 40)}
-		if err := get(); err != nil {
+		if err := get(releaseWithin); err != nil {
 			t.Errorf("get while one other connection has unread responses: %v", err)
 		}
 		// Several such connections together do reach the limit.
-		for get() == nil {
+		for get(unreadPatience) == nil {
 			if len(conns) == 32 {
 				t.Fatal("unread responses are not limited")
 			}
@@ -62,12 +77,8 @@ func TestUnreadResponsesDoNotAffectOtherConnections(t *testing.T) {
 		for _, conn := range conns {
 			conn.Close()
 		}
-		deadline := time.Now().Add(releaseWithin)
-		for err := get(); err != nil; err = get() {
-			if time.Now().After(deadline) {
-				t.Fatalf("get after the other connections have closed: %v", err)
-			}
-			time.Sleep(100 * time.Millisecond) // faster polling would cause a garbage collection
+		if err := get(releaseWithin); err != nil {
+			t.Errorf("get after the other connections have closed: %v", err)
 		}
 	}, harness.Split)
 }

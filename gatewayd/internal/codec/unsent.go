@@ -8,6 +8,7 @@ import (
 	"google.golang.org/grpc/mem"
 
 	"github.com/quartet-kv/quartet/gatewayd/internal/listener"
+	"github.com/quartet-kv/quartet/services/errs"
 )
 
 // unsentBytesMin is the size from which responses are counted; a stream itself takes as much.
@@ -21,16 +22,29 @@ const unsentBytesMin = 16 << 10
 // their responses are still served.
 type Unsent struct {
 	BytesMax int64
+	// WaitingBytesMax limits the memory of the calls in Wait by the same rule.
+	WaitingBytesMax int64
 
 	mu       sync.Mutex
 	total    int64 // sum of the accounts' shares
-	accounts map[context.Context]int64
+	waiting  int64 // sum of the accounts' waiting bytes
+	accounts map[context.Context]*account
+	freed    chan struct{} // closed when total or an account shrinks; nil if no call waits
+}
+
+// account is the state of one connection.
+type account struct {
+	held, waiting int64
+	closed        bool
+	turn          chan struct{} // full while a call waits for room or builds its response
 }
 
 // Reserve counts r against the connection of the call ctx, until r is sent or dropped or the connection is closed.
 // It returns false if r is large and the connection has reached its limit. A reserved response must be passed to
 // gRPC, once.
-func (u *Unsent) Reserve(ctx context.Context, r *Response) bool {
+func (u *Unsent) Reserve(ctx context.Context, r *Response) bool { return u.reserve(ctx, r, false) }
+
+func (u *Unsent) reserve(ctx context.Context, r *Response, force bool) bool {
 	var bytes int64
 	for _, p := range r.Parts {
 		bytes += int64(len(p))
@@ -38,43 +52,123 @@ func (u *Unsent) Reserve(ctx context.Context, r *Response) bool {
 	if bytes < unsentBytesMin {
 		return true
 	}
-	conn := listener.ConnContext(ctx)
 	u.mu.Lock()
 	defer u.mu.Unlock()
-	held, known := u.accounts[conn]
-	if held >= u.BytesMax-u.total {
+	a := u.accountLocked(ctx)
+	if !force && u.fullLocked(a) {
 		return false
 	}
-	if !known {
-		if u.accounts == nil {
-			u.accounts = map[context.Context]int64{}
-		}
-		// gRPC does not free the buffers that are queued on a connection when it closes.
-		context.AfterFunc(conn, func() { u.closeAccount(conn) })
-	}
-	u.setLocked(conn, held+bytes)
-	r.receipt = &receipt{call: ctx, release: sync.OnceFunc(func() { u.release(conn, bytes) })}
+	u.setLocked(a, a.held+bytes)
+	r.receipt = &receipt{call: ctx, release: sync.OnceFunc(func() { u.release(a, bytes) })}
 	return true
 }
 
-func (u *Unsent) release(conn context.Context, bytes int64) {
+// Full reports whether the connection of the call ctx has reached its limit.
+func (u *Unsent) Full(ctx context.Context) bool {
 	u.mu.Lock()
 	defer u.mu.Unlock()
-	if held, open := u.accounts[conn]; open {
-		u.setLocked(conn, held-bytes)
+	return u.fullLocked(u.accountLocked(ctx))
+}
+
+// Wait waits until the connection of call has room for a response, or until limited ends. bytes is the memory of
+// the waiting call. The caller must pass its response, or nil, to reserve, which lets the connection's next call proceed.
+func (u *Unsent) Wait(call, limited context.Context, bytes int64) (reserve func(*Response), err error) {
+	a, err := u.addWaiting(call, bytes)
+	if err != nil {
+		return nil, err
+	}
+	defer u.removeWaiting(a, bytes)
+	select {
+	case a.turn <- struct{}{}:
+	case <-limited.Done():
+		return nil, limited.Err()
+	}
+	for freed := u.whenFreed(a); freed != nil; freed = u.whenFreed(a) {
+		select {
+		case <-freed:
+		case <-limited.Done():
+			<-a.turn
+			return nil, limited.Err()
+		}
+	}
+	return func(r *Response) {
+		if r != nil {
+			u.reserve(call, r, true)
+		}
+		<-a.turn
+	}, nil
+}
+
+func (u *Unsent) addWaiting(ctx context.Context, bytes int64) (*account, error) {
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	a := u.accountLocked(ctx)
+	if a.waiting >= u.WaitingBytesMax-u.waiting {
+		return nil, errs.ErrTooManyRequests
+	}
+	a.waiting += bytes
+	u.waiting += bytes
+	return a, nil
+}
+
+func (u *Unsent) removeWaiting(a *account, bytes int64) {
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	a.waiting -= bytes
+	u.waiting -= bytes
+}
+
+// whenFreed returns nil if a has room, and otherwise a channel that is closed when that may have changed.
+func (u *Unsent) whenFreed(a *account) <-chan struct{} {
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	if !u.fullLocked(a) {
+		return nil
+	}
+	if u.freed == nil {
+		u.freed = make(chan struct{})
+	}
+	return u.freed
+}
+
+func (u *Unsent) fullLocked(a *account) bool { return a.held >= u.BytesMax-u.total }
+
+func (u *Unsent) accountLocked(ctx context.Context) *account {
+	conn := listener.ConnContext(ctx)
+	if a := u.accounts[conn]; a != nil {
+		return a
+	}
+	if u.accounts == nil {
+		u.accounts = map[context.Context]*account{}
+	}
+	a := &account{turn: make(chan struct{}, 1)}
+	u.accounts[conn] = a
+	// gRPC does not free the buffers that are queued on a connection when it closes.
+	context.AfterFunc(conn, func() {
+		u.mu.Lock()
+		defer u.mu.Unlock()
+		u.setLocked(a, 0)
+		a.closed = true
+		delete(u.accounts, conn)
+	})
+	return a
+}
+
+func (u *Unsent) release(a *account, bytes int64) {
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	if !a.closed {
+		u.setLocked(a, a.held-bytes)
 	}
 }
 
-func (u *Unsent) closeAccount(conn context.Context) {
-	u.mu.Lock()
-	defer u.mu.Unlock()
-	u.setLocked(conn, 0)
-	delete(u.accounts, conn)
-}
-
-func (u *Unsent) setLocked(conn context.Context, held int64) {
-	u.total += u.share(held) - u.share(u.accounts[conn])
-	u.accounts[conn] = held
+func (u *Unsent) setLocked(a *account, held int64) {
+	if held < a.held && u.freed != nil {
+		close(u.freed)
+		u.freed = nil
+	}
+	u.total += u.share(held) - u.share(a.held)
+	a.held = held
 }
 
 // share is how much of a connection's bytes counts against the other connections. The last reserved response can

@@ -23,5 +23,6 @@
 //  2. A linearizable read is served at or above a read index that was requested after the read arrived.
 //  3. The store writes the headers inside a transaction's response. This package writes only the outermost header.
 //  4. While a connection holds too many unread large responses (codec.Unsent), a read with a large response is
-//     rejected. A write with a large response has already been applied, so it is reported as timed out.
+//     delayed. A write with a large response has already been applied, so it is reported as timed out.
+//  5. A request holds no admission ticket (admit.go) while it waits for its client or for another ticket.
 package kv

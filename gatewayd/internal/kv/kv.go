@@ -12,11 +12,11 @@ import (
 
 	"github.com/quartet-kv/quartet/gatewayd/internal/cache"
 	"github.com/quartet-kv/quartet/gatewayd/internal/codec"
+	"github.com/quartet-kv/quartet/gatewayd/internal/request"
 	"github.com/quartet-kv/quartet/gatewayd/internal/rpc"
 	"github.com/quartet-kv/quartet/proto/logpb"
 	"github.com/quartet-kv/quartet/proto/storepb"
 	"github.com/quartet-kv/quartet/services/auth"
-	"github.com/quartet-kv/quartet/services/errs"
 	"github.com/quartet-kv/quartet/services/store"
 )
 
@@ -60,6 +60,8 @@ type Config struct {
 	TxnOpsMax int
 	// UnsentBytesMax bounds the large answers that clients have not taken yet.
 	UnsentBytesMax int64
+	// WaitingBytesMax limits the memory of the delayed requests in each queue.
+	WaitingBytesMax int64
 }
 
 // Server is the KV service.
@@ -67,14 +69,17 @@ type Server struct {
 	Deps
 	config Config
 	unsent codec.Unsent
-	scans  chan struct{} // one token for each large response being put together
+	queues queues
 	// noSpace is true from a write that NOSPACE refused until a read shows that the alarm is gone.
 	noSpace atomic.Bool
 }
 
 // New returns the service, to be registered.
 func New(c Config, d Deps) *Server {
-	return &Server{Deps: d, config: c, unsent: codec.Unsent{BytesMax: c.UnsentBytesMax}, scans: make(chan struct{}, scansMax)}
+	return &Server{
+		Deps: d, config: c, queues: newQueues(c.WaitingBytesMax),
+		unsent: codec.Unsent{BytesMax: c.UnsentBytesMax, WaitingBytesMax: c.WaitingBytesMax},
+	}
 }
 
 // Register adds the service to a server that uses codec.Codec.
@@ -106,7 +111,7 @@ func (s *Server) propose(ctx context.Context, kind logpb.Command_Kind, body []by
 	if s.tooLarge(body) {
 		return nil, rpctypes.ErrGRPCRequestTooLarge
 	}
-	outcome, err := s.Session.ProposeWithin(ctx, s.Edge.RequestTimeout(), kind, body)
+	outcome, err := s.commit(ctx, kind, body)
 	if err != nil {
 		s.Edge.Floor.Raise(outcome.GetRevision(), 0) // one whose answer is too large was applied
 		return nil, rpc.WriteError(err)
@@ -119,6 +124,22 @@ func (s *Server) propose(ctx context.Context, kind logpb.Command_Kind, body []by
 	return r, nil
 }
 
+// commit admits and proposes a write. The request timeout covers both steps.
+func (s *Server) commit(ctx context.Context, kind logpb.Command_Kind, body []byte) (*storepb.Outcome, error) {
+	limit := s.Edge.RequestTimeout()
+	if len(body) > smallWriteBytes {
+		ticket, err := s.admit(ctx, s.queues.writes, len(body), limit)
+		if err != nil {
+			return nil, err
+		}
+		defer ticket.Release()
+		if limit -= request.Of(ctx).Spent(request.Queue); limit <= 0 {
+			return nil, context.DeadlineExceeded
+		}
+	}
+	return s.Session.ProposeWithin(ctx, limit, kind, body)
+}
+
 // tooLarge reports whether the command with a body exceeds the limit of a request.
 func (s *Server) tooLarge(body []byte) bool {
 	return len(body)+commandOverheadBytes > s.config.RequestBytesMax
@@ -127,14 +148,6 @@ func (s *Server) tooLarge(body []byte) bool {
 // commandOverheadBytes is what a command adds to its body: two tags, a kind and
 // a length.
 const commandOverheadBytes = 2 + 1 + 4
-
-// bounded refuses the answer to a read while too many are not taken.
-func (s *Server) bounded(ctx context.Context, r *codec.Response) (*codec.Response, error) {
-	if !s.unsent.Reserve(ctx, r) {
-		return nil, errs.ErrRequestTooManyRequests
-	}
-	return r, nil
-}
 
 // authorizeRange authenticates the caller. For a serializable range it also checks the read permission, because
 // the store that serves the range may not have applied a revocation yet.

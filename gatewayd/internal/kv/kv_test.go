@@ -115,7 +115,7 @@ func startWith(t *testing.T, requestTimeout time.Duration, users *auth.State) *g
 	})
 	server := grpc.NewServer(grpc.ForceServerCodecV2(codec.NewCodec()), grpc.UnaryInterceptor(g.edge.Unary), grpc.StreamInterceptor(g.edge.Stream),
 		grpc.MaxSendMsgSize(math.MaxInt32), grpc.Creds(listener.Credentials()))
-	kv.New(kv.Config{RequestBytesMax: requestBytesMax, TxnOpsMax: 8, UnsentBytesMax: 4 << 20}, kv.Deps{
+	kv.New(kv.Config{RequestBytesMax: requestBytesMax, TxnOpsMax: 8, UnsentBytesMax: 4 << 20, WaitingBytesMax: 4 << 20}, kv.Deps{
 		Edge: g.edge, Session: g.circle, Index: g.circle, Reader: g.circle, Cache: g.cache, IdentifyCaller: identifyBy(users),
 		WaitCompacted: func(ctx context.Context, revision int64) error { return g.compacted(ctx, revision) },
 		Supports:      func(protocol uint32) bool { return g.members.Load().Supports(protocol) },
@@ -584,16 +584,24 @@ func TestAnswersThatNobodyReadsAreBounded(t *testing.T) {
 		t.Fatal(dialed)
 	}
 	defer bad.Close()
-	for range 8 {
-		stream, err := bad.NewStream(ctx, &grpc.StreamDesc{}, pb.KV_Range_FullMethodName)
+	unread, drop := context.WithCancel(ctx)
+	defer drop()
+	for range 2 {
+		stream, err := bad.NewStream(unread, &grpc.StreamDesc{}, pb.KV_Range_FullMethodName)
 		if err != nil {
 			t.Fatal(err)
 		}
 		_ = stream.SendMsg(get) // what follows tells
 		_, _ = stream.Header()
 	}
-	if _, err := pb.NewKVClient(bad).Range(ctx, get); !errors.Is(err, errs.ErrRequestTooManyRequests) {
-		t.Errorf("a read on the connection with unread responses: %v", err)
+	// Half of the waiting bytes hold 128 calls, so the gateway refuses exactly one.
+	const delayed = 128
+	results := make(chan error, delayed+1)
+	for range delayed + 1 {
+		go func() { _, err := pb.NewKVClient(bad).Range(ctx, get); results <- err }()
+	}
+	if err := <-results; !errors.Is(err, errs.ErrRequestTooManyRequests) {
+		t.Errorf("a read beyond the limit of waiting calls: %v", err)
 	}
 	for key, want := range map[string]error{"small": nil, "large": rpctypes.ErrGRPCTimeout} {
 		if _, err := pb.NewKVClient(bad).Put(ctx, &pb.PutRequest{Key: []byte(key), PrevKv: true}); !errors.Is(err, want) {
@@ -602,6 +610,12 @@ func TestAnswersThatNobodyReadsAreBounded(t *testing.T) {
 	}
 	if _, err := good.Range(ctx, get); err != nil {
 		t.Errorf("a read on another connection: %v", err)
+	}
+	drop()
+	for range delayed {
+		if err := <-results; err != nil {
+			t.Fatalf("a delayed read: %v", err)
+		}
 	}
 }
 

@@ -8,6 +8,7 @@ import (
 
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 
+	"github.com/quartet-kv/quartet/gatewayd/internal/admission"
 	"github.com/quartet-kv/quartet/gatewayd/internal/codec"
 	"github.com/quartet-kv/quartet/gatewayd/internal/rpc"
 	"github.com/quartet-kv/quartet/proto/storepb"
@@ -24,7 +25,9 @@ func (s *Server) rangeKeys(ctx context.Context, r *rangeRequest) (*codec.Respons
 	if err != nil {
 		return nil, err
 	}
-	return outrunCompaction(r.Msg.Revision <= 0, func() (*codec.Response, error) { return s.readRange(ctx, r) })
+	return s.respond(ctx, len(r.Raw), func(delayed bool) (*codec.Response, error) {
+		return outrunCompaction(r.Msg.Revision <= 0, func() (*codec.Response, error) { return s.readRange(ctx, r, delayed) })
+	})
 }
 
 // overtakenMax is how often a read of the present begins anew.
@@ -41,20 +44,27 @@ func outrunCompaction(present bool, read func() (*codec.Response, error)) (*code
 	return nil, rpctypes.ErrGRPCTimeout
 }
 
-func (s *Server) readRange(ctx context.Context, r *rangeRequest) (*codec.Response, error) {
+func (s *Server) readRange(ctx context.Context, r *rangeRequest, delayed bool) (*codec.Response, error) {
 	limited, cancel := s.Edge.Limit(ctx)
 	defer cancel()
 	floor, err := s.floor(limited, r.Msg.Serializable)
 	if err != nil {
 		return nil, rpc.ReadError(ctx, err)
 	}
+	var ticket *admission.Ticket
+	if len(r.Msg.RangeEnd) > 0 {
+		if ticket, err = s.admit(limited, s.queues.ranges, 1, s.Edge.RequestTimeout()); err != nil {
+			return nil, rpc.ReadError(ctx, err)
+		}
+	}
+	defer ticket.Release()
 	if s.Cache != nil {
 		answer, err := s.Cache.Range(limited, &r.Msg, floor)
 		if err != nil {
 			return nil, err
 		}
 		if answer != nil {
-			return s.bounded(ctx, s.Edge.Answer(answer.Revision, answer.Term, answer.Body))
+			return s.Edge.Answer(answer.Revision, answer.Term, answer.Body), nil
 		}
 	}
 	result, err := s.Reader.Read(limited, rpc.Read(ctx, storepb.ReadRequest_RANGE, r.Raw), floor)
@@ -62,26 +72,25 @@ func (s *Server) readRange(ctx context.Context, r *rangeRequest) (*codec.Respons
 		return nil, rpc.ReadError(ctx, err)
 	}
 	if result.Large {
-		return s.scan(ctx, r, floor)
+		ticket.Release()
+		return s.scan(ctx, r, floor, delayed)
 	}
-	return s.bounded(ctx, s.Edge.Answer(result.Revision, uint64(result.Term), result.Body))
+	return s.Edge.Answer(result.Revision, uint64(result.Term), result.Body), nil
 }
 
-// scansMax bounds the large responses that are being put together, since each
-// is held whole; others wait their turn.
-const scansMax = 16
-
-// scan puts a large response together from chunks, without copying them. It
-// may take as long as the client waits.
-func (s *Server) scan(ctx context.Context, r *rangeRequest, floor store.Floor) (*codec.Response, error) {
-	select {
-	case s.scans <- struct{}{}:
-		defer func() { <-s.scans }()
-	case <-ctx.Done():
-		return nil, rpc.ReadError(ctx, ctx.Err())
+// scan joins the chunks of a large response without copying them. The request timeout does not apply.
+// delayed means that the call has already waited for room on its connection.
+func (s *Server) scan(ctx context.Context, r *rangeRequest, floor store.Floor, delayed bool) (*codec.Response, error) {
+	ticket, err := s.admit(ctx, s.queues.scans, 1, readDelayMax)
+	if err != nil {
+		return nil, rpc.ReadError(ctx, err)
+	}
+	defer ticket.Release()
+	if !delayed && !r.Msg.CountOnly && s.unsent.Full(ctx) {
+		return nil, errNoRoom
 	}
 	parts := make([][]byte, 1, 16) // the first is for the header
-	err := s.Reader.Scan(ctx, scanRequest(ctx, r.Raw, floor), func(c *storepb.ScanChunk) error {
+	err = s.Reader.Scan(ctx, scanRequest(ctx, r.Raw, floor), func(c *storepb.ScanChunk) error {
 		if len(c.Kvs) > 0 {
 			parts = append(parts, c.Kvs)
 		}
@@ -94,7 +103,7 @@ func (s *Server) scan(ctx context.Context, r *rangeRequest, floor store.Floor) (
 	if err != nil {
 		return nil, rpc.ReadError(ctx, err)
 	}
-	return s.bounded(ctx, &codec.Response{Parts: parts, Spent: true})
+	return &codec.Response{Parts: parts, Spent: true}, nil
 }
 
 func scanRequest(ctx context.Context, encoded []byte, floor store.Floor) *storepb.ScanRequest {

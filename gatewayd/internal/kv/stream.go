@@ -35,10 +35,20 @@ func (s *Server) rangeStream(r *rangeRequest, stream grpc.ServerStream) error {
 			return err
 		}
 	}
+	return rpc.ReadError(ctx, s.streamChunks(ctx, r, stream, floor))
+}
+
+// streamChunks is admitted once for each chunk, so that it holds no Ticket while it waits for the client.
+func (s *Server) streamChunks(ctx context.Context, r *rangeRequest, stream grpc.ServerStream, floor store.Floor) error {
+	ticket, err := s.admit(ctx, s.queues.scans, 1, readDelayMax)
+	if err != nil {
+		return err
+	}
+	defer func() { ticket.Release() }()
 	req := scanRequest(ctx, r.Raw, floor)
 	req.FirstKeys = streamFirstKeys
 	req.ChunkBytes = uint32(s.config.RequestBytesMax)
-	err = s.Reader.Scan(ctx, req, func(c *storepb.ScanChunk) error {
+	return s.Reader.Scan(ctx, req, func(c *storepb.ScanChunk) error {
 		if len(c.Kvs) == 0 && !c.Last {
 			return nil
 		}
@@ -48,12 +58,16 @@ func (s *Server) rangeStream(r *rangeRequest, stream grpc.ServerStream) error {
 		}
 		resp := streamResponse(head, c.Kvs, tail)
 		resp.Spent = true
-		if _, err := s.bounded(ctx, resp); err != nil {
+		ticket.Release()
+		if _, err := s.respond(ctx, len(r.Raw)+len(c.Kvs), func(bool) (*codec.Response, error) { return resp, nil }); err != nil {
 			return err
 		}
-		return stream.SendMsg(resp)
+		if err := stream.SendMsg(resp); err != nil || c.Last {
+			return err
+		}
+		ticket, err = s.admit(ctx, s.queues.scans, 1, readDelayMax)
+		return err
 	})
-	return rpc.ReadError(ctx, err)
 }
 
 // streamFloor asks for the floor within a request's time; the stream itself
@@ -68,7 +82,12 @@ func (s *Server) streamFloor(ctx context.Context, serializable bool) (store.Floo
 func (s *Server) streamCount(ctx context.Context, r *rangeRequest, stream grpc.ServerStream, floor store.Floor) (large bool, err error) {
 	limited, cancel := s.Edge.Limit(ctx)
 	defer cancel()
+	ticket, err := s.admit(limited, s.queues.ranges, 1, s.Edge.RequestTimeout())
+	if err != nil {
+		return false, rpc.ReadError(ctx, err)
+	}
 	result, err := s.Reader.Read(limited, rpc.Read(ctx, storepb.ReadRequest_RANGE, r.Raw), floor)
+	ticket.Release()
 	if err != nil || result.Large {
 		return err == nil, rpc.ReadError(ctx, err)
 	}

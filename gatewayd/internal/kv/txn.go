@@ -92,7 +92,9 @@ func (s *Server) txn(ctx context.Context, r *txnRequest) (*codec.Response, error
 	}
 	past := func(op *etcdserverpb.RequestOp) bool { return op.GetRequestRange().Revision > 0 }
 	present := !slices.ContainsFunc(r.Msg.Success, past) && !slices.ContainsFunc(r.Msg.Failure, past)
-	return outrunCompaction(present, func() (*codec.Response, error) { return s.readTxn(ctx, r, serializable) })
+	return s.respond(ctx, len(r.Raw), func(bool) (*codec.Response, error) {
+		return outrunCompaction(present, func() (*codec.Response, error) { return s.readTxn(ctx, r, serializable) })
+	})
 }
 
 // readTxn evaluates a transaction of ranges at a store, past the log.
@@ -103,11 +105,16 @@ func (s *Server) readTxn(ctx context.Context, r *txnRequest, serializable bool) 
 	if err != nil {
 		return nil, rpc.ReadError(ctx, err)
 	}
+	ticket, err := s.admit(limited, s.queues.ranges, 1, s.Edge.RequestTimeout())
+	if err != nil {
+		return nil, rpc.ReadError(ctx, err)
+	}
+	defer ticket.Release()
 	result, err := s.Reader.Read(limited, rpc.Read(ctx, storepb.ReadRequest_TXN, r.Raw), floor)
 	if err != nil {
 		return nil, rpc.ReadError(ctx, err)
 	}
-	return s.bounded(ctx, s.Edge.Answer(result.Revision, uint64(result.Term), result.Body))
+	return s.Edge.Answer(result.Revision, uint64(result.Term), result.Body), nil
 }
 
 // kindOfTxn tells whether a transaction holds nothing but ranges, and whether
