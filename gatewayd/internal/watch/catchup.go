@@ -1,7 +1,6 @@
 package watch
 
 import (
-	"cmp"
 	"context"
 	"errors"
 
@@ -66,7 +65,7 @@ func (h *Hub) maybeRead() {
 // behind and any watcher, so that new watchers from far back cannot starve the others.
 //
 // Events that do not fit in an outbox are dropped and read again later. So a watcher with a known stride waits until
-// half of its outbox is free, and then reads one stride of the history.
+// half of its outbox is free, and then reads only what is likely to fit.
 func (h *Hub) chooseCohort() *cohort {
 	first := h.ring.first(h.current)
 	var pivot *watcher
@@ -90,7 +89,7 @@ func (h *Hub) chooseCohort() *cohort {
 	last := to
 	if low < first {
 		// The read extends into the ring, because the ring's tail advances during the read.
-		to = min(first-1+int64(len(h.ring.entries))/ringOverlapShare, low+cmp.Or(pivot.stride, readRevisionsMax)-1)
+		to = min(first-1+int64(len(h.ring.entries))/ringOverlapShare, low+pivot.nextRead()-1)
 		last = min(to, first-1, low+cohortSpread)
 	}
 	var members []*watcher
@@ -104,6 +103,23 @@ func (h *Hub) chooseCohort() *cohort {
 		c.entries, _ = h.ring.from(low, h.current)
 	}
 	return c
+}
+
+// The reads of a client that keeps up double after each readsPerDoubling. Otherwise the round trips to a distant store
+// could limit it to less than the rate of the writes.
+const (
+	readsPerDoubling = 3
+	doublingsMax     = 8
+)
+
+// nextRead counts a read of the history, and returns its number of revisions.
+func (w *watcher) nextRead() int64 {
+	if w.stride == 0 {
+		return readRevisionsMax
+	}
+	revisions := w.stride << (w.streak / readsPerDoubling)
+	w.streak = min(w.streak+1, doublingsMax*readsPerDoubling)
+	return min(revisions, readRevisionsMax)
 }
 
 // newCohort makes the watchers members of a cohort.

@@ -134,3 +134,14 @@ func TestWatchersThatResumeApartShareEvents(t *testing.T) {
 	}
 	runtime.KeepAlive(matched)
 }
+
+func TestHistoryReadsGrowWhileTheClientKeepsUp(t *testing.T) {
+	w := &watcher{stride: 1}
+	var revisions int64
+	for range 20 {
+		revisions += w.nextRead()
+	}
+	if revisions < 200 {
+		t.Fatalf("20 round trips read only %d revisions", revisions)
+	}
+}

@@ -22,9 +22,6 @@ const (
 
 // watcher is one watch of one stream. It belongs to the hub.
 type watcher struct {
-	// stride is the number of revisions in the next read of the history; 0 if unknown.
-	stride int64
-
 	stream  *stream
 	id      int64
 	idField mem.Buffer
@@ -40,6 +37,10 @@ type watcher struct {
 	// told is the revision of the created response's header. Later ones speak of none
 	// below, though their events may be older.
 	told int64
+	// stride is the number of revisions whose events fill half an outbox; 0 if unknown.
+	stride int64
+	// streak rises with each read of the history, and falls when the client does not keep up.
+	streak int
 
 	notify bool // wants periodic progress
 	quiet  bool // had no event since the last tick of progress
@@ -227,11 +228,10 @@ func (h *Hub) unindex(w *watcher) {
 	w.bucket = nil
 }
 
-// becomeVictim sets a watcher aside whose stream had no room for the events of
-// revision next.
+// becomeVictim suspends a watcher until its outbox has room for the events of revision next, and halves its reads.
 func (h *Hub) becomeVictim(w *watcher, next int64) {
 	h.enter(w, victim)
-	w.next = next
+	w.next, w.streak = next, max(0, w.streak-readsPerDoubling)
 	w.stream.full = true
 }
 
