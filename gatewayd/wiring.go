@@ -26,6 +26,7 @@ import (
 	"github.com/quartet-kv/quartet/gatewayd/internal/overview"
 	"github.com/quartet-kv/quartet/gatewayd/internal/request"
 	"github.com/quartet-kv/quartet/gatewayd/internal/rpc"
+	"github.com/quartet-kv/quartet/gatewayd/internal/usage"
 	"github.com/quartet-kv/quartet/gatewayd/internal/watch"
 	"github.com/quartet-kv/quartet/proto/gatewaypb"
 	"github.com/quartet-kv/quartet/services/auth"
@@ -107,6 +108,7 @@ func wire(c Config, d Deps, directory *cluster.Directory, fronts []*front, selec
 	registerServices(both, s)
 	loads := &load.Server{Name: selector.Gateway.Name, Meter: s.meter, Directory: directory, LateWatchers: s.watch.LateWatchers, Log: d.Log}
 	gatewaypb.RegisterLoadServer(both, loads)
+	gatewaypb.RegisterUsageServer(both, &usage.Server{Directory: directory, MinRevision: edge.Floor.Revision})
 	locks.Register(both, locks.Deps{Conn: self.conn, Identity: s.auth.Pass, UntilStop: edge.UntilStop})
 	healthpb.RegisterHealthServer(both, monitor.server)
 	calls.Expect(server.grpc.GetServiceInfo())

@@ -278,6 +278,7 @@ func (b boundStream[T]) Context() context.Context { return b.ctx }
 func (s *Stored) Register(r grpc.ServiceRegistrar) {
 	storepb.RegisterStoreServer(r, s)
 	storepb.RegisterLoadBoardServer(r, &s.loads)
+	storepb.RegisterUsageServer(r, usageServer{stored: s, turn: make(chan struct{}, 1)})
 	storepb.RegisterLeaseFeedServer(r, leaseFeedServer{stored: s})
 }
 

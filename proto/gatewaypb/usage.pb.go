@@ -165,12 +165,12 @@ func (x *UsageReport) GetMostVersions() []*Space {
 // Space is the usage of a prefix or of one key. Sizes are uncompressed, as the quota counts them.
 type Space struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Name is the whole prefix or key.
+	// Name is the whole prefix or key. A key of more than 1,024 bytes is cut there, and ends with "…".
 	Name []byte `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
 	// Keys counts the keys that exist.
 	Keys      int64 `protobuf:"varint,2,opt,name=keys,proto3" json:"keys,omitempty"`
 	LiveBytes int64 `protobuf:"varint,3,opt,name=live_bytes,json=liveBytes,proto3" json:"live_bytes,omitempty"`
-	// History_bytes is the size of the older versions that are not compacted.
+	// History_bytes is the size of the older versions that are not compacted. A deletion has the size of its key.
 	HistoryBytes int64 `protobuf:"varint,4,opt,name=history_bytes,json=historyBytes,proto3" json:"history_bytes,omitempty"`
 	// Versions counts the retained versions, including the current ones.
 	Versions int64 `protobuf:"varint,5,opt,name=versions,proto3" json:"versions,omitempty"`

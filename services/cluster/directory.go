@@ -277,6 +277,15 @@ func (d *Directory) LoadBoard(member uint64) (storepb.LoadBoardClient, error) {
 	return storepb.NewLoadBoardClient(conn), nil
 }
 
+// Usage returns the client for the usage reports of a member's stored.
+func (d *Directory) Usage(member uint64) (storepb.UsageClient, error) {
+	conn, err := d.dial(member, dial.Bulk, (*consensuspb.Member).GetStoreAddress)
+	if err != nil {
+		return nil, err
+	}
+	return storepb.NewUsageClient(conn), nil
+}
+
 func (d *Directory) store(member uint64, class dial.Class) (storepb.StoreClient, error) {
 	conn, err := d.dial(member, class, (*consensuspb.Member).GetStoreAddress)
 	if err != nil {

@@ -34,6 +34,8 @@ quartet certs --dir certs --hosts db1,db2,db3 --users root,shop
 quartet health 127.0.0.1:2379
 quartet status --watch
 quartet status -w json --endpoints db1:2379
+quartet usage
+quartet usage /registry/pods/ --limit 20 -w json
 quartet top --sort bytes
 quartet top --once -w json --endpoints db1:2379
 quartet doctor --data-dir /var/lib/quartet --endpoints db1:2379,db2:2379,db3:2379

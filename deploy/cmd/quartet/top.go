@@ -9,8 +9,6 @@ import (
 
 	"github.com/spf13/cobra"
 	"golang.org/x/term"
-	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/status"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 
@@ -127,9 +125,7 @@ func getLoad(ctx context.Context, client *clientv3.Client, r *gatewaypb.LoadRequ
 		if err == nil {
 			return newTopReport(report), nil
 		}
-		if failure = withRemedy(err); status.Code(err) == codes.Unimplemented {
-			failure = fmt.Errorf("the server is etcd or an older release of Quartet: %w", err)
-		}
+		failure = reportError(err)
 	}
 	return nil, fmt.Errorf("get the load from %s: %w", strings.Join(client.Endpoints(), ","), failure)
 }

@@ -65,6 +65,18 @@ func (s *Store) Count(lower, upper []byte, at engine.Stamp, each func() bool) er
 	return c.err
 }
 
+// Versions calls each with every version of the keys in [lower, upper) up to a stamp, newest first within a key.
+// The size of a tombstone is 0. Versions reads only the index, so long keys and bounds are in the form of package longkey.
+func (s *Store) Versions(lower, upper []byte, at engine.Stamp, each func(key []byte, stamp engine.Stamp, size int64) error) error {
+	c := s.newCursor(engine.IterOptions{Lower: lower, Upper: upper, At: at, AllVersions: true})
+	for e := c.next(); e != nil; e = c.next() {
+		if err := each(e.key, e.stamp, int64(e.size)); err != nil {
+			return err
+		}
+	}
+	return c.err
+}
+
 // iterator adds the values and the whole keys to the entries of a cursor.
 type iterator struct {
 	entries cursor
