@@ -9,7 +9,6 @@ import (
 	"strings"
 	"text/tabwriter"
 
-	"github.com/dustin/go-humanize"
 	"github.com/dustin/go-humanize/english"
 
 	"github.com/quartet-kv/quartet/proto/gatewaypb"
@@ -88,7 +87,7 @@ func (r *topReport) writeJSON(to io.Writer) error { return json.NewEncoder(to).E
 func (r *topReport) tables(rowsMax int) string {
 	var text strings.Builder
 	fmt.Fprintf(&text, "%s, last %.0f s: %s requests/s, %s/s, %s watch events/s\n", english.Plural(len(r.Gateways), "gateway", ""),
-		r.Seconds, formatRate(r.Total.Requests), humanize.IBytes(uint64(r.Total.Bytes)), formatRate(r.Total.Events))
+		r.Seconds, formatRate(r.Total.Requests), size(int64(r.Total.Bytes)), formatRate(r.Total.Events))
 	if len(r.MissingGateways) > 0 {
 		fmt.Fprintf(&text, "WARNING: no report from %s\n", strings.Join(r.MissingGateways, ", "))
 	}
@@ -124,7 +123,7 @@ func (r *topReport) screen(width, height int) string {
 }
 
 func (r topRow) cells() string {
-	return fmt.Sprintf("%7s  %8s  %8s\t%s", formatRate(r.Requests), humanize.IBytes(uint64(r.Bytes)), formatRate(r.Events), cmp.Or(r.Name, "-"))
+	return fmt.Sprintf("%7s  %8s  %8s\t%s", formatRate(r.Requests), size(int64(r.Bytes)), formatRate(r.Events), cmp.Or(r.Name, "-"))
 }
 
 func (c topClient) cells() string {
