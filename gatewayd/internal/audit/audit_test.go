@@ -4,6 +4,7 @@ import (
 	"encoding/json"
 	"log/slog"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"strings"
 	"sync"
@@ -93,5 +94,22 @@ func TestAStalledOutputAccountsForEveryRecord(t *testing.T) {
 	}
 	if kept+line.Lost != writers*each {
 		t.Fatalf("%d records were kept and %d lost, of %d", kept, line.Lost, writers*each)
+	}
+}
+
+func TestABrokenStandardOutputDoesNotKillTheProcess(t *testing.T) {
+	const isChild = "AUDIT_TEST_CHILD"
+	if os.Getenv(isChild) != "" {
+		open(t, Stdout)("lost")
+		return
+	}
+	reader, writer, err := os.Pipe()
+	must(t, err)
+	defer writer.Close()
+	must(t, reader.Close())
+	child := exec.CommandContext(t.Context(), os.Args[0], "-test.run=^"+t.Name()+"$")
+	child.Env, child.Stdout = append(os.Environ(), isChild+"=1"), writer
+	if err := child.Run(); child.ProcessState == nil || !child.ProcessState.Exited() {
+		t.Fatal(err)
 	}
 }

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"io/fs"
 	"os"
+	"os/signal"
 	"path/filepath"
 	"syscall"
 )
@@ -38,7 +39,11 @@ type file struct {
 // open opens the path, unless it still names the open file.
 func (f *file) open() error {
 	if f.path == Stdout {
-		f.out = os.Stdout
+		if f.out == nil {
+			// By default, a Go program dies when it writes to a standard output whose reader has exited.
+			signal.Ignore(syscall.SIGPIPE)
+			f.out = os.Stdout
+		}
 		return nil
 	}
 	if info, err := os.Stat(f.path); err == nil && f.out != nil && os.SameFile(info, f.info) {
