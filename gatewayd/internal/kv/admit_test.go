@@ -12,7 +12,9 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 
+	"github.com/quartet-kv/quartet/proto/logpb"
 	"github.com/quartet-kv/quartet/proto/storepb"
+	"github.com/quartet-kv/quartet/services/errs"
 	"github.com/quartet-kv/quartet/services/store"
 )
 
@@ -75,5 +77,54 @@ func TestUnreadStreamsDoNotBlockScans(t *testing.T) {
 		if header, _ := stream.Header(); header == nil {
 			t.Fatalf("stream %d has not started", n)
 		}
+	}
+}
+
+func TestWritesWaitForAdmission(t *testing.T) {
+	const sharedBytes, excess = 6 << 20, 200 // more than one connection may queue
+	put := &pb.PutRequest{Key: []byte("heavy"), Value: make([]byte, 4000)}
+	size := len(encode(t, put))
+	admitted := (sharedBytes + size - 1) / size
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+	defer cancel()
+	proposed, commit, results := make(chan struct{}, admitted+excess), make(chan struct{}), make(chan error, admitted+excess)
+	g := start(t, time.Minute)
+	g.propose = func(ctx context.Context, _ logpb.Command_Kind, body []byte) (*storepb.Outcome, error) {
+		if len(body) == size {
+			proposed <- struct{}{}
+			select {
+			case <-commit:
+			case <-ctx.Done():
+			}
+		}
+		return &storepb.Outcome{}, nil
+	}
+	heavy := g.raw(t)
+	for range admitted + excess {
+		go func() { _, err := heavy.Put(ctx, put); results <- err }()
+	}
+	if err := <-results; !errors.Is(err, errs.ErrRequestTooManyRequests) {
+		t.Fatalf("a write beyond the queue: %v", err)
+	}
+	if _, err := heavy.Put(ctx, &pb.PutRequest{Key: []byte("small")}); err != nil {
+		t.Errorf("a small write on the same connection: %v", err)
+	}
+	if _, err := g.raw(t).Put(ctx, &pb.PutRequest{Key: []byte("a"), Value: put.Value}); err != nil {
+		t.Errorf("a large write on another connection: %v", err)
+	}
+	if n := len(proposed); n > admitted {
+		t.Errorf("%d writes are in flight, want at most %d", n, admitted)
+	}
+	close(commit)
+	succeeded := 0
+	for range admitted + excess - 1 {
+		if err := <-results; err == nil {
+			succeeded++
+		} else if !errors.Is(err, errs.ErrRequestTooManyRequests) {
+			t.Fatalf("a waiting write: %v", err)
+		}
+	}
+	if succeeded <= admitted || succeeded != len(proposed) {
+		t.Errorf("%d writes succeeded and %d were proposed, want the same number above %d", succeeded, len(proposed), admitted)
 	}
 }
