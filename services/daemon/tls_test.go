@@ -139,8 +139,8 @@ func TestEveryMethodHasCallers(t *testing.T) {
 	protoregistry.GlobalFiles.RangeFiles(func(f protoreflect.FileDescriptor) bool {
 		for i := range f.Services().Len() {
 			service := f.Services().Get(i)
-			if !strings.HasPrefix(string(service.FullName()), "quartet.") {
-				continue
+			if !strings.HasPrefix(string(service.FullName()), "quartet.") || f.Package() == "quartet.gateway.v1" {
+				continue // not served between daemons
 			}
 			for k := range service.Methods().Len() {
 				found++
