@@ -15,6 +15,7 @@ import (
 // Limits configures a Queue. The first three limits have the unit of a request's cost.
 type Limits struct {
 	// Shared is the cost in flight at which requests start to wait. The last admitted request may exceed it.
+	// If it is 0, a request waits only for those of its own connection, and Reserved must be unlimited.
 	Shared int64
 	// Reserved is additional capacity for connections that have at most Light in flight, including the new request.
 	Reserved, Light int64
@@ -121,6 +122,9 @@ func (t *Ticket) Release() {
 	default:
 		return
 	}
+	for q.limits.Shared == 0 && c.turn != nil && c.inflight < q.limits.Light {
+		q.admitFirst(c, &q.reserved)
+	}
 	if c.inflight == 0 && c.turn == nil {
 		delete(q.connections, c.Client)
 	}
@@ -138,11 +142,15 @@ func (t *Ticket) admit(pool *int64) {
 func (q *Queue) admitNext() {
 	u := q.turns.Front().Value.(*user)
 	c := u.turns.Front().Value.(*connection)
-	t := c.waiting.Front().Value.(*Ticket)
 	q.turns.MoveToBack(u.turn)
 	u.turns.MoveToBack(c.turn)
+	q.admitFirst(c, &q.shared)
+}
+
+func (q *Queue) admitFirst(c *connection, pool *int64) {
+	t := c.waiting.Front().Value.(*Ticket)
 	q.remove(t)
-	t.admit(&q.shared)
+	t.admit(pool)
 	close(t.admitted)
 }
 

@@ -3,6 +3,7 @@ package kv
 import (
 	"context"
 	"errors"
+	"math"
 	"time"
 
 	"github.com/quartet-kv/quartet/gatewayd/internal/admission"
@@ -22,31 +23,40 @@ const (
 	rangesShared, rangesReserved, rangesLight = 32, 256, 4
 	// A scan holds its whole response in memory.
 	scansShared, scansReserved, scansLight = 4, 12, 1
+	// streamsPerConnection limits the open RangeStreams, because a store scans ahead for each of them.
+	streamsPerConnection = 16
 
 	// callBytes estimates the memory of a waiting call without its message.
 	callBytes = 16 << 10
+	// opBytes estimates the memory of a decoded operation without its key and value.
+	opBytes = 256
 	// readDelayMax limits each wait of a scan for admission, and of a read for its client to take earlier responses.
 	readDelayMax = 5 * time.Minute
 )
 
 // queues admit the requests that can be expensive.
-type queues struct{ writes, ranges, scans *admission.Queue }
+type queues struct{ writes, ranges, scans, streams *admission.Queue }
 
 func newQueues(waitingBytesMax int64) queues {
 	queue := func(shared, reserved, light int64) *admission.Queue {
 		return admission.New(admission.Limits{Shared: shared, Reserved: reserved, Light: light, WaitingBytesMax: waitingBytesMax})
 	}
 	return queues{
-		writes: queue(writeBytesShared, writeBytesReserved, writeBytesLight),
-		ranges: queue(rangesShared, rangesReserved, rangesLight),
-		scans:  queue(scansShared, scansReserved, scansLight),
+		writes:  queue(writeBytesShared, writeBytesReserved, writeBytesLight),
+		ranges:  queue(rangesShared, rangesReserved, rangesLight),
+		scans:   queue(scansShared, scansReserved, scansLight),
+		streams: queue(0, math.MaxInt64, streamsPerConnection),
 	}
 }
 
 // admit waits at most limit for the request's turn in q. The caller must release the Ticket.
 func (s *Server) admit(ctx context.Context, q *admission.Queue, cost int, limit time.Duration) (*admission.Ticket, error) {
 	record := request.Of(ctx)
-	ticket, err := q.Enter(admission.Client{User: record.User(), Connection: record.Client}, int64(cost), int64(callBytes+record.RequestBytes))
+	held := callBytes + 2*record.RequestBytes // encoded and decoded
+	for range record.Ops {
+		held += opBytes
+	}
+	ticket, err := q.Enter(admission.Client{User: record.User(), Connection: record.Client}, int64(cost), int64(held))
 	if err != nil || !ticket.Queued() {
 		return ticket, err
 	}

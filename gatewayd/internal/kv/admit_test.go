@@ -3,6 +3,9 @@ package kv_test
 import (
 	"context"
 	"errors"
+	"io"
+	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -10,6 +13,7 @@ import (
 	"google.golang.org/grpc/credentials/insecure"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/mvccpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 
 	"github.com/quartet-kv/quartet/proto/logpb"
@@ -69,7 +73,7 @@ func TestUnreadStreamsDoNotBlockScans(t *testing.T) {
 	defer conn.Close()
 	ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
 	defer cancel()
-	for n := range 20 {
+	for n := range 16 { // the limit of one connection, and more than the limit of scans
 		stream, err := pb.NewKVClient(conn).RangeStream(ctx, &pb.RangeRequest{Key: []byte("a")})
 		if err != nil {
 			t.Fatal(err)
@@ -127,4 +131,36 @@ func TestWritesWaitForAdmission(t *testing.T) {
 	if succeeded <= admitted || succeeded != len(proposed) {
 		t.Errorf("%d writes succeeded and %d were proposed, want the same number above %d", succeeded, len(proposed), admitted)
 	}
+}
+
+func TestAConnectionRunsFewStreamsAtATime(t *testing.T) {
+	const openMax, streams = 16, 40
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+	defer cancel()
+	var open atomic.Int64
+	g := start(t, time.Minute)
+	g.scan = func(_ *storepb.ScanRequest, each func(*storepb.ScanChunk) error) (err error) {
+		defer open.Add(-1)
+		if n := open.Add(1); n > openMax {
+			t.Errorf("%d scans are open", n)
+		}
+		for i := 1; i <= 8 && err == nil; i++ {
+			err = each(&storepb.ScanChunk{Kvs: encode(t, &pb.RangeResponse{Kvs: []*mvccpb.KeyValue{{Value: make([]byte, 64<<10)}}}), Last: i == 8})
+		}
+		return err
+	}
+	client := g.raw(t)
+	var readers sync.WaitGroup
+	for range streams {
+		readers.Go(func() {
+			stream, err := client.RangeStream(ctx, &pb.RangeRequest{Key: []byte("a"), RangeEnd: []byte("b")})
+			for err == nil {
+				_, err = stream.Recv()
+			}
+			if !errors.Is(err, io.EOF) {
+				t.Error(err)
+			}
+		})
+	}
+	readers.Wait()
 }

@@ -24,5 +24,5 @@
 //  3. The store writes the headers inside a transaction's response. This package writes only the outermost header.
 //  4. While a connection holds too many unread large responses (codec.Unsent), a read with a large response is
 //     delayed. A write with a large response has already been applied, so it is reported as timed out.
-//  5. A request holds no admission ticket (admit.go) while it waits for its client or for another ticket.
+//  5. While a request waits for its client or for admission (admit.go), it holds no ticket that other connections need.
 package kv

@@ -38,8 +38,13 @@ func (s *Server) rangeStream(r *rangeRequest, stream grpc.ServerStream) error {
 	return rpc.ReadError(ctx, s.streamChunks(ctx, r, stream, floor))
 }
 
-// streamChunks is admitted once for each chunk, so that it holds no Ticket while it waits for the client.
+// streamChunks is admitted once for each chunk, so that a client that stops reading delays only its own connection.
 func (s *Server) streamChunks(ctx context.Context, r *rangeRequest, stream grpc.ServerStream, floor store.Floor) error {
+	open, err := s.admit(ctx, s.queues.streams, 1, readDelayMax)
+	if err != nil {
+		return err
+	}
+	defer open.Release()
 	ticket, err := s.admit(ctx, s.queues.scans, 1, readDelayMax)
 	if err != nil {
 		return err
