@@ -24,7 +24,7 @@ const (
 	// A scan holds its whole response in memory.
 	scansShared, scansReserved, scansLight = 4, 12, 1
 	// streamsPerConnection limits the open RangeStreams, because a store scans ahead for each of them.
-	streamsPerConnection = 16
+	streamsPerConnection = 8
 
 	// callBytes estimates the memory of a waiting call without its message.
 	callBytes = 16 << 10

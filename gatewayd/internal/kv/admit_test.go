@@ -73,7 +73,7 @@ func TestUnreadStreamsDoNotBlockScans(t *testing.T) {
 	defer conn.Close()
 	ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
 	defer cancel()
-	for n := range 16 { // the limit of one connection, and more than the limit of scans
+	for n := range 8 { // the limit of one connection, and more than the limit of scans
 		stream, err := pb.NewKVClient(conn).RangeStream(ctx, &pb.RangeRequest{Key: []byte("a")})
 		if err != nil {
 			t.Fatal(err)
@@ -134,7 +134,7 @@ func TestWritesWaitForAdmission(t *testing.T) {
 }
 
 func TestAConnectionRunsFewStreamsAtATime(t *testing.T) {
-	const openMax, streams = 16, 40
+	const openMax, streams = 8, 40
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
 	var open atomic.Int64
