@@ -1,19 +1,12 @@
 package gatewayd
 
 import (
-	"errors"
-	"fmt"
 	"math"
-	"net"
-	"net/url"
 	"time"
 
 	"github.com/spf13/pflag"
 	"golang.org/x/crypto/bcrypt"
 
-	"go.etcd.io/etcd/client/pkg/v3/tlsutil"
-
-	"github.com/quartet-kv/quartet/gatewayd/internal/audit"
 	"github.com/quartet-kv/quartet/gatewayd/internal/authn"
 	"github.com/quartet-kv/quartet/services/budget"
 )
@@ -187,120 +180,8 @@ func (c *Config) AddFlags(fs *pflag.FlagSet) {
 	fs.StringSliceVar(&c.CachePrefixes, "cache-prefixes", c.CachePrefixes, "key prefixes to cache; empty caches all keys")
 }
 
-// Validate implements daemon.Config.
-func (c *Config) Validate() error {
-	var all []error
-	refuse := func(flag string, value any, remedy string) {
-		all = append(all, fmt.Errorf("--%s=%v: %s", flag, value, remedy))
-	}
-	if len(c.ClientListen) == 0 {
-		refuse("client-listen", "", "specify an address such as 127.0.0.1:2379")
-	}
-	if c.RegistrationTTL < 0 || c.RegistrationTTL%time.Second != 0 {
-		refuse("registration-ttl", c.RegistrationTTL, "use a positive number of whole seconds, such as 15s")
-	}
-	if len(c.Consensus) == 0 {
-		refuse("consensus", "", "specify the address of at least one consensusd")
-	}
-	if err := c.TLS.Validate(); err != nil {
-		all = append(all, err)
-	}
-	var err error
-	if c.jwt, err = authn.ParseTokens(c.AuthToken); err != nil {
-		refuse("auth-token", c.AuthToken, err.Error())
-	}
-	if c.rootPassword, err = authn.ReadPassword(c.RootPasswordFile); err != nil {
-		refuse("root-password-file", c.RootPasswordFile, err.Error())
-	}
-	if err := audit.CheckPath(c.AuditLogFile); err != nil {
-		refuse("audit-log-file", c.AuditLogFile, err.Error())
-	}
-	if c.BcryptCost < bcrypt.MinCost || c.BcryptCost > bcrypt.MaxCost {
-		refuse("bcrypt-cost", c.BcryptCost, fmt.Sprintf("use %d to %d", bcrypt.MinCost, bcrypt.MaxCost))
-	}
-	anySecure := false
-	for flag, addrs := range map[string][]string{"client-listen": c.ClientListen, "client-http-listen": c.ClientHTTPListen, "listen-metrics-urls": c.MetricsListen, "console-listen": c.ConsoleListen} {
-		for _, a := range addrs {
-			_, secure, err := listenAddress(a, c.TLS.on())
-			if err != nil {
-				refuse(flag, a, err.Error())
-			}
-			anySecure = anySecure || secure
-		}
-	}
-	if anySecure {
-		all = append(all, c.TLS.checkFiles())
-	}
-	for _, u := range c.AdvertiseClientURLs {
-		if !isClientURL(u) {
-			refuse("advertise-client-urls", u, "invalid URL; use http://host:port")
-		}
-	}
-	shares := c.shares()
-	for _, limit := range []struct {
-		flag  string
-		value int64
-		least int64
-	}{
-		{"max-request-bytes", int64(c.RequestBytesMax), 1},
-		{"max-txn-ops", int64(c.TxnOpsMax), 0},
-		{"max-concurrent-streams", int64(c.ConcurrentStreamsMax), 1},
-		{"memory-budget", c.MemoryBudget, 0},
-		{"watch-ring-bytes", shares.ring, 0},
-		{"unsent-bytes", shares.unsent, 1},
-		{"cache-bytes", shares.cache, 0},
-		{"election-timeout", int64(c.ElectionTimeout), int64(10 * time.Millisecond)},
-		{"request-timeout", int64(c.RequestTimeout), 0},
-		{"grpc-keepalive-min-time", int64(c.PingIntervalMin), 0},
-		{"grpc-keepalive-interval", int64(c.KeepaliveInterval), int64(time.Second)},
-		{"grpc-keepalive-timeout", int64(c.KeepaliveTimeout), 1},
-		{"warning-apply-duration", int64(c.WarningApplyDuration), 0},
-		{"warning-unary-request-duration", int64(c.WarningUnaryDuration), 0},
-		{"max-connection-age", int64(c.ConnectionAgeMax), 0},
-		{"auth-token-ttl", int64(c.AuthTokenTTL), int64(time.Second)},
-		{"watch-progress-notify-interval", int64(c.WatchProgressInterval), int64(100 * time.Millisecond)},
-	} {
-		if limit.value < limit.least {
-			refuse(limit.flag, limit.value, fmt.Sprintf("use at least %d", limit.least))
-		}
-	}
-	if c.RequestBytesMax > RequestBytesCeiling {
-		refuse("max-request-bytes", c.RequestBytesMax, fmt.Sprintf("use at most %d", RequestBytesCeiling))
-	}
-	return errors.Join(all...)
-}
-
 // RequestBytesCeiling is the largest valid RequestBytesMax. A command must fit in a message between daemons.
 const RequestBytesCeiling = 32 << 20
-
-// checkFiles reads the files that a listener with TLS needs.
-func (t *TLS) checkFiles() (err error) {
-	switch {
-	case t.CertFile != "" && t.KeyFile != "":
-		_, err = t.ServerConfig()
-	case t.TrustedCAFile != "": // the certificate of --auto-tls may not exist yet
-		_, err = tlsutil.NewCertPool([]string{t.TrustedCAFile})
-	}
-	if err != nil {
-		return fmt.Errorf("load the client TLS files (--cert-file, --key-file, --trusted-ca-file): %w", err)
-	}
-	return nil
-}
-
-func isClientURL(s string) bool {
-	u, err := url.Parse(s)
-	if err != nil {
-		return false
-	}
-	switch u.Scheme {
-	case "http", "https":
-		_, _, err := net.SplitHostPort(u.Host)
-		return err == nil
-	case "unix", "unixs":
-		return true
-	}
-	return false
-}
 
 func (c Config) requestTimeout() time.Duration {
 	if c.RequestTimeout > 0 {
