@@ -41,6 +41,7 @@ import (
 // backend groups the clients of the other daemons while the gateway is constructed. Each component receives only
 // the clients that it uses.
 type backend struct {
+	name      string // of this gateway
 	directory *cluster.Directory
 	quorum    *rpc.Quorum
 	session   *session.Session
@@ -58,7 +59,8 @@ type services struct {
 	kv          *kv.Server
 	watch       *watch.Hub
 	lease       *lease.Server
-	meter       *load.Meter
+	load        *load.Server
+	usage       *usage.Server
 	members     *members.Server
 	maintenance *maintenance.Server
 	overview    *overview.Server
@@ -106,9 +108,6 @@ func wire(c Config, d Deps, directory *cluster.Directory, fronts []*front, selec
 	server.auth = newInitialAuth(c, d, fronts, s.auth)
 	both := servers{server.grpc, self.server}
 	registerServices(both, s)
-	loads := &load.Server{Name: selector.Gateway.Name, Meter: s.meter, Directory: directory, LateWatchers: s.watch.LateWatchers, Log: d.Log}
-	gatewaypb.RegisterLoadServer(both, loads)
-	gatewaypb.RegisterUsageServer(both, &usage.Server{Directory: directory, MinRevision: edge.Floor.Revision})
 	locks.Register(both, locks.Deps{Conn: self.conn, Identity: s.auth.Pass, UntilStop: edge.UntilStop})
 	healthpb.RegisterHealthServer(both, monitor.server)
 	calls.Expect(server.grpc.GetServiceInfo())
@@ -119,7 +118,7 @@ func wire(c Config, d Deps, directory *cluster.Directory, fronts []*front, selec
 	if err != nil {
 		return nil, readiness{}, err
 	}
-	background := daemon.Stage{changes.Run, registration.Run, binding.Run, loads.Run}
+	background := daemon.Stage{changes.Run, registration.Run, binding.Run, s.load.Run}
 	if s.cache != nil {
 		background = append(background, s.cache.Run)
 	}
@@ -144,6 +143,7 @@ func wire(c Config, d Deps, directory *cluster.Directory, fronts []*front, selec
 func newBackend(c Config, d Deps, directory *cluster.Directory, name string, member uint64) backend {
 	shares := c.shares()
 	b := backend{
+		name:      name,
 		directory: directory,
 		quorum:    rpc.NewQuorum(directory, c.ElectionTimeout),
 		session: session.New(session.Config{
@@ -176,11 +176,11 @@ func newServices(c Config, d Deps, b backend, edge *rpc.Edge, binding *identity.
 	limits.RingBytesMax, limits.WatcherBytesMax = int(shares.ring), int(shares.watchers)
 	limits.RevisionBytesMax = int(max(shares.unsent/int64(limits.HistoryReadersMax), watchRevisionBytesMin))
 	limits.ProgressInterval, limits.RequestBytesMax = c.WatchProgressInterval, c.RequestBytesMax
-	s.meter = &load.Meter{}
-	edge.Observers = append(edge.Observers, s.meter.Observe)
+	meter := &load.Meter{}
+	edge.Observers = append(edge.Observers, meter.Observe)
 	s.watchMetrics = prometheus.NewRegistry()
 	s.watch, err = watch.New(limits, watch.Deps{
-		Log: d.Log, Metrics: s.watchMetrics, Floor: edge.Floor.Revision, History: stores.History, Authorize: s.auth.Watch, Load: s.meter,
+		Log: d.Log, Metrics: s.watchMetrics, Floor: edge.Floor.Revision, History: stores.History, Authorize: s.auth.Watch, Load: meter,
 		Header: func(revision int64) *etcdserverpb.ResponseHeader { return edge.Header(revision, 0) },
 	})
 	if err != nil {
@@ -193,10 +193,12 @@ func newServices(c Config, d Deps, b backend, edge *rpc.Edge, binding *identity.
 	})
 	s.lease = lease.New(lease.Deps{
 		Edge: edge, Session: b.proposals, Index: b.indexes, Reader: b.reader, Renewer: b.renewer,
-		Authorize: s.auth.Lease, Quorum: b.quorum, Internal: binding.GatewayLeases, Load: s.meter,
+		Authorize: s.auth.Lease, Quorum: b.quorum, Internal: binding.GatewayLeases, Load: meter,
 	}, c.ElectionTimeout)
 	s.members = members.New(members.Deps{Edge: edge, Directory: b.directory, Self: binding.Row, Admin: s.auth.Admin})
 	s.overview = &overview.Server{Directory: b.directory}
+	s.load = &load.Server{Name: b.name, Meter: meter, Directory: b.directory, LateWatchers: s.watch.LateWatchers, Log: d.Log}
+	s.usage = &usage.Server{Directory: b.directory, MinRevision: edge.Floor.Revision}
 	return s, nil
 }
 
@@ -208,6 +210,8 @@ func registerServices(r grpc.ServiceRegistrar, s services) {
 	etcdserverpb.RegisterMaintenanceServer(r, s.maintenance)
 	etcdserverpb.RegisterAuthServer(r, s.auth)
 	gatewaypb.RegisterOverviewServer(r, s.overview)
+	gatewaypb.RegisterLoadServer(r, s.load)
+	gatewaypb.RegisterUsageServer(r, s.usage)
 }
 
 func newHTTPHandlers(c Config, d Deps, conn *grpc.ClientConn, checks httpapi.Checker, users *authn.Guard) (httpHandlers, error) {
