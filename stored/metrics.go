@@ -13,6 +13,8 @@ import (
 	"github.com/quartet-kv/quartet/stored/internal/rowstore"
 )
 
+const metricPrefix = "quartet_stored_"
+
 // metrics of a store, as quartet_stored_<noun>_<unit>.
 type metrics struct {
 	commandSeconds                           commandMetrics
@@ -36,47 +38,17 @@ func newMetrics(r prometheus.Registerer, status func() *storepb.Status, keyspace
 	if r == nil {
 		r = prometheus.NewRegistry()
 	}
-	const prefix = "quartet_stored_"
 	auto := promauto.With(r)
 	counter := func(name, help string) prometheus.Counter {
-		return auto.NewCounter(prometheus.CounterOpts{Name: prefix + name, Help: help})
+		return auto.NewCounter(prometheus.CounterOpts{Name: metricPrefix + name, Help: help})
 	}
 	gauge := func(name, help string) prometheus.Gauge {
-		return auto.NewGauge(prometheus.GaugeOpts{Name: prefix + name, Help: help})
+		return auto.NewGauge(prometheus.GaugeOpts{Name: metricPrefix + name, Help: help})
 	}
 	seconds := func(name, help string) prometheus.Histogram {
-		return auto.NewHistogram(prometheus.HistogramOpts{Name: prefix + name, Help: help, Buckets: prometheus.ExponentialBuckets(0.00005, 2, 18)})
+		return auto.NewHistogram(prometheus.HistogramOpts{Name: metricPrefix + name, Help: help, Buckets: prometheus.ExponentialBuckets(0.00005, 2, 18)})
 	}
-	asked := func(name, help string, f func() float64) {
-		auto.NewGaugeFunc(prometheus.GaugeOpts{Name: prefix + name, Help: help}, f)
-	}
-	asked("keyspace_bytes", "Memory used by the in-memory copy of the current keys.", keyspaceBytes)
-	asked("keyspace_complete", "1 if all current keys are indexed in memory, otherwise 0.", keyspaceComplete)
-	asked("live_bytes", "Size of the current keys and values, without history.", func() float64 { return float64(status().LiveBytes) })
-	asked("data_bytes", "Size of the keys and values, including their retained history.", func() float64 { return float64(status().DataBytes) })
-	asked("disk_bytes", "Size of the segments and the index on disk.", func() float64 { return float64(status().DiskBytes) })
-	asked("filling", "1 while the store receives a state transfer, otherwise 0.", func() float64 {
-		s := status()
-		return oneIf(s.Transfer != "" || s.Filling && s.Activity == "")
-	})
-	asked("fenced", "1 while the store is fenced because it is corrupt or differs from the other stores, otherwise 0.", func() float64 { return oneIf(status().Fenced != "") })
-	asked("repair_blocked", "1 while the store serves no requests and cannot repair itself, otherwise 0.", func() float64 { return oneIf(status().RepairBlocked) })
-	asked("kept_stores", "Replaced stores whose files stay in the data directory until an operator removes them.", func() float64 { return float64(len(status().Kept)) })
-	asked("last_repair_timestamp_seconds", "Unix time of the store's last repair; 0 if there was none.", func() float64 {
-		if repairs := status().Repairs; len(repairs) > 0 {
-			return float64(repairs[len(repairs)-1].Time)
-		}
-		return 0
-	})
-	asked("open_iterators", "Open iterators over the store's rows.", func() float64 { return float64(rows().Iterators) })
-	asked("rows_behind", "Index rows in the write buffer that have not been flushed to the engine.", func() float64 { return float64(rows().BufferedRows) })
-	asked("lookup_bytes", "Memory used by the tables that map keys to their addresses in the segments.", func() float64 { return float64(rows().LookupBytes) })
-	asked("rebuilding", "1 while the store rebuilds its index or converts its data format, otherwise 0.", func() float64 { return oneIf(status().Activity != "") })
-	asked("scrubbing", "1 while the store verifies its segments and its index, otherwise 0.", func() float64 { return oneIf(status().Scrubbing) })
-	asked("scrub_timestamp_seconds", "Unix time of the last complete scrub; 0 if there was none since the start.", func() float64 { return float64(status().Scrubbed) })
-	r.MustRegister(prometheus.NewCounterFunc(prometheus.CounterOpts{
-		Namespace: "quartet", Subsystem: "stored", Name: "index_rebuilds_total", Help: "Rebuilds of a corrupt index.",
-	}, func() float64 { return float64(status().IndexRebuilds) }))
+	registerState(r, status, keyspaceBytes, keyspaceComplete, rows)
 	const commitHelp = "Time that a checkpoint takes to flush the write buffer to the engine."
 	// This histogram has etcd's buckets, so it cannot be a copy of Quartet's.
 	etcdCommits := auto.NewHistogram(prometheus.HistogramOpts{
@@ -113,6 +85,40 @@ func newMetrics(r prometheus.Registerer, status func() *storepb.Status, keyspace
 		received:       counter("received_bytes_total", "Bytes received from other stores in state transfers."),
 		scrubbed:       counter("scrubbed_bytes_total", "Bytes of segments and index rows that scrubs have verified."),
 	}
+}
+
+// registerState registers the metrics that each scrape reads from the functions.
+func registerState(r prometheus.Registerer, status func() *storepb.Status, keyspaceBytes, keyspaceComplete func() float64, rows func() rowstore.Stats) {
+	asked := func(name, help string, f func() float64) {
+		promauto.With(r).NewGaugeFunc(prometheus.GaugeOpts{Name: metricPrefix + name, Help: help}, f)
+	}
+	asked("keyspace_bytes", "Memory used by the in-memory copy of the current keys.", keyspaceBytes)
+	asked("keyspace_complete", "1 if all current keys are indexed in memory, otherwise 0.", keyspaceComplete)
+	asked("live_bytes", "Size of the current keys and values, without history.", func() float64 { return float64(status().LiveBytes) })
+	asked("data_bytes", "Size of the keys and values, including their retained history.", func() float64 { return float64(status().DataBytes) })
+	asked("disk_bytes", "Size of the segments and the index on disk.", func() float64 { return float64(status().DiskBytes) })
+	asked("filling", "1 while the store receives a state transfer, otherwise 0.", func() float64 {
+		s := status()
+		return oneIf(s.Transfer != "" || s.Filling && s.Activity == "")
+	})
+	asked("fenced", "1 while the store is fenced because it is corrupt or differs from the other stores, otherwise 0.", func() float64 { return oneIf(status().Fenced != "") })
+	asked("repair_blocked", "1 while the store serves no requests and cannot repair itself, otherwise 0.", func() float64 { return oneIf(status().RepairBlocked) })
+	asked("kept_stores", "Replaced stores whose files stay in the data directory until an operator removes them.", func() float64 { return float64(len(status().Kept)) })
+	asked("last_repair_timestamp_seconds", "Unix time of the store's last repair; 0 if there was none.", func() float64 {
+		if repairs := status().Repairs; len(repairs) > 0 {
+			return float64(repairs[len(repairs)-1].Time)
+		}
+		return 0
+	})
+	asked("open_iterators", "Open iterators over the store's rows.", func() float64 { return float64(rows().Iterators) })
+	asked("rows_behind", "Index rows in the write buffer that have not been flushed to the engine.", func() float64 { return float64(rows().BufferedRows) })
+	asked("lookup_bytes", "Memory used by the tables that map keys to their addresses in the segments.", func() float64 { return float64(rows().LookupBytes) })
+	asked("rebuilding", "1 while the store rebuilds its index or converts its data format, otherwise 0.", func() float64 { return oneIf(status().Activity != "") })
+	asked("scrubbing", "1 while the store verifies its segments and its index, otherwise 0.", func() float64 { return oneIf(status().Scrubbing) })
+	asked("scrub_timestamp_seconds", "Unix time of the last complete scrub; 0 if there was none since the start.", func() float64 { return float64(status().Scrubbed) })
+	r.MustRegister(prometheus.NewCounterFunc(prometheus.CounterOpts{
+		Namespace: "quartet", Subsystem: "stored", Name: "index_rebuilds_total", Help: "Rebuilds of a corrupt index.",
+	}, func() float64 { return float64(status().IndexRebuilds) }))
 }
 
 // etcdOps maps commands to etcd's label "op". Commands that have no counterpart in etcd are not timed.
