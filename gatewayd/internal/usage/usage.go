@@ -24,10 +24,17 @@ const (
 	timeout  = 5 * time.Minute
 )
 
+// Directory is the part of cluster.Directory that a Server uses.
+type Directory interface {
+	View() cluster.View
+	Usage(member uint64) (storepb.UsageClient, error)
+	AtStore(ctx context.Context, member, back uint64) (context.Context, context.CancelFunc)
+}
+
 // Server is the Usage service.
 type Server struct {
 	gatewaypb.UnimplementedUsageServer
-	Directory *cluster.Directory
+	Directory Directory
 	// MinRevision returns the highest revision that the gateway has returned to a client.
 	MinRevision func() int64
 
