@@ -9,6 +9,7 @@ import (
 
 	"github.com/spf13/cobra"
 	"golang.org/x/term"
+	"google.golang.org/grpc"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 
@@ -115,17 +116,14 @@ func refreshTop(ctx context.Context, terminal *os.File, report *topReport, next 
 	return nil
 }
 
-// getLoad makes one attempt for each endpoint. The client sends consecutive calls to different endpoints.
 func getLoad(ctx context.Context, client *clientv3.Client, r *gatewaypb.LoadRequest) (*topReport, error) {
-	var failure error
-	for range client.Endpoints() {
+	report, err := getReport(ctx, client, func(conn *grpc.ClientConn) (*gatewaypb.LoadReport, error) {
 		attempt, cancel := context.WithTimeout(ctx, topTimeout)
-		report, err := gatewaypb.NewLoadClient(client.ActiveConnection()).Get(attempt, r)
-		cancel()
-		if err == nil {
-			return newTopReport(report), nil
-		}
-		failure = reportError(err)
+		defer cancel()
+		return gatewaypb.NewLoadClient(conn).Get(attempt, r)
+	})
+	if err != nil {
+		return nil, fmt.Errorf("get the load from %s: %w", strings.Join(client.Endpoints(), ","), err)
 	}
-	return nil, fmt.Errorf("get the load from %s: %w", strings.Join(client.Endpoints(), ","), failure)
+	return newTopReport(report), nil
 }

@@ -4,15 +4,16 @@ import (
 	"cmp"
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"io"
+	"strconv"
 	"strings"
 	"time"
 
 	"github.com/dustin/go-humanize/english"
 	"github.com/spf13/cobra"
-	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/status"
+	"google.golang.org/grpc"
 
 	"github.com/quartet-kv/quartet/proto/gatewaypb"
 	"github.com/quartet-kv/quartet/services/keytext"
@@ -32,6 +33,7 @@ func usageCommand() *cobra.Command {
 		Use:   "usage [PREFIX]",
 		Short: "Show keys and bytes by prefix, the largest keys, and the keys with the most versions",
 		Long: `Counts the keys under PREFIX, or all keys, at one revision. A level of a prefix ends with "/".
+PREFIX is written as the report prints it, with Go's escape sequences for backslashes and unprintable bytes.
 LIVE is the uncompressed size of the current versions, and HISTORY is what a compaction can free.
 One store reads its index, but no values. If auth is enabled, the command requires the root role.`,
 		Args: cobra.MaximumNArgs(1), SilenceUsage: true, SilenceErrors: true,
@@ -44,9 +46,13 @@ One store reads its index, but no values. If auth is enabled, the command requir
 	return cmd
 }
 
-func (o *usageOptions) run(cmd *cobra.Command, prefix string) error {
+func (o *usageOptions) run(cmd *cobra.Command, escaped string) error {
 	if o.format != "table" && o.format != "json" {
 		return fmt.Errorf("--write-out=%s: use table or json", o.format)
+	}
+	prefix, err := unescapePrefix(escaped)
+	if err != nil {
+		return err
 	}
 	client, err := o.client.connect()
 	if err != nil {
@@ -56,9 +62,11 @@ func (o *usageOptions) run(cmd *cobra.Command, prefix string) error {
 	ctx, cancel := context.WithTimeout(cmd.Context(), usageTimeout)
 	defer cancel()
 	request := &gatewaypb.UsageRequest{Prefix: []byte(prefix), Depth: cmp.Or(o.depth, defaultDepth(prefix)), Limit: o.limit}
-	r, err := gatewaypb.NewUsageClient(client.ActiveConnection()).Get(ctx, request)
+	r, err := getReport(ctx, client, func(conn *grpc.ClientConn) (*gatewaypb.UsageReport, error) {
+		return gatewaypb.NewUsageClient(conn).Get(ctx, request)
+	})
 	if err != nil {
-		return fmt.Errorf("get the usage from %s: %w", strings.Join(client.Endpoints(), ","), reportError(err))
+		return fmt.Errorf("get the usage from %s: %w", strings.Join(client.Endpoints(), ","), err)
 	}
 	report := usageReport{r.Revision, r.CompactRevision, newUsageRow(r.Total), convertEach(r.LargestKeys, newUsageRow), convertEach(r.MostVersions, newUsageRow)}
 	if o.format == "json" {
@@ -68,12 +76,25 @@ func (o *usageOptions) run(cmd *cobra.Command, prefix string) error {
 	return err
 }
 
-// reportError explains the failure of a service that only this release and later ones have.
-func reportError(err error) error {
-	if status.Code(err) == codes.Unimplemented {
-		return fmt.Errorf("the server is etcd or an older release of Quartet: %w", err)
+// unescapePrefix reverses keytext.Escape. Unlike strconv.Unquote, it keeps all bytes outside of escape sequences.
+func unescapePrefix(text string) (string, error) {
+	var prefix []byte
+	for text != "" {
+		if text[0] != '\\' {
+			prefix, text = append(prefix, text[0]), text[1:]
+			continue
+		}
+		char, multibyte, rest, err := strconv.UnquoteChar(text, 0)
+		if err != nil {
+			return "", errors.New(`the prefix has an invalid escape sequence: write a backslash as \\`)
+		}
+		if text = rest; multibyte {
+			prefix = append(prefix, string(char)...)
+		} else {
+			prefix = append(prefix, byte(char))
+		}
 	}
-	return withRemedy(err)
+	return string(prefix), nil
 }
 
 func defaultDepth(prefix string) uint32 {
