@@ -4,9 +4,25 @@ import (
 	"bytes"
 	"encoding/json"
 	"fmt"
+	"regexp"
 
 	"go.yaml.in/yaml/v3"
 )
+
+// ambiguous matches strings that YAML 1.1 parsers, such as kubectl's, may read as another type. The encoder does not
+// quote all of them in a yaml.Node.
+var ambiguous = regexp.MustCompile(`^(?i:y|n|yes|no|on|off|<<|[-+]?\d[\d_.]*(e[-+]?\d+|:[\d:.]+))$`)
+
+// cutBuffer refuses writes once it exceeds textMax. Indentation can make YAML 30 times as long as its JSON.
+type cutBuffer []byte
+
+func (b *cutBuffer) Write(p []byte) (int, error) {
+	if len(*b) > textMax {
+		return 0, bytes.ErrTooLarge
+	}
+	*b = append(*b, p...)
+	return len(p), nil
+}
 
 // addJSON renders a JSON object or array as JSON and as YAML, and reports whether the value is valid JSON.
 // Both renderings keep the digits of numbers and the order of fields.
@@ -21,14 +37,15 @@ func (r *Result) addJSON(value []byte) bool {
 		return true
 	}
 	r.Kubernetes = identify(root)
-	var asJSON, asYAML bytes.Buffer
+	var asJSON bytes.Buffer
 	if json.Indent(&asJSON, value, "", "  ") == nil {
 		r.Renderings = append(r.Renderings, newRendering("JSON", asJSON.Bytes()))
 	}
+	var asYAML cutBuffer
 	encoder := yaml.NewEncoder(&asYAML)
 	encoder.SetIndent(2)
-	if encoder.Encode(root) == nil && encoder.Close() == nil {
-		r.Renderings = append(r.Renderings, newRendering("YAML", asYAML.Bytes()))
+	if encoder.Encode(root) == nil && encoder.Close() == nil || len(asYAML) > textMax {
+		r.Renderings = append(r.Renderings, newRendering("YAML", asYAML))
 	}
 	return true
 }
@@ -52,6 +69,9 @@ func (p *jsonParser) node(depth int) *yaml.Node {
 		}
 		return p.collection(yaml.SequenceNode, depth)
 	case string:
+		if ambiguous.MatchString(token) {
+			return &yaml.Node{Kind: yaml.ScalarNode, Style: yaml.DoubleQuotedStyle, Value: token}
+		}
 		return &yaml.Node{Kind: yaml.ScalarNode, Tag: "!!str", Value: token}
 	case nil:
 		return &yaml.Node{Kind: yaml.ScalarNode, Value: "null"}
@@ -75,8 +95,12 @@ func (p *jsonParser) collection(kind yaml.Kind, depth int) *yaml.Node {
 
 // addYAML recognizes a YAML mapping or sequence, and keeps its layout and comments. Aliases are not expanded.
 func (r *Result) addYAML(value []byte) {
+	// The parser copies the prefix of a %TAG directive into each tagged node, which can take gigabytes.
+	if len(value) > textMax || bytes.Contains(value, []byte("%TAG")) {
+		return
+	}
 	var document yaml.Node
-	if len(value) > textMax || yaml.Unmarshal(value, &document) != nil || len(document.Content) == 0 {
+	if yaml.Unmarshal(value, &document) != nil || len(document.Content) == 0 {
 		return
 	}
 	if root := document.Content[0]; len(root.Content) > 0 {

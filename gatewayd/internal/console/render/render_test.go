@@ -1,6 +1,7 @@
 package render
 
 import (
+	"runtime"
 	"strings"
 	"testing"
 )
@@ -36,6 +37,29 @@ func TestYAMLKeepsDigitsTypesAndOrder(t *testing.T) {
 	got := Value([]byte(`{"z":123456789012345678901234567890,"b":1.10,"a":"1","c":null,"d":{}}`)).Renderings[1].Text
 	if want := "z: 123456789012345678901234567890\nb: 1.10\na: \"1\"\nc: null\nd: {}\n"; got != want {
 		t.Errorf("got %q, want %q", got, want)
+	}
+}
+
+func TestYAMLQuotesAmbiguousStrings(t *testing.T) {
+	for _, quoted := range []string{`"yes"`, `"NO"`, `"on"`, `"12:30"`, `"1e400"`, `"<<"`} {
+		if got := Value([]byte("[" + quoted + "]")).Renderings[1].Text; got != "- "+quoted+"\n" {
+			t.Errorf("%s: got %q", quoted, got)
+		}
+	}
+}
+
+func TestSmallValuesNeedLittleMemory(t *testing.T) {
+	for name, value := range map[string]string{
+		"tag prefix":     "%TAG ! " + strings.Repeat("t", 10_000) + "\n---\n" + strings.Repeat("- !a\n", 2000),
+		"indented lines": strings.Repeat("[", depthMax) + `"` + strings.Repeat(`a\n`, 80_000) + `"` + strings.Repeat("]", depthMax),
+	} {
+		var before, after runtime.MemStats
+		runtime.ReadMemStats(&before)
+		Value([]byte(value))
+		runtime.ReadMemStats(&after)
+		if allocated := after.TotalAlloc - before.TotalAlloc; allocated > 12<<20 {
+			t.Errorf("%s: a value of %d bytes allocated %d bytes", name, len(value), allocated)
+		}
 	}
 }
 
