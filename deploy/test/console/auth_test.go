@@ -62,6 +62,10 @@ func browseAsUser(p *page) {
 	p.look("restricted")
 	p.open("#/keys?search=jobs")
 	p.sees("#keys", "^1 match .* /jobs/007$")
+	run(p, chromedp.Evaluate[string]("sessionStorage.token = 'expired'"))
+	p.click("#watch")
+	p.sees("#sign-in", "Sign in")
+	signIn(p, "shop", "secret")
 	p.click("#sign-out")
 }
 

@@ -39,6 +39,8 @@ func TestConsole(t *testing.T) {
 	seeLoad(p, c)
 	seeUsage(p)
 	seeOverview(p)
+	judgeStores(p)
+	readLargeValues(p, c)
 	seeAlarm(p, c)
 	enableAuth(p, c)
 	browseAsUser(p)
@@ -73,6 +75,23 @@ func seeOverview(p *page) {
 	p.look("overview")
 }
 
+// judgeStores checks the overview's verdict on three running voters whose stores have faults.
+func judgeStores(p *page) {
+	p.open("#/none")
+	p.sees("#main", "does not exist")
+	for stores, want := range map[string]string{
+		`{}, {}, { behind: '5000' }`:                     "^Degraded .* tolerates",
+		`{}, { engine: '' }, { trouble: 'fenced: why' }`: "^Degraded .* only one store",
+	} {
+		run(p, chromedp.Evaluate[bool](`import('./health.js').then(({ health }) => {
+			const members = [`+stores+`].map((m, i) => ({ role: i ? 'follower' : 'leader', raft_running: true, engine: 'badger', trouble: '', ...m }))
+			const { title, meaning } = health({ members, alarms: [] })
+			main.textContent = title + ' ' + meaning
+		}), true`))
+		p.sees("#main", want)
+	}
+}
+
 // seeLeases creates more leases, and more keys of one lease, than the view lists.
 func seeLeases(p *page, c *clientv3.Client) {
 	p.follow("#views", "Leases")
@@ -93,6 +112,7 @@ func seeLeases(p *page, c *clientv3.Client) {
 }
 
 func seeAlarm(p *page, c *clientv3.Client) {
+	p.follow("#views", "Overview")
 	added, err := c.MemberAddAsLearner(p.ctx, []string{"http://127.0.0.1:1"})
 	p.must(added, err)
 	maintenance := pb.NewMaintenanceClient(c.ActiveConnection())
@@ -120,6 +140,8 @@ func loseMembers(p *page, cluster *harness.Cluster) {
 	p.look("no-quorum")
 	p.open("#/keys?prefix=/shop/&key=/shop/banner")
 	p.sees("#browser", "config.json.*Open until six")
+	p.follow("#views", "Users")
+	p.sees("#main", "cannot reach a quorum")
 
 	p.follow("#views", "Overview")
 	p.must(nil, cluster.Kill(p.ctx, "m1"))

@@ -103,6 +103,17 @@ func readHistory(p *page, c *clientv3.Client) {
 	p.sees("#value", "previous version is compacted. Open until six$")
 }
 
+func readLargeValues(p *page, c *clientv3.Client) {
+	for _, end := range []string{"old\n", "new\n"} {
+		p.must(c.Put(p.ctx, "/large", end+strings.Repeat("a\nb\n", 4500)+end))
+	}
+	p.open("#/keys?key=/large&show=Changes")
+	p.sees("pre", "^old new a b a 8,994 unchanged lines b a b old new$")
+	p.must(c.Put(p.ctx, "/large", "apiVersion: v1\nkind: Pod\nmetadata:\n  name: "+strings.Repeat("n", 5000)))
+	p.open("#/keys?key=/large")
+	p.sees("#object", `^Pod n{512}\\\.\.\. v1$`)
+}
+
 func watchEvents(p *page, c *clientv3.Client) {
 	p.click("#watch")
 	p.sees("#live", "live")

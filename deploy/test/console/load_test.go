@@ -39,6 +39,8 @@ func seeUsage(p *page) {
 	p.look("usage")
 	p.follow(".treemap", "/shop/")
 	p.sees("#usage", "^7 keys")
+	p.open("#/load?show=Usage&prefix=/j")
+	p.sees(".treemap", "^keys in /jobs/ ")
 	p.open("#/load?show=Usage&prefix=missing")
 	p.sees("#usage", "^0 keys.*No keys have this prefix")
 }

@@ -23,6 +23,7 @@ import (
 
 	"go.etcd.io/etcd/api/v3/etcdserverpb"
 
+	"github.com/quartet-kv/quartet/gatewayd/internal/rpc"
 	"github.com/quartet-kv/quartet/proto/gatewaypb"
 )
 
@@ -117,6 +118,9 @@ func badRequest(message string) error { return status.Error(codes.OutOfRange, me
 
 // refuse translates a gRPC error to an HTTP error. The page responds to 401 with the sign-in form.
 func refuse(w http.ResponseWriter, err error) {
+	if errors.Is(err, rpc.ErrCutOff) { // its text is meant for etcd's client library
+		err = errors.New("the gateway cannot reach a quorum of the members")
+	}
 	code := http.StatusBadGateway
 	switch status.Code(err) {
 	case codes.Unauthenticated, codes.InvalidArgument: // the latter is etcd's for a missing name

@@ -11,6 +11,7 @@ import (
 
 	"go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/mvccpb"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 )
 
 // Limits of what the page is shown at once.
@@ -138,6 +139,10 @@ func (c *Console) events(w http.ResponseWriter, r *http.Request) {
 	for {
 		resp, err := stream.Recv()
 		if err != nil {
+			return
+		}
+		if resp.Created && resp.CancelReason == rpctypes.ErrGRPCInvalidAuthToken.Error() {
+			refuse(w, rpctypes.ErrGRPCInvalidAuthToken)
 			return
 		}
 		if resp.Canceled {

@@ -1,6 +1,6 @@
-// The difference between two lists of lines, by their longest common subsequence.
+// The difference between two lists of lines, by Myers' O(ND) algorithm.
 
-const cellsMax = 16_000_000 // a larger comparison shows the changed region as one replacement
+const editsMax = 5000 // with more deleted and inserted lines, the changed region appears as one replacement
 const contextLines = 3
 
 const kept = text => ({ text })
@@ -18,26 +18,32 @@ export function diffLines(before, after) {
 }
 
 function align(a, b) {
-  if (a.length * b.length > cellsMax) return [...a.map(deleted), ...b.map(inserted)]
-  // common[i][j] is the length of the longest common subsequence of a.slice(i) and b.slice(j).
-  const common = Array.from({ length: a.length + 1 }, () => new Uint16Array(b.length + 1))
-  for (let i = a.length - 1; i >= 0; i--) {
-    for (let j = b.length - 1; j >= 0; j--) {
-      common[i][j] = a[i] === b[j] ? common[i + 1][j + 1] + 1 : Math.max(common[i + 1][j], common[i][j + 1])
+  // reach[d][n] is the furthest index in a after d edits, of which n are deletions. The index in b is greater by d - 2n.
+  const reach = []
+  const deletes = (d, n) => n === d || n > 0 && reach[d - 1][n - 1] >= reach[d - 1][n]
+  const afterEdit = (d, n) => d && (deletes(d, n) ? reach[d - 1][n - 1] + 1 : reach[d - 1][n])
+
+  function backtrack(d, n) {
+    const parts = []
+    for (; d >= 0; d--) {
+      const i = afterEdit(d, n)
+      parts.push(a.slice(i, reach[d][n]).map(kept))
+      if (d) parts.push(deletes(d, n) ? deleted(a[i - 1]) : inserted(b[i + d - 2 * n - 1]))
+      if (deletes(d, n)) n--
+    }
+    return parts.reverse().flat()
+  }
+
+  for (let d = 0; d <= editsMax; d++) {
+    reach.push(new Uint32Array(d + 1))
+    for (let n = 0; n <= d; n++) {
+      let i = afterEdit(d, n)
+      while (i < a.length && a[i] === b[i + d - 2 * n]) i++
+      reach[d][n] = i
+      if (i === a.length && i + d - 2 * n === b.length) return backtrack(d, n)
     }
   }
-  const lines = []
-  for (let i = 0, j = 0; i < a.length || j < b.length;) {
-    if (a[i] === b[j]) {
-      lines.push(kept(a[i++]))
-      j++
-    } else if (i < a.length && common[i + 1][j] === common[i][j]) {
-      lines.push(deleted(a[i++]))
-    } else {
-      lines.push(inserted(b[j++]))
-    }
-  }
-  return lines
+  return [...a.map(deleted), ...b.map(inserted)]
 }
 
 // withContext replaces each run of lines that are far from a change with { skipped: length }.

@@ -34,7 +34,7 @@ export function keysView(root, params, signal) {
 
   root.append(
     heading('Keys', breadcrumbs(prefix, prefix => address('keys', { prefix })),
-      searchForm(prefix ? 'Search under this prefix' : 'Search all keys', search, search => address('keys', { prefix, search })),
+      searchForm(prefix ? 'Search this prefix' : 'Search all keys', search, search => address('keys', { prefix, search })),
       el('button#refresh', { onclick: refresh }, 'Refresh')),
     el('div#browser', list, details, eventsCard(prefix, signal)))
   showList()

@@ -3,7 +3,7 @@
 import { status } from './cluster.js'
 import { el, refill } from './dom.js'
 import { count, duration, number, plural, size, time } from './format.js'
-import { health, isVoter } from './health.js'
+import { health, isVoter, trouble } from './health.js'
 import { Plot } from './plot.js'
 import { visible } from './text.js'
 import { card, figures, rootFailure, table } from './widgets.js'
@@ -86,7 +86,7 @@ function memberCard(m, now) {
       m.lessor && el('span.badge', 'primary lessor'),
       m.running_repair && el('span.badge.warn', 'repairing'),
       down ? el('span.badge.bad', 'down') : el(m.role === 'leader' ? 'span.badge.accent' : 'span.badge', m.role)),
-    el('p.trouble.bad', m.trouble || isVoter(m) && m.waits),
+    el('p.trouble.bad', trouble(m)),
     el('dl', facts.map(([name, value]) => [el('dt', name), el('dd', value)])),
     m.repairs.map(repair => el('p.soft', `This member ${repair}`)),
     !isVoter(m) && el('p.soft', m.waits ? `Not ready for promotion: ${m.waits}` : 'Ready for promotion'))

@@ -39,7 +39,8 @@ function partsOf(space) {
   })
   const rest = { children: [], href: address('keys', { prefix: atob(space.name) }), isRest: true }
   for (const field of ['keys', 'live_bytes', 'history_bytes']) rest[field] = space[field] - sum(parts.map(part => part[field]))
-  rest.label = space.omitted_children > 0 ? `other keys and ${count(space.omitted_children, 'prefix', 'prefixes')}` : 'keys at this level'
+  const content = space.omitted_children > 0 ? `other keys and ${count(space.omitted_children, 'prefix', 'prefixes')}` : 'keys'
+  rest.label = space.name ? `${content} in ${keyText(atob(space.name))}` : `${content} at the top level`
   if (bytesOf(rest) > 0) parts.push(rest)
   return parts
 }

@@ -5,7 +5,7 @@ import { get } from './api.js'
 import { code, diffCode } from './code.js'
 import { el, link } from './dom.js'
 import { number, size } from './format.js'
-import { keyText, visible } from './text.js'
+import { keyText, toBytes } from './text.js'
 import { card, failure, table, tabs } from './widgets.js'
 
 // keyDetails uses the params key, revision, format and show.
@@ -57,11 +57,12 @@ function comparison(value, previous) {
 
 function facts(value) {
   const object = value.Kubernetes
+  const short = text => keyText(toBytes(text))
   const parts = [`Version ${number(value.Version)}`, size(value.ValueSize), `revision ${number(value.Modified)}`, `created at revision ${number(value.Created)}`]
   if (value.Lease) parts.push(`lease ${value.Lease}`)
   return [
-    object && el('p#object', el('span.badge.accent', visible(object.Kind)), ' ',
-      visible([object.Namespace, object.Name].filter(Boolean).join('/')), ' ', el('span.soft', visible(object.APIVersion))),
+    object && el('p#object', el('span.badge.accent', short(object.Kind)), ' ',
+      short([object.Namespace, object.Name].filter(Boolean).join('/')), ' ', el('span.soft', short(object.APIVersion))),
     el('p.soft', parts.join(' · ')),
   ]
 }
