@@ -116,11 +116,16 @@ func (f *clientFlags) connect() (*clientv3.Client, error) {
 	return client, nil
 }
 
-// withRemedy names the flags that mend a failed call, if any do.
+// errCutOff is the response of a gateway without a quorum. Its text makes clientv3 try another endpoint.
+var errCutOff = status.Error(codes.Unavailable, "there is no connection available")
+
+// withRemedy adds the next step to the error of a call, if the cause is known.
 func withRemedy(err error) error {
 	switch known := rpctypes.Error(err); {
 	case errors.Is(known, rpctypes.ErrUserEmpty), errors.Is(known, rpctypes.ErrPermissionDenied), errors.Is(known, rpctypes.ErrAuthFailed):
 		return fmt.Errorf("%w: authenticate as a user with the root role, with --user or with --cert and --key", known)
+	case errors.Is(err, errCutOff):
+		return fmt.Errorf("the gateway cannot reach a quorum: %w: start the members that are down, or check the network between them", err)
 	case errors.Is(err, context.DeadlineExceeded), status.Code(err) == codes.DeadlineExceeded, status.Code(err) == codes.Unavailable:
 		return fmt.Errorf("%w: check --endpoints, and with TLS --cacert, --cert and --key; run quartet doctor for details", err)
 	}
