@@ -19,7 +19,7 @@ export function leasesView(root, _params, viewSignal) {
 
 function leasesCard({ Leases, Count }) {
   return card('leases', [el('span', count(Count, 'lease')), el('span.soft', `as of ${time()}`)],
-    table(['ID', 'Keys', '>Remaining'], Leases.map(leaseRow), 'No client holds a lease.'),
+    table(['ID and keys', '>Remaining'], Leases.map(leaseRow), 'No client holds a lease.'),
     Count > Leases.length && el('p.soft', `and ${number(Count - Leases.length)} more with a longer remaining TTL`))
 }
 
@@ -27,8 +27,8 @@ function leaseRow(lease) {
   const keys = (lease.RawKeys ?? []).map(key => atob(key))
   const more = lease.KeyCount - keys.length
   return [
-    el('span.key', lease.ID),
-    [keys.map(key => el('div', keyLink(keyAddress(key), key))), el('span.soft', more ? `and ${number(more)} more` : !keys.length && 'no keys')],
+    [el('div.key', lease.ID), keys.map(key => el('div', keyLink(keyAddress(key), key))),
+      el('span.soft', more ? `and ${number(more)} more` : !keys.length && 'no keys')],
     [`${number(lease.Remaining)} of ${number(lease.TTL)} s`, bar(lease.Remaining / lease.TTL)],
   ]
 }
