@@ -22,7 +22,7 @@ const (
 )
 
 // runFailoverScenario kills the leader while one client with all endpoints sends puts at a constant rate.
-// In a split cluster it kills only the leader's consensusd.
+// In a split cluster it kills only the leader's consensusd. The trial fails if no election has followed.
 func runFailoverScenario(ctx context.Context, t *trial) []float64 {
 	var (
 		mu        sync.Mutex
@@ -30,7 +30,8 @@ func runFailoverScenario(ctx context.Context, t *trial) []float64 {
 		failed    int
 	)
 	leader, _, err := t.cluster.Leader(ctx)
-	if t.err = err; err != nil {
+	term, errTerm := t.raftTerm(ctx)
+	if t.err = errors.Join(err, errTerm); t.err != nil {
 		return nil
 	}
 	victim := t.cluster.DataProcesses(fmt.Sprintf("m%d", leader))[0]
@@ -53,7 +54,23 @@ func runFailoverScenario(ctx context.Context, t *trial) []float64 {
 	t.err = errors.Join(errLead, t.cluster.Kill(ctx, victim), clock.Sleep(ctx, failoverTail))
 	ended := time.Now()
 	puts.stop()
+	newTerm, err := t.raftTerm(ctx)
+	if err == nil && newTerm == term {
+		err = fmt.Errorf("the kill of %s caused no election", victim)
+	}
+	t.err = errors.Join(t.err, err)
 	return []float64{longestGap(succeeded, killed, ended).Seconds(), float64(failed)}
+}
+
+// raftTerm returns the term of a linearizable read.
+func (t *trial) raftTerm(ctx context.Context) (uint64, error) {
+	ctx, cancel := context.WithTimeout(ctx, failoverPutTimeout)
+	defer cancel()
+	r, err := t.client.Get(ctx, podKey(0))
+	if err != nil {
+		return 0, fmt.Errorf("read the Raft term: %w", err)
+	}
+	return r.Header.RaftTerm, nil
 }
 
 // longestGap returns the longest interval without an event that starts between from and to. The events are
