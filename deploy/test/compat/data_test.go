@@ -10,7 +10,8 @@ import (
 )
 
 // fixture is the path of an archive without its extension. The expected contents are in a file
-// beside the archive. The base name is MODE-ENGINE, optionally followed by -killed, -snapshot or -backup.
+// beside the archive. The base name is MODE-ENGINE, optionally followed by -killed, -dictionary,
+// -snapshot, -backup or -encrypted-backup.
 type fixture string
 
 const archiveExtension = ".tar.gz"
@@ -21,15 +22,30 @@ func (f fixture) expected() string { return string(f) + ".txt" }
 // killed reports whether the cluster was killed while clients were writing.
 func (f fixture) killed() bool { return strings.HasSuffix(string(f), "-killed") }
 
+// dictionary reports whether the store has compressed some of its values with a dictionary.
+func (f fixture) dictionary() bool { return strings.HasSuffix(string(f), "-dictionary") }
+
 // snapshot reports whether the archive holds snapshotFile and no data directory.
 func (f fixture) snapshot() bool { return strings.HasSuffix(string(f), "-snapshot") }
 
 // backup reports whether the archive holds backupDir and no data directory.
 func (f fixture) backup() bool { return strings.HasSuffix(string(f), "-backup") }
 
+// encrypted reports whether the backup is encrypted. The archive then also holds identityFile.
+func (f fixture) encrypted() bool { return strings.HasSuffix(string(f), "-encrypted-backup") }
+
+// backupSource returns the flags with which a command reads the fixture's backup.
+func (f fixture) backupSource() []string {
+	if f.encrypted() {
+		return []string{"--from=" + backupDir, "--identity-file=" + identityFile}
+	}
+	return []string{"--from=" + backupDir}
+}
+
 const (
 	snapshotFile = "snapshot.db"
 	backupDir    = "backup"
+	identityFile = "backup.key" // a private key that the recorder generates for one fixture
 )
 
 func (f fixture) layout() layout {
@@ -53,8 +69,9 @@ func (f fixture) open(t *testing.T, program string) *cluster {
 		run(t, c.dir, program, "snapshot", "restore", snapshotFile, "--data-dir=data/m1", "--engine="+c.engine, "--bump-revision=0")
 	}
 	if f.backup() {
-		run(t, c.dir, program, "backup", "verify", "--from="+backupDir)
-		run(t, c.dir, program, "backup", "restore", "--from="+backupDir, "--data-dir=data/m1", "--engine="+c.engine, "--bump-revision=0")
+		run(t, c.dir, append([]string{program, "backup", "verify"}, f.backupSource()...)...)
+		restore := []string{program, "backup", "restore", "--data-dir=data/m1", "--engine=" + c.engine, "--bump-revision=0"}
+		run(t, c.dir, append(restore, f.backupSource()...)...)
 	}
 	c.start(t, program)
 	return c

@@ -1,24 +1,25 @@
-// Package compat tests that this build is compatible with releases 0.1.0 and 0.2.0.
+// Package compat tests that this build is compatible with releases 0.1.0, 0.2.0 and 0.3.0.
 //
 //	TestData                    opens data directories, snapshots and backups that the releases wrote
 //	TestKillDuringConversion    kills a store while it converts a directory of 0.1.0 to data format 3
 //	TestCommandLine             checks their commands, flags, environment variables and configuration keys
 //	TestHTTP                    checks their HTTP routes and metrics
-//	TestRollingUpgrade          upgrades a cluster of each release under load, and downgrades a member
+//	TestRollingUpgrade          upgrades a cluster of a release under load, and downgrades a member
 //	TestUpgradeOfAKilledMember  upgrades a member that was killed with a full memtable
 //	TestReleaseAndDataFormats   runs the releases on directories that this build has left
 //	TestProtocolWindow          checks which protocol versions may run in one cluster
 //
 // The first four tests need only the files in testdata. The next three build the releases, so they run
-// only with QUARTET_TESTS=compat. QUARTET_TESTS=long runs the last test, and variants with more data,
-// engines and modes. The script .ci/compat checks exported Go names and protos.
+// only with QUARTET_TESTS=compat, and only with the oldest and the newest release. QUARTET_TESTS=long runs
+// the last test, and variants with the other releases and with more data, engines and modes.
+// The script .ci/compat checks exported Go names and protos.
 //
 // # Recording
 //
 // Each directory in testdata was recorded from the program of one commit, which the recorder
 // builds from the Git history. The recorder needs GNU tar.
 //
-//	go test ./deploy/test/compat -run TestRecord -record=0.2.0 -commit=75aa4d6
+//	go test ./deploy/test/compat -run TestRecord -record=0.3.0 -commit=8527d71
 //
 // The tests read every directory in testdata. After a release or a change of the data format,
 // record a new directory and keep the old ones. Do not edit recorded files to make a test pass.

@@ -117,12 +117,10 @@ func TestReleaseAndDataFormats(t *testing.T) {
 	t.Parallel()
 	release, present := releasedProgram(t, release1), presentProgram(t)
 	for _, engine := range engines {
-		t.Run(engine+"/single member to 0.2.0", func(t *testing.T) {
-			t.Parallel()
-			testSingleMemberGoesBack(t, engine, releasedProgram(t, release2), present)
-		})
+		downgradeSingleMember(t, engine, oldestRelease)
+		downgradeSingleMember(t, engine, newestRelease)
 		for name, test := range map[string]func(t *testing.T, engine, release, present string){
-			"too little space": testTooLittleSpace, "between the renames": testBetweenTheRenames, "single member": testSingleMemberGoesBack,
+			"too little space": testTooLittleSpace, "between the renames": testBetweenTheRenames,
 		} {
 			t.Run(engine+"/"+name, func(t *testing.T) {
 				t.Parallel()
@@ -130,6 +128,30 @@ func TestReleaseAndDataFormats(t *testing.T) {
 			})
 		}
 	}
+}
+
+// TestDowngradeOfASingleMemberToOlderReleases covers the releases that TestReleaseAndDataFormats omits.
+func TestDowngradeOfASingleMemberToOlderReleases(t *testing.T) {
+	tier.Long.Require(t)
+	t.Parallel()
+	for _, engine := range engines {
+		for _, to := range releases[1 : len(releases)-1] {
+			downgradeSingleMember(t, engine, to)
+		}
+	}
+}
+
+// downgradeSingleMember starts a parallel subtest that takes a single member back to a release.
+func downgradeSingleMember(t *testing.T, engine string, to *release) {
+	t.Helper()
+	t.Run(engine+"/single member to "+to.name, func(t *testing.T) {
+		t.Parallel()
+		test := testSingleMemberGoesBack
+		if to.format == presentFormat {
+			test = testSingleMemberKeepsItsStore
+		}
+		test(t, engine, releasedProgram(t, to), presentProgram(t))
+	})
 }
 
 // testTooLittleSpace checks that the release can use a store whose conversion was refused.
@@ -162,6 +184,17 @@ func testBetweenTheRenames(t *testing.T, engine, release, present string) {
 	store.stop(t)
 	c.start(t, present)
 	readContents(t, c).requireEqual(t, "after the release has run", readLines(t, f.expected()))
+}
+
+// testSingleMemberKeepsItsStore checks that the release serves a data directory that this build has written.
+func testSingleMemberKeepsItsStore(t *testing.T, engine, release, present string) {
+	t.Helper()
+	c := format1(compact, engine).open(t, present)
+	writeAfterOpen(t, c)
+	want := readContents(t, c)
+	c.stop(t)
+	c.start(t, release)
+	readContents(t, c).requireEqual(t, "in the release", want)
 }
 
 // testSingleMemberGoesBack checks that the release refuses format 3 and leaves it usable, and then

@@ -16,6 +16,7 @@ import (
 // release is a released version of Quartet.
 type release struct {
 	name, commit string
+	format       int    // the data format that the release writes
 	transferDone string // what a store logs at the end of a state transfer
 
 	build   sync.Once
@@ -23,10 +24,17 @@ type release struct {
 }
 
 var (
-	release1 = &release{name: "0.1.0", commit: "d592a2e", transferDone: "store filled"}
-	release2 = &release{name: "0.2.0", commit: "75aa4d6", transferDone: "state transfer finished"}
-	releases = []*release{release1, release2}
+	release1 = &release{name: "0.1.0", commit: "d592a2e", format: 1, transferDone: "store filled"}
+	release2 = &release{name: "0.2.0", commit: "75aa4d6", format: 2, transferDone: "state transfer finished"}
+	release3 = &release{name: "0.3.0", commit: "8527d71", format: 3, transferDone: "state transfer finished"}
+	releases = []*release{release1, release2, release3} // oldest first
+
+	oldestRelease, newestRelease = releases[0], releases[len(releases)-1]
 )
+
+// presentFormat is the data format that this build writes. A release of that format must open the
+// stores of this build, and a release of an older format must refuse them.
+const presentFormat = 3
 
 // repository is the root of the repository, relative to this package.
 const repository = "../../.."

@@ -13,7 +13,7 @@ import (
 )
 
 var (
-	helpSubcommand     = regexp.MustCompile(`(?m)^  ([a-z]+) `)
+	helpSubcommand     = regexp.MustCompile(`(?m)^  ([a-z][a-z-]*) `)
 	helpFlag           = regexp.MustCompile(`(?m)^  (?:(-\w), |    )--([\w-]+)(\[=true\|false\]| \w+)?  `)
 	helpClientVariable = regexp.MustCompile(`\(\$(QUARTET_\w+)\)`)
 	// The help hides the flags of etcd that have no effect, so they come from the source.

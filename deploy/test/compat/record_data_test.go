@@ -2,12 +2,15 @@ package compat
 
 import (
 	"context"
+	"crypto/sha256"
 	"fmt"
+	"os"
 	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
 
+	"filippo.io/age"
 	"go.etcd.io/etcd/api/v3/etcdserverpb"
 	clientv3 "go.etcd.io/etcd/client/v3"
 )
@@ -21,17 +24,16 @@ const (
 
 // recordData writes the fixtures into dir. The expected contents of a fixture are those that the
 // recorded program serves from a copy of the archive.
-func recordData(t *testing.T, program, dir string) {
+func recordData(t *testing.T, program, source, dir string) {
 	for _, name := range []string{
 		"compact-badger", "compact-pebble", "split-badger", "split-pebble", "up-badger",
 		"compact-badger-killed", "split-pebble-killed", "compact-badger-snapshot", "compact-badger-backup",
+		"compact-badger-encrypted-backup", "compact-badger-dictionary",
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			f := fixture(filepath.Join(dir, name))
-			if f.backup() && !strings.Contains(run(t, dir, program, "--help"), "\n  backup ") {
-				t.Skip("the program has no backup command")
-			}
+			skipUnsupported(t, f, program, source)
 			c := newCluster(t, f.layout())
 			c.start(t, program)
 			writeKeys(t, c.members[0].client)
@@ -41,14 +43,17 @@ func recordData(t *testing.T, program, dir string) {
 				// Once the log is truncated, a build cannot ignore the store and replay the log instead.
 				truncateLogs(t, c, root)
 			}
+			if f.dictionary() {
+				writeSimilarValues(t, c, root)
+			}
 			if f.backup() {
-				backUpHistory(t, c, program, root)
+				backUpHistory(t, c, f, program, root)
 			} else {
 				writeHistory(t, root)
 			}
 
 			var live contents // the lines that the archive must preserve
-			archived := "data"
+			archived := []string{"data"}
 			switch {
 			case f.killed(): // has no alarm, because an alarm would reject the writes
 				live = killDuringWrites(t, c, root)
@@ -56,19 +61,22 @@ func recordData(t *testing.T, program, dir string) {
 				raiseAlarm(t, root)
 				must(t, live.readKeys(t.Context(), root))
 				live = live[1:] // the first line has the hash, which a restore need not preserve
-				archived = snapshotFile
+				archived = []string{snapshotFile}
 				run(t, c.dir, program, "snapshot", "save", snapshotFile, "--endpoints="+c.members[0].endpoint, "--user=root:"+password("root"))
 			case f.backup():
 				must(t, live.readKeys(t.Context(), root))
-				live, archived = live[1:], backupDir
+				live, archived = live[1:], []string{backupDir}
+				if f.encrypted() {
+					archived = append(archived, identityFile)
+				}
 			default:
 				raiseAlarm(t, root)
 				live = readContents(t, c)
 				c.stop(t)
 			}
 			// Preallocated files are mostly zeros, which the archive stores as holes.
-			run(t, c.dir, "tar", "--sparse", "--hole-detection=raw", "--sort=name", "--owner=0", "--group=0", "--numeric-owner",
-				"--use-compress-program=gzip -9", "-cf", f.archive(), archived)
+			run(t, c.dir, append([]string{"tar", "--sparse", "--hole-detection=raw", "--sort=name", "--owner=0", "--group=0",
+				"--numeric-owner", "--use-compress-program=gzip -9", "-cf", f.archive()}, archived...)...)
 
 			expected := readContents(t, f.open(t, program))
 			for _, line := range live {
@@ -78,6 +86,23 @@ func recordData(t *testing.T, program, dir string) {
 			}
 			writeLines(t, f.expected(), expected)
 		})
+	}
+}
+
+// skipUnsupported skips a fixture that needs a feature which the recorded program lacks.
+func skipUnsupported(t *testing.T, f fixture, program, source string) {
+	t.Helper()
+	if f.backup() && !strings.Contains(run(t, source, program, "--help"), "\n  backup ") {
+		t.Skip("the program has no backup command")
+	}
+	if f.encrypted() && !strings.Contains(run(t, source, program, "backup", "run", "--help"), "--encrypt-to") {
+		t.Skip("the program cannot encrypt backups")
+	}
+	if f.dictionary() {
+		docs, _ := os.ReadFile(filepath.Join(source, "deploy", "docs", "storage.md")) // an early commit may lack the page
+		if !strings.Contains(string(docs), "dictionary") {
+			t.Skip("the program does not compress with dictionaries")
+		}
 	}
 }
 
@@ -145,18 +170,52 @@ func writeHistory(t *testing.T, client *clientv3.Client) {
 	must(t, err)
 }
 
+// writeSimilarValues writes values that compress far better together than one by one, until the
+// store has made a dictionary. It then writes values that the store compresses with that dictionary.
+func writeSimilarValues(t *testing.T, c *cluster, client *clientv3.Client) {
+	t.Helper()
+	var common strings.Builder
+	for common.Len() < 16<<10 {
+		// Each part appears twice, because the store rarely samples data that does not compress at all.
+		fmt.Fprintf(&common, "%x%[1]x", sha256.Sum256([]byte(common.String())))
+	}
+	written := 0
+	write := func() {
+		for range 10 {
+			apply(t, client, clientv3.OpPut(fmt.Sprint("similar/", written%10), fmt.Sprint(written, common.String())))
+			written++
+		}
+	}
+	c.eventually(t, "a dictionary", func(context.Context) error {
+		write()
+		found, err := filepath.Glob(filepath.Join(c.storeDir(c.members[0]), c.engine, "*", "*.dict*"))
+		if err == nil && len(found) == 0 {
+			return fmt.Errorf("the store has none after %d values", written)
+		}
+		return err
+	})
+	write()
+}
+
 // backUpHistory runs writeHistory while a backup runs, so the backup has a base and change files.
-func backUpHistory(t *testing.T, c *cluster, program string, root *clientv3.Client) {
+func backUpHistory(t *testing.T, c *cluster, f fixture, program string, root *clientv3.Client) {
 	t.Helper()
 	backup := &process{name: "backup", dir: c.dir, args: []string{
 		"backup", "run", "--to=" + backupDir, "--flush-interval=100ms", "--endpoints=" + c.members[0].endpoint, "--user=root:" + password("root"),
 	}}
+	if f.encrypted() {
+		identity, err := age.GenerateX25519Identity()
+		must(t, err)
+		must(t, os.WriteFile(filepath.Join(c.dir, identityFile), []byte(identity.String()+"\n"), 0o600))
+		backup.args = append(backup.args, "--encrypt-to="+identity.Recipient().String())
+	}
 	waitRestorable := func() {
 		t.Helper()
 		revision := apply(t, root, clientv3.OpGet("any"))
 		c.eventually(t, fmt.Sprint("the backup of revision ", revision), func(ctx context.Context) error {
-			return command(ctx, c.dir, nil, program, "backup", "restore", "--from="+backupDir,
-				fmt.Sprint("--to-revision=", revision), "--output="+filepath.Join(t.TempDir(), snapshotFile)).Run()
+			restore := []string{program, "backup", "restore", fmt.Sprint("--to-revision=", revision),
+				"--output=" + filepath.Join(t.TempDir(), snapshotFile)}
+			return command(ctx, c.dir, nil, append(restore, f.backupSource()...)...).Run()
 		})
 	}
 	backup.start(t, program)

@@ -23,7 +23,7 @@ func TestRecord(t *testing.T) {
 	dir, err := filepath.Abs(filepath.Join("testdata", *recordName))
 	must(t, err)
 	must(t, os.MkdirAll(filepath.Join(dir, "data"), 0o755))
-	t.Run("data", func(t *testing.T) { recordData(t, program, filepath.Join(dir, "data")) })
+	t.Run("data", func(t *testing.T) { recordData(t, program, source, filepath.Join(dir, "data")) })
 	t.Run("commands", func(t *testing.T) {
 		writeLines(t, filepath.Join(dir, commandsFile), recordCommands(t, program, source))
 	})

@@ -18,18 +18,25 @@ import (
 	"github.com/quartet-kv/quartet/proto/storepb"
 )
 
+// TestRollingUpgrade covers only the newest and the oldest release, so its time does not grow with
+// the number of releases.
 func TestRollingUpgrade(t *testing.T) {
 	tier.Compat.Require(t)
 	t.Parallel()
-	rollingUpgrade(t, release2, split)
-	rollingUpgrade(t, release2, compact)
-	rollingUpgrade(t, release1, compact)
+	rollingUpgrade(t, newestRelease, split)
+	rollingUpgrade(t, newestRelease, compact)
+	rollingUpgrade(t, oldestRelease, compact)
 }
 
-func TestRollingUpgradeOfOlderDaemons(t *testing.T) {
+// TestRollingUpgradeOfOlderReleases covers the releases and modes that TestRollingUpgrade omits.
+func TestRollingUpgradeOfOlderReleases(t *testing.T) {
 	tier.Long.Require(t)
 	t.Parallel()
-	rollingUpgrade(t, release1, split)
+	rollingUpgrade(t, oldestRelease, split)
+	for _, from := range releases[1 : len(releases)-1] {
+		rollingUpgrade(t, from, split)
+		rollingUpgrade(t, from, compact)
+	}
 }
 
 // rollingUpgrade starts a parallel subtest that upgrades a three-member cluster of a release under
@@ -49,7 +56,12 @@ func rollingUpgrade(t *testing.T, from *release, mode string) {
 		for _, m := range u.members {
 			u.replace(t, m, present)
 		}
-		u.downgrade(t, u.members[0], from)
+		// A release of the present data format can keep the store or copy it. Each mode tests one case.
+		if from.format == presentFormat && mode == compact {
+			u.downgradeInPlace(t, u.members[0], from)
+		} else {
+			u.downgrade(t, u.members[0], from)
+		}
 		u.load.stop()
 		u.verify(t)
 	})
@@ -121,14 +133,16 @@ func (u upgrade) replace(t *testing.T, m *member, program string) {
 }
 
 // downgrade takes a member back to a release. The member keeps its Raft log, and its new store copies
-// the state from an upgraded member.
+// the state from an upgraded member. A release of an older data format must first refuse the old store.
 func (u upgrade) downgrade(t *testing.T, m *member, to *release) {
 	t.Helper()
 	program := releasedProgram(t, to)
 	for _, p := range slices.Backward(m.processes) {
 		p.stop(t)
 	}
-	m.storeProcess().requireRefusal(t, program)
+	if to.format < presentFormat {
+		m.storeProcess().requireRefusal(t, program)
+	}
 	must(t, os.Rename(u.storeDir(m), u.storeDir(m)+".upgraded"))
 	earlier := len(m.storeProcess().log())
 	for _, p := range m.processes {
@@ -142,6 +156,16 @@ func (u upgrade) downgrade(t *testing.T, m *member, to *release) {
 	})
 	u.load.waitWrites(t, u.cluster, 0, 1, 2)
 	u.rotateLeadership(t)
+}
+
+// downgradeInPlace takes a member back to a release, which must use the member's store as it is.
+func (u upgrade) downgradeInPlace(t *testing.T, m *member, to *release) {
+	t.Helper()
+	earlier := len(m.storeProcess().log())
+	u.replace(t, m, releasedProgram(t, to))
+	if log := m.storeProcess().log()[earlier:]; strings.Contains(log, to.transferDone) {
+		t.Errorf("the release has replaced the store by a state transfer:\n%s", log)
+	}
 }
 
 // rotateLeadership lets each member lead once, so that old members follow new leaders and new members
