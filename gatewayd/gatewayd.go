@@ -25,7 +25,7 @@ import (
 // the one of its state, as clients see them. Some parse every dotted part as a
 // number, so neither has more than three.
 const (
-	Version        = "3.7.3"
+	Version        = "3.7.4"
 	StorageVersion = "3.7.0"
 )
 

@@ -12,7 +12,7 @@
 //	up       one "quartet up" process that contains the whole cluster
 //	compact  one "quartet member" process per member
 //	split    "quartet up --split": one process per daemon, and NATS
-//	etcd37   etcd 3.7.3, built from deploy/test/etcd37; one process per member
+//	etcd37   etcd 3.7.4, built from deploy/test/etcd37; one process per member
 //	etcd34   the etcd on the PATH (Debian's 3.4); one process per member
 //	running  an existing cluster at Options.Endpoints; the harness controls no processes
 //
