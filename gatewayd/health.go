@@ -13,8 +13,10 @@ import (
 
 	"go.etcd.io/etcd/api/v3/etcdserverpb"
 
+	"github.com/quartet-kv/quartet/gatewayd/internal/identity"
 	"github.com/quartet-kv/quartet/gatewayd/internal/members"
 	"github.com/quartet-kv/quartet/gatewayd/internal/rpc"
+	"github.com/quartet-kv/quartet/proto/consensuspb"
 	"github.com/quartet-kv/quartet/services/clock"
 	"github.com/quartet-kv/quartet/services/cluster"
 	"github.com/quartet-kv/quartet/services/logid"
@@ -123,8 +125,10 @@ func (h *grpcHealth) reachesQuorum(ctx context.Context) bool {
 type httpHealth struct {
 	directory *cluster.Directory
 	member    func() uint64
-	probe     readProbe
-	metrics   *healthMetrics
+	// configured is Config.Member.
+	configured string
+	probe      readProbe
+	metrics    *healthMetrics
 }
 
 func (h *httpHealth) Alarms(ctx context.Context) ([]*etcdserverpb.AlarmMember, error) {
@@ -139,14 +143,42 @@ func (h *httpHealth) Alarms(ctx context.Context) ([]*etcdserverpb.AlarmMember, e
 	return alarms, nil
 }
 
-// fencedCheckMax keeps a stalled store from delaying /livez.
-const fencedCheckMax = 250 * time.Millisecond
+// repairCheckMax keeps a stalled store from delaying /livez.
+const repairCheckMax = 250 * time.Millisecond
 
-func (h *httpHealth) Fenced(ctx context.Context) bool {
-	ctx, cancel := context.WithTimeout(ctx, fencedCheckMax)
+// Repairing implements httpapi.Checker.
+func (h *httpHealth) Repairing(ctx context.Context) bool {
+	ctx, cancel := context.WithTimeout(ctx, repairCheckMax)
 	defer cancel()
 	status, err := members.StoreStatus(ctx, h.directory, h.member())
-	return err == nil && status.Fenced != ""
+	return err == nil && (status.Fenced != "" || status.Filling)
+}
+
+// CaughtUp implements httpapi.Checker. A gateway that has chosen its member does not depend on that member.
+func (h *httpHealth) CaughtUp(ctx context.Context) error {
+	if h.configured == "" {
+		return nil
+	}
+	view := h.directory.View()
+	id, _ := identity.Choose(view, nil, "", h.configured) // no member has the ID 0
+	m, _ := view.Member(id)
+	if !m.Reachable {
+		return errors.New("the member has no usable Raft log, or its consensusd does not respond")
+	}
+	// The member must know of its promotion too, because a learner does not campaign.
+	if m.PendingVoter || m.Status.GetRole() == consensuspb.Status_LEARNER && !m.Learner {
+		return errors.New("the member does not vote yet")
+	}
+	ctx, cancel := h.probe.edge.Limit(ctx)
+	defer cancel()
+	at, _, err := h.probe.index.Wait(ctx)
+	if err != nil {
+		return err
+	}
+	if err := members.AwaitMemberAt(ctx, h.directory, id, at); err != nil {
+		return fmt.Errorf("the member's store has not caught up: %w", err)
+	}
+	return nil
 }
 
 func (h *httpHealth) HasLeader() bool { return h.directory.View().Leader != 0 }

@@ -113,12 +113,13 @@ func wire(c Config, d Deps, directory *cluster.Directory, fronts []*front, selec
 	calls.Expect(server.grpc.GetServiceInfo())
 
 	probe := readProbe{edge: edge, index: b.indexes, reader: b.reader}
-	checks := &httpHealth{directory: directory, member: binding.Member, probe: probe, metrics: newHealthMetrics(d.Metrics)}
+	checks := &httpHealth{directory: directory, member: binding.Member, configured: c.Member, probe: probe, metrics: newHealthMetrics(d.Metrics)}
 	handlers, err := newHTTPHandlers(c, d, self.conn, checks, s.auth)
 	if err != nil {
 		return nil, readiness{}, err
 	}
-	background := daemon.Stage{changes.Run, registration.Run, binding.Run, s.load.Run}
+	rollbacks := rollbackCheck{directory: directory, index: b.indexer, served: edge.Floor.Revision, fed: changes.Position, election: c.ElectionTimeout}
+	background := daemon.Stage{changes.Run, registration.Run, binding.Run, s.load.Run, rollbacks.run}
 	if s.cache != nil {
 		background = append(background, s.cache.Run)
 	}

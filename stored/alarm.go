@@ -148,7 +148,7 @@ func (s *Stored) comparer(in *instance) *hashcheck.Comparer {
 			return answer(h, keys), err
 		},
 		Others: func(ctx context.Context, revision int64, keys bool) ([]hashcheck.Answer, int, error) {
-			if in.state.View().Log.IsZero() {
+			if v := in.state.View(); v.Log.IsZero() || v.Unconfirmed {
 				return nil, 1, nil // the store's history is not known yet
 			}
 			peers, cluster, err := s.receiver.Peers(ctx)
@@ -159,6 +159,9 @@ func (s *Stored) comparer(in *instance) *hashcheck.Comparer {
 			defer cancel()
 			var all []hashcheck.Answer
 			for _, p := range peers {
+				if p.Status.Unconfirmed {
+					continue
+				}
 				h, err := p.Client.Hash(ctx, &storepb.HashRequest{Revision: revision, ChainOnly: !keys})
 				if err == nil { // else it is behind, or has compacted the revision
 					all = append(all, answer(h, keys))

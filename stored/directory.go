@@ -23,6 +23,9 @@ func (s *Stored) lockDirectory() error {
 	if now, err := os.Stat(s.config.DataDir); err == nil && os.SameFile(now, s.locked) {
 		return nil
 	}
+	if err := s.checkDirectory(); err != nil {
+		return err
+	}
 	release, err := s.dir.Create()
 	if err != nil {
 		return err
@@ -35,10 +38,21 @@ func (s *Stored) lockDirectory() error {
 	return err
 }
 
-// watchDirectory returns errRemoved when the store's files are gone. An idle store would not notice that,
+// checkDirectory returns an error if a different directory with a store has taken the place of the locked one.
+func (s *Stored) checkDirectory() error {
+	if s.locked == nil {
+		return nil
+	}
+	return DirLayout().CheckUnreplaced(s.config.DataDir, s.locked)
+}
+
+// watchDirectory returns an error when the store's files are gone or replaced. An idle store would not notice that,
 // because its files stay open. It also lists the kept stores, so that GetStatus does not wait for the disk.
 func (s *Stored) watchDirectory(ctx context.Context) error {
 	for !s.dir.Removed() {
+		if err := s.checkDirectory(); err != nil {
+			return err
+		}
 		s.kept.Store(new(s.dir.Kept()))
 		select {
 		case <-clock.Next(directoryCheckInterval):

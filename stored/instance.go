@@ -42,6 +42,8 @@ type instance struct {
 	hashcheck *hashcheck.Comparer
 	scrubber  *scrub.Scrubber
 	start     mvcc.View
+	// checkDirectory is that of the Stored.
+	checkDirectory func() error
 
 	// closed ends when the instance stops, and cancels the calls that the instance serves.
 	closed context.Context
@@ -63,6 +65,9 @@ func (in *instance) run(ctx context.Context, watchers daemon.Stage) error {
 		watchers,
 	)
 	in.end()
+	if replaced := in.checkDirectory(); replaced != nil {
+		return replaced // closing the engine would change files of the other store
+	}
 	if closed := in.rows.Close(); closed != nil {
 		return errors.Join(err, fmt.Errorf("%w: %w", errDisk, closed))
 	}

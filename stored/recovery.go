@@ -93,6 +93,9 @@ func (s *Stored) recover(ctx context.Context, last *instance, cause error) (rows
 			r.saveNote()
 		}
 		e := r.look(ctx, fault)
+		if err := s.checkDirectory(); err != nil {
+			return nil, err
+		}
 		rows, err = r.act(ctx, e, recovery.Decide(e))
 	}
 	if rows == nil && ctx.Err() != nil {
@@ -140,7 +143,7 @@ func (r *repair) look(ctx context.Context, fault recovery.Fault) *recovery.Evide
 	r.local, r.sources = local, transfer.Sources(peers, e.Needed())
 	var ordered, unordered int64
 	for _, p := range r.sources {
-		if e.Sources++; votes(p.Member) {
+		if e.Sources++; votes(p.Member) && !p.Status.Unconfirmed {
 			e.VotingSources++
 		}
 		if ordered = max(ordered, p.Status.PackedCopyBytes); p.Status.PackedCopyBytes == 0 {
@@ -173,7 +176,7 @@ func (r *repair) act(ctx context.Context, e *recovery.Evidence, d recovery.Decis
 		}
 		return rows, nil
 	case recovery.Fence:
-		r.note = &datadir.FenceNote{Reason: reasonOf(r.cause), Diverged: e.Fault == recovery.Diverged}
+		r.note = &datadir.FenceNote{Reason: cmp.Or(d.Reason, reasonOf(r.cause)), Diverged: e.Fault.Contradicted()}
 		r.fence()
 		return nil, nil
 	case recovery.TakeTurn:
@@ -277,6 +280,9 @@ func (r *repair) load(ctx context.Context, c *transfer.Copy, keep bool) (*rowsto
 		}
 	}
 	return r.dir.Load(c.Position, c.Ordered, func() ([]engine.Row, error) {
+		if err := r.checkDirectory(); err != nil {
+			return nil, err
+		}
 		before := c.Received
 		report(fmt.Sprintf("%d MiB received", before>>20))
 		rows, err := c.Rows()

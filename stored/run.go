@@ -14,6 +14,7 @@ import (
 	"github.com/quartet-kv/quartet/services/bus/nats"
 	"github.com/quartet-kv/quartet/services/clock"
 	"github.com/quartet-kv/quartet/services/daemon"
+	dirlayout "github.com/quartet-kv/quartet/services/datadir"
 	"github.com/quartet-kv/quartet/services/keyspace"
 	"github.com/quartet-kv/quartet/stored/internal/apply"
 	"github.com/quartet-kv/quartet/stored/internal/compact"
@@ -123,6 +124,7 @@ func (s *Stored) newInstance(rows *rowstore.Store) (*instance, error) {
 	if err != nil {
 		return nil, err
 	}
+	start.Unconfirmed = true
 	half := max(shares.keyspace/2, 1)
 	ks := keyspace.New(keyspace.Config{BudgetBytes: half, ValueCacheBytes: half})
 	ks.Begin().Commit(start.Revision)
@@ -130,7 +132,7 @@ func (s *Stored) newInstance(rows *rowstore.Store) (*instance, error) {
 		ks.Restore(blocks)
 	}
 	ks.Expect(start.Keys)
-	in := &instance{log: deps.Log, rows: rows, state: mvcc.New(ks, rows, start), scrubber: &s.scrubber, start: start}
+	in := &instance{log: deps.Log, rows: rows, state: mvcc.New(ks, rows, start), scrubber: &s.scrubber, start: start, checkDirectory: s.checkDirectory}
 	machine, err := apply.Load(in.state, start)
 	if err != nil {
 		return nil, err
@@ -151,7 +153,7 @@ func (s *Stored) newInstance(rows *rowstore.Store) (*instance, error) {
 		SyncEvery: cfg.SyncInterval, SyncBytes: cfg.SyncBytes, SavedReceipt: s.dir.Receipt(),
 	}, pipeline.Deps{
 		Dialer: deps.Dialer, Clock: deps.Clock, Log: deps.Log, State: in.state, Machine: machine,
-		Hub: in.hub, Ring: ring, Leases: in.leases,
+		Hub: in.hub, Ring: ring, Leases: in.leases, CheckDirectory: s.checkDirectory,
 		Synced: func(at engine.Position) {
 			if err := s.dir.SaveReceipt(in.pipeline.Receipt()); err != nil {
 				deps.Log.Warn("saving the receipt of the Raft log failed; the next checkpoint tries again", "err", err)
@@ -213,6 +215,9 @@ func (s *Stored) runInstance(ctx context.Context) (*rowstore.Store, error) {
 			func(ctx context.Context) error { return s.clearAlarms(ctx, in) },
 			func(ctx context.Context) error { return s.recordRemoval(ctx, in) },
 		})
+		if errors.Is(err, dirlayout.ErrReplaced) {
+			return nil, err
+		}
 		if err != nil && (s.dir.Removed() || errors.Is(err, os.ErrNotExist) && !errors.Is(err, engine.ErrCorrupt)) {
 			s.log.Error("files of the running store were removed; the store opens its directory again", "err", err)
 			err, s.removed = errRemoved, true

@@ -26,10 +26,9 @@ func (s *Stored) currentInstance() (*instance, error) {
 
 // Outcomes implements storepb.StoreServer.
 func (s *Stored) Outcomes(req *storepb.OutcomesRequest, g grpc.ServerStreamingServer[storepb.OutcomeBatch]) error {
-	return serve(s, g, func(in *instance, g grpc.ServerStreamingServer[storepb.OutcomeBatch]) error {
+	return serveConfirmed(s, g, func(in *instance, g grpc.ServerStreamingServer[storepb.OutcomeBatch]) error {
 		return in.hub.Serve(req, g, func(ctx context.Context, index uint64) error {
-			epoch := in.state.View().Log.Epoch
-			_, err := in.state.Wait(ctx, epoch, logid.Index(index), 0)
+			_, err := in.state.Wait(ctx, logid.ID{Epoch: in.state.View().Log.Epoch, Index: logid.Index(index)}, 0)
 			in.pipeline.WaitPublished() // the hub learns of a session after the view has advanced
 			return err
 		})
@@ -56,14 +55,14 @@ func (s *Stored) Scan(req *storepb.ScanRequest, g grpc.ServerStreamingServer[sto
 
 // History implements storepb.StoreServer.
 func (s *Stored) History(req *storepb.HistoryRequest, g grpc.ServerStreamingServer[storepb.HistoryChunk]) error {
-	return serve(s, g, func(in *instance, g grpc.ServerStreamingServer[storepb.HistoryChunk]) error {
+	return serveConfirmed(s, g, func(in *instance, g grpc.ServerStreamingServer[storepb.HistoryChunk]) error {
 		return in.reads.History(req, g)
 	})
 }
 
 // Follow implements storepb.StoreServer.
 func (s *Stored) Follow(req *storepb.FollowRequest, g grpc.ServerStreamingServer[buspb.Batch]) error {
-	return serve(s, g, func(in *instance, g grpc.ServerStreamingServer[buspb.Batch]) error {
+	return serveConfirmed(s, g, func(in *instance, g grpc.ServerStreamingServer[buspb.Batch]) error {
 		in.pipeline.WaitPublished()
 		return in.publish.Follow(req, g)
 	})
@@ -71,7 +70,7 @@ func (s *Stored) Follow(req *storepb.FollowRequest, g grpc.ServerStreamingServer
 
 // Leases implements storepb.StoreServer.
 func (s *Stored) Leases(_ *storepb.LeasesRequest, g grpc.ServerStreamingServer[storepb.LeaseChanges]) error {
-	return serve(s, g, func(in *instance, g grpc.ServerStreamingServer[storepb.LeaseChanges]) error {
+	return serveConfirmed(s, g, func(in *instance, g grpc.ServerStreamingServer[storepb.LeaseChanges]) error {
 		in.pipeline.WaitPublished()
 		return in.leases.Serve(g)
 	})
@@ -88,7 +87,7 @@ func (l leaseFeedServer) Subscribe(g storepb.LeaseFeed_SubscribeServer) error {
 	if err != nil {
 		return err
 	}
-	return serve(l.stored, g, func(in *instance, out grpc.ServerStreamingServer[storepb.LeaseChanges]) error {
+	return serveConfirmed(l.stored, g, func(in *instance, out grpc.ServerStreamingServer[storepb.LeaseChanges]) error {
 		in.pipeline.WaitPublished()
 		return in.leases.ServeRequests(first, g, out)
 	})
@@ -149,10 +148,15 @@ func (s *Stored) Observe(_ *storepb.ObserveRequest, g grpc.ServerStreamingServer
 		defer next.Stop()
 		for {
 			v := in.state.View()
-			if err := g.Send(&storepb.Heartbeat{ClusterId: v.ClusterID, Applied: v.Log.Proto()}); err != nil {
+			if err := g.Send(&storepb.Heartbeat{ClusterId: v.ClusterID, Applied: v.Log.Proto(), Unconfirmed: v.Unconfirmed}); err != nil {
 				return err
 			}
+			var confirmed <-chan struct{}
+			if v.Unconfirmed {
+				confirmed = in.pipeline.Confirmed()
+			}
 			select {
+			case <-confirmed:
 			case <-next.C:
 				next.Reset(clock.UntilNext(cluster.AliveEvery))
 			case <-g.Context().Done():
@@ -196,7 +200,7 @@ func (s *Stored) serving(in *instance) *storepb.Status {
 	}
 	return &storepb.Status{
 		ClusterId: v.ClusterID, History: v.History.ID, MemberId: in.pipeline.Member(),
-		Applied: v.Log.Proto(), Synced: in.rows.Synced().Log.Proto(),
+		Applied: v.Log.Proto(), Synced: in.rows.Synced().Log.Proto(), Unconfirmed: v.Unconfirmed,
 		Revision: v.Revision, CompactRevision: v.Compact, RaftTerm: uint64(v.Term), Stamp: uint64(v.Stamp),
 		DiskBytes: sizes.Disk, LiveBytes: v.LiveBytes, Keys: v.Keys,
 		CopyBytes: in.rows.LoadBytes(), PackedCopyBytes: in.rows.OrderedLoadBytes(),
@@ -229,6 +233,19 @@ func serve[T any](s *Stored, g grpc.ServerStreamingServer[T], call func(*instanc
 	ctx, cancel := in.during(g.Context())
 	defer cancel()
 	return in.translateError(call(in, boundStream[T]{g, ctx}))
+}
+
+// serveConfirmed is like serve, but first waits until the store's position is known to be in the current log. It is
+// for the streams on which a gateway or a lessor builds its own state.
+func serveConfirmed[T any](s *Stored, g grpc.ServerStreamingServer[T], call func(*instance, grpc.ServerStreamingServer[T]) error) error {
+	return serve(s, g, func(in *instance, g grpc.ServerStreamingServer[T]) error {
+		select {
+		case <-in.pipeline.Confirmed():
+			return call(in, g)
+		case <-g.Context().Done():
+			return errs.ErrNotReady
+		}
+	})
 }
 
 // instanceFor returns the current store instance, unless the caller follows another history.

@@ -8,8 +8,9 @@
 // commands (internal/outcome), publishes the change feed (internal/publish) and sends lease changes
 // to the lessors (internal/leasefeed). Package internal/read serves reads.
 //
-// A store serves requests as soon as its row store is open. The keyspace is loaded in the
-// background, and until then reads use the row store.
+// A store serves serializable reads as soon as its row store is open. The keyspace is loaded in the
+// background, and until then reads use the row store. Everything that depends on a log position waits until the
+// store is confirmed: its position is in the local Raft log, and a leader has accepted that log.
 //
 // # Instances
 //

@@ -3,6 +3,7 @@ package stored
 import (
 	"crypto/sha256"
 	"encoding/binary"
+	"errors"
 	"fmt"
 	"log/slog"
 
@@ -132,4 +133,15 @@ type ImportInfo struct {
 func (i ImportInfo) SeedID() uint64 {
 	sum := sha256.Sum256(fmt.Appendf(nil, "%d %s", i.Revision, i.Digest))
 	return max(binary.BigEndian.Uint64(sum[:]), 1)
+}
+
+// Position returns the log position of a stopped store, or the zero position if the directory holds no store.
+// It detects the engine, and fails for a store that is fenced or cannot be opened.
+func Position(dataDir string, log *slog.Logger) (logid.ID, error) {
+	for _, kind := range []string{EngineBadger, EnginePebble} {
+		if at, err := offline.Position(toolDir(dataDir, kind, log)); !errors.Is(err, offline.ErrNoStore) {
+			return at, err
+		}
+	}
+	return logid.ID{}, nil
 }

@@ -7,6 +7,7 @@ import (
 	"github.com/quartet-kv/quartet/proto/gatewaypb"
 	"github.com/quartet-kv/quartet/proto/storepb"
 	"github.com/quartet-kv/quartet/services/errs"
+	"github.com/quartet-kv/quartet/services/logid"
 	"github.com/quartet-kv/quartet/stored/internal/engine"
 	"github.com/quartet-kv/quartet/stored/internal/mvcc"
 	"github.com/quartet-kv/quartet/stored/internal/usage"
@@ -47,7 +48,7 @@ func (u usageServer) Count(ctx context.Context, r *storepb.CountRequest) (*gatew
 func (in *instance) countUsage(ctx context.Context, r *storepb.CountRequest) (*gatewaypb.UsageReport, error) {
 	lag, cancel := context.WithTimeout(ctx, usageLagMax)
 	defer cancel()
-	if _, err := in.state.Wait(lag, 0, 0, r.MinRevision); err != nil {
+	if _, err := in.state.Wait(lag, logid.ID{}, r.MinRevision); err != nil {
 		return nil, err
 	}
 	var view *mvcc.View

@@ -48,7 +48,10 @@ type Batch struct {
 	// from a store.
 	Pull bool `protobuf:"varint,11,opt,name=pull,proto3" json:"pull,omitempty"`
 	// History is the publisher's history ID; 0 if it is unknown.
-	History       uint64 `protobuf:"varint,12,opt,name=history,proto3" json:"history,omitempty"`
+	History uint64 `protobuf:"varint,12,opt,name=history,proto3" json:"history,omitempty"`
+	// Prev_term is the term of the entry at prev_index. If it is set, all entries of the batch have the term of at.
+	// Releases before 0.4.0 send 0.
+	PrevTerm      uint64 `protobuf:"varint,13,opt,name=prev_term,json=prevTerm,proto3" json:"prev_term,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -163,6 +166,13 @@ func (x *Batch) GetPull() bool {
 func (x *Batch) GetHistory() uint64 {
 	if x != nil {
 		return x.History
+	}
+	return 0
+}
+
+func (x *Batch) GetPrevTerm() uint64 {
+	if x != nil {
+		return x.PrevTerm
 	}
 	return 0
 }
@@ -295,7 +305,7 @@ var File_buspb_bus_proto protoreflect.FileDescriptor
 
 const file_buspb_bus_proto_rawDesc = "" +
 	"\n" +
-	"\x0fbuspb/bus.proto\x12\x0equartet.bus.v1\x1a\x0flogpb/log.proto\"\xa5\x03\n" +
+	"\x0fbuspb/bus.proto\x12\x0equartet.bus.v1\x1a\x0flogpb/log.proto\"\xc2\x03\n" +
 	"\x05Batch\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\x04R\tclusterId\x12%\n" +
@@ -311,7 +321,8 @@ const file_buspb_bus_proto_rawDesc = "" +
 	"\trevisions\x18\n" +
 	" \x03(\v2\x18.quartet.bus.v1.RevisionR\trevisions\x12\x12\n" +
 	"\x04pull\x18\v \x01(\bR\x04pull\x12\x18\n" +
-	"\ahistory\x18\f \x01(\x04R\ahistory\"U\n" +
+	"\ahistory\x18\f \x01(\x04R\ahistory\x12\x1b\n" +
+	"\tprev_term\x18\r \x01(\x04R\bprevTerm\"U\n" +
 	"\bRevision\x12\x1a\n" +
 	"\brevision\x18\x01 \x01(\x03R\brevision\x12-\n" +
 	"\x06events\x18\x02 \x03(\v2\x15.quartet.bus.v1.EventR\x06events\"Z\n" +

@@ -175,7 +175,11 @@ type InquireResponse struct {
 	// Cluster_id is the ID of the cluster that the member's configuration would create.
 	ClusterId uint64 `protobuf:"varint,2,opt,name=cluster_id,json=clusterId,proto3" json:"cluster_id,omitempty"`
 	// Waits tells an operator why the member has no log, and what it waits for.
-	Waits         string `protobuf:"bytes,3,opt,name=waits,proto3" json:"waits,omitempty"`
+	Waits string `protobuf:"bytes,3,opt,name=waits,proto3" json:"waits,omitempty"`
+	// Process is a random number that identifies the responding process. Release 0.3.0 sends 0.
+	Process uint64 `protobuf:"fixed64,4,opt,name=process,proto3" json:"process,omitempty"`
+	// Join_only is true if the member's configuration says that its cluster exists.
+	JoinOnly      bool `protobuf:"varint,5,opt,name=join_only,json=joinOnly,proto3" json:"join_only,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -231,6 +235,20 @@ func (x *InquireResponse) GetWaits() string {
 	return ""
 }
 
+func (x *InquireResponse) GetProcess() uint64 {
+	if x != nil {
+		return x.Process
+	}
+	return 0
+}
+
+func (x *InquireResponse) GetJoinOnly() bool {
+	if x != nil {
+		return x.JoinOnly
+	}
+	return false
+}
+
 type AdmitRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Member has the caller's name, peer URLs and addresses, and the cause of the replacement.
@@ -241,6 +259,8 @@ type AdmitRequest struct {
 	ReplaceOnly bool `protobuf:"varint,3,opt,name=replace_only,json=replaceOnly,proto3" json:"replace_only,omitempty"`
 	// Repairs_per_day limits the replacements of the caller within 24 hours.
 	RepairsPerDay int64 `protobuf:"varint,4,opt,name=repairs_per_day,json=repairsPerDay,proto3" json:"repairs_per_day,omitempty"`
+	// Process is that of the caller's InquireResponse.
+	Process       uint64 `protobuf:"fixed64,5,opt,name=process,proto3" json:"process,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -299,6 +319,13 @@ func (x *AdmitRequest) GetReplaceOnly() bool {
 func (x *AdmitRequest) GetRepairsPerDay() int64 {
 	if x != nil {
 		return x.RepairsPerDay
+	}
+	return 0
+}
+
+func (x *AdmitRequest) GetProcess() uint64 {
+	if x != nil {
+		return x.Process
 	}
 	return 0
 }
@@ -1235,7 +1262,10 @@ type DeliverResponse struct {
 	// Publish tells the store to publish what it applies on the bus.
 	Publish bool `protobuf:"varint,7,opt,name=publish,proto3" json:"publish,omitempty"`
 	// History is the log's history ID; see Status.
-	History       uint64 `protobuf:"varint,8,opt,name=history,proto3" json:"history,omitempty"`
+	History uint64 `protobuf:"varint,8,opt,name=history,proto3" json:"history,omitempty"`
+	// Unconfirmed is true until a leader has accepted the member's log since the member started. The cluster may
+	// have continued without the entries of such a log. Releases before 0.4.0 send false.
+	Unconfirmed   bool `protobuf:"varint,9,opt,name=unconfirmed,proto3" json:"unconfirmed,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1324,6 +1354,13 @@ func (x *DeliverResponse) GetHistory() uint64 {
 		return x.History
 	}
 	return 0
+}
+
+func (x *DeliverResponse) GetUnconfirmed() bool {
+	if x != nil {
+		return x.Unconfirmed
+	}
+	return false
 }
 
 type Entry struct {
@@ -1502,7 +1539,15 @@ type Status struct {
 	// began empty, or if release 0.1.0 or 0.2.0 created it.
 	Seed uint64 `protobuf:"varint,21,opt,name=seed,proto3" json:"seed,omitempty"`
 	// Self_heal is true if the member runs with --self-heal.
-	SelfHeal      bool `protobuf:"varint,22,opt,name=self_heal,json=selfHeal,proto3" json:"self_heal,omitempty"`
+	SelfHeal bool `protobuf:"varint,22,opt,name=self_heal,json=selfHeal,proto3" json:"self_heal,omitempty"`
+	// Store_missing is true until the local store has shown a position from which the log can continue.
+	StoreMissing bool `protobuf:"varint,23,opt,name=store_missing,json=storeMissing,proto3" json:"store_missing,omitempty"`
+	// Unlisted names the members that the configuration of this self-healing member lacks.
+	Unlisted []string `protobuf:"bytes,24,rep,name=unlisted,proto3" json:"unlisted,omitempty"`
+	// Auto_restored is true if empty members began this epoch from a backup, without an operator.
+	AutoRestored bool `protobuf:"varint,25,opt,name=auto_restored,json=autoRestored,proto3" json:"auto_restored,omitempty"`
+	// Unconfirmed is that of DeliverResponse. The term of such a member may be one that the cluster has abandoned.
+	Unconfirmed   bool `protobuf:"varint,26,opt,name=unconfirmed,proto3" json:"unconfirmed,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1691,6 +1736,34 @@ func (x *Status) GetSelfHeal() bool {
 	return false
 }
 
+func (x *Status) GetStoreMissing() bool {
+	if x != nil {
+		return x.StoreMissing
+	}
+	return false
+}
+
+func (x *Status) GetUnlisted() []string {
+	if x != nil {
+		return x.Unlisted
+	}
+	return nil
+}
+
+func (x *Status) GetAutoRestored() bool {
+	if x != nil {
+		return x.AutoRestored
+	}
+	return false
+}
+
+func (x *Status) GetUnconfirmed() bool {
+	if x != nil {
+		return x.Unconfirmed
+	}
+	return false
+}
+
 // Member is one row of the membership, which lives in the log and nowhere else.
 type Member struct {
 	state    protoimpl.MessageState `protogen:"open.v1"`
@@ -1723,7 +1796,9 @@ type Member struct {
 	ReplaceCause string  `protobuf:"bytes,15,opt,name=replace_cause,json=replaceCause,proto3" json:"replace_cause,omitempty"`
 	// Client_urls are the last known URLs of the member's gateways. Releases 0.1.0 and 0.2.0 store and
 	// forward them as an unknown field.
-	ClientUrls    []string `protobuf:"bytes,16,rep,name=client_urls,json=clientUrls,proto3" json:"client_urls,omitempty"`
+	ClientUrls []string `protobuf:"bytes,16,rep,name=client_urls,json=clientUrls,proto3" json:"client_urls,omitempty"`
+	// Token is a hash of the cluster token with which the member runs. It is 0 for releases before 0.4.0.
+	Token         uint64 `protobuf:"fixed64,17,opt,name=token,proto3" json:"token,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1870,6 +1945,13 @@ func (x *Member) GetClientUrls() []string {
 	return nil
 }
 
+func (x *Member) GetToken() uint64 {
+	if x != nil {
+		return x.Token
+	}
+	return 0
+}
+
 type RecordClientURLsRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Id            uint64                 `protobuf:"varint,1,opt,name=id,proto3" json:"id,omitempty"`
@@ -1963,23 +2045,26 @@ var File_consensuspb_consensus_proto protoreflect.FileDescriptor
 const file_consensuspb_consensus_proto_rawDesc = "" +
 	"\n" +
 	"\x1bconsensuspb/consensus.proto\x12\x14quartet.consensus.v1\x1a\x0flogpb/log.proto\"\x10\n" +
-	"\x0eInquireRequest\"\xc8\x01\n" +
+	"\x0eInquireRequest\"\xff\x01\n" +
 	"\x0fInquireResponse\x12G\n" +
 	"\acontent\x18\x01 \x01(\x0e2-.quartet.consensus.v1.InquireResponse.ContentR\acontent\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x02 \x01(\x04R\tclusterId\x12\x14\n" +
-	"\x05waits\x18\x03 \x01(\tR\x05waits\"7\n" +
+	"\x05waits\x18\x03 \x01(\tR\x05waits\x12\x18\n" +
+	"\aprocess\x18\x04 \x01(\x06R\aprocess\x12\x1b\n" +
+	"\tjoin_only\x18\x05 \x01(\bR\bjoinOnly\"7\n" +
 	"\aContent\x12\v\n" +
 	"\aUNKNOWN\x10\x00\x12\t\n" +
 	"\x05EMPTY\x10\x01\x12\b\n" +
 	"\x04DATA\x10\x02\x12\n" +
 	"\n" +
-	"\x06BACKUP\x10\x03\"\xa9\x01\n" +
+	"\x06BACKUP\x10\x03\"\xc3\x01\n" +
 	"\fAdmitRequest\x124\n" +
 	"\x06member\x18\x01 \x01(\v2\x1c.quartet.consensus.v1.MemberR\x06member\x12\x18\n" +
 	"\ahistory\x18\x02 \x01(\x04R\ahistory\x12!\n" +
 	"\freplace_only\x18\x03 \x01(\bR\vreplaceOnly\x12&\n" +
-	"\x0frepairs_per_day\x18\x04 \x01(\x03R\rrepairsPerDay\"\x0f\n" +
+	"\x0frepairs_per_day\x18\x04 \x01(\x03R\rrepairsPerDay\x12\x18\n" +
+	"\aprocess\x18\x05 \x01(\x06R\aprocess\"\x0f\n" +
 	"\rAdmitResponse\"\x14\n" +
 	"\x12ListMembersRequest\"\x80\x01\n" +
 	"\x10AddMemberRequest\x12\x1b\n" +
@@ -2032,7 +2117,7 @@ const file_consensuspb_consensus_proto_rawDesc = "" +
 	"\x05index\x18\x04 \x01(\x04R\x05index\"q\n" +
 	"\x0fDeliverProgress\x12/\n" +
 	"\aapplied\x18\x01 \x01(\v2\x15.quartet.log.v1.LogIDR\aapplied\x12-\n" +
-	"\x06synced\x18\x02 \x01(\v2\x15.quartet.log.v1.LogIDR\x06synced\"\xfa\x01\n" +
+	"\x06synced\x18\x02 \x01(\v2\x15.quartet.log.v1.LogIDR\x06synced\"\x9c\x02\n" +
 	"\x0fDeliverResponse\x12\x14\n" +
 	"\x05epoch\x18\x01 \x01(\x04R\x05epoch\x12\x1d\n" +
 	"\n" +
@@ -2042,13 +2127,14 @@ const file_consensuspb_consensus_proto_rawDesc = "" +
 	"\x06commit\x18\x05 \x01(\x04R\x06commit\x12\x12\n" +
 	"\x04term\x18\x06 \x01(\x04R\x04term\x12\x18\n" +
 	"\apublish\x18\a \x01(\bR\apublish\x12\x18\n" +
-	"\ahistory\x18\b \x01(\x04R\ahistory\"K\n" +
+	"\ahistory\x18\b \x01(\x04R\ahistory\x12 \n" +
+	"\vunconfirmed\x18\t \x01(\bR\vunconfirmed\"K\n" +
 	"\x05Entry\x12\x14\n" +
 	"\x05index\x18\x01 \x01(\x04R\x05index\x12\x12\n" +
 	"\x04term\x18\x02 \x01(\x04R\x04term\x12\x18\n" +
 	"\apayload\x18\x03 \x01(\fR\apayload\"\x10\n" +
 	"\x0eObserveRequest\"\x12\n" +
-	"\x10GetStatusRequest\"\x86\x06\n" +
+	"\x10GetStatusRequest\"\x8e\a\n" +
 	"\x06Status\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\x04R\tclusterId\x12\x1b\n" +
@@ -2073,7 +2159,11 @@ const file_consensuspb_consensus_proto_rawDesc = "" +
 	"\x05waits\x18\x13 \x03(\v2'.quartet.consensus.v1.Status.WaitsEntryR\x05waits\x12\x18\n" +
 	"\ahistory\x18\x14 \x01(\x04R\ahistory\x12\x12\n" +
 	"\x04seed\x18\x15 \x01(\x04R\x04seed\x12\x1b\n" +
-	"\tself_heal\x18\x16 \x01(\bR\bselfHeal\x1a8\n" +
+	"\tself_heal\x18\x16 \x01(\bR\bselfHeal\x12#\n" +
+	"\rstore_missing\x18\x17 \x01(\bR\fstoreMissing\x12\x1a\n" +
+	"\bunlisted\x18\x18 \x03(\tR\bunlisted\x12#\n" +
+	"\rauto_restored\x18\x19 \x01(\bR\fautoRestored\x12 \n" +
+	"\vunconfirmed\x18\x1a \x01(\bR\vunconfirmed\x1a8\n" +
 	"\n" +
 	"WaitsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\x04R\x03key\x12\x14\n" +
@@ -2083,7 +2173,7 @@ const file_consensuspb_consensus_proto_rawDesc = "" +
 	"\tCANDIDATE\x10\x01\x12\n" +
 	"\n" +
 	"\x06LEADER\x10\x02\x12\v\n" +
-	"\aLEARNER\x10\x03\"\xe6\x03\n" +
+	"\aLEARNER\x10\x03\"\xfc\x03\n" +
 	"\x06Member\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x1b\n" +
@@ -2102,7 +2192,8 @@ const file_consensuspb_consensus_proto_rawDesc = "" +
 	"\breplaced\x18\x0e \x03(\x03R\breplaced\x12#\n" +
 	"\rreplace_cause\x18\x0f \x01(\tR\freplaceCause\x12\x1f\n" +
 	"\vclient_urls\x18\x10 \x03(\tR\n" +
-	"clientUrls\"J\n" +
+	"clientUrls\x12\x14\n" +
+	"\x05token\x18\x11 \x01(\x06R\x05token\"J\n" +
 	"\x17RecordClientURLsRequest\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x1f\n" +
 	"\vclient_urls\x18\x02 \x03(\tR\n" +

@@ -240,6 +240,8 @@ type Member struct {
 	LastSeen int64 `protobuf:"varint,24,opt,name=last_seen,json=lastSeen,proto3" json:"last_seen,omitempty"`
 	// Running_repair describes the repair or state transfer in progress.
 	RunningRepair string `protobuf:"bytes,25,opt,name=running_repair,json=runningRepair,proto3" json:"running_repair,omitempty"`
+	// Warning describes a risk in the configuration of a member that works.
+	Warning       string `protobuf:"bytes,26,opt,name=warning,proto3" json:"warning,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -449,6 +451,13 @@ func (x *Member) GetRunningRepair() string {
 	return ""
 }
 
+func (x *Member) GetWarning() string {
+	if x != nil {
+		return x.Warning
+	}
+	return ""
+}
+
 type Gateway struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Name  string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
@@ -540,7 +549,7 @@ const file_gatewaypb_gateway_proto_rawDesc = "" +
 	"\x06alarms\x18\t \x03(\tR\x06alarms\x12\x16\n" +
 	"\x06advice\x18\n" +
 	" \x01(\tR\x06advice\x12\x1c\n" +
-	"\tcollected\x18\v \x01(\x03R\tcollected\"\xb1\x05\n" +
+	"\tcollected\x18\v \x01(\x03R\tcollected\"\xcb\x05\n" +
 	"\x06Member\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x12\n" +
@@ -571,7 +580,8 @@ const file_gatewaypb_gateway_proto_rawDesc = "" +
 	"\arepairs\x18\x16 \x03(\tR\arepairs\x12!\n" +
 	"\fraft_running\x18\x17 \x01(\bR\vraftRunning\x12\x1b\n" +
 	"\tlast_seen\x18\x18 \x01(\x03R\blastSeen\x12%\n" +
-	"\x0erunning_repair\x18\x19 \x01(\tR\rrunningRepair\"r\n" +
+	"\x0erunning_repair\x18\x19 \x01(\tR\rrunningRepair\x12\x18\n" +
+	"\awarning\x18\x1a \x01(\tR\awarning\"r\n" +
 	"\aGateway\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x16\n" +
 	"\x06member\x18\x02 \x01(\tR\x06member\x12\x1f\n" +

@@ -433,8 +433,10 @@ type ReadBatch struct {
 	MinIndex uint64 `protobuf:"varint,1,opt,name=min_index,json=minIndex,proto3" json:"min_index,omitempty"`
 	Epoch    uint64 `protobuf:"varint,2,opt,name=epoch,proto3" json:"epoch,omitempty"`
 	// Min_revision is the asker's floor: it has answered with this revision.
-	MinRevision   int64          `protobuf:"varint,3,opt,name=min_revision,json=minRevision,proto3" json:"min_revision,omitempty"`
-	Reads         []*ReadRequest `protobuf:"bytes,4,rep,name=reads,proto3" json:"reads,omitempty"`
+	MinRevision int64          `protobuf:"varint,3,opt,name=min_revision,json=minRevision,proto3" json:"min_revision,omitempty"`
+	Reads       []*ReadRequest `protobuf:"bytes,4,rep,name=reads,proto3" json:"reads,omitempty"`
+	// Min_term is the term of the entry at min_index; 0 if the caller does not know it.
+	MinTerm       uint64 `protobuf:"varint,5,opt,name=min_term,json=minTerm,proto3" json:"min_term,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -495,6 +497,13 @@ func (x *ReadBatch) GetReads() []*ReadRequest {
 		return x.Reads
 	}
 	return nil
+}
+
+func (x *ReadBatch) GetMinTerm() uint64 {
+	if x != nil {
+		return x.MinTerm
+	}
+	return 0
 }
 
 type ReadRequest struct {
@@ -767,7 +776,9 @@ type ScanRequest struct {
 	FirstKeys uint32 `protobuf:"varint,8,opt,name=first_keys,json=firstKeys,proto3" json:"first_keys,omitempty"`
 	// Read, in place of a range, is one of another kind whose answer was large.
 	// The chunks' kvs are then the pieces of its body.
-	Read          *ReadRequest `protobuf:"bytes,9,opt,name=read,proto3" json:"read,omitempty"`
+	Read *ReadRequest `protobuf:"bytes,9,opt,name=read,proto3" json:"read,omitempty"`
+	// Min_term is that of ReadBatch.
+	MinTerm       uint64 `protobuf:"varint,10,opt,name=min_term,json=minTerm,proto3" json:"min_term,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -863,6 +874,13 @@ func (x *ScanRequest) GetRead() *ReadRequest {
 		return x.Read
 	}
 	return nil
+}
+
+func (x *ScanRequest) GetMinTerm() uint64 {
+	if x != nil {
+		return x.MinTerm
+	}
+	return 0
 }
 
 type ScanChunk struct {
@@ -1977,8 +1995,10 @@ type Status struct {
 	Kept []string `protobuf:"bytes,33,rep,name=kept,proto3" json:"kept,omitempty"`
 	// Packed_copy_bytes is copy_bytes for a packed export. It is 0 if the store cannot send one.
 	PackedCopyBytes int64 `protobuf:"varint,34,opt,name=packed_copy_bytes,json=packedCopyBytes,proto3" json:"packed_copy_bytes,omitempty"`
-	unknownFields   protoimpl.UnknownFields
-	sizeCache       protoimpl.SizeCache
+	// Unconfirmed is that of Heartbeat.
+	Unconfirmed   bool `protobuf:"varint,35,opt,name=unconfirmed,proto3" json:"unconfirmed,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Status) Reset() {
@@ -2247,6 +2267,13 @@ func (x *Status) GetPackedCopyBytes() int64 {
 		return x.PackedCopyBytes
 	}
 	return 0
+}
+
+func (x *Status) GetUnconfirmed() bool {
+	if x != nil {
+		return x.Unconfirmed
+	}
+	return false
 }
 
 // Repair is a finished repair of a store.
@@ -2698,8 +2725,10 @@ func (*ObserveRequest) Descriptor() ([]byte, []int) {
 type Heartbeat struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Cluster_id is 0 before the first entry.
-	ClusterId     uint64       `protobuf:"varint,1,opt,name=cluster_id,json=clusterId,proto3" json:"cluster_id,omitempty"`
-	Applied       *logpb.LogID `protobuf:"bytes,2,opt,name=applied,proto3" json:"applied,omitempty"`
+	ClusterId uint64       `protobuf:"varint,1,opt,name=cluster_id,json=clusterId,proto3" json:"cluster_id,omitempty"`
+	Applied   *logpb.LogID `protobuf:"bytes,2,opt,name=applied,proto3" json:"applied,omitempty"`
+	// Unconfirmed is true until the position is known to be in the cluster's current log.
+	Unconfirmed   bool `protobuf:"varint,3,opt,name=unconfirmed,proto3" json:"unconfirmed,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2746,6 +2775,13 @@ func (x *Heartbeat) GetApplied() *logpb.LogID {
 		return x.Applied
 	}
 	return nil
+}
+
+func (x *Heartbeat) GetUnconfirmed() bool {
+	if x != nil {
+		return x.Unconfirmed
+	}
+	return false
 }
 
 type TokenExpiries_Token struct {
@@ -2838,12 +2874,13 @@ const file_storepb_store_proto_rawDesc = "" +
 	"\x04Fate\x12\v\n" +
 	"\aAPPLIED\x10\x00\x12\b\n" +
 	"\x04LOST\x10\x01\x12\a\n" +
-	"\x03GAP\x10\x02\"\x96\x01\n" +
+	"\x03GAP\x10\x02\"\xb1\x01\n" +
 	"\tReadBatch\x12\x1b\n" +
 	"\tmin_index\x18\x01 \x01(\x04R\bminIndex\x12\x14\n" +
 	"\x05epoch\x18\x02 \x01(\x04R\x05epoch\x12!\n" +
 	"\fmin_revision\x18\x03 \x01(\x03R\vminRevision\x123\n" +
-	"\x05reads\x18\x04 \x03(\v2\x1d.quartet.store.v1.ReadRequestR\x05reads\"\x81\x02\n" +
+	"\x05reads\x18\x04 \x03(\v2\x1d.quartet.store.v1.ReadRequestR\x05reads\x12\x19\n" +
+	"\bmin_term\x18\x05 \x01(\x04R\aminTerm\"\x81\x02\n" +
 	"\vReadRequest\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x126\n" +
 	"\x04kind\x18\x02 \x01(\x0e2\".quartet.store.v1.ReadRequest.KindR\x04kind\x12\x12\n" +
@@ -2875,7 +2912,7 @@ const file_storepb_store_proto_rawDesc = "" +
 	"\brevision\x18\x02 \x01(\x03R\brevision\x12\x14\n" +
 	"\x05error\x18\x03 \x01(\tR\x05error\x12\x12\n" +
 	"\x04body\x18\x04 \x01(\fR\x04body\x12\x14\n" +
-	"\x05large\x18\x05 \x01(\bR\x05large\"\xa5\x02\n" +
+	"\x05large\x18\x05 \x01(\bR\x05large\"\xc0\x02\n" +
 	"\vScanRequest\x12\x1b\n" +
 	"\tmin_index\x18\x01 \x01(\x04R\bminIndex\x12\x14\n" +
 	"\x05epoch\x18\x02 \x01(\x04R\x05epoch\x12!\n" +
@@ -2887,7 +2924,9 @@ const file_storepb_store_proto_rawDesc = "" +
 	"chunkBytes\x12\x1d\n" +
 	"\n" +
 	"first_keys\x18\b \x01(\rR\tfirstKeys\x121\n" +
-	"\x04read\x18\t \x01(\v2\x1d.quartet.store.v1.ReadRequestR\x04read\"\xa8\x01\n" +
+	"\x04read\x18\t \x01(\v2\x1d.quartet.store.v1.ReadRequestR\x04read\x12\x19\n" +
+	"\bmin_term\x18\n" +
+	" \x01(\x04R\aminTerm\"\xa8\x01\n" +
 	"\tScanChunk\x12\x10\n" +
 	"\x03kvs\x18\x01 \x01(\fR\x03kvs\x12\x12\n" +
 	"\x04keys\x18\x02 \x01(\rR\x04keys\x12\x1a\n" +
@@ -2966,7 +3005,7 @@ const file_storepb_store_proto_rawDesc = "" +
 	"\x03key\x18\x01 \x01(\fR\x03key\x12\x14\n" +
 	"\x05stamp\x18\x02 \x01(\x04R\x05stamp\x12\x14\n" +
 	"\x05value\x18\x03 \x01(\fR\x05value\"\x12\n" +
-	"\x10GetStatusRequest\"\xe5\b\n" +
+	"\x10GetStatusRequest\"\x87\t\n" +
 	"\x06Status\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\x04R\tclusterId\x12\x1b\n" +
@@ -3008,7 +3047,8 @@ const file_storepb_store_proto_rawDesc = "" +
 	"\x0erepair_blocked\x18\x1f \x01(\bR\rrepairBlocked\x122\n" +
 	"\arepairs\x18  \x03(\v2\x18.quartet.store.v1.RepairR\arepairs\x12\x12\n" +
 	"\x04kept\x18! \x03(\tR\x04kept\x12*\n" +
-	"\x11packed_copy_bytes\x18\" \x01(\x03R\x0fpackedCopyBytes\"2\n" +
+	"\x11packed_copy_bytes\x18\" \x01(\x03R\x0fpackedCopyBytes\x12 \n" +
+	"\vunconfirmed\x18# \x01(\bR\vunconfirmed\"2\n" +
 	"\x06Repair\x12\x12\n" +
 	"\x04time\x18\x01 \x01(\x03R\x04time\x12\x14\n" +
 	"\x05cause\x18\x02 \x01(\tR\x05cause\"3\n" +
@@ -3032,11 +3072,12 @@ const file_storepb_store_proto_rawDesc = "" +
 	"\x14WaitCompactedRequest\x12)\n" +
 	"\x10compact_revision\x18\x01 \x01(\x03R\x0fcompactRevision\"\x17\n" +
 	"\x15WaitCompactedResponse\"\x10\n" +
-	"\x0eObserveRequest\"[\n" +
+	"\x0eObserveRequest\"}\n" +
 	"\tHeartbeat\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\x04R\tclusterId\x12/\n" +
-	"\aapplied\x18\x02 \x01(\v2\x15.quartet.log.v1.LogIDR\aapplied2\xf4\a\n" +
+	"\aapplied\x18\x02 \x01(\v2\x15.quartet.log.v1.LogIDR\aapplied\x12 \n" +
+	"\vunconfirmed\x18\x03 \x01(\bR\vunconfirmed2\xf4\a\n" +
 	"\x05Store\x12O\n" +
 	"\bOutcomes\x12!.quartet.store.v1.OutcomesRequest\x1a\x1e.quartet.store.v1.OutcomeBatch0\x01\x12F\n" +
 	"\x04Read\x12\x1b.quartet.store.v1.ReadBatch\x1a\x1d.quartet.store.v1.ReadResults(\x010\x01\x12D\n" +

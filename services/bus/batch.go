@@ -21,6 +21,7 @@ func withoutRevisions(b *buspb.Batch) *buspb.Batch {
 		History:         b.History,
 		At:              b.At,
 		PrevIndex:       b.PrevIndex,
+		PrevTerm:        b.PrevTerm,
 		PrevRevision:    b.PrevRevision,
 		Revision:        b.Revision,
 		CompactRevision: b.CompactRevision,
@@ -38,7 +39,7 @@ func from(p Position, b *buspb.Batch) *buspb.Batch {
 		return b
 	}
 	c := withoutRevisions(b)
-	c.PrevIndex, c.PrevRevision = uint64(p.At.Index), p.Revision
+	c.PrevIndex, c.PrevTerm, c.PrevRevision = uint64(p.At.Index), 0, p.Revision
 	has := sort.Search(len(b.Revisions), func(i int) bool { return b.Revisions[i].Revision > p.Revision })
 	c.Revisions = b.Revisions[has:]
 	return c
@@ -53,5 +54,22 @@ func positionAfter(b *buspb.Batch) Position {
 		AuthRevision:    b.AuthRevision,
 		AlarmVersion:    b.AlarmVersion,
 		Term:            logid.Term(b.RaftTerm),
+	}
+}
+
+// contradicts reports whether the log from which b comes lacks the entry at. b must be of the same epoch, and
+// must not be of an earlier term. A batch that begins after the entry shows nothing.
+func contradicts(b *buspb.Batch, at logid.ID) bool {
+	switch index, term := uint64(at.Index), uint64(at.Term); {
+	case index == 0:
+		return false
+	case b.At.Index <= index:
+		return b.At.Term > term
+	case b.PrevTerm == 0 || b.PrevIndex > index:
+		return false
+	case b.PrevIndex == index:
+		return b.PrevTerm != term
+	default:
+		return b.At.Term != term
 	}
 }

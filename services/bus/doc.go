@@ -6,7 +6,7 @@
 // hold even while it is down. A Reader turns the received batches into a sequence without gaps. Three
 // properties make this possible:
 //
-//   - Every batch contains the log position at which it ends, and the index and revision before it.
+//   - Every batch contains the log position at which it ends, and the position and revision before it.
 //   - An idle publisher sends its position every HeartbeatEvery, which reveals a lost final batch.
 //   - Every store can resend recent batches from memory (Store.Follow).
 //
@@ -28,7 +28,8 @@
 //  1. A Sink receives a contiguous sequence. Each batch starts where the previous batch ended, unless there
 //     was a Reset between them.
 //  2. A Sink never receives a revision twice, and never receives a batch of another cluster.
-//  3. Within one epoch, the position of a Sink never decreases, unless a store's history contradicts it.
+//  3. Within one epoch, the position of a Sink never decreases. If a store's log contradicts that position,
+//     the Reader fails, because the Sink has passed on changes that no longer exist.
 //  4. A publisher never waits for a subscriber.
 //
 // # Goroutines

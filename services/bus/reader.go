@@ -63,8 +63,7 @@ type Sink interface {
 	Accept(ctx context.Context, b *buspb.Batch) error
 	// Reset says that what lies between the Sink's position and p cannot be had
 	// as batches: the Sink must fetch the state or the history up to p from a
-	// store. The batches after p follow. P is below the Sink's position only if
-	// the store's history contradicts the Sink's.
+	// store. The batches after p follow.
 	Reset(ctx context.Context, p Position) error
 }
 
@@ -145,8 +144,8 @@ func NewReader(c ReaderConfig) *Reader {
 // Pulls is how many times a store was asked since the start.
 func (r *Reader) Pulls() int64 { return r.pulls.Load() }
 
-// Run reads until ctx ends or the Sink returns an error, and returns that. It is
-// called once.
+// Run reads until ctx ends or the Sink returns an error. It returns cluster.ErrReplaced if a store shows that
+// the Sink has received entries which the cluster has lost. It may be called once.
 func (r *Reader) Run(ctx context.Context, sink Sink) error {
 	ctx, fail := context.WithCancel(ctx)
 	defer fail()

@@ -2,11 +2,13 @@ package bus
 
 import (
 	"context"
+	"fmt"
 	"sync"
 	"time"
 
 	"github.com/quartet-kv/quartet/proto/buspb"
 	"github.com/quartet-kv/quartet/services/clock"
+	"github.com/quartet-kv/quartet/services/cluster"
 	"github.com/quartet-kv/quartet/services/invariant"
 	"github.com/quartet-kv/quartet/services/logid"
 )
@@ -35,13 +37,11 @@ type sequence struct {
 	// If rebase is set, the first batch of that feed is the position to reset to.
 	stopPull context.CancelFunc
 	rebase   bool
-	// contradicted: a store's history differs from the Sink's at its position.
-	contradicted bool
-	retry        *clock.Backoff
-	retrying     bool // no pull starts before retryAt fires
-	retryAt      *time.Timer
-	quiet        *time.Timer // fires when the feed says nothing
-	silence      *time.Timer // fires when the bus says nothing
+	retry    *clock.Backoff
+	retrying bool // no pull starts before retryAt fires
+	retryAt  *time.Timer
+	quiet    *time.Timer // fires when the feed says nothing
+	silence  *time.Timer // fires when the bus says nothing
 
 	// mark is what a store had at marked.
 	mark   logid.ID
@@ -157,14 +157,13 @@ func (s *sequence) onPullEnd(err error) {
 	s.retryAt.Reset(s.retry.Next())
 }
 
-// onBase takes a store's current position as the new one, unless that store is
-// itself behind the Sink.
+// onBase resets the Sink to a store's current position, unless that position is not beyond the Sink's.
 func (s *sequence) onBase(ctx context.Context, b *buspb.Batch) error {
 	if !s.ours(b) {
 		return nil
 	}
-	p := positionAfter(b)
-	if s.known && !s.contradicted && (p.At.Epoch < s.position.At.Epoch || p.At.Epoch == s.position.At.Epoch && p.At.Index <= s.position.At.Index) {
+	p, at := positionAfter(b), s.position.At
+	if s.known && (!at.Before(p.At) || p.At.Epoch == at.Epoch && p.At.Index <= at.Index) {
 		s.rebase = false
 		_, err := s.consider(ctx, b, fromStore) // it may catch up, and has told our term at least
 		return err
@@ -178,7 +177,7 @@ func (s *sequence) reset(ctx context.Context, p Position) error {
 		return err
 	}
 	s.known, s.position = true, p
-	s.rebase, s.contradicted = false, false
+	s.rebase = false
 	return s.drain(ctx)
 }
 
@@ -206,10 +205,16 @@ func (s *sequence) consider(ctx context.Context, b *buspb.Batch, by source) (met
 		return false, nil
 	case at.Epoch > s.position.At.Epoch:
 		return true, s.reset(ctx, positionAfter(b))
-	case at.Index < s.position.At.Index:
+	case at.Before(s.position.At):
+		return false, nil
+	case contradicts(b, s.position.At):
+		if by == fromStore {
+			return false, fmt.Errorf("the log has lost the entry %s of the change feed: %w", s.position.At, cluster.ErrReplaced)
+		}
+		s.startPull(ctx) // the publisher may be the one that is wrong
 		return false, nil
 	case at.Index == s.position.At.Index:
-		return s.onSamePlace(ctx, b, at)
+		return s.onSamePlace(ctx, b)
 	case b.PrevIndex > uint64(s.position.At.Index):
 		if by == fromBus {
 			s.keep(b)
@@ -226,17 +231,8 @@ func (s *sequence) consider(ctx context.Context, b *buspb.Batch, by source) (met
 	return true, s.drain(ctx)
 }
 
-// onSamePlace judges a heartbeat or a repetition.
-func (s *sequence) onSamePlace(ctx context.Context, b *buspb.Batch, at logid.ID) (met bool, err error) {
-	if at.Term != s.position.At.Term {
-		if s.contradicted {
-			return false, nil // a store is being asked where to go on
-		}
-		s.reader.log.Error("the change feed has a different term at a known index; resetting the change feed from a store", "mine", s.position.At.String(), "theirs", at.String())
-		s.contradicted, s.rebase = true, true
-		s.restartPull(ctx)
-		return false, nil
-	}
+// onSamePlace handles a heartbeat or a repeated batch, which can only report a new Raft term.
+func (s *sequence) onSamePlace(ctx context.Context, b *buspb.Batch) (met bool, err error) {
 	if term := logid.Term(b.RaftTerm); term > s.position.Term {
 		c := from(s.position, withoutRevisions(b))
 		c.Pull = false
@@ -293,7 +289,7 @@ func (s *sequence) drain(ctx context.Context) error {
 		for _, b := range s.ahead {
 			at := logid.FromProto(b.At)
 			switch {
-			case at.Epoch != s.position.At.Epoch || at.Index <= s.position.At.Index:
+			case at.Epoch != s.position.At.Epoch || !s.position.At.Before(at) || contradicts(b, s.position.At):
 				s.aheadBytes -= SizeOf(b)
 			case b.PrevIndex <= uint64(s.position.At.Index) && !b.Pull:
 				if err := s.accept(ctx, b); err != nil {

@@ -377,9 +377,9 @@ var (
 	errOtherHistory = errors.New("cluster: the member has a different history")
 )
 
-// ErrReplaced says that the members have another history than was known, and not a later
-// epoch of it. What was kept of the old one cannot be told from the new.
-var ErrReplaced = errors.New("the cluster was restored or recreated while this daemon was running; restart the daemon")
+// ErrReplaced ends a daemon whose state depends on log entries that the cluster no longer has. A new start of the
+// daemon follows the present log.
+var ErrReplaced = errors.New("the cluster was restored, rolled back or recreated while this daemon was running; restart the daemon")
 
 // equal tells whether nothing differs that a reader of the View could see.
 func (v View) equal(o View) bool {

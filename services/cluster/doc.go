@@ -12,9 +12,9 @@
 //  2. Merge. The statuses are combined into one View, in which the highest term wins. The Directory follows
 //     one history (history.go) and ignores statuses of other histories. If no member of that history is
 //     reachable and a later epoch has a leader, the Directory switches to that epoch. If the history is
-//     replaced by one that is not a later epoch, Run returns ErrReplaced.
-//  3. Check. The Directory receives heartbeats from each member's store. It ejects a store that is silent
-//     or stays behind the others, until that store has caught up (stores.go).
+//     replaced by one that is not a later epoch, or is rolled back (rollback.go), Run returns ErrReplaced.
+//  3. Check. The Directory receives heartbeats from each member's store. It ejects a store that is silent,
+//     unconfirmed or behind the others, until that store has caught up (stores.go).
 //  4. Publish. The new View replaces the previous View, and the channel that Changed returned is closed.
 //
 // # Invariants
@@ -23,7 +23,7 @@
 //  2. The pair of epoch and term never decreases from one View to the next.
 //  3. The leader of a term is the member that the statuses of that term name. While the leader is
 //     reachable, its own status takes precedence for its term. A paused or partitioned leader is dropped as
-//     soon as any member reports a higher term.
+//     soon as any confirmed member reports a higher term.
 //  4. The member list comes from the most advanced status. Lists of different statuses are never mixed.
 //  5. The store of at least one voter is not ejected.
 //

@@ -27,6 +27,9 @@ func (m *merge) tick() {
 	if !m.anyReachable() {
 		m.absentTicks++
 	}
+	if m.lowerTicks++; !m.ledInLowerTerm() {
+		m.lowerTicks = 0
+	}
 	m.choose()
 }
 
@@ -54,10 +57,11 @@ func (m *merge) choose() {
 		return
 	}
 	m.clusterID, m.history, m.term, m.led = next.ClusterId, logid.HistoryOf(next), 0, false
+	m.applied, m.lowerTicks = logid.ID{}, 0
 	clear(m.logs)
 	m.record(next)
 	for _, o := range m.at {
-		o.status, o.reachable, o.usurped = nil, false, false
+		o.status, o.reachable, o.usurped, o.ledTerm = nil, false, false, 0
 		if o.other != nil && m.foreign(o.other) == nil {
 			m.accept(o, o.other)
 		}

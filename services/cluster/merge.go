@@ -28,6 +28,10 @@ type merge struct {
 	seedsTimedOut bool
 	// absentTicks counts the ticks since a member of the followed history was reachable.
 	absentTicks int
+	// applied is the furthest position that a store has reported within term.
+	applied logid.ID
+	// lowerTicks counts the consecutive ticks at which the only reachable leader had a term below term.
+	lowerTicks int
 }
 
 type observed struct {
@@ -39,8 +43,10 @@ type observed struct {
 	tried bool
 	// other is the current status of an address that is not in the followed history, or nil.
 	other *consensuspb.Status
-	// usurped says that it has spoken for the known history, and now leads another.
+	// usurped is set if the address has belonged to the followed history, and now belongs to an established other one.
 	usurped bool
+	// ledTerm is the last term for which the member has named a leader. It is 0 while the member is unconfirmed.
+	ledTerm uint64
 }
 
 func newMerge(c Config) *merge {
@@ -70,22 +76,31 @@ func (m *merge) on(e event) error {
 	if o.other == nil {
 		return nil
 	}
-	o.usurped = o.status != nil && o.other.Role == consensuspb.Status_LEADER && !m.eligible(o.other) && (m.local == "" || m.local == e.addr)
+	established := o.other.Leader != 0 || logid.HistoryOf(o.other).ID != 0 && m.local != "" // a joining member knows no leader yet
+	o.usurped = o.status != nil && established && !m.eligible(o.other) && (m.local == "" || m.local == e.addr)
 	if m.history.Epoch == 0 && m.eligible(o.other) {
 		return nil // no history is chosen yet
 	}
 	return m.foreign(o.other)
 }
 
-// accept takes a status of the followed history.
+// accept takes a status of the followed history. The term of an unconfirmed member does not count, because the
+// cluster may have been rolled back to an earlier one.
 func (m *merge) accept(o *observed, s *consensuspb.Status) {
 	o.status, o.reachable, o.other, m.absentTicks = s, true, nil, 0
+	if s.Leader != 0 {
+		o.ledTerm = s.Term
+	}
+	if s.Unconfirmed {
+		o.ledTerm = 0
+	} else {
+		m.term, m.led = max(m.term, logid.Term(s.Term)), m.led || s.Leader != 0
+	}
 	m.record(s)
 }
 
 func (m *merge) record(s *consensuspb.Status) {
 	m.history.ID, m.history.Seed = cmp.Or(m.history.ID, logid.HistoryOf(s).ID), cmp.Or(m.history.Seed, s.Seed)
-	m.term, m.led = max(m.term, logid.Term(s.Term)), m.led || s.Leader != 0
 	for _, member := range s.Members {
 		m.logs[member.Id] = cmp.Or(m.logs[member.Id], member.Log)
 	}
@@ -104,20 +119,22 @@ func (m *merge) foreign(s *consensuspb.Status) error {
 	return nil
 }
 
-// replaced reports whether the daemon must restart to follow another history. That is so if
-// another history has a leader where the followed one was, and no member of the followed one is
-// reachable. It is also so if the history chosen at the start never had a leader and another
-// history of the same cluster has one.
+// replaced reports whether the daemon must restart to follow another history. That is so in three cases:
+//
+//   - Another history has taken over an address of the followed one, and no member of the followed one is reachable.
+//     The local member needs no such condition, because the daemon follows only its history.
+//   - The history that was chosen at the start never had a leader, and another history of the cluster has one.
+//   - The members were rolled back.
 func (m *merge) replaced() bool {
 	for _, o := range m.at {
-		if o.usurped && !m.anyReachable() {
+		if o.usurped && (m.local != "" || !m.anyReachable()) {
 			return true
 		}
 		if m.local == "" && m.history.Epoch != 0 && !m.led && o.other.GetLeader() != 0 && o.other.ClusterId == m.clusterID {
 			return true
 		}
 	}
-	return false
+	return m.rolledBack()
 }
 
 // follow starts observers for members that have none, and stops those of
@@ -144,15 +161,16 @@ func (m *merge) follow(observe func(addr string) context.CancelFunc) {
 	}
 }
 
-// advanced is the status that has seen most of the log when it was sent.
+// advanced returns the status that had seen most of the log when it was sent. A member that names a leader has an
+// entry of that leader's term, so the term is compared before the index, as in logid.ID.Before.
 func (m *merge) advanced() *consensuspb.Status {
-	var best *consensuspb.Status
+	best := &observed{}
 	for _, o := range m.at {
-		if s := o.status; s != nil && (best == nil || compareAdvance(s, best) > 0) {
-			best = s
+		if o.status != nil && (best.status == nil || cmp.Or(cmp.Compare(o.ledTerm, best.ledTerm), compareAdvance(o.status, best.status)) > 0) {
+			best = o
 		}
 	}
-	return best
+	return best.status
 }
 
 // compareAdvance also compares MembersIndex, because a member can report a new membership before it reports the

@@ -46,14 +46,16 @@ type health int
 const (
 	well health = iota
 	behind
+	unconfirmed // its position is not known to be in the current log
 	silent
 )
 
 // beat is what the observer of a store saw: its position, or the end of the stream.
 type beat struct {
-	store   *store
-	applied logid.ID
-	err     error
+	store       *store
+	applied     logid.ID // zero if unconfirmed is set
+	unconfirmed bool
+	err         error
 }
 
 // follow has the stores of the View's members observed, and no others.
@@ -83,6 +85,8 @@ func (all stores) on(b beat, now time.Time) (changed bool) {
 		s.health = well
 	case b.err != nil:
 		s.health = silent
+	case b.unconfirmed:
+		s.health = unconfirmed
 	case s.applied.Before(s.mark):
 		if late || was != well {
 			s.health = behind
@@ -141,6 +145,7 @@ func (d *Directory) onBeat(ctx context.Context, b beat) {
 	if d.mu.merge.history.Differs(logid.History{Epoch: b.applied.Epoch}) {
 		b = beat{store: b.store, err: errOtherHistory}
 	}
+	d.mu.merge.onApplied(b.applied)
 	if d.mu.stores.on(b, time.Now()) {
 		d.publish(d.mu.stores.eject(d.mu.merge.view()))
 	}
@@ -175,11 +180,15 @@ func (d *Directory) observeStoreOnce(ctx context.Context, s *store, heard func()
 		}
 		silence.Reset(storeSilenceMax)
 		heard()
-		d.onBeat(ctx, beat{store: s, applied: logid.FromProto(h.Applied)})
+		b := beat{store: s, unconfirmed: h.Unconfirmed}
+		if !h.Unconfirmed {
+			b.applied = logid.FromProto(h.Applied)
+		}
+		d.onBeat(ctx, b)
 		return nil
 	})
 }
 
-// Applied is the furthest position of the stores that are heard, about AliveEvery old at most;
-// zero if none is.
+// Applied returns the furthest confirmed position of the stores that respond, or the zero position. It is about
+// AliveEvery old at most.
 func (d *Directory) Applied() logid.ID { return *d.applied.Load() }

@@ -90,6 +90,10 @@ func TestStoreIsEjectedWithinASecondAndTakenBack(t *testing.T) {
 			h.Applied.Index = uint64(began.UnixMilli())
 			return h, nil
 		},
+		"unconfirmed and far ahead": func(h *storepb.Heartbeat) (*storepb.Heartbeat, error) {
+			h.Unconfirmed, h.Applied.Index = true, 2*h.Applied.Index
+			return h, nil
+		},
 		"of another cluster": func(h *storepb.Heartbeat) (*storepb.Heartbeat, error) {
 			h.ClusterId, h.Applied.Epoch = 8, 2
 			return h, nil

@@ -64,13 +64,14 @@
 // that position, once and in order.
 //
 // The first response is sent immediately, with or without entries. It contains the cluster ID, the history,
-// the term, and whether this store must publish the change feed (see package bus). Later responses carry
-// entries as soon as they are committed and on this member's disk. A response is also sent when the term
-// or the publisher changes. The call fails with:
+// the term, whether a leader has accepted the member's log, and whether this store must publish the change feed
+// (see package bus). Later responses carry entries as soon as they are committed and on this member's disk. A
+// response is also sent when one of the other values changes. The call fails with:
 //
 //   - ErrLogMismatch if the position is not part of this log: the cluster, the epoch, the history ID or
-//     the term at that index differs. The store replaces its data only if the log of its local member has
-//     a later epoch, and then keeps its old files.
+//     the term at that index differs, or the position is beyond a read index, or the store has followed a log that
+//     the cluster has abandoned. The store replaces its data only if the log of its local member has the same
+//     history or a later epoch, and then keeps its old files.
 //   - ErrLogTruncated if the entries after the position have been truncated. This includes an empty store
 //     if the log does not start at index 1. The store needs a state transfer from another store. The error
 //     can also end a running stream.

@@ -59,6 +59,20 @@ func (l Layout) Check(dir string) error {
 		"check --data-dir, or use an empty directory for a new member", dir, strings.Join(unknown, ", "))
 }
 
+// ErrReplaced ends a server whose data directory has been exchanged, for example by a volume that was mounted late.
+var ErrReplaced = errors.New("other data has appeared in the data directory, perhaps from a volume that was mounted late; start again to use it")
+
+// CheckUnreplaced returns ErrReplaced if dir is no longer the directory that the server has opened, and holds state.
+func (l Layout) CheckUnreplaced(dir string, opened fs.FileInfo) error {
+	if now, err := os.Stat(dir); err != nil || os.SameFile(now, opened) {
+		return nil
+	}
+	if used, _ := l.Used(dir); used { // the server's next use of an unreadable directory fails by itself
+		return fmt.Errorf("%s: %w", dir, ErrReplaced)
+	}
+	return nil
+}
+
 // Used reports whether dir holds state of the server.
 func (l Layout) Used(dir string) (bool, error) {
 	used, _, err := l.scan(dir)

@@ -60,6 +60,10 @@ var (
 	// logid.History. Neither side stops, and the caller may retry.
 	ErrOtherHistory = status.Error(codes.Unavailable, "quartet: the peer has a different history")
 
+	// ErrLogConflict ends a Raft stream between two members of one history whose logs have different committed
+	// entries. Only a rollback of disks causes that. Neither side stops because of this error alone.
+	ErrLogConflict = status.Error(codes.Aborted, "quartet: the peer's log conflicts with committed entries")
+
 	// ErrTooOld is what a daemon hears whose build others do not work with any more; a
 	// member ends with it when most of the others say so.
 	ErrTooOld = status.Error(codes.FailedPrecondition, "quartet: this program and the cluster's other members are too far apart; take the releases between one after the other")

@@ -6,6 +6,7 @@
 package logid
 
 import (
+	"cmp"
 	"fmt"
 
 	"github.com/quartet-kv/quartet/proto/logpb"
@@ -42,10 +43,17 @@ func (id ID) Proto() *logpb.LogID {
 // IsZero tells whether id is before the first entry of its epoch.
 func (id ID) IsZero() bool { return id.Index == 0 }
 
-// Before tells whether who stands at id has yet to reach o: that is further on, or of a
-// history that has replaced id's.
+// Before reports whether a daemon at id has yet to reach o.
+//
+// The term is compared before the index. Within one log that makes no difference, because terms never decrease.
+// After a rollback of disks, it keeps a position in the abandoned entries behind the entries of the next leader.
 func (id ID) Before(o ID) bool {
-	return id.Epoch < o.Epoch || id.Epoch == o.Epoch && id.Index < o.Index
+	return cmp.Or(cmp.Compare(id.Epoch, o.Epoch), cmp.Compare(id.Term, o.Term), cmp.Compare(id.Index, o.Index)) < 0
+}
+
+// Covers reports whether a daemon at id has applied the entry o. The term of o is 0 if it is unknown.
+func (id ID) Covers(o ID) bool {
+	return id.Epoch == o.Epoch && id.Term >= o.Term && id.Index >= o.Index
 }
 
 // String is epoch/index@term, as logs show it.

@@ -32,10 +32,18 @@
 // rejected commands for a short time. No command above the field Last of the final batch was applied or
 // will be applied.
 //
+// # Confirmation
+//
+// A store is unconfirmed until its position is in its member's log, and a leader has accepted that log. Its status and
+// its heartbeats say so. An unconfirmed store may hold entries that the cluster has abandoned after a rollback of
+// disks. It serves reads without a minimum position. All other reads wait, and so do Outcomes, History, Follow and
+// the lease feed.
+//
 // # Reads
 //
 // Read serves batches of small reads. Each batch names a minimum position and a minimum revision, and the
-// store waits for both as long as the stream is open. A position of an older epoch fails with ErrNotReady.
+// store waits for both as long as the stream is open. The store's own position must reach both the index and the
+// term. A position of an older epoch fails with ErrNotReady.
 // Each read gets one response. A RANGE or TXN is evaluated at a single revision, which the response
 // contains. If a response is too large or needs too much work, the store sets Large and the caller must
 // use Scan. Within one process, a store may evaluate a batch inside the caller's Send (see package receive).

@@ -68,7 +68,17 @@ type Floor struct {
 	Epoch logid.Epoch
 	// Revision that the asker has answered with already.
 	Revision int64
+	// Term is the term of the entry at Index, or 0 if it is unknown.
+	Term logid.Term
 }
+
+// FloorAt returns the Floor of a read that must include a log position and a revision.
+func FloorAt(at logid.ID, revision int64) Floor {
+	return Floor{Index: at.Index, Epoch: at.Epoch, Term: at.Term, Revision: revision}
+}
+
+// Position returns the log position of the Floor.
+func (f Floor) Position() logid.ID { return logid.ID{Epoch: f.Epoch, Index: f.Index, Term: f.Term} }
 
 // Result is the answer to one read.
 type Result struct {
@@ -166,7 +176,7 @@ func (r *Reader) Read(ctx context.Context, read *storepb.ReadRequest, floor Floo
 
 func (r *Reader) readLarge(ctx context.Context, read *storepb.ReadRequest, floor Floor) (result Result, err error) {
 	var pieces [][]byte
-	req := &storepb.ScanRequest{Read: read, MinIndex: uint64(floor.Index), Epoch: uint64(floor.Epoch), MinRevision: floor.Revision}
+	req := &storepb.ScanRequest{Read: read, MinIndex: uint64(floor.Index), MinTerm: uint64(floor.Term), Epoch: uint64(floor.Epoch), MinRevision: floor.Revision}
 	err = r.Scan(ctx, req, func(c *storepb.ScanChunk) error {
 		if pieces = append(pieces, c.Kvs); c.Last {
 			result = Result{ReadResult: &storepb.ReadResult{Revision: c.Revision, Body: slices.Concat(pieces...)}, Term: logid.Term(c.RaftTerm)}
@@ -179,7 +189,7 @@ func (r *Reader) readLarge(ctx context.Context, read *storepb.ReadRequest, floor
 // Scan sends one large range to each, chunk by chunk, from the preferred store
 // or, if that fails or is stuck before its first chunk, from another one. A
 // failure after the first chunk is returned, and so is each's own error: the chunks belong to
-// one store's iterator. Req.MinIndex, Epoch and MinRevision are the floor.
+// one store's iterator. Req.MinIndex, MinTerm, Epoch and MinRevision are the floor.
 func (r *Reader) Scan(ctx context.Context, req *storepb.ScanRequest, each func(*storepb.ScanChunk) error) error {
 	var tried []uint64
 	for tries := 0; ; {

@@ -371,7 +371,7 @@ func (a *lane) take(c *ReaderConfig) *storepb.ReadBatch {
 		if n == c.BatchReadsMax || n > 0 && (size > c.BatchBytesMax || uint64(q.floor.Epoch) != b.Epoch) {
 			break
 		}
-		b.MinIndex = max(b.MinIndex, uint64(q.floor.Index))
+		b.MinIndex, b.MinTerm = max(b.MinIndex, uint64(q.floor.Index)), max(b.MinTerm, uint64(q.floor.Term))
 		b.MinRevision = max(b.MinRevision, q.floor.Revision)
 		n++
 	}

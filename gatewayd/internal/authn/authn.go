@@ -213,7 +213,7 @@ func (g *Guard) latest(ctx context.Context) (*auth.State, error) {
 	if err == nil {
 		g.Edge.Floor.RaiseTerm(uint64(term))
 		var s *auth.State
-		if s, err = g.refresh(limited, store.Floor{Index: at.Index, Epoch: at.Epoch}); err == nil {
+		if s, err = g.refresh(limited, store.FloorAt(at, 0)); err == nil {
 			return s, nil
 		}
 	}

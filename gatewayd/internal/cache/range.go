@@ -65,7 +65,7 @@ func (c *Cache) reach(ctx context.Context, floor store.Floor) *position {
 		if floor.Index != 0 && floor.Epoch != p.at.Epoch {
 			return nil
 		}
-		if p.revision >= p.loaded && p.revision >= floor.Revision && p.at.Index >= floor.Index {
+		if p.revision >= p.loaded && p.revision >= floor.Revision && (floor.Index == 0 || p.at.Covers(floor.Position())) {
 			return p
 		}
 		if late == nil {

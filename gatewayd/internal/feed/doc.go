@@ -10,7 +10,8 @@
 //  1. Each batch goes to authentication first, then to the cache, and then to the watch hub. A client that has
 //     received an event can therefore read that revision from the cache.
 //  2. If a restore or recovery starts a new epoch below a revision that the gateway has both received and served,
-//     Feed.Run fails and the gateway exits. It could not keep its reads monotonic otherwise.
+//     Feed.Run fails and the gateway exits. It could not keep its reads monotonic otherwise. The same happens if
+//     a store's log lacks an entry that the feed has delivered.
 //
 // # Goroutines
 //

@@ -19,8 +19,11 @@ type Checker interface {
 	// HasLeader and IsLearner are about the member that the gateway speaks for.
 	HasLeader() bool
 	IsLearner() bool
-	// Fenced reports whether the nearest store is fenced.
-	Fenced(context.Context) bool
+	// Repairing reports whether the nearest store is fenced, or is being copied or rebuilt.
+	Repairing(context.Context) bool
+	// CaughtUp returns an error unless the cluster can rely on the member in place of another one. The member must
+	// not be a pending voter, and its store must have all acknowledged writes.
+	CaughtUp(context.Context) error
 	// Read reads a key, linearizably or not, within the time of a request.
 	Read(ctx context.Context, serializable bool) error
 	// Count is told of every check: kind is health, livez or readyz.
@@ -51,12 +54,13 @@ func (c *checks) handle(mux *http.ServeMux) {
 			}
 			return nil
 		}},
+		check{"caught_up", c.CaughtUp},
 	)
 }
 
-// alive accepts a fenced store, because a restart would not repair the store and would interrupt its repair.
+// alive accepts a store under repair, because a restart would interrupt the repair.
 func (c *checks) alive(ctx context.Context) error {
-	if c.Fenced(ctx) {
+	if c.Repairing(ctx) {
 		return nil
 	}
 	return c.Read(ctx, true)
@@ -79,6 +83,9 @@ func (c *checks) corruption(ctx context.Context) error {
 func (c *checks) handleKind(mux *http.ServeMux, kind string, all ...check) {
 	mux.HandleFunc("/"+kind, func(w http.ResponseWriter, r *http.Request) {
 		excluded := r.URL.Query()["exclude"]
+		if slices.Contains(excluded, "linearizable_read") { // a probe for etcd excludes it to pass without a quorum
+			excluded = append(excluded, "caught_up")
+		}
 		c.serveChecks(w, r, kind, slices.DeleteFunc(slices.Clone(all), func(one check) bool { return slices.Contains(excluded, one.name) }))
 	})
 	for _, one := range all {
@@ -141,8 +148,12 @@ func writeHealth(w http.ResponseWriter, reason string) {
 	}
 }
 
-// unhealthy is the first reason not to be healthy, "" for none.
+// unhealthy returns the first reason why /health fails, or "". The serializable form is a liveness probe, so it
+// passes during a repair.
 func (c *checks) unhealthy(ctx context.Context, excluded []string, serializable bool) string {
+	if serializable && c.Repairing(ctx) {
+		return ""
+	}
 	alarms, err := c.Alarms(ctx)
 	if err != nil {
 		return fmt.Sprintf("RANGE ERROR:%s", err)
@@ -157,6 +168,11 @@ func (c *checks) unhealthy(ctx context.Context, excluded []string, serializable 
 	}
 	if err := c.Read(ctx, serializable); err != nil {
 		return fmt.Sprintf("RANGE ERROR:%s", err)
+	}
+	if !serializable {
+		if err := c.CaughtUp(ctx); err != nil {
+			return "NOT CAUGHT UP:" + err.Error()
+		}
 	}
 	return ""
 }

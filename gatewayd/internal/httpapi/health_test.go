@@ -6,28 +6,49 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"testing"
+
+	"go.etcd.io/etcd/api/v3/etcdserverpb"
 )
 
-// unreadableStore is a Checker whose reads fail.
-type unreadableStore struct {
-	Checker
-	fenced bool
+// memberState is a Checker with fixed results.
+type memberState struct {
+	repairing    bool
+	read, behind error
 }
 
-func (s unreadableStore) Fenced(context.Context) bool    { return s.fenced }
-func (unreadableStore) Read(context.Context, bool) error { return errors.New("no store responds") }
-func (unreadableStore) Count(string, string, bool)       {}
+func (s memberState) Repairing(context.Context) bool                            { return s.repairing }
+func (s memberState) CaughtUp(context.Context) error                            { return s.behind }
+func (s memberState) Read(context.Context, bool) error                          { return s.read }
+func (memberState) Alarms(context.Context) ([]*etcdserverpb.AlarmMember, error) { return nil, nil }
+func (memberState) HasLeader() bool                                             { return true }
+func (memberState) IsLearner() bool                                             { return false }
+func (memberState) Count(string, string, bool)                                  {}
 
-func TestFencedStoreIsAliveButNotReady(t *testing.T) {
-	for _, c := range []struct {
-		fenced bool
-		path   string
-		want   int
-	}{{true, "/livez", 200}, {true, "/readyz/serializable_read", 503}, {false, "/livez", 503}} {
-		w := httptest.NewRecorder()
-		NewMetrics(Deps{Health: unreadableStore{fenced: c.fenced}, Metrics: http.NotFoundHandler()}).ServeHTTP(w, httptest.NewRequest(http.MethodGet, c.path, nil))
-		if w.Code != c.want {
-			t.Errorf("%+v: got status %d", c, w.Code)
+func TestMemberUnderRepairIsAliveButNotReady(t *testing.T) {
+	failed := errors.New("failed")
+	routes := func(s memberState) http.Handler { return NewMetrics(Deps{Health: s, Metrics: http.NotFoundHandler()}) }
+	for name, c := range map[string]struct {
+		handler      http.Handler
+		alive, ready int
+	}{
+		"healthy":              {routes(memberState{}), 200, 200},
+		"stuck":                {routes(memberState{read: failed}), 503, 503},
+		"fenced":               {routes(memberState{repairing: true, read: failed}), 200, 503},
+		"served by the others": {routes(memberState{behind: failed}), 200, 503},
+		"without a log":        {NewStandby(Config{}, nil, failed.Error), 200, 503},
+	} {
+		if name == "served by the others" {
+			w := httptest.NewRecorder()
+			if c.handler.ServeHTTP(w, httptest.NewRequest(http.MethodGet, "/readyz?exclude=linearizable_read", nil)); w.Code != http.StatusOK {
+				t.Errorf("a probe that needs no quorum gets status %d", w.Code)
+			}
+		}
+		for path, want := range map[string]int{"/livez": c.alive, "/health?serializable=true": c.alive, "/readyz": c.ready, "/health": c.ready} {
+			w := httptest.NewRecorder()
+			c.handler.ServeHTTP(w, httptest.NewRequest(http.MethodGet, path, nil))
+			if w.Code != want {
+				t.Errorf("%s: %s returns %d, want %d", name, path, w.Code, want)
+			}
 		}
 	}
 }

@@ -8,8 +8,8 @@ import (
 // WaitingHeader marks a response whose body says why the gateway has no member to bind to.
 const WaitingHeader = "Quartet-Waiting"
 
-// NewStandby returns the routes of a gateway whose members wait for a Raft log. /livez succeeds, because a restart
-// would not end the wait. /metrics is served unless metrics is nil. Any other request fails with the reason.
+// NewStandby returns the routes of a gateway whose members wait for a Raft log. The liveness probes succeed, because
+// a restart would not end the wait. /metrics is served unless metrics is nil. Any other request fails with the reason.
 func NewStandby(c Config, metrics http.Handler, reason func() string) http.Handler {
 	mux := http.NewServeMux()
 	if metrics != nil {
@@ -18,7 +18,13 @@ func NewStandby(c Config, metrics http.Handler, reason func() string) http.Handl
 	alive := func(w http.ResponseWriter, _ *http.Request) { fmt.Fprintln(w, "ok") }
 	mux.HandleFunc("/livez", alive)
 	mux.HandleFunc("/livez/serializable_read", alive)
-	mux.HandleFunc("/health", func(w http.ResponseWriter, _ *http.Request) { writeHealth(w, reason()) })
+	mux.HandleFunc("/health", func(w http.ResponseWriter, r *http.Request) {
+		if r.URL.Query().Get("serializable") == "true" {
+			writeHealth(w, "")
+		} else {
+			writeHealth(w, reason())
+		}
+	})
 	mux.HandleFunc("/", func(w http.ResponseWriter, _ *http.Request) {
 		w.Header().Set(WaitingHeader, "true")
 		http.Error(w, reason(), http.StatusServiceUnavailable)

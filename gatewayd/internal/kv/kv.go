@@ -169,5 +169,5 @@ func (s *Server) floor(ctx context.Context, serializable bool) (store.Floor, err
 		return store.Floor{}, err
 	}
 	s.Edge.Floor.RaiseTerm(uint64(term))
-	return store.Floor{Index: at.Index, Epoch: at.Epoch, Revision: s.Edge.Floor.Revision()}, nil
+	return store.FloorAt(at, s.Edge.Floor.Revision()), nil
 }

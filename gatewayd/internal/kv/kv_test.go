@@ -336,7 +336,7 @@ func TestReadsCarryTheFloor(t *testing.T) {
 	if _, err = c.Get(t.Context(), "k"); err != nil {
 		t.Fatal(err)
 	}
-	if floor != (store.Floor{Index: 40, Epoch: 3, Revision: 31}) || g.indexed != 1 {
+	if floor != (store.Floor{Index: 40, Epoch: 3, Term: 6, Revision: 31}) || g.indexed != 1 {
 		t.Errorf("linearizable read: floor %+v, %d read indexes", floor, g.indexed)
 	}
 }

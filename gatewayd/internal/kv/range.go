@@ -111,6 +111,7 @@ func scanRequest(ctx context.Context, encoded []byte, floor store.Floor) *storep
 	return &storepb.ScanRequest{
 		User: caller.User, AuthRevision: caller.Revision,
 		MinIndex:    uint64(floor.Index),
+		MinTerm:     uint64(floor.Term),
 		Epoch:       uint64(floor.Epoch),
 		MinRevision: floor.Revision,
 		Range:       encoded,

@@ -164,7 +164,7 @@ func (s *Server) record(ctx context.Context, r *etcdserverpb.LeaseTimeToLiveRequ
 		return nil, store.Result{}, err
 	}
 	result, err := s.Reader.Read(ctx, &storepb.ReadRequest{Kind: storepb.ReadRequest_LEASE, Body: body},
-		store.Floor{Index: at.Index, Epoch: at.Epoch, Revision: s.Edge.Floor.Revision()})
+		store.FloorAt(at, s.Edge.Floor.Revision()))
 	s.Edge.Floor.RaiseTerm(uint64(term))
 	if result.ReadResult != nil && isNotFound(err) {
 		return nil, result, nil

@@ -54,7 +54,7 @@ func (s *Server) Alarm(ctx context.Context, r *etcdserverpb.AlarmRequest) (*etcd
 		return nil, rpc.ReadError(ctx, err)
 	}
 	result, err := s.Reader.Read(limited, &storepb.ReadRequest{Kind: storepb.ReadRequest_ALARMS, Body: body},
-		store.Floor{Index: at.Index, Epoch: at.Epoch, Revision: s.Edge.Floor.Revision()})
+		store.FloorAt(at, s.Edge.Floor.Revision()))
 	if err != nil {
 		return nil, rpc.ReadError(ctx, err)
 	}

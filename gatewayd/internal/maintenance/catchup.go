@@ -4,6 +4,7 @@ import (
 	"context"
 	"time"
 
+	"github.com/quartet-kv/quartet/gatewayd/internal/members"
 	"github.com/quartet-kv/quartet/gatewayd/internal/rpc"
 	"github.com/quartet-kv/quartet/services/clock"
 	"github.com/quartet-kv/quartet/services/logid"
@@ -30,7 +31,7 @@ func (s *Server) catchUp(ctx context.Context) error {
 			readIndex, err = s.tryReadIndex(limited)
 			known = err == nil
 		}
-		if known && !logid.FromProto(status.Applied).Before(readIndex) {
+		if known && members.HasApplied(status, readIndex) {
 			return nil
 		}
 		if err := clock.Sleep(limited, catchUpPause); err != nil {

@@ -2,12 +2,14 @@ package members
 
 import (
 	"context"
+	"errors"
 	"time"
 
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 
 	"github.com/quartet-kv/quartet/proto/consensuspb"
 	"github.com/quartet-kv/quartet/proto/storepb"
+	"github.com/quartet-kv/quartet/services/clock"
 	"github.com/quartet-kv/quartet/services/cluster"
 	"github.com/quartet-kv/quartet/services/logid"
 )
@@ -35,7 +37,7 @@ func StoreStatus(ctx context.Context, d Directory, prefer uint64) (*storepb.Stat
 // StoreStatusAt is like StoreStatus, but skips the stores that have not applied a position.
 func StoreStatusAt(ctx context.Context, d Directory, prefer uint64, at logid.ID) (*storepb.Status, error) {
 	for _, member := range d.View().Stores(prefer) {
-		if s, err := statusOf(ctx, d, member); err == nil && !logid.FromProto(s.Applied).Before(at) {
+		if s, err := statusOf(ctx, d, member); err == nil && HasApplied(s, at) {
 			return s, nil
 		}
 	}
@@ -43,6 +45,42 @@ func StoreStatusAt(ctx context.Context, d Directory, prefer uint64, at logid.ID)
 		return nil, err
 	}
 	return nil, rpctypes.ErrGRPCUnhealthy
+}
+
+// applyPause is the pause between two checks of a store that is behind.
+const applyPause = 10 * time.Millisecond
+
+// AwaitStoreAt waits until any store has applied a position, and returns its status.
+func AwaitStoreAt(ctx context.Context, d Directory, at logid.ID) (*storepb.Status, error) {
+	for {
+		s, err := StoreStatusAt(ctx, d, d.View().Leader, at)
+		if err == nil || clock.Sleep(ctx, applyPause) != nil {
+			return s, err
+		}
+	}
+}
+
+// AwaitMemberAt waits until the store of one member has applied a position. It fails at once if that store does not serve.
+func AwaitMemberAt(ctx context.Context, d Directory, member uint64, at logid.ID) error {
+	client, err := d.Store(member)
+	for err == nil {
+		var s *storepb.Status
+		switch s, err = client.GetStatus(ctx, &storepb.GetStatusRequest{}); {
+		case err != nil:
+		case s.Filling || s.Fenced != "":
+			return errors.New("it is being copied or repaired")
+		case HasApplied(s, at):
+			return nil
+		default:
+			err = clock.Sleep(ctx, applyPause)
+		}
+	}
+	return err
+}
+
+// HasApplied reports whether a store has applied a position of the current log. Any store has the zero position.
+func HasApplied(s *storepb.Status, at logid.ID) bool {
+	return at.IsZero() || !s.Unconfirmed && !logid.FromProto(s.Applied).Before(at)
 }
 
 func statusOf(ctx context.Context, d Directory, member uint64) (*storepb.Status, error) {

@@ -90,7 +90,9 @@ func summarize(view cluster.View, all []answers) *gatewaypb.Cluster {
 	var commit uint64
 	var waits map[uint64]string
 	for _, a := range all {
-		commit = max(commit, a.ordered.GetCommit())
+		if view.Leader == 0 || !a.ordered.GetUnconfirmed() {
+			commit = max(commit, a.ordered.GetCommit())
+		}
 		if a.ordered.GetRole() == consensuspb.Status_LEADER {
 			waits = a.ordered.Waits
 		}
@@ -108,7 +110,7 @@ func summarize(view cluster.View, all []answers) *gatewaypb.Cluster {
 		if m.Lessor {
 			c.Leases = all[i].lent.Leases
 		}
-		if kept := all[i].kept; kept != nil && (furthest == nil || kept.Revision > furthest.Revision) {
+		if kept := all[i].kept; kept != nil && (furthest == nil || isFurther(kept, furthest)) {
 			furthest = kept
 		}
 	}
@@ -126,6 +128,14 @@ func summarize(view cluster.View, all []answers) *gatewaypb.Cluster {
 	return c
 }
 
+// isFurther prefers a confirmed store, because any other may hold abandoned entries.
+func isFurther(a, b *storepb.Status) bool {
+	if a.Unconfirmed != b.Unconfirmed && a.Revision != 0 && b.Revision != 0 {
+		return b.Unconfirmed
+	}
+	return a.Revision > b.Revision
+}
+
 func member(m *consensuspb.Member, a answers) *gatewaypb.Member {
 	return &gatewaypb.Member{
 		Id: hex(m.Id), Name: m.Name, PeerUrls: m.PeerUrls, Release: m.Release,
@@ -134,7 +144,7 @@ func member(m *consensuspb.Member, a answers) *gatewaypb.Member {
 		Engine:     a.kept.GetEngine(), LiveBytes: a.kept.GetLiveBytes(), DataBytes: a.kept.GetDataBytes(), DiskBytes: a.kept.GetDiskBytes(),
 		Activity: a.kept.GetActivity(), IndexRebuilds: a.kept.GetIndexRebuilds(), Scrubbing: a.kept.GetScrubbing(), Scrubbed: a.kept.GetScrubbed(),
 		Lessor: a.lent.GetPrimary(), Trouble: trouble(m, a), Repairs: repairs(m, a.kept),
-		RaftRunning: a.ordered != nil, RunningRepair: runningRepair(m, a.kept),
+		RaftRunning: a.ordered != nil, RunningRepair: runningRepair(m, a.kept), Warning: warning(a.ordered),
 	}
 }
 

@@ -3,6 +3,7 @@ package overview
 import (
 	"cmp"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 	"unicode"
@@ -10,6 +11,7 @@ import (
 	"github.com/quartet-kv/quartet/proto/consensuspb"
 	"github.com/quartet-kv/quartet/proto/storepb"
 	"github.com/quartet-kv/quartet/services/cluster"
+	"github.com/quartet-kv/quartet/services/consensus"
 )
 
 // repairs describes the finished repairs of a member. store is nil if the store does not respond.
@@ -44,10 +46,23 @@ func runningRepair(m *consensuspb.Member, store *storepb.Status) string {
 	}
 }
 
+// warning describes an outdated member list, or returns "".
+func warning(st *consensuspb.Status) string {
+	if len(st.GetUnlisted()) == 0 {
+		return ""
+	}
+	return fmt.Sprintf("lacks %s in --initial-cluster (consensusd: --member), and may form a second cluster if it loses its data",
+		oneLine(strings.Join(st.Unlisted, ", ")))
+}
+
 // advice says what to do if the voters that respond with a Raft log are not a quorum.
 func advice(view cluster.View, all []answers) string {
 	voters, running := 0, 0
+	var complete []string
 	for i, m := range view.Members {
+		if a := all[i]; consensus.Complete(a.ordered) && a.kept != nil && !a.kept.Filling && a.kept.Fenced == "" {
+			complete = append(complete, oneLine(m.Name))
+		}
 		if m.Learner || m.PendingVoter {
 			continue
 		}
@@ -58,9 +73,13 @@ func advice(view cluster.View, all []answers) string {
 	if running > voters/2 || running == 0 {
 		return ""
 	}
-	return fmt.Sprintf("Only %d of %d voters respond with a Raft log, which is no quorum. Start the others with their data, and check the network. "+
-		"If their data is permanently lost, stop the member with the newest data, copy its directory, and run "+
-		"quartet member recover --force-new-cluster on it. Writes that this member has not received are then lost.", running, voters)
+	text := fmt.Sprintf("Only %d of %d voters respond with a Raft log, which is no quorum. Start the others with their data, and check the network. ", running, voters)
+	if len(complete) == 0 {
+		return text + "No member that responds has a complete copy of the data, so --force-new-cluster would not help."
+	}
+	slices.Sort(complete)
+	return text + fmt.Sprintf("If their data is permanently lost, stop the member with the newest complete data (%s), copy its directory, and run "+
+		"quartet member recover --force-new-cluster on it. Writes that this member has not received are then lost.", strings.Join(complete, " or "))
 }
 
 // oneLine replaces the control characters in the text of an error, which could break a table or drive a terminal.

@@ -31,7 +31,7 @@ func (e *Edge) Current(ctx context.Context, r Reader) (*etcdserverpb.ResponseHea
 
 // Reach returns when a store has answered from a position of the log.
 func (e *Edge) Reach(ctx context.Context, r Reader, at logid.ID) error {
-	result, err := e.touch(ctx, r, store.Floor{Index: at.Index, Epoch: at.Epoch})
+	result, err := e.touch(ctx, r, store.FloorAt(at, 0))
 	if err == nil {
 		e.Floor.Raise(result.Revision, uint64(result.Term))
 	}

@@ -174,9 +174,9 @@ func (m *machine) maybeAnswer() {
 	}
 }
 
-// reachedBy tells whether the feed stands at or beyond a position.
+// reachedBy reports whether the lease feed includes a read index.
 func (m *machine) reachedBy(read logid.ID) bool {
-	return m.feed.attached && m.feed.complete && m.feed.arriving == nil && m.feed.at.Epoch == read.Epoch && m.feed.at.Index >= read.Index
+	return m.feed.attached && m.feed.complete && m.feed.arriving == nil && m.feed.at.Covers(read)
 }
 
 // takeBack puts every round back to be asked afresh: from the last to the

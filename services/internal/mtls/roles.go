@@ -35,7 +35,7 @@ var callers = map[string][]string{
 	// Gateways and lessors propose, members relay, and stores propose only alarms. Only stores read the log.
 	"quartet.consensus.v1.Consensus":           {RoleGatewayd, RoleLeased, RoleConsensusd, RoleStored},
 	"quartet.consensus.v1.Consensus/Propose":   {RoleGatewayd, RoleLeased, RoleConsensusd},
-	"quartet.consensus.v1.Consensus/ReadIndex": {RoleGatewayd, RoleLeased},
+	"quartet.consensus.v1.Consensus/ReadIndex": {RoleGatewayd, RoleLeased, RoleConsensusd},
 	"quartet.consensus.v1.Consensus/Deliver":   {RoleStored},
 	"quartet.consensus.v1.ReadIndexes":         {RoleGatewayd, RoleLeased},
 	"quartet.consensus.v1.Members":             {RoleGatewayd},

@@ -27,17 +27,18 @@ type Log struct {
 
 	mu struct {
 		sync.Mutex
-		entries []*consensuspb.Entry
-		dropped uint64 // entries up to this index are refused
-		epoch   uint64
-		members []*consensuspb.Member
-		leader  uint64
-		term    uint64
-		publish bool
-		hold    bool
-		changed chan struct{} // closed and replaced at each change
-		synced  logid.ID
-		applied logid.ID
+		entries     []*consensuspb.Entry
+		dropped     uint64 // entries up to this index are refused
+		epoch       uint64
+		members     []*consensuspb.Member
+		leader      uint64
+		term        uint64
+		publish     bool
+		unconfirmed bool
+		hold        bool
+		changed     chan struct{} // closed and replaced at each change
+		synced      logid.ID
+		applied     logid.ID
 	}
 	// BatchMax bounds the entries of one response; 0 is no bound.
 	BatchMax int
@@ -117,6 +118,14 @@ func (l *Log) SetPublish(publish bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.mu.publish = publish
+	l.changeLocked()
+}
+
+// SetUnconfirmed sets whether the responses say that no leader has accepted the log.
+func (l *Log) SetUnconfirmed(unconfirmed bool) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.mu.unconfirmed = unconfirmed
 	l.changeLocked()
 }
 
@@ -261,7 +270,7 @@ func (l *Log) next(pos uint64) (*consensuspb.DeliverResponse, <-chan struct{}) {
 	defer l.mu.Unlock()
 	r := &consensuspb.DeliverResponse{
 		Epoch: l.mu.epoch, ClusterId: ClusterID, MemberId: MemberID,
-		Commit: uint64(len(l.mu.entries)), Term: l.mu.term, Publish: l.mu.publish,
+		Commit: uint64(len(l.mu.entries)), Term: l.mu.term, Publish: l.mu.publish, Unconfirmed: l.mu.unconfirmed,
 	}
 	if !l.mu.hold {
 		r.Entries = l.mu.entries[pos:len(l.mu.entries):len(l.mu.entries)]

@@ -13,7 +13,7 @@ import (
 // FenceNote records why a store is fenced. It survives restarts.
 type FenceNote struct {
 	Reason string
-	// Diverged is true if the store's files are intact, but its hash differs from the majority.
+	// Diverged is true if the store's files are intact, but the majority or the Raft log contradicts them.
 	Diverged bool `json:",omitempty"`
 	// Raised is the index at which the alarm was raised; 0 if it was not yet.
 	Raised uint64

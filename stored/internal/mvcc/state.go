@@ -34,6 +34,9 @@ type View struct {
 	compacted chan struct{}
 	// History is the history that the position belongs to.
 	History logid.History
+	// Unconfirmed is true until the position is known to be in the cluster's current log. The store then covers
+	// no position that a caller names.
+	Unconfirmed bool
 }
 
 // State is what readers read. One goroutine at a time publishes, and any number read.
@@ -88,17 +91,15 @@ func (s *State) Publish(v View) {
 	close(old.next)
 }
 
-// Wait returns a view at or beyond the index and the revision. Index 0 asks for
-// no position, and its epoch is not looked at. It waits until ctx ends
-// (errs.ErrNotReady), and not at all when the asker's epoch is an older one: its
-// position is not part of this history.
-func (s *State) Wait(ctx context.Context, epoch logid.Epoch, index logid.Index, revision int64) (*View, error) {
+// Wait returns a view that covers a log position and a revision. The zero position requires nothing. Wait returns
+// errs.ErrNotReady when ctx ends, or at once if the position is of an earlier epoch.
+func (s *State) Wait(ctx context.Context, at logid.ID, revision int64) (*View, error) {
 	for {
 		v := s.View()
-		if v.reached(epoch, index, revision) {
+		if v.reached(at, revision) {
 			return v, nil
 		}
-		if index != 0 && v.Log.Epoch > epoch {
+		if !at.IsZero() && v.Log.Epoch > at.Epoch {
 			return nil, errs.ErrNotReady
 		}
 		select {
@@ -109,13 +110,11 @@ func (s *State) Wait(ctx context.Context, epoch logid.Epoch, index logid.Index, 
 	}
 }
 
-// Reached tells without waiting what Wait would wait for.
-func (s *State) Reached(epoch logid.Epoch, index logid.Index, revision int64) bool {
-	return s.View().reached(epoch, index, revision)
-}
+// Reached reports whether Wait would return the present view.
+func (s *State) Reached(at logid.ID, revision int64) bool { return s.View().reached(at, revision) }
 
-func (v *View) reached(epoch logid.Epoch, index logid.Index, revision int64) bool {
-	return (index == 0 || v.Log.Epoch == epoch && v.Log.Index >= index) && v.Revision >= revision
+func (v *View) reached(at logid.ID, revision int64) bool {
+	return (at.IsZero() || !v.Unconfirmed && v.Log.Covers(at)) && v.Revision >= revision
 }
 
 // Changed is closed when there is a view after v.

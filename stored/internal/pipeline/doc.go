@@ -16,6 +16,8 @@
 // it cannot recognize another cluster. A non-empty store beside a new log therefore proves that the
 // member has lost an earlier log.
 //
+// The view is unconfirmed until the local member reports that a leader has accepted its log.
+//
 // # Invariants
 //
 //  1. Entries are received once and in order. Each stream starts after the last received entry.

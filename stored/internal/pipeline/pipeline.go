@@ -6,12 +6,14 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"sort"
 	"sync"
 	"sync/atomic"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
 	"golang.org/x/sync/errgroup"
+	"google.golang.org/protobuf/proto"
 
 	"github.com/quartet-kv/quartet/proto/buspb"
 	"github.com/quartet-kv/quartet/proto/consensuspb"
@@ -66,8 +68,10 @@ type Deps struct {
 	Ring    *publish.Ring
 	Leases  *leasefeed.Feed
 	// Synced is called after each checkpoint, before WaitSynced returns.
-	Synced  func(engine.Position)
-	Metrics Metrics
+	Synced func(engine.Position)
+	// CheckDirectory, if set, is called before a checkpoint writes any file. An error stops the pipeline.
+	CheckDirectory func() error
+	Metrics        Metrics
 }
 
 // Pipeline of one store.
@@ -75,11 +79,12 @@ type Pipeline struct {
 	Config
 	Deps
 
-	wakeSync chan struct{}
-	progress chan struct{} // one token: there is progress to report
-	member   atomic.Uint64
-	receipt  atomic.Pointer[consensuspb.Receipt]
-	accepted chan struct{} // closed at the first response of a log
+	wakeSync  chan struct{}
+	progress  chan struct{} // one token: there is progress to report
+	member    atomic.Uint64
+	receipt   atomic.Pointer[consensuspb.Receipt]
+	accepted  chan struct{} // closed at the first response of a log
+	confirmed chan struct{} // closed when the view is no longer Unconfirmed
 	// backlog is the commit index that was heard first.
 	backlog atomic.Uint64
 	synced  atomic.Pointer[syncPoint]
@@ -105,11 +110,12 @@ type syncPoint struct {
 // New returns a Pipeline that does nothing before Run.
 func New(c Config, d Deps) *Pipeline {
 	p := &Pipeline{
-		Config:   c,
-		Deps:     d,
-		wakeSync: make(chan struct{}, 1),
-		progress: make(chan struct{}, 1),
-		accepted: make(chan struct{}),
+		Config:    c,
+		Deps:      d,
+		wakeSync:  make(chan struct{}, 1),
+		progress:  make(chan struct{}, 1),
+		accepted:  make(chan struct{}),
+		confirmed: make(chan struct{}),
 	}
 	p.receipt.Store(c.SavedReceipt)
 	p.mu.begun = make(chan struct{})
@@ -126,6 +132,9 @@ func (p *Pipeline) Receipt() *consensuspb.Receipt { return p.receipt.Load() }
 
 // Accepted is closed when a Raft log has confirmed that it continues from the store's position.
 func (p *Pipeline) Accepted() <-chan struct{} { return p.accepted }
+
+// Confirmed is closed when a leader has accepted the Raft log that the store follows.
+func (p *Pipeline) Confirmed() <-chan struct{} { return p.confirmed }
 
 // CaughtUp tells whether what was committed at the store's start has been applied.
 func (p *Pipeline) CaughtUp() bool {
@@ -181,7 +190,7 @@ func (p *Pipeline) recall(ctx context.Context) (err error) {
 func (p *Pipeline) apply(ctx context.Context, r *consensuspb.DeliverResponse) error {
 	var begun <-chan struct{}
 	err := p.withMachine(func() error {
-		err := p.applyResponse(r)
+		err := eachTerm(r, p.applyResponse)
 		if p.State.Rows.Full() || p.State.Rows.Unsynced() >= p.SyncBytes {
 			begun = p.mu.begun
 			token(p.wakeSync)
@@ -199,7 +208,25 @@ func (p *Pipeline) apply(ctx context.Context, r *consensuspb.DeliverResponse) er
 	}
 }
 
-// applyResponse applies and tells.
+// eachTerm calls apply with the parts of r whose entries have the same term. A batch of the change feed then shows
+// the term of each of its entries.
+func eachTerm(r *consensuspb.DeliverResponse, apply func(*consensuspb.DeliverResponse) error) error {
+	all := r.Entries
+	if len(all) == 0 || all[0].Term == all[len(all)-1].Term {
+		return apply(r)
+	}
+	part := proto.CloneOf(r)
+	for len(all) > 0 {
+		n := sort.Search(len(all), func(i int) bool { return all[i].Term > all[0].Term })
+		part.Entries, all = all[:n], all[n:]
+		if err := apply(part); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// applyResponse applies a response and publishes its effects.
 func (p *Pipeline) applyResponse(r *consensuspb.DeliverResponse) error {
 	start, began := p.Clock.Now(), time.Now()
 	effects, err := p.Machine.Apply(r)
@@ -221,7 +248,12 @@ func (p *Pipeline) applyResponse(r *consensuspb.DeliverResponse) error {
 func (p *Pipeline) publish(r *consensuspb.DeliverResponse, effects *apply.Effects, view *mvcc.View) {
 	p.publishing.Lock()
 	defer p.publishing.Unlock()
+	unconfirmed := p.State.View().Unconfirmed
+	view.Unconfirmed = unconfirmed && r.Unconfirmed
 	p.State.Publish(*view)
+	if unconfirmed && !view.Unconfirmed {
+		defer close(p.confirmed)
+	}
 	p.backlog.CompareAndSwap(0, r.Commit)
 	p.Hub.Apply(effects.Outcomes, view.Term)
 	eventBytes := effects.Bytes
@@ -263,7 +295,7 @@ func (p *Pipeline) observe(r *consensuspb.DeliverResponse, effects *apply.Effect
 // batchOf returns the batch of the change feed for some effects.
 func batchOf(e *apply.Effects, v *mvcc.View, auth uint64) *buspb.Batch {
 	return &buspb.Batch{
-		ClusterId: v.ClusterID, History: v.History.ID, At: v.Log.Proto(), PrevIndex: uint64(e.Prev.Index),
+		ClusterId: v.ClusterID, History: v.History.ID, At: v.Log.Proto(), PrevIndex: uint64(e.Prev.Index), PrevTerm: uint64(e.Prev.Term),
 		PrevRevision: e.PrevRevision, Revision: v.Revision, CompactRevision: v.Compact,
 		AuthRevision: auth, RaftTerm: uint64(v.Term), Revisions: e.Revisions, Pull: e.Gap,
 	}

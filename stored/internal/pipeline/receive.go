@@ -40,7 +40,8 @@ type receiver struct {
 // ErrLogMismatch or ErrLogTruncated if the local log does not continue from the store.
 //
 // An empty store follows only the local consensusd. It could not recognize another cluster, and data in
-// the store must prove that the local member once had a log.
+// the store must prove that the local member once had a log. So does an unconfirmed store, because only the local
+// member knows whether the cluster has abandoned the entries that it gave to the store.
 func (p *Pipeline) receive(ctx context.Context) error {
 	view := p.State.View()
 	r := &receiver{Pipeline: p, after: view.Log, cluster: view.ClusterID, history: view.History}
@@ -48,7 +49,7 @@ func (p *Pipeline) receive(ctx context.Context) error {
 	retry := clock.NewBackoff(retryMin, retryMax)
 	logged := false // a consensusd without a log can refuse the store for a long time
 	for at := 0; ctx.Err() == nil; at = (at + 1) % len(p.Consensus) {
-		if r.after.Index == 0 {
+		if r.after.Index == 0 || p.State.View().Unconfirmed {
 			at = 0
 		}
 		got, err := r.follow(ctx, at)

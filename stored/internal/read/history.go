@@ -17,6 +17,7 @@ import (
 	"github.com/quartet-kv/quartet/services/clock"
 	"github.com/quartet-kv/quartet/services/keyspace"
 	"github.com/quartet-kv/quartet/services/kv"
+	"github.com/quartet-kv/quartet/services/logid"
 	"github.com/quartet-kv/quartet/stored/internal/engine"
 	"github.com/quartet-kv/quartet/stored/internal/mvcc"
 	"github.com/quartet-kv/quartet/stored/internal/row"
@@ -45,7 +46,7 @@ const (
 func (s *Server) History(req *storepb.HistoryRequest, g grpc.ServerStreamingServer[storepb.HistoryChunk]) error {
 	ctx := g.Context()
 	s.metrics.Histories.Inc()
-	view, err := s.state.Wait(ctx, 0, 0, req.MinRevision)
+	view, err := s.state.Wait(ctx, logid.ID{}, req.MinRevision)
 	if err != nil {
 		return err
 	}
@@ -57,7 +58,7 @@ func (s *Server) History(req *storepb.HistoryRequest, g grpc.ServerStreamingServ
 	if from < view.Compact {
 		return rpctypes.ErrGRPCCompacted
 	}
-	if view, err = s.state.Wait(ctx, 0, 0, to); err != nil {
+	if view, err = s.state.Wait(ctx, logid.ID{}, to); err != nil {
 		return err
 	}
 	h := &historian{server: s, ctx: ctx, request: req, compact: view.Compact, began: view.Revision}

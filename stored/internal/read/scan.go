@@ -16,7 +16,6 @@ import (
 	"github.com/quartet-kv/quartet/services/errs"
 	"github.com/quartet-kv/quartet/services/keyspace"
 	"github.com/quartet-kv/quartet/services/kv"
-	"github.com/quartet-kv/quartet/services/logid"
 	"github.com/quartet-kv/quartet/services/store"
 	"github.com/quartet-kv/quartet/stored/internal/mvcc"
 )
@@ -29,7 +28,7 @@ func (s *Server) Scan(req *storepb.ScanRequest, g grpc.ServerStreamingServer[sto
 	if err := proto.Unmarshal(req.Range, &r); err != nil {
 		return errMalformed
 	}
-	view, err := s.state.Wait(ctx, logid.Epoch(req.Epoch), logid.Index(req.MinIndex), req.MinRevision)
+	view, err := s.state.Wait(ctx, minPosition(req), req.MinRevision)
 	if err != nil {
 		return err
 	}

@@ -86,7 +86,7 @@ func (s *Server) Read(ctx context.Context, g grpc.BidiStreamingServer[storepb.Re
 			return err
 		}
 		reads := batch.Reads
-		if s.state.Reached(logid.Epoch(batch.Epoch), logid.Index(batch.MinIndex), batch.MinRevision) {
+		if s.state.Reached(minPosition(batch), batch.MinRevision) {
 			if reads, err = a.answer(reads, inMemory); err != nil || len(reads) == 0 {
 				return err
 			}
@@ -111,6 +111,17 @@ func (s *Server) Read(ctx context.Context, g grpc.BidiStreamingServer[storepb.Re
 	return err
 }
 
+// positioned is a request that names the log position which the store must have applied.
+type positioned interface {
+	GetEpoch() uint64
+	GetMinIndex() uint64
+	GetMinTerm() uint64
+}
+
+func minPosition(r positioned) logid.ID {
+	return logid.ID{Epoch: logid.Epoch(r.GetEpoch()), Index: logid.Index(r.GetMinIndex()), Term: logid.Term(r.GetMinTerm())}
+}
+
 // answerer answers batches of one stream.
 type answerer struct {
 	server *Server
@@ -123,7 +134,7 @@ type answerer struct {
 func (a *answerer) waitAndAnswer(batch *storepb.ReadBatch, reads []*storepb.ReadRequest) error {
 	s := a.server
 	s.metrics.Waiting.Inc()
-	_, err := s.state.Wait(a.ctx, logid.Epoch(batch.Epoch), logid.Index(batch.MinIndex), batch.MinRevision)
+	_, err := s.state.Wait(a.ctx, minPosition(batch), batch.MinRevision)
 	s.metrics.Waiting.Dec()
 	if err != nil && a.ctx.Err() == nil {
 		return a.refuse(reads, err)

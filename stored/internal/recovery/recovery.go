@@ -14,6 +14,8 @@
 //  6. One fenced store copies at a time. A store announces its turn and then collects the evidence again, so
 //     of two stores at least one sees the other. Wait gives the turn up.
 //  7. A corrupt store prefers a copy to a replay of the log, because a replay leaves old files for an operator.
+//  8. A store that conflicts with committed entries is fenced and copies another store. The only member of a cluster
+//     refuses to start instead, because its store is then the newest copy.
 package recovery
 
 import (
@@ -44,6 +46,9 @@ const (
 	// Removed means that files disappeared while the store was open.
 	Removed
 )
+
+// Contradicted reports whether the store's files are intact, and hold data that the cluster does not have.
+func (f Fault) Contradicted() bool { return f == Diverged || f == Mismatch }
 
 // NeedsCluster reports whether the decision depends on more than the fault and the fencing of the store.
 func (f Fault) NeedsCluster(fenced bool) bool {
@@ -115,7 +120,8 @@ type Evidence struct {
 // Needed returns the index that a replacement of the store must have applied. Log must not be nil.
 func (e *Evidence) Needed() logid.Index {
 	needed := max(max(e.Log.First, 2)-1, e.Raised)
-	if e.Store.History.Epoch == e.Log.History.Epoch {
+	// The alarm follows every entry of the store that is in the log.
+	if e.Store.History.Epoch == e.Log.History.Epoch && e.Raised == 0 && !e.Fault.Contradicted() {
 		return max(needed, e.Store.Index)
 	}
 	return needed
@@ -160,7 +166,7 @@ type Decision struct {
 	Action Action
 	// Keep is true if the files of the replaced store must stay on the disk.
 	Keep bool
-	// Reason explains Wait and Refuse to an operator.
+	// Reason explains Wait and Refuse to an operator. For Fence it replaces the text of the fault, unless it is empty.
 	Reason string
 	// NeedsOperator marks a Wait that the other members cannot end. Queued marks a Wait for another repair.
 	NeedsOperator, Queued bool
@@ -192,10 +198,11 @@ func Decide(e *Evidence) Decision {
 	case !superseded && log.History.Differs(store.History):
 		return refuse("the store and its member's log have a different history, %s and %s; %s: check --member-consensus and --data-dir",
 			store.History, log.History, keptAdvice)
-	case e.Fault == Mismatch && !superseded:
-		return refuse("the Raft log has lost entries that the store has applied; %s. If the other members have a quorum, "+
-			"run quartet member replace. Otherwise quartet log repair continues from the store", keptAdvice)
-	case e.Fault == Mismatch && log.First == 1:
+	case e.Fault == Mismatch && !superseded && log.Members <= 1:
+		return refuse("the Raft log has lost entries that the store has applied; %s: quartet log repair continues from the store", keptAdvice)
+	case e.Fault == Mismatch && !superseded && !e.Fenced:
+		return Decision{Action: Fence, Reason: "the store has applied entries that the cluster has abandoned, as after a rollback of the other members' disks"}
+	case e.Fault == Mismatch && !e.Fenced && log.First == 1:
 		return Decision{Action: Replay, Keep: true}
 	case e.Fault == StaleManifest && !e.Fenced && !superseded && log.First <= store.Index+1:
 		return Decision{Action: Rebuild} // the log has everything after the manifest
@@ -211,7 +218,7 @@ func Decide(e *Evidence) Decision {
 func decideFenced(e *Evidence) Decision {
 	d := decideFencedCopy(e)
 	switch {
-	case e.Fault == Diverged || e.Disarmed || e.Log.OldRelease || e.Repairs >= e.RepairsPerDay:
+	case e.Fault.Contradicted() || e.Disarmed || e.Log.OldRelease || e.Repairs >= e.RepairsPerDay:
 		return d
 	case e.Damage == nil:
 		return Decision{Action: Survey}
@@ -275,9 +282,9 @@ func decideFencedCopy(e *Evidence) Decision {
 // decideCopy decides for a store that needs the state of another member.
 func decideCopy(e *Evidence) Decision {
 	const mib = 1 << 20
-	// A fenced store of an earlier epoch may be ahead of the point from which the log continues.
+	// A corrupt store may also have entries that the log lacks: if it is of an earlier epoch, or is beyond its own alarm.
 	epoch := e.Store.History.Epoch
-	keep := e.Fault == Mismatch || e.Fault == Diverged || e.Fenced && epoch != 0 && epoch < e.Log.History.Epoch
+	keep := e.Fault.Contradicted() || e.Fenced && epoch != 0 && (epoch < e.Log.History.Epoch || e.Raised != 0 && e.Store.Index > e.Raised)
 	switch {
 	case e.Sources == 0:
 		return wait("no other member's store can serve as the source of a state transfer; it must have applied index %d. "+

@@ -96,17 +96,22 @@ func (r *Receiver) Peers(ctx context.Context) ([]Peer, *consensuspb.Status, erro
 	return all, c, nil
 }
 
-// Sources returns the peers that are serving and have applied an index.
+// Sources returns the peers that are serving and have applied an index. An unconfirmed store may hold abandoned
+// entries, so it is a source only if no peer is confirmed. A new leader may need that copy before it can commit.
 func Sources(peers []Peer, index logid.Index) []Peer {
-	return slices.DeleteFunc(slices.Clone(peers), func(p Peer) bool {
-		return p.Status.Fenced != "" || p.Status.Filling || p.Status.Applied.GetIndex() < uint64(index)
+	serving := slices.DeleteFunc(slices.Clone(peers), func(p Peer) bool { return p.Status.Fenced != "" || p.Status.Filling })
+	confirmed := slices.ContainsFunc(serving, func(p Peer) bool { return !p.Status.Unconfirmed })
+	return slices.DeleteFunc(serving, func(p Peer) bool {
+		return confirmed && p.Status.Unconfirmed || p.Status.Applied.GetIndex() < uint64(index)
 	})
 }
 
-// rank sorts sources so that the most advanced follower comes first and the leader comes last.
+// rank sorts the sources with the latest term first. Within a term, the most advanced follower comes first and the
+// leader comes last.
 func rank(sources []Peer, leader uint64) {
 	slices.SortStableFunc(sources, func(a, b Peer) int {
-		return cmp.Or(cmp.Compare(btoi(a.Member.Id == leader), btoi(b.Member.Id == leader)),
+		return cmp.Or(cmp.Compare(b.Status.Applied.GetTerm(), a.Status.Applied.GetTerm()),
+			cmp.Compare(btoi(a.Member.Id == leader), btoi(b.Member.Id == leader)),
 			cmp.Compare(b.Status.Applied.GetIndex(), a.Status.Applied.GetIndex()))
 	})
 }

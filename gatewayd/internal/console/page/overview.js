@@ -88,7 +88,7 @@ function memberCard(m, now) {
       down ? el('span.badge.bad', 'down') : el(m.role === 'leader' ? 'span.badge.accent' : 'span.badge', m.role)),
     el('p.trouble.bad', trouble(m)),
     el('dl', facts.map(([name, value]) => [el('dt', name), el('dd', value)])),
-    m.repairs.map(repair => el('p.soft', `This member ${repair}`)),
+    [m.warning, ...m.repairs].filter(Boolean).map(fact => el('p.soft', `This member ${fact}`)),
     !isVoter(m) && el('p.soft', m.waits ? `Not ready for promotion: ${m.waits}` : 'Ready for promotion'))
 }
 

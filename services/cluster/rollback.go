@@ -1,0 +1,44 @@
+package cluster
+
+import (
+	"github.com/quartet-kv/quartet/proto/consensuspb"
+	"github.com/quartet-kv/quartet/services/logid"
+)
+
+// If the disks of a quorum are rolled back, the cluster keeps its history ID but loses committed entries. A daemon
+// that has run since before the rollback has a session, a cache or a claim that depends on these entries.
+
+// onApplied records the position in a store's heartbeat. A position of another term may come from a member that
+// the cluster has already left behind.
+func (m *merge) onApplied(at logid.ID) {
+	if at.Term == m.term && m.applied.Before(at) {
+		m.applied = at
+	}
+}
+
+// rolledBack reports whether the cluster has lost entries or terms that the Directory has seen. The leader of a
+// later term has all committed entries and one of its own.
+func (m *merge) rolledBack() bool {
+	for _, o := range m.at {
+		s := o.status
+		if o.reachable && s.Role == consensuspb.Status_LEADER && m.applied.Epoch == m.history.Epoch &&
+			logid.Term(s.Term) > m.applied.Term && logid.Index(s.Last) <= m.applied.Index {
+			return true
+		}
+	}
+	return m.lowerTicks >= absentTicksMin
+}
+
+// ledInLowerTerm reports whether a reachable member leads, although no reachable member has the known term.
+func (m *merge) ledInLowerTerm() (led bool) {
+	for _, o := range m.at {
+		if !o.reachable {
+			continue
+		}
+		if logid.Term(o.status.Term) >= m.term {
+			return false
+		}
+		led = led || o.status.Role == consensuspb.Status_LEADER
+	}
+	return led
+}

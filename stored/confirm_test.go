@@ -1,0 +1,46 @@
+package stored_test
+
+import (
+	"context"
+	"testing"
+	"time"
+
+	"go.etcd.io/etcd/api/v3/etcdserverpb"
+	"google.golang.org/protobuf/proto"
+
+	"github.com/quartet-kv/quartet/proto/storepb"
+	"github.com/quartet-kv/quartet/services/logid"
+	"github.com/quartet-kv/quartet/stored"
+)
+
+// scans reports whether the store serves a range at a position within wait.
+func (c *cluster) scans(client storepb.StoreClient, at logid.ID, wait time.Duration) bool {
+	ctx, cancel := context.WithTimeout(c.ctx, wait)
+	defer cancel()
+	body, _ := proto.Marshal(&etcdserverpb.RangeRequest{Key: []byte("a")})
+	stream, err := client.Scan(ctx, &storepb.ScanRequest{Range: body, Epoch: uint64(at.Epoch), MinIndex: uint64(at.Index), MinTerm: uint64(at.Term)})
+	if err == nil {
+		_, err = stream.Recv()
+	}
+	return err == nil
+}
+
+func TestStoreServesOnlyPositionsOfTheCurrentLog(t *testing.T) {
+	t.Parallel()
+	const never, surely = 100 * time.Millisecond, time.Minute
+	c, cfg, witness := stoppedStore(t, stored.EnginePebble)
+	witness.stop()
+	c.log.SetUnconfirmed(true)
+	r, last := c.start("store", cfg), c.log.Last()
+	if !c.status(r.client).Unconfirmed || c.scans(r.client, last, never) || !c.scans(r.client, logid.ID{}, surely) {
+		t.Error("an unconfirmed store must serve serializable reads and no others")
+	}
+	c.log.SetUnconfirmed(false)
+	c.log.Append(nil)
+	if !c.scans(r.client, last, surely) || c.status(r.client).Unconfirmed {
+		t.Error("the confirmed store does not serve its position")
+	}
+	if c.scans(r.client, logid.ID{Epoch: last.Epoch, Index: last.Index - 1, Term: last.Term + 1}, never) {
+		t.Error("the store serves an earlier index of a later term")
+	}
+}
