@@ -248,6 +248,9 @@ type store struct {
 	stuck atomic.Bool        // it applies, and does not say that it has synced
 	leave context.CancelFunc // ends the stream
 
+	// rejected is set when the log refuses the store's position. That is an error unless doomed is set.
+	rejected, doomed atomic.Bool
+
 	begins chan struct{} // when it is closed, or nil
 }
 
@@ -262,7 +265,9 @@ func (s *store) run(ctx context.Context) {
 	}
 	for ctx.Err() == nil {
 		if err := s.follow(ctx); errors.Is(err, errs.ErrLogMismatch) || errors.Is(err, errs.ErrLogTruncated) {
-			s.m.cluster.t.Errorf("%s: deliver: %v", s.m.addr, err)
+			if s.rejected.Store(true); !s.doomed.Load() {
+				s.m.cluster.t.Errorf("%s: deliver: %v", s.m.addr, err)
+			}
 			return
 		}
 		select {

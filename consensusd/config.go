@@ -41,7 +41,7 @@ type Config struct {
 	// must know it by its peer URLs.
 	Join bool
 	// SelfHeal lets a member without a usable log join its cluster under a new ID, and lets a leader admit
-	// such members. Members is then the list of peers to ask, and Join is ignored.
+	// such members. Members is then the list of peers to ask, and Join forbids forming a new cluster.
 	SelfHeal bool
 	// RejoinToken lets a removed member with SelfHeal join again, if it had another token as a member and
 	// Members lists a peer. If RejoinToken is empty, a removed member stays out. It has no flag.
@@ -49,6 +49,9 @@ type Config struct {
 	// AllListed promises that the cluster never has other members than Members. With SelfHeal, a new cluster
 	// then forms without waiting for such members to connect.
 	AllListed bool
+	// MembersUnknown is true if Members was not looked up, because the member has a log. No warning says then that
+	// the list lacks members.
+	MembersUnknown bool
 	// RepairsPerDay limits how often this member replaces itself within 24 hours.
 	RepairsPerDay int
 	// ClusterToken keeps clusters with the same peer URLs apart.
@@ -135,13 +138,13 @@ func (c *Config) AddFlags(fs *pflag.FlagSet) {
 	fs.StringVar(&c.Name, "name", c.Name, "name of this member; must match one --member")
 	fs.StringVar(&c.DataDir, "data-dir", c.DataDir, "directory of the Raft log; created if it does not exist")
 	fs.Var((*memberFlag)(&c.Members), "member", "a member of the cluster, as name=NAME,peer=URL[,peer=URL...][,consensus=ADDR][,store=ADDR][,lease=ADDR]; repeat the flag for each member")
-	fs.BoolVar(&c.Join, "join", c.Join, "join the running cluster of the other --member entries; the member must have been added to it first")
+	fs.BoolVar(&c.Join, "join", c.Join, "join the running cluster of the other --member entries; the member must have been added to it first; with --self-heal, never form a new cluster")
 	fs.BoolVar(&c.SelfHeal, "self-heal", c.SelfHeal, "join the cluster of the --member entries automatically if the Raft log is missing or unusable; set it on all members")
 	fs.IntVar(&c.RepairsPerDay, "repairs-per-day", c.RepairsPerDay, "with --self-heal, how often this member may replace itself within 24 hours; 0 means never")
 	fs.IntVar(&c.LearnersMax, "max-learners", c.LearnersMax, "maximum number of learners, not counting new voters that are still catching up; 0 allows none")
 	fs.BoolVar(&c.PromoteLearners, "promote-learners", c.PromoteLearners, "promote learners to voters automatically once they have caught up")
 	fs.BoolVar(&c.StrictReconfig, "strict-reconfig-check", c.StrictReconfig, "reject membership changes that could cause a loss of quorum")
-	fs.StringVar(&c.ClusterToken, "cluster-token", c.ClusterToken, "token from which a new cluster derives its IDs; distinguishes clusters with the same peer URLs")
+	fs.StringVar(&c.ClusterToken, "cluster-token", c.ClusterToken, "token from which a new cluster derives its IDs; with --self-heal, a member joins only a cluster with its token")
 	fs.Var((*millis)(&c.HeartbeatInterval), "heartbeat-interval", "interval between the leader's heartbeats, in milliseconds")
 	fs.Var((*millis)(&c.ElectionTimeout), "election-timeout", "time without a heartbeat after which a follower starts an election, in milliseconds")
 	fs.IntVar(&c.PayloadBytesMax, "payload-bytes-max", c.PayloadBytesMax, "maximum payload of one log entry, in bytes; keep it 1 MiB above every gateway's --max-request-bytes")
@@ -234,10 +237,12 @@ func (c *Config) rows() []*consensuspb.Member {
 	return rows
 }
 
-// self is how this member wants to be listed.
+// self returns the row with which this member wants to be listed.
 func (c *Config) self() *consensuspb.Member {
 	i := slices.IndexFunc(c.Members, func(m Member) bool { return m.Name == c.Name }) // checked by Validate
-	return c.Members[i].row()
+	row := c.Members[i].row()
+	row.Token = membership.TokenHash(c.ClusterToken)
+	return row
 }
 
 func (m *Member) row() *consensuspb.Member {

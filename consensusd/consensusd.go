@@ -9,11 +9,13 @@
 //	register.go          the routing of calls to the open log, and the Recovery service
 //	instance.go          an open log with its Raft node
 //	recovery.go          what a member with SelfHeal does without a usable log
+//	dispute.go           what a member does about a peer whose log differs from its own
+//	watch.go             the checks of the data directory and the member list while a log is open
 //	rejoin.go            the token that lets a removed member join again
 //	tools.go             offline tools: ForceNewCluster, RepairLog, InspectLog
 //	seed.go              CreateLog: the first log of a cluster that continues from existing data
 //	internal/bootstrap   first start, join, and detection of a lost log
-//	internal/heal        the decision of a member without a usable log
+//	internal/heal        the decisions of a member without a usable log, and about a log that must be given up
 //	internal/node        the Raft node: elections, proposals, truncation, snapshots, membership changes
 //	internal/raftlog     the log on disk
 //	internal/transport   Raft messages between members
@@ -53,7 +55,8 @@
 //
 // If the epoch or the history ID of two daemons differs:
 //
-//   - Members reject each other's Raft streams, log an error once a minute, and keep running.
+//   - Members reject each other's Raft streams, log an error once a minute, and keep running. A member with
+//     SelfHeal stops if its history has formed without a peer that counts on it (heal.Judge).
 //   - A member ignores a peer's claim that it was removed or has lost its log.
 //   - A store does not read the log of another member. Only its local member can move it to a later epoch.
 //   - Gateways and lessors ignore the member's status, and the member rejects their proposals.
@@ -62,6 +65,12 @@
 //   - A store skips the other store in state transfers and hash comparisons.
 //
 // Daemons of release 0.1.0 do not compare history IDs.
+//
+// # Rollbacks
+//
+// If the disks of a quorum are rolled back, the history ID stays, and the cluster replaces committed entries. A member
+// that still has them gives up its log once the other side proves a quorum. Its store is rejected and needs a state
+// transfer. Both keep their files.
 //
 // # Seeds
 //
@@ -82,6 +91,7 @@ import (
 	"context"
 	"errors"
 	"log/slog"
+	"math/rand/v2"
 	"sync"
 	"sync/atomic"
 
@@ -108,6 +118,8 @@ type Deps struct {
 	Clock clock.Clock
 	// Backup is the member's backup location, or nil. It is used only with Config.SelfHeal.
 	Backup Backup
+	// BeforeNewLog, if not nil, is called before a member with SelfHeal forms or joins a cluster. An error ends Run.
+	BeforeNewLog func() error
 }
 
 // Backup is a backup location. A member whose backup exists never forms an empty cluster.
@@ -130,8 +142,12 @@ type Consensusd struct {
 	// unusable is why New has opened no log.
 	unusable error
 	peers    *heal.Peers
-	// wasMember is true once this process has been a member under a leader.
+	// process identifies this Consensusd in Inquire and Admit.
+	process uint64
+	// wasMember is true once a leader has treated this process as a member.
 	wasMember atomic.Bool
+	// verdict is about the last log that this member has given up, or nil.
+	verdict atomic.Pointer[bootstrap.Verdict]
 	// store is the latest first message of the local store, and inquiry the response to Inquire. Both are
 	// nil while current is not.
 	store   atomic.Pointer[consensuspb.DeliverStart]
@@ -164,10 +180,15 @@ func New(cfg Config, deps Deps) (*Consensusd, error) {
 		return nil, datadir.AdviseRestore(err, "consensus")
 	}
 	c := &Consensusd{
-		cfg: cfg, deps: deps, members: members, firstID: id,
+		cfg: cfg, deps: deps, members: members, firstID: id, process: rand.Uint64() | 1,
 		metrics: sync.OnceValue(func() metrics { return newMetrics(deps.Metrics) }),
 		peers:   heal.NewPeers(members.Find(id.Member), members, deps.Dialer, deps.Router),
 	}
+	verdict, err := bootstrap.ReadVerdict(cfg.DataDir)
+	if err != nil {
+		deps.Log.Warn("reading the record of an abandoned Raft log failed; the peers will reveal that log again", "err", err)
+	}
+	c.verdict.Store(verdict)
 	if c.unusable = c.open(c.configuredLog); c.unusable != nil && !c.heals(c.unusable) {
 		return nil, c.unusable
 	}

@@ -5,7 +5,9 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io/fs"
 	"log/slog"
+	"os"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -14,6 +16,7 @@ import (
 
 	"github.com/quartet-kv/quartet/consensusd/internal/bootstrap"
 	"github.com/quartet-kv/quartet/consensusd/internal/deliver"
+	"github.com/quartet-kv/quartet/consensusd/internal/heal"
 	"github.com/quartet-kv/quartet/consensusd/internal/membership"
 	"github.com/quartet-kv/quartet/consensusd/internal/node"
 	"github.com/quartet-kv/quartet/consensusd/internal/raftlog"
@@ -43,6 +46,13 @@ type instance struct {
 	connected chan struct{}
 	// wasMember is that of the Consensusd.
 	wasMember *atomic.Bool
+	// verdict and peers are those of the Consensusd.
+	verdict *atomic.Pointer[bootstrap.Verdict]
+	peers   *heal.Peers
+	// listed is the configured membership.
+	listed membership.List
+	// directory is the data directory as it was opened.
+	directory fs.FileInfo
 }
 
 // configuredLog returns the identity and the metadata of a first log according to the configuration. With
@@ -82,6 +92,9 @@ func (c *Consensusd) open(first func() (membership.Identity, node.Meta, error)) 
 	if err != nil {
 		return err
 	}
+	if v := c.verdict.Load(); v.Concerns(store.ID) {
+		return errors.Join(v, store.Close())
+	}
 	start, err := node.ReadStart(store)
 	if err == nil && start.Empty {
 		err = c.checkFirstMembership(store.ID)
@@ -109,7 +122,10 @@ func (c *Consensusd) assemble(store *node.DiskStorage, marker *bootstrap.Marker,
 	cfg, deps, m, id := c.cfg, c.deps, c.metrics(), store.ID
 	log := deps.Log.With("member", fmt.Sprintf("%x", id.Member))
 	in := &instance{cfg: cfg, log: log, metrics: m, dialer: deps.Dialer, storage: store, marker: marker, connected: make(chan struct{})}
-	in.wasMember = &c.wasMember
+	in.wasMember, in.verdict, in.peers, in.listed = &c.wasMember, &c.verdict, c.peers, c.members
+	if in.directory, err = os.Stat(cfg.DataDir); err != nil {
+		return err
+	}
 	in.connect = sync.OnceFunc(func() { close(in.connected) })
 	if in.openedLast, err = store.LastIndex(); err != nil {
 		return err
@@ -118,6 +134,10 @@ func (c *Consensusd) assemble(store *node.DiskStorage, marker *bootstrap.Marker,
 	in.transport.SetRouter(deps.Router)
 	in.hub = deliver.NewHub(id, store, start.Applied, func() { in.node.Attached() }, log, m.deliver)
 	in.hub.Meet = in.meet
+	in.hub.ReadIndex = func(ctx context.Context) (uint64, error) {
+		point, err := in.node.ReadIndex(ctx)
+		return uint64(point.Index), err
+	}
 	in.node, err = node.New(node.Config{
 		ID: id, Members: c.members, Self: cfg.self(),
 		Tick:                cfg.HeartbeatInterval,
@@ -151,9 +171,14 @@ func (c *Consensusd) assemble(store *node.DiskStorage, marker *bootstrap.Marker,
 }
 
 // meet compares the log with the first message of the local store. If the store shows that the log has
-// lost entries, meet records that permanently and stops the instance. Otherwise the instance may connect.
+// lost entries, meet records that permanently and stops the instance. Otherwise the instance may connect. A store
+// that has followed an abandoned log is rejected, because a rollback can repeat both the index and the term of an entry.
 func (in *instance) meet(start *consensuspb.DeliverStart) error {
 	id, store := in.storage.ID, logid.FromProto(start.After)
+	if v := in.verdict.Load(); v.Fed(start) && v.Member != id.Member {
+		in.connect()
+		return errs.ErrLogMismatch
+	}
 	// A store of a later epoch belongs to this member too: the log of that epoch is gone.
 	if store.Index != 0 && (uint64(store.Epoch) < id.Epoch || start.ClusterId != 0 && start.ClusterId != id.Cluster) {
 		in.connect()
@@ -201,9 +226,8 @@ func (in *instance) run(ctx context.Context) error {
 		}
 		return in.transport.Run(running)
 	})
-	if in.cfg.SelfHeal {
-		g.Go(func() error { in.watchDirectory(running); return nil })
-	}
+	g.Go(func() error { in.watchDirectory(running); return nil })
+	g.Go(func() error { in.settleDisputes(running); return nil })
 	if in.cfg.RejoinToken != "" {
 		g.Go(func() error { in.recordToken(running); return nil })
 	}

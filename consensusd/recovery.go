@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io/fs"
 	"log/slog"
+	"os"
 	"slices"
 	"syscall"
 	"time"
@@ -14,10 +15,10 @@ import (
 
 	"github.com/quartet-kv/quartet/consensusd/internal/bootstrap"
 	"github.com/quartet-kv/quartet/consensusd/internal/heal"
-	"github.com/quartet-kv/quartet/consensusd/internal/membership"
 	"github.com/quartet-kv/quartet/consensusd/internal/raftlog"
 	"github.com/quartet-kv/quartet/proto/consensuspb"
 	"github.com/quartet-kv/quartet/services/clock"
+	"github.com/quartet-kv/quartet/services/datadir"
 	"github.com/quartet-kv/quartet/services/errs"
 	"github.com/quartet-kv/quartet/services/logid"
 )
@@ -34,8 +35,6 @@ const (
 	waitLogInterval = time.Minute
 	// backupCheckMax limits one check of the backup location, and is also the pause after a failed check.
 	backupCheckMax = 10 * time.Second
-	// directoryCheckInterval is the pause between two checks of the data directory.
-	directoryCheckInterval = time.Second
 )
 
 var (
@@ -48,7 +47,10 @@ var (
 func faultOf(err error) heal.Fault {
 	_, corrupt := errors.AsType[*raftlog.DamageError](err)
 	file, _ := errors.AsType[*fs.PathError](err)
+	verdict, _ := errors.AsType[*bootstrap.Verdict](err)
 	switch {
+	case verdict != nil:
+		return verdict.Fault
 	case errors.Is(err, errNoLog):
 		return heal.NoLog
 	case errors.Is(err, errs.ErrMemberRemoved):
@@ -72,7 +74,7 @@ func (c *Consensusd) retire(ctx context.Context, in *instance, cause error) erro
 	c.store.Store(nil)
 	c.current.Store(nil)
 	switch faultOf(cause) {
-	case heal.Removed:
+	case heal.Removed, heal.Abandoned, heal.SecondCluster, heal.Superseded:
 		return cause
 	case heal.Lost:
 		return errors.Join(cause, in.marker.MarkLost()) // the peers that know of the loss may restart
@@ -89,7 +91,11 @@ func (c *Consensusd) recover(ctx context.Context, cause error) error {
 	blocked := c.metrics().repairBlocked
 	defer blocked.Set(0)
 	defer c.inquiry.Store(nil)
-	e := &heal.Evidence{Fault: faultOf(cause), Self: c.members.Find(c.firstID.Member), Cluster: c.firstID.Cluster, AllListed: c.cfg.AllListed}
+	e := &heal.Evidence{
+		Fault: faultOf(cause), Self: c.members.Find(c.firstID.Member), Cluster: c.firstID.Cluster,
+		Token: c.cfg.ClusterToken, JoinOnly: c.cfg.Join, AllListed: c.cfg.AllListed,
+	}
+	checkDirectory := c.expectNoOtherLog(e.Fault)
 	if e.Rejoin = c.mayRejoin(); e.Rejoin && e.Fault == heal.Removed {
 		c.deps.Log.Info("this member was removed but has a new rejoin token, and asks to join as a new member")
 	}
@@ -109,11 +115,16 @@ func (c *Consensusd) recover(ctx context.Context, cause error) error {
 			backupDue = time.Since(began) + backupCheckMax
 			continue // the peers' responses are old by now
 		}
+		if err := checkDirectory(); err != nil {
+			return err
+		}
 		reason, err := c.act(ctx, e, heal.Decide(e))
 		if reason == "" {
 			return err
 		}
-		c.inquiry.Store(&consensuspb.InquireResponse{Content: e.Content(), ClusterId: e.Cluster, Waits: string(e.Fault) + "; " + reason})
+		c.inquiry.Store(&consensuspb.InquireResponse{
+			Content: e.Content(), ClusterId: e.Cluster, Waits: string(e.Fault) + "; " + reason, Process: c.process, JoinOnly: e.JoinOnly,
+		})
 		blocked.Set(1)
 		if waited >= max(logDue, listenTime) {
 			level := slog.LevelInfo
@@ -124,6 +135,19 @@ func (c *Consensusd) recover(ctx context.Context, cause error) error {
 		}
 	}
 	return nil
+}
+
+// expectNoOtherLog returns a function that fails once the data directory holds a log other than the one with the fault.
+func (c *Consensusd) expectNoOtherLog(fault heal.Fault) func() error {
+	before, _ := os.Stat(c.cfg.DataDir) // nil if the directory is missing
+	hadLog, _ := raftlog.Exists(c.logOptions())
+	return func() error {
+		now, _ := os.Stat(c.cfg.DataDir)
+		if exists, _ := raftlog.Exists(c.logOptions()); exists && (fault == heal.NoLog || !hadLog || !os.SameFile(before, now)) {
+			return fmt.Errorf("%s: %w", c.cfg.DataDir, datadir.ErrReplaced)
+		}
+		return nil
+	}
 }
 
 // detailOf names the file that has failed, without the advice for members that cannot heal themselves.
@@ -145,6 +169,11 @@ func (c *Consensusd) backupExists(ctx context.Context) (bool, error) {
 
 // act carries out a decision. It returns a reason if the member must decide again.
 func (c *Consensusd) act(ctx context.Context, e *heal.Evidence, d heal.Decision) (reason string, err error) {
+	if hook := c.deps.BeforeNewLog; hook != nil && (d.Action == heal.Form || d.Action == heal.Join) {
+		if err := hook(); err != nil {
+			return "", err
+		}
+	}
 	switch d.Action {
 	case heal.Exit:
 		return "", errs.ErrMemberRemoved
@@ -158,12 +187,14 @@ func (c *Consensusd) act(ctx context.Context, e *heal.Evidence, d heal.Decision)
 		self.ReplaceCause = string(e.Fault)
 		switch err := c.peers.Admit(ctx, d.Leader, &consensuspb.AdmitRequest{
 			Member: self, History: logid.HistoryOf(d.Leader.Status).ID, ReplaceOnly: d.ReplaceOnly, RepairsPerDay: int64(c.cfg.RepairsPerDay),
+			Process: c.process,
 		}); {
 		case errors.Is(err, errs.ErrMemberRemoved):
 			return "", err
 		case err != nil:
 			return "the leader has not admitted this member: " + status.Convert(err).Message(), nil
 		}
+		e.Admitted = true
 		return "the leader has admitted this member", nil
 	case heal.Join:
 		if err := bootstrap.Replace(c.logOptions(), d.Leader.Status, d.Row.Id, d.KeepLog); errors.Is(err, syscall.ENOSPC) {
@@ -171,6 +202,7 @@ func (c *Consensusd) act(ctx context.Context, e *heal.Evidence, d heal.Decision)
 		} else if err != nil {
 			return "", fmt.Errorf("create a new Raft log: %w", err)
 		}
+		c.wasMember.Store(true)
 		if id := fmt.Sprintf("%x", d.Row.Id); len(d.Row.Replaced) > 0 {
 			c.deps.Log.Warn("this member has replaced itself, and votes again when it has caught up", "member", id, "cause", string(e.Fault))
 		} else {
@@ -179,28 +211,4 @@ func (c *Consensusd) act(ctx context.Context, e *heal.Evidence, d heal.Decision)
 		return "", c.open(c.configuredLog)
 	}
 	return d.Reason, nil
-}
-
-// watchDirectory stops the instance if its directory is removed, because writes to the open files would
-// still succeed. It also removes the replaced logs once the member has caught up.
-func (in *instance) watchDirectory(ctx context.Context) {
-	for caughtUp := false; ; {
-		st, _ := in.node.Observe()
-		row := membership.List(st.Members).Find(st.MemberId)
-		if times := row.GetReplaced(); len(times) > 0 {
-			in.metrics.lastRepair.Set(float64(times[len(times)-1]))
-		}
-		if !caughtUp && row != nil && !row.PendingVoter && st.Leader != 0 && uint64(in.hub.Progress().Synced) >= st.MembersIndex {
-			caughtUp = true
-			if err := bootstrap.RemoveAside(in.cfg.DataDir); err != nil {
-				in.log.Warn("removing a replaced Raft log failed; the next start tries again", "err", err)
-			}
-		}
-		if !Begun(in.cfg.DataDir) {
-			in.node.Expelled(errNoLog)
-		}
-		if clock.Sleep(ctx, directoryCheckInterval) != nil {
-			return
-		}
-	}
 }

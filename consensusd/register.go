@@ -5,12 +5,10 @@ import (
 	"context"
 	"slices"
 
-	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"github.com/quartet-kv/quartet/consensusd/internal/membership"
 	"github.com/quartet-kv/quartet/proto/consensuspb"
 	"github.com/quartet-kv/quartet/proto/peerpb"
 	"github.com/quartet-kv/quartet/services/errs"
@@ -45,6 +43,9 @@ func register[S any](c *Consensusd, r grpc.ServiceRegistrar, desc grpc.ServiceDe
 			// The position of the local store is evidence for the recovery.
 			if first := (&consensuspb.DeliverRequest{}); s.StreamName == "Deliver" && stream.RecvMsg(first) == nil && first.Start.GetOwn() {
 				c.store.Store(first.Start)
+				if c.verdict.Load().Fed(first.Start) {
+					return errs.ErrLogMismatch
+				}
 			}
 			return errs.ErrNotReady
 		}
@@ -86,7 +87,7 @@ type recoveryServer struct {
 
 // Inquire implements consensuspb.RecoveryServer.
 func (s *recoveryServer) Inquire(context.Context, *consensuspb.InquireRequest) (*consensuspb.InquireResponse, error) {
-	return cmp.Or(s.c.inquiry.Load(), &consensuspb.InquireResponse{}), nil
+	return cmp.Or(s.c.inquiry.Load(), &consensuspb.InquireResponse{Process: s.c.process}), nil
 }
 
 // Admit implements consensuspb.RecoveryServer.
@@ -95,8 +96,8 @@ func (s *recoveryServer) Admit(ctx context.Context, r *consensuspb.AdmitRequest)
 	if in == nil || !s.c.cfg.SelfHeal {
 		return nil, errs.ErrNotLeader
 	}
-	if _, err := membership.PeerAddress(cmp.Or(r.Member, &consensuspb.Member{})); err != nil {
-		return nil, rpctypes.ErrGRPCMemberBadURLs
+	if err := s.c.peers.CheckCaller(ctx, r); err != nil {
+		return nil, err
 	}
 	return &consensuspb.AdmitResponse{}, asStatus(in.node.Admit(ctx, r))
 }

@@ -23,14 +23,8 @@ func (c *Consensusd) mayRejoin() bool {
 // recordToken saves the rejoin token once a leader treats the instance as a member. The log alone does not prove
 // the membership, because the member may have been removed while it was down.
 func (in *instance) recordToken(ctx context.Context) {
-	for {
-		st, changed := in.node.Observe()
-		if st.Leader != 0 && membership.List(st.Members).Find(st.MemberId) != nil {
-			break
-		}
-		select {
-		case <-changed:
-		case <-ctx.Done():
+	for !in.wasMember.Load() && !in.hasLeader() {
+		if clock.Sleep(ctx, in.cfg.HeartbeatInterval) != nil {
 			return
 		}
 	}
@@ -45,4 +39,10 @@ func (in *instance) recordToken(ctx context.Context) {
 			return
 		}
 	}
+}
+
+// hasLeader reports whether the member knows a leader, or waits for its store after a leader has sent it a snapshot.
+func (in *instance) hasLeader() bool {
+	st, err := in.status()
+	return err == nil && (st.Leader != 0 || st.First > st.Last+1) && membership.List(st.Members).Find(st.MemberId) != nil
 }

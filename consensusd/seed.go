@@ -30,6 +30,9 @@ type Seed struct {
 	// Term is the Raft term to continue from; 0 selects the first.
 	Term    uint64
 	Members []SeedMember
+	// AutoRestored is true if no operator has asked for the restore. The cluster then stops if it meets a member that
+	// still has the data of the cluster which it was meant to replace.
+	AutoRestored bool
 }
 
 // SeedMember is one member of a Seed. All its daemons are reached at its peer URLs.
@@ -56,6 +59,7 @@ func CreateLog(dataDir string, seed Seed, log *slog.Logger) (err error) {
 		return err
 	}
 	id := membership.Identity{Cluster: seed.Cluster, Member: seed.Member, Epoch: seed.Epoch, Origin: seed.Epoch, Seed: seed.ID, Log: rand.Uint64() | 1}
+	id.AutoRestored = seed.AutoRestored
 	l, err := raftlog.Create(raftlog.Options{Dir: dataDir, Log: log}, node.EncodeMeta(id, node.Meta{}))
 	if err != nil {
 		return err

@@ -109,7 +109,11 @@ func (s *server) ReadIndex(ctx context.Context, _ *consensuspb.ReadIndexRequest)
 
 // Deliver implements consensuspb.ConsensusServer.
 func (s *server) Deliver(stream consensuspb.Consensus_DeliverServer) error {
-	return asStatus(s.c.hub.Serve(stream, s.c.node.Stopped()))
+	err := s.c.hub.Serve(stream, s.c.node.Stopped())
+	if s.c.verdict.Load().Concerns(s.c.storage.ID) {
+		return errs.ErrLogMismatch // without SelfHeal, the store has no later occasion to learn this
+	}
+	return asStatus(err)
 }
 
 // Observe implements consensuspb.ConsensusServer.
@@ -118,7 +122,7 @@ func (s *server) Observe(_ *consensuspb.ObserveRequest, stream consensuspb.Conse
 	defer alive.Stop()
 	for {
 		_, next := s.c.node.Observe()
-		st, err := s.status()
+		st, err := s.c.status()
 		if err != nil {
 			return err
 		}
@@ -145,23 +149,23 @@ func (s *server) Observe(_ *consensuspb.ObserveRequest, stream consensuspb.Conse
 
 // GetStatus implements consensuspb.ConsensusServer.
 func (s *server) GetStatus(context.Context, *consensuspb.GetStatusRequest) (*consensuspb.Status, error) {
-	return s.status()
+	return s.c.status()
 }
 
 // status returns the node's view with the current log positions.
-func (s *server) status() (*consensuspb.Status, error) {
-	view, _ := s.c.node.Observe()
+func (in *instance) status() (*consensuspb.Status, error) {
+	view, _ := in.node.Observe()
 	st := proto.CloneOf(view)
 	var err error
-	if st.First, err = s.c.hub.First(); err != nil {
+	if st.First, err = in.hub.First(); err != nil {
 		return nil, asStatus(err)
 	}
-	if st.Last, err = s.c.storage.LastIndex(); err != nil {
+	if st.Last, err = in.storage.LastIndex(); err != nil {
 		return nil, asStatus(err)
 	}
-	progress := s.c.hub.Progress()
-	st.Commit, st.SelfHeal = s.c.hub.Ready(), s.c.cfg.SelfHeal
-	st.Applied, st.Synced = uint64(progress.Applied), uint64(progress.Synced)
+	progress := in.hub.Progress()
+	st.Commit, st.SelfHeal, st.Unlisted = in.hub.Ready(), in.cfg.SelfHeal, in.unlisted(st)
+	st.Applied, st.Synced, st.StoreMissing = uint64(progress.Applied), uint64(progress.Synced), in.hub.StoreMissing()
 	return st, nil
 }
 

@@ -1,6 +1,7 @@
 package consensusd
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -16,6 +17,7 @@ import (
 	"github.com/quartet-kv/quartet/consensusd/internal/node"
 	"github.com/quartet-kv/quartet/consensusd/internal/raftlog"
 	"github.com/quartet-kv/quartet/proto/consensuspb"
+	"github.com/quartet-kv/quartet/services/consensus"
 	"github.com/quartet-kv/quartet/services/durable"
 	"github.com/quartet-kv/quartet/services/logid"
 	"github.com/quartet-kv/quartet/services/progress"
@@ -28,14 +30,23 @@ type Recovered struct {
 	Removed                []uint64 // all who were members once
 }
 
-// ForceNewCluster makes a cluster of one of the member whose log is in dataDir, for
-// when the quorum is lost for good. The member must be stopped.
+// ErrIncomplete is wrapped by the error of a forced recovery that would serve less than the cluster has had at any time.
+var ErrIncomplete = errors.New("this member's data is incomplete, because it has not finished copying it from the other members; " +
+	"nothing was changed. Force a new cluster on another member, or restore a backup")
+
+// ForceNewCluster turns the stopped member whose log is in dataDir into a single-member cluster, after a permanent
+// loss of quorum.
 //
-// Everything in the log counts as committed from then on. What the others had
-// acknowledged, and this member had not received, is lost. A later epoch of the log
-// begins, so that whoever has seen something else notices it; the other members are
-// removed, and end when they hear of it.
+// All entries in the log count as committed. Acknowledged entries that this member has not received are lost. A later
+// epoch begins, and the other members are removed. ForceNewCluster refuses a member that has not finished joining.
 func ForceNewCluster(dataDir string, log *slog.Logger) (r Recovered, err error) {
+	return ForceNewClusterWithStore(dataDir, nil, log)
+}
+
+// ForceNewClusterWithStore is like ForceNewCluster, and also takes the position of the member's store, or nil if that
+// is unknown. It refuses a store from which the log cannot continue. If the store is ahead of the log, the new cluster
+// continues from the store.
+func ForceNewClusterWithStore(dataDir string, store *logid.ID, log *slog.Logger) (r Recovered, err error) {
 	l, err := raftlog.Open(raftlog.Options{Dir: dataDir, Log: log})
 	if err != nil {
 		return r, err
@@ -47,13 +58,34 @@ func ForceNewCluster(dataDir string, log *slog.Logger) (r Recovered, err error) 
 	}
 	d := &node.DiskStorage{Log: l, ID: id}
 	alone, meta, err := node.Alone(d, id)
+	if err == nil && store != nil && uint64(store.Epoch) == id.Epoch && uint64(store.Index) > meta.Applied {
+		meta.Applied, err = restart(l, *store, false)
+	} else if err = cmp.Or(err, checkComplete(d, store)); err == nil {
+		err = l.SetMeta(node.EncodeMeta(alone, meta))
+	}
 	if err != nil {
 		return r, fmt.Errorf("the log in %s: %w", dataDir, err)
 	}
-	err = l.SetMeta(node.EncodeMeta(alone, meta))
-	r.Member, r.Cluster, r.Epoch, r.Last = alone.Member, alone.Cluster, alone.Epoch, meta.Applied
-	r.Removed = meta.State.Removed
-	return r, err
+	return Recovered{Member: alone.Member, Cluster: alone.Cluster, Epoch: alone.Epoch, Last: meta.Applied, Removed: meta.State.Removed}, nil
+}
+
+// checkComplete returns ErrIncomplete unless the log has reached the member's admission, and continues from the store.
+func checkComplete(d *node.DiskStorage, store *logid.ID) error {
+	meta, err := d.Meta()
+	if err != nil {
+		return err
+	}
+	st := meta.State.Status()
+	st.First, _ = d.FirstIndex() // neither call can fail
+	st.Last, _ = d.LastIndex()
+	if store != nil {
+		lacksOrigin := store.IsZero() && uint64(store.Epoch) < d.ID.Origin && d.ID.Origin > 1
+		st.StoreMissing = uint64(store.Index)+1 < st.First || lacksOrigin
+	}
+	if !consensus.Complete(st) {
+		return ErrIncomplete
+	}
+	return nil
 }
 
 // Repaired is what RepairLog has kept, and where the old log is.

@@ -27,7 +27,7 @@ func CheckMember(c etcdflags.Config, o Options) error {
 	m.placeConsensus(&consensus)
 	gateway.Consensus = []string{self}
 	var join error
-	if consensus.Join && len(consensus.Members) < 2 {
+	if consensus.Join && !consensus.SelfHeal && len(consensus.Members) < 2 {
 		// consensusd would name its own flags.
 		consensus.Join = false
 		join = errors.New("--initial-cluster-state=existing: there is no member to join; " +

@@ -189,6 +189,7 @@ func (m *member) consensus() (*consensusd.Consensusd, error) {
 	m.placeConsensus(&cfg)
 	return consensusd.New(cfg, consensusd.Deps{
 		Log: m.log.With("daemon", "consensusd"), Metrics: m.metrics("consensusd"), Dialer: m.dialer, Router: m.network.dialer, Backup: m.backup(),
+		BeforeNewLog: m.markForced,
 	})
 }
 
@@ -200,7 +201,7 @@ func (m *member) gateway() (*gatewayd.Gatewayd, error) {
 
 // placeConsensus sets the configured membership. consensusd ignores it if a usable log exists.
 func (m *member) placeConsensus(cc *consensusd.Config) {
-	cc.Join = m.Existing && !m.SelfHeal
+	cc.Join, cc.MembersUnknown = m.Existing || m.SelfHeal && m.MustJoin(), m.DiscoverySkipped()
 	for _, row := range m.Members {
 		addr := etcdflags.Address(row.PeerURLs[0])
 		cc.Members = append(cc.Members, consensusd.Member{Name: row.Name, PeerURLs: row.PeerURLs, Consensus: addr, Store: addr, Lease: addr})

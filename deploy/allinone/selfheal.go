@@ -2,13 +2,16 @@ package allinone
 
 import (
 	"context"
+	"errors"
 	"fmt"
+	"log/slog"
 	"os"
 	"path/filepath"
 
 	"github.com/quartet-kv/quartet/consensusd"
 	"github.com/quartet-kv/quartet/deploy/internal/etcddir"
 	"github.com/quartet-kv/quartet/services/durable"
+	"github.com/quartet-kv/quartet/stored"
 )
 
 // forcedMarker is the file that shows that the previous start had --force-new-cluster and --self-heal.
@@ -26,16 +29,42 @@ func (m *member) forceNewCluster() error {
 		return nil
 	}
 	if consensusd.Begun(m.ConsensusDir()) { // as in etcd, the flag has no effect without a log
-		r, err := consensusd.ForceNewCluster(m.ConsensusDir(), m.log)
+		r, err := ForceNewCluster(m.ConsensusDir(), m.storeConfig().DataDir, m.log)
 		if err != nil {
 			return err
 		}
 		m.log.Warn("this member now forms a single-member cluster; remove --force-new-cluster before the next start", "epoch", r.Epoch, "removed", len(r.Removed))
 	}
-	if !m.SelfHeal {
+	return m.markForced()
+}
+
+// markForced records that this start has --force-new-cluster. A member calls it again before it creates a log, because
+// the marker is lost with the data directory.
+func (m *member) markForced() error {
+	if !m.ForceNew || !m.SelfHeal {
 		return nil
 	}
-	return durable.WriteFile(marker, nil, 0o600)
+	if err := os.MkdirAll(m.DataDir, 0o700); err != nil {
+		return err
+	}
+	return durable.WriteFile(filepath.Join(m.DataDir, forcedMarker), nil, 0o600)
+}
+
+// ForceNewCluster turns a stopped member into a single-member cluster, unless its data is incomplete. storeDir is empty
+// if the member's store is elsewhere.
+func ForceNewCluster(consensusDir, storeDir string, log *slog.Logger) (consensusd.Recovered, error) {
+	if storeDir == "" {
+		return consensusd.ForceNewCluster(consensusDir, log)
+	}
+	at, err := stored.Position(storeDir, log)
+	if errors.Is(err, durable.ErrLocked) {
+		return consensusd.Recovered{}, fmt.Errorf("stop the member first: %w", err)
+	}
+	if err != nil {
+		log.Warn("reading the position of the store failed; the store must repair itself from the Raft log", "err", err)
+		return consensusd.ForceNewCluster(consensusDir, log)
+	}
+	return consensusd.ForceNewClusterWithStore(consensusDir, &at, log)
 }
 
 // backup returns what keeps this member from forming an empty cluster, or nil.

@@ -42,3 +42,9 @@ func (c *Config) discover(domain string) (string, error) {
 	}
 	return strings.Join(members, ","), nil
 }
+
+// MustJoin reports whether --initial-cluster-state is existing. Unlike Existing, it does not depend on the data directory.
+func (c *Config) MustJoin() bool { return c.values["initial-cluster-state"] == "existing" }
+
+// DiscoverySkipped reports whether Members lacks the result of --discovery-srv, because the member has a log.
+func (c *Config) DiscoverySkipped() bool { return c.values["discovery-srv"] != "" && c.HasData() }

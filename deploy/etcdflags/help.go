@@ -31,8 +31,8 @@ var topics = []struct {
 	}},
 	{"First start (ignored once the member has data)", "", map[string]string{
 		"initial-cluster":       "comma-separated name=URL pairs of all members; empty creates a cluster of one member",
-		"initial-cluster-state": "new to bootstrap a cluster, or existing to join a cluster that this member was added to",
-		"initial-cluster-token": "token from which the cluster ID is derived; use a different token for each cluster",
+		"initial-cluster-state": "new to bootstrap a cluster, or existing to join a cluster that this member was added to; with --self-heal, existing forbids forming a cluster",
+		"initial-cluster-token": "token from which the cluster ID is derived; use a different token for each cluster; with --self-heal, a member joins only a cluster with its token",
 		"discovery-srv":         "DNS domain whose SRV records list the members; replaces --initial-cluster",
 		"discovery-srv-name":    "suffix of the service name in the SRV records",
 	}},

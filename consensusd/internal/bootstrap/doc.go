@@ -30,5 +30,7 @@
 // Package node adds a fifth check: the peers remember which entries the member has acknowledged. Replace moves a
 // lost log aside, and creates the log of the new member.
 //
+// A log that the cluster has left behind is intact. Its member saves a Verdict, and does not open that log again.
+//
 // The package starts no goroutine that outlives a call.
 package bootstrap

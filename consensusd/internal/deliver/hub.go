@@ -60,6 +60,8 @@ type State struct {
 	// Unconfirmed is set while the log continues from restored or imported data, and no leader has
 	// established its history. The other members may hold different data.
 	Unconfirmed bool
+	// Accepted is set once a leader has accepted the log since the member started.
+	Accepted bool
 	// Publish tells the attached stores to publish.
 	Publish bool
 }
@@ -91,6 +93,10 @@ type Hub struct {
 	// Meet receives the first message of the local store before that store is served. An error ends the
 	// stream. Meet may be set before the first Serve.
 	Meet func(*consensuspb.DeliverStart) error
+	// ReadIndex returns an index at or above every committed entry. It may be set before the first Serve.
+	ReadIndex func(context.Context) (uint64, error)
+	// storeFits is true while the last position that the local store has shown is not known to be unusable.
+	storeFits atomic.Bool
 	// sent is the last index that this process has sent to the local store.
 	sent atomic.Uint64
 
@@ -232,6 +238,9 @@ func (h *Hub) Ready() uint64 {
 // Sent returns the last index that this process has sent to the local store.
 func (h *Hub) Sent() uint64 { return h.sent.Load() }
 
+// StoreMissing reports whether the local store has yet to show a position from which the log can continue.
+func (h *Hub) StoreMissing() bool { return !h.storeFits.Load() }
+
 // takenLocked returns the last index that every attached stream has taken, or 0 if there is no stream.
 func (h *Hub) takenLocked() uint64 {
 	if len(h.mu.streams) == 0 {
@@ -298,8 +307,8 @@ func (h *Hub) next(pos uint64) ([]*consensuspb.Entry, State, error) {
 	return convert(entries), state, nil
 }
 
-// locate checks that id is a position of this log's history, waiting a while
-// for it to be committed here.
+// locate returns nil if the log continues from the position id. It waits for a while if that position is not
+// committed here yet.
 func (h *Hub) locate(ctx context.Context, id logid.ID, cluster uint64) error {
 	// What an earlier epoch had before this one began is its history, too.
 	inherited := uint64(id.Epoch) < h.id.Epoch && uint64(id.Index) <= h.id.Fork
@@ -328,6 +337,9 @@ func (h *Hub) locate(ctx context.Context, id logid.ID, cluster uint64) error {
 		return nil
 	}
 	if err := h.wait(ctx, func() bool { return h.mu.ready >= uint64(id.Index) }); err != nil {
+		if errors.Is(err, errs.ErrNotReady) && h.beyondCommitted(ctx, uint64(id.Index)) {
+			return errs.ErrLogMismatch
+		}
 		return err
 	}
 	term, err := h.log.Term(uint64(id.Index))
@@ -341,6 +353,18 @@ func (h *Hub) locate(ctx context.Context, id logid.ID, cluster uint64) error {
 		return errs.ErrLogMismatch
 	}
 	return nil
+}
+
+// beyondCommitted reports whether a quorum confirms that no entry has been committed at index. A store that has
+// applied such an entry has followed a log that the cluster has lost.
+func (h *Hub) beyondCommitted(ctx context.Context, index uint64) bool {
+	if h.ReadIndex == nil {
+		return false
+	}
+	ctx, cancel := context.WithTimeout(ctx, h.waitMax)
+	defer cancel()
+	committed, err := h.ReadIndex(ctx)
+	return err == nil && committed < index
 }
 
 // otherHistory reports whether a store has followed another history with this log's epoch. A

@@ -180,7 +180,7 @@ func TestProgressIsTheLeastSyncedAndTheFurthestApplied(t *testing.T) {
 	// The own store holds the log also while it is away; one that lost its disk holds
 	// it all.
 	h.detach(b)
-	h.leave(b)
+	h.leave(b, nil)
 	if p := h.Progress(); p != (Progress{Attached: true, Applied: 100, Synced: 50}) {
 		t.Errorf("one away: %+v", p)
 	}

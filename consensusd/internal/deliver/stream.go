@@ -27,9 +27,8 @@ type stream struct {
 	synced uint64        // as the store says; guarded by Hub.mu
 }
 
-// Serve runs one Deliver call until the store leaves, ctx of the call ends, or
-// stop is closed.
-func (h *Hub) Serve(g consensuspb.Consensus_DeliverServer, stop <-chan struct{}) error {
+// Serve runs one Deliver call until the store leaves, the call's context ends or stop is closed.
+func (h *Hub) Serve(g consensuspb.Consensus_DeliverServer, stop <-chan struct{}) (err error) {
 	first, err := g.Recv()
 	if err != nil {
 		return err
@@ -56,7 +55,7 @@ func (h *Hub) Serve(g consensuspb.Consensus_DeliverServer, stop <-chan struct{})
 			}
 		}
 		h.enter(s, uint64(after.Index))
-		defer h.leave(s)
+		defer func() { h.leave(s, err) }()
 	}
 	// Where the store is may be what its position waits for.
 	gone := make(chan error, 1)
@@ -125,7 +124,7 @@ func (s *stream) send(ctx context.Context, pos uint64, gone <-chan error) error 
 func (h *Hub) response(entries []*consensuspb.Entry, state State) *consensuspb.DeliverResponse {
 	return &consensuspb.DeliverResponse{
 		Epoch: h.id.Epoch, ClusterId: h.id.Cluster, MemberId: h.id.Member, History: state.History,
-		Entries: entries, Commit: state.Commit, Term: state.Term, Publish: state.Publish,
+		Entries: entries, Commit: state.Commit, Term: state.Term, Publish: state.Publish, Unconfirmed: !state.Accepted,
 	}
 }
 
@@ -160,9 +159,9 @@ func (h *Hub) progress(from *stream, applied, synced logid.ID) {
 	s.synced = max(s.synced, min(uint64(synced.Index), h.mu.ready))
 }
 
-// enter and leave tell which stream is the own store's. What it had before and has lost
-// does not count while it is filled.
+// enter records the stream of the local store. Progress that the store has reported before and lost no longer counts.
 func (h *Hub) enter(s *stream, applied uint64) {
+	h.storeFits.Store(true)
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	h.mu.own = s
@@ -171,7 +170,11 @@ func (h *Hub) enter(s *stream, applied uint64) {
 	}
 }
 
-func (h *Hub) leave(s *stream) {
+// leave records that the stream of the local store has ended with err.
+func (h *Hub) leave(s *stream, err error) {
+	if errors.Is(err, errs.ErrLogTruncated) || errors.Is(err, errs.ErrLogMismatch) {
+		h.storeFits.Store(false)
+	}
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	if h.mu.own == s {

@@ -1,6 +1,6 @@
 // Package heal decides how a member with self-healing continues when it has no usable Raft log. The member
 // collects the Evidence, calls Decide, which does no I/O, and carries out the Action. It repeats these steps
-// until it has a log.
+// until it has a log. Judge decides whether a member must give up a log that it has.
 //
 // # Rules
 //
@@ -9,17 +9,23 @@
 //     nothing happens without a quorum.
 //  3. A new cluster forms only if every peer is empty and has the same member list. An empty member has no log,
 //     no data in its store, and no backup. A peer that has just formed that cluster counts as empty until the
-//     first election begins, because nobody has voted before then.
+//     first election begins, because nobody has voted before then. No cluster forms if a member's configuration
+//     says that the cluster exists.
 //  4. A member that an operator has removed does not return with its directory, unless it has a new rejoin token.
+//  5. A member joins only a cluster with its token, and only after the leader has reached it at its peer URL.
+//  6. Advice names only a member whose data is complete.
 package heal
 
 import (
 	"cmp"
 	"fmt"
+	"slices"
 
 	"github.com/quartet-kv/quartet/consensusd/internal/membership"
 	"github.com/quartet-kv/quartet/proto/consensuspb"
+	"github.com/quartet-kv/quartet/services/consensus"
 	"github.com/quartet-kv/quartet/services/logid"
+	"github.com/quartet-kv/quartet/services/version"
 )
 
 // Fault is why a member has no usable log. Its value is a text for operators.
@@ -31,6 +37,10 @@ const (
 	Corrupt Fault = "the Raft log is corrupt or unreadable"
 	Lost    Fault = "the Raft log has lost entries"
 	Removed Fault = "the Raft log belongs to a former member"
+	// Judge finds the following faults.
+	Abandoned     Fault = "the Raft log has committed entries that the cluster has abandoned"
+	SecondCluster Fault = "the Raft log belongs to a second cluster that formed from empty members"
+	Superseded    Fault = "the cluster was recovered while this member was joining it"
 )
 
 // Peer is the response of another member. At most one of Status, Inquiry and Err is set.
@@ -53,6 +63,12 @@ type Evidence struct {
 	// Self is this member's row in the configured cluster, and Cluster the ID of that cluster.
 	Self    *consensuspb.Member
 	Cluster uint64
+	// Token is the configured cluster token.
+	Token string
+	// JoinOnly is true if the configuration says that the cluster exists.
+	JoinOnly bool
+	// Admitted is true once a leader has accepted a Request of this process.
+	Admitted bool
 	// Store is the position of the local store, or nil if the store has not connected.
 	Store *consensuspb.DeliverStart
 	// Backup is true if the backup location is not empty. BackupErr is set if that is unknown.
@@ -114,13 +130,24 @@ type Decision struct {
 
 // Decide maps the evidence to an action.
 func Decide(e *Evidence) Decision {
-	var leader, newest Peer
+	if e.Fault == SecondCluster {
+		return wait("the first cluster still has its data, and this member has kept its files. Stop this member, move its data directory away, " +
+			"and start it with a list of all members. To continue with the second cluster instead, stop the first one and use --force-new-cluster")
+	}
+	var leader, newest, survivor, foreign Peer
 	for _, p := range e.Peers {
-		if !p.HasHistory() {
+		switch {
+		case !p.HasHistory():
+			continue
+		case !e.belongsTo(p.Status):
+			foreign = p
 			continue
 		}
 		if cmp.Or(cmp.Compare(p.Status.MembersIndex, newest.Status.GetMembersIndex()), cmp.Compare(p.Status.Commit, newest.Status.GetCommit())) >= 0 {
 			newest = p
+		}
+		if consensus.Complete(p.Status) && p.Status.Last >= survivor.Status.GetLast() {
+			survivor = p
 		}
 		if p.Status.Role != consensuspb.Status_LEADER || !membership.StateOf(p.Status).Established() {
 			continue
@@ -132,18 +159,43 @@ func Decide(e *Evidence) Decision {
 			leader = p
 		}
 	}
+	const start = "Start the other members, and check that all data volumes are mounted"
 	switch {
 	case e.Fault == Removed && !e.Rejoin && !replacedItself(e.Self, newest.Status):
 		return Decision{Action: Exit}
 	case leader.Status != nil:
 		return decideJoin(e, leader)
+	case survivor.Status != nil:
+		return wait("the peer %q has the cluster's data, but no leader responds. "+start+". If most members have lost their data, "+
+			"restart the member with the newest complete data once with --force-new-cluster", survivor.Member.Name)
 	case newest.Status != nil:
-		return wait("the peer %q has the cluster's data, but no leader responds. Start the other members. If most of them have lost "+
-			"their data, restart the member with the newest data once with --force-new-cluster", newest.Member.Name)
+		return wait("no leader responds, and no peer that responds has a complete copy of the data. " + start)
+	case foreign.Status != nil:
+		return wait("the peer %q belongs to the cluster %x, which is not known to have this member's cluster token; check the token and the member list",
+			foreign.Member.Name, foreign.Status.ClusterId)
 	case e.Fault == Removed:
 		return wait("no peer with a Raft log responds, and a removed member can only join a running cluster; start the other members")
 	}
 	return decideForm(e)
+}
+
+// belongsTo reports whether st describes this member's cluster. Releases before 0.4.0 record no token, and an
+// operator may have added members without one. So these proofs count too: the ID of the cluster, the ID of a
+// founding member, and a row without a token for this member.
+func (e *Evidence) belongsTo(st *consensuspb.Status) bool {
+	return st.ClusterId == e.Cluster || st.ClusterId == e.Store.GetClusterId() || slices.ContainsFunc(st.Members, func(m *consensuspb.Member) bool {
+		return m.Token == membership.TokenHash(e.Token) || m.Id == membership.MemberID(m.PeerUrls, e.Token) ||
+			m.Token == 0 && membership.SameURLs(m, e.Self) && (m.Name == "" || m.Name == e.Self.Name)
+	})
+}
+
+// supportsSelfHeal reports whether every member that has started runs a release with self-healing. A row keeps the
+// release of a member that has lost its log, so a process that waits for a log overrides its row.
+func (e *Evidence) supportsSelfHeal(members, replaced membership.List) bool {
+	return !slices.ContainsFunc(members, func(m *consensuspb.Member) bool {
+		waits := func(p Peer) bool { return p.Inquiry != nil && membership.ShareURL(p.Member, m) }
+		return m.Log != 0 && m.Protocol < version.SelfHeal && !slices.Contains(replaced, m) && !slices.ContainsFunc(e.Peers, waits)
+	})
 }
 
 // replacedItself reports whether the cluster has a successor of self. The log of a removed member then comes
@@ -164,18 +216,19 @@ func decideJoin(e *Evidence, leader Peer) Decision {
 	store := logid.History{Epoch: logid.Epoch(e.Store.GetAfter().GetEpoch()), ID: e.Store.GetHistory()}
 	vacant, old := members.Match(e.Self)
 	// A forced recovery begins a later epoch, and removes all other members although no operator has chosen them.
-	superseded := store.Epoch != 0 && uint64(store.Epoch) < st.Epoch
-	automatic := st.SelfHeal && members.SupportsSelfHeal()
+	superseded := e.Fault == Superseded || store.Epoch != 0 && uint64(store.Epoch) < st.Epoch
+	automatic := st.SelfHeal && e.supportsSelfHeal(members, old)
+	wasMember := e.Content() == consensuspb.InquireResponse_DATA && !superseded && !e.Rejoin
 	switch cluster := e.Store.GetClusterId(); {
 	case e.Store == nil && !e.Listened:
 		return wait("the local store has not connected")
 	case cluster != 0 && cluster != st.ClusterId, uint64(store.Epoch) >= st.Epoch && store.Differs(logid.HistoryOf(st)):
 		return wait("the local store has a different history than the peer %q, and may hold the only copy of its data; "+
 			"check the member list, or move the store's directory away", leader.Member.Name)
-	case vacant != nil && (len(old) == 0 || !automatic): // an operator removes the old member after the new one votes
-		return Decision{Action: Join, Leader: leader, Row: vacant, KeepLog: superseded}
+	case vacant != nil && (len(old) == 0 && e.Admitted || !automatic): // an operator removes the old member after the new one votes
+		return Decision{Action: Join, Leader: leader, Row: vacant, KeepLog: superseded || e.Fault == Abandoned}
 	case automatic:
-		return Decision{Action: Request, Leader: leader, ReplaceOnly: e.Content() == consensuspb.InquireResponse_DATA && !superseded && !e.Rejoin}
+		return Decision{Action: Request, Leader: leader, ReplaceOnly: wasMember || e.Admitted}
 	case e.Content() != consensuspb.InquireResponse_DATA && len(old) == 1 && old[0].Log == 0 && membership.SameURLs(old[0], e.Self):
 		// This is the late first start of a founding member, as without self-healing.
 		return Decision{Action: Join, Leader: leader, Row: old[0]}
@@ -183,12 +236,16 @@ func decideJoin(e *Evidence, leader Peer) Decision {
 	return wait("the leader runs without --self-heal, or a member runs an older release; run quartet member replace, or quartet member add for a new member")
 }
 
+const joinOnlyFlags = "--initial-cluster-state=existing (consensusd: --join)"
+
 // decideForm decides for a member that has found no peer with a history.
 func decideForm(e *Evidence) Decision {
 	switch {
 	case e.Content() == consensuspb.InquireResponse_DATA:
 		return wait("no peer with a Raft log responds, and this member's files may be the only copy of the data. If no other member will return, " +
 			"stop this member: quartet log repair continues from a damaged log and the store, and quartet store snapshot saves a store without a log")
+	case e.JoinOnly:
+		return wait("no peer with a Raft log responds, and " + joinOnlyFlags + " forbids a new cluster; start the other members")
 	case e.Store == nil:
 		return wait("the local store has not connected, so it may have data")
 	case e.BackupErr != nil:
@@ -203,6 +260,8 @@ func decideForm(e *Evidence) Decision {
 			return wait(rule+"does not respond: %v", name, p.Err)
 		case content == consensuspb.InquireResponse_DATA:
 			return wait(rule+"has data but no usable Raft log", name)
+		case p.Inquiry.GetJoinOnly():
+			return wait("the peer %q runs with "+joinOnlyFlags+", which forbids a new cluster", name)
 		case p.Status == nil && content == consensuspb.InquireResponse_UNKNOWN:
 			return wait(rule+"has not checked its store and its backup location yet", name)
 		case p.Status.GetClusterId() != e.Cluster && p.Inquiry.GetClusterId() != e.Cluster:

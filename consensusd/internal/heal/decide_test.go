@@ -5,6 +5,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/quartet-kv/quartet/consensusd/internal/membership"
 	"github.com/quartet-kv/quartet/proto/consensuspb"
 	"github.com/quartet-kv/quartet/proto/logpb"
 	"github.com/quartet-kv/quartet/services/version"
@@ -39,6 +40,14 @@ func TestDecide(t *testing.T) {
 			e.Store = &consensuspb.DeliverStart{ClusterId: cluster, History: id, After: &logpb.LogID{Epoch: epoch, Index: 5}}
 		}
 	}
+	token := func(text string) edit {
+		return func(e *Evidence) {
+			for _, m := range e.Peers[0].Status.Members {
+				m.Token = membership.TokenHash(text)
+			}
+		}
+	}
+	newcomer := func(e *Evidence) { e.Self = row(5) }
 	own := func(e *Evidence) *consensuspb.Member { return e.Peers[0].Status.Members[1] }
 	var (
 		led       = status(0, consensuspb.Status_LEADER, history)
@@ -49,7 +58,13 @@ func TestDecide(t *testing.T) {
 		backup    = func(e *Evidence) { e.Backup = true }
 		unstarted = func(e *Evidence) { own(e).Log = 0 }
 		vacant    = func(e *Evidence) { own(e).Log, own(e).Learner = 0, true }
-		manual    = func(e *Evidence) { e.Peers[0].Status.SelfHeal = false }
+		admitted  = func(e *Evidence) { e.Admitted = true }
+		joinOnly  = func(e *Evidence) { e.JoinOnly = true }
+		follower  = status(0, consensuspb.Status_FOLLOWER, history)
+		oldThird  = func(e *Evidence) { e.Peers[0].Status.Members[2].Protocol = 1 }
+		// The founders' IDs prove nothing about the token, and the cluster has another ID than the list gives.
+		grown  = func(e *Evidence) { e.Cluster++ }
+		manual = func(e *Evidence) { e.Peers[0].Status.SelfHeal = false }
 	)
 	for name, c := range map[string]struct {
 		edits  []edit
@@ -82,24 +97,48 @@ func TestDecide(t *testing.T) {
 		"unreadable backup":         {[]edit{func(e *Evidence) { e.BackupErr = errors.New("denied") }}, Wait, "denied"},
 		"backup beside a cluster":   {[]edit{backup, led}, Request, ""},
 
-		"wiped":                      {[]edit{led, down}, Request, ""},
-		"corrupt":                    {[]edit{led, fault(Corrupt), store(cluster, 1, history)}, Request, ""},
-		"rolled back, fenced store":  {[]edit{led, fault(Lost), noStore}, Request, ""},
-		"the store may connect":      {[]edit{led, noStore, early}, Wait, "has not connected"},
-		"a founder may have voted":   {[]edit{led, unstarted}, Request, ""},
-		"admitted":                   {[]edit{led, vacant}, Join, ""},
-		"two leaders":                {[]edit{led, status(1, consensuspb.Status_LEADER, history+1)}, Wait, "different histories"},
-		"store of another cluster":   {[]edit{led, store(cluster+1, 1, 0)}, Wait, "different history"},
-		"store of another history":   {[]edit{led, store(cluster, 1, history+1)}, Wait, "different history"},
-		"store of a later epoch":     {[]edit{led, store(cluster, 2, 0)}, Wait, "different history"},
-		"leader without the flag":    {[]edit{led, manual}, Wait, "member replace"},
-		"added by an operator":       {[]edit{led, manual, vacant}, Join, ""},
-		"late founder, no flag":      {[]edit{led, manual, unstarted}, Join, ""},
-		"a member of release 0.2.0":  {[]edit{led, func(e *Evidence) { e.Peers[0].Status.Members[2].Protocol = 1 }}, Wait, "older release"},
-		"removed":                    {[]edit{led, fault(Removed), func(e *Evidence) { e.Peers[0].Status.Members[1] = row(4) }}, Exit, ""},
-		"removed and added again":    {[]edit{led, fault(Removed), vacant, func(e *Evidence) { own(e).Name = "" }}, Exit, ""},
-		"removed, nobody responds":   {[]edit{alone, fault(Removed)}, Exit, ""},
-		"rolled back to a former ID": {[]edit{led, fault(Removed), func(e *Evidence) { own(e).Id = 4 }}, Request, ""},
+		"wiped":                        {[]edit{led, down}, Request, ""},
+		"corrupt":                      {[]edit{led, fault(Corrupt), store(cluster, 1, history)}, Request, ""},
+		"rolled back, fenced store":    {[]edit{led, fault(Lost), noStore}, Request, ""},
+		"the store may connect":        {[]edit{led, noStore, early}, Wait, "has not connected"},
+		"a founder may have voted":     {[]edit{led, unstarted}, Request, ""},
+		"admitted":                     {[]edit{led, vacant, admitted}, Join, ""},
+		"admitted by another process":  {[]edit{led, vacant}, Request, ""},
+		"two leaders":                  {[]edit{led, status(1, consensuspb.Status_LEADER, history+1)}, Wait, "different histories"},
+		"store of another cluster":     {[]edit{led, store(cluster+1, 1, 0)}, Wait, "different history"},
+		"store of another history":     {[]edit{led, store(cluster, 1, history+1)}, Wait, "different history"},
+		"store of a later epoch":       {[]edit{led, store(cluster, 2, 0)}, Wait, "different history"},
+		"leader without the flag":      {[]edit{led, manual}, Wait, "member replace"},
+		"added by an operator":         {[]edit{led, manual, vacant}, Join, ""},
+		"late founder, no flag":        {[]edit{led, manual, unstarted}, Join, ""},
+		"a member of release 0.2.0":    {[]edit{led, oldThird, down}, Wait, "older release"},
+		"wiped during the upgrade":     {[]edit{led, func(e *Evidence) { own(e).Protocol = 1 }}, Request, ""},
+		"two wiped during the upgrade": {[]edit{led, oldThird, func(e *Evidence) { own(e).Protocol = 1 }}, Request, ""},
+		"removed":                      {[]edit{led, fault(Removed), func(e *Evidence) { e.Peers[0].Status.Members[1] = row(4) }}, Exit, ""},
+		"removed and added again":      {[]edit{led, fault(Removed), vacant, func(e *Evidence) { own(e).Name = "" }}, Exit, ""},
+		"removed, nobody responds":     {[]edit{alone, fault(Removed)}, Exit, ""},
+		"rolled back to a former ID":   {[]edit{led, fault(Removed), func(e *Evidence) { own(e).Id = 4 }}, Request, ""},
+
+		"existing, all empty": {[]edit{joinOnly}, Wait, "existing"},
+		"existing, alone":     {[]edit{joinOnly, alone}, Wait, "existing"},
+		"existing, a backup":  {[]edit{joinOnly, alone, backup}, Wait, "existing"},
+		"existing at a peer":  {[]edit{func(e *Evidence) { e.Peers[1].Inquiry.JoinOnly = true }}, Wait, "existing"},
+		"existing, a leader":  {[]edit{joinOnly, led}, Request, ""},
+		"second cluster":      {[]edit{led, fault(SecondCluster)}, Wait, "first cluster"},
+		"abandoned":           {[]edit{led, fault(Abandoned)}, Request, ""},
+
+		"new member, same token":             {[]edit{led, grown, newcomer, token("")}, Request, ""},
+		"new member, other token":            {[]edit{led, grown, newcomer, token("other")}, Wait, "token"},
+		"namesake, other token":              {[]edit{led, grown, token("other")}, Wait, "token"},
+		"other token, the cluster's store":   {[]edit{led, grown, token("other"), store(cluster, 1, history)}, Request, ""},
+		"earlier release, a listed member":   {[]edit{led, grown}, Request, ""},
+		"earlier release, unknown token":     {[]edit{led, grown, newcomer}, Wait, "token"},
+		"earlier release, a founder's ID":    {[]edit{led, grown, newcomer, func(e *Evidence) { own(e).Id = membership.MemberID(own(e).PeerUrls, "") }}, Request, ""},
+		"a wrong address beside the cluster": {[]edit{led, newcomer, status(1, consensuspb.Status_LEADER, 1), func(e *Evidence) { e.Peers[1].Status.ClusterId++ }}, Request, ""},
+
+		"the peer has no entries yet": {[]edit{follower, func(e *Evidence) { e.Peers[0].Status.MembersIndex = 9 }}, Wait, "complete copy"},
+		"the peer awaits a transfer":  {[]edit{follower, func(e *Evidence) { e.Peers[0].Status.First = 9 }}, Wait, "complete copy"},
+		"the peer has lost its store": {[]edit{follower, func(e *Evidence) { e.Peers[0].Status.StoreMissing = true }}, Wait, "complete copy"},
 	} {
 		e := &Evidence{Fault: NoLog, Self: row(2), Cluster: cluster, Store: &consensuspb.DeliverStart{}, Listened: true}
 		for _, id := range []uint64{1, 3} {

@@ -1,11 +1,17 @@
 package heal
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"slices"
 	"sync"
 	"time"
+
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
 
 	"github.com/quartet-kv/quartet/consensusd/internal/membership"
 	"github.com/quartet-kv/quartet/proto/consensuspb"
@@ -93,4 +99,54 @@ func (p *Peers) Admit(ctx context.Context, leader Peer, r *consensuspb.AdmitRequ
 		_, err = consensuspb.NewRecoveryClient(conn).Admit(ctx, r)
 	}
 	return err
+}
+
+// dialURLs connects to the process at the peer URLs of m. It leaves the routes to the members unchanged, because
+// m may claim a member's address.
+func (p *Peers) dialURLs(m *consensuspb.Member) (grpc.ClientConnInterface, error) {
+	address, err := membership.PeerAddress(m)
+	if err != nil {
+		return nil, rpctypes.ErrGRPCMemberBadURLs
+	}
+	if peers, ok := p.router.(*dial.Peers); ok {
+		return peers.DialURLs(m.PeerUrls, dial.Control)
+	}
+	return p.dialer.Dial(address, dial.Control)
+}
+
+// Examine collects the peer's part of a Dispute.
+func (p *Peers) Examine(ctx context.Context, peer *consensuspb.Member) (*Dispute, error) {
+	ctx, cancel := context.WithTimeout(ctx, askMax)
+	defer cancel()
+	conn, err := p.dialURLs(peer)
+	if err != nil {
+		return nil, err
+	}
+	client, d := consensuspb.NewConsensusClient(conn), &Dispute{}
+	if d.Peer, err = client.GetStatus(ctx, &consensuspb.GetStatusRequest{}); err != nil {
+		return nil, err
+	}
+	if d.Peer.Role == consensuspb.Status_LEADER {
+		read, err := client.ReadIndex(ctx, &consensuspb.ReadIndexRequest{})
+		d.PeerLeads = err == nil && read.Term == d.Peer.Term
+	}
+	return d, nil
+}
+
+// CheckCaller returns an error unless the process that has sent r responds at its peer URL. A process with another
+// member's flags would otherwise evict that member while it restarts.
+func (p *Peers) CheckCaller(ctx context.Context, r *consensuspb.AdmitRequest) error {
+	ctx, cancel := context.WithTimeout(ctx, askMax)
+	defer cancel()
+	conn, err := p.dialURLs(cmp.Or(r.Member, &consensuspb.Member{}))
+	if err != nil {
+		return err
+	}
+	switch found, err := consensuspb.NewRecoveryClient(conn).Inquire(ctx, &consensuspb.InquireRequest{}); {
+	case err != nil:
+		return status.Errorf(codes.FailedPrecondition, "the leader cannot reach this member at %s: %s", r.Member.PeerUrls[0], status.Convert(err).Message())
+	case found.Process != r.Process:
+		return status.Errorf(codes.FailedPrecondition, "another process has the peer URL %s, and still responds", r.Member.PeerUrls[0])
+	}
+	return nil
 }

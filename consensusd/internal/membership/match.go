@@ -4,7 +4,6 @@ import (
 	"slices"
 
 	"github.com/quartet-kv/quartet/proto/consensuspb"
-	"github.com/quartet-kv/quartet/services/version"
 )
 
 // Match finds the rows that have the name or a peer URL of self, which is a member without a log. vacant is a
@@ -14,8 +13,7 @@ func (l List) Match(self *consensuspb.Member) (vacant *consensuspb.Member, old L
 		switch {
 		case vacant == nil && m.Learner && m.Log == 0 && SameURLs(m, self):
 			vacant = m
-		case m.Name != "" && m.Name == self.Name,
-			slices.ContainsFunc(m.PeerUrls, func(u string) bool { return slices.Contains(self.PeerUrls, u) }):
+		case m.Name != "" && m.Name == self.Name, ShareURL(m, self):
 			old = append(old, m)
 		}
 	}
@@ -27,7 +25,25 @@ func SameURLs(a, b *consensuspb.Member) bool {
 	return slices.Equal(slices.Sorted(slices.Values(a.PeerUrls)), slices.Sorted(slices.Values(b.PeerUrls)))
 }
 
-// SupportsSelfHeal reports whether every member that has started runs a release with self-healing.
-func (l List) SupportsSelfHeal() bool {
-	return !slices.ContainsFunc(l, func(m *consensuspb.Member) bool { return m.Log != 0 && m.Protocol < version.SelfHeal })
+// ShareURL reports whether two rows have a peer URL in common.
+func ShareURL(a, b *consensuspb.Member) bool {
+	return slices.ContainsFunc(a.PeerUrls, func(u string) bool { return slices.Contains(b.PeerUrls, u) })
+}
+
+// At returns a row that has one of the peer URLs of m, or nil.
+func (l List) At(m *consensuspb.Member) *consensuspb.Member {
+	if i := slices.IndexFunc(l, func(o *consensuspb.Member) bool { return ShareURL(o, m) }); i >= 0 {
+		return l[i]
+	}
+	return nil
+}
+
+// Voters counts the members that vote.
+func (l List) Voters() (count int) {
+	for _, m := range l {
+		if !m.Learner {
+			count++
+		}
+	}
+	return count
 }

@@ -34,6 +34,9 @@ func MemberID(peerURLs []string, token string) uint64 {
 	return binary.BigEndian.Uint64(sum[:8])
 }
 
+// TokenHash returns the value that stands for a cluster token in the member rows. It is never 0.
+func TokenHash(token string) uint64 { return MemberID(nil, token) | 1 }
+
 // AddedID is the id of a member that is added at a time, in Unix seconds, so
 // that the URLs of one that was removed can be used again.
 func AddedID(peerURLs []string, unix int64) uint64 {
@@ -84,17 +87,22 @@ type Identity struct {
 	Origin uint64
 	// Seed identifies that restored state; see logid.History.
 	Seed uint64
+	// AutoRestored is true if empty members began this epoch from a backup, without an operator.
+	AutoRestored bool
 }
 
 // Describe writes the identity into a status. IdentityOf is the reverse.
 func (id Identity) Describe(st *consensuspb.Status) {
 	st.ClusterId, st.MemberId, st.Epoch, st.Log = id.Cluster, id.Member, id.Epoch, id.Log
-	st.Fork, st.Origin, st.Seed = id.Fork, id.Origin, id.Seed
+	st.Fork, st.Origin, st.Seed, st.AutoRestored = id.Fork, id.Origin, id.Seed, id.AutoRestored
 }
 
 // IdentityOf returns the identity of the log that a status describes.
 func IdentityOf(st *consensuspb.Status) Identity {
-	return Identity{Cluster: st.ClusterId, Member: st.MemberId, Epoch: st.Epoch, Log: st.Log, Fork: st.Fork, Origin: st.Origin, Seed: st.Seed}
+	return Identity{
+		Cluster: st.ClusterId, Member: st.MemberId, Epoch: st.Epoch, Log: st.Log,
+		Fork: st.Fork, Origin: st.Origin, Seed: st.Seed, AutoRestored: st.AutoRestored,
+	}
 }
 
 // Static is the first membership of a cluster, from configuration.

@@ -41,9 +41,10 @@ func (n *Node) admission(r *consensuspb.AdmitRequest, id uint64, now time.Time) 
 		vacant, old := n.state.Members.Match(self)
 		row := &consensuspb.Member{
 			Id: id, Name: self.Name, PeerUrls: self.PeerUrls, ConsensusAddress: self.ConsensusAddress, Learner: true, PendingVoter: true,
+			Token: self.Token,
 		}
 		switch {
-		case r.History != n.state.History || !n.state.Members.SupportsSelfHeal():
+		case r.History != n.state.History:
 			return nil, refusal("the cluster has changed since the request was made")
 		case len(old) > 1:
 			return nil, refusal("the name and the peer URLs belong to the two members %x and %x; check the flags, or remove one of them", old[0].Id, old[1].Id)

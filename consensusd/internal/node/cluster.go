@@ -72,6 +72,7 @@ func (n *Node) updateCluster() {
 		StoreAttached: own.Attached, Applied: uint64(own.Applied), Synced: uint64(own.Synced), Leader: n.lead,
 		LogFull: size >= n.cfg.LogBytesMax, Members: n.appender.members.Load(), Acknowledged: n.acknowledgements(),
 		SlowestWrite: int64(n.fitness.slowWrite), Priority: n.priority(), FlappingFor: int64(max(n.flapping.local-n.deps.Clock.Now(), 0)),
+		Committed: n.fingerprint(),
 	}
 	if m := n.snapshots.held; m != nil {
 		report.Snapshot = m.GetSnapshot().GetMetadata().GetIndex()

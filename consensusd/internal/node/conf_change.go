@@ -245,7 +245,7 @@ func (n *Node) self() *consensuspb.Member {
 func (n *Node) listed(m, self *consensuspb.Member) *consensuspb.Member {
 	m = proto.CloneOf(m)
 	m.History = cmp.Or(n.state.History, n.cfg.ID.Log)
-	m.Name, m.Log, m.Protocol, m.Release = self.Name, self.Log, self.Protocol, self.Release
+	m.Name, m.Log, m.Protocol, m.Release, m.Token = self.Name, self.Log, self.Protocol, self.Release, self.Token
 	m.ConsensusAddress, m.StoreAddress, m.LeaseAddress = self.ConsensusAddress, self.StoreAddress, self.LeaseAddress
 	return membership.WithPeerURLs(m, m.PeerUrls) // self may predate a change of the URLs
 }

@@ -20,7 +20,9 @@ func (n *Node) Tick() { n.tick(); n.pass() }
 
 // Take steps the messages of a peer. Pass must follow.
 func (n *Node) Take(from uint64, messages []*raftpb.Message, report *peerpb.Report) {
-	n.onPeer(from, messages, report)
+	if !n.conflicts(messages, report) {
+		n.onPeer(from, messages, report)
+	}
 }
 
 // Pass does the work that follows from the events since the last pass.

@@ -42,7 +42,7 @@ func Alone(s Storage, id membership.Identity) (membership.Identity, Meta, error)
 			removed = append(removed, m.Id)
 		}
 	}
-	id.Epoch, id.Fork = id.Epoch+1, last
+	id.Epoch, id.Fork, id.AutoRestored = id.Epoch+1, last, false
 	return id, Meta{
 		Applied: last,
 		Conf:    &raftpb.ConfState{Voters: []uint64{id.Member}},

@@ -34,10 +34,11 @@ type host struct {
 	// rolledBack is true if m has lost entries, and has not detected that yet.
 	rolledBack bool
 
-	next    func() // the next step of the recovery, which a crash forgets
-	due     int    // the tick of that step
-	started int    // the tick at which the process starts or has started
-	inquiry *consensuspb.InquireResponse
+	next     func() // the next step of the recovery, which a crash forgets
+	due      int    // the tick of that step
+	started  int    // the tick at which the process starts or has started
+	inquiry  *consensuspb.InquireResponse
+	admitted bool
 
 	removed uint64      // the member ID that an operator removes
 	repairs []time.Time // when the host was admitted in place of a voter
@@ -64,7 +65,7 @@ func (h *host) retire(fault heal.Fault) {
 
 func (h *host) restart() {
 	h.next, h.inquiry, h.started = nil, &consensuspb.InquireResponse{}, h.s.now+h.s.rng.IntN(electionTicks)
-	h.due = h.started
+	h.due, h.admitted = h.started, false
 }
 
 // then schedules the next step. Some steps are so late that the evidence is several elections old.
@@ -88,6 +89,7 @@ func (h *host) tick() {
 		step()
 	default:
 		e := &heal.Evidence{Fault: h.fault, Self: h.self, Cluster: 1, Backup: s.backup, Listened: s.now-h.started >= 2*electionTicks}
+		e.Admitted = h.admitted
 		if s.rng.IntN(8) != 0 {
 			e.Store = &consensuspb.DeliverStart{After: &logpb.LogID{Epoch: 1, Index: uint64(len(h.store))}}
 		}
@@ -140,7 +142,7 @@ func (h *host) ask(e *heal.Evidence, peers []*host, hadData bool) {
 			p.Inquiry = o.inquiry
 		default:
 			p.Status = proto.CloneOf(o.m.status())
-			p.Status.SelfHeal = true
+			p.Status.SelfHeal, p.Status.Last = true, p.Status.MembersIndex
 		}
 		if e.Peers = append(e.Peers, p); h.s.rng.IntN(4) == 0 {
 			h.then(func() { h.ask(e, peers[i+1:], hadData) })
@@ -220,6 +222,7 @@ func (h *host) request(lead *node.Node, r *consensuspb.AdmitRequest) {
 				}
 			}
 			cc, err := plan()
+			h.admitted = h.admitted || cc == nil && err == nil && h.m == nil
 			clear(lead.Heard())
 			maps.Copy(lead.Heard(), heard)
 			if cc != nil {

@@ -71,18 +71,19 @@ func (n *Node) Observe() (*consensuspb.Status, <-chan struct{}) {
 // updateView publishes the status if it has changed, and tells the stores.
 func (n *Node) updateView() {
 	defer n.hubState()
+	n.confirmed = n.confirmed || n.acknowledgedByLeader && n.knownLeader() != 0
 	old := n.view.Load()
 	if old != nil {
 		s := old.status
 		if s.Role == n.statusRole() && s.Term == n.term && s.Leader == n.knownLeader() && s.History == n.history() &&
-			s.Publisher == n.cluster.publisher && s.MembersIndex == n.state.Index && maps.Equal(s.Waits, n.waits) {
+			s.Publisher == n.cluster.publisher && s.MembersIndex == n.state.Index && maps.Equal(s.Waits, n.waits) && s.Unconfirmed != n.confirmed {
 			return
 		}
 	}
 	status := &consensuspb.Status{
 		Role: n.statusRole(), Term: n.term, Leader: n.knownLeader(),
 		Members: n.state.Members, MembersIndex: n.state.Index, Removed: n.state.Removed, History: n.history(),
-		Publisher: n.cluster.publisher, Waits: n.waits,
+		Publisher: n.cluster.publisher, Waits: n.waits, Unconfirmed: !n.confirmed,
 	}
 	n.cfg.ID.Describe(status)
 	n.view.Store(&view{status, make(chan struct{})})

@@ -149,8 +149,12 @@ type Node struct {
 	last                     uint64 // given to the appender
 	state                    membership.State
 	conf                     *raftpb.ConfState
-	savedIndex               uint64 // of the metadata last written
-	metaDue                  bool   // the membership has changed since
+	savedIndex               uint64              // of the metadata last written
+	metaDue                  bool                // the membership has changed since
+	committed                *peerpb.Fingerprint // see fingerprint
+	// acknowledgedByLeader is true once a leader has counted entries of this log as its own. confirmed is true once
+	// the log also has an entry of the leader's term.
+	acknowledgedByLeader, confirmed bool
 
 	dismissed   []uint64  // removed members that are told to go
 	changes     []*change // the first is out
@@ -216,7 +220,7 @@ func New(cfg Config, deps Deps) (*Node, error) {
 	}
 	n.updateView()
 	deps.Metrics.begin()
-	deps.Sender.SetReport(&peerpb.Report{Members: n.state.Index}) // peers are greeted with it
+	deps.Sender.SetReport(&peerpb.Report{Members: n.state.Index, Committed: n.fingerprint()}) // peers are greeted with it
 	n.appender.members.Store(n.state.Index)
 	n.tellSender()
 	return n, nil

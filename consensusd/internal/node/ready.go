@@ -31,13 +31,14 @@ func (n *Node) ready() {
 	n.preVotes = 0
 }
 
-// note keeps what raft says of itself.
+// note records the state that Raft reports.
 func (n *Node) note(rd raft.Ready) {
 	if rd.SoftState != nil {
 		n.lead, n.role = rd.SoftState.Lead, rd.SoftState.RaftState
 		n.election.over = n.election.over || n.lead != raft.None
 	}
 	if !raft.IsEmptyHardState(rd.HardState) {
+		n.acknowledgedByLeader = n.acknowledgedByLeader || n.lead != raft.None && rd.HardState.GetCommit() > n.commit
 		n.term, n.commit = rd.HardState.GetTerm(), rd.HardState.GetCommit()
 		n.deps.Metrics.Term.Set(float64(n.term))
 		n.deps.Metrics.Commit.Set(float64(n.commit))
@@ -177,6 +178,7 @@ func (n *Node) begin() error {
 // hubState passes the state that accompanies the entries to the Hub.
 func (n *Node) hubState() {
 	n.deps.Hub.SetState(deliver.State{
+		Accepted:    n.confirmed,
 		Commit:      n.delivered,
 		Term:        n.term,
 		History:     n.state.History,

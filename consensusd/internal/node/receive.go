@@ -1,23 +1,32 @@
 package node
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 
 	"go.etcd.io/raft/v3/raftpb"
 
 	"github.com/quartet-kv/quartet/proto/peerpb"
+	"github.com/quartet-kv/quartet/services/errs"
 )
 
-// Receive implements transport.Receiver.
+// Receive implements transport.Receiver. It returns errs.ErrLogConflict, and ignores the batch, if the peer's log
+// conflicts with the local one.
 func (n *Node) Receive(ctx context.Context, from uint64, messages []*raftpb.Message, report *peerpb.Report) error {
 	arrived := n.deps.Clock.Now()
-	return n.do(ctx, func() {
+	var conflict error
+	err := n.do(ctx, func() {
+		if n.conflicts(messages, report) {
+			conflict = errs.ErrLogConflict
+			return
+		}
 		n.onPeer(from, messages, report)
 		if n.cluster.heard[from]-arrived > n.cfg.Tick {
 			n.deps.Metrics.MessagesLate.Add(float64(len(messages)))
 		}
 	})
+	return cmp.Or(err, conflict)
 }
 
 // onPeer handles one batch of a peer. It stops the member if the batch shows that the log has lost entries.
@@ -41,6 +50,9 @@ func (n *Node) onPeer(from uint64, messages []*raftpb.Message, report *peerpb.Re
 			// A heartbeat commits only what this member has acknowledged.
 			n.onLogLost()
 			return
+		case t == raftpb.MsgHeartbeat && m.GetCommit() > 0 && m.GetTerm() >= n.term:
+			n.acknowledgedByLeader = true
+			n.step(m)
 		case t == raftpb.MsgHeartbeatResp && m.GetLogTerm() != 0:
 			n.learnCommit(from, m.GetCommit(), m.GetLogTerm())
 			n.step(m)

@@ -25,7 +25,8 @@
 //     sender is running.
 //  5. A message of another cluster, or for another member, ends the stream. So does a message from a removed
 //     member, or from a member whose log ID has changed, and the error gives the sender the reason. A
-//     message of another history (logid.History) also ends the stream, but both members keep running.
+//     message of another history (logid.History) also ends the stream, and so does a conflict that the
+//     Receiver finds. Both ends report such a stream as a Dispute, and keep running.
 //  6. An unknown sender is assumed to be a member. A member that was down does not know the members that
 //     were added in the meantime, and Raft's safety does not depend on this check.
 //  7. If a peer claims that this member was removed or has lost its log, the member first reads the peer's

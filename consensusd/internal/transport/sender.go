@@ -63,8 +63,11 @@ func (s *sender) run(ctx context.Context) {
 				return
 			}
 		}
+		s.transport.dispute(s.transport.roster.Load().members.Members.Find(s.peer.id), err)
 		if errors.Is(err, errs.ErrOtherHistory) {
 			s.transport.logOtherHistory(s.peer.id, 0)
+			retry.Saturate()
+		} else if errors.Is(err, errs.ErrLogConflict) {
 			retry.Saturate()
 		} else if wrongServer(err) {
 			retry.Saturate()

@@ -11,6 +11,7 @@ import (
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/quartet-kv/quartet/proto/consensuspb"
 	"github.com/quartet-kv/quartet/proto/peerpb"
 	"github.com/quartet-kv/quartet/services/errs"
 	"github.com/quartet-kv/quartet/services/version"
@@ -27,9 +28,11 @@ type server struct {
 	t *Transport
 }
 
-// Send takes one peer's stream.
-func (s server) Send(stream peerpb.Peer_SendServer) error {
+// Send receives the stream of one peer.
+func (s server) Send(stream peerpb.Peer_SendServer) (err error) {
 	t := s.t
+	var sender *consensuspb.Member
+	defer func() { t.dispute(sender, err) }()
 	select {
 	case <-t.running:
 	case <-stream.Context().Done():
@@ -47,6 +50,9 @@ func (s server) Send(stream peerpb.Peer_SendServer) error {
 		case <-t.stopped:
 			return errs.ErrStopped
 		default:
+		}
+		if first {
+			sender = batch.Report.GetSelf()
 		}
 		messages, err := t.decode(batch)
 		if errors.Is(err, errs.ErrOtherHistory) {

@@ -58,6 +58,7 @@ type Transport struct {
 	receiver Receiver      // set by Bind
 	running  chan struct{} // closed by Bind
 	stopped  chan struct{} // closed when Run has ended
+	disputes chan Dispute
 
 	report atomic.Pointer[peerpb.Report]
 	self   atomic.Pointer[consensuspb.Member]
@@ -102,6 +103,7 @@ type peer struct {
 // New returns a Transport for a member without peers.
 func New(id membership.Identity, d dial.Dialer, log *slog.Logger, m Metrics) *Transport {
 	t := &Transport{id: id, dialer: d, log: log, metrics: m, running: make(chan struct{}), stopped: make(chan struct{})}
+	t.disputes = make(chan Dispute, disputesMax)
 	t.roster.Store(&roster{})
 	t.mu.announced = make(map[uint64]announcement)
 	return t

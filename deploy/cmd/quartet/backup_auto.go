@@ -152,6 +152,7 @@ func (r *autoRestore) stage(ctx context.Context, log *slog.Logger) error {
 	if err != nil {
 		return err
 	}
+	seed.AutoRestored = true
 	dir := allinone.RestoreDir(r.config.DataDir)
 	if err := errors.Join(os.RemoveAll(dir), os.Mkdir(dir, 0o700)); err != nil {
 		return err

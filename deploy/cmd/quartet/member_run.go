@@ -10,13 +10,17 @@ import (
 	"strings"
 	"sync"
 	"syscall"
+	"time"
 
 	"github.com/spf13/cobra"
 	"golang.org/x/sync/errgroup"
 
 	"github.com/quartet-kv/quartet/deploy/allinone"
 	"github.com/quartet-kv/quartet/deploy/etcdflags"
+	"github.com/quartet-kv/quartet/services/clock"
+	"github.com/quartet-kv/quartet/services/cluster"
 	"github.com/quartet-kv/quartet/services/daemon"
+	"github.com/quartet-kv/quartet/services/datadir"
 	"github.com/quartet-kv/quartet/services/errs"
 	"github.com/quartet-kv/quartet/services/trace"
 )
@@ -99,14 +103,32 @@ func serveMember(ctx context.Context, c etcdflags.Config, own allinone.Options, 
 		printBanner(banner, c.Gateway.ClientListen)
 		notifier.Ready()
 	})
-	if restore != nil {
-		return restore.run(ctx, log, own, announce)
+	for {
+		if restore != nil {
+			err = restore.run(ctx, log, own, announce)
+		} else {
+			err = openAndRun(ctx, c, own, log, announce)
+		}
+		// A store whose directory was replaced stays open, so that case needs a new process.
+		if !own.SelfHeal || !errors.Is(err, cluster.ErrReplaced) || errors.Is(err, datadir.ErrReplaced) {
+			return err
+		}
+		log.Warn("the member restarts its daemons, because they depend on log entries that the cluster no longer has", "cause", err)
+		if err := clock.Sleep(ctx, reopenPause); err != nil {
+			return err
+		}
 	}
+}
+
+// reopenPause is the pause before a self-healing member opens its data again.
+const reopenPause = 250 * time.Millisecond
+
+func openAndRun(ctx context.Context, c etcdflags.Config, own allinone.Options, log *slog.Logger, ready func()) error {
 	member, err := allinone.OpenMember(ctx, c, own, log)
 	if err != nil {
 		return err
 	}
-	return runOpenMember(ctx, member, announce)
+	return runOpenMember(ctx, member, ready)
 }
 
 // logReady logs the lines with which etcd announces its client URLs. Scripts wait for them.

@@ -7,6 +7,7 @@ import (
 	"io"
 	"net"
 	"net/url"
+	"path/filepath"
 	"strconv"
 	"strings"
 	"text/tabwriter"
@@ -18,7 +19,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
-	"github.com/quartet-kv/quartet/consensusd"
+	"github.com/quartet-kv/quartet/deploy/allinone"
 	"github.com/quartet-kv/quartet/gatewayd"
 	"github.com/quartet-kv/quartet/services/daemon"
 )
@@ -188,6 +189,7 @@ func recoverCommand() *cobra.Command {
 		Short: "Create a single-member cluster from a stopped member after a permanent loss of quorum",
 		Long: `Turns a stopped member into a single-member cluster. Use it when a majority of the members is
 permanently lost. Choose the member with the longest Raft log; "quartet log inspect" shows the length.
+The command refuses a member that has not finished copying the cluster's data.
 
 WARNING: acknowledged writes that this member had not received are lost.
 
@@ -199,7 +201,11 @@ cluster only when no old member is reachable.`,
 			if !force {
 				return errors.New("--force-new-cluster is required, to confirm that acknowledged writes may be lost and that the other members will not return")
 			}
-			r, err := consensusd.ForceNewCluster(consensusDir(dir), daemon.NewLog("warn"))
+			store := filepath.Join(dir, "store")
+			if !isDir(store) {
+				store = ""
+			}
+			r, err := allinone.ForceNewCluster(consensusDir(dir), store, daemon.NewLog("warn"))
 			if err != nil {
 				return err
 			}

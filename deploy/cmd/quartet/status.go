@@ -123,6 +123,9 @@ func writeStatus(to io.Writer, c *gatewaypb.Cluster, format string) error {
 		fmt.Fprintf(w, "\nALARM %s\n", a)
 	}
 	for _, m := range c.Members {
+		if m.Warning != "" {
+			fmt.Fprintf(w, "\nWARNING %s %s\n", cmp.Or(m.Name, m.Id), m.Warning)
+		}
 		for _, r := range m.Repairs {
 			fmt.Fprintf(w, "\nREPAIR %s %s\n", cmp.Or(m.Name, m.Id), r)
 		}

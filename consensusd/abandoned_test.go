@@ -1,0 +1,118 @@
+package consensusd_test
+
+import (
+	"errors"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/quartet-kv/quartet/consensusd"
+	"github.com/quartet-kv/quartet/services/logid"
+)
+
+// abandon returns a stopped member with committed entries that the two running members have lost. With elections,
+// these entries have the same term as the entries that have replaced them.
+func abandon(t *testing.T, selfHeal, elections bool) (*cluster, *member) {
+	t.Parallel()
+	c := newCluster(t, 3, func(cfg *consensusd.Config) { cfg.SelfHeal, cfg.AllListed = selfHeal, true })
+	c.awaitVoters(3)
+	c.replicate("a")
+	ahead := c.leader()
+	others := slices.DeleteFunc(slices.Clone(c.members), func(m *member) bool { return m == ahead })
+	others[0].kill()
+	if elections {
+		ahead.kill()
+	}
+	rollBack := others[1].save()
+	if elections {
+		ahead.start()
+	}
+	propose(t, c.leader(), "lost 1", "lost 2", "lost 3")
+	c.eventually("the member has the lost entries", func() bool { return ahead.store.has("lost 3") })
+	ahead.kill()
+	others[1].kill()
+	rollBack()
+	others[1].store = newStore(others[1])
+	others[0].start()
+	others[1].start()
+	propose(t, c.leader(), "b")
+	ahead.store.doomed.Store(true)
+	return c, ahead
+}
+
+func TestAbandonedLogIsKeptAndReplaced(t *testing.T) {
+	t.Parallel()
+	for name, elections := range map[string]bool{"earlier term": false, "same term": true} {
+		t.Run(name, func(t *testing.T) {
+			c, m := abandon(t, true, elections)
+			m.start()
+			c.eventually("the store is rejected", m.store.rejected.Load)
+			m.halt()
+			m.store = newStore(m)
+			m.start()
+			c.awaitVoters(3)
+			c.replicate("c")
+			if got := m.store.payloads(); !slices.Equal(got, []string{"a", "b", "c"}) {
+				t.Errorf("the store has %q", got)
+			}
+			if kept, _ := filepath.Glob(filepath.Join(m.cfg.DataDir, "kept-log-*", "*.seg")); len(kept) != 1 {
+				t.Errorf("the kept segments are %q", kept)
+			}
+		})
+	}
+}
+
+func TestAbandonedLogEndsAMemberWithoutSelfHeal(t *testing.T) {
+	c, m := abandon(t, false, true)
+	m.start()
+	c.eventually("the member ends", func() bool { return len(m.ended) > 0 })
+	if err := <-m.ended; err == nil || !strings.Contains(err.Error(), "abandoned") {
+		t.Errorf("Run returned %v", err)
+	}
+	m.clear()
+	propose(t, c.leader(), "c")
+
+	// The operator can still choose the abandoned entries.
+	c.stopAll()
+	_, err := consensusd.ForceNewCluster(m.cfg.DataDir, discard)
+	m.must(err)
+	m.start()
+	propose(t, c.leader(), "d")
+	if !m.store.has("lost 3") {
+		t.Errorf("the store has %q", m.store.payloads())
+	}
+}
+
+func TestForcedRecoveryNeedsCompleteData(t *testing.T) {
+	t.Parallel()
+	c := newCluster(t, 1, func(cfg *consensusd.Config) { cfg.LogTailEntries = 0 })
+	m := c.leader()
+	propose(t, m, slices.Repeat([]string{"a"}, 200)...)
+	c.eventually("the log is truncated", func() bool { return m.status().First > 1 })
+	m.halt()
+	if _, err := consensusd.ForceNewClusterWithStore(m.cfg.DataDir, &logid.ID{}, discard); !errors.Is(err, consensusd.ErrIncomplete) {
+		t.Errorf("with an empty store, the recovery returned %v", err)
+	}
+	ahead := m.store.position()
+	ahead.Index += 5
+	if r, err := consensusd.ForceNewClusterWithStore(m.cfg.DataDir, &ahead, discard); err != nil || r.Last != uint64(ahead.Index) || r.Epoch != 2 {
+		t.Errorf("with a store at %v, the recovery returned %+v, %v", ahead, r, err)
+	}
+}
+
+func TestNamesakeAtTheSameURLDoesNotReplaceARestartingMember(t *testing.T) {
+	c, m := healingCluster(t)
+	old := m.status().MemberId
+	m.kill()
+	twin := &member{cluster: c, cfg: m.cfg, addr: "elsewhere", gate: &gate{Dialer: c.fabric}}
+	twin.cfg.DataDir, twin.store = t.TempDir(), newStore(twin)
+	twin.start()
+	twin.awaitReason("cannot reach this member")
+	m.start()
+	twin.awaitReason("another process")
+	twin.halt()
+	if c.awaitVoters(3); m.status().MemberId != old {
+		t.Errorf("the member %x was replaced", old)
+	}
+}

@@ -1,0 +1,70 @@
+package bootstrap
+
+import (
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+
+	"github.com/quartet-kv/quartet/consensusd/internal/heal"
+	"github.com/quartet-kv/quartet/consensusd/internal/membership"
+	"github.com/quartet-kv/quartet/proto/consensuspb"
+)
+
+// verdictFile holds the latest Verdict as JSON. It stays after the log has been replaced.
+const verdictFile = MarkerFile + ".verdict"
+
+// Verdict records that a member has given up an intact log. It is also the error with which the member stops.
+type Verdict struct {
+	Fault heal.Fault
+	// Member, Epoch and Log identify the log.
+	Member, Epoch, Log uint64
+}
+
+// Error tells the operator of a member without self-healing what to do.
+func (v *Verdict) Error() string {
+	if v.Fault != heal.Abandoned {
+		return string(v.Fault) + "; keep the data directory, and start the member with --self-heal to learn what it waits for"
+	}
+	return string(v.Fault) + ", as after a rollback of the other members' disks. Keep the data directory, which has the only copy of these writes. " +
+		"To rejoin, run quartet member replace, or start the member with --self-heal"
+}
+
+// Save writes the verdict durably.
+func (v *Verdict) Save(dir string) error {
+	line, err := json.Marshal(v)
+	if err != nil {
+		return err
+	}
+	return replaceFile(dir, verdictFile, string(line))
+}
+
+// ReadVerdict returns the verdict in dir, or nil if there is none.
+func ReadVerdict(dir string) (*Verdict, error) {
+	path := filepath.Join(dir, verdictFile)
+	raw, err := os.ReadFile(path)
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil, nil
+	}
+	v := &Verdict{}
+	if err == nil {
+		err = json.Unmarshal(raw, v)
+	}
+	if err != nil {
+		return nil, fmt.Errorf("read %s: %w", path, err)
+	}
+	return v, nil
+}
+
+// Concerns reports whether v is about the log with this identity. A forced recovery begins a later epoch, and so
+// overrules a verdict. v may be nil.
+func (v *Verdict) Concerns(id membership.Identity) bool {
+	return v != nil && v.Log == id.Log && v.Epoch == id.Epoch
+}
+
+// Fed reports whether a store has received its last entries from the log that was given up. v may be nil.
+func (v *Verdict) Fed(store *consensuspb.DeliverStart) bool {
+	return v != nil && store.GetReceipt().GetMemberId() == v.Member && store.Receipt.Epoch == v.Epoch
+}

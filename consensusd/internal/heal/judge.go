@@ -1,0 +1,66 @@
+package heal
+
+import (
+	"slices"
+
+	"github.com/quartet-kv/quartet/consensusd/internal/membership"
+	"github.com/quartet-kv/quartet/proto/consensuspb"
+	"github.com/quartet-kv/quartet/services/consensus"
+	"github.com/quartet-kv/quartet/services/logid"
+)
+
+// Dispute is the evidence about a peer that cannot exchange Raft messages with the local member.
+type Dispute struct {
+	Local, Peer *consensuspb.Status
+	// Conflict is true if the two logs have different committed entries.
+	Conflict bool
+	// PeerLeads is true if the peer leads, and a quorum has just confirmed that.
+	PeerLeads bool
+}
+
+// Judge returns the fault for which the local member must give up its log, or "" if the member continues. Both
+// members call it, and it finds a fault for at most one of them.
+func Judge(d *Dispute) Fault {
+	local, peer := d.Local, d.Peer
+	sameCluster := local.ClusterId == peer.ClusterId
+	switch differ := logid.HistoryOf(local).Differs(logid.HistoryOf(peer)); {
+	case sameCluster && !differ:
+		if d.Conflict && d.PeerLeads && outvotes(peer, local) {
+			return Abandoned
+		}
+	case !local.SelfHeal:
+	case sameCluster && d.PeerLeads && peer.Epoch > local.Epoch && slices.Contains(peer.Removed, local.MemberId) && isJoining(local):
+		return Superseded
+	case formedBeside(local, peer):
+		return SecondCluster
+	}
+	return ""
+}
+
+// outvotes reports whether a leader's quorum counts for more than the local member's. Two quorums exist only if one
+// side was rolled back to a time when the cluster was smaller.
+func outvotes(leader, local *consensuspb.Status) bool {
+	theirs, ours := membership.List(leader.Members).Voters(), membership.List(local.Members).Voters()
+	return theirs > ours || theirs == ours && local.Leader == 0
+}
+
+// isJoining reports whether a member has neither a vote nor a complete copy of the data, and so has nothing to lose.
+func isJoining(st *consensuspb.Status) bool {
+	return membership.List(st.Members).Find(st.MemberId).GetLearner() && !consensus.Complete(st)
+}
+
+// formedBeside reports whether the local history began without the peer, although the peer's history counts on the
+// local member. A history that has included the peer's address cannot have overlooked the peer's data: then the
+// peer has returned with an old directory. A later epoch is an operator's decision, unless it was restored automatically.
+func formedBeside(local, peer *consensuspb.Status) bool {
+	ours, theirs := membership.List(local.Members), membership.List(peer.Members)
+	self, other := ours.Find(local.MemberId), theirs.Find(peer.MemberId)
+	if self == nil || other == nil || local.Epoch > peer.Epoch && !local.AutoRestored {
+		return false
+	}
+	former := theirs.At(self)
+	// An outdated list can give the second cluster another ID.
+	related := local.ClusterId == peer.ClusterId || self.Token != 0 && former.GetToken() == self.Token && former.Name == self.Name
+	overlooked := ours.At(other).GetLog() == 0 && !slices.Contains(local.Removed, peer.MemberId)
+	return related && former.GetLog() != 0 && overlooked
+}
