@@ -116,6 +116,23 @@ func Start(ctx context.Context, opts Options) (*Cluster, error) {
 	if opts.Kind == Running {
 		return attach(ctx, opts)
 	}
+	c, err := Empty(ctx, opts)
+	if err != nil {
+		return nil, err
+	}
+	if err := c.plan(); err != nil {
+		return nil, errors.Join(err, c.Close())
+	}
+	if err := c.Launch(ctx); err != nil {
+		logs := c.LogTails(30)
+		return nil, errors.Join(fmt.Errorf("start %s: %w\n%s", opts.Kind, err, logs), c.Close())
+	}
+	return c, nil
+}
+
+// Empty returns a cluster that has a directory and a program, but no members. It is for tests that choose the
+// command line of every process, and start the processes with Add.
+func Empty(ctx context.Context, opts Options) (*Cluster, error) {
 	opts.setDefaults()
 	program, err := opts.Binaries.Of(ctx, opts.Kind)
 	if err != nil {
@@ -129,13 +146,6 @@ func Start(ctx context.Context, opts Options) (*Cluster, error) {
 		if c.dir, err = os.MkdirTemp("", "cluster-"+string(opts.Kind)+"-"); err != nil {
 			return nil, err
 		}
-	}
-	if err := c.plan(); err != nil {
-		return nil, errors.Join(err, c.Close())
-	}
-	if err := c.Launch(ctx); err != nil {
-		logs := c.LogTails(30)
-		return nil, errors.Join(fmt.Errorf("start %s: %w\n%s", opts.Kind, err, logs), c.Close())
 	}
 	return c, nil
 }
@@ -256,6 +266,19 @@ func (c *Cluster) Processes() []Process {
 	return ps
 }
 
+// Exited reports whether the named process has exited, and its exit status. The status is -1 if a signal ended
+// the process, or if the harness did not start it.
+func (c *Cluster) Exited(name string) (status int, exited bool) {
+	p := c.process(name)
+	switch {
+	case p == nil || p.running():
+		return 0, false
+	case p.done == nil:
+		return -1, true
+	}
+	return p.status, true
+}
+
 // Kill ends the named process at once (SIGKILL) and waits for its end.
 func (c *Cluster) Kill(ctx context.Context, name string) error {
 	return c.end(ctx, name, syscall.SIGKILL)
@@ -344,7 +367,9 @@ func (c *Cluster) Add(name string, args ...string) error {
 // AddProgram is Add with another program, such as a tool of Quartet beside a cluster of etcd.
 func (c *Cluster) AddProgram(name, program string, args ...string) error {
 	c.mu.Lock()
-	c.daemons = append(c.daemons, name)
+	if !slices.Contains(c.daemons, name) {
+		c.daemons = append(c.daemons, name)
+	}
 	c.mu.procs[name] = &process{Process: Process{Name: name}, argv: append([]string{program}, args...)}
 	c.mu.Unlock()
 	return c.Restart(name)

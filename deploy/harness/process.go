@@ -38,6 +38,7 @@ type process struct {
 	argv   []string
 	within []string // see Place.Command
 	done   chan struct{}
+	status int         // the exit status; valid once done is closed
 	told   atomic.Bool // to end, by the test
 }
 
@@ -114,7 +115,8 @@ func (s *starter) start(p *process, dir string) error {
 	done := make(chan struct{})
 	p.done = done
 	go func() {
-		_ = cmd.Wait() // how it ended is in its log; a test asks only whether
+		_ = cmd.Wait() // cmd.ProcessState has the result
+		p.status = cmd.ProcessState.ExitCode()
 		close(done)
 	}()
 	return nil
