@@ -82,15 +82,22 @@ func TestIncompleteMemberCannotBeForced(t *testing.T) {
 		}
 	}
 
-	requireUnchanged := f.recordFiles(m3.dir)
+	// Opening a log changes its bytes, so the test compares the log's state and membership.
+	inspect := func() string {
+		out, err := f.Quartet(t.Context(), "log", "inspect", "--data-dir", m3.dir)
+		f.must(err)
+		return out
+	}
+	before := inspect()
 	_, err := f.Quartet(t.Context(), "member", "recover", force, "--data-dir", m3.dir)
 	if err == nil || !strings.Contains(err.Error(), "incomplete") {
 		t.Fatalf("member recover returned %v, want an error about the incomplete store", err)
 	}
-	requireUnchanged()
 	m3.start(selfHeal, force)
 	m3.awaitFailure("incomplete")
-	requireUnchanged()
+	if after := inspect(); after != before {
+		t.Fatalf("a refused recovery changed the log from\n%s\nto\n%s", before, after)
+	}
 
 	m3.start(selfHeal)
 	m2.start(selfHeal, force)
