@@ -118,8 +118,14 @@ type Deps struct {
 	Clock clock.Clock
 	// Backup is the member's backup location, or nil. It is used only with Config.SelfHeal.
 	Backup Backup
-	// BeforeNewLog, if not nil, is called before a member with SelfHeal forms or joins a cluster. An error ends Run.
-	BeforeNewLog func() error
+	// Owner is the program that manages the member's directory, or nil.
+	Owner Owner
+}
+
+// Owner keeps files of its own beside the log, which are lost with it.
+type Owner interface {
+	// BeforeNewLog is called before a member with SelfHeal forms or joins a cluster. An error ends Run.
+	BeforeNewLog() error
 }
 
 // Backup is a backup location. A member whose backup exists never forms an empty cluster.

@@ -169,8 +169,8 @@ func (c *Consensusd) backupExists(ctx context.Context) (bool, error) {
 
 // act carries out a decision. It returns a reason if the member must decide again.
 func (c *Consensusd) act(ctx context.Context, e *heal.Evidence, d heal.Decision) (reason string, err error) {
-	if hook := c.deps.BeforeNewLog; hook != nil && (d.Action == heal.Form || d.Action == heal.Join) {
-		if err := hook(); err != nil {
+	if c.deps.Owner != nil && (d.Action == heal.Form || d.Action == heal.Join) {
+		if err := c.deps.Owner.BeforeNewLog(); err != nil {
 			return "", err
 		}
 	}

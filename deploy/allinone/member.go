@@ -189,7 +189,7 @@ func (m *member) consensus() (*consensusd.Consensusd, error) {
 	m.placeConsensus(&cfg)
 	return consensusd.New(cfg, consensusd.Deps{
 		Log: m.log.With("daemon", "consensusd"), Metrics: m.metrics("consensusd"), Dialer: m.dialer, Router: m.network.dialer, Backup: m.backup(),
-		BeforeNewLog: m.markForced,
+		Owner: m,
 	})
 }
 

@@ -38,8 +38,10 @@ func (m *member) forceNewCluster() error {
 	return m.markForced()
 }
 
-// markForced records that this start has --force-new-cluster. A member calls it again before it creates a log, because
-// the marker is lost with the data directory.
+// BeforeNewLog implements consensusd.Owner. The marker is lost with the data directory, so it is written again.
+func (m *member) BeforeNewLog() error { return m.markForced() }
+
+// markForced records that this start has --force-new-cluster.
 func (m *member) markForced() error {
 	if !m.ForceNew || !m.SelfHeal {
 		return nil
