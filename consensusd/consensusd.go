@@ -148,7 +148,7 @@ type Consensusd struct {
 	// unusable is why New has opened no log.
 	unusable error
 	peers    *heal.Peers
-	// process identifies this Consensusd in Inquire and Admit.
+	// process identifies this Consensusd to its peers and to gateways.
 	process uint64
 	// wasMember is true once a leader has treated this process as a member.
 	wasMember atomic.Bool

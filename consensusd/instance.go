@@ -46,7 +46,8 @@ type instance struct {
 	connected chan struct{}
 	// wasMember is that of the Consensusd.
 	wasMember *atomic.Bool
-	// verdict and peers are those of the Consensusd.
+	// process, verdict and peers are those of the Consensusd.
+	process uint64
 	verdict *atomic.Pointer[bootstrap.Verdict]
 	peers   *heal.Peers
 	// listed is the configured membership.
@@ -122,7 +123,7 @@ func (c *Consensusd) assemble(store *node.DiskStorage, marker *bootstrap.Marker,
 	cfg, deps, m, id := c.cfg, c.deps, c.metrics(), store.ID
 	log := deps.Log.With("member", fmt.Sprintf("%x", id.Member))
 	in := &instance{cfg: cfg, log: log, metrics: m, dialer: deps.Dialer, storage: store, marker: marker, connected: make(chan struct{})}
-	in.wasMember, in.verdict, in.peers, in.listed = &c.wasMember, &c.verdict, c.peers, c.members
+	in.process, in.wasMember, in.verdict, in.peers, in.listed = c.process, &c.wasMember, &c.verdict, c.peers, c.members
 	if in.directory, err = os.Stat(cfg.DataDir); err != nil {
 		return err
 	}

@@ -12,14 +12,13 @@ import (
 	"github.com/quartet-kv/quartet/services/logid"
 )
 
-// rollbackCheck ends a gateway that has seen writes which the cluster has lost. Such a gateway would serve them from
-// its cache, and its reads would wait for revisions that no longer exist.
+// rollbackCheck ends a gateway that has returned a revision which the cluster has lost, for example in a serializable
+// read from an unconfirmed store. Its later reads would wait for that revision.
 type rollbackCheck struct {
 	directory *cluster.Directory
 	index     rpc.ReadIndexer
-	// served returns the highest revision that the gateway has returned, and fed the position of its change feed.
+	// served returns the highest revision that the gateway has returned.
 	served func() int64
-	fed    func() logid.ID
 	// election limits one check, and is the pause after a check without a result.
 	election time.Duration
 }
@@ -51,17 +50,14 @@ func (c rollbackCheck) run(ctx context.Context) error {
 	}
 }
 
-// check compares what the gateway has seen with a later linearizable read, which must include all of it.
+// check compares the served revision with that of a later linearizable read, which cannot be lower.
 func (c rollbackCheck) check(ctx context.Context) (done bool, err error) {
 	ctx, cancel := context.WithTimeout(ctx, c.election)
 	defer cancel()
-	served, fed := c.served(), c.fed()
+	served := c.served()
 	at, _, err := c.index.Wait(ctx)
 	if err != nil {
 		return false, nil
-	}
-	if fed.Epoch == at.Epoch && !at.Covers(fed) {
-		return true, fmt.Errorf("the log ends at %s, but this gateway has received the entry %s: %w", at, fed, cluster.ErrReplaced)
 	}
 	store, err := members.AwaitStoreAt(ctx, c.directory, at)
 	if err != nil {

@@ -118,7 +118,7 @@ func wire(c Config, d Deps, directory *cluster.Directory, fronts []*front, selec
 	if err != nil {
 		return nil, readiness{}, err
 	}
-	rollbacks := rollbackCheck{directory: directory, index: b.indexer, served: edge.Floor.Revision, fed: changes.Position, election: c.ElectionTimeout}
+	rollbacks := rollbackCheck{directory: directory, index: b.indexer, served: edge.Floor.Revision, election: c.ElectionTimeout}
 	background := daemon.Stage{changes.Run, registration.Run, binding.Run, s.load.Run, rollbacks.run}
 	if s.cache != nil {
 		background = append(background, s.cache.Run)

@@ -1547,7 +1547,9 @@ type Status struct {
 	// Auto_restored is true if empty members began this epoch from a backup, without an operator.
 	AutoRestored bool `protobuf:"varint,25,opt,name=auto_restored,json=autoRestored,proto3" json:"auto_restored,omitempty"`
 	// Unconfirmed is that of DeliverResponse. The term of such a member may be one that the cluster has abandoned.
-	Unconfirmed   bool `protobuf:"varint,26,opt,name=unconfirmed,proto3" json:"unconfirmed,omitempty"`
+	Unconfirmed bool `protobuf:"varint,26,opt,name=unconfirmed,proto3" json:"unconfirmed,omitempty"`
+	// Process is that of InquireResponse.
+	Process       uint64 `protobuf:"fixed64,27,opt,name=process,proto3" json:"process,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1762,6 +1764,13 @@ func (x *Status) GetUnconfirmed() bool {
 		return x.Unconfirmed
 	}
 	return false
+}
+
+func (x *Status) GetProcess() uint64 {
+	if x != nil {
+		return x.Process
+	}
+	return 0
 }
 
 // Member is one row of the membership, which lives in the log and nowhere else.
@@ -2134,7 +2143,7 @@ const file_consensuspb_consensus_proto_rawDesc = "" +
 	"\x04term\x18\x02 \x01(\x04R\x04term\x12\x18\n" +
 	"\apayload\x18\x03 \x01(\fR\apayload\"\x10\n" +
 	"\x0eObserveRequest\"\x12\n" +
-	"\x10GetStatusRequest\"\x8e\a\n" +
+	"\x10GetStatusRequest\"\xa8\a\n" +
 	"\x06Status\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\x04R\tclusterId\x12\x1b\n" +
@@ -2163,7 +2172,8 @@ const file_consensuspb_consensus_proto_rawDesc = "" +
 	"\rstore_missing\x18\x17 \x01(\bR\fstoreMissing\x12\x1a\n" +
 	"\bunlisted\x18\x18 \x03(\tR\bunlisted\x12#\n" +
 	"\rauto_restored\x18\x19 \x01(\bR\fautoRestored\x12 \n" +
-	"\vunconfirmed\x18\x1a \x01(\bR\vunconfirmed\x1a8\n" +
+	"\vunconfirmed\x18\x1a \x01(\bR\vunconfirmed\x12\x18\n" +
+	"\aprocess\x18\x1b \x01(\x06R\aprocess\x1a8\n" +
 	"\n" +
 	"WaitsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\x04R\x03key\x12\x14\n" +

@@ -30,6 +30,8 @@ type merge struct {
 	absentTicks int
 	// applied is the furthest position that a store has reported within term.
 	applied logid.ID
+	// elected is the first status of the leader with the highest term, or nil.
+	elected *consensuspb.Status
 	// lowerTicks counts the consecutive ticks at which the only reachable leader had a term below term.
 	lowerTicks int
 }
@@ -88,6 +90,9 @@ func (m *merge) on(e event) error {
 // cluster may have been rolled back to an earlier one.
 func (m *merge) accept(o *observed, s *consensuspb.Status) {
 	o.status, o.reachable, o.other, m.absentTicks = s, true, nil, 0
+	if s.Role == consensuspb.Status_LEADER && s.Term > m.elected.GetTerm() {
+		m.elected = s
+	}
 	if s.Leader != 0 {
 		o.ledTerm = s.Term
 	}

@@ -16,13 +16,17 @@ func (m *merge) onApplied(at logid.ID) {
 	}
 }
 
-// rolledBack reports whether the cluster has lost entries or terms that the Directory has seen. The leader of a
-// later term has all committed entries and one of its own.
+// rolledBack reports whether the cluster has lost entries or terms that the Directory has seen. Otherwise only one
+// process leads a term, and the leader of a later term has all committed entries and one of its own.
 func (m *merge) rolledBack() bool {
 	for _, o := range m.at {
 		s := o.status
-		if o.reachable && s.Role == consensuspb.Status_LEADER && m.applied.Epoch == m.history.Epoch &&
-			logid.Term(s.Term) > m.applied.Term && logid.Index(s.Last) <= m.applied.Index {
+		if !o.reachable || s.Role != consensuspb.Status_LEADER {
+			continue
+		}
+		electedTwice := s.Term == m.elected.GetTerm() && s.Process != m.elected.GetProcess()
+		shorter := m.applied.Epoch == m.history.Epoch && logid.Term(s.Term) > m.applied.Term && logid.Index(s.Last) <= m.applied.Index
+		if electedTwice || shorter {
 			return true
 		}
 	}

@@ -50,6 +50,8 @@ func TestDaemonEndsWhenItsEntriesAreLost(t *testing.T) {
 		s.Last = last
 		return s
 	}
+	again := leads(4, 200)
+	again.Process = 1
 	joining := status(5, 0, 0)
 	joining.ClusterId, joining.Epoch, joining.History = 8, 2, 3
 	for name, c := range map[string]struct {
@@ -58,6 +60,7 @@ func TestDaemonEndsWhenItsEntriesAreLost(t *testing.T) {
 	}{
 		"an election":                         {leads(5, 101), context.DeadlineExceeded},
 		"a leader with a shorter log":         {leads(5, 100), cluster.ErrReplaced},
+		"a second leader of the term":         {again, cluster.ErrReplaced},
 		"a leader of an earlier term":         {leads(3, 200), cluster.ErrReplaced},
 		"the member joins a restored cluster": {joining, cluster.ErrReplaced},
 	} {

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"sync/atomic"
 
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 
@@ -12,7 +11,6 @@ import (
 	"github.com/quartet-kv/quartet/gatewayd/internal/rpc"
 	"github.com/quartet-kv/quartet/gatewayd/internal/watch"
 	"github.com/quartet-kv/quartet/proto/buspb"
-	"github.com/quartet-kv/quartet/proto/logpb"
 	"github.com/quartet-kv/quartet/services/bus"
 	"github.com/quartet-kv/quartet/services/bus/follow"
 	"github.com/quartet-kv/quartet/services/cluster"
@@ -58,21 +56,16 @@ func (f *Feed) Run(ctx context.Context) error {
 // Pulls returns how often missing batches were fetched from a store.
 func (f *Feed) Pulls() int64 { return f.reader.Pulls() }
 
-// Position returns the log position of the last batch that the Consumers have received.
-func (f *Feed) Position() logid.ID { return logid.FromProto(f.sink.at.Load()) }
-
 // sink implements bus.Sink.
 type sink struct {
 	Consumers
 	floor    *rpc.Floor
-	epoch    logid.Epoch                 // of the last Reset
-	revision int64                       // of the last batch or Reset
-	at       atomic.Pointer[logpb.LogID] // the same
+	epoch    logid.Epoch // of the last Reset
+	revision int64       // of the last batch or Reset
 }
 
 func (s *sink) Accept(ctx context.Context, b *buspb.Batch) error {
 	s.revision = b.Revision
-	s.at.Store(b.At)
 	s.AuthVersion(b.AuthRevision)
 	if s.Cache != nil {
 		if err := s.Cache.Accept(b); err != nil {
@@ -88,7 +81,6 @@ func (s *sink) Reset(ctx context.Context, p bus.Position) error {
 		return fmt.Errorf("the cluster continues at revision %d, but this gateway has already served revision %d: %w", p.Revision, floor, cluster.ErrReplaced)
 	}
 	s.epoch, s.revision = p.At.Epoch, p.Revision
-	s.at.Store(p.At.Proto())
 	s.AuthVersion(p.AuthRevision)
 	if s.Cache != nil {
 		s.Cache.Reset(p)
