@@ -2,13 +2,14 @@ package consensusd_test
 
 import (
 	"errors"
+	"os"
 	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
 
 	"github.com/quartet-kv/quartet/consensusd"
-	"github.com/quartet-kv/quartet/services/logid"
+	"github.com/quartet-kv/quartet/proto/consensuspb"
 )
 
 // abandon returns a stopped member with committed entries that the two running members have lost. With elections,
@@ -63,6 +64,15 @@ func TestAbandonedLogIsKeptAndReplaced(t *testing.T) {
 	}
 }
 
+// Only the payload of the store's last entry shows the conflict, once the new log has passed that entry.
+func TestAbandonedStoreBesideANewLogIsRejected(t *testing.T) {
+	c, m := abandon(t, true, true)
+	propose(t, c.leader(), "c", "d", "e", "f", "g", "h")
+	m.must(os.RemoveAll(m.cfg.DataDir))
+	m.start()
+	c.eventually("the store is rejected", m.store.rejected.Load)
+}
+
 func TestAbandonedLogEndsAMemberWithoutSelfHeal(t *testing.T) {
 	c, m := abandon(t, false, true)
 	m.start()
@@ -91,12 +101,15 @@ func TestForcedRecoveryNeedsCompleteData(t *testing.T) {
 	propose(t, m, slices.Repeat([]string{"a"}, 200)...)
 	c.eventually("the log is truncated", func() bool { return m.status().First > 1 })
 	m.halt()
-	if _, err := consensusd.ForceNewClusterWithStore(m.cfg.DataDir, &logid.ID{}, discard); !errors.Is(err, consensusd.ErrIncomplete) {
+	if _, err := consensusd.ForceNewClusterWithStore(m.cfg.DataDir, &consensuspb.DeliverStart{}, discard); !errors.Is(err, consensusd.ErrIncomplete) {
 		t.Errorf("with an empty store, the recovery returned %v", err)
 	}
 	ahead := m.store.position()
 	ahead.Index += 5
-	if r, err := consensusd.ForceNewClusterWithStore(m.cfg.DataDir, &ahead, discard); err != nil || r.Last != uint64(ahead.Index) || r.Epoch != 2 {
+	if _, err := consensusd.ForceNewClusterWithStore(m.cfg.DataDir, &consensuspb.DeliverStart{After: ahead.Proto(), History: 2}, discard); err == nil {
+		t.Error("the recovery continues from a store of another history")
+	}
+	if r, err := consensusd.ForceNewClusterWithStore(m.cfg.DataDir, &consensuspb.DeliverStart{After: ahead.Proto()}, discard); err != nil || r.Last != uint64(ahead.Index) || r.Epoch != 2 {
 		t.Errorf("with a store at %v, the recovery returned %+v, %v", ahead, r, err)
 	}
 }

@@ -287,7 +287,8 @@ func (s *store) follow(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if err := stream.Send(&consensuspb.DeliverRequest{Start: &consensuspb.DeliverStart{After: s.position().Proto(), Store: s.m.addr, Own: true, Receipt: s.receipt()}}); err != nil {
+	start := &consensuspb.DeliverStart{After: s.position().Proto(), Store: s.m.addr, Own: true, Receipt: s.receipt(), LastCommand: s.lastCommand().Proto()}
+	if err := stream.Send(&consensuspb.DeliverRequest{Start: start}); err != nil {
 		return err
 	}
 	if err := s.report(stream); err != nil && !errors.Is(err, io.EOF) {
@@ -371,6 +372,18 @@ func (s *store) position() logid.ID {
 	}
 	e := s.entries[len(s.entries)-1]
 	return logid.ID{Epoch: logid.Epoch(s.response.Epoch), Index: logid.Index(e.Index), Term: logid.Term(e.Term)}
+}
+
+// lastCommand returns the fingerprint of the store's last payload.
+func (s *store) lastCommand() (f logid.Fingerprint) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for _, e := range s.entries {
+		if len(e.Payload) > 0 {
+			f = logid.Fingerprint{At: logid.ID{Index: logid.Index(e.Index), Term: logid.Term(e.Term)}, Sum: logid.Sum(e.Payload)}
+		}
+	}
+	return f
 }
 
 // receipt names the store's last entry, which it has from its local member.

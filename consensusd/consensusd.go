@@ -90,6 +90,7 @@ package consensusd
 import (
 	"context"
 	"errors"
+	"io/fs"
 	"log/slog"
 	"math/rand/v2"
 	"sync"
@@ -152,6 +153,8 @@ type Consensusd struct {
 	process uint64
 	// wasMember is true once a leader has treated this process as a member.
 	wasMember atomic.Bool
+	// directory is the data directory of the current instance, or nil.
+	directory atomic.Pointer[fs.FileInfo]
 	// verdict is about the last log that this member has given up, or nil.
 	verdict atomic.Pointer[bootstrap.Verdict]
 	// store is the latest first message of the local store, and inquiry the response to Inquire. Both are

@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io/fs"
 	"log/slog"
 	"os"
 	"sync"
@@ -52,8 +51,8 @@ type instance struct {
 	peers   *heal.Peers
 	// listed is the configured membership.
 	listed membership.List
-	// directory is the data directory as it was opened.
-	directory fs.FileInfo
+	// checkDirectory is that of the Consensusd.
+	checkDirectory func() error
 }
 
 // configuredLog returns the identity and the metadata of a first log according to the configuration. With
@@ -84,7 +83,18 @@ func (c *Consensusd) newClusterLog() (id membership.Identity, _ node.Meta, err e
 }
 
 func (c *Consensusd) logOptions() raftlog.Options {
-	return raftlog.Options{Dir: c.cfg.DataDir, SegmentBytes: c.cfg.SegmentBytes, CacheBytes: c.cfg.EntryCacheBytes, Log: c.deps.Log}
+	return raftlog.Options{
+		Dir: c.cfg.DataDir, SegmentBytes: c.cfg.SegmentBytes, CacheBytes: c.cfg.EntryCacheBytes, Log: c.deps.Log,
+		FS: raftlog.Guarded{Check: c.checkDirectory},
+	}
+}
+
+// checkDirectory returns an error if a different directory with a log has taken the place of the open log's.
+func (c *Consensusd) checkDirectory() error {
+	if opened := c.directory.Load(); opened != nil {
+		return DirLayout().CheckUnreplaced(c.cfg.DataDir, *opened)
+	}
+	return nil
 }
 
 // open opens the log and makes it the current instance. If there is no log, first describes the new one.
@@ -96,6 +106,10 @@ func (c *Consensusd) open(first func() (membership.Identity, node.Meta, error)) 
 	if v := c.verdict.Load(); v.Concerns(store.ID) {
 		return errors.Join(v, store.Close())
 	}
+	directory, err := os.Stat(c.cfg.DataDir)
+	if err != nil {
+		return errors.Join(err, store.Close())
+	}
 	start, err := node.ReadStart(store)
 	if err == nil && start.Empty {
 		err = c.checkFirstMembership(store.ID)
@@ -106,6 +120,7 @@ func (c *Consensusd) open(first func() (membership.Identity, node.Meta, error)) 
 	if err != nil {
 		return errors.Join(err, store.Close())
 	}
+	c.directory.Store(&directory)
 	return nil
 }
 
@@ -124,9 +139,7 @@ func (c *Consensusd) assemble(store *node.DiskStorage, marker *bootstrap.Marker,
 	log := deps.Log.With("member", fmt.Sprintf("%x", id.Member))
 	in := &instance{cfg: cfg, log: log, metrics: m, dialer: deps.Dialer, storage: store, marker: marker, connected: make(chan struct{})}
 	in.process, in.wasMember, in.verdict, in.peers, in.listed = c.process, &c.wasMember, &c.verdict, c.peers, c.members
-	if in.directory, err = os.Stat(cfg.DataDir); err != nil {
-		return err
-	}
+	in.checkDirectory = c.checkDirectory
 	in.connect = sync.OnceFunc(func() { close(in.connected) })
 	if in.openedLast, err = store.LastIndex(); err != nil {
 		return err

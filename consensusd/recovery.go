@@ -72,6 +72,7 @@ func (c *Consensusd) retire(ctx context.Context, in *instance, cause error) erro
 	_, rows := c.Membership()
 	c.peers.Learn(rows...)
 	c.store.Store(nil)
+	c.directory.Store(nil)
 	c.current.Store(nil)
 	switch faultOf(cause) {
 	case heal.Removed, heal.Abandoned, heal.SecondCluster, heal.Superseded:
@@ -93,7 +94,7 @@ func (c *Consensusd) recover(ctx context.Context, cause error) error {
 	defer c.inquiry.Store(nil)
 	e := &heal.Evidence{
 		Fault: faultOf(cause), Self: c.members.Find(c.firstID.Member), Cluster: c.firstID.Cluster,
-		Token: c.cfg.ClusterToken, JoinOnly: c.cfg.Join, AllListed: c.cfg.AllListed,
+		Listed: c.members, Token: c.cfg.ClusterToken, JoinOnly: c.cfg.Join, AllListed: c.cfg.AllListed,
 	}
 	checkDirectory := c.expectNoOtherLog(e.Fault)
 	if e.Rejoin = c.mayRejoin(); e.Rejoin && e.Fault == heal.Removed {

@@ -1,7 +1,6 @@
 package consensusd
 
 import (
-	"cmp"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -30,9 +29,9 @@ type Recovered struct {
 	Removed                []uint64 // all who were members once
 }
 
-// ErrIncomplete is wrapped by the error of a forced recovery that would serve less than the cluster has had at any time.
-var ErrIncomplete = errors.New("this member's data is incomplete, because it has not finished copying it from the other members; " +
-	"nothing was changed. Force a new cluster on another member, or restore a backup")
+// ErrIncomplete is wrapped by the error of a forced recovery on a member whose log and store do not hold the cluster's state.
+var ErrIncomplete = errors.New("this member's data is incomplete, because it is still being copied, or because the store is lost or corrupt. " +
+	"Force a new cluster on another member, restore a backup, or run quartet store salvage")
 
 // ForceNewCluster turns the stopped member whose log is in dataDir into a single-member cluster, after a permanent
 // loss of quorum.
@@ -44,9 +43,9 @@ func ForceNewCluster(dataDir string, log *slog.Logger) (r Recovered, err error) 
 }
 
 // ForceNewClusterWithStore is like ForceNewCluster, and also takes the position of the member's store, or nil if that
-// is unknown. It refuses a store from which the log cannot continue. If the store is ahead of the log, the new cluster
+// is unknown. It refuses a store of another history, and one from which the log cannot continue. If the store is ahead of the log, the new cluster
 // continues from the store.
-func ForceNewClusterWithStore(dataDir string, store *logid.ID, log *slog.Logger) (r Recovered, err error) {
+func ForceNewClusterWithStore(dataDir string, store *consensuspb.DeliverStart, log *slog.Logger) (r Recovered, err error) {
 	l, err := raftlog.Open(raftlog.Options{Dir: dataDir, Log: log})
 	if err != nil {
 		return r, err
@@ -58,9 +57,12 @@ func ForceNewClusterWithStore(dataDir string, store *logid.ID, log *slog.Logger)
 	}
 	d := &node.DiskStorage{Log: l, ID: id}
 	alone, meta, err := node.Alone(d, id)
-	if err == nil && store != nil && uint64(store.Epoch) == id.Epoch && uint64(store.Index) > meta.Applied {
-		meta.Applied, err = restart(l, *store, false)
-	} else if err = cmp.Or(err, checkComplete(d, store)); err == nil {
+	if err == nil {
+		err = checkComplete(d, store)
+	}
+	if at := logid.FromProto(store.GetAfter()); err == nil && uint64(at.Epoch) == id.Epoch && uint64(at.Index) > meta.Applied {
+		meta.Applied, err = restart(l, at, false)
+	} else if err == nil {
 		err = l.SetMeta(node.EncodeMeta(alone, meta))
 	}
 	if err != nil {
@@ -69,20 +71,25 @@ func ForceNewClusterWithStore(dataDir string, store *logid.ID, log *slog.Logger)
 	return Recovered{Member: alone.Member, Cluster: alone.Cluster, Epoch: alone.Epoch, Last: meta.Applied, Removed: meta.State.Removed}, nil
 }
 
-// checkComplete returns ErrIncomplete unless the log has reached the member's admission, and continues from the store.
-func checkComplete(d *node.DiskStorage, store *logid.ID) error {
+// checkComplete returns an error unless the store belongs to the log, and the two hold the cluster's state.
+func checkComplete(d *node.DiskStorage, store *consensuspb.DeliverStart) error {
 	meta, err := d.Meta()
 	if err != nil {
 		return err
 	}
-	st := meta.State.Status()
+	st, id, at := meta.State.Status(), d.ID, logid.FromProto(store.GetAfter())
 	st.First, _ = d.FirstIndex() // neither call can fail
 	st.Last, _ = d.LastIndex()
-	if store != nil {
-		lacksOrigin := store.IsZero() && uint64(store.Epoch) < d.ID.Origin && d.ID.Origin > 1
-		st.StoreMissing = uint64(store.Index)+1 < st.First || lacksOrigin
+	sameEpoch := uint64(at.Epoch) == id.Epoch
+	switch {
+	case store.GetClusterId() != 0 && store.ClusterId != id.Cluster, uint64(at.Epoch) > id.Epoch,
+		sameEpoch && (logid.History{ID: store.GetHistory()}).Differs(logid.HistoryOf(st)):
+		return errors.New("the member's store has a different history than its log; check the store's directory")
+	case sameEpoch && uint64(at.Index) > st.Last:
+		return nil
 	}
-	if !consensus.Complete(st) {
+	lacksOrigin := at.IsZero() && uint64(at.Epoch) < id.Origin && id.Origin > 1
+	if st.StoreMissing = store != nil && (uint64(at.Index)+1 < st.First || lacksOrigin); !consensus.Complete(st) {
 		return ErrIncomplete
 	}
 	return nil

@@ -22,7 +22,7 @@ func (in *instance) watchDirectory(ctx context.Context) {
 	var caughtUp bool
 	var warned []string
 	for ; ctx.Err() == nil; _ = clock.Sleep(ctx, directoryCheckInterval) {
-		if err := DirLayout().CheckUnreplaced(in.cfg.DataDir, in.directory); err != nil {
+		if err := in.checkDirectory(); err != nil {
 			in.node.Expelled(err)
 			return
 		}

@@ -82,7 +82,7 @@ func (s *Stored) recordRepair(cause string) {
 		s.log.Warn("saving the list of repairs failed; a restart forgets this repair", "err", err)
 	}
 	s.repairs.Store(&repairs)
-	s.log.Warn("the store has repaired itself; check the disk and the memory of the machine", "cause", cause, "repairs_in_24h", len(repairs))
+	s.log.Warn("the store has repaired itself; unless the cause is a rollback, check the disk and the memory of the machine", "cause", cause, "repairs_in_24h", len(repairs))
 }
 
 // recordRemoval records the repair after a removal of files, once the Raft log continues from the instance.

@@ -280,9 +280,6 @@ func (r *repair) load(ctx context.Context, c *transfer.Copy, keep bool) (*rowsto
 		}
 	}
 	return r.dir.Load(c.Position, c.Ordered, func() ([]engine.Row, error) {
-		if err := r.checkDirectory(); err != nil {
-			return nil, err
-		}
 		before := c.Received
 		report(fmt.Sprintf("%d MiB received", before>>20))
 		rows, err := c.Rows()

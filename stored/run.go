@@ -61,6 +61,7 @@ func New(cfg Config, deps Deps) (*Stored, error) {
 	}
 	s := &Stored{config: cfg, log: deps.Log, dir: cfg.dir(deps.Log), snapshotTurns: make(chan struct{}, snapshotsRunningMax)}
 	s.dir.Memory, s.dir.WrapIndex, s.dir.FreeSpace = deps.memory, deps.wrapIndex, deps.freeSpace
+	s.dir.Guard = s.checkDirectory
 	s.receiver = &transfer.Receiver{Dialer: deps.Dialer, Log: deps.Log, Consensus: cfg.MemberConsensus}
 	s.metrics = newMetrics(deps.Metrics, s.status, s.keyspaceBytes, s.keyspaceComplete, s.rowStats)
 	s.scrubber.Interval, s.scrubber.Log, s.scrubber.Bytes = cfg.ScrubInterval, s.log, s.metrics.scrubbed
@@ -153,7 +154,7 @@ func (s *Stored) newInstance(rows *rowstore.Store) (*instance, error) {
 		SyncEvery: cfg.SyncInterval, SyncBytes: cfg.SyncBytes, SavedReceipt: s.dir.Receipt(),
 	}, pipeline.Deps{
 		Dialer: deps.Dialer, Clock: deps.Clock, Log: deps.Log, State: in.state, Machine: machine,
-		Hub: in.hub, Ring: ring, Leases: in.leases, CheckDirectory: s.checkDirectory,
+		Hub: in.hub, Ring: ring, Leases: in.leases,
 		Synced: func(at engine.Position) {
 			if err := s.dir.SaveReceipt(in.pipeline.Receipt()); err != nil {
 				deps.Log.Warn("saving the receipt of the Raft log failed; the next checkpoint tries again", "err", err)

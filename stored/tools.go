@@ -7,10 +7,12 @@ import (
 	"fmt"
 	"log/slog"
 
+	"github.com/quartet-kv/quartet/proto/consensuspb"
 	dirlayout "github.com/quartet-kv/quartet/services/datadir"
 	"github.com/quartet-kv/quartet/services/logid"
 	"github.com/quartet-kv/quartet/services/progress"
 	"github.com/quartet-kv/quartet/stored/internal/datadir"
+	"github.com/quartet-kv/quartet/stored/internal/engine"
 	"github.com/quartet-kv/quartet/stored/internal/etcdfile"
 	"github.com/quartet-kv/quartet/stored/internal/offline"
 )
@@ -135,13 +137,16 @@ func (i ImportInfo) SeedID() uint64 {
 	return max(binary.BigEndian.Uint64(sum[:]), 1)
 }
 
-// Position returns the log position of a stopped store, or the zero position if the directory holds no store.
-// It detects the engine, and fails for a store that is fenced or cannot be opened.
-func Position(dataDir string, log *slog.Logger) (logid.ID, error) {
+// ErrCorrupt is wrapped by the error of Position for a store that is fenced or has corrupt segments.
+var ErrCorrupt = engine.ErrCorrupt
+
+// Position returns the cluster, the history and the log position of a stopped store, which are zero if the directory
+// holds no store. It detects the engine.
+func Position(dataDir string, log *slog.Logger) (*consensuspb.DeliverStart, error) {
 	for _, kind := range []string{EngineBadger, EnginePebble} {
-		if at, err := offline.Position(toolDir(dataDir, kind, log)); !errors.Is(err, offline.ErrNoStore) {
-			return at, err
+		if v, err := offline.LoadView(toolDir(dataDir, kind, log)); !errors.Is(err, offline.ErrNoStore) {
+			return &consensuspb.DeliverStart{After: v.Log.Proto(), ClusterId: v.ClusterID, History: v.History.ID}, err
 		}
 	}
-	return logid.ID{}, nil
+	return &consensuspb.DeliverStart{}, nil
 }

@@ -53,20 +53,23 @@ func (m *member) markForced() error {
 }
 
 // ForceNewCluster turns a stopped member into a single-member cluster, unless its data is incomplete. storeDir is empty
-// if the member's store is elsewhere.
-func ForceNewCluster(consensusDir, storeDir string, log *slog.Logger) (consensusd.Recovered, error) {
+// if the member's store cannot be checked.
+func ForceNewCluster(consensusDir, storeDir string, log *slog.Logger) (r consensusd.Recovered, err error) {
 	if storeDir == "" {
+		log.Warn("the member's store is not checked; if it is empty, corrupt or being copied, the new cluster may serve nothing")
 		return consensusd.ForceNewCluster(consensusDir, log)
 	}
-	at, err := stored.Position(storeDir, log)
-	if errors.Is(err, durable.ErrLocked) {
-		return consensusd.Recovered{}, fmt.Errorf("stop the member first: %w", err)
-	}
-	if err != nil {
-		log.Warn("reading the position of the store failed; the store must repair itself from the Raft log", "err", err)
+	switch store, err := stored.Position(storeDir, log); {
+	case errors.Is(err, durable.ErrLocked):
+		return r, fmt.Errorf("stop the member first: %w", err)
+	case errors.Is(err, stored.ErrCorrupt):
+		return r, fmt.Errorf("%w: %w", consensusd.ErrIncomplete, err)
+	case err != nil: // the next start rebuilds a bad index
+		log.Warn("reading the position of the store failed; only the Raft log is checked", "err", err)
 		return consensusd.ForceNewCluster(consensusDir, log)
+	default:
+		return consensusd.ForceNewClusterWithStore(consensusDir, store, log)
 	}
-	return consensusd.ForceNewClusterWithStore(consensusDir, &at, log)
 }
 
 // backup returns what keeps this member from forming an empty cluster, or nil.

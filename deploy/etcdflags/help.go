@@ -29,7 +29,7 @@ var topics = []struct {
 		"initial-advertise-peer-urls": "URLs at which other members reach this member",
 		"listen-metrics-urls":         "additional URLs that serve only metrics and health checks",
 	}},
-	{"First start (ignored once the member has data)", "", map[string]string{
+	{"First start (ignored once the member has data, except by --self-heal)", "", map[string]string{
 		"initial-cluster":       "comma-separated name=URL pairs of all members; empty creates a cluster of one member",
 		"initial-cluster-state": "new to bootstrap a cluster, or existing to join a cluster that this member was added to; with --self-heal, existing forbids forming a cluster",
 		"initial-cluster-token": "token from which the cluster ID is derived; use a different token for each cluster; with --self-heal, a member joins only a cluster with its token",

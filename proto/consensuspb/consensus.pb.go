@@ -1046,7 +1046,9 @@ type DeliverStart struct {
 	// History is the history ID of the position in after; 0 if the store does not know it.
 	History uint64 `protobuf:"varint,5,opt,name=history,proto3" json:"history,omitempty"`
 	// Receipt is set only for the local member. Releases 0.1.0 and 0.2.0 do not send it.
-	Receipt       *Receipt `protobuf:"bytes,6,opt,name=receipt,proto3" json:"receipt,omitempty"`
+	Receipt *Receipt `protobuf:"bytes,6,opt,name=receipt,proto3" json:"receipt,omitempty"`
+	// Last_command identifies the entry of the store's last command. Releases before 0.4.0 do not send it.
+	LastCommand   *logpb.Fingerprint `protobuf:"bytes,7,opt,name=last_command,json=lastCommand,proto3" json:"last_command,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1119,6 +1121,13 @@ func (x *DeliverStart) GetHistory() uint64 {
 func (x *DeliverStart) GetReceipt() *Receipt {
 	if x != nil {
 		return x.Receipt
+	}
+	return nil
+}
+
+func (x *DeliverStart) GetLastCommand() *logpb.Fingerprint {
+	if x != nil {
+		return x.LastCommand
 	}
 	return nil
 }
@@ -1540,7 +1549,7 @@ type Status struct {
 	Seed uint64 `protobuf:"varint,21,opt,name=seed,proto3" json:"seed,omitempty"`
 	// Self_heal is true if the member runs with --self-heal.
 	SelfHeal bool `protobuf:"varint,22,opt,name=self_heal,json=selfHeal,proto3" json:"self_heal,omitempty"`
-	// Store_missing is true until the local store has shown a position from which the log can continue.
+	// Store_missing is true if the local store is absent, or has a position from which the log cannot continue.
 	StoreMissing bool `protobuf:"varint,23,opt,name=store_missing,json=storeMissing,proto3" json:"store_missing,omitempty"`
 	// Unlisted names the members that the configuration of this self-healing member lacks.
 	Unlisted []string `protobuf:"bytes,24,rep,name=unlisted,proto3" json:"unlisted,omitempty"`
@@ -2110,7 +2119,7 @@ const file_consensuspb_consensus_proto_rawDesc = "" +
 	"\x04term\x18\x02 \x01(\x04R\x04term\"\x8d\x01\n" +
 	"\x0eDeliverRequest\x128\n" +
 	"\x05start\x18\x01 \x01(\v2\".quartet.consensus.v1.DeliverStartR\x05start\x12A\n" +
-	"\bprogress\x18\x02 \x01(\v2%.quartet.consensus.v1.DeliverProgressR\bprogress\"\xd5\x01\n" +
+	"\bprogress\x18\x02 \x01(\v2%.quartet.consensus.v1.DeliverProgressR\bprogress\"\x95\x02\n" +
 	"\fDeliverStart\x12+\n" +
 	"\x05after\x18\x01 \x01(\v2\x15.quartet.log.v1.LogIDR\x05after\x12\x14\n" +
 	"\x05store\x18\x02 \x01(\tR\x05store\x12\x1d\n" +
@@ -2118,7 +2127,8 @@ const file_consensuspb_consensus_proto_rawDesc = "" +
 	"cluster_id\x18\x03 \x01(\x04R\tclusterId\x12\x10\n" +
 	"\x03own\x18\x04 \x01(\bR\x03own\x12\x18\n" +
 	"\ahistory\x18\x05 \x01(\x04R\ahistory\x127\n" +
-	"\areceipt\x18\x06 \x01(\v2\x1d.quartet.consensus.v1.ReceiptR\areceipt\"l\n" +
+	"\areceipt\x18\x06 \x01(\v2\x1d.quartet.consensus.v1.ReceiptR\areceipt\x12>\n" +
+	"\flast_command\x18\a \x01(\v2\x1b.quartet.log.v1.FingerprintR\vlastCommand\"l\n" +
 	"\aReceipt\x12\x1b\n" +
 	"\tmember_id\x18\x01 \x01(\x04R\bmemberId\x12\x14\n" +
 	"\x05epoch\x18\x02 \x01(\x04R\x05epoch\x12\x18\n" +
@@ -2279,6 +2289,7 @@ var file_consensuspb_consensus_proto_goTypes = []any{
 	(*RecordClientURLsResponse)(nil), // 29: quartet.consensus.v1.RecordClientURLsResponse
 	nil,                              // 30: quartet.consensus.v1.Status.WaitsEntry
 	(*logpb.LogID)(nil),              // 31: quartet.log.v1.LogID
+	(*logpb.Fingerprint)(nil),        // 32: quartet.log.v1.Fingerprint
 }
 var file_consensuspb_consensus_proto_depIdxs = []int32{
 	0,  // 0: quartet.consensus.v1.InquireResponse.content:type_name -> quartet.consensus.v1.InquireResponse.Content
@@ -2289,47 +2300,48 @@ var file_consensuspb_consensus_proto_depIdxs = []int32{
 	21, // 5: quartet.consensus.v1.DeliverRequest.progress:type_name -> quartet.consensus.v1.DeliverProgress
 	31, // 6: quartet.consensus.v1.DeliverStart.after:type_name -> quartet.log.v1.LogID
 	20, // 7: quartet.consensus.v1.DeliverStart.receipt:type_name -> quartet.consensus.v1.Receipt
-	31, // 8: quartet.consensus.v1.DeliverProgress.applied:type_name -> quartet.log.v1.LogID
-	31, // 9: quartet.consensus.v1.DeliverProgress.synced:type_name -> quartet.log.v1.LogID
-	23, // 10: quartet.consensus.v1.DeliverResponse.entries:type_name -> quartet.consensus.v1.Entry
-	1,  // 11: quartet.consensus.v1.Status.role:type_name -> quartet.consensus.v1.Status.Role
-	27, // 12: quartet.consensus.v1.Status.members:type_name -> quartet.consensus.v1.Member
-	30, // 13: quartet.consensus.v1.Status.waits:type_name -> quartet.consensus.v1.Status.WaitsEntry
-	14, // 14: quartet.consensus.v1.Consensus.Propose:input_type -> quartet.consensus.v1.ProposeRequest
-	16, // 15: quartet.consensus.v1.Consensus.ReadIndex:input_type -> quartet.consensus.v1.ReadIndexRequest
-	18, // 16: quartet.consensus.v1.Consensus.Deliver:input_type -> quartet.consensus.v1.DeliverRequest
-	24, // 17: quartet.consensus.v1.Consensus.Observe:input_type -> quartet.consensus.v1.ObserveRequest
-	25, // 18: quartet.consensus.v1.Consensus.GetStatus:input_type -> quartet.consensus.v1.GetStatusRequest
-	16, // 19: quartet.consensus.v1.ReadIndexes.Stream:input_type -> quartet.consensus.v1.ReadIndexRequest
-	6,  // 20: quartet.consensus.v1.Members.ListMembers:input_type -> quartet.consensus.v1.ListMembersRequest
-	7,  // 21: quartet.consensus.v1.Members.AddMember:input_type -> quartet.consensus.v1.AddMemberRequest
-	8,  // 22: quartet.consensus.v1.Members.UpdateMember:input_type -> quartet.consensus.v1.UpdateMemberRequest
-	9,  // 23: quartet.consensus.v1.Members.PromoteMember:input_type -> quartet.consensus.v1.PromoteMemberRequest
-	10, // 24: quartet.consensus.v1.Members.RemoveMember:input_type -> quartet.consensus.v1.RemoveMemberRequest
-	12, // 25: quartet.consensus.v1.Members.MoveLeader:input_type -> quartet.consensus.v1.MoveLeaderRequest
-	28, // 26: quartet.consensus.v1.ClientURLs.Record:input_type -> quartet.consensus.v1.RecordClientURLsRequest
-	2,  // 27: quartet.consensus.v1.Recovery.Inquire:input_type -> quartet.consensus.v1.InquireRequest
-	4,  // 28: quartet.consensus.v1.Recovery.Admit:input_type -> quartet.consensus.v1.AdmitRequest
-	15, // 29: quartet.consensus.v1.Consensus.Propose:output_type -> quartet.consensus.v1.ProposeResponse
-	17, // 30: quartet.consensus.v1.Consensus.ReadIndex:output_type -> quartet.consensus.v1.ReadIndexResponse
-	22, // 31: quartet.consensus.v1.Consensus.Deliver:output_type -> quartet.consensus.v1.DeliverResponse
-	26, // 32: quartet.consensus.v1.Consensus.Observe:output_type -> quartet.consensus.v1.Status
-	26, // 33: quartet.consensus.v1.Consensus.GetStatus:output_type -> quartet.consensus.v1.Status
-	17, // 34: quartet.consensus.v1.ReadIndexes.Stream:output_type -> quartet.consensus.v1.ReadIndexResponse
-	11, // 35: quartet.consensus.v1.Members.ListMembers:output_type -> quartet.consensus.v1.MembersResponse
-	11, // 36: quartet.consensus.v1.Members.AddMember:output_type -> quartet.consensus.v1.MembersResponse
-	11, // 37: quartet.consensus.v1.Members.UpdateMember:output_type -> quartet.consensus.v1.MembersResponse
-	11, // 38: quartet.consensus.v1.Members.PromoteMember:output_type -> quartet.consensus.v1.MembersResponse
-	11, // 39: quartet.consensus.v1.Members.RemoveMember:output_type -> quartet.consensus.v1.MembersResponse
-	13, // 40: quartet.consensus.v1.Members.MoveLeader:output_type -> quartet.consensus.v1.MoveLeaderResponse
-	29, // 41: quartet.consensus.v1.ClientURLs.Record:output_type -> quartet.consensus.v1.RecordClientURLsResponse
-	3,  // 42: quartet.consensus.v1.Recovery.Inquire:output_type -> quartet.consensus.v1.InquireResponse
-	5,  // 43: quartet.consensus.v1.Recovery.Admit:output_type -> quartet.consensus.v1.AdmitResponse
-	29, // [29:44] is the sub-list for method output_type
-	14, // [14:29] is the sub-list for method input_type
-	14, // [14:14] is the sub-list for extension type_name
-	14, // [14:14] is the sub-list for extension extendee
-	0,  // [0:14] is the sub-list for field type_name
+	32, // 8: quartet.consensus.v1.DeliverStart.last_command:type_name -> quartet.log.v1.Fingerprint
+	31, // 9: quartet.consensus.v1.DeliverProgress.applied:type_name -> quartet.log.v1.LogID
+	31, // 10: quartet.consensus.v1.DeliverProgress.synced:type_name -> quartet.log.v1.LogID
+	23, // 11: quartet.consensus.v1.DeliverResponse.entries:type_name -> quartet.consensus.v1.Entry
+	1,  // 12: quartet.consensus.v1.Status.role:type_name -> quartet.consensus.v1.Status.Role
+	27, // 13: quartet.consensus.v1.Status.members:type_name -> quartet.consensus.v1.Member
+	30, // 14: quartet.consensus.v1.Status.waits:type_name -> quartet.consensus.v1.Status.WaitsEntry
+	14, // 15: quartet.consensus.v1.Consensus.Propose:input_type -> quartet.consensus.v1.ProposeRequest
+	16, // 16: quartet.consensus.v1.Consensus.ReadIndex:input_type -> quartet.consensus.v1.ReadIndexRequest
+	18, // 17: quartet.consensus.v1.Consensus.Deliver:input_type -> quartet.consensus.v1.DeliverRequest
+	24, // 18: quartet.consensus.v1.Consensus.Observe:input_type -> quartet.consensus.v1.ObserveRequest
+	25, // 19: quartet.consensus.v1.Consensus.GetStatus:input_type -> quartet.consensus.v1.GetStatusRequest
+	16, // 20: quartet.consensus.v1.ReadIndexes.Stream:input_type -> quartet.consensus.v1.ReadIndexRequest
+	6,  // 21: quartet.consensus.v1.Members.ListMembers:input_type -> quartet.consensus.v1.ListMembersRequest
+	7,  // 22: quartet.consensus.v1.Members.AddMember:input_type -> quartet.consensus.v1.AddMemberRequest
+	8,  // 23: quartet.consensus.v1.Members.UpdateMember:input_type -> quartet.consensus.v1.UpdateMemberRequest
+	9,  // 24: quartet.consensus.v1.Members.PromoteMember:input_type -> quartet.consensus.v1.PromoteMemberRequest
+	10, // 25: quartet.consensus.v1.Members.RemoveMember:input_type -> quartet.consensus.v1.RemoveMemberRequest
+	12, // 26: quartet.consensus.v1.Members.MoveLeader:input_type -> quartet.consensus.v1.MoveLeaderRequest
+	28, // 27: quartet.consensus.v1.ClientURLs.Record:input_type -> quartet.consensus.v1.RecordClientURLsRequest
+	2,  // 28: quartet.consensus.v1.Recovery.Inquire:input_type -> quartet.consensus.v1.InquireRequest
+	4,  // 29: quartet.consensus.v1.Recovery.Admit:input_type -> quartet.consensus.v1.AdmitRequest
+	15, // 30: quartet.consensus.v1.Consensus.Propose:output_type -> quartet.consensus.v1.ProposeResponse
+	17, // 31: quartet.consensus.v1.Consensus.ReadIndex:output_type -> quartet.consensus.v1.ReadIndexResponse
+	22, // 32: quartet.consensus.v1.Consensus.Deliver:output_type -> quartet.consensus.v1.DeliverResponse
+	26, // 33: quartet.consensus.v1.Consensus.Observe:output_type -> quartet.consensus.v1.Status
+	26, // 34: quartet.consensus.v1.Consensus.GetStatus:output_type -> quartet.consensus.v1.Status
+	17, // 35: quartet.consensus.v1.ReadIndexes.Stream:output_type -> quartet.consensus.v1.ReadIndexResponse
+	11, // 36: quartet.consensus.v1.Members.ListMembers:output_type -> quartet.consensus.v1.MembersResponse
+	11, // 37: quartet.consensus.v1.Members.AddMember:output_type -> quartet.consensus.v1.MembersResponse
+	11, // 38: quartet.consensus.v1.Members.UpdateMember:output_type -> quartet.consensus.v1.MembersResponse
+	11, // 39: quartet.consensus.v1.Members.PromoteMember:output_type -> quartet.consensus.v1.MembersResponse
+	11, // 40: quartet.consensus.v1.Members.RemoveMember:output_type -> quartet.consensus.v1.MembersResponse
+	13, // 41: quartet.consensus.v1.Members.MoveLeader:output_type -> quartet.consensus.v1.MoveLeaderResponse
+	29, // 42: quartet.consensus.v1.ClientURLs.Record:output_type -> quartet.consensus.v1.RecordClientURLsResponse
+	3,  // 43: quartet.consensus.v1.Recovery.Inquire:output_type -> quartet.consensus.v1.InquireResponse
+	5,  // 44: quartet.consensus.v1.Recovery.Admit:output_type -> quartet.consensus.v1.AdmitResponse
+	30, // [30:45] is the sub-list for method output_type
+	15, // [15:30] is the sub-list for method input_type
+	15, // [15:15] is the sub-list for extension type_name
+	15, // [15:15] is the sub-list for extension extendee
+	0,  // [0:15] is the sub-list for field type_name
 }
 
 func init() { file_consensuspb_consensus_proto_init() }

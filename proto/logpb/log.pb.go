@@ -111,7 +111,7 @@ func (x Command_Kind) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Command_Kind.Descriptor instead.
 func (Command_Kind) EnumDescriptor() ([]byte, []int) {
-	return file_logpb_log_proto_rawDescGZIP(), []int{2, 0}
+	return file_logpb_log_proto_rawDescGZIP(), []int{3, 0}
 }
 
 // LogID names a position in the log. Two positions are the same history only
@@ -180,6 +180,61 @@ func (x *LogID) GetTerm() uint64 {
 	return 0
 }
 
+// Fingerprint identifies a log entry. Its position is not enough, because members whose disks were rolled back
+// can elect a second leader in the same term.
+type Fingerprint struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	At    *LogID                 `protobuf:"bytes,1,opt,name=at,proto3" json:"at,omitempty"`
+	// Sum is the result of logid.Sum for the payload.
+	Sum           uint32 `protobuf:"fixed32,2,opt,name=sum,proto3" json:"sum,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Fingerprint) Reset() {
+	*x = Fingerprint{}
+	mi := &file_logpb_log_proto_msgTypes[1]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Fingerprint) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Fingerprint) ProtoMessage() {}
+
+func (x *Fingerprint) ProtoReflect() protoreflect.Message {
+	mi := &file_logpb_log_proto_msgTypes[1]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Fingerprint.ProtoReflect.Descriptor instead.
+func (*Fingerprint) Descriptor() ([]byte, []int) {
+	return file_logpb_log_proto_rawDescGZIP(), []int{1}
+}
+
+func (x *Fingerprint) GetAt() *LogID {
+	if x != nil {
+		return x.At
+	}
+	return nil
+}
+
+func (x *Fingerprint) GetSum() uint32 {
+	if x != nil {
+		return x.Sum
+	}
+	return 0
+}
+
 // Batch is the payload of one log entry: consecutive commands of one session.
 // Command i has sequence number first_seq + i.
 type Batch struct {
@@ -201,7 +256,7 @@ type Batch struct {
 
 func (x *Batch) Reset() {
 	*x = Batch{}
-	mi := &file_logpb_log_proto_msgTypes[1]
+	mi := &file_logpb_log_proto_msgTypes[2]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -213,7 +268,7 @@ func (x *Batch) String() string {
 func (*Batch) ProtoMessage() {}
 
 func (x *Batch) ProtoReflect() protoreflect.Message {
-	mi := &file_logpb_log_proto_msgTypes[1]
+	mi := &file_logpb_log_proto_msgTypes[2]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -226,7 +281,7 @@ func (x *Batch) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Batch.ProtoReflect.Descriptor instead.
 func (*Batch) Descriptor() ([]byte, []int) {
-	return file_logpb_log_proto_rawDescGZIP(), []int{1}
+	return file_logpb_log_proto_rawDescGZIP(), []int{2}
 }
 
 func (x *Batch) GetSession() uint64 {
@@ -285,7 +340,7 @@ type Command struct {
 
 func (x *Command) Reset() {
 	*x = Command{}
-	mi := &file_logpb_log_proto_msgTypes[2]
+	mi := &file_logpb_log_proto_msgTypes[3]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -297,7 +352,7 @@ func (x *Command) String() string {
 func (*Command) ProtoMessage() {}
 
 func (x *Command) ProtoReflect() protoreflect.Message {
-	mi := &file_logpb_log_proto_msgTypes[2]
+	mi := &file_logpb_log_proto_msgTypes[3]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -310,7 +365,7 @@ func (x *Command) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Command.ProtoReflect.Descriptor instead.
 func (*Command) Descriptor() ([]byte, []int) {
-	return file_logpb_log_proto_rawDescGZIP(), []int{2}
+	return file_logpb_log_proto_rawDescGZIP(), []int{3}
 }
 
 func (x *Command) GetKind() Command_Kind {
@@ -362,7 +417,7 @@ type AuthChange struct {
 
 func (x *AuthChange) Reset() {
 	*x = AuthChange{}
-	mi := &file_logpb_log_proto_msgTypes[3]
+	mi := &file_logpb_log_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -374,7 +429,7 @@ func (x *AuthChange) String() string {
 func (*AuthChange) ProtoMessage() {}
 
 func (x *AuthChange) ProtoReflect() protoreflect.Message {
-	mi := &file_logpb_log_proto_msgTypes[3]
+	mi := &file_logpb_log_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -387,7 +442,7 @@ func (x *AuthChange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AuthChange.ProtoReflect.Descriptor instead.
 func (*AuthChange) Descriptor() ([]byte, []int) {
-	return file_logpb_log_proto_rawDescGZIP(), []int{3}
+	return file_logpb_log_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *AuthChange) GetRequest() []byte {
@@ -421,7 +476,7 @@ type AuthState struct {
 
 func (x *AuthState) Reset() {
 	*x = AuthState{}
-	mi := &file_logpb_log_proto_msgTypes[4]
+	mi := &file_logpb_log_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -433,7 +488,7 @@ func (x *AuthState) String() string {
 func (*AuthState) ProtoMessage() {}
 
 func (x *AuthState) ProtoReflect() protoreflect.Message {
-	mi := &file_logpb_log_proto_msgTypes[4]
+	mi := &file_logpb_log_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -446,7 +501,7 @@ func (x *AuthState) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AuthState.ProtoReflect.Descriptor instead.
 func (*AuthState) Descriptor() ([]byte, []int) {
-	return file_logpb_log_proto_rawDescGZIP(), []int{4}
+	return file_logpb_log_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *AuthState) GetEnabled() bool {
@@ -504,7 +559,7 @@ type AuthUser struct {
 
 func (x *AuthUser) Reset() {
 	*x = AuthUser{}
-	mi := &file_logpb_log_proto_msgTypes[5]
+	mi := &file_logpb_log_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -516,7 +571,7 @@ func (x *AuthUser) String() string {
 func (*AuthUser) ProtoMessage() {}
 
 func (x *AuthUser) ProtoReflect() protoreflect.Message {
-	mi := &file_logpb_log_proto_msgTypes[5]
+	mi := &file_logpb_log_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -529,7 +584,7 @@ func (x *AuthUser) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AuthUser.ProtoReflect.Descriptor instead.
 func (*AuthUser) Descriptor() ([]byte, []int) {
-	return file_logpb_log_proto_rawDescGZIP(), []int{5}
+	return file_logpb_log_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *AuthUser) GetUser() []byte {
@@ -561,7 +616,7 @@ type SessionOpen struct {
 
 func (x *SessionOpen) Reset() {
 	*x = SessionOpen{}
-	mi := &file_logpb_log_proto_msgTypes[6]
+	mi := &file_logpb_log_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -573,7 +628,7 @@ func (x *SessionOpen) String() string {
 func (*SessionOpen) ProtoMessage() {}
 
 func (x *SessionOpen) ProtoReflect() protoreflect.Message {
-	mi := &file_logpb_log_proto_msgTypes[6]
+	mi := &file_logpb_log_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -586,7 +641,7 @@ func (x *SessionOpen) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SessionOpen.ProtoReflect.Descriptor instead.
 func (*SessionOpen) Descriptor() ([]byte, []int) {
-	return file_logpb_log_proto_rawDescGZIP(), []int{6}
+	return file_logpb_log_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *SessionOpen) GetNonce() []byte {
@@ -626,7 +681,7 @@ type Gateway struct {
 
 func (x *Gateway) Reset() {
 	*x = Gateway{}
-	mi := &file_logpb_log_proto_msgTypes[7]
+	mi := &file_logpb_log_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -638,7 +693,7 @@ func (x *Gateway) String() string {
 func (*Gateway) ProtoMessage() {}
 
 func (x *Gateway) ProtoReflect() protoreflect.Message {
-	mi := &file_logpb_log_proto_msgTypes[7]
+	mi := &file_logpb_log_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -651,7 +706,7 @@ func (x *Gateway) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Gateway.ProtoReflect.Descriptor instead.
 func (*Gateway) Descriptor() ([]byte, []int) {
-	return file_logpb_log_proto_rawDescGZIP(), []int{7}
+	return file_logpb_log_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *Gateway) GetName() string {
@@ -715,7 +770,7 @@ type LeaseFence struct {
 
 func (x *LeaseFence) Reset() {
 	*x = LeaseFence{}
-	mi := &file_logpb_log_proto_msgTypes[8]
+	mi := &file_logpb_log_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -727,7 +782,7 @@ func (x *LeaseFence) String() string {
 func (*LeaseFence) ProtoMessage() {}
 
 func (x *LeaseFence) ProtoReflect() protoreflect.Message {
-	mi := &file_logpb_log_proto_msgTypes[8]
+	mi := &file_logpb_log_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -740,7 +795,7 @@ func (x *LeaseFence) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LeaseFence.ProtoReflect.Descriptor instead.
 func (*LeaseFence) Descriptor() ([]byte, []int) {
-	return file_logpb_log_proto_rawDescGZIP(), []int{8}
+	return file_logpb_log_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *LeaseFence) GetId() int64 {
@@ -770,7 +825,7 @@ type LeaseExpire struct {
 
 func (x *LeaseExpire) Reset() {
 	*x = LeaseExpire{}
-	mi := &file_logpb_log_proto_msgTypes[9]
+	mi := &file_logpb_log_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -782,7 +837,7 @@ func (x *LeaseExpire) String() string {
 func (*LeaseExpire) ProtoMessage() {}
 
 func (x *LeaseExpire) ProtoReflect() protoreflect.Message {
-	mi := &file_logpb_log_proto_msgTypes[9]
+	mi := &file_logpb_log_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -795,7 +850,7 @@ func (x *LeaseExpire) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LeaseExpire.ProtoReflect.Descriptor instead.
 func (*LeaseExpire) Descriptor() ([]byte, []int) {
-	return file_logpb_log_proto_rawDescGZIP(), []int{9}
+	return file_logpb_log_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *LeaseExpire) GetClaim() uint64 {
@@ -824,7 +879,7 @@ type LeaseCheckpoint struct {
 
 func (x *LeaseCheckpoint) Reset() {
 	*x = LeaseCheckpoint{}
-	mi := &file_logpb_log_proto_msgTypes[10]
+	mi := &file_logpb_log_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -836,7 +891,7 @@ func (x *LeaseCheckpoint) String() string {
 func (*LeaseCheckpoint) ProtoMessage() {}
 
 func (x *LeaseCheckpoint) ProtoReflect() protoreflect.Message {
-	mi := &file_logpb_log_proto_msgTypes[10]
+	mi := &file_logpb_log_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -849,7 +904,7 @@ func (x *LeaseCheckpoint) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LeaseCheckpoint.ProtoReflect.Descriptor instead.
 func (*LeaseCheckpoint) Descriptor() ([]byte, []int) {
-	return file_logpb_log_proto_rawDescGZIP(), []int{10}
+	return file_logpb_log_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *LeaseCheckpoint) GetClaim() uint64 {
@@ -880,7 +935,7 @@ type LessorClaim struct {
 
 func (x *LessorClaim) Reset() {
 	*x = LessorClaim{}
-	mi := &file_logpb_log_proto_msgTypes[11]
+	mi := &file_logpb_log_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -892,7 +947,7 @@ func (x *LessorClaim) String() string {
 func (*LessorClaim) ProtoMessage() {}
 
 func (x *LessorClaim) ProtoReflect() protoreflect.Message {
-	mi := &file_logpb_log_proto_msgTypes[11]
+	mi := &file_logpb_log_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -905,7 +960,7 @@ func (x *LessorClaim) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LessorClaim.ProtoReflect.Descriptor instead.
 func (*LessorClaim) Descriptor() ([]byte, []int) {
-	return file_logpb_log_proto_rawDescGZIP(), []int{11}
+	return file_logpb_log_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *LessorClaim) GetMember() uint64 {
@@ -933,7 +988,7 @@ type LeaseCheckpoint_Remaining struct {
 
 func (x *LeaseCheckpoint_Remaining) Reset() {
 	*x = LeaseCheckpoint_Remaining{}
-	mi := &file_logpb_log_proto_msgTypes[12]
+	mi := &file_logpb_log_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -945,7 +1000,7 @@ func (x *LeaseCheckpoint_Remaining) String() string {
 func (*LeaseCheckpoint_Remaining) ProtoMessage() {}
 
 func (x *LeaseCheckpoint_Remaining) ProtoReflect() protoreflect.Message {
-	mi := &file_logpb_log_proto_msgTypes[12]
+	mi := &file_logpb_log_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -958,7 +1013,7 @@ func (x *LeaseCheckpoint_Remaining) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LeaseCheckpoint_Remaining.ProtoReflect.Descriptor instead.
 func (*LeaseCheckpoint_Remaining) Descriptor() ([]byte, []int) {
-	return file_logpb_log_proto_rawDescGZIP(), []int{10, 0}
+	return file_logpb_log_proto_rawDescGZIP(), []int{11, 0}
 }
 
 func (x *LeaseCheckpoint_Remaining) GetLease() *LeaseFence {
@@ -983,7 +1038,10 @@ const file_logpb_log_proto_rawDesc = "" +
 	"\x05LogID\x12\x14\n" +
 	"\x05epoch\x18\x01 \x01(\x04R\x05epoch\x12\x14\n" +
 	"\x05index\x18\x02 \x01(\x04R\x05index\x12\x12\n" +
-	"\x04term\x18\x03 \x01(\x04R\x04term\"\x9f\x01\n" +
+	"\x04term\x18\x03 \x01(\x04R\x04term\"F\n" +
+	"\vFingerprint\x12%\n" +
+	"\x02at\x18\x01 \x01(\v2\x15.quartet.log.v1.LogIDR\x02at\x12\x10\n" +
+	"\x03sum\x18\x02 \x01(\aR\x03sum\"\x9f\x01\n" +
 	"\x05Batch\x12\x18\n" +
 	"\asession\x18\x01 \x01(\x04R\asession\x12\x1b\n" +
 	"\tfirst_seq\x18\x02 \x01(\x04R\bfirstSeq\x12\x14\n" +
@@ -1073,35 +1131,37 @@ func file_logpb_log_proto_rawDescGZIP() []byte {
 }
 
 var file_logpb_log_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_logpb_log_proto_msgTypes = make([]protoimpl.MessageInfo, 13)
+var file_logpb_log_proto_msgTypes = make([]protoimpl.MessageInfo, 14)
 var file_logpb_log_proto_goTypes = []any{
 	(Command_Kind)(0),                 // 0: quartet.log.v1.Command.Kind
 	(*LogID)(nil),                     // 1: quartet.log.v1.LogID
-	(*Batch)(nil),                     // 2: quartet.log.v1.Batch
-	(*Command)(nil),                   // 3: quartet.log.v1.Command
-	(*AuthChange)(nil),                // 4: quartet.log.v1.AuthChange
-	(*AuthState)(nil),                 // 5: quartet.log.v1.AuthState
-	(*AuthUser)(nil),                  // 6: quartet.log.v1.AuthUser
-	(*SessionOpen)(nil),               // 7: quartet.log.v1.SessionOpen
-	(*Gateway)(nil),                   // 8: quartet.log.v1.Gateway
-	(*LeaseFence)(nil),                // 9: quartet.log.v1.LeaseFence
-	(*LeaseExpire)(nil),               // 10: quartet.log.v1.LeaseExpire
-	(*LeaseCheckpoint)(nil),           // 11: quartet.log.v1.LeaseCheckpoint
-	(*LessorClaim)(nil),               // 12: quartet.log.v1.LessorClaim
-	(*LeaseCheckpoint_Remaining)(nil), // 13: quartet.log.v1.LeaseCheckpoint.Remaining
+	(*Fingerprint)(nil),               // 2: quartet.log.v1.Fingerprint
+	(*Batch)(nil),                     // 3: quartet.log.v1.Batch
+	(*Command)(nil),                   // 4: quartet.log.v1.Command
+	(*AuthChange)(nil),                // 5: quartet.log.v1.AuthChange
+	(*AuthState)(nil),                 // 6: quartet.log.v1.AuthState
+	(*AuthUser)(nil),                  // 7: quartet.log.v1.AuthUser
+	(*SessionOpen)(nil),               // 8: quartet.log.v1.SessionOpen
+	(*Gateway)(nil),                   // 9: quartet.log.v1.Gateway
+	(*LeaseFence)(nil),                // 10: quartet.log.v1.LeaseFence
+	(*LeaseExpire)(nil),               // 11: quartet.log.v1.LeaseExpire
+	(*LeaseCheckpoint)(nil),           // 12: quartet.log.v1.LeaseCheckpoint
+	(*LessorClaim)(nil),               // 13: quartet.log.v1.LessorClaim
+	(*LeaseCheckpoint_Remaining)(nil), // 14: quartet.log.v1.LeaseCheckpoint.Remaining
 }
 var file_logpb_log_proto_depIdxs = []int32{
-	3,  // 0: quartet.log.v1.Batch.commands:type_name -> quartet.log.v1.Command
-	0,  // 1: quartet.log.v1.Command.kind:type_name -> quartet.log.v1.Command.Kind
-	6,  // 2: quartet.log.v1.AuthState.users:type_name -> quartet.log.v1.AuthUser
-	9,  // 3: quartet.log.v1.LeaseExpire.leases:type_name -> quartet.log.v1.LeaseFence
-	13, // 4: quartet.log.v1.LeaseCheckpoint.leases:type_name -> quartet.log.v1.LeaseCheckpoint.Remaining
-	9,  // 5: quartet.log.v1.LeaseCheckpoint.Remaining.lease:type_name -> quartet.log.v1.LeaseFence
-	6,  // [6:6] is the sub-list for method output_type
-	6,  // [6:6] is the sub-list for method input_type
-	6,  // [6:6] is the sub-list for extension type_name
-	6,  // [6:6] is the sub-list for extension extendee
-	0,  // [0:6] is the sub-list for field type_name
+	1,  // 0: quartet.log.v1.Fingerprint.at:type_name -> quartet.log.v1.LogID
+	4,  // 1: quartet.log.v1.Batch.commands:type_name -> quartet.log.v1.Command
+	0,  // 2: quartet.log.v1.Command.kind:type_name -> quartet.log.v1.Command.Kind
+	7,  // 3: quartet.log.v1.AuthState.users:type_name -> quartet.log.v1.AuthUser
+	10, // 4: quartet.log.v1.LeaseExpire.leases:type_name -> quartet.log.v1.LeaseFence
+	14, // 5: quartet.log.v1.LeaseCheckpoint.leases:type_name -> quartet.log.v1.LeaseCheckpoint.Remaining
+	10, // 6: quartet.log.v1.LeaseCheckpoint.Remaining.lease:type_name -> quartet.log.v1.LeaseFence
+	7,  // [7:7] is the sub-list for method output_type
+	7,  // [7:7] is the sub-list for method input_type
+	7,  // [7:7] is the sub-list for extension type_name
+	7,  // [7:7] is the sub-list for extension extendee
+	0,  // [0:7] is the sub-list for field type_name
 }
 
 func init() { file_logpb_log_proto_init() }
@@ -1115,7 +1175,7 @@ func file_logpb_log_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_logpb_log_proto_rawDesc), len(file_logpb_log_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   13,
+			NumMessages:   14,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -10,6 +10,7 @@ package peerpb
 
 import (
 	consensuspb "github.com/quartet-kv/quartet/proto/consensuspb"
+	logpb "github.com/quartet-kv/quartet/proto/logpb"
 	protoreflect "google.golang.org/protobuf/reflect/protoreflect"
 	protoimpl "google.golang.org/protobuf/runtime/protoimpl"
 	reflect "reflect"
@@ -179,8 +180,10 @@ type Report struct {
 	// Flapping_for is for how many nanoseconds a closed connection must start no election, because the
 	// member has outlived the loss of its connections.
 	FlappingFor int64 `protobuf:"varint,16,opt,name=flapping_for,json=flappingFor,proto3" json:"flapping_for,omitempty"`
-	// Committed describes the last entry that the member knows to be committed. Releases before 0.4.0 omit it.
-	Committed     *Fingerprint `protobuf:"bytes,17,opt,name=committed,proto3" json:"committed,omitempty"`
+	// Committed is the last entry that the member knows to be committed. Newest describes one of the last
+	// entries on its disk, if possible one with a payload. Releases before 0.4.0 omit both.
+	Committed     *logpb.LogID       `protobuf:"bytes,17,opt,name=committed,proto3" json:"committed,omitempty"`
+	Newest        *logpb.Fingerprint `protobuf:"bytes,18,opt,name=newest,proto3" json:"newest,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -327,74 +330,18 @@ func (x *Report) GetFlappingFor() int64 {
 	return 0
 }
 
-func (x *Report) GetCommitted() *Fingerprint {
+func (x *Report) GetCommitted() *logpb.LogID {
 	if x != nil {
 		return x.Committed
 	}
 	return nil
 }
 
-// Fingerprint identifies a log entry. Its index and term are not enough, because members whose disks were
-// rolled back can elect a second leader in the same term.
-type Fingerprint struct {
-	state protoimpl.MessageState `protogen:"open.v1"`
-	Index uint64                 `protobuf:"varint,1,opt,name=index,proto3" json:"index,omitempty"`
-	Term  uint64                 `protobuf:"varint,2,opt,name=term,proto3" json:"term,omitempty"`
-	// Sum is a checksum of the payload. It is 0 if the entry has no payload, or has been truncated.
-	Sum           uint32 `protobuf:"fixed32,3,opt,name=sum,proto3" json:"sum,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
-}
-
-func (x *Fingerprint) Reset() {
-	*x = Fingerprint{}
-	mi := &file_peerpb_peer_proto_msgTypes[2]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *Fingerprint) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*Fingerprint) ProtoMessage() {}
-
-func (x *Fingerprint) ProtoReflect() protoreflect.Message {
-	mi := &file_peerpb_peer_proto_msgTypes[2]
+func (x *Report) GetNewest() *logpb.Fingerprint {
 	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
+		return x.Newest
 	}
-	return mi.MessageOf(x)
-}
-
-// Deprecated: Use Fingerprint.ProtoReflect.Descriptor instead.
-func (*Fingerprint) Descriptor() ([]byte, []int) {
-	return file_peerpb_peer_proto_rawDescGZIP(), []int{2}
-}
-
-func (x *Fingerprint) GetIndex() uint64 {
-	if x != nil {
-		return x.Index
-	}
-	return 0
-}
-
-func (x *Fingerprint) GetTerm() uint64 {
-	if x != nil {
-		return x.Term
-	}
-	return 0
-}
-
-func (x *Fingerprint) GetSum() uint32 {
-	if x != nil {
-		return x.Sum
-	}
-	return 0
+	return nil
 }
 
 type SendResponse struct {
@@ -405,7 +352,7 @@ type SendResponse struct {
 
 func (x *SendResponse) Reset() {
 	*x = SendResponse{}
-	mi := &file_peerpb_peer_proto_msgTypes[3]
+	mi := &file_peerpb_peer_proto_msgTypes[2]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -417,7 +364,7 @@ func (x *SendResponse) String() string {
 func (*SendResponse) ProtoMessage() {}
 
 func (x *SendResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_peerpb_peer_proto_msgTypes[3]
+	mi := &file_peerpb_peer_proto_msgTypes[2]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -430,14 +377,14 @@ func (x *SendResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SendResponse.ProtoReflect.Descriptor instead.
 func (*SendResponse) Descriptor() ([]byte, []int) {
-	return file_peerpb_peer_proto_rawDescGZIP(), []int{3}
+	return file_peerpb_peer_proto_rawDescGZIP(), []int{2}
 }
 
 var File_peerpb_peer_proto protoreflect.FileDescriptor
 
 const file_peerpb_peer_proto_rawDesc = "" +
 	"\n" +
-	"\x11peerpb/peer.proto\x12\x0fquartet.peer.v1\x1a\x1bconsensuspb/consensus.proto\"\xf5\x01\n" +
+	"\x11peerpb/peer.proto\x12\x0fquartet.peer.v1\x1a\x1bconsensuspb/consensus.proto\x1a\x0flogpb/log.proto\"\xf5\x01\n" +
 	"\bMessages\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\x04R\tclusterId\x12\x12\n" +
@@ -448,7 +395,7 @@ const file_peerpb_peer_proto_rawDesc = "" +
 	"\x05epoch\x18\x06 \x01(\x04R\x05epoch\x12\x18\n" +
 	"\ahistory\x18\a \x01(\x04R\ahistory\x12\x15\n" +
 	"\x06to_log\x18\b \x01(\x04R\x05toLog\x12\x12\n" +
-	"\x04seed\x18\t \x01(\x04R\x04seed\"\xb9\x04\n" +
+	"\x04seed\x18\t \x01(\x04R\x04seed\"\xe7\x04\n" +
 	"\x06Report\x12%\n" +
 	"\x0estore_attached\x18\x01 \x01(\bR\rstoreAttached\x12\x18\n" +
 	"\aapplied\x18\x02 \x01(\x04R\aapplied\x12\x16\n" +
@@ -466,12 +413,9 @@ const file_peerpb_peer_proto_rawDesc = "" +
 	"\facknowledged\x18\r \x03(\x06R\facknowledged\x12#\n" +
 	"\rslowest_write\x18\x0e \x01(\x03R\fslowestWrite\x12\x1a\n" +
 	"\bpriority\x18\x0f \x01(\rR\bpriority\x12!\n" +
-	"\fflapping_for\x18\x10 \x01(\x03R\vflappingFor\x12:\n" +
-	"\tcommitted\x18\x11 \x01(\v2\x1c.quartet.peer.v1.FingerprintR\tcommitted\"I\n" +
-	"\vFingerprint\x12\x14\n" +
-	"\x05index\x18\x01 \x01(\x04R\x05index\x12\x12\n" +
-	"\x04term\x18\x02 \x01(\x04R\x04term\x12\x10\n" +
-	"\x03sum\x18\x03 \x01(\aR\x03sum\"\x0e\n" +
+	"\fflapping_for\x18\x10 \x01(\x03R\vflappingFor\x123\n" +
+	"\tcommitted\x18\x11 \x01(\v2\x15.quartet.log.v1.LogIDR\tcommitted\x123\n" +
+	"\x06newest\x18\x12 \x01(\v2\x1b.quartet.log.v1.FingerprintR\x06newest\"\x0e\n" +
 	"\fSendResponse2J\n" +
 	"\x04Peer\x12B\n" +
 	"\x04Send\x12\x19.quartet.peer.v1.Messages\x1a\x1d.quartet.peer.v1.SendResponse(\x01B,Z*github.com/quartet-kv/quartet/proto/peerpbb\x06proto3"
@@ -488,25 +432,27 @@ func file_peerpb_peer_proto_rawDescGZIP() []byte {
 	return file_peerpb_peer_proto_rawDescData
 }
 
-var file_peerpb_peer_proto_msgTypes = make([]protoimpl.MessageInfo, 4)
+var file_peerpb_peer_proto_msgTypes = make([]protoimpl.MessageInfo, 3)
 var file_peerpb_peer_proto_goTypes = []any{
 	(*Messages)(nil),           // 0: quartet.peer.v1.Messages
 	(*Report)(nil),             // 1: quartet.peer.v1.Report
-	(*Fingerprint)(nil),        // 2: quartet.peer.v1.Fingerprint
-	(*SendResponse)(nil),       // 3: quartet.peer.v1.SendResponse
-	(*consensuspb.Member)(nil), // 4: quartet.consensus.v1.Member
+	(*SendResponse)(nil),       // 2: quartet.peer.v1.SendResponse
+	(*consensuspb.Member)(nil), // 3: quartet.consensus.v1.Member
+	(*logpb.LogID)(nil),        // 4: quartet.log.v1.LogID
+	(*logpb.Fingerprint)(nil),  // 5: quartet.log.v1.Fingerprint
 }
 var file_peerpb_peer_proto_depIdxs = []int32{
 	1, // 0: quartet.peer.v1.Messages.report:type_name -> quartet.peer.v1.Report
-	4, // 1: quartet.peer.v1.Report.self:type_name -> quartet.consensus.v1.Member
-	2, // 2: quartet.peer.v1.Report.committed:type_name -> quartet.peer.v1.Fingerprint
-	0, // 3: quartet.peer.v1.Peer.Send:input_type -> quartet.peer.v1.Messages
-	3, // 4: quartet.peer.v1.Peer.Send:output_type -> quartet.peer.v1.SendResponse
-	4, // [4:5] is the sub-list for method output_type
-	3, // [3:4] is the sub-list for method input_type
-	3, // [3:3] is the sub-list for extension type_name
-	3, // [3:3] is the sub-list for extension extendee
-	0, // [0:3] is the sub-list for field type_name
+	3, // 1: quartet.peer.v1.Report.self:type_name -> quartet.consensus.v1.Member
+	4, // 2: quartet.peer.v1.Report.committed:type_name -> quartet.log.v1.LogID
+	5, // 3: quartet.peer.v1.Report.newest:type_name -> quartet.log.v1.Fingerprint
+	0, // 4: quartet.peer.v1.Peer.Send:input_type -> quartet.peer.v1.Messages
+	2, // 5: quartet.peer.v1.Peer.Send:output_type -> quartet.peer.v1.SendResponse
+	5, // [5:6] is the sub-list for method output_type
+	4, // [4:5] is the sub-list for method input_type
+	4, // [4:4] is the sub-list for extension type_name
+	4, // [4:4] is the sub-list for extension extendee
+	0, // [0:4] is the sub-list for field type_name
 }
 
 func init() { file_peerpb_peer_proto_init() }
@@ -520,7 +466,7 @@ func file_peerpb_peer_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_peerpb_peer_proto_rawDesc), len(file_peerpb_peer_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   4,
+			NumMessages:   3,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

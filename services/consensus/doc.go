@@ -69,8 +69,8 @@
 // response is also sent when one of the other values changes. The call fails with:
 //
 //   - ErrLogMismatch if the position is not part of this log: the cluster, the epoch, the history ID or
-//     the term at that index differs, or the position is beyond a read index, or the store has followed a log that
-//     the cluster has abandoned. The store replaces its data only if the log of its local member has the same
+//     the term at that index differs, the entry of the store's last command differs, the position is beyond a read
+//     index, or the store has followed a log that the cluster has abandoned. The store replaces its data only if the log of its local member has the same
 //     history or a later epoch, and then keeps its old files.
 //   - ErrLogTruncated if the entries after the position have been truncated. This includes an empty store
 //     if the log does not start at index 1. The store needs a state transfer from another store. The error

@@ -28,8 +28,8 @@ func (v *Verdict) Error() string {
 	if v.Fault != heal.Abandoned {
 		return string(v.Fault) + "; keep the data directory, and start the member with --self-heal to learn what it waits for"
 	}
-	return string(v.Fault) + ", as after a rollback of the other members' disks. Keep the data directory, which has the only copy of these writes. " +
-		"To rejoin, run quartet member replace, or start the member with --self-heal"
+	return string(v.Fault) + ", as after a rollback of the other members' disks. The data directory has the only copy of these writes. " +
+		"Start the member with --self-heal, which keeps the files. Or move the directory away and run quartet member replace"
 }
 
 // Save writes the verdict durably.

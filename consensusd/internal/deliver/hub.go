@@ -14,6 +14,7 @@ import (
 
 	"github.com/quartet-kv/quartet/consensusd/internal/membership"
 	"github.com/quartet-kv/quartet/proto/consensuspb"
+	"github.com/quartet-kv/quartet/proto/logpb"
 	"github.com/quartet-kv/quartet/services/errs"
 	"github.com/quartet-kv/quartet/services/invariant"
 	"github.com/quartet-kv/quartet/services/logid"
@@ -95,7 +96,7 @@ type Hub struct {
 	Meet func(*consensuspb.DeliverStart) error
 	// ReadIndex returns an index at or above every committed entry. It may be set before the first Serve.
 	ReadIndex func(context.Context) (uint64, error)
-	// storeFits is true while the last position that the local store has shown is not known to be unusable.
+	// storeFits is true while the local store shows a position that is not known to be unusable.
 	storeFits atomic.Bool
 	// sent is the last index that this process has sent to the local store.
 	sent atomic.Uint64
@@ -238,7 +239,7 @@ func (h *Hub) Ready() uint64 {
 // Sent returns the last index that this process has sent to the local store.
 func (h *Hub) Sent() uint64 { return h.sent.Load() }
 
-// StoreMissing reports whether the local store has yet to show a position from which the log can continue.
+// StoreMissing reports whether the local store is absent, or has a position from which the log cannot continue.
 func (h *Hub) StoreMissing() bool { return !h.storeFits.Load() }
 
 // takenLocked returns the last index that every attached stream has taken, or 0 if there is no stream.
@@ -350,6 +351,25 @@ func (h *Hub) locate(ctx context.Context, id logid.ID, cluster uint64) error {
 		return err
 	}
 	if term != uint64(id.Term) {
+		return errs.ErrLogMismatch
+	}
+	return nil
+}
+
+// checkFingerprint returns errs.ErrLogMismatch if the log has another entry in the place of a committed one that a
+// store has applied. f may be nil.
+func (h *Hub) checkFingerprint(f *logpb.Fingerprint) error {
+	index := f.GetAt().GetIndex()
+	if index == 0 || index > h.Ready() {
+		return nil
+	}
+	entries, err := h.log.Entries(index, index+1, 0)
+	switch {
+	case errors.Is(err, raft.ErrCompacted):
+		return nil
+	case err != nil:
+		return err
+	case entries[0].GetTerm() != f.At.Term || logid.Sum(convert(entries)[0].Payload) != f.Sum:
 		return errs.ErrLogMismatch
 	}
 	return nil

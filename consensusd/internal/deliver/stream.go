@@ -69,6 +69,9 @@ func (h *Hub) Serve(g consensuspb.Consensus_DeliverServer, stop <-chan struct{})
 	if h.otherHistory(start) { // the history ID may have been committed while locate waited
 		return errs.ErrLogMismatch
 	}
+	if err := h.checkFingerprint(start.LastCommand); err != nil {
+		return err
+	}
 	if err := h.attach(s, uint64(after.Index)); err != nil {
 		return err
 	}
@@ -172,13 +175,11 @@ func (h *Hub) enter(s *stream, applied uint64) {
 
 // leave records that the stream of the local store has ended with err.
 func (h *Hub) leave(s *stream, err error) {
-	if errors.Is(err, errs.ErrLogTruncated) || errors.Is(err, errs.ErrLogMismatch) {
-		h.storeFits.Store(false)
-	}
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	if h.mu.own == s {
 		h.mu.own = nil
+		h.storeFits.Store(errors.Is(err, errs.ErrNotReady)) // the store retries until its position is committed here
 	}
 }
 

@@ -63,8 +63,9 @@ type Evidence struct {
 	// Self is this member's row in the configured cluster, and Cluster the ID of that cluster.
 	Self    *consensuspb.Member
 	Cluster uint64
-	// Token is the configured cluster token.
-	Token string
+	// Listed is the configured membership, and Token the configured cluster token.
+	Listed membership.List
+	Token  string
 	// JoinOnly is true if the configuration says that the cluster exists.
 	JoinOnly bool
 	// Admitted is true once a leader has accepted a Request of this process.
@@ -167,11 +168,12 @@ func Decide(e *Evidence) Decision {
 		return decideJoin(e, leader)
 	case survivor.Status != nil:
 		return wait("the peer %q has the cluster's data, but no leader responds. "+start+". If most members have lost their data, "+
-			"restart the member with the newest complete data once with --force-new-cluster", survivor.Member.Name)
+			"restart the member with the longest log (quartet log inspect) once with --force-new-cluster", survivor.Member.Name)
 	case newest.Status != nil:
 		return wait("no leader responds, and no peer that responds has a complete copy of the data. " + start)
 	case foreign.Status != nil:
-		return wait("the peer %q belongs to the cluster %x, which is not known to have this member's cluster token; check the token and the member list",
+		return wait("the peer %q belongs to the cluster %x, which has another cluster token; check the token and the member list. "+
+			"If that cluster runs a release before 0.4.0, list all its members, or run quartet member add",
 			foreign.Member.Name, foreign.Status.ClusterId)
 	case e.Fault == Removed:
 		return wait("no peer with a Raft log responds, and a removed member can only join a running cluster; start the other members")
@@ -179,14 +181,30 @@ func Decide(e *Evidence) Decision {
 	return decideForm(e)
 }
 
-// belongsTo reports whether st describes this member's cluster. Releases before 0.4.0 record no token, and an
-// operator may have added members without one. So these proofs count too: the ID of the cluster, the ID of a
-// founding member, and a row without a token for this member.
+// belongsTo reports whether st describes this member's cluster. The cluster's token is that of most of its members,
+// because etcd's operators add members without a token. Releases before 0.4.0 record no token, so other proofs count too.
 func (e *Evidence) belongsTo(st *consensuspb.Status) bool {
-	return st.ClusterId == e.Cluster || st.ClusterId == e.Store.GetClusterId() || slices.ContainsFunc(st.Members, func(m *consensuspb.Member) bool {
-		return m.Token == membership.TokenHash(e.Token) || m.Id == membership.MemberID(m.PeerUrls, e.Token) ||
-			m.Token == 0 && membership.SameURLs(m, e.Self) && (m.Name == "" || m.Name == e.Self.Name)
-	})
+	if st.ClusterId == e.Cluster || st.ClusterId == e.Store.GetClusterId() {
+		return true
+	}
+	token, same, other, unlisted := membership.TokenHash(e.Token), 0, 0, 0
+	for _, m := range st.Members {
+		founder := m.Id == membership.MemberID(m.PeerUrls, e.Token)
+		own := membership.SameURLs(m, e.Self) && (m.Name == "" || m.Name == e.Self.Name)
+		switch {
+		case founder, own && (m.Token == 0 || m.Token == token):
+			return true
+		case m.Token == token:
+			same++
+		case m.Token != 0:
+			other++
+		}
+		if e.Listed.At(m) == nil {
+			unlisted++
+		}
+	}
+	// A list with a wrong address does not name all members of the cluster at that address.
+	return same > other || other == 0 && unlisted == 0 && len(st.Members) > 1
 }
 
 // supportsSelfHeal reports whether every member that has started runs a release with self-healing. A row keeps the

@@ -38,10 +38,10 @@ func Judge(d *Dispute) Fault {
 }
 
 // outvotes reports whether a leader's quorum counts for more than the local member's. Two quorums exist only if one
-// side was rolled back to a time when the cluster was smaller.
+// side was rolled back to a time when the cluster was smaller. The local member may still receive the leader's heartbeats.
 func outvotes(leader, local *consensuspb.Status) bool {
 	theirs, ours := membership.List(leader.Members).Voters(), membership.List(local.Members).Voters()
-	return theirs > ours || theirs == ours && local.Leader == 0
+	return theirs > ours || theirs == ours && (local.Leader == 0 || local.Leader == leader.MemberId)
 }
 
 // isJoining reports whether a member has neither a vote nor a complete copy of the data, and so has nothing to lose.
@@ -51,11 +51,12 @@ func isJoining(st *consensuspb.Status) bool {
 
 // formedBeside reports whether the local history began without the peer, although the peer's history counts on the
 // local member. A history that has included the peer's address cannot have overlooked the peer's data: then the
-// peer has returned with an old directory. A later epoch is an operator's decision, unless it was restored automatically.
+// peer has returned with an old directory. A restore or a later epoch is an operator's decision, unless it was automatic.
 func formedBeside(local, peer *consensuspb.Status) bool {
 	ours, theirs := membership.List(local.Members), membership.List(peer.Members)
 	self, other := ours.Find(local.MemberId), theirs.Find(peer.MemberId)
-	if self == nil || other == nil || local.Epoch > peer.Epoch && !local.AutoRestored {
+	deliberate := (local.Origin > 1 || local.Epoch > peer.Epoch) && !local.AutoRestored
+	if self == nil || other == nil || deliberate {
 		return false
 	}
 	former := theirs.At(self)

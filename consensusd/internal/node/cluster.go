@@ -33,6 +33,9 @@ type clusterView struct {
 	// acknowledged holds, for each member, the last committed entry that it is known to have had on disk.
 	acknowledged map[uint64]position
 
+	// refusedUntil holds the peers whose logs have conflicted with the local one; see refuses.
+	refusedUntil map[uint64]time.Duration
+
 	full bool // on the leader: some member's log is at its cap
 }
 
@@ -72,7 +75,6 @@ func (n *Node) updateCluster() {
 		StoreAttached: own.Attached, Applied: uint64(own.Applied), Synced: uint64(own.Synced), Leader: n.lead,
 		LogFull: size >= n.cfg.LogBytesMax, Members: n.appender.members.Load(), Acknowledged: n.acknowledgements(),
 		SlowestWrite: int64(n.fitness.slowWrite), Priority: n.priority(), FlappingFor: int64(max(n.flapping.local-n.deps.Clock.Now(), 0)),
-		Committed: n.fingerprint(),
 	}
 	if m := n.snapshots.held; m != nil {
 		report.Snapshot = m.GetSnapshot().GetMetadata().GetIndex()
@@ -88,7 +90,7 @@ func (n *Node) updateCluster() {
 		report.Dismiss = n.settled()
 		n.dismiss(report.Dismiss)
 	}
-	n.deps.Sender.SetReport(report)
+	n.deps.Sender.SetReport(n.describeLog(report))
 	n.measureLogs(report.LogFull)
 	n.maybeTruncate(own, size)
 }

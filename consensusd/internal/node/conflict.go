@@ -1,74 +1,91 @@
 package node
 
 import (
-	"hash/crc32"
+	"time"
 
 	"go.etcd.io/raft/v3"
 	"go.etcd.io/raft/v3/raftpb"
 
+	"github.com/quartet-kv/quartet/proto/logpb"
 	"github.com/quartet-kv/quartet/proto/peerpb"
+	"github.com/quartet-kv/quartet/services/logid"
 )
 
 // If the disks of a quorum are rolled back, that quorum commits new entries in the place of entries that another
-// member has committed. Raft assumes that this cannot happen: the member would acknowledge entries that it does not
-// have. This file detects such conflicts before Raft sees a message. Package heal decides which member gives way.
+// member has committed, and may even reuse their terms. Raft assumes that this cannot happen: the member would
+// acknowledge entries that it does not have. This file detects such conflicts before Raft sees a message. Package heal
+// decides which member gives up its log.
 
-// sumBytesMax limits the bytes of a payload that a fingerprint covers. A payload begins with its session and its
-// sequence number.
-const sumBytesMax = 4 << 10
+const (
+	// payloadSearchMax limits the entries that are read to find the last payload.
+	payloadSearchMax = 32
+	// conflictElections is for how many election timeouts a peer is refused after a conflict. Not every message shows
+	// the conflict, and the peer's heartbeats would keep the other members from electing a leader.
+	conflictElections = 10
+)
 
-// sumOf returns the checksum of an entry's payload, or 0 if it has none. Membership changes have no checksum,
-// because the members' first entries may differ in the names of their peers.
+// sumOf returns the checksum of an entry. The content of a membership change does not count, because the members'
+// first entries may differ in the names of their peers.
 func sumOf(e *raftpb.Entry) uint32 {
-	if e.GetType() != raftpb.EntryNormal || len(e.Data) == 0 {
+	if e.GetType() != raftpb.EntryNormal {
 		return 0
 	}
-	return crc32.Update(uint32(len(e.Data)), crc32.IEEETable, e.Data[:min(len(e.Data), sumBytesMax)]) | 1
+	return logid.Sum(e.Data)
 }
 
-// sumAt is sumOf for an entry on the disk. It returns 0 if the entry cannot be read, or has been overwritten.
-func (n *Node) sumAt(index, term uint64) uint32 {
-	if entries, err := n.deps.Storage.Entries(index, index+1, 0); err == nil && len(entries) == 1 && entries[0].GetTerm() == term {
-		return sumOf(entries[0])
+// fingerprintAt returns the fingerprint of an entry on the disk, or nil if the entry cannot be read.
+func (n *Node) fingerprintAt(index uint64) *logpb.Fingerprint {
+	if last, _ := n.deps.Storage.LastIndex(); index > last {
+		return nil
 	}
-	return 0
+	entries, err := n.deps.Storage.Entries(index, index+1, 0)
+	if err != nil || len(entries) == 0 {
+		return nil
+	}
+	return &logpb.Fingerprint{At: &logpb.LogID{Index: index, Term: entries[0].GetTerm()}, Sum: sumOf(entries[0])}
 }
 
-// fingerprint returns the fingerprint of the last delivered entry.
-func (n *Node) fingerprint() *peerpb.Fingerprint {
-	if n.committed.GetIndex() != n.delivered {
-		n.committed = &peerpb.Fingerprint{Index: n.delivered, Term: n.deliveredTerm, Sum: n.sumAt(n.delivered, n.deliveredTerm)}
+// describeLog adds the committed position and the newest fingerprint to a report.
+func (n *Node) describeLog(r *peerpb.Report) *peerpb.Report {
+	if last, _ := n.deps.Storage.LastIndex(); last != n.newestSearched {
+		n.newestSearched, n.newest = last, n.fingerprintAt(last)
+		for f := n.newest; f != nil && f.Sum == 0 && last-f.At.Index < payloadSearchMax; {
+			if f = n.fingerprintAt(f.At.Index - 1); f.GetSum() != 0 {
+				n.newest = f
+			}
+		}
 	}
-	return n.committed
+	r.Committed, r.Newest = &logpb.LogID{Index: n.delivered, Term: n.deliveredTerm}, n.newest
+	return r
 }
 
-// contradicts reports whether the log has another entry in the place of one that is committed, or that the present
-// leader has. Another term is a conflict only if the local entry is committed. Another payload in the same term
-// always is.
-func (n *Node) contradicts(index, term uint64, sum uint32) bool {
-	local, err := n.deps.Storage.Term(index)
-	switch {
-	case index == 0 || err != nil:
-		return false
-	case local != term:
-		return index <= n.delivered
-	case sum == 0:
-		return false
+// refuses reports whether a peer's batch must not reach Raft.
+func (n *Node) refuses(from uint64, messages []*raftpb.Message, report *peerpb.Report) bool {
+	if n.conflicts(messages, report) {
+		n.cluster.refusedUntil[from] = n.deps.Clock.Now() + conflictElections*time.Duration(n.cfg.ElectionTicks)*n.cfg.Tick
 	}
-	localSum := n.sumAt(index, term)
-	return localSum != 0 && localSum != sum
+	until, ok := n.cluster.refusedUntil[from]
+	return ok && n.deps.Clock.Now() < until
 }
 
 // conflicts reports whether a peer's batch shows that its log conflicts with the local one.
 func (n *Node) conflicts(messages []*raftpb.Message, report *peerpb.Report) bool {
-	if f := report.GetCommitted(); f != nil && report.Self != nil && n.contradicts(f.Index, f.Term, f.Sum) {
+	if at := report.GetCommitted(); at.GetIndex() > 0 {
+		// Terms never decrease along a log.
+		if n.replacesCommitted(at.Index, at.Term) || at.Index > n.delivered && at.Term < n.deliveredTerm {
+			return true
+		}
+	}
+	if f := report.GetNewest(); f != nil && report.Self != nil && n.hasTwin(f.At.GetIndex(), f.At.GetTerm(), f.Sum) {
 		return true
 	}
 	for _, m := range messages {
-		switch t := m.GetType(); {
+		switch t, sameTerm := m.GetType(), m.GetTerm() == n.term; {
+		case (t == raftpb.MsgApp || t == raftpb.MsgHeartbeat) && sameTerm && n.lead != raft.None && n.lead != m.GetFrom():
+			return true // the term has two leaders
 		case t == raftpb.MsgApp && m.GetTerm() >= n.term && n.appendConflicts(m):
 			return true
-		case t == raftpb.MsgAppResp && n.role == raft.StateLeader && m.GetTerm() == n.term && !m.GetReject() && m.GetIndex() > n.last:
+		case t == raftpb.MsgAppResp && sameTerm && n.role == raft.StateLeader && !m.GetReject() && m.GetIndex() > n.last:
 			return true // the follower has committed more than its leader has
 		}
 	}
@@ -77,16 +94,34 @@ func (n *Node) conflicts(messages []*raftpb.Message, report *peerpb.Report) bool
 
 // appendConflicts compares the entries of an append with those that the log already has at their indexes.
 func (n *Node) appendConflicts(m *raftpb.Message) bool {
-	if m.GetIndex() < n.delivered && n.contradicts(m.GetIndex(), m.GetLogTerm(), 0) {
+	if n.replacesCommitted(m.GetIndex(), m.GetLogTerm()) {
 		return true
 	}
 	for _, e := range m.Entries {
 		if e.GetIndex() > n.last {
 			break
 		}
-		if n.contradicts(e.GetIndex(), e.GetTerm(), sumOf(e)) {
+		if n.replacesCommitted(e.GetIndex(), e.GetTerm()) || n.hasTwin(e.GetIndex(), e.GetTerm(), sumOf(e)) {
 			return true
 		}
 	}
 	return false
+}
+
+// replacesCommitted reports whether an entry would take the place of a committed entry of another term.
+func (n *Node) replacesCommitted(index, term uint64) bool {
+	if index == 0 || index > n.delivered {
+		return false
+	}
+	local, err := n.deps.Storage.Term(index)
+	return term > n.deliveredTerm || err == nil && local != term
+}
+
+// hasTwin reports whether the log has a different entry with the same index and term.
+func (n *Node) hasTwin(index, term uint64, sum uint32) bool {
+	if local, err := n.deps.Storage.Term(index); err != nil || local != term {
+		return false
+	}
+	f := n.fingerprintAt(index)
+	return f != nil && f.At.Term == term && f.Sum != sum
 }

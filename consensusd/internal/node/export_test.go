@@ -20,10 +20,13 @@ func (n *Node) Tick() { n.tick(); n.pass() }
 
 // Take steps the messages of a peer. Pass must follow.
 func (n *Node) Take(from uint64, messages []*raftpb.Message, report *peerpb.Report) {
-	if !n.conflicts(messages, report) {
+	if !n.refuses(from, messages, report) {
 		n.onPeer(from, messages, report)
 	}
 }
+
+// Refused reports whether the node has ever found a conflict with a peer.
+func (n *Node) Refused(peer uint64) bool { _, ok := n.cluster.refusedUntil[peer]; return ok }
 
 // Pass does the work that follows from the events since the last pass.
 func (n *Node) Pass() { n.pass() }

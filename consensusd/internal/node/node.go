@@ -15,6 +15,7 @@ import (
 	"github.com/quartet-kv/quartet/consensusd/internal/deliver"
 	"github.com/quartet-kv/quartet/consensusd/internal/membership"
 	"github.com/quartet-kv/quartet/proto/consensuspb"
+	"github.com/quartet-kv/quartet/proto/logpb"
 	"github.com/quartet-kv/quartet/proto/peerpb"
 	"github.com/quartet-kv/quartet/services/clock"
 )
@@ -149,9 +150,11 @@ type Node struct {
 	last                     uint64 // given to the appender
 	state                    membership.State
 	conf                     *raftpb.ConfState
-	savedIndex               uint64              // of the metadata last written
-	metaDue                  bool                // the membership has changed since
-	committed                *peerpb.Fingerprint // see fingerprint
+	savedIndex               uint64 // of the metadata last written
+	metaDue                  bool   // the membership has changed since
+	// newest is the fingerprint that describeLog found when the log ended at newestSearched.
+	newest         *logpb.Fingerprint
+	newestSearched uint64
 	// acknowledgedByLeader is true once a leader has counted entries of this log as its own. confirmed is true once
 	// the log also has an entry of the leader's term.
 	acknowledgedByLeader, confirmed bool
@@ -205,6 +208,7 @@ func New(cfg Config, deps Deps) (*Node, error) {
 	n.cluster.selves = make(map[uint64]*consensuspb.Member)
 	n.cluster.heard = make(map[uint64]time.Duration)
 	n.cluster.acknowledged = make(map[uint64]position)
+	n.cluster.refusedUntil = make(map[uint64]time.Duration)
 	n.cluster.down = make(map[uint64]time.Duration)
 	n.snapshots.sent = make(map[uint64]int)
 	n.candidacies = make(map[uint64]*candidacy)
@@ -220,7 +224,7 @@ func New(cfg Config, deps Deps) (*Node, error) {
 	}
 	n.updateView()
 	deps.Metrics.begin()
-	deps.Sender.SetReport(&peerpb.Report{Members: n.state.Index, Committed: n.fingerprint()}) // peers are greeted with it
+	deps.Sender.SetReport(n.describeLog(&peerpb.Report{Members: n.state.Index})) // peers are greeted with it
 	n.appender.members.Store(n.state.Index)
 	n.tellSender()
 	return n, nil

@@ -38,7 +38,7 @@ func (n *Node) note(rd raft.Ready) {
 		n.election.over = n.election.over || n.lead != raft.None
 	}
 	if !raft.IsEmptyHardState(rd.HardState) {
-		n.acknowledgedByLeader = n.acknowledgedByLeader || n.lead != raft.None && rd.HardState.GetCommit() > n.commit
+		n.acknowledgedByLeader = n.acknowledgedByLeader || n.lead != raft.None && rd.GetCommit() > n.commit
 		n.term, n.commit = rd.HardState.GetTerm(), rd.HardState.GetCommit()
 		n.deps.Metrics.Term.Set(float64(n.term))
 		n.deps.Metrics.Commit.Set(float64(n.commit))

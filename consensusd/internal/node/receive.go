@@ -5,6 +5,7 @@ import (
 	"context"
 	"fmt"
 
+	"go.etcd.io/raft/v3"
 	"go.etcd.io/raft/v3/raftpb"
 
 	"github.com/quartet-kv/quartet/proto/peerpb"
@@ -17,7 +18,7 @@ func (n *Node) Receive(ctx context.Context, from uint64, messages []*raftpb.Mess
 	arrived := n.deps.Clock.Now()
 	var conflict error
 	err := n.do(ctx, func() {
-		if n.conflicts(messages, report) {
+		if n.refuses(from, messages, report) {
 			conflict = errs.ErrLogConflict
 			return
 		}
@@ -33,7 +34,9 @@ func (n *Node) Receive(ctx context.Context, from uint64, messages []*raftpb.Mess
 func (n *Node) onPeer(from uint64, messages []*raftpb.Message, report *peerpb.Report) {
 	n.cluster.heard[from] = n.deps.Clock.Now()
 	if report != nil {
-		if n.learnAcknowledgements(report.Acknowledged) {
+		// Once a leader has accepted this log, a peer with another leader may remember entries that the cluster has abandoned.
+		current := !n.confirmed || n.lead == raft.None || report.Leader == n.lead || len(n.conf.GetVoters()) == 1
+		if current && n.learnAcknowledgements(report.Acknowledged) {
 			n.onLogLost()
 			return
 		}
@@ -46,7 +49,7 @@ func (n *Node) onPeer(from uint64, messages []*raftpb.Message, report *peerpb.Re
 		switch t := m.GetType(); {
 		case t == raftpb.MsgSnap:
 			n.holdSnapshot(m)
-		case t == raftpb.MsgHeartbeat && m.GetCommit() > n.last:
+		case t == raftpb.MsgHeartbeat && m.GetCommit() > n.last && m.GetTerm() >= n.term:
 			// A heartbeat commits only what this member has acknowledged.
 			n.onLogLost()
 			return

@@ -110,3 +110,34 @@ func (f file) Size() (int64, error) {
 	}
 	return info.Size(), nil
 }
+
+// Guarded is an FS that changes no directory entry once Check fails. Files are addressed by path, and a volume that is
+// mounted late puts another log at that path.
+type Guarded struct {
+	OS
+	Check func() error
+}
+
+// Create implements FS.
+func (g Guarded) Create(path string) (File, error) {
+	if err := g.Check(); err != nil {
+		return nil, err
+	}
+	return g.OS.Create(path)
+}
+
+// Rename implements FS.
+func (g Guarded) Rename(from, to string) error {
+	if err := g.Check(); err != nil {
+		return err
+	}
+	return g.OS.Rename(from, to)
+}
+
+// Remove implements FS.
+func (g Guarded) Remove(path string) error {
+	if err := g.Check(); err != nil {
+		return err
+	}
+	return g.OS.Remove(path)
+}

@@ -113,7 +113,7 @@ func serveMember(ctx context.Context, c etcdflags.Config, own allinone.Options, 
 		if !own.SelfHeal || !errors.Is(err, cluster.ErrReplaced) || errors.Is(err, datadir.ErrReplaced) {
 			return err
 		}
-		log.Warn("the member restarts its daemons, because they depend on log entries that the cluster no longer has", "cause", err)
+		log.Warn("the member restarts its daemons, because they depend on log entries that the cluster no longer has")
 		if err := clock.Sleep(ctx, reopenPause); err != nil {
 			return err
 		}

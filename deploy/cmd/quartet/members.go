@@ -183,13 +183,13 @@ func startFlags(name string, self *pb.Member, members []*pb.Member) string {
 
 // recoverCommand makes a cluster of what one member has.
 func recoverCommand() *cobra.Command {
-	dir, force := "", false
+	dir, store, force := "", "", false
 	cmd := &cobra.Command{
 		Use:   "recover",
 		Short: "Create a single-member cluster from a stopped member after a permanent loss of quorum",
 		Long: `Turns a stopped member into a single-member cluster. Use it when a majority of the members is
 permanently lost. Choose the member with the longest Raft log; "quartet log inspect" shows the length.
-The command refuses a member that has not finished copying the cluster's data.
+The command refuses a member whose log or store is incomplete. With separate daemons, set --store-dir.
 
 WARNING: acknowledged writes that this member had not received are lost.
 
@@ -201,9 +201,9 @@ cluster only when no old member is reachable.`,
 			if !force {
 				return errors.New("--force-new-cluster is required, to confirm that acknowledged writes may be lost and that the other members will not return")
 			}
-			store := filepath.Join(dir, "store")
-			if !isDir(store) {
-				store = ""
+			// Only the directory of a compact member has the subdirectory "member".
+			if store == "" && (isDir(filepath.Join(dir, "store")) || isDir(filepath.Join(dir, "member"))) {
+				store = filepath.Join(dir, "store")
 			}
 			r, err := allinone.ForceNewCluster(consensusDir(dir), store, daemon.NewLog("warn"))
 			if err != nil {
@@ -215,6 +215,7 @@ cluster only when no old member is reachable.`,
 		},
 	}
 	addConsensusDir(cmd, &dir)
+	cmd.Flags().StringVar(&store, "store-dir", "", "data directory of the member's stopped stored, if it is not in --data-dir")
 	cmd.Flags().BoolVar(&force, "force-new-cluster", false, "confirm that acknowledged writes may be lost and that the other members will not return (required)")
 	return cmd
 }

@@ -75,7 +75,8 @@ func advice(view cluster.View, all []answers) string {
 	}
 	text := fmt.Sprintf("Only %d of %d voters respond with a Raft log, which is no quorum. Start the others with their data, and check the network. ", running, voters)
 	if len(complete) == 0 {
-		return text + "No member that responds has a complete copy of the data, so --force-new-cluster would not help."
+		return text + "No member that responds has a complete copy of the data, so --force-new-cluster would not help. " +
+			"If none returns, restore a backup or run quartet store salvage."
 	}
 	slices.Sort(complete)
 	return text + fmt.Sprintf("If their data is permanently lost, stop the member with the newest complete data (%s), copy its directory, and run "+

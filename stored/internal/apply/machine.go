@@ -32,6 +32,8 @@ type Machine struct {
 	state *mvcc.State
 	// history is that of the followed log. savedHistory is the last one written to a row.
 	history, savedHistory logid.History
+	// lastCommand identifies the entry that has made the present stamp.
+	lastCommand logid.Fingerprint
 
 	pos       engine.Position // of the command being applied, or the last one
 	term      logid.Term      // highest known
@@ -90,6 +92,7 @@ func Load(state *mvcc.State, view mvcc.View) (*Machine, error) {
 		state:        state,
 		history:      view.History,
 		savedHistory: view.History,
+		lastCommand:  view.LastCommand,
 		pos:          view.Position,
 		term:         view.Term,
 		meta:         view.Meta,
@@ -149,8 +152,12 @@ func (m *Machine) Apply(r *consensuspb.DeliverResponse) (*Effects, error) {
 		m.pos.Log = logid.ID{Epoch: m.history.Epoch, Index: logid.Index(e.Index), Term: logid.Term(e.Term)}
 		m.term = max(m.term, m.pos.Log.Term)
 		m.meta.Term = max(m.meta.Term, m.pos.Log.Term)
+		stamp := m.pos.Stamp
 		if err := cmp.Or(m.applyEntry(e.Payload), m.failed); err != nil {
 			return nil, fmt.Errorf("apply %s: %w", m.pos.Log, err)
+		}
+		if m.pos.Stamp != stamp {
+			m.lastCommand = logid.Fingerprint{At: m.pos.Log, Sum: logid.Sum(e.Payload)}
 		}
 	}
 	m.effects.At = m.pos.Log
@@ -171,7 +178,7 @@ func (m *Machine) reuseOutcomes() []outcome.Effect {
 
 // View is the state after what was applied.
 func (m *Machine) View() mvcc.View {
-	return mvcc.View{Position: m.pos, Meta: m.meta, Term: m.term, History: m.history}
+	return mvcc.View{Position: m.pos, Meta: m.meta, Term: m.term, History: m.history, LastCommand: m.lastCommand}
 }
 
 // Seal writes the rows that are written once for each checkpoint, and returns the position at which
@@ -191,6 +198,9 @@ func (m *Machine) Seal() (engine.Position, error) {
 	if m.history.ID != 0 && m.history != m.savedHistory {
 		m.appendRow(row.HistoryIDKey(), row.EncodeHistoryID(m.history))
 		m.savedHistory = m.history
+	}
+	if !m.lastCommand.At.IsZero() {
+		m.appendRow(row.LastCommandKey(), row.EncodeFingerprint(m.lastCommand))
 	}
 	m.appendRow(row.MetaKey(), m.meta.Encode())
 	m.sealed = m.pos.Stamp

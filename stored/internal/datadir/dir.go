@@ -37,6 +37,8 @@ type Dir struct {
 	Log          *slog.Logger
 	// Memory holds the files of a store with the memory engine.
 	Memory *vfs.MemFS
+	// Guard, if set, is called before a file of the segments is created, renamed or removed. An error prevents that.
+	Guard func() error
 	// WrapIndex, if set, lets tests put their own engine around the index.
 	WrapIndex func(engine.Engine) engine.Engine
 	// FreeSpace, if set, lets tests simulate a disk that is nearly full.
@@ -80,6 +82,9 @@ func (d *Dir) path(suffix string) string {
 func (d *Dir) fs() vfs.FS {
 	if d.Engine == EngineMemory {
 		return d.Memory
+	}
+	if d.Guard != nil {
+		return guarded{vfs.Default, d.Guard}
 	}
 	return vfs.Default
 }

@@ -17,6 +17,9 @@ func LoadView(e engine.Reader) (View, error) {
 	if v.History, err = loadHistory(e, pos); err != nil {
 		return v, err
 	}
+	if v.LastCommand, err = loadLastCommand(e, pos); err != nil {
+		return v, err
+	}
 	value, _, err := e.Get(row.MetaKey(), pos.Stamp)
 	switch {
 	case errors.Is(err, engine.ErrNotFound) && pos.Stamp == 0:
@@ -49,4 +52,19 @@ func loadHistory(e engine.Reader, pos engine.Position) (logid.History, error) {
 		return unknown, nil
 	}
 	return h, nil
+}
+
+// loadLastCommand returns the zero Fingerprint if the store has none.
+func loadLastCommand(e engine.Reader, pos engine.Position) (f logid.Fingerprint, err error) {
+	value, _, err := e.Get(row.LastCommandKey(), pos.Stamp)
+	if errors.Is(err, engine.ErrNotFound) {
+		return f, nil
+	}
+	if err != nil {
+		return f, fmt.Errorf("row of the last command: %w", err)
+	}
+	if f, err = row.DecodeFingerprint(value); err != nil {
+		return f, fmt.Errorf("%w: %w", engine.ErrCorrupt, err)
+	}
+	return f, nil
 }

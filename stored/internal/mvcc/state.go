@@ -34,6 +34,8 @@ type View struct {
 	compacted chan struct{}
 	// History is the history that the position belongs to.
 	History logid.History
+	// LastCommand identifies the entry of the last command. It is zero if that is unknown.
+	LastCommand logid.Fingerprint
 	// Unconfirmed is true until the position is known to be in the cluster's current log. The store then covers
 	// no position that a caller names.
 	Unconfirmed bool

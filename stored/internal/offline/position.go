@@ -2,32 +2,36 @@ package offline
 
 import (
 	"errors"
+	"fmt"
 	"os"
 
-	"github.com/quartet-kv/quartet/services/logid"
 	"github.com/quartet-kv/quartet/stored/internal/datadir"
+	"github.com/quartet-kv/quartet/stored/internal/engine"
+	"github.com/quartet-kv/quartet/stored/internal/mvcc"
 )
 
-// ErrNoStore is returned by Position if the directory holds no store of the engine.
+// ErrNoStore is returned by LoadView if the directory holds no store of the engine.
 var ErrNoStore = errors.New("there is no store")
 
-// Position returns the log position of the store's last checkpoint.
-func Position(d *datadir.Dir) (logid.ID, error) {
+// LoadView returns the view at the store's last checkpoint. A fenced store counts as corrupt.
+func LoadView(d *datadir.Dir) (v mvcc.View, err error) {
 	release, err := d.Lock()
 	if err == nil {
 		defer release()
 		err = d.Find()
 	}
 	if errors.Is(err, os.ErrNotExist) {
-		return logid.ID{}, ErrNoStore
+		return v, ErrNoStore
+	} else if err != nil {
+		return v, err
 	}
-	if err := errors.Join(err, d.RefuseFenced()); err != nil {
-		return logid.ID{}, err
+	if note, _ := d.Fenced(); note != nil { // if the note is not readable, neither is the store
+		return v, fmt.Errorf("%w: %s", engine.ErrCorrupt, note.Reason)
 	}
 	rows, err := d.OpenAnyFormat(datadir.Quietly)
 	if err != nil {
-		return logid.ID{}, err
+		return v, err
 	}
-	at := rows.Synced().Log
-	return at, rows.Close()
+	v, err = mvcc.LoadView(rows)
+	return v, errors.Join(err, rows.Close())
 }

@@ -58,11 +58,6 @@ func (p *Pipeline) checkpoint() error {
 		if pos, err = p.Machine.Seal(); err != nil || pos == p.synced.Load().Position {
 			return err
 		}
-		if p.CheckDirectory != nil {
-			if err := p.CheckDirectory(); err != nil {
-				return err
-			}
-		}
 		if c, err = p.State.Rows.Begin(pos); err != nil {
 			return fmt.Errorf("begin a checkpoint: %w", err)
 		}

@@ -68,10 +68,8 @@ type Deps struct {
 	Ring    *publish.Ring
 	Leases  *leasefeed.Feed
 	// Synced is called after each checkpoint, before WaitSynced returns.
-	Synced func(engine.Position)
-	// CheckDirectory, if set, is called before a checkpoint writes any file. An error stops the pipeline.
-	CheckDirectory func() error
-	Metrics        Metrics
+	Synced  func(engine.Position)
+	Metrics Metrics
 }
 
 // Pipeline of one store.

@@ -186,7 +186,7 @@ func Decide(e *Evidence) Decision {
 	case (e.Fault == Corrupt || e.Fault == Diverged) && !e.Fenced:
 		return Decision{Action: Fence}
 	case e.Log == nil:
-		return wait("the member's consensusd does not respond")
+		return wait("the member's consensusd does not respond, or has no usable Raft log")
 	}
 	store, log := &e.Store, e.Log
 	// Only an operator starts a later epoch.

@@ -147,6 +147,26 @@ func DecodeHistoryID(b []byte) (logid.History, error) {
 	return h, r.end("history ID")
 }
 
+// LastCommandKey is the key of the row that identifies the log entry of the last command. Releases before 0.4.0
+// do not update it, so the row may name an earlier command. See HistoryIDKey for why it is a separate row.
+func LastCommandKey() []byte { return []byte{PrefixMeta, 'f'} }
+
+// EncodeFingerprint returns the value of the row at LastCommandKey.
+func EncodeFingerprint(f logid.Fingerprint) (b []byte) {
+	for _, n := range []uint64{uint64(f.At.Epoch), uint64(f.At.Index), uint64(f.At.Term), uint64(f.Sum)} {
+		b = binary.AppendUvarint(b, n)
+	}
+	return b
+}
+
+// DecodeFingerprint reads the value of the row at LastCommandKey.
+func DecodeFingerprint(b []byte) (logid.Fingerprint, error) {
+	r := reader{b: b}
+	at := logid.ID{Epoch: logid.Epoch(r.uvarint()), Index: logid.Index(r.uvarint()), Term: logid.Term(r.uvarint())}
+	f := logid.Fingerprint{At: at, Sum: uint32(r.uvarint())}
+	return f, r.end("last command")
+}
+
 // MetaKey is the key of the only meta row.
 func MetaKey() []byte { return []byte{PrefixMeta} }
 

@@ -1,0 +1,64 @@
+package node_test
+
+import (
+	"testing"
+
+	"go.etcd.io/raft/v3/raftpb"
+
+	"github.com/quartet-kv/quartet/proto/consensuspb"
+	"github.com/quartet-kv/quartet/proto/logpb"
+	"github.com/quartet-kv/quartet/proto/peerpb"
+)
+
+// A follower whose log ends with a committed payload at (last, term) receives one batch from the other follower.
+func TestConflictingPeerIsRefused(t *testing.T) {
+	type batch struct {
+		report  *peerpb.Report
+		message *raftpb.Message
+	}
+	committed := func(index, term uint64) batch {
+		return batch{report: &peerpb.Report{Committed: &logpb.LogID{Index: index, Term: term}}}
+	}
+	message := func(kind raftpb.MessageType, term, after uint64, entries ...*raftpb.Entry) batch {
+		return batch{message: &raftpb.Message{Type: &kind, Term: &term, Index: &after, LogTerm: new(term - 1), Entries: entries}}
+	}
+	for name, c := range map[string]struct {
+		batch   func(last, term uint64) batch
+		refused bool
+	}{
+		"the peer is behind":             {func(last, term uint64) batch { return committed(last-1, term) }, false},
+		"the peer is ahead":              {func(last, term uint64) batch { return committed(last+9, term+1) }, false},
+		"a later term, an earlier index": {func(last, term uint64) batch { return committed(1, term+1) }, true},
+		"an earlier term, a later index": {func(last, term uint64) batch { return committed(last+9, term-1) }, true},
+		"another payload": {func(last, term uint64) batch {
+			newest := &logpb.Fingerprint{At: &logpb.LogID{Index: last, Term: term}, Sum: 2}
+			return batch{report: &peerpb.Report{Self: &consensuspb.Member{}, Newest: newest}}
+		}, true},
+		"a second leader of the term": {func(_, term uint64) batch { return message(raftpb.MsgHeartbeat, term, 0) }, true},
+		"the next leader":             {func(last, term uint64) batch { return message(raftpb.MsgApp, term+1, last) }, false},
+		"the next leader lacks an entry": {func(last, term uint64) batch {
+			return message(raftpb.MsgApp, term+1, last-1, &raftpb.Entry{Index: &last, Term: new(term + 1)})
+		}, true},
+		"a former leader remembers lost entries": {func(last, term uint64) batch {
+			return batch{report: &peerpb.Report{Acknowledged: []uint64{1, last + 9, term - 1, 2, last + 9, term - 1, 3, last + 9, term - 1}}}
+		}, false},
+	} {
+		t.Run(name, func(t *testing.T) {
+			w := newWorld(t, 1, 3)
+			w.listed()
+			lead := w.waitLeader()
+			w.fillLog(5)
+			w.tick()
+			m, peer := w.machines[lead.id%3], (lead.id+1)%3+1
+			b := c.batch(m.node.Commit(), m.term())
+			var messages []*raftpb.Message
+			if b.message != nil {
+				b.message.From, b.message.To = &peer, &m.id
+				messages = append(messages, b.message)
+			}
+			if m.node.Take(peer, messages, b.report); m.node.Refused(peer) != c.refused || m.node.Ending() {
+				t.Errorf("refused: %v, ending: %v", m.node.Refused(peer), m.node.Ending())
+			}
+		})
+	}
+}
