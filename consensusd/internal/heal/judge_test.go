@@ -67,7 +67,7 @@ func TestJudge(t *testing.T) {
 		if got := Judge(d); got != c.want {
 			t.Errorf("%s: the fault is %q, want %q", name, got, c.want)
 		}
-		if other := Judge(&Dispute{Local: d.Peer, Peer: d.Local, Conflict: d.Conflict, PeerLeads: d.Local.Leader != 0}); other != "" && c.want != "" {
+		if other := Judge(&Dispute{Local: d.Peer, Peer: d.Local, Conflict: d.Conflict, PeerLeads: d.Local.Leader == d.Local.MemberId}); other != "" && c.want != "" {
 			t.Errorf("%s: the peer gives up its log too: %q", name, other)
 		}
 	}
