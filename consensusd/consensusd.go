@@ -105,6 +105,7 @@ import (
 	"github.com/quartet-kv/quartet/services/clock"
 	"github.com/quartet-kv/quartet/services/datadir"
 	"github.com/quartet-kv/quartet/services/dial"
+	"github.com/quartet-kv/quartet/services/filesys"
 )
 
 // Deps are what a consensusd runs on.
@@ -121,6 +122,8 @@ type Deps struct {
 	Backup Backup
 	// Owner is the program that manages the member's directory, or nil.
 	Owner Owner
+	// FS holds Config.DataDir; nil is the operating system's file system.
+	FS filesys.FS
 }
 
 // Owner keeps files of its own beside the log, which are lost with it.
@@ -193,7 +196,7 @@ func New(cfg Config, deps Deps) (*Consensusd, error) {
 		metrics: sync.OnceValue(func() metrics { return newMetrics(deps.Metrics) }),
 		peers:   heal.NewPeers(members.Find(id.Member), members, deps.Dialer, deps.Router),
 	}
-	verdict, err := bootstrap.ReadVerdict(cfg.DataDir)
+	verdict, err := c.dir().ReadVerdict()
 	if err != nil {
 		deps.Log.Warn("reading the record of an abandoned Raft log failed; the peers will reveal that log again", "err", err)
 	}

@@ -33,8 +33,8 @@ func Restored(dataDir string) bool {
 // SetEpoch sets the epoch of the log that will be created in dataDir. The stores of such a cluster start
 // with restored data of that epoch. An empty store cannot replay the log from its first entry, and needs
 // a state transfer.
-func SetEpoch(dataDir string, epoch uint64) error { return bootstrap.WriteEpoch(dataDir, epoch) }
+func SetEpoch(dataDir string, epoch uint64) error { return bootstrap.DirAt(dataDir).WriteEpoch(epoch) }
 
 // SetSeedID sets the seed ID of the log that will be created in dataDir; see Seed.ID. Call it before
 // SetEpoch, so that a crash cannot leave a restored directory without the ID.
-func SetSeedID(dataDir string, id uint64) error { return bootstrap.WriteSeed(dataDir, id) }
+func SetSeedID(dataDir string, id uint64) error { return bootstrap.DirAt(dataDir).WriteSeed(id) }

@@ -62,5 +62,5 @@ func (in *instance) giveUp(fault heal.Fault) {
 	id := in.storage.ID
 	v := &bootstrap.Verdict{Fault: fault, Member: id.Member, Epoch: id.Epoch, Log: id.Log}
 	in.verdict.Store(v)
-	in.node.Expelled(errors.Join(v, v.Save(in.cfg.DataDir)))
+	in.node.Expelled(errors.Join(v, in.dir.WriteVerdict(v)))
 }

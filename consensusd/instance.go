@@ -23,6 +23,7 @@ import (
 	"github.com/quartet-kv/quartet/proto/consensuspb"
 	"github.com/quartet-kv/quartet/services/dial"
 	"github.com/quartet-kv/quartet/services/errs"
+	"github.com/quartet-kv/quartet/services/filesys"
 	"github.com/quartet-kv/quartet/services/logid"
 )
 
@@ -33,6 +34,7 @@ type instance struct {
 	metrics   metrics
 	dialer    dial.Dialer
 	storage   *node.DiskStorage
+	dir       bootstrap.Dir
 	marker    *bootstrap.Marker
 	hub       *deliver.Hub
 	node      *node.Node
@@ -75,8 +77,8 @@ func (c *Consensusd) configuredLog() (membership.Identity, node.Meta, error) {
 // newClusterLog returns the identity and the metadata of the first log of a new or restored cluster.
 func (c *Consensusd) newClusterLog() (id membership.Identity, _ node.Meta, err error) {
 	id = c.firstID
-	if id.Epoch, err = bootstrap.ReadEpoch(c.cfg.DataDir); err == nil {
-		id.Seed, err = bootstrap.ReadSeed(c.cfg.DataDir)
+	if id.Epoch, err = c.dir().ReadEpoch(); err == nil {
+		id.Seed, err = c.dir().ReadSeed()
 	}
 	id.Origin = id.Epoch
 	return id, node.Meta{}, err
@@ -85,9 +87,11 @@ func (c *Consensusd) newClusterLog() (id membership.Identity, _ node.Meta, err e
 func (c *Consensusd) logOptions() raftlog.Options {
 	return raftlog.Options{
 		Dir: c.cfg.DataDir, SegmentBytes: c.cfg.SegmentBytes, CacheBytes: c.cfg.EntryCacheBytes, Log: c.deps.Log,
-		FS: raftlog.Guarded{Check: c.checkDirectory},
+		FS: filesys.Guard(filesys.OrOS(c.deps.FS), c.checkDirectory),
 	}
 }
+
+func (c *Consensusd) dir() bootstrap.Dir { return bootstrap.DirOf(c.logOptions()) }
 
 // checkDirectory returns an error if a different directory with a log has taken the place of the open log's.
 func (c *Consensusd) checkDirectory() error {
@@ -139,7 +143,7 @@ func (c *Consensusd) assemble(store *node.DiskStorage, marker *bootstrap.Marker,
 	log := deps.Log.With("member", fmt.Sprintf("%x", id.Member))
 	in := &instance{cfg: cfg, log: log, metrics: m, dialer: deps.Dialer, storage: store, marker: marker, connected: make(chan struct{})}
 	in.process, in.wasMember, in.verdict, in.peers, in.listed = c.process, &c.wasMember, &c.verdict, c.peers, c.members
-	in.checkDirectory = c.checkDirectory
+	in.dir, in.checkDirectory = c.dir(), c.checkDirectory
 	in.connect = sync.OnceFunc(func() { close(in.connected) })
 	if in.openedLast, err = store.LastIndex(); err != nil {
 		return err

@@ -119,7 +119,9 @@ func (c *Consensusd) recover(ctx context.Context, cause error) error {
 		if err := checkDirectory(); err != nil {
 			return err
 		}
-		reason, err := c.act(ctx, e, heal.Decide(e))
+		d := heal.Decide(e)
+		c.deps.Log.Debug("recovery decision", "fault", string(e.Fault), "action", d.Action.String())
+		reason, err := c.act(ctx, e, d)
 		if reason == "" {
 			return err
 		}

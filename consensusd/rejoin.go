@@ -3,7 +3,6 @@ package consensusd
 import (
 	"context"
 
-	"github.com/quartet-kv/quartet/consensusd/internal/bootstrap"
 	"github.com/quartet-kv/quartet/consensusd/internal/membership"
 	"github.com/quartet-kv/quartet/services/clock"
 )
@@ -13,7 +12,7 @@ func (c *Consensusd) mayRejoin() bool {
 	if c.cfg.RejoinToken == "" || len(c.members) < 2 || c.wasMember.Load() {
 		return false
 	}
-	saved, err := bootstrap.ReadToken(c.cfg.DataDir)
+	saved, err := c.dir().ReadToken()
 	if err != nil {
 		c.deps.Log.Warn("reading the saved rejoin token failed; this member stays out if it was removed", "err", err)
 	}
@@ -30,7 +29,7 @@ func (in *instance) recordToken(ctx context.Context) {
 	}
 	in.wasMember.Store(true)
 	for pauses := clock.NewBackoff(directoryCheckInterval, waitLogInterval); ; {
-		err := bootstrap.WriteToken(in.cfg.DataDir, in.cfg.RejoinToken)
+		err := in.dir.WriteToken(in.cfg.RejoinToken)
 		if err == nil {
 			return
 		}

@@ -71,7 +71,7 @@ func CreateLog(dataDir string, seed Seed, log *slog.Logger) (err error) {
 	if err := l.SetMeta(node.EncodeMeta(id, meta)); err != nil {
 		return err
 	}
-	return bootstrap.MarkNew(dataDir)
+	return bootstrap.DirAt(dataDir).MarkNew()
 }
 
 // entries returns one entry for each member, and the metadata after them.

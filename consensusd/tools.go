@@ -113,7 +113,7 @@ func RepairLog(dataDir string, store logid.ID, log *slog.Logger, report progress
 	if err := os.RemoveAll(whole); err != nil { // of a repair that was ended
 		return r, err
 	}
-	marker, err := bootstrap.ReadMarker(dataDir)
+	marker, err := bootstrap.DirAt(dataDir).ReadMarker()
 	if err != nil {
 		return r, err
 	}

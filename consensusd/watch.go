@@ -6,7 +6,6 @@ import (
 	"strings"
 	"time"
 
-	"github.com/quartet-kv/quartet/consensusd/internal/bootstrap"
 	"github.com/quartet-kv/quartet/consensusd/internal/membership"
 	"github.com/quartet-kv/quartet/proto/consensuspb"
 	"github.com/quartet-kv/quartet/services/clock"
@@ -36,7 +35,7 @@ func (in *instance) watchDirectory(ctx context.Context) {
 		}
 		if !caughtUp && row != nil && !row.PendingVoter && st.Leader != 0 && uint64(in.hub.Progress().Synced) >= st.MembersIndex {
 			caughtUp = true
-			if err := bootstrap.RemoveAside(in.cfg.DataDir); err != nil {
+			if err := in.dir.RemoveAside(); err != nil {
 				in.log.Warn("removing a replaced Raft log failed; the next start tries again", "err", err)
 			}
 		}

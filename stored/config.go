@@ -46,6 +46,8 @@ type Config struct {
 	SyncBytes    int64
 	// BatchBytesMax is the size of the write buffer, which holds the index rows since the last checkpoint.
 	BatchBytesMax int
+	// SegmentBytes is the uncompressed size of a segment; 0 selects the default. It has no flag.
+	SegmentBytes int64
 	// OutcomeBytesMax bounds the outcomes that wait for their gateways.
 	OutcomeBytesMax int
 	// RingBytesMax bounds the recent batches that followers can have.
@@ -187,7 +189,7 @@ func (c *Config) dir(log *slog.Logger) *datadir.Dir {
 	shares := c.shares()
 	return &datadir.Dir{
 		DataDir: c.DataDir, Engine: c.Engine, SmallProfile: c.EngineProfile == ProfileSmall,
-		BufferBytes: shares.writeBuffer, LookupBytes: shares.lookup, ReserveBytes: c.DiskReserveBytes, Log: log,
+		SegmentBytes: max(c.SegmentBytes, 0), BufferBytes: shares.writeBuffer, LookupBytes: shares.lookup, ReserveBytes: c.DiskReserveBytes, Log: log,
 	}
 }
 

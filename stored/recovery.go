@@ -96,7 +96,9 @@ func (s *Stored) recover(ctx context.Context, last *instance, cause error) (rows
 		if err := s.checkDirectory(); err != nil {
 			return nil, err
 		}
-		rows, err = r.act(ctx, e, recovery.Decide(e))
+		d := recovery.Decide(e)
+		s.log.Debug("recovery decision", "fault", fault.String(), "action", d.Action.String())
+		rows, err = r.act(ctx, e, d)
 	}
 	if rows == nil && ctx.Err() != nil {
 		return nil, nil

@@ -15,6 +15,7 @@ import (
 	"github.com/quartet-kv/quartet/services/clock"
 	"github.com/quartet-kv/quartet/services/daemon"
 	dirlayout "github.com/quartet-kv/quartet/services/datadir"
+	"github.com/quartet-kv/quartet/services/filesys"
 	"github.com/quartet-kv/quartet/services/keyspace"
 	"github.com/quartet-kv/quartet/stored/internal/apply"
 	"github.com/quartet-kv/quartet/stored/internal/compact"
@@ -57,11 +58,11 @@ func New(cfg Config, deps Deps) (*Stored, error) {
 		deps.memory = vfs.NewMem()
 	}
 	if deps.freeSpace == nil {
-		deps.freeSpace = diskspace.Free
+		deps.freeSpace = func(dir string) (int64, error) { return diskspace.Free(filesys.OrOS(deps.FS), dir) }
 	}
 	s := &Stored{config: cfg, log: deps.Log, dir: cfg.dir(deps.Log), snapshotTurns: make(chan struct{}, snapshotsRunningMax)}
 	s.dir.Memory, s.dir.WrapIndex, s.dir.FreeSpace = deps.memory, deps.wrapIndex, deps.freeSpace
-	s.dir.Guard = s.checkDirectory
+	s.dir.FS, s.dir.Guard = deps.FS, s.checkDirectory
 	s.receiver = &transfer.Receiver{Dialer: deps.Dialer, Log: deps.Log, Consensus: cfg.MemberConsensus}
 	s.metrics = newMetrics(deps.Metrics, s.status, s.keyspaceBytes, s.keyspaceComplete, s.rowStats)
 	s.scrubber.Interval, s.scrubber.Log, s.scrubber.Bytes = cfg.ScrubInterval, s.log, s.metrics.scrubbed

@@ -51,6 +51,7 @@ import (
 	"github.com/quartet-kv/quartet/services/bus"
 	"github.com/quartet-kv/quartet/services/clock"
 	"github.com/quartet-kv/quartet/services/dial"
+	"github.com/quartet-kv/quartet/services/filesys"
 	"github.com/quartet-kv/quartet/services/trust"
 	"github.com/quartet-kv/quartet/stored/internal/datadir"
 	"github.com/quartet-kv/quartet/stored/internal/engine"
@@ -75,6 +76,8 @@ type Deps struct {
 	// BusCAs, unless nil, replaces the root CAs of BusTLS in each handshake.
 	BusCAs *trust.CAs
 	Clock  clock.Clock
+	// FS holds Config.DataDir; nil is the operating system's file system.
+	FS filesys.FS
 
 	// wrapIndex lets tests put their own engine around the index.
 	wrapIndex func(engine.Engine) engine.Engine

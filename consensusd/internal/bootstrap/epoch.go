@@ -3,13 +3,13 @@ package bootstrap
 import (
 	"errors"
 	"fmt"
-	"io/fs"
 	"os"
 	"path/filepath"
 	"strconv"
 	"strings"
 
 	"github.com/quartet-kv/quartet/services/durable"
+	"github.com/quartet-kv/quartet/services/filesys"
 )
 
 // These files exist in the data directory of a member whose cluster continues from restored or imported
@@ -20,50 +20,45 @@ const (
 )
 
 // WriteEpoch creates EpochFile, which must not exist.
-func WriteEpoch(dataDir string, epoch uint64) error { return writeNumber(dataDir, EpochFile, epoch) }
+func (d Dir) WriteEpoch(epoch uint64) error { return d.writeNumber(EpochFile, epoch) }
 
 // ReadEpoch returns the epoch in EpochFile, or 1 if there is no such file.
-func ReadEpoch(dataDir string) (uint64, error) {
-	epoch, err := readNumber(dataDir, EpochFile, "epoch")
+func (d Dir) ReadEpoch() (uint64, error) {
+	epoch, err := d.readNumber(EpochFile, "epoch")
 	return max(epoch, 1), err
 }
 
 // WriteSeed creates SeedFile, which must not exist. It does nothing if seed is 0.
-func WriteSeed(dataDir string, seed uint64) error {
+func (d Dir) WriteSeed(seed uint64) error {
 	if seed == 0 {
 		return nil
 	}
-	return writeNumber(dataDir, SeedFile, seed)
+	return d.writeNumber(SeedFile, seed)
 }
 
 // ReadSeed returns the seed ID in SeedFile, or 0 if there is no such file.
-func ReadSeed(dataDir string) (uint64, error) { return readNumber(dataDir, SeedFile, "seed ID") }
+func (d Dir) ReadSeed() (uint64, error) { return d.readNumber(SeedFile, "seed ID") }
 
-// writeNumber creates a file, and makes it and dataDir durable.
-func writeNumber(dataDir, name string, n uint64) error {
-	if err := os.MkdirAll(dataDir, 0o700); err != nil {
+// writeNumber creates a file, and makes it and the directory durable.
+func (d Dir) writeNumber(name string, n uint64) error {
+	if err := d.FS.MkdirAll(d.Path, filesys.DirMode); err != nil {
 		return err
 	}
-	f, err := os.OpenFile(filepath.Join(dataDir, name), os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
-	if err != nil {
+	if err := filesys.WriteFile(d.FS, filepath.Join(d.Path, name), os.O_EXCL|os.O_SYNC, fmt.Appendln(nil, n)); err != nil {
 		return err
 	}
-	_, err = fmt.Fprintln(f, n)
-	return errors.Join(err, f.Sync(), f.Close(), durable.SyncDir(dataDir), durable.SyncDir(filepath.Dir(dataDir)))
+	return errors.Join(durable.SyncDirIn(d.FS, d.Path), durable.SyncDirIn(d.FS, filepath.Dir(d.Path)))
 }
 
 // readNumber returns 0 if the file does not exist.
-func readNumber(dataDir, name, what string) (uint64, error) {
-	raw, err := os.ReadFile(filepath.Join(dataDir, name))
-	if errors.Is(err, fs.ErrNotExist) {
-		return 0, nil
-	}
-	if err != nil {
+func (d Dir) readNumber(name, what string) (uint64, error) {
+	raw, exists, err := d.read(name)
+	if !exists || err != nil {
 		return 0, err
 	}
 	n, err := strconv.ParseUint(strings.TrimSpace(string(raw)), 10, 64)
 	if err != nil || n == 0 {
-		return 0, fmt.Errorf("%s in %s: %q is not a valid %s", name, dataDir, raw, what)
+		return 0, fmt.Errorf("%s in %s: %q is not a valid %s", name, d.Path, raw, what)
 	}
 	return n, nil
 }

@@ -2,15 +2,10 @@ package bootstrap
 
 import (
 	"cmp"
-	"errors"
 	"fmt"
-	"io/fs"
-	"os"
-	"path/filepath"
 	"strings"
 	"sync"
 
-	"github.com/quartet-kv/quartet/services/durable"
 	"github.com/quartet-kv/quartet/services/errs"
 	"github.com/quartet-kv/quartet/services/logid"
 )
@@ -32,30 +27,30 @@ const (
 
 // Marker is the bootstrap marker of a data directory. It is safe for concurrent use.
 type Marker struct {
-	dir   string
+	dir   Dir
 	mu    sync.Mutex
 	state string // empty if MarkerFile does not exist
 }
 
-// ReadMarker reads the marker in dir. A missing file is not an error.
-func ReadMarker(dir string) (*Marker, error) {
-	raw, err := os.ReadFile(filepath.Join(dir, MarkerFile))
-	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+// ReadMarker reads the marker. A missing file is not an error.
+func (d Dir) ReadMarker() (*Marker, error) {
+	raw, _, err := d.read(MarkerFile)
+	if err != nil {
 		return nil, err
 	}
-	return &Marker{dir: dir, state: strings.TrimSpace(string(raw))}, nil
+	return &Marker{dir: d, state: strings.TrimSpace(string(raw))}, nil
 }
 
-// MarkNew records that the log in dir is the first log of a new cluster. It replaces the marker of an earlier log.
-func MarkNew(dir string) error { return (&Marker{dir: dir}).Create(true) }
+// MarkNew records that the log is the first log of a new cluster. It replaces the marker of an earlier log.
+func (d Dir) MarkNew() error { return (&Marker{dir: d}).Create(true) }
 
 // CheckLog returns an error that wraps errs.ErrLogLost if the member must not start.
 func (b *Marker) CheckLog(logExists bool) error {
 	switch {
 	case b.state == stateLost:
-		return fmt.Errorf("%s holds a new or rolled-back log, which lacks entries that the member's store has applied: %w", b.dir, advice{errs.ErrLogLost, adviceOnLostLog})
+		return fmt.Errorf("%s holds a new or rolled-back log, which lacks entries that the member's store has applied: %w", b.dir.Path, advice{errs.ErrLogLost, adviceOnLostLog})
 	case b.state != "" && !logExists:
-		return fmt.Errorf("%s holds no log, but its file %s shows that it once did; restore the log if it was moved: %w", b.dir, MarkerFile, advice{errs.ErrLogLost, adviceOnNoLog})
+		return fmt.Errorf("%s holds no log, but its file %s shows that it once did; restore the log if it was moved: %w", b.dir.Path, MarkerFile, advice{errs.ErrLogLost, adviceOnNoLog})
 	}
 	return nil
 }
@@ -104,14 +99,9 @@ func (b *Marker) MarkLost() error {
 
 // setLocked saves the state. After a failure the old state stays, so that the next call writes the file again.
 func (b *Marker) setLocked(state string) error {
-	if err := replaceFile(b.dir, MarkerFile, state); err != nil {
+	if err := b.dir.replace(MarkerFile, state); err != nil {
 		return err
 	}
 	b.state = state
 	return nil
-}
-
-// replaceFile replaces the content of a file with one line, atomically and durably.
-func replaceFile(dir, name, line string) error {
-	return durable.WriteFile(filepath.Join(dir, name), []byte(line+"\n"), 0o600)
 }

@@ -20,7 +20,7 @@ func OpenLog(o raftlog.Options, self *consensuspb.Member, first func() (membersh
 	if err != nil {
 		return nil, nil, err
 	}
-	marker, err := ReadMarker(o.Dir)
+	marker, err := DirOf(o).ReadMarker()
 	if err == nil {
 		err = marker.CheckLog(exists)
 	}

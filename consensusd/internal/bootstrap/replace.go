@@ -2,14 +2,15 @@ package bootstrap
 
 import (
 	"errors"
-	"io/fs"
-	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"syscall"
 
 	"github.com/quartet-kv/quartet/consensusd/internal/raftlog"
 	"github.com/quartet-kv/quartet/proto/consensuspb"
+	"github.com/quartet-kv/quartet/services/durable"
+	"github.com/quartet-kv/quartet/services/filesys"
 )
 
 // These patterns match the subdirectories that hold replaced logs. They are inside the data directory, which
@@ -25,16 +26,17 @@ const (
 // Unless keep is true, the old log is removed at once if the new one needs its space. A quorum of other members
 // has committed the new member's row, and therefore has every committed entry of the old log.
 func Replace(o raftlog.Options, leader *consensuspb.Status, member uint64, keep bool) error {
-	marker, pattern := &Marker{dir: o.Dir}, AsidePattern
+	dir := DirOf(o)
+	marker, pattern := &Marker{dir: dir}, AsidePattern
 	if keep {
 		pattern = KeptPattern
 	}
-	if err := moveAside(marker, pattern); err != nil {
+	if err := moveAside(o, marker, pattern); err != nil {
 		return err
 	}
 	id, meta := joined(leader, member)
 	store, err := create(o, id, meta)
-	if errors.Is(err, syscall.ENOSPC) && asideBytes(o.Dir) >= o.SegmentBytes && RemoveAside(o.Dir) == nil {
+	if errors.Is(err, syscall.ENOSPC) && dir.asideBytes() >= o.SegmentBytes && dir.RemoveAside() == nil {
 		store, err = create(o, id, meta)
 	}
 	if err != nil {
@@ -44,23 +46,23 @@ func Replace(o raftlog.Options, leader *consensuspb.Status, member uint64, keep 
 }
 
 // asideBytes returns the size of the files that RemoveAside would remove.
-func asideBytes(dir string) (bytes int64) {
-	names, _ := fs.Glob(os.DirFS(dir), AsidePattern+"/*") // the pattern is valid
-	for _, name := range names {
-		if info, err := os.Stat(filepath.Join(dir, name)); err == nil {
-			bytes += info.Size()
+func (d Dir) asideBytes() (bytes int64) {
+	logs, _ := filesys.Match(d.FS, d.Path, AsidePattern) // what cannot be read counts as empty
+	for _, log := range logs {
+		files, _ := filesys.Match(d.FS, log, "*")
+		for _, path := range files {
+			if info, err := d.FS.Stat(path); err == nil {
+				bytes += info.Size()
+			}
 		}
 	}
 	return bytes
 }
 
 // moveAside marks the log as lost, and moves its files to a new subdirectory that matches pattern.
-func moveAside(marker *Marker, pattern string) error {
-	disk, dir := raftlog.OS{}, marker.dir
-	if err := disk.MkdirAll(dir); err != nil {
-		return err
-	}
-	lock, err := disk.Lock(dir)
+func moveAside(o raftlog.Options, marker *Marker, pattern string) error {
+	disk, dir := marker.dir.FS, o.Dir
+	lock, err := raftlog.Lock(o)
 	if err != nil {
 		return err
 	}
@@ -72,13 +74,14 @@ func moveAside(marker *Marker, pattern string) error {
 	if err != nil {
 		return err
 	}
+	slices.Sort(names)
 	aside := ""
 	for _, name := range names {
 		if !strings.HasSuffix(name, ".seg") && name != EpochFile && name != SeedFile {
 			continue
 		}
 		if aside == "" {
-			if aside, err = os.MkdirTemp(dir, pattern); err != nil {
+			if aside, err = filesys.MkdirTemp(disk, dir, strings.TrimSuffix(pattern, "*")); err != nil {
 				return err
 			}
 		}
@@ -89,14 +92,14 @@ func moveAside(marker *Marker, pattern string) error {
 	if aside == "" {
 		return nil
 	}
-	return errors.Join(disk.SyncDir(aside), disk.SyncDir(dir))
+	return errors.Join(durable.SyncDirIn(disk, aside), durable.SyncDirIn(disk, dir))
 }
 
 // RemoveAside removes the logs that Replace has moved aside.
-func RemoveAside(dir string) error {
-	names, err := fs.Glob(os.DirFS(dir), AsidePattern)
-	for _, name := range names {
-		err = errors.Join(err, os.RemoveAll(filepath.Join(dir, name)))
+func (d Dir) RemoveAside() error {
+	logs, err := filesys.Match(d.FS, d.Path, AsidePattern)
+	for _, log := range logs {
+		err = errors.Join(err, d.FS.RemoveAll(log))
 	}
 	return err
 }

@@ -4,21 +4,23 @@ import (
 	"errors"
 	"os"
 	"path/filepath"
+	"strings"
 	"syscall"
 	"testing"
 
 	"github.com/quartet-kv/quartet/consensusd/internal/raftlog"
 	"github.com/quartet-kv/quartet/proto/consensuspb"
+	"github.com/quartet-kv/quartet/services/filesys"
 )
 
-// tightDisk has no space for a new file while an old log exists.
-type tightDisk struct{ raftlog.OS }
+// tightDisk has no space for a new segment while an old log exists.
+type tightDisk struct{ filesys.FS }
 
-func (d tightDisk) Create(path string) (raftlog.File, error) {
-	if old, _ := filepath.Glob(filepath.Join(filepath.Dir(path), "*-log-*", "*.seg")); len(old) > 0 {
+func (d tightDisk) OpenFile(path string, flag int) (filesys.File, error) {
+	if old, _ := filepath.Glob(filepath.Join(filepath.Dir(path), "*-log-*", "*.seg")); len(old) > 0 && strings.Contains(path, ".seg") {
 		return nil, syscall.ENOSPC
 	}
-	return d.OS.Create(path)
+	return d.FS.OpenFile(path, flag)
 }
 
 func TestReplaceOnAFullDisk(t *testing.T) {
@@ -32,14 +34,14 @@ func TestReplaceOnAFullDisk(t *testing.T) {
 		"the old log is too small": {100, false, syscall.ENOSPC},
 		"the old log must be kept": {segmentBytes, true, syscall.ENOSPC},
 	} {
-		o := raftlog.Options{Dir: t.TempDir(), SegmentBytes: segmentBytes, FS: tightDisk{}}
+		o := raftlog.Options{Dir: t.TempDir(), SegmentBytes: segmentBytes, FS: tightDisk{filesys.OS()}}
 		if err := os.WriteFile(filepath.Join(o.Dir, "0000000000000001.seg"), make([]byte, c.bytes), 0o600); err != nil {
 			t.Fatal(err)
 		}
 		if err := Replace(o, &consensuspb.Status{}, 1, c.keep); !errors.Is(err, c.want) {
 			t.Errorf("%s: Replace returned %v, want %v", name, err, c.want)
 		}
-		if marker, err := ReadMarker(o.Dir); err != nil || (marker.CheckLog(true) == nil) != (c.want == nil) {
+		if marker, err := DirOf(o).ReadMarker(); err != nil || (marker.CheckLog(true) == nil) != (c.want == nil) {
 			t.Errorf("%s: the marker is %+v, %v", name, marker, err)
 		}
 	}

@@ -1,24 +1,17 @@
 package bootstrap
 
 import (
-	"errors"
-	"io/fs"
-	"os"
-	"path/filepath"
 	"strings"
 )
 
 // tokenFile holds the latest rejoin token that the directory's owner had as a member.
 const tokenFile = MarkerFile + ".token"
 
-// WriteToken saves the rejoin token in dir.
-func WriteToken(dir, token string) error { return replaceFile(dir, tokenFile, token) }
+// WriteToken saves the rejoin token.
+func (d Dir) WriteToken(token string) error { return d.replace(tokenFile, token) }
 
-// ReadToken returns the rejoin token that is saved in dir, or "" if there is none.
-func ReadToken(dir string) (string, error) {
-	raw, err := os.ReadFile(filepath.Join(dir, tokenFile))
-	if errors.Is(err, fs.ErrNotExist) {
-		return "", nil
-	}
+// ReadToken returns the saved rejoin token, or "" if there is none.
+func (d Dir) ReadToken() (string, error) {
+	raw, _, err := d.read(tokenFile)
 	return strings.TrimSuffix(string(raw), "\n"), err
 }

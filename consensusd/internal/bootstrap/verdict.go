@@ -2,10 +2,7 @@ package bootstrap
 
 import (
 	"encoding/json"
-	"errors"
 	"fmt"
-	"io/fs"
-	"os"
 	"path/filepath"
 
 	"github.com/quartet-kv/quartet/consensusd/internal/heal"
@@ -32,20 +29,19 @@ func (v *Verdict) Error() string {
 		"Start the member with --self-heal, which keeps the files. Or move the directory away and run quartet member replace"
 }
 
-// Save writes the verdict durably.
-func (v *Verdict) Save(dir string) error {
+// WriteVerdict saves a verdict durably.
+func (d Dir) WriteVerdict(v *Verdict) error {
 	line, err := json.Marshal(v)
 	if err != nil {
 		return err
 	}
-	return replaceFile(dir, verdictFile, string(line))
+	return d.replace(verdictFile, string(line))
 }
 
-// ReadVerdict returns the verdict in dir, or nil if there is none.
-func ReadVerdict(dir string) (*Verdict, error) {
-	path := filepath.Join(dir, verdictFile)
-	raw, err := os.ReadFile(path)
-	if errors.Is(err, fs.ErrNotExist) {
+// ReadVerdict returns the saved verdict, or nil if there is none.
+func (d Dir) ReadVerdict() (*Verdict, error) {
+	raw, exists, err := d.read(verdictFile)
+	if !exists {
 		return nil, nil
 	}
 	v := &Verdict{}
@@ -53,7 +49,7 @@ func ReadVerdict(dir string) (*Verdict, error) {
 		err = json.Unmarshal(raw, v)
 	}
 	if err != nil {
-		return nil, fmt.Errorf("read %s: %w", path, err)
+		return nil, fmt.Errorf("read %s: %w", filepath.Join(d.Path, verdictFile), err)
 	}
 	return v, nil
 }

@@ -115,6 +115,10 @@ const (
 	Join
 )
 
+func (a Action) String() string {
+	return [...]string{Wait: "wait", Exit: "exit", Form: "form", Restore: "restore", Request: "request", Join: "join"}[a]
+}
+
 // Decision is an Action with its details.
 type Decision struct {
 	Action Action

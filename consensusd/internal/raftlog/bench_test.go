@@ -5,6 +5,8 @@ import (
 	"testing"
 
 	"go.etcd.io/raft/v3/raftpb"
+
+	"github.com/quartet-kv/quartet/services/filesys"
 )
 
 // BenchmarkAppend is one batch per operation, with its sync unless said.
@@ -15,7 +17,7 @@ func BenchmarkAppend(b *testing.B) {
 				b.Run(fmt.Sprintf("entries=%d/bytes=%d/sync=%v", batch, bytes, sync), func(b *testing.B) {
 					o := Options{Dir: b.TempDir()}
 					if !sync {
-						o.FS = unsynced{}
+						o.FS = unsynced{filesys.OS()}
 					}
 					l := create(b, o)
 					data := make([]byte, bytes)
@@ -47,21 +49,16 @@ func BenchmarkAppend(b *testing.B) {
 }
 
 // unsynced leaves out the disk, to show what the rest costs.
-type unsynced struct{ OS }
+type unsynced struct{ filesys.FS }
 
-func (u unsynced) Open(path string) (File, error) {
-	f, err := u.OS.Open(path)
+func (u unsynced) OpenFile(path string, flag int) (filesys.File, error) {
+	f, err := u.FS.OpenFile(path, flag)
 	return noSync{f}, err
 }
 
-func (u unsynced) Create(path string) (File, error) {
-	f, err := u.OS.Create(path)
-	return noSync{f}, err
-}
+type noSync struct{ filesys.File }
 
-type noSync struct{ File }
-
-func (noSync) Sync() error { return nil }
+func (noSync) SyncData() error { return nil }
 
 // BenchmarkEntries reads 64 entries of 256 bytes.
 func BenchmarkEntries(b *testing.B) {
@@ -88,7 +85,7 @@ func BenchmarkEntries(b *testing.B) {
 
 // BenchmarkOpen recovers 64 MiB of entries of 256 bytes.
 func BenchmarkOpen(b *testing.B) {
-	o := Options{Dir: b.TempDir(), FS: unsynced{}}
+	o := Options{Dir: b.TempDir(), FS: unsynced{filesys.OS()}}
 	l, err := Create(o, nil)
 	must(b, err)
 	data := make([]byte, 256)

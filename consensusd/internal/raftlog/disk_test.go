@@ -6,15 +6,22 @@ import (
 	"io/fs"
 	"maps"
 	"math/rand/v2"
+	"os"
 	"path/filepath"
 	"slices"
 	"sync"
+
+	"github.com/cockroachdb/pebble/v2/vfs"
+
+	"github.com/quartet-kv/quartet/services/filesys"
 )
 
 // disk is a file system in memory that can lose power: what was not synced is
 // then there or not, page by page, and what was not synced of the directory
 // is there or not, operation by operation.
 type disk struct {
+	filesys.FS // nil; the log must use only the methods below
+
 	page    int // bytes that are kept or lost together
 	mu      sync.Mutex
 	files   map[string]*inode // as seen
@@ -81,7 +88,7 @@ func (d *disk) do(op, path string, f func() error) error {
 	return f()
 }
 
-func (d *disk) MkdirAll(string) error { return nil }
+func (d *disk) MkdirAll(string, fs.FileMode) error { return nil }
 
 func (d *disk) List(string) ([]string, error) {
 	d.mu.Lock()
@@ -93,24 +100,27 @@ func (d *disk) List(string) ([]string, error) {
 	return names, nil
 }
 
-func (d *disk) Open(path string) (File, error) {
+func (d *disk) OpenFile(path string, flag int) (filesys.File, error) {
+	if flag&os.O_CREATE != 0 {
+		return d.create(path)
+	}
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	n, ok := d.files[path]
 	if !ok {
 		return nil, &fs.PathError{Op: "open", Path: path, Err: fs.ErrNotExist}
 	}
-	return &handle{d, n, path}, nil
+	return &handle{d: d, n: n, path: path}, nil
 }
 
-func (d *disk) Create(path string) (File, error) {
+func (d *disk) create(path string) (filesys.File, error) {
 	n := &inode{}
 	err := d.do("create", path, func() error {
 		d.files[path] = n
 		d.pending = append(d.pending, dirOp{op: "create", to: path, node: n})
 		return nil
 	})
-	return &handle{d, n, path}, err
+	return &handle{d: d, n: n, path: path}, err
 }
 
 func (d *disk) Rename(from, to string) error {
@@ -130,7 +140,18 @@ func (d *disk) Remove(path string) error {
 	})
 }
 
-func (d *disk) SyncDir(string) error {
+func (d *disk) OpenDir(string) (vfs.File, error) { return directory{d: d}, nil }
+
+// directory can only be synced.
+type directory struct {
+	vfs.File
+	d *disk
+}
+
+func (directory) Close() error { return nil }
+
+func (dir directory) Sync() error {
+	d := dir.d
 	return d.do("syncdir", "", func() error {
 		d.durable = make(map[string]*inode)
 		for path, n := range d.files {
@@ -141,7 +162,7 @@ func (d *disk) SyncDir(string) error {
 	})
 }
 
-func (d *disk) Lock(string) (io.Closer, error) {
+func (d *disk) Flock(string) (io.Closer, error) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	if d.locked {
@@ -213,6 +234,8 @@ func (d *disk) clone() *disk {
 }
 
 type handle struct {
+	filesys.File // nil; the log must use only the methods below
+
 	d    *disk
 	n    *inode
 	path string
@@ -246,7 +269,7 @@ func (n *inode) grow(size int64) {
 	}
 }
 
-func (h *handle) Sync() error {
+func (h *handle) SyncData() error {
 	err := h.d.do("sync", h.path, func() error {
 		h.n.synced = h.n.withoutLost(h.d.page)
 		return nil

@@ -13,6 +13,7 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/quartet-kv/quartet/services/filesys"
 	"github.com/quartet-kv/quartet/services/planted"
 )
 
@@ -49,7 +50,7 @@ type Log struct {
 		synced  int64   // durable up to here
 		scratch []byte
 
-		watermark    File // nil until the log is writable
+		watermark    filesys.File // nil until the log is writable
 		watermarkBuf [watermarkBytes]byte
 	}
 
@@ -95,7 +96,7 @@ func Open(o Options) (*Log, error) {
 // Exists tells whether o.Dir holds a log.
 func Exists(o Options) (bool, error) {
 	o = o.withDefaults()
-	if err := o.FS.MkdirAll(o.Dir); err != nil {
+	if err := o.FS.MkdirAll(o.Dir, filesys.DirMode); err != nil {
 		return false, err
 	}
 	names, err := o.FS.List(o.Dir)
@@ -115,16 +116,12 @@ func prepare(o Options, create bool) (*Log, []string, error) {
 	l := &Log{o: o.withDefaults()}
 	l.mu.cache.max = l.o.CacheBytes
 	l.mu.snap = raftpb.EnsureSnapshot(nil)
-	fs := l.o.FS
-	if err := fs.MkdirAll(l.o.Dir); err != nil {
-		return nil, nil, fmt.Errorf("raftlog: %w", err)
-	}
-	lock, err := fs.Lock(l.o.Dir)
+	lock, err := Lock(l.o)
 	if err != nil {
 		return nil, nil, fmt.Errorf("raftlog: %w", err)
 	}
 	l.lock = lock
-	names, err := fs.List(l.o.Dir)
+	names, err := l.o.FS.List(l.o.Dir)
 	if err == nil && hasSegment(names) == create {
 		err = map[bool]error{true: ErrExist, false: ErrNotExist}[create]
 		err = fmt.Errorf("%w in %s", err, l.o.Dir)
@@ -149,7 +146,7 @@ func (l *Log) create(names []string, meta []byte) error {
 		err = l.reveal(s)
 	}
 	if err == nil {
-		err = l.o.FS.SyncDir(filepath.Dir(l.o.Dir))
+		err = l.syncDir(filepath.Dir(l.o.Dir))
 	}
 	if err != nil {
 		return fmt.Errorf("raftlog: create %s: %w", l.o.Dir, err)
@@ -292,7 +289,7 @@ func (l *Log) write(sync bool) error {
 	l.w.pos += int64(len(b))
 	var syncTook time.Duration
 	if sync && !planted.SkippedSync.Has() {
-		if err := s.file.Sync(); err != nil {
+		if err := s.file.SyncData(); err != nil {
 			return l.fail("sync", s.path, err)
 		}
 		l.w.synced = l.w.pos
@@ -459,17 +456,17 @@ func (l *Log) Close() error {
 // finish makes everything durable, and then the mark that says so.
 func (l *Log) finish() error {
 	s := l.active()
-	if err := s.file.Sync(); err != nil {
+	if err := s.file.SyncData(); err != nil {
 		return l.fail("sync", s.path, err)
 	}
 	l.w.synced = l.w.pos
 	if err := l.mark(); err != nil {
 		return err
 	}
-	if err := s.file.Sync(); err != nil {
+	if err := s.file.SyncData(); err != nil {
 		return l.fail("sync", s.path, err)
 	}
-	if err := l.w.watermark.Sync(); err != nil {
+	if err := l.w.watermark.SyncData(); err != nil {
 		return l.fail("sync", l.watermarkPath(), err)
 	}
 	return nil

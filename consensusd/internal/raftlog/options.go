@@ -1,6 +1,10 @@
 package raftlog
 
-import "log/slog"
+import (
+	"log/slog"
+
+	"github.com/quartet-kv/quartet/services/filesys"
+)
 
 // Options say where a log is and what bounds it. Zero values take the
 // defaults below.
@@ -8,7 +12,7 @@ type Options struct {
 	// Dir holds the segments and the watermark file. Create makes it.
 	Dir string
 	// FS is the file system; nil is the operating system's.
-	FS FS
+	FS filesys.FS
 	// SegmentBytes is the preallocated size of a segment. A batch larger than
 	// this gets a segment of its own size. Default 64 MiB.
 	SegmentBytes int64
@@ -40,9 +44,7 @@ const (
 )
 
 func (o Options) withDefaults() Options {
-	if o.FS == nil {
-		o.FS = OS{}
-	}
+	o.FS = filesys.OrOS(o.FS)
 	if o.SegmentBytes == 0 {
 		o.SegmentBytes = segmentBytesDefault
 	}

@@ -4,9 +4,12 @@ import (
 	"fmt"
 	"maps"
 	"math/rand/v2"
+	"os"
 	"path/filepath"
 	"slices"
 	"testing"
+
+	"github.com/quartet-kv/quartet/services/filesys"
 )
 
 const testPageBytes = 4096
@@ -58,7 +61,7 @@ func TestCorruptPagesAndFiles(t *testing.T) {
 			eachCorruption(d, func(name string, corrupt *disk) {
 				dir := t.TempDir()
 				for path, n := range corrupt.files {
-					f, err := OS{}.Create(filepath.Join(dir, filepath.Base(path)))
+					f, err := filesys.OS().OpenFile(filepath.Join(dir, filepath.Base(path)), os.O_RDWR|os.O_CREATE)
 					must(t, err)
 					_, err = f.WriteAt(n.data, 0)
 					must(t, err)

@@ -4,20 +4,24 @@ import (
 	"os"
 	"path/filepath"
 
+	"github.com/quartet-kv/quartet/services/filesys"
 	"github.com/quartet-kv/quartet/services/progress"
 )
 
 // ReportingFS returns the operating system's FS, with reads reported as a position among all files of
 // the directory. The files of a log are read in the order of their names: once by Open, and once more
 // if the caller reads all entries.
-func ReportingFS(report progress.Func) FS { return reportingFS{report: report} }
+func ReportingFS(report progress.Func) filesys.FS { return reportingFS{filesys.OS(), report} }
 
 type reportingFS struct {
-	OS
+	filesys.FS
 	report progress.Func
 }
 
-func (fs reportingFS) Open(path string) (File, error) {
+func (fs reportingFS) OpenFile(path string, flag int) (filesys.File, error) {
+	if flag&os.O_CREATE != 0 {
+		return fs.FS.OpenFile(path, flag)
+	}
 	entries, err := os.ReadDir(filepath.Dir(path))
 	if err != nil {
 		return nil, err
@@ -31,14 +35,14 @@ func (fs reportingFS) Open(path string) (File, error) {
 			f.total += info.Size()
 		}
 	}
-	if f.File, err = fs.OS.Open(path); err != nil {
+	if f.File, err = fs.FS.OpenFile(path, flag); err != nil {
 		return nil, err
 	}
 	return f, nil
 }
 
 type reportingFile struct {
-	File
+	filesys.File
 	report        progress.Func
 	before, total int64 // size of the preceding files, and of all files
 }

@@ -110,7 +110,7 @@ func lastRun(seqs []uint64) []uint64 {
 
 func (l *Log) openSegment(name string, seq uint64) (*segment, error) {
 	path := filepath.Join(l.o.Dir, name)
-	f, err := l.o.FS.Open(path)
+	f, err := l.openFile(path)
 	if err != nil {
 		return nil, fmt.Errorf("raftlog: open segment: %w", err)
 	}

@@ -44,7 +44,7 @@ func (l *Log) seal(s *segment, next uint64) error {
 	if err := s.file.Truncate(l.w.pos); err != nil {
 		return l.fail("trim", s.path, err)
 	}
-	if err := s.file.Sync(); err != nil {
+	if err := s.file.SyncData(); err != nil {
 		return l.fail("sync", s.path, err)
 	}
 	return nil
@@ -58,17 +58,17 @@ func (l *Log) writeAside(seq uint64) (*segment, int64, error) {
 	if err != nil {
 		return nil, 0, err
 	}
-	if s.file, err = l.o.FS.Create(s.path + tmpSuffix); err != nil {
+	if s.file, err = l.createFile(s.path + tmpSuffix); err != nil {
 		return nil, 0, err
 	}
 	if err = s.file.Allocate(l.o.SegmentBytes); err == nil {
 		_, err = s.file.WriteAt(b, 0)
 	}
 	if err == nil {
-		err = s.file.Sync()
+		err = s.file.SyncData()
 	}
 	if err == nil {
-		err = l.o.FS.SyncDir(l.o.Dir) // a file without a name is no successor
+		err = l.syncDir(l.o.Dir) // a file without a name is no successor
 	}
 	if err != nil {
 		return nil, 0, errors.Join(err, s.file.Close())
@@ -98,7 +98,7 @@ func (l *Log) reveal(s *segment) error {
 	if err := l.o.FS.Rename(s.path+tmpSuffix, s.path); err != nil {
 		return err
 	}
-	return l.o.FS.SyncDir(l.o.Dir)
+	return l.syncDir(l.o.Dir)
 }
 
 // adopt makes s the active segment.

@@ -79,7 +79,7 @@ func TestSalvageOfTheLastBatch(t *testing.T) {
 	raw, err := os.ReadFile(path)
 	must(t, err)
 	raw[from+headerBytes] ^= 1
-	must(t, os.WriteFile(path, raw, fileMode))
+	must(t, os.WriteFile(path, raw, 0o600))
 	damage, err := Salvage(o, filepath.Join(dir, "whole"))
 	if err != nil || !isDamage(damage) {
 		t.Fatalf("%v, %v", damage, err)

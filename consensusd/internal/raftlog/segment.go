@@ -6,6 +6,8 @@ import (
 	"strconv"
 	"strings"
 	"sync/atomic"
+
+	"github.com/quartet-kv/quartet/services/filesys"
 )
 
 // segment is one file of the log. first and slots are guarded by Log.mu; the
@@ -13,7 +15,7 @@ import (
 type segment struct {
 	seq  uint64
 	path string
-	file File
+	file filesys.File
 	refs atomic.Int32
 	// headerEnd is where the first batch after the header begins.
 	headerEnd int64
@@ -40,7 +42,7 @@ func segmentSeq(name string) (seq uint64, tmp, ok bool) {
 	return seq, tmp, err == nil
 }
 
-func newSegment(dir string, seq uint64, f File) *segment {
+func newSegment(dir string, seq uint64, f filesys.File) *segment {
 	s := &segment{seq: seq, path: filepath.Join(dir, segmentName(seq)), file: f}
 	s.refs.Store(1)
 	return s

@@ -33,7 +33,7 @@ func (s *segment) rewriteTail(synced, end int64) error {
 	}
 	// ext4 takes the cached page of a failed write for a written part of a preallocated file. It would write
 	// the page again, and still read zeros after a reboot. Only clean pages can be evicted.
-	if err := s.file.Sync(); err != nil {
+	if err := s.file.SyncData(); err != nil {
 		return err
 	}
 	if err := s.file.Evict(); err != nil {
@@ -42,17 +42,17 @@ func (s *segment) rewriteTail(synced, end int64) error {
 	if _, err := s.file.WriteAt(pages, from); err != nil {
 		return err
 	}
-	return s.file.Sync()
+	return s.file.SyncData()
 }
 
 // syncNames makes the names of the log's files and of its directory durable. The previous process may have
 // been killed between a rename and the sync of the directory.
 func (l *Log) syncNames() error {
-	if err := l.o.FS.SyncDir(l.o.Dir); err != nil {
+	if err := l.syncDir(l.o.Dir); err != nil {
 		return err
 	}
 	// Create needs to read the parent directory, but a later start does not.
-	if err := l.o.FS.SyncDir(filepath.Dir(l.o.Dir)); !errors.Is(err, os.ErrPermission) {
+	if err := l.syncDir(filepath.Dir(l.o.Dir)); !errors.Is(err, os.ErrPermission) {
 		return err
 	}
 	return nil

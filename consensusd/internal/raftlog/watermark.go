@@ -29,7 +29,7 @@ func (l *Log) watermarkPath() string { return filepath.Join(l.o.Dir, watermarkNa
 // checkWatermark returns a *DamageError if the log, whose active segment ends at end, is shorter
 // than the watermark says. The file holds no log data, so the log is usable without it.
 func (l *Log) checkWatermark(active *segment, end int64) error {
-	f, err := l.o.FS.Open(l.watermarkPath())
+	f, err := l.openFile(l.watermarkPath())
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil
 	}
@@ -54,9 +54,9 @@ func (l *Log) checkWatermark(active *segment, end int64) error {
 
 // openWatermark opens the watermark file for writing, and creates it if it is missing.
 func (l *Log) openWatermark() error {
-	f, err := l.o.FS.Open(l.watermarkPath())
+	f, err := l.openFile(l.watermarkPath())
 	if errors.Is(err, fs.ErrNotExist) {
-		f, err = l.o.FS.Create(l.watermarkPath())
+		f, err = l.createFile(l.watermarkPath())
 	}
 	if err != nil {
 		return fmt.Errorf("raftlog: %w", err)

@@ -6,12 +6,12 @@ import (
 	"errors"
 	"fmt"
 	"hash/crc32"
-	"io"
 	"io/fs"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"github.com/quartet-kv/quartet/services/durable"
+	"github.com/quartet-kv/quartet/services/filesys"
 	"github.com/quartet-kv/quartet/stored/internal/engine"
 )
 
@@ -29,15 +29,11 @@ func Write(disk vfs.FS, path string, content []byte) error {
 // Read returns the content that Write stored. It returns engine.ErrCorrupt if the file is missing
 // or fails its checksum.
 func Read(disk vfs.FS, path string) ([]byte, error) {
-	f, err := disk.Open(path)
+	raw, err := filesys.ReadFile(disk, path)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil, fmt.Errorf("%w: %s is missing", engine.ErrCorrupt, path)
 	}
 	if err != nil {
-		return nil, err
-	}
-	raw, err := io.ReadAll(f)
-	if err := errors.Join(err, f.Close()); err != nil {
 		return nil, err
 	}
 	end := len(raw) - crc32.Size

@@ -11,6 +11,7 @@ import (
 
 	dirlayout "github.com/quartet-kv/quartet/services/datadir"
 	"github.com/quartet-kv/quartet/services/durable"
+	"github.com/quartet-kv/quartet/services/filesys"
 	"github.com/quartet-kv/quartet/stored/internal/engine"
 	"github.com/quartet-kv/quartet/stored/internal/rowstore"
 )
@@ -35,9 +36,13 @@ type Dir struct {
 	// ReserveBytes is the disk space that must remain free during a state transfer or a conversion.
 	ReserveBytes int64
 	Log          *slog.Logger
+	// FS holds DataDir; nil is the operating system's file system.
+	FS filesys.FS
+	// SegmentBytes is the size of a segment; 0 selects the default.
+	SegmentBytes int64
 	// Memory holds the files of a store with the memory engine.
 	Memory *vfs.MemFS
-	// Guard, if set, is called before a file of the segments is created, renamed or removed. An error prevents that.
+	// Guard, if set, is called before a file other than the index is created, renamed or removed. An error prevents that.
 	Guard func() error
 	// WrapIndex, if set, lets tests put their own engine around the index.
 	WrapIndex func(engine.Engine) engine.Engine
@@ -79,14 +84,20 @@ func (d *Dir) path(suffix string) string {
 	return filepath.Join(d.DataDir, d.Engine+suffix)
 }
 
+// fs returns the file system of the segments.
 func (d *Dir) fs() vfs.FS {
 	if d.Engine == EngineMemory {
 		return d.Memory
 	}
+	return d.disk()
+}
+
+// disk returns the file system of DataDir.
+func (d *Dir) disk() filesys.FS {
 	if d.Guard != nil {
-		return guarded{vfs.Default, d.Guard}
+		return filesys.Guard(filesys.OrOS(d.FS), d.Guard)
 	}
-	return vfs.Default
+	return filesys.OrOS(d.FS)
 }
 
 // Lock keeps other stores and tools out of the data directory until release is called. The engine's
@@ -108,7 +119,7 @@ func (d *Dir) Create() (release func(), err error) {
 	if err := Layout().Check(d.DataDir); err != nil {
 		return nil, dirlayout.AdviseRestore(err, "store", "--engine", d.Engine)
 	}
-	if err := os.MkdirAll(d.DataDir, 0o700); err != nil {
+	if err := d.disk().MkdirAll(d.DataDir, 0o700); err != nil {
 		return nil, err
 	}
 	return d.Lock()
@@ -120,7 +131,7 @@ func (d *Dir) Find() error {
 	if err := d.finishUpgrade(); err != nil {
 		return err
 	}
-	if _, err := os.Stat(d.path("")); err != nil {
+	if _, err := d.disk().Stat(d.path("")); err != nil {
 		return fmt.Errorf("%w: set --data-dir to the store's directory, such as default.etcd/store, and specify the engine that the store uses", err)
 	}
 	return nil
@@ -134,17 +145,17 @@ func (d *Dir) MkdirTemp() (string, error) {
 	if d.Engine == EngineMemory {
 		return os.MkdirTemp("", "stored-")
 	}
-	return os.MkdirTemp(d.DataDir, temporaryPrefix)
+	return filesys.MkdirTemp(d.disk(), d.DataDir, temporaryPrefix)
 }
 
 // sweep removes what an earlier process left half done.
 func (d *Dir) sweep() error {
-	left, err := filepath.Glob(filepath.Join(d.DataDir, temporaryPrefix+"*"))
+	left, err := filesys.Match(d.disk(), d.DataDir, temporaryPrefix+"*")
 	if err != nil {
 		return err
 	}
 	for _, dir := range append(left, d.path(fillingSuffix)) {
-		if err := os.RemoveAll(dir); err != nil {
+		if err := d.disk().RemoveAll(dir); err != nil {
 			return err
 		}
 	}
@@ -158,10 +169,10 @@ func (d *Dir) rename(fromSuffix, toSuffix string) error {
 // MoveTo hands the store's segments to the engine of target, which has the same DataDir. It removes
 // the index, which target rebuilds when it is opened.
 func (d *Dir) MoveTo(target *Dir) error {
-	if err := errors.Join(d.DropIndex(), os.RemoveAll(d.path(format1Suffix))); err != nil {
+	if err := errors.Join(d.DropIndex(), d.disk().RemoveAll(d.path(format1Suffix))); err != nil {
 		return err
 	}
-	return durable.Rename(d.path(""), target.path(""))
+	return durable.RenameIn(d.disk(), d.path(""), target.path(""))
 }
 
 func ignoreNotExist(err error) error {

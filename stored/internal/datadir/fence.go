@@ -8,6 +8,7 @@ import (
 	"os"
 
 	"github.com/quartet-kv/quartet/services/durable"
+	"github.com/quartet-kv/quartet/services/filesys"
 )
 
 // FenceNote records why a store is fenced. It survives restarts.
@@ -37,7 +38,7 @@ func (d *Dir) Fence(n FenceNote) error {
 	if err != nil {
 		return err
 	}
-	return durable.WriteFile(d.path(fencedSuffix), raw, 0o600)
+	return filesys.ReplaceFile(d.disk(), d.path(fencedSuffix), raw)
 }
 
 // Fenced returns the note that Fence wrote, or nil if the store is not fenced. If the note is corrupt or
@@ -46,7 +47,7 @@ func (d *Dir) Fenced() (*FenceNote, error) {
 	if d.Engine == EngineMemory {
 		return nil, nil
 	}
-	raw, err := os.ReadFile(d.path(fencedSuffix))
+	raw, err := filesys.ReadFile(d.disk(), d.path(fencedSuffix))
 	if errors.Is(err, os.ErrNotExist) {
 		return nil, nil
 	}
@@ -74,8 +75,8 @@ func (d *Dir) Unfence() error {
 	if d.Engine == EngineMemory {
 		return nil
 	}
-	if err := os.Remove(d.path(fencedSuffix)); err != nil && !errors.Is(err, os.ErrNotExist) {
+	if err := d.disk().Remove(d.path(fencedSuffix)); err != nil && !errors.Is(err, os.ErrNotExist) {
 		return err
 	}
-	return durable.SyncDir(d.DataDir)
+	return durable.SyncDirIn(d.disk(), d.DataDir)
 }

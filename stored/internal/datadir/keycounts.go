@@ -9,6 +9,7 @@ import (
 	"slices"
 
 	"github.com/quartet-kv/quartet/services/durable"
+	"github.com/quartet-kv/quartet/services/filesys"
 	"github.com/quartet-kv/quartet/services/keyspace"
 	"github.com/quartet-kv/quartet/stored/internal/engine"
 )
@@ -17,10 +18,10 @@ import (
 // a checkpoint. The file is not synced, because a start can count the keys without it.
 func (d *Dir) SaveKeyCounts(at engine.Position, blocks keyspace.Blocks) error {
 	path := d.path(indexSuffix)
-	if err := os.WriteFile(path+durable.TempSuffix, encodeIndex(at, blocks), 0o600); err != nil {
+	if err := filesys.WriteFile(d.disk(), path+durable.TempSuffix, os.O_TRUNC, encodeIndex(at, blocks)); err != nil {
 		return fmt.Errorf("save the key counts: %w", err)
 	}
-	return os.Rename(path+durable.TempSuffix, path)
+	return d.disk().Rename(path+durable.TempSuffix, path)
 }
 
 // KeyCounts returns what SaveKeyCounts wrote, if that was for this position and this number of keys.
@@ -28,7 +29,7 @@ func (d *Dir) KeyCounts(at engine.Position, keys int64) (b keyspace.Blocks, ok b
 	if d.Engine == EngineMemory {
 		return b, false
 	}
-	raw, err := os.ReadFile(d.path(indexSuffix))
+	raw, err := filesys.ReadFile(d.disk(), d.path(indexSuffix))
 	if err != nil {
 		return b, false
 	}

@@ -2,7 +2,6 @@ package datadir
 
 import (
 	"errors"
-	"os"
 	"strings"
 	"time"
 
@@ -55,7 +54,7 @@ func (d *Dir) loadFilling(pos engine.Position, ordered bool, from engine.Rows, p
 	if err != nil {
 		return err
 	}
-	defer func() { err = errors.Join(err, os.RemoveAll(temporary)) }()
+	defer func() { err = errors.Join(err, d.disk().RemoveAll(temporary)) }()
 	rows, err := d.createAndOpen(d.path(fillingSuffix))
 	if err != nil {
 		return err

@@ -125,12 +125,12 @@ func (d *Dir) prepare() error {
 // refuseOther refuses to begin an empty store beside one of another engine: whoever
 // changed the engine means to keep the state.
 func (d *Dir) refuseOther() error {
-	if _, err := os.Stat(d.path("")); !errors.Is(err, os.ErrNotExist) {
+	if _, err := d.disk().Stat(d.path("")); !errors.Is(err, os.ErrNotExist) {
 		return err
 	}
 	for _, other := range []string{EngineBadger, EnginePebble} {
-		_, whole := os.Stat(filepath.Join(d.DataDir, other))
-		_, converted := os.Stat(filepath.Join(d.DataDir, other+convertedSuffix))
+		_, whole := d.disk().Stat(filepath.Join(d.DataDir, other))
+		_, converted := d.disk().Stat(filepath.Join(d.DataDir, other+convertedSuffix))
 		if whole == nil || converted == nil {
 			return fmt.Errorf("%s holds a store of engine %s: convert it (quartet store convert), or start it with --engine=%[2]s", d.DataDir, other)
 		}
@@ -160,7 +160,7 @@ func (d *Dir) createRows(dir string) error {
 		return err
 	}
 	if d.Engine != EngineMemory {
-		if err := keepOutFormat1(dir); err != nil {
+		if err := d.keepOutFormat1(dir); err != nil {
 			return err
 		}
 	}
@@ -177,7 +177,7 @@ func (d *Dir) createAndOpen(dir string) (*rowstore.Store, error) {
 // openRows opens the store in dir. The caller must replay it.
 func (d *Dir) openRows(dir string) (*rowstore.Store, error) {
 	return rowstore.Open(rowstore.Config{
-		FS: d.fs(), Dir: dir, BufferBytes: d.BufferBytes, LookupBytes: d.LookupBytes,
+		FS: d.fs(), Dir: dir, SegmentBytes: d.SegmentBytes, BufferBytes: d.BufferBytes, LookupBytes: d.LookupBytes,
 		OpenIndex: func(dir string) (engine.Engine, error) {
 			e, err := d.OpenEngine(dir)
 			if err == nil && d.WrapIndex != nil {
@@ -216,6 +216,7 @@ func (d *Dir) openEngine(dir string, isFormat1 bool) (engine.Engine, error) {
 		if isFormat1 {
 			return format1.OpenPebble(dir, profile, d.Log)
 		}
+		profile.FS = d.FS // without the guard, because a refused write makes Pebble end the process
 		return pebble.Open(dir, profile, d.Log)
 	}
 	profile := badger.DefaultConfig()

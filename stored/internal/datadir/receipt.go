@@ -2,12 +2,11 @@ package datadir
 
 import (
 	"encoding/binary"
-	"errors"
 	"hash/crc32"
-	"os"
 	"path/filepath"
 
 	"github.com/quartet-kv/quartet/proto/consensuspb"
+	"github.com/quartet-kv/quartet/services/filesys"
 )
 
 // receiptName is a file in the store's directory. It holds the four numbers of a consensuspb.Receipt,
@@ -26,12 +25,7 @@ func (d *Dir) SaveReceipt(r *consensuspb.Receipt) error {
 	for _, n := range []uint64{r.MemberId, r.Epoch, r.History, r.Index} {
 		raw = binary.BigEndian.AppendUint64(raw, n)
 	}
-	f, err := os.OpenFile(filepath.Join(d.path(""), receiptName), os.O_WRONLY|os.O_CREATE, 0o600)
-	if err != nil {
-		return err
-	}
-	_, err = f.Write(binary.BigEndian.AppendUint32(raw, crc32.ChecksumIEEE(raw)))
-	return errors.Join(err, f.Close())
+	return filesys.WriteFile(d.disk(), filepath.Join(d.path(""), receiptName), 0, binary.BigEndian.AppendUint32(raw, crc32.ChecksumIEEE(raw)))
 }
 
 // Receipt returns what SaveReceipt wrote, or nil if the file is missing or corrupt.
@@ -39,7 +33,7 @@ func (d *Dir) Receipt() *consensuspb.Receipt {
 	if d.Engine == EngineMemory {
 		return nil
 	}
-	raw, err := os.ReadFile(filepath.Join(d.path(""), receiptName))
+	raw, err := filesys.ReadFile(d.disk(), filepath.Join(d.path(""), receiptName))
 	if err != nil || len(raw) != receiptBytes+crc32.Size || binary.BigEndian.Uint32(raw[receiptBytes:]) != crc32.ChecksumIEEE(raw[:receiptBytes]) {
 		return nil
 	}

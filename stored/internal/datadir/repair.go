@@ -155,7 +155,7 @@ func (d *Dir) withRepair(proceed ProceedFunc, use func(*rowstore.Repair) error) 
 }
 
 func (d *Dir) rowsConfig(dir string) rowstore.Config {
-	return rowstore.Config{FS: d.fs(), Dir: dir, BufferBytes: d.BufferBytes, LookupBytes: d.LookupBytes, OpenIndex: d.OpenEngine}
+	return rowstore.Config{FS: d.fs(), Dir: dir, SegmentBytes: d.SegmentBytes, BufferBytes: d.BufferBytes, LookupBytes: d.LookupBytes, OpenIndex: d.OpenEngine}
 }
 
 func retentionOf(rows engine.Reader) (rowstore.Retention, error) {

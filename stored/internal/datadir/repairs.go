@@ -2,12 +2,10 @@ package datadir
 
 import (
 	"encoding/json"
-	"os"
-	"path/filepath"
 	"slices"
-	"strings"
 	"time"
 
+	"github.com/quartet-kv/quartet/services/filesys"
 	"github.com/quartet-kv/quartet/stored/internal/checked"
 )
 
@@ -50,12 +48,7 @@ func (d *Dir) Repairs() (r Repairs, err error) {
 }
 
 // Kept returns the directories of the replaced stores that only an operator may remove.
-func (d *Dir) Kept() (paths []string) {
-	entries, _ := os.ReadDir(d.DataDir) // a missing directory holds none
-	for _, e := range entries {
-		if strings.Contains(e.Name(), keptSuffix) {
-			paths = append(paths, filepath.Join(d.DataDir, e.Name()))
-		}
-	}
+func (d *Dir) Kept() []string {
+	paths, _ := filesys.Match(d.disk(), d.DataDir, "*"+keptSuffix+"*") // the list is only informative
 	return paths
 }

@@ -45,12 +45,12 @@ func (d *Dir) CheckRoom(bytes int64) error {
 	return err
 }
 
-func (d *Dir) free() (int64, error) {
-	measure := diskspace.Free
+func (d *Dir) free() (free int64, err error) {
 	if d.FreeSpace != nil {
-		measure = d.FreeSpace
+		free, err = d.FreeSpace(d.DataDir)
+	} else {
+		free, err = diskspace.Free(d.disk(), d.DataDir)
 	}
-	free, err := measure(d.DataDir)
 	if err != nil {
 		return 0, fmt.Errorf("free space of %s: %w", d.DataDir, err)
 	}

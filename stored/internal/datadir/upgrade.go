@@ -7,8 +7,7 @@ import (
 	"os"
 	"path/filepath"
 
-	"github.com/cockroachdb/pebble/v2/vfs"
-
+	"github.com/quartet-kv/quartet/services/filesys"
 	"github.com/quartet-kv/quartet/stored/internal/engine"
 	"github.com/quartet-kv/quartet/stored/internal/engine/format1"
 	"github.com/quartet-kv/quartet/stored/internal/mvcc"
@@ -28,8 +27,8 @@ import (
 
 // IsFormat1 reports whether the store exists and has data format 1.
 func (d *Dir) IsFormat1() bool {
-	_, err := os.Stat(d.path(""))
-	return d.Engine != EngineMemory && err == nil && !rowstore.Exists(vfs.Default, d.path(""))
+	_, err := d.disk().Stat(d.path(""))
+	return d.Engine != EngineMemory && err == nil && !rowstore.Exists(d.disk(), d.path(""))
 }
 
 // openFormat1 opens the engine as the sole copy of its rows.
@@ -44,22 +43,22 @@ func (d *Dir) openFormat1() (Reader, error) {
 // Upgrade converts the store from format 1 to format 3.
 func (d *Dir) Upgrade(proceed ProceedFunc) error {
 	if err := d.copyFormat1(proceed); err != nil {
-		return errors.Join(fmt.Errorf("convert %s to data format 3 (it still has format 1): %w", d.path(""), err), os.RemoveAll(d.path(fillingSuffix)))
+		return errors.Join(fmt.Errorf("convert %s to data format 3 (it still has format 1): %w", d.path(""), err), d.disk().RemoveAll(d.path(fillingSuffix)))
 	}
 	return d.activate(format1Suffix)
 }
 
 // finishUpgrade deals with a conversion or a state transfer that was killed between its renames.
 func (d *Dir) finishUpgrade() error {
-	if _, err := os.Stat(d.path(convertedSuffix)); err != nil {
+	if _, err := d.disk().Stat(d.path(convertedSuffix)); err != nil {
 		return ignoreNotExist(err)
 	}
-	if _, err := os.Stat(d.path("")); errors.Is(err, os.ErrNotExist) {
+	if _, err := d.disk().Stat(d.path("")); errors.Is(err, os.ErrNotExist) {
 		return d.rename(convertedSuffix, "")
 	} else if err != nil {
 		return err
 	}
-	if err := os.RemoveAll(d.path(fillingSuffix)); err != nil {
+	if err := d.disk().RemoveAll(d.path(fillingSuffix)); err != nil {
 		return err
 	}
 	empty, err := d.isEmptySubstitute()
@@ -78,7 +77,7 @@ func (d *Dir) finishUpgrade() error {
 // isEmptySubstitute reports whether release 0.1.0 was started between the last two renames of a
 // conversion, and has created a store that is still empty.
 func (d *Dir) isEmptySubstitute() (bool, error) {
-	if _, err := os.Stat(d.path(format1Suffix)); err != nil {
+	if _, err := d.disk().Stat(d.path(format1Suffix)); err != nil {
 		return false, ignoreNotExist(err)
 	}
 	e, err := d.openFormat1()
@@ -141,14 +140,9 @@ func asCopyError(err error) error {
 
 // keepOutFormat1 makes release 0.1.0 refuse a directory of format 3. That release would otherwise
 // start an empty engine in it.
-func keepOutFormat1(dir string) error {
+func (d *Dir) keepOutFormat1(dir string) error {
 	for name, content := range format1.RefusalFiles() {
-		f, err := os.OpenFile(filepath.Join(dir, name), os.O_WRONLY|os.O_CREATE|os.O_TRUNC, 0o600)
-		if err != nil {
-			return err
-		}
-		_, err = f.Write(content)
-		if err := errors.Join(err, f.Sync(), f.Close()); err != nil {
+		if err := filesys.WriteFile(d.disk(), filepath.Join(dir, name), os.O_TRUNC|os.O_SYNC, content); err != nil {
 			return err
 		}
 	}

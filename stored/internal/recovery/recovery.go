@@ -47,6 +47,13 @@ const (
 	Removed
 )
 
+func (f Fault) String() string {
+	return [...]string{
+		SlowStart: "slow start", BadIndex: "bad index", StaleManifest: "stale manifest", Corrupt: "corrupt", Diverged: "diverged",
+		Truncated: "truncated log", Mismatch: "mismatch", Removed: "removed files",
+	}[f]
+}
+
 // Contradicted reports whether the store's files are intact, and hold data that the cluster does not have.
 func (f Fault) Contradicted() bool { return f == Diverged || f == Mismatch }
 
@@ -160,6 +167,14 @@ const (
 	// Verify reads the whole store, and ends the fencing if it is intact.
 	Verify
 )
+
+func (a Action) String() string {
+	return [...]string{
+		Wait: "wait", Refuse: "refuse", Open: "open", Rebuild: "rebuild", Fence: "fence", Replay: "replay", Copy: "copy",
+		RemoveAndCopy: "remove and copy", TakeTurn: "take turn", Reopen: "reopen", Survey: "survey", Excise: "excise", Rewind: "rewind",
+		Verify: "verify",
+	}[a]
+}
 
 // Decision is an Action with its details.
 type Decision struct {

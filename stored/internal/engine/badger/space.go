@@ -5,6 +5,8 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/cockroachdb/pebble/v2/vfs"
+
 	"github.com/quartet-kv/quartet/stored/internal/diskspace"
 )
 
@@ -21,7 +23,7 @@ const (
 
 // checkSpace returns an error unless the disk has room for bytes and for Badger to flush a memtable.
 func (e *Engine) checkSpace(bytes int64) error {
-	free, err := diskspace.Free(e.dir)
+	free, err := diskspace.Free(vfs.Default, e.dir)
 	if err != nil {
 		return fmt.Errorf("read the free space of %s: %w", e.dir, err)
 	}

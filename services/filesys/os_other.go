@@ -1,6 +1,8 @@
 //go:build !linux
 
-package raftlog
+package filesys
+
+func (f file) SyncData() error { return f.Sync() }
 
 func (f file) Allocate(size int64) error { return f.Truncate(size) }
 

@@ -1,4 +1,4 @@
-package raftlog
+package filesys
 
 import (
 	"errors"
@@ -16,7 +16,7 @@ func (f file) Evict() error {
 	return os.NewSyscallError("fadvise", err)
 }
 
-func (f file) Sync() error {
+func (f file) SyncData() error {
 	for {
 		err := syscall.Fdatasync(int(f.Fd()))
 		if !errors.Is(err, syscall.EINTR) {
