@@ -7,6 +7,7 @@ import (
 	"math/rand/v2"
 	"slices"
 	"strings"
+	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	clientv3 "go.etcd.io/etcd/client/v3"
@@ -44,6 +45,9 @@ func (s *scene) wipe(member string, interrupt bool) error {
 		return err
 	})
 }
+
+// callWithin is longer than any change of leader.
+const callWithin = 15 * time.Second
 
 // logsNext returns a condition that holds once a process has logged text after this call.
 func (s *scene) logsNext(process, text string) func() bool {

@@ -137,7 +137,7 @@ func TestTwoWipedMembersWaitForTheOperator(t *testing.T) {
 	tier.Long.Require(t)
 	inBothModes(t, trial{script: func(t *testing.T, s *scene) {
 		ctx := stepContext(t)
-		must(t, until(ctx, "some writes", func() bool { return s.watchers[0].reached.Load() > 100 }))
+		must(t, until(ctx, "some writes", func() bool { return s.load.Seen() > 100 }))
 		survivor := leaderOf(t, s)
 		wiped := slices.DeleteFunc(slices.Clone(s.Members()), func(m harness.Member) bool { return m == survivor })
 		for _, m := range wiped {
@@ -198,7 +198,7 @@ func TestEmptyMembersFormOneCluster(t *testing.T) {
 			startWaiting(t, s, names[1])
 			must(t, s.RestartMember(names[2]))
 			must(t, s.waitIntact(ctx))
-			must(t, until(ctx, "some writes", func() bool { return s.watchers[0].reached.Load() > 100 }))
+			must(t, until(ctx, "some writes", func() bool { return s.load.Seen() > 100 }))
 		}
 		t.Run(order, func(t *testing.T) { inBothModes(t, trial{prepare: prepare, script: script}) })
 	}

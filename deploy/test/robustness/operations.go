@@ -21,22 +21,12 @@ import (
 
 // What operators do while clients are at work.
 
-// compact forgets what every watcher has seen.
+// compact compacts the history that every watcher has received.
 func compact(_ context.Context, s *scene, _ *rand.Rand, say func(string, ...any)) error {
-	seen := s.watchers[0].reached.Load()
-	for _, w := range s.watchers {
-		seen = min(seen, w.reached.Load())
-	}
-	say("at %d", seen)
-	if seen <= s.compacted {
-		return nil
-	}
-	return s.operate(func(ctx context.Context, cl *clientv3.Client) error {
-		if _, err := cl.Compact(ctx, seen); err != nil {
-			return err
-		}
-		s.compacted = seen
-		return nil
+	return s.operate(func(ctx context.Context, _ *clientv3.Client) error {
+		revision, err := s.load.Compact(ctx)
+		say("at %d", revision)
+		return err
 	})
 }
 

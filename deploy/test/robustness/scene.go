@@ -12,6 +12,7 @@ import (
 
 	"github.com/quartet-kv/quartet/deploy/harness"
 	"github.com/quartet-kv/quartet/deploy/machines"
+	"github.com/quartet-kv/quartet/deploy/test/workload"
 )
 
 const members = 3
@@ -20,13 +21,11 @@ const members = 3
 // are on the loopback, and share a disk that does nothing wrong.
 type scene struct {
 	*harness.Cluster
-	network  *machines.Network
-	hosts    map[string]*machines.Host // m1 m2 m3, and in split g1 g2 g3 nats
-	disks    []*machines.Disk          // of m1 m2 m3
-	engines  map[string]string         // of stores that have another than the first
-	watchers []*watcher
-	// compacted is the newest revision whose past is gone.
-	compacted int64
+	network *machines.Network
+	hosts   map[string]*machines.Host // m1 m2 m3, and in split g1 g2 g3 nats
+	disks   []*machines.Disk          // of m1 m2 m3
+	engines map[string]string         // of stores that have another than the first
+	load    *workload.Workload
 }
 
 // start starts a cluster in dir, on machines of its own if asked for.

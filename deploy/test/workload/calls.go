@@ -1,32 +1,28 @@
-package robustness
+package workload
 
 import (
 	"context"
 	"fmt"
 	"math"
 	"math/rand/v2"
-	"slices"
 	"sync"
 	"time"
 
 	"github.com/anishathalye/porcupine"
 	clientv3 "go.etcd.io/etcd/client/v3"
-	"go.uber.org/zap"
 	"google.golang.org/grpc"
 
 	"github.com/quartet-kv/quartet/services/clock"
 )
 
 const (
-	prefix  = "robust/"
 	clients = 6
-	// groupLasts is how long a group is in use, before the next takes its place.
-	groupLasts = time.Second
+	// groupPauses is how long a group is in use, in pauses between two calls.
+	groupPauses = 250
 	// lookEvery says of how many calls one is a serializable read.
 	lookEvery = 12
 	// callWithin is longer than any change of leader.
 	callWithin = 15 * time.Second
-	callPause  = 4 * time.Millisecond
 	// backMax bounds how many revisions a read of the past goes back.
 	backMax = 100
 )
@@ -45,35 +41,23 @@ type load struct {
 	clouded map[group]bool
 }
 
-// client is one that prefers the nth endpoint and knows the others.
-func client(c *scene, n int) (*clientv3.Client, error) {
-	eps := c.Endpoints()
-	first := n % len(eps)
-	return clientv3.New(clientv3.Config{Endpoints: slices.Concat(eps[first:], eps[:first]), MaxUnaryRetries: 1, Logger: zap.NewNop()})
-}
-
-// startCalls lets clients call until ctx ends.
-func startCalls(ctx context.Context, c *scene, seed uint64) (*load, error) {
-	l := &load{began: time.Now(), clouded: make(map[group]bool)}
-	for id := range clients {
-		cl, err := client(c, id)
-		if err != nil {
-			return nil, err
-		}
-		l.clients.Go(func() {
-			defer cl.Close()
-			u := &user{load: l, id: id, conn: cl.ActiveConnection(), r: rand.New(rand.NewPCG(seed, uint64(id)))}
+// startCalls lets each client call until ctx ends.
+func (w *Workload) startCalls(ctx context.Context, all []*clientv3.Client) {
+	w.load = &load{began: time.Now(), clouded: make(map[group]bool)}
+	for id, cl := range all {
+		w.load.clients.Go(func() {
+			u := &user{load: w.load, id: id, conn: cl.ActiveConnection(), r: rand.New(rand.NewPCG(w.config.Seed, uint64(id)))}
 			for n := 0; ctx.Err() == nil; n++ {
-				if g := group(time.Since(l.began) / groupLasts); u.r.IntN(lookEvery) == 0 {
+				g := w.firstGroup() + group(time.Since(u.began)/(groupPauses*w.config.Pause))
+				if u.r.IntN(lookEvery) == 0 && !w.config.LinearizableOnly {
 					u.look(g)
 				} else {
 					u.call(u.choose(g, fmt.Sprintf("%d-%d", id, n)))
 				}
-				_ = clock.Sleep(ctx, callPause)
+				_ = clock.Sleep(ctx, w.config.Pause)
 			}
 		})
 	}
-	return l, nil
 }
 
 // user is one of the clients.

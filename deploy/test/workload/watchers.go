@@ -1,9 +1,8 @@
-package robustness
+package workload
 
 import (
 	"context"
 	"fmt"
-	"sync"
 	"sync/atomic"
 	"time"
 
@@ -24,6 +23,7 @@ type change struct {
 // others once it is done.
 type watcher struct {
 	name     string
+	prefix   string
 	last     string // key whose change ends it
 	changes  []change
 	progress int64 // it was told that it has everything up to here
@@ -31,30 +31,20 @@ type watcher struct {
 	reached  atomic.Int64 // revision of the newest change, for anybody
 }
 
-// startWatchers lets one client watch at each endpoint until the key last is
-// written, or ctx ends.
-func startWatchers(ctx context.Context, s *scene, last string) (*sync.WaitGroup, error) {
-	var done sync.WaitGroup
-	for n, endpoint := range s.Endpoints() {
-		cl, err := client(s, n)
-		if err != nil {
-			return nil, err
-		}
-		w := &watcher{name: "the watcher at " + endpoint, last: last}
-		s.watchers = append(s.watchers, w)
-		done.Go(func() {
-			defer cl.Close()
-			w.follow(ctx, cl, 1)
-		})
+// startWatchers lets each client watch until the last key is written or ctx ends.
+func (w *Workload) startWatchers(ctx context.Context, all []*clientv3.Client) {
+	for _, cl := range all {
+		one := &watcher{name: "the watcher at " + cl.Endpoints()[0], prefix: w.prefix(), last: w.lastKey()}
+		w.watchers = append(w.watchers, one)
+		w.watching.Go(func() { one.follow(ctx, cl, w.first) })
 	}
-	return &done, nil
 }
 
 // follow watches from a revision on.
 func (w *watcher) follow(ctx context.Context, cl *clientv3.Client, from int64) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	events := cl.Watch(ctx, prefix, clientv3.WithPrefix(), clientv3.WithRev(from), clientv3.WithPrevKV())
+	events := cl.Watch(ctx, w.prefix, clientv3.WithPrefix(), clientv3.WithRev(from), clientv3.WithPrevKV())
 	tick := time.NewTicker(askProgressEvery)
 	defer tick.Stop()
 	for {

@@ -1,4 +1,4 @@
-package robustness
+package workload
 
 import (
 	"fmt"
@@ -14,7 +14,11 @@ const keys = 4
 // is looked for in each by itself, and an hour is no harder than its worst second.
 type group int
 
-func (g group) key(n int) string { return fmt.Sprintf(prefix+"%d/%d", g, n) }
+// groupsMax is the number of groups that belong to one workload.
+const groupsMax = 1 << 20
+
+func (g group) prefix() string   { return fmt.Sprintf("robust/%d/", g/groupsMax) }
+func (g group) key(n int) string { return fmt.Sprintf("%s%d/%d", g.prefix(), g%groupsMax, n) }
 func (g group) lease() int64     { return int64(g) + 1 }
 
 // span is the keys of a group from one up to another, which is left out.

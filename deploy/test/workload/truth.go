@@ -1,4 +1,4 @@
-package robustness
+package workload
 
 import (
 	"cmp"
@@ -7,7 +7,6 @@ import (
 	"slices"
 
 	"github.com/anishathalye/porcupine"
-	clientv3 "go.etcd.io/etcd/client/v3"
 )
 
 // truth is the history that the cluster has in the end.
@@ -18,16 +17,16 @@ type truth struct {
 	wrote map[string][]int64
 }
 
-// readTruth reads every change up to that of the key last. What was compacted is as
-// one of the watchers saw it: the others and what clients were told must agree.
-func readTruth(ctx context.Context, cl *clientv3.Client, last string, compacted int64, saw *watcher) (*truth, error) {
-	w := &watcher{name: "the last watcher", last: last}
-	w.follow(ctx, cl, compacted+1)
-	if len(w.findings) > 0 {
-		return nil, fmt.Errorf("%v", w.findings)
+// readTruth reads every change up to that of the last key. It takes the compacted changes from the first watcher, which
+// is then compared with the other watchers and with the answers to the calls.
+func (w *Workload) readTruth(ctx context.Context) (*truth, error) {
+	final, saw := &watcher{name: "the last watcher", prefix: w.prefix(), last: w.lastKey()}, w.watchers[0].changes
+	final.follow(ctx, w.clients[0], w.compacted+1)
+	if len(final.findings) > 0 {
+		return nil, fmt.Errorf("%v", final.findings)
 	}
-	old, _ := slices.BinarySearchFunc(saw.changes, compacted+1, func(c change, r int64) int { return int(c.revision - r) })
-	return truthOf(slices.Concat(saw.changes[:old], w.changes)), nil
+	old, _ := slices.BinarySearchFunc(saw, w.compacted+1, func(c change, r int64) int { return int(c.revision - r) })
+	return truthOf(slices.Concat(saw[:old], final.changes)), nil
 }
 
 func truthOf(changes []change) *truth {

@@ -1,4 +1,4 @@
-package robustness
+package workload
 
 import (
 	"fmt"
@@ -90,11 +90,11 @@ func TestTrueStoryPasses(t *testing.T) {
 		}
 		is, l := truthOf(s.changes), s.load()
 		history := is.resolve(l.history)
-		expect(t, fmt.Sprintf("without %b", lost), slices.Concat(is.prevs(), is.answered(l), inOrder(history), groupLinearizable(t, history)), "")
+		expect(t, fmt.Sprintf("without %b", lost), slices.Concat(is.prevs(), is.answered(l), inOrder(history), linearizable(history, t.ArtifactDir())), "")
 		for i := range history {
 			history[i].Call = -history[i].Call
 		}
-		expect(t, fmt.Sprintf("at one time, without %b", lost), groupLinearizable(t, history), "")
+		expect(t, fmt.Sprintf("at one time, without %b", lost), linearizable(history, t.ArtifactDir()), "")
 	}
 }
 
@@ -125,7 +125,7 @@ func TestModelCatches(t *testing.T) {
 	} {
 		s := trueStory()
 		spoil(s)
-		expect(t, name, linearizable(t, truthOf(s.changes).resolve(s.load().history)), "not linearizable")
+		expect(t, name, linearizable(truthOf(s.changes).resolve(s.load().history), t.ArtifactDir()), "not linearizable")
 	}
 }
 

@@ -1,4 +1,4 @@
-package robustness
+package workload
 
 import (
 	"context"
@@ -22,29 +22,24 @@ const (
 // holding is clients that hold leases and look whether they last.
 type holding struct {
 	clients sync.WaitGroup
+	pause   func(context.Context) error
 
 	mu       sync.Mutex
 	ended    int
 	findings []string
 }
 
-// startLeases lets clients hold one lease after another until ctx ends.
-func startLeases(ctx context.Context, s *scene, seed uint64) (*holding, error) {
-	h := &holding{}
-	for id := range holders {
-		cl, err := client(s, id)
-		if err != nil {
-			return nil, err
-		}
-		h.clients.Go(func() {
-			defer cl.Close()
-			r := rand.New(rand.NewPCG(seed, uint64(clients+id)))
-			for n := 0; pause(ctx) == nil; n++ { // a full store refuses at once
-				h.hold(ctx, cl, r, fmt.Sprintf(prefix+"leased/%d/%d", id, n))
+// startLeases lets each client hold one lease after another until ctx ends.
+func (w *Workload) startLeases(ctx context.Context, all []*clientv3.Client) {
+	w.holding = &holding{pause: w.pause}
+	for id, cl := range all {
+		w.holding.clients.Go(func() {
+			r := rand.New(rand.NewPCG(w.config.Seed, uint64(clients+id)))
+			for n := 0; w.pause(ctx) == nil; n++ { // a full store refuses at once
+				w.holding.hold(ctx, cl, r, fmt.Sprintf("%sleased/%d/%d", w.prefix(), id, n))
 			}
 		})
 	}
-	return h, nil
 }
 
 // hold grants a lease, renews it some times, and waits for its end.
@@ -75,7 +70,7 @@ func (h *holding) hold(ctx context.Context, cl *clientv3.Client, r *rand.Rand, k
 			lasts = asked.Add(time.Duration(renewed.TTL) * time.Second)
 		}
 	}
-	for pause(ctx) == nil {
+	for h.pause(ctx) == nil {
 		if resp, err := cl.Get(ctx, key); err == nil && len(resp.Kvs) == 0 {
 			h.gone(key, lasts)
 			return

@@ -1,0 +1,163 @@
+package workload
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+	"sync"
+	"time"
+
+	clientv3 "go.etcd.io/etcd/client/v3"
+	"go.uber.org/zap"
+	"google.golang.org/grpc"
+
+	"github.com/quartet-kv/quartet/services/clock"
+)
+
+const (
+	defaultPause = 4 * time.Millisecond
+	// pollPauseMin is the shortest pause of a client that waits for a condition.
+	pollPauseMin = 50 * time.Millisecond
+)
+
+// Config describes a workload.
+type Config struct {
+	Endpoints   []string
+	DialOptions []grpc.DialOption
+	Seed        uint64
+	// Number keeps the keys and leases of several workloads on one cluster apart.
+	Number int
+	// Pause is the time between two calls of a client; 0 selects 4 ms.
+	Pause time.Duration
+	// LinearizableOnly omits the serializable reads. After a loss of writes they may show the lost history.
+	LinearizableOnly bool
+}
+
+// Workload is a set of running clients with their records.
+type Workload struct {
+	config   Config
+	clients  []*clientv3.Client
+	first    int64 // revision of the first change
+	load     *load
+	holding  *holding
+	watchers []*watcher
+	watching sync.WaitGroup
+	// compacted is the newest revision that may have been compacted.
+	compacted int64
+
+	stopCalls, stopWatchers context.CancelFunc
+}
+
+// Start waits until the cluster accepts a write, and starts the clients. They run until Stop is called or ctx ends.
+// The caller must call Close, unless there is an error.
+func Start(ctx context.Context, c Config) (*Workload, error) {
+	c.Pause = cmp.Or(c.Pause, defaultPause)
+	w := &Workload{config: c}
+	for i := range 1 + len(c.Endpoints) + clients + holders {
+		if err := w.addClient(i); err != nil {
+			w.closeClients()
+			return nil, err
+		}
+	}
+	// The key is outside the watched prefix, because a repeated put may take effect late.
+	begun, err := w.put(ctx, "workload")
+	if err != nil {
+		w.closeClients()
+		return nil, err
+	}
+	w.first, w.compacted = begun+1, begun
+	ctx, w.stopWatchers = context.WithCancel(ctx)
+	watchers, others := w.clients[1:1+len(c.Endpoints)], w.clients[1+len(c.Endpoints):]
+	w.startWatchers(ctx, watchers)
+	ctx, w.stopCalls = context.WithCancel(ctx)
+	w.startCalls(ctx, others[:clients])
+	w.startLeases(ctx, others[clients:])
+	return w, nil
+}
+
+// addClient adds a client that prefers the nth endpoint and knows the others.
+func (w *Workload) addClient(n int) error {
+	all := w.config.Endpoints
+	first := n % len(all)
+	cl, err := clientv3.New(clientv3.Config{
+		Endpoints: slices.Concat(all[first:], all[:first]), DialOptions: w.config.DialOptions, MaxUnaryRetries: 1, Logger: zap.NewNop(),
+	})
+	if err == nil {
+		w.clients = append(w.clients, cl)
+	}
+	return err
+}
+
+// put writes a key until that succeeds, and returns the revision.
+func (w *Workload) put(ctx context.Context, key string) (int64, error) {
+	for {
+		call, cancel := context.WithTimeout(ctx, callWithin)
+		resp, err := w.clients[0].Put(call, key, "marker")
+		cancel()
+		if err == nil {
+			return resp.Header.Revision, nil
+		}
+		if w.pause(ctx) != nil {
+			return 0, fmt.Errorf("put %s: %w", key, err)
+		}
+	}
+}
+
+func (w *Workload) pause(ctx context.Context) error {
+	return clock.Sleep(ctx, max(w.config.Pause, pollPauseMin))
+}
+
+func (w *Workload) firstGroup() group { return group(w.config.Number * groupsMax) }
+
+func (w *Workload) prefix() string { return w.firstGroup().prefix() }
+
+// lastKey is written at the end, so that the watchers know when they have everything.
+func (w *Workload) lastKey() string { return w.prefix() + "~" }
+
+// Seen returns the revision up to which all watchers have received the changes.
+func (w *Workload) Seen() int64 {
+	seen := w.watchers[0].reached.Load()
+	for _, other := range w.watchers {
+		seen = min(seen, other.reached.Load())
+	}
+	return seen
+}
+
+// Compact compacts the history that all watchers have received, and returns the revision. It returns 0 if there is
+// nothing to compact. It must not run concurrently with itself or with Check.
+func (w *Workload) Compact(ctx context.Context) (int64, error) {
+	seen := w.Seen()
+	if seen <= w.compacted {
+		return 0, nil
+	}
+	w.compacted = seen // a failed call may take effect too
+	_, err := w.clients[0].Compact(ctx, seen)
+	return seen, err
+}
+
+// Stop ends the calls, and waits for those that have begun. The watchers continue until Check or Close.
+func (w *Workload) Stop() {
+	w.stopCalls()
+	w.load.clients.Wait()
+	w.holding.clients.Wait()
+}
+
+// String counts the calls. It may be called after Stop.
+func (w *Workload) String() string {
+	return fmt.Sprintf("%d calls, %d without an answer, %d leases", len(w.load.history)+len(w.load.looks), w.load.unknown, w.holding.ended)
+}
+
+// Close ends all clients.
+func (w *Workload) Close() {
+	w.stopWatchers()
+	w.closeClients()
+	w.Stop()
+	w.watching.Wait()
+}
+
+func (w *Workload) closeClients() {
+	for _, cl := range w.clients {
+		_ = cl.Close() // the error is that of a canceled context
+	}
+}
