@@ -60,11 +60,9 @@ func ForceNewCluster(consensusDir, storeDir string, log *slog.Logger) (r consens
 		return consensusd.ForceNewCluster(consensusDir, log)
 	}
 	switch store, err := stored.Position(storeDir, log); {
-	case errors.Is(err, durable.ErrLocked):
-		return r, fmt.Errorf("stop the member first: %w", err)
 	case errors.Is(err, stored.ErrCorrupt):
 		return r, fmt.Errorf("%w: %w", consensusd.ErrIncomplete, err)
-	case err != nil: // the next start rebuilds a bad index
+	case err != nil: // a separate stored may be running, and the next start rebuilds a bad index
 		log.Warn("reading the position of the store failed; only the Raft log is checked", "err", err)
 		return consensusd.ForceNewCluster(consensusDir, log)
 	default:

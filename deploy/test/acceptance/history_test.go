@@ -12,6 +12,8 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/quartet-kv/quartet/deploy/harness"
+	"github.com/quartet-kv/quartet/proto/storepb"
+	"github.com/quartet-kv/quartet/services/dial"
 	"github.com/quartet-kv/quartet/services/version"
 )
 
@@ -93,14 +95,16 @@ func TestStoreDoesNotFollowASecondBootstrap(t *testing.T) {
 		}
 		all := tg.Endpoints()
 		waitListed(t, tg)
+		// A store uses its fallbacks only after its own member has confirmed it, so it keeps running from here on.
+		noError(t, tg.Terminate(testContext(t), "stored-3"))
+		noError(t, tg.RestartWith("stored-3", "--member-consensus="+address["consensusd-1"]+","+address["consensusd-2"]))
 		putAt(t, tg, all[2], "k", "first")
-		wantValue(t, tg, all[2], "k", "first")
+		waitStoreHasAKey(t, address["stored-3"])
 		var lost []string
 		for _, daemon := range []string{"consensusd", "stored", "leased", "gatewayd"} {
 			lost = append(lost, daemon+"-1", daemon+"-2")
 		}
 		killAll(t, tg, "gatewayd-3", "leased-3")
-		noError(t, tg.Terminate(testContext(t), "stored-3"))
 		killAll(t, tg, append(lost, "consensusd-3")...)
 		for _, m := range []string{"m1", "m2"} {
 			noError(t, os.RemoveAll(filepath.Join(tg.DataDir("quartet"), m)))
@@ -111,7 +115,6 @@ func TestStoreDoesNotFollowASecondBootstrap(t *testing.T) {
 		for i := range 100 { // the new log grows beyond the position of the store
 			putAt(t, tg, all[0], "k", fmt.Sprint("second ", i))
 		}
-		noError(t, tg.RestartWith("stored-3", "--member-consensus="+address["consensusd-1"]+","+address["consensusd-2"]))
 		for ctx := testContext(t); !strings.Contains(tg.Log("stored-3"), otherHistory); time.Sleep(20 * time.Millisecond) {
 			if strings.Contains(tg.Log("consensusd-1")+tg.Log("consensusd-2"), "store=stored-3") {
 				t.Fatal("the surviving store is attached to the new log")
@@ -132,6 +135,20 @@ func TestStoreDoesNotFollowASecondBootstrap(t *testing.T) {
 		restartAll(t, tg, "consensusd-3", "leased-3", "gatewayd-3")
 		wantValue(t, tg, all[2], "k", "first")
 	}, harness.Split)
+}
+
+func waitStoreHasAKey(t *testing.T, address string) {
+	t.Helper()
+	dialer := dial.NewGRPC()
+	defer dialer.Close()
+	conn, err := dialer.Dial(address, dial.Control)
+	noError(t, err)
+	for ctx := testContext(t); ; time.Sleep(20 * time.Millisecond) {
+		if st, _ := storepb.NewStoreClient(conn).GetStatus(ctx, &storepb.GetStatusRequest{}); st.GetKeys() > 0 && !st.Unconfirmed {
+			return
+		}
+		noError(t, ctx.Err())
+	}
 }
 
 func noError(t *testing.T, err error) {
