@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"net"
 	"os"
 	"strings"
 	"sync"
@@ -51,6 +52,14 @@ type Deps struct {
 	Dialer   dial.Dialer
 	// Bus brings what stores applied; nil follows a store.
 	Bus bus.Subscriber
+	// Network opens the listeners; nil selects the operating system's sockets.
+	Network Network
+}
+
+// Network is an alternative to the operating system's sockets, such as a network in memory.
+type Network interface {
+	// Listen opens host:port or unix:path.
+	Listen(addr string) (net.Listener, error)
 }
 
 // Gatewayd is one gateway.

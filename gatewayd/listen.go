@@ -234,7 +234,7 @@ func (g *Gatewayd) listen() error {
 			one := opened[addr]
 			if one == nil || strings.HasSuffix(addr, ":0") { // port 0 is a different port each time
 				one = new(f)
-				if one.Listener, err = daemon.ListenFor(kind, addr, g.log); err != nil {
+				if one.Listener, err = g.listenAt(kind, addr); err != nil {
 					return err
 				}
 				opened[addr] = one
@@ -275,6 +275,13 @@ func (g *Gatewayd) listen() error {
 		return errors.Join(err, g.close())
 	}
 	return nil
+}
+
+func (g *Gatewayd) listenAt(kind socket.Kind, addr string) (net.Listener, error) {
+	if g.deps.Network != nil {
+		return g.deps.Network.Listen(addr)
+	}
+	return daemon.ListenFor(kind, addr, g.log)
 }
 
 func (g *Gatewayd) close() error {

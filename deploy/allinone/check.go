@@ -13,6 +13,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/quartet-kv/quartet/deploy/etcdflags"
+	"github.com/quartet-kv/quartet/deploy/internal/assembly"
 	"github.com/quartet-kv/quartet/services/socket"
 )
 
@@ -22,10 +23,9 @@ import (
 // directory are in use, because the process that the member replaces may still be running.
 func CheckMember(c etcdflags.Config, o Options) error {
 	const self = "local" // no daemon is dialed
-	m := &member{Config: c, Options: o, self: self}
-	consensus, store, lease, gateway := m.consensusConfig(), m.storeConfig(), m.leaseConfig(), m.gatewayConfig()
-	m.placeConsensus(&consensus)
-	gateway.Consensus = []string{self}
+	config := (&member{Config: c, Options: o}).config()
+	config.Locate(assembly.Location{Name: c.Name, Consensus: self, Store: self})
+	consensus := config.Consensus
 	var join error
 	if consensus.Join && !consensus.SelfHeal && len(consensus.Members) < 2 {
 		// consensusd would name its own flags.
@@ -37,7 +37,7 @@ func CheckMember(c etcdflags.Config, o Options) error {
 	if dataDir == nil {
 		dataDir = checkDataDir(c, o)
 	}
-	return errors.Join(dataDir, join, consensus.Validate(), store.Validate(), lease.Validate(), gateway.Validate(),
+	return errors.Join(dataDir, join, consensus.Validate(), config.Store.Validate(), config.Lease.Validate(), config.Gateway.Validate(),
 		checkPeerTLS(c), checkListeners(c, o))
 }
 

@@ -9,12 +9,10 @@ import (
 	"strconv"
 	"time"
 
-	"github.com/prometheus/client_golang/prometheus"
-
 	"github.com/quartet-kv/quartet/consensusd"
 	"github.com/quartet-kv/quartet/deploy/etcdflags"
+	"github.com/quartet-kv/quartet/deploy/internal/assembly"
 	"github.com/quartet-kv/quartet/deploy/internal/etcdimport"
-	"github.com/quartet-kv/quartet/gatewayd"
 	"github.com/quartet-kv/quartet/leased"
 	"github.com/quartet-kv/quartet/proto/consensuspb"
 	"github.com/quartet-kv/quartet/services/daemon"
@@ -103,9 +101,8 @@ func OpenMember(ctx context.Context, c etcdflags.Config, o Options, log *slog.Lo
 	if err := plan.Run(ctx, etcdimport.Network{Connect: network.connect, Listen: network.listeners}, log); err != nil {
 		return nil, errors.Join(err, network.close())
 	}
-	m := &member{Config: c, Options: o, log: log, registry: daemon.NewRegistry(), fabric: inproc.NewFabric(), network: network}
-	m.dialer = dial.Overlay(m.fabric, network.dialer)
-	daemons, err := m.daemons()
+	m := &member{Config: c, Options: o, log: log, network: network, fabric: inproc.NewFabric()}
+	daemons, err := m.open()
 	updatePlaceholder(c.DataDir, log) // also after a failure, so that the next run of a start script sees the present state
 	if err != nil {
 		return nil, err
@@ -116,117 +113,65 @@ func OpenMember(ctx context.Context, c etcdflags.Config, o Options, log *slog.Lo
 		return nil, err
 	}
 	network.dialer.SetLocal(local)
-	for _, d := range daemons {
-		d.Register(peer)
-	}
-	gateway, err := m.gateway()
-	if err != nil {
-		return nil, err
-	}
+	daemons.Register(peer)
 	run := func(ctx context.Context) error {
 		defer network.close()
 		defer peer.Stop()
-		stages := []daemon.Stage{network.listeners(append(slices.Clone(daemons), etcdimport.NewService(c.DataDir)))}
-		for _, d := range daemons { // order, state, time
-			stages = append(stages, daemon.Stage{d.Run})
-		}
-		return daemon.RunStages(ctx, append(stages, daemon.Stage{gateway.Run})...)
+		listeners := network.listeners(append(slices.Clone(daemons.Services), etcdimport.NewService(c.DataDir)))
+		return daemon.RunStages(ctx, listeners, daemon.Stage{daemons.Run})
 	}
-	return &Member{Run: run, Ready: gateway.Ready}, nil
+	return &Member{Run: run, Ready: daemons.Gateway.Ready}, nil
 }
 
-// member is one while it is put together.
+// member holds what OpenMember needs to open the daemons.
 type member struct {
 	etcdflags.Config
 	Options
-	log      *slog.Logger
-	registry *prometheus.Registry
+	log *slog.Logger
 	// self is the in-process address of this member's daemons. It does not depend on the peer URLs, which
-	// can change while the member runs. It is unique in the cluster, because leased names its session by it.
+	// can change while the member runs.
 	self    string
 	fabric  *inproc.Fabric
 	network *peerNetwork
-	dialer  dial.Dialer
-	// uniqueName is a name that no other member uses.
-	uniqueName string
 }
 
-func (m *member) daemons() ([]daemon.Service, error) {
+// open opens the daemons. It repeats the discovery of the members where the first result cannot be used.
+func (m *member) open() (daemons *assembly.Member, err error) {
 	if err := m.forceNewCluster(); err != nil {
 		return nil, err
 	}
 	if m.SelfHeal && m.HasData() && !consensusd.Begun(m.ConsensusDir()) { // etcd's old WAL has suppressed the discovery
-		var err error
 		if m.Members, err = m.Rediscover(); err != nil {
 			return nil, err
 		}
 	}
-	c, err := m.consensus()
+	registry := daemon.NewRegistry()
+	deps := assembly.Deps{
+		Log: m.log, Metrics: registry, Gatherer: registry, Dialer: dial.Overlay(m.fabric, m.network.dialer), Router: m.network.dialer,
+		Backup: m.backup(), Owner: m, Identify: m.identify,
+	}
+	daemons, err = assembly.Open(m.config(), deps)
 	if errors.Is(err, consensusd.ErrOtherFirstMembership) { // the first start crashed, perhaps after it had queried DNS
 		if m.Members, err = m.Rediscover(); err == nil {
-			c, err = m.consensus()
+			daemons, err = assembly.Open(m.config(), deps)
 		}
 	}
-	if err != nil {
-		return nil, err
-	}
-	m.identify(c.Membership())
-	sc := m.storeConfig()
-	sc.Name = m.uniqueName
-	s, err := stored.New(sc, stored.Deps{Log: m.log.With("daemon", "stored"), Metrics: m.metrics("stored"), Dialer: m.dialer})
-	if err != nil {
-		return nil, err
-	}
-	l, err := leased.New(m.leaseConfig(), leased.Deps{Log: m.log.With("daemon", "leased"), Metrics: m.metrics("leased"), Dialer: m.dialer})
-	if err != nil {
-		return nil, err
-	}
-	return []daemon.Service{c, s, l}, nil
+	return daemons, err
 }
 
-func (m *member) consensus() (*consensusd.Consensusd, error) {
-	cfg := m.consensusConfig()
-	m.placeConsensus(&cfg)
-	return consensusd.New(cfg, consensusd.Deps{
-		Log: m.log.With("daemon", "consensusd"), Metrics: m.metrics("consensusd"), Dialer: m.dialer, Router: m.network.dialer, Backup: m.backup(),
-		Owner: m,
-	})
-}
-
-func (m *member) gateway() (*gatewayd.Gatewayd, error) {
-	cfg := m.gatewayConfig()
-	m.placeGateway(&cfg)
-	return gatewayd.New(cfg, gatewayd.Deps{Log: m.log.With("daemon", "gatewayd"), Metrics: m.metrics("gatewayd"), Gatherer: m.gatherer(), Dialer: m.dialer})
-}
-
-// placeConsensus sets the configured membership. consensusd ignores it if a usable log exists.
-func (m *member) placeConsensus(cc *consensusd.Config) {
-	cc.Join, cc.MembersUnknown = m.Existing || m.SelfHeal && m.MustJoin(), m.DiscoverySkipped()
-	for _, row := range m.Members {
-		addr := etcdflags.Address(row.PeerURLs[0])
-		cc.Members = append(cc.Members, consensusd.Member{Name: row.Name, PeerURLs: row.PeerURLs, Consensus: addr, Store: addr, Lease: addr})
-	}
-}
-
-// placeGateway binds the gateway to the local member, whose name and ID can both change. The gateway
-// learns the other members from the local consensusd.
-func (m *member) placeGateway(cfg *gatewayd.Config) {
-	cfg.Consensus, cfg.LocalConsensus = []string{m.self}, m.self
-	cfg.Name, cfg.Member = m.uniqueName, gatewayd.LocalMember
-}
-
-// identify sets self and uniqueName from the log. With SelfHeal the member ID can be unknown or can change, so
-// the peer address takes its place.
+// identify sets self from the log, and returns the member's Location. With SelfHeal the member ID can be unknown or
+// can change, so the peer address takes its place.
 //
 // etcd lets members share a name, but gateways or stores with the same name close each other's sessions.
-// So uniqueName has the ID as a suffix if another member has the name or may be taking it right now,
+// So the name has the ID as a suffix if another member has the name or may be taking it right now,
 // which is possible for a new name and for the default name.
-func (m *member) identify(self uint64, rows []*consensuspb.Member) {
+func (m *member) identify(self uint64, rows []*consensuspb.Member) assembly.Location {
 	id := strconv.FormatUint(self, 16)
 	if m.SelfHeal {
 		id = etcdflags.Address(m.AdvertisePeer[0])
 	}
-	m.self, m.uniqueName = "member-"+id, m.Name
+	m.self = "member-" + id
+	l := assembly.Location{Name: m.Name, Consensus: m.self, Store: m.self}
 	ambiguous := slices.ContainsFunc(rows, func(row *consensuspb.Member) bool {
 		if row.Id == self {
 			return row.Name != "" && row.Name != m.Name
@@ -234,6 +179,7 @@ func (m *member) identify(self uint64, rows []*consensuspb.Member) {
 		return row.Name == m.Name
 	})
 	if ambiguous || m.Name == "" || m.Name == consensusd.DefaultConfig().Name && max(len(rows), len(m.Members)) > 1 {
-		m.uniqueName += "-" + id
+		l.Name += "-" + id
 	}
+	return l
 }

@@ -9,21 +9,6 @@ import (
 	"github.com/quartet-kv/quartet/services/daemon"
 )
 
-// metrics returns the registerer of one daemon. The label keeps apart the metrics that several
-// daemons have, such as those of a session.
-func (m *member) metrics(kind string) prometheus.Registerer {
-	return prometheus.WrapRegistererWith(prometheus.Labels{daemon.DaemonLabel: kind}, m.registry)
-}
-
-// gatherer returns what /metrics serves.
-func (m *member) gatherer() prometheus.Gatherer { return m.registry }
-
-// metrics returns the registerer of one daemon of member i, counted from 1.
-func (u *up) metrics(kind string, i int) prometheus.Registerer {
-	labels := prometheus.Labels{daemon.DaemonLabel: kind, daemon.MemberLabel: u.members[i-1].Name}
-	return prometheus.WrapRegistererWith(labels, u.registries[i-1])
-}
-
 // gatherer returns what /metrics of gateway i, counted from 0, serves: the gateway's own metrics and
 // those of its member. Members without a gateway are distributed over the gateways, so that a scrape
 // of all gateways finds each of them once. They contribute only Quartet's metrics, because etcd's

@@ -29,7 +29,7 @@ func (m *member) forceNewCluster() error {
 		return nil
 	}
 	if consensusd.Begun(m.ConsensusDir()) { // as in etcd, the flag has no effect without a log
-		r, err := ForceNewCluster(m.ConsensusDir(), m.storeConfig().DataDir, m.log)
+		r, err := ForceNewCluster(m.ConsensusDir(), m.config().Store.DataDir, m.log)
 		if err != nil {
 			return err
 		}

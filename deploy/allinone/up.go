@@ -11,14 +11,13 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/quartet-kv/quartet/consensusd"
+	"github.com/quartet-kv/quartet/deploy/internal/assembly"
 	"github.com/quartet-kv/quartet/gatewayd"
-	"github.com/quartet-kv/quartet/leased"
 	"github.com/quartet-kv/quartet/services/bus"
 	"github.com/quartet-kv/quartet/services/bus/memory"
 	"github.com/quartet-kv/quartet/services/daemon"
 	"github.com/quartet-kv/quartet/services/errs"
 	"github.com/quartet-kv/quartet/services/inproc"
-	"github.com/quartet-kv/quartet/stored"
 )
 
 // UpConfig of a whole cluster in this process.
@@ -87,49 +86,38 @@ type up struct {
 
 func address(kind string, i int) string { return fmt.Sprintf("%s-%d", kind, i) }
 
-// member adds one member's daemons to the stages.
+// member opens the daemons of member i, counted from 1, and adds them to the stages.
 func (u *up) member(i int, order, state, time *daemon.Stage) error {
-	dir := filepath.Join(u.DataDir, fmt.Sprintf("m%d", i))
-	log := func(kind string) *slog.Logger { return u.Log.With("daemon", address(kind, i)) }
-
-	cc := consensusd.DefaultConfig()
-	cc.Name, cc.DataDir, cc.Members = fmt.Sprintf("m%d", i), filepath.Join(dir, "consensus"), u.members
-	cc.SelfHeal, cc.AllListed = u.Members > 1, true
-	u.Memory.configureConsensus(&cc, u.Members)
-	c, err := consensusd.New(cc, consensusd.Deps{Log: log("consensusd"), Metrics: u.metrics("consensusd", i), Dialer: u.fabric})
+	row := u.members[i-1]
+	c := assembly.DefaultConfig(filepath.Join(u.DataDir, row.Name))
+	c.Gateway = nil // the number of gateways is independent of the members
+	c.Locate(assembly.Location{Name: row.Store, Consensus: row.Consensus, Store: row.Store})
+	c.Consensus.Name, c.Consensus.Members, c.Consensus.SelfHeal, c.Consensus.AllListed = row.Name, u.members, u.Members > 1, true
+	c.Store.Engine, c.Store.ExportBytesPerSecond = u.Engine, cmp.Or(u.ExportBytesPerSecond, c.Store.ExportBytesPerSecond)
+	u.Memory.configureConsensus(&c.Consensus, u.Members)
+	u.Memory.configureStore(&c.Store, u.Members)
+	m, err := assembly.Open(c, assembly.Deps{
+		Log: u.Log, LogSuffix: address("", i), Dialer: u.fabric, Bus: u.bus,
+		Metrics: prometheus.WrapRegistererWith(prometheus.Labels{daemon.MemberLabel: row.Name}, u.registries[i-1]),
+	})
 	if err != nil {
 		return err
 	}
-	sc := stored.DefaultConfig()
-	sc.Name, sc.DataDir, sc.Engine = address("stored", i), filepath.Join(dir, "store"), u.Engine
-	sc.ExportBytesPerSecond = cmp.Or(u.ExportBytesPerSecond, sc.ExportBytesPerSecond)
-	sc.MemberConsensus = []string{address("consensusd", i)}
-	u.Memory.configureStore(&sc, u.Members)
-	s, err := stored.New(sc, stored.Deps{Log: log("stored"), Metrics: u.metrics("stored", i), Dialer: u.fabric, Bus: u.bus})
-	if err != nil {
-		return err
-	}
-	lc := leased.DefaultConfig()
-	lc.Consensus, lc.Store = address("consensusd", i), address("stored", i)
-	l, err := leased.New(lc, leased.Deps{Log: log("leased"), Metrics: u.metrics("leased", i), Dialer: u.fabric})
-	if err != nil {
-		return err
-	}
-	*order = append(*order, serveOn(u.fabric, address("consensusd", i), whileMember{c, log("consensusd")}))
-	*state = append(*state, serveOn(u.fabric, address("stored", i), s))
-	*time = append(*time, serveOn(u.fabric, address("leased", i), l))
+	*order = append(*order, serveOn(u.fabric, row.Consensus, whileMember{m.Services[0], u.Log.With("daemon", row.Consensus)}))
+	*state = append(*state, serveOn(u.fabric, row.Store, m.Services[1]))
+	*time = append(*time, serveOn(u.fabric, row.Lease, m.Services[2]))
 	return nil
 }
 
 // whileMember is a consensusd whose removal from the cluster does not end the
 // others in the process.
 type whileMember struct {
-	*consensusd.Consensusd
+	daemon.Service
 	log *slog.Logger
 }
 
 func (w whileMember) Run(ctx context.Context) error {
-	err := w.Consensusd.Run(ctx)
+	err := w.Service.Run(ctx)
 	if errors.Is(err, errs.ErrMemberRemoved) {
 		w.log.Warn("the member was removed from the cluster; its daemons stay idle until the process exits")
 		<-ctx.Done()

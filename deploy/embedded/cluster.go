@@ -129,7 +129,7 @@ func (c *Cluster) start(ctx context.Context) (err error) {
 		context.AfterFunc(m.process.ended, cancel) // Close returns the member's error
 	}
 	for _, m := range c.members {
-		if err := m.process.gateway.Ready(ctx); err != nil {
+		if err := m.process.Gateway.Ready(ctx); err != nil {
 			return fmt.Errorf("wait for member %d: %w", m.index, err)
 		}
 	}

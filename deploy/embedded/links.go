@@ -61,9 +61,7 @@ func (c *Cluster) updateLinks() {
 				l.server.Swap(nil).Stop()
 			case reachable && !connected:
 				server := inproc.NewServer()
-				for _, s := range to.process.services {
-					s.Register(server)
-				}
+				to.process.Register(server)
 				l.server.Store(server)
 			}
 		}

@@ -1,0 +1,147 @@
+// Package assembly wires the daemons of a member that runs in one process. The command member, the command up, the
+// package embedded and the simulation all use it.
+package assembly
+
+import (
+	"context"
+	"log/slog"
+	"path/filepath"
+
+	"github.com/prometheus/client_golang/prometheus"
+	"google.golang.org/grpc"
+
+	"github.com/quartet-kv/quartet/consensusd"
+	"github.com/quartet-kv/quartet/gatewayd"
+	"github.com/quartet-kv/quartet/leased"
+	"github.com/quartet-kv/quartet/proto/consensuspb"
+	"github.com/quartet-kv/quartet/services/bus"
+	"github.com/quartet-kv/quartet/services/daemon"
+	"github.com/quartet-kv/quartet/services/dial"
+	"github.com/quartet-kv/quartet/services/filesys"
+	"github.com/quartet-kv/quartet/stored"
+)
+
+// Config is the configuration of a member's daemons.
+type Config struct {
+	Consensus consensusd.Config
+	Store     stored.Config
+	Lease     leased.Config
+	// Gateway is nil if the member has no gateway of its own.
+	Gateway *gatewayd.Config
+}
+
+// DefaultConfig returns the defaults of a member with a data directory. The caller must set the name and the
+// members of Consensus, and either call Locate or set Deps.Identify.
+func DefaultConfig(dataDir string) Config {
+	c := Config{consensusd.DefaultConfig(), stored.DefaultConfig(), leased.DefaultConfig(), new(gatewayd.DefaultConfig())}
+	c.Consensus.DataDir, c.Store.DataDir = filepath.Join(dataDir, "consensus"), filepath.Join(dataDir, "store")
+	c.Gateway.CacheBytes = 0 // a store in the same process responds as quickly as a cache
+	return c
+}
+
+// Location tells the daemons of a member where they find each other.
+type Location struct {
+	// Name is the name of the store and the gateway. No other member may use it.
+	Name string
+	// Consensus and Store are addresses for Deps.Dialer. No other member may use them, because leased names its
+	// session by them.
+	Consensus, Store string
+}
+
+// Locate binds the store, the lessor and the gateway to the local consensusd, whose name and ID can both change.
+func (c *Config) Locate(l Location) {
+	c.Store.Name, c.Store.MemberConsensus = l.Name, []string{l.Consensus}
+	c.Lease.Consensus, c.Lease.Store = l.Consensus, l.Store
+	if g := c.Gateway; g != nil {
+		g.Name, g.Member, g.Consensus, g.LocalConsensus = l.Name, gatewayd.LocalMember, []string{l.Consensus}, l.Consensus
+	}
+}
+
+// Deps is the environment of a member. Log, Metrics and Dialer are required. Open passes the other fields to the
+// daemons, whose Deps describe them.
+type Deps struct {
+	Log *slog.Logger
+	// LogSuffix follows the daemon's name in each log record.
+	LogSuffix string
+	Metrics   prometheus.Registerer
+	Gatherer  prometheus.Gatherer
+	Dialer    dial.Dialer
+	Router    dial.Router
+	Backup    consensusd.Backup
+	Owner     consensusd.Owner
+	Bus       bus.Publisher
+	FS        filesys.FS
+	Network   gatewayd.Network
+	// Identify returns a Location that depends on the member's ID and the membership in its log.
+	Identify func(self uint64, members []*consensuspb.Member) Location
+}
+
+// Member holds the open daemons of a member.
+type Member struct {
+	// Services are consensusd, stored and leased, in this order.
+	Services []daemon.Service
+	Gateway  *gatewayd.Gatewayd
+}
+
+// Open opens the daemons. After an error, the Member holds those that were opened before it. A process that continues
+// must call Discard then.
+func Open(c Config, d Deps) (*Member, error) {
+	log := func(kind string) *slog.Logger { return d.Log.With("daemon", kind+d.LogSuffix) }
+	// The label keeps apart the metrics that several daemons have, such as those of a session.
+	metrics := func(kind string) prometheus.Registerer {
+		return prometheus.WrapRegistererWith(prometheus.Labels{daemon.DaemonLabel: kind}, d.Metrics)
+	}
+	m := &Member{}
+	consensus, err := consensusd.New(c.Consensus, consensusd.Deps{
+		Log: log("consensusd"), Metrics: metrics("consensusd"), Dialer: d.Dialer, Router: d.Router, Backup: d.Backup, Owner: d.Owner, FS: d.FS,
+	})
+	if err != nil {
+		return m, err
+	}
+	m.Services = append(m.Services, consensus)
+	if d.Identify != nil {
+		c.Locate(d.Identify(consensus.Membership()))
+	}
+	store, err := stored.New(c.Store, stored.Deps{Log: log("stored"), Metrics: metrics("stored"), Dialer: d.Dialer, Bus: d.Bus, FS: d.FS})
+	if err != nil {
+		return m, err
+	}
+	m.Services = append(m.Services, store)
+	lessor, err := leased.New(c.Lease, leased.Deps{Log: log("leased"), Metrics: metrics("leased"), Dialer: d.Dialer})
+	if err != nil {
+		return m, err
+	}
+	m.Services = append(m.Services, lessor)
+	if c.Gateway != nil {
+		m.Gateway, err = gatewayd.New(*c.Gateway, gatewayd.Deps{
+			Log: log("gatewayd"), Metrics: metrics("gatewayd"), Gatherer: d.Gatherer, Dialer: d.Dialer, Network: d.Network,
+		})
+	}
+	return m, err
+}
+
+// Register adds the services that the member offers to its own daemons and to other members.
+func (m *Member) Register(server grpc.ServiceRegistrar) {
+	for _, s := range m.Services {
+		s.Register(server)
+	}
+}
+
+// Run runs the daemons until ctx ends or one of them fails. Each daemon stops before those that it depends on.
+func (m *Member) Run(ctx context.Context) error {
+	var stages []daemon.Stage
+	for _, s := range m.Services {
+		stages = append(stages, daemon.Stage{s.Run})
+	}
+	if m.Gateway != nil {
+		stages = append(stages, daemon.Stage{m.Gateway.Run})
+	}
+	return daemon.RunStages(ctx, stages...)
+}
+
+// Discard closes the files of a member that will not run. A daemon closes them only at the end of its Run.
+func (m *Member) Discard() {
+	ctx, cancel := context.WithCancel(context.Background())
+	cancel()
+	_ = m.Run(ctx) // the caller has the error that matters
+}
