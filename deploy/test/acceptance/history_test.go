@@ -13,7 +13,7 @@ import (
 
 	"github.com/quartet-kv/quartet/deploy/harness"
 	"github.com/quartet-kv/quartet/proto/storepb"
-	"github.com/quartet-kv/quartet/services/dial"
+	daemons "github.com/quartet-kv/quartet/services/dial"
 	"github.com/quartet-kv/quartet/services/version"
 )
 
@@ -139,9 +139,9 @@ func TestStoreDoesNotFollowASecondBootstrap(t *testing.T) {
 
 func waitStoreHasAKey(t *testing.T, address string) {
 	t.Helper()
-	dialer := dial.NewGRPC()
+	dialer := daemons.NewGRPC()
 	defer dialer.Close()
-	conn, err := dialer.Dial(address, dial.Control)
+	conn, err := dialer.Dial(address, daemons.Control)
 	noError(t, err)
 	for ctx := testContext(t); ; time.Sleep(20 * time.Millisecond) {
 		if st, _ := storepb.NewStoreClient(conn).GetStatus(ctx, &storepb.GetStatusRequest{}); st.GetKeys() > 0 && !st.Unconfirmed {
