@@ -1,5 +1,5 @@
 // Package planted switches on seeded bugs for mutation tests. The tests show that the checkers in
-// deploy/test/robustness detect these bugs.
+// deploy/test/workload detect these bugs.
 //
 // The bugs are compiled in only with the build tag "planted". The environment variable QUARTET_PLANTED then
 // selects one of them.

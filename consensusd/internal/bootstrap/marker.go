@@ -4,9 +4,9 @@ import (
 	"cmp"
 	"fmt"
 	"strings"
-	"sync"
 
 	"github.com/quartet-kv/quartet/services/errs"
+	"github.com/quartet-kv/quartet/services/filesys"
 	"github.com/quartet-kv/quartet/services/logid"
 )
 
@@ -28,7 +28,7 @@ const (
 // Marker is the bootstrap marker of a data directory. It is safe for concurrent use.
 type Marker struct {
 	dir   Dir
-	mu    sync.Mutex
+	mu    filesys.Mutex
 	state string // empty if MarkerFile does not exist
 }
 

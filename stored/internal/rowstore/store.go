@@ -14,6 +14,7 @@ import (
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 
 	"github.com/quartet-kv/quartet/services/durable"
+	"github.com/quartet-kv/quartet/services/filesys"
 	"github.com/quartet-kv/quartet/stored/internal/checked"
 	"github.com/quartet-kv/quartet/stored/internal/engine"
 	"github.com/quartet-kv/quartet/stored/internal/engine/longkey"
@@ -98,14 +99,14 @@ type Store struct {
 	checkpointed chan struct{} // closed when the last checkpoint that has begun is finished
 
 	// writeMu is held while the blocks or the engine change. It guards the fields below.
-	writeMu   sync.Mutex
+	writeMu   filesys.Mutex
 	indexedAt engine.Position // of the engine: Log.Index is the sequence number that it has reached
 	unsaved   struct{ rows, bytes int64 }
 	saved     uint64 // the sequence number up to which BLOCKS has the records
 	// blocksInvalid is true from a spill until the next checkpoint.
 	blocksInvalid bool
 
-	purgeMu sync.Mutex // serializes the purges and Collect, and guards bookkeepingEnd
+	purgeMu filesys.Mutex // serializes the purges and Collect, and guards bookkeepingEnd
 	// bookkeepingEnd is above the sequence numbers of the records that PurgeBookkeeping has purged.
 	bookkeepingEnd uint64
 

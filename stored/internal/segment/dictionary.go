@@ -8,12 +8,12 @@ import (
 	"slices"
 	"strconv"
 	"strings"
-	"sync"
 	"sync/atomic"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/klauspost/compress/s2"
 
+	"github.com/quartet-kv/quartet/services/filesys"
 	"github.com/quartet-kv/quartet/stored/internal/checked"
 	"github.com/quartet-kv/quartet/stored/internal/engine"
 )
@@ -50,7 +50,7 @@ type dictionaries struct {
 	disk vfs.FS
 	dir  string
 
-	mu   sync.Mutex // serializes changes of the files and of byID
+	mu   filesys.Mutex // serializes changes of the files and of byID
 	byID atomic.Pointer[map[dictionaryID]dictionary]
 }
 

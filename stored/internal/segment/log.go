@@ -12,6 +12,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"github.com/quartet-kv/quartet/services/durable"
+	"github.com/quartet-kv/quartet/services/filesys"
 	"github.com/quartet-kv/quartet/stored/internal/checked"
 	"github.com/quartet-kv/quartet/stored/internal/engine"
 )
@@ -69,7 +70,7 @@ type Log struct {
 	end        Mark
 	compressor compressor
 
-	manifestMu sync.Mutex // taken before appendMu
+	manifestMu filesys.Mutex // taken before appendMu
 	synced     Mark
 	earlier    []Mark
 
