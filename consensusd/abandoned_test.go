@@ -9,7 +9,9 @@ import (
 	"testing"
 
 	"github.com/quartet-kv/quartet/consensusd"
+	"github.com/quartet-kv/quartet/consensusd/internal/bootstrap"
 	"github.com/quartet-kv/quartet/proto/consensuspb"
+	"github.com/quartet-kv/quartet/services/errs"
 )
 
 // abandon returns a stopped member with committed entries that the two running members have lost. With elections,
@@ -111,6 +113,20 @@ func TestForcedRecoveryNeedsCompleteData(t *testing.T) {
 	}
 	if r, err := consensusd.ForceNewClusterWithStore(m.cfg.DataDir, &consensuspb.DeliverStart{After: ahead.Proto()}, discard); err != nil || r.Last != uint64(ahead.Index) || r.Epoch != 2 {
 		t.Errorf("with a store at %v, the recovery returned %+v, %v", ahead, r, err)
+	}
+}
+
+func TestForcedRecoveryRefusesALogThatHasLostEntries(t *testing.T) {
+	t.Parallel()
+	m := newCluster(t, 1).leader()
+	m.halt()
+	marker, err := bootstrap.DirAt(m.cfg.DataDir).ReadMarker()
+	m.must(err)
+	if err := marker.MarkLost(); !errors.Is(err, errs.ErrLogLost) {
+		t.Fatal(err)
+	}
+	if _, err := consensusd.ForceNewCluster(m.cfg.DataDir, discard); !errors.Is(err, errs.ErrLogLost) || !strings.Contains(err.Error(), "quartet log repair") {
+		t.Errorf("the recovery returned %v, although the member cannot start with this log", err)
 	}
 }
 

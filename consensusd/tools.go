@@ -43,8 +43,8 @@ func ForceNewCluster(dataDir string, log *slog.Logger) (r Recovered, err error) 
 }
 
 // ForceNewClusterWithStore is like ForceNewCluster, and also takes the position of the member's store, or nil if that
-// is unknown. It refuses a store of another history, and one from which the log cannot continue. If the store is ahead of the log, the new cluster
-// continues from the store.
+// is unknown. It refuses a log that has lost entries, a store of another history, and a store from which the log cannot
+// continue. If the store is ahead of the log, the new cluster continues from the store.
 func ForceNewClusterWithStore(dataDir string, store *consensuspb.DeliverStart, log *slog.Logger) (r Recovered, err error) {
 	l, err := raftlog.Open(raftlog.Options{Dir: dataDir, Log: log})
 	if err != nil {
@@ -54,6 +54,13 @@ func ForceNewClusterWithStore(dataDir string, store *consensuspb.DeliverStart, l
 	id, _, err := node.DecodeMeta(l.Meta())
 	if err != nil {
 		return r, err
+	}
+	marker, err := bootstrap.DirAt(dataDir).ReadMarker()
+	if err != nil {
+		return r, err
+	}
+	if marker.CheckLog(true) != nil {
+		return r, fmt.Errorf("%s: %w", dataDir, bootstrap.ErrForceLost)
 	}
 	d := &node.DiskStorage{Log: l, ID: id}
 	alone, meta, err := node.Alone(d, id)

@@ -17,6 +17,10 @@ const (
 		"or start it with --self-heal and a new --rejoin-token"
 )
 
+// ErrForceLost refuses a forced recovery on a log with which the member could not start.
+var ErrForceLost error = advice{errs.ErrLogLost, "this member's log has lost entries. Force a new cluster on another member, " +
+	"or run quartet log repair, which continues from this member's store"}
+
 // WithAdvice replaces the text of an error that permanently excludes this member from the cluster with
 // instructions for the operator. It returns other errors unchanged.
 func WithAdvice(err error) error {
