@@ -15,6 +15,7 @@ import (
 	"github.com/quartet-kv/quartet/proto/storepb"
 	"github.com/quartet-kv/quartet/services/clock"
 	"github.com/quartet-kv/quartet/services/cluster"
+	"github.com/quartet-kv/quartet/services/dial"
 	"github.com/quartet-kv/quartet/services/errs"
 	"github.com/quartet-kv/quartet/services/session"
 	"github.com/quartet-kv/quartet/services/version"
@@ -48,9 +49,10 @@ func (s *Stored) monitor(in *instance) *quota.Monitor {
 	c := quota.Config{QuotaBytes: s.config.QuotaBytes, ReserveBytes: s.reserveBytes(), KeepAlarm: s.config.KeepAlarm}
 	return &quota.Monitor{
 		Config: c, Clock: s.deps.Clock, Log: s.log, Data: in.state.RetainedBytes,
-		Delay: in.hub.SetDelay,
-		Free:  s.freeBytes,
-		Ready: func() bool { return in.pipeline.Member() != 0 && in.pipeline.CaughtUp() },
+		Delay:   in.hub.SetDelay,
+		Free:    s.freeBytes,
+		Ready:   func() bool { return in.pipeline.Member() != 0 && in.pipeline.CaughtUp() },
+		Current: s.currentCheck(in),
 		Raised: func() bool {
 			return in.raised(row.Alarm{Member: in.pipeline.Member(), Type: int32(etcdserverpb.AlarmType_NOSPACE)})
 		},
@@ -58,6 +60,23 @@ func (s *Stored) monitor(in *instance) *quota.Monitor {
 			_, err := s.announce(ctx, in.pipeline.Member(), etcdserverpb.AlarmType_NOSPACE, raise)
 			return err
 		},
+	}
+}
+
+// readIndexWithin limits how long the monitor waits for a read index in one check.
+const readIndexWithin = 500 * time.Millisecond
+
+// currentCheck returns a function that reports whether the instance has reached the first read index that it could get.
+func (s *Stored) currentCheck(in *instance) func(context.Context) bool {
+	var read *logpb.LogID
+	return func(ctx context.Context) bool {
+		if conn, err := s.deps.Dialer.Dial(s.config.MemberConsensus[0], dial.Control); err == nil && read == nil {
+			ctx, cancel := context.WithTimeout(ctx, readIndexWithin)
+			defer cancel()
+			response, _ := consensuspb.NewConsensusClient(conn).ReadIndex(ctx, &consensuspb.ReadIndexRequest{}) // the next check asks again
+			read = response.GetRead()
+		}
+		return read != nil && uint64(in.state.View().Log.Index) >= read.Index
 	}
 }
 

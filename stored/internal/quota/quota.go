@@ -61,16 +61,19 @@ type Monitor struct {
 	Free func() (int64, error)
 	// Delay is told how long writers should wait.
 	Delay func(time.Duration)
-	// Ready tells whether this member is known, whose alarm it is, and the store has replayed
-	// what an earlier process may have announced. Raised tells whether it is raised.
+	// Ready reports whether the member's ID is known and the store has replayed the local log. Raised reports whether
+	// the member's alarm is raised.
 	Ready, Raised func() bool
+	// Current reports whether the store has applied everything that the cluster had committed when the store started.
+	// The local log may have lacked some of that.
+	Current func(ctx context.Context) bool
 	// Announce raises or lowers it, for everybody.
 	Announce func(ctx context.Context, raise bool) error
 
-	// short: this Monitor found too little space, and none to spare since. An alarm
-	// that is there at the start counts as its own.
-	short bool
-	begun bool // short means something
+	// short is true while the alarm is this Monitor's to clear. An alarm that is raised before the store is current may
+	// come from an earlier process, so it counts too.
+	short          bool
+	begun, current bool
 	// scarceAt is when the space was last found not to be ample.
 	scarceAt time.Duration
 	// near is true if the disk was within nearBytes of its reserve at the last check.
@@ -118,7 +121,11 @@ func (m *Monitor) look(ctx context.Context) error {
 			m.near = m.ReserveBytes > 0 // writes may begin at any moment
 			return nil
 		}
-		m.begun, m.short, m.scarceAt = true, m.Raised(), m.Clock.Now()
+		m.begun, m.scarceAt = true, m.Clock.Now()
+	}
+	if !m.current {
+		m.current = m.Current(ctx)
+		m.short = m.short || m.Raised()
 	}
 	// The alarm is read first. Otherwise the size from before a compaction could be combined with
 	// the disarm that followed it, and the alarm would be raised again.

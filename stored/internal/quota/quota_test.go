@@ -12,11 +12,14 @@ import (
 	"github.com/quartet-kv/quartet/services/clock"
 )
 
+func always(context.Context) bool { return true }
+
 func TestAlarmFollowsSpace(t *testing.T) {
 	var data, free int64
 	raised, fail := false, false
 	m := &Monitor{
-		Config: Config{QuotaBytes: 100, ReserveBytes: 10}, Clock: &clock.Manual{}, Log: slog.New(slog.DiscardHandler),
+		Current: always,
+		Config:  Config{QuotaBytes: 100, ReserveBytes: 10}, Clock: &clock.Manual{}, Log: slog.New(slog.DiscardHandler),
 		Data: func() int64 { return data }, Free: func() (int64, error) { return free, nil }, Delay: func(time.Duration) {},
 		Ready: func() bool { return true }, Raised: func() bool { return raised },
 		Announce: func(_ context.Context, raise bool) error {
@@ -71,7 +74,8 @@ func TestAlarmFollowsSpace(t *testing.T) {
 func TestAlarmOfAnEarlierProcess(t *testing.T) {
 	known, raised := false, true
 	m := &Monitor{
-		Config: Config{QuotaBytes: 100}, Clock: &clock.Manual{}, Log: slog.New(slog.DiscardHandler),
+		Current: always,
+		Config:  Config{QuotaBytes: 100}, Clock: &clock.Manual{}, Log: slog.New(slog.DiscardHandler),
 		Data: func() int64 { return 10 }, Delay: func(time.Duration) {}, Ready: func() bool { return known }, Raised: func() bool { return known && raised },
 		Announce: func(_ context.Context, raise bool) error { raised = raise; return nil },
 	}
@@ -87,12 +91,34 @@ func TestAlarmOfAnEarlierProcess(t *testing.T) {
 	}
 }
 
+// TestAlarmThatTheLocalLogLacked covers a member that has raised its alarm through the leader, while its own log
+// could no longer be written.
+func TestAlarmThatTheLocalLogLacked(t *testing.T) {
+	current, raised := false, true
+	m := &Monitor{
+		Config: Config{QuotaBytes: 100}, Clock: &clock.Manual{}, Log: slog.New(slog.DiscardHandler),
+		Data: func() int64 { return 10 }, Delay: func(time.Duration) {}, Ready: func() bool { return true },
+		Current: func(context.Context) bool { return current }, Raised: func() bool { return current && raised },
+		Announce: func(_ context.Context, raise bool) error { raised = raise; return nil },
+	}
+	for _, current = range []bool{false, false, true, true} {
+		m.Clock.(*clock.Manual).Advance(disarmGrace)
+		if err := m.look(t.Context()); err != nil {
+			t.Fatal(err)
+		}
+	}
+	if raised {
+		t.Error("the alarm stays, though there is space")
+	}
+}
+
 // TestAlarmOfAStoreThatIsBehind: there is space again before the store has applied the alarm
 // that it raised for everybody.
 func TestAlarmOfAStoreThatIsBehind(t *testing.T) {
 	data, inLog, applied := int64(0), false, false
 	m := &Monitor{
-		Config: Config{QuotaBytes: 100}, Clock: &clock.Manual{}, Log: slog.New(slog.DiscardHandler),
+		Current: always,
+		Config:  Config{QuotaBytes: 100}, Clock: &clock.Manual{}, Log: slog.New(slog.DiscardHandler),
 		Data: func() int64 { return data }, Delay: func(time.Duration) {}, Ready: func() bool { return true }, Raised: func() bool { return applied },
 		Announce: func(_ context.Context, raise bool) error { inLog = raise; return nil },
 	}
@@ -125,7 +151,8 @@ func TestWritersSlowDownBeforeTheQuota(t *testing.T) {
 func TestAlarmStaysForTheGracePeriod(t *testing.T) {
 	data, raised, now := int64(0), false, &clock.Manual{}
 	m := &Monitor{
-		Config: Config{QuotaBytes: 100}, Clock: now, Log: slog.New(slog.DiscardHandler),
+		Current: always,
+		Config:  Config{QuotaBytes: 100}, Clock: now, Log: slog.New(slog.DiscardHandler),
 		Data: func() int64 { return data }, Delay: func(time.Duration) {}, Ready: func() bool { return true }, Raised: func() bool { return raised },
 		Announce: func(_ context.Context, raise bool) error { raised = raise; return nil },
 	}
@@ -147,7 +174,8 @@ func TestNearlyFullDiskIsCheckedOften(t *testing.T) {
 		const reserve = 128 << 20
 		var free, checks atomic.Int64
 		m := &Monitor{
-			Config: Config{ReserveBytes: reserve}, Clock: clock.Real(), Log: slog.New(slog.DiscardHandler),
+			Current: always,
+			Config:  Config{ReserveBytes: reserve}, Clock: clock.Real(), Log: slog.New(slog.DiscardHandler),
 			Data: func() int64 { return 0 }, Free: func() (int64, error) { checks.Add(1); return free.Load(), nil },
 			Delay: func(time.Duration) {}, Ready: func() bool { return true }, Raised: func() bool { return false },
 		}
