@@ -77,9 +77,12 @@ func ReplaceFile(fs FS, path string, content []byte) error {
 	return durable.RenameIn(fs, path+durable.TempSuffix, path)
 }
 
-// MkdirTemp creates a directory in parent, and returns its path. The name is prefix with a random suffix.
+// MkdirTemp creates a directory in parent, which must exist, and returns its path. The name is prefix with a random suffix.
 func MkdirTemp(fs vfs.FS, parent, prefix string) (string, error) {
 	const suffixLength = 12
+	if _, err := fs.Stat(parent); err != nil {
+		return "", err
+	}
 	dir := filepath.Join(parent, prefix+rand.Text()[:suffixLength])
 	return dir, fs.MkdirAll(dir, DirMode)
 }

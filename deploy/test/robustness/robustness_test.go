@@ -162,7 +162,7 @@ func run(t *testing.T, trial trial) (findings []string) {
 	s.load.Stop()
 	t.Logf("%v, %d faults: %s", s.load, len(done), strings.Join(done, "; "))
 	if err != nil { // the cluster is not whole
-		return []string{err.Error()}
+		return append(s.load.EarlyExpiries(), err.Error())
 	}
 	compared := members
 	if trial.kind == harness.Running {

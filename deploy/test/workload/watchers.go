@@ -36,7 +36,7 @@ func (w *Workload) startWatchers(ctx context.Context, all []*clientv3.Client) {
 	for _, cl := range all {
 		one := &watcher{name: "the watcher at " + cl.Endpoints()[0], prefix: w.prefix(), last: w.lastKey()}
 		w.watchers = append(w.watchers, one)
-		w.watching.Go(func() { one.follow(ctx, cl, w.first) })
+		w.watching.Go(func() { one.follow(ctx, cl, w.config.After+1) })
 	}
 }
 

@@ -3,11 +3,13 @@ package workload
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"sync"
 	"time"
 
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.uber.org/zap"
 	"google.golang.org/grpc"
@@ -28,6 +30,8 @@ type Config struct {
 	Seed        uint64
 	// Number keeps the keys and leases of several workloads on one cluster apart.
 	Number int
+	// After is a revision that the cluster has reached. The watchers begin after it.
+	After int64
 	// Pause is the time between two calls of a client; 0 selects 4 ms.
 	Pause time.Duration
 	// LinearizableOnly omits the serializable reads. After a loss of writes they may show the lost history.
@@ -38,35 +42,27 @@ type Config struct {
 type Workload struct {
 	config   Config
 	clients  []*clientv3.Client
-	first    int64 // revision of the first change
 	load     *load
 	holding  *holding
 	watchers []*watcher
 	watching sync.WaitGroup
-	// compacted is the newest revision that may have been compacted.
-	compacted int64
+	// compacted is the newest revision that may have been compacted, and confirmed the newest that has been.
+	compacted, confirmed int64
 
 	stopCalls, stopWatchers context.CancelFunc
 }
 
-// Start waits until the cluster accepts a write, and starts the clients. They run until Stop is called or ctx ends.
+// Start starts the clients, without waiting for the cluster. They run until Stop is called or ctx ends.
 // The caller must call Close, unless there is an error.
 func Start(ctx context.Context, c Config) (*Workload, error) {
 	c.Pause = cmp.Or(c.Pause, defaultPause)
-	w := &Workload{config: c}
+	w := &Workload{config: c, compacted: c.After, confirmed: c.After}
 	for i := range 1 + len(c.Endpoints) + clients + holders {
 		if err := w.addClient(i); err != nil {
 			w.closeClients()
 			return nil, err
 		}
 	}
-	// The key is outside the watched prefix, because a repeated put may take effect late.
-	begun, err := w.put(ctx, "workload")
-	if err != nil {
-		w.closeClients()
-		return nil, err
-	}
-	w.first, w.compacted = begun+1, begun
 	ctx, w.stopWatchers = context.WithCancel(ctx)
 	watchers, others := w.clients[1:1+len(c.Endpoints)], w.clients[1+len(c.Endpoints):]
 	w.startWatchers(ctx, watchers)
@@ -128,11 +124,15 @@ func (w *Workload) Seen() int64 {
 // nothing to compact. It must not run concurrently with itself or with Check.
 func (w *Workload) Compact(ctx context.Context) (int64, error) {
 	seen := w.Seen()
-	if seen <= w.compacted {
+	if seen <= w.confirmed {
 		return 0, nil
 	}
+	repeated := seen == w.compacted
 	w.compacted = seen // a failed call may take effect too
 	_, err := w.clients[0].Compact(ctx, seen)
+	if err == nil || repeated && errors.Is(err, rpctypes.ErrCompacted) {
+		w.confirmed, err = seen, nil
+	}
 	return seen, err
 }
 
@@ -142,6 +142,9 @@ func (w *Workload) Stop() {
 	w.load.clients.Wait()
 	w.holding.clients.Wait()
 }
+
+// EarlyExpiries returns the findings about leases that need no working cluster. It may be called after Stop.
+func (w *Workload) EarlyExpiries() []string { return slices.Clone(w.holding.findings) }
 
 // String counts the calls. It may be called after Stop.
 func (w *Workload) String() string {

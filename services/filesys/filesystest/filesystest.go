@@ -91,6 +91,10 @@ func testLock(t *testing.T, fs filesys.FS, path string) {
 
 func testDirectories(t *testing.T, fs filesys.FS, path string) {
 	parent := path + "[1]" // not a pattern
+	if _, err := filesys.MkdirTemp(fs, parent, "temporary-"); !errors.Is(err, os.ErrNotExist) {
+		t.Errorf("without the parent, MkdirTemp returned %v", err)
+	}
+	must(t, fs.MkdirAll(parent, filesys.DirMode))
 	made, err := filesys.MkdirTemp(fs, parent, "temporary-")
 	must(t, errors.Join(err, filesys.WriteFile(fs, filepath.Join(parent, "other"), 0, nil)))
 	for _, want := range [][]string{{made}, nil} {

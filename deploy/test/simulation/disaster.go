@@ -1,0 +1,112 @@
+package simulation
+
+import (
+	"errors"
+	"path/filepath"
+	"slices"
+	"sync/atomic"
+	"time"
+
+	"github.com/quartet-kv/quartet/consensusd"
+	"github.com/quartet-kv/quartet/deploy/allinone"
+)
+
+// The actions in this file may lose acknowledged writes. They drop the records of the workload, and start a new one
+// after the loss.
+
+// shuffled returns the members in a random order.
+func (o *operator) shuffled() []*machine {
+	members := slices.Clone(o.currentMembers())
+	o.r.Shuffle(len(members), func(i, j int) { members[i], members[j] = members[j], members[i] })
+	return members
+}
+
+// stopAll kills the members and the separate gateways. It returns the functions that let them start, the gateways first.
+func (o *operator) stopAll(members []*machine) (starts []func()) {
+	for _, m := range slices.Concat(o.gateways, members) {
+		starts = append(starts, m.hold())
+		m.kill()
+	}
+	o.load.Close()
+	return starts
+}
+
+// resume starts the machines one after another, and a workload as soon as they have a quorum.
+func (o *operator) resume(starts []func()) {
+	var delay time.Duration
+	for _, start := range starts {
+		time.AfterFunc(delay, start)
+		delay += o.duration()
+	}
+	o.startWorkload(true)
+	o.waitIntact()
+}
+
+// rollBackAll restores the volumes from snapshots of different moments. Some members keep their present volume.
+func (o *operator) rollBackAll() {
+	if !o.settings.SelfHeal {
+		return
+	}
+	o.waitIntact()
+	snapshots := map[*machine]*volume{}
+	for i, m := range o.shuffled() {
+		if i == 0 || o.r.IntN(4) > 0 {
+			o.journal.say("%s: snapshot", m)
+			snapshots[m] = m.snapshot()
+			o.pause()
+		}
+	}
+	members := o.shuffled()
+	o.journal.say("all snapshots are restored, and the members start in the order %v", members)
+	starts := o.stopAll(members)
+	for m, v := range snapshots {
+		m.exchange(v).discard()
+	}
+	o.resume(starts)
+}
+
+// loseMajority takes the volumes of at least half of the members, and often spares a member under repair. The operator
+// then forces a new cluster on the first survivor that agrees. If none does, the volumes are found again.
+func (o *operator) loseMajority() {
+	members := o.shuffled()
+	if len(members) < 2 || !o.settings.SelfHeal {
+		return
+	}
+	if i := slices.Index(members, o.focus.Load()); i > 0 && o.r.IntN(2) == 0 {
+		members[0], members[i] = members[i], members[0]
+	}
+	survivors, lost := members[:len(members)/2], members[len(members)/2:]
+	o.journal.say("%v lose their volumes", lost)
+	starts := o.stopAll(members)
+	volumes := map[*machine]*volume{}
+	for _, m := range lost {
+		volumes[m] = m.exchange(newVolume(o.dir))
+	}
+	if i := slices.IndexFunc(survivors, o.force); i >= 0 {
+		for _, m := range without(survivors, survivors[i]) {
+			volumes[m] = m.exchange(newVolume(o.dir))
+		}
+	} else {
+		for m, v := range volumes {
+			volumes[m] = m.exchange(v)
+		}
+	}
+	for _, v := range volumes {
+		v.discard()
+	}
+	o.resume(starts)
+}
+
+// force makes a stopped member a cluster of its own, and reports whether the member has agreed.
+func (o *operator) force(m *machine) (agreed bool) {
+	m.edit(func(dir string) {
+		log := filepath.Join(dir, "consensus")
+		err := errors.New("the member has no log")
+		if consensusd.Begun(log) {
+			_, err = allinone.ForceNewCluster(log, filepath.Join(dir, "store"), o.journal.logger(m, new(atomic.Bool)))
+		}
+		o.journal.say("%s: is forced into a new cluster: %v", m, err)
+		agreed = err == nil
+	})
+	return agreed
+}

@@ -1,0 +1,119 @@
+package simulation
+
+import (
+	"errors"
+	"io"
+	"os"
+
+	"github.com/cockroachdb/pebble/v2/vfs"
+)
+
+// file is a writable file of a disk. It implements vfs.File and filesys.File.
+type file struct {
+	*os.File
+	disk   *disk
+	path   string // relative to the volume, whose mutex guards it
+	offset int64  // of the next Write
+}
+
+func (f *file) Write(p []byte) (int, error) {
+	n, err := f.WriteAt(p, f.offset)
+	f.offset += int64(n)
+	return n, err
+}
+
+func (f *file) WriteAt(p []byte, offset int64) (n int, err error) {
+	err = f.disk.change(f.accessUpTo(offset+int64(len(p))), f.Name(), func() (err error) {
+		f.rememberLocked(offset, offset+int64(len(p)))
+		n, err = f.File.WriteAt(p, offset)
+		return err
+	})
+	return n, err
+}
+
+func (f *file) Truncate(size int64) error {
+	return f.disk.change(f.accessUpTo(size), f.Name(), func() error { return f.truncateLocked(size) })
+}
+
+func (f *file) truncateLocked(size int64) error {
+	before, err := f.Size()
+	if err != nil {
+		return err
+	}
+	f.rememberLocked(size, before)
+	return f.File.Truncate(size)
+}
+
+func (f *file) accessUpTo(end int64) access {
+	if size, _ := f.Size(); end > size { // the operation itself reports a closed file
+		return grows
+	}
+	return overwrites
+}
+
+// rememberLocked records the synced content of a range that is about to change.
+func (f *file) rememberLocked(from, to int64) {
+	u := f.disk.volume.unsynced[f.path]
+	if u == nil {
+		size, _ := f.Size()
+		u = &unsynced{size: size, sectors: map[int64][]byte{}}
+		f.disk.volume.unsynced[f.path] = u
+	}
+	if to <= from {
+		return
+	}
+	from -= from % sectorBytes
+	old := make([]byte, (to-from+sectorBytes-1)/sectorBytes*sectorBytes)
+	if _, err := f.ReadAt(old, from); !errors.Is(err, io.EOF) && !errors.Is(err, os.ErrClosed) {
+		check(err)
+	}
+	for i := int64(0); i < int64(len(old)); i += sectorBytes {
+		if u.sectors[from+i] == nil {
+			u.sectors[from+i] = old[i : i+sectorBytes]
+		}
+	}
+}
+
+func (f *file) Sync() error {
+	return f.disk.change(syncs, f.Name(), func() error {
+		delete(f.disk.volume.unsynced, f.path)
+		return nil
+	})
+}
+
+func (f *file) Close() error {
+	f.disk.volume.mu.Lock()
+	defer f.disk.volume.mu.Unlock()
+	delete(f.disk.open, f)
+	return f.File.Close()
+}
+
+func (f *file) Size() (int64, error) {
+	info, err := f.File.Stat()
+	if err != nil {
+		return 0, err
+	}
+	return info.Size(), nil
+}
+
+func (f *file) Stat() (vfs.FileInfo, error) {
+	info, err := f.File.Stat()
+	return fileInfo{info}, err
+}
+
+func (f *file) Allocate(size int64) error {
+	if f.accessUpTo(size) != grows {
+		return nil
+	}
+	return f.Truncate(size)
+}
+
+func (f *file) SyncData() error                { return f.Sync() }
+func (f *file) SyncTo(int64) (bool, error)     { return false, nil }
+func (f *file) Evict() error                   { return nil }
+func (f *file) Preallocate(int64, int64) error { return nil }
+func (f *file) Prefetch(int64, int64) error    { return nil }
+
+type fileInfo struct{ os.FileInfo }
+
+func (fileInfo) DeviceID() vfs.DeviceID { return vfs.DeviceID{} }

@@ -1,0 +1,70 @@
+package simulation
+
+import (
+	"errors"
+	"io"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"strings"
+
+	"golang.org/x/sys/unix"
+)
+
+// check panics if the simulation's own work has failed.
+func check(err error) {
+	if err != nil {
+		panic("simulation: " + err.Error())
+	}
+}
+
+func must[T any](value T, err error) T {
+	check(err)
+	return value
+}
+
+// walk calls each for the files and directories below root. It skips those that a running process removes.
+func walk(root string, each func(relative string, entry fs.DirEntry) error) {
+	check(filepath.WalkDir(root, func(path string, entry fs.DirEntry, err error) error {
+		if err == nil {
+			err = each(strings.TrimPrefix(path, root), entry)
+		}
+		return ignoreMissing(err)
+	}))
+}
+
+// copyTree copies a directory. The copies of sparse files are sparse, because Badger's files have gigabytes of holes.
+func copyTree(from, to string) {
+	walk(from, func(relative string, entry fs.DirEntry) error {
+		if entry.IsDir() {
+			return os.MkdirAll(to+relative, 0o700)
+		}
+		source, err := os.Open(from + relative)
+		if err != nil {
+			return err
+		}
+		defer source.Close()
+		target := must(os.Create(to + relative))
+		for _, e := range extents(source) {
+			must(io.Copy(io.NewOffsetWriter(target, e.offset), io.NewSectionReader(source, e.offset, e.bytes)))
+		}
+		return errors.Join(target.Truncate(must(source.Stat()).Size()), target.Close())
+	})
+}
+
+// extent is a part of a file that is no hole.
+type extent struct{ offset, bytes int64 }
+
+func extents(f *os.File) (all []extent) {
+	for end := int64(0); ; {
+		start, err := f.Seek(end, unix.SEEK_DATA)
+		if err == nil {
+			end, err = f.Seek(start, unix.SEEK_HOLE)
+		}
+		if errors.Is(err, unix.ENXIO) {
+			return all
+		}
+		check(err)
+		all = append(all, extent{start, end - start})
+	}
+}

@@ -1,0 +1,215 @@
+package simulation
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"syscall"
+	"time"
+
+	"github.com/quartet-kv/quartet/services/clock"
+)
+
+const (
+	// restartPause is the time after which a machine's supervisor starts a process again.
+	restartPause = 500 * time.Millisecond
+	// stopWithin is the time after which a process that was asked to stop is killed.
+	stopWithin = 30 * time.Second
+)
+
+// machine is a host with a supervisor, which runs a member or a separate gateway unless somebody holds it down.
+type machine struct {
+	world *world
+	name  string
+	// engine is empty for a separate gateway.
+	engine string
+	// led is the last term that the member has led since the operator has touched its volume.
+	led atomic.Uint64
+
+	mu      sync.Mutex
+	volume  *volume
+	process *process // nil if none runs
+	holds   int
+	faults  []*diskFault
+	// outdated, if not nil, replaces the current members in the member's configuration.
+	outdated []*machine
+	// existing is --initial-cluster-state=existing.
+	existing bool
+}
+
+// diskFault is called before each change of a file. It may block. Its error fails the change.
+type diskFault struct {
+	strike func(p *process, a access, path string) error
+	full   bool
+}
+
+func (m *machine) String() string        { return m.name }
+func (m *machine) peerAddress() string   { return m.name + ":2380" }
+func (m *machine) clientAddress() string { return m.name + ":2379" }
+
+// supervise starts a process whenever none runs. It never returns.
+func (m *machine) supervise() {
+	for ; ; time.Sleep(restartPause) {
+		m.mu.Lock()
+		if m.process == nil && m.holds == 0 {
+			m.process = m.newProcessLocked()
+			go m.run(m.process)
+		}
+		m.mu.Unlock()
+	}
+}
+
+func (m *machine) run(p *process) {
+	err := p.run()
+	if !p.killed.Load() {
+		p.log.Warn("the process has ended", "err", err)
+		if !p.mayEndWith(err) {
+			m.world.fail("%s has ended: %v", m, err)
+		}
+		m.killProcess(p) // the next process needs the locks that this one has left
+	}
+	close(p.ended)
+	p.disk.volume.discard()
+}
+
+// kill ends the running process, if there is one.
+func (m *machine) kill() {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.killLocked()
+}
+
+// killProcess ends p, unless it has ended.
+func (m *machine) killProcess(p *process) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if m.process == p {
+		m.killLocked()
+	}
+}
+
+// killLocked closes the sockets before it copies the files, so the copy has everything that the process has promised.
+func (m *machine) killLocked() {
+	if p := m.process; p != nil {
+		p.killed.Store(true)
+		p.sockets.close()
+		m.process, m.volume = nil, m.volume.clone()
+		p.kill()
+	}
+}
+
+// stop asks the process to end, and waits for that.
+func (m *machine) stop() {
+	m.mu.Lock()
+	p := m.process
+	m.mu.Unlock()
+	if p != nil {
+		p.stop()
+		_ = clock.SleepOrWake(context.Background(), stopWithin, p.ended) // the context never ends
+		m.killProcess(p)
+	}
+}
+
+// hold keeps the supervisor from starting a process until release is called.
+func (m *machine) hold() (release func()) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.holds++
+	return sync.OnceFunc(func() {
+		m.mu.Lock()
+		defer m.mu.Unlock()
+		m.holds--
+	})
+}
+
+// cutPower stops the machine until the result is called. Its connections stay silent in that time.
+func (m *machine) cutPower() (restore func()) {
+	release := m.hold()
+	reconnect := m.world.network.inject(linkFault{cut: true, matches: func(r route) bool { return r.from == m.name || r.to == m.name }})
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.killLocked()
+	m.volume.cutPower()
+	return func() { reconnect(); release() }
+}
+
+// snapshot returns what a power cut would leave of the volume.
+func (m *machine) snapshot() *volume {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	v := m.volume.clone()
+	v.cutPower()
+	return v
+}
+
+// exchange kills the process and gives the machine another volume. It returns the former one, with all changes synced.
+func (m *machine) exchange(v *volume) *volume {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.killLocked()
+	m.volume, v = v, m.volume
+	m.led.Store(0)
+	v.syncAll()
+	return v
+}
+
+// edit kills the process, and calls change with the data directory before the next process starts.
+func (m *machine) edit(change func(dir string)) {
+	defer m.hold()()
+	v := m.exchange(newVolume(m.world.dir))
+	change(v.data())
+	m.exchange(v).discard()
+}
+
+// configure sets the flags of the next start.
+func (m *machine) configure(outdated []*machine, existing bool) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.outdated, m.existing = outdated, existing
+}
+
+// inject starts a disk fault, which outlasts restarts. It returns the function that ends the fault.
+func (m *machine) inject(f diskFault) (mend func()) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.faults = append(slices.Clip(m.faults), &f)
+	return func() {
+		m.mu.Lock()
+		defer m.mu.Unlock()
+		m.faults = slices.DeleteFunc(slices.Clone(m.faults), func(other *diskFault) bool { return other == &f })
+	}
+}
+
+// faultsOf returns the disk faults that apply to a process.
+func (m *machine) faultsOf(p *process) []*diskFault {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if m.process != p {
+		return nil
+	}
+	return m.faults
+}
+
+// admit applies the disk faults to one change of a process.
+func (m *machine) admit(p *process, a access, path string) error {
+	for _, f := range m.faultsOf(p) {
+		err := f.strike(p, a, path)
+		if err == nil || p.killed.Load() {
+			continue
+		}
+		p.diskFailed.Store(true)
+		if isIndex(path) && (errors.Is(err, syscall.ENOSPC) || errors.Is(err, syscall.EIO)) {
+			p.log.Warn("Pebble ends the process", "err", err) // with os.Exit, which would end the simulation
+			m.killProcess(p)
+			return nil
+		}
+		return err
+	}
+	return nil
+}
+
+// isIndex reports whether a path belongs to Pebble.
+func isIndex(path string) bool { return strings.Contains(path+"/", "/index/") }

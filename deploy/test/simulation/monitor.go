@@ -1,0 +1,122 @@
+package simulation
+
+import (
+	"context"
+	"fmt"
+	"math/rand/v2"
+	"net/http"
+	"slices"
+	"strings"
+	"time"
+
+	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"github.com/quartet-kv/quartet/proto/consensuspb"
+	"github.com/quartet-kv/quartet/proto/storepb"
+	"github.com/quartet-kv/quartet/services/consensus"
+	"github.com/quartet-kv/quartet/services/dial"
+)
+
+const (
+	// canary is written before the first fault. Every state of the cluster has it, whatever writes are lost later.
+	canary = "canary"
+	// callWithin limits one call of the operator or a monitor.
+	callWithin   = 3 * time.Second
+	monitorPause = 700 * time.Millisecond
+)
+
+// startMonitors checks at all times that no endpoint serves an empty store, and that a ready member can be relied on.
+func (w *world) startMonitors() {
+	for _, m := range w.hosts() {
+		client := w.newClient(m)
+		go repeat(monitorPause, func(ctx context.Context) {
+			if resp, err := client.Get(ctx, canary); err == nil && len(resp.Kvs) == 0 {
+				w.fail("%s serves revision %d without the cluster's data", m, resp.Header.Revision)
+			}
+		})
+	}
+	for _, m := range w.machines {
+		go repeat(monitorPause, func(ctx context.Context) { w.checkReadiness(ctx, m) })
+	}
+}
+
+func repeat(pause time.Duration, call func(context.Context)) {
+	for ; ; time.Sleep(pause) {
+		ctx, cancel := context.WithTimeout(context.Background(), callWithin)
+		call(ctx)
+		cancel()
+	}
+}
+
+// checkReadiness fails if one process has been ready, and afterwards has no vote under the same member ID.
+func (w *world) checkReadiness(ctx context.Context, m *machine) {
+	before, err := w.status(ctx, m)
+	if err != nil || votes(before) || w.ready(ctx, m) != nil {
+		return
+	}
+	if after, err := w.status(ctx, m); err == nil && after.Process == before.Process && after.MemberId == before.MemberId &&
+		!votes(after) && !slices.Contains(after.Removed, after.MemberId) {
+		w.fail("%s is ready, but does not vote: %v", m, after)
+	}
+}
+
+func votes(st *consensuspb.Status) bool {
+	return slices.ContainsFunc(st.Members, func(m *consensuspb.Member) bool { return m.Id == st.MemberId && !m.Learner && !m.PendingVoter })
+}
+
+// status returns the status of a member's consensusd.
+func (w *world) status(ctx context.Context, m *machine) (*consensuspb.Status, error) {
+	return consensuspb.NewConsensusClient(must(w.dialer.Dial(m.peerAddress(), dial.Control))).GetStatus(ctx, &consensuspb.GetStatusRequest{})
+}
+
+// ready returns an error unless the member's /readyz passes.
+func (w *world) ready(ctx context.Context, m *machine) error {
+	resp, err := w.web.Do(must(http.NewRequestWithContext(ctx, http.MethodGet, "http://"+m.clientAddress()+"/readyz", nil)))
+	if err != nil {
+		return err
+	}
+	defer resp.Body.Close()
+	if resp.StatusCode != http.StatusOK {
+		return fmt.Errorf("%s is not ready", m)
+	}
+	return nil
+}
+
+// describe returns the state of every member, for a finding.
+func (w *world) describe() string {
+	var text strings.Builder
+	for _, m := range w.currentMembers() {
+		ctx, cancel := context.WithTimeout(context.Background(), callWithin)
+		conn := must(w.dialer.Dial(m.peerAddress(), dial.Control))
+		if st, err := w.status(ctx, m); err == nil {
+			fmt.Fprintf(&text, "\n  %s: id=%x %v term=%d leader=%x log=%d..%d commit=%d applied=%d epoch=%d history=%x members=%d votes=%t complete=%t",
+				m, st.MemberId, st.Role, st.Term, st.Leader, st.First, st.Last, st.Commit, st.Applied, st.Epoch, st.History, len(st.Members),
+				votes(st), consensus.Complete(st))
+		} else {
+			inquiry, _ := consensuspb.NewRecoveryClient(conn).Inquire(ctx, &consensuspb.InquireRequest{})
+			fmt.Fprintf(&text, "\n  %s: %v %s", m, err, inquiry.GetWaits())
+		}
+		if st, err := storepb.NewStoreClient(conn).GetStatus(ctx, &storepb.GetStatusRequest{}); err == nil {
+			fmt.Fprintf(&text, "\n      store: applied=%d unconfirmed=%t alarms=%v fenced=%q waiting=%q",
+				st.Applied.GetIndex(), st.Unconfirmed, st.Alarms, st.Fenced, st.Waiting)
+		}
+		cancel()
+	}
+	return text.String()
+}
+
+// writeBallast puts and deletes large values, so that logs and segments fill up. It never returns.
+func (w *world) writeBallast(r *rand.Rand) {
+	const keys, pause = 20, 400 * time.Millisecond
+	repeat(pause, func(ctx context.Context) {
+		value := make([]byte, pick(r, kib, 10*kib, 100*kib))
+		for i := 0; i < len(value); i += 4 {
+			value[i] = byte(r.Uint32())
+		}
+		op := clientv3.OpPut(fmt.Sprint("ballast/", r.IntN(keys)), string(value))
+		if r.IntN(keys) == 0 {
+			op = clientv3.OpDelete("ballast/", clientv3.WithPrefix())
+		}
+		_, _ = w.client.Do(ctx, op) // nothing depends on the result
+	})
+}

@@ -1,0 +1,224 @@
+package simulation
+
+import (
+	"context"
+	"math/rand/v2"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"syscall"
+	"time"
+
+	"github.com/quartet-kv/quartet/proto/consensuspb"
+	"github.com/quartet-kv/quartet/services/clock"
+)
+
+// nemesis injects the faults from which a cluster must recover without an operator and without a loss. Any of them
+// may overlap with any other.
+type nemesis struct {
+	*world
+	r *rand.Rand
+}
+
+// run injects one fault after another until ctx ends. Each fault returns the function that ends it.
+func (n *nemesis) run(ctx context.Context) {
+	faults := []func(*machine) (mend func()){
+		n.kill, n.restart, n.cutPower, n.blackout, n.crashAtAChange, n.crashAtAChange,
+		n.isolate, n.partition, n.cutOneWay, n.delay, n.muteFeed,
+		n.slowDisk, n.stallDisk, n.dieSlowly, n.fillDisk, n.failDisk, n.moveLeader,
+	}
+	for clock.Sleep(ctx, n.duration()) == nil {
+		// All choices precede the search for the target, so that they depend on the seed alone.
+		fault, lasts, r := pick(n.r, faults...), n.duration(), n.r
+		n.r = rand.New(rand.NewPCG(r.Uint64(), 0))
+		mend := fault(n.target())
+		n.r = r
+		_ = clock.Sleep(ctx, lasts) // the fault ends early with ctx
+		mend()
+	}
+}
+
+// duration is as often below an election timeout as above.
+func (n *nemesis) duration() time.Duration {
+	return time.Duration(n.r.Int64N(int64(pick(n.r, 300*time.Millisecond, 3*time.Second, 8*time.Second))))
+}
+
+// target returns the leader, the machine under repair, or any machine.
+func (n *nemesis) target() *machine {
+	choice, any := n.r.IntN(3), pick(n.r, slices.Concat(n.currentMembers(), n.gateways)...)
+	if m := n.focus.Load(); choice == 0 && m != nil {
+		return m
+	}
+	if m := n.leader(); choice == 1 && m != nil {
+		return m
+	}
+	return any
+}
+
+// leader returns a member that believes itself to be the leader, or nil.
+func (w *world) leader() *machine {
+	const askWithin = 100 * time.Millisecond
+	for _, m := range w.currentMembers() {
+		ctx, cancel := context.WithTimeout(context.Background(), askWithin)
+		st, _ := w.status(ctx, m)
+		cancel()
+		if st.GetRole() == consensuspb.Status_LEADER {
+			return m
+		}
+	}
+	return nil
+}
+
+// announce adds a fault to the schedule, and returns mend with a second line.
+func (n *nemesis) announce(what string, m *machine, mend func()) func() {
+	n.journal.say("%s: %s", m, what)
+	return func() {
+		n.journal.say("%s: end of: %s", m, what)
+		mend()
+	}
+}
+
+func (n *nemesis) kill(m *machine) func() {
+	defer m.kill()
+	return n.announce("kill", m, m.hold())
+}
+
+func (n *nemesis) restart(m *machine) func() {
+	defer m.stop()
+	return n.announce("graceful stop", m, m.hold())
+}
+
+func (n *nemesis) cutPower(m *machine) func() { return n.announce("power cut", m, m.cutPower()) }
+
+// blackout cuts the power of all machines. m returns last.
+func (n *nemesis) blackout(m *machine) func() {
+	mend := n.announce("power cut, also of all other machines", m, m.cutPower())
+	var others []func()
+	for _, other := range n.hosts() {
+		others = append(others, other.cutPower())
+	}
+	for _, restore := range others {
+		restore()
+	}
+	return mend
+}
+
+// crashAtAChange kills the process or cuts the power just before one of the next changes of a file.
+func (n *nemesis) crashAtAChange(m *machine) func() {
+	var left atomic.Int64
+	kind, power := pick(n.r, grows, syncs, renames), n.r.IntN(2) == 0
+	left.Store(1 + n.r.Int64N(8))
+	return m.inject(diskFault{strike: func(p *process, a access, path string) error {
+		if a == kind && left.Add(-1) == 0 {
+			n.journal.say("%s: crash before %s of %s, power cut: %t", m, a, p.disk.volume.relative(path), power)
+			if power {
+				m.cutPower()()
+			}
+			m.killProcess(p)
+		}
+		return nil
+	}})
+}
+
+// cut holds back the bytes on the matching routes between machines.
+func (n *nemesis) cut(what string, m *machine, matches func(route) bool) func() {
+	return n.announce(what, m, n.network.inject(linkFault{cut: true, matches: func(r route) bool { return r.opener != clientHost && matches(r) }}))
+}
+
+// isolate separates m and perhaps a second machine from all others.
+func (n *nemesis) isolate(m *machine) func() {
+	side := []string{m.name, pick(n.r, m, pick(n.r, n.hosts()...)).name}
+	return n.cut("isolation with "+side[1], m, func(r route) bool { return slices.Contains(side, r.from) != slices.Contains(side, r.to) })
+}
+
+// partition cuts one link. Both ends still reach all other machines.
+func (n *nemesis) partition(m *machine) func() {
+	other := pick(n.r, n.currentMembers()...).name
+	return n.cut("no link to "+other, m, func(r route) bool { return r.from == m.name && r.to == other || r.from == other && r.to == m.name })
+}
+
+func (n *nemesis) cutOneWay(m *machine) func() {
+	switch n.r.IntN(4) {
+	case 0:
+		return n.cut("sends nothing", m, func(r route) bool { return r.from == m.name })
+	case 1:
+		return n.cut("receives nothing", m, func(r route) bool { return r.to == m.name })
+	case 2:
+		return n.cut("its own connections are blocked", m, func(r route) bool { return r.opener == m.name })
+	}
+	return n.cut("connections to it are blocked", m, func(r route) bool { return r.opener != m.name && (r.from == m.name || r.to == m.name) })
+}
+
+func (n *nemesis) delay(m *machine) func() {
+	d := pick(n.r, 50*time.Millisecond, 300*time.Millisecond, 1500*time.Millisecond)
+	matches := func(r route) bool { return r.from == m.name || r.to == m.name }
+	return n.announce("network delay of "+d.String(), m, n.network.inject(linkFault{delay: d, matches: matches}))
+}
+
+func (n *nemesis) muteFeed(*machine) func() {
+	n.feed.Mute(true)
+	n.journal.say("the change feed is silent")
+	return func() { n.feed.Mute(false) }
+}
+
+// delaySyncs makes each sync wait for d, or until the fault ends. Pebble's files are exempt: Pebble holds mutexes while it
+// syncs, and the clock of a bubble stands still while a goroutine waits for a mutex.
+func (n *nemesis) delaySyncs(what string, m *machine, d time.Duration) func() {
+	mended := make(chan struct{})
+	mend := m.inject(diskFault{strike: func(p *process, a access, path string) error {
+		if a == syncs && !isIndex(path) {
+			_ = clock.SleepOrWake(p.alive, d, mended) // a killed process continues at once
+		}
+		return nil
+	}})
+	return n.announce(what, m, sync.OnceFunc(func() { mend(); close(mended) }))
+}
+
+func (n *nemesis) slowDisk(m *machine) func() {
+	d := pick(n.r, 20*time.Millisecond, 200*time.Millisecond, 700*time.Millisecond)
+	return n.delaySyncs("each sync takes "+d.String(), m, d)
+}
+
+func (n *nemesis) stallDisk(m *machine) func() { return n.delaySyncs("stalled disk", m, time.Hour) }
+
+// dieSlowly stalls the disk, and then cuts the power.
+func (n *nemesis) dieSlowly(m *machine) func() {
+	mend := n.stallDisk(m)
+	return func() {
+		restore := n.cutPower(m)
+		mend()
+		restore()
+	}
+}
+
+func (n *nemesis) fillDisk(m *machine) func() {
+	return n.announce("full disk", m, m.inject(diskFault{full: true, strike: func(_ *process, a access, _ string) error {
+		if a == grows {
+			return syscall.ENOSPC
+		}
+		return nil
+	}}))
+}
+
+func (n *nemesis) failDisk(m *machine) func() {
+	oneIn := pick(n.r, 1, 10, 100)
+	return n.announce("failing disk", m, m.inject(diskFault{strike: func(*process, access, string) error {
+		if rand.IntN(oneIn) == 0 {
+			return syscall.EIO
+		}
+		return nil
+	}}))
+}
+
+func (n *nemesis) moveLeader(m *machine) func() {
+	ctx, cancel := context.WithTimeout(context.Background(), callWithin)
+	defer cancel()
+	leader := n.leader()
+	if st, err := n.status(ctx, m); err == nil && leader != nil {
+		client := n.newClient(leader)
+		defer client.Close()
+		_, err = client.MoveLeader(ctx, st.MemberId)
+		n.journal.say("%s: takes the leadership from %s: %v", m, leader, err)
+	}
+	return func() {}
+}

@@ -1,0 +1,178 @@
+package simulation
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"slices"
+	"time"
+
+	"go.etcd.io/etcd/api/v3/etcdserverpb"
+
+	"github.com/quartet-kv/quartet/deploy/test/workload"
+	"github.com/quartet-kv/quartet/proto/consensuspb"
+	"github.com/quartet-kv/quartet/services/clock"
+	"github.com/quartet-kv/quartet/services/logid"
+)
+
+// retryPause is the time between two attempts of the operator.
+const retryPause = 200 * time.Millisecond
+
+// operator changes the membership and destroys data, one action at a time. It does only what the manual allows, and
+// relies on /readyz to know when the next member may go.
+type operator struct {
+	*world
+	r *rand.Rand
+	// spare holds the machines down that are no members.
+	spare map[*machine]func()
+	// deadline is when all that the operator waits for must have happened.
+	deadline time.Time
+	// damaged is true once a bit was flipped in this round. The member may be ready before it has noticed.
+	damaged bool
+
+	load      *workload.Workload
+	workloads int
+}
+
+// work runs actions until ctx ends. An action that is impossible with the settings or the members returns at once.
+func (o *operator) work(ctx context.Context) {
+	actions := []func(){
+		o.compact, o.defragment, o.add, o.add, o.remove, o.wipe, o.wipe, o.mountLate, o.rollBackOne, o.flipBit, o.rollBackAll, o.loseMajority,
+	}
+	for o.damaged = false; !o.damaged && clock.Sleep(ctx, o.duration()) == nil; {
+		pick(o.r, actions...)()
+	}
+}
+
+func (o *operator) duration() time.Duration {
+	return time.Duration(o.r.Int64N(int64(pick(o.r, 500*time.Millisecond, 5*time.Second))))
+}
+
+func (o *operator) pause() { time.Sleep(o.duration()) }
+
+// until repeats try until it succeeds. At the deadline, the run fails.
+func (o *operator) until(what string, try func(context.Context) error) {
+	for ; ; time.Sleep(retryPause) {
+		ctx, cancel := context.WithTimeout(context.Background(), callWithin)
+		err := try(ctx)
+		cancel()
+		if err == nil {
+			return
+		}
+		if time.Now().After(o.deadline) {
+			o.fail("waited in vain for %s: %v%s", what, err, o.describe())
+		}
+	}
+}
+
+// waitReady waits until each of the members has been ready.
+func (o *operator) waitReady(members []*machine) {
+	for _, m := range members {
+		o.until("a ready member", func(ctx context.Context) error { return o.ready(ctx, m) })
+	}
+}
+
+// waitIntact waits until the operator's members are ready, and are all the voters of one history.
+func (o *operator) waitIntact() {
+	members := o.currentMembers()
+	o.waitReady(members)
+	o.until("one history", func(ctx context.Context) error {
+		var first *consensuspb.Status
+		for _, m := range members {
+			st, err := o.status(ctx, m)
+			if first == nil {
+				first = st
+			}
+			switch {
+			case err != nil:
+				return fmt.Errorf("%s: %w", m, err)
+			case !votes(st) || len(st.Members) != len(members) || logid.HistoryOf(st) != logid.HistoryOf(first):
+				return fmt.Errorf("%s has other members or another history", m)
+			}
+		}
+		return nil
+	})
+}
+
+func without(machines []*machine, m *machine) []*machine {
+	return slices.DeleteFunc(slices.Clone(machines), func(other *machine) bool { return other == m })
+}
+
+func (o *operator) compact() {
+	ctx, cancel := context.WithTimeout(context.Background(), callWithin)
+	defer cancel()
+	revision, err := o.load.Compact(ctx)
+	o.journal.say("compaction at %d: %v", revision, err)
+}
+
+func (o *operator) defragment() {
+	ctx, cancel := context.WithTimeout(context.Background(), callWithin)
+	defer cancel()
+	m := pick(o.r, o.currentMembers()...)
+	_, err := o.client.Defragment(ctx, m.clientAddress())
+	o.journal.say("%s: defragmentation: %v", m, err)
+}
+
+// row returns the entry of a machine in the member list, or nil.
+func (o *operator) row(ctx context.Context, m *machine) (*etcdserverpb.Member, error) {
+	list, err := o.client.MemberList(ctx)
+	if err != nil {
+		return nil, err
+	}
+	for _, row := range list.Members {
+		if slices.Contains(row.PeerURLs, "http://"+m.peerAddress()) {
+			return row, nil
+		}
+	}
+	return nil, nil
+}
+
+// add starts a new member. Without self-healing, the operator adds it through etcd's API first.
+func (o *operator) add() {
+	members := o.currentMembers()
+	i := slices.IndexFunc(o.machines, func(m *machine) bool { return o.spare[m] != nil })
+	if i < 0 {
+		return
+	}
+	m := o.machines[i]
+	o.waitReady(members)
+	o.journal.say("%s: becomes a member", m)
+	if !o.settings.SelfHeal {
+		o.until("a new member", func(ctx context.Context) error {
+			row, err := o.row(ctx, m)
+			if row == nil && err == nil {
+				_, err = o.client.MemberAdd(ctx, []string{"http://" + m.peerAddress()})
+			}
+			return err
+		})
+	}
+	o.members.Store(new(append(slices.Clip(members), m)))
+	m.configure(nil, !o.settings.SelfHeal)
+	o.focus.Store(m)
+	o.spare[m]()
+	delete(o.spare, m)
+}
+
+// remove removes a member through etcd's API, and later stops it and empties its directory.
+func (o *operator) remove() {
+	members := o.currentMembers()
+	if len(members) < 2 {
+		return
+	}
+	m := pick(o.r, members...)
+	o.waitIntact()
+	o.journal.say("%s: is removed", m)
+	o.until("the removal of a member", func(ctx context.Context) error {
+		row, err := o.row(ctx, m)
+		if row != nil {
+			_, err = o.client.MemberRemove(ctx, row.ID)
+			err = errors.Join(errors.New("the member is still listed"), err)
+		}
+		return err
+	})
+	o.members.Store(new(without(members, m)))
+	o.pause()
+	o.spare[m] = m.hold()
+	m.exchange(newVolume(o.dir)).discard()
+}

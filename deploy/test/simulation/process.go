@@ -1,0 +1,149 @@
+package simulation
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+	"slices"
+	"sync/atomic"
+
+	"github.com/prometheus/client_golang/prometheus"
+	"google.golang.org/grpc"
+
+	"github.com/quartet-kv/quartet/consensusd"
+	"github.com/quartet-kv/quartet/deploy/internal/assembly"
+	"github.com/quartet-kv/quartet/gatewayd"
+	"github.com/quartet-kv/quartet/proto/buspb"
+	"github.com/quartet-kv/quartet/services/cluster"
+	"github.com/quartet-kv/quartet/services/daemon"
+	"github.com/quartet-kv/quartet/services/datadir"
+	"github.com/quartet-kv/quartet/services/dial"
+	"github.com/quartet-kv/quartet/services/errs"
+	"github.com/quartet-kv/quartet/services/filesys"
+	"github.com/quartet-kv/quartet/services/inproc"
+)
+
+// process is one run of a member or a separate gateway. A killed process is cut off from everything, and then stops
+// like any other.
+type process struct {
+	machine *machine
+	log     *slog.Logger
+	sockets *sockets
+	disk    *disk
+	// listed are the members in the configuration.
+	listed   []*machine
+	existing bool
+
+	// running ends when the process is asked to stop, and alive when it is killed.
+	running, alive context.Context
+	stop, kill     context.CancelFunc
+	ended          chan struct{}
+
+	killed, diskFailed atomic.Bool
+}
+
+func (m *machine) newProcessLocked() *process {
+	w := m.world
+	p := &process{machine: m, sockets: &sockets{network: w.network, host: m.name}, existing: m.existing, ended: make(chan struct{})}
+	if p.listed = m.outdated; p.listed == nil {
+		p.listed = w.currentMembers()
+	}
+	p.alive, p.kill = context.WithCancel(context.Background())
+	p.running, p.stop = context.WithCancel(p.alive)
+	p.log = w.journal.logger(m, &p.killed)
+	p.disk = &disk{
+		FS: filesys.OS(), volume: m.volume, open: map[*file]struct{}{},
+		admit:  func(a access, path string) error { return m.admit(p, a, path) },
+		isFull: func() bool { return slices.ContainsFunc(m.faultsOf(p), func(f *diskFault) bool { return f.full }) },
+	}
+	return p
+}
+
+func (p *process) run() error {
+	p.log.Info("the process starts")
+	dialer := dial.NewGRPC(grpc.WithContextDialer(p.sockets.dial))
+	defer dialer.Close()
+	if p.machine.engine == "" {
+		return p.runGateway(dialer)
+	}
+	return p.runMember(dialer)
+}
+
+func (p *process) runGateway(dialer dial.Dialer) error {
+	m, w := p.machine, p.machine.world
+	c := gatewayd.DefaultConfig()
+	c.Name, c.ClientListen = m.name, []string{m.clientAddress()}
+	for _, member := range p.listed {
+		c.Consensus = append(c.Consensus, member.peerAddress())
+	}
+	w.settings.configureGateway(&c)
+	deps := gatewayd.Deps{Log: p.log, Dialer: dialer, Network: p.sockets}
+	if w.settings.Bus {
+		deps.Bus = w.feed
+	}
+	g, err := gatewayd.New(c, deps)
+	if err != nil {
+		return err
+	}
+	return g.Run(p.running)
+}
+
+// runMember connects the member's own daemons in memory and all others with gRPC, as the command member does.
+func (p *process) runMember(dialer dial.Dialer) error {
+	m, fabric := p.machine, inproc.NewFabric()
+	local := fabric.Server(m.peerAddress())
+	defer local.Stop()
+	deps := assembly.Deps{Log: p.log, Metrics: prometheus.NewRegistry(), Dialer: dial.Overlay(fabric, dialer), FS: p.disk, Network: p.sockets}
+	if m.world.settings.Bus {
+		deps.Bus = p
+	}
+	member, err := assembly.Open(p.memberConfig(), deps)
+	if err != nil {
+		p.sockets.close()
+		member.Discard()
+		return err
+	}
+	server := daemon.NewServer()
+	defer server.Stop()
+	member.Register(local)
+	member.Register(server)
+	if l, err := p.sockets.Listen(m.peerAddress()); err == nil { // fails only for a killed process
+		go server.Serve(l)
+	}
+	return member.Run(p.running)
+}
+
+func (p *process) memberConfig() assembly.Config {
+	m := p.machine
+	c := assembly.DefaultConfig(p.disk.volume.data())
+	c.Locate(assembly.Location{Name: m.name, Consensus: m.peerAddress(), Store: m.peerAddress()})
+	c.Consensus.Name, c.Consensus.Join = m.name, p.existing
+	c.Store.Engine, c.Gateway.ClientListen = m.engine, []string{m.clientAddress()}
+	listed := p.listed
+	if !slices.Contains(listed, m) {
+		listed = append(slices.Clip(listed), m)
+	}
+	for _, member := range listed {
+		addr := member.peerAddress()
+		c.Consensus.Members = append(c.Consensus.Members, consensusd.Member{
+			Name: member.name, PeerURLs: []string{"http://" + addr}, Consensus: addr, Store: addr, Lease: addr,
+		})
+	}
+	m.world.settings.configureMember(&c)
+	c.Consensus.Join = c.Consensus.Join && (c.Consensus.SelfHeal || len(listed) > 1) // the last member has nobody to join
+	return c
+}
+
+// Publish implements bus.Publisher.
+func (p *process) Publish(ctx context.Context, b *buspb.Batch) error {
+	if p.killed.Load() {
+		return nil
+	}
+	return p.machine.world.bus.Publish(ctx, b)
+}
+
+// mayEndWith reports whether the manual gives a reason for this end of the process.
+func (p *process) mayEndWith(err error) bool {
+	return p.running.Err() != nil && (err == nil || errors.Is(err, context.Canceled)) || p.diskFailed.Load() ||
+		errors.Is(err, errs.ErrMemberRemoved) || errors.Is(err, cluster.ErrReplaced) || errors.Is(err, datadir.ErrReplaced)
+}

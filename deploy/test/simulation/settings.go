@@ -1,0 +1,63 @@
+package simulation
+
+import (
+	"math/rand/v2"
+	"time"
+
+	"github.com/quartet-kv/quartet/deploy/internal/assembly"
+	"github.com/quartet-kv/quartet/gatewayd"
+	"github.com/quartet-kv/quartet/stored"
+)
+
+const (
+	membersMax = 5
+	kib, mib   = 1 << 10, 1 << 20
+	// repairsPerDay is high enough never to apply.
+	repairsPerDay = 10_000
+)
+
+// settings are the choices of a seed that hold for a whole run. Small limits make rare paths common.
+type settings struct {
+	Members, Gateways int
+	Engines           [membersMax]string
+	SelfHeal          bool
+	// Bus is true if the separate gateways use a change feed, which disturbs FeedFaults percent of the batches.
+	Bus        bool
+	FeedFaults int
+	Latency    time.Duration
+
+	LogTailEntries, LogLagBytes, SegmentBytes int64
+	SyncInterval                              time.Duration
+	MemoryBudget                              int64
+	WatchRingBytes                            int
+}
+
+func pick[T any](r *rand.Rand, choices ...T) T { return choices[r.IntN(len(choices))] }
+
+func chooseSettings(r *rand.Rand) settings {
+	s := settings{
+		Members: pick(r, 1, 2, 3, 3, 3, 3, 4, 5), Gateways: pick(r, 0, 0, 1, 2), SelfHeal: r.IntN(6) > 0,
+		Bus: r.IntN(2) == 0, FeedFaults: pick(r, 0, 2, 20), Latency: pick(r, 200*time.Microsecond, 2*time.Millisecond, 20*time.Millisecond),
+		LogTailEntries: pick[int64](r, 0, 20, 10_000), LogLagBytes: pick[int64](r, 0, 256*kib, 512*mib),
+		SegmentBytes: pick[int64](r, 64*kib, mib, 0), SyncInterval: pick(r, 300*time.Millisecond, time.Second, 5*time.Second),
+		MemoryBudget: pick[int64](r, 8*mib, 64*mib), WatchRingBytes: pick(r, 4*kib, mib),
+	}
+	for i := range s.Engines {
+		s.Engines[i] = pick(r, stored.EnginePebble, stored.EnginePebble, stored.EngineBadger)
+	}
+	return s
+}
+
+func (s *settings) configureMember(c *assembly.Config) {
+	cc, sc := &c.Consensus, &c.Store
+	cc.SelfHeal, cc.RepairsPerDay, cc.SegmentBytes, cc.EntryCacheBytes = s.SelfHeal, repairsPerDay, mib, 64*kib
+	cc.LogTailEntries, cc.LogLagBytes = s.LogTailEntries, s.LogLagBytes
+	sc.EngineProfile, sc.RepairsPerDay, sc.ScrubInterval = stored.ProfileSmall, repairsPerDay, 20*time.Second
+	sc.SegmentBytes, sc.SyncInterval, sc.MemoryBudget = s.SegmentBytes, s.SyncInterval, s.MemoryBudget
+	s.configureGateway(c.Gateway)
+}
+
+func (s *settings) configureGateway(c *gatewayd.Config) {
+	c.MemoryBudget, c.WatchRingBytesMax = gatewayd.MemoryBudgetMin, s.WatchRingBytes
+	c.WarningApplyDuration, c.WarningUnaryDuration = 0, 0
+}

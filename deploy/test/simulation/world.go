@@ -1,0 +1,200 @@
+package simulation
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"math/rand/v2"
+	"net"
+	"net/http"
+	"runtime"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	clientv3 "go.etcd.io/etcd/client/v3"
+	"go.uber.org/zap"
+	"google.golang.org/grpc"
+
+	"github.com/quartet-kv/quartet/deploy/test/workload"
+	"github.com/quartet-kv/quartet/services/bus"
+	"github.com/quartet-kv/quartet/services/bus/bustest"
+	"github.com/quartet-kv/quartet/services/bus/memory"
+	"github.com/quartet-kv/quartet/services/dial"
+)
+
+const (
+	// rounds is the number of times that a run injects faults, waits for the cluster and checks it.
+	rounds = 4
+	// faultsLast is how long faults begin in one round.
+	faultsLast = 40 * time.Second
+	// serviceWithin is the time in which the cluster must be intact again after the last fault.
+	serviceWithin = 2 * time.Minute
+	callPause     = 100 * time.Millisecond
+	// clientHost runs the clients and the operator. No fault cuts it off from a running machine.
+	clientHost = "client"
+)
+
+// Result is the outcome of one run.
+type Result struct {
+	// Finding is the first guarantee that the cluster has broken, or empty.
+	Finding string
+	// Schedule is filled in from the log.
+	Schedule  []string
+	Simulated time.Duration
+	// Reached counts the decisions of the recovery tables, by fault and action.
+	Reached map[string]int
+}
+
+// world is a cluster with its machines, its clients and its operator.
+type world struct {
+	seed     uint64
+	settings settings
+	dir      string
+	journal  *journal
+	network  *network
+	bus      *memory.Bus
+	feed     *bustest.Fault
+	// machines can run members, and gateways run separate gateways.
+	machines, gateways []*machine
+	// members are the machines that the operator wants in the cluster.
+	members atomic.Pointer[[]*machine]
+	// focus is the machine on which the operator has worked last. Faults prefer it, so they strike during repairs.
+	focus    atomic.Pointer[machine]
+	findings chan string
+
+	// The clients' connections.
+	dialOption grpc.DialOption
+	dialer     *dial.GRPC
+	client     *clientv3.Client
+	web        *http.Client
+}
+
+// Run simulates a cluster with the settings and faults of a seed. It must run in a synctest bubble, and leaves its
+// goroutines running. It keeps the members' files in dir, and writes the merged log to out.
+func Run(seed uint64, dir string, out io.Writer) Result {
+	w := newWorld(seed, dir, out)
+	go func() {
+		w.operate()
+		w.findings <- ""
+	}()
+	finding := <-w.findings
+	result := w.journal.result()
+	result.Finding = finding
+	return result
+}
+
+func newWorld(seed uint64, dir string, out io.Writer) *world {
+	w := &world{seed: seed, dir: dir, journal: newJournal(out), bus: memory.New(bus.QueueLimits{}), findings: make(chan string)}
+	w.settings = chooseSettings(w.random(0))
+	w.journal.say("seed %d: %+v", seed, w.settings)
+	w.network, w.feed = newNetwork(w.settings.Latency), &bustest.Fault{Inner: w.bus, Seed: seed, Percent: w.settings.FeedFaults}
+	for i, engine := range w.settings.Engines {
+		w.machines = append(w.machines, &machine{world: w, name: fmt.Sprint("m", i+1), engine: engine, volume: newVolume(dir)})
+	}
+	for i := range w.settings.Gateways {
+		w.gateways = append(w.gateways, &machine{world: w, name: fmt.Sprint("g", i+1), volume: newVolume(dir)})
+	}
+	s := &sockets{network: w.network, host: clientHost}
+	w.dialOption = grpc.WithContextDialer(s.dial)
+	w.dialer, w.client = dial.NewGRPC(w.dialOption), w.newClient(w.hosts()...)
+	w.web = &http.Client{Timeout: callWithin, Transport: &http.Transport{
+		DialContext: func(ctx context.Context, _, addr string) (net.Conn, error) { return s.dial(ctx, addr) },
+	}}
+	return w
+}
+
+// random returns one of the seed's independent sequences.
+func (w *world) random(stream int) *rand.Rand { return rand.New(rand.NewPCG(w.seed, uint64(stream))) }
+
+// fail ends the run with a finding. It does not return.
+func (w *world) fail(format string, args ...any) {
+	w.findings <- fmt.Sprintf(format, args...)
+	runtime.Goexit()
+}
+
+func (w *world) hosts() []*machine { return slices.Concat(w.machines, w.gateways) }
+
+func (w *world) currentMembers() []*machine { return *w.members.Load() }
+
+func endpointsOf(machines []*machine) (endpoints []string) {
+	for _, m := range machines {
+		endpoints = append(endpoints, m.clientAddress())
+	}
+	return endpoints
+}
+
+func (w *world) newClient(machines ...*machine) *clientv3.Client {
+	return must(clientv3.New(clientv3.Config{
+		Endpoints: endpointsOf(machines), DialOptions: []grpc.DialOption{w.dialOption}, MaxUnaryRetries: 1, Logger: zap.NewNop(),
+	}))
+}
+
+// operate forms the cluster and runs the rounds.
+func (w *world) operate() {
+	o := &operator{world: w, r: w.random(1), spare: map[*machine]func(){}}
+	w.members.Store(new(w.machines[:w.settings.Members]))
+	for _, m := range w.hosts() {
+		if m.engine != "" && !slices.Contains(w.currentMembers(), m) {
+			o.spare[m] = m.hold()
+		}
+		go m.supervise()
+	}
+	o.deadline = time.Now().Add(serviceWithin)
+	o.until("the first write", func(ctx context.Context) error {
+		_, err := w.client.Put(ctx, canary, "")
+		return err
+	})
+	o.waitIntact()
+	w.startMonitors()
+	go w.writeBallast(w.random(2))
+	for round := range rounds {
+		o.runRound(round)
+	}
+}
+
+// runRound runs a workload under faults, and checks it once the cluster has recovered.
+func (o *operator) runRound(round int) {
+	const nemeses = 2
+	o.journal.say("round %d", round)
+	o.deadline = time.Now().Add(faultsLast + serviceWithin)
+	o.startWorkload(false)
+	ctx, cancel := context.WithTimeout(context.Background(), faultsLast)
+	defer cancel()
+	var faults sync.WaitGroup
+	for i := range nemeses {
+		faults.Go(func() { (&nemesis{o.world, o.random(3 + nemeses*round + i)}).run(ctx) })
+	}
+	o.work(ctx)
+	faults.Wait()
+	o.journal.say("the faults have ended")
+	o.deadline = time.Now().Add(serviceWithin)
+	o.waitIntact()
+	o.load.Stop()
+	checking, cancel := context.WithTimeout(context.Background(), serviceWithin)
+	defer cancel()
+	members := o.currentMembers()
+	if findings := o.load.Check(checking, endpointsOf(slices.Concat(members, o.gateways)), len(members), o.dir); len(findings) > 0 {
+		o.fail("%q", findings)
+	}
+	o.journal.say("checked %v", o.load)
+	o.load.Close()
+}
+
+// startWorkload waits until the cluster accepts writes, and starts a new workload.
+func (o *operator) startWorkload(afterLoss bool) {
+	o.workloads++
+	var after int64
+	o.until("a write", func(ctx context.Context) error {
+		resp, err := o.client.Put(ctx, "workload", "")
+		if err == nil {
+			after = resp.Header.Revision
+		}
+		return err
+	})
+	o.load = must(workload.Start(context.Background(), workload.Config{
+		Endpoints: endpointsOf(o.hosts()), DialOptions: []grpc.DialOption{o.dialOption},
+		Seed: o.r.Uint64(), Number: o.workloads, After: after, Pause: callPause, LinearizableOnly: afterLoss,
+	}))
+}
