@@ -107,10 +107,11 @@ func Sources(peers []Peer, index logid.Index) []Peer {
 }
 
 // rank sorts the sources with the latest term first. Within a term, the most advanced follower comes first and the
-// leader comes last.
+// leader comes last. Among unconfirmed stores the leader comes first, because the others may have entries that it lacks.
 func rank(sources []Peer, leader uint64) {
+	trusted := func(p Peer) int { return btoi(!p.Status.Unconfirmed || p.Member.Id == leader) }
 	slices.SortStableFunc(sources, func(a, b Peer) int {
-		return cmp.Or(cmp.Compare(b.Status.Applied.GetTerm(), a.Status.Applied.GetTerm()),
+		return cmp.Or(cmp.Compare(trusted(b), trusted(a)), cmp.Compare(b.Status.Applied.GetTerm(), a.Status.Applied.GetTerm()),
 			cmp.Compare(btoi(a.Member.Id == leader), btoi(b.Member.Id == leader)),
 			cmp.Compare(b.Status.Applied.GetIndex(), a.Status.Applied.GetIndex()))
 	})
