@@ -441,6 +441,6 @@ func (r *recovery) sweep(seqs, run, tmps []uint64) error {
 		}
 	}
 	x := &r.l.mu.index
-	r.l.o.Log.Info("log recovered", "first", x.base+1, "last", x.last, "term", x.term(x.last), "segments", len(x.segments))
+	r.l.o.Log.Info("log recovered", "first", x.base+1, "last", x.last, "term", x.term(x.last), "current-term", r.l.mu.hs.term, "segments", len(x.segments))
 	return nil
 }

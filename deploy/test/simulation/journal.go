@@ -85,7 +85,7 @@ func (h handler) Handle(ctx context.Context, r slog.Record) (err error) {
 			m.led.Store(valueOf(r, "term").Uint64())
 		}
 	case "log recovered":
-		if term, led := valueOf(r, "term").Uint64(), m.led.Load(); term < led {
+		if term, led := valueOf(r, "current-term").Uint64(), m.led.Load(); term < led {
 			m.world.fail("%s has led the term %d and could win it again, because its log is in the term %d", m, led, term)
 		}
 	}

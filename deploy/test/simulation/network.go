@@ -9,6 +9,8 @@ import (
 	"sync"
 	"syscall"
 	"time"
+
+	"google.golang.org/grpc"
 )
 
 // backlog is how many connections a listener holds before they are accepted.
@@ -92,6 +94,19 @@ func (s *sockets) Listen(addr string) (net.Listener, error) {
 	l := &listener{owner: s, addr: address(addr), waiting: make(chan *conn, backlog)}
 	n.listeners[addr] = l
 	return l, nil
+}
+
+// dialOptions make gRPC use these sockets. They also forbid the transparent retry of an open stream, during which gRPC
+// holds a mutex while it waits for a connection.
+func (s *sockets) dialOptions() []grpc.DialOption {
+	commit := func(ctx context.Context, d *grpc.StreamDesc, c *grpc.ClientConn, method string, open grpc.Streamer, o ...grpc.CallOption) (grpc.ClientStream, error) {
+		stream, err := open(ctx, d, c, method, o...)
+		if err == nil {
+			stream.Context() // disables further retries
+		}
+		return stream, err
+	}
+	return []grpc.DialOption{grpc.WithContextDialer(s.dial), grpc.WithChainStreamInterceptor(commit)}
 }
 
 // dial connects to a listener. It waits while either direction is cut.

@@ -8,7 +8,6 @@ import (
 	"sync/atomic"
 
 	"github.com/prometheus/client_golang/prometheus"
-	"google.golang.org/grpc"
 
 	"github.com/quartet-kv/quartet/consensusd"
 	"github.com/quartet-kv/quartet/deploy/internal/assembly"
@@ -61,7 +60,7 @@ func (m *machine) newProcessLocked() *process {
 
 func (p *process) run() error {
 	p.log.Info("the process starts")
-	dialer := dial.NewGRPC(grpc.WithContextDialer(p.sockets.dial))
+	dialer := dial.NewGRPC(p.sockets.dialOptions()...)
 	defer dialer.Close()
 	if p.machine.engine == "" {
 		return p.runGateway(dialer)

@@ -65,10 +65,10 @@ type world struct {
 	findings chan string
 
 	// The clients' connections.
-	dialOption grpc.DialOption
-	dialer     *dial.GRPC
-	client     *clientv3.Client
-	web        *http.Client
+	dialOptions []grpc.DialOption
+	dialer      *dial.GRPC
+	client      *clientv3.Client
+	web         *http.Client
 }
 
 // Run simulates a cluster with the settings and faults of a seed. It must run in a synctest bubble, and leaves its
@@ -97,8 +97,8 @@ func newWorld(seed uint64, dir string, out io.Writer) *world {
 		w.gateways = append(w.gateways, &machine{world: w, name: fmt.Sprint("g", i+1), volume: newVolume(dir)})
 	}
 	s := &sockets{network: w.network, host: clientHost}
-	w.dialOption = grpc.WithContextDialer(s.dial)
-	w.dialer, w.client = dial.NewGRPC(w.dialOption), w.newClient(w.hosts()...)
+	w.dialOptions = s.dialOptions()
+	w.dialer, w.client = dial.NewGRPC(w.dialOptions...), w.newClient(w.hosts()...)
 	w.web = &http.Client{Timeout: callWithin, Transport: &http.Transport{
 		DialContext: func(ctx context.Context, _, addr string) (net.Conn, error) { return s.dial(ctx, addr) },
 	}}
@@ -127,7 +127,7 @@ func endpointsOf(machines []*machine) (endpoints []string) {
 
 func (w *world) newClient(machines ...*machine) *clientv3.Client {
 	return must(clientv3.New(clientv3.Config{
-		Endpoints: endpointsOf(machines), DialOptions: []grpc.DialOption{w.dialOption}, MaxUnaryRetries: 1, Logger: zap.NewNop(),
+		Endpoints: endpointsOf(machines), DialOptions: w.dialOptions, MaxUnaryRetries: 1, Logger: zap.NewNop(),
 	}))
 }
 
@@ -194,7 +194,7 @@ func (o *operator) startWorkload(afterLoss bool) {
 		return err
 	})
 	o.load = must(workload.Start(context.Background(), workload.Config{
-		Endpoints: endpointsOf(o.hosts()), DialOptions: []grpc.DialOption{o.dialOption},
+		Endpoints: endpointsOf(o.hosts()), DialOptions: o.dialOptions,
 		Seed: o.r.Uint64(), Number: o.workloads, After: after, Pause: callPause, LinearizableOnly: afterLoss,
 	}))
 }
