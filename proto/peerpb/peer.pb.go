@@ -9,13 +9,15 @@
 package peerpb
 
 import (
-	consensuspb "github.com/quartet-kv/quartet/proto/consensuspb"
-	logpb "github.com/quartet-kv/quartet/proto/logpb"
-	protoreflect "google.golang.org/protobuf/reflect/protoreflect"
-	protoimpl "google.golang.org/protobuf/runtime/protoimpl"
 	reflect "reflect"
 	sync "sync"
 	unsafe "unsafe"
+
+	protoreflect "google.golang.org/protobuf/reflect/protoreflect"
+	protoimpl "google.golang.org/protobuf/runtime/protoimpl"
+
+	consensuspb "github.com/quartet-kv/quartet/proto/consensuspb"
+	logpb "github.com/quartet-kv/quartet/proto/logpb"
 )
 
 const (
@@ -181,9 +183,9 @@ type Report struct {
 	// member has outlived the loss of its connections.
 	FlappingFor int64 `protobuf:"varint,16,opt,name=flapping_for,json=flappingFor,proto3" json:"flapping_for,omitempty"`
 	// Committed is the last entry that the member knows to be committed. Newest describes one of the last
-	// entries on its disk, if possible one with a payload. Releases before 0.4.0 omit both.
-	Committed     *logpb.LogID       `protobuf:"bytes,17,opt,name=committed,proto3" json:"committed,omitempty"`
-	Newest        *logpb.Fingerprint `protobuf:"bytes,18,opt,name=newest,proto3" json:"newest,omitempty"`
+	// entries of each recent term on its disk, if possible one with a payload. Releases before 0.4.0 omit both.
+	Committed     *logpb.LogID         `protobuf:"bytes,17,opt,name=committed,proto3" json:"committed,omitempty"`
+	Newest        []*logpb.Fingerprint `protobuf:"bytes,18,rep,name=newest,proto3" json:"newest,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -337,7 +339,7 @@ func (x *Report) GetCommitted() *logpb.LogID {
 	return nil
 }
 
-func (x *Report) GetNewest() *logpb.Fingerprint {
+func (x *Report) GetNewest() []*logpb.Fingerprint {
 	if x != nil {
 		return x.Newest
 	}
@@ -415,7 +417,7 @@ const file_peerpb_peer_proto_rawDesc = "" +
 	"\bpriority\x18\x0f \x01(\rR\bpriority\x12!\n" +
 	"\fflapping_for\x18\x10 \x01(\x03R\vflappingFor\x123\n" +
 	"\tcommitted\x18\x11 \x01(\v2\x15.quartet.log.v1.LogIDR\tcommitted\x123\n" +
-	"\x06newest\x18\x12 \x01(\v2\x1b.quartet.log.v1.FingerprintR\x06newest\"\x0e\n" +
+	"\x06newest\x18\x12 \x03(\v2\x1b.quartet.log.v1.FingerprintR\x06newest\"\x0e\n" +
 	"\fSendResponse2J\n" +
 	"\x04Peer\x12B\n" +
 	"\x04Send\x12\x19.quartet.peer.v1.Messages\x1a\x1d.quartet.peer.v1.SendResponse(\x01B,Z*github.com/quartet-kv/quartet/proto/peerpbb\x06proto3"

@@ -1,6 +1,8 @@
 package node
 
 import (
+	"slices"
+	"sort"
 	"time"
 
 	"go.etcd.io/raft/v3"
@@ -19,6 +21,8 @@ import (
 const (
 	// payloadSearchMax limits the entries that are read to find the last payload.
 	payloadSearchMax = 32
+	// describedTermsMax limits the terms that a report describes.
+	describedTermsMax = 16
 	// conflictElections is for how many election timeouts a peer is refused after a conflict. Not every message shows
 	// the conflict, and the peer's heartbeats would keep the other members from electing a leader.
 	conflictElections = 10
@@ -45,18 +49,46 @@ func (n *Node) fingerprintAt(index uint64) *logpb.Fingerprint {
 	return &logpb.Fingerprint{At: &logpb.LogID{Index: index, Term: entries[0].GetTerm()}, Sum: sumOf(entries[0])}
 }
 
-// describeLog adds the committed position and the newest fingerprint to a report.
+// describeLog adds the committed position and the fingerprints of the recent terms to a report.
 func (n *Node) describeLog(r *peerpb.Report) *peerpb.Report {
 	if last, _ := n.deps.Storage.LastIndex(); last != n.newestSearched {
-		n.newestSearched, n.newest = last, n.fingerprintAt(last)
-		for f := n.newest; f != nil && f.Sum == 0 && last-f.At.Index < payloadSearchMax; {
-			if f = n.fingerprintAt(f.At.Index - 1); f.GetSum() != 0 {
-				n.newest = f
-			}
-		}
+		n.newestSearched, n.newest = last, n.termEnds(last)
 	}
 	r.Committed, r.Newest = &logpb.LogID{Index: n.delivered, Term: n.deliveredTerm}, n.newest
 	return r
+}
+
+// termEnds returns a fingerprint from the end of each recent term. Raft joins two logs where the shorter of their
+// parts of one term ends, so the other member has that entry too, and can compare it.
+func (n *Node) termEnds(last uint64) (ends []*logpb.Fingerprint) {
+	first, _ := n.deps.Storage.FirstIndex() // the call cannot fail
+	termAt := func(index uint64) uint64 {
+		term, _ := n.deps.Storage.Term(index) // 0 once the entry is truncated
+		return term
+	}
+	for end := last; end >= first && end > 0 && len(ends) < describedTermsMax; {
+		term := termAt(end)
+		start := first + uint64(sort.Search(int(end-first), func(i int) bool { return termAt(first+uint64(i)) >= term }))
+		// An earlier term is not read again, because its entries may have left the cache.
+		known := slices.IndexFunc(n.newest, func(f *logpb.Fingerprint) bool { return f.At.Term == term && termAt(f.At.Index) == term })
+		if known > 0 && end != last {
+			ends = append(ends, n.newest[known])
+		} else if f := n.lastPayload(start, end); f != nil {
+			ends = append(ends, f)
+		}
+		end = start - 1
+	}
+	return ends
+}
+
+// lastPayload returns the fingerprint of the last payload from start to end, or else that of the entry at end.
+func (n *Node) lastPayload(start, end uint64) *logpb.Fingerprint {
+	for index := end; index >= start && end-index <= payloadSearchMax; index-- {
+		if f := n.fingerprintAt(index); f.GetSum() != 0 {
+			return f
+		}
+	}
+	return n.fingerprintAt(end)
 }
 
 // refuses reports whether a peer's batch must not reach Raft.
@@ -76,7 +108,8 @@ func (n *Node) conflicts(messages []*raftpb.Message, report *peerpb.Report) bool
 			return true
 		}
 	}
-	if f := report.GetNewest(); f != nil && report.Self != nil && n.hasTwin(f.At.GetIndex(), f.At.GetTerm(), f.Sum) {
+	isTwin := func(f *logpb.Fingerprint) bool { return n.hasTwin(f.At.GetIndex(), f.At.GetTerm(), f.Sum) }
+	if report.GetSelf() != nil && slices.ContainsFunc(report.Newest, isTwin) {
 		return true
 	}
 	for _, m := range messages {

@@ -1,6 +1,7 @@
 package node_test
 
 import (
+	"slices"
 	"testing"
 
 	"go.etcd.io/raft/v3/raftpb"
@@ -32,7 +33,7 @@ func TestConflictingPeerIsRefused(t *testing.T) {
 		"an earlier term, a later index": {func(last, term uint64) batch { return committed(last+9, term-1) }, true},
 		"another payload": {func(last, term uint64) batch {
 			newest := &logpb.Fingerprint{At: &logpb.LogID{Index: last, Term: term}, Sum: 2}
-			return batch{report: &peerpb.Report{Self: &consensuspb.Member{}, Newest: newest}}
+			return batch{report: &peerpb.Report{Self: &consensuspb.Member{}, Newest: []*logpb.Fingerprint{newest}}}
 		}, true},
 		"a second leader of the term": {func(_, term uint64) batch { return message(raftpb.MsgHeartbeat, term, 0) }, true},
 		"the next leader":             {func(last, term uint64) batch { return message(raftpb.MsgApp, term+1, last) }, false},
@@ -60,5 +61,24 @@ func TestConflictingPeerIsRefused(t *testing.T) {
 				t.Errorf("refused: %v, ending: %v", m.node.Refused(peer), m.node.Ending())
 			}
 		})
+	}
+}
+
+// The peer's part of a repeated term may be longer than the local one, so only the end of the local part shows the conflict.
+func TestReportDescribesTheEndOfAnEarlierTerm(t *testing.T) {
+	w := newWorld(t, 1, 3)
+	w.listed()
+	old := w.waitLeader()
+	w.fillLog(5)
+	w.tick()
+	index, term := old.node.Commit(), old.term()
+	old.crash()
+	lead := w.waitLeader()
+	w.fillLog(5)
+	w.tick()
+	ends := lead.node.DescribeLog().Newest
+	isEnd := func(f *logpb.Fingerprint) bool { return f.At.Index == index && f.At.Term == term && f.Sum != 0 }
+	if lead.term() == term || !slices.ContainsFunc(ends, isEnd) || ends[0].At.Index != lead.node.Commit() {
+		t.Errorf("the report has %v; the term %d ends at %d, and the log at %d", ends, term, index, lead.node.Commit())
 	}
 }

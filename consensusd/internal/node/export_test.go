@@ -180,3 +180,6 @@ func (n *Node) Hold() (release func()) {
 
 // PeerDown reports that all connections with a peer have closed.
 func (n *Node) PeerDown(peer uint64) { n.onDown(peer); n.pass() }
+
+// DescribeLog returns a report that only describes the log.
+func (n *Node) DescribeLog() *peerpb.Report { return n.describeLog(&peerpb.Report{}) }

@@ -152,8 +152,8 @@ type Node struct {
 	conf                     *raftpb.ConfState
 	savedIndex               uint64 // of the metadata last written
 	metaDue                  bool   // the membership has changed since
-	// newest is the fingerprint that describeLog found when the log ended at newestSearched.
-	newest         *logpb.Fingerprint
+	// newest holds the fingerprints that describeLog found when the log ended at newestSearched.
+	newest         []*logpb.Fingerprint
 	newestSearched uint64
 	// acknowledgedByLeader is true once a leader has counted entries of this log as its own. confirmed is true once
 	// the log also has an entry of the leader's term.
