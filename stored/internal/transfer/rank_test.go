@@ -8,15 +8,19 @@ import (
 	"github.com/quartet-kv/quartet/proto/storepb"
 )
 
-func TestLeaderIsTheFirstSourceOnlyAmongUnconfirmedStores(t *testing.T) {
-	const leader, follower = 1, 2
-	for unconfirmed, want := range map[bool]uint64{false: follower, true: leader} {
-		peer := func(id, term uint64) Peer {
-			return Peer{Member: &consensuspb.Member{Id: id}, Status: &storepb.Status{Applied: &logpb.LogID{Index: 9, Term: term}, Unconfirmed: unconfirmed}}
+func TestFirstSource(t *testing.T) {
+	const unknown = 0
+	for _, c := range []struct {
+		unconfirmed  bool
+		leader, want uint64
+	}{{false, 3, 2}, {false, unknown, 3}, {true, 2, 2}, {true, unknown, 1}} {
+		var sources []Peer
+		for _, id := range []uint64{2, 1, 3} { // a higher ID has applied more
+			status := &storepb.Status{Applied: &logpb.LogID{Index: id, Term: 2}, Unconfirmed: c.unconfirmed}
+			sources = append(sources, Peer{Member: &consensuspb.Member{Id: id}, Status: status})
 		}
-		sources := []Peer{peer(leader, 2), peer(follower, 3)}
-		if rank(sources, leader); sources[0].Member.Id != want {
-			t.Errorf("unconfirmed is %t: the first source is %d, want %d", unconfirmed, sources[0].Member.Id, want)
+		if rank(sources, c.leader); sources[0].Member.Id != c.want {
+			t.Errorf("%+v: the first source is %d", c, sources[0].Member.Id)
 		}
 	}
 }

@@ -107,11 +107,15 @@ func Sources(peers []Peer, index logid.Index) []Peer {
 }
 
 // rank sorts the sources with the latest term first. Within a term, the most advanced follower comes first and the
-// leader comes last. Among unconfirmed stores the leader comes first, because the others may have entries that it lacks.
+// leader comes last. Unconfirmed stores may have entries that the leader lacks. Among them the leader comes first, and
+// then the least advanced, because a leader may be unknown until the copy is complete.
 func rank(sources []Peer, leader uint64) {
-	trusted := func(p Peer) int { return btoi(!p.Status.Unconfirmed || p.Member.Id == leader) }
 	slices.SortStableFunc(sources, func(a, b Peer) int {
-		return cmp.Or(cmp.Compare(trusted(b), trusted(a)), cmp.Compare(b.Status.Applied.GetTerm(), a.Status.Applied.GetTerm()),
+		if a.Status.Unconfirmed && b.Status.Unconfirmed {
+			return cmp.Or(cmp.Compare(btoi(b.Member.Id == leader), btoi(a.Member.Id == leader)),
+				cmp.Compare(a.Status.Applied.GetIndex(), b.Status.Applied.GetIndex()))
+		}
+		return cmp.Or(cmp.Compare(b.Status.Applied.GetTerm(), a.Status.Applied.GetTerm()),
 			cmp.Compare(btoi(a.Member.Id == leader), btoi(b.Member.Id == leader)),
 			cmp.Compare(b.Status.Applied.GetIndex(), a.Status.Applied.GetIndex()))
 	})
