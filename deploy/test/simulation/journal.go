@@ -85,6 +85,9 @@ func (h handler) Handle(ctx context.Context, r slog.Record) (err error) {
 			m.led.Store(valueOf(r, "term").Uint64())
 		}
 	case "log recovered":
+		if valueOf(r, "last").Uint64() == 0 { // the member has replaced itself
+			m.led.Store(0)
+		}
 		if term, led := valueOf(r, "current-term").Uint64(), m.led.Load(); term < led {
 			m.world.fail("%s has led the term %d and could win it again, because its log is in the term %d", m, led, term)
 		}

@@ -22,11 +22,11 @@ type nemesis struct {
 
 // run injects one fault after another until ctx ends. Each fault returns the function that ends it.
 func (n *nemesis) run(ctx context.Context) {
-	faults := []func(*machine) (mend func()){
+	faults := some(n.r,
 		n.kill, n.restart, n.cutPower, n.blackout, n.crashAtAChange, n.crashAtAChange,
 		n.isolate, n.partition, n.cutOneWay, n.delay, n.muteFeed,
 		n.slowDisk, n.stallDisk, n.dieSlowly, n.fillDisk, n.failDisk, n.moveLeader,
-	}
+	)
 	for clock.Sleep(ctx, n.duration()) == nil {
 		// All choices precede the search for the target, so that they depend on the seed alone.
 		fault, lasts, r := pick(n.r, faults...), n.duration(), n.r
@@ -45,14 +45,14 @@ func (n *nemesis) duration() time.Duration {
 
 // target returns the leader, the machine under repair, or any machine.
 func (n *nemesis) target() *machine {
-	choice, any := n.r.IntN(3), pick(n.r, slices.Concat(n.currentMembers(), n.gateways)...)
+	choice, random := n.r.IntN(3), pick(n.r, slices.Concat(n.currentMembers(), n.gateways)...)
 	if m := n.focus.Load(); choice == 0 && m != nil {
 		return m
 	}
 	if m := n.leader(); choice == 1 && m != nil {
 		return m
 	}
-	return any
+	return random
 }
 
 // leader returns a member that believes itself to be the leader, or nil.

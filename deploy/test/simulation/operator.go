@@ -37,9 +37,9 @@ type operator struct {
 
 // work runs actions until ctx ends. An action that is impossible with the settings or the members returns at once.
 func (o *operator) work(ctx context.Context) {
-	actions := []func(){
+	actions := some(o.r,
 		o.compact, o.defragment, o.add, o.add, o.remove, o.wipe, o.wipe, o.mountLate, o.rollBackOne, o.flipBit, o.rollBackAll, o.loseMajority,
-	}
+	)
 	for o.damaged = false; !o.damaged && clock.Sleep(ctx, o.duration()) == nil; {
 		pick(o.r, actions...)()
 	}

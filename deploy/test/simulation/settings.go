@@ -34,6 +34,12 @@ type settings struct {
 
 func pick[T any](r *rand.Rand, choices ...T) T { return choices[r.IntN(len(choices))] }
 
+// some returns a random part of the choices, which is never empty. A run with few kinds of faults combines them more often.
+func some[T any](r *rand.Rand, choices ...T) []T {
+	r.Shuffle(len(choices), func(i, j int) { choices[i], choices[j] = choices[j], choices[i] })
+	return choices[:1+r.IntN(len(choices))]
+}
+
 func chooseSettings(r *rand.Rand) settings {
 	s := settings{
 		Members: pick(r, 1, 2, 3, 3, 3, 3, 4, 5), Gateways: pick(r, 0, 0, 1, 2), SelfHeal: r.IntN(6) > 0,
