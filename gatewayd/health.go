@@ -159,15 +159,9 @@ func (h *httpHealth) CaughtUp(ctx context.Context) error {
 	if h.configured == "" {
 		return nil
 	}
-	view := h.directory.View()
-	id, _ := identity.Choose(view, nil, "", h.configured) // no member has the ID 0
-	m, _ := view.Member(id)
-	if !m.Reachable {
-		return errors.New("the member has no usable Raft log, or its consensusd does not respond")
-	}
-	// The member must know of its promotion too, because a learner does not campaign.
-	if m.PendingVoter || m.Status.GetRole() == consensuspb.Status_LEARNER && !m.Learner {
-		return errors.New("the member does not vote yet")
+	id, err := h.configuredVoter()
+	if err != nil {
+		return err
 	}
 	ctx, cancel := h.probe.edge.Limit(ctx)
 	defer cancel()
@@ -178,7 +172,23 @@ func (h *httpHealth) CaughtUp(ctx context.Context) error {
 	if err := members.AwaitMemberAt(ctx, h.directory, id, at); err != nil {
 		return fmt.Errorf("the member's store has not caught up: %w", err)
 	}
-	return nil
+	_, err = h.configuredVoter() // the store may have caught up only because the member has replaced itself
+	return err
+}
+
+// configuredVoter returns the ID of the configured member, or an error if that member does not vote.
+func (h *httpHealth) configuredVoter() (uint64, error) {
+	view := h.directory.View()
+	id, _ := identity.Choose(view, nil, "", h.configured) // no member has the ID 0
+	m, _ := view.Member(id)
+	if !m.Reachable {
+		return 0, errors.New("the member has no usable Raft log, or its consensusd does not respond")
+	}
+	// The member must know of its promotion too, because a learner does not campaign.
+	if m.PendingVoter || m.Status.GetRole() == consensuspb.Status_LEARNER && !m.Learner {
+		return 0, errors.New("the member does not vote yet")
+	}
+	return id, nil
 }
 
 func (h *httpHealth) HasLeader() bool { return h.directory.View().Leader != 0 }

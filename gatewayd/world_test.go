@@ -34,6 +34,7 @@ type world struct {
 	fabric    *inproc.Fabric
 	servers   []*inproc.Server
 	refilling atomic.Uint64 // the store that has no history
+	lagging   atomic.Uint64 // the store whose status is unconfirmed
 	statuses  atomic.Int64  // that stores were asked for
 
 	mu struct {
@@ -317,7 +318,7 @@ func (s *storeServer) GetStatus(context.Context, *storepb.GetStatusRequest) (*st
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	out := &storepb.Status{ClusterId: clusterID, MemberId: s.id, Applied: w.positionLocked(), Revision: w.mu.revision, CompactRevision: -1, DiskBytes: 4096, LiveBytes: 512, DataBytes: 1024}
-	out.Gateways = slices.Clone(w.mu.gateways)
+	out.Gateways, out.Unconfirmed = slices.Clone(w.mu.gateways), w.lagging.Load() == s.id
 	return out, nil
 }
 
