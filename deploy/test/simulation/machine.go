@@ -172,7 +172,7 @@ func (m *machine) configure(outdated []*machine, existing bool) {
 }
 
 // inject starts a disk fault, which outlasts restarts. It returns the function that ends the fault.
-func (m *machine) inject(f diskFault) (mend func()) {
+func (m *machine) inject(f diskFault) (undo func()) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.faults = append(slices.Clip(m.faults), &f)

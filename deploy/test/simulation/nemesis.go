@@ -31,10 +31,10 @@ func (n *nemesis) run(ctx context.Context) {
 		// All choices precede the search for the target, so that they depend on the seed alone.
 		fault, lasts, r := pick(n.r, faults...), n.duration(), n.r
 		n.r = rand.New(rand.NewPCG(r.Uint64(), 0))
-		mend := fault(n.target())
+		undo := fault(n.target())
 		n.r = r
 		_ = clock.Sleep(ctx, lasts) // the fault ends early with ctx
-		mend()
+		undo()
 	}
 }
 
@@ -69,12 +69,12 @@ func (w *world) leader() *machine {
 	return nil
 }
 
-// announce adds a fault to the schedule, and returns mend with a second line.
-func (n *nemesis) announce(what string, m *machine, mend func()) func() {
+// announce adds a fault to the schedule, and returns undo with a second line.
+func (n *nemesis) announce(what string, m *machine, undo func()) func() {
 	n.journal.say("%s: %s", m, what)
 	return func() {
 		n.journal.say("%s: end of: %s", m, what)
-		mend()
+		undo()
 	}
 }
 
@@ -92,7 +92,7 @@ func (n *nemesis) cutPower(m *machine) func() { return n.announce("power cut", m
 
 // blackout cuts the power of all machines. m returns last.
 func (n *nemesis) blackout(m *machine) func() {
-	mend := n.announce("power cut, also of all other machines", m, m.cutPower())
+	undo := n.announce("power cut, also of all other machines", m, m.cutPower())
 	var others []func()
 	for _, other := range n.hosts() {
 		others = append(others, other.cutPower())
@@ -100,7 +100,7 @@ func (n *nemesis) blackout(m *machine) func() {
 	for _, restore := range others {
 		restore()
 	}
-	return mend
+	return undo
 }
 
 // crashAtAChange kills the process or cuts the power just before one of the next changes of a file.
@@ -164,14 +164,14 @@ func (n *nemesis) muteFeed(*machine) func() {
 // delaySyncs makes each sync wait for d, or until the fault ends. Pebble's files are exempt: Pebble holds mutexes while it
 // syncs, and the clock of a bubble stands still while a goroutine waits for a mutex.
 func (n *nemesis) delaySyncs(what string, m *machine, d time.Duration) func() {
-	mended := make(chan struct{})
-	mend := m.inject(diskFault{strike: func(p *process, a access, path string) error {
+	faultEnded := make(chan struct{})
+	undo := m.inject(diskFault{strike: func(p *process, a access, path string) error {
 		if a == syncs && !isIndex(path) {
-			_ = clock.SleepOrWake(p.alive, d, mended) // a killed process continues at once
+			_ = clock.SleepOrWake(p.alive, d, faultEnded) // a killed process continues at once
 		}
 		return nil
 	}})
-	return n.announce(what, m, sync.OnceFunc(func() { mend(); close(mended) }))
+	return n.announce(what, m, sync.OnceFunc(func() { undo(); close(faultEnded) }))
 }
 
 func (n *nemesis) slowDisk(m *machine) func() {
@@ -183,10 +183,10 @@ func (n *nemesis) stallDisk(m *machine) func() { return n.delaySyncs("stalled di
 
 // dieSlowly stalls the disk, and then cuts the power.
 func (n *nemesis) dieSlowly(m *machine) func() {
-	mend := n.stallDisk(m)
+	undo := n.stallDisk(m)
 	return func() {
 		restore := n.cutPower(m)
-		mend()
+		undo()
 		restore()
 	}
 }

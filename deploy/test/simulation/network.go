@@ -30,19 +30,19 @@ type linkFault struct {
 type network struct {
 	latency time.Duration
 
-	mu        sync.Mutex
-	listeners map[string]*listener
-	conns     map[*conn]struct{}
-	faults    []*linkFault
-	mended    chan struct{} // closed and replaced when a fault ends
+	mu         sync.Mutex
+	listeners  map[string]*listener
+	conns      map[*conn]struct{}
+	faults     []*linkFault
+	faultEnded chan struct{} // closed and replaced when a fault ends
 }
 
 func newNetwork(latency time.Duration) *network {
-	return &network{latency: latency, listeners: map[string]*listener{}, conns: map[*conn]struct{}{}, mended: make(chan struct{})}
+	return &network{latency: latency, listeners: map[string]*listener{}, conns: map[*conn]struct{}{}, faultEnded: make(chan struct{})}
 }
 
 // inject starts a fault, and returns the function that ends it.
-func (n *network) inject(f linkFault) (mend func()) {
+func (n *network) inject(f linkFault) (undo func()) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	n.faults = append(n.faults, &f)
@@ -50,8 +50,8 @@ func (n *network) inject(f linkFault) (mend func()) {
 		n.mu.Lock()
 		defer n.mu.Unlock()
 		n.faults = slices.DeleteFunc(n.faults, func(other *linkFault) bool { return other == &f })
-		close(n.mended)
-		n.mended = make(chan struct{})
+		close(n.faultEnded)
+		n.faultEnded = make(chan struct{})
 		for c := range n.conns {
 			c.signal()
 		}
@@ -117,10 +117,10 @@ func (s *sockets) dial(ctx context.Context, addr string) (net.Conn, error) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	for n.isCutLocked(out) || n.isCutLocked(back) {
-		mended := n.mended
+		faultEnded := n.faultEnded
 		n.mu.Unlock()
 		select {
-		case <-mended:
+		case <-faultEnded:
 		case <-ctx.Done():
 		}
 		n.mu.Lock()

@@ -105,7 +105,7 @@ func (w *Workload) hashAll(ctx context.Context, endpoints []string, members int,
 		hashes[resp.Hash], asked[resp.Header.MemberId] = append(hashes[resp.Hash], endpoint), true
 	}
 	if len(asked) < members {
-		return nil, fmt.Errorf("the endpoints speak for %d of %d members", len(asked), members)
+		return nil, fmt.Errorf("the endpoints are bound to %d of %d members", len(asked), members)
 	}
 	return hashes, nil
 }
