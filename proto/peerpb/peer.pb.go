@@ -9,15 +9,13 @@
 package peerpb
 
 import (
+	consensuspb "github.com/quartet-kv/quartet/proto/consensuspb"
+	logpb "github.com/quartet-kv/quartet/proto/logpb"
+	protoreflect "google.golang.org/protobuf/reflect/protoreflect"
+	protoimpl "google.golang.org/protobuf/runtime/protoimpl"
 	reflect "reflect"
 	sync "sync"
 	unsafe "unsafe"
-
-	protoreflect "google.golang.org/protobuf/reflect/protoreflect"
-	protoimpl "google.golang.org/protobuf/runtime/protoimpl"
-
-	consensuspb "github.com/quartet-kv/quartet/proto/consensuspb"
-	logpb "github.com/quartet-kv/quartet/proto/logpb"
 )
 
 const (
