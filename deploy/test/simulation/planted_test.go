@@ -21,8 +21,7 @@ var symptoms = map[planted.Fault]*regexp.Regexp{
 	planted.LostEvent:      regexp.MustCompile(`as its change \d+, which was|and done at \[\]`),
 	planted.ExpiredTooSoon: regexp.MustCompile(`ended \S+ before the time`),
 	planted.AppliedTwice:   regexp.MustCompile(`was done \d+ times`),
-	// Either a client misses its write, or the log or the store notices the loss.
-	planted.SkippedSync: regexp.MustCompile(`was acknowledged|Raft log (is corrupt|has lost entries)|log.* (corrupt|damaged|lost)`),
+	planted.SkippedSync:    regexp.MustCompile(`has led the term|was acknowledged`),
 }
 
 func TestPlantedBugsAreFound(t *testing.T) {
