@@ -1,13 +1,10 @@
-package gatewayd_test
+package daemons
 
 import (
-	"context"
 	"crypto/tls"
 	"crypto/x509"
 	"path/filepath"
-	"strings"
 	"testing"
-	"time"
 
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
@@ -34,9 +31,7 @@ func newAuthority(t *testing.T) *authority {
 	t.Helper()
 	dir := t.TempDir()
 	ca, err := certs.Open(dir)
-	if err != nil {
-		t.Fatal(err)
-	}
+	check(t, err)
 	a := &authority{Authority: ca, dir: dir}
 	a.issue(t, certs.Request{File: "server", Hosts: []string{"127.0.0.1"}})
 	a.alice = a.issue(t, certs.Request{File: "alice", CommonName: "alice", Hosts: []string{"alice.example"}})
@@ -47,9 +42,7 @@ func newAuthority(t *testing.T) *authority {
 func (a *authority) issue(t *testing.T, r certs.Request) *x509.Certificate {
 	t.Helper()
 	c, err := a.Issue(r)
-	if err != nil {
-		t.Fatal(err)
-	}
+	check(t, err)
 	return c
 }
 
@@ -67,17 +60,12 @@ func (a *authority) put(t *testing.T, g *gateway, user string) error {
 		info = a.files(user)
 	}
 	config, err := info.ClientConfig()
-	if err != nil {
-		t.Fatal(err)
-	}
-	// Not clientv3, which tries again where this one fails at once.
+	check(t, err)
+	// clientv3 would retry a refused connection.
 	conn, err := grpc.NewClient("passthrough:///"+g.Addrs()[0], grpc.WithTransportCredentials(credentials.NewTLS(config)))
-	if err != nil {
-		t.Fatal(err)
-	}
+	check(t, err)
 	defer conn.Close()
-	ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second)
-	defer cancel()
+	ctx := testContext(t)
 	_, err = etcdserverpb.NewKVClient(conn).Put(ctx, &etcdserverpb.PutRequest{Key: []byte("k")})
 	if status.Code(err) == codes.DeadlineExceeded {
 		t.Errorf("neither accepted nor refused: %v", err)
@@ -87,10 +75,8 @@ func (a *authority) put(t *testing.T, g *gateway, user string) error {
 
 func TestClientCertificates(t *testing.T) {
 	a := newAuthority(t)
-	if err := a.Revoke(a.path("revoked.crl"), a.bob); err != nil {
-		t.Fatal(err)
-	}
-	w := newWorld(t, 1)
+	check(t, a.Revoke(a.path("revoked.crl"), a.bob))
+	backend := startCluster(t, 1)
 	for name, c := range map[string]struct {
 		change           func(*gatewayd.TLS)
 		none, alice, bob bool // accepted
@@ -99,10 +85,10 @@ func TestClientCertificates(t *testing.T) {
 		"client certificates": {func(tls *gatewayd.TLS) { tls.ClientCertAuth = true }, false, true, true},
 		"revocation list":     {func(tls *gatewayd.TLS) { tls.CRLFile = a.path("revoked.crl") }, false, true, false},
 		"allowed hostname":    {func(tls *gatewayd.TLS) { tls.AllowedHostnames = []string{"bob.example"} }, false, false, true},
-		"TLS 1.3 alone":       {func(tls *gatewayd.TLS) { tls.MinVersion = "TLS1.3" }, false, true, true},
+		"only TLS 1.3":        {func(tls *gatewayd.TLS) { tls.MinVersion = "TLS1.3" }, false, true, true},
 	} {
 		t.Run(name, func(t *testing.T) {
-			g := w.gateway(t, func(cfg *gatewayd.Config) {
+			g := backend.gateway(t, func(cfg *gatewayd.Config) {
 				cfg.TLS.TLSInfo = a.files("server")
 				c.change(&cfg.TLS)
 			})
@@ -117,11 +103,9 @@ func TestClientCertificates(t *testing.T) {
 
 func TestVersionsAndCipherSuites(t *testing.T) {
 	const offered, other = tls.TLS_ECDHE_ECDSA_WITH_AES_128_GCM_SHA256, tls.TLS_ECDHE_ECDSA_WITH_AES_256_GCM_SHA384
-	a, w := newAuthority(t), newWorld(t, 1)
+	a, backend := newAuthority(t), startCluster(t, 1)
 	client, err := a.files("alice").ClientConfig()
-	if err != nil {
-		t.Fatal(err)
-	}
+	check(t, err)
 	client.ServerName, client.MaxVersion, client.CipherSuites = "127.0.0.1", tls.VersionTLS12, []uint16{offered}
 	for name, c := range map[string]struct {
 		server   gatewayd.TLS
@@ -133,8 +117,8 @@ func TestVersionsAndCipherSuites(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			c.server.TLSInfo = a.files("server")
-			g := w.gateway(t, func(cfg *gatewayd.Config) { cfg.TLS = c.server })
-			if err := tls.Client(rawConn(t, g.Addrs()[0]), client).HandshakeContext(t.Context()); (err == nil) != c.accepted {
+			g := backend.gateway(t, func(cfg *gatewayd.Config) { cfg.TLS = c.server })
+			if err := tls.Client(g.rawConn(t), client).HandshakeContext(t.Context()); (err == nil) != c.accepted {
 				t.Errorf("%v, want accepted %t", err, c.accepted)
 			}
 		})
@@ -145,60 +129,53 @@ func TestVersionsAndCipherSuites(t *testing.T) {
 // from the next connection on.
 func TestCertificatesAreReadAgain(t *testing.T) {
 	a := newAuthority(t)
-	if err := a.Revoke(a.path("revoked.crl")); err != nil {
-		t.Fatal(err)
-	}
+	check(t, a.Revoke(a.path("revoked.crl")))
 	a.issue(t, certs.Request{File: "server", Hosts: []string{"elsewhere.example"}})
-	w := newWorld(t, 1)
-	g := w.gateway(t, func(c *gatewayd.Config) {
+	g := startCluster(t, 1).gateway(t, func(c *gatewayd.Config) {
 		c.TLS.TLSInfo = a.files("server")
 		c.TLS.CRLFile = a.path("revoked.crl")
 	})
 	if err := a.put(t, g, "alice"); err == nil {
-		t.Error("the server is known by a name that it has not")
+		t.Error("the client accepted a certificate for another host")
 	}
 	a.issue(t, certs.Request{File: "server", Hosts: []string{"127.0.0.1"}})
 	if err := a.put(t, g, "alice"); err != nil {
 		t.Errorf("after a new certificate: %v", err)
 	}
-	if err := a.Revoke(a.path("revoked.crl"), a.alice); err != nil {
-		t.Fatal(err)
-	}
+	check(t, a.Revoke(a.path("revoked.crl"), a.alice))
 	if err := a.put(t, g, "alice"); err == nil {
 		t.Error("accepted after it was revoked")
 	}
 }
 
 func TestAutoTLS(t *testing.T) {
-	w := newWorld(t, 1)
-	g := w.gateway(t, func(c *gatewayd.Config) { c.TLS.Auto = true })
-	if err := g.Ready(soon(t)); err != nil {
-		t.Fatal(err)
-	}
+	g := startCluster(t, 1).gateway(t, func(c *gatewayd.Config) { c.TLS.Auto = true })
 	config, err := transport.TLSInfo{InsecureSkipVerify: true}.ClientConfig()
-	if err != nil {
-		t.Fatal(err)
-	}
+	check(t, err)
 	c, err := clientv3.New(clientv3.Config{Endpoints: []string{"https://" + g.Addrs()[0]}, TLS: config})
-	if err != nil {
-		t.Fatal(err)
-	}
+	check(t, err)
 	defer c.Close()
-	if _, err := c.Put(soon(t), "k", "v"); err != nil {
+	if _, err := c.Put(testContext(t), "k", "v"); err != nil {
 		t.Error(err)
 	}
 }
 
-func TestTLSConfigNamesEveryViolation(t *testing.T) {
-	c := gatewayd.DefaultConfig()
-	c.Consensus = []string{"127.0.0.1:2380"}
-	c.ClientListen = []string{"https://127.0.0.1:2379"}
-	c.TLS.CipherSuites, c.TLS.MinVersion, c.TLS.MaxVersion, c.TLS.KeyFile = []string{"ROT13"}, "TLS1.1", "SSL3", "k"
-	c.TLS.CRLFile = newAuthority(t).path("ca.crt")
-	err := c.Validate()
-	for _, text := range []string{"--client-listen", "--cipher-suites=ROT13", "--tls-min-version=TLS1.1", "--tls-max-version=SSL3", "--key-file=k", "--client-crl-file=" + c.TLS.CRLFile} {
-		if err == nil || !strings.Contains(err.Error(), text) {
-			t.Errorf("%s is not in %v", text, err)
-		}
+func TestGRPCClientThatOffersHTTP1IsServed(t *testing.T) {
+	a := newAuthority(t)
+	g := startCluster(t, 1).gateway(t, func(c *gatewayd.Config) { c.TLS.TLSInfo = a.files("server") })
+	config, err := a.files("alice").ClientConfig()
+	check(t, err)
+	config.NextProtos = []string{"h2", "http/1.1"}
+	conn, err := grpc.NewClient("passthrough:///"+g.Addrs()[0], grpc.WithTransportCredentials(credentials.NewTLS(config)))
+	check(t, err)
+	defer conn.Close()
+	ctx := testContext(t)
+	if _, err := etcdserverpb.NewKVClient(conn).Put(ctx, &etcdserverpb.PutRequest{Key: []byte("large"), Value: make([]byte, 1<<20)}); err != nil {
+		t.Fatal(err)
+	}
+	watch := openWatch(t, ctx, conn, 0)
+	g.stop()
+	if _, err := watch.Recv(); status.Code(err) != codes.Unavailable {
+		t.Errorf("the watch ended with %v", err)
 	}
 }

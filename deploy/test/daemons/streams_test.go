@@ -1,4 +1,4 @@
-package gatewayd_test
+package daemons
 
 import (
 	"bytes"
@@ -11,8 +11,6 @@ import (
 
 	"golang.org/x/net/http2"
 	"golang.org/x/net/http2/hpack"
-	"google.golang.org/grpc"
-	"google.golang.org/grpc/credentials/insecure"
 
 	"go.etcd.io/etcd/api/v3/etcdserverpb"
 
@@ -20,33 +18,23 @@ import (
 )
 
 // TestTenThousandWatchStreams: one client's streams are all served, in bounded memory,
-// which comes back when they end.
+// which is released when they end.
 func TestTenThousandWatchStreams(t *testing.T) {
 	const (
 		connections, streamsEach = 10, 1000
-		// streamBytesMax is for one stream: what the gateway holds, and the client, who
-		// lives in the same process.
+		// streamBytesMax limits the memory of one stream in the gateway and the client together.
 		streamBytesMax = 64 << 10
-		// restBytesMax is what buffers and caches may keep of it all afterwards.
+		// restBytesMax limits the memory that buffers and caches keep afterwards.
 		restBytesMax = 32 << 20
 	)
-	w := newWorld(t, 1)
-	g := w.gateway(t, nil)
-	if err := g.Ready(soon(t)); err != nil {
-		t.Fatal(err)
-	}
-	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
-	defer cancel()
+	g := startCluster(t, 1).gateway(t, nil)
+	ctx := testContext(t)
 	before := memoryInUse()
 	streams, endStreams := context.WithCancel(ctx)
 	defer endStreams()
 	var opening sync.WaitGroup
 	for range connections {
-		conn, err := grpc.NewClient("passthrough:///"+g.Addrs()[0], grpc.WithTransportCredentials(insecure.NewCredentials()))
-		if err != nil {
-			t.Fatal(err)
-		}
-		defer conn.Close()
+		conn := g.conn(t)
 		opening.Go(func() { openWatches(t, streams, etcdserverpb.NewWatchClient(conn), streamsEach) })
 	}
 	opening.Wait()
@@ -66,7 +54,7 @@ func TestTenThousandWatchStreams(t *testing.T) {
 	}
 }
 
-// memoryInUse is that of heap and stacks, without garbage.
+// memoryInUse returns the size of the heap and the stacks, without garbage.
 func memoryInUse() int64 {
 	var m runtime.MemStats
 	runtime.GC()
@@ -91,16 +79,11 @@ func openWatches(t *testing.T, ctx context.Context, c etcdserverpb.WatchClient, 
 	}
 }
 
-// TestStreamsBeyondTheLimitAreRefused, also those of a client that was told the limit
-// and does not care.
+// TestStreamsBeyondTheLimitAreRefused uses a client that ignores the announced limit.
 func TestStreamsBeyondTheLimitAreRefused(t *testing.T) {
 	const streamsMax = 10
-	w := newWorld(t, 1)
-	g := w.gateway(t, func(c *gatewayd.Config) { c.ConcurrentStreamsMax = streamsMax })
-	if err := g.Ready(soon(t)); err != nil {
-		t.Fatal(err)
-	}
-	framer := greet(t, g)
+	g := startCluster(t, 1).gateway(t, func(c *gatewayd.Config) { c.ConcurrentStreamsMax = streamsMax })
+	framer := openHTTP2(t, g)
 	var header bytes.Buffer
 	encoder := hpack.NewEncoder(&header)
 	for i := range uint32(streamsMax + 1) {
@@ -108,15 +91,11 @@ func TestStreamsBeyondTheLimitAreRefused(t *testing.T) {
 		for _, f := range [][2]string{{":method", "POST"}, {":scheme", "http"}, {":path", etcdserverpb.Watch_Watch_FullMethodName}, {":authority", "a"}, {"content-type", "application/grpc"}, {"te", "trailers"}} {
 			encoder.WriteField(hpack.HeaderField{Name: f[0], Value: f[1]})
 		}
-		if err := framer.WriteHeaders(http2.HeadersFrameParam{StreamID: 2*i + 1, BlockFragment: header.Bytes(), EndHeaders: true}); err != nil {
-			t.Fatal(err)
-		}
+		check(t, framer.WriteHeaders(http2.HeadersFrameParam{StreamID: 2*i + 1, BlockFragment: header.Bytes(), EndHeaders: true}))
 	}
 	for {
 		f, err := framer.ReadFrame()
-		if err != nil {
-			t.Fatal(err)
-		}
+		check(t, err)
 		if reset, ok := f.(*http2.RSTStreamFrame); ok {
 			if reset.ErrCode != http2.ErrCodeRefusedStream || reset.StreamID != 2*streamsMax+1 {
 				t.Errorf("stream %d is reset with %v", reset.StreamID, reset.ErrCode)
@@ -126,28 +105,28 @@ func TestStreamsBeyondTheLimitAreRefused(t *testing.T) {
 	}
 }
 
-// greet opens a connection whose frames the test writes and reads itself.
-func greet(t *testing.T, g *gateway) *http2.Framer {
+// openHTTP2 opens a connection whose frames the test writes and reads itself.
+func openHTTP2(t *testing.T, g *gateway) *http2.Framer {
 	t.Helper()
-	c := rawConn(t, g.Addrs()[0])
+	c := g.rawConn(t)
 	if _, err := c.Write([]byte(http2.ClientPreface)); err != nil {
 		t.Fatal(err)
 	}
 	framer := http2.NewFramer(c, c)
-	if err := framer.WriteSettings(); err != nil {
-		t.Fatal(err)
-	}
+	check(t, framer.WriteSettings())
 	return framer
 }
 
 // TestHalfOpenConnectionsAreClosed: a client that has vanished answers no ping.
 func TestHalfOpenConnectionsAreClosed(t *testing.T) {
-	g := newWorld(t, 1).gateway(t, func(c *gatewayd.Config) { c.KeepaliveInterval, c.KeepaliveTimeout = time.Second, time.Second })
-	var err error
-	for framer := greet(t, g); err == nil; {
-		_, err = framer.ReadFrame()
-	}
-	if os.IsTimeout(err) {
-		t.Error("the connection is kept")
-	}
+	inBubble(t, 1, func(t *testing.T, backend *testCluster) {
+		g := backend.gateway(t, func(c *gatewayd.Config) { c.KeepaliveInterval, c.KeepaliveTimeout = time.Second, time.Second })
+		var err error
+		for framer := openHTTP2(t, g); err == nil; {
+			_, err = framer.ReadFrame()
+		}
+		if os.IsTimeout(err) {
+			t.Error("the connection is kept")
+		}
+	})
 }

@@ -1,4 +1,4 @@
-package gatewayd_test
+package daemons
 
 import (
 	"bytes"
@@ -24,20 +24,12 @@ import (
 )
 
 func TestWebsocketWatch(t *testing.T) {
-	w := newWorld(t, 1)
-	g := w.gateway(t, func(c *gatewayd.Config) { c.ConcurrentStreamsMax = 1 })
-	if err := g.Ready(soon(t)); err != nil {
-		t.Fatal(err)
-	}
-	c, _, err := websocket.DefaultDialer.DialContext(soon(t), "ws://"+g.Addrs()[0]+"/v3/watch", nil)
-	if err != nil {
-		t.Fatal(err)
-	}
+	g := startCluster(t, 1).gateway(t, func(c *gatewayd.Config) { c.ConcurrentStreamsMax = 1 })
+	c, _, err := websocket.DefaultDialer.DialContext(testContext(t), "ws://"+g.Addrs()[0]+"/v3/watch", nil)
+	check(t, err)
 	defer c.Close()
-	defer context.AfterFunc(soon(t), func() { c.Close() })()
-	if err := c.WriteMessage(websocket.TextMessage, []byte(`{"create_request":{"key":"aw=="}}`)); err != nil {
-		t.Fatal(err)
-	}
+	defer context.AfterFunc(testContext(t), func() { c.Close() })()
+	check(t, c.WriteMessage(websocket.TextMessage, []byte(`{"create_request":{"key":"aw=="}}`)))
 	for _, want := range []string{`"created":true`, `"key":"aw=="`} {
 		_, text, err := c.ReadMessage()
 		if compact := strings.ReplaceAll(string(text), " ", ""); err != nil || !strings.Contains(compact, want) {
@@ -60,10 +52,8 @@ func TestWebsocketWatch(t *testing.T) {
 
 func post(t *testing.T, url string, body io.Reader) (int, string) {
 	t.Helper()
-	resp, err := (&http.Client{Timeout: 20 * time.Second}).Post(url, "application/json", body)
-	if err != nil {
-		t.Fatal(err)
-	}
+	resp, err := (&http.Client{Timeout: waitMax}).Post(url, "application/json", body)
+	check(t, err)
 	defer resp.Body.Close()
 	text, _ := io.ReadAll(resp.Body)
 	return resp.StatusCode, string(text)
@@ -71,8 +61,7 @@ func post(t *testing.T, url string, body io.Reader) (int, string) {
 
 // TestLargeJSONIsNotHeld: a message is read no further than the largest request.
 func TestLargeJSONIsNotHeld(t *testing.T) {
-	w := newWorld(t, 1)
-	g := w.gateway(t, func(c *gatewayd.Config) { c.RequestBytesMax = 1 << 10 })
+	g := startCluster(t, 1).gateway(t, func(c *gatewayd.Config) { c.RequestBytesMax = 1 << 10 })
 	url := "http://" + g.Addrs()[0] + "/v3/kv/put"
 	endless := io.MultiReader(strings.NewReader(`{"key":"`), strings.NewReader(strings.Repeat("A", 4<<20)))
 	if code, text := post(t, url, endless); code != http.StatusBadRequest || !strings.Contains(text, "too large") {
@@ -83,10 +72,10 @@ func TestLargeJSONIsNotHeld(t *testing.T) {
 	}
 }
 
-// TestCountlessOperationsAreNotDecoded: they would take fifty times their bytes, from anybody.
+// TestCountlessOperationsAreNotDecoded: decoding them would allocate fifty times the size of the request.
 func TestCountlessOperationsAreNotDecoded(t *testing.T) {
 	const ops, allocatedMax = 900_000, 32 << 20
-	g := newWorld(t, 1).gateway(t, nil)
+	g := startCluster(t, 1).gateway(t, nil)
 	conn := g.client(t).ActiveConnection()
 	flat := bytes.Repeat([]byte{2<<3 | 2, 0}, ops)
 	nested := protowire.AppendBytes([]byte{3<<3 | 2}, protowire.AppendBytes([]byte{4<<3 | 2}, flat))
@@ -94,7 +83,7 @@ func TestCountlessOperationsAreNotDecoded(t *testing.T) {
 	call := func(raw []byte) string {
 		txn := &etcdserverpb.TxnRequest{}
 		txn.ProtoReflect().SetUnknown(raw) // sent as it is
-		_, err := etcdserverpb.NewKVClient(conn).Txn(soon(t), txn)
+		_, err := etcdserverpb.NewKVClient(conn).Txn(testContext(t), txn)
 		return fmt.Sprint(err)
 	}
 	for name, send := range map[string]func() string{
@@ -115,14 +104,14 @@ func TestCountlessOperationsAreNotDecoded(t *testing.T) {
 	}
 }
 
-func TestHTTPAlone(t *testing.T) {
-	w := newWorld(t, 1)
+func TestSeparateHTTPListener(t *testing.T) {
+	backend := startCluster(t, 1)
 	path := filepath.Join(t.TempDir(), "http")
-	g := w.gateway(t, func(c *gatewayd.Config) {
+	g := backend.gateway(t, func(c *gatewayd.Config) {
 		c.ClientHTTPListen = []string{"unix:" + path}
 		c.CORS, c.HostWhitelist = []string{"http://here"}, []string{"ours"}
 	})
-	if _, err := g.client(t).Put(soon(t), "k", "v"); err != nil {
+	if _, err := g.client(t).Put(testContext(t), "k", "v"); err != nil {
 		t.Error(err)
 	}
 	if resp, err := http.Get("http://" + g.Addrs()[0] + "/health"); err == nil {
@@ -142,15 +131,11 @@ func TestHTTPAlone(t *testing.T) {
 		{"ours", "http://there", http.StatusOK, ""},
 		{"theirs", "", http.StatusMisdirectedRequest, ""},
 	} {
-		req, err := http.NewRequestWithContext(soon(t), http.MethodGet, "http://"+c.host+"/health", nil)
-		if err != nil {
-			t.Fatal(err)
-		}
+		req, err := http.NewRequestWithContext(testContext(t), http.MethodGet, "http://"+c.host+"/health", nil)
+		check(t, err)
 		req.Header.Set("Origin", c.origin)
 		resp, err := transport.RoundTrip(req)
-		if err != nil {
-			t.Fatal(err)
-		}
+		check(t, err)
 		resp.Body.Close()
 		if got := resp.Header.Get("Access-Control-Allow-Origin"); resp.StatusCode != c.code || got != c.allowed {
 			t.Errorf("%+v: %d, allowed %q", c, resp.StatusCode, got)
@@ -159,17 +144,15 @@ func TestHTTPAlone(t *testing.T) {
 }
 
 func TestWebsocketEndsAfterGarbage(t *testing.T) {
-	g := newWorld(t, 1).gateway(t, nil)
-	c, _, err := websocket.DefaultDialer.DialContext(soon(t), "ws://"+g.Addrs()[0]+"/v3/watch", nil)
-	if err != nil {
-		t.Fatal(err)
-	}
+	g := startCluster(t, 1).gateway(t, nil)
+	c, _, err := websocket.DefaultDialer.DialContext(testContext(t), "ws://"+g.Addrs()[0]+"/v3/watch", nil)
+	check(t, err)
 	defer c.Close()
-	err = errors.Join(c.SetReadDeadline(time.Now().Add(10*time.Second)), c.WriteMessage(websocket.TextMessage, []byte("}")), c.WriteMessage(websocket.TextMessage, []byte("{}")))
+	err = errors.Join(c.SetReadDeadline(time.Now().Add(waitMax)), c.WriteMessage(websocket.TextMessage, []byte("}")), c.WriteMessage(websocket.TextMessage, []byte("{}")))
 	for err == nil {
 		_, _, err = c.ReadMessage()
 	}
 	if os.IsTimeout(err) {
-		t.Error("it stays open, and nobody reads it")
+		t.Error("the connection stays open")
 	}
 }

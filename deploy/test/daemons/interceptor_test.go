@@ -1,0 +1,103 @@
+package daemons
+
+import (
+	"context"
+	"strings"
+	"sync"
+	"sync/atomic"
+
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	"github.com/quartet-kv/quartet/services/dial"
+)
+
+var errBlocked = status.Error(codes.Unavailable, "the test blocks this call")
+
+// interceptor is a dial.Dialer that can block and observe calls. The name of a call is its address followed by its
+// full method name.
+type interceptor struct {
+	next     dial.Dialer
+	observer atomic.Pointer[func(message any)]
+
+	mu      sync.Mutex
+	pattern string
+	err     error
+	streams []*interceptedStream
+}
+
+// block fails the calls whose name contains pattern, and cancels such streams. It replaces the previous pattern.
+func (i *interceptor) block(pattern string, err error) {
+	i.mu.Lock()
+	defer i.mu.Unlock()
+	i.pattern, i.err = pattern, err
+	for _, s := range i.streams {
+		if err != nil && strings.Contains(s.name, pattern) {
+			s.cancel()
+		}
+	}
+}
+
+func (i *interceptor) unblock() { i.block("", nil) }
+
+// observe passes each unary response and each request on a stream to f. The call waits until f returns.
+func (i *interceptor) observe(f func(message any)) { i.observer.Store(&f) }
+
+func (i *interceptor) notify(message any) {
+	if f := i.observer.Load(); f != nil {
+		(*f)(message)
+	}
+}
+
+// admit returns the error of a blocked call. Otherwise it records the call's stream, if there is one.
+func (i *interceptor) admit(name string, stream ...*interceptedStream) error {
+	i.mu.Lock()
+	defer i.mu.Unlock()
+	if i.err != nil && strings.Contains(name, i.pattern) {
+		return i.err
+	}
+	i.streams = append(i.streams, stream...)
+	return nil
+}
+
+func (i *interceptor) Dial(addr string, class dial.Class) (grpc.ClientConnInterface, error) {
+	conn, err := i.next.Dial(addr, class)
+	return interceptedConn{i, conn, addr}, err
+}
+
+type interceptedConn struct {
+	*interceptor
+	conn grpc.ClientConnInterface
+	addr string
+}
+
+func (c interceptedConn) Invoke(ctx context.Context, method string, args, reply any, options ...grpc.CallOption) error {
+	if err := c.admit(c.addr + method); err != nil {
+		return err
+	}
+	defer c.notify(reply)
+	return c.conn.Invoke(ctx, method, args, reply, options...)
+}
+
+func (c interceptedConn) NewStream(ctx context.Context, desc *grpc.StreamDesc, method string, options ...grpc.CallOption) (grpc.ClientStream, error) {
+	s := &interceptedStream{name: c.addr + method, notify: c.notify}
+	ctx, s.cancel = context.WithCancel(ctx)
+	err := c.admit(s.name, s)
+	if err == nil {
+		s.ClientStream, err = c.conn.NewStream(ctx, desc, method, options...)
+	}
+	return s, err
+}
+
+type interceptedStream struct {
+	grpc.ClientStream
+	name   string
+	cancel context.CancelFunc
+	notify func(message any)
+}
+
+func (s *interceptedStream) SendMsg(m any) error {
+	s.notify(m)
+	return s.ClientStream.SendMsg(m)
+}
