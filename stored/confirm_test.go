@@ -2,6 +2,7 @@ package stored_test
 
 import (
 	"context"
+	"errors"
 	"testing"
 	"time"
 
@@ -9,6 +10,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/quartet-kv/quartet/proto/storepb"
+	"github.com/quartet-kv/quartet/services/errs"
 	"github.com/quartet-kv/quartet/services/logid"
 	"github.com/quartet-kv/quartet/stored"
 )
@@ -42,5 +44,23 @@ func TestStoreServesOnlyPositionsOfTheCurrentLog(t *testing.T) {
 	}
 	if c.scans(r.client, logid.ID{Epoch: last.Epoch, Index: last.Index - 1, Term: last.Term + 1}, never) {
 		t.Error("the store serves an earlier index of a later term")
+	}
+}
+
+// A member's peer port outlives its store. A heartbeat would make the gateways choose that store again.
+func TestStoppedStoreSendsNoHeartbeat(t *testing.T) {
+	t.Parallel()
+	c, cfg, witness := stoppedStore(t, stored.EnginePebble)
+	witness.stop()
+	port := c.fabric.Server("peer port")
+	defer port.Stop()
+	c.spoil = func(s storepb.StoreServer) storepb.StoreServer { storepb.RegisterStoreServer(port, s); return s }
+	c.start("store", cfg).stop()
+	stream, err := storepb.NewStoreClient(port.Conn()).Observe(c.ctx, &storepb.ObserveRequest{})
+	if err == nil {
+		_, err = stream.Recv()
+	}
+	if !errors.Is(err, errs.ErrNotReady) {
+		t.Errorf("Observe returned %v", err)
 	}
 }

@@ -248,11 +248,14 @@ func serveConfirmed[T any](s *Stored, g grpc.ServerStreamingServer[T], call func
 	})
 }
 
-// instanceFor returns the current store instance, unless the caller follows another history.
+// instanceFor returns the current store instance, unless it has stopped or the caller follows another history.
 func (s *Stored) instanceFor(call context.Context) (*instance, error) {
 	in, err := s.currentInstance()
 	if err != nil {
 		return nil, err
+	}
+	if in.closed.Err() != nil {
+		return nil, errs.ErrNotReady
 	}
 	v, caller := in.state.View(), logid.CallerHistory(call)
 	if caller.Differs(v.History) {
