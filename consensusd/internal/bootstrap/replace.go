@@ -21,7 +21,7 @@ const (
 )
 
 // Replace moves any log in the directory aside, and creates a log for a member of the cluster that leader
-// describes. The marker calls the log lost until the last step, so the next start repeats an interrupted call.
+// describes. The marker calls an old log lost until the last step, so the next start repeats an interrupted call.
 //
 // Unless keep is true, the old log is removed at once if the new one needs its space. A quorum of other members
 // has committed the new member's row, and therefore has every committed entry of the old log.
@@ -59,7 +59,8 @@ func (d Dir) asideBytes() (bytes int64) {
 	return bytes
 }
 
-// moveAside marks the log as lost, and moves its files to a new subdirectory that matches pattern.
+// moveAside marks the log as lost, and moves its files to a new subdirectory that matches pattern. It leaves a
+// directory that has never had a log unmarked.
 func moveAside(o raftlog.Options, marker *Marker, pattern string) error {
 	disk, dir := marker.dir.FS, o.Dir
 	lock, err := raftlog.Lock(o)
@@ -68,29 +69,26 @@ func moveAside(o raftlog.Options, marker *Marker, pattern string) error {
 	}
 	defer lock.Close()
 	names, err := disk.List(dir)
-	if err == nil {
+	if err != nil {
+		return err
+	}
+	begun := slices.Contains(names, MarkerFile)
+	names = slices.DeleteFunc(names, func(name string) bool { return !strings.HasSuffix(name, ".seg") && name != EpochFile && name != SeedFile })
+	if begun || len(names) > 0 {
 		err = marker.setLocked(stateLost)
 	}
+	if err != nil || len(names) == 0 {
+		return err
+	}
+	aside, err := filesys.MkdirTemp(disk, dir, strings.TrimSuffix(pattern, "*"))
 	if err != nil {
 		return err
 	}
 	slices.Sort(names)
-	aside := ""
 	for _, name := range names {
-		if !strings.HasSuffix(name, ".seg") && name != EpochFile && name != SeedFile {
-			continue
-		}
-		if aside == "" {
-			if aside, err = filesys.MkdirTemp(disk, dir, strings.TrimSuffix(pattern, "*")); err != nil {
-				return err
-			}
-		}
 		if err := disk.Rename(filepath.Join(dir, name), filepath.Join(aside, name)); err != nil {
 			return err
 		}
-	}
-	if aside == "" {
-		return nil
 	}
 	return errors.Join(durable.SyncDirIn(disk, aside), durable.SyncDirIn(disk, dir))
 }

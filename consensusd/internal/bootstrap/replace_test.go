@@ -46,3 +46,24 @@ func TestReplaceOnAFullDisk(t *testing.T) {
 		}
 	}
 }
+
+// failingDisk cannot create a segment.
+type failingDisk struct{ filesys.FS }
+
+func (d failingDisk) OpenFile(path string, flag int) (filesys.File, error) {
+	if strings.Contains(path, ".seg") {
+		return nil, syscall.EIO
+	}
+	return d.FS.OpenFile(path, flag)
+}
+
+// A member with a lost log may only replace its row. It exits if a forced recovery has removed that row.
+func TestInterruptedFirstJoinIsNoLostLog(t *testing.T) {
+	o := raftlog.Options{Dir: t.TempDir(), FS: failingDisk{filesys.OS()}}
+	if err := Replace(o, &consensuspb.Status{}, 1, false); !errors.Is(err, syscall.EIO) {
+		t.Fatalf("Replace returned %v", err)
+	}
+	if marker, err := DirOf(o).ReadMarker(); err != nil || marker.CheckLog(false) != nil {
+		t.Errorf("the marker is %+v, %v", marker, err)
+	}
+}
