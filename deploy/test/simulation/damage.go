@@ -16,17 +16,24 @@ import (
 // whose last repair may still be running.
 func (o *operator) victim() *machine {
 	members := o.currentMembers()
-	if len(members) < 3 || !o.settings.SelfHeal {
+	if len(members) < 3 {
 		return nil
 	}
 	m := pick(o.r, members...)
 	o.waitReady(without(members, m))
+	m.damaged.Store(true)
 	o.focus.Store(m)
 	return m
 }
 
-// part returns a subdirectory of a member's data directory, or "" for all of it.
-func (o *operator) part() string { return pick(o.r, "", "", "consensus", "store") }
+// part returns a subdirectory of a member's data directory, or "" for all of it. Only a store repairs itself without
+// self-healing.
+func (o *operator) part() string {
+	if !o.settings.SelfHeal {
+		return "store"
+	}
+	return pick(o.r, "", "", "consensus", "store")
+}
 
 // wipe removes the log, the store or both. The member may start with a list that lacks members, if its flags forbid a
 // new cluster.
@@ -35,7 +42,7 @@ func (o *operator) wipe() {
 	if m == nil {
 		return
 	}
-	part, outdated := o.part(), o.r.IntN(3) == 0
+	part, outdated := o.part(), o.settings.SelfHeal && o.r.IntN(2) == 0
 	o.journal.say("%s: loses the directory %q", m, part)
 	if outdated {
 		listed := append(without(o.shuffled(), m)[:o.r.IntN(2)], m)
@@ -52,8 +59,23 @@ func (o *operator) wipe() {
 	}
 }
 
+// wipeRunning removes the log, the store or both while the member runs.
+func (o *operator) wipeRunning() {
+	m := o.victim()
+	if m == nil {
+		return
+	}
+	part := o.part()
+	o.journal.say("%s: loses the directory %q while it runs", m, part)
+	o.unnoticed = true
+	m.pullAway(part, "")
+}
+
 // mountLate starts a member on an empty directory, and later puts its volume in that place.
 func (o *operator) mountLate() {
+	if !o.settings.SelfHeal {
+		return
+	}
 	m := o.victim()
 	if m == nil {
 		return
@@ -63,20 +85,7 @@ func (o *operator) mountLate() {
 	defer late.discard()
 	o.pause()
 	o.journal.say("%s: the volume is mounted", m)
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	m.led.Store(0)
-	v := m.volume
-	v.mu.Lock()
-	defer v.mu.Unlock()
-	v.commitLocked()
-	clear(v.unsynced)
-	if m.process != nil {
-		for f := range m.process.disk.open {
-			f.path = "covered/" + f.path
-		}
-	}
-	check(errors.Join(os.Rename(v.data(), late.path("covered")), os.Rename(late.data(), v.data())))
+	m.pullAway("", late.data())
 }
 
 // rollBackOne returns the log, the store or both to an earlier moment. A member that forgets entries can make any Raft
@@ -128,31 +137,41 @@ func (o *operator) waitAgreed(members []*machine) {
 	})
 }
 
-// flipBit changes one bit in any file of a stopped member.
-func (o *operator) flipBit() {
+// damageFile flips a bit in any file of a stopped member. It may instead shorten a file, or remove it.
+func (o *operator) damageFile() {
 	m := o.victim()
 	if m == nil {
 		return
 	}
 	o.waitIntact()
-	o.damaged = true
+	o.unnoticed = true
 	m.edit(func(dir string) {
 		var files []string
-		walk(dir, func(relative string, entry fs.DirEntry) error {
+		part := o.part()
+		walk(filepath.Join(dir, part), func(relative string, entry fs.DirEntry) error {
 			if !entry.IsDir() {
-				files = append(files, relative)
+				files = append(files, filepath.Join(part, relative))
 			}
 			return nil
 		})
 		name := pick(o.r, files...)
-		f := must(os.OpenFile(dir+name, os.O_RDWR, 0))
+		f := must(os.OpenFile(filepath.Join(dir, name), os.O_RDWR, 0))
 		defer f.Close()
-		if all := extents(f); len(all) > 0 {
-			e, b := pick(o.r, all...), make([]byte, 1)
-			offset := e.offset + o.r.Int64N(e.bytes)
-			must(f.ReadAt(b, offset))
-			must(f.WriteAt([]byte{b[0] ^ 1<<o.r.IntN(8)}, offset))
-			o.journal.say("%s: a bit flips in %s at offset %d", m, name, offset)
+		kind, all := o.r.IntN(4), extents(f)
+		if kind == 0 || len(all) == 0 {
+			o.journal.say("%s: loses the file %s", m, name)
+			check(os.Remove(f.Name()))
+			return
 		}
+		e, b := pick(o.r, all...), make([]byte, 1)
+		offset := e.offset + o.r.Int64N(e.bytes)
+		if kind == 1 {
+			o.journal.say("%s: the file %s ends at offset %d", m, name, offset)
+			check(f.Truncate(offset))
+			return
+		}
+		o.journal.say("%s: a bit flips in %s at offset %d", m, name, offset)
+		must(f.ReadAt(b, offset))
+		must(f.WriteAt([]byte{b[0] ^ 1<<o.r.IntN(8)}, offset))
 	})
 }

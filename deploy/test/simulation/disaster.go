@@ -1,6 +1,7 @@
 package simulation
 
 import (
+	"context"
 	"errors"
 	"path/filepath"
 	"slices"
@@ -14,6 +15,12 @@ import (
 // The actions in this file may lose acknowledged writes. They drop the records of the workload, and start a new one
 // after the loss.
 
+// snapshotGapMax limits the time between two snapshots. After a long gap, the cluster needs a while to reuse the lost indexes.
+const snapshotGapMax = 15 * time.Second
+
+// conflictWithin is the time in which members with conflicting logs must elect a leader, if they can. It outlasts the faults.
+const conflictWithin = faultsLast + 30*time.Second
+
 // shuffled returns the members in a random order.
 func (o *operator) shuffled() []*machine {
 	members := slices.Clone(o.currentMembers())
@@ -26,17 +33,34 @@ func (o *operator) stopAll(members []*machine) (starts []func()) {
 	for _, m := range slices.Concat(o.gateways, members) {
 		starts = append(starts, m.hold())
 		m.kill()
+		m.damaged.Store(true)
 	}
 	o.load.Close()
 	return starts
 }
 
-// resume starts the machines one after another, and a workload as soon as they have a quorum.
+// resume starts the machines one after another, and a workload as soon as they have a quorum. If conflicting logs
+// leave no side a quorum, the operator follows the members' advice.
 func (o *operator) resume(starts []func()) {
 	var delay time.Duration
 	for _, start := range starts {
 		time.AfterFunc(delay, start)
 		delay += o.duration()
+	}
+	o.conflicted.Store(false)
+	began, stuck := time.Now(), false
+	o.until("a quorum", func(ctx context.Context) error {
+		if stuck = o.conflicted.Load() && time.Since(began) > conflictWithin && o.leader() == nil; stuck {
+			return nil
+		}
+		_, err := o.client.Get(ctx, canary)
+		return err
+	})
+	if stuck {
+		o.journal.count("conflicting logs without a quorum: the operator forces a new cluster")
+		o.deadline = time.Now().Add(serviceWithin)
+		o.forceOneOf(o.shuffled(), nil)
+		return
 	}
 	o.startWorkload(true)
 	o.waitIntact()
@@ -53,7 +77,7 @@ func (o *operator) rollBackAll() {
 		if i == 0 || o.r.IntN(4) > 0 {
 			o.journal.say("%s: snapshot", m)
 			snapshots[m] = m.snapshot()
-			o.pause()
+			time.Sleep(time.Duration(o.r.Int64N(int64(pick(o.r, time.Second, snapshotGapMax)))))
 		}
 	}
 	members := o.shuffled()
@@ -65,8 +89,7 @@ func (o *operator) rollBackAll() {
 	o.resume(starts)
 }
 
-// loseMajority takes the volumes of at least half of the members, and often spares a member under repair. The operator
-// then forces a new cluster on the first survivor that agrees. If none does, the volumes are found again.
+// loseMajority takes the volumes of at least half of the members, and often spares a member under repair.
 func (o *operator) loseMajority() {
 	members := o.shuffled()
 	if len(members) < 2 || !o.settings.SelfHeal {
@@ -77,7 +100,13 @@ func (o *operator) loseMajority() {
 	}
 	survivors, lost := members[:len(members)/2], members[len(members)/2:]
 	o.journal.say("%v lose their volumes", lost)
-	starts := o.stopAll(members)
+	o.forceOneOf(survivors, lost)
+}
+
+// forceOneOf forces a new cluster on the first survivor that agrees, and empties all other members. If no survivor
+// agrees, the lost volumes are found again.
+func (o *operator) forceOneOf(survivors, lost []*machine) {
+	starts := o.stopAll(slices.Concat(survivors, lost))
 	volumes := map[*machine]*volume{}
 	for _, m := range lost {
 		volumes[m] = m.exchange(newVolume(o.dir))

@@ -43,6 +43,13 @@ func (j *journal) say(format string, args ...any) {
 	slog.New(j.text).Warn(">>> " + fmt.Sprintf(format, args...))
 }
 
+// count records that a row of the recovery tables was reached.
+func (j *journal) count(row string) {
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	j.reached[row]++
+}
+
 // result returns the simulated time and the decisions so far.
 func (j *journal) result() Result {
 	j.mu.Lock()
@@ -50,20 +57,19 @@ func (j *journal) result() Result {
 	return Result{Simulated: time.Since(j.began), Reached: maps.Clone(j.reached)}
 }
 
-// handler passes on the records above the debug level, and draws conclusions from some.
+// handler passes on the records above the debug level, and lets the machine examine all records.
 type handler struct {
 	slog.Handler
 	machine *machine
 	killed  *atomic.Bool
-	member  string // the member ID in the records of consensusd
 }
 
 func (h handler) Enabled(context.Context, slog.Level) bool { return !h.killed.Load() }
 
 func (h handler) WithAttrs(attrs []slog.Attr) slog.Handler {
 	for _, a := range attrs {
-		if a.Key == "member" {
-			h.member = a.Value.String()
+		if a.Key == "member" && !h.killed.Load() { // consensusd has opened a log
+			h.machine.id.Store(new(a.Value.String()))
 		}
 	}
 	h.Handler = h.Handler.WithAttrs(attrs)
@@ -74,32 +80,7 @@ func (h handler) Handle(ctx context.Context, r slog.Record) (err error) {
 	if r.Level >= slog.LevelInfo {
 		err = h.Handler.Handle(ctx, r)
 	}
-	switch m := h.machine; r.Message {
-	case "recovery decision":
-		j := m.world.journal
-		j.mu.Lock()
-		defer j.mu.Unlock()
-		j.reached[valueOf(r, "fault").String()+": "+valueOf(r, "action").String()]++
-	case "leader changed":
-		if valueOf(r, "peer").String() == h.member {
-			m.led.Store(valueOf(r, "term").Uint64())
-		}
-	case "log recovered":
-		if valueOf(r, "last").Uint64() == 0 { // the member has replaced itself
-			m.led.Store(0)
-		}
-		if term, led := valueOf(r, "current-term").Uint64(), m.led.Load(); term < led {
-			m.world.fail("%s has led the term %d and could win it again, because its log is in the term %d", m, led, term)
-		}
-	}
+	h.machine.examine(r)
+	h.machine.offerMoment(r.Message)
 	return err
-}
-
-func valueOf(r slog.Record, key string) slog.Value {
-	for a := range r.Attrs {
-		if a.Key == key {
-			return a.Value
-		}
-	}
-	return slog.Value{}
 }

@@ -1,22 +1,21 @@
 package simulation
 
 import (
-	"context"
 	"errors"
+	"os"
+	"path/filepath"
 	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
 	"syscall"
 	"time"
-
-	"github.com/quartet-kv/quartet/services/clock"
 )
 
 const (
 	// restartPause is the time after which a machine's supervisor starts a process again.
 	restartPause = 500 * time.Millisecond
-	// stopWithin is the time after which a process that was asked to stop is killed.
+	// stopWithin is the time in which a process must end when it is asked to. No fault lasts that long.
 	stopWithin = 30 * time.Second
 )
 
@@ -26,8 +25,11 @@ type machine struct {
 	name  string
 	// engine is empty for a separate gateway.
 	engine string
-	// led is the last term that the member has led since the operator has touched its volume.
+	// id is the member ID in the present log, or nil. led is the last term that the member has led with that log.
+	id  atomic.Pointer[string]
 	led atomic.Uint64
+	// damaged is true once the operator has given the member a reason for a repair, and diskFailed after a failed change.
+	damaged, diskFailed atomic.Bool
 
 	mu      sync.Mutex
 	volume  *volume
@@ -71,7 +73,6 @@ func (m *machine) run(p *process) {
 		}
 		m.killProcess(p) // the next process needs the locks that this one has left
 	}
-	close(p.ended)
 	p.disk.volume.discard()
 }
 
@@ -108,8 +109,11 @@ func (m *machine) stop() {
 	m.mu.Unlock()
 	if p != nil {
 		p.stop()
-		_ = clock.SleepOrWake(context.Background(), stopWithin, p.ended) // the context never ends
-		m.killProcess(p)
+		select {
+		case <-p.alive.Done():
+		case <-time.After(stopWithin):
+			m.world.fail("%s has not stopped within %v", m, stopWithin)
+		}
 	}
 }
 
@@ -151,7 +155,7 @@ func (m *machine) exchange(v *volume) *volume {
 	defer m.mu.Unlock()
 	m.killLocked()
 	m.volume, v = v, m.volume
-	m.led.Store(0)
+	m.forgetTerms()
 	v.syncAll()
 	return v
 }
@@ -162,6 +166,32 @@ func (m *machine) edit(change func(dir string)) {
 	v := m.exchange(newVolume(m.world.dir))
 	change(v.data())
 	m.exchange(v).discard()
+}
+
+// pullAway takes a part of the data directory from the running process, whose open files stay usable. The directory
+// replacement takes its place, unless that is empty.
+func (m *machine) pullAway(part, replacement string) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.forgetTerms()
+	v, from, to := m.volume, filepath.Join(dataName, part), trashPath()
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	v.commitLocked()
+	v.renameUnsyncedLocked(from, "")
+	if p := m.process; p != nil {
+		p.diskFailed.Store(true)
+		for f := range p.disk.open {
+			if rest, ok := cutPath(f.path, from); ok {
+				f.path = to + rest
+			}
+		}
+	}
+	check(errors.Join(ignoreMissing(os.Rename(v.path(from), v.path(to))), os.RemoveAll(v.path(to))))
+	if replacement != "" {
+		check(os.Rename(replacement, v.path(from)))
+	}
+	check(os.MkdirAll(v.data(), 0o700))
 }
 
 // configure sets the flags of the next start.
@@ -193,14 +223,18 @@ func (m *machine) faultsOf(p *process) []*diskFault {
 	return m.faults
 }
 
-// admit applies the disk faults to one change of a process.
+// admit applies the time of a sync and the disk faults to one change of a process.
 func (m *machine) admit(p *process, a access, path string) error {
+	if mayTakeTime(a, path) {
+		time.Sleep(m.world.settings.SyncTime)
+	}
 	for _, f := range m.faultsOf(p) {
 		err := f.strike(p, a, path)
 		if err == nil || p.killed.Load() {
 			continue
 		}
 		p.diskFailed.Store(true)
+		m.diskFailed.Store(true)
 		if isIndex(path) && (errors.Is(err, syscall.ENOSPC) || errors.Is(err, syscall.EIO)) {
 			p.log.Warn("Pebble ends the process", "err", err) // with os.Exit, which would end the simulation
 			m.killProcess(p)
@@ -209,6 +243,12 @@ func (m *machine) admit(p *process, a access, path string) error {
 		return err
 	}
 	return nil
+}
+
+// mayTakeTime reports whether a change is a sync that can be slow. Pebble's files, the compression dictionaries and
+// their directory are synced under a sync.Mutex. The clock of a bubble stands still while a goroutine waits for one.
+func mayTakeTime(a access, path string) bool {
+	return a == syncs && !isIndex(path) && !strings.Contains(path, ".dict") && !strings.HasSuffix(path, "/segments/")
 }
 
 // isIndex reports whether a path belongs to Pebble.

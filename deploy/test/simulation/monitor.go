@@ -109,7 +109,7 @@ func (w *world) describe() string {
 func (w *world) writeBallast(r *rand.Rand) {
 	const keys, pause = 20, 400 * time.Millisecond
 	repeat(pause, func(ctx context.Context) {
-		value := make([]byte, pick(r, kib, 10*kib, 100*kib))
+		value := make([]byte, w.settings.BallastBytes/pick(r, 1, 10, 10, 100))
 		for i := 0; i < len(value); i += 4 {
 			value[i] = byte(r.Uint32())
 		}

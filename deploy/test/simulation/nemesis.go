@@ -25,13 +25,21 @@ func (n *nemesis) run(ctx context.Context) {
 	faults := some(n.r,
 		n.kill, n.restart, n.cutPower, n.blackout, n.crashAtAChange, n.crashAtAChange,
 		n.isolate, n.partition, n.cutOneWay, n.delay, n.muteFeed,
-		n.slowDisk, n.stallDisk, n.dieSlowly, n.fillDisk, n.failDisk, n.moveLeader,
+		n.slowDisk, n.stallDisk, n.dieSlowly, n.dieSlowly, n.fillDisk, n.failDisk, n.moveLeader, n.moveLeader,
 	)
 	for clock.Sleep(ctx, n.duration()) == nil {
+		var m *machine
+		if n.r.IntN(2) == 0 {
+			m = n.awaitMoment(ctx, n.r)
+		}
 		// All choices precede the search for the target, so that they depend on the seed alone.
 		fault, lasts, r := pick(n.r, faults...), n.duration(), n.r
 		n.r = rand.New(rand.NewPCG(r.Uint64(), 0))
-		undo := fault(n.target())
+		if m == nil {
+			m = n.target()
+		}
+		n.struck.Store(m)
+		undo := fault(m)
 		n.r = r
 		_ = clock.Sleep(ctx, lasts) // the fault ends early with ctx
 		undo()
@@ -43,10 +51,13 @@ func (n *nemesis) duration() time.Duration {
 	return time.Duration(n.r.Int64N(int64(pick(n.r, 300*time.Millisecond, 3*time.Second, 8*time.Second))))
 }
 
-// target returns the leader, the machine under repair, or any machine.
+// target returns the leader, the machine under repair, the last target, or any machine.
 func (n *nemesis) target() *machine {
-	choice, random := n.r.IntN(3), pick(n.r, slices.Concat(n.currentMembers(), n.gateways)...)
+	choice, random := n.r.IntN(4), pick(n.r, slices.Concat(n.currentMembers(), n.gateways)...)
 	if m := n.focus.Load(); choice == 0 && m != nil {
+		return m
+	}
+	if m := n.struck.Load(); choice == 2 && m != nil {
 		return m
 	}
 	if m := n.leader(); choice == 1 && m != nil {
@@ -161,12 +172,11 @@ func (n *nemesis) muteFeed(*machine) func() {
 	return func() { n.feed.Mute(false) }
 }
 
-// delaySyncs makes each sync wait for d, or until the fault ends. Pebble's files are exempt: Pebble holds mutexes while it
-// syncs, and the clock of a bubble stands still while a goroutine waits for a mutex.
+// delaySyncs makes each sync wait for d, or until the fault ends.
 func (n *nemesis) delaySyncs(what string, m *machine, d time.Duration) func() {
 	faultEnded := make(chan struct{})
 	undo := m.inject(diskFault{strike: func(p *process, a access, path string) error {
-		if a == syncs && !isIndex(path) {
+		if mayTakeTime(a, path) {
 			_ = clock.SleepOrWake(p.alive, d, faultEnded) // a killed process continues at once
 		}
 		return nil
@@ -210,15 +220,26 @@ func (n *nemesis) failDisk(m *machine) func() {
 	}}))
 }
 
+// moveLeader passes the leadership to m, and then from one random member to the next.
 func (n *nemesis) moveLeader(m *machine) func() {
-	ctx, cancel := context.WithTimeout(context.Background(), callWithin)
+	const pauseMax = time.Second
+	ctx, cancel := context.WithCancel(context.Background())
+	go func(to *machine, r *rand.Rand) {
+		for ; ctx.Err() == nil; to = pick(r, n.currentMembers()...) {
+			n.transfer(ctx, to)
+			time.Sleep(time.Duration(r.Int64N(int64(pauseMax))))
+		}
+	}(m, n.r)
+	return n.announce("leadership transfers", m, cancel)
+}
+
+func (w *world) transfer(ctx context.Context, to *machine) {
+	ctx, cancel := context.WithTimeout(ctx, callWithin)
 	defer cancel()
-	leader := n.leader()
-	if st, err := n.status(ctx, m); err == nil && leader != nil {
-		client := n.newClient(leader)
+	leader := w.leader()
+	if st, err := w.status(ctx, to); err == nil && leader != nil {
+		client := w.newClient(leader)
 		defer client.Close()
-		_, err = client.MoveLeader(ctx, st.MemberId)
-		n.journal.say("%s: takes the leadership from %s: %v", m, leader, err)
+		_, _ = client.MoveLeader(ctx, st.MemberId) // other faults may prevent it
 	}
-	return func() {}
 }

@@ -12,7 +12,6 @@ import (
 
 	"github.com/quartet-kv/quartet/deploy/test/workload"
 	"github.com/quartet-kv/quartet/proto/consensuspb"
-	"github.com/quartet-kv/quartet/services/clock"
 	"github.com/quartet-kv/quartet/services/logid"
 )
 
@@ -28,8 +27,8 @@ type operator struct {
 	spare map[*machine]func()
 	// deadline is when all that the operator waits for must have happened.
 	deadline time.Time
-	// damaged is true once a bit was flipped in this round. The member may be ready before it has noticed.
-	damaged bool
+	// unnoticed is true after damage that a member may not notice before it is ready. It ends the round's actions.
+	unnoticed bool
 
 	load      *workload.Workload
 	workloads int
@@ -38,9 +37,15 @@ type operator struct {
 // work runs actions until ctx ends. An action that is impossible with the settings or the members returns at once.
 func (o *operator) work(ctx context.Context) {
 	actions := some(o.r,
-		o.compact, o.defragment, o.add, o.add, o.remove, o.wipe, o.wipe, o.mountLate, o.rollBackOne, o.flipBit, o.rollBackAll, o.loseMajority,
+		o.compact, o.defragment, o.add, o.add, o.remove,
+		o.wipe, o.wipe, o.wipeRunning, o.mountLate, o.rollBackOne, o.damageFile, o.rollBackAll, o.loseMajority,
 	)
-	for o.damaged = false; !o.damaged && clock.Sleep(ctx, o.duration()) == nil; {
+	for o.unnoticed = false; !o.unnoticed && ctx.Err() == nil; {
+		if o.r.IntN(3) > 0 {
+			o.pause()
+		} else if m := o.awaitMoment(ctx, o.r); m != nil {
+			o.focus.Store(m)
+		}
 		pick(o.r, actions...)()
 	}
 }

@@ -26,23 +26,37 @@ var symptoms = map[planted.Fault]*regexp.Regexp{
 
 func TestPlantedBugsAreFound(t *testing.T) {
 	tier.Seeded.Require(t)
-	program := filepath.Join(t.TempDir(), "planted.test")
-	if out, err := exec.CommandContext(t.Context(), "go", "test", "-c", "-tags", "planted", "-o", program).CombinedOutput(); err != nil {
-		t.Fatalf("%v: %s", err, out)
-	}
+	program := build(t, "-tags", "planted")
 	for bug, symptom := range symptoms {
 		t.Run(string(bug), func(t *testing.T) {
 			t.Setenv("QUARTET_PLANTED", string(bug))
-			found := false
-			campaign(t, program, plantedWithin, func(seed uint64, r Result, dir string) bool {
-				check(os.RemoveAll(dir))
-				t.Logf("seed %d: %.500s", seed, r.Finding)
-				found = symptom.MatchString(r.Finding)
-				return !found
-			})
-			if !found {
-				t.Errorf("no finding matched %q within %v", symptom, plantedWithin)
-			}
+			expectFinding(t, program, symptom)
 		})
+	}
+}
+
+// build compiles the simulation with one more flag, and returns the program.
+func build(t *testing.T, flag, value string) string {
+	program := filepath.Join(t.TempDir(), "simulation.test")
+	if out, err := exec.CommandContext(t.Context(), "go", "test", "-c", "-vet=off", flag, value, "-o", program).CombinedOutput(); err != nil {
+		t.Fatalf("%v: %s", err, out)
+	}
+	return program
+}
+
+// expectFinding runs random seeds until a finding matches the symptom.
+func expectFinding(t *testing.T, program string, symptom *regexp.Regexp) {
+	found := false
+	campaign(t, program, plantedWithin, func(seed uint64, r Result, dir string) bool {
+		t.Logf("seed %d: %.500s", seed, r.Finding)
+		if found = symptom.MatchString(r.Finding); found {
+			check(os.RemoveAll(dir))
+		} else {
+			t.Logf("this is another symptom; its files stay in %s", dir)
+		}
+		return !found
+	})
+	if !found {
+		t.Errorf("no finding matched %q within %v", symptom, plantedWithin)
 	}
 }

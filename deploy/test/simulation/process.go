@@ -36,14 +36,13 @@ type process struct {
 	// running ends when the process is asked to stop, and alive when it is killed.
 	running, alive context.Context
 	stop, kill     context.CancelFunc
-	ended          chan struct{}
 
 	killed, diskFailed atomic.Bool
 }
 
 func (m *machine) newProcessLocked() *process {
 	w := m.world
-	p := &process{machine: m, sockets: &sockets{network: w.network, host: m.name}, existing: m.existing, ended: make(chan struct{})}
+	p := &process{machine: m, sockets: &sockets{network: w.network, host: m.name}, existing: m.existing}
 	if p.listed = m.outdated; p.listed == nil {
 		p.listed = w.currentMembers()
 	}
@@ -71,7 +70,7 @@ func (p *process) run() error {
 func (p *process) runGateway(dialer dial.Dialer) error {
 	m, w := p.machine, p.machine.world
 	c := gatewayd.DefaultConfig()
-	c.Name, c.ClientListen = m.name, []string{m.clientAddress()}
+	c.Name, c.ClientListen, c.CacheBytes = m.name, []string{m.clientAddress()}, w.settings.CacheBytes
 	for _, member := range p.listed {
 		c.Consensus = append(c.Consensus, member.peerAddress())
 	}

@@ -10,8 +10,7 @@ import (
 )
 
 const (
-	membersMax = 5
-	kib, mib   = 1 << 10, 1 << 20
+	kib, mib = 1 << 10, 1 << 20
 	// repairsPerDay is high enough never to apply.
 	repairsPerDay = 10_000
 )
@@ -19,16 +18,23 @@ const (
 // settings are the choices of a seed that hold for a whole run. Small limits make rare paths common.
 type settings struct {
 	Members, Gateways int
-	Engines           [membersMax]string
-	SelfHeal          bool
+	// Engines has an entry for each machine that can run a member.
+	Engines  []string
+	SelfHeal bool
 	// Bus is true if the separate gateways use a change feed, which disturbs FeedFaults percent of the batches.
 	Bus        bool
 	FeedFaults int
-	Latency    time.Duration
+	// Latency and SyncTime are the times of a message and of a sync without a fault.
+	Latency, SyncTime time.Duration
+	// Nemeses is the number of faults that can overlap, beside the operator's.
+	Nemeses int
+	// CallPause is the time between two calls of a client, and BallastBytes the size of the largest value.
+	CallPause    time.Duration
+	BallastBytes int
 
 	LogTailEntries, LogLagBytes, SegmentBytes int64
 	SyncInterval                              time.Duration
-	MemoryBudget                              int64
+	MemoryBudget, CacheBytes, ExportRate      int64
 	WatchRingBytes                            int
 }
 
@@ -42,14 +48,17 @@ func some[T any](r *rand.Rand, choices ...T) []T {
 
 func chooseSettings(r *rand.Rand) settings {
 	s := settings{
-		Members: pick(r, 1, 2, 3, 3, 3, 3, 4, 5), Gateways: pick(r, 0, 0, 1, 2), SelfHeal: r.IntN(6) > 0,
+		Members: pick(r, 1, 2, 3, 3, 3, 3, 3, 3, 4, 5), Gateways: pick(r, 0, 0, 1, 2), SelfHeal: r.IntN(6) > 0, Nemeses: pick(r, 1, 2, 2, 3, 3),
 		Bus: r.IntN(2) == 0, FeedFaults: pick(r, 0, 2, 20), Latency: pick(r, 200*time.Microsecond, 2*time.Millisecond, 20*time.Millisecond),
+		SyncTime:       pick(r, 0, time.Millisecond, 10*time.Millisecond, 30*time.Millisecond),
 		LogTailEntries: pick[int64](r, 0, 20, 10_000), LogLagBytes: pick[int64](r, 0, 256*kib, 512*mib),
 		SegmentBytes: pick[int64](r, 64*kib, mib, 0), SyncInterval: pick(r, 300*time.Millisecond, time.Second, 5*time.Second),
 		MemoryBudget: pick[int64](r, 8*mib, 64*mib), WatchRingBytes: pick(r, 4*kib, mib),
+		CacheBytes: pick[int64](r, 0, 64*kib, gatewayd.FromBudget, gatewayd.FromBudget), ExportRate: pick[int64](r, mib, 64*mib),
+		CallPause: pick(r, 100*time.Millisecond, 400*time.Millisecond, time.Second), BallastBytes: pick(r, 2*kib, 20*kib, 200*kib),
 	}
-	for i := range s.Engines {
-		s.Engines[i] = pick(r, stored.EnginePebble, stored.EnginePebble, stored.EngineBadger)
+	for range max(s.Members, pick(r, 3, 3, 3, 3, 4, 5)) {
+		s.Engines = append(s.Engines, pick(r, stored.EnginePebble, stored.EnginePebble, stored.EngineBadger))
 	}
 	return s
 }
@@ -59,7 +68,7 @@ func (s *settings) configureMember(c *assembly.Config) {
 	cc.SelfHeal, cc.RepairsPerDay, cc.SegmentBytes, cc.EntryCacheBytes = s.SelfHeal, repairsPerDay, mib, 64*kib
 	cc.LogTailEntries, cc.LogLagBytes = s.LogTailEntries, s.LogLagBytes
 	sc.EngineProfile, sc.RepairsPerDay, sc.ScrubInterval = stored.ProfileSmall, repairsPerDay, 20*time.Second
-	sc.SegmentBytes, sc.SyncInterval, sc.MemoryBudget = s.SegmentBytes, s.SyncInterval, s.MemoryBudget
+	sc.SegmentBytes, sc.SyncInterval, sc.MemoryBudget, sc.ExportBytesPerSecond = s.SegmentBytes, s.SyncInterval, s.MemoryBudget, s.ExportRate
 	s.configureGateway(c.Gateway)
 }
 

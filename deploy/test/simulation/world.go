@@ -29,9 +29,10 @@ const (
 	rounds = 4
 	// faultsLast is how long faults begin in one round.
 	faultsLast = 40 * time.Second
+	// formationFaultsLast is the same for the first start of the cluster, in half of the runs.
+	formationFaultsLast = 8 * time.Second
 	// serviceWithin is the time in which the cluster must be intact again after the last fault.
 	serviceWithin = 2 * time.Minute
-	callPause     = 100 * time.Millisecond
 	// clientHost runs the clients and the operator. No fault cuts it off from a running machine.
 	clientHost = "client"
 )
@@ -61,7 +62,15 @@ type world struct {
 	// members are the machines that the operator wants in the cluster.
 	members atomic.Pointer[[]*machine]
 	// focus is the machine on which the operator has worked last. Faults prefer it, so they strike during repairs.
-	focus    atomic.Pointer[machine]
+	focus atomic.Pointer[machine]
+	// struck is the target of the last fault. Faults prefer it too, so they overlap on one machine.
+	struck atomic.Pointer[machine]
+	// conflicted is set when a member reports a peer with other committed entries.
+	conflicted atomic.Bool
+	// moments has a channel for each message of the list of that name.
+	moments map[string]chan *machine
+	// nemeses counts the nemeses that have run.
+	nemeses  int
 	findings chan string
 
 	// The clients' connections.
@@ -87,7 +96,10 @@ func Run(seed uint64, dir string, out io.Writer) Result {
 
 func newWorld(seed uint64, dir string, out io.Writer) *world {
 	w := &world{seed: seed, dir: dir, journal: newJournal(out), bus: memory.New(bus.QueueLimits{}), findings: make(chan string)}
-	w.settings = chooseSettings(w.random(0))
+	w.settings, w.moments = chooseSettings(w.random(0)), map[string]chan *machine{}
+	for _, message := range moments {
+		w.moments[message] = make(chan *machine)
+	}
 	w.journal.say("seed %d: %+v", seed, w.settings)
 	w.network, w.feed = newNetwork(w.settings.Latency), &bustest.Fault{Inner: w.bus, Seed: seed, Percent: w.settings.FeedFaults}
 	for i, engine := range w.settings.Engines {
@@ -141,6 +153,9 @@ func (w *world) operate() {
 		}
 		go m.supervise()
 	}
+	forming, cancel := context.WithTimeout(context.Background(), pick(o.r, 0, formationFaultsLast))
+	defer cancel()
+	o.runNemeses(forming)
 	o.deadline = time.Now().Add(serviceWithin)
 	o.until("the first write", func(ctx context.Context) error {
 		_, err := w.client.Put(ctx, canary, "")
@@ -156,16 +171,13 @@ func (w *world) operate() {
 
 // runRound runs a workload under faults, and checks it once the cluster has recovered.
 func (o *operator) runRound(round int) {
-	const nemeses = 2
 	o.journal.say("round %d", round)
 	o.deadline = time.Now().Add(faultsLast + serviceWithin)
 	o.startWorkload(false)
 	ctx, cancel := context.WithTimeout(context.Background(), faultsLast)
 	defer cancel()
 	var faults sync.WaitGroup
-	for i := range nemeses {
-		faults.Go(func() { (&nemesis{o.world, o.random(3 + nemeses*round + i)}).run(ctx) })
-	}
+	faults.Go(func() { o.runNemeses(ctx) })
 	o.work(ctx)
 	faults.Wait()
 	o.journal.say("the faults have ended")
@@ -182,6 +194,17 @@ func (o *operator) runRound(round int) {
 	o.load.Close()
 }
 
+// runNemeses injects overlapping faults until ctx ends, and returns when the last fault has ended.
+func (w *world) runNemeses(ctx context.Context) {
+	var running sync.WaitGroup
+	for range w.settings.Nemeses {
+		w.nemeses++
+		n := &nemesis{w, w.random(2 + w.nemeses)}
+		running.Go(func() { n.run(ctx) })
+	}
+	running.Wait()
+}
+
 // startWorkload waits until the cluster accepts writes, and starts a new workload.
 func (o *operator) startWorkload(afterLoss bool) {
 	o.workloads++
@@ -195,6 +218,6 @@ func (o *operator) startWorkload(afterLoss bool) {
 	})
 	o.load = must(workload.Start(context.Background(), workload.Config{
 		Endpoints: endpointsOf(o.hosts()), DialOptions: o.dialOptions,
-		Seed: o.r.Uint64(), Number: o.workloads, After: after, Pause: callPause, LinearizableOnly: afterLoss,
+		Seed: o.r.Uint64(), Number: o.workloads, After: after, Pause: o.settings.CallPause, LinearizableOnly: afterLoss,
 	}))
 }

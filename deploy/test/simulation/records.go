@@ -1,0 +1,63 @@
+package simulation
+
+import (
+	"log/slog"
+	"slices"
+	"strings"
+	"time"
+)
+
+// The checks in this file read the daemons' log records. They find faults that a repair would hide from the clients.
+
+// routineFaults are the faults of the recovery tables that need no damaged file.
+var routineFaults = []string{"slow start", "truncated log", "the data directory has no Raft log", "the Raft log belongs to a former member"}
+
+// diskFaults can follow an I/O error while the files are opened.
+var diskFaults = []string{"bad index", "the Raft log is corrupt or unreadable"}
+
+// examine checks one record of the machine's process.
+func (m *machine) examine(r slog.Record) {
+	w := m.world
+	if strings.Contains(r.Message, "have different committed entries") {
+		w.conflicted.Store(true)
+	}
+	switch r.Message {
+	case "recovery decision":
+		fault := valueOf(r, "fault").String()
+		w.journal.count(fault + ": " + valueOf(r, "action").String())
+		explained := m.damaged.Load() || m.diskFailed.Load() && slices.Contains(diskFaults, fault)
+		if !explained && !slices.Contains(routineFaults, fault) {
+			time.AfterFunc(time.Second, func() { // the daemon logs the details first
+				w.fail("%s needs a repair, although nothing has damaged its files: %s", m, fault)
+			})
+		}
+	case "leader changed": // a leader with a stalled disk is reported only by its followers
+		for _, leader := range w.machines {
+			if id := leader.id.Load(); id != nil && *id == valueOf(r, "peer").String() {
+				leader.led.Store(valueOf(r, "term").Uint64())
+			}
+		}
+	case "log recovered":
+		if valueOf(r, "last").Uint64() == 0 { // the member has replaced itself
+			m.forgetTerms()
+		}
+		if term, led := valueOf(r, "current-term").Uint64(), m.led.Load(); term < led {
+			w.fail("%s has led the term %d and could win it again, because its log is in the term %d", m, led, term)
+		}
+	}
+}
+
+// forgetTerms must be called when the member gets another log.
+func (m *machine) forgetTerms() {
+	m.id.Store(nil)
+	m.led.Store(0)
+}
+
+func valueOf(r slog.Record, key string) slog.Value {
+	for a := range r.Attrs {
+		if a.Key == key {
+			return a.Value
+		}
+	}
+	return slog.Value{}
+}

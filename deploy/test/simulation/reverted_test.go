@@ -1,0 +1,74 @@
+package simulation
+
+import (
+	"encoding/json"
+	"fmt"
+	"os"
+	"path/filepath"
+	"regexp"
+	"strings"
+	"testing"
+
+	"github.com/quartet-kv/quartet/deploy/test/tier"
+)
+
+// edit replaces a text that occurs once in a source file.
+type edit struct{ file, from, to string }
+
+// reverts bring back bugs that Quartet has had.
+var reverts = []struct {
+	name, symptom string
+	edits         []edit
+}{
+	{"term-won-twice", `has led the term`, []edit{
+		{"consensusd/internal/node/ready.go", "case m.GetType() == raftpb.MsgVote:", "case false:"},
+	}},
+	{"abandoned-store-serves", `had been seen|not linearizable|was acknowledged|as its change|stores differ`, []edit{
+		{"services/logid/logid.go", "cmp.Compare(id.Term, o.Term), ", ""},
+		{"services/logid/logid.go", "id.Term >= o.Term && ", ""},
+		{"stored/run.go", "start.Unconfirmed = true", ""},
+		{"stored/server.go", "return serve(s, g, func(in *instance, g grpc.ServerStreamingServer[T]) error {",
+			"return serve(s, g, call); return serve(s, g, func(in *instance, g grpc.ServerStreamingServer[T]) error {"},
+		{"consensusd/instance.go", "v.Fed(start)", "false"},
+		{"consensusd/internal/deliver/hub.go", "if h.ReadIndex == nil {", "if true {"},
+	}},
+	{"second-cluster", `without the cluster's data|another history`, []edit{
+		{"consensusd/recovery.go", "JoinOnly: c.cfg.Join, ", ""},
+		{"consensusd/internal/heal/judge.go", "case formedBeside(local, peer):", "case false:"},
+	}},
+	{"ready-before-it-votes", `is ready, but does not vote`, []edit{
+		{"gatewayd/health.go", `if h.configured == "" {`, "if true {"},
+	}},
+	{"forced-while-copying", `without the cluster's data|waited in vain for a (write|quorum)`, []edit{
+		{"consensusd/tools.go", "return ErrIncomplete", "return nil"},
+	}},
+}
+
+func TestRevertedFixesAreFound(t *testing.T) {
+	tier.Seeded.Require(t)
+	for _, r := range reverts {
+		t.Run(r.name, func(t *testing.T) {
+			expectFinding(t, build(t, "-overlay", writeOverlay(t, r.edits)), regexp.MustCompile(r.symptom))
+		})
+	}
+}
+
+// writeOverlay returns a file that makes the go command compile edited copies of the sources.
+func writeOverlay(t *testing.T, edits []edit) string {
+	dir, copies := t.TempDir(), map[string]string{}
+	for i, e := range edits {
+		source := must(filepath.Abs(filepath.Join("../../..", e.file)))
+		if copies[source] == "" {
+			copies[source] = source
+		}
+		text := string(must(os.ReadFile(copies[source])))
+		if n := strings.Count(text, e.from); n != 1 {
+			t.Fatalf("%s has %q %d times; adapt the edit to the present code", e.file, e.from, n)
+		}
+		copies[source] = filepath.Join(dir, fmt.Sprint(i, ".go"))
+		check(os.WriteFile(copies[source], []byte(strings.Replace(text, e.from, e.to, 1)), 0o600))
+	}
+	overlay := filepath.Join(dir, "overlay.json")
+	check(os.WriteFile(overlay, must(json.Marshal(struct{ Replace map[string]string }{copies})), 0o600))
+	return overlay
+}
