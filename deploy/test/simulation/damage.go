@@ -35,28 +35,15 @@ func (o *operator) part() string {
 	return pick(o.r, "", "", "consensus", "store")
 }
 
-// wipe removes the log, the store or both. The member may start with a list that lacks members, if its flags forbid a
-// new cluster.
+// wipe removes the log, the store or both.
 func (o *operator) wipe() {
 	m := o.victim()
 	if m == nil {
 		return
 	}
-	part, outdated := o.part(), o.settings.SelfHeal && o.r.IntN(2) == 0
+	part := o.part()
 	o.journal.say("%s: loses the directory %q", m, part)
-	if outdated {
-		listed := append(without(o.shuffled(), m)[:o.r.IntN(2)], m)
-		o.journal.say("%s: lists only %v", m, listed)
-		m.configure(listed, true)
-	}
 	m.edit(func(dir string) { check(errors.Join(os.RemoveAll(filepath.Join(dir, part)), os.MkdirAll(dir, 0o700))) })
-	if outdated {
-		o.pause()
-		o.pause()
-		o.journal.say("%s: restarts with the current member list", m)
-		m.configure(nil, false)
-		m.stop()
-	}
 }
 
 // wipeRunning removes the log, the store or both while the member runs.

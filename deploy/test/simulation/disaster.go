@@ -36,6 +36,7 @@ func (o *operator) stopAll(members []*machine) (starts []func()) {
 		m.damaged.Store(true)
 	}
 	o.load.Close()
+	o.served.Store(new(atomic.Int64))
 	return starts
 }
 

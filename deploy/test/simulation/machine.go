@@ -102,12 +102,16 @@ func (m *machine) killLocked() {
 	}
 }
 
+// running returns the process, or nil.
+func (m *machine) running() *process {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return m.process
+}
+
 // stop asks the process to end, and waits for that.
 func (m *machine) stop() {
-	m.mu.Lock()
-	p := m.process
-	m.mu.Unlock()
-	if p != nil {
+	if p := m.running(); p != nil {
 		p.stop()
 		select {
 		case <-p.alive.Done():

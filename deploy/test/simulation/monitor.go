@@ -7,6 +7,7 @@ import (
 	"net/http"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"time"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
@@ -25,15 +26,12 @@ const (
 	monitorPause = 700 * time.Millisecond
 )
 
-// startMonitors checks at all times that no endpoint serves an empty store, and that a ready member can be relied on.
+// startMonitors checks at all times that every endpoint serves the current data, and that a ready member can be relied on.
 func (w *world) startMonitors() {
+	w.served.Store(new(atomic.Int64))
 	for _, m := range w.hosts() {
 		client := w.newClient(m)
-		go repeat(monitorPause, func(ctx context.Context) {
-			if resp, err := client.Get(ctx, canary); err == nil && len(resp.Kvs) == 0 {
-				w.fail("%s serves revision %d without the cluster's data", m, resp.Header.Revision)
-			}
-		})
+		go repeat(monitorPause, func(ctx context.Context) { w.checkRead(ctx, m, client) })
 	}
 	for _, m := range w.machines {
 		go repeat(monitorPause, func(ctx context.Context) { w.checkReadiness(ctx, m) })
@@ -45,6 +43,22 @@ func repeat(pause time.Duration, call func(context.Context)) {
 		ctx, cancel := context.WithTimeout(context.Background(), callWithin)
 		call(ctx)
 		cancel()
+	}
+}
+
+// checkRead fails if a linearizable read lacks the canary, or returns a lower revision than an earlier read.
+func (w *world) checkRead(ctx context.Context, m *machine, client *clientv3.Client) {
+	served := w.served.Load()
+	before := served.Load()
+	resp, err := client.Get(ctx, canary)
+	switch {
+	case err != nil:
+	case len(resp.Kvs) == 0:
+		w.fail("%s serves revision %d without the cluster's data", m, resp.Header.Revision)
+	case resp.Header.Revision < before && w.served.Load() == served:
+		w.fail("%s serves revision %d, after revision %d had been seen", m, resp.Header.Revision, before)
+	default:
+		served.Store(resp.Header.Revision)
 	}
 }
 

@@ -37,7 +37,7 @@ type operator struct {
 // work runs actions until ctx ends. An action that is impossible with the settings or the members returns at once.
 func (o *operator) work(ctx context.Context) {
 	actions := some(o.r,
-		o.compact, o.defragment, o.add, o.add, o.remove,
+		o.compact, o.defragment, o.add, o.add, o.remove, o.outdateList,
 		o.wipe, o.wipe, o.wipeRunning, o.mountLate, o.rollBackOne, o.damageFile, o.rollBackAll, o.loseMajority,
 	)
 	for o.unnoticed = false; !o.unnoticed && ctx.Err() == nil; {
@@ -117,6 +117,26 @@ func (o *operator) defragment() {
 	m := pick(o.r, o.currentMembers()...)
 	_, err := o.client.Defragment(ctx, m.clientAddress())
 	o.journal.say("%s: defragmentation: %v", m, err)
+}
+
+// outdateList gives the next starts of a member a list that lacks members, and flags that forbid a new cluster. After
+// outdatedLasts, a member that has started with this list is restarted with the current one.
+func (o *operator) outdateList() {
+	const outdatedLasts = 15 * time.Second
+	if !o.settings.SelfHeal {
+		return
+	}
+	members := o.shuffled()
+	m, listed := members[0], members[:1+o.r.IntN(min(2, len(members)))]
+	o.journal.say("%s: lists only %v", m, listed)
+	m.configure(listed, true)
+	time.AfterFunc(outdatedLasts, func() {
+		o.journal.say("%s: gets the current list", m)
+		m.configure(nil, false)
+		if p := m.running(); p != nil && p.existing {
+			m.stop()
+		}
+	})
 }
 
 // row returns the entry of a machine in the member list, or nil.

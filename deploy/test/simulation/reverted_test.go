@@ -23,7 +23,7 @@ var reverts = []struct {
 	{"term-won-twice", `has led the term`, []edit{
 		{"consensusd/internal/node/ready.go", "case m.GetType() == raftpb.MsgVote:", "case false:"},
 	}},
-	{"abandoned-store-serves", `had been seen|not linearizable|was acknowledged|as its change|stores differ`, []edit{
+	{"abandoned-store-serves", `had been seen|not linearizable|was acknowledged|as its change|ended after revision|has abandoned`, []edit{
 		{"services/logid/logid.go", "cmp.Compare(id.Term, o.Term), ", ""},
 		{"services/logid/logid.go", "id.Term >= o.Term && ", ""},
 		{"stored/run.go", "start.Unconfirmed = true", ""},

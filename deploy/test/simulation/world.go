@@ -65,6 +65,8 @@ type world struct {
 	focus atomic.Pointer[machine]
 	// struck is the target of the last fault. Faults prefer it too, so they overlap on one machine.
 	struck atomic.Pointer[machine]
+	// served holds the revision of a recent linearizable read. A loss of writes replaces it.
+	served atomic.Pointer[atomic.Int64]
 	// conflicted is set when a member reports a peer with other committed entries.
 	conflicted atomic.Bool
 	// moments has a channel for each message of the list of that name.

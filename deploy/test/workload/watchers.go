@@ -1,6 +1,7 @@
 package workload
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"sync/atomic"
@@ -53,7 +54,7 @@ func (w *watcher) follow(ctx context.Context, cl *clientv3.Client, from int64) {
 			_ = cl.RequestProgress(ctx) // an answer that does not come says nothing
 		case resp, ok := <-events:
 			if !ok || resp.Err() != nil {
-				w.finding("ended: %v", resp.Err())
+				w.finding("ended after revision %d: %v", w.reached.Load(), cmp.Or(resp.Err(), ctx.Err()))
 				return
 			}
 			if w.note(resp) {
