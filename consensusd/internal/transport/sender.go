@@ -183,12 +183,13 @@ func (p *peer) setTrouble(err error) {
 	p.trouble.Store(&why)
 }
 
-// greeting is what the first message of a stream says.
+// greeting returns the report for the handshake of a stream.
 func (s *sender) greeting() *peerpb.Report {
 	t := s.transport
 	r := &peerpb.Report{}
 	if last := t.report.Load(); last != nil {
 		r = proto.CloneOf(last)
+		r.Newest = *t.newest.Load()
 	}
 	r.Self = t.self.Load()
 	s.announced = r.Self

@@ -15,6 +15,7 @@ import (
 
 	"github.com/quartet-kv/quartet/consensusd/internal/membership"
 	"github.com/quartet-kv/quartet/proto/consensuspb"
+	"github.com/quartet-kv/quartet/proto/logpb"
 	"github.com/quartet-kv/quartet/proto/peerpb"
 	"github.com/quartet-kv/quartet/services/dial"
 	"github.com/quartet-kv/quartet/services/errs"
@@ -61,6 +62,7 @@ type Transport struct {
 	disputes chan Dispute
 
 	report atomic.Pointer[peerpb.Report]
+	newest atomic.Pointer[[]*logpb.Fingerprint]
 	self   atomic.Pointer[consensuspb.Member]
 	roster atomic.Pointer[roster]
 
@@ -234,8 +236,13 @@ func (t *Transport) tooFar(peer uint64, refused bool) {
 	}
 }
 
-// SetReport sets what goes along with heartbeats and their answers from now on.
-func (t *Transport) SetReport(r *peerpb.Report) { t.report.Store(r) }
+// SetReport sets the report for handshakes, heartbeats and their responses. Only handshakes carry its fingerprints.
+// The Transport owns r afterwards.
+func (t *Transport) SetReport(r *peerpb.Report) {
+	t.newest.Store(new(r.Newest))
+	r.Newest = nil
+	t.report.Store(r)
+}
 
 // Send queues messages for their receivers. Messages for one peer and of one
 // class arrive in the order sent, or not at all.

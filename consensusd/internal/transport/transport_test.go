@@ -17,6 +17,7 @@ import (
 
 	"github.com/quartet-kv/quartet/consensusd/internal/membership"
 	"github.com/quartet-kv/quartet/proto/consensuspb"
+	"github.com/quartet-kv/quartet/proto/logpb"
 	"github.com/quartet-kv/quartet/proto/peerpb"
 	"github.com/quartet-kv/quartet/services/dial"
 	"github.com/quartet-kv/quartet/services/errs"
@@ -114,7 +115,7 @@ func TestMessagesOfAClassArriveInOrder(t *testing.T) {
 		}
 	}
 	waitOpen(t, one.roster.Load().peers[2])
-	one.SetReport(&peerpb.Report{Applied: 5})
+	one.SetReport(&peerpb.Report{Applied: 5, Newest: []*logpb.Fingerprint{{Sum: 1}}})
 	const n = 1000
 	go func() {
 		for i := range uint64(n) {
@@ -128,7 +129,7 @@ func TestMessagesOfAClassArriveInOrder(t *testing.T) {
 			next := &appends
 			if m.GetType() == raftpb.MsgHeartbeat {
 				next = &beats
-				if b.report.GetApplied() != 5 {
+				if b.report.GetApplied() != 5 || len(b.report.Newest) > 0 {
 					t.Errorf("a heartbeat with the report %v", b.report)
 				}
 			}
