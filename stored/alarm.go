@@ -67,14 +67,17 @@ func (s *Stored) monitor(in *instance) *quota.Monitor {
 const readIndexWithin = 500 * time.Millisecond
 
 // currentCheck returns a function that reports whether the instance has reached the first read index that it could get.
+// It uses the service ReadIndexes, which followers serve too.
 func (s *Stored) currentCheck(in *instance) func(context.Context) bool {
 	var read *logpb.LogID
 	return func(ctx context.Context) bool {
 		if conn, err := s.deps.Dialer.Dial(s.config.MemberConsensus[0], dial.Control); err == nil && read == nil {
 			ctx, cancel := context.WithTimeout(ctx, readIndexWithin)
 			defer cancel()
-			response, _ := consensuspb.NewConsensusClient(conn).ReadIndex(ctx, &consensuspb.ReadIndexRequest{}) // the next check asks again
-			read = response.GetRead()
+			if stream, err := consensuspb.NewReadIndexesClient(conn).Stream(ctx); err == nil && stream.Send(&consensuspb.ReadIndexRequest{}) == nil {
+				response, _ := stream.Recv() // the next check asks again
+				read = response.GetRead()
+			}
 		}
 		return read != nil && uint64(in.state.View().Log.Index) >= read.Index
 	}

@@ -70,10 +70,12 @@ type Monitor struct {
 	// Announce raises or lowers it, for everybody.
 	Announce func(ctx context.Context, raise bool) error
 
-	// short is true while the alarm is this Monitor's to clear. An alarm that is raised before the store is current may
-	// come from an earlier process, so it counts too.
+	// short is true while the alarm is this Monitor's to clear.
 	short          bool
 	begun, current bool
+	// An alarm that appears before adoptsUntil may come from an earlier process, so it counts as this Monitor's. That time
+	// is a while after the store is current, because the proposal may have been in flight.
+	adoptsUntil time.Duration
 	// scarceAt is when the space was last found not to be ample.
 	scarceAt time.Duration
 	// near is true if the disk was within nearBytes of its reserve at the last check.
@@ -115,6 +117,7 @@ func (m *Monitor) interval() time.Duration {
 	return every
 }
 
+// look checks the space once, and raises or clears the alarm.
 func (m *Monitor) look(ctx context.Context) error {
 	if !m.begun {
 		if !m.Ready() {
@@ -124,7 +127,9 @@ func (m *Monitor) look(ctx context.Context) error {
 		m.begun, m.scarceAt = true, m.Clock.Now()
 	}
 	if !m.current {
-		m.current = m.Current(ctx)
+		m.current, m.adoptsUntil = m.Current(ctx), m.Clock.Now()+disarmGrace
+	}
+	if m.Clock.Now() < m.adoptsUntil {
 		m.short = m.short || m.Raised()
 	}
 	// The alarm is read first. Otherwise the size from before a compaction could be combined with

@@ -112,6 +112,25 @@ func TestAlarmThatTheLocalLogLacked(t *testing.T) {
 	}
 }
 
+func TestAlarmThatIsCommittedJustAfterTheStart(t *testing.T) {
+	raised, now := false, &clock.Manual{}
+	m := &Monitor{
+		Config: Config{QuotaBytes: 100}, Clock: now, Log: slog.New(slog.DiscardHandler),
+		Data: func() int64 { return 10 }, Delay: func(time.Duration) {}, Ready: func() bool { return true },
+		Current: always, Raised: func() bool { return raised },
+		Announce: func(_ context.Context, raise bool) error { raised = raise; return nil },
+	}
+	for _, raised = range []bool{false, true, true} {
+		if err := m.look(t.Context()); err != nil {
+			t.Fatal(err)
+		}
+		now.Advance(disarmGrace / 2)
+	}
+	if raised {
+		t.Error("the alarm stays, though there is space")
+	}
+}
+
 // TestAlarmOfAStoreThatIsBehind: there is space again before the store has applied the alarm
 // that it raised for everybody.
 func TestAlarmOfAStoreThatIsBehind(t *testing.T) {
