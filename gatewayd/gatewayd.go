@@ -58,7 +58,7 @@ type Deps struct {
 
 // Network is an alternative to the operating system's sockets, such as a network in memory.
 type Network interface {
-	// Listen opens host:port or unix:path.
+	// Listen opens host:port or unix:path. Accept must return net.ErrClosed once the listener is closed.
 	Listen(addr string) (net.Listener, error)
 }
 

@@ -5,8 +5,11 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"math/rand/v2"
 	"os"
 	"path/filepath"
+	"strings"
+	"syscall"
 	"time"
 )
 
@@ -72,6 +75,7 @@ func (o *operator) mountLate() {
 	defer late.discard()
 	o.pause()
 	o.journal.say("%s: the volume is mounted", m)
+	o.unnoticed = true
 	m.pullAway("", late.data())
 }
 
@@ -124,6 +128,27 @@ func (o *operator) waitAgreed(members []*machine) {
 	})
 }
 
+// failReads makes the log, the segments or both unreadable for a while.
+func (o *operator) failReads() {
+	m := o.victim()
+	if m == nil {
+		return
+	}
+	part, oneIn := o.part(), pick(o.r, 1, 10)
+	o.journal.say("%s: one in %d reads of %q fails", m, oneIn, part)
+	o.unnoticed = true
+	defer m.inject(diskFault{reads: true, strike: func(p *process, _ access, path string) error {
+		if strings.HasPrefix(path, filepath.Join(p.disk.volume.data(), part)) && rand.IntN(oneIn) == 0 {
+			return syscall.EIO
+		}
+		return nil
+	}})()
+	o.pause()
+	pick(o.r, m.kill, o.pause)() // a start reads all files
+	o.pause()
+	o.journal.say("%s: can read again", m)
+}
+
 // damageFile flips a bit in any file of a stopped member. It may instead shorten a file, or remove it.
 func (o *operator) damageFile() {
 	m := o.victim()
@@ -131,16 +156,19 @@ func (o *operator) damageFile() {
 		return
 	}
 	o.waitIntact()
-	o.unnoticed = true
+	o.unnoticed, m.corrupted = true, true
 	m.edit(func(dir string) {
 		var files []string
-		part := o.part()
+		part, suffix := o.part(), pick(o.r, "", ".seg")
 		walk(filepath.Join(dir, part), func(relative string, entry fs.DirEntry) error {
-			if !entry.IsDir() {
+			if !entry.IsDir() && strings.HasSuffix(relative, suffix) {
 				files = append(files, filepath.Join(part, relative))
 			}
 			return nil
 		})
+		if len(files) == 0 {
+			return
+		}
 		name := pick(o.r, files...)
 		f := must(os.OpenFile(filepath.Join(dir, name), os.O_RDWR, 0))
 		defer f.Close()

@@ -12,8 +12,7 @@ import (
 	"github.com/quartet-kv/quartet/deploy/allinone"
 )
 
-// The actions in this file may lose acknowledged writes. They drop the records of the workload, and start a new one
-// after the loss.
+// The actions in this file may lose acknowledged writes. They abort the workload, and start a new one after the loss.
 
 // snapshotGapMax limits the time between two snapshots. After a long gap, the cluster needs a while to reuse the lost indexes.
 const snapshotGapMax = 15 * time.Second
@@ -35,7 +34,9 @@ func (o *operator) stopAll(members []*machine) (starts []func()) {
 		m.kill()
 		m.damaged.Store(true)
 	}
-	o.load.Close()
+	if findings := o.load.Abort(); len(findings) > 0 {
+		o.fail("%q", findings)
+	}
 	o.served.Store(new(atomic.Int64))
 	return starts
 }
@@ -48,6 +49,7 @@ func (o *operator) resume(starts []func()) {
 		time.AfterFunc(delay, start)
 		delay += o.duration()
 	}
+	o.deadline = time.Now().Add(faultsLast + serviceWithin)
 	o.conflicted.Store(false)
 	began, stuck := time.Now(), false
 	o.until("a quorum", func(ctx context.Context) error {
@@ -59,7 +61,6 @@ func (o *operator) resume(starts []func()) {
 	})
 	if stuck {
 		o.journal.count("conflicting logs without a quorum: the operator forces a new cluster")
-		o.deadline = time.Now().Add(serviceWithin)
 		o.forceOneOf(o.shuffled(), nil)
 		return
 	}
@@ -84,6 +85,7 @@ func (o *operator) rollBackAll() {
 	members := o.shuffled()
 	o.journal.say("all snapshots are restored, and the members start in the order %v", members)
 	starts := o.stopAll(members)
+	o.rolledBack.Store(true)
 	for m, v := range snapshots {
 		m.exchange(v).discard()
 	}

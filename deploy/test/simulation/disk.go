@@ -18,6 +18,7 @@ const (
 	// grows is the creation of a file or a write beyond its end.
 	grows      access = "grow"
 	overwrites access = "overwrite"
+	reads      access = "read"
 	syncs      access = "sync"
 	renames    access = "rename" // or a removal
 )
@@ -26,7 +27,7 @@ const (
 type disk struct {
 	filesys.FS
 	volume *volume
-	// admit is called before each change. It may block, kill the process or return an error.
+	// admit is called before each access. It may block, kill the process or return an error.
 	admit func(a access, path string) error
 	// isFull reports whether the disk has no free space.
 	isFull func() bool
@@ -42,6 +43,18 @@ func (d *disk) change(a access, path string, do func() error) error {
 	d.volume.mu.Lock()
 	defer d.volume.mu.Unlock()
 	return do()
+}
+
+// Open returns a file whose reads can fail, unless it belongs to Pebble.
+func (d *disk) Open(name string, options ...vfs.OpenOption) (vfs.File, error) {
+	if isIndex(name) {
+		return d.FS.Open(name, options...)
+	}
+	f, err := os.Open(name)
+	if err != nil {
+		return nil, err
+	}
+	return &file{File: f, disk: d, path: d.volume.relative(name)}, nil
 }
 
 func (d *disk) OpenFile(name string, flag int) (filesys.File, error) { return d.openFile(name, flag) }

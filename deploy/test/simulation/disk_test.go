@@ -38,6 +38,17 @@ func TestPowerCutLeavesEveryPossibleStateAndNoOther(t *testing.T) {
 		"synced":      {func(d *disk, path string) error { return filesys.WriteFile(d, path, os.O_SYNC, sectors("XY")) }, []string{"XY"}},
 		"replaced":    {func(d *disk, path string) error { return filesys.ReplaceFile(d, path, sectors("X")) }, []string{"X"}},
 		"removed":     {func(d *disk, path string) error { return d.Remove(path) }, []string{"", "ab"}},
+		"synced after a failed sync": {func(d *disk, path string) error {
+			f, healthy := must(d.OpenFile(path, 0)), d.admit
+			must(f.Write(sectors("XY")))
+			d.admit = func(access, string) error { return os.ErrInvalid }
+			if f.Sync() == nil {
+				return errors.New("the sync has succeeded")
+			}
+			d.admit = healthy
+			must(f.WriteAt(sectors("X"), 0))
+			return errors.Join(f.Sync(), f.Close())
+		}, []string{"XY", "Xb"}},
 		"renamed over": {func(d *disk, path string) error {
 			return errors.Join(filesys.WriteFile(d, path+"2", os.O_SYNC, sectors("X")), d.Rename(path+"2", path))
 		}, []string{"X", "ab"}},

@@ -3,17 +3,33 @@ package simulation
 import (
 	"errors"
 	"io"
+	"maps"
 	"os"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
 
-// file is a writable file of a disk. It implements vfs.File and filesys.File.
+// file is an open file of a disk. It implements vfs.File and filesys.File.
 type file struct {
 	*os.File
 	disk   *disk
 	path   string // relative to the volume, whose mutex guards it
-	offset int64  // of the next Write
+	offset int64  // of the next Read or Write
+}
+
+func (f *file) Read(p []byte) (int, error) {
+	n, err := f.ReadAt(p, f.offset)
+	if f.offset += int64(n); n > 0 {
+		return n, nil
+	}
+	return 0, err
+}
+
+func (f *file) ReadAt(p []byte, offset int64) (int, error) {
+	if err := f.disk.admit(reads, f.Name()); err != nil {
+		return 0, &os.PathError{Op: string(reads), Path: f.Name(), Err: err}
+	}
+	return f.File.ReadAt(p, offset)
 }
 
 func (f *file) Write(p []byte) (int, error) {
@@ -56,7 +72,7 @@ func (f *file) rememberLocked(from, to int64) {
 	u := f.disk.volume.unsynced[f.path]
 	if u == nil {
 		size, _ := f.Size()
-		u = &unsynced{size: size, sectors: map[int64][]byte{}}
+		u = &unsynced{size: size, sectors: map[int64][]byte{}, failed: map[int64]bool{}}
 		f.disk.volume.unsynced[f.path] = u
 	}
 	if to <= from {
@@ -64,21 +80,38 @@ func (f *file) rememberLocked(from, to int64) {
 	}
 	from -= from % sectorBytes
 	old := make([]byte, (to-from+sectorBytes-1)/sectorBytes*sectorBytes)
-	if _, err := f.ReadAt(old, from); !errors.Is(err, io.EOF) && !errors.Is(err, os.ErrClosed) {
+	if _, err := f.File.ReadAt(old, from); !errors.Is(err, io.EOF) && !errors.Is(err, os.ErrClosed) {
 		check(err)
 	}
 	for i := int64(0); i < int64(len(old)); i += sectorBytes {
+		delete(u.failed, from+i)
 		if u.sectors[from+i] == nil {
 			u.sectors[from+i] = old[i : i+sectorBytes]
 		}
 	}
 }
 
+// Sync behaves as on Linux: after a failure, no later sync writes the affected sectors, unless they change again.
 func (f *file) Sync() error {
-	return f.disk.change(syncs, f.Name(), func() error {
-		delete(f.disk.volume.unsynced, f.path)
-		return nil
-	})
+	err, v := f.disk.admit(syncs, f.Name()), f.disk.volume
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	switch u := v.unsynced[f.path]; {
+	case u == nil:
+	case err != nil:
+		for offset := range u.sectors {
+			u.failed[offset] = true
+		}
+	case len(u.failed) == 0:
+		delete(v.unsynced, f.path)
+	default:
+		maps.DeleteFunc(u.sectors, func(offset int64, _ []byte) bool { return !u.failed[offset] })
+		u.size, err = f.Size()
+	}
+	if err != nil {
+		return &os.PathError{Op: string(syncs), Path: f.Name(), Err: err}
+	}
+	return nil
 }
 
 func (f *file) Close() error {

@@ -28,8 +28,13 @@ type machine struct {
 	// id is the member ID in the present log, or nil. led is the last term that the member has led with that log.
 	id  atomic.Pointer[string]
 	led atomic.Uint64
-	// damaged is true once the operator has given the member a reason for a repair, and diskFailed after a failed change.
+	// storesOpened counts how often a store has begun to serve.
+	storesOpened atomic.Int64
+	// damaged is true once the operator has given the member a reason for a repair, and diskFailed after an I/O error.
+	// Both last until the end of the round.
 	damaged, diskFailed atomic.Bool
+	// corrupted is true once a file was damaged, which may show in any later round. Only the operator uses it.
+	corrupted bool
 
 	mu      sync.Mutex
 	volume  *volume
@@ -46,6 +51,8 @@ type machine struct {
 type diskFault struct {
 	strike func(p *process, a access, path string) error
 	full   bool
+	// reads makes the fault apply to reads instead of changes.
+	reads bool
 }
 
 func (m *machine) String() string        { return m.name }
@@ -227,12 +234,15 @@ func (m *machine) faultsOf(p *process) []*diskFault {
 	return m.faults
 }
 
-// admit applies the time of a sync and the disk faults to one change of a process.
+// admit applies the time of a sync and the disk faults to one access of a process.
 func (m *machine) admit(p *process, a access, path string) error {
 	if mayTakeTime(a, path) {
 		time.Sleep(m.world.settings.SyncTime)
 	}
 	for _, f := range m.faultsOf(p) {
+		if f.reads != (a == reads) {
+			continue
+		}
 		err := f.strike(p, a, path)
 		if err == nil || p.killed.Load() {
 			continue

@@ -35,6 +35,7 @@ func (w *world) startMonitors() {
 	}
 	for _, m := range w.machines {
 		go repeat(monitorPause, func(ctx context.Context) { w.checkReadiness(ctx, m) })
+		go repeat(monitorPause, func(ctx context.Context) { w.checkReadyStore(ctx, m) })
 	}
 }
 
@@ -71,6 +72,15 @@ func (w *world) checkReadiness(ctx context.Context, m *machine) {
 	if after, err := w.status(ctx, m); err == nil && after.Process == before.Process && after.MemberId == before.MemberId &&
 		!votes(after) && !slices.Contains(after.Removed, after.MemberId) {
 		w.fail("%s is ready, but does not vote: %v", m, after)
+	}
+}
+
+// checkReadyStore fails if a member is ready while its store stays in one state transfer, or stays fenced.
+func (w *world) checkReadyStore(ctx context.Context, m *machine) {
+	p, opened := m.running(), m.storesOpened.Load()
+	st, err := storepb.NewStoreClient(must(w.dialer.Dial(m.peerAddress(), dial.Control))).GetStatus(ctx, &storepb.GetStatusRequest{})
+	if err == nil && (st.Filling || st.Fenced != "") && w.ready(ctx, m) == nil && m.running() == p && m.storesOpened.Load() == opened {
+		w.fail("%s is ready, but its store does not serve: %v", m, st)
 	}
 }
 

@@ -143,5 +143,6 @@ func (p *process) Publish(ctx context.Context, b *buspb.Batch) error {
 // mayEndWith reports whether the manual gives a reason for this end of the process.
 func (p *process) mayEndWith(err error) bool {
 	return p.running.Err() != nil && (err == nil || errors.Is(err, context.Canceled)) || p.diskFailed.Load() ||
-		errors.Is(err, errs.ErrMemberRemoved) || errors.Is(err, cluster.ErrReplaced) || errors.Is(err, datadir.ErrReplaced)
+		errors.Is(err, errs.ErrMemberRemoved) ||
+		p.machine.damaged.Load() && (errors.Is(err, cluster.ErrReplaced) || errors.Is(err, datadir.ErrReplaced))
 }

@@ -23,8 +23,11 @@ func (m *machine) examine(r slog.Record) {
 	}
 	switch r.Message {
 	case "recovery decision":
-		fault := valueOf(r, "fault").String()
-		w.journal.count(fault + ": " + valueOf(r, "action").String())
+		fault, action := valueOf(r, "fault").String(), valueOf(r, "action").String()
+		w.journal.count(fault + ": " + action)
+		if fault == "diverged" && action == "fence" && !w.rolledBack.Load() {
+			w.fail("stores differ: the hash of %s is not that of the majority", m)
+		}
 		explained := m.damaged.Load() || m.diskFailed.Load() && slices.Contains(diskFaults, fault)
 		if !explained && !slices.Contains(routineFaults, fault) {
 			time.AfterFunc(time.Second, func() { // the daemon logs the details first
@@ -37,6 +40,8 @@ func (m *machine) examine(r slog.Record) {
 				leader.led.Store(valueOf(r, "term").Uint64())
 			}
 		}
+	case "store opened":
+		m.storesOpened.Add(1)
 	case "log recovered":
 		if valueOf(r, "last").Uint64() == 0 { // the member has replaced itself
 			m.forgetTerms()

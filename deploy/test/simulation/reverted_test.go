@@ -36,7 +36,7 @@ var reverts = []struct {
 		{"consensusd/recovery.go", "JoinOnly: c.cfg.Join, ", ""},
 		{"consensusd/internal/heal/judge.go", "case formedBeside(local, peer):", "case false:"},
 	}},
-	{"ready-before-it-votes", `is ready, but does not vote`, []edit{
+	{"ready-before-it-votes", `is ready, but`, []edit{
 		{"gatewayd/health.go", `if h.configured == "" {`, "if true {"},
 	}},
 	{"forced-while-copying", `without the cluster's data|waited in vain for a (write|quorum)`, []edit{

@@ -40,6 +40,7 @@ type volume struct {
 type unsynced struct {
 	size    int64
 	sectors map[int64][]byte // the earlier content, by offset
+	failed  map[int64]bool   // the sectors whose sync has failed
 }
 
 // change moves a file or a directory, or creates one if from is empty. replaced is where the former target went.
@@ -68,7 +69,7 @@ func (v *volume) clone() *volume {
 	copyTree(v.root, c.root)
 	c.journal = slices.Clone(v.journal)
 	for path, u := range v.unsynced {
-		c.unsynced[path] = &unsynced{u.size, maps.Clone(u.sectors)}
+		c.unsynced[path] = &unsynced{u.size, maps.Clone(u.sectors), maps.Clone(u.failed)}
 	}
 	return c
 }

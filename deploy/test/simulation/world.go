@@ -31,6 +31,8 @@ const (
 	faultsLast = 40 * time.Second
 	// formationFaultsLast is the same for the first start of the cluster, in half of the runs.
 	formationFaultsLast = 8 * time.Second
+	// calmLasts is the least time for which a workload runs after the last fault. A member notices missing files in that time.
+	calmLasts = 4 * time.Second
 	// serviceWithin is the time in which the cluster must be intact again after the last fault.
 	serviceWithin = 2 * time.Minute
 	// clientHost runs the clients and the operator. No fault cuts it off from a running machine.
@@ -69,6 +71,8 @@ type world struct {
 	served atomic.Pointer[atomic.Int64]
 	// conflicted is set when a member reports a peer with other committed entries.
 	conflicted atomic.Bool
+	// rolledBack is true if all volumes were rolled back in this round.
+	rolledBack atomic.Bool
 	// moments has a channel for each message of the list of that name.
 	moments map[string]chan *machine
 	// nemeses counts the nemeses that have run.
@@ -184,6 +188,7 @@ func (o *operator) runRound(round int) {
 	faults.Wait()
 	o.journal.say("the faults have ended")
 	o.deadline = time.Now().Add(serviceWithin)
+	time.Sleep(calmLasts)
 	o.waitIntact()
 	o.load.Stop()
 	checking, cancel := context.WithTimeout(context.Background(), serviceWithin)
@@ -194,6 +199,11 @@ func (o *operator) runRound(round int) {
 	}
 	o.journal.say("checked %v", o.load)
 	o.load.Close()
+	o.rolledBack.Store(false)
+	for _, m := range o.hosts() {
+		m.damaged.Store(m.corrupted)
+		m.diskFailed.Store(false)
+	}
 }
 
 // runNemeses injects overlapping faults until ctx ends, and returns when the last fault has ended.

@@ -22,7 +22,7 @@ const (
 // Check returns the guarantees that the cluster has broken. The caller must have called Stop and ended all faults.
 // The endpoints must cover the given number of members. A drawing of a history that is not linearizable goes to dir.
 func (w *Workload) Check(ctx context.Context, endpoints []string, members int, dir string) []string {
-	defer context.AfterFunc(ctx, w.stopWatchers)()
+	defer context.AfterFunc(ctx, func() { w.stopWatchers(ctx.Err()) })()
 	findings := slices.Concat(w.EarlyExpiries(), w.leasesEnd(ctx))
 	end, err := w.put(ctx, w.lastKey())
 	if err != nil {

@@ -3,6 +3,7 @@ package workload
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"sync/atomic"
 	"time"
@@ -41,7 +42,7 @@ func (w *Workload) startWatchers(ctx context.Context, all []*clientv3.Client) {
 	}
 }
 
-// follow watches from a revision on.
+// follow records the changes from a revision on, until the last key is written or ctx ends.
 func (w *watcher) follow(ctx context.Context, cl *clientv3.Client, from int64) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -53,8 +54,11 @@ func (w *watcher) follow(ctx context.Context, cl *clientv3.Client, from int64) {
 		case <-tick.C:
 			_ = cl.RequestProgress(ctx) // an answer that does not come says nothing
 		case resp, ok := <-events:
+			if errors.Is(context.Cause(ctx), errClosed) {
+				return
+			}
 			if !ok || resp.Err() != nil {
-				w.finding("ended after revision %d: %v", w.reached.Load(), cmp.Or(resp.Err(), ctx.Err()))
+				w.finding("ended after revision %d: %v", w.reached.Load(), cmp.Or(resp.Err(), context.Cause(ctx)))
 				return
 			}
 			if w.note(resp) {

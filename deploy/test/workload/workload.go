@@ -23,6 +23,9 @@ const (
 	pollPauseMin = 50 * time.Millisecond
 )
 
+// errClosed ends the watchers without a finding.
+var errClosed = errors.New("the workload is closed")
+
 // Config describes a workload.
 type Config struct {
 	Endpoints   []string
@@ -49,7 +52,8 @@ type Workload struct {
 	// compacted is the newest revision that may have been compacted, and confirmed the newest that has been.
 	compacted, confirmed int64
 
-	stopCalls, stopWatchers context.CancelFunc
+	stopCalls    context.CancelFunc
+	stopWatchers context.CancelCauseFunc
 }
 
 // Start starts the clients, without waiting for the cluster. They run until Stop is called or ctx ends.
@@ -63,7 +67,7 @@ func Start(ctx context.Context, c Config) (*Workload, error) {
 			return nil, err
 		}
 	}
-	ctx, w.stopWatchers = context.WithCancel(ctx)
+	ctx, w.stopWatchers = context.WithCancelCause(ctx)
 	watchers, others := w.clients[1:1+len(c.Endpoints)], w.clients[1+len(c.Endpoints):]
 	w.startWatchers(ctx, watchers)
 	ctx, w.stopCalls = context.WithCancel(ctx)
@@ -146,6 +150,17 @@ func (w *Workload) Stop() {
 // EarlyExpiries returns the findings about leases that need no working cluster. It may be called after Stop.
 func (w *Workload) EarlyExpiries() []string { return slices.Clone(w.holding.findings) }
 
+// Abort is like Close, and returns the findings that need no cluster. It replaces Check when writes are about to be lost.
+func (w *Workload) Abort() []string {
+	w.Close()
+	findings := slices.Concat(w.EarlyExpiries(), inOrder(w.load.history))
+	furthest := slices.MaxFunc(w.watchers, func(a, b *watcher) int { return len(a.changes) - len(b.changes) })
+	for _, one := range w.watchers {
+		findings = append(findings, truthOf(furthest.changes[:len(one.changes)]).watched(one)...)
+	}
+	return append(findings, truthOf(furthest.changes).prevs()...)
+}
+
 // String counts the calls. It may be called after Stop.
 func (w *Workload) String() string {
 	return fmt.Sprintf("%d calls, %d without an answer, %d leases", len(w.load.history)+len(w.load.looks), w.load.unknown, w.holding.ended)
@@ -153,7 +168,7 @@ func (w *Workload) String() string {
 
 // Close ends all clients.
 func (w *Workload) Close() {
-	w.stopWatchers()
+	w.stopWatchers(errClosed)
 	w.closeClients()
 	w.Stop()
 	w.watching.Wait()
