@@ -39,12 +39,16 @@ const configFile = "config.yaml"
 // TestCommandLine checks the recorded commands, flags, variables and keys. It starts no server.
 func TestCommandLine(t *testing.T) {
 	t.Parallel()
+	checked := map[string]bool{} // the releases share most client variables, and each takes a run of the program
 	for _, path := range recorded(t, commandsFile) {
 		entries := map[string]map[string][]string{} // by command and kind
 		for _, line := range readLines(t, path) {
 			name, rest, _ := strings.Cut(line, ": ")
 			kind, fields, _ := strings.Cut(rest, " ")
-			if entries[name] == nil {
+			if kind == kindClientVariable && checked[line] {
+				continue
+			}
+			if checked[line] = true; entries[name] == nil {
 				entries[name] = map[string][]string{}
 			}
 			entries[name][kind] = append(entries[name][kind], fields)

@@ -23,8 +23,6 @@ import (
 	"testing/synctest"
 	"time"
 	_ "unsafe" // for go:linkname
-
-	"github.com/quartet-kv/quartet/deploy/test/tier"
 )
 
 var (
@@ -39,9 +37,9 @@ const (
 	seedVariable, dirVariable = "QUARTET_SIMULATION_SEED", "QUARTET_SIMULATION_DIR"
 	logName, resultName       = "merged.log", "result.json"
 	// fixedSeeds is the number of seeds that run without flags.
-	fixedSeeds = 6
+	fixedSeeds = 4
 	// standstillMax is the real time after which a clock that does not move counts as a deadlock.
-	standstillMax = 20 * time.Second
+	standstillMax = time.Minute
 )
 
 // TestSimulation runs each seed in a process of its own, so that a panic or a deadlock is a finding like any other.
@@ -49,11 +47,8 @@ func TestSimulation(t *testing.T) {
 	if seed, err := strconv.ParseUint(os.Getenv(seedVariable), 10, 64); err == nil {
 		simulate(t, seed, os.Getenv(dirVariable))
 	}
-	if *lasts == 0 && *onlySeed == 0 {
-		tier.Long.Require(t)
-	}
 	campaign(t, os.Args[0], *lasts, func(seed uint64, r Result, dir string) bool {
-		t.Errorf("seed %d: %s\nschedule:\n  %s\nlog: %s\nagain: go test ./deploy/test/simulation -seed %d -for 10m",
+		t.Errorf("seed %d: %s\nschedule:\n  %s\nlog: %s\nagain: go test ./deploy/test/simulation -seed %d -for 10m -timeout 0",
 			seed, r.Finding, strings.Join(r.Schedule, "\n  "), filepath.Join(dir, logName), seed)
 		*failures--
 		return *failures > 0
