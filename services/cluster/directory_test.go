@@ -190,10 +190,18 @@ func TestHigherTermOverrulesSilentLeader(t *testing.T) {
 	tell(t, f, "c3", status(3, 4, 1))
 	d := run(t, f, "c1", "c2", "c3")
 	until(t, d, "1 leads", func(v cluster.View) bool { return v.Leader == 1 && v.Led() })
-	two.say(status(2, 5, 0))
-	until(t, d, "nobody leads", func(v cluster.View) bool { return v.Term == 5 && v.Leader == 0 })
 	two.say(status(2, 5, 2))
 	until(t, d, "2 leads", func(v cluster.View) bool { return v.Leader == 2 && v.Led() })
+}
+
+func TestLeaderInAHigherTermNoLongerLeads(t *testing.T) {
+	f := inproc.NewFabric()
+	one := tell(t, f, "c1", status(1, 4, 1))
+	tell(t, f, "c2", status(2, 4, 1))
+	d := run(t, f, "c1", "c2")
+	until(t, d, "1 leads", func(v cluster.View) bool { return v.Led() && v.Members[1].Reachable })
+	one.say(status(1, 5, 0))
+	until(t, d, "nobody leads", func(v cluster.View) bool { return v.Leader == 0 })
 }
 
 func TestLeadersOwnWordIsLast(t *testing.T) {

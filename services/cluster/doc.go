@@ -9,7 +9,7 @@
 //
 //  1. Observe. The Directory opens one status stream to each consensusd: first to the configured seeds, and
 //     then to every member that a status lists. It reopens a broken stream with backoff.
-//  2. Merge. The statuses are combined into one View, in which the highest term wins. The Directory follows
+//  2. Merge. The statuses are combined into one View, in which the highest term with a leader wins. The Directory follows
 //     one history (history.go) and ignores statuses of other histories. If no member of that history is
 //     reachable and a later epoch has a leader, the Directory switches to that epoch. If the history is
 //     replaced by one that is not a later epoch, or is rolled back (rollback.go), Run returns ErrReplaced.
@@ -23,7 +23,7 @@
 //  2. The pair of epoch and term never decreases from one View to the next.
 //  3. The leader of a term is the member that the statuses of that term name. While the leader is
 //     reachable, its own status takes precedence for its term. A paused or partitioned leader is dropped as
-//     soon as any confirmed member reports a higher term.
+//     soon as any confirmed member reports the leader of a higher term.
 //  4. The member list comes from the most advanced status. Lists of different statuses are never mixed.
 //  5. The store of at least one voter is not ejected.
 //

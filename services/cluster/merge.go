@@ -86,20 +86,17 @@ func (m *merge) on(e event) error {
 	return m.foreign(o.other)
 }
 
-// accept takes a status of the followed history. The term of an unconfirmed member does not count, because the
-// cluster may have been rolled back to an earlier one.
+// accept takes a status of the followed history. A term counts only once it has a leader, because a candidate can lose
+// its term in a crash. The term of an unconfirmed member does not count, because the cluster may have been rolled back.
 func (m *merge) accept(o *observed, s *consensuspb.Status) {
 	o.status, o.reachable, o.other, m.absentTicks = s, true, nil, 0
 	if s.Role == consensuspb.Status_LEADER && s.Term > m.elected.GetTerm() {
 		m.elected = s
 	}
-	if s.Leader != 0 {
-		o.ledTerm = s.Term
-	}
 	if s.Unconfirmed {
 		o.ledTerm = 0
-	} else {
-		m.term, m.led = max(m.term, logid.Term(s.Term)), m.led || s.Leader != 0
+	} else if s.Leader != 0 {
+		o.ledTerm, m.term, m.led = s.Term, max(m.term, logid.Term(s.Term)), true
 	}
 	m.record(s)
 }
@@ -224,8 +221,8 @@ func (m *merge) saidBy(id uint64) (status *consensuspb.Status, reachable bool) {
 	return status, reachable
 }
 
-// leader is whom the reachable members name for the current term, unless that
-// one is reachable and says that it does not lead.
+// leader returns the leader that the reachable members name for the current term. It returns 0 if that member reports
+// that it no longer leads this term.
 func (m *merge) leader() uint64 {
 	var named uint64
 	for _, o := range m.at {
@@ -233,7 +230,7 @@ func (m *merge) leader() uint64 {
 			named = s.Leader
 		}
 	}
-	if own, reachable := m.saidBy(named); reachable && m.current(own) && own.Role != consensuspb.Status_LEADER {
+	if own, reachable := m.saidBy(named); reachable && (logid.Term(own.Term) > m.term || m.current(own) && own.Role != consensuspb.Status_LEADER) {
 		return 0
 	}
 	return named

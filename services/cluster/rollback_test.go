@@ -81,3 +81,24 @@ func TestDaemonEndsWhenItsEntriesAreLost(t *testing.T) {
 		})
 	}
 }
+
+// A candidate with a stalled disk sends no vote request, and a crash returns it to the leader's term.
+func TestTermOfACandidateDoesNotCount(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f := inproc.NewFabric()
+		tell(t, f, "c1", status(1, 4, 1))
+		candidate := tell(t, f, "c2", status(2, 5, 0))
+		d := cluster.New(cluster.Config{Seeds: []string{"c1", "c2"}, Dialer: f})
+		time.AfterFunc(time.Second, func() {
+			if v := d.View(); v.Leader != 1 || v.Term != 4 {
+				t.Errorf("the view has the leader %d in term %d", v.Leader, v.Term)
+			}
+			candidate.say(status(2, 4, 1))
+		})
+		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+		defer cancel()
+		if err := d.Run(ctx); !errors.Is(err, context.DeadlineExceeded) {
+			t.Errorf("Run returned %v", err)
+		}
+	})
+}
