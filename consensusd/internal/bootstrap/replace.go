@@ -73,7 +73,9 @@ func moveAside(o raftlog.Options, marker *Marker, pattern string) error {
 		return err
 	}
 	begun := slices.Contains(names, MarkerFile)
-	names = slices.DeleteFunc(names, func(name string) bool { return !strings.HasSuffix(name, ".seg") && name != EpochFile && name != SeedFile })
+	names = slices.DeleteFunc(names, func(name string) bool {
+		return !strings.HasSuffix(name, ".seg") && name != EpochFile && name != SeedFile
+	})
 	if begun || len(names) > 0 {
 		err = marker.setLocked(stateLost)
 	}
