@@ -21,7 +21,7 @@ var symptoms = map[planted.Fault]*regexp.Regexp{
 	planted.LostEvent:      regexp.MustCompile(`as its change \d+, which was|and done at \[\]`),
 	planted.ExpiredTooSoon: regexp.MustCompile(`ended \S+ before the time`),
 	planted.AppliedTwice:   regexp.MustCompile(`was done \d+ times`),
-	planted.SkippedSync:    regexp.MustCompile(`has led the term|was acknowledged`),
+	planted.SkippedSync:    regexp.MustCompile(`has led the term|was acknowledged|has lost (entries|its log)`),
 }
 
 func TestPlantedBugsAreFound(t *testing.T) {
