@@ -140,7 +140,7 @@ services:
     <<: *daemon
     command: [gatewayd, "--client-listen=0.0.0.0:2379", "--console-listen=0.0.0.0:2378", "--log-level=${QUARTET_LOG_LEVEL:-info}",
       "--consensus=consensusd-1:2480,consensusd-2:2480,consensusd-3:2480", "--nats=nats://nats:4222", --unsent-bytes=512MiB,
-      --tls-cert=/certs/gatewayd.crt, --tls-key=/certs/gatewayd.key, --tls-ca=/certs/ca.crt]
+      --max-connection-age=2m, --tls-cert=/certs/gatewayd.crt, --tls-key=/certs/gatewayd.key, --tls-ca=/certs/ca.crt]
     ports: ["127.0.0.1:${QUARTET_PORTS:-2379-2388}:2379", "127.0.0.1::2378"]
     volumes: ["certs:/certs:ro"]
     networks: [daemons, bus, clients]

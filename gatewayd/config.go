@@ -83,9 +83,8 @@ type Config struct {
 	RootPasswordFile string
 	rootPassword     string // read by Validate
 
-	// ConnectionAgeMax is when a client's connection is to be replaced by another,
-	// so that clients behind a load balancer spread over gateways that are added;
-	// 0 is never. Streams stay where they are.
+	// ConnectionAgeMax is the age at which a client is asked to reconnect; 0 disables that. The watches and keep-alives
+	// of clientv3 then move to the new connection.
 	ConnectionAgeMax time.Duration
 
 	// ElectionTimeout is that of consensusd. It sets the least TTL of a lease,

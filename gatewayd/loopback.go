@@ -36,6 +36,7 @@ func newLoopback(c Config, e *rpc.Edge, serverCodec codec.Codec) (*loopback, err
 	)
 	// All callers share the connection. With the limit for clients, waiting Lock calls could block the Unlock.
 	c.ConcurrentStreamsMax = math.MaxUint32
+	c.ConnectionAgeMax = 0 // these streams cannot move
 	return &loopback{newServer(c, e, serverCodec, 0), l, conn}, err
 }
 

@@ -181,7 +181,7 @@ func newServices(c Config, d Deps, b backend, edge *rpc.Edge, binding *identity.
 	edge.Observers = append(edge.Observers, meter.Observe)
 	s.watchMetrics = prometheus.NewRegistry()
 	s.watch, err = watch.New(limits, watch.Deps{
-		Log: d.Log, Metrics: s.watchMetrics, Floor: edge.Floor.Revision, History: stores.History, Authorize: s.auth.Watch, Load: meter,
+		Log: d.Log, Metrics: s.watchMetrics, Floor: edge.Floor.Revision, History: stores.History, Authorize: s.auth.Watch, Load: meter, HasLeader: edge.Led,
 		Header: func(revision int64) *etcdserverpb.ResponseHeader { return edge.Header(revision, 0) },
 	})
 	if err != nil {

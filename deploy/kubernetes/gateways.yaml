@@ -78,7 +78,7 @@ spec:
             - --client-listen=https://0.0.0.0:2379
             - --advertise-client-urls=https://quartet.$(POD_NAMESPACE).svc:2379
             # Clients reconnect periodically, which spreads them over new gateways.
-            - --max-connection-age=10m
+            - --max-connection-age=2m
             - --listen-metrics-urls=http://0.0.0.0:2381
             - --cert-file=/certs/server/tls.crt
             - --key-file=/certs/server/tls.key

@@ -4,17 +4,35 @@ import (
 	"context"
 	"errors"
 	"sync"
+	"sync/atomic"
 )
 
 // Stage is what starts and stops together.
 type Stage []func(context.Context) error
 
-// RunStages runs every stage at once and stops them in reverse order: when ctx
-// ends, or any function returns, the last stage is cancelled and waited for
-// before the one before it is. It returns the errors of all functions, joined;
-// a function that returns nil before its stage was cancelled ends the others
-// all the same.
+// stageRun is the context value of a call of RunStages.
+type stageRun struct {
+	parent *stageRun
+	failed atomic.Bool
+}
+
+type runKey struct{}
+
+// Failed reports whether a function has failed in any of the calls of RunStages from which ctx descends.
+func Failed(ctx context.Context) bool {
+	r, _ := ctx.Value(runKey{}).(*stageRun)
+	for r != nil && !r.failed.Load() {
+		r = r.parent
+	}
+	return r != nil
+}
+
+// RunStages runs all stages until ctx ends or any function returns, and returns the joined errors. It stops the stages in
+// reverse order, and waits for each stage before it cancels the previous one.
 func RunStages(ctx context.Context, stages ...Stage) error {
+	parent, _ := ctx.Value(runKey{}).(*stageRun)
+	this := &stageRun{parent: parent}
+	ctx = context.WithValue(ctx, runKey{}, this)
 	type running struct {
 		cancel context.CancelFunc
 		wait   sync.WaitGroup
@@ -35,6 +53,7 @@ func RunStages(ctx context.Context, stages ...Stage) error {
 			r.wait.Go(func() {
 				err := f(sctx)
 				if err != nil && !(errors.Is(err, context.Canceled) && sctx.Err() != nil) {
+					this.failed.Store(true)
 					mu.Lock()
 					all = append(all, err)
 					mu.Unlock()

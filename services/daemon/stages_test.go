@@ -47,3 +47,17 @@ func TestFirstErrorStopsEveryStage(t *testing.T) {
 		t.Errorf("got %v", err)
 	}
 }
+
+func TestNestedStagesLearnOfAFailure(t *testing.T) {
+	for _, cause := range []error{nil, errors.New("broken")} {
+		var failed bool
+		inner := func(ctx context.Context) error { <-ctx.Done(); failed = daemon.Failed(ctx); return ctx.Err() }
+		err := daemon.RunStages(t.Context(), daemon.Stage{
+			func(ctx context.Context) error { return daemon.RunStages(ctx, daemon.Stage{inner}) },
+			func(context.Context) error { return cause },
+		})
+		if !errors.Is(err, cause) || failed != (cause != nil) {
+			t.Errorf("after %v, RunStages returned %v and Failed %t", cause, err, failed)
+		}
+	}
+}

@@ -60,9 +60,9 @@ gateways:
   autoscaling:
     enabled: false
     maxReplicas: 10
-    cpuPercent: 70
+    cpuPercent: 70 # of the request, which must leave room for the writes that every gateway receives
   resources:
-    requests: {cpu: 100m, memory: 256Mi}
+    requests: {cpu: 500m, memory: 256Mi}
     limits: {memory: 2Gi}
   extraArgs: []
 

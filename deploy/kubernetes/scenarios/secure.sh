@@ -5,7 +5,7 @@ age-keygen -o identity
 PASSWORD=example
 follow $page 'create secret generic quartet-root'
 helm install quartet $chart --wait --timeout 10m --set tls.mode=generated,auth.existingSecret=quartet-root,monitoring.dashboards=true \
-  --set gateways.enabled=true,gateways.autoscaling.enabled=true,backup.enabled=true,"backup.encryptTo={$(age-keygen -y identity)}"
+  --set gateways.enabled=true,gateways.resources.requests.cpu=100m,gateways.autoscaling.enabled=true,backup.enabled=true,"backup.encryptTo={$(age-keygen -y identity)}"
 helm test quartet
 inside etcdctl auth status | grep true
 for file in ca.crt tls.crt tls.key; do kubectl get secret quartet-client -o json | jq -r ".data[\"$file\"]" | base64 -d >$file; done

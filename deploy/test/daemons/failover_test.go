@@ -152,7 +152,11 @@ func TestClientsSpreadOverANewGateway(t *testing.T) {
 			var server peer.Peer
 			put, err := clientv3.RetryKVClient(client).Put(ctx, &etcdserverpb.PutRequest{Key: []byte("k")}, grpc.WaitForReady(true), grpc.Peer(&server))
 			check(t, err)
-			if got := <-events; len(got.Events) != 1 || got.Events[0].Kv.ModRevision != put.Header.Revision {
+			got := <-events
+			for got.IsProgressNotify() { // from a hand-over
+				got = <-events
+			}
+			if len(got.Events) != 1 || got.Events[0].Kv.ModRevision != put.Header.Revision {
 				t.Fatalf("the watcher received %+v for revision %d", got, put.Header.Revision)
 			}
 			if server.Addr.String() == gateways[1].Addrs()[0] {

@@ -28,6 +28,8 @@ type settings struct {
 	Latency, SyncTime time.Duration
 	// Nemeses is the number of faults that can overlap, beside the operator's.
 	Nemeses int
+	// ConnectionAge is when the watches of a client move to another gateway; 0 is never.
+	ConnectionAge time.Duration
 	// CallPause is the time between two calls of a client, and BallastBytes the size of the largest value.
 	CallPause    time.Duration
 	BallastBytes int
@@ -60,6 +62,7 @@ func chooseSettings(r *rand.Rand) settings {
 	for range max(s.Members, pick(r, 3, 3, 3, 3, 4, 5)) {
 		s.Engines = append(s.Engines, pick(r, stored.EnginePebble, stored.EnginePebble, stored.EngineBadger))
 	}
+	s.ConnectionAge = pick(r, 0, 3*time.Second, 20*time.Second)
 	return s
 }
 
@@ -73,6 +76,6 @@ func (s *settings) configureMember(c *assembly.Config) {
 }
 
 func (s *settings) configureGateway(c *gatewayd.Config) {
-	c.MemoryBudget, c.WatchRingBytesMax = gatewayd.MemoryBudgetMin, s.WatchRingBytes
+	c.MemoryBudget, c.WatchRingBytesMax, c.ConnectionAgeMax = gatewayd.MemoryBudgetMin, s.WatchRingBytes, s.ConnectionAge
 	c.WarningApplyDuration, c.WarningUnaryDuration = 0, 0
 }

@@ -8,6 +8,7 @@ import (
 
 	"go.etcd.io/etcd/api/v3/etcdserverpb"
 
+	"github.com/quartet-kv/quartet/gatewayd/internal/listener"
 	"github.com/quartet-kv/quartet/gatewayd/internal/rpc"
 	"github.com/quartet-kv/quartet/services/kv"
 )
@@ -76,8 +77,8 @@ func (s *Server) once(stream etcdserverpb.Lease_LeaseKeepAliveServer, id int64) 
 	return s.answer(ctx, stream, r)
 }
 
-// many answers a request, if one was received, and those that follow, without waiting for one
-// answer before the next is asked.
+// many serves next, unless it is nil, and all further requests, with several renewals in flight. It ends the stream of
+// clientv3 once the connection has reached its maximum age.
 func (s *Server) many(stream etcdserverpb.Lease_LeaseKeepAliveServer, next *etcdserverpb.LeaseKeepAliveRequest) error {
 	ctx, cancel := context.WithCancel(stream.Context())
 	defer cancel()
@@ -85,15 +86,19 @@ func (s *Server) many(stream etcdserverpb.Lease_LeaseKeepAliveServer, next *etcd
 	asked := make(chan error, 1)
 	go func() { asked <- s.ask(ctx, stream, c, next) }()
 	var end error
+	draining := listener.Draining(ctx)
 	for over := false; !over || len(c.room) > 0; {
 		select {
 		case r := <-c.answered:
 			if err := s.answer(ctx, stream, r); err != nil {
 				return err
 			}
-			<-c.room
+			// clientv3 pauses before it opens another stream. That does the least harm just after a renewal.
+			if <-c.room; len(c.room) == 0 && draining.Err() != nil && rpc.Resumes(ctx) && s.Edge.Led() {
+				return rpc.ErrConnectionAged
+			}
 		case end = <-asked:
-			if errors.Is(end, rpc.ErrCutOff) { // those before it will not be answered either
+			if errors.Is(end, rpc.ErrCutOff) { // the earlier requests get no response either
 				return end
 			}
 			over = true

@@ -35,6 +35,7 @@ func (c creds) ServerHandshake(conn net.Conn) (net.Conn, credentials.AuthInfo, e
 	}
 	known := &client{Conn: conn, address: addressOf(conn)}
 	known.ctx, known.cancel = context.WithCancel(context.Background())
+	known.draining, known.drain = context.WithCancel(context.Background())
 	known.mu.sent = time.Now()
 	return known, clientInfo{info, known}, nil
 }
@@ -69,6 +70,17 @@ func ConnContext(ctx context.Context) context.Context {
 	return context.Background()
 }
 
+// Draining returns a context that is canceled when the gRPC server has sent a GOAWAY on the connection of the call ctx.
+// The server does that at the maximum age of a connection. The client then opens its next streams on another one.
+func Draining(ctx context.Context) context.Context {
+	if p, ok := peer.FromContext(ctx); ok {
+		if known, ok := p.AuthInfo.(clientInfo); ok {
+			return known.client.draining
+		}
+	}
+	return context.Background()
+}
+
 // SendAway asks the client that a call came from to make its next calls on another
 // connection. Calls under way go on. A connection that is younger than again is left
 // alone: its client has come back, having nowhere else to go.
@@ -85,9 +97,11 @@ func SendAway(ctx context.Context, again time.Duration) {
 // GOAWAY to all of its clients or to none.
 type client struct {
 	net.Conn
-	ctx     context.Context // see ConnContext
-	cancel  context.CancelFunc
-	address string // see ClientAddress
+	ctx      context.Context // see ConnContext
+	cancel   context.CancelFunc
+	address  string          // see ClientAddress
+	draining context.Context // see Draining
+	drain    context.CancelFunc
 
 	mu struct {
 		sync.Mutex
@@ -130,6 +144,7 @@ func (c *client) Write(b []byte) (int, error) {
 	return n, err
 }
 
+// followLocked tracks the frames in the bytes that the server has written.
 func (c *client) followLocked(b []byte) {
 	for len(b) > 0 {
 		if c.mu.payload > 0 {
@@ -143,6 +158,9 @@ func (c *client) followLocked(b []byte) {
 		b = b[n:]
 		if len(c.mu.header) == frameHeaderBytes {
 			c.mu.payload = int(c.mu.header[0])<<16 | int(c.mu.header[1])<<8 | int(c.mu.header[2])
+			if c.mu.header[3] == frameGoAway {
+				c.drain()
+			}
 			c.mu.header = c.mu.header[:0]
 		}
 	}

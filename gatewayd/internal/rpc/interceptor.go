@@ -63,6 +63,9 @@ func (e *Edge) stream(srv any, stream grpc.ServerStream, name string, metrics *m
 		stream = recordedStream{stream, record}
 		defer func() { e.endRecord(record, err) }()
 	}
+	if err := e.outwaitElection(ctx); err != nil {
+		return err
+	}
 	checked, leaderRequired, err := e.checkCall(ctx, name, "stream")
 	if err != nil {
 		return err

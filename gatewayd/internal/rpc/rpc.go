@@ -50,6 +50,8 @@ type Edge struct {
 	streams   streams
 	changes   atomic.Int64
 	directory Directory
+	// leaderOverdue is true once the streams that require a leader have been ended, until a leader is known.
+	leaderOverdue atomic.Bool
 }
 
 // New returns an Edge; Watch must run beside it.
@@ -114,6 +116,7 @@ func (e *Edge) Watch(ctx context.Context) error {
 		switch {
 		case view.Leader != 0:
 			ticking, leaderless = false, 0
+			e.leaderOverdue.Store(false)
 			tick.Stop()
 		case !ticking:
 			ticking = true
@@ -128,6 +131,7 @@ func (e *Edge) Watch(ctx context.Context) error {
 			// Ending a stream costs far more than refusing a call, so streams
 			// are given more time.
 			if leaderless++; leaderless >= leaderlessTicksMax {
+				e.leaderOverdue.Store(true)
 				e.streams.end(rpctypes.ErrGRPCNoLeader, true)
 			}
 		case <-ctx.Done():

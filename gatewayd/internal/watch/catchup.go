@@ -281,6 +281,7 @@ func (h *Hub) strideOf(found []catchUp, through int64) int64 {
 	return min(max((through-found[0].first+1)*room/bytes, 1), readRevisionsMax)
 }
 
+// giveGroup offers one response of a catch-up to the watchers of a group.
 func (h *Hub) giveGroup(c *cohort, g *group, found catchUp, header mem.Buffer) {
 	var made response
 	var madeFor *watcher // if others of its id may have it too
@@ -303,7 +304,7 @@ func (h *Hub) giveGroup(c *cohort, g *group, found catchUp, header mem.Buffer) {
 			h.becomeVictim(w, found.first)
 			continue
 		}
-		w.quiet = false
+		w.quiet, w.lastEvent = false, found.last
 		given += found.count
 		if !found.streamed { // sendFragment counts the events of a streamed revision
 			w.stream.countEvents(w.want.span, made.events, made.bytes)

@@ -98,7 +98,7 @@ func (h *Hub) give(w *watcher, e *entry, events []mem.Buffer, crowd bool) {
 		d.refused = append(d.refused, w)
 		return
 	}
-	w.quiet = false
+	w.quiet, w.lastEvent = false, e.revision
 	d.events += len(events)
 	if len(e.events) == 1 {
 		w.stream.caller.Events(e.events[0].Key, nil, 1, r.bytes)

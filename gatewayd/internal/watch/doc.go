@@ -26,6 +26,8 @@
 // is furthest behind and the others around an arbitrary watcher, so no watcher starves. A cohort's watchers become
 // synced when the reader reaches current.
 //
+// A stream of clientv3 is handed over when its connection is old or the gateway stops (handover.go).
+//
 // # States of a watcher
 //
 //	          create, start > current
@@ -46,7 +48,7 @@
 //  3. A stream sends responses in the order in which the hub produced them, except that coalescing may reorder the
 //     events of different watchers. The created response precedes all events, and no event follows the canceled
 //     response. A progress response at revision R follows all events up to R. Fragments are never interleaved.
-//  4. A progress response reports current and covers only synced watchers, so it never runs ahead of events.
+//  4. A progress response reports a revision below the watcher's next, so it never runs ahead of events.
 //  5. Encoded data is shared and never modified.
 //
 // # Goroutines

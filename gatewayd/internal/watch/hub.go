@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
+	"golang.org/x/time/rate"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
@@ -19,6 +20,7 @@ import (
 	"github.com/quartet-kv/quartet/proto/storepb"
 	"github.com/quartet-kv/quartet/services/bus"
 	"github.com/quartet-kv/quartet/services/clock"
+	"github.com/quartet-kv/quartet/services/daemon"
 	"github.com/quartet-kv/quartet/services/invariant"
 	"github.com/quartet-kv/quartet/services/logid"
 )
@@ -50,6 +52,8 @@ type Deps struct {
 	// client sent it but for an empty key, which is "\0". Its error's text is
 	// the reason that the client sees. Nil allows everything. It may block.
 	Authorize func(ctx context.Context, key, rangeEnd []byte) error
+	// HasLeader reports whether a leader is reachable. No stream moves without one. It may be nil, and must not block.
+	HasLeader func() bool
 }
 
 // HistoryStream is the answer to a HistoryRequest. Recv returns io.EOF after the
@@ -68,6 +72,7 @@ type Hub struct {
 	cfg     Config
 	deps    Deps
 	metrics *metrics
+	moves   *rate.Limiter
 
 	requests chan request
 	results  chan result
@@ -145,7 +150,7 @@ func New(cfg Config, deps Deps) (*Hub, error) {
 		deps.Clock = clock.Real()
 	}
 	return &Hub{
-		cfg: cfg, deps: deps, metrics: newMetrics(deps.Metrics),
+		cfg: cfg, deps: deps, metrics: newMetrics(deps.Metrics), moves: rate.NewLimiter(movesPerSecond, movesPerSecond),
 		requests: make(chan request), results: make(chan result), tickerStarted: make(chan struct{}, 1),
 		ready: make(chan struct{}), stopping: make(chan struct{}),
 		ring:    ring{bytesMax: cfg.RingBytesMax},
@@ -240,8 +245,8 @@ func (h *Hub) post(r request) bool {
 	}
 }
 
-// Run serves until ctx ends, then ends every stream with etcd's "server
-// stopped", on which clients resume elsewhere, and returns ctx's error.
+// Run serves until ctx ends, and returns ctx's error. It then ends every stream with etcd's "server stopped". It hands
+// the streams of clientv3 over, except after a failure, because the cluster may have lost the hub's revisions.
 func (h *Hub) Run(ctx context.Context) error {
 	runCtx, cancel := context.WithCancel(ctx)
 	h.mu.Lock()
@@ -254,12 +259,16 @@ func (h *Hub) Run(ctx context.Context) error {
 	if h.ticker != nil {
 		h.ticker.Stop()
 	}
+	for s := range h.streams {
+		if s.resumes && !daemon.Failed(ctx) {
+			h.handOverStream(s, rpctypes.ErrGRPCStopped)
+		} else {
+			s.out.end(rpctypes.ErrGRPCStopped)
+		}
+	}
 	h.mu.Unlock()
 	cancel()
 	h.readers.Wait()
-	for s := range h.streams {
-		s.out.end(rpctypes.ErrGRPCStopped)
-	}
 	return ctx.Err()
 }
 

@@ -20,7 +20,7 @@ type outbox struct {
 		refused int
 		woken   bool // the sender is, or is about to be, for what waits
 		ended   bool
-		err     error
+		err     error // the status of the stream; once it is set, no response is added
 	}
 }
 
@@ -72,7 +72,7 @@ func (o *outbox) put(r response) (wake bool) {
 
 func (o *outbox) putLocked(r response) (wake bool) {
 	o.mu.events += r.events
-	if o.mu.ended {
+	if o.mu.err != nil {
 		return false
 	}
 	o.mu.waiting = append(o.mu.waiting, r)
@@ -87,16 +87,15 @@ func (o *outbox) putLocked(r response) (wake bool) {
 // wake lets take return what was put in.
 func (o *outbox) wake() { o.mu.filled.Signal() }
 
-// take waits for responses and returns all that wait, reusing the memory of
-// spent; nil and the reason when the stream has ended.
+// take waits for responses and returns all of them, or the stream's status after the last one. It reuses the memory of spent.
 func (o *outbox) take(spent []response) ([]response, error) {
 	spent = reuse(spent)
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	for len(o.mu.waiting) == 0 && !o.mu.ended {
+	for len(o.mu.waiting) == 0 && o.mu.err == nil {
 		o.mu.filled.Wait()
 	}
-	if o.mu.ended {
+	if len(o.mu.waiting) == 0 {
 		return nil, o.mu.err
 	}
 	taken := o.mu.waiting
@@ -123,14 +122,14 @@ func (o *outbox) sent(r response) (drained, ended bool) {
 	return true, o.mu.ended
 }
 
-// waitRoom waits until the outbox is not full; false when the stream has ended.
+// waitRoom waits until the outbox is not full. It returns false once the outbox takes no more responses.
 func (o *outbox) waitRoom() bool {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	for o.mu.bytes >= o.bytesMax && !o.mu.ended {
+	for o.mu.bytes >= o.bytesMax && o.mu.err == nil {
 		o.mu.room.Wait()
 	}
-	return !o.mu.ended
+	return o.mu.err == nil
 }
 
 // end makes take return err, once what it returned last has been sent. Only the
@@ -145,6 +144,17 @@ func (o *outbox) end(err error) {
 	o.mu.waiting = nil
 	o.mu.filled.Broadcast()
 	o.mu.room.Broadcast()
+}
+
+// finish is like end, but the waiting responses are sent first.
+func (o *outbox) finish(err error) {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	if o.mu.err == nil {
+		o.mu.err = err
+		o.mu.filled.Broadcast()
+		o.mu.room.Broadcast()
+	}
 }
 
 // leftover is the number of events that were put in and never sent.

@@ -29,11 +29,11 @@ type result struct {
 }
 
 // catchUp is the events of one response to a watcher that is behind: whole
-// revisions, the first of which is first.
+// revisions, from first to last.
 type catchUp struct {
-	first  int64
-	events []mem.Buffer // perhaps joined into one
-	count  int
+	first, last int64
+	events      []mem.Buffer // perhaps joined into one
+	count       int
 	// streamed is true for one revision whose events were too large to keep; see streamed.go.
 	streamed bool
 }
@@ -42,7 +42,6 @@ type catchUp struct {
 type gather struct {
 	found []catchUp
 	catchUp
-	last      int64 // the revision of the newest event
 	revisions int
 	bytes     int
 }

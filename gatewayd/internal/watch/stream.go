@@ -12,7 +12,9 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 
+	"github.com/quartet-kv/quartet/gatewayd/internal/listener"
 	"github.com/quartet-kv/quartet/gatewayd/internal/load"
+	"github.com/quartet-kv/quartet/gatewayd/internal/rpc"
 )
 
 // stream is one client's Watch call.
@@ -20,6 +22,8 @@ type stream struct {
 	rpc    pb.Watch_WatchServer
 	out    *outbox
 	caller load.Caller
+	// resumes is true if the client opens another stream when this one ends.
+	resumes bool
 
 	// The rest belongs to the hub.
 
@@ -38,11 +42,10 @@ type stream struct {
 	progressFrom int64
 }
 
-// Watch serves one client's stream until the client, the server or the stream's
-// context ends it. A status that cancelled the context (context.Cause, or Err of
-// an interceptor's context) is what the client sees.
-func (h *Hub) Watch(rpc pb.Watch_WatchServer) error {
-	ctx := rpc.Context()
+// Watch serves a stream until the client, the hub or the stream's context ends it. If the context was canceled with a
+// status, the client receives that status.
+func (h *Hub) Watch(call pb.Watch_WatchServer) error {
+	ctx := call.Context()
 	select {
 	case <-h.ready:
 	case <-h.stopping:
@@ -50,15 +53,21 @@ func (h *Hub) Watch(rpc pb.Watch_WatchServer) error {
 	case <-ctx.Done():
 		return endOf(ctx)
 	}
-	s := &stream{rpc: rpc, out: newOutbox(h.cfg.OutboxBytesMax), caller: h.deps.Load.Caller(ctx), watchers: make(map[int64]*watcher)}
+	s := &stream{rpc: call, out: newOutbox(h.cfg.OutboxBytesMax), caller: h.deps.Load.Caller(ctx), watchers: make(map[int64]*watcher)}
+	s.resumes = rpc.Resumes(ctx)
 	if !h.post(request{stream: s, kind: opened}) {
 		return rpctypes.ErrGRPCStopped
 	}
-	stop := context.AfterFunc(ctx, func() { s.out.end(endOf(ctx)) })
+	stop := context.AfterFunc(ctx, func() {
+		if err := endOf(ctx); !s.resumes || !errors.Is(err, rpctypes.ErrGRPCStopped) { // Run hands the stream over
+			s.out.end(err)
+		}
+	})
 	defer stop()
-	// The receiver is not waited for: it ends when the call has, with the error
-	// that Recv then returns.
-	go s.receive(h)
+	if s.resumes {
+		defer context.AfterFunc(listener.Draining(ctx), func() { h.move(ctx, s) })()
+	}
+	go s.receive(h) // ends with the call
 	err := s.send(h)
 	h.post(request{stream: s, kind: closed})
 	return err
@@ -110,7 +119,7 @@ func (s *stream) read(h *Hub, in *pb.WatchRequest) (request, bool) {
 	return request{}, false
 }
 
-// send writes what the outbox holds until the stream ends, and returns why.
+// send writes the responses of the outbox until the stream ends, and returns the stream's status.
 func (s *stream) send(h *Hub) error {
 	var taken []response
 	var err error
@@ -128,8 +137,8 @@ func (s *stream) send(h *Hub) error {
 			if ended {
 				break // take has the reason
 			}
-			if drained && !h.post(request{stream: s, kind: drainedOutbox}) {
-				return rpctypes.ErrGRPCStopped
+			if drained {
+				h.post(request{stream: s, kind: drainedOutbox}) // a hub that has stopped also ends the outbox
 			}
 		}
 	}

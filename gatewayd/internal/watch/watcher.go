@@ -37,6 +37,8 @@ type watcher struct {
 	// told is the revision of the created response's header. Later ones speak of none
 	// below, though their events may be older.
 	told int64
+	// lastEvent is the revision of the last event that the watcher was given.
+	lastEvent int64
 	// stride is the number of revisions whose events fill half an outbox; 0 if unknown.
 	stride int64
 	// streak rises with each read of the history, and falls when the client does not keep up.

@@ -21,7 +21,7 @@ spec:
             - --client-listen={{ include "quartet.scheme" . }}://0.0.0.0:2379
             - --advertise-client-urls={{ include "quartet.podURL" . }}
             # Clients reconnect periodically, which spreads them over new gateways.
-            - --max-connection-age=10m
+            - --max-connection-age=2m
             {{- include "quartet.serverArgs" . }}
             {{- if include "quartet.tls" . }}
             - --tls-cert=/certs/peer/tls.crt

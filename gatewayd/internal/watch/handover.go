@@ -1,0 +1,76 @@
+package watch
+
+import (
+	"context"
+	"time"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+
+	"github.com/quartet-kv/quartet/gatewayd/internal/rpc"
+	"github.com/quartet-kv/quartet/services/clock"
+)
+
+// When a stream ends, clientv3 opens another one and resumes each watcher after its last response. For a quiet watcher
+// that revision may be compacted, so a hand-over sends progress responses first.
+
+const (
+	// movesPerSecond limits the watchers that leave old connections. A stream counts as at least streamWeightMin.
+	movesPerSecond  = 2000
+	streamWeightMin = 10
+	// moveRetry is the pause before the next attempt to move a stream.
+	moveRetry = time.Second
+)
+
+// move ends a stream on an old connection as soon as that is safe, unless ctx ends first.
+func (h *Hub) move(ctx context.Context, s *stream) {
+	for ; ctx.Err() == nil; _ = clock.Sleep(ctx, moveRetry) {
+		weight, moved := 0, false
+		err := h.update(ctx, func() {
+			if h.mayMove(s) {
+				weight = max(len(s.watchers), streamWeightMin)
+			}
+		})
+		if err == nil && weight == 0 {
+			continue
+		}
+		for ; err == nil && weight > 0; weight -= movesPerSecond {
+			err = h.moves.WaitN(ctx, min(weight, movesPerSecond))
+		}
+		if err == nil {
+			err = h.update(ctx, func() {
+				if moved = h.mayMove(s); moved {
+					h.handOverStream(s, rpc.ErrConnectionAged)
+				}
+			})
+		}
+		if err != nil || moved {
+			return
+		}
+	}
+}
+
+// mayMove reports whether another gateway can continue a stream. The events that a watcher still lacks may be compacted
+// everywhere but in this gateway's ring.
+func (h *Hub) mayMove(s *stream) bool {
+	for _, w := range s.watchers {
+		if w.state != synced || w.told > h.current {
+			return false
+		}
+	}
+	return s.connection != nil && !s.closed && (h.deps.HasLeader == nil || h.deps.HasLeader())
+}
+
+// handOverStream ends a stream with err, after its waiting responses and a progress response for each quiet watcher. A watcher
+// gets none for the revision of its last event, because old versions of clientv3 would receive that event again.
+func (h *Hub) handOverStream(s *stream, err error) {
+	for _, w := range s.watchers {
+		through := w.next - 1
+		if w.state == synced {
+			through = h.current
+		}
+		if through > w.lastEvent && through >= max(w.progressFrom, w.told) {
+			h.answer(s, &pb.WatchResponse{Header: h.deps.Header(through), WatchId: w.id})
+		}
+	}
+	s.out.finish(err)
+}
