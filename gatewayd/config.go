@@ -108,6 +108,9 @@ type Config struct {
 	CacheBytes int64
 	// CachePrefixes are those of the keys that are cached; none is all keys.
 	CachePrefixes []string
+	// StalenessMax is the age up to which a gateway that reaches no member serves serializable reads from its cache, and
+	// keeps all watches open; 0 disables that.
+	StalenessMax time.Duration
 }
 
 var memoryPolicy = budget.Policy{Min: MemoryBudgetMin, Default: defaultMemoryBudget}
@@ -177,6 +180,7 @@ func (c *Config) AddFlags(fs *pflag.FlagSet) {
 	budget.SizeVar(fs, &c.UnsentBytesMax, "unsent-bytes", "maximum size of all large responses that clients have not read; one connection may hold half, and its further large reads wait; -1 selects a share of --memory-budget")
 	budget.SizeVar(fs, &c.CacheBytes, "cache-bytes", "memory for the cache of keys, which serves reads without a store; 0 disables the cache; -1 selects a share of --memory-budget")
 	fs.StringSliceVar(&c.CachePrefixes, "cache-prefixes", c.CachePrefixes, "key prefixes to cache; empty caches all keys")
+	fs.DurationVar(&c.StalenessMax, "max-staleness", c.StalenessMax, "age up to which a gateway that reaches no member serves serializable reads from its cache, and keeps all watches open; 0 makes such reads fail")
 }
 
 // RequestBytesCeiling is the largest valid RequestBytesMax. A command must fit in a message between daemons.

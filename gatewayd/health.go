@@ -146,8 +146,11 @@ func (h *httpHealth) Alarms(ctx context.Context) ([]*etcdserverpb.AlarmMember, e
 // repairCheckMax keeps a stalled store from delaying /livez.
 const repairCheckMax = 250 * time.Millisecond
 
-// Repairing implements httpapi.Checker.
-func (h *httpHealth) Repairing(ctx context.Context) bool {
+// MustKeepRunning implements httpapi.Checker.
+func (h *httpHealth) MustKeepRunning(ctx context.Context) bool {
+	if h.probe.edge.Detached() {
+		return true
+	}
 	ctx, cancel := context.WithTimeout(ctx, repairCheckMax)
 	defer cancel()
 	status, err := members.StoreStatus(ctx, h.directory, h.member())

@@ -100,6 +100,12 @@ func (c *Config) checkDurations() error {
 		atLeast("auth-token-ttl", c.AuthTokenTTL, time.Second),
 		atLeast("watch-progress-notify-interval", c.WatchProgressInterval, 100*time.Millisecond),
 	}
+	if c.StalenessMax != 0 {
+		all = append(all, atLeast("max-staleness", c.StalenessMax, stalenessMin))
+		if c.shares().cache == 0 {
+			all = append(all, invalidFlag("max-staleness", c.StalenessMax, "the gateway needs a cache; remove --cache-bytes=0"))
+		}
+	}
 	if c.RegistrationTTL < 0 || c.RegistrationTTL%time.Second != 0 {
 		all = append(all, invalidFlag("registration-ttl", c.RegistrationTTL, "use a positive number of whole seconds, such as 15s"))
 	}

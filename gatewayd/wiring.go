@@ -50,6 +50,7 @@ type backend struct {
 	indexes   *rpc.ReadIndexes // the indexer, for client reads
 	reader    *store.Reader
 	renewer   *lease.Renewer
+	staleness *staleness
 }
 
 // services groups the gRPC services while the gateway is constructed.
@@ -76,7 +77,7 @@ func wire(c Config, d Deps, directory *cluster.Directory, fronts []*front, selec
 	b := newBackend(c, d, directory, selector.Gateway.Name, id.MemberID)
 	calls := rpc.NewMetrics(d.Metrics, c.ExtensiveMetrics)
 	edge := rpc.New(rpc.Config{
-		Identity: id, Directory: directory, Quorum: b.quorum, Metrics: calls,
+		Identity: id, Directory: directory, Quorum: b.quorum, Metrics: calls, StaleTolerable: b.staleness.tolerable,
 		RequestTimeout: c.requestTimeout(), ElectionTimeout: c.ElectionTimeout, LearnerWatches: c.LearnerWatches,
 	})
 	binding := identity.NewBinding(selector, edge, b.reader, c.ElectionTimeout)
@@ -123,6 +124,9 @@ func wire(c Config, d Deps, directory *cluster.Directory, fronts []*front, selec
 	if s.cache != nil {
 		background = append(background, s.cache.Run)
 	}
+	if c.StalenessMax > 0 {
+		background = append(background, func(ctx context.Context) error { return b.staleness.run(ctx, b.indexer, s.cache, c.requestTimeout()) })
+	}
 	if len(c.ConsoleListen) > 0 {
 		handlers.console = newConsole(d.Gatherer, self.conn, s.overview, probe, b.proposals)
 		background = append(background, handlers.console.Run)
@@ -146,6 +150,7 @@ func newBackend(c Config, d Deps, directory *cluster.Directory, name string, mem
 	b := backend{
 		name:      name,
 		directory: directory,
+		staleness: &staleness{limit: c.StalenessMax},
 		quorum:    rpc.NewQuorum(directory, c.ElectionTimeout),
 		session: session.New(session.Config{
 			Owner: name, Caller: auth.Anonymous,

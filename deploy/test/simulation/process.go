@@ -75,6 +75,7 @@ func (p *process) runGateway(dialer dial.Dialer) error {
 		c.Consensus = append(c.Consensus, member.peerAddress())
 	}
 	w.settings.configureGateway(&c)
+	c.StalenessMax = w.settings.Staleness
 	deps := gatewayd.Deps{Log: p.log, Dialer: dialer, Network: p.sockets}
 	if w.settings.Bus {
 		deps.Bus = w.feed

@@ -30,6 +30,8 @@ type settings struct {
 	Nemeses int
 	// ConnectionAge is when the watches of a client move to another gateway; 0 is never.
 	ConnectionAge time.Duration
+	// Staleness is how long a separate gateway serves from its cache without the cluster.
+	Staleness time.Duration
 	// CallPause is the time between two calls of a client, and BallastBytes the size of the largest value.
 	CallPause    time.Duration
 	BallastBytes int
@@ -63,6 +65,9 @@ func chooseSettings(r *rand.Rand) settings {
 		s.Engines = append(s.Engines, pick(r, stored.EnginePebble, stored.EnginePebble, stored.EngineBadger))
 	}
 	s.ConnectionAge = pick(r, 0, 3*time.Second, 20*time.Second)
+	if s.CacheBytes != 0 {
+		s.Staleness = pick(r, 0, 5*time.Second, time.Hour)
+	}
 	return s
 }
 

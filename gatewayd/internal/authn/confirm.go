@@ -136,7 +136,8 @@ const (
 	// needsNothing: a store decides if one responds, otherwise the copy.
 	needsNothing need = iota
 	// needsStore: a store decides, like a partitioned etcd member, and the call fails without one.
-	// Otherwise an isolated gateway would serve keys from its cache indefinitely.
+	// Otherwise an isolated gateway would serve keys from its cache indefinitely. Within the limit on
+	// staleness, it is the same as needsNothing.
 	needsStore
 	// needsQuorum: with auth enabled, the call waits for a quorum and fails without one.
 	needsQuorum
@@ -155,10 +156,10 @@ func (g *Guard) confirmed(ctx context.Context, need need) (*auth.State, error) {
 		patience = roundMax
 	}
 	if !g.confirm(ctx, patience) {
-		if need == needsStore {
+		if need == needsStore && !g.Edge.StaleTolerable() {
 			return g.fromStore(ctx)
 		}
-		if !g.storeless.Load() {
+		if !g.storeless.Load() && !g.Edge.Detached() {
 			g.askStore(ctx, patience)
 		}
 		if need == needsQuorum && g.Enabled() {

@@ -7,6 +7,7 @@ import (
 	"go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"github.com/quartet-kv/quartet/services/kv"
+	"github.com/quartet-kv/quartet/services/logid"
 	"github.com/quartet-kv/quartet/services/store"
 )
 
@@ -52,6 +53,18 @@ func (c *Cache) answer(ctx context.Context, r *etcdserverpb.RangeRequest, floor 
 		return nil, err
 	}
 	return &Answer{Revision: max(at.revision, p.revision), Term: p.term, Body: ranged.AppendBody(nil)}, nil
+}
+
+// Await waits until the cache is loaded and has applied a position. It returns false if ctx ends first.
+func (c *Cache) Await(ctx context.Context, at logid.ID) bool {
+	for p := c.position.Load(); p.loaded == 0 || p.revision < p.loaded || !p.at.Covers(at); p = c.position.Load() {
+		select {
+		case <-p.next:
+		case <-ctx.Done():
+			return false
+		}
+	}
+	return true
 }
 
 // reach waits, for a moment, until the cache is where a read may be answered.

@@ -19,8 +19,9 @@ type Checker interface {
 	// HasLeader and IsLearner are about the member that the gateway speaks for.
 	HasLeader() bool
 	IsLearner() bool
-	// Repairing reports whether the nearest store is fenced, or is being copied or rebuilt.
-	Repairing(context.Context) bool
+	// MustKeepRunning reports whether a restart would interrupt the repair of the nearest store, or lose the cache of a
+	// gateway that serves without the cluster.
+	MustKeepRunning(context.Context) bool
 	// CaughtUp returns an error unless the cluster can rely on the member in place of another one. The member must
 	// not be a pending voter, and its store must have all acknowledged writes.
 	CaughtUp(context.Context) error
@@ -58,9 +59,9 @@ func (c *checks) handle(mux *http.ServeMux) {
 	)
 }
 
-// alive accepts a store under repair, because a restart would interrupt the repair.
+// alive passes if a store serves a read, or if a restart would do harm.
 func (c *checks) alive(ctx context.Context) error {
-	if c.Repairing(ctx) {
+	if c.MustKeepRunning(ctx) {
 		return nil
 	}
 	return c.Read(ctx, true)
@@ -149,9 +150,9 @@ func writeHealth(w http.ResponseWriter, reason string) {
 }
 
 // unhealthy returns the first reason why /health fails, or "". The serializable form is a liveness probe, so it
-// passes during a repair.
+// passes if a restart would do harm.
 func (c *checks) unhealthy(ctx context.Context, excluded []string, serializable bool) string {
-	if serializable && c.Repairing(ctx) {
+	if serializable && c.MustKeepRunning(ctx) {
 		return ""
 	}
 	alarms, err := c.Alarms(ctx)

@@ -16,7 +16,7 @@ type memberState struct {
 	read, behind error
 }
 
-func (s memberState) Repairing(context.Context) bool                            { return s.repairing }
+func (s memberState) MustKeepRunning(context.Context) bool                      { return s.repairing }
 func (s memberState) CaughtUp(context.Context) error                            { return s.behind }
 func (s memberState) Read(context.Context, bool) error                          { return s.read }
 func (memberState) Alarms(context.Context) ([]*etcdserverpb.AlarmMember, error) { return nil, nil }

@@ -159,8 +159,12 @@ func (s *Server) authorizeRange(ctx context.Context, r *etcdserverpb.RangeReques
 	return ctx, err
 }
 
-// floor is what a read must not be answered below.
+// floor returns the position and the revision that a read must have reached. A detached gateway requires neither for a
+// serializable read, because the last revision that it has returned may not have reached its cache.
 func (s *Server) floor(ctx context.Context, serializable bool) (store.Floor, error) {
+	if serializable && s.Edge.Detached() {
+		return store.Floor{}, nil
+	}
 	if serializable {
 		return store.Floor{Revision: s.Edge.Floor.Revision()}, nil
 	}

@@ -2,6 +2,7 @@ package rpc
 
 import (
 	"context"
+	"slices"
 	"sync/atomic"
 	"time"
 
@@ -33,6 +34,8 @@ type Config struct {
 	// LearnerWatches lets clients watch at a learner.
 	LearnerWatches bool
 	Metrics        *Metrics
+	// StaleTolerable reports whether the cache is recent enough to be served without the cluster; nil means never.
+	StaleTolerable func() bool
 }
 
 // Edge is shared by all services of a gateway. Its methods are safe for
@@ -96,8 +99,18 @@ func (e *Edge) LeaderChanges() int64 { return e.changes.Load() }
 // Led reports whether a leader can be reached, directly or through another member.
 func (e *Edge) Led() bool { return e.directory.View().Via() != 0 }
 
-// leaderless tells whether no leader is known.
-func (e *Edge) leaderless() bool { return e.directory.View().Leader == 0 }
+// StaleTolerable is Config.StaleTolerable.
+func (e *Edge) StaleTolerable() bool {
+	return e.config.StaleTolerable != nil && e.config.StaleTolerable()
+}
+
+// Detached reports whether the gateway reaches no member, and serves from its cache instead.
+func (e *Edge) Detached() bool {
+	return e.StaleTolerable() && !slices.ContainsFunc(e.directory.View().Members, func(m cluster.Member) bool { return m.Reachable })
+}
+
+// leaderless reports whether the calls that require a leader must fail.
+func (e *Edge) leaderless() bool { return e.directory.View().Leader == 0 && !e.Detached() }
 
 // Watch follows the directory until ctx ends, and returns ctx's error.
 func (e *Edge) Watch(ctx context.Context) error {

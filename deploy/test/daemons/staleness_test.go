@@ -1,0 +1,147 @@
+package daemons
+
+import (
+	"context"
+	"errors"
+	"net"
+	"net/http"
+	"testing"
+	"time"
+
+	"google.golang.org/grpc/metadata"
+
+	"go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"github.com/quartet-kv/quartet/gatewayd"
+	"github.com/quartet-kv/quartet/proto/storepb"
+)
+
+const stalenessMax = 40 * time.Second
+
+func remote(c *gatewayd.Config) {
+	c.Name, c.StalenessMax, c.ConnectionAgeMax, c.BcryptCost = "remote", stalenessMax, connectionAge, 4
+}
+
+// cutLink lets the cache become current, and then blocks all calls of the gateway until it has noticed that.
+func (g *gateway) cutLink() {
+	time.Sleep(3 * time.Second)
+	g.calls.block("", errBlocked)
+	time.Sleep(5 * time.Second)
+}
+
+func staleGet(ctx context.Context, kv etcdserverpb.KVClient, key string) (string, error) {
+	resp, err := kv.Range(ctx, &etcdserverpb.RangeRequest{Key: []byte(key), Serializable: true})
+	if len(resp.GetKvs()) == 0 {
+		return "", err
+	}
+	return string(resp.Kvs[0].Value), nil
+}
+
+func (g *gateway) passes(t *testing.T, path string) bool {
+	transport := &http.Transport{DisableKeepAlives: true, DialContext: func(ctx context.Context, _, addr string) (net.Conn, error) { return g.dial(ctx, addr) }}
+	r, err := http.NewRequestWithContext(t.Context(), http.MethodGet, "http://gateway"+path, nil)
+	check(t, err)
+	resp, err := transport.RoundTrip(r)
+	check(t, err)
+	check(t, resp.Body.Close())
+	return resp.StatusCode == http.StatusOK
+}
+
+func TestDetachedGatewayServesAndContinues(t *testing.T) {
+	inBubble(t, 1, func(t *testing.T, c *testCluster) {
+		g, central, ctx := c.gateway(t, remote), c.gateway(t, nil).conn(t), testContext(t)
+		kv := etcdserverpb.NewKVClient(g.conn(t))
+		put(t, g.conn(t), "k", "old")
+		watch := openWatch(t, asClientv3(clientv3.WithRequireLeader(ctx)), g.conn(t), 0)
+		g.cutLink()
+		written := put(t, central, "k", "new")
+		time.Sleep(connectionAge)
+		began := time.Now()
+		if value, err := staleGet(ctx, kv, "k"); value != "old" || time.Since(began) > 0 {
+			t.Errorf("the serializable read returned %q, %v after %v", value, err, time.Since(began))
+		}
+		_, read := kv.Range(ctx, &etcdserverpb.RangeRequest{Key: []byte("k")})
+		if _, write := kv.Put(ctx, &etcdserverpb.PutRequest{Key: []byte("k")}); read == nil || write == nil {
+			t.Errorf("a linearizable read returned %v, and a put %v", read, write)
+		}
+		for path, want := range map[string]bool{"/livez": true, "/health?serializable=true": true, "/health": false} {
+			if g.passes(t, path) != want {
+				t.Errorf("%s passes: %t", path, !want)
+			}
+		}
+		late := openWatch(t, clientv3.WithRequireLeader(ctx), g.conn(t), 0)
+		g.calls.unblock()
+		if resp, err := late.Recv(); len(resp.GetEvents()) != 1 || resp.Events[0].Kv.ModRevision != written {
+			t.Errorf("after the link had returned, the watch returned %v, %v", resp, err)
+		}
+		if _, err := watch.Recv(); err != nil { // the event, or the progress of the postponed hand-over
+			t.Errorf("the watch from before the cut returned %v", err)
+		}
+	})
+}
+
+func TestDetachedGatewayFailsBeyondItsLimit(t *testing.T) {
+	for _, limit := range []time.Duration{0, stalenessMax} {
+		inBubble(t, 1, func(t *testing.T, c *testCluster) {
+			g, ctx := c.gateway(t, func(c *gatewayd.Config) { c.StalenessMax = limit }), testContext(t)
+			watch := openWatch(t, clientv3.WithRequireLeader(ctx), g.conn(t), 0)
+			g.cutLink()
+			time.Sleep(limit)
+			_, read := staleGet(ctx, etcdserverpb.NewKVClient(g.conn(t)), "k")
+			if _, err := watch.Recv(); read == nil || !errors.Is(err, rpctypes.ErrGRPCNoLeader) || g.passes(t, "/livez") {
+				t.Errorf("with a limit of %v, the read returned %v and the watch %v", limit, read, err)
+			}
+		})
+	}
+}
+
+// The age counts from the last time that the cache was current, and not from the cut.
+func TestDetachedGatewayWhoseFeedWasBehind(t *testing.T) {
+	inBubble(t, 1, func(t *testing.T, c *testCluster) {
+		g, ctx := c.gateway(t, remote), testContext(t)
+		kv := etcdserverpb.NewKVClient(g.conn(t))
+		put(t, g.conn(t), "k", "old")
+		time.Sleep(3 * time.Second)
+		g.calls.block(storepb.Store_Follow_FullMethodName, errBlocked)
+		put(t, g.conn(t), "k", "new")
+		time.Sleep(stalenessMax / 2)
+		g.cutLink()
+		if value, err := staleGet(ctx, kv, "k"); value != "old" {
+			t.Errorf("within the limit, the read returned %q, %v", value, err)
+		}
+		time.Sleep(stalenessMax / 2)
+		if value, err := staleGet(ctx, kv, "k"); err == nil {
+			t.Errorf("beyond the limit, the read returned %q", value)
+		}
+	})
+}
+
+func TestDetachedGatewayKeepsThePermissions(t *testing.T) {
+	inBubble(t, 1, func(t *testing.T, c *testCluster) {
+		g, ctx := c.gateway(t, remote), testContext(t)
+		admin, kv := g.client(t), etcdserverpb.NewKVClient(g.conn(t))
+		put(t, g.conn(t), "k", "v")
+		for _, name := range []string{"root", "reader"} {
+			_, user := admin.UserAdd(ctx, name, "secret")
+			_, role := admin.RoleAdd(ctx, name)
+			_, permission := admin.RoleGrantPermission(ctx, name, "k", "", clientv3.PermissionType(clientv3.PermRead))
+			_, grant := admin.UserGrantRole(ctx, name, name)
+			check(t, errors.Join(user, role, permission, grant))
+		}
+		_, err := admin.AuthEnable(ctx)
+		check(t, err)
+		login, err := admin.Authenticate(ctx, "reader", "secret")
+		check(t, err)
+		g.cutLink()
+		reader := metadata.AppendToOutgoingContext(ctx, rpctypes.TokenFieldNameGRPC, login.Token)
+		if value, err := staleGet(reader, kv, "k"); value != "v" {
+			t.Errorf("the permitted read returned %q, %v", value, err)
+		}
+		_, anonymous := staleGet(ctx, kv, "k")
+		if _, err := staleGet(reader, kv, "other"); !errors.Is(err, rpctypes.ErrGRPCPermissionDenied) || !errors.Is(anonymous, rpctypes.ErrGRPCUserEmpty) {
+			t.Errorf("a read of another key returned %v, and a read without a token %v", err, anonymous)
+		}
+	})
+}
