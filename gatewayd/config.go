@@ -31,6 +31,9 @@ type Config struct {
 	// AdvertiseClientURLs are how clients reach the gateway, as told in member
 	// lists; empty is made of ClientListen.
 	AdvertiseClientURLs []string
+	// Fallback marks the gateway of a member that wants no clients. Member lists have its URLs only if the cluster has no
+	// separate gateway, or if the member is down. It has no flag.
+	Fallback bool
 	// Consensus are addresses of members' consensusd; one that answers is
 	// enough to find the others.
 	Consensus []string

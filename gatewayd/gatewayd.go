@@ -157,7 +157,10 @@ func (g *Gatewayd) serve(ctx context.Context) error {
 	}
 	defer closeLogs()
 	selector := identity.Selector{
-		Gateway: identity.Gateway{Name: g.name, ClientURLs: g.urls, Member: g.config.Member}, Directory: g.directory, Log: g.log,
+		Gateway: identity.Gateway{
+			Name: g.name, ClientURLs: g.urls, Member: g.config.Member, Fallback: g.config.Fallback, Separate: g.config.LocalConsensus == "",
+		},
+		Directory: g.directory, Log: g.log,
 	}
 	unbound, endStandby := context.WithCancel(ctx)
 	var standby sync.WaitGroup

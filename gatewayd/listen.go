@@ -125,6 +125,16 @@ type front struct {
 	accepted func() error
 }
 
+// clientConns returns the number of connections to the etcd API.
+func clientConns(fronts []*front) (n int64) {
+	for _, f := range fronts {
+		if !f.metrics && !f.console {
+			n += int64(socket.OpenConns(f.Listener))
+		}
+	}
+	return n
+}
+
 // accept starts the port, unless it runs already. Closing the listener stops the port.
 func (f *front) accept() {
 	if f.accepted == nil {

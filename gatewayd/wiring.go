@@ -65,8 +65,6 @@ type services struct {
 	members     *members.Server
 	maintenance *maintenance.Server
 	overview    *overview.Server
-	// watchMetrics holds only the hub's metrics, so it is cheap to gather.
-	watchMetrics *prometheus.Registry
 }
 
 // wire constructs a gateway that is bound to id. It starts nothing: the caller runs the returned stages, which
@@ -86,6 +84,7 @@ func wire(c Config, d Deps, directory *cluster.Directory, fronts []*front, selec
 	if err != nil {
 		return nil, readiness{}, err
 	}
+	s.load.Counts = func() (int64, int64) { return clientConns(fronts), s.watch.Watchers() }
 	edge.CheckCaller, edge.Observers = s.auth.CheckCaller, append(edge.Observers, logs...)
 	changes := feed.New(bus.ReaderConfig{
 		ClusterID: id.ClusterID, History: directory.History, Subscriber: d.Bus, Pull: stores.Follow, Applied: directory.Applied, Log: d.Log,
@@ -93,7 +92,7 @@ func wire(c Config, d Deps, directory *cluster.Directory, fronts []*front, selec
 	registration := identity.NewRegistration(binding, identity.RegistrationConfig{
 		TTL: c.RegistrationTTL, RequestTimeout: c.requestTimeout(), Session: b.session, Renew: b.renewer.Renew, Log: d.Log,
 		AfterRenewal: s.members.Remember,
-		Watchers:     func() int64 { return int64(sum(s.watchMetrics, "quartet_gatewayd_watch_watchers")) },
+		Watchers:     s.watch.Watchers,
 	})
 
 	serverCodec := codec.NewCodec()
@@ -134,7 +133,7 @@ func wire(c Config, d Deps, directory *cluster.Directory, fronts []*front, selec
 	handlers.attach(fronts, c)
 
 	gatewayMetrics{directory: directory, floor: &edge.Floor, health: monitor, feed: changes, cache: s.cache, renewer: b.renewer}.register(d.Metrics)
-	d.Metrics.MustRegister(s.watchMetrics, &memberMetrics{
+	d.Metrics.MustRegister(&memberMetrics{
 		directory: directory, edge: edge, proposals: b.proposals, indexer: b.indexer, codec: serverCodec, authRevision: s.auth.Revision,
 	})
 	d.Metrics.MustRegister(newMemberNames(directory))
@@ -184,9 +183,8 @@ func newServices(c Config, d Deps, b backend, edge *rpc.Edge, binding *identity.
 	limits.ProgressInterval, limits.RequestBytesMax = c.WatchProgressInterval, c.RequestBytesMax
 	meter := &load.Meter{}
 	edge.Observers = append(edge.Observers, meter.Observe)
-	s.watchMetrics = prometheus.NewRegistry()
 	s.watch, err = watch.New(limits, watch.Deps{
-		Log: d.Log, Metrics: s.watchMetrics, Floor: edge.Floor.Revision, History: stores.History, Authorize: s.auth.Watch, Load: meter, HasLeader: edge.Led,
+		Log: d.Log, Metrics: d.Metrics, Floor: edge.Floor.Revision, History: stores.History, Authorize: s.auth.Watch, Load: meter, HasLeader: edge.Led,
 		Header: func(revision int64) *etcdserverpb.ResponseHeader { return edge.Header(revision, 0) },
 	})
 	if err != nil {
@@ -202,8 +200,8 @@ func newServices(c Config, d Deps, b backend, edge *rpc.Edge, binding *identity.
 		Authorize: s.auth.Lease, Quorum: b.quorum, Internal: binding.GatewayLeases, Load: meter,
 	}, c.ElectionTimeout)
 	s.members = members.New(members.Deps{Edge: edge, Directory: b.directory, Self: binding.Row, Admin: s.auth.Admin})
-	s.overview = &overview.Server{Directory: b.directory}
 	s.load = &load.Server{Name: b.name, Meter: meter, Directory: b.directory, LateWatchers: s.watch.LateWatchers, Log: d.Log}
+	s.overview = &overview.Server{Directory: b.directory, Loads: s.load.GatewayLoads}
 	s.usage = &usage.Server{Directory: b.directory, MinRevision: edge.Floor.Revision}
 	return s, nil
 }

@@ -47,6 +47,6 @@ func (m *member) configureStore(sc *stored.Config) {
 func (m *member) configureGateway(gc *gatewayd.Config) {
 	*gc = m.Gateway
 	gc.LearnerWatches, gc.ConsoleListen, gc.ConnectionAgeMax = m.LearnerWatches, m.ConsoleListen, m.ConnectionAgeMax
-	gc.RootPasswordFile, gc.AuditLogFile = m.RootPasswordFile, m.AuditLogFile
+	gc.RootPasswordFile, gc.AuditLogFile, gc.Fallback = m.RootPasswordFile, m.AuditLogFile, m.PreferGateways
 	m.Memory.configureGateway(gc, 1)
 }

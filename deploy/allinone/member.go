@@ -40,6 +40,8 @@ type Options struct {
 	// etcd's clients add. LearnerWatches lets clients watch at this member while it is
 	// one.
 	PromoteLearners, LearnerWatches bool
+	// PreferGateways is gatewayd.Config.Fallback.
+	PreferGateways bool
 	// AuditLogFile is gatewayd.Config.AuditLogFile.
 	AuditLogFile string
 	// ConsoleListen are addresses for the page that shows the cluster.

@@ -465,7 +465,9 @@ type Gateway struct {
 	Member     string   `protobuf:"bytes,2,opt,name=member,proto3" json:"member,omitempty"`
 	ClientUrls []string `protobuf:"bytes,3,rep,name=client_urls,json=clientUrls,proto3" json:"client_urls,omitempty"`
 	// Watchers that it has, as of a few seconds ago.
-	Watchers      int64 `protobuf:"varint,4,opt,name=watchers,proto3" json:"watchers,omitempty"`
+	Watchers int64 `protobuf:"varint,4,opt,name=watchers,proto3" json:"watchers,omitempty"`
+	// Load is absent if the gateway has not reported it.
+	Load          *GatewayLoad `protobuf:"bytes,5,opt,name=load,proto3" json:"load,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -528,11 +530,18 @@ func (x *Gateway) GetWatchers() int64 {
 	return 0
 }
 
+func (x *Gateway) GetLoad() *GatewayLoad {
+	if x != nil {
+		return x.Load
+	}
+	return nil
+}
+
 var File_gatewaypb_gateway_proto protoreflect.FileDescriptor
 
 const file_gatewaypb_gateway_proto_rawDesc = "" +
 	"\n" +
-	"\x17gatewaypb/gateway.proto\x12\x12quartet.gateway.v1\"-\n" +
+	"\x17gatewaypb/gateway.proto\x12\x12quartet.gateway.v1\x1a\x14gatewaypb/load.proto\"-\n" +
 	"\n" +
 	"GetRequest\x12\x1f\n" +
 	"\vallow_stale\x18\x01 \x01(\bR\n" +
@@ -581,13 +590,14 @@ const file_gatewaypb_gateway_proto_rawDesc = "" +
 	"\fraft_running\x18\x17 \x01(\bR\vraftRunning\x12\x1b\n" +
 	"\tlast_seen\x18\x18 \x01(\x03R\blastSeen\x12%\n" +
 	"\x0erunning_repair\x18\x19 \x01(\tR\rrunningRepair\x12\x18\n" +
-	"\awarning\x18\x1a \x01(\tR\awarning\"r\n" +
+	"\awarning\x18\x1a \x01(\tR\awarning\"\xa7\x01\n" +
 	"\aGateway\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x16\n" +
 	"\x06member\x18\x02 \x01(\tR\x06member\x12\x1f\n" +
 	"\vclient_urls\x18\x03 \x03(\tR\n" +
 	"clientUrls\x12\x1a\n" +
-	"\bwatchers\x18\x04 \x01(\x03R\bwatchers2N\n" +
+	"\bwatchers\x18\x04 \x01(\x03R\bwatchers\x123\n" +
+	"\x04load\x18\x05 \x01(\v2\x1f.quartet.gateway.v1.GatewayLoadR\x04load2N\n" +
 	"\bOverview\x12B\n" +
 	"\x03Get\x12\x1e.quartet.gateway.v1.GetRequest\x1a\x1b.quartet.gateway.v1.ClusterB/Z-github.com/quartet-kv/quartet/proto/gatewaypbb\x06proto3"
 
@@ -605,21 +615,23 @@ func file_gatewaypb_gateway_proto_rawDescGZIP() []byte {
 
 var file_gatewaypb_gateway_proto_msgTypes = make([]protoimpl.MessageInfo, 4)
 var file_gatewaypb_gateway_proto_goTypes = []any{
-	(*GetRequest)(nil), // 0: quartet.gateway.v1.GetRequest
-	(*Cluster)(nil),    // 1: quartet.gateway.v1.Cluster
-	(*Member)(nil),     // 2: quartet.gateway.v1.Member
-	(*Gateway)(nil),    // 3: quartet.gateway.v1.Gateway
+	(*GetRequest)(nil),  // 0: quartet.gateway.v1.GetRequest
+	(*Cluster)(nil),     // 1: quartet.gateway.v1.Cluster
+	(*Member)(nil),      // 2: quartet.gateway.v1.Member
+	(*Gateway)(nil),     // 3: quartet.gateway.v1.Gateway
+	(*GatewayLoad)(nil), // 4: quartet.gateway.v1.GatewayLoad
 }
 var file_gatewaypb_gateway_proto_depIdxs = []int32{
 	2, // 0: quartet.gateway.v1.Cluster.members:type_name -> quartet.gateway.v1.Member
 	3, // 1: quartet.gateway.v1.Cluster.gateways:type_name -> quartet.gateway.v1.Gateway
-	0, // 2: quartet.gateway.v1.Overview.Get:input_type -> quartet.gateway.v1.GetRequest
-	1, // 3: quartet.gateway.v1.Overview.Get:output_type -> quartet.gateway.v1.Cluster
-	3, // [3:4] is the sub-list for method output_type
-	2, // [2:3] is the sub-list for method input_type
-	2, // [2:2] is the sub-list for extension type_name
-	2, // [2:2] is the sub-list for extension extendee
-	0, // [0:2] is the sub-list for field type_name
+	4, // 2: quartet.gateway.v1.Gateway.load:type_name -> quartet.gateway.v1.GatewayLoad
+	0, // 3: quartet.gateway.v1.Overview.Get:input_type -> quartet.gateway.v1.GetRequest
+	1, // 4: quartet.gateway.v1.Overview.Get:output_type -> quartet.gateway.v1.Cluster
+	4, // [4:5] is the sub-list for method output_type
+	3, // [3:4] is the sub-list for method input_type
+	3, // [3:3] is the sub-list for extension type_name
+	3, // [3:3] is the sub-list for extension extendee
+	0, // [0:3] is the sub-list for field type_name
 }
 
 func init() { file_gatewaypb_gateway_proto_init() }
@@ -627,6 +639,7 @@ func file_gatewaypb_gateway_proto_init() {
 	if File_gatewaypb_gateway_proto != nil {
 		return
 	}
+	file_gatewaypb_load_proto_init()
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{

@@ -116,7 +116,7 @@ func (x LoadSample_Scope) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use LoadSample_Scope.Descriptor instead.
 func (LoadSample_Scope) EnumDescriptor() ([]byte, []int) {
-	return file_gatewaypb_load_proto_rawDescGZIP(), []int{5, 0}
+	return file_gatewaypb_load_proto_rawDescGZIP(), []int{6, 0}
 }
 
 type LoadRequest struct {
@@ -185,8 +185,10 @@ type LoadReport struct {
 	Keys     []*Rates `protobuf:"bytes,6,rep,name=keys,proto3" json:"keys,omitempty"`
 	Users    []*Rates `protobuf:"bytes,7,rep,name=users,proto3" json:"users,omitempty"`
 	// A client is "host:port", or "host:*" for the other connections of a host.
-	Clients       []*Rates       `protobuf:"bytes,8,rep,name=clients,proto3" json:"clients,omitempty"`
-	LateWatchers  []*LateWatcher `protobuf:"bytes,9,rep,name=late_watchers,json=lateWatchers,proto3" json:"late_watchers,omitempty"`
+	Clients      []*Rates       `protobuf:"bytes,8,rep,name=clients,proto3" json:"clients,omitempty"`
+	LateWatchers []*LateWatcher `protobuf:"bytes,9,rep,name=late_watchers,json=lateWatchers,proto3" json:"late_watchers,omitempty"`
+	// Gateway_loads has an entry for each of the gateways.
+	GatewayLoads  []*GatewayLoad `protobuf:"bytes,10,rep,name=gateway_loads,json=gatewayLoads,proto3" json:"gateway_loads,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -284,6 +286,99 @@ func (x *LoadReport) GetLateWatchers() []*LateWatcher {
 	return nil
 }
 
+func (x *LoadReport) GetGatewayLoads() []*GatewayLoad {
+	if x != nil {
+		return x.GatewayLoads
+	}
+	return nil
+}
+
+// GatewayLoad is the load of one gateway. A release before 0.4.0 reports no connections and no watchers.
+type GatewayLoad struct {
+	state       protoimpl.MessageState `protogen:"open.v1"`
+	Name        string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	Connections int64                  `protobuf:"varint,2,opt,name=connections,proto3" json:"connections,omitempty"`
+	Watchers    int64                  `protobuf:"varint,3,opt,name=watchers,proto3" json:"watchers,omitempty"`
+	// Requests, bytes and events are per second, as in Rates.
+	Requests      float64 `protobuf:"fixed64,4,opt,name=requests,proto3" json:"requests,omitempty"`
+	Bytes         float64 `protobuf:"fixed64,5,opt,name=bytes,proto3" json:"bytes,omitempty"`
+	Events        float64 `protobuf:"fixed64,6,opt,name=events,proto3" json:"events,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *GatewayLoad) Reset() {
+	*x = GatewayLoad{}
+	mi := &file_gatewaypb_load_proto_msgTypes[2]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *GatewayLoad) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*GatewayLoad) ProtoMessage() {}
+
+func (x *GatewayLoad) ProtoReflect() protoreflect.Message {
+	mi := &file_gatewaypb_load_proto_msgTypes[2]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use GatewayLoad.ProtoReflect.Descriptor instead.
+func (*GatewayLoad) Descriptor() ([]byte, []int) {
+	return file_gatewaypb_load_proto_rawDescGZIP(), []int{2}
+}
+
+func (x *GatewayLoad) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *GatewayLoad) GetConnections() int64 {
+	if x != nil {
+		return x.Connections
+	}
+	return 0
+}
+
+func (x *GatewayLoad) GetWatchers() int64 {
+	if x != nil {
+		return x.Watchers
+	}
+	return 0
+}
+
+func (x *GatewayLoad) GetRequests() float64 {
+	if x != nil {
+		return x.Requests
+	}
+	return 0
+}
+
+func (x *GatewayLoad) GetBytes() float64 {
+	if x != nil {
+		return x.Bytes
+	}
+	return 0
+}
+
+func (x *GatewayLoad) GetEvents() float64 {
+	if x != nil {
+		return x.Events
+	}
+	return 0
+}
+
 // Rates is the load of a prefix, a key, a user or a client address, per second.
 type Rates struct {
 	state    protoimpl.MessageState `protogen:"open.v1"`
@@ -301,7 +396,7 @@ type Rates struct {
 
 func (x *Rates) Reset() {
 	*x = Rates{}
-	mi := &file_gatewaypb_load_proto_msgTypes[2]
+	mi := &file_gatewaypb_load_proto_msgTypes[3]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -313,7 +408,7 @@ func (x *Rates) String() string {
 func (*Rates) ProtoMessage() {}
 
 func (x *Rates) ProtoReflect() protoreflect.Message {
-	mi := &file_gatewaypb_load_proto_msgTypes[2]
+	mi := &file_gatewaypb_load_proto_msgTypes[3]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -326,7 +421,7 @@ func (x *Rates) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Rates.ProtoReflect.Descriptor instead.
 func (*Rates) Descriptor() ([]byte, []int) {
-	return file_gatewaypb_load_proto_rawDescGZIP(), []int{2}
+	return file_gatewaypb_load_proto_rawDescGZIP(), []int{3}
 }
 
 func (x *Rates) GetName() []byte {
@@ -388,7 +483,7 @@ type LateWatcher struct {
 
 func (x *LateWatcher) Reset() {
 	*x = LateWatcher{}
-	mi := &file_gatewaypb_load_proto_msgTypes[3]
+	mi := &file_gatewaypb_load_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -400,7 +495,7 @@ func (x *LateWatcher) String() string {
 func (*LateWatcher) ProtoMessage() {}
 
 func (x *LateWatcher) ProtoReflect() protoreflect.Message {
-	mi := &file_gatewaypb_load_proto_msgTypes[3]
+	mi := &file_gatewaypb_load_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -413,7 +508,7 @@ func (x *LateWatcher) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LateWatcher.ProtoReflect.Descriptor instead.
 func (*LateWatcher) Descriptor() ([]byte, []int) {
-	return file_gatewaypb_load_proto_rawDescGZIP(), []int{3}
+	return file_gatewaypb_load_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *LateWatcher) GetGateway() string {
@@ -467,17 +562,20 @@ func (x *LateWatcher) GetBlocked() bool {
 
 // LoadPeriod is the load of one gateway during a few seconds. Gateways exchange it through the stores.
 type LoadPeriod struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Seconds       float64                `protobuf:"fixed64,1,opt,name=seconds,proto3" json:"seconds,omitempty"`
-	Samples       []*LoadSample          `protobuf:"bytes,2,rep,name=samples,proto3" json:"samples,omitempty"`
-	LateWatchers  []*LateWatcher         `protobuf:"bytes,3,rep,name=late_watchers,json=lateWatchers,proto3" json:"late_watchers,omitempty"`
+	state        protoimpl.MessageState `protogen:"open.v1"`
+	Seconds      float64                `protobuf:"fixed64,1,opt,name=seconds,proto3" json:"seconds,omitempty"`
+	Samples      []*LoadSample          `protobuf:"bytes,2,rep,name=samples,proto3" json:"samples,omitempty"`
+	LateWatchers []*LateWatcher         `protobuf:"bytes,3,rep,name=late_watchers,json=lateWatchers,proto3" json:"late_watchers,omitempty"`
+	// Connections and watchers are counted at the end of the period.
+	Connections   int64 `protobuf:"varint,4,opt,name=connections,proto3" json:"connections,omitempty"`
+	Watchers      int64 `protobuf:"varint,5,opt,name=watchers,proto3" json:"watchers,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *LoadPeriod) Reset() {
 	*x = LoadPeriod{}
-	mi := &file_gatewaypb_load_proto_msgTypes[4]
+	mi := &file_gatewaypb_load_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -489,7 +587,7 @@ func (x *LoadPeriod) String() string {
 func (*LoadPeriod) ProtoMessage() {}
 
 func (x *LoadPeriod) ProtoReflect() protoreflect.Message {
-	mi := &file_gatewaypb_load_proto_msgTypes[4]
+	mi := &file_gatewaypb_load_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -502,7 +600,7 @@ func (x *LoadPeriod) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LoadPeriod.ProtoReflect.Descriptor instead.
 func (*LoadPeriod) Descriptor() ([]byte, []int) {
-	return file_gatewaypb_load_proto_rawDescGZIP(), []int{4}
+	return file_gatewaypb_load_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *LoadPeriod) GetSeconds() float64 {
@@ -526,6 +624,20 @@ func (x *LoadPeriod) GetLateWatchers() []*LateWatcher {
 	return nil
 }
 
+func (x *LoadPeriod) GetConnections() int64 {
+	if x != nil {
+		return x.Connections
+	}
+	return 0
+}
+
+func (x *LoadPeriod) GetWatchers() int64 {
+	if x != nil {
+		return x.Watchers
+	}
+	return 0
+}
+
 // LoadSample is a request or a watch response. Its counts include the unsampled load that it represents.
 type LoadSample struct {
 	state    protoimpl.MessageState `protogen:"open.v1"`
@@ -544,7 +656,7 @@ type LoadSample struct {
 
 func (x *LoadSample) Reset() {
 	*x = LoadSample{}
-	mi := &file_gatewaypb_load_proto_msgTypes[5]
+	mi := &file_gatewaypb_load_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -556,7 +668,7 @@ func (x *LoadSample) String() string {
 func (*LoadSample) ProtoMessage() {}
 
 func (x *LoadSample) ProtoReflect() protoreflect.Message {
-	mi := &file_gatewaypb_load_proto_msgTypes[5]
+	mi := &file_gatewaypb_load_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -569,7 +681,7 @@ func (x *LoadSample) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LoadSample.ProtoReflect.Descriptor instead.
 func (*LoadSample) Descriptor() ([]byte, []int) {
-	return file_gatewaypb_load_proto_rawDescGZIP(), []int{5}
+	return file_gatewaypb_load_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *LoadSample) GetClient() string {
@@ -640,7 +752,7 @@ const file_gatewaypb_load_proto_rawDesc = "" +
 	"\bREQUESTS\x10\x00\x12\t\n" +
 	"\x05BYTES\x10\x01\x12\n" +
 	"\n" +
-	"\x06EVENTS\x10\x02\"\xb0\x03\n" +
+	"\x06EVENTS\x10\x02\"\xf6\x03\n" +
 	"\n" +
 	"LoadReport\x12\x18\n" +
 	"\aseconds\x18\x01 \x01(\x01R\aseconds\x12\x1a\n" +
@@ -651,7 +763,16 @@ const file_gatewaypb_load_proto_rawDesc = "" +
 	"\x04keys\x18\x06 \x03(\v2\x19.quartet.gateway.v1.RatesR\x04keys\x12/\n" +
 	"\x05users\x18\a \x03(\v2\x19.quartet.gateway.v1.RatesR\x05users\x123\n" +
 	"\aclients\x18\b \x03(\v2\x19.quartet.gateway.v1.RatesR\aclients\x12D\n" +
-	"\rlate_watchers\x18\t \x03(\v2\x1f.quartet.gateway.v1.LateWatcherR\flateWatchers\"\xa0\x01\n" +
+	"\rlate_watchers\x18\t \x03(\v2\x1f.quartet.gateway.v1.LateWatcherR\flateWatchers\x12D\n" +
+	"\rgateway_loads\x18\n" +
+	" \x03(\v2\x1f.quartet.gateway.v1.GatewayLoadR\fgatewayLoads\"\xa9\x01\n" +
+	"\vGatewayLoad\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x12 \n" +
+	"\vconnections\x18\x02 \x01(\x03R\vconnections\x12\x1a\n" +
+	"\bwatchers\x18\x03 \x01(\x03R\bwatchers\x12\x1a\n" +
+	"\brequests\x18\x04 \x01(\x01R\brequests\x12\x14\n" +
+	"\x05bytes\x18\x05 \x01(\x01R\x05bytes\x12\x16\n" +
+	"\x06events\x18\x06 \x01(\x01R\x06events\"\xa0\x01\n" +
 	"\x05Rates\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\fR\x04name\x12\x1a\n" +
 	"\brequests\x18\x02 \x01(\x01R\brequests\x12\x14\n" +
@@ -666,12 +787,14 @@ const file_gatewaypb_load_proto_rawDesc = "" +
 	"\x03key\x18\x04 \x01(\fR\x03key\x12\x1b\n" +
 	"\trange_end\x18\x05 \x01(\fR\brangeEnd\x12)\n" +
 	"\x10revisions_behind\x18\x06 \x01(\x03R\x0frevisionsBehind\x12\x18\n" +
-	"\ablocked\x18\a \x01(\bR\ablocked\"\xa6\x01\n" +
+	"\ablocked\x18\a \x01(\bR\ablocked\"\xe4\x01\n" +
 	"\n" +
 	"LoadPeriod\x12\x18\n" +
 	"\aseconds\x18\x01 \x01(\x01R\aseconds\x128\n" +
 	"\asamples\x18\x02 \x03(\v2\x1e.quartet.gateway.v1.LoadSampleR\asamples\x12D\n" +
-	"\rlate_watchers\x18\x03 \x03(\v2\x1f.quartet.gateway.v1.LateWatcherR\flateWatchers\"\x9a\x02\n" +
+	"\rlate_watchers\x18\x03 \x03(\v2\x1f.quartet.gateway.v1.LateWatcherR\flateWatchers\x12 \n" +
+	"\vconnections\x18\x04 \x01(\x03R\vconnections\x12\x1a\n" +
+	"\bwatchers\x18\x05 \x01(\x03R\bwatchers\"\x9a\x02\n" +
 	"\n" +
 	"LoadSample\x12\x16\n" +
 	"\x06client\x18\x01 \x01(\tR\x06client\x12\x12\n" +
@@ -703,35 +826,37 @@ func file_gatewaypb_load_proto_rawDescGZIP() []byte {
 }
 
 var file_gatewaypb_load_proto_enumTypes = make([]protoimpl.EnumInfo, 2)
-var file_gatewaypb_load_proto_msgTypes = make([]protoimpl.MessageInfo, 6)
+var file_gatewaypb_load_proto_msgTypes = make([]protoimpl.MessageInfo, 7)
 var file_gatewaypb_load_proto_goTypes = []any{
 	(LoadRequest_Order)(0), // 0: quartet.gateway.v1.LoadRequest.Order
 	(LoadSample_Scope)(0),  // 1: quartet.gateway.v1.LoadSample.Scope
 	(*LoadRequest)(nil),    // 2: quartet.gateway.v1.LoadRequest
 	(*LoadReport)(nil),     // 3: quartet.gateway.v1.LoadReport
-	(*Rates)(nil),          // 4: quartet.gateway.v1.Rates
-	(*LateWatcher)(nil),    // 5: quartet.gateway.v1.LateWatcher
-	(*LoadPeriod)(nil),     // 6: quartet.gateway.v1.LoadPeriod
-	(*LoadSample)(nil),     // 7: quartet.gateway.v1.LoadSample
+	(*GatewayLoad)(nil),    // 4: quartet.gateway.v1.GatewayLoad
+	(*Rates)(nil),          // 5: quartet.gateway.v1.Rates
+	(*LateWatcher)(nil),    // 6: quartet.gateway.v1.LateWatcher
+	(*LoadPeriod)(nil),     // 7: quartet.gateway.v1.LoadPeriod
+	(*LoadSample)(nil),     // 8: quartet.gateway.v1.LoadSample
 }
 var file_gatewaypb_load_proto_depIdxs = []int32{
 	0,  // 0: quartet.gateway.v1.LoadRequest.order:type_name -> quartet.gateway.v1.LoadRequest.Order
-	4,  // 1: quartet.gateway.v1.LoadReport.total:type_name -> quartet.gateway.v1.Rates
-	4,  // 2: quartet.gateway.v1.LoadReport.prefixes:type_name -> quartet.gateway.v1.Rates
-	4,  // 3: quartet.gateway.v1.LoadReport.keys:type_name -> quartet.gateway.v1.Rates
-	4,  // 4: quartet.gateway.v1.LoadReport.users:type_name -> quartet.gateway.v1.Rates
-	4,  // 5: quartet.gateway.v1.LoadReport.clients:type_name -> quartet.gateway.v1.Rates
-	5,  // 6: quartet.gateway.v1.LoadReport.late_watchers:type_name -> quartet.gateway.v1.LateWatcher
-	7,  // 7: quartet.gateway.v1.LoadPeriod.samples:type_name -> quartet.gateway.v1.LoadSample
-	5,  // 8: quartet.gateway.v1.LoadPeriod.late_watchers:type_name -> quartet.gateway.v1.LateWatcher
-	1,  // 9: quartet.gateway.v1.LoadSample.scope:type_name -> quartet.gateway.v1.LoadSample.Scope
-	2,  // 10: quartet.gateway.v1.Load.Get:input_type -> quartet.gateway.v1.LoadRequest
-	3,  // 11: quartet.gateway.v1.Load.Get:output_type -> quartet.gateway.v1.LoadReport
-	11, // [11:12] is the sub-list for method output_type
-	10, // [10:11] is the sub-list for method input_type
-	10, // [10:10] is the sub-list for extension type_name
-	10, // [10:10] is the sub-list for extension extendee
-	0,  // [0:10] is the sub-list for field type_name
+	5,  // 1: quartet.gateway.v1.LoadReport.total:type_name -> quartet.gateway.v1.Rates
+	5,  // 2: quartet.gateway.v1.LoadReport.prefixes:type_name -> quartet.gateway.v1.Rates
+	5,  // 3: quartet.gateway.v1.LoadReport.keys:type_name -> quartet.gateway.v1.Rates
+	5,  // 4: quartet.gateway.v1.LoadReport.users:type_name -> quartet.gateway.v1.Rates
+	5,  // 5: quartet.gateway.v1.LoadReport.clients:type_name -> quartet.gateway.v1.Rates
+	6,  // 6: quartet.gateway.v1.LoadReport.late_watchers:type_name -> quartet.gateway.v1.LateWatcher
+	4,  // 7: quartet.gateway.v1.LoadReport.gateway_loads:type_name -> quartet.gateway.v1.GatewayLoad
+	8,  // 8: quartet.gateway.v1.LoadPeriod.samples:type_name -> quartet.gateway.v1.LoadSample
+	6,  // 9: quartet.gateway.v1.LoadPeriod.late_watchers:type_name -> quartet.gateway.v1.LateWatcher
+	1,  // 10: quartet.gateway.v1.LoadSample.scope:type_name -> quartet.gateway.v1.LoadSample.Scope
+	2,  // 11: quartet.gateway.v1.Load.Get:input_type -> quartet.gateway.v1.LoadRequest
+	3,  // 12: quartet.gateway.v1.Load.Get:output_type -> quartet.gateway.v1.LoadReport
+	12, // [12:13] is the sub-list for method output_type
+	11, // [11:12] is the sub-list for method input_type
+	11, // [11:11] is the sub-list for extension type_name
+	11, // [11:11] is the sub-list for extension extendee
+	0,  // [0:11] is the sub-list for field type_name
 }
 
 func init() { file_gatewaypb_load_proto_init() }
@@ -745,7 +870,7 @@ func file_gatewaypb_load_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_gatewaypb_load_proto_rawDesc), len(file_gatewaypb_load_proto_rawDesc)),
 			NumEnums:      2,
-			NumMessages:   6,
+			NumMessages:   7,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -674,7 +674,11 @@ type Gateway struct {
 	// Watchers that it had when it said this; for people.
 	Watchers int64 `protobuf:"varint,6,opt,name=watchers,proto3" json:"watchers,omitempty"`
 	// Pinned: it was told whom to speak for, and gives way to no other gateway.
-	Pinned        bool `protobuf:"varint,7,opt,name=pinned,proto3" json:"pinned,omitempty"`
+	Pinned bool `protobuf:"varint,7,opt,name=pinned,proto3" json:"pinned,omitempty"`
+	// Fallback marks a member's own gateway whose URLs give way to those of separate gateways in member lists.
+	Fallback bool `protobuf:"varint,8,opt,name=fallback,proto3" json:"fallback,omitempty"`
+	// Separate marks a gateway that is not part of a member. Releases before 0.4.0 do not set it.
+	Separate      bool `protobuf:"varint,9,opt,name=separate,proto3" json:"separate,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -754,6 +758,20 @@ func (x *Gateway) GetWatchers() int64 {
 func (x *Gateway) GetPinned() bool {
 	if x != nil {
 		return x.Pinned
+	}
+	return false
+}
+
+func (x *Gateway) GetFallback() bool {
+	if x != nil {
+		return x.Fallback
+	}
+	return false
+}
+
+func (x *Gateway) GetSeparate() bool {
+	if x != nil {
+		return x.Separate
 	}
 	return false
 }
@@ -1090,7 +1108,7 @@ const file_logpb_log_proto_rawDesc = "" +
 	"generation\"E\n" +
 	"\vSessionOpen\x12\x14\n" +
 	"\x05nonce\x18\x01 \x01(\fR\x05nonce\x12\x14\n" +
-	"\x05owner\x18\x02 \x01(\tR\x05ownerJ\x04\b\x03\x10\x04J\x04\b\x04\x10\x05\"\xb2\x01\n" +
+	"\x05owner\x18\x02 \x01(\tR\x05ownerJ\x04\b\x03\x10\x04J\x04\b\x04\x10\x05\"\xea\x01\n" +
 	"\aGateway\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x16\n" +
 	"\x06member\x18\x02 \x01(\x04R\x06member\x12\x1f\n" +
@@ -1099,7 +1117,9 @@ const file_logpb_log_proto_rawDesc = "" +
 	"\x05lease\x18\x04 \x01(\x03R\x05lease\x12\x10\n" +
 	"\x03ttl\x18\x05 \x01(\x03R\x03ttl\x12\x1a\n" +
 	"\bwatchers\x18\x06 \x01(\x03R\bwatchers\x12\x16\n" +
-	"\x06pinned\x18\a \x01(\bR\x06pinned\"=\n" +
+	"\x06pinned\x18\a \x01(\bR\x06pinned\x12\x1a\n" +
+	"\bfallback\x18\b \x01(\bR\bfallback\x12\x1a\n" +
+	"\bseparate\x18\t \x01(\bR\bseparate\"=\n" +
 	"\n" +
 	"LeaseFence\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x03R\x02id\x12\x1f\n" +

@@ -319,7 +319,8 @@ func (d *Directory) observe(ctx context.Context, addr string) {
 		err := d.observeOnce(ctx, addr, heard)
 		if d.View().ClusterID == 0 && time.Now().After(warnAt) && ctx.Err() == nil && !errors.Is(err, errs.ErrNotReady) {
 			warnAt = time.Now().Add(unreachedEvery)
-			d.log.Warn("no member has been reached yet; retrying (check that the address belongs to a consensusd and that the TLS flags match)", "peer", addr, "err", err)
+			d.log.Warn("no member has been reached yet; retrying (check that the address belongs to a consensusd and that the TLS flags match; "+
+				"quartet up has no such address without --split, and starts more gateways with --gateways)", "peer", addr, "err", err)
 		}
 		d.log.Debug("the status stream of a member ended; reconnecting", "peer", addr, "err", err)
 		d.report(ctx, event{addr: addr})

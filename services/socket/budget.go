@@ -68,6 +68,7 @@ func (b *budget) admit(a *accepted) (ok bool, limit int, warn bool) {
 	p, limit := &b.pools[l.kind], b.limitLocked(l.kind)
 	if p.conns.Len() < limit {
 		a.element = p.conns.PushBack(a)
+		l.open++
 		return true, limit, false
 	}
 	p.refused++
@@ -81,7 +82,11 @@ func (b *budget) admit(a *accepted) (ok bool, limit int, warn bool) {
 func (b *budget) release(a *accepted) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	b.pools[a.listener.kind].conns.Remove(a.element)
+	if a.element != nil {
+		b.pools[a.listener.kind].conns.Remove(a.element)
+		a.element = nil
+		a.listener.open--
+	}
 }
 
 // measure updates the limits and closes connections if the reserve is running out.

@@ -59,6 +59,17 @@ type listener struct {
 	kind   Kind
 	log    *slog.Logger
 	warned time.Time // guarded by process.mu
+	open   int       // guarded by process.mu
+}
+
+// OpenConns returns the number of open connections that a listener of this package has accepted, or 0 for another listener.
+func OpenConns(l net.Listener) int {
+	process.mu.Lock()
+	defer process.mu.Unlock()
+	if l, ok := l.(*listener); ok {
+		return l.open
+	}
+	return 0
 }
 
 // Accept implements net.Listener. It waits out a lack of descriptors or memory, because etcd's TLS listener

@@ -88,6 +88,7 @@ func ownMemberFlags(own *allinone.Options) *pflag.FlagSet {
 	fs.BoolVar(&own.PromoteLearners, "promote-learners", own.PromoteLearners, "promote learners automatically when they have caught up; set it on all members")
 	fs.BoolVar(&own.LearnerWatches, "learner-watches", own.LearnerWatches, "serve watches while this member is a learner; events may be delayed")
 	fs.StringSliceVar(&own.ConsoleListen, "console-listen", nil, "addresses for the web console, which shows the cluster, its keys and events; empty disables the console")
+	fs.BoolVar(&own.PreferGateways, "prefer-gateways", false, "omit this member's client URLs from member lists while it runs and the cluster has a separate gateway")
 	fs.DurationVar(&own.ConnectionAgeMax, "max-connection-age", 0, "age at which a client is asked to reconnect, to spread clients over members; 0 means no limit")
 	fs.DurationVar(&own.CheckpointInterval, "checkpoint-interval", own.CheckpointInterval, "interval between checkpoints of remaining lease TTLs; bounds how much a failover can extend a lease")
 	fs.DurationVar(&own.ScrubInterval, "scrub-interval", own.ScrubInterval, "pause between background verifications of the store's segments and index; the first runs at startup; 0 disables them")

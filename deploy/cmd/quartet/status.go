@@ -115,9 +115,13 @@ func writeStatus(to io.Writer, c *gatewaypb.Cluster, format string) error {
 	for _, m := range slices.SortedStableFunc(slices.Values(c.Members), byName) {
 		fmt.Fprintln(w, memberRow(m))
 	}
-	fmt.Fprintln(w, "\nGATEWAY\tBOUND TO\tWATCHERS\tCLIENTS")
+	fmt.Fprintln(w, "\nGATEWAY\tBOUND TO\tWATCHERS\tCONNS\tREQ/S\tEVENTS/S\tCLIENTS")
 	for _, g := range c.Gateways {
-		fmt.Fprintf(w, "%s\t%s\t%d\t%s\n", g.Name, g.Member, g.Watchers, strings.Join(g.ClientUrls, " "))
+		load := "-\t-\t-"
+		if l := g.Load; l != nil {
+			load = fmt.Sprintf("%d\t%s\t%s", l.Connections, formatRate(l.Requests), formatRate(l.Events))
+		}
+		fmt.Fprintf(w, "%s\t%s\t%d\t%s\t%s\n", g.Name, g.Member, g.Watchers, load, strings.Join(g.ClientUrls, " "))
 	}
 	for _, a := range c.Alarms {
 		fmt.Fprintf(w, "\nALARM %s\n", a)

@@ -26,6 +26,13 @@ type topReport struct {
 	Keys            []topRow     `json:"keys"`
 	Users           []topRow     `json:"users"`
 	LateWatchers    []topWatcher `json:"late_watchers"`
+	GatewayLoads    []topGateway `json:"gateway_loads"`
+}
+
+type topGateway struct {
+	topRow
+	Connections int64 `json:"connections"`
+	Watchers    int64 `json:"watchers"`
 }
 
 type topRates struct {
@@ -67,6 +74,9 @@ func newTopReport(r *gatewaypb.LoadReport) *topReport {
 		Clients: convertEach(r.Clients, func(c *gatewaypb.Rates) topClient {
 			return topClient{row(c), text(c.User), keytext.Escape(c.BusiestPrefix)}
 		}),
+		GatewayLoads: convertEach(r.GatewayLoads, func(g *gatewaypb.GatewayLoad) topGateway {
+			return topGateway{topRow{text(g.Name), topRates{round(g.Requests), round(g.Bytes), round(g.Events)}}, g.Connections, g.Watchers}
+		}),
 		LateWatchers: convertEach(r.LateWatchers, func(w *gatewaypb.LateWatcher) topWatcher {
 			return topWatcher{text(w.Gateway), text(w.Client), text(w.User), keytext.Escape(w.Key), keytext.Escape(w.RangeEnd), w.RevisionsBehind, w.Blocked}
 		}),
@@ -103,6 +113,7 @@ func (r *topReport) tables(rowsMax int) string {
 	table(rates+"PREFIX", convertEach(r.Prefixes, topRow.cells))
 	table(rates+"KEY", convertEach(r.Keys, topRow.cells))
 	table(rates+"USER", convertEach(r.Users, topRow.cells))
+	table(rates+"GATEWAY\tCONNS\tWATCHERS", convertEach(r.GatewayLoads, topGateway.cells))
 	table(" BEHIND\tSTATE\tWATCHER\tUSER\tRANGE\tGATEWAY", convertEach(r.LateWatchers, topWatcher.cells))
 	return text.String()
 }
@@ -128,6 +139,10 @@ func (r topRow) cells() string {
 
 func (c topClient) cells() string {
 	return c.topRow.cells() + "\t" + cmp.Or(c.User, "-") + "\t" + cmp.Or(c.BusiestPrefix, "-")
+}
+
+func (g topGateway) cells() string {
+	return fmt.Sprintf("%s\t%d\t%d", g.topRow.cells(), g.Connections, g.Watchers)
 }
 
 func (w topWatcher) cells() string {

@@ -13,7 +13,7 @@ func TestTopFitsTheTerminalAndEscapesNames(t *testing.T) {
 	name := "\x1b[2J\n\t\xff" + strings.Repeat("é", 100)
 	rows := slices.Repeat([]*gatewaypb.Rates{{Name: []byte(name), User: name, BusiestPrefix: []byte(name)}}, 50)
 	report := newTopReport(&gatewaypb.LoadReport{
-		MissingGateways: []string{name}, Clients: rows, Prefixes: rows, Keys: rows, Users: rows,
+		MissingGateways: []string{name}, Clients: rows, Prefixes: rows, Keys: rows, Users: rows, GatewayLoads: []*gatewaypb.GatewayLoad{{Name: name}},
 		LateWatchers: []*gatewaypb.LateWatcher{{Gateway: name, Client: name, User: name, Key: []byte(name), RangeEnd: []byte(name)}},
 	})
 	if text := report.tables(50); strings.Contains(text, "\x1b") || !utf8.ValidString(text) {

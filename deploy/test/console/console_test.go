@@ -66,7 +66,7 @@ func seeOverview(p *page) {
 	p.follow("#views", "Overview")
 	p.sees("#health", `^Healthy: 3 of 3 members available Leader m\d, term \d.* tolerates the failure of 1 member\.$`)
 	p.sees("#members", `^(m\d .*(leader|follower).*term \d+, committed \d.*applied \S+ 0 behind.*){3}`)
-	p.sees("#gateways", `m1 \S+ 3( |$)`)
+	p.sees("#gateways", `m1 \S+ 3 [1-9]\d* [\d.,]+ [\d.,]+`)
 	p.sees(".time-axis", `^(\d\d:\d\d:\d\d ?){3}$`)
 	p.press(".plot:first-child .area", kb.ArrowLeft)
 	p.sees(".plot:first-child output", `^\d\d:\d\d:\d\d \S+/s$`)

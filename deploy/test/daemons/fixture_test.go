@@ -74,6 +74,8 @@ func run(t *testing.T, f func(context.Context) error) (stop func()) {
 // testCluster has the members m0, m1 and so on. Each test starts the gateways that it needs.
 type testCluster struct {
 	bubble bool
+	// compact lists one address for the consensusd and the store of each member.
+	compact bool
 	// leaseClock replaces the lessors' clock if it is set.
 	leaseClock clock.Clock
 	// calls carries the calls of all members and gateways.
@@ -133,9 +135,12 @@ func (c *testCluster) openMember(t *testing.T, i int, join bool) (start func()) 
 	cc := &config.Consensus
 	cc.Name, cc.Join, cc.SegmentBytes, cc.StrictReconfig = fmt.Sprint("m", i), join, 1<<20, false
 	for peer := range c.members {
-		addr := address(peer)
+		addr, store := address(peer), storeAddress(peer)
+		if c.compact {
+			store = addr
+		}
 		cc.Members = append(cc.Members, consensusd.Member{
-			Name: fmt.Sprint("m", peer), PeerURLs: peerURLs(peer), Consensus: addr, Store: storeAddress(peer), Lease: addr,
+			Name: fmt.Sprint("m", peer), PeerURLs: peerURLs(peer), Consensus: addr, Store: store, Lease: addr,
 		})
 	}
 	if !c.bubble { // The first election is quick, and a busy machine causes no failover.
@@ -154,6 +159,7 @@ func (c *testCluster) openMember(t *testing.T, i int, join bool) (start func()) 
 	server, storeServer := c.fabric.Server(address(i)), c.fabric.Server(storeAddress(i))
 	daemons.Services[0].Register(server)
 	daemons.Services[1].Register(storeServer)
+	daemons.Services[1].Register(server)
 	m.lessor.Register(server)
 	m.conn, c.members[i] = server.Conn(), m
 	return func() {

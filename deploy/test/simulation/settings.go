@@ -78,6 +78,7 @@ func (s *settings) configureMember(c *assembly.Config) {
 	sc.EngineProfile, sc.RepairsPerDay, sc.ScrubInterval = stored.ProfileSmall, repairsPerDay, 20*time.Second
 	sc.SegmentBytes, sc.SyncInterval, sc.MemoryBudget, sc.ExportBytesPerSecond = s.SegmentBytes, s.SyncInterval, s.MemoryBudget, s.ExportRate
 	s.configureGateway(c.Gateway)
+	c.Gateway.Fallback = s.Gateways > 1
 }
 
 func (s *settings) configureGateway(c *gatewayd.Config) {

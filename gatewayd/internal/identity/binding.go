@@ -45,7 +45,9 @@ func (b *Binding) Member() uint64 { return b.edge.Identity().MemberID }
 // Row returns a new copy of the gateway's entry in the list of gateways.
 func (b *Binding) Row() *logpb.Gateway {
 	g := b.selector.Gateway
-	return &logpb.Gateway{Name: g.Name, Member: b.Member(), ClientUrls: slices.Clone(g.ClientURLs), Pinned: g.Member != ""}
+	return &logpb.Gateway{
+		Name: g.Name, Member: b.Member(), ClientUrls: slices.Clone(g.ClientURLs), Pinned: g.Member != "", Fallback: g.Fallback, Separate: g.Separate,
+	}
 }
 
 // Run rebinds the gateway when its member is removed, when the configured member is a voter again, or when a voter

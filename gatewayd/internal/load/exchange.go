@@ -35,6 +35,7 @@ func (s *Server) Run(ctx context.Context) error {
 		now := time.Now()
 		p := &gatewaypb.LoadPeriod{Seconds: now.Sub(began).Seconds(), Samples: s.Meter.take(), LateWatchers: s.LateWatchers(lateWatchersMax)}
 		began = now
+		p.Connections, p.Watchers = s.Counts()
 		if idle++; len(p.Samples)+len(p.LateWatchers) > 0 {
 			idle = 0
 		}

@@ -79,6 +79,7 @@ func TestIdleGatewayPostsRarely(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		store := &fakeStore{}
 		s := &Server{Meter: &Meter{}, Directory: fakeStores{store}, Log: slog.Default(), LateWatchers: func(int) []*gatewaypb.LateWatcher { return nil }}
+		s.Counts = func() (int64, int64) { return 1, 1 }
 		go func() { _ = s.Run(t.Context()) }()
 		postsIn := func(d time.Duration) int64 { time.Sleep(d); synctest.Wait(); return store.posts.Swap(0) }
 		postsIn(time.Minute)

@@ -57,13 +57,13 @@ func groupBy(samples []*sample, m measure, nameOf func(*sample) string) []*group
 
 func sortGroups(groups []*group, m measure) {
 	slices.SortFunc(groups, func(a, b *group) int {
-		return cmp.Or(cmp.Compare(b.amount[m], a.amount[m]), cmp.Compare(a.name, b.name))
+		return cmp.Or(cmp.Compare(b.amount[m], a.amount[m]), cmp.Compare(b.amount[byEvents], a.amount[byEvents]), cmp.Compare(a.name, b.name))
 	})
 }
 
-// busiest returns at most limit groups that have load in a measure, with the busiest group first.
+// busiest returns at most limit groups that have load in a measure or receive events, with the busiest group first.
 func busiest(groups []*group, m measure, limit int) []*group {
-	groups = slices.DeleteFunc(groups, func(g *group) bool { return g.amount[m] == 0 })
+	groups = slices.DeleteFunc(groups, func(g *group) bool { return g.amount[m] == 0 && g.amount[byEvents] == 0 })
 	sortGroups(groups, m)
 	return groups[:min(len(groups), limit)]
 }

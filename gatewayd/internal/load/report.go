@@ -22,6 +22,7 @@ func summarize(gateways map[string][]*gatewaypb.LoadPeriod, m measure, limit int
 		periods := gateways[name]
 		samples, seconds := perSecond(periods)
 		all.add(samples...)
+		report.GatewayLoads = append(report.GatewayLoads, gatewayLoad(name, periods[len(periods)-1], samples))
 		report.Seconds = max(report.Seconds, seconds)
 		for _, w := range periods[len(periods)-1].LateWatchers {
 			w.Gateway, late = name, append(late, w)
@@ -41,6 +42,17 @@ func summarize(gateways map[string][]*gatewaypb.LoadPeriod, m measure, limit int
 	report.Users = list(users(all.samples, m), (*group).rates)
 	report.Clients = list(clients(all.samples, m), func(g *group) *gatewaypb.Rates { return describeClient(g, m) })
 	return report
+}
+
+// gatewayLoad combines the counts of a gateway's last period with the sum of its rates.
+func gatewayLoad(name string, last *gatewaypb.LoadPeriod, samples []*sample) *gatewaypb.GatewayLoad {
+	var total amount
+	for _, s := range samples {
+		total.add(&s.amount)
+	}
+	return &gatewaypb.GatewayLoad{
+		Name: name, Connections: last.Connections, Watchers: last.Watchers, Requests: total[byRequests], Bytes: total[byBytes], Events: total[byEvents],
+	}
 }
 
 // perSecond returns the samples of one gateway as rates, and the duration of its periods.
@@ -63,7 +75,7 @@ func perSecond(periods []*gatewaypb.LoadPeriod) (samples []*sample, seconds floa
 func keys(samples []*sample, m measure) []*group {
 	samples = slices.DeleteFunc(slices.Clone(samples), func(s *sample) bool { return s.scope != gatewaypb.LoadSample_KEY })
 	groups := groupBy(samples, m, func(s *sample) string { return s.key })
-	return slices.DeleteFunc(groups, func(g *group) bool { return g.relativeError(m) > keyErrorMax })
+	return slices.DeleteFunc(groups, func(g *group) bool { return g.amount[m] == 0 || g.relativeError(m) > keyErrorMax })
 }
 
 func users(samples []*sample, m measure) []*group {

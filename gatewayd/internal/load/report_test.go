@@ -139,3 +139,12 @@ func BenchmarkEvents(b *testing.B) {
 		}
 	}
 }
+
+func TestClientThatOnlyWatchesIsListedByRequests(t *testing.T) {
+	r := reportOf(byRequests, 10, func(m *Meter, _ int) {
+		get(m, "writer:1", "k", 10)
+		Caller{m, &request.Record{Client: "few:1"}}.Events([]byte("k"), nil, 1, 10)
+		Caller{m, &request.Record{Client: "many:1"}}.Events([]byte("k"), nil, 5, 10)
+	})
+	wantNames(t, r.Clients, "writer:1", "many:*", "few:*")
+}

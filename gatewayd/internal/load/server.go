@@ -36,7 +36,20 @@ type Server struct {
 	Directory Directory
 	// LateWatchers returns the watchers that are furthest behind.
 	LateWatchers func(limit int) []*gatewaypb.LateWatcher
-	Log          *slog.Logger
+	// Counts returns the present numbers of client connections and watchers.
+	Counts func() (connections, watchers int64)
+	Log    *slog.Logger
+}
+
+// GatewayLoads returns the totals of the gateways that have reported their load, by name.
+func (s *Server) GatewayLoads(ctx context.Context) map[string]*gatewaypb.GatewayLoad {
+	known, _ := s.collect(ctx) // without a store, no gateway has reported
+	loads := make(map[string]*gatewaypb.GatewayLoad)
+	for name, periods := range known.periods {
+		samples, _ := perSecond(periods)
+		loads[name] = gatewayLoad(name, periods[len(periods)-1], samples)
+	}
+	return loads
 }
 
 // Get returns the recent load of all gateways. It needs one store, and no quorum.

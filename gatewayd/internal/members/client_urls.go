@@ -8,21 +8,30 @@ import (
 
 	"github.com/quartet-kv/quartet/proto/consensuspb"
 	"github.com/quartet-kv/quartet/proto/logpb"
+	"github.com/quartet-kv/quartet/services/cluster"
 )
 
 // recordedURLsMax limits the URLs that the membership keeps for a member with many gateways.
 const recordedURLsMax = 16
 
 // clientURLs returns the client URLs to list for each member. A member that is down keeps its last URLs, as in
-// etcd, so that a health check of all listed URLs fails.
+// etcd, so that a health check of all listed URLs fails. Fallback gateways give way to separate gateways.
 func (s *Server) clientURLs(ctx context.Context) map[uint64][]string {
-	urls, _ := s.registeredURLs(ctx)
-	last, inUse := s.lastURLs(urls), slices.Concat(slices.Collect(maps.Values(urls))...)
-	for _, m := range s.Directory.View().Members {
+	gateways, _ := s.registered(ctx)
+	view, inUse := s.Directory.View(), slices.Concat(slices.Collect(maps.Values(urlsOf(gateways)))...)
+	own := ownURLs(view, gateways)
+	last := s.lastURLs(own)
+	if slices.ContainsFunc(gateways, (*logpb.Gateway).GetSeparate) {
+		gateways = slices.DeleteFunc(gateways, func(g *logpb.Gateway) bool {
+			m, _ := view.Member(g.Member)
+			return g.Fallback && m.Reachable
+		})
+	}
+	urls := urlsOf(gateways)
+	for _, m := range view.Members {
 		// A compact member is reachable without its gateway only while it starts or stops.
-		compact := m.StoreAddress == m.ConsensusAddress
-		if len(urls[m.Id]) == 0 && (!m.Reachable || compact) {
-			urls[m.Id] = slices.DeleteFunc(slices.Clone(last[m.Id]), func(u string) bool { return slices.Contains(inUse, u) })
+		if len(own[m.Id]) == 0 && (!m.Reachable || isCompact(m)) {
+			urls[m.Id] = append(urls[m.Id], slices.DeleteFunc(slices.Clone(last[m.Id]), func(u string) bool { return slices.Contains(inUse, u) })...)
 		}
 	}
 	return urls
@@ -32,8 +41,9 @@ func (s *Server) clientURLs(ctx context.Context) map[uint64][]string {
 // its own member. For other members it only adds missing URLs, which gateways of release 0.2.0 do not record.
 // Remember must be called periodically, because it does not retry.
 func (s *Server) Remember(ctx context.Context) {
-	registered, complete := s.registeredURLs(ctx)
-	last, view, self := s.lastURLs(registered), s.Directory.View(), s.Self().Member
+	gateways, complete := s.registered(ctx)
+	view, self := s.Directory.View(), s.Self().Member
+	last := s.lastURLs(ownURLs(view, gateways))
 	ctx, cancel := context.WithTimeout(ctx, askMax)
 	defer cancel()
 	for _, m := range view.Members {
@@ -48,11 +58,11 @@ func (s *Server) Remember(ctx context.Context) {
 	}
 }
 
-// registeredURLs returns the URLs of the registered gateways by member. If no store responds, complete is false
+// registered returns the registered gateways in the order of their names. If no store responds, complete is false
 // and the result has only this gateway.
-func (s *Server) registeredURLs(ctx context.Context) (urls map[uint64][]string, complete bool) {
+func (s *Server) registered(ctx context.Context) (gateways []*logpb.Gateway, complete bool) {
 	self := s.Self()
-	gateways := []*logpb.Gateway{self}
+	gateways = []*logpb.Gateway{self}
 	status, err := StoreStatus(ctx, s.Directory, self.Member)
 	for _, g := range status.GetGateways() {
 		if g.Name != self.Name {
@@ -60,7 +70,22 @@ func (s *Server) registeredURLs(ctx context.Context) (urls map[uint64][]string, 
 		}
 	}
 	slices.SortFunc(gateways, func(a, b *logpb.Gateway) int { return cmp.Compare(a.Name, b.Name) })
-	urls = make(map[uint64][]string)
+	return gateways, err == nil
+}
+
+func isCompact(m cluster.Member) bool { return m.GetStoreAddress() == m.GetConsensusAddress() }
+
+// ownURLs is like urlsOf, but omits the separate gateways of compact members. They stay healthy when the member fails.
+func ownURLs(view cluster.View, gateways []*logpb.Gateway) map[uint64][]string {
+	return urlsOf(slices.DeleteFunc(slices.Clone(gateways), func(g *logpb.Gateway) bool {
+		m, _ := view.Member(g.Member)
+		return g.Separate && isCompact(m)
+	}))
+}
+
+// urlsOf returns the URLs of the gateways by member.
+func urlsOf(gateways []*logpb.Gateway) map[uint64][]string {
+	urls := make(map[uint64][]string)
 	for _, g := range gateways {
 		for _, u := range g.ClientUrls {
 			if !slices.Contains(urls[g.Member], u) {
@@ -68,7 +93,7 @@ func (s *Server) registeredURLs(ctx context.Context) (urls map[uint64][]string, 
 			}
 		}
 	}
-	return urls, err == nil
+	return urls
 }
 
 // lastURLs returns the latest known URLs of each member, which the caller must not modify. It also keeps them in

@@ -35,6 +35,8 @@ type Directory interface {
 // Server is the Overview service.
 type Server struct {
 	Directory Directory
+	// Loads returns the load of the gateways by name. It may be nil.
+	Loads func(context.Context) map[string]*gatewaypb.GatewayLoad
 	gatewaypb.UnimplementedOverviewServer
 
 	refreshes singleflight.Group
@@ -81,8 +83,16 @@ func (s *Server) collect(ctx context.Context) *gatewaypb.Cluster {
 			}
 		})
 	}
+	var loads map[string]*gatewaypb.GatewayLoad
+	if s.Loads != nil {
+		loads = s.Loads(ctx)
+	}
 	asked.Wait()
-	return summarize(view, all)
+	summary := summarize(view, all)
+	for _, g := range summary.Gateways {
+		g.Load = loads[g.Name]
+	}
+	return summary
 }
 
 func summarize(view cluster.View, all []answers) *gatewaypb.Cluster {

@@ -13,6 +13,13 @@ func (s *stream) countEvents(watched span, events, bytes int) {
 	s.caller.Events(key, end, events, bytes)
 }
 
+// Watchers returns the number of watchers.
+func (h *Hub) Watchers() int64 {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	return int64(h.states[synced] + h.states[unsynced] + h.states[reading] + h.states[victim])
+}
+
 // LateWatchers returns at most limit watchers that are not synced. The watcher that is furthest behind is first.
 func (h *Hub) LateWatchers(limit int) []*gatewaypb.LateWatcher {
 	h.mu.Lock()

@@ -93,6 +93,7 @@ function memberCard(m, now) {
 }
 
 function gatewayTable(gateways) {
-  const rows = gateways.map(g => [g.name, g.member, g.client_urls.join(', '), number(g.watchers)].map(visible))
-  return table(['Name', 'Member', 'Client URLs', '>Watchers'], rows, 'No gateway is registered.')
+  const load = g => ['connections', 'requests', 'events'].map(figure => g.load ? number(g.load[figure]) : '–')
+  const rows = gateways.map(g => [g.name, g.member, g.client_urls.join(', '), number(g.watchers), ...load(g)].map(visible))
+  return table(['Name', 'Member', 'Client URLs', '>Watchers', '>Connections', '>Requests/s', '>Events/s'], rows, 'No gateway is registered.')
 }

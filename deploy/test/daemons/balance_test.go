@@ -1,0 +1,64 @@
+package daemons
+
+import (
+	"slices"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/quartet-kv/quartet/gatewayd"
+	"github.com/quartet-kv/quartet/proto/gatewaypb"
+)
+
+func TestOverviewShowsTheLoadOfEachGateway(t *testing.T) {
+	c, ctx := startCluster(t, 1), testContext(t)
+	writer, watched := c.gateway(t, nil).conn(t), c.gateway(t, func(c *gatewayd.Config) { c.Name = "watched" })
+	for range 3 {
+		addWatcher(t, openWatch(t, ctx, watched.conn(t), 0), "other", 0)
+	}
+	check(t, watched.rawConn(t).Close())
+	eventually(t, "the overview has the figures", func() bool {
+		put(t, writer, "k", "")
+		overview, err := gatewaypb.NewOverviewClient(writer).Get(ctx, &gatewaypb.GetRequest{})
+		check(t, err)
+		if len(overview.Gateways) != 2 {
+			return false
+		}
+		a, b := overview.Gateways[0].Load, overview.Gateways[1].Load
+		return a.GetConnections() == 1 && a.Requests > 0 && a.Events == 0 && b.GetConnections() == 3 && b.Watchers == 6 && b.Events > 0
+	})
+}
+
+func TestMemberIsListedOnlyWithoutOtherGatewaysOrWhenItIsDown(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := (&testCluster{bubble: true, compact: true}).start(t, 3)
+		var own []*gateway
+		for i, name := range []string{"m0", "m1", "m2"} {
+			own = append(own, c.gateway(t, func(c *gatewayd.Config) {
+				pinnedTo(name, "http://"+name+":1")(c)
+				c.Fallback, c.LocalConsensus = true, address(i)
+			}))
+		}
+		client := own[0].client(t)
+		expect := func(want ...string) {
+			t.Helper()
+			time.Sleep(20 * time.Second) // registrations are renewed or expire
+			var got []string
+			for _, m := range c.members {
+				got = append(got, listed(t, client, m.id).ClientURLs...)
+			}
+			if slices.Sort(got); !slices.Equal(got, want) {
+				t.Errorf("the member list has %q, want %q", got, want)
+			}
+		}
+		expect("http://m0:1", "http://m1:1", "http://m2:1")
+		separate := c.gateway(t, func(c *gatewayd.Config) { c.Member, c.AdvertiseClientURLs = "m2", []string{"http://g:1"} })
+		expect("http://g:1")
+		own[2].stop()
+		expect("http://g:1", "http://m2:1")
+		c.members[2].stop()
+		expect("http://g:1", "http://m2:1")
+		separate.stop()
+		expect("http://m0:1", "http://m1:1", "http://m2:1")
+	})
+}
