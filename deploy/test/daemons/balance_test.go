@@ -2,6 +2,7 @@ package daemons
 
 import (
 	"slices"
+	"strconv"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -60,5 +61,16 @@ func TestMemberIsListedOnlyWithoutOtherGatewaysOrWhenItIsDown(t *testing.T) {
 		expect("http://g:1", "http://m2:1")
 		separate.stop()
 		expect("http://m0:1", "http://m1:1", "http://m2:1")
+	})
+}
+
+func TestSeparateGatewaysSpreadOverUnlistedMembers(t *testing.T) {
+	inBubble(t, 2, func(t *testing.T, c *testCluster) {
+		c.gateway(t, func(c *gatewayd.Config) { pinnedTo("m0")(c); c.Fallback = true })
+		c.gateway(t, func(c *gatewayd.Config) { pinnedTo("m1")(c); c.Fallback = true })
+		client := c.gateway(t, nil).client(t)
+		taken := boundMember(t, client)
+		c.gateway(t, pinnedTo(strconv.FormatUint(taken, 16)))
+		eventually(t, "the gateway is bound to the other member", func() bool { return boundMember(t, client) != taken })
 	})
 }

@@ -49,8 +49,10 @@ func Choose(v cluster.View, gateways []*logpb.Gateway, name, wanted string) (uin
 // Neglected returns the voter that the named gateway should rebind to, or 0. Gateways that start together choose
 // without knowing each other, and gateways and members come and go. Among the gateways of one member, the pinned
 // gateways stay; if none is pinned, the first stays. The remaining gateways take the reachable voters without a
-// gateway, in order. The list is sorted by name, so gateways that see the same list get different voters.
+// gateway, in order. The list is sorted by name, so gateways that see the same list get different voters. Fallback
+// gateways do not count, because member lists omit them.
 func Neglected(v cluster.View, gateways []*logpb.Gateway, name string) uint64 {
+	gateways = slices.DeleteFunc(slices.Clone(gateways), (*logpb.Gateway).GetFallback)
 	covered := make(map[uint64]bool)
 	for _, g := range gateways {
 		covered[g.Member] = covered[g.Member] || g.Pinned
