@@ -148,7 +148,7 @@ const repairCheckMax = 250 * time.Millisecond
 
 // MustKeepRunning implements httpapi.Checker.
 func (h *httpHealth) MustKeepRunning(ctx context.Context) bool {
-	if h.probe.edge.Detached() {
+	if h.probe.edge.StaleTolerable() {
 		return true
 	}
 	ctx, cancel := context.WithTimeout(ctx, repairCheckMax)

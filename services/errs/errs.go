@@ -35,6 +35,9 @@ var (
 	// ErrStopped is returned by any service that is shutting down.
 	ErrStopped = status.Error(codes.Unavailable, "quartet: stopped")
 
+	// ErrConnectionAged ends a stream that the client of a gateway must open again on another connection.
+	ErrConnectionAged = status.Error(codes.Unavailable, "quartet: the connection has reached its maximum age")
+
 	// ErrNotReady is returned by a service that cannot answer yet: a store
 	// behind an asked position, a member that has not joined.
 	ErrNotReady = status.Error(codes.Unavailable, "quartet: not ready")

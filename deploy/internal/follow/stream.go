@@ -9,6 +9,7 @@ import (
 	"go.etcd.io/etcd/api/v3/mvccpb"
 
 	"github.com/quartet-kv/quartet/services/clock"
+	"github.com/quartet-kv/quartet/services/errs"
 )
 
 // Revision holds all events of one revision.
@@ -97,9 +98,9 @@ func (s *Source) Stream(ctx context.Context, from Position, known []int64, handl
 	}
 }
 
-// warn logs a failed connection, at a limited rate.
+// warn logs a failed connection, at a limited rate. The end of an old connection is no failure.
 func (st *stream) warn(endpoint string, err error) {
-	if time.Since(st.warned) < st.source.limits.warn {
+	if time.Since(st.warned) < st.source.limits.warn || errors.Is(err, errs.ErrConnectionAged) {
 		return
 	}
 	st.warned, st.interrupted = time.Now(), true

@@ -216,3 +216,59 @@ func TestClientv3SurvivesAStopAfterACompaction(t *testing.T) {
 		t.Errorf("the observer got %v", resp)
 	}
 }
+
+// endsWithin reports whether the gateway ends a stream in time.
+func endsWithin(watch etcdserverpb.Watch_WatchClient, d time.Duration) bool {
+	ended := make(chan struct{})
+	go func() {
+		defer close(ended)
+		for err := error(nil); err == nil; {
+			_, err = watch.Recv()
+		}
+	}()
+	select {
+	case <-ended:
+		return true
+	case <-time.After(d):
+		return false
+	}
+}
+
+func TestStreamsStayWhileAMoveCouldHarmThem(t *testing.T) {
+	for name, c := range map[string]struct {
+		metadata       []string
+		creates, moves bool
+	}{
+		"an idle stream":                   {metadata: []string{rpctypes.MetadataClientAPIVersionKey, "3.7"}, moves: true},
+		"the next login may fail":          {metadata: []string{rpctypes.MetadataClientAPIVersionKey, "3.7", rpctypes.TokenFieldNameGRPC, "t"}},
+		"the client would repeat an event": {metadata: []string{rpctypes.MetadataClientAPIVersionKey, "3.4"}},
+		"the client is still resuming":     {metadata: []string{rpctypes.MetadataClientAPIVersionKey, "3.7"}, creates: true},
+	} {
+		inBubble(t, 1, func(t *testing.T, cluster *testCluster) {
+			watch := openWatch(t, metadata.AppendToOutgoingContext(testContext(t), c.metadata...), cluster.gateway(t, ageing).conn(t), 0)
+			for end := time.Now().Add(2 * connectionAge); time.Now().Before(end); time.Sleep(200 * time.Millisecond) {
+				if c.creates {
+					addWatcher(t, watch, "k", 0)
+				}
+			}
+			if moved := endsWithin(watch, time.Millisecond); moved != c.moves {
+				t.Errorf("%s: moved is %t", name, moved)
+			}
+		})
+	}
+}
+
+// clientv3 logs in before it opens a stream, with the stream's metadata.
+func TestLoginOutwaitsAnElection(t *testing.T) {
+	inBubble(t, 2, func(t *testing.T, c *testCluster) {
+		conn := c.gateway(t, func(c *gatewayd.Config) { c.ElectionTimeout = 10 * time.Second }).conn(t)
+		put(t, conn, "k", "")
+		c.calls.block(peerpb.Peer_Send_FullMethodName, errBlocked)
+		time.Sleep(5 * time.Second)
+		time.AfterFunc(time.Second, c.calls.unblock)
+		_, err := etcdserverpb.NewAuthClient(conn).Authenticate(asClientv3(clientv3.WithRequireLeader(testContext(t))), &etcdserverpb.AuthenticateRequest{})
+		if rpctypes.ErrorDesc(err) != rpctypes.ErrAuthNotEnabled.Error() {
+			t.Errorf("the login returned %v", err)
+		}
+	})
+}

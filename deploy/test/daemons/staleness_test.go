@@ -145,3 +145,19 @@ func TestDetachedGatewayKeepsThePermissions(t *testing.T) {
 		}
 	})
 }
+
+// The members still count as reachable in the first moments of a silent cut.
+func TestRemoteGatewayNeverWaitsForItsLink(t *testing.T) {
+	inBubble(t, 1, func(t *testing.T, c *testCluster) {
+		g, ctx := c.gateway(t, remote), testContext(t)
+		conn := g.conn(t)
+		put(t, conn, "k", "v")
+		time.Sleep(3 * time.Second)
+		g.calls.block(storeAddress(0), errBlocked)
+		began := time.Now()
+		openWatch(t, ctx, conn, 0)
+		if value, err := staleGet(ctx, etcdserverpb.NewKVClient(conn), "k"); value != "v" || !g.passes(t, "/livez") || time.Since(began) > 0 {
+			t.Errorf("the read returned %q, %v; with a watch and a probe it took %v", value, err, time.Since(began))
+		}
+	})
+}

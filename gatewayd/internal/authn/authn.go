@@ -307,10 +307,11 @@ func (g *Guard) requireLevel(ctx context.Context, level level, need need) (conte
 	if level == perRequest {
 		return g.openStream(ctx, s), nil
 	}
-	// Clusters without auth do not wait for the day that it is turned on, unless a token says
-	// that it has come. A store or a cache that has anything written since knows of it.
-	// Serializable reads always confirm the copy, because their store or cache may be stale too.
-	if level == admin || s.Enabled || hasToken(ctx) || need == needsStore {
+	// A serializable read checks the copy even without auth, because its store or cache may be stale too. Other calls
+	// do so only if they have a token, because their store knows when auth has been enabled.
+	if need == needsStore {
+		s, err = g.confirmedOrStale(ctx, need)
+	} else if level == admin || s.Enabled || hasToken(ctx) {
 		s, err = g.confirmed(ctx, need)
 	}
 	if err != nil || !s.Enabled {
@@ -409,9 +410,9 @@ func (g *Guard) Pass(ctx context.Context) (metadata.MD, error) {
 	return metadata.Pairs(rpctypes.TokenFieldNameGRPC, sign(s, u, g.clock.Now().Latest().Add(passTTL), 0)), nil
 }
 
-// Watch says whether the caller may watch a range; it is asked for each one.
+// Watch returns an error unless the caller may watch a range.
 func (g *Guard) Watch(ctx context.Context, key, end []byte) error {
-	s, err := g.confirmed(ctx, needsNothing)
+	s, err := g.confirmedOrStale(ctx, needsNothing)
 	if err == nil && s.Version < g.announced.Load() {
 		// The copy is known to be stale, and the change feed would deliver new events.
 		s, err = g.fromStore(ctx)

@@ -136,8 +136,7 @@ const (
 	// needsNothing: a store decides if one responds, otherwise the copy.
 	needsNothing need = iota
 	// needsStore: a store decides, like a partitioned etcd member, and the call fails without one.
-	// Otherwise an isolated gateway would serve keys from its cache indefinitely. Within the limit on
-	// staleness, it is the same as needsNothing.
+	// Otherwise an isolated gateway would serve keys from its cache indefinitely.
 	needsStore
 	// needsQuorum: with auth enabled, the call waits for a quorum and fails without one.
 	needsQuorum
@@ -156,10 +155,10 @@ func (g *Guard) confirmed(ctx context.Context, need need) (*auth.State, error) {
 		patience = roundMax
 	}
 	if !g.confirm(ctx, patience) {
-		if need == needsStore && !g.Edge.StaleTolerable() {
+		if need == needsStore {
 			return g.fromStore(ctx)
 		}
-		if !g.storeless.Load() && !g.Edge.Detached() {
+		if !g.storeless.Load() {
 			g.askStore(ctx, patience)
 		}
 		if need == needsQuorum && g.Enabled() {
@@ -167,6 +166,15 @@ func (g *Guard) confirmed(ctx context.Context, need need) (*auth.State, error) {
 		}
 	}
 	return g.copied(ctx)
+}
+
+// confirmedOrStale is confirmed for serializable reads and watches. Within the limit on staleness it returns the copy at
+// once. The change feed keeps that copy as recent as the cached keys and the events.
+func (g *Guard) confirmedOrStale(ctx context.Context, need need) (*auth.State, error) {
+	if g.Edge.StaleTolerable() {
+		return g.copied(ctx)
+	}
+	return g.confirmed(ctx, need)
 }
 
 // confirmRenewal is confirm for a keep-alive. Those of a stream come one after the other, and

@@ -20,7 +20,7 @@ type Checker interface {
 	HasLeader() bool
 	IsLearner() bool
 	// MustKeepRunning reports whether a restart would interrupt the repair of the nearest store, or lose the cache of a
-	// gateway that serves without the cluster.
+	// gateway that can serve without the cluster.
 	MustKeepRunning(context.Context) bool
 	// CaughtUp returns an error unless the cluster can rely on the member in place of another one. The member must
 	// not be a pending voter, and its store must have all acknowledged writes.

@@ -10,6 +10,7 @@ import (
 
 	"github.com/quartet-kv/quartet/gatewayd/internal/listener"
 	"github.com/quartet-kv/quartet/gatewayd/internal/rpc"
+	"github.com/quartet-kv/quartet/services/errs"
 	"github.com/quartet-kv/quartet/services/kv"
 )
 
@@ -94,8 +95,8 @@ func (s *Server) many(stream etcdserverpb.Lease_LeaseKeepAliveServer, next *etcd
 				return err
 			}
 			// clientv3 pauses before it opens another stream. That does the least harm just after a renewal.
-			if <-c.room; len(c.room) == 0 && draining.Err() != nil && rpc.Resumes(ctx) && s.Edge.Led() {
-				return rpc.ErrConnectionAged
+			if <-c.room; len(c.room) == 0 && draining.Err() != nil && rpc.Movable(ctx) && s.Edge.Led() {
+				return errs.ErrConnectionAged
 			}
 		case end = <-asked:
 			if errors.Is(end, rpc.ErrCutOff) { // the earlier requests get no response either

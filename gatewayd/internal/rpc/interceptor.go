@@ -25,6 +25,9 @@ func (e *Edge) Unary(ctx context.Context, req any, info *grpc.UnaryServerInfo, h
 	done := e.config.Metrics.start(info.FullMethod, kindUnary)
 	ctx, record := beginRecord(ctx, info.FullMethod)
 	recordRequest(record, req)
+	if info.FullMethod == etcdserverpb.Auth_Authenticate_FullMethodName {
+		_ = e.outwaitElection(ctx) // checkCall fails if there is still no leader
+	}
 	if ctx, _, err = e.checkCall(ctx, info.FullMethod, kindUnary); err == nil {
 		err = e.checkLearner(ctx, info.FullMethod, req)
 	}

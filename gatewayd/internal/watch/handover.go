@@ -8,6 +8,7 @@ import (
 
 	"github.com/quartet-kv/quartet/gatewayd/internal/rpc"
 	"github.com/quartet-kv/quartet/services/clock"
+	"github.com/quartet-kv/quartet/services/errs"
 )
 
 // When a stream ends, clientv3 opens another one and resumes each watcher after its last response. For a quiet watcher
@@ -39,7 +40,7 @@ func (h *Hub) move(ctx context.Context, s *stream) {
 		if err == nil {
 			err = h.update(ctx, func() {
 				if moved = h.mayMove(s); moved {
-					h.handOverStream(s, rpc.ErrConnectionAged)
+					h.handOverStream(s, errs.ErrConnectionAged)
 				}
 			})
 		}
@@ -49,15 +50,22 @@ func (h *Hub) move(ctx context.Context, s *stream) {
 	}
 }
 
-// mayMove reports whether another gateway can continue a stream. The events that a watcher still lacks may be compacted
-// everywhere but in this gateway's ring.
+// mayMove reports whether a stream can move without harm.
 func (h *Hub) mayMove(s *stream) bool {
+	// clientv3 creates its watchers one after another, so it may still be resuming.
+	if s.connection == nil || s.closed || h.deps.Clock.Now()-s.createdAt < moveRetry {
+		return false
+	}
+	early := rpc.ResumesAtProgress(s.rpc.Context())
 	for _, w := range s.watchers {
-		if w.state != synced || w.told > h.current {
+		switch {
+		case w.state != synced: // its next events may be compacted everywhere but in the ring
+			return false
+		case w.told > h.current, early && w.progressFrom == h.current && w.lastEvent == 0: // it could get an event from before its start
 			return false
 		}
 	}
-	return s.connection != nil && !s.closed && (h.deps.HasLeader == nil || h.deps.HasLeader())
+	return h.deps.HasLeader == nil || h.deps.HasLeader()
 }
 
 // handOverStream ends a stream with err, after its waiting responses and a progress response for each quiet watcher. A watcher

@@ -29,7 +29,8 @@ type stream struct {
 
 	connection *connection
 	watchers   map[int64]*watcher
-	nextID     int64 // where to look for the next automatic id
+	nextID     int64   // where to look for the next automatic id
+	createdAt  dueTime // of the newest watcher
 	closed     bool
 	held       bool // among the hub's crowds
 	// full: a response was refused and the outbox has not drained since.
@@ -64,7 +65,7 @@ func (h *Hub) Watch(call pb.Watch_WatchServer) error {
 		}
 	})
 	defer stop()
-	if s.resumes {
+	if rpc.Movable(ctx) {
 		defer context.AfterFunc(listener.Draining(ctx), func() { h.move(ctx, s) })()
 	}
 	go s.receive(h) // ends with the call

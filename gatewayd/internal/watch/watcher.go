@@ -89,7 +89,7 @@ const (
 	invalidWatchID    = -1
 )
 
-// onCreate answers a create request, and then sees to the watcher's events.
+// onCreate responds to a create request, and starts the watcher.
 func (h *Hub) onCreate(s *stream, r *pb.WatchCreateRequest, denied error) {
 	revision := max(h.current, h.deps.Floor())
 	w, reason := h.create(s, r, denied, revision)
@@ -98,7 +98,7 @@ func (h *Hub) onCreate(s *stream, r *pb.WatchCreateRequest, denied error) {
 		return
 	}
 	h.answer(s, &pb.WatchResponse{Header: h.deps.Header(revision), WatchId: w.id, Created: true})
-	s.watchers[w.id] = w
+	s.watchers[w.id], s.createdAt = w, h.deps.Clock.Now()
 	s.connection.bytes += w.bytes()
 	if w.notify {
 		h.notify(s)
