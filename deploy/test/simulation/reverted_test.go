@@ -39,7 +39,7 @@ var reverts = []struct {
 	{"ready-before-it-votes", `is ready, but`, []edit{
 		{"gatewayd/health.go", `if h.configured == "" {`, "if true {"},
 	}},
-	{"forced-while-copying", `without the cluster's data|waited in vain for a (write|quorum)`, []edit{
+	{"forced-while-copying", `without the cluster's data|waited in vain for a (write|quorum)|removed all voters`, []edit{
 		{"consensusd/tools.go", "return ErrIncomplete", "return nil"},
 	}},
 }
