@@ -78,6 +78,8 @@ type testCluster struct {
 	compact bool
 	// leaseClock replaces the lessors' clock if it is set.
 	leaseClock clock.Clock
+	// linkDelay is the round-trip time to the members for the gateways that start next.
+	linkDelay time.Duration
 	// calls carries the calls of all members and gateways.
 	calls interceptor
 
@@ -225,7 +227,7 @@ func (c *testCluster) gateway(t *testing.T, change func(*gatewayd.Config)) *gate
 }
 
 func (c *testCluster) startGateway(t *testing.T, change func(*gatewayd.Config)) *gateway {
-	g, config := &gateway{calls: interceptor{next: &c.calls}}, gatewayd.DefaultConfig()
+	g, config := &gateway{calls: interceptor{next: &c.calls, delay: c.linkDelay}}, gatewayd.DefaultConfig()
 	config.Name, config.ClientListen, config.Consensus = "gateway-1", []string{"127.0.0.1:0"}, []string{address(0)}
 	deps := gatewayd.Deps{Dialer: &g.calls}
 	if c.bubble {

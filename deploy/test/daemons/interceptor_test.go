@@ -5,21 +5,25 @@ import (
 	"strings"
 	"sync"
 	"sync/atomic"
+	"time"
 
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"github.com/quartet-kv/quartet/services/clock"
 	"github.com/quartet-kv/quartet/services/dial"
 )
 
 var errBlocked = status.Error(codes.Unavailable, "the test blocks this call")
 
-// interceptor is a dial.Dialer that can block and observe calls. The name of a call is its address followed by its
-// full method name.
+// interceptor is a dial.Dialer that can block, delay and observe calls. The name of a call is its address followed
+// by its full method name.
 type interceptor struct {
 	next     dial.Dialer
 	observer atomic.Pointer[func(message any)]
+	// delay postpones each unary call and each response on a stream. The responses of one stream wait one after another.
+	delay time.Duration
 
 	mu      sync.Mutex
 	pattern string
@@ -73,6 +77,9 @@ type interceptedConn struct {
 }
 
 func (c interceptedConn) Invoke(ctx context.Context, method string, args, reply any, options ...grpc.CallOption) error {
+	if c.delay > 0 {
+		_ = clock.Sleep(ctx, c.delay) // the call returns the context's error
+	}
 	if err := c.admit(c.addr + method); err != nil {
 		return err
 	}
@@ -87,6 +94,9 @@ func (c interceptedConn) NewStream(ctx context.Context, desc *grpc.StreamDesc, m
 	if err == nil {
 		s.ClientStream, err = c.conn.NewStream(ctx, desc, method, options...)
 	}
+	if c.delay > 0 {
+		return delayedStream{s, ctx, c.delay}, err
+	}
 	return s, err
 }
 
@@ -100,4 +110,20 @@ type interceptedStream struct {
 func (s *interceptedStream) SendMsg(m any) error {
 	s.notify(m)
 	return s.ClientStream.SendMsg(m)
+}
+
+type delayedStream struct {
+	grpc.ClientStream
+	ctx   context.Context
+	delay time.Duration
+}
+
+// Context hides the context of the in-process stream, which lets responses bypass RecvMsg (receive.Direct).
+func (s delayedStream) Context() context.Context { return s.ctx }
+
+func (s delayedStream) RecvMsg(m any) error {
+	if err := s.ClientStream.RecvMsg(m); err != nil {
+		return err
+	}
+	return status.FromContextError(clock.Sleep(s.ctx, s.delay)).Err()
 }

@@ -18,10 +18,18 @@ import (
 	"github.com/quartet-kv/quartet/proto/storepb"
 )
 
-const stalenessMax = 40 * time.Second
+const (
+	stalenessMax = 40 * time.Second
+	remoteDelay  = 80 * time.Millisecond
+)
 
-func remote(c *gatewayd.Config) {
-	c.Name, c.StalenessMax, c.ConnectionAgeMax, c.BcryptCost = "remote", stalenessMax, connectionAge, 4
+// remoteGateway starts a gateway in another site. In a bubble, a call that takes no time has not used the gateway's link.
+func (c *testCluster) remoteGateway(t *testing.T, limit time.Duration) *gateway {
+	c.linkDelay = remoteDelay
+	defer func() { c.linkDelay = 0 }()
+	return c.gateway(t, func(c *gatewayd.Config) {
+		c.Name, c.StalenessMax, c.ConnectionAgeMax, c.BcryptCost = "remote", limit, connectionAge, 4
+	})
 }
 
 // cutLink lets the cache become current, and then blocks all calls of the gateway until it has noticed that.
@@ -51,7 +59,7 @@ func (g *gateway) passes(t *testing.T, path string) bool {
 
 func TestDetachedGatewayServesAndContinues(t *testing.T) {
 	inBubble(t, 1, func(t *testing.T, c *testCluster) {
-		g, central, ctx := c.gateway(t, remote), c.gateway(t, nil).conn(t), testContext(t)
+		g, central, ctx := c.remoteGateway(t, stalenessMax), c.gateway(t, nil).conn(t), testContext(t)
 		kv := etcdserverpb.NewKVClient(g.conn(t))
 		put(t, g.conn(t), "k", "old")
 		watch := openWatch(t, asClientv3(clientv3.WithRequireLeader(ctx)), g.conn(t), 0)
@@ -85,7 +93,7 @@ func TestDetachedGatewayServesAndContinues(t *testing.T) {
 func TestDetachedGatewayFailsBeyondItsLimit(t *testing.T) {
 	for _, limit := range []time.Duration{0, stalenessMax} {
 		inBubble(t, 1, func(t *testing.T, c *testCluster) {
-			g, ctx := c.gateway(t, func(c *gatewayd.Config) { c.StalenessMax = limit }), testContext(t)
+			g, ctx := c.remoteGateway(t, limit), testContext(t)
 			watch := openWatch(t, clientv3.WithRequireLeader(ctx), g.conn(t), 0)
 			g.cutLink()
 			time.Sleep(limit)
@@ -100,7 +108,7 @@ func TestDetachedGatewayFailsBeyondItsLimit(t *testing.T) {
 // The age counts from the last time that the cache was current, and not from the cut.
 func TestDetachedGatewayWhoseFeedWasBehind(t *testing.T) {
 	inBubble(t, 1, func(t *testing.T, c *testCluster) {
-		g, ctx := c.gateway(t, remote), testContext(t)
+		g, ctx := c.remoteGateway(t, stalenessMax), testContext(t)
 		kv := etcdserverpb.NewKVClient(g.conn(t))
 		put(t, g.conn(t), "k", "old")
 		time.Sleep(3 * time.Second)
@@ -120,7 +128,7 @@ func TestDetachedGatewayWhoseFeedWasBehind(t *testing.T) {
 
 func TestDetachedGatewayKeepsThePermissions(t *testing.T) {
 	inBubble(t, 1, func(t *testing.T, c *testCluster) {
-		g, ctx := c.gateway(t, remote), testContext(t)
+		g, ctx := c.remoteGateway(t, stalenessMax), testContext(t)
 		admin, kv := g.client(t), etcdserverpb.NewKVClient(g.conn(t))
 		put(t, g.conn(t), "k", "v")
 		for _, name := range []string{"root", "reader"} {
@@ -149,7 +157,7 @@ func TestDetachedGatewayKeepsThePermissions(t *testing.T) {
 // The members still count as reachable in the first moments of a silent cut.
 func TestRemoteGatewayNeverWaitsForItsLink(t *testing.T) {
 	inBubble(t, 1, func(t *testing.T, c *testCluster) {
-		g, ctx := c.gateway(t, remote), testContext(t)
+		g, ctx := c.remoteGateway(t, stalenessMax), testContext(t)
 		conn := g.conn(t)
 		put(t, conn, "k", "v")
 		time.Sleep(3 * time.Second)
@@ -158,6 +166,21 @@ func TestRemoteGatewayNeverWaitsForItsLink(t *testing.T) {
 		openWatch(t, ctx, conn, 0)
 		if value, err := staleGet(ctx, etcdserverpb.NewKVClient(conn), "k"); value != "v" || !g.passes(t, "/livez") || time.Since(began) > 0 {
 			t.Errorf("the read returned %q, %v; with a watch and a probe it took %v", value, err, time.Since(began))
+		}
+	})
+}
+
+func TestOnlyLinearizableReadsCrossAWorkingLink(t *testing.T) {
+	inBubble(t, 1, func(t *testing.T, c *testCluster) {
+		conn, ctx := c.remoteGateway(t, stalenessMax).conn(t), testContext(t)
+		put(t, conn, "k", "v")
+		time.Sleep(3 * time.Second)
+		for _, serializable := range []bool{true, false} {
+			began := time.Now()
+			_, err := etcdserverpb.NewKVClient(conn).Range(ctx, &etcdserverpb.RangeRequest{Key: []byte("k"), Serializable: serializable})
+			if took := time.Since(began); err != nil || serializable != (took < remoteDelay) {
+				t.Errorf("serializable %t: the read returned %v after %v", serializable, err, took)
+			}
 		}
 	})
 }
