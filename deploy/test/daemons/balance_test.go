@@ -64,6 +64,38 @@ func TestMemberIsListedOnlyWithoutOtherGatewaysOrWhenItIsDown(t *testing.T) {
 	})
 }
 
+// Sync ignores learners, so a gateway of a learner cannot replace the voters' URLs.
+func TestLearnersStayListedAndHideNoVoter(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := (&testCluster{bubble: true, compact: true}).start(t, 3)
+		own := func(i int, name string) *gateway {
+			return c.gateway(t, func(c *gatewayd.Config) {
+				pinnedTo(name, "http://"+name+":1")(c)
+				c.Fallback, c.LocalConsensus = true, address(i)
+			})
+		}
+		client := own(0, "m0").client(t)
+		c.remove(t, 1)
+		_, err := client.MemberAddAsLearner(testContext(t), peerURLs(1))
+		check(t, err)
+		c.openMember(t, 1, true)()
+		own(1, "m1")
+		expect := func(i int, want ...string) {
+			t.Helper()
+			time.Sleep(20 * time.Second) // registrations are renewed or expire
+			if got := listed(t, client, c.members[i].id).ClientURLs; !slices.Equal(got, want) {
+				t.Errorf("member %d is listed with %q, want %q", i, got, want)
+			}
+		}
+		atLearner := c.gateway(t, func(c *gatewayd.Config) { c.Member, c.AdvertiseClientURLs = "m1", []string{"http://g:1"} })
+		expect(0, "http://m0:1")
+		atLearner.stop()
+		c.gateway(t, func(c *gatewayd.Config) { c.Member, c.AdvertiseClientURLs = "m0", []string{"http://g:2"} })
+		expect(0, "http://g:2")
+		expect(1, "http://m1:1")
+	})
+}
+
 func TestSeparateGatewaysSpreadOverUnlistedMembers(t *testing.T) {
 	inBubble(t, 2, func(t *testing.T, c *testCluster) {
 		c.gateway(t, func(c *gatewayd.Config) { pinnedTo("m0")(c); c.Fallback = true })

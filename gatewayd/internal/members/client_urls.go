@@ -15,16 +15,20 @@ import (
 const recordedURLsMax = 16
 
 // clientURLs returns the client URLs to list for each member. A member that is down keeps its last URLs, as in
-// etcd, so that a health check of all listed URLs fails. Fallback gateways give way to separate gateways.
+// etcd, so that a health check of all listed URLs fails. The fallback gateways of voters give way to the separate
+// gateways of voters. Learners do not count, because clientv3's Sync ignores them.
 func (s *Server) clientURLs(ctx context.Context) map[uint64][]string {
 	gateways, _ := s.registered(ctx)
 	view, inUse := s.Directory.View(), slices.Concat(slices.Collect(maps.Values(urlsOf(gateways)))...)
 	own := ownURLs(view, gateways)
 	last := s.lastURLs(own)
-	if slices.ContainsFunc(gateways, (*logpb.Gateway).GetSeparate) {
+	if slices.ContainsFunc(gateways, func(g *logpb.Gateway) bool {
+		m, exists := view.Member(g.Member)
+		return g.Separate && exists && !m.Learner
+	}) {
 		gateways = slices.DeleteFunc(gateways, func(g *logpb.Gateway) bool {
 			m, _ := view.Member(g.Member)
-			return g.Fallback && m.Reachable
+			return g.Fallback && m.Reachable && !m.Learner
 		})
 	}
 	urls := urlsOf(gateways)
