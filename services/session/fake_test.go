@@ -172,9 +172,14 @@ func (m *memory) directory(t testing.TB) *cluster.Directory {
 	}
 	d := cluster.New(config)
 	ctx, cancel := context.WithCancel(context.Background())
-	done := make(chan struct{})
-	go func() { defer close(done); _ = d.Run(ctx) }()
-	t.Cleanup(func() { cancel(); <-done })
+	done := make(chan error)
+	go func() { done <- d.Run(ctx) }()
+	t.Cleanup(func() {
+		cancel()
+		if err := <-done; !errors.Is(err, context.Canceled) {
+			t.Errorf("the directory ended early: %v", err)
+		}
+	})
 	return d
 }
 
@@ -315,7 +320,8 @@ func (c *consensusServer) Observe(_ *consensuspb.ObserveRequest, stream consensu
 		changed := c.m.mu.changed
 		status := &consensuspb.Status{ClusterId: 7, MemberId: c.id, Epoch: c.m.mu.epoch, Term: c.m.mu.term, Leader: c.m.mu.leader, Commit: 1}
 		if c.id == c.m.mu.leader {
-			status.Role = consensuspb.Status_LEADER
+			// A leader has the committed entries and one of its own. With fewer, the directory detects a rollback.
+			status.Role, status.Last = consensuspb.Status_LEADER, uint64(len(c.m.mu.log)+1)
 		}
 		for id := range c.m.mu.stores {
 			status.Members = append(status.Members, &consensuspb.Member{Id: id, ConsensusAddress: c.m.mu.addresses[consensusAddress(id)], StoreAddress: c.m.mu.addresses[storeAddress(id)]})
