@@ -1,11 +1,8 @@
 package watch
 
 import (
-	"cmp"
 	"slices"
 	"time"
-
-	"google.golang.org/grpc/mem"
 )
 
 // Limits of holding back. A response costs a gateway and its client far more than one more
@@ -55,48 +52,38 @@ func (h *Hub) maybeRelease() {
 	c.due.Stop()
 }
 
-// coalesce makes one response of those that a crowd's watcher has among a stream's, in place.
-// Nothing moves past a response of another kind, such as progress or a cancel.
+// coalesce merges, in place, the responses that each watcher of a crowd has among those of a stream. No event moves past
+// a response of another kind, such as progress or a cancel. A merged response has the limits of a catch-up.
 func coalesce(taken []response) []response {
-	out := taken[:0]
-	for rest := taken; len(rest) > 0; {
-		run := rest[:max(1, crowdRun(rest))]
-		rest = rest[len(run):]
-		slices.SortStableFunc(run, func(a, b response) int { return cmp.Compare(a.id, b.id) })
-		for len(run) > 0 {
-			n := 1
-			for n < len(run) && run[n].id == run[0].id {
-				n++
-			}
-			out, run = append(out, merge(run[:n])), run[n:]
+	out, barrier := taken[:0], 0
+	for _, r := range taken {
+		w := r.crowd
+		switch {
+		case w == nil:
+			barrier = len(out) + 1
+		case w.merging >= barrier && w.merging < len(out) && out[w.merging].absorb(r):
+			continue
+		default:
+			w.merging = len(out)
 		}
+		out = append(out, r)
 	}
 	clear(taken[len(out):])
 	return out
 }
 
-// crowdRun counts the responses to crowds at the beginning, as many as one response may hold.
-func crowdRun(rs []response) int {
-	bytes := 0
-	for i, r := range rs {
-		if bytes += r.bytes; !r.crowd || bytes > catchUpBytesMax || i == catchUpRevisionsMax {
-			return i
-		}
+// absorb appends the events of next to r and takes its header, if both are for the same watcher and the result is
+// within the limits. The bytes remain the sum that the outbox has counted.
+func (r *response) absorb(next response) bool {
+	if r.crowd != next.crowd || r.bytes+next.bytes > catchUpBytesMax || r.events == catchUpRevisionsMax {
+		return false
 	}
-	return len(rs)
-}
-
-// merge puts the events of one watcher's responses behind the last one's header and id.
-func merge(rs []response) response {
-	last := rs[len(rs)-1]
-	if len(rs) == 1 {
-		return last
+	if r.events == 1 { // other streams may share this message
+		r.message = &Message{buffers: slices.Clone(r.message.buffers)}
 	}
-	head := last.message.buffers[:len(last.message.buffers)-last.events]
-	all := response{message: &Message{buffers: append(make(mem.BufferSlice, 0, len(head)+len(rs)), head...)}}
-	for _, r := range rs {
-		all.message.buffers = append(all.message.buffers, r.message.buffers[len(head):]...)
-		all.bytes, all.events = all.bytes+r.bytes, all.events+r.events // as the outbox counted them
-	}
-	return all
+	buffers := next.message.buffers
+	r.message.buffers[0] = buffers[0]
+	r.message.buffers = append(r.message.buffers, buffers[len(buffers)-1])
+	r.bytes, r.events = r.bytes+next.bytes, r.events+1
+	return true
 }

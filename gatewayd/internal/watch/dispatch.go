@@ -81,7 +81,7 @@ func reuse[T any](scratch []T) []T {
 	return scratch[:0]
 }
 
-// give offers a synced watcher its events of one revision.
+// give offers a synced watcher its events of one revision. The response to a member of a crowd may be held back.
 func (h *Hub) give(w *watcher, e *entry, events []mem.Buffer, crowd bool) {
 	d := &h.dispatch
 	if w.stream.full {
@@ -92,7 +92,9 @@ func (h *Hub) give(w *watcher, e *entry, events []mem.Buffer, crowd bool) {
 		d.header = headerField(h.deps.Header(e.revision))
 	}
 	r := h.responseOf(w, e, events)
-	r.crowd, r.id = crowd, w.id
+	if crowd {
+		r.crowd = w
+	}
 	if !h.offer(w.stream, r) {
 		w.stream.full = true
 		d.refused = append(d.refused, w)

@@ -155,9 +155,8 @@ type response struct {
 	streamed *streamed
 	bytes    int
 	events   int
-	// crowd: it may wait for more of its watcher's, whose id that is; see crowd.go.
-	crowd bool
-	id    int64
+	// crowd is the watcher, if the response has one event and may be merged with the watcher's next ones (crowd.go).
+	crowd *watcher
 }
 
 // respond makes a response of encoded events, in pieces if they may be cut and

@@ -70,7 +70,7 @@ func (h *Hub) offer(s *stream, r response) bool {
 	fits, wake := s.out.offer(r)
 	if wake {
 		h.wakeLater(s)
-	} else if fits && r.crowd {
+	} else if fits && r.crowd != nil {
 		h.crowds.hold(s)
 	}
 	return fits

@@ -51,6 +51,9 @@ type watcher struct {
 	slot   int               // in bucket
 	cohort *cohort           // while reading
 
+	// merging is the index of the watcher's last response in coalesce. It belongs to the stream's sender.
+	merging int
+
 	matched []mem.Buffer // scratch of dispatch: this revision's events
 }
 
