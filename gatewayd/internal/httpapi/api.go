@@ -20,13 +20,13 @@ import (
 	lockgw "go.etcd.io/etcd/server/v3/etcdserver/api/v3lock/v3lockpb/gw"
 )
 
-// newAPI maps JSON to calls on conn, streams and websockets included.
+// newAPI returns a handler that turns JSON requests, streams and WebSockets into calls on conn.
 func newAPI(c Config, conn grpc.ClientConnInterface) (http.Handler, error) {
 	mux := runtime.NewServeMux(runtime.WithMarshalerOption(runtime.MIMEWildcard, &runtime.HTTPBodyMarshaler{Marshaler: bounded{
-		Marshaler: &runtime.JSONPb{
+		Marshaler: &sharedEvents{Marshaler: &runtime.JSONPb{
 			MarshalOptions:   protojson.MarshalOptions{UseProtoNames: true},
 			UnmarshalOptions: protojson.UnmarshalOptions{DiscardUnknown: true},
-		},
+		}},
 		bytesMax: c.BodyBytesMax, objectsMax: c.BodyObjectsMax,
 	}}))
 	ctx := context.Background()
