@@ -23,7 +23,7 @@ const retryPause = 200 * time.Millisecond
 type operator struct {
 	*world
 	r *rand.Rand
-	// spare holds the machines down that are no members.
+	// spare holds the machines down that are no members, and the gateways that are not in use.
 	spare map[*machine]func()
 	// deadline is when all that the operator waits for must have happened.
 	deadline time.Time
@@ -37,7 +37,7 @@ type operator struct {
 // work runs actions until ctx ends. An action that is impossible with the settings or the members returns at once.
 func (o *operator) work(ctx context.Context) {
 	actions := some(o.r,
-		o.compact, o.defragment, o.add, o.add, o.remove, o.outdateList,
+		o.compact, o.defragment, o.add, o.add, o.remove, o.outdateList, o.scaleGateways,
 		o.wipe, o.wipe, o.wipeRunning, o.mountLate, o.rollBackOne, o.damageFile, o.failReads, o.rollBackAll, o.loseMajority,
 	)
 	for o.unnoticed = false; !o.unnoticed && ctx.Err() == nil; {
@@ -117,6 +117,25 @@ func (o *operator) defragment() {
 	m := pick(o.r, o.currentMembers()...)
 	_, err := o.client.Defragment(ctx, m.clientAddress())
 	o.journal.say("%s: defragmentation: %v", m, err)
+}
+
+// scaleGateways changes the number of separate gateways. It stops the surplus ones as SIGTERM does.
+func (o *operator) scaleGateways() { o.useGateways(o.r.IntN(len(o.gateways) + 1)) }
+
+// useGateways lets the first n separate gateways run, and stops the others.
+func (o *operator) useGateways(n int) {
+	for i, g := range o.gateways {
+		switch release := o.spare[g]; {
+		case i < n && release != nil:
+			o.journal.say("%s: is added", g)
+			release()
+			delete(o.spare, g)
+		case i >= n && release == nil:
+			o.journal.say("%s: is removed", g)
+			o.spare[g] = g.hold()
+			g.stop()
+		}
+	}
 }
 
 // outdateList gives the next starts of a member a list that lacks members, and flags that forbid a new cluster. After

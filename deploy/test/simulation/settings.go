@@ -52,7 +52,7 @@ func some[T any](r *rand.Rand, choices ...T) []T {
 
 func chooseSettings(r *rand.Rand) settings {
 	s := settings{
-		Members: pick(r, 1, 2, 3, 3, 3, 3, 3, 3, 4, 5), Gateways: pick(r, 0, 0, 1, 2), SelfHeal: r.IntN(6) > 0, Nemeses: pick(r, 1, 2, 2, 3, 3),
+		Members: pick(r, 1, 2, 3, 3, 3, 3, 3, 3, 4, 5), Gateways: pick(r, 0, 0, 1, 3), SelfHeal: r.IntN(6) > 0, Nemeses: pick(r, 1, 2, 2, 3, 3),
 		Bus: r.IntN(2) == 0, FeedFaults: pick(r, 0, 2, 20), Latency: pick(r, 200*time.Microsecond, 2*time.Millisecond, 20*time.Millisecond),
 		SyncTime:       pick(r, 0, time.Millisecond, 10*time.Millisecond, 30*time.Millisecond),
 		LogTailEntries: pick[int64](r, 0, 20, 10_000), LogLagBytes: pick[int64](r, 0, 256*kib, 512*mib),

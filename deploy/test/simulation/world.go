@@ -175,10 +175,11 @@ func (w *world) operate() {
 	}
 }
 
-// runRound runs a workload under faults, and checks it once the cluster has recovered.
+// runRound runs a workload under faults, and checks it at all members and gateways once the cluster has recovered.
 func (o *operator) runRound(round int) {
 	o.journal.say("round %d", round)
 	o.deadline = time.Now().Add(faultsLast + serviceWithin)
+	o.scaleGateways()
 	o.startWorkload(false)
 	ctx, cancel := context.WithTimeout(context.Background(), faultsLast)
 	defer cancel()
@@ -186,6 +187,7 @@ func (o *operator) runRound(round int) {
 	faults.Go(func() { o.runNemeses(ctx) })
 	o.work(ctx)
 	faults.Wait()
+	o.useGateways(len(o.gateways))
 	o.journal.say("the faults have ended")
 	o.deadline = time.Now().Add(serviceWithin)
 	time.Sleep(calmLasts)
