@@ -24,6 +24,10 @@ type scenario struct {
 	mutualTLS bool
 	// large runs the scenario only on request, on one member with space for --pod-bytes.
 	large bool
+	// proxy runs the scenario on etcd 3.7 with its gRPC proxy as well.
+	proxy bool
+	// cgroups runs the scenario only on request, because it needs root. Its targets are gateways and proxies.
+	cgroups bool
 	// membersMin is the smallest cluster on which the scenario runs. The scorecard skips it on a smaller one.
 	membersMin int
 	figures    []score
@@ -105,6 +109,10 @@ var scenarios = []scenario{
 		{workload: updateTitle, measure: "CPU, µs per update"},
 		{workload: updateTitle, measure: "memory, MiB"},
 	}},
+	{name: "fanout", proxy: true, run: runFanOutScenario, figures: fanOutFigures},
+	{name: "fleet", proxy: true, run: runFleetScenario, figures: fleetFigures},
+	{name: "capacity", proxy: true, cgroups: true, run: runCapacityScenario, figures: capacityFigures()},
+	{name: "elasticity", proxy: true, membersMin: elasticServers, run: runElasticityScenario, figures: elasticityFigures},
 	{name: "flood", membersMin: 3, run: runFloodScenario, figures: floodFigures()},
 	{name: "failover", split: true, membersMin: 3, run: runFailoverScenario, figures: []score{
 		{workload: failoverTitle, measure: "longest time without a successful put, s"},
@@ -124,7 +132,7 @@ func scenarioNames() (names []string) {
 
 func defaultScenarioNames() (names []string) {
 	for _, s := range scenarios {
-		if !s.large {
+		if !s.large && !s.cgroups {
 			names = append(names, s.name)
 		}
 	}

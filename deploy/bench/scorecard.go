@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"log/slog"
+	"math"
 	"slices"
 	"strings"
 	"time"
@@ -19,20 +20,22 @@ import (
 // scorecard is the configuration of `quartet bench scorecard`.
 type scorecard struct {
 	Clusters
-	previous  string // the program of an older Quartet, or empty
-	scenarios []string
-	rounds    int
-	duration  time.Duration
-	loadKeys  int
-	objects   int
-	podSize   string
-	podBytes  uint64 // parsed from podSize by check
+	previous      string // the program of an older Quartet, or empty
+	scenarios     []string
+	rounds        int
+	duration      time.Duration
+	loadKeys      int
+	objects       int
+	podSize       string
+	fleetWatchers int
+	podBytes      uint64 // parsed from podSize by check
 }
 
 func defaultScorecard() scorecard {
 	return scorecard{
 		Clusters:  Clusters{Members: 3, Engine: "badger", targets: "compact,split,etcd37,etcd34"},
 		scenarios: defaultScenarioNames(), rounds: 3, duration: 15 * time.Second, loadKeys: 1_000_000, objects: 50_000, podSize: "1GB",
+		fleetWatchers: 100_000,
 	}
 }
 
@@ -51,6 +54,13 @@ The size scenario runs only if --scenarios names it. It loads one member with --
 times a restart, a snapshot, a restore, a compaction and a new member's copy. Allow five times that
 size on disk. The copy lasts until the new member serves reads, which a retry in etcd can delay by 7 s.
 
+The fanout, fleet, capacity and elasticity scenarios also run on etcd 3.7 with its gRPC proxy. In fanout,
+each connection has 5 watchers of one prefix. In fleet, there are 20 watchers for each connection, and a
+fifth of the connections are JSON clients with one watcher. The capacity scenario saturates 1, 2 and 4
+gateways that have a fifth of a core each. It creates cgroups, so it needs root and runs only if
+--scenarios names it. The elasticity scenario goes from one gateway to three behind a TCP balancer,
+restarts each and goes back, under compaction.
+
 The flood scenario sends large puts and then large lists to the leader on one connection. Two quiet
 clients each make 50 conditional updates per second, and keep ten leases of 2 s alive.
 
@@ -59,7 +69,7 @@ are random, so its median needs ten rounds or more. The repair scenario restarts
 empty directory and --self-heal. It runs only on this build.
 
 Each figure of Quartet is followed by its ratio to etcd 3.7. In the rows marked †, the ratio is to
-the better of etcd 3.7 and 3.4. With the default flags the run takes about an hour.`,
+the better of etcd 3.7 and 3.4. With the default flags the run takes about 80 minutes.`,
 		Example: "  quartet bench scorecard --previous-binary old/quartet\n" +
 			"  quartet bench scorecard --scenarios put --targets compact,etcd37",
 		Args: cobra.NoArgs,
@@ -74,6 +84,7 @@ the better of etcd 3.7 and 3.4. With the default flags the run takes about an ho
 	f.IntVar(&c.loadKeys, "load-keys", c.loadKeys, "number of keys that the load scenario writes")
 	f.IntVar(&c.objects, "objects", c.objects, "number of keys in the kubernetes and pods scenarios")
 	f.StringVar(&c.podSize, "pod-bytes", c.podSize, "total size of the pods that the size scenario writes")
+	f.IntVar(&c.fleetWatchers, "fleet-watchers", c.fleetWatchers, "number of watchers in the fleet scenario; the fanout scenario has a tenth of them")
 	return cmd
 }
 
@@ -82,7 +93,8 @@ func (c *scorecard) check() (err error) {
 	if c.podBytes, err = humanize.ParseBytes(c.podSize); err != nil || c.podBytes == 0 {
 		err = fmt.Errorf("--pod-bytes %q: use a size such as 500MB or 10GB", c.podSize)
 	}
-	return errors.Join(err, positive("objects", c.objects), c.checkClusters(1, harness.Compact, harness.Split, harness.Etcd37, harness.Etcd34),
+	return errors.Join(err, positive("objects", c.objects), atLeast("fleet-watchers", c.fleetWatchers, fleetWatchersMin),
+		c.checkClusters(1, harness.Compact, harness.Split, harness.Etcd37, harness.Etcd34),
 		oneOf("scenarios", scenarioNames(), c.scenarios...), positive("rounds", c.rounds), positive("duration", c.duration), positive("load-keys", c.loadKeys))
 }
 
@@ -94,22 +106,28 @@ type contender struct {
 }
 
 func (c contender) name() string {
-	if c.column == previousColumn {
-		return string(c.kind) + ", " + previousColumn
+	if c.column == previousColumn || c.column == proxyColumn {
+		return string(c.kind) + ", " + c.column
 	}
 	return string(c.kind)
 }
 
-// The columns of Quartet's programs. Those of etcd are named by their kind.
+// The columns of Quartet's programs and of etcd 3.7 with its gRPC proxy. The other columns are named by their kind.
 const (
 	presentColumn  = "quartet"
 	previousColumn = "previous"
+	proxyColumn    = "proxy"
 )
 
 // contenders returns what a scenario runs on.
 func (c *scorecard) contenders(s scenario, bins *harness.Binaries) []contender {
-	return slices.DeleteFunc(contendersOf(c.Targets, bins, c.previous), func(who contender) bool {
-		return who.kind == harness.Split && !s.split || s.selfHeal && who.column != presentColumn
+	all := contendersOf(c.Targets, bins, c.previous)
+	if s.proxy && slices.Contains(c.Targets, harness.Etcd37) {
+		all = append(all, contender{proxyColumn, harness.Etcd37, bins})
+	}
+	return slices.DeleteFunc(all, func(who contender) bool {
+		return who.kind == harness.Split && !s.split || s.selfHeal && who.column != presentColumn ||
+			s.cgroups && !who.kind.Quartet() && who.column != proxyColumn
 	})
 }
 
@@ -138,12 +156,12 @@ type scoreLine struct {
 	values map[string]float64
 }
 
-// runScorecard returns the lines of the scenarios that have completed, also with an error.
+// runScorecard runs all scenarios, even if a contender fails one. It returns the completed rounds beside the errors.
 func runScorecard(ctx context.Context, c scorecard, log *slog.Logger) (lines []scoreLine, err error) {
 	if err := c.check(); err != nil {
 		return nil, err
 	}
-	err = c.withBinaries(func(bins *harness.Binaries) error {
+	err = c.withBinaries(func(bins *harness.Binaries) (failed error) {
 		for _, name := range c.scenarios {
 			s := scenarios[slices.Index(scenarioNames(), name)]
 			if c.Members < s.membersMin {
@@ -160,17 +178,18 @@ func runScorecard(ctx context.Context, c scorecard, log *slog.Logger) (lines []s
 				jobs = append(jobs, c.trialJob(s, who))
 			}
 			rounds, err := runJobs(ctx, &c.Clusters, log, c.rounds, jobs)
-			if err != nil {
-				return err
+			if failed = errors.Join(failed, err); ctx.Err() != nil {
+				break
 			}
 			lines = append(lines, scoreLines(s.figures, contenders, rounds)...)
 		}
-		return nil
+		return failed
 	})
 	return lines, err
 }
 
 // scoreLines reduces the rounds of each contender to one value per figure. Every line has the values of etcd.
+// A contender without a completed round has no values.
 func scoreLines(figures []score, contenders []contender, rounds [][][]float64) (lines []scoreLine) {
 	var modes []harness.Kind
 	for _, who := range contenders {
@@ -185,7 +204,7 @@ func scoreLines(figures []score, contenders []contender, rounds [][][]float64) (
 		for n, f := range figures {
 			line := scoreLine{score: f, mode: mode, values: make(map[string]float64)}
 			for i, who := range contenders {
-				if who.kind == mode || !who.kind.Quartet() {
+				if len(rounds[i]) > 0 && (who.kind == mode || !who.kind.Quartet()) {
 					line.values[who.column] = f.reduce(rounds[i], n)
 				}
 			}
@@ -221,7 +240,7 @@ func (l scoreLine) reference() float64 {
 // writeScorecard writes the lines as a Markdown table.
 func writeScorecard(w io.Writer, lines []scoreLine) error {
 	var columns []string
-	for _, column := range []string{presentColumn, previousColumn, string(harness.Etcd37), string(harness.Etcd34)} {
+	for _, column := range []string{presentColumn, previousColumn, string(harness.Etcd37), proxyColumn, string(harness.Etcd34)} {
 		if slices.ContainsFunc(lines, func(l scoreLine) bool { _, ok := l.values[column]; return ok }) {
 			columns = append(columns, column)
 		}
@@ -240,7 +259,7 @@ func writeScorecard(w io.Writer, lines []scoreLine) error {
 
 func (l scoreLine) cell(column string) string {
 	value, measured := l.values[column]
-	if !measured {
+	if !measured || math.IsNaN(value) {
 		return "–"
 	}
 	text := fmt.Sprintf("%.0f", value)

@@ -2,6 +2,8 @@ package bench
 
 import (
 	"log/slog"
+	"os"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -58,12 +60,15 @@ func TestEveryScenarioRuns(t *testing.T) {
 	tier.Long.Require(t)
 	c := defaultScorecard()
 	c.targets, c.Members, c.rounds, c.duration, c.loadKeys = "compact", 1, 1, time.Second, 1000
-	c.scenarios, c.objects, c.podSize = scenarioNames(), 1200, "5MB"
+	c.scenarios, c.objects, c.podSize, c.fleetWatchers = append(defaultScenarioNames(), "size"), 1200, "5MB", 2000
+	if os.Geteuid() == 0 {
+		c.scenarios = append(c.scenarios, "capacity")
+	}
 	lines, err := runScorecard(t.Context(), c, slog.New(slog.DiscardHandler))
 	must(t, err)
 	figures := 0
 	for _, s := range scenarios {
-		if s.membersMin <= c.Members {
+		if s.membersMin <= c.Members && slices.Contains(c.scenarios, s.name) {
 			figures += len(s.figures)
 		}
 	}
@@ -71,11 +76,25 @@ func TestEveryScenarioRuns(t *testing.T) {
 		t.Fatalf("%d lines for %d figures", len(lines), figures)
 	}
 	for _, l := range lines {
-		// An idle member may use less than one clock tick, and a tmpfs counts no written bytes.
-		mayBeZero := l.workload == "idle" || strings.HasPrefix(l.measure, "disk")
+		// An idle member may use less than one clock tick, a tmpfs counts no written bytes, and a few clients may fit
+		// into free memory.
+		mayBeZero := l.workload == "idle" || strings.HasPrefix(l.measure, "disk") || strings.HasPrefix(l.measure, "memory per") ||
+			strings.HasPrefix(l.measure, "members' CPU")
 		if value := l.values[presentColumn]; !(value > 0 || mayBeZero && value == 0) {
 			t.Errorf("%s, %s: %v", l.workload, l.measure, value)
 		}
+	}
+}
+
+func TestScalingTheGatewaysSpreadsWatchersAndCancelsNone(t *testing.T) {
+	tier.Long.Require(t)
+	c := defaultScorecard()
+	c.targets, c.scenarios, c.rounds = "compact", []string{"elasticity"}, 1
+	lines, err := runScorecard(t.Context(), c, slog.New(slog.DiscardHandler))
+	must(t, err)
+	share, canceled, wrong := lines[0].values[presentColumn], lines[1].values[presentColumn], lines[2].values[presentColumn]
+	if share > 45 || canceled != 0 || wrong != 0 {
+		t.Errorf("the largest share was %.0f %%, %v watches were canceled, and %v events were missed or repeated", share, canceled, wrong)
 	}
 }
 

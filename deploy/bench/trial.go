@@ -24,7 +24,9 @@ const (
 type trial struct {
 	*fixture
 	card *scorecard
-	err  error
+	// proxied is true if the clients reach etcd through its gRPC proxy.
+	proxied bool
+	err     error
 
 	mu struct {
 		sync.Mutex
@@ -44,7 +46,7 @@ func (c *scorecard) trialJob(s scenario, who contender) job[[]float64] {
 		}
 	}
 	return job[[]float64]{s.name + " on " + who.name(), options, func(ctx context.Context, f *fixture) ([]float64, error) {
-		t := &trial{fixture: f, card: c}
+		t := &trial{fixture: f, card: c, proxied: who.column == proxyColumn}
 		t.mu.anonPeak = make(map[string]int64)
 		f.tasks.Go(func() {
 			for clock.Sleep(ctx, memoryPollInterval) == nil {

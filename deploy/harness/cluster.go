@@ -105,7 +105,8 @@ type Cluster struct {
 
 	mu struct {
 		sync.Mutex
-		procs map[string]*process
+		procs   map[string]*process
+		cgroups []string // see LimitCPU
 	}
 }
 
@@ -390,7 +391,7 @@ func (c *Cluster) Halt(ctx context.Context) error {
 	return errors.Join(errs...)
 }
 
-// Close kills everything and removes the directory if Start made it.
+// Close kills all processes. It removes their cgroups, and the directory if Start made it.
 func (c *Cluster) Close() error {
 	var errs []error
 	ctx := context.Background()                        // bounded by exitWithin
@@ -400,6 +401,7 @@ func (c *Cluster) Close() error {
 		}
 	}
 	c.starter.close()
+	errs = append(errs, c.removeCgroups())
 	if c.own && os.Getenv("HARNESS_KEEP") == "" {
 		errs = append(errs, os.RemoveAll(c.dir))
 	}
