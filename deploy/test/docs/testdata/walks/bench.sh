@@ -3,13 +3,13 @@ mkdir -p deploy/docs
 short="--targets compact --members 1 --rounds 1 --total 20 --conns 2 --clients 2 --keys 20 --watchers 2"
 {{performance: --svg}} $short | grep '^| txn'
 grep -q '<svg' deploy/docs/figures.svg
-{{performance: bench scorecard}} --targets compact --members 1 --rounds 1 --scenarios load --load-keys 100 --duration 200ms | grep '^| bulk load'
+{{performance: cmd/quartet bench scorecard}} --targets compact --members 1 --rounds 1 --scenarios load --load-keys 100 --duration 200ms | grep '^| bulk load'
 quartet bench growth --targets compact --of keys --sizes 1000 --last 200ms --svg growth.svg | grep '^| keys'
 grep -q '<svg' growth.svg
 # These commands take long even in short form, so they are only parsed.
 quartet() { command quartet "$@" --help >/dev/null; }
-{{performance: --of watchers}}
+{{performance: fanout,fleet}}
 {{performance: bench backup}}
 {{performance: bench counts}}
-{{performance: bench gateways}}
+{{performance: --scenarios capacity}}
 {{performance: bench leases}}
