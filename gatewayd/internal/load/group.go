@@ -62,9 +62,13 @@ func sortGroups(groups []*group, m measure) {
 }
 
 // busiest returns at most limit groups that have load in a measure or receive events, with the busiest group first.
+// If the limit cuts an order by requests, the last third goes to the remaining groups with the most events.
 func busiest(groups []*group, m measure, limit int) []*group {
 	groups = slices.DeleteFunc(groups, func(g *group) bool { return g.amount[m] == 0 && g.amount[byEvents] == 0 })
 	sortGroups(groups, m)
+	if m == byRequests && len(groups) > limit {
+		slices.SortStableFunc(groups[limit-limit/3:], func(a, b *group) int { return cmp.Compare(b.amount[byEvents], a.amount[byEvents]) })
+	}
 	return groups[:min(len(groups), limit)]
 }
 

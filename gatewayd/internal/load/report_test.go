@@ -148,3 +148,13 @@ func TestClientThatOnlyWatchesIsListedByRequests(t *testing.T) {
 	})
 	wantNames(t, r.Clients, "writer:1", "many:*", "few:*")
 }
+
+func TestClientThatOnlyWatchesIsListedBesideMoreWritersThanRows(t *testing.T) {
+	r := reportOf(byRequests, 1, func(m *Meter, _ int) {
+		for _, host := range "abcdefghijkl" {
+			get(m, string(host)+":1", "k", 10)
+		}
+		Caller{m, &request.Record{Client: "watcher:1"}}.Events([]byte("k"), nil, 5, 10)
+	})
+	wantNames(t, r.Clients, "a:1", "b:1", "c:1", "d:1", "e:1", "f:1", "g:1", "watcher:*", "h:1", "i:1")
+}
