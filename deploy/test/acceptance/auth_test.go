@@ -520,6 +520,9 @@ func TestUserLife(t *testing.T) {
 		if got := put(bob); got != invalid {
 			t.Errorf("after the user was deleted: %s", got)
 		}
+		if got := outcome(second(u.auth.AuthStatus(bob, &pb.AuthStatusRequest{}))); got != invalid {
+			t.Errorf("status with the token of a deleted user: %s", got)
+		}
 		status, err := u.auth.AuthStatus(slowContext(t), &pb.AuthStatusRequest{})
 		if err != nil || !status.Enabled || status.AuthRevision != 16 {
 			t.Errorf("status %v, %v", status, err)

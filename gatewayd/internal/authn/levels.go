@@ -50,7 +50,7 @@ var levels = map[string]level{
 	"/etcdserverpb.Maintenance/MoveLeader": admin,
 	"/etcdserverpb.Maintenance/Downgrade":  admin,
 
-	"/etcdserverpb.Auth/AuthStatus":   open,
+	"/etcdserverpb.Auth/AuthStatus":   state, // needs no token, but refuses an invalid one
 	"/etcdserverpb.Auth/Authenticate": open,
 
 	// These look at the latest state by themselves.
