@@ -51,17 +51,21 @@ func (u *Undo) write(ctx context.Context, batch []change) error {
 	}
 	err := u.commit(ctx, batch)
 	half, leaseGone := len(batch)/2, errors.Is(err, rpctypes.ErrLeaseNotFound)
+	// A put with a lease needs the permission to write every key of that lease, also those outside the prefix.
+	leaseDenied := errors.Is(err, rpctypes.ErrPermissionDenied) && slices.ContainsFunc(batch, func(c change) bool { return c.Lease != 0 })
 	switch {
 	case err == nil:
 		return nil
 	case errors.Is(err, rpctypes.ErrTooManyOps) && half > 0:
 		u.batchOps = min(u.batchOps, half)
-	case !leaseGone && !isTooLarge(err) && !errors.Is(err, errConflict):
+	case !leaseGone && !leaseDenied && !isTooLarge(err) && !errors.Is(err, errConflict):
 		return fmt.Errorf("write the batch that begins at %q: %w", batch[0].Key, err)
 	case half > 0:
 	case leaseGone:
 		batch[0].Action = skip
 		return u.list(batch[0])
+	case leaseDenied:
+		return u.fail(batch[0].Key, fmt.Sprintf("permission denied; the user must be able to write every key of lease %x", batch[0].Lease))
 	case isTooLarge(err):
 		return u.fail(batch[0].Key, tooLarge)
 	default:

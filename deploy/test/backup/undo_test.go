@@ -63,6 +63,53 @@ func TestUndoCommand(t *testing.T) {
 	})
 }
 
+func TestUndoContinuesPastLeasesThatTheUserMayNotUse(t *testing.T) {
+	onEachSource(t, func(f *fixture) {
+		leases := map[string]clientv3.LeaseID{}
+		for key, sharedWith := range map[string]string{"p1": "hidden", "p2": "readable", "p3": "p3"} {
+			granted, err := f.client.Grant(f.ctx, 600)
+			f.must(err)
+			leases[key] = granted.ID
+			f.ok(f.client.Put(f.ctx, sharedWith, "", clientv3.WithLease(granted.ID)))
+		}
+		for _, name := range []string{"root", "shop"} {
+			f.ok(f.client.UserAdd(f.ctx, name, "pw"))
+			f.ok(f.client.RoleAdd(f.ctx, name))
+			f.ok(f.client.UserGrantRole(f.ctx, name, name))
+		}
+		f.ok(f.client.RoleGrantPermission(f.ctx, "shop", "p", "q", clientv3.PermissionType(clientv3.PermReadWrite)))
+		f.ok(f.client.RoleGrantPermission(f.ctx, "shop", "readable", "", clientv3.PermissionType(clientv3.PermRead)))
+		f.ok(f.client.AuthEnable(f.ctx))
+		client, err := clientv3.New(clientConfig(f.source, "shop", "pw"))
+		f.must(err)
+		defer client.Close()
+		state := func(each func(*mvccpb.KeyValue) error) (err error) {
+			for i := 0; i < 5 && err == nil; i++ {
+				key := fmt.Sprint("p", i)
+				err = each(&mvccpb.KeyValue{Key: []byte(key), Value: []byte("old"), Lease: int64(leases[key])})
+			}
+			return err
+		}
+		var out strings.Builder
+		u, err := undo.Begin(f.ctx, client, "p", &out)
+		f.must(err)
+		defer u.Close()
+		f.ok(u.Plan(f.ctx, state, f.t.TempDir()))
+		if err := u.Apply(f.ctx, state); err == nil || strings.Count(out.String(), "permission denied") != 2 {
+			f.t.Errorf("got %v, want 2 denied keys:\n%s", err, &out)
+		}
+		resp, err := client.Get(f.ctx, "p", clientv3.WithPrefix())
+		f.must(err)
+		var got []byte
+		for _, kv := range resp.Kvs {
+			got = fmt.Appendf(got, "%s=%s ", kv.Key, kv.Value)
+		}
+		if string(got) != "p0=old p3=old p4=old " {
+			f.t.Errorf("the prefix holds %s", got)
+		}
+	})
+}
+
 func TestUndoWithConflictsAndLostResponses(t *testing.T) {
 	onEachSource(t, func(f *fixture) {
 		config, lose := clientConfig(f.source, "", ""), false
