@@ -27,6 +27,7 @@ import (
 
 	"github.com/quartet-kv/quartet/services/dial"
 	"github.com/quartet-kv/quartet/services/internal/mtls"
+	"github.com/quartet-kv/quartet/services/keytext"
 	"github.com/quartet-kv/quartet/services/settings"
 	"github.com/quartet-kv/quartet/services/socket"
 	"github.com/quartet-kv/quartet/services/trace"
@@ -143,7 +144,7 @@ SIGHUP reloads the log level from that file.`,
 func Main(cmd *cobra.Command) {
 	if err := cmd.Execute(); err != nil {
 		if _, logged := errors.AsType[LoggedError](err); !logged {
-			fmt.Fprintf(os.Stderr, "%s: %v\n", cmd.Name(), err)
+			fmt.Fprintf(os.Stderr, "%s: %s\n", cmd.Name(), keytext.HidePasswords(err.Error()))
 		}
 		os.Exit(1)
 	}

@@ -14,6 +14,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/quartet-kv/quartet/services/internal/etcdlog"
+	"github.com/quartet-kv/quartet/services/keytext"
 )
 
 // The log formats.
@@ -70,13 +71,15 @@ func (f *LogFlags) Validate() error {
 // Text reports whether the format is LogText.
 func (f *LogFlags) Text() bool { return f.Format == "" || f.Format == LogText }
 
-// New returns a logger that writes each record to out in one call. The flags must be valid.
+// New returns a logger that writes each record to out in one call, without the passwords of URLs. The flags must be
+// valid.
 //
 // Until ctx ends, every SIGHUP sets the level that readLevel returns. If readLevel is nil, SIGHUP ends the process.
 func (f *LogFlags) New(ctx context.Context, out io.Writer, readLevel func() (string, error)) *slog.Logger {
 	level := new(slog.LevelVar)
 	initial, _ := parseLevel(f.Level)
 	level.Set(initial)
+	out = passwordFilter{out}
 	var log *slog.Logger
 	switch {
 	case f.Text():
@@ -92,6 +95,17 @@ func (f *LogFlags) New(ctx context.Context, out io.Writer, readLevel func() (str
 		go reloadLevel(ctx, hangup, log, level, readLevel)
 	}
 	return log
+}
+
+// passwordFilter hides the passwords of the URLs in each record. Peer URLs can have passwords, and appear in
+// the errors of many packages and libraries.
+type passwordFilter struct{ out io.Writer }
+
+func (f passwordFilter) Write(record []byte) (int, error) {
+	if _, err := io.WriteString(f.out, keytext.HidePasswords(string(record))); err != nil {
+		return 0, err
+	}
+	return len(record), nil
 }
 
 // Run calls serve with a queued logger on standard error, which also receives the output of libraries. Unless

@@ -37,6 +37,17 @@ func TestLogFormats(t *testing.T) {
 	}
 }
 
+func TestLogsHidePasswordsInURLs(t *testing.T) {
+	for _, format := range []string{"json", "console", "text"} {
+		var out strings.Builder
+		logger := (&daemon.LogFlags{Format: format}).New(t.Context(), &out, nil).With("url", "http://a:secret@h:1")
+		logger.Warn("dial http://b:secret@h:1", "err", errors.New(`parse "http://c:secret@h:1"`), "urls", []string{"http://d:secret@h:1"})
+		if strings.Contains(out.String(), "secret") || strings.Count(out.String(), ":xxxxx@h:1") != 4 {
+			t.Errorf("%s: got %s", format, &out)
+		}
+	}
+}
+
 func TestLibrariesLogThroughTheDefaultLog(t *testing.T) {
 	var out strings.Builder
 	defer slog.SetDefault(slog.Default())

@@ -151,13 +151,13 @@ func (l *link) connect(ctx context.Context, slot string) (net.Conn, error) {
 		return conn, nil
 	}
 	warn := func(err error) {
-		l.warnings.Log(l.log, "TLS handshake with a peer failed; retrying", u.String(), err)
+		l.warnings.Log(l.log, "TLS handshake with a peer failed; retrying", u.Redacted(), err)
 	}
 	secure, err := l.handshake(ctx, conn, cmp.Or(u.Hostname(), "localhost"))
 	if err != nil {
 		warn(err)
 		conn.Close()
-		return nil, fmt.Errorf("TLS handshake with %s: %w", u, err)
+		return nil, fmt.Errorf("TLS handshake with %s: %w", u.Redacted(), err)
 	}
 	return &alertConn{Conn: secure, warn: warn}, nil
 }

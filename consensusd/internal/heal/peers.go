@@ -17,6 +17,7 @@ import (
 	"github.com/quartet-kv/quartet/proto/consensuspb"
 	"github.com/quartet-kv/quartet/services/dial"
 	"github.com/quartet-kv/quartet/services/errs"
+	"github.com/quartet-kv/quartet/services/keytext"
 )
 
 const (
@@ -144,9 +145,11 @@ func (p *Peers) CheckCaller(ctx context.Context, r *consensuspb.AdmitRequest) er
 	}
 	switch found, err := consensuspb.NewRecoveryClient(conn).Inquire(ctx, &consensuspb.InquireRequest{}); {
 	case err != nil:
-		return status.Errorf(codes.FailedPrecondition, "the leader cannot reach this member at %s: %s", r.Member.PeerUrls[0], status.Convert(err).Message())
+		return status.Errorf(codes.FailedPrecondition, "the leader cannot reach this member at %s: %s",
+			keytext.HidePassword(r.Member.PeerUrls[0]), status.Convert(err).Message())
 	case found.Process != r.Process:
-		return status.Errorf(codes.FailedPrecondition, "another process has the peer URL %s, and still responds", r.Member.PeerUrls[0])
+		return status.Errorf(codes.FailedPrecondition, "another process has the peer URL %s, and still responds",
+			keytext.HidePassword(r.Member.PeerUrls[0]))
 	}
 	return nil
 }

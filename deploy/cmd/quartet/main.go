@@ -18,6 +18,7 @@ import (
 	"github.com/quartet-kv/quartet/deploy/etcdflags"
 	"github.com/quartet-kv/quartet/services/daemon"
 	"github.com/quartet-kv/quartet/services/errs"
+	"github.com/quartet-kv/quartet/services/keytext"
 	"github.com/quartet-kv/quartet/services/version"
 )
 
@@ -31,7 +32,7 @@ func main() {
 	root.SetArgs(args)
 	cmd, err := root.ExecuteC()
 	if _, logged := errors.AsType[daemon.LoggedError](err); err != nil && !logged {
-		fmt.Fprintf(os.Stderr, "%s: %v\n", root.Name(), withHint(cmd, args, err))
+		fmt.Fprintf(os.Stderr, "%s: %s\n", root.Name(), keytext.HidePasswords(withHint(cmd, args, err).Error()))
 	}
 	os.Exit(exitCode(cmd, err))
 }

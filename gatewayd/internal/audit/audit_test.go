@@ -54,6 +54,22 @@ func TestATornLineIsEndedAndARotationIsFollowed(t *testing.T) {
 	expectLines(t, path, "after")
 }
 
+func TestPasswordsInPeerURLsAreHidden(t *testing.T) {
+	for url, want := range map[string]string{
+		"http://user:secret@host:2380":          "http://user:xxxxx@host:2380",
+		"http://user:a b/\"@://#secret@host:80": "http://user:xxxxx@host:80",
+		"user:secret@host:2380":                 "user:xxxxx@host:2380",
+		"http://user@host:2380":                 "http://user@host:2380",
+		"http://host:2380":                      "http://host:2380",
+	} {
+		added, _ := describe(&request.Record{Request: &pb.MemberAddRequest{PeerURLs: []string{url}}})
+		updated, _ := describe(&request.Record{Request: &pb.MemberUpdateRequest{PeerURLs: []string{url}}})
+		if added.PeerURLs[0] != want || updated.PeerURLs[0] != want {
+			t.Errorf("%s is logged as %s and %s, want %s", url, added.PeerURLs, updated.PeerURLs, want)
+		}
+	}
+}
+
 func TestLossesOnAFullDiskAreReported(t *testing.T) {
 	if _, err := os.Stat("/dev/full"); err != nil {
 		t.Skip(err)

@@ -236,7 +236,7 @@ func (e *entry) describeOther(r *request.Record) bool {
 		e.Member = strconv.FormatUint(member, 16)
 	}
 	for _, url := range urls[:min(len(urls), peerURLsMax)] {
-		e.PeerURLs = append(e.PeerURLs, text(url))
+		e.PeerURLs = append(e.PeerURLs, text(keytext.HidePassword(url)))
 	}
 	return true
 }

@@ -18,6 +18,7 @@ import (
 	"github.com/quartet-kv/quartet/proto/leasepb"
 	"github.com/quartet-kv/quartet/proto/storepb"
 	"github.com/quartet-kv/quartet/services/cluster"
+	"github.com/quartet-kv/quartet/services/keytext"
 )
 
 // askMax is how long a daemon may take to answer.
@@ -147,8 +148,12 @@ func isFurther(a, b *storepb.Status) bool {
 }
 
 func member(m *consensuspb.Member, a answers) *gatewaypb.Member {
+	var urls []string
+	for _, url := range m.PeerUrls {
+		urls = append(urls, keytext.HidePassword(url))
+	}
 	return &gatewaypb.Member{
-		Id: hex(m.Id), Name: m.Name, PeerUrls: m.PeerUrls, Release: m.Release,
+		Id: hex(m.Id), Name: m.Name, PeerUrls: urls, Release: m.Release,
 		Term: a.ordered.GetTerm(), Commit: a.ordered.GetCommit(), Applied: a.kept.GetApplied().GetIndex(),
 		LogEntries: a.ordered.GetLast() - min(a.ordered.GetFirst(), a.ordered.GetLast()),
 		Engine:     a.kept.GetEngine(), LiveBytes: a.kept.GetLiveBytes(), DataBytes: a.kept.GetDataBytes(), DiskBytes: a.kept.GetDiskBytes(),
@@ -175,7 +180,7 @@ func role(m *consensuspb.Member, leader uint64) string {
 func trouble(m *consensuspb.Member, a answers) string {
 	switch {
 	case a.inquiry.GetWaits() != "":
-		return "consensusd is waiting: " + oneLine(a.inquiry.Waits)
+		return "consensusd is waiting: " + keytext.HidePasswords(oneLine(a.inquiry.Waits))
 	case m.Log == 0:
 		return ""
 	case a.ordered == nil && a.kept == nil && a.lent == nil:
