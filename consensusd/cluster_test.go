@@ -107,6 +107,12 @@ func (c *cluster) grow() *member {
 		_, err := c.leader().operator().AddMember(c.ctx, &consensuspb.AddMemberRequest{PeerUrls: []string{addr}, Time: 1})
 		return err == nil
 	})
+	return c.join(addr)
+}
+
+// join starts a member that has been added.
+func (c *cluster) join(addr string) *member {
+	c.t.Helper()
 	cfg := c.members[0].cfg
 	cfg.Name, cfg.DataDir, cfg.Join = addr, c.t.TempDir(), true
 	cfg.Members = append(slices.Clip(cfg.Members), consensusd.Member{Name: addr, PeerURLs: []string{addr}})

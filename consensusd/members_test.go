@@ -1,11 +1,16 @@
 package consensusd_test
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"slices"
 	"strings"
 	"testing"
+	"testing/synctest"
+	"time"
+
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 
 	"github.com/quartet-kv/quartet/consensusd"
 	"github.com/quartet-kv/quartet/proto/consensuspb"
@@ -62,6 +67,33 @@ func TestClusterGrowsAndShrinks(t *testing.T) {
 	if st := c.leader().status(); len(st.Members) != 3 || !slices.Equal(st.Removed, []uint64{id}) {
 		t.Errorf("membership is %v", st)
 	}
+}
+
+func TestPromotionWaitsBrieflyForTheLearner(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t, 1)
+		leader := c.leader().operator()
+		added, err := leader.AddMember(c.ctx, &consensuspb.AddMemberRequest{PeerUrls: []string{"m2"}, Learner: true})
+		if err != nil {
+			t.Fatal(err)
+		}
+		promote := func(timeout time.Duration) error {
+			ctx, cancel := context.WithTimeout(c.ctx, timeout)
+			defer cancel()
+			_, err := leader.PromoteMember(ctx, &consensuspb.PromoteMemberRequest{Id: added.Id})
+			return err
+		}
+		for _, timeout := range []time.Duration{time.Second / 2, time.Minute} {
+			start := time.Now()
+			if err := promote(timeout); !errors.Is(err, rpctypes.ErrGRPCLearnerNotReady) || time.Since(start) > 2*time.Second {
+				t.Errorf("before the learner's start, with a timeout of %v: %v after %v", timeout, err, time.Since(start))
+			}
+		}
+		c.join("m2")
+		if err := promote(time.Minute); err != nil {
+			t.Errorf("right after the learner's start: %v", err)
+		}
+	})
 }
 
 // What a member acknowledged is gone with its log; it must not vote as if it

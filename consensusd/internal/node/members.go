@@ -2,6 +2,7 @@ package node
 
 import (
 	"context"
+	"errors"
 	"slices"
 	"time"
 
@@ -13,6 +14,13 @@ import (
 	"github.com/quartet-kv/quartet/proto/consensuspb"
 	"github.com/quartet-kv/quartet/services/clock"
 	"github.com/quartet-kv/quartet/services/errs"
+)
+
+const (
+	// promoteWaitMax is how long a requested promotion waits for the learner to become ready.
+	promoteWaitMax = 2 * time.Second
+	// promoteRetryInterval is the pause between two checks of that learner.
+	promoteRetryInterval = 20 * time.Millisecond
 )
 
 // AddMember adds a member that has not started yet, and returns the membership
@@ -27,10 +35,24 @@ func (n *Node) UpdateMember(ctx context.Context, id uint64, peerURLs []string) (
 	return n.changeMembers(ctx, n.relocation(id, peerURLs))
 }
 
-// PromoteMember makes a voter of a learner. With again set the member may be one
-// already.
+// PromoteMember makes a learner a voter. If again is set, the member may already be a voter.
+//
+// The leader learns of a learner's start and of its store some heartbeats after the learner has begun to serve. So
+// PromoteMember refuses a learner as not ready only after promoteWaitMax, or after half of the caller's time.
 func (n *Node) PromoteMember(ctx context.Context, id uint64, again bool) (membership.State, error) {
-	return n.changeMembers(ctx, n.promotion(id, again))
+	wait := promoteWaitMax
+	if deadline, ok := ctx.Deadline(); ok {
+		wait = min(wait, time.Until(deadline)/2)
+	}
+	for end := time.Now().Add(wait); ; again = true { // the learner may be promoted automatically during the wait
+		state, err := n.changeMembers(ctx, n.promotion(id, again))
+		if !errors.Is(err, rpctypes.ErrGRPCLearnerNotReady) || !time.Now().Before(end) {
+			return state, err
+		}
+		if err := clock.Sleep(ctx, min(promoteRetryInterval, time.Until(end))); err != nil {
+			return membership.State{}, err
+		}
+	}
 }
 
 // RemoveMember removes a member for good. A leader that is asked to remove
