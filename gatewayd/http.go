@@ -4,18 +4,20 @@ import (
 	"log"
 	"math"
 	"net/http"
-	"strings"
 	"time"
 
 	"github.com/quartet-kv/quartet/gatewayd/internal/console"
 	"github.com/quartet-kv/quartet/gatewayd/internal/listener"
 )
 
-// Timeouts of the HTTP servers.
+// apiHeaderMax is how long a client of the etcd API may take to send a request's header. As in etcd, that is the only timeout.
+const apiHeaderMax = 5 * time.Minute
+
+// Timeouts of the HTTP servers for metrics, the console and a gateway that is not ready.
 const (
 	// headerMax is how long a client may take to send a request's header.
 	headerMax = 30 * time.Second
-	// bodyMax is how long a client may take to send a request's body, unless the request is a stream.
+	// bodyMax is how long a client may take to send a request's body.
 	bodyMax = 30 * time.Second
 	// idleMax is how long a connection may stay open between requests.
 	idleMax = 5 * time.Minute
@@ -38,25 +40,24 @@ func (h httpHandlers) attach(fronts []*front, c Config) {
 		case f.console:
 			f.web = newHTTPServer(h.console)
 		default:
-			f.web = newHTTPServer(h.api)
+			f.web = newAPIServer(h.api, c)
 		}
-		if f.secure && f.grpc {
-			f.relayGRPC(c)
+		if f.sharesTLS() {
+			f.port.Relay(f.web) // a gRPC client that offers HTTP/1.1 in its handshake is connected to the HTTP server
 		}
 	}
 }
 
-// relayGRPC lets the HTTP server of a TLS listener accept gRPC calls. A gRPC client that offers HTTP/1.1 in its
-// handshake is connected to the HTTP server.
-func (f *front) relayGRPC(c Config) {
-	f.web.HTTP2 = &http.HTTP2Config{
-		MaxConcurrentStreams:          int(min(c.ConcurrentStreamsMax, math.MaxInt32)),
-		MaxReceiveBufferPerStream:     streamWindowBytes,
-		MaxReceiveBufferPerConnection: connectionWindowBytes,
-		SendPingTimeout:               c.KeepaliveInterval,
-		PingTimeout:                   c.KeepaliveTimeout,
+// newAPIServer returns the HTTP server of a client listener. It has the limits of etcd's.
+func newAPIServer(h http.Handler, c Config) *http.Server {
+	return &http.Server{
+		Handler: h, ReadHeaderTimeout: apiHeaderMax, ConnContext: listener.WithClientAddress, ErrorLog: log.New(discard{}, "", 0),
+		HTTP2: &http.HTTP2Config{
+			MaxConcurrentStreams:          int(min(c.ConcurrentStreamsMax, math.MaxInt32)),
+			MaxReceiveBufferPerStream:     streamWindowBytes,
+			MaxReceiveBufferPerConnection: connectionWindowBytes,
+		},
 	}
-	f.port.Relay(f.web)
 }
 
 func newHTTPServer(h http.Handler) *http.Server {
@@ -67,11 +68,10 @@ func newHTTPServer(h http.Handler) *http.Server {
 }
 
 // withBodyDeadline limits the time to read a request's body. net/http lifts the deadline at the end of the
-// body, so a response may take any time, as a lock requires.
+// body, so a response may take any time.
 func withBodyDeadline(h http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		streams := strings.HasSuffix(r.URL.Path, "/watch") || strings.HasSuffix(r.URL.Path, "/lease/keepalive")
-		if r.ContentLength != 0 && !streams {
+		if r.ContentLength != 0 {
 			_ = http.NewResponseController(w).SetReadDeadline(time.Now().Add(bodyMax)) // a broken connection fails to read
 		}
 		h.ServeHTTP(w, r)

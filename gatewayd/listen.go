@@ -14,6 +14,7 @@ import (
 
 	"github.com/spf13/pflag"
 	"go.uber.org/zap"
+	"google.golang.org/grpc"
 
 	"go.etcd.io/etcd/client/pkg/v3/tlsutil"
 	"go.etcd.io/etcd/client/pkg/v3/transport"
@@ -121,9 +122,13 @@ type front struct {
 	console bool
 	port    *listener.Port
 	web     *http.Server // nil without http
+	server  *grpc.Server // nil without grpc
 	// accepted is nil until the port runs. It waits until the listener is closed, and returns the port's error.
 	accepted func() error
 }
+
+// sharesTLS reports whether the listener serves both gRPC and HTTP over TLS.
+func (f *front) sharesTLS() bool { return f.secure && f.grpc && f.http }
 
 // clientConns returns the number of connections to the etcd API.
 func clientConns(fronts []*front) (n int64) {

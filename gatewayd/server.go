@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"google.golang.org/grpc"
+	_ "google.golang.org/grpc/encoding/gzip" // etcd accepts compressed requests
 	"google.golang.org/grpc/health"
 	"google.golang.org/grpc/keepalive"
 
@@ -26,22 +27,23 @@ const (
 	// its stack first, which is a tenth of what a get costs; calls beyond them get one.
 	streamWorkers = 512
 
-	// metadataBytesMax is what a stream may hold beside its messages; gRPC would allow 16 MiB.
-	metadataBytesMax = 64 << 10
+	// metadataBytesMax limits the headers of a call.
+	metadataBytesMax = 16 << 20
 
 	bufferBytes = 32 << 10
 	// A client may have so much under way that was not read. The windows are fixed: gRPC
 	// else finds its own by a ping behind every request.
 	streamWindowBytes     = 1 << 20
 	connectionWindowBytes = 2 << 20
-	// greetingMax is how long a connection may take for the rest of HTTP/2's greeting,
-	// which clients send at once; gRPC would hold a slow one for two minutes.
-	greetingMax = 10 * time.Second
+	// greetingMax is how long a connection may take for the HTTP/2 handshake.
+	greetingMax = 2 * time.Minute
 	// stopGrace is how long calls under way may take to end when the gateway
 	// stops.
 	stopGrace = time.Second
 )
 
+// newServer returns a gRPC server whose limits are no stricter than etcd's. Unlike etcd, it permits pings on a connection
+// without streams, which jetcd and dotnet-etcd send by default.
 func newServer(c Config, e *rpc.Edge, serverCodec codec.Codec, workers uint32) *grpc.Server {
 	return grpc.NewServer(
 		grpc.Creds(listener.Credentials()),
@@ -54,13 +56,36 @@ func newServer(c Config, e *rpc.Edge, serverCodec codec.Codec, workers uint32) *
 		grpc.MaxSendMsgSize(responseBytesMax),
 		grpc.MaxHeaderListSize(metadataBytesMax),
 		grpc.MaxConcurrentStreams(c.ConcurrentStreamsMax),
-		grpc.KeepaliveEnforcementPolicy(keepalive.EnforcementPolicy{MinTime: c.PingIntervalMin}),
+		grpc.KeepaliveEnforcementPolicy(keepalive.EnforcementPolicy{MinTime: c.PingIntervalMin, PermitWithoutStream: true}),
 		grpc.KeepaliveParams(keepalive.ServerParameters{Time: c.KeepaliveInterval, Timeout: c.KeepaliveTimeout, MaxConnectionAge: c.ConnectionAgeMax}),
 		grpc.ReadBufferSize(bufferBytes),
 		grpc.WriteBufferSize(bufferBytes),
 		grpc.StaticStreamWindowSize(streamWindowBytes),
 		grpc.StaticConnWindowSize(connectionWindowBytes),
 	)
+}
+
+// attachServers gives a gRPC server to each listener that serves gRPC, and returns the servers.
+//
+// etcd serves a TLS port that gRPC shares with HTTP through net/http, where its --grpc-keepalive flags have no effect.
+// Such listeners therefore get a server that accepts pings at any rate and sends none.
+func attachServers(fronts []*front, c Config, e *rpc.Edge, serverCodec codec.Codec) (all servers) {
+	byKind := make(map[bool]*grpc.Server)
+	for _, f := range fronts {
+		if !f.grpc {
+			continue
+		}
+		shared, config := f.sharesTLS(), c
+		if shared {
+			config.PingIntervalMin, config.KeepaliveInterval = -1, math.MaxInt64 // 0 would select gRPC's defaults
+		}
+		if byKind[shared] == nil {
+			byKind[shared] = newServer(config, e, serverCodec, streamWorkers)
+			all = append(all, byKind[shared])
+		}
+		f.server = byKind[shared]
+	}
+	return all
 }
 
 // servers have the same services.
@@ -73,10 +98,19 @@ func (all servers) RegisterService(desc *grpc.ServiceDesc, service any) {
 	}
 }
 
+// each calls f for all servers concurrently, and waits for the calls.
+func (all servers) each(f func(*grpc.Server)) {
+	var calls sync.WaitGroup
+	for _, s := range all {
+		calls.Go(func() { f(s) })
+	}
+	calls.Wait()
+}
+
 // clientServer runs the gRPC and HTTP servers on the gateway's listeners.
 type clientServer struct {
 	fronts   []*front
-	grpc     *grpc.Server
+	grpc     servers
 	loopback *loopback
 	edge     *rpc.Edge
 	health   *health.Server
@@ -102,7 +136,9 @@ func (s *clientServer) run(ctx context.Context) error {
 		front.accept()
 		context.AfterFunc(portsCtx, func() { _ = front.Close() })
 		accepting.Go(func() { failed <- fmt.Errorf("accept clients on %s: %w", front.Addr(), front.accepted()) })
-		accepting.Go(func() { s.grpc.Serve(front.port.GRPC) }) // ends when the server stops
+		if front.server != nil {
+			accepting.Go(func() { front.server.Serve(front.port.GRPC) }) // ends when the server stops
+		}
 		if front.web != nil {
 			accepting.Go(func() { front.web.Serve(front.port.HTTP) })
 		}
@@ -112,7 +148,7 @@ func (s *clientServer) run(ctx context.Context) error {
 	select {
 	case err := <-failed:
 		if ctx.Err() == nil {
-			s.grpc.Stop()
+			s.grpc.each((*grpc.Server).Stop)
 			s.stopHTTP(ctx)
 			return err
 		}
@@ -130,9 +166,9 @@ func (s *clientServer) stop() {
 	defer cancel()
 	s.stopHTTP(grace)
 	defer s.loopback.conn.Close() // locks need it to the end
-	stop := context.AfterFunc(grace, func() { s.loopback.conn.Close(); s.grpc.Stop() })
+	stop := context.AfterFunc(grace, func() { s.loopback.conn.Close(); s.grpc.each((*grpc.Server).Stop) })
 	defer stop()
-	s.grpc.GracefulStop()
+	s.grpc.each((*grpc.Server).GracefulStop)
 }
 
 // stopHTTP waits for HTTP requests in flight, and closes their connections when ctx ends.

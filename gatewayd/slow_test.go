@@ -21,18 +21,16 @@ import (
 	"github.com/quartet-kv/quartet/services/clock"
 )
 
-// TestSlowClientsAreSentAway: who says nothing, or goes on with a greeting that never
-// ends, is closed in time. The clock is the test's.
+// TestSlowClientsAreSentAway checks the timeouts of the gRPC handshake and of the HTTP server for metrics and the console.
 func TestSlowClientsAreSentAway(t *testing.T) {
 	for name, c := range map[string]struct {
 		first  string // at once
 		says   string // byte by byte, the last one for ever
 		within time.Duration
 	}{
-		"silence":             {"", "", 10 * time.Second},
-		"an HTTP/2 preface":   {"", http2.ClientPreface + "\x00", 20 * time.Second},
+		"an HTTP/2 preface":   {"", http2.ClientPreface + "\x00", greetingMax + 10*time.Second},
 		"an HTTP/1.1 request": {"", "GET / HTTP/1.1\r\nA: a", 40 * time.Second},
-		"a body":              {"POST /v3/kv/put HTTP/1.1\r\nHost: a\r\nContent-Length: 1000\r\n\r\n", " ", 40 * time.Second},
+		"a body":              {"POST /metrics HTTP/1.1\r\nHost: a\r\nContent-Length: 1000\r\n\r\n", " ", 40 * time.Second},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -46,7 +44,7 @@ func TestSlowClientsAreSentAway(t *testing.T) {
 
 // speakSlowly returns how long the servers behind a port put up with it.
 func speakSlowly(t *testing.T, first, says string) time.Duration {
-	const bytePause = 4 * time.Second // three tell the protocol just in time
+	const bytePause = 4 * time.Second
 	l := bufconn.Listen(bufferBytes)
 	p := listener.New(l, listener.Config{Plain: true})
 	g, h := newServer(DefaultConfig(), &rpc.Edge{}, codec.NewCodec(), 0), newHTTPServer(http.NotFoundHandler())

@@ -102,15 +102,15 @@ func wire(c Config, d Deps, directory *cluster.Directory, fronts []*front, selec
 	}
 	monitor := newGRPCHealth(b.indexes, c, d.Log)
 	server := &clientServer{
-		fronts: fronts, grpc: newServer(c, edge, serverCodec, streamWorkers), loopback: self,
+		fronts: fronts, grpc: attachServers(fronts, c, edge, serverCodec), loopback: self,
 		edge: edge, health: monitor.server, waitRegistered: registration.Wait,
 	}
 	server.auth = newInitialAuth(c, d, fronts, s.auth)
-	both := servers{server.grpc, self.server}
+	both := append(servers{self.server}, server.grpc...)
 	registerServices(both, s)
 	locks.Register(both, locks.Deps{Conn: self.conn, Identity: s.auth.Pass, UntilStop: edge.UntilStop})
 	healthpb.RegisterHealthServer(both, monitor.server)
-	calls.Expect(server.grpc.GetServiceInfo())
+	calls.Expect(self.server.GetServiceInfo())
 
 	probe := readProbe{edge: edge, index: b.indexes, reader: b.reader}
 	checks := &httpHealth{directory: directory, member: binding.Member, configured: c.Member, probe: probe, metrics: newHealthMetrics(d.Metrics)}

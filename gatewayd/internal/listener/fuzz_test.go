@@ -6,6 +6,7 @@ import (
 	"io"
 	"net"
 	"testing"
+	"time"
 
 	"google.golang.org/grpc/test/bufconn"
 )
@@ -19,6 +20,7 @@ type said struct {
 
 func (s said) Read(b []byte) (int, error)  { return s.Reader.Read(b) }
 func (s said) Write(b []byte) (int, error) { return s.Writer.Write(b) }
+func (said) SetDeadline(time.Time) error   { return nil }
 
 // FuzzFirstBytes: whatever a client begins with leads to the server that it is for,
 // which gets all of it, or is refused.

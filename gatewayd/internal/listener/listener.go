@@ -5,8 +5,9 @@
 // whichever version is negotiated. A client that offers only HTTP/2 is classified by its first frames (http2.go), so
 // that gRPC libraries get gRPC's own transport. The HTTP server relays the gRPC calls that it receives (relay.go).
 //
-// Each new connection is classified on its own goroutine and within arrivalMax, so a silent client delays no other
-// client. At most arrivalsMax connections wait to be classified.
+// Each new connection is classified on its own goroutine, so a silent client delays no other client. At most
+// arrivalsMax connections wait to be classified. As in etcd, a port that accepts plain connections waits for their
+// first bytes without a timeout, because a client may connect long before its first call.
 package listener
 
 import (
@@ -26,11 +27,11 @@ import (
 )
 
 const (
-	// arrivalMax is how long a connection may take until it has said what it is:
-	// etcd's bound on a TLS handshake.
-	arrivalMax = 10 * time.Second
-	// arrivalsMax is how many may be about to say so. One more closes the oldest: a
-	// client speaks at once, so those that wait longest have nothing to say.
+	// handshakeMax limits the TLS handshake and the classification that follows it. It is etcd's limit on a port
+	// that serves only gRPC.
+	handshakeMax = 2 * time.Minute
+	// arrivalsMax limits the unclassified connections. Such a connection is closed when this many others have
+	// arrived after it.
 	arrivalsMax = 10_000
 	// holdMax is how long a connection waits for a server that has not started. gRPC clients give up earlier.
 	holdMax = 30 * time.Second
@@ -127,9 +128,6 @@ func (p *Port) Run(ctx context.Context) error {
 
 // arrive classifies a connection, and reports whether a server has accepted it.
 func (p *Port) arrive(ctx context.Context, conn net.Conn) bool {
-	if err := conn.SetDeadline(time.Now().Add(arrivalMax)); err != nil {
-		return false
-	}
 	stop := context.AfterFunc(ctx, func() { conn.Close() })
 	found, line := p.recognize(ctx, conn)
 	if !stop() || line == nil || conn.SetDeadline(time.Time{}) != nil {
@@ -167,6 +165,9 @@ func (p *Port) recognize(ctx context.Context, conn net.Conn) (net.Conn, *Line) {
 }
 
 func (p *Port) handshake(ctx context.Context, a *arrival) (net.Conn, *Line) {
+	if err := a.SetDeadline(time.Now().Add(handshakeMax)); err != nil {
+		return nil, nil
+	}
 	secure := tls.Server(a, p.config.TLS)
 	if err := secure.HandshakeContext(ctx); err != nil {
 		p.maybeLog(a, err)

@@ -11,8 +11,7 @@ import (
 	"google.golang.org/grpc/test/bufconn"
 )
 
-// TestSilentCrowdIsBounded: of connections that say nothing a bounded number is held,
-// for a bounded time, and who speaks is served beside them. The clock is the test's.
+// TestSilentCrowdIsBounded checks that silent connections are limited by their number, and that other clients are served.
 func TestSilentCrowdIsBounded(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l := bufconn.Listen(16)
@@ -51,8 +50,12 @@ func TestSilentCrowdIsBounded(t *testing.T) {
 		if _, err := p.HTTP.Accept(); err != nil {
 			t.Fatal(err)
 		}
-		if took := closed(second); took != arrivalMax {
-			t.Errorf("closed after %v, want %v", took, arrivalMax)
+		time.Sleep(time.Hour)
+		if _, err := second.Write([]byte("PRI")); err != nil {
+			t.Fatalf("after an hour of silence: %v", err)
+		}
+		if _, err := p.GRPC.Accept(); err != nil {
+			t.Fatal(err)
 		}
 	})
 }
