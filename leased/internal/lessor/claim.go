@@ -29,9 +29,10 @@ type claims struct {
 	confirmed uint64
 }
 
-// maybeClaim claims if the rule says so.
+// maybeClaim claims once in each term that this member leads, after a restart, and when the primary is silent. A view
+// with an older term than the feed's is outdated, and a claim would take the role from the new leader's lessor.
 func (m *machine) maybeClaim() {
-	leads := m.view.led && m.view.leader == m.self
+	leads := m.view.led && m.view.leader == m.self && m.view.term >= m.feed.at.Term
 	if m.primary && leads {
 		m.claims.term = m.view.term
 	}

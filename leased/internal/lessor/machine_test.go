@@ -37,6 +37,15 @@ func TestLeaderClaimsOncePerTerm(t *testing.T) {
 	}
 }
 
+func TestFormerLeaderLeavesTheClaimToItsSuccessor(t *testing.T) {
+	b := newBench(t)
+	successor := &storepb.LeaseChanges{At: &logpb.LogID{Epoch: 1, Index: 9, Term: 6}, Complete: true, Claim: 9, ClaimMember: 2}
+	effects := b.pass(0, func(m *machine) { m.onFeedOpen(1); m.onFeed(successor) }, leads(1, 5))
+	if got := find[propose](effects); len(got) != 0 {
+		t.Fatalf("claimed with an outdated view: %v", got)
+	}
+}
+
 func TestSilentPrimaryIsReplacedInOrderOfRank(t *testing.T) {
 	when := func(self uint64) time.Duration {
 		b := newBench(t)
