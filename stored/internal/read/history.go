@@ -15,6 +15,7 @@ import (
 	"github.com/quartet-kv/quartet/proto/buspb"
 	"github.com/quartet-kv/quartet/proto/storepb"
 	"github.com/quartet-kv/quartet/services/clock"
+	"github.com/quartet-kv/quartet/services/cluster"
 	"github.com/quartet-kv/quartet/services/keyspace"
 	"github.com/quartet-kv/quartet/services/kv"
 	"github.com/quartet-kv/quartet/services/logid"
@@ -32,6 +33,10 @@ const (
 	// historyScanMax is how many revisions are looked at before the reader is
 	// told how far it is.
 	historyScanMax = 20000
+	// historyChunkTime is when a chunk ends even in the middle of a revision, and even if it is empty. The caller then
+	// sees progress, and other scans get their turn. The time is checked every historyRecordsMax records.
+	historyChunkTime  = cluster.Patience / 2
+	historyRecordsMax = 64
 )
 
 // Who is far behind reads in slices of time with rests between them; see historian.yields.
@@ -112,7 +117,7 @@ func (h *historian) yields(at int64) bool {
 	return cap(h.server.scans) == 1 && now > h.began && now-at > historyFarMin && at-h.request.From > historyGainMin*(now-h.began)
 }
 
-// chunk reads from a revision up to another or until the chunk is full.
+// chunk reads from one revision up to another. It ends early when the chunk is full or historyChunkTime has passed.
 func (h *historian) chunk(from, to int64) (*storepb.HistoryChunk, error) {
 	s := h.server
 	if err := s.admit(h.ctx); err != nil {
@@ -122,7 +127,18 @@ func (h *historian) chunk(from, to int64) (*storepb.HistoryChunk, error) {
 	view := s.state.View()
 	c := &storepb.HistoryChunk{Through: to, CompactRevision: view.Compact, Revision: view.Revision}
 	bytes, sliced, began := 0, h.yields(from), time.Now()
-	for scanned := 0; h.record != nil || h.rows.Next(); scanned++ {
+	deadline, revision := began.Add(historyChunkTime), from
+	for scanned := 0; ; scanned++ {
+		for paused := h.record == nil; paused; {
+			if time.Now().After(deadline) {
+				c.Through = revision - 1 // a further part of this revision may follow
+				return c, nil
+			}
+			var found bool
+			if found, paused = h.rows.NextWithin(historyRecordsMax); !found && !paused {
+				return c, h.rows.Err()
+			}
+		}
 		r := h.rows.Row()
 		if h.record == nil {
 			record, err := row.DecodeHistory(r.Value)
@@ -131,14 +147,14 @@ func (h *historian) chunk(from, to int64) (*storepb.HistoryChunk, error) {
 			}
 			h.record, h.told = &record, 0
 		}
-		revision := int64(row.Number(r.Key))
+		revision = int64(row.Number(r.Key))
 		full := bytes >= ChunkBytesDefault || len(c.Revisions) >= historyRevisionsMax || scanned >= historyScanMax ||
 			sliced && scanned > 0 && time.Since(began) >= historySlice
 		if full && !row.IsHistoryPart(r.Key) {
 			c.Through = revision - 1
 			return c, nil
 		}
-		events, size, err := h.events(revision, h.record, revisionBytesMax-bytes)
+		events, size, err := h.events(revision, h.record, revisionBytesMax-bytes, deadline)
 		if err != nil {
 			return nil, err
 		}
@@ -154,11 +170,10 @@ func (h *historian) chunk(from, to int64) (*storepb.HistoryChunk, error) {
 		}
 		h.record = nil
 	}
-	return c, h.rows.Err()
 }
 
-// events are a revision's changes within the range that were not told yet, until room is taken.
-func (h *historian) events(revision int64, record *row.History, room int) (events []*buspb.Event, size int, err error) {
+// events returns the next events of a revision within the range, until they fill room or the deadline has passed.
+func (h *historian) events(revision int64, record *row.History, room int, deadline time.Time) (events []*buspb.Event, size int, err error) {
 	for ; h.told < len(record.Changes) && size < room; h.told++ {
 		c := record.Changes[h.told]
 		if !h.wants(c.Key) {
@@ -169,7 +184,9 @@ func (h *historian) events(revision int64, record *row.History, room int) (event
 			return nil, 0, err
 		}
 		size += len(event.Key) + len(event.Kv) + len(event.PrevKv)
-		events = append(events, event)
+		if events = append(events, event); time.Now().After(deadline) {
+			room = 0
+		}
 	}
 	return events, size, nil
 }

@@ -21,6 +21,7 @@ import (
 	"github.com/quartet-kv/quartet/proto/buspb"
 	"github.com/quartet-kv/quartet/proto/logpb"
 	"github.com/quartet-kv/quartet/proto/storepb"
+	"github.com/quartet-kv/quartet/services/cluster"
 	"github.com/quartet-kv/quartet/services/keyspace"
 	"github.com/quartet-kv/quartet/services/kv"
 	"github.com/quartet-kv/quartet/services/store/storetest"
@@ -186,6 +187,42 @@ func (s *recorded) check(lo, hi string, from int64, between func(*storepb.Histor
 			s.t.Fatalf("event %d from revision %d is %.200v, want %.200v", i, from, got[i], want[i])
 		}
 	}
+}
+
+func TestSlowHistoryReportsProgressWithinARevision(t *testing.T) {
+	const keys, stall = 40, 100 * time.Millisecond
+	synctest.Test(t, func(t *testing.T) {
+		disk := rowstoretest.Memory(t)
+		disk.WrapIndex(func(e engine.Engine) engine.Engine { return coldEngine{e, stall} })
+		s := newRecorded(t, disk)
+		for i := range keys {
+			s.apply(storetest.Put(fmt.Sprint("k", i), "v"))
+		}
+		s.apply(storetest.Delete("k", "l"))
+		s.churn(keys, 1)
+		must(t, s.Checkpoint())
+		began, last, through := time.Now(), time.Now(), int64(0)
+		s.check("k", "l", 1, func(c *storepb.HistoryChunk) {
+			if silence := time.Since(last); silence >= cluster.Patience || len(c.Revisions) > 0 && c.Revisions[0].Revision <= through {
+				t.Fatalf("after %v and revision %d: %v", silence, through, c)
+			}
+			last, through = time.Now(), c.Through
+		})
+		if took := time.Since(began); took < 3*cluster.Patience {
+			t.Errorf("the history took only %v", took)
+		}
+	})
+}
+
+// coldEngine reads each version from a slow disk.
+type coldEngine struct {
+	engine.Engine
+	stall time.Duration
+}
+
+func (e coldEngine) Get(key []byte, at engine.Stamp) ([]byte, engine.Stamp, error) {
+	time.Sleep(e.stall)
+	return e.Engine.Get(key, at)
 }
 
 func ignore(*storepb.HistoryChunk) {}

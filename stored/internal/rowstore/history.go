@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"errors"
 	"io"
+	"math"
 
 	"github.com/quartet-kv/quartet/stored/internal/engine"
 	"github.com/quartet-kv/quartet/stored/internal/row"
@@ -49,8 +50,18 @@ func (s *Store) iterateHistory(opts engine.IterOptions) *History {
 
 // Next implements engine.Iterator.
 func (h *History) Next() bool {
+	found, _ := h.NextWithin(math.MaxInt)
+	return found
+}
+
+// NextWithin is like Next, but reads at most the given number of records. If it has paused for that reason, the next call
+// continues. One large revision can have millions of records before its history row.
+func (h *History) NextWithin(records int) (found, paused bool) {
 	var r segment.Record
-	for h.err == nil && h.reader != nil {
+	for ; h.err == nil && h.reader != nil; records-- {
+		if records == 0 {
+			return false, true
+		}
 		if err := h.reader.Next(&r); errors.Is(err, io.EOF) || err == nil && engine.Stamp(r.Stamp) > h.opts.At {
 			break
 		} else if err != nil {
@@ -75,10 +86,10 @@ func (h *History) Next() bool {
 			break
 		}
 		h.row = engine.Row{Key: key, Value: bytes.Clone(r.Value), Stamp: engine.Stamp(r.Stamp)}
-		return true
+		return true, false
 	}
 	h.Close()
-	return false
+	return false, false
 }
 
 // Row implements engine.Iterator.
