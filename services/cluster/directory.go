@@ -60,6 +60,8 @@ type Directory struct {
 	log    *slog.Logger
 	events chan event
 
+	penalties Penalties
+
 	mu struct {
 		sync.Mutex
 		merge  *merge
@@ -180,10 +182,15 @@ func (d *Directory) WaitLeader(ctx context.Context) (View, error) {
 	}
 }
 
+// publish replaces the View if v differs from it. A new leader or relay ends the penalties, because servers may have
+// been silent only for lack of a leader.
 func (d *Directory) publish(v View) {
 	before := d.now.Load()
 	if v.equal(before.view) {
 		return
+	}
+	if v.Via() != 0 && (v.Leader != before.view.Leader || v.Via() != before.view.Via()) {
+		d.penalties.forgiveAll()
 	}
 	if v.Leader != before.view.Leader || v.Term != before.view.Term {
 		d.log.Debug("leadership changed", "term", uint64(v.Term), "leader", v.Leader, "reachable", v.Led())

@@ -17,6 +17,19 @@
 //     unconfirmed or behind the others, until that store has caught up (stores.go).
 //  4. Publish. The new View replaces the previous View, and the channel that Changed returned is closed.
 //
+// # Failover
+//
+// All clients of the daemons follow one policy:
+//
+//   - One order (order.go): the preferred member, the leader, the other voters, the learners. Ejected stores are left out.
+//   - One penalty (order.go): a server that fails a request, or is overtaken by a server that was asked later, moves to the
+//     end of the order for some seconds. A penalty never delays a request.
+//   - One rule (ask.go): when a server has shown no progress for Patience, the next server is asked as well. The first
+//     request keeps running and the first answer wins, so work ends even if all servers are slow.
+//
+// Ask applies the rule to a call, and OpenStream to a stream of a store. Clients that keep a stream open for many requests
+// use the order directly, and apply the rule only when a request is overdue.
+//
 // # Invariants
 //
 //  1. A published View is immutable.

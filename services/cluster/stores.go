@@ -29,7 +29,8 @@ const (
 type stores map[uint64]*store
 
 type store struct {
-	addr    string // this and cluster never change
+	addr    string // this, member and cluster never change
+	member  uint64
 	cluster uint64
 	stop    context.CancelFunc
 
@@ -68,7 +69,7 @@ func (all stores) follow(v View, observe func(*store) context.CancelFunc) {
 	}
 	for _, m := range v.Members {
 		if all[m.Id] == nil && m.StoreAddress != "" {
-			s := &store{addr: m.StoreAddress, cluster: v.ClusterID}
+			s := &store{addr: m.StoreAddress, member: m.Id, cluster: v.ClusterID}
 			all[m.Id], s.stop = s, observe(s)
 		}
 	}
@@ -147,6 +148,9 @@ func (d *Directory) onBeat(ctx context.Context, b beat) {
 	}
 	d.mu.merge.onApplied(b.applied)
 	if d.mu.stores.on(b, time.Now()) {
+		if b.store.health == well {
+			d.penalties.forgive(Stored, b.store.member)
+		}
 		d.publish(d.mu.stores.eject(d.mu.merge.view()))
 	}
 	if furthest := d.mu.stores.furthest(); furthest != d.Applied() {

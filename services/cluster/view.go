@@ -68,20 +68,5 @@ func (v View) StoreEjected(id uint64) bool {
 	return m.StoreEjected
 }
 
-// Stores is the order in which members' stores are asked: the preferred one, the other
-// voters', the learners'. Those that are ejected are left out.
-func (v View) Stores(prefer uint64) []uint64 {
-	var first, voters, learners []uint64
-	for _, m := range v.Members {
-		switch {
-		case m.StoreEjected:
-		case m.Id == prefer:
-			first = append(first, m.Id)
-		case m.Learner:
-			learners = append(learners, m.Id)
-		default:
-			voters = append(voters, m.Id)
-		}
-	}
-	return slices.Concat(first, voters, learners)
-}
+// Stores returns the order of the stores without regard to penalties. See Penalties.Order.
+func (v View) Stores(prefer uint64) []uint64 { return new(Penalties).Order(v, Stored, prefer) }

@@ -2,7 +2,6 @@ package consensus
 
 import (
 	"context"
-	"errors"
 	"log/slog"
 	"runtime"
 	"sync"
@@ -21,27 +20,16 @@ import (
 	"github.com/quartet-kv/quartet/services/planted"
 )
 
-const (
-	// askTimeout is how long a leader may take to answer before it is asked
-	// again: a question that raft lost is never answered.
-	askTimeout = 500 * time.Millisecond
-	// askTimeoutMax limits that timeout, which doubles each time it expires. A slow network may need more.
-	askTimeoutMax = 2 * time.Second
-	// askPause is between a refusal and the next question, unless the directory
-	// changes first.
-	askPause = 10 * time.Millisecond
-	// localPause is how long the leader is asked directly after a request to the local follower has failed.
-	// A follower that cannot send to the leader would otherwise delay every read by askTimeout.
-	localPause = 10 * time.Second
-)
+// askPause is the pause between a failure and the next request, unless the directory changes first.
+const askPause = 10 * time.Millisecond
 
 // ReadIndexer returns the position that a store must have applied to serve a linearizable read. It asks the
 // local member if the Directory has one, because the leader can answer a voter without a round of heartbeats.
-// Otherwise, and for localPause after a failure, it asks the leader, or another member if the leader is unreachable.
+// Otherwise, and while that member has a penalty, it asks the leader, or another member if the leader is unreachable.
 //
 // One request is in flight at a time, and its response serves every read that arrived before it was sent.
-// Reads that arrive meanwhile share the next request. A request is sent again when the leader changes, or
-// after a timeout without a response. The reads that arrived meanwhile then join it.
+// Reads that arrive meanwhile share the next request. A request is sent again when the leader changes, and the reads
+// that arrived meanwhile then join it. A request that is overdue is also sent again, and the first response wins.
 type ReadIndexer struct {
 	directory *cluster.Directory
 	log       *slog.Logger
@@ -55,9 +43,6 @@ type ReadIndexer struct {
 	link   *link // nil before the first request and after a failure
 	// oldFollower and oldLeader are the routes, if any, whose member lacks the ReadIndexes service.
 	oldFollower, oldLeader route
-	// avoided is the last route through a follower that failed. It is not used before avoidedUntil.
-	avoided      route
-	avoidedUntil time.Time
 
 	mu struct {
 		sync.Mutex
@@ -158,11 +143,9 @@ func (r *ReadIndexer) waiters() int {
 	return r.mu.next.waiters
 }
 
-// answer asks until the rounds that wait are answered, abandoned by all their
-// waiters, or ctx ends.
+// answer sends requests until the waiting rounds have a response, all their waiters have left, or ctx ends.
 func (r *ReadIndexer) answer(ctx context.Context) {
 	var rounds []*round
-	timeout := askTimeout
 	for retry := false; ctx.Err() == nil; retry = true {
 		if rounds = r.gather(rounds); len(rounds) == 0 {
 			return
@@ -170,11 +153,11 @@ func (r *ReadIndexer) answer(ctx context.Context) {
 		changed := r.directory.Changed()
 		view := r.directory.View()
 		if view.Via() == 0 {
-			_ = clock.SleepOrWake(ctx, askTimeout, changed) // waiters may all be gone by then
+			_ = clock.SleepOrWake(ctx, cluster.Patience, changed) // waiters may all be gone by then
 			continue
 		}
 		to := r.route(view, retry)
-		res, err := r.ask(ctx, to, timeout)
+		res, err := r.ask(ctx, to)
 		switch {
 		case err == nil:
 		case status.Code(err) == codes.Unimplemented && to.member != to.leader:
@@ -184,14 +167,8 @@ func (r *ReadIndexer) answer(ctx context.Context) {
 			r.oldLeader = to
 			continue
 		default:
-			if errors.Is(err, context.DeadlineExceeded) {
-				r.slow.Add(1)
-				timeout = min(2*timeout, askTimeoutMax)
-			} else {
-				r.failed.Add(1)
-			}
-			if to.member != to.leader {
-				r.avoided, r.avoidedUntil = to, time.Now().Add(localPause)
+			if r.failed.Add(1); to.usable(r.directory.View()) {
+				r.directory.Penalties().Add(cluster.Consensusd, to.member)
 			}
 			r.log.Debug("a read index request failed", "member", to.member, "term", uint64(to.term), "err", err)
 			_ = clock.SleepOrWake(ctx, askPause, changed)
@@ -231,7 +208,7 @@ func (r *ReadIndexer) route(v cluster.View, retry bool) route {
 		r.oldFollower = route{} // the member may return as a newer build
 	}
 	to := route{member: v.Local, leader: v.Leader, term: v.Term}
-	if retry || !v.Led() || !to.usable(v) || to == r.oldFollower || to == r.avoided && time.Now().Before(r.avoidedUntil) {
+	if retry || !v.Led() || !to.usable(v) || to == r.oldFollower || r.directory.Penalties().Has(cluster.Consensusd, to.member) {
 		to.member = v.Via()
 	}
 	to.unary = to == r.oldLeader
@@ -239,16 +216,42 @@ func (r *ReadIndexer) route(v cluster.View, retry bool) route {
 }
 
 // ask sends one request along a route. It keeps the link open for the next request.
-func (r *ReadIndexer) ask(ctx context.Context, to route, timeout time.Duration) (*consensuspb.ReadIndexResponse, error) {
+func (r *ReadIndexer) ask(ctx context.Context, to route) (*consensuspb.ReadIndexResponse, error) {
 	if r.link == nil || r.link.route != to || r.link.ctx.Err() != nil {
 		r.closeLink()
-		r.link = newLink(ctx, r.directory, to)
+		r.link = newLink(ctx, r.directory, to, r.repeat)
 	}
-	res, err := r.link.ask(timeout)
+	res, err := r.link.ask()
 	if err != nil {
 		r.closeLink()
 	}
 	return res, err
+}
+
+// repeatWaitMax limits the wait for a repeated request. The first request has no limit.
+const repeatWaitMax = 16 * cluster.Patience
+
+// repeat sends an overdue request to the leader again, because it may have been lost. Each repetition waits twice as
+// long as the previous one. repeat returns nil when ctx ends.
+func (r *ReadIndexer) repeat(ctx context.Context, overdue route) *consensuspb.ReadIndexResponse {
+	for wait := cluster.Patience; ctx.Err() == nil; {
+		r.slow.Add(1)
+		to := overdue
+		to.member, wait = r.directory.View().Via(), min(2*wait, repeatWaitMax)
+		attempt, cancel := context.WithTimeout(ctx, wait)
+		res, err := (&link{route: to, directory: r.directory, ctx: attempt}).call()
+		if status.Code(err) == codes.Unimplemented {
+			to.unary = true
+			res, err = (&link{route: to, directory: r.directory, ctx: attempt}).call()
+		}
+		if err != nil {
+			<-attempt.Done()
+		}
+		if cancel(); err == nil {
+			return res
+		}
+	}
+	return nil
 }
 
 func (r *ReadIndexer) closeLink() {

@@ -199,7 +199,7 @@ func TestUnansweredQuestionIsAskedAgain(t *testing.T) {
 		result <- err
 	}()
 	<-p.one.asked
-	<-p.one.asked // the first was given up
+	<-p.one.asked // the repetition
 	hold <- struct{}{}
 	if err := <-result; err != nil {
 		t.Error(err)

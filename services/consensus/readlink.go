@@ -2,6 +2,7 @@ package consensus
 
 import (
 	"context"
+	"math"
 	"time"
 
 	"github.com/quartet-kv/quartet/proto/consensuspb"
@@ -33,15 +34,21 @@ type link struct {
 	directory *cluster.Directory
 	ctx       context.Context
 	cancel    context.CancelCauseFunc
-	timeout   *time.Timer
 	stream    consensuspb.ReadIndexes_StreamClient // nil before the first request
+	// overdue fires when a request has had no response for cluster.Patience. Its function sends one value to repeated.
+	overdue  *time.Timer
+	repeated chan *consensuspb.ReadIndexResponse
 }
 
-// newLink returns a link whose requests fail as soon as the route is no longer usable.
-func newLink(ctx context.Context, d *cluster.Directory, r route) *link {
-	l := &link{route: r, directory: d}
+// newLink returns a link whose requests fail as soon as the route is no longer usable. repeat obtains the response to an
+// overdue request in another way, or returns nil when its context ends.
+func newLink(ctx context.Context, d *cluster.Directory, r route, repeat func(context.Context, route) *consensuspb.ReadIndexResponse) *link {
+	l := &link{route: r, directory: d, repeated: make(chan *consensuspb.ReadIndexResponse, 1)}
 	l.ctx, l.cancel = context.WithCancelCause(ctx)
-	l.timeout = time.AfterFunc(askTimeout, func() { l.cancel(context.DeadlineExceeded) })
+	l.overdue = time.AfterFunc(math.MaxInt64, func() {
+		l.repeated <- repeat(l.ctx, r)
+		l.cancel(nil)
+	})
 	go func() {
 		for changed := d.Changed(); r.usable(d.View()); changed = d.Changed() {
 			select {
@@ -56,15 +63,21 @@ func newLink(ctx context.Context, d *cluster.Directory, r route) *link {
 }
 
 func (l *link) close() {
-	l.timeout.Stop()
+	l.overdue.Stop()
 	l.cancel(nil)
 }
 
-// ask returns context.DeadlineExceeded if no response arrives within timeout.
-func (l *link) ask(timeout time.Duration) (*consensuspb.ReadIndexResponse, error) {
-	l.timeout.Reset(timeout)
-	defer l.timeout.Stop()
+// ask returns the first response to a request or to its repetitions. The link cannot be used after an overdue request.
+func (l *link) ask() (*consensuspb.ReadIndexResponse, error) {
+	l.overdue.Reset(cluster.Patience)
 	res, err := l.call()
+	if !l.overdue.Stop() {
+		l.cancel(err)
+		if repeated := <-l.repeated; err != nil && repeated != nil {
+			l.directory.Penalties().Add(cluster.Consensusd, l.member)
+			return repeated, nil
+		}
+	}
 	if err != nil && l.ctx.Err() != nil {
 		err = context.Cause(l.ctx)
 	}

@@ -11,6 +11,7 @@ import (
 
 	"github.com/quartet-kv/quartet/proto/consensuspb"
 	"github.com/quartet-kv/quartet/proto/logpb"
+	"github.com/quartet-kv/quartet/services/clock"
 	"github.com/quartet-kv/quartet/services/cluster"
 	"github.com/quartet-kv/quartet/services/consensus"
 	"github.com/quartet-kv/quartet/services/errs"
@@ -25,7 +26,8 @@ const (
 	responds behavior = iota
 	refuses
 	hangs
-	lacks // like release 0.1.0
+	dawdles // responds after 5 s
+	lacks   // like release 0.1.0
 )
 
 // streamer serves ReadIndexes, and responds with its member ID as the index.
@@ -48,6 +50,11 @@ func (s streamer) Stream(stream consensuspb.ReadIndexes_StreamServer) error {
 		case hangs:
 			<-stream.Context().Done()
 			return stream.Context().Err()
+		case dawdles:
+			if err := clock.Sleep(stream.Context(), 5*time.Second); err != nil {
+				return err
+			}
+			fallthrough
 		default:
 			return stream.Send(&consensuspb.ReadIndexResponse{Read: &logpb.LogID{Epoch: 1, Index: s.id, Term: 1}, Term: 1})
 		}
@@ -68,8 +75,9 @@ func TestWhichMemberIsAsked(t *testing.T) {
 		{name: "no local member", index: 1, streams: []int{1, 0}},
 		{name: "local follower", local: "c2", index: 2, streams: []int{0, 1}},
 		{name: "local follower refuses", local: "c2", follower: refuses, index: 1, streams: []int{1, 1}, failed: 1},
-		{name: "local follower hangs", local: "c2", follower: hangs, index: 1, streams: []int{1, 1}, slow: 1},
+		{name: "local follower hangs", local: "c2", follower: hangs, index: 1, streams: []int{2, 1}, slow: 1},
 		{name: "local follower is tried again", local: "c2", follower: hangs, apart: 11 * time.Second, index: 1, streams: []int{reads, reads}, slow: reads},
+		{name: "all are slow", local: "c2", leader: dawdles, follower: dawdles, index: 2, streams: []int{3 * reads, reads}, slow: 3 * reads},
 		{name: "old local follower", local: "c2", follower: lacks, index: 1, streams: []int{1, 1}},
 		{name: "old cluster", local: "c2", leader: lacks, follower: lacks, index: unary, streams: []int{1, 1}},
 	} {

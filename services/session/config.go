@@ -4,6 +4,7 @@ import (
 	"time"
 
 	"github.com/quartet-kv/quartet/services/auth"
+	"github.com/quartet-kv/quartet/services/cluster"
 )
 
 // Config is what a Session needs. Zero limits take their defaults.
@@ -35,7 +36,7 @@ type Config struct {
 	QueueBytesMax    int
 
 	// StallAfter is how long commands in flight may be without any outcome
-	// before the next store is asked; default 750 ms. After stallRenewals times
+	// before the next store is asked; default cluster.Patience. After stallRenewals times
 	// that they are proposed again, on a new stream, and then at doubled
 	// pauses.
 	StallAfter time.Duration
@@ -75,7 +76,7 @@ func (c *Config) setDefaults() {
 		value   *time.Duration
 		initial time.Duration
 	}{
-		{&c.StallAfter, 750 * time.Millisecond},
+		{&c.StallAfter, cluster.Patience},
 		{&c.RetryMin, 10 * time.Millisecond},
 		{&c.RetryMax, 500 * time.Millisecond},
 		{&c.CloseTimeout, time.Second},

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"math"
+	"slices"
 	"sync"
 	"time"
 
@@ -17,11 +18,11 @@ import (
 // reader is the outcome loop's state: which store to read next.
 type reader struct {
 	*Session
-	// last is the member whose store was read last.
-	last uint64
-	// penalties say until when a store is asked only if no other is left, and
-	// how long the next penalty is.
-	penalties   map[uint64]penalty
+	// left has the stores that were left since the last outcome, because they failed or were silent. They are read again
+	// only after all other stores.
+	left []uint64
+	// retry is the pause after a stream has failed at every store.
+	retry       *clock.Backoff
 	leader, via uint64
 	// lost is the highest number that each store has said to have no outcome
 	// for, while an outcome is hunted for from store to store.
@@ -29,11 +30,6 @@ type reader struct {
 	stall stall
 	// evictedAt is when a session was evicted last.
 	evictedAt time.Time
-}
-
-type penalty struct {
-	until time.Time
-	next  time.Duration
 }
 
 // Why a store's stream is left.
@@ -50,18 +46,15 @@ const evictionsApart = 10 * time.Second
 
 // outcomeLoop reads outcomes from one store after another.
 func (s *Session) outcomeLoop(ctx context.Context) {
-	r := &reader{Session: s, penalties: make(map[uint64]penalty), lost: make(map[uint64]uint64)}
+	r := &reader{Session: s, retry: clock.NewBackoff(s.config.RetryMin, s.config.RetryMax), lost: make(map[uint64]uint64)}
 	for ctx.Err() == nil {
 		changed := s.directory.Changed()
 		view := s.directory.View()
 		r.onView(view)
-		member, until := r.pick(view, time.Now())
+		member := r.pick(view)
 		if member == 0 {
-			pause := untilWoken // until the directory knows a member
-			if !until.IsZero() {
-				pause = max(time.Until(until), time.Microsecond)
-			}
-			_ = clock.SleepOrWake(ctx, pause, changed)
+			r.left = nil
+			_ = clock.SleepOrWake(ctx, r.retry.Next(), changed)
 			continue
 		}
 		err := r.read(ctx, member)
@@ -73,17 +66,15 @@ func (s *Session) outcomeLoop(ctx context.Context) {
 	}
 }
 
-// onView clears the penalties when the leader changes or a relay begins. It drops the session when a later epoch
+// onView forgets the stores that were left when the leader changes or a relay begins. It drops the session when a later epoch
 // begins, and the caller must then leave its outcome stream.
 func (r *reader) onView(v cluster.View) (evicted bool) {
 	if v.Leader != r.leader && v.Leader != 0 {
-		r.leader = v.Leader
-		clear(r.penalties)
+		r.leader, r.left = v.Leader, nil
 	}
 	if via := v.Via(); via != r.via {
 		if r.via = via; via != 0 && via != v.Leader { // the stores were silent because no proposal reached the leader
-			r.stall = stall{}
-			clear(r.penalties)
+			r.stall, r.left = stall{}, nil
 		}
 	}
 	known := r.epoch.Load()
@@ -96,65 +87,48 @@ func (r *reader) onView(v cluster.View) (evicted bool) {
 	return evicted
 }
 
-// pick chooses the leader's store, else the next after the last one; none that is ejected,
-// and those with a penalty only when their time has come. Without any it tells when to look
-// again; a zero time is when the directory changes.
-func (r *reader) pick(v cluster.View, now time.Time) (member uint64, until time.Time) {
-	order := make([]uint64, 0, len(v.Members)+1)
-	if _, ok := v.Member(v.Leader); ok {
-		order = append(order, v.Leader)
-	}
+// pick returns the first store in the directory's order that has not been left, or 0. The search for a lost outcome skips
+// the stores that lack it, and includes the ejected ones.
+func (r *reader) pick(v cluster.View) uint64 {
+	order := r.directory.Penalties().Order(v, cluster.Stored, 0)
 	for _, m := range v.Members {
-		if m.Id > r.last {
-			order = append(order, m.Id)
-		}
-	}
-	for _, m := range v.Members {
-		if m.Id <= r.last {
+		if m.StoreEjected && len(r.lost) > 0 {
 			order = append(order, m.Id)
 		}
 	}
 	for _, id := range order {
-		if _, told := r.lost[id]; told && len(r.lost) < len(v.Members) {
-			continue
-		}
-		if v.StoreEjected(id) && len(r.lost) == 0 { // a hunt asks all
-			continue
-		}
-		p := r.penalties[id]
-		if !p.until.After(now) {
-			return id, now
-		}
-		if until.IsZero() || p.until.Before(until) {
-			until = p.until
+		if _, lacks := r.lost[id]; !slices.Contains(r.left, id) && (!lacks || len(r.lost) >= len(v.Members)) {
+			return id
 		}
 	}
-	return 0, until
+	return 0
 }
 
-// onEnd judges why a store's stream ended.
+// onEnd records why a store's stream has ended. A silent store gets no penalty yet, because the log may be what is slow.
 func (r *reader) onEnd(v cluster.View, member uint64, err error) {
-	r.last = member
 	if errors.Is(err, errMoved) || errors.Is(err, errEvicted) {
 		return
 	}
 	if !errors.Is(err, errLost) {
-		r.punish(member, err)
-		if len(r.lost) > 0 { // a hunt does not wait for this one
+		if r.left = append(r.left, member); errors.Is(err, errStalled) {
+			r.retry.Reset()
+		} else if cluster.Failed(err) {
+			r.directory.Penalties().Add(cluster.Stored, member)
+		}
+		if len(r.lost) > 0 { // the search for a lost outcome does not wait for this store
 			r.lost[member] = math.MaxUint64
 		}
 	}
 	r.maybeGiveUp(v)
 }
 
-func (r *reader) punish(member uint64, err error) {
-	p := r.penalties[member]
-	p.next = min(max(2*p.next, r.config.RetryMin), r.config.RetryMax)
-	if errors.Is(err, errStalled) {
-		p.next = 2 * r.config.StallAfter
+// onOutcomes gives a penalty to the stores that the current store has overtaken.
+func (r *reader) onOutcomes() {
+	for _, overtaken := range r.left {
+		r.directory.Penalties().Add(cluster.Stored, overtaken)
 	}
-	p.until = time.Now().Add(p.next)
-	r.penalties[member] = p
+	r.left = nil
+	r.retry.Reset()
 }
 
 // maybeGiveUp ends a hunt when every store was asked: what all of them have lost
@@ -205,8 +179,6 @@ func (r *reader) read(ctx context.Context, member uint64) error {
 	err = r.readStream(ctx, client, request, member, f)
 	if lost := f.lost.Load(); lost > 0 {
 		r.lost[member] = lost
-	} else if f.answered.Load() {
-		delete(r.penalties, member)
 	}
 	return r.judge(ctx, client, f.who, err)
 }
@@ -246,9 +218,11 @@ func (r *reader) readStream(ctx context.Context, client storepb.StoreClient, req
 	return r.watch(ctx, member, f, ended)
 }
 
-// watch returns when the stream ends, or why it should be left.
+// watch returns when the stream ends, or when another store should be read. Every store keeps the outcomes, so a change
+// of the store loses no work. A store that announces a slow batch shows progress.
 func (r *reader) watch(ctx context.Context, member uint64, f *follower, ended <-chan error) error {
 	r.window.restartTicker()
+	attachedAt, _, _ := r.window.load()
 	for {
 		changed := r.directory.Changed()
 		view := r.directory.View()
@@ -256,7 +230,7 @@ func (r *reader) watch(ctx context.Context, member uint64, f *follower, ended <-
 			return errEvicted
 		}
 		ejected := view.StoreEjected(member)
-		if preferred, _ := r.pick(view, time.Now()); preferred != member && preferred != 0 &&
+		if preferred := r.pick(view); preferred != member && preferred != 0 &&
 			(preferred == view.Leader && !f.expectsSlowBatch() || ejected && len(r.lost) == 0) {
 			return errMoved
 		}
@@ -271,14 +245,18 @@ func (r *reader) watch(ctx context.Context, member uint64, f *follower, ended <-
 			if _, after := r.window.unansweredAfter(); r.huntEnded(after) {
 				clear(r.lost)
 			}
+			if answers, awaited, _ := r.window.load(); answers != attachedAt || !awaited && f.answered.Load() {
+				r.onOutcomes()
+			}
 			if f.expectsSlowBatch() && !ejected {
 				continue
 			}
 			answers := r.stall.answers // as of the previous tick
-			if renew, next := r.stall.check(time.Now(), r.window, r.config.StallAfter, view.Via() != 0); next {
-				if renew {
-					r.renew()
-				}
+			renew, next := r.stall.check(time.Now(), r.window, r.config.StallAfter, view.Via() != 0)
+			if renew {
+				r.renew()
+			}
+			if next && (len(view.Stores(0)) > 1 || len(r.lost) > 0 || !f.answered.Load()) {
 				return errStalled
 			}
 			if member == view.Leader { // otherwise a tick must notice when the leader's store can be tried again

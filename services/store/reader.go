@@ -1,12 +1,10 @@
 package store
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"io"
 	"log/slog"
-	"math"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -34,12 +32,10 @@ type ReaderConfig struct {
 	// PendingReadsMax bounds the reads that wait for an answer, per store;
 	// beyond it Read refuses with errs.ErrTooManyRequests. Default 65536.
 	PendingReadsMax int
-	// SlowAfter is how long a store may take before another one is asked the
-	// same, to a quarter; it is then avoided for as long, and for longer each time
-	// that it does not answer at all. Default 750 ms, so that it is left within a second.
+	// SlowAfter is how long a read waits, within a quarter, before the next store is asked as well. The default is
+	// cluster.Patience.
 	SlowAfter time.Duration
-	// BrokenPause is how long a store is avoided after its stream broke; default
-	// 100 ms.
+	// BrokenPause is the pause after every store has failed a read. The default is cluster.RetryPause.
 	BrokenPause time.Duration
 }
 
@@ -53,10 +49,10 @@ func (c *ReaderConfig) setDefaults() {
 		}
 	}
 	if c.SlowAfter <= 0 {
-		c.SlowAfter = 750 * time.Millisecond
+		c.SlowAfter = cluster.Patience
 	}
 	if c.BrokenPause <= 0 {
-		c.BrokenPause = 100 * time.Millisecond
+		c.BrokenPause = cluster.RetryPause
 	}
 }
 
@@ -140,38 +136,73 @@ func (r *Reader) Run(ctx context.Context) error {
 	return ctx.Err()
 }
 
-// Read answers one question at a store that has reached the floor. It asks the
-// preferred store first and the others when that one breaks, is not ready or is
-// slow, until ctx ends (ctx's error). It sets read's id in a copy.
+// Read serves one read at a store that has reached the floor. It fails over as cluster.Ask does, and repeats that until
+// ctx ends. It does not modify read, and it may be called before Run.
 //
-// A Result with a ReadResult comes with the error that the store named, as the
-// status that etcd answers with; Large says that a range must be asked of Scan, which is done
-// here for other reads. Without a ReadResult the error is that Scan's, ctx's, errs.ErrTooManyRequests or
-// errs.ErrStopped. It may be called before Run.
+// A Result with a ReadResult comes with the store's error, as etcd's status. If Large is set, the caller must repeat the
+// range with Scan. Read does that itself for reads of other kinds. Without a ReadResult, the error is that of Scan or of
+// ctx, errs.ErrTooManyRequests or errs.ErrStopped.
 func (r *Reader) Read(ctx context.Context, read *storepb.ReadRequest, floor Floor) (Result, error) {
-	var tried []uint64
-	for {
-		changed := r.directory.Changed()
-		l, err := r.pick(tried)
-		if err != nil {
-			return Result{}, err
+	var first *question
+	if member := r.directory.Penalties().First(r.directory.View(), cluster.Stored, r.prefer.Load()); member != 0 {
+		first = r.link(member).submit(ctx, read, floor)
+	}
+	result, err := Result{}, errs.ErrNotReady
+	if first != nil { // most reads end here, without a goroutine or a timer of their own
+		result, err = first.wait(ctx, first.overdue)
+	}
+	if result.ReadResult == nil && cluster.Failed(err) && ctx.Err() == nil {
+		if !errors.Is(err, errOverdue) {
+			first = nil
 		}
-		if l == nil {
-			tried = tried[:0]
-			if err := clock.SleepOrWake(ctx, r.config.BrokenPause/4, changed); err != nil {
-				return Result{}, err
+		result, err = r.failOver(ctx, first, read, floor)
+	}
+	if result.GetLarge() && read.Kind != storepb.ReadRequest_RANGE {
+		return r.readLarge(ctx, read, floor)
+	}
+	if err == nil {
+		err = errs.FromText(result.Error)
+	}
+	return result, err
+}
+
+// failOver asks all stores for a read. overdue is the same read at a store that may still answer, or nil.
+func (r *Reader) failOver(ctx context.Context, overdue *question, read *storepb.ReadRequest, floor Floor) (Result, error) {
+	request := cluster.Request{Prefer: r.prefer.Load(), Patience: r.config.SlowAfter}
+	var pending atomic.Pointer[question]
+	if overdue != nil {
+		request.Overdue = overdue.link.member
+		pending.Store(overdue)
+	}
+	for member := request.Overdue; ; request.Overdue = 0 {
+		result, err := cluster.Ask(ctx, r.directory, request, func(ctx context.Context, id uint64) (Result, error) {
+			if id == member {
+				if q := pending.Swap(nil); q != nil {
+					return q.wait(ctx, nil)
+				}
 			}
-			continue
-		}
-		result, err := l.ask(ctx, read, floor)
-		if result.GetLarge() && read.Kind != storepb.ReadRequest_RANGE {
-			return r.readLarge(ctx, read, floor)
-		}
-		if !errors.Is(err, errAskAnother) {
+			return r.link(id).submit(ctx, read, floor).wait(ctx, nil)
+		})
+		if again, err := r.retry(ctx, err); !again {
 			return result, err
 		}
-		tried = append(tried, l.member)
 	}
+}
+
+// retry reports whether all stores should be asked again after an error, and pauses if so. Otherwise it returns the error
+// for the caller.
+func (r *Reader) retry(ctx context.Context, err error) (bool, error) {
+	if !cluster.Failed(err) {
+		return false, err
+	}
+	r.mu.Lock()
+	stopped := r.mu.stopped
+	r.mu.Unlock()
+	if stopped {
+		return false, errs.ErrStopped
+	}
+	err = clock.SleepOrWake(ctx, r.config.BrokenPause, r.directory.Changed())
+	return err == nil, err
 }
 
 func (r *Reader) readLarge(ctx context.Context, read *storepb.ReadRequest, floor Floor) (result Result, err error) {
@@ -186,132 +217,44 @@ func (r *Reader) readLarge(ctx context.Context, read *storepb.ReadRequest, floor
 	return result, err
 }
 
-// Scan sends one large range to each, chunk by chunk, from the preferred store
-// or, if that fails or is stuck before its first chunk, from another one. A
-// failure after the first chunk is returned, and so is each's own error: the chunks belong to
-// one store's iterator. Req.MinIndex, MinTerm, Epoch and MinRevision are the floor.
+// Scan passes one large range to each, chunk by chunk. Until the first chunk it fails over like Read, but a store's
+// heartbeats count as progress. After that it returns any error of the store or of each, because the chunks belong to one
+// store's iterator. The fields MinIndex, MinTerm, Epoch and MinRevision of req are the floor.
 func (r *Reader) Scan(ctx context.Context, req *storepb.ScanRequest, each func(*storepb.ScanChunk) error) error {
-	var tried []uint64
-	for tries := 0; ; {
-		changed := r.directory.Changed()
-		l, err := r.pick(tried)
-		if err != nil {
-			return err
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	open := func(ctx context.Context, c storepb.StoreClient) (storepb.Store_ScanClient, error) {
+		return c.Scan(ctx, req)
+	}
+	var stream *cluster.Stream[storepb.ScanChunk]
+	var err error
+	for again := true; again; again, err = r.retry(ctx, err) {
+		stream, err = cluster.OpenStream(ctx, r.directory, cluster.Request{Prefer: r.prefer.Load(), Long: true}, open)
+	}
+	for err == nil {
+		var chunk *storepb.ScanChunk
+		if chunk, err = stream.Recv(); errors.Is(err, io.EOF) {
+			return io.ErrUnexpectedEOF
 		}
-		if l == nil {
-			tried = tried[:0]
-			if err := clock.SleepOrWake(ctx, r.config.BrokenPause, changed); err != nil {
-				return err
+		if err == nil {
+			if err = each(chunk); chunk.Last {
+				break
 			}
-			continue
 		}
-		// To begin anew helps only at another store, and not when all are slow.
-		tries++
-		began, err := r.scan(ctx, l, tries < len(r.directory.View().Members), req, each)
-		if began || err == nil || !storeFailed(err) || ctx.Err() != nil {
-			return err
-		}
-		r.log.Debug("a scan failed; retrying at another store", "member", l.member, "err", err)
-		tried = append(tried, l.member)
 	}
+	return err
 }
 
-func (r *Reader) scan(ctx context.Context, l *link, doubt bool, req *storepb.ScanRequest, each func(*storepb.ScanChunk) error) (began bool, err error) {
-	ctx, leave := context.WithCancelCause(ctx)
-	defer leave(nil)
-	doubting, trust := context.WithCancel(ctx)
-	defer trust()
-	var settled atomic.Bool // by the first chunk or by leaving, never both
-	go func() {
-		if doubt && l.stuck(doubting) && !settled.Swap(true) {
-			leave(errs.ErrNotReady)
-		}
-	}()
-	var waited atomic.Int64
-	go func() {
-		if r.abandoned(ctx, l.member, &waited) {
-			leave(errs.ErrNotReady)
-		}
-	}()
-	client, err := r.directory.StoreBulk(l.member)
-	if err != nil {
-		return false, err
-	}
-	stream, err := client.Scan(ctx, req)
-	if err != nil {
-		return false, cmp.Or(context.Cause(ctx), err)
-	}
-	for {
-		waited.Store(0)
-		chunk, err := stream.Recv()
-		waited.Store(math.MinInt64) // the time that each takes is not the store's
-		if !began && settled.Swap(true) {
-			return false, errs.ErrNotReady
-		}
-		trust()
-		if err != nil {
-			if errors.Is(err, io.EOF) {
-				err = io.ErrUnexpectedEOF
-			}
-			return began, cmp.Or(context.Cause(ctx), err)
-		}
-		began = true
-		if err := each(chunk); err != nil || chunk.Last {
-			return began, err
-		}
-	}
-}
-
-// abandoned adds the time that passes to waited. It reports true when that has come to SlowAfter
-// at a store that is ejected, false when ctx ends. One that is behind but sends is borne with.
-func (r *Reader) abandoned(ctx context.Context, member uint64, waited *atomic.Int64) bool {
-	for clock.Sleep(ctx, probeEvery) == nil {
-		if time.Duration(waited.Add(int64(probeEvery))) >= r.config.SlowAfter && r.directory.View().StoreEjected(member) {
-			return true
-		}
-	}
-	return false
-}
-
-// pick chooses the store to ask next: the preferred one, then the others in
-// turn, those that are avoided last, none that is ejected. Nil when all were tried or none is known.
-func (r *Reader) pick(tried []uint64) (*link, error) {
-	view := r.directory.View()
-	first := r.prefer.Load()
-	if first == 0 {
-		first = view.Leader
-	}
+// link returns the link to a member's store, which it creates at the first call.
+func (r *Reader) link(member uint64) *link {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if r.mu.stopped {
-		return nil, errs.ErrStopped
-	}
-	if m, known := view.Member(first); known && !m.StoreEjected && !slices.Contains(tried, first) {
-		if l := r.linkLocked(first); !l.avoided() {
-			return l, nil
-		}
-	}
-	var last *link
-	for _, m := range view.Members {
-		if slices.Contains(tried, m.Id) || m.Learner || m.StoreEjected {
-			continue
-		}
-		l := r.linkLocked(m.Id)
-		if !l.avoided() {
-			return l, nil
-		}
-		last = l
-	}
-	return last, nil
-}
-
-func (r *Reader) linkLocked(member uint64) *link {
 	if l := r.mu.links[member]; l != nil {
 		return l
 	}
 	l := newLink(r, member)
 	r.mu.links[member] = l
-	if r.mu.start != nil {
+	if l.mu.stopped = r.mu.stopped; r.mu.start != nil && !r.mu.stopped {
 		r.mu.start(l)
 	}
 	return l

@@ -5,28 +5,20 @@ import (
 	"errors"
 	"runtime"
 	"sync"
-	"sync/atomic"
 	"time"
 
-	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/status"
-
 	"github.com/quartet-kv/quartet/proto/storepb"
-	"github.com/quartet-kv/quartet/services/clock"
+	"github.com/quartet-kv/quartet/services/cluster"
 	"github.com/quartet-kv/quartet/services/errs"
 	"github.com/quartet-kv/quartet/services/logid"
 	"github.com/quartet-kv/quartet/services/receive"
 )
 
-// errAskAnother ends a question at a store that broke, is not ready or is slow.
-var errAskAnother = errors.New("store: retry at another store")
+// errOverdue ends the wait for a read that its store may still answer.
+var errOverdue = errors.New("store: the read is overdue")
 
 // slowTicks is how many ticks of a link's clock make SlowAfter.
 const slowTicks = 4
-
-// slowStrikesMax bounds how often the time doubles for which a store is avoided
-// that is slow time and again.
-const slowStrikesMax = 4
 
 // link is a Reader's stream to one store.
 //
@@ -40,9 +32,6 @@ type link struct {
 	wake   chan struct{}
 	// ticker drives the check for slow reads. It is stopped while the link is unused.
 	ticker *time.Ticker
-	// avoidUntil is when the store may be asked first again. A Time, whose comparison
-	// does not go by the wall clock: that may be set back by an hour.
-	avoidUntil atomic.Pointer[time.Time]
 
 	mu struct {
 		sync.Mutex
@@ -51,7 +40,6 @@ type link struct {
 		pending map[uint64]*question // sent and queued
 		lanes   [2]lane
 		tick    int
-		strikes int  // times that it was slow since it last answered
 		waiting bool // the sender found nothing to send
 
 		stream        storepb.Store_ReadClient // nil while no sender runs
@@ -72,12 +60,14 @@ type lane struct {
 
 // question is one read at one store. It is answered once.
 type question struct {
+	link    *link
 	request *storepb.ReadRequest
 	floor   Floor
 	tick    int
 	batch   *int // questions of its message that are not answered; nil while queued
 	lane    *lane
 	done    chan struct{}
+	overdue chan struct{} // receives at each tick after SlowAfter
 	result  Result
 	err     error
 }
@@ -89,37 +79,33 @@ func newLink(r *Reader, member uint64) *link {
 	return l
 }
 
-func (l *link) avoided() bool {
-	until := l.avoidUntil.Load()
-	return until != nil && time.Now().Before(*until)
-}
-
-func (l *link) avoid(d time.Duration) {
-	until := time.Now().Add(d)
-	l.avoidUntil.Store(&until)
-}
-
-// ask waits for the answer of this store. errAskAnother says that it has none.
-func (l *link) ask(ctx context.Context, read *storepb.ReadRequest, floor Floor) (Result, error) {
-	if err := ctx.Err(); err != nil {
-		return Result{}, err
-	}
+// submit sends or queues a read. The caller must wait for the result.
+func (l *link) submit(ctx context.Context, read *storepb.ReadRequest, floor Floor) *question {
 	q, ok := l.calls.Get().(*question)
 	if !ok {
-		q = &question{done: make(chan struct{}, 1)}
+		q = &question{link: l, done: make(chan struct{}, 1), overdue: make(chan struct{}, 1)}
 	}
 	q.request = &storepb.ReadRequest{Kind: read.Kind, Body: read.Body, User: read.User, AuthRevision: read.AuthRevision}
 	q.floor = floor
-	stream, batch, err := l.enqueue(q)
-	if err != nil {
-		return Result{}, err
-	}
-	if batch != nil {
+	if err := ctx.Err(); err != nil {
+		q.answer(Result{}, err)
+	} else if stream, batch, err := l.enqueue(q); err != nil {
+		q.answer(Result{}, err)
+	} else if batch != nil {
 		_ = stream.Send(batch) // after a failure, run fails the read
 		l.callerSent()
 	}
+	return q
+}
+
+// wait returns the store's response. It returns errOverdue if overdue receives first, and the caller must then wait again.
+// After any other result, q must not be used.
+func (q *question) wait(ctx context.Context, overdue <-chan struct{}) (Result, error) {
+	l := q.link
 	select {
 	case <-q.done:
+	case <-overdue:
+		return Result{}, errOverdue
 	case <-ctx.Done():
 		if l.withdraw(q.request.Id) {
 			return Result{}, ctx.Err()
@@ -127,31 +113,17 @@ func (l *link) ask(ctx context.Context, read *storepb.ReadRequest, floor Floor) 
 		<-q.done
 	}
 	result, err := q.result, q.err
-	*q = question{done: q.done}
-	l.calls.Put(q)
-	if err == nil && result.Error != "" {
-		if result.Error == notReady {
-			return Result{}, errAskAnother
-		}
-		return result, errs.FromText(result.Error)
+	if len(q.overdue) == 0 {
+		*q = question{link: l, done: q.done, overdue: q.overdue}
+		l.calls.Put(q)
+	}
+	if text := result.GetError(); text == notReady || text == stopped {
+		return Result{}, errs.ErrNotReady
 	}
 	return result, err
 }
 
-// probeEvery is between the small questions to a store that is at a large one.
-const probeEvery = 50 * time.Millisecond
-
-// stuck reports true when the store fails to answer a small question, false when ctx ends.
-func (l *link) stuck(ctx context.Context) bool {
-	for clock.Sleep(ctx, probeEvery) == nil {
-		if _, err := l.ask(ctx, &storepb.ReadRequest{Kind: storepb.ReadRequest_ALARMS}, Floor{}); errors.Is(err, errAskAnother) {
-			return true
-		}
-	}
-	return false
-}
-
-var notReady = errs.Text(errs.ErrNotReady)
+var notReady, stopped = errs.Text(errs.ErrNotReady), errs.Text(errs.ErrStopped)
 
 // enqueue numbers a read and adds it to its lane. If the link is idle, enqueue returns a batch with the read.
 // The caller must then send the batch on the returned stream, and call callerSent.
@@ -267,10 +239,8 @@ func (l *link) run(ctx context.Context) {
 			return
 		}
 		l.reader.log.Debug("read stream ended", "member", l.member, "err", err)
-		if !l.avoided() { // for longer, as slow
-			l.avoid(l.reader.config.BrokenPause)
-		}
-		l.failAll(errAskAnother)
+		l.reader.directory.Penalties().Add(cluster.Stored, l.member)
+		l.failAll(errs.ErrNotReady)
 	}
 }
 
@@ -291,9 +261,10 @@ func (l *link) waitQuestion(ctx context.Context) bool {
 	}
 }
 
-// stream carries questions on one stream until that ends, or the store is ejected.
+// stream carries reads on one stream until it ends. If the store is ejected, its reads become overdue at once, and the
+// stream ends when no caller waits for it.
 func (l *link) stream(ctx context.Context) error {
-	ctx, cancel := l.reader.directory.AtStore(ctx, l.member, 0)
+	ctx, cancel := context.WithCancel(ctx)
 	var wg sync.WaitGroup
 	defer wg.Wait()
 	defer cancel()
@@ -311,11 +282,17 @@ func (l *link) stream(ctx context.Context) error {
 		ended <- err
 	})
 	for {
+		changed := l.reader.directory.Changed()
+		if l.reader.directory.View().StoreEjected(l.member) && l.markOverdue(0) == 0 {
+			return errs.ErrNotReady
+		}
 		select {
 		case err := <-ended:
 			return err
+		case <-changed:
 		case <-l.ticker.C:
 			l.onTick()
+			l.markOverdue(slowTicks + 1)
 		case <-ctx.Done():
 			return ctx.Err()
 		}
@@ -391,7 +368,6 @@ func (a *lane) take(c *ReaderConfig) *storepb.ReadBatch {
 func (l *link) onResults(results *storepb.ReadResults) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.mu.strikes = 0
 	for _, r := range results.Results {
 		q, ok := l.mu.pending[r.Id]
 		if !ok || q.batch == nil {
@@ -415,8 +391,7 @@ func (q *question) answer(r Result, err error) {
 	}
 }
 
-// onTick sends the askers of old questions to another store. It stops the ticker after a whole period
-// without reads.
+// onTick counts a tick. It stops the ticker after a whole period without reads.
 func (l *link) onTick() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -426,19 +401,22 @@ func (l *link) onTick() {
 	}
 	l.mu.used = false
 	l.mu.tick++
-	slow := false
-	for id, q := range l.mu.pending {
-		if q.done == nil || l.mu.tick-q.tick <= slowTicks {
-			continue
+}
+
+// markOverdue notifies the callers whose reads are at least the given number of ticks old, and returns how many there are.
+func (l *link) markOverdue(ticks int) (marked int) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	for _, q := range l.mu.pending {
+		if q.done != nil && l.mu.tick-q.tick >= ticks {
+			marked++
+			select {
+			case q.overdue <- struct{}{}:
+			default:
+			}
 		}
-		if !slow { // before a caller is woken, so that its next read already avoids this store
-			slow = true
-			l.avoid(l.reader.config.SlowAfter << min(l.mu.strikes, slowStrikesMax))
-			l.mu.strikes++
-		}
-		l.dropLocked(id, q)
-		q.answer(Result{}, errAskAnother)
 	}
+	return marked
 }
 
 // failAll ends every question, sent or not.
@@ -458,20 +436,4 @@ func (l *link) stop() {
 	l.ticker.Stop()
 	l.mu.Unlock()
 	l.failAll(errs.ErrStopped)
-}
-
-// storeFailed tells whether an error is about the store rather than about the
-// question.
-func storeFailed(err error) bool {
-	if errors.Is(err, errs.ErrNotReady) || errors.Is(err, errs.ErrStopped) {
-		return true
-	}
-	switch status.Code(err) {
-	case codes.Unavailable, codes.Unimplemented, codes.Internal, codes.DataLoss:
-		return true
-	case codes.Unknown:
-		_, isStatus := status.FromError(err)
-		return !isStatus
-	}
-	return false
 }

@@ -29,6 +29,11 @@ func (l *link) respond(b *storepb.ReadBatch) {
 	_ = l.onResults(&results) // never fails
 }
 
+func (l *link) ask(ctx context.Context, read *storepb.ReadRequest, floor Floor) (Result, error) {
+	q := l.submit(ctx, read, floor)
+	return q.wait(ctx, q.overdue)
+}
+
 // queueRead adds a read, and reports whether its caller would have to send it.
 func (l *link) queueRead(t *testing.T) bool {
 	_, batch, err := l.enqueue(&question{request: &storepb.ReadRequest{}, done: make(chan struct{}, 1)})
@@ -105,6 +110,7 @@ func TestTickerRunsOnlyWhileTheLinkIsUsed(t *testing.T) {
 				case <-l.ticker.C:
 					ticks <- struct{}{}
 					l.onTick()
+					l.markOverdue(slowTicks + 1)
 				case <-t.Context().Done():
 					return
 				}
@@ -116,7 +122,7 @@ func TestTickerRunsOnlyWhileTheLinkIsUsed(t *testing.T) {
 		}
 		began := time.Now()
 		_, err := l.ask(t.Context(), &storepb.ReadRequest{}, Floor{})
-		if took := time.Since(began); !errors.Is(err, errAskAnother) || took != l.reader.config.SlowAfter {
+		if took := time.Since(began); !errors.Is(err, errOverdue) || took != l.reader.config.SlowAfter {
 			t.Errorf("a read at a silent store ended after %v: %v", took, err)
 		}
 	})

@@ -311,25 +311,38 @@ func TestScanFailsOverOnlyBeforeItsFirstChunk(t *testing.T) {
 		t.Fatalf("got %q, %v", got, err)
 	}
 	e.stores[1].unready.Store(false)
-	e.stores[1].silent.Store(true) // breaks in the middle
+	for _, s := range e.stores {
+		s.silent.Store(true) // breaks in the middle
+	}
 	got = nil
 	if err := e.reader.Scan(within(t), &storepb.ScanRequest{}, each); status.Code(err) != codes.Unavailable || len(got) != 2 {
 		t.Fatalf("got %q, %v", got, err)
 	}
 }
 
-func TestScanLeavesAStuckStoreButNotOneThatWorks(t *testing.T) {
-	for stuck, asked := range map[bool]int64{true: 1, false: 0} {
-		synctest.Test(t, func(t *testing.T) {
-			e, began := newEchoes(t, store.ReaderConfig{Prefer: 1}), time.Now()
-			e.stores[1].sorting.Store(int64(5 * time.Second))
-			e.stores[1].silent.Store(stuck)
-			err := e.reader.Scan(within(t), &storepb.ScanRequest{}, func(*storepb.ScanChunk) error { return nil })
-			if took := time.Since(began); err != nil || stuck && took > time.Second || e.stores[2].scans.Load() != asked {
-				t.Errorf("stuck %v: %v after %v, the next store was asked %d times", stuck, err, took, e.stores[2].scans.Load())
-			}
-		})
-	}
+func TestSlowScanIsNotRepeatedAtAnotherStore(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		e := newEchoes(t, store.ReaderConfig{Prefer: 1})
+		e.stores[1].sorting.Store(int64(5 * time.Second))
+		err := e.reader.Scan(within(t), &storepb.ScanRequest{}, func(*storepb.ScanChunk) error { return nil })
+		if others := e.stores[2].scans.Load() + e.stores[3].scans.Load(); err != nil || others != 0 {
+			t.Errorf("%d scans at other stores: %v", others, err)
+		}
+	})
+}
+
+func TestReadEndsWithTheFirstAnswerThoughAllStoresAreSlow(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		e, began := newEchoes(t, store.ReaderConfig{Prefer: 1}), time.Now()
+		for _, s := range e.stores {
+			s.late.Store(true)
+		}
+		synctest.Wait()
+		r, err := e.reader.Read(within(t), ask("x"), store.Floor{})
+		if took := time.Since(began); err != nil || r.Member != 1 || took != lateness || e.stores[1].batches.Load() != 1 {
+			t.Errorf("member %d answered after %v: %v", r.Member, took, err)
+		}
+	})
 }
 
 func TestScanEndsThoughAllStoresAreSlow(t *testing.T) {

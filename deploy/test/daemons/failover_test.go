@@ -102,7 +102,7 @@ func TestCutOffGatewaySendsClientsAway(t *testing.T) {
 		if _, err := etcdserverpb.NewClusterClient(conn).MemberRemove(ctx, &etcdserverpb.MemberRemoveRequest{ID: 3}); status.Convert(err).Message() != cutOff {
 			t.Errorf("member remove: %v", err)
 		}
-		stream, err := etcdserverpb.NewLeaseClient(conn).LeaseKeepAlive(ctx)
+		stream, err := etcdserverpb.NewLeaseClient(conn).LeaseKeepAlive(asClientv3(ctx))
 		check(t, err)
 		_ = stream.Send(&etcdserverpb.LeaseKeepAliveRequest{ID: 7}) // Recv reports a failure
 		if _, err := stream.Recv(); status.Convert(err).Message() != cutOff {

@@ -78,8 +78,10 @@ type testCluster struct {
 	compact bool
 	// leaseClock replaces the lessors' clock if it is set.
 	leaseClock clock.Clock
-	// linkDelay is the round-trip time to the members for the gateways that start next.
+	// linkDelay is the round-trip time to the members for the gateways that start next. It applies to the
+	// streams whose name contains delayed.
 	linkDelay time.Duration
+	delayed   string
 	// calls carries the calls of all members and gateways.
 	calls interceptor
 
@@ -227,7 +229,7 @@ func (c *testCluster) gateway(t *testing.T, change func(*gatewayd.Config)) *gate
 }
 
 func (c *testCluster) startGateway(t *testing.T, change func(*gatewayd.Config)) *gateway {
-	g, config := &gateway{calls: interceptor{next: &c.calls, delay: c.linkDelay}}, gatewayd.DefaultConfig()
+	g, config := &gateway{calls: interceptor{next: &c.calls, delay: c.linkDelay, delayed: c.delayed}}, gatewayd.DefaultConfig()
 	config.Name, config.ClientListen, config.Consensus = "gateway-1", []string{"127.0.0.1:0"}, []string{address(0)}
 	deps := gatewayd.Deps{Dialer: &g.calls}
 	if c.bubble {

@@ -24,6 +24,8 @@ type interceptor struct {
 	observer atomic.Pointer[func(message any)]
 	// delay postpones each unary call and each response on a stream. The responses of one stream wait one after another.
 	delay time.Duration
+	// delayed limits the delay to the calls whose name contains it.
+	delayed string
 
 	mu      sync.Mutex
 	pattern string
@@ -77,7 +79,7 @@ type interceptedConn struct {
 }
 
 func (c interceptedConn) Invoke(ctx context.Context, method string, args, reply any, options ...grpc.CallOption) error {
-	if c.delay > 0 {
+	if c.delay > 0 && strings.Contains(method, c.delayed) {
 		_ = clock.Sleep(ctx, c.delay) // the call returns the context's error
 	}
 	if err := c.admit(c.addr + method); err != nil {
@@ -94,7 +96,7 @@ func (c interceptedConn) NewStream(ctx context.Context, desc *grpc.StreamDesc, m
 	if err == nil {
 		s.ClientStream, err = c.conn.NewStream(ctx, desc, method, options...)
 	}
-	if c.delay > 0 {
+	if c.delay > 0 && strings.Contains(method, c.delayed) {
 		return delayedStream{s, ctx, c.delay}, err
 	}
 	return s, err

@@ -59,19 +59,26 @@ func ended(err error) error {
 	return err
 }
 
-// admitKeepAlive checks a keep-alive, and then counts it, because the check identifies the user.
-func (s *Server) admitKeepAlive(ctx context.Context, id int64) error {
-	err := s.checkAccess(ctx, id, true)
+// admitKeepAlive checks a keep-alive, and then counts it, because the check identifies the user. Only clientv3 is refused
+// for lack of a quorum. Other clients may never open a second stream, so their keep-alives are held, as in etcd.
+func (s *Server) admitKeepAlive(ctx context.Context, id int64, held bool) (err error) {
+	if !held {
+		err = s.Quorum.CheckLease(ctx)
+	}
+	if err == nil {
+		err = s.Authorize(ctx, id, true)
+	}
 	s.Load.Caller(ctx).Request(nil, nil, keepAliveBytes)
 	return err
 }
 
 func (s *Server) once(stream etcdserverpb.Lease_LeaseKeepAliveServer, id int64) error {
 	ctx := stream.Context()
-	if err := s.admitKeepAlive(ctx, id); err != nil {
+	held := !rpc.Resumes(ctx)
+	if err := s.admitKeepAlive(ctx, id, held); err != nil {
 		return err
 	}
-	r, err := s.Renewer.renewOne(ctx, id)
+	r, err := s.Renewer.renewOne(ctx, id, held)
 	if err != nil {
 		return rpc.ReadError(ctx, err)
 	}
@@ -113,14 +120,14 @@ func (s *Server) many(stream etcdserverpb.Lease_LeaseKeepAliveServer, next *etcd
 // ask hands a client stream's requests to the Renewer until the client sends no
 // more.
 func (s *Server) ask(ctx context.Context, stream etcdserverpb.Lease_LeaseKeepAliveServer, c caller, next *etcdserverpb.LeaseKeepAliveRequest) error {
-	for ; ; next = nil {
+	for held := !rpc.Resumes(ctx); ; next = nil {
 		if next == nil {
 			var err error
 			if next, err = stream.Recv(); err != nil {
 				return ended(err)
 			}
 		}
-		if err := s.admitKeepAlive(ctx, next.ID); err != nil {
+		if err := s.admitKeepAlive(ctx, next.ID, held); err != nil {
 			return err
 		}
 		select {
@@ -128,7 +135,7 @@ func (s *Server) ask(ctx context.Context, stream etcdserverpb.Lease_LeaseKeepAli
 		case <-ctx.Done():
 			return ctx.Err()
 		}
-		if err := s.Renewer.renew(ctx, next.ID, c.answered); err != nil {
+		if err := s.Renewer.renew(ctx, next.ID, held, c.answered); err != nil {
 			<-c.room
 			return rpc.ReadError(ctx, err)
 		}

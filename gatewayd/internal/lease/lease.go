@@ -103,18 +103,18 @@ func (s *Server) propose(ctx context.Context, kind logpb.Command_Kind, m proto.M
 	return outcome, rpc.WriteError(err)
 }
 
-// checkAccess checks the quorum, and then the caller's permission to write or read all keys of a lease.
-func (s *Server) checkAccess(ctx context.Context, id int64, write bool) error {
+// checkAccess checks the quorum, and then the caller's permission to read all keys of a lease.
+func (s *Server) checkAccess(ctx context.Context, id int64) error {
 	if err := s.Quorum.CheckLease(ctx); err != nil {
 		return err
 	}
-	return s.Authorize(ctx, id, write)
+	return s.Authorize(ctx, id, false)
 }
 
 // LeaseTimeToLive answers -1 for a lease that does not exist.
 func (s *Server) LeaseTimeToLive(ctx context.Context, r *etcdserverpb.LeaseTimeToLiveRequest) (*etcdserverpb.LeaseTimeToLiveResponse, error) {
 	if r.Keys {
-		if err := s.checkAccess(ctx, r.ID, false); err != nil {
+		if err := s.checkAccess(ctx, r.ID); err != nil {
 			return nil, err
 		}
 	}
@@ -125,7 +125,7 @@ func (s *Server) LeaseTimeToLive(ctx context.Context, r *etcdserverpb.LeaseTimeT
 		return nil, rpc.ReadError(ctx, err)
 	}
 	if len(resp.Keys) > 0 { // again, at a store that has them: the first may have been behind
-		if err := s.checkAccess(ctx, r.ID, false); err != nil {
+		if err := s.checkAccess(ctx, r.ID); err != nil {
 			return nil, err
 		}
 	}
@@ -195,10 +195,8 @@ func (s *Server) LeaseLeases(ctx context.Context, _ *etcdserverpb.LeaseLeasesReq
 	if err != nil {
 		return nil, rpc.ReadError(ctx, err)
 	}
-	var list *leasepb.ListResponse
-	err = s.Renewer.atPrimary(limited, func(ctx context.Context, c leasepb.LessorClient) error {
-		list, err = c.List(ctx, &leasepb.ListRequest{})
-		return err
+	list, err := atPrimary(limited, s.Renewer, 0, func(ctx context.Context, c leasepb.LessorClient) (*leasepb.ListResponse, error) {
+		return c.List(ctx, &leasepb.ListRequest{})
 	})
 	if err != nil {
 		return nil, rpc.ReadError(ctx, err)
@@ -239,7 +237,7 @@ func (s *Server) authorizeAll(ctx context.Context, ids []int64) error {
 	for some := range slices.Chunk(ids, len(ids)/authorizingMax+1) {
 		all.Go(func() error {
 			for _, id := range some {
-				if err := s.checkAccess(ctx, id, false); err != nil {
+				if err := s.checkAccess(ctx, id); err != nil {
 					return err
 				}
 			}

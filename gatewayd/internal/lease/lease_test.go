@@ -128,9 +128,10 @@ func (l *lessor) set(primary bool) {
 // members is a cluster's directory, with lessors on a fabric.
 type members struct {
 	*inproc.Fabric
-	leader  uint64
-	lessors []*lessor
-	servers []*inproc.Server
+	leader    uint64
+	lessors   []*lessor
+	servers   []*inproc.Server
+	penalties cluster.Penalties
 }
 
 func newMembers(n int) *members {
@@ -159,6 +160,8 @@ func (m *members) View() cluster.View {
 }
 
 func (m *members) Changed() <-chan struct{} { return nil }
+
+func (m *members) Penalties() *cluster.Penalties { return &m.penalties }
 
 func (m *members) Lessor(member uint64) (leasepb.LessorClient, error) {
 	conn, err := m.Dial(fmt.Sprintf("lease%d", member), dial.Control)
@@ -513,10 +516,13 @@ func TestKeepAliveFollowsThePrimary(t *testing.T) {
 	}
 }
 
-func TestKeepAliveWithoutLessorsIsUnavailableAtOnce(t *testing.T) {
+func TestKeepAliveOfClientv3WithoutLessorsIsUnavailableAtOnce(t *testing.T) {
 	g := start(t, 3, time.Hour)
 	g.stop()
-	s := g.keepAlive(t)
+	s, err := g.client.LeaseKeepAlive(metadata.AppendToOutgoingContext(t.Context(), rpctypes.MetadataClientAPIVersionKey, "3.7"))
+	if err != nil {
+		t.Fatal(err)
+	}
 	if err := s.Send(&pb.LeaseKeepAliveRequest{ID: 2}); err != nil {
 		t.Fatal(err)
 	}

@@ -1,9 +1,9 @@
 package lease
 
 import (
-	"cmp"
 	"context"
 	"errors"
+	"sync/atomic"
 	"time"
 
 	"google.golang.org/grpc/codes"
@@ -19,104 +19,82 @@ import (
 
 // Directory says who the members are and reaches their lessors.
 type Directory interface {
-	View() cluster.View
+	cluster.Servers
 	Lessor(member uint64) (leasepb.LessorClient, error)
 }
 
-const (
-	// passPause separates two rounds of asking every lessor: somebody is about
-	// to claim.
-	passPause = 20 * time.Millisecond
-	// askMax is how long one lessor may take before the next one is asked.
-	askMax = 2 * time.Second
-	// A lessor without an answer is asked for its status after probeAfter, and left if it has
-	// told neither after stuckAfter.
-	probeAfter = 200 * time.Millisecond
-	stuckAfter = 900 * time.Millisecond
-)
-
-// candidates are the members whose lessors may be primary, likeliest first.
-func (r *Renewer) candidates() []uint64 {
-	view := r.directory.View()
-	last := r.primary.Load()
-	var ids []uint64
-	for _, id := range [2]uint64{last, view.Leader} {
-		if _, ok := view.Member(id); ok && (len(ids) == 0 || ids[0] != id) {
-			ids = append(ids, id)
-		}
+// atPrimary makes a call to the primary lessor. It keeps asking while any lessor runs, because one is about to claim the
+// role. overdue is that of cluster.Request.
+func atPrimary[T any](ctx context.Context, r *Renewer, overdue uint64, call func(context.Context, leasepb.LessorClient) (T, error)) (T, error) {
+	type answer struct {
+		member uint64
+		value  T
 	}
-	for _, m := range view.Members {
-		if m.Id != last && m.Id != view.Leader {
-			ids = append(ids, m.Id)
-		}
-	}
-	return ids
-}
-
-// atPrimary makes a unary call to the primary lessor.
-func (r *Renewer) atPrimary(ctx context.Context, call func(context.Context, leasepb.LessorClient) error) error {
-	for {
-		round := round{}
-		for _, member := range r.candidates() {
-			err := r.askOne(ctx, member, call)
-			if err == nil {
-				r.primary.Store(member)
-				return nil
+	for ; ; overdue = 0 {
+		var running atomic.Bool
+		request := cluster.Request{To: cluster.Leased, Prefer: r.primary.Load(), Overdue: overdue}
+		got, err := cluster.Ask(ctx, r.directory, request, func(ctx context.Context, member uint64) (answer, error) {
+			client, err := r.directory.Lessor(member)
+			if err != nil {
+				return answer{}, err
 			}
-			if ctx.Err() != nil {
-				return ctx.Err()
+			value, err := call(ctx, client)
+			if errors.Is(err, errs.ErrNotPrimary) {
+				running.Store(true)
 			}
-			if !round.next(err) {
-				return err
+			return answer{member, value}, err
+		})
+		switch {
+		case err == nil:
+			r.primary.Store(got.member)
+		case ctx.Err() != nil:
+			err = ctx.Err()
+		case !passing(err):
+		case !running.Load():
+			err = errNoLessor
+		default:
+			if err = clock.Sleep(ctx, cluster.RetryPause); err == nil {
+				continue
 			}
 		}
-		if err := round.end(ctx); err != nil {
-			return err
-		}
+		return got.value, err
 	}
 }
 
-func (r *Renewer) askOne(ctx context.Context, member uint64, call func(context.Context, leasepb.LessorClient) error) error {
-	client, err := r.directory.Lessor(member)
-	if err != nil {
-		return err
-	}
-	ctx, cancel := context.WithTimeout(ctx, askMax)
-	defer cancel()
-	ctx, leave := context.WithCancelCause(ctx)
-	defer leave(nil)
-	defer r.doubt(ctx, member, client, leave)()
-	if err := call(ctx, client); err != nil {
-		return cmp.Or(context.Cause(ctx), err)
-	}
-	return nil
-}
+// passing reports whether another lessor, or a later call, may succeed after an error.
+func passing(err error) bool { return errors.Is(err, errs.ErrNotPrimary) || cluster.Failed(err) }
 
-// doubt calls leave if a lessor with an open request is stuck, has lost its store, or belongs to a leader that has
-// died and been replaced. Calling answered ends the check. A lessor that only waits for a leader is not left.
-func (r *Renewer) doubt(ctx context.Context, member uint64, client leasepb.LessorClient, leave context.CancelCauseFunc) (answered func()) {
-	ctx, cancel := context.WithTimeout(ctx, stuckAfter)
-	probe := time.AfterFunc(probeAfter, func() {
-		st, err := client.GetStatus(ctx, &leasepb.GetStatusRequest{})
-		for ; ctx.Err() == nil; _ = clock.Sleep(ctx, passPause) {
-			view := r.directory.View()
-			if m, _ := view.Member(member); st.GetStoreLost() || view.Led() && !m.Reachable && m.Status.GetLeader() == member {
-				leave(context.DeadlineExceeded)
+// errOvertaken ends a keep-alive stream on which a request is overdue, when a later request has had an answer.
+var errOvertaken = errors.New("lease: the primary lessor has answered on another stream")
+
+// doubt sends an empty batch to all lessors if a request to the member's lessor is overdue. It calls leave when one of them
+// answers. The caller calls answered to end the check.
+func (r *Renewer) doubt(ctx context.Context, member uint64, leave context.CancelCauseFunc) (answered func()) {
+	ctx, cancel := context.WithCancel(ctx)
+	search := time.AfterFunc(cluster.Patience, func() {
+		for ; ctx.Err() == nil; _ = clock.Sleep(ctx, cluster.RetryPause) {
+			if _, err := atPrimary(ctx, r, member, renewNothing); err == nil && ctx.Err() == nil {
+				leave(errOvertaken)
+				return
 			}
-		}
-		if status.Code(err) == codes.DeadlineExceeded || errors.Is(ctx.Err(), context.DeadlineExceeded) && r.directory.View().StoreEjected(member) {
-			leave(context.DeadlineExceeded)
 		}
 	})
-	return func() { probe.Stop(); cancel() }
+	return func() { search.Stop(); cancel() }
+}
+
+func renewNothing(ctx context.Context, c leasepb.LessorClient) (*leasepb.KeepAliveResults, error) {
+	stream, err := c.KeepAlive(ctx)
+	if err != nil {
+		return nil, err
+	}
+	_ = stream.Send(&leasepb.KeepAliveBatch{}) // Recv returns the reason of a failure
+	return stream.Recv()
 }
 
 // TimeToLive is what remains of a lease, -1 when the primary does not know it.
 func (r *Renewer) TimeToLive(ctx context.Context, id int64) (time.Duration, error) {
-	var resp *leasepb.TimeToLiveResponse
-	err := r.atPrimary(ctx, func(ctx context.Context, c leasepb.LessorClient) (err error) {
-		resp, err = c.TimeToLive(ctx, &leasepb.TimeToLiveRequest{Ids: []int64{id}})
-		return err
+	resp, err := atPrimary(ctx, r, 0, func(ctx context.Context, c leasepb.LessorClient) (*leasepb.TimeToLiveResponse, error) {
+		return c.TimeToLive(ctx, &leasepb.TimeToLiveRequest{Ids: []int64{id}})
 	})
 	if err != nil {
 		return 0, err
@@ -128,33 +106,6 @@ func (r *Renewer) TimeToLive(ctx context.Context, id int64) (time.Duration, erro
 		return -1, nil
 	}
 	return time.Duration(resp.RemainingMs[0]) * time.Millisecond, nil
-}
-
-// round is one pass over the lessors.
-type round struct{ alive bool }
-
-// next takes a lessor's refusal; false when asking another one is no use.
-func (r *round) next(err error) bool {
-	switch {
-	case errors.Is(err, errs.ErrNotPrimary):
-		r.alive = true
-		return true
-	case errors.Is(err, context.DeadlineExceeded), status.Code(err) == codes.DeadlineExceeded:
-		r.alive = true // it may be paused
-		return true
-	case errors.Is(err, errs.ErrNotReady):
-		return true
-	}
-	c := status.Code(err)
-	return c == codes.Unavailable || c == codes.Canceled || c == codes.Unimplemented
-}
-
-// end pauses before the next pass, or says that there is nobody to wait for.
-func (r *round) end(ctx context.Context) error {
-	if !r.alive {
-		return errNoLessor
-	}
-	return clock.Sleep(ctx, passPause)
 }
 
 // errNoLessor sends the client to another endpoint.

@@ -16,6 +16,8 @@ import (
 	"go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"github.com/quartet-kv/quartet/proto/leasepb"
+	"github.com/quartet-kv/quartet/services/clock"
+	"github.com/quartet-kv/quartet/services/cluster"
 	"github.com/quartet-kv/quartet/services/errs"
 	"github.com/quartet-kv/quartet/services/pace"
 	"github.com/quartet-kv/quartet/services/trace"
@@ -25,7 +27,6 @@ import (
 const (
 	batchRenewalsMax    = 4096
 	queuedRenewalsMax   = 65536
-	stalledBatchMax     = 2 * time.Second
 	stalledBatchChecked = 500 * time.Millisecond
 )
 
@@ -51,6 +52,7 @@ func (r *Renewer) Batches() int64 { return r.batches.Load() }
 type renewal struct {
 	id       int64
 	until    time.Time
+	held     bool   // it waits until then even if no lessor runs
 	mark     []byte // trace.Mark's
 	reported func(error)
 	answered chan<- *renewal
@@ -74,7 +76,7 @@ func NewRenewer(d Directory, patience time.Duration, log *slog.Logger) *Renewer 
 
 // Renew keeps one lease alive and returns its TTL, 0 when there is no such lease.
 func (r *Renewer) Renew(ctx context.Context, id int64) (ttl int64, err error) {
-	n, err := r.renewOne(ctx, id)
+	n, err := r.renewOne(ctx, id, false)
 	if err != nil {
 		return 0, err
 	}
@@ -82,9 +84,9 @@ func (r *Renewer) Renew(ctx context.Context, id int64) (ttl int64, err error) {
 }
 
 // renewOne waits until one keep-alive is answered.
-func (r *Renewer) renewOne(ctx context.Context, id int64) (*renewal, error) {
+func (r *Renewer) renewOne(ctx context.Context, id int64, held bool) (*renewal, error) {
 	answered := make(chan *renewal, 1)
-	if err := r.renew(ctx, id, answered); err != nil {
+	if err := r.renew(ctx, id, held, answered); err != nil {
 		return nil, err
 	}
 	select {
@@ -97,9 +99,9 @@ func (r *Renewer) renewOne(ctx context.Context, id int64) (*renewal, error) {
 
 // renew queues a keep-alive, to be answered in the order of the queue. It blocks
 // while the queue is full. Each is a span of its own, since a stream may last for days.
-func (r *Renewer) renew(ctx context.Context, id int64, answered chan<- *renewal) error {
+func (r *Renewer) renew(ctx context.Context, id int64, held bool, answered chan<- *renewal) error {
 	ctx, reported := trace.Request(ctx, etcdserverpb.Lease_LeaseKeepAlive_FullMethodName)
-	n := &renewal{id: id, until: time.Now().Add(r.patience), mark: trace.Mark(ctx), reported: reported, answered: answered}
+	n := &renewal{id: id, until: time.Now().Add(r.patience), held: held, mark: trace.Mark(ctx), reported: reported, answered: answered}
 	select {
 	case r.queue <- n:
 		return nil
@@ -128,11 +130,8 @@ func (r *Renewer) Run(ctx context.Context) error {
 				return ctx.Err()
 			}
 		}
-		if err := u.pass(ctx); ctx.Err() != nil {
+		if u.pass(ctx); ctx.Err() != nil {
 			return ctx.Err()
-		} else if err != nil {
-			r.log.Debug("no lessor accepted the keep-alives", "err", err)
-			u.failAll(err)
 		}
 	}
 }
@@ -142,42 +141,43 @@ func (r *Renewer) Run(ctx context.Context) error {
 type upstream struct {
 	*Renewer
 	waiting  []*renewal
-	inflight []batch // one, and one more each stalledBatchChecked
+	inflight [][]*renewal // one, and one more each stalledBatchChecked
 	pacer    pace.Pacer
 }
 
-type batch struct {
-	renewals []*renewal
-	sent     time.Time
-}
-
-// pass tries each lessor once, and stays with the one that answers until it
-// stops to. An error means that nobody can be reached.
-func (u *upstream) pass(ctx context.Context) error {
-	round := round{}
-	for _, member := range u.candidates() {
+// pass tries each lessor once, and returns when the stream to a primary has ended. If no lessor runs, it fails the
+// keep-alives that are not held, so that their clients try another gateway.
+func (u *upstream) pass(ctx context.Context) {
+	running, penalties := false, u.directory.Penalties()
+	for _, member := range penalties.Order(u.directory.View(), cluster.Leased, u.primary.Load()) {
 		answered, err := u.serve(ctx, member)
 		if ctx.Err() != nil {
-			return ctx.Err()
+			return
 		}
-		if answered && !errors.Is(err, context.DeadlineExceeded) { // else it would be asked first again
-			u.log.Debug("keep-alive stream ended", "member", member, "err", err)
-			return nil
+		u.log.Debug("keep-alive stream ended", "member", member, "err", err)
+		u.expire()
+		switch {
+		case errors.Is(err, errOvertaken):
+			return
+		case errors.Is(err, errs.ErrNotPrimary), errors.Is(err, context.DeadlineExceeded):
+			running = true
+		case passing(err):
+			penalties.Add(cluster.Leased, member)
+		default:
+			u.failAll(err)
 		}
-		if !round.next(err) {
-			return err
+		if answered || len(u.waiting) == 0 {
+			return
 		}
-		u.expire(time.Now()) // lessors that stand still take seconds each
 	}
-	if err := round.end(ctx); err != nil {
-		return err
+	if u.gather(); !running {
+		u.fail(errNoLessor, func(r *renewal) bool { return !r.held })
 	}
-	u.expire(time.Now())
-	return nil
+	_ = clock.Sleep(ctx, cluster.RetryPause) // Run checks ctx
 }
 
-// serve carries keep-alives to one lessor until its stream ends. Those that it
-// leaves unanswered wait again.
+// serve carries keep-alives to one lessor until the stream ends, another stream overtakes it, or its oldest keep-alive
+// expires. The keep-alives without an answer then wait again.
 func (u *upstream) serve(ctx context.Context, member uint64) (answered bool, err error) {
 	client, err := u.directory.Lessor(member)
 	if err != nil {
@@ -186,7 +186,7 @@ func (u *upstream) serve(ctx context.Context, member uint64) (answered bool, err
 	ctx, leave := context.WithCancelCause(ctx)
 	defer leave(nil)
 	defer u.takeBack()
-	connected := u.doubt(ctx, member, client, leave)
+	connected := u.doubt(ctx, member, leave)
 	stream, err := client.KeepAlive(ctx)
 	connected()
 	if err != nil {
@@ -206,7 +206,7 @@ func (u *upstream) serve(ctx context.Context, member uint64) (answered bool, err
 		if len(u.inflight) > 0 {
 			queue = nil // the next batch gathers there
 			if trust == nil {
-				trust = u.doubt(ctx, member, client, leave)
+				trust = u.doubt(ctx, member, leave)
 				stall.Reset(stalledBatchChecked)
 			}
 		} else {
@@ -225,7 +225,7 @@ func (u *upstream) serve(ctx context.Context, member uint64) (answered bool, err
 		case err := <-ended:
 			return answered, cmp.Or(context.Cause(ctx), err)
 		case now := <-stall.C:
-			if u.stalled(now) {
+			if len(u.inflight) > 0 && now.After(u.inflight[0][0].until) {
 				return answered, context.DeadlineExceeded
 			}
 			// A lessor that waits for a leader holds only the leases that it was asked for.
@@ -270,10 +270,10 @@ func (u *upstream) maybeSend(ctx context.Context, stream leasepb.Lessor_KeepAliv
 	runtime.Gosched() // let those who are about to renew do it now
 	u.pacer.Wait(ctx, u.gather)
 	n := min(u.gather(), batchRenewalsMax)
-	b := batch{u.waiting[:n:n], time.Now()}
+	b := u.waiting[:n:n]
 	u.inflight, u.waiting = append(u.inflight, b), u.waiting[n:]
 	message := &leasepb.KeepAliveBatch{Ids: make([]int64, n)}
-	for i, r := range b.renewals {
+	for i, r := range b {
 		message.Ids[i] = r.id
 		if r.mark != nil {
 			message.Traces = append(message.Traces, r.mark)
@@ -285,10 +285,10 @@ func (u *upstream) maybeSend(ctx context.Context, stream leasepb.Lessor_KeepAliv
 }
 
 func (u *upstream) onResults(res *leasepb.KeepAliveResults) error {
-	if len(u.inflight) == 0 || len(res.Ttls) != len(u.inflight[0].renewals) {
+	if len(u.inflight) == 0 || len(res.Ttls) != len(u.inflight[0]) {
 		return status.Errorf(codes.Unavailable, "the lessor returned %d unexpected keep-alive results", len(res.Ttls))
 	}
-	for i, r := range u.inflight[0].renewals {
+	for i, r := range u.inflight[0] {
 		r.ttl, r.revision, r.term = res.Ttls[i], res.Revision, res.RaftTerm
 		r.end(nil)
 	}
@@ -296,39 +296,33 @@ func (u *upstream) onResults(res *leasepb.KeepAliveResults) error {
 	return nil
 }
 
-func (u *upstream) stalled(now time.Time) bool {
-	return len(u.inflight) > 0 && now.Sub(u.inflight[0].sent) > stalledBatchMax
-}
-
 // takeBack puts unanswered keep-alives before those that wait.
 func (u *upstream) takeBack() {
 	for _, b := range slices.Backward(u.inflight) {
-		u.waiting = append(b.renewals, u.waiting...)
+		u.waiting = append(b, u.waiting...)
 	}
 	u.inflight = nil
 }
 
-// expire answers those that have waited too long.
-func (u *upstream) expire(now time.Time) {
-	kept := u.waiting[:0]
-	for _, r := range u.waiting {
-		if now.After(r.until) {
-			r.end(context.DeadlineExceeded)
-		} else {
-			kept = append(kept, r)
-		}
-	}
-	u.waiting = kept
+// expire fails the keep-alives that have waited too long.
+func (u *upstream) expire() {
+	now := time.Now()
+	u.fail(context.DeadlineExceeded, func(r *renewal) bool { return now.After(r.until) })
 }
 
-// failAll answers everything that waits or is queued.
+// failAll fails the keep-alives that wait or are queued.
 func (u *upstream) failAll(err error) {
-	if errors.Is(err, context.Canceled) {
-		err = errs.ErrStopped
-	}
 	u.gather()
-	for _, r := range u.waiting {
-		r.end(err)
-	}
-	u.waiting = nil
+	u.fail(err, func(*renewal) bool { return true })
+}
+
+// fail ends the waiting keep-alives that match.
+func (u *upstream) fail(err error, match func(*renewal) bool) {
+	u.waiting = slices.DeleteFunc(u.waiting, func(r *renewal) bool {
+		ends := match(r)
+		if ends {
+			r.end(err)
+		}
+		return ends
+	})
 }

@@ -40,6 +40,8 @@ func (d *laggingDirectory) View() cluster.View {
 
 func (d *laggingDirectory) Changed() <-chan struct{} { return d.learned }
 
+func (*laggingDirectory) Penalties() *cluster.Penalties { return new(cluster.Penalties) }
+
 func (d *laggingDirectory) AtLeader(ctx context.Context, _ uint64) (context.Context, context.CancelFunc) {
 	return context.WithCancel(ctx)
 }

@@ -16,17 +16,19 @@ import (
 
 // Directory says who the members are and reaches their daemons.
 type Directory interface {
-	View() cluster.View
-	Changed() <-chan struct{}
+	cluster.Servers
 	AtLeader(ctx context.Context, member uint64) (context.Context, context.CancelFunc)
-	AtStore(ctx context.Context, member, back uint64) (context.Context, context.CancelFunc)
 	Members(member uint64) (consensuspb.MembersClient, error)
 	ClientURLs(member uint64) (consensuspb.ClientURLsClient, error)
 	Store(member uint64) (storepb.StoreClient, error)
 }
 
-// askMax is how long one store may take before the next one is asked.
-const askMax = time.Second
+const (
+	// askMax limits a call to the leader that is repeated later.
+	askMax = time.Second
+	// statusMax limits the wait for the status of any store.
+	statusMax = 5 * time.Second
+)
 
 // StoreStatus is the status of the preferred member's store, or of the first
 // other one that answers.
@@ -36,10 +38,21 @@ func StoreStatus(ctx context.Context, d Directory, prefer uint64) (*storepb.Stat
 
 // StoreStatusAt is like StoreStatus, but skips the stores that have not applied a position.
 func StoreStatusAt(ctx context.Context, d Directory, prefer uint64, at logid.ID) (*storepb.Status, error) {
-	for _, member := range d.View().Stores(prefer) {
-		if s, err := statusOf(ctx, d, member); err == nil && HasApplied(s, at) {
-			return s, nil
+	limited, cancel := context.WithTimeout(ctx, statusMax)
+	defer cancel()
+	s, err := cluster.Ask(limited, d, cluster.Request{Prefer: prefer}, func(ctx context.Context, member uint64) (*storepb.Status, error) {
+		client, err := d.Store(member)
+		if err != nil {
+			return nil, err
 		}
+		s, err := client.GetStatus(ctx, &storepb.GetStatusRequest{})
+		if err == nil && !HasApplied(s, at) {
+			err = cluster.ErrRefused
+		}
+		return s, err
+	})
+	if err == nil {
+		return s, nil
 	}
 	if err := ctx.Err(); err != nil {
 		return nil, err
@@ -81,16 +94,4 @@ func AwaitMemberAt(ctx context.Context, d Directory, member uint64, at logid.ID)
 // HasApplied reports whether a store has applied a position of the current log. Any store has the zero position.
 func HasApplied(s *storepb.Status, at logid.ID) bool {
 	return at.IsZero() || !s.Unconfirmed && !logid.FromProto(s.Applied).Before(at)
-}
-
-func statusOf(ctx context.Context, d Directory, member uint64) (*storepb.Status, error) {
-	client, err := d.Store(member)
-	if err != nil {
-		return nil, err
-	}
-	ctx, cancel := context.WithTimeout(ctx, askMax)
-	defer cancel()
-	ctx, leave := d.AtStore(ctx, member, 0)
-	defer leave()
-	return client.GetStatus(ctx, &storepb.GetStatusRequest{})
 }

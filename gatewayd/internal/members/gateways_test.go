@@ -20,9 +20,8 @@ func (twoStores) View() cluster.View {
 	return cluster.View{Members: []cluster.Member{{Member: &consensuspb.Member{Id: 1}}, {Member: &consensuspb.Member{Id: 2}}}}
 }
 
-func (twoStores) AtStore(ctx context.Context, _, _ uint64) (context.Context, context.CancelFunc) {
-	return context.WithCancel(ctx)
-}
+func (twoStores) Changed() <-chan struct{}      { return nil }
+func (twoStores) Penalties() *cluster.Penalties { return new(cluster.Penalties) }
 
 func (twoStores) Store(member uint64) (storepb.StoreClient, error) {
 	return storeOf{member: member}, nil

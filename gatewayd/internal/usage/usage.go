@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -26,9 +27,8 @@ const (
 
 // Directory is the part of cluster.Directory that a Server uses.
 type Directory interface {
-	View() cluster.View
+	cluster.Servers
 	Usage(member uint64) (storepb.UsageClient, error)
-	AtStore(ctx context.Context, member, back uint64) (context.Context, context.CancelFunc)
 }
 
 // Server is the Usage service.
@@ -41,7 +41,7 @@ type Server struct {
 	calls atomic.Int64
 }
 
-// Get tries the stores that are not ejected. The leader's store comes last, because its machine has the most work.
+// Get prefers the store after the leader's, because the leader's machine has the most work.
 func (s *Server) Get(ctx context.Context, r *gatewaypb.UsageRequest) (*gatewaypb.UsageReport, error) {
 	defer s.calls.Add(-1)
 	if s.calls.Add(1) > callsMax {
@@ -50,33 +50,41 @@ func (s *Server) Get(ctx context.Context, r *gatewaypb.UsageRequest) (*gatewaypb
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	view := s.Directory.View()
-	next := 1 + slices.IndexFunc(view.Members, func(m cluster.Member) bool { return m.Id == view.Leader })
-	var failures []string
-	for _, m := range slices.Concat(view.Members[next:], view.Members[:next]) {
-		report, err := s.countAt(ctx, m.Id, &storepb.CountRequest{Request: r, MinRevision: s.MinRevision()})
-		reason := status.Convert(err).Message()
-		switch code := status.Code(err); {
-		case err == nil || code == codes.OutOfRange:
+	request := cluster.Request{Long: true}
+	if n := len(view.Members); n > 0 {
+		request.Prefer = view.Members[(1+slices.IndexFunc(view.Members, func(m cluster.Member) bool { return m.Id == view.Leader }))%n].Id
+	}
+	var mu sync.Mutex
+	reasons := make(map[uint64]string)
+	report, err := cluster.Ask(ctx, s.Directory, request, func(ctx context.Context, member uint64) (*gatewaypb.UsageReport, error) {
+		report, err := s.countAt(ctx, member, &storepb.CountRequest{Request: r, MinRevision: s.MinRevision()})
+		if err == nil || status.Code(err) == codes.OutOfRange {
 			return report, err
-		case ctx.Err() != nil:
-			return nil, status.FromContextError(ctx.Err()).Err()
-		case code == codes.Unimplemented:
-			reason = "it runs an older release"
-		case code == codes.Canceled:
-			reason = "it is unreachable or behind"
 		}
-		failures = append(failures, cmp.Or(m.Name, fmt.Sprintf("%x", m.Id))+": "+reason)
+		mu.Lock()
+		defer mu.Unlock()
+		if reasons[member] = status.Convert(err).Message(); status.Code(err) == codes.Unimplemented {
+			reasons[member] = "it runs an older release"
+		}
+		return nil, cluster.ErrRefused
+	})
+	switch {
+	case ctx.Err() != nil:
+		return nil, status.FromContextError(ctx.Err()).Err()
+	case !cluster.Failed(err):
+		return report, err
+	}
+	var failures []string
+	for _, m := range view.Members {
+		failures = append(failures, cmp.Or(m.Name, fmt.Sprintf("%x", m.Id))+": "+cmp.Or(reasons[m.Id], "it is unreachable or behind"))
 	}
 	return nil, status.Errorf(codes.Unavailable, "quartet: no store can report the usage (%s)", strings.Join(failures, "; "))
 }
 
-// countAt cancels the call when the store is ejected, because a frozen store would never respond.
 func (s *Server) countAt(ctx context.Context, member uint64, r *storepb.CountRequest) (*gatewaypb.UsageReport, error) {
 	client, err := s.Directory.Usage(member)
 	if err != nil {
 		return nil, err
 	}
-	ctx, cancel := s.Directory.AtStore(ctx, member, 0)
-	defer cancel()
 	return client.Count(ctx, r)
 }

@@ -35,30 +35,25 @@ type directory [3]codes.Code
 func (d directory) View() cluster.View {
 	v := cluster.View{Leader: 2}
 	for i := range uint64(len(d)) {
-		v.Members = append(v.Members, cluster.Member{Member: &consensuspb.Member{Id: i + 1}})
+		v.Members = append(v.Members, cluster.Member{Member: &consensuspb.Member{Id: i + 1}, StoreEjected: d[i] == codes.Canceled})
 	}
 	return v
 }
 
 func (d directory) Usage(member uint64) (storepb.UsageClient, error) { return store(d[member-1]), nil }
 
-func (d directory) AtStore(ctx context.Context, member, _ uint64) (context.Context, context.CancelFunc) {
-	ctx, cancel := context.WithCancel(ctx)
-	if d[member-1] == codes.Canceled {
-		cancel()
-	}
-	return ctx, cancel
-}
+func (directory) Changed() <-chan struct{}      { return nil }
+func (directory) Penalties() *cluster.Penalties { return new(cluster.Penalties) }
 
 func (d directory) server() *Server {
 	return &Server{Directory: d, MinRevision: func() int64 { return 7 }}
 }
 
-func TestGetFailsOverAndAsksTheLeaderLast(t *testing.T) {
+func TestGetFailsOverAndDoesNotStartWithTheLeader(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		for d, want := range map[directory]string{
 			{codes.Canceled, codes.OK, codes.Unimplemented}:       "code = OK",
-			{codes.Canceled, codes.Internal, codes.Unimplemented}: "3: it runs an older release; 1: it is unreachable or behind; 2: failed",
+			{codes.Canceled, codes.Internal, codes.Unimplemented}: "1: it is unreachable or behind; 2: failed; 3: it runs an older release",
 			{codes.OK, codes.OK, codes.OutOfRange}:                "code = OutOfRange",
 			{codes.OK, codes.OK, codes.DeadlineExceeded}:          "code = DeadlineExceeded",
 		} {

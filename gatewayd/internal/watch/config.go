@@ -22,9 +22,6 @@ type Config struct {
 	// RevisionBytesMax bounds the events of one revision that a cohort keeps in memory. Beyond it they are
 	// streamed to the watchers in fragments. Default 512 MiB.
 	RevisionBytesMax int
-	// HistoryStallMax is how long a store may send nothing before its history
-	// is asked for again. Default 3 s.
-	HistoryStallMax time.Duration
 	// HistoryRetry is the pause after a failed read of history. Default 100 ms.
 	HistoryRetry time.Duration
 	// ProgressInterval is the time between progress notifications of a watcher
@@ -68,7 +65,6 @@ func DefaultConfig() Config {
 		WatcherBytesMax:   256 << 20,
 		HistoryReadersMax: 4,
 		RevisionBytesMax:  512 << 20,
-		HistoryStallMax:   3 * time.Second,
 		HistoryRetry:      100 * time.Millisecond,
 		ProgressInterval:  10 * time.Minute,
 		RequestBytesMax:   1536 << 10,
@@ -89,8 +85,8 @@ func (c Config) Validate() error {
 	least("history readers", int64(c.HistoryReadersMax), 1)
 	least("revision bytes", int64(c.RevisionBytesMax), 1)
 	least("request bytes", int64(c.RequestBytesMax), 1)
-	if c.HistoryStallMax <= 0 || c.HistoryRetry <= 0 {
-		all = append(all, errors.New("watch: history stall and retry must be positive"))
+	if c.HistoryRetry <= 0 {
+		all = append(all, errors.New("watch: history retry must be positive"))
 	}
 	if c.ProgressInterval < progressIntervalMin {
 		all = append(all, fmt.Errorf("watch: progress interval is %v, must be at least %v", c.ProgressInterval, progressIntervalMin))

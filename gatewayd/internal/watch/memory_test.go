@@ -1,6 +1,7 @@
 package watch
 
 import (
+	"context"
 	"runtime"
 	"testing"
 
@@ -91,12 +92,12 @@ func TestOutboxEndWakesBothSides(t *testing.T) {
 	o.put(responseOf(5))
 	room := make(chan bool)
 	go func() { room <- o.waitRoom() }()
-	o.end(errStalled)
+	o.end(context.Canceled)
 	o.end(nil)
 	if <-room {
 		t.Fatal("there is room in an outbox that has ended")
 	}
-	if _, err := o.take(nil); err != errStalled {
+	if _, err := o.take(nil); err != context.Canceled {
 		t.Fatalf("ended with %v", err)
 	}
 }

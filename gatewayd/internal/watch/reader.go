@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"io"
 	"sort"
-	"time"
 
 	"google.golang.org/grpc/mem"
 
@@ -82,8 +81,6 @@ func (h *Hub) readRing(ctx context.Context, c *cohort) error {
 	return nil
 }
 
-var errStalled = errors.New("watch: timed out waiting for the event history from a store")
-
 // readHistory reads a cohort's revisions from a store. A store may send a large revision in several chunks.
 // The groups keep their events of such a revision until it is complete.
 func (h *Hub) readHistory(ctx context.Context, c *cohort) error {
@@ -108,14 +105,11 @@ func (h *Hub) readHistory(ctx context.Context, c *cohort) error {
 }
 
 // eachChunk calls each with every chunk of a store's history, and with the revision up to which the history is
-// complete. It fails if the store sends nothing for HistoryStallMax. The time that each takes does not count.
+// complete.
 func (h *Hub) eachChunk(ctx context.Context, r *storepb.HistoryRequest, each func(entries []*entry, through int64) error) error {
 	h.metrics.historyReads.Inc()
-	ctx, cancel := context.WithCancelCause(ctx)
-	defer cancel(nil)
-	watchdog := time.AfterFunc(h.cfg.HistoryStallMax, func() { cancel(errStalled) })
-	defer watchdog.Stop()
-
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
 	stream, err := h.deps.History(ctx, r)
 	if err != nil {
 		return err
@@ -135,11 +129,9 @@ func (h *Hub) eachChunk(ctx context.Context, r *storepb.HistoryRequest, each fun
 			}
 		}
 		through = max(through, min(chunk.Through, r.To))
-		watchdog.Stop()
 		if err := each(entries, through); err != nil {
 			return err
 		}
-		watchdog.Reset(h.cfg.HistoryStallMax)
 	}
 	return nil
 }

@@ -1,0 +1,201 @@
+package cluster
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"slices"
+	"time"
+
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	"github.com/quartet-kv/quartet/services/errs"
+)
+
+const (
+	// Patience is how long a server may show no progress on a request before the next server is asked as well.
+	Patience = 500 * time.Millisecond
+	// RetryPause is the least time between two requests to a server that has failed or refused the first.
+	RetryPause = 25 * time.Millisecond
+)
+
+// ErrRefused is wrapped by the error of a call whose server is well, but cannot answer. Ask then tries the next server.
+var ErrRefused = errors.New("cluster: the server cannot answer this request")
+
+// Servers is the part of a Directory that chooses servers.
+type Servers interface {
+	View() View
+	Changed() <-chan struct{}
+	Penalties() *Penalties
+}
+
+// Request says how the servers for a call are chosen.
+type Request struct {
+	To Daemon
+	// Prefer is the member that is asked first. 0 is the leader.
+	Prefer uint64
+	// Overdue is a member that has already had the request for Patience, or 0. Ask calls it first, and the next
+	// server at once.
+	Overdue uint64
+	// Long marks a call at a store that works for long before it answers. The store's heartbeats then count as progress.
+	Long bool
+	// Stream leaves the context of the call that has answered open until the context of Ask ends.
+	Stream bool
+	// Patience replaces the package's Patience if it is not 0.
+	Patience time.Duration
+}
+
+// Ask returns the first answer of any server. It calls the servers in the order of Penalties.Order. It makes the next
+// call when every running call has failed, was refused or shows no progress, and it cancels no call before it has an
+// answer. A server gets a penalty if its call fails, or if a later call answers first.
+//
+// An error is an answer too, unless Failed is true for it or it is a refusal. Ask returns the last such error once every
+// server has been called and no call is running. Calls run concurrently, and all have returned when Ask returns.
+func Ask[T any](ctx context.Context, s Servers, r Request, call func(ctx context.Context, member uint64) (T, error)) (T, error) {
+	a := asker[T]{Request: r, servers: s, call: call, replies: make(chan *attempt[T]), ended: make(map[uint64]time.Time), err: errs.ErrNotReady}
+	a.Patience = cmp.Or(r.Patience, Patience)
+	defer a.cancelAll()
+	a.view = s.View()
+	if r.Overdue != 0 {
+		a.start(ctx, r.Overdue).overdue = true
+	}
+	tick := time.NewTicker(RetryPause)
+	defer tick.Stop()
+	var none T
+	for ctx.Err() == nil {
+		changed := s.Changed()
+		a.onView(s.View())
+		if next := a.next(); next != 0 {
+			a.start(ctx, next)
+			continue
+		}
+		if len(a.running) == 0 {
+			return none, a.err
+		}
+		select {
+		case reply := <-a.replies:
+			if a.onReply(ctx, reply) {
+				return reply.value, reply.err
+			}
+		case <-changed:
+		case <-tick.C:
+		case <-ctx.Done():
+		}
+	}
+	return none, ctx.Err()
+}
+
+// asker is the state of one Ask.
+type asker[T any] struct {
+	Request
+	servers Servers
+	call    func(context.Context, uint64) (T, error)
+	view    View
+	replies chan *attempt[T]
+	running []*attempt[T]        // oldest first
+	ended   map[uint64]time.Time // when each member's last call failed or was refused
+	err     error
+}
+
+// attempt is one call. Its goroutine sets value and err before it sends the attempt as a reply.
+type attempt[T any] struct {
+	member uint64
+	began  time.Time
+	cancel context.CancelFunc
+	// overdue is true if the next call need not wait for this one. If outdated is true, that may be a call of the same member.
+	overdue, outdated bool
+
+	value T
+	err   error
+}
+
+func (a *asker[T]) start(ctx context.Context, member uint64) *attempt[T] {
+	ctx, cancel := context.WithCancel(ctx)
+	at := &attempt[T]{member: member, began: time.Now(), cancel: cancel}
+	a.running = append(a.running, at)
+	go func() {
+		at.value, at.err = a.call(ctx, member)
+		a.replies <- at
+	}()
+	return at
+}
+
+// onView asks the leader's lessor again if the leader or the way to it has changed, because that lessor is about to be primary.
+func (a *asker[T]) onView(v View) {
+	if a.To == Leased && v.Via() != 0 && (v.Leader != a.view.Leader || v.Via() != a.view.Via()) {
+		a.Prefer = 0
+		for _, at := range a.running {
+			at.overdue, at.outdated = true, at.outdated || at.member == v.Leader
+		}
+	}
+	a.view = v
+}
+
+// next returns the member to call now, or 0. A server that has failed or refused is called again only beside a running call.
+func (a *asker[T]) next() (member uint64) {
+	if slices.ContainsFunc(a.running, a.progresses) {
+		return 0
+	}
+	for _, id := range a.servers.Penalties().Order(a.view, a.To, a.Prefer) {
+		ended, called := a.ended[id]
+		switch {
+		case slices.ContainsFunc(a.running, func(at *attempt[T]) bool { return at.member == id && !at.outdated }):
+		case !called:
+			return id
+		case len(a.running) > 0 && time.Since(ended) >= RetryPause && (member == 0 || ended.Before(a.ended[member])):
+			member = id
+		}
+	}
+	return member
+}
+
+func (a *asker[T]) progresses(at *attempt[T]) bool {
+	if at.overdue || a.To == Stored && a.view.StoreEjected(at.member) {
+		return false
+	}
+	return a.Long || time.Since(at.began) < a.Patience
+}
+
+// onReply reports whether a call has answered, and gives the penalties that its reply causes.
+func (a *asker[T]) onReply(ctx context.Context, reply *attempt[T]) (answered bool) {
+	i := slices.Index(a.running, reply)
+	a.running = slices.Delete(a.running, i, i+1)
+	refused := errors.Is(reply.err, ErrRefused) || errors.Is(reply.err, errs.ErrNotPrimary) || errors.Is(reply.err, errs.ErrFollowBehind)
+	if reply.err != nil || !a.Stream {
+		reply.cancel()
+	}
+	if reply.err == nil || !refused && !Failed(reply.err) {
+		for _, overtaken := range a.running[:i] {
+			if overtaken.member != reply.member {
+				a.servers.Penalties().Add(a.To, overtaken.member)
+			}
+		}
+		return true
+	}
+	if !refused && ctx.Err() == nil {
+		a.servers.Penalties().Add(a.To, reply.member)
+	}
+	a.ended[reply.member], a.err = time.Now(), reply.err
+	return false
+}
+
+func (a *asker[T]) cancelAll() {
+	for _, at := range a.running {
+		at.cancel()
+	}
+	for range a.running {
+		<-a.replies
+	}
+}
+
+// Failed reports whether an error is about the server or the connection to it, and not about the request.
+func Failed(err error) bool {
+	s, isStatus := status.FromError(err)
+	switch s.Code() {
+	case codes.Unavailable, codes.Unimplemented, codes.Internal, codes.DataLoss, codes.Canceled:
+		return true
+	default:
+		return !isStatus
+	}
+}

@@ -1,0 +1,89 @@
+package cluster
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"io"
+	"time"
+
+	"google.golang.org/grpc"
+
+	"github.com/quartet-kv/quartet/proto/storepb"
+	"github.com/quartet-kv/quartet/services/errs"
+)
+
+// streamSilenceMax is how long a store with regular heartbeats may send nothing in the middle of a stream that reports its
+// progress. Its disk may have stopped.
+const streamSilenceMax = 20 * Patience
+
+// Stream is the response of one store to a streaming call. Only one goroutine may use it.
+type Stream[M any] struct {
+	directory *Directory
+	member    uint64
+	long      bool
+	stream    grpc.ServerStreamingClient[M]
+	first     *M
+	ctx       context.Context
+	leave     context.CancelCauseFunc
+}
+
+// OpenStream makes a streaming call as Ask does, on the bulk connection. The answer is the first message. The stream
+// ends with ctx, which the caller must cancel.
+func OpenStream[M any](ctx context.Context, d *Directory, r Request,
+	open func(context.Context, storepb.StoreClient) (grpc.ServerStreamingClient[M], error),
+) (*Stream[M], error) {
+	r.Stream = true
+	return Ask(ctx, d, r, func(ctx context.Context, member uint64) (*Stream[M], error) {
+		client, err := d.StoreBulk(member)
+		if err != nil {
+			return nil, err
+		}
+		s := &Stream[M]{directory: d, member: member, long: r.Long}
+		s.ctx, s.leave = context.WithCancelCause(ctx)
+		if s.stream, err = open(s.ctx, client); err == nil {
+			s.first, err = s.stream.Recv()
+		}
+		return s, err
+	})
+}
+
+// Recv returns the next message. Another store cannot continue a stream, so Recv waits for as long as the store may still
+// answer. It fails with errs.ErrNotReady if the store is ejected and has sent nothing for Patience.
+func (s *Stream[M]) Recv() (*M, error) {
+	if m := s.first; m != nil {
+		s.first = nil
+		return m, nil
+	}
+	received := make(chan struct{})
+	defer close(received)
+	defer time.AfterFunc(Patience, func() { s.watch(received) }).Stop()
+	m, err := s.stream.Recv()
+	if err == nil || errors.Is(err, io.EOF) {
+		return m, err
+	}
+	if s.ctx.Err() == nil && Failed(err) {
+		s.directory.penalties.Add(Stored, s.member)
+	}
+	return nil, cmp.Or(context.Cause(s.ctx), err)
+}
+
+// watch ends the stream if the store turns out to be stuck before received is closed.
+func (s *Stream[M]) watch(received <-chan struct{}) {
+	d, limit, overdue := s.directory, time.After(streamSilenceMax-Patience), false
+	for {
+		changed := d.Changed()
+		if v := d.View(); v.StoreEjected(s.member) || overdue && len(v.Stores(0)) > 1 {
+			d.penalties.Add(Stored, s.member)
+			s.leave(errs.ErrNotReady)
+			return
+		}
+		select {
+		case <-received:
+			return
+		case <-changed:
+		case <-limit:
+			overdue = !s.long
+		}
+	}
+}
