@@ -14,6 +14,7 @@
 //   - No leader forgets its term, and no member needs a repair without a cause (records.go).
 //   - A process ends when it is asked to, and otherwise only for a reason that the manual gives (machine.go, process.go).
 //   - After the last fault of a round, all members become ready voters of one history within serviceWithin.
+//   - A read succeeds although every store is slow (slow.go).
 //   - The checks of package workload then pass. Before a loss of writes, those apply that need no cluster.
 //
 // # Limits

@@ -30,6 +30,8 @@ type machine struct {
 	led atomic.Uint64
 	// storesOpened counts how often a store has begun to serve.
 	storesOpened atomic.Int64
+	// storeDelay is the time that each read of the store takes (slow.go).
+	storeDelay atomic.Int64
 	// damaged is true once the operator has given the member a reason for a repair, and diskFailed after an I/O error.
 	// Both last until the end of the round.
 	damaged, diskFailed atomic.Bool

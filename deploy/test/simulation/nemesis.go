@@ -24,7 +24,7 @@ type nemesis struct {
 func (n *nemesis) run(ctx context.Context) {
 	faults := some(n.r,
 		n.kill, n.restart, n.cutPower, n.blackout, n.crashAtAChange, n.crashAtAChange,
-		n.isolate, n.partition, n.cutOneWay, n.delay, n.muteFeed,
+		n.isolate, n.partition, n.cutOneWay, n.delay, n.muteFeed, n.slowStore,
 		n.slowDisk, n.stallDisk, n.dieSlowly, n.dieSlowly, n.fillDisk, n.failDisk, n.moveLeader, n.moveLeader,
 	)
 	for clock.Sleep(ctx, n.duration()) == nil {

@@ -76,7 +76,7 @@ func (p *process) runGateway(dialer dial.Dialer) error {
 	}
 	w.settings.configureGateway(&c)
 	c.StalenessMax = w.settings.Staleness
-	deps := gatewayd.Deps{Log: p.log, Dialer: dialer, Network: p.sockets}
+	deps := gatewayd.Deps{Log: p.log, Dialer: slowDialer{dialer, w}, Network: p.sockets}
 	if w.settings.Bus {
 		deps.Bus = w.feed
 	}
@@ -92,7 +92,8 @@ func (p *process) runMember(dialer dial.Dialer) error {
 	m, fabric := p.machine, inproc.NewFabric()
 	local := fabric.Server(m.peerAddress())
 	defer local.Stop()
-	deps := assembly.Deps{Log: p.log, Metrics: prometheus.NewRegistry(), Dialer: dial.Overlay(fabric, dialer), FS: p.disk, Network: p.sockets}
+	dialer = slowDialer{dial.Overlay(fabric, dialer), m.world}
+	deps := assembly.Deps{Log: p.log, Metrics: prometheus.NewRegistry(), Dialer: dialer, FS: p.disk, Network: p.sockets}
 	if m.world.settings.Bus {
 		deps.Bus = p
 	}

@@ -39,6 +39,11 @@ var reverts = []struct {
 	{"ready-before-it-votes", `is ready, but`, []edit{
 		{"gatewayd/health.go", `if h.configured == "" {`, "if true {"},
 	}},
+	{"slow-read-abandoned", `while each read of a store took`, []edit{
+		{"services/store/reader.go", "return q.wait(ctx, nil)", "return q.wait(ctx, q.overdue)"},
+		{"services/store/reader.go", "return r.link(id).submit(ctx, read, floor).wait(ctx, nil)",
+			"q := r.link(id).submit(ctx, read, floor); return q.wait(ctx, q.overdue)"},
+	}},
 	{"forced-while-copying", `without the cluster's data|waited in vain for a (write|quorum)|removed all voters`, []edit{
 		{"consensusd/tools.go", "return ErrIncomplete", "return nil"},
 	}},

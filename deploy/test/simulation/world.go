@@ -201,6 +201,7 @@ func (o *operator) runRound(round int) {
 	}
 	o.journal.say("checked %v", o.load)
 	o.load.Close()
+	o.checkSlowStores(checking, slices.Concat(members, o.gateways))
 	o.rolledBack.Store(false)
 	for _, m := range o.hosts() {
 		m.damaged.Store(m.corrupted)
