@@ -23,7 +23,6 @@ type shares struct {
 	// These are empty unless clients or the cluster are slow. The gateway refuses or delays requests beyond them.
 	unsent   int64 // large responses that clients have not read
 	waiting  int64 // requests that wait in one admission queue
-	queued   int64 // writes that wait to be proposed
 	inflight int64 // writes that are proposed and not applied
 	watchers int64 // the watchers of one connection
 }
@@ -35,13 +34,12 @@ func (c *Config) shares() shares {
 	s := shares{
 		cache:  budget / 16,
 		ring:   min(max(budget/64, mib), 64*mib),
-		unsent: 2048 * mib, waiting: 1024 * mib, queued: 128 * mib, inflight: 32 * mib, watchers: 256 * mib,
+		unsent: 2048 * mib, waiting: 1024 * mib, inflight: 32 * mib, watchers: 256 * mib,
 	}
 	// The default budget is not a limit, and so no reason to refuse requests.
 	if c.MemoryBudget != 0 {
 		s.unsent = max(budget/3, mib)
 		s.waiting = min(s.waiting, budget/2)
-		s.queued = min(s.queued, max(budget/4, 2*int64(c.RequestBytesMax)))
 		s.inflight = min(s.inflight, max(budget/8, mib))
 		s.watchers = min(s.watchers, max(budget/2, mib))
 	}

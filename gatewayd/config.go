@@ -180,7 +180,7 @@ func (c *Config) AddFlags(fs *pflag.FlagSet) {
 	fs.DurationVar(&c.WatchProgressInterval, "watch-progress-notify-interval", c.WatchProgressInterval, "interval between progress notifications to watchers that request them")
 	memoryPolicy.AddFlag(fs, &c.MemoryBudget)
 	budget.SizeVar(fs, &c.WatchRingBytesMax, "watch-ring-bytes", "memory for the recent events from which watchers catch up without a store; -1 selects a share of --memory-budget")
-	budget.SizeVar(fs, &c.UnsentBytesMax, "unsent-bytes", "maximum size of all large responses that clients have not read; one connection may hold half, and its further large reads wait; -1 selects a share of --memory-budget")
+	budget.SizeVar(fs, &c.UnsentBytesMax, "unsent-bytes", "maximum size of all large responses that clients have not read; beyond it, large reads wait and connections that do not read are closed; -1 selects a share of --memory-budget")
 	budget.SizeVar(fs, &c.CacheBytes, "cache-bytes", "memory for the cache of keys, which serves reads without a store; 0 disables the cache; -1 selects a share of --memory-budget")
 	fs.StringSliceVar(&c.CachePrefixes, "cache-prefixes", c.CachePrefixes, "key prefixes to cache; empty caches all keys")
 	fs.DurationVar(&c.StalenessMax, "max-staleness", c.StalenessMax, "age up to which a gateway that reaches no member serves serializable reads from its cache, and keeps all watches open; 0 makes such reads fail")

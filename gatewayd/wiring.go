@@ -57,6 +57,7 @@ type backend struct {
 type services struct {
 	auth        *authn.Guard
 	cache       *cache.Cache // nil if the cache is disabled
+	unsent      *codec.Unsent
 	kv          *kv.Server
 	watch       *watch.Hub
 	lease       *lease.Server
@@ -114,7 +115,7 @@ func wire(c Config, d Deps, directory *cluster.Directory, fronts []*front, selec
 
 	probe := readProbe{edge: edge, index: b.indexes, reader: b.reader}
 	checks := &httpHealth{directory: directory, member: binding.Member, configured: c.Member, probe: probe, metrics: newHealthMetrics(d.Metrics)}
-	handlers, err := newHTTPHandlers(c, d, self.conn, checks, s.auth)
+	handlers, err := newHTTPHandlers(c, d, self.conn, checks, s.auth, s.unsent)
 	if err != nil {
 		return nil, readiness{}, err
 	}
@@ -153,7 +154,7 @@ func newBackend(c Config, d Deps, directory *cluster.Directory, name string, mem
 		quorum:    rpc.NewQuorum(directory, c.ElectionTimeout),
 		session: session.New(session.Config{
 			Owner: name, Caller: auth.Anonymous,
-			CommandBytesMax: c.RequestBytesMax, QueueBytesMax: int(shares.queued), InflightBytesMax: int(shares.inflight),
+			CommandBytesMax: c.RequestBytesMax, InflightBytesMax: int(shares.inflight),
 		}, directory, d.Log, d.Metrics),
 		indexer: consensus.NewReadIndexer(directory, d.Log),
 		reader:  store.NewReader(store.ReaderConfig{Prefer: member}, directory, d.Log),
@@ -190,8 +191,9 @@ func newServices(c Config, d Deps, b backend, edge *rpc.Edge, binding *identity.
 	if err != nil {
 		return services{}, err
 	}
-	s.kv = kv.New(kv.Config{RequestBytesMax: c.RequestBytesMax, TxnOpsMax: c.TxnOpsMax, UnsentBytesMax: shares.unsent, WaitingBytesMax: shares.waiting}, kv.Deps{
-		Edge: edge, Session: b.proposals, Index: b.indexes, Reader: b.reader, Cache: s.cache,
+	s.unsent = &codec.Unsent{BytesMax: shares.unsent, WaitingBytesMax: shares.waiting / 2, Log: d.Log}
+	s.kv = kv.New(kv.Config{RequestBytesMax: c.RequestBytesMax, TxnOpsMax: c.TxnOpsMax, WaitingBytesMax: shares.waiting}, kv.Deps{
+		Edge: edge, Session: b.proposals, Index: b.indexes, Reader: b.reader, Cache: s.cache, Unsent: s.unsent,
 		WaitCompacted: stores.WaitCompacted, Compacted: s.watch.Compacted, IdentifyCaller: s.auth.IdentifyCaller,
 		Supports: func(protocol uint32) bool { return b.directory.View().Supports(protocol) },
 	})
@@ -218,10 +220,11 @@ func registerServices(r grpc.ServiceRegistrar, s services) {
 	gatewaypb.RegisterUsageServer(r, s.usage)
 }
 
-func newHTTPHandlers(c Config, d Deps, conn *grpc.ClientConn, checks httpapi.Checker, users *authn.Guard) (httpHandlers, error) {
+func newHTTPHandlers(c Config, d Deps, conn *grpc.ClientConn, checks httpapi.Checker, users *authn.Guard, unsent *codec.Unsent) (httpHandlers, error) {
 	deps := httpapi.Deps{
 		Conn:       conn,
 		Health:     checks,
+		Unsent:     unsent,
 		Metrics:    promhttp.InstrumentMetricHandler(d.Metrics, promhttp.HandlerFor(daemon.WithEtcdNames(d.Gatherer), promhttp.HandlerOpts{})),
 		NamesUsers: func() bool { return c.TLS.ClientCertAuth && users.Enabled() },
 	}

@@ -23,7 +23,7 @@ const unreadPatience = 200 * time.Millisecond
 
 // requestWithoutReading sends up to n copies of req on a new connection and reads none of the responses. It returns once
 // the server has queued every response, or has delayed one for unreadPatience.
-func requestWithoutReading(s *scene, req *pb.RangeRequest, n int) *grpc.ClientConn {
+func requestWithoutReading(s *scene, req *pb.RangeRequest, n int) {
 	s.t.Helper()
 	conn, err := grpc.NewClient(s.tg.Endpoints()[0],
 		grpc.WithTransportCredentials(insecure.NewCredentials()), grpc.WithStaticStreamWindowSize(64<<10))
@@ -44,41 +44,28 @@ func requestWithoutReading(s *scene, req *pb.RangeRequest, n int) *grpc.ClientCo
 		select {
 		case <-queued:
 		case <-time.After(unreadPatience):
-			return conn
+			return
 		}
 	}
-	return conn
 }
 
 func TestUnreadResponsesDoNotAffectOtherConnections(t *testing.T) {
-	const releaseWithin = 10 * time.Second
+	const servedWithin = 10 * time.Second
 	t.Setenv("QUARTET_GATEWAYD_UNSENT_BYTES", fmt.Sprint(32<<20))
 	onFresh(t, harness.Options{Members: 1}, func(t *testing.T, tg *target) {
 		s := newScene(t, tg)
 		s.must(s.put("large", strings.Repeat("v", 1<<20)))
-		get := func(within time.Duration) error {
-			ctx, cancel := context.WithTimeout(s.ctx, within)
+		// Together, these connections ask for far more than the limit.
+		for n := 1; n <= 8; n++ {
+			requestWithoutReading(s, s.get("large"), 40)
+			ctx, cancel := context.WithTimeout(s.ctx, servedWithin)
 			defer cancel()
-			_, err := s.kv.Range(ctx, s.get("large"))
-			return err
-		}
-
-		conns := []*grpc.ClientConn{requestWithoutReading(s, s.get("large"), 40)}
-		if err := get(releaseWithin); err != nil {
-			t.Errorf("get while one other connection has unread responses: %v", err)
-		}
-		// Several such connections together do reach the limit.
-		for get(unreadPatience) == nil {
-			if len(conns) == 32 {
-				t.Fatal("unread responses are not limited")
+			if _, err := s.kv.Range(ctx, s.get("large")); err != nil {
+				t.Fatalf("get beside %d connections with unread responses: %v", n, err)
 			}
-			conns = append(conns, requestWithoutReading(s, s.get("large"), 40))
-		}
-		for _, conn := range conns {
-			conn.Close()
-		}
-		if err := get(releaseWithin); err != nil {
-			t.Errorf("get after the other connections have closed: %v", err)
+			if _, err := s.kv.Put(ctx, &pb.PutRequest{Key: s.k("large"), Value: make([]byte, 1<<20), PrevKv: true}); err != nil {
+				t.Fatalf("put beside %d connections with unread responses: %v", n, err)
+			}
 		}
 	}, harness.Split)
 }

@@ -1,8 +1,10 @@
 package daemons
 
 import (
+	"bufio"
 	"bytes"
 	"context"
+	"encoding/base64"
 	"errors"
 	"fmt"
 	"io"
@@ -47,6 +49,22 @@ func TestWebsocketWatch(t *testing.T) {
 	}
 	if !websocket.IsCloseError(err, websocket.CloseMessageTooBig) {
 		t.Errorf("a huge message: %v", err)
+	}
+}
+
+func TestJSONClientsHaveTheirOwnLimitOfWatchers(t *testing.T) {
+	// The watchers of one connection may take 16 MiB, and each of these takes 1 MiB.
+	const clients = 18
+	g := startCluster(t, 1).gateway(t, func(c *gatewayd.Config) { c.MemoryBudget = gatewayd.MemoryBudgetMin })
+	create := fmt.Sprintf(`{"create_request":{"key":%q}}`, base64.StdEncoding.EncodeToString(make([]byte, 1<<20)))
+	for n := range clients {
+		resp, err := (&http.Client{Timeout: waitMax}).Post("http://"+g.Addrs()[0]+"/v3/watch", "application/json", strings.NewReader(create))
+		check(t, err)
+		defer resp.Body.Close()
+		line, err := bufio.NewReader(resp.Body).ReadString('\n')
+		if err != nil || !strings.Contains(line, "created") || strings.Contains(line, "canceled") {
+			t.Fatalf("client %d: %s, %v", n, line, err)
+		}
 	}
 }
 

@@ -8,8 +8,6 @@ import (
 	"container/list"
 	"context"
 	"sync"
-
-	"github.com/quartet-kv/quartet/services/errs"
 )
 
 // Limits configures a Queue. The first three limits have the unit of a request's cost.
@@ -19,9 +17,11 @@ type Limits struct {
 	Shared int64
 	// Reserved is additional capacity for connections that have at most Light in flight, including the new request.
 	Reserved, Light int64
-	// WaitingBytesMax limits the memory of waiting requests. A connection may add a request while it holds less than
-	// what remains. One connection therefore stops at half of the limit, and leaves room for the others.
+	// WaitingBytesMax limits the memory of waiting requests. A request is in excess if its connection already holds as
+	// much as remains. One connection therefore stops at half of the limit, and leaves room for the others.
 	WaitingBytesMax int64
+	// WaitingBytesMin is the memory that a connection's waiting requests may hold, whatever the others hold.
+	WaitingBytesMin int64
 }
 
 // Client identifies the sender of a request.
@@ -57,6 +57,7 @@ type Ticket struct {
 	queue       *Queue
 	conn        *connection
 	cost, bytes int64
+	excess      bool
 	pool        *int64        // the counter that includes cost, while the request is in flight
 	place       *list.Element // in connection.waiting, while the request waits
 	admitted    chan struct{} // nil if Enter has admitted the request
@@ -67,9 +68,8 @@ func New(l Limits) *Queue {
 	return &Queue{limits: l, connections: map[Client]*connection{}, users: map[string]*user{}}
 }
 
-// Enter admits or queues a request that has a positive cost and holds bytes of memory. The caller must release the
-// Ticket. Enter returns errs.ErrTooManyRequests if the connection has too many waiting bytes.
-func (q *Queue) Enter(client Client, cost, bytes int64) (*Ticket, error) {
+// Enter admits or queues a request that has a positive cost and holds bytes of memory. The caller must release the Ticket.
+func (q *Queue) Enter(client Client, cost, bytes int64) *Ticket {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	c := q.connections[client]
@@ -82,14 +82,17 @@ func (q *Queue) Enter(client Client, cost, bytes int64) (*Ticket, error) {
 		t.admit(&q.shared)
 	case c.turn == nil && c.inflight+cost <= q.limits.Light && q.reserved+cost <= q.limits.Reserved:
 		t.admit(&q.reserved)
-	case c.waitingBytes < q.limits.WaitingBytesMax-q.waitingBytes:
-		q.push(t)
 	default:
-		return nil, errs.ErrTooManyRequests
+		t.excess = c.waitingBytes >= max(q.limits.WaitingBytesMax-q.waitingBytes, q.limits.WaitingBytesMin)
+		q.push(t)
 	}
 	q.connections[client] = c
-	return t, nil
+	return t
 }
+
+// Excess reports whether Enter has queued the request beyond the limit of memory. The caller must then keep the
+// connection from adding requests, or release the Ticket.
+func (t *Ticket) Excess() bool { return t.excess }
 
 // Queued reports whether Enter has queued the request.
 func (t *Ticket) Queued() bool { return t.admitted != nil }

@@ -1,19 +1,16 @@
 package admission
 
 import (
-	"errors"
 	"testing"
 
 	"pgregory.net/rapid"
-
-	"github.com/quartet-kv/quartet/services/errs"
 )
 
 func enter(t *testing.T, q *Queue, user, connection string) *Ticket {
 	t.Helper()
-	ticket, err := q.Enter(Client{user, connection}, 1, 1)
-	if err != nil {
-		t.Fatal(err)
+	ticket := q.Enter(Client{user, connection}, 1, 1)
+	if ticket.Excess() {
+		t.Fatal("the request is in excess")
 	}
 	return ticket
 }
@@ -37,12 +34,19 @@ func TestLimitsHitOnlyTheHeavyConnection(t *testing.T) {
 	for range 1 + 5 {
 		enter(t, q, "", "heavy")
 	}
-	if _, err := q.Enter(Client{"", "heavy"}, 1, 1); !errors.Is(err, errs.ErrTooManyRequests) {
-		t.Errorf("beyond half of the waiting bytes: %v", err)
+	if !q.Enter(Client{"", "heavy"}, 1, 1).Excess() {
+		t.Error("a request beyond half of the waiting bytes is not in excess")
 	}
 	if first, second := enter(t, q, "", "light"), enter(t, q, "", "light"); first.Queued() || !second.Queued() {
 		t.Error("want the light connection's first request admitted and its second queued")
 	}
+}
+
+func TestFullQueueHasRoomForAnotherConnection(t *testing.T) {
+	q := New(Limits{Shared: 1, WaitingBytesMax: 10, WaitingBytesMin: 1})
+	enter(t, q, "", "heavy")
+	q.Enter(Client{"", "heavy"}, 1, 10)
+	enter(t, q, "", "light")
 }
 
 func TestReleasesInAnyOrderEmptyTheQueue(t *testing.T) {
@@ -51,7 +55,10 @@ func TestReleasesInAnyOrderEmptyTheQueue(t *testing.T) {
 		name := rapid.SampledFrom([]string{"a", "b"})
 		var tickets []*Ticket
 		for range 40 {
-			ticket, _ := q.Enter(Client{name.Draw(t, "user"), name.Draw(t, "connection")}, rapid.Int64Range(1, 6).Draw(t, "cost"), 1)
+			ticket := q.Enter(Client{name.Draw(t, "user"), name.Draw(t, "connection")}, rapid.Int64Range(1, 6).Draw(t, "cost"), 1)
+			if ticket.Excess() {
+				ticket.Release()
+			}
 			tickets = append(tickets, ticket)
 			tickets[rapid.IntRange(0, len(tickets)-1).Draw(t, "released")].Release()
 			if q.shared >= 4+6 || q.reserved > 2 || q.waitingBytes > 8 || q.shared < 4 && q.waitingBytes > 0 {

@@ -100,6 +100,16 @@ type Response struct {
 	receipt *receipt // see Unsent
 }
 
+// Len returns the size of the message, or 0 if r is nil.
+func (r *Response) Len() (bytes int64) {
+	if r != nil {
+		for _, p := range r.Parts {
+			bytes += int64(len(p))
+		}
+	}
+	return bytes
+}
+
 // Buffers implements Encoded.
 func (r *Response) Buffers() mem.BufferSlice {
 	out := make(mem.BufferSlice, 0, len(r.Parts))

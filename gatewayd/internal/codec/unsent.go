@@ -1,139 +1,87 @@
 package codec
 
 import (
+	"container/list"
 	"context"
+	"log/slog"
 	"sync"
-	"sync/atomic"
-
-	"google.golang.org/grpc/mem"
 
 	"github.com/quartet-kv/quartet/gatewayd/internal/listener"
-	"github.com/quartet-kv/quartet/services/errs"
 )
 
-// unsentBytesMin is the size from which responses are counted; a stream itself takes as much.
-const unsentBytesMin = 16 << 10
+const (
+	// unsentBytesMin is the size from which responses are counted; a stream itself takes as much.
+	unsentBytesMin = 16 << 10
+	// smallBytesMax is the size up to which a response is small. It covers a value of the default maximum size.
+	smallBytesMax = 2 << 20
+	// allowanceBytes is how many bytes of small responses a connection may hold, whatever the other connections hold.
+	allowanceBytes = 1 << 20
+	// callBytes estimates the memory of a waiting call without its request.
+	callBytes = 16 << 10
+)
 
-// Unsent limits the memory of large responses that clients have not read. gRPC queues a unary response whole and
-// keeps it for as long as the client likes. Unsent is safe for concurrent use.
+// Unsent limits the memory of responses that clients have not read. gRPC queues a unary response whole and keeps it
+// for as long as the client likes. Unsent is safe for concurrent use.
 //
-// Responses are counted per connection. A connection gets another large response only while it holds less than
-// what is left of BytesMax. So one connection stops at half of BytesMax, and connections whose clients read
-// their responses are still served.
+// A connection gets another response while it holds less than what is left of BytesMax, so one connection stops at
+// half. Three further rules keep clients that do not read from blocking the others:
+//
+//  1. Each connection has an allowance for small responses and for the responses to writes.
+//  2. Connections without a large response take turns to exceed BytesMax by one. Such an overdraft ends when its
+//     response is sent, or after overdraftTicks.
+//  3. While BytesMax is exceeded, connections that accept no data are closed (stall.go).
 type Unsent struct {
 	BytesMax int64
-	// WaitingBytesMax limits the memory of the calls in Wait by the same rule.
+	// WaitingBytesMax limits the memory of the calls that wait for room on a connection whose client does not read.
 	WaitingBytesMax int64
+	// Log reports closed connections.
+	Log *slog.Logger
 
-	mu       sync.Mutex
-	total    int64 // sum of the accounts' shares
-	waiting  int64 // sum of the accounts' waiting bytes
-	accounts map[context.Context]*account
-	freed    chan struct{} // closed when total or an account shrinks; nil if no call waits
+	mu           sync.Mutex
+	total        int64                        // sum of the accounts' shares
+	accounts     map[context.Context]*account // by listener.ConnContext
+	httpAccounts map[string]*account          // by client address, while a request is in flight
+	turns        list.List                    // of *pool with waiting claims
+	overdraft    *Claim
+	overdraftAge int  // in ticks
+	fromBack     bool // the last expired overdraft went to the end of turns
+	ticking      bool // a call of tick is scheduled
 }
 
 // account is the state of one connection.
 type account struct {
-	held, waiting int64
-	closed        bool
-	turn          chan struct{} // full while a call waits for room or builds its response
+	conn         *listener.Conn // nil for the loopback connection
+	small, large pool
+	waitingBytes int64
+	answerBytes  int64 // expected size of the response to a write that returns values
+	requests     int   // HTTP requests in flight
+	closed       bool
+
+	sending      int   // responses that wait for the client
+	sent         int   // responses that the client has taken or canceled
+	refusing     bool  // a call was refused, and the client has taken no response since
+	written      int64 // conn.Written at the last tick
+	stalledTicks int
 }
 
-// Reserve counts r against the connection of the call ctx, until r is sent or dropped or the connection is closed.
-// It returns false if r is large and the connection has reached its limit. A reserved response must be passed to
-// gRPC, once.
-func (u *Unsent) Reserve(ctx context.Context, r *Response) bool { return u.reserve(ctx, r, false) }
-
-func (u *Unsent) reserve(ctx context.Context, r *Response, force bool) bool {
-	var bytes int64
-	for _, p := range r.Parts {
-		bytes += int64(len(p))
-	}
-	if bytes < unsentBytesMin {
-		return true
-	}
-	u.mu.Lock()
-	defer u.mu.Unlock()
-	a := u.accountLocked(ctx)
-	if !force && u.fullLocked(a) {
-		return false
-	}
-	u.setLocked(a, a.held+bytes)
-	r.receipt = &receipt{call: ctx, release: sync.OnceFunc(func() { u.release(a, bytes) })}
-	return true
+// pool holds a connection's claims of one size class.
+type pool struct {
+	bytes   int64
+	waiting list.List     // of *Claim
+	turn    *list.Element // in Unsent.turns
 }
 
-// Full reports whether the connection of the call ctx has reached its limit.
-func (u *Unsent) Full(ctx context.Context) bool {
-	u.mu.Lock()
-	defer u.mu.Unlock()
-	return u.fullLocked(u.accountLocked(ctx))
+func newAccount(ctx context.Context) *account {
+	return &account{conn: listener.ConnOf(ctx), answerBytes: allowanceBytes}
 }
 
-// Wait waits until the connection of call has room for a response, or until limited ends. bytes is the memory of
-// the waiting call. The caller must pass its response, or nil, to reserve, which lets the connection's next call proceed.
-func (u *Unsent) Wait(call, limited context.Context, bytes int64) (reserve func(*Response), err error) {
-	a, err := u.addWaiting(call, bytes)
-	if err != nil {
-		return nil, err
-	}
-	defer u.removeWaiting(a, bytes)
-	select {
-	case a.turn <- struct{}{}:
-	case <-limited.Done():
-		return nil, limited.Err()
-	}
-	for freed := u.whenFreed(a); freed != nil; freed = u.whenFreed(a) {
-		select {
-		case <-freed:
-		case <-limited.Done():
-			<-a.turn
-			return nil, limited.Err()
-		}
-	}
-	return func(r *Response) {
-		if r != nil {
-			u.reserve(call, r, true)
-		}
-		<-a.turn
-	}, nil
-}
-
-func (u *Unsent) addWaiting(ctx context.Context, bytes int64) (*account, error) {
-	u.mu.Lock()
-	defer u.mu.Unlock()
-	a := u.accountLocked(ctx)
-	if a.waiting >= u.WaitingBytesMax-u.waiting {
-		return nil, errs.ErrTooManyRequests
-	}
-	a.waiting += bytes
-	u.waiting += bytes
-	return a, nil
-}
-
-func (u *Unsent) removeWaiting(a *account, bytes int64) {
-	u.mu.Lock()
-	defer u.mu.Unlock()
-	a.waiting -= bytes
-	u.waiting -= bytes
-}
-
-// whenFreed returns nil if a has room, and otherwise a channel that is closed when that may have changed.
-func (u *Unsent) whenFreed(a *account) <-chan struct{} {
-	u.mu.Lock()
-	defer u.mu.Unlock()
-	if !u.fullLocked(a) {
-		return nil
-	}
-	if u.freed == nil {
-		u.freed = make(chan struct{})
-	}
-	return u.freed
-}
-
-func (u *Unsent) fullLocked(a *account) bool { return a.held >= u.BytesMax-u.total }
-
+// accountLocked returns the account of a call's connection. For a JSON request, that is the HTTP connection.
 func (u *Unsent) accountLocked(ctx context.Context) *account {
+	if len(u.httpAccounts) > 0 {
+		if a := u.httpAccounts[listener.ClientAddress(ctx)]; a != nil {
+			return a
+		}
+	}
 	conn := listener.ConnContext(ctx)
 	if a := u.accounts[conn]; a != nil {
 		return a
@@ -141,64 +89,94 @@ func (u *Unsent) accountLocked(ctx context.Context) *account {
 	if u.accounts == nil {
 		u.accounts = map[context.Context]*account{}
 	}
-	a := &account{turn: make(chan struct{}, 1)}
+	a := newAccount(ctx)
 	u.accounts[conn] = a
 	// gRPC does not free the buffers that are queued on a connection when it closes.
 	context.AfterFunc(conn, func() {
 		u.mu.Lock()
 		defer u.mu.Unlock()
-		u.setLocked(a, 0)
-		a.closed = true
 		delete(u.accounts, conn)
+		u.closeLocked(a)
 	})
 	return a
 }
 
-func (u *Unsent) release(a *account, bytes int64) {
-	u.mu.Lock()
-	defer u.mu.Unlock()
-	if !a.closed {
-		u.setLocked(a, a.held-bytes)
+// closeLocked stops counting the bytes of a.
+func (u *Unsent) closeLocked(a *account) {
+	u.total -= u.share(a)
+	a.closed = true
+	if u.overdraft != nil && u.overdraft.account == a {
+		u.overdraft = nil
+	}
+	u.settleLocked()
+}
+
+// share is how much of a connection's bytes counts against the other connections. A large response can have any
+// size, and must not use up their half.
+func (u *Unsent) share(a *account) int64 {
+	if a.closed {
+		return 0
+	}
+	return a.small.bytes + min(a.large.bytes, u.BytesMax/2)
+}
+
+// setLocked changes the size of c, and the pool that counts it.
+func (u *Unsent) setLocked(c *Claim, p *pool, bytes int64) {
+	u.total -= u.share(c.account)
+	c.pool.bytes -= c.bytes
+	c.pool, c.bytes = p, bytes
+	c.pool.bytes += c.bytes
+	u.total += u.share(c.account)
+}
+
+// admitLocked reports whether the pool of c has room for c, which must be empty. It may give the overdraft to c.
+func (u *Unsent) admitLocked(c *Claim) bool {
+	switch a := c.account; {
+	case a.closed:
+		return false
+	case a.held() < u.BytesMax-u.total:
+		return true
+	case c.pool == &a.small:
+		return a.small.bytes < allowanceBytes
+	case a.large.bytes == 0 && u.overdraft == nil:
+		u.overdraft, u.overdraftAge, c.granted = c, 0, true
+		return true
+	}
+	return false
+}
+
+// settleLocked must follow each change of the counts. It grants the waiting claims that have room, round-robin by
+// connection, and schedules a tick if one is needed.
+func (u *Unsent) settleLocked() {
+	for turn := u.turns.Front(); turn != nil; {
+		p, next := turn.Value.(*pool), turn.Next()
+		if c := p.waiting.Front().Value.(*Claim); u.admitLocked(c) {
+			u.turns.MoveToBack(turn)
+			u.dequeueLocked(c)
+			c.granted = true
+			u.setLocked(c, p, c.expectedLocked())
+			close(c.ready)
+			if next == nil {
+				next = p.turn
+			}
+		}
+		turn = next
+	}
+	u.scheduleLocked()
+}
+
+func (u *Unsent) enqueueLocked(c *Claim) {
+	c.place, c.ready = c.pool.waiting.PushBack(c), make(chan struct{})
+	if c.pool.turn == nil {
+		c.pool.turn = u.turns.PushBack(c.pool)
 	}
 }
 
-func (u *Unsent) setLocked(a *account, held int64) {
-	if held < a.held && u.freed != nil {
-		close(u.freed)
-		u.freed = nil
-	}
-	u.total += u.share(held) - u.share(a.held)
-	a.held = held
-}
-
-// share is how much of a connection's bytes counts against the other connections. The last reserved response can
-// have any size, and must not use up their half.
-func (u *Unsent) share(held int64) int64 { return min(held, u.BytesMax/2) }
-
-// receipt wraps the last buffer of a counted response, and releases the response's bytes when gRPC is done with
-// that buffer.
-type receipt struct {
-	mem.Buffer
-	call    context.Context
-	release func() // idempotent
-
-	extraRefs atomic.Int32
-	freed     atomic.Bool // at least once
-}
-
-// Ref implements mem.Buffer.
-func (r *receipt) Ref() {
-	r.extraRefs.Add(1)
-	r.Buffer.Ref()
-}
-
-// Free implements mem.Buffer.
-func (r *receipt) Free() {
-	// If a call is canceled while gRPC queues its response, gRPC may drop the response and keep a reference. The
-	// first Free comes after queuing and before a call ends normally, so a context error then means cancellation.
-	canceled := !r.freed.Swap(true) && r.call.Err() != nil
-	r.Buffer.Free()
-	if r.extraRefs.Add(-1) < 0 || canceled {
-		r.release()
+func (u *Unsent) dequeueLocked(c *Claim) {
+	c.pool.waiting.Remove(c.place)
+	c.place = nil
+	if c.pool.waiting.Len() == 0 {
+		u.turns.Remove(c.pool.turn)
+		c.pool.turn = nil
 	}
 }

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"io"
 	"net/http"
+	"strings"
 
 	"github.com/grpc-ecosystem/grpc-gateway/v2/runtime"
 	"google.golang.org/grpc"
@@ -18,17 +19,19 @@ import (
 	electiongw "go.etcd.io/etcd/server/v3/etcdserver/api/v3election/v3electionpb/gw"
 	"go.etcd.io/etcd/server/v3/etcdserver/api/v3lock/v3lockpb"
 	lockgw "go.etcd.io/etcd/server/v3/etcdserver/api/v3lock/v3lockpb/gw"
+
+	"github.com/quartet-kv/quartet/gatewayd/internal/codec"
 )
 
 // newAPI returns a handler that turns JSON requests, streams and WebSockets into calls on conn.
-func newAPI(c Config, conn grpc.ClientConnInterface) (http.Handler, error) {
+func newAPI(c Config, conn grpc.ClientConnInterface, unsent *codec.Unsent) (http.Handler, error) {
 	mux := runtime.NewServeMux(runtime.WithMarshalerOption(runtime.MIMEWildcard, &runtime.HTTPBodyMarshaler{Marshaler: bounded{
 		Marshaler: &sharedEvents{Marshaler: &runtime.JSONPb{
 			MarshalOptions:   protojson.MarshalOptions{UseProtoNames: true},
 			UnmarshalOptions: protojson.UnmarshalOptions{DiscardUnknown: true},
 		}},
 		bytesMax: c.BodyBytesMax, objectsMax: c.BodyObjectsMax,
-	}}))
+	}}), runtime.WithForwardResponseOption(codec.HoldJSON))
 	ctx := context.Background()
 	err := errors.Join(
 		gw.RegisterKVHandlerClient(ctx, mux, etcdserverpb.NewKVClient(conn)),
@@ -43,7 +46,15 @@ func newAPI(c Config, conn grpc.ClientConnInterface) (http.Handler, error) {
 	if err != nil {
 		return nil, err
 	}
-	return sockets{mux, c.BodyBytesMax}, nil
+	counted := unsent.Handler(mux)
+	route := func(w http.ResponseWriter, r *http.Request) {
+		if strings.HasPrefix(r.URL.Path, "/v3/kv/") { // as over gRPC, only the KV service's responses count
+			counted.ServeHTTP(w, r)
+		} else {
+			mux.ServeHTTP(w, r)
+		}
+	}
+	return sockets{http.HandlerFunc(route), c.BodyBytesMax}, nil
 }
 
 // errBodyTooLarge is what the sender of a message beyond the bound is told.

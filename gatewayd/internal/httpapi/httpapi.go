@@ -17,6 +17,8 @@ import (
 	"strings"
 
 	"google.golang.org/grpc"
+
+	"github.com/quartet-kv/quartet/gatewayd/internal/codec"
 )
 
 // Config of the HTTP face.
@@ -40,6 +42,8 @@ type Deps struct {
 	Conn    grpc.ClientConnInterface
 	Health  Checker
 	Metrics http.Handler
+	// Unsent counts the responses that JSON clients have not read.
+	Unsent *codec.Unsent
 	// NamesUsers tells whether common names of client certificates are users now:
 	// not in this face, which refuses such certificates instead of ignoring them.
 	NamesUsers func() bool
@@ -49,7 +53,7 @@ type Deps struct {
 func New(c Config, d Deps) (http.Handler, error) {
 	mux := http.NewServeMux()
 	if !c.WithoutJSON {
-		api, err := newAPI(c, d.Conn)
+		api, err := newAPI(c, d.Conn, d.Unsent)
 		if err != nil {
 			return nil, err
 		}

@@ -4,12 +4,19 @@ import (
 	"context"
 	"errors"
 	"math"
+	"slices"
 	"time"
+
+	"google.golang.org/protobuf/proto"
+
+	"go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"github.com/quartet-kv/quartet/gatewayd/internal/admission"
 	"github.com/quartet-kv/quartet/gatewayd/internal/codec"
+	"github.com/quartet-kv/quartet/gatewayd/internal/listener"
 	"github.com/quartet-kv/quartet/gatewayd/internal/request"
 	"github.com/quartet-kv/quartet/gatewayd/internal/rpc"
+	"github.com/quartet-kv/quartet/services/errs"
 )
 
 // The limits of admission. See admission.Limits for shared, reserved and light.
@@ -26,11 +33,11 @@ const (
 	// streamsPerConnection limits the open RangeStreams, because a store scans ahead for each of them.
 	streamsPerConnection = 8
 
-	// callBytes estimates the memory of a waiting call without its message.
-	callBytes = 16 << 10
+	// waitingBytesMin is the memory that one connection's requests may always hold in a queue.
+	waitingBytesMin = 1 << 20
 	// opBytes estimates the memory of a decoded operation without its key and value.
 	opBytes = 256
-	// readDelayMax limits each wait of a scan for admission, and of a read for its client to take earlier responses.
+	// readDelayMax limits each wait of a read, for admission or for room for its response.
 	readDelayMax = 5 * time.Minute
 )
 
@@ -39,7 +46,9 @@ type queues struct{ writes, ranges, scans, streams *admission.Queue }
 
 func newQueues(waitingBytesMax int64) queues {
 	queue := func(shared, reserved, light int64) *admission.Queue {
-		return admission.New(admission.Limits{Shared: shared, Reserved: reserved, Light: light, WaitingBytesMax: waitingBytesMax})
+		return admission.New(admission.Limits{
+			Shared: shared, Reserved: reserved, Light: light, WaitingBytesMax: waitingBytesMax, WaitingBytesMin: waitingBytesMin,
+		})
 	}
 	return queues{
 		writes:  queue(writeBytesShared, writeBytesReserved, writeBytesLight),
@@ -49,16 +58,32 @@ func newQueues(waitingBytesMax int64) queues {
 	}
 }
 
-// admit waits at most limit for the request's turn in q. The caller must release the Ticket.
-func (s *Server) admit(ctx context.Context, q *admission.Queue, cost int, limit time.Duration) (*admission.Ticket, error) {
-	record := request.Of(ctx)
-	held := callBytes + 2*record.RequestBytes // encoded and decoded
+// heldBytes estimates the memory of a call's request. Admission does not count the call itself, which takes
+// as much memory in flight as in a queue.
+func heldBytes(record *request.Record) int64 {
+	held := 2 * record.RequestBytes // encoded and decoded
 	for range record.Ops {
 		held += opBytes
 	}
-	ticket, err := q.Enter(admission.Client{User: record.User(), Connection: record.Client}, int64(cost), int64(held))
-	if err != nil || !ticket.Queued() {
-		return ticket, err
+	return int64(held)
+}
+
+// admit waits at most limit for the request's turn in q. The caller must release the Ticket.
+//
+// A request beyond the queue's memory pauses its connection until its turn. Scans and streams are refused instead: a
+// scan can wait for minutes, and a stream's turn depends on flow-control messages from the client.
+func (s *Server) admit(ctx context.Context, q *admission.Queue, cost int, limit time.Duration) (*admission.Ticket, error) {
+	record := request.Of(ctx)
+	ticket := q.Enter(admission.Client{User: record.User(), Connection: record.Client}, int64(cost), heldBytes(record))
+	switch {
+	case !ticket.Queued():
+		return ticket, nil
+	case !ticket.Excess():
+	case q == s.queues.scans || q == s.queues.streams:
+		ticket.Release()
+		return nil, errs.ErrTooManyRequests
+	default:
+		defer listener.ConnOf(ctx).Pause()()
 	}
 	if err := s.delay(ctx, limit, ticket.Wait); err != nil {
 		ticket.Release()
@@ -77,25 +102,54 @@ func (s *Server) delay(ctx context.Context, limit time.Duration, wait func(conte
 	return s.Edge.UntilStop(ctx, wait)
 }
 
-// errNoRoom ends a scan before it starts, because its connection has too many unread responses.
+// errNoRoom ends a scan for whose response the connection has no room.
 var errNoRoom = errors.New("too many unread responses")
 
 // respond runs read and counts its response as unread. If the connection has no room, respond drops the response,
-// waits for the client without holding a Ticket, and runs read again. held is the memory that read keeps meanwhile.
-func (s *Server) respond(ctx context.Context, held int, read func(delayed bool) (*codec.Response, error)) (*codec.Response, error) {
-	r, err := read(false)
-	if err == nil && s.unsent.Reserve(ctx, r) || err != nil && !errors.Is(err, errNoRoom) {
-		return r, err
+// waits without holding a Ticket, and runs read again. That happens at most once for each size class of codec.Unsent.
+func (s *Server) respond(ctx context.Context, read func(*codec.Claim) (*codec.Response, error)) (r *codec.Response, err error) {
+	claim := s.Unsent.Claim(ctx)
+	defer func() { claim.Attach(r) }()
+	for {
+		if r, err := read(claim); err == nil && claim.Grow(r.Len()) || err != nil && !errors.Is(err, errNoRoom) {
+			return r, err
+		}
+		if err := s.waitForRoom(ctx, claim, readDelayMax); err != nil {
+			return nil, rpc.ReadError(ctx, err)
+		}
 	}
-	var reserve func(*codec.Response)
-	err = s.delay(ctx, readDelayMax, func(limited context.Context) (err error) {
-		reserve, err = s.unsent.Wait(ctx, limited, int64(callBytes+held))
-		return err
-	})
-	if err != nil {
-		return nil, rpc.ReadError(ctx, err)
+}
+
+// claimWrite returns the Claim for a write's response. A write that returns values waits for room before it is proposed.
+func (s *Server) claimWrite(ctx context.Context) (*codec.Claim, error) {
+	if !returnsValues(request.Of(ctx).Request) {
+		return s.Unsent.Claim(ctx), nil
 	}
-	r, err = read(true)
-	reserve(r)
-	return r, err
+	claim, ok := s.Unsent.ClaimWrite(ctx)
+	if ok {
+		return claim, nil
+	}
+	return claim, s.waitForRoom(ctx, claim, s.Edge.RequestTimeout())
+}
+
+func (s *Server) waitForRoom(ctx context.Context, claim *codec.Claim, limit time.Duration) error {
+	return s.delay(ctx, limit, func(limited context.Context) error { return claim.Wait(limited, heldBytes(request.Of(ctx))) })
+}
+
+// returnsValues reports whether the response to a write can contain key-values.
+func returnsValues(m proto.Message) bool {
+	switch m := m.(type) {
+	case *etcdserverpb.PutRequest:
+		return m.GetPrevKv()
+	case *etcdserverpb.DeleteRangeRequest:
+		return m.GetPrevKv()
+	case *etcdserverpb.TxnRequest:
+		return slices.ContainsFunc(m.GetSuccess(), opReturnsValues) || slices.ContainsFunc(m.GetFailure(), opReturnsValues)
+	}
+	return false
+}
+
+func opReturnsValues(op *etcdserverpb.RequestOp) bool {
+	return op.GetRequestRange() != nil ||
+		returnsValues(op.GetRequestPut()) || returnsValues(op.GetRequestDeleteRange()) || returnsValues(op.GetRequestTxn())
 }

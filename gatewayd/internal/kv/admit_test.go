@@ -18,7 +18,6 @@ import (
 
 	"github.com/quartet-kv/quartet/proto/logpb"
 	"github.com/quartet-kv/quartet/proto/storepb"
-	"github.com/quartet-kv/quartet/services/errs"
 	"github.com/quartet-kv/quartet/services/store"
 )
 
@@ -85,7 +84,7 @@ func TestUnreadStreamsDoNotBlockScans(t *testing.T) {
 }
 
 func TestWritesWaitForAdmission(t *testing.T) {
-	const sharedBytes, excess = 6 << 20, 200 // more than one connection may queue
+	const sharedBytes, excess = 6 << 20, 200
 	put := &pb.PutRequest{Key: []byte("heavy"), Value: make([]byte, 4000)}
 	size := len(encode(t, put))
 	admitted := (sharedBytes + size - 1) / size
@@ -107,8 +106,8 @@ func TestWritesWaitForAdmission(t *testing.T) {
 	for range admitted + excess {
 		go func() { _, err := heavy.Put(ctx, put); results <- err }()
 	}
-	if err := <-results; !errors.Is(err, errs.ErrRequestTooManyRequests) {
-		t.Fatalf("a write beyond the queue: %v", err)
+	for range admitted {
+		<-proposed
 	}
 	if _, err := heavy.Put(ctx, &pb.PutRequest{Key: []byte("small")}); err != nil {
 		t.Errorf("a small write on the same connection: %v", err)
@@ -116,20 +115,14 @@ func TestWritesWaitForAdmission(t *testing.T) {
 	if _, err := g.raw(t).Put(ctx, &pb.PutRequest{Key: []byte("a"), Value: put.Value}); err != nil {
 		t.Errorf("a large write on another connection: %v", err)
 	}
-	if n := len(proposed); n > admitted {
-		t.Errorf("%d writes are in flight, want at most %d", n, admitted)
+	if n := len(proposed); n > 0 {
+		t.Errorf("%d writes are in flight, want at most %d", admitted+n, admitted)
 	}
 	close(commit)
-	succeeded := 0
-	for range admitted + excess - 1 {
-		if err := <-results; err == nil {
-			succeeded++
-		} else if !errors.Is(err, errs.ErrRequestTooManyRequests) {
+	for range admitted + excess {
+		if err := <-results; err != nil {
 			t.Fatalf("a waiting write: %v", err)
 		}
-	}
-	if succeeded <= admitted || succeeded != len(proposed) {
-		t.Errorf("%d writes succeeded and %d were proposed, want the same number above %d", succeeded, len(proposed), admitted)
 	}
 }
 

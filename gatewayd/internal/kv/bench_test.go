@@ -58,7 +58,10 @@ func BenchmarkEdge(b *testing.B) {
 		return store.Result{ReadResult: &storepb.ReadResult{Revision: 7}}, nil
 	}
 	server := grpc.NewServer(grpc.ForceServerCodecV2(codec.NewCodec()), grpc.UnaryInterceptor(e.Unary))
-	kv.New(kv.Config{RequestBytesMax: 1 << 20, TxnOpsMax: 128, UnsentBytesMax: 1 << 30, WaitingBytesMax: 1 << 30}, kv.Deps{Edge: e, Session: c, Index: c, Reader: c, IdentifyCaller: identifyBy(auth.New())}).Register(server)
+	kv.New(kv.Config{RequestBytesMax: 1 << 20, TxnOpsMax: 128, WaitingBytesMax: 1 << 30}, kv.Deps{
+		Unsent: &codec.Unsent{BytesMax: 1 << 30},
+		Edge:   e, Session: c, Index: c, Reader: c, IdentifyCaller: identifyBy(auth.New()),
+	}).Register(server)
 	lis, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		b.Fatal(err)

@@ -12,7 +12,6 @@ import (
 
 	"github.com/quartet-kv/quartet/gatewayd/internal/cache"
 	"github.com/quartet-kv/quartet/gatewayd/internal/codec"
-	"github.com/quartet-kv/quartet/gatewayd/internal/request"
 	"github.com/quartet-kv/quartet/gatewayd/internal/rpc"
 	"github.com/quartet-kv/quartet/proto/logpb"
 	"github.com/quartet-kv/quartet/proto/storepb"
@@ -44,6 +43,8 @@ type Deps struct {
 	Compacted func(ctx context.Context, revision int64) error
 	// Cache answers ranges before a store is asked; nil is none.
 	Cache *cache.Cache
+	// Unsent counts the responses that clients have not read.
+	Unsent *codec.Unsent
 	// IdentifyCaller authenticates the caller of a range or transaction. It returns a context that names the
 	// caller, and the gateway's copy of users and roles.
 	IdentifyCaller func(ctx context.Context, serializable bool) (context.Context, *auth.State, error)
@@ -58,8 +59,6 @@ type Config struct {
 	// TxnOpsMax bounds compares, and operations of each branch, of a
 	// transaction together with those nested in it.
 	TxnOpsMax int
-	// UnsentBytesMax bounds the large answers that clients have not taken yet.
-	UnsentBytesMax int64
 	// WaitingBytesMax limits the memory of the delayed requests in each queue.
 	WaitingBytesMax int64
 }
@@ -68,7 +67,6 @@ type Config struct {
 type Server struct {
 	Deps
 	config Config
-	unsent codec.Unsent
 	queues queues
 	// noSpace is true from a write that NOSPACE refused until a read shows that the alarm is gone.
 	noSpace atomic.Bool
@@ -76,10 +74,7 @@ type Server struct {
 
 // New returns the service, to be registered.
 func New(c Config, d Deps) *Server {
-	return &Server{
-		Deps: d, config: c, queues: newQueues(c.WaitingBytesMax),
-		unsent: codec.Unsent{BytesMax: c.UnsentBytesMax, WaitingBytesMax: c.WaitingBytesMax},
-	}
+	return &Server{Deps: d, config: c, queues: newQueues(c.WaitingBytesMax)}
 }
 
 // Register adds the service to a server that uses codec.Codec.
@@ -106,25 +101,26 @@ type (
 	compactRequest = codec.Request[etcdserverpb.CompactionRequest, *etcdserverpb.CompactionRequest]
 )
 
-// propose appends a write to the log and returns its response.
-func (s *Server) propose(ctx context.Context, kind logpb.Command_Kind, body []byte) (*codec.Response, error) {
+// propose appends a write to the log and returns its response. Every wait for room comes before the proposal.
+func (s *Server) propose(ctx context.Context, kind logpb.Command_Kind, body []byte) (r *codec.Response, err error) {
 	if s.tooLarge(body) {
 		return nil, rpctypes.ErrGRPCRequestTooLarge
 	}
-	outcome, err := s.commit(ctx, kind, body)
+	claim, err := s.claimWrite(ctx)
+	defer func() { claim.Attach(r) }()
 	if err != nil {
-		s.Edge.Floor.Raise(outcome.GetRevision(), 0) // one whose answer is too large was applied
 		return nil, rpc.WriteError(err)
 	}
-	r := s.Edge.Answer(outcome.Revision, 0, outcome.Body)
-	if !s.unsent.Reserve(ctx, r) {
-		// It was applied, so it cannot be refused: the client is told that its fate is unknown.
-		return nil, rpctypes.ErrGRPCTimeout
+	outcome, err := s.commit(ctx, kind, body)
+	if err != nil {
+		s.Edge.Floor.Raise(outcome.GetRevision(), 0) // a write whose response is too large was applied
+		return nil, rpc.WriteError(err)
 	}
-	return r, nil
+	return s.Edge.Answer(outcome.Revision, 0, outcome.Body), nil
 }
 
-// commit admits and proposes a write. The request timeout covers both steps.
+// commit admits and proposes a write. Each step has the whole request timeout, because a write that is proposed with
+// little time left would be applied and reported as timed out.
 func (s *Server) commit(ctx context.Context, kind logpb.Command_Kind, body []byte) (*storepb.Outcome, error) {
 	limit := s.Edge.RequestTimeout()
 	if len(body) > smallWriteBytes {
@@ -133,9 +129,6 @@ func (s *Server) commit(ctx context.Context, kind logpb.Command_Kind, body []byt
 			return nil, err
 		}
 		defer ticket.Release()
-		if limit -= request.Of(ctx).Spent(request.Queue); limit <= 0 {
-			return nil, context.DeadlineExceeded
-		}
 	}
 	return s.Session.ProposeWithin(ctx, limit, kind, body)
 }

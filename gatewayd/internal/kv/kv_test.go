@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"log/slog"
 	"math"
 	"net"
 	"runtime"
@@ -115,8 +116,9 @@ func startWith(t *testing.T, requestTimeout time.Duration, users *auth.State) *g
 	})
 	server := grpc.NewServer(grpc.ForceServerCodecV2(codec.NewCodec()), grpc.UnaryInterceptor(g.edge.Unary), grpc.StreamInterceptor(g.edge.Stream),
 		grpc.MaxSendMsgSize(math.MaxInt32), grpc.Creds(listener.Credentials()))
-	kv.New(kv.Config{RequestBytesMax: requestBytesMax, TxnOpsMax: 8, UnsentBytesMax: 4 << 20, WaitingBytesMax: 4 << 20}, kv.Deps{
-		Edge: g.edge, Session: g.circle, Index: g.circle, Reader: g.circle, Cache: g.cache, IdentifyCaller: identifyBy(users),
+	kv.New(kv.Config{RequestBytesMax: requestBytesMax, TxnOpsMax: 8, WaitingBytesMax: 4 << 20}, kv.Deps{
+		Unsent: &codec.Unsent{BytesMax: 4 << 20, WaitingBytesMax: 2 << 20, Log: slog.New(slog.DiscardHandler)},
+		Edge:   g.edge, Session: g.circle, Index: g.circle, Reader: g.circle, Cache: g.cache, IdentifyCaller: identifyBy(users),
 		WaitCompacted: func(ctx context.Context, revision int64) error { return g.compacted(ctx, revision) },
 		Supports:      func(protocol uint32) bool { return g.members.Load().Supports(protocol) },
 	}).Register(server)
@@ -553,68 +555,6 @@ func TestSerializableReadsAreRefusedThoughTheirStoreWouldAnswer(t *testing.T) {
 	for name, err := range map[string]error{"Range": ranged, "Txn": txn, "RangeStream": streamed} {
 		if !errors.Is(err, rpctypes.ErrGRPCUserEmpty) {
 			t.Errorf("%s: %v", name, err)
-		}
-	}
-}
-
-func TestAnswersThatNobodyReadsAreBounded(t *testing.T) {
-	g := start(t, time.Minute)
-	g.propose = func(_ context.Context, _ logpb.Command_Kind, body []byte) (*storepb.Outcome, error) {
-		prev := &mvccpb.KeyValue{}
-		if bytes.Contains(body, []byte("large")) {
-			prev.Value = make([]byte, 1<<20)
-		}
-		body, err := proto.Marshal(&pb.PutResponse{PrevKv: prev})
-		return &storepb.Outcome{Revision: 2, Body: body}, err
-	}
-	body, err := proto.Marshal(&pb.RangeResponse{Kvs: []*mvccpb.KeyValue{{Value: make([]byte, 1<<20)}}})
-	g.read = func(*storepb.ReadRequest, store.Floor) (store.Result, error) {
-		return store.Result{ReadResult: &storepb.ReadResult{Body: body}}, err
-	}
-	ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
-	defer cancel()
-	good, get := g.raw(t), &pb.RangeRequest{Key: []byte("a")}
-	for range 20 {
-		if _, err := good.Range(ctx, get); err != nil {
-			t.Fatal(err)
-		}
-	}
-	bad, dialed := grpc.NewClient(g.addr, grpc.WithTransportCredentials(insecure.NewCredentials()), grpc.WithStaticStreamWindowSize(64<<10))
-	if dialed != nil {
-		t.Fatal(dialed)
-	}
-	defer bad.Close()
-	unread, drop := context.WithCancel(ctx)
-	defer drop()
-	for range 2 {
-		stream, err := bad.NewStream(unread, &grpc.StreamDesc{}, pb.KV_Range_FullMethodName)
-		if err != nil {
-			t.Fatal(err)
-		}
-		_ = stream.SendMsg(get) // what follows tells
-		_, _ = stream.Header()
-	}
-	// Half of the waiting bytes hold 128 calls, so the gateway refuses exactly one.
-	const delayed = 128
-	results := make(chan error, delayed+1)
-	for range delayed + 1 {
-		go func() { _, err := pb.NewKVClient(bad).Range(ctx, get); results <- err }()
-	}
-	if err := <-results; !errors.Is(err, errs.ErrRequestTooManyRequests) {
-		t.Errorf("a read beyond the limit of waiting calls: %v", err)
-	}
-	for key, want := range map[string]error{"small": nil, "large": rpctypes.ErrGRPCTimeout} {
-		if _, err := pb.NewKVClient(bad).Put(ctx, &pb.PutRequest{Key: []byte(key), PrevKv: true}); !errors.Is(err, want) {
-			t.Errorf("a write with a %s answer: %v", key, err)
-		}
-	}
-	if _, err := good.Range(ctx, get); err != nil {
-		t.Errorf("a read on another connection: %v", err)
-	}
-	drop()
-	for range delayed {
-		if err := <-results; err != nil {
-			t.Fatalf("a delayed read: %v", err)
 		}
 	}
 }

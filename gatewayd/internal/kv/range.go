@@ -25,8 +25,8 @@ func (s *Server) rangeKeys(ctx context.Context, r *rangeRequest) (*codec.Respons
 	if err != nil {
 		return nil, err
 	}
-	return s.respond(ctx, len(r.Raw), func(delayed bool) (*codec.Response, error) {
-		return outrunCompaction(r.Msg.Revision <= 0, func() (*codec.Response, error) { return s.readRange(ctx, r, delayed) })
+	return s.respond(ctx, func(claim *codec.Claim) (*codec.Response, error) {
+		return outrunCompaction(r.Msg.Revision <= 0, func() (*codec.Response, error) { return s.readRange(ctx, r, claim) })
 	})
 }
 
@@ -44,7 +44,18 @@ func outrunCompaction(present bool, read func() (*codec.Response, error)) (*code
 	return nil, rpctypes.ErrGRPCTimeout
 }
 
-func (s *Server) readRange(ctx context.Context, r *rangeRequest, delayed bool) (*codec.Response, error) {
+// admitRange waits for the turn of a read of several keys, and returns a context with a new request timeout. A long
+// backlog is thus no reason to fail. The caller must release the Ticket and cancel the context.
+func (s *Server) admitRange(ctx context.Context) (*admission.Ticket, context.Context, context.CancelFunc, error) {
+	ticket, err := s.admit(ctx, s.queues.ranges, 1, readDelayMax)
+	if err != nil {
+		return nil, nil, nil, rpc.ReadError(ctx, err)
+	}
+	limited, cancel := s.Edge.Limit(ctx)
+	return ticket, limited, cancel, nil
+}
+
+func (s *Server) readRange(ctx context.Context, r *rangeRequest, claim *codec.Claim) (*codec.Response, error) {
 	limited, cancel := s.Edge.Limit(ctx)
 	defer cancel()
 	floor, err := s.floor(limited, r.Msg.Serializable)
@@ -53,9 +64,10 @@ func (s *Server) readRange(ctx context.Context, r *rangeRequest, delayed bool) (
 	}
 	var ticket *admission.Ticket
 	if len(r.Msg.RangeEnd) > 0 {
-		if ticket, err = s.admit(limited, s.queues.ranges, 1, s.Edge.RequestTimeout()); err != nil {
-			return nil, rpc.ReadError(ctx, err)
+		if ticket, limited, cancel, err = s.admitRange(ctx); err != nil {
+			return nil, err
 		}
+		defer cancel()
 	}
 	defer ticket.Release()
 	if s.Cache != nil {
@@ -73,26 +85,27 @@ func (s *Server) readRange(ctx context.Context, r *rangeRequest, delayed bool) (
 	}
 	if result.Large {
 		ticket.Release()
-		return s.scan(ctx, r, floor, delayed)
+		return s.scan(ctx, r, floor, claim)
 	}
 	return s.Edge.Answer(result.Revision, uint64(result.Term), result.Body), nil
 }
 
 // scan joins the chunks of a large response without copying them. The request timeout does not apply.
-// delayed means that the call has already waited for room on its connection.
-func (s *Server) scan(ctx context.Context, r *rangeRequest, floor store.Floor, delayed bool) (*codec.Response, error) {
+// scan returns errNoRoom as soon as claim cannot grow with the response.
+func (s *Server) scan(ctx context.Context, r *rangeRequest, floor store.Floor, claim *codec.Claim) (*codec.Response, error) {
 	ticket, err := s.admit(ctx, s.queues.scans, 1, readDelayMax)
 	if err != nil {
 		return nil, rpc.ReadError(ctx, err)
 	}
 	defer ticket.Release()
-	if !delayed && !r.Msg.CountOnly && s.unsent.Full(ctx) {
-		return nil, errNoRoom
-	}
+	var bytes int64
 	parts := make([][]byte, 1, 16) // the first is for the header
 	err = s.Reader.Scan(ctx, scanRequest(ctx, r.Raw, floor), func(c *storepb.ScanChunk) error {
 		if len(c.Kvs) > 0 {
 			parts = append(parts, c.Kvs)
+		}
+		if bytes += int64(len(c.Kvs)); !claim.Grow(bytes) {
+			return errNoRoom
 		}
 		if c.Last {
 			parts[0] = s.Edge.AppendHeader(nil, c.Revision, c.RaftTerm)
@@ -100,6 +113,9 @@ func (s *Server) scan(ctx context.Context, r *rangeRequest, floor store.Floor, d
 		}
 		return nil
 	})
+	if errors.Is(err, errNoRoom) {
+		return nil, err
+	}
 	if err != nil {
 		return nil, rpc.ReadError(ctx, err)
 	}

@@ -26,7 +26,7 @@ func (s *Server) rangeStream(r *rangeRequest, stream grpc.ServerStream) error {
 	if err != nil {
 		return err
 	}
-	floor, err := s.streamFloor(ctx, r.Msg.Serializable)
+	floor, err := s.limitedFloor(ctx, r.Msg.Serializable)
 	if err != nil {
 		return rpc.ReadError(ctx, err)
 	}
@@ -64,9 +64,7 @@ func (s *Server) streamChunks(ctx context.Context, r *rangeRequest, stream grpc.
 		resp := streamResponse(head, c.Kvs, tail)
 		resp.Spent = true
 		ticket.Release()
-		if _, err := s.respond(ctx, len(r.Raw)+len(c.Kvs), func(bool) (*codec.Response, error) { return resp, nil }); err != nil {
-			return err
-		}
+		s.Unsent.AttachChunk(ctx, resp)
 		if err := stream.SendMsg(resp); err != nil || c.Last {
 			return err
 		}
@@ -75,9 +73,8 @@ func (s *Server) streamChunks(ctx context.Context, r *rangeRequest, stream grpc.
 	})
 }
 
-// streamFloor asks for the floor within a request's time; the stream itself
-// lasts as long as its client reads.
-func (s *Server) streamFloor(ctx context.Context, serializable bool) (store.Floor, error) {
+// limitedFloor determines the floor of a read within the request timeout.
+func (s *Server) limitedFloor(ctx context.Context, serializable bool) (store.Floor, error) {
 	limited, cancel := s.Edge.Limit(ctx)
 	defer cancel()
 	return s.floor(limited, serializable)
@@ -85,12 +82,11 @@ func (s *Server) streamFloor(ctx context.Context, serializable bool) (store.Floo
 
 // streamCount answers with a single message, as a small read does, unless that takes a scan.
 func (s *Server) streamCount(ctx context.Context, r *rangeRequest, stream grpc.ServerStream, floor store.Floor) (large bool, err error) {
-	limited, cancel := s.Edge.Limit(ctx)
-	defer cancel()
-	ticket, err := s.admit(limited, s.queues.ranges, 1, s.Edge.RequestTimeout())
+	ticket, limited, cancel, err := s.admitRange(ctx)
 	if err != nil {
-		return false, rpc.ReadError(ctx, err)
+		return false, err
 	}
+	defer cancel()
 	result, err := s.Reader.Read(limited, rpc.Read(ctx, storepb.ReadRequest_RANGE, r.Raw), floor)
 	ticket.Release()
 	if err != nil || result.Large {

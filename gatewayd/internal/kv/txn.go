@@ -92,23 +92,22 @@ func (s *Server) txn(ctx context.Context, r *txnRequest) (*codec.Response, error
 	}
 	past := func(op *etcdserverpb.RequestOp) bool { return op.GetRequestRange().Revision > 0 }
 	present := !slices.ContainsFunc(r.Msg.Success, past) && !slices.ContainsFunc(r.Msg.Failure, past)
-	return s.respond(ctx, len(r.Raw), func(bool) (*codec.Response, error) {
+	return s.respond(ctx, func(*codec.Claim) (*codec.Response, error) {
 		return outrunCompaction(present, func() (*codec.Response, error) { return s.readTxn(ctx, r, serializable) })
 	})
 }
 
 // readTxn evaluates a transaction of ranges at a store, past the log.
 func (s *Server) readTxn(ctx context.Context, r *txnRequest, serializable bool) (*codec.Response, error) {
-	limited, cancel := s.Edge.Limit(ctx)
+	floor, err := s.limitedFloor(ctx, serializable)
+	if err != nil {
+		return nil, rpc.ReadError(ctx, err)
+	}
+	ticket, limited, cancel, err := s.admitRange(ctx)
+	if err != nil {
+		return nil, err
+	}
 	defer cancel()
-	floor, err := s.floor(limited, serializable)
-	if err != nil {
-		return nil, rpc.ReadError(ctx, err)
-	}
-	ticket, err := s.admit(limited, s.queues.ranges, 1, s.Edge.RequestTimeout())
-	if err != nil {
-		return nil, rpc.ReadError(ctx, err)
-	}
 	defer ticket.Release()
 	result, err := s.Reader.Read(limited, rpc.Read(ctx, storepb.ReadRequest_TXN, r.Raw), floor)
 	if err != nil {

@@ -32,11 +32,11 @@ func addressOf(conn net.Conn) string {
 	}
 }
 
-type addressKey struct{}
+type connKey struct{}
 
-// WithClientAddress is the ConnContext function of an HTTP server whose handlers call ClientAddress or Forward.
+// WithClientAddress is the ConnContext function of an HTTP server whose handlers call ClientAddress, ConnOf or Forward.
 func WithClientAddress(ctx context.Context, conn net.Conn) context.Context {
-	return context.WithValue(ctx, addressKey{}, addressOf(conn))
+	return context.WithValue(ctx, connKey{}, &Conn{conn: conn, address: addressOf(conn)})
 }
 
 // ClientAddress returns the address of the client of a gRPC call or an HTTP request. If the gateway has called itself,
@@ -44,8 +44,10 @@ func WithClientAddress(ctx context.Context, conn net.Conn) context.Context {
 func ClientAddress(ctx context.Context) string {
 	p, ok := peer.FromContext(ctx)
 	if !ok {
-		address, _ := ctx.Value(addressKey{}).(string)
-		return address
+		if c := ConnOf(ctx); c != nil {
+			return c.address
+		}
+		return ""
 	}
 	known, ok := p.AuthInfo.(clientInfo)
 	if !ok {

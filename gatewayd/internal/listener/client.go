@@ -34,6 +34,7 @@ func (c creds) ServerHandshake(conn net.Conn) (net.Conn, credentials.AuthInfo, e
 		return nil, nil, err
 	}
 	known := &client{Conn: conn, address: addressOf(conn)}
+	known.control.conn, known.control.address = known, known.address
 	known.ctx, known.cancel = context.WithCancel(context.Background())
 	known.draining, known.drain = context.WithCancel(context.Background())
 	known.mu.sent = time.Now()
@@ -102,6 +103,7 @@ type client struct {
 	address  string          // see ClientAddress
 	draining context.Context // see Draining
 	drain    context.CancelFunc
+	control  Conn // see ConnOf
 
 	mu struct {
 		sync.Mutex
@@ -137,6 +139,7 @@ func (c *client) Write(b []byte) (int, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	n, err := c.Conn.Write(b)
+	c.control.Written.Add(int64(n))
 	c.followLocked(b[:n])
 	if err == nil && c.mu.due {
 		err = c.maybeSendLocked()

@@ -35,7 +35,7 @@ func (p *Proposals) Propose(ctx context.Context, kind logpb.Command_Kind, body [
 }
 
 // ProposeWithin checks the quorum, delays a put or transaction while the quota is nearly used up, and
-// then proposes it. The delay counts against the limit.
+// then proposes it. The limit starts with the proposal, so that a delayed write has time for its outcome.
 func (p *Proposals) ProposeWithin(ctx context.Context, limit time.Duration, kind logpb.Command_Kind, body []byte) (*storepb.Outcome, error) {
 	record := request.Of(ctx)
 	record.Lap(request.Serve)
@@ -46,11 +46,6 @@ func (p *Proposals) ProposeWithin(ctx context.Context, limit time.Duration, kind
 	p.pending.Add(1)
 	defer p.end(time.Now())
 	if d := p.session.Delay(); d > 0 && (kind == logpb.Command_PUT || kind == logpb.Command_TXN) {
-		if limit != 0 {
-			var cancel context.CancelFunc
-			ctx, cancel = context.WithTimeout(ctx, limit)
-			defer cancel()
-		}
 		err := clock.Sleep(ctx, d)
 		if record.Lap(request.Queue); err != nil {
 			return nil, err

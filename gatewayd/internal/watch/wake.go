@@ -4,6 +4,8 @@ import (
 	"context"
 
 	"google.golang.org/grpc/peer"
+
+	"github.com/quartet-kv/quartet/gatewayd/internal/listener"
 )
 
 // wakeEntriesMax and wakeBytesMax bound what dispatch gives out before it wakes
@@ -23,10 +25,11 @@ type connection struct {
 	ready   []*stream // have something to send and were not woken
 }
 
-// connectionOf finds the connection of a stream, or makes it.
+// connectionOf returns the connection of a stream, and adds it if it is new. The stream of a JSON client or a lock
+// belongs to that client's connection, although it arrives on the loopback connection.
 func (h *Hub) connectionOf(ctx context.Context) *connection {
-	name := ""
-	if p, ok := peer.FromContext(ctx); ok && p.Addr != nil {
+	name := listener.ClientAddress(ctx)
+	if p, ok := peer.FromContext(ctx); name == "" && ok && p.Addr != nil {
 		name = p.Addr.String()
 	}
 	c, ok := h.connections[name]

@@ -1,0 +1,80 @@
+package listener
+
+import (
+	"context"
+	"net"
+	"sync"
+	"sync/atomic"
+
+	"google.golang.org/grpc/peer"
+)
+
+// Conn controls a client's gRPC or HTTP connection. It is safe for concurrent use.
+type Conn struct {
+	// Written counts the bytes that the connection has accepted. On an HTTP connection, the handlers must add to it.
+	Written atomic.Int64
+
+	conn    net.Conn
+	address string
+
+	mu      sync.Mutex
+	pauses  int
+	resumed chan struct{} // nil unless reading is paused
+}
+
+// ConnOf returns the connection of a gRPC call or an HTTP request. It returns nil for a call of the gateway to itself,
+// because many clients share that connection.
+func ConnOf(ctx context.Context) *Conn {
+	p, ok := peer.FromContext(ctx)
+	if !ok {
+		c, _ := ctx.Value(connKey{}).(*Conn)
+		return c
+	}
+	if known, ok := p.AuthInfo.(clientInfo); ok && known.client.address != "" {
+		return &known.client.control
+	}
+	return nil
+}
+
+// Address returns the client's address.
+func (c *Conn) Address() string { return c.address }
+
+// Close closes the connection, which ends all of its calls.
+func (c *Conn) Close() {
+	_ = c.conn.Close() // the connection may be closed already
+}
+
+// Pause stops reading from a gRPC connection until the caller calls resume. The caller must not wait for the client in
+// between, because the client's flow-control messages are not read either. Pause ignores a nil Conn.
+func (c *Conn) Pause() (resume func()) {
+	if c == nil {
+		return func() {}
+	}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.pauses++; c.pauses == 1 {
+		c.resumed = make(chan struct{})
+	}
+	return func() {
+		c.mu.Lock()
+		defer c.mu.Unlock()
+		if c.pauses--; c.pauses == 0 {
+			close(c.resumed)
+			c.resumed = nil
+		}
+	}
+}
+
+// Read implements net.Conn. It waits while the connection is paused.
+func (c *client) Read(b []byte) (int, error) {
+	c.control.mu.Lock()
+	resumed := c.control.resumed
+	c.control.mu.Unlock()
+	if resumed != nil {
+		select {
+		case <-resumed:
+		case <-c.ctx.Done():
+		}
+	}
+	return c.Conn.Read(b)
+}
