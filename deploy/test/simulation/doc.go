@@ -17,6 +17,8 @@
 //   - A read succeeds although every store is slow (slow.go).
 //   - The checks of package workload then pass. Before a loss of writes, those apply that need no cluster.
 //
+// After the last round, some clients stop reading their responses. Every request of the others must complete (frozen.go).
+//
 // # Limits
 //
 // The clock of a bubble stands still while a goroutine waits for a sync.Mutex. A lock that is held during a sync must

@@ -2,6 +2,7 @@ package simulation
 
 import (
 	"context"
+	"fmt"
 	"math/rand/v2"
 	"net"
 	"slices"
@@ -33,6 +34,7 @@ type network struct {
 	mu         sync.Mutex
 	listeners  map[string]*listener
 	conns      map[*conn]struct{}
+	dialed     int // serves as the port of a connection, by which a gateway tells clients apart
 	faults     []*linkFault
 	faultEnded chan struct{} // closed and replaced when a fault ends
 }
@@ -132,7 +134,8 @@ func (s *sockets) dial(ctx context.Context, addr string) (net.Conn, error) {
 	if s.closed || l == nil || len(l.waiting) == backlog {
 		return nil, &net.OpError{Op: "dial", Net: "tcp", Addr: address(addr), Err: syscall.ECONNREFUSED}
 	}
-	client, server := n.newConnLocked(s, address(s.host+":0"), back), n.newConnLocked(l.owner, l.addr, out)
+	n.dialed++
+	client, server := n.newConnLocked(s, address(fmt.Sprint(s.host, ":", n.dialed)), back), n.newConnLocked(l.owner, l.addr, out)
 	client.peer, server.peer = server, client
 	l.waiting <- server
 	return client, nil

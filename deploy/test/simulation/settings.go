@@ -40,6 +40,7 @@ type settings struct {
 	SyncInterval                              time.Duration
 	MemoryBudget, CacheBytes, ExportRate      int64
 	WatchRingBytes                            int
+	UnsentBytes                               int64
 }
 
 func pick[T any](r *rand.Rand, choices ...T) T { return choices[r.IntN(len(choices))] }
@@ -68,6 +69,7 @@ func chooseSettings(r *rand.Rand) settings {
 	if s.CacheBytes != 0 {
 		s.Staleness = pick(r, 0, 5*time.Second, time.Hour)
 	}
+	s.UnsentBytes = pick[int64](r, 64*kib, mib, 4*mib, gatewayd.FromBudget)
 	return s
 }
 
@@ -83,5 +85,6 @@ func (s *settings) configureMember(c *assembly.Config) {
 
 func (s *settings) configureGateway(c *gatewayd.Config) {
 	c.MemoryBudget, c.WatchRingBytesMax, c.ConnectionAgeMax = gatewayd.MemoryBudgetMin, s.WatchRingBytes, s.ConnectionAge
+	c.UnsentBytesMax = s.UnsentBytes
 	c.WarningApplyDuration, c.WarningUnaryDuration = 0, 0
 }

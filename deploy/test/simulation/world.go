@@ -173,6 +173,7 @@ func (w *world) operate() {
 	for round := range rounds {
 		o.runRound(round)
 	}
+	o.checkFrozenClients()
 }
 
 // runRound runs a workload under faults, and checks it at all members and gateways once the cluster has recovered.
