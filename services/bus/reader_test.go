@@ -329,6 +329,38 @@ func TestStoppedBusIsReplacedByAStore(t *testing.T) {
 	sink.reach(t, h)
 }
 
+// slowFeed needs a second for each batch with entries, as on a slow link.
+type slowFeed struct {
+	bus.Feed
+	ctx context.Context
+}
+
+func (f slowFeed) Recv() (*buspb.Batch, error) {
+	b, err := f.Feed.Recv()
+	if err == nil && b.PrevIndex < b.At.Index {
+		err = clock.Sleep(f.ctx, time.Second)
+	}
+	return b, err
+}
+
+func TestSlowBatchArrivesInTheEnd(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		h, sink := newHistory(1<<30), newChecker()
+		fault := &bustest.Fault{Inner: h.news}
+		fault.Mute(true)
+		r := bus.NewReader(bus.ReaderConfig{Subscriber: fault, SilenceMax: 20 * time.Millisecond, Pull: func(ctx context.Context, after logid.ID) (bus.Feed, error) {
+			feed, err := h.pull(ctx, after)
+			return slowFeed{feed, ctx}, err
+		}})
+		rnd := rand.New(rand.NewPCG(1, 1))
+		h.apply(1, rnd)
+		go r.Run(t.Context(), sink)
+		sink.reach(t, h)
+		h.apply(1, rnd)
+		sink.reach(t, h)
+	})
+}
+
 func TestPublisherThatIsCutOffFromTheLogIsNotBelieved(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		rnd := rand.New(rand.NewPCG(1, 1))

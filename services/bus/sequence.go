@@ -42,6 +42,7 @@ type sequence struct {
 	retryAt  *time.Timer
 	quiet    *time.Timer // fires when the feed says nothing
 	silence  *time.Timer // fires when the bus says nothing
+	restarts int         // of the feed, since it last advanced the position
 
 	// mark is what a store had at marked.
 	mark   logid.ID
@@ -101,9 +102,16 @@ func (s *sequence) runTimers(ctx context.Context) {
 	}
 }
 
-// pullQuietTimes is how many times SilenceMax a followed store may say nothing
-// before another one is asked.
-const pullQuietTimes = 4
+// A store's feed is opened again when it has sent nothing for pullQuietTimes SilenceMax. That limit doubles with each
+// restart, at most quietDoublingsMax times, so that a large batch also crosses a slow link.
+const (
+	pullQuietTimes    = 4
+	quietDoublingsMax = 6
+)
+
+func (s *sequence) quietMax() time.Duration {
+	return pullQuietTimes * s.config.SilenceMax << min(s.restarts, quietDoublingsMax)
+}
 
 // onLapse reads the batches that the bus may have missed from a store.
 func (s *sequence) onLapse(ctx context.Context) {
@@ -133,9 +141,12 @@ func (s *sequence) lags() bool {
 	return s.position.At.Before(s.mark) && time.Since(s.marked) > s.config.LagMax
 }
 
-// onStore judges what a followed store says.
+// onStore handles a batch from a store's feed.
 func (s *sequence) onStore(ctx context.Context, b *buspb.Batch) error {
-	s.quiet.Reset(pullQuietTimes * s.config.SilenceMax)
+	if s.position.At.Before(logid.FromProto(b.At)) {
+		s.restarts = 0
+	}
+	s.quiet.Reset(s.quietMax())
 	if s.rebase {
 		return s.onBase(ctx, b)
 	}
@@ -322,7 +333,7 @@ func (s *sequence) startPull(ctx context.Context) {
 	}
 	pull, stop := context.WithCancel(ctx)
 	s.stopPull = stop
-	s.quiet.Reset(pullQuietTimes * s.config.SilenceMax)
+	s.quiet.Reset(s.quietMax())
 	s.reader.pulls.Add(1)
 	s.wg.Go(func() {
 		// The steps depend on the pull's context, so a pull that was ended has no further effect.
@@ -349,6 +360,7 @@ func (s *sequence) restartPull(ctx context.Context) {
 	if s.stopPull == nil && !s.rebase {
 		return
 	}
+	s.restarts++
 	s.endPull()
 	s.startPull(ctx)
 }
