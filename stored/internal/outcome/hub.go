@@ -17,6 +17,9 @@ const (
 	BytesMaxDefault = 64 << 20
 	// BodyBytesMax bounds one of them, which travels in one message.
 	BodyBytesMax = 48 << 20
+	// awaitedBytesMax replaces a smaller limit of the hub for the outcomes that an attached stream is about to send.
+	// One batch of entries can produce that much, and dropping an outcome fails a write that was applied.
+	awaitedBytesMax = 256 << 20
 	// closedMax bounds the closed sessions that are remembered.
 	closedMax = 64
 	// refusedMax bounds the refusals that wait for one stream; more are dropped,
@@ -109,7 +112,7 @@ func (h *Hub) Apply(effects []Effect, term logid.Term) {
 		case Acked:
 			h.forgetLocked(q, e.Outcome.Seq)
 		case Decided:
-			if o := &e.Outcome; o.bytes() > min(BodyBytesMax, h.bytesMax) { // it would push out its neighbours
+			if o := &e.Outcome; o.bytes() > min(BodyBytesMax, h.limit(q)) { // it would push out its neighbours
 				o.Body, o.Lazy, o.Error = nil, nil, errs.Text(errs.ErrOutcomeTooLarge)
 			}
 			q.last = e.Outcome.Seq
@@ -170,8 +173,16 @@ func (h *Hub) popLocked(q *queue) {
 	}
 }
 
-// trimLocked takes what was sent, which an idle session does not acknowledge, and then the oldest
-// outcomes of the largest session, until the bound on bytes holds.
+// limit returns the size of the hub beyond which the unsent outcomes of q are dropped.
+func (h *Hub) limit(q *queue) int {
+	if len(q.streams) > 0 {
+		return max(h.bytesMax, awaitedBytesMax)
+	}
+	return h.bytesMax
+}
+
+// trimLocked drops the outcomes that were sent, which an idle session does not acknowledge. It then drops the oldest
+// outcomes of the largest session whose limit is exceeded, until there is no such session.
 func (h *Hub) trimLocked() {
 	if h.mu.bytes > h.bytesMax {
 		for _, q := range h.mu.sessions {
@@ -179,16 +190,17 @@ func (h *Hub) trimLocked() {
 		}
 	}
 	for h.mu.bytes > h.bytesMax {
+		share := h.bytesMax / 2 / len(h.mu.sessions)
 		var largest *queue
 		for _, q := range h.mu.sessions {
-			if largest == nil || q.bytes > largest.bytes {
+			if h.mu.bytes > h.limit(q) && q.bytes > share && (largest == nil || q.bytes > largest.bytes) {
 				largest = q
 			}
 		}
-		if largest.head == len(largest.items) {
+		if largest == nil {
 			return
 		}
-		for h.mu.bytes > h.bytesMax && largest.head < len(largest.items) && largest.bytes > h.bytesMax/2/len(h.mu.sessions) {
+		for h.mu.bytes > h.limit(largest) && largest.bytes > share {
 			h.popLocked(largest)
 		}
 	}

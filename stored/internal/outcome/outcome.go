@@ -5,7 +5,7 @@
 //
 // The hub keeps each session's outcomes until the session's owner acknowledges them. All sessions share
 // one memory limit. At that limit, the hub first drops the outcomes that it has already sent, and then
-// the oldest outcomes of the largest session.
+// the oldest outcomes of the largest session. Outcomes that an attached stream has yet to send have a higher limit.
 //
 // # Invariants
 //

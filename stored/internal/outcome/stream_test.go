@@ -27,6 +27,32 @@ func (s *recordingStream) Send(b *storepb.OutcomeBatch) error {
 	return nil
 }
 
+func TestAwaitedOutcomesOutliveASmallLimit(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const limit, outcomes, awaited, unattended = 1 << 20, 8, 7, 8
+		gauge := prometheus.NewGauge(prometheus.GaugeOpts{Name: "unused"})
+		open := []Effect{{Kind: Opened, Session: awaited, Nonce: "a"}, {Kind: Opened, Session: unattended, Nonce: "u"}}
+		h, stream := NewHub(limit, open, Metrics{Bytes: gauge, Streams: gauge, Lost: gauge}), &recordingStream{ctx: t.Context()}
+		go h.Serve(&storepb.OutcomesRequest{Session: awaited}, stream, func(context.Context, uint64) error { return nil })
+		synctest.Wait()
+		var effects []Effect
+		for seq := uint64(1); seq <= outcomes; seq++ {
+			o := Outcome{Seq: seq, Body: make([]byte, seq*limit/4)}
+			effects = append(effects, Effect{Kind: Decided, Session: awaited, Outcome: o}, Effect{Kind: Decided, Session: unattended, Outcome: o})
+		}
+		h.Apply(effects, 1)
+		synctest.Wait()
+		for _, o := range stream.outcomes {
+			if len(o.Body) == 0 {
+				t.Errorf("outcome %d has no body: %v %s", o.Seq, o.Fate, o.Error)
+			}
+		}
+		if h.Apply(nil, 1); len(stream.outcomes) != outcomes || h.mu.bytes > limit {
+			t.Errorf("%d outcomes were sent, and %d bytes are kept", len(stream.outcomes), h.mu.bytes)
+		}
+	})
+}
+
 func TestIdleStreamEndsAfterTheLastOutcomeOfAnEvictedSession(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		gauge := prometheus.NewGauge(prometheus.GaugeOpts{Name: "unused"})
