@@ -51,7 +51,10 @@ type Batch struct {
 	History uint64 `protobuf:"varint,12,opt,name=history,proto3" json:"history,omitempty"`
 	// Prev_term is the term of the entry at prev_index. If it is set, all entries of the batch have the term of at.
 	// Releases before 0.4.0 send 0.
-	PrevTerm      uint64 `protobuf:"varint,13,opt,name=prev_term,json=prevTerm,proto3" json:"prev_term,omitempty"`
+	PrevTerm uint64 `protobuf:"varint,13,opt,name=prev_term,json=prevTerm,proto3" json:"prev_term,omitempty"`
+	// Omitted is set, together with pull, if the store has not kept the events of the batch. A receiver accepts
+	// such a batch, and reads the events that it needs from the history. Releases before 0.4.0 ignore the field.
+	Omitted       *KeySummary `protobuf:"bytes,14,opt,name=omitted,proto3" json:"omitted,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -177,6 +180,67 @@ func (x *Batch) GetPrevTerm() uint64 {
 	return 0
 }
 
+func (x *Batch) GetOmitted() *KeySummary {
+	if x != nil {
+		return x.Omitted
+	}
+	return nil
+}
+
+// KeySummary describes a superset of some keys in bounded space.
+type KeySummary struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Prefixes are the keys, each cut to at most length bytes. They are sorted and distinct.
+	Prefixes      [][]byte `protobuf:"bytes,1,rep,name=prefixes,proto3" json:"prefixes,omitempty"`
+	Length        uint32   `protobuf:"varint,2,opt,name=length,proto3" json:"length,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *KeySummary) Reset() {
+	*x = KeySummary{}
+	mi := &file_buspb_bus_proto_msgTypes[1]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *KeySummary) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*KeySummary) ProtoMessage() {}
+
+func (x *KeySummary) ProtoReflect() protoreflect.Message {
+	mi := &file_buspb_bus_proto_msgTypes[1]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use KeySummary.ProtoReflect.Descriptor instead.
+func (*KeySummary) Descriptor() ([]byte, []int) {
+	return file_buspb_bus_proto_rawDescGZIP(), []int{1}
+}
+
+func (x *KeySummary) GetPrefixes() [][]byte {
+	if x != nil {
+		return x.Prefixes
+	}
+	return nil
+}
+
+func (x *KeySummary) GetLength() uint32 {
+	if x != nil {
+		return x.Length
+	}
+	return 0
+}
+
 type Revision struct {
 	state    protoimpl.MessageState `protogen:"open.v1"`
 	Revision int64                  `protobuf:"varint,1,opt,name=revision,proto3" json:"revision,omitempty"`
@@ -188,7 +252,7 @@ type Revision struct {
 
 func (x *Revision) Reset() {
 	*x = Revision{}
-	mi := &file_buspb_bus_proto_msgTypes[1]
+	mi := &file_buspb_bus_proto_msgTypes[2]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -200,7 +264,7 @@ func (x *Revision) String() string {
 func (*Revision) ProtoMessage() {}
 
 func (x *Revision) ProtoReflect() protoreflect.Message {
-	mi := &file_buspb_bus_proto_msgTypes[1]
+	mi := &file_buspb_bus_proto_msgTypes[2]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -213,7 +277,7 @@ func (x *Revision) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Revision.ProtoReflect.Descriptor instead.
 func (*Revision) Descriptor() ([]byte, []int) {
-	return file_buspb_bus_proto_rawDescGZIP(), []int{1}
+	return file_buspb_bus_proto_rawDescGZIP(), []int{2}
 }
 
 func (x *Revision) GetRevision() int64 {
@@ -245,7 +309,7 @@ type Event struct {
 
 func (x *Event) Reset() {
 	*x = Event{}
-	mi := &file_buspb_bus_proto_msgTypes[2]
+	mi := &file_buspb_bus_proto_msgTypes[3]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -257,7 +321,7 @@ func (x *Event) String() string {
 func (*Event) ProtoMessage() {}
 
 func (x *Event) ProtoReflect() protoreflect.Message {
-	mi := &file_buspb_bus_proto_msgTypes[2]
+	mi := &file_buspb_bus_proto_msgTypes[3]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -270,7 +334,7 @@ func (x *Event) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Event.ProtoReflect.Descriptor instead.
 func (*Event) Descriptor() ([]byte, []int) {
-	return file_buspb_bus_proto_rawDescGZIP(), []int{2}
+	return file_buspb_bus_proto_rawDescGZIP(), []int{3}
 }
 
 func (x *Event) GetKey() []byte {
@@ -305,7 +369,7 @@ var File_buspb_bus_proto protoreflect.FileDescriptor
 
 const file_buspb_bus_proto_rawDesc = "" +
 	"\n" +
-	"\x0fbuspb/bus.proto\x12\x0equartet.bus.v1\x1a\x0flogpb/log.proto\"\xc2\x03\n" +
+	"\x0fbuspb/bus.proto\x12\x0equartet.bus.v1\x1a\x0flogpb/log.proto\"\xf8\x03\n" +
 	"\x05Batch\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\x04R\tclusterId\x12%\n" +
@@ -322,7 +386,12 @@ const file_buspb_bus_proto_rawDesc = "" +
 	" \x03(\v2\x18.quartet.bus.v1.RevisionR\trevisions\x12\x12\n" +
 	"\x04pull\x18\v \x01(\bR\x04pull\x12\x18\n" +
 	"\ahistory\x18\f \x01(\x04R\ahistory\x12\x1b\n" +
-	"\tprev_term\x18\r \x01(\x04R\bprevTerm\"U\n" +
+	"\tprev_term\x18\r \x01(\x04R\bprevTerm\x124\n" +
+	"\aomitted\x18\x0e \x01(\v2\x1a.quartet.bus.v1.KeySummaryR\aomitted\"@\n" +
+	"\n" +
+	"KeySummary\x12\x1a\n" +
+	"\bprefixes\x18\x01 \x03(\fR\bprefixes\x12\x16\n" +
+	"\x06length\x18\x02 \x01(\rR\x06length\"U\n" +
 	"\bRevision\x12\x1a\n" +
 	"\brevision\x18\x01 \x01(\x03R\brevision\x12-\n" +
 	"\x06events\x18\x02 \x03(\v2\x15.quartet.bus.v1.EventR\x06events\"Z\n" +
@@ -344,22 +413,24 @@ func file_buspb_bus_proto_rawDescGZIP() []byte {
 	return file_buspb_bus_proto_rawDescData
 }
 
-var file_buspb_bus_proto_msgTypes = make([]protoimpl.MessageInfo, 3)
+var file_buspb_bus_proto_msgTypes = make([]protoimpl.MessageInfo, 4)
 var file_buspb_bus_proto_goTypes = []any{
 	(*Batch)(nil),       // 0: quartet.bus.v1.Batch
-	(*Revision)(nil),    // 1: quartet.bus.v1.Revision
-	(*Event)(nil),       // 2: quartet.bus.v1.Event
-	(*logpb.LogID)(nil), // 3: quartet.log.v1.LogID
+	(*KeySummary)(nil),  // 1: quartet.bus.v1.KeySummary
+	(*Revision)(nil),    // 2: quartet.bus.v1.Revision
+	(*Event)(nil),       // 3: quartet.bus.v1.Event
+	(*logpb.LogID)(nil), // 4: quartet.log.v1.LogID
 }
 var file_buspb_bus_proto_depIdxs = []int32{
-	3, // 0: quartet.bus.v1.Batch.at:type_name -> quartet.log.v1.LogID
-	1, // 1: quartet.bus.v1.Batch.revisions:type_name -> quartet.bus.v1.Revision
-	2, // 2: quartet.bus.v1.Revision.events:type_name -> quartet.bus.v1.Event
-	3, // [3:3] is the sub-list for method output_type
-	3, // [3:3] is the sub-list for method input_type
-	3, // [3:3] is the sub-list for extension type_name
-	3, // [3:3] is the sub-list for extension extendee
-	0, // [0:3] is the sub-list for field type_name
+	4, // 0: quartet.bus.v1.Batch.at:type_name -> quartet.log.v1.LogID
+	2, // 1: quartet.bus.v1.Batch.revisions:type_name -> quartet.bus.v1.Revision
+	1, // 2: quartet.bus.v1.Batch.omitted:type_name -> quartet.bus.v1.KeySummary
+	3, // 3: quartet.bus.v1.Revision.events:type_name -> quartet.bus.v1.Event
+	4, // [4:4] is the sub-list for method output_type
+	4, // [4:4] is the sub-list for method input_type
+	4, // [4:4] is the sub-list for extension type_name
+	4, // [4:4] is the sub-list for extension extendee
+	0, // [0:4] is the sub-list for field type_name
 }
 
 func init() { file_buspb_bus_proto_init() }
@@ -373,7 +444,7 @@ func file_buspb_bus_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_buspb_bus_proto_rawDesc), len(file_buspb_bus_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   3,
+			NumMessages:   4,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -989,7 +989,10 @@ type HistoryRequest struct {
 	To     int64 `protobuf:"varint,4,opt,name=to,proto3" json:"to,omitempty"`
 	PrevKv bool  `protobuf:"varint,5,opt,name=prev_kv,json=prevKv,proto3" json:"prev_kv,omitempty"`
 	// Min_revision: the store waits until it has applied this revision.
-	MinRevision   int64 `protobuf:"varint,6,opt,name=min_revision,json=minRevision,proto3" json:"min_revision,omitempty"`
+	MinRevision int64 `protobuf:"varint,6,opt,name=min_revision,json=minRevision,proto3" json:"min_revision,omitempty"`
+	// Retained asks for compacted revisions too, as long as the store has not begun to purge them. It is set for
+	// watchers that were up to date when the change feed skipped these revisions. Releases before 0.4.0 ignore it.
+	Retained      bool `protobuf:"varint,7,opt,name=retained,proto3" json:"retained,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1066,6 +1069,13 @@ func (x *HistoryRequest) GetMinRevision() int64 {
 	return 0
 }
 
+func (x *HistoryRequest) GetRetained() bool {
+	if x != nil {
+		return x.Retained
+	}
+	return false
+}
+
 type HistoryChunk struct {
 	state     protoimpl.MessageState `protogen:"open.v1"`
 	Revisions []*buspb.Revision      `protobuf:"bytes,1,rep,name=revisions,proto3" json:"revisions,omitempty"`
@@ -1137,8 +1147,10 @@ func (x *HistoryChunk) GetRevision() int64 {
 }
 
 type FollowRequest struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	After         *logpb.LogID           `protobuf:"bytes,1,opt,name=after,proto3" json:"after,omitempty"`
+	state protoimpl.MessageState `protogen:"open.v1"`
+	After *logpb.LogID           `protobuf:"bytes,1,opt,name=after,proto3" json:"after,omitempty"`
+	// Summaries is true if the caller accepts batches whose events are omitted. Otherwise such a batch ends the call.
+	Summaries     bool `protobuf:"varint,2,opt,name=summaries,proto3" json:"summaries,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1178,6 +1190,13 @@ func (x *FollowRequest) GetAfter() *logpb.LogID {
 		return x.After
 	}
 	return nil
+}
+
+func (x *FollowRequest) GetSummaries() bool {
+	if x != nil {
+		return x.Summaries
+	}
+	return false
 }
 
 type LeasesRequest struct {
@@ -2934,21 +2953,23 @@ const file_storepb_store_proto_rawDesc = "" +
 	"\x04last\x18\x04 \x01(\bR\x04last\x12\x12\n" +
 	"\x04more\x18\x05 \x01(\bR\x04more\x12\x14\n" +
 	"\x05count\x18\x06 \x01(\x03R\x05count\x12\x1b\n" +
-	"\traft_term\x18\a \x01(\x04R\braftTerm\"\x9f\x01\n" +
+	"\traft_term\x18\a \x01(\x04R\braftTerm\"\xbb\x01\n" +
 	"\x0eHistoryRequest\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\fR\x03key\x12\x1b\n" +
 	"\trange_end\x18\x02 \x01(\fR\brangeEnd\x12\x12\n" +
 	"\x04from\x18\x03 \x01(\x03R\x04from\x12\x0e\n" +
 	"\x02to\x18\x04 \x01(\x03R\x02to\x12\x17\n" +
 	"\aprev_kv\x18\x05 \x01(\bR\x06prevKv\x12!\n" +
-	"\fmin_revision\x18\x06 \x01(\x03R\vminRevision\"\xa7\x01\n" +
+	"\fmin_revision\x18\x06 \x01(\x03R\vminRevision\x12\x1a\n" +
+	"\bretained\x18\a \x01(\bR\bretained\"\xa7\x01\n" +
 	"\fHistoryChunk\x126\n" +
 	"\trevisions\x18\x01 \x03(\v2\x18.quartet.bus.v1.RevisionR\trevisions\x12\x18\n" +
 	"\athrough\x18\x02 \x01(\x03R\athrough\x12)\n" +
 	"\x10compact_revision\x18\x03 \x01(\x03R\x0fcompactRevision\x12\x1a\n" +
-	"\brevision\x18\x04 \x01(\x03R\brevision\"<\n" +
+	"\brevision\x18\x04 \x01(\x03R\brevision\"Z\n" +
 	"\rFollowRequest\x12+\n" +
-	"\x05after\x18\x01 \x01(\v2\x15.quartet.log.v1.LogIDR\x05after\"\x0f\n" +
+	"\x05after\x18\x01 \x01(\v2\x15.quartet.log.v1.LogIDR\x05after\x12\x1c\n" +
+	"\tsummaries\x18\x02 \x01(\bR\tsummaries\"\x0f\n" +
 	"\rLeasesRequest\"b\n" +
 	"\x10LeaseFeedRequest\x12!\n" +
 	"\fwanted_index\x18\x01 \x01(\x04R\vwantedIndex\x12+\n" +

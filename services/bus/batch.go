@@ -7,11 +7,11 @@ import (
 	"github.com/quartet-kv/quartet/services/logid"
 )
 
-// ToPull is a batch that says where b stands and that its revisions are to be
-// pulled: what a bus carries in place of a batch that is too large for it.
+// ToPull returns the batch that a transport sends in place of b if b is too large. It has only the position of b,
+// and makes the receiver read b from a store.
 func ToPull(b *buspb.Batch) *buspb.Batch {
 	c := withoutRevisions(b)
-	c.Pull = true
+	c.Pull, c.Omitted = true, nil
 	return c
 }
 
@@ -29,8 +29,12 @@ func withoutRevisions(b *buspb.Batch) *buspb.Batch {
 		AlarmVersion:    b.AlarmVersion,
 		RaftTerm:        b.RaftTerm,
 		Pull:            b.Pull,
+		Omitted:         b.Omitted,
 	}
 }
+
+// mustPull reports whether the events of b were left out by the transport, so that a store may still have them.
+func mustPull(b *buspb.Batch) bool { return b.Pull && b.Omitted == nil }
 
 // from is b as it looks from a position inside it: without the revisions that
 // the position has. The batch itself is shared and stays as it is.

@@ -23,6 +23,10 @@
 //  5. Reset. If no store has the missing batches in memory, or if the history has been replaced, the Reader
 //     resets the Sink. The Sink must then read the state from a store.
 //
+// A store does not keep the events of a very large batch. It publishes a summary of the changed keys instead
+// (summary.go). The Reader passes that batch on like any other, and the Sink reads the events that it needs from
+// the history.
+//
 // # Invariants
 //
 //  1. A Sink receives a contiguous sequence. Each batch starts where the previous batch ended, unless there

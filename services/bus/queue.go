@@ -142,6 +142,9 @@ func (q *Queue) signal() {
 // SizeOf is roughly what a batch takes in memory and on the wire.
 func SizeOf(b *buspb.Batch) int {
 	size := 64
+	for _, p := range b.Omitted.GetPrefixes() {
+		size += len(p) + summaryOverheadBytes
+	}
 	for _, r := range b.Revisions {
 		size += 16
 		for _, e := range r.Events {

@@ -57,9 +57,9 @@ type Pull func(ctx context.Context, after logid.ID) (Feed, error)
 // They may wait: the bus meanwhile drops what its queue does not hold, and the
 // Reader fetches that afterwards.
 type Sink interface {
-	// Accept takes the next batch: PrevIndex and PrevRevision are where the
-	// Sink stands, revisions that it has are left out. Pull is never set. A
-	// batch at the Sink's own position tells of a new raft term.
+	// Accept takes the next batch. PrevIndex and PrevRevision are the Sink's position, and the revisions up to there
+	// are left out. If Omitted is set, the batch has no events, and only then is Pull set. A batch at the Sink's
+	// own position reports a new Raft term.
 	Accept(ctx context.Context, b *buspb.Batch) error
 	// Reset says that what lies between the Sink's position and p cannot be had
 	// as batches: the Sink must fetch the state or the history up to p from a

@@ -232,7 +232,7 @@ func (s *sequence) consider(ctx context.Context, b *buspb.Batch, by source) (met
 		}
 		s.startPull(ctx)
 		return false, nil
-	case b.Pull:
+	case mustPull(b):
 		s.startPull(ctx)
 		return false, nil
 	}
@@ -246,7 +246,7 @@ func (s *sequence) consider(ctx context.Context, b *buspb.Batch, by source) (met
 func (s *sequence) onSamePlace(ctx context.Context, b *buspb.Batch) (met bool, err error) {
 	if term := logid.Term(b.RaftTerm); term > s.position.Term {
 		c := from(s.position, withoutRevisions(b))
-		c.Pull = false
+		c.Pull, c.Omitted = false, nil
 		if err := s.sink.Accept(ctx, c); err != nil {
 			return false, err
 		}
@@ -302,7 +302,7 @@ func (s *sequence) drain(ctx context.Context) error {
 			switch {
 			case at.Epoch != s.position.At.Epoch || !s.position.At.Before(at) || contradicts(b, s.position.At):
 				s.aheadBytes -= SizeOf(b)
-			case b.PrevIndex <= uint64(s.position.At.Index) && !b.Pull:
+			case b.PrevIndex <= uint64(s.position.At.Index) && !mustPull(b):
 				if err := s.accept(ctx, b); err != nil {
 					return err
 				}

@@ -61,12 +61,14 @@
 // Revisions ascend, and the events of one revision are in the order of their operations. Through is the
 // last revision that has been read completely, and it advances even if no event matched. A large revision
 // spans several chunks, and Through reaches it in the last chunk. Deletions at the compact revision are
-// included. PrevKv is absent if the previous revision has been compacted.
+// included. PrevKv is absent if the previous revision has been compacted. A Retained request ignores
+// compactions that the store has not begun to purge.
 //
 // Follow streams the change feed (see package bus) after a position, in order and without gaps. An idle
 // stream carries a heartbeat every 100 ms. For the zero position, the store sends a heartbeat with its
-// current position. The call fails with ErrFollowBehind if the next batch is no longer in memory or is too
-// large for one message.
+// current position. The call fails with ErrFollowBehind if the next batch is no longer in memory. A batch
+// that is too large for one message comes as a summary of its keys if the caller accepts summaries, and otherwise
+// fails the call in the same way.
 //
 // Leases streams all leases as of one position, and then every change in order. The position advances with
 // each applied batch, even if no lease has changed. The call fails with ErrFollowBehind if the caller does

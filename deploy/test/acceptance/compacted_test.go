@@ -5,6 +5,7 @@ import (
 	"testing"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/quartet-kv/quartet/deploy/harness"
 )
@@ -81,4 +82,58 @@ func TestHashKVSurvivesCompactionAtItsRevision(t *testing.T) {
 			t.Errorf("after a restart: %s, want %s", got, want)
 		}
 	})
+}
+
+func TestCompactedWatchKeepsItsIDUntilItIsCanceled(t *testing.T) {
+	onEach(t, func(t *testing.T, tg *target) {
+		s := newScene(t, tg)
+		s.must(s.put("a", "1"), s.put("a", "2"), &pb.CompactionRequest{Revision: s.base + 2})
+		w := s.watching(&pb.WatchCreateRequest{Key: s.k("a"), StartRevision: s.base + 1, WatchId: 7})
+		if got := w.recv(); !got.Canceled || got.CompactRevision == 0 {
+			t.Fatalf("got %v, want a cancellation as compacted", got)
+		}
+		again := &pb.WatchCreateRequest{Key: s.k("a"), WatchId: 7}
+		w.create(again)
+		if got := w.recv(); !got.Canceled || got.WatchId != -1 {
+			t.Fatalf("got %v, want a refusal of the duplicate ID", got)
+		}
+		w.cancel(7)
+		w.cancel(7) // gets no response
+		w.create(again)
+		if got := w.recv(); !got.Canceled || got.WatchId != 7 || got.CompactRevision != 0 {
+			t.Fatalf("got %v, want the response to the cancel request", got)
+		}
+		if got := w.recv(); !got.Created || got.Canceled {
+			t.Fatalf("got %v, want a new watch", got)
+		}
+	})
+}
+
+func TestCompactionAfterALargeDeleteCancelsNoUpToDateWatcher(t *testing.T) {
+	t.Parallel()
+	onFresh(t, one, func(t *testing.T, tg *target) {
+		const keys, valueBytes = 100, 100_000
+		s := newScene(t, tg)
+		s.fillKeys(keys, 3, valueBytes)
+		watch := func(key string, opts ...clientv3.OpOption) clientv3.WatchChan {
+			events := tg.client.Watch(s.ctx, s.prefix+key, append(opts, clientv3.WithCreatedNotify())...)
+			<-events
+			return events
+		}
+		other, deleted := watch("config"), watch("0", clientv3.WithPrefix(), clientv3.WithPrevKV())
+		s.must(s.delRange("0", "1"), s.put("heartbeat", ""))
+		s.must(&pb.CompactionRequest{Revision: s.revision(), Physical: true}, s.put("config", ""))
+		if got := <-other; len(got.Events) != 1 {
+			t.Errorf("the watcher of another key got %d events: %v", len(got.Events), got.Err())
+		}
+		got := <-deleted
+		if len(got.Events) != keys {
+			t.Fatalf("the watcher of the deleted keys got %d events: %v", len(got.Events), got.Err())
+		}
+		for _, e := range got.Events {
+			if len(e.PrevKv.GetValue()) != valueBytes {
+				t.Fatalf("the event of %s lacks the previous value", e.Kv.Key)
+			}
+		}
+	}, harness.Compact, harness.Split)
 }

@@ -119,7 +119,7 @@ func (c *Cache) moveLocked(change func(*position)) {
 	close(before.next)
 }
 
-// Accept takes the next batch, as bus.Sink has it.
+// Accept applies the next batch of the change feed. It resets the cache if the events are omitted.
 func (c *Cache) Accept(b *buspb.Batch) error {
 	c.auth.Store(b.AuthRevision)
 	for _, r := range b.Revisions {
@@ -127,7 +127,7 @@ func (c *Cache) Accept(b *buspb.Batch) error {
 			return err
 		}
 	}
-	if c.fitsAgain() {
+	if b.Omitted != nil || c.fitsAgain() {
 		c.Reset(bus.Position{At: logid.FromProto(b.At), Revision: b.Revision, CompactRevision: b.CompactRevision, AuthRevision: b.AuthRevision, Term: logid.Term(b.RaftTerm)})
 		return nil
 	}

@@ -63,7 +63,7 @@ func (s *Stores) followOne(ctx context.Context, member uint64, after logid.ID) (
 	}
 	ctx, _ = s.directory.AtStore(ctx, member, s.member())
 	feed := &peekedStream{}
-	if feed.stream, err = client.Follow(ctx, &storepb.FollowRequest{After: after.Proto()}); err == nil {
+	if feed.stream, err = client.Follow(ctx, &storepb.FollowRequest{After: after.Proto(), Summaries: true}); err == nil {
 		feed.first, err = feed.stream.Recv()
 	}
 	return feed, err

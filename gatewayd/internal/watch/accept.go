@@ -4,28 +4,31 @@ import (
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 
 	"github.com/quartet-kv/quartet/proto/buspb"
+	"github.com/quartet-kv/quartet/services/bus"
 	"github.com/quartet-kv/quartet/services/logid"
 )
 
-// accept takes what the bus says was applied: the revisions after prev up to
-// revision. Those that the hub has are skipped, so a batch that comes twice or
-// late changes nothing; those that are missing make a gap.
-func (h *Hub) accept(epoch logid.Epoch, prev, revision, compact int64, revisions []*buspb.Revision) {
-	if !h.begun || epoch != h.epoch {
-		h.begin(epoch, prev, compact)
+// accept takes a batch of the change feed. It ignores the revisions that the hub already has, so a repeated or late
+// batch changes nothing. Missing revisions are a gap.
+func (h *Hub) accept(b *buspb.Batch) {
+	if epoch := logid.Epoch(b.GetAt().GetEpoch()); !h.begun || epoch != h.epoch {
+		h.begin(epoch, b.PrevRevision, b.CompactRevision)
 	}
+	revisions := b.Revisions
 	for len(revisions) > 0 && revisions[0].Revision <= h.current {
 		revisions = revisions[1:]
 	}
 	switch {
-	case revision <= h.current:
-	case prev > h.current || !contiguous(revisions, h.current, revision):
-		h.skip(revision)
+	case b.Revision <= h.current:
+	case b.PrevRevision > h.current:
+		h.skip(b.Revision, nil)
+	case b.Pull || !contiguous(revisions, h.current, b.Revision):
+		h.skip(b.Revision, b.Omitted)
 	default:
 		h.take(revisions)
 	}
-	if compact > h.compact {
-		h.compactTo(compact)
+	if b.CompactRevision > h.compact {
+		h.compactTo(b.CompactRevision)
 	}
 	h.answerWaiting()
 	h.readyOnce.Do(func() { close(h.ready) })
@@ -69,18 +72,19 @@ func (h *Hub) begin(epoch logid.Epoch, revision, compact int64) {
 	h.begun, h.epoch, h.current, h.compact = true, epoch, revision, compact
 }
 
-// skip moves current past revisions whose events the hub does not get. Watchers
-// that may want them read them from history.
-func (h *Hub) skip(revision int64) {
+// skip advances current past revisions whose events the hub does not get. changed describes their keys, and is nil if
+// they are unknown. The synced watchers of these keys must read the history, and all others stay synced.
+func (h *Hub) skip(revision int64, changed *buspb.KeySummary) {
 	h.metrics.gaps.Inc()
 	for s := range h.streams {
 		for _, w := range s.watchers {
 			if w.state != synced {
 				continue
 			}
-			if next := max(w.next, h.current+1); next <= revision {
+			keys := w.want.span.widened()
+			if next := max(w.next, h.current+1); next <= revision && bus.MayHold(changed, []byte(keys.key), []byte(keys.end)) {
 				h.enter(w, unsynced)
-				w.next = next
+				w.next, w.retained = next, true
 			}
 		}
 	}
@@ -88,17 +92,18 @@ func (h *Hub) skip(revision int64) {
 	h.current = revision
 }
 
-// compactTo ends the watchers that are behind the compaction, but for those that
-// the ring still serves and those that a reader is on: its store may have let
-// them through, and says so if not.
+// compactTo cancels the waiting watchers that a compaction has overtaken. A watcher that has a reader is canceled only
+// if the store refuses the read.
 func (h *Hub) compactTo(compact int64) {
 	h.compact = compact
-	first := h.ring.first(h.current)
 	for s := range h.streams {
 		for _, w := range s.watchers {
-			if (w.state == unsynced || w.state == victim) && w.next < min(compact, first) {
+			if (w.state == unsynced || w.state == victim) && h.overtaken(w) && !w.retained {
 				h.cancelCompacted(w)
 			}
 		}
 	}
 }
+
+// overtaken reports whether the next revision of a watcher is compacted and is not in the ring.
+func (h *Hub) overtaken(w *watcher) bool { return w.next < min(h.compact, h.ring.first(h.current)) }

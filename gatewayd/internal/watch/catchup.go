@@ -20,6 +20,7 @@ type cohort struct {
 	index    *index[*group] // nil for few groups
 	span     span           // the least that covers all
 	prev     bool           // some group wants prev_kv
+	retained bool           // some member is retained
 	from, to int64
 	entries  []*entry // what to read, if the ring has it; nil reads history
 
@@ -73,7 +74,7 @@ func (h *Hub) chooseCohort() *cohort {
 		switch {
 		case w.stream.full:
 			h.becomeVictim(w, w.next)
-		case w.next < min(h.compact, first):
+		case h.overtaken(w) && !w.retained:
 			h.cancelCompacted(w)
 		case w.next < first && w.stride > 0 && w.stream.out.refuseIfHalfFull():
 			h.becomeVictim(w, w.next)
@@ -132,7 +133,7 @@ func (h *Hub) newCohort(members []*watcher, from, to int64) *cohort {
 	groups := make(map[key]*group)
 	for _, w := range members {
 		h.enter(w, reading)
-		w.cohort = c
+		w.cohort, c.retained = c, c.retained || w.retained
 		k := key{w.want, w.next}
 		g, ok := groups[k]
 		if !ok {
@@ -203,7 +204,7 @@ func (h *Hub) onReadFailed(c *cohort, err error) {
 				continue
 			}
 			h.enter(w, unsynced)
-			if compacted && w.next < min(h.compact, h.ring.first(h.current)) {
+			if compacted && h.overtaken(w) {
 				h.cancelCompacted(w)
 				ended++
 			} else if w.next < h.ring.first(h.current) { // else the ring has the rest

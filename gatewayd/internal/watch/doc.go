@@ -11,7 +11,9 @@
 // # Stages
 //
 //  1. Accept (accept.go): the hub appends each revision of a batch to the ring and advances current, the newest
-//     revision. A gap in the change feed makes all synced watchers unsynced, so they lose no events.
+//     revision. A gap in the change feed makes the synced watchers unsynced, so they lose no events. If the store has
+//     omitted the events of a large batch, that applies only to the watchers of the changed keys. These watchers
+//     may read compacted revisions that the store has not purged yet.
 //  2. Dispatch (dispatch.go): the hub looks up the watchers of each event by key (index.go). The events of a
 //     revision are encoded once and shared by all watchers (encode.go).
 //  3. Offer (outbox.go): the hub adds the response to the bounded outbox of the client's stream. If the response

@@ -59,6 +59,7 @@ func (h *Hub) mayMove(s *stream) bool {
 	early := rpc.ResumesAtProgress(s.rpc.Context())
 	for _, w := range s.watchers {
 		switch {
+		case w.state == compacted:
 		case w.state != synced: // its next events may be compacted everywhere but in the ring
 			return false
 		case w.told > h.current, early && w.progressFrom == h.current && w.lastEvent == 0: // it could get an event from before its start
@@ -76,7 +77,7 @@ func (h *Hub) handOverStream(s *stream, err error) {
 		if w.state == synced {
 			through = h.current
 		}
-		if through > w.lastEvent && through >= max(w.progressFrom, w.told) {
+		if w.state != compacted && through > w.lastEvent && through >= max(w.progressFrom, w.told) {
 			h.answer(s, &pb.WatchResponse{Header: h.deps.Header(through), WatchId: w.id})
 		}
 	}

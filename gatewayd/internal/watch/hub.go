@@ -166,19 +166,13 @@ func New(cfg Config, deps Deps) (*Hub, error) {
 // clients ask after it returned finds the batch there. It returns ctx's error,
 // or etcd's "server stopped" once Run has ended.
 func (h *Hub) Accept(ctx context.Context, b *buspb.Batch) error {
-	return h.update(ctx, func() {
-		prev, revisions := b.PrevRevision, b.Revisions
-		if b.Pull {
-			prev, revisions = b.Revision, nil
-		}
-		h.accept(logid.Epoch(b.GetAt().GetEpoch()), prev, b.Revision, b.CompactRevision, revisions)
-	})
+	return h.update(ctx, func() { h.accept(b) })
 }
 
 // Reset says that batches up to p are not to be had; watchers read the history
 // up to there. It waits and fails as Accept does.
 func (h *Hub) Reset(ctx context.Context, p bus.Position) error {
-	return h.update(ctx, func() { h.accept(p.At.Epoch, p.Revision, p.Revision, p.CompactRevision, nil) })
+	return h.Accept(ctx, &buspb.Batch{At: p.At.Proto(), PrevRevision: p.Revision, Revision: p.Revision, CompactRevision: p.CompactRevision})
 }
 
 // Compacted tells of a compaction ahead of its batch, for the client that asked for it. It

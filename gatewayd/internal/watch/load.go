@@ -30,7 +30,7 @@ func (h *Hub) LateWatchers(limit int) []*gatewaypb.LateWatcher {
 	var furthest []*watcher
 	for s := range h.streams {
 		for _, w := range s.watchers {
-			if w.state == synced || w.next > h.current || len(furthest) == limit && w.next >= furthest[limit-1].next {
+			if w.state == synced || w.state == compacted || w.next > h.current || len(furthest) == limit && w.next >= furthest[limit-1].next {
 				continue
 			}
 			i, _ := slices.BinarySearchFunc(furthest, w, func(a, b *watcher) int { return cmp.Compare(a.next, b.next) })

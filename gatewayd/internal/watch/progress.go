@@ -29,16 +29,20 @@ func (h *Hub) answerWaiting() {
 	}
 }
 
+// progress sends a progress response for the whole stream, if it has active watchers and all of them are up to date.
 func (h *Hub) progress(s *stream) {
-	if len(s.watchers) == 0 {
-		return
-	}
+	active := false
 	for _, w := range s.watchers {
-		if !h.mayProgress(w) {
+		if w.state == compacted {
+			continue
+		}
+		if active = true; !h.mayProgress(w) {
 			return
 		}
 	}
-	h.answer(s, &pb.WatchResponse{Header: h.deps.Header(h.current), WatchId: invalidWatchID})
+	if active {
+		h.answer(s, &pb.WatchResponse{Header: h.deps.Header(h.current), WatchId: invalidWatchID})
+	}
 }
 
 // mayProgress tells whether current may be promised to the watcher: it has been

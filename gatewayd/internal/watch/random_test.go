@@ -78,6 +78,8 @@ func (r *run) step() {
 		if r.rand.IntN(3) > 0 {
 			r.publish()
 		}
+	case n < 48:
+		r.omit()
 	case n < 50:
 		r.lose()
 	case n < 55: // the same news again
@@ -175,6 +177,8 @@ type reader struct {
 	all     []*watched
 	reached int64 // by progress
 	broken  string
+	// compacted marks the IDs of compacted watches, whose cancel request still gets a response.
+	compacted map[int64]bool
 }
 
 // watched is what one watch got.
@@ -197,7 +201,7 @@ type promise struct {
 }
 
 func newReader(c *client) *reader {
-	r := &reader{client: c, watches: make(map[int64]*watched)}
+	r := &reader{client: c, watches: make(map[int64]*watched), compacted: make(map[int64]bool)}
 	r.changed = sync.NewCond(&r.mu)
 	go r.read()
 	return r
@@ -250,11 +254,14 @@ func (r *reader) take(got *pb.WatchResponse) {
 	}
 	w := r.watches[got.WatchId]
 	switch {
+	case w == nil && got.Canceled && r.compacted[got.WatchId]:
+		delete(r.compacted, got.WatchId)
 	case w == nil:
 		fail("for no watch")
 	case got.Canceled:
 		w.canceled, w.compact = true, got.CompactRevision
 		delete(r.watches, w.id)
+		r.compacted[w.id] = w.compact != 0
 	case len(got.Events) == 0:
 		w.promises = append(w.promises, promise{got.Header.Revision, len(w.got)})
 	default:

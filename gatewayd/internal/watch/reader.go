@@ -85,7 +85,7 @@ func (h *Hub) readRing(ctx context.Context, c *cohort) error {
 // The groups keep their events of such a revision until it is complete.
 func (h *Hub) readHistory(ctx context.Context, c *cohort) error {
 	key, end := c.span.wire()
-	request := &storepb.HistoryRequest{Key: key, RangeEnd: end, From: c.from, To: c.to, PrevKv: c.prev, MinRevision: c.to}
+	request := &storepb.HistoryRequest{Key: key, RangeEnd: end, From: c.from, To: c.to, PrevKv: c.prev, MinRevision: c.to, Retained: c.retained}
 	incomplete := c.from // nothing is handed over until the store has sent all of this revision
 	return h.eachChunk(ctx, request, func(entries []*entry, through int64) error {
 		if through >= incomplete {

@@ -28,6 +28,8 @@ type memoryStore struct {
 	live      map[string]*mvccpb.KeyValue
 	compact   int64
 	published int64
+	// unpurged is true if retained requests can still read all compacted revisions.
+	unpurged bool
 
 	// chunkEvents bounds the events of a chunk of history; 0 is no bound. A
 	// revision may be split.
@@ -124,6 +126,14 @@ func (s *memoryStore) set(change func(*memoryStore)) {
 
 func (s *memoryStore) has(revision int64) bool { return s.applied == 0 || s.applied >= revision }
 
+// lowest returns the lowest revision that a request can read.
+func (s *memoryStore) lowest(r *storepb.HistoryRequest) int64 {
+	if r.Retained && s.unpurged {
+		return 0
+	}
+	return s.compact
+}
+
 // history is the store's service.
 func (s *memoryStore) history(ctx context.Context, r *storepb.HistoryRequest) (watch.HistoryStream, error) {
 	s.mu.Lock()
@@ -141,7 +151,7 @@ func (s *memoryStore) history(ctx context.Context, r *storepb.HistoryRequest) (w
 	if ctx.Err() != nil {
 		return nil, ctx.Err()
 	}
-	if r.From < s.compact {
+	if r.From < s.lowest(r) {
 		return nil, rpctypes.ErrGRPCCompacted
 	}
 	// Revision 1 is the empty store.
@@ -173,7 +183,7 @@ func (h *memoryHistory) Recv() (*storepb.HistoryChunk, error) {
 	if h.next > h.request.To {
 		return nil, io.EOF
 	}
-	if h.next < s.compact {
+	if h.next < s.lowest(h.request) {
 		return nil, rpctypes.ErrGRPCCompacted
 	}
 	chunk := &storepb.HistoryChunk{Revision: s.current(), CompactRevision: s.compact}
@@ -188,7 +198,7 @@ func (h *memoryHistory) Recv() (*storepb.HistoryChunk, error) {
 				break
 			}
 			budget--
-			out.Events = append(out.Events, s.historic(events[h.event], h.next, h.request.PrevKv))
+			out.Events = append(out.Events, s.historic(events[h.event], h.next, h.request))
 		}
 		if len(out.Events) > 0 {
 			chunk.Revisions = append(chunk.Revisions, out)
@@ -201,8 +211,8 @@ func (h *memoryHistory) Recv() (*storepb.HistoryChunk, error) {
 	return chunk, nil
 }
 
-func (s *memoryStore) historic(ev *buspb.Event, revision int64, prev bool) *buspb.Event {
-	if prev && revision-1 >= s.compact {
+func (s *memoryStore) historic(ev *buspb.Event, revision int64, r *storepb.HistoryRequest) *buspb.Event {
+	if r.PrevKv && revision-1 >= s.lowest(r) {
 		return ev
 	}
 	return &buspb.Event{Key: ev.Key, Delete: ev.Delete, Kv: ev.Kv}

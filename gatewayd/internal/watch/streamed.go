@@ -31,6 +31,7 @@ var errStreamedRevision = status.Error(codes.Unavailable, "quartet: reading the 
 type streamed struct {
 	revision   int64
 	want       want
+	retained   bool
 	header, id mem.Buffer
 }
 
@@ -58,14 +59,17 @@ func (c *cohort) shed(bytesMax int) {
 
 func (h *Hub) streamedResponse(w *watcher, revision int64) response {
 	header := headerField(h.deps.Header(max(h.current, w.told)))
-	return response{streamed: &streamed{revision: revision, want: w.want, header: header, id: w.idField}, bytes: streamedBytes}
+	r := &streamed{revision: revision, want: w.want, retained: w.retained, header: header, id: w.idField}
+	return response{streamed: r, bytes: streamedBytes}
 }
 
 // writeStreamed reads the events of a streamed revision and sends them. An error ends the stream.
 func (s *stream) writeStreamed(h *Hub, r *streamed) error {
 	key, end := r.want.span.wire()
 	prev := r.want.prevAt(r.revision)
-	request := &storepb.HistoryRequest{Key: key, RangeEnd: end, From: r.revision, To: r.revision, PrevKv: prev, MinRevision: r.revision}
+	request := &storepb.HistoryRequest{
+		Key: key, RangeEnd: end, From: r.revision, To: r.revision, PrevKv: prev, MinRevision: r.revision, Retained: r.retained,
+	}
 	room := h.cfg.RequestBytesMax + fragmentOverheadBytes - size([]mem.Buffer{r.header, fragmentField})
 	if r.id != nil {
 		room -= r.id.Len()

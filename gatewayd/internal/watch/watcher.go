@@ -12,10 +12,11 @@ import (
 type state int
 
 const (
-	synced   state = iota // fed by dispatch
-	unsynced              // waits for a reader
-	reading               // belongs to a cohort
-	victim                // waits for its stream's outbox to drain
+	synced    state = iota // fed by dispatch
+	unsynced               // waits for a reader
+	reading                // belongs to a cohort
+	victim                 // waits for its stream's outbox to drain
+	compacted              // canceled by a compaction; keeps its ID until the client cancels it too
 	gone
 	stateCount
 )
@@ -43,6 +44,10 @@ type watcher struct {
 	stride int64
 	// streak rises with each read of the history, and falls when the client does not keep up.
 	streak int
+
+	// retained is true from a gap in the change feed until the watcher is synced again. The watcher is behind through no
+	// fault of its client, so a compaction cancels it only if the store has already purged its events.
+	retained bool
 
 	notify bool // wants periodic progress
 	quiet  bool // had no event since the last tick of progress
@@ -108,7 +113,6 @@ func (h *Hub) onCreate(s *stream, r *pb.WatchCreateRequest, denied error) {
 	}
 	switch {
 	case w.next < h.compact:
-		h.enter(w, unsynced)
 		h.cancelCompacted(w)
 	case w.next > h.current:
 		h.becomeSynced(w)
@@ -178,9 +182,10 @@ func (h *Hub) onCancel(s *stream, id int64) {
 	h.answer(s, &pb.WatchResponse{Header: h.deps.Header(max(h.current, h.deps.Floor())), WatchId: id, Canceled: true})
 }
 
-// cancelCompacted ends a watcher whose next events are compacted away.
+// cancelCompacted cancels a watcher whose next events are compacted. As in etcd, its ID stays in use, and a cancel
+// request for it gets a response.
 func (h *Hub) cancelCompacted(w *watcher) {
-	h.forget(w)
+	h.enter(w, compacted)
 	h.answer(w.stream, &pb.WatchResponse{Header: h.deps.Header(0), WatchId: w.id, Canceled: true, CompactRevision: h.compact})
 }
 
@@ -215,6 +220,7 @@ func (h *Hub) enter(w *watcher, to state) {
 // becomeSynced hands a watcher that has everything up to current to dispatch.
 func (h *Hub) becomeSynced(w *watcher) {
 	h.enter(w, synced)
+	w.retained = false
 	w.bucket = h.index.bucket(w.want.span)
 	w.slot = len(w.bucket.items)
 	w.bucket.items = append(w.bucket.items, w)

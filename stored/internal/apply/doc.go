@@ -39,8 +39,8 @@
 //
 // One call of Apply holds at most heldBytesMax of previous versions and events. A delete, revocation or
 // expiry beyond that limit becomes a sweep (sweep.go), which reads and writes its keys one at a time.
-// The call then reports a gap instead of its events, and gateways read them from the history. The rows,
-// the hash and the responses are the same in both cases.
+// The call then reports a summary of the changed keys instead of its events, and gateways read the events
+// from the history. The rows, the hash and the responses are the same in both cases.
 //
 // # Goroutines
 //

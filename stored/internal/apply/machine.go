@@ -10,6 +10,7 @@ import (
 	"github.com/quartet-kv/quartet/proto/consensuspb"
 	"github.com/quartet-kv/quartet/proto/logpb"
 	"github.com/quartet-kv/quartet/proto/storepb"
+	"github.com/quartet-kv/quartet/services/bus"
 	"github.com/quartet-kv/quartet/services/errs"
 	"github.com/quartet-kv/quartet/services/keyspace"
 	"github.com/quartet-kv/quartet/services/logid"
@@ -67,14 +68,15 @@ type Effects struct {
 	Prev, At     logid.ID
 	PrevRevision int64
 	Revisions    []*buspb.Revision
-	// Gap is true if the events were too large to keep. Revisions is empty then, and gateways read the history.
-	Gap bool
-	// RevisionCount, Puts and Deletes count the revisions and their events, also those of a gap.
+	// Omitted has the changed keys if the events were too large to keep, and is nil otherwise. Revisions is empty
+	// then, and gateways read the history.
+	Omitted *bus.Summarizer
+	// RevisionCount, Puts and Deletes count the revisions and their events, also omitted ones.
 	RevisionCount, Puts, Deletes int
 	// Txns counts transactions that ran more than one operation, as etcd does; Ranges those
 	// operations of any transaction that read.
 	Txns, Ranges int
-	// Bytes is about what Revisions take, unless there is a gap.
+	// Bytes is about what Revisions take, unless the events are omitted.
 	Bytes int
 	// Outcomes are valid until the next call of Apply.
 	Outcomes []outcome.Effect

@@ -12,6 +12,7 @@ import (
 	"go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"github.com/quartet-kv/quartet/proto/logpb"
+	"github.com/quartet-kv/quartet/services/bus"
 	"github.com/quartet-kv/quartet/services/errs"
 	"github.com/quartet-kv/quartet/services/kv"
 	"github.com/quartet-kv/quartet/stored/internal/apply"
@@ -122,11 +123,19 @@ func TestLargeDeletesAreTheSameWithSweeps(t *testing.T) {
 			want, whole, _ := run(neverSweep)
 			got, swept, buffered := run(100 << 10)
 			compare(t, "with sweeps", want, got)
-			if whole.Gap || len(whole.Revisions) != c.revisions || whole.Deletes < row.HistoryChangesMax {
-				t.Errorf("without sweeps: gap %t, %d revisions, %d deletes", whole.Gap, len(whole.Revisions), whole.Deletes)
+			if whole.Omitted != nil || len(whole.Revisions) != c.revisions || whole.Deletes < row.HistoryChangesMax {
+				t.Errorf("without sweeps: omitted %t, %d revisions, %d deletes", whole.Omitted != nil, len(whole.Revisions), whole.Deletes)
 			}
-			if !swept.Gap || len(swept.Revisions) > 0 || swept.RevisionCount != c.revisions || swept.Deletes != whole.Deletes {
-				t.Errorf("with sweeps: gap %t, %d of %d revisions, %d deletes", swept.Gap, len(swept.Revisions), swept.RevisionCount, swept.Deletes)
+			summary := swept.Omitted.Summary()
+			for _, r := range whole.Revisions {
+				for _, e := range r.Events {
+					if !bus.MayHold(summary, e.Key, fmt.Appendf(nil, "%s\x00", e.Key)) {
+						t.Fatalf("the summary lacks the key %s", e.Key)
+					}
+				}
+			}
+			if len(swept.Revisions) > 0 || swept.RevisionCount != c.revisions || swept.Deletes != whole.Deletes {
+				t.Errorf("with sweeps: omitted %t, %d of %d revisions, %d deletes", swept.Omitted != nil, len(swept.Revisions), swept.RevisionCount, swept.Deletes)
 			}
 			if buffered > keys/10 {
 				t.Errorf("the write buffer holds %d rows", buffered)
@@ -154,8 +163,8 @@ func TestSmallCommandsShareTheMemoryLimit(t *testing.T) {
 	for _, e := range effects.Outcomes {
 		held += len(e.Outcome.Body)
 	}
-	if !effects.Gap || len(effects.Revisions) > 0 || held > heldMax {
-		t.Errorf("gap %t, %d revisions, and %d bytes of responses", effects.Gap, len(effects.Revisions), held)
+	if effects.Omitted == nil || len(effects.Revisions) > 0 || held > heldMax {
+		t.Errorf("omitted %t, %d revisions, and %d bytes of responses", effects.Omitted != nil, len(effects.Revisions), held)
 	}
 	if sum := w.summarize(t, effects.Outcomes); sum.meta.Keys != keys/2 || sum.meta.LiveBytes > valueBytes {
 		t.Errorf("%d keys of %d bytes are left", sum.meta.Keys, sum.meta.LiveBytes)

@@ -9,6 +9,7 @@ import (
 
 	"github.com/quartet-kv/quartet/proto/buspb"
 	"github.com/quartet-kv/quartet/proto/logpb"
+	"github.com/quartet-kv/quartet/services/bus"
 	"github.com/quartet-kv/quartet/services/invariant"
 	"github.com/quartet-kv/quartet/services/keyspace"
 	"github.com/quartet-kv/quartet/services/kv"
@@ -136,6 +137,9 @@ func (m *Machine) commit() {
 	}
 	m.meta.Revision++
 	m.effects.RevisionCount++
+	if m.write.sweeps > 0 || m.room() < 0 {
+		m.omitEvents()
+	}
 	// The rows come first, because a reader of the keyspace may turn to the rows of its revision.
 	if m.write.sweeps > 0 {
 		m.failed = cmp.Or(m.failed, m.commitSweeps(changes))
@@ -143,14 +147,26 @@ func (m *Machine) commit() {
 		m.toRows(changes)
 		m.toKeyspace(changes)
 	}
-	if m.write.sweeps > 0 || m.room() < 0 {
-		m.effects.Gap, m.effects.Revisions = true, nil
-	}
-	if m.effects.Gap {
+	if m.effects.Omitted != nil {
 		m.effects.Bytes += m.write.bytes // responses and the write buffer still hold a part of it
-	} else {
-		m.toEvents(changes)
+	} else if m.toEvents(changes); m.effects.Bytes > m.heldMax { // room does not count new values
+		m.omitEvents()
 	}
+}
+
+// omitEvents replaces the events of this call of Apply by a summary of their keys. toRow adds the later keys.
+func (m *Machine) omitEvents() {
+	e := m.effects
+	if e.Omitted != nil {
+		return
+	}
+	e.Omitted = bus.NewSummarizer()
+	for _, r := range e.Revisions {
+		for _, event := range r.Events {
+			e.Omitted.Add(event.Key)
+		}
+	}
+	e.Revisions = nil
 }
 
 // toKeyspace makes the changes visible to readers, all at once.
@@ -193,6 +209,9 @@ func (m *Machine) toRow(c *change, d *xxhash.Digest) {
 	m.toAttachments(c)
 	m.count(c)
 	d.Write(c.encoded)
+	if m.effects.Omitted != nil {
+		m.effects.Omitted.Add(c.key)
+	}
 }
 
 // digest continues the chained hash.

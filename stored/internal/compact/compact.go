@@ -7,8 +7,9 @@
 //
 //  1. Wait for a checkpoint of the compacting command. A store that loses the command in a power
 //     cut must still be able to read the older revisions.
-//  2. Wait until no state transfer or snapshot needs the obsolete versions. Then announce the
-//     revision to readers (mvcc.State.Purging), so that a read below it returns etcd's error.
+//  2. Wait until no up-to-date watcher (mvcc.Retention), state transfer or snapshot needs the obsolete
+//     versions. Then announce the revision to readers (mvcc.State.Purging), so that a read below it
+//     returns etcd's error.
 //  3. Purge the index, and notify the callers of Wait.
 //  4. Rewrite the segments and merge the engine's tables, if enough of them is garbage.
 //
@@ -147,6 +148,9 @@ func resting(ctx context.Context) func() error {
 
 func (c *Compactor) purge(ctx context.Context, view *mvcc.View) error {
 	if err := c.Sync(ctx, view.Log.Index); err != nil {
+		return err
+	}
+	if err := c.State.Retention.Wait(ctx); err != nil {
 		return err
 	}
 	floor, err := c.State.StampOf(view.Compact)

@@ -43,8 +43,9 @@ type View struct {
 
 // State is what readers read. One goroutine at a time publishes, and any number read.
 type State struct {
-	Keyspace *keyspace.Keyspace
-	Rows     *rowstore.Store
+	Keyspace  *keyspace.Keyspace
+	Rows      *rowstore.Store
+	Retention Retention
 
 	view     atomic.Pointer[View]
 	purging  atomic.Int64 // revisions below it may be gone
@@ -58,6 +59,7 @@ func New(ks *keyspace.Keyspace, rows *rowstore.Store, start View) *State {
 	s := &State{Keyspace: ks, Rows: rows}
 	s.auth.Store(auth.New())
 	s.SetGateways(nil)
+	s.Purging(start.Compact) // an earlier process may have begun
 	start.next, start.compacted = make(chan struct{}), make(chan struct{})
 	s.view.Store(&start)
 	return s
@@ -212,6 +214,9 @@ func (s *State) RetainedBytes() int64 {
 
 // Purging says that revisions below the given one are being given up.
 func (s *State) Purging(revision int64) { s.purging.Store(revision) }
+
+// Unpurged returns the lowest revision that can still be read. It is at most the compact revision.
+func (s *State) Unpurged() int64 { return s.purging.Load() }
 
 // Intact tells whether what was read at a revision is whole: ErrCompacted if
 // rows may have been purged meanwhile. Ask after reading.

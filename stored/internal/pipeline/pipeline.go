@@ -17,6 +17,7 @@ import (
 
 	"github.com/quartet-kv/quartet/proto/buspb"
 	"github.com/quartet-kv/quartet/proto/consensuspb"
+	"github.com/quartet-kv/quartet/services/bus"
 	"github.com/quartet-kv/quartet/services/clock"
 	"github.com/quartet-kv/quartet/services/dial"
 	"github.com/quartet-kv/quartet/services/trace"
@@ -248,17 +249,20 @@ func (p *Pipeline) publish(r *consensuspb.DeliverResponse, effects *apply.Effect
 	defer p.publishing.Unlock()
 	unconfirmed := p.State.View().Unconfirmed
 	view.Unconfirmed = unconfirmed && r.Unconfirmed
+	if effects.Omitted != nil { // before the view, which may start a purge
+		p.State.Retention.Begin(view.Revision)
+	}
 	p.State.Publish(*view)
 	if unconfirmed && !view.Unconfirmed {
 		defer close(p.confirmed)
 	}
 	p.backlog.CompareAndSwap(0, r.Commit)
 	p.Hub.Apply(effects.Outcomes, view.Term)
-	eventBytes := effects.Bytes
-	if effects.Gap {
-		eventBytes = 0
+	batch, batchBytes := batchOf(effects, view, p.State.Auth().Version), effects.Bytes
+	if batch.Omitted != nil {
+		batchBytes = bus.SizeOf(batch)
 	}
-	p.Ring.Add(batchOf(effects, view, p.State.Auth().Version), eventBytes, r.Publish)
+	p.Ring.Add(batch, batchBytes, r.Publish)
 	p.Leases.Add(effects, view)
 }
 
@@ -292,11 +296,15 @@ func (p *Pipeline) observe(r *consensuspb.DeliverResponse, effects *apply.Effect
 
 // batchOf returns the batch of the change feed for some effects.
 func batchOf(e *apply.Effects, v *mvcc.View, auth uint64) *buspb.Batch {
-	return &buspb.Batch{
+	b := &buspb.Batch{
 		ClusterId: v.ClusterID, History: v.History.ID, At: v.Log.Proto(), PrevIndex: uint64(e.Prev.Index), PrevTerm: uint64(e.Prev.Term),
 		PrevRevision: e.PrevRevision, Revision: v.Revision, CompactRevision: v.Compact,
-		AuthRevision: auth, RaftTerm: uint64(v.Term), Revisions: e.Revisions, Pull: e.Gap,
+		AuthRevision: auth, RaftTerm: uint64(v.Term), Revisions: e.Revisions,
 	}
+	if e.Omitted != nil {
+		b.Pull, b.Omitted = true, e.Omitted.Summary()
+	}
+	return b
 }
 
 // token leaves one token in a channel of one.

@@ -23,10 +23,6 @@ const HeartbeatEvery = 100 * time.Millisecond
 // outageWarnAfter lets NATS start later than the store without a warning.
 const outageWarnAfter = 10 * time.Second
 
-// followBytesMax bounds a batch that followers get. A larger one, as of one delete of very many
-// keys, would not come in time or not at all; they read it as history, in chunks.
-const followBytesMax = 16 << 20
-
 // Publisher joins a Ring to the bus and to followers.
 type Publisher struct {
 	Ring    *Ring
@@ -138,7 +134,7 @@ func (p *Publisher) Follow(req *storepb.FollowRequest, g grpc.ServerStreamingSer
 			return errs.ErrFollowBehind
 		}
 		for _, b := range v.batches {
-			if b.Pull || bus.SizeOf(b) > followBytesMax {
+			if b.Pull && !req.Summaries {
 				return errs.ErrFollowBehind
 			}
 			if err := g.Send(b); err != nil {

@@ -60,13 +60,18 @@ func (s *Server) History(req *storepb.HistoryRequest, g grpc.ServerStreamingServ
 		to = view.Revision
 	}
 	from := max(req.From, 1)
-	if from < view.Compact {
+	compact := view.Compact
+	if req.Retained {
+		defer s.state.Retention.Hold(from)()
+		compact = s.state.Unpurged()
+	}
+	if from < compact {
 		return rpctypes.ErrGRPCCompacted
 	}
 	if view, err = s.state.Wait(ctx, logid.ID{}, to); err != nil {
 		return err
 	}
-	h := &historian{server: s, ctx: ctx, request: req, compact: view.Compact, began: view.Revision}
+	h := &historian{server: s, ctx: ctx, request: req, compact: compact, began: view.Revision}
 	h.rows = s.state.Rows.History(from, to, h.wants)
 	defer h.rows.Close()
 	for from <= to {
