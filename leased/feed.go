@@ -51,9 +51,9 @@ func (f *storeFeed) Each(handle func(*storepb.LeaseChanges) error) error {
 	return receive.Each(f.changes, handle)
 }
 
-// Want never waits for flow control, because the lessor has only one open request at a time.
-func (f *storeFeed) Want(index logid.Index) {
+// Want never waits for flow control, because the lessor makes at most two requests at each position of the feed.
+func (f *storeFeed) Want(index logid.Index, lookAhead bool) {
 	if f.requests != nil {
-		_ = f.requests.Send(&storepb.LeaseFeedRequest{WantedIndex: uint64(index)}) // Each reports a failure
+		_ = f.requests.Send(&storepb.LeaseFeedRequest{WantedIndex: uint64(index), LookAhead: lookAhead}) // Each reports a failure
 	}
 }

@@ -170,6 +170,7 @@ func (s *Stored) newInstance(rows *rowstore.Store) (*instance, error) {
 			CommitSeconds: m.commitSeconds, SyncSeconds: m.syncSeconds, Applied: m.applied, Synced: m.synced, Revision: m.revision,
 		},
 	})
+	in.leases.Preview, in.leases.Log = in.pipeline.Preview, deps.Log
 	machine.Observe = m.observeCommand
 	in.pins = transfer.NewPins(deps.Clock)
 	in.sender = transfer.NewSender(in.state, in.pins, in.pipeline.WaitSynced, cfg.ExportBytesPerSecond, m.exported, deps.Log)

@@ -1048,7 +1048,10 @@ type DeliverStart struct {
 	// Receipt is set only for the local member. Releases 0.1.0 and 0.2.0 do not send it.
 	Receipt *Receipt `protobuf:"bytes,6,opt,name=receipt,proto3" json:"receipt,omitempty"`
 	// Last_command identifies the entry of the store's last command. Releases before 0.4.0 do not send it.
-	LastCommand   *logpb.Fingerprint `protobuf:"bytes,7,opt,name=last_command,json=lastCommand,proto3" json:"last_command,omitempty"`
+	LastCommand *logpb.Fingerprint `protobuf:"bytes,7,opt,name=last_command,json=lastCommand,proto3" json:"last_command,omitempty"`
+	// Preview is true for a second stream of a store, whose entries are not applied. It has no part in the progress
+	// of the stores. Releases before 0.4.0 take it for the stream of another member's store.
+	Preview       bool `protobuf:"varint,8,opt,name=preview,proto3" json:"preview,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1130,6 +1133,13 @@ func (x *DeliverStart) GetLastCommand() *logpb.Fingerprint {
 		return x.LastCommand
 	}
 	return nil
+}
+
+func (x *DeliverStart) GetPreview() bool {
+	if x != nil {
+		return x.Preview
+	}
+	return false
 }
 
 // Receipt names the last entry that a store has received from its local member. That entry was on the
@@ -2119,7 +2129,7 @@ const file_consensuspb_consensus_proto_rawDesc = "" +
 	"\x04term\x18\x02 \x01(\x04R\x04term\"\x8d\x01\n" +
 	"\x0eDeliverRequest\x128\n" +
 	"\x05start\x18\x01 \x01(\v2\".quartet.consensus.v1.DeliverStartR\x05start\x12A\n" +
-	"\bprogress\x18\x02 \x01(\v2%.quartet.consensus.v1.DeliverProgressR\bprogress\"\x95\x02\n" +
+	"\bprogress\x18\x02 \x01(\v2%.quartet.consensus.v1.DeliverProgressR\bprogress\"\xaf\x02\n" +
 	"\fDeliverStart\x12+\n" +
 	"\x05after\x18\x01 \x01(\v2\x15.quartet.log.v1.LogIDR\x05after\x12\x14\n" +
 	"\x05store\x18\x02 \x01(\tR\x05store\x12\x1d\n" +
@@ -2128,7 +2138,8 @@ const file_consensuspb_consensus_proto_rawDesc = "" +
 	"\x03own\x18\x04 \x01(\bR\x03own\x12\x18\n" +
 	"\ahistory\x18\x05 \x01(\x04R\ahistory\x127\n" +
 	"\areceipt\x18\x06 \x01(\v2\x1d.quartet.consensus.v1.ReceiptR\areceipt\x12>\n" +
-	"\flast_command\x18\a \x01(\v2\x1b.quartet.log.v1.FingerprintR\vlastCommand\"l\n" +
+	"\flast_command\x18\a \x01(\v2\x1b.quartet.log.v1.FingerprintR\vlastCommand\x12\x18\n" +
+	"\apreview\x18\b \x01(\bR\apreview\"l\n" +
 	"\aReceipt\x12\x1b\n" +
 	"\tmember_id\x18\x01 \x01(\x04R\bmemberId\x12\x14\n" +
 	"\x05epoch\x18\x02 \x01(\x04R\x05epoch\x12\x18\n" +

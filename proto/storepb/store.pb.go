@@ -139,6 +139,62 @@ func (ReadRequest_Kind) EnumDescriptor() ([]byte, []int) {
 	return file_storepb_store_proto_rawDescGZIP(), []int{4, 0}
 }
 
+type PendingChange_Op int32
+
+const (
+	// The command may revoke the lease, or it may be rejected.
+	PendingChange_MAYBE_REVOKE PendingChange_Op = 0
+	// The command is a new revocation by a caller who has the permission.
+	PendingChange_REVOKE PendingChange_Op = 1
+	// The command may grant the lease.
+	PendingChange_GRANT PendingChange_Op = 2
+	// The command may replace the primary lessor's claim.
+	PendingChange_CLAIM PendingChange_Op = 3
+)
+
+// Enum value maps for PendingChange_Op.
+var (
+	PendingChange_Op_name = map[int32]string{
+		0: "MAYBE_REVOKE",
+		1: "REVOKE",
+		2: "GRANT",
+		3: "CLAIM",
+	}
+	PendingChange_Op_value = map[string]int32{
+		"MAYBE_REVOKE": 0,
+		"REVOKE":       1,
+		"GRANT":        2,
+		"CLAIM":        3,
+	}
+)
+
+func (x PendingChange_Op) Enum() *PendingChange_Op {
+	p := new(PendingChange_Op)
+	*p = x
+	return p
+}
+
+func (x PendingChange_Op) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (PendingChange_Op) Descriptor() protoreflect.EnumDescriptor {
+	return file_storepb_store_proto_enumTypes[2].Descriptor()
+}
+
+func (PendingChange_Op) Type() protoreflect.EnumType {
+	return &file_storepb_store_proto_enumTypes[2]
+}
+
+func (x PendingChange_Op) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use PendingChange_Op.Descriptor instead.
+func (PendingChange_Op) EnumDescriptor() ([]byte, []int) {
+	return file_storepb_store_proto_rawDescGZIP(), []int{16, 0}
+}
+
 type LeaseChange_Op int32
 
 const (
@@ -172,11 +228,11 @@ func (x LeaseChange_Op) String() string {
 }
 
 func (LeaseChange_Op) Descriptor() protoreflect.EnumDescriptor {
-	return file_storepb_store_proto_enumTypes[2].Descriptor()
+	return file_storepb_store_proto_enumTypes[3].Descriptor()
 }
 
 func (LeaseChange_Op) Type() protoreflect.EnumType {
-	return &file_storepb_store_proto_enumTypes[2]
+	return &file_storepb_store_proto_enumTypes[3]
 }
 
 func (x LeaseChange_Op) Number() protoreflect.EnumNumber {
@@ -185,7 +241,7 @@ func (x LeaseChange_Op) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use LeaseChange_Op.Descriptor instead.
 func (LeaseChange_Op) EnumDescriptor() ([]byte, []int) {
-	return file_storepb_store_proto_rawDescGZIP(), []int{16, 0}
+	return file_storepb_store_proto_rawDescGZIP(), []int{17, 0}
 }
 
 type OutcomesRequest struct {
@@ -1243,8 +1299,11 @@ type LeaseFeedRequest struct {
 	// The minimum interval in nanoseconds between messages that carry only a
 	// position which was not requested. Only the first request's value is used.
 	PositionInterval int64 `protobuf:"varint,2,opt,name=position_interval,json=positionInterval,proto3" json:"position_interval,omitempty"`
-	unknownFields    protoimpl.UnknownFields
-	sizeCache        protoimpl.SizeCache
+	// Look_ahead asks the store to report the committed entries that it has not applied yet, until it has caught up
+	// with them. Releases before 0.4.0 ignore it.
+	LookAhead     bool `protobuf:"varint,3,opt,name=look_ahead,json=lookAhead,proto3" json:"look_ahead,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *LeaseFeedRequest) Reset() {
@@ -1291,6 +1350,13 @@ func (x *LeaseFeedRequest) GetPositionInterval() int64 {
 	return 0
 }
 
+func (x *LeaseFeedRequest) GetLookAhead() bool {
+	if x != nil {
+		return x.LookAhead
+	}
+	return false
+}
+
 type LeaseChanges struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	At    *logpb.LogID           `protobuf:"bytes,1,opt,name=at,proto3" json:"at,omitempty"`
@@ -1301,7 +1367,12 @@ type LeaseChanges struct {
 	Claim       uint64 `protobuf:"varint,4,opt,name=claim,proto3" json:"claim,omitempty"`
 	ClaimMember uint64 `protobuf:"varint,5,opt,name=claim_member,json=claimMember,proto3" json:"claim_member,omitempty"`
 	// Revision is the store's at that position.
-	Revision      int64 `protobuf:"varint,6,opt,name=revision,proto3" json:"revision,omitempty"`
+	Revision int64 `protobuf:"varint,6,opt,name=revision,proto3" json:"revision,omitempty"`
+	// Previewed is a committed position beyond at, or absent. This message and the earlier ones list in pending
+	// every command between the two positions that can grant or revoke a lease or change the claim. Expiries are not
+	// listed, because only those of the primary lessor succeed.
+	Previewed     *logpb.LogID     `protobuf:"bytes,7,opt,name=previewed,proto3" json:"previewed,omitempty"`
+	Pending       []*PendingChange `protobuf:"bytes,8,rep,name=pending,proto3" json:"pending,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1378,6 +1449,82 @@ func (x *LeaseChanges) GetRevision() int64 {
 	return 0
 }
 
+func (x *LeaseChanges) GetPreviewed() *logpb.LogID {
+	if x != nil {
+		return x.Previewed
+	}
+	return nil
+}
+
+func (x *LeaseChanges) GetPending() []*PendingChange {
+	if x != nil {
+		return x.Pending
+	}
+	return nil
+}
+
+// PendingChange is a command that is committed but not applied.
+type PendingChange struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	Op    PendingChange_Op       `protobuf:"varint,1,opt,name=op,proto3,enum=quartet.store.v1.PendingChange_Op" json:"op,omitempty"`
+	Id    int64                  `protobuf:"varint,2,opt,name=id,proto3" json:"id,omitempty"`
+	// Index is that of the command's entry.
+	Index         uint64 `protobuf:"varint,3,opt,name=index,proto3" json:"index,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *PendingChange) Reset() {
+	*x = PendingChange{}
+	mi := &file_storepb_store_proto_msgTypes[16]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *PendingChange) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*PendingChange) ProtoMessage() {}
+
+func (x *PendingChange) ProtoReflect() protoreflect.Message {
+	mi := &file_storepb_store_proto_msgTypes[16]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use PendingChange.ProtoReflect.Descriptor instead.
+func (*PendingChange) Descriptor() ([]byte, []int) {
+	return file_storepb_store_proto_rawDescGZIP(), []int{16}
+}
+
+func (x *PendingChange) GetOp() PendingChange_Op {
+	if x != nil {
+		return x.Op
+	}
+	return PendingChange_MAYBE_REVOKE
+}
+
+func (x *PendingChange) GetId() int64 {
+	if x != nil {
+		return x.Id
+	}
+	return 0
+}
+
+func (x *PendingChange) GetIndex() uint64 {
+	if x != nil {
+		return x.Index
+	}
+	return 0
+}
+
 type LeaseChange struct {
 	state      protoimpl.MessageState `protogen:"open.v1"`
 	Op         LeaseChange_Op         `protobuf:"varint,1,opt,name=op,proto3,enum=quartet.store.v1.LeaseChange_Op" json:"op,omitempty"`
@@ -1393,7 +1540,7 @@ type LeaseChange struct {
 
 func (x *LeaseChange) Reset() {
 	*x = LeaseChange{}
-	mi := &file_storepb_store_proto_msgTypes[16]
+	mi := &file_storepb_store_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1405,7 +1552,7 @@ func (x *LeaseChange) String() string {
 func (*LeaseChange) ProtoMessage() {}
 
 func (x *LeaseChange) ProtoReflect() protoreflect.Message {
-	mi := &file_storepb_store_proto_msgTypes[16]
+	mi := &file_storepb_store_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1418,7 +1565,7 @@ func (x *LeaseChange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LeaseChange.ProtoReflect.Descriptor instead.
 func (*LeaseChange) Descriptor() ([]byte, []int) {
-	return file_storepb_store_proto_rawDescGZIP(), []int{16}
+	return file_storepb_store_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *LeaseChange) GetOp() LeaseChange_Op {
@@ -1471,7 +1618,7 @@ type ExportRequest struct {
 
 func (x *ExportRequest) Reset() {
 	*x = ExportRequest{}
-	mi := &file_storepb_store_proto_msgTypes[17]
+	mi := &file_storepb_store_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1483,7 +1630,7 @@ func (x *ExportRequest) String() string {
 func (*ExportRequest) ProtoMessage() {}
 
 func (x *ExportRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_storepb_store_proto_msgTypes[17]
+	mi := &file_storepb_store_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1496,7 +1643,7 @@ func (x *ExportRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExportRequest.ProtoReflect.Descriptor instead.
 func (*ExportRequest) Descriptor() ([]byte, []int) {
-	return file_storepb_store_proto_rawDescGZIP(), []int{17}
+	return file_storepb_store_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *ExportRequest) GetMinIndex() uint64 {
@@ -1538,7 +1685,7 @@ type ExportResume struct {
 
 func (x *ExportResume) Reset() {
 	*x = ExportResume{}
-	mi := &file_storepb_store_proto_msgTypes[18]
+	mi := &file_storepb_store_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1550,7 +1697,7 @@ func (x *ExportResume) String() string {
 func (*ExportResume) ProtoMessage() {}
 
 func (x *ExportResume) ProtoReflect() protoreflect.Message {
-	mi := &file_storepb_store_proto_msgTypes[18]
+	mi := &file_storepb_store_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1563,7 +1710,7 @@ func (x *ExportResume) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExportResume.ProtoReflect.Descriptor instead.
 func (*ExportResume) Descriptor() ([]byte, []int) {
-	return file_storepb_store_proto_rawDescGZIP(), []int{18}
+	return file_storepb_store_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *ExportResume) GetAt() *logpb.LogID {
@@ -1629,7 +1776,7 @@ type ExportChunk struct {
 
 func (x *ExportChunk) Reset() {
 	*x = ExportChunk{}
-	mi := &file_storepb_store_proto_msgTypes[19]
+	mi := &file_storepb_store_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1641,7 +1788,7 @@ func (x *ExportChunk) String() string {
 func (*ExportChunk) ProtoMessage() {}
 
 func (x *ExportChunk) ProtoReflect() protoreflect.Message {
-	mi := &file_storepb_store_proto_msgTypes[19]
+	mi := &file_storepb_store_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1654,7 +1801,7 @@ func (x *ExportChunk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExportChunk.ProtoReflect.Descriptor instead.
 func (*ExportChunk) Descriptor() ([]byte, []int) {
-	return file_storepb_store_proto_rawDescGZIP(), []int{19}
+	return file_storepb_store_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *ExportChunk) GetAt() *logpb.LogID {
@@ -1722,7 +1869,7 @@ type PackedRows struct {
 
 func (x *PackedRows) Reset() {
 	*x = PackedRows{}
-	mi := &file_storepb_store_proto_msgTypes[20]
+	mi := &file_storepb_store_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1734,7 +1881,7 @@ func (x *PackedRows) String() string {
 func (*PackedRows) ProtoMessage() {}
 
 func (x *PackedRows) ProtoReflect() protoreflect.Message {
-	mi := &file_storepb_store_proto_msgTypes[20]
+	mi := &file_storepb_store_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1747,7 +1894,7 @@ func (x *PackedRows) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PackedRows.ProtoReflect.Descriptor instead.
 func (*PackedRows) Descriptor() ([]byte, []int) {
-	return file_storepb_store_proto_rawDescGZIP(), []int{20}
+	return file_storepb_store_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *PackedRows) GetData() []byte {
@@ -1779,7 +1926,7 @@ type SnapshotRequest struct {
 
 func (x *SnapshotRequest) Reset() {
 	*x = SnapshotRequest{}
-	mi := &file_storepb_store_proto_msgTypes[21]
+	mi := &file_storepb_store_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1791,7 +1938,7 @@ func (x *SnapshotRequest) String() string {
 func (*SnapshotRequest) ProtoMessage() {}
 
 func (x *SnapshotRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_storepb_store_proto_msgTypes[21]
+	mi := &file_storepb_store_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1804,7 +1951,7 @@ func (x *SnapshotRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotRequest.ProtoReflect.Descriptor instead.
 func (*SnapshotRequest) Descriptor() ([]byte, []int) {
-	return file_storepb_store_proto_rawDescGZIP(), []int{21}
+	return file_storepb_store_proto_rawDescGZIP(), []int{22}
 }
 
 type SnapshotChunk struct {
@@ -1818,7 +1965,7 @@ type SnapshotChunk struct {
 
 func (x *SnapshotChunk) Reset() {
 	*x = SnapshotChunk{}
-	mi := &file_storepb_store_proto_msgTypes[22]
+	mi := &file_storepb_store_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1830,7 +1977,7 @@ func (x *SnapshotChunk) String() string {
 func (*SnapshotChunk) ProtoMessage() {}
 
 func (x *SnapshotChunk) ProtoReflect() protoreflect.Message {
-	mi := &file_storepb_store_proto_msgTypes[22]
+	mi := &file_storepb_store_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1843,7 +1990,7 @@ func (x *SnapshotChunk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotChunk.ProtoReflect.Descriptor instead.
 func (*SnapshotChunk) Descriptor() ([]byte, []int) {
-	return file_storepb_store_proto_rawDescGZIP(), []int{22}
+	return file_storepb_store_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *SnapshotChunk) GetBlob() []byte {
@@ -1871,7 +2018,7 @@ type Row struct {
 
 func (x *Row) Reset() {
 	*x = Row{}
-	mi := &file_storepb_store_proto_msgTypes[23]
+	mi := &file_storepb_store_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1883,7 +2030,7 @@ func (x *Row) String() string {
 func (*Row) ProtoMessage() {}
 
 func (x *Row) ProtoReflect() protoreflect.Message {
-	mi := &file_storepb_store_proto_msgTypes[23]
+	mi := &file_storepb_store_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1896,7 +2043,7 @@ func (x *Row) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Row.ProtoReflect.Descriptor instead.
 func (*Row) Descriptor() ([]byte, []int) {
-	return file_storepb_store_proto_rawDescGZIP(), []int{23}
+	return file_storepb_store_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *Row) GetKey() []byte {
@@ -1928,7 +2075,7 @@ type GetStatusRequest struct {
 
 func (x *GetStatusRequest) Reset() {
 	*x = GetStatusRequest{}
-	mi := &file_storepb_store_proto_msgTypes[24]
+	mi := &file_storepb_store_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1940,7 +2087,7 @@ func (x *GetStatusRequest) String() string {
 func (*GetStatusRequest) ProtoMessage() {}
 
 func (x *GetStatusRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_storepb_store_proto_msgTypes[24]
+	mi := &file_storepb_store_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1953,7 +2100,7 @@ func (x *GetStatusRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStatusRequest.ProtoReflect.Descriptor instead.
 func (*GetStatusRequest) Descriptor() ([]byte, []int) {
-	return file_storepb_store_proto_rawDescGZIP(), []int{24}
+	return file_storepb_store_proto_rawDescGZIP(), []int{25}
 }
 
 type Status struct {
@@ -2022,7 +2169,7 @@ type Status struct {
 
 func (x *Status) Reset() {
 	*x = Status{}
-	mi := &file_storepb_store_proto_msgTypes[25]
+	mi := &file_storepb_store_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2034,7 +2181,7 @@ func (x *Status) String() string {
 func (*Status) ProtoMessage() {}
 
 func (x *Status) ProtoReflect() protoreflect.Message {
-	mi := &file_storepb_store_proto_msgTypes[25]
+	mi := &file_storepb_store_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2047,7 +2194,7 @@ func (x *Status) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Status.ProtoReflect.Descriptor instead.
 func (*Status) Descriptor() ([]byte, []int) {
-	return file_storepb_store_proto_rawDescGZIP(), []int{25}
+	return file_storepb_store_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *Status) GetClusterId() uint64 {
@@ -2307,7 +2454,7 @@ type Repair struct {
 
 func (x *Repair) Reset() {
 	*x = Repair{}
-	mi := &file_storepb_store_proto_msgTypes[26]
+	mi := &file_storepb_store_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2319,7 +2466,7 @@ func (x *Repair) String() string {
 func (*Repair) ProtoMessage() {}
 
 func (x *Repair) ProtoReflect() protoreflect.Message {
-	mi := &file_storepb_store_proto_msgTypes[26]
+	mi := &file_storepb_store_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2332,7 +2479,7 @@ func (x *Repair) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Repair.ProtoReflect.Descriptor instead.
 func (*Repair) Descriptor() ([]byte, []int) {
-	return file_storepb_store_proto_rawDescGZIP(), []int{26}
+	return file_storepb_store_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *Repair) GetTime() int64 {
@@ -2360,7 +2507,7 @@ type Alarm struct {
 
 func (x *Alarm) Reset() {
 	*x = Alarm{}
-	mi := &file_storepb_store_proto_msgTypes[27]
+	mi := &file_storepb_store_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2372,7 +2519,7 @@ func (x *Alarm) String() string {
 func (*Alarm) ProtoMessage() {}
 
 func (x *Alarm) ProtoReflect() protoreflect.Message {
-	mi := &file_storepb_store_proto_msgTypes[27]
+	mi := &file_storepb_store_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2385,7 +2532,7 @@ func (x *Alarm) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Alarm.ProtoReflect.Descriptor instead.
 func (*Alarm) Descriptor() ([]byte, []int) {
-	return file_storepb_store_proto_rawDescGZIP(), []int{27}
+	return file_storepb_store_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *Alarm) GetMember() uint64 {
@@ -2418,7 +2565,7 @@ type HashRequest struct {
 
 func (x *HashRequest) Reset() {
 	*x = HashRequest{}
-	mi := &file_storepb_store_proto_msgTypes[28]
+	mi := &file_storepb_store_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2430,7 +2577,7 @@ func (x *HashRequest) String() string {
 func (*HashRequest) ProtoMessage() {}
 
 func (x *HashRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_storepb_store_proto_msgTypes[28]
+	mi := &file_storepb_store_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2443,7 +2590,7 @@ func (x *HashRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HashRequest.ProtoReflect.Descriptor instead.
 func (*HashRequest) Descriptor() ([]byte, []int) {
-	return file_storepb_store_proto_rawDescGZIP(), []int{28}
+	return file_storepb_store_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *HashRequest) GetRevision() int64 {
@@ -2482,7 +2629,7 @@ type HashResponse struct {
 
 func (x *HashResponse) Reset() {
 	*x = HashResponse{}
-	mi := &file_storepb_store_proto_msgTypes[29]
+	mi := &file_storepb_store_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2494,7 +2641,7 @@ func (x *HashResponse) String() string {
 func (*HashResponse) ProtoMessage() {}
 
 func (x *HashResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_storepb_store_proto_msgTypes[29]
+	mi := &file_storepb_store_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2507,7 +2654,7 @@ func (x *HashResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HashResponse.ProtoReflect.Descriptor instead.
 func (*HashResponse) Descriptor() ([]byte, []int) {
-	return file_storepb_store_proto_rawDescGZIP(), []int{29}
+	return file_storepb_store_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *HashResponse) GetHash() uint32 {
@@ -2560,7 +2707,7 @@ type ReclaimRequest struct {
 
 func (x *ReclaimRequest) Reset() {
 	*x = ReclaimRequest{}
-	mi := &file_storepb_store_proto_msgTypes[30]
+	mi := &file_storepb_store_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2572,7 +2719,7 @@ func (x *ReclaimRequest) String() string {
 func (*ReclaimRequest) ProtoMessage() {}
 
 func (x *ReclaimRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_storepb_store_proto_msgTypes[30]
+	mi := &file_storepb_store_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2585,7 +2732,7 @@ func (x *ReclaimRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReclaimRequest.ProtoReflect.Descriptor instead.
 func (*ReclaimRequest) Descriptor() ([]byte, []int) {
-	return file_storepb_store_proto_rawDescGZIP(), []int{30}
+	return file_storepb_store_proto_rawDescGZIP(), []int{31}
 }
 
 type ReclaimResponse struct {
@@ -2596,7 +2743,7 @@ type ReclaimResponse struct {
 
 func (x *ReclaimResponse) Reset() {
 	*x = ReclaimResponse{}
-	mi := &file_storepb_store_proto_msgTypes[31]
+	mi := &file_storepb_store_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2608,7 +2755,7 @@ func (x *ReclaimResponse) String() string {
 func (*ReclaimResponse) ProtoMessage() {}
 
 func (x *ReclaimResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_storepb_store_proto_msgTypes[31]
+	mi := &file_storepb_store_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2621,7 +2768,7 @@ func (x *ReclaimResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReclaimResponse.ProtoReflect.Descriptor instead.
 func (*ReclaimResponse) Descriptor() ([]byte, []int) {
-	return file_storepb_store_proto_rawDescGZIP(), []int{31}
+	return file_storepb_store_proto_rawDescGZIP(), []int{32}
 }
 
 type WaitCompactedRequest struct {
@@ -2633,7 +2780,7 @@ type WaitCompactedRequest struct {
 
 func (x *WaitCompactedRequest) Reset() {
 	*x = WaitCompactedRequest{}
-	mi := &file_storepb_store_proto_msgTypes[32]
+	mi := &file_storepb_store_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2645,7 +2792,7 @@ func (x *WaitCompactedRequest) String() string {
 func (*WaitCompactedRequest) ProtoMessage() {}
 
 func (x *WaitCompactedRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_storepb_store_proto_msgTypes[32]
+	mi := &file_storepb_store_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2658,7 +2805,7 @@ func (x *WaitCompactedRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WaitCompactedRequest.ProtoReflect.Descriptor instead.
 func (*WaitCompactedRequest) Descriptor() ([]byte, []int) {
-	return file_storepb_store_proto_rawDescGZIP(), []int{32}
+	return file_storepb_store_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *WaitCompactedRequest) GetCompactRevision() int64 {
@@ -2676,7 +2823,7 @@ type WaitCompactedResponse struct {
 
 func (x *WaitCompactedResponse) Reset() {
 	*x = WaitCompactedResponse{}
-	mi := &file_storepb_store_proto_msgTypes[33]
+	mi := &file_storepb_store_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2688,7 +2835,7 @@ func (x *WaitCompactedResponse) String() string {
 func (*WaitCompactedResponse) ProtoMessage() {}
 
 func (x *WaitCompactedResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_storepb_store_proto_msgTypes[33]
+	mi := &file_storepb_store_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2701,7 +2848,7 @@ func (x *WaitCompactedResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WaitCompactedResponse.ProtoReflect.Descriptor instead.
 func (*WaitCompactedResponse) Descriptor() ([]byte, []int) {
-	return file_storepb_store_proto_rawDescGZIP(), []int{33}
+	return file_storepb_store_proto_rawDescGZIP(), []int{34}
 }
 
 type ObserveRequest struct {
@@ -2712,7 +2859,7 @@ type ObserveRequest struct {
 
 func (x *ObserveRequest) Reset() {
 	*x = ObserveRequest{}
-	mi := &file_storepb_store_proto_msgTypes[34]
+	mi := &file_storepb_store_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2724,7 +2871,7 @@ func (x *ObserveRequest) String() string {
 func (*ObserveRequest) ProtoMessage() {}
 
 func (x *ObserveRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_storepb_store_proto_msgTypes[34]
+	mi := &file_storepb_store_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2737,7 +2884,7 @@ func (x *ObserveRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ObserveRequest.ProtoReflect.Descriptor instead.
 func (*ObserveRequest) Descriptor() ([]byte, []int) {
-	return file_storepb_store_proto_rawDescGZIP(), []int{34}
+	return file_storepb_store_proto_rawDescGZIP(), []int{35}
 }
 
 // Heartbeat is the sign of life of a store that serves.
@@ -2754,7 +2901,7 @@ type Heartbeat struct {
 
 func (x *Heartbeat) Reset() {
 	*x = Heartbeat{}
-	mi := &file_storepb_store_proto_msgTypes[35]
+	mi := &file_storepb_store_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2766,7 +2913,7 @@ func (x *Heartbeat) String() string {
 func (*Heartbeat) ProtoMessage() {}
 
 func (x *Heartbeat) ProtoReflect() protoreflect.Message {
-	mi := &file_storepb_store_proto_msgTypes[35]
+	mi := &file_storepb_store_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2779,7 +2926,7 @@ func (x *Heartbeat) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Heartbeat.ProtoReflect.Descriptor instead.
 func (*Heartbeat) Descriptor() ([]byte, []int) {
-	return file_storepb_store_proto_rawDescGZIP(), []int{35}
+	return file_storepb_store_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *Heartbeat) GetClusterId() uint64 {
@@ -2818,7 +2965,7 @@ type TokenExpiries_Token struct {
 
 func (x *TokenExpiries_Token) Reset() {
 	*x = TokenExpiries_Token{}
-	mi := &file_storepb_store_proto_msgTypes[36]
+	mi := &file_storepb_store_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2830,7 +2977,7 @@ func (x *TokenExpiries_Token) String() string {
 func (*TokenExpiries_Token) ProtoMessage() {}
 
 func (x *TokenExpiries_Token) ProtoReflect() protoreflect.Message {
-	mi := &file_storepb_store_proto_msgTypes[36]
+	mi := &file_storepb_store_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2970,17 +3117,31 @@ const file_storepb_store_proto_rawDesc = "" +
 	"\rFollowRequest\x12+\n" +
 	"\x05after\x18\x01 \x01(\v2\x15.quartet.log.v1.LogIDR\x05after\x12\x1c\n" +
 	"\tsummaries\x18\x02 \x01(\bR\tsummaries\"\x0f\n" +
-	"\rLeasesRequest\"b\n" +
+	"\rLeasesRequest\"\x81\x01\n" +
 	"\x10LeaseFeedRequest\x12!\n" +
 	"\fwanted_index\x18\x01 \x01(\x04R\vwantedIndex\x12+\n" +
-	"\x11position_interval\x18\x02 \x01(\x03R\x10positionInterval\"\xdf\x01\n" +
+	"\x11position_interval\x18\x02 \x01(\x03R\x10positionInterval\x12\x1d\n" +
+	"\n" +
+	"look_ahead\x18\x03 \x01(\bR\tlookAhead\"\xcf\x02\n" +
 	"\fLeaseChanges\x12%\n" +
 	"\x02at\x18\x01 \x01(\v2\x15.quartet.log.v1.LogIDR\x02at\x12\x1a\n" +
 	"\bcomplete\x18\x02 \x01(\bR\bcomplete\x127\n" +
 	"\achanges\x18\x03 \x03(\v2\x1d.quartet.store.v1.LeaseChangeR\achanges\x12\x14\n" +
 	"\x05claim\x18\x04 \x01(\x04R\x05claim\x12!\n" +
 	"\fclaim_member\x18\x05 \x01(\x04R\vclaimMember\x12\x1a\n" +
-	"\brevision\x18\x06 \x01(\x03R\brevision\"\xd2\x01\n" +
+	"\brevision\x18\x06 \x01(\x03R\brevision\x123\n" +
+	"\tpreviewed\x18\a \x01(\v2\x15.quartet.log.v1.LogIDR\tpreviewed\x129\n" +
+	"\apending\x18\b \x03(\v2\x1f.quartet.store.v1.PendingChangeR\apending\"\xa3\x01\n" +
+	"\rPendingChange\x122\n" +
+	"\x02op\x18\x01 \x01(\x0e2\".quartet.store.v1.PendingChange.OpR\x02op\x12\x0e\n" +
+	"\x02id\x18\x02 \x01(\x03R\x02id\x12\x14\n" +
+	"\x05index\x18\x03 \x01(\x04R\x05index\"8\n" +
+	"\x02Op\x12\x10\n" +
+	"\fMAYBE_REVOKE\x10\x00\x12\n" +
+	"\n" +
+	"\x06REVOKE\x10\x01\x12\t\n" +
+	"\x05GRANT\x10\x02\x12\t\n" +
+	"\x05CLAIM\x10\x03\"\xd2\x01\n" +
 	"\vLeaseChange\x120\n" +
 	"\x02op\x18\x01 \x01(\x0e2 .quartet.store.v1.LeaseChange.OpR\x02op\x12\x0e\n" +
 	"\x02id\x18\x02 \x01(\x03R\x02id\x12\x1f\n" +
@@ -3128,111 +3289,116 @@ func file_storepb_store_proto_rawDescGZIP() []byte {
 	return file_storepb_store_proto_rawDescData
 }
 
-var file_storepb_store_proto_enumTypes = make([]protoimpl.EnumInfo, 3)
-var file_storepb_store_proto_msgTypes = make([]protoimpl.MessageInfo, 37)
+var file_storepb_store_proto_enumTypes = make([]protoimpl.EnumInfo, 4)
+var file_storepb_store_proto_msgTypes = make([]protoimpl.MessageInfo, 38)
 var file_storepb_store_proto_goTypes = []any{
 	(Outcome_Fate)(0),             // 0: quartet.store.v1.Outcome.Fate
 	(ReadRequest_Kind)(0),         // 1: quartet.store.v1.ReadRequest.Kind
-	(LeaseChange_Op)(0),           // 2: quartet.store.v1.LeaseChange.Op
-	(*OutcomesRequest)(nil),       // 3: quartet.store.v1.OutcomesRequest
-	(*OutcomeBatch)(nil),          // 4: quartet.store.v1.OutcomeBatch
-	(*Outcome)(nil),               // 5: quartet.store.v1.Outcome
-	(*ReadBatch)(nil),             // 6: quartet.store.v1.ReadBatch
-	(*ReadRequest)(nil),           // 7: quartet.store.v1.ReadRequest
-	(*TokenExpiries)(nil),         // 8: quartet.store.v1.TokenExpiries
-	(*ReadResults)(nil),           // 9: quartet.store.v1.ReadResults
-	(*ReadResult)(nil),            // 10: quartet.store.v1.ReadResult
-	(*ScanRequest)(nil),           // 11: quartet.store.v1.ScanRequest
-	(*ScanChunk)(nil),             // 12: quartet.store.v1.ScanChunk
-	(*HistoryRequest)(nil),        // 13: quartet.store.v1.HistoryRequest
-	(*HistoryChunk)(nil),          // 14: quartet.store.v1.HistoryChunk
-	(*FollowRequest)(nil),         // 15: quartet.store.v1.FollowRequest
-	(*LeasesRequest)(nil),         // 16: quartet.store.v1.LeasesRequest
-	(*LeaseFeedRequest)(nil),      // 17: quartet.store.v1.LeaseFeedRequest
-	(*LeaseChanges)(nil),          // 18: quartet.store.v1.LeaseChanges
-	(*LeaseChange)(nil),           // 19: quartet.store.v1.LeaseChange
-	(*ExportRequest)(nil),         // 20: quartet.store.v1.ExportRequest
-	(*ExportResume)(nil),          // 21: quartet.store.v1.ExportResume
-	(*ExportChunk)(nil),           // 22: quartet.store.v1.ExportChunk
-	(*PackedRows)(nil),            // 23: quartet.store.v1.PackedRows
-	(*SnapshotRequest)(nil),       // 24: quartet.store.v1.SnapshotRequest
-	(*SnapshotChunk)(nil),         // 25: quartet.store.v1.SnapshotChunk
-	(*Row)(nil),                   // 26: quartet.store.v1.Row
-	(*GetStatusRequest)(nil),      // 27: quartet.store.v1.GetStatusRequest
-	(*Status)(nil),                // 28: quartet.store.v1.Status
-	(*Repair)(nil),                // 29: quartet.store.v1.Repair
-	(*Alarm)(nil),                 // 30: quartet.store.v1.Alarm
-	(*HashRequest)(nil),           // 31: quartet.store.v1.HashRequest
-	(*HashResponse)(nil),          // 32: quartet.store.v1.HashResponse
-	(*ReclaimRequest)(nil),        // 33: quartet.store.v1.ReclaimRequest
-	(*ReclaimResponse)(nil),       // 34: quartet.store.v1.ReclaimResponse
-	(*WaitCompactedRequest)(nil),  // 35: quartet.store.v1.WaitCompactedRequest
-	(*WaitCompactedResponse)(nil), // 36: quartet.store.v1.WaitCompactedResponse
-	(*ObserveRequest)(nil),        // 37: quartet.store.v1.ObserveRequest
-	(*Heartbeat)(nil),             // 38: quartet.store.v1.Heartbeat
-	(*TokenExpiries_Token)(nil),   // 39: quartet.store.v1.TokenExpiries.Token
-	(*buspb.Revision)(nil),        // 40: quartet.bus.v1.Revision
-	(*logpb.LogID)(nil),           // 41: quartet.log.v1.LogID
-	(*logpb.Gateway)(nil),         // 42: quartet.log.v1.Gateway
-	(*buspb.Batch)(nil),           // 43: quartet.bus.v1.Batch
+	(PendingChange_Op)(0),         // 2: quartet.store.v1.PendingChange.Op
+	(LeaseChange_Op)(0),           // 3: quartet.store.v1.LeaseChange.Op
+	(*OutcomesRequest)(nil),       // 4: quartet.store.v1.OutcomesRequest
+	(*OutcomeBatch)(nil),          // 5: quartet.store.v1.OutcomeBatch
+	(*Outcome)(nil),               // 6: quartet.store.v1.Outcome
+	(*ReadBatch)(nil),             // 7: quartet.store.v1.ReadBatch
+	(*ReadRequest)(nil),           // 8: quartet.store.v1.ReadRequest
+	(*TokenExpiries)(nil),         // 9: quartet.store.v1.TokenExpiries
+	(*ReadResults)(nil),           // 10: quartet.store.v1.ReadResults
+	(*ReadResult)(nil),            // 11: quartet.store.v1.ReadResult
+	(*ScanRequest)(nil),           // 12: quartet.store.v1.ScanRequest
+	(*ScanChunk)(nil),             // 13: quartet.store.v1.ScanChunk
+	(*HistoryRequest)(nil),        // 14: quartet.store.v1.HistoryRequest
+	(*HistoryChunk)(nil),          // 15: quartet.store.v1.HistoryChunk
+	(*FollowRequest)(nil),         // 16: quartet.store.v1.FollowRequest
+	(*LeasesRequest)(nil),         // 17: quartet.store.v1.LeasesRequest
+	(*LeaseFeedRequest)(nil),      // 18: quartet.store.v1.LeaseFeedRequest
+	(*LeaseChanges)(nil),          // 19: quartet.store.v1.LeaseChanges
+	(*PendingChange)(nil),         // 20: quartet.store.v1.PendingChange
+	(*LeaseChange)(nil),           // 21: quartet.store.v1.LeaseChange
+	(*ExportRequest)(nil),         // 22: quartet.store.v1.ExportRequest
+	(*ExportResume)(nil),          // 23: quartet.store.v1.ExportResume
+	(*ExportChunk)(nil),           // 24: quartet.store.v1.ExportChunk
+	(*PackedRows)(nil),            // 25: quartet.store.v1.PackedRows
+	(*SnapshotRequest)(nil),       // 26: quartet.store.v1.SnapshotRequest
+	(*SnapshotChunk)(nil),         // 27: quartet.store.v1.SnapshotChunk
+	(*Row)(nil),                   // 28: quartet.store.v1.Row
+	(*GetStatusRequest)(nil),      // 29: quartet.store.v1.GetStatusRequest
+	(*Status)(nil),                // 30: quartet.store.v1.Status
+	(*Repair)(nil),                // 31: quartet.store.v1.Repair
+	(*Alarm)(nil),                 // 32: quartet.store.v1.Alarm
+	(*HashRequest)(nil),           // 33: quartet.store.v1.HashRequest
+	(*HashResponse)(nil),          // 34: quartet.store.v1.HashResponse
+	(*ReclaimRequest)(nil),        // 35: quartet.store.v1.ReclaimRequest
+	(*ReclaimResponse)(nil),       // 36: quartet.store.v1.ReclaimResponse
+	(*WaitCompactedRequest)(nil),  // 37: quartet.store.v1.WaitCompactedRequest
+	(*WaitCompactedResponse)(nil), // 38: quartet.store.v1.WaitCompactedResponse
+	(*ObserveRequest)(nil),        // 39: quartet.store.v1.ObserveRequest
+	(*Heartbeat)(nil),             // 40: quartet.store.v1.Heartbeat
+	(*TokenExpiries_Token)(nil),   // 41: quartet.store.v1.TokenExpiries.Token
+	(*buspb.Revision)(nil),        // 42: quartet.bus.v1.Revision
+	(*logpb.LogID)(nil),           // 43: quartet.log.v1.LogID
+	(*logpb.Gateway)(nil),         // 44: quartet.log.v1.Gateway
+	(*buspb.Batch)(nil),           // 45: quartet.bus.v1.Batch
 }
 var file_storepb_store_proto_depIdxs = []int32{
-	5,  // 0: quartet.store.v1.OutcomeBatch.outcomes:type_name -> quartet.store.v1.Outcome
+	6,  // 0: quartet.store.v1.OutcomeBatch.outcomes:type_name -> quartet.store.v1.Outcome
 	0,  // 1: quartet.store.v1.Outcome.fate:type_name -> quartet.store.v1.Outcome.Fate
-	7,  // 2: quartet.store.v1.ReadBatch.reads:type_name -> quartet.store.v1.ReadRequest
+	8,  // 2: quartet.store.v1.ReadBatch.reads:type_name -> quartet.store.v1.ReadRequest
 	1,  // 3: quartet.store.v1.ReadRequest.kind:type_name -> quartet.store.v1.ReadRequest.Kind
-	39, // 4: quartet.store.v1.TokenExpiries.tokens:type_name -> quartet.store.v1.TokenExpiries.Token
-	10, // 5: quartet.store.v1.ReadResults.results:type_name -> quartet.store.v1.ReadResult
-	7,  // 6: quartet.store.v1.ScanRequest.read:type_name -> quartet.store.v1.ReadRequest
-	40, // 7: quartet.store.v1.HistoryChunk.revisions:type_name -> quartet.bus.v1.Revision
-	41, // 8: quartet.store.v1.FollowRequest.after:type_name -> quartet.log.v1.LogID
-	41, // 9: quartet.store.v1.LeaseChanges.at:type_name -> quartet.log.v1.LogID
-	19, // 10: quartet.store.v1.LeaseChanges.changes:type_name -> quartet.store.v1.LeaseChange
-	2,  // 11: quartet.store.v1.LeaseChange.op:type_name -> quartet.store.v1.LeaseChange.Op
-	21, // 12: quartet.store.v1.ExportRequest.resume:type_name -> quartet.store.v1.ExportResume
-	41, // 13: quartet.store.v1.ExportResume.at:type_name -> quartet.log.v1.LogID
-	41, // 14: quartet.store.v1.ExportChunk.at:type_name -> quartet.log.v1.LogID
-	26, // 15: quartet.store.v1.ExportChunk.rows:type_name -> quartet.store.v1.Row
-	23, // 16: quartet.store.v1.ExportChunk.packed:type_name -> quartet.store.v1.PackedRows
-	41, // 17: quartet.store.v1.Status.applied:type_name -> quartet.log.v1.LogID
-	41, // 18: quartet.store.v1.Status.synced:type_name -> quartet.log.v1.LogID
-	42, // 19: quartet.store.v1.Status.gateways:type_name -> quartet.log.v1.Gateway
-	30, // 20: quartet.store.v1.Status.alarms:type_name -> quartet.store.v1.Alarm
-	29, // 21: quartet.store.v1.Status.repairs:type_name -> quartet.store.v1.Repair
-	41, // 22: quartet.store.v1.Heartbeat.applied:type_name -> quartet.log.v1.LogID
-	3,  // 23: quartet.store.v1.Store.Outcomes:input_type -> quartet.store.v1.OutcomesRequest
-	6,  // 24: quartet.store.v1.Store.Read:input_type -> quartet.store.v1.ReadBatch
-	11, // 25: quartet.store.v1.Store.Scan:input_type -> quartet.store.v1.ScanRequest
-	13, // 26: quartet.store.v1.Store.History:input_type -> quartet.store.v1.HistoryRequest
-	15, // 27: quartet.store.v1.Store.Follow:input_type -> quartet.store.v1.FollowRequest
-	16, // 28: quartet.store.v1.Store.Leases:input_type -> quartet.store.v1.LeasesRequest
-	20, // 29: quartet.store.v1.Store.Export:input_type -> quartet.store.v1.ExportRequest
-	24, // 30: quartet.store.v1.Store.Snapshot:input_type -> quartet.store.v1.SnapshotRequest
-	27, // 31: quartet.store.v1.Store.GetStatus:input_type -> quartet.store.v1.GetStatusRequest
-	37, // 32: quartet.store.v1.Store.Observe:input_type -> quartet.store.v1.ObserveRequest
-	31, // 33: quartet.store.v1.Store.Hash:input_type -> quartet.store.v1.HashRequest
-	33, // 34: quartet.store.v1.Store.Reclaim:input_type -> quartet.store.v1.ReclaimRequest
-	35, // 35: quartet.store.v1.Store.WaitCompacted:input_type -> quartet.store.v1.WaitCompactedRequest
-	17, // 36: quartet.store.v1.LeaseFeed.Subscribe:input_type -> quartet.store.v1.LeaseFeedRequest
-	4,  // 37: quartet.store.v1.Store.Outcomes:output_type -> quartet.store.v1.OutcomeBatch
-	9,  // 38: quartet.store.v1.Store.Read:output_type -> quartet.store.v1.ReadResults
-	12, // 39: quartet.store.v1.Store.Scan:output_type -> quartet.store.v1.ScanChunk
-	14, // 40: quartet.store.v1.Store.History:output_type -> quartet.store.v1.HistoryChunk
-	43, // 41: quartet.store.v1.Store.Follow:output_type -> quartet.bus.v1.Batch
-	18, // 42: quartet.store.v1.Store.Leases:output_type -> quartet.store.v1.LeaseChanges
-	22, // 43: quartet.store.v1.Store.Export:output_type -> quartet.store.v1.ExportChunk
-	25, // 44: quartet.store.v1.Store.Snapshot:output_type -> quartet.store.v1.SnapshotChunk
-	28, // 45: quartet.store.v1.Store.GetStatus:output_type -> quartet.store.v1.Status
-	38, // 46: quartet.store.v1.Store.Observe:output_type -> quartet.store.v1.Heartbeat
-	32, // 47: quartet.store.v1.Store.Hash:output_type -> quartet.store.v1.HashResponse
-	34, // 48: quartet.store.v1.Store.Reclaim:output_type -> quartet.store.v1.ReclaimResponse
-	36, // 49: quartet.store.v1.Store.WaitCompacted:output_type -> quartet.store.v1.WaitCompactedResponse
-	18, // 50: quartet.store.v1.LeaseFeed.Subscribe:output_type -> quartet.store.v1.LeaseChanges
-	37, // [37:51] is the sub-list for method output_type
-	23, // [23:37] is the sub-list for method input_type
-	23, // [23:23] is the sub-list for extension type_name
-	23, // [23:23] is the sub-list for extension extendee
-	0,  // [0:23] is the sub-list for field type_name
+	41, // 4: quartet.store.v1.TokenExpiries.tokens:type_name -> quartet.store.v1.TokenExpiries.Token
+	11, // 5: quartet.store.v1.ReadResults.results:type_name -> quartet.store.v1.ReadResult
+	8,  // 6: quartet.store.v1.ScanRequest.read:type_name -> quartet.store.v1.ReadRequest
+	42, // 7: quartet.store.v1.HistoryChunk.revisions:type_name -> quartet.bus.v1.Revision
+	43, // 8: quartet.store.v1.FollowRequest.after:type_name -> quartet.log.v1.LogID
+	43, // 9: quartet.store.v1.LeaseChanges.at:type_name -> quartet.log.v1.LogID
+	21, // 10: quartet.store.v1.LeaseChanges.changes:type_name -> quartet.store.v1.LeaseChange
+	43, // 11: quartet.store.v1.LeaseChanges.previewed:type_name -> quartet.log.v1.LogID
+	20, // 12: quartet.store.v1.LeaseChanges.pending:type_name -> quartet.store.v1.PendingChange
+	2,  // 13: quartet.store.v1.PendingChange.op:type_name -> quartet.store.v1.PendingChange.Op
+	3,  // 14: quartet.store.v1.LeaseChange.op:type_name -> quartet.store.v1.LeaseChange.Op
+	23, // 15: quartet.store.v1.ExportRequest.resume:type_name -> quartet.store.v1.ExportResume
+	43, // 16: quartet.store.v1.ExportResume.at:type_name -> quartet.log.v1.LogID
+	43, // 17: quartet.store.v1.ExportChunk.at:type_name -> quartet.log.v1.LogID
+	28, // 18: quartet.store.v1.ExportChunk.rows:type_name -> quartet.store.v1.Row
+	25, // 19: quartet.store.v1.ExportChunk.packed:type_name -> quartet.store.v1.PackedRows
+	43, // 20: quartet.store.v1.Status.applied:type_name -> quartet.log.v1.LogID
+	43, // 21: quartet.store.v1.Status.synced:type_name -> quartet.log.v1.LogID
+	44, // 22: quartet.store.v1.Status.gateways:type_name -> quartet.log.v1.Gateway
+	32, // 23: quartet.store.v1.Status.alarms:type_name -> quartet.store.v1.Alarm
+	31, // 24: quartet.store.v1.Status.repairs:type_name -> quartet.store.v1.Repair
+	43, // 25: quartet.store.v1.Heartbeat.applied:type_name -> quartet.log.v1.LogID
+	4,  // 26: quartet.store.v1.Store.Outcomes:input_type -> quartet.store.v1.OutcomesRequest
+	7,  // 27: quartet.store.v1.Store.Read:input_type -> quartet.store.v1.ReadBatch
+	12, // 28: quartet.store.v1.Store.Scan:input_type -> quartet.store.v1.ScanRequest
+	14, // 29: quartet.store.v1.Store.History:input_type -> quartet.store.v1.HistoryRequest
+	16, // 30: quartet.store.v1.Store.Follow:input_type -> quartet.store.v1.FollowRequest
+	17, // 31: quartet.store.v1.Store.Leases:input_type -> quartet.store.v1.LeasesRequest
+	22, // 32: quartet.store.v1.Store.Export:input_type -> quartet.store.v1.ExportRequest
+	26, // 33: quartet.store.v1.Store.Snapshot:input_type -> quartet.store.v1.SnapshotRequest
+	29, // 34: quartet.store.v1.Store.GetStatus:input_type -> quartet.store.v1.GetStatusRequest
+	39, // 35: quartet.store.v1.Store.Observe:input_type -> quartet.store.v1.ObserveRequest
+	33, // 36: quartet.store.v1.Store.Hash:input_type -> quartet.store.v1.HashRequest
+	35, // 37: quartet.store.v1.Store.Reclaim:input_type -> quartet.store.v1.ReclaimRequest
+	37, // 38: quartet.store.v1.Store.WaitCompacted:input_type -> quartet.store.v1.WaitCompactedRequest
+	18, // 39: quartet.store.v1.LeaseFeed.Subscribe:input_type -> quartet.store.v1.LeaseFeedRequest
+	5,  // 40: quartet.store.v1.Store.Outcomes:output_type -> quartet.store.v1.OutcomeBatch
+	10, // 41: quartet.store.v1.Store.Read:output_type -> quartet.store.v1.ReadResults
+	13, // 42: quartet.store.v1.Store.Scan:output_type -> quartet.store.v1.ScanChunk
+	15, // 43: quartet.store.v1.Store.History:output_type -> quartet.store.v1.HistoryChunk
+	45, // 44: quartet.store.v1.Store.Follow:output_type -> quartet.bus.v1.Batch
+	19, // 45: quartet.store.v1.Store.Leases:output_type -> quartet.store.v1.LeaseChanges
+	24, // 46: quartet.store.v1.Store.Export:output_type -> quartet.store.v1.ExportChunk
+	27, // 47: quartet.store.v1.Store.Snapshot:output_type -> quartet.store.v1.SnapshotChunk
+	30, // 48: quartet.store.v1.Store.GetStatus:output_type -> quartet.store.v1.Status
+	40, // 49: quartet.store.v1.Store.Observe:output_type -> quartet.store.v1.Heartbeat
+	34, // 50: quartet.store.v1.Store.Hash:output_type -> quartet.store.v1.HashResponse
+	36, // 51: quartet.store.v1.Store.Reclaim:output_type -> quartet.store.v1.ReclaimResponse
+	38, // 52: quartet.store.v1.Store.WaitCompacted:output_type -> quartet.store.v1.WaitCompactedResponse
+	19, // 53: quartet.store.v1.LeaseFeed.Subscribe:output_type -> quartet.store.v1.LeaseChanges
+	40, // [40:54] is the sub-list for method output_type
+	26, // [26:40] is the sub-list for method input_type
+	26, // [26:26] is the sub-list for extension type_name
+	26, // [26:26] is the sub-list for extension extendee
+	0,  // [0:26] is the sub-list for field type_name
 }
 
 func init() { file_storepb_store_proto_init() }
@@ -3245,8 +3411,8 @@ func file_storepb_store_proto_init() {
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_storepb_store_proto_rawDesc), len(file_storepb_store_proto_rawDesc)),
-			NumEnums:      3,
-			NumMessages:   37,
+			NumEnums:      4,
+			NumMessages:   38,
 			NumExtensions: 0,
 			NumServices:   2,
 		},

@@ -42,8 +42,8 @@
 //
 //  1. A TTL above 0 means that the lease existed when the message arrived, or later. The lease will not
 //     expire for that many seconds from the time of the response.
-//  2. A TTL of 0 means that the lease did not exist or that its expiry was in flight. The lease was not
-//     renewed, but its removal may not be committed yet.
+//  2. A TTL of 0 means that the lease did not exist, or that its expiry or revocation was in flight. The
+//     lease was not renewed, but its removal may not be applied yet.
 //  3. ErrNotPrimary ends the stream. Messages without a response may or may not have renewed their leases.
 //     The caller sends them again to the new primary.
 //  4. InvalidArgument means that a message has too many leases. ErrTooManyRequests means that too many
@@ -52,6 +52,9 @@
 // Each response is based on a linearizable read, so no lessor renews a lease that was revoked before the
 // message was sent. While the cluster has no leader, a message waits, and its leases are protected from
 // expiry for a few seconds.
+//
+// A message does not wait for a long command that concerns other leases. During such a command, a lease that
+// has a checkpoint gets a TTL below the granted one, and is renewed in full after the command.
 //
 // # TimeToLive and List
 //

@@ -74,6 +74,7 @@
 // each applied batch, even if no lease has changed. The call fails with ErrFollowBehind if the caller does
 // not keep up. LeaseFeed.Subscribe streams the same data. It reports a position without changes at the
 // interval that the caller sets, or as soon as the store has applied a position that the caller has requested.
+// On request it also previews the committed commands that the store has not applied yet (LeaseChanges.previewed).
 //
 // If a store has reported a log position, or has served a read with that minimum position, a later Follow from
 // the zero position or a later lease stream starts at that position or after it. This does not hold for revisions,

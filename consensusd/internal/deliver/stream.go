@@ -72,12 +72,33 @@ func (h *Hub) Serve(g consensuspb.Consensus_DeliverServer, stop <-chan struct{})
 	if err := h.checkFingerprint(start.LastCommand); err != nil {
 		return err
 	}
+	if start.Preview {
+		return stopped(stop, s.preview(ctx, uint64(after.Index), gone))
+	}
 	if err := h.attach(s, uint64(after.Index)); err != nil {
 		return err
 	}
 	defer h.detach(s)
 	h.slog.Info("store attached", "store", s.name, "index", after.Index, "term", after.Term)
 	return stopped(stop, s.send(ctx, uint64(after.Index), gone))
+}
+
+// preview is send for a stream that does not count as an attached store.
+func (s *stream) preview(ctx context.Context, pos uint64, gone <-chan error) error {
+	h := s.hub
+	h.mu.Lock()
+	if len(h.mu.streams) >= storesMax {
+		h.mu.Unlock()
+		return errs.ErrTooManyRequests
+	}
+	h.mu.streams[s] = struct{}{}
+	h.mu.Unlock()
+	defer func() {
+		h.mu.Lock()
+		defer h.mu.Unlock()
+		delete(h.mu.streams, s)
+	}()
+	return s.send(ctx, pos, gone)
 }
 
 // stopped is err, or ErrStopped when that is why.
@@ -154,10 +175,10 @@ func (h *Hub) progress(from *stream, applied, synced logid.ID) {
 	if h.mu.own == from && h.mu.awaited != 0 && from.synced >= h.mu.awaited {
 		h.attached()
 	}
-	if _, ok := h.mu.streams[from]; !ok {
-		return // not attached yet
-	}
 	s := h.mu.stores[from.name]
+	if _, ok := h.mu.streams[from]; !ok || s == nil {
+		return // not attached yet, or a preview
+	}
 	s.applied = max(s.applied, min(uint64(applied.Index), h.mu.ready))
 	s.synced = max(s.synced, min(uint64(synced.Index), h.mu.ready))
 }

@@ -11,6 +11,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"github.com/quartet-kv/quartet/proto/consensuspb"
 	"github.com/quartet-kv/quartet/services/clock"
 	"github.com/quartet-kv/quartet/services/dial"
 )
@@ -26,6 +27,9 @@ type interceptor struct {
 	delay time.Duration
 	// delayed limits the delay to the calls whose name contains it.
 	delayed string
+
+	// applying blocks the stores' pipelines until it is closed, as a long command does. It may be nil.
+	applying atomic.Pointer[chan struct{}]
 
 	mu      sync.Mutex
 	pattern string
@@ -90,7 +94,7 @@ func (c interceptedConn) Invoke(ctx context.Context, method string, args, reply 
 }
 
 func (c interceptedConn) NewStream(ctx context.Context, desc *grpc.StreamDesc, method string, options ...grpc.CallOption) (grpc.ClientStream, error) {
-	s := &interceptedStream{name: c.addr + method, notify: c.notify}
+	s := &interceptedStream{name: c.addr + method, notify: c.notify, applying: &c.applying}
 	ctx, s.cancel = context.WithCancel(ctx)
 	err := c.admit(s.name, s)
 	if err == nil {
@@ -107,9 +111,23 @@ type interceptedStream struct {
 	name   string
 	cancel context.CancelFunc
 	notify func(message any)
+	// pipeline is true for the stream whose entries a store applies.
+	pipeline atomic.Bool
+	applying *atomic.Pointer[chan struct{}]
+}
+
+func (s *interceptedStream) RecvMsg(m any) error {
+	err := s.ClientStream.RecvMsg(m)
+	if done := s.applying.Load(); done != nil && s.pipeline.Load() {
+		<-*done
+	}
+	return err
 }
 
 func (s *interceptedStream) SendMsg(m any) error {
+	if r, ok := m.(*consensuspb.DeliverRequest); ok && r.GetStart().GetOwn() {
+		s.pipeline.Store(true)
+	}
 	s.notify(m)
 	return s.ClientStream.SendMsg(m)
 }

@@ -99,6 +99,8 @@ type Guard struct {
 	// next is the round that has not been asked yet; wanted has a token if somebody waits for it.
 	next   atomic.Pointer[round]
 	wanted chan struct{}
+	// running is the round in flight, or nil.
+	running atomic.Pointer[round]
 	// last has ended; renewed is the latest after which another was wanted ahead of time.
 	last, renewed atomic.Pointer[round]
 	storeless     atomic.Bool // no store answered after the last round

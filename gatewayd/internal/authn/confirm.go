@@ -39,7 +39,7 @@ const (
 // round is one question.
 type round struct {
 	done chan struct{}
-	// Set before done closes:
+	// asked is set before the round runs, and the others before done closes.
 	asked, ended time.Time
 	answered     bool
 }
@@ -98,11 +98,13 @@ func (g *Guard) RunRounds(ctx context.Context) error {
 		}
 		r := g.next.Swap(newRound())
 		r.asked = time.Now()
+		g.running.Store(r)
 		limited, cancel := context.WithTimeout(ctx, roundMax)
 		_, err := g.latest(limited)
 		cancel()
 		r.answered, r.ended, again = err == nil, time.Now(), nil
 		g.last.Store(r)
+		g.running.Store(nil)
 		close(r.done)
 		if r.answered {
 			g.endFirst()
@@ -177,9 +179,13 @@ func (g *Guard) confirmedOrStale(ctx context.Context, need need) (*auth.State, e
 	return g.confirmed(ctx, need)
 }
 
-// confirmRenewal is confirm for a keep-alive. Those of a stream come one after the other, and
-// would each wait for a round that is too slow for its term; so such a one counts from its end.
+// confirmRenewal is confirm for a keep-alive. The keep-alives of a stream are checked one after another, so their
+// waits must not add up. A round that was too slow for its term therefore counts from its end, and nothing waits
+// for a round that has already taken briefPatience.
 func (g *Guard) confirmRenewal(ctx context.Context) {
+	if r := g.running.Load(); r != nil && time.Since(r.asked) >= briefPatience {
+		return
+	}
 	if last := g.last.Load(); last == nil || last.ended.Sub(last.asked) < termOn/2 || time.Since(last.ended) > termOn {
 		g.confirm(ctx, briefPatience)
 	}

@@ -139,6 +139,9 @@ func (m *machine) mayCheckpoint() bool {
 	return m.primary && m.feed.attached && !c.underWay && len(c.named) == 0 && m.now >= c.notYet
 }
 
+// hasCheckpoint reports whether a lease has a checkpoint, or may get one from a command in flight.
+func (m *machine) hasCheckpoint(l *lease) bool { return l.remaining > 0 || l.checkpointing == m.mine }
+
 // cleared tells whether no lease that the round renews has a checkpoint, or may
 // get one from a command under way; otherwise it has them cleared.
 func (m *machine) cleared(first *round) bool {
@@ -150,7 +153,7 @@ func (m *machine) cleared(first *round) bool {
 		}
 		for _, id := range q.IDs {
 			l := m.leases[id]
-			if l != nil && l.expiring != m.mine && (l.remaining > 0 || l.checkpointing == m.mine) && len(named) < checkpointLeasesMax {
+			if l != nil && l.expiring != m.mine && m.hasCheckpoint(l) && len(named) < checkpointLeasesMax {
 				named = append(named, l)
 				command.Leases = append(command.Leases, &logpb.LeaseCheckpoint_Remaining{Lease: l.fence()})
 			}

@@ -19,7 +19,7 @@
 //     without a deadline does not expire.
 //  4. Renewal (renew.go). The lessor requests a read index, waits until the feed has reached it, clears the
 //     checkpoints of the leases, and responds to whole messages in the order of their arrival. A renewal
-//     writes to the log only if it must clear a checkpoint.
+//     writes to the log only if it must clear a checkpoint. If the store is slow, a look-ahead replaces the wait.
 //  5. Expiry (expire.go). The lessor proposes LEASE_EXPIRE for leases that are due, and forgets them when
 //     the feed shows their removal.
 //
@@ -55,6 +55,18 @@
 // leases indefinitely, it checkpoints early: after 1/16 of the interval, then after 1/8, and so on. Until
 // the first of these checkpoints, its TimeToLive may exceed that of the next primary by up to one interval.
 //
+// # Long commands
+//
+// The feed stands still while the store applies a long command, such as a large delete. After lookaheadAfter, the
+// lessor asks the store for a preview of the committed entries up to the read index (lookahead.go). The preview lists
+// the commands that can grant or revoke a lease or replace the claim:
+//
+//   - A lease without such a command is renewed as usual.
+//   - A lease with a permitted revocation gets TTL 0.
+//   - A lease with a checkpoint gets the rest of its last acknowledged TTL. It is renewed when the store has caught up.
+//   - A pending claim fails the renewals with ErrNotPrimary.
+//   - In the remaining cases the result depends on how the command is applied, so the renewal and all later ones wait.
+//
 // # Mass expiry
 //
 // If many leases are due together, the lessor expires them at the lowest steady rate at which none is more
@@ -64,7 +76,7 @@
 // # Invariants
 //
 //  1. A primary has a complete feed that shows its own claim.
-//  2. A renewal is acknowledged on the basis of a read index that the feed has reached. That read index was
+//  2. A renewal is acknowledged on the basis of a read index that the feed or the look-ahead has reached. It was
 //     requested after the renewal arrived, and at most Grace ago. The lessor thus sees every claim that was
 //     committed before the renewal arrived. A later claimant restarts the lease with its TTL plus Grace,
 //     which covers the age of the read index.
@@ -76,7 +88,7 @@
 //     of a longer pause is not counted, so a process that was suspended expires nothing when it resumes.
 //  6. A received renewal protects its lease for holdMax, so that leases of live clients do not expire while
 //     the cluster has no leader. After an outage of at least outageMin, no lease expires for returnPause,
-//     which gives clients time to reconnect.
+//     which gives clients time to reconnect. The same holds after requests have waited that long for the store.
 //
 // # Goroutines
 //

@@ -43,9 +43,9 @@ type Directory interface {
 type Feed interface {
 	// Each calls handle for each message, as receive.Each does.
 	Each(handle func(*storepb.LeaseChanges) error) error
-	// Want asks the store to report its position as soon as it has applied index. Want does not wait for the
-	// store, and may be called while Each runs.
-	Want(index logid.Index)
+	// Want asks the store to report its position as soon as it has applied index, and optionally to preview the
+	// entries that it has not applied. Want does not wait for the store, and may be called while Each runs.
+	Want(index logid.Index, lookAhead bool)
 }
 
 // Metrics are those of the machine. Granted, Revoked and TTLs are what its feed
@@ -128,7 +128,7 @@ func (l *Lessor) Run(ctx context.Context) error {
 			busy = always
 		}
 		var rested <-chan time.Time
-		if rest := l.machine.expire.resume - l.machine.real; rest > 0 {
+		if rest := l.machine.nextWake(); rest > 0 {
 			rested = time.After(rest)
 		}
 		select {
@@ -199,9 +199,9 @@ func (l *Lessor) post(ctx context.Context, message func(*machine)) bool {
 
 // execute does what the machine wants done.
 func (l *Lessor) execute(ctx context.Context) {
-	if wanted := l.machine.feed.wanted; wanted != l.wanted {
-		l.wanted = wanted
-		l.feed.Want(wanted)
+	if wanted := l.machine.feed.wanted; wanted != l.wanted || l.machine.ahead.request {
+		l.feed.Want(wanted, l.machine.ahead.request)
+		l.wanted, l.machine.ahead.request = wanted, false
 	}
 	for _, e := range l.machine.take() {
 		switch e := e.(type) {

@@ -75,7 +75,9 @@ type lease struct {
 	// started is the claim under which the lease was given its time: under
 	// another, what the queues say of it means nothing.
 	started uint64
-	queued  expiry.Item[*lease]
+	// promised is the deadline from the last grant or renewal under that claim, or 0.
+	promised time.Duration
+	queued   expiry.Item[*lease]
 	// checkpoint is when to write down what is left; nil for a short lease.
 	checkpoint *expiry.Item[*lease]
 }
@@ -130,6 +132,7 @@ type machine struct {
 	checkpoint  checkpointing
 	primacies   primacies
 	feed        feed
+	ahead       lookahead
 	view        view
 	leaderless  time.Duration // since when, if so
 
@@ -204,12 +207,22 @@ func (m *machine) step() {
 	m.checkpointed()
 	m.maybeAnswer()
 	m.maybeAsk()
+	m.maybePauseExpiry()
 	m.maybeExpire()
 	m.maybeCheckpoint()
 	m.metrics.Leases.Set(float64(len(m.leases)))
 	if invariant.On {
 		m.check()
 	}
+}
+
+// nextWake returns the time until a pass is due that must not wait for a tick, or at most 0 if there is none.
+func (m *machine) nextWake() time.Duration {
+	expire, ahead := m.expire.resume-m.real, m.ahead.due-m.real
+	if expire > 0 && ahead > 0 {
+		return min(expire, ahead)
+	}
+	return max(expire, ahead)
 }
 
 func (m *machine) check() {
@@ -220,7 +233,7 @@ func (m *machine) check() {
 			invariant.Check(l.started == m.mine && l.queued.Queued(), "lease %x will never expire", l.id)
 		}
 	} else {
-		invariant.Check(len(m.renewal.arrived) == 0 && len(m.renewal.rounds) == 0 && m.starting == 0, "a lessor that is not primary has work")
+		invariant.Check(len(m.renewal.arrived) == 0 && len(m.renewal.rounds) == 0 && len(m.renewal.deferred) == 0 && m.starting == 0, "a lessor that is not primary has work")
 	}
 }
 
@@ -251,6 +264,7 @@ func (m *machine) start(most int) {
 func (m *machine) maybeStart(l *lease) {
 	if l.started != m.mine {
 		m.extend(l, m.inherited(l)-m.now)
+		l.promised = 0
 		m.checkpointIn(l, m.inheritedCheckpoint(l))
 	}
 }
@@ -311,7 +325,7 @@ func (m *machine) status() *leasepb.Status {
 // onFeedOpen begins a feed anew: its records replace all that is known.
 func (m *machine) onFeedOpen(self uint64) {
 	m.self = self
-	m.feed.attached, m.feed.wanted = true, 0
+	m.feed.attached, m.feed.wanted, m.ahead = true, 0, lookahead{}
 	arriving := newRoster(len(m.all))
 	m.feed.arriving = &arriving
 }
@@ -345,6 +359,7 @@ func (m *machine) onFeed(c *storepb.LeaseChanges) {
 		m.onChange(change)
 	}
 	m.reached(c)
+	m.ahead.onFeed(c)
 }
 
 // onRecords gathers initial records. A lease that is known already, in the
@@ -390,7 +405,8 @@ func (m *machine) extend(l *lease, d time.Duration) {
 		d /= 2
 	}
 	l.started = m.mine
-	m.due.Set(&l.queued, m.now+d)
+	l.promised = m.now + d
+	m.due.Set(&l.queued, l.promised)
 	m.checkpointIn(l, m.cfg.CheckpointInterval/2)
 }
 
@@ -432,6 +448,9 @@ func (m *machine) onChange(c *storepb.LeaseChange) {
 }
 
 func (m *machine) reached(c *storepb.LeaseChanges) {
+	if logid.Index(c.At.GetIndex()) != m.feed.at.Index {
+		m.renewal.progressed = m.real
+	}
 	m.feed.at, m.feed.revision = logid.FromProto(c.At), c.Revision
 	if m.feed.claim != c.Claim {
 		m.feed.claim, m.feed.claimant = c.Claim, c.ClaimMember

@@ -65,8 +65,14 @@ func (r *Result) IDs() []int64 {
 type renewals struct {
 	arrived []*Request
 	rounds  []*round
-	asking  bool
-	waiting int // requests in both
+	// deferred are the requests that the look-ahead could not serve. They wait for the feed without delaying others.
+	deferred []*round
+	asking   bool
+	waiting  int // requests in all three
+	// read is the last read index.
+	read logid.ID
+	// progressed is when the requests began to wait, a response was sent or the feed advanced, by the clock.
+	progressed time.Duration
 }
 
 // round is the requests that one read index answers.
@@ -99,6 +105,9 @@ func (m *machine) onRequest(r *Request) {
 			}
 		}
 	}
+	if m.renewal.waiting == 0 {
+		m.renewal.progressed = m.real
+	}
 	m.renewal.arrived = append(m.renewal.arrived, r)
 	m.renewal.waiting++
 }
@@ -128,6 +137,7 @@ func (m *machine) onIndex(asked *round, read logid.ID, term logid.Term, err erro
 	switch {
 	case err == nil:
 		asked.read, asked.term, asked.indexed = read, term, true
+		r.read = read
 	case errors.Is(err, context.DeadlineExceeded):
 		r.rounds = r.rounds[:n-1]
 		m.again(asked)
@@ -151,32 +161,47 @@ func (m *machine) again(old *round) {
 	m.renewal.arrived = append(kept, m.renewal.arrived...)
 }
 
-// maybeAnswer answers the rounds that the feed has reached.
+// maybeAnswer responds to the rounds whose read index the feed or the look-ahead has reached, in order.
 func (m *machine) maybeAnswer() {
 	r := &m.renewal
-	for len(r.rounds) > 0 && r.rounds[0].indexed {
+	m.resumeDeferred()
+	for ; len(r.rounds) > 0 && r.rounds[0].indexed; r.rounds = r.rounds[1:] {
 		first := r.rounds[0]
-		if !m.reachedBy(first.read) {
-			m.want(first.read.Index)
-			return
+		applied := m.reachedBy(first.read)
+		if !applied {
+			if m.want(first.read.Index); !m.previewed(first) {
+				return
+			}
 		}
-		if m.real-first.asked > m.cfg.Grace {
+		switch {
+		case m.real-first.asked > m.cfg.Grace:
 			m.takeBack()
 			return
-		}
-		if !m.cleared(first) {
+		case applied && m.cleared(first):
+			for _, q := range first.requests {
+				m.answer(q, first.term)
+			}
+		case applied || !m.answerAhead(first):
 			return
 		}
-		r.rounds = r.rounds[1:]
-		for _, q := range first.requests {
-			m.answer(q, first.term)
-		}
+	}
+	if len(r.deferred) > 0 {
+		m.want(r.deferred[0].read.Index)
 	}
 }
 
 // reachedBy reports whether the lease feed includes a read index.
-func (m *machine) reachedBy(read logid.ID) bool {
-	return m.feed.attached && m.feed.complete && m.feed.arriving == nil && m.feed.at.Covers(read)
+func (m *machine) reachedBy(read logid.ID) bool { return m.feed.current() && m.feed.at.Covers(read) }
+
+// current reports whether the feed is open and has sent all its initial records.
+func (f *feed) current() bool { return f.attached && f.complete && f.arriving == nil }
+
+// maybePauseExpiry treats it as an outage if requests wait for a store that has applied nothing for outageMin. A client
+// may send nothing until it has a response, and the gateways may hold back the renewals of other leases.
+func (m *machine) maybePauseExpiry() {
+	if r := &m.renewal; r.waiting > 0 && m.feed.at.Before(r.read) && m.real-r.progressed >= outageMin {
+		m.expire.resume = m.real + returnPause
+	}
 }
 
 // takeBack puts every round back to be asked afresh: from the last to the
@@ -215,7 +240,12 @@ func (m *machine) answer(q *Request, term logid.Term) {
 			}
 		}
 	}
+	m.respond(q, res)
+}
+
+func (m *machine) respond(q *Request, res Result) {
 	m.renewal.waiting--
+	m.renewal.progressed = m.real
 	m.emit(answer{q, res})
 }
 
@@ -252,7 +282,7 @@ func (m *machine) fail(requests []*Request, err error) {
 
 // failAll answers everything that waits with an error.
 func (m *machine) failAll(err error) {
-	for _, r := range m.renewal.rounds {
+	for _, r := range slices.Concat(m.renewal.deferred, m.renewal.rounds) {
 		m.fail(r.requests, err)
 	}
 	m.fail(m.renewal.arrived, err)

@@ -60,7 +60,7 @@ func newSimulation(t *testing.T, seed uint64) *simulation {
 		clients: make(map[int64]*client), ended: make(map[int64]bool),
 		revoked: make(map[int64]time.Duration), sent: make(map[*Request]time.Duration),
 	}
-	s.delay = s.within
+	s.delay, s.previews = s.within, seed%3 != 0
 	s.lost = func() bool { return s.chance(10) }
 	s.onExpire, s.onCommit, s.onAnswer = s.expire, s.committed, s.answered
 	return s

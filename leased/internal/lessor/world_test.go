@@ -30,6 +30,9 @@ type world struct {
 	events []event
 	// held: no command reaches the log.
 	held bool
+	// previews is true if slow stores serve look-aheads. pending has the changes that they report, by index.
+	previews bool
+	pending  map[uint64]*storepb.PendingChange
 
 	// delay is how long something takes that takes most at worst, and lost
 	// tells whether a message is.
@@ -62,7 +65,7 @@ const worldStep = 50 * time.Millisecond
 
 func newWorld(t testing.TB, c Config) *world {
 	w := &world{
-		t: t, leader: 1, term: 1, leases: make(map[int64]*storepb.LeaseChange),
+		t: t, leader: 1, term: 1, leases: make(map[int64]*storepb.LeaseChange), pending: make(map[uint64]*storepb.PendingChange),
 		delay: func(time.Duration) time.Duration { return 0 }, lost: func() bool { return false },
 		onExpire: func(*storepb.LeaseChange) {}, onCommit: func(propose, error) {}, onAnswer: func(answer) {},
 	}
@@ -92,7 +95,11 @@ func (w *world) append(changes ...*storepb.LeaseChange) uint64 {
 func (w *world) commit(p propose) (uint64, error) {
 	changes, err := w.apply(p)
 	w.onCommit(p, err)
-	return w.append(changes...), err
+	index := w.append(changes...)
+	if p.kind == logpb.Command_LESSOR_CLAIM {
+		w.pending[index] = &storepb.PendingChange{Op: storepb.PendingChange_CLAIM, Index: index}
+	}
+	return index, err
 }
 
 func (w *world) apply(p propose) (changes []*storepb.LeaseChange, err error) {
@@ -136,10 +143,13 @@ func (w *world) gone(l *storepb.LeaseChange) *storepb.LeaseChange {
 func (w *world) grant(id, ttl int64) {
 	l := &storepb.LeaseChange{Op: storepb.LeaseChange_GRANTED, Id: id, GrantIndex: uint64(len(w.log) + 1), Ttl: ttl}
 	w.leases[id] = l
-	w.append(l)
+	w.pending[l.GrantIndex] = &storepb.PendingChange{Op: storepb.PendingChange_GRANT, Id: id, Index: w.append(l)}
 }
 
-func (w *world) revoke(id int64) { w.append(w.gone(w.leases[id])) }
+func (w *world) revoke(id int64) {
+	index := w.append(w.gone(w.leases[id]))
+	w.pending[index] = &storepb.PendingChange{Op: storepb.PendingChange_REVOKE, Id: id, Index: index}
+}
 
 // ids are those of the leases that exist, in order.
 func (w *world) ids() []int64 {
@@ -193,6 +203,7 @@ func (w *world) step() {
 	}
 	for _, n := range w.nodes {
 		w.feed(n)
+		w.preview(n)
 		w.pass(n)
 	}
 }
@@ -207,6 +218,25 @@ func (w *world) feed(n *node) {
 			}
 		})
 	}
+}
+
+// preview gives a node with a slow store the look-ahead that it has requested.
+func (w *world) preview(n *node) {
+	if !w.previews || !n.slow || n.cut || n.next == 0 || n.next == len(w.log) || n.ahead.requestedAt != logid.Index(n.next) {
+		return
+	}
+	at := w.log[n.next-1]
+	c := &storepb.LeaseChanges{At: at.At, Claim: at.Claim, ClaimMember: at.ClaimMember, Previewed: w.log[len(w.log)-1].At}
+	for index := n.next + 1; index <= len(w.log); index++ {
+		if p := w.pending[uint64(index)]; p != nil {
+			c.Pending = append(c.Pending, p)
+		}
+	}
+	n.inbox = append(n.inbox, func(m *machine) {
+		if m.feed.attached {
+			m.onFeed(c)
+		}
+	})
 }
 
 // pass is one pass of a node's loop.

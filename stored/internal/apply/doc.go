@@ -45,5 +45,6 @@
 // # Goroutines
 //
 // The package starts no goroutine. The pipeline's lock protects the Machine, which is not safe for
-// concurrent use.
+// concurrent use. A Preview (preview.go) inspects later entries on another goroutine, and must list every command
+// that can grant or revoke a lease.
 package apply

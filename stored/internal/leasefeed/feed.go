@@ -12,13 +12,17 @@
 // lessor for every put, so a stream spaces these messages by an interval. A lessor that waits for a position
 // requests it, and receives it as soon as the store has applied it.
 //
+// A lessor that has waited for a while requests a look-ahead (lookahead.go). The stream then also reports the
+// committed entries that the store has not applied yet, so that a long command does not delay keep-alives.
+//
 // The pipeline calls Add, which never waits for a subscriber. Each stream runs on its gRPC handler's
-// goroutine.
+// goroutine, and starts one goroutine for each look-ahead.
 package leasefeed
 
 import (
 	"context"
 	"errors"
+	"log/slog"
 	"sync"
 	"time"
 
@@ -48,6 +52,10 @@ const (
 
 // Feed is where lessors hear of leases.
 type Feed struct {
+	// Preview and Log must be set before the first call of ServeRequests.
+	Preview Preview
+	Log     *slog.Logger
+
 	state *mvcc.State
 
 	mu struct {
@@ -62,10 +70,12 @@ type subscriber struct {
 	interval time.Duration
 	// changed has a token if a message is due at once, and moved if the position has advanced.
 	changed, moved chan struct{}
+	previews       sync.WaitGroup
 	// The remaining fields are guarded by the feed.
 	pending []*storepb.LeaseChange
 	behind  bool
 	wanted  logid.Index // the requested position; 0 for none
+	ahead   *lookahead  // nil if none is running
 }
 
 // signal leaves a token in c, unless c has one.
@@ -103,6 +113,7 @@ func (f *Feed) Add(e *apply.Effects, v *mvcc.View) {
 			s.pending, s.behind = nil, true
 		}
 		s.maybeReport(v.Log.Index)
+		s.maybeEndLookahead(v.Log.Index)
 		if len(e.Leases) > 0 || e.Claimed {
 			signal(s.changed)
 		} else {
@@ -129,7 +140,9 @@ func (f *Feed) ServeRequests(
 	go func() {
 		// A broken stream also ends the context of g.
 		_ = receive.Each(requests, func(r *storepb.LeaseFeedRequest) error {
-			f.want(s, logid.Index(r.WantedIndex))
+			if f.want(s, logid.Index(r.WantedIndex)); r.LookAhead {
+				f.lookAhead(g.Context(), s)
+			}
 			return nil
 		})
 	}()
@@ -152,21 +165,19 @@ func (f *Feed) send(g grpc.ServerStreamingServer[storepb.LeaseChanges], s *subsc
 		if err := s.wait(g.Context()); err != nil {
 			return err
 		}
-		changes, next, behind := f.take(s)
+		last, next, behind := f.take(s)
 		if behind {
 			return errs.ErrFollowBehind
 		}
-		for len(changes) > messageChangesMax {
+		for len(last.Changes) > messageChangesMax {
 			m := message(view) // only the last message has reached the next position
-			m.Changes, changes = changes[:messageChangesMax], changes[messageChangesMax:]
+			m.Changes, last.Changes = last.Changes[:messageChangesMax], last.Changes[messageChangesMax:]
 			if err := g.Send(m); err != nil {
 				return err
 			}
 		}
 		view = next
-		m := message(view)
-		m.Changes = changes
-		if err := g.Send(m); err != nil {
+		if err := g.Send(last); err != nil {
 			return err
 		}
 	}
@@ -199,22 +210,30 @@ func (f *Feed) subscribe(interval time.Duration) (*subscriber, mvcc.View) {
 
 func (f *Feed) unsubscribe(s *subscriber) {
 	f.mu.Lock()
-	defer f.mu.Unlock()
 	delete(f.mu.subscribers, s)
+	if s.ahead != nil {
+		s.ahead.stop()
+	}
+	f.mu.Unlock()
+	s.previews.Wait()
 }
 
-func (f *Feed) take(s *subscriber) ([]*storepb.LeaseChange, mvcc.View, bool) {
+// take returns one message with everything that the subscriber has not been sent, and the view of that message.
+func (f *Feed) take(s *subscriber) (m *storepb.LeaseChanges, view mvcc.View, behind bool) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	changes := s.pending
-	s.pending = nil
+	m = message(f.mu.view)
+	m.Changes, s.pending = s.pending, nil
+	if a := s.ahead; a != nil && a.through.Index > f.mu.view.Log.Index {
+		m.Previewed, m.Pending, a.pending = a.through.Proto(), a.pending, nil
+	}
 	for _, token := range []chan struct{}{s.changed, s.moved} { // the next message covers both
 		select {
 		case <-token:
 		default:
 		}
 	}
-	return changes, f.mu.view, s.behind
+	return m, f.mu.view, s.behind
 }
 
 // sendRecords sends all leases as of the view. A revoke or an expiry after it is

@@ -64,6 +64,17 @@ type Hub struct {
 // SetDelay has all streams say how long writers should wait.
 func (h *Hub) SetDelay(d time.Duration) { h.delay.Store(d.Milliseconds()) }
 
+// Last returns the last applied sequence number of a session. It returns false if the session is not open.
+func (h *Hub) Last(session uint64) (uint64, bool) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	q := h.mu.sessions[session]
+	if q == nil || q.closed {
+		return 0, false
+	}
+	return q.last, true
+}
+
 // queue is what is kept of one session. Items end at last.
 type queue struct {
 	id      uint64
