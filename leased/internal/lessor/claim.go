@@ -25,6 +25,8 @@ type claims struct {
 	probeAt time.Duration
 	// mark is where the own feed stood then; the primary's has to come there too.
 	mark logid.Index
+	// probedAt is the index of the local feed at the primary's last response.
+	probedAt logid.Index
 	// confirmed is the last claim under which the primary has responded to a probe.
 	confirmed uint64
 }
@@ -98,18 +100,26 @@ func (m *machine) maybeProbe() {
 	m.emit(probe{member: other})
 }
 
-// onProbed takes the answer of a probe, nil when there was none.
+// onProbed takes the response to a probe, or nil if there was none.
 func (m *machine) onProbed(member uint64, s *leasepb.Status) {
 	m.claims.probing = false
 	if s == nil || !s.Primary || s.Claim != m.feed.claim || member != m.feed.claimant {
 		return
 	}
-	// A primary whose store stands still renews and expires nothing, and may not know. It is
-	// compared with this one's store: where all are slow, another would do no better.
-	c := &m.claims
-	if !s.StoreLost && (s.Index == 0 || logid.Index(s.Index) >= c.mark) {
-		c.mark, c.heard, c.confirmed = m.feed.at.Index, m.now, s.Claim
+	// A primary whose store stands still expires nothing and learns of no new lease. It is compared with the local
+	// store, because another lessor would do no better if all stores are slow.
+	c, at := &m.claims, m.feed.at.Index
+	switch {
+	case s.StoreLost:
+	case s.Index == 0 || logid.Index(s.Index) >= c.mark:
+		c.mark, c.heard, c.confirmed = at, m.now, s.Claim
+	case at == c.probedAt && m.ahead.through.Index > at:
+		// The local store is in a long command too. A claim would wait behind it, and stop all renewals until then.
+		c.heard = m.now
+	case at == c.probedAt && m.feed.current():
+		m.requestLookahead()
 	}
+	c.probedAt = at
 }
 
 // onPrimaryGone ends the wait for a primary that refuses connections or has lost its store. A primary that this

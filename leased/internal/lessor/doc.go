@@ -31,6 +31,7 @@
 //     on the lessor's rank. The primary counts as silent if it does not respond to GetStatus, if it denies
 //     being primary under the current claim, or if its feed has not reached the position that the observer's
 //     feed had at the previous response. SilenceMax is skipped if the primary refuses connections or has lost its store.
+//     A lag of the primary's feed does not count while the observer's own store is in a long command.
 //
 // A claim names the claim that it replaces. If two claims race, the stores reject the second, and its
 // lessor sees the winner in its feed. If the leader's lessor loses the role within a term, rule 1 does not

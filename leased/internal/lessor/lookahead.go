@@ -68,10 +68,17 @@ func (m *machine) previewed(r *round) bool {
 	if a.through.Covers(r.read) {
 		return true
 	}
-	if a.due = r.asked + lookaheadAfter; m.real >= a.due && a.requestedAt != m.feed.at.Index {
-		a.requestedAt, a.request = m.feed.at.Index, true
+	if a.due = r.asked + lookaheadAfter; m.real >= a.due {
+		m.requestLookahead()
 	}
 	return false
+}
+
+// requestLookahead requests a look-ahead, at most once at each position of the feed.
+func (m *machine) requestLookahead() {
+	if a := &m.ahead; a.requestedAt != m.feed.at.Index {
+		a.requestedAt, a.request = m.feed.at.Index, true
+	}
 }
 
 // answerAhead responds to the renewals of a round from the feed and the look-ahead, and defers the other requests.

@@ -6,6 +6,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/quartet-kv/quartet/proto/leasepb"
 	"github.com/quartet-kv/quartet/proto/logpb"
 	"github.com/quartet-kv/quartet/proto/storepb"
 	"github.com/quartet-kv/quartet/services/errs"
@@ -81,5 +82,27 @@ func TestNoLeaseExpiresWhileARenewalWaitsForTheStore(t *testing.T) {
 	b.askAhead([]storepb.PendingChange_Op{storepb.PendingChange_MAYBE_REVOKE}, b.request(Renew, 1))
 	if ids := expired(b.passes(2 * holdMax)); len(ids) > 0 {
 		t.Errorf("expired %v", ids)
+	}
+}
+
+func TestLaggingPrimaryIsReplacedOnlyByALessorWhoseStoreIsFree(t *testing.T) {
+	for _, busy := range []bool{false, true} {
+		b := newBench(t)
+		b.pass(0, func(m *machine) { m.onFeedOpen(1) }, b.changed(), leads(9, 5))
+		b.pass(0, b.claimed(9))
+		primary := &leasepb.Status{Primary: true, Claim: b.feed.claim, Index: b.index}
+		b.pass(0, b.changed()) // the primary's store applies this entry together with the long command
+		claimed := false
+		for d := time.Duration(0); d < 2*testConfig().SilenceMax && !claimed; d += tick {
+			claimed = len(find[propose](b.pass(tick, func(m *machine) { m.onProbed(9, primary) }))) > 0
+			if busy && b.ahead.request {
+				b.onFeed(&storepb.LeaseChanges{
+					At: b.feed.at.Proto(), Claim: b.feed.claim, ClaimMember: 9, Previewed: &logpb.LogID{Epoch: 1, Index: b.index + 1},
+				})
+			}
+		}
+		if claimed == busy {
+			t.Errorf("local store busy: %t, claimed: %t", busy, claimed)
+		}
 	}
 }
