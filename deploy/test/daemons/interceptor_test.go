@@ -28,7 +28,8 @@ type interceptor struct {
 	// delayed limits the delay to the calls whose name contains it.
 	delayed string
 
-	// applying blocks the stores' pipelines until it is closed, as a long command does. It may be nil.
+	// applying blocks the stores' pipelines until it is closed, as a long command does. It affects only the
+	// streams that were opened while it was set.
 	applying atomic.Pointer[chan struct{}]
 
 	mu      sync.Mutex
@@ -94,11 +95,14 @@ func (c interceptedConn) Invoke(ctx context.Context, method string, args, reply 
 }
 
 func (c interceptedConn) NewStream(ctx context.Context, desc *grpc.StreamDesc, method string, options ...grpc.CallOption) (grpc.ClientStream, error) {
-	s := &interceptedStream{name: c.addr + method, notify: c.notify, applying: &c.applying}
+	s := &interceptedStream{name: c.addr + method, notify: c.notify}
 	ctx, s.cancel = context.WithCancel(ctx)
 	err := c.admit(s.name, s)
 	if err == nil {
 		s.ClientStream, err = c.conn.NewStream(ctx, desc, method, options...)
+	}
+	if method == consensuspb.Consensus_Deliver_FullMethodName && c.applying.Load() != nil {
+		return &stalledStream{ClientStream: s, ctx: ctx, applying: &c.applying}, err
 	}
 	if c.delay > 0 && strings.Contains(method, c.delayed) {
 		return delayedStream{s, ctx, c.delay}, err
@@ -111,23 +115,9 @@ type interceptedStream struct {
 	name   string
 	cancel context.CancelFunc
 	notify func(message any)
-	// pipeline is true for the stream whose entries a store applies.
-	pipeline atomic.Bool
-	applying *atomic.Pointer[chan struct{}]
-}
-
-func (s *interceptedStream) RecvMsg(m any) error {
-	err := s.ClientStream.RecvMsg(m)
-	if done := s.applying.Load(); done != nil && s.pipeline.Load() {
-		<-*done
-	}
-	return err
 }
 
 func (s *interceptedStream) SendMsg(m any) error {
-	if r, ok := m.(*consensuspb.DeliverRequest); ok && r.GetStart().GetOwn() {
-		s.pipeline.Store(true)
-	}
 	s.notify(m)
 	return s.ClientStream.SendMsg(m)
 }
@@ -146,4 +136,30 @@ func (s delayedStream) RecvMsg(m any) error {
 		return err
 	}
 	return status.FromContextError(clock.Sleep(s.ctx, s.delay)).Err()
+}
+
+// stalledStream holds back the entries that a store applies. Other Deliver streams pass.
+type stalledStream struct {
+	grpc.ClientStream
+	ctx      context.Context
+	applying *atomic.Pointer[chan struct{}]
+	own      atomic.Bool
+}
+
+// Context is not a receive.Direct, so that every message goes through RecvMsg.
+func (s *stalledStream) Context() context.Context { return s.ctx }
+
+func (s *stalledStream) SendMsg(m any) error {
+	if m.(*consensuspb.DeliverRequest).GetStart().GetOwn() {
+		s.own.Store(true)
+	}
+	return s.ClientStream.SendMsg(m)
+}
+
+func (s *stalledStream) RecvMsg(m any) error {
+	err := s.ClientStream.RecvMsg(m)
+	if s.own.Load() {
+		<-*s.applying.Load()
+	}
+	return err
 }

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -48,7 +49,11 @@ func TestKeepAlivesAreServedDuringALongCommand(t *testing.T) {
 		auth    bool
 	}{{1, false}, {3, true}} {
 		t.Run(fmt.Sprint(c), func(t *testing.T) {
-			inBubble(t, c.members, func(t *testing.T, cluster *testCluster) {
+			synctest.Test(t, func(t *testing.T) {
+				cluster := &testCluster{bubble: true}
+				cluster.stallStores(t)() // opens the stores' streams so that they can be stalled later
+				cluster.start(t, c.members)
+				time.Sleep(3 * time.Second) // simulated; the leader's lessor may have to repeat its claim
 				g, ctx := cluster.gateway(t, nil), t.Context()
 				if c.auth {
 					ctx = metadata.AppendToOutgoingContext(ctx, "token", enableAuth(t, g.client(t))["alice"])
@@ -71,7 +76,8 @@ func TestKeepAlivesAreServedDuringALongCommand(t *testing.T) {
 				renew(kept, ttl)
 
 				resume := cluster.stallStores(t)
-				go func() { _, _ = leases.LeaseRevoke(ctx, &etcdserverpb.LeaseRevokeRequest{ID: revoked}) }() // it times out
+				revocation := make(chan error, 1)
+				go func() { revocation <- errorOf(leases.LeaseRevoke(ctx, &etcdserverpb.LeaseRevokeRequest{ID: revoked})) }()
 				for range 4 * ttl {
 					time.Sleep(time.Second) // simulated
 					began := time.Now()
@@ -81,6 +87,9 @@ func TestKeepAlivesAreServedDuringALongCommand(t *testing.T) {
 					if took := time.Since(began); took > 400*time.Millisecond {
 						t.Fatalf("three keep-alives took %v", took)
 					}
+				}
+				if <-revocation == nil {
+					t.Fatal("the revocation did not time out, so the stores were not stalled")
 				}
 				resume()
 				check(t, errorOf(kv.Put(ctx, &etcdserverpb.PutRequest{Key: []byte("alice"), Lease: kept})))
