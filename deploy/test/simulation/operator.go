@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"slices"
+	"sync"
 	"time"
 
 	"go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -25,6 +26,8 @@ type operator struct {
 	r *rand.Rand
 	// spare holds the machines down that are no members, and the gateways that are not in use.
 	spare map[*machine]func()
+	// restarts has the restarts that an action has scheduled for later.
+	restarts sync.WaitGroup
 	// deadline is when all that the operator waits for must have happened.
 	deadline time.Time
 	// unnoticed is true after damage that a member may not notice before it is ready. It ends the round's actions.
@@ -149,7 +152,8 @@ func (o *operator) outdateList() {
 	m, listed := members[0], members[:1+o.r.IntN(min(2, len(members)))]
 	o.journal.say("%s: lists only %v", m, listed)
 	m.configure(listed, true)
-	time.AfterFunc(outdatedLasts, func() {
+	o.restarts.Go(func() {
+		time.Sleep(outdatedLasts)
 		o.journal.say("%s: gets the current list", m)
 		m.configure(nil, false)
 		if p := m.running(); p != nil && p.existing {

@@ -192,6 +192,7 @@ func (o *operator) runRound(round int) {
 	o.journal.say("the faults have ended")
 	o.deadline = time.Now().Add(serviceWithin)
 	time.Sleep(calmLasts)
+	o.restarts.Wait()
 	o.waitIntact()
 	o.load.Stop()
 	checking, cancel := context.WithTimeout(context.Background(), serviceWithin)
