@@ -60,11 +60,9 @@ func Ask[T any](ctx context.Context, s Servers, r Request, call func(ctx context
 	if r.Overdue != 0 {
 		a.start(ctx, r.Overdue).overdue = true
 	}
-	tick := time.NewTicker(RetryPause)
-	defer tick.Stop()
 	var none T
 	for ctx.Err() == nil {
-		changed := s.Changed()
+		changed, now := s.Changed(), time.Now()
 		a.onView(s.View())
 		if next := a.next(); next != 0 {
 			a.start(ctx, next)
@@ -79,7 +77,7 @@ func Ask[T any](ctx context.Context, s Servers, r Request, call func(ctx context
 				return reply.value, reply.err
 			}
 		case <-changed:
-		case <-tick.C:
+		case <-a.nextDeadline(now):
 		case <-ctx.Done():
 		}
 	}
@@ -148,6 +146,28 @@ func (a *asker[T]) next() (member uint64) {
 		}
 	}
 	return member
+}
+
+// nextDeadline returns a channel that receives when the next Patience or RetryPause ends, or nil if all have ended by now.
+func (a *asker[T]) nextDeadline(now time.Time) <-chan time.Time {
+	var first time.Time
+	consider := func(deadline time.Time) {
+		if deadline.After(now) && (first.IsZero() || deadline.Before(first)) {
+			first = deadline
+		}
+	}
+	for _, at := range a.running {
+		if !a.Long && !at.overdue {
+			consider(at.began.Add(a.Patience))
+		}
+	}
+	for _, ended := range a.ended {
+		consider(ended.Add(RetryPause))
+	}
+	if first.IsZero() {
+		return nil
+	}
+	return time.After(time.Until(first))
 }
 
 func (a *asker[T]) progresses(at *attempt[T]) bool {

@@ -134,3 +134,50 @@ func TestPenaltyReordersGrowsAndEnds(t *testing.T) {
 		wantOrder(Stored, 2, 1)
 	})
 }
+
+// countedViews counts how often Ask wakes up.
+type countedViews struct {
+	*Directory
+	views int
+}
+
+func (c *countedViews) View() View {
+	c.views++
+	return c.Directory.View()
+}
+
+// Thousands of reads may wait for one long command, and must leave the CPU to it.
+func TestAskDoesNotPollWhileItWaits(t *testing.T) {
+	for _, request := range []Request{{}, {Long: true}} {
+		synctest.Test(t, func(t *testing.T) {
+			d := &countedViews{Directory: New(Config{})}
+			d.publish(viewOfThree(1, 0))
+			_, err := Ask(t.Context(), d, request, func(ctx context.Context, member uint64) (uint64, error) {
+				return member, clock.Sleep(ctx, time.Minute)
+			})
+			if err != nil || d.views > 10 {
+				t.Errorf("%+v: woke up %d times: %v", request, d.views, err)
+			}
+		})
+	}
+}
+
+func TestAskCallsARefusingServerAgainBesideASlowOne(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		d, began := New(Config{}), time.Now()
+		d.publish(viewOfThree(1, 3))
+		const ready = Patience + 3*RetryPause
+		winner, err := Ask(t.Context(), d, Request{}, func(ctx context.Context, member uint64) (uint64, error) {
+			switch {
+			case member == 1:
+				return member, clock.Sleep(ctx, time.Hour)
+			case time.Since(began) < ready:
+				return member, ErrRefused
+			}
+			return member, nil
+		})
+		if took := time.Since(began); winner != 2 || err != nil || took != ready {
+			t.Errorf("member %d answered after %v: %v", winner, took, err)
+		}
+	})
+}
