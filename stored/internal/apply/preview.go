@@ -17,6 +17,9 @@ import (
 	"github.com/quartet-kv/quartet/stored/internal/row"
 )
 
+// previewAttachedMax limits the leases for which a Preview remembers who attaches keys.
+const previewAttachedMax = 1 << 16
+
 // Preview finds the commands that concern the lessor in entries that the Machine has not applied yet. It may list a
 // command that will be rejected, but it omits none that will succeed. It changes nothing and takes no lock of the
 // Machine, so it can run during a long command.
@@ -31,6 +34,8 @@ type Preview struct {
 	gateways map[string][]int64
 	// rulesChange is true after a command that can change which revocations are allowed.
 	rulesChange bool
+	// attachedBy has the user who may attach keys to each lease, or "" if there are several. It is empty without auth.
+	attachedBy map[int64]string
 
 	payload payload
 	found   []*storepb.PendingChange
@@ -39,7 +44,10 @@ type Preview struct {
 // NewPreview returns a Preview of the entries after a view. last returns a session's last sequence number, as of
 // that view or a later one.
 func NewPreview(state *mvcc.State, from *mvcc.View, last func(session uint64) (seq uint64, open bool)) *Preview {
-	return &Preview{state: state, from: from, last: last, next: make(map[uint64]uint64), gateways: make(map[string][]int64)}
+	return &Preview{
+		state: state, from: from, last: last,
+		next: make(map[uint64]uint64), gateways: make(map[string][]int64), attachedBy: make(map[int64]string),
+	}
 }
 
 // Entries returns the pending changes of the next entries. The Preview must not be used after an error.
@@ -89,6 +97,8 @@ func (v *Preview) command(index uint64, c *command, isNext bool) error {
 	switch c.kind {
 	case logpb.Command_AUTH, logpb.Command_ALARM:
 		v.rulesChange = true
+	case logpb.Command_PUT, logpb.Command_TXN:
+		v.write(c)
 	case logpb.Command_LESSOR_CLAIM:
 		if r := new(logpb.LessorClaim); proto.Unmarshal(c.body, r) == nil && r.Expected >= v.from.Claim {
 			add(storepb.PendingChange_CLAIM, 0)
@@ -118,7 +128,42 @@ func (v *Preview) command(index uint64, c *command, isNext bool) error {
 	return nil
 }
 
-// mayRevoke reports whether the applied state is known to allow a revocation.
+// write records the leases to which a put or a transaction may attach keys.
+func (v *Preview) write(c *command) {
+	switch {
+	case v.rulesChange || !v.state.Auth().Enabled:
+	case c.kind == logpb.Command_PUT:
+		if r := new(putRequest); r.decode(c.body) == nil {
+			v.attach(r.lease, c.caller.User)
+		}
+	default:
+		if r := new(etcdserverpb.TxnRequest); proto.Unmarshal(c.body, r) == nil {
+			v.attachAll(r, c.caller.User)
+		}
+	}
+}
+
+func (v *Preview) attachAll(txn *etcdserverpb.TxnRequest, user string) {
+	for _, op := range slices.Concat(txn.GetSuccess(), txn.GetFailure()) {
+		v.attach(op.GetRequestPut().GetLease(), user)
+		v.attachAll(op.GetRequestTxn(), user)
+	}
+}
+
+func (v *Preview) attach(id int64, user string) {
+	switch earlier, known := v.attachedBy[id]; {
+	case id == 0:
+	case known && earlier != user:
+		v.attachedBy[id] = ""
+	case known || len(v.attachedBy) < previewAttachedMax:
+		v.attachedBy[id] = user
+	default:
+		v.rulesChange = true
+	}
+}
+
+// mayRevoke reports whether a revocation is known to be allowed. The caller needs the permission to write every key of
+// the lease, which is unknown for keys that other users attach in previewed commands.
 func (v *Preview) mayRevoke(c *command, id int64) bool {
 	view, rules := v.state.View(), v.state.Auth()
 	corrupt := func(a row.Alarm) bool { return a.Type == int32(etcdserverpb.AlarmType_CORRUPT) }
@@ -127,6 +172,9 @@ func (v *Preview) mayRevoke(c *command, id int64) bool {
 	}
 	if !rules.Enabled || c.caller.Revision == 0 || rules.Admin(c.caller) == nil {
 		return true
+	}
+	if user, attached := v.attachedBy[id]; attached && (user == "" || user != c.caller.User) {
+		return false
 	}
 	l, allowed, err := mvcc.StoredLease(v.state.Rows, id, view.Stamp)
 	if allowed {

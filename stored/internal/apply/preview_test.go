@@ -28,9 +28,21 @@ func TestPreviewListsWhatConcernsTheLessor(t *testing.T) {
 	revoke := command(logpb.Command_LEASE_REVOKE, &etcdserverpb.LeaseRevokeRequest{ID: 1})
 	forbidden := &logpb.Command{Kind: revoke.Kind, Body: revoke.Body, User: "mallory", AuthRevision: auth.AnyRevision}
 	put := command(logpb.Command_PUT, &etcdserverpb.PutRequest{Key: []byte("k"), Lease: 1})
+	// Lease 3 has no keys, so anybody may revoke it until a key is attached.
+	revokeEmpty := command(logpb.Command_LEASE_REVOKE, &etcdserverpb.LeaseRevokeRequest{ID: 3})
+	attach := &etcdserverpb.PutRequest{Key: []byte("secret"), Lease: 3}
+	putByRoot := command(logpb.Command_PUT, attach)
+	putByBob := command(logpb.Command_PUT, attach)
+	for _, c := range []*logpb.Command{revokeEmpty, putByBob} {
+		c.User, c.AuthRevision = "bob", auth.AnyRevision
+	}
+	inner := &etcdserverpb.TxnRequest{Success: []*etcdserverpb.RequestOp{{Request: &etcdserverpb.RequestOp_RequestPut{RequestPut: attach}}}}
+	txnByRoot := command(logpb.Command_TXN, &etcdserverpb.TxnRequest{
+		Failure: []*etcdserverpb.RequestOp{{Request: &etcdserverpb.RequestOp_RequestTxn{RequestTxn: inner}}},
+	})
 
 	s := applytest.Load(t, rowstoretest.Memory(t).Open(t))
-	s.Apply(gateway(1), put, claim(0))
+	s.Apply(gateway(1), put, claim(0), command(logpb.Command_LEASE_GRANT, &etcdserverpb.LeaseGrantRequest{ID: 3, TTL: 5}))
 	rules := auth.New()
 	rules.Enabled = true
 	s.SetAuth(rules)
@@ -44,6 +56,9 @@ func TestPreviewListsWhatConcernsTheLessor(t *testing.T) {
 		"a duplicate":          {last, commands{revoke, revoke}, "MAYBE_REVOKE 1, REVOKE 1"},
 		"a gap":                {last + 2, commands{revoke}, "MAYBE_REVOKE 1"},
 		"no permission":        {last + 1, commands{forbidden}, "MAYBE_REVOKE 1"},
+		"the caller's put":     {last + 1, commands{putByBob, revokeEmpty}, "REVOKE 3"},
+		"another user's put":   {last + 1, commands{putByRoot, putByBob, revokeEmpty}, "MAYBE_REVOKE 3"},
+		"another user's txn":   {last + 1, commands{putByBob, txnByRoot, revokeEmpty}, "MAYBE_REVOKE 3"},
 		"a closed session":     {last + 1, commands{{Kind: logpb.Command_SESSION_CLOSE}, revoke}, "MAYBE_REVOKE 1"},
 		"an alarm":             {last + 1, commands{{Kind: logpb.Command_ALARM}, revoke}, "MAYBE_REVOKE 1"},
 		"a grant":              {last + 1, commands{command(logpb.Command_LEASE_GRANT, &etcdserverpb.LeaseGrantRequest{ID: 2})}, "GRANT 2"},
