@@ -148,7 +148,7 @@ func (s *clientServer) run(ctx context.Context) error {
 	select {
 	case err := <-failed:
 		if ctx.Err() == nil {
-			s.grpc.each((*grpc.Server).Stop)
+			s.abort()
 			s.stopHTTP(ctx)
 			return err
 		}
@@ -166,9 +166,18 @@ func (s *clientServer) stop() {
 	defer cancel()
 	s.stopHTTP(grace)
 	defer s.loopback.conn.Close() // locks need it to the end
-	stop := context.AfterFunc(grace, func() { s.loopback.conn.Close(); s.grpc.each((*grpc.Server).Stop) })
+	stop := context.AfterFunc(grace, s.abort)
 	defer stop()
 	s.grpc.each((*grpc.Server).GracefulStop)
+}
+
+// abort closes all connections, and stops the gRPC servers of the listeners.
+func (s *clientServer) abort() {
+	s.loopback.conn.Close()
+	for _, front := range s.fronts {
+		front.port.Disconnect()
+	}
+	s.grpc.each((*grpc.Server).Stop)
 }
 
 // stopHTTP waits for HTTP requests in flight, and closes their connections when ctx ends.

@@ -202,3 +202,21 @@ func TestSlowJSONClientIsServed(t *testing.T) {
 		}
 	})
 }
+
+func TestStopDoesNotWaitForAnIncompleteHandshake(t *testing.T) {
+	onEachPort(t, func(t *testing.T, f *front, dial func() net.Conn) {
+		if _, err := io.WriteString(dial(), http2.ClientPreface); err != nil {
+			t.Fatal(err)
+		}
+		synctest.Wait()
+		self, err := newLoopback(DefaultConfig(), &rpc.Edge{}, codec.NewCodec())
+		if err != nil {
+			t.Fatal(err)
+		}
+		began := time.Now()
+		(&clientServer{fronts: []*front{f}, grpc: servers{f.server}, loopback: self}).stop()
+		if took := time.Since(began); took > stopGrace {
+			t.Errorf("the stop took %v", took)
+		}
+	})
+}

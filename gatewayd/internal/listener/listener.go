@@ -67,11 +67,15 @@ type Port struct {
 
 	standby atomic.Pointer[Line]
 	refused atomic.Int64 // when a refusal was last logged, in Unix nanoseconds
+
+	connected  context.Context // ends with Disconnect
+	disconnect context.CancelFunc
 }
 
 // New returns a Port; Run serves it.
 func New(l net.Listener, c Config) *Port {
 	p := &Port{config: c, listener: l, GRPC: newLine(l.Addr()), HTTP: newLine(l.Addr())}
+	p.connected, p.disconnect = context.WithCancel(context.Background())
 	if c.TLS != nil {
 		p.config.TLS = c.TLS.Clone()
 		p.config.TLS.NextProtos = []string{"h2", "http/1.1"}
@@ -119,11 +123,27 @@ func (p *Port) Run(ctx context.Context) error {
 		giveUp[i] = done
 		arrivals.Go(func() {
 			defer done()
+			conn := accepted{conn, context.AfterFunc(p.connected, func() { conn.Close() })}
 			if !p.arrive(ctx, conn) {
 				conn.Close()
 			}
 		})
 	}
+}
+
+// Disconnect closes all connections of the port. A gRPC server that stops does not close a connection whose HTTP/2
+// handshake is incomplete, but waits for it.
+func (p *Port) Disconnect() { p.disconnect() }
+
+// accepted is a connection that Disconnect closes.
+type accepted struct {
+	net.Conn
+	forget func() bool
+}
+
+func (a accepted) Close() error {
+	a.forget()
+	return a.Conn.Close()
 }
 
 // arrive classifies a connection, and reports whether a server has accepted it.
