@@ -37,8 +37,11 @@ const (
 	waitingBytesMin = 1 << 20
 	// opBytes estimates the memory of a decoded operation without its key and value.
 	opBytes = 256
-	// readDelayMax limits each wait of a read, for admission or for room for its response.
+	// readDelayMax limits each wait of a read for admission.
 	readDelayMax = 5 * time.Minute
+	// roomDelayMax limits each wait for room for a response. The client's speed determines that wait, so the request
+	// timeout does not apply.
+	roomDelayMax = 5 * time.Minute
 )
 
 // queues admit the requests that can be expensive.
@@ -114,7 +117,7 @@ func (s *Server) respond(ctx context.Context, read func(*codec.Claim) (*codec.Re
 		if r, err := read(claim); err == nil && claim.Grow(r.Len()) || err != nil && !errors.Is(err, errNoRoom) {
 			return r, err
 		}
-		if err := s.waitForRoom(ctx, claim, readDelayMax); err != nil {
+		if err := s.waitForRoom(ctx, claim); err != nil {
 			return nil, rpc.ReadError(ctx, err)
 		}
 	}
@@ -129,11 +132,11 @@ func (s *Server) claimWrite(ctx context.Context) (*codec.Claim, error) {
 	if ok {
 		return claim, nil
 	}
-	return claim, s.waitForRoom(ctx, claim, s.Edge.RequestTimeout())
+	return claim, s.waitForRoom(ctx, claim)
 }
 
-func (s *Server) waitForRoom(ctx context.Context, claim *codec.Claim, limit time.Duration) error {
-	return s.delay(ctx, limit, func(limited context.Context) error { return claim.Wait(limited, heldBytes(request.Of(ctx))) })
+func (s *Server) waitForRoom(ctx context.Context, claim *codec.Claim) error {
+	return s.delay(ctx, roomDelayMax, func(limited context.Context) error { return claim.Wait(limited, heldBytes(request.Of(ctx))) })
 }
 
 // returnsValues reports whether the response to a write can contain key-values.

@@ -180,3 +180,32 @@ func TestWritesWithUnreadResponsesWaitBeforeTheyAreProposed(t *testing.T) {
 		}
 	}
 }
+
+func TestWriteWaitsForASlowClientBeyondTheRequestTimeout(t *testing.T) {
+	const requestTimeout = 50 * time.Millisecond
+	g := start(t, requestTimeout)
+	body := encode(t, &pb.PutResponse{PrevKv: &mvccpb.KeyValue{Value: make([]byte, 3<<20)}})
+	g.propose = func(context.Context, logpb.Command_Kind, []byte) (*storepb.Outcome, error) {
+		return &storepb.Outcome{Body: body}, nil
+	}
+	conn, err := grpc.NewClient(g.addr, grpc.WithTransportCredentials(insecure.NewCredentials()), grpc.WithStaticStreamWindowSize(64<<10))
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer conn.Close()
+	put := &pb.PutRequest{Key: []byte("a"), PrevKv: true}
+	first, err := conn.NewStream(t.Context(), &grpc.StreamDesc{}, pb.KV_Put_FullMethodName)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if err := first.SendMsg(put); err != nil {
+		t.Fatal(err)
+	}
+	if header, _ := first.Header(); header == nil {
+		t.Fatal("the first response was not queued")
+	}
+	time.AfterFunc(6*requestTimeout, func() { _ = first.RecvMsg(new(pb.PutResponse)) }) // a failure frees the room too
+	if _, err := pb.NewKVClient(conn).Put(t.Context(), put); err != nil {
+		t.Error(err)
+	}
+}
