@@ -117,7 +117,7 @@ func (c *Claim) Wait(ctx context.Context, held int64) error {
 	u.enqueueLocked(c)
 	u.settleLocked()
 	for c.place != nil {
-		sent, sending := a.sent, a.sending > 0
+		sent, waited := a.sent, a.waitsForClient()
 		u.mu.Unlock()
 		select {
 		case <-c.ready:
@@ -130,7 +130,7 @@ func (c *Claim) Wait(ctx context.Context, held int64) error {
 		case ctx.Err() != nil:
 			u.dequeueLocked(c)
 			return ctx.Err()
-		case sending && a.sent == sent:
+		case waited && a.waitsForClient() && a.sent == sent:
 			u.dequeueLocked(c)
 			a.refusing = true
 			return errs.ErrTooManyRequests

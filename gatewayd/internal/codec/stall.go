@@ -70,12 +70,16 @@ func (a *account) countStall() bool {
 	if a.closed || a.conn == nil {
 		return false
 	}
-	if written := a.conn.Written.Load(); written != a.written || a.sending == 0 {
+	if written := a.conn.Written.Load(); written != a.written || !a.waitsForClient() {
 		a.written, a.stalledTicks = written, 0
 		return false
 	}
 	a.stalledTicks++
 	return a.stalledTicks >= stallTicks
 }
+
+// waitsForClient reports whether the connection has responses that only the client can be delaying. The gateway does
+// not read the flow-control messages of a paused connection.
+func (a *account) waitsForClient() bool { return a.sending > 0 && !a.conn.Paused() }
 
 func (a *account) held() int64 { return a.small.bytes + a.large.bytes }

@@ -76,8 +76,9 @@ func newAccount(ctx context.Context) *account {
 }
 
 // accountLocked returns the account of a call's connection. For a JSON request, that is the HTTP connection.
+// A client's own gRPC calls never use an HTTP account, because that account ends with the connection's JSON requests.
 func (u *Unsent) accountLocked(ctx context.Context) *account {
-	if len(u.httpAccounts) > 0 {
+	if len(u.httpAccounts) > 0 && listener.ConnOf(ctx) == nil {
 		if a := u.httpAccounts[listener.ClientAddress(ctx)]; a != nil {
 			return a
 		}

@@ -265,3 +265,48 @@ func TestUnsentBytesAreReleased(t *testing.T) {
 		})
 	}
 }
+
+// callFrom returns the context of a gRPC call on a new connection from a port.
+func callFrom(t *testing.T, port int) context.Context {
+	raw, _ := net.Pipe()
+	conn, info, err := listener.Credentials().ServerHandshake(addressed{raw, port})
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { conn.Close() })
+	return peer.NewContext(t.Context(), &peer.Peer{AuthInfo: info})
+}
+
+func TestGRPCCallOutlivesAJSONRequestOnItsConnection(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		u, call := newUnsent(), callFrom(t, 1)
+		scan := u.Claim(call)
+		r := httptest.NewRequestWithContext(listener.WithClientAddress(t.Context(), addressed{port: 1}), http.MethodPost, "/", nil)
+		u.Handler(http.HandlerFunc(func(http.ResponseWriter, *http.Request) { scan.Grow(unsentBytesMin) })).ServeHTTP(httptest.NewRecorder(), r)
+		if !scan.Grow(largeBytes) {
+			t.Error("the call has no room")
+		}
+	})
+}
+
+func TestPausedConnectionsAreNeitherClosedNorRefused(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		u := newUnsent()
+		var calls sync.WaitGroup
+		for range 3 {
+			ctx, _ := newCall(t)
+			resume := listener.ConnOf(ctx).Pause()
+			send := respond(t, u, ctx, largeBytes)
+			time.AfterFunc(2*stallTicks*tickInterval, func() { resume(); send() })
+			for range 2 {
+				calls.Go(func() {
+					if respond(t, u, ctx, largeBytes)(); isClosed(ctx) {
+						t.Error("the connection was closed")
+					}
+				})
+			}
+		}
+		calls.Wait()
+		time.Sleep(time.Minute)
+	})
+}

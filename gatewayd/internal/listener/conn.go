@@ -65,6 +65,16 @@ func (c *Conn) Pause() (resume func()) {
 	}
 }
 
+// Paused reports whether reading is paused. A nil Conn is never paused.
+func (c *Conn) Paused() bool {
+	if c == nil {
+		return false
+	}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.pauses > 0
+}
+
 // Read implements net.Conn. It waits while the connection is paused.
 func (c *client) Read(b []byte) (int, error) {
 	c.control.mu.Lock()
