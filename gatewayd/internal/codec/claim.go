@@ -99,7 +99,7 @@ func (c *Claim) Grow(bytes int64) bool {
 }
 
 // Wait waits until the connection has room for c, or until ctx ends. held is the memory of the call's request.
-// Beyond Unsent.WaitingBytesMax, Wait returns errs.ErrTooManyRequests if the client has stopped taking responses.
+// Beyond Unsent.WaitingBytesMax, Wait returns errs.ErrTooManyRequests if the client has stopped reading.
 func (c *Claim) Wait(ctx context.Context, held int64) error {
 	u := c.unsent
 	c.lock()
@@ -117,7 +117,7 @@ func (c *Claim) Wait(ctx context.Context, held int64) error {
 	u.enqueueLocked(c)
 	u.settleLocked()
 	for c.place != nil {
-		sent, waited := a.sent, a.waitsForClient()
+		sent, written, waited := a.sent, a.writtenBytes(), a.waitsForClient()
 		u.mu.Unlock()
 		select {
 		case <-c.ready:
@@ -130,7 +130,7 @@ func (c *Claim) Wait(ctx context.Context, held int64) error {
 		case ctx.Err() != nil:
 			u.dequeueLocked(c)
 			return ctx.Err()
-		case waited && a.waitsForClient() && a.sent == sent:
+		case waited && a.waitsForClient() && a.sent == sent && a.writtenBytes()-written < progressBytesMin:
 			u.dequeueLocked(c)
 			a.refusing = true
 			return errs.ErrTooManyRequests

@@ -16,6 +16,10 @@ const (
 	stallTicks = 10
 )
 
+// progressBytesMin is how much a connection must accept in stallTicks to keep an excess of waiting calls. Responses to
+// pings stay below it.
+const progressBytesMin = 16 << 10
+
 // scheduleLocked keeps ticks running while the limit is exceeded or an overdraft is in use.
 func (u *Unsent) scheduleLocked() {
 	if !u.ticking && (u.total > u.BytesMax || u.overdraft != nil) {
@@ -81,5 +85,13 @@ func (a *account) countStall() bool {
 // waitsForClient reports whether the connection has responses that only the client can be delaying. The gateway does
 // not read the flow-control messages of a paused connection.
 func (a *account) waitsForClient() bool { return a.sending > 0 && !a.conn.Paused() }
+
+// writtenBytes returns the bytes that the connection has accepted, or 0 for the loopback connection.
+func (a *account) writtenBytes() int64 {
+	if a.conn == nil {
+		return 0
+	}
+	return a.conn.Written.Load()
+}
 
 func (a *account) held() int64 { return a.small.bytes + a.large.bytes }

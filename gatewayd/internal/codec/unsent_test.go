@@ -310,3 +310,23 @@ func TestPausedConnectionsAreNeitherClosedNorRefused(t *testing.T) {
 		time.Sleep(time.Minute)
 	})
 }
+
+func TestBacklogIsNotRefusedDuringOneSlowResponse(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		u := newUnsent()
+		ctx, conn := newCall(t)
+		send := respond(t, u, ctx, largeBytes)
+		var calls sync.WaitGroup
+		for range 2 {
+			calls.Go(func() { respond(t, u, ctx, largeBytes)() })
+		}
+		for range 3 * stallTicks {
+			time.Sleep(tickInterval)
+			if _, err := conn.Write(make([]byte, unsentBytesMin)); err != nil {
+				t.Error(err)
+			}
+		}
+		send()
+		calls.Wait()
+	})
+}
