@@ -23,6 +23,8 @@ const (
 	// storeLagMax is how long a store may take to come where another one was seen. It lies
 	// between two heartbeats, so that their jitter decides nothing.
 	storeLagMax = 7 * AliveEvery / 4
+	// storeSteadyMin is how long a store must have been well before streams are restarted on its account.
+	storeSteadyMin = 10 * time.Second
 )
 
 // stores holds the state of each member's store.
@@ -39,6 +41,8 @@ type store struct {
 	mark   logid.ID
 	marked time.Time
 	health health
+	// changed is when health last changed, or zero.
+	changed time.Time
 }
 
 // health is worse the higher it is.
@@ -75,8 +79,8 @@ func (all stores) follow(v View, observe func(*store) context.CancelFunc) {
 	}
 }
 
-// on takes a beat, and tells whether its store's health has changed. One that was not
-// well recovers by reaching a mark in time, not by reaching the one that it missed.
+// on records a beat, and reports whether the health of its store has changed. An unhealthy store recovers when it
+// reaches a mark in time. Reaching the mark that it has missed is not enough.
 func (all stores) on(b beat, now time.Time) (changed bool) {
 	s, was := b.store, b.store.health
 	s.applied = b.applied
@@ -103,7 +107,22 @@ func (all stores) on(b beat, now time.Time) (changed bool) {
 			s.mark, s.marked = furthest, now
 		}
 	}
+	if s.health != was {
+		s.changed = now
+	}
 	return s.health != was
+}
+
+// hasSteadyStore reports whether some store has been well for storeSteadyMin, or since it was first observed.
+func (d *Directory) hasSteadyStore() bool {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	for _, s := range d.mu.stores {
+		if s.health == well && time.Since(s.changed) >= storeSteadyMin {
+			return true
+		}
+	}
+	return false
 }
 
 func (all stores) furthest() (id logid.ID) {

@@ -13,8 +13,8 @@ import (
 	"github.com/quartet-kv/quartet/services/errs"
 )
 
-// streamSilenceMax is how long a store with regular heartbeats may send nothing in the middle of a stream that reports its
-// progress. Its disk may have stopped.
+// streamSilenceMax is how long a store may send nothing in the middle of a stream. A store with regular heartbeats is
+// left after that time only if the stream reports its progress. Its disk may have stopped.
 const streamSilenceMax = 20 * Patience
 
 // Stream is the response of one store to a streaming call. Only one goroutine may use it.
@@ -49,7 +49,8 @@ func OpenStream[M any](ctx context.Context, d *Directory, r Request,
 }
 
 // Recv returns the next message. Another store cannot continue a stream, so Recv waits for as long as the store may still
-// answer. It fails with errs.ErrNotReady if the store is ejected and has sent nothing for Patience.
+// answer. It fails with errs.ErrNotReady if the store is ejected and has sent nothing for Patience. If all stores have
+// recently been unhealthy, a restart would fare no better, so Recv waits for streamSilenceMax instead.
 func (s *Stream[M]) Recv() (*M, error) {
 	if m := s.first; m != nil {
 		s.first = nil
@@ -73,7 +74,8 @@ func (s *Stream[M]) watch(received <-chan struct{}) {
 	d, limit, overdue := s.directory, time.After(streamSilenceMax-Patience), false
 	for {
 		changed := d.Changed()
-		if v := d.View(); v.StoreEjected(s.member) || overdue && len(v.Stores(0)) > 1 {
+		v := d.View()
+		if v.StoreEjected(s.member) && (overdue || d.hasSteadyStore()) || overdue && !s.long && len(v.Stores(0)) > 1 {
 			d.penalties.Add(Stored, s.member)
 			s.leave(errs.ErrNotReady)
 			return
@@ -83,7 +85,7 @@ func (s *Stream[M]) watch(received <-chan struct{}) {
 			return
 		case <-changed:
 		case <-limit:
-			overdue = !s.long
+			overdue = true
 		}
 	}
 }
