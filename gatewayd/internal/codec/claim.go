@@ -117,7 +117,7 @@ func (c *Claim) Wait(ctx context.Context, held int64) error {
 	u.enqueueLocked(c)
 	u.settleLocked()
 	for c.place != nil {
-		sent, written, waited := a.sent, a.writtenBytes(), a.waitsForClient()
+		sent, delivered, waited := a.sent, a.conn.Delivered(), a.waitsForClient()
 		u.mu.Unlock()
 		select {
 		case <-c.ready:
@@ -130,7 +130,7 @@ func (c *Claim) Wait(ctx context.Context, held int64) error {
 		case ctx.Err() != nil:
 			u.dequeueLocked(c)
 			return ctx.Err()
-		case waited && a.waitsForClient() && a.sent == sent && a.writtenBytes()-written < progressBytesMin:
+		case waited && a.waitsForClient() && a.sent == sent && a.conn.Delivered()-delivered < progressBytesMin:
 			u.dequeueLocked(c)
 			a.refusing = true
 			return errs.ErrTooManyRequests

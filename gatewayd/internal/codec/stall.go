@@ -74,8 +74,12 @@ func (a *account) countStall() bool {
 	if a.closed || a.conn == nil {
 		return false
 	}
-	if written := a.conn.Written.Load(); written != a.written || !a.waitsForClient() {
-		a.written, a.stalledTicks = written, 0
+	if !a.waitsForClient() {
+		a.stalledTicks = 0
+		return false
+	}
+	if delivered := a.conn.Delivered(); delivered != a.delivered {
+		a.delivered, a.stalledTicks = delivered, 0
 		return false
 	}
 	a.stalledTicks++
@@ -85,13 +89,5 @@ func (a *account) countStall() bool {
 // waitsForClient reports whether the connection has responses that only the client can be delaying. The gateway does
 // not read the flow-control messages of a paused connection.
 func (a *account) waitsForClient() bool { return a.sending > 0 && !a.conn.Paused() }
-
-// writtenBytes returns the bytes that the connection has accepted, or 0 for the loopback connection.
-func (a *account) writtenBytes() int64 {
-	if a.conn == nil {
-		return 0
-	}
-	return a.conn.Written.Load()
-}
 
 func (a *account) held() int64 { return a.small.bytes + a.large.bytes }

@@ -60,7 +60,7 @@ type account struct {
 	sending      int   // responses that wait for the client
 	sent         int   // responses that the client has taken or canceled
 	refusing     bool  // a call was refused, and the client has taken no response since
-	written      int64 // conn.Written at the last tick
+	delivered    int64 // conn.Delivered at the last tick with unread responses
 	stalledTicks int
 }
 

@@ -39,6 +39,15 @@ func ConnOf(ctx context.Context) *Conn {
 // Address returns the client's address.
 func (c *Conn) Address() string { return c.address }
 
+// Delivered estimates the bytes that have reached the client, and is 0 for a nil Conn. Written alone hides the progress
+// of a slow client, because the kernel accepts more only after it has sent a third of a queue of several MiB.
+func (c *Conn) Delivered() int64 {
+	if c == nil {
+		return 0
+	}
+	return c.Written.Load() - queuedBytes(c.conn)
+}
+
 // Close closes the connection, which ends all of its calls.
 func (c *Conn) Close() {
 	_ = c.conn.Close() // the connection may be closed already

@@ -1,0 +1,8 @@
+//go:build !linux
+
+package listener
+
+import "net"
+
+// queuedBytes returns 0, because only Linux is asked for the size of a send queue.
+func queuedBytes(net.Conn) int64 { return 0 }
