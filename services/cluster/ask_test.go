@@ -121,7 +121,7 @@ func TestPenaltyReordersGrowsAndEnds(t *testing.T) {
 			d.Penalties().Add(Stored, 2)
 			wantOrder(Stored, 3, 1, 2)
 			wantOrder(Leased, 2, 3, 1)
-			time.Sleep(1)
+			time.Sleep(time.Nanosecond)
 			wantOrder(Stored, 2, 3, 1)
 		}
 		time.Sleep(penaltyMax + 1)

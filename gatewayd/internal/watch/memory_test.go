@@ -2,6 +2,7 @@ package watch
 
 import (
 	"context"
+	"errors"
 	"runtime"
 	"testing"
 
@@ -97,7 +98,7 @@ func TestOutboxEndWakesBothSides(t *testing.T) {
 	if <-room {
 		t.Fatal("there is room in an outbox that has ended")
 	}
-	if _, err := o.take(nil); err != context.Canceled {
+	if _, err := o.take(nil); !errors.Is(err, context.Canceled) {
 		t.Fatalf("ended with %v", err)
 	}
 }
