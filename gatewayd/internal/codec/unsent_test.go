@@ -102,6 +102,12 @@ func TestBacklogIsNotRefusedWhileTheClientReads(t *testing.T) {
 	})
 }
 
+func (u *Unsent) counts() (bytes int64, conns int) {
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	return u.total, len(u.accounts)
+}
+
 func TestFrozenConnectionsBlockNobodyAndAreBounded(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		u := newUnsent()
@@ -119,13 +125,13 @@ func TestFrozenConnectionsBlockNobodyAndAreBounded(t *testing.T) {
 				t.Errorf("a large response has waited %v beside %d frozen connections", time.Since(began), n)
 			}
 			synctest.Wait()
-			if open := len(u.accounts) - 1; open > 3+stallTicks/overdraftTicks+1 {
-				t.Fatalf("%d frozen connections are open", open)
+			if _, conns := u.counts(); conns-1 > 3+stallTicks/overdraftTicks+1 {
+				t.Fatalf("%d frozen connections are open", conns-1)
 			}
 		}
 		time.Sleep(time.Minute)
-		if u.total > limit || isClosed(healthy) || !isClosed(frozen[0]) {
-			t.Errorf("%d bytes are held; want at most the limit, and only frozen connections closed", u.total)
+		if total, _ := u.counts(); total > limit || isClosed(healthy) || !isClosed(frozen[0]) {
+			t.Errorf("%d bytes are held; want at most the limit, and only frozen connections closed", total)
 		}
 	})
 }
