@@ -151,7 +151,7 @@ func (r *Reader) Read(ctx context.Context, read *storepb.ReadRequest, floor Floo
 	if first != nil { // most reads end here, without a goroutine or a timer of their own
 		result, err = first.wait(ctx, first.overdue)
 	}
-	if result.ReadResult == nil && cluster.Failed(err) && ctx.Err() == nil {
+	if cluster.Failed(err) { // also after the end of ctx, because failOver withdraws an overdue read
 		if !errors.Is(err, errOverdue) {
 			first = nil
 		}

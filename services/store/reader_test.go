@@ -287,6 +287,15 @@ func TestWithdrawnReadLeavesNothingBehind(t *testing.T) {
 	}
 }
 
+func TestReadWithoutAStoreReturnsTheErrorOfItsContext(t *testing.T) {
+	ctx, cancel := context.WithCancel(t.Context())
+	cancel()
+	r := store.NewReader(store.ReaderConfig{}, cluster.New(cluster.Config{}), nil)
+	if _, err := r.Read(ctx, ask("x"), store.Floor{}); !errors.Is(err, context.Canceled) {
+		t.Errorf("got %v", err)
+	}
+}
+
 func TestReadEndsWithRun(t *testing.T) {
 	e := newEchoes(t, store.ReaderConfig{Prefer: 1, SlowAfter: time.Hour})
 	e.stores[1].silent.Store(true)
