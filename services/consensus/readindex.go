@@ -27,7 +27,7 @@ const askPause = 10 * time.Millisecond
 // local member if the Directory has one, because the leader can answer a voter without a round of heartbeats.
 // Otherwise, and while that member has a penalty, it asks the leader, or another member if the leader is unreachable.
 //
-// One request is in flight at a time, and its response serves every read that arrived before it was sent.
+// Normally one request is in flight at a time, and its response serves every read that arrived before it was sent.
 // Reads that arrive meanwhile share the next request. A request is sent again when the leader changes, and the reads
 // that arrived meanwhile then join it. A request that is overdue is also sent again, and the first response wins.
 type ReadIndexer struct {
@@ -143,7 +143,8 @@ func (r *ReadIndexer) waiters() int {
 	return r.mu.next.waiters
 }
 
-// answer sends requests until the waiting rounds have a response, all their waiters have left, or ctx ends.
+// answer sends requests until the waiting rounds have a response or ctx ends. After a failed request, it also
+// returns if all their waiters have left.
 func (r *ReadIndexer) answer(ctx context.Context) {
 	var rounds []*round
 	for retry := false; ctx.Err() == nil; retry = true {
