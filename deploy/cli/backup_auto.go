@@ -1,0 +1,196 @@
+package cli
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"log/slog"
+	"os"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/spf13/pflag"
+
+	"github.com/quartet-kv/quartet/consensusd"
+	"github.com/quartet-kv/quartet/deploy/allinone"
+	"github.com/quartet-kv/quartet/deploy/bar"
+	"github.com/quartet-kv/quartet/deploy/etcdflags"
+	"github.com/quartet-kv/quartet/deploy/internal/backup"
+	"github.com/quartet-kv/quartet/deploy/internal/objects"
+	"github.com/quartet-kv/quartet/services/clock"
+	"github.com/quartet-kv/quartet/stored"
+)
+
+const (
+	// restorePauseMin and restorePauseMax bound the pause after a failed restore, which doubles each time.
+	restorePauseMin = 10 * time.Second
+	restorePauseMax = 30 * time.Minute
+	// shortRestoreMax is how long a check of the backup waits for a restore in progress.
+	shortRestoreMax = 2 * time.Second
+)
+
+// restoreSource is the location of --restore-from.
+type restoreSource struct{ store objects.Store }
+
+func openRestoreSource(url string) (consensusd.Backup, error) {
+	store, err := openBackup("--restore-from", url)
+	return restoreSource{store}, err
+}
+
+// Exists implements consensusd.Backup.
+func (s restoreSource) Exists(ctx context.Context) (bool, error) {
+	exists, err := backup.Exists(ctx, s.store)
+	if errors.Is(err, objects.ErrNoDirectory) {
+		err = fmt.Errorf("%w; mount the directory of --restore-from, or create it for a new cluster", err)
+	}
+	return exists, err
+}
+
+// autoRestore runs a member with --restore-from. A restore opens the member three times:
+//
+//  1. The empty member ends with consensusd.ErrRestore.
+//  2. The empty member waits while the backup is restored into a staging directory. It therefore serves probes and
+//     metrics, and can still join a peer that returns with data. Otherwise it ends with ErrRestore again.
+//  3. The member starts on the restored data.
+type autoRestore struct {
+	source     restoreSource
+	config     etcdflags.Config
+	engine     string
+	identities backup.Identities
+}
+
+// newAutoRestore validates --restore-from and --restore-identity-file. It returns nil if url is empty.
+func newAutoRestore(url, identityFile string, c etcdflags.Config, own allinone.Options) (*autoRestore, error) {
+	switch {
+	case url == "":
+		return nil, nil
+	case !own.SelfHeal:
+		return nil, errors.New("--restore-from requires --self-heal")
+	case own.Engine != stored.EngineBadger && own.Engine != stored.EnginePebble:
+		return nil, errors.New("--restore-from requires --engine=badger or --engine=pebble")
+	}
+	store, err := openBackup("--restore-from", url)
+	identities, identitiesErr := loadIdentities("--restore-identity-file", identityFile)
+	return &autoRestore{source: restoreSource{store}, config: c, engine: own.Engine, identities: identities}, errors.Join(err, identitiesErr)
+}
+
+// run runs the member until it fails or ctx ends. It calls ready whenever the member begins to serve clients.
+func (r *autoRestore) run(ctx context.Context, log *slog.Logger, own allinone.Options, ready func()) error {
+	for stage := false; ; {
+		staged, err := r.runOnce(ctx, log, own, stage, ready)
+		if !errors.Is(err, consensusd.ErrRestore) {
+			return err
+		}
+		if staged {
+			if err := allinone.CommitRestore(r.config.DataDir); err != nil {
+				return fmt.Errorf("commit the restored data: %w", err)
+			}
+			log.Warn("this member starts a new cluster from the backup; the other members will join it")
+		}
+		stage = !staged
+	}
+}
+
+// runOnce opens and runs the member. If stage is set, it also fills the staging directory, and reports whether
+// that directory is complete.
+func (r *autoRestore) runOnce(ctx context.Context, log *slog.Logger, own allinone.Options, stage bool, ready func()) (staged bool, err error) {
+	progress := &restoreProgress{ended: make(chan struct{})}
+	if own.Backup = r.source; stage {
+		own.Backup = progress
+	}
+	member, err := allinone.OpenMember(ctx, r.config, own, log)
+	if err != nil {
+		return false, err
+	}
+	stageCtx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	var staging sync.WaitGroup
+	if stage {
+		staging.Go(func() { staged = r.stageWithRetries(stageCtx, log, progress) })
+	}
+	err = runOpenMember(ctx, member, func() {
+		ready()
+		cancel()
+		staging.Wait()
+		staged = false // the member has a live history
+		if err := os.RemoveAll(allinone.RestoreDir(r.config.DataDir)); err != nil {
+			log.Warn("removing an unused restore failed; the next start tries again", "err", err)
+		}
+	})
+	cancel()
+	staging.Wait()
+	return staged, err
+}
+
+// stageWithRetries returns true when the staging directory is complete, or false when ctx ends.
+func (r *autoRestore) stageWithRetries(ctx context.Context, log *slog.Logger, progress *restoreProgress) bool {
+	defer close(progress.ended)
+	for pause := restorePauseMin; ; pause = min(2*pause, restorePauseMax) {
+		log.Warn("all members are empty; restoring the backup")
+		progress.failure.Store(nil)
+		err := r.stage(ctx, log)
+		if err == nil || ctx.Err() != nil {
+			return err == nil
+		}
+		progress.failure.Store(&err)
+		log.Error("restoring the backup failed; retrying after a pause", "pause", pause, "err", err)
+		if clock.Sleep(ctx, pause) != nil {
+			return false
+		}
+	}
+}
+
+// stage restores the newest revision into the staging directory, as a cluster of this member alone.
+func (r *autoRestore) stage(ctx context.Context, log *slog.Logger) error {
+	var o backupRestoreOptions
+	o.addFlags(new(pflag.FlagSet)) // sets the defaults of "backup restore"
+	o.store.Engine, o.name, o.token, o.peerURLs = r.engine, r.config.Name, r.config.Token, strings.Join(r.config.AdvertisePeer, ",")
+	seed, err := o.seed()
+	if err != nil {
+		return err
+	}
+	seed.AutoRestored = true
+	dir := allinone.RestoreDir(r.config.DataDir)
+	if err := errors.Join(os.RemoveAll(dir), os.Mkdir(dir, 0o700)); err != nil {
+		return err
+	}
+	plan, err := backup.NewPlan(ctx, r.source.store, backup.Point{})
+	if err != nil {
+		return err
+	}
+	plan.Identities = r.identities
+	result, err := o.writeMembers(ctx, plan, []string{dir}, seed, bar.New(io.Discard))
+	if errors.Is(err, backup.ErrEncrypted) {
+		return fmt.Errorf("%w; give its private key with --restore-identity-file", err)
+	} else if err != nil {
+		return err
+	}
+	for _, warning := range append(plan.Warnings, result.Warnings...) {
+		log.Warn("the backup has a problem that did not prevent the restore", "err", warning)
+	}
+	log.Info("restored the backup", "chain", result.Chain, "revision", result.Revision, "as_of", backup.FormatTime(result.Time))
+	return nil
+}
+
+// restoreProgress is a consensusd.Backup that keeps the member waiting until the staging has ended.
+type restoreProgress struct {
+	ended   chan struct{}
+	failure atomic.Pointer[error] // nil during an attempt
+}
+
+// Exists implements consensusd.Backup.
+func (p *restoreProgress) Exists(ctx context.Context) (bool, error) {
+	select {
+	case <-p.ended:
+		return true, nil
+	case <-ctx.Done():
+	case <-time.After(shortRestoreMax):
+	}
+	if err := p.failure.Load(); err != nil {
+		return false, fmt.Errorf("restoring the backup failed and will be retried: %w", *err)
+	}
+	return false, errors.New("this member is restoring the backup")
+}

@@ -1,0 +1,68 @@
+package cli
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"os"
+	"path/filepath"
+
+	"github.com/quartet-kv/quartet/consensusd"
+	"github.com/quartet-kv/quartet/deploy/internal/backup"
+)
+
+// identifyMember returns what distinguishes this restore from those of the cluster's other members, or "" if this
+// restore creates the whole cluster.
+func (o *backupRestoreOptions) identifyMember(seed *consensusd.Seed) string {
+	switch {
+	case o.members > 0 || o.output != "" || seed != nil && len(seed.Members) == 1:
+		return ""
+	case seed != nil:
+		return o.name
+	}
+	host, _ := os.Hostname() // either part suffices if the other is unknown
+	dir, _ := filepath.Abs(o.dir)
+	return host + ":" + dir
+}
+
+// settleBump sets the bump for the restored state, or checks the bump that the user gave. It returns warnings.
+// Later calls do nothing, so all directories of one command get the same bump.
+func (o *backupRestoreOptions) settleBump(ctx context.Context, plan *backup.Plan, r backup.Restored) (warnings []error) {
+	if o.bumpSettled || o.bumpGiven && o.store.Bump == 0 {
+		return nil
+	}
+	o.bumpSettled = true
+	b, err := plan.ChooseBump(ctx, r, o.member)
+	if err != nil {
+		warnings = append(warnings, fmt.Errorf("%w; the revision may not exceed those of earlier restores", err))
+	}
+	switch {
+	case o.bumpGiven:
+		if r.Revision+o.store.Bump <= b.Highest && (!b.Shared || b.Amount != o.store.Bump) {
+			warnings = append(warnings, fmt.Errorf("another history or restore reached revision %d, so its watchers can miss changes with this --bump-revision", b.Highest))
+		}
+	case o.output != "":
+		if o.advisedBump = b.Amount; b.Amount > backup.BumpStep {
+			warnings = append(warnings, fmt.Errorf("another history or restore reached revision %d; restore the snapshot with --bump-revision=%d", b.Highest, b.Amount))
+		}
+	default:
+		if o.store.Bump = b.Amount; b.Shared {
+			warnings = append(warnings, fmt.Errorf("the last restore was of the same state, so this member gets the same revision and can join that cluster; "+
+				"to replace that cluster, restore with --bump-revision=%d", b.Amount+backup.BumpStep))
+		}
+	}
+	return warnings
+}
+
+// recordBump notes the bumped revision in the backup. A read-only backup stays restorable, so a failure is a warning.
+func (o *backupRestoreOptions) recordBump(ctx context.Context, plan *backup.Plan, r *backup.Restored) {
+	bump := cmp.Or(o.store.Bump, o.advisedBump)
+	if bump == 0 {
+		return
+	}
+	if err := plan.RecordBump(ctx, *r, o.member, bump); err != nil {
+		r.Warnings = append(r.Warnings, fmt.Errorf("recording the restore in the backup failed: %w; "+
+			"if you replace the restored cluster with another restore, choose a --bump-revision that leads above revision %d",
+			err, r.Revision+bump+backup.BumpStep))
+	}
+}

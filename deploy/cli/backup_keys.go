@@ -1,0 +1,77 @@
+package cli
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"strings"
+
+	"filippo.io/age"
+
+	"github.com/quartet-kv/quartet/deploy/internal/backup"
+)
+
+const (
+	keyFileBytesMax   = 1 << 20
+	privateKeyPrefix  = "AGE-SECRET-KEY-"
+	identityFileUsage = "file with the age private keys that decrypt the backup"
+)
+
+// readKeyFile returns the text of a key file without a byte order mark and without spaces around its lines.
+func readKeyFile(path string) (string, error) {
+	if strings.Contains(strings.ToUpper(path), privateKeyPrefix) {
+		return "", errors.New("the value is a private key, which must stay in its file")
+	}
+	f, err := os.Open(path)
+	if err != nil {
+		return "", err
+	}
+	defer f.Close()
+	data, err := io.ReadAll(io.LimitReader(f, keyFileBytesMax+1))
+	if len(data) > keyFileBytesMax {
+		return "", fmt.Errorf("%s is larger than %d bytes", path, keyFileBytesMax)
+	}
+	var text strings.Builder
+	for line := range bytes.Lines(bytes.TrimPrefix(data, []byte("\ufeff"))) {
+		fmt.Fprintf(&text, "%s\n", bytes.TrimSpace(line))
+	}
+	return text.String(), err
+}
+
+// loadRecipients parses the values of --encrypt-to. Each is a public key or a file of public keys.
+func loadRecipients(values []string) (backup.Recipients, error) {
+	var all []age.Recipient
+	for _, value := range values {
+		keys, err := age.ParseRecipients(strings.NewReader(value))
+		if err != nil {
+			text, err := readKeyFile(value)
+			if err != nil {
+				return backup.Recipients{}, fmt.Errorf("give an age public key (age1...) or a file of such keys: %w", err)
+			}
+			// The parser's error quotes the line, which may be a private key.
+			if keys, err = age.ParseRecipients(strings.NewReader(text)); err != nil {
+				return backup.Recipients{}, fmt.Errorf(`%s must hold one age public key per line; "age-keygen -y" prints the public key of a private key`, value)
+			}
+		}
+		all = append(all, keys...)
+	}
+	return backup.NewRecipients(all)
+}
+
+// loadIdentities reads the private keys in the file that a flag names. An empty path gives none.
+func loadIdentities(flag, path string) (backup.Identities, error) {
+	if path == "" {
+		return nil, nil
+	}
+	text, err := readKeyFile(path)
+	if err != nil {
+		return nil, fmt.Errorf("%s: %w", flag, err)
+	}
+	identities, err := age.ParseIdentities(strings.NewReader(text))
+	if err != nil { // the parser's error can quote a key
+		return nil, fmt.Errorf("%s: %s must hold one age private key (%s...) per line, without a passphrase", flag, path, privateKeyPrefix)
+	}
+	return identities, nil
+}

@@ -1,0 +1,133 @@
+package cli
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"os"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/spf13/pflag"
+	"go.uber.org/zap"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	"go.etcd.io/etcd/client/pkg/v3/transport"
+	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"github.com/quartet-kv/quartet/services/trust"
+)
+
+// askMax bounds one call to the cluster.
+const askMax = 10 * time.Second
+
+// clientFlags are how a tool reaches a cluster. They are named as etcdctl's.
+type clientFlags struct {
+	endpoints []string
+	tls       transport.TLSInfo
+	user      string
+	fs        *pflag.FlagSet
+}
+
+// clientVariables stand in for flags that are not given, and keep a password out of the
+// list of processes.
+var clientVariables = map[string]string{
+	"endpoints": "QUARTET_ENDPOINTS", "cacert": "QUARTET_CACERT", "cert": "QUARTET_CERT", "key": "QUARTET_KEY", "user": "QUARTET_USER",
+}
+
+func addClientFlags(fs *pflag.FlagSet) *clientFlags {
+	f := &clientFlags{}
+	fs.StringSliceVar(&f.endpoints, "endpoints", []string{"127.0.0.1:2379"}, "comma-separated client addresses of the cluster")
+	fs.StringVar(&f.tls.TrustedCAFile, "cacert", "", "CA certificates that the server's certificate is verified against")
+	fs.StringVar(&f.tls.CertFile, "cert", "", "client certificate for TLS")
+	fs.StringVar(&f.tls.KeyFile, "key", "", "private key of --cert")
+	fs.StringVar(&f.user, "user", "", "user to authenticate as, in the form name:password")
+	f.fs = fs
+	for name, variable := range clientVariables {
+		fs.Lookup(name).Usage += " ($" + variable + ")"
+	}
+	return f
+}
+
+// config is for a client that connects when it is first used.
+func (f *clientFlags) config() (clientv3.Config, error) {
+	for name, variable := range clientVariables {
+		if value := os.Getenv(variable); value != "" && !f.fs.Changed(name) {
+			if err := f.fs.Set(name, value); err != nil {
+				return clientv3.Config{}, fmt.Errorf("%s: %w", variable, err)
+			}
+		}
+	}
+	c := clientv3.Config{Endpoints: f.endpoints, DialTimeout: askMax, Logger: zap.NewNop()}
+	if len(f.endpoints) == 0 {
+		return c, errors.New("--endpoints is empty: specify at least one client address")
+	}
+	if (f.tls.CertFile == "") != (f.tls.KeyFile == "") {
+		return c, fmt.Errorf("--cert=%s and --key=%s: set both flags or neither", f.tls.CertFile, f.tls.KeyFile)
+	}
+	if f.tls.TrustedCAFile != "" || f.tls.CertFile != "" || strings.HasPrefix(f.endpoints[0], "https://") {
+		t, err := f.tls.ClientConfig()
+		if err != nil {
+			return c, fmt.Errorf("--cacert=%s --cert=%s --key=%s: %w", f.tls.TrustedCAFile, f.tls.CertFile, f.tls.KeyFile, err)
+		}
+		c.TLS = t
+	}
+	if f.user != "" {
+		name, password, ok := strings.Cut(f.user, ":")
+		if !ok {
+			return c, fmt.Errorf("--user=%s: use the form name:password", f.user)
+		}
+		c.Username, c.Password = name, password
+	}
+	return c, nil
+}
+
+// reloadCAs makes the clients of c read --cacert for each connection. The option overrides the scheme of every
+// endpoint, so a list with a plaintext endpoint keeps the CAs of the start. So does a pipe, which can be read only once.
+func (f *clientFlags) reloadCAs(c *clientv3.Config, log *slog.Logger) {
+	if file, err := os.Stat(f.tls.TrustedCAFile); err == nil && !file.Mode().IsRegular() {
+		return
+	}
+	plaintext := func(endpoint string) bool { return strings.HasPrefix(strings.ToLower(endpoint), "http://") }
+	if cas := trust.NewCAs(f.tls.TrustedCAFile, log); cas != nil && !slices.ContainsFunc(c.Endpoints, plaintext) {
+		c.DialOptions = append(c.DialOptions, grpc.WithTransportCredentials(cas.ClientCredentials(c.TLS)))
+	}
+}
+
+// connect returns a client, which the caller must close. It fails with the reasons if only members that wait for
+// a Raft log are running.
+func (f *clientFlags) connect() (*clientv3.Client, error) {
+	c, err := f.config()
+	if err != nil {
+		return nil, err
+	}
+	if err := checkWaiting(c); err != nil {
+		return nil, err
+	}
+	client, err := clientv3.New(c)
+	if err != nil {
+		return nil, fmt.Errorf("connect to %s: %w", strings.Join(f.endpoints, ","), withRemedy(err))
+	}
+	return client, nil
+}
+
+// errCutOff is the response of a gateway without a quorum. Its text makes clientv3 try another endpoint.
+var errCutOff = status.Error(codes.Unavailable, "there is no connection available")
+
+// withRemedy adds the next step to the error of a call, if the cause is known.
+func withRemedy(err error) error {
+	switch known := rpctypes.Error(err); {
+	case errors.Is(known, rpctypes.ErrUserEmpty), errors.Is(known, rpctypes.ErrPermissionDenied), errors.Is(known, rpctypes.ErrAuthFailed):
+		return fmt.Errorf("%w: authenticate as a user with the root role, with --user or with --cert and --key", known)
+	case errors.Is(err, errCutOff):
+		return fmt.Errorf("the gateway cannot reach a quorum: %w: start the members that are down, or check the network between them", err)
+	case errors.Is(err, context.DeadlineExceeded), status.Code(err) == codes.DeadlineExceeded, status.Code(err) == codes.Unavailable:
+		return fmt.Errorf("%w: check --endpoints, and with TLS --cacert, --cert and --key; run quartet doctor for details", err)
+	}
+	return err
+}

@@ -1,0 +1,41 @@
+package cli
+
+import (
+	"fmt"
+
+	"github.com/spf13/cobra"
+
+	"github.com/quartet-kv/quartet/consensusd"
+	"github.com/quartet-kv/quartet/deploy/bench"
+	"github.com/quartet-kv/quartet/gatewayd"
+	"github.com/quartet-kv/quartet/leased"
+	"github.com/quartet-kv/quartet/stored"
+)
+
+// etcdVersion is the etcd whose API Quartet speaks.
+const etcdVersion = gatewayd.Version
+
+// addCommands adds all commands to root, in the groups that its help shows.
+func addCommands(root *cobra.Command) {
+	group := func(id, title string, commands ...*cobra.Command) {
+		root.AddGroup(&cobra.Group{ID: id, Title: title})
+		for _, cmd := range commands {
+			cmd.GroupID = id
+			root.AddCommand(cmd)
+		}
+	}
+	group("cluster", "Cluster Commands:", upCommand(), memberCommand(), migrateCommand())
+	group("daemon", "Separate Daemon Commands:", consensusd.CommandWithBackup(openRestoreSource), stored.Command(), leased.Command(), gatewayd.Command(), natsCommand())
+	group("diagnosis", "Diagnostic Commands:", statusCommand(), topCommand(), usageCommand(), doctorCommand(), healthCommand(), bench.Command())
+	group("data", "Backup and Repair Commands:", snapshotCommand(), backupCommand(), storeCommand(), logCommand())
+	root.AddCommand(certsCommand(), manCommand(), versionCommand())
+}
+
+func versionCommand() *cobra.Command {
+	return &cobra.Command{
+		Use:   "version",
+		Short: "Print the release, and the version of the etcd API",
+		Args:  cobra.NoArgs,
+		Run:   func(cmd *cobra.Command, _ []string) { fmt.Fprint(cmd.OutOrStdout(), versionText()) },
+	}
+}

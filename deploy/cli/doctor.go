@@ -1,0 +1,113 @@
+package cli
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"io"
+	"text/tabwriter"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/quartet-kv/quartet/deploy/bar"
+)
+
+// finding is what one check of the doctor came to.
+type finding struct {
+	Check  string `json:"check"`
+	Wrong  bool   `json:"wrong"`
+	Result string `json:"result"`
+	// Remedy is what to do. With nothing wrong it is advice.
+	Remedy string `json:"remedy,omitempty"`
+}
+
+func (f finding) or(wrong bool, remedy string) finding {
+	if wrong {
+		f.Wrong, f.Remedy = true, remedy
+	}
+	return f
+}
+
+// doctorCommand looks for what commonly goes wrong around a cluster.
+func doctorCommand() *cobra.Command {
+	var flags *clientFlags
+	dir, format, heartbeat := ".", "table", 100*time.Millisecond
+	cmd := &cobra.Command{
+		Use:   "doctor",
+		Short: "Check this machine and the cluster for common problems",
+		Long: `Checks this machine: the fsync latency and free space of the disk that holds --data-dir, and the
+limit on open files. Then checks the cluster: the reachability, latency, clock and version of each
+endpoint, the health and placement of the members, and the alarms. Each problem comes with a remedy.
+
+Run it on every machine of the cluster, with the endpoints of all gateways. The exit status is 1 if
+any check fails.`,
+		Args: cobra.NoArgs, SilenceUsage: true, SilenceErrors: true,
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			if format != "table" && format != "json" {
+				return fmt.Errorf("--write-out=%s: use table or json", format)
+			}
+			b := bar.New(cmd.ErrOrStderr())
+			b.Report("measuring fsync latency", 0, 0)
+			findings := checkMachine(dir, heartbeat)
+			b.Report("checking the cluster", 0, 0)
+			findings = append(findings, checkCluster(cmd.Context(), flags)...)
+			b.Clear()
+			if err := writeFindings(cmd.OutOrStdout(), findings, format); err != nil {
+				return err
+			}
+			wrong := 0
+			for _, f := range findings {
+				if f.Wrong {
+					wrong++
+				}
+			}
+			if wrong > 0 {
+				return fmt.Errorf("%d of %d checks failed", wrong, len(findings))
+			}
+			return nil
+		},
+	}
+	flags = addClientFlags(cmd.Flags())
+	cmd.Flags().StringVar(&dir, "data-dir", dir, "writable directory on the disk that holds the member's data")
+	cmd.Flags().DurationVar(&heartbeat, "heartbeat-interval", heartbeat, "the cluster's heartbeat interval; fsync latency is checked against it")
+	cmd.Flags().StringVarP(&format, "write-out", "w", format, "output format: table or json")
+	return cmd
+}
+
+func checkCluster(ctx context.Context, flags *clientFlags) []finding {
+	config, err := flags.config()
+	if err != nil {
+		return []finding{{Check: "flags", Wrong: true, Result: err.Error(), Remedy: "correct the flags"}}
+	}
+	client, err := flags.connect()
+	if err != nil {
+		return []finding{{Check: "cluster", Wrong: true, Result: err.Error(), Remedy: "check --endpoints and --user"}}
+	}
+	defer client.Close()
+	all, answers := endpoints{client, config.TLS}.check(ctx)
+	if !answers {
+		return all
+	}
+	now, err := askStatus(ctx, client)
+	if err != nil {
+		return append(all, finding{Check: "members", Wrong: true, Result: err.Error(), Remedy: "if auth is enabled, authenticate as a user with the root role"})
+	}
+	return append(all, judgeCluster(now)...)
+}
+
+func writeFindings(to io.Writer, findings []finding, format string) error {
+	if format == "json" {
+		return json.NewEncoder(to).Encode(findings)
+	}
+	w := tabwriter.NewWriter(to, 0, 0, 2, ' ', 0)
+	fmt.Fprintln(w, "\tCHECK\tRESULT\tREMEDY")
+	for _, f := range findings {
+		mark := "ok"
+		if f.Wrong {
+			mark = "FAIL"
+		}
+		fmt.Fprintf(w, "%s\t%s\t%s\t%s\n", mark, f.Check, f.Result, f.Remedy)
+	}
+	return w.Flush()
+}

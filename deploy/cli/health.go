@@ -1,0 +1,84 @@
+package cli
+
+import (
+	"context"
+	"crypto/tls"
+	"errors"
+	"fmt"
+	"strings"
+	"time"
+
+	"github.com/nats-io/nats.go"
+	"github.com/spf13/cobra"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/credentials"
+	"google.golang.org/grpc/credentials/insecure"
+	healthpb "google.golang.org/grpc/health/grpc_health_v1"
+
+	"go.etcd.io/etcd/client/pkg/v3/transport"
+)
+
+// healthCommand is what a container's health check runs, in an image that has
+// nothing else.
+func healthCommand() *cobra.Command {
+	var files transport.TLSInfo
+	timeout := 3 * time.Second
+	cmd := &cobra.Command{
+		Use:   "health ADDRESS",
+		Short: "Check whether a daemon is serving",
+		Long: `Calls the gRPC health service (grpc.health.v1) of the daemon at ADDRESS, which has the form host:port.
+For an address of the form nats://host:port, it connects to that NATS server instead.
+The exit status is 0 if the server is serving, and 1 otherwise.`,
+		Args:          cobra.ExactArgs(1),
+		SilenceUsage:  true,
+		SilenceErrors: true,
+		RunE: func(cmd *cobra.Command, args []string) error {
+			ctx, cancel := context.WithTimeout(cmd.Context(), timeout)
+			defer cancel()
+			var secure *tls.Config
+			if !files.Empty() {
+				var err error
+				if secure, err = files.ClientConfig(); err != nil {
+					return fmt.Errorf("--tls-cert=%s: %w", files.CertFile, err)
+				}
+			}
+			if strings.HasPrefix(args[0], "nats://") {
+				return checkNATS(args[0], secure, timeout)
+			}
+			return checkHealth(ctx, args[0], secure)
+		},
+	}
+	cmd.Flags().DurationVar(&timeout, "timeout", timeout, "maximum time to wait for a response")
+	cmd.Flags().StringVar(&files.CertFile, "tls-cert", "", "client certificate; empty disables TLS")
+	cmd.Flags().StringVar(&files.KeyFile, "tls-key", "", "private key of --tls-cert")
+	cmd.Flags().StringVar(&files.TrustedCAFile, "tls-ca", "", "CA certificates that the daemon's certificate is verified against")
+	return cmd
+}
+
+func checkNATS(url string, secure *tls.Config, timeout time.Duration) error {
+	conn, err := nats.Options{Url: url, Secure: secure != nil, TLSConfig: secure, Timeout: timeout}.Connect()
+	if err == nil {
+		conn.Close()
+	}
+	return err
+}
+
+func checkHealth(ctx context.Context, addr string, secure *tls.Config) error {
+	creds := insecure.NewCredentials()
+	if secure != nil {
+		creds = credentials.NewTLS(secure)
+	}
+	conn, err := grpc.NewClient(addr, grpc.WithTransportCredentials(creds))
+	if err != nil {
+		return err
+	}
+	defer conn.Close()
+	resp, err := healthpb.NewHealthClient(conn).Check(ctx, &healthpb.HealthCheckRequest{})
+	if err != nil {
+		return err
+	}
+	if resp.Status != healthpb.HealthCheckResponse_SERVING {
+		return errors.New("the daemon reports the status " + resp.Status.String())
+	}
+	return nil
+}

@@ -1,0 +1,127 @@
+// Package cli is the command line of the quartet program. "up" runs a complete cluster on one machine, and
+// "member" runs one member in place of etcd. Further commands run a single daemon, inspect a running cluster,
+// or work on the files of a stopped member.
+//
+// A program that registers a storage engine and then calls Main is a complete quartet with that engine.
+//
+// The tests of this package generate the pages flags.md and compatibility.md of deploy/docs/reference.
+package cli
+
+import (
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"runtime"
+	"slices"
+
+	"github.com/spf13/cobra"
+
+	"github.com/quartet-kv/quartet/deploy/etcdflags"
+	"github.com/quartet-kv/quartet/services/daemon"
+	"github.com/quartet-kv/quartet/services/errs"
+	"github.com/quartet-kv/quartet/services/keytext"
+	"github.com/quartet-kv/quartet/services/version"
+)
+
+// Main runs the command that os.Args names, and exits the process with the command's status.
+func Main() {
+	// The image's entry point is this program, so a container's command "etcd ..." arrives as arguments.
+	if len(os.Args) > 1 && isEtcd(os.Args[1]) {
+		os.Args = os.Args[1:]
+	}
+	root := command()
+	args := arguments(root, os.Args)
+	root.SetArgs(args)
+	cmd, err := root.ExecuteC()
+	if _, logged := errors.AsType[daemon.LoggedError](err); err != nil && !logged {
+		fmt.Fprintf(os.Stderr, "%s: %s\n", root.Name(), keytext.HidePasswords(withHint(cmd, args, err).Error()))
+	}
+	os.Exit(exitCode(cmd, err))
+}
+
+func isEtcd(program string) bool { return filepath.Base(program) == "etcd" }
+
+// arguments returns the arguments for root, given the program's name and its arguments. Under the
+// name etcd, the program is "quartet member". That command takes its flags in etcd's syntax.
+func arguments(root *cobra.Command, argv []string) []string {
+	args := argv[1:]
+	if isEtcd(argv[0]) {
+		args = slices.Concat([]string{"member"}, args)
+	}
+	if len(args) == 0 || args[0] != "member" {
+		return args
+	}
+	member, _, _ := root.Find(args[:1]) // the command exists
+	normalized := slices.Concat(args[:1], etcdflags.NormalizeArgs(member.Flags(), args[1:]))
+	if cmd, _, _ := root.Find(normalized); cmd != member {
+		return args // a subcommand, such as "member add"
+	}
+	return normalized
+}
+
+// exitCode returns the exit status for the result of a command. "quartet member" follows etcd: 2 for
+// a command line that cannot be parsed, and 0 for a removed member, which a supervisor must not
+// restart. After SIGTERM the status is 0, as in release 0.1.0; etcd instead dies from the signal
+// unless it is process 1.
+func exitCode(cmd *cobra.Command, err error) int {
+	var usage *etcdflags.UsageError
+	switch member := cmd.CommandPath() == "quartet member"; {
+	case err == nil, member && errors.Is(err, errs.ErrMemberRemoved):
+		return 0
+	case member && errors.As(err, &usage):
+		return 2
+	}
+	return 1
+}
+
+func command() *cobra.Command {
+	root := &cobra.Command{
+		Use:   "quartet",
+		Short: "A strongly consistent key-value cluster that serves the etcd v3 API",
+		Long: `Quartet is a strongly consistent key-value cluster that serves the etcd v3 API.
+
+To try it, run "quartet up" and connect with etcdctl or any other etcd client.
+To replace an etcd member, run "quartet member" with etcd's flags.`,
+		SilenceUsage:  true,
+		SilenceErrors: true,
+		Version:       versionText(),
+	}
+	root.SetVersionTemplate("{{.Version}}")
+	addCommands(root)
+	addExamples(root)
+	root.InitDefaultCompletionCmd()
+	root.InitDefaultHelpCmd()
+	for _, cmd := range root.Commands() { // cobra checks the root's own subcommands
+		rejectUnknownSubcommands(cmd)
+	}
+	return root
+}
+
+// rejectUnknownSubcommands makes cmd and all commands below it fail for an unknown subcommand.
+// By default cobra prints the help and succeeds.
+func rejectUnknownSubcommands(cmd *cobra.Command) {
+	switch {
+	case !cmd.Runnable():
+		cmd.Args = cobra.NoArgs
+		cmd.RunE = func(cmd *cobra.Command, _ []string) error { return cmd.Help() }
+	case cmd.Name() == "help":
+		cmd.Args = func(cmd *cobra.Command, args []string) error {
+			topic, rest, err := cmd.Root().Find(args)
+			if err != nil || !topic.HasSubCommands() {
+				return err
+			}
+			return cobra.NoArgs(topic, rest)
+		}
+	}
+	for _, sub := range cmd.Commands() {
+		rejectUnknownSubcommands(sub)
+	}
+}
+
+// versionText is what --version prints: etcd's line first, since scripts look
+// for it.
+func versionText() string {
+	return "etcd Version: " + etcdVersion + "\nQuartet Version: " + version.Release + "\nGo Version: " + runtime.Version() +
+		"\nGo OS/Arch: " + runtime.GOOS + "/" + runtime.GOARCH + "\n"
+}

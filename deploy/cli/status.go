@@ -1,0 +1,172 @@
+package cli
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"io"
+	"slices"
+	"strings"
+	"text/tabwriter"
+	"time"
+
+	"github.com/dustin/go-humanize"
+	"github.com/dustin/go-humanize/english"
+	"github.com/spf13/cobra"
+	"google.golang.org/protobuf/encoding/protojson"
+
+	"go.etcd.io/etcd/api/v3/etcdserverpb"
+	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"github.com/quartet-kv/quartet/proto/gatewaypb"
+)
+
+// statusEvery is between looks of `quartet status --watch`.
+const statusEvery = 2 * time.Second
+
+// clearScreen moves to the top of a terminal and clears what is below.
+const clearScreen = "\x1b[H\x1b[J"
+
+// statusCommand shows on one screen how a cluster is.
+func statusCommand() *cobra.Command {
+	var flags *clientFlags
+	format, watch := "table", false
+	cmd := &cobra.Command{
+		Use:   "status",
+		Short: "Show the members, leader, lag, storage, gateways and alarms of a cluster",
+		Long: `Queries every daemon of the cluster through one gateway. The STATE column shows a member's problem,
+or what a joining member is waiting for. If auth is enabled, the command requires the root role.`,
+		Args: cobra.NoArgs, SilenceUsage: true, SilenceErrors: true,
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			if format != "table" && format != "json" {
+				return fmt.Errorf("--write-out=%s: use table or json", format)
+			}
+			client, err := flags.connect()
+			if err != nil {
+				return err
+			}
+			defer client.Close()
+			for {
+				now, err := askStatus(cmd.Context(), client)
+				switch {
+				case err != nil && !watch:
+					return err
+				case watch && format == "table":
+					fmt.Fprint(cmd.OutOrStdout(), clearScreen)
+				}
+				if err != nil {
+					fmt.Fprintln(cmd.OutOrStdout(), err)
+				} else if err := writeStatus(cmd.OutOrStdout(), now, format); err != nil || !watch {
+					return err
+				}
+				select {
+				case <-time.After(statusEvery):
+				case <-cmd.Context().Done():
+					return nil
+				}
+			}
+		},
+	}
+	flags = addClientFlags(cmd.Flags())
+	cmd.Flags().StringVarP(&format, "write-out", "w", format, "output format: table or json")
+	cmd.Flags().BoolVar(&watch, "watch", false, "refresh the output every "+statusEvery.String()+" until interrupted")
+	return cmd
+}
+
+// askStatus returns the overview of the cluster. A gateway that has never reached a store cannot authenticate
+// the caller, and refuses the overview. The error then includes the problems that the member reports to anybody.
+func askStatus(ctx context.Context, client *clientv3.Client) (*gatewaypb.Cluster, error) {
+	ctx, cancel := context.WithTimeout(ctx, askMax)
+	defer cancel()
+	problems := make(chan []string, 1)
+	go func() {
+		member, _ := etcdserverpb.NewMaintenanceClient(client.ActiveConnection()).Status(ctx, &etcdserverpb.StatusRequest{})
+		problems <- member.GetErrors()
+	}()
+	now, err := gatewaypb.NewOverviewClient(client.ActiveConnection()).Get(ctx, &gatewaypb.GetRequest{})
+	if err == nil {
+		return now, nil
+	}
+	err = fmt.Errorf("get the cluster status from %s: %w", strings.Join(client.Endpoints(), ","), withRemedy(err))
+	if reported := <-problems; len(reported) > 0 {
+		err = fmt.Errorf("%w\nthe member reports: %s", err, strings.Join(reported, "; "))
+	}
+	return nil, err
+}
+
+func writeStatus(to io.Writer, c *gatewaypb.Cluster, format string) error {
+	if format == "json" {
+		encoded, err := protojson.MarshalOptions{EmitUnpopulated: true, UseProtoNames: true}.Marshal(c)
+		if err != nil {
+			return err
+		}
+		_, err = fmt.Fprintf(to, "%s\n", encoded)
+		return err
+	}
+	leases := english.Plural(int(c.Leases), "lease", "")
+	if !slices.ContainsFunc(c.Members, (*gatewaypb.Member).GetLessor) {
+		leases = "leases unknown (no primary lessor)"
+	}
+	fmt.Fprintf(to, "cluster %s, term %d, revision %d (compacted at %d), %s, %s\n\n",
+		c.Id, c.Term, c.Revision, c.CompactRevision, english.Plural(int(c.Keys), "key", ""), leases)
+	w := tabwriter.NewWriter(to, 0, 0, 2, ' ', 0)
+	fmt.Fprintln(w, "MEMBER\tRELEASE\tROLE\tCOMMIT\tBEHIND\tENGINE\tLIVE\tHISTORY\tDISK\tSCRUBBED\tREBUILDS\tSTATE")
+	byName := func(a, b *gatewaypb.Member) int { return cmp.Compare(a.Name, b.Name) }
+	for _, m := range slices.SortedStableFunc(slices.Values(c.Members), byName) {
+		fmt.Fprintln(w, memberRow(m))
+	}
+	fmt.Fprintln(w, "\nGATEWAY\tBOUND TO\tWATCHERS\tCONNS\tREQ/S\tEVENTS/S\tCLIENTS")
+	for _, g := range c.Gateways {
+		load := "-\t-\t-"
+		if l := g.Load; l != nil {
+			load = fmt.Sprintf("%d\t%s\t%s", l.Connections, formatRate(l.Requests), formatRate(l.Events))
+		}
+		fmt.Fprintf(w, "%s\t%s\t%d\t%s\t%s\n", g.Name, g.Member, g.Watchers, load, strings.Join(g.ClientUrls, " "))
+	}
+	for _, a := range c.Alarms {
+		fmt.Fprintf(w, "\nALARM %s\n", a)
+	}
+	for _, m := range c.Members {
+		if m.Warning != "" {
+			fmt.Fprintf(w, "\nWARNING %s %s\n", cmp.Or(m.Name, m.Id), m.Warning)
+		}
+		for _, r := range m.Repairs {
+			fmt.Fprintf(w, "\nREPAIR %s %s\n", cmp.Or(m.Name, m.Id), r)
+		}
+	}
+	if c.Advice != "" {
+		fmt.Fprintf(w, "\n%s\n", c.Advice)
+	}
+	return w.Flush()
+}
+
+// memberRow returns a member's cells. A dash stands for a figure of a daemon that has not responded.
+func memberRow(m *gatewaypb.Member) string {
+	state := cmp.Or(m.Trouble, m.Waits, "healthy")
+	if m.Trouble == "" && m.Waits == "" && m.Role == "learner" {
+		state = "ready to be promoted"
+	}
+	raft, store := fmt.Sprintf("%s\t%d", m.Role, m.Commit), "-\t-\t-\t-\t-\t-\t-"
+	if m.Role == "follower" && strings.TrimPrefix(m.Trouble, "consensusd is ") == "not responding" {
+		raft = "down\t-"
+	}
+	if m.Engine != "" {
+		store = fmt.Sprintf("%d\t%s\t%s\t%s\t%s\t%s\t%d", m.Behind, m.Engine,
+			size(m.LiveBytes), size(m.DataBytes-min(m.DataBytes, m.LiveBytes)), size(m.DiskBytes), scrubbed(m), m.IndexRebuilds)
+	}
+	return strings.Join([]string{cmp.Or(m.Name, m.Id), cmp.Or(m.Release, "-"), raft, store, state}, "\t")
+}
+
+// scrubbed returns the age of the last complete scrub as one word, so that scripts can split the columns.
+func scrubbed(m *gatewaypb.Member) string {
+	switch {
+	case m.Scrubbing:
+		return "running"
+	case m.Scrubbed == 0:
+		return "-"
+	default:
+		return max(0, time.Since(time.Unix(m.Scrubbed, 0))).Truncate(time.Second).String()
+	}
+}
+
+func size(bytes int64) string { return humanize.Bytes(uint64(max(bytes, 0))) }

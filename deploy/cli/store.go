@@ -1,0 +1,110 @@
+package cli
+
+import (
+	"fmt"
+	"log/slog"
+
+	"github.com/spf13/cobra"
+
+	"github.com/quartet-kv/quartet/deploy/bar"
+	"github.com/quartet-kv/quartet/services/daemon"
+	"github.com/quartet-kv/quartet/services/progress"
+	"github.com/quartet-kv/quartet/stored"
+)
+
+// storeCommand groups the tools for the data directory of a stopped store.
+func storeCommand() *cobra.Command {
+	cmd := &cobra.Command{Use: "store", Short: "Verify, repair, convert or save the data directory of a stopped store"}
+	cmd.AddCommand(storeVerify(), storeRebuild(), storeConvert(), storeSnapshot(), storeSalvage())
+	return cmd
+}
+
+func storeVerify() *cobra.Command {
+	var f storeFlags
+	cmd := &cobra.Command{
+		Use:   "verify",
+		Short: "Verify the segments, the index and every row of a store",
+		Args:  cobra.NoArgs,
+		RunE:  func(cmd *cobra.Command, _ []string) error { return f.run(cmd, "intact", stored.Verify) },
+	}
+	f.add(cmd, "engine")
+	return cmd
+}
+
+func storeRebuild() *cobra.Command {
+	var f storeFlags
+	cmd := &cobra.Command{
+		Use:   "rebuild",
+		Short: "Build a new index from the segments of a store",
+		Long: `Replaces the index of a stopped store with a new index, and then verifies the store. No data is lost,
+because the index is derived from the segments. A running store rebuilds a corrupt index automatically.`,
+		Args: cobra.NoArgs,
+		RunE: func(cmd *cobra.Command, _ []string) error { return f.run(cmd, "rebuilt", stored.Rebuild) },
+	}
+	f.add(cmd, "engine")
+	return cmd
+}
+
+func storeConvert() *cobra.Command {
+	var f storeFlags
+	var to string
+	convert := func(dir, from string, log *slog.Logger, report progress.Func) (stored.StoreInfo, error) {
+		return stored.Convert(dir, from, to, log, report)
+	}
+	cmd := &cobra.Command{
+		Use:   "convert",
+		Short: "Convert a store to another storage engine, in place",
+		Args:  cobra.NoArgs,
+		RunE:  func(cmd *cobra.Command, _ []string) error { return f.run(cmd, "converted", convert) },
+	}
+	f.add(cmd, "from")
+	cmd.Flags().StringVar(&to, "to", stored.EnginePebble, "storage engine to convert to: badger or pebble")
+	return cmd
+}
+
+func storeSnapshot() *cobra.Command {
+	var f storeFlags
+	cmd := &cobra.Command{
+		Use:   "snapshot FILE",
+		Short: "Save a snapshot of a stopped store to a file",
+		Long: `Saves a snapshot in etcd's format from a member that can no longer be started. The snapshot contains
+everything that the store had applied when it stopped. If the store was killed, the snapshot may lack
+the last few seconds of writes, which are only in the Raft log.`,
+		Args: cobra.ExactArgs(1),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			b := bar.New(cmd.ErrOrStderr())
+			info, err := stored.SaveSnapshot(f.dir, f.engine, args[0], daemon.NewLog("warn"), b.Report)
+			b.Clear()
+			if err == nil {
+				fmt.Fprintf(cmd.OutOrStdout(), "Snapshot saved at %s: %d keys at revision %d, index %d\n", args[0], info.Keys, info.Revision, info.Index)
+			}
+			return err
+		},
+	}
+	f.add(cmd, "engine")
+	return cmd
+}
+
+// storeFlags identifies the store that a tool works on.
+type storeFlags struct{ dir, engine string }
+
+func (f *storeFlags) add(cmd *cobra.Command, engineFlag string) {
+	cmd.Flags().StringVar(&f.dir, "data-dir", "", "data directory of the store, such as default.etcd/store (required)")
+	_ = cmd.MarkFlagRequired("data-dir") // it was just added
+	cmd.Flags().StringVar(&f.engine, engineFlag, stored.EngineBadger, "current storage engine of the store: badger or pebble")
+}
+
+// storeTool is the signature of stored.Verify and similar functions.
+type storeTool func(dir, engine string, log *slog.Logger, report progress.Func) (stored.StoreInfo, error)
+
+// run runs tool with a progress bar. On success it prints result and a summary of the store.
+func (f *storeFlags) run(cmd *cobra.Command, result string, tool storeTool) error {
+	b := bar.New(cmd.ErrOrStderr())
+	i, err := tool(f.dir, f.engine, daemon.NewLog("warn"), b.Report)
+	b.Clear()
+	if err == nil {
+		fmt.Fprintf(cmd.OutOrStdout(), "%s: %d keys of %d bytes at revision %d, compacted at %d; index %d, %d rows\n",
+			result, i.Keys, i.LiveBytes, i.Revision, max(0, i.Compact), i.Index, i.Rows)
+	}
+	return err
+}

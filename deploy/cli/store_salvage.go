@@ -1,0 +1,132 @@
+package cli
+
+import (
+	"fmt"
+	"io"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"github.com/spf13/cobra"
+	"go.etcd.io/etcd/api/v3/etcdserverpb"
+	"google.golang.org/protobuf/proto"
+
+	"github.com/quartet-kv/quartet/consensusd"
+	"github.com/quartet-kv/quartet/deploy/bar"
+	"github.com/quartet-kv/quartet/proto/logpb"
+	"github.com/quartet-kv/quartet/services/daemon"
+	"github.com/quartet-kv/quartet/stored"
+)
+
+func storeSalvage() *cobra.Command {
+	var f storeFlags
+	var o stored.SalvageOptions
+	cmd := &cobra.Command{
+		Use:   "salvage FILE",
+		Short: "Save the readable data of a corrupt store as a snapshot, and list the lost keys",
+		Long: `Saves the current keys, leases, users and roles of a stopped store as a snapshot in etcd's format, without
+the history. Use it if the store is corrupt and no other member has its data. It changes no file of the store.
+FILE must not exist, and its disk needs free space of up to three times the store's size.
+
+The output lists each affected item. A "lost" item is not in the snapshot. An "uncertain" item is in the
+snapshot with its last readable value, but an unreadable record may have changed or deleted it. A "logged"
+request is in the Raft log after the store's last checkpoint, so the snapshot may lack it.`,
+		Args: cobra.ExactArgs(1),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			b := bar.New(cmd.ErrOrStderr())
+			o.File, o.List = args[0], clearingWriter{cmd.OutOrStdout(), b.Clear}
+			result, err := stored.Salvage(f.dir, f.engine, o, daemon.NewLog("warn"), b.Report)
+			b.Clear()
+			if err == nil {
+				listLogged(cmd.OutOrStdout(), filepath.Join(f.dir, "..", "consensus"), result.Index)
+				printSalvaged(cmd.OutOrStdout(), result, o.File, f.engine)
+			}
+			return err
+		},
+	}
+	f.add(cmd, "engine")
+	cmd.Flags().BoolVar(&o.DisableAuth, "disable-auth", false, "turn authentication off in the snapshot; required if the user root is lost")
+	return cmd
+}
+
+// clearingWriter removes a progress bar from the terminal before it writes.
+type clearingWriter struct {
+	out      io.Writer
+	clearBar func()
+}
+
+func (w clearingWriter) Write(p []byte) (int, error) {
+	w.clearBar()
+	return w.out.Write(p)
+}
+
+func printSalvaged(out io.Writer, s stored.Salvaged, file, engine string) {
+	fmt.Fprintf(out, "Snapshot saved at %s: %d keys at revision %d; %d lost, %d uncertain\n", file, s.Keys, s.Revision, s.Lost, s.Uncertain)
+	if s.Incomplete {
+		fmt.Fprintln(out, "WARNING: some records could not be identified, so the snapshot may lack changes that are not listed.")
+	}
+	state := "disabled"
+	if s.AuthEnabled {
+		state = "enabled"
+	} else if s.Incomplete {
+		fmt.Fprintln(out, "WARNING: if the cluster used authentication, enable it again before clients can connect.")
+	}
+	fmt.Fprintf(out, `Authentication is %s in the snapshot.
+In a cluster, stop and salvage all members, and restore the file with the highest revision on every member.
+Keep the old directory. Restore to a new one, with the member's --name and --initial-* flags, and start the member there:
+  quartet snapshot restore '%s' --engine %s --data-dir NEW_DIRECTORY
+`, state, strings.ReplaceAll(file, "'", `'\''`), engine)
+}
+
+// listLogged lists the writes that the Raft log in dir has after an index. They are not applied, because
+// their results can depend on lost keys.
+func listLogged(out io.Writer, dir string, after uint64) {
+	err := fmt.Errorf("%s holds no Raft log", dir)
+	if consensusd.Begun(dir) {
+		err = consensusd.ReadLog(dir, after, daemon.NewLog("warn"), func(payload []byte) error { return listBatch(out, payload) })
+	}
+	if err != nil {
+		fmt.Fprintf(out, "WARNING: the snapshot may lack the writes after log index %d, which cannot be listed: %v\n", after, err)
+	}
+}
+
+func listBatch(out io.Writer, payload []byte) error {
+	var batch logpb.Batch
+	if err := proto.Unmarshal(payload, &batch); err != nil {
+		return err
+	}
+	for _, c := range batch.Commands {
+		put, del, txn := &etcdserverpb.PutRequest{}, &etcdserverpb.DeleteRangeRequest{}, &etcdserverpb.TxnRequest{}
+		var err error
+		switch c.Kind {
+		case logpb.Command_PUT:
+			err = proto.Unmarshal(c.Body, put)
+		case logpb.Command_DELETE_RANGE:
+			err = proto.Unmarshal(c.Body, del)
+		case logpb.Command_TXN, logpb.Command_COMPACTOR_TXN:
+			err = proto.Unmarshal(c.Body, txn)
+		case logpb.Command_AUTH:
+			fmt.Fprintln(out, "logged change of users, roles or authentication")
+		}
+		if err != nil {
+			return err
+		}
+		listWrites(out, put, del, txn)
+	}
+	return nil
+}
+
+// listWrites names the keys that the requests may change. Each request may be nil or empty.
+func listWrites(out io.Writer, put *etcdserverpb.PutRequest, del *etcdserverpb.DeleteRangeRequest, txn *etcdserverpb.TxnRequest) {
+	switch {
+	case len(put.GetKey()) > 0:
+		fmt.Fprintf(out, "logged put %q\n", put.Key)
+	case len(del.GetRangeEnd()) > 0:
+		fmt.Fprintf(out, "logged delete %q to %q\n", del.Key, del.RangeEnd)
+	case len(del.GetKey()) > 0:
+		fmt.Fprintf(out, "logged delete %q\n", del.Key)
+	}
+	for _, op := range slices.Concat(txn.GetSuccess(), txn.GetFailure()) {
+		listWrites(out, op.GetRequestPut(), op.GetRequestDeleteRange(), op.GetRequestTxn())
+	}
+}

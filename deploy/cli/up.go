@@ -1,0 +1,293 @@
+package cli
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"log/slog"
+	"net"
+	"os"
+	"os/signal"
+	"path/filepath"
+	"slices"
+	"strconv"
+	"strings"
+	"syscall"
+	"time"
+
+	"github.com/spf13/cobra"
+	"golang.org/x/sync/errgroup"
+
+	"github.com/quartet-kv/quartet/deploy/allinone"
+	"github.com/quartet-kv/quartet/deploy/split"
+	"github.com/quartet-kv/quartet/services/budget"
+	"github.com/quartet-kv/quartet/services/daemon"
+	"github.com/quartet-kv/quartet/services/datadir"
+	"github.com/quartet-kv/quartet/services/durable"
+	"github.com/quartet-kv/quartet/services/settings"
+)
+
+// Limits of `up`.
+const (
+	membersMax  = 9
+	gatewaysMax = 64
+	// readyMax is how long a cluster may take before `up` gives up on it.
+	readyMax = 2 * time.Minute
+)
+
+// upConfig is the command line of `up`.
+type upConfig struct {
+	members    int
+	gateways   int
+	clientAddr string
+	console    string
+	dataDir    string
+	engine     string
+	split      bool
+	tls        bool
+	log        daemon.LogFlags
+	memory     allinone.Memory
+	exportRate int64
+}
+
+func upCommand() *cobra.Command {
+	var c upConfig
+	var source *settings.Source
+	cmd := &cobra.Command{
+		Use:   "up",
+		Short: "Run a complete cluster on this machine",
+		Long: `Runs a complete cluster in one process. It prints "ready to serve client requests" when a
+linearizable read succeeds. The data is kept in --data-dir, and a later start continues with it.
+Ctrl-C stops the cluster.
+
+With --split, each daemon and a NATS server run as separate processes. The file processes.tsv in the
+data directory lists the name, PID, address and command line of each process, and logs/ holds their
+output. You can kill, pause and restart these processes manually to test failures.`,
+		Args: cobra.NoArgs,
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			if done, err := source.Load(cmd.OutOrStdout(), c.validate); done || err != nil {
+				return err
+			}
+			ctx, stop := signal.NotifyContext(cmd.Context(), os.Interrupt, syscall.SIGTERM)
+			defer stop()
+			return c.log.Run(ctx, source.Again("log-level"), func(log *slog.Logger) error { return c.run(ctx, log, cmd.OutOrStdout()) })
+		},
+	}
+	fs := cmd.Flags()
+	source = settings.New("up", fs)
+	fs.IntVar(&c.members, "members", 3, fmt.Sprintf("number of members, 1 to %d", membersMax))
+	fs.IntVar(&c.gateways, "gateways", 0, "number of gateways; 0 starts one for each member")
+	fs.StringVar(&c.clientAddr, "client-addr", clientDefault, "host:port of the first gateway; the other gateways use the following ports")
+	fs.StringVar(&c.console, "console-addr", consoleAuto, "host:port of the web console; auto is "+consoleDefault+" or a free loopback port, and off with --split; empty disables the console")
+	fs.StringVar(&c.dataDir, "data-dir", "./quartet-data", "data directory of the cluster")
+	fs.StringVar(&c.engine, "engine", "badger", "storage engine: badger, pebble or memory")
+	fs.BoolVar(&c.tls, "tls", false, "with --split, use mutual TLS between the processes; the certificates are generated in --data-dir")
+	fs.BoolVar(&c.split, "split", false, "run each daemon and a NATS server as separate processes")
+	fs.Int64Var(&c.exportRate, "export-bytes-per-second", allinone.DefaultOptions().ExportBytesPerSecond, exportRateUsage)
+	c.log.AddFlags(fs, "warn")
+	c.memory.AddFlags(fs)
+	return cmd
+}
+
+// gatewayCount is one for each member unless told otherwise: clients expect that each can be
+// asked.
+func (c *upConfig) gatewayCount() int {
+	if c.gateways == 0 {
+		return c.members
+	}
+	return c.gateways
+}
+
+func (c *upConfig) memoryPolicy() budget.Policy {
+	return allinone.MemoryPolicy(c.members, c.gatewayCount())
+}
+
+// validate reports every violation at once.
+func (c *upConfig) validate() error {
+	var all []error
+	if c.members < 1 || c.members > membersMax {
+		all = append(all, fmt.Errorf("--members=%d: use 1 to %d, preferably an odd number", c.members, membersMax))
+	}
+	if c.gateways < 0 || c.gateways > gatewaysMax {
+		all = append(all, fmt.Errorf("--gateways=%d: use 0 to %d", c.gateways, gatewaysMax))
+	}
+	if _, err := allinone.ClientAddresses(c.clientAddr, min(max(c.gatewayCount(), 1), gatewaysMax)); err != nil {
+		all = append(all, fmt.Errorf("--client-addr=%s: %w; use host:port", c.clientAddr, err))
+	}
+	if c.exportRate != 0 && c.exportRate < 1<<20 {
+		all = append(all, fmt.Errorf("--export-bytes-per-second=%d: use at least %d", c.exportRate, 1<<20))
+	}
+	if c.dataDir == "" {
+		all = append(all, errors.New("--data-dir is empty: specify a directory"))
+	}
+	if !slices.Contains([]string{"badger", "pebble", "memory"}, c.engine) {
+		all = append(all, fmt.Errorf("--engine=%s: use badger, pebble or memory", c.engine))
+	}
+	if err := c.memoryPolicy().Check(c.memory.Budget); err != nil {
+		all = append(all, fmt.Errorf("--memory-budget=%s: with %d members and %d gateways %w",
+			budget.Format(c.memory.Budget), c.members, c.gatewayCount(), err))
+	}
+	return errors.Join(append(all, c.log.Validate(), c.memory.Validate())...)
+}
+
+func (c *upConfig) run(ctx context.Context, log *slog.Logger, out io.Writer) error {
+	addrs, err := allinone.ClientAddresses(c.clientAddr, c.gatewayCount())
+	if err != nil {
+		return err
+	}
+	dir, err := filepath.Abs(c.dataDir)
+	if err != nil {
+		return err
+	}
+	if err := c.checkDir(dir); err != nil {
+		return err
+	}
+	if err := c.settlePorts(dir, addrs); err != nil {
+		return err
+	}
+	if err := os.MkdirAll(dir, 0o700); err != nil {
+		return err
+	}
+	lock, err := durable.LockFile(filepath.Join(dir, "lock"), 0o600)
+	if errors.Is(err, durable.ErrLocked) {
+		return fmt.Errorf("--data-dir=%s is in use by another process", dir)
+	} else if err != nil {
+		return err
+	}
+	defer lock.Close()
+	c.memory.Budget = c.memoryPolicy().Apply(c.memory.Budget, log)
+	run, err := c.cluster(dir, addrs, log)
+	if err != nil {
+		return err
+	}
+	g, ctx := errgroup.WithContext(ctx)
+	notifier := daemon.NewNotifier(ctx, log)
+	defer notifier.Stopping()
+	g.Go(func() error { return run(ctx) })
+	g.Go(func() error {
+		readyCtx, cancel := context.WithTimeout(ctx, readyMax)
+		defer cancel()
+		hosts := clientHosts(addrs)
+		if err := allinone.WaitReady(readyCtx, hosts); err != nil {
+			return unlessStopped(ctx, err)
+		}
+		if c.log.Text() {
+			printBanner(out, hosts)
+			fmt.Fprintf(out, "  data       %s\n  console    %s\n", dir, c.consoleURL())
+		} else { // in the log's format, because supervisors often merge the two standard streams
+			banner := daemon.LogFlags{Format: c.log.Format}
+			banner.New(ctx, out, nil).Info(readyMessage, "endpoints", strings.Join(hosts, ","), "data-dir", dir, "console", c.consoleURL())
+		}
+		notifier.Ready()
+		return nil
+	})
+	return g.Wait()
+}
+
+// cluster is what to run: the shape that was asked for, on a directory that
+// was not another shape's.
+func (c *upConfig) cluster(dir string, addrs []string, log *slog.Logger) (func(context.Context) error, error) {
+	if err := c.remember(dir); err != nil {
+		return nil, err
+	}
+	if c.split {
+		flags := c.memory.DaemonFlags(c.members, len(addrs))
+		if c.exportRate != 0 {
+			flags[daemon.RoleStored] = append(flags[daemon.RoleStored], fmt.Sprint("--export-bytes-per-second=", c.exportRate))
+		}
+		return split.New(split.Config{
+			Members: c.members, ClientAddrs: addrs, ConsoleAddr: c.console, DataDir: dir, Engine: c.engine,
+			LogLevel: c.log.Level, LogFormat: c.log.Format, TLS: c.tls, Log: log, Flags: flags,
+		})
+	}
+	return allinone.NewUp(allinone.UpConfig{
+		Members: c.members, ClientAddrs: addrs, ConsoleAddr: c.console, DataDir: dir, Engine: c.engine, Log: log, Memory: c.memory,
+		ExportBytesPerSecond: c.exportRate,
+	})
+}
+
+// checkDir refuses a directory that holds other data, in itself or in a member's subdirectory.
+func (c *upConfig) checkDir(dir string) error {
+	member := allinone.MemberDirLayout()
+	layout := datadir.Layout{State: []string{"cluster"}, Scratch: []string{"lock", "certs", "cluster" + durable.TempSuffix}, Subdirs: map[string]datadir.Layout{"m[1-9]": member}}
+	if err := layout.Check(dir); err != nil {
+		return datadir.AdviseRestore(err, "", "--members", strconv.Itoa(c.members), "--engine", c.engine)
+	}
+	for i := 1; i <= c.members; i++ {
+		if err := member.Check(filepath.Join(dir, fmt.Sprintf("m%d", i))); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// checkRestored refuses a first start with more members than `snapshot restore` prepared, or with
+// fewer. Members without the snapshot could form a quorum that serves an empty keyspace.
+func (c *upConfig) checkRestored(dir string) error {
+	restored := 0
+	for i := 1; i <= membersMax; i++ {
+		if entries, err := datadir.Entries(filepath.Join(dir, fmt.Sprintf("m%d", i))); err != nil {
+			return err
+		} else if len(entries) > 0 {
+			restored++
+		}
+	}
+	if restored > 0 && restored != c.members {
+		return fmt.Errorf("--data-dir=%s was restored with --members=%d: start with the same number, or restore into another directory", dir, restored)
+	}
+	return nil
+}
+
+// remember keeps the shape of the cluster beside its data: members know each
+// other by it, so another shape on the same data is refused.
+func (c *upConfig) remember(dir string) error {
+	path := filepath.Join(dir, "cluster")
+	want := fmt.Sprintf("members=%d engine=%s split=%t\n", c.members, c.engine, c.split)
+	got, err := os.ReadFile(path)
+	if errors.Is(err, os.ErrNotExist) || err == nil && len(got) == 0 { // empty after a crash during the first start
+		if err := c.checkRestored(dir); err != nil {
+			return err
+		}
+		return durable.WriteFile(path, []byte(want), 0o600)
+	}
+	if err != nil {
+		return err
+	}
+	if string(got) != want {
+		return fmt.Errorf("--data-dir=%s holds a cluster with different settings (%s); start with the same flags or another directory",
+			dir, strings.TrimSpace(string(got)))
+	}
+	return nil
+}
+
+// readyMessage is etcd's log message, which scripts wait for.
+const readyMessage = "ready to serve client requests"
+
+// unlessStopped returns err, or nil if ctx has ended: a stop before the cluster is ready is no failure.
+func unlessStopped(ctx context.Context, err error) error {
+	if ctx.Err() != nil {
+		return nil
+	}
+	return err
+}
+
+// printBanner prints that the cluster is ready, and its endpoints.
+func printBanner(out io.Writer, hosts []string) {
+	fmt.Fprintln(out, readyMessage)
+	fmt.Fprintf(out, "  endpoints  %s\n", strings.Join(hosts, ","))
+	fmt.Fprintf(out, "  try        ETCDCTL_API=3 etcdctl --endpoints=%s endpoint status -w table\n", strings.Join(hosts, ","))
+}
+
+// clientHosts is addrs as a client on this machine writes them.
+func clientHosts(addrs []string) []string {
+	hosts := make([]string, len(addrs))
+	for i, a := range addrs {
+		host, port, err := net.SplitHostPort(a)
+		if ip := net.ParseIP(host); err == nil && (host == "" || ip != nil && ip.IsUnspecified()) {
+			a = net.JoinHostPort("127.0.0.1", port)
+		}
+		hosts[i] = a
+	}
+	return hosts
+}
