@@ -29,6 +29,8 @@ type Dir struct {
 	// DataDir is the path of the directory. The memory engine does not use it.
 	DataDir string
 	Engine  string
+	// EngineOptions are the engine's own options.
+	EngineOptions map[string]string
 	// SmallProfile selects the engine's small buffers.
 	SmallProfile bool
 	// BufferBytes and LookupBytes limit the row store's write buffer and lookup tables.

@@ -1,0 +1,17 @@
+package stored
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/quartet-kv/quartet/stored/internal/datadir"
+)
+
+// CheckDurableEngine returns an error unless this program has a durable engine of the given name.
+func CheckDurableEngine(name string) error {
+	if names := datadir.DurableEngines(); !slices.Contains(names, name) {
+		return fmt.Errorf("--engine=%s: use %s", name, strings.Join(names, " or "))
+	}
+	return nil
+}
