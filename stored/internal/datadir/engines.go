@@ -1,6 +1,8 @@
 package datadir
 
 import (
+	"fmt"
+
 	"github.com/quartet-kv/quartet/stored/internal/engine"
 	"github.com/quartet-kv/quartet/stored/internal/engine/badger"
 	"github.com/quartet-kv/quartet/stored/internal/engine/format1"
@@ -10,6 +12,14 @@ import (
 
 // DurableEngines returns the names of the engines that keep their files, in alphabetical order.
 func DurableEngines() []string { return []string{EngineBadger, EnginePebble} }
+
+// CheckEngineOptions returns an error unless the named engine accepts the options. It opens nothing.
+func CheckEngineOptions(name string, options map[string]string) error {
+	if len(options) > 0 {
+		return fmt.Errorf("engine %s has no options", name)
+	}
+	return nil
+}
 
 // OpenEngine opens the configured engine in dir.
 func (d *Dir) OpenEngine(dir string) (engine.Engine, error) { return d.openEngine(dir, false) }
