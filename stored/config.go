@@ -139,14 +139,11 @@ func (c *Config) Validate() error {
 	bad := func(flag string, value any, remedy string) {
 		all = append(all, fmt.Errorf("--%s=%v: %s", flag, value, remedy))
 	}
-	switch c.Engine {
-	case EngineBadger, EnginePebble:
+	if c.Engine != EngineMemory {
+		all = append(all, CheckDurableEngine(c.Engine))
 		if c.DataDir == "" {
 			bad("data-dir", c.DataDir, "a data directory is required")
 		}
-	case EngineMemory:
-	default:
-		bad("engine", c.Engine, "choose badger, pebble or memory")
 	}
 	if c.EngineProfile != ProfileDefault && c.EngineProfile != ProfileSmall {
 		bad("engine-profile", c.EngineProfile, "choose default or small")

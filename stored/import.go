@@ -35,7 +35,11 @@ type FinishOptions struct {
 // OpenImport loads the snapshot c.File into a new, unfinished store. c.Bump applies at Finish. The
 // Import does not use the file afterwards. The caller must call Close.
 func OpenImport(c RestoreConfig, log *slog.Logger, report progress.Func) (*Import, error) {
-	store, err := offline.OpenImport(toolDir(c.DataDir, c.Engine, log), c.options(), report)
+	dir, err := toolDir(c.DataDir, c.Engine, log)
+	if err != nil {
+		return nil, err
+	}
+	store, err := offline.OpenImport(dir, c.options(), report)
 	if err != nil {
 		return nil, err
 	}

@@ -1,6 +1,7 @@
 package stored
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -59,6 +60,13 @@ func New(cfg Config, deps Deps) (*Stored, error) {
 	}
 	if deps.freeSpace == nil {
 		deps.freeSpace = func(dir string) (int64, error) { return diskspace.Free(filesys.OrOS(deps.FS), dir) }
+	}
+	if cfg.Engine == "" {
+		has, err := cfg.dir(deps.Log).Detect()
+		if err != nil {
+			return nil, err
+		}
+		cfg.Engine = cmp.Or(has, EngineBadger)
 	}
 	s := &Stored{config: cfg, log: deps.Log, dir: cfg.dir(deps.Log), snapshotTurns: make(chan struct{}, snapshotsRunningMax)}
 	s.dir.Memory, s.dir.WrapIndex, s.dir.FreeSpace = deps.memory, deps.wrapIndex, deps.freeSpace

@@ -1,6 +1,7 @@
 package stored
 
 import (
+	"cmp"
 	"crypto/sha256"
 	"encoding/binary"
 	"errors"
@@ -38,27 +39,39 @@ func Convert(dataDir, from, to string, log *slog.Logger, report progress.Func) (
 	if from == to || from == EngineMemory || to == EngineMemory {
 		return info, fmt.Errorf("cannot convert from %s to %s: one engine must be %s and the other %s", from, to, EngineBadger, EnginePebble)
 	}
-	found, err := offline.Convert(toolDir(dataDir, from, log), toolDir(dataDir, to, log), report)
+	found, err := offline.Convert((&Config{DataDir: dataDir, Engine: from}).dir(log), (&Config{DataDir: dataDir, Engine: to}).dir(log), report)
 	return StoreInfo(found), err
 }
 
 // Verify checks every file and every row of a store. The store must be stopped.
 func Verify(dataDir, kind string, log *slog.Logger, report progress.Func) (info StoreInfo, err error) {
-	found, err := offline.Verify(toolDir(dataDir, kind, log), report)
+	dir, err := toolDir(dataDir, kind, log)
+	if err != nil {
+		return info, err
+	}
+	found, err := offline.Verify(dir, report)
 	return StoreInfo(found), err
 }
 
 // Rebuild replaces the index of a store with one that it builds from the segments, and then
 // verifies the store. The store must be stopped.
 func Rebuild(dataDir, kind string, log *slog.Logger, report progress.Func) (info StoreInfo, err error) {
-	found, err := offline.Rebuild(toolDir(dataDir, kind, log), report)
+	dir, err := toolDir(dataDir, kind, log)
+	if err != nil {
+		return info, err
+	}
+	found, err := offline.Rebuild(dir, report)
 	return StoreInfo(found), err
 }
 
 // SaveSnapshot writes a snapshot of a stopped store to path, and replaces any file there. The
 // snapshot holds the state at the last checkpoint. After a clean shutdown, that is the final state.
 func SaveSnapshot(dataDir, kind, path string, log *slog.Logger, report progress.Func) (info StoreInfo, err error) {
-	found, err := offline.SaveSnapshot(toolDir(dataDir, kind, log), path, report)
+	dir, err := toolDir(dataDir, kind, log)
+	if err != nil {
+		return info, err
+	}
+	found, err := offline.SaveSnapshot(dir, path, report)
 	return StoreInfo(found), err
 }
 
@@ -71,7 +84,11 @@ type Salvaged = offline.Salvaged
 // Salvage writes the readable data of a corrupt store to a snapshot, and lists what is lost. The store
 // must be stopped, and may be fenced. Salvage changes none of its files.
 func Salvage(dataDir, kind string, o SalvageOptions, log *slog.Logger, report progress.Func) (Salvaged, error) {
-	return offline.Salvage(toolDir(dataDir, kind, log), o, report)
+	dir, err := toolDir(dataDir, kind, log)
+	if err != nil {
+		return Salvaged{}, err
+	}
+	return offline.Salvage(dir, o, report)
 }
 
 // SnapshotInfo describes the contents of a snapshot.
@@ -89,7 +106,7 @@ type RestoreConfig struct {
 	File      string
 	Unchecked bool
 	// DataDir and Engine are the values that the store will be started with. DataDir must not hold
-	// a store.
+	// a store. An empty Engine selects Badger.
 	DataDir, Engine string
 	// Epoch is the epoch of the new cluster's log.
 	Epoch uint64
@@ -107,7 +124,11 @@ func Restore(c RestoreConfig, log *slog.Logger, report progress.Func) (err error
 
 // RestoreWithInfo is like Restore, and also describes the new store. The digest is that of the snapshot file.
 func RestoreWithInfo(c RestoreConfig, log *slog.Logger, report progress.Func) (ImportInfo, error) {
-	result, err := offline.Restore(toolDir(c.DataDir, c.Engine, log), c.options(), report)
+	dir, err := toolDir(c.DataDir, c.Engine, log)
+	if err != nil {
+		return ImportInfo{}, err
+	}
+	result, err := offline.Restore(dir, c.options(), report)
 	return ImportInfo(result), err
 }
 
@@ -115,9 +136,21 @@ func (c RestoreConfig) options() offline.RestoreOptions {
 	return offline.RestoreOptions{File: c.File, Unchecked: c.Unchecked, Epoch: c.Epoch, Bump: c.Bump}
 }
 
-// toolDir returns a data directory with the default memory limits.
-func toolDir(dataDir, kind string, log *slog.Logger) *datadir.Dir {
-	return (&Config{DataDir: dataDir, Engine: kind}).dir(log)
+// toolDir returns a data directory with the default memory limits. An empty kind selects the engine that the directory
+// has, or Badger.
+func toolDir(dataDir, kind string, log *slog.Logger) (*datadir.Dir, error) {
+	dir := (&Config{DataDir: dataDir, Engine: kind}).dir(log)
+	if kind != EngineMemory {
+		if err := CheckDurableEngine(kind); err != nil {
+			return nil, err
+		}
+	}
+	has, err := dir.Detect()
+	if err != nil {
+		return nil, err
+	}
+	dir.Engine = cmp.Or(kind, has, EngineBadger)
+	return dir, dir.CheckEngine()
 }
 
 // ImportInfo describes a finished store.
@@ -143,10 +176,13 @@ var ErrCorrupt = engine.ErrCorrupt
 // Position returns the cluster, the history and the log position of a stopped store, which are zero if the directory
 // holds no store. It detects the engine.
 func Position(dataDir string, log *slog.Logger) (*consensuspb.DeliverStart, error) {
-	for _, kind := range []string{EngineBadger, EnginePebble} {
-		if v, err := offline.LoadView(toolDir(dataDir, kind, log)); !errors.Is(err, offline.ErrNoStore) {
-			return &consensuspb.DeliverStart{After: v.Log.Proto(), ClusterId: v.ClusterID, History: v.History.ID}, err
-		}
+	dir, err := toolDir(dataDir, "", log)
+	if err != nil {
+		return &consensuspb.DeliverStart{}, err
 	}
-	return &consensuspb.DeliverStart{}, nil
+	v, err := offline.LoadView(dir)
+	if errors.Is(err, offline.ErrNoStore) {
+		return &consensuspb.DeliverStart{}, nil
+	}
+	return &consensuspb.DeliverStart{After: v.Log.Proto(), ClusterId: v.ClusterID, History: v.History.ID}, err
 }

@@ -131,6 +131,12 @@ func Exists(disk vfs.FS, dir string) bool {
 	return false
 }
 
+// HasSegments reports whether dir has the segments of a store.
+func HasSegments(disk vfs.FS, dir string) bool {
+	_, err := disk.Stat(disk.PathJoin(dir, segmentsDir))
+	return err == nil
+}
+
 // Create makes an empty store in dir. It is not atomic, so the caller renames dir afterwards.
 func Create(disk vfs.FS, dir string) error {
 	if err := segment.Create(disk, disk.PathJoin(dir, segmentsDir)); err != nil {
