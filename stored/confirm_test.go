@@ -10,6 +10,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/quartet-kv/quartet/proto/storepb"
+	"github.com/quartet-kv/quartet/services/clock"
 	"github.com/quartet-kv/quartet/services/errs"
 	"github.com/quartet-kv/quartet/services/logid"
 	"github.com/quartet-kv/quartet/stored"
@@ -63,4 +64,23 @@ func TestStoppedStoreSendsNoHeartbeat(t *testing.T) {
 	if !errors.Is(err, errs.ErrNotReady) {
 		t.Errorf("Observe returned %v", err)
 	}
+}
+
+// After a rollback, the first store that responds may be the one with the abandoned entries.
+func TestUnconfirmedStoreIsCopiedOnlyAfterTheOthersHadTimeToRespond(t *testing.T) {
+	t.Parallel()
+	c, cfg, witness := stoppedStore(t, stored.EnginePebble)
+	witness.stop()
+	c.log.SetUnconfirmed(true)
+	c.start("unconfirmed", cfg)
+	c.log.SetMembers(0, member(2, "unconfirmed"), member(3, "unreachable"))
+	c.log.Truncate(uint64(c.log.Last().Index))
+	var now clock.Manual
+	_, log := c.startLogged(config(stored.EngineMemory, ""), &now)
+	c.waitUntil("the store has decided", func() bool { return log.has("can serve as the source") || log.has("state transfer started") })
+	if log.has("state transfer started") {
+		t.Fatal("the store copies an unconfirmed store at once")
+	}
+	now.Advance(time.Minute)
+	c.waitUntil("the store copies the only source", func() bool { return log.has("state transfer finished") })
 }

@@ -36,9 +36,8 @@ const (
 	// These variables make the test program simulate one seed in a directory.
 	seedVariable, dirVariable = "QUARTET_SIMULATION_SEED", "QUARTET_SIMULATION_DIR"
 	logName, resultName       = "merged.log", "result.json"
-	// fixedSeeds is the number of seeds that run without flags, from firstFixedSeed on. About one run in ten of seed 1
-	// finds an open fault: after a rollback of all members, a store copies an abandoned store, and both stay fenced.
-	fixedSeeds, firstFixedSeed = 3, 2
+	// fixedSeeds is the number of seeds that run without flags.
+	fixedSeeds = 4
 	// standstillMax is the real time after which a clock that does not move counts as a deadlock.
 	standstillMax = time.Minute
 )
@@ -92,7 +91,7 @@ func campaign(t *testing.T, program string, lasts time.Duration, failed func(see
 		if lasts > 0 && time.Since(began) < lasts {
 			seeds <- cmp.Or(*onlySeed, 1+rand.Uint64N(1e9))
 		} else if lasts == 0 && (n == 1 || *onlySeed == 0 && n <= fixedSeeds) {
-			seeds <- cmp.Or(*onlySeed, firstFixedSeed+n-1)
+			seeds <- cmp.Or(*onlySeed, n)
 		} else {
 			break
 		}

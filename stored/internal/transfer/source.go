@@ -97,12 +97,13 @@ func (r *Receiver) Peers(ctx context.Context) ([]Peer, *consensuspb.Status, erro
 }
 
 // Sources returns the peers that are serving and have applied an index. An unconfirmed store may hold abandoned
-// entries, so it is a source only if no peer is confirmed. A new leader may need that copy before it can commit.
-func Sources(peers []Peer, index logid.Index) []Peer {
+// entries, but a new leader may need its copy before it can commit. It is therefore a source only if no peer is
+// confirmed, and if waited is true: the other stores have had time to respond, so that rank can choose among them.
+func Sources(peers []Peer, index logid.Index, waited bool) []Peer {
 	serving := slices.DeleteFunc(slices.Clone(peers), func(p Peer) bool { return p.Status.Fenced != "" || p.Status.Filling })
 	confirmed := slices.ContainsFunc(serving, func(p Peer) bool { return !p.Status.Unconfirmed })
 	return slices.DeleteFunc(serving, func(p Peer) bool {
-		return confirmed && p.Status.Unconfirmed || p.Status.Applied.GetIndex() < uint64(index)
+		return (confirmed || !waited) && p.Status.Unconfirmed || p.Status.Applied.GetIndex() < uint64(index)
 	})
 }
 
