@@ -59,7 +59,7 @@ services:
   stored-1:
     <<: *daemon
     command: [stored, --name=stored-1, --data-dir=/data, "--listen=0.0.0.0:2481", "--metrics-listen=0.0.0.0:2490", "--log-level=${QUARTET_LOG_LEVEL:-info}",
-      "--engine=${QUARTET_ENGINE_1:-badger}", "--member-consensus=consensusd-1:2480,consensusd-2:2480,consensusd-3:2480", "--nats=nats://nats:4222",
+      "--engine=${QUARTET_ENGINE_1:-}", "--member-consensus=consensusd-1:2480,consensusd-2:2480,consensusd-3:2480", "--nats=nats://nats:4222",
       --tls-cert=/certs/stored.crt, --tls-key=/certs/stored.key, --tls-ca=/certs/ca.crt]
     volumes: ["store-1:/data", "certs:/certs:ro"]
     networks: [daemons, bus]
@@ -89,7 +89,7 @@ services:
   stored-2:
     <<: *daemon
     command: [stored, --name=stored-2, --data-dir=/data, "--listen=0.0.0.0:2481", "--metrics-listen=0.0.0.0:2490", "--log-level=${QUARTET_LOG_LEVEL:-info}",
-      "--engine=${QUARTET_ENGINE_2:-badger}", "--member-consensus=consensusd-2:2480,consensusd-1:2480,consensusd-3:2480", "--nats=nats://nats:4222",
+      "--engine=${QUARTET_ENGINE_2:-}", "--member-consensus=consensusd-2:2480,consensusd-1:2480,consensusd-3:2480", "--nats=nats://nats:4222",
       --tls-cert=/certs/stored.crt, --tls-key=/certs/stored.key, --tls-ca=/certs/ca.crt]
     volumes: ["store-2:/data", "certs:/certs:ro"]
     networks: [daemons, bus]
@@ -119,7 +119,7 @@ services:
   stored-3:
     <<: *daemon
     command: [stored, --name=stored-3, --data-dir=/data, "--listen=0.0.0.0:2481", "--metrics-listen=0.0.0.0:2490", "--log-level=${QUARTET_LOG_LEVEL:-info}",
-      "--engine=${QUARTET_ENGINE_3:-badger}", "--member-consensus=consensusd-3:2480,consensusd-1:2480,consensusd-2:2480", "--nats=nats://nats:4222",
+      "--engine=${QUARTET_ENGINE_3:-}", "--member-consensus=consensusd-3:2480,consensusd-1:2480,consensusd-2:2480", "--nats=nats://nats:4222",
       --tls-cert=/certs/stored.crt, --tls-key=/certs/stored.key, --tls-ca=/certs/ca.crt]
     volumes: ["store-3:/data", "certs:/certs:ro"]
     networks: [daemons, bus]
@@ -154,7 +154,7 @@ services:
   member-1:
     <<: *member
     build: *build
-    command: [member, --self-heal, --name=m1, --data-dir=/data, "--engine=${QUARTET_ENGINE_1:-badger}", "--log-level=${QUARTET_LOG_LEVEL:-info}",
+    command: [member, --self-heal, --name=m1, --data-dir=/data, "--engine=${QUARTET_ENGINE_1:-}", "--log-level=${QUARTET_LOG_LEVEL:-info}",
       "--listen-client-urls=http://0.0.0.0:2379", "--advertise-client-urls=http://127.0.0.1:${QUARTET_COMPACT_PORT_1:-2391}", "--console-listen=0.0.0.0:2378",
       "--listen-peer-urls=http://0.0.0.0:2380", "--initial-advertise-peer-urls=http://member-1:2380", *initial-cluster]
     ports: ["127.0.0.1:${QUARTET_COMPACT_PORT_1:-2391}:2379", "127.0.0.1::2378"]
@@ -162,7 +162,7 @@ services:
 
   member-2:
     <<: *member
-    command: [member, --self-heal, --name=m2, --data-dir=/data, "--engine=${QUARTET_ENGINE_2:-badger}", "--log-level=${QUARTET_LOG_LEVEL:-info}",
+    command: [member, --self-heal, --name=m2, --data-dir=/data, "--engine=${QUARTET_ENGINE_2:-}", "--log-level=${QUARTET_LOG_LEVEL:-info}",
       "--listen-client-urls=http://0.0.0.0:2379", "--advertise-client-urls=http://127.0.0.1:${QUARTET_COMPACT_PORT_2:-2392}", "--console-listen=0.0.0.0:2378",
       "--listen-peer-urls=http://0.0.0.0:2380", "--initial-advertise-peer-urls=http://member-2:2380", *initial-cluster]
     ports: ["127.0.0.1:${QUARTET_COMPACT_PORT_2:-2392}:2379", "127.0.0.1::2378"]
@@ -170,7 +170,7 @@ services:
 
   member-3:
     <<: *member
-    command: [member, --self-heal, --name=m3, --data-dir=/data, "--engine=${QUARTET_ENGINE_3:-badger}", "--log-level=${QUARTET_LOG_LEVEL:-info}",
+    command: [member, --self-heal, --name=m3, --data-dir=/data, "--engine=${QUARTET_ENGINE_3:-}", "--log-level=${QUARTET_LOG_LEVEL:-info}",
       "--listen-client-urls=http://0.0.0.0:2379", "--advertise-client-urls=http://127.0.0.1:${QUARTET_COMPACT_PORT_3:-2393}", "--console-listen=0.0.0.0:2378",
       "--listen-peer-urls=http://0.0.0.0:2380", "--initial-advertise-peer-urls=http://member-3:2380", *initial-cluster]
     ports: ["127.0.0.1:${QUARTET_COMPACT_PORT_3:-2393}:2379", "127.0.0.1::2378"]
@@ -181,7 +181,7 @@ services:
     profiles: [single]
     build: *build
     command: [member, --data-dir=/data, "--listen-client-urls=http://0.0.0.0:2379", "--advertise-client-urls=http://127.0.0.1:${QUARTET_SINGLE_PORT:-2389}",
-      "--console-listen=0.0.0.0:2378", "--engine=${QUARTET_ENGINE_1:-badger}", "--log-level=${QUARTET_LOG_LEVEL:-info}"]
+      "--console-listen=0.0.0.0:2378", "--engine=${QUARTET_ENGINE_1:-}", "--log-level=${QUARTET_LOG_LEVEL:-info}"]
     ports: ["127.0.0.1:${QUARTET_SINGLE_PORT:-2389}:2379", "127.0.0.1::2378"]
     volumes: ["single:/data"]
     networks: [clients]

@@ -22,9 +22,11 @@ type Config struct {
 	// DataDir holds everything; a store owns it alone. Not used by the memory
 	// engine.
 	DataDir string
-	// Engine is badger, pebble or memory. The memory engine forgets everything at a
-	// stop and is for tests.
+	// Engine is the name of a durable engine, or EngineMemory, which loses all data at a stop. A store swaps the
+	// engine of its directory for another durable one. Empty keeps that engine, and is Badger for a new directory.
 	Engine string
+	// EngineOptions are the engine's own options, each as NAME=VALUE.
+	EngineOptions []string
 	// EngineProfile is how much memory the engine may take: default, or small
 	// for many stores in one process.
 	EngineProfile string
@@ -94,7 +96,6 @@ var memoryPolicy = budget.Policy{Min: MemoryBudgetMin, Default: defaultMemoryBud
 // DefaultConfig returns a Config that lacks DataDir and MemberConsensus.
 func DefaultConfig() Config {
 	return Config{
-		Engine:        EngineBadger,
 		EngineProfile: ProfileDefault,
 		SyncInterval:  5 * time.Second,
 		SyncBytes:     64 << 20,
@@ -112,7 +113,7 @@ func DefaultConfig() Config {
 func (c *Config) AddFlags(fs *pflag.FlagSet) {
 	fs.StringVar(&c.Name, "name", c.Name, "stable name that identifies the store to consensusd; empty uses the path of --data-dir")
 	fs.StringVar(&c.DataDir, "data-dir", c.DataDir, "data directory of the store, which no other process may use")
-	fs.StringVar(&c.Engine, "engine", c.Engine, "storage engine of the index: badger, pebble, or memory (for tests; the store loses all data when it stops)")
+	AddEngineFlags(fs, &c.Engine, &c.EngineOptions)
 	fs.StringVar(&c.EngineProfile, "engine-profile", c.EngineProfile, "size of the storage engine's buffers: default or small")
 	fs.StringSliceVar(&c.MemberConsensus, "member-consensus", c.MemberConsensus, "addresses of consensusd: the local member first, then other members to read the log from while it is unreachable")
 	fs.StringVar(&c.NATS, "nats", c.NATS, "URL of the NATS server that carries the change feed; if empty, gateways read the changes directly from the stores")
@@ -133,6 +134,13 @@ func (c *Config) AddFlags(fs *pflag.FlagSet) {
 	fs.BoolVar(&c.KeepAlarm, "keep-alarm", c.KeepAlarm, "keep a NOSPACE alarm raised until it is disarmed, as etcd does; by default the store clears it when space is available again")
 }
 
+// AddEngineFlags adds the flags for Config.Engine and Config.EngineOptions.
+func AddEngineFlags(fs *pflag.FlagSet, engine *string, options *[]string) {
+	fs.StringVar(engine, "engine", *engine, "storage engine of the index: "+strings.Join(datadir.DurableEngines(), ", ")+
+		", or memory (loses all data at a stop); a store with another durable engine converts its index; empty keeps the store's engine, and is badger for a new store")
+	fs.StringSliceVar(options, "engine-option", *options, "option of the storage engine, as NAME=VALUE; repeat the flag or use commas for several options")
+}
+
 // Validate reports every violation at once.
 func (c *Config) Validate() error {
 	var all []error
@@ -144,6 +152,9 @@ func (c *Config) Validate() error {
 		if c.DataDir == "" {
 			bad("data-dir", c.DataDir, "a data directory is required")
 		}
+	}
+	if _, err := parseEngineOptions(c.EngineOptions); err != nil {
+		all = append(all, err)
 	}
 	if c.EngineProfile != ProfileDefault && c.EngineProfile != ProfileSmall {
 		bad("engine-profile", c.EngineProfile, "choose default or small")
@@ -184,8 +195,9 @@ func (c *Config) Validate() error {
 // dir returns the data directory that the configuration describes.
 func (c *Config) dir(log *slog.Logger) *datadir.Dir {
 	shares := c.shares()
+	options, _ := parseEngineOptions(c.EngineOptions) // Validate reports the error
 	return &datadir.Dir{
-		DataDir: c.DataDir, Engine: c.Engine, SmallProfile: c.EngineProfile == ProfileSmall,
+		DataDir: c.DataDir, Engine: c.Engine, EngineOptions: options, SmallProfile: c.EngineProfile == ProfileSmall,
 		SegmentBytes: max(c.SegmentBytes, 0), BufferBytes: shares.writeBuffer, LookupBytes: shares.lookup, ReserveBytes: c.DiskReserveBytes, Log: log,
 	}
 }

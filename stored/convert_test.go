@@ -38,9 +38,6 @@ func TestConvertThereAndBack(t *testing.T) {
 	for _, to := range []string{stored.EnginePebble, stored.EngineBadger} {
 		was := cfg.Engine
 		cfg.Engine = to
-		if _, err := stored.New(cfg, stored.Deps{Dialer: c.fabric}); err == nil {
-			t.Errorf("%s began beside a store of %s", to, was)
-		}
 		info, err := stored.Convert(cfg.DataDir, was, to, log, nil)
 		if err != nil {
 			t.Fatal(err)

@@ -92,6 +92,9 @@ func (s *Stored) recover(ctx context.Context, last *instance, cause error) (rows
 		if r.unsaved {
 			r.saveNote()
 		}
+		if err := s.dir.CheckEngine(); err != nil && r.note != nil { // every repair opens the present engine
+			return nil, fmt.Errorf("the store is fenced (%s), and cannot be repaired: %w", r.note.Reason, err)
+		}
 		e := r.look(ctx, fault)
 		if err := s.checkDirectory(); err != nil {
 			return nil, err
@@ -174,7 +177,7 @@ func (r *repair) act(ctx context.Context, e *recovery.Evidence, d recovery.Decis
 		}
 		rows, err := r.open(ctx, d.Action == recovery.Rebuild)
 		if err != nil {
-			r.cause = err
+			rows, r.cause = nil, err
 		}
 		return rows, nil
 	case recovery.Fence:

@@ -101,7 +101,7 @@ func (r *repair) alarmDisarmed(ctx context.Context, local *consensuspb.Status, p
 const progressLogInterval = 5 * time.Second
 
 // open converts the store if it has data format 1, drops its index if rebuild is true, and replays its
-// segments. If ctx ends, the next start continues the work.
+// segments, into the index of another engine if a swap is due. If ctx ends, the next start does the rest.
 func (r *repair) open(ctx context.Context, rebuild bool) (*rowstore.Store, error) {
 	defer r.activity.Store(nil)
 	r.waiting.Store(nil)
@@ -123,6 +123,9 @@ func (r *repair) open(ctx context.Context, rebuild bool) (*rowstore.Store, error
 		if err := errors.Join(proceed(datadir.StepRebuild, 0, 0), r.dir.DropIndex()); err != nil {
 			return nil, err
 		}
+	}
+	if r.swapTo != nil {
+		return r.swap(proceed)
 	}
 	rows, err := r.dir.Open(proceed)
 	if err == nil {

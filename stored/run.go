@@ -20,6 +20,7 @@ import (
 	"github.com/quartet-kv/quartet/services/keyspace"
 	"github.com/quartet-kv/quartet/stored/internal/apply"
 	"github.com/quartet-kv/quartet/stored/internal/compact"
+	"github.com/quartet-kv/quartet/stored/internal/datadir"
 	"github.com/quartet-kv/quartet/stored/internal/diskspace"
 	"github.com/quartet-kv/quartet/stored/internal/engine"
 	"github.com/quartet-kv/quartet/stored/internal/hashcheck"
@@ -61,16 +62,17 @@ func New(cfg Config, deps Deps) (*Stored, error) {
 	if deps.freeSpace == nil {
 		deps.freeSpace = func(dir string) (int64, error) { return diskspace.Free(filesys.OrOS(deps.FS), dir) }
 	}
-	if cfg.Engine == "" {
-		has, err := cfg.dir(deps.Log).Detect()
-		if err != nil {
-			return nil, err
-		}
-		cfg.Engine = cmp.Or(has, EngineBadger)
+	chosen, present, err := cfg.ChooseEngine()
+	if err != nil {
+		return nil, err
 	}
+	cfg.Engine = chosen
 	s := &Stored{config: cfg, log: deps.Log, dir: cfg.dir(deps.Log), snapshotTurns: make(chan struct{}, snapshotsRunningMax)}
 	s.dir.Memory, s.dir.WrapIndex, s.dir.FreeSpace = deps.memory, deps.wrapIndex, deps.freeSpace
 	s.dir.FS, s.dir.Guard = deps.FS, s.checkDirectory
+	if present != "" && present != chosen {
+		s.planSwap(present)
+	}
 	s.receiver = &transfer.Receiver{Dialer: deps.Dialer, Log: deps.Log, Consensus: cfg.MemberConsensus}
 	s.metrics = newMetrics(deps.Metrics, s.status, s.keyspaceBytes, s.keyspaceComplete, s.rowStats)
 	s.scrubber.Interval, s.scrubber.Log, s.scrubber.Bytes = cfg.ScrubInterval, s.log, s.metrics.scrubbed
@@ -89,7 +91,7 @@ func New(cfg Config, deps Deps) (*Stored, error) {
 	return s, nil
 }
 
-// begin locks the data directory, and starts the first instance unless the store is fenced.
+// begin locks the data directory, and starts the first instance unless the store is fenced or must swap its engine.
 func (s *Stored) begin() error {
 	if err := s.lockDirectory(); err != nil {
 		return err
@@ -98,6 +100,9 @@ func (s *Stored) begin() error {
 	note, err := s.dir.Fenced()
 	if err != nil {
 		return err
+	}
+	if note == nil && s.swapTo != nil {
+		return s.beginWith(nil, cmp.Or(s.dir.Tidy(), datadir.ErrSlowStart))
 	}
 	if note == nil {
 		return s.beginWith(s.dir.OpenQuickly())
@@ -201,7 +206,10 @@ func (s *Stored) Run(ctx context.Context) error {
 		if err != nil || rows == nil {
 			return err
 		}
-		if err := s.beginWith(rows, nil); err != nil {
+		if s.swapTo != nil { // the store had to be repaired first
+			rows, err = nil, cmp.Or(rows.Close(), datadir.ErrSlowStart)
+		}
+		if err := s.beginWith(rows, err); err != nil {
 			return err
 		}
 	}

@@ -18,8 +18,8 @@
 // parts that use it. If an instance fails, or none can be opened, the store collects evidence and
 // carries out what package internal/recovery decides (recovery.go, repair.go):
 //
-//   - It rebuilds the index from the segments. The conversion from data format 1 and a long replay at
-//     startup take the same path.
+//   - It rebuilds the index from the segments. The conversion from data format 1, a swap of the engine (swap.go)
+//     and a long replay at startup take the same path.
 //   - It fences itself and raises its CORRUPT alarm. The next instance clears the alarm.
 //   - It repairs corrupt segments from its own files and the Raft log.
 //   - It copies the state of another member.
@@ -93,6 +93,7 @@ type Stored struct {
 	deps     Deps
 	log      *slog.Logger
 	dir      *datadir.Dir
+	swapTo   *datadir.Dir // dir with the configured engine, until the swap; no instance starts before that
 	metrics  *metrics
 	receiver *transfer.Receiver
 	closeBus func()      // nil unless the store made the bus

@@ -33,17 +33,27 @@ type StoreInfo struct {
 	HistoryEntries int64
 }
 
-// Convert gives the store in a data directory an index of another engine. The store must be
-// stopped. After an interruption, another Convert or a start with the new engine completes the work.
+// Convert gives the store in a data directory an index of the engine to. The store must be stopped. If from is not empty,
+// it must be the store's engine. After an interruption, another Convert or a start with the new engine does the work.
 func Convert(dataDir, from, to string, log *slog.Logger, report progress.Func) (info StoreInfo, err error) {
-	if from == to || from == EngineMemory || to == EngineMemory {
-		return info, fmt.Errorf("cannot convert from %s to %s: one engine must be %s and the other %s", from, to, EngineBadger, EnginePebble)
+	if from == to || to == "" || from == EngineMemory || to == EngineMemory {
+		return info, fmt.Errorf("cannot convert from %q to %q: name two different durable engines", from, to)
 	}
-	found, err := offline.Convert((&Config{DataDir: dataDir, Engine: from}).dir(log), (&Config{DataDir: dataDir, Engine: to}).dir(log), report)
+	if err := CheckDurableEngine(to); err != nil {
+		return info, err
+	}
+	source, target := (&Config{DataDir: dataDir, Engine: from}).dir(log), (&Config{DataDir: dataDir, Engine: to}).dir(log)
+	present, err := source.Detect()
+	if err != nil {
+		return info, err
+	}
+	source.Engine = cmp.Or(from, present, EngineBadger)
+	found, err := offline.Convert(source, target, report)
 	return StoreInfo(found), err
 }
 
-// Verify checks every file and every row of a store. The store must be stopped.
+// Verify checks every file and every row of a store. The store must be stopped. Here and in the other
+// tools, kind is the store's engine, and is detected if it is empty.
 func Verify(dataDir, kind string, log *slog.Logger, report progress.Func) (info StoreInfo, err error) {
 	dir, err := toolDir(dataDir, kind, log)
 	if err != nil {

@@ -105,10 +105,10 @@ func TestInterruptedConversion(t *testing.T) {
 					must(t, os.CopyFS(o.path(suffix), os.DirFS(from)))
 				}
 				t.Log(o.entries())
-				other := config(otherEngine(kind), o.config.DataDir)
-				if _, err := stored.New(other, stored.Deps{Dialer: o.fabric}); err == nil {
-					t.Fatalf("an empty store of %s started in the directory", other.Engine)
-				}
+				swapped := *o
+				swapped.config = config(otherEngine(kind), t.TempDir())
+				must(t, os.CopyFS(swapped.config.DataDir, os.DirFS(o.config.DataDir)))
+				swapped.requireServes()
 				o.requireServes()
 			}
 		})

@@ -37,7 +37,11 @@ func CheckMember(c etcdflags.Config, o Options) error {
 	if dataDir == nil {
 		dataDir = checkDataDir(c, o)
 	}
-	return errors.Join(dataDir, join, consensus.Validate(), config.Store.Validate(), config.Lease.Validate(), config.Gateway.Validate(),
+	store := config.Store.Validate()
+	if store == nil && dataDir == nil {
+		_, _, store = config.Store.ChooseEngine()
+	}
+	return errors.Join(dataDir, join, consensus.Validate(), store, config.Lease.Validate(), config.Gateway.Validate(),
 		checkPeerTLS(c), checkListeners(c, o))
 }
 

@@ -37,7 +37,7 @@ func (m *member) configureConsensus(cc *consensusd.Config) {
 }
 
 func (m *member) configureStore(sc *stored.Config) {
-	sc.Engine = m.Engine
+	sc.Engine, sc.EngineOptions = m.Engine, m.EngineOptions
 	sc.QuotaBytes, sc.DiskReserveBytes, sc.CompareKeysInterval = m.QuotaBytes, m.DiskReserveBytes, m.CorruptCheck
 	sc.ScrubInterval, sc.RepairsPerDay = m.ScrubInterval, m.RepairsPerDay
 	sc.ExportBytesPerSecond = cmp.Or(m.ExportBytesPerSecond, sc.ExportBytesPerSecond)

@@ -31,7 +31,9 @@ type Member struct {
 
 // Options are what a member has beside etcd's flags.
 type Options struct {
-	Engine string
+	// Engine and EngineOptions are those of stored.Config.
+	Engine        string
+	EngineOptions []string
 	// LogLagBytes is up to where the log is kept for members that are behind.
 	LogLagBytes int64
 	// DiskReserveBytes is what the disk must have left, or nothing is written.

@@ -28,8 +28,10 @@ type UpConfig struct {
 	// ConsoleAddr is where the first gateway shows the cluster; empty is nowhere.
 	ConsoleAddr string
 	DataDir     string
-	Engine      string
-	Log         *slog.Logger
+	// Engine and EngineOptions are those of stored.Config.
+	Engine        string
+	EngineOptions []string
+	Log           *slog.Logger
 	// Memory is the memory budget of the whole cluster.
 	Memory Memory
 	// ExportBytesPerSecond limits the state transfers that each member sends; 0 selects the default.
@@ -93,7 +95,8 @@ func (u *up) member(i int, order, state, time *daemon.Stage) error {
 	c.Gateway = nil // the number of gateways is independent of the members
 	c.Locate(assembly.Location{Name: row.Store, Consensus: row.Consensus, Store: row.Store})
 	c.Consensus.Name, c.Consensus.Members, c.Consensus.SelfHeal, c.Consensus.AllListed = row.Name, u.members, u.Members > 1, true
-	c.Store.Engine, c.Store.ExportBytesPerSecond = u.Engine, cmp.Or(u.ExportBytesPerSecond, c.Store.ExportBytesPerSecond)
+	c.Store.Engine, c.Store.EngineOptions = u.Engine, u.EngineOptions
+	c.Store.ExportBytesPerSecond = cmp.Or(u.ExportBytesPerSecond, c.Store.ExportBytesPerSecond)
 	u.Memory.configureConsensus(&c.Consensus, u.Members)
 	u.Memory.configureStore(&c.Store, u.Members)
 	m, err := assembly.Open(c, assembly.Deps{

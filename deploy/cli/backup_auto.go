@@ -69,7 +69,7 @@ func newAutoRestore(url, identityFile string, c etcdflags.Config, own allinone.O
 		return nil, nil
 	case !own.SelfHeal:
 		return nil, errors.New("--restore-from requires --self-heal")
-	case own.Engine != stored.EngineBadger && own.Engine != stored.EnginePebble:
+	case stored.CheckDurableEngine(own.Engine) != nil:
 		return nil, errors.New("--restore-from requires --engine=badger or --engine=pebble")
 	}
 	store, err := openBackup("--restore-from", url)

@@ -63,7 +63,7 @@ func logInspect() *cobra.Command {
 }
 
 func logRepair() *cobra.Command {
-	dir, accept, engine := "", false, stored.EngineBadger
+	dir, accept, engine := "", false, ""
 	cmd := &cobra.Command{
 		Use:   "repair",
 		Short: "Rebuild a single-member cluster from a corrupt, rolled-back or missing Raft log",
@@ -103,7 +103,7 @@ members are still running, use "quartet member replace" instead.`,
 		},
 	}
 	addConsensusDir(cmd, &dir)
-	cmd.Flags().StringVar(&engine, "engine", engine, "storage engine of the member's store: badger or pebble")
+	cmd.Flags().StringVar(&engine, "engine", engine, "storage engine of the member's store; empty detects it")
 	cmd.Flags().BoolVar(&accept, "accept-loss", false, "confirm that acknowledged writes may be lost (required)")
 	return cmd
 }

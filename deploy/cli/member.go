@@ -11,6 +11,7 @@ import (
 
 	"github.com/quartet-kv/quartet/deploy/allinone"
 	"github.com/quartet-kv/quartet/deploy/etcdflags"
+	"github.com/quartet-kv/quartet/stored"
 )
 
 // ownFlagSuffix marks the help of the flags that etcd does not have.
@@ -81,7 +82,7 @@ const exportRateUsage = "maximum total rate of the state transfers that a member
 // ownMemberFlags returns the flags that etcd does not have.
 func ownMemberFlags(own *allinone.Options) *pflag.FlagSet {
 	fs := pflag.NewFlagSet("member", pflag.ContinueOnError)
-	fs.StringVar(&own.Engine, "engine", own.Engine, "storage engine: badger, pebble or memory")
+	stored.AddEngineFlags(fs, &own.Engine, &own.EngineOptions)
 	fs.Int64Var(&own.LogLagBytes, "log-lag-bytes", own.LogLagBytes, "size up to which the Raft log is kept for slow followers, in bytes")
 	fs.Int64Var(&own.DiskReserveBytes, "disk-reserve-bytes", own.DiskReserveBytes, "raise the NOSPACE alarm when free disk space falls below this many bytes; 0 disables the check")
 	fs.Int64Var(&own.ExportBytesPerSecond, "export-bytes-per-second", own.ExportBytesPerSecond, exportRateUsage)

@@ -54,11 +54,13 @@ func storeConvert() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "convert",
 		Short: "Convert a store to another storage engine, in place",
-		Args:  cobra.NoArgs,
-		RunE:  func(cmd *cobra.Command, _ []string) error { return f.run(cmd, "converted", convert) },
+		Long: `Builds an index of another engine for a stopped store, and then removes the old index. A store that is started
+with another --engine does the same.`,
+		Args: cobra.NoArgs,
+		RunE: func(cmd *cobra.Command, _ []string) error { return f.run(cmd, "converted", convert) },
 	}
 	f.add(cmd, "from")
-	cmd.Flags().StringVar(&to, "to", stored.EnginePebble, "storage engine to convert to: badger or pebble")
+	cmd.Flags().StringVar(&to, "to", stored.EnginePebble, "storage engine to convert to, which must be durable")
 	return cmd
 }
 
@@ -91,7 +93,7 @@ type storeFlags struct{ dir, engine string }
 func (f *storeFlags) add(cmd *cobra.Command, engineFlag string) {
 	cmd.Flags().StringVar(&f.dir, "data-dir", "", "data directory of the store, such as default.etcd/store (required)")
 	_ = cmd.MarkFlagRequired("data-dir") // it was just added
-	cmd.Flags().StringVar(&f.engine, engineFlag, stored.EngineBadger, "current storage engine of the store: badger or pebble")
+	cmd.Flags().StringVar(&f.engine, engineFlag, "", "current storage engine of the store; empty detects it")
 }
 
 // storeTool is the signature of stored.Verify and similar functions.

@@ -39,7 +39,7 @@ request is in the Raft log after the store's last checkpoint, so the snapshot ma
 			b.Clear()
 			if err == nil {
 				listLogged(cmd.OutOrStdout(), filepath.Join(f.dir, "..", "consensus"), result.Index)
-				printSalvaged(cmd.OutOrStdout(), result, o.File, f.engine)
+				printSalvaged(cmd.OutOrStdout(), result, o.File)
 			}
 			return err
 		},
@@ -60,7 +60,7 @@ func (w clearingWriter) Write(p []byte) (int, error) {
 	return w.out.Write(p)
 }
 
-func printSalvaged(out io.Writer, s stored.Salvaged, file, engine string) {
+func printSalvaged(out io.Writer, s stored.Salvaged, file string) {
 	fmt.Fprintf(out, "Snapshot saved at %s: %d keys at revision %d; %d lost, %d uncertain\n", file, s.Keys, s.Revision, s.Lost, s.Uncertain)
 	if s.Incomplete {
 		fmt.Fprintln(out, "WARNING: some records could not be identified, so the snapshot may lack changes that are not listed.")
@@ -74,8 +74,8 @@ func printSalvaged(out io.Writer, s stored.Salvaged, file, engine string) {
 	fmt.Fprintf(out, `Authentication is %s in the snapshot.
 In a cluster, stop and salvage all members, and restore the file with the highest revision on every member.
 Keep the old directory. Restore to a new one, with the member's --name and --initial-* flags, and start the member there:
-  quartet snapshot restore '%s' --engine %s --data-dir NEW_DIRECTORY
-`, state, strings.ReplaceAll(file, "'", `'\''`), engine)
+  quartet snapshot restore '%s' --data-dir NEW_DIRECTORY
+`, state, strings.ReplaceAll(file, "'", `'\''`))
 }
 
 // listLogged lists the writes that the Raft log in dir has after an index. They are not applied, because

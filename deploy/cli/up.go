@@ -10,7 +10,6 @@ import (
 	"os"
 	"os/signal"
 	"path/filepath"
-	"slices"
 	"strconv"
 	"strings"
 	"syscall"
@@ -26,6 +25,7 @@ import (
 	"github.com/quartet-kv/quartet/services/datadir"
 	"github.com/quartet-kv/quartet/services/durable"
 	"github.com/quartet-kv/quartet/services/settings"
+	"github.com/quartet-kv/quartet/stored"
 )
 
 // Limits of `up`.
@@ -44,6 +44,7 @@ type upConfig struct {
 	console    string
 	dataDir    string
 	engine     string
+	options    []string // of the engine
 	split      bool
 	tls        bool
 	log        daemon.LogFlags
@@ -81,7 +82,7 @@ output. You can kill, pause and restart these processes manually to test failure
 	fs.StringVar(&c.clientAddr, "client-addr", clientDefault, "host:port of the first gateway; the other gateways use the following ports")
 	fs.StringVar(&c.console, "console-addr", consoleAuto, "host:port of the web console; auto is "+consoleDefault+" or a free loopback port, and off with --split; empty disables the console")
 	fs.StringVar(&c.dataDir, "data-dir", "./quartet-data", "data directory of the cluster")
-	fs.StringVar(&c.engine, "engine", "badger", "storage engine: badger, pebble or memory")
+	stored.AddEngineFlags(fs, &c.engine, &c.options)
 	fs.BoolVar(&c.tls, "tls", false, "with --split, use mutual TLS between the processes; the certificates are generated in --data-dir")
 	fs.BoolVar(&c.split, "split", false, "run each daemon and a NATS server as separate processes")
 	fs.Int64Var(&c.exportRate, "export-bytes-per-second", allinone.DefaultOptions().ExportBytesPerSecond, exportRateUsage)
@@ -121,8 +122,8 @@ func (c *upConfig) validate() error {
 	if c.dataDir == "" {
 		all = append(all, errors.New("--data-dir is empty: specify a directory"))
 	}
-	if !slices.Contains([]string{"badger", "pebble", "memory"}, c.engine) {
-		all = append(all, fmt.Errorf("--engine=%s: use badger, pebble or memory", c.engine))
+	if c.engine != stored.EngineMemory {
+		all = append(all, stored.CheckDurableEngine(c.engine))
 	}
 	if err := c.memoryPolicy().Check(c.memory.Budget); err != nil {
 		all = append(all, fmt.Errorf("--memory-budget=%s: with %d members and %d gateways %w",
@@ -196,6 +197,9 @@ func (c *upConfig) cluster(dir string, addrs []string, log *slog.Logger) (func(c
 		if c.exportRate != 0 {
 			flags[daemon.RoleStored] = append(flags[daemon.RoleStored], fmt.Sprint("--export-bytes-per-second=", c.exportRate))
 		}
+		for _, option := range c.options {
+			flags[daemon.RoleStored] = append(flags[daemon.RoleStored], "--engine-option="+option)
+		}
 		return split.New(split.Config{
 			Members: c.members, ClientAddrs: addrs, ConsoleAddr: c.console, DataDir: dir, Engine: c.engine,
 			LogLevel: c.log.Level, LogFormat: c.log.Format, TLS: c.tls, Log: log, Flags: flags,
@@ -203,7 +207,7 @@ func (c *upConfig) cluster(dir string, addrs []string, log *slog.Logger) (func(c
 	}
 	return allinone.NewUp(allinone.UpConfig{
 		Members: c.members, ClientAddrs: addrs, ConsoleAddr: c.console, DataDir: dir, Engine: c.engine, Log: log, Memory: c.memory,
-		ExportBytesPerSecond: c.exportRate,
+		EngineOptions: c.options, ExportBytesPerSecond: c.exportRate,
 	})
 }
 
@@ -212,7 +216,7 @@ func (c *upConfig) checkDir(dir string) error {
 	member := allinone.MemberDirLayout()
 	layout := datadir.Layout{State: []string{"cluster"}, Scratch: []string{"lock", "certs", "cluster" + durable.TempSuffix}, Subdirs: map[string]datadir.Layout{"m[1-9]": member}}
 	if err := layout.Check(dir); err != nil {
-		return datadir.AdviseRestore(err, "", "--members", strconv.Itoa(c.members), "--engine", c.engine)
+		return datadir.AdviseRestore(err, "", "--members", strconv.Itoa(c.members))
 	}
 	for i := 1; i <= c.members; i++ {
 		if err := member.Check(filepath.Join(dir, fmt.Sprintf("m%d", i))); err != nil {
@@ -239,24 +243,39 @@ func (c *upConfig) checkRestored(dir string) error {
 	return nil
 }
 
-// remember keeps the shape of the cluster beside its data: members know each
-// other by it, so another shape on the same data is refused.
+// markerFormat is the content of the file "cluster". Older releases compare the whole text.
+const markerFormat = "members=%d engine=%s split=%t\n"
+
+// remember records the settings of the cluster beside its data. It refuses another number of members or another
+// deployment mode, because the members' addresses depend on them.
 func (c *upConfig) remember(dir string) error {
 	path := filepath.Join(dir, "cluster")
-	want := fmt.Sprintf("members=%d engine=%s split=%t\n", c.members, c.engine, c.split)
 	got, err := os.ReadFile(path)
+	var members int
+	var engine string
+	var isSplit bool
 	if errors.Is(err, os.ErrNotExist) || err == nil && len(got) == 0 { // empty after a crash during the first start
-		if err := c.checkRestored(dir); err != nil {
-			return err
+		err = c.checkRestored(dir)
+	} else if err == nil {
+		if _, err := fmt.Sscanf(string(got), markerFormat, &members, &engine, &isSplit); err != nil || members != c.members || isSplit != c.split {
+			return fmt.Errorf("--data-dir=%s holds a cluster with different settings (%s); start with the same --members and --split, or another directory",
+				dir, strings.TrimSpace(string(got)))
 		}
-		return durable.WriteFile(path, []byte(want), 0o600)
 	}
 	if err != nil {
 		return err
 	}
-	if string(got) != want {
-		return fmt.Errorf("--data-dir=%s holds a cluster with different settings (%s); start with the same flags or another directory",
-			dir, strings.TrimSpace(string(got)))
+	if c.engine == "" && engine == stored.EngineMemory { // only the marker shows this engine
+		c.engine = engine
+	}
+	for i := c.members; i >= 1; i-- { // the marker names the engine of the first member
+		store := stored.Config{DataDir: filepath.Join(dir, fmt.Sprintf("m%d", i), "store"), Engine: c.engine, EngineOptions: c.options}
+		if engine, _, err = store.ChooseEngine(); err != nil {
+			return err
+		}
+	}
+	if want := fmt.Sprintf(markerFormat, c.members, engine, c.split); want != string(got) {
+		return durable.WriteFile(path, []byte(want), 0o600)
 	}
 	return nil
 }

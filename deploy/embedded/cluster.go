@@ -40,7 +40,7 @@ type Config struct {
 	DataDir string
 	// Endpoints has a host:port for each member. The default is free ports on the loopback interface.
 	Endpoints []string
-	// Engine is "badger", the default, or "pebble".
+	// Engine is a durable engine, such as "pebble". Empty keeps the engine of DataDir, and is "badger" for new data.
 	Engine string
 	// Log receives the members' logs. nil discards them.
 	Log *slog.Logger
@@ -71,14 +71,15 @@ func Start(ctx context.Context, config Config) (*Cluster, error) {
 // complete sets the defaults and validates the result.
 func (c *Config) complete() error {
 	c.Members, c.Endpoints = cmp.Or(c.Members, len(c.Endpoints), 1), slices.Clone(c.Endpoints)
-	c.Engine, c.Log = cmp.Or(c.Engine, stored.EngineBadger), cmp.Or(c.Log, slog.New(slog.DiscardHandler))
+	c.Log = cmp.Or(c.Log, slog.New(slog.DiscardHandler))
 	switch {
 	case c.Members < 1 || c.Members > membersMax:
 		return fmt.Errorf("%d members: use 1 to %d", c.Members, membersMax)
 	case len(c.Endpoints) > 0 && len(c.Endpoints) != c.Members:
 		return fmt.Errorf("%d endpoints for %d members: give one for each member, or none", len(c.Endpoints), c.Members)
-	case c.Engine != stored.EngineBadger && c.Engine != stored.EnginePebble:
-		return fmt.Errorf("engine %q: use badger or pebble", c.Engine)
+	}
+	if err := stored.CheckDurableEngine(c.Engine); err != nil {
+		return err
 	}
 	if slices.ContainsFunc(c.Endpoints, func(addr string) bool { return addr == "" || strings.HasSuffix(addr, ":0") }) {
 		return errors.New("an endpoint has no fixed port: omit Endpoints to get free ports")

@@ -86,8 +86,8 @@ func TestDataOutlastsCloseAndRefusedStarts(t *testing.T) {
 	refused(embedded.Config{DataDir: dir}, embedded.Config{Endpoints: c.Endpoints()}, embedded.Config{Members: -1})
 	must(t, c.Close())
 	must(t, c.Close())
-	refused(embedded.Config{DataDir: dir, Members: 3}, embedded.Config{DataDir: dir, Engine: "pebble"})
-	c, err = embedded.Start(t.Context(), embedded.Config{DataDir: dir})
+	refused(embedded.Config{DataDir: dir, Members: 3}, embedded.Config{DataDir: dir, Engine: "memory"})
+	c, err = embedded.Start(t.Context(), embedded.Config{DataDir: dir, Engine: "pebble"})
 	must(t, err)
 	defer c.Close()
 	if do(t, c, 0, clientv3.OpGet("k")).Get().Count != 1 {

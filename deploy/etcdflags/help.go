@@ -44,7 +44,7 @@ var topics = []struct {
 		"strict-reconfig-check":    "reject membership changes that could lose the quorum",
 		"force-new-cluster":        "remove all other members and start a cluster of one from this member's data; acknowledged writes may be lost",
 	}},
-	{"Storage", "engine disk-reserve-bytes export-bytes-per-second scrub-interval", map[string]string{
+	{"Storage", "engine engine-option disk-reserve-bytes export-bytes-per-second scrub-interval", map[string]string{
 		"quota-backend-bytes":       "size of keys and their history at which the NOSPACE alarm is raised, in bytes; 0 or less disables the quota",
 		"auto-compaction-mode":      "periodic keeps history by age, revision by number of revisions",
 		"auto-compaction-retention": "history to keep: hours or a duration such as 30m (periodic), or a number of revisions; 0 disables automatic compaction",

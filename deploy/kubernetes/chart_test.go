@@ -61,6 +61,7 @@ func TestBadValuesAreRefused(t *testing.T) {
 		"members: 2":                 "members",
 		"replicaCount: 3":            "replicaCount",
 		"persistence: {size: 1Gi}":   "at least 2G",
+		"engine: memory":             "engine",
 		"quotaBytes: 2Gi":            "quotaBytes",
 		"backup: {retention: 7d}":    "retention",
 		"fullnameOverride: a.b":      "DNS label",

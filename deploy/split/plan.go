@@ -20,7 +20,7 @@ type Config struct {
 	// ConsoleAddr is where the first gateway shows the cluster; empty is nowhere.
 	ConsoleAddr string
 	DataDir     string // absolute
-	Engine      string
+	Engine      string // that of stored.Config
 	LogLevel    string
 	// LogFormat is the --log-format of every process; empty is text.
 	LogFormat string

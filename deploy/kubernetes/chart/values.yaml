@@ -21,6 +21,9 @@ persistence:
   storageClass: ""
 # The limit of the keys and their history, in bytes. "auto" is a quarter of the volume less 1 GiB, and 0 is no limit.
 quotaBytes: auto
+# The storage engine of the members, such as badger or pebble. A change swaps the engine of one member after the other.
+# Empty keeps the engine that each volume has, and is badger for a new volume.
+engine: ""
 compaction:
   mode: periodic # or revision
   retention: 1h # a duration or a number of revisions; 0 disables automatic compaction

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"strings"
 	"testing"
 
 	"github.com/quartet-kv/quartet/deploy/harness"
@@ -47,4 +48,31 @@ func TestEngineSwapUnderLoad(t *testing.T) {
 		l.close()
 		hashesAgree(t, tg)
 	}, harness.Split)
+}
+
+// TestRollingEngineSwap restarts one store after the other with another engine and its own data. No write fails.
+func TestRollingEngineSwap(t *testing.T) {
+	t.Parallel()
+	onFresh(t, harness.Options{Engine: "badger"}, func(t *testing.T, tg *target) {
+		ctx := patientContext(t)
+		l := openLedger(t, tg)
+		l.waitWrites(t)
+		for i := range tg.Members() {
+			name := fmt.Sprintf("m%d", i+1)
+			if tg.Kind() == harness.Split {
+				name = fmt.Sprintf("stored-%d", i+1)
+			}
+			noError(t, tg.Terminate(ctx, name))
+			noError(t, tg.RestartWith(name, "--engine=pebble"))
+			noError(t, tg.WaitHealthy(ctx, name))
+			eventually(ctx, t, "the end of the swap", func() bool { return strings.Contains(tg.Log(name), "engine swap finished") })
+			l.waitWrites(t)
+			l.waitWatchers(t)
+		}
+		if failed := l.failed(); len(failed) > 0 {
+			t.Errorf("%d writes failed: %v", len(failed), failed)
+		}
+		l.close()
+		hashesAgree(t, tg)
+	}, harness.Compact, harness.Split)
 }

@@ -91,8 +91,8 @@ func scaleGateways(ctx context.Context, s *scene, r *rand.Rand, say func(string,
 	return s.healthy(names)
 }
 
-// swapEngine lets a store begin anew on another engine, and fill itself from the
-// others.
+// swapEngine restarts a store with another engine. Half of the time the store loses its directory first, and copies
+// another store.
 func swapEngine(_ context.Context, s *scene, r *rand.Rand, say func(string, ...any)) error {
 	ctx, cancel := mending()
 	defer cancel()
@@ -107,8 +107,10 @@ func swapEngine(_ context.Context, s *scene, r *rand.Rand, say func(string, ...a
 	if err := s.Terminate(ctx, name); err != nil {
 		return err
 	}
-	if err := os.RemoveAll(filepath.Join(s.MemberDir(fmt.Sprintf("m%d", n)), "store")); err != nil {
-		return err
+	if r.IntN(2) == 0 {
+		if err := os.RemoveAll(filepath.Join(s.MemberDir(fmt.Sprintf("m%d", n)), "store")); err != nil {
+			return err
+		}
 	}
 	if err := s.RestartWith(name, "--engine="+engine); err != nil {
 		return err

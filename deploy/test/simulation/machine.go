@@ -23,8 +23,8 @@ const (
 type machine struct {
 	world *world
 	name  string
-	// engine is empty for a separate gateway.
-	engine string
+	// isGateway is true for a separate gateway.
+	isGateway bool
 	// id is the member ID in the present log, or nil. led is the last term that the member has led with that log.
 	id  atomic.Pointer[string]
 	led atomic.Uint64
@@ -47,6 +47,8 @@ type machine struct {
 	outdated []*machine
 	// existing is --initial-cluster-state=existing.
 	existing bool
+	// engine is --engine.
+	engine string
 }
 
 // diskFault is called before each change of a file. It may block. Its error fails the change.
@@ -212,6 +214,13 @@ func (m *machine) configure(outdated []*machine, existing bool) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.outdated, m.existing = outdated, existing
+}
+
+// setEngine sets --engine for the next start.
+func (m *machine) setEngine(engine string) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.engine = engine
 }
 
 // inject starts a disk fault, which outlasts restarts. It returns the function that ends the fault.

@@ -12,7 +12,7 @@ const momentWithin = 5 * time.Second
 // moments are the log messages of short steps, which a fault at a random time would seldom hit.
 var moments = []string{
 	"the process starts", "leader changed", "leader changed", "recovery decision", "state transfer started", "state transfer finished",
-	"promoting member to voter",
+	"promoting member to voter", "engine swap started; the store serves no requests until it is done", "engine swap finished",
 }
 
 // awaitMoment returns the next machine that logs a randomly chosen moment. It returns nil after momentWithin, or when

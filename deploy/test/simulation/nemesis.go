@@ -11,6 +11,7 @@ import (
 
 	"github.com/quartet-kv/quartet/proto/consensuspb"
 	"github.com/quartet-kv/quartet/services/clock"
+	"github.com/quartet-kv/quartet/stored"
 )
 
 // nemesis injects the faults from which a cluster must recover without an operator and without a loss. Any of them
@@ -23,7 +24,7 @@ type nemesis struct {
 // run injects one fault after another until ctx ends. Each fault returns the function that ends it.
 func (n *nemesis) run(ctx context.Context) {
 	faults := some(n.r,
-		n.kill, n.restart, n.cutPower, n.blackout, n.crashAtAChange, n.crashAtAChange,
+		n.kill, n.restart, n.cutPower, n.blackout, n.crashAtAChange, n.crashAtAChange, n.swapEngine, n.swapEngine,
 		n.isolate, n.partition, n.cutOneWay, n.delay, n.muteFeed, n.slowStore,
 		n.slowDisk, n.stallDisk, n.dieSlowly, n.dieSlowly, n.fillDisk, n.failDisk, n.moveLeader, n.moveLeader,
 	)
@@ -99,6 +100,19 @@ func (n *nemesis) restart(m *machine) func() {
 	return n.announce("graceful stop", m, m.hold())
 }
 
+// swapEngine restarts the member with a random --engine. Half of the time, a crash follows within the next changes of files.
+func (n *nemesis) swapEngine(m *machine) func() {
+	const changesMax = 16 // about the number of syncs in a swap
+	engine := pick(n.r, stored.EnginePebble, stored.EnginePebble, stored.EngineBadger, stored.EngineBadger, "")
+	m.setEngine(engine)
+	pick(n.r, m.kill, m.stop)()
+	undo := func() {}
+	if n.r.IntN(2) == 0 {
+		undo = n.crashWithin(m, changesMax)
+	}
+	return n.announce("restart with --engine="+engine, m, undo)
+}
+
 func (n *nemesis) cutPower(m *machine) func() { return n.announce("power cut", m, m.cutPower()) }
 
 // blackout cuts the power of all machines. m returns last.
@@ -115,10 +129,12 @@ func (n *nemesis) blackout(m *machine) func() {
 }
 
 // crashAtAChange kills the process or cuts the power just before one of the next changes of a file.
-func (n *nemesis) crashAtAChange(m *machine) func() {
+func (n *nemesis) crashAtAChange(m *machine) func() { return n.crashWithin(m, 8) }
+
+func (n *nemesis) crashWithin(m *machine, changes int64) func() {
 	var left atomic.Int64
 	kind, power := pick(n.r, grows, syncs, renames), n.r.IntN(2) == 0
-	left.Store(1 + n.r.Int64N(8))
+	left.Store(1 + n.r.Int64N(changes))
 	return m.inject(diskFault{strike: func(p *process, a access, path string) error {
 		if a == kind && left.Add(-1) == 0 {
 			n.journal.say("%s: crash before %s of %s, power cut: %t", m, a, p.disk.volume.relative(path), power)

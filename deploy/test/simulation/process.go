@@ -5,6 +5,7 @@ import (
 	"errors"
 	"log/slog"
 	"slices"
+	"strings"
 	"sync/atomic"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -32,17 +33,18 @@ type process struct {
 	// listed are the members in the configuration.
 	listed   []*machine
 	existing bool
+	engine   string
 
 	// running ends when the process is asked to stop, and alive when it is killed.
 	running, alive context.Context
 	stop, kill     context.CancelFunc
 
-	killed, diskFailed atomic.Bool
+	killed, diskFailed, sawFullDisk atomic.Bool
 }
 
 func (m *machine) newProcessLocked() *process {
 	w := m.world
-	p := &process{machine: m, sockets: &sockets{network: w.network, host: m.name}, existing: m.existing}
+	p := &process{machine: m, sockets: &sockets{network: w.network, host: m.name}, existing: m.existing, engine: m.engine}
 	if p.listed = m.outdated; p.listed == nil {
 		p.listed = w.currentMembers()
 	}
@@ -51,8 +53,14 @@ func (m *machine) newProcessLocked() *process {
 	p.log = w.journal.logger(m, &p.killed)
 	p.disk = &disk{
 		FS: filesys.OS(), volume: m.volume, open: map[*file]struct{}{},
-		admit:  func(a access, path string) error { return m.admit(p, a, path) },
-		isFull: func() bool { return slices.ContainsFunc(m.faultsOf(p), func(f *diskFault) bool { return f.full }) },
+		admit: func(a access, path string) error { return m.admit(p, a, path) },
+		isFull: func() bool {
+			full := slices.ContainsFunc(m.faultsOf(p), func(f *diskFault) bool { return f.full })
+			if full {
+				p.sawFullDisk.Store(true)
+			}
+			return full
+		},
 	}
 	return p
 }
@@ -61,7 +69,7 @@ func (p *process) run() error {
 	p.log.Info("the process starts")
 	dialer := dial.NewGRPC(p.sockets.dialOptions()...)
 	defer dialer.Close()
-	if p.machine.engine == "" {
+	if p.machine.isGateway {
 		return p.runGateway(dialer)
 	}
 	return p.runMember(dialer)
@@ -118,7 +126,7 @@ func (p *process) memberConfig() assembly.Config {
 	c := assembly.DefaultConfig(p.disk.volume.data())
 	c.Locate(assembly.Location{Name: m.name, Consensus: m.peerAddress(), Store: m.peerAddress()})
 	c.Consensus.Name, c.Consensus.Join = m.name, p.existing
-	c.Store.Engine, c.Gateway.ClientListen = m.engine, []string{m.clientAddress()}
+	c.Store.Engine, c.Gateway.ClientListen = p.engine, []string{m.clientAddress()}
 	listed := p.listed
 	if !slices.Contains(listed, m) {
 		listed = append(slices.Clip(listed), m)
@@ -145,6 +153,6 @@ func (p *process) Publish(ctx context.Context, b *buspb.Batch) error {
 // mayEndWith reports whether the manual gives a reason for this end of the process.
 func (p *process) mayEndWith(err error) bool {
 	return p.running.Err() != nil && (err == nil || errors.Is(err, context.Canceled)) || p.diskFailed.Load() ||
-		errors.Is(err, errs.ErrMemberRemoved) ||
+		errors.Is(err, errs.ErrMemberRemoved) || p.sawFullDisk.Load() && err != nil && strings.Contains(err.Error(), "swap the engine") ||
 		p.machine.damaged.Load() && (errors.Is(err, cluster.ErrReplaced) || errors.Is(err, datadir.ErrReplaced))
 }

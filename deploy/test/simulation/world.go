@@ -112,7 +112,7 @@ func newWorld(seed uint64, dir string, out io.Writer) *world {
 		w.machines = append(w.machines, &machine{world: w, name: fmt.Sprint("m", i+1), engine: engine, volume: newVolume(dir)})
 	}
 	for i := range w.settings.Gateways {
-		w.gateways = append(w.gateways, &machine{world: w, name: fmt.Sprint("g", i+1), volume: newVolume(dir)})
+		w.gateways = append(w.gateways, &machine{world: w, name: fmt.Sprint("g", i+1), isGateway: true, volume: newVolume(dir)})
 	}
 	s := &sockets{network: w.network, host: clientHost}
 	w.dialOptions = s.dialOptions()
@@ -154,7 +154,7 @@ func (w *world) operate() {
 	o := &operator{world: w, r: w.random(1), spare: map[*machine]func(){}}
 	w.members.Store(new(w.machines[:w.settings.Members]))
 	for _, m := range w.hosts() {
-		if m.engine != "" && !slices.Contains(w.currentMembers(), m) {
+		if !m.isGateway && !slices.Contains(w.currentMembers(), m) {
 			o.spare[m] = m.hold()
 		}
 		go m.supervise()

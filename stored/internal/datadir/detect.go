@@ -51,7 +51,12 @@ func (d *Dir) Detect() (string, error) {
 	case slices.Contains(engines, preferred):
 		return preferred, nil
 	}
-	return "", fmt.Errorf("%s holds stores of the engines %s: compare their revisions with \"quartet store verify --engine\", "+
+	return "", d.SeveralStores(engines)
+}
+
+// SeveralStores returns the error for a directory with the stores of several engines.
+func (d *Dir) SeveralStores(engines []string) error {
+	return fmt.Errorf("%s holds stores of the engines %s: compare their revisions with \"quartet store verify --engine\", "+
 		"and move the older one to another place", d.DataDir, strings.Join(engines, " and "))
 }
 

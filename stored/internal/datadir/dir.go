@@ -1,6 +1,7 @@
 package datadir
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -67,9 +68,11 @@ const (
 )
 
 // Layout describes the files in the data directory of a store.
-func Layout() dirlayout.Layout {
+func Layout() dirlayout.Layout { return layoutOf(DurableEngines()) }
+
+func layoutOf(engines []string) dirlayout.Layout {
 	l := dirlayout.Layout{Scratch: []string{temporaryPrefix + "*"}}
-	for _, name := range []string{EngineBadger, EnginePebble} {
+	for _, name := range engines {
 		l.State = append(l.State, name, name+fillingSuffix, name+convertedSuffix, name+format1Suffix, name+asideSuffix, name+keptSuffix+"*", name+fencedSuffix, name+indexSuffix)
 		l.Scratch = append(l.Scratch, name+fencedSuffix+durable.TempSuffix, name+indexSuffix+durable.TempSuffix, name+repairsSuffix+"*")
 	}
@@ -118,7 +121,7 @@ func (d *Dir) Create() (release func(), err error) {
 	if d.Engine == EngineMemory {
 		return func() {}, nil
 	}
-	if err := Layout().Check(d.DataDir); err != nil {
+	if err := layoutOf(append(DurableEngines(), d.Engine)).Check(d.DataDir); err != nil {
 		return nil, dirlayout.AdviseRestore(err, "store", "--engine", d.Engine)
 	}
 	if err := d.disk().MkdirAll(d.DataDir, 0o700); err != nil {
@@ -127,16 +130,16 @@ func (d *Dir) Create() (release func(), err error) {
 	return d.Lock()
 }
 
-// Find returns an error unless the directory holds a store. Offline tools call it, because they must
-// not create an empty store.
+// Find returns an error unless the directory holds a store of the engine. It completes an interrupted conversion
+// or swap. Offline tools call it, because they must not create an empty store.
 func (d *Dir) Find() error {
 	if err := d.finishUpgrade(); err != nil {
 		return err
 	}
 	if _, err := d.disk().Stat(d.path("")); err != nil {
-		return fmt.Errorf("%w: set --data-dir to the store's directory, such as default.etcd/store, and specify the engine that the store uses", err)
+		return cmp.Or(d.refuseOther(), fmt.Errorf("%w: set --data-dir to the store's directory, such as default.etcd/store", err))
 	}
-	return nil
+	return d.finishSwap()
 }
 
 // Removed reports whether the files of a store that was open are gone.
@@ -166,15 +169,6 @@ func (d *Dir) sweep() error {
 
 func (d *Dir) rename(fromSuffix, toSuffix string) error {
 	return durable.RenameIn(d.fs(), d.path(fromSuffix), d.path(toSuffix))
-}
-
-// MoveTo hands the store's segments to the engine of target, which has the same DataDir. It removes
-// the index, which target rebuilds when it is opened.
-func (d *Dir) MoveTo(target *Dir) error {
-	if err := errors.Join(d.DropIndex(), d.disk().RemoveAll(d.path(format1Suffix))); err != nil {
-		return err
-	}
-	return durable.RenameIn(d.disk(), d.path(""), target.path(""))
 }
 
 func ignoreNotExist(err error) error {

@@ -1,5 +1,6 @@
 // Package datadir manages the data directory of a store. It locks the directory, opens the row
-// store, and replaces the store after a state transfer, a restore or a conversion from data format 1.
+// store, and replaces the store after a state transfer, a restore or a conversion from data format 1. It also
+// swaps the engine of a store.
 //
 // # Files
 //
@@ -10,6 +11,7 @@
 //	<engine>.format1    the store before that conversion, until the result has been opened
 //	<engine>.aside      the store before a state transfer, until the copy has been opened
 //	<engine>.kept-*     a replaced store with data that no other member has; an operator removes it
+//	<engine>/to-*       the index of the named engine during a swap; see swap.go
 //	<engine>/RECEIPT    the last entry from the local member; optional
 //	<engine>.fenced     the reason why the store is fenced
 //	<engine>.repairs    the times and causes of the latest repairs; optional
@@ -27,6 +29,7 @@
 //  4. A conversion from format 1 keeps the old store until the new one has been verified and opened.
 //  5. A state transfer keeps the old store until the new one has been opened, unless the caller has
 //     called Remove.
+//  6. A swap keeps the old index until the new one has been verified. A fenced store is repaired first.
 //
 // The package starts no goroutine, and its caller must not replace the store from two goroutines.
 package datadir

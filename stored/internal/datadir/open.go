@@ -4,7 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"os"
-	"path/filepath"
+	"slices"
 
 	"github.com/quartet-kv/quartet/stored/internal/engine"
 	"github.com/quartet-kv/quartet/stored/internal/rowstore"
@@ -34,7 +34,7 @@ func (d *Dir) Open(proceed ProceedFunc) (*rowstore.Store, error) {
 	if err != nil {
 		return nil, err
 	}
-	return rows, d.removeAside(rows)
+	return rows, d.RemoveAside(rows)
 }
 
 // OpenQuickly is like Open, but returns ErrSlowStart if the store needs a conversion or a long
@@ -56,7 +56,7 @@ func (d *Dir) OpenQuickly() (*rowstore.Store, error) {
 	if err := rows.Replay(func(int64, int64) error { return nil }); err != nil {
 		return nil, errors.Join(err, rows.Close())
 	}
-	return rows, d.removeAside(rows)
+	return rows, d.RemoveAside(rows)
 }
 
 // Reader is a store of either format that a tool has opened.
@@ -96,7 +96,7 @@ func (d *Dir) Tidy() error {
 	if err := d.finishUpgrade(); err != nil {
 		return err
 	}
-	return d.sweep()
+	return errors.Join(d.finishSwap(), d.sweep())
 }
 
 // prepare calls Tidy, and creates an empty store if there is none.
@@ -118,25 +118,18 @@ func (d *Dir) prepare() error {
 	return d.rename(fillingSuffix, "")
 }
 
-// refuseOther refuses to begin an empty store beside one of another engine: whoever
-// changed the engine means to keep the state.
+// refuseOther returns an error if only another engine has a store in the directory.
 func (d *Dir) refuseOther() error {
-	if _, err := d.disk().Stat(d.path("")); !errors.Is(err, os.ErrNotExist) {
+	stores, err := d.Stores()
+	if err != nil || len(stores) == 0 || slices.Contains(stores, d.Engine) {
 		return err
 	}
-	for _, other := range []string{EngineBadger, EnginePebble} {
-		_, whole := d.disk().Stat(filepath.Join(d.DataDir, other))
-		_, converted := d.disk().Stat(filepath.Join(d.DataDir, other+convertedSuffix))
-		if whole == nil || converted == nil {
-			return fmt.Errorf("%s holds a store of engine %s: convert it (quartet store convert), or start it with --engine=%[2]s", d.DataDir, other)
-		}
-	}
-	return nil
+	return fmt.Errorf("%s holds a store of the engine %s, not of %s", d.DataDir, stores[0], d.Engine)
 }
 
-// removeAside removes the previous stores once rows replace them. An empty store replaces nothing: a
+// RemoveAside removes the previous stores once rows replace them. An empty store replaces nothing: a
 // store of format 1 that has lost its synced position converts to one. After an error, rows are closed.
-func (d *Dir) removeAside(rows *rowstore.Store) error {
+func (d *Dir) RemoveAside(rows *rowstore.Store) error {
 	if rows.Synced() == (engine.Position{}) {
 		return nil
 	}
@@ -172,7 +165,11 @@ func (d *Dir) createAndOpen(dir string) (*rowstore.Store, error) {
 
 // openRows opens the store in dir. The caller must replay it.
 func (d *Dir) openRows(dir string) (*rowstore.Store, error) {
-	return rowstore.Open(rowstore.Config{
+	return rowstore.Open(d.rowsConfig(dir))
+}
+
+func (d *Dir) rowsConfig(dir string) rowstore.Config {
+	return rowstore.Config{
 		FS: d.fs(), Dir: dir, SegmentBytes: d.SegmentBytes, BufferBytes: d.BufferBytes, LookupBytes: d.LookupBytes,
 		OpenIndex: func(dir string) (engine.Engine, error) {
 			e, err := d.OpenEngine(dir)
@@ -181,7 +178,7 @@ func (d *Dir) openRows(dir string) (*rowstore.Store, error) {
 			}
 			return e, err
 		},
-	})
+	}
 }
 
 // openReplayed opens the store in dir for use.

@@ -154,10 +154,6 @@ func (d *Dir) withRepair(proceed ProceedFunc, use func(*rowstore.Repair) error) 
 	return errors.Join(use(r), r.Close())
 }
 
-func (d *Dir) rowsConfig(dir string) rowstore.Config {
-	return rowstore.Config{FS: d.fs(), Dir: dir, SegmentBytes: d.SegmentBytes, BufferBytes: d.BufferBytes, LookupBytes: d.LookupBytes, OpenIndex: d.OpenEngine}
-}
-
 func retentionOf(rows engine.Reader) (rowstore.Retention, error) {
 	view, floor, err := LoadView(rows)
 	return rowstore.Retention{Compact: view.Compact, Revision: view.Revision, Floor: floor}, err

@@ -27,7 +27,7 @@ type Unfinished struct {
 // that holds a store already.
 func (d *Dir) BeginRestore(bytes int64) (*Unfinished, error) {
 	if d.Engine == EngineMemory {
-		return nil, errors.New("cannot restore with the memory engine, which stores nothing on disk; choose badger or pebble")
+		return nil, errors.New("cannot restore with the memory engine, which stores nothing on disk; choose a durable engine")
 	}
 	_, err := os.Stat(d.DataDir)
 	u := &Unfinished{dir: d, created: errors.Is(err, os.ErrNotExist)}
@@ -42,7 +42,7 @@ func (d *Dir) BeginRestore(bytes int64) (*Unfinished, error) {
 
 func (u *Unfinished) open(bytes int64) (err error) {
 	d := u.dir
-	if _, err := os.Stat(d.path("")); !errors.Is(err, os.ErrNotExist) {
+	if stores, err := d.Stores(); err != nil || len(stores) > 0 {
 		return errors.Join(fmt.Errorf("%s already holds a store; choose another directory", d.DataDir), err)
 	}
 	if err := errors.Join(d.sweep(), d.CheckRoom(bytes+bytes/2)); err != nil {

@@ -56,7 +56,7 @@ func Salvage(d *datadir.Dir, o SalvageOptions, report progress.Func) (result Sal
 	defer release()
 	if !rowstore.Exists(vfs.Default, d.StorePath()) {
 		return result, fmt.Errorf("%s holds no segments: set --data-dir to the store's directory, such as default.etcd/store, "+
-			"and specify the engine that the store uses", d.StorePath())
+			"and omit --engine", d.StorePath())
 	}
 	if _, err := os.Lstat(o.File); err == nil {
 		return result, fmt.Errorf("%s exists and may be a backup; choose another file name", o.File)

@@ -29,7 +29,7 @@ import (
 type Fault int
 
 const (
-	// SlowStart means that the store needs a conversion or a long replay of its segments.
+	// SlowStart means that the store needs a conversion, a swap of its engine or a long replay of its segments.
 	SlowStart Fault = iota
 	// BadIndex means that the index is corrupt, stale, missing or unreadable.
 	BadIndex
@@ -142,7 +142,7 @@ const (
 	Wait Action = iota
 	// Refuse changes nothing, and ends the daemon.
 	Refuse
-	// Open converts the store if necessary, and replays its segments into the index.
+	// Open converts the store and swaps its engine if necessary, and replays its segments into the index.
 	Open
 	// Rebuild replaces the index with an empty one, and then does the same as Open.
 	Rebuild

@@ -59,6 +59,8 @@ const (
 type Config struct {
 	FS  vfs.FS
 	Dir string
+	// IndexDir, if not empty, holds the files of the index in place of Dir. DropIndex prepares such a directory.
+	IndexDir string
 	// OpenIndex opens or creates the engine in a directory.
 	OpenIndex func(dir string) (engine.Engine, error)
 
@@ -72,7 +74,13 @@ type Config struct {
 	BlockRows int
 }
 
-func (c *Config) path(name string) string { return c.FS.PathJoin(c.Dir, name) }
+// path returns the path of the segments, or of a file of the index.
+func (c *Config) path(name string) string {
+	if name == segmentsDir {
+		return c.FS.PathJoin(c.Dir, name)
+	}
+	return c.FS.PathJoin(cmp.Or(c.IndexDir, c.Dir), name)
+}
 
 // Store is an open directory.
 type Store struct {
@@ -210,8 +218,8 @@ func (s *Store) openIndex() error {
 	if err != nil {
 		return unreadable(err)
 	}
-	if end := s.log.Synced(); v.indexed > end.Next {
-		return &StaleError{Position: end.Position, Listed: end.Next, Indexed: v.indexed}
+	if err := s.checkManifest(v); err != nil {
+		return err
 	}
 	e, err := s.config.OpenIndex(s.config.path(indexDir))
 	if err != nil {

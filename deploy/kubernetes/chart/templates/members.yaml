@@ -65,6 +65,9 @@ spec:
             - --advertise-client-urls={{ $scheme }}://$(POD_NAME).{{ $name }}-members.$(POD_NAMESPACE).svc:2379
             {{- end }}
             - --quota-backend-bytes={{ include "quartet.quota" . }}
+            {{- with .Values.engine }}
+            - {{ print "--engine=" . | quote }}
+            {{- end }}
             - --auto-compaction-mode={{ .Values.compaction.mode }}
             - --auto-compaction-retention={{ toJson .Values.compaction.retention | trimAll "\"" }}
             {{- include "quartet.serverArgs" . }}

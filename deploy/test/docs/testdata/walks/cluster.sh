@@ -50,7 +50,7 @@ over
 {{troubleshooting: store snapshot}}
 {{troubleshooting: log repair}}
 {{storage: store convert}}
-start 2 --engine pebble
+start 2
 ready
 holds kept yes
 over
