@@ -13,6 +13,7 @@ import (
 	"github.com/quartet-kv/quartet/deploy/etcdflags"
 	"github.com/quartet-kv/quartet/deploy/internal/assembly"
 	"github.com/quartet-kv/quartet/deploy/internal/etcdimport"
+	"github.com/quartet-kv/quartet/deploy/internal/install"
 	"github.com/quartet-kv/quartet/leased"
 	"github.com/quartet-kv/quartet/proto/consensuspb"
 	"github.com/quartet-kv/quartet/services/daemon"
@@ -88,21 +89,18 @@ func OpenMember(ctx context.Context, c etcdflags.Config, o Options, log *slog.Lo
 	if len(c.AdvertisePeer) == 0 || len(c.ListenPeer) == 0 || len(c.Gateway.ClientListen) == 0 {
 		return nil, fmt.Errorf("--listen-peer-urls, --initial-advertise-peer-urls and --listen-client-urls must not be empty")
 	}
-	if err := installRestore(c.DataDir); err != nil {
-		return nil, fmt.Errorf("--data-dir=%s: %w", c.DataDir, err)
-	}
-	plan, err := planStart(c, o)
+	plan, err := install.Prepare(installConfig(c, o))
 	if err == nil && !c.HasData() {
 		err = checkListenersFree(c, o)
 	}
 	if err != nil {
-		return nil, err
+		return nil, adviseEngine(err, o)
 	}
 	network, err := newPeerNetwork(c, log)
 	if err != nil {
 		return nil, err
 	}
-	if err := plan.Run(ctx, etcdimport.Network{Connect: network.connect, Listen: network.listeners}, log); err != nil {
+	if err := followPlan(ctx, plan, c, o, network, log); err != nil {
 		return nil, errors.Join(err, network.close())
 	}
 	m := &member{Config: c, Options: o, log: log, network: network, fabric: inproc.NewFabric()}

@@ -1,7 +1,6 @@
 package cli
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -16,10 +15,9 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
-	"github.com/quartet-kv/quartet/consensusd"
 	"github.com/quartet-kv/quartet/deploy/bar"
 	"github.com/quartet-kv/quartet/deploy/internal/backup"
-	"github.com/quartet-kv/quartet/services/daemon"
+	"github.com/quartet-kv/quartet/deploy/internal/restore"
 	"github.com/quartet-kv/quartet/stored"
 )
 
@@ -30,10 +28,6 @@ type backupRestoreOptions struct {
 	from, toTime, output, tempDir string
 	identityFile                  string
 	undo                          undoOptions
-
-	member                 string // see identifyMember
-	bumpGiven, bumpSettled bool
-	advisedBump            int64 // for the restore of --output
 }
 
 func backupRestore() *cobra.Command {
@@ -95,8 +89,8 @@ func (o *backupRestoreOptions) validate(fs *pflag.FlagSet) (err error) {
 			return fmt.Errorf("--to-time=%s: use RFC 3339 with a time zone, such as 2026-01-31T14:05:00Z", o.toTime)
 		}
 	}
-	if o.store.Engine != stored.EngineBadger && o.store.Engine != stored.EnginePebble {
-		return fmt.Errorf("--engine=%s: use badger or pebble", o.store.Engine)
+	if err := stored.CheckDurableEngine(o.Store.Engine); err != nil {
+		return err
 	}
 	if o.members < 0 {
 		return fmt.Errorf("--members=%d: must not be negative", o.members)
@@ -113,7 +107,7 @@ func (o *backupRestoreOptions) validate(fs *pflag.FlagSet) (err error) {
 		}
 	}
 	if !fs.Changed("bump-revision") {
-		o.store.Bump = 0 // the restore of the snapshot bumps the revision
+		o.Store.Bump = 0 // the restore of the snapshot bumps the revision
 	}
 	if _, err := os.Lstat(o.output); err == nil {
 		return fmt.Errorf("%s exists; use another --output", o.output)
@@ -128,31 +122,28 @@ func (o *backupRestoreOptions) run(ctx context.Context, fs *pflag.FlagSet, out, 
 	if err := o.validate(fs); err != nil {
 		return err
 	}
-	dirs, seed, err := o.resolve(fs)
+	dirs, err := o.resolve(fs)
 	if err != nil {
 		return err
 	}
-	if seed != nil && len(seed.Members) > 1 && o.point.Revision == 0 && o.point.Time.IsZero() {
+	if o.Seed != nil && len(o.Seed.Members) > 1 && o.point.Revision == 0 && o.point.Time.IsZero() {
 		return errors.New(`all members must be restored to the same revision: give each the same --to-revision or --to-time; "quartet backup list" shows the ranges`)
 	}
-	o.member, o.bumpGiven = o.identifyMember(seed), fs.Changed("bump-revision")
 	b := bar.New(messages)
+	o.Progress = b.Report
+	job := restore.Backup{Options: o.Options, TempDir: o.tempDir, BumpGiven: fs.Changed("bump-revision")}
 	var result backup.Restored
 	if o.output != "" {
 		dirs = []string{o.output}
 		var plan *backup.Plan
 		if plan, err = o.plan(ctx, messages); err == nil {
-			result, err = o.writeSnapshot(ctx, plan, b)
+			result, err = job.ToSnapshot(ctx, plan, o.output)
 		}
 	} else {
-		// The directories are claimed before the first request, which can take long.
-		err = fillDataDirs(ctx, dirs, func(work []string) error {
-			plan, err := o.plan(ctx, messages)
-			if err == nil {
-				result, err = o.writeMembers(ctx, plan, work, seed, b)
-			}
-			return err
-		})
+		if o.members == 0 {
+			job.Member = o.MemberName(o.membership.Name, o.dir)
+		}
+		result, err = job.ToDirs(ctx, func() (*backup.Plan, error) { return o.plan(ctx, messages) }, dirs)
 	}
 	b.Clear()
 	if err != nil {
@@ -166,11 +157,11 @@ func (o *backupRestoreOptions) run(ctx context.Context, fs *pflag.FlagSet, out, 
 		fmt.Fprintf(out, "restored %s to revision %d of %s\n", dir, result.Revision, backup.FormatTime(result.Time))
 	}
 	fmt.Fprintf(out, "chain: %s\nbase: %s\n", result.Chain, filepath.Base(result.Base))
-	if o.store.Bump > 0 {
-		fmt.Fprintf(out, "the revision is bumped to %d\n", result.Revision+o.store.Bump)
+	if job.Store.Bump > 0 {
+		fmt.Fprintf(out, "the revision is bumped to %d\n", result.Revision+job.Store.Bump)
 	}
-	if o.member != "" && o.store.Bump > backup.BumpStep {
-		fmt.Fprintf(out, "all members need this revision; --bump-revision=%d selects it\n", o.store.Bump)
+	if job.Member != "" && job.Store.Bump > backup.BumpStep {
+		fmt.Fprintf(out, "all members need this revision; --bump-revision=%d selects it\n", job.Store.Bump)
 	}
 	return nil
 }
@@ -192,68 +183,4 @@ func (o *backupRestoreOptions) plan(ctx context.Context, messages io.Writer) (*b
 	plan.Identities = identities
 	printWarnings(messages, plan.Warnings)
 	return plan, nil
-}
-
-// writeMembers writes a store and a consensus directory into each of the empty directories.
-func (o *backupRestoreOptions) writeMembers(ctx context.Context, plan *backup.Plan, dirs []string, seed *consensusd.Seed,
-	b *bar.Bar,
-) (first backup.Restored, err error) {
-	for i, dir := range dirs {
-		result, info, err := o.writeStore(ctx, plan, filepath.Join(dir, "store"), cmp.Or(o.tempDir, dir), b)
-		if err != nil {
-			return first, err
-		}
-		if i == 0 {
-			first = result
-		} else if result.Base != first.Base || result.Revision != first.Revision {
-			return first, errors.New("the backup's files changed during the restore, so the members would differ; run the command again")
-		}
-		if err := createConsensus(dir, seed, info.SeedID(), daemon.NewLog("warn")); err != nil {
-			return first, err
-		}
-	}
-	o.recordBump(ctx, plan, &first)
-	return first, context.Cause(ctx)
-}
-
-func (o *backupRestoreOptions) writeSnapshot(ctx context.Context, plan *backup.Plan, b *bar.Bar) (backup.Restored, error) {
-	temp, err := os.MkdirTemp(cmp.Or(o.tempDir, filepath.Dir(o.output)), "quartet-restore-")
-	if err != nil {
-		return backup.Restored{}, err
-	}
-	defer os.RemoveAll(temp)
-	store := filepath.Join(temp, "store")
-	result, _, err := o.writeStore(ctx, plan, store, temp, b)
-	if err == nil {
-		o.recordBump(ctx, plan, &result)
-		_, err = stored.SaveSnapshot(store, o.store.Engine, o.output, daemon.NewLog("warn"), b.Report)
-	}
-	return result, err
-}
-
-// writeStore carries out the plan in a new store in dir.
-func (o *backupRestoreOptions) writeStore(ctx context.Context, plan *backup.Plan, dir, tempDir string,
-	b *bar.Bar,
-) (result backup.Restored, info stored.ImportInfo, err error) {
-	temp, err := os.MkdirTemp(tempDir, "quartet-restore-")
-	if err != nil {
-		return result, info, err
-	}
-	defer os.RemoveAll(temp)
-	c := o.store
-	c.DataDir, c.File = dir, filepath.Join(temp, "base.db")
-	var store *stored.Import
-	result, err = plan.Restore(ctx, c.File, func() (_ backup.Importer, err error) {
-		store, err = stored.OpenImport(c, daemon.NewLog("warn"), b.Report)
-		return store, err
-	}, b.Report)
-	if err = cmp.Or(err, context.Cause(ctx)); err == nil {
-		result.Warnings = append(result.Warnings, o.settleBump(ctx, plan, result)...)
-		store.SetBump(o.store.Bump)
-		info, err = store.Finish(stored.FinishOptions{})
-	}
-	if store != nil {
-		err = errors.Join(err, store.Close())
-	}
-	return result, info, err
 }

@@ -18,7 +18,6 @@ import (
 	"github.com/quartet-kv/quartet/deploy/bar"
 	"github.com/quartet-kv/quartet/deploy/internal/backup"
 	"github.com/quartet-kv/quartet/deploy/internal/undo"
-	"github.com/quartet-kv/quartet/services/daemon"
 	"github.com/quartet-kv/quartet/stored"
 )
 
@@ -146,17 +145,11 @@ func (o *backupRestoreOptions) loadPoint(ctx context.Context, dir string, messag
 	if err != nil {
 		return nil, result, err
 	}
-	b, c := bar.New(messages), o.store
-	c.DataDir, c.File, c.Bump = filepath.Join(dir, "store"), filepath.Join(dir, "base.db"), 0
-	result, err = plan.Restore(ctx, c.File, func() (_ backup.Importer, err error) {
-		store, err = stored.OpenImport(c, daemon.NewLog("warn"), b.Report)
-		return store, err
-	}, b.Report)
+	b := bar.New(messages)
+	o.Progress, o.Store.Bump = b.Report, 0
+	store, result, err = o.Load(ctx, plan, filepath.Join(dir, "store"), dir)
 	b.Clear()
 	if err != nil {
-		if store != nil {
-			err = errors.Join(err, store.Close())
-		}
 		return nil, result, err
 	}
 	printWarnings(messages, result.Warnings)

@@ -46,7 +46,7 @@ The exit status is 0 after SIGTERM or after the member was removed from the clus
 			c, err := flags.Config(os.Environ())
 			restore, restoreErr := newAutoRestore(restoreFrom, identityFile, c, own)
 			if restore != nil {
-				own.Backup = restore.source
+				own.Backup = restore.Source
 			}
 			if err = errors.Join(err, restoreErr, own.Memory.Validate()); err == nil && printConfig { // a start checks once its log is open
 				err = allinone.CheckMember(c, own)

@@ -3,6 +3,7 @@ package cli
 import (
 	"context"
 	"errors"
+	"fmt"
 	"io"
 	"log/slog"
 	"os"
@@ -15,19 +16,42 @@ import (
 	"github.com/spf13/cobra"
 	"golang.org/x/sync/errgroup"
 
+	"github.com/quartet-kv/quartet/consensusd"
 	"github.com/quartet-kv/quartet/deploy/allinone"
 	"github.com/quartet-kv/quartet/deploy/etcdflags"
+	"github.com/quartet-kv/quartet/deploy/internal/restore"
 	"github.com/quartet-kv/quartet/services/clock"
 	"github.com/quartet-kv/quartet/services/cluster"
 	"github.com/quartet-kv/quartet/services/daemon"
 	"github.com/quartet-kv/quartet/services/datadir"
 	"github.com/quartet-kv/quartet/services/errs"
 	"github.com/quartet-kv/quartet/services/trace"
+	"github.com/quartet-kv/quartet/stored"
 )
+
+func openRestoreSource(url string) (consensusd.Backup, error) {
+	store, err := openBackup("--restore-from", url)
+	return restore.Source{Store: store}, err
+}
+
+// newAutoRestore validates --restore-from and --restore-identity-file. It returns nil if url is empty.
+func newAutoRestore(url, identityFile string, c etcdflags.Config, own allinone.Options) (*restore.Auto, error) {
+	switch {
+	case url == "":
+		return nil, nil
+	case !own.SelfHeal:
+		return nil, errors.New("--restore-from requires --self-heal")
+	case stored.CheckDurableEngine(own.Engine) != nil:
+		return nil, fmt.Errorf("--restore-from requires a durable engine: %w", stored.CheckDurableEngine(own.Engine))
+	}
+	store, err := openBackup("--restore-from", url)
+	identities, identitiesErr := loadIdentities("--restore-identity-file", identityFile)
+	return &restore.Auto{Source: restore.Source{Store: store}, Identities: identities, Config: c, RunMember: runOpenMember}, errors.Join(err, identitiesErr)
+}
 
 // runMember runs a member until it fails or the process is told to stop. readLevel returns the log
 // level after a SIGHUP; it is nil without a configuration file.
-func runMember(cmd *cobra.Command, c etcdflags.Config, own allinone.Options, restore *autoRestore, readLevel func() (string, error)) (err error) {
+func runMember(cmd *cobra.Command, c etcdflags.Config, own allinone.Options, auto *restore.Auto, readLevel func() (string, error)) (err error) {
 	ctx, stop := signal.NotifyContext(cmd.Context(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
 	outputs := c.Logs.Outputs
@@ -57,7 +81,7 @@ func runMember(cmd *cobra.Command, c etcdflags.Config, own allinone.Options, res
 	if flags.Text() {
 		banner = cmd.OutOrStdout()
 	}
-	err = serveMember(ctx, c, own, restore, log, banner)
+	err = serveMember(ctx, c, own, auto, log, banner)
 	if errors.Is(err, errs.ErrMemberRemoved) {
 		log.Warn("the member has been permanently removed from the cluster") // start scripts wait for this line of etcd
 	}
@@ -74,8 +98,8 @@ func runMember(cmd *cobra.Command, c etcdflags.Config, own allinone.Options, res
 	return err
 }
 
-// serveMember prepares the process and runs the member. restore is nil without --restore-from.
-func serveMember(ctx context.Context, c etcdflags.Config, own allinone.Options, restore *autoRestore, log *slog.Logger, banner io.Writer) error {
+// serveMember prepares the process and runs the member. auto is nil without --restore-from.
+func serveMember(ctx context.Context, c etcdflags.Config, own allinone.Options, auto *restore.Auto, log *slog.Logger, banner io.Writer) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	notifier := daemon.NewNotifier(ctx, log)
@@ -104,8 +128,8 @@ func serveMember(ctx context.Context, c etcdflags.Config, own allinone.Options, 
 		notifier.Ready()
 	})
 	for {
-		if restore != nil {
-			err = restore.run(ctx, log, own, announce)
+		if auto != nil {
+			err = auto.Run(ctx, log, own, announce)
 		} else {
 			err = openAndRun(ctx, c, own, log, announce)
 		}

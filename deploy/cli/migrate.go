@@ -39,11 +39,11 @@ An interrupted migration starts again from a new snapshot. A member does not sta
 	source := addSourceFlags(cmd)
 	fs := cmd.Flags()
 	fs.StringVar(&o.dir, "data-dir", "", "data directory to create; it must be empty or hold an unfinished migration (required)")
-	fs.StringVar(&o.store.Engine, "engine", stored.EngineBadger, "storage engine that the member will be started with: badger or pebble")
-	fs.StringVar(&o.name, "name", "default", "name of this member")
-	fs.StringVar(&o.cluster, "initial-cluster", "", "name=URL of every new member, separated by commas; the default is this member alone")
-	fs.StringVar(&o.token, "initial-cluster-token", "etcd-cluster", "token from which the member IDs are derived; the cluster ID also depends on the data")
-	fs.StringVar(&o.peerURLs, "initial-advertise-peer-urls", "http://localhost:2380", "peer URLs of this member, separated by commas")
+	fs.StringVar(&o.Store.Engine, "engine", stored.EngineBadger, "storage engine that the member will be started with, such as badger or pebble")
+	fs.StringVar(&o.membership.Name, "name", "default", "name of this member")
+	fs.StringVar(&o.membership.Cluster, "initial-cluster", "", "name=URL of every new member, separated by commas; the default is this member alone")
+	fs.StringVar(&o.membership.Token, "initial-cluster-token", "etcd-cluster", "token from which the member IDs are derived; the cluster ID also depends on the data")
+	fs.StringVar(&o.membership.PeerURLs, "initial-advertise-peer-urls", "http://localhost:2380", "peer URLs of this member, separated by commas")
 	changeMembership := fs.Bool("change-membership", false, "accept an --initial-cluster that omits, replaces or adds voters of the source")
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error { return runMigration(cmd, source, o, *changeMembership) }
 	cmd.AddCommand(migrateCutOver(), migrateAbort())
@@ -54,10 +54,10 @@ func runMigration(cmd *cobra.Command, source *clientFlags, o restoreOptions, cha
 	if o.dir == "" {
 		return errors.New("--data-dir is required: specify the new member's data directory")
 	}
-	if o.store.Engine != stored.EngineBadger && o.store.Engine != stored.EnginePebble {
-		return fmt.Errorf("--engine=%s: use badger or pebble", o.store.Engine)
+	if err := stored.CheckDurableEngine(o.Store.Engine); err != nil {
+		return err
 	}
-	seed, err := o.seed()
+	seed, err := o.membership.Seed()
 	if err != nil {
 		return err
 	}
@@ -69,7 +69,7 @@ func runMigration(cmd *cobra.Command, source *clientFlags, o restoreOptions, cha
 	defer stop()
 	b, out := bar.New(cmd.ErrOrStderr()), cmd.OutOrStdout()
 	result, err := migrate.Run(ctx, migrate.Config{
-		Source: client, DataDir: o.dir, Engine: o.store.Engine, Seed: *seed, ChangeMembership: changeMembership, Progress: b.Report,
+		Source: client, DataDir: o.dir, Engine: o.Store.Engine, Seed: *seed, ChangeMembership: changeMembership, Progress: b.Report,
 		Log: slog.New(slog.NewTextHandler(barClearingWriter{cmd.ErrOrStderr(), b}, nil)),
 		Ready: func(revision int64) {
 			b.Clear()

@@ -16,6 +16,7 @@ import (
 	"go.etcd.io/etcd/server/v3/etcdserver/api/membership"
 
 	"github.com/quartet-kv/quartet/deploy/internal/etcddir"
+	"github.com/quartet-kv/quartet/deploy/internal/install"
 	"github.com/quartet-kv/quartet/proto/consensuspb"
 	"github.com/quartet-kv/quartet/proto/importpb"
 	"github.com/quartet-kv/quartet/services/clock"
@@ -97,7 +98,7 @@ func (im *importer) poll(ctx context.Context, self *importpb.Ballot) (seen ballo
 }
 
 func (im *importer) getBallot(ctx context.Context, peer membership.Member) (*importpb.Ballot, error) {
-	conn, err := im.network.Connect(peer.PeerURLs)
+	conn, err := im.Network.Connect(peer.PeerURLs)
 	if err != nil {
 		return nil, err
 	}
@@ -146,7 +147,7 @@ func coversCommit(result *importpb.Result, commit etcddir.Position) error {
 func (im *importer) logWait(self *importpb.Ballot, seen ballots, failures []string) {
 	if self.Vote != 0 && !seen.has(self.Vote) {
 		im.log.Warn("waiting for the member that was elected to supply etcd's data. If it is permanently lost, stop all members, "+
-			"remove the file "+recordName+" from each data directory, and start them again", "source", fmt.Sprintf("%x", self.Vote), "unreachable", failures)
+			"remove the file "+install.RecordName+" from each data directory, and start them again", "source", fmt.Sprintf("%x", self.Vote), "unreachable", failures)
 		return
 	}
 	im.log.Warn("waiting for more members to start Quartet on their etcd data; Quartet and etcd cannot form one cluster, "+

@@ -1,14 +1,12 @@
 package etcdimport
 
 import (
-	"errors"
 	"fmt"
-	"os"
-	"path/filepath"
 	"time"
 
 	systemd "github.com/coreos/go-systemd/v22/daemon"
 
+	"github.com/quartet-kv/quartet/deploy/internal/install"
 	"github.com/quartet-kv/quartet/services/progress"
 	"github.com/quartet-kv/quartet/stored"
 )
@@ -16,19 +14,14 @@ import (
 // startExtension is the longest time without a progress report that systemd is asked to allow.
 const startExtension = 10 * time.Minute
 
-func (im *importer) convertedDir() string { return filepath.Join(im.scratchDir(), "store") }
-
-// convert creates a store from etcd's database and log, in the scratch directory.
+// convert creates a store from etcd's database and log, in the work directory.
 func (im *importer) convert() error {
-	if err := errors.Join(os.RemoveAll(im.scratchDir()), os.Mkdir(im.scratchDir(), 0o700)); err != nil {
-		return err
-	}
 	report := im.logProgress()
-	path, err := im.source.Database(im.scratchDir(), report)
+	path, err := im.source.Database(im.work.Path(""), report)
 	if err != nil {
 		return err
 	}
-	restore := stored.RestoreConfig{File: path, Unchecked: true, DataDir: im.convertedDir(), Engine: im.config.Engine, Epoch: epoch}
+	restore := stored.RestoreConfig{File: path, Unchecked: true, DataDir: im.work.Path(install.StoreDir), Engine: im.Engine, Epoch: epoch}
 	info, err := stored.RestoreWithInfo(restore, im.log, report)
 	if err != nil {
 		return fmt.Errorf("convert etcd's database: %w", err)

@@ -22,6 +22,5 @@
 // committed. The result also holds the seed ID of the source's store, so the Raft logs of two imports refuse
 // each other.
 //
-// etcd's files are only read. The file etcd-import.json remembers their fingerprint, so that a member
-// notices when etcd has run on them again or a restore has replaced them.
+// etcd's files are only read. Package install decides whether a start imports them, and installs the result.
 package etcdimport

@@ -8,6 +8,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"github.com/quartet-kv/quartet/deploy/internal/install"
 	"github.com/quartet-kv/quartet/proto/importpb"
 )
 
@@ -20,7 +21,7 @@ type Service struct {
 // NewService returns the service that a running member offers to peers that start later.
 func NewService(dataDir string) *Service {
 	s := &Service{}
-	r, _ := readRecord(dataDir) // NewPlan has reported the error
+	r, _ := install.ReadRecord(dataDir) // install.Decide has reported the error
 	s.ballot.Store(r.GetBallot())
 	return s
 }

@@ -12,6 +12,7 @@ import (
 
 	"github.com/quartet-kv/quartet/consensusd"
 	"github.com/quartet-kv/quartet/deploy/internal/follow"
+	"github.com/quartet-kv/quartet/deploy/internal/install"
 	"github.com/quartet-kv/quartet/stored"
 )
 
@@ -52,7 +53,7 @@ func (m *migration) cutOver(ctx context.Context, alarm freezeAlarm) (Result, err
 	}
 	seed := m.Seed
 	seed.Cluster, seed.ID, seed.Term = clusterID(seed.Cluster, info), info.SeedID(), state.term
-	if err := consensusd.CreateLog(m.dir.Path(consensusEntry), seed, m.Log); err != nil {
+	if err := consensusd.CreateLog(m.dir.Path(install.LogDir), seed, m.Log); err != nil {
 		return Result{}, err
 	}
 	if frozen, err := m.source.stillFrozen(ctx, alarm, state); err != nil {

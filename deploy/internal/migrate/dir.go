@@ -4,24 +4,17 @@ import (
 	"errors"
 	"fmt"
 
-	"github.com/quartet-kv/quartet/deploy/internal/staging"
-	"github.com/quartet-kv/quartet/services/datadir"
+	"github.com/quartet-kv/quartet/deploy/internal/install"
+	"github.com/quartet-kv/quartet/services/filesys"
 )
 
-// WorkDir is the subdirectory of a data directory that holds an unfinished migration.
-const WorkDir = datadir.UnfinishedMigration
+// snapshotEntry is the downloaded snapshot in the work directory.
+const snapshotEntry = "snapshot.db"
 
-// The entries of WorkDir. The first two move to the data directory when the migration is complete.
-const (
-	storeEntry     = "store"
-	consensusEntry = "consensus"
-	snapshotEntry  = "snapshot.db"
-)
-
-// openDirectory claims the data directory. WorkDir stays after a failure, so that no member starts empty there.
-func openDirectory(path string) (*staging.Dir, error) {
-	d, err := staging.Claim(path, WorkDir)
-	if errors.Is(err, staging.ErrNotEmpty) {
+// openDirectory claims the data directory. The work directory stays after a failure, so that no member starts empty there.
+func openDirectory(path string) (*install.Work, error) {
+	d, err := install.Stage(filesys.OS(), path, install.Migration)
+	if errors.Is(err, install.ErrNotEmpty) {
 		err = fmt.Errorf("%w. A directory from an aborted cut-over is stale, and a migration cannot continue in it", err)
 	}
 	return d, err

@@ -4,11 +4,14 @@ import (
 	"os"
 	"path/filepath"
 	"testing"
+
+	"github.com/quartet-kv/quartet/deploy/internal/install"
+	"github.com/quartet-kv/quartet/services/datadir"
 )
 
 func TestDirectoryWithOtherFilesIsRefused(t *testing.T) {
 	f, dir := &fixture{T: t}, t.TempDir()
-	f.must(os.Mkdir(filepath.Join(dir, storeEntry), 0o700))
+	f.must(os.Mkdir(filepath.Join(dir, install.StoreDir), 0o700))
 	if _, err := openDirectory(dir); err == nil {
 		t.Error("a directory with a store was accepted")
 	}
@@ -31,21 +34,7 @@ func TestDirectoryServesOneMigrationAtATime(t *testing.T) {
 	defer second.Close()
 	f.must(second.Clear())
 	if entries, err := os.ReadDir(second.Path("")); err != nil || len(entries) != 0 {
-		t.Errorf("got %v, %v; want an empty %s", entries, err, WorkDir)
-	}
-}
-
-func TestInterruptedPublishStartsAgain(t *testing.T) {
-	f, dir := &fixture{T: t}, t.TempDir()
-	for _, entry := range []string{storeEntry, filepath.Join(WorkDir, consensusEntry)} {
-		f.must(os.MkdirAll(filepath.Join(dir, entry), 0o700))
-	}
-	d, err := openDirectory(dir)
-	f.must(err)
-	defer d.Close()
-	f.must(d.Clear())
-	if entries, _ := os.ReadDir(dir); len(entries) != 2 || entries[0].Name() != WorkDir || entries[1].Name() == storeEntry {
-		t.Errorf("the directory holds %v, want %s and the store under another name", entries, WorkDir)
+		t.Errorf("got %v, %v; want an empty %s", entries, err, datadir.UnfinishedMigration)
 	}
 }
 
@@ -54,7 +43,7 @@ func TestDirectoryIsMarkedBeforeTheSourceIsContacted(t *testing.T) {
 		if _, err := Run(t.Context(), Config{DataDir: dir}); err == nil {
 			t.Fatal("a migration without endpoints succeeded")
 		}
-		if _, err := os.Stat(filepath.Join(dir, WorkDir)); err != nil {
+		if _, err := os.Stat(filepath.Join(dir, datadir.UnfinishedMigration)); err != nil {
 			t.Error(err)
 		}
 	}

@@ -19,6 +19,7 @@ import (
 	"github.com/quartet-kv/quartet/consensusd"
 	"github.com/quartet-kv/quartet/deploy/harness"
 	"github.com/quartet-kv/quartet/deploy/test/tier"
+	"github.com/quartet-kv/quartet/services/datadir"
 )
 
 const testTimeout = time.Minute
@@ -237,8 +238,8 @@ func (r *running) waitFailure(want error) {
 	if !errors.Is(r.err, want) {
 		r.Fatalf("got %v, want %v", r.err, want)
 	}
-	if entries, _ := filepath.Glob(r.dir + "/*"); len(entries) != 1 || filepath.Base(entries[0]) != WorkDir {
-		r.Fatalf("the directory holds %v, want only %s", entries, WorkDir)
+	if entries, _ := filepath.Glob(r.dir + "/*"); len(entries) != 1 || filepath.Base(entries[0]) != datadir.UnfinishedMigration {
+		r.Fatalf("the directory holds %v, want only %s", entries, datadir.UnfinishedMigration)
 	}
 }
 

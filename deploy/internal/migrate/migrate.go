@@ -13,7 +13,7 @@ import (
 
 	"github.com/quartet-kv/quartet/consensusd"
 	"github.com/quartet-kv/quartet/deploy/internal/follow"
-	"github.com/quartet-kv/quartet/deploy/internal/staging"
+	"github.com/quartet-kv/quartet/deploy/internal/install"
 	"github.com/quartet-kv/quartet/services/progress"
 	"github.com/quartet-kv/quartet/stored"
 )
@@ -74,7 +74,7 @@ func Run(ctx context.Context, c Config) (Result, error) {
 		m := &migration{Config: c, source: src, dir: dir}
 		result, err := m.run(ctx)
 		if err == nil {
-			return result, dir.Publish()
+			return result, dir.Commit()
 		}
 		if !errors.Is(err, follow.ErrCompacted) && !errors.Is(err, errFinishedStale) {
 			return Result{}, errors.Join(err, dir.Clear())
@@ -91,7 +91,7 @@ func Run(ctx context.Context, c Config) (Result, error) {
 type migration struct {
 	Config
 	source *source
-	dir    *staging.Dir
+	dir    *install.Work
 	store  *stored.Import
 
 	// batches is closed when the stream has ended, and streamErr is then set.
@@ -158,7 +158,7 @@ func (m *migration) load(ctx context.Context) (position follow.Position, err err
 	}
 	position = m.authFrom.position
 	m.Log.Info("importing a snapshot", "revision", position.Revision)
-	c := stored.RestoreConfig{File: m.dir.Path(snapshotEntry), DataDir: m.dir.Path(storeEntry), Engine: m.Engine, Epoch: m.Seed.Epoch}
+	c := stored.RestoreConfig{File: m.dir.Path(snapshotEntry), DataDir: m.dir.Path(install.StoreDir), Engine: m.Engine, Epoch: m.Seed.Epoch}
 	if m.store, err = stored.OpenImport(c, m.Log, m.Progress); err != nil {
 		return position, err
 	}

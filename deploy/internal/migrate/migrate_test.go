@@ -19,8 +19,10 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/quartet-kv/quartet/deploy/internal/follow"
+	"github.com/quartet-kv/quartet/deploy/internal/install"
 	"github.com/quartet-kv/quartet/deploy/test/tier"
 	"github.com/quartet-kv/quartet/services/clock"
+	"github.com/quartet-kv/quartet/services/datadir"
 )
 
 func TestMembersFromDifferentSnapshotsContinueTheSource(t *testing.T) {
@@ -126,7 +128,7 @@ func (f *fixture) afterFinish(action func()) {
 	var once sync.Once
 	f.intercept(func(response any) {
 		_, alarms := response.(*pb.AlarmResponse)
-		if _, err := os.Stat(filepath.Join(f.dirOf(0), WorkDir, consensusEntry)); alarms && err == nil {
+		if _, err := os.Stat(filepath.Join(f.dirOf(0), datadir.UnfinishedMigration, install.LogDir)); alarms && err == nil {
 			once.Do(action)
 		}
 	})

@@ -8,7 +8,7 @@
 // A run has several rounds. In each round, up to three nemeses inject the faults that must do no harm (nemesis.go), at
 // random times or during short steps of the daemons (moments.go). At the same time an operator changes the members and
 // gateways (operator.go), destroys the data of one member (damage.go) or causes a loss of acknowledged writes
-// (disaster.go). These checks apply:
+// (disaster.go, restore.go). These checks apply:
 //
 //   - No endpoint serves an empty store or an earlier revision, and no member is ready without a vote or a store (monitor.go).
 //   - No leader forgets its term, and no member needs a repair without a cause (records.go).

@@ -35,6 +35,8 @@ type machine struct {
 	// damaged is true once the operator has given the member a reason for a repair, and diskFailed after an I/O error.
 	// Both last until the end of the round.
 	damaged, diskFailed atomic.Bool
+	// backup, if not nil, is the directory with a restored store and log that the member installs (restore.go).
+	backup atomic.Pointer[string]
 	// corrupted is true once a file was damaged, which may show in any later round. Only the operator uses it.
 	corrupted bool
 
@@ -153,6 +155,15 @@ func (m *machine) cutPower() (restore func()) {
 	m.killLocked()
 	m.volume.cutPower()
 	return func() { reconnect(); release() }
+}
+
+// crash kills p or cuts the power, just before an access to a file.
+func (m *machine) crash(p *process, a access, path string, power bool) {
+	m.world.journal.say("%s: crash before %s of %s, power cut: %t", m, a, p.disk.volume.relative(path), power)
+	if power {
+		m.cutPower()()
+	}
+	m.killProcess(p)
 }
 
 // snapshot returns what a power cut would leave of the volume.

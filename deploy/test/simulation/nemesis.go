@@ -137,11 +137,7 @@ func (n *nemesis) crashWithin(m *machine, changes int64) func() {
 	left.Store(1 + n.r.Int64N(changes))
 	return m.inject(diskFault{strike: func(p *process, a access, path string) error {
 		if a == kind && left.Add(-1) == 0 {
-			n.journal.say("%s: crash before %s of %s, power cut: %t", m, a, p.disk.volume.relative(path), power)
-			if power {
-				m.cutPower()()
-			}
-			m.killProcess(p)
+			m.crash(p, a, path, power)
 		}
 		return nil
 	}})

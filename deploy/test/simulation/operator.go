@@ -41,7 +41,7 @@ type operator struct {
 func (o *operator) work(ctx context.Context) {
 	actions := some(o.r,
 		o.compact, o.defragment, o.add, o.add, o.remove, o.outdateList, o.scaleGateways,
-		o.wipe, o.wipe, o.wipeRunning, o.mountLate, o.rollBackOne, o.damageFile, o.failReads, o.rollBackAll, o.loseMajority,
+		o.wipe, o.wipe, o.wipeRunning, o.mountLate, o.rollBackOne, o.damageFile, o.failReads, o.rollBackAll, o.loseMajority, o.restoreAll,
 	)
 	for o.unnoticed = false; !o.unnoticed && ctx.Err() == nil; {
 		if o.r.IntN(3) > 0 {

@@ -39,7 +39,7 @@ type process struct {
 	running, alive context.Context
 	stop, kill     context.CancelFunc
 
-	killed, diskFailed, sawFullDisk atomic.Bool
+	killed, diskFailed, sawFullDisk, installing atomic.Bool
 }
 
 func (m *machine) newProcessLocked() *process {
@@ -71,6 +71,11 @@ func (p *process) run() error {
 	defer dialer.Close()
 	if p.machine.isGateway {
 		return p.runGateway(dialer)
+	}
+	if backup := p.machine.backup.Load(); backup != nil {
+		if err := p.install(*backup); err != nil {
+			return err
+		}
 	}
 	return p.runMember(dialer)
 }

@@ -1,4 +1,4 @@
-package etcdimport
+package install
 
 import (
 	"errors"
@@ -12,55 +12,54 @@ import (
 
 	"github.com/quartet-kv/quartet/deploy/internal/etcddir"
 	"github.com/quartet-kv/quartet/proto/importpb"
-	"github.com/quartet-kv/quartet/services/durable"
+	"github.com/quartet-kv/quartet/services/filesys"
 )
 
-const recordName = "etcd-import.json"
+// RecordName is the file that holds the Record.
+const RecordName = "etcd-import.json"
 
-// record is the content of the file recordName. Its Record is nil if the file does not exist.
-type record struct {
+// Record describes etcd's files at the last start, and the import of these files. Its Record is nil without the file.
+type Record struct {
 	*importpb.Record
 	// copied reports that the file has lost its modification time, as it does in a plain copy of the
 	// directory. The modification time in the fingerprint then says nothing.
 	copied bool
 }
 
-func readRecord(dir string) (record, error) {
-	path := filepath.Join(dir, recordName)
+// ReadRecord reads the record of a data directory.
+func ReadRecord(dir string) (Record, error) {
+	path := filepath.Join(dir, RecordName)
 	info, err := os.Stat(path)
 	if errors.Is(err, fs.ErrNotExist) {
-		return record{}, nil
+		return Record{}, nil
 	}
 	if err != nil {
-		return record{}, err
+		return Record{}, err
 	}
 	raw, err := os.ReadFile(path)
 	if err != nil {
-		return record{}, err
+		return Record{}, err
 	}
-	r := record{Record: &importpb.Record{}}
+	r := Record{Record: &importpb.Record{}}
 	if err := (protojson.UnmarshalOptions{DiscardUnknown: true}).Unmarshal(raw, r.Record); err != nil {
-		return record{}, fmt.Errorf("%s is corrupt: %w", path, err)
+		return Record{}, fmt.Errorf("%s is corrupt: %w", path, err)
 	}
 	r.copied = info.ModTime().UnixNano() != r.Modified
 	return r, nil
 }
 
 // pending reports that an import has begun and is not complete.
-func (r record) pending() bool { return r.GetBallot() != nil && r.Ballot.Result == nil }
+func (r Record) pending() bool { return r.GetBallot() != nil && r.Ballot.Result == nil }
 
 // writeRecord replaces the record atomically. The file gets the modification time of the fingerprint.
-func writeRecord(dir string, files etcddir.Fingerprint, ballot *importpb.Ballot) error {
+func writeRecord(c Config, files etcddir.Fingerprint, ballot *importpb.Ballot) error {
 	raw, err := protojson.MarshalOptions{Multiline: true}.Marshal(&importpb.Record{Transaction: files.Transaction, Modified: files.Modified, Ballot: ballot})
 	if err != nil {
 		return err
 	}
-	if err := os.MkdirAll(dir, 0o700); err != nil {
-		return err
-	}
-	path := filepath.Join(dir, recordName)
-	if err := durable.WriteFile(path, raw, 0o600); err != nil {
-		return err
+	path := c.path(RecordName)
+	if err := errors.Join(c.FS.MkdirAll(c.Etcd.DataDir, filesys.DirMode), filesys.ReplaceFile(c.FS, path, raw)); err != nil {
+		return fmt.Errorf("write %s: %w", RecordName, err)
 	}
 	// A record without this time looks copied, which never makes a member replace its data.
 	_ = os.Chtimes(path, time.Time{}, time.Unix(0, files.Modified))

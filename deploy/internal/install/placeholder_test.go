@@ -1,4 +1,4 @@
-package staging
+package install
 
 import (
 	"os"
@@ -7,6 +7,7 @@ import (
 	"testing/fstest"
 
 	"github.com/quartet-kv/quartet/services/datadir"
+	"github.com/quartet-kv/quartet/services/filesys"
 )
 
 func must(t *testing.T, err error) {
@@ -25,8 +26,8 @@ func TestPlaceholderLeavesOtherFilesAlone(t *testing.T) {
 	} {
 		dir := t.TempDir()
 		must(t, os.CopyFS(dir, files))
-		must(t, WritePlaceholder(dir))
-		must(t, RemovePlaceholder(dir))
+		must(t, WritePlaceholder(filesys.OS(), dir))
+		must(t, RemovePlaceholder(filesys.OS(), dir))
 		for path, file := range files {
 			if got, err := os.ReadFile(filepath.Join(dir, path)); err != nil || string(got) != string(file.Data) {
 				t.Errorf("%s: %s holds %q, %v", name, path, got, err)
@@ -43,7 +44,7 @@ func TestPlaceholderIsWrittenAfterAKillOrADeletion(t *testing.T) {
 	must(t, os.CopyFS(dir, fstest.MapFS{datadir.PlaceholderTemp + "/snap/db.new": {Data: []byte("This")}}))
 	must(t, datadir.Layout{}.Check(dir))
 	for range 2 {
-		must(t, WritePlaceholder(dir))
+		must(t, WritePlaceholder(filesys.OS(), dir))
 		if !datadir.HasPlaceholder(dir) {
 			t.Fatal("no placeholder")
 		}

@@ -1,4 +1,4 @@
-package cli
+package restore
 
 import (
 	"cmp"
@@ -7,46 +7,44 @@ import (
 	"os"
 	"path/filepath"
 
-	"github.com/quartet-kv/quartet/consensusd"
 	"github.com/quartet-kv/quartet/deploy/internal/backup"
 )
 
-// identifyMember returns what distinguishes this restore from those of the cluster's other members, or "" if this
-// restore creates the whole cluster.
-func (o *backupRestoreOptions) identifyMember(seed *consensusd.Seed) string {
+// MemberName returns the Backup.Member of a restore into dir, or "" if that restore creates the whole cluster.
+func (o Options) MemberName(name, dir string) string {
 	switch {
-	case o.members > 0 || o.output != "" || seed != nil && len(seed.Members) == 1:
+	case o.Seed != nil && len(o.Seed.Members) == 1:
 		return ""
-	case seed != nil:
-		return o.name
+	case o.Seed != nil:
+		return name
 	}
 	host, _ := os.Hostname() // either part suffices if the other is unknown
-	dir, _ := filepath.Abs(o.dir)
+	dir, _ = filepath.Abs(dir)
 	return host + ":" + dir
 }
 
 // settleBump sets the bump for the restored state, or checks the bump that the user gave. It returns warnings.
 // Later calls do nothing, so all directories of one command get the same bump.
-func (o *backupRestoreOptions) settleBump(ctx context.Context, plan *backup.Plan, r backup.Restored) (warnings []error) {
-	if o.bumpSettled || o.bumpGiven && o.store.Bump == 0 {
+func (o *Backup) settleBump(ctx context.Context, plan *backup.Plan, r backup.Restored) (warnings []error) {
+	if o.bumpSettled || o.BumpGiven && o.Store.Bump == 0 {
 		return nil
 	}
 	o.bumpSettled = true
-	b, err := plan.ChooseBump(ctx, r, o.member)
+	b, err := plan.ChooseBump(ctx, r, o.Member)
 	if err != nil {
 		warnings = append(warnings, fmt.Errorf("%w; the revision may not exceed those of earlier restores", err))
 	}
 	switch {
-	case o.bumpGiven:
-		if r.Revision+o.store.Bump <= b.Highest && (!b.Shared || b.Amount != o.store.Bump) {
+	case o.BumpGiven:
+		if r.Revision+o.Store.Bump <= b.Highest && (!b.Shared || b.Amount != o.Store.Bump) {
 			warnings = append(warnings, fmt.Errorf("another history or restore reached revision %d, so its watchers can miss changes with this --bump-revision", b.Highest))
 		}
-	case o.output != "":
+	case o.toSnapshot:
 		if o.advisedBump = b.Amount; b.Amount > backup.BumpStep {
 			warnings = append(warnings, fmt.Errorf("another history or restore reached revision %d; restore the snapshot with --bump-revision=%d", b.Highest, b.Amount))
 		}
 	default:
-		if o.store.Bump = b.Amount; b.Shared {
+		if o.Store.Bump = b.Amount; b.Shared {
 			warnings = append(warnings, fmt.Errorf("the last restore was of the same state, so this member gets the same revision and can join that cluster; "+
 				"to replace that cluster, restore with --bump-revision=%d", b.Amount+backup.BumpStep))
 		}
@@ -55,12 +53,12 @@ func (o *backupRestoreOptions) settleBump(ctx context.Context, plan *backup.Plan
 }
 
 // recordBump notes the bumped revision in the backup. A read-only backup stays restorable, so a failure is a warning.
-func (o *backupRestoreOptions) recordBump(ctx context.Context, plan *backup.Plan, r *backup.Restored) {
-	bump := cmp.Or(o.store.Bump, o.advisedBump)
+func (o *Backup) recordBump(ctx context.Context, plan *backup.Plan, r *backup.Restored) {
+	bump := cmp.Or(o.Store.Bump, o.advisedBump)
 	if bump == 0 {
 		return
 	}
-	if err := plan.RecordBump(ctx, *r, o.member, bump); err != nil {
+	if err := plan.RecordBump(ctx, *r, o.Member, bump); err != nil {
 		r.Warnings = append(r.Warnings, fmt.Errorf("recording the restore in the backup failed: %w; "+
 			"if you replace the restored cluster with another restore, choose a --bump-revision that leads above revision %d",
 			err, r.Revision+bump+backup.BumpStep))

@@ -1,10 +1,9 @@
-package cli
+package restore
 
 import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
 	"log/slog"
 	"os"
 	"strings"
@@ -12,16 +11,14 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/spf13/pflag"
-
 	"github.com/quartet-kv/quartet/consensusd"
 	"github.com/quartet-kv/quartet/deploy/allinone"
-	"github.com/quartet-kv/quartet/deploy/bar"
 	"github.com/quartet-kv/quartet/deploy/etcdflags"
 	"github.com/quartet-kv/quartet/deploy/internal/backup"
+	"github.com/quartet-kv/quartet/deploy/internal/install"
 	"github.com/quartet-kv/quartet/deploy/internal/objects"
 	"github.com/quartet-kv/quartet/services/clock"
-	"github.com/quartet-kv/quartet/stored"
+	"github.com/quartet-kv/quartet/services/filesys"
 )
 
 const (
@@ -32,60 +29,41 @@ const (
 	shortRestoreMax = 2 * time.Second
 )
 
-// restoreSource is the location of --restore-from.
-type restoreSource struct{ store objects.Store }
-
-func openRestoreSource(url string) (consensusd.Backup, error) {
-	store, err := openBackup("--restore-from", url)
-	return restoreSource{store}, err
-}
+// Source is the location of --restore-from.
+type Source struct{ Store objects.Store }
 
 // Exists implements consensusd.Backup.
-func (s restoreSource) Exists(ctx context.Context) (bool, error) {
-	exists, err := backup.Exists(ctx, s.store)
+func (s Source) Exists(ctx context.Context) (bool, error) {
+	exists, err := backup.Exists(ctx, s.Store)
 	if errors.Is(err, objects.ErrNoDirectory) {
 		err = fmt.Errorf("%w; mount the directory of --restore-from, or create it for a new cluster", err)
 	}
 	return exists, err
 }
 
-// autoRestore runs a member with --restore-from. A restore opens the member three times:
+// Auto runs a member with --restore-from. A restore opens the member three times:
 //
 //  1. The empty member ends with consensusd.ErrRestore.
-//  2. The empty member waits while the backup is restored into a staging directory. It therefore serves probes and
+//  2. The empty member waits while the backup is restored into a work directory. It therefore serves probes and
 //     metrics, and can still join a peer that returns with data. Otherwise it ends with ErrRestore again.
 //  3. The member starts on the restored data.
-type autoRestore struct {
-	source     restoreSource
-	config     etcdflags.Config
-	engine     string
-	identities backup.Identities
+type Auto struct {
+	Source     Source
+	Identities backup.Identities
+	Config     etcdflags.Config
+	// RunMember runs an open member, and calls ready when the member serves clients.
+	RunMember func(ctx context.Context, member *allinone.Member, ready func()) error
 }
 
-// newAutoRestore validates --restore-from and --restore-identity-file. It returns nil if url is empty.
-func newAutoRestore(url, identityFile string, c etcdflags.Config, own allinone.Options) (*autoRestore, error) {
-	switch {
-	case url == "":
-		return nil, nil
-	case !own.SelfHeal:
-		return nil, errors.New("--restore-from requires --self-heal")
-	case stored.CheckDurableEngine(own.Engine) != nil:
-		return nil, errors.New("--restore-from requires --engine=badger or --engine=pebble")
-	}
-	store, err := openBackup("--restore-from", url)
-	identities, identitiesErr := loadIdentities("--restore-identity-file", identityFile)
-	return &autoRestore{source: restoreSource{store}, config: c, engine: own.Engine, identities: identities}, errors.Join(err, identitiesErr)
-}
-
-// run runs the member until it fails or ctx ends. It calls ready whenever the member begins to serve clients.
-func (r *autoRestore) run(ctx context.Context, log *slog.Logger, own allinone.Options, ready func()) error {
+// Run runs the member until it fails or ctx ends. It calls ready whenever the member begins to serve clients.
+func (r *Auto) Run(ctx context.Context, log *slog.Logger, own allinone.Options, ready func()) error {
 	for stage := false; ; {
 		staged, err := r.runOnce(ctx, log, own, stage, ready)
 		if !errors.Is(err, consensusd.ErrRestore) {
 			return err
 		}
 		if staged {
-			if err := allinone.CommitRestore(r.config.DataDir); err != nil {
+			if err := allinone.CommitRestore(r.Config.DataDir); err != nil {
 				return fmt.Errorf("commit the restored data: %w", err)
 			}
 			log.Warn("this member starts a new cluster from the backup; the other members will join it")
@@ -94,14 +72,14 @@ func (r *autoRestore) run(ctx context.Context, log *slog.Logger, own allinone.Op
 	}
 }
 
-// runOnce opens and runs the member. If stage is set, it also fills the staging directory, and reports whether
+// runOnce opens and runs the member. If stage is set, it also fills the work directory, and reports whether
 // that directory is complete.
-func (r *autoRestore) runOnce(ctx context.Context, log *slog.Logger, own allinone.Options, stage bool, ready func()) (staged bool, err error) {
+func (r *Auto) runOnce(ctx context.Context, log *slog.Logger, own allinone.Options, stage bool, ready func()) (staged bool, err error) {
 	progress := &restoreProgress{ended: make(chan struct{})}
-	if own.Backup = r.source; stage {
+	if own.Backup = r.Source; stage {
 		own.Backup = progress
 	}
-	member, err := allinone.OpenMember(ctx, r.config, own, log)
+	member, err := allinone.OpenMember(ctx, r.Config, own, log)
 	if err != nil {
 		return false, err
 	}
@@ -109,14 +87,14 @@ func (r *autoRestore) runOnce(ctx context.Context, log *slog.Logger, own allinon
 	defer cancel()
 	var staging sync.WaitGroup
 	if stage {
-		staging.Go(func() { staged = r.stageWithRetries(stageCtx, log, progress) })
+		staging.Go(func() { staged = r.stageWithRetries(stageCtx, own.Engine, log, progress) })
 	}
-	err = runOpenMember(ctx, member, func() {
+	err = r.RunMember(ctx, member, func() {
 		ready()
 		cancel()
 		staging.Wait()
 		staged = false // the member has a live history
-		if err := os.RemoveAll(allinone.RestoreDir(r.config.DataDir)); err != nil {
+		if err := os.RemoveAll(allinone.RestoreDir(r.Config.DataDir)); err != nil {
 			log.Warn("removing an unused restore failed; the next start tries again", "err", err)
 		}
 	})
@@ -125,13 +103,13 @@ func (r *autoRestore) runOnce(ctx context.Context, log *slog.Logger, own allinon
 	return staged, err
 }
 
-// stageWithRetries returns true when the staging directory is complete, or false when ctx ends.
-func (r *autoRestore) stageWithRetries(ctx context.Context, log *slog.Logger, progress *restoreProgress) bool {
+// stageWithRetries returns true when the work directory is complete, or false when ctx ends.
+func (r *Auto) stageWithRetries(ctx context.Context, engine string, log *slog.Logger, progress *restoreProgress) bool {
 	defer close(progress.ended)
 	for pause := restorePauseMin; ; pause = min(2*pause, restorePauseMax) {
 		log.Warn("all members are empty; restoring the backup")
 		progress.failure.Store(nil)
-		err := r.stage(ctx, log)
+		err := r.stage(ctx, engine, log)
 		if err == nil || ctx.Err() != nil {
 			return err == nil
 		}
@@ -143,26 +121,26 @@ func (r *autoRestore) stageWithRetries(ctx context.Context, log *slog.Logger, pr
 	}
 }
 
-// stage restores the newest revision into the staging directory, as a cluster of this member alone.
-func (r *autoRestore) stage(ctx context.Context, log *slog.Logger) error {
-	var o backupRestoreOptions
-	o.addFlags(new(pflag.FlagSet)) // sets the defaults of "backup restore"
-	o.store.Engine, o.name, o.token, o.peerURLs = r.engine, r.config.Name, r.config.Token, strings.Join(r.config.AdvertisePeer, ",")
-	seed, err := o.seed()
+// stage restores the newest revision into the work directory, as a cluster of this member alone.
+func (r *Auto) stage(ctx context.Context, engine string, log *slog.Logger) (err error) {
+	o := Backup{Options: DefaultOptions()}
+	o.Store.Engine = engine
+	o.Seed, err = Membership{Name: r.Config.Name, Token: r.Config.Token, PeerURLs: strings.Join(r.Config.AdvertisePeer, ",")}.Seed()
 	if err != nil {
 		return err
 	}
-	seed.AutoRestored = true
-	dir := allinone.RestoreDir(r.config.DataDir)
-	if err := errors.Join(os.RemoveAll(dir), os.Mkdir(dir, 0o700)); err != nil {
-		return err
-	}
-	plan, err := backup.NewPlan(ctx, r.source.store, backup.Point{})
+	o.Seed.AutoRestored = true
+	work, err := install.Stage(filesys.OS(), r.Config.DataDir, install.Background)
 	if err != nil {
 		return err
 	}
-	plan.Identities = r.identities
-	result, err := o.writeMembers(ctx, plan, []string{dir}, seed, bar.New(io.Discard))
+	defer work.Close()
+	plan, err := backup.NewPlan(ctx, r.Source.Store, backup.Point{})
+	if err != nil {
+		return err
+	}
+	plan.Identities = r.Identities
+	result, err := o.writeMembers(ctx, plan, work)
 	if errors.Is(err, backup.ErrEncrypted) {
 		return fmt.Errorf("%w; give its private key with --restore-identity-file", err)
 	} else if err != nil {

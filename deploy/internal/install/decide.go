@@ -1,0 +1,101 @@
+package install
+
+import (
+	"errors"
+	"fmt"
+
+	"github.com/quartet-kv/quartet/deploy/internal/etcddir"
+)
+
+// State is what Inspect has found in a data directory.
+type State struct {
+	// Unfinished is the refusal for the work directory of a command. The other fields are then not set.
+	Unfinished error
+	// Staged and Sealed report a Background restore before and after Seal. SealedData reports that the sealed
+	// directory still holds a store or a log.
+	Staged, Sealed, SealedData bool
+	// Used reports a store or a log, and Log that the member has begun a Raft log.
+	Used, Log bool
+	// Foreign is the refusal for unknown files in a directory that is not Used.
+	Foreign error
+
+	Record    Record
+	RecordErr error
+	// Etcd describes etcd's database, unless EtcdErr is set. WAL reports etcd's write-ahead log.
+	Etcd    etcddir.Fingerprint
+	EtcdErr error
+	WAL     bool
+	// Restored reports that one of etcd's tools has restored etcd's files since the Record was written.
+	Restored bool
+}
+
+// Action is what a start does with the data directory.
+type Action string
+
+const (
+	// Open opens the directory as it is. A member without data starts empty.
+	Open Action = "open"
+	// Finish commits a sealed restore.
+	Finish Action = "finish"
+	// Import installs etcd's data.
+	Import Action = "import"
+)
+
+// Decide chooses the action for a directory, or returns why a member must not start on it. It does no I/O.
+func Decide(s State, c Config) (Action, error) {
+	dir, r := c.Etcd.DataDir, s.Record
+	switch {
+	case s.Unfinished != nil:
+		return "", s.Unfinished
+	case s.SealedData && s.Log:
+		return "", fmt.Errorf("the member has a Raft log and an unfinished restore; move %s away to keep the member's data", sealed.In(dir))
+	case s.Sealed:
+		return Finish, nil
+	case s.Staged && !c.Backup && !s.Log && !s.WAL:
+		return "", fmt.Errorf("%s is an unfinished restore: start with --restore-from, or move it away to start empty", Background.In(dir))
+	case s.RecordErr != nil && !c.SelfHeal:
+		return "", s.RecordErr
+	case errors.Is(s.EtcdErr, etcddir.ErrInUse):
+		return "", fmt.Errorf("%s: %w", dir, s.EtcdErr)
+	case s.Used && !r.pending():
+		return decideRestart(s, c)
+	case s.WAL && c.SelfHeal && s.mayBeOutdated():
+		return Open, nil
+	case s.WAL:
+		return Import, nil
+	case r.pending():
+		return "", fmt.Errorf("the import of etcd's data in %s is not complete, and the WAL in %s is gone: "+
+			"put etcd's files back, or use another --data-dir", dir, c.Etcd.WALDir)
+	case s.Foreign != nil:
+		return "", s.Foreign
+	}
+	return Open, nil
+}
+
+// decideRestart chooses between the member's own data and etcd's files.
+func decideRestart(s State, c Config) (Action, error) {
+	switch {
+	case s.EtcdErr != nil || s.Etcd.Transaction == 0: // the member does not need etcd's files
+		return Open, nil
+	case s.Record.Record == nil: // release 0.1.0 bootstrapped beside etcd's files, and clients may have written since
+		return Open, nil
+	case s.Restored:
+		return Import, nil
+	case s.Etcd.Transaction == s.Record.Transaction:
+		return Open, nil
+	}
+	return "", fmt.Errorf("etcd or one of its tools has changed %s since Quartet last ran, so each may hold writes that the other lacks. "+
+		"To keep Quartet's data, move that directory away. To import etcd's data, move %s and %s away on every member",
+		c.Etcd.MemberDir(), c.path(LogDir), c.path(StoreDir))
+}
+
+// mayBeOutdated reports whether the member may have served clients since etcd's files were last written.
+func (s State) mayBeOutdated() bool {
+	return s.RecordErr != nil || s.Record.GetTransaction() != 0 && !s.Record.pending() && (s.EtcdErr != nil || s.unchanged())
+}
+
+// unchanged reports whether the record describes etcd's present files.
+func (s State) unchanged() bool {
+	r := s.Record
+	return r.Record != nil && r.Transaction == s.Etcd.Transaction && (r.copied || r.Modified == s.Etcd.Modified)
+}

@@ -1,0 +1,103 @@
+package install
+
+import (
+	"errors"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+	"testing/fstest"
+
+	"github.com/quartet-kv/quartet/deploy/internal/etcddir"
+	"github.com/quartet-kv/quartet/proto/importpb"
+	"github.com/quartet-kv/quartet/services/filesys"
+)
+
+func TestDecide(t *testing.T) {
+	var (
+		files    = etcddir.Fingerprint{Transaction: 7, Modified: 1}
+		ranAgain = etcddir.Fingerprint{Transaction: 8, Modified: 1}
+		touched  = etcddir.Fingerprint{Transaction: 7, Modified: 2}
+		pending  = Record{Record: &importpb.Record{Transaction: 7, Modified: 1, Ballot: &importpb.Ballot{}}}
+		done     = Record{Record: &importpb.Record{Transaction: 7, Modified: 1, Ballot: &importpb.Ballot{Result: &importpb.Result{}}}}
+		copied   = Record{Record: done.Record, copied: true}
+		noEtcd   = Record{Record: &importpb.Record{}}
+		problem  = errors.New("the problem")
+		heal     = Config{SelfHeal: true}
+	)
+	for name, c := range map[string]struct {
+		state   State
+		config  Config
+		want    Action
+		refusal string
+	}{
+		"empty":                    {want: Open},
+		"own data":                 {state: State{Used: true, Log: true, Record: noEtcd}, want: Open},
+		"unknown files":            {state: State{Foreign: problem}, refusal: "the problem"},
+		"unfinished command":       {state: State{Unfinished: problem}, config: heal, refusal: "the problem"},
+		"staged":                   {state: State{Staged: true}, refusal: "start with --restore-from"},
+		"staged, with a backup":    {state: State{Staged: true}, config: Config{Backup: true}, want: Open},
+		"staged, beside a log":     {state: State{Staged: true, Used: true, Log: true}, want: Open},
+		"staged, beside a WAL":     {state: State{Staged: true, WAL: true, Etcd: files}, want: Import},
+		"sealed":                   {state: State{Sealed: true, SealedData: true, Used: true}, want: Finish},
+		"sealed and moved":         {state: State{Sealed: true, Used: true, Log: true}, want: Finish},
+		"sealed, beside a log":     {state: State{Sealed: true, SealedData: true, Used: true, Log: true}, refusal: "move restore.ready away"},
+		"etcd":                     {state: State{WAL: true, Etcd: files, Foreign: problem}, config: heal, want: Import},
+		"etcd after a wipe":        {state: State{WAL: true, Etcd: files, Record: noEtcd}, config: heal, want: Import},
+		"etcd runs":                {state: State{Used: true, EtcdErr: etcddir.ErrInUse}, refusal: "still runs"},
+		"import begun":             {state: State{Used: true, Log: true, WAL: true, Etcd: files, Record: pending}, config: heal, want: Import},
+		"import begun, WAL gone":   {state: State{Used: true, Etcd: files, Record: pending}, refusal: "put etcd's files back"},
+		"imported":                 {state: State{Used: true, WAL: true, Etcd: files, Record: done}, want: Open},
+		"imported, etcd gone":      {state: State{Used: true, Record: done}, want: Open},
+		"imported, etcd corrupt":   {state: State{Used: true, WAL: true, Etcd: ranAgain, EtcdErr: problem, Record: done}, want: Open},
+		"imported, etcd ran":       {state: State{Used: true, WAL: true, Etcd: ranAgain, Record: done}, refusal: "since Quartet last ran"},
+		"imported, etcd restored":  {state: State{Used: true, WAL: true, Etcd: touched, Restored: true, Record: done}, want: Import},
+		"0.1.0 beside etcd":        {state: State{Used: true, WAL: true, Etcd: files}, want: Open},
+		"wiped":                    {state: State{WAL: true, Etcd: files, Record: done}, want: Import},
+		"wiped, healing":           {state: State{WAL: true, Etcd: files, Record: done}, config: heal, want: Open},
+		"wiped copy, healing":      {state: State{WAL: true, Etcd: touched, Record: copied}, config: heal, want: Open},
+		"wiped, etcd corrupt":      {state: State{WAL: true, EtcdErr: problem, Record: done}, config: heal, want: Open},
+		"wiped, etcd restored":     {state: State{WAL: true, Etcd: touched, Record: done}, config: heal, want: Import},
+		"corrupt record":           {state: State{Used: true, RecordErr: problem}, refusal: "the problem"},
+		"corrupt record, and heal": {state: State{WAL: true, Etcd: files, RecordErr: problem}, config: heal, want: Open},
+	} {
+		got, err := Decide(c.state, c.config)
+		if got != c.want || (err == nil) != (c.refusal == "") || err != nil && !strings.Contains(err.Error(), c.refusal) {
+			t.Errorf("%s: got %q, %v; want %q, %q", name, got, err, c.want, c.refusal)
+		}
+	}
+}
+
+// Releases 0.1.0 and 0.2.0 restored in place, so their half-finished restore looks like a member that has lost its log.
+func TestCommandsRefuseWhatMayBeTheOnlyCopy(t *testing.T) {
+	for name, files := range map[string]fstest.MapFS{
+		"a restore of 0.1.0 or 0.2.0": {"store/data": {}},
+		"data that was moved aside":   {restoreAside + "1/store/data": {}},
+		"another command":             {"migrate.unfinished/store/data": {}},
+		"files beside the same one":   {"restore.unfinished/store/data": {}, "member/wal/0.wal": {}},
+	} {
+		dir := t.TempDir()
+		must(t, os.CopyFS(dir, files))
+		if _, err := Stage(filesys.OS(), dir, Restore); !errors.Is(err, ErrNotEmpty) {
+			t.Errorf("%s: Stage returned %v", name, err)
+		}
+		for path := range files {
+			if missing(filepath.Join(dir, path)) {
+				t.Errorf("%s: %s is gone", name, path)
+			}
+		}
+	}
+}
+
+func TestImportNoticesAnotherProcess(t *testing.T) {
+	plan := Plan{Config: Config{FS: filesys.OS(), Etcd: etcddir.Config{DataDir: t.TempDir()}}}
+	w, err := plan.StageImport()
+	must(t, err)
+	if _, err := plan.StageImport(); err == nil {
+		t.Error("two imports run at once")
+	}
+	must(t, errors.Join(plan.SaveBallot(w, &importpb.Ballot{Result: &importpb.Result{}}, nil), w.Close()))
+	if _, err := plan.StageImport(); err == nil {
+		t.Error("an outdated plan was followed")
+	}
+}

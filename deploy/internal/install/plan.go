@@ -1,0 +1,73 @@
+package install
+
+import (
+	"fmt"
+	"path/filepath"
+
+	"github.com/quartet-kv/quartet/consensusd"
+	"github.com/quartet-kv/quartet/deploy/internal/etcddir"
+	"github.com/quartet-kv/quartet/services/datadir"
+	"github.com/quartet-kv/quartet/services/filesys"
+)
+
+// Config describes the data directory Etcd.DataDir and the member that starts on it.
+type Config struct {
+	FS     filesys.FS
+	Etcd   etcddir.Config
+	Layout datadir.Layout
+	// SelfHeal reports that the member can get its data from its peers. It then never imports the same files twice.
+	SelfHeal bool
+	// Backup reports that the member can repeat a Background restore.
+	Backup bool
+}
+
+func (c Config) path(entry string) string { return filepath.Join(c.Etcd.DataDir, entry) }
+
+// Inspect reads a data directory and changes nothing.
+func Inspect(c Config) (s State, err error) {
+	dir := c.Etcd.DataDir
+	if s.Unfinished = datadir.CheckFinished(dir); s.Unfinished != nil {
+		return s, nil
+	}
+	if s.Used, err = c.Layout.Used(dir); err != nil {
+		return s, err
+	}
+	s.Staged, s.Sealed, s.SealedData = !missing(Background.In(dir)), !missing(sealed.In(dir)), len(present(sealed.In(dir), installed)) > 0
+	s.Log, s.Foreign, s.WAL = consensusd.Begun(c.path(LogDir)), c.Layout.Check(dir), c.Etcd.HasWAL()
+	s.Record, s.RecordErr = ReadRecord(dir)
+	s.Etcd, s.EtcdErr = etcddir.ReadFingerprint(c.Etcd)
+	// Reading the WAL takes time, so it needs a sign of a restore.
+	if r := s.Record; s.Used && s.EtcdErr == nil && r.Record != nil && (r.Transaction == 0 || !r.copied && r.Modified != s.Etcd.Modified) {
+		source, err := etcddir.Read(c.Etcd)
+		s.Restored = err == nil && source.Restored
+	}
+	return s, nil
+}
+
+// Plan is the decision about a data directory, with its evidence.
+type Plan struct {
+	Config Config
+	State  State
+	Action Action
+}
+
+// NewPlan inspects a data directory and decides. It changes nothing.
+func NewPlan(c Config) (p Plan, err error) {
+	p.Config = c
+	if p.State, err = Inspect(c); err == nil {
+		p.Action, err = Decide(p.State, c)
+	}
+	return p, err
+}
+
+// Prepare is NewPlan for a member that starts. It commits a sealed restore, so the action is never Finish.
+func Prepare(c Config) (Plan, error) {
+	p, err := NewPlan(c)
+	if p.Action != Finish {
+		return p, err
+	}
+	if err := (&Work{fs: c.FS, dataDir: c.Etcd.DataDir, kind: sealed}).Commit(); err != nil {
+		return Plan{}, fmt.Errorf("finish the restore in %s: %w", c.Etcd.DataDir, err)
+	}
+	return NewPlan(c)
+}

@@ -1,0 +1,107 @@
+package restore
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"os"
+	"path/filepath"
+
+	"github.com/quartet-kv/quartet/deploy/internal/backup"
+	"github.com/quartet-kv/quartet/deploy/internal/install"
+	"github.com/quartet-kv/quartet/services/daemon"
+	"github.com/quartet-kv/quartet/stored"
+)
+
+// Backup is one restore from a backup. After the restore, Store.Bump is the bump that was applied.
+type Backup struct {
+	Options
+	// TempDir holds the downloaded base. The default is the directory of the result.
+	TempDir string
+	// Member distinguishes this restore from those of the cluster's other members. It is empty if there are none.
+	Member string
+	// BumpGiven keeps Store.Bump. Otherwise the restore chooses a bump that exceeds every known history.
+	BumpGiven bool
+
+	toSnapshot, bumpSettled bool
+	advisedBump             int64 // for the restore of the snapshot
+}
+
+// ToDirs restores into each data directory. It stages them before it calls newPlan, whose requests can take long.
+func (o *Backup) ToDirs(ctx context.Context, newPlan func() (*backup.Plan, error), dirs []string) (result backup.Restored, err error) {
+	err = fillDataDirs(ctx, dirs, func(work []*install.Work) error {
+		plan, err := newPlan()
+		if err == nil {
+			result, err = o.writeMembers(ctx, plan, work...)
+		}
+		return err
+	})
+	return result, err
+}
+
+// ToSnapshot restores into a new snapshot file.
+func (o *Backup) ToSnapshot(ctx context.Context, plan *backup.Plan, file string) (backup.Restored, error) {
+	temp, err := os.MkdirTemp(cmp.Or(o.TempDir, filepath.Dir(file)), "quartet-restore-")
+	if err != nil {
+		return backup.Restored{}, err
+	}
+	defer os.RemoveAll(temp)
+	o.toSnapshot = true
+	store := filepath.Join(temp, install.StoreDir)
+	result, _, err := o.writeStore(ctx, plan, store, temp)
+	if err == nil {
+		o.recordBump(ctx, plan, &result)
+		_, err = stored.SaveSnapshot(store, o.Store.Engine, file, daemon.NewLog("warn"), o.Progress)
+	}
+	return result, err
+}
+
+// Load restores into an unfinished store in dir, and downloads the base into tempDir. The caller closes the store.
+func (o Options) Load(ctx context.Context, plan *backup.Plan, dir, tempDir string) (store *stored.Import, result backup.Restored, err error) {
+	o.Store.DataDir, o.Store.File = dir, filepath.Join(tempDir, "base.db")
+	result, err = plan.Restore(ctx, o.Store.File, func() (_ backup.Importer, err error) {
+		store, err = stored.OpenImport(o.Store, daemon.NewLog("warn"), o.Progress)
+		return store, err
+	}, o.Progress)
+	if err = cmp.Or(err, context.Cause(ctx)); err != nil && store != nil {
+		return nil, result, errors.Join(err, store.Close())
+	}
+	return store, result, err
+}
+
+// writeMembers writes a store and a log into each work directory.
+func (o *Backup) writeMembers(ctx context.Context, plan *backup.Plan, work ...*install.Work) (first backup.Restored, err error) {
+	for i, w := range work {
+		result, info, err := o.writeStore(ctx, plan, w.Path(install.StoreDir), cmp.Or(o.TempDir, w.Path("")))
+		if err != nil {
+			return first, err
+		}
+		if i == 0 {
+			first = result
+		} else if result.Base != first.Base || result.Revision != first.Revision {
+			return first, errors.New("the backup's files changed during the restore, so the members would differ; run the command again")
+		}
+		if err := o.createLog(w, info.SeedID()); err != nil {
+			return first, err
+		}
+	}
+	o.recordBump(ctx, plan, &first)
+	return first, context.Cause(ctx)
+}
+
+// writeStore carries out the plan in a new store in dir.
+func (o *Backup) writeStore(ctx context.Context, plan *backup.Plan, dir, tempDir string) (result backup.Restored, info stored.ImportInfo, err error) {
+	temp, err := os.MkdirTemp(tempDir, "quartet-restore-")
+	if err != nil {
+		return result, info, err
+	}
+	defer os.RemoveAll(temp)
+	store, result, err := o.Load(ctx, plan, dir, temp)
+	if err != nil {
+		return result, info, err
+	}
+	result.Warnings = append(result.Warnings, o.settleBump(ctx, plan, result)...)
+	store.SetBump(o.Store.Bump)
+	info, err = store.Finish(stored.FinishOptions{})
+	return result, info, errors.Join(err, store.Close())
+}

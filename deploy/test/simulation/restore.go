@@ -1,0 +1,88 @@
+package simulation
+
+import (
+	"context"
+	"errors"
+	"io"
+	"math/rand/v2"
+	"os"
+	"path/filepath"
+	"sync/atomic"
+
+	"github.com/quartet-kv/quartet/deploy/allinone"
+	"github.com/quartet-kv/quartet/deploy/internal/etcddir"
+	"github.com/quartet-kv/quartet/deploy/internal/install"
+	"github.com/quartet-kv/quartet/deploy/internal/restore"
+)
+
+// A restore crashes before one of restoreCrashOdds changes of its files, at most restoreCrashesMax times.
+const restoreCrashOdds, restoreCrashesMax = 6, 4
+
+// restoreAll saves a snapshot and takes all volumes. One member installs the snapshot as --restore-from does, with
+// kills and power cuts between the steps, and the others join it.
+func (o *operator) restoreAll() {
+	if !o.settings.SelfHeal {
+		return
+	}
+	o.waitIntact()
+	members, temp := o.shuffled(), must(os.MkdirTemp(o.dir, "restore-"))
+	defer os.RemoveAll(temp)
+	m, options, restored := members[0], restore.DefaultOptions(), filepath.Join(temp, "member")
+	options.Store.File, options.Store.Engine = filepath.Join(temp, "snapshot.db"), pick(o.r, o.settings.Engines...)
+	options.Seed = must(restore.Membership{Name: m.name, Token: temp, PeerURLs: "http://" + m.peerAddress()}.Seed())
+	options.Seed.AutoRestored = true
+	o.until("a snapshot", func(context.Context) error { return o.saveSnapshot(options.Store.File) })
+	check(options.Snapshot(context.Background(), []string{restored}))
+
+	o.journal.say("all members lose their volumes, and %s restores a snapshot", m)
+	starts := o.stopAll(members)
+	for _, member := range members {
+		member.exchange(newVolume(o.dir)).discard()
+	}
+	m.backup.Store(&restored)
+	defer m.backup.Store(nil)
+	o.focus.Store(m)
+	var crashes atomic.Int64
+	defer m.inject(diskFault{strike: func(p *process, a access, path string) error {
+		if p.installing.Load() && rand.IntN(restoreCrashOdds) == 0 && crashes.Add(1) <= restoreCrashesMax {
+			o.journal.count("a restore crashes")
+			m.crash(p, a, path, rand.IntN(2) == 0)
+		}
+		return nil
+	}})()
+	o.resume(starts)
+}
+
+func (o *operator) saveSnapshot(path string) error {
+	ctx, cancel := context.WithTimeout(context.Background(), stopWithin)
+	defer cancel()
+	resp, err := o.client.SnapshotWithVersion(ctx)
+	if err != nil {
+		return err
+	}
+	defer resp.Snapshot.Close()
+	content, err := io.ReadAll(resp.Snapshot)
+	return errors.Join(err, os.WriteFile(path, content, 0o600))
+}
+
+// install finishes an interrupted restore, or installs the store and the log in backup if the member has no log.
+func (p *process) install(backup string) error {
+	p.installing.Store(true)
+	defer p.installing.Store(false)
+	dir := p.disk.volume.data()
+	c := install.Config{FS: p.disk, Etcd: etcddir.Config{DataDir: dir}, Layout: allinone.MemberDirLayout(), SelfHeal: true, Backup: true}
+	if plan, err := install.Prepare(c); err != nil || plan.State.Log {
+		return err
+	}
+	work, err := install.Stage(p.disk, dir, install.Background)
+	if err != nil {
+		return err
+	}
+	defer work.Close()
+	copyTree(backup, work.Path(""))
+	if err := install.Seal(p.disk, dir); err != nil {
+		return err
+	}
+	_, err = install.Prepare(c)
+	return err
+}
