@@ -5,6 +5,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/quartet-kv/quartet/stored/engine"
 	"github.com/quartet-kv/quartet/stored/internal/datadir"
 )
 
@@ -15,4 +16,13 @@ func CheckDurableEngine(name string) error {
 		return fmt.Errorf("--engine=%s: use %s", name, strings.Join(names, " or "))
 	}
 	return nil
+}
+
+// RegisterEngine adds a durable storage engine to this program. Config.Engine and the flag --engine then accept
+// its name. Call it before the program opens a store or builds its commands.
+//
+// The name becomes part of the data directory, so it must stay the same. It consists of up to 32 lowercase
+// letters and digits, and begins with a letter. RegisterEngine refuses a name that is in use.
+func RegisterEngine(name string, driver engine.Driver) error {
+	return datadir.RegisterEngine(name, driver)
 }

@@ -39,17 +39,17 @@ func Load(cfg Config, at engine.Position, rows engine.Rows) error {
 // WriteFormat1 makes a store of data format 1 from short rows, which that format kept in the engine as they are.
 func WriteFormat1(cfg Config, at engine.Position, rows []engine.Row) error {
 	d := cfg.dir(slog.New(slog.DiscardHandler))
-	e, err := d.OpenEngine(d.StorePath())
+	e, err := d.OpenEngine(d.StorePath(), nil)
 	if err != nil {
 		return err
 	}
-	if err = e.Commit(at, rows); err == nil {
-		_, err = e.Sync()
+	if err = e.Write(rows); err == nil {
+		err = e.(interface{ SyncPosition(engine.Position) error }).SyncPosition(at)
 	}
 	if err = errors.Join(err, e.Close()); err != nil {
 		return err
 	}
-	if e, err = d.OpenEngine(d.StorePath()); err != nil { // Pebble turns its write-ahead log into a table
+	if e, err = d.OpenEngine(d.StorePath(), nil); err != nil { // Pebble turns its write-ahead log into a table
 		return err
 	}
 	return e.Close()

@@ -76,7 +76,7 @@ type saboteur struct {
 func (s *saboteur) wrap(e engine.Engine) engine.Engine {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.puts == nil || e.Synced() == (engine.Position{}) {
+	if s.puts == nil || e.Synced() == 0 {
 		s.active.Store(nil)
 		s.puts, s.purged = map[string][2]engine.Row{}, map[string]engine.Row{}
 	}
@@ -112,7 +112,7 @@ type faultyIndex struct {
 	*saboteur
 }
 
-func (e faultyIndex) Commit(pos engine.Position, rows []engine.Row) error {
+func (e faultyIndex) Write(rows []engine.Row) error {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	for _, r := range slices.Backward(rows) {
@@ -122,10 +122,10 @@ func (e faultyIndex) Commit(pos engine.Position, rows []engine.Row) error {
 			delete(e.purged, string(r.Key))
 		}
 	}
-	return e.Engine.Commit(pos, rows)
+	return e.Engine.Write(rows)
 }
 
-func (e faultyIndex) Purge(floor engine.Stamp, versions []engine.Version) error {
+func (e faultyIndex) Purge(versions []engine.Version) error {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	for _, v := range versions {
@@ -134,40 +134,19 @@ func (e faultyIndex) Purge(floor engine.Stamp, versions []engine.Version) error 
 			delete(e.puts, string(v.Key))
 		}
 	}
-	return e.Engine.Purge(floor, versions)
+	return e.Engine.Purge(versions)
 }
 
-func (e faultyIndex) Get(key []byte, at engine.Stamp) ([]byte, engine.Stamp, error) {
-	it := e.Iterate(engine.IterOptions{Lower: key, Upper: append(bytes.Clone(key), 0), At: at, AllVersions: true})
-	defer it.Close()
-	if it.Next() {
-		return it.Row().Value, it.Row().Stamp, nil
-	}
-	return nil, 0, cmp.Or(it.Err(), engine.ErrNotFound)
-}
-
-func (e faultyIndex) Iterate(opts engine.IterOptions) engine.Iterator {
-	it, f := e.Engine.Iterate(opts), e.active.Load()
+func (e faultyIndex) Scan(lower, upper []byte, at engine.Stamp, each func(engine.Row) bool) error {
+	f := e.active.Load()
 	if f == nil {
-		return it
+		return e.Engine.Scan(lower, upper, at, each)
 	}
 	var rows []engine.Row
-	for it.Next() {
-		rows = append(rows, it.Row())
-	}
-	return &listedRows{Iterator: it, rows: f.alter(rows, opts)}
+	err := e.Engine.Scan(lower, upper, at, func(r engine.Row) bool {
+		rows = append(rows, engine.Row{Key: bytes.Clone(r.Key), Value: bytes.Clone(r.Value), Stamp: r.Stamp})
+		return true
+	})
+	slices.Values(f.alter(rows, engine.IterOptions{Lower: lower, Upper: upper, At: at}))(each)
+	return err
 }
-
-// listedRows yields rows in place of those of an iterator that has ended.
-type listedRows struct {
-	engine.Iterator
-	rows []engine.Row
-	next int
-}
-
-func (l *listedRows) Next() bool {
-	l.next++
-	return l.next <= len(l.rows)
-}
-
-func (l *listedRows) Row() engine.Row { return l.rows[l.next-1] }

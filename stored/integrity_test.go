@@ -25,7 +25,7 @@ import (
 
 const integrityKeys = 6000
 
-// observedEngine counts its open iterators. While lossy is set, they omit a third of the keys
+// observedEngine counts its running scans. While lossy is set, they omit a third of the keys
 // without an error.
 type observedEngine struct {
 	engine.Engine
@@ -33,29 +33,13 @@ type observedEngine struct {
 	open  atomic.Int64
 }
 
-func (e *observedEngine) Iterate(opts engine.IterOptions) engine.Iterator {
+func (e *observedEngine) Scan(lower, upper []byte, at engine.Stamp, each func(engine.Row) bool) error {
 	e.open.Add(1)
-	return &observedIterator{Iterator: e.Engine.Iterate(opts), engine: e}
-}
-
-type observedIterator struct {
-	engine.Iterator
-	engine *observedEngine
-}
-
-func (i *observedIterator) Next() bool {
+	defer e.open.Add(-1)
 	from, to := string(row.Key([]byte("key1200"))), string(row.Key([]byte("key3200")))
-	for i.Iterator.Next() {
-		if key := string(i.Row().Key); !i.engine.lossy.Load() || key < from || key >= to {
-			return true
-		}
-	}
-	return false
-}
-
-func (i *observedIterator) Close() {
-	i.engine.open.Add(-1)
-	i.Iterator.Close()
+	return e.Engine.Scan(lower, upper, at, func(r engine.Row) bool {
+		return e.lossy.Load() && string(r.Key) >= from && string(r.Key) < to || each(r)
+	})
 }
 
 // observedStore is a store with more keys than its keyspace holds, so ranges come from the engine.

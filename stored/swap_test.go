@@ -153,9 +153,7 @@ func TestRefusedSwapChangesNothing(t *testing.T) {
 // forgetfulIndex drops all rows without an error.
 type forgetfulIndex struct{ engine.Engine }
 
-func (f forgetfulIndex) Commit(at engine.Position, _ []engine.Row) error {
-	return f.Engine.Commit(at, nil)
-}
+func (forgetfulIndex) Write([]engine.Row) error { return nil }
 
 func TestSwapFromAnEngineThatTheProgramLacks(t *testing.T) {
 	f := newSwapFixture(t)

@@ -206,7 +206,7 @@ func TestConvertRefusesAFencedStore(t *testing.T) {
 // failingIndex is an engine that cannot store rows.
 type failingIndex struct{ engine.Engine }
 
-func (failingIndex) Commit(engine.Position, []engine.Row) error { return engine.ErrCorrupt }
+func (failingIndex) Write([]engine.Row) error { return engine.ErrCorrupt }
 
 func TestConversionWithAFailingIndexEnds(t *testing.T) {
 	o := newOldStore(t, stored.EnginePebble)

@@ -20,7 +20,7 @@ import (
 	"github.com/quartet-kv/quartet/stored/internal/engine"
 )
 
-// counted counts what is read of an engine: look-ups, and rows of iterators.
+// counted counts the scans of an engine and their rows.
 type counted struct {
 	engine.Engine
 	reads atomic.Int64
@@ -31,23 +31,12 @@ func (c *counted) wrap(e engine.Engine) engine.Engine {
 	return c
 }
 
-func (c *counted) Get(key []byte, at engine.Stamp) ([]byte, engine.Stamp, error) {
+func (c *counted) Scan(lower, upper []byte, at engine.Stamp, each func(engine.Row) bool) error {
 	c.reads.Add(1)
-	return c.Engine.Get(key, at)
-}
-
-func (c *counted) Iterate(o engine.IterOptions) engine.Iterator {
-	return &countedRows{c.Engine.Iterate(o), c}
-}
-
-type countedRows struct {
-	engine.Iterator
-	of *counted
-}
-
-func (r *countedRows) Next() bool {
-	r.of.reads.Add(1)
-	return r.Iterator.Next()
+	return c.Engine.Scan(lower, upper, at, func(r engine.Row) bool {
+		c.reads.Add(1)
+		return each(r)
+	})
 }
 
 // ask asks a store one question at the log's end.

@@ -44,7 +44,7 @@ var edges = map[string][]string{
 	"deploy":     {"proto", "services", "consensusd", "stored", "leased", "gatewayd"},
 }
 
-// storedLayers lists the folders of stored/internal by layer, from the bottom up. All other packages of
+// storedLayers lists the folders of stored and stored/internal by layer, from the bottom up. All other packages of
 // stored belong to the top layer, serving.
 var storedLayers = [][]string{
 	{"engine", "checked", "diskspace", "extsort"},                  // files
@@ -54,7 +54,7 @@ var storedLayers = [][]string{
 
 // storedLayer returns the layer of a file or a package of stored.
 func storedLayer(path string) int {
-	folder, _, _ := strings.Cut(strings.TrimPrefix(path, "stored/internal/"), "/")
+	folder, _, _ := strings.Cut(strings.TrimPrefix(strings.TrimPrefix(path, "stored/"), "internal/"), "/")
 	for i, layer := range storedLayers {
 		if slices.Contains(layer, folder) {
 			return i
@@ -68,7 +68,7 @@ func storedLayer(path string) int {
 var core = []string{
 	"services/inproc", "services/session", "services/bus", "services/consensus", "services/store", "services/lease", "services/keyspace",
 	"consensusd/internal/node", "consensusd/internal/raftlog",
-	"stored/internal/engine", "stored/internal/apply",
+	"stored/engine", "stored/internal/apply",
 	"leased/internal/lessor", "gatewayd/internal/watch", "gatewayd/internal/cache",
 }
 

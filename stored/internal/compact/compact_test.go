@@ -347,19 +347,19 @@ type observed struct {
 	before func(call string)
 }
 
-func (e observed) Iterate(opts engine.IterOptions) engine.Iterator {
+func (e observed) Scan(lower, upper []byte, at engine.Stamp, each func(engine.Row) bool) error {
 	e.before("iterate")
-	return e.Engine.Iterate(opts)
+	return e.Engine.Scan(lower, upper, at, each)
 }
 
-func (e observed) Sync() (engine.Position, error) {
+func (e observed) Sync(mark uint64) error {
 	e.before("sync")
-	return e.Engine.Sync()
+	return e.Engine.Sync(mark)
 }
 
-func (e observed) Purge(floor engine.Stamp, versions []engine.Version) error {
+func (e observed) Purge(versions []engine.Version) error {
 	e.before("purge")
-	return e.Engine.Purge(floor, versions)
+	return e.Engine.Purge(versions)
 }
 
 // TestInterruptedCompactionIsRepeated stops a store inside a compaction. The restarted store has the

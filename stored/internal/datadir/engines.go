@@ -2,54 +2,133 @@ package datadir
 
 import (
 	"fmt"
+	"log/slog"
+	"maps"
+	"os"
+	"regexp"
+	"slices"
+	"sync"
 
-	"github.com/quartet-kv/quartet/stored/internal/engine"
+	"github.com/quartet-kv/quartet/stored/engine"
 	"github.com/quartet-kv/quartet/stored/internal/engine/badger"
 	"github.com/quartet-kv/quartet/stored/internal/engine/format1"
 	"github.com/quartet-kv/quartet/stored/internal/engine/memory"
 	"github.com/quartet-kv/quartet/stored/internal/engine/pebble"
 )
 
-// DurableEngines returns the names of the engines that keep their files, in alphabetical order.
-func DurableEngines() []string { return []string{EngineBadger, EnginePebble} }
+// engineName matches the names that are safe as directory names. They contain neither the dot of a suffix
+// nor the hyphen of temporaryPrefix.
+var engineName = regexp.MustCompile(`^[a-z][a-z0-9]{0,31}$`)
 
-// CheckEngineOptions returns an error unless the named engine accepts the options. It opens nothing.
-func CheckEngineOptions(name string, options map[string]string) error {
-	if len(options) > 0 {
-		return fmt.Errorf("engine %s has no options", name)
+// reservedNames are directories by which the layouts of a member and of etcd are recognized.
+var reservedNames = []string{"consensus", "store", "member"}
+
+// registered has the engines that the program has added.
+var registered struct {
+	sync.Mutex
+	drivers map[string]engine.Driver
+}
+
+// RegisterEngine adds a durable engine.
+func RegisterEngine(name string, driver engine.Driver) error {
+	registered.Lock()
+	defer registered.Unlock()
+	_, isBuiltIn := new(Dir).builtIn(name)
+	switch _, exists := registered.drivers[name]; {
+	case !engineName.MatchString(name):
+		return fmt.Errorf("register engine %q: a name has up to 32 lowercase letters and digits, and begins with a letter", name)
+	case exists || isBuiltIn || slices.Contains(reservedNames, name):
+		return fmt.Errorf("register engine %q: the name is in use", name)
+	case driver.Open == nil:
+		return fmt.Errorf("register engine %q: the driver has no Open function", name)
+	case registered.drivers == nil:
+		registered.drivers = map[string]engine.Driver{}
 	}
+	open := driver.Open
+	driver.Open = func(c engine.Config) (engine.Engine, error) {
+		// The row store syncs the parent directory when it saves its blocks.
+		if err := os.MkdirAll(c.Dir, 0o700); err != nil {
+			return nil, err
+		}
+		return open(c)
+	}
+	registered.drivers[name] = driver
 	return nil
 }
 
-// OpenEngine opens the configured engine in dir.
-func (d *Dir) OpenEngine(dir string) (engine.Engine, error) { return d.openEngine(dir, false) }
+// DurableEngines returns the names of the built-in and the registered engines that keep their files, in alphabetical order.
+func DurableEngines() []string {
+	registered.Lock()
+	defer registered.Unlock()
+	names := slices.AppendSeq([]string{EngineBadger, EnginePebble}, maps.Keys(registered.drivers))
+	slices.Sort(names)
+	return names
+}
 
-// openEngine opens an index, or the engine of a store of data format 1.
-func (d *Dir) openEngine(dir string, isFormat1 bool) (engine.Engine, error) {
-	switch d.Engine {
-	case EngineMemory:
-		return memory.New(), nil
+func (d *Dir) builtIn(name string) (engine.Driver, bool) {
+	switch name {
+	case EngineBadger:
+		return badger.Driver(), true
 	case EnginePebble:
-		profile := pebble.DefaultConfig()
-		if d.SmallProfile {
-			profile = pebble.SmallConfig()
+		return pebble.Driver(d.FS), true // without the guard, because a refused write makes Pebble end the process
+	case EngineMemory:
+		return engine.Driver{Open: func(engine.Config) (engine.Engine, error) { return memory.New(), nil }}, true
+	}
+	return engine.Driver{}, false
+}
+
+// driver returns the driver of the configured engine, if that accepts the configured options.
+func (d *Dir) driver() (engine.Driver, error) {
+	driver, ok := d.builtIn(d.Engine)
+	if !ok {
+		registered.Lock()
+		driver, ok = registered.drivers[d.Engine]
+		registered.Unlock()
+	}
+	switch {
+	case !ok:
+		return driver, fmt.Errorf("this program has no engine %q", d.Engine)
+	case driver.CheckOptions != nil:
+		if err := driver.CheckOptions(d.EngineOptions); err != nil {
+			return driver, fmt.Errorf("engine %s: %w", d.Engine, err)
 		}
-		if isFormat1 {
-			return format1.OpenPebble(dir, profile, d.Log)
-		}
-		profile.FS = d.FS // without the guard, because a refused write makes Pebble end the process
-		return pebble.Open(dir, profile, d.Log)
+	case len(d.EngineOptions) > 0:
+		return driver, fmt.Errorf("engine %s has no options", d.Engine)
 	}
-	profile := badger.DefaultConfig()
-	if d.SmallProfile {
-		profile = badger.SmallConfig()
-	}
-	if isFormat1 {
-		return format1.OpenBadger(dir, profile, d.Log)
-	}
-	e, err := badger.Open(dir, profile, d.Log)
+	return driver, nil
+}
+
+// CheckEngineOptions returns an error unless the named engine exists and accepts the options. It opens nothing.
+func CheckEngineOptions(name string, options map[string]string) error {
+	_, err := (&Dir{Engine: name, EngineOptions: options}).driver()
+	return err
+}
+
+// OpenEngine opens the configured engine in dir. The engine reports failures of its background work to fail.
+func (d *Dir) OpenEngine(dir string, fail func(error)) (engine.Engine, error) {
+	driver, err := d.driver()
 	if err != nil {
 		return nil, err
 	}
-	return e, nil
+	c := engine.Config{Dir: dir, Options: maps.Clone(d.EngineOptions), SmallProfile: d.SmallProfile, Log: d.Log, Fail: fail}
+	if c.Log == nil {
+		c.Log = slog.New(slog.DiscardHandler)
+	}
+	return driver.Open(c)
+}
+
+// openFormat1 opens the engine as the sole copy of its rows. The options apply only to an index.
+func (d *Dir) openFormat1() (Reader, error) {
+	profile := engine.Config{SmallProfile: d.SmallProfile}
+	switch d.Engine {
+	case EnginePebble:
+		return format1.OpenPebble(d.path(""), pebble.ConfigOf(profile), d.Log)
+	case EngineBadger:
+		c, err := badger.ConfigOf(profile)
+		if err != nil {
+			return nil, err
+		}
+		return format1.OpenBadger(d.path(""), c, d.Log)
+	}
+	return nil, fmt.Errorf("%s has neither segments nor an index: %w", d.path(""), engine.ErrCorrupt)
 }

@@ -171,8 +171,8 @@ func (d *Dir) openRows(dir string) (*rowstore.Store, error) {
 func (d *Dir) rowsConfig(dir string) rowstore.Config {
 	return rowstore.Config{
 		FS: d.fs(), Dir: dir, SegmentBytes: d.SegmentBytes, BufferBytes: d.BufferBytes, LookupBytes: d.LookupBytes,
-		OpenIndex: func(dir string) (engine.Engine, error) {
-			e, err := d.OpenEngine(dir)
+		OpenIndex: func(dir string, fail func(error)) (engine.Engine, error) {
+			e, err := d.OpenEngine(dir, fail)
 			if err == nil && d.WrapIndex != nil {
 				e = d.WrapIndex(e)
 			}

@@ -31,15 +31,6 @@ func (d *Dir) IsFormat1() bool {
 	return d.Engine != EngineMemory && err == nil && !rowstore.Exists(d.disk(), d.path(""))
 }
 
-// openFormat1 opens the engine as the sole copy of its rows.
-func (d *Dir) openFormat1() (Reader, error) {
-	e, err := d.openEngine(d.path(""), true)
-	if err != nil {
-		return nil, err
-	}
-	return format1.Store{Engine: e}, nil
-}
-
 // Upgrade converts the store from format 1 to format 3.
 func (d *Dir) Upgrade(proceed ProceedFunc) error {
 	if err := d.copyFormat1(proceed); err != nil {

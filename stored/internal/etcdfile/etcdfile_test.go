@@ -13,6 +13,7 @@ import (
 	"github.com/quartet-kv/quartet/services/keyspace"
 	"github.com/quartet-kv/quartet/services/kv"
 	"github.com/quartet-kv/quartet/stored/internal/engine"
+	"github.com/quartet-kv/quartet/stored/internal/engine/format1"
 	"github.com/quartet-kv/quartet/stored/internal/engine/memory"
 	"github.com/quartet-kv/quartet/stored/internal/row"
 	"github.com/quartet-kv/quartet/stored/internal/rowstore"
@@ -29,7 +30,7 @@ func save(t testing.TB) string {
 	history := row.History{Stamp: 5, Changes: []row.Change{{Key: item.Key}}}
 	ann := &auth.User{User: &authpb.User{Name: []byte("ann"), Roles: []string{"root"}}, Generation: 3}
 	e := memory.New()
-	err := e.Commit(engine.Position{Stamp: 5}, []engine.Row{
+	err := e.Write([]engine.Row{
 		{Key: row.MetaKey(), Value: meta.Encode(), Stamp: 5},
 		{Key: row.Key(item.Key), Value: kv.Encode(item), Stamp: 5},
 		{Key: row.HistoryKey(2), Value: history.Encode(), Stamp: 5},
@@ -40,7 +41,7 @@ func save(t testing.TB) string {
 		t.Fatal(err)
 	}
 	path := filepath.Join(t.TempDir(), "snapshot.db")
-	if err := Write(path, Source{Rows: e, At: 5, Meta: meta}); err != nil {
+	if err := Write(path, Source{Rows: format1.Store{Engine: e}, At: 5, Meta: meta}); err != nil {
 		t.Fatal(err)
 	}
 	return path

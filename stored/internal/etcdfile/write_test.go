@@ -11,6 +11,7 @@ import (
 	"github.com/quartet-kv/quartet/services/keyspace"
 	"github.com/quartet-kv/quartet/services/kv"
 	"github.com/quartet-kv/quartet/stored/internal/engine"
+	"github.com/quartet-kv/quartet/stored/internal/engine/format1"
 	"github.com/quartet-kv/quartet/stored/internal/engine/memory"
 	"github.com/quartet-kv/quartet/stored/internal/row"
 )
@@ -27,11 +28,11 @@ func TestFileIsCompact(t *testing.T) {
 	}
 	h, meta := row.History{Stamp: 2}, row.Meta{Revision: n + 2, Compact: n + 2, Keys: n}
 	rows = append(rows, engine.Row{Key: row.HistoryKey(meta.Revision), Value: h.Encode(), Stamp: 2})
-	if err := e.Commit(engine.Position{Stamp: 2}, rows); err != nil {
+	if err := e.Write(rows); err != nil {
 		t.Fatal(err)
 	}
 	path := filepath.Join(t.TempDir(), "snapshot.db")
-	if err := Write(path, Source{Rows: e, At: 2, Floor: 2, Meta: meta}); err != nil {
+	if err := Write(path, Source{Rows: format1.Store{Engine: e}, At: 2, Floor: 2, Meta: meta}); err != nil {
 		t.Fatal(err)
 	}
 	f, err := Open(path, true, nil)

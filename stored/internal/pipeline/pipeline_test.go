@@ -160,11 +160,11 @@ type gatedIndex struct {
 	open chan struct{}
 }
 
-func (e gatedIndex) Commit(pos engine.Position, rows []engine.Row) error {
+func (e gatedIndex) Write(rows []engine.Row) error {
 	if len(rows) > 0 {
 		<-e.open
 	}
-	return e.Engine.Commit(pos, rows)
+	return e.Engine.Write(rows)
 }
 
 func TestApplyPausesWhenBothWriteBuffersAreFull(t *testing.T) {

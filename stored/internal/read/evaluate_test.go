@@ -19,17 +19,7 @@ type failingEngine struct {
 	err error
 }
 
-func (e failingEngine) Iterate(opts engine.IterOptions) engine.Iterator {
-	return failingIterator{e.Engine.Iterate(opts), e.err}
-}
-
-type failingIterator struct {
-	engine.Iterator
-	err error
-}
-
-func (failingIterator) Next() bool   { return false }
-func (i failingIterator) Err() error { return i.err }
+func (e failingEngine) Scan([]byte, []byte, engine.Stamp, func(engine.Row) bool) error { return e.err }
 
 func TestFailureOfTheEngineSendsTheAskerToAnotherStore(t *testing.T) {
 	for _, err := range []error{engine.ErrClosed, engine.ErrCorrupt, io.ErrUnexpectedEOF} {

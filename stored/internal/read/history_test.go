@@ -34,12 +34,17 @@ import (
 
 const getTakes = 10 * time.Microsecond
 
+// isLookup reports whether a scan reads a single key.
+func isLookup(lower, upper []byte) bool { return string(upper) == string(lower)+"\x00" }
+
 // slowEngine takes a while to find an old version.
 type slowEngine struct{ engine.Engine }
 
-func (e slowEngine) Get(key []byte, at engine.Stamp) ([]byte, engine.Stamp, error) {
-	time.Sleep(getTakes) // synctest's clock
-	return e.Engine.Get(key, at)
+func (e slowEngine) Scan(lower, upper []byte, at engine.Stamp, each func(engine.Row) bool) error {
+	if isLookup(lower, upper) {
+		time.Sleep(getTakes) // synctest's clock
+	}
+	return e.Engine.Scan(lower, upper, at, each)
 }
 
 func must(t *testing.T, err error) {
@@ -220,9 +225,11 @@ type coldEngine struct {
 	stall time.Duration
 }
 
-func (e coldEngine) Get(key []byte, at engine.Stamp) ([]byte, engine.Stamp, error) {
-	time.Sleep(e.stall)
-	return e.Engine.Get(key, at)
+func (e coldEngine) Scan(lower, upper []byte, at engine.Stamp, each func(engine.Row) bool) error {
+	if isLookup(lower, upper) {
+		time.Sleep(e.stall)
+	}
+	return e.Engine.Scan(lower, upper, at, each)
 }
 
 func ignore(*storepb.HistoryChunk) {}

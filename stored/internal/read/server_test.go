@@ -35,14 +35,9 @@ func (e stallingEngine) wait() {
 	}
 }
 
-func (e stallingEngine) Get(key []byte, at engine.Stamp) ([]byte, engine.Stamp, error) {
+func (e stallingEngine) Scan(lower, upper []byte, at engine.Stamp, each func(engine.Row) bool) error {
 	e.wait()
-	return e.Engine.Get(key, at)
-}
-
-func (e stallingEngine) Iterate(opts engine.IterOptions) engine.Iterator {
-	e.wait()
-	return e.Engine.Iterate(opts)
+	return e.Engine.Scan(lower, upper, at, each)
 }
 
 type readService struct {

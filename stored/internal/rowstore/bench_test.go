@@ -54,7 +54,9 @@ func BenchmarkStore(b *testing.B) {
 		b.Run(fmt.Sprint(keys), func(b *testing.B) {
 			c := onBadger(b)
 			c.LookupBytes = 256 << 20
-			c.OpenIndex = func(dir string) (engine.Engine, error) { return badger.Open(dir, badger.DefaultConfig(), discard) }
+			c.OpenIndex = func(dir string, _ func(error)) (engine.Engine, error) {
+				return badger.Open(dir, badger.DefaultConfig(), discard)
+			}
 			s := &benchStore{Store: newFixture(b, 1, c).store, value: make([]byte, 256)}
 			for i := range keys {
 				s.put(b, benchKey(i))

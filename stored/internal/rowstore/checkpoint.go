@@ -5,7 +5,6 @@ import (
 
 	"github.com/quartet-kv/quartet/services/clock"
 	"github.com/quartet-kv/quartet/services/kv"
-	"github.com/quartet-kv/quartet/services/logid"
 	"github.com/quartet-kv/quartet/stored/internal/checked"
 	"github.com/quartet-kv/quartet/stored/internal/engine"
 	"github.com/quartet-kv/quartet/stored/internal/row"
@@ -114,7 +113,7 @@ func (c *Checkpoint) Finish() error {
 }
 
 func (c *Checkpoint) finish(rest func()) error {
-	if err := c.store.flush(c.buffer, c.mark.Next, engine.Stamp(c.mark.Stamp), rest); err != nil {
+	if err := c.store.flush(c.buffer, c.mark.Next, rest); err != nil {
 		return err
 	}
 	c.store.synced.Store(&c.mark.Position)
@@ -138,10 +137,10 @@ func noRest() {}
 
 // flush moves a buffer with the synced records before end into the index, and saves BLOCKS if that is due.
 // It calls rest after every few milliseconds of work.
-func (s *Store) flush(b *buffer, end uint64, stamp engine.Stamp, rest func()) error {
+func (s *Store) flush(b *buffer, end uint64, rest func()) error {
 	s.writeMu.Lock()
 	defer s.writeMu.Unlock()
-	s.indexedAt = engine.Position{Log: logid.ID{Index: logid.Index(end)}, Stamp: max(s.indexedAt.Stamp, stamp)}
+	s.mark = end
 	if err := s.moveToIndex(b, end, rest); err != nil {
 		return err
 	}
@@ -179,19 +178,20 @@ func (s *Store) moveToIndex(b *buffer, end uint64, rest func()) error {
 func (s *Store) commit(entries []entry, rest func()) error {
 	rows := make([]engine.Row, 0, min(len(entries), commitRowsMax))
 	var values []byte
-	for {
+	for len(entries) > 0 {
 		rows, values = rows[:0], values[:0]
 		for i := range entries[:min(len(entries), commitRowsMax)] {
 			e, start := &entries[i], len(values)
 			values = e.appendValue(values)
 			rows = append(rows, engine.Row{Key: e.key, Value: values[start:], Stamp: e.stamp})
 		}
-		err := s.withIndex(func(e engine.Engine) error { return e.Commit(s.indexedAt, rows) })
+		err := s.withIndex(func(e engine.Engine) error { return e.Write(rows) })
 		if entries = entries[len(rows):]; err != nil || len(entries) == 0 {
 			return err
 		}
 		rest()
 	}
+	return nil
 }
 
 // addToBlocks returns the blocks of a view after ordered entries have reached the engine.
@@ -266,9 +266,7 @@ func (s *Store) save() error {
 	return s.fail(err)
 }
 
+// syncIndex syncs the engine. The caller holds writeMu.
 func (s *Store) syncIndex() error {
-	return s.withIndex(func(e engine.Engine) error {
-		_, err := e.Sync()
-		return err
-	})
+	return s.withIndex(func(e engine.Engine) error { return e.Sync(s.mark) })
 }

@@ -147,7 +147,7 @@ func (s *Store) GetUnverified(key []byte, at engine.Stamp) []byte {
 	var e entry
 	ok := false
 	_ = s.withIndex(func(index engine.Engine) error { // the caller falls back to Get, which reports errors
-		raw, _, err := index.Get(short, at)
+		raw, _, err := engine.Get(index, short, at)
 		e, ok = decodeEntry(engine.Row{Value: raw})
 		return err
 	})

@@ -128,7 +128,9 @@ func TestIndexKeepsItsHeadUntilItIsRebuilt(t *testing.T) {
 
 func TestRangesPassOverDeletedBlocks(t *testing.T) {
 	c, iterations := onMemory(), 0
-	c.OpenIndex = func(string) (engine.Engine, error) { return countingEngine{memory.New(), &iterations}, nil }
+	c.OpenIndex = func(string, func(error)) (engine.Engine, error) {
+		return countingEngine{memory.New(), &iterations}, nil
+	}
 	f := newFixture(t, 1, c)
 	const keys, spared = 10_000, 5_000
 	for _, valueBytes := range []int{1, 0} {
@@ -161,9 +163,9 @@ type countingEngine struct {
 	iterations *int
 }
 
-func (e countingEngine) Iterate(opts engine.IterOptions) engine.Iterator {
+func (e countingEngine) Scan(lower, upper []byte, at engine.Stamp, each func(engine.Row) bool) error {
 	*e.iterations++
-	return e.Engine.Iterate(opts)
+	return e.Engine.Scan(lower, upper, at, each)
 }
 
 func TestPurgeStepsEndWithinAKey(t *testing.T) {

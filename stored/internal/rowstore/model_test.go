@@ -91,17 +91,17 @@ func ampleRoom() int64 { return 1 << 40 }
 var discard = slog.New(slog.DiscardHandler)
 
 func onMemory() Config {
-	return Config{FS: vfs.NewMem(), Dir: "/store", OpenIndex: func(string) (engine.Engine, error) { return memory.New(), nil }}
+	return Config{FS: vfs.NewMem(), Dir: "/store", OpenIndex: func(string, func(error)) (engine.Engine, error) { return memory.New(), nil }}
 }
 
 func onPebble(disk vfs.FS) Config {
-	return Config{FS: disk, Dir: "/store", OpenIndex: func(dir string) (engine.Engine, error) {
+	return Config{FS: disk, Dir: "/store", OpenIndex: func(dir string, _ func(error)) (engine.Engine, error) {
 		return pebble.Open(dir, pebble.Config{MemtableBytes: 256 << 10, CacheBytes: 1 << 20, FS: disk}, discard)
 	}}
 }
 
 func onBadger(t testing.TB) Config {
-	return Config{FS: vfs.Default, Dir: t.TempDir(), OpenIndex: func(dir string) (engine.Engine, error) {
+	return Config{FS: vfs.Default, Dir: t.TempDir(), OpenIndex: func(dir string, _ func(error)) (engine.Engine, error) {
 		return badger.Open(dir, badger.SmallConfig(), discard)
 	}}
 }

@@ -52,8 +52,7 @@ func (s *Store) raiseFloors(f floors, proceed func() error) (versions int64, err
 		case to == nil:
 			return p.versions, p.finish()
 		case err != nil || p.namesBytes >= purgeNamesBytes:
-			// The engine may not drop versions by itself until all blocks have the new floor.
-			if err := p.release(0); err != nil {
+			if err := p.release(); err != nil {
 				return p.versions, err
 			}
 		}
@@ -158,7 +157,7 @@ func (p *purge) appendOrJoin(blocks []*block, b *block) []*block {
 // finish releases the last versions and syncs the engine. If a crash comes between a release and that
 // sync, some obsolete rows can stay in the engine until the next rebuild. Readers ignore them.
 func (p *purge) finish() error {
-	if err := p.release(p.floors.keys); err != nil {
+	if err := p.release(); err != nil {
 		return err
 	}
 	p.store.writeMu.Lock()
@@ -167,19 +166,17 @@ func (p *purge) finish() error {
 }
 
 // release saves the blocks, and then lets the engine remove the versions that were found so far.
-func (p *purge) release(engineFloor engine.Stamp) error {
+func (p *purge) release() error {
 	s := p.store
 	s.writeMu.Lock()
 	err := s.save()
-	// The engine refuses a floor above its last row, and no version can be obsolete there.
-	engineFloor = min(engineFloor, s.indexedAt.Stamp)
 	s.writeMu.Unlock()
 	names := p.names
 	p.names, p.namesBytes = nil, 0
-	for more := true; more && err == nil; more = len(names) > 0 {
+	for len(names) > 0 && err == nil {
 		some := names[:min(len(names), commitRowsMax)]
 		names = names[len(some):]
-		err = s.withIndex(func(e engine.Engine) error { return e.Purge(engineFloor, some) })
+		err = s.withIndex(func(e engine.Engine) error { return e.Purge(some) })
 	}
 	return s.fail(err)
 }

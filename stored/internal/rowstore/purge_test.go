@@ -52,7 +52,7 @@ func TestPurgeRemovesAllVersionsOfAHotKeyFromTheEngine(t *testing.T) {
 	must(t, s.Checkpoint(engine.Position{Stamp: versions}))
 	_, err := s.Purge(versions, proceed)
 	must(t, err)
-	left, err := collect(s.index.Iterate(engine.IterOptions{At: allStamps, AllVersions: true}), exists)
+	left, err := collect(engine.Iterate(s.index, engine.IterOptions{At: allStamps, AllVersions: true}), exists)
 	if err != nil || len(left) != 1 {
 		t.Errorf("the engine keeps %d versions: %v", len(left), err)
 	}

@@ -45,7 +45,7 @@ func (s *Store) Replay(proceed func(done, total int64) error) error {
 			continue
 		}
 		s.unsynced = 0
-		if err := s.flush(s.replaceBuffer(), r.Seq+1, engine.Stamp(r.Stamp), noRest); err != nil {
+		if err := s.flush(s.replaceBuffer(), r.Seq+1, noRest); err != nil {
 			return err
 		}
 		if err := proceed(int64(r.Seq-start), int64(end.Next-start)); err != nil {
@@ -56,7 +56,7 @@ func (s *Store) Replay(proceed func(done, total int64) error) error {
 		return err
 	}
 	s.unsynced = 0
-	if err := s.flush(s.replaceBuffer(), end.Next, engine.Stamp(end.Stamp), noRest); err != nil || !rebuild {
+	if err := s.flush(s.replaceBuffer(), end.Next, noRest); err != nil || !rebuild {
 		return err
 	}
 	return s.finishRebuild()

@@ -84,7 +84,7 @@ func copyIndex(c Config, dir string) *Store {
 	}
 	s.view.Store(v)
 	if _, err := vfs.Clone(c.FS, c.FS, c.path(indexDir), dir); err == nil {
-		if e, err := c.OpenIndex(dir); err == nil {
+		if e, err := c.openIndex(dir, func(error) {}); err == nil {
 			s.index = e
 		}
 	}
@@ -94,7 +94,7 @@ func copyIndex(c Config, dir string) *Store {
 // Close closes the temporary files, which the caller then removes.
 func (s *Salvage) Close() error {
 	if s.original.index != nil {
-		_ = s.original.index.Close() // the copy may be corrupt
+		_ = engine.Protect(s.original.index.Close) // the copy may be corrupt
 	}
 	return s.readable.Close()
 }

@@ -41,7 +41,7 @@ func (s *Store) Spill() error {
 	b := s.replaceBuffer()
 	s.writeMu.Lock()
 	defer s.writeMu.Unlock()
-	return s.moveToIndex(b, s.next, noRest) // indexedAt stays at the records that are synced
+	return s.moveToIndex(b, s.next, noRest) // the mark stays at the records that are synced
 }
 
 // invalidateBlocks makes Open return ErrSpilled until the next checkpoint has finished.

@@ -61,8 +61,8 @@ type Config struct {
 	Dir string
 	// IndexDir, if not empty, holds the files of the index in place of Dir. DropIndex prepares such a directory.
 	IndexDir string
-	// OpenIndex opens or creates the engine in a directory.
-	OpenIndex func(dir string) (engine.Engine, error)
+	// OpenIndex opens or creates the engine in a directory. The engine reports failures of its background work to fail.
+	OpenIndex func(dir string, fail func(error)) (engine.Engine, error)
 
 	// BufferBytes is the size of the write buffer at which Full returns true.
 	BufferBytes int64
@@ -80,6 +80,14 @@ func (c *Config) path(name string) string {
 		return c.FS.PathJoin(c.Dir, name)
 	}
 	return c.FS.PathJoin(cmp.Or(c.IndexDir, c.Dir), name)
+}
+
+func (c *Config) openIndex(dir string, fail func(error)) (e engine.Engine, err error) {
+	err = engine.Protect(func() error {
+		e, err = c.OpenIndex(dir, fail)
+		return err
+	})
+	return e, err
 }
 
 // Store is an open directory.
@@ -107,12 +115,13 @@ type Store struct {
 	checkpointed chan struct{} // closed when the last checkpoint that has begun is finished
 
 	// writeMu is held while the blocks or the engine change. It guards the fields below.
-	writeMu   filesys.Mutex
-	indexedAt engine.Position // of the engine: Log.Index is the sequence number that it has reached
-	unsaved   struct{ rows, bytes int64 }
-	saved     uint64 // the sequence number up to which BLOCKS has the records
+	writeMu filesys.Mutex
+	mark    uint64 // for the engine's next Sync: the sequence number up to which it has the synced records
+	unsaved struct{ rows, bytes int64 }
+	saved   uint64 // the sequence number up to which BLOCKS has the records
 	// blocksInvalid is true from a spill until the next checkpoint.
 	blocksInvalid bool
+	closed        bool
 
 	purgeMu filesys.Mutex // serializes the purges and Collect, and guards bookkeepingEnd
 	// bookkeepingEnd is above the sequence numbers of the records that PurgeBookkeeping has purged.
@@ -221,12 +230,12 @@ func (s *Store) openIndex() error {
 	if err := s.checkManifest(v); err != nil {
 		return err
 	}
-	e, err := s.config.OpenIndex(s.config.path(indexDir))
+	e, err := s.config.openIndex(s.config.path(indexDir), func(err error) { _ = s.fail(asIndexError(err)) })
 	if err != nil {
 		return unreadable(err)
 	}
-	if s.indexedAt = e.Synced(); uint64(s.indexedAt.Log.Index) < v.indexed {
-		return errors.Join(fmt.Errorf("%w: it has %d of %d synced records", ErrIndex, s.indexedAt.Log.Index, v.indexed), asIndexError(e.Close()))
+	if s.mark = e.Synced(); s.mark < v.indexed {
+		return errors.Join(fmt.Errorf("%w: it has %d of %d synced records", ErrIndex, s.mark, v.indexed), asIndexError(engine.Protect(e.Close)))
 	}
 	s.index, s.saved, s.head = e, v.indexed, v.head
 	v.buffers = []*buffer{s.buffer}
@@ -250,14 +259,14 @@ func asIndexError(err error) error {
 	return err
 }
 
-// withIndex calls the engine, unless the store is closed or has failed.
+// withIndex calls the engine, unless the store is closed or has failed. A panic of the engine becomes ErrIndex.
 func (s *Store) withIndex(call func(engine.Engine) error) error {
 	s.indexMu.RLock()
 	defer s.indexMu.RUnlock()
 	if err := s.Err(); err != nil {
 		return err
 	}
-	return asIndexError(call(s.index))
+	return asIndexError(engine.Protect(func() error { return call(s.index) }))
 }
 
 // Err returns the reason why the store is unusable, or nil.
@@ -296,11 +305,6 @@ func (s *Store) Watch(ctx context.Context) error {
 	select {
 	case <-s.failed:
 		return s.Err()
-	case <-s.index.Failed():
-		return s.fail(s.withIndex(func(e engine.Engine) error {
-			_, _, err := e.Get(nil, 0) // a failed engine returns its reason
-			return err
-		}))
 	case <-ctx.Done():
 		return nil
 	}
@@ -323,7 +327,7 @@ func (s *Store) segmentBytes() (bytes int64) {
 
 func (s *Store) indexBytes() (bytes int64) {
 	_ = s.withIndex(func(e engine.Engine) error { // an unusable store reports 0
-		bytes = e.Sizes().Disk
+		bytes = e.Size()
 		return nil
 	})
 	return bytes
@@ -365,11 +369,15 @@ func (s *Store) Close() error {
 	s.writeMu.Lock()
 	defer s.writeMu.Unlock()
 	var saved error
+	if s.closed {
+		return nil
+	}
+	s.closed = true
 	if s.Err() == nil && s.unsaved.rows > 0 {
 		saved = s.save()
 	}
 	_ = s.fail(engine.ErrClosed)
 	s.indexMu.Lock()
 	defer s.indexMu.Unlock()
-	return errors.Join(saved, asIndexError(s.index.Close()), s.log.Close())
+	return errors.Join(saved, asIndexError(engine.Protect(s.index.Close)), s.log.Close())
 }

@@ -2,8 +2,10 @@ package rowstore
 
 import (
 	"bytes"
+	"cmp"
 	"errors"
 	"fmt"
+	"slices"
 	"sync/atomic"
 
 	"github.com/quartet-kv/quartet/stored/internal/engine"
@@ -11,6 +13,9 @@ import (
 
 // recentBlocksMax is the number of verified blocks that are kept for the next reader.
 const recentBlocksMax = 16
+
+// keyChunkBytes is the size of the allocations that hold the keys of a verified block.
+const keyChunkBytes = 4 << 10
 
 // errStale means that a block was replaced while it was read. The reader takes a new view.
 var errStale = errors.New("rowstore: the block has changed")
@@ -57,27 +62,27 @@ func (s *Store) verifyCurrent(v *view, i int) ([]entry, error) {
 // verify reads the readable entries of a block from the engine and compares them with its digest.
 func (s *Store) verify(b *block, limit *bound) ([]entry, error) {
 	w := blockWalk{block: b, limit: limit, obsolescence: b.obsolescenceAt(b.floors), entries: make([]entry, 0, b.rows)}
-	opts := engine.IterOptions{Lower: b.first.key, At: allStamps, AllVersions: true}
+	lower, upper := b.first.key, []byte(nil)
 	err := s.withIndex(func(e engine.Engine) error {
 		s.iterators.Add(1)
 		defer s.iterators.Add(-1)
 		if b.first.withinKey() {
-			opts.Lower = successor(b.first.key)
+			lower = successor(b.first.key)
 			if b.first.below > b.floors.of(b.first.key) {
-				if err := w.read(e, engine.IterOptions{Lower: b.first.key, Upper: opts.Lower, At: b.first.below - 1, AllVersions: true}); err != nil {
+				if err := w.read(e, b.first.key, lower, b.first.below-1); err != nil {
 					return err
 				}
 			}
 		}
 		if limit != nil {
-			if opts.Upper = limit.key; limit.withinKey() {
-				opts.Upper = successor(limit.key)
+			if upper = limit.key; limit.withinKey() {
+				upper = successor(limit.key)
 			}
-			if bytes.Compare(opts.Lower, opts.Upper) >= 0 {
+			if bytes.Compare(lower, upper) >= 0 {
 				return nil
 			}
 		}
-		return w.read(e, opts)
+		return w.read(e, lower, upper, allStamps)
 	})
 	if err == nil && w.found != b.summary {
 		err = fmt.Errorf("%w: the block at key %.80q has %d rows with digest %016x instead of %d with %016x",
@@ -93,25 +98,41 @@ type blockWalk struct {
 	obsolescence
 	entries []entry
 	found   summary
+	keys    []byte // the memory of the last keys
 }
 
-func (w *blockWalk) read(e engine.Engine, opts engine.IterOptions) error {
-	it := e.Iterate(opts)
-	defer it.Close()
-	for it.Next() {
-		next, ok := decodeEntry(it.Row())
+// read adds the readable entries of one scan.
+func (w *blockWalk) read(e engine.Engine, lower, upper []byte, at engine.Stamp) error {
+	var malformed error
+	var key []byte
+	err := e.Scan(lower, upper, at, func(r engine.Row) bool {
+		if !bytes.Equal(r.Key, key) {
+			key = w.keep(r.Key)
+		}
+		r.Key = key
+		next, ok := decodeEntry(r)
 		switch {
 		case !ok || len(w.entries) > 0 && compareEntries(w.entries[len(w.entries)-1], next) >= 0:
-			return fmt.Errorf("%w: the row of key %.80q is malformed or out of order", ErrIndex, it.Row().Key)
+			malformed = fmt.Errorf("%w: the row of key %.80q is malformed or out of order", ErrIndex, key)
+			return false
 		case w.limit != nil && w.limit.withinKey() && w.limit.precedes(&next):
-			return nil
-		case next.seq >= w.block.end || w.obsolete(&next):
-			continue
+			return false
+		case next.seq < w.block.end && !w.obsolete(&next):
+			w.entries = append(w.entries, next)
+			w.found.add(&next)
 		}
-		w.entries = append(w.entries, next)
-		w.found.add(&next)
+		return true
+	})
+	return cmp.Or(malformed, err)
+}
+
+// keep copies a key out of the engine's memory. Many short keys share one allocation.
+func (w *blockWalk) keep(key []byte) []byte {
+	if len(key) > cap(w.keys)-len(w.keys) {
+		w.keys = make([]byte, 0, max(len(key), keyChunkBytes))
 	}
-	return it.Err()
+	w.keys = append(w.keys, key...)
+	return slices.Clip(w.keys[len(w.keys)-len(key):])
 }
 
 // Scrub verifies every block of the index and all segments. It calls proceed with the number of

@@ -23,38 +23,21 @@ type liar struct {
 	all    []engine.Row // ever committed
 }
 
-func (l *liar) Commit(pos engine.Position, rows []engine.Row) error {
+func (l *liar) Write(rows []engine.Row) error {
 	for _, r := range rows {
 		l.all = append(l.all, engine.Row{Key: r.Key, Value: bytes.Clone(r.Value), Stamp: r.Stamp})
 	}
-	return l.Engine.Commit(pos, rows)
+	return l.Engine.Write(rows)
 }
 
-func (l *liar) Iterate(opts engine.IterOptions) engine.Iterator {
-	rows, err := collect(l.Engine.Iterate(opts), func(engine.Row) bool { return true })
+func (l *liar) Scan(lower, upper []byte, at engine.Stamp, each func(engine.Row) bool) error {
+	rows, err := collect(engine.Iterate(l.Engine, engine.IterOptions{Lower: lower, Upper: upper, At: at, AllVersions: true}), func(engine.Row) bool { return true })
 	if l.on && len(rows) > 0 && l.random.IntN(200) == 0 {
 		rows = l.lie(l, rows, l.random.IntN(len(rows)))
 	}
-	return &sliceIterator{rows: rows, err: err}
+	slices.Values(rows)(each)
+	return err
 }
-
-type sliceIterator struct {
-	rows []engine.Row
-	row  engine.Row
-	err  error
-}
-
-func (i *sliceIterator) Next() bool {
-	if len(i.rows) == 0 {
-		return false
-	}
-	i.row, i.rows = i.rows[0], i.rows[1:]
-	return true
-}
-
-func (i *sliceIterator) Row() engine.Row { return i.row }
-func (i *sliceIterator) Err() error      { return i.err }
-func (i *sliceIterator) Close()          {}
 
 var lies = map[string]func(l *liar, rows []engine.Row, at int) []engine.Row{
 	"drops a row":   func(_ *liar, rows []engine.Row, at int) []engine.Row { return slices.Delete(rows, at, at+1) },
@@ -89,7 +72,7 @@ func TestLyingEngineNeverCausesAWrongResult(t *testing.T) {
 				t.Parallel()
 				var index *liar
 				c := small(onMemory())
-				c.OpenIndex = func(string) (engine.Engine, error) {
+				c.OpenIndex = func(string, func(error)) (engine.Engine, error) {
 					index = &liar{Engine: memory.New(), random: rand.New(rand.NewPCG(seed, 2)), lie: lie}
 					return index, nil
 				}
@@ -117,14 +100,13 @@ func TestLyingEngineNeverCausesAWrongResult(t *testing.T) {
 func TestScrubFindsALostOldVersion(t *testing.T) {
 	index := memory.New()
 	c := small(onMemory())
-	c.OpenIndex = func(string) (engine.Engine, error) { return index, nil }
+	c.OpenIndex = func(string, func(error)) (engine.Engine, error) { return index, nil }
 	f := newFixture(t, 1, c)
 	f.write(200)
 	f.checkpoint()
 	f.checkAll()
 	oldest := f.versions["km0"][0]
-	_, err := index.Sync()
-	must(t, errors.Join(err, index.Purge(0, []engine.Version{{Key: oldest.Key, Stamp: oldest.Stamp}})))
+	must(t, index.Purge([]engine.Version{{Key: oldest.Key, Stamp: oldest.Stamp}}))
 	if err := f.store.Scrub(func(int) error { return nil }); !errors.Is(err, ErrIndex) {
 		t.Errorf("the scrub returned %v", err)
 	}
@@ -146,4 +128,29 @@ func TestScrubFindsATableThatBadgerHasLost(t *testing.T) {
 	}
 	f.rebuild()
 	f.checkAll()
+}
+
+// panicking is an engine whose scans panic.
+type panicking struct{ engine.Engine }
+
+func (panicking) Scan([]byte, []byte, engine.Stamp, func(engine.Row) bool) error { panic("bad page") }
+
+func TestFailuresOfAnEngineLeadToARebuild(t *testing.T) {
+	for name, provoke := range map[string]func(s *Store, fail func(error)){
+		"panic":      func(s *Store, _ func(error)) { _ = s.Scrub(func(int) error { return nil }) },
+		"background": func(_ *Store, fail func(error)) { fail(engine.ErrCorrupt) },
+	} {
+		c := onMemory()
+		var fail func(error)
+		c.OpenIndex = func(_ string, report func(error)) (engine.Engine, error) {
+			fail = report
+			return panicking{memory.New()}, nil
+		}
+		f := newFixture(t, 1, c)
+		f.put([]byte("p"), 1)
+		f.checkpoint()
+		if provoke(f.store, fail); !errors.Is(f.store.Err(), ErrIndex) {
+			t.Errorf("%s: the store has the error %v", name, f.store.Err())
+		}
+	}
 }

@@ -29,7 +29,7 @@ func TestScrubRetriesAfterAnIOError(t *testing.T) {
 		if err := rowstore.Create(disk, "/s"); err != nil {
 			t.Fatal(err)
 		}
-		rows, err := rowstore.Open(rowstore.Config{FS: disk, Dir: "/s", OpenIndex: func(string) (engine.Engine, error) { return memory.New(), nil }})
+		rows, err := rowstore.Open(rowstore.Config{FS: disk, Dir: "/s", OpenIndex: func(string, func(error)) (engine.Engine, error) { return memory.New(), nil }})
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -11,7 +11,7 @@
 // The checksum covers the stamp, the key and the value. Data format 1 has one more kind of row
 // (package format1).
 //
-// The file SYNCED, in Badger's directory, holds the position of the last Sync. The empty file CREATED
+// The file SYNCED, in Badger's directory, holds the mark of the last Sync as the log index of a position. The empty file CREATED
 // proves that SYNCED must exist.
 //
 // # Limitations of Badger and their workarounds
@@ -26,11 +26,11 @@
 //     unreadable. Open rules these cases out first.
 //  3. Badger writes through memory mappings, so a full disk raises SIGBUS. See space.go.
 //  4. A batch of entries with explicit versions is not atomic. After a crash, any subset of the rows
-//     above Synced may exist, which engine.Engine allows.
+//     since the last Sync may exist, which engine.Engine allows.
 //  5. Badger drops superseded rows only when it rewrites their table. Purge writes a delete marker
-//     over each given version, and the iterator skips the older versions behind a marker.
-//  6. A merge keeps every marker above the discard timestamp, and the rows behind it. Purged versions
-//     may lie above the floor, so that timestamp is the highest one, and only markers remove rows.
+//     over each given version, and Scan skips the older versions behind a marker.
+//  6. A merge keeps every marker above the discard timestamp, and the rows behind it. That timestamp
+//     is therefore the highest one, and only markers remove rows.
 //  7. An open iterator keeps the write-ahead file of a flushed memtable, and Badger replays that
 //     file as the newest data after a crash. Open removes such files first. See wal.go.
 package badger
@@ -65,30 +65,25 @@ type Engine struct {
 
 	batch batch // of who commits
 
-	committed atomic.Pointer[engine.Position]
-	synced    atomic.Pointer[Marker]
+	synced atomic.Pointer[Marker]
 
 	// flushBytes is the free space that Badger needs to flush a memtable while it fills the next.
 	flushBytes  int64
 	diskWaitMax time.Duration
 
-	opened   atomic.Bool // db is set; merges can begin earlier
-	closed   atomic.Bool
-	poisoned atomic.Pointer[failure]
-	failed   chan struct{} // closed when poisoned is set
+	opened atomic.Bool // db is set; merges can begin earlier
+	closed atomic.Bool
 	// stuck is closed when Badger cannot write something, which it tries for ever, and
 	// its Close waits for that.
 	stuck     chan struct{}
 	stuckOnce sync.Once
+	failure   error // set before stuck is closed
 
 	reclaiming atomic.Bool
 
 	// fsync is os.File.Sync; tests make it fail.
 	fsync func(*os.File) error
 }
-
-// failure is why the engine refuses everything.
-type failure struct{ err error }
 
 var _ engine.Engine = (*Engine)(nil)
 
@@ -99,7 +94,7 @@ func Open(dir string, c Config, log *slog.Logger) (*Engine, error) {
 		return nil, err
 	}
 	e, err := openForReplay(dir, c, log)
-	if err != nil || e.config == c {
+	if err != nil || e.config.MemtableBytes == c.MemtableBytes && e.config.Memtables == c.Memtables {
 		return e, err
 	}
 	// Close turns the write-ahead files into tables, so the second attempt has nothing to replay.
@@ -130,13 +125,12 @@ func openForReplay(dir string, c Config, log *slog.Logger) (e *Engine, err error
 	}
 	e = &Engine{
 		dir: dir, held: held, log: log, config: c, fsync: (*os.File).Sync, diskWaitMax: diskWaitMax,
-		failed: make(chan struct{}), stuck: make(chan struct{}),
+		stuck: make(chan struct{}),
 	}
 	if err := e.prepare(files); err != nil {
 		return nil, err
 	}
 	e.synced.Store(files.Marker)
-	e.committed.Store(&files.Marker.Position)
 	if e.db, err = open(e.config.options(dir, logger{log, e.onFailure, e.holdMerge})); err != nil {
 		return nil, err
 	}
@@ -238,33 +232,10 @@ func version(s engine.Stamp) uint64 {
 func stamp(version uint64) engine.Stamp { return engine.Stamp(version - 1) }
 
 // Synced implements engine.Engine.
-func (e *Engine) Synced() engine.Position { return e.synced.Load().Position }
+func (e *Engine) Synced() uint64 { return uint64(e.Position().Log.Index) }
 
-// usable returns an error if the engine is closed or has failed.
-func (e *Engine) usable() error {
-	if e.closed.Load() {
-		return engine.ErrClosed
-	}
-	if f := e.poisoned.Load(); f != nil {
-		return f.err
-	}
-	return nil
-}
-
-// Failed implements engine.Engine.
-func (e *Engine) Failed() <-chan struct{} { return e.failed }
-
-// poison makes the engine refuse everything from now on, for the first reason.
-func (e *Engine) poison(err error) error {
-	if !errors.Is(err, engine.ErrCorrupt) {
-		err = fmt.Errorf("%w (%w)", err, engine.ErrPoisoned)
-	}
-	if e.poisoned.CompareAndSwap(nil, &failure{err}) {
-		e.log.Error("the storage engine failed and rejects all further operations", "err", err)
-		close(e.failed)
-	}
-	return e.poisoned.Load().err
-}
+// Position returns the position of the last SyncPosition.
+func (e *Engine) Position() engine.Position { return e.synced.Load().Position }
 
 // onFailure hears from Badger's background work that something cannot be
 // written; Badger itself would try again for ever, or forget it.
@@ -272,11 +243,17 @@ func (e *Engine) onFailure(message string) {
 	_ = e.abandon(errors.New("badger: " + message))
 }
 
-// abandon poisons the engine and makes Close return without closing Badger, which could not finish.
+// abandon reports a failure to the store, and makes Close return without closing Badger, which could not finish.
+// It returns the first failure.
 func (e *Engine) abandon(err error) error {
-	err = e.poison(err)
-	e.stuckOnce.Do(func() { close(e.stuck) })
-	return err
+	e.stuckOnce.Do(func() {
+		e.log.Error("the storage engine has failed", "err", err)
+		if e.failure = err; e.config.Fail != nil {
+			e.config.Fail(err)
+		}
+		close(e.stuck)
+	})
+	return e.failure
 }
 
 // Close implements engine.Engine. What Badger cannot write it leaves to the end of the
@@ -287,7 +264,7 @@ func (e *Engine) Close() error {
 	}
 	select {
 	case <-e.stuck:
-		return e.poisoned.Load().err
+		return e.failure
 	default:
 	}
 	return e.unlessStuck(e.closeFiles)
@@ -301,7 +278,7 @@ func (e *Engine) unlessStuck(call func() error) error {
 	case err := <-done:
 		return err
 	case <-e.stuck:
-		return e.poisoned.Load().err
+		return e.failure
 	}
 }
 

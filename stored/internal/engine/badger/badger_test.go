@@ -6,13 +6,10 @@ import (
 
 	"go.uber.org/goleak"
 
+	public "github.com/quartet-kv/quartet/stored/engine"
+	"github.com/quartet-kv/quartet/stored/engine/enginetest"
 	"github.com/quartet-kv/quartet/stored/internal/engine"
-	"github.com/quartet-kv/quartet/stored/internal/engine/enginetest"
 )
-
-type disk string
-
-func (d disk) Open(t testing.TB) engine.Engine { return mustOpen(t, string(d)) }
 
 func mustOpen(t testing.TB, dir string) *Engine {
 	t.Helper()
@@ -24,7 +21,7 @@ func mustOpen(t testing.TB, dir string) *Engine {
 }
 
 func TestEngine(t *testing.T) {
-	enginetest.Run(t, func(t testing.TB) enginetest.Disk { return disk(t.TempDir()) })
+	enginetest.Run(t, Driver())
 }
 
 // TestSecondOpenIsRefused and leaves what the first one has alone.
@@ -37,7 +34,7 @@ func TestSecondOpenIsRefused(t *testing.T) {
 			second.Close()
 			t.Fatal("opened twice")
 		}
-		if err := e.Commit(engine.Position{Stamp: stamp}, []engine.Row{{Key: []byte("a"), Value: value, Stamp: stamp}}); err != nil {
+		if err := e.Write([]engine.Row{{Key: []byte("a"), Value: value, Stamp: stamp}}); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -52,10 +49,27 @@ func TestSecondOpenIsRefused(t *testing.T) {
 func TestCloseEndsAllGoroutines(t *testing.T) {
 	defer goleak.VerifyNone(t, goleak.IgnoreCurrent())
 	e := mustOpen(t, t.TempDir())
-	if err := e.Commit(engine.Position{Stamp: 1}, []engine.Row{{Key: []byte("a"), Stamp: 1}}); err != nil {
+	if err := e.Write([]engine.Row{{Key: []byte("a"), Stamp: 1}}); err != nil {
 		t.Fatal(err)
 	}
 	if err := e.Close(); err != nil {
 		t.Fatal(err)
+	}
+}
+
+func TestOptions(t *testing.T) {
+	for name, value := range map[string]string{"syncwrites": "true", "memtablesize": "1", "numcompactors": "0", "nummemtables": "x", "basetablesize": "-1"} {
+		if Driver().CheckOptions(map[string]string{name: value}) == nil {
+			t.Errorf("%s=%s is accepted", name, value)
+		}
+	}
+	options := map[string]string{"memtablesize": "5000000", "nummemtables": "3", "numcompactors": "4", "basetablesize": "300000"}
+	e, err := Driver().Open(public.Config{Dir: t.TempDir(), Options: options, Log: slog.New(slog.DiscardHandler)})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer e.Close()
+	if o := e.(*Engine).db.Opts(); o.MemTableSize != 5000000 || o.NumMemtables != 3 || o.NumCompactors != 4 || o.BaseTableSize != 300000 {
+		t.Errorf("Badger has the options %+v", o)
 	}
 }

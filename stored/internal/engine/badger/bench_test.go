@@ -67,7 +67,7 @@ func benchEngine(b *testing.B) (*Engine, *revisions) {
 	next := 0
 	for range benchKeys * benchVersions / benchBatch {
 		rows := r.batch(func() int { next++; return next * 7919 % benchKeys })
-		if err := e.Commit(position(r.stamp), rows); err != nil {
+		if err := e.Write(rows); err != nil {
 			b.Fatal(err)
 		}
 	}
@@ -75,12 +75,12 @@ func benchEngine(b *testing.B) (*Engine, *revisions) {
 	return e, r
 }
 
-// BenchmarkCommit: an item is one revision of a batch of 128.
-func BenchmarkCommit(b *testing.B) {
+// BenchmarkWrite: an item is one revision of a batch of 128.
+func BenchmarkWrite(b *testing.B) {
 	e, r := benchEngine(b)
 	done := cpu(b, benchBatch)
 	for b.Loop() {
-		if err := e.Commit(position(r.stamp+benchBatch), r.batch(func() int { return rand.IntN(benchKeys) })); err != nil {
+		if err := e.Write(r.batch(func() int { return rand.IntN(benchKeys) })); err != nil {
 			b.Fatal(err)
 		}
 	}
@@ -92,7 +92,7 @@ func BenchmarkGet(b *testing.B) {
 	e, r := benchEngine(b)
 	done := cpu(b, 1)
 	for b.Loop() {
-		if _, _, err := e.Get(benchKey(rand.IntN(benchKeys)), r.stamp); err != nil {
+		if _, _, err := engine.Get(e, benchKey(rand.IntN(benchKeys)), r.stamp); err != nil {
 			b.Fatal(err)
 		}
 	}
@@ -104,7 +104,7 @@ func BenchmarkIterate(b *testing.B) {
 	e, r := benchEngine(b)
 	done := cpu(b, benchKeys)
 	for b.Loop() {
-		it := e.Iterate(engine.IterOptions{Lower: []byte("k"), Upper: []byte("l"), At: r.stamp})
+		it := engine.Iterate(e, engine.IterOptions{Lower: []byte("k"), Upper: []byte("l"), At: r.stamp})
 		n := 0
 		for it.Next() {
 			n++
@@ -123,12 +123,12 @@ func BenchmarkSync(b *testing.B) {
 	for b.Loop() {
 		b.StopTimer()
 		for range 1 << 20 / (benchBatch * 400) {
-			if err := e.Commit(position(r.stamp+benchBatch), r.batch(func() int { return rand.IntN(benchKeys) })); err != nil {
+			if err := e.Write(r.batch(func() int { return rand.IntN(benchKeys) })); err != nil {
 				b.Fatal(err)
 			}
 		}
 		b.StartTimer()
-		if _, err := e.Sync(); err != nil {
+		if err := e.Sync(1); err != nil {
 			b.Fatal(err)
 		}
 	}
@@ -137,7 +137,7 @@ func BenchmarkSync(b *testing.B) {
 // BenchmarkReopen: of an engine that was closed.
 func BenchmarkReopen(b *testing.B) {
 	e, _ := benchEngine(b)
-	if _, err := e.Sync(); err != nil {
+	if err := e.Sync(1); err != nil {
 		b.Fatal(err)
 	}
 	for b.Loop() {

@@ -44,23 +44,14 @@ func (b *batch) entry(key, value int) *badger.Entry {
 	return &b.entries[len(b.entries)-1]
 }
 
-// Commit implements engine.Engine.
-func (e *Engine) Commit(pos engine.Position, rows []engine.Row) error {
-	if err := e.usable(); err != nil {
+// Write implements engine.Engine.
+func (e *Engine) Write(rows []engine.Row) error {
+	if err := e.admit(rows); err != nil {
 		return err
 	}
-	if err := engine.CheckRows(rows); err != nil {
-		return err
+	if err := e.write(rows); err != nil {
+		return fmt.Errorf("badger: write: %w", err)
 	}
-	if len(rows) > 0 {
-		if err := e.admit(rows); err != nil {
-			return err
-		}
-		if err := e.write(rows); err != nil {
-			return e.poison(fmt.Errorf("badger: commit at %d: %w", pos.Stamp, err))
-		}
-	}
-	e.committed.Store(&pos)
 	return nil
 }
 

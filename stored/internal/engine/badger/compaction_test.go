@@ -27,32 +27,31 @@ func TestDiskStaysBounded(t *testing.T) {
 			rows = append(rows, engine.Row{Key: key(s % keys), Value: make([]byte, 256), Stamp: s},
 				engine.Row{Key: history(s), Value: key(s % keys), Stamp: s})
 		}
-		if err := e.Commit(position(s), rows); err != nil {
+		if err := e.Write(rows); err != nil {
 			t.Fatal(err)
 		}
-		if _, err := e.Sync(); err != nil {
+		if err := e.Sync(1); err != nil {
 			t.Fatal(err)
 		}
 		var versions []engine.Version
 		for ; floor < s-keys; floor++ {
 			versions = append(versions, engine.Version{Key: key(floor % keys), Stamp: floor}, engine.Version{Key: history(floor), Stamp: floor})
 		}
-		if err := e.Purge(s, versions); err != nil {
+		if err := e.Purge(versions); err != nil {
 			t.Fatal(err)
 		}
 	}
 	// Badger merges level 0 in the background once it has five tables. One more memtable is being written.
 	bound := 6 * SmallConfig().MemtableBytes
-	for deadline := time.Now().Add(time.Minute); e.Sizes().Disk > bound; time.Sleep(10 * time.Millisecond) {
+	for deadline := time.Now().Add(time.Minute); e.Size() > bound; time.Sleep(10 * time.Millisecond) {
 		if time.Now().After(deadline) {
-			t.Fatalf("%d bytes on disk for %d keys, more than %d", e.Sizes().Disk, keys, bound)
+			t.Fatalf("%d bytes on disk for %d keys, more than %d", e.Size(), keys, bound)
 		}
 	}
-	t.Logf("%d MB written, %d MB on disk", s*300>>20, e.Sizes().Disk>>20)
+	t.Logf("%d MB written, %d MB on disk", s*300>>20, e.Size()>>20)
 }
 
-// Leases end without a compaction, so their versions are purged while the floor stays at 0.
-func TestMergeDropsPurgedVersionsAboveTheFloor(t *testing.T) {
+func TestMergeDropsPurgedVersions(t *testing.T) {
 	const keys, rounds = 1000, 6
 	dir := t.TempDir()
 	e := mustOpen(t, dir)
@@ -64,11 +63,11 @@ func TestMergeDropsPurgedVersionsAboveTheFloor(t *testing.T) {
 			rows = append(rows, engine.Row{Key: key(round*keys + i), Value: []byte("v"), Stamp: round})
 			ended = append(ended, engine.Version{Key: key(round*keys + i), Stamp: round})
 		}
-		err := e.Commit(position(round), rows)
+		err := e.Write(rows)
 		if err == nil {
-			_, err = e.Sync()
+			err = e.Sync(1)
 		}
-		if err = errors.Join(err, e.Purge(0, ended), e.Close()); err != nil { // Close writes a table
+		if err = errors.Join(err, e.Purge(ended), e.Close()); err != nil { // Close writes a table
 			t.Fatal(err)
 		}
 		e = mustOpen(t, dir)
@@ -80,7 +79,7 @@ func TestMergeDropsPurgedVersionsAboveTheFloor(t *testing.T) {
 	for _, table := range e.db.Tables() {
 		rows += table.KeyCount
 	}
-	if _, _, err := e.Get([]byte("kept"), 1); err != nil || rows > 2*rounds {
+	if _, _, err := engine.Get(e, []byte("kept"), 1); err != nil || rows > 2*rounds {
 		t.Errorf("the tables hold %d rows; the oldest version of a key that was not purged: %v", rows, err)
 	}
 }

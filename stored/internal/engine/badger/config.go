@@ -29,10 +29,11 @@ type Config struct {
 	Compactors int
 	// SoleCopy is nil for an index. If it is set, the engine merges no tables.
 	SoleCopy SoleCopy
+	// Fail, if set, receives the first failure of background work.
+	Fail func(error)
 }
 
-// SoleCopy adapts the engine to a directory of data format 1, which the caller only reads. The
-// implementation must be comparable.
+// SoleCopy adapts the engine to a directory of data format 1, which the caller only reads.
 type SoleCopy interface {
 	// Protect runs before Open changes any file. An error refuses the directory.
 	Protect(Files) error
@@ -46,7 +47,12 @@ const (
 	memtableBytesMax = 512 << 20
 	tableBytesMin    = 8 << 20
 	compactorsMin    = 3
+	// countMax limits the memtables and the compactors.
+	countMax = 64
 )
+
+// tableGrowthShift is how often the size of a table doubles from the base level to the last level.
+const tableGrowthShift = 5
 
 // memtableEntryBytes is how much more an entry needs in a memtable than in a write-ahead file. The
 // amount is random with a mean of 23 bytes, and Badger allocates 30% more than a memtable's size.
@@ -68,14 +74,14 @@ func (c Config) Validate() error {
 	if c.MemtableBytes < memtableBytesMin || c.MemtableBytes > memtableBytesMax {
 		errs = append(errs, fmt.Errorf("badger memtable of %d bytes: must be between %d and %d", c.MemtableBytes, memtableBytesMin, memtableBytesMax))
 	}
-	if c.Memtables < 1 {
-		errs = append(errs, fmt.Errorf("badger memtables %d: must be at least 1", c.Memtables))
+	if c.Memtables < 1 || c.Memtables > countMax {
+		errs = append(errs, fmt.Errorf("badger memtables %d: must be between 1 and %d", c.Memtables, countMax))
 	}
 	if c.TableBytes < tableBytesMin {
-		errs = append(errs, fmt.Errorf("badger tables of %d bytes: must be at least %d", c.TableBytes, tableBytesMin))
+		errs = append(errs, fmt.Errorf("badger base tables of %d bytes: must be at least %d", c.TableBytes>>tableGrowthShift, tableBytesMin>>tableGrowthShift))
 	}
-	if c.Compactors < compactorsMin {
-		errs = append(errs, fmt.Errorf("badger compactors %d: must be at least %d, or purged rows are never reclaimed", c.Compactors, compactorsMin))
+	if c.Compactors < compactorsMin || c.Compactors > countMax {
+		errs = append(errs, fmt.Errorf("badger compactors %d: must be between %d and %d", c.Compactors, compactorsMin, countMax))
 	}
 	return errors.Join(errs...)
 }
@@ -99,7 +105,7 @@ func (c Config) options(dir string, log badger.Logger) badger.Options {
 		WithSyncWrites(false). // Sync does it, for many commits at once
 		WithMemTableSize(c.MemtableBytes).
 		WithNumMemtables(c.Memtables).
-		WithBaseTableSize(c.TableBytes >> 5). // it doubles with each of the levels below
+		WithBaseTableSize(c.TableBytes >> tableGrowthShift).
 		WithNumCompactors(c.Compactors).
 		// Blocks are the kernel's pages. The cache would charge each with all of its table
 		// that follows it, hold a few dozen, and cost every read an eviction.

@@ -8,14 +8,9 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/quartet-kv/quartet/services/logid"
 	"github.com/quartet-kv/quartet/stored/internal/engine"
-	"github.com/quartet-kv/quartet/stored/internal/engine/enginetest"
+	"github.com/quartet-kv/quartet/stored/internal/engine/filetest"
 )
-
-func position(s engine.Stamp) engine.Position {
-	return engine.Position{Log: logid.ID{Epoch: 1, Index: logid.Index(s), Term: 1}, Stamp: s}
-}
 
 func key(i engine.Stamp) []byte { return fmt.Appendf(nil, "key%06d", i) }
 
@@ -27,7 +22,7 @@ func value(i engine.Stamp) []byte {
 func write(t testing.TB, e engine.Engine, from, to engine.Stamp) {
 	t.Helper()
 	for s := from; s <= to; s++ {
-		if err := e.Commit(position(s), []engine.Row{{Key: key(s), Value: value(s), Stamp: s}}); err != nil {
+		if err := e.Write([]engine.Row{{Key: key(s), Value: value(s), Stamp: s}}); err != nil {
 			t.Fatalf("commit at %d: %v", s, err)
 		}
 	}
@@ -37,7 +32,7 @@ func write(t testing.TB, e engine.Engine, from, to engine.Stamp) {
 func check(t testing.TB, e engine.Engine, from, to engine.Stamp) {
 	t.Helper()
 	for s := from; s <= to; s++ {
-		got, at, err := e.Get(key(s), to)
+		got, at, err := engine.Get(e, key(s), to)
 		if err != nil || at != s || string(got) != string(value(s)) {
 			t.Fatalf("get %s = %.20q@%d, %v", key(s), got, at, err)
 		}
@@ -49,7 +44,7 @@ func TestPowerCutLosesNothingSynced(t *testing.T) {
 	e := mustOpen(t, dir)
 	defer e.Close()
 	write(t, e, 1, 300)
-	if _, err := e.Sync(); err != nil {
+	if err := e.Sync(300); err != nil {
 		t.Fatal(err)
 	}
 	synced, err := scanWAL(dir)
@@ -72,15 +67,15 @@ func TestPowerCutLosesNothingSynced(t *testing.T) {
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			e := mustOpen(t, enginetest.Copied(t, dir, func(file string, data []byte) []byte {
+			e := mustOpen(t, filetest.Copied(t, dir, func(file string, data []byte) []byte {
 				if file == synced[0].Name {
 					return cut(data)
 				}
 				return data
 			}))
 			defer e.Close()
-			if got := e.Synced(); got != position(300) {
-				t.Fatalf("synced %v, want %v", got, position(300))
+			if got := e.Synced(); got != 300 {
+				t.Fatalf("synced %v, want %v", got, 300)
 			}
 			check(t, e, 1, 300)
 			write(t, e, 301, 400) // replay
@@ -93,7 +88,7 @@ func TestOpenRefusesDamagedMarker(t *testing.T) {
 	dir := t.TempDir()
 	e := mustOpen(t, dir)
 	write(t, e, 1, 3)
-	if _, err := e.Sync(); err != nil {
+	if err := e.Sync(1); err != nil {
 		t.Fatal(err)
 	}
 	if err := e.Close(); err != nil {
@@ -104,7 +99,7 @@ func TestOpenRefusesDamagedMarker(t *testing.T) {
 		t.Fatal(err)
 	}
 	for at := range raw {
-		damaged := enginetest.Copied(t, dir, func(name string, data []byte) []byte {
+		damaged := filetest.Copied(t, dir, func(name string, data []byte) []byte {
 			if name == MarkerName {
 				data[at] ^= 0x04
 			}
@@ -118,34 +113,24 @@ func TestOpenRefusesDamagedMarker(t *testing.T) {
 
 func TestDamage(t *testing.T) {
 	open := opener(SmallConfig())
-	enginetest.Damage(t, enginetest.Killed(t, open), open, true)
+	filetest.Damage(t, filetest.Killed(t, open), open, filetest.MissingRows)
 }
 
-func TestFailedFsyncPoisons(t *testing.T) {
+func TestFailedFsyncKeepsTheMark(t *testing.T) {
 	e := mustOpen(t, t.TempDir())
 	defer e.Close()
 	write(t, e, 1, 10)
-	if _, err := e.Sync(); err != nil {
+	if err := e.Sync(1); err != nil {
 		t.Fatal(err)
 	}
 	write(t, e, 11, 20)
 	disk := errors.New("disk on fire")
 	e.fsync = func(*os.File) error { return disk }
-	if _, err := e.Sync(); !errors.Is(err, disk) || !errors.Is(err, engine.ErrPoisoned) {
+	if err := e.Sync(2); !errors.Is(err, disk) {
 		t.Fatalf("sync on a broken disk: %v", err)
 	}
-	e.fsync = (*os.File).Sync
-	if _, err := e.Sync(); !errors.Is(err, engine.ErrPoisoned) {
-		t.Fatalf("sync after a failed one: %v", err)
-	}
-	if err := e.Commit(position(21), nil); !errors.Is(err, engine.ErrPoisoned) {
-		t.Fatalf("commit after a failed sync: %v", err)
-	}
-	if _, _, err := e.Get(key(1), 20); !errors.Is(err, engine.ErrPoisoned) {
-		t.Fatalf("get after a failed sync: %v", err)
-	}
-	if got := e.Synced(); got != position(10) {
-		t.Fatalf("synced %v after a failed sync, want %v", got, position(10))
+	if got := e.Synced(); got != 1 {
+		t.Fatalf("synced %v after a failed sync, want %v", got, 1)
 	}
 }
 
@@ -155,10 +140,10 @@ func TestOpenAfterKillBetweenSteps(t *testing.T) {
 	dir := t.TempDir()
 	e := mustOpen(t, dir)
 	write(t, e, 1, 10)
-	if _, err := e.Sync(); err != nil {
+	if err := e.Sync(1); err != nil {
 		t.Fatal(err)
 	}
-	left := enginetest.Copied(t, dir, func(_ string, data []byte) []byte { return data })
+	left := filetest.Copied(t, dir, func(_ string, data []byte) []byte { return data })
 	if err := e.Close(); err != nil {
 		t.Fatal(err)
 	}
@@ -175,7 +160,7 @@ func TestOpenAfterKillBetweenSteps(t *testing.T) {
 	// The write-ahead file became a table, and its name is given out again.
 	e = mustOpen(t, left)
 	write(t, e, 11, 12)
-	again := enginetest.Copied(t, left, func(_ string, data []byte) []byte { return data })
+	again := filetest.Copied(t, left, func(_ string, data []byte) []byte { return data })
 	if err := e.Close(); err != nil {
 		t.Fatal(err)
 	}

@@ -10,7 +10,7 @@ import (
 	"testing"
 
 	"github.com/quartet-kv/quartet/stored/internal/engine"
-	"github.com/quartet-kv/quartet/stored/internal/engine/enginetest"
+	"github.com/quartet-kv/quartet/stored/internal/engine/filetest"
 )
 
 func kills() int {
@@ -20,14 +20,8 @@ func kills() int {
 	return 6
 }
 
-func openSmall(dir string) (engine.Engine, error) {
-	return Open(dir, SmallConfig(), slog.New(slog.DiscardHandler))
-}
-
-func TestKill(t *testing.T) { enginetest.Kill(t, kills(), openSmall, nil) }
-
 // TestPowerCut kills, and takes away any part of what was not synced.
-func TestPowerCut(t *testing.T) { enginetest.Kill(t, kills(), openRecording, loseUnsynced) }
+func TestPowerCut(t *testing.T) { filetest.Kill(t, kills(), openRecording, loseUnsynced) }
 
 // syncedExtension ends the name of a file whose size is the synced length of a write-ahead file.
 const syncedExtension = ".synced"

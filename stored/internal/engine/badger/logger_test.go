@@ -7,11 +7,9 @@ import (
 	"path/filepath"
 	"testing"
 	"time"
-
-	"github.com/quartet-kv/quartet/stored/internal/engine"
 )
 
-func TestBackgroundFailurePoisons(t *testing.T) {
+func TestBackgroundFailureIsReported(t *testing.T) {
 	for format, want := range map[string]bool{
 		"error flushing memtable to disk: %v, retrying":                                true,
 		"[Compactor: %d] LOG Compact FAILED with error: no space":                      true,
@@ -27,11 +25,10 @@ func TestBackgroundFailurePoisons(t *testing.T) {
 	}
 	e := mustOpen(t, t.TempDir())
 	write(t, e, 1, 3)
+	var reported error
+	e.config.Fail = func(err error) { reported = err }
 	e.onFailure("error flushing memtable to disk")
-	if err := e.Commit(position(4), nil); !errors.Is(err, engine.ErrPoisoned) {
-		t.Errorf("commit: %v", err)
-	}
-	if err := e.Close(); !errors.Is(err, engine.ErrPoisoned) {
+	if err := e.Close(); reported == nil || !errors.Is(err, reported) {
 		t.Errorf("close: %v", err)
 	}
 	if err := e.db.Close(); err != nil { // what Close leaves to the end of the process
@@ -52,7 +49,7 @@ func TestCloseLeavesAFailingDisk(t *testing.T) {
 	go func() { closed <- e.Close() }()
 	select {
 	case err := <-closed:
-		if !errors.Is(err, engine.ErrPoisoned) {
+		if err == nil {
 			t.Errorf("close: %v", err)
 		}
 	case <-time.After(time.Minute):

@@ -14,7 +14,7 @@ import (
 	"github.com/dgraph-io/badger/v4"
 
 	"github.com/quartet-kv/quartet/stored/internal/engine"
-	"github.com/quartet-kv/quartet/stored/internal/engine/enginetest"
+	"github.com/quartet-kv/quartet/stored/internal/engine/filetest"
 )
 
 // rowsPerTable makes a table of many blocks.
@@ -29,7 +29,7 @@ func writeTables(t *testing.T, dir string, tables engine.Stamp) {
 	for i := range tables {
 		e := mustOpen(t, dir)
 		write(t, e, i*rowsPerTable+1, (i+1)*rowsPerTable)
-		if _, err := e.Sync(); err != nil {
+		if err := e.Sync(1); err != nil {
 			t.Fatal(err)
 		}
 		if err := e.Close(); err != nil {
@@ -55,7 +55,7 @@ func flushMemtable(t *testing.T, e *Engine, s engine.Stamp) engine.Stamp {
 		for i := range rows {
 			rows[i] = engine.Row{Key: key(engine.Stamp(i)), Value: filler, Stamp: s}
 		}
-		if err := e.Commit(position(s), rows); err != nil {
+		if err := e.Write(rows); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -92,7 +92,7 @@ func openMergeable(t *testing.T, dir string) *Engine {
 		t.Fatal(err)
 	}
 	flushMemtable(t, e, s)
-	if _, err := e.Sync(); err != nil {
+	if err := e.Sync(1); err != nil {
 		t.Fatal(err)
 	}
 	return e
@@ -103,26 +103,27 @@ func TestFlushedMemtableIsNotReplayed(t *testing.T) {
 	e := mustOpen(t, dir)
 	defer e.Close()
 	gone := []byte("gone")
-	if err := e.Commit(position(1), []engine.Row{{Key: gone, Value: []byte("v"), Stamp: 1}}); err != nil {
+	if err := e.Write([]engine.Row{{Key: gone, Value: []byte("v"), Stamp: 1}}); err != nil {
 		t.Fatal(err)
 	}
-	it := e.Iterate(engine.IterOptions{At: 1}) // keeps the first write-ahead file
+	it := engine.Iterate(e, engine.IterOptions{At: 1}) // keeps the first write-ahead file
 	defer it.Close()
+	it.Next()
 	s := flushMemtable(t, e, 2)
-	if _, err := e.Sync(); err != nil {
+	if err := e.Sync(1); err != nil {
 		t.Fatal(err)
 	}
-	if err := e.Purge(s-1, []engine.Version{{Key: gone, Stamp: 1}}); err != nil {
+	if err := e.Purge([]engine.Version{{Key: gone, Stamp: 1}}); err != nil {
 		t.Fatal(err)
 	}
 	s = flushMemtable(t, e, s)
 	s = flushMemtable(t, e, s) // the previous flush has removed its file before this one ends
-	if _, err := e.Sync(); err != nil {
+	if err := e.Sync(1); err != nil {
 		t.Fatal(err)
 	}
-	crashed := mustOpen(t, enginetest.Copied(t, dir, func(_ string, data []byte) []byte { return data }))
+	crashed := mustOpen(t, filetest.Copied(t, dir, func(_ string, data []byte) []byte { return data }))
 	defer crashed.Close()
-	if value, _, err := crashed.Get(gone, s); !errors.Is(err, engine.ErrNotFound) {
+	if value, _, err := engine.Get(crashed, gone, s); !errors.Is(err, engine.ErrNotFound) {
 		t.Errorf("the purged row is back: %q, %v", value, err)
 	}
 }
@@ -130,8 +131,8 @@ func TestFlushedMemtableIsNotReplayed(t *testing.T) {
 func TestFullDiskFailsTheCommit(t *testing.T) {
 	e := mustOpen(t, t.TempDir())
 	e.flushBytes, e.diskWaitMax = math.MaxInt64/2, 0
-	err := e.Commit(position(1), []engine.Row{{Key: key(1), Stamp: 1}})
-	if !errors.Is(err, syscall.ENOSPC) || !errors.Is(err, engine.ErrPoisoned) {
+	err := e.Write([]engine.Row{{Key: key(1), Stamp: 1}})
+	if !errors.Is(err, syscall.ENOSPC) {
 		t.Errorf("commit: %v", err)
 	}
 	if err := e.Close(); !errors.Is(err, syscall.ENOSPC) {
@@ -157,7 +158,7 @@ func TestReclaimReturnsWhenItsMergeIsHeld(t *testing.T) {
 		}
 		e := mustOpen(t, dir)
 		defer e.Close()
-		if _, _, err := e.Get(key(1), math.MaxUint64); err != nil {
+		if _, _, err := engine.Get(e, key(1), math.MaxUint64); err != nil {
 			t.Errorf("get after the restart: %v", err)
 		}
 		return
@@ -168,13 +169,13 @@ func TestReclaimReturnsWhenItsMergeIsHeld(t *testing.T) {
 	go func() { reclaimed <- e.Reclaim() }()
 	select {
 	case err := <-reclaimed:
-		if !errors.Is(err, engine.ErrPoisoned) {
+		if !errors.Is(err, syscall.ENOSPC) {
 			t.Fatalf("reclaim: %v, want the engine's failure", err)
 		}
 	case <-time.After(20 * time.Second):
 		t.Fatal("Reclaim has not returned")
 	}
-	if err := e.Close(); !errors.Is(err, engine.ErrPoisoned) {
+	if err := e.Close(); !errors.Is(err, syscall.ENOSPC) {
 		t.Fatalf("close: %v, want the engine's failure", err)
 	}
 }

@@ -10,17 +10,17 @@ import (
 	"github.com/dgraph-io/badger/v4/fb"
 
 	"github.com/quartet-kv/quartet/stored/internal/engine"
-	"github.com/quartet-kv/quartet/stored/internal/engine/enginetest"
+	"github.com/quartet-kv/quartet/stored/internal/engine/filetest"
 )
 
-func opener(c Config) enginetest.OpenFunc {
+func opener(c Config) filetest.OpenFunc {
 	return func(dir string) (engine.Engine, error) { return Open(dir, c, slog.New(slog.DiscardHandler)) }
 }
 
 func TestSmallerBuffers(t *testing.T) {
 	large := DefaultConfig()
 	large.MemtableBytes = 32 << 20 // as in release 0.1.0
-	enginetest.SmallerBuffers(t, opener(large), map[string]enginetest.OpenFunc{
+	filetest.SmallerBuffers(t, opener(large), map[string]filetest.OpenFunc{
 		"index": func(dir string) (engine.Engine, error) {
 			e, err := Open(dir, SmallConfig(), slog.New(slog.DiscardHandler))
 			if err == nil && e.db.Opts().MemTableSize != SmallConfig().MemtableBytes {
@@ -58,7 +58,7 @@ func TestOpenWithFilesThatBadgerCannotUse(t *testing.T) {
 func TestOpenRefusesABlockThatMakesAMergePanic(t *testing.T) {
 	dir := t.TempDir()
 	writeTables(t, dir, 1)
-	wantCorruptAtOpen(t, enginetest.Copied(t, dir, func(name string, data []byte) []byte {
+	wantCorruptAtOpen(t, filetest.Copied(t, dir, func(name string, data []byte) []byte {
 		if filepath.Ext(name) == ".sst" {
 			end := firstBlockBytes(t, filepath.Join(dir, name))
 			sumBytes := int(binary.BigEndian.Uint32(data[end-4:]))
@@ -93,11 +93,11 @@ func BenchmarkOpen(b *testing.B) {
 		for i := range rows {
 			rows[i] = engine.Row{Key: key(s*rowsPerCommit + engine.Stamp(i)), Value: make([]byte, 24), Stamp: s}
 		}
-		if err := e.Commit(position(s), rows); err != nil {
+		if err := e.Write(rows); err != nil {
 			b.Fatal(err)
 		}
 	}
-	b.Logf("%d rows in %d MB", commits*rowsPerCommit, e.Sizes().Disk>>20)
+	b.Logf("%d rows in %d MB", commits*rowsPerCommit, e.Size()>>20)
 	if err := e.Close(); err != nil {
 		b.Fatal(err)
 	}

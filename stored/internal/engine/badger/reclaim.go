@@ -16,9 +16,6 @@ func (e *Engine) reclaim() error {
 		return nil
 	}
 	defer e.reclaiming.Store(false)
-	if err := e.usable(); err != nil {
-		return err
-	}
 	if err := e.db.Flatten(reclaimWorkers); err != nil {
 		return fmt.Errorf("badger: reclaim: %w", err)
 	}

@@ -25,7 +25,7 @@ func TestSpaceComesBack(t *testing.T) {
 			for at := 0; at < valueBytes; at += 8 {
 				binary.LittleEndian.PutUint64(value[at:], rand.Uint64())
 			}
-			if err := e.Commit(engine.Position{Stamp: round}, []engine.Row{{Key: k, Value: bytes.Clone(value), Stamp: round}}); err != nil {
+			if err := e.Write([]engine.Row{{Key: k, Value: bytes.Clone(value), Stamp: round}}); err != nil {
 				t.Fatal(err)
 			}
 			live += valueBytes
@@ -33,22 +33,22 @@ func TestSpaceComesBack(t *testing.T) {
 				old = append(old, engine.Version{Key: k, Stamp: round - 1})
 			}
 		}
-		if _, err := e.Sync(); err != nil {
+		if err := e.Sync(1); err != nil {
 			t.Fatal(err)
 		}
-		if err := e.Purge(round, old); err != nil {
+		if err := e.Purge(old); err != nil {
 			t.Fatal(err)
 		}
 		if round%5 == 0 {
 			if err := e.Reclaim(); err != nil {
 				t.Fatal(err)
 			}
-			t.Logf("round %d: %d MB on disk, %d MB live", round, e.Sizes().Disk>>20, live>>20)
+			t.Logf("round %d: %d MB on disk, %d MB live", round, e.Size()>>20, live>>20)
 		}
 	}
 	// Memtables that wait, and their files, come on top whatever is live.
 	memtables := 4 * SmallConfig().MemtableBytes
-	if disk := e.Sizes().Disk; disk > 3*live+memtables {
+	if disk := e.Size(); disk > 3*live+memtables {
 		t.Errorf("%d MB on disk for %d MB live", disk>>20, live>>20)
 	}
 }

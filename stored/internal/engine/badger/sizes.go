@@ -3,27 +3,24 @@ package badger
 import (
 	"os"
 	"strings"
-
-	"github.com/quartet-kv/quartet/stored/internal/engine"
 )
 
-// Sizes implements engine.Engine.
-func (e *Engine) Sizes() engine.Sizes {
+// Size implements engine.Engine.
+func (e *Engine) Size() (bytes int64) {
 	entries, err := os.ReadDir(e.dir)
 	if err != nil {
-		return engine.Sizes{}
+		return 0
 	}
-	var s engine.Sizes
 	for _, entry := range entries {
 		info, err := entry.Info()
 		if err != nil {
 			continue // it went while we looked
 		}
 		if strings.HasSuffix(entry.Name(), ".sst") {
-			s.Disk += info.Size()
+			bytes += info.Size()
 		} else {
-			s.Disk += occupied(info)
+			bytes += occupied(info)
 		}
 	}
-	return s
+	return bytes
 }

@@ -7,21 +7,24 @@ import (
 	"os"
 	"path/filepath"
 
+	"github.com/quartet-kv/quartet/services/logid"
 	"github.com/quartet-kv/quartet/stored/internal/engine"
 )
 
-// Sync implements engine.Engine. It syncs the write-ahead files and the directory, and then replaces the
-// marker. Badger removes a write-ahead file only after it has synced the table and the manifest.
-func (e *Engine) Sync() (engine.Position, error) {
-	if err := e.usable(); err != nil {
-		return engine.Position{}, err
-	}
-	m := &Marker{Version: markerVersion, Position: *e.committed.Load()}
+// Sync implements engine.Engine.
+func (e *Engine) Sync(mark uint64) error {
+	return e.SyncPosition(engine.Position{Log: logid.ID{Index: logid.Index(mark)}})
+}
+
+// SyncPosition syncs the write-ahead files and the directory, and then replaces the marker. Badger removes a
+// write-ahead file only after it has synced the table and the manifest.
+func (e *Engine) SyncPosition(pos engine.Position) error {
+	m := &Marker{Version: markerVersion, Position: pos}
 	if err := e.sync(m); err != nil {
-		return engine.Position{}, e.poison(fmt.Errorf("badger: sync at %d: %w", m.Position.Stamp, err))
+		return fmt.Errorf("badger: sync: %w", err)
 	}
 	e.synced.Store(m)
-	return m.Position, nil
+	return nil
 }
 
 func (e *Engine) sync(m *Marker) error {

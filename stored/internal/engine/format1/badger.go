@@ -19,13 +19,13 @@ import (
 const unlistedExtension = ".unlisted"
 
 // OpenBadger opens the Badger engine of a store. The rows that were read are complete only if Close succeeds.
-func OpenBadger(dir string, c badger.Config, log *slog.Logger) (engine.Engine, error) {
+func OpenBadger(dir string, c badger.Config, log *slog.Logger) (Store, error) {
 	c.SoleCopy = badgerDir(dir)
 	e, err := badger.Open(dir, c, log)
 	if err != nil {
-		return nil, err
+		return Store{}, err
 	}
-	return badgerEngine{e, dir}, nil
+	return Store{badgerEngine{e, dir}, e.Position()}, nil
 }
 
 type badgerEngine struct {

@@ -15,7 +15,7 @@ import (
 
 	"github.com/quartet-kv/quartet/stored/internal/engine"
 	"github.com/quartet-kv/quartet/stored/internal/engine/badger"
-	"github.com/quartet-kv/quartet/stored/internal/engine/enginetest"
+	"github.com/quartet-kv/quartet/stored/internal/engine/filetest"
 )
 
 // writeFormat1 commits rows as data format 1 did, and returns the content of their value file.
@@ -48,7 +48,7 @@ func writeFormat1(t *testing.T, dir string, number uint32, rows []engine.Row) (f
 func TestValueFilesOfFormat1(t *testing.T) {
 	rows := []engine.Row{
 		{Key: []byte("first"), Value: bytes.Repeat([]byte("ab"), 2<<10), Stamp: 1},
-		{Key: []byte("second key"), Value: bytes.Repeat([]byte("cde"), engine.ValueBytesMax), Stamp: 2},
+		{Key: []byte("second key"), Value: bytes.Repeat([]byte("cde"), 64<<10), Stamp: 2},
 	}
 	dir := t.TempDir()
 	intact, path := writeFormat1(t, dir, 0x1f, rows), filepath.Join(dir, "0000001f.val")
@@ -72,9 +72,9 @@ func TestValueFilesOfFormat1(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		it := e.Iterate(engine.IterOptions{At: 2, AllVersions: true})
+		it := engine.Iterate(e, engine.IterOptions{At: 2, AllVersions: true})
 		for i, want := range rows {
-			got, _, err := e.Get(want.Key, 2)
+			got, _, err := engine.Get(e, want.Key, 2)
 			switch more := it.Next(); {
 			case i < c.readable && (!more || !bytes.Equal(got, want.Value) || !bytes.Equal(it.Row().Value, want.Value)):
 				t.Errorf("%s file: row %d is not read: get %v, iterate %v", c.name, i, err, it.Err())
@@ -87,7 +87,8 @@ func TestValueFilesOfFormat1(t *testing.T) {
 }
 
 func openBadger(dir string) (engine.Engine, error) {
-	return OpenBadger(dir, badger.SmallConfig(), discard)
+	s, err := OpenBadger(dir, badger.SmallConfig(), discard)
+	return s.Engine, err
 }
 
 func badgerWriter(dir string) (engine.Engine, error) {
@@ -98,11 +99,11 @@ func badgerWriter(dir string) (engine.Engine, error) {
 
 // killedBadger returns a directory with one table and one write-ahead file, which the marker does not describe.
 func killedBadger(t *testing.T) string {
-	return enginetest.Killed(t, func(dir string) (engine.Engine, error) { return badger.Open(dir, badger.SmallConfig(), discard) })
+	return filetest.Killed(t, func(dir string) (engine.Engine, error) { return badger.Open(dir, badger.SmallConfig(), discard) })
 }
 
 func TestBadgerWithSmallerBuffers(t *testing.T) {
-	enginetest.SmallerBuffers(t, badgerWriter, map[string]enginetest.OpenFunc{"sole copy": openBadger})
+	filetest.SmallerBuffers(t, badgerWriter, map[string]filetest.OpenFunc{"sole copy": openBadger})
 }
 
 func TestBadgerDamage(t *testing.T) {
@@ -114,13 +115,13 @@ func TestBadgerDamage(t *testing.T) {
 	must(t, err)
 	must(t, os.WriteFile(filepath.Join(dir, badger.MarkerName), badger.SealMarker(line), 0o600))
 	must(t, os.Truncate(filepath.Join(dir, f.WAL[0].Name), f.WAL[0].Bytes))
-	enginetest.Damage(t, dir, openBadger, false)
+	filetest.Damage(t, dir, openBadger, filetest.ExactRows)
 }
 
 // The marker of release 0.1.0 does not reveal that the manifest has lost its end.
 func TestBadgerKeepsATableThatTheManifestHasLost(t *testing.T) {
 	var lost []byte
-	dir := enginetest.Copied(t, killedBadger(t), func(name string, data []byte) []byte {
+	dir := filetest.Copied(t, killedBadger(t), func(name string, data []byte) []byte {
 		switch name {
 		case "MANIFEST":
 			return data[:len(data)-1]

@@ -27,13 +27,17 @@ func RefusalFiles() map[string][]byte {
 
 // Store reads an engine of data format 1. There the value of a long key begins with the length of
 // the key's rest and that rest.
-type Store struct{ Engine engine.Engine }
+type Store struct {
+	Engine engine.Engine
+	// Position is that of the last sync.
+	Position engine.Position
+}
 
 // Get implements engine.Reader.
 func (s Store) Get(key []byte, at engine.Stamp) ([]byte, engine.Stamp, error) {
 	r := engine.Row{Key: longkey.OldHead.Short(key)}
 	var err error
-	if r.Value, r.Stamp, err = s.Engine.Get(r.Key, at); err == nil {
+	if r.Value, r.Stamp, err = engine.Get(s.Engine, r.Key, at); err == nil {
 		r, err = whole(r)
 	}
 	if err == nil && !bytes.Equal(r.Key, key) {
@@ -45,12 +49,12 @@ func (s Store) Get(key []byte, at engine.Stamp) ([]byte, engine.Stamp, error) {
 // Iterate implements engine.Reader.
 func (s Store) Iterate(opts engine.IterOptions) engine.Iterator {
 	return longkey.OldHead.Iterate(func(opts engine.IterOptions) engine.Iterator {
-		return &iterator{Iterator: s.Engine.Iterate(opts)}
+		return &iterator{Iterator: engine.Iterate(s.Engine, opts)}
 	}, opts)
 }
 
 // Synced implements engine.Reader.
-func (s Store) Synced() engine.Position { return s.Engine.Synced() }
+func (s Store) Synced() engine.Position { return s.Position }
 
 // Close closes the engine.
 func (s Store) Close() error { return s.Engine.Close() }

@@ -15,7 +15,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"github.com/quartet-kv/quartet/stored/internal/engine"
-	"github.com/quartet-kv/quartet/stored/internal/engine/enginetest"
+	"github.com/quartet-kv/quartet/stored/internal/engine/filetest"
 	"github.com/quartet-kv/quartet/stored/internal/engine/longkey"
 	"github.com/quartet-kv/quartet/stored/internal/engine/memory"
 	"github.com/quartet-kv/quartet/stored/internal/engine/pebble"
@@ -32,11 +32,11 @@ func must(t *testing.T, err error) {
 
 func TestValueHoldsTheRestOfALongKey(t *testing.T) {
 	const keys = 40
-	s := Store{memory.New()}
+	s := Store{Engine: memory.New()}
 	key := func(i int) []byte { return fmt.Appendf(make([]byte, longkey.OldHead), "%0200d", i) }
 	stored := func(i int) []byte { return fmt.Appendf(binary.AppendUvarint(nil, 200), "%0200dv", i) }
 	put := func(i int, value []byte) {
-		must(t, s.Engine.Commit(engine.Position{Stamp: 1}, []engine.Row{{Key: longkey.OldHead.Short(key(i)), Value: value, Stamp: 1}}))
+		must(t, s.Engine.Write([]engine.Row{{Key: longkey.OldHead.Short(key(i)), Value: value, Stamp: 1}}))
 	}
 	for i := range keys {
 		put(i, stored(i))
@@ -57,7 +57,7 @@ func TestValueHoldsTheRestOfALongKey(t *testing.T) {
 }
 
 func TestPebbleDamage(t *testing.T) {
-	dir := enginetest.Killed(t, func(dir string) (engine.Engine, error) { return pebble.Open(dir, pebble.SmallConfig(), discard) })
+	dir := filetest.Killed(t, func(dir string) (engine.Engine, error) { return pebble.Open(dir, pebble.SmallConfig(), discard) })
 	// Release 0.1.0 adds the manifest to the record of a sync.
 	db, err := pebbledb.Open(dir, &pebbledb.Options{DisableAutomaticCompactions: true})
 	must(t, err)
@@ -71,9 +71,12 @@ func TestPebbleDamage(t *testing.T) {
 		filepath.Base(desc.ManifestFilename), len(manifest), crc32.Checksum(manifest, crc32.MakeTable(crc32.Castagnoli)), position[1:])
 	must(t, errors.Join(done.Close(), db.Set([]byte("synced"), record, pebbledb.Sync), db.Close()))
 
-	open := func(dir string) (engine.Engine, error) { return OpenPebble(dir, pebble.SmallConfig(), discard) }
+	open := func(dir string) (engine.Engine, error) {
+		s, err := OpenPebble(dir, pebble.SmallConfig(), discard)
+		return s.Engine, err
+	}
 	intact, err := open(dir)
 	must(t, err)
 	must(t, intact.Close())
-	enginetest.Damage(t, dir, open, false)
+	filetest.Damage(t, dir, open, filetest.ExactRows)
 }

@@ -18,16 +18,20 @@ import (
 )
 
 // OpenPebble opens the Pebble engine of a store. It changes no file of an existing database.
-func OpenPebble(dir string, c pebble.Config, log *slog.Logger) (engine.Engine, error) {
+func OpenPebble(dir string, c pebble.Config, log *slog.Logger) (Store, error) {
 	switch desc, err := pebbledb.Peek(dir, vfs.Default); {
 	case err != nil:
-		return nil, fmt.Errorf("pebble: %w", err)
+		return Store{}, fmt.Errorf("pebble: %w", err)
 	case desc.Exists:
 		c.SoleCopy = func(synced []byte) error { return checkManifest(dir, synced) }
 	case desc.OptionsFilename != "": // Pebble would create an empty database
-		return nil, fmt.Errorf("pebble: the marker of the current manifest is missing: %w", engine.ErrCorrupt)
+		return Store{}, fmt.Errorf("pebble: the marker of the current manifest is missing: %w", engine.ErrCorrupt)
 	}
-	return pebble.Open(dir, c, log)
+	e, err := pebble.Open(dir, c, log)
+	if err != nil {
+		return Store{}, err
+	}
+	return Store{e, e.Position()}, nil
 }
 
 // manifestPrefix is the part of Pebble's manifest that existed at a sync.

@@ -13,6 +13,7 @@ package longkey
 import (
 	"crypto/sha256"
 
+	public "github.com/quartet-kv/quartet/stored/engine"
 	"github.com/quartet-kv/quartet/stored/internal/engine"
 )
 
@@ -25,6 +26,9 @@ const (
 	// OldHead is the Head of data format 1, and of an index that release 0.2.0 has built.
 	OldHead Head = 60 << 10
 )
+
+// The short keys of a new index fit in every engine. Only the built-in engines have indexes with OldHead.
+const _ = uint(public.KeyBytesMax - NewHead - sha256.Size)
 
 // keptBytesMax bounds the rows of a group that an iterator keeps. It reads the others again when their turn comes.
 const keptBytesMax = 4 << 20

@@ -2,15 +2,15 @@ package longkey
 
 import (
 	"bytes"
-	"errors"
 	"fmt"
 	"math/rand/v2"
 	"slices"
 	"sync"
 	"testing"
 
+	public "github.com/quartet-kv/quartet/stored/engine"
+	"github.com/quartet-kv/quartet/stored/engine/enginetest"
 	"github.com/quartet-kv/quartet/stored/internal/engine"
-	"github.com/quartet-kv/quartet/stored/internal/engine/enginetest"
 	"github.com/quartet-kv/quartet/stored/internal/engine/memory"
 )
 
@@ -23,29 +23,42 @@ type shortened struct {
 	whole   *sync.Map
 }
 
-func (e shortened) Commit(pos engine.Position, rows []engine.Row) error {
+func (e shortened) Write(rows []engine.Row) error {
 	rows = slices.Clone(rows)
 	for i, r := range rows {
 		rows[i].Key = e.head.Short(r.Key)
 		e.whole.Store(string(rows[i].Key), bytes.Clone(r.Key))
 	}
-	return e.Engine.Commit(pos, rows)
+	return e.Engine.Write(rows)
 }
 
-func (e shortened) Get(key []byte, at engine.Stamp) ([]byte, engine.Stamp, error) {
-	return e.Engine.Get(e.head.Short(key), at)
+func (e shortened) Scan(lower, upper []byte, at engine.Stamp, each func(engine.Row) bool) error {
+	it := e.Iterate(engine.IterOptions{Lower: lower, Upper: upper, At: at, AllVersions: true})
+	defer it.Close()
+	for it.Next() && each(it.Row()) {
+	}
+	return it.Err()
 }
 
-func (e shortened) Purge(floor engine.Stamp, versions []engine.Version) error {
+// Size includes the whole keys.
+func (e shortened) Size() int64 {
+	size := e.Engine.Size()
+	e.whole.Range(func(_, key any) bool { size += int64(len(key.([]byte))); return true })
+	return size
+}
+
+func (e shortened) Purge(versions []engine.Version) error {
 	versions = slices.Clone(versions)
 	for i := range versions {
 		versions[i].Key = e.head.Short(versions[i].Key)
 	}
-	return e.Engine.Purge(floor, versions)
+	return e.Engine.Purge(versions)
 }
 
 func (e shortened) Iterate(opts engine.IterOptions) engine.Iterator {
-	return e.head.iterate(func(opts engine.IterOptions) engine.Iterator { return wholeKeys{e.Engine.Iterate(opts), e.whole} }, opts, e.keptMax)
+	return e.head.iterate(func(opts engine.IterOptions) engine.Iterator {
+		return wholeKeys{engine.Iterate(e.Engine, opts), e.whole}
+	}, opts, e.keptMax)
 }
 
 type wholeKeys struct {
@@ -60,21 +73,14 @@ func (i wholeKeys) Row() engine.Row {
 	return r
 }
 
-type disk struct {
-	*memory.Disk
-	whole *sync.Map
-}
-
-func (d disk) Open(t testing.TB) engine.Engine {
-	e, err := d.Disk.Open()
-	if err != nil {
-		t.Fatal(err)
-	}
-	return shortened{e, 1, 256 << 10, d.whole}
-}
-
 func TestEngineOfLongKeys(t *testing.T) {
-	enginetest.Run(t, func(testing.TB) enginetest.Disk { return disk{memory.NewDisk(), &sync.Map{}} })
+	engines := map[string]shortened{}
+	enginetest.RunInProcess(t, public.Driver{Open: func(c public.Config) (engine.Engine, error) {
+		if _, ok := engines[c.Dir]; !ok {
+			engines[c.Dir] = shortened{memory.New(), 1, 256 << 10, &sync.Map{}}
+		}
+		return engines[c.Dir], nil
+	}})
 }
 
 // keys that an engine alone would refuse, in order, many with the same head.
@@ -90,10 +96,7 @@ func keys() [][]byte {
 func TestGroupsLargerThanMemoryAreInOrder(t *testing.T) {
 	e, want := shortened{memory.New(), OldHead, 100_000, &sync.Map{}}, keys()
 	rows := rowsOf(want)
-	if err := e.Engine.Commit(engine.Position{Stamp: 1}, rows); !errors.Is(err, engine.ErrTooLarge) {
-		t.Fatalf("the engine alone: %v", err)
-	}
-	if err := e.Commit(engine.Position{Stamp: 1}, rows); err != nil {
+	if err := e.Write(rows); err != nil {
 		t.Fatal(err)
 	}
 	wantKeys(t, e, want)
@@ -111,14 +114,14 @@ func TestGroupIsSortedWithFewReads(t *testing.T) {
 	slices.SortFunc(want, bytes.Compare)
 	want = slices.CompactFunc(want, bytes.Equal)
 	e := shortened{memory.New(), NewHead, 10_000, &sync.Map{}}
-	if err := e.Commit(engine.Position{Stamp: 1}, rowsOf(want)); err != nil {
+	if err := e.Write(rowsOf(want)); err != nil {
 		t.Fatal(err)
 	}
 	wantKeys(t, e, want)
 
 	reads := 0
 	it := NewHead.iterate(func(opts engine.IterOptions) engine.Iterator {
-		return countedRows{wholeKeys{e.Engine.Iterate(opts), e.whole}, &reads}
+		return countedRows{wholeKeys{engine.Iterate(e.Engine, opts), e.whole}, &reads}
 	}, engine.IterOptions{At: 1}, e.keptMax)
 	defer it.Close()
 	for it.Next() {
@@ -146,7 +149,7 @@ func rowsOf(keys [][]byte) []engine.Row {
 	return rows
 }
 
-func wantKeys(t *testing.T, e engine.Reader, want [][]byte) {
+func wantKeys(t *testing.T, e shortened, want [][]byte) {
 	t.Helper()
 	it := e.Iterate(engine.IterOptions{At: 1, KeysOnly: true})
 	var got [][]byte

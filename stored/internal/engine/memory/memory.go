@@ -6,12 +6,10 @@ package memory
 import (
 	"bytes"
 	"errors"
-	"fmt"
 	"sync"
 
 	"github.com/tidwall/btree"
 
-	"github.com/quartet-kv/quartet/services/invariant"
 	"github.com/quartet-kv/quartet/stored/internal/engine"
 )
 
@@ -23,12 +21,11 @@ var errInUse = errors.New("memory: disk in use")
 type Disk struct {
 	mu struct {
 		sync.RWMutex
-		rows      *btree.BTreeG[engine.Row]
-		committed engine.Position
-		synced    engine.Position
-		size      int64
-		undo      []change // since the last Sync, oldest first
-		open      *Engine
+		rows   *btree.BTreeG[engine.Row]
+		synced uint64
+		size   int64
+		undo   []change // since the last Sync, oldest first
+		open   *Engine
 	}
 }
 
@@ -61,7 +58,6 @@ func (d *Disk) Open() (*Engine, error) {
 	if d.mu.open != nil {
 		return nil, errInUse
 	}
-	d.mu.committed = d.mu.synced
 	d.mu.open = &Engine{disk: d}
 	return d.mu.open, nil
 }
@@ -101,7 +97,7 @@ func (d *Disk) deleteLocked(row engine.Row) (before engine.Row, existed bool) {
 	return before, existed
 }
 
-// rowBytes is a row's share of Sizes.
+// rowBytes is a row's share of Size.
 func rowBytes(r engine.Row) int64 {
 	const stampBytes = 8
 	if r.Key == nil && r.Value == nil {
@@ -113,7 +109,7 @@ func rowBytes(r engine.Row) int64 {
 // Engine implements engine.Engine on a Disk.
 type Engine struct {
 	disk   *Disk
-	failed error // guarded by disk.mu
+	failed error // set by PowerCut, and guarded by disk.mu
 }
 
 var _ engine.Engine = (*Engine)(nil)
@@ -127,91 +123,60 @@ func New() *Engine {
 	return e
 }
 
-// Commit implements engine.Engine.
-func (e *Engine) Commit(pos engine.Position, rows []engine.Row) error {
-	if err := engine.CheckRows(rows); err != nil {
+// change runs a change of the Disk, unless a power cut has ended the engine.
+func (e *Engine) change(do func(*Disk)) error {
+	e.disk.mu.Lock()
+	defer e.disk.mu.Unlock()
+	if e.failed == nil {
+		do(e.disk)
+	}
+	return e.failed
+}
+
+// Write implements engine.Engine.
+func (e *Engine) Write(rows []engine.Row) error {
+	return e.change(func(d *Disk) {
+		for _, r := range rows {
+			row := engine.Row{Key: bytes.Clone(r.Key), Value: bytes.Clone(r.Value), Stamp: r.Stamp}
+			before, existed := d.setLocked(row)
+			d.mu.undo = append(d.mu.undo, change{row: row, before: before, existed: existed})
+		}
+	})
+}
+
+// Scan implements engine.Engine. It walks a copy of the tree, which shares its nodes until they change.
+func (e *Engine) Scan(lower, upper []byte, at engine.Stamp, each func(engine.Row) bool) error {
+	var rows *btree.BTreeG[engine.Row]
+	if err := e.change(func(d *Disk) { rows = d.mu.rows.IsoCopy() }); err != nil {
 		return err
 	}
-	d := e.disk
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	if e.failed != nil {
-		return e.failed
-	}
-	if invariant.On {
-		invariant.Check(pos.Stamp >= d.mu.committed.Stamp, "commit at %v after %v", pos, d.mu.committed)
-	}
-	for _, r := range rows {
-		row := engine.Row{Key: bytes.Clone(r.Key), Value: append([]byte{}, r.Value...), Stamp: r.Stamp}
-		if row.Key == nil {
-			row.Key = []byte{}
-		}
-		before, existed := d.setLocked(row)
-		d.mu.undo = append(d.mu.undo, change{row: row, before: before, existed: existed})
-	}
-	d.mu.committed = pos
+	rows.Ascend(engine.Row{Key: lower, Stamp: at}, func(r engine.Row) bool {
+		return (upper == nil || bytes.Compare(r.Key, upper) < 0) && (r.Stamp > at || each(r))
+	})
 	return nil
 }
 
-// Get implements engine.Engine.
-func (e *Engine) Get(key []byte, at engine.Stamp) ([]byte, engine.Stamp, error) {
-	d := e.disk
-	d.mu.RLock()
-	defer d.mu.RUnlock()
-	if e.failed != nil {
-		return nil, 0, e.failed
-	}
-	var found *engine.Row
-	d.mu.rows.Ascend(engine.Row{Key: key, Stamp: at}, func(r engine.Row) bool {
-		if bytes.Equal(r.Key, key) {
-			found = &r
-		}
-		return false
-	})
-	if found == nil {
-		return nil, 0, engine.ErrNotFound
-	}
-	return found.Value, found.Stamp, nil
-}
-
 // Sync implements engine.Engine.
-func (e *Engine) Sync() (engine.Position, error) {
-	d := e.disk
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	if e.failed != nil {
-		return engine.Position{}, e.failed
-	}
-	d.mu.synced = d.mu.committed
-	d.mu.undo = nil
-	return d.mu.synced, nil
+func (e *Engine) Sync(mark uint64) error {
+	return e.change(func(d *Disk) { d.mu.synced, d.mu.undo = mark, nil })
 }
 
 // Synced implements engine.Engine.
-func (e *Engine) Synced() engine.Position {
+func (e *Engine) Synced() uint64 {
 	e.disk.mu.RLock()
 	defer e.disk.mu.RUnlock()
 	return e.disk.mu.synced
 }
 
-// Purge implements engine.Engine. Versions that are superseded stay until they
-// are named.
-func (e *Engine) Purge(floor engine.Stamp, versions []engine.Version) error {
-	d := e.disk
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	if e.failed != nil {
-		return e.failed
-	}
-	if err := engine.CheckPurge(floor, d.mu.synced.Stamp, versions); err != nil {
-		return err
-	}
-	for _, v := range versions {
-		for _, row := range d.versionsLocked(v) {
-			d.purgeLocked(row)
+// Purge implements engine.Engine.
+func (e *Engine) Purge(versions []engine.Version) error {
+	return e.change(func(d *Disk) {
+		for _, v := range versions {
+			for _, row := range d.versionsLocked(v) {
+				d.purgeLocked(row)
+			}
 		}
-	}
-	return nil
+	})
 }
 
 func (d *Disk) purgeLocked(row engine.Row) {
@@ -232,26 +197,19 @@ func (d *Disk) versionsLocked(v engine.Version) (all []engine.Row) {
 	return all
 }
 
-// Failed implements engine.Engine. This engine has no background work and never fails.
-func (e *Engine) Failed() <-chan struct{} { return nil }
-
-// Sizes implements engine.Engine.
-func (e *Engine) Sizes() engine.Sizes {
+// Size implements engine.Engine.
+func (e *Engine) Size() int64 {
 	e.disk.mu.RLock()
 	defer e.disk.mu.RUnlock()
-	return engine.Sizes{Disk: e.disk.mu.size}
+	return e.disk.mu.size
 }
 
-// Close implements engine.Engine. What was committed stays on the Disk, but
-// the next Engine starts at Synced.
+// Close implements engine.Engine. All rows stay on the Disk.
 func (e *Engine) Close() error {
-	d := e.disk
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	if errors.Is(e.failed, engine.ErrClosed) {
-		return nil
+	e.disk.mu.Lock()
+	defer e.disk.mu.Unlock()
+	if e.disk.mu.open == e {
+		e.disk.mu.open = nil
 	}
-	e.failed = fmt.Errorf("memory: %w", engine.ErrClosed)
-	d.mu.open = nil
 	return nil
 }

@@ -14,10 +14,10 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
 
 	"github.com/quartet-kv/quartet/stored/internal/engine"
-	"github.com/quartet-kv/quartet/stored/internal/engine/enginetest"
+	"github.com/quartet-kv/quartet/stored/internal/engine/filetest"
 )
 
-func opener(c Config) enginetest.OpenFunc {
+func opener(c Config) filetest.OpenFunc {
 	return func(dir string) (engine.Engine, error) { return Open(dir, c, slog.New(slog.DiscardHandler)) }
 }
 
@@ -29,7 +29,7 @@ func soleCopy() Config {
 
 func TestSmallerBuffers(t *testing.T) {
 	large := Config{MemtableBytes: 32 << 20, CacheBytes: 64 << 20} // as in release 0.1.0
-	enginetest.SmallerBuffers(t, opener(large), map[string]enginetest.OpenFunc{"index": opener(SmallConfig()), "sole copy": opener(soleCopy())})
+	filetest.SmallerBuffers(t, opener(large), map[string]filetest.OpenFunc{"index": opener(SmallConfig()), "sole copy": opener(soleCopy())})
 }
 
 // Pebble reports a failed write to its manifest or to its write-ahead log as a fatal error.
@@ -58,10 +58,13 @@ func TestSoleCopyIsNotChanged(t *testing.T) {
 		if e != nil {
 			e.Close()
 		}
-		e = disk(dir).Open(t)
+		var err error
+		if e, err = opener(SmallConfig())(dir); err != nil {
+			t.Fatal(err)
+		}
 		for s := life*100 + 1; s <= (life+1)*100; s++ {
-			err := e.Commit(engine.Position{Stamp: s}, []engine.Row{{Key: fmt.Append(nil, s), Value: make([]byte, 1000), Stamp: s}})
-			if _, syncErr := e.Sync(); errors.Join(err, syncErr) != nil {
+			err := e.Write([]engine.Row{{Key: fmt.Append(nil, s), Value: make([]byte, 1000), Stamp: s}})
+			if syncErr := e.Sync(uint64(s)); errors.Join(err, syncErr) != nil {
 				t.Fatal(err, syncErr)
 			}
 		}
@@ -71,7 +74,7 @@ func TestSoleCopyIsNotChanged(t *testing.T) {
 	}
 	contents := func(dir string) map[string]string {
 		files := map[string]string{}
-		enginetest.Copied(t, dir, func(name string, data []byte) []byte { files[name] = string(data); return nil })
+		filetest.Copied(t, dir, func(name string, data []byte) []byte { files[name] = string(data); return nil })
 		return files
 	}
 	for name, c := range map[string]struct {
@@ -86,7 +89,7 @@ func TestSoleCopyIsNotChanged(t *testing.T) {
 			return data
 		}, engine.ErrCorrupt},
 	} {
-		harmed := enginetest.Copied(t, dir, c.harm)
+		harmed := filetest.Copied(t, dir, c.harm)
 		before := contents(harmed)
 		e, err := opener(soleCopy())(harmed)
 		if err == nil {

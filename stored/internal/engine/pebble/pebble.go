@@ -5,7 +5,7 @@
 // Each version of a row is a separate Pebble key. The versions of a row are adjacent, newest first:
 //
 //	'r' key 00 01 ^stamp   the value
-//	"synced"               the position of the last Sync
+//	"synced"               the mark of the last Sync, as the log index of a position
 //
 // A zero byte in a key is escaped as 00 ff, which preserves the order of keys. Pebble does not know
 // that these keys are versions, so a version remains until Purge deletes it.
@@ -13,7 +13,7 @@
 // # Durability
 //
 // A synced commit in Pebble also makes all earlier commits durable. Sync is therefore one synced commit
-// of the position, and a prefix of the commits survives a power failure.
+// of the mark, and a prefix of the commits survives a power failure.
 //
 // Pebble verifies the checksums of blocks and write-ahead log records on every read. It takes a
 // corrupt record for the end of its manifest, and the row store's digests detect the lost tables.
@@ -29,6 +29,7 @@ import (
 	"fmt"
 	"io/fs"
 	"log/slog"
+	"slices"
 	"strings"
 	"sync/atomic"
 	"syscall"
@@ -36,6 +37,8 @@ import (
 	"github.com/cockroachdb/pebble/v2"
 	"github.com/cockroachdb/pebble/v2/vfs"
 
+	"github.com/quartet-kv/quartet/services/logid"
+	public "github.com/quartet-kv/quartet/stored/engine"
 	"github.com/quartet-kv/quartet/stored/internal/engine"
 )
 
@@ -50,6 +53,10 @@ type Config struct {
 	// SoleCopy is nil for an index. If it is set, the database must exist and is opened read-only. Open
 	// calls SoleCopy with the JSON record of the last Sync, and fails if it returns an error.
 	SoleCopy func(synced []byte) error
+	// Options override the profile. See optionMinimums.
+	Options map[string]string
+	// Fail, if set, receives the corruption that Pebble finds.
+	Fail func(error)
 }
 
 // DefaultConfig is the profile of a member's own store.
@@ -67,18 +74,14 @@ const pointDeletesMax = 256
 
 // Engine implements engine.Engine and engine.Reclaimer. Open makes one.
 type Engine struct {
-	db *pebble.DB
-
-	closed    atomic.Bool
-	poisoned  atomic.Pointer[error]
-	failed    chan struct{} // closed when poisoned is set
-	committed atomic.Pointer[engine.Position]
-	synced    atomic.Pointer[engine.Position]
+	db     *pebble.DB
+	log    logger
+	synced atomic.Pointer[engine.Position]
 }
 
 // Open opens or creates the engine in dir, and locks the directory. The files may have been written
 // with any Config. Open returns engine.ErrCorrupt if they are corrupt.
-func Open(dir string, c Config, log *slog.Logger) (engine.Engine, error) {
+func Open(dir string, c Config, log *slog.Logger) (*Engine, error) {
 	l := logger{Logger: log, fatal: make(chan error), opened: make(chan struct{})}
 	var e *Engine
 	done := make(chan error, 1)
@@ -107,20 +110,20 @@ func open(dir string, c Config, log logger) (e *Engine, err error) {
 			e, err = nil, fmt.Errorf("pebble: open: %v: %w", p, engine.ErrCorrupt)
 		}
 	}()
-	o := &pebble.Options{
-		FS: c.FS, Logger: log, CacheSize: c.CacheBytes,
-		FormatMajorVersion: pebble.FormatTableFormatV6,
-		MemTableSize:       c.MemtableBytes, MemTableStopWritesThreshold: memtablesMax,
-		L0CompactionThreshold: 2, ReadOnly: c.SoleCopy != nil,
+	o, err := c.options()
+	if err != nil {
+		return nil, fmt.Errorf("pebble: %w", err)
 	}
-	o.EnsureDefaults()
+	o.Logger = log
 	// On a full disk Pebble would panic in a commit, and repeat a flush without end.
 	o.FS = vfs.OnDiskFull(o.FS, func() { log.stop(fmt.Errorf("pebble: write to %s: %w", dir, syscall.ENOSPC)) })
-	e = &Engine{failed: make(chan struct{})}
+	e = &Engine{log: log}
 	o.EventListener = &pebble.EventListener{
 		// Whoever reads is told as well; a compaction would try again for ever.
 		DataCorruption: func(i pebble.DataCorruptionInfo) {
-			_ = e.poison(fmt.Errorf("pebble: %s: %w", i.Path, engine.ErrCorrupt))
+			if c.Fail != nil {
+				c.Fail(fmt.Errorf("pebble: %s: %w", i.Path, engine.ErrCorrupt))
+			}
 		},
 	}
 	db, err := pebble.Open(dir, o)
@@ -129,10 +132,9 @@ func open(dir string, c Config, log logger) (e *Engine, err error) {
 	}
 	e.db = db
 	pos, err := e.readSynced(c.SoleCopy)
-	e.committed.Store(&pos)
 	e.synced.Store(&pos)
 	if err == nil && !o.ReadOnly {
-		_, err = e.Sync() // a write that fails during Open does not end the process
+		err = e.SyncPosition(pos) // a write that fails during Open does not end the process
 	}
 	if err != nil {
 		return nil, errors.Join(err, db.Close())
@@ -181,100 +183,77 @@ func knownAtOpen(err error) error {
 	return known(err)
 }
 
-// usable returns an error if the engine is closed or has failed. Pebble panics if it is used after Close.
-func (e *Engine) usable() error {
-	if e.closed.Load() {
-		return engine.ErrClosed
-	}
-	if err := e.poisoned.Load(); err != nil {
-		return *err
-	}
-	return nil
+// Write implements engine.Engine.
+func (e *Engine) Write(rows []engine.Row) error {
+	return e.commit(pebble.NoSync, func(b *pebble.Batch) error {
+		var key []byte
+		for i := range rows {
+			key = appendKey(key[:0], rows[i].Key, rows[i].Stamp)
+			if err := b.Set(key, rows[i].Value, nil); err != nil {
+				return err
+			}
+		}
+		return nil
+	})
 }
 
-// poison makes the engine refuse everything from now on, for the first reason.
-func (e *Engine) poison(err error) error {
-	if err = known(err); !errors.Is(err, engine.ErrCorrupt) {
-		err = fmt.Errorf("%w (%w)", err, engine.ErrPoisoned)
-	}
-	if e.poisoned.CompareAndSwap(nil, &err) {
-		close(e.failed)
-	}
-	return *e.poisoned.Load()
-}
-
-// Failed implements engine.Engine.
-func (e *Engine) Failed() <-chan struct{} { return e.failed }
-
-// Commit implements engine.Engine.
-func (e *Engine) Commit(pos engine.Position, rows []engine.Row) error {
-	if err := e.usable(); err != nil {
-		return err
-	}
-	if err := engine.CheckRows(rows); err != nil {
-		return err
-	}
+// commit fills a batch and commits it.
+func (e *Engine) commit(o *pebble.WriteOptions, fill func(*pebble.Batch) error) error {
 	b := e.db.NewBatch()
 	defer b.Close()
-	var key []byte
-	for i := range rows {
-		r := &rows[i]
-		key = appendKey(key[:0], r.Key, r.Stamp)
-		if err := b.Set(key, r.Value, nil); err != nil {
-			return e.poison(fmt.Errorf("pebble: commit at %d: %w", pos.Stamp, err))
+	if err := fill(b); err != nil {
+		return fmt.Errorf("pebble: %w", known(err))
+	}
+	defer func() {
+		// Pebble panics with its locks held if it cannot write its log, so Close would block.
+		if p := recover(); p != nil {
+			e.log.Fatalf("commit: %v", p)
 		}
+	}()
+	if err := b.Commit(o); err != nil {
+		return fmt.Errorf("pebble: commit: %w", known(err))
 	}
-	if err := b.Commit(pebble.NoSync); err != nil {
-		return e.poison(fmt.Errorf("pebble: commit at %d: %w", pos.Stamp, err))
-	}
-	e.committed.Store(&pos)
 	return nil
 }
 
 // Sync implements engine.Engine.
-func (e *Engine) Sync() (engine.Position, error) {
-	if err := e.usable(); err != nil {
-		return engine.Position{}, err
-	}
-	pos := *e.committed.Load()
+func (e *Engine) Sync(mark uint64) error {
+	return e.SyncPosition(engine.Position{Log: logid.ID{Index: logid.Index(mark)}})
+}
+
+// SyncPosition makes all commits durable, together with a position.
+func (e *Engine) SyncPosition(pos engine.Position) error {
 	raw, err := json.Marshal(pos)
 	if err == nil {
-		err = e.db.Set(syncedKey, raw, pebble.Sync)
+		err = e.commit(pebble.Sync, func(b *pebble.Batch) error { return b.Set(syncedKey, raw, nil) })
 	}
-	if err != nil {
-		return engine.Position{}, e.poison(fmt.Errorf("pebble: sync at %d: %w", pos.Stamp, err))
+	if err == nil {
+		e.synced.Store(&pos)
 	}
-	e.synced.Store(&pos)
-	return pos, nil
+	return err
 }
 
 // Synced implements engine.Engine.
-func (e *Engine) Synced() engine.Position { return *e.synced.Load() }
+func (e *Engine) Synced() uint64 { return uint64(e.Position().Log.Index) }
+
+// Position returns the position of the last SyncPosition.
+func (e *Engine) Position() engine.Position { return *e.synced.Load() }
 
 // Purge implements engine.Engine.
-func (e *Engine) Purge(floor engine.Stamp, versions []engine.Version) error {
-	if err := e.usable(); err != nil {
-		return err
-	}
-	if err := engine.CheckPurge(floor, e.Synced().Stamp, versions); err != nil {
-		return err
-	}
-	b := e.db.NewBatch()
-	defer b.Close()
-	for _, v := range versions {
-		if err := e.deleteVersions(b, v); err != nil {
-			return e.poison(fmt.Errorf("pebble: purge at %d: %w", floor, err))
+func (e *Engine) Purge(versions []engine.Version) error {
+	return e.commit(pebble.NoSync, func(b *pebble.Batch) error {
+		for _, v := range versions {
+			if err := e.deleteVersions(b, v); err != nil {
+				return err
+			}
 		}
-	}
-	if err := b.Commit(pebble.NoSync); err != nil {
-		return e.poison(fmt.Errorf("pebble: purge at %d: %w", floor, err))
-	}
-	return nil
+		return nil
+	})
 }
 
 // deleteVersions deletes a version and all older ones of its key.
 func (e *Engine) deleteVersions(b *pebble.Batch, v engine.Version) error {
-	end := appendEnd(nil, v.Key)
+	end := appendKey(nil, append(slices.Clip(v.Key), 0), public.MaxStamp)
 	it, err := e.db.NewIter(&pebble.IterOptions{LowerBound: appendKey(nil, v.Key, v.Stamp), UpperBound: end})
 	if err != nil {
 		return err
@@ -294,28 +273,17 @@ func (e *Engine) deleteVersions(b *pebble.Batch, v engine.Version) error {
 // Reclaim implements engine.Reclaimer: it merges all tables. Pebble runs its automatic compactions first, so
 // Reclaim waits as long as writes keep them busy.
 func (e *Engine) Reclaim() error {
-	if err := e.usable(); err != nil {
-		return err
-	}
 	if err := e.db.Compact(context.Background(), []byte{rowPrefix}, []byte{rowPrefix + 1}, false); err != nil {
 		return fmt.Errorf("pebble: reclaim: %w", known(err))
 	}
 	return nil
 }
 
-// Sizes implements engine.Engine.
-func (e *Engine) Sizes() engine.Sizes {
-	if e.usable() != nil {
-		return engine.Sizes{}
-	}
-	return engine.Sizes{Disk: int64(e.db.Metrics().DiskSpaceUsage())}
-}
+// Size implements engine.Engine.
+func (e *Engine) Size() int64 { return int64(e.db.Metrics().DiskSpaceUsage()) }
 
-// Close implements engine.Engine. Its iterators must be closed.
+// Close implements engine.Engine.
 func (e *Engine) Close() error {
-	if e.closed.Swap(true) {
-		return nil
-	}
 	if err := e.db.Close(); err != nil {
 		return fmt.Errorf("pebble: close: %w", err)
 	}

@@ -1,40 +1,32 @@
 package pebble
 
 import (
-	"log/slog"
 	"testing"
 
-	"github.com/quartet-kv/quartet/services/invariant"
-	"github.com/quartet-kv/quartet/stored/internal/engine"
-	"github.com/quartet-kv/quartet/stored/internal/engine/enginetest"
+	"github.com/quartet-kv/quartet/stored/engine/enginetest"
+	"github.com/quartet-kv/quartet/stored/internal/engine/filetest"
 )
 
-type disk string
-
-func (d disk) Open(t testing.TB) engine.Engine {
-	t.Helper()
-	e, err := Open(string(d), SmallConfig(), slog.New(slog.DiscardHandler))
-	if err != nil {
-		t.Fatalf("open: %v", err)
-	}
-	return e
-}
-
 func TestEngine(t *testing.T) {
-	enginetest.Run(t, func(t testing.TB) enginetest.Disk { return disk(t.TempDir()) })
-}
-
-func TestKill(t *testing.T) {
-	lives := 3
-	if testing.Short() || invariant.On {
-		lives = 1
-	}
-	enginetest.Kill(t, lives, func(dir string) (engine.Engine, error) {
-		return Open(dir, SmallConfig(), slog.New(slog.DiscardHandler))
-	}, nil)
+	enginetest.Run(t, Driver(nil))
 }
 
 func TestDamage(t *testing.T) {
 	open := opener(SmallConfig())
-	enginetest.Damage(t, enginetest.Killed(t, open), open, true)
+	filetest.Damage(t, filetest.Killed(t, open), open, filetest.MissingRows)
+}
+
+func TestOptions(t *testing.T) {
+	for name, value := range map[string]string{
+		"disable_wal": "true", "cache_size": "1", "mem_table_size": "99999999999", "l0_compaction_threshold": "500", "max_open_files": "100\ndisable_wal=true",
+	} {
+		if Driver(nil).CheckOptions(map[string]string{name: value}) == nil {
+			t.Errorf("%s=%s is accepted", name, value)
+		}
+	}
+	c := SmallConfig()
+	c.Options = map[string]string{"cache_size": "3000000", "mem_table_size": "2000000"}
+	if o, err := c.options(); err != nil || o.CacheSize != 3000000 || o.MemTableSize != 2000000 || o.L0CompactionThreshold != 2 {
+		t.Errorf("Pebble has the options %v: %v", o, err)
+	}
 }

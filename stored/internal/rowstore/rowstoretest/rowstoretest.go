@@ -31,16 +31,16 @@ type Disk struct {
 // Memory returns an empty Disk in memory, with the memory engine.
 func Memory(t testing.TB) *Disk {
 	d := newDisk(t, vfs.NewCrashableMem(), "/")
-	d.Config.OpenIndex = func(string) (engine.Engine, error) { return d.index.Open() }
+	d.Config.OpenIndex = func(string, func(error)) (engine.Engine, error) { return d.index.Open() }
 	return d
 }
 
 // Pebble returns an empty Disk in memory, with Pebble on the same file system.
 func Pebble(t testing.TB) *Disk {
 	d := newDisk(t, vfs.NewCrashableMem(), "/")
-	d.Config.OpenIndex = func(dir string) (engine.Engine, error) {
+	d.Config.OpenIndex = func(dir string, fail func(error)) (engine.Engine, error) {
 		c := pebble.SmallConfig()
-		c.FS = d.Config.FS
+		c.FS, c.Fail = d.Config.FS, fail
 		return pebble.Open(dir, c, slog.New(slog.DiscardHandler))
 	}
 	return d
@@ -49,7 +49,7 @@ func Pebble(t testing.TB) *Disk {
 // Badger returns an empty Disk in a temporary directory, with Badger.
 func Badger(t testing.TB) *Disk {
 	d := newDisk(t, vfs.Default, t.TempDir())
-	d.Config.OpenIndex = func(dir string) (engine.Engine, error) {
+	d.Config.OpenIndex = func(dir string, fail func(error)) (engine.Engine, error) {
 		return badger.Open(dir, badger.SmallConfig(), slog.New(slog.DiscardHandler))
 	}
 	return d
@@ -75,8 +75,8 @@ func (d *Disk) WithDefaultSizes() *Disk {
 // WrapIndex makes later calls of Open use the engine through wrap.
 func (d *Disk) WrapIndex(wrap func(engine.Engine) engine.Engine) {
 	open := d.Config.OpenIndex
-	d.Config.OpenIndex = func(dir string) (engine.Engine, error) {
-		e, err := open(dir)
+	d.Config.OpenIndex = func(dir string, fail func(error)) (engine.Engine, error) {
+		e, err := open(dir, fail)
 		if err != nil {
 			return nil, err
 		}

@@ -1,4 +1,4 @@
-package enginetest
+package filetest
 
 import (
 	"bytes"
@@ -7,9 +7,6 @@ import (
 
 	"github.com/quartet-kv/quartet/stored/internal/engine"
 )
-
-// OpenFunc opens an engine in a directory.
-type OpenFunc func(dir string) (engine.Engine, error)
 
 // SmallerBuffers writes 16 MiB of keys and values through an engine whose memtable holds them all.
 // Each of the readers, whose memtables are smaller, must then open what a kill leaves.
@@ -31,9 +28,9 @@ func SmallerBuffers(t *testing.T, writer OpenFunc, readers map[string]OpenFunc) 
 		for i := range rows {
 			rows[i] = row(c*rowsPerCommit + i)
 		}
-		mustCommit(t, e, rows[0].Stamp, rows...)
+		must(t, e.Write(rows))
 	}
-	mustSync(t, e)
+	must(t, e.Sync(commits))
 	for name, reader := range readers {
 		t.Run(name, func(t *testing.T) {
 			e, err := reader(Copied(t, dir, func(_ string, data []byte) []byte { return data }))
@@ -41,7 +38,7 @@ func SmallerBuffers(t *testing.T, writer OpenFunc, readers map[string]OpenFunc) 
 				t.Fatal(err)
 			}
 			defer mustClose(t, e)
-			it := e.Iterate(engine.IterOptions{At: e.Synced().Stamp})
+			it := engine.Iterate(e, engine.IterOptions{At: engine.Stamp(e.Synced())})
 			defer it.Close()
 			n := 0
 			for ; it.Next(); n++ {
