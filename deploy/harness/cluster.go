@@ -31,11 +31,13 @@ type Options struct {
 
 	Kind     Kind
 	Binaries *Binaries
-	Members  int      // 3
-	Gateways int      // up and split: as many as members
-	Engine   string   // Quartet: badger
-	Dir      string   // data and logs, kept; default a temporary one, removed by Close
-	Args     []string // appended to the command line of every main process
+	Members  int // 3
+	Gateways int // up and split: as many as members
+	// Engine is Quartet's storage engine; the default is badger. The members take turns through a comma-separated
+	// list, except under `quartet up`, where all use the first. Binaries must have a program with these engines.
+	Engine string
+	Dir    string   // data and logs, kept; default a temporary one, removed by Close
+	Args   []string // appended to the command line of every main process
 	// Endpoints (host:port) are where a Running cluster serves.
 	Endpoints []string
 	// DescriptorLimit is the limit of open file descriptors of every process. 0 keeps the caller's limit.
@@ -67,6 +69,13 @@ func (o *Options) setDefaults() {
 	if o.Engine == "" {
 		o.Engine = "badger"
 	}
+}
+
+// EngineOf returns the engine of the member with an index from 0.
+func (o Options) EngineOf(member int) string {
+	o.setDefaults()
+	engines := strings.Split(o.Engine, ",")
+	return engines[member%len(engines)]
 }
 
 // environment returns the variables that configure the processes. Variables reach the daemons of a

@@ -43,7 +43,7 @@ func (c *Cluster) planDaemons() error {
 		return err
 	}
 	config := split.Config{
-		Members: c.opts.Members, DataDir: c.dataDir(supervisor), Engine: c.opts.Engine, LogLevel: "info",
+		Members: c.opts.Members, DataDir: c.dataDir(supervisor), Engine: c.opts.EngineOf(0), LogLevel: "info",
 		Host: func(process string) string { return c.opts.Place(process).Host },
 	}
 	for i := range c.opts.Gateways {
@@ -55,7 +55,12 @@ func (c *Cluster) planDaemons() error {
 	if err != nil {
 		return err
 	}
+	stores := 0
 	for _, r := range rows {
+		if i := slices.Index(r.Command, "--engine="+config.Engine); i >= 0 {
+			r.Command[i] = "--engine=" + c.opts.EngineOf(stores)
+			stores++
+		}
 		c.add(r.Name, append(c.opts.daemonCommand(r.Command), c.opts.Args...))
 		c.process(r.Name).Address = r.Address
 	}
@@ -89,7 +94,7 @@ func (c *Cluster) planUp() error {
 		"--gateways", fmt.Sprint(c.opts.Gateways),
 		"--client-addr", ports.Loopback(first),
 		"--data-dir", c.dataDir("quartet"),
-		"--engine", c.opts.Engine,
+		"--engine", c.opts.EngineOf(0),
 	}
 	if c.opts.Kind == Split {
 		argv = append(argv, "--split")
@@ -138,7 +143,7 @@ func (c *Cluster) addMember(name string, port int, initial, state string) {
 	}
 	switch c.opts.Kind {
 	case Compact:
-		argv = append([]string{argv[0], "member", "--engine", c.opts.Engine}, argv[1:]...)
+		argv = append([]string{argv[0], "member", "--engine", c.opts.EngineOf(len(c.members))}, argv[1:]...)
 		if c.opts.SelfHeal {
 			argv = append(argv, selfHealFlag)
 		}

@@ -30,10 +30,12 @@ type DiskFault struct {
 
 // Disk is a file system of its own at a directory.
 type Disk struct {
-	server  *fuse.Server
-	fault   atomic.Pointer[DiskFault]
-	backing string
-	bad     atomic.Pointer[badSector]
+	server   *fuse.Server
+	fault    atomic.Pointer[DiskFault]
+	dir      string
+	backing  string
+	unsynced unsynced
+	bad      atomic.Pointer[badSector]
 }
 
 // Mount puts a disk at dir; what is written to it is kept in the directory backing.
@@ -48,7 +50,7 @@ func Mount(dir, backing string) (*Disk, error) {
 	if err != nil {
 		return nil, err
 	}
-	d := &Disk{backing: backing}
+	d := &Disk{dir: dir, backing: backing}
 	d.fault.Store(&DiskFault{})
 	second := time.Second // nobody else changes it
 	d.server, err = fs.Mount(dir, d.wrap(root), &fs.Options{
@@ -113,6 +115,9 @@ func (n *node) Create(ctx context.Context, name string, flags, mode uint32, out 
 	if bad := n.disk.bad.Load(); errno == fs.OK && bad != nil && bad.inode == out.Ino {
 		n.disk.bad.Store(nil) // the new file reuses the inode of the removed one
 	}
+	if errno == fs.OK {
+		n.disk.unsynced.forget(out.Ino)
+	}
 	return inode, n.disk.open(f, filepath.Join(n.Path(nil), name)), fuseFlags, errno
 }
 
@@ -138,6 +143,9 @@ func (f *file) Write(ctx context.Context, data []byte, off int64) (uint32, sysca
 		return 0, errno
 	}
 	f.overwrite(ctx, off, int64(len(data)))
+	if err := f.rememberSynced(off, int64(len(data))); err != nil {
+		return 0, fs.ToErrno(err)
+	}
 	return f.LoopbackFile.Write(ctx, data, off)
 }
 
@@ -156,6 +164,9 @@ func (f *file) Fsync(ctx context.Context, flags uint32) syscall.Errno {
 			fault.OnFailedSync(f.path)
 		}
 		return syscall.EIO
+	}
+	if err := f.markSynced(); err != nil {
+		return fs.ToErrno(err)
 	}
 	return f.LoopbackFile.Fsync(ctx, flags)
 }

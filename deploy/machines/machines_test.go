@@ -2,6 +2,7 @@ package machines
 
 import (
 	"errors"
+	"math/rand/v2"
 	"net"
 	"net/netip"
 	"os"
@@ -115,5 +116,34 @@ func TestDiskDoesWrongWhenTold(t *testing.T) {
 	var s syscall.Statfs_t
 	if err := syscall.Statfs(at, &s); err != nil || s.Bavail*uint64(s.Bsize) != 1<<20 {
 		t.Errorf("%d bytes left, %v", s.Bavail*uint64(s.Bsize), err)
+	}
+}
+
+func TestPowerCutKeepsOnlySyncedWrites(t *testing.T) {
+	tier.Slow.Require(t)
+	if !own(t) {
+		return
+	}
+	must := func(errs ...error) {
+		t.Helper()
+		if err := errors.Join(errs...); err != nil {
+			t.Fatal(err)
+		}
+	}
+	dir := t.TempDir()
+	path := filepath.Join(dir, "disk", "file")
+	d, err := Mount(filepath.Dir(path), filepath.Join(dir, "backing"))
+	must(err)
+	defer func() { must(d.Unmount()) }()
+	f, err := os.OpenFile(path, os.O_CREATE|os.O_WRONLY, 0o600)
+	must(err)
+	_, err = f.WriteString("synced")
+	must(err, f.Sync())
+	_, err = f.WriteAt([]byte("LOST"), 4)
+	must(err, f.Close())
+	_, err = d.PowerCut(100, rand.New(rand.NewPCG(1, 1)))
+	must(err)
+	if got, err := os.ReadFile(path); string(got) != "synced\x00\x00" {
+		t.Errorf("the file has %q after the power cut: %v", got, err)
 	}
 }

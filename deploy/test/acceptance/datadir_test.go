@@ -1,7 +1,6 @@
 package acceptance
 
 import (
-	"cmp"
 	"encoding/binary"
 	"errors"
 	"io/fs"
@@ -87,7 +86,7 @@ func TestEtcdDataDirectoryIsRefusedWithACommandThatMovesIt(t *testing.T) {
 				etcdRecord{"authUsers", []byte("root"), marshalRecord(&authpb.User{Name: []byte("root"), Roles: []string{"root"}})})
 			args := serverCommands(t)[name]
 			if name != "consensusd" {
-				args = append(args, "--engine="+cmp.Or(*engineFlag, "badger"))
+				args = append(args, "--engine="+firstEngine())
 			}
 			out := refusedUnchanged(t, dir, args)
 			command := regexp.MustCompile(`(?m)^\s*quartet (snapshot restore .*)$`).FindStringSubmatch(out)

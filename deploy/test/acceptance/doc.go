@@ -10,7 +10,7 @@
 // Package tier lists the groups of tests that are skipped by default. The flags are:
 //
 //	-targets    the kinds of cluster to test (or ACCEPTANCE_TARGETS)
-//	-engine     the storage engine of Quartet's stores (or ACCEPTANCE_ENGINE)
+//	-engine     the storage engines of Quartet's members, separated by commas (or ACCEPTANCE_ENGINE)
 //	-endpoints  a running cluster, such as that of docker-compose.yml; only harmless tests run on it
 //	-full       use the full data sizes (or ACCEPTANCE_FULL)
 //

@@ -1,7 +1,6 @@
 package acceptance
 
 import (
-	"cmp"
 	"context"
 	"crypto/rand"
 	"errors"
@@ -167,14 +166,18 @@ func TestCorruptIndexHeals(t *testing.T) {
 		s.ctx = patientContext(t)
 		s.fillKeys(keys, 8, 16)
 		store := filepath.Join(tg.DataDir("m1"), "store")
-		engine := cmp.Or(*engineFlag, "badger")
+		engine := firstEngine()
 		index := filepath.Join(store, engine, "index")
 		for name, corrupt := range map[string]func(){
 			"a corrupt table": func() {
 				// After another open no engine keeps the rows in its write-ahead log.
 				_, err := tg.Quartet(s.ctx, "store", "verify", "--data-dir", store, "--engine", engine)
 				noError(t, err)
-				overwritePage(t, index, ".sst")
+				if engine == "badger" || engine == "pebble" {
+					overwritePage(t, index, ".sst")
+				} else {
+					overwritePage(t, index, "")
+				}
 			},
 			"a removed index": func() { noError(t, os.RemoveAll(index)) },
 		} {

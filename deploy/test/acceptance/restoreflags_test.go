@@ -1,7 +1,6 @@
 package acceptance
 
 import (
-	"cmp"
 	"encoding/json"
 	"os"
 	"path/filepath"
@@ -35,7 +34,7 @@ func TestRestoredMembershipOverridesTheFlagsOfTheStart(t *testing.T) {
 		args := []string{"snapshot", "restore", file, "--data-dir", s.DataDir(m.Name), "--name", m.Name, "--initial-cluster", strings.Join(cluster, ","),
 			"--initial-cluster-token", "harness", "--initial-advertise-peer-urls", "http://" + m.Peer, "--bump-revision", "100", "--mark-compacted"}
 		if *engineFlag != "" {
-			args = append(args, "--engine", *engineFlag)
+			args = append(args, "--engine", firstEngine())
 		}
 		run(t, quartet, args...)
 		s.must(s.RestartWith(m.Name, "--initial-cluster-state=existing", "--initial-cluster-token=other", "--initial-cluster="+cluster[0]))
@@ -93,7 +92,7 @@ func TestRestoredMemberStartsWithForceNewCluster(t *testing.T) {
 	file := writeEtcdDB(t, filepath.Join(t.TempDir(), "db"), etcdPut(2, "k", "saved"))
 	for _, flags := range [][]string{nil, {"--name=m1"}} {
 		dir := t.TempDir()
-		args := []string{"snapshot", "restore", file, "--skip-hash-check", "--data-dir", filepath.Join(dir, "data", "m1"), "--engine", cmp.Or(*engineFlag, "badger")}
+		args := []string{"snapshot", "restore", file, "--skip-hash-check", "--data-dir", filepath.Join(dir, "data", "m1"), "--engine", firstEngine()}
 		run(t, quartetProgram(t), append(args, flags...)...)
 		s := &swap{t: t, target: startFresh(t, harness.Options{Kind: harness.Compact, Members: 1, Dir: dir, Args: []string{"--force-new-cluster"}})}
 		s.wantValue("k", "saved")
@@ -106,7 +105,7 @@ func TestEmptiedMemberOfARestoredClusterExits(t *testing.T) {
 	dir := t.TempDir()
 	file := writeEtcdDB(t, filepath.Join(t.TempDir(), "db"), etcdPut(2, "k", "saved"))
 	run(t, quartetProgram(t), "snapshot", "restore", file, "--skip-hash-check", "--data-dir", filepath.Join(dir, "data"), "--members=3",
-		"--engine", cmp.Or(*engineFlag, "badger"))
+		"--engine", firstEngine())
 	s := &swap{t: t, target: startFresh(t, harness.Options{Kind: harness.Compact, Dir: dir})}
 	s.waitAllStarted()
 	s.kill("m1")

@@ -1,7 +1,6 @@
 package acceptance
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"io/fs"
@@ -51,7 +50,7 @@ func TestMemberRestoredFromOtherDataIsRefused(t *testing.T) {
 	restore := func(member string, args ...string) {
 		noError(t, os.RemoveAll(tg.DataDir(member)))
 		mustQuartet(t, tg, append([]string{"snapshot", "restore", "--skip-hash-check", "--data-dir", tg.DataDir(member),
-			"--engine", cmp.Or(*engineFlag, "badger")}, args...)...)
+			"--engine", firstEngine()}, args...)...)
 		restartAll(t, tg, member)
 	}
 	restore("m1", wrong)

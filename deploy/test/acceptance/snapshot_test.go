@@ -1,7 +1,6 @@
 package acceptance
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -87,7 +86,7 @@ func TestSnapshotsMoveBetweenEtcdAndQuartet(t *testing.T) {
 					t.Fatal(err)
 				}
 				left := filepath.Join(t.TempDir(), "left.db")
-				run(t, quartet, "store", "snapshot", left, "--data-dir", filepath.Join(tg.DataDir("m1"), "store"), "--engine", cmp.Or(*engineFlag, "badger"))
+				run(t, quartet, "store", "snapshot", left, "--data-dir", filepath.Join(tg.DataDir("m1"), "store"), "--engine", firstEngine())
 				run(t, "etcdctl", "snapshot", "status", left)
 				want.toEtcd(t, from, left)
 			})

@@ -115,7 +115,7 @@ func startRestored(t *testing.T, file string, flags ...string) *target {
 	dir := t.TempDir()
 	args := []string{"snapshot", "restore", file, "--data-dir", filepath.Join(dir, "data", "m1")}
 	if *engineFlag != "" {
-		args = append(args, "--engine", *engineFlag)
+		args = append(args, "--engine", firstEngine())
 	}
 	run(t, quartetProgram(t), append(args, flags...)...)
 	return startFresh(t, harness.Options{Kind: harness.Compact, Members: 1, Dir: dir})

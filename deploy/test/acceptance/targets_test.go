@@ -24,7 +24,10 @@ import (
 var targetsFlag = flag.String("targets", os.Getenv("ACCEPTANCE_TARGETS"),
 	"comma-separated kinds of cluster to run on (up, compact, split, etcd37, etcd34); default: compact")
 
-var engineFlag = flag.String("engine", os.Getenv("ACCEPTANCE_ENGINE"), "storage engine of Quartet's stores; default: badger")
+var engineFlag = flag.String("engine", os.Getenv("ACCEPTANCE_ENGINE"), "comma-separated storage engines of Quartet's members; default: badger")
+
+// firstEngine returns the engine of the first member.
+func firstEngine() string { return harness.Options{Engine: *engineFlag}.EngineOf(0) }
 
 var endpointsFlag = flag.String("endpoints", "",
 	"comma-separated host:port of a running Quartet: only what harms no cluster runs, and on that one")

@@ -33,7 +33,7 @@ func (d damage) targets(engine string) []string {
 		store + "segments/*.seg", store + "segments/MANIFEST", store + "BLOCKS", store + "SYNCED", store + "index/MANIFEST*",
 	}
 	if d != rolledBack { // tables never change
-		files = append(files, store+"index/*.sst")
+		files = append(files, store+"index/*.sst", store+"index/*.db")
 	}
 	if d == deleted || d == rolledBack {
 		return append(files, store+"index", store+"segments", "store", "consensus", "*")

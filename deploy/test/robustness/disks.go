@@ -117,3 +117,44 @@ func (s *scene) waitFilled(ctx context.Context, member int) error {
 	}
 	return nil
 }
+
+// rebuildMessage is what a store logs when it finds its index corrupt.
+const rebuildMessage = "the index is corrupt; the store rebuilds"
+
+// powerCut kills a member, and takes back a random share of the writes that its disk has not synced.
+func powerCut(_ context.Context, s *scene, r *rand.Rand, say func(string, ...any)) error {
+	ctx, cancel := mending()
+	defer cancel()
+	n := r.IntN(members)
+	host := fmt.Sprintf("m%d", n+1)
+	names := s.keepers(host)
+	rebuilds := func() (count int) {
+		for _, name := range names {
+			count += strings.Count(s.Log(name), rebuildMessage)
+		}
+		return count
+	}
+	before := rebuilds()
+	for _, name := range names {
+		if err := s.Kill(ctx, name); err != nil {
+			return err
+		}
+	}
+	lost, err := s.disks[n].PowerCut(25*(1+r.IntN(4)), rand.New(rand.NewPCG(r.Uint64(), 0)))
+	if err != nil {
+		return err
+	}
+	say("of %s, which loses %d pages", host, lost)
+	for _, name := range names {
+		if err := s.Restart(name); err != nil {
+			return err
+		}
+	}
+	if err := s.healthy(names); err != nil {
+		return err
+	}
+	if !s.selfHeal && rebuilds() > before { // otherwise the store may have found earlier damage
+		return fmt.Errorf("the engine of %s has lost synced rows", host)
+	}
+	return nil
+}

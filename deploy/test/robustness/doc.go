@@ -4,7 +4,8 @@
 // Package workload has the clients and the checks. A seed determines the sequence of faults, which faults.go lists.
 //
 // Some faults have additional checks. A leader with a slow disk must lose its leadership. A process must
-// exit if its fsync fails. A full disk must cause writes to be rejected only while it is full.
+// exit if its fsync fails. A full disk must cause writes to be rejected only while it is full. A power cut
+// must not cost a store its index.
 //
 // The faults wipe and damage destroy files of one member, which must repair itself while the clients of the
 // other members get no error. They run with QUARTET_TESTS=long, or if -faults names them. healing_test.go has
@@ -20,6 +21,7 @@
 //	go test ./deploy/test/robustness -duration 45s                      a short run on a split cluster
 //	go test ./deploy/test/robustness -v -timeout 0 -duration 1h -targets compact -seed 7
 //	go test ./deploy/test/robustness -v -faults partition,leader        only these faults
+//	go test ./deploy/test/robustness -v -engine badger,pebble           the members take turns through these engines
 //	go test ./deploy/test/robustness -v -clocks                         also make the wall clocks jump
 //	go test ./deploy/test/robustness -v -endpoints host:port,host:port  inject faults manually, until Ctrl-C
 package robustness

@@ -34,7 +34,7 @@ type fault func(ctx context.Context, s *scene, r *rand.Rand, say func(string, ..
 var faults = map[string]fault{
 	"process": disturbed(anybody), "leader": disturbed(leader), "leader-loop": killLeaders, "all-stores": pauseStores, "scaling": scaleGateways,
 	"partition": partition, "poor-network": poorNetwork,
-	"slow-disk": slowDisk, "failing-sync": failingSync, "full-disk": fullDisk,
+	"slow-disk": slowDisk, "failing-sync": failingSync, "full-disk": fullDisk, "power-cut": powerCut,
 	"compaction": compact, "defragmentation": defragment, "snapshot": snapshot,
 	"new-member": replaceMember, "engine-swap": swapEngine, "repeating-bus": repeatingBus,
 	"wipe": wipeAny, "damage": damageAny,
@@ -44,7 +44,7 @@ var faults = map[string]fault{
 func (s *scene) possible(names []string) []string {
 	return slices.DeleteFunc(slices.Clone(names), func(name string) bool {
 		switch name {
-		case "partition", "poor-network", "slow-disk", "failing-sync", "full-disk":
+		case "partition", "poor-network", "slow-disk", "failing-sync", "full-disk", "power-cut":
 			return s.network == nil
 		case "all-stores", "scaling", "engine-swap", "repeating-bus":
 			return s.Kind() != harness.Split

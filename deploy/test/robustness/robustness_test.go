@@ -23,6 +23,7 @@ var (
 	targets  = flag.String("targets", "split", "comma-separated kinds of cluster")
 	duration = flag.Duration("duration", 45*time.Second, "how long to disturb each cluster")
 	chosen   = flag.String("faults", strings.Join(defaultFaults(), ","), "what is to happen")
+	engines  = flag.String("engine", "", "comma-separated storage engines of the members; default: badger")
 	running  = flag.String("endpoints", "", "comma-separated host:port of a Quartet that runs already, and that somebody else disturbs until this is interrupted")
 	clocks   = flag.Bool("clocks", false, "let the wall clocks of all processes jump; Go's library is compiled for it")
 	seed     = flag.Uint64("seed", 0, "of faults and calls; 0 takes a new one")
@@ -103,7 +104,7 @@ type trial struct {
 
 // options describes the cluster of the trial. go test -artifacts keeps the data and logs of a script.
 func (tr trial) options(t *testing.T) harness.Options {
-	o := harness.Options{Kind: tr.kind, Endpoints: tr.endpoints, Binaries: tr.bins, Members: tr.members, Dir: t.TempDir()}
+	o := harness.Options{Kind: tr.kind, Endpoints: tr.endpoints, Binaries: tr.bins, Members: tr.members, Engine: *engines, Dir: t.TempDir()}
 	o.SelfHeal = tr.script != nil || slices.ContainsFunc(tr.faults, needsSelfHeal)
 	for _, command := range []string{"MEMBER", "CONSENSUSD", "STORED"} {
 		o.Env = append(o.Env, "QUARTET_"+command+"_REPAIRS_PER_DAY=10000")

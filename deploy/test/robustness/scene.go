@@ -24,13 +24,18 @@ type scene struct {
 	network *machines.Network
 	hosts   map[string]*machines.Host // m1 m2 m3, and in split g1 g2 g3 nats
 	disks   []*machines.Disk          // of m1 m2 m3
-	engines map[string]string         // of stores that have another than the first
-	load    *workload.Workload
+	engines map[string]string         // by the name of the store's daemon in a split cluster
+	// selfHeal is true if faults may damage files.
+	selfHeal bool
+	load     *workload.Workload
 }
 
 // start starts a cluster in dir, on machines of its own if asked for.
 func start(ctx context.Context, o harness.Options, own bool) (*scene, error) {
-	s := &scene{engines: make(map[string]string)}
+	s := &scene{engines: make(map[string]string), selfHeal: o.SelfHeal}
+	for n := range members {
+		s.engines[fmt.Sprint("stored-", n+1)] = o.EngineOf(n)
+	}
 	if own {
 		if err := s.makeMachines(o); err != nil {
 			return nil, errors.Join(err, s.close())
