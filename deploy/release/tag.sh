@@ -20,7 +20,8 @@ newest=$(awk '/^## / { sub(/,$/, "", $2); print $2; exit }' CHANGELOG.md)
   fail "CHANGELOG.md begins with \"$newest\", but services/version has $release; set both to the new version"
 existing=$(git tag --list "$version" "${module_tags[@]}")
 [ -z "$existing" ] || fail "these tags exist already; choose a new version:" $existing
-[ "$(go list -m | sort)" = "$(printf "$prefix/%s\n" "${modules[@]}" | sort)" ] ||
+# The example has another module path, and is not released.
+[ "$(go list -m | grep "^$prefix/" | sort)" = "$(printf "$prefix/%s\n" "${modules[@]}" | sort)" ] ||
   fail "the modules in go.work differ from the list in $0; update the list"
 author=$(git var GIT_AUTHOR_IDENT)
 
