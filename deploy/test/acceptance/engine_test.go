@@ -4,7 +4,6 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
-	"strings"
 	"testing"
 
 	"github.com/quartet-kv/quartet/deploy/harness"
@@ -65,7 +64,11 @@ func TestRollingEngineSwap(t *testing.T) {
 			noError(t, tg.Terminate(ctx, name))
 			noError(t, tg.RestartWith(name, "--engine=pebble"))
 			noError(t, tg.WaitHealthy(ctx, name))
-			eventually(ctx, t, "the end of the swap", func() bool { return strings.Contains(tg.Log(name), "engine swap finished") })
+			eventually(ctx, t, "the end of the swap", func() bool {
+				status, err := tg.client.Status(ctx, tg.Endpoints()[i])
+				_, old := os.Stat(filepath.Join(tg.MemberDir(fmt.Sprintf("m%d", i+1)), "store", "badger"))
+				return err == nil && status.DbSize > 0 && os.IsNotExist(old)
+			})
 			l.waitWrites(t)
 			l.waitWatchers(t)
 		}
