@@ -20,11 +20,16 @@ x-health: &health
   timeout: 5s
   retries: 30
 
+# A store that swaps its engine is not healthy yet. The first successful check ends the start period.
+x-store-health: &store-health
+  <<: *health
+  start_period: 1h
+
 x-member: &member
   <<: *daemon
   profiles: [compact]
   networks: [members]
-  healthcheck: {<<: *health, test: [CMD, /quartet, health, "127.0.0.1:2379"]}
+  healthcheck: {<<: *store-health, test: [CMD, /quartet, health, "http://127.0.0.1:2379/readyz"]}
 
 x-initial-cluster: &initial-cluster --initial-cluster=m1=http://member-1:2380,m2=http://member-2:2380,m3=http://member-3:2380
 
@@ -64,7 +69,7 @@ services:
     volumes: ["store-1:/data", "certs:/certs:ro"]
     networks: [daemons, bus]
     depends_on: {certs: {condition: service_completed_successfully}, nats: {condition: service_healthy}}
-    healthcheck: {<<: *health, test: [CMD, /quartet, health, "127.0.0.1:2481", --tls-cert=/certs/stored.crt, --tls-key=/certs/stored.key, --tls-ca=/certs/ca.crt]}
+    healthcheck: {<<: *store-health, test: [CMD, /quartet, health, "127.0.0.1:2481", --tls-cert=/certs/stored.crt, --tls-key=/certs/stored.key, --tls-ca=/certs/ca.crt]}
 
   leased-1:
     <<: *daemon
@@ -94,7 +99,7 @@ services:
     volumes: ["store-2:/data", "certs:/certs:ro"]
     networks: [daemons, bus]
     depends_on: {certs: {condition: service_completed_successfully}, nats: {condition: service_healthy}}
-    healthcheck: {<<: *health, test: [CMD, /quartet, health, "127.0.0.1:2481", --tls-cert=/certs/stored.crt, --tls-key=/certs/stored.key, --tls-ca=/certs/ca.crt]}
+    healthcheck: {<<: *store-health, test: [CMD, /quartet, health, "127.0.0.1:2481", --tls-cert=/certs/stored.crt, --tls-key=/certs/stored.key, --tls-ca=/certs/ca.crt]}
 
   leased-2:
     <<: *daemon
@@ -124,7 +129,7 @@ services:
     volumes: ["store-3:/data", "certs:/certs:ro"]
     networks: [daemons, bus]
     depends_on: {certs: {condition: service_completed_successfully}, nats: {condition: service_healthy}}
-    healthcheck: {<<: *health, test: [CMD, /quartet, health, "127.0.0.1:2481", --tls-cert=/certs/stored.crt, --tls-key=/certs/stored.key, --tls-ca=/certs/ca.crt]}
+    healthcheck: {<<: *store-health, test: [CMD, /quartet, health, "127.0.0.1:2481", --tls-cert=/certs/stored.crt, --tls-key=/certs/stored.key, --tls-ca=/certs/ca.crt]}
 
   leased-3:
     <<: *daemon

@@ -56,6 +56,7 @@ func reasonOf(err error) string {
 func (r *repair) fence() {
 	r.saveNote()
 	r.fenced.Store(&fence{reason: r.note.Reason})
+	r.setHealth(true) // the repair may need a gateway, whose start may wait for this store
 	r.log.Error("the store is fenced and serves no requests until it is repaired", "cause", r.note.Reason)
 }
 

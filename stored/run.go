@@ -68,6 +68,7 @@ func New(cfg Config, deps Deps) (*Stored, error) {
 	}
 	cfg.Engine = chosen
 	s := &Stored{config: cfg, log: deps.Log, dir: cfg.dir(deps.Log), snapshotTurns: make(chan struct{}, snapshotsRunningMax)}
+	s.setHealth = func(bool) {}
 	s.dir.Memory, s.dir.WrapIndex, s.dir.FreeSpace = deps.memory, deps.wrapIndex, deps.freeSpace
 	s.dir.FS, s.dir.Guard = deps.FS, s.checkDirectory
 	if present != "" && present != chosen {
@@ -121,6 +122,7 @@ func (s *Stored) beginWith(rows *rowstore.Store, err error) error {
 		var in *instance
 		if in, err = s.newInstance(rows); err == nil {
 			s.current.Store(in)
+			s.setHealth(true)
 			return nil
 		}
 		err = errors.Join(err, rows.Close())

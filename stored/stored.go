@@ -101,6 +101,8 @@ type Stored struct {
 	locked   os.FileInfo // the directory that release unlocks
 	removed  bool        // files were removed, and no repair has been recorded since
 
+	setHealth func(serving bool) // see ReportHealth
+
 	snapshotCalls atomic.Int64
 	snapshotTurns chan struct{} // holds a token for each running snapshot
 

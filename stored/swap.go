@@ -60,10 +60,18 @@ func (s *Stored) planSwap(present string) {
 	s.dir, s.swapTo = &old, s.dir
 }
 
+// ReportHealth makes the store call set with false while it swaps its engine, and with true afterwards. It must be
+// called before Run.
+func (s *Stored) ReportHealth(set func(serving bool)) {
+	s.setHealth = set
+	set(s.swapTo == nil)
+}
+
 // swap replaces the index with one of the configured engine, and opens the store.
 func (s *Stored) swap(proceed datadir.ProceedFunc) (*rowstore.Store, error) {
 	old, start := s.dir, time.Now()
-	s.log.Info("engine swap started; the store serves no requests until it is done", "from", old.Engine, "to", s.swapTo.Engine)
+	s.setHealth(false)
+	s.log.Warn("engine swap started; the store serves no requests until it is done", "from", old.Engine, "to", s.swapTo.Engine)
 	if err := old.Swap(s.swapTo, proceed); err != nil {
 		return nil, err
 	}

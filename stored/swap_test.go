@@ -11,9 +11,13 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"testing"
 
+	"google.golang.org/grpc"
+
 	"github.com/quartet-kv/quartet/proto/consensuspb"
+	"github.com/quartet-kv/quartet/proto/storepb"
 	"github.com/quartet-kv/quartet/services/store/storetest"
 	"github.com/quartet-kv/quartet/stored"
 	"github.com/quartet-kv/quartet/stored/internal/datadir"
@@ -99,6 +103,24 @@ func TestSwapAtStart(t *testing.T) {
 	}
 	if _, err := stored.Verify(f.dir, stored.EngineBadger, log, nil); err == nil || !strings.Contains(err.Error(), "engine pebble") {
 		t.Errorf("Verify with the wrong engine returned %v", err)
+	}
+}
+
+func TestHealthWaitsForTheSwap(t *testing.T) {
+	f := newSwapFixture(t)
+	var servingSince atomic.Pointer[storepb.Status]
+	r := startWith(t, f.log, config(stored.EngineBadger, f.dir), stored.Deps{}, func(t testing.TB, s *stored.Stored) (grpc.ClientConnInterface, func()) {
+		s.ReportHealth(func(serving bool) {
+			if status, _ := s.GetStatus(f.ctx, nil); serving {
+				servingSince.CompareAndSwap(nil, status)
+			}
+		})
+		return inprocServer(t, s)
+	})
+	defer r.stop()
+	f.waitUntil("the store is healthy", func() bool { return servingSince.Load() != nil })
+	if s := servingSince.Load(); s.Filling || s.Keys == 0 {
+		t.Errorf("the store was healthy with the status %v", s)
 	}
 }
 

@@ -5,6 +5,7 @@ import (
 	"crypto/tls"
 	"errors"
 	"fmt"
+	"net/http"
 	"strings"
 	"time"
 
@@ -28,6 +29,7 @@ func healthCommand() *cobra.Command {
 		Short: "Check whether a daemon is serving",
 		Long: `Calls the gRPC health service (grpc.health.v1) of the daemon at ADDRESS, which has the form host:port.
 For an address of the form nats://host:port, it connects to that NATS server instead.
+For an http:// URL, such as that of /readyz, it expects the status 200.
 The exit status is 0 if the server is serving, and 1 otherwise.`,
 		Args:          cobra.ExactArgs(1),
 		SilenceUsage:  true,
@@ -45,6 +47,9 @@ The exit status is 0 if the server is serving, and 1 otherwise.`,
 			if strings.HasPrefix(args[0], "nats://") {
 				return checkNATS(args[0], secure, timeout)
 			}
+			if strings.HasPrefix(args[0], "http://") {
+				return checkHTTP(ctx, args[0])
+			}
 			return checkHealth(ctx, args[0], secure)
 		},
 	}
@@ -61,6 +66,22 @@ func checkNATS(url string, secure *tls.Config, timeout time.Duration) error {
 		conn.Close()
 	}
 	return err
+}
+
+func checkHTTP(ctx context.Context, url string) error {
+	req, err := http.NewRequestWithContext(ctx, http.MethodGet, url, nil)
+	if err != nil {
+		return err
+	}
+	resp, err := new(http.Transport).RoundTrip(req) // without a proxy
+	if err != nil {
+		return err
+	}
+	defer resp.Body.Close()
+	if resp.StatusCode != http.StatusOK {
+		return errors.New("the server responds with the status " + resp.Status)
+	}
+	return nil
 }
 
 func checkHealth(ctx context.Context, addr string, secure *tls.Config) error {

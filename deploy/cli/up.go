@@ -50,6 +50,8 @@ type upConfig struct {
 	log        daemon.LogFlags
 	memory     allinone.Memory
 	exportRate int64
+	// swaps is true if a store will swap its engine, which takes a time that grows with its data.
+	swaps bool
 }
 
 func upCommand() *cobra.Command {
@@ -169,6 +171,9 @@ func (c *upConfig) run(ctx context.Context, log *slog.Logger, out io.Writer) err
 	g.Go(func() error {
 		readyCtx, cancel := context.WithTimeout(ctx, readyMax)
 		defer cancel()
+		if c.swaps {
+			readyCtx = ctx
+		}
 		hosts := clientHosts(addrs)
 		if err := allinone.WaitReady(readyCtx, hosts); err != nil {
 			return unlessStopped(ctx, err)
@@ -270,9 +275,11 @@ func (c *upConfig) remember(dir string) error {
 	}
 	for i := c.members; i >= 1; i-- { // the marker names the engine of the first member
 		store := stored.Config{DataDir: filepath.Join(dir, fmt.Sprintf("m%d", i), "store"), Engine: c.engine, EngineOptions: c.options}
-		if engine, _, err = store.ChooseEngine(); err != nil {
+		var present string
+		if engine, present, err = store.ChooseEngine(); err != nil {
 			return err
 		}
+		c.swaps = c.swaps || present != "" && present != engine
 	}
 	if want := fmt.Sprintf(markerFormat, c.members, engine, c.split); want != string(got) {
 		return durable.WriteFile(path, []byte(want), 0o600)

@@ -43,6 +43,12 @@ type Service interface {
 	Run(ctx context.Context) error
 }
 
+// healthReporter is a Service whose gRPC health can be NOT_SERVING while it runs.
+type healthReporter interface {
+	// ReportHealth is called once, before Run. The status is SERVING until the service calls set.
+	ReportHealth(set func(serving bool))
+}
+
 // Env is what a process gives to its Service.
 type Env struct {
 	Log     *slog.Logger
@@ -249,6 +255,15 @@ func serve(ctx context.Context, lis net.Listener, front Front, log *slog.Logger,
 	healthpb.RegisterHealthServer(server, state)
 	for _, s := range services {
 		s.Register(server)
+		if r, ok := s.(healthReporter); ok {
+			r.ReportHealth(func(serving bool) {
+				status := healthpb.HealthCheckResponse_NOT_SERVING
+				if serving {
+					status = healthpb.HealthCheckResponse_SERVING
+				}
+				state.SetServingStatus("", status)
+			})
+		}
 	}
 	g, runCtx := errgroup.WithContext(ctx)
 	for _, s := range services {

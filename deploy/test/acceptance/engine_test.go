@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"strings"
 	"testing"
 
 	"github.com/quartet-kv/quartet/deploy/harness"
@@ -64,11 +65,15 @@ func TestRollingEngineSwap(t *testing.T) {
 			noError(t, tg.Terminate(ctx, name))
 			noError(t, tg.RestartWith(name, "--engine=pebble"))
 			noError(t, tg.WaitHealthy(ctx, name))
-			eventually(ctx, t, "the end of the swap", func() bool {
-				status, err := tg.client.Status(ctx, tg.Endpoints()[i])
-				_, old := os.Stat(filepath.Join(tg.MemberDir(fmt.Sprintf("m%d", i+1)), "store", "badger"))
-				return err == nil && status.DbSize > 0 && os.IsNotExist(old)
-			})
+			if tg.Kind() == harness.Compact {
+				eventually(ctx, t, "the readiness of "+name, func() bool {
+					_, err := tg.Quartet(ctx, "health", "http://"+strings.TrimPrefix(tg.Endpoints()[i], "http://")+"/readyz")
+					return err == nil
+				})
+			}
+			if _, err := os.Stat(filepath.Join(tg.MemberDir(fmt.Sprintf("m%d", i+1)), "store", "pebble", "BLOCKS")); err != nil {
+				t.Errorf("%s is ready before the end of its swap: %v", name, err)
+			}
 			l.waitWrites(t)
 			l.waitWatchers(t)
 		}

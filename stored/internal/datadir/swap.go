@@ -14,7 +14,7 @@ import (
 // A swap gives a store the index of another engine. It has these steps, and can be killed at any of them:
 //
 //  1. Build the new index from the segments, in <old>/to-<new>. The old engine is not opened.
-//  2. Open the new index again, and read all rows through it.
+//  2. Open the new index again, read all its blocks, and compare its keys with the number that the store has recorded.
 //  3. Rename <old> to <new>. This commits the swap.
 //  4. Replace the old index with the one in <new>/to-<new>.
 //
@@ -84,7 +84,7 @@ func (d *Dir) buildIndex(target *Dir, dir string, proceed ProceedFunc) error {
 		return err
 	}
 	if err = rows.Replay(grow); err == nil {
-		_, err = Inspect(rows, "verifying the index of "+target.Engine, proceed)
+		err = verifyIndex(rows, func(done, total int64) error { return proceed("verifying the index of "+target.Engine, done, total) })
 	}
 	if err == nil && rows.Synced() != (engine.Position{}) { // as in RemoveAside
 		err = d.disk().RemoveAll(d.path(format1Suffix))
@@ -93,6 +93,19 @@ func (d *Dir) buildIndex(target *Dir, dir string, proceed ProceedFunc) error {
 		return err
 	}
 	return errors.Join(durable.SyncDirIn(d.disk(), dir), durable.SyncDirIn(d.disk(), d.path("")))
+}
+
+// verifyIndex checks an index that was just built. The build has read every record, so the values need no second check.
+func verifyIndex(rows *rowstore.Store, proceed func(done, total int64) error) error {
+	view, _, err := LoadView(rows)
+	if err != nil {
+		return err
+	}
+	var found Info
+	if found.Keys, found.LiveBytes, err = rows.VerifyIndex(view.Stamp, proceed); err != nil {
+		return err
+	}
+	return found.matches(new(InfoOf(&view)))
 }
 
 // finishSwap completes a swap that was committed, and removes the files of any other.
