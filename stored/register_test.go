@@ -9,7 +9,7 @@ import (
 	"github.com/quartet-kv/quartet/stored/internal/engine/pebble"
 )
 
-// The test of the example in deploy/examples/bbolt runs a registered engine.
+// A registration lasts as long as the process, so the example in deploy/examples/bbolt tests the successful ones.
 func TestRegisterEngineRefusesWrongNames(t *testing.T) {
 	for _, name := range []string{"", "badger", "pebble", "memory", "store", "Bolt", "../x", "x.filling", "temporary-1", "1x", "x\n", strings.Repeat("x", 33)} {
 		if stored.RegisterEngine(name, pebble.Driver(nil)) == nil {

@@ -72,7 +72,7 @@ The command fails if writes stop for more than 5 s, an acknowledged write is los
 	}
 	c.addFlags(cmd.Flags())
 	cmd.Flags().Lookup("targets").Usage = "comma-separated clusters to start and migrate from: etcd34, etcd37, compact"
-	cmd.Flags().Lookup("engine").Usage = "storage engine of Quartet's stores: badger or pebble"
+	cmd.Flags().Lookup("engine").Usage = "storage engine of Quartet's stores: badger, pebble, or one that the started program has registered"
 	cmd.Flags().IntVar(&c.keys, "keys", 1_000_000, "number of keys to preload, with values of 256 bytes")
 	cmd.Flags().IntVar(&c.rate, "rate", 200, "puts per second during the migration")
 	return cmd

@@ -2,15 +2,28 @@ package bbolt
 
 import (
 	"errors"
+	"fmt"
+	"math/rand/v2"
 	"os"
 	"path/filepath"
 	"testing"
 
+	"github.com/quartet-kv/quartet/stored"
 	"github.com/quartet-kv/quartet/stored/engine"
 	"github.com/quartet-kv/quartet/stored/engine/enginetest"
 )
 
 func TestConformance(t *testing.T) { enginetest.Run(t, Driver()) }
+
+func TestNameIsRegisteredOnce(t *testing.T) {
+	name := fmt.Sprint("bbolt", rand.Uint64()) // a registration outlasts the test
+	if err := errors.Join(stored.RegisterEngine(name, Driver()), stored.CheckDurableEngine(name)); err != nil {
+		t.Fatal(err)
+	}
+	if stored.RegisterEngine(name, Driver()) == nil {
+		t.Error("the name is accepted twice")
+	}
+}
 
 func TestCrashDuringOpenLeadsToARebuild(t *testing.T) {
 	dir := t.TempDir()

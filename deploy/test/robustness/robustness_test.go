@@ -124,7 +124,8 @@ func run(t *testing.T, trial trial) (findings []string) {
 		seed = uint64(time.Now().UnixNano())
 	}
 	if trial.script == nil {
-		t.Logf("again: go test ./deploy/test/robustness -targets %s -duration %v -seed %d -faults=%s", trial.kind, trial.lasts, seed, strings.Join(trial.faults, ","))
+		t.Logf("again: go test ./deploy/test/robustness -targets %s -duration %v -seed %d -faults=%s -engine=%s",
+			trial.kind, trial.lasts, seed, strings.Join(trial.faults, ","), *engines)
 	}
 	startCtx, cancel := context.WithTimeout(t.Context(), startWithin)
 	defer cancel()
