@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -221,7 +222,7 @@ func (c *upConfig) checkDir(dir string) error {
 	member := allinone.MemberDirLayout()
 	layout := datadir.Layout{State: []string{"cluster"}, Scratch: []string{"lock", "certs", "cluster" + durable.TempSuffix}, Subdirs: map[string]datadir.Layout{"m[1-9]": member}}
 	if err := layout.Check(dir); err != nil {
-		return datadir.AdviseRestore(err, "", "--members", strconv.Itoa(c.members))
+		return datadir.AdviseRestore(err, "", "--members", strconv.Itoa(c.members), "--engine", cmp.Or(c.engine, stored.EngineBadger))
 	}
 	for i := 1; i <= c.members; i++ {
 		if err := member.Check(filepath.Join(dir, fmt.Sprintf("m%d", i))); err != nil {
