@@ -78,6 +78,7 @@ var scenarios = []scenario{
 	{name: "kubernetes", mutualTLS: true, run: randomObjects.runKubernetes, figures: kubernetesFigures("random 8 KiB")},
 	{name: "pods", mutualTLS: true, run: generatedPods.runKubernetes, figures: kubernetesFigures("pods")},
 	{name: "size", large: true, run: runSizeScenario, figures: sizeFigures},
+	{name: "engine", large: true, run: runEngineScenario, figures: engineFigures},
 	{name: "put", split: true, run: runPutScenario, figures: []score{
 		{workload: putTitle, measure: "CPU, µs per put", betterEtcd: true},
 		{workload: putTitle, measure: "puts per second", betterEtcd: true, higherIsBetter: true},
@@ -161,15 +162,17 @@ func runGetScenario(ctx context.Context, t *trial) []float64 {
 }
 
 func runLightScenario(ctx context.Context, t *trial) []float64 {
+	idle := t.idleMillis(ctx)
+	loadPods(ctx, t, podKeys, podValueBytes)
+	return []float64{idle, t.singleClientP50(ctx, putAnyPod), t.singleClientP50(ctx, getAnyPod(podKeys))}
+}
+
+// idleMillis returns the CPU time, in ms per second, that the servers use without requests.
+func (t *trial) idleMillis(ctx context.Context) float64 {
 	idle := t.run(ctx, Config{Conns: 1, Clients: 1, Total: 1}, func(ctx context.Context, _ *load, _ int) error {
 		return clock.Sleep(ctx, t.card.duration)
 	})
-	loadPods(ctx, t, podKeys, podValueBytes)
-	return []float64{
-		micros(idle.serverCPU) / 1000 / idle.took.Seconds(),
-		t.singleClientP50(ctx, putAnyPod),
-		t.singleClientP50(ctx, getAnyPod(podKeys)),
-	}
+	return micros(idle.serverCPU) / 1000 / idle.took.Seconds()
 }
 
 func runModerateScenario(ctx context.Context, t *trial) (values []float64) {

@@ -53,6 +53,7 @@ and a compaction every 10 s. The pods scenario does the same with generated pods
 The size scenario runs only if --scenarios names it. It loads one member with --pod-bytes of pods and
 times a restart, a snapshot, a restore, a compaction and a new member's copy. Allow five times that
 size on disk. The copy lasts until the new member serves reads, which a retry in etcd can delay by 7 s.
+The engine scenario also runs only on request. It measures one member with --load-keys keys and --engine.
 
 The fanout, fleet, capacity and elasticity scenarios also run on etcd 3.7 with its gRPC proxy. In fanout,
 each connection has 5 watchers of one prefix. In fleet, there are 20 watchers for each connection, and a
@@ -81,7 +82,7 @@ the better of etcd 3.7 and 3.4. With the default flags the run takes about 80 mi
 	f.StringSliceVar(&c.scenarios, "scenarios", c.scenarios, "scenarios to run, in order")
 	f.IntVar(&c.rounds, "rounds", c.rounds, "number of rounds of each scenario")
 	f.DurationVar(&c.duration, "duration", c.duration, "duration of each measurement; below 15s it can miss flushes and merges")
-	f.IntVar(&c.loadKeys, "load-keys", c.loadKeys, "number of keys that the load scenario writes")
+	f.IntVar(&c.loadKeys, "load-keys", c.loadKeys, "number of keys that the load and engine scenarios write")
 	f.IntVar(&c.objects, "objects", c.objects, "number of keys in the kubernetes and pods scenarios")
 	f.StringVar(&c.podSize, "pod-bytes", c.podSize, "total size of the pods that the size scenario writes")
 	f.IntVar(&c.fleetWatchers, "fleet-watchers", c.fleetWatchers, "number of watchers in the fleet scenario; the fanout scenario has a tenth of them")

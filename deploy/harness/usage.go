@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"io/fs"
 	"path/filepath"
+	"strings"
 	"syscall"
 	"time"
 )
@@ -52,11 +53,17 @@ func (c *Cluster) Footprints() (map[string]Footprint, error) {
 }
 
 // DataBytes returns the disk space that is allocated to all data directories.
-func (c *Cluster) DataBytes() (total int64, err error) {
+func (c *Cluster) DataBytes() (total int64, err error) { return c.bytesOf("") }
+
+// IndexBytes returns the disk space of the engines' files. It is 0 for etcd.
+func (c *Cluster) IndexBytes() (total int64, err error) { return c.bytesOf("/index/") }
+
+// bytesOf returns the disk space of the files whose path within a data directory contains part.
+func (c *Cluster) bytesOf(part string) (total int64, err error) {
 	const blockBytes = 512
 	err = filepath.WalkDir(c.dataDir(""), func(path string, _ fs.DirEntry, err error) error {
 		var stat syscall.Stat_t
-		if err == nil {
+		if err == nil && strings.Contains(strings.TrimPrefix(path, c.dataDir("")), part) {
 			err = syscall.Lstat(path, &stat)
 		}
 		if errors.Is(err, fs.ErrNotExist) {
