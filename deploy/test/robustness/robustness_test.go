@@ -78,9 +78,12 @@ func TestPromisesUnderFaults(t *testing.T) {
 	}
 }
 
-// defaultFaults returns all faults in the Long tier, and otherwise those that do not need --self-heal.
+// defaultFaults returns all faults in the Long tier, and otherwise those that do not need --self-heal, except for
+// power-cut. A power cut soon after a kill or a failed fsync can cause a legitimate rebuild, which that fault reports.
 func defaultFaults() []string {
-	return slices.DeleteFunc(slices.Sorted(maps.Keys(faults)), func(name string) bool { return needsSelfHeal(name) && !tier.Long.Selected() })
+	return slices.DeleteFunc(slices.Sorted(maps.Keys(faults)), func(name string) bool {
+		return (needsSelfHeal(name) || name == "power-cut") && !tier.Long.Selected()
+	})
 }
 
 // chosenByFlag reports whether the command line has a flag of this package, which asks for a run.
