@@ -45,7 +45,7 @@
 //   - Open fails, unless the error wraps syscall.ENOSPC.
 //   - [Engine.Synced] is lower than the store expects.
 //   - A method returns an error that wraps [ErrCorrupt].
-//   - Open or a method panics, or faults on mapped memory, on the calling goroutine.
+//   - Open, or a method with an error result, panics or faults on mapped memory, on the calling goroutine.
 //   - The rows do not match their digest.
 //
 // Corrupt files must not make an engine block, or end the process in another way at every start. If
@@ -57,7 +57,8 @@
 //   - Keys have 1 to [KeyBytesMax] bytes, and values have 1 to [ValueBytesMax] bytes.
 //   - Calls of Write and Sync never overlap each other. All other calls can overlap these and each other.
 //   - The function that is passed to Scan neither calls the engine nor waits. Scan may hold a lock.
-//   - After an error of Write, Purge or Sync, or after [Config.Fail], the store starts no call except Close.
+//   - After an error of Write, Purge or Sync, or after [Config.Fail], the store stops using the engine and
+//     closes it. Concurrent calls can still arrive before that, and may return an error.
 //   - The store calls Close once, after all other calls have returned.
 //
 // The interface Engine will not gain methods. New abilities become optional interfaces like [Reclaimer],

@@ -71,7 +71,8 @@ type Engine interface {
 	Synced() uint64
 
 	// Size returns the bytes that the engine occupies on disk, and may leave out free space that it will reuse.
-	// The result counts against the space quota. The store calls Size about once a second.
+	// The result is part of the database size that the store reports, but not of the space quota. Every
+	// status request calls Size, so it must be fast.
 	Size() int64
 
 	// Close releases the files and stops all goroutines. It need not sync.
