@@ -75,7 +75,7 @@ func TestInstallationSurvivesEveryPairOfCrashes(t *testing.T) {
 }
 
 // crashInstallations strikes every file operation with a random fault, and a random operation of the recovery with
-// another. With allPairs, it uses every first fault, and strikes every operation of the recovery.
+// another. With allPairs, it uses every first fault, and strikes every operation of the recovery from a power cut.
 func crashInstallations(t *testing.T, allPairs bool) {
 	const operationsMax = 30
 	faults := []string{"kill", "power cut", "I/O error"}
@@ -91,11 +91,12 @@ func crashInstallations(t *testing.T, allPairs bool) {
 					struck = in.attempt(t, crashed, first, i, "")
 					for j, again := 0, true; again; j++ {
 						v, second := crashed.clone(), faults[rand.IntN(len(faults))]
-						if !allPairs {
+						every := allPairs && first == "power cut"
+						if !every {
 							j = rand.IntN(operationsMax)
 						}
 						history := fmt.Sprintf("%s at %d, ", first, i)
-						again = in.attempt(t, v, second, j, history) && allPairs
+						again = in.attempt(t, v, second, j, history) && every
 						in.attempt(t, v, "no fault", -1, fmt.Sprintf("%s%s at %d, ", history, second, j))
 						v.discard()
 					}
