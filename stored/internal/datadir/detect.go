@@ -20,7 +20,7 @@ func (d *Dir) enginesWith(suffixes ...string) (engines []string, err error) {
 	names, err := dirlayout.Entries(d.DataDir)
 	for _, name := range names {
 		engine, _, _ := strings.Cut(name, ".")
-		if !slices.Contains(suffixes, name[len(engine):]) || engine == "" || slices.Contains(engines, engine) {
+		if !slices.Contains(suffixes, name[len(engine):]) || !engineName.MatchString(engine) || slices.Contains(engines, engine) {
 			continue
 		}
 		if slices.Contains(DurableEngines(), engine) || rowstore.HasSegments(filesys.OrOS(d.FS), filepath.Join(d.DataDir, name)) {
