@@ -184,6 +184,19 @@ func TestSwapFromAnEngineThatTheProgramLacks(t *testing.T) {
 	f.requireServes(f.dir, stored.EngineBadger, stored.EngineBadger)
 }
 
+// The directory of a fenced store may have been renamed. A swap would remove the fence without a repair.
+func TestSwapKeepsTheFenceOfARenamedStore(t *testing.T) {
+	f := newSwapFixture(t)
+	must(t, (&datadir.Dir{DataDir: f.dir, Engine: stored.EnginePebble}).Fence(datadir.FenceNote{Reason: "diverged", Diverged: true}))
+	must(t, os.Rename(filepath.Join(f.dir, "pebble"), filepath.Join(f.dir, "old")))
+	for _, name := range []string{stored.EnginePebble, stored.EngineBadger} {
+		cfg := config(name, f.dir)
+		if _, _, err := cfg.ChooseEngine(); err == nil || !strings.Contains(err.Error(), "fenced") {
+			t.Errorf("--engine=%s accepts the fenced store: %v", name, err)
+		}
+	}
+}
+
 // Releases 0.2.0 and 0.3.0 removed the index before they renamed the store.
 func TestSwapAfterAnInterruptedConvert(t *testing.T) {
 	f := newSwapFixture(t)

@@ -47,11 +47,24 @@ func (d *Dir) Detect() (string, error) {
 	case err != nil || len(engines) == 0:
 		return "", err
 	case len(engines) == 1:
-		return engines[0], nil
+		return engines[0], d.checkNotRenamed(engines[0])
 	case slices.Contains(engines, preferred):
 		return preferred, nil
 	}
 	return "", d.SeveralStores(engines)
+}
+
+// checkNotRenamed returns an error if the store of an unknown engine may be a fenced store under a new name.
+func (d *Dir) checkNotRenamed(engine string) error {
+	if slices.Contains(DurableEngines(), engine) {
+		return nil
+	}
+	fenced, err := d.enginesWith(fencedSuffix)
+	if err != nil || len(fenced) == 0 {
+		return err
+	}
+	return fmt.Errorf("%s may be the fenced store of the engine %s under another name: move it out of %s, or rename it to %[2]s",
+		filepath.Join(d.DataDir, engine), fenced[0], d.DataDir)
 }
 
 // SeveralStores returns the error for a directory with the stores of several engines.
