@@ -127,6 +127,9 @@ func (im *importer) firstBallot() *importpb.Ballot {
 func (im *importer) finish(result *importpb.Result, elected bool) error {
 	self := proto.CloneOf(im.service.ballot.Load())
 	if elected {
+		if err := im.work.Require(install.StoreDir); err != nil {
+			return err
+		}
 		result.Seed = im.seed
 	}
 	seed := consensusd.Seed{Cluster: self.ClusterId, Member: self.MemberId, Epoch: epoch, ID: result.Seed, Term: result.Term}

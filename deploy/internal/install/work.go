@@ -122,9 +122,24 @@ func (w *Work) Clear() error {
 // Withdraw removes the directories that Stage has created, if they are empty.
 func (w *Work) Withdraw() { removeEmpty(w.fs, w.created...) }
 
-// Commit moves the staged store and log into the data directory, and removes the work directory. A second call
-// continues where a crash has stopped the first.
+// Require returns an error unless the work directory holds the entries. Another process may have removed them.
+func (w *Work) Require(entries ...string) error {
+	for _, entry := range entries {
+		if _, err := os.Lstat(w.Path(entry)); err != nil {
+			return fmt.Errorf("the prepared data is incomplete: %w", err)
+		}
+	}
+	return nil
+}
+
+// Commit moves the staged store and log into the data directory, and removes the work directory. A command must have
+// staged both. For a sealed restore, a second call continues where a crash has stopped the first.
 func (w *Work) Commit() error {
+	if w.kind.isCommand() {
+		if err := w.Require(installed...); err != nil {
+			return err
+		}
+	}
 	staged := present(w.Path(""), installed)
 	if _, err := w.moveAside(staged); err != nil {
 		return err
