@@ -13,6 +13,7 @@ import (
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
+	"github.com/quartet-kv/quartet/deploy/harness"
 	"github.com/quartet-kv/quartet/deploy/internal/undo"
 )
 
@@ -95,8 +96,12 @@ func TestUndoContinuesPastLeasesThatTheUserMayNotUse(t *testing.T) {
 		f.must(err)
 		defer u.Close()
 		f.ok(u.Plan(f.ctx, state, f.t.TempDir()))
-		if err := u.Apply(f.ctx, state); err == nil || strings.Count(out.String(), "permission denied") != 2 {
-			f.t.Errorf("got %v, want 2 denied keys:\n%s", err, &out)
+		denied, want := 2, "p0=old p3=old p4=old "
+		if f.source.Kind() == harness.Etcd34 { // etcd 3.4 does not check the other keys of a lease in a transaction
+			denied, want = 0, "p0=old p1=old p2=old p3=old p4=old "
+		}
+		if err := u.Apply(f.ctx, state); (err == nil) != (denied == 0) || strings.Count(out.String(), "permission denied") != denied {
+			f.t.Errorf("got %v, want %d denied keys:\n%s", err, denied, &out)
 		}
 		resp, err := client.Get(f.ctx, "p", clientv3.WithPrefix())
 		f.must(err)
@@ -104,7 +109,7 @@ func TestUndoContinuesPastLeasesThatTheUserMayNotUse(t *testing.T) {
 		for _, kv := range resp.Kvs {
 			got = fmt.Appendf(got, "%s=%s ", kv.Key, kv.Value)
 		}
-		if string(got) != "p0=old p3=old p4=old " {
+		if string(got) != want {
 			f.t.Errorf("the prefix holds %s", got)
 		}
 	})
