@@ -53,7 +53,7 @@ quartet backup restore --from /var/backups/quartet --to-revision 41200 --output 
 quartet backup restore --from /var/backups/quartet --to-revision 41200 --prefix /shop/ --into 127.0.0.1:2379 --dry-run
 quartet store verify --data-dir /var/lib/quartet/store
 quartet store rebuild --data-dir /var/lib/quartet/store
-quartet store convert --data-dir /var/lib/quartet/store --from badger --to pebble
+quartet store convert --data-dir /var/lib/quartet/store --to pebble
 quartet store snapshot backup.db --data-dir /var/lib/quartet/store
 quartet store salvage salvaged.db --data-dir /var/lib/quartet/store
 quartet log inspect --data-dir /var/lib/quartet

@@ -49,7 +49,7 @@ over
 {{troubleshooting: store rebuild}}
 {{troubleshooting: store snapshot}}
 {{troubleshooting: log repair}}
-{{storage: store convert}}
+{{engines: store convert}}
 start 2
 ready
 holds kept yes
