@@ -8,3 +8,4 @@ over
 ready
 holds kept yes
 test -d quartet-data/m3/store/pebble
+{{engines: bench scorecard}} --load-keys 100 --duration 200ms | grep "restart after a kill"
