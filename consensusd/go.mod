@@ -6,8 +6,8 @@ require (
 	github.com/cockroachdb/datadriven v1.0.3-0.20250407164829-2945557346d5
 	github.com/cockroachdb/pebble/v2 v2.1.7
 	github.com/prometheus/client_golang v1.25.0
-	github.com/quartet-kv/quartet/proto v0.0.0
-	github.com/quartet-kv/quartet/services v0.0.0
+	github.com/quartet-kv/quartet/proto v0.0.0-00010101000000-000000000000
+	github.com/quartet-kv/quartet/services v0.0.0-00010101000000-000000000000
 	github.com/spf13/cobra v1.10.2
 	github.com/spf13/pflag v1.1.0
 	go.etcd.io/etcd/api/v3 v3.7.4

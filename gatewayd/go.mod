@@ -7,8 +7,8 @@ require (
 	github.com/golang-jwt/jwt/v5 v5.3.1
 	github.com/gorilla/websocket v1.5.3
 	github.com/prometheus/client_golang v1.25.0
-	github.com/quartet-kv/quartet/proto v0.0.0
-	github.com/quartet-kv/quartet/services v0.0.0
+	github.com/quartet-kv/quartet/proto v0.0.0-00010101000000-000000000000
+	github.com/quartet-kv/quartet/services v0.0.0-00010101000000-000000000000
 	github.com/spf13/cobra v1.10.2
 	github.com/spf13/pflag v1.1.0
 	go.etcd.io/etcd/api/v3 v3.7.4

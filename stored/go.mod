@@ -9,8 +9,8 @@ require (
 	github.com/dgraph-io/badger/v4 v4.9.6
 	github.com/klauspost/compress v1.20.3
 	github.com/prometheus/client_golang v1.25.0
-	github.com/quartet-kv/quartet/proto v0.0.0
-	github.com/quartet-kv/quartet/services v0.0.0
+	github.com/quartet-kv/quartet/proto v0.0.0-00010101000000-000000000000
+	github.com/quartet-kv/quartet/services v0.0.0-00010101000000-000000000000
 	github.com/spf13/cobra v1.10.2
 	github.com/spf13/pflag v1.1.0
 	github.com/tidwall/btree v1.8.2

@@ -29,7 +29,7 @@ const (
 )
 
 const (
-	quartetPackage = "github.com/quartet-kv/quartet/deploy/cmd/quartet"
+	quartetPackage = "github.com/quartet-kv/quartet/deploy/internal/quartet"
 	deployModule   = "github.com/quartet-kv/quartet/deploy"
 )
 

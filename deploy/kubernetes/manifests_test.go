@@ -129,7 +129,7 @@ func TestPodsAreRestricted(t *testing.T) {
 
 func compile(t *testing.T) string {
 	program := filepath.Join(t.TempDir(), "quartet")
-	cmd := exec.CommandContext(t.Context(), "go", "build", "-ldflags=-s", "-o", program, "./cmd/quartet")
+	cmd := exec.CommandContext(t.Context(), "go", "build", "-ldflags=-s", "-o", program, "./internal/quartet")
 	cmd.Dir = ".."
 	if out, err := cmd.CombinedOutput(); err != nil {
 		t.Fatalf("%v\n%s", err, out)

@@ -37,7 +37,7 @@ func TestChangelogBeginsWithThisRelease(t *testing.T) {
 	}
 }
 
-// clone returns a new clone of the last commit. It skips the test without -release.
+// clone returns a new clone of the last commit, in which a test can commit and tag. It skips the test without -release.
 func clone(t *testing.T) string {
 	t.Helper()
 	if !*release {
@@ -45,6 +45,11 @@ func clone(t *testing.T) string {
 	}
 	dir := t.TempDir()
 	run(t, "git", "clone", "--quiet", "--no-tags", "../..", dir)
+	for key, value := range map[string]string{
+		"user.name": "Test", "user.email": "test@example.com", "commit.gpgSign": "false", "tag.gpgSign": "false",
+	} {
+		run(t, "git", "-C", dir, "config", key, value)
+	}
 	return dir
 }
 

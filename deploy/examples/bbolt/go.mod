@@ -3,8 +3,8 @@ module example.com/quartet-bbolt
 go 1.26.0
 
 require (
-	github.com/quartet-kv/quartet/deploy v0.0.0
-	github.com/quartet-kv/quartet/stored v0.0.0
+	github.com/quartet-kv/quartet/deploy v0.0.0-00010101000000-000000000000
+	github.com/quartet-kv/quartet/stored v0.0.0-00010101000000-000000000000
 	go.etcd.io/bbolt v1.5.1
 )
 
@@ -71,11 +71,11 @@ require (
 	github.com/prometheus/client_model v0.6.3 // indirect
 	github.com/prometheus/common v0.72.0 // indirect
 	github.com/prometheus/procfs v0.22.0 // indirect
-	github.com/quartet-kv/quartet/consensusd v0.0.0 // indirect
-	github.com/quartet-kv/quartet/gatewayd v0.0.0 // indirect
-	github.com/quartet-kv/quartet/leased v0.0.0 // indirect
-	github.com/quartet-kv/quartet/proto v0.0.0 // indirect
-	github.com/quartet-kv/quartet/services v0.0.0 // indirect
+	github.com/quartet-kv/quartet/consensusd v0.0.0-00010101000000-000000000000 // indirect
+	github.com/quartet-kv/quartet/gatewayd v0.0.0-00010101000000-000000000000 // indirect
+	github.com/quartet-kv/quartet/leased v0.0.0-00010101000000-000000000000 // indirect
+	github.com/quartet-kv/quartet/proto v0.0.0-00010101000000-000000000000 // indirect
+	github.com/quartet-kv/quartet/services v0.0.0-00010101000000-000000000000 // indirect
 	github.com/rivo/uniseg v0.4.7 // indirect
 	github.com/rogpeppe/go-internal v1.16.0 // indirect
 	github.com/rs/xid v1.6.0 // indirect

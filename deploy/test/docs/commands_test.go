@@ -21,8 +21,8 @@ var (
 	// quotation matches {{page: words}} in a walk.
 	quotation = regexp.MustCompile(`\{\{(\S+): (.+?)\}\}`)
 	// notWalked matches the blocks that run tests, and those that deploy/test/compose,
-	// deploy/kubernetes and deploy/cmd/simulate test.
-	notWalked = regexp.MustCompile(`docker compose |kubectl |helm |deploy/cmd/simulate|go test |\.ci/`)
+	// deploy/kubernetes, deploy/release and deploy/cmd/simulate test.
+	notWalked = regexp.MustCompile(`docker compose |kubectl |helm |quartet@latest|deploy/cmd/simulate|go test |\.ci/`)
 )
 
 // block is a code block with commands.
