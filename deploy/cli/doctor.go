@@ -42,7 +42,7 @@ endpoint, the health and placement of the members, and the alarms. Each problem 
 
 Run it on every machine of the cluster, with the endpoints of all gateways. The exit status is 1 if
 any check fails.`,
-		Args: cobra.NoArgs, SilenceUsage: true, SilenceErrors: true,
+		SilenceUsage: true, SilenceErrors: true,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if format != "table" && format != "json" {
 				return fmt.Errorf("--write-out=%s: use table or json", format)
@@ -72,7 +72,7 @@ any check fails.`,
 	cmd.Flags().StringVar(&dir, "data-dir", dir, "writable directory on the disk that holds the member's data")
 	cmd.Flags().DurationVar(&heartbeat, "heartbeat-interval", heartbeat, "the cluster's heartbeat interval; fsync latency is checked against it")
 	cmd.Flags().StringVarP(&format, "write-out", "w", format, "output format: table or json")
-	return cmd
+	return acceptEndpoints(cmd)
 }
 
 func checkCluster(ctx context.Context, flags *clientFlags) []finding {

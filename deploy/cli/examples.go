@@ -32,7 +32,7 @@ quartet gatewayd --client-listen 127.0.0.1:2379 --consensus 127.0.0.1:2480
 quartet nats --listen 127.0.0.1:4222
 quartet certs --dir certs --hosts db1,db2,db3 --users root,shop
 quartet health 127.0.0.1:2379
-quartet status --watch
+quartet status db1:2379 --watch
 quartet status -w json --endpoints db1:2379
 quartet usage
 quartet usage /registry/pods/ --limit 20 -w json

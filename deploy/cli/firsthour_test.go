@@ -23,6 +23,9 @@ func TestMistakesGetHints(t *testing.T) {
 		"up --datadir x":      "did you mean --data-dir?",
 		"member --data-dri x": "did you mean --data-dir?",
 		"status --nonsense":   `"quartet status --help"`,
+		"status db1":          `"db1" is not an endpoint`,
+		"top 127.0.0.1:1 --endpoints 127.0.0.1:2":                                     "given twice",
+		"member remove m1 127.0.0.1:1":                                                "did you mean --endpoints=127.0.0.1:1?",
 		"up --members 1 --data-dir " + dir + " --client-addr " + busy.Addr().String(): "choose other ports",
 	} {
 		root, args := command(), strings.Fields(line)
@@ -42,7 +45,7 @@ func TestStatusSortsMembersAndShowsNoFiguresOfADeadOne(t *testing.T) {
 	err := writeStatus(&out, &gatewaypb.Cluster{Keys: 1, Leases: 1, Members: []*gatewaypb.Member{
 		{Name: "b", Role: "leader", Engine: "badger", Lessor: true}, {Name: "a", Role: "follower", Trouble: "not responding"},
 	}}, "table")
-	if err != nil || !regexp.MustCompile(`1 key, 1 lease\n\n.*\na +- +down( +-){8} +not responding\nb `).MatchString(out.String()) {
+	if err != nil || !regexp.MustCompile(`1 key, 1 lease\n\n.*\na +- +down( +-){2} +not responding\nb .*\n\n.*\na( +-){6}\nb +badger `).MatchString(out.String()) {
 		t.Fatalf("%v:\n%s", err, &out)
 	}
 }

@@ -18,6 +18,11 @@ func withHint(cmd *cobra.Command, args []string, err error) error {
 	if len(args) > 0 && slices.Contains(etcdctlCommands, args[0]) {
 		return fmt.Errorf(`unknown command %q; Quartet's client is etcdctl: run "etcdctl %s"`, args[0], args[0])
 	}
+	if given := cmd.Flags().Args(); cmd.Flags().Lookup("endpoints") != nil && cmd.ValidateArgs(given) != nil {
+		if i := slices.IndexFunc(given, isEndpoints); i >= 0 {
+			return fmt.Errorf("%w; did you mean --endpoints=%s?", err, given[i])
+		}
+	}
 	unknown, ok := errors.AsType[*pflag.NotExistError](err)
 	if !ok {
 		return err

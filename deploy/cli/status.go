@@ -7,7 +7,6 @@ import (
 	"io"
 	"slices"
 	"strings"
-	"text/tabwriter"
 	"time"
 
 	"github.com/dustin/go-humanize"
@@ -27,7 +26,7 @@ const statusEvery = 2 * time.Second
 // clearScreen moves to the top of a terminal and clears what is below.
 const clearScreen = "\x1b[H\x1b[J"
 
-// statusCommand shows on one screen how a cluster is.
+// statusCommand prints the overview of a cluster, once or repeatedly.
 func statusCommand() *cobra.Command {
 	var flags *clientFlags
 	format, watch := "table", false
@@ -36,7 +35,7 @@ func statusCommand() *cobra.Command {
 		Short: "Show the members, leader, lag, storage, gateways and alarms of a cluster",
 		Long: `Queries every daemon of the cluster through one gateway. The STATE column shows a member's problem,
 or what a joining member is waiting for. If auth is enabled, the command requires the root role.`,
-		Args: cobra.NoArgs, SilenceUsage: true, SilenceErrors: true,
+		SilenceUsage: true, SilenceErrors: true,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if format != "table" && format != "json" {
 				return fmt.Errorf("--write-out=%s: use table or json", format)
@@ -55,7 +54,7 @@ or what a joining member is waiting for. If auth is enabled, the command require
 					fmt.Fprint(cmd.OutOrStdout(), clearScreen)
 				}
 				if err != nil {
-					fmt.Fprintln(cmd.OutOrStdout(), err)
+					fmt.Fprintln(cmd.OutOrStdout(), wrap(err.Error()))
 				} else if err := writeStatus(cmd.OutOrStdout(), now, format); err != nil || !watch {
 					return err
 				}
@@ -70,7 +69,7 @@ or what a joining member is waiting for. If auth is enabled, the command require
 	flags = addClientFlags(cmd.Flags())
 	cmd.Flags().StringVarP(&format, "write-out", "w", format, "output format: table or json")
 	cmd.Flags().BoolVar(&watch, "watch", false, "refresh the output every "+statusEvery.String()+" until interrupted")
-	return cmd
+	return acceptEndpoints(cmd)
 }
 
 // askStatus returns the overview of the cluster. A gateway that has never reached a store cannot authenticate
@@ -94,6 +93,7 @@ func askStatus(ctx context.Context, client *clientv3.Client) (*gatewaypb.Cluster
 	return nil, err
 }
 
+// writeStatus prints the overview as JSON, or as text that fits screenWidth.
 func writeStatus(to io.Writer, c *gatewaypb.Cluster, format string) error {
 	if format == "json" {
 		encoded, err := protojson.MarshalOptions{EmitUnpopulated: true, UseProtoNames: true}.Marshal(c)
@@ -107,37 +107,39 @@ func writeStatus(to io.Writer, c *gatewaypb.Cluster, format string) error {
 	if !slices.ContainsFunc(c.Members, (*gatewaypb.Member).GetLessor) {
 		leases = "leases unknown (no primary lessor)"
 	}
-	fmt.Fprintf(to, "cluster %s, term %d, revision %d (compacted at %d), %s, %s\n\n",
-		c.Id, c.Term, c.Revision, c.CompactRevision, english.Plural(int(c.Keys), "key", ""), leases)
-	w := tabwriter.NewWriter(to, 0, 0, 2, ' ', 0)
-	fmt.Fprintln(w, "MEMBER\tRELEASE\tROLE\tCOMMIT\tBEHIND\tENGINE\tLIVE\tHISTORY\tDISK\tSCRUBBED\tREBUILDS\tSTATE")
+	members := []string{"MEMBER\tRELEASE\tROLE\tCOMMIT\tBEHIND\tSTATE"}
+	stores := []string{"STORE\tENGINE\tLIVE\tHISTORY\tDISK\tSCRUBBED\tREBUILDS"}
+	gateways := []string{"GATEWAY\tBOUND TO\tWATCHERS\tCONNS\tREQ/S\tEVENTS/S\tCLIENTS"}
 	byName := func(a, b *gatewaypb.Member) int { return cmp.Compare(a.Name, b.Name) }
 	for _, m := range slices.SortedStableFunc(slices.Values(c.Members), byName) {
-		fmt.Fprintln(w, memberRow(m))
+		members, stores = append(members, memberRow(m)), append(stores, storeRow(m))
 	}
-	fmt.Fprintln(w, "\nGATEWAY\tBOUND TO\tWATCHERS\tCONNS\tREQ/S\tEVENTS/S\tCLIENTS")
-	for _, g := range c.Gateways {
-		load := "-\t-\t-"
-		if l := g.Load; l != nil {
-			load = fmt.Sprintf("%d\t%s\t%s", l.Connections, formatRate(l.Requests), formatRate(l.Events))
-		}
-		fmt.Fprintf(w, "%s\t%s\t%d\t%s\t%s\n", g.Name, g.Member, g.Watchers, load, strings.Join(g.ClientUrls, " "))
+	sections := []string{
+		wrap(fmt.Sprintf("cluster %s, term %d\nrevision %d (compacted at %d), %s, %s",
+			c.Id, c.Term, c.Revision, c.CompactRevision, english.Plural(int(c.Keys), "key", ""), leases)),
+		fitTable(members), fitTable(stores), fitTable(append(gateways, convertEach(c.Gateways, gatewayRow)...)),
 	}
+	_, err := fmt.Fprintln(to, strings.Join(append(sections, convertEach(notices(c), wrap)...), "\n\n"))
+	return err
+}
+
+// notices returns the alarms, warnings, repairs and advice that follow the tables.
+func notices(c *gatewaypb.Cluster) (all []string) {
 	for _, a := range c.Alarms {
-		fmt.Fprintf(w, "\nALARM %s\n", a)
+		all = append(all, "ALARM "+a)
 	}
 	for _, m := range c.Members {
 		if m.Warning != "" {
-			fmt.Fprintf(w, "\nWARNING %s %s\n", cmp.Or(m.Name, m.Id), m.Warning)
+			all = append(all, "WARNING "+cmp.Or(m.Name, m.Id)+" "+m.Warning)
 		}
 		for _, r := range m.Repairs {
-			fmt.Fprintf(w, "\nREPAIR %s %s\n", cmp.Or(m.Name, m.Id), r)
+			all = append(all, "REPAIR "+cmp.Or(m.Name, m.Id)+" "+r)
 		}
 	}
 	if c.Advice != "" {
-		fmt.Fprintf(w, "\n%s\n", c.Advice)
+		all = append(all, c.Advice)
 	}
-	return w.Flush()
+	return all
 }
 
 // memberRow returns a member's cells. A dash stands for a figure of a daemon that has not responded.
@@ -146,15 +148,32 @@ func memberRow(m *gatewaypb.Member) string {
 	if m.Trouble == "" && m.Waits == "" && m.Role == "learner" {
 		state = "ready to be promoted"
 	}
-	raft, store := fmt.Sprintf("%s\t%d", m.Role, m.Commit), "-\t-\t-\t-\t-\t-\t-"
+	raft, behind := fmt.Sprintf("%s\t%d", m.Role, m.Commit), "-"
 	if m.Role == "follower" && strings.TrimPrefix(m.Trouble, "consensusd is ") == "not responding" {
 		raft = "down\t-"
 	}
 	if m.Engine != "" {
-		store = fmt.Sprintf("%d\t%s\t%s\t%s\t%s\t%s\t%d", m.Behind, m.Engine,
-			size(m.LiveBytes), size(m.DataBytes-min(m.DataBytes, m.LiveBytes)), size(m.DiskBytes), scrubbed(m), m.IndexRebuilds)
+		behind = fmt.Sprint(m.Behind)
 	}
-	return strings.Join([]string{cmp.Or(m.Name, m.Id), cmp.Or(m.Release, "-"), raft, store, state}, "\t")
+	return strings.Join([]string{cmp.Or(m.Name, m.Id), cmp.Or(m.Release, "-"), raft, behind, state}, "\t")
+}
+
+// storeRow returns the cells of a member's store, which are dashes if the store has not responded.
+func storeRow(m *gatewaypb.Member) string {
+	if m.Engine == "" {
+		return cmp.Or(m.Name, m.Id) + "\t-\t-\t-\t-\t-\t-"
+	}
+	return fmt.Sprintf("%s\t%s\t%s\t%s\t%s\t%s\t%d", cmp.Or(m.Name, m.Id), m.Engine,
+		size(m.LiveBytes), size(m.DataBytes-min(m.DataBytes, m.LiveBytes)), size(m.DiskBytes), scrubbed(m), m.IndexRebuilds)
+}
+
+// gatewayRow returns a gateway's cells. Each client URL is a cell of the last column, and so gets its own line.
+func gatewayRow(g *gatewaypb.Gateway) string {
+	load := "-\t-\t-"
+	if l := g.Load; l != nil {
+		load = fmt.Sprintf("%d\t%s\t%s", l.Connections, formatRate(l.Requests), formatRate(l.Events))
+	}
+	return fmt.Sprintf("%s\t%s\t%d\t%s\t%s", g.Name, g.Member, g.Watchers, load, strings.Join(g.ClientUrls, "\t"))
 }
 
 // scrubbed returns the age of the last complete scrub as one word, so that scripts can split the columns.

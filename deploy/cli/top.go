@@ -4,7 +4,9 @@ import (
 	"context"
 	"fmt"
 	"os"
+	"os/signal"
 	"strings"
+	"syscall"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -37,12 +39,12 @@ func topCommand() *cobra.Command {
 		Use:   "top",
 		Short: "Show the busiest clients, prefixes, keys and users, and the watchers that are behind",
 		Long: `Shows the load of all gateways, averaged over the last 10 seconds. In a terminal, the tables refresh
-until the command is interrupted. With --once, with JSON, or into a pipe or a file, it prints one report.
+until you press q or Ctrl-C. With --once, with JSON, or into a pipe or a file, it prints one report.
 
 Each request counts for one prefix, and not for the ancestors of that prefix. A client HOST:* is the sum of
 the host's connections that are not listed separately. Under high load, the rows are estimated from samples.
 If auth is enabled, the command requires the root role.`,
-		Args: cobra.NoArgs, SilenceUsage: true, SilenceErrors: true,
+		SilenceUsage: true, SilenceErrors: true,
 		RunE: func(cmd *cobra.Command, _ []string) error { return o.run(cmd) },
 	}
 	o.client = addClientFlags(cmd.Flags())
@@ -50,7 +52,7 @@ If auth is enabled, the command requires the root role.`,
 	cmd.Flags().IntVar(&o.limit, "limit", 10, "maximum number of rows in each table")
 	cmd.Flags().BoolVar(&o.once, "once", false, "print one report and exit")
 	cmd.Flags().StringVarP(&o.format, "write-out", "w", "table", "output format: table or json")
-	return cmd
+	return acceptEndpoints(cmd)
 }
 
 func (o *topOptions) request() (*gatewaypb.LoadRequest, error) {
@@ -89,28 +91,41 @@ func (o *topOptions) run(cmd *cobra.Command) error {
 		_, err = fmt.Fprint(out, report.tables(o.limit))
 		return err
 	}
-	return refreshTop(ctx, terminal, report, func() (*topReport, error) { return getLoad(ctx, client, request) })
+	return refreshTop(ctx, os.Stdin, terminal, report, func(ctx context.Context) (*topReport, error) { return getLoad(ctx, client, request) })
 }
 
-// refreshTop redraws a terminal until ctx ends. While next fails, the terminal shows the error.
-func refreshTop(ctx context.Context, terminal *os.File, report *topReport, next func() (*topReport, error)) error {
+// refreshTop redraws a terminal until ctx ends, a quit key is pressed or a signal ends the program. It then restores
+// the keyboard's mode. While next fails, the terminal shows the error.
+func refreshTop(ctx context.Context, keyboard, terminal *os.File, report *topReport, next func(context.Context) (*topReport, error)) error {
 	// Wrapping is off, because a wide character takes two columns.
-	const wrapOff, wrapOn = "\x1b[?7l", "\x1b[?7h"
+	const wrapOff, wrapOn, clearLine = "\x1b[?7l", "\x1b[?7h", "\r\x1b[K"
+	ctx, quit := signal.NotifyContext(ctx, os.Interrupt, syscall.SIGTERM, syscall.SIGHUP, syscall.SIGQUIT)
+	defer quit()
+	ctx, pressed := context.WithCancel(ctx)
+	defer pressed()
+	footer := ""
+	if restore := quitOnKey(keyboard, pressed); restore != nil {
+		defer restore()
+		defer fmt.Fprint(terminal, clearLine)
+		footer = "Press q to quit."
+	}
 	for failure := error(nil); ctx.Err() == nil; {
 		width, height, err := term.GetSize(int(terminal.Fd()))
 		if err != nil || width < 1 || height < 1 {
 			width, height = 80, 24
 		}
+		var screen string
 		if failure != nil {
-			_, err = fmt.Fprintf(terminal, "%s%v\nRetrying.\n", clearScreen, failure)
+			screen = fmt.Sprintf("%v\nRetrying.\n%s", failure, footer)
 		} else {
-			_, err = fmt.Fprint(terminal, clearScreen+wrapOff+report.screen(width, height)+wrapOn)
+			screen = wrapOff + report.screen(width, height) + footer + wrapOn
 		}
-		if err != nil {
+		// In raw mode, a line feed does not return the cursor to the first column.
+		if _, err := fmt.Fprint(terminal, clearScreen+strings.ReplaceAll(screen, "\n", "\r\n")); err != nil {
 			return err
 		}
 		if clock.Sleep(ctx, topInterval) == nil {
-			report, failure = next()
+			report, failure = next(ctx)
 		}
 	}
 	return nil

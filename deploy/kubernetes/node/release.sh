@@ -12,7 +12,7 @@ upgrade() { helm upgrade quartet $chart --reuse-values --wait --timeout 10m "$@"
 inside() { kubectl exec quartet-0 -- "$@"; }
 
 healthy_voters() {
-  inside quartet status | awk '/^quartet-[0-9] / && !/:2379/ { all++ } /^quartet-[0-9] .*(leader|follower).* healthy/ { good++ } END { print good "/" all }'
+  inside quartet status | awk '/^STORE / { stores = 1 } /^quartet-[0-9] / && !stores { all++ } /^quartet-[0-9] .*(leader|follower).* healthy/ { good++ } END { print good "/" all }'
 }
 
 # settled MEMBERS EVENT waits for the members, and for a new acknowledged write.

@@ -199,7 +199,7 @@ func TestCorruptIndexHeals(t *testing.T) {
 			}
 		}
 		table, err := tg.Quartet(s.ctx, "status", "--endpoints", tg.Endpoints()[0])
-		if err != nil || !regexp.MustCompile(`SCRUBBED +REBUILDS +STATE\n.* \w+s +1 +healthy\n`).MatchString(table) {
+		if err != nil || !regexp.MustCompile(` healthy\n\n.*SCRUBBED +REBUILDS\n.* \w+s +1\n`).MatchString(table) {
 			t.Errorf("quartet status: %v\n%s", err, table)
 		}
 	}, harness.Compact)

@@ -57,7 +57,7 @@ func addWrong(t *testing.T, tg *target, w *writer, url, why string) {
 		t.Fatal(err)
 	}
 	w.more(t, 20)
-	for said := ""; !strings.Contains(said, why); {
+	for said := ""; !strings.Contains(unwrap(said), why); {
 		if said, err = tg.Quartet(ctx, "status", "--endpoints", tg.Endpoints()[0]); err != nil {
 			t.Fatalf("%q is not told: %v\n%s", why, err, said)
 		}
@@ -66,6 +66,9 @@ func addWrong(t *testing.T, tg *target, w *writer, url, why string) {
 		t.Fatal(err)
 	}
 }
+
+// unwrap joins the lines that quartet status has wrapped.
+func unwrap(status string) string { return strings.ReplaceAll(status, "\n  ", " ") }
 
 // waitCount waits until a linearizable read at one of the endpoints finds n keys of the
 // writer, or more.

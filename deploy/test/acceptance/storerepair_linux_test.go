@@ -35,7 +35,7 @@ func TestCorruptStoreRepairsItself(t *testing.T) {
 				s.must(s.get("during"))
 				out, err := tg.Quartet(s.ctx, "status", "--endpoints", tg.Endpoints()[0])
 				noError(t, err)
-				return strings.Contains(out, "repaired its store") && strings.Count(out, " healthy\n") == 3 && !hasAlarm(s.ctx, tg, pb.AlarmType_CORRUPT)
+				return strings.Contains(unwrap(out), "repaired its store") && strings.Count(out, " healthy\n") == 3 && !hasAlarm(s.ctx, tg, pb.AlarmType_CORRUPT)
 			})
 			s.wantKeys("after the repair", keys+1, clientv3.OpGet(s.prefix, clientv3.WithPrefix(), clientv3.WithKeysOnly()))
 		}, kind)
@@ -80,7 +80,7 @@ func TestStatusExplainsTheOnlyFencedStore(t *testing.T) {
 			if strings.Contains(out, "MANIFEST") {
 				t.Fatalf("a caller who was not authenticated sees the cause: %s", out)
 			}
-			return strings.Contains(out, "quartet store salvage")
+			return strings.Contains(unwrap(out), "quartet store salvage")
 		})
 	}, harness.Compact)
 }

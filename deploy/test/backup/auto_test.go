@@ -57,7 +57,7 @@ func (c trio) waitForStatus(text string, endpoints ...string) {
 	c.t.Helper()
 	c.waitFor("the status "+text, func() bool {
 		out, _ := c.try(c.program, "status", "--endpoints", strings.Join(endpoints, ","))
-		return strings.Contains(out, text)
+		return strings.Contains(strings.ReplaceAll(out, "\n  ", " "), text) // the status wraps long lines
 	})
 }
 

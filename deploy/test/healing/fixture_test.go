@@ -258,6 +258,7 @@ func (m *member) awaitStatus(pattern string) {
 	re := regexp.MustCompile(pattern)
 	m.await("the status "+pattern, func(context.Context) error {
 		out, err := m.Quartet(m.t.Context(), "status", "--endpoints", m.endpoint)
+		out = strings.ReplaceAll(out, "\n  ", " ") // the status wraps long lines
 		return expect(re.MatchString(fmt.Sprint(out, err)), "the output is %q, with the error %v", out, err)
 	})
 }

@@ -1,0 +1,76 @@
+package cli
+
+import (
+	"regexp"
+	"strings"
+	"testing"
+
+	"github.com/rivo/uniseg"
+
+	"github.com/quartet-kv/quartet/proto/gatewaypb"
+)
+
+// sampleStatus returns the status of a large cluster. Its second member and gateway have the name and the problem.
+func sampleStatus(t *testing.T, name, problem string) string {
+	t.Helper()
+	member := func(name, role, problem string) *gatewaypb.Member {
+		return &gatewaypb.Member{
+			Name: name, Release: "0.4.0-dev", Role: role, Commit: 1234567890, Behind: 12, Trouble: problem, Warning: problem, Lessor: true,
+			Engine: "badger", LiveBytes: 123e6, DataBytes: 579e6, DiskBytes: 789e6, Scrubbing: true, IndexRebuilds: 3,
+		}
+	}
+	load := &gatewaypb.GatewayLoad{Connections: 4321, Requests: 54321, Events: 654321}
+	var out strings.Builder
+	err := writeStatus(&out, &gatewaypb.Cluster{
+		Id: "8e9e05c52164694d", Term: 17, Revision: 9876543210, CompactRevision: 9876000000, Keys: 2500000, Leases: 10000, Advice: problem,
+		Members: []*gatewaypb.Member{member("a", "leader", ""), member(name, "follower", problem)},
+		Gateways: []*gatewaypb.Gateway{
+			{Name: "a", Member: "a", Watchers: 7, Load: load, ClientUrls: []string{"http://127.0.0.1:2379"}},
+			{Name: name, Member: name, Watchers: 8, Load: load, ClientUrls: []string{"https://" + name + ":2379", "https://10.0.0.2:2379"}},
+		},
+	}, "table")
+	if err != nil {
+		t.Fatal(err)
+	}
+	return out.String()
+}
+
+func TestStatusFitsTheScreenAndKeepsAllText(t *testing.T) {
+	squeeze := func(s string) string { return strings.Join(strings.Fields(s), "") }
+	short := squeeze(sampleStatus(t, "§", "¶"))
+	usual := regexp.MustCompile(`(?m)^a +0.4.0-dev +leader +1234567890 +12 +healthy$`)
+	for _, letter := range []string{"x", "語"} {
+		for length := 1; length < 2*screenWidth; length++ {
+			name := strings.Repeat(letter, length)
+			problem := strings.Repeat("fenced: ", length/4) + "/" + name + " is corrupt"
+			status := sampleStatus(t, name, problem)
+			for line := range strings.SplitSeq(status, "\n") {
+				if uniseg.StringWidth(line) > screenWidth {
+					t.Fatalf("the line %q is too long:\n%s", line, status)
+				}
+			}
+			if squeeze(status) != strings.NewReplacer("§", name, "¶", squeeze(problem)).Replace(short) {
+				t.Fatalf("text is missing:\n%s", status)
+			}
+			if !usual.MatchString(status) || strings.Count(status, "fenced:") != length/4*3 {
+				t.Fatalf("a short row or a short word is broken:\n%s", status)
+			}
+		}
+	}
+}
+
+func TestTableContinuesBelowWideCells(t *testing.T) {
+	long := strings.Repeat("x", 70)
+	got := fitTable([]string{"NAME\tROLE\tSTATE", "a\tleader\tone\ttwo", long + "\tfollower\tthree", "b\t-\tfour " + long + " five"})
+	want := `NAME  ROLE      STATE
+a     leader    one
+                two
+` + long + `
+      follower  three
+b     -
+  four ` + long + `
+  five`
+	if got != want {
+		t.Errorf("got\n%s\nwant\n%s", got, want)
+	}
+}
