@@ -31,6 +31,8 @@ type Config struct {
 	// AdvertiseClientURLs are how clients reach the gateway, as told in member
 	// lists; empty is made of ClientListen.
 	AdvertiseClientURLs []string
+	// AdaptClientURLs makes the client URLs in a member list depend on the address that the client has dialed.
+	AdaptClientURLs bool
 	// Fallback marks the gateway of a member that wants no clients. Member lists have its URLs only if the cluster has no
 	// separate gateway, or if the member is down. It has no flag.
 	Fallback bool
@@ -152,6 +154,7 @@ func (c *Config) AddFlags(fs *pflag.FlagSet) {
 	fs.StringSliceVar(&c.HostWhitelist, "host-whitelist", c.HostWhitelist, "host names accepted in HTTP requests without TLS; empty accepts any name")
 	c.TLS.addFlags(fs)
 	fs.StringSliceVar(&c.AdvertiseClientURLs, "advertise-client-urls", c.AdvertiseClientURLs, "client URLs of this gateway in the member list; empty derives them from --client-listen")
+	fs.BoolVar(&c.AdaptClientURLs, "adapt-client-urls", c.AdaptClientURLs, "adapt member lists to the address that the client has dialed: list either the loopback URLs or the others, or the dialed address if no URL has its host")
 	fs.StringSliceVar(&c.Consensus, "consensus", c.Consensus, "consensusd addresses or peer URLs of the cluster's members (required); one reachable member is enough to discover the others")
 	fs.StringVar(&c.Name, "name", c.Name, "unique name of this gateway, stable across restarts; empty derives it from the host name and the first --client-listen address")
 	fs.StringVar(&c.Member, "member", c.Member, "name or hexadecimal ID of the member to bind to, whose ID and status this gateway reports; empty selects the voter with the fewest gateways")

@@ -45,6 +45,8 @@ type Options struct {
 	PromoteLearners, LearnerWatches bool
 	// PreferGateways is gatewayd.Config.Fallback.
 	PreferGateways bool
+	// AdaptClientURLs is gatewayd.Config.AdaptClientURLs.
+	AdaptClientURLs bool
 	// AuditLogFile is gatewayd.Config.AuditLogFile.
 	AuditLogFile string
 	// ConsoleListen are addresses for the page that shows the cluster.

@@ -19,6 +19,8 @@ type Deps struct {
 	Self func() *logpb.Gateway
 	// Admin returns why a caller may not change members.
 	Admin func(context.Context) error
+	// AdaptURLs applies adaptURLs to every member list.
+	AdaptURLs bool
 }
 
 // Server is the Cluster service.
@@ -57,7 +59,7 @@ func (s *Server) MemberList(ctx context.Context, r *etcdserverpb.MemberListReque
 	return &etcdserverpb.MemberListResponse{Header: s.Edge.Header(0, uint64(view.Term)), Members: s.list(limited, members)}, nil
 }
 
-// list is members as clients see them.
+// list returns the members in etcd's form, with the client URLs for the caller.
 func (s *Server) list(ctx context.Context, members []*consensuspb.Member) []*etcdserverpb.Member {
 	urls := s.clientURLs(ctx)
 	var list []*etcdserverpb.Member
@@ -69,6 +71,9 @@ func (s *Server) list(ctx context.Context, members []*consensuspb.Member) []*etc
 			row.Name, row.ClientURLs, row.IsLearner = m.Name, urls[m.Id], m.Learner
 		}
 		list = append(list, row)
+	}
+	if s.AdaptURLs {
+		adaptURLs(list, dialedAddress(ctx))
 	}
 	return list
 }
