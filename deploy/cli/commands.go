@@ -25,7 +25,7 @@ func addCommands(root *cobra.Command) {
 		}
 	}
 	group("cluster", "Cluster Commands:", upCommand(), memberCommand(), migrateCommand())
-	group("daemon", "Separate Daemon Commands:", consensusd.CommandWithBackup(openRestoreSource), stored.Command(), leased.Command(), gatewayd.Command(), natsCommand())
+	group("daemon", "Separate Daemon Commands:", consensusd.CommandWithBackup(openRestoreSource), stored.Command(), leased.Command(), gatewayd.Command(), natsCommand(), balancerCommand())
 	group("diagnosis", "Diagnostic Commands:", statusCommand(), topCommand(), usageCommand(), doctorCommand(), healthCommand(), bench.Command())
 	group("data", "Backup and Repair Commands:", snapshotCommand(), backupCommand(), storeCommand(), logCommand())
 	root.AddCommand(certsCommand(), manCommand(), versionCommand())

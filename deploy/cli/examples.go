@@ -30,6 +30,7 @@ quartet stored --data-dir store --listen 127.0.0.1:2481 --member-consensus 127.0
 quartet leased --listen 127.0.0.1:2482 --consensus 127.0.0.1:2480 --store 127.0.0.1:2481
 quartet gatewayd --client-listen 127.0.0.1:2379 --consensus 127.0.0.1:2480
 quartet nats --listen 127.0.0.1:4222
+quartet balancer --listen-addr 127.0.0.1:23790 --endpoints db1:2379,db2:2379,db3:2379
 quartet certs --dir certs --hosts db1,db2,db3 --users root,shop
 quartet health 127.0.0.1:2379
 quartet status db1:2379 --watch

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
+	"os"
 	"strings"
 	"time"
 
@@ -19,11 +20,11 @@ import (
 	"go.etcd.io/etcd/client/pkg/v3/transport"
 )
 
-// healthCommand is what a container's health check runs, in an image that has
-// nothing else.
+// healthCommand is the health check of containers, whose image has no shell or curl.
 func healthCommand() *cobra.Command {
 	var files transport.TLSInfo
-	timeout := 3 * time.Second
+	var successFile string
+	timeout, pause := 3*time.Second, 30*time.Second
 	cmd := &cobra.Command{
 		Use:   "health ADDRESS",
 		Short: "Check whether a daemon is serving",
@@ -35,29 +36,60 @@ The exit status is 0 if the server is serving, and 1 otherwise.`,
 		SilenceUsage:  true,
 		SilenceErrors: true,
 		RunE: func(cmd *cobra.Command, args []string) error {
-			ctx, cancel := context.WithTimeout(cmd.Context(), timeout)
-			defer cancel()
-			var secure *tls.Config
-			if !files.Empty() {
-				var err error
-				if secure, err = files.ClientConfig(); err != nil {
-					return fmt.Errorf("--tls-cert=%s: %w", files.CertFile, err)
-				}
+			check := func() error { return checkServer(cmd.Context(), args[0], files, timeout) }
+			if successFile == "" {
+				return check()
 			}
-			if strings.HasPrefix(args[0], "nats://") {
-				return checkNATS(args[0], secure, timeout)
-			}
-			if strings.HasPrefix(args[0], "http://") {
-				return checkHTTP(ctx, args[0])
-			}
-			return checkHealth(ctx, args[0], secure)
+			return checkPaced(successFile, pause, check)
 		},
 	}
 	cmd.Flags().DurationVar(&timeout, "timeout", timeout, "maximum time to wait for a response")
 	cmd.Flags().StringVar(&files.CertFile, "tls-cert", "", "client certificate; empty disables TLS")
 	cmd.Flags().StringVar(&files.KeyFile, "tls-key", "", "private key of --tls-cert")
 	cmd.Flags().StringVar(&files.TrustedCAFile, "tls-ca", "", "CA certificates that the daemon's certificate is verified against")
+	cmd.Flags().StringVar(&successFile, "success-file", "", "file that is created after a successful check and removed after a failed one; empty disables --pause")
+	cmd.Flags().DurationVar(&pause, "pause", pause, "time to wait before the check if --success-file exists, which makes frequent checks of a healthy container cheap")
 	return cmd
+}
+
+// checkPaced runs check, after a pause if the previous check has succeeded. Docker waits for one check before it
+// schedules the next, so a short interval then applies only while the container is not healthy. Docker's own
+// start_interval needs Engine 25, and Compose 1.29 rejects it.
+func checkPaced(successFile string, pause time.Duration, check func() error) error {
+	info, err := os.Lstat(successFile)
+	exists := err == nil
+	if exists && (!info.Mode().IsRegular() || info.Size() > 0) {
+		return fmt.Errorf("--success-file=%s: the path exists and is not an empty file", successFile)
+	}
+	if exists {
+		time.Sleep(pause)
+	}
+	switch err := check(); {
+	case err != nil && exists:
+		return errors.Join(err, os.Remove(successFile))
+	case err != nil:
+		return err
+	}
+	return os.WriteFile(successFile, nil, 0o600)
+}
+
+func checkServer(ctx context.Context, addr string, files transport.TLSInfo, timeout time.Duration) error {
+	ctx, cancel := context.WithTimeout(ctx, timeout)
+	defer cancel()
+	var secure *tls.Config
+	if !files.Empty() {
+		var err error
+		if secure, err = files.ClientConfig(); err != nil {
+			return fmt.Errorf("--tls-cert=%s: %w", files.CertFile, err)
+		}
+	}
+	switch {
+	case strings.HasPrefix(addr, "nats://"):
+		return checkNATS(addr, secure, timeout)
+	case strings.HasPrefix(addr, "http://"):
+		return checkHTTP(ctx, addr)
+	}
+	return checkHealth(ctx, addr, secure)
 }
 
 func checkNATS(url string, secure *tls.Config, timeout time.Duration) error {

@@ -11,9 +11,11 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"runtime"
 	"slices"
+	"syscall"
 
 	"github.com/spf13/cobra"
 
@@ -26,9 +28,13 @@ import (
 
 // Main runs the command that os.Args names, and exits the process with the command's status.
 func Main() {
-	// The image's entry point is this program, so a container's command "etcd ..." arrives as arguments.
+	// The image's entry point is this program, so a container's command "etcd ..." or "etcdctl ..." arrives as arguments.
 	if len(os.Args) > 1 && isEtcd(os.Args[1]) {
 		os.Args = os.Args[1:]
+	}
+	if len(os.Args) > 1 && filepath.Base(os.Args[1]) == "etcdctl" {
+		fmt.Fprintln(os.Stderr, "quartet:", become(os.Args[1:]))
+		os.Exit(1)
 	}
 	root := command()
 	args := arguments(root, os.Args)
@@ -40,13 +46,26 @@ func Main() {
 	os.Exit(exitCode(cmd, err))
 }
 
+// become replaces the process with the program that argv names. It returns only if that fails.
+func become(argv []string) error {
+	path, err := exec.LookPath(argv[0])
+	if err != nil {
+		return err
+	}
+	return syscall.Exec(path, argv, os.Environ())
+}
+
 func isEtcd(program string) bool { return filepath.Base(program) == "etcd" }
 
 // arguments returns the arguments for root, given the program's name and its arguments. Under the
 // name etcd, the program is "quartet member". That command takes its flags in etcd's syntax.
+// "etcd gateway start" is "quartet balancer".
 func arguments(root *cobra.Command, argv []string) []string {
 	args := argv[1:]
 	if isEtcd(argv[0]) {
+		if len(args) >= 2 && args[0] == "gateway" && args[1] == "start" {
+			return slices.Concat([]string{"balancer"}, args[2:])
+		}
 		args = slices.Concat([]string{"member"}, args)
 	}
 	if len(args) == 0 || args[0] != "member" {

@@ -90,6 +90,7 @@ func ownMemberFlags(own *allinone.Options) *pflag.FlagSet {
 	fs.BoolVar(&own.LearnerWatches, "learner-watches", own.LearnerWatches, "serve watches while this member is a learner; events may be delayed")
 	fs.StringSliceVar(&own.ConsoleListen, "console-listen", nil, "addresses for the web console, which shows the cluster, its keys and events; empty disables the console")
 	fs.BoolVar(&own.PreferGateways, "prefer-gateways", false, "omit this member's client URLs from member lists while it runs and the cluster has a separate gateway")
+	fs.BoolVar(&own.AdaptClientURLs, "adapt-client-urls", false, "adapt member lists to the address that the client has dialed: list either the loopback URLs or the others, or the dialed address if no URL has its host")
 	fs.DurationVar(&own.ConnectionAgeMax, "max-connection-age", 0, "age at which a client is asked to reconnect, to spread clients over members; 0 means no limit")
 	fs.DurationVar(&own.CheckpointInterval, "checkpoint-interval", own.CheckpointInterval, "interval between checkpoints of remaining lease TTLs; bounds how much a failover can extend a lease")
 	fs.DurationVar(&own.ScrubInterval, "scrub-interval", own.ScrubInterval, "pause between background verifications of the store's segments and index; the first runs at startup; 0 disables them")
@@ -109,7 +110,9 @@ func rejectMemberArguments(cmd *cobra.Command, args []string) error {
 		return nil
 	}
 	switch args[0] {
-	case "gateway", "grpc-proxy":
+	case "gateway":
+		return errors.New("run `etcd gateway start`, or `quartet balancer`, which is the same command")
+	case "grpc-proxy":
 		return fmt.Errorf("etcd's %s command is not supported; `quartet gatewayd` runs a gateway that stores no data", args[0])
 	case "true", "false":
 		return fmt.Errorf("%q is not a valid flag; write a Boolean flag as --flag=%s", args[0], args[0])
