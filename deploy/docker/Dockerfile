@@ -1,5 +1,7 @@
-# The whole of Quartet in one static program, and etcdctl, on nothing. Built by
-# `docker compose build`, from the root of the repository.
+# Quartet and etcdctl as static programs, without a base image. The build context is the root of the repository.
+#
+#   --target quartet   runs as an unprivileged user; docker-compose.yml and the chart use it
+#   --target etcd      runs as root in /var/lib/etcd, for files that were written for etcd's image
 ARG GO_IMAGE=golang:1.26
 FROM $GO_IMAGE AS build
 WORKDIR /src
@@ -10,7 +12,7 @@ RUN GOTOOLCHAIN=auto CGO_ENABLED=0 go build -trimpath -ldflags=-s -o /image/quar
     GOTOOLCHAIN=auto CGO_ENABLED=0 go build -trimpath -ldflags=-s -o /image/bin/etcdctl go.etcd.io/etcd/etcdctl/v3 && \
     cp /etc/ssl/certs/ca-certificates.crt /image
 
-FROM scratch
+FROM scratch AS quartet
 COPY --from=build /image/quartet /quartet
 # Under the name etcd the program is `quartet member`. The link is where etcd's images have etcd.
 COPY --from=build /image/bin /usr/local/bin
@@ -22,3 +24,12 @@ COPY --from=build --chown=65532:65532 /image/data /data
 COPY --from=build --chown=65532:65532 /image/certs /certs
 USER 65532:65532
 ENTRYPOINT ["/quartet"]
+CMD ["etcd"]
+
+# Root cannot be the only default: without capabilities, it cannot open the volumes that the unprivileged user has written.
+FROM quartet AS etcd
+USER 0:0
+# Each WORKDIR creates its directory.
+WORKDIR /tmp
+WORKDIR /var/lib/etcd
+EXPOSE 2379 2380

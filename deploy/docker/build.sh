@@ -1,9 +1,9 @@
 #!/usr/bin/env bash
 # Builds the same image as the Dockerfile with the Go of this machine, where no
-# base image can be pulled: deploy/docker/build.sh [IMAGE]
+# base image can be pulled: deploy/docker/build.sh [IMAGE [TARGET]]
 set -euo pipefail
 cd "$(dirname "$0")/../.."
-image=${1:-quartet:latest}
+image=${1:-quartet:latest} target=${2:-quartet}
 context=$(mktemp -d)
 trap 'rm -rf "$context"' EXIT
 mkdir -p "$context"/image/{data,certs,bin}
@@ -17,6 +17,6 @@ done
 install -m 644 "$bundle" "$context/image/ca-certificates.crt"
 CGO_ENABLED=0 GOOS=linux go build -trimpath -ldflags=-s -o "$context/image/quartet" ./deploy/cmd/quartet
 CGO_ENABLED=0 GOOS=linux go build -trimpath -ldflags=-s -o "$context/image/bin/etcdctl" go.etcd.io/etcd/etcdctl/v3
-# The Dockerfile's last stage, with this directory in place of the first one.
+# The Dockerfile's later stages, with this directory in place of the first one.
 sed -n '/^FROM scratch/,$p' deploy/docker/Dockerfile | sed 's/--from=build //' >"$context/Dockerfile"
-DOCKER_BUILDKIT=0 docker build --quiet --tag "$image" "$context"
+DOCKER_BUILDKIT=0 docker build --quiet --target "$target" --tag "$image" "$context"

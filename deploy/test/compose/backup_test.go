@@ -22,7 +22,7 @@ func TestBackupProfile(t *testing.T) {
 	c := newComposed(t)
 	c.run("deploy/docker/build.sh", c.image)
 	c.compose("--profile", "backup", "up", "--detach")
-	c.put(c.client(c.endpoints(gatewaysMax)...), "backed up")
+	c.put(c.client(c.addr(balancerPort)), "backed up")
 	ctx, cancel := context.WithTimeout(c.ctx, writeWithin)
 	defer cancel()
 	for !c.backupHasWrite(ctx) {
@@ -36,7 +36,7 @@ func TestBackupProfile(t *testing.T) {
 	c.docker("run", "--rm", "--network=none", "--volume", c.name+"_backups:/certs:ro", "--volume", c.name+"_single:/data",
 		c.image, "backup", "restore", "--from=/certs/backups", "--data-dir=/data")
 	c.compose("up", "--detach", "single")
-	got, err := c.client(c.endpoints(gatewaysMax + 1)[gatewaysMax]).Get(ctx, "compose")
+	got, err := c.client(c.addr(singlePort)).Get(ctx, "compose")
 	if err != nil || len(got.Kvs) != 1 || string(got.Kvs[0].Value) != "backed up" {
 		t.Errorf("the restored member returned %v, %v", got, err)
 	}

@@ -27,7 +27,18 @@ import (
 const (
 	startWithin = 5 * time.Minute
 	writeWithin = time.Minute
+	// skipWithin is shorter than the 20 s after which a gRPC client gives up on a silent server.
+	skipWithin  = 15 * time.Second
 	gatewaysMax = 3
+)
+
+// The offsets of a project's host ports.
+const (
+	balancerPort = iota
+	consolePort
+	singlePort
+	compactPort // of member-1; the other two follow
+	portCount   = compactPort + 3
 )
 
 // composed is a cluster that Compose runs, as one project of its own.
@@ -52,9 +63,10 @@ func TestCompose(t *testing.T) {
 	c := newComposed(t)
 	c.run("deploy/docker/build.sh", c.image)
 	c.follow("README.md")
-	cl := c.client(c.endpoints(gatewaysMax)...)
+	cl := c.client(c.addr(balancerPort))
 	c.put(cl, "started")
 	c.hasConsole("gatewayd")
+	c.hasConsole("quartet")
 	// Gateways do without the bus, so nothing else would show it.
 	if logs := c.compose("logs", "--no-color"); strings.Contains(logs, "nats: connection closed") {
 		t.Errorf("stores have given up on NATS:\n%s", logs)
@@ -69,6 +81,11 @@ func TestCompose(t *testing.T) {
 		c.put(cl, step.what)
 		c.compose(strings.Fields(step.undo)...)
 		c.put(cl, "no longer "+step.what)
+	}
+	for _, service := range []string{"gatewayd", "quartet"} {
+		c.compose("kill", service)
+		c.compose("up", "--detach")
+		c.put(cl, service+" killed and started")
 	}
 	for i := range 3 {
 		name := fmt.Sprintf("consensusd-%d", i+1)
@@ -87,15 +104,67 @@ func TestCompose(t *testing.T) {
 		c.put(cl, fmt.Sprintf("gateways scaled to %d", n))
 		c.waitListed(cl, n)
 	}
+	c.requireSpread(gatewaysMax)
+	for _, fault := range [][2]string{{"pause", "unpause"}, {"kill", "start"}} {
+		gateway := c.container("gatewayd")
+		c.docker(fault[0], gateway)
+		c.requireSpread(gatewaysMax - 1)
+		c.docker(fault[1], gateway)
+		c.requireSpread(gatewaysMax)
+	}
 	kept()
 	c.accept()
 	c.single()
 }
 
-// single starts the profile of that name, on the port after the gateways'.
+// requireSpread makes new connections until they have reached that many gateways in a row. Every connection must work.
+func (c *composed) requireSpread(gateways int) {
+	c.t.Helper()
+	c.eventually(fmt.Sprintf("connections reach %d gateways", gateways), func() bool {
+		bound := make(map[uint64]bool)
+		for range gateways {
+			cl := c.client(c.addr(balancerPort))
+			ctx, cancel := context.WithTimeout(c.ctx, skipWithin)
+			resp, err := cl.Get(ctx, "compose")
+			cancel()
+			if err = errors.Join(err, cl.Close()); err != nil {
+				c.t.Fatalf("a new connection with %d healthy gateways: %v", gateways, err)
+			}
+			bound[resp.Header.MemberId] = true
+		}
+		return len(bound) == gateways
+	})
+}
+
+// requireListedURLsWork checks all URLs of the member list, from the host and from a container on a network.
+func (c *composed) requireListedURLsWork(port int, network, service string, want int) {
+	c.t.Helper()
+	for _, etcdctl := range [][]string{
+		{"etcdctl", "--endpoints=" + c.addr(port)},
+		{"docker", "run", "--rm", "--network=" + c.name + "_" + network, c.image, "etcdctl", "--endpoints=" + service + ":2379"},
+	} {
+		if out := c.run(etcdctl[0], append(etcdctl[1:], "endpoint", "health", "--cluster")...); strings.Count(out, "is healthy") != want {
+			c.t.Errorf("%s: want %d healthy endpoints:\n%s", etcdctl, want, out)
+		}
+	}
+}
+
+func (c *composed) eventually(what string, condition func() bool) {
+	c.t.Helper()
+	ctx, cancel := context.WithTimeout(c.ctx, writeWithin)
+	defer cancel()
+	for !condition() {
+		if clock.Sleep(ctx, 100*time.Millisecond) != nil {
+			c.t.Fatalf("not within %v: %s", writeWithin, what)
+		}
+	}
+}
+
+// single starts the profile of that name.
 func (c *composed) single() {
 	c.compose("up", "--detach", "single")
-	c.put(c.client(ports.Loopback(c.first+gatewaysMax)), "the single member started")
+	c.put(c.client(c.addr(singlePort)), "the single member started")
+	c.requireListedURLsWork(singlePort, "clients", "single", 1)
 	c.hasConsole("single")
 }
 
@@ -117,7 +186,7 @@ func (c *composed) promises() (kept func()) {
 	c.t.Helper()
 	program := filepath.Join(c.t.TempDir(), "robustness")
 	c.run("go", "test", "-c", "-o", program, "./deploy/test/robustness")
-	cmd := exec.CommandContext(c.ctx, program, "-test.run=^TestPromisesUnderFaults$", "-test.v", "-duration=1h", "-endpoints="+strings.Join(c.endpoints(gatewaysMax), ","))
+	cmd := exec.CommandContext(c.ctx, program, "-test.run=^TestPromisesUnderFaults$", "-test.v", "-duration=1h", "-endpoints="+c.addr(balancerPort))
 	var out bytes.Buffer
 	cmd.Stdout, cmd.Stderr = &out, &out
 	if err := cmd.Start(); err != nil {
@@ -144,12 +213,21 @@ func (c *composed) renew(member int) {
 	c.compose("rm", "--stop", "--force", store)
 	c.docker("volume", "rm", fmt.Sprintf("%s_store-%d", c.name, member))
 	c.compose("up", "--detach", "--no-deps", store)
-	c.waitHealthy(store)
-	for _, daemon := range []string{"leased", "consensusd"} {
+	c.waitServing(store, "stored", 2481)
+	for daemon, port := range map[string]int{"leased": 2482, "consensusd": 2480} {
 		name := fmt.Sprintf("%s-%d", daemon, member)
 		c.compose("restart", name)
-		c.waitHealthy(name)
+		c.waitServing(name, daemon, port)
 	}
+}
+
+// waitServing waits until the health service of a daemon, which has no health check, reports SERVING.
+func (c *composed) waitServing(service, role string, port int) {
+	c.t.Helper()
+	c.eventually(service+" serves", func() bool {
+		return exec.CommandContext(c.ctx, "docker", "exec", c.container(service), "quartet", "health", ports.Loopback(port),
+			"--tls-cert=/certs/"+role+".crt", "--tls-key=/certs/"+role+".key", "--tls-ca=/certs/ca.crt").Run() == nil
+	})
 }
 
 // waitListed waits until a number of gateways are listed, and no others.
@@ -176,24 +254,16 @@ func (c *composed) waitListed(cl *clientv3.Client, gateways int) {
 
 func (c *composed) waitHealthy(service string) {
 	c.t.Helper()
-	ctx, cancel := context.WithTimeout(c.ctx, writeWithin)
-	defer cancel()
-	for {
-		health := c.docker("inspect", "--format", "{{.State.Health.Status}}", c.container(service))
-		if strings.TrimSpace(health) == "healthy" {
-			return
-		}
-		if clock.Sleep(ctx, 100*time.Millisecond) != nil {
-			c.t.Fatalf("%s is %s after %v", service, health, writeWithin)
-		}
-	}
+	c.eventually(service+" is healthy", func() bool {
+		return strings.TrimSpace(c.docker("inspect", "--format", "{{.State.Health.Status}}", c.container(service))) == "healthy"
+	})
 }
 
 // accept runs the acceptance suite on the cluster.
 func (c *composed) accept() {
 	c.t.Helper()
 	began := time.Now()
-	c.run("go", "test", "-count=1", "./deploy/test/acceptance", "-endpoints="+strings.Join(c.endpoints(gatewaysMax), ","))
+	c.run("go", "test", "-count=1", "./deploy/test/acceptance", "-endpoints="+c.addr(balancerPort))
 	c.t.Logf("acceptance suite: %v", time.Since(began).Round(time.Second))
 }
 
@@ -219,23 +289,25 @@ func findCompose(t *testing.T) []string {
 func newComposed(t *testing.T) *composed {
 	ctx, cancel := context.WithTimeout(t.Context(), 4*startWithin)
 	t.Cleanup(cancel)
-	first, err := ports.Free(gatewaysMax + 1)
+	first, err := ports.Free(portCount)
 	if err != nil {
 		t.Fatal(err)
 	}
 	c := &composed{t: t, ctx: ctx, program: findCompose(t), name: fmt.Sprintf("quartet%d", first), first: first}
 	c.image = "quartet-test:" + c.name
-	c.env = append(os.Environ(), "QUARTET_IMAGE="+c.image, fmt.Sprintf("QUARTET_PORTS=%d-%d", first, first+gatewaysMax-1),
-		fmt.Sprintf("QUARTET_SINGLE_PORT=%d", first+gatewaysMax), "QUARTET_ENGINE_3=pebble")
-	for i := range gatewaysMax { // no test runs the gateways and the profile compact together
-		c.env = append(c.env, fmt.Sprintf("QUARTET_COMPACT_PORT_%d=%d", i+1, first+i))
+	c.env = append(os.Environ(), "QUARTET_IMAGE="+c.image, "QUARTET_ENGINE_3=pebble")
+	for name, offset := range map[string]int{
+		"PORTS": balancerPort, "CONSOLE_PORT": consolePort, "SINGLE_PORT": singlePort,
+		"COMPACT_PORT_1": compactPort, "COMPACT_PORT_2": compactPort + 1, "COMPACT_PORT_3": compactPort + 2,
+	} {
+		c.env = append(c.env, fmt.Sprintf("QUARTET_%s=%d", name, first+offset))
 	}
 	t.Cleanup(func() {
 		c.ctx = context.Background() // the test's has ended
 		if t.Failed() {
 			t.Logf("%s", c.compose("logs", "--tail=15", "--no-color"))
 		}
-		c.compose("--profile", "compact", "--profile", "single", "--profile", "backup", "down", "--volumes", "--timeout", "5")
+		c.compose("--profile", "compact", "--profile", "single", "--profile", "backup", "down", "--volumes", "--remove-orphans", "--timeout", "5")
 		c.docker("rmi", c.image)
 	})
 	return c
@@ -265,13 +337,8 @@ func (c *composed) run(name string, args ...string) string {
 	return out.String()
 }
 
-// endpoints are the published ports of the gateways, of which some may be free.
-func (c *composed) endpoints(gateways int) (all []string) {
-	for i := range gateways {
-		all = append(all, ports.Loopback(c.first+i))
-	}
-	return all
-}
+// addr returns the address of the host port with that offset.
+func (c *composed) addr(offset int) string { return ports.Loopback(c.first + offset) }
 
 func (c *composed) client(endpoints ...string) *clientv3.Client {
 	cl, err := clientv3.New(clientv3.Config{Endpoints: endpoints, Logger: zap.NewNop(), DialKeepAliveTime: 2 * time.Second, DialKeepAliveTimeout: 2 * time.Second})

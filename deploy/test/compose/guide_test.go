@@ -1,0 +1,180 @@
+package compose
+
+import (
+	"encoding/json"
+	"net/http"
+	"os"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/quartet-kv/quartet/deploy/test/tier"
+)
+
+const guidePage = "deploy/docs/compose.md"
+
+var fenced = regexp.MustCompile("(?s)```\\w+\n(.*?)```")
+
+// TestGuide runs the guide's blocks, and checks that the console shows what the guide says.
+func TestGuide(t *testing.T) {
+	tier.Compose.Require(t)
+	c := newComposed(t)
+	c.run("deploy/docker/build.sh", c.image)
+	c.shell(c.blocks("Start")[0])
+	c.watch("three healthy members", func(v view) bool { return v.healthy() == 3 })
+	c.runApplication(c.blocks("Add Quartet to your application")[0])
+
+	c.shell(c.blocks("Scale the gateways")[0])
+	c.watch("three gateways", func(v view) bool { return len(v.Gateways) == 3 })
+	cl := c.client(c.addr(balancerPort))
+	c.waitListed(cl, 3)
+	c.requireListedURLsWork(balancerPort, "default", "quartet", 3)
+	if err := cl.Sync(c.ctx); err != nil {
+		t.Fatal(err)
+	}
+
+	swap := c.blocks("Swap an engine")[0]
+	c.env = append(c.env, regexp.MustCompile(`export (\S+)`).FindStringSubmatch(swap)[1])
+	c.shell(swap)
+	c.watch("pebble for m1", func(v view) bool { return v.healthy() == 3 && v.member("m1").Engine == "pebble" })
+
+	kill := c.blocks("Kill the leader")
+	killed := strings.Fields(c.shell(kill[0] + "echo $leader"))
+	leader := killed[len(killed)-1]
+	c.watch("a new leader, and one member down", func(v view) bool {
+		return v.healthy() == 2 && v.member(strings.Replace(leader, "consensusd-", "m", 1)).Trouble != "" &&
+			slices.ContainsFunc(v.Members, func(m member) bool { return m.Role == "leader" && m.Trouble == "" })
+	})
+	c.shell("leader=" + leader + "\n" + kill[1])
+	old := c.watch("three healthy members", func(v view) bool { return v.healthy() == 3 }).member("m2").ID
+
+	c.shell(c.blocks("Wipe a member")[0])
+	c.watch("m2 under a new ID", func(v view) bool { return v.healthy() == 3 && v.member("m2").ID != old })
+	c.put(cl, "healed")
+	if got, err := cl.Get(c.ctx, "/hello"); err != nil || got.Count != 1 {
+		t.Fatalf("reading the key from the start: %v, %v", got, err)
+	}
+	c.shell(c.blocks("Stop")[0])
+
+	c.shell(c.blocks("Profiles")[0])
+	c.waitListed(c.client(c.addr(compactPort)), 3)
+	c.requireListedURLsWork(compactPort, "members", "member-2", 3)
+	c.compose("rm", "--stop", "--force", "member-2")
+	c.docker("volume", "rm", c.name+"_member-2")
+	c.compose("up", "--detach", "member-2")
+	c.hasConsole("member-2") // it waits for /readyz, which needs a member that votes
+	if services := c.compose("--profile", "observability", "config", "--services"); !strings.Contains(services, "prometheus") || !strings.Contains(services, "grafana") {
+		t.Errorf("the profile observability would start %s", services)
+	}
+}
+
+// TestImageForEtcd runs a Compose file that was written for etcd's image. It builds the guide's target and tag
+// with build.sh, because the Dockerfile's base image cannot be pulled.
+func TestImageForEtcd(t *testing.T) {
+	tier.Compose.Require(t)
+	c := newComposed(t)
+	c.run("deploy/docker/build.sh", c.image, regexp.MustCompile(`--target (\S+)`).FindStringSubmatch(c.blocks("Replace etcd's image")[0])[1])
+	c.env = append(c.env, "COMPOSE_FILE=deploy/test/compose/testdata/etcd.yml", "DATA="+filepath.Join(t.TempDir(), "data"))
+	c.compose("up", "--detach")
+	cl := c.client(c.addr(balancerPort))
+	c.put(cl, "through etcd gateway start")
+	c.eventually("etcdctl has written its key", func() bool {
+		got, err := cl.Get(c.ctx, "seeded")
+		return err == nil && got.Count == 1
+	})
+	c.waitHealthy("flags")
+	if help := c.docker("run", "--rm", "--network=none", c.image, "--help"); !strings.Contains(help, "Cluster Commands") {
+		t.Errorf("--help printed %s", help)
+	}
+}
+
+// blocks returns the code blocks of a section of the guide.
+func (c *composed) blocks(heading string) (all []string) {
+	_, section, _ := strings.Cut(c.read(guidePage), "\n## "+heading+"\n")
+	section, _, _ = strings.Cut(section, "\n## ")
+	for _, m := range fenced.FindAllStringSubmatch(section, -1) {
+		all = append(all, m[1])
+	}
+	if len(all) == 0 {
+		c.t.Fatalf("%s has no block under %q", guidePage, heading)
+	}
+	return all
+}
+
+// shell runs a block with the project's name and ports, and returns its output.
+func (c *composed) shell(block string) string {
+	c.t.Helper()
+	out := c.run("sh", "-ec", strings.NewReplacer(
+		"docker compose", strings.Join(c.program, " ")+" --project-name "+c.name, "quartet_", c.name+"_",
+		"etcdctl put", "etcdctl --command-timeout=1m --endpoints="+c.addr(balancerPort)+" put",
+		"127.0.0.1:2391", c.addr(compactPort)+" --command-timeout=1m",
+	).Replace(block))
+	if c.t.Failed() {
+		c.t.FailNow()
+	}
+	return out
+}
+
+// runApplication runs the guide's Compose file, with etcdctl as the application.
+func (c *composed) runApplication(file string) {
+	c.t.Helper()
+	root, err := filepath.Abs("../../..")
+	if err != nil {
+		c.t.Fatal(err)
+	}
+	path := filepath.Join(c.t.TempDir(), "compose.yaml")
+	args := []string{"-f", path, "run", "--rm", "-T", "app", "etcdctl", "endpoint", "health", "--cluster"}
+	if strings.HasPrefix(c.compose("version", "--short"), "1.") {
+		_, file, _ = strings.Cut(file, "\n")
+		args = append([]string{"-f", "docker-compose.yml"}, args...)
+	}
+	if err := os.WriteFile(path, []byte(strings.NewReplacer("my-app", c.image, "[quartet/", "["+root+"/").Replace(file)), 0o600); err != nil {
+		c.t.Fatal(err)
+	}
+	if out := c.compose(args...); !strings.Contains(out, "http://quartet:2379 is healthy") {
+		c.t.Fatalf("the application printed %s", out)
+	}
+}
+
+// view is the data of the console's overview.
+type view struct {
+	Members  []member
+	Gateways []struct{}
+}
+
+type member struct{ ID, Name, Role, Engine, Trouble string }
+
+func (v view) member(name string) member {
+	if i := slices.IndexFunc(v.Members, func(m member) bool { return m.Name == name }); i >= 0 {
+		return v.Members[i]
+	}
+	return member{}
+}
+
+// healthy returns the number of voters without trouble.
+func (v view) healthy() (n int) {
+	for _, m := range v.Members {
+		if m.Trouble == "" && (m.Role == "leader" || m.Role == "follower") {
+			n++
+		}
+	}
+	return n
+}
+
+// watch waits until the console, at its fixed address, shows a state.
+func (c *composed) watch(what string, shows func(view) bool) (v view) {
+	c.t.Helper()
+	client := http.Client{Timeout: skipWithin}
+	c.eventually("the console shows "+what, func() bool {
+		resp, err := client.Get("http://" + c.addr(consolePort) + "/api/cluster")
+		if err != nil {
+			return false
+		}
+		defer resp.Body.Close()
+		v = view{}
+		return json.NewDecoder(resp.Body).Decode(&struct{ Cluster *view }{&v}) == nil && shows(v)
+	})
+	return v
+}
