@@ -34,7 +34,7 @@ type Disk struct {
 	fault    atomic.Pointer[DiskFault]
 	dir      string
 	backing  string
-	unsynced unsynced
+	unsynced *unsynced
 	bad      atomic.Pointer[badSector]
 }
 
@@ -50,7 +50,7 @@ func Mount(dir, backing string) (*Disk, error) {
 	if err != nil {
 		return nil, err
 	}
-	d := &Disk{dir: dir, backing: backing}
+	d := &Disk{dir: dir, backing: backing, unsynced: &unsynced{}}
 	d.fault.Store(&DiskFault{})
 	second := time.Second // nobody else changes it
 	d.server, err = fs.Mount(dir, d.wrap(root), &fs.Options{

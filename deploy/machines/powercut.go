@@ -58,7 +58,7 @@ func (f *file) rememberSynced(off, size int64) error {
 		return err
 	}
 	defer readable.Close()
-	u := &f.disk.unsynced
+	u := f.disk.unsynced
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	if u.pages == nil {
