@@ -1,6 +1,6 @@
 {
-{{README: go install}}
+{{README: cmd/quartet up}}
 } &
 ready
-{{README: put /hello world}}
+etcdctl put /hello world
 holds /hello world
