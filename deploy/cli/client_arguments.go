@@ -4,7 +4,6 @@ import (
 	"errors"
 	"fmt"
 	"net"
-	"os"
 	"slices"
 	"strconv"
 	"strings"
@@ -50,24 +49,4 @@ func isEndpoints(arg string) bool {
 		}
 	}
 	return true
-}
-
-// splitUsageArguments returns the endpoints and the prefix among the arguments of "quartet usage". A prefix such as
-// user:1000 has the form HOST:PORT, so a single argument is an endpoint only if nothing else names the cluster, and
-// if it has an IP address, localhost or the default port.
-func splitUsageArguments(cmd *cobra.Command, args []string) (endpoints []string, prefix string) {
-	switch len(args) {
-	case 0:
-		return nil, ""
-	case 2:
-		return args[:1], args[1]
-	}
-	named := cmd.Flags().Changed("endpoints") || os.Getenv(clientVariables["endpoints"]) != ""
-	first, _, _ := strings.Cut(args[0], ",")
-	address := strings.TrimPrefix(strings.TrimPrefix(first, "http://"), "https://")
-	host, port, _ := net.SplitHostPort(address) // an error leaves both empty
-	if !named && isEndpoints(address) && (net.ParseIP(host) != nil || host == "localhost" || port == "2379") {
-		return args, ""
-	}
-	return nil, args[0]
 }

@@ -26,25 +26,14 @@ func TestEndpointsAsArguments(t *testing.T) {
 	}
 }
 
-func TestUsageTellsEndpointsFromPrefixes(t *testing.T) {
-	for _, c := range []struct{ variable, args, endpoints, prefix string }{
-		{"", "", "", ""},
-		{"", "/registry/", "", "/registry/"},
-		{"", "user:1000", "", "user:1000"},
-		{"", "10.0.0.1:80/", "", "10.0.0.1:80/"},
-		{"", "127.0.0.1:12379", "127.0.0.1:12379", ""},
-		{"", "https://db1:2379,https://db2:2379", "https://db1:2379,https://db2:2379", ""},
-		{"", "db1:12379 user:1000", "db1:12379", "user:1000"},
-		{"", "--endpoints=db1:2379 10.0.0.1:80", "", "10.0.0.1:80"},
-		{"db1:2379", "10.0.0.1:80", "", "10.0.0.1:80"},
-	} {
-		t.Setenv("QUARTET_ENDPOINTS", c.variable)
+// A prefix may look like an address, and release 0.3.0 takes every argument of usage as a prefix.
+func TestUsageTakesNoPrefixForAnEndpoint(t *testing.T) {
+	t.Setenv("QUARTET_ENDPOINTS", "")
+	for _, prefix := range []string{"127.0.0.1:1", "localhost:1", "db1:2379", "https://db1:2379"} {
 		cmd := usageCommand()
-		if err := cmd.ParseFlags(strings.Fields(c.args)); err != nil {
-			t.Fatal(err)
-		}
-		if endpoints, prefix := splitUsageArguments(cmd, cmd.Flags().Args()); strings.Join(endpoints, " ") != c.endpoints || prefix != c.prefix {
-			t.Errorf("%+v: got the endpoints %q and the prefix %q", c, endpoints, prefix)
+		cmd.SetArgs([]string{prefix, "--write-out=none"}) // the format ends the command before it connects
+		if err := cmd.Execute(); err == nil || !strings.Contains(err.Error(), "--write-out") || cmd.Flags().Changed("endpoints") {
+			t.Errorf("%s: got the endpoints %s and the error %v", prefix, cmd.Flag("endpoints").Value, err)
 		}
 	}
 }

@@ -30,22 +30,14 @@ type usageOptions struct {
 func usageCommand() *cobra.Command {
 	var o usageOptions
 	cmd := &cobra.Command{
-		Use:   "usage [HOST:PORT] [PREFIX]",
+		Use:   "usage [PREFIX]",
 		Short: "Show keys and bytes by prefix, the largest keys, and the keys with the most versions",
 		Long: `Counts the keys under PREFIX, or all keys, at one revision. A level of a prefix ends with "/".
 PREFIX is written as the report prints it, with Go's escape sequences for backslashes and unprintable bytes.
 LIVE is the uncompressed size of the current versions, and HISTORY is what a compaction can free.
-One store reads its index, but no values. If auth is enabled, the command requires the root role.
-
-A single argument is PREFIX, unless it has an IP address, localhost or port 2379, and no endpoints are set otherwise.`,
-		Args: cobra.MaximumNArgs(2), SilenceUsage: true, SilenceErrors: true,
-		RunE: func(cmd *cobra.Command, args []string) error {
-			endpoints, prefix := splitUsageArguments(cmd, args)
-			if err := setEndpoints(cmd, endpoints); err != nil {
-				return err
-			}
-			return o.run(cmd, prefix)
-		},
+One store reads its index, but no values. If auth is enabled, the command requires the root role.`,
+		Args: cobra.MaximumNArgs(1), SilenceUsage: true, SilenceErrors: true,
+		RunE: func(cmd *cobra.Command, args []string) error { return o.run(cmd, strings.Join(args, "")) },
 	}
 	o.client = addClientFlags(cmd.Flags())
 	cmd.Flags().Uint32Var(&o.depth, "depth", 0, `number of levels below PREFIX; 0 selects 3 without a prefix, 1 if it ends with "/", and otherwise 2`)
