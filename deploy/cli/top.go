@@ -104,7 +104,7 @@ func refreshTop(ctx context.Context, keyboard, terminal *os.File, report *topRep
 	ctx, pressed := context.WithCancel(ctx)
 	defer pressed()
 	footer := ""
-	if restore := quitOnKey(keyboard, pressed); restore != nil {
+	if restore := quitOnKey(keyboard, pressed, suspendJob); restore != nil {
 		defer restore()
 		defer fmt.Fprint(terminal, clearLine)
 		footer = "Press q to quit."
