@@ -21,6 +21,8 @@ func TestURLsAreAdaptedToTheDialedAddress(t *testing.T) {
 		{compact, "localhost:2392", "[http://127.0.0.1:2391][http://127.0.0.1:2392]"},
 		{compact, "m2:2379", "[http://m1:2379][http://m2:2379]"},
 		{compact, "tunnel:2391", "[http://tunnel:2391][http://tunnel:2391]"},
+		{[][]string{compact[0], {"http://127.0.0.1:2392"}}, "m1:2379", "[http://m1:2379][http://127.0.0.1:2392]"},
+		{[][]string{{"unix://localhost:2379"}, nil}, "localhost:2379", "[unix://localhost:2379][]"},
 		{compact, "", "[http://127.0.0.1:2391 http://m1:2379][http://127.0.0.1:2392 http://m2:2379]"},
 	} {
 		list := []*etcdserverpb.Member{{ClientURLs: c.urls[0]}, {ClientURLs: c.urls[1]}}
