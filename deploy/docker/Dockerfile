@@ -1,6 +1,6 @@
 # Quartet and etcdctl as static programs, without a base image. The build context is the root of the repository.
 #
-#   --target quartet   runs as an unprivileged user; docker-compose.yml and the chart use it
+#   --target quartet   is the default, and runs as an unprivileged user; docker-compose.yml and the chart use it
 #   --target etcd      runs as root in /var/lib/etcd, for files that were written for etcd's image
 ARG GO_IMAGE=golang:1.26
 FROM $GO_IMAGE AS build
@@ -26,10 +26,12 @@ USER 65532:65532
 ENTRYPOINT ["/quartet"]
 CMD ["etcd"]
 
-# Root cannot be the only default: without capabilities, it cannot open the volumes that the unprivileged user has written.
 FROM quartet AS etcd
 USER 0:0
 # Each WORKDIR creates its directory.
 WORKDIR /tmp
 WORKDIR /var/lib/etcd
 EXPOSE 2379 2380
+
+# The last stage is the default. It must not be root, which without capabilities cannot open the volumes of earlier images.
+FROM quartet

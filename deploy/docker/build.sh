@@ -3,7 +3,7 @@
 # base image can be pulled: deploy/docker/build.sh [IMAGE [TARGET]]
 set -euo pipefail
 cd "$(dirname "$0")/../.."
-image=${1:-quartet:latest} target=${2:-quartet}
+image=${1:-quartet:latest}
 context=$(mktemp -d)
 trap 'rm -rf "$context"' EXIT
 mkdir -p "$context"/image/{data,certs,bin}
@@ -19,4 +19,4 @@ CGO_ENABLED=0 GOOS=linux go build -trimpath -ldflags=-s -o "$context/image/quart
 CGO_ENABLED=0 GOOS=linux go build -trimpath -ldflags=-s -o "$context/image/bin/etcdctl" go.etcd.io/etcd/etcdctl/v3
 # The Dockerfile's later stages, with this directory in place of the first one.
 sed -n '/^FROM scratch/,$p' deploy/docker/Dockerfile | sed 's/--from=build //' >"$context/Dockerfile"
-DOCKER_BUILDKIT=0 docker build --quiet --target "$target" --tag "$image" "$context"
+DOCKER_BUILDKIT=0 docker build --quiet ${2:+--target "$2"} --tag "$image" "$context"

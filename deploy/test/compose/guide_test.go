@@ -22,6 +22,9 @@ func TestGuide(t *testing.T) {
 	tier.Compose.Require(t)
 	c := newComposed(t)
 	c.run("deploy/docker/build.sh", c.image)
+	if user := strings.TrimSpace(c.docker("inspect", "--format={{.Config.User}}", c.image)); user != "65532:65532" {
+		t.Errorf("the Dockerfile's default target runs as %q", user)
+	}
 	c.shell(c.blocks("Start")[0])
 	c.watch("three healthy members", func(v view) bool { return v.healthy() == 3 })
 	c.runApplication(c.blocks("Add Quartet to your application")[0])
