@@ -64,6 +64,7 @@ type Balancer struct {
 	mu struct {
 		sync.Mutex
 		failed map[netip.AddrPort]time.Time // the time of each server's latest failure
+		logged map[netip.AddrPort]time.Time // the time of the latest warning about each server
 		warned time.Time                    // the latest warning that no server is available
 	}
 }
@@ -82,7 +83,7 @@ func (r *route) addr() netip.AddrPort { return unmap(r.Addr().(*net.TCPAddr).Add
 // New opens the listeners. It fails if an endpoint is the balancer itself.
 func New(ctx context.Context, c Config) (*Balancer, error) {
 	b := &Balancer{config: c, slots: semaphore.NewWeighted(connectionsMax), lookup: net.DefaultResolver.LookupNetIP}
-	b.mu.failed = make(map[netip.AddrPort]time.Time)
+	b.mu.failed, b.mu.logged = make(map[netip.AddrPort]time.Time), make(map[netip.AddrPort]time.Time)
 	err := b.listen(c.Listen, false)
 	if err == nil && c.ConsoleListen != "" {
 		err = b.listen(c.ConsoleListen, true)

@@ -241,3 +241,16 @@ func TestOwnAddressIsRejected(t *testing.T) {
 		t.Errorf("New returned %v", err)
 	}
 }
+
+// In a burst of connections, some health checks of a busy server pass and others time out.
+func TestFlappingServerIsLoggedOnce(t *testing.T) {
+	var log bytes.Buffer
+	f := start(t, func(c *Config) { c.Log = slog.New(slog.NewTextHandler(&log, nil)) })
+	for range 3 {
+		f.record(netip.AddrPortFrom(ip(2), f.port), io.EOF)
+		f.record(netip.AddrPortFrom(ip(2), f.port), nil)
+	}
+	if lines := strings.Count(log.String(), "\n"); lines != 1 {
+		t.Errorf("%d warnings:\n%s", lines, &log)
+	}
+}

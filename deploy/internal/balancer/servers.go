@@ -96,7 +96,9 @@ func isLocal(ip netip.Addr) bool {
 func (b *Balancer) order(r *route, servers []server) []server {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	maps.DeleteFunc(b.mu.failed, func(_ netip.AddrPort, at time.Time) bool { return time.Since(at) >= b.config.RetryDelay })
+	expired := func(_ netip.AddrPort, at time.Time) bool { return time.Since(at) >= b.config.RetryDelay }
+	maps.DeleteFunc(b.mu.failed, expired)
+	maps.DeleteFunc(b.mu.logged, expired)
 	rank := func(s server) int {
 		if _, failed := b.mu.failed[s.addr]; failed {
 			return 1<<16 + int(s.priority)
@@ -117,16 +119,19 @@ func (b *Balancer) order(r *route, servers []server) []server {
 	return slices.Concat(servers[first:best], servers[:first], servers[best:])
 }
 
-// record notes the result of an attempt at a server. It logs at most one failure per RetryDelay.
+// record notes the result of an attempt at a server. It logs at most one failure of each server per RetryDelay.
 func (b *Balancer) record(addr netip.AddrPort, err error) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	_, known := b.mu.failed[addr]
-	switch {
-	case err == nil:
+	if err == nil {
 		delete(b.mu.failed, addr)
-	case !known:
+		return
+	}
+	if _, known := b.mu.failed[addr]; !known {
 		b.mu.failed[addr] = time.Now()
+	}
+	if _, known := b.mu.logged[addr]; !known {
+		b.mu.logged[addr] = time.Now()
 		b.config.Log.Warn("a server is unavailable; new connections prefer the others", "addr", addr.String(), "err", err)
 	}
 }
