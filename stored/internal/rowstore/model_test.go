@@ -61,6 +61,9 @@ func (m *model) existing(lower, upper string, at engine.Stamp) (rows []engine.Ro
 
 // fixture is a store beside its model.
 type fixture struct {
+	// lying is true if the engine returns wrong rows, which GetUnverified is allowed to believe.
+	lying bool
+
 	*model
 	t      testing.TB
 	random *rand.Rand
@@ -288,7 +291,7 @@ func (f *fixture) checkGet(key []byte, at engine.Stamp) error {
 	if want := f.get(string(key), at); (err == nil) != exists(want) || err == nil && (!bytes.Equal(value, want.Value) || stamp != want.Stamp) {
 		f.t.Fatalf("Get %.20q at %d returned %d bytes at %d and %v, want %s", key, at, len(value), stamp, err, describe([]engine.Row{want}))
 	}
-	if got := f.store.GetUnverified(key, at); err == nil && !isHistory(key) && !bytes.Equal(got, value) && f.store.Err() == nil {
+	if got := f.store.GetUnverified(key, at); err == nil && !f.lying && !isHistory(key) && !bytes.Equal(got, value) && f.store.Err() == nil {
 		f.t.Fatalf("GetUnverified %.20q at %d returned %d bytes, want %d", key, at, len(got), len(value))
 	}
 	return nil

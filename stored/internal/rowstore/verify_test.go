@@ -77,6 +77,7 @@ func TestLyingEngineNeverCausesAWrongResult(t *testing.T) {
 					return index, nil
 				}
 				f := newFixture(t, seed, c)
+				f.lying = true
 				const detections, stepsMax = 4, 2000
 				for steps, found := 0, 0; found < detections; steps++ {
 					index.on = true
