@@ -33,6 +33,8 @@
 //     is therefore the highest one, and only markers remove rows.
 //  7. An open iterator keeps the write-ahead file of a flushed memtable, and Badger replays that
 //     file as the newest data after a crash. Open removes such files first. See wal.go.
+//  8. Badger allocates its memtables in advance, and its compactors poll. An index that is small or is
+//     not written runs with small memtables and without compactors. See rest.go.
 package badger
 
 import (
@@ -56,12 +58,21 @@ import (
 
 // Engine implements engine.Engine. Open makes one.
 type Engine struct {
-	db   *badger.DB
+	// db is replaced under both merging and using, so either lock protects a use. merging is taken first.
+	db      *badger.DB
+	merging sync.Mutex   // held while the engine merges all tables or changes Badger's options
+	using   sync.RWMutex // read-locked by scans, writes and syncs
+
 	dir  string
 	held *os.File // the lock of dir
 	log  *slog.Logger
-	// config is the Config that Badger runs with.
+	// config is the Config of the working engine.
 	config Config
+
+	resting         atomic.Bool
+	changed         atomic.Bool // a write or a purge has begun since the last maybeRest
+	restTimer       *time.Timer // runs maybeRest
+	smallIndexBytes int64
 
 	batch batch // of who commits
 
@@ -71,15 +82,13 @@ type Engine struct {
 	flushBytes  int64
 	diskWaitMax time.Duration
 
-	opened atomic.Bool // db is set; merges can begin earlier
+	opened atomic.Bool // db is open; merges can begin earlier
 	closed atomic.Bool
 	// stuck is closed when Badger cannot write something, which it tries for ever, and
 	// its Close waits for that.
 	stuck     chan struct{}
 	stuckOnce sync.Once
 	failure   error // set before stuck is closed
-
-	reclaiming atomic.Bool
 
 	// fsync is os.File.Sync; tests make it fail.
 	fsync func(*os.File) error
@@ -93,26 +102,31 @@ func Open(dir string, c Config, log *slog.Logger) (*Engine, error) {
 	if err := c.Validate(); err != nil {
 		return nil, err
 	}
-	e, err := openForReplay(dir, c, log)
-	if err != nil || e.config.MemtableBytes == c.MemtableBytes && e.config.Memtables == c.Memtables {
+	first := c
+	if !c.fixed() && directoryBytes(dir) <= smallIndexBytes {
+		first = c.atRest()
+	}
+	e, enlarged, err := openForReplay(dir, c, first, log)
+	if err != nil || !enlarged {
 		return e, err
 	}
 	// Close turns the write-ahead files into tables, so the second attempt has nothing to replay.
 	if err := e.Close(); err != nil {
 		return nil, err
 	}
-	return openForReplay(dir, c, log)
+	e, _, err = openForReplay(dir, c, first, log)
+	return e, err
 }
 
-// openForReplay is like Open, but enlarges c as far as the write-ahead files require.
-func openForReplay(dir string, c Config, log *slog.Logger) (e *Engine, err error) {
+// openForReplay opens Badger with first, which it enlarges as far as the write-ahead files require.
+func openForReplay(dir string, c, first Config, log *slog.Logger) (e *Engine, enlarged bool, err error) {
 	if err := os.MkdirAll(dir, 0o700); err != nil {
-		return nil, fmt.Errorf("badger: create directory: %w", err)
+		return nil, false, fmt.Errorf("badger: create directory: %w", err)
 	}
 	// The lock comes first, because prepare truncates files that another process may be using.
 	held, err := durable.Lock(dir)
 	if err != nil {
-		return nil, fmt.Errorf("badger: lock: %w", err)
+		return nil, false, fmt.Errorf("badger: lock: %w", err)
 	}
 	defer func() {
 		if err != nil {
@@ -121,22 +135,41 @@ func openForReplay(dir string, c Config, log *slog.Logger) (e *Engine, err error
 	}()
 	files, err := Inspect(dir)
 	if err != nil {
-		return nil, err
+		return nil, false, err
 	}
+	replay := first.replaying(files.WAL)
 	e = &Engine{
-		dir: dir, held: held, log: log, config: c, fsync: (*os.File).Sync, diskWaitMax: diskWaitMax,
-		stuck: make(chan struct{}),
+		dir: dir, held: held, log: log, config: c, fsync: (*os.File).Sync, stuck: make(chan struct{}),
+		flushBytes: 2 * max(c.MemtableBytes, replay.MemtableBytes), diskWaitMax: diskWaitMax, smallIndexBytes: smallIndexBytes,
 	}
 	if err := e.prepare(files); err != nil {
-		return nil, err
+		return nil, false, err
 	}
 	e.synced.Store(files.Marker)
-	if e.db, err = open(e.config.options(dir, logger{log, e.onFailure, e.holdMerge})); err != nil {
-		return nil, err
+	e.merging.Lock()
+	defer e.merging.Unlock()
+	e.restTimer = time.AfterFunc(math.MaxInt64, e.maybeRest)
+	if err := e.openBadger(replay); err != nil {
+		e.restTimer.Stop()
+		return nil, false, err
 	}
+	return e, replay.MemtableBytes != first.MemtableBytes || replay.Memtables != first.Memtables, nil
+}
+
+// openBadger sets e.db. The caller holds merging.
+func (e *Engine) openBadger(c Config) error {
+	db, err := open(c.options(e.dir, logger{e.log, e.onFailure, e.holdMerge}))
+	if err != nil {
+		return err
+	}
+	db.SetDiscardTs(math.MaxUint64)
+	e.db = db
 	e.opened.Store(true)
-	e.db.SetDiscardTs(math.MaxUint64)
-	return e, nil
+	e.resting.Store(c.Compactors == 0)
+	if c.Compactors > 0 && !c.fixed() {
+		e.restTimer.Reset(restDelay)
+	}
+	return nil
 }
 
 // Files describes the content of an engine's directory.
@@ -162,16 +195,14 @@ func Inspect(dir string) (f Files, err error) {
 	return f, err
 }
 
-// prepare fits e.config to the write-ahead files and removes the files that Badger must not see. It
-// rewrites the marker without them, because Badger reuses their names.
+// prepare removes the files that Badger must not see. It rewrites the marker without them, because Badger
+// reuses their names.
 func (e *Engine) prepare(f Files) error {
 	if sole := e.config.SoleCopy; sole != nil {
 		if err := sole.Protect(f); err != nil {
 			return err
 		}
 	}
-	e.config = e.config.replaying(f.WAL)
-	e.flushBytes = 2 * e.config.MemtableBytes
 	if err := e.checkSpace(0); err != nil {
 		return fmt.Errorf("badger: %w", err)
 	}
@@ -256,18 +287,33 @@ func (e *Engine) abandon(err error) error {
 	return e.failure
 }
 
-// Close implements engine.Engine. What Badger cannot write it leaves to the end of the
-// process, which is near.
-func (e *Engine) Close() error {
-	if !e.closed.CompareAndSwap(false, true) {
-		return nil
-	}
+// failed returns the engine's failure, or nil.
+func (e *Engine) failed() error {
 	select {
 	case <-e.stuck:
 		return e.failure
 	default:
+		return nil
 	}
-	return e.unlessStuck(e.closeFiles)
+}
+
+// Close implements engine.Engine. After a failure, Badger may stay open until the process ends. The directory then
+// stays locked.
+func (e *Engine) Close() error {
+	if !e.closed.CompareAndSwap(false, true) {
+		return nil
+	}
+	e.merging.Lock()
+	defer e.merging.Unlock()
+	e.restTimer.Stop()
+	err := e.failed()
+	if err == nil {
+		err = e.unlessStuck(e.closeBadger)
+	}
+	if !e.opened.Load() {
+		e.held.Close()
+	}
+	return err
 }
 
 // unlessStuck runs a call that never returns if Badger cannot write. It returns the engine's failure in that case.
@@ -282,12 +328,12 @@ func (e *Engine) unlessStuck(call func() error) error {
 	}
 }
 
-// closeFiles closes Badger, which flushes its memtable.
-func (e *Engine) closeFiles() error {
+// closeBadger closes e.db, which flushes its memtable.
+func (e *Engine) closeBadger() error {
 	if err := e.waitForSpace(0); err != nil {
 		return err
 	}
-	defer e.held.Close()
+	defer e.opened.Store(false)
 	if err := e.db.Close(); err != nil {
 		return fmt.Errorf("badger: close: %w", err)
 	}

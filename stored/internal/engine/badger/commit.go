@@ -9,7 +9,7 @@ import (
 )
 
 // slabBytesMax bounds what a batch keeps between commits.
-const slabBytesMax = 4 << 20
+const slabBytesMax = 512 << 10
 
 // batch is the memory of one commit, used again for the next: Badger has
 // copied everything by the time that Flush returns.
@@ -49,19 +49,22 @@ func (e *Engine) Write(rows []engine.Row) error {
 	if err := e.admit(rows); err != nil {
 		return err
 	}
-	if err := e.write(rows); err != nil {
+	if err := e.use(func() error { return e.write(rows) }); err != nil {
 		return fmt.Errorf("badger: write: %w", err)
 	}
 	return nil
 }
 
-// admit waits until the disk has room for rows.
+// admit waits until the disk and level 0 have room for rows.
 func (e *Engine) admit(rows []engine.Row) error {
 	bytes := 0
 	for i := range rows {
 		bytes += len(rows[i].Key) + len(rows[i].Value)
 	}
-	return e.waitForSpace(int64(bytes))
+	if err := e.waitForSpace(int64(bytes)); err != nil {
+		return err
+	}
+	return e.makeRoom()
 }
 
 func (e *Engine) write(rows []engine.Row) error {

@@ -9,13 +9,22 @@ import (
 	"github.com/quartet-kv/quartet/stored/internal/engine"
 )
 
-// TestDiskStaysBounded overwrites few keys for long and purges as a store
-// does: each superseded version and each history row below the floor.
+// TestDiskStaysBounded overwrites a few keys many times, and purges every superseded version.
 func TestDiskStaysBounded(t *testing.T) {
 	if testing.Short() {
 		t.Skip("writes 43 MB")
 	}
-	e := mustOpen(t, t.TempDir())
+	t.Run("working", func(t *testing.T) { testDiskStaysBounded(t, true) })
+	t.Run("resting", func(t *testing.T) { testDiskStaysBounded(t, false) })
+}
+
+func testDiskStaysBounded(t *testing.T, fixed bool) {
+	c := SmallConfig()
+	c.Fixed = fixed
+	e, err := opener(c)(t.TempDir())
+	if err != nil {
+		t.Fatal(err)
+	}
 	defer e.Close()
 	const keys, perSync, syncs = 100, 5000, 30
 	history := func(s engine.Stamp) []byte { return binary.BigEndian.AppendUint64([]byte{'h'}, uint64(s)) }
@@ -41,8 +50,8 @@ func TestDiskStaysBounded(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	// Badger merges level 0 in the background once it has five tables. One more memtable is being written.
-	bound := 6 * SmallConfig().MemtableBytes
+	// A full level 0 of a working engine has five tables. One more memtable is being written.
+	bound := 6 * c.MemtableBytes
 	for deadline := time.Now().Add(time.Minute); e.Size() > bound; time.Sleep(10 * time.Millisecond) {
 		if time.Now().After(deadline) {
 			t.Fatalf("%d bytes on disk for %d keys, more than %d", e.Size(), keys, bound)

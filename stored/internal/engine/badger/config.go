@@ -12,8 +12,8 @@ import (
 	"github.com/quartet-kv/quartet/stored/internal/engine"
 )
 
-// Config is the memory profile. DefaultConfig is right for a member of its
-// own; SmallConfig for many stores in one process.
+// Config has the sizes for a large index that is being written. Otherwise the engine uses less (see rest.go).
+// DefaultConfig suits a member with its own process, and SmallConfig suits many stores in one process.
 type Config struct {
 	// MemtableBytes is how much is gathered in memory before it becomes a
 	// table. A memtable takes 1.3 times that, and a reopen replays up to
@@ -27,6 +27,8 @@ type Config struct {
 	// Compactors work in the background; at least 3, since one minds level 0
 	// and one is needed to rewrite the last level, or purged rows stay for ever.
 	Compactors int
+	// Fixed makes the engine use these sizes and compactors at all times.
+	Fixed bool
 	// SoleCopy is nil for an index. If it is set, the engine merges no tables.
 	SoleCopy SoleCopy
 	// Fail, if set, receives the first failure of background work.
@@ -67,6 +69,9 @@ func DefaultConfig() Config {
 func SmallConfig() Config {
 	return Config{MemtableBytes: 4 << 20, Memtables: 2, TableBytes: 16 << 20, Compactors: 3}
 }
+
+// fixed reports whether the engine never rests.
+func (c Config) fixed() bool { return c.Fixed || c.SoleCopy != nil }
 
 // Validate reports every violation.
 func (c Config) Validate() error {
@@ -122,10 +127,11 @@ func (c Config) options(dir string, log badger.Logger) badger.Options {
 		WithCompactL0OnClose(false).
 		// No value reaches the value log (see engine.ValueBytesMax), whose failed reads
 		// are answered with an empty value. Its file is mapped whole, so small.
-		WithValueThreshold(valueLogThreshold).
+		// Badger refuses a threshold above 15% of a memtable.
+		WithValueThreshold(min(valueLogThreshold, c.MemtableBytes/8)).
 		WithValueLogFileSize(4 << 20)
-	if c.SoleCopy != nil {
-		o.NumCompactors, o.NumLevelZeroTablesStall = 0, math.MaxInt
+	if c.SoleCopy != nil || c.Compactors == 0 {
+		o = withoutCompactors(o)
 	}
 	o.LmaxCompaction = true
 	o.BypassLockGuard = durable.CanLock

@@ -35,7 +35,7 @@ func ConfigOf(from public.Config) (Config, error) {
 	if from.SmallProfile {
 		c = SmallConfig()
 	}
-	c.Fail = from.Fail
+	c.Fail, c.Fixed = from.Fail, len(from.Options) > 0
 	for name, value := range from.Options {
 		n, err := strconv.ParseInt(value, 10, 32)
 		switch name {

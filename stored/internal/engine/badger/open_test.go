@@ -19,11 +19,11 @@ func opener(c Config) filetest.OpenFunc {
 
 func TestSmallerBuffers(t *testing.T) {
 	large := DefaultConfig()
-	large.MemtableBytes = 32 << 20 // as in release 0.1.0
+	large.MemtableBytes, large.Fixed = 32<<20, true // as in release 0.1.0
 	filetest.SmallerBuffers(t, opener(large), map[string]filetest.OpenFunc{
 		"index": func(dir string) (engine.Engine, error) {
 			e, err := Open(dir, SmallConfig(), slog.New(slog.DiscardHandler))
-			if err == nil && e.db.Opts().MemTableSize != SmallConfig().MemtableBytes {
+			if err == nil && e.db.Opts().MemTableSize > SmallConfig().MemtableBytes {
 				t.Errorf("the engine keeps memtables of %d bytes", e.db.Opts().MemTableSize)
 			}
 			return e, err

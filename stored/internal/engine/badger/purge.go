@@ -9,10 +9,10 @@ import (
 // Purge implements engine.Engine. A delete marker replaces each given version, and Scan skips the
 // older versions behind it. A merge drops the marker and the older versions.
 func (e *Engine) Purge(versions []engine.Version) error {
-	if err := e.waitForSpace(0); err != nil {
+	if err := e.admit(nil); err != nil {
 		return err
 	}
-	if err := e.markDeleted(versions); err != nil {
+	if err := e.use(func() error { return e.markDeleted(versions) }); err != nil {
 		return fmt.Errorf("badger: purge: %w", err)
 	}
 	return nil

@@ -2,22 +2,32 @@ package badger
 
 import "fmt"
 
-// reclaimWorkers is the number of concurrent merges.
-const reclaimWorkers = 1
+// flattenWorkers is the number of concurrent merges.
+const flattenWorkers = 1
 
-// Reclaim implements engine.Reclaimer: it moves everything to the last level. The
-// delete markers of purged versions meet what they delete on the way. Badger's own
-// compactions, which would do so when a level is full, pause meanwhile; level 0 is
-// merged first, so that commits go on.
-func (e *Engine) Reclaim() error { return e.unlessStuck(e.reclaim) }
+// Reclaim implements engine.Reclaimer. It moves all rows to the last level, where the delete markers remove the
+// purged versions. Writes wait only if the index is small.
+func (e *Engine) Reclaim() error {
+	e.merging.Lock()
+	defer e.merging.Unlock()
+	if err := e.failed(); err != nil {
+		return err
+	}
+	if e.resting.Load() && e.Size() > e.smallIndexBytes {
+		if err := e.reopen(e.config); err != nil {
+			return err
+		}
+	}
+	return e.flatten()
+}
 
-func (e *Engine) reclaim() error {
-	if !e.reclaiming.CompareAndSwap(false, true) {
+// flatten merges all tables into one level. Badger pauses its compactors meanwhile, and merges level 0 first.
+// The caller holds merging.
+func (e *Engine) flatten() error {
+	return e.unlessStuck(func() error {
+		if err := e.db.Flatten(flattenWorkers); err != nil {
+			return fmt.Errorf("badger: merge all tables: %w", err)
+		}
 		return nil
-	}
-	defer e.reclaiming.Store(false)
-	if err := e.db.Flatten(reclaimWorkers); err != nil {
-		return fmt.Errorf("badger: reclaim: %w", err)
-	}
-	return nil
+	})
 }

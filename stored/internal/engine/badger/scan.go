@@ -16,15 +16,15 @@ const purgedStepsMax = 16
 
 // Scan implements engine.Engine.
 func (e *Engine) Scan(lower, upper []byte, at engine.Stamp, each func(engine.Row) bool) error {
-	txn := e.db.NewTransactionAt(version(at), false)
-	defer txn.Discard()
-	s := scan{e: e, each: each}
-	var err error
-	if n := len(lower); len(upper) == n+1 && upper[n] == 0 && bytes.HasPrefix(upper, lower) {
-		err = s.oneKey(txn, lower, upper)
-	} else {
-		err = s.iterate(txn, lower, upper)
-	}
+	err := e.use(func() error {
+		txn := e.db.NewTransactionAt(version(at), false)
+		defer txn.Discard()
+		s := scan{e: e, each: each}
+		if n := len(lower); len(upper) == n+1 && upper[n] == 0 && bytes.HasPrefix(upper, lower) {
+			return s.oneKey(txn, lower, upper)
+		}
+		return s.iterate(txn, lower, upper)
+	})
 	if err != nil {
 		return fmt.Errorf("badger: scan from %.80q: %w", lower, err)
 	}

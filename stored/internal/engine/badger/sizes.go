@@ -6,8 +6,11 @@ import (
 )
 
 // Size implements engine.Engine.
-func (e *Engine) Size() (bytes int64) {
-	entries, err := os.ReadDir(e.dir)
+func (e *Engine) Size() int64 { return directoryBytes(e.dir) }
+
+// directoryBytes returns the disk space of an engine's files, or 0 if the directory cannot be read.
+func directoryBytes(dir string) (bytes int64) {
+	entries, err := os.ReadDir(dir)
 	if err != nil {
 		return 0
 	}

@@ -20,7 +20,7 @@ func (e *Engine) Sync(mark uint64) error {
 // write-ahead file only after it has synced the table and the manifest.
 func (e *Engine) SyncPosition(pos engine.Position) error {
 	m := &Marker{Version: markerVersion, Position: pos}
-	if err := e.sync(m); err != nil {
+	if err := e.use(func() error { return e.sync(m) }); err != nil {
 		return fmt.Errorf("badger: sync: %w", err)
 	}
 	e.synced.Store(m)

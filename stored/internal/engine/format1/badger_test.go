@@ -93,7 +93,7 @@ func openBadger(dir string) (engine.Engine, error) {
 
 func badgerWriter(dir string) (engine.Engine, error) {
 	c := badger.DefaultConfig()
-	c.MemtableBytes = 32 << 20 // as in release 0.1.0
+	c.MemtableBytes, c.Fixed = 32<<20, true // as in release 0.1.0
 	return badger.Open(dir, c, discard)
 }
 
