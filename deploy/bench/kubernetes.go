@@ -55,21 +55,11 @@ func kubernetesFigures(data string) []score {
 
 // runKubernetes updates and lists the objects while they are watched and compacted.
 func (d dataset) runKubernetes(ctx context.Context, t *trial) []float64 {
-	keys, at := t.card.objects, targetOf(t.cluster)
-	for i := range apiServers {
-		client, err := t.connect(at.endpoints[i%len(at.endpoints)])
-		at.clients, t.err = append(at.clients, client), errors.Join(t.err, err)
-	}
+	keys, at := t.card.objects, t.connectAPIServers()
 	if d.preload(ctx, t, at, keys); t.err != nil {
 		return nil
 	}
-	running, stop := context.WithCancel(ctx)
-	defer stop()
-	var background errgroup.Group
-	for _, client := range at.clients {
-		background.Go(func() error { return t.watchPods(running, client) })
-	}
-	background.Go(func() error { return compactPeriodically(running, at.clients[0]) })
+	stop := t.watchAndCompact(ctx, at, podPrefix)
 	phase := func(cfg Config, op operation) reading {
 		t.resetMemoryPeaks()
 		return t.runAt(ctx, at, cfg, op)
@@ -83,10 +73,33 @@ func (d dataset) runKubernetes(ctx context.Context, t *trial) []float64 {
 		return listers[worker].readPage(ctx, l.client(worker), keys)
 	})
 	stop()
-	t.err = errors.Join(t.err, background.Wait())
 	return []float64{
 		steady.cpuMicrosPerOp(), steady.p99Millis(), steady.memoryMiB(), perSecond(unlimited.sample),
 		perSecond(pages.sample), pages.cpuMicrosPerOp() / 1000, pages.memoryMiB(), t.dataMiB(),
+	}
+}
+
+// connectAPIServers returns a target with one connection for each API server.
+func (t *trial) connectAPIServers() *target {
+	at := targetOf(t.cluster)
+	for i := range apiServers {
+		client, err := t.connect(at.endpoints[i%len(at.endpoints)])
+		at.clients, t.err = append(at.clients, client), errors.Join(t.err, err)
+	}
+	return at
+}
+
+// watchAndCompact watches a prefix on each connection and compacts periodically, until stop is called.
+func (t *trial) watchAndCompact(ctx context.Context, at *target, prefix string) (stop func()) {
+	running, cancel := context.WithCancel(ctx)
+	var background errgroup.Group
+	for _, client := range at.clients {
+		background.Go(func() error { return t.watchPrefix(running, client, prefix) })
+	}
+	background.Go(func() error { return compactPeriodically(running, at.clients[0]) })
+	return func() {
+		cancel()
+		t.err = errors.Join(t.err, background.Wait())
 	}
 }
 
@@ -144,11 +157,11 @@ func (l *lister) readPage(ctx context.Context, client *clientv3.Client, keys int
 	return nil
 }
 
-// watchPods receives events with their previous values until ctx ends.
-func (t *trial) watchPods(ctx context.Context, client *clientv3.Client) error {
+// watchPrefix receives events with their previous values until ctx ends.
+func (t *trial) watchPrefix(ctx context.Context, client *clientv3.Client, prefix string) error {
 	for {
 		err := errors.New("the stream was closed")
-		for resp := range client.Watch(ctx, podPrefix, clientv3.WithPrefix(), clientv3.WithPrevKV()) {
+		for resp := range client.Watch(ctx, prefix, clientv3.WithPrefix(), clientv3.WithPrevKV()) {
 			if resp.Err() != nil {
 				err = resp.Err()
 			}

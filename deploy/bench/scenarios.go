@@ -77,6 +77,7 @@ var manyClients = Config{Conns: 100, Clients: 1000}
 var scenarios = []scenario{
 	{name: "kubernetes", mutualTLS: true, run: randomObjects.runKubernetes, figures: kubernetesFigures("random 8 KiB")},
 	{name: "pods", mutualTLS: true, run: generatedPods.runKubernetes, figures: kubernetesFigures("pods")},
+	{name: "nodes", run: runNodesScenario, figures: nodesFigures},
 	{name: "size", large: true, run: runSizeScenario, figures: sizeFigures},
 	{name: "engine", large: true, run: runEngineScenario, figures: engineFigures},
 	{name: "put", split: true, run: runPutScenario, figures: []score{

@@ -26,6 +26,7 @@ type scorecard struct {
 	duration      time.Duration
 	loadKeys      int
 	objects       int
+	nodes         int
 	podSize       string
 	fleetWatchers int
 	podBytes      uint64 // parsed from podSize by check
@@ -35,7 +36,7 @@ func defaultScorecard() scorecard {
 	return scorecard{
 		Clusters:  Clusters{Members: 3, Engine: "badger", targets: "compact,split,etcd37,etcd34"},
 		scenarios: defaultScenarioNames(), rounds: 3, duration: 15 * time.Second, loadKeys: 1_000_000, objects: 50_000, podSize: "1GB",
-		fleetWatchers: 100_000,
+		nodes: 130_000, fleetWatchers: 100_000,
 	}
 }
 
@@ -50,6 +51,8 @@ memory. Disk is the number of bytes that they sent to the storage layer. Linux o
 
 The kubernetes scenario updates and lists random values of 8 KiB over mutual TLS, with three watches
 and a compaction every 10 s. The pods scenario does the same with generated pods of 8 to 20 KB.
+The nodes scenario renews the Lease objects of --nodes nodes with conditional puts, also with three
+watches and compaction, but without TLS.
 The size scenario runs only if --scenarios names it. It loads one member with --pod-bytes of pods and
 times a restart, a snapshot, a restore, a compaction and a new member's copy. Allow five times that
 size on disk. The copy lasts until the new member serves reads, which a retry in etcd can delay by 7 s.
@@ -70,7 +73,7 @@ are random, so its median needs ten rounds or more. The repair scenario restarts
 empty directory and --self-heal. It runs only on this build.
 
 Each figure of Quartet is followed by its ratio to etcd 3.7. In the rows marked †, the ratio is to
-the better of etcd 3.7 and 3.4. With the default flags the run takes about 80 minutes.`,
+the better of etcd 3.7 and 3.4. With the default flags the run takes about 90 minutes.`,
 		Example: "  quartet bench scorecard --previous-binary old/quartet\n" +
 			"  quartet bench scorecard --scenarios put --targets compact,etcd37",
 		Args: cobra.NoArgs,
@@ -84,6 +87,7 @@ the better of etcd 3.7 and 3.4. With the default flags the run takes about 80 mi
 	f.DurationVar(&c.duration, "duration", c.duration, "duration of each measurement; below 15s it can miss flushes and merges")
 	f.IntVar(&c.loadKeys, "load-keys", c.loadKeys, "number of keys that the load and engine scenarios write")
 	f.IntVar(&c.objects, "objects", c.objects, "number of keys in the kubernetes and pods scenarios")
+	f.IntVar(&c.nodes, "nodes", c.nodes, "number of Lease objects in the nodes scenario")
 	f.StringVar(&c.podSize, "pod-bytes", c.podSize, "total size of the pods that the size scenario writes")
 	f.IntVar(&c.fleetWatchers, "fleet-watchers", c.fleetWatchers, "number of watchers in the fleet scenario; the fanout scenario has a tenth of them")
 	return cmd
@@ -94,7 +98,8 @@ func (c *scorecard) check() (err error) {
 	if c.podBytes, err = humanize.ParseBytes(c.podSize); err != nil || c.podBytes == 0 {
 		err = fmt.Errorf("--pod-bytes %q: use a size such as 500MB or 10GB", c.podSize)
 	}
-	return errors.Join(err, positive("objects", c.objects), atLeast("fleet-watchers", c.fleetWatchers, fleetWatchersMin),
+	return errors.Join(err, positive("objects", c.objects), atLeast("nodes", c.nodes, nodeClients),
+		atLeast("fleet-watchers", c.fleetWatchers, fleetWatchersMin),
 		c.checkClusters(1, harness.Compact, harness.Split, harness.Etcd37, harness.Etcd34),
 		oneOf("scenarios", scenarioNames(), c.scenarios...), positive("rounds", c.rounds), positive("duration", c.duration), positive("load-keys", c.loadKeys))
 }

@@ -47,9 +47,9 @@ func TestScorecardComparesWithTheRightEtcd(t *testing.T) {
 func TestScorecardReportsEveryInvalidFlag(t *testing.T) {
 	c := defaultScorecard()
 	c.targets, c.scenarios, c.rounds = "up", []string{"putt"}, 0
-	c.objects, c.podSize = 0, "much"
+	c.objects, c.podSize, c.nodes = 0, "much", nodeClients-1
 	err := c.check()
-	for _, flag := range []string{"--targets", `--scenarios "putt"`, "--rounds", "--objects", "--pod-bytes"} {
+	for _, flag := range []string{"--targets", `--scenarios "putt"`, "--rounds", "--objects", "--pod-bytes", "--nodes"} {
 		if err == nil || !strings.Contains(err.Error(), flag) {
 			t.Errorf("%v does not name %s", err, flag)
 		}
@@ -61,6 +61,7 @@ func TestEveryScenarioRuns(t *testing.T) {
 	c := defaultScorecard()
 	c.targets, c.Members, c.rounds, c.duration, c.loadKeys = "compact", 1, 1, time.Second, 1000
 	c.scenarios, c.objects, c.podSize, c.fleetWatchers = append(defaultScenarioNames(), "size"), 1200, "5MB", 2000
+	c.nodes = 1200
 	if os.Geteuid() == 0 {
 		c.scenarios = append(c.scenarios, "capacity")
 	}
