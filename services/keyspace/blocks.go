@@ -9,8 +9,8 @@ type Blocks struct {
 	Counts []int
 }
 
-// Blocks returns how the keys lay at a revision, for a later process to Restore. ok is
-// false if that is not known: not yet, or not any more.
+// Blocks returns the numbers of keys at a revision, which a later process can Restore. ok is false if the
+// keyspace is not filled yet, or has forgotten that revision.
 func (k *Keyspace) Blocks(at int64) (b Blocks, ok bool) {
 	k.mu.RLock()
 	defer k.mu.RUnlock()
@@ -28,7 +28,7 @@ func (k *Keyspace) Blocks(at int64) (b Blocks, ok bool) {
 		x = newIndex(k.config.indexBlock, s.order, true, "")
 	}
 	b = Blocks{slices.Clone(x.firsts), slices.Clone(x.counts)}
-	s.recent.after(at, func(c *existence) { b.Counts[blockOf(b.Firsts, c.key)] -= int(c.delta) })
+	s.recent.after(at, func(key string, delta int) { b.Counts[blockOf(b.Firsts, key)] -= delta })
 	return b, true
 }
 

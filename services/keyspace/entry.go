@@ -5,33 +5,50 @@ import (
 	"unsafe"
 )
 
-// entryBytes is what a key costs beside its own bytes and its value's: the
-// entry 88, its hash and its place in order the rest (measured at 1,000,000).
-const entryBytes = 116
+const (
+	// entryBytes is the memory of a key besides its own bytes and its value: the entry, its hash and its slot in the order.
+	entryBytes = 84
+	// heldValueBytes is the memory of a value besides its bytes, in a keyspace without a value cache.
+	heldValueBytes = 16
+)
 
-// entry is a key that exists (version > 0) or that is remembered to have gone
-// (version 0; mod says when). Its number stays the same, so that overwriting
-// touches neither the hashes nor the order. Guarded by the Keyspace's lock, but
-// for used.
+// entry is an existing key (version > 0), or a deleted one (version 0) with the revision of its delete in mod.
+// It has no pointers. Its number never changes, so an overwrite changes neither the hashes nor the order.
+// The Keyspace's lock guards all fields except used.
 type entry struct {
-	key, value string // immutable bytes, shared with readers
-	place      place  // of the value, if the keyspace has a value cache
-	create     int64
-	mod        int64
-	version    int64
-	lease      int64
-	id, next   id          // its own number, and that of the next in its chain of the table
-	used       atomic.Bool // since it was last considered for eviction
+	place   place // of the value, if the keyspace has a value cache
+	create  int64
+	mod     int64
+	version int64
+	lease   int64
+	// keyOffset and keyLength locate the key in the entry's slab.
+	keyOffset, keyLength uint32
+	id, next             id          // its own number, and that of the next in its chain of the table
+	holders              uint32      // the table, and each recent change of the key
+	used                 atomic.Bool // since it was last considered for eviction
 }
 
 func (e *entry) exists() bool { return e.version != 0 }
 
-// item returns the content of an entry.
+// item returns the content of an entry. It copies a short key and a cached value, with one allocation.
 func (s *state) item(e *entry) Item {
-	it := Item{Key: view(e.key), Value: view(e.value), Create: e.create, Mod: e.mod, Version: e.version, Lease: e.lease}
+	slab := s.items.slabOf(e)
+	it := Item{Key: view(slab.key(e)), Value: view(slab.value(e)), Create: e.create, Mod: e.mod, Version: e.version, Lease: e.lease}
+	var key, value []byte
+	if len(it.Key) <= packedKeyBytesMax {
+		key = it.Key
+	}
 	if s.values != nil {
-		value, cached := s.values.get(e.place)
-		it.Value, it.ValueOmitted = value, !cached
+		var cached bool
+		value, cached = s.values.get(e.place)
+		it.ValueOmitted = !cached
+	}
+	both := append(append(make([]byte, 0, len(key)+len(value)), key...), value...)
+	if len(key) > 0 {
+		it.Key = both[:len(key):len(key)]
+	}
+	if len(value) > 0 {
+		it.Value = both[len(key):]
 	}
 	return it
 }
@@ -41,26 +58,27 @@ func (s *state) set(e *entry, it *Item) {
 	if s.values != nil {
 		e.place = s.values.replace(e.place, it.Value)
 	} else {
-		s.bytes += int64(len(it.Value) - len(e.value))
-		e.value = text(it.Value)
+		slab := s.items.slabOf(e)
+		s.bytes += int64(len(it.Value) - len(slab.value(e)))
+		slab.setValue(e, text(it.Value))
 	}
 	e.create, e.mod, e.version, e.lease = it.Create, it.Mod, it.Version, it.Lease
 }
 
 // cost returns an entry's share of the budget.
 func (s *state) cost(e *entry) int64 {
+	slab := s.items.slabOf(e)
 	if s.values != nil {
-		return entryBytes + int64(len(e.key))
+		return entryBytes + int64(len(slab.key(e)))
 	}
-	return Cost(len(e.key), len(e.value))
+	return Cost(len(slab.key(e)), len(slab.value(e)))
 }
 
-// Cost is how many bytes of the budget a key and a value of these lengths take. The key counts
-// twice, since a value comes in the bytes of the key-value that it was encoded in.
-func Cost(key, value int) int64 { return entryBytes + int64(2*key+value) }
+// Cost returns the share of the budget that a key and a value of these lengths take. The key counts
+// twice, because the memory of a value is an encoded key-value.
+func Cost(key, value int) int64 { return entryBytes + heldValueBytes + int64(2*key+value) }
 
-// text and view pass between the two forms of the same immutable bytes: a
-// string is 8 bytes smaller in each entry.
+// text and view convert immutable bytes without a copy.
 func text(b []byte) string { return unsafe.String(unsafe.SliceData(b), len(b)) }
 
 func view(s string) []byte { return unsafe.Slice(unsafe.StringData(s), len(s)) }

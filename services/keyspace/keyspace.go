@@ -42,8 +42,8 @@ type Config struct {
 }
 
 // Item is the current generation of a key. Version 0 means that the key does
-// not exist; Mod is then the revision that deleted it. The bytes are shared
-// with every reader and never change.
+// not exist; Mod is then the revision that deleted it. The bytes may be shared
+// with other readers, and never change.
 type Item struct {
 	Key     []byte
 	Value   []byte
@@ -125,7 +125,7 @@ func New(c Config) *Keyspace {
 	return k
 }
 
-// Reset forgets everything, as New.
+// Reset returns the keyspace to its state after New.
 func (k *Keyspace) Reset() {
 	k.mu.Lock()
 	defer k.mu.Unlock()
@@ -135,7 +135,7 @@ func (k *Keyspace) Reset() {
 		values:  k.mu.values,
 		order:   &order{entries: items},
 		crowded: k.crowded,
-		recent:  recent{max: k.config.RecentMax, bytesMax: max(k.config.BudgetBytes/recentShare, recentBytesMin)},
+		recent:  recent{entries: items, max: k.config.RecentMax, bytesMax: max(k.config.BudgetBytes/recentShare, recentBytesMin)},
 	}
 }
 

@@ -295,14 +295,23 @@ func (r *run) complete(rt *rapid.T) {
 func (r *run) check(rt *rapid.T) {
 	s := &r.k.mu.state
 	var bytes, pinned int64
-	entries := 0
+	entries, holders := 0, make(map[id]uint32)
+	for i := range s.recent.ring.Len() {
+		holders[s.recent.ring.At(i).entry]++
+	}
 	for i := id(1); i <= s.items.last; i++ {
 		e := s.items.at(i)
 		if e.id == 0 {
 			continue // free
 		}
-		if s.items.find(e.key) != e {
-			rt.Fatalf("%q is not found", e.key)
+		if s.items.find(s.items.key(e)) == e {
+			holders[i]++
+		}
+		if e.holders != holders[i] || e.holders == 0 {
+			rt.Fatalf("%q counts %d of %d holders", s.items.key(e), e.holders, holders[i])
+		}
+		if s.items.find(s.items.key(e)) != e {
+			continue // only recent changes hold it
 		}
 		entries++
 		bytes += s.cost(e)
@@ -412,7 +421,7 @@ func TestOrderModel(t *testing.T) {
 			for _, gone := range []bool{false, true} {
 				var got []string
 				for e := range o.ascend(name(lo), bound{name(hi), true}, gone) {
-					got = append(got, e.key)
+					got = append(got, o.entries.key(e))
 				}
 				if !slices.Equal(got, want[gone]) {
 					rt.Fatalf("with those that went, %v: %v, want %v", gone, got, want[gone])
@@ -437,7 +446,7 @@ func (o *order) become(key string, f fate) {
 	}
 	e := o.entries.find(key)
 	if e == nil {
-		e = o.entries.add(key)
+		e = o.entries.add([]byte(key))
 		e.version = version
 		o.insert(e)
 	}
@@ -481,10 +490,10 @@ func (o *order) valid(entries int) error {
 		}
 		for _, s := range block.slots {
 			e := o.entries.at(s.id())
-			if n > 0 && e.key <= last || slotOf(e) != s {
-				return fmt.Errorf("%q of version %d in slot %b after %q", e.key, e.version, s, last)
+			if n > 0 && o.key(s) <= last || slotOf(e) != s {
+				return fmt.Errorf("%q of version %d in slot %b after %q", o.key(s), e.version, s, last)
 			}
-			last = e.key
+			last = o.key(s)
 			n++
 		}
 	}
@@ -505,7 +514,7 @@ func TestKeysWithTheSameHash(t *testing.T) {
 		seen[entries.hash(key)] = key
 	}
 	for first := range twins {
-		added := []*entry{entries.add(twins[0]), entries.add(twins[1])}
+		added := []*entry{entries.add([]byte(twins[0])), entries.add([]byte(twins[1]))}
 		for _, i := range []int{first, 1 - first} {
 			entries.remove(added[i])
 			if added[i] = nil; entries.find(twins[0]) != added[0] || entries.find(twins[1]) != added[1] {

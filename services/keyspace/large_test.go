@@ -49,7 +49,7 @@ func TestRecentChangesAreBoundedInBytes(t *testing.T) {
 		k.Committed(revision)
 	}
 	held := 0
-	k.mu.recent.after(0, func(x *existence) { held += len(x.key) })
+	k.mu.recent.after(0, func(key string, _ int) { held += len(key) })
 	if held > recentBytesMin {
 		t.Errorf("the recent changes hold %d bytes of keys", held)
 	}

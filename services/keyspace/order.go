@@ -51,7 +51,10 @@ func living(slots []slot) (n int) {
 	return n
 }
 
-func (o *order) key(s slot) string { return o.entries.at(s.id()).key }
+func (o *order) key(s slot) string { return o.entries.key(o.entries.at(s.id())) }
+
+// first returns a copy of the first key of a block's slots.
+func (o *order) first(slots []slot) string { return strings.Clone(o.key(slots[0])) }
 
 // find returns the block that key belongs in, and how many of its slots are below key. There
 // must be a block.
@@ -79,7 +82,7 @@ func blockOf(firsts []string, key string) int {
 	return i - 1
 }
 
-// ascend walks the living entries of [lo, hi), and those that went if asked to.
+// ascend returns the entries of [lo, hi) in order. It includes those of deleted keys if gone is true.
 func (o *order) ascend(lo string, hi bound, gone bool) iter.Seq[*entry] {
 	return func(yield func(*entry) bool) {
 		if len(o.blocks) == 0 {
@@ -93,7 +96,7 @@ func (o *order) ascend(lo string, hi bound, gone bool) iter.Seq[*entry] {
 				if !gone && s.living() == 0 {
 					continue
 				}
-				if e := o.entries.at(s.id()); hi.above(e.key) || !yield(e) {
+				if e := o.entries.at(s.id()); hi.above(o.entries.key(e)) || !yield(e) {
 					return
 				}
 			}
@@ -119,14 +122,14 @@ func (o *order) count(lo string, hi bound) int {
 	return max(0, upper-o.rank(lo))
 }
 
-// insert adds an entry whose key is not there.
+// insert adds an entry. No other entry may have its key.
 func (o *order) insert(e *entry) {
 	s := slotOf(e)
 	if len(o.blocks) == 0 {
 		o.addBlock(0, s)
 		return
 	}
-	b, i := o.find(e.key)
+	b, i := o.find(o.entries.key(e))
 	if len(o.blocks[b].slots) == blockMax {
 		if i == blockMax && b == len(o.blocks)-1 {
 			// Ascending inserts, as of a fill, leave full blocks behind.
@@ -140,7 +143,7 @@ func (o *order) insert(e *entry) {
 	}
 	o.blocks[b].slots = slices.Insert(o.blocks[b].slots, i, s)
 	if i == 0 {
-		o.firsts[b] = e.key
+		o.firsts[b] = o.first(o.blocks[b].slots)
 	}
 	o.add(b, s.living())
 }
@@ -154,7 +157,7 @@ func (o *order) flip(e *entry) {
 	o.add(b, now.living()-was.living())
 }
 
-// remove takes an entry out whose key went.
+// remove removes the entry of a deleted key, and joins its block to the next one if both are small.
 func (o *order) remove(e *entry) {
 	b, i := o.locate(slotOf(e))
 	slots := slices.Delete(o.blocks[b].slots, i, i+1)
@@ -164,7 +167,7 @@ func (o *order) remove(e *entry) {
 	}
 	o.blocks[b].slots = slots
 	if i == 0 {
-		o.firsts[b] = o.key(slots[0])
+		o.firsts[b] = o.first(slots)
 	}
 	if len(slots) < blockMax/4 && b+1 < len(o.blocks) && len(slots)+len(o.blocks[b+1].slots) <= blockMax/2 {
 		o.blocks[b] = block{append(slots, o.blocks[b+1].slots...), o.blocks[b].living + o.blocks[b+1].living}
@@ -185,7 +188,7 @@ func (o *order) split(b int) {
 
 func (o *order) addBlock(b int, slots ...slot) {
 	o.blocks = slices.Insert(o.blocks, b, block{append(make([]slot, 0, blockMax), slots...), living(slots)})
-	o.firsts = slices.Insert(o.firsts, b, o.key(slots[0]))
+	o.firsts = slices.Insert(o.firsts, b, o.first(slots))
 	o.sum()
 }
 

@@ -2,19 +2,19 @@ package keyspace
 
 import "github.com/quartet-kv/quartet/services/internal/fifo"
 
-// existence is a key that came (delta 1) or went (-1) at a revision.
+// existence is a key that was created (delta 1) or deleted (-1) at a revision. It is a holder of the key's entry.
 type existence struct {
-	key      string
 	revision int64
 	delta    int32
-	entry    id // which may be another key's by now
+	entry    id
 }
 
 // recent remembers the last creates and deletes, oldest first, so that a
 // reader at a past revision can be told what is missing and what is new.
 type recent struct {
-	ring fifo.Queue[existence]
-	max  int
+	entries *table
+	ring    fifo.Queue[existence]
+	max     int
 	// bytes is the length of all keys.
 	bytes, bytesMax int64
 }
@@ -24,37 +24,38 @@ func (r *recent) full(key string) bool {
 	return r.ring.Len() == r.max || r.ring.Len() > 0 && r.bytes+int64(len(key)) > r.bytesMax
 }
 
-// push adds a change. The ring must not be full.
-func (r *recent) push(x existence) {
-	r.ring.Push(x)
-	r.bytes += int64(len(x.key))
+// push adds a change of an entry. The ring must not be full.
+func (r *recent) push(e *entry, delta int, revision int64) {
+	e.holders++
+	r.ring.Push(existence{revision: revision, delta: int32(delta), entry: e.id})
+	r.bytes += int64(len(r.entries.key(e)))
 }
 
-// pop removes and returns the oldest change.
+// pop removes and returns the oldest change. The caller must release its entry.
 func (r *recent) pop() existence {
 	x := r.ring.Pop()
-	r.bytes -= int64(len(x.key))
+	r.bytes -= int64(len(r.entries.key(r.entries.at(x.entry))))
 	return x
 }
 
-// since sums up how many keys more there are in [lo, hi) than at revision at.
+// since returns how many more keys there are in [lo, hi) than at revision at.
 func (r *recent) since(at int64, lo string, hi bound) int {
 	sum := 0
-	r.after(at, func(x *existence) {
-		if x.key >= lo && !hi.above(x.key) {
-			sum += int(x.delta)
+	r.after(at, func(key string, delta int) {
+		if key >= lo && !hi.above(key) {
+			sum += delta
 		}
 	})
 	return sum
 }
 
-// after calls each with what came and went after a revision, the last first.
-func (r *recent) after(at int64, each func(*existence)) {
+// after calls each with the changes after a revision, newest first.
+func (r *recent) after(at int64, each func(key string, delta int)) {
 	for i := r.ring.Len() - 1; i >= 0; i-- {
 		x := r.ring.At(i)
 		if x.revision <= at {
 			return
 		}
-		each(x)
+		each(r.entries.key(r.entries.at(x.entry)), int(x.delta))
 	}
 }

@@ -1,9 +1,6 @@
 package keyspace
 
-import (
-	"bytes"
-	"math"
-)
+import "math"
 
 const (
 	// cachedValueBytesMax is the longest value in a value cache. For a longer one, the system call that reads it
@@ -27,12 +24,18 @@ func (p place) length() uint64   { return uint64(p) & (1<<lengthBits - 1) }
 func aligned(n uint64) uint64 { return (n + valueAlignment - 1) &^ (valueAlignment - 1) }
 
 // valueCache is a ring buffer of short values, in which new values overwrite the oldest ones. Its memory is outside
-// the Go heap, where the garbage collector would let as much garbage accumulate. No slice of that memory may leave
-// the cache. The Keyspace's lock guards it.
+// the Go heap, so no slice of it may leave the Keyspace. The Keyspace's lock guards it.
 type valueCache struct {
 	ring []byte
 	// end is the position after the newest value. Positions do not wrap around with the ring.
 	end uint64
+}
+
+// newValueCache returns a cache of the given size. If the system refuses the memory, the cache holds nothing.
+func newValueCache(bytes int64) *valueCache {
+	c := &valueCache{}
+	c.ring = allocate(c, int(bytes))
+	return c
 }
 
 // holds reports whether the value at p has not been overwritten.
@@ -44,12 +47,12 @@ func (c *valueCache) at(p place) []byte {
 	return c.ring[p.position()%uint64(len(c.ring)):][:p.length()]
 }
 
-// get returns a copy of the value at p, or false if the cache does not have it.
+// get returns the value at p, or false if the cache does not have it. The next replace may overwrite the result.
 func (c *valueCache) get(p place) ([]byte, bool) {
 	if p == 0 || !c.holds(p) {
 		return nil, p == 0
 	}
-	return bytes.Clone(c.at(p)), true
+	return c.at(p), true
 }
 
 // replace stores a value, in the room of the value at old if it fits there.

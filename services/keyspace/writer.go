@@ -1,5 +1,7 @@
 package keyspace
 
+import "strings"
+
 // Writer is one command being applied. Get one from Begin.
 type Writer struct{ k *Keyspace }
 
@@ -41,9 +43,7 @@ func (w *Writer) Put(it Item) {
 
 // enter makes an entry for a key that has none.
 func (s *state) enter(it *Item) *entry {
-	// A key of its own: the given one is a part of the first value's memory,
-	// which would live as long as the key does.
-	e := s.items.add(string(it.Key))
+	e := s.items.add(it.Key)
 	s.bytes += s.cost(e)
 	s.set(e, it)
 	s.triesOwed += 2
@@ -76,7 +76,7 @@ func (w *Writer) Delete(key []byte, revision int64) {
 
 // remember counts the create or delete of a key and adds it to the recent changes, whose oldest ones make room.
 func (s *state) remember(changed *entry, delta int, revision int64) {
-	key := changed.key
+	key := s.items.key(changed)
 	if s.saved != nil {
 		s.saved.add(key, delta)
 	}
@@ -92,24 +92,22 @@ func (s *state) remember(changed *entry, delta int, revision int64) {
 	for s.recent.full(key) {
 		s.forget(s.recent.pop())
 	}
-	s.recent.push(existence{key: key, revision: revision, delta: int32(delta), entry: changed.id})
+	s.recent.push(changed, delta, revision)
 }
 
-// forget handles a change that has left the recent ones. The entry of a deleted key is not needed any more.
+// forget handles a change that has left the recent ones. A complete keyspace no longer needs the entry of a
+// key that this change has deleted.
 func (s *state) forget(old existence) {
 	s.forgotten = max(s.forgotten, old.revision)
-	if s.partial() || old.delta > 0 {
-		return
-	}
-	// Only the partial keyspace evicts, so the entry is still the key's, unless the key came
-	// again, or was buried when a fill ended.
 	e := s.items.at(old.entry)
+	defer s.items.release(e)
 	switch {
-	case e.id == 0 || e.exists() || e.mod != old.revision:
+	case s.partial() || old.delta > 0 || e.exists() || e.mod != old.revision:
 	case s.filled:
-		s.bury(e)
+		// The end of the fill may have buried this entry, and the key may have a new one.
+		s.bury(s.items.find(s.items.key(e)))
 	default:
-		s.stale = append(s.stale, e.key) // the fill must not bring it back
+		s.stale = append(s.stale, strings.Clone(s.items.key(e))) // the fill must not bring it back
 	}
 }
 
