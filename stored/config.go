@@ -54,6 +54,9 @@ type Config struct {
 	OutcomeBytesMax int
 	// RingBytesMax bounds the recent batches that followers can have.
 	RingBytesMax int
+	// RingBytesKept, if not 0, limits the recent batches that all connected followers have received. It has no
+	// flag, and no effect on a store with a bus.
+	RingBytesKept int
 	// ExportBytesPerSecond bounds what other stores are filled with, all
 	// together.
 	ExportBytesPerSecond int64
@@ -231,8 +234,8 @@ type shares struct {
 func (c *Config) shares() shares {
 	const mib = 1 << 20
 	budget := cmp.Or(c.MemoryBudget, defaultMemoryBudget)
-	// The lookup tables come first, so the keyspace gets a larger part of a large budget only.
-	keyspace := budget/12 + max(0, budget-defaultMemoryBudget)/6
+	// Most of the keyspace is outside the Go heap, so it must fit into the quarter of a container that the budget leaves.
+	keyspace := budget/6 + max(0, budget-defaultMemoryBudget)/12
 	return shares{
 		keyspace:    cmp.Or(c.KeyspaceBytes, max(keyspace, mib)),
 		lookup:      budget / 3,

@@ -134,6 +134,15 @@ func (s *Stored) beginWith(rows *rowstore.Store, err error) error {
 	return fmt.Errorf("open the store: %w", err)
 }
 
+// ringBytesKept returns the size of the ring while no follower is behind. The subscribers of a bus fill their gaps
+// from the ring at any time.
+func (s *Stored) ringBytesKept() int {
+	if s.config.RingBytesKept > 0 && s.deps.Bus == nil {
+		return s.config.RingBytesKept
+	}
+	return int(s.config.shares().ring)
+}
+
 // newInstance builds an instance on rows. The instance owns rows unless there is an error.
 func (s *Stored) newInstance(rows *rowstore.Store) (*instance, error) {
 	cfg, deps, m, shares := &s.config, &s.deps, s.metrics, s.config.shares()
@@ -142,8 +151,7 @@ func (s *Stored) newInstance(rows *rowstore.Store) (*instance, error) {
 		return nil, err
 	}
 	start.Unconfirmed = true
-	half := max(shares.keyspace/2, 1)
-	ks := keyspace.New(keyspace.Config{BudgetBytes: half, ValueCacheBytes: half})
+	ks := keyspace.New(keyspace.Config{BudgetBytes: shares.keyspace / 3, ValueCacheBytes: shares.keyspace / 3 * 2})
 	ks.Begin().Commit(start.Revision)
 	if blocks, ok := s.dir.KeyCounts(start.Position, start.Keys); ok {
 		ks.Restore(blocks)
@@ -156,7 +164,7 @@ func (s *Stored) newInstance(rows *rowstore.Store) (*instance, error) {
 	}
 	in.closed, in.end = context.WithCancel(context.Background())
 	in.hub = outcome.NewHub(int(shares.outcomes), machine.Sessions(), outcome.Metrics{Bytes: m.outcomeBytes, Streams: m.outcomeStreams, Lost: m.outcomesLost})
-	ring := publish.NewRing(int(shares.ring), &buspb.Batch{
+	ring := publish.NewRing(s.ringBytesKept(), int(shares.ring), &buspb.Batch{
 		ClusterId: start.ClusterID, History: start.History.ID, At: start.Log.Proto(), PrevIndex: uint64(start.Log.Index), PrevRevision: start.Revision,
 		Revision: start.Revision, CompactRevision: start.Compact, AuthRevision: in.state.Auth().Version, RaftTerm: uint64(start.Term),
 	})

@@ -42,6 +42,9 @@ func (m *member) configureStore(sc *stored.Config) {
 	sc.ScrubInterval, sc.RepairsPerDay = m.ScrubInterval, m.RepairsPerDay
 	sc.ExportBytesPerSecond = cmp.Or(m.ExportBytesPerSecond, sc.ExportBytesPerSecond)
 	m.Memory.configureStore(sc, 1)
+	if sc.RingBytesMax == 0 {
+		sc.RingBytesKept = memberRingBytes
+	}
 }
 
 func (m *member) configureGateway(gc *gatewayd.Config) {

@@ -16,6 +16,9 @@ import (
 
 const mib = 1 << 20
 
+// memberRingBytes is what a member's store keeps of the batches that its gateways have received.
+const memberRingBytes = 512 << 10
+
 // Memory is the memory configuration of a member, or of a cluster on one machine. Sizes are in bytes.
 // The zero value selects each daemon's defaults.
 type Memory struct {

@@ -75,7 +75,7 @@ func applying(t *testing.T, disk *rowstoretest.Disk, syncBytes int64) (p *rig, s
 	p.Pipeline = New(Config{Consensus: []string{"member"}, SyncEvery: syncEvery, SyncBytes: syncBytes}, Deps{
 		Dialer: fabric, Log: slog.New(slog.DiscardHandler),
 		Clock: clock.Real(), State: state, Machine: machine, Leases: leasefeed.NewFeed(state), Synced: func(engine.Position) {},
-		Hub: outcome.NewHub(0, nil, outcome.Metrics{Bytes: n}), Ring: publish.NewRing(1<<20, &buspb.Batch{At: logid.ID{}.Proto()}),
+		Hub: outcome.NewHub(0, nil, outcome.Metrics{Bytes: n}), Ring: publish.NewRing(1<<20, 1<<20, &buspb.Batch{At: logid.ID{}.Proto()}),
 		Metrics: Metrics{
 			Entries: n, Commands: n, Revisions: n, Puts: n, Deletes: n, Ranges: n, Txns: n, Applied: n, Synced: n, Revision: n,
 			ApplySeconds: seconds, CommitSeconds: seconds, SyncSeconds: seconds,

@@ -3,8 +3,9 @@
 // the feed over gRPC (Follow).
 //
 // Each applied batch of entries becomes one buspb.Batch, even if it changed no key. A ring with a
-// memory limit holds the recent batches, and the bus and each follower have a position in it. The state
-// machine encodes each event once, and this package only passes pointers.
+// memory limit holds the recent batches, and the bus and each follower have a position in it. Without a
+// bus, the ring can stay smaller while its followers keep up. The state machine encodes each event
+// once, and this package only passes pointers.
 //
 // # Invariants
 //

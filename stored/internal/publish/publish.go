@@ -113,11 +113,13 @@ func (p *Publisher) publish(ctx context.Context, b *buspb.Batch, o *outage) {
 	}
 }
 
-// Follow serves one Follow call: the state as of now for a caller without a
-// position, then every batch after the caller's position.
+// Follow sends every batch after the caller's position. A caller without a position first receives the
+// current state.
 func (p *Publisher) Follow(req *storepb.FollowRequest, g grpc.ServerStreamingServer[buspb.Batch]) error {
 	ctx := g.Context()
 	after := logid.FromProto(req.After)
+	received, leave := p.Ring.join(after.Index)
+	defer leave()
 	v := p.Ring.after(after.Index)
 	if after.IsZero() {
 		after = logid.FromProto(v.end.At)
@@ -129,6 +131,7 @@ func (p *Publisher) Follow(req *storepb.FollowRequest, g grpc.ServerStreamingSer
 	defer tick.Stop()
 	at, idle := after.Index, true
 	for {
+		received.Store(uint64(at))
 		v = p.Ring.after(at)
 		if v.behind || !after.IsZero() && v.end.At.GetEpoch() != uint64(after.Epoch) {
 			return errs.ErrFollowBehind

@@ -36,7 +36,7 @@ func (c *tickerClock) Ticker(d time.Duration) clock.Ticker {
 func TestOnlyTheChosenStorePublishesAndTicks(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		published, now := make(indexBus, 16), &tickerClock{started: make(chan time.Duration, 16)}
-		ring := NewRing(0, &buspb.Batch{At: &logpb.LogID{Epoch: 1}})
+		ring := NewRing(1<<20, 1<<20, &buspb.Batch{At: &logpb.LogID{Epoch: 1}})
 		p := &Publisher{Ring: ring, Bus: published, Clock: now, Batches: prometheus.NewCounter(prometheus.CounterOpts{Name: "batches"})}
 		go func() { _ = p.Run(t.Context()) }()
 		for i, chosen := range []bool{false, false, true, true, false, true} {

@@ -2,14 +2,12 @@ package publish
 
 import (
 	"sync"
+	"sync/atomic"
 
 	"github.com/quartet-kv/quartet/proto/buspb"
 	"github.com/quartet-kv/quartet/services/invariant"
 	"github.com/quartet-kv/quartet/services/logid"
 )
-
-// RingBytesMaxDefault bounds what the ring's batches take.
-const RingBytesMaxDefault = 32 << 20
 
 // batchOverheadBytes is what a batch costs beside its events.
 const batchOverheadBytes = 256
@@ -17,13 +15,16 @@ const batchOverheadBytes = 256
 // Ring holds the recent batches.
 type Ring struct {
 	bytesMax int
+	// bytesKept is the size above which the ring drops the batches that all followers have received.
+	bytesKept int
 
 	mu struct {
 		sync.Mutex
 		entries     []ringEntry // the oldest first
 		bytes       int
-		end         *buspb.Batch  // the state after the last batch, as a heartbeat
-		added       chan struct{} // closed and replaced when a batch is added
+		followers   map[*atomic.Uint64]struct{} // the index that each has received
+		end         *buspb.Batch                // the state after the last batch, as a heartbeat
+		added       chan struct{}               // closed and replaced when a batch is added
 		publish     bool
 		chosen      chan struct{} // closed and replaced when publish becomes true
 		chosenAfter logid.Index   // the position before the batch that made publish true
@@ -35,12 +36,11 @@ type ringEntry struct {
 	bytes int
 }
 
-// NewRing returns an empty ring at a state, told as a heartbeat.
-func NewRing(bytesMax int, at *buspb.Batch) *Ring {
-	if bytesMax <= 0 {
-		bytesMax = RingBytesMaxDefault
-	}
-	r := &Ring{bytesMax: bytesMax}
+// NewRing returns an empty ring at the state of a heartbeat. The ring keeps bytesKept of batches for followers
+// that connect later, and up to bytesMax for those that are connected and behind.
+func NewRing(bytesKept, bytesMax int, at *buspb.Batch) *Ring {
+	r := &Ring{bytesMax: bytesMax, bytesKept: min(bytesKept, bytesMax)}
+	r.mu.followers = make(map[*atomic.Uint64]struct{})
 	r.mu.end = at
 	r.mu.added = make(chan struct{})
 	r.mu.chosen = make(chan struct{})
@@ -72,10 +72,31 @@ func (r *Ring) Add(b *buspb.Batch, bytes int, publish bool) {
 	}
 }
 
-// trimLocked forgets the oldest batches, but for the last one.
+// join registers a follower that has received the batches up to index. The follower updates received.
+func (r *Ring) join(index logid.Index) (received *atomic.Uint64, leave func()) {
+	received = new(atomic.Uint64)
+	received.Store(uint64(index))
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.mu.followers[received] = struct{}{}
+	return received, func() {
+		r.mu.Lock()
+		defer r.mu.Unlock()
+		delete(r.mu.followers, received)
+	}
+}
+
+// trimLocked drops the oldest batches that exceed a limit. It keeps the last batch.
 func (r *Ring) trimLocked() {
+	received := r.mu.end.At.GetIndex()
+	for follower := range r.mu.followers {
+		received = min(received, follower.Load())
+	}
 	cut := 0
-	for r.mu.bytes > r.bytesMax && cut < len(r.mu.entries)-1 {
+	for r.mu.bytes > r.bytesKept && cut < len(r.mu.entries)-1 {
+		if r.mu.bytes <= r.bytesMax && r.mu.entries[cut].batch.At.Index > received {
+			break
+		}
 		r.mu.bytes -= r.mu.entries[cut].bytes
 		r.mu.entries[cut] = ringEntry{}
 		cut++
