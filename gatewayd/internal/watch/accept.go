@@ -34,12 +34,12 @@ func (h *Hub) accept(b *buspb.Batch) {
 	h.readyOnce.Do(func() { close(h.ready) })
 }
 
-// take gives the next revisions to the watchers.
+// take adds the next revisions to the ring, and gives them to the watchers.
 func (h *Hub) take(revisions []*buspb.Revision) {
 	bytes := 0
 	for i, r := range revisions {
 		e := newEntry(r)
-		h.ring.append(e)
+		h.ring.append(e, len(h.streams) > 0)
 		h.current = r.Revision
 		h.dispatchEntry(e)
 		if bytes += e.bytes; bytes >= wakeBytesMax || (i+1)%wakeEntriesMax == 0 {

@@ -11,7 +11,7 @@ import (
 func crowdResponse(w *watcher, revision int) response {
 	text := func(format string) mem.Buffer { return mem.SliceBuffer(fmt.Appendf(nil, format, revision)) }
 	r := respond(text("header%d "), w.idField, []mem.Buffer{text("e%d ")}, 0)
-	r.crowd = w
+	r.watcher, r.crowd = w, true
 	return r
 }
 
@@ -46,5 +46,31 @@ func TestCoalesceKeepsBarriersAndSharedMessages(t *testing.T) {
 	}
 	if got := text(shared); got != "header1 a e1 " {
 		t.Errorf("the shared message has become %q", got)
+	}
+}
+
+func TestCoalesceMergesOtherWatchersOnlyInABacklogAndInOrder(t *testing.T) {
+	a, b := &watcher{}, &watcher{}
+	for _, c := range []struct {
+		watchers []*watcher
+		want     []int
+	}{
+		{slices.Repeat([]*watcher{a}, backlogMin-1), slices.Repeat([]int{1}, backlogMin-1)},
+		{slices.Repeat([]*watcher{a}, backlogMin), []int{backlogMin}},
+		{append(slices.Repeat([]*watcher{a}, backlogMin), b, a, a, nil, a), []int{backlogMin, 1, 2, 1, 1}},
+	} {
+		var taken []response
+		for revision, w := range c.watchers {
+			r := crowdResponse(a, revision)
+			r.watcher, r.crowd = w, false
+			taken = append(taken, r)
+		}
+		var got []int
+		for _, r := range coalesce(taken) {
+			got = append(got, r.events)
+		}
+		if !slices.Equal(got, c.want) {
+			t.Errorf("the responses have %v events, want %v", got, c.want)
+		}
 	}
 }

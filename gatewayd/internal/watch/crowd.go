@@ -52,14 +52,22 @@ func (h *Hub) maybeRelease() {
 	c.due.Stop()
 }
 
-// coalesce merges, in place, the responses that each watcher of a crowd has among those of a stream. No event moves past
-// a response of another kind, such as progress or a cancel. A merged response has the limits of a catch-up.
+// backlogMin is the number of waiting responses from which those of any watcher are merged. Below it, a watcher
+// outside a crowd gets one response for each revision, as a synced watcher of etcd does.
+const backlogMin = 16
+
+// coalesce merges, in place, the responses that each watcher of a crowd has among those of a stream. In a backlog, it
+// also merges the consecutive responses of any other watcher. No event moves past a response of another kind, such
+// as progress or a cancel. A merged response has the limits of a catch-up.
 func coalesce(taken []response) []response {
 	out, barrier := taken[:0], 0
 	for _, r := range taken {
-		w := r.crowd
+		w := r.watcher
 		switch {
-		case w == nil:
+		case !r.crowd:
+			if w != nil && len(taken) >= backlogMin && len(out) > 0 && out[len(out)-1].absorb(r) {
+				continue
+			}
 			barrier = len(out) + 1
 		case w.merging >= barrier && w.merging < len(out) && out[w.merging].absorb(r):
 			continue
@@ -75,7 +83,7 @@ func coalesce(taken []response) []response {
 // absorb appends the events of next to r and takes its header, if both are for the same watcher and the result is
 // within the limits. The bytes remain the sum that the outbox has counted.
 func (r *response) absorb(next response) bool {
-	if r.crowd != next.crowd || r.bytes+next.bytes > catchUpBytesMax || r.events == catchUpRevisionsMax {
+	if r.watcher != next.watcher || r.bytes+next.bytes > catchUpBytesMax || r.events == catchUpRevisionsMax {
 		return false
 	}
 	if r.events == 1 { // other streams may share this message

@@ -6,7 +6,7 @@ import (
 )
 
 // TestCrowdGetsSeveralRevisionsAtATime: each of a crowd gets every event in order, in fewer
-// responses, and no progress ahead of them. Who watches alone gets a response per revision.
+// responses, and no progress ahead of them. A lone watcher gets the same events.
 func TestCrowdGetsSeveralRevisionsAtATime(t *testing.T) {
 	const crowd, bursts, puts = 300, 4, 10
 	w := newWorld(t)
@@ -44,9 +44,11 @@ func TestCrowdGetsSeveralRevisionsAtATime(t *testing.T) {
 	if responses >= crowd*len(want) {
 		t.Errorf("%d responses for %d events", responses, crowd*len(want))
 	}
-	for i := range want {
-		requireSeen(t, eventsOf(alone.recv()), want[i:i+1])
+	var others []seen
+	for len(others) < len(want) {
+		others = append(others, eventsOf(alone.recv())...)
 	}
+	requireSeen(t, others, want)
 }
 
 // TestCrowdIsNotLeftWaiting: what was held back leaves though nothing follows it.

@@ -92,8 +92,8 @@ func (h *Hub) give(w *watcher, e *entry, events []mem.Buffer, crowd bool) {
 		d.header = headerField(h.deps.Header(e.revision))
 	}
 	r := h.responseOf(w, e, events)
-	if crowd {
-		r.crowd = w
+	if len(e.events) == 1 {
+		r.watcher, r.crowd = w, crowd
 	}
 	if !h.offer(w.stream, r) {
 		w.stream.full = true

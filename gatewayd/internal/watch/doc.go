@@ -21,7 +21,8 @@
 //  4. Wake (wake.go): after several revisions the hub wakes the senders. It wakes the senders of one connection
 //     together, so that their responses need few writes. If hundreds of watchers share a frequently changed key,
 //     several revisions are coalesced into each response (crowd.go).
-//  5. Send (stream.go): the stream's goroutine writes the responses to the client.
+//  5. Send (stream.go): the stream's goroutine writes the responses to the client. If many are waiting, it merges
+//     the consecutive ones of a watcher.
 //
 // Catch-up (catchup.go) runs beside these stages. Unsynced watchers at similar revisions form a cohort, which
 // shares one reader (reader.go) of the ring or of a store's history. Every second cohort forms around the watcher that

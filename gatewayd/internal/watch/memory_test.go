@@ -15,11 +15,23 @@ func entryOf(revision int64, valueBytes int) *entry {
 	return newEntry(&buspb.Revision{Revision: revision, Events: []*buspb.Event{{Key: []byte("a"), Kv: make([]byte, valueBytes)}}})
 }
 
+func TestRingIsSmallWithoutWatchStreams(t *testing.T) {
+	r := ring{bytesMax: 8 << 20}
+	for revision := range int64(1000) {
+		r.append(entryOf(revision, 1000), true)
+	}
+	full := r.bytes
+	r.append(entryOf(1000, 1000), false)
+	if full < 2<<20 || r.bytes > unwatchedRingBytes || r.behind > 0 || len(r.entries) == 0 {
+		t.Errorf("the ring went from %d to %d bytes, and %d dropped bytes are reachable", full, r.bytes, r.behind)
+	}
+}
+
 func TestRingHoldsNoMoreThanItsBound(t *testing.T) {
 	r := ring{bytesMax: 8 << 20}
 	revision := int64(1)
 	for ; len(r.entries) < 10_000; revision++ { // many small ones: room for as many
-		r.append(entryOf(revision, 10))
+		r.append(entryOf(revision, 10), true)
 	}
 	snapshot, ok := r.from(revision-5, revision-1)
 	if !ok || len(snapshot) != 5 || snapshot[0].revision != revision-5 {
@@ -29,7 +41,7 @@ func TestRingHoldsNoMoreThanItsBound(t *testing.T) {
 	runtime.GC()
 	runtime.ReadMemStats(&before)
 	for range 300 { // then large ones
-		r.append(entryOf(revision, 1<<20))
+		r.append(entryOf(revision, 1<<20), true)
 		revision++
 	}
 	runtime.GC()

@@ -66,20 +66,26 @@ type ring struct {
 	behind int
 }
 
-// append adds the next entry and lets the oldest go beyond the bound. Slices
-// that were handed out stay as they are, so what is dropped cannot be cleared;
-// instead the slice moves to new memory before half a ring is held in vain.
-func (r *ring) append(e *entry) {
+// unwatchedRingBytes limits the ring of a gateway that has no watch stream.
+const unwatchedRingBytes = 256 << 10
+
+// append adds the next entry, and drops the oldest ones beyond the limit. Readers may hold slices of the entries,
+// so append cannot clear a dropped one. It moves the entries to new memory once half a ring was dropped.
+func (r *ring) append(e *entry, watched bool) {
+	limit := r.bytesMax
+	if !watched {
+		limit = min(limit, unwatchedRingBytes)
+	}
 	r.entries = append(r.entries, e)
 	r.bytes += e.bytes
 	drop := 0
-	for r.bytes > r.bytesMax && drop < len(r.entries) {
+	for r.bytes > limit && drop < len(r.entries) {
 		r.bytes -= r.entries[drop].bytes
 		r.behind += r.entries[drop].bytes
 		drop++
 	}
 	r.entries = r.entries[drop:]
-	if r.behind > r.bytesMax/2 {
+	if r.behind > limit/2 {
 		r.entries = append([]*entry(nil), r.entries...)
 		r.behind = 0
 	}
