@@ -87,10 +87,18 @@ type encoder struct {
 // newEncoder makes its own s2.Dict, because encoding attaches tables of 288 KiB to it.
 func newEncoder(content []byte) encoder { return encoder{idOf(content), s2.MakeDict(content, nil)} }
 
+// thoroughBytesMin is the smallest payload for S2's better encoder. That encoder clears 576 KiB of tables in each
+// call, so it takes three times as long for a block of short values, and saves only 5 %.
+const thoroughBytesMin = blockBytes + blockBytes/2
+
+// append appends the S2 block of a payload.
 func (e encoder) append(b, plain []byte) []byte {
 	b = slices.Grow(b, s2.MaxEncodedLen(len(plain)))
-	if e.dict == nil {
+	switch {
+	case e.dict == nil:
 		return append(b, s2.Encode(b[len(b):cap(b)], plain)...)
+	case len(plain) < thoroughBytesMin:
+		return append(b, e.dict.Encode(b[len(b):cap(b)], plain)...)
 	}
 	return append(b, e.dict.EncodeBetter(b[len(b):cap(b)], plain)...)
 }
