@@ -53,6 +53,10 @@ func (p *Pipeline) checkpoint() error {
 	var pos engine.Position
 	var c *rowstore.Checkpoint
 	err := p.withMachine(func() (err error) {
+		select {
+		case <-p.wakeSync: // this checkpoint serves all requests so far
+		default:
+		}
 		close(p.mu.begun)
 		p.mu.begun = make(chan struct{})
 		if pos, err = p.Machine.Seal(); err != nil || pos == p.synced.Load().Position {

@@ -8,8 +8,8 @@
 //
 // The effects of an entry are published immediately, because the Raft log has already made the entry
 // durable. A checkpoint makes the rows durable in the background, and limits what a start must replay.
-// It begins every SyncEvery, after SyncBytes, when the write buffer is full, and when a caller waits
-// for one.
+// It begins every SyncEvery, after SyncBytes, when the write buffer is large enough, and when a caller
+// waits for one.
 //
 // The pipeline reads from the local member. While that member is unreachable, it reads from another
 // member with the same epoch and history ID. An empty store reads only from the local member, because

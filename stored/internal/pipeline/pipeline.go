@@ -184,14 +184,16 @@ func (p *Pipeline) recall(ctx context.Context) (err error) {
 	return err
 }
 
-// apply applies a response on the caller's goroutine. If that fills the write buffer, apply returns only
-// after a checkpoint has replaced the buffer, or when ctx ends.
+// apply applies a response on the caller's goroutine, and requests a checkpoint if one is due. If the write
+// buffer is full, apply returns only after a checkpoint has replaced it, or when ctx ends.
 func (p *Pipeline) apply(ctx context.Context, r *consensuspb.DeliverResponse) error {
 	var begun <-chan struct{}
 	err := p.withMachine(func() error {
 		err := eachTerm(r, p.applyResponse)
 		if p.State.Rows.Full() || p.State.Rows.Unsynced() >= p.SyncBytes {
 			begun = p.mu.begun
+		}
+		if begun != nil || p.State.Rows.Due() {
 			token(p.wakeSync)
 		}
 		return err

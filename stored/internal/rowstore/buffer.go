@@ -32,8 +32,9 @@ type buffer struct {
 	bytes atomic.Int64 // with the discount
 	// recordBytes estimates what the records of the entries take in the segments.
 	recordBytes atomic.Int64
-	// memory is bytes without the discount. Only the goroutine that adds uses it.
-	memory int64
+	// memory is bytes without the discount, and putBytes is bytes without the tombstones. Only the goroutine
+	// that adds uses them.
+	memory, putBytes int64
 
 	mu      sync.Mutex
 	entries []entry // in the order of their arrival; an element never changes
@@ -57,13 +58,15 @@ func newBuffer(seed maphash.Seed) *buffer {
 	return b
 }
 
-// add keeps the entry's key.
+// add appends an entry and counts its size. The buffer keeps the entry's key.
 func (b *buffer) add(e entry) {
 	bytes := int64(len(e.key)) + entryOverheadBytes
 	if b.memory += bytes; e.size == 0 && len(e.key) <= discountKeyBytesMax {
 		bytes /= tombstoneDiscount
 	}
-	b.bytes.Add(bytes)
+	if b.bytes.Add(bytes); e.size > 0 {
+		b.putBytes += bytes
+	}
 	b.recordBytes.Add(e.recordBytes())
 	b.mu.Lock()
 	defer b.mu.Unlock()

@@ -14,6 +14,10 @@ import (
 const (
 	// commitRowsMax is how many rows go to the engine in one call.
 	commitRowsMax = 2048
+	// A checkpoint takes time for each block of the index. Due therefore waits for dueBytesPerRow of write buffer
+	// for each row of the index, and for at least dueBytesMin.
+	dueBytesMin    = 1 << 20
+	dueBytesPerRow = 4
 	// BLOCKS is saved when this many rows or bytes of values are newer than the file. They limit the
 	// replay at a start. A store with more blocks than unsavedRowsMax waits for as many rows as it has
 	// blocks, so that saving costs a few bytes for each row.
@@ -63,7 +67,13 @@ func recordOf(r engine.Row) (segment.Record, error) {
 	return record, nil
 }
 
-// Full reports whether a checkpoint is due, because the write buffer has reached its size or was spilled.
+// Due reports whether the write buffer is large enough for an efficient checkpoint. That size grows with the
+// index, so a small store needs a large buffer only while its disk is slow.
+func (s *Store) Due() bool {
+	return s.buffer.putBytes >= max(dueBytesMin, s.view.Load().rows*dueBytesPerRow)
+}
+
+// Full reports whether the write buffer has reached its limit or was spilled. A checkpoint must then begin.
 func (s *Store) Full() bool { return s.spilled || s.buffer.bytes.Load() >= s.config.BufferBytes }
 
 // Unsynced returns the bytes that were appended since the last Begin.

@@ -39,6 +39,31 @@ func countingReads(reads *atomic.Int64) Config {
 	return c
 }
 
+func TestCheckpointIsDueLaterForALargerIndexAndNotForDeletes(t *testing.T) {
+	const keyBytes = 12
+	c := onMemory()
+	c.BufferBytes, c.BlockRows, c.SegmentBytes = 4*dueBytesMin, 0, 0
+	f := newFixture(t, 1, c)
+	putsUntilDue := func() (n int) {
+		for ; !f.store.Due(); n++ {
+			f.put(fmt.Appendf(nil, "p%0*d", keyBytes-1, f.stamp), 1)
+		}
+		return n
+	}
+	const least = dueBytesMin/(keyBytes+entryOverheadBytes) + 1
+	for i := range least {
+		f.put(fmt.Appendf(nil, "d%d", i), 0)
+	}
+	if n := putsUntilDue(); n != least || f.store.Full() {
+		t.Errorf("a checkpoint is due after %d puts, want %d; Full = %t", n, least, f.store.Full())
+	}
+	f.checkpoint()
+	f.store.publish(func(v *view) { v.rows = 2 * dueBytesMin / dueBytesPerRow })
+	if n := putsUntilDue(); n != 2*least {
+		t.Errorf("a checkpoint of a large index is due after %d puts, want %d", n, 2*least)
+	}
+}
+
 // An export can wait for its receiver while a compaction removes versions that it has already listed.
 func TestStalledIteratorSkipsCollectedVersions(t *testing.T) {
 	f := newFixture(t, 1, onMemory())
