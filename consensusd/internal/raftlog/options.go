@@ -18,7 +18,7 @@ type Options struct {
 	SegmentBytes int64
 	// CacheBytes bounds the entries kept in memory behind the last one, so
 	// that followers which keep up are never read for from disk. Default 16 MiB.
-	// Committed entries use at most 2 MiB of it.
+	// Committed entries use at most 1 MiB of it.
 	CacheBytes int64
 	// Log is where recovery says what it found; nil discards it.
 	Log *slog.Logger
@@ -31,7 +31,7 @@ const (
 	segmentBytesMax     = 1 << 30
 	cacheBytesDefault   = 16 << 20
 	// cacheCommittedBytes is the size above which the cache drops committed entries.
-	cacheCommittedBytes = 2 << 20
+	cacheCommittedBytes = 1 << 20
 	// batchBytesMax keeps every offset in a segment within 32 bits.
 	batchBytesMax = 1 << 30
 	// bufferBytesKept is how large an encoding buffer is kept for the next
