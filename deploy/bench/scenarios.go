@@ -96,6 +96,7 @@ var scenarios = []scenario{
 		{workload: loadTitle, measure: "time, s"},
 		{workload: loadTitle, measure: "disk, bytes per key"},
 		{workload: loadTitle, measure: "memory, MiB"},
+		{workload: "linearizable get right after the load, 1000 clients", measure: "CPU, µs per get"},
 		{workload: "linearizable get after the load, 1000 clients", measure: "CPU, µs per get"},
 		{workload: "page of 500 keys with their count, after the load", measure: "p50, ms"},
 	}},
@@ -146,15 +147,23 @@ func runPutScenario(ctx context.Context, t *trial) []float64 {
 	return []float64{r.cpuMicrosPerOp(), perSecond(r.sample), float64(r.written) / float64(r.ops), r.memoryMiB()}
 }
 
+// runLoadScenario measures gets twice: while the servers do the work that the load has deferred, and afterwards.
 func runLoadScenario(ctx context.Context, t *trial) []float64 {
 	keys := t.card.loadKeys
-	loaded := loadPods(ctx, t, keys, podValueBytes)
+	loaded := writePods(ctx, t, keys, podValueBytes)
+	briefly := manyClients
+	briefly.Duration = t.card.duration / 3
+	firstGets := t.run(ctx, briefly, getAnyPod(keys))
+	loaded.written += firstGets.written
+	t.settle(ctx, &loaded)
 	gets := t.run(ctx, manyClients, getAnyPod(keys))
 	page := t.singleClientP50(ctx, func(ctx context.Context, l *load, worker int) error {
 		_, err := l.client(worker).Get(ctx, podPrefix, clientv3.WithPrefix(), clientv3.WithLimit(pageKeys))
 		return err
 	})
-	return []float64{loaded.took.Seconds(), float64(loaded.written) / float64(keys), loaded.memoryMiB(), gets.cpuMicrosPerOp(), page}
+	return []float64{
+		loaded.took.Seconds(), float64(loaded.written) / float64(keys), loaded.memoryMiB(), firstGets.cpuMicrosPerOp(), gets.cpuMicrosPerOp(), page,
+	}
 }
 
 func runGetScenario(ctx context.Context, t *trial) []float64 {
@@ -195,16 +204,21 @@ func runUpdateScenario(ctx context.Context, t *trial) []float64 {
 // loadPods writes the first keys once each, and waits for the writes that the servers defer. Those
 // count as written bytes but not as time, and their CPU is not charged to the next workload.
 func loadPods(ctx context.Context, t *trial, keys, valueBytes int) reading {
+	r := writePods(ctx, t, keys, valueBytes)
+	t.settle(ctx, &r)
+	return r
+}
+
+// writePods writes the first keys once each, in transactions.
+func writePods(ctx context.Context, t *trial, keys, valueBytes int) reading {
 	var taken atomic.Int64
 	cfg := Config{Conns: loadClients, Clients: loadClients, Total: (keys + loadPutsPerTxn - 1) / loadPutsPerTxn}
-	r := t.run(ctx, cfg, func(ctx context.Context, l *load, worker int) error {
+	return t.run(ctx, cfg, func(ctx context.Context, l *load, worker int) error {
 		end := int(taken.Add(loadPutsPerTxn))
 		return putBatch(ctx, l.client(worker), end-loadPutsPerTxn, min(end, keys), func(n int) clientv3.Op {
 			return clientv3.OpPut(podKey(n), randomValue(valueBytes))
 		})
 	})
-	t.settle(ctx, &r)
-	return r
 }
 
 func putAnyPod(ctx context.Context, l *load, worker int) error {
