@@ -234,8 +234,9 @@ type shares struct {
 func (c *Config) shares() shares {
 	const mib = 1 << 20
 	budget := cmp.Or(c.MemoryBudget, defaultMemoryBudget)
-	// Most of the keyspace is outside the Go heap, so it must fit into the quarter of a container that the budget leaves.
-	keyspace := budget/6 + max(0, budget-defaultMemoryBudget)/12
+	// The lookup tables come first, so the keyspace gets a larger part of a large budget only. Most of it is outside
+	// the Go heap, so it must stay below the quarter of a container that the budget leaves.
+	keyspace := budget/12 + max(0, budget-defaultMemoryBudget/2)/6
 	return shares{
 		keyspace:    cmp.Or(c.KeyspaceBytes, max(keyspace, mib)),
 		lookup:      budget / 3,
