@@ -11,7 +11,6 @@ import (
 
 	"github.com/quartet-kv/quartet/consensusd/internal/membership"
 	"github.com/quartet-kv/quartet/proto/consensuspb"
-	"github.com/quartet-kv/quartet/services/clock"
 	"github.com/quartet-kv/quartet/services/cluster"
 	"github.com/quartet-kv/quartet/services/dial"
 	"github.com/quartet-kv/quartet/services/errs"
@@ -118,7 +117,7 @@ func (s *server) Deliver(stream consensuspb.Consensus_DeliverServer) error {
 
 // Observe implements consensuspb.ConsensusServer.
 func (s *server) Observe(_ *consensuspb.ObserveRequest, stream consensuspb.Consensus_ObserveServer) error {
-	alive := time.NewTimer(clock.UntilNext(cluster.AliveEvery))
+	alive := time.NewTimer(cluster.UntilAlive(time.Now()))
 	defer alive.Stop()
 	for {
 		_, next := s.c.node.Observe()
@@ -134,7 +133,7 @@ func (s *server) Observe(_ *consensuspb.ObserveRequest, stream consensuspb.Conse
 			case <-next:
 				changed = true
 			case <-alive.C:
-				alive.Reset(clock.UntilNext(cluster.AliveEvery))
+				alive.Reset(cluster.UntilAlive(time.Now()))
 				if err := stream.Send(&consensuspb.Status{}); err != nil {
 					return err
 				}

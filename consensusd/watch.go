@@ -20,7 +20,7 @@ const directoryCheckInterval = time.Second
 func (in *instance) watchDirectory(ctx context.Context) {
 	var caughtUp bool
 	var warned []string
-	for ; ctx.Err() == nil; _ = clock.Sleep(ctx, directoryCheckInterval) {
+	for ; ctx.Err() == nil; _ = clock.Sleep(ctx, clock.UntilNext(directoryCheckInterval)) {
 		if err := in.checkDirectory(); err != nil {
 			in.node.Expelled(err)
 			return

@@ -9,7 +9,6 @@ import (
 
 	"github.com/quartet-kv/quartet/proto/buspb"
 	"github.com/quartet-kv/quartet/proto/storepb"
-	"github.com/quartet-kv/quartet/services/clock"
 	"github.com/quartet-kv/quartet/services/cluster"
 	"github.com/quartet-kv/quartet/services/errs"
 	"github.com/quartet-kv/quartet/services/logid"
@@ -144,7 +143,7 @@ func (s *Stored) Reclaim(context.Context, *storepb.ReclaimRequest) (*storepb.Rec
 // Observe implements storepb.StoreServer.
 func (s *Stored) Observe(_ *storepb.ObserveRequest, g grpc.ServerStreamingServer[storepb.Heartbeat]) error {
 	return serve(s, g, func(in *instance, g grpc.ServerStreamingServer[storepb.Heartbeat]) error {
-		next := time.NewTimer(clock.UntilNext(cluster.AliveEvery))
+		next := time.NewTimer(cluster.UntilAlive(time.Now()))
 		defer next.Stop()
 		for {
 			v := in.state.View()
@@ -158,7 +157,7 @@ func (s *Stored) Observe(_ *storepb.ObserveRequest, g grpc.ServerStreamingServer
 			select {
 			case <-confirmed:
 			case <-next.C:
-				next.Reset(clock.UntilNext(cluster.AliveEvery))
+				next.Reset(cluster.UntilAlive(time.Now()))
 			case <-g.Context().Done():
 				return g.Context().Err()
 			}

@@ -44,8 +44,21 @@ type Config struct {
 	SilenceMax time.Duration
 }
 
-// AliveEvery is how often a consensusd or a store that is observed says something.
+// AliveEvery is the mean time between two signs of life of an observed consensusd or store.
 const AliveEvery = 250 * time.Millisecond
+
+// wakeUpEvery is the default period of the ticks of Raft and of the lessor, for which an idle member wakes anyway.
+const wakeUpEvery = 100 * time.Millisecond
+
+// UntilAlive returns the time from now to the next sign of life. Each multiple of AliveEvery on the wall clock is
+// rounded down to a tick, so a sign needs no wake-up of its own. Two consecutive intervals add up to twice AliveEvery.
+func UntilAlive(now time.Time) time.Duration {
+	next := now.Truncate(wakeUpEvery).Add(wakeUpEvery)
+	for next.Add(wakeUpEvery - 1).Truncate(AliveEvery).Before(next) {
+		next = next.Add(wakeUpEvery)
+	}
+	return next.Sub(now)
+}
 
 // Who has not reached any member says why after unreachedAfter, and again each unreachedEvery.
 const (

@@ -153,3 +153,12 @@ func TestStoreOfAnOlderBuildStays(t *testing.T) {
 		stays(t, d, 1, 2, 3)
 	})
 }
+
+func TestSignsOfLifeFallOnTicks(t *testing.T) {
+	second := time.Unix(1_000_000, 0)
+	for now, want := range map[time.Duration]time.Duration{0: 200, 199: 200, 200: 500, 260: 500, 501: 700, 700: 1000, 999: 1000} {
+		if got := now*time.Millisecond + cluster.UntilAlive(second.Add(now*time.Millisecond)); got != want*time.Millisecond {
+			t.Errorf("the sign after %d ms comes at %v, want %d ms", now, got, want)
+		}
+	}
+}

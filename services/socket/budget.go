@@ -4,6 +4,8 @@ import (
 	"container/list"
 	"sync"
 	"time"
+
+	"github.com/quartet-kv/quartet/services/clock"
 )
 
 const (
@@ -109,7 +111,7 @@ func (b *budget) update() (excess []*accepted) {
 		b.timer = nil
 		return nil
 	}
-	b.timer.Reset(measureInterval)
+	b.timer.Reset(clock.UntilNext(measureInterval))
 	b.countSpareLocked()
 	if free := b.spare - b.connsLocked(); free >= b.reserveLocked()/2 {
 		return nil

@@ -4,8 +4,6 @@ import (
 	"context"
 
 	"golang.org/x/sync/errgroup"
-
-	"github.com/quartet-kv/quartet/proto/consensuspb"
 )
 
 // Run drives Raft's clock and writes the log. It returns after ctx has ended and the leadership has been
@@ -27,13 +25,12 @@ func (n *Node) Run(ctx context.Context) error {
 func (n *Node) loop(ctx, inner context.Context) error {
 	ticker := newRaftTicker(n.deps.Clock, n.cfg.Tick)
 	defer ticker.Stop()
-	done := ctx.Done()
+	done, onTicker := ctx.Done(), func() { n.onTicker(ticker) }
 	for event := func() {}; ; {
 		_ = n.do(inner, event) // after a failure, the next case is n.expelled
 		select {
 		case <-ticker.C():
-			ticker.setLeading(n.view.Load().status.GetRole() == consensuspb.Status_LEADER)
-			event = n.tick
+			event = onTicker
 		case peer := <-n.unreachable:
 			event = func() { n.onUnreachable(peer) }
 		case peer := <-n.down:

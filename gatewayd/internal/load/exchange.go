@@ -11,6 +11,7 @@ import (
 
 	"github.com/quartet-kv/quartet/proto/gatewaypb"
 	"github.com/quartet-kv/quartet/proto/storepb"
+	"github.com/quartet-kv/quartet/services/clock"
 )
 
 const (
@@ -28,11 +29,9 @@ const (
 // Run posts each period to all stores until ctx ends, and returns its error.
 // Once the stores have only empty periods, an idle gateway posts one in periodsKept, to show that it is alive.
 func (s *Server) Run(ctx context.Context) error {
-	ticker := time.NewTicker(period)
-	defer ticker.Stop()
 	idle := 0 // consecutive empty periods
 	for began := time.Now(); ; {
-		now := time.Now()
+		now, next := time.Now(), clock.Next(period)
 		p := &gatewaypb.LoadPeriod{Seconds: now.Sub(began).Seconds(), Samples: s.Meter.take(), LateWatchers: s.LateWatchers(lateWatchersMax)}
 		began = now
 		p.Connections, p.Watchers = s.Counts()
@@ -45,7 +44,7 @@ func (s *Server) Run(ctx context.Context) error {
 			s.post(ctx, p, periodsKept*period)
 		}
 		select {
-		case <-ticker.C:
+		case <-next:
 		case <-ctx.Done():
 			return ctx.Err()
 		}
