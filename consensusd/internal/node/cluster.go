@@ -36,6 +36,9 @@ type clusterView struct {
 	// refusedUntil holds the peers whose logs have conflicted with the local one; see refuses.
 	refusedUntil map[uint64]time.Duration
 
+	// listed is true if the membership is known to agree with selves.
+	listed bool
+
 	full bool // on the leader: some member's log is at its cap
 }
 
@@ -46,7 +49,7 @@ func (n *Node) onReport(from uint64, r *peerpb.Report) {
 		n.flapping.reported = max(n.flapping.reported, n.deps.Clock.Now()+time.Duration(r.FlappingFor))
 	}
 	if r.Self != nil {
-		n.cluster.selves[from] = r.Self
+		n.cluster.selves[from], n.cluster.listed = r.Self, false
 	}
 	if from != n.lead || n.role == raft.StateLeader {
 		return

@@ -134,7 +134,7 @@ func (n *Node) applyConfChange(e *raftpb.Entry) {
 
 // setState is the membership from now on.
 func (n *Node) setState(s membership.State) {
-	n.state = s
+	n.state, n.cluster.listed = s, false
 	n.metaDue = true // written once the whole batch is handed over
 	n.tellSender()
 	n.updateView()
@@ -250,10 +250,10 @@ func (n *Node) listed(m, self *consensuspb.Member) *consensuspb.Member {
 	return membership.WithPeerURLs(m, m.PeerUrls) // self may predate a change of the URLs
 }
 
-// maybeList writes into the log what a member says of itself: that it has
-// started, its name, and where its daemons answer. It is called each tick.
+// maybeList proposes an update for a member whose handshake differs from its row: it has started, or its name or
+// its addresses have changed. It is called each tick.
 func (n *Node) maybeList() {
-	if !n.leads() || len(n.changes) > 0 {
+	if !n.leads() || len(n.changes) > 0 || n.cluster.listed {
 		return
 	}
 	for _, m := range n.state.Members {
@@ -273,6 +273,7 @@ func (n *Node) maybeList() {
 		}})
 		return
 	}
+	n.cluster.listed = true
 }
 
 func confChange(t raftpb.ConfChangeType, row *consensuspb.Member) (*raftpb.ConfChange, error) {

@@ -8,6 +8,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/prometheus/client_golang/prometheus"
 	"go.etcd.io/raft/v3/raftpb"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
@@ -37,6 +38,8 @@ type sender struct {
 	name      string
 	// announced is the local row that was last sent on the stream.
 	announced *consensuspb.Member
+	// The series of Metrics.Sent, Metrics.SentBytes and Metrics.To; nil before the first batch.
+	sent, sentBytes, peerBytes prometheus.Counter
 }
 
 // run opens the stream again and again until ctx ends.
@@ -224,10 +227,19 @@ func (s *sender) send(stream peerpb.Peer_SendClient, batch []*raftpb.Message) er
 		encoded[i] = b
 		size += len(b)
 	}
-	s.transport.metrics.Sent.WithLabelValues(s.name).Add(float64(len(batch)))
-	s.transport.metrics.SentBytes.WithLabelValues(s.name).Add(float64(size))
-	s.transport.metrics.To.WithLabelValues(s.peer.describe()).Add(float64(size))
+	s.count(len(batch), size)
 	return stream.Send(s.message(encoded, report))
+}
+
+// count adds a batch to the metrics.
+func (s *sender) count(messages, bytes int) {
+	if s.sent == nil {
+		m := &s.transport.metrics
+		s.sent, s.sentBytes, s.peerBytes = m.Sent.WithLabelValues(s.name), m.SentBytes.WithLabelValues(s.name), m.To.WithLabelValues(s.peer.describe())
+	}
+	s.sent.Add(float64(messages))
+	s.sentBytes.Add(float64(bytes))
+	s.peerBytes.Add(float64(bytes))
 }
 
 func (s *sender) message(encoded [][]byte, report *peerpb.Report) *peerpb.Messages {

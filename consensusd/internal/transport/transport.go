@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"log/slog"
 	"maps"
+	"strconv"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -281,4 +282,4 @@ func (t *Transport) Trouble(peer uint64) string {
 }
 
 // describe names a peer in logs.
-func (p *peer) describe() string { return fmt.Sprintf("%x", p.id) }
+func (p *peer) describe() string { return strconv.FormatUint(p.id, 16) }
