@@ -54,6 +54,8 @@ type Deps struct {
 	Bus bus.Subscriber
 	// Network opens the listeners; nil selects the operating system's sockets.
 	Network Network
+	// Directory, if set, is shared with other daemons of the process, and the caller runs it.
+	Directory *cluster.Directory
 }
 
 // Network is an alternative to the operating system's sockets, such as a network in memory.
@@ -117,7 +119,9 @@ func New(c Config, d Deps) (*Gatewayd, error) {
 	for _, addr := range c.Consensus { // or a peer URL, as member lists show it
 		g.seeds = append(g.seeds, strings.TrimPrefix(strings.TrimPrefix(addr, "http://"), "https://"))
 	}
-	g.directory = cluster.New(cluster.Config{Seeds: g.seeds, Local: c.LocalConsensus, Dialer: d.Dialer, Log: d.Log})
+	if g.directory = d.Directory; g.directory == nil {
+		g.directory = cluster.New(cluster.Config{Seeds: g.seeds, Local: c.LocalConsensus, Dialer: d.Dialer, Log: d.Log})
+	}
 	return g, nil
 }
 
@@ -139,11 +143,11 @@ func (g *Gatewayd) Register(grpc.ServiceRegistrar) {}
 // moment, and returns nil.
 func (g *Gatewayd) Run(ctx context.Context) error {
 	defer g.close()
-	err := daemon.RunStages(ctx,
-		daemon.Stage{g.directory.Run},
-		daemon.Stage{g.serve},
-	)
-	if err != nil {
+	var observe daemon.Stage
+	if g.deps.Directory == nil {
+		observe = daemon.Stage{g.directory.Run}
+	}
+	if err := daemon.RunStages(ctx, observe, daemon.Stage{g.serve}); err != nil {
 		return fmt.Errorf("gateway %s: %w", g.name, err)
 	}
 	return nil

@@ -48,6 +48,8 @@ type Deps struct {
 	Dialer dial.Dialer
 	// Clock counts the leases' time; nil is the real one.
 	Clock clock.Clock
+	// Directory, if set, is shared with other daemons of the process, and the caller runs it.
+	Directory *cluster.Directory
 }
 
 // Leased is the lessor beside one member.
@@ -72,10 +74,12 @@ func New(cfg Config, deps Deps) (*Leased, error) {
 	if deps.Log == nil {
 		deps.Log = slog.New(slog.DiscardHandler)
 	}
-	l := &Leased{cfg: cfg, deps: deps}
-	l.directory = cluster.New(cluster.Config{
-		Seeds: append([]string{cfg.Consensus}, cfg.Seeds...), Local: cfg.Consensus, Dialer: deps.Dialer, Log: deps.Log,
-	})
+	l := &Leased{cfg: cfg, deps: deps, directory: deps.Directory}
+	if l.directory == nil {
+		l.directory = cluster.New(cluster.Config{
+			Seeds: append([]string{cfg.Consensus}, cfg.Seeds...), Local: cfg.Consensus, Dialer: deps.Dialer, Log: deps.Log,
+		})
+	}
 	l.session = session.New(session.Config{Owner: "leased " + cfg.Consensus}, l.directory, deps.Log, deps.Metrics)
 	l.index = consensus.NewReadIndexer(l.directory, deps.Log)
 	l.lessor = lessor.New(lessor.Config{

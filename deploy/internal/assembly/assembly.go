@@ -15,6 +15,7 @@ import (
 	"github.com/quartet-kv/quartet/leased"
 	"github.com/quartet-kv/quartet/proto/consensuspb"
 	"github.com/quartet-kv/quartet/services/bus"
+	"github.com/quartet-kv/quartet/services/cluster"
 	"github.com/quartet-kv/quartet/services/daemon"
 	"github.com/quartet-kv/quartet/services/dial"
 	"github.com/quartet-kv/quartet/services/filesys"
@@ -81,6 +82,9 @@ type Member struct {
 	// Services are consensusd, stored and leased, in this order.
 	Services []daemon.Service
 	Gateway  *gatewayd.Gatewayd
+
+	// directory observes the cluster for both leased and the gateway. It is nil if the member has no gateway.
+	directory *cluster.Directory
 }
 
 // Open opens the daemons. After an error, the Member holds those that were opened before it. A process that continues
@@ -107,7 +111,10 @@ func Open(c Config, d Deps) (*Member, error) {
 		return m, err
 	}
 	m.Services = append(m.Services, store)
-	lessor, err := leased.New(c.Lease, leased.Deps{Log: log("leased"), Metrics: metrics("leased"), Dialer: d.Dialer})
+	if c.Gateway != nil {
+		m.directory = cluster.New(cluster.Config{Local: c.Lease.Consensus, Dialer: d.Dialer, Log: log("gatewayd")})
+	}
+	lessor, err := leased.New(c.Lease, leased.Deps{Log: log("leased"), Metrics: metrics("leased"), Dialer: d.Dialer, Directory: m.directory})
 	if err != nil {
 		return m, err
 	}
@@ -115,6 +122,7 @@ func Open(c Config, d Deps) (*Member, error) {
 	if c.Gateway != nil {
 		m.Gateway, err = gatewayd.New(*c.Gateway, gatewayd.Deps{
 			Log: log("gatewayd"), Metrics: metrics("gatewayd"), Gatherer: d.Gatherer, Dialer: d.Dialer, Network: d.Network,
+			Directory: m.directory,
 		})
 	}
 	return m, err
@@ -131,6 +139,9 @@ func (m *Member) Register(server grpc.ServiceRegistrar) {
 func (m *Member) Run(ctx context.Context) error {
 	var stages []daemon.Stage
 	for _, s := range m.Services {
+		if _, isLessor := s.(*leased.Leased); isLessor && m.directory != nil {
+			stages = append(stages, daemon.Stage{m.directory.Run})
+		}
 		stages = append(stages, daemon.Stage{s.Run})
 	}
 	if m.Gateway != nil {
