@@ -106,15 +106,21 @@ func (l *Leased) state(ctx context.Context) (revision int64, primary bool) {
 	return s.Revision, s.Primary
 }
 
-// Register adds the Lessor service.
+// Register adds the services Lessor and Statuses.
 func (l *Leased) Register(r grpc.ServiceRegistrar) {
-	leasepb.RegisterLessorServer(r, &server{lessor: l.lessor, directory: l.directory})
+	s := &server{lessor: l.lessor, directory: l.directory}
+	leasepb.RegisterLessorServer(r, s)
+	leasepb.RegisterStatusesServer(r, s)
 }
 
 // Run blocks until ctx ends, and then returns nil.
 func (l *Leased) Run(ctx context.Context) error {
+	var observe daemon.Stage
+	if l.deps.Directory == nil {
+		observe = daemon.Stage{l.directory.Run}
+	}
 	return daemon.RunStages(ctx,
-		daemon.Stage{l.directory.Run},
+		observe,
 		daemon.Stage{l.session.Run, l.index.Run},
 		daemon.Stage{l.lessor.Run},
 		daemon.Stage{l.compactor.Run},

@@ -11,6 +11,7 @@ import (
 
 	"github.com/quartet-kv/quartet/leased/internal/lessor"
 	"github.com/quartet-kv/quartet/proto/leasepb"
+	"github.com/quartet-kv/quartet/services/clock"
 	"github.com/quartet-kv/quartet/services/cluster"
 	"github.com/quartet-kv/quartet/services/trace"
 )
@@ -22,10 +23,13 @@ const (
 	// streamRequestsMax bounds the messages of one stream that wait for an
 	// answer; beyond it the stream is not read.
 	streamRequestsMax = 64
+	// statusIntervalMin limits how often Observe sends.
+	statusIntervalMin = 10 * time.Millisecond
 )
 
 type server struct {
 	leasepb.UnimplementedLessorServer
+	leasepb.UnimplementedStatusesServer
 	lessor    *lessor.Lessor
 	directory *cluster.Directory
 }
@@ -152,6 +156,28 @@ func (s *server) GetStatus(ctx context.Context, r *leasepb.GetStatusRequest) (*l
 	}
 	res, err := s.lessor.Status(ctx)
 	return res, toStatus(err)
+}
+
+// Observe implements leasepb.StatusesServer.
+func (s *server) Observe(r *leasepb.ObserveRequest, stream leasepb.Statuses_ObserveServer) error {
+	ctx, interval := stream.Context(), max(time.Duration(r.IntervalMs)*time.Millisecond, statusIntervalMin)
+	next := time.NewTimer(interval)
+	defer next.Stop()
+	for {
+		current, err := s.GetStatus(ctx, &leasepb.GetStatusRequest{})
+		if err == nil {
+			err = stream.Send(current)
+		}
+		if err != nil {
+			return err
+		}
+		next.Reset(clock.UntilNext(interval))
+		select {
+		case <-next.C:
+		case <-ctx.Done():
+			return toStatus(ctx.Err())
+		}
+	}
 }
 
 // toStatus makes a context's end what it is on the wire.

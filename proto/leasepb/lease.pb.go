@@ -24,6 +24,51 @@ const (
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
 
+type ObserveRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The server raises an interval below 10 ms to that value.
+	IntervalMs    uint32 `protobuf:"varint,1,opt,name=interval_ms,json=intervalMs,proto3" json:"interval_ms,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ObserveRequest) Reset() {
+	*x = ObserveRequest{}
+	mi := &file_leasepb_lease_proto_msgTypes[0]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ObserveRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ObserveRequest) ProtoMessage() {}
+
+func (x *ObserveRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_leasepb_lease_proto_msgTypes[0]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ObserveRequest.ProtoReflect.Descriptor instead.
+func (*ObserveRequest) Descriptor() ([]byte, []int) {
+	return file_leasepb_lease_proto_rawDescGZIP(), []int{0}
+}
+
+func (x *ObserveRequest) GetIntervalMs() uint32 {
+	if x != nil {
+		return x.IntervalMs
+	}
+	return 0
+}
+
 type KeepAliveBatch struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Ids   []int64                `protobuf:"varint,1,rep,packed,name=ids,proto3" json:"ids,omitempty"`
@@ -35,7 +80,7 @@ type KeepAliveBatch struct {
 
 func (x *KeepAliveBatch) Reset() {
 	*x = KeepAliveBatch{}
-	mi := &file_leasepb_lease_proto_msgTypes[0]
+	mi := &file_leasepb_lease_proto_msgTypes[1]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -47,7 +92,7 @@ func (x *KeepAliveBatch) String() string {
 func (*KeepAliveBatch) ProtoMessage() {}
 
 func (x *KeepAliveBatch) ProtoReflect() protoreflect.Message {
-	mi := &file_leasepb_lease_proto_msgTypes[0]
+	mi := &file_leasepb_lease_proto_msgTypes[1]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -60,7 +105,7 @@ func (x *KeepAliveBatch) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeepAliveBatch.ProtoReflect.Descriptor instead.
 func (*KeepAliveBatch) Descriptor() ([]byte, []int) {
-	return file_leasepb_lease_proto_rawDescGZIP(), []int{0}
+	return file_leasepb_lease_proto_rawDescGZIP(), []int{1}
 }
 
 func (x *KeepAliveBatch) GetIds() []int64 {
@@ -90,7 +135,7 @@ type KeepAliveResults struct {
 
 func (x *KeepAliveResults) Reset() {
 	*x = KeepAliveResults{}
-	mi := &file_leasepb_lease_proto_msgTypes[1]
+	mi := &file_leasepb_lease_proto_msgTypes[2]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -102,7 +147,7 @@ func (x *KeepAliveResults) String() string {
 func (*KeepAliveResults) ProtoMessage() {}
 
 func (x *KeepAliveResults) ProtoReflect() protoreflect.Message {
-	mi := &file_leasepb_lease_proto_msgTypes[1]
+	mi := &file_leasepb_lease_proto_msgTypes[2]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -115,7 +160,7 @@ func (x *KeepAliveResults) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeepAliveResults.ProtoReflect.Descriptor instead.
 func (*KeepAliveResults) Descriptor() ([]byte, []int) {
-	return file_leasepb_lease_proto_rawDescGZIP(), []int{1}
+	return file_leasepb_lease_proto_rawDescGZIP(), []int{2}
 }
 
 func (x *KeepAliveResults) GetTtls() []int64 {
@@ -148,7 +193,7 @@ type TimeToLiveRequest struct {
 
 func (x *TimeToLiveRequest) Reset() {
 	*x = TimeToLiveRequest{}
-	mi := &file_leasepb_lease_proto_msgTypes[2]
+	mi := &file_leasepb_lease_proto_msgTypes[3]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -160,7 +205,7 @@ func (x *TimeToLiveRequest) String() string {
 func (*TimeToLiveRequest) ProtoMessage() {}
 
 func (x *TimeToLiveRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_leasepb_lease_proto_msgTypes[2]
+	mi := &file_leasepb_lease_proto_msgTypes[3]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -173,7 +218,7 @@ func (x *TimeToLiveRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TimeToLiveRequest.ProtoReflect.Descriptor instead.
 func (*TimeToLiveRequest) Descriptor() ([]byte, []int) {
-	return file_leasepb_lease_proto_rawDescGZIP(), []int{2}
+	return file_leasepb_lease_proto_rawDescGZIP(), []int{3}
 }
 
 func (x *TimeToLiveRequest) GetIds() []int64 {
@@ -195,7 +240,7 @@ type TimeToLiveResponse struct {
 
 func (x *TimeToLiveResponse) Reset() {
 	*x = TimeToLiveResponse{}
-	mi := &file_leasepb_lease_proto_msgTypes[3]
+	mi := &file_leasepb_lease_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -207,7 +252,7 @@ func (x *TimeToLiveResponse) String() string {
 func (*TimeToLiveResponse) ProtoMessage() {}
 
 func (x *TimeToLiveResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_leasepb_lease_proto_msgTypes[3]
+	mi := &file_leasepb_lease_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -220,7 +265,7 @@ func (x *TimeToLiveResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TimeToLiveResponse.ProtoReflect.Descriptor instead.
 func (*TimeToLiveResponse) Descriptor() ([]byte, []int) {
-	return file_leasepb_lease_proto_rawDescGZIP(), []int{3}
+	return file_leasepb_lease_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *TimeToLiveResponse) GetRemainingMs() []int64 {
@@ -245,7 +290,7 @@ type ListRequest struct {
 
 func (x *ListRequest) Reset() {
 	*x = ListRequest{}
-	mi := &file_leasepb_lease_proto_msgTypes[4]
+	mi := &file_leasepb_lease_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -257,7 +302,7 @@ func (x *ListRequest) String() string {
 func (*ListRequest) ProtoMessage() {}
 
 func (x *ListRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_leasepb_lease_proto_msgTypes[4]
+	mi := &file_leasepb_lease_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -270,7 +315,7 @@ func (x *ListRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListRequest.ProtoReflect.Descriptor instead.
 func (*ListRequest) Descriptor() ([]byte, []int) {
-	return file_leasepb_lease_proto_rawDescGZIP(), []int{4}
+	return file_leasepb_lease_proto_rawDescGZIP(), []int{5}
 }
 
 type ListResponse struct {
@@ -282,7 +327,7 @@ type ListResponse struct {
 
 func (x *ListResponse) Reset() {
 	*x = ListResponse{}
-	mi := &file_leasepb_lease_proto_msgTypes[5]
+	mi := &file_leasepb_lease_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -294,7 +339,7 @@ func (x *ListResponse) String() string {
 func (*ListResponse) ProtoMessage() {}
 
 func (x *ListResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_leasepb_lease_proto_msgTypes[5]
+	mi := &file_leasepb_lease_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -307,7 +352,7 @@ func (x *ListResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListResponse.ProtoReflect.Descriptor instead.
 func (*ListResponse) Descriptor() ([]byte, []int) {
-	return file_leasepb_lease_proto_rawDescGZIP(), []int{5}
+	return file_leasepb_lease_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *ListResponse) GetIds() []int64 {
@@ -325,7 +370,7 @@ type GetStatusRequest struct {
 
 func (x *GetStatusRequest) Reset() {
 	*x = GetStatusRequest{}
-	mi := &file_leasepb_lease_proto_msgTypes[6]
+	mi := &file_leasepb_lease_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -337,7 +382,7 @@ func (x *GetStatusRequest) String() string {
 func (*GetStatusRequest) ProtoMessage() {}
 
 func (x *GetStatusRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_leasepb_lease_proto_msgTypes[6]
+	mi := &file_leasepb_lease_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -350,7 +395,7 @@ func (x *GetStatusRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStatusRequest.ProtoReflect.Descriptor instead.
 func (*GetStatusRequest) Descriptor() ([]byte, []int) {
-	return file_leasepb_lease_proto_rawDescGZIP(), []int{6}
+	return file_leasepb_lease_proto_rawDescGZIP(), []int{7}
 }
 
 type Status struct {
@@ -372,7 +417,7 @@ type Status struct {
 
 func (x *Status) Reset() {
 	*x = Status{}
-	mi := &file_leasepb_lease_proto_msgTypes[7]
+	mi := &file_leasepb_lease_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -384,7 +429,7 @@ func (x *Status) String() string {
 func (*Status) ProtoMessage() {}
 
 func (x *Status) ProtoReflect() protoreflect.Message {
-	mi := &file_leasepb_lease_proto_msgTypes[7]
+	mi := &file_leasepb_lease_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -397,7 +442,7 @@ func (x *Status) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Status.ProtoReflect.Descriptor instead.
 func (*Status) Descriptor() ([]byte, []int) {
-	return file_leasepb_lease_proto_rawDescGZIP(), []int{7}
+	return file_leasepb_lease_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *Status) GetMemberId() uint64 {
@@ -460,7 +505,10 @@ var File_leasepb_lease_proto protoreflect.FileDescriptor
 
 const file_leasepb_lease_proto_rawDesc = "" +
 	"\n" +
-	"\x13leasepb/lease.proto\x12\x10quartet.lease.v1\":\n" +
+	"\x13leasepb/lease.proto\x12\x10quartet.lease.v1\"1\n" +
+	"\x0eObserveRequest\x12\x1f\n" +
+	"\vinterval_ms\x18\x01 \x01(\rR\n" +
+	"intervalMs\":\n" +
 	"\x0eKeepAliveBatch\x12\x10\n" +
 	"\x03ids\x18\x01 \x03(\x03R\x03ids\x12\x16\n" +
 	"\x06traces\x18\x02 \x03(\fR\x06traces\"_\n" +
@@ -492,7 +540,9 @@ const file_leasepb_lease_proto_rawDesc = "" +
 	"\n" +
 	"TimeToLive\x12#.quartet.lease.v1.TimeToLiveRequest\x1a$.quartet.lease.v1.TimeToLiveResponse\x12E\n" +
 	"\x04List\x12\x1d.quartet.lease.v1.ListRequest\x1a\x1e.quartet.lease.v1.ListResponse\x12I\n" +
-	"\tGetStatus\x12\".quartet.lease.v1.GetStatusRequest\x1a\x18.quartet.lease.v1.StatusB-Z+github.com/quartet-kv/quartet/proto/leasepbb\x06proto3"
+	"\tGetStatus\x12\".quartet.lease.v1.GetStatusRequest\x1a\x18.quartet.lease.v1.Status2S\n" +
+	"\bStatuses\x12G\n" +
+	"\aObserve\x12 .quartet.lease.v1.ObserveRequest\x1a\x18.quartet.lease.v1.Status0\x01B-Z+github.com/quartet-kv/quartet/proto/leasepbb\x06proto3"
 
 var (
 	file_leasepb_lease_proto_rawDescOnce sync.Once
@@ -506,28 +556,31 @@ func file_leasepb_lease_proto_rawDescGZIP() []byte {
 	return file_leasepb_lease_proto_rawDescData
 }
 
-var file_leasepb_lease_proto_msgTypes = make([]protoimpl.MessageInfo, 8)
+var file_leasepb_lease_proto_msgTypes = make([]protoimpl.MessageInfo, 9)
 var file_leasepb_lease_proto_goTypes = []any{
-	(*KeepAliveBatch)(nil),     // 0: quartet.lease.v1.KeepAliveBatch
-	(*KeepAliveResults)(nil),   // 1: quartet.lease.v1.KeepAliveResults
-	(*TimeToLiveRequest)(nil),  // 2: quartet.lease.v1.TimeToLiveRequest
-	(*TimeToLiveResponse)(nil), // 3: quartet.lease.v1.TimeToLiveResponse
-	(*ListRequest)(nil),        // 4: quartet.lease.v1.ListRequest
-	(*ListResponse)(nil),       // 5: quartet.lease.v1.ListResponse
-	(*GetStatusRequest)(nil),   // 6: quartet.lease.v1.GetStatusRequest
-	(*Status)(nil),             // 7: quartet.lease.v1.Status
+	(*ObserveRequest)(nil),     // 0: quartet.lease.v1.ObserveRequest
+	(*KeepAliveBatch)(nil),     // 1: quartet.lease.v1.KeepAliveBatch
+	(*KeepAliveResults)(nil),   // 2: quartet.lease.v1.KeepAliveResults
+	(*TimeToLiveRequest)(nil),  // 3: quartet.lease.v1.TimeToLiveRequest
+	(*TimeToLiveResponse)(nil), // 4: quartet.lease.v1.TimeToLiveResponse
+	(*ListRequest)(nil),        // 5: quartet.lease.v1.ListRequest
+	(*ListResponse)(nil),       // 6: quartet.lease.v1.ListResponse
+	(*GetStatusRequest)(nil),   // 7: quartet.lease.v1.GetStatusRequest
+	(*Status)(nil),             // 8: quartet.lease.v1.Status
 }
 var file_leasepb_lease_proto_depIdxs = []int32{
-	0, // 0: quartet.lease.v1.Lessor.KeepAlive:input_type -> quartet.lease.v1.KeepAliveBatch
-	2, // 1: quartet.lease.v1.Lessor.TimeToLive:input_type -> quartet.lease.v1.TimeToLiveRequest
-	4, // 2: quartet.lease.v1.Lessor.List:input_type -> quartet.lease.v1.ListRequest
-	6, // 3: quartet.lease.v1.Lessor.GetStatus:input_type -> quartet.lease.v1.GetStatusRequest
-	1, // 4: quartet.lease.v1.Lessor.KeepAlive:output_type -> quartet.lease.v1.KeepAliveResults
-	3, // 5: quartet.lease.v1.Lessor.TimeToLive:output_type -> quartet.lease.v1.TimeToLiveResponse
-	5, // 6: quartet.lease.v1.Lessor.List:output_type -> quartet.lease.v1.ListResponse
-	7, // 7: quartet.lease.v1.Lessor.GetStatus:output_type -> quartet.lease.v1.Status
-	4, // [4:8] is the sub-list for method output_type
-	0, // [0:4] is the sub-list for method input_type
+	1, // 0: quartet.lease.v1.Lessor.KeepAlive:input_type -> quartet.lease.v1.KeepAliveBatch
+	3, // 1: quartet.lease.v1.Lessor.TimeToLive:input_type -> quartet.lease.v1.TimeToLiveRequest
+	5, // 2: quartet.lease.v1.Lessor.List:input_type -> quartet.lease.v1.ListRequest
+	7, // 3: quartet.lease.v1.Lessor.GetStatus:input_type -> quartet.lease.v1.GetStatusRequest
+	0, // 4: quartet.lease.v1.Statuses.Observe:input_type -> quartet.lease.v1.ObserveRequest
+	2, // 5: quartet.lease.v1.Lessor.KeepAlive:output_type -> quartet.lease.v1.KeepAliveResults
+	4, // 6: quartet.lease.v1.Lessor.TimeToLive:output_type -> quartet.lease.v1.TimeToLiveResponse
+	6, // 7: quartet.lease.v1.Lessor.List:output_type -> quartet.lease.v1.ListResponse
+	8, // 8: quartet.lease.v1.Lessor.GetStatus:output_type -> quartet.lease.v1.Status
+	8, // 9: quartet.lease.v1.Statuses.Observe:output_type -> quartet.lease.v1.Status
+	5, // [5:10] is the sub-list for method output_type
+	0, // [0:5] is the sub-list for method input_type
 	0, // [0:0] is the sub-list for extension type_name
 	0, // [0:0] is the sub-list for extension extendee
 	0, // [0:0] is the sub-list for field type_name
@@ -544,9 +597,9 @@ func file_leasepb_lease_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_leasepb_lease_proto_rawDesc), len(file_leasepb_lease_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   8,
+			NumMessages:   9,
 			NumExtensions: 0,
-			NumServices:   1,
+			NumServices:   2,
 		},
 		GoTypes:           file_leasepb_lease_proto_goTypes,
 		DependencyIndexes: file_leasepb_lease_proto_depIdxs,

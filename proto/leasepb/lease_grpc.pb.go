@@ -241,3 +241,114 @@ var Lessor_ServiceDesc = grpc.ServiceDesc{
 	},
 	Metadata: "leasepb/lease.proto",
 }
+
+const (
+	Statuses_Observe_FullMethodName = "/quartet.lease.v1.Statuses/Observe"
+)
+
+// StatusesClient is the client API for Statuses service.
+//
+// For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
+//
+// Statuses lets a lessor check the primary without a call for each check. Releases up to 0.3.0 lack this service.
+type StatusesClient interface {
+	// Observe sends the result of Lessor.GetStatus immediately, and then once in each interval.
+	Observe(ctx context.Context, in *ObserveRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[Status], error)
+}
+
+type statusesClient struct {
+	cc grpc.ClientConnInterface
+}
+
+func NewStatusesClient(cc grpc.ClientConnInterface) StatusesClient {
+	return &statusesClient{cc}
+}
+
+func (c *statusesClient) Observe(ctx context.Context, in *ObserveRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[Status], error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	stream, err := c.cc.NewStream(ctx, &Statuses_ServiceDesc.Streams[0], Statuses_Observe_FullMethodName, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	x := &grpc.GenericClientStream[ObserveRequest, Status]{ClientStream: stream}
+	if err := x.ClientStream.SendMsg(in); err != nil {
+		return nil, err
+	}
+	if err := x.ClientStream.CloseSend(); err != nil {
+		return nil, err
+	}
+	return x, nil
+}
+
+// This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
+type Statuses_ObserveClient = grpc.ServerStreamingClient[Status]
+
+// StatusesServer is the server API for Statuses service.
+// All implementations must embed UnimplementedStatusesServer
+// for forward compatibility.
+//
+// Statuses lets a lessor check the primary without a call for each check. Releases up to 0.3.0 lack this service.
+type StatusesServer interface {
+	// Observe sends the result of Lessor.GetStatus immediately, and then once in each interval.
+	Observe(*ObserveRequest, grpc.ServerStreamingServer[Status]) error
+	mustEmbedUnimplementedStatusesServer()
+}
+
+// UnimplementedStatusesServer must be embedded to have
+// forward compatible implementations.
+//
+// NOTE: this should be embedded by value instead of pointer to avoid a nil
+// pointer dereference when methods are called.
+type UnimplementedStatusesServer struct{}
+
+func (UnimplementedStatusesServer) Observe(*ObserveRequest, grpc.ServerStreamingServer[Status]) error {
+	return status.Error(codes.Unimplemented, "method Observe not implemented")
+}
+func (UnimplementedStatusesServer) mustEmbedUnimplementedStatusesServer() {}
+func (UnimplementedStatusesServer) testEmbeddedByValue()                  {}
+
+// UnsafeStatusesServer may be embedded to opt out of forward compatibility for this service.
+// Use of this interface is not recommended, as added methods to StatusesServer will
+// result in compilation errors.
+type UnsafeStatusesServer interface {
+	mustEmbedUnimplementedStatusesServer()
+}
+
+func RegisterStatusesServer(s grpc.ServiceRegistrar, srv StatusesServer) {
+	// If the following call panics, it indicates UnimplementedStatusesServer was
+	// embedded by pointer and is nil.  This will cause panics if an
+	// unimplemented method is ever invoked, so we test this at initialization
+	// time to prevent it from happening at runtime later due to I/O.
+	if t, ok := srv.(interface{ testEmbeddedByValue() }); ok {
+		t.testEmbeddedByValue()
+	}
+	s.RegisterService(&Statuses_ServiceDesc, srv)
+}
+
+func _Statuses_Observe_Handler(srv interface{}, stream grpc.ServerStream) error {
+	m := new(ObserveRequest)
+	if err := stream.RecvMsg(m); err != nil {
+		return err
+	}
+	return srv.(StatusesServer).Observe(m, &grpc.GenericServerStream[ObserveRequest, Status]{ServerStream: stream})
+}
+
+// This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
+type Statuses_ObserveServer = grpc.ServerStreamingServer[Status]
+
+// Statuses_ServiceDesc is the grpc.ServiceDesc for Statuses service.
+// It's only intended for direct use with grpc.RegisterService,
+// and not to be introspected or modified (even as a copy)
+var Statuses_ServiceDesc = grpc.ServiceDesc{
+	ServiceName: "quartet.lease.v1.Statuses",
+	HandlerType: (*StatusesServer)(nil),
+	Methods:     []grpc.MethodDesc{},
+	Streams: []grpc.StreamDesc{
+		{
+			StreamName:    "Observe",
+			Handler:       _Statuses_Observe_Handler,
+			ServerStreams: true,
+		},
+	},
+	Metadata: "leasepb/lease.proto",
+}

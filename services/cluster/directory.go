@@ -274,6 +274,23 @@ func (d *Directory) StoreBulk(member uint64) (storepb.StoreClient, error) {
 
 // Lessor returns the client of a member's leased. If that member is an unreachable leader, another member relays the calls.
 func (d *Directory) Lessor(member uint64) (leasepb.LessorClient, error) {
+	conn, err := d.dialLessor(member)
+	if err != nil {
+		return nil, err
+	}
+	return leasepb.NewLessorClient(conn), nil
+}
+
+// LessorStatuses returns the client for the periodic status of a member's leased. It is relayed like Lessor.
+func (d *Directory) LessorStatuses(member uint64) (leasepb.StatusesClient, error) {
+	conn, err := d.dialLessor(member)
+	if err != nil {
+		return nil, err
+	}
+	return leasepb.NewStatusesClient(conn), nil
+}
+
+func (d *Directory) dialLessor(member uint64) (grpc.ClientConnInterface, error) {
 	via := member
 	if v := d.View(); member == v.Leader && v.Via() != 0 {
 		via = v.Via()
@@ -282,10 +299,7 @@ func (d *Directory) Lessor(member uint64) (leasepb.LessorClient, error) {
 	if via != member {
 		conn = relayConn{conn}
 	}
-	if err != nil {
-		return nil, err
-	}
-	return leasepb.NewLessorClient(conn), nil
+	return conn, err
 }
 
 // LoadBoard returns the client for the load reports at a member's stored.

@@ -65,5 +65,6 @@
 // # GetStatus
 //
 // GetStatus succeeds on every running lessor. It reports whether the lessor is primary, and the newest
-// claim and claimant that the lessor has seen in the replicated state.
+// claim and claimant that the lessor has seen in the replicated state. Statuses.Observe sends the same
+// report periodically.
 package lease

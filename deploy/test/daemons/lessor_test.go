@@ -131,6 +131,33 @@ func TestAnotherClaimsWhenThePrimaryIsSilent(t *testing.T) {
 	})
 }
 
+// Releases up to 0.3.0 lack the stream of statuses.
+func TestPrimaryIsCalledOnlyIfItLacksTheStatusStream(t *testing.T) {
+	inBubble(t, 3, func(t *testing.T, c *testCluster) {
+		eventually(t, "the leader's lessor is primary", func() bool { return slices.Equal(c.primaries(t), []int{0}) })
+		countCalls := func() int64 {
+			var calls atomic.Int64
+			c.calls.observe(func(m any) {
+				if _, ok := m.(*leasepb.Status); ok {
+					calls.Add(1)
+				}
+			})
+			time.Sleep(3 * leased.DefaultConfig().SilenceMax)
+			if p := c.primaries(t); !slices.Equal(p, []int{0}) {
+				t.Errorf("the primaries are %v", p)
+			}
+			return calls.Load()
+		}
+		if got := countCalls(); got != 0 {
+			t.Errorf("%d calls beside the stream", got)
+		}
+		c.calls.block(leasepb.Statuses_Observe_FullMethodName, status.Error(codes.Unimplemented, "unknown service"))
+		if countCalls() == 0 {
+			t.Error("no calls without the stream")
+		}
+	})
+}
+
 func TestKeepAliveRequestsAPositionOnlyAfterWrites(t *testing.T) {
 	inBubble(t, 1, func(t *testing.T, c *testCluster) {
 		const rounds = 20

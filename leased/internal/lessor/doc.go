@@ -28,7 +28,7 @@
 //  1. The lessor of the Raft leader's member claims once in each term.
 //  2. A lessor that finds an older claim of its own member claims again.
 //  3. Any other lessor claims after the primary has been silent for SilenceMax, plus a delay that depends
-//     on the lessor's rank. The primary counts as silent if it does not respond to GetStatus, if it denies
+//     on the lessor's rank. The primary counts as silent if it does not send its status (probe.go), if it denies
 //     being primary under the current claim, or if its feed has not reached the position that the observer's
 //     feed had at the previous response. SilenceMax is skipped if the primary refuses connections or has lost its store.
 //     A lag of the primary's feed does not count while the observer's own store is in a long command.
@@ -94,7 +94,7 @@
 // # Goroutines
 //
 // Lessor.Run owns the state machine (machine) and reads the clock once in each pass. One goroutine reads
-// the feed, and one is started for each request in flight (proposal, read index or probe). They all report
+// the feed, one the statuses of the primary, and one is started for each proposal or read index. They all report
 // to Run through its inbox. The machine has no clock, I/O or goroutines. It consumes messages and produces
 // effects, so tests can simulate it deterministically.
 package lessor

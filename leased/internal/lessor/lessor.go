@@ -8,8 +8,6 @@ import (
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
-	"google.golang.org/grpc/codes"
-	grpcstatus "google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
 
 	"github.com/quartet-kv/quartet/proto/leasepb"
@@ -37,6 +35,7 @@ type Directory interface {
 	View() cluster.View
 	Changed() <-chan struct{}
 	Lessor(member uint64) (leasepb.LessorClient, error)
+	LessorStatuses(member uint64) (leasepb.StatusesClient, error)
 }
 
 // Feed is an open lease feed of the local store.
@@ -104,6 +103,8 @@ type Lessor struct {
 	// feed is the feed that was opened last, and wanted is the last position requested on it. Run owns both.
 	feed   Feed
 	wanted logid.Index
+	// observation is nil unless a probe is running. Run owns it.
+	observation *observation
 }
 
 // New returns a Lessor that does nothing before Run.
@@ -203,6 +204,7 @@ func (l *Lessor) execute(ctx context.Context) {
 		l.feed.Want(wanted, l.machine.ahead.request)
 		l.wanted, l.machine.ahead.request = wanted, false
 	}
+	l.maybeStopProbe()
 	for _, e := range l.machine.take() {
 		switch e := e.(type) {
 		case answer:
@@ -212,7 +214,7 @@ func (l *Lessor) execute(ctx context.Context) {
 		case propose:
 			l.tasks.Go(func() { l.propose(ctx, e) })
 		case probe:
-			l.tasks.Go(func() { l.probe(ctx, e.member) })
+			l.startProbe(ctx, e.member)
 		}
 	}
 }
@@ -236,27 +238,6 @@ func (l *Lessor) propose(ctx context.Context, p propose) {
 		l.deps.Log.Debug("a proposal failed", "kind", p.kind.String(), "err", err)
 	}
 	l.post(ctx, func(m *machine) { p.done(m, outcome.GetIndex(), err) })
-}
-
-func (l *Lessor) probe(ctx context.Context, member uint64) {
-	limited, cancel := context.WithTimeout(ctx, probeMax)
-	defer cancel()
-	var status *leasepb.Status
-	client, err := l.deps.Directory.Lessor(member)
-	if err == nil {
-		status, err = client.GetStatus(limited, &leasepb.GetStatusRequest{})
-	}
-	if err != nil {
-		l.deps.Log.Debug("the primary lessor did not respond", "member", fmt.Sprintf("%x", member), "err", err)
-	}
-	// A refusal shows a dead process only if the network still reaches the member's separate consensusd.
-	host, _ := l.deps.Directory.View().Member(member)
-	gone := grpcstatus.Code(err) == codes.Unavailable && host.Reachable && host.LeaseAddress != host.ConsensusAddress || status.GetStoreLost()
-	l.post(ctx, func(m *machine) {
-		if m.onProbed(member, status); gone {
-			m.onPrimaryGone(member)
-		}
-	})
 }
 
 // follow keeps a feed open until ctx ends.

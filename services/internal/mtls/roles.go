@@ -53,6 +53,7 @@ var callers = map[string][]string{
 	"quartet.store.v1.Store/Export":            {RoleStored},
 	"quartet.store.v1.LeaseFeed":               {RoleLeased},
 	"quartet.lease.v1.Lessor":                  {RoleGatewayd, RoleLeased},
+	"quartet.lease.v1.Statuses":                {RoleLeased},
 	"grpc.health.v1.Health":                    {RoleGatewayd, RoleLeased, RoleStored, RoleConsensusd},
 }
 
