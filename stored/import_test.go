@@ -3,6 +3,7 @@ package stored_test
 import (
 	"bytes"
 	"cmp"
+	"crypto/sha256"
 	"encoding/binary"
 	"errors"
 	"fmt"
@@ -315,6 +316,25 @@ func TestUnfinishedImportNeverStarts(t *testing.T) {
 	}
 	if _, err := i.Finish(stored.FinishOptions{}); err == nil {
 		t.Error("Finish succeeded after Close")
+	}
+}
+
+// The restore meets the page after it has begun to write.
+func TestCorruptPageLeavesNoStore(t *testing.T) {
+	file, dir := randomHistory(200).snapshot(t, etcdSnapshot{revision: 200}), filepath.Join(t.TempDir(), "store")
+	raw, err := os.ReadFile(file)
+	noError(t, err)
+	page := bytes.Index(raw, revisionKey(20, 0)) / os.Getpagesize() * os.Getpagesize()
+	clear(raw[page:][:os.Getpagesize()])
+	noError(t, os.WriteFile(file, raw[:len(raw)-sha256.Size], 0o600))
+	began := false
+	restore := stored.RestoreConfig{File: file, Unchecked: true, DataDir: dir, Engine: stored.EnginePebble, Epoch: 2}
+	err = stored.Restore(restore, discard, func(step string, _, _ int64) { began = began || step == "restoring" })
+	if !began || err == nil || !strings.Contains(err.Error(), "not an intact etcd snapshot") {
+		t.Errorf("the restore began: %t, and returned %v", began, err)
+	}
+	if _, err := os.Stat(dir); !errors.Is(err, os.ErrNotExist) {
+		t.Errorf("the directory still exists: %v", err)
 	}
 }
 

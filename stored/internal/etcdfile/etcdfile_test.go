@@ -56,7 +56,7 @@ func TestAuthStaysEnabled(t *testing.T) {
 			t.Fatal(err)
 		}
 		e := rowstoretest.Memory(t).Open(t)
-		info, err := f.Info()
+		info, err := f.Summary()
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -142,22 +142,11 @@ func (f *File) tokenSecret() ([]byte, error) {
 	return f.secret, nil
 }
 
-// Info reads the whole file. Call it before Versions and Leases: bbolt panics or faults on a
-// corrupt page, and only Info and AuthState turn that into ErrNotASnapshot.
-func (f *File) Info() (info Info, err error) {
+// Summary returns Info without the counts. It reads only a few pages.
+func (f *File) Summary() (info Info, err error) {
 	defer debug.SetPanicOnFault(debug.SetPanicOnFault(true))
 	defer f.recoverCorruption(&err)
 	info = Info{Sum: f.sum, Compact: -1}
-	err = f.db.View(func(tx *bbolt.Tx) error {
-		info.Bytes = tx.Size()
-		if b := tx.Bucket([]byte(bucketAuth)); b != nil {
-			info.Auth = bytes.Equal(b.Get([]byte(authEnabled)), []byte{1})
-		}
-		return nil
-	})
-	if err != nil {
-		return info, err
-	}
 	for _, name := range []string{metaFinishedCompact, metaScheduledCompact} {
 		compact, err := f.compactRevision(name)
 		if err != nil {
@@ -165,14 +154,34 @@ func (f *File) Info() (info Info, err error) {
 		}
 		info.Compact = max(info.Compact, compact)
 	}
+	err = f.db.View(func(tx *bbolt.Tx) (err error) {
+		info.Bytes = tx.Size()
+		if b := tx.Bucket([]byte(bucketAuth)); b != nil {
+			info.Auth = bytes.Equal(b.Get([]byte(authEnabled)), []byte{1})
+		}
+		b := tx.Bucket([]byte(bucketKey))
+		if b == nil {
+			return fmt.Errorf("%w: bucket %s is missing", ErrNotASnapshot, bucketKey)
+		}
+		if last, _ := b.Cursor().Last(); last != nil {
+			info.Revision, _, err = parseRevision(last)
+		}
+		return err
+	})
 	// As in etcd, the revision is the greater of the last record's and the compact revision:
 	// a compaction may have removed the last records.
-	info.Revision = max(1, info.Compact)
-	err = f.Versions(func(v Version) error {
-		info.Versions++
-		info.Revision = max(info.Revision, v.Revision)
-		return nil
-	})
+	info.Revision = max(1, info.Revision, info.Compact)
+	return info, err
+}
+
+// Info reads and checks the whole file. Call it before Versions and Leases, which panic or fault on a corrupt page.
+// All other methods return ErrNotASnapshot for such a page.
+func (f *File) Info() (info Info, err error) {
+	defer debug.SetPanicOnFault(debug.SetPanicOnFault(true))
+	defer f.recoverCorruption(&err)
+	if info, err = f.Summary(); err == nil {
+		err = f.Versions(func(Version) error { info.Versions++; return nil })
+	}
 	if err == nil {
 		err = f.Leases(func(Lease) error { info.Leases++; return nil })
 	}

@@ -4,6 +4,7 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
+	"runtime/debug"
 
 	"github.com/cespare/xxhash/v2"
 	"go.etcd.io/etcd/api/v3/mvccpb"
@@ -99,15 +100,17 @@ func (c *changes) find(key []byte) (int, bool) {
 	return i, ok
 }
 
-// Restore writes the keys of the snapshot to an empty store. info is the result of Info. The
-// Restorer does not use the file afterwards.
-func (f *File) Restore(info Info, rows *rowstore.Importer) (*Restorer, error) {
-	r := &Restorer{rows: rows, report: f.report, revision: mvcc.FirstRevision, compact: info.Compact, snapshotSum: info.Sum, source: xxhash.New()}
+// Restore writes the keys of the snapshot to an empty store. info is the result of Summary. Restore checks the
+// file while it reads, and returns ErrNotASnapshot if Info would. The Restorer does not use the file afterwards.
+func (f *File) Restore(info Info, rows *rowstore.Importer) (r *Restorer, err error) {
+	defer debug.SetPanicOnFault(debug.SetPanicOnFault(true))
+	defer f.recoverCorruption(&err)
+	r = &Restorer{rows: rows, report: f.report, revision: mvcc.FirstRevision, compact: info.Compact, snapshotSum: info.Sum, source: xxhash.New()}
 	r.source.Write(info.Sum)
-	r.leases.granted = make(map[int64]row.Lease, info.Leases)
-	step := f.report.Begin("restoring", int64(info.Versions))
-	err := f.Versions(func(v Version) error {
-		step.Add(1)
+	r.leases.granted = make(map[int64]row.Lease)
+	step := f.report.Begin("restoring", info.Bytes)
+	err = f.Versions(func(v Version) error {
+		step.Add(elementBytes + revisionBytes + len(v.Item.Key) + len(v.Item.Value))
 		if err := r.skipTo(v.Revision); err != nil || v.Placeholder {
 			return err
 		}

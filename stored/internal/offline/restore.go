@@ -31,13 +31,15 @@ func InspectSnapshot(path string, unchecked bool, report progress.Func) (etcdfil
 }
 
 // Restore creates the store of a new cluster from a snapshot. After a failed write it leaves the
-// unfinished store, so that no empty store starts in the directory.
+// unfinished store, so that no empty store starts in the directory. A corrupt snapshot leaves no store.
 func Restore(d *datadir.Dir, c RestoreOptions, report progress.Func) (result etcdfile.Result, err error) {
 	i := &Import{options: c}
 	if err = i.load(d, report); err == nil {
 		result, err = i.finish(etcdfile.FinishOptions{SnapshotOnly: true})
 	}
-	if i.target != nil {
+	if errors.Is(err, etcdfile.ErrNotASnapshot) {
+		err = errors.Join(err, i.Close())
+	} else if i.target != nil {
 		err = errors.Join(err, i.target.Close())
 	}
 	return result, err
@@ -59,14 +61,14 @@ func OpenImport(d *datadir.Dir, c RestoreOptions, report progress.Func) (*Import
 	return i, nil
 }
 
-// load checks the snapshot and the options before it changes the directory.
+// load verifies the snapshot's checksum and the options before it changes the directory.
 func (i *Import) load(d *datadir.Dir, report progress.Func) (err error) {
 	f, err := etcdfile.Open(i.options.File, i.options.Unchecked, report)
 	if err != nil {
 		return err
 	}
 	defer func() { err = errors.Join(err, f.Close()) }()
-	info, err := f.Info()
+	info, err := f.Summary()
 	if err != nil {
 		return err
 	}
