@@ -115,7 +115,8 @@ func (t *trial) updateDuringCompaction(ctx context.Context, keys int) (took time
 	return took, updates
 }
 
-// copyToLearner adds a learner and waits until it serves the current revision. It keeps writing one small key,
+// copyToLearner adds a learner, and waits until the learner has applied the current log index and serves a read. The read
+// alone proves no copy, because a gateway may use another member's store. copyToLearner keeps writing one small key,
 // because a learner of etcd 3.7 may not begin to serve until a log entry follows its snapshot.
 func (t *trial) copyToLearner(ctx context.Context) error {
 	var writer sync.WaitGroup
@@ -127,7 +128,7 @@ func (t *trial) copyToLearner(ctx context.Context) error {
 			_, _ = t.client.Put(ctx, "/heartbeat", "") // the next put replaces a failed one
 		}
 	})
-	current, err := t.client.Get(ctx, podPrefix)
+	current, err := t.client.Status(ctx, t.cluster.Members()[0].Endpoint)
 	if err != nil {
 		return err
 	}
@@ -137,7 +138,10 @@ func (t *trial) copyToLearner(ctx context.Context) error {
 	}
 	client, err := t.connect(learner.Endpoint)
 	for ; err == nil; err = clock.Sleep(ctx, copyPollInterval) {
-		if resp, err := client.Get(ctx, podPrefix, clientv3.WithSerializable()); err == nil && resp.Header.Revision >= current.Header.Revision {
+		if status, err := client.Status(ctx, learner.Endpoint); err != nil || status.RaftAppliedIndex < current.RaftAppliedIndex {
+			continue
+		}
+		if _, err := client.Get(ctx, podPrefix, clientv3.WithSerializable()); err == nil {
 			return nil
 		}
 	}
