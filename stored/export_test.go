@@ -7,6 +7,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"github.com/quartet-kv/quartet/stored/internal/engine"
+	"github.com/quartet-kv/quartet/stored/internal/rowstore"
 )
 
 // WithIndex makes a store call wrap whenever it opens its index, and use the result.
@@ -29,7 +30,11 @@ func (d Deps) WithFreeSpace(free func() int64) Deps {
 
 // Load writes a state into the data directory of cfg, as a state transfer does.
 func Load(cfg Config, at engine.Position, rows engine.Rows) error {
-	store, err := cfg.dir(slog.New(slog.DiscardHandler)).Load(at, false, rows, false, func(int64, int64) error { return nil })
+	chunks := func() (rowstore.Chunk, error) {
+		run, err := rows()
+		return rowstore.Chunk{Rows: run}, err
+	}
+	store, err := cfg.dir(slog.New(slog.DiscardHandler)).Load(at, false, chunks, false, func(int64, int64) error { return nil })
 	if err != nil {
 		return err
 	}

@@ -284,12 +284,12 @@ func (r *repair) load(ctx context.Context, c *transfer.Copy, keep bool) (*rowsto
 			r.renewTurn()
 		}
 	}
-	return r.dir.Load(c.Position, c.Ordered, func() ([]engine.Row, error) {
+	return r.dir.Load(c.Position, c.Ordered, func() (rowstore.Chunk, error) {
 		before := c.Received
 		report(fmt.Sprintf("%d MiB received", before>>20))
-		rows, err := c.Rows()
+		chunk, err := c.Next()
 		r.metrics.received.Add(float64(c.Received - before))
-		return rows, err
+		return chunk, err
 	}, keep, func(done, total int64) error {
 		report(fmt.Sprintf("%d%% written", 100*done/max(total, 1)))
 		return ctx.Err()

@@ -1611,7 +1611,9 @@ type ExportRequest struct {
 	// Resume continues an export that broke off; absent begins one.
 	Resume *ExportResume `protobuf:"bytes,2,opt,name=resume,proto3" json:"resume,omitempty"`
 	// Packed asks for ExportChunk.packed. Releases 0.1.0 and 0.2.0 ignore it.
-	Packed        bool `protobuf:"varint,3,opt,name=packed,proto3" json:"packed,omitempty"`
+	Packed bool `protobuf:"varint,3,opt,name=packed,proto3" json:"packed,omitempty"`
+	// Blocks asks for PackedRows.blocks, and needs packed. Releases up to 0.3.0 ignore it.
+	Blocks        bool `protobuf:"varint,4,opt,name=blocks,proto3" json:"blocks,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1667,6 +1669,13 @@ func (x *ExportRequest) GetPacked() bool {
 	return false
 }
 
+func (x *ExportRequest) GetBlocks() bool {
+	if x != nil {
+		return x.Blocks
+	}
+	return false
+}
+
 // ExportResume says how far an export has come. It repeats what the last
 // chunk said.
 type ExportResume struct {
@@ -1678,7 +1687,9 @@ type ExportResume struct {
 	RowStamp uint64 `protobuf:"varint,4,opt,name=row_stamp,json=rowStamp,proto3" json:"row_stamp,omitempty"`
 	Crc      uint32 `protobuf:"varint,5,opt,name=crc,proto3" json:"crc,omitempty"`
 	// Next is PackedRows.next, and replaces key and row_stamp.
-	Next          uint64 `protobuf:"varint,6,opt,name=next,proto3" json:"next,omitempty"`
+	Next uint64 `protobuf:"varint,6,opt,name=next,proto3" json:"next,omitempty"`
+	// Dictionaries holds the CRC32C of each of the PackedRows.dictionaries.
+	Dictionaries  []uint32 `protobuf:"fixed32,7,rep,packed,name=dictionaries,proto3" json:"dictionaries,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1753,6 +1764,13 @@ func (x *ExportResume) GetNext() uint64 {
 		return x.Next
 	}
 	return 0
+}
+
+func (x *ExportResume) GetDictionaries() []uint32 {
+	if x != nil {
+		return x.Dictionaries
+	}
+	return nil
 }
 
 type ExportChunk struct {
@@ -1862,7 +1880,11 @@ type PackedRows struct {
 	// Compressed is true if data is an S2 block.
 	Compressed bool `protobuf:"varint,2,opt,name=compressed,proto3" json:"compressed,omitempty"`
 	// Next is the sender's sequence number at which the export continues.
-	Next          uint64 `protobuf:"varint,3,opt,name=next,proto3" json:"next,omitempty"`
+	Next uint64 `protobuf:"varint,3,opt,name=next,proto3" json:"next,omitempty"`
+	// Blocks is true if data holds blocks of data format 3 instead, in all chunks of an export or in none.
+	Blocks bool `protobuf:"varint,4,opt,name=blocks,proto3" json:"blocks,omitempty"`
+	// Dictionaries are all compression dictionaries that the blocks of the export use. Only the first chunk has them.
+	Dictionaries  [][]byte `protobuf:"bytes,5,rep,name=dictionaries,proto3" json:"dictionaries,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1916,6 +1938,20 @@ func (x *PackedRows) GetNext() uint64 {
 		return x.Next
 	}
 	return 0
+}
+
+func (x *PackedRows) GetBlocks() bool {
+	if x != nil {
+		return x.Blocks
+	}
+	return false
+}
+
+func (x *PackedRows) GetDictionaries() [][]byte {
+	if x != nil {
+		return x.Dictionaries
+	}
+	return nil
 }
 
 type SnapshotRequest struct {
@@ -3152,18 +3188,20 @@ const file_storepb_store_proto_rawDesc = "" +
 	"\x02Op\x12\v\n" +
 	"\aGRANTED\x10\x00\x12\v\n" +
 	"\aREVOKED\x10\x01\x12\x10\n" +
-	"\fCHECKPOINTED\x10\x02\"|\n" +
+	"\fCHECKPOINTED\x10\x02\"\x94\x01\n" +
 	"\rExportRequest\x12\x1b\n" +
 	"\tmin_index\x18\x01 \x01(\x04R\bminIndex\x126\n" +
 	"\x06resume\x18\x02 \x01(\v2\x1e.quartet.store.v1.ExportResumeR\x06resume\x12\x16\n" +
-	"\x06packed\x18\x03 \x01(\bR\x06packed\"\xa0\x01\n" +
+	"\x06packed\x18\x03 \x01(\bR\x06packed\x12\x16\n" +
+	"\x06blocks\x18\x04 \x01(\bR\x06blocks\"\xc4\x01\n" +
 	"\fExportResume\x12%\n" +
 	"\x02at\x18\x01 \x01(\v2\x15.quartet.log.v1.LogIDR\x02at\x12\x14\n" +
 	"\x05stamp\x18\x02 \x01(\x04R\x05stamp\x12\x10\n" +
 	"\x03key\x18\x03 \x01(\fR\x03key\x12\x1b\n" +
 	"\trow_stamp\x18\x04 \x01(\x04R\browStamp\x12\x10\n" +
 	"\x03crc\x18\x05 \x01(\rR\x03crc\x12\x12\n" +
-	"\x04next\x18\x06 \x01(\x04R\x04next\"\xe7\x01\n" +
+	"\x04next\x18\x06 \x01(\x04R\x04next\x12\"\n" +
+	"\fdictionaries\x18\a \x03(\aR\fdictionaries\"\xe7\x01\n" +
 	"\vExportChunk\x12%\n" +
 	"\x02at\x18\x01 \x01(\v2\x15.quartet.log.v1.LogIDR\x02at\x12\x14\n" +
 	"\x05stamp\x18\x02 \x01(\x04R\x05stamp\x12)\n" +
@@ -3171,14 +3209,16 @@ const file_storepb_store_proto_rawDesc = "" +
 	"\x03crc\x18\x04 \x01(\rR\x03crc\x12\x12\n" +
 	"\x04last\x18\x05 \x01(\bR\x04last\x12\x14\n" +
 	"\x05bytes\x18\x06 \x01(\x03R\x05bytes\x124\n" +
-	"\x06packed\x18\a \x01(\v2\x1c.quartet.store.v1.PackedRowsR\x06packed\"T\n" +
+	"\x06packed\x18\a \x01(\v2\x1c.quartet.store.v1.PackedRowsR\x06packed\"\x90\x01\n" +
 	"\n" +
 	"PackedRows\x12\x12\n" +
 	"\x04data\x18\x01 \x01(\fR\x04data\x12\x1e\n" +
 	"\n" +
 	"compressed\x18\x02 \x01(\bR\n" +
 	"compressed\x12\x12\n" +
-	"\x04next\x18\x03 \x01(\x04R\x04next\"\x11\n" +
+	"\x04next\x18\x03 \x01(\x04R\x04next\x12\x16\n" +
+	"\x06blocks\x18\x04 \x01(\bR\x06blocks\x12\"\n" +
+	"\fdictionaries\x18\x05 \x03(\fR\fdictionaries\"\x11\n" +
 	"\x0fSnapshotRequest\"A\n" +
 	"\rSnapshotChunk\x12\x12\n" +
 	"\x04blob\x18\x01 \x01(\fR\x04blob\x12\x1c\n" +

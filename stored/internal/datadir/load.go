@@ -18,10 +18,10 @@ const loadFreeBytes = 16 << 20
 //
 // If ordered is true, the rows have the order of segments. Otherwise they are in key order, and Load calls
 // proceed while it writes them after a sort.
-func (d *Dir) Load(pos engine.Position, ordered bool, from engine.Rows, keep bool, proceed func(done, total int64) error) (*rowstore.Store, error) {
-	err := d.loadFilling(pos, ordered, func() ([]engine.Row, error) {
+func (d *Dir) Load(pos engine.Position, ordered bool, from rowstore.Chunks, keep bool, proceed func(done, total int64) error) (*rowstore.Store, error) {
+	err := d.loadFilling(pos, ordered, func() (rowstore.Chunk, error) {
 		if err := d.CheckRoom(loadFreeBytes); err != nil {
-			return nil, err
+			return rowstore.Chunk{}, err
 		}
 		return from()
 	}, func(done, total int64) error {
@@ -49,7 +49,7 @@ func (d *Dir) Load(pos engine.Position, ordered bool, from engine.Rows, keep boo
 }
 
 // loadFilling writes a state to <engine>.filling.
-func (d *Dir) loadFilling(pos engine.Position, ordered bool, from engine.Rows, proceed func(done, total int64) error) (err error) {
+func (d *Dir) loadFilling(pos engine.Position, ordered bool, from rowstore.Chunks, proceed func(done, total int64) error) (err error) {
 	temporary, err := d.MkdirTemp()
 	if err != nil {
 		return err
@@ -62,7 +62,11 @@ func (d *Dir) loadFilling(pos engine.Position, ordered bool, from engine.Rows, p
 	if ordered {
 		return errors.Join(rows.LoadOrdered(pos, from), rows.Close())
 	}
-	return errors.Join(rows.Load(pos, from, temporary, proceed), rows.Close())
+	inKeyOrder := func() ([]engine.Row, error) {
+		chunk, err := from()
+		return chunk.Rows, err
+	}
+	return errors.Join(rows.Load(pos, inKeyOrder, temporary, proceed), rows.Close())
 }
 
 // activate makes the complete store in <engine>.filling the directory's store, and gives the previous

@@ -99,13 +99,13 @@ func (d *Dir) copyFormat1(proceed ProceedFunc) (err error) {
 	defer rows.Close()
 	done := int64(0)
 	runs := inRuns(rows)
-	err = d.loadFilling(want.position, false, func() ([]engine.Row, error) {
+	err = d.loadFilling(want.position, false, func() (rowstore.Chunk, error) {
 		if err := proceed("sorting the rows for data format 3", done, want.info.Rows); err != nil {
-			return nil, err
+			return rowstore.Chunk{}, err
 		}
 		run, err := runs()
 		done += int64(len(run))
-		return run, err
+		return rowstore.Chunk{Rows: run}, err
 	}, func(done, total int64) error { return proceed("writing data format 3", done, total) })
 	if err != nil {
 		return err

@@ -39,12 +39,17 @@ func (s *Store) Append(r engine.Row) error {
 	if err != nil {
 		return s.fail(err)
 	}
-	s.next = record.Seq + 1
+	s.noteAppended(r, record.Seq)
+	return nil
+}
+
+// noteAppended adds a row to the write buffer, given the address of its record.
+func (s *Store) noteAppended(r engine.Row, seq uint64) {
+	s.next = seq + 1
 	s.unsynced += int64(len(r.Key) + len(r.Value))
 	if !isHistory(r.Key) {
-		s.buffer.add(entry{key: s.head.Short(r.Key), stamp: r.Stamp, seq: record.Seq, size: uint32(len(r.Value))})
+		s.buffer.add(entry{key: s.head.Short(r.Key), stamp: r.Stamp, seq: seq, size: uint32(len(r.Value))})
 	}
-	return nil
 }
 
 // recordOf returns the record of a row. Puts and history rows carry their revision, by which a

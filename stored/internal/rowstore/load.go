@@ -48,28 +48,86 @@ func (s *Store) Load(pos engine.Position, rows engine.Rows, tempDir string, proc
 	return s.Checkpoint(pos)
 }
 
-// LoadOrdered is Load for rows in the order that Append requires. It needs no temporary file, and does not
-// keep the rows' values.
-func (s *Store) LoadOrdered(pos engine.Position, rows engine.Rows) (err error) {
+// Chunk is a part of another store's state. It has rows, or blocks that Selection.EachPacked has made.
+type Chunk struct {
+	Rows []engine.Row
+	// Dictionaries are those that the blocks of this chunk and of the later chunks may use.
+	Dictionaries [][]byte
+	Blocks       []byte
+}
+
+// Chunks returns the next chunk of a state, or io.EOF after the last one.
+type Chunks func() (Chunk, error)
+
+// LoadOrdered is Load for rows in the order that Append requires. It needs no temporary file, and keeps no bytes
+// of a chunk except the keys of its rows.
+func (s *Store) LoadOrdered(pos engine.Position, chunks Chunks) (err error) {
 	importer := NewImporter(s, func() error { return nil })
 	defer func() { err = errors.Join(err, importer.Wait()) }()
 	for {
-		run, err := rows()
+		chunk, err := chunks()
 		if errors.Is(err, io.EOF) {
-			return importer.Finish(pos)
+			break
+		}
+		if err == nil {
+			err = importer.importChunk(chunk, pos.Stamp)
 		}
 		if err != nil {
 			return err
 		}
-		for _, r := range run {
-			if r.Stamp > pos.Stamp {
-				return fmt.Errorf("%w: row %.80q at stamp %d is newer than its state", engine.ErrCorrupt, r.Key, r.Stamp)
-			}
-			if err := importer.Import(r); err != nil {
-				return err
-			}
+	}
+	// Packed blocks leave gaps in the sequence numbers. As after a rewrite, only sealed segments may have
+	// gaps, and the saved index must have passed them (see Replay).
+	if err := importer.makeReadable(); err != nil {
+		return err
+	}
+	if err := s.Seal(); err != nil {
+		return err
+	}
+	if err := importer.Finish(pos); err != nil {
+		return err
+	}
+	_, err = s.saveIndexed()
+	return err
+}
+
+// importChunk adds a chunk of the state at a stamp.
+func (i *Importer) importChunk(c Chunk, at engine.Stamp) (err error) {
+	for _, r := range c.Rows {
+		if err := checkStamp(r, at); err != nil {
+			return err
+		}
+		if err := i.Import(r); err != nil {
+			return err
 		}
 	}
+	if err := i.loader.AddDictionaries(c.Dictionaries); err != nil {
+		return i.store.fail(err)
+	}
+	index := func(record *segment.Record) error {
+		r := engine.Row{Key: keyOf(record), Value: record.Value, Stamp: engine.Stamp(record.Stamp)}
+		if _, err := recordOf(r); err != nil {
+			return err
+		}
+		i.store.noteAppended(r, record.Seq)
+		return checkStamp(r, at)
+	}
+	for blocks := c.Blocks; len(blocks) > 0; {
+		if blocks, err = i.loader.AppendPacked(blocks, index); err != nil {
+			return i.store.fail(err)
+		}
+		if err := i.maybeCheckpoint(); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func checkStamp(r engine.Row, at engine.Stamp) error {
+	if r.Stamp > at {
+		return fmt.Errorf("%w: row %.80q at stamp %d is newer than its state", engine.ErrCorrupt, r.Key, r.Stamp)
+	}
+	return nil
 }
 
 // loadRowBytes is what Load needs for each row beyond its record and its key: first the header in the

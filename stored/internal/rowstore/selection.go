@@ -2,6 +2,7 @@ package rowstore
 
 import (
 	"bytes"
+	"encoding/binary"
 	"errors"
 	"fmt"
 	"io"
@@ -15,8 +16,13 @@ import (
 	"github.com/quartet-kv/quartet/stored/internal/segment"
 )
 
-// selectStepRows is the number of index rows that Select reads between two calls of proceed.
-const selectStepRows = 16 << 10
+const (
+	// selectStepRows is the number of index rows that Select reads between two calls of proceed.
+	selectStepRows = 16 << 10
+	// chunkExpansionMax limits the uncompressed size of a packed chunk, as a multiple of the chunk size. It bounds the
+	// time between two chunks if the rows compress very well.
+	chunkExpansionMax = 64
+)
 
 // Selection is the set of records that make up the state at one checkpoint: the readable versions of the
 // users' keys, the history from the compact revision on, and the newest version of all other rows.
@@ -103,9 +109,45 @@ func (s *Selection) firstFrom(seq uint64) uint64 {
 // Each calls each with the rows from a sequence number on. It reads the segments sequentially, so the rows
 // have the order that Append requires. The bytes of a row are valid only during the call.
 func (s *Selection) Each(from uint64, each func(seq uint64, r engine.Row) error) error {
-	reader := s.store.log.NewReader()
-	var record segment.Record
 	var key []byte
+	return s.eachRecord(s.store.log.NewReader(), from, func(r *segment.Record) error {
+		key = append(append(key[:0], r.Kind), r.Name...)
+		return each(r.Seq, engine.Row{Key: key, Value: r.Value, Stamp: engine.Stamp(r.Stamp)})
+	})
+}
+
+// Dictionaries returns the compression dictionaries of the segments, for Chunk.Dictionaries.
+func (s *Selection) Dictionaries() [][]byte { return s.store.log.Dictionaries() }
+
+// EachPacked is like Each, but packs the rows for Chunk.Blocks. dictionaries are the IDs of the dictionaries that the
+// receiver has. EachPacked calls each whenever it has chunkBytes of blocks, with the sequence number at which a later call
+// can continue. It returns the remaining blocks. The blocks of a call are valid only during that call.
+func (s *Selection) EachPacked(from uint64, dictionaries []uint32, chunkBytes int, each func(blocks []byte, next uint64) error) (rest []byte, err error) {
+	reader, p := s.store.log.NewReader(), segment.Packer{Dictionaries: dictionaries, Wanted: s.has}
+	plainBytes := 0
+	err = s.eachRecord(reader, from, func(r *segment.Record) error {
+		p.Add(reader, r)
+		plainBytes += len(r.Name) + len(r.Value)
+		if bytes, next := p.Packed(); next > r.Seq+1 || max(bytes, plainBytes/chunkExpansionMax) < chunkBytes {
+			return nil
+		}
+		plainBytes = 0
+		return each(p.Take(), r.Seq+1)
+	})
+	return p.Take(), err
+}
+
+// has reports whether a record is selected.
+func (s *Selection) has(r *segment.Record) bool {
+	if r.Kind != row.PrefixHistory {
+		return s.words[r.Seq/64]&(1<<(r.Seq%64)) != 0
+	}
+	return engine.Stamp(r.Stamp) <= s.at && int64(binary.BigEndian.Uint64(r.Name)) >= s.compact
+}
+
+// eachRecord calls each with the selected records from a sequence number on. It fails if the segments lack one.
+func (s *Selection) eachRecord(reader *segment.Reader, from uint64, each func(*segment.Record) error) error {
+	var record segment.Record
 	if err := reader.SeekRevision(s.compact); err != nil {
 		return err
 	}
@@ -127,13 +169,12 @@ func (s *Selection) Each(from uint64, each func(seq uint64, r engine.Row) error)
 		case ended || record.Seq > wanted:
 			return fmt.Errorf("%w: the segments lack record %d", engine.ErrCorrupt, wanted)
 		}
-		key = append(append(key[:0], record.Kind), record.Name...)
 		if record.Seq == wanted {
 			wanted = s.firstFrom(wanted + 1)
-		} else if !isHistory(key) || int64(row.Number(key)) < s.compact {
+		} else if !s.has(&record) {
 			continue
 		}
-		if err := each(record.Seq, engine.Row{Key: key, Value: record.Value, Stamp: engine.Stamp(record.Stamp)}); err != nil {
+		if err := each(&record); err != nil {
 			return err
 		}
 	}

@@ -4,7 +4,10 @@ import (
 	"bytes"
 	"encoding/binary"
 	"errors"
+	"fmt"
 	"hash/crc32"
+
+	"github.com/quartet-kv/quartet/stored/internal/engine"
 )
 
 const (
@@ -43,6 +46,11 @@ type numbers struct {
 	seq, stamp uint64
 	revision   int64
 }
+
+func (r *Record) numbers() numbers { return numbers{r.Seq, r.Stamp, r.Revision} }
+
+// fitsBlock reports whether a record joins an unfinished block instead of beginning the next one.
+func fitsBlock(block []byte, r *Record) bool { return len(block)+len(r.Value) <= blockBytes }
 
 // appendRecord encodes r after a record with the numbers last.
 func appendRecord(b []byte, r *Record, last numbers) []byte {
@@ -97,6 +105,20 @@ func (d *decoder) next(r *Record) error {
 	return nil
 }
 
+// eachRecord calls each with the records of a payload, until each returns an error.
+func eachRecord(payload []byte, each func(*Record) error) error {
+	var r Record
+	for d := (decoder{rest: payload}); len(d.rest) > 0; {
+		if err := d.next(&r); err != nil {
+			return fmt.Errorf("%w: %w", engine.ErrCorrupt, err)
+		}
+		if err := each(&r); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
 func (d *decoder) uvarint() uint64 {
 	v, n := binary.Uvarint(d.rest)
 	if n <= 0 {
@@ -124,6 +146,8 @@ func fillHeader(block []byte, flag uint32) {
 	binary.BigEndian.PutUint32(block, uint32(len(payload))|flag)
 	binary.BigEndian.PutUint32(block[4:], crc32.Update(flag, castagnoli, payload))
 }
+
+func isCompressed(block []byte) bool { return binary.BigEndian.Uint32(block)&compressedFlag != 0 }
 
 // firstPayload verifies the block at the start of b and returns its payload.
 func firstPayload(b []byte) ([]byte, error) {

@@ -32,32 +32,40 @@ type compressor struct {
 	failures, skip int
 }
 
-// compress returns the compressed form of a payload and the ID of its dictionary. It returns nil unless
-// that saves a third. The result is valid until the next call.
-func (c *compressor) compress(plain []byte) (payload []byte, id dictionaryID, err error) {
-	if len(plain) > plainBytesMax || looksRandom(plain) {
-		return nil, 0, nil
-	}
-	if c.skip > 0 {
-		c.skip--
-		return nil, 0, nil
-	}
-	_, seqBytes := binary.Uvarint(plain)
-	id = c.encoder.id
-	payload = binary.BigEndian.AppendUint32(append(c.buf[:0], plain[:seqBytes]...), uint32(id))
-	if payload = c.encoder.append(payload, plain); cap(payload) <= pendingBytesMax {
-		c.buf = payload
-	}
-	if c.trainer != nil {
+// compress returns the compressed form of a payload, or nil unless that form saves a third. The result is valid
+// until the next call. The trainer may change the dictionary for that call.
+func (c *compressor) compress(plain []byte) (payload []byte, err error) {
+	if payload = c.try(plain); payload != nil && c.trainer != nil {
 		err = c.trainer.observe(plain, len(payload), &c.encoder)
 	}
 	if !worthwhile(len(payload), len(plain)) {
+		return nil, err
+	}
+	return payload, err
+}
+
+// try returns the compressed form of a payload, whatever its size. It returns nil if it expects no gain. The
+// result is valid until the next call.
+func (c *compressor) try(plain []byte) (payload []byte) {
+	if len(plain) > plainBytesMax || looksRandom(plain) {
+		return nil
+	}
+	if c.skip > 0 {
+		c.skip--
+		return nil
+	}
+	_, seqBytes := binary.Uvarint(plain)
+	payload = binary.BigEndian.AppendUint32(append(c.buf[:0], plain[:seqBytes]...), uint32(c.encoder.id))
+	if payload = c.encoder.append(payload, plain); cap(payload) <= pendingBytesMax {
+		c.buf = payload
+	}
+	if worthwhile(len(payload), len(plain)) {
+		c.failures = 0
+	} else {
 		c.failures++
 		c.skip = min(c.failures/failuresPerSkip, skipBlocksMax)
-		return nil, 0, err
 	}
-	c.failures = 0
-	return payload, id, err
+	return payload
 }
 
 func worthwhile(compressed, plain int) bool { return compressed <= plain-plain/3 }
@@ -105,7 +113,7 @@ func (e encoder) append(b, plain []byte) []byte {
 
 // dictionaryOf returns the dictionary of a block that records has accepted.
 func dictionaryOf(block []byte) dictionaryID {
-	if binary.BigEndian.Uint32(block)&compressedFlag == 0 {
+	if !isCompressed(block) {
 		return 0
 	}
 	_, seqBytes := binary.Uvarint(block[headerBytes:])
@@ -116,7 +124,7 @@ func dictionaryOf(block []byte) dictionaryID {
 // *buf, which grows as necessary.
 func (d *dictionaries) records(block []byte, buf *[]byte) ([]byte, error) {
 	payload := block[headerBytes:]
-	if binary.BigEndian.Uint32(block)&compressedFlag == 0 {
+	if !isCompressed(block) {
 		return payload, nil
 	}
 	in := decoder{rest: payload}

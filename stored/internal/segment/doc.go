@@ -54,6 +54,9 @@
 // dictionaries, so their memory does not grow with the log. Sealing counts uncompressed bytes, which
 // limits the work of opening or rewriting a segment.
 //
+// A Packer and a Loader move records to another log (pack.go). The records keep their sequence numbers, so most
+// compressed blocks stay unchanged. The blocks are thereby part of the protocol between stores.
+//
 // Data format 2 has no compressed blocks and is otherwise the same. The first Sync or Rewrite raises
 // the number in its manifest to 3.
 //
@@ -65,7 +68,7 @@
 //
 // # Concurrency
 //
-// One goroutine calls Append and Mark. Any goroutine may call the other methods. Files are read
-// with pread, so an I/O error is returned and never raises a signal. A Reader holds no file and no
-// lock between calls.
+// One goroutine calls Append and Mark, or uses a Loader. Any goroutine may call the other methods. A Loader
+// compresses on further goroutines, which touch no file. Files are read with pread, so an I/O error is returned
+// and never raises a signal. A Reader holds no file and no lock between calls.
 package segment

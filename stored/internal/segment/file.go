@@ -1,6 +1,7 @@
 package segment
 
 import (
+	"encoding/binary"
 	"errors"
 	"fmt"
 	"io"
@@ -189,7 +190,7 @@ func (s *file) describe() Info {
 
 // append adds a record, which can be read immediately. It returns the segment's uncompressed length.
 func (s *file) append(r *Record, c *compressor) (int64, error) {
-	if s.open && len(s.openBlock())+len(r.Value) > blockBytes {
+	if s.open && !fitsBlock(s.openBlock(), r) {
 		if err := s.finishBlock(c); err != nil {
 			return 0, err
 		}
@@ -213,7 +214,7 @@ func (s *file) append(r *Record, c *compressor) (int64, error) {
 	if s.pending = appendRecord(s.pending, r, s.last); r.Kind == row.PrefixHistory {
 		s.info.HistoryBytes += int64(len(s.pending) - start)
 	}
-	s.last, s.largest = numbers{r.Seq, r.Stamp, r.Revision}, max(s.largest, len(r.Value))
+	s.last, s.largest = r.numbers(), max(s.largest, len(r.Value))
 	s.blocks[len(s.blocks)-1].revision = r.Revision
 	s.info.Next, s.info.Revision, s.info.DataBytes = r.Seq+1, r.Revision, s.written+int64(len(s.pending))
 	s.info.Records++
@@ -229,9 +230,8 @@ func (s *file) finishBlock(c *compressor) (err error) {
 	}
 	block := s.openBlock()
 	var compressed []byte
-	var id dictionaryID
 	if s.largest >= compressValueBytesMin && s.f != nil {
-		if compressed, id, err = c.compress(block[headerBytes:]); err != nil {
+		if compressed, err = c.compress(block[headerBytes:]); err != nil {
 			return err
 		}
 	}
@@ -246,11 +246,48 @@ func (s *file) finishBlock(c *compressor) (err error) {
 	saved := len(block) - size
 	s.pending = s.pending[:len(s.pending)-saved]
 	s.info.DataBytes -= int64(saved)
-	s.info.SavedBytes += int64(saved)
-	if id != 0 && !slices.Contains(s.info.Dictionaries, id) {
-		s.info.Dictionaries = append(s.info.Dictionaries, id)
-	}
+	s.info.noteCompression(block, saved)
 	return nil
+}
+
+// noteCompression records the dictionary of a finished block and the bytes that its compression has saved.
+func (i *Info) noteCompression(block []byte, saved int) {
+	i.SavedBytes += int64(saved)
+	if id := dictionaryOf(block); id != 0 && !slices.Contains(i.Dictionaries, id) {
+		i.Dictionaries = append(i.Dictionaries, id)
+	}
+}
+
+// appendBlock adds a finished block, whose uncompressed payload is plain. It returns the numbers of the last
+// record and the segment's uncompressed length.
+func (s *file) appendBlock(stored, plain []byte, c *compressor) (last numbers, size int64, err error) {
+	if err := s.finishBlock(c); err != nil {
+		return last, 0, err
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.f == nil {
+		return last, 0, engine.ErrClosed
+	}
+	var r Record
+	for d := (decoder{rest: plain}); len(d.rest) > 0; s.info.Records++ {
+		before := len(d.rest)
+		if err := d.next(&r); err != nil {
+			return last, 0, s.corrupt(s.info.DataBytes, err)
+		}
+		if r.Kind == row.PrefixHistory {
+			s.info.HistoryBytes += int64(before - len(d.rest))
+		}
+	}
+	first, _ := binary.Uvarint(plain)
+	s.blocks = append(s.blocks, blockInfo{offset: s.info.DataBytes, seq: first, revision: r.Revision})
+	s.pending = append(s.pending, stored...)
+	s.info.Next, s.info.Revision, s.info.DataBytes = r.Seq+1, r.Revision, s.written+int64(len(s.pending))
+	s.info.noteCompression(stored, headerBytes+len(plain)-len(stored))
+	if len(s.pending) >= pendingBytesMax {
+		err = s.writePending()
+	}
+	return r.numbers(), s.info.PlainBytes(), err
 }
 
 func (s *file) writePending() error {

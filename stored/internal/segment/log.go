@@ -1,6 +1,7 @@
 package segment
 
 import (
+	"encoding/binary"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -186,31 +187,69 @@ func (l *Log) discardUnlisted(m *manifest, tail *file) error {
 func (l *Log) Append(r *Record) error {
 	l.appendMu.Lock()
 	defer l.appendMu.Unlock()
-	if l.closed.Load() {
-		return engine.ErrClosed
-	}
 	if r.Stamp < l.end.Stamp {
 		return fmt.Errorf("segment: a record of stamp %d follows stamp %d", r.Stamp, l.end.Stamp)
 	}
-	if err := l.prepareWrite(); err != nil {
-		return err
-	}
 	r.Seq, r.Revision = l.end.Next, max(r.Revision, l.end.Revision)
-	if l.tail == nil {
-		f, err := createFile(l.disk, l.dir, l.nextID.Add(1)-1, r.Seq)
-		if err != nil {
-			return err
-		}
-		files := append(slices.Clone(*l.files.Load()), f)
-		l.files.Store(&files)
-		l.tail = f
+	return l.appendToTail(r)
+}
+
+// appendNumbered adds a record whose numbers a Loader has checked.
+func (l *Log) appendNumbered(r *Record) error {
+	l.appendMu.Lock()
+	defer l.appendMu.Unlock()
+	return l.appendToTail(r)
+}
+
+// appendToTail adds a record with its numbers. The caller holds appendMu.
+func (l *Log) appendToTail(r *Record) error {
+	if err := l.openTail(r.Seq); err != nil {
+		return err
 	}
 	size, err := l.tail.append(r, &l.compressor)
 	if err != nil {
 		return err
 	}
-	l.end.Next, l.end.Stamp, l.end.Revision = r.Seq+1, r.Stamp, r.Revision
-	if size < l.segmentBytes {
+	return l.advance(r.numbers(), size)
+}
+
+// appendBlock adds a finished block whose records a Loader has checked. plain is its uncompressed payload.
+func (l *Log) appendBlock(stored, plain []byte) error {
+	l.appendMu.Lock()
+	defer l.appendMu.Unlock()
+	first, _ := binary.Uvarint(plain)
+	if err := l.openTail(first); err != nil {
+		return err
+	}
+	last, size, err := l.tail.appendBlock(stored, plain, &l.compressor)
+	if err != nil {
+		return err
+	}
+	return l.advance(last, size)
+}
+
+// openTail makes sure that a segment can take the record with a sequence number. The caller holds appendMu.
+func (l *Log) openTail(seq uint64) error {
+	if l.closed.Load() {
+		return engine.ErrClosed
+	}
+	if err := l.prepareWrite(); err != nil || l.tail != nil {
+		return err
+	}
+	f, err := createFile(l.disk, l.dir, l.nextID.Add(1)-1, seq)
+	if err != nil {
+		return err
+	}
+	files := append(slices.Clone(*l.files.Load()), f)
+	l.files.Store(&files)
+	l.tail = f
+	return nil
+}
+
+// advance moves the end of the log past a record, and seals the tail if it is full. The caller holds appendMu.
+func (l *Log) advance(last numbers, tailBytes int64) error {
+	l.end.Next, l.end.Stamp, l.end.Revision = last.seq+1, last.stamp, last.revision
+	if tailBytes < l.segmentBytes {
 		return nil
 	}
 	return l.sealTail()

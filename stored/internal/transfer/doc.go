@@ -1,12 +1,16 @@
 // Package transfer copies the whole state of one store to another. A store needs a state transfer if it
 // cannot catch up from the Raft log, because the log was truncated or belongs to a later epoch.
 //
-// The stream consists of rows with their stamps, so the two stores may use different engines and data
-// formats. It holds every readable version of each key, the history from the compact revision on, and
-// the newest version of all other rows.
+// The stream holds every readable version of each key, the history from the compact revision on, and the
+// newest version of all other rows. It holds no part of an index, so the two stores may use different engines.
+// The older of the two releases determines the encoding:
 //
-// The rows are compressed (pack.go) and have the order of the sender's segments, so both sides work
-// sequentially. If either side is release 0.1.0 or 0.2.0, they are uncompressed and in key order.
+//	0.1.0, 0.2.0   uncompressed rows in key order
+//	0.3.0          compressed rows in the order of the sender's segments (pack.go)
+//	later          blocks of the sender's segments, after their dictionaries (segment.Packer)
+//
+// The receiver stores a compressed block unchanged. Both sides verify and decode each block. The sender
+// unpacks a block that has garbage, or whose dictionary is newer than the transfer.
 //
 // # Receiving
 //
@@ -14,7 +18,7 @@
 //  2. A peer qualifies if it has the same cluster ID and history, is serving, and has applied all
 //     entries that the local log no longer holds. The most advanced follower is tried first. The leader
 //     is tried last, because it has the most work.
-//  3. Copy.Rows returns the chunks after it has verified their position and checksum (receive.go).
+//  3. Copy.Next returns the chunks after it has verified their position and checksum (receive.go).
 //
 // An interrupted stream resumes after the last received row. If the sender no longer has the position,
 // or resumesMax attempts fail, the caller starts a new transfer.

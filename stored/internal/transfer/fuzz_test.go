@@ -37,7 +37,7 @@ func FuzzChunk(f *testing.F) {
 			return
 		}
 		c := &Copy{next: &got, Position: engine.Position{Log: logid.FromProto(got.At), Stamp: engine.Stamp(got.Stamp)}}
-		if _, err := c.Rows(); err != nil {
+		if _, err := c.Next(); err != nil {
 			return
 		}
 		got.Bytes = 0

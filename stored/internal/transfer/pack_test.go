@@ -21,7 +21,7 @@ func roundTrip(t testing.TB, rows ...engine.Row) *storepb.PackedRows {
 	}
 	packed := p.take(0)
 	got, err := new(unpacker).unpack(packed)
-	if err != nil || !slices.EqualFunc(got, rows, func(a, b engine.Row) bool {
+	if err != nil || !slices.EqualFunc(got.Rows, rows, func(a, b engine.Row) bool {
 		return a.Stamp == b.Stamp && bytes.Equal(a.Key, b.Key) && bytes.Equal(a.Value, b.Value)
 	}) {
 		t.Fatalf("the unpacked rows differ: %v", err)
@@ -44,6 +44,18 @@ func TestPackedSizes(t *testing.T) {
 	}
 }
 
+func TestSumCoversDictionariesAndTheEncoding(t *testing.T) {
+	sums := map[uint32]bool{}
+	for i, packed := range []*storepb.PackedRows{
+		{}, {Blocks: true}, {Compressed: true},
+		{Dictionaries: [][]byte{[]byte("ab")}}, {Dictionaries: [][]byte{[]byte("ac")}}, {Dictionaries: [][]byte{[]byte("a"), []byte("b")}},
+	} {
+		if sums[Sum(0, &storepb.ExportChunk{Packed: packed})] = true; len(sums) != i+1 {
+			t.Fatalf("%v has the checksum of another chunk", packed)
+		}
+	}
+}
+
 func FuzzUnpack(f *testing.F) {
 	for _, n := range []int{1, 300} {
 		packed := roundTrip(f, engine.Row{Key: []byte("ka"), Value: make([]byte, n), Stamp: 500}, engine.Row{Key: []byte("kb")})
@@ -53,10 +65,10 @@ func FuzzUnpack(f *testing.F) {
 	}
 	f.Fuzz(func(t *testing.T, data []byte, compressed bool) {
 		var u unpacker
-		rows, err := u.unpack(&storepb.PackedRows{Data: data, Compressed: compressed})
+		chunk, err := u.unpack(&storepb.PackedRows{Data: data, Compressed: compressed})
 		if len(u.buffer) > decompressedBytesMax || err != nil && !errors.Is(err, engine.ErrCorrupt) {
 			t.Fatalf("%d bytes, %v", len(u.buffer), err)
 		}
-		roundTrip(t, rows...)
+		roundTrip(t, chunk.Rows...)
 	})
 }

@@ -17,6 +17,8 @@ import (
 	"github.com/quartet-kv/quartet/services/errs"
 	"github.com/quartet-kv/quartet/services/logid"
 	"github.com/quartet-kv/quartet/stored/internal/engine"
+	"github.com/quartet-kv/quartet/stored/internal/rowstore"
+	"github.com/quartet-kv/quartet/stored/internal/segment"
 )
 
 // Pauses between tries to take a broken stream up again; together they stay
@@ -45,7 +47,8 @@ type Copy struct {
 	stream  grpc.ServerStreamingClient[storepb.ExportChunk]
 	next    *storepb.ExportChunk // received and not handed out
 	resume  storepb.ExportResume
-	resumes int // since the last chunk
+	resumes int  // since the last chunk
+	blocks  bool // the chunks hold blocks of the segments
 	done    bool
 	unpacker
 }
@@ -68,12 +71,12 @@ func (r *Receiver) Begin(ctx context.Context, local *consensuspb.Status, sources
 func (r *Receiver) begin(ctx context.Context, s Peer, least uint64) (*Copy, error) {
 	c := &Copy{From: s.Member.Name, log: r.Log, client: s.Client}
 	c.ctx, c.cancel = context.WithCancel(ctx)
-	first, err := c.open(&storepb.ExportRequest{MinIndex: least, Packed: true})
+	first, err := c.open(&storepb.ExportRequest{MinIndex: least, Packed: true, Blocks: true})
 	if err != nil {
 		c.Close()
 		return nil, err
 	}
-	c.next, c.Bytes, c.Ordered = first, first.Bytes, first.Packed != nil
+	c.next, c.Bytes, c.Ordered, c.blocks = first, first.Bytes, first.Packed != nil, first.Packed.GetBlocks()
 	c.Position = engine.Position{Log: logid.FromProto(first.At), Stamp: engine.Stamp(first.Stamp)}
 	c.resume.At, c.resume.Stamp = first.At, first.Stamp
 	return c, nil
@@ -87,35 +90,36 @@ func (c *Copy) open(req *storepb.ExportRequest) (*storepb.ExportChunk, error) {
 	return c.stream.Recv()
 }
 
-// Rows is the engine.Rows of the copy. If Ordered is true, the values are valid until the next call.
-func (c *Copy) Rows() ([]engine.Row, error) {
+// Next is the rowstore.Chunks of the copy. If Ordered is true, the values and blocks are valid until the next call.
+func (c *Copy) Next() (content rowstore.Chunk, err error) {
 	if c.done {
-		return nil, io.EOF
+		return content, io.EOF
 	}
 	chunk, err := c.receive()
 	if errors.Is(err, io.EOF) {
 		err = io.ErrUnexpectedEOF // the caller would take io.EOF for the end of the rows
 	}
 	if err != nil {
-		return nil, fmt.Errorf("state transfer from member %s: %w", c.From, err)
+		return content, fmt.Errorf("state transfer from member %s: %w", c.From, err)
 	}
 	c.resumes, c.resume.Crc, c.done = 0, chunk.Crc, chunk.Last
 	c.Received += int64(proto.Size(chunk))
-	if c.Ordered != (chunk.Packed != nil) {
-		return nil, fmt.Errorf("%w: member %s has changed the encoding of the state transfer", engine.ErrCorrupt, c.From)
+	if c.Ordered != (chunk.Packed != nil) || c.blocks != chunk.Packed.GetBlocks() {
+		return content, fmt.Errorf("%w: member %s has changed the encoding of the state transfer", engine.ErrCorrupt, c.From)
 	}
 	if c.Ordered {
 		c.resume.Next = chunk.Packed.Next
+		c.resume.Dictionaries = append(c.resume.Dictionaries, segment.DictionaryIDs(chunk.Packed.Dictionaries)...)
 		return c.unpack(chunk.Packed)
 	}
-	rows := make([]engine.Row, len(chunk.Rows))
+	content.Rows = make([]engine.Row, len(chunk.Rows))
 	for i, r := range chunk.Rows {
-		rows[i] = engine.Row{Key: r.Key, Value: r.Value, Stamp: engine.Stamp(r.Stamp)}
+		content.Rows[i] = engine.Row{Key: r.Key, Value: r.Value, Stamp: engine.Stamp(r.Stamp)}
 	}
 	if n := len(chunk.Rows); n > 0 {
 		c.resume.Key, c.resume.RowStamp = chunk.Rows[n-1].Key, chunk.Rows[n-1].Stamp
 	}
-	return rows, nil
+	return content, nil
 }
 
 // receive returns the next chunk if it is the one that continues the last.
@@ -134,7 +138,7 @@ func (c *Copy) receive() (*storepb.ExportChunk, error) {
 		if err := clock.Sleep(c.ctx, resumePause); err != nil {
 			return nil, err
 		}
-		chunk, err = c.open(&storepb.ExportRequest{Resume: proto.CloneOf(&c.resume), Packed: c.Ordered})
+		chunk, err = c.open(&storepb.ExportRequest{Resume: proto.CloneOf(&c.resume), Packed: c.Ordered, Blocks: c.blocks})
 	}
 	if at := logid.FromProto(chunk.At); at != c.Position.Log || chunk.Stamp != uint64(c.Position.Stamp) {
 		return nil, fmt.Errorf("%w: received a chunk of position %s@%d instead of %s@%d", engine.ErrCorrupt, at, chunk.Stamp, c.Position.Log, c.Position.Stamp)

@@ -18,6 +18,7 @@ import (
 	"github.com/quartet-kv/quartet/stored/internal/engine"
 	"github.com/quartet-kv/quartet/stored/internal/mvcc"
 	"github.com/quartet-kv/quartet/stored/internal/row"
+	"github.com/quartet-kv/quartet/stored/internal/segment"
 )
 
 // exportsMax limits the concurrent exports.
@@ -60,7 +61,9 @@ func (s *Sender) Serve(req *storepb.ExportRequest, g grpc.ServerStreamingServer[
 	}
 	s.log.Info("sending a state transfer", "index", uint64(c.pos.Log.Index), "stamp", uint64(c.pos.Stamp), "resumed", req.Resume != nil)
 	send := c.sendInKeyOrder
-	if req.Packed {
+	if req.Packed && req.Blocks {
+		send = c.sendBlocks
+	} else if req.Packed {
 		send = c.sendPacked
 	}
 	if err := send(req.Resume); err != nil {
@@ -102,7 +105,34 @@ func (c *copying) begin(req *storepb.ExportRequest) (err error) {
 	return err
 }
 
-// sendPacked sends compressed rows in the order of the segments.
+// sendBlocks sends the rows as blocks of the segments. The first chunk of a transfer has the dictionaries.
+func (c *copying) sendBlocks(resume *storepb.ExportResume) error {
+	rows, err := c.state.Rows.Select(c.pos.Stamp, c.floor, c.meta, c.proceed)
+	if err != nil {
+		return err
+	}
+	var unsent [][]byte
+	ids := resume.GetDictionaries()
+	if resume == nil {
+		unsent = rows.Dictionaries()
+		ids = segment.DictionaryIDs(unsent)
+	}
+	var p packer
+	pack := func(blocks []byte, next uint64) *storepb.PackedRows {
+		packed := p.pack(blocks, next)
+		packed.Blocks, packed.Dictionaries, unsent = true, unsent, nil
+		return packed
+	}
+	rest, err := rows.EachPacked(resume.GetNext(), ids, mvcc.ChunkBytes, func(blocks []byte, next uint64) error {
+		return c.send(&storepb.ExportChunk{Packed: pack(blocks, next)})
+	})
+	if err != nil {
+		return err
+	}
+	return c.send(&storepb.ExportChunk{Packed: pack(rest, 0), Last: true})
+}
+
+// sendPacked serves receivers of release 0.3.0. It sends compressed rows in the order of the segments.
 func (c *copying) sendPacked(resume *storepb.ExportResume) error {
 	rows, err := c.state.Rows.Select(c.pos.Stamp, c.floor, c.meta, c.proceed)
 	if err != nil {
@@ -196,8 +226,12 @@ func Sum(crc uint32, c *storepb.ExportChunk) uint32 {
 	crc = crc32.Update(crc, table, head[:])
 	if p := c.Packed; p != nil {
 		binary.BigEndian.PutUint64(head[:], p.Next)
-		head[8] = byte(btoi(p.Compressed))
+		head[8] = byte(btoi(p.Compressed) | btoi(p.Blocks)<<1)
 		crc = crc32.Update(crc32.Update(crc, table, head[:9]), table, p.Data)
+		for _, content := range p.Dictionaries {
+			binary.BigEndian.PutUint64(head[:], uint64(len(content)))
+			crc = crc32.Update(crc32.Update(crc, table, head[:8]), table, content)
+		}
 	}
 	for _, r := range c.Rows {
 		binary.BigEndian.PutUint64(head[:], r.Stamp)

@@ -1,0 +1,167 @@
+package segment
+
+import (
+	"bytes"
+	"errors"
+	"io"
+	"math"
+	"reflect"
+	"slices"
+	"testing"
+
+	"github.com/cockroachdb/pebble/v2/vfs"
+
+	"github.com/quartet-kv/quartet/stored/internal/engine"
+)
+
+func sizeOf(l *Log) (stored, plain int64) {
+	for _, info := range l.Segments() {
+		stored, plain = stored+info.Bytes(), plain+info.PlainBytes()
+	}
+	return stored, plain
+}
+
+// The records exceed the limit of the running batches, and some exceed a batch.
+func TestLoaderWritesWhatAppendWrites(t *testing.T) {
+	const n = 7000
+	want := create(t, vfs.NewMem())
+	appendRecords(t, want, 0, n)
+	syncAt(t, want, 1)
+	_, wantPlain := sizeOf(want)
+	for _, flushEvery := range []uint64{1, 6500} {
+		disk := vfs.NewCrashableMem()
+		l := create(t, disk)
+		w := l.NewLoader()
+		for seq := range uint64(n) {
+			r := recordAt(seq)
+			if must(t, w.Append(&r)); w.runningBytes > runningBytesMax {
+				t.Fatalf("the running batches hold %d bytes", w.runningBytes)
+			}
+			if (seq+1)%flushEvery == 0 {
+				must(t, w.Flush())
+				must(t, l.NewReader().Read(seq, &r))
+			}
+		}
+		must(t, w.Flush())
+		syncAt(t, l, 1)
+		if flushEvery == 1 && !reflect.DeepEqual(l.Segments(), want.Segments()) {
+			t.Error("frequent flushes have changed the blocks")
+		}
+		if stored, plain := sizeOf(l); stored > plain/10 || plain < wantPlain-wantPlain/100 || plain > wantPlain+wantPlain/100 {
+			t.Errorf("%d bytes take %d; Append has counted %d bytes", plain, stored, wantPlain)
+		}
+		wantRecords(t, open(t, disk.CrashClone(vfs.CrashCloneCfg{})), n, all)
+	}
+}
+
+func TestLoaderAdaptsTheDictionary(t *testing.T) {
+	const perFamily = 3 * runningBytesMax / 2300
+	l := create(t, vfs.NewMem())
+	w, value := l.NewLoader(), func(i uint64) []byte { return object(1+i/perFamily, i) }
+	for i := range uint64(2 * perFamily) {
+		must(t, w.Append(&Record{Value: value(i)}))
+	}
+	must(t, w.Flush())
+	wantValues(t, l, 2*perFamily, value)
+	last := l.Segments()[len(l.Segments())-2]
+	if n := len(l.Dictionaries()); n < 2 || n > 3 || last.PlainBytes() < 5*last.Bytes() {
+		t.Errorf("with %d dictionaries, %d bytes take %d", n, last.PlainBytes(), last.Bytes())
+	}
+}
+
+// pack returns the wanted records of a log for a Loader that has the given dictionaries.
+func pack(t testing.TB, l *Log, dictionaries [][]byte, wanted func(uint64) bool) []byte {
+	t.Helper()
+	p := Packer{Dictionaries: DictionaryIDs(dictionaries), Wanted: func(r *Record) bool { return wanted(r.Seq) }}
+	var r Record
+	for reader := l.NewReader(); ; {
+		err := reader.Next(&r)
+		if errors.Is(err, io.EOF) {
+			return p.Take()
+		}
+		if must(t, err); wanted(r.Seq) {
+			p.Add(reader, &r)
+		}
+	}
+}
+
+func loadPacked(l *Log, dictionaries [][]byte, blocks []byte) error {
+	w := l.NewLoader()
+	err := w.AddDictionaries(dictionaries)
+	for err == nil && len(blocks) > 0 {
+		blocks, err = w.AppendPacked(blocks, func(*Record) error { return nil })
+	}
+	if err != nil {
+		return err
+	}
+	return w.Flush()
+}
+
+func TestPackedRecordsKeepTheirNumbers(t *testing.T) {
+	const n = 900
+	source := create(t, vfs.NewMem())
+	appendRecords(t, source, 0, n)
+	some := func(seq uint64) bool { return seq > 20 && seq%50 != 3 && seq/100 != 4 }
+	for _, dictionaries := range [][][]byte{source.Dictionaries(), nil} {
+		disk := vfs.NewCrashableMem()
+		l := create(t, disk)
+		must(t, loadPacked(l, dictionaries, pack(t, source, dictionaries, some)))
+		syncAt(t, l, 1)
+		l = open(t, disk.CrashClone(vfs.CrashCloneCfg{}))
+		wantRecords(t, l, n, some)
+		appendRecords(t, l, n, n+1)
+		_, err := l.Rewrite(l.Rewritable(), math.MaxInt64, func(*Record) (bool, error) { return true, nil })
+		must(t, err)
+		wantRecords(t, l, n+1, some)
+	}
+}
+
+func TestCompressedBlocksAreCopiedUnchanged(t *testing.T) {
+	const n = 600
+	source, l := create(t, vfs.NewMem()), create(t, vfs.NewMem())
+	appendValues(t, source, n, func(i uint64) []byte { return object(1+i/300, i) })
+	blocks := pack(t, source, source.Dictionaries(), all)
+	must(t, loadPacked(l, source.Dictionaries(), blocks))
+	must(t, l.Seal())
+	var sent []byte
+	for _, info := range source.Segments() {
+		path := source.disk.PathJoin(testDir, fileName(info.ID))
+		content := readFile(t, source.disk, path)
+		if sent = append(sent, content[:info.DataBytes]...); !bytes.Equal(readFile(t, l.disk, path), content) {
+			t.Fatalf("%s differs", path)
+		}
+	}
+	if len(source.Dictionaries()) < 2 || !bytes.Equal(blocks, sent) || !reflect.DeepEqual(l.Segments(), source.Segments()) {
+		t.Errorf("%d bytes were packed as %d, or the segments differ", len(sent), len(blocks))
+	}
+}
+
+func TestLoaderRefusesBadBlocks(t *testing.T) {
+	source := create(t, vfs.NewMem())
+	appendValues(t, source, 300, pod)
+	dictionaries := source.Dictionaries()
+	blocks := pack(t, source, dictionaries, func(seq uint64) bool { return seq >= 298 })
+	refused := func(name string, dictionaries [][]byte, blocks []byte) {
+		t.Helper()
+		if err := loadPacked(create(t, vfs.NewMem()), dictionaries, blocks); !errors.Is(err, engine.ErrCorrupt) {
+			t.Errorf("%s: got %v", name, err)
+		}
+	}
+	for i := range blocks {
+		changed := bytes.Clone(blocks)
+		changed[i] ^= 1 << (i % 8)
+		refused("a flipped bit", dictionaries, changed)
+	}
+	malformed := append(make([]byte, headerBytes), 1, 1, 1)
+	fillHeader(malformed, 0)
+	var tooMany [][]byte
+	for i := range uint64(dictionariesMax + 1) {
+		tooMany = append(tooMany, text(i, 100))
+	}
+	refused("a malformed record", nil, malformed)
+	refused("a truncated block", dictionaries, blocks[:len(blocks)-1])
+	refused("repeated blocks", dictionaries, slices.Concat(blocks, blocks))
+	refused("a missing dictionary", nil, blocks)
+	refused("a short dictionary", [][]byte{{1}}, nil)
+	refused("too many dictionaries", tooMany, nil)
+}

@@ -1,0 +1,176 @@
+package segment
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+
+	"github.com/klauspost/compress/s2"
+
+	"github.com/quartet-kv/quartet/stored/internal/engine"
+)
+
+// Dictionaries returns the dictionaries that the segments use, the one with the latest use last. The caller
+// must not change them.
+func (l *Log) Dictionaries() (contents [][]byte) {
+	var ids []dictionaryID
+	for _, info := range slices.Backward(l.Segments()) {
+		for _, id := range slices.Backward(info.Dictionaries) {
+			if dict, ok := l.dictionaries.all()[id]; ok && !slices.Contains(ids, id) && len(ids) < dictionariesMax {
+				ids, contents = append(ids, id), append(contents, dict.content)
+			}
+		}
+	}
+	slices.Reverse(contents)
+	return contents
+}
+
+// DictionaryIDs returns the IDs by which blocks refer to some dictionaries.
+func DictionaryIDs(contents [][]byte) (ids []uint32) {
+	for _, content := range contents {
+		ids = append(ids, uint32(idOf(content)))
+	}
+	return ids
+}
+
+// Packer encodes some records of a log as blocks, for a Loader of another log. It copies a compressed block
+// unchanged if all its records are wanted and the Loader has its dictionary. All other records go into
+// uncompressed blocks of any size.
+type Packer struct {
+	// Dictionaries are the IDs of the dictionaries that the Loader has.
+	Dictionaries []uint32
+	// Wanted reports whether a record will be passed to Add.
+	Wanted func(*Record) bool
+
+	blocks []byte
+	open   int     // the length of the last block, if it takes more records
+	last   numbers // of the last record in that block
+	next   uint64  // the records below it are packed
+}
+
+// Add takes the record that a Reader has just returned.
+func (p *Packer) Add(r *Reader, record *Record) {
+	if record.Seq < p.next || p.addBlock(&r.block, record) {
+		return
+	}
+	start := len(p.blocks)
+	if p.open == 0 {
+		p.blocks, p.last = append(p.blocks, make([]byte, headerBytes)...), numbers{}
+	}
+	p.blocks, p.last = appendRecord(p.blocks, record, p.last), record.numbers()
+	p.open, p.next = p.open+len(p.blocks)-start, record.Seq+1
+}
+
+// Packed returns the size of the blocks since the last Take, and the sequence number after their last record.
+// Add may not have received that record yet.
+func (p *Packer) Packed() (bytes int, next uint64) { return len(p.blocks), p.next }
+
+var errUnwanted = errors.New("the record is not wanted")
+
+// addBlock copies the block that begins with a record. It returns false if the block cannot stay unchanged.
+func (p *Packer) addBlock(b *block, first *Record) bool {
+	if first.Seq != b.from || !isCompressed(b.stored) {
+		return false
+	}
+	if id := dictionaryOf(b.stored); id != 0 && !slices.Contains(p.Dictionaries, uint32(id)) {
+		return false
+	}
+	var last uint64
+	err := eachRecord(b.payload, func(r *Record) error {
+		if last = r.Seq; !p.Wanted(r) {
+			return errUnwanted
+		}
+		return nil
+	})
+	if err != nil {
+		return false // the Reader reports a malformed record when it gets there
+	}
+	p.finishBlock()
+	p.blocks, p.next = append(p.blocks, b.stored...), last+1
+	return true
+}
+
+func (p *Packer) finishBlock() {
+	if p.open > 0 {
+		fillHeader(p.blocks[len(p.blocks)-p.open:], 0)
+	}
+	p.open = 0
+}
+
+// Take returns the blocks since the last call. They are valid until the next Add.
+func (p *Packer) Take() []byte {
+	p.finishBlock()
+	blocks := p.blocks
+	p.blocks = p.blocks[:0]
+	return blocks
+}
+
+// AddDictionaries makes the result of another log's Dictionaries durable in this log.
+func (w *Loader) AddDictionaries(contents [][]byte) error {
+	for _, content := range contents {
+		if err := w.log.prepareWrite(); err != nil {
+			return err
+		}
+		if len(content) < s2.MinDictSize || len(content) > s2.MaxDictSize || len(w.log.dictionaries.all()) >= dictionariesMax {
+			return fmt.Errorf("%w: a dictionary of %d bytes is malformed or one too many", engine.ErrCorrupt, len(content))
+		}
+		if err := w.log.dictionaries.save(content); err != nil {
+			return err
+		}
+		w.useDictionary(idOf(content))
+	}
+	return nil
+}
+
+// useDictionary makes the log compress the next blocks with one of its dictionaries.
+func (w *Loader) useDictionary(id dictionaryID) {
+	if id == 0 {
+		return
+	}
+	if _, ok := w.encoders[id]; !ok {
+		w.encoders[id] = newEncoder(w.log.dictionaries.all()[id].content)
+	}
+	w.log.appendMu.Lock()
+	defer w.log.appendMu.Unlock()
+	w.log.compressor.encoder = w.encoders[id]
+}
+
+// AppendPacked verifies and appends the first of some blocks of a Packer, and returns the others. It calls each with
+// the block's records. They keep their sequence numbers, so the log gets gaps as from a rewrite. A compressed block
+// stays unchanged, and its dictionary also serves for the records after it.
+func (w *Loader) AppendPacked(blocks []byte, each func(*Record) error) (rest []byte, err error) {
+	payload, err := firstPayload(blocks)
+	size := headerBytes + len(payload)
+	if err == nil {
+		payload, err = w.log.dictionaries.records(blocks[:size], &w.plain)
+	}
+	if err != nil {
+		return nil, fmt.Errorf("%w: the packed block at record %d: %w", engine.ErrCorrupt, w.end.seq, err)
+	}
+	return blocks[size:], w.appendPackedBlock(blocks[:size], payload, each)
+}
+
+func (w *Loader) appendPackedBlock(stored, plain []byte, each func(*Record) error) error {
+	unchanged := isCompressed(stored)
+	err := eachRecord(plain, func(r *Record) error {
+		err := w.admit(r)
+		if err == nil {
+			err = each(r)
+		}
+		if err != nil || unchanged {
+			return err
+		}
+		return w.add(r)
+	})
+	if err != nil || !unchanged {
+		return err
+	}
+	if err := w.Flush(); err != nil {
+		return err
+	}
+	if err := w.appendBlock(stored, plain); err != nil {
+		return err
+	}
+	w.useDictionary(dictionaryOf(stored))
+	return nil
+}
