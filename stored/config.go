@@ -103,7 +103,7 @@ func DefaultConfig() Config {
 		SyncInterval:  5 * time.Second,
 		SyncBytes:     64 << 20,
 
-		ExportBytesPerSecond: 128 << 20,
+		ExportBytesPerSecond: 256 << 20,
 		DiskReserveBytes:     128 << 20,
 		CompareInterval:      10 * time.Second,
 		CompareKeysInterval:  24 * time.Hour,
