@@ -49,12 +49,30 @@ func loadChunks(s *Store, at engine.Stamp, chunks []Chunk) error {
 	})
 }
 
+// writeValue appends a revision that puts a value.
+func (f *fixture) writeValue(value []byte) {
+	f.t.Helper()
+	f.stamp++
+	item := &keyspace.Item{Key: f.key(), Value: value, Create: 1, Mod: int64(f.stamp), Version: 1}
+	h := row.History{Stamp: uint64(f.stamp), Changes: []row.Change{{Key: item.Key}}}
+	for _, r := range []engine.Row{
+		{Key: row.Key(item.Key), Value: kv.Encode(item), Stamp: f.stamp},
+		{Key: row.HistoryKey(item.Mod), Value: h.Encode(), Stamp: f.stamp},
+	} {
+		f.versions[string(r.Key)] = append(f.versions[string(r.Key)], r)
+		must(f.t, f.store.Append(r))
+	}
+}
+
 // Each copy is the source of the next one.
 func TestPackedCopyBesideWritesAndRewrites(t *testing.T) {
 	f := newFixture(t, 1, small(onMemory()))
 	for round := range uint64(3) {
 		f.longKeys, f.bookkeeping = true, true
-		f.write(400)
+		for i := range 20 {
+			f.write(20)
+			f.writeValue(bytes.Repeat(f.noise([]int{50, 5000}[i%2]), []int{100, 1}[i%2]))
+		}
 		f.checkpoint()
 		at := f.stamp
 		f.floor = at - 150
@@ -89,12 +107,8 @@ func TestPackedCopyBesideWritesAndRewrites(t *testing.T) {
 func TestPackedChunksOfUniformValuesAreLimited(t *testing.T) {
 	const chunkBytes, values = 4 << 10, 10
 	f := newFixture(t, 1, onMemory())
-	for f.stamp < values {
-		f.stamp++
-		item := &keyspace.Item{Key: []byte("a"), Value: make([]byte, chunkExpansionMax*chunkBytes), Create: 1, Mod: int64(f.stamp), Version: 1}
-		r := engine.Row{Key: row.Key(item.Key), Value: kv.Encode(item), Stamp: f.stamp}
-		f.versions[string(r.Key)] = append(f.versions[string(r.Key)], r)
-		must(t, f.store.Append(r))
+	for range values {
+		f.writeValue(make([]byte, chunkExpansionMax*chunkBytes))
 	}
 	f.checkpoint()
 	if chunks := f.packedChunks(f.stamp, chunkBytes, func() {}); len(chunks) < values {

@@ -37,13 +37,15 @@ type Selection struct {
 	// words is a sparse bitmap of sequence numbers, without the history. order has its sorted keys.
 	words map[uint64]uint64
 	order []uint64
+	// alone is the part of that bitmap for which segment.Alone is true.
+	alone map[uint64]uint64
 }
 
 // Select finds the state at a stamp in the index. meta describes that state, and floor is the stamp of its
 // compact revision. Select stops if proceed returns an error. The caller must keep the state from being
 // purged while it uses the Selection.
 func (s *Store) Select(at, floor engine.Stamp, meta row.Meta, proceed func() error) (*Selection, error) {
-	sel := &Selection{store: s, at: at, compact: max(meta.Compact, 0), words: make(map[uint64]uint64)}
+	sel := &Selection{store: s, at: at, compact: max(meta.Compact, 0), words: make(map[uint64]uint64), alone: make(map[uint64]uint64)}
 	it := iterator{entries: s.newCursor(engine.IterOptions{At: at, AllVersions: true})}
 	defer it.Close()
 	var previous entry
@@ -67,7 +69,7 @@ func (s *Store) Select(at, floor engine.Stamp, meta row.Meta, proceed func() err
 			}
 		}
 		if previous = *e; selected {
-			sel.words[e.seq/64] |= 1 << (e.seq % 64)
+			sel.add(e)
 		}
 	}
 	if err := it.Err(); err != nil {
@@ -78,6 +80,13 @@ func (s *Store) Select(at, floor engine.Stamp, meta row.Meta, proceed func() err
 	}
 	sel.order = slices.Sorted(maps.Keys(sel.words))
 	return sel, nil
+}
+
+func (s *Selection) add(e *entry) {
+	word, bit := e.seq/64, uint64(1)<<(e.seq%64)
+	if s.words[word] |= bit; segment.Alone(e.size) {
+		s.alone[word] |= bit
+	}
 }
 
 func (s *Selection) countVersion(it *iterator, e *entry) (err error) {
@@ -110,7 +119,7 @@ func (s *Selection) firstFrom(seq uint64) uint64 {
 // have the order that Append requires. The bytes of a row are valid only during the call.
 func (s *Selection) Each(from uint64, each func(seq uint64, r engine.Row) error) error {
 	var key []byte
-	return s.eachRecord(s.store.log.NewReader(), from, func(r *segment.Record) error {
+	return s.eachRecord(s.store.log.NewReader(), from, nil, func(r *segment.Record) error {
 		key = append(append(key[:0], r.Kind), r.Name...)
 		return each(r.Seq, engine.Row{Key: key, Value: r.Value, Stamp: engine.Stamp(r.Stamp)})
 	})
@@ -124,15 +133,20 @@ func (s *Selection) Dictionaries() [][]byte { return s.store.log.Dictionaries() 
 // can continue. It returns the remaining blocks. The blocks of a call are valid only during that call.
 func (s *Selection) EachPacked(from uint64, dictionaries []uint32, chunkBytes int, each func(blocks []byte, next uint64) error) (rest []byte, err error) {
 	reader, p := s.store.log.NewReader(), segment.Packer{Dictionaries: dictionaries, Wanted: s.has}
-	plainBytes := 0
-	err = s.eachRecord(reader, from, func(r *segment.Record) error {
-		p.Add(reader, r)
-		plainBytes += len(r.Name) + len(r.Value)
-		if bytes, next := p.Packed(); next > r.Seq+1 || max(bytes, plainBytes/chunkExpansionMax) < chunkBytes {
+	passOn := func(seq uint64) error {
+		if bytes, plainBytes, next := p.Packed(); next > seq+1 || max(bytes, plainBytes/chunkExpansionMax) < chunkBytes {
 			return nil
 		}
-		plainBytes = 0
-		return each(p.Take(), r.Seq+1)
+		return each(p.Take(), seq+1)
+	}
+	err = s.eachRecord(reader, from, func(seq uint64) (bool, error) {
+		if taken, err := p.AddAlone(reader, seq); !taken {
+			return false, err
+		}
+		return true, passOn(seq)
+	}, func(r *segment.Record) error {
+		p.Add(reader, r)
+		return passOn(r.Seq)
 	})
 	return p.Take(), err
 }
@@ -146,7 +160,9 @@ func (s *Selection) has(r *segment.Record) bool {
 }
 
 // eachRecord calls each with the selected records from a sequence number on. It fails if the segments lack one.
-func (s *Selection) eachRecord(reader *segment.Reader, from uint64, each func(*segment.Record) error) error {
+// Before it reads a record that is alone in its block, it may offer the record's number to take, unless take is nil.
+// If take returns true, each does not get the record.
+func (s *Selection) eachRecord(reader *segment.Reader, from uint64, take func(seq uint64) (bool, error), each func(*segment.Record) error) error {
 	var record segment.Record
 	if err := reader.SeekRevision(s.compact); err != nil {
 		return err
@@ -158,7 +174,16 @@ func (s *Selection) eachRecord(reader *segment.Reader, from uint64, each func(*s
 		return err
 	}
 	for wanted := s.firstFrom(from); ; from = record.Seq + 1 {
-		reader.Seek(max(from, min(wanted, history)))
+		from = max(from, min(wanted, history))
+		if take != nil && from == wanted && s.alone[wanted/64]&(1<<(wanted%64)) != 0 {
+			if taken, err := take(wanted); err != nil {
+				return err
+			} else if taken {
+				record.Seq, wanted = wanted, s.firstFrom(wanted+1)
+				continue
+			}
+		}
+		reader.Seek(from)
 		err := reader.Next(&record)
 		if err != nil && !errors.Is(err, io.EOF) {
 			return err

@@ -52,6 +52,9 @@ func (r *Record) numbers() numbers { return numbers{r.Seq, r.Stamp, r.Revision} 
 // fitsBlock reports whether a record joins an unfinished block instead of beginning the next one.
 func fitsBlock(block []byte, r *Record) bool { return len(block)+len(r.Value) <= blockBytes }
 
+// Alone reports whether a record with a value of that size is always the only record of its block.
+func Alone(valueBytes uint32) bool { return valueBytes > blockBytes }
+
 // appendRecord encodes r after a record with the numbers last.
 func appendRecord(b []byte, r *Record, last numbers) []byte {
 	b = binary.AppendUvarint(b, r.Seq-last.seq)

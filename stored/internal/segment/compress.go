@@ -111,34 +111,44 @@ func (e encoder) append(b, plain []byte) []byte {
 	return append(b, e.dict.EncodeBetter(b[len(b):cap(b)], plain)...)
 }
 
-// dictionaryOf returns the dictionary of a block that records has accepted.
+// dictionaryOf returns the dictionary of a block, or 0.
 func dictionaryOf(block []byte) dictionaryID {
 	if !isCompressed(block) {
 		return 0
 	}
-	_, seqBytes := binary.Uvarint(block[headerBytes:])
-	return dictionaryID(binary.BigEndian.Uint32(block[headerBytes+seqBytes:]))
+	_, id, _, _ := splitCompressed(block)
+	return id
+}
+
+// splitCompressed returns the parts of a compressed block, and the size of its records. The size is negative if the
+// block is malformed.
+func splitCompressed(block []byte) (seq uint64, id dictionaryID, data []byte, size int) {
+	in := decoder{rest: block[headerBytes:]}
+	seq, rawID := in.uvarint(), in.take(4)
+	size, err := s2.DecodedLen(in.rest)
+	if in.bad || err != nil || size > plainBytesMax {
+		return 0, 0, nil, -1
+	}
+	return seq, dictionaryID(binary.BigEndian.Uint32(rawID)), in.rest, size
 }
 
 // records returns the encoded records of a verified block. If the block is compressed, they are in
 // *buf, which grows as necessary.
 func (d *dictionaries) records(block []byte, buf *[]byte) ([]byte, error) {
-	payload := block[headerBytes:]
 	if !isCompressed(block) {
-		return payload, nil
+		return block[headerBytes:], nil
 	}
-	in := decoder{rest: payload}
-	seq, rawID := in.uvarint(), in.take(4)
-	size, err := s2.DecodedLen(in.rest)
-	if in.bad || err != nil || size > plainBytesMax {
+	seq, id, data, size := splitCompressed(block)
+	if size < 0 {
 		return nil, errMalformed
 	}
 	*buf = slices.Grow((*buf)[:0], size)
 	var plain []byte
-	if id := dictionaryID(binary.BigEndian.Uint32(rawID)); id == 0 {
-		plain, err = s2.Decode(*buf, in.rest)
+	var err error
+	if id == 0 {
+		plain, err = s2.Decode(*buf, data)
 	} else if dict, ok := d.all()[id]; ok {
-		plain, err = dict.decoder.Decode(*buf, in.rest)
+		plain, err = dict.decoder.Decode(*buf, data)
 	} else {
 		return nil, errNoDictionary
 	}

@@ -412,7 +412,7 @@ type block struct {
 }
 
 // readBlock reads the block that covers seq, or the first block if seq is below all records. It
-// returns io.EOF if seq is above all records.
+// returns io.EOF if seq is above all records. If dicts is nil, it does not set the payload.
 func (s *file) readBlock(seq uint64, b *block, dicts *dictionaries) error {
 	if err := s.lockForReading(); err != nil {
 		return err
@@ -434,7 +434,10 @@ func (s *file) readBlock(seq uint64, b *block, dicts *dictionaries) error {
 	if err != nil {
 		return err
 	}
-	if b.payload, err = dicts.records(stored, &b.plain); err != nil {
+	if b.payload = nil; dicts != nil {
+		b.payload, err = dicts.records(stored, &b.plain)
+	}
+	if err != nil {
 		return s.corrupt(info.offset, err)
 	}
 	b.stored, b.from, b.to = stored, info.seq, end.seq

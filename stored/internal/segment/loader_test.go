@@ -136,6 +136,23 @@ func TestCompressedBlocksAreCopiedUnchanged(t *testing.T) {
 	}
 }
 
+func TestLargeRecordIsPackedAlone(t *testing.T) {
+	source := create(t, vfs.NewMem())
+	sizes := []uint32{0, blockBytes + 1, 0, blockBytes + 1, blockBytes + 1, 0}
+	appendValues(t, source, uint64(len(sizes)), func(i uint64) []byte { return make([]byte, sizes[i]) })
+	var p Packer
+	for seq := range uint64(len(sizes) + 1) {
+		taken, err := p.AddAlone(source.NewReader(), seq)
+		if err != nil || taken != (seq < uint64(len(sizes)) && Alone(sizes[seq])) {
+			t.Fatalf("record %d: got %t, %v", seq, taken, err)
+		}
+	}
+	l := create(t, vfs.NewMem())
+	if must(t, loadPacked(l, nil, p.Take())); l.Segments()[0].Records != 3 {
+		t.Errorf("the blocks hold %d records", l.Segments()[0].Records)
+	}
+}
+
 func TestLoaderRefusesBadBlocks(t *testing.T) {
 	source := create(t, vfs.NewMem())
 	appendValues(t, source, 300, pod)

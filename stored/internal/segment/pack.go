@@ -43,6 +43,7 @@ type Packer struct {
 	Wanted func(*Record) bool
 
 	blocks []byte
+	saved  int     // by their compression
 	open   int     // the length of the last block, if it takes more records
 	last   numbers // of the last record in that block
 	next   uint64  // the records below it are packed
@@ -61,18 +62,28 @@ func (p *Packer) Add(r *Reader, record *Record) {
 	p.open, p.next = p.open+len(p.blocks)-start, record.Seq+1
 }
 
-// Packed returns the size of the blocks since the last Take, and the sequence number after their last record.
-// Add may not have received that record yet.
-func (p *Packer) Packed() (bytes int, next uint64) { return len(p.blocks), p.next }
+// AddAlone takes a record for which Alone is true, and does not decode it. If it returns false, the caller must read
+// the record and call Add.
+func (p *Packer) AddAlone(r *Reader, seq uint64) (bool, error) {
+	stored, err := r.storedAt(seq)
+	if stored == nil || !p.accepts(stored) {
+		return false, err
+	}
+	p.copyBlock(stored, seq)
+	return true, nil
+}
+
+// Packed returns the size of the blocks since the last Take, their uncompressed size, and the sequence number after
+// their last record. Add may not have received that record yet.
+func (p *Packer) Packed() (bytes, plainBytes int, next uint64) {
+	return len(p.blocks), len(p.blocks) + p.saved, p.next
+}
 
 var errUnwanted = errors.New("the record is not wanted")
 
 // addBlock copies the block that begins with a record. It returns false if the block cannot stay unchanged.
 func (p *Packer) addBlock(b *block, first *Record) bool {
-	if first.Seq != b.from || !isCompressed(b.stored) {
-		return false
-	}
-	if id := dictionaryOf(b.stored); id != 0 && !slices.Contains(p.Dictionaries, uint32(id)) {
+	if first.Seq != b.from || !p.accepts(b.stored) {
 		return false
 	}
 	var last uint64
@@ -85,9 +96,24 @@ func (p *Packer) addBlock(b *block, first *Record) bool {
 	if err != nil {
 		return false // the Reader reports a malformed record when it gets there
 	}
-	p.finishBlock()
-	p.blocks, p.next = append(p.blocks, b.stored...), last+1
+	p.copyBlock(b.stored, last)
 	return true
+}
+
+// accepts reports whether a block is compressed in a way that the Loader can decode.
+func (p *Packer) accepts(stored []byte) bool {
+	if !isCompressed(stored) {
+		return false
+	}
+	_, id, _, size := splitCompressed(stored)
+	return size >= 0 && (id == 0 || slices.Contains(p.Dictionaries, uint32(id)))
+}
+
+// copyBlock adds an accepted block, given the sequence number of its last record.
+func (p *Packer) copyBlock(stored []byte, last uint64) {
+	p.finishBlock()
+	_, _, data, size := splitCompressed(stored)
+	p.blocks, p.saved, p.next = append(p.blocks, stored...), p.saved+size-len(data), last+1
 }
 
 func (p *Packer) finishBlock() {
@@ -101,7 +127,7 @@ func (p *Packer) finishBlock() {
 func (p *Packer) Take() []byte {
 	p.finishBlock()
 	blocks := p.blocks
-	p.blocks = p.blocks[:0]
+	p.blocks, p.saved = p.blocks[:0], 0
 	return blocks
 }
 

@@ -95,13 +95,27 @@ func (r *Reader) Next(record *Record) error {
 }
 
 // readBlock reads the first block that covers or follows seq.
-func (r *Reader) readBlock(seq uint64) error {
+func (r *Reader) readBlock(seq uint64) error { return r.readBlockWith(seq, r.log.dictionaries) }
+
+// storedAt returns the verified block that begins with a record, or nil if there is none. It decodes nothing, and
+// does not move the Reader.
+func (r *Reader) storedAt(seq uint64) (stored []byte, err error) {
+	if err = r.readBlockWith(seq, nil); err == nil && r.block.from == seq {
+		stored = r.block.stored
+	} else if errors.Is(err, io.EOF) {
+		err = nil
+	}
+	r.block.from, r.block.to, r.decoder = 0, 0, decoder{}
+	return stored, err
+}
+
+func (r *Reader) readBlockWith(seq uint64, dicts *dictionaries) error {
 	for {
 		files := *r.log.files.Load()
 		i := max(0, sort.Search(len(files), func(i int) bool { return files[i].first > seq })-1)
 		err := io.EOF
 		for ; i < len(files) && errors.Is(err, io.EOF); i++ {
-			err = files[i].readBlock(seq, &r.block, r.log.dictionaries)
+			err = files[i].readBlock(seq, &r.block, dicts)
 		}
 		if err == nil {
 			r.decoder = decoder{rest: r.block.payload}

@@ -9,8 +9,9 @@
 //	0.3.0          compressed rows in the order of the sender's segments (pack.go)
 //	later          blocks of the sender's segments, after their dictionaries (segment.Packer)
 //
-// The receiver stores a compressed block unchanged. Both sides verify and decode each block. The sender
-// unpacks a block that has garbage, or whose dictionary is newer than the transfer.
+// The receiver stores a compressed block unchanged. Both sides verify the checksum of each block, and the
+// receiver decodes the block for its index. The sender unpacks a block that has garbage, or whose dictionary
+// is newer than the transfer.
 //
 // # Receiving
 //
