@@ -58,10 +58,11 @@ import (
 
 // Engine implements engine.Engine. Open makes one.
 type Engine struct {
-	// db is replaced under both merging and using, so either lock protects a use. merging is taken first.
-	db      *badger.DB
-	merging sync.Mutex   // held while the engine merges all tables or changes Badger's options
-	using   sync.RWMutex // read-locked by scans, writes and syncs
+	// db is replaced under both merging and using, so either lock protects a use. The locks are taken in this order.
+	db         *badger.DB
+	reclaiming sync.Mutex   // keeps a working engine from resting or closing; no write waits for it
+	merging    sync.Mutex   // held while a resting engine merges all tables, and while Badger opens or closes
+	using      sync.RWMutex // read-locked by scans, writes and syncs
 
 	dir  string
 	held *os.File // the lock of dir
@@ -303,6 +304,8 @@ func (e *Engine) Close() error {
 	if !e.closed.CompareAndSwap(false, true) {
 		return nil
 	}
+	e.reclaiming.Lock()
+	defer e.reclaiming.Unlock()
 	e.merging.Lock()
 	defer e.merging.Unlock()
 	e.restTimer.Stop()

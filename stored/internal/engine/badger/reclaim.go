@@ -8,21 +8,16 @@ const flattenWorkers = 1
 // Reclaim implements engine.Reclaimer. It moves all rows to the last level, where the delete markers remove the
 // purged versions. Writes wait only if the index is small.
 func (e *Engine) Reclaim() error {
-	e.merging.Lock()
-	defer e.merging.Unlock()
-	if err := e.failed(); err != nil {
+	e.reclaiming.Lock()
+	defer e.reclaiming.Unlock()
+	if err := e.flattenOrWork(0); err != nil || e.resting.Load() {
 		return err
-	}
-	if e.resting.Load() && e.Size() > e.smallIndexBytes {
-		if err := e.reopen(e.config); err != nil {
-			return err
-		}
 	}
 	return e.flatten()
 }
 
 // flatten merges all tables into one level. Badger pauses its compactors meanwhile, and merges level 0 first.
-// The caller holds merging.
+// The caller holds merging, or holds reclaiming while the engine works.
 func (e *Engine) flatten() error {
 	return e.unlessStuck(func() error {
 		if err := e.db.Flatten(flattenWorkers); err != nil {

@@ -48,12 +48,18 @@ func (e *Engine) makeRoom() error {
 	if !e.resting.Load() {
 		return nil
 	}
+	return e.flattenOrWork(restingTablesMax)
+}
+
+// flattenOrWork merges all tables of a small index, or starts the compactors of a large one. It does nothing if the
+// engine works already, or if level 0 has fewer than tablesMin tables.
+func (e *Engine) flattenOrWork(tablesMin int) error {
 	e.merging.Lock()
 	defer e.merging.Unlock()
 	if err := e.failed(); err != nil {
 		return err
 	}
-	if !e.resting.Load() || e.db.Levels()[0].NumTables < restingTablesMax {
+	if !e.resting.Load() || e.db.Levels()[0].NumTables < tablesMin {
 		return nil
 	}
 	if e.Size() > e.smallIndexBytes {
@@ -65,6 +71,8 @@ func (e *Engine) makeRoom() error {
 // maybeRest runs every restDelay while the engine works. The engine rests if nothing has changed since the previous
 // call, and no level needs a merge.
 func (e *Engine) maybeRest() {
+	e.reclaiming.Lock()
+	defer e.reclaiming.Unlock()
 	e.merging.Lock()
 	defer e.merging.Unlock()
 	if e.closed.Load() || e.failed() != nil || e.resting.Load() {

@@ -45,8 +45,13 @@ func fillLevelZero(t *testing.T, e *Engine, done func() bool) error {
 
 // compactorsRun reports whether any Badger of this process has a compactor.
 func compactorsRun() bool {
+	return running("created by github.com/dgraph-io/badger/v4.(*levelsController).startCompact")
+}
+
+// running reports whether the stack of any goroutine contains a text.
+func running(text string) bool {
 	stacks := make([]byte, 1<<20)
-	return bytes.Contains(stacks[:runtime.Stack(stacks, true)], []byte("created by github.com/dgraph-io/badger/v4.(*levelsController).startCompact"))
+	return bytes.Contains(stacks[:runtime.Stack(stacks, true)], []byte(text))
 }
 
 func TestSmallIndexIsMergedWithoutCompactors(t *testing.T) {
@@ -93,10 +98,8 @@ func TestLargeIndexRestsWhileItIsNotWritten(t *testing.T) {
 	if e.maybeRest(); !e.resting.Load() {
 		t.Fatal("the engine does not rest")
 	}
-	for deadline := time.Now().Add(time.Minute); compactorsRun(); time.Sleep(time.Millisecond) {
-		if time.Now().After(deadline) {
-			t.Fatal("the resting engine has compactors")
-		}
+	if !waitUntil(func() bool { return !compactorsRun() }) {
+		t.Fatal("the resting engine has compactors")
 	}
 	write(t, e, 101, 200)
 	check(t, e, 1, 200)
@@ -112,6 +115,52 @@ func readUntil(e *Engine, stop <-chan struct{}) error {
 		if _, _, err := engine.Get(e, key(1), 1); err != nil {
 			return err
 		}
+	}
+}
+
+// onLog is a log's destination that calls a function for each line with a text.
+type onLog struct {
+	text string
+	call func()
+}
+
+func (l onLog) Write(line []byte) (int, error) {
+	if bytes.Contains(line, []byte(l.text)) {
+		l.call()
+	}
+	return len(line), nil
+}
+
+// waitUntil polls a condition, and reports whether it has become true within a generous limit.
+func waitUntil(done func() bool) bool {
+	for deadline := time.Now().Add(20 * time.Second); !done(); time.Sleep(time.Millisecond) {
+		if time.Now().After(deadline) {
+			return false
+		}
+	}
+	return true
+}
+
+func TestWriteDoesNotWaitForTheMergeOfALargeIndex(t *testing.T) {
+	e := mustOpen(t, t.TempDir())
+	defer e.Close()
+	e.smallIndexBytes = 0
+	written := make(chan error, 1)
+	// Only the reopened Badger gets this log, which keeps its merge from ending before the write.
+	e.log = slog.New(slog.NewTextHandler(onLog{"Flattening done", func() {
+		if !waitUntil(func() bool { return len(written) > 0 }) {
+			t.Error("a write that began during the reopen waits for the merge")
+		}
+	}}, &slog.HandlerOptions{Level: slog.LevelDebug}))
+	var reclaim errgroup.Group
+	e.using.RLock() // delays the reopen, as a scan does
+	reclaim.Go(e.Reclaim)
+	reopening := waitUntil(func() bool { return running("(*Engine).reopen") })
+	go func() { written <- writeFiller(e, 1) }()
+	writing := waitUntil(func() bool { return running("(*Engine).makeRoom") })
+	e.using.RUnlock()
+	if err := errors.Join(reclaim.Wait(), <-written); err != nil || !reopening || !writing {
+		t.Fatalf("error %v; the reopen has begun: %t; the write has begun: %t", err, reopening, writing)
 	}
 }
 
