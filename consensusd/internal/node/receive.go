@@ -56,9 +56,9 @@ func (n *Node) onPeer(from uint64, messages []*raftpb.Message, report *peerpb.Re
 		case t == raftpb.MsgHeartbeat && m.GetCommit() > 0 && m.GetTerm() >= n.term:
 			n.acknowledgedByLeader = true
 			n.step(m)
-		case t == raftpb.MsgHeartbeatResp && m.GetLogTerm() != 0:
+		case t == raftpb.MsgHeartbeatResp && m.GetTerm() == 0:
+			// This message of maybeEnd answers no heartbeat. Raft would conclude that the peer is reachable.
 			n.learnCommit(from, m.GetCommit(), m.GetLogTerm())
-			n.step(m)
 		case t == raftpb.MsgHeartbeatResp:
 			n.rankFollower(m)
 			n.step(m)

@@ -136,6 +136,25 @@ func TestNewMemberIsFilled(t *testing.T) {
 	}
 }
 
+// A new member can reach the leader before the leader has a stream to it. A snapshot that is sent in that
+// time is lost, and the leader repeats it only after an election timeout.
+func TestSnapshotIsNotSentBeforeTheMemberHearsTheLeader(t *testing.T) {
+	w := newWorld(t, 1, 3)
+	w.listed()
+	s, err := w.addMember(row(7))
+	if err != nil {
+		t.Fatal(err)
+	}
+	w.fillLog(600)
+	w.noFills, w.cut = true, func(_, to uint64) bool { return to == 7 }
+	m := w.add(7)
+	m.join(s)
+	w.tick()
+	w.tick()
+	w.cut = nil
+	w.until("it holds a snapshot", 2, func() bool { return m.store.awaited != 0 })
+}
+
 // The store chooses its source by the member's history ID, before the log has any entry with that ID.
 func TestHeldSnapshotRevealsTheHistory(t *testing.T) {
 	w := newWorld(t, 1, 3, shortLog)
