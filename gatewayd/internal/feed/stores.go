@@ -18,6 +18,9 @@ import (
 	"github.com/quartet-kv/quartet/services/receive"
 )
 
+// returnInterval is how often a gateway that follows another member's store considers its local store.
+const returnInterval = 2 * time.Second
+
 // Stores opens long-running requests at a store and fails over to the other stores. It is safe for concurrent use.
 type Stores struct {
 	directory        *cluster.Directory
@@ -61,12 +64,27 @@ func (s *Stores) followOne(ctx context.Context, member uint64, after logid.ID) (
 	if err != nil {
 		return nil, err
 	}
-	ctx, _ = s.directory.AtStore(ctx, member, s.member())
+	ctx, leave := s.directory.AtStore(ctx, member, s.member())
 	feed := &peekedStream{}
 	if feed.stream, err = client.Follow(ctx, &storepb.FollowRequest{After: after.Proto(), Summaries: true}); err == nil {
 		feed.first, err = feed.stream.Recv()
 	}
+	// A stream with a position fills a gap and then ends. Any other stream stays open.
+	if local := s.directory.View().Local; err == nil && after.IsZero() && local != 0 && local != member {
+		go s.leaveForLocal(ctx, leave)
+	}
 	return feed, err
+}
+
+// leaveForLocal ends the feed of another member's store once the local store is the first choice again. One slow
+// response at the start would otherwise send every later batch across the network. It returns when ctx ends.
+func (s *Stores) leaveForLocal(ctx context.Context, leave context.CancelFunc) {
+	defer leave()
+	for clock.Sleep(ctx, returnInterval) == nil {
+		if v := s.directory.View(); s.directory.Penalties().First(v, cluster.Stored, s.member()) == v.Local {
+			return
+		}
+	}
 }
 
 // peekedStream is a Follow stream whose first batch has already been received.
