@@ -39,8 +39,9 @@ type settings struct {
 	LogTailEntries, LogLagBytes, SegmentBytes int64
 	SyncInterval                              time.Duration
 	MemoryBudget, CacheBytes, ExportRate      int64
-	WatchRingBytes                            int
-	UnsentBytes                               int64
+	// WatchRingBytes also limits the batches that a store keeps for gateways that connect later.
+	WatchRingBytes int
+	UnsentBytes    int64
 }
 
 func pick[T any](r *rand.Rand, choices ...T) T { return choices[r.IntN(len(choices))] }
@@ -79,6 +80,7 @@ func (s *settings) configureMember(c *assembly.Config) {
 	cc.LogTailEntries, cc.LogLagBytes = s.LogTailEntries, s.LogLagBytes
 	sc.EngineProfile, sc.RepairsPerDay, sc.ScrubInterval = stored.ProfileSmall, repairsPerDay, 20*time.Second
 	sc.SegmentBytes, sc.SyncInterval, sc.MemoryBudget, sc.ExportBytesPerSecond = s.SegmentBytes, s.SyncInterval, s.MemoryBudget, s.ExportRate
+	sc.RingBytesKept = s.WatchRingBytes
 	s.configureGateway(c.Gateway)
 	c.Gateway.Fallback = s.Gateways > 1
 }
