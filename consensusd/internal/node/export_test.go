@@ -10,6 +10,7 @@ import (
 	"github.com/quartet-kv/quartet/consensusd/internal/membership"
 	"github.com/quartet-kv/quartet/proto/consensuspb"
 	"github.com/quartet-kv/quartet/proto/peerpb"
+	"github.com/quartet-kv/quartet/services/clock"
 )
 
 // What follows drives a Node without its goroutines, one event at a time, for
@@ -17,6 +18,13 @@ import (
 
 // Tick passes a heartbeat.
 func (n *Node) Tick() { n.tick(); n.pass() }
+
+// RealTicker returns a function that waits for the next signal of a real ticker and handles it.
+func (n *Node) RealTicker(ownPhase time.Duration) (next, stop func()) {
+	t := newRaftTicker(clock.Real(), n.cfg.Tick)
+	t.ownPhase = ownPhase
+	return func() { <-t.C(); n.onTicker(t); n.pass() }, t.Stop
+}
 
 // Take steps the messages of a peer. Pass must follow.
 func (n *Node) Take(from uint64, messages []*raftpb.Message, report *peerpb.Report) {

@@ -3,7 +3,10 @@ package node_test
 import (
 	"slices"
 	"testing"
+	"testing/synctest"
 	"time"
+
+	"go.etcd.io/raft/v3/raftpb"
 
 	"github.com/quartet-kv/quartet/consensusd/internal/node"
 )
@@ -43,6 +46,31 @@ func TestDeadLeaderIsReplacedInOneTerm(t *testing.T) {
 			t.Errorf("seed %d: the term went from %d to %d", seed, term, got)
 		}
 	}
+}
+
+// The leader fails just before a shared tick, and the follower's own phase comes just after that tick.
+func TestSecondCandidateWaitsForAWholeTick(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newWorld(t, 1, 3)
+		lead := w.waitLeader()
+		second := w.followers(lead)[1]
+		next, stop := second.node.RealTicker(time.Millisecond)
+		defer stop()
+		next()
+		next()
+		time.Sleep(worldTick - time.Millisecond)
+		failed := time.Now()
+		second.node.PeerDown(lead.id)
+		isPreVote := func(p packet) bool {
+			return slices.ContainsFunc(p.messages, func(m *raftpb.Message) bool { return m.GetType() == raftpb.MsgPreVote })
+		}
+		for i := 0; i < electionTicks && !slices.ContainsFunc(w.packets, isPreVote); i++ {
+			next()
+		}
+		if waited := time.Since(failed); waited < worldTick || waited > 2*worldTick {
+			t.Errorf("the follower campaigned after %v", waited)
+		}
+	})
 }
 
 func TestBrokenLinksCauseNoElection(t *testing.T) {

@@ -42,6 +42,9 @@ func (n *Node) onTicker(t *raftTicker) {
 	if !following || t.counts(n.deps.Clock.Now(), n.cluster.heard[n.lead]) {
 		n.tick()
 	}
+	if n.failingOver() && n.failover.ticks <= n.failover.rank {
+		return // a change of the phase would shorten the wait for this member's turn
+	}
 	t.setShared(n.role == raft.StateLeader || following && n.heardWithin(n.lead, sharedSilenceTicks))
 }
 
