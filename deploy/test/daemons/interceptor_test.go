@@ -41,10 +41,19 @@ type interceptor struct {
 // block fails the calls whose name contains pattern, and cancels such streams. It replaces the previous pattern.
 func (i *interceptor) block(pattern string, err error) {
 	i.mu.Lock()
-	defer i.mu.Unlock()
 	i.pattern, i.err = pattern, err
+	i.mu.Unlock()
+	if err != nil {
+		i.interrupt(pattern)
+	}
+}
+
+// interrupt cancels the streams whose name contains pattern.
+func (i *interceptor) interrupt(pattern string) {
+	i.mu.Lock()
+	defer i.mu.Unlock()
 	for _, s := range i.streams {
-		if err != nil && strings.Contains(s.name, pattern) {
+		if strings.Contains(s.name, pattern) {
 			s.cancel()
 		}
 	}

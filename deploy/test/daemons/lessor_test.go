@@ -18,6 +18,7 @@ import (
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 
 	"github.com/quartet-kv/quartet/leased"
+	"github.com/quartet-kv/quartet/proto/consensuspb"
 	"github.com/quartet-kv/quartet/proto/leasepb"
 	"github.com/quartet-kv/quartet/proto/logpb"
 	"github.com/quartet-kv/quartet/proto/storepb"
@@ -154,6 +155,27 @@ func TestPrimaryIsCalledOnlyIfItLacksTheStatusStream(t *testing.T) {
 		c.calls.block(leasepb.Statuses_Observe_FullMethodName, status.Error(codes.Unimplemented, "unknown service"))
 		if countCalls() == 0 {
 			t.Error("no calls without the stream")
+		}
+	})
+}
+
+// A relay passes a request to the member that leads at that moment, which need not have the primary.
+func TestPrimaryOutlastsARelayToAnotherLeader(t *testing.T) {
+	inBubble(t, 3, func(t *testing.T, c *testCluster) {
+		eventually(t, "the leader's lessor is primary", func() bool { return slices.Equal(c.primaries(t), []int{0}) })
+		settle := func() { time.Sleep(3 * leased.DefaultConfig().SilenceMax) }
+		// The lessors open their streams again while the leader seems unreachable, so they use a relay.
+		c.calls.block(address(0)+consensuspb.Consensus_Observe_FullMethodName, errBlocked)
+		settle()
+		c.calls.interrupt(leasepb.Statuses_Observe_FullMethodName)
+		settle()
+		// The next leader's lessor cannot claim without its store.
+		c.calls.block(storeAddress(1)+storepb.LeaseFeed_Subscribe_FullMethodName, errBlocked)
+		settle()
+		c.moveLeader(t, 1)
+		settle()
+		if p := c.primaries(t); !slices.Equal(p, []int{0}) {
+			t.Errorf("the primaries are %v", p)
 		}
 	})
 }

@@ -66,6 +66,9 @@ func (l *Lessor) observe(ctx context.Context, stop context.CancelFunc, member ui
 		return err
 	}
 	return receive.Each(stream, func(status *leasepb.Status) error {
+		if status.MemberId != member { // a relay follows the leadership, so the route must be chosen again
+			return fmt.Errorf("the status is from member %x", status.MemberId)
+		}
 		overdue.Reset(interval + probeMax)
 		if !l.post(ctx, func(*machine) { l.onProbed(member, status, nil) }) {
 			return ctx.Err()
