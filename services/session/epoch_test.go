@@ -1,12 +1,14 @@
 package session_test
 
 import (
+	"errors"
 	"fmt"
 	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
 
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"google.golang.org/protobuf/proto"
 
 	"github.com/quartet-kv/quartet/proto/logpb"
@@ -74,12 +76,20 @@ func testSessionEndsWithItsEpoch(t *testing.T, m *memory) {
 			// Nobody may know what became of it.
 			wg.Go(func() { _ = put(timeout(t), s, fmt.Sprintf("%d-%d", round, i)) })
 		}
+		if round%2 == 1 {
+			wg.Wait() // the session is idle when the epoch ends
+		}
 		id := s.ID()
 		last := m.rewrite(t, id)
 		for store := range m.mu.stores {
 			m.restartStore(store, false)
 		}
 		wg.Wait()
+		// If no command was in flight, the session may still be in the old epoch. This command returns only
+		// after the session has left it.
+		if err := put(timeout(t), s, "between"); err != nil && !errors.Is(err, rpctypes.ErrGRPCTimeout) {
+			t.Fatal(err)
+		}
 		if err := put(timeout(t), s, "after"); err != nil {
 			t.Fatal(err)
 		}
