@@ -30,10 +30,15 @@ func (d damage) targets(engine string) []string {
 	store := "store/" + engine + "/"
 	files := []string{
 		"consensus/*.seg", "consensus/BEGUN", "consensus/SYNCED",
-		store + "segments/*.seg", store + "segments/MANIFEST", store + "BLOCKS", store + "SYNCED", store + "index/MANIFEST*",
+		store + "segments/*.seg", store + "segments/MANIFEST", store + "BLOCKS", store + "SYNCED",
 	}
-	if d != rolledBack { // tables never change
-		files = append(files, store+"index/*.sst", store+"index/*.db")
+	switch {
+	case engine == "bbolt":
+		files = append(files, store+"index/*.db")
+	case d == rolledBack: // tables never change
+		files = append(files, store+"index/MANIFEST*")
+	default:
+		files = append(files, store+"index/MANIFEST*", store+"index/*.sst")
 	}
 	if d == deleted || d == rolledBack {
 		return append(files, store+"index", store+"segments", "store", "consensus", "*")
