@@ -88,9 +88,12 @@ type Config struct {
 	RootPasswordFile string
 	rootPassword     string // read by Validate
 
-	// ConnectionAgeMax is the age at which a client is asked to reconnect; 0 disables that. The watches and keep-alives
-	// of clientv3 then move to the new connection.
+	// ConnectionAgeMax is the age at which a client is asked to reconnect; 0 disables that. While the gateway has clearly
+	// more than its share, watches and keep-alives of clientv3 move away from such old connections.
 	ConnectionAgeMax time.Duration
+	// WatchProgressOnHandover sends a progress notification to every quiet watcher of clientv3 before its stream moves or
+	// the gateway stops, even if the watcher has not asked for progress.
+	WatchProgressOnHandover bool
 
 	// ElectionTimeout is that of consensusd. It sets the least TTL of a lease,
 	// and how long a leader may be missing before streams that require one end.
@@ -177,6 +180,7 @@ func (c *Config) AddFlags(fs *pflag.FlagSet) {
 	fs.BoolVar(&c.WithoutJSON, "without-json", c.WithoutJSON, "disable the JSON API under /v3")
 	fs.BoolVar(&c.Profiles, "enable-pprof", c.Profiles, "serve Go runtime profiles under /debug/pprof, without authentication")
 	fs.DurationVar(&c.ConnectionAgeMax, "max-connection-age", c.ConnectionAgeMax, "connection age at which a client is asked to reconnect, which spreads clients over new gateways; 0 disables the limit")
+	fs.BoolVar(&c.WatchProgressOnHandover, "watch-progress-on-handover", c.WatchProgressOnHandover, "send a progress notification to every quiet watcher of clientv3 before its stream moves or the gateway stops; programs must then accept watch responses without events")
 	fs.DurationVar(&c.ElectionTimeout, "election-timeout", c.ElectionTimeout, "the cluster's election timeout; determines the minimum lease TTL and how long the gateway tolerates a missing leader or quorum")
 	fs.DurationVar(&c.RegistrationTTL, "registration-ttl", c.RegistrationTTL, "TTL of the lease that keeps this gateway's URLs in member lists, in whole seconds; 0 means 15s")
 	fs.DurationVar(&c.RequestTimeout, "request-timeout", c.RequestTimeout, "maximum duration of a request; 0 means 5s plus two election timeouts")

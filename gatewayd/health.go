@@ -76,6 +76,8 @@ type grpcHealth struct {
 	// restart the surviving members.
 	inMember bool
 	quorum   atomic.Bool // the result of the latest check
+	// afterFailure is called after each check that has failed, unless it is nil.
+	afterFailure func(context.Context)
 }
 
 func newGRPCHealth(index rpc.ReadIndexer, c Config, log *slog.Logger) *grpcHealth {
@@ -105,6 +107,9 @@ func (h *grpcHealth) run(ctx context.Context) error {
 			h.log.Info("grpc service status changed", "service", "", "status", status.String()) // scripts wait for this line of etcd
 		}
 		h.quorum.Store(quorum)
+		if !quorum && h.afterFailure != nil {
+			h.afterFailure(ctx)
+		}
 		select {
 		case <-next:
 		case <-ctx.Done():

@@ -46,7 +46,7 @@ const (
 // without streams, which jetcd and dotnet-etcd send by default.
 func newServer(c Config, e *rpc.Edge, serverCodec codec.Codec, workers uint32) *grpc.Server {
 	return grpc.NewServer(
-		grpc.Creds(listener.Credentials()),
+		grpc.Creds(listener.Credentials(&e.Connections)),
 		grpc.ForceServerCodecV2(serverCodec),
 		grpc.UnaryInterceptor(e.Unary),
 		grpc.StreamInterceptor(e.Stream),

@@ -26,6 +26,7 @@ import (
 	"github.com/quartet-kv/quartet/gatewayd/internal/overview"
 	"github.com/quartet-kv/quartet/gatewayd/internal/request"
 	"github.com/quartet-kv/quartet/gatewayd/internal/rpc"
+	"github.com/quartet-kv/quartet/gatewayd/internal/shed"
 	"github.com/quartet-kv/quartet/gatewayd/internal/usage"
 	"github.com/quartet-kv/quartet/gatewayd/internal/watch"
 	"github.com/quartet-kv/quartet/proto/gatewaypb"
@@ -102,6 +103,17 @@ func wire(c Config, d Deps, directory *cluster.Directory, fronts []*front, selec
 		return nil, readiness{}, err
 	}
 	monitor := newGRPCHealth(b.indexes, c, d.Log)
+	monitor.afterFailure = func(ctx context.Context) {
+		if edge.CutOff() {
+			s.watch.Release(ctx)
+		}
+	}
+	shedder := &shed.Shedder{
+		Name: b.name, Separate: selector.Gateway.Separate, ConnectionAge: c.ConnectionAgeMax,
+		Stores:  shed.Stores{Directory: directory, Member: binding.Member},
+		Watches: shed.Streams{Load: s.watch.Watchers, Shed: s.watch.Shed}, KeepAlives: shed.Streams{Load: s.lease.Streams, Shed: s.lease.Shed},
+		Serves: monitor.quorum.Load, Connections: edge.Connections.Load, Log: d.Log,
+	}
 	server := &clientServer{
 		fronts: fronts, grpc: attachServers(fronts, c, edge, serverCodec), loopback: self,
 		edge: edge, health: monitor.server, waitRegistered: registration.Wait,
@@ -141,7 +153,7 @@ func wire(c Config, d Deps, directory *cluster.Directory, fronts []*front, selec
 	return []daemon.Stage{
 		{b.session.Run, b.indexer.Run, b.reader.Run, b.renewer.Run, b.quorum.Run, edge.Watch, s.auth.Run, s.auth.RunRounds, s.auth.RunSharing},
 		background,
-		{s.watch.Run, server.run, monitor.run}, // the hub ends its streams while the server waits for them
+		{s.watch.Run, server.run, monitor.run, shedder.Run}, // the hub ends its streams while the server waits for them
 	}, readiness{probe: probe, authLoaded: server.auth.loaded(), retry: c.ElectionTimeout / 10}, nil
 }
 
@@ -181,11 +193,12 @@ func newServices(c Config, d Deps, b backend, edge *rpc.Edge, binding *identity.
 	limits := watch.DefaultConfig()
 	limits.RingBytesMax, limits.WatcherBytesMax = int(shares.ring), int(shares.watchers)
 	limits.RevisionBytesMax = int(max(shares.unsent/int64(limits.HistoryReadersMax), watchRevisionBytesMin))
-	limits.ProgressInterval, limits.RequestBytesMax = c.WatchProgressInterval, c.RequestBytesMax
+	limits.ProgressInterval, limits.ProgressOnHandover, limits.RequestBytesMax = c.WatchProgressInterval, c.WatchProgressOnHandover, c.RequestBytesMax
 	meter := &load.Meter{}
 	edge.Observers = append(edge.Observers, meter.Observe)
 	s.watch, err = watch.New(limits, watch.Deps{
-		Log: d.Log, Metrics: d.Metrics, Floor: edge.Floor.Revision, History: stores.History, Authorize: s.auth.Watch, Load: meter, HasLeader: edge.Led,
+		Log: d.Log, Metrics: d.Metrics, Floor: edge.Floor.Revision, History: stores.History, Authorize: s.auth.Watch, Load: meter,
+		MayReopen: s.auth.MayWatchAgain, Notes: shed.Stores{Directory: b.directory, Member: binding.Member},
 		Header: func(revision int64) *etcdserverpb.ResponseHeader { return edge.Header(revision, 0) },
 	})
 	if err != nil {
@@ -199,7 +212,7 @@ func newServices(c Config, d Deps, b backend, edge *rpc.Edge, binding *identity.
 	})
 	s.lease = lease.New(lease.Deps{
 		Edge: edge, Session: b.proposals, Index: b.indexes, Reader: b.reader, Renewer: b.renewer,
-		Authorize: s.auth.Lease, Quorum: b.quorum, Internal: binding.GatewayLeases, Load: meter,
+		Authorize: s.auth.Lease, MayReopen: s.auth.MayReopen, Quorum: b.quorum, Internal: binding.GatewayLeases, Load: meter,
 	}, c.ElectionTimeout)
 	s.members = members.New(members.Deps{Edge: edge, Directory: b.directory, Self: binding.Row, Admin: s.auth.Admin, AdaptURLs: c.AdaptClientURLs})
 	s.load = &load.Server{Name: b.name, Meter: meter, Directory: b.directory, LateWatchers: s.watch.LateWatchers, Log: d.Log}

@@ -297,6 +297,7 @@ func (b boundStream[T]) Context() context.Context { return b.ctx }
 func (s *Stored) Register(r grpc.ServiceRegistrar) {
 	storepb.RegisterStoreServer(r, s)
 	storepb.RegisterLoadBoardServer(r, &s.loads)
+	storepb.RegisterHandoverServer(r, &s.handovers)
 	storepb.RegisterUsageServer(r, usageServer{stored: s, turn: make(chan struct{}, 1)})
 	storepb.RegisterLeaseFeedServer(r, leaseFeedServer{stored: s})
 }

@@ -55,6 +55,7 @@ import (
 	"github.com/quartet-kv/quartet/services/trust"
 	"github.com/quartet-kv/quartet/stored/internal/datadir"
 	"github.com/quartet-kv/quartet/stored/internal/engine"
+	"github.com/quartet-kv/quartet/stored/internal/handover"
 	"github.com/quartet-kv/quartet/stored/internal/loadboard"
 	"github.com/quartet-kv/quartet/stored/internal/rowstore"
 	"github.com/quartet-kv/quartet/stored/internal/scrub"
@@ -124,7 +125,8 @@ type Stored struct {
 
 	storepb.UnimplementedStoreServer
 
-	loads loadboard.Board
+	loads     loadboard.Board
+	handovers handover.Board
 }
 
 func (s *Stored) rowStats() rowstore.Stats {

@@ -51,6 +51,6 @@ func (m *member) configureGateway(gc *gatewayd.Config) {
 	*gc = m.Gateway
 	gc.LearnerWatches, gc.ConsoleListen, gc.ConnectionAgeMax = m.LearnerWatches, m.ConsoleListen, m.ConnectionAgeMax
 	gc.RootPasswordFile, gc.AuditLogFile, gc.Fallback = m.RootPasswordFile, m.AuditLogFile, m.PreferGateways
-	gc.AdaptClientURLs = m.AdaptClientURLs
+	gc.AdaptClientURLs, gc.WatchProgressOnHandover = m.AdaptClientURLs, m.WatchProgressOnHandover
 	m.Memory.configureGateway(gc, 1)
 }

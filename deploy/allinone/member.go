@@ -47,6 +47,8 @@ type Options struct {
 	PreferGateways bool
 	// AdaptClientURLs is gatewayd.Config.AdaptClientURLs.
 	AdaptClientURLs bool
+	// WatchProgressOnHandover is gatewayd.Config.WatchProgressOnHandover.
+	WatchProgressOnHandover bool
 	// AuditLogFile is gatewayd.Config.AuditLogFile.
 	AuditLogFile string
 	// ConsoleListen are addresses for the page that shows the cluster.

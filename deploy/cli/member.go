@@ -92,6 +92,7 @@ func ownMemberFlags(own *allinone.Options) *pflag.FlagSet {
 	fs.BoolVar(&own.PreferGateways, "prefer-gateways", false, "omit this member's client URLs from member lists while it runs and the cluster has a separate gateway")
 	fs.BoolVar(&own.AdaptClientURLs, "adapt-client-urls", false, "adapt member lists to the address that the client has dialed: list either the loopback URLs or the others, or the dialed address if no URL has its host")
 	fs.DurationVar(&own.ConnectionAgeMax, "max-connection-age", 0, "age at which a client is asked to reconnect, to spread clients over members; 0 means no limit")
+	fs.BoolVar(&own.WatchProgressOnHandover, "watch-progress-on-handover", false, "send a progress notification to every quiet watcher of clientv3 before its stream moves or the member stops; programs must then accept watch responses without events")
 	fs.DurationVar(&own.CheckpointInterval, "checkpoint-interval", own.CheckpointInterval, "interval between checkpoints of remaining lease TTLs; bounds how much a failover can extend a lease")
 	fs.DurationVar(&own.ScrubInterval, "scrub-interval", own.ScrubInterval, "pause between background verifications of the store's segments and index; the first runs at startup; 0 disables them")
 	fs.BoolVar(&own.SelfHeal, "self-heal", false, "join the cluster of --initial-cluster automatically if the Raft log is missing or unusable; set it on all members")

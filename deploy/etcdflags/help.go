@@ -52,7 +52,7 @@ var topics = []struct {
 	}},
 	{"Memory", "memory-budget engine-profile keyspace-bytes batch-bytes-max outcome-bytes-max ring-bytes-max cache-bytes " +
 		"watch-ring-bytes unsent-bytes entry-cache-bytes uncommitted-bytes-max inflight-bytes-max", nil},
-	{"Client requests", "max-connection-age prefer-gateways adapt-client-urls checkpoint-interval", map[string]string{
+	{"Client requests", "max-connection-age watch-progress-on-handover prefer-gateways adapt-client-urls checkpoint-interval", map[string]string{
 		"max-request-bytes":              "maximum size of a request, in bytes; at most 32 MiB; 0 selects the default",
 		"max-txn-ops":                    "maximum number of operations in a transaction",
 		"max-concurrent-streams":         "maximum number of concurrent RPCs on one connection; 0 means no limit",

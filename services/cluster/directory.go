@@ -311,6 +311,15 @@ func (d *Directory) LoadBoard(member uint64) (storepb.LoadBoardClient, error) {
 	return storepb.NewLoadBoardClient(conn), nil
 }
 
+// Handover returns the client for the states and notes that gateways exchange at a member's stored.
+func (d *Directory) Handover(member uint64) (storepb.HandoverClient, error) {
+	conn, err := d.dial(member, dial.Control, (*consensuspb.Member).GetStoreAddress)
+	if err != nil {
+		return nil, err
+	}
+	return storepb.NewHandoverClient(conn), nil
+}
+
 // Usage returns the client for the usage reports of a member's stored.
 func (d *Directory) Usage(member uint64) (storepb.UsageClient, error) {
 	conn, err := d.dial(member, dial.Bulk, (*consensuspb.Member).GetStoreAddress)

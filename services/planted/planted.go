@@ -15,4 +15,6 @@ const (
 	LostEvent      Fault = "lost-event"       // a watcher is not told of one change in many
 	AppliedTwice   Fault = "applied-twice"    // a command that was proposed again has an effect again
 	ExpiredTooSoon Fault = "expired-too-soon" // a lease ends when half of its time is over
+	// SkippedAtHandover makes a gateway hand a watcher over as if it had received all events.
+	SkippedAtHandover Fault = "skipped-at-handover"
 )

@@ -153,9 +153,6 @@ func TestClientsSpreadOverANewGateway(t *testing.T) {
 			put, err := clientv3.RetryKVClient(client).Put(ctx, &etcdserverpb.PutRequest{Key: []byte("k")}, grpc.WaitForReady(true), grpc.Peer(&server))
 			check(t, err)
 			got := <-events
-			for got.IsProgressNotify() { // from a hand-over
-				got = <-events
-			}
 			if len(got.Events) != 1 || got.Events[0].Kv.ModRevision != put.Header.Revision {
 				t.Fatalf("the watcher received %+v for revision %d", got, put.Header.Revision)
 			}

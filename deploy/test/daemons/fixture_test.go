@@ -216,9 +216,10 @@ func (unsyncedFile) SyncData() error { return nil }
 type gateway struct {
 	*gatewayd.Gatewayd
 	// calls carries the gateway's calls to the members.
-	calls  interceptor
-	memory *bufconn.Listener // nil outside a bubble
-	stop   func()
+	calls   interceptor
+	memory  *bufconn.Listener // nil outside a bubble
+	metrics *prometheus.Registry
+	stop    func()
 }
 
 // gateway starts a gateway and waits until it is ready.
@@ -231,7 +232,8 @@ func (c *testCluster) gateway(t *testing.T, change func(*gatewayd.Config)) *gate
 func (c *testCluster) startGateway(t *testing.T, change func(*gatewayd.Config)) *gateway {
 	g, config := &gateway{calls: interceptor{next: &c.calls, delay: c.linkDelay, delayed: c.delayed}}, gatewayd.DefaultConfig()
 	config.Name, config.ClientListen, config.Consensus = "gateway-1", []string{"127.0.0.1:0"}, []string{address(0)}
-	deps := gatewayd.Deps{Dialer: &g.calls}
+	g.metrics = prometheus.NewRegistry()
+	deps := gatewayd.Deps{Dialer: &g.calls, Metrics: g.metrics}
 	if c.bubble {
 		g.memory, deps.Network = bufconn.Listen(1<<16), g
 	} else {
@@ -296,7 +298,7 @@ func newClient(t *testing.T, dial dialFunc, endpoints ...string) *clientv3.Clien
 	return c
 }
 
-// openWatch watches the key "k". A watch of clientv3 would stop the clock of a bubble, because it waits on a global channel.
+// openWatch watches the key "k". In a bubble, a watch of clientv3 needs inFleet.
 func openWatch(t *testing.T, ctx context.Context, conn *grpc.ClientConn, from int64) etcdserverpb.Watch_WatchClient {
 	t.Helper()
 	watch, err := etcdserverpb.NewWatchClient(conn).Watch(ctx)

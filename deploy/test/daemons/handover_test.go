@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"maps"
 	"net"
-	"strings"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -22,6 +21,7 @@ import (
 
 	"github.com/quartet-kv/quartet/gatewayd"
 	"github.com/quartet-kv/quartet/proto/peerpb"
+	"github.com/quartet-kv/quartet/proto/storepb"
 )
 
 const connectionAge = 10 * time.Second
@@ -41,8 +41,12 @@ func put(t *testing.T, conn *grpc.ClientConn, key, value string) int64 {
 
 func addWatcher(t *testing.T, watch etcdserverpb.Watch_WatchClient, key string, from int64) {
 	t.Helper()
-	create := &etcdserverpb.WatchCreateRequest{Key: []byte(key), StartRevision: from}
-	check(t, watch.Send(&etcdserverpb.WatchRequest{RequestUnion: &etcdserverpb.WatchRequest_CreateRequest{CreateRequest: create}}))
+	create(t, watch, &etcdserverpb.WatchCreateRequest{Key: []byte(key), StartRevision: from})
+}
+
+func create(t *testing.T, watch etcdserverpb.Watch_WatchClient, r *etcdserverpb.WatchCreateRequest) {
+	t.Helper()
+	check(t, watch.Send(&etcdserverpb.WatchRequest{RequestUnion: &etcdserverpb.WatchRequest_CreateRequest{CreateRequest: r}}))
 	for resp, err := watch.Recv(); !resp.GetCreated(); resp, err = watch.Recv() {
 		check(t, err)
 	}
@@ -65,25 +69,87 @@ func readToEnd(t *testing.T, watch etcdserverpb.Watch_WatchClient) (events int, 
 }
 
 // Old versions of clientv3 resume at the revision of a progress response, and would repeat an event of that revision.
-func TestHandOverSendsProgressOnlyToQuietWatchers(t *testing.T) {
-	for _, stops := range []bool{false, true} {
+func TestStopSendsProgressOnlyToQuietWatchersThatHaveAsked(t *testing.T) {
+	for _, toAll := range []bool{false, true} {
 		inBubble(t, 1, func(t *testing.T, c *testCluster) {
-			g := c.gateway(t, ageing)
+			g := c.gateway(t, func(c *gatewayd.Config) { c.WatchProgressOnHandover = toAll })
 			conn := g.conn(t)
 			watch := openWatch(t, asClientv3(testContext(t)), conn, 0)
 			addWatcher(t, watch, "quiet", 0)
 			addWatcher(t, watch, "future", 1000)
+			create(t, watch, &etcdserverpb.WatchCreateRequest{Key: []byte("asks"), ProgressNotify: true})
 			first, last := put(t, conn, "k", ""), put(t, conn, "k", "")
 			time.Sleep(time.Second)
 			addWatcher(t, watch, "k", first)
-			if time.Sleep(time.Second); stops {
-				g.stop()
+			time.Sleep(time.Second)
+			g.stop()
+			want := map[int64]int64{3: last}
+			if toAll {
+				want[1] = last
 			}
-			if _, progress := readToEnd(t, watch); !maps.Equal(progress, map[int64]int64{1: last}) {
-				t.Errorf("stop %t: the progress by watcher is %v at revision %d", stops, progress, last)
+			if _, progress := readToEnd(t, watch); !maps.Equal(progress, want) {
+				t.Errorf("with the flag %t, the progress by watcher is %v, want %v", toAll, progress, want)
 			}
 		})
 	}
+}
+
+// A note must never let a watcher skip an event.
+func TestNoteServesOnlyTheRequestThatItDescribes(t *testing.T) {
+	inBubble(t, 1, func(t *testing.T, c *testCluster) {
+		old, ctx := c.gateway(t, func(c *gatewayd.Config) { c.Name = "old" }), asClientv3(testContext(t))
+		next, noPut := c.gateway(t, nil).conn(t), []etcdserverpb.WatchCreateRequest_FilterType{etcdserverpb.WatchCreateRequest_NOPUT}
+		origin := put(t, old.conn(t), "origin", "")
+		watch := openWatch(t, ctx, old.conn(t), 0)
+		addWatcher(t, watch, "origin", 0)
+		create(t, watch, &etcdserverpb.WatchCreateRequest{Key: []byte("filtered"), Filters: noPut})
+		put(t, next, "filtered", "")
+		must(etcdserverpb.NewKVClient(next).Compact(ctx, &etcdserverpb.CompactionRequest{Revision: put(t, next, "k2", "")}))
+		time.Sleep(time.Second)
+		old.stop()
+		compacted := func(r *etcdserverpb.WatchCreateRequest) bool {
+			watch := openWatch(t, ctx, next, 0)
+			create(t, watch, r)
+			time.Sleep(time.Second)
+			check(t, watch.Send(&etcdserverpb.WatchRequest{RequestUnion: &etcdserverpb.WatchRequest_ProgressRequest{ProgressRequest: &etcdserverpb.WatchProgressRequest{}}}))
+			resp, err := watch.Recv()
+			check(t, err)
+			return resp.CompactRevision != 0
+		}
+		quiet := &etcdserverpb.WatchCreateRequest{Key: []byte("k"), StartRevision: origin}
+		for r, want := range map[*etcdserverpb.WatchCreateRequest]bool{
+			quiet: false,
+			{Key: []byte("filtered"), StartRevision: origin, Filters: noPut}: false,
+			{Key: []byte("filtered"), StartRevision: origin}:                 true,
+			{Key: []byte("k"), StartRevision: origin - 1}:                    true,
+			{Key: []byte("k"), RangeEnd: []byte("l"), StartRevision: origin}: true,
+			{Key: []byte("origin"), StartRevision: origin}:                   true,
+		} {
+			if compacted(r) != want {
+				t.Errorf("%v is compacted: %t", r, !want)
+			}
+		}
+		time.Sleep(time.Minute)
+		if !compacted(quiet) {
+			t.Error("the note has not expired")
+		}
+	})
+}
+
+func TestWatcherThatIsBehindAtAStopMissesNoEvent(t *testing.T) {
+	inFleet(t, 1, func(t *testing.T, f *fleet) {
+		written := f.put("k")
+		f.put("other")
+		old := f.add()
+		old.calls.block(storepb.Store_History_FullMethodName, errBlocked)
+		responses := f.client().Watch(f.ctx, "k", clientv3.WithRev(written))
+		f.balance(f.addUnbalanced())
+		old.stop()
+		f.put("k")
+		if r := <-responses; len(r.Events) == 0 || r.Events[0].Kv.ModRevision != written {
+			t.Errorf("the watcher from revision %d got %+v", written, r)
+		}
+	})
 }
 
 func TestStreamsOfOtherClientsStay(t *testing.T) {
@@ -98,63 +164,6 @@ func TestStreamsOfOtherClientsStay(t *testing.T) {
 		g.stop()
 		if events, progress := readToEnd(t, watch); events != 1 || len(progress) > 0 {
 			t.Errorf("the watcher got %d events and the progress %v", events, progress)
-		}
-	})
-}
-
-func TestSlowWatcherMovesOnceItHasCaughtUp(t *testing.T) {
-	inBubble(t, 1, func(t *testing.T, c *testCluster) {
-		const puts = 40 // more than the outbox and gRPC's windows hold
-		g := c.gateway(t, ageing)
-		watch, writer := openWatch(t, asClientv3(testContext(t)), g.conn(t), 0), g.conn(t)
-		for range puts {
-			put(t, writer, "k", strings.Repeat("v", 1<<20))
-		}
-		time.Sleep(2 * connectionAge)
-		if events, _ := readToEnd(t, watch); events != puts {
-			t.Errorf("the stream ended after %d of %d events", events, puts)
-		}
-	})
-}
-
-func TestWatchersMoveAtALimitedRate(t *testing.T) {
-	inBubble(t, 1, func(t *testing.T, c *testCluster) {
-		const streams, perSecond = 1000, 200
-		conn, ctx := c.gateway(t, ageing).conn(t), asClientv3(testContext(t))
-		var watches []etcdserverpb.Watch_WatchClient
-		for range streams {
-			watches = append(watches, openWatch(t, ctx, conn, 0))
-		}
-		began := time.Now()
-		for _, watch := range watches {
-			readToEnd(t, watch)
-		}
-		// gRPC shortens the age by up to a tenth, and one second's streams move at once.
-		if took := time.Since(began); took < connectionAge*9/10+(streams/perSecond-1)*time.Second {
-			t.Errorf("all streams had moved after %v", took)
-		}
-	})
-}
-
-func TestKeepAlivesMoveAfterAResponse(t *testing.T) {
-	inBubble(t, 1, func(t *testing.T, c *testCluster) {
-		leases, ctx := etcdserverpb.NewLeaseClient(c.gateway(t, ageing).conn(t)), testContext(t)
-		lease, err := leases.LeaseGrant(ctx, &etcdserverpb.LeaseGrantRequest{TTL: 100})
-		check(t, err)
-		for want, ctx := range map[codes.Code]context.Context{codes.OK: ctx, codes.Unavailable: asClientv3(ctx)} {
-			stream, err := leases.LeaseKeepAlive(ctx)
-			check(t, err)
-			renew := func() error {
-				_ = stream.Send(&etcdserverpb.LeaseKeepAliveRequest{ID: lease.ID}) // Recv returns the status
-				_, err := stream.Recv()
-				time.Sleep(connectionAge * 6 / 5)
-				return err
-			}
-			check(t, renew())
-			check(t, renew())
-			if err := renew(); status.Code(err) != want {
-				t.Errorf("the keep-alive on an old connection returned %v, want %v", err, want)
-			}
 		}
 	})
 }
@@ -214,47 +223,6 @@ func TestClientv3SurvivesAStopAfterACompaction(t *testing.T) {
 	check(t, election.Proclaim(ctx, "2"))
 	if resp := <-observed; resp == nil || string(resp.Kvs[0].Value) != "2" {
 		t.Errorf("the observer got %v", resp)
-	}
-}
-
-// endsWithin reports whether the gateway ends a stream in time.
-func endsWithin(watch etcdserverpb.Watch_WatchClient, d time.Duration) bool {
-	ended := make(chan struct{})
-	go func() {
-		defer close(ended)
-		for err := error(nil); err == nil; {
-			_, err = watch.Recv()
-		}
-	}()
-	select {
-	case <-ended:
-		return true
-	case <-time.After(d):
-		return false
-	}
-}
-
-func TestStreamsStayWhileAMoveCouldHarmThem(t *testing.T) {
-	for name, c := range map[string]struct {
-		metadata       []string
-		creates, moves bool
-	}{
-		"an idle stream":                   {metadata: []string{rpctypes.MetadataClientAPIVersionKey, "3.7"}, moves: true},
-		"the next login may fail":          {metadata: []string{rpctypes.MetadataClientAPIVersionKey, "3.7", rpctypes.TokenFieldNameGRPC, "t"}},
-		"the client would repeat an event": {metadata: []string{rpctypes.MetadataClientAPIVersionKey, "3.4"}},
-		"the client is still resuming":     {metadata: []string{rpctypes.MetadataClientAPIVersionKey, "3.7"}, creates: true},
-	} {
-		inBubble(t, 1, func(t *testing.T, cluster *testCluster) {
-			watch := openWatch(t, metadata.AppendToOutgoingContext(testContext(t), c.metadata...), cluster.gateway(t, ageing).conn(t), 0)
-			for end := time.Now().Add(2 * connectionAge); time.Now().Before(end); time.Sleep(200 * time.Millisecond) {
-				if c.creates {
-					addWatcher(t, watch, "k", 0)
-				}
-			}
-			if moved := endsWithin(watch, time.Millisecond); moved != c.moves {
-				t.Errorf("%s: moved is %t", name, moved)
-			}
-		})
 	}
 }
 

@@ -84,8 +84,8 @@ func TestDetachedGatewayServesAndContinues(t *testing.T) {
 		if resp, err := late.Recv(); len(resp.GetEvents()) != 1 || resp.Events[0].Kv.ModRevision != written {
 			t.Errorf("after the link had returned, the watch returned %v, %v", resp, err)
 		}
-		if _, err := watch.Recv(); err != nil { // the event, or the progress of the postponed hand-over
-			t.Errorf("the watch from before the cut returned %v", err)
+		if resp, err := watch.Recv(); len(resp.GetEvents()) != 1 {
+			t.Errorf("the watch from before the cut returned %v, %v", resp, err)
 		}
 	})
 }

@@ -130,6 +130,16 @@ func (j *JWT) sign(user string, revision uint64) (string, error) {
 	}).SignedString(j.signs)
 }
 
+// issued returns when this gateway would have issued a verified token. It is the zero time if the gateway issues none.
+func (j *JWT) issued(token string) time.Time {
+	var claims jwt.RegisteredClaims
+	_, _, err := jwt.NewParser().ParseUnverified(token, &claims)
+	if err != nil || claims.ExpiresAt == nil || j.signs == nil {
+		return time.Time{}
+	}
+	return claims.ExpiresAt.Add(-j.ttl)
+}
+
 func (j *JWT) verify(token string, at time.Time) (auth.Caller, bool) {
 	parser := jwt.NewParser(jwt.WithValidMethods([]string{j.method.Alg()}), jwt.WithTimeFunc(func() time.Time { return at }))
 	claims := jwt.MapClaims{}

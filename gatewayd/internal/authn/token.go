@@ -67,15 +67,22 @@ func (g *Guard) token(ctx context.Context, s *auth.State, u *auth.User) (string,
 type stream struct {
 	opened   auth.Instant
 	admitted atomic.Bool // the token was found valid during the stream
+	login    *auth.User  // see loginOf
 }
 
 type streamKey struct{}
 
 // openStream returns the context of a new stream. An invalid token is refused by the stream's requests.
 func (g *Guard) openStream(ctx context.Context, s *auth.State) context.Context {
-	ctx = context.WithValue(ctx, streamKey{}, &stream{opened: g.clock.Now()})
-	if token, ok := tokenOf(ctx); ok && s.Enabled {
-		g.verify(ctx, s, token)
+	in := &stream{opened: g.clock.Now()}
+	ctx = context.WithValue(ctx, streamKey{}, in)
+	token, ok := tokenOf(ctx)
+	if !ok || !s.Enabled {
+		return ctx
+	}
+	caller, valid := g.verify(ctx, s, token)
+	if valid {
+		in.login = g.loginOf(ctx, s, token, caller)
 	}
 	return ctx
 }

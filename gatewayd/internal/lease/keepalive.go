@@ -8,7 +8,6 @@ import (
 
 	"go.etcd.io/etcd/api/v3/etcdserverpb"
 
-	"github.com/quartet-kv/quartet/gatewayd/internal/listener"
 	"github.com/quartet-kv/quartet/gatewayd/internal/rpc"
 	"github.com/quartet-kv/quartet/services/errs"
 	"github.com/quartet-kv/quartet/services/kv"
@@ -85,26 +84,26 @@ func (s *Server) once(stream etcdserverpb.Lease_LeaseKeepAliveServer, id int64) 
 	return s.answer(ctx, stream, r)
 }
 
-// many serves next, unless it is nil, and all further requests, with several renewals in flight. It ends the stream of
-// clientv3 once the connection has reached its maximum age.
+// many serves next, unless it is nil, and all further requests, with several renewals in flight. Shed can end the stream.
 func (s *Server) many(stream etcdserverpb.Lease_LeaseKeepAliveServer, next *etcdserverpb.LeaseKeepAliveRequest) error {
 	ctx, cancel := context.WithCancel(stream.Context())
 	defer cancel()
 	c := caller{make(chan struct{}, keepAlivesPerStreamMax), make(chan *renewal, keepAlivesPerStreamMax)}
 	asked := make(chan error, 1)
 	go func() { asked <- s.ask(ctx, stream, c, next) }()
+	open := s.streams.add(ctx)
+	defer s.streams.remove(open)
 	var end error
-	draining := listener.Draining(ctx)
 	for over := false; !over || len(c.room) > 0; {
 		select {
 		case r := <-c.answered:
 			if err := s.answer(ctx, stream, r); err != nil {
 				return err
 			}
-			// clientv3 pauses before it opens another stream. That does the least harm just after a renewal.
-			if <-c.room; len(c.room) == 0 && draining.Err() != nil && rpc.Movable(ctx) && s.Edge.Led() {
-				return errs.ErrConnectionAged
-			}
+			<-c.room
+			s.streams.renewed(open, r.ttl)
+		case <-open.moved:
+			return errs.ErrConnectionAged
 		case end = <-asked:
 			if errors.Is(end, rpc.ErrCutOff) { // the earlier requests get no response either
 				return end

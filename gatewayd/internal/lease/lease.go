@@ -38,6 +38,8 @@ type Deps struct {
 	// Authorize says whether the caller of ctx may write, or else read, all keys
 	// of a lease.
 	Authorize func(ctx context.Context, lease int64, write bool) error
+	// MayReopen reports whether the client of ctx could open another stream. It must not block.
+	MayReopen func(ctx context.Context) bool
 }
 
 // Server is the Lease service.
@@ -47,7 +49,8 @@ type Server struct {
 	ttlMin int64
 	// lastID counts up from a random start, as etcd's ids count up: leases of the same
 	// time are neighbours in the engine, which makes them cheaper to write and to end.
-	lastID atomic.Int64
+	lastID  atomic.Int64
+	streams streams
 }
 
 // New returns the service. The election timeout bounds TTLs from below: a lease

@@ -6,6 +6,7 @@ import (
 	"encoding/binary"
 	"net"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"google.golang.org/grpc/credentials"
@@ -14,12 +15,15 @@ import (
 	"github.com/quartet-kv/quartet/services/daemon"
 )
 
-// Credentials are those of a gRPC server behind a Port. What they tell of a caller
-// can be asked with TLSOf, and answered with SendAway.
-func Credentials() credentials.TransportCredentials { return creds{daemon.Handshaken()} }
+// Credentials returns the credentials of a gRPC server behind a Port, which TLSOf and SendAway need. They keep the number of
+// the server's connections in open.
+func Credentials(open *atomic.Int64) credentials.TransportCredentials {
+	return creds{daemon.Handshaken(), open}
+}
 
 type creds struct {
 	credentials.TransportCredentials
+	open *atomic.Int64
 }
 
 func (c creds) Clone() credentials.TransportCredentials { return c }
@@ -38,6 +42,8 @@ func (c creds) ServerHandshake(conn net.Conn) (net.Conn, credentials.AuthInfo, e
 	known.ctx, known.cancel = context.WithCancel(context.Background())
 	known.draining, known.drain = context.WithCancel(context.Background())
 	known.mu.sent = time.Now()
+	c.open.Add(1)
+	context.AfterFunc(known.ctx, func() { c.open.Add(-1) })
 	return known, clientInfo{info, known}, nil
 }
 

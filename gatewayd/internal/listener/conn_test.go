@@ -2,6 +2,7 @@ package listener_test
 
 import (
 	"net"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 
@@ -13,7 +14,7 @@ import (
 func TestPausedConnectionIsReadAfterTheLastResume(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		raw, client := net.Pipe()
-		conn, info, err := listener.Credentials().ServerHandshake(raw)
+		conn, info, err := listener.Credentials(new(atomic.Int64)).ServerHandshake(raw)
 		if err != nil {
 			t.Fatal(err)
 		}

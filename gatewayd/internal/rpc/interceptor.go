@@ -2,6 +2,7 @@ package rpc
 
 import (
 	"context"
+	"errors"
 	"sync"
 	"unicode/utf8"
 
@@ -15,6 +16,7 @@ import (
 	"github.com/quartet-kv/quartet/gatewayd/internal/codec"
 	"github.com/quartet-kv/quartet/gatewayd/internal/request"
 	"github.com/quartet-kv/quartet/proto/gatewaypb"
+	"github.com/quartet-kv/quartet/services/errs"
 	"github.com/quartet-kv/quartet/services/trace"
 )
 
@@ -42,9 +44,9 @@ func (e *Edge) Unary(ctx context.Context, req any, info *grpc.UnaryServerInfo, h
 	return resp, err
 }
 
-// Stream is the interceptor for streams. A stream's context ends when the gateway stops
-// and, if it requires a leader, when none is known for too long; its handler
-// must return then, and the client sees why.
+// Stream is the interceptor for streams. A stream's context ends when the gateway stops. If the stream requires a leader, it
+// also ends when none is known for too long. The handler must then return, and the client receives the cause.
+// A stream that the gateway has handed over counts as successful.
 func (e *Edge) Stream(srv any, stream grpc.ServerStream, info *grpc.StreamServerInfo, handler grpc.StreamHandler) error {
 	kind := kindServer
 	if info.IsClientStream {
@@ -55,7 +57,11 @@ func (e *Edge) Stream(srv any, stream grpc.ServerStream, info *grpc.StreamServer
 	if err == nil {
 		err = e.stream(srv, stream, info.FullMethod, done.method, handler)
 	}
-	done.end(nil, err)
+	if errors.Is(err, errs.ErrConnectionAged) || kind == kindBidi && errors.Is(err, rpctypes.ErrGRPCStopped) && Resumes(stream.Context()) {
+		done.end(nil, nil)
+	} else {
+		done.end(nil, err)
+	}
 	return err
 }
 

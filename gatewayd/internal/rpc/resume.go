@@ -14,17 +14,22 @@ func Resumes(ctx context.Context) bool {
 	return len(metadata.ValueFromIncomingContext(ctx, rpctypes.MetadataClientAPIVersionKey)) > 0
 }
 
-// Movable reports whether the caller's streams may be ended to spread the load. A client with a token needs a valid
-// login for its next stream. After a change of its password, it would lose its watchers and its leases.
-func Movable(ctx context.Context) bool {
-	return Resumes(ctx) && len(metadata.ValueFromIncomingContext(ctx, rpctypes.TokenFieldNameGRPC)) == 0
+// HasToken reports whether clientv3 has sent a token.
+func HasToken(ctx context.Context) bool {
+	return len(metadata.ValueFromIncomingContext(ctx, rpctypes.TokenFieldNameGRPC)) > 0
 }
 
 // ResumesAtProgress reports whether the caller may resume a watcher at the revision of a progress response, instead of
 // the next one. clientv3 did that until a patch release of 3.5.
-func ResumesAtProgress(ctx context.Context) bool {
+func ResumesAtProgress(ctx context.Context) bool { return clientBefore(ctx, "3.6") }
+
+// LogsInForStreams reports whether the caller logs in before each stream, if it has a password. clientv3 does since 3.5.
+func LogsInForStreams(ctx context.Context) bool { return Resumes(ctx) && !clientBefore(ctx, "3.5") }
+
+// clientBefore reports whether the caller is clientv3 before a version, whose minor number has one digit.
+func clientBefore(ctx context.Context, version string) bool {
 	v := metadata.ValueFromIncomingContext(ctx, rpctypes.MetadataClientAPIVersionKey)
-	return len(v) > 0 && len(v[0]) == len("3.6") && v[0] < "3.6"
+	return len(v) > 0 && len(v[0]) == len(version) && v[0] < version
 }
 
 // outwaitElection delays a new stream of clientv3 that requires a leader, or its login, for as long as such streams stay

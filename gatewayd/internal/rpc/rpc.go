@@ -42,6 +42,8 @@ type Config struct {
 // concurrent use.
 type Edge struct {
 	Floor Floor
+	// Connections is the number of open gRPC connections.
+	Connections atomic.Int64
 	// CheckCaller authenticates the caller of a method and returns the context for the handler.
 	// Set it before the first call; nil accepts every caller.
 	CheckCaller func(ctx context.Context, method string) (context.Context, error)
@@ -108,6 +110,9 @@ func (e *Edge) StaleTolerable() bool {
 func (e *Edge) Detached() bool {
 	return e.StaleTolerable() && !slices.ContainsFunc(e.directory.View().Members, func(m cluster.Member) bool { return m.Reachable })
 }
+
+// CutOff reports whether the gateway reaches neither a majority nor a leader, and may not serve from its cache either.
+func (e *Edge) CutOff() bool { return e.config.Quorum.lost.Load() && !e.Led() && !e.StaleTolerable() }
 
 // leaderless reports whether the calls that require a leader must fail.
 func (e *Edge) leaderless() bool { return e.directory.View().Leader == 0 && !e.Detached() }

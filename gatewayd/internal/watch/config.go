@@ -27,6 +27,9 @@ type Config struct {
 	// ProgressInterval is the time between progress notifications of a watcher
 	// that asked for them, plus up to a tenth. Default 10 min, at least 100 ms.
 	ProgressInterval time.Duration
+	// ProgressOnHandover sends a progress response to every quiet watcher of clientv3 before its stream is handed over.
+	// Otherwise only the watchers that have asked for progress get one.
+	ProgressOnHandover bool
 	// RequestBytesMax is the largest request that a client may send. A response
 	// of this and 512 KiB more is cut in pieces for those who asked. Default
 	// 1.5 MiB.
@@ -51,6 +54,8 @@ const (
 	inlineEntriesMax = 512
 	// fragmentOverheadBytes is what etcd adds to its limit of a request.
 	fragmentOverheadBytes = 512 << 10
+	// readyWaitMax is how long a stream of clientv3 waits for a gateway that has no change feed yet.
+	readyWaitMax = 3 * time.Second
 	// tickMax is the pace of the hub's timers.
 	tickMax = 100 * time.Millisecond
 

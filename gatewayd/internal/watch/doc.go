@@ -29,7 +29,8 @@
 // is furthest behind and the others around an arbitrary watcher, so no watcher starves. A cohort's watchers become
 // synced when the reader reaches current.
 //
-// A stream of clientv3 is handed over when its connection is old or the gateway stops (handover.go).
+// A stream of clientv3 is handed over when the gateway sheds load, is cut off or stops (handover.go). The hub predicts where
+// the client will resume (resume.go), and leaves a note for the next gateway (note.go).
 //
 // # States of a watcher
 //

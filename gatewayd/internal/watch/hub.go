@@ -4,13 +4,13 @@ import (
 	"context"
 	"fmt"
 	"io"
+	"iter"
 	"log/slog"
 	"math/rand/v2"
 	"sync"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
-	"golang.org/x/time/rate"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
@@ -52,8 +52,11 @@ type Deps struct {
 	// client sent it but for an empty key, which is "\0". Its error's text is
 	// the reason that the client sees. Nil allows everything. It may block.
 	Authorize func(ctx context.Context, key, rangeEnd []byte) error
-	// HasLeader reports whether a leader is reachable. No stream moves without one. It may be nil, and must not block.
-	HasLeader func() bool
+	// MayReopen reports whether the client of ctx could open another stream and watch the ranges there. Nil means that it
+	// could. It must not block.
+	MayReopen func(ctx context.Context, ranges iter.Seq2[[]byte, []byte]) bool
+	// Notes passes the notes of a hand-over between gateways. If it is nil, Shed must not be called.
+	Notes Notes
 }
 
 // HistoryStream is the answer to a HistoryRequest. Recv returns io.EOF after the
@@ -72,7 +75,6 @@ type Hub struct {
 	cfg     Config
 	deps    Deps
 	metrics *metrics
-	moves   *rate.Limiter
 
 	requests chan request
 	results  chan result
@@ -92,6 +94,7 @@ type Hub struct {
 	current int64 // the newest revision that watchers were given
 	compact int64
 	ring    ring
+	origins origins
 
 	streams     map[*stream]struct{}
 	index       *index[*watcher]       // the synced watchers
@@ -132,6 +135,7 @@ type request struct {
 	kind   requestKind
 	create *pb.WatchCreateRequest
 	denied error
+	resume resumption
 	id     int64
 }
 
@@ -150,10 +154,11 @@ func New(cfg Config, deps Deps) (*Hub, error) {
 		deps.Clock = clock.Real()
 	}
 	return &Hub{
-		cfg: cfg, deps: deps, metrics: newMetrics(deps.Metrics), moves: rate.NewLimiter(movesPerSecond, movesPerSecond),
+		cfg: cfg, deps: deps, metrics: newMetrics(deps.Metrics),
 		requests: make(chan request), results: make(chan result), tickerStarted: make(chan struct{}, 1),
 		ready: make(chan struct{}), stopping: make(chan struct{}),
 		ring:    ring{bytesMax: cfg.RingBytesMax},
+		origins: origins{pending: make(map[int64]map[*watcher]struct{})},
 		streams: make(map[*stream]struct{}), index: newIndex[*watcher](), unsynced: make(map[*watcher]struct{}),
 		cohorts: make(map[*cohort]struct{}), waiting: make(map[*stream]struct{}), notified: make(map[*stream]struct{}),
 		connections: make(map[string]*connection),
@@ -204,6 +209,7 @@ func (h *Hub) update(ctx context.Context, change func()) error {
 // settle starts the work that a change has made possible.
 func (h *Hub) settle() {
 	h.maybeRead()
+	h.examineOrigins()
 	h.maybeRelease()
 	h.wake()
 	h.adjustTicker()
@@ -239,8 +245,7 @@ func (h *Hub) post(r request) bool {
 	}
 }
 
-// Run serves until ctx ends, and returns ctx's error. It then ends every stream with etcd's "server stopped". It hands
-// the streams of clientv3 over, except after a failure, because the cluster may have lost the hub's revisions.
+// Run serves until ctx ends. It then ends every stream with etcd's "server stopped", and returns ctx's error.
 func (h *Hub) Run(ctx context.Context) error {
 	runCtx, cancel := context.WithCancel(ctx)
 	h.mu.Lock()
@@ -253,15 +258,9 @@ func (h *Hub) Run(ctx context.Context) error {
 	if h.ticker != nil {
 		h.ticker.Stop()
 	}
-	for s := range h.streams {
-		if s.resumes && !daemon.Failed(ctx) {
-			h.handOverStream(s, rpctypes.ErrGRPCStopped)
-		} else {
-			s.out.end(rpctypes.ErrGRPCStopped)
-		}
-	}
 	h.mu.Unlock()
 	cancel()
+	h.endStreams(ctx, daemon.Failed(ctx))
 	h.readers.Wait()
 	return ctx.Err()
 }
@@ -299,7 +298,7 @@ func (h *Hub) onRequest(r request) {
 		h.streams[s] = struct{}{}
 		s.connection = h.connectionOf(s.rpc.Context())
 	case created:
-		h.onCreate(s, r.create, r.denied)
+		h.onCreate(s, r.create, r.denied, r.resume)
 	case canceled:
 		h.onCancel(s, r.id)
 	case progressed:

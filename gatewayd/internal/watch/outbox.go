@@ -55,11 +55,11 @@ func (o *outbox) refuseIfHalfFull() bool {
 	return true
 }
 
-// tryPut puts a response in unless the outbox is full; nothing follows if it is.
-func (o *outbox) tryPut(r response) (wake bool) {
+// hasRoom reports whether the outbox is not full.
+func (o *outbox) hasRoom() bool {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	return o.mu.bytes < o.bytesMax && o.putLocked(r)
+	return o.mu.bytes < o.bytesMax
 }
 
 // put puts a response in whatever waits. It is for answers to the client's own
@@ -155,6 +155,13 @@ func (o *outbox) finish(err error) {
 		o.mu.filled.Broadcast()
 		o.mu.room.Broadcast()
 	}
+}
+
+// finished reports whether the outbox takes no more responses.
+func (o *outbox) finished() bool {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	return o.mu.err != nil
 }
 
 // leftover is the number of events that were put in and never sent.

@@ -42,6 +42,9 @@ func (h *Hub) progress(s *stream) {
 	}
 	if active {
 		h.answer(s, &pb.WatchResponse{Header: h.deps.Header(h.current), WatchId: invalidWatchID})
+		for w := range s.active() {
+			w.progress = h.current
+		}
 	}
 }
 
@@ -79,17 +82,18 @@ func (h *Hub) onTick(now dueTime) {
 	}
 }
 
-// notifyWatchers tells the stream's quiet watchers where they stand; false if
-// none of them asked for it.
+// notifyWatchers sends progress to the stream's quiet watchers that have asked for it, while the outbox has room. It reports
+// whether any watcher has asked.
 func (h *Hub) notifyWatchers(s *stream) (asked bool) {
 	for _, w := range s.watchers {
 		if !w.notify {
 			continue
 		}
 		asked = true
-		if w.quiet && h.mayProgress(w) {
+		if w.quiet && h.mayProgress(w) && s.out.hasRoom() {
 			m := controlMessage(&pb.WatchResponse{Header: h.deps.Header(h.current), WatchId: w.id})
-			h.tryPut(s, response{message: m, bytes: m.bytes})
+			h.put(s, response{message: m, bytes: m.bytes})
+			w.progress = h.current
 		}
 		w.quiet = true
 	}

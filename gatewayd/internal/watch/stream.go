@@ -4,6 +4,8 @@ import (
 	"context"
 	"errors"
 	"io"
+	"iter"
+	"time"
 
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
@@ -24,6 +26,9 @@ type stream struct {
 	caller load.Caller
 	// resumes is true if the client opens another stream when this one ends.
 	resumes bool
+	// resumesAtProgress is true if the client may then resume a watcher at the revision of a progress response.
+	resumesAtProgress bool
+	note              foundNote
 
 	// The rest belongs to the hub.
 
@@ -33,7 +38,7 @@ type stream struct {
 	createdAt  dueTime // of the newest watcher
 	closed     bool
 	held       bool // among the hub's crowds
-	// full: a response was refused and the outbox has not drained since.
+	// full is true from a refused response until the outbox has drained, and while Shed pauses the stream.
 	full bool
 	// progressAt is when the periodic progress is due; 0 while no watcher of the
 	// stream asked for it.
@@ -47,15 +52,12 @@ type stream struct {
 // status, the client receives that status.
 func (h *Hub) Watch(call pb.Watch_WatchServer) error {
 	ctx := call.Context()
-	select {
-	case <-h.ready:
-	case <-h.stopping:
-		return rpctypes.ErrGRPCStopped
-	case <-ctx.Done():
-		return endOf(ctx)
+	err := h.awaitReady(ctx)
+	if err != nil {
+		return err
 	}
 	s := &stream{rpc: call, out: newOutbox(h.cfg.OutboxBytesMax), caller: h.deps.Load.Caller(ctx), watchers: make(map[int64]*watcher)}
-	s.resumes = rpc.Resumes(ctx)
+	s.resumes, s.resumesAtProgress = rpc.Resumes(ctx), rpc.ResumesAtProgress(ctx)
 	if !h.post(request{stream: s, kind: opened}) {
 		return rpctypes.ErrGRPCStopped
 	}
@@ -65,13 +67,52 @@ func (h *Hub) Watch(call pb.Watch_WatchServer) error {
 		}
 	})
 	defer stop()
-	if rpc.Movable(ctx) {
-		defer context.AfterFunc(listener.Draining(ctx), func() { h.move(ctx, s) })()
-	}
 	go s.receive(h) // ends with the call
-	err := s.send(h)
+	err = s.send(h)
 	h.post(request{stream: s, kind: closed})
+	if errors.Is(err, rpc.ErrCutOff) {
+		listener.SendAway(ctx, settledAfter)
+	}
 	return err
+}
+
+// awaitReady waits for the first batch of the change feed. It sends clientv3 away after readyWaitMax, because another
+// endpoint may be able to serve.
+func (h *Hub) awaitReady(ctx context.Context) error {
+	var overdue <-chan time.Time
+	if rpc.Resumes(ctx) {
+		overdue = time.After(readyWaitMax)
+	}
+	select {
+	case <-h.ready:
+		return nil
+	case <-h.stopping:
+		return rpctypes.ErrGRPCStopped
+	case <-ctx.Done():
+		return endOf(ctx)
+	case <-overdue:
+		listener.SendAway(ctx, readyWaitMax)
+		return rpc.ErrCutOff
+	}
+}
+
+// active yields the watchers that the client would resume.
+func (s *stream) active() iter.Seq[*watcher] {
+	return func(yield func(*watcher) bool) {
+		for _, w := range s.watchers {
+			if w.state != compacted && !yield(w) {
+				return
+			}
+		}
+	}
+}
+
+// load returns the number of active watchers.
+func (s *stream) load() (n int64) {
+	for range s.active() {
+		n++
+	}
+	return n
 }
 
 // receive hands the client's requests to the hub, in order, as long as there is
@@ -97,8 +138,8 @@ func (s *stream) receive(h *Hub) {
 	}
 }
 
-// read turns what the client sent into a request to the hub; what is unknown is
-// ignored, as in etcd. Permissions are checked here, without the hub's lock.
+// read turns a message of the client into a request to the hub. It ignores an unknown message, as etcd does. The check of
+// the permission and the search for a note may wait, so they happen here and not under the hub's lock.
 func (s *stream) read(h *Hub, in *pb.WatchRequest) (request, bool) {
 	if create := in.GetCreateRequest(); create != nil {
 		r := request{stream: s, kind: created, create: create}
@@ -108,6 +149,9 @@ func (s *stream) read(h *Hub, in *pb.WatchRequest) (request, bool) {
 				key = []byte{0}
 			}
 			r.denied = h.deps.Authorize(s.rpc.Context(), key, create.RangeEnd)
+		}
+		if r.denied == nil {
+			r.resume = s.resume(h, create)
 		}
 		return r, true
 	}

@@ -85,10 +85,3 @@ func (h *Hub) put(s *stream, r response) {
 		h.wakeLater(s)
 	}
 }
-
-// tryPut gives a response to a stream unless its outbox is full.
-func (h *Hub) tryPut(s *stream, r response) {
-	if s.out.tryPut(r) {
-		h.wakeLater(s)
-	}
-}

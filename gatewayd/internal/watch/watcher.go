@@ -1,6 +1,8 @@
 package watch
 
 import (
+	"slices"
+
 	"google.golang.org/grpc/mem"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -40,13 +42,17 @@ type watcher struct {
 	told int64
 	// lastEvent is the revision of the last event that the watcher was given.
 	lastEvent int64
+	// progress is the revision of the last progress response that the watcher was given.
+	progress int64
+	// originMatches is true if the revision progressFrom may have an event from before the watcher's start; see resume.go.
+	originMatches bool
 	// stride is the number of revisions whose events fill half an outbox; 0 if unknown.
 	stride int64
 	// streak rises with each read of the history, and falls when the client does not keep up.
 	streak int
 
-	// retained is true from a gap in the change feed until the watcher is synced again. The watcher is behind through no
-	// fault of its client, so a compaction cancels it only if the store has already purged its events.
+	// retained is true from a gap in the change feed or a hand-over until the watcher is synced again. The watcher is behind
+	// through no fault of its client, so a compaction cancels it only if the store has already purged its events.
 	retained bool
 
 	notify bool // wants periodic progress
@@ -98,7 +104,7 @@ const (
 )
 
 // onCreate responds to a create request, and starts the watcher.
-func (h *Hub) onCreate(s *stream, r *pb.WatchCreateRequest, denied error) {
+func (h *Hub) onCreate(s *stream, r *pb.WatchCreateRequest, denied error, resume resumption) {
 	revision := max(h.current, h.deps.Floor())
 	w, reason := h.create(s, r, denied, revision)
 	if reason != "" {
@@ -111,8 +117,14 @@ func (h *Hub) onCreate(s *stream, r *pb.WatchCreateRequest, denied error) {
 	if w.notify {
 		h.notify(s)
 	}
+	if s.resumes && r.StartRevision == 0 {
+		h.addOrigin(w)
+	}
+	if resume.noted {
+		w.next, w.retained, w.want.compacted = resume.next, true, 0
+	}
 	switch {
-	case w.next < h.compact:
+	case w.next < h.compact && resume.next == 0:
 		h.cancelCompacted(w)
 	case w.next > h.current:
 		h.becomeSynced(w)
@@ -122,7 +134,19 @@ func (h *Hub) onCreate(s *stream, r *pb.WatchCreateRequest, denied error) {
 	}
 }
 
-// create makes the watcher, or says why not, in etcd's order of checks.
+// wantOf returns the events that a request asks for. An empty key stands for the lowest key.
+func wantOf(r *pb.WatchCreateRequest) want {
+	key := r.Key
+	if len(key) == 0 {
+		key = []byte{0}
+	}
+	return want{
+		span: spanOf(key, r.RangeEnd), prev: r.PrevKv, fragment: r.Fragment,
+		noPut: slices.Contains(r.Filters, pb.WatchCreateRequest_NOPUT), noDelete: slices.Contains(r.Filters, pb.WatchCreateRequest_NODELETE),
+	}
+}
+
+// create returns a new watcher, or the reason for a refusal. The checks have etcd's order.
 func (h *Hub) create(s *stream, r *pb.WatchCreateRequest, denied error, revision int64) (*watcher, string) {
 	if r.StartRevision < 0 {
 		return nil, rpctypes.ErrCompacted.Error()
@@ -130,16 +154,8 @@ func (h *Hub) create(s *stream, r *pb.WatchCreateRequest, denied error, revision
 	if denied != nil {
 		return nil, denied.Error()
 	}
-	key := r.Key
-	if len(key) == 0 {
-		key = []byte{0}
-	}
 	w := &watcher{stream: s, state: gone, next: r.StartRevision, progressFrom: r.StartRevision, told: revision, notify: r.ProgressNotify, quiet: true}
-	w.want = want{span: spanOf(key, r.RangeEnd), prev: r.PrevKv, fragment: r.Fragment}
-	for _, f := range r.Filters {
-		w.want.noPut = w.want.noPut || f == pb.WatchCreateRequest_NOPUT
-		w.want.noDelete = w.want.noDelete || f == pb.WatchCreateRequest_NODELETE
-	}
+	w.want = wantOf(r)
 	if w.want.span.empty() {
 		return nil, reasonEmptyRange
 	}
@@ -258,6 +274,7 @@ func (h *Hub) onDrained(s *stream) {
 
 func (h *Hub) forget(w *watcher) {
 	h.enter(w, gone)
+	h.dropOrigin(w)
 	delete(w.stream.watchers, w.id)
 	w.stream.connection.bytes -= w.bytes()
 }

@@ -43,6 +43,7 @@ var callers = map[string][]string{
 	"quartet.consensus.v1.Recovery":            {RoleConsensusd},
 	"quartet.consensus.v1.Recovery/Inquire":    {RoleConsensusd, RoleGatewayd},
 	"quartet.store.v1.LoadBoard":               {RoleGatewayd},
+	"quartet.store.v1.Handover":                {RoleGatewayd},
 	"quartet.store.v1.Usage":                   {RoleGatewayd},
 	"quartet.store.v1.Store":                   {RoleGatewayd},
 	"quartet.store.v1.Store/Outcomes":          {RoleGatewayd, RoleLeased, RoleStored},

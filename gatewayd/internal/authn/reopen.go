@@ -1,0 +1,89 @@
+package authn
+
+import (
+	"context"
+	"iter"
+	"time"
+
+	"github.com/quartet-kv/quartet/gatewayd/internal/listener"
+	"github.com/quartet-kv/quartet/gatewayd/internal/rpc"
+	"github.com/quartet-kv/quartet/services/auth"
+)
+
+const (
+	// loginWithin is the greatest age of a token that counts as issued for the stream that it opens.
+	loginWithin = 10 * time.Second
+	// tokenLeftMin is the least time for which a token must stay valid if the client will use it again.
+	tokenLeftMin = 30 * time.Second
+)
+
+// loginOf returns the user whose client has logged in for a new stream, or nil. Such a client logs in again for its next
+// stream. Any other client uses the same token again.
+func (g *Guard) loginOf(ctx context.Context, s *auth.State, token string, c auth.Caller) *auth.User {
+	if !rpc.LogsInForStreams(ctx) || c.Revision < s.Revision {
+		return nil
+	}
+	var issued time.Time
+	if g.JWT != nil {
+		issued = g.JWT.issued(token)
+	} else if t, ok := parseSigned(s, token); ok {
+		issued = time.Unix(t.expiry, 0).Add(-g.TokenTTL)
+	}
+	if g.clock.Now().Wall.Sub(issued).Abs() > loginWithin {
+		return nil
+	}
+	return s.Users[c.User]
+}
+
+// MayReopen reports whether the client of a stream could open another one. It uses the copy of users and roles, and does
+// not block.
+func (g *Guard) MayReopen(ctx context.Context) bool {
+	return g.MayWatchAgain(ctx, func(func(key, end []byte) bool) {})
+}
+
+// MayWatchAgain is like MayReopen, and also checks that the client could watch the ranges on the new stream.
+func (g *Guard) MayWatchAgain(ctx context.Context, ranges iter.Seq2[[]byte, []byte]) bool {
+	s := g.state.Load()
+	if s == nil || s.Version < g.announced.Load() || certificateExpired(ctx) {
+		return false
+	}
+	if !s.Enabled {
+		return true
+	}
+	next := auth.Caller{User: g.nextUser(ctx, s), Revision: auth.AnyRevision}
+	for key, end := range ranges {
+		if s.Read(next, key, end) != nil {
+			return false
+		}
+	}
+	return next.User != ""
+}
+
+// nextUser returns the user of the client's next stream, or "" if the client may fail to authenticate.
+func (g *Guard) nextUser(ctx context.Context, s *auth.State) string {
+	token, ok := tokenOf(ctx)
+	if !ok {
+		if g.CertNames {
+			return commonName(ctx)
+		}
+		return ""
+	}
+	if in, _ := ctx.Value(streamKey{}).(*stream); in != nil && in.login != nil {
+		now := s.Users[string(in.login.Name)]
+		if now == nil || now.Generation != in.login.Generation {
+			return "" // the password has changed
+		}
+		return string(now.Name)
+	}
+	t, ok := parseSigned(s, token)
+	if !ok || g.extended.Get(t.id) < g.clock.Now().Steady.Add(tokenLeftMin).Unix() {
+		return ""
+	}
+	return t.user
+}
+
+// certificateExpired reports whether the client's certificate would be refused on a new connection.
+func certificateExpired(ctx context.Context) bool {
+	state, ok := listener.TLSOf(ctx)
+	return ok && len(state.PeerCertificates) > 0 && time.Now().After(state.PeerCertificates[0].NotAfter)
+}
