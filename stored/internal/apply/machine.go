@@ -14,7 +14,6 @@ import (
 	"github.com/quartet-kv/quartet/services/errs"
 	"github.com/quartet-kv/quartet/services/keyspace"
 	"github.com/quartet-kv/quartet/services/logid"
-	"github.com/quartet-kv/quartet/services/planted"
 	"github.com/quartet-kv/quartet/services/version"
 	"github.com/quartet-kv/quartet/stored/internal/engine"
 	"github.com/quartet-kv/quartet/stored/internal/mvcc"
@@ -222,7 +221,7 @@ func (m *Machine) row(key, value []byte) {
 	m.chained = append(m.chained, engine.Row{Key: key, Value: value})
 }
 
-// applyEntry applies one entry's commands.
+// applyEntry applies the commands of one entry that their session admits. The error is fatal.
 func (m *Machine) applyEntry(b []byte) error {
 	if len(b) == 0 {
 		return nil // raft's own
@@ -246,16 +245,15 @@ func (m *Machine) applyEntry(b []byte) error {
 	}
 	for i := range p.commands {
 		seq := p.first + uint64(i)
-		s := m.sessions.byID[p.session] // a command may close it
-		switch {
-		case s == nil:
+		switch m.sessions.admit(p.session, seq, uint64(m.pos.Log.Index)) {
+		case unknownSession:
 			m.refuse(p.session, outcome.Outcome{Seq: seq, Error: textUnknownSession})
-		case seq <= s.Last && !planted.AppliedTwice.Has():
-			// Applied before: a proposer in doubt has proposed it again.
-		case seq > s.Last+1:
+		case afterGap:
 			m.refuse(p.session, outcome.Outcome{Seq: seq, Fate: storepb.Outcome_GAP})
-		default:
-			if err := m.applyNext(p.session, s, seq, &p.commands[i]); err != nil {
+		case duplicate: // the proposer gets the outcome of the first copy
+		case admitted:
+			err = m.applyNext(p.session, seq, &p.commands[i])
+			if err != nil {
 				return err
 			}
 		}
@@ -263,10 +261,9 @@ func (m *Machine) applyEntry(b []byte) error {
 	return nil
 }
 
-// applyNext applies the session's next command.
-func (m *Machine) applyNext(id uint64, s *row.Session, seq uint64, c *command) error {
+// applyNext applies an admitted command at the next stamp, and records its outcome. The error is fatal.
+func (m *Machine) applyNext(id, seq uint64, c *command) error {
 	m.pos.Stamp++
-	s.Last, s.Active = seq, uint64(m.pos.Log.Index)
 	m.changedSessions[id] = struct{}{}
 	if c.trace != nil {
 		m.effects.Traces = append(m.effects.Traces, c.trace)
@@ -286,7 +283,8 @@ func (m *Machine) applyNext(id uint64, s *row.Session, seq uint64, c *command) e
 	}
 	m.effect(outcome.Effect{Kind: outcome.Decided, Session: id, Outcome: o})
 	if c.kind == logpb.Command_SESSION_CLOSE {
-		m.closeSession(id)
+		m.sessions.remove(id)
+		m.recordClosed(id)
 	}
 	return nil
 }

@@ -13,6 +13,7 @@ import (
 	"github.com/quartet-kv/quartet/services/store/storetest"
 	"github.com/quartet-kv/quartet/stored/internal/apply"
 	"github.com/quartet-kv/quartet/stored/internal/apply/applytest"
+	"github.com/quartet-kv/quartet/stored/internal/outcome"
 	"github.com/quartet-kv/quartet/stored/internal/rowstore/rowstoretest"
 )
 
@@ -45,7 +46,7 @@ func TestPreviewListsWhatConcernsTheLessor(t *testing.T) {
 	s.Apply(gateway(1), put, claim(0), command(logpb.Command_LEASE_GRANT, &etcdserverpb.LeaseGrantRequest{ID: 3, TTL: 5}))
 	rules := auth.New()
 	rules.Enabled = true
-	s.SetAuth(rules)
+	open := []outcome.Effect{{Session: 1, Last: last}}
 	type commands = []*logpb.Command
 	for name, c := range map[string]struct {
 		seq      uint64
@@ -53,19 +54,19 @@ func TestPreviewListsWhatConcernsTheLessor(t *testing.T) {
 		want     string
 	}{
 		"a revocation":         {last + 1, commands{put, revoke}, "REVOKE 1"},
-		"a duplicate":          {last, commands{revoke, revoke}, "MAYBE_REVOKE 1, REVOKE 1"},
-		"a gap":                {last + 2, commands{revoke}, "MAYBE_REVOKE 1"},
+		"a duplicate":          {last, commands{revoke, revoke}, "REVOKE 1"},
+		"a gap":                {last + 2, commands{revoke}, ""},
 		"no permission":        {last + 1, commands{forbidden}, "MAYBE_REVOKE 1"},
 		"the caller's put":     {last + 1, commands{putByBob, revokeEmpty}, "REVOKE 3"},
 		"another user's put":   {last + 1, commands{putByRoot, putByBob, revokeEmpty}, "MAYBE_REVOKE 3"},
 		"another user's txn":   {last + 1, commands{putByBob, txnByRoot, revokeEmpty}, "MAYBE_REVOKE 3"},
-		"a closed session":     {last + 1, commands{{Kind: logpb.Command_SESSION_CLOSE}, revoke}, "MAYBE_REVOKE 1"},
+		"a closed session":     {last + 1, commands{{Kind: logpb.Command_SESSION_CLOSE}, revoke}, ""},
 		"an alarm":             {last + 1, commands{{Kind: logpb.Command_ALARM}, revoke}, "MAYBE_REVOKE 1"},
 		"a grant":              {last + 1, commands{command(logpb.Command_LEASE_GRANT, &etcdserverpb.LeaseGrantRequest{ID: 2})}, "GRANT 2"},
 		"an old and new claim": {last + 1, commands{claim(0), claim(s.View().Claim)}, "CLAIM 0"},
 		"a restarted gateway":  {last + 1, commands{gateway(1), gateway(2)}, "GRANT 1, GRANT 2, MAYBE_REVOKE 1"},
 	} {
-		preview := apply.NewPreview(s.State, s.View(), func(uint64) (uint64, bool) { return last, true })
+		preview := apply.NewPreview(s.Rows, s.View(), rules, open)
 		pending, err := preview.Entries([]*consensuspb.Entry{{Payload: encode(&logpb.Batch{Session: 1, FirstSeq: c.seq, Commands: c.commands})}})
 		must(t, err)
 		var got []string

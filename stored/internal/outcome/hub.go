@@ -64,22 +64,26 @@ type Hub struct {
 // SetDelay has all streams say how long writers should wait.
 func (h *Hub) SetDelay(d time.Duration) { h.delay.Store(d.Milliseconds()) }
 
-// Last returns the last applied sequence number of a session. It returns false if the session is not open.
-func (h *Hub) Last(session uint64) (uint64, bool) {
+// Sessions returns an Opened effect for each open session, with the session's current state.
+func (h *Hub) Sessions() []Effect {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	q := h.mu.sessions[session]
-	if q == nil || q.closed {
-		return 0, false
+	open := make([]Effect, 0, len(h.mu.nonces))
+	for _, q := range h.mu.sessions {
+		if !q.closed {
+			open = append(open, Effect{Kind: Opened, Session: q.id, Nonce: q.nonce, Owner: q.owner, Last: q.last, Active: q.active})
+		}
 	}
-	return q.last, true
+	return open
 }
 
 // queue is what is kept of one session. Items end at last.
 type queue struct {
 	id      uint64
 	nonce   string
+	owner   string
 	last    uint64
+	active  uint64    // the index of the last entry that opened the session or applied one of its commands
 	sent    uint64    // the highest number that a stream has taken
 	items   []Outcome // items[head:] are kept
 	head    int
@@ -126,7 +130,7 @@ func (h *Hub) Apply(effects []Effect, term logid.Term) {
 			if o := &e.Outcome; o.bytes() > min(BodyBytesMax, h.limit(q)) { // it would push out its neighbours
 				o.Body, o.Lazy, o.Error = nil, nil, errs.Text(errs.ErrOutcomeTooLarge)
 			}
-			q.last = e.Outcome.Seq
+			q.last, q.active = e.Outcome.Seq, e.Outcome.Index
 			q.items = append(q.items, e.Outcome)
 			h.addBytesLocked(q, e.Outcome.bytes())
 		case Refused:
@@ -139,7 +143,7 @@ func (h *Hub) Apply(effects []Effect, term logid.Term) {
 }
 
 func (h *Hub) openLocked(e *Effect) *queue {
-	q := &queue{id: e.Session, nonce: e.Nonce, last: e.Last, streams: make(map[*stream]struct{})}
+	q := &queue{id: e.Session, nonce: e.Nonce, owner: e.Owner, last: e.Last, active: e.Active, streams: make(map[*stream]struct{})}
 	h.mu.sessions[q.id] = q
 	h.mu.nonces[q.nonce] = q.id
 	close(h.mu.opened)

@@ -74,8 +74,8 @@ const (
 type Effect struct {
 	Kind    Kind
 	Session uint64
-	Nonce   string
-	// Last is the session's last applied number, of an Opened one.
-	Last    uint64
-	Outcome Outcome
+	// Nonce, Owner, Last and Active describe an Opened session, like the fields of row.Session.
+	Nonce, Owner string
+	Last, Active uint64
+	Outcome      Outcome
 }

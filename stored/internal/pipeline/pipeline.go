@@ -17,6 +17,7 @@ import (
 
 	"github.com/quartet-kv/quartet/proto/buspb"
 	"github.com/quartet-kv/quartet/proto/consensuspb"
+	"github.com/quartet-kv/quartet/services/auth"
 	"github.com/quartet-kv/quartet/services/bus"
 	"github.com/quartet-kv/quartet/services/clock"
 	"github.com/quartet-kv/quartet/services/dial"
@@ -91,6 +92,9 @@ type Pipeline struct {
 	// publishing is held while the effects of a response become visible. Unlike mu, it is not held while entries
 	// are applied, which can take seconds.
 	publishing sync.Mutex
+	// publishedAuth has the users and roles as of the published view. State.Auth is ahead of it while entries are
+	// applied. It is guarded by publishing.
+	publishedAuth *auth.State
 
 	// mu protects the Machine and the writing side of the row store.
 	mu struct {
@@ -116,6 +120,7 @@ func New(c Config, d Deps) *Pipeline {
 		accepted:  make(chan struct{}),
 		confirmed: make(chan struct{}),
 	}
+	p.publishedAuth = d.State.Auth()
 	p.receipt.Store(c.SavedReceipt)
 	p.mu.begun = make(chan struct{})
 	p.synced.Store(&syncPoint{d.State.Rows.Synced(), make(chan struct{})})
@@ -255,6 +260,7 @@ func (p *Pipeline) publish(r *consensuspb.DeliverResponse, effects *apply.Effect
 		p.State.Retention.Begin(view.Revision)
 	}
 	p.State.Publish(*view)
+	p.publishedAuth = p.State.Auth()
 	if unconfirmed && !view.Unconfirmed {
 		defer close(p.confirmed)
 	}

@@ -58,16 +58,15 @@ func (r *rig) Deliver(stream consensuspb.Consensus_DeliverServer) error {
 	}
 }
 
-// applying returns a pipeline that applies what the test delivers, and a function that stops it.
-func applying(t *testing.T, disk *rowstoretest.Disk, syncBytes int64) (p *rig, stop func()) {
-	disk.Config.BufferBytes = bufferBytes
+// newRig returns a pipeline that is not running.
+func newRig(t *testing.T, disk *rowstoretest.Disk, syncBytes int64) *rig {
 	state := mvcc.New(keyspace.New(keyspace.Config{}), disk.Open(t), mvcc.View{})
 	machine, err := apply.Load(state, mvcc.View{})
 	if err != nil {
 		t.Fatal(err)
 	}
 	n, seconds := prometheus.NewGauge(prometheus.GaugeOpts{}), prometheus.ObserverFunc(func(float64) {})
-	p = &rig{responses: make(chan *consensuspb.DeliverResponse, 4)}
+	p := &rig{responses: make(chan *consensuspb.DeliverResponse, 4)}
 	fabric := inproc.NewFabric()
 	server := fabric.Server("member")
 	t.Cleanup(server.Stop)
@@ -81,6 +80,13 @@ func applying(t *testing.T, disk *rowstoretest.Disk, syncBytes int64) (p *rig, s
 			ApplySeconds: seconds, CommitSeconds: seconds, SyncSeconds: seconds,
 		},
 	})
+	return p
+}
+
+// applying returns a pipeline that applies what the test delivers, and a function that stops it.
+func applying(t *testing.T, disk *rowstoretest.Disk, syncBytes int64) (p *rig, stop func()) {
+	disk.Config.BufferBytes = bufferBytes
+	p = newRig(t, disk, syncBytes)
 	ctx, cancel := context.WithCancel(t.Context())
 	var running sync.WaitGroup
 	running.Go(func() {

@@ -13,8 +13,13 @@ import (
 )
 
 // Preview implements leasefeed.Preview. It reads the local member's log on a stream of its own, because the
-// pipeline receives nothing while it applies a command. It keeps no entries.
+// pipeline receives nothing while it applies a command. It keeps no entries. It reports nothing if the store has
+// already published a later position than from, because the feed then ends the look-ahead.
 func (p *Pipeline) Preview(ctx context.Context, from *mvcc.View, report func(logid.ID, []*storepb.PendingChange) bool) error {
+	preview := p.newPreview(from)
+	if preview == nil {
+		return nil
+	}
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	conn, err := p.Dialer.Dial(p.Consensus[0], dial.Bulk)
@@ -31,7 +36,6 @@ func (p *Pipeline) Preview(ctx context.Context, from *mvcc.View, report func(log
 	if err := stream.Send(&consensuspb.DeliverRequest{Start: start}); err != nil {
 		return streamError(stream, err)
 	}
-	preview := apply.NewPreview(p.State, from, p.Hub.Last)
 	for {
 		r, err := stream.Recv()
 		switch {
@@ -48,4 +52,15 @@ func (p *Pipeline) Preview(ctx context.Context, from *mvcc.View, report func(log
 			return err
 		}
 	}
+}
+
+// newPreview returns a Preview of the entries after a view. It returns nil if a later position has been published,
+// because the sessions, users and roles of the view are then no longer known.
+func (p *Pipeline) newPreview(from *mvcc.View) *apply.Preview {
+	p.publishing.Lock()
+	defer p.publishing.Unlock()
+	if p.State.View().Log != from.Log {
+		return nil
+	}
+	return apply.NewPreview(p.State.Rows, from, p.publishedAuth, p.Hub.Sessions())
 }
