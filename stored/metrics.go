@@ -9,6 +9,7 @@ import (
 
 	"github.com/quartet-kv/quartet/proto/logpb"
 	"github.com/quartet-kv/quartet/proto/storepb"
+	"github.com/quartet-kv/quartet/stored/internal/apply"
 	"github.com/quartet-kv/quartet/stored/internal/compact"
 	"github.com/quartet-kv/quartet/stored/internal/rowstore"
 )
@@ -121,13 +122,6 @@ func registerState(r prometheus.Registerer, status func() *storepb.Status, keysp
 	}, func() float64 { return float64(status().IndexRebuilds) }))
 }
 
-// etcdOps maps commands to etcd's label "op". Commands that have no counterpart in etcd are not timed.
-var etcdOps = map[logpb.Command_Kind]string{
-	logpb.Command_PUT: "Put", logpb.Command_DELETE_RANGE: "DeleteRange", logpb.Command_TXN: "Txn", logpb.Command_COMPACT: "Compaction",
-	logpb.Command_LEASE_GRANT: "LeaseGrant", logpb.Command_LEASE_REVOKE: "LeaseRevoke", logpb.Command_LEASE_EXPIRE: "LeaseRevoke",
-	logpb.Command_LEASE_CHECKPOINT: "LeaseCheckpoint", logpb.Command_ALARM: "Alarm", logpb.Command_AUTH: "Auth",
-}
-
 // commandMetrics holds the series of etcd_server_apply_duration_seconds, which are created at their first use.
 type commandMetrics map[logpb.Command_Kind]struct{ succeeded, failed func() prometheus.Observer }
 
@@ -141,7 +135,7 @@ func newCommandMetrics(r prometheus.Registerer) commandMetrics {
 		return sync.OnceValue(func() prometheus.Observer { return vec.WithLabelValues("v3", op, success) })
 	}
 	m := commandMetrics{}
-	for kind, op := range etcdOps {
+	for kind, op := range apply.Ops() {
 		s := m[kind]
 		s.succeeded, s.failed = series(op, "true"), series(op, "false")
 		m[kind] = s

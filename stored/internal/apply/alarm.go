@@ -7,7 +7,6 @@ import (
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"google.golang.org/protobuf/proto"
 
-	"github.com/quartet-kv/quartet/proto/logpb"
 	"github.com/quartet-kv/quartet/stored/internal/mvcc"
 	"github.com/quartet-kv/quartet/stored/internal/row"
 )
@@ -47,29 +46,18 @@ func (m *Machine) applyAlarm(body []byte) (result, error) {
 	return result{body: response}, err
 }
 
-func (m *Machine) raised(t etcdserverpb.AlarmType) bool {
-	return slices.ContainsFunc(m.meta.Alarms, func(a row.Alarm) bool { return a.Type == int32(t) })
+// raised reports whether any member has an alarm of a type.
+func raised(alarms []row.Alarm, t etcdserverpb.AlarmType) bool {
+	return slices.ContainsFunc(alarms, func(a row.Alarm) bool { return a.Type == int32(t) })
 }
 
-// alarmed is why an alarm forbids commands of a kind; transactions are looked
-// into by applyTxn. Without space only what takes some is refused. In a corrupt
-// cluster nothing may change keys or leases.
-func (m *Machine) alarmed(kind logpb.Command_Kind) error {
-	if len(m.meta.Alarms) == 0 {
-		return nil
-	}
-	switch kind {
-	case logpb.Command_PUT, logpb.Command_LEASE_GRANT:
-		if m.raised(etcdserverpb.AlarmType_CORRUPT) {
-			return rpctypes.ErrGRPCCorrupt
-		}
-		if m.raised(etcdserverpb.AlarmType_NOSPACE) {
-			return rpctypes.ErrGRPCNoSpace
-		}
-	case logpb.Command_DELETE_RANGE, logpb.Command_TXN, logpb.Command_COMPACT, logpb.Command_LEASE_REVOKE, logpb.Command_LEASE_EXPIRE:
-		if m.raised(etcdserverpb.AlarmType_CORRUPT) {
-			return rpctypes.ErrGRPCCorrupt
-		}
+// alarmed returns the error with which the alarms refuse a kind of command, or nil. CORRUPT takes precedence.
+func (k *kind) alarmed(alarms []row.Alarm) error {
+	switch {
+	case !k.despiteCorrupt && raised(alarms, etcdserverpb.AlarmType_CORRUPT):
+		return rpctypes.ErrGRPCCorrupt
+	case !k.despiteNoSpace && raised(alarms, etcdserverpb.AlarmType_NOSPACE):
+		return rpctypes.ErrGRPCNoSpace
 	}
 	return nil
 }

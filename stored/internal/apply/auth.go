@@ -1,6 +1,7 @@
 package apply
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 
@@ -83,52 +84,65 @@ func (m *Machine) applyAuth(body []byte) (result, error) {
 	return result{}, nil
 }
 
-// permitted is why the caller may not have a command applied. Bodies that do not
-// decode are left to who applies them. The error is fatal.
-func (m *Machine) permitted(c *command) (reason, err error) {
-	state := m.state.Auth()
-	if !state.Enabled || c.caller.Revision == 0 {
-		return nil, nil
+// permitted returns why the caller may not run a command, or nil. A failed read refuses the command and sets m.failed.
+func (m *Machine) permitted(k *kind, c *command) error {
+	if !m.state.Auth().Enabled || c.caller.Revision == 0 {
+		return nil
 	}
-	lease := func(id int64) (reason error) {
-		if state.Admin(c.caller) == nil {
-			return nil
-		}
-		l, exists, failed := m.lookupLease(id)
-		if exists {
-			failed = m.attached(id, &l)(func(it *keyspace.Item) bool {
-				reason = state.Write(c.caller, it.Key, nil)
-				return reason == nil
-			})
-		}
-		if failed != nil {
-			err = failed
-			return failed
-		}
-		return reason
+	return k.permit(m, c)
+}
+
+func (m *Machine) permitAdmin(c *command) error { return m.state.Auth().Admin(c.caller) }
+
+func (m *Machine) permitPut(c *command) error {
+	r := &m.put
+	err := r.decode(c.body)
+	if err != nil {
+		return nil
 	}
-	switch c.kind {
-	case logpb.Command_PUT:
-		if r := &m.put; r.decode(c.body) == nil {
-			reason = state.PutKey(c.caller, r.key, r.prevKV, r.lease, lease)
-		}
-	case logpb.Command_DELETE_RANGE:
-		var r etcdserverpb.DeleteRangeRequest
-		if proto.Unmarshal(c.body, &r) == nil {
-			reason = state.Delete(c.caller, &r)
-		}
-	case logpb.Command_TXN:
-		var r etcdserverpb.TxnRequest
-		if proto.Unmarshal(c.body, &r) == nil {
-			reason = state.Txn(c.caller, &r, lease)
-		}
-	case logpb.Command_LEASE_REVOKE:
-		var r etcdserverpb.LeaseRevokeRequest
-		if proto.Unmarshal(c.body, &r) == nil {
-			reason = lease(r.ID)
-		}
-	case logpb.Command_COMPACT, logpb.Command_ALARM, logpb.Command_AUTH:
-		reason = state.Admin(c.caller)
+	return m.state.Auth().PutKey(c.caller, r.key, r.prevKV, r.lease, func(id int64) error { return m.permitLease(c.caller, id) })
+}
+
+func (m *Machine) permitDeleteRange(c *command) error {
+	var r etcdserverpb.DeleteRangeRequest
+	err := proto.Unmarshal(c.body, &r)
+	if err != nil {
+		return nil
 	}
-	return reason, err
+	return m.state.Auth().Delete(c.caller, &r)
+}
+
+func (m *Machine) permitTxn(c *command) error {
+	var r etcdserverpb.TxnRequest
+	err := proto.Unmarshal(c.body, &r)
+	if err != nil {
+		return nil
+	}
+	return m.state.Auth().Txn(c.caller, &r, func(id int64) error { return m.permitLease(c.caller, id) })
+}
+
+func (m *Machine) permitRevoke(c *command) error {
+	var r etcdserverpb.LeaseRevokeRequest
+	err := proto.Unmarshal(c.body, &r)
+	if err != nil {
+		return nil
+	}
+	return m.permitLease(c.caller, r.ID)
+}
+
+// permitLease checks that the caller may write every key that is attached to a lease.
+func (m *Machine) permitLease(caller auth.Caller, id int64) (reason error) {
+	rules := m.state.Auth()
+	if rules.Admin(caller) == nil {
+		return nil
+	}
+	l, exists, err := m.lookupLease(id)
+	if exists {
+		err = m.attached(id, &l)(func(it *keyspace.Item) bool {
+			reason = rules.Write(caller, it.Key, nil)
+			return reason == nil
+		})
+	}
+	m.failed = cmp.Or(m.failed, err)
+	return cmp.Or(err, reason)
 }

@@ -7,7 +7,6 @@ import (
 
 	"github.com/quartet-kv/quartet/proto/logpb"
 	"github.com/quartet-kv/quartet/services/auth"
-	"github.com/quartet-kv/quartet/services/version"
 )
 
 var errMalformed = errors.New("apply: malformed payload")
@@ -24,8 +23,6 @@ type command struct {
 	body   []byte
 	caller auth.Caller
 	trace  []byte // mark of a request that is followed
-	// compactor marks a TXN that was proposed as a COMPACTOR_TXN.
-	compactor bool
 }
 
 // decode reads a payload into p, which is reused. Unlike the protobuf library, the decoders of this file copy
@@ -33,7 +30,7 @@ type command struct {
 func (p *payload) decode(b []byte) error {
 	p.session, p.first, p.acked, p.needs = 0, 0, 0, 0
 	p.commands = p.commands[:0]
-	err := fields(b, func(tag uint64, v uint64, body []byte) error {
+	return fields(b, func(tag uint64, v uint64, body []byte) error {
 		switch tag {
 		case 1<<3 | varint:
 			p.session = v
@@ -65,15 +62,6 @@ func (p *payload) decode(b []byte) error {
 		}
 		return nil
 	})
-	// An older store applies an entry that needs less, and refuses the unknown kind. This one must agree.
-	if p.needs >= version.CompactorTxn {
-		for i := range p.commands {
-			if c := &p.commands[i]; c.kind == logpb.Command_COMPACTOR_TXN {
-				c.kind, c.compactor = logpb.Command_TXN, true
-			}
-		}
-	}
-	return err
 }
 
 // putRequest is an etcdserverpb.PutRequest whose slices are parts of the body.

@@ -17,6 +17,13 @@
 //  6. Record the outcome for the proposer. Ranges in a transaction are only validated here. They are
 //     read when the outcome is sent, so only the store that the proposer listens to does that work.
 //
+// # Kinds of commands
+//
+// The table in kinds.go describes each kind once: its protocol version, the alarms that refuse it, its permission
+// check, the function that applies it, and its preview. A command whose row is missing or incomplete is refused as
+// unknown. A new kind needs a row, and a case in the generator of TestPreviewAgreesWithMachine. Tests fail until it has
+// both. Its proposer must also set the protocol version in the batch (services/session).
+//
 // # Invariants
 //
 //  1. Log indexes are contiguous. Stamps and revisions never decrease, and each revision is created
@@ -45,6 +52,5 @@
 // # Goroutines
 //
 // The package starts no goroutine. The pipeline's lock protects the Machine, which is not safe for
-// concurrent use. A Preview (preview.go) inspects later entries on another goroutine, and must list every command
-// that can grant or revoke a lease.
+// concurrent use. A Preview (preview.go) inspects later entries on another goroutine.
 package apply

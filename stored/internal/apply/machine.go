@@ -244,7 +244,7 @@ func (m *Machine) applyEntry(b []byte) error {
 		m.effect(outcome.Effect{Kind: outcome.Acked, Session: p.session, Outcome: outcome.Outcome{Seq: min(p.acked, s.Last)}})
 	}
 	for i := range p.commands {
-		seq := p.first + uint64(i)
+		c, seq := &p.commands[i], p.first+uint64(i)
 		switch m.sessions.admit(p.session, seq, uint64(m.pos.Log.Index)) {
 		case unknownSession:
 			m.refuse(p.session, outcome.Outcome{Seq: seq, Error: textUnknownSession})
@@ -252,7 +252,7 @@ func (m *Machine) applyEntry(b []byte) error {
 			m.refuse(p.session, outcome.Outcome{Seq: seq, Fate: storepb.Outcome_GAP})
 		case duplicate: // the proposer gets the outcome of the first copy
 		case admitted:
-			err = m.applyNext(p.session, seq, &p.commands[i])
+			err = m.applyNext(p.session, seq, kindOf(c.kind, p.needs), c)
 			if err != nil {
 				return err
 			}
@@ -262,27 +262,27 @@ func (m *Machine) applyEntry(b []byte) error {
 }
 
 // applyNext applies an admitted command at the next stamp, and records its outcome. The error is fatal.
-func (m *Machine) applyNext(id, seq uint64, c *command) error {
+func (m *Machine) applyNext(id, seq uint64, k *kind, c *command) error {
 	m.pos.Stamp++
 	m.changedSessions[id] = struct{}{}
 	if c.trace != nil {
 		m.effects.Traces = append(m.effects.Traces, c.trace)
 	}
 	began := time.Now()
-	r, err := m.dispatch(id, c)
+	r, err := m.dispatch(k, c)
 	if err != nil {
 		return err
 	}
 	if m.Observe != nil {
 		m.Observe(c.kind, r.refused == nil, time.Since(began))
 	}
-	m.chain(id, seq, c.kind)
+	m.chain(id, seq, k)
 	o := outcome.Outcome{Seq: seq, Revision: m.meta.Revision, Index: uint64(m.pos.Log.Index), Body: r.body, Lazy: r.lazy}
 	if r.refused != nil {
 		o.Error = errs.Text(r.refused)
 	}
 	m.effect(outcome.Effect{Kind: outcome.Decided, Session: id, Outcome: o})
-	if c.kind == logpb.Command_SESSION_CLOSE {
+	if k.closesSession {
 		m.sessions.remove(id)
 		m.recordClosed(id)
 	}
@@ -299,44 +299,16 @@ type result struct {
 
 func refused(err error) (result, error) { return result{refused: err}, nil }
 
-// dispatch applies one command. The error is fatal.
-func (m *Machine) dispatch(id uint64, c *command) (result, error) {
-	if reason := m.alarmed(c.kind); reason != nil {
-		return refused(reason)
+// dispatch checks the alarms and the caller's permission, and then applies the command. The error is fatal.
+func (m *Machine) dispatch(k *kind, c *command) (result, error) {
+	reason := k.alarmed(m.meta.Alarms)
+	if reason == nil {
+		reason = m.permitted(k, c)
 	}
-	if reason, err := m.permitted(c); err != nil || reason != nil {
-		return result{refused: reason}, err
+	if reason != nil {
+		return result{refused: reason}, m.failed
 	}
-	switch c.kind {
-	case logpb.Command_PUT:
-		return m.applyPut(c.body)
-	case logpb.Command_DELETE_RANGE:
-		return m.applyDeleteRange(c.body)
-	case logpb.Command_TXN:
-		return m.applyTxn(c.body, c.compactor)
-	case logpb.Command_COMPACT:
-		return m.applyCompact(c.body)
-	case logpb.Command_LEASE_GRANT:
-		return m.applyGrant(c.body)
-	case logpb.Command_LEASE_REVOKE:
-		return m.applyRevoke(c.body)
-	case logpb.Command_LEASE_EXPIRE:
-		return m.applyExpire(c.body)
-	case logpb.Command_LEASE_CHECKPOINT:
-		return m.applyCheckpoint(c.body)
-	case logpb.Command_LESSOR_CLAIM:
-		return m.applyClaim(c.body)
-	case logpb.Command_ALARM:
-		return m.applyAlarm(c.body)
-	case logpb.Command_AUTH:
-		return m.applyAuth(c.body)
-	case logpb.Command_GATEWAY:
-		return m.applyGateway(c.body)
-	case logpb.Command_SESSION_CLOSE:
-		return result{}, nil
-	default:
-		return refused(errUnknownCommand)
-	}
+	return k.apply(m, c.body)
 }
 
 func (m *Machine) effect(e outcome.Effect) { m.effects.Outcomes = append(m.effects.Outcomes, e) }

@@ -37,7 +37,7 @@ type Preview struct {
 	sessions *sessions
 	// gateways has the leases under which each previewed gateway may be registered.
 	gateways map[string][]int64
-	// rulesChange is true after a command that can change which revocations are allowed.
+	// rulesChange is true after a command that can change the alarms or the permissions.
 	rulesChange bool
 	// attachedBy has the caller who may attach keys to each lease, or the zero Caller if there are several. It is
 	// empty without auth.
@@ -72,7 +72,7 @@ func (v *Preview) Entries(entries []*consensuspb.Entry) ([]*storepb.PendingChang
 	return v.found, nil
 }
 
-// entry previews the commands of one entry that their session admits.
+// entry previews the commands of one entry that their session admits, except those that an alarm is sure to refuse.
 func (v *Preview) entry(e *consensuspb.Entry) error {
 	p := &v.payload
 	malformed := p.decode(e.Payload) != nil
@@ -92,68 +92,100 @@ func (v *Preview) entry(e *consensuspb.Entry) error {
 			continue
 		}
 		c := &p.commands[i]
-		err := v.command(c)
+		k := kindOf(c.kind, p.needs)
+		if k.closesSession {
+			v.sessions.remove(p.session)
+		}
+		if !v.rulesChange && k.alarmed(v.from.Alarms) != nil {
+			continue
+		}
+		err := k.preview(v, c)
 		if err != nil {
 			return err
 		}
-		if c.kind == logpb.Command_SESSION_CLOSE {
-			v.sessions.remove(p.session)
-		}
 	}
 	return nil
 }
 
-func (v *Preview) command(c *command) error {
-	add := func(op storepb.PendingChange_Op, id int64) {
-		v.found = append(v.found, &storepb.PendingChange{Op: op, Id: id, Index: v.index})
-	}
-	switch c.kind {
-	case logpb.Command_AUTH, logpb.Command_ALARM:
-		v.rulesChange = true
-	case logpb.Command_PUT, logpb.Command_TXN:
-		v.write(c)
-	case logpb.Command_LESSOR_CLAIM:
-		if r := new(logpb.LessorClaim); proto.Unmarshal(c.body, r) == nil && r.Expected >= v.from.Claim {
-			add(storepb.PendingChange_CLAIM, 0)
-		}
-	case logpb.Command_LEASE_GRANT:
-		if r := new(etcdserverpb.LeaseGrantRequest); proto.Unmarshal(c.body, r) == nil {
-			add(storepb.PendingChange_GRANT, r.ID)
-		}
-	case logpb.Command_LEASE_REVOKE:
-		if r := new(etcdserverpb.LeaseRevokeRequest); proto.Unmarshal(c.body, r) == nil {
-			op := storepb.PendingChange_MAYBE_REVOKE
-			if v.mayRevoke(c, r.ID) {
-				op = storepb.PendingChange_REVOKE
-			}
-			add(op, r.ID)
-		}
-	case logpb.Command_GATEWAY:
-		if g := new(logpb.Gateway); proto.Unmarshal(c.body, g) == nil {
-			add(storepb.PendingChange_GRANT, g.Lease)
-			earlier, err := v.register(g)
-			for _, id := range earlier {
-				add(storepb.PendingChange_MAYBE_REVOKE, id)
-			}
-			return err
-		}
+// add lists a change of the current entry.
+func (v *Preview) add(op storepb.PendingChange_Op, id int64) {
+	v.found = append(v.found, &storepb.PendingChange{Op: op, Id: id, Index: v.index})
+}
+
+// changeRules makes all later revocations uncertain.
+func (v *Preview) changeRules(*command) error {
+	v.rulesChange = true
+	return nil
+}
+
+// claim lists a claim, unless it expects one that has already been replaced.
+func (v *Preview) claim(c *command) error {
+	var r logpb.LessorClaim
+	err := proto.Unmarshal(c.body, &r)
+	if err == nil && r.Expected >= v.from.Claim {
+		v.add(storepb.PendingChange_CLAIM, 0)
 	}
 	return nil
 }
 
-// write records the leases to which a put or a transaction may attach keys.
-func (v *Preview) write(c *command) {
+func (v *Preview) grant(c *command) error {
+	var r etcdserverpb.LeaseGrantRequest
+	err := proto.Unmarshal(c.body, &r)
+	if err == nil {
+		v.add(storepb.PendingChange_GRANT, r.ID)
+	}
+	return nil
+}
+
+func (v *Preview) revoke(c *command) error {
+	var r etcdserverpb.LeaseRevokeRequest
+	err := proto.Unmarshal(c.body, &r)
 	switch {
-	case v.rulesChange || !v.rules.Enabled:
-	case c.kind == logpb.Command_PUT:
-		if r := new(putRequest); r.decode(c.body) == nil {
-			v.attach(r.lease, c.caller)
-		}
+	case err != nil:
+	case v.mayRevoke(c, r.ID):
+		v.add(storepb.PendingChange_REVOKE, r.ID)
 	default:
-		if r := new(etcdserverpb.TxnRequest); proto.Unmarshal(c.body, r) == nil {
-			v.attachAll(r, c.caller)
-		}
+		v.add(storepb.PendingChange_MAYBE_REVOKE, r.ID)
 	}
+	return nil
+}
+
+// gateway lists the lease that a registration may grant, and the gateway's earlier leases, which it may revoke.
+func (v *Preview) gateway(c *command) error {
+	var g logpb.Gateway
+	err := proto.Unmarshal(c.body, &g)
+	if err != nil {
+		return nil
+	}
+	v.add(storepb.PendingChange_GRANT, g.Lease)
+	earlier, err := v.register(&g)
+	for _, id := range earlier {
+		v.add(storepb.PendingChange_MAYBE_REVOKE, id)
+	}
+	return err
+}
+
+// put records the lease to which a put may attach its key.
+func (v *Preview) put(c *command) error {
+	var r putRequest
+	err := r.decode(c.body)
+	if err == nil && v.rules.Enabled {
+		v.attach(r.lease, c.caller)
+	}
+	return nil
+}
+
+// txn records the leases to which a transaction may attach keys.
+func (v *Preview) txn(c *command) error {
+	if v.rulesChange || !v.rules.Enabled {
+		return nil
+	}
+	var r etcdserverpb.TxnRequest
+	err := proto.Unmarshal(c.body, &r)
+	if err == nil {
+		v.attachAll(&r, c.caller)
+	}
+	return nil
 }
 
 func (v *Preview) attachAll(txn *etcdserverpb.TxnRequest, caller auth.Caller) {
@@ -178,8 +210,7 @@ func (v *Preview) attach(id int64, caller auth.Caller) {
 // mayRevoke reports whether a revocation is known to be allowed. The caller needs the permission to write every key of
 // the lease. That is unknown for keys that previewed commands attach as another user or with another token.
 func (v *Preview) mayRevoke(c *command, id int64) bool {
-	corrupt := func(a row.Alarm) bool { return a.Type == int32(etcdserverpb.AlarmType_CORRUPT) }
-	if v.rulesChange || slices.ContainsFunc(v.from.Alarms, corrupt) {
+	if v.rulesChange {
 		return false
 	}
 	if v.rules.Admin(c.caller) == nil {

@@ -9,11 +9,8 @@ import (
 	"github.com/quartet-kv/quartet/services/kv"
 )
 
-// What an entry is refused for that no gateway proposes.
-var (
-	errUnknownCommand = errors.New("quartet: unknown command")
-	errMalformedBody  = errors.New("quartet: malformed command")
-)
+// errMalformedBody refuses a command that no gateway proposes.
+var errMalformedBody = errors.New("quartet: malformed command")
 
 func (m *Machine) applyPut(body []byte) (result, error) {
 	r := &m.put

@@ -28,6 +28,9 @@ type txn struct {
 	ops, ranges int // that ran, in nested transactions too
 }
 
+func (m *Machine) applyClientTxn(body []byte) (result, error)    { return m.applyTxn(body, false) }
+func (m *Machine) applyCompactorTxn(body []byte) (result, error) { return m.applyTxn(body, true) }
+
 // applyTxn applies a transaction. Under NOSPACE it refuses one that contains a put, unless compactor is
 // true and the transaction is that of Kubernetes' compactor.
 func (m *Machine) applyTxn(body []byte, compactor bool) (result, error) {
@@ -35,7 +38,7 @@ func (m *Machine) applyTxn(body []byte, compactor bool) (result, error) {
 	if err := proto.Unmarshal(body, &req); err != nil {
 		return refused(errMalformedBody)
 	}
-	if m.raised(etcdserverpb.AlarmType_NOSPACE) && kv.MayPut(&req) && (!compactor || !kv.IsCompactorTxn(&req)) {
+	if raised(m.meta.Alarms, etcdserverpb.AlarmType_NOSPACE) && kv.MayPut(&req) && (!compactor || !kv.IsCompactorTxn(&req)) {
 		return refused(rpctypes.ErrGRPCNoSpace)
 	}
 	t := txn{m: m, src: present{m}}

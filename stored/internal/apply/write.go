@@ -8,7 +8,6 @@ import (
 	"github.com/cespare/xxhash/v2"
 
 	"github.com/quartet-kv/quartet/proto/buspb"
-	"github.com/quartet-kv/quartet/proto/logpb"
 	"github.com/quartet-kv/quartet/services/bus"
 	"github.com/quartet-kv/quartet/services/invariant"
 	"github.com/quartet-kv/quartet/services/keyspace"
@@ -228,9 +227,9 @@ func (m *Machine) digest(and ...uint64) *xxhash.Digest {
 	return d
 }
 
-// chain takes into the hash what a command did to all that is not keys: sessions, leases,
-// users, alarms. Stores that differ there are found at the next revision.
-func (m *Machine) chain(session, seq uint64, kind logpb.Command_Kind) {
+// chain adds a command's effects on sessions, leases, users and alarms to the hash. Stores that differ in these are
+// then detected at the next revision.
+func (m *Machine) chain(session, seq uint64, k *kind) {
 	d := m.digest(session, seq)
 	for _, r := range m.chained {
 		if r.Key[0] == row.PrefixLease {
@@ -243,9 +242,7 @@ func (m *Machine) chain(session, seq uint64, kind logpb.Command_Kind) {
 	if m.chained = m.chained[:0]; cap(m.chained) > scratchMax {
 		m.chained = nil
 	}
-	switch kind {
-	case logpb.Command_PUT, logpb.Command_DELETE_RANGE, logpb.Command_TXN:
-	default:
+	if !k.keysOnly {
 		d.Write(m.meta.Encode())
 	}
 	m.meta.Hash = d.Sum64()
