@@ -17,7 +17,8 @@
 //   - A read succeeds although every store is slow (slow.go).
 //   - The checks of package workload then pass. Before a loss of writes, those apply that need no cluster.
 //
-// After the last round, some clients stop reading their responses. Every request of the others must complete (frozen.go).
+// After the last round, a gateway stops while it has a quiet watcher and a watcher that is behind (handover.go). Then some
+// clients stop reading their responses. Every request of the others must complete (frozen.go).
 //
 // # Limits
 //

@@ -28,8 +28,12 @@ type settings struct {
 	Latency, SyncTime time.Duration
 	// Nemeses is the number of faults that can overlap, beside the operator's.
 	Nemeses int
-	// ConnectionAge is when the watches of a client move to another gateway; 0 is never.
+	// ConnectionAge is the age from which a gateway may shed the streams of a connection; 0 is never.
 	ConnectionAge time.Duration
+	// Crowd is the number of watchers that begin at one gateway, which then has more than its share.
+	Crowd int
+	// HandoverProgress is --watch-progress-on-handover.
+	HandoverProgress bool
 	// Staleness is how long a separate gateway serves from its cache without the cluster.
 	Staleness time.Duration
 	// CallPause is the time between two calls of a client, and BallastBytes the size of the largest value.
@@ -71,6 +75,7 @@ func chooseSettings(r *rand.Rand) settings {
 		s.Staleness = pick(r, 0, 5*time.Second, time.Hour)
 	}
 	s.UnsentBytes = pick[int64](r, 64*kib, mib, 4*mib, gatewayd.FromBudget)
+	s.Crowd, s.HandoverProgress = pick(r, 0, 8), r.IntN(4) == 0
 	return s
 }
 
@@ -87,6 +92,6 @@ func (s *settings) configureMember(c *assembly.Config) {
 
 func (s *settings) configureGateway(c *gatewayd.Config) {
 	c.MemoryBudget, c.WatchRingBytesMax, c.ConnectionAgeMax = gatewayd.MemoryBudgetMin, s.WatchRingBytes, s.ConnectionAge
-	c.UnsentBytesMax = s.UnsentBytes
+	c.UnsentBytesMax, c.WatchProgressOnHandover = s.UnsentBytes, s.HandoverProgress
 	c.WarningApplyDuration, c.WarningUnaryDuration = 0, 0
 }

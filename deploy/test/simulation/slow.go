@@ -23,14 +23,18 @@ func (n *nemesis) slowStore(m *machine) func() {
 	return n.announce("each read of the store takes "+d.String(), m, func() { m.storeDelay.Store(0) })
 }
 
+func (w *world) delayStores(d time.Duration) {
+	for _, m := range w.machines {
+		m.storeDelay.Store(int64(d))
+	}
+}
+
 // checkSlowStores makes all stores slow, and requires that every endpoint still serves a read which needs a store.
 func (o *operator) checkSlowStores(ctx context.Context, hosts []*machine) {
 	d := pick(o.r, storeDelays...)
 	o.journal.say("each read of every store takes %v", d)
-	for _, m := range o.machines {
-		m.storeDelay.Store(int64(d))
-		defer m.storeDelay.Store(0)
-	}
+	o.delayStores(d)
+	defer o.delayStores(0)
 	client := o.newClient(pick(o.r, hosts...))
 	defer client.Close()
 	lease, err := client.Grant(ctx, int64(serviceWithin.Seconds()))

@@ -173,6 +173,7 @@ func (w *world) operate() {
 	for round := range rounds {
 		o.runRound(round)
 	}
+	o.checkHandover()
 	o.checkFrozenClients()
 }
 
@@ -236,5 +237,6 @@ func (o *operator) startWorkload(afterLoss bool) {
 	o.load = must(workload.Start(context.Background(), workload.Config{
 		Endpoints: endpointsOf(o.hosts()), DialOptions: o.dialOptions,
 		Seed: o.r.Uint64(), Number: o.workloads, After: after, Pause: o.settings.CallPause, LinearizableOnly: afterLoss,
+		Crowd: o.settings.Crowd, HandoverProgress: o.settings.HandoverProgress,
 	}))
 }

@@ -9,10 +9,15 @@ import (
 	"time"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"github.com/quartet-kv/quartet/services/clock"
 )
 
-// askProgressEvery is how often a watcher asks how far it is.
-const askProgressEvery = 500 * time.Millisecond
+const (
+	// askProgressEvery is how often a watcher asks how far it is.
+	askProgressEvery = 500 * time.Millisecond
+	crowdGathers     = time.Second
+)
 
 // change is an event, as a watcher sees it.
 type change struct {
@@ -24,13 +29,15 @@ type change struct {
 // watcher follows every change from the first one on. Its fields are for the
 // others once it is done.
 type watcher struct {
-	name     string
-	prefix   string
-	last     string // key whose change ends it
-	changes  []change
-	progress int64 // it was told that it has everything up to here
-	findings []string
-	reached  atomic.Int64 // revision of the newest change, for anybody
+	name   string
+	prefix string
+	// silent is true if the watcher never asks for progress. It then accepts progress only if tolerant is true.
+	silent, tolerant bool
+	last             string // key whose change ends it
+	changes          []change
+	progress         int64 // it was told that it has everything up to here
+	findings         []string
+	reached          atomic.Int64 // revision of the newest change, for anybody
 }
 
 // startWatchers lets each client watch until the last key is written or ctx ends.
@@ -42,6 +49,22 @@ func (w *Workload) startWatchers(ctx context.Context, all []*clientv3.Client) {
 	}
 }
 
+// startCrowd starts watchers at the first endpoint. Their clients learn of the other endpoints after crowdGathers.
+func (w *Workload) startCrowd(ctx context.Context, all []*clientv3.Client) {
+	for i, cl := range all {
+		one := &watcher{name: fmt.Sprint("watcher ", i, " of the crowd"), prefix: w.prefix(), last: w.lastKey()}
+		one.silent, one.tolerant = true, w.config.HandoverProgress
+		w.watchers = append(w.watchers, one)
+		w.watching.Go(func() { one.follow(ctx, cl, w.config.After+1) })
+		w.watching.Go(func() {
+			err := clock.Sleep(ctx, crowdGathers)
+			if err == nil {
+				cl.SetEndpoints(w.config.Endpoints...)
+			}
+		})
+	}
+}
+
 // follow records the changes from a revision on, until the last key is written or ctx ends.
 func (w *watcher) follow(ctx context.Context, cl *clientv3.Client, from int64) {
 	ctx, cancel := context.WithCancel(ctx)
@@ -49,6 +72,9 @@ func (w *watcher) follow(ctx context.Context, cl *clientv3.Client, from int64) {
 	events := cl.Watch(ctx, w.prefix, clientv3.WithPrefix(), clientv3.WithRev(from), clientv3.WithPrevKV())
 	tick := time.NewTicker(askProgressEvery)
 	defer tick.Stop()
+	if w.silent {
+		tick.Stop()
+	}
 	for {
 		select {
 		case <-tick.C:
@@ -75,6 +101,9 @@ func (w *watcher) finding(format string, args ...any) {
 // note keeps what came, and tells whether it was the end.
 func (w *watcher) note(resp clientv3.WatchResponse) (ended bool) {
 	if resp.IsProgressNotify() {
+		if w.silent && !w.tolerant {
+			w.finding("got a progress response that it had not asked for")
+		}
 		if resp.Header.Revision < w.progress {
 			w.finding("went back from revision %d to %d", w.progress, resp.Header.Revision)
 		}

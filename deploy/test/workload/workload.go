@@ -39,6 +39,10 @@ type Config struct {
 	Pause time.Duration
 	// LinearizableOnly omits the serializable reads. After a loss of writes they may show the lost history.
 	LinearizableOnly bool
+	// Crowd is the number of further watchers, which all begin at the first endpoint and never ask for progress.
+	Crowd int
+	// HandoverProgress allows progress responses to the crowd.
+	HandoverProgress bool
 }
 
 // Workload is a set of running clients with their records.
@@ -62,26 +66,33 @@ func Start(ctx context.Context, c Config) (*Workload, error) {
 	c.Pause = cmp.Or(c.Pause, defaultPause)
 	w := &Workload{config: c, compacted: c.After, confirmed: c.After}
 	for i := range 1 + len(c.Endpoints) + clients + holders {
-		if err := w.addClient(i); err != nil {
+		first := i % len(c.Endpoints)
+		err := w.addClient(slices.Concat(c.Endpoints[first:], c.Endpoints[:first]))
+		if err != nil {
+			w.closeClients()
+			return nil, err
+		}
+	}
+	watchers, others := w.clients[1:1+len(c.Endpoints)], w.clients[1+len(c.Endpoints):]
+	for range c.Crowd {
+		err := w.addClient(c.Endpoints[:1])
+		if err != nil {
 			w.closeClients()
 			return nil, err
 		}
 	}
 	ctx, w.stopWatchers = context.WithCancelCause(ctx)
-	watchers, others := w.clients[1:1+len(c.Endpoints)], w.clients[1+len(c.Endpoints):]
 	w.startWatchers(ctx, watchers)
+	w.startCrowd(ctx, w.clients[len(w.clients)-c.Crowd:])
 	ctx, w.stopCalls = context.WithCancel(ctx)
 	w.startCalls(ctx, others[:clients])
 	w.startLeases(ctx, others[clients:])
 	return w, nil
 }
 
-// addClient adds a client that prefers the nth endpoint and knows the others.
-func (w *Workload) addClient(n int) error {
-	all := w.config.Endpoints
-	first := n % len(all)
+func (w *Workload) addClient(endpoints []string) error {
 	cl, err := clientv3.New(clientv3.Config{
-		Endpoints: slices.Concat(all[first:], all[:first]), DialOptions: w.config.DialOptions, MaxUnaryRetries: 1, Logger: zap.NewNop(),
+		Endpoints: endpoints, DialOptions: w.config.DialOptions, MaxUnaryRetries: 1, Logger: zap.NewNop(),
 	})
 	if err == nil {
 		w.clients = append(w.clients, cl)
