@@ -7,6 +7,7 @@ import (
 	"slices"
 	"time"
 
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
@@ -18,6 +19,14 @@ const (
 	Patience = 500 * time.Millisecond
 	// RetryPause is the least time between two requests to a server that has failed or refused the first.
 	RetryPause = 25 * time.Millisecond
+)
+
+// Limits of the wait for other servers after a local error; see Request.grace.
+const (
+	// followGrace is short, because a gateway delivers no events while it waits for the change feed.
+	followGrace = Patience
+	// localErrorGrace lets a busy server be as silent before its first message as in the middle of a stream.
+	localErrorGrace = streamSilenceMax
 )
 
 // ErrRefused is wrapped by the error of a call whose server is well, but cannot answer. Ask then tries the next server.
@@ -44,14 +53,42 @@ type Request struct {
 	Stream bool
 	// Patience replaces the package's Patience if it is not 0.
 	Patience time.Duration
+	// Retained marks a read that a store serves after a compaction, until that store purges the revisions. Only one
+	// store may still have them, so Ask and Stream wait longer for a store that is busy or ejected.
+	Retained bool
+}
+
+// grace returns how long Ask waits for other servers after a local error, and 0 for any other result. A local error
+// describes only the server that has returned it, so another server may still succeed.
+//
+// "Compacted" is local only for a Retained read. For other reads it reports a committed compaction, which every store applies.
+func (r Request) grace(err error) time.Duration {
+	switch {
+	case errors.Is(err, errs.ErrFollowBehind):
+		return followGrace
+	case errors.Is(err, rpctypes.ErrGRPCCompacted) && r.Retained:
+		return retainedWaitMax
+	case errors.Is(err, errs.ErrTooOld), // servers run different releases during an upgrade
+		status.Code(err) == codes.ResourceExhausted,       // each server has its own queues
+		status.Code(err) == codes.Unknown && !Failed(err): // the server's handler returned an error without a status
+		return localErrorGrace
+	default:
+		return 0
+	}
 }
 
 // Ask returns the first answer of any server. It calls the servers in the order of Penalties.Order. It makes the next
-// call when every running call has failed, was refused or shows no progress, and it cancels no call before it has an
-// answer. A server gets a penalty if its call fails, or if a later call answers first.
+// call when no running call shows progress. A server gets a penalty if its call fails, or if a later call answers first.
+// Calls run concurrently, and all have returned when Ask returns.
 //
-// An error is an answer too, unless Failed is true for it or it is a refusal. Ask returns the last such error once every
-// server has been called and no call is running. Calls run concurrently, and all have returned when Ask returns.
+// An error is an answer, with three exceptions:
+//
+//   - A failure is an error for which Failed is true. The server is called again while another call is running.
+//   - A refusal is ErrRefused or errs.ErrNotPrimary. It is treated like a failure, but causes no penalty.
+//   - A local error says that this server has discarded the data, is overloaded or cannot serve this caller. The server
+//     is not called again. Ask waits a limited time for the other servers, because one of them may hang.
+//
+// If no server answers, Ask returns the first local error. Without one, it returns the last failure or refusal.
 func Ask[T any](ctx context.Context, s Servers, r Request, call func(ctx context.Context, member uint64) (T, error)) (T, error) {
 	a := asker[T]{Request: r, servers: s, call: call, replies: make(chan *attempt[T]), ended: make(map[uint64]time.Time), err: errs.ErrNotReady}
 	a.Patience = cmp.Or(r.Patience, Patience)
@@ -61,6 +98,7 @@ func Ask[T any](ctx context.Context, s Servers, r Request, call func(ctx context
 		a.start(ctx, r.Overdue).overdue = true
 	}
 	var none T
+	var ejection ejectionTimer
 	for ctx.Err() == nil {
 		changed, now := s.Changed(), time.Now()
 		a.onView(s.View())
@@ -68,14 +106,19 @@ func Ask[T any](ctx context.Context, s Servers, r Request, call func(ctx context
 			a.start(ctx, next)
 			continue
 		}
-		if len(a.running) == 0 {
-			return none, a.err
+		if len(a.running) == 0 && !a.awaitsEjectedStore() {
+			return none, cmp.Or(a.localErr, a.err)
 		}
+		ejection.update(a.Retained && a.localErr != nil && !slices.ContainsFunc(a.running, a.atHealthyStore))
 		select {
 		case reply := <-a.replies:
 			if a.onReply(ctx, reply) {
 				return reply.value, reply.err
 			}
+		case <-a.graceEnded:
+			return none, a.localErr
+		case <-ejection.expired:
+			return none, a.localErr
 		case <-changed:
 		case <-a.nextDeadline(now):
 		case <-ctx.Done():
@@ -94,6 +137,10 @@ type asker[T any] struct {
 	running []*attempt[T]        // oldest first
 	ended   map[uint64]time.Time // when each member's last call failed or was refused
 	err     error
+
+	excluded   []uint64         // the members that have returned a local error
+	localErr   error            // the first local error
+	graceEnded <-chan time.Time // nil until the first local error
 }
 
 // attempt is one call. Its goroutine sets value and err before it sends the attempt as a reply.
@@ -130,7 +177,8 @@ func (a *asker[T]) onView(v View) {
 	a.view = v
 }
 
-// next returns the member to call now, or 0. A server that has failed or refused is called again only beside a running call.
+// next returns the member to call now, or 0. A server that has failed or refused is called again only while another
+// call is running. A server that has returned a local error is never called again.
 func (a *asker[T]) next() (member uint64) {
 	if slices.ContainsFunc(a.running, a.progresses) {
 		return 0
@@ -138,6 +186,7 @@ func (a *asker[T]) next() (member uint64) {
 	for _, id := range a.servers.Penalties().Order(a.view, a.To, a.Prefer) {
 		ended, called := a.ended[id]
 		switch {
+		case slices.Contains(a.excluded, id):
 		case slices.ContainsFunc(a.running, func(at *attempt[T]) bool { return at.member == id && !at.outdated }):
 		case !called:
 			return id
@@ -147,6 +196,17 @@ func (a *asker[T]) next() (member uint64) {
 	}
 	return member
 }
+
+// awaitsEjectedStore reports whether an ejected store may still have the revisions that other stores have refused. The
+// store that serves many Retained reads is the last to purge, and also the most likely to miss a heartbeat. Ask calls
+// such a store only after it has recovered, because an ejected store may have entries that the cluster has lost.
+func (a *asker[T]) awaitsEjectedStore() bool {
+	return a.Retained && a.localErr != nil && slices.ContainsFunc(a.view.Members, func(m Member) bool {
+		return m.StoreEjected && m.Reachable && !slices.Contains(a.excluded, m.Id)
+	})
+}
+
+func (a *asker[T]) atHealthyStore(at *attempt[T]) bool { return !a.view.StoreEjected(at.member) }
 
 // nextDeadline returns a channel that receives when the next Patience or RetryPause ends, or nil if all have ended by now.
 func (a *asker[T]) nextDeadline(now time.Time) <-chan time.Time {
@@ -177,14 +237,21 @@ func (a *asker[T]) progresses(at *attempt[T]) bool {
 	return a.Long || time.Since(at.began) < a.Patience
 }
 
-// onReply reports whether a call has answered, and gives the penalties that its reply causes.
+// onReply reports whether the result of a call is an answer. It records any other result, and gives the penalties.
 func (a *asker[T]) onReply(ctx context.Context, reply *attempt[T]) (answered bool) {
 	i := slices.Index(a.running, reply)
 	a.running = slices.Delete(a.running, i, i+1)
-	refused := errors.Is(reply.err, ErrRefused) || errors.Is(reply.err, errs.ErrNotPrimary) || errors.Is(reply.err, errs.ErrFollowBehind)
 	if reply.err != nil || !a.Stream {
 		reply.cancel()
 	}
+	if grace := a.grace(reply.err); grace > 0 {
+		a.excluded = append(a.excluded, reply.member)
+		if a.localErr == nil {
+			a.localErr, a.graceEnded = reply.err, time.After(grace)
+		}
+		return false
+	}
+	refused := errors.Is(reply.err, ErrRefused) || errors.Is(reply.err, errs.ErrNotPrimary)
 	if reply.err == nil || !refused && !Failed(reply.err) {
 		for _, overtaken := range a.running[:i] {
 			if overtaken.member != reply.member {

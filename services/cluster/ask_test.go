@@ -1,15 +1,19 @@
 package cluster
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
 
 	"github.com/quartet-kv/quartet/proto/consensuspb"
 	"github.com/quartet-kv/quartet/services/clock"
@@ -98,6 +102,82 @@ func TestAsk(t *testing.T) {
 				}
 				if got := penalized(d, c.request.To); !slices.Equal(slices.Compact(asked), c.asked) || !slices.Equal(got, c.penalized) {
 					t.Errorf("asked %v, and gave penalties to %v", asked, got)
+				}
+			})
+		})
+	}
+}
+
+func TestAskReturnsALocalErrorOnlyIfNoServerAnswers(t *testing.T) {
+	for name, kind := range map[string]struct {
+		err   error
+		grace time.Duration
+	}{
+		"purged":        {rpctypes.ErrGRPCCompacted, retainedWaitMax},
+		"not in memory": {errs.ErrFollowBehind, followGrace},
+		"overloaded":    {errs.ErrTooManyRequests, localErrorGrace},
+		"newer release": {errs.ErrTooOld, localErrorGrace},
+		"no status":     {status.Error(codes.Unknown, "input/output error"), localErrorGrace},
+	} {
+		local, hangs, broken := reply{err: kind.err}, reply{after: time.Hour}, reply{err: errs.ErrNotReady}
+		slow := reply{after: Patience + kind.grace - 1}
+		for situation, c := range map[string]struct {
+			replies [3]reply
+			winner  uint64 // 0 if Ask must return the local error
+			took    time.Duration
+		}{
+			"the first server is slow": {replies: [3]reply{slow, local, local}, winner: 1, took: slow.after},
+			"the last server answers":  {replies: [3]reply{local, local, {}}, winner: 3},
+			"the first server hangs":   {replies: [3]reply{hangs, local, local}, took: Patience + kind.grace},
+			"the last server fails":    {replies: [3]reply{local, local, broken}},
+		} {
+			t.Run(name+"/"+situation, func(t *testing.T) {
+				synctest.Test(t, func(t *testing.T) {
+					d, began := New(Config{}), time.Now()
+					d.publish(viewOfThree(1, 0))
+					var calls atomic.Int64
+					winner, err := Ask(t.Context(), d, Request{Retained: true}, func(ctx context.Context, member uint64) (uint64, error) {
+						calls.Add(1)
+						r := c.replies[member-1]
+						return member, cmp.Or(clock.Sleep(ctx, r.after), r.err)
+					})
+					if took := time.Since(began); winner != c.winner || errors.Is(err, kind.err) != (c.winner == 0) || took != c.took {
+						t.Errorf("member %d answered after %v: %v", winner, took, err)
+					}
+					if calls.Load() != 3 || d.Penalties().Has(Stored, 2) {
+						t.Errorf("made %d calls, and gave penalties to %v", calls.Load(), penalized(d, Stored))
+					}
+				})
+			})
+		}
+	}
+}
+
+func TestRetainedReadWaitsForAnEjectedStore(t *testing.T) {
+	for name, c := range map[string]struct {
+		unreachable bool
+		ejectedFor  time.Duration
+		err         error
+		took        time.Duration
+	}{
+		"the store returns":       {ejectedFor: 4 * Patience, took: 4 * Patience},
+		"the store never returns": {ejectedFor: time.Hour, err: rpctypes.ErrGRPCCompacted, took: retainedEjectionMax},
+		"the member is down":      {unreachable: true, ejectedFor: time.Hour, err: rpctypes.ErrGRPCCompacted},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				d, began, v := New(Config{}), time.Now(), viewOfThree(1, 3)
+				v.Members[2].Reachable = !c.unreachable
+				d.publish(v)
+				defer time.AfterFunc(c.ejectedFor, func() { d.publish(viewOfThree(1, 0)) }).Stop()
+				_, err := Ask(t.Context(), d, Request{Retained: true}, func(_ context.Context, member uint64) (uint64, error) {
+					if member != 3 {
+						return 0, rpctypes.ErrGRPCCompacted
+					}
+					return member, nil
+				})
+				if took := time.Since(began); !errors.Is(err, c.err) || took != c.took {
+					t.Errorf("got %v after %v", err, took)
 				}
 			})
 		})

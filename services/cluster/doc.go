@@ -25,7 +25,8 @@
 //   - One penalty (order.go): a server that fails a request, or is overtaken by a server that was asked later, moves to the
 //     end of the order for some seconds. A penalty never delays a request.
 //   - One rule (ask.go): when a server has shown no progress for Patience, the next server is asked as well. The first
-//     request keeps running and the first answer wins, so work ends even if all servers are slow.
+//     request keeps running and the first answer wins, so work ends even if all servers are slow. An error that describes
+//     only one server, such as data that this server has purged, is returned only if no other server answers in time.
 //
 // Ask applies the rule to a call, and OpenStream to a stream of a store. Clients that keep a stream open for many requests
 // use the order directly, and apply the rule only when a request is overdue.

@@ -22,14 +22,15 @@ type Stream[M any] struct {
 	directory *Directory
 	member    uint64
 	long      bool
+	retained  bool
 	stream    grpc.ServerStreamingClient[M]
 	first     *M
 	ctx       context.Context
 	leave     context.CancelCauseFunc
 }
 
-// OpenStream makes a streaming call as Ask does, on the bulk connection. The answer is the first message. The stream
-// ends with ctx, which the caller must cancel.
+// OpenStream opens a stream on the bulk connection of a store. It chooses the store with Ask, and the first message is
+// the answer. The stream ends with ctx, which the caller must cancel.
 func OpenStream[M any](ctx context.Context, d *Directory, r Request,
 	open func(context.Context, storepb.StoreClient) (grpc.ServerStreamingClient[M], error),
 ) (*Stream[M], error) {
@@ -39,7 +40,7 @@ func OpenStream[M any](ctx context.Context, d *Directory, r Request,
 		if err != nil {
 			return nil, err
 		}
-		s := &Stream[M]{directory: d, member: member, long: r.Long}
+		s := &Stream[M]{directory: d, member: member, long: r.Long, retained: r.Retained}
 		s.ctx, s.leave = context.WithCancelCause(ctx)
 		if s.stream, err = open(s.ctx, client); err == nil {
 			s.first, err = s.stream.Recv()
@@ -50,7 +51,8 @@ func OpenStream[M any](ctx context.Context, d *Directory, r Request,
 
 // Recv returns the next message. Another store cannot continue a stream, so Recv waits for as long as the store may still
 // answer. It fails with errs.ErrNotReady if the store is ejected and has sent nothing for Patience. If all stores have
-// recently been unhealthy, a restart would fare no better, so Recv waits for streamSilenceMax instead.
+// recently been unhealthy, a restart would fare no better, so Recv waits for streamSilenceMax instead. A Retained read has
+// the longer limits retainedWaitMax and retainedEjectionMax.
 func (s *Stream[M]) Recv() (*M, error) {
 	if m := s.first; m != nil {
 		s.first = nil
@@ -69,21 +71,29 @@ func (s *Stream[M]) Recv() (*M, error) {
 	return nil, cmp.Or(context.Cause(s.ctx), err)
 }
 
-// watch ends the stream if the store turns out to be stuck before received is closed.
+// watch runs while a message is late. It ends the stream if the store is stuck, and returns when received is closed.
 func (s *Stream[M]) watch(received <-chan struct{}) {
-	d, limit, overdue := s.directory, time.After(streamSilenceMax-Patience), false
+	silenceMax := streamSilenceMax
+	if s.retained {
+		silenceMax = retainedWaitMax
+	}
+	d, limit, overdue := s.directory, time.After(silenceMax-Patience), false
+	var ejection ejectionTimer
 	for {
 		changed := d.Changed()
 		v := d.View()
-		if v.StoreEjected(s.member) && (overdue || d.hasSteadyStore()) || overdue && !s.long && len(v.Stores(0)) > 1 {
+		if v.StoreEjected(s.member) && (overdue || !s.retained && d.hasSteadyStore()) || overdue && !s.long && len(v.Stores(0)) > 1 {
 			d.penalties.Add(Stored, s.member)
 			s.leave(errs.ErrNotReady)
 			return
 		}
+		ejection.update(s.retained && v.StoreEjected(s.member))
 		select {
 		case <-received:
 			return
 		case <-changed:
+		case <-ejection.expired:
+			overdue = true
 		case <-limit:
 			overdue = true
 		}

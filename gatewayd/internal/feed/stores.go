@@ -3,9 +3,10 @@ package feed
 import (
 	"context"
 	"errors"
-	"math"
-	"sync/atomic"
 	"time"
+
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	"google.golang.org/protobuf/proto"
 
 	"github.com/quartet-kv/quartet/gatewayd/internal/watch"
 	"github.com/quartet-kv/quartet/proto/buspb"
@@ -13,7 +14,6 @@ import (
 	"github.com/quartet-kv/quartet/services/bus"
 	"github.com/quartet-kv/quartet/services/clock"
 	"github.com/quartet-kv/quartet/services/cluster"
-	"github.com/quartet-kv/quartet/services/errs"
 	"github.com/quartet-kv/quartet/services/logid"
 	"github.com/quartet-kv/quartet/services/receive"
 )
@@ -33,28 +33,20 @@ func NewStores(d *cluster.Directory, member, attached func() uint64) *Stores {
 	return &Stores{directory: d, member: member, attached: attached}
 }
 
-// Follow implements bus.Pull. If a store returns ErrFollowBehind and no other store answers soon, Follow returns that
-// error, because the reader must act on it.
+// Follow implements bus.Pull. It returns errs.ErrFollowBehind if a store no longer has the position in memory, and no
+// other store answers soon.
 func (s *Stores) Follow(ctx context.Context, after logid.ID) (bus.Feed, error) {
 	ctx, cancel := context.WithCancel(ctx)
-	var behind atomic.Bool
-	giveUp := time.AfterFunc(math.MaxInt64, cancel)
 	request := cluster.Request{Prefer: s.member(), Stream: true}
 	feed, err := cluster.Ask(ctx, s.directory, request, func(ctx context.Context, member uint64) (*peekedStream, error) {
-		feed, err := s.followOne(ctx, member, after)
-		if errors.Is(err, errs.ErrFollowBehind) && !behind.Swap(true) {
-			giveUp.Reset(cluster.Patience)
-		}
-		return feed, err
+		return s.followOne(ctx, member, after)
 	})
-	if giveUp.Stop(); err == nil {
-		feed.cancel = cancel
-		return feed, nil
+	if err != nil {
+		cancel()
+		return nil, err
 	}
-	if cancel(); behind.Load() {
-		err = errs.ErrFollowBehind
-	}
-	return nil, err
+	feed.cancel = cancel
+	return feed, nil
 }
 
 // followOne opens the change feed of one store and waits for the first batch, which shows that the store can serve
@@ -119,13 +111,49 @@ func (f *peekedStream) Each(handle func(*buspb.Batch)) error {
 	})
 }
 
-// History opens the event history of a key range at a store. If the stream fails later, the watch hub calls History again,
-// and the store has a penalty by then.
+// History opens the event history of a key range at a store. Each store purges at its own time, so a Retained read
+// looks for a store that still has the events and their previous values. If the stream fails later, the watch hub calls
+// History again, and the store has a penalty by then.
 func (s *Stores) History(ctx context.Context, r *storepb.HistoryRequest) (watch.HistoryStream, error) {
-	return cluster.OpenStream(ctx, s.directory, cluster.Request{Prefer: s.member()},
+	if !r.Retained || !r.PrevKv {
+		return s.openHistory(ctx, r)
+	}
+	// A store that has purged exactly up to r.From serves that revision without its previous values, and reports no
+	// error. Such a store refuses a read that begins one revision earlier.
+	earlier := proto.CloneOf(r)
+	earlier.From--
+	stream, err := s.openHistory(ctx, earlier)
+	if errors.Is(err, rpctypes.ErrGRPCCompacted) {
+		return s.openHistory(ctx, r)
+	}
+	if err != nil {
+		return nil, err
+	}
+	return trimmedHistory{stream: stream, from: r.From}, nil
+}
+
+func (s *Stores) openHistory(ctx context.Context, r *storepb.HistoryRequest) (watch.HistoryStream, error) {
+	return cluster.OpenStream(ctx, s.directory, cluster.Request{Prefer: s.member(), Retained: r.Retained},
 		func(ctx context.Context, c storepb.StoreClient) (storepb.Store_HistoryClient, error) {
 			return c.History(ctx, r)
 		})
+}
+
+// trimmedHistory is a history without the revisions before from.
+type trimmedHistory struct {
+	stream watch.HistoryStream
+	from   int64
+}
+
+func (h trimmedHistory) Recv() (*storepb.HistoryChunk, error) {
+	chunk, err := h.stream.Recv()
+	if err != nil {
+		return nil, err
+	}
+	for len(chunk.Revisions) > 0 && chunk.Revisions[0].Revision < h.from {
+		chunk.Revisions = chunk.Revisions[1:]
+	}
+	return chunk, nil
 }
 
 // compactedRetry is the pause after all stores have failed a WaitCompacted request.
