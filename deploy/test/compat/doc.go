@@ -1,4 +1,4 @@
-// Package compat tests that this build is compatible with releases 0.1.0, 0.2.0 and 0.3.0.
+// Package compat tests that this build is compatible with releases 0.1.0 to 0.4.0.
 //
 //	TestData                    opens data directories, snapshots and backups that the releases wrote
 //	TestKillDuringConversion    kills a store while it converts a directory of 0.1.0 to data format 3
@@ -19,7 +19,7 @@
 // Each directory in testdata was recorded from the program of one commit, which the recorder
 // builds from the Git history. The recorder needs GNU tar.
 //
-//	go test ./deploy/test/compat -run TestRecord -record=0.3.0 -commit=8527d71
+//	go test ./deploy/test/compat -run TestRecord -record=0.4.0 -commit=d2808193
 //
 // The tests read every directory in testdata. After a release or a change of the data format,
 // record a new directory and keep the old ones. Do not edit recorded files to make a test pass.

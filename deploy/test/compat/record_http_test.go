@@ -16,6 +16,7 @@ import (
 var getPaths = []string{
 	"/metrics", "/version", "/health", "/livez", "/livez/serializable_read",
 	"/readyz", "/readyz/data_corruption", "/readyz/serializable_read", "/readyz/linearizable_read", "/readyz/non_learner",
+	"/readyz/caught_up",
 	"/debug/vars", "/debug/pprof/", "/debug/pprof/heap", "/debug/pprof/cmdline", "/debug/pprof/symbol",
 	"/debug/pprof/profile?seconds=1", "/debug/pprof/trace?seconds=0.01",
 	"/", "/console.css", "/console.js", "/api/cluster", "/api/leases", "/api/keys", "/api/key?key=key", "/api/events",
