@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"sync/atomic"
+	"time"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 
@@ -15,6 +16,8 @@ const (
 	elasticTitle   = "from one server to three and back"
 	elasticServers = 3
 	elasticClients = 300
+	// The gateways have the connection age elasticAge, and the clients get elasticSpread to move.
+	elasticAge, elasticSpread = 10 * time.Second, 40 * time.Second
 	// The busy key changes elasticPutsPerSecond times a second. Every tenth put compacts to elasticHistory revisions before it.
 	elasticPutsPerSecond = 5
 	elasticHistory       = 50
@@ -47,7 +50,7 @@ func runElasticityScenario(ctx context.Context, t *trial) []float64 {
 func (e *elasticTrial) scale(ctx context.Context) (share float64, err error) {
 	servers := e.memberFronts()[:elasticServers]
 	for i := 0; (e.proxied || e.cluster.Kind().Quartet()) && i < len(servers); i++ {
-		if servers[i], err = e.addFront(ctx, fmt.Sprint("--max-connection-age=", e.card.duration*2/3)); err != nil {
+		if servers[i], err = e.addFront(ctx, fmt.Sprint("--max-connection-age=", elasticAge)); err != nil {
 			return 0, err
 		}
 	}
@@ -66,7 +69,7 @@ func (e *elasticTrial) scale(ctx context.Context) (share float64, err error) {
 	writes := e.startPulse(ctx, elasticPutsPerSecond, e.write)
 
 	e.balancer.use(servers)
-	if err := clock.Sleep(ctx, e.card.duration); err != nil {
+	if err := clock.Sleep(ctx, elasticSpread); err != nil {
 		return 0, err
 	}
 	e.balancer.takeLargestShare()
