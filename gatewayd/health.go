@@ -1,6 +1,7 @@
 package gatewayd
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -76,8 +77,8 @@ type grpcHealth struct {
 	// restart the surviving members.
 	inMember bool
 	quorum   atomic.Bool // the result of the latest check
-	// afterFailure is called after each check that has failed, unless it is nil.
-	afterFailure func(context.Context)
+	// afterFailure is called after each check that has failed, with the time since the first of these failures. It may be nil.
+	afterFailure func(context.Context, time.Duration)
 }
 
 func newGRPCHealth(index rpc.ReadIndexer, c Config, log *slog.Logger) *grpcHealth {
@@ -89,6 +90,7 @@ func newGRPCHealth(index rpc.ReadIndexer, c Config, log *slog.Logger) *grpcHealt
 // run checks the quorum once per election timeout. The status becomes SERVING when a check succeeds. Outside a
 // member, it becomes NOT_SERVING when a check fails.
 func (h *grpcHealth) run(ctx context.Context) error {
+	var failingSince time.Time
 	for reported := healthpb.HealthCheckResponse_NOT_SERVING; ; {
 		next := clock.Next(h.election) // aligned, so that one heartbeat round of the leader serves many gateways
 		quorum := h.reachesQuorum(ctx)
@@ -107,8 +109,11 @@ func (h *grpcHealth) run(ctx context.Context) error {
 			h.log.Info("grpc service status changed", "service", "", "status", status.String()) // scripts wait for this line of etcd
 		}
 		h.quorum.Store(quorum)
-		if !quorum && h.afterFailure != nil {
-			h.afterFailure(ctx)
+		if quorum {
+			failingSince = time.Time{}
+		} else if h.afterFailure != nil {
+			failingSince = cmp.Or(failingSince, time.Now())
+			h.afterFailure(ctx, time.Since(failingSince))
 		}
 		select {
 		case <-next:

@@ -2,6 +2,7 @@ package gatewayd
 
 import (
 	"context"
+	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/promhttp"
@@ -103,9 +104,9 @@ func wire(c Config, d Deps, directory *cluster.Directory, fronts []*front, selec
 		return nil, readiness{}, err
 	}
 	monitor := newGRPCHealth(b.indexes, c, d.Log)
-	monitor.afterFailure = func(ctx context.Context) {
+	monitor.afterFailure = func(ctx context.Context, failing time.Duration) {
 		if edge.CutOff() {
-			s.watch.Release(ctx)
+			s.watch.Release(ctx, failing)
 		}
 	}
 	shedder := &shed.Shedder{

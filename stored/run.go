@@ -23,6 +23,7 @@ import (
 	"github.com/quartet-kv/quartet/stored/internal/datadir"
 	"github.com/quartet-kv/quartet/stored/internal/diskspace"
 	"github.com/quartet-kv/quartet/stored/internal/engine"
+	"github.com/quartet-kv/quartet/stored/internal/handover"
 	"github.com/quartet-kv/quartet/stored/internal/hashcheck"
 	"github.com/quartet-kv/quartet/stored/internal/leasefeed"
 	"github.com/quartet-kv/quartet/stored/internal/mvcc"
@@ -68,6 +69,7 @@ func New(cfg Config, deps Deps) (*Stored, error) {
 	}
 	cfg.Engine = chosen
 	s := &Stored{config: cfg, log: deps.Log, dir: cfg.dir(deps.Log), snapshotTurns: make(chan struct{}, snapshotsRunningMax)}
+	s.handovers = &handover.Board{Moving: s.delayPurge}
 	s.setHealth = func(bool) {}
 	s.dir.Memory, s.dir.WrapIndex, s.dir.FreeSpace = deps.memory, deps.wrapIndex, deps.freeSpace
 	s.dir.FS, s.dir.Guard = deps.FS, s.checkDirectory

@@ -293,11 +293,18 @@ type boundStream[T any] struct {
 
 func (b boundStream[T]) Context() context.Context { return b.ctx }
 
+// delayPurge keeps the events after a revision for watchers that are moving to another gateway.
+func (s *Stored) delayPurge(through int64) {
+	if in := s.current.Load(); in != nil {
+		in.state.Retention.Handover(through)
+	}
+}
+
 // Register adds the store's gRPC services.
 func (s *Stored) Register(r grpc.ServiceRegistrar) {
 	storepb.RegisterStoreServer(r, s)
 	storepb.RegisterLoadBoardServer(r, &s.loads)
-	storepb.RegisterHandoverServer(r, &s.handovers)
+	storepb.RegisterHandoverServer(r, s.handovers)
 	storepb.RegisterUsageServer(r, usageServer{stored: s, turn: make(chan struct{}, 1)})
 	storepb.RegisterLeaseFeedServer(r, leaseFeedServer{stored: s})
 }

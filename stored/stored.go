@@ -126,7 +126,7 @@ type Stored struct {
 	storepb.UnimplementedStoreServer
 
 	loads     loadboard.Board
-	handovers handover.Board
+	handovers *handover.Board
 }
 
 func (s *Stored) rowStats() rowstore.Stats {

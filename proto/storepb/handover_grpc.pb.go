@@ -34,9 +34,10 @@ const (
 type HandoverClient interface {
 	// Report replaces the state of one gateway.
 	Report(ctx context.Context, in *GatewayState, opts ...grpc.CallOption) (*ReportStateResponse, error)
-	// States returns the last state of each gateway that has reported within an hour.
+	// States returns the last state of each gateway that has reported within 10 minutes.
 	States(ctx context.Context, in *StatesRequest, opts ...grpc.CallOption) (*StatesResponse, error)
-	// LeaveNotes keeps notes for a minute. The oldest notes give way if there are too many.
+	// LeaveNotes keeps notes for a minute. The oldest notes give way if there are too many. The store also delays the purge
+	// of the watchers' next events for some seconds.
 	LeaveNotes(ctx context.Context, in *LeaveNotesRequest, opts ...grpc.CallOption) (*LeaveNotesResponse, error)
 	// FindNote returns the latest note that has a watcher, or an empty note.
 	FindNote(ctx context.Context, in *FindNoteRequest, opts ...grpc.CallOption) (*WatchNote, error)
@@ -99,9 +100,10 @@ func (c *handoverClient) FindNote(ctx context.Context, in *FindNoteRequest, opts
 type HandoverServer interface {
 	// Report replaces the state of one gateway.
 	Report(context.Context, *GatewayState) (*ReportStateResponse, error)
-	// States returns the last state of each gateway that has reported within an hour.
+	// States returns the last state of each gateway that has reported within 10 minutes.
 	States(context.Context, *StatesRequest) (*StatesResponse, error)
-	// LeaveNotes keeps notes for a minute. The oldest notes give way if there are too many.
+	// LeaveNotes keeps notes for a minute. The oldest notes give way if there are too many. The store also delays the purge
+	// of the watchers' next events for some seconds.
 	LeaveNotes(context.Context, *LeaveNotesRequest) (*LeaveNotesResponse, error)
 	// FindNote returns the latest note that has a watcher, or an empty note.
 	FindNote(context.Context, *FindNoteRequest) (*WatchNote, error)

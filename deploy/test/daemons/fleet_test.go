@@ -36,6 +36,8 @@ type fleet struct {
 	user string
 	// admin uses a gateway that is not behind the balancer.
 	admin *clientv3.Client
+	// reopening is the time that a client takes to open a stream after its first.
+	reopening time.Duration
 	// streams counts the streams that the clients have opened.
 	streams atomic.Int64
 
@@ -105,8 +107,13 @@ func (f *fleet) connect(dial dialFunc, user string, endpoints ...string) *client
 	if len(endpoints) == 0 {
 		endpoints = []string{"balancer"}
 	}
+	var opened atomic.Bool
 	count := func(ctx context.Context, d *grpc.StreamDesc, c *grpc.ClientConn, method string, open grpc.Streamer, o ...grpc.CallOption) (grpc.ClientStream, error) {
 		f.streams.Add(1)
+		again := opened.Swap(true)
+		if again {
+			time.Sleep(f.reopening)
+		}
 		return open(ctx, d, c, method, o...)
 	}
 	client, err := clientv3.New(clientv3.Config{

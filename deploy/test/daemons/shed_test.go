@@ -8,8 +8,10 @@ import (
 	"time"
 
 	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
 
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/quartet-kv/quartet/gatewayd"
@@ -163,20 +165,6 @@ func TestStreamsStayIfTheirClientsWouldNotice(t *testing.T) {
 		"one stream has all the load": func(f *fleet) {
 			f.watchers(1, strings.Split("a b c d e f g h", " ")...)
 		},
-		"the client keeps creating watchers": func(f *fleet) {
-			for range clients {
-				client := f.client()
-				f.watch(client, "quiet")
-				f.running.Go(func() {
-					for f.ctx.Err() == nil {
-						ctx, cancel := context.WithTimeout(f.ctx, 500*time.Millisecond)
-						for range client.Watch(ctx, "brief") {
-						}
-						cancel()
-					}
-				})
-			}
-		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			inFleet(t, 1, func(t *testing.T, f *fleet) {
@@ -190,6 +178,46 @@ func TestStreamsStayIfTheirClientsWouldNotice(t *testing.T) {
 			})
 		})
 	}
+}
+
+// A client that creates watchers may still be resuming, but not for ever.
+func TestStreamsThatKeepCreatingWatchersMoveLate(t *testing.T) {
+	inFleet(t, 1, func(t *testing.T, f *fleet) {
+		f.add()
+		for range 8 {
+			client := f.client()
+			f.watch(client, "quiet")
+			f.running.Go(func() {
+				for f.ctx.Err() == nil {
+					ctx, cancel := context.WithTimeout(f.ctx, 500*time.Millisecond)
+					for range client.Watch(ctx, "brief") {
+					}
+					cancel()
+				}
+			})
+		}
+		f.add()
+		if early, late := f.movesIn(5*connectionAge), f.movesIn(2*connectionAge); early > 0 || late == 0 {
+			t.Errorf("%d streams have moved in their first minute, and %d after it", early, late)
+		}
+		f.checkDelivery()
+	})
+}
+
+// The next gateway has none of the events that the watchers miss while they move.
+func TestCompactionDuringAMoveCancelsNoWatcher(t *testing.T) {
+	inFleet(t, 1, func(t *testing.T, f *fleet) {
+		f.configure = func(c *gatewayd.Config) { c.WatchRingBytesMax = 0 }
+		f.reopening = 2 * time.Second
+		f.add()
+		f.watchers(8, "quiet", "busy")
+		f.churn()
+		f.add()
+		if n := f.movesIn(3 * connectionAge); n == 0 {
+			t.Error("no stream has moved")
+		}
+		f.checkDelivery()
+	})
 }
 
 func TestStreamsStayIfTheirWatchersAreBehindOrTheirClientsDoNotResume(t *testing.T) {
@@ -251,9 +279,29 @@ func TestOutageCancelsNoWatcher(t *testing.T) {
 		f.put("other")
 		must(f.admin.Compact(f.ctx, f.put("other"), clientv3.WithCompactPhysical()))
 		f.watchers(2, "recent")
+		f.put("written")
+		f.watchers(1, "written")
 		g.cutLink()
 		time.Sleep(connectionAge)
 		g.calls.unblock()
+		f.checkDelivery()
+	})
+}
+
+// A login needs a quorum, so the client of an ended stream might not return for the whole outage.
+func TestPasswordStreamsLeaveACutOffGatewayOnceALoginHasSucceeded(t *testing.T) {
+	inFleet(t, 1, func(t *testing.T, f *fleet) {
+		f.enableAuth()
+		cut, healthy := f.add(), f.addUnbalanced()
+		f.watchers(1, "k")
+		cut.cutLink()
+		if n := f.movesIn(connectionAge); n > 0 {
+			t.Errorf("%d streams have moved", n)
+		}
+		f.balance(healthy)
+		login, err := f.connect(healthy.dial, "").Authenticate(f.ctx, f.user, f.user)
+		check(t, err)
+		openWatch(t, metadata.AppendToOutgoingContext(asClientv3(f.ctx), rpctypes.TokenFieldNameGRPC, login.Token), cut.conn(t), 0)
 		f.checkDelivery()
 	})
 }

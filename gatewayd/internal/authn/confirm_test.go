@@ -255,7 +255,7 @@ func TestPassOutlastsAJWT(t *testing.T) {
 		g := m.gateway(t)
 		private, _ := keyPair(t)
 		g.JWT, _ = ParseTokens("jwt,sign-method=ES256," + private)
-		token, signing := g.JWT.sign("alice", m.first.Revision)
+		token, signing := g.JWT.sign("alice", m.first.Revision, false)
 		md, err := g.Pass(metadata.NewIncomingContext(t.Context(), metadata.Pairs(rpctypes.TokenFieldNameGRPC, token)))
 		time.Sleep(time.Hour) // synctest's clock
 		if err = errors.Join(signing, err, admitted(pb.KV_Put_FullMethodName)(g, metadata.NewIncomingContext(t.Context(), md))); err != nil {

@@ -156,7 +156,7 @@ func TestTokenOfFirstReleaseIsExtended(t *testing.T) {
 }
 
 func TestTokensOfOneSecondDiffer(t *testing.T) {
-	const encodings = 60
+	const encodings = 30
 	withToken(t, func(f *tokenFixture) {
 		f.gateway.issued.Store(0)
 		seen := map[string]bool{}

@@ -121,23 +121,32 @@ func parsePublic(m jwt.SigningMethod, b []byte) (any, error) {
 	}
 }
 
-func (j *JWT) sign(user string, revision uint64) (string, error) {
+func (j *JWT) sign(user string, revision uint64, renews bool) (string, error) {
 	if j.signs == nil {
 		return "", errVerifyOnly
 	}
-	return jwt.NewWithClaims(j.method, jwt.MapClaims{
-		"username": user, "revision": revision, "exp": time.Now().Add(j.ttl).Unix(),
-	}).SignedString(j.signs)
+	claims := jwt.MapClaims{"username": user, "revision": revision, "exp": time.Now().Add(j.ttl).Unix()}
+	if renews {
+		claims["renews"] = true
+	}
+	return jwt.NewWithClaims(j.method, claims).SignedString(j.signs)
 }
 
-// issued returns when this gateway would have issued a verified token. It is the zero time if the gateway issues none.
-func (j *JWT) issued(token string) time.Time {
-	var claims jwt.RegisteredClaims
+// loginClaims are the claims that describe a login.
+type loginClaims struct {
+	jwt.RegisteredClaims
+	User   string `json:"username"`
+	Renews bool   `json:"renews"`
+}
+
+// peekClaims reads a token without verifying it. The claims of a malformed token are empty.
+func peekClaims(token string) loginClaims {
+	var claims loginClaims
 	_, _, err := jwt.NewParser().ParseUnverified(token, &claims)
-	if err != nil || claims.ExpiresAt == nil || j.signs == nil {
-		return time.Time{}
+	if err != nil || claims.ExpiresAt == nil {
+		return loginClaims{}
 	}
-	return claims.ExpiresAt.Add(-j.ttl)
+	return claims
 }
 
 func (j *JWT) verify(token string, at time.Time) (auth.Caller, bool) {

@@ -17,17 +17,31 @@ const (
 	tokenLeftMin = 30 * time.Second
 )
 
+// presentedUser returns the user of the token that a caller has sent, even if that token is no longer valid, or "".
+func (g *Guard) presentedUser(ctx context.Context, s *auth.State) string {
+	token, _ := tokenOf(ctx)
+	if g.JWT != nil {
+		return peekClaims(token).User
+	}
+	t, _ := parseSigned(s, token)
+	return t.user
+}
+
 // loginOf returns the user whose client has logged in for a new stream, or nil. Such a client logs in again for its next
-// stream. Any other client uses the same token again.
+// stream, whereas any other client uses the same token again. clientv3 logs in when it starts and before each stream, and
+// sends its previous token with the login. So the token of such a stream is new, and renews another one.
 func (g *Guard) loginOf(ctx context.Context, s *auth.State, token string, c auth.Caller) *auth.User {
 	if !rpc.LogsInForStreams(ctx) || c.Revision < s.Revision {
 		return nil
 	}
 	var issued time.Time
-	if g.JWT != nil {
-		issued = g.JWT.issued(token)
-	} else if t, ok := parseSigned(s, token); ok {
-		issued = time.Unix(t.expiry, 0).Add(-g.TokenTTL)
+	if g.JWT == nil {
+		t, _ := parseSigned(s, token)
+		if t.renews {
+			issued = time.Unix(t.expiry, 0).Add(-g.TokenTTL)
+		}
+	} else if claims := peekClaims(token); claims.Renews {
+		issued = claims.ExpiresAt.Add(-g.JWT.ttl)
 	}
 	if g.clock.Now().Wall.Sub(issued).Abs() > loginWithin {
 		return nil

@@ -23,21 +23,28 @@ func TestMayReopenPredictsTheNextAuthentication(t *testing.T) {
 		tokenAge, streamAge time.Duration
 		generation          uint64
 		want                bool
+		// first is true if the token is from the first login of its client.
+		first bool
 	}{
-		"the client logs in again":             {nil, "3.5", 0, 2 * ttl, 3, true},
-		"its password has changed":             {nil, "3.5", 0, 0, 4, false},
-		"an old client reuses a valid token":   {nil, "3.4", 0, ttl / 2, 3, true},
-		"an old client reuses a revoked token": {nil, "3.4", 0, 0, 4, false},
-		"an old client's token expires soon":   {nil, "3.4", 0, ttl - time.Second, 3, false},
-		"a program's own token has expired":    {nil, "3.7", time.Minute, 2 * ttl, 3, false},
-		"the client logs in for a JWT":         {signer, "3.7", 0, 2 * ttl, 3, true},
-		"the password of a JWT has changed":    {signer, "3.7", 0, 0, 4, false},
-		"a program's own JWT":                  {signer, "3.7", time.Minute, 0, 3, false},
+		"the client logs in again":             {nil, "3.5", 0, 2 * ttl, 3, true, false},
+		"its password has changed":             {nil, "3.5", 0, 0, 4, false, false},
+		"an old client reuses a valid token":   {nil, "3.4", 0, ttl / 2, 3, true, false},
+		"an old client reuses a revoked token": {nil, "3.4", 0, 0, 4, false, false},
+		"an old client's token expires soon":   {nil, "3.4", 0, ttl - time.Second, 3, false, false},
+		"a program's own token has expired":    {nil, "3.7", time.Minute, 2 * ttl, 3, false, false},
+		"the client logs in for a JWT":         {signer, "3.7", 0, 2 * ttl, 3, true, false},
+		"the password of a JWT has changed":    {signer, "3.7", 0, 0, 4, false, false},
+		"a program's own JWT":                  {signer, "3.7", time.Minute, 0, 3, false, false},
+		"a program's own new JWT":              {signer, "3.7", 0, 2 * ttl, 3, false, true},
+		"a program's own new token":            {nil, "3.7", 0, 2 * ttl, 3, false, true},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			g, s := New(Config{TokenTTL: ttl, JWT: c.jwt}, Deps{Stores: &tokenStores{}}), users(3)
 			s.Revision = 1
 			token, err := g.token(t.Context(), s, s.Users["alice"])
+			if err == nil && !c.first {
+				token, err = g.token(metadata.NewIncomingContext(t.Context(), metadata.Pairs(rpctypes.TokenFieldNameGRPC, token)), s, s.Users["alice"])
+			}
 			if err != nil {
 				t.Fatal(err)
 			}

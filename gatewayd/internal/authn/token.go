@@ -21,7 +21,8 @@ const secretBytes = 32
 //
 // Tokens of one user that are issued within one second must differ, or the use of one would extend
 // the others. The claims have no room for a nonce, because gateways of release 0.1.0 must accept
-// them. So serial selects one of several dozen equivalent encodings of the two numbers.
+// them. So serial selects one of several dozen equivalent encodings of the two numbers. An odd serial
+// gives the expiry an odd number of padding bytes.
 func sign(s *auth.State, u *auth.User, expiry time.Time, serial uint32) string {
 	claims, serial := padVarint(binary.AppendVarint(nil, unixCeil(expiry)), serial)
 	generation, _ := padVarint(binary.AppendUvarint(nil, u.Generation), serial)
@@ -49,12 +50,16 @@ func signature(s *auth.State, claims []byte) []byte {
 	return mac.Sum(nil)
 }
 
-// token issues a token to an authenticated user.
+// token issues a token to an authenticated user. The token shows whether it renews another one; see loginOf.
 func (g *Guard) token(ctx context.Context, s *auth.State, u *auth.User) (string, error) {
+	renews := g.presentedUser(ctx, s) == string(u.Name)
 	if g.JWT != nil {
-		return g.JWT.sign(string(u.Name), s.Revision)
+		return g.JWT.sign(string(u.Name), s.Revision, renews)
 	}
-	now, serial := g.clock.Now(), g.issued.Add(1)
+	now, serial := g.clock.Now(), 2*g.issued.Add(1)
+	if renews {
+		serial++
+	}
 	token := sign(s, u, now.Earliest().Add(g.TokenTTL), serial)
 	if t, ok := parseSigned(s, token); ok && g.register(ctx, t.id, now) {
 		return token, nil
@@ -113,6 +118,7 @@ type signedToken struct {
 	id     auth.TokenID
 	user   string
 	expiry int64 // as issued, in Unix seconds
+	renews bool  // see Guard.token
 }
 
 func parseSigned(s *auth.State, token string) (signedToken, bool) {
@@ -134,5 +140,6 @@ func parseSigned(s *auth.State, token string) (signedToken, bool) {
 	if u := s.Users[name]; u == nil || u.Generation != generation {
 		return signedToken{}, false
 	}
-	return signedToken{id: auth.TokenID(got), user: name, expiry: expiry}, true
+	padding := n - len(binary.AppendVarint(nil, expiry))
+	return signedToken{id: auth.TokenID(got), user: name, expiry: expiry, renews: padding%2 == 1}, true
 }

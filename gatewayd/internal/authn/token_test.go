@@ -104,7 +104,7 @@ func TestJWT(t *testing.T) {
 		return j
 	}
 	signer, verifier := parse(private, public, "ttl=1m"), parse(public)
-	token, err := signer.sign("alice", 7)
+	token, err := signer.sign("alice", 7, false)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -114,11 +114,11 @@ func TestJWT(t *testing.T) {
 	if _, ok := verifier.verify(token, time.Now().Add(time.Hour)); ok {
 		t.Error("accepted after its time")
 	}
-	if _, err := verifier.sign("alice", 7); err == nil {
+	if _, err := verifier.sign("alice", 7, false); err == nil {
 		t.Error("signed with a public key")
 	}
 	stranger, _ := keyPair(t)
-	if forged, err := parse(stranger).sign("alice", 7); err != nil {
+	if forged, err := parse(stranger).sign("alice", 7, false); err != nil {
 		t.Error(err)
 	} else if _, ok := verifier.verify(forged, time.Now()); ok {
 		t.Error("accepted with a stranger's signature")

@@ -60,3 +60,18 @@ func TestLoadsConvergeAndRest(t *testing.T) {
 		}
 	}
 }
+
+func TestFluctuationDoesNotRestartFutileShedding(t *testing.T) {
+	var p policy
+	moves := 0
+	for round := range int64(1000) {
+		pool := []*storepb.GatewayState{{Name: "own", Watchers: 20 + 14*(round/2%2)}, {Name: "other"}}
+		if q := p.decide(standingOf(pool, "own", (*storepb.GatewayState).GetWatchers)); q != nil {
+			p.moved(q.streams)
+			moves += q.streams
+		}
+	}
+	if moves > 2*futileStreams {
+		t.Errorf("%d streams have moved, although none has arrived", moves)
+	}
+}

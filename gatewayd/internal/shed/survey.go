@@ -86,11 +86,10 @@ func standingOf(pool []*storepb.GatewayState, name string, load func(*storepb.Ga
 	n := int64(max(len(pool), 1))
 	s.share = (total + n - 1) / n
 	for _, g := range pool {
-		s.deficit += max(0, s.share-load(g))
 		if g.Name == name {
 			s.own = load(g)
 		} else {
-			s.connections += g.Connections
+			s.others, s.connections = append(s.others, load(g)), s.connections+g.Connections
 		}
 	}
 	return s

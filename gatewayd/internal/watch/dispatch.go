@@ -28,7 +28,9 @@ func (h *Hub) dispatchEntry(e *entry) {
 		h.dispatchMany(e)
 	}
 	for _, w := range d.refused {
-		h.metrics.refused.Inc()
+		if !w.stream.paused {
+			h.metrics.refused.Inc()
+		}
 		h.becomeVictim(w, e.revision)
 	}
 	h.metrics.given(d.events)

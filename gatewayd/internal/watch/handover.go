@@ -2,6 +2,7 @@ package watch
 
 import (
 	"context"
+	"slices"
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -15,9 +16,10 @@ import (
 )
 
 const (
-	// settledAfter is the time since the last create request after which a stream may be ended. clientv3 creates its
-	// watchers one after another, so it may still be resuming before that.
+	// clientv3 creates its watchers one after another. It has finished resuming if it has created none for settledAfter,
+	// or if its stream is older than resumeMax.
 	settledAfter = time.Second
+	resumeMax    = time.Minute
 	// lastNotesMax limits the time that a stopping gateway takes to leave its notes.
 	lastNotesMax = 400 * time.Millisecond
 )
@@ -29,11 +31,11 @@ func (h *Hub) Shed(ctx context.Context, q *shed.Quota) (moved int) {
 	var notes []*storepb.WatchNote
 	_ = h.update(ctx, func() { // after an error, no stream is chosen
 		h.examineStreams(func(s *stream) {
-			if !h.mayMove(s) {
+			if !h.settled(s) || !h.mayMove(s) {
 				return
 			}
 			if q.Take(s.rpc.Context(), s.load()) {
-				s.pause()
+				s.full, s.paused = true, true
 				h.sendLastProgress(s)
 				chosen[s] = h.noteOf(s)
 				notes = append(notes, chosen[s])
@@ -46,10 +48,11 @@ func (h *Hub) Shed(ctx context.Context, q *shed.Quota) (moved int) {
 	err := h.deps.Notes.LeaveNotes(ctx, notes)
 	_ = h.update(context.WithoutCancel(ctx), func() { // a hub that has stopped has ended the streams
 		for s, note := range chosen {
-			if err == nil && !s.closed && sameWatchers(note, h.noteOf(s)) && h.deps.Clock.Now()-s.createdAt >= settledAfter {
+			if err == nil && !s.closed && sameWatchers(note, h.noteOf(s)) && !h.mayRepeat(s) {
 				s.out.finish(errs.ErrConnectionAged)
 				moved++
 			} else {
+				s.paused = false
 				h.onDrained(s)
 			}
 		}
@@ -57,44 +60,47 @@ func (h *Hub) Shed(ctx context.Context, q *shed.Quota) (moved int) {
 	return moved
 }
 
-// pause stops the events of a stream until onDrained. Its watchers do not fall behind through a fault of their client.
-func (s *stream) pause() {
-	s.full = true
-	for w := range s.active() {
-		w.retained = true
-	}
-}
-
-// Release ends streams of clientv3, because the gateway is cut off from the cluster and its watchers get no events. The
-// whole cluster may be down instead, so a stream stays if the next gateway would cancel one of its watchers. A stream
-// that requires a leader ends with etcd's error.
-func (h *Hub) Release(ctx context.Context) {
+// Release ends streams of clientv3, because the gateway has been cut off from the cluster for a time and its watchers get no
+// events. The whole cluster may be down instead, so a stream stays if its client could notice the end:
+//
+//   - A watcher would be canceled or repeat an event.
+//   - The client must log in, and no client has shown by its login that another gateway reaches a quorum.
+//   - The stream requires a leader. It ends with etcd's error.
+func (h *Hub) Release(ctx context.Context, cutOff time.Duration) {
 	q := shed.Unlimited()
 	_ = h.update(ctx, func() { // a hub that has stopped has ended the streams
+		now := h.deps.Clock.Now()
 		h.examineStreams(func(s *stream) {
 			call := s.rpc.Context()
-			if rpc.RequiresLeader(call) || h.resumesCompacted(s) || !h.mayReopen(s) {
+			if now-s.openedAt < settledAfter || rpc.RequiresLeader(call) || s.logsIn && now-h.loginAt > cutOff ||
+				h.resumesCompacted(s) || h.mayRepeat(s) || !h.mayReopen(s) {
 				return
 			}
 			if q.Take(call, s.load()) {
+				h.sendLastProgress(s)
 				s.out.finish(rpc.ErrCutOff)
 			}
 		})
 	})
 }
 
-// examineStreams calls f for a limited and arbitrary number of the settled streams of clientv3.
+// examineStreams calls f for a limited and arbitrary number of the streams of clientv3.
 func (h *Hub) examineStreams(f func(*stream)) {
 	examined := 0
 	for s := range h.streams {
 		if examined == shed.ExaminedMax {
 			return
 		}
-		if s.resumes && len(s.watchers) > 0 && h.deps.Clock.Now()-s.createdAt >= settledAfter && !s.out.finished() {
+		if s.resumes && len(s.watchers) > 0 && !s.out.finished() {
 			examined++
 			f(s)
 		}
 	}
+}
+
+func (h *Hub) settled(s *stream) bool {
+	now := h.deps.Clock.Now()
+	return now-s.createdAt >= settledAfter || now-s.openedAt >= resumeMax
 }
 
 // mayMove reports whether the client of a stream would resume on another connection, and notice nothing.
@@ -106,13 +112,18 @@ func (h *Hub) mayMove(s *stream) bool {
 		if w.state != synced { // its next events may be compacted everywhere but in the ring
 			return false
 		}
-		for _, revision := range w.resumePoints(max(w.progress, h.lastProgress(w))) {
-			if w.repeatsFrom(revision) {
-				return false
-			}
+	}
+	return !h.mayRepeat(s) && h.mayReopen(s)
+}
+
+// mayRepeat reports whether a watcher of the stream may get an event again after a hand-over.
+func (h *Hub) mayRepeat(s *stream) bool {
+	for w := range s.active() {
+		if slices.ContainsFunc(w.resumePoints(max(w.progress, h.lastProgress(w))), w.repeatsFrom) {
+			return true
 		}
 	}
-	return h.mayReopen(s)
+	return false
 }
 
 // mayReopen reports whether the client could open another stream and create its watchers there.
@@ -129,7 +140,7 @@ func (h *Hub) mayReopen(s *stream) bool {
 // resumesCompacted reports whether a watcher of the stream may resume at a compacted revision.
 func (h *Hub) resumesCompacted(s *stream) bool {
 	for w := range s.active() {
-		if w.resumePoints(w.progress)[0] < h.compact {
+		if w.resumePoints(max(w.progress, h.lastProgress(w)))[0] < h.compact {
 			return true
 		}
 	}

@@ -95,6 +95,7 @@ type Hub struct {
 	compact int64
 	ring    ring
 	origins origins
+	loginAt dueTime // when the last stream with a login was opened
 
 	streams     map[*stream]struct{}
 	index       *index[*watcher]       // the synced watchers
@@ -297,6 +298,9 @@ func (h *Hub) onRequest(r request) {
 	case opened:
 		h.streams[s] = struct{}{}
 		s.connection = h.connectionOf(s.rpc.Context())
+		if s.logsIn {
+			h.loginAt = s.openedAt
+		}
 	case created:
 		h.onCreate(s, r.create, r.denied, r.resume)
 	case canceled:

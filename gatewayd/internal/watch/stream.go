@@ -28,18 +28,21 @@ type stream struct {
 	resumes bool
 	// resumesAtProgress is true if the client may then resume a watcher at the revision of a progress response.
 	resumesAtProgress bool
-	note              foundNote
+	// logsIn is true if the client logs in before it opens a stream.
+	logsIn bool
+	note   foundNote
 
 	// The rest belongs to the hub.
 
 	connection *connection
 	watchers   map[int64]*watcher
-	nextID     int64   // where to look for the next automatic id
+	nextID     int64 // where to look for the next automatic id
+	openedAt   dueTime
 	createdAt  dueTime // of the newest watcher
 	closed     bool
 	held       bool // among the hub's crowds
-	// full is true from a refused response until the outbox has drained, and while Shed pauses the stream.
-	full bool
+	// full is true from a refused response until the outbox has drained, and while Shed has paused the stream.
+	full, paused bool
 	// progressAt is when the periodic progress is due; 0 while no watcher of the
 	// stream asked for it.
 	progressAt dueTime
@@ -58,6 +61,7 @@ func (h *Hub) Watch(call pb.Watch_WatchServer) error {
 	}
 	s := &stream{rpc: call, out: newOutbox(h.cfg.OutboxBytesMax), caller: h.deps.Load.Caller(ctx), watchers: make(map[int64]*watcher)}
 	s.resumes, s.resumesAtProgress = rpc.Resumes(ctx), rpc.ResumesAtProgress(ctx)
+	s.logsIn, s.openedAt = rpc.HasToken(ctx) && rpc.LogsInForStreams(ctx), h.deps.Clock.Now()
 	if !h.post(request{stream: s, kind: opened}) {
 		return rpctypes.ErrGRPCStopped
 	}

@@ -255,10 +255,12 @@ func (h *Hub) unindex(w *watcher) {
 	w.bucket = nil
 }
 
-// becomeVictim suspends a watcher until its outbox has room for the events of revision next, and halves its reads.
+// becomeVictim suspends a watcher until its outbox has room for the events of revision next, and halves its reads. The
+// watcher of a paused stream is retained.
 func (h *Hub) becomeVictim(w *watcher, next int64) {
 	h.enter(w, victim)
 	w.next, w.streak = next, max(0, w.streak-readsPerDoubling)
+	w.retained = w.retained || w.stream.paused
 	w.stream.full = true
 }
 

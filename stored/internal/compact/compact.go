@@ -150,7 +150,7 @@ func (c *Compactor) purge(ctx context.Context, view *mvcc.View) error {
 	if err := c.Sync(ctx, view.Log.Index); err != nil {
 		return err
 	}
-	if err := c.State.Retention.Wait(ctx); err != nil {
+	if err := c.State.Retention.Wait(ctx, view.Compact); err != nil {
 		return err
 	}
 	floor, err := c.State.StampOf(view.Compact)

@@ -66,11 +66,11 @@ func TestStatesAreBoundedAndExpire(t *testing.T) {
 		var b Board
 		for i := range statesMax + 1 {
 			_, _ = b.Report(t.Context(), &storepb.GatewayState{Name: fmt.Sprint(i)})
-			time.Sleep(time.Second)
+			time.Sleep(time.Millisecond)
 		}
 		resp, _ := b.States(t.Context(), nil)
 		for _, s := range resp.States {
-			if s.Name == "0" || s.Name == "1" && s.AgeMs != statesMax*1000 {
+			if s.Name == "0" || s.Name == "1" && s.AgeMs != statesMax {
 				t.Errorf("the board has %v", s)
 			}
 		}

@@ -45,6 +45,7 @@ func (b *Board) LeaveNotes(_ context.Context, r *storepb.LeaveNotesRequest) (*st
 	for _, note := range r.Notes {
 		b.notes.add(note)
 		b.notes.trim()
+		b.announce(note)
 	}
 	time.AfterFunc(noteTTL, func() {
 		b.mu.Lock()
@@ -62,9 +63,16 @@ func (b *Board) FindNote(_ context.Context, r *storepb.FindNoteRequest) (*storep
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	if note := b.notes.latest[[idBytes]byte(r.Id)]; note != nil {
+		b.announce(note)
 		return note, nil
 	}
 	return &storepb.WatchNote{}, nil
+}
+
+func (b *Board) announce(note *storepb.WatchNote) {
+	if b.Moving != nil {
+		b.Moving(slices.Min(note.Through))
+	}
 }
 
 func (n *notes) add(note *storepb.WatchNote) {

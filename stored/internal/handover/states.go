@@ -16,7 +16,7 @@ import (
 
 const (
 	// stateTTL is how long a silent gateway is remembered. Clients may still be connected to a gateway that has frozen.
-	stateTTL = time.Hour
+	stateTTL = 10 * time.Minute
 	// statesMax limits the gateways. The oldest state gives way to a new one.
 	statesMax = 1024
 )
@@ -24,6 +24,9 @@ const (
 // Board implements the Handover service. The zero value is an empty board.
 type Board struct {
 	storepb.UnimplementedHandoverServer
+
+	// Moving is called with the revision after which moving watchers need their events, unless it is nil.
+	Moving func(through int64)
 
 	mu      sync.Mutex
 	reports map[string]report

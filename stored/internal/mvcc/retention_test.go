@@ -22,7 +22,7 @@ func TestRetentionDelaysAPurgeOnlyForOmittedEvents(t *testing.T) {
 			var r Retention
 			c.use(&r)
 			began := time.Now()
-			if err := r.Wait(t.Context()); err != nil || time.Since(began) != c.want {
+			if err := r.Wait(t.Context(), 1); err != nil || time.Since(began) != c.want {
 				t.Errorf("%s: waited %v, want %v; %v", name, time.Since(began), c.want, err)
 			}
 		})
