@@ -145,3 +145,43 @@ func TestNamesakeAtTheSameURLDoesNotReplaceARestartingMember(t *testing.T) {
 		t.Errorf("the member %x was replaced", old)
 	}
 }
+
+// The member that returns has the latest term, and its log begins after the others' logs end.
+func TestTruncatedLogDoesNotOverwriteARestoredQuorum(t *testing.T) {
+	t.Parallel()
+	c := newCluster(t, 3, func(cfg *consensusd.Config) { cfg.SelfHeal, cfg.AllListed, cfg.LogTailEntries = true, true, 0 })
+	c.awaitVoters(3)
+	c.replicate("a")
+	old, restored := c.members[0], c.members[1:]
+	var rollBacks []func()
+	for _, m := range restored {
+		rollBacks = append(rollBacks, m.save())
+	}
+	for range 5 {
+		leader := c.leader()
+		propose(t, leader, slices.Repeat([]string{"lost"}, 100)...)
+		leader.halt()
+		leader.start()
+	}
+	c.replicate("last")
+	c.eventually("the log is truncated", func() bool { return old.status().First > 100 })
+	for _, m := range c.members {
+		m.kill()
+	}
+	for i, m := range restored {
+		rollBacks[i]()
+		m.store = newStore(m)
+		m.start()
+	}
+	propose(t, c.leader(), "b")
+	old.store.doomed.Store(true)
+	old.start()
+	c.eventually("the old store is rejected", old.store.rejected.Load)
+	propose(t, c.leader(), "c")
+	for _, m := range restored {
+		c.eventually("the store has the last entry", func() bool { return m.store.has("c") })
+		if got := m.store.payloads(); !slices.Equal(got, []string{"a", "b", "c"}) {
+			t.Errorf("the store has %q", got)
+		}
+	}
+}

@@ -243,7 +243,8 @@ func (c *cluster) eventually(what string, ok func() bool) {
 
 // store keeps what its member delivers, as a store with a durable engine would.
 type store struct {
-	m *member
+	followed logid.Lineage // of the log; mu guards it
+	m        *member
 
 	mu       sync.Mutex
 	entries  []*consensuspb.Entry
@@ -293,7 +294,7 @@ func (s *store) follow(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	start := &consensuspb.DeliverStart{After: s.position().Proto(), Store: s.m.addr, Own: true, Receipt: s.receipt(), LastCommand: s.lastCommand().Proto()}
+	start := &consensuspb.DeliverStart{After: s.position().Proto(), Store: s.m.addr, Own: true, Receipt: s.receipt(), Lineage: s.lineage().Proto()}
 	if err := stream.Send(&consensuspb.DeliverRequest{Start: start}); err != nil {
 		return err
 	}
@@ -335,6 +336,9 @@ func (s *store) unstick() {
 func (s *store) take(r *consensuspb.DeliverResponse) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+	if r.Lineage != nil {
+		s.followed = logid.LineageFromProto(r.Lineage)
+	}
 	for _, e := range r.Entries {
 		last := uint64(0)
 		if len(s.entries) > 0 {
@@ -380,16 +384,14 @@ func (s *store) position() logid.ID {
 	return logid.ID{Epoch: logid.Epoch(s.response.Epoch), Index: logid.Index(e.Index), Term: logid.Term(e.Term)}
 }
 
-// lastCommand returns the fingerprint of the store's last payload.
-func (s *store) lastCommand() (f logid.Fingerprint) {
+// lineage describes the store's entries.
+func (s *store) lineage() logid.Lineage {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	for _, e := range s.entries {
-		if len(e.Payload) > 0 {
-			f = logid.Fingerprint{At: logid.ID{Index: logid.Index(e.Index), Term: logid.Term(e.Term)}, Sum: logid.Sum(e.Payload)}
-		}
+	if len(s.entries) == 0 {
+		return logid.Lineage{}
 	}
-	return f
+	return s.followed.UpTo(logid.Index(s.entries[len(s.entries)-1].Index))
 }
 
 // receipt names the store's last entry, which it has from its local member.

@@ -13,6 +13,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/quartet-kv/quartet/consensusd/internal/bootstrap"
+	"github.com/quartet-kv/quartet/consensusd/internal/deliver"
 	"github.com/quartet-kv/quartet/consensusd/internal/node"
 	"github.com/quartet-kv/quartet/consensusd/internal/raftlog"
 	"github.com/quartet-kv/quartet/proto/consensuspb"
@@ -294,7 +295,8 @@ func eachPayload(l *raftlog.Log, after uint64, each func(payload []byte) error) 
 			return err
 		}
 		for _, e := range entries {
-			if next = e.GetIndex() + 1; e.GetType() == raftpb.EntryNormal && len(e.Data) > 0 {
+			next = e.GetIndex() + 1
+			if e.GetType() == raftpb.EntryNormal && len(e.Data) > 0 && deliver.LeadershipIn(e) == 0 {
 				if err := each(e.Data); err != nil {
 					return err
 				}

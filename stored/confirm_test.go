@@ -66,8 +66,8 @@ func TestStoppedStoreSendsNoHeartbeat(t *testing.T) {
 	}
 }
 
-// After a rollback, the first store that responds may be the one with the abandoned entries.
-func TestUnconfirmedStoreIsCopiedOnlyAfterTheOthersHadTimeToRespond(t *testing.T) {
+// A member of release 0.4.0 does not describe its log, and its leader may need the copy before it can confirm any store.
+func TestUnconfirmedStoreIsCopiedIfTheLogIsUnknown(t *testing.T) {
 	t.Parallel()
 	c, cfg, witness := stoppedStore(t, stored.EnginePebble)
 	witness.stop()
@@ -75,12 +75,6 @@ func TestUnconfirmedStoreIsCopiedOnlyAfterTheOthersHadTimeToRespond(t *testing.T
 	c.start("unconfirmed", cfg)
 	c.log.SetMembers(0, member(2, "unconfirmed"), member(3, "unreachable"))
 	c.log.Truncate(uint64(c.log.Last().Index))
-	var now clock.Manual
-	_, log := c.startLogged(config(stored.EngineMemory, ""), &now)
-	c.waitUntil("the store has decided", func() bool { return log.has("can serve as the source") || log.has("state transfer started") })
-	if log.has("state transfer started") {
-		t.Fatal("the store copies an unconfirmed store at once")
-	}
-	now.Advance(time.Minute)
+	_, log := c.startLogged(config(stored.EngineMemory, ""), new(clock.Manual))
 	c.waitUntil("the store copies the only source", func() bool { return log.has("state transfer finished") })
 }

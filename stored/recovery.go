@@ -26,7 +26,7 @@ import (
 const (
 	// usualWaitMax is the wait that an election or the start of a cluster explains. After it, a repair is blocked.
 	usualWaitMax = 10 * time.Second
-	// peerWait is how long a store waits for its peers before it replays the Raft log or copies an unconfirmed store.
+	// peerWait is how long a store waits for its peers before it repairs itself from the local Raft log.
 	peerWait = usualWaitMax / 2
 	// recoveryPollMin and recoveryPoll bound the pause before a waiting store collects new evidence.
 	recoveryPollMin = 50 * time.Millisecond
@@ -145,7 +145,7 @@ func (r *repair) look(ctx context.Context, fault recovery.Fault) *recovery.Evide
 			e.Store.Index = logid.Index(receipt.Index)
 		}
 	}
-	r.local, r.sources = local, transfer.Sources(peers, e.Needed(), e.Waited)
+	r.local, r.sources = local, transfer.Sources(peers, local, e.Needed())
 	var ordered, unordered int64
 	for _, p := range r.sources {
 		if e.Sources++; votes(p.Member) && !p.Status.Unconfirmed {

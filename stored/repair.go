@@ -79,7 +79,7 @@ func (r *repair) alarmDisarmed(ctx context.Context, local *consensuspb.Status, p
 		note.Raised = 0
 	}
 	note.Member, note.Epoch = member, local.Epoch
-	sources := transfer.Sources(peers, logid.Index(note.Raised), true)
+	sources := transfer.Sources(peers, local, logid.Index(note.Raised))
 	listed := slices.ContainsFunc(sources, func(p transfer.Peer) bool { return slices.Contains(p.Status.FencedMembers, member) })
 	switch {
 	case len(sources) == 0: // no store could apply the alarm

@@ -145,9 +145,14 @@ func (s *Stored) Observe(_ *storepb.ObserveRequest, g grpc.ServerStreamingServer
 	return serve(s, g, func(in *instance, g grpc.ServerStreamingServer[storepb.Heartbeat]) error {
 		next := time.NewTimer(cluster.UntilAlive(time.Now()))
 		defer next.Stop()
-		for {
+		for sent := (logid.Lineage{}); ; {
 			v := in.state.View()
-			if err := g.Send(&storepb.Heartbeat{ClusterId: v.ClusterID, Applied: v.Log.Proto(), Unconfirmed: v.Unconfirmed}); err != nil {
+			beat := &storepb.Heartbeat{ClusterId: v.ClusterID, Applied: v.Log.Proto(), Unconfirmed: v.Unconfirmed}
+			if !v.Lineage.SameLeaderships(sent) {
+				beat.Lineage, sent = v.Lineage.Proto(), v.Lineage
+			}
+			err := g.Send(beat)
+			if err != nil {
 				return err
 			}
 			var confirmed <-chan struct{}
@@ -199,7 +204,7 @@ func (s *Stored) serving(in *instance) *storepb.Status {
 	}
 	return &storepb.Status{
 		ClusterId: v.ClusterID, History: v.History.ID, MemberId: in.pipeline.Member(),
-		Applied: v.Log.Proto(), Synced: in.rows.Synced().Log.Proto(), Unconfirmed: v.Unconfirmed,
+		Applied: v.Log.Proto(), Synced: in.rows.Synced().Log.Proto(), Unconfirmed: v.Unconfirmed, Lineage: v.Lineage.Proto(),
 		Revision: v.Revision, CompactRevision: v.Compact, RaftTerm: uint64(v.Term), Stamp: uint64(v.Stamp),
 		DiskBytes: sizes.Disk, LiveBytes: v.LiveBytes, Keys: v.Keys,
 		CopyBytes: in.rows.LoadBytes(), PackedCopyBytes: in.rows.OrderedLoadBytes(),

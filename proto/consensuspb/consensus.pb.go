@@ -1047,11 +1047,13 @@ type DeliverStart struct {
 	History uint64 `protobuf:"varint,5,opt,name=history,proto3" json:"history,omitempty"`
 	// Receipt is set only for the local member. Releases 0.1.0 and 0.2.0 do not send it.
 	Receipt *Receipt `protobuf:"bytes,6,opt,name=receipt,proto3" json:"receipt,omitempty"`
-	// Last_command identifies the entry of the store's last command. Releases before 0.4.0 do not send it.
+	// Only release 0.4.0 uses last_command.
 	LastCommand *logpb.Fingerprint `protobuf:"bytes,7,opt,name=last_command,json=lastCommand,proto3" json:"last_command,omitempty"`
 	// Preview is true for a second stream of a store, whose entries are not applied. It has no part in the progress
 	// of the stores. Releases before 0.4.0 take it for the stream of another member's store.
-	Preview       bool `protobuf:"varint,8,opt,name=preview,proto3" json:"preview,omitempty"`
+	Preview bool `protobuf:"varint,8,opt,name=preview,proto3" json:"preview,omitempty"`
+	// Lineage describes the entries that the store has applied. It may end before after.
+	Lineage       *logpb.Lineage `protobuf:"bytes,9,opt,name=lineage,proto3" json:"lineage,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1140,6 +1142,13 @@ func (x *DeliverStart) GetPreview() bool {
 		return x.Preview
 	}
 	return false
+}
+
+func (x *DeliverStart) GetLineage() *logpb.Lineage {
+	if x != nil {
+		return x.Lineage
+	}
+	return nil
 }
 
 // Receipt names the last entry that a store has received from its local member. That entry was on the
@@ -1284,7 +1293,9 @@ type DeliverResponse struct {
 	History uint64 `protobuf:"varint,8,opt,name=history,proto3" json:"history,omitempty"`
 	// Unconfirmed is true until a leader has accepted the member's log since the member started. The cluster may
 	// have continued without the entries of such a log. Releases before 0.4.0 send false.
-	Unconfirmed   bool `protobuf:"varint,9,opt,name=unconfirmed,proto3" json:"unconfirmed,omitempty"`
+	Unconfirmed bool `protobuf:"varint,9,opt,name=unconfirmed,proto3" json:"unconfirmed,omitempty"`
+	// Lineage describes the log, also beyond commit. It is set in the first response, and in the first after a change.
+	Lineage       *logpb.Lineage `protobuf:"bytes,10,opt,name=lineage,proto3" json:"lineage,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1380,6 +1391,13 @@ func (x *DeliverResponse) GetUnconfirmed() bool {
 		return x.Unconfirmed
 	}
 	return false
+}
+
+func (x *DeliverResponse) GetLineage() *logpb.Lineage {
+	if x != nil {
+		return x.Lineage
+	}
+	return nil
 }
 
 type Entry struct {
@@ -1568,7 +1586,10 @@ type Status struct {
 	// Unconfirmed is that of DeliverResponse. The term of such a member may be one that the cluster has abandoned.
 	Unconfirmed bool `protobuf:"varint,26,opt,name=unconfirmed,proto3" json:"unconfirmed,omitempty"`
 	// Process is that of InquireResponse.
-	Process       uint64 `protobuf:"fixed64,27,opt,name=process,proto3" json:"process,omitempty"`
+	Process uint64 `protobuf:"fixed64,27,opt,name=process,proto3" json:"process,omitempty"`
+	// Lineage describes the log of the member's leader, which continues. Without a leader, it describes the member's committed
+	// entries. It is absent if the leader's log is unknown. In a snapshot and in the metadata, it ends at their index.
+	Lineage       *logpb.Lineage `protobuf:"bytes,28,opt,name=lineage,proto3" json:"lineage,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1790,6 +1811,13 @@ func (x *Status) GetProcess() uint64 {
 		return x.Process
 	}
 	return 0
+}
+
+func (x *Status) GetLineage() *logpb.Lineage {
+	if x != nil {
+		return x.Lineage
+	}
+	return nil
 }
 
 // Member is one row of the membership, which lives in the log and nowhere else.
@@ -2129,7 +2157,7 @@ const file_consensuspb_consensus_proto_rawDesc = "" +
 	"\x04term\x18\x02 \x01(\x04R\x04term\"\x8d\x01\n" +
 	"\x0eDeliverRequest\x128\n" +
 	"\x05start\x18\x01 \x01(\v2\".quartet.consensus.v1.DeliverStartR\x05start\x12A\n" +
-	"\bprogress\x18\x02 \x01(\v2%.quartet.consensus.v1.DeliverProgressR\bprogress\"\xaf\x02\n" +
+	"\bprogress\x18\x02 \x01(\v2%.quartet.consensus.v1.DeliverProgressR\bprogress\"\xe2\x02\n" +
 	"\fDeliverStart\x12+\n" +
 	"\x05after\x18\x01 \x01(\v2\x15.quartet.log.v1.LogIDR\x05after\x12\x14\n" +
 	"\x05store\x18\x02 \x01(\tR\x05store\x12\x1d\n" +
@@ -2139,7 +2167,8 @@ const file_consensuspb_consensus_proto_rawDesc = "" +
 	"\ahistory\x18\x05 \x01(\x04R\ahistory\x127\n" +
 	"\areceipt\x18\x06 \x01(\v2\x1d.quartet.consensus.v1.ReceiptR\areceipt\x12>\n" +
 	"\flast_command\x18\a \x01(\v2\x1b.quartet.log.v1.FingerprintR\vlastCommand\x12\x18\n" +
-	"\apreview\x18\b \x01(\bR\apreview\"l\n" +
+	"\apreview\x18\b \x01(\bR\apreview\x121\n" +
+	"\alineage\x18\t \x01(\v2\x17.quartet.log.v1.LineageR\alineage\"l\n" +
 	"\aReceipt\x12\x1b\n" +
 	"\tmember_id\x18\x01 \x01(\x04R\bmemberId\x12\x14\n" +
 	"\x05epoch\x18\x02 \x01(\x04R\x05epoch\x12\x18\n" +
@@ -2147,7 +2176,7 @@ const file_consensuspb_consensus_proto_rawDesc = "" +
 	"\x05index\x18\x04 \x01(\x04R\x05index\"q\n" +
 	"\x0fDeliverProgress\x12/\n" +
 	"\aapplied\x18\x01 \x01(\v2\x15.quartet.log.v1.LogIDR\aapplied\x12-\n" +
-	"\x06synced\x18\x02 \x01(\v2\x15.quartet.log.v1.LogIDR\x06synced\"\x9c\x02\n" +
+	"\x06synced\x18\x02 \x01(\v2\x15.quartet.log.v1.LogIDR\x06synced\"\xcf\x02\n" +
 	"\x0fDeliverResponse\x12\x14\n" +
 	"\x05epoch\x18\x01 \x01(\x04R\x05epoch\x12\x1d\n" +
 	"\n" +
@@ -2158,13 +2187,15 @@ const file_consensuspb_consensus_proto_rawDesc = "" +
 	"\x04term\x18\x06 \x01(\x04R\x04term\x12\x18\n" +
 	"\apublish\x18\a \x01(\bR\apublish\x12\x18\n" +
 	"\ahistory\x18\b \x01(\x04R\ahistory\x12 \n" +
-	"\vunconfirmed\x18\t \x01(\bR\vunconfirmed\"K\n" +
+	"\vunconfirmed\x18\t \x01(\bR\vunconfirmed\x121\n" +
+	"\alineage\x18\n" +
+	" \x01(\v2\x17.quartet.log.v1.LineageR\alineage\"K\n" +
 	"\x05Entry\x12\x14\n" +
 	"\x05index\x18\x01 \x01(\x04R\x05index\x12\x12\n" +
 	"\x04term\x18\x02 \x01(\x04R\x04term\x12\x18\n" +
 	"\apayload\x18\x03 \x01(\fR\apayload\"\x10\n" +
 	"\x0eObserveRequest\"\x12\n" +
-	"\x10GetStatusRequest\"\xa8\a\n" +
+	"\x10GetStatusRequest\"\xdb\a\n" +
 	"\x06Status\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\x04R\tclusterId\x12\x1b\n" +
@@ -2194,7 +2225,8 @@ const file_consensuspb_consensus_proto_rawDesc = "" +
 	"\bunlisted\x18\x18 \x03(\tR\bunlisted\x12#\n" +
 	"\rauto_restored\x18\x19 \x01(\bR\fautoRestored\x12 \n" +
 	"\vunconfirmed\x18\x1a \x01(\bR\vunconfirmed\x12\x18\n" +
-	"\aprocess\x18\x1b \x01(\x06R\aprocess\x1a8\n" +
+	"\aprocess\x18\x1b \x01(\x06R\aprocess\x121\n" +
+	"\alineage\x18\x1c \x01(\v2\x17.quartet.log.v1.LineageR\alineage\x1a8\n" +
 	"\n" +
 	"WaitsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\x04R\x03key\x12\x14\n" +
@@ -2301,6 +2333,7 @@ var file_consensuspb_consensus_proto_goTypes = []any{
 	nil,                              // 30: quartet.consensus.v1.Status.WaitsEntry
 	(*logpb.LogID)(nil),              // 31: quartet.log.v1.LogID
 	(*logpb.Fingerprint)(nil),        // 32: quartet.log.v1.Fingerprint
+	(*logpb.Lineage)(nil),            // 33: quartet.log.v1.Lineage
 }
 var file_consensuspb_consensus_proto_depIdxs = []int32{
 	0,  // 0: quartet.consensus.v1.InquireResponse.content:type_name -> quartet.consensus.v1.InquireResponse.Content
@@ -2312,47 +2345,50 @@ var file_consensuspb_consensus_proto_depIdxs = []int32{
 	31, // 6: quartet.consensus.v1.DeliverStart.after:type_name -> quartet.log.v1.LogID
 	20, // 7: quartet.consensus.v1.DeliverStart.receipt:type_name -> quartet.consensus.v1.Receipt
 	32, // 8: quartet.consensus.v1.DeliverStart.last_command:type_name -> quartet.log.v1.Fingerprint
-	31, // 9: quartet.consensus.v1.DeliverProgress.applied:type_name -> quartet.log.v1.LogID
-	31, // 10: quartet.consensus.v1.DeliverProgress.synced:type_name -> quartet.log.v1.LogID
-	23, // 11: quartet.consensus.v1.DeliverResponse.entries:type_name -> quartet.consensus.v1.Entry
-	1,  // 12: quartet.consensus.v1.Status.role:type_name -> quartet.consensus.v1.Status.Role
-	27, // 13: quartet.consensus.v1.Status.members:type_name -> quartet.consensus.v1.Member
-	30, // 14: quartet.consensus.v1.Status.waits:type_name -> quartet.consensus.v1.Status.WaitsEntry
-	14, // 15: quartet.consensus.v1.Consensus.Propose:input_type -> quartet.consensus.v1.ProposeRequest
-	16, // 16: quartet.consensus.v1.Consensus.ReadIndex:input_type -> quartet.consensus.v1.ReadIndexRequest
-	18, // 17: quartet.consensus.v1.Consensus.Deliver:input_type -> quartet.consensus.v1.DeliverRequest
-	24, // 18: quartet.consensus.v1.Consensus.Observe:input_type -> quartet.consensus.v1.ObserveRequest
-	25, // 19: quartet.consensus.v1.Consensus.GetStatus:input_type -> quartet.consensus.v1.GetStatusRequest
-	16, // 20: quartet.consensus.v1.ReadIndexes.Stream:input_type -> quartet.consensus.v1.ReadIndexRequest
-	6,  // 21: quartet.consensus.v1.Members.ListMembers:input_type -> quartet.consensus.v1.ListMembersRequest
-	7,  // 22: quartet.consensus.v1.Members.AddMember:input_type -> quartet.consensus.v1.AddMemberRequest
-	8,  // 23: quartet.consensus.v1.Members.UpdateMember:input_type -> quartet.consensus.v1.UpdateMemberRequest
-	9,  // 24: quartet.consensus.v1.Members.PromoteMember:input_type -> quartet.consensus.v1.PromoteMemberRequest
-	10, // 25: quartet.consensus.v1.Members.RemoveMember:input_type -> quartet.consensus.v1.RemoveMemberRequest
-	12, // 26: quartet.consensus.v1.Members.MoveLeader:input_type -> quartet.consensus.v1.MoveLeaderRequest
-	28, // 27: quartet.consensus.v1.ClientURLs.Record:input_type -> quartet.consensus.v1.RecordClientURLsRequest
-	2,  // 28: quartet.consensus.v1.Recovery.Inquire:input_type -> quartet.consensus.v1.InquireRequest
-	4,  // 29: quartet.consensus.v1.Recovery.Admit:input_type -> quartet.consensus.v1.AdmitRequest
-	15, // 30: quartet.consensus.v1.Consensus.Propose:output_type -> quartet.consensus.v1.ProposeResponse
-	17, // 31: quartet.consensus.v1.Consensus.ReadIndex:output_type -> quartet.consensus.v1.ReadIndexResponse
-	22, // 32: quartet.consensus.v1.Consensus.Deliver:output_type -> quartet.consensus.v1.DeliverResponse
-	26, // 33: quartet.consensus.v1.Consensus.Observe:output_type -> quartet.consensus.v1.Status
-	26, // 34: quartet.consensus.v1.Consensus.GetStatus:output_type -> quartet.consensus.v1.Status
-	17, // 35: quartet.consensus.v1.ReadIndexes.Stream:output_type -> quartet.consensus.v1.ReadIndexResponse
-	11, // 36: quartet.consensus.v1.Members.ListMembers:output_type -> quartet.consensus.v1.MembersResponse
-	11, // 37: quartet.consensus.v1.Members.AddMember:output_type -> quartet.consensus.v1.MembersResponse
-	11, // 38: quartet.consensus.v1.Members.UpdateMember:output_type -> quartet.consensus.v1.MembersResponse
-	11, // 39: quartet.consensus.v1.Members.PromoteMember:output_type -> quartet.consensus.v1.MembersResponse
-	11, // 40: quartet.consensus.v1.Members.RemoveMember:output_type -> quartet.consensus.v1.MembersResponse
-	13, // 41: quartet.consensus.v1.Members.MoveLeader:output_type -> quartet.consensus.v1.MoveLeaderResponse
-	29, // 42: quartet.consensus.v1.ClientURLs.Record:output_type -> quartet.consensus.v1.RecordClientURLsResponse
-	3,  // 43: quartet.consensus.v1.Recovery.Inquire:output_type -> quartet.consensus.v1.InquireResponse
-	5,  // 44: quartet.consensus.v1.Recovery.Admit:output_type -> quartet.consensus.v1.AdmitResponse
-	30, // [30:45] is the sub-list for method output_type
-	15, // [15:30] is the sub-list for method input_type
-	15, // [15:15] is the sub-list for extension type_name
-	15, // [15:15] is the sub-list for extension extendee
-	0,  // [0:15] is the sub-list for field type_name
+	33, // 9: quartet.consensus.v1.DeliverStart.lineage:type_name -> quartet.log.v1.Lineage
+	31, // 10: quartet.consensus.v1.DeliverProgress.applied:type_name -> quartet.log.v1.LogID
+	31, // 11: quartet.consensus.v1.DeliverProgress.synced:type_name -> quartet.log.v1.LogID
+	23, // 12: quartet.consensus.v1.DeliverResponse.entries:type_name -> quartet.consensus.v1.Entry
+	33, // 13: quartet.consensus.v1.DeliverResponse.lineage:type_name -> quartet.log.v1.Lineage
+	1,  // 14: quartet.consensus.v1.Status.role:type_name -> quartet.consensus.v1.Status.Role
+	27, // 15: quartet.consensus.v1.Status.members:type_name -> quartet.consensus.v1.Member
+	30, // 16: quartet.consensus.v1.Status.waits:type_name -> quartet.consensus.v1.Status.WaitsEntry
+	33, // 17: quartet.consensus.v1.Status.lineage:type_name -> quartet.log.v1.Lineage
+	14, // 18: quartet.consensus.v1.Consensus.Propose:input_type -> quartet.consensus.v1.ProposeRequest
+	16, // 19: quartet.consensus.v1.Consensus.ReadIndex:input_type -> quartet.consensus.v1.ReadIndexRequest
+	18, // 20: quartet.consensus.v1.Consensus.Deliver:input_type -> quartet.consensus.v1.DeliverRequest
+	24, // 21: quartet.consensus.v1.Consensus.Observe:input_type -> quartet.consensus.v1.ObserveRequest
+	25, // 22: quartet.consensus.v1.Consensus.GetStatus:input_type -> quartet.consensus.v1.GetStatusRequest
+	16, // 23: quartet.consensus.v1.ReadIndexes.Stream:input_type -> quartet.consensus.v1.ReadIndexRequest
+	6,  // 24: quartet.consensus.v1.Members.ListMembers:input_type -> quartet.consensus.v1.ListMembersRequest
+	7,  // 25: quartet.consensus.v1.Members.AddMember:input_type -> quartet.consensus.v1.AddMemberRequest
+	8,  // 26: quartet.consensus.v1.Members.UpdateMember:input_type -> quartet.consensus.v1.UpdateMemberRequest
+	9,  // 27: quartet.consensus.v1.Members.PromoteMember:input_type -> quartet.consensus.v1.PromoteMemberRequest
+	10, // 28: quartet.consensus.v1.Members.RemoveMember:input_type -> quartet.consensus.v1.RemoveMemberRequest
+	12, // 29: quartet.consensus.v1.Members.MoveLeader:input_type -> quartet.consensus.v1.MoveLeaderRequest
+	28, // 30: quartet.consensus.v1.ClientURLs.Record:input_type -> quartet.consensus.v1.RecordClientURLsRequest
+	2,  // 31: quartet.consensus.v1.Recovery.Inquire:input_type -> quartet.consensus.v1.InquireRequest
+	4,  // 32: quartet.consensus.v1.Recovery.Admit:input_type -> quartet.consensus.v1.AdmitRequest
+	15, // 33: quartet.consensus.v1.Consensus.Propose:output_type -> quartet.consensus.v1.ProposeResponse
+	17, // 34: quartet.consensus.v1.Consensus.ReadIndex:output_type -> quartet.consensus.v1.ReadIndexResponse
+	22, // 35: quartet.consensus.v1.Consensus.Deliver:output_type -> quartet.consensus.v1.DeliverResponse
+	26, // 36: quartet.consensus.v1.Consensus.Observe:output_type -> quartet.consensus.v1.Status
+	26, // 37: quartet.consensus.v1.Consensus.GetStatus:output_type -> quartet.consensus.v1.Status
+	17, // 38: quartet.consensus.v1.ReadIndexes.Stream:output_type -> quartet.consensus.v1.ReadIndexResponse
+	11, // 39: quartet.consensus.v1.Members.ListMembers:output_type -> quartet.consensus.v1.MembersResponse
+	11, // 40: quartet.consensus.v1.Members.AddMember:output_type -> quartet.consensus.v1.MembersResponse
+	11, // 41: quartet.consensus.v1.Members.UpdateMember:output_type -> quartet.consensus.v1.MembersResponse
+	11, // 42: quartet.consensus.v1.Members.PromoteMember:output_type -> quartet.consensus.v1.MembersResponse
+	11, // 43: quartet.consensus.v1.Members.RemoveMember:output_type -> quartet.consensus.v1.MembersResponse
+	13, // 44: quartet.consensus.v1.Members.MoveLeader:output_type -> quartet.consensus.v1.MoveLeaderResponse
+	29, // 45: quartet.consensus.v1.ClientURLs.Record:output_type -> quartet.consensus.v1.RecordClientURLsResponse
+	3,  // 46: quartet.consensus.v1.Recovery.Inquire:output_type -> quartet.consensus.v1.InquireResponse
+	5,  // 47: quartet.consensus.v1.Recovery.Admit:output_type -> quartet.consensus.v1.AdmitResponse
+	33, // [33:48] is the sub-list for method output_type
+	18, // [18:33] is the sub-list for method input_type
+	18, // [18:18] is the sub-list for extension type_name
+	18, // [18:18] is the sub-list for extension extendee
+	0,  // [0:18] is the sub-list for field type_name
 }
 
 func init() { file_consensuspb_consensus_proto_init() }

@@ -111,7 +111,7 @@ func (x Command_Kind) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Command_Kind.Descriptor instead.
 func (Command_Kind) EnumDescriptor() ([]byte, []int) {
-	return file_logpb_log_proto_rawDescGZIP(), []int{3, 0}
+	return file_logpb_log_proto_rawDescGZIP(), []int{4, 0}
 }
 
 // LogID names a position in the log. Two positions are the same history only
@@ -180,8 +180,78 @@ func (x *LogID) GetTerm() uint64 {
 	return 0
 }
 
-// Fingerprint identifies a log entry. Its position is not enough, because members whose disks were rolled back
-// can elect a second leader in the same term.
+// Lineage describes a log by the leaderships that have written it; see logid.Lineage. Releases up to 0.4.0 send none.
+type Lineage struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// These lists have one element for each leadership, oldest first. An ID is 0 if it is unknown.
+	Firsts []uint64 `protobuf:"varint,1,rep,packed,name=firsts,proto3" json:"firsts,omitempty"`
+	Terms  []uint64 `protobuf:"varint,2,rep,packed,name=terms,proto3" json:"terms,omitempty"`
+	Ids    []uint64 `protobuf:"fixed64,3,rep,packed,name=ids,proto3" json:"ids,omitempty"`
+	// Last is the last index that is described. The highest number means that the last leadership continues.
+	Last          uint64 `protobuf:"varint,4,opt,name=last,proto3" json:"last,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Lineage) Reset() {
+	*x = Lineage{}
+	mi := &file_logpb_log_proto_msgTypes[1]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Lineage) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Lineage) ProtoMessage() {}
+
+func (x *Lineage) ProtoReflect() protoreflect.Message {
+	mi := &file_logpb_log_proto_msgTypes[1]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Lineage.ProtoReflect.Descriptor instead.
+func (*Lineage) Descriptor() ([]byte, []int) {
+	return file_logpb_log_proto_rawDescGZIP(), []int{1}
+}
+
+func (x *Lineage) GetFirsts() []uint64 {
+	if x != nil {
+		return x.Firsts
+	}
+	return nil
+}
+
+func (x *Lineage) GetTerms() []uint64 {
+	if x != nil {
+		return x.Terms
+	}
+	return nil
+}
+
+func (x *Lineage) GetIds() []uint64 {
+	if x != nil {
+		return x.Ids
+	}
+	return nil
+}
+
+func (x *Lineage) GetLast() uint64 {
+	if x != nil {
+		return x.Last
+	}
+	return 0
+}
+
+// Fingerprint identifies a log entry by a checksum. Only release 0.4.0 uses it.
 type Fingerprint struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	At    *LogID                 `protobuf:"bytes,1,opt,name=at,proto3" json:"at,omitempty"`
@@ -193,7 +263,7 @@ type Fingerprint struct {
 
 func (x *Fingerprint) Reset() {
 	*x = Fingerprint{}
-	mi := &file_logpb_log_proto_msgTypes[1]
+	mi := &file_logpb_log_proto_msgTypes[2]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -205,7 +275,7 @@ func (x *Fingerprint) String() string {
 func (*Fingerprint) ProtoMessage() {}
 
 func (x *Fingerprint) ProtoReflect() protoreflect.Message {
-	mi := &file_logpb_log_proto_msgTypes[1]
+	mi := &file_logpb_log_proto_msgTypes[2]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -218,7 +288,7 @@ func (x *Fingerprint) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Fingerprint.ProtoReflect.Descriptor instead.
 func (*Fingerprint) Descriptor() ([]byte, []int) {
-	return file_logpb_log_proto_rawDescGZIP(), []int{1}
+	return file_logpb_log_proto_rawDescGZIP(), []int{2}
 }
 
 func (x *Fingerprint) GetAt() *LogID {
@@ -249,14 +319,16 @@ type Batch struct {
 	Commands []*Command `protobuf:"bytes,4,rep,name=commands,proto3" json:"commands,omitempty"`
 	// Needs is the protocol (see services/version) that a store must know to apply
 	// this; an older one stops here. 0: any.
-	Needs         uint32 `protobuf:"varint,5,opt,name=needs,proto3" json:"needs,omitempty"`
+	Needs uint32 `protobuf:"varint,5,opt,name=needs,proto3" json:"needs,omitempty"`
+	// Leadership is the random ID of a leadership. It is the only field of the second entry of a term, and 0 elsewhere.
+	Leadership    uint64 `protobuf:"fixed64,6,opt,name=leadership,proto3" json:"leadership,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Batch) Reset() {
 	*x = Batch{}
-	mi := &file_logpb_log_proto_msgTypes[2]
+	mi := &file_logpb_log_proto_msgTypes[3]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -268,7 +340,7 @@ func (x *Batch) String() string {
 func (*Batch) ProtoMessage() {}
 
 func (x *Batch) ProtoReflect() protoreflect.Message {
-	mi := &file_logpb_log_proto_msgTypes[2]
+	mi := &file_logpb_log_proto_msgTypes[3]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -281,7 +353,7 @@ func (x *Batch) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Batch.ProtoReflect.Descriptor instead.
 func (*Batch) Descriptor() ([]byte, []int) {
-	return file_logpb_log_proto_rawDescGZIP(), []int{2}
+	return file_logpb_log_proto_rawDescGZIP(), []int{3}
 }
 
 func (x *Batch) GetSession() uint64 {
@@ -319,6 +391,13 @@ func (x *Batch) GetNeeds() uint32 {
 	return 0
 }
 
+func (x *Batch) GetLeadership() uint64 {
+	if x != nil {
+		return x.Leadership
+	}
+	return 0
+}
+
 // Command is one request to the state machine. It takes one stamp, whether or
 // not it makes a revision.
 type Command struct {
@@ -340,7 +419,7 @@ type Command struct {
 
 func (x *Command) Reset() {
 	*x = Command{}
-	mi := &file_logpb_log_proto_msgTypes[3]
+	mi := &file_logpb_log_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -352,7 +431,7 @@ func (x *Command) String() string {
 func (*Command) ProtoMessage() {}
 
 func (x *Command) ProtoReflect() protoreflect.Message {
-	mi := &file_logpb_log_proto_msgTypes[3]
+	mi := &file_logpb_log_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -365,7 +444,7 @@ func (x *Command) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Command.ProtoReflect.Descriptor instead.
 func (*Command) Descriptor() ([]byte, []int) {
-	return file_logpb_log_proto_rawDescGZIP(), []int{3}
+	return file_logpb_log_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *Command) GetKind() Command_Kind {
@@ -417,7 +496,7 @@ type AuthChange struct {
 
 func (x *AuthChange) Reset() {
 	*x = AuthChange{}
-	mi := &file_logpb_log_proto_msgTypes[4]
+	mi := &file_logpb_log_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -429,7 +508,7 @@ func (x *AuthChange) String() string {
 func (*AuthChange) ProtoMessage() {}
 
 func (x *AuthChange) ProtoReflect() protoreflect.Message {
-	mi := &file_logpb_log_proto_msgTypes[4]
+	mi := &file_logpb_log_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -442,7 +521,7 @@ func (x *AuthChange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AuthChange.ProtoReflect.Descriptor instead.
 func (*AuthChange) Descriptor() ([]byte, []int) {
-	return file_logpb_log_proto_rawDescGZIP(), []int{4}
+	return file_logpb_log_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *AuthChange) GetRequest() []byte {
@@ -476,7 +555,7 @@ type AuthState struct {
 
 func (x *AuthState) Reset() {
 	*x = AuthState{}
-	mi := &file_logpb_log_proto_msgTypes[5]
+	mi := &file_logpb_log_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -488,7 +567,7 @@ func (x *AuthState) String() string {
 func (*AuthState) ProtoMessage() {}
 
 func (x *AuthState) ProtoReflect() protoreflect.Message {
-	mi := &file_logpb_log_proto_msgTypes[5]
+	mi := &file_logpb_log_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -501,7 +580,7 @@ func (x *AuthState) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AuthState.ProtoReflect.Descriptor instead.
 func (*AuthState) Descriptor() ([]byte, []int) {
-	return file_logpb_log_proto_rawDescGZIP(), []int{5}
+	return file_logpb_log_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *AuthState) GetEnabled() bool {
@@ -559,7 +638,7 @@ type AuthUser struct {
 
 func (x *AuthUser) Reset() {
 	*x = AuthUser{}
-	mi := &file_logpb_log_proto_msgTypes[6]
+	mi := &file_logpb_log_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -571,7 +650,7 @@ func (x *AuthUser) String() string {
 func (*AuthUser) ProtoMessage() {}
 
 func (x *AuthUser) ProtoReflect() protoreflect.Message {
-	mi := &file_logpb_log_proto_msgTypes[6]
+	mi := &file_logpb_log_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -584,7 +663,7 @@ func (x *AuthUser) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AuthUser.ProtoReflect.Descriptor instead.
 func (*AuthUser) Descriptor() ([]byte, []int) {
-	return file_logpb_log_proto_rawDescGZIP(), []int{6}
+	return file_logpb_log_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *AuthUser) GetUser() []byte {
@@ -616,7 +695,7 @@ type SessionOpen struct {
 
 func (x *SessionOpen) Reset() {
 	*x = SessionOpen{}
-	mi := &file_logpb_log_proto_msgTypes[7]
+	mi := &file_logpb_log_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -628,7 +707,7 @@ func (x *SessionOpen) String() string {
 func (*SessionOpen) ProtoMessage() {}
 
 func (x *SessionOpen) ProtoReflect() protoreflect.Message {
-	mi := &file_logpb_log_proto_msgTypes[7]
+	mi := &file_logpb_log_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -641,7 +720,7 @@ func (x *SessionOpen) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SessionOpen.ProtoReflect.Descriptor instead.
 func (*SessionOpen) Descriptor() ([]byte, []int) {
-	return file_logpb_log_proto_rawDescGZIP(), []int{7}
+	return file_logpb_log_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *SessionOpen) GetNonce() []byte {
@@ -685,7 +764,7 @@ type Gateway struct {
 
 func (x *Gateway) Reset() {
 	*x = Gateway{}
-	mi := &file_logpb_log_proto_msgTypes[8]
+	mi := &file_logpb_log_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -697,7 +776,7 @@ func (x *Gateway) String() string {
 func (*Gateway) ProtoMessage() {}
 
 func (x *Gateway) ProtoReflect() protoreflect.Message {
-	mi := &file_logpb_log_proto_msgTypes[8]
+	mi := &file_logpb_log_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -710,7 +789,7 @@ func (x *Gateway) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Gateway.ProtoReflect.Descriptor instead.
 func (*Gateway) Descriptor() ([]byte, []int) {
-	return file_logpb_log_proto_rawDescGZIP(), []int{8}
+	return file_logpb_log_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *Gateway) GetName() string {
@@ -788,7 +867,7 @@ type LeaseFence struct {
 
 func (x *LeaseFence) Reset() {
 	*x = LeaseFence{}
-	mi := &file_logpb_log_proto_msgTypes[9]
+	mi := &file_logpb_log_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -800,7 +879,7 @@ func (x *LeaseFence) String() string {
 func (*LeaseFence) ProtoMessage() {}
 
 func (x *LeaseFence) ProtoReflect() protoreflect.Message {
-	mi := &file_logpb_log_proto_msgTypes[9]
+	mi := &file_logpb_log_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -813,7 +892,7 @@ func (x *LeaseFence) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LeaseFence.ProtoReflect.Descriptor instead.
 func (*LeaseFence) Descriptor() ([]byte, []int) {
-	return file_logpb_log_proto_rawDescGZIP(), []int{9}
+	return file_logpb_log_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *LeaseFence) GetId() int64 {
@@ -843,7 +922,7 @@ type LeaseExpire struct {
 
 func (x *LeaseExpire) Reset() {
 	*x = LeaseExpire{}
-	mi := &file_logpb_log_proto_msgTypes[10]
+	mi := &file_logpb_log_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -855,7 +934,7 @@ func (x *LeaseExpire) String() string {
 func (*LeaseExpire) ProtoMessage() {}
 
 func (x *LeaseExpire) ProtoReflect() protoreflect.Message {
-	mi := &file_logpb_log_proto_msgTypes[10]
+	mi := &file_logpb_log_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -868,7 +947,7 @@ func (x *LeaseExpire) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LeaseExpire.ProtoReflect.Descriptor instead.
 func (*LeaseExpire) Descriptor() ([]byte, []int) {
-	return file_logpb_log_proto_rawDescGZIP(), []int{10}
+	return file_logpb_log_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *LeaseExpire) GetClaim() uint64 {
@@ -897,7 +976,7 @@ type LeaseCheckpoint struct {
 
 func (x *LeaseCheckpoint) Reset() {
 	*x = LeaseCheckpoint{}
-	mi := &file_logpb_log_proto_msgTypes[11]
+	mi := &file_logpb_log_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -909,7 +988,7 @@ func (x *LeaseCheckpoint) String() string {
 func (*LeaseCheckpoint) ProtoMessage() {}
 
 func (x *LeaseCheckpoint) ProtoReflect() protoreflect.Message {
-	mi := &file_logpb_log_proto_msgTypes[11]
+	mi := &file_logpb_log_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -922,7 +1001,7 @@ func (x *LeaseCheckpoint) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LeaseCheckpoint.ProtoReflect.Descriptor instead.
 func (*LeaseCheckpoint) Descriptor() ([]byte, []int) {
-	return file_logpb_log_proto_rawDescGZIP(), []int{11}
+	return file_logpb_log_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *LeaseCheckpoint) GetClaim() uint64 {
@@ -953,7 +1032,7 @@ type LessorClaim struct {
 
 func (x *LessorClaim) Reset() {
 	*x = LessorClaim{}
-	mi := &file_logpb_log_proto_msgTypes[12]
+	mi := &file_logpb_log_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -965,7 +1044,7 @@ func (x *LessorClaim) String() string {
 func (*LessorClaim) ProtoMessage() {}
 
 func (x *LessorClaim) ProtoReflect() protoreflect.Message {
-	mi := &file_logpb_log_proto_msgTypes[12]
+	mi := &file_logpb_log_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -978,7 +1057,7 @@ func (x *LessorClaim) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LessorClaim.ProtoReflect.Descriptor instead.
 func (*LessorClaim) Descriptor() ([]byte, []int) {
-	return file_logpb_log_proto_rawDescGZIP(), []int{12}
+	return file_logpb_log_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *LessorClaim) GetMember() uint64 {
@@ -1006,7 +1085,7 @@ type LeaseCheckpoint_Remaining struct {
 
 func (x *LeaseCheckpoint_Remaining) Reset() {
 	*x = LeaseCheckpoint_Remaining{}
-	mi := &file_logpb_log_proto_msgTypes[13]
+	mi := &file_logpb_log_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1018,7 +1097,7 @@ func (x *LeaseCheckpoint_Remaining) String() string {
 func (*LeaseCheckpoint_Remaining) ProtoMessage() {}
 
 func (x *LeaseCheckpoint_Remaining) ProtoReflect() protoreflect.Message {
-	mi := &file_logpb_log_proto_msgTypes[13]
+	mi := &file_logpb_log_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1031,7 +1110,7 @@ func (x *LeaseCheckpoint_Remaining) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LeaseCheckpoint_Remaining.ProtoReflect.Descriptor instead.
 func (*LeaseCheckpoint_Remaining) Descriptor() ([]byte, []int) {
-	return file_logpb_log_proto_rawDescGZIP(), []int{11, 0}
+	return file_logpb_log_proto_rawDescGZIP(), []int{12, 0}
 }
 
 func (x *LeaseCheckpoint_Remaining) GetLease() *LeaseFence {
@@ -1056,16 +1135,24 @@ const file_logpb_log_proto_rawDesc = "" +
 	"\x05LogID\x12\x14\n" +
 	"\x05epoch\x18\x01 \x01(\x04R\x05epoch\x12\x14\n" +
 	"\x05index\x18\x02 \x01(\x04R\x05index\x12\x12\n" +
-	"\x04term\x18\x03 \x01(\x04R\x04term\"F\n" +
+	"\x04term\x18\x03 \x01(\x04R\x04term\"]\n" +
+	"\aLineage\x12\x16\n" +
+	"\x06firsts\x18\x01 \x03(\x04R\x06firsts\x12\x14\n" +
+	"\x05terms\x18\x02 \x03(\x04R\x05terms\x12\x10\n" +
+	"\x03ids\x18\x03 \x03(\x06R\x03ids\x12\x12\n" +
+	"\x04last\x18\x04 \x01(\x04R\x04last\"F\n" +
 	"\vFingerprint\x12%\n" +
 	"\x02at\x18\x01 \x01(\v2\x15.quartet.log.v1.LogIDR\x02at\x12\x10\n" +
-	"\x03sum\x18\x02 \x01(\aR\x03sum\"\x9f\x01\n" +
+	"\x03sum\x18\x02 \x01(\aR\x03sum\"\xbf\x01\n" +
 	"\x05Batch\x12\x18\n" +
 	"\asession\x18\x01 \x01(\x04R\asession\x12\x1b\n" +
 	"\tfirst_seq\x18\x02 \x01(\x04R\bfirstSeq\x12\x14\n" +
 	"\x05acked\x18\x03 \x01(\x04R\x05acked\x123\n" +
 	"\bcommands\x18\x04 \x03(\v2\x17.quartet.log.v1.CommandR\bcommands\x12\x14\n" +
-	"\x05needs\x18\x05 \x01(\rR\x05needs\"\xa5\x03\n" +
+	"\x05needs\x18\x05 \x01(\rR\x05needs\x12\x1e\n" +
+	"\n" +
+	"leadership\x18\x06 \x01(\x06R\n" +
+	"leadership\"\xa5\x03\n" +
 	"\aCommand\x120\n" +
 	"\x04kind\x18\x01 \x01(\x0e2\x1c.quartet.log.v1.Command.KindR\x04kind\x12\x12\n" +
 	"\x04body\x18\x02 \x01(\fR\x04body\x12\x12\n" +
@@ -1151,32 +1238,33 @@ func file_logpb_log_proto_rawDescGZIP() []byte {
 }
 
 var file_logpb_log_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_logpb_log_proto_msgTypes = make([]protoimpl.MessageInfo, 14)
+var file_logpb_log_proto_msgTypes = make([]protoimpl.MessageInfo, 15)
 var file_logpb_log_proto_goTypes = []any{
 	(Command_Kind)(0),                 // 0: quartet.log.v1.Command.Kind
 	(*LogID)(nil),                     // 1: quartet.log.v1.LogID
-	(*Fingerprint)(nil),               // 2: quartet.log.v1.Fingerprint
-	(*Batch)(nil),                     // 3: quartet.log.v1.Batch
-	(*Command)(nil),                   // 4: quartet.log.v1.Command
-	(*AuthChange)(nil),                // 5: quartet.log.v1.AuthChange
-	(*AuthState)(nil),                 // 6: quartet.log.v1.AuthState
-	(*AuthUser)(nil),                  // 7: quartet.log.v1.AuthUser
-	(*SessionOpen)(nil),               // 8: quartet.log.v1.SessionOpen
-	(*Gateway)(nil),                   // 9: quartet.log.v1.Gateway
-	(*LeaseFence)(nil),                // 10: quartet.log.v1.LeaseFence
-	(*LeaseExpire)(nil),               // 11: quartet.log.v1.LeaseExpire
-	(*LeaseCheckpoint)(nil),           // 12: quartet.log.v1.LeaseCheckpoint
-	(*LessorClaim)(nil),               // 13: quartet.log.v1.LessorClaim
-	(*LeaseCheckpoint_Remaining)(nil), // 14: quartet.log.v1.LeaseCheckpoint.Remaining
+	(*Lineage)(nil),                   // 2: quartet.log.v1.Lineage
+	(*Fingerprint)(nil),               // 3: quartet.log.v1.Fingerprint
+	(*Batch)(nil),                     // 4: quartet.log.v1.Batch
+	(*Command)(nil),                   // 5: quartet.log.v1.Command
+	(*AuthChange)(nil),                // 6: quartet.log.v1.AuthChange
+	(*AuthState)(nil),                 // 7: quartet.log.v1.AuthState
+	(*AuthUser)(nil),                  // 8: quartet.log.v1.AuthUser
+	(*SessionOpen)(nil),               // 9: quartet.log.v1.SessionOpen
+	(*Gateway)(nil),                   // 10: quartet.log.v1.Gateway
+	(*LeaseFence)(nil),                // 11: quartet.log.v1.LeaseFence
+	(*LeaseExpire)(nil),               // 12: quartet.log.v1.LeaseExpire
+	(*LeaseCheckpoint)(nil),           // 13: quartet.log.v1.LeaseCheckpoint
+	(*LessorClaim)(nil),               // 14: quartet.log.v1.LessorClaim
+	(*LeaseCheckpoint_Remaining)(nil), // 15: quartet.log.v1.LeaseCheckpoint.Remaining
 }
 var file_logpb_log_proto_depIdxs = []int32{
 	1,  // 0: quartet.log.v1.Fingerprint.at:type_name -> quartet.log.v1.LogID
-	4,  // 1: quartet.log.v1.Batch.commands:type_name -> quartet.log.v1.Command
+	5,  // 1: quartet.log.v1.Batch.commands:type_name -> quartet.log.v1.Command
 	0,  // 2: quartet.log.v1.Command.kind:type_name -> quartet.log.v1.Command.Kind
-	7,  // 3: quartet.log.v1.AuthState.users:type_name -> quartet.log.v1.AuthUser
-	10, // 4: quartet.log.v1.LeaseExpire.leases:type_name -> quartet.log.v1.LeaseFence
-	14, // 5: quartet.log.v1.LeaseCheckpoint.leases:type_name -> quartet.log.v1.LeaseCheckpoint.Remaining
-	10, // 6: quartet.log.v1.LeaseCheckpoint.Remaining.lease:type_name -> quartet.log.v1.LeaseFence
+	8,  // 3: quartet.log.v1.AuthState.users:type_name -> quartet.log.v1.AuthUser
+	11, // 4: quartet.log.v1.LeaseExpire.leases:type_name -> quartet.log.v1.LeaseFence
+	15, // 5: quartet.log.v1.LeaseCheckpoint.leases:type_name -> quartet.log.v1.LeaseCheckpoint.Remaining
+	11, // 6: quartet.log.v1.LeaseCheckpoint.Remaining.lease:type_name -> quartet.log.v1.LeaseFence
 	7,  // [7:7] is the sub-list for method output_type
 	7,  // [7:7] is the sub-list for method input_type
 	7,  // [7:7] is the sub-list for extension type_name
@@ -1195,7 +1283,7 @@ func file_logpb_log_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_logpb_log_proto_rawDesc), len(file_logpb_log_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   14,
+			NumMessages:   15,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -180,10 +180,12 @@ type Report struct {
 	// Flapping_for is for how many nanoseconds a closed connection must start no election, because the
 	// member has outlived the loss of its connections.
 	FlappingFor int64 `protobuf:"varint,16,opt,name=flapping_for,json=flappingFor,proto3" json:"flapping_for,omitempty"`
-	// Committed is the last entry that the member knows to be committed. Newest describes one of the last
-	// entries of each recent term on its disk, if possible one with a payload. Releases before 0.4.0 omit both.
-	Committed     *logpb.LogID         `protobuf:"bytes,17,opt,name=committed,proto3" json:"committed,omitempty"`
-	Newest        []*logpb.Fingerprint `protobuf:"bytes,18,rep,name=newest,proto3" json:"newest,omitempty"`
+	// Committed is the last entry that the member knows to be committed. Releases before 0.4.0 omit it.
+	Committed *logpb.LogID `protobuf:"bytes,17,opt,name=committed,proto3" json:"committed,omitempty"`
+	// Only release 0.4.0 uses newest.
+	Newest []*logpb.Fingerprint `protobuf:"bytes,18,rep,name=newest,proto3" json:"newest,omitempty"`
+	// Lineage describes the member's whole log. It is set in the first message of a stream, and in the first after a change.
+	Lineage       *logpb.Lineage `protobuf:"bytes,19,opt,name=lineage,proto3" json:"lineage,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -344,6 +346,13 @@ func (x *Report) GetNewest() []*logpb.Fingerprint {
 	return nil
 }
 
+func (x *Report) GetLineage() *logpb.Lineage {
+	if x != nil {
+		return x.Lineage
+	}
+	return nil
+}
+
 type SendResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	unknownFields protoimpl.UnknownFields
@@ -395,7 +404,7 @@ const file_peerpb_peer_proto_rawDesc = "" +
 	"\x05epoch\x18\x06 \x01(\x04R\x05epoch\x12\x18\n" +
 	"\ahistory\x18\a \x01(\x04R\ahistory\x12\x15\n" +
 	"\x06to_log\x18\b \x01(\x04R\x05toLog\x12\x12\n" +
-	"\x04seed\x18\t \x01(\x04R\x04seed\"\xe7\x04\n" +
+	"\x04seed\x18\t \x01(\x04R\x04seed\"\x9a\x05\n" +
 	"\x06Report\x12%\n" +
 	"\x0estore_attached\x18\x01 \x01(\bR\rstoreAttached\x12\x18\n" +
 	"\aapplied\x18\x02 \x01(\x04R\aapplied\x12\x16\n" +
@@ -415,7 +424,8 @@ const file_peerpb_peer_proto_rawDesc = "" +
 	"\bpriority\x18\x0f \x01(\rR\bpriority\x12!\n" +
 	"\fflapping_for\x18\x10 \x01(\x03R\vflappingFor\x123\n" +
 	"\tcommitted\x18\x11 \x01(\v2\x15.quartet.log.v1.LogIDR\tcommitted\x123\n" +
-	"\x06newest\x18\x12 \x03(\v2\x1b.quartet.log.v1.FingerprintR\x06newest\"\x0e\n" +
+	"\x06newest\x18\x12 \x03(\v2\x1b.quartet.log.v1.FingerprintR\x06newest\x121\n" +
+	"\alineage\x18\x13 \x01(\v2\x17.quartet.log.v1.LineageR\alineage\"\x0e\n" +
 	"\fSendResponse2J\n" +
 	"\x04Peer\x12B\n" +
 	"\x04Send\x12\x19.quartet.peer.v1.Messages\x1a\x1d.quartet.peer.v1.SendResponse(\x01B,Z*github.com/quartet-kv/quartet/proto/peerpbb\x06proto3"
@@ -440,19 +450,21 @@ var file_peerpb_peer_proto_goTypes = []any{
 	(*consensuspb.Member)(nil), // 3: quartet.consensus.v1.Member
 	(*logpb.LogID)(nil),        // 4: quartet.log.v1.LogID
 	(*logpb.Fingerprint)(nil),  // 5: quartet.log.v1.Fingerprint
+	(*logpb.Lineage)(nil),      // 6: quartet.log.v1.Lineage
 }
 var file_peerpb_peer_proto_depIdxs = []int32{
 	1, // 0: quartet.peer.v1.Messages.report:type_name -> quartet.peer.v1.Report
 	3, // 1: quartet.peer.v1.Report.self:type_name -> quartet.consensus.v1.Member
 	4, // 2: quartet.peer.v1.Report.committed:type_name -> quartet.log.v1.LogID
 	5, // 3: quartet.peer.v1.Report.newest:type_name -> quartet.log.v1.Fingerprint
-	0, // 4: quartet.peer.v1.Peer.Send:input_type -> quartet.peer.v1.Messages
-	2, // 5: quartet.peer.v1.Peer.Send:output_type -> quartet.peer.v1.SendResponse
-	5, // [5:6] is the sub-list for method output_type
-	4, // [4:5] is the sub-list for method input_type
-	4, // [4:4] is the sub-list for extension type_name
-	4, // [4:4] is the sub-list for extension extendee
-	0, // [0:4] is the sub-list for field type_name
+	6, // 4: quartet.peer.v1.Report.lineage:type_name -> quartet.log.v1.Lineage
+	0, // 5: quartet.peer.v1.Peer.Send:input_type -> quartet.peer.v1.Messages
+	2, // 6: quartet.peer.v1.Peer.Send:output_type -> quartet.peer.v1.SendResponse
+	6, // [6:7] is the sub-list for method output_type
+	5, // [5:6] is the sub-list for method input_type
+	5, // [5:5] is the sub-list for extension type_name
+	5, // [5:5] is the sub-list for extension extendee
+	0, // [0:5] is the sub-list for field type_name
 }
 
 func init() { file_peerpb_peer_proto_init() }

@@ -2198,7 +2198,9 @@ type Status struct {
 	// Packed_copy_bytes is copy_bytes for a packed export. It is 0 if the store cannot send one.
 	PackedCopyBytes int64 `protobuf:"varint,34,opt,name=packed_copy_bytes,json=packedCopyBytes,proto3" json:"packed_copy_bytes,omitempty"`
 	// Unconfirmed is that of Heartbeat.
-	Unconfirmed   bool `protobuf:"varint,35,opt,name=unconfirmed,proto3" json:"unconfirmed,omitempty"`
+	Unconfirmed bool `protobuf:"varint,35,opt,name=unconfirmed,proto3" json:"unconfirmed,omitempty"`
+	// Lineage describes the entries that the store has applied. It may end before applied.
+	Lineage       *logpb.Lineage `protobuf:"bytes,36,opt,name=lineage,proto3" json:"lineage,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2476,6 +2478,13 @@ func (x *Status) GetUnconfirmed() bool {
 		return x.Unconfirmed
 	}
 	return false
+}
+
+func (x *Status) GetLineage() *logpb.Lineage {
+	if x != nil {
+		return x.Lineage
+	}
+	return nil
 }
 
 // Repair is a finished repair of a store.
@@ -2930,7 +2939,9 @@ type Heartbeat struct {
 	ClusterId uint64       `protobuf:"varint,1,opt,name=cluster_id,json=clusterId,proto3" json:"cluster_id,omitempty"`
 	Applied   *logpb.LogID `protobuf:"bytes,2,opt,name=applied,proto3" json:"applied,omitempty"`
 	// Unconfirmed is true until the position is known to be in the cluster's current log.
-	Unconfirmed   bool `protobuf:"varint,3,opt,name=unconfirmed,proto3" json:"unconfirmed,omitempty"`
+	Unconfirmed bool `protobuf:"varint,3,opt,name=unconfirmed,proto3" json:"unconfirmed,omitempty"`
+	// Lineage is that of Status. It is set in the first heartbeat, and in the first after a new leadership.
+	Lineage       *logpb.Lineage `protobuf:"bytes,4,opt,name=lineage,proto3" json:"lineage,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2984,6 +2995,13 @@ func (x *Heartbeat) GetUnconfirmed() bool {
 		return x.Unconfirmed
 	}
 	return false
+}
+
+func (x *Heartbeat) GetLineage() *logpb.Lineage {
+	if x != nil {
+		return x.Lineage
+	}
+	return nil
 }
 
 type TokenExpiries_Token struct {
@@ -3227,7 +3245,7 @@ const file_storepb_store_proto_rawDesc = "" +
 	"\x03key\x18\x01 \x01(\fR\x03key\x12\x14\n" +
 	"\x05stamp\x18\x02 \x01(\x04R\x05stamp\x12\x14\n" +
 	"\x05value\x18\x03 \x01(\fR\x05value\"\x12\n" +
-	"\x10GetStatusRequest\"\x87\t\n" +
+	"\x10GetStatusRequest\"\xba\t\n" +
 	"\x06Status\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\x04R\tclusterId\x12\x1b\n" +
@@ -3270,7 +3288,8 @@ const file_storepb_store_proto_rawDesc = "" +
 	"\arepairs\x18  \x03(\v2\x18.quartet.store.v1.RepairR\arepairs\x12\x12\n" +
 	"\x04kept\x18! \x03(\tR\x04kept\x12*\n" +
 	"\x11packed_copy_bytes\x18\" \x01(\x03R\x0fpackedCopyBytes\x12 \n" +
-	"\vunconfirmed\x18# \x01(\bR\vunconfirmed\"2\n" +
+	"\vunconfirmed\x18# \x01(\bR\vunconfirmed\x121\n" +
+	"\alineage\x18$ \x01(\v2\x17.quartet.log.v1.LineageR\alineage\"2\n" +
 	"\x06Repair\x12\x12\n" +
 	"\x04time\x18\x01 \x01(\x03R\x04time\x12\x14\n" +
 	"\x05cause\x18\x02 \x01(\tR\x05cause\"3\n" +
@@ -3294,12 +3313,13 @@ const file_storepb_store_proto_rawDesc = "" +
 	"\x14WaitCompactedRequest\x12)\n" +
 	"\x10compact_revision\x18\x01 \x01(\x03R\x0fcompactRevision\"\x17\n" +
 	"\x15WaitCompactedResponse\"\x10\n" +
-	"\x0eObserveRequest\"}\n" +
+	"\x0eObserveRequest\"\xb0\x01\n" +
 	"\tHeartbeat\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\x04R\tclusterId\x12/\n" +
 	"\aapplied\x18\x02 \x01(\v2\x15.quartet.log.v1.LogIDR\aapplied\x12 \n" +
-	"\vunconfirmed\x18\x03 \x01(\bR\vunconfirmed2\xf4\a\n" +
+	"\vunconfirmed\x18\x03 \x01(\bR\vunconfirmed\x121\n" +
+	"\alineage\x18\x04 \x01(\v2\x17.quartet.log.v1.LineageR\alineage2\xf4\a\n" +
 	"\x05Store\x12O\n" +
 	"\bOutcomes\x12!.quartet.store.v1.OutcomesRequest\x1a\x1e.quartet.store.v1.OutcomeBatch0\x01\x12F\n" +
 	"\x04Read\x12\x1b.quartet.store.v1.ReadBatch\x1a\x1d.quartet.store.v1.ReadResults(\x010\x01\x12D\n" +
@@ -3377,7 +3397,8 @@ var file_storepb_store_proto_goTypes = []any{
 	(*buspb.Revision)(nil),        // 42: quartet.bus.v1.Revision
 	(*logpb.LogID)(nil),           // 43: quartet.log.v1.LogID
 	(*logpb.Gateway)(nil),         // 44: quartet.log.v1.Gateway
-	(*buspb.Batch)(nil),           // 45: quartet.bus.v1.Batch
+	(*logpb.Lineage)(nil),         // 45: quartet.log.v1.Lineage
+	(*buspb.Batch)(nil),           // 46: quartet.bus.v1.Batch
 }
 var file_storepb_store_proto_depIdxs = []int32{
 	6,  // 0: quartet.store.v1.OutcomeBatch.outcomes:type_name -> quartet.store.v1.Outcome
@@ -3405,40 +3426,42 @@ var file_storepb_store_proto_depIdxs = []int32{
 	44, // 22: quartet.store.v1.Status.gateways:type_name -> quartet.log.v1.Gateway
 	32, // 23: quartet.store.v1.Status.alarms:type_name -> quartet.store.v1.Alarm
 	31, // 24: quartet.store.v1.Status.repairs:type_name -> quartet.store.v1.Repair
-	43, // 25: quartet.store.v1.Heartbeat.applied:type_name -> quartet.log.v1.LogID
-	4,  // 26: quartet.store.v1.Store.Outcomes:input_type -> quartet.store.v1.OutcomesRequest
-	7,  // 27: quartet.store.v1.Store.Read:input_type -> quartet.store.v1.ReadBatch
-	12, // 28: quartet.store.v1.Store.Scan:input_type -> quartet.store.v1.ScanRequest
-	14, // 29: quartet.store.v1.Store.History:input_type -> quartet.store.v1.HistoryRequest
-	16, // 30: quartet.store.v1.Store.Follow:input_type -> quartet.store.v1.FollowRequest
-	17, // 31: quartet.store.v1.Store.Leases:input_type -> quartet.store.v1.LeasesRequest
-	22, // 32: quartet.store.v1.Store.Export:input_type -> quartet.store.v1.ExportRequest
-	26, // 33: quartet.store.v1.Store.Snapshot:input_type -> quartet.store.v1.SnapshotRequest
-	29, // 34: quartet.store.v1.Store.GetStatus:input_type -> quartet.store.v1.GetStatusRequest
-	39, // 35: quartet.store.v1.Store.Observe:input_type -> quartet.store.v1.ObserveRequest
-	33, // 36: quartet.store.v1.Store.Hash:input_type -> quartet.store.v1.HashRequest
-	35, // 37: quartet.store.v1.Store.Reclaim:input_type -> quartet.store.v1.ReclaimRequest
-	37, // 38: quartet.store.v1.Store.WaitCompacted:input_type -> quartet.store.v1.WaitCompactedRequest
-	18, // 39: quartet.store.v1.LeaseFeed.Subscribe:input_type -> quartet.store.v1.LeaseFeedRequest
-	5,  // 40: quartet.store.v1.Store.Outcomes:output_type -> quartet.store.v1.OutcomeBatch
-	10, // 41: quartet.store.v1.Store.Read:output_type -> quartet.store.v1.ReadResults
-	13, // 42: quartet.store.v1.Store.Scan:output_type -> quartet.store.v1.ScanChunk
-	15, // 43: quartet.store.v1.Store.History:output_type -> quartet.store.v1.HistoryChunk
-	45, // 44: quartet.store.v1.Store.Follow:output_type -> quartet.bus.v1.Batch
-	19, // 45: quartet.store.v1.Store.Leases:output_type -> quartet.store.v1.LeaseChanges
-	24, // 46: quartet.store.v1.Store.Export:output_type -> quartet.store.v1.ExportChunk
-	27, // 47: quartet.store.v1.Store.Snapshot:output_type -> quartet.store.v1.SnapshotChunk
-	30, // 48: quartet.store.v1.Store.GetStatus:output_type -> quartet.store.v1.Status
-	40, // 49: quartet.store.v1.Store.Observe:output_type -> quartet.store.v1.Heartbeat
-	34, // 50: quartet.store.v1.Store.Hash:output_type -> quartet.store.v1.HashResponse
-	36, // 51: quartet.store.v1.Store.Reclaim:output_type -> quartet.store.v1.ReclaimResponse
-	38, // 52: quartet.store.v1.Store.WaitCompacted:output_type -> quartet.store.v1.WaitCompactedResponse
-	19, // 53: quartet.store.v1.LeaseFeed.Subscribe:output_type -> quartet.store.v1.LeaseChanges
-	40, // [40:54] is the sub-list for method output_type
-	26, // [26:40] is the sub-list for method input_type
-	26, // [26:26] is the sub-list for extension type_name
-	26, // [26:26] is the sub-list for extension extendee
-	0,  // [0:26] is the sub-list for field type_name
+	45, // 25: quartet.store.v1.Status.lineage:type_name -> quartet.log.v1.Lineage
+	43, // 26: quartet.store.v1.Heartbeat.applied:type_name -> quartet.log.v1.LogID
+	45, // 27: quartet.store.v1.Heartbeat.lineage:type_name -> quartet.log.v1.Lineage
+	4,  // 28: quartet.store.v1.Store.Outcomes:input_type -> quartet.store.v1.OutcomesRequest
+	7,  // 29: quartet.store.v1.Store.Read:input_type -> quartet.store.v1.ReadBatch
+	12, // 30: quartet.store.v1.Store.Scan:input_type -> quartet.store.v1.ScanRequest
+	14, // 31: quartet.store.v1.Store.History:input_type -> quartet.store.v1.HistoryRequest
+	16, // 32: quartet.store.v1.Store.Follow:input_type -> quartet.store.v1.FollowRequest
+	17, // 33: quartet.store.v1.Store.Leases:input_type -> quartet.store.v1.LeasesRequest
+	22, // 34: quartet.store.v1.Store.Export:input_type -> quartet.store.v1.ExportRequest
+	26, // 35: quartet.store.v1.Store.Snapshot:input_type -> quartet.store.v1.SnapshotRequest
+	29, // 36: quartet.store.v1.Store.GetStatus:input_type -> quartet.store.v1.GetStatusRequest
+	39, // 37: quartet.store.v1.Store.Observe:input_type -> quartet.store.v1.ObserveRequest
+	33, // 38: quartet.store.v1.Store.Hash:input_type -> quartet.store.v1.HashRequest
+	35, // 39: quartet.store.v1.Store.Reclaim:input_type -> quartet.store.v1.ReclaimRequest
+	37, // 40: quartet.store.v1.Store.WaitCompacted:input_type -> quartet.store.v1.WaitCompactedRequest
+	18, // 41: quartet.store.v1.LeaseFeed.Subscribe:input_type -> quartet.store.v1.LeaseFeedRequest
+	5,  // 42: quartet.store.v1.Store.Outcomes:output_type -> quartet.store.v1.OutcomeBatch
+	10, // 43: quartet.store.v1.Store.Read:output_type -> quartet.store.v1.ReadResults
+	13, // 44: quartet.store.v1.Store.Scan:output_type -> quartet.store.v1.ScanChunk
+	15, // 45: quartet.store.v1.Store.History:output_type -> quartet.store.v1.HistoryChunk
+	46, // 46: quartet.store.v1.Store.Follow:output_type -> quartet.bus.v1.Batch
+	19, // 47: quartet.store.v1.Store.Leases:output_type -> quartet.store.v1.LeaseChanges
+	24, // 48: quartet.store.v1.Store.Export:output_type -> quartet.store.v1.ExportChunk
+	27, // 49: quartet.store.v1.Store.Snapshot:output_type -> quartet.store.v1.SnapshotChunk
+	30, // 50: quartet.store.v1.Store.GetStatus:output_type -> quartet.store.v1.Status
+	40, // 51: quartet.store.v1.Store.Observe:output_type -> quartet.store.v1.Heartbeat
+	34, // 52: quartet.store.v1.Store.Hash:output_type -> quartet.store.v1.HashResponse
+	36, // 53: quartet.store.v1.Store.Reclaim:output_type -> quartet.store.v1.ReclaimResponse
+	38, // 54: quartet.store.v1.Store.WaitCompacted:output_type -> quartet.store.v1.WaitCompactedResponse
+	19, // 55: quartet.store.v1.LeaseFeed.Subscribe:output_type -> quartet.store.v1.LeaseChanges
+	42, // [42:56] is the sub-list for method output_type
+	28, // [28:42] is the sub-list for method input_type
+	28, // [28:28] is the sub-list for extension type_name
+	28, // [28:28] is the sub-list for extension extendee
+	0,  // [0:28] is the sub-list for field type_name
 }
 
 func init() { file_storepb_store_proto_init() }

@@ -14,7 +14,7 @@
 //     reachable and a later epoch has a leader, the Directory switches to that epoch. If the history is
 //     replaced by one that is not a later epoch, or is rolled back (rollback.go), Run returns ErrReplaced.
 //  3. Check. The Directory receives heartbeats from each member's store. It ejects a store that is silent,
-//     unconfirmed or behind the others, until that store has caught up (stores.go).
+//     unconfirmed, behind the others or not in the leader's lineage, until that store has caught up (stores.go).
 //  4. Publish. The new View replaces the previous View, and the channel that Changed returned is closed.
 //
 // # Failover

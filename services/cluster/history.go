@@ -57,7 +57,7 @@ func (m *merge) choose() {
 		return
 	}
 	m.clusterID, m.history, m.term, m.led = next.ClusterId, logid.HistoryOf(next), 0, false
-	m.applied, m.elected, m.lowerTicks = logid.ID{}, nil, 0
+	m.applied, m.begun, m.elected, m.lowerTicks = logid.ID{}, logid.Lineage{}, nil, 0
 	clear(m.logs)
 	m.record(next)
 	for _, o := range m.at {

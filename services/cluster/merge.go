@@ -32,6 +32,8 @@ type merge struct {
 	applied logid.ID
 	// elected is the first status of the leader with the highest term, or nil.
 	elected *consensuspb.Status
+	// begun describes the log up to the first entry of the leader of term. That entry is committed.
+	begun logid.Lineage
 	// lowerTicks counts the consecutive ticks at which the only reachable leader had a term below term.
 	lowerTicks int
 }
@@ -97,6 +99,9 @@ func (m *merge) accept(o *observed, s *consensuspb.Status) {
 		o.ledTerm = 0
 	} else if s.Leader != 0 {
 		o.ledTerm, m.term, m.led = s.Term, max(m.term, logid.Term(s.Term)), true
+		if m.current(s) && s.Lineage != nil {
+			m.begun = logid.LineageFromProto(s.Lineage).Begun()
+		}
 	}
 	m.record(s)
 }

@@ -1,6 +1,8 @@
 package cluster
 
 import (
+	"math"
+
 	"github.com/quartet-kv/quartet/proto/consensuspb"
 	"github.com/quartet-kv/quartet/services/logid"
 )
@@ -14,6 +16,22 @@ func (m *merge) onApplied(at logid.ID) {
 	if at.Term == m.term && m.applied.Before(at) {
 		m.applied = at
 	}
+}
+
+// currentLog describes the cluster's log up to the first entry of its latest leader. Every store precedes that entry or
+// descends from it, unless the store has abandoned entries. Until a leader has committed an entry, the log of an elected
+// leader counts, because the cluster may wait for a state transfer.
+func (m *merge) currentLog() logid.Lineage {
+	var elected *consensuspb.Status
+	for _, o := range m.at {
+		if !m.led && o.reachable && o.status.Lineage.GetLast() == math.MaxUint64 && o.status.Term > elected.GetTerm() {
+			elected = o.status
+		}
+	}
+	if elected != nil {
+		return logid.LineageFromProto(elected.Lineage).Begun()
+	}
+	return m.begun
 }
 
 // rolledBack reports whether the cluster has lost entries or terms that the Directory has seen. Otherwise only one

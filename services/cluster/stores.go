@@ -53,6 +53,7 @@ const (
 	behind
 	unconfirmed // its position is not known to be in the current log
 	silent
+	abandoned // it has entries that are not in the current log, and is ejected even if no other store responds
 )
 
 // beat is what the observer of a store saw: its position, or the end of the stream.
@@ -60,7 +61,10 @@ type beat struct {
 	store       *store
 	applied     logid.ID // zero if unconfirmed is set
 	unconfirmed bool
-	err         error
+	// lineage describes the applied entries. abandoned is true if they differ from the current log.
+	lineage   logid.Lineage
+	abandoned bool
+	err       error
 }
 
 // follow has the stores of the View's members observed, and no others.
@@ -90,6 +94,8 @@ func (all stores) on(b beat, now time.Time) (changed bool) {
 		s.health = well
 	case b.err != nil:
 		s.health = silent
+	case b.abandoned:
+		s.health = abandoned
 	case b.unconfirmed:
 		s.health = unconfirmed
 	case s.applied.Before(s.mark):
@@ -165,6 +171,9 @@ func (d *Directory) onBeat(ctx context.Context, b beat) {
 	if d.mu.merge.history.Differs(logid.History{Epoch: b.applied.Epoch}) {
 		b = beat{store: b.store, err: errOtherHistory}
 	}
+	if b.lineage.Compare(d.mu.merge.currentLog()) == logid.Diverged {
+		b = beat{store: b.store, abandoned: true}
+	}
 	d.mu.merge.onApplied(b.applied)
 	if d.mu.stores.on(b, time.Now()) {
 		if b.store.health == well {
@@ -197,15 +206,24 @@ func (d *Directory) observeStoreOnce(ctx context.Context, s *store, heard func()
 	if err != nil {
 		return err
 	}
+	var described logid.Lineage
 	return receive.Each(stream, func(h *storepb.Heartbeat) error {
 		if h.ClusterId != 0 && h.ClusterId != s.cluster {
 			return errOtherCluster
 		}
 		silence.Reset(storeSilenceMax)
 		heard()
-		b := beat{store: s, unconfirmed: h.Unconfirmed}
+		if h.Lineage != nil {
+			described = logid.LineageFromProto(h.Lineage)
+		}
+		at := logid.FromProto(h.Applied)
+		b := beat{store: s, unconfirmed: h.Unconfirmed, lineage: described}
+		_, term := described.Last()
+		if term == at.Term {
+			b.lineage = described.Continued().UpTo(at.Index)
+		}
 		if !h.Unconfirmed {
-			b.applied = logid.FromProto(h.Applied)
+			b.applied = at
 		}
 		d.onBeat(ctx, b)
 		return nil

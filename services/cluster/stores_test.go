@@ -15,6 +15,7 @@ import (
 	"github.com/quartet-kv/quartet/services/cluster"
 	"github.com/quartet-kv/quartet/services/errs"
 	"github.com/quartet-kv/quartet/services/inproc"
+	"github.com/quartet-kv/quartet/services/logid"
 )
 
 // Every test here goes by synctest's clock, which a busy machine does not move.
@@ -160,5 +161,45 @@ func TestSignsOfLifeFallOnTicks(t *testing.T) {
 		if got := now*time.Millisecond + cluster.UntilAlive(second.Add(now*time.Millisecond)); got != want*time.Millisecond {
 			t.Errorf("the sign after %d ms comes at %v, want %d ms", now, got, want)
 		}
+	}
+}
+
+// After a rollback, a store with abandoned entries can have the highest term. It is ejected even if no other store responds.
+func TestStoreWithAbandonedEntriesIsEjected(t *testing.T) {
+	shared := logid.Lineage{}.Append(1, 2, 20)
+	current := shared.Append(100, 4, 40)
+	at := func(l logid.Lineage, index logid.Index) *ailment {
+		return new(ailment(func(h *storepb.Heartbeat) (*storepb.Heartbeat, error) {
+			_, term := l.Last()
+			h.Applied.Index, h.Applied.Term, h.Lineage = uint64(index), uint64(term), l.Proto()
+			return h, nil
+		}))
+	}
+	for name, c := range map[string]struct {
+		store   *ailment
+		leader  uint64
+		ejected bool
+	}{
+		"it is behind":                        {at(shared, 99), 1, false},
+		"it knows of a later leader":          {at(current.Append(150, 5, 50), 200), 1, false},
+		"it has continued an earlier term":    {at(shared, 100), 1, true},
+		"it has a later term of its own":      {at(shared.Append(90, 9, 90), 200), 1, true},
+		"it has another leadership of a term": {at(shared.Append(100, 4, 41), 200), 1, true},
+		"the leader has committed nothing":    {at(shared, 100), 0, true},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			f, s, store := inproc.NewFabric(), status(1, 4, c.leader), &beating{}
+			s.Lineage = current.Continued().Proto()
+			tell(t, f, "c1", s)
+			store.has.Store(c.store)
+			server := f.Server(members[2].StoreAddress)
+			storepb.RegisterStoreServer(server, store)
+			t.Cleanup(server.Stop)
+			d := runWith(t, cluster.Config{Seeds: []string{"c1"}, Dialer: f})
+			time.Sleep(2 * time.Second)
+			if d.View().StoreEjected(3) != c.ejected || d.Applied().IsZero() != c.ejected {
+				t.Errorf("%s: the store is ejected: %t, and the furthest position is %s", name, !c.ejected, d.Applied())
+			}
+		})
 	}
 }

@@ -9,8 +9,9 @@ import (
 // sumBytesMax limits the bytes of a payload that Sum covers. A payload begins with its session and its sequence number.
 const sumBytesMax = 1 << 10
 
-// Sum returns the checksum of an entry's payload. It is 0 only for an empty payload. Stores save it, so the formula
-// must not change.
+// Sum returns the checksum of an entry's payload. It is 0 only for an empty payload.
+//
+// Deprecated: Lineage identifies entries.
 func Sum(payload []byte) uint32 {
 	if len(payload) == 0 {
 		return 0
@@ -19,6 +20,8 @@ func Sum(payload []byte) uint32 {
 }
 
 // Fingerprint identifies an entry even if a rollback of disks has made the cluster use its position twice.
+//
+// Deprecated: Lineage identifies entries.
 type Fingerprint struct {
 	At  ID
 	Sum uint32

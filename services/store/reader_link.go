@@ -348,7 +348,9 @@ func (a *lane) take(c *ReaderConfig) *storepb.ReadBatch {
 		if n == c.BatchReadsMax || n > 0 && (size > c.BatchBytesMax || uint64(q.floor.Epoch) != b.Epoch) {
 			break
 		}
-		b.MinIndex, b.MinTerm = max(b.MinIndex, uint64(q.floor.Index)), max(b.MinTerm, uint64(q.floor.Term))
+		if uint64(q.floor.Index) > b.MinIndex { // the store checks that this entry has this term
+			b.MinIndex, b.MinTerm = uint64(q.floor.Index), uint64(q.floor.Term)
+		}
 		b.MinRevision = max(b.MinRevision, q.floor.Revision)
 		n++
 	}

@@ -63,6 +63,8 @@ type State struct {
 	Unconfirmed bool
 	// Accepted is set once a leader has accepted the log since the member started.
 	Accepted bool
+	// Lineage describes the log, also beyond Commit. It is replaced when its leaderships change.
+	Lineage *logpb.Lineage
 	// Publish tells the attached stores to publish.
 	Publish bool
 }
@@ -356,25 +358,6 @@ func (h *Hub) locate(ctx context.Context, id logid.ID, cluster uint64) error {
 	return nil
 }
 
-// checkFingerprint returns errs.ErrLogMismatch if the log has another entry in the place of a committed one that a
-// store has applied. f may be nil.
-func (h *Hub) checkFingerprint(f *logpb.Fingerprint) error {
-	index := f.GetAt().GetIndex()
-	if index == 0 || index > h.Ready() {
-		return nil
-	}
-	entries, err := h.log.Entries(index, index+1, 0)
-	switch {
-	case errors.Is(err, raft.ErrCompacted):
-		return nil
-	case err != nil:
-		return err
-	case entries[0].GetTerm() != f.At.Term || logid.Sum(convert(entries)[0].Payload) != f.Sum:
-		return errs.ErrLogMismatch
-	}
-	return nil
-}
-
 // beyondCommitted reports whether a quorum confirms that no entry has been committed at index. A store that has
 // applied such an entry has followed a log that the cluster has lost.
 func (h *Hub) beyondCommitted(ctx context.Context, index uint64) bool {
@@ -387,12 +370,15 @@ func (h *Hub) beyondCommitted(ctx context.Context, index uint64) bool {
 	return err == nil && committed < index
 }
 
-// otherHistory reports whether a store has followed another history with this log's epoch. A
-// store of an earlier epoch always has another history ID; locate compares its position instead.
-func (h *Hub) otherHistory(start *consensuspb.DeliverStart) bool {
+// diverged reports whether a store has applied other entries than the committed ones, or has followed another history with
+// this log's epoch. A store of an earlier epoch always has another history ID, so locate compares its position instead.
+func (h *Hub) diverged(start *consensuspb.DeliverStart) bool {
 	h.mu.Lock()
-	defer h.mu.Unlock()
-	return start.After.GetEpoch() == h.id.Epoch && logid.History{ID: start.History}.Differs(logid.History{ID: h.mu.state.History})
+	state, ready := h.mu.state, h.mu.ready
+	h.mu.Unlock()
+	committed := logid.LineageFromProto(state.Lineage).UpTo(logid.Index(ready))
+	return logid.LineageFromProto(start.Lineage).Compare(committed) == logid.Diverged ||
+		start.After.GetEpoch() == h.id.Epoch && logid.History{ID: start.History}.Differs(logid.History{ID: state.History})
 }
 
 // wait waits until done, which is called with the lock held, reports true. After waitMax it returns
@@ -428,7 +414,7 @@ func convert(entries []*raftpb.Entry) []*consensuspb.Entry {
 	out := make([]*consensuspb.Entry, len(entries))
 	for i, e := range entries {
 		rows[i].Index, rows[i].Term = e.GetIndex(), e.GetTerm()
-		if e.GetType() == raftpb.EntryNormal {
+		if e.GetType() == raftpb.EntryNormal && LeadershipIn(e) == 0 {
 			rows[i].Payload = e.Data
 		}
 		out[i] = &rows[i]

@@ -60,17 +60,14 @@ func (h *Hub) Serve(g consensuspb.Consensus_DeliverServer, stop <-chan struct{})
 	// Where the store is may be what its position waits for.
 	gone := make(chan error, 1)
 	go func() { gone <- s.receive() }()
-	if h.otherHistory(start) {
+	if h.diverged(start) {
 		return errs.ErrLogMismatch
 	}
 	if err := h.locate(ctx, after, start.ClusterId); err != nil {
 		return stopped(stop, err)
 	}
-	if h.otherHistory(start) { // the history ID may have been committed while locate waited
+	if h.diverged(start) { // more entries may have been committed while locate waited
 		return errs.ErrLogMismatch
-	}
-	if err := h.checkFingerprint(start.LastCommand); err != nil {
-		return err
 	}
 	if start.Preview {
 		return stopped(stop, s.preview(ctx, uint64(after.Index), gone))
@@ -137,7 +134,12 @@ func (s *stream) send(ctx context.Context, pos uint64, gone <-chan error) error 
 				s.hub.sent.Store(pos)
 			}
 		}
-		if err := s.grpc.Send(s.hub.response(entries, state)); err != nil {
+		response := s.hub.response(entries, state)
+		if state.Lineage != told.Lineage {
+			response.Lineage = state.Lineage
+		}
+		err = s.grpc.Send(response)
+		if err != nil {
 			return err
 		}
 		told = state

@@ -7,9 +7,11 @@ import (
 
 	"go.etcd.io/raft/v3"
 	"go.etcd.io/raft/v3/tracker"
+	"google.golang.org/protobuf/proto"
 
 	"github.com/quartet-kv/quartet/consensusd/internal/deliver"
 	"github.com/quartet-kv/quartet/proto/consensuspb"
+	"github.com/quartet-kv/quartet/proto/logpb"
 	"github.com/quartet-kv/quartet/proto/peerpb"
 )
 
@@ -33,6 +35,8 @@ type clusterView struct {
 	// acknowledged holds, for each member, the last committed entry that it is known to have had on disk.
 	acknowledged map[uint64]position
 
+	// logs holds what each peer has reported about its log.
+	logs map[uint64]peerLog
 	// refusedUntil holds the peers whose logs have conflicted with the local one; see refuses.
 	refusedUntil map[uint64]time.Duration
 
@@ -93,9 +97,17 @@ func (n *Node) updateCluster() {
 		report.Dismiss = n.settled()
 		n.dismiss(report.Dismiss)
 	}
-	n.deps.Sender.SetReport(n.describeLog(report))
+	n.sendReport(report)
 	n.measureLogs(report.LogFull)
 	n.maybeTruncate(own, size)
+}
+
+// sendReport gives the Sender a copy of a report, with the present description of the log.
+func (n *Node) sendReport(r *peerpb.Report) {
+	n.report = r
+	r = proto.CloneOf(r)
+	r.Committed, r.Lineage = &logpb.LogID{Index: n.delivered, Term: n.deliveredTerm}, n.leaderships
+	n.deps.Sender.SetReport(r)
 }
 
 // choosePublisher names the leader's own store, which is told of a commit

@@ -5,10 +5,12 @@ import (
 	"testing"
 
 	"go.etcd.io/raft/v3/raftpb"
+	"google.golang.org/protobuf/proto"
 
 	"github.com/quartet-kv/quartet/proto/consensuspb"
 	"github.com/quartet-kv/quartet/proto/logpb"
 	"github.com/quartet-kv/quartet/proto/peerpb"
+	"github.com/quartet-kv/quartet/services/logid"
 )
 
 // A follower whose log ends with a committed payload at (last, term) receives one batch from the other follower.
@@ -31,9 +33,14 @@ func TestConflictingPeerIsRefused(t *testing.T) {
 		"the peer is ahead":              {func(last, term uint64) batch { return committed(last+9, term+1) }, false},
 		"a later term, an earlier index": {func(last, term uint64) batch { return committed(1, term+1) }, true},
 		"an earlier term, a later index": {func(last, term uint64) batch { return committed(last+9, term-1) }, true},
-		"another payload": {func(last, term uint64) batch {
-			newest := &logpb.Fingerprint{At: &logpb.LogID{Index: last, Term: term}, Sum: 2}
-			return batch{report: &peerpb.Report{Self: &consensuspb.Member{}, Newest: []*logpb.Fingerprint{newest}}}
+		"another leadership of the term": {func(last, term uint64) batch {
+			other := logid.Lineage{}.Append(logid.Index(last), logid.Term(term), 2)
+			return batch{report: &peerpb.Report{Self: &consensuspb.Member{}, Lineage: other.Continued().Proto()}}
+		}, true},
+		"a later term that began before the last entry": {func(last, term uint64) batch {
+			b := committed(last+9, term+5)
+			b.report.Lineage = logid.Lineage{}.Append(logid.Index(last), logid.Term(term+1), 2).Append(logid.Index(last+5), logid.Term(term+5), 4).Continued().Proto()
+			return b
 		}, true},
 		"a second leader of the term": {func(_, term uint64) batch { return message(raftpb.MsgHeartbeat, term, 0) }, true},
 		"the next leader":             {func(last, term uint64) batch { return message(raftpb.MsgApp, term+1, last) }, false},
@@ -64,21 +71,29 @@ func TestConflictingPeerIsRefused(t *testing.T) {
 	}
 }
 
-// The peer's part of a repeated term may be longer than the local one, so only the end of the local part shows the conflict.
-func TestReportDescribesTheEndOfAnEarlierTerm(t *testing.T) {
+func TestLineageOutlastsTruncationsAndRestarts(t *testing.T) {
 	w := newWorld(t, 1, 3)
 	w.listed()
-	old := w.waitLeader()
-	w.fillLog(5)
-	w.tick()
-	index, term := old.node.Commit(), old.term()
-	old.crash()
+	for range 3 {
+		old := w.waitLeader()
+		w.fillLog(300)
+		old.crash()
+		w.waitLeader()
+		old.start(nil)
+	}
 	lead := w.waitLeader()
-	w.fillLog(5)
+	w.fillLog(300)
 	w.tick()
-	ends := lead.node.DescribeLog().Newest
-	isEnd := func(f *logpb.Fingerprint) bool { return f.At.Index == index && f.At.Term == term && f.Sum != 0 }
-	if lead.term() == term || !slices.ContainsFunc(ends, isEnd) || ends[0].At.Index != lead.node.Commit() {
-		t.Errorf("the report has %v; the term %d ends at %d, and the log at %d", ends, term, index, lead.node.Commit())
+	want := lead.node.Lineage().Continued().Proto()
+	first, _ := lead.log.FirstIndex()
+	if len(want.Ids) < 5 || slices.Contains(want.Ids[1:], 0) || first <= want.Firsts[3] {
+		t.Fatalf("the log begins at %d, and has the lineage %v", first, want)
+	}
+	for _, m := range w.machines {
+		m.crash()
+		m.start(nil)
+		if got := m.node.Lineage().Continued().Proto(); !proto.Equal(got, want) {
+			t.Errorf("member %d has the lineage %v, want %v", m.id, got, want)
+		}
 	}
 }

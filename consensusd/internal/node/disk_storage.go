@@ -11,6 +11,7 @@ import (
 	"github.com/quartet-kv/quartet/consensusd/internal/membership"
 	"github.com/quartet-kv/quartet/consensusd/internal/raftlog"
 	"github.com/quartet-kv/quartet/proto/consensuspb"
+	"github.com/quartet-kv/quartet/services/logid"
 )
 
 // DiskStorage is the Storage of a real member: a raftlog.Log whose metadata record holds the member's
@@ -77,12 +78,12 @@ func (l *DiskStorage) TailStart(bytes uint64) uint64 { return l.Log.TailStart(in
 const metaVersion = 2
 
 // EncodeMeta returns the metadata record of a log. It consists of metaVersion, the length of a
-// consensuspb.Status, that Status (identity, applied index and membership), and a raftpb.ConfState.
+// consensuspb.Status, that Status (identity, applied index, membership and lineage), and a raftpb.ConfState.
 func EncodeMeta(id membership.Identity, m Meta) []byte {
 	opts := proto.MarshalOptions{Deterministic: true}
 	st := m.State.Status()
 	id.Describe(st)
-	st.Applied = m.Applied
+	st.Applied, st.Lineage = m.Applied, m.Lineage.Proto()
 	// Neither can fail: they hold no required fields and only valid UTF-8, or the
 	// configuration would have been refused.
 	row, err := opts.Marshal(st)
@@ -108,5 +109,5 @@ func DecodeMeta(b []byte) (membership.Identity, Meta, error) {
 	if err := errors.Join(proto.Unmarshal(rest[:n], st), proto.Unmarshal(rest[n:], conf)); err != nil {
 		return membership.Identity{}, Meta{}, fmt.Errorf("decode the log's metadata: %w", err)
 	}
-	return membership.IdentityOf(st), Meta{Applied: st.Applied, Conf: conf, State: membership.StateOf(st)}, nil
+	return membership.IdentityOf(st), Meta{Applied: st.Applied, Conf: conf, State: membership.StateOf(st), Lineage: logid.LineageFromProto(st.Lineage)}, nil
 }

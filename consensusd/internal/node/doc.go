@@ -142,8 +142,9 @@
 // ignore pre-votes. It also exits if it has known of its removal for removedMax.
 //
 // A member that has lost its log can ask the leader for a new ID (admit.go). The members remind each other of the
-// entries that each has acknowledged, which reveals a log that was rolled back (rollback.go). Members whose logs have
-// different committed entries refuse each other's messages (conflict.go).
+// entries that each has acknowledged, which reveals a log that was rolled back (rollback.go). Each member keeps the
+// leaderships of its log, also beyond a truncation (lineage.go). Members whose logs have different committed entries refuse
+// each other's messages (conflict.go).
 //
 // # Invariants
 //

@@ -11,6 +11,7 @@ import (
 	"github.com/quartet-kv/quartet/proto/consensuspb"
 	"github.com/quartet-kv/quartet/proto/peerpb"
 	"github.com/quartet-kv/quartet/services/clock"
+	"github.com/quartet-kv/quartet/services/logid"
 )
 
 // What follows drives a Node without its goroutines, one event at a time, for
@@ -189,5 +190,5 @@ func (n *Node) Hold() (release func()) {
 // PeerDown reports that all connections with a peer have closed.
 func (n *Node) PeerDown(peer uint64) { n.onDown(peer); n.pass() }
 
-// DescribeLog returns a report that only describes the log.
-func (n *Node) DescribeLog() *peerpb.Report { return n.describeLog(&peerpb.Report{}) }
+// Lineage describes the whole log.
+func (n *Node) Lineage() logid.Lineage { return n.lineage }

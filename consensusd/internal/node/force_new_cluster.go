@@ -45,6 +45,7 @@ func Alone(s Storage, id membership.Identity) (membership.Identity, Meta, error)
 	id.Epoch, id.Fork, id.AutoRestored = id.Epoch+1, last, false
 	return id, Meta{
 		Applied: last,
+		Lineage: meta.Lineage, // the next start continues it
 		Conf:    &raftpb.ConfState{Voters: []uint64{id.Member}},
 		State:   membership.State{Members: membership.List{self}, Removed: removed, Index: last, History: self.History},
 	}, nil

@@ -8,6 +8,7 @@ import (
 	"go.etcd.io/raft/v3"
 
 	"github.com/quartet-kv/quartet/proto/consensuspb"
+	"github.com/quartet-kv/quartet/services/logid"
 )
 
 // Leadership is one term that this member leads.
@@ -58,7 +59,10 @@ func (n *Node) knownLeader() uint64 {
 // view is one state of what Observe shows. It is immutable.
 type view struct {
 	status *consensuspb.Status // positions are not filled in
-	next   chan struct{}       // closed when there is a newer one
+	// lineage and led are the results of currentLineage.
+	lineage logid.Lineage
+	led     bool
+	next    chan struct{} // closed when there is a newer one
 }
 
 // Observe returns the status, without positions, and a channel that is closed
@@ -73,7 +77,8 @@ func (n *Node) updateView() {
 	defer n.hubState()
 	n.confirmed = n.confirmed || n.acknowledgedByLeader && n.knownLeader() != 0
 	old := n.view.Load()
-	if old != nil {
+	lineage, led := n.currentLineage()
+	if old != nil && old.led == led && old.lineage.SameLeaderships(lineage) {
 		s := old.status
 		if s.Role == n.statusRole() && s.Term == n.term && s.Leader == n.knownLeader() && s.History == n.history() &&
 			s.Publisher == n.cluster.publisher && s.MembersIndex == n.state.Index && maps.Equal(s.Waits, n.waits) && s.Unconfirmed != n.confirmed {
@@ -85,8 +90,12 @@ func (n *Node) updateView() {
 		Members: n.state.Members, MembersIndex: n.state.Index, Removed: n.state.Removed, History: n.history(),
 		Publisher: n.cluster.publisher, Waits: n.waits, Unconfirmed: !n.confirmed,
 	}
+	end, _ := lineage.Last()
+	if end != 0 || !led {
+		status.Lineage = lineage.Proto()
+	}
 	n.cfg.ID.Describe(status)
-	n.view.Store(&view{status, make(chan struct{})})
+	n.view.Store(&view{status, lineage, led, make(chan struct{})})
 	if old == nil {
 		return
 	}

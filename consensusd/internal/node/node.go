@@ -18,6 +18,7 @@ import (
 	"github.com/quartet-kv/quartet/proto/logpb"
 	"github.com/quartet-kv/quartet/proto/peerpb"
 	"github.com/quartet-kv/quartet/services/clock"
+	"github.com/quartet-kv/quartet/services/logid"
 )
 
 // Config of a Node. All fields are needed.
@@ -152,9 +153,12 @@ type Node struct {
 	conf                     *raftpb.ConfState
 	savedIndex               uint64 // of the metadata last written
 	metaDue                  bool   // the membership has changed since
-	// newest holds the fingerprints that describeLog found when the log ended at newestSearched.
-	newest         []*logpb.Fingerprint
-	newestSearched uint64
+	// lineage describes the entries up to last, and leaderships is its message. own is this member's last leadership.
+	lineage     logid.Lineage
+	leaderships *logpb.Lineage
+	own         struct{ term, id uint64 }
+	// report is the last one that the Sender has received.
+	report *peerpb.Report
 	// acknowledgedByLeader is true once a leader has counted entries of this log as its own. confirmed is true once
 	// the log also has an entry of the leader's term.
 	acknowledgedByLeader, confirmed bool
@@ -209,6 +213,7 @@ func New(cfg Config, deps Deps) (*Node, error) {
 	n.cluster.heard = make(map[uint64]time.Duration)
 	n.cluster.acknowledged = make(map[uint64]position)
 	n.cluster.refusedUntil = make(map[uint64]time.Duration)
+	n.cluster.logs = make(map[uint64]peerLog)
 	n.cluster.down = make(map[uint64]time.Duration)
 	n.snapshots.sent = make(map[uint64]int)
 	n.candidacies = make(map[uint64]*candidacy)
@@ -224,7 +229,7 @@ func New(cfg Config, deps Deps) (*Node, error) {
 	}
 	n.updateView()
 	deps.Metrics.begin()
-	deps.Sender.SetReport(n.describeLog(&peerpb.Report{Members: n.state.Index})) // peers are greeted with it
+	n.sendReport(&peerpb.Report{Members: n.state.Index}) // peers are greeted with it
 	n.appender.members.Store(n.state.Index)
 	n.tellSender()
 	return n, nil
@@ -241,6 +246,11 @@ func (n *Node) open() error {
 		return fmt.Errorf("read the log's last index: %w", err)
 	}
 	n.delivered, n.deliveredTerm = start.Applied, start.AppliedTerm
+	n.lineage, err = readLineage(n.deps.Storage, start.Lineage)
+	if err != nil {
+		return fmt.Errorf("read the log's leaderships: %w", err)
+	}
+	n.leaderships = n.lineage.Continued().Proto()
 	n.raw, err = raft.NewRawNode(&raft.Config{
 		ID:                        n.cfg.ID.Member,
 		ElectionTick:              n.cfg.ElectionTicks,

@@ -20,6 +20,7 @@ func (n *Node) ready() {
 	for n.raw.HasReady() {
 		rd := n.raw.Ready()
 		n.note(rd)
+		n.identify()
 		n.dispatch(rd.Messages)
 		for _, rs := range rd.ReadStates {
 			n.onReadState(rs)
@@ -79,6 +80,9 @@ func (n *Node) dispatch(messages []*raftpb.Message) {
 			}
 			out = append(out, m)
 		}
+	}
+	if local[0] != nil {
+		n.extendLineage(local[0])
 	}
 	if len(out) > 0 {
 		n.deps.Sender.Send(out)
@@ -141,7 +145,7 @@ const metaEvery = 10_000
 // log truncated below an index unless that is 0.
 func (n *Node) saveMeta(truncate uint64) {
 	n.savedIndex, n.metaDue = n.delivered, false
-	n.appender.saveMeta(Meta{Applied: n.delivered, Conf: n.conf, State: n.state}, truncate)
+	n.appender.saveMeta(Meta{Applied: n.delivered, Conf: n.conf, State: n.state, Lineage: n.committedLineage()}, truncate)
 }
 
 // commitDelay bounds how long a commit index, which alone needs no durability,
@@ -181,6 +185,7 @@ func (n *Node) hubState() {
 		Accepted:    n.confirmed,
 		Commit:      n.delivered,
 		Term:        n.term,
+		Lineage:     n.leaderships,
 		History:     n.state.History,
 		Unconfirmed: n.cfg.ID.Origin > 1 && !n.state.Established(),
 		Publish:     n.cluster.publisher == n.cfg.ID.Member,

@@ -11,6 +11,7 @@ import (
 
 	"github.com/quartet-kv/quartet/consensusd/internal/membership"
 	"github.com/quartet-kv/quartet/proto/consensuspb"
+	"github.com/quartet-kv/quartet/services/logid"
 )
 
 // A snapshot holds a position and the membership, and none of the state: that
@@ -65,7 +66,9 @@ func (s raftStorage) Snapshot() (*raftpb.Snapshot, error) {
 	if err != nil {
 		return nil, err
 	}
-	data, err := proto.Marshal(n.state.Status())
+	st := n.state.Status()
+	st.Lineage = n.lineage.UpTo(logid.Index(index)).Proto()
+	data, err := proto.Marshal(st)
 	if err != nil {
 		return nil, err
 	}

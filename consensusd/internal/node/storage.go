@@ -9,14 +9,15 @@ import (
 
 	"github.com/quartet-kv/quartet/consensusd/internal/membership"
 	"github.com/quartet-kv/quartet/proto/consensuspb"
+	"github.com/quartet-kv/quartet/services/logid"
 )
 
-// Meta is what the log's metadata says of an index: the membership as of it.
-// Everything up to it was committed.
+// Meta is the log's metadata: a committed index, and the membership and the lineage as of that index.
 type Meta struct {
 	Applied uint64
 	Conf    *raftpb.ConfState
 	State   membership.State
+	Lineage logid.Lineage
 }
 
 // After is the metadata of a log that begins with a snapshot from another member,
@@ -30,7 +31,17 @@ func (m Meta) After(s *raftpb.Snapshot) (Meta, error) {
 	if err := proto.Unmarshal(s.Data, st); err != nil {
 		return m, fmt.Errorf("decode the membership of the snapshot at %d: %w", index, err)
 	}
-	return Meta{Applied: index, Conf: s.GetMetadata().GetConfState(), State: membership.StateOf(st)}, nil
+	return Meta{Applied: index, Conf: s.GetMetadata().GetConfState(), State: membership.StateOf(st), Lineage: lineageOf(s)}, nil
+}
+
+// lineageOf returns the lineage of a snapshot. Only the position is known if the sender runs release 0.4.0 or older.
+func lineageOf(s *raftpb.Snapshot) logid.Lineage {
+	st := &consensuspb.Status{}
+	_ = proto.Unmarshal(s.Data, st) // the readers of the membership report this error
+	if st.Lineage == nil {
+		return logid.LineageAt(logid.ID{Index: logid.Index(s.GetMetadata().GetIndex()), Term: logid.Term(s.GetMetadata().GetTerm())})
+	}
+	return logid.LineageFromProto(st.Lineage)
 }
 
 // InitialState is what raft starts from, given the hard state of the log: a
@@ -76,6 +87,7 @@ type Start struct {
 	AppliedTerm uint64
 	Conf        *raftpb.ConfState
 	State       membership.State
+	Lineage     logid.Lineage
 }
 
 // ReadStart finds where a log stands.
@@ -92,7 +104,7 @@ func ReadStart(s Storage) (Start, error) {
 	if err != nil {
 		return Start{}, fmt.Errorf("read the log's last index: %w", err)
 	}
-	out := Start{Applied: meta.Applied, Conf: meta.Conf, State: meta.State}
+	out := Start{Applied: meta.Applied, Conf: meta.Conf, State: meta.State, Lineage: meta.Lineage}
 	// A log that begins with a snapshot and has nothing else is not empty.
 	if last == 0 && raft.IsEmptyHardState(hs) {
 		out.Empty = len(out.State.Members) == 0

@@ -1,6 +1,7 @@
 package transport
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -16,6 +17,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/quartet-kv/quartet/proto/consensuspb"
+	"github.com/quartet-kv/quartet/proto/logpb"
 	"github.com/quartet-kv/quartet/proto/peerpb"
 	"github.com/quartet-kv/quartet/services/clock"
 	"github.com/quartet-kv/quartet/services/dial"
@@ -38,6 +40,8 @@ type sender struct {
 	name      string
 	// announced is the local row that was last sent on the stream.
 	announced *consensuspb.Member
+	// described is the lineage that was last sent on the stream.
+	described *logpb.Lineage
 	// The series of Metrics.Sent, Metrics.SentBytes and Metrics.To; nil before the first batch.
 	sent, sentBytes, peerBytes prometheus.Counter
 }
@@ -192,10 +196,9 @@ func (s *sender) greeting() *peerpb.Report {
 	r := &peerpb.Report{}
 	if last := t.report.Load(); last != nil {
 		r = proto.CloneOf(last)
-		r.Newest = *t.newest.Load()
 	}
-	r.Self = t.self.Load()
-	s.announced = r.Self
+	r.Self, r.Lineage = t.self.Load(), t.lineage.Load()
+	s.announced, s.described = r.Self, r.Lineage
 	return r
 }
 
@@ -210,6 +213,10 @@ func (s *sender) report() *peerpb.Report {
 
 func (s *sender) send(stream peerpb.Peer_SendClient, batch []*raftpb.Message) error {
 	var report *peerpb.Report
+	if lineage := s.transport.lineage.Load(); lineage != s.described {
+		report = proto.CloneOf(cmp.Or(s.transport.report.Load(), &peerpb.Report{}))
+		report.Lineage, s.described = lineage, lineage
+	}
 	encoded, size := make([][]byte, len(batch)), 0
 	for i, m := range batch {
 		if t := m.GetType(); t == raftpb.MsgHeartbeat || t == raftpb.MsgHeartbeatResp {

@@ -62,10 +62,10 @@ type Transport struct {
 	stopped  chan struct{} // closed when Run has ended
 	disputes chan Dispute
 
-	report atomic.Pointer[peerpb.Report]
-	newest atomic.Pointer[[]*logpb.Fingerprint]
-	self   atomic.Pointer[consensuspb.Member]
-	roster atomic.Pointer[roster]
+	report  atomic.Pointer[peerpb.Report]
+	lineage atomic.Pointer[logpb.Lineage]
+	self    atomic.Pointer[consensuspb.Member]
+	roster  atomic.Pointer[roster]
 
 	otherHistoryLogged, otherSeedLogged atomic.Pointer[time.Time] // see logOtherHistory
 
@@ -237,11 +237,11 @@ func (t *Transport) tooFar(peer uint64, refused bool) {
 	}
 }
 
-// SetReport sets the report for handshakes, heartbeats and their responses. Only handshakes carry its fingerprints.
-// The Transport owns r afterwards.
+// SetReport sets the report for handshakes, heartbeats and their responses. Each stream sends its lineage once, before the
+// next message. The Transport owns r afterwards, and compares the lineage by its address.
 func (t *Transport) SetReport(r *peerpb.Report) {
-	t.newest.Store(new(r.Newest))
-	r.Newest = nil
+	t.lineage.Store(r.Lineage)
+	r.Lineage = nil
 	t.report.Store(r)
 }
 

@@ -115,7 +115,7 @@ func TestMessagesOfAClassArriveInOrder(t *testing.T) {
 		}
 	}
 	waitOpen(t, one.roster.Load().peers[2])
-	one.SetReport(&peerpb.Report{Applied: 5, Newest: []*logpb.Fingerprint{{Sum: 1}}})
+	one.SetReport(&peerpb.Report{Applied: 5, Lineage: &logpb.Lineage{Last: 1}})
 	const n = 1000
 	go func() {
 		for i := range uint64(n) {
@@ -129,9 +129,12 @@ func TestMessagesOfAClassArriveInOrder(t *testing.T) {
 			next := &appends
 			if m.GetType() == raftpb.MsgHeartbeat {
 				next = &beats
-				if b.report.GetApplied() != 5 || len(b.report.Newest) > 0 {
+				if b.report.GetApplied() != 5 {
 					t.Errorf("a heartbeat with the report %v", b.report)
 				}
+			}
+			if first := b.messages[0].GetIndex() == 0; first != (b.report.GetLineage() != nil) {
+				t.Errorf("%v %d with the report %v", m.GetType(), m.GetIndex(), b.report)
 			}
 			if m.GetIndex() != *next {
 				t.Fatalf("%v %d where %d was due", m.GetType(), m.GetIndex(), *next)

@@ -6,6 +6,8 @@ import (
 	"fmt"
 	"time"
 
+	"google.golang.org/protobuf/proto"
+
 	"github.com/quartet-kv/quartet/proto/buspb"
 	"github.com/quartet-kv/quartet/proto/consensuspb"
 	"github.com/quartet-kv/quartet/proto/logpb"
@@ -32,8 +34,8 @@ type Machine struct {
 	state *mvcc.State
 	// history is that of the followed log. savedHistory is the last one written to a row.
 	history, savedHistory logid.History
-	// lastCommand identifies the entry that has made the present stamp.
-	lastCommand logid.Fingerprint
+	// followed describes the log, and lineage its applied entries. savedLineage is the last one written to a row.
+	followed, lineage, savedLineage logid.Lineage
 
 	pos       engine.Position // of the command being applied, or the last one
 	term      logid.Term      // highest known
@@ -93,7 +95,8 @@ func Load(state *mvcc.State, view mvcc.View) (*Machine, error) {
 		state:        state,
 		history:      view.History,
 		savedHistory: view.History,
-		lastCommand:  view.LastCommand,
+		lineage:      view.Lineage,
+		savedLineage: view.Lineage,
 		pos:          view.Position,
 		term:         view.Term,
 		meta:         view.Meta,
@@ -153,19 +156,27 @@ func (m *Machine) Apply(r *consensuspb.DeliverResponse) (*Effects, error) {
 		m.pos.Log = logid.ID{Epoch: m.history.Epoch, Index: logid.Index(e.Index), Term: logid.Term(e.Term)}
 		m.term = max(m.term, m.pos.Log.Term)
 		m.meta.Term = max(m.meta.Term, m.pos.Log.Term)
-		stamp := m.pos.Stamp
 		if err := cmp.Or(m.applyEntry(e.Payload), m.failed); err != nil {
 			return nil, fmt.Errorf("apply %s: %w", m.pos.Log, err)
 		}
-		if m.pos.Stamp != stamp {
-			m.lastCommand = logid.Fingerprint{At: m.pos.Log, Sum: logid.Sum(e.Payload)}
-		}
 	}
+	m.followLineage(r.Lineage)
 	m.effects.At = m.pos.Log
 	m.write.begin() // the last command's changes must not stay in memory
 	m.learn()
 	m.state.Keyspace.Committed(m.meta.Revision)
 	return m.effects, nil
+}
+
+// followLineage extends the lineage to the present position, if the log describes that. changed is nil unless the log's
+// leaderships have changed. A log of release 0.4.0 or older describes nothing.
+func (m *Machine) followLineage(changed *logpb.Lineage) {
+	if changed != nil {
+		m.followed = logid.LineageFromProto(changed)
+	}
+	if at := m.pos.Log; at.Index != 0 && m.followed.TermAt(at.Index) == at.Term {
+		m.lineage = m.followed.UpTo(at.Index)
+	}
 }
 
 // reuseOutcomes returns the emptied Outcomes of the previous call of Apply.
@@ -179,7 +190,7 @@ func (m *Machine) reuseOutcomes() []outcome.Effect {
 
 // View is the state after what was applied.
 func (m *Machine) View() mvcc.View {
-	return mvcc.View{Position: m.pos, Meta: m.meta, Term: m.term, History: m.history, LastCommand: m.lastCommand}
+	return mvcc.View{Position: m.pos, Meta: m.meta, Term: m.term, History: m.history, Lineage: m.lineage}
 }
 
 // Seal writes the rows that are written once for each checkpoint, and returns the position at which
@@ -200,8 +211,14 @@ func (m *Machine) Seal() (engine.Position, error) {
 		m.appendRow(row.HistoryIDKey(), row.EncodeHistoryID(m.history))
 		m.savedHistory = m.history
 	}
-	if !m.lastCommand.At.IsZero() {
-		m.appendRow(row.LastCommandKey(), row.EncodeFingerprint(m.lastCommand))
+	if !m.lineage.SameLeaderships(m.savedLineage) {
+		value, _ := proto.Marshal(m.lineage.Proto()) // the message has no strings
+		m.appendRow(row.LeadershipsKey(), value)
+		m.savedLineage = m.lineage
+	}
+	end, term := m.lineage.Last()
+	if term != 0 {
+		m.appendRow(row.LineageEndKey(), row.EncodeLineageEnd(m.pos.Log.Epoch, end))
 	}
 	m.appendRow(row.MetaKey(), m.meta.Encode())
 	m.sealed = m.pos.Stamp

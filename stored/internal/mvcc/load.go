@@ -4,6 +4,9 @@ import (
 	"errors"
 	"fmt"
 
+	"google.golang.org/protobuf/proto"
+
+	"github.com/quartet-kv/quartet/proto/logpb"
 	"github.com/quartet-kv/quartet/services/logid"
 	"github.com/quartet-kv/quartet/stored/internal/engine"
 	"github.com/quartet-kv/quartet/stored/internal/row"
@@ -17,7 +20,8 @@ func LoadView(e engine.Reader) (View, error) {
 	if v.History, err = loadHistory(e, pos); err != nil {
 		return v, err
 	}
-	if v.LastCommand, err = loadLastCommand(e, pos); err != nil {
+	v.Lineage, err = loadLineage(e, pos)
+	if err != nil {
 		return v, err
 	}
 	value, _, err := e.Get(row.MetaKey(), pos.Stamp)
@@ -54,17 +58,30 @@ func loadHistory(e engine.Reader, pos engine.Position) (logid.History, error) {
 	return h, nil
 }
 
-// loadLastCommand returns the zero Fingerprint if the store has none.
-func loadLastCommand(e engine.Reader, pos engine.Position) (f logid.Fingerprint, err error) {
-	value, _, err := e.Get(row.LastCommandKey(), pos.Stamp)
+// loadLineage returns the zero Lineage if the store has none of its epoch.
+func loadLineage(e engine.Reader, pos engine.Position) (none logid.Lineage, err error) {
+	value, _, err := e.Get(row.LineageEndKey(), pos.Stamp)
 	if errors.Is(err, engine.ErrNotFound) {
-		return f, nil
+		return none, nil
 	}
 	if err != nil {
-		return f, fmt.Errorf("row of the last command: %w", err)
+		return none, fmt.Errorf("row of the end of the lineage: %w", err)
 	}
-	if f, err = row.DecodeFingerprint(value); err != nil {
-		return f, fmt.Errorf("%w: %w", engine.ErrCorrupt, err)
+	epoch, end, err := row.DecodeLineageEnd(value)
+	if err != nil {
+		return none, fmt.Errorf("%w: %w", engine.ErrCorrupt, err)
 	}
-	return f, nil
+	if epoch != pos.Log.Epoch || end > pos.Log.Index {
+		return none, nil
+	}
+	value, _, err = e.Get(row.LeadershipsKey(), pos.Stamp)
+	if err != nil {
+		return none, fmt.Errorf("row of the leaderships: %w", err)
+	}
+	leaderships := &logpb.Lineage{}
+	err = proto.Unmarshal(value, leaderships)
+	if err != nil {
+		return none, fmt.Errorf("%w: row of the leaderships: %w", engine.ErrCorrupt, err)
+	}
+	return logid.LineageFromProto(leaderships).Continued().UpTo(end), nil
 }

@@ -34,8 +34,8 @@ type View struct {
 	compacted chan struct{}
 	// History is the history that the position belongs to.
 	History logid.History
-	// LastCommand identifies the entry of the last command. It is zero if that is unknown.
-	LastCommand logid.Fingerprint
+	// Lineage describes the applied entries. It may end before the position until the store follows a log.
+	Lineage logid.Lineage
 	// Unconfirmed is true until the position is known to be in the cluster's current log. The store then covers
 	// no position that a caller names.
 	Unconfirmed bool
@@ -118,7 +118,13 @@ func (s *State) Wait(ctx context.Context, at logid.ID, revision int64) (*View, e
 func (s *State) Reached(at logid.ID, revision int64) bool { return s.View().reached(at, revision) }
 
 func (v *View) reached(at logid.ID, revision int64) bool {
-	return (at.IsZero() || !v.Unconfirmed && v.Log.Covers(at)) && v.Revision >= revision
+	return (at.IsZero() || !v.Unconfirmed && v.Log.Covers(at) && v.descendsFrom(at)) && v.Revision >= revision
+}
+
+// descendsFrom reports false if the store has applied another entry than at. A later term alone proves nothing, because the
+// cluster may have abandoned that term.
+func (v *View) descendsFrom(at logid.ID) bool {
+	return v.Log.Term == at.Term || logid.LineageAt(at).Compare(v.Lineage) != logid.Diverged
 }
 
 // Changed is closed when there is a view after v.

@@ -3,6 +3,7 @@ package mvcc
 import (
 	"testing"
 
+	"github.com/quartet-kv/quartet/services/logid"
 	"github.com/quartet-kv/quartet/stored/internal/row"
 )
 
@@ -27,5 +28,14 @@ func TestCompactChangedIgnoresWrites(t *testing.T) {
 		if changed != step.changed {
 			t.Errorf("revision %d, compacted at %d: changed is %v", step.meta.Revision, step.meta.Compact, changed)
 		}
+	}
+}
+
+func TestLaterTermCoversOnlyItsOwnPast(t *testing.T) {
+	v := View{Lineage: logid.Lineage{}.Append(1, 2, 20).Append(50, 9, 90).Append(200, 9, 0)}
+	v.Log = logid.ID{Epoch: 1, Index: 200, Term: 9}
+	s := New(nil, nil, v)
+	if !s.Reached(logid.ID{Epoch: 1, Index: 40, Term: 2}, 0) || s.Reached(logid.ID{Epoch: 1, Index: 40, Term: 3}, 0) {
+		t.Error("the store must cover entry 40 in term 2, and in no other term")
 	}
 }

@@ -95,9 +95,7 @@ func (r *receiver) follow(running context.Context, at int) (got bool, err error)
 		return false, err
 	}
 	start := &consensuspb.DeliverStart{After: r.after.Proto(), Store: r.Store, ClusterId: r.cluster, Own: at == 0}
-	if last := r.State.View().LastCommand; last.At.Epoch == r.after.Epoch && !last.At.IsZero() {
-		start.LastCommand = last.Proto()
-	}
+	start.Lineage = r.State.View().Lineage.Proto()
 	if r.history.Epoch == r.after.Epoch {
 		start.History = r.history.ID
 	}

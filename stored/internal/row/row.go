@@ -147,24 +147,24 @@ func DecodeHistoryID(b []byte) (logid.History, error) {
 	return h, r.end("history ID")
 }
 
-// LastCommandKey is the key of the row that identifies the log entry of the last command. Releases before 0.4.0
-// do not update it, so the row may name an earlier command. See HistoryIDKey for why it is a separate row.
-func LastCommandKey() []byte { return []byte{PrefixMeta, 'f'} }
+// LeadershipsKey is the key of the row that holds a logpb.Lineage. It is written when the leaderships change.
+// See HistoryIDKey for why it is a separate row. Release 0.4.0 has a further row with the suffix 'f'.
+func LeadershipsKey() []byte { return []byte{PrefixMeta, 'l'} }
 
-// EncodeFingerprint returns the value of the row at LastCommandKey.
-func EncodeFingerprint(f logid.Fingerprint) (b []byte) {
-	for _, n := range []uint64{uint64(f.At.Epoch), uint64(f.At.Index), uint64(f.At.Term), uint64(f.Sum)} {
-		b = binary.AppendUvarint(b, n)
-	}
-	return b
+// LineageEndKey is the key of the row that says where the lineage ends. Releases up to 0.4.0 update neither row, so the
+// lineage may end before the store's position.
+func LineageEndKey() []byte { return []byte{PrefixMeta, 'e'} }
+
+// EncodeLineageEnd returns the value of the row at LineageEndKey.
+func EncodeLineageEnd(epoch logid.Epoch, index logid.Index) []byte {
+	return binary.AppendUvarint(binary.AppendUvarint(nil, uint64(epoch)), uint64(index))
 }
 
-// DecodeFingerprint reads the value of the row at LastCommandKey.
-func DecodeFingerprint(b []byte) (logid.Fingerprint, error) {
+// DecodeLineageEnd reads the value of the row at LineageEndKey.
+func DecodeLineageEnd(b []byte) (logid.Epoch, logid.Index, error) {
 	r := reader{b: b}
-	at := logid.ID{Epoch: logid.Epoch(r.uvarint()), Index: logid.Index(r.uvarint()), Term: logid.Term(r.uvarint())}
-	f := logid.Fingerprint{At: at, Sum: uint32(r.uvarint())}
-	return f, r.end("last command")
+	epoch, index := logid.Epoch(r.uvarint()), logid.Index(r.uvarint())
+	return epoch, index, r.end("end of the lineage")
 }
 
 // MetaKey is the key of the only meta row.

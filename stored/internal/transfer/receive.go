@@ -28,6 +28,15 @@ const (
 	resumesMax  = 20
 )
 
+// A transfer ends if its source sends nothing for stallMax. A large store can be slow without being stuck, so the limit for
+// a source doubles with each stall, at most stallDoublingsMax times.
+const (
+	stallMax          = 30 * time.Second
+	stallDoublingsMax = 7
+)
+
+var errStalled = errors.New("the source has made no progress")
+
 // Copy is a state transfer in progress.
 type Copy struct {
 	// Position is where the state stands; Bytes is about what it takes on disk.
@@ -40,23 +49,26 @@ type Copy struct {
 	// Received is the size of the chunks so far, as they were sent.
 	Received int64
 
-	ctx     context.Context
-	cancel  context.CancelFunc
-	log     *slog.Logger
-	client  storepb.StoreClient
-	stream  grpc.ServerStreamingClient[storepb.ExportChunk]
-	next    *storepb.ExportChunk // received and not handed out
-	resume  storepb.ExportResume
-	resumes int  // since the last chunk
-	blocks  bool // the chunks hold blocks of the segments
-	done    bool
+	ctx    context.Context
+	cancel context.CancelCauseFunc
+	// patience limits each wait for the source. stalled is called if the limit ends the transfer.
+	patience time.Duration
+	stalled  func()
+	log      *slog.Logger
+	client   storepb.StoreClient
+	stream   grpc.ServerStreamingClient[storepb.ExportChunk]
+	next     *storepb.ExportChunk // received and not handed out
+	resume   storepb.ExportResume
+	resumes  int  // since the last chunk
+	blocks   bool // the chunks hold blocks of the segments
+	done     bool
 	unpacker
 }
 
 // Begin starts a transfer from the best of the sources that sends a first chunk. local is the status of
-// the local member, and the copy will have applied the index. The caller closes the Copy.
+// the local member, and the copy will have applied the index. The caller closes the Copy before it calls Begin again.
 func (r *Receiver) Begin(ctx context.Context, local *consensuspb.Status, sources []Peer, index logid.Index) (*Copy, error) {
-	rank(sources, r.leader(ctx, local))
+	r.rank(sources, r.leader(ctx, local))
 	var failed []error
 	for _, s := range sources {
 		c, err := r.begin(ctx, s, uint64(index))
@@ -69,9 +81,13 @@ func (r *Receiver) Begin(ctx context.Context, local *consensuspb.Status, sources
 }
 
 func (r *Receiver) begin(ctx context.Context, s Peer, least uint64) (*Copy, error) {
+	if r.stalls == nil {
+		r.stalls = map[uint64]int{}
+	}
 	c := &Copy{From: s.Member.Name, log: r.Log, client: s.Client}
-	c.ctx, c.cancel = context.WithCancel(ctx)
-	first, err := c.open(&storepb.ExportRequest{MinIndex: least, Packed: true, Blocks: true})
+	c.patience, c.stalled = stallMax<<min(r.stalls[s.Member.Id], stallDoublingsMax), func() { r.stalls[s.Member.Id]++ }
+	c.ctx, c.cancel = context.WithCancelCause(ctx)
+	first, err := c.recv(&storepb.ExportRequest{MinIndex: least, Packed: true, Blocks: true})
 	if err != nil {
 		c.Close()
 		return nil, err
@@ -82,12 +98,22 @@ func (r *Receiver) begin(ctx context.Context, s Peer, least uint64) (*Copy, erro
 	return c, nil
 }
 
-func (c *Copy) open(req *storepb.ExportRequest) (*storepb.ExportChunk, error) {
-	var err error
-	if c.stream, err = c.client.Export(c.ctx, req); err != nil {
-		return nil, err
+// recv returns the next chunk of the stream. It first opens a new stream if open is not nil.
+func (c *Copy) recv(open *storepb.ExportRequest) (chunk *storepb.ExportChunk, err error) {
+	limit := time.AfterFunc(c.patience, func() { c.cancel(errStalled) })
+	if open != nil {
+		c.stream, err = c.client.Export(c.ctx, open)
 	}
-	return c.stream.Recv()
+	if err == nil {
+		chunk, err = c.stream.Recv()
+	}
+	inTime := limit.Stop()
+	if !inTime {
+		c.cancel(errStalled)
+		c.stalled()
+		return nil, fmt.Errorf("%w for %v", errStalled, c.patience)
+	}
+	return chunk, err
 }
 
 // Next is the rowstore.Chunks of the copy. If Ordered is true, the values and blocks are valid until the next call.
@@ -127,7 +153,7 @@ func (c *Copy) receive() (*storepb.ExportChunk, error) {
 	chunk, err := c.next, error(nil)
 	c.next = nil
 	if chunk == nil {
-		chunk, err = c.stream.Recv()
+		chunk, err = c.recv(nil)
 	}
 	for err != nil {
 		if c.ctx.Err() != nil || errors.Is(err, errs.ErrExportGone) || c.resumes == resumesMax {
@@ -138,7 +164,7 @@ func (c *Copy) receive() (*storepb.ExportChunk, error) {
 		if err := clock.Sleep(c.ctx, resumePause); err != nil {
 			return nil, err
 		}
-		chunk, err = c.open(&storepb.ExportRequest{Resume: proto.CloneOf(&c.resume), Packed: c.Ordered, Blocks: c.blocks})
+		chunk, err = c.recv(&storepb.ExportRequest{Resume: proto.CloneOf(&c.resume), Packed: c.Ordered, Blocks: c.blocks})
 	}
 	if at := logid.FromProto(chunk.At); at != c.Position.Log || chunk.Stamp != uint64(c.Position.Stamp) {
 		return nil, fmt.Errorf("%w: received a chunk of position %s@%d instead of %s@%d", engine.ErrCorrupt, at, chunk.Stamp, c.Position.Log, c.Position.Stamp)
@@ -150,4 +176,4 @@ func (c *Copy) receive() (*storepb.ExportChunk, error) {
 }
 
 // Close ends the export.
-func (c *Copy) Close() { c.cancel() }
+func (c *Copy) Close() { c.cancel(nil) }

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/quartet-kv/quartet/proto/consensuspb"
+	"github.com/quartet-kv/quartet/proto/logpb"
 	"github.com/quartet-kv/quartet/proto/storepb"
 	"github.com/quartet-kv/quartet/services/dial"
 	"github.com/quartet-kv/quartet/services/logid"
@@ -24,6 +25,9 @@ type Receiver struct {
 	Log    *slog.Logger
 	// Consensus holds addresses of consensusd. The first is the local member, which lists the peers.
 	Consensus []string
+
+	// stalls counts the transfers from each member that have stopped making progress.
+	stalls map[uint64]int
 }
 
 // Local returns the status of the local member.
@@ -96,27 +100,40 @@ func (r *Receiver) Peers(ctx context.Context) ([]Peer, *consensuspb.Status, erro
 	return all, c, nil
 }
 
-// Sources returns the peers that are serving and have applied an index. An unconfirmed store may hold abandoned
-// entries, but a new leader may need its copy before it can commit. It is therefore a source only if no peer is
-// confirmed, and if waited is true: the other stores have had time to respond, so that rank can choose among them.
-func Sources(peers []Peer, index logid.Index, waited bool) []Peer {
-	serving := slices.DeleteFunc(slices.Clone(peers), func(p Peer) bool { return p.Status.Fenced != "" || p.Status.Filling })
-	confirmed := slices.ContainsFunc(serving, func(p Peer) bool { return !p.Status.Unconfirmed })
-	return slices.DeleteFunc(serving, func(p Peer) bool {
-		return (confirmed || !waited) && p.Status.Unconfirmed || p.Status.Applied.GetIndex() < uint64(index)
+// Sources returns the peers that are serving, have applied an index, and have no entry that the cluster has abandoned. local is
+// the status of the local member.
+//
+// If that member or its leader runs release 0.4.0 or older, the cluster's log is unknown. The confirmed stores are then
+// the sources. If there is none, all stores are, because a new leader may need the copy before it can commit.
+func Sources(peers []Peer, local *consensuspb.Status, index logid.Index) []Peer {
+	sources := slices.DeleteFunc(slices.Clone(peers), func(p Peer) bool {
+		return p.Status.Fenced != "" || p.Status.Filling || p.Status.Applied.GetIndex() < uint64(index)
 	})
+	if local.Lineage != nil {
+		current := logid.LineageFromProto(local.Lineage)
+		return slices.DeleteFunc(sources, func(p Peer) bool {
+			return logid.LineageFromProto(p.Status.Lineage).Compare(current) == logid.Diverged || !within(p.Status.Applied, current)
+		})
+	}
+	unconfirmed := func(p Peer) bool { return p.Status.Unconfirmed }
+	if confirmed := slices.DeleteFunc(slices.Clone(sources), unconfirmed); len(confirmed) > 0 {
+		return confirmed
+	}
+	return sources
 }
 
-// rank sorts the sources with the latest term first. Within a term, the most advanced follower comes first and the
-// leader comes last. Unconfirmed stores may have entries that the leader lacks. Among them the leader comes first, and
-// then the least advanced, because a leader may be unknown until the copy is complete.
-func rank(sources []Peer, leader uint64) {
+// within reports whether a position is known to be in a log.
+func within(at *logpb.LogID, log logid.Lineage) bool {
+	relation := logid.LineageAt(logid.FromProto(at)).Compare(log)
+	return relation == logid.Earlier || relation == logid.Same
+}
+
+// rank sorts the sources. Those that have stalled least often come first. Among them the latest term is first. Within a term,
+// the most advanced follower comes first and the leader comes last.
+func (r *Receiver) rank(sources []Peer, leader uint64) {
 	slices.SortStableFunc(sources, func(a, b Peer) int {
-		if a.Status.Unconfirmed && b.Status.Unconfirmed {
-			return cmp.Or(cmp.Compare(btoi(b.Member.Id == leader), btoi(a.Member.Id == leader)),
-				cmp.Compare(a.Status.Applied.GetIndex(), b.Status.Applied.GetIndex()))
-		}
-		return cmp.Or(cmp.Compare(b.Status.Applied.GetTerm(), a.Status.Applied.GetTerm()),
+		return cmp.Or(cmp.Compare(r.stalls[a.Member.Id], r.stalls[b.Member.Id]),
+			cmp.Compare(b.Status.Applied.GetTerm(), a.Status.Applied.GetTerm()),
 			cmp.Compare(btoi(a.Member.Id == leader), btoi(b.Member.Id == leader)),
 			cmp.Compare(b.Status.Applied.GetIndex(), a.Status.Applied.GetIndex()))
 	})
