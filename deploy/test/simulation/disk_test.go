@@ -74,3 +74,21 @@ func TestPowerCutLeavesEveryPossibleStateAndNoOther(t *testing.T) {
 		}
 	}
 }
+
+func TestPowerCutUndoesARemovalBeforeAnUnrecordedCreation(t *testing.T) {
+	const cuts = 50 // each cut undoes the removal with a chance of more than one in two
+	d := healthyDisk(t)
+	dir := filepath.Join(d.volume.data(), "index")
+	check(os.Mkdir(dir, 0o700))
+	check(d.Remove(dir))
+	check(os.MkdirAll(filepath.Join(dir, "unrecorded"), 0o700))
+	for range cuts {
+		v := d.volume.clone()
+		v.cutPower()
+		entries := must(os.ReadDir(filepath.Join(v.data(), "index")))
+		if len(entries) == 0 {
+			return
+		}
+	}
+	t.Error("no power cut brought the removed directory back")
+}

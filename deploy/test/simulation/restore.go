@@ -4,19 +4,22 @@ import (
 	"context"
 	"errors"
 	"io"
+	"io/fs"
 	"math/rand/v2"
 	"os"
 	"path/filepath"
+	"strings"
 	"sync/atomic"
 
 	"github.com/quartet-kv/quartet/deploy/allinone"
 	"github.com/quartet-kv/quartet/deploy/internal/etcddir"
 	"github.com/quartet-kv/quartet/deploy/internal/install"
 	"github.com/quartet-kv/quartet/deploy/internal/restore"
+	"github.com/quartet-kv/quartet/services/filesys"
 )
 
 // A restore crashes before one of restoreCrashOdds changes of its files, at most restoreCrashesMax times.
-const restoreCrashOdds, restoreCrashesMax = 6, 4
+const restoreCrashOdds, restoreCrashesMax = 25, 4
 
 // restoreAll saves a snapshot and takes all volumes. One member installs the snapshot as --restore-from does, with
 // kills and power cuts between the steps, and the others join it.
@@ -79,10 +82,26 @@ func (p *process) install(backup string) error {
 		return err
 	}
 	defer work.Close()
-	copyTree(backup, work.Path(""))
-	if err := install.Seal(p.disk, dir); err != nil {
+	err = p.disk.writeTree(backup, work.Path(""))
+	if err != nil {
+		return err
+	}
+	err = install.Seal(p.disk, dir)
+	if err != nil {
 		return err
 	}
 	_, err = install.Prepare(c)
 	return err
+}
+
+// writeTree copies the content of a directory to the disk, and syncs the files. Faults can strike every step.
+func (d *disk) writeTree(from, to string) error {
+	return filepath.WalkDir(from, func(path string, entry fs.DirEntry, err error) error {
+		check(err)
+		target := to + strings.TrimPrefix(path, from)
+		if entry.IsDir() {
+			return d.MkdirAll(target, filesys.DirMode)
+		}
+		return filesys.WriteFile(d, target, os.O_SYNC, must(os.ReadFile(path)))
+	})
 }

@@ -100,16 +100,23 @@ func (v *volume) cutPower() {
 		kept = rand.IntN(len(v.journal) + 1)
 	}
 	for _, c := range slices.Backward(v.journal[kept:]) {
-		if c.from == "" {
-			check(os.RemoveAll(v.path(c.to)))
-		} else {
-			check(ignoreMissing(os.Rename(v.path(c.to), v.path(c.from)))) // Badger changes its files unrecorded
-		}
-		if c.replaced != "" {
-			check(ignoreMissing(os.Rename(v.path(c.replaced), v.path(c.to))))
-		}
+		v.undo(c)
 	}
 	v.syncAll()
+}
+
+// undo reverts the last change of the journal that is still in effect. Badger bypasses the journal, so it may have
+// removed the target or created the source again. Such a creation is later than the change, and is lost with it.
+func (v *volume) undo(c change) {
+	if c.from == "" {
+		check(os.RemoveAll(v.path(c.to)))
+		return
+	}
+	check(os.RemoveAll(v.path(c.from)))
+	check(ignoreMissing(os.Rename(v.path(c.to), v.path(c.from))))
+	if c.replaced != "" {
+		check(ignoreMissing(os.Rename(v.path(c.replaced), v.path(c.to))))
+	}
 }
 
 // syncAll makes all changes durable.
