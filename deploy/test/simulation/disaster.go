@@ -14,9 +14,6 @@ import (
 
 // The actions in this file may lose acknowledged writes. They abort the workload, and start a new one after the loss.
 
-// snapshotGapMax limits the time between two snapshots. After a long gap, the cluster needs a while to reuse the lost indexes.
-const snapshotGapMax = 15 * time.Second
-
 // conflictWithin is the time in which members with conflicting logs must elect a leader, if they can. It outlasts the faults.
 const conflictWithin = faultsLast + 30*time.Second
 
@@ -27,7 +24,8 @@ func (o *operator) shuffled() []*machine {
 	return members
 }
 
-// stopAll kills the members and the separate gateways. It returns the functions that let them start, the gateways first.
+// stopAll kills the members and the separate gateways, and forgets what the clients have seen. It returns the functions
+// that let the machines start, the gateways first.
 func (o *operator) stopAll(members []*machine) (starts []func()) {
 	for _, m := range slices.Concat(o.gateways, members) {
 		starts = append(starts, m.hold())
@@ -37,12 +35,12 @@ func (o *operator) stopAll(members []*machine) (starts []func()) {
 	if findings := o.load.Abort(); len(findings) > 0 {
 		o.fail("%q", findings)
 	}
-	o.served.Store(new(atomic.Int64))
+	o.served.Store(newServed())
 	return starts
 }
 
-// resume starts the machines one after another, and a workload as soon as they have a quorum. If conflicting logs
-// leave no side a quorum, the operator follows the members' advice.
+// resume starts the machines one after another. As soon as they have a quorum, it marks the canary and starts a
+// workload. If conflicting logs leave no side a quorum, the operator follows the members' advice.
 func (o *operator) resume(starts []func()) {
 	var delay time.Duration
 	for _, start := range starts {
@@ -53,11 +51,11 @@ func (o *operator) resume(starts []func()) {
 	o.conflicted.Store(false)
 	began, stuck := time.Now(), false
 	o.until("a quorum", func(ctx context.Context) error {
-		if stuck = o.conflicted.Load() && time.Since(began) > conflictWithin && o.leader() == nil; stuck {
+		stuck = o.conflicted.Load() && time.Since(began) > conflictWithin && o.leader() == nil
+		if stuck {
 			return nil
 		}
-		_, err := o.client.Get(ctx, canary)
-		return err
+		return o.markCanary(ctx)
 	})
 	if stuck {
 		o.journal.count("conflicting logs without a quorum: the operator forces a new cluster")
@@ -65,31 +63,6 @@ func (o *operator) resume(starts []func()) {
 		return
 	}
 	o.startWorkload(true)
-	o.waitIntact()
-}
-
-// rollBackAll restores the volumes from snapshots of different moments. Some members keep their present volume.
-func (o *operator) rollBackAll() {
-	if !o.settings.SelfHeal {
-		return
-	}
-	o.waitIntact()
-	snapshots := map[*machine]*volume{}
-	for i, m := range o.shuffled() {
-		if i == 0 || o.r.IntN(4) > 0 {
-			o.journal.say("%s: snapshot", m)
-			snapshots[m] = m.snapshot()
-			time.Sleep(time.Duration(o.r.Int64N(int64(pick(o.r, time.Second, snapshotGapMax)))))
-		}
-	}
-	members := o.shuffled()
-	o.journal.say("all snapshots are restored, and the members start in the order %v", members)
-	starts := o.stopAll(members)
-	o.rolledBack.Store(true)
-	for m, v := range snapshots {
-		m.exchange(v).discard()
-	}
-	o.resume(starts)
 }
 
 // loseMajority takes the volumes of at least half of the members, and often spares a member under repair.
@@ -127,6 +100,7 @@ func (o *operator) forceOneOf(survivors, lost []*machine) {
 		v.discard()
 	}
 	o.resume(starts)
+	o.waitIntact()
 }
 
 // force makes a stopped member a cluster of its own, and reports whether the member has agreed.

@@ -7,7 +7,6 @@ import (
 	"net/http"
 	"slices"
 	"strings"
-	"sync/atomic"
 	"time"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
@@ -19,8 +18,6 @@ import (
 )
 
 const (
-	// canary is written before the first fault. Every state of the cluster has it, whatever writes are lost later.
-	canary = "canary"
 	// callWithin limits one call of the operator or a monitor.
 	callWithin   = 3 * time.Second
 	monitorPause = 700 * time.Millisecond
@@ -28,7 +25,7 @@ const (
 
 // startMonitors checks at all times that every endpoint serves the current data, and that a ready member can be relied on.
 func (w *world) startMonitors() {
-	w.served.Store(new(atomic.Int64))
+	w.served.Store(newServed())
 	for _, m := range w.hosts() {
 		client := w.newClient(m)
 		go repeat(monitorPause, func(ctx context.Context) { w.checkRead(ctx, m, client) })
@@ -44,22 +41,6 @@ func repeat(pause time.Duration, call func(context.Context)) {
 		ctx, cancel := context.WithTimeout(context.Background(), callWithin)
 		call(ctx)
 		cancel()
-	}
-}
-
-// checkRead fails if a linearizable read lacks the canary, or returns a lower revision than an earlier read.
-func (w *world) checkRead(ctx context.Context, m *machine, client *clientv3.Client) {
-	served := w.served.Load()
-	before := served.Load()
-	resp, err := client.Get(ctx, canary)
-	switch {
-	case err != nil:
-	case len(resp.Kvs) == 0:
-		w.fail("%s serves revision %d without the cluster's data", m, resp.Header.Revision)
-	case resp.Header.Revision < before && w.served.Load() == served:
-		w.fail("%s serves revision %d, after revision %d had been seen", m, resp.Header.Revision, before)
-	default:
-		served.Store(resp.Header.Revision)
 	}
 }
 

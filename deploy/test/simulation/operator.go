@@ -37,12 +37,16 @@ type operator struct {
 	workloads int
 }
 
-// work runs actions until ctx ends. An action that is impossible with the settings or the members returns at once.
+// work runs random actions until ctx ends, or only the action of the run's theme. An action that is impossible with the
+// settings or the members returns at once.
 func (o *operator) work(ctx context.Context) {
 	actions := some(o.r,
 		o.compact, o.defragment, o.add, o.add, o.remove, o.outdateList, o.scaleGateways,
 		o.wipe, o.wipe, o.wipeRunning, o.mountLate, o.rollBackOne, o.damageFile, o.failReads, o.rollBackAll, o.loseMajority, o.restoreAll,
 	)
+	if o.settings.Theme == rollbacks {
+		actions = []func(){o.rollBackAll}
+	}
 	for o.unnoticed = false; !o.unnoticed && ctx.Err() == nil; {
 		if o.r.IntN(3) > 0 {
 			o.pause()
@@ -202,13 +206,16 @@ func (o *operator) add() {
 	delete(o.spare, m)
 }
 
-// remove removes a member through etcd's API, and later stops it and empties its directory.
+// remove removes a random member, unless it is the last one.
 func (o *operator) remove() {
 	members := o.currentMembers()
-	if len(members) < 2 {
-		return
+	if len(members) > 1 {
+		o.removeMember(pick(o.r, members...))
 	}
-	m := pick(o.r, members...)
+}
+
+// removeMember removes a member through etcd's API. After a pause, it stops the member and empties its directory.
+func (o *operator) removeMember(m *machine) {
 	o.waitIntact()
 	o.journal.say("%s: is removed", m)
 	o.until("the removal of a member", func(ctx context.Context) error {
@@ -219,7 +226,7 @@ func (o *operator) remove() {
 		}
 		return err
 	})
-	o.members.Store(new(without(members, m)))
+	o.members.Store(new(without(o.currentMembers(), m)))
 	o.pause()
 	o.spare[m] = m.hold()
 	m.exchange(newVolume(o.dir)).discard()

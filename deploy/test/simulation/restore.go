@@ -54,6 +54,7 @@ func (o *operator) restoreAll() {
 		return nil
 	}})()
 	o.resume(starts)
+	o.waitIntact()
 }
 
 func (o *operator) saveSnapshot(path string) error {

@@ -15,8 +15,18 @@ const (
 	repairsPerDay = 10_000
 )
 
+// theme names an action whose rare interleavings need many attempts.
+type theme string
+
+const rollbacks theme = "rollbacks"
+
 // settings are the choices of a seed that hold for a whole run. Small limits make rare paths common.
 type settings struct {
+	// Extended enables the faults, settings and checks that the fixed seeds omit, because those must never fail by chance.
+	Extended bool
+	// Theme, unless it is empty, is the only action of the operator.
+	Theme theme
+
 	Members, Gateways int
 	// Engines has an entry for each machine that can run a member.
 	Engines  []string
@@ -56,7 +66,8 @@ func some[T any](r *rand.Rand, choices ...T) []T {
 	return choices[:1+r.IntN(len(choices))]
 }
 
-func chooseSettings(r *rand.Rand) settings {
+// chooseSettings draws the settings of a run.
+func chooseSettings(r *rand.Rand, extended bool) settings {
 	s := settings{
 		Members: pick(r, 1, 2, 3, 3, 3, 3, 3, 3, 4, 5), Gateways: pick(r, 0, 0, 1, 3), SelfHeal: r.IntN(6) > 0, Nemeses: pick(r, 1, 2, 2, 3, 3),
 		Bus: r.IntN(2) == 0, FeedFaults: pick(r, 0, 2, 20), Latency: pick(r, 200*time.Microsecond, 2*time.Millisecond, 20*time.Millisecond),
@@ -76,7 +87,23 @@ func chooseSettings(r *rand.Rand) settings {
 	}
 	s.UnsentBytes = pick[int64](r, 64*kib, mib, 4*mib, gatewayd.FromBudget)
 	s.Crowd, s.HandoverProgress = pick(r, 0, 8), r.IntN(4) == 0
+	if extended {
+		s.extend(r)
+	}
 	return s
+}
+
+// extend draws the settings that the fixed seeds omit. A run with a theme has members that can outvote each other, and
+// logs that are truncated early.
+func (s *settings) extend(r *rand.Rand) {
+	s.Extended, s.Theme = true, pick(r, "", rollbacks)
+	if s.Theme != "" {
+		s.Members, s.SelfHeal, s.Nemeses = pick(r, 3, 3, 3, 5), true, pick(r, 0, 1, 1, 2)
+		s.LogTailEntries, s.LogLagBytes = pick[int64](r, 0, 20), 0
+	}
+	for len(s.Engines) < s.Members {
+		s.Engines = append(s.Engines, stored.EnginePebble)
+	}
 }
 
 func (s *settings) configureMember(c *assembly.Config) {

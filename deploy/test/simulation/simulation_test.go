@@ -36,8 +36,6 @@ const (
 	// These variables make the test program simulate one seed in a directory.
 	seedVariable, dirVariable = "QUARTET_SIMULATION_SEED", "QUARTET_SIMULATION_DIR"
 	logName, resultName       = "merged.log", "result.json"
-	// fixedSeeds is the number of seeds that run without flags.
-	fixedSeeds = 4
 	// standstillMax is the real time after which a clock that does not move counts as a deadlock.
 	standstillMax = time.Minute
 )

@@ -25,6 +25,8 @@ import (
 )
 
 const (
+	// fixedSeeds is the number of seeds that run without flags.
+	fixedSeeds = 4
 	// rounds is the number of times that a run injects faults, waits for the cluster and checks it.
 	rounds = 4
 	// faultsLast is how long faults begin in one round.
@@ -67,8 +69,8 @@ type world struct {
 	focus atomic.Pointer[machine]
 	// struck is the target of the last fault. Faults prefer it too, so they overlap on one machine.
 	struck atomic.Pointer[machine]
-	// served holds the revision of a recent linearizable read. A loss of writes replaces it.
-	served atomic.Pointer[atomic.Int64]
+	// served is what clients have seen since the last loss of writes.
+	served atomic.Pointer[served]
 	// conflicted is set when a member reports a peer with other committed entries.
 	conflicted atomic.Bool
 	// rolledBack is true if all volumes were rolled back in this round.
@@ -102,7 +104,7 @@ func Run(seed uint64, dir string, out io.Writer) Result {
 
 func newWorld(seed uint64, dir string, out io.Writer) *world {
 	w := &world{seed: seed, dir: dir, journal: newJournal(out), bus: memory.New(bus.QueueLimits{}), findings: make(chan string)}
-	w.settings, w.moments = chooseSettings(w.random(0)), map[string]chan *machine{}
+	w.settings, w.moments = chooseSettings(w.random(0), seed > fixedSeeds), map[string]chan *machine{}
 	for _, message := range moments {
 		w.moments[message] = make(chan *machine)
 	}
