@@ -46,7 +46,9 @@ func (o *operator) wipe() {
 	}
 	part := o.part()
 	o.journal.say("%s: loses the directory %q", m, part)
-	m.edit(func(dir string) { check(errors.Join(os.RemoveAll(filepath.Join(dir, part)), os.MkdirAll(dir, 0o700))) })
+	for _, holder := range m.holders(part) {
+		holder.edit(func(dir string) { check(errors.Join(os.RemoveAll(filepath.Join(dir, part)), os.MkdirAll(dir, 0o700))) })
+	}
 }
 
 // wipeRunning removes the log, the store or both while the member runs.
@@ -58,10 +60,12 @@ func (o *operator) wipeRunning() {
 	part := o.part()
 	o.journal.say("%s: loses the directory %q while it runs", m, part)
 	o.unnoticed = true
-	m.pullAway(part, "")
+	for _, holder := range m.holders(part) {
+		holder.pullAway(part, "")
+	}
 }
 
-// mountLate starts a member on an empty directory, and later puts its volume in that place.
+// mountLate starts a process on an empty directory, and later puts its volume in that place.
 func (o *operator) mountLate() {
 	if !o.settings.SelfHeal {
 		return
@@ -70,6 +74,7 @@ func (o *operator) mountLate() {
 	if m == nil {
 		return
 	}
+	m = pick(o.r, m.holders("")...)
 	o.journal.say("%s: starts without its volume", m)
 	late := m.exchange(newVolume(o.dir))
 	defer late.discard()
@@ -89,17 +94,18 @@ func (o *operator) rollBackOne() {
 	o.waitIntact()
 	part := o.part()
 	o.journal.say("%s: snapshot of %q", m, part)
-	old := m.snapshot()
-	defer old.discard()
+	snapshots := m.holders(part).snapshot()
+	defer snapshots.discard()
 	o.pause()
-	defer m.hold()()
-	m.kill()
+	defer m.holders(part).holdDown()()
 	o.journal.say("%s: stops for a rollback", m)
 	o.waitAgreed(without(o.currentMembers(), m))
 	o.journal.say("%s: is rolled back", m)
-	m.edit(func(dir string) {
-		check(errors.Join(os.RemoveAll(filepath.Join(dir, part)), os.Rename(filepath.Join(old.data(), part), filepath.Join(dir, part))))
-	})
+	for holder, old := range snapshots {
+		holder.edit(func(dir string) {
+			check(errors.Join(os.RemoveAll(filepath.Join(dir, part)), os.Rename(filepath.Join(old.data(), part), filepath.Join(dir, part))))
+		})
+	}
 }
 
 // waitAgreed waits until all members have committed, in one term, every entry that any of them has. It writes nothing,
@@ -135,6 +141,7 @@ func (o *operator) failReads() {
 		return
 	}
 	part, oneIn := o.part(), pick(o.r, 1, 10)
+	m = pick(o.r, m.holders(part)...)
 	o.journal.say("%s: one in %d reads of %q fails", m, oneIn, part)
 	o.unnoticed = true
 	defer m.inject(diskFault{reads: true, strike: func(p *process, _ access, path string) error {
@@ -157,9 +164,9 @@ func (o *operator) damageFile() {
 	}
 	o.waitIntact()
 	o.unnoticed, m.corrupted = true, true
-	m.edit(func(dir string) {
+	part, suffix := o.part(), pick(o.r, "", ".seg")
+	pick(o.r, m.holders(part)...).edit(func(dir string) {
 		var files []string
-		part, suffix := o.part(), pick(o.r, "", ".seg")
 		walk(filepath.Join(dir, part), func(relative string, entry fs.DirEntry) error {
 			if !entry.IsDir() && strings.HasSuffix(relative, suffix) {
 				files = append(files, filepath.Join(part, relative))

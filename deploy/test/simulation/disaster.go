@@ -24,15 +24,16 @@ func (o *operator) shuffled() []*machine {
 	return members
 }
 
-// stopAll kills the members and the separate gateways, and forgets what the clients have seen. It returns the functions
-// that let the machines start, the gateways first.
-func (o *operator) stopAll(members []*machine) (starts []func()) {
+// stopAll kills the separate gateways and the members' daemons, except the spared ones, and forgets what the clients
+// have seen. It returns the functions that let them start again, the gateways first.
+func (o *operator) stopAll(members []*machine, spared ...*machine) (starts []func()) {
 	for _, m := range slices.Concat(o.gateways, members) {
-		starts = append(starts, m.hold())
-		m.kill()
+		stopped := slices.DeleteFunc(slices.Clone(m.daemons), func(d *machine) bool { return slices.Contains(spared, d) })
+		starts = append(starts, stopped.holdDown())
 		m.damaged.Store(true)
 	}
-	if findings := o.load.Abort(); len(findings) > 0 {
+	findings := o.load.Abort()
+	if len(findings) > 0 {
 		o.fail("%q", findings)
 	}
 	o.served.Store(newServed())
@@ -83,21 +84,13 @@ func (o *operator) loseMajority() {
 // agrees, the lost volumes are found again.
 func (o *operator) forceOneOf(survivors, lost []*machine) {
 	starts := o.stopAll(slices.Concat(survivors, lost))
-	volumes := map[*machine]*volume{}
-	for _, m := range lost {
-		volumes[m] = m.exchange(newVolume(o.dir))
-	}
-	if i := slices.IndexFunc(survivors, o.force); i >= 0 {
-		for _, m := range without(survivors, survivors[i]) {
-			volumes[m] = m.exchange(newVolume(o.dir))
-		}
+	taken := daemonsOf(lost).takeVolumes()
+	chosen := slices.IndexFunc(survivors, o.force)
+	if chosen >= 0 {
+		taken.discard()
+		daemonsOf(without(survivors, survivors[chosen])).takeVolumes().discard()
 	} else {
-		for m, v := range volumes {
-			volumes[m] = m.exchange(v)
-		}
-	}
-	for _, v := range volumes {
-		v.discard()
+		taken.restore()
 	}
 	o.resume(starts)
 	o.waitIntact()
@@ -105,14 +98,13 @@ func (o *operator) forceOneOf(survivors, lost []*machine) {
 
 // force makes a stopped member a cluster of its own, and reports whether the member has agreed.
 func (o *operator) force(m *machine) (agreed bool) {
-	m.edit(func(dir string) {
-		log := filepath.Join(dir, "consensus")
-		err := errors.New("the member has no log")
-		if consensusd.Begun(log) {
-			_, err = allinone.ForceNewCluster(log, filepath.Join(dir, "store"), o.journal.logger(m, new(atomic.Bool)))
-		}
-		o.journal.say("%s: is forced into a new cluster: %v", m, err)
-		agreed = err == nil
-	})
-	return agreed
+	taken := m.holders("").takeVolumes()
+	defer taken.restore()
+	log, store := filepath.Join(taken[m].data(), "consensus"), filepath.Join(taken[m.store].data(), "store")
+	err := errors.New("the member has no log")
+	if consensusd.Begun(log) {
+		_, err = allinone.ForceNewCluster(log, store, o.journal.logger(m, new(atomic.Bool)))
+	}
+	o.journal.say("%s: is forced into a new cluster: %v", m, err)
+	return err == nil
 }

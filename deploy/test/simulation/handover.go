@@ -49,7 +49,7 @@ func (o *operator) checkHandover() {
 	o.delayStores(slices.Max(storeDelays))
 	behind := client.Watch(ctx, behindKey, clientv3.WithRev(missed))
 	client.SetEndpoints(endpointsOf(hosts)...)
-	m.stop()
+	m.gateway.stop()
 	o.delayStores(0)
 	o.waitIntact()
 
@@ -57,7 +57,7 @@ func (o *operator) checkHandover() {
 	if got := o.nextEvent(behind); got != missed {
 		o.fail("after a hand-over, a watcher from revision %d continued at revision %d", missed, got)
 	}
-	notesLost := !m.isGateway && len(o.currentMembers()) == 1 && !o.settings.HandoverProgress
+	notesLost := m.runs == runsMember && len(o.currentMembers()) == 1 && !o.settings.HandoverProgress
 	put(quietKey, 1)
 	if o.nextEvent(quiet) == 0 && !notesLost {
 		o.fail("a hand-over has canceled a quiet watcher")

@@ -19,12 +19,14 @@ const (
 	stopWithin = 30 * time.Second
 )
 
-// machine is a host with a supervisor, which runs a member or a separate gateway unless somebody holds it down.
+// machine is a host with a volume and a supervisor, which runs one process unless somebody holds it down.
 type machine struct {
+	*layout
 	world *world
 	name  string
-	// isGateway is true for a separate gateway.
-	isGateway bool
+	runs  program
+	// pauses counts the faults that pause the process (pause.go).
+	pauses atomic.Int64
 	// id is the member ID in the present log, or nil. led is the last term that the member has led with that log.
 	id  atomic.Pointer[string]
 	led atomic.Uint64
@@ -63,7 +65,10 @@ type diskFault struct {
 
 func (m *machine) String() string        { return m.name }
 func (m *machine) peerAddress() string   { return m.name + ":2380" }
-func (m *machine) clientAddress() string { return m.name + ":2379" }
+func (m *machine) clientAddress() string { return m.gateway.name + ":2379" }
+
+// isOn reports whether a route begins or ends at the machine.
+func (m *machine) isOn(r route) bool { return r.from == m.name || r.to == m.name }
 
 // supervise starts a process whenever none runs. It never returns.
 func (m *machine) supervise() {

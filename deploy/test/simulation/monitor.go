@@ -23,12 +23,16 @@ const (
 	monitorPause = 700 * time.Millisecond
 )
 
-// startMonitors checks at all times that every endpoint serves the current data, and that a ready member can be relied on.
+// startMonitors checks at all times that every endpoint serves the current data, and that a ready compact member
+// can be relied on.
 func (w *world) startMonitors() {
 	w.served.Store(newServed())
 	for _, m := range w.hosts() {
 		client := w.newClient(m)
 		go repeat(monitorPause, func(ctx context.Context) { w.checkRead(ctx, m, client) })
+	}
+	if w.settings.Split { // a separate gateway reports the readiness of its member with a delay
+		return
 	}
 	for _, m := range w.machines {
 		go repeat(monitorPause, func(ctx context.Context) { w.checkReadiness(ctx, m) })
@@ -59,7 +63,7 @@ func (w *world) checkReadiness(ctx context.Context, m *machine) {
 // checkReadyStore fails if a member is ready while its store stays in one state transfer, or stays fenced.
 func (w *world) checkReadyStore(ctx context.Context, m *machine) {
 	p, opened := m.running(), m.storesOpened.Load()
-	st, err := storepb.NewStoreClient(must(w.dialer.Dial(m.peerAddress(), dial.Control))).GetStatus(ctx, &storepb.GetStatusRequest{})
+	st, err := w.storeStatus(ctx, m)
 	if err == nil && (st.Filling || st.Fenced != "") && w.ready(ctx, m) == nil && m.running() == p && m.storesOpened.Load() == opened {
 		w.fail("%s is ready, but its store does not serve: %v", m, st)
 	}
@@ -74,7 +78,12 @@ func (w *world) status(ctx context.Context, m *machine) (*consensuspb.Status, er
 	return consensuspb.NewConsensusClient(must(w.dialer.Dial(m.peerAddress(), dial.Control))).GetStatus(ctx, &consensuspb.GetStatusRequest{})
 }
 
-// ready returns an error unless the member's /readyz passes.
+// storeStatus returns the status of a member's store.
+func (w *world) storeStatus(ctx context.Context, m *machine) (*storepb.Status, error) {
+	return storepb.NewStoreClient(must(w.dialer.Dial(m.store.peerAddress(), dial.Control))).GetStatus(ctx, &storepb.GetStatusRequest{})
+}
+
+// ready returns an error unless /readyz passes at the member's gateway, and the daemons of a split member confirm that.
 func (w *world) ready(ctx context.Context, m *machine) error {
 	resp, err := w.web.Do(must(http.NewRequestWithContext(ctx, http.MethodGet, "http://"+m.clientAddress()+"/readyz", nil)))
 	if err != nil {
@@ -83,6 +92,9 @@ func (w *world) ready(ctx context.Context, m *machine) error {
 	defer resp.Body.Close()
 	if resp.StatusCode != http.StatusOK {
 		return fmt.Errorf("%s is not ready", m)
+	}
+	if w.settings.Split {
+		return w.daemonsReady(ctx, m)
 	}
 	return nil
 }
@@ -101,7 +113,10 @@ func (w *world) describe() string {
 			inquiry, _ := consensuspb.NewRecoveryClient(conn).Inquire(ctx, &consensuspb.InquireRequest{})
 			fmt.Fprintf(&text, "\n  %s: %v %s", m, err, inquiry.GetWaits())
 		}
-		if st, err := storepb.NewStoreClient(conn).GetStatus(ctx, &storepb.GetStatusRequest{}); err == nil {
+		cancel()
+		ctx, cancel = context.WithTimeout(context.Background(), callWithin)
+		st, err := w.storeStatus(ctx, m)
+		if err == nil {
 			fmt.Fprintf(&text, "\n      store: applied=%d unconfirmed=%t alarms=%v fenced=%q waiting=%q",
 				st.Applied.GetIndex(), st.Unconfirmed, st.Alarms, st.Fenced, st.Waiting)
 		}

@@ -2,6 +2,7 @@ package simulation
 
 import (
 	"context"
+	"fmt"
 	"math/rand/v2"
 	"slices"
 	"sync"
@@ -23,11 +24,15 @@ type nemesis struct {
 
 // run injects one fault after another until ctx ends. Each fault returns the function that ends it.
 func (n *nemesis) run(ctx context.Context) {
-	faults := some(n.r,
+	faults := []func(*machine) func(){
 		n.kill, n.restart, n.cutPower, n.blackout, n.crashAtAChange, n.crashAtAChange, n.swapEngine, n.swapEngine,
 		n.isolate, n.partition, n.cutOneWay, n.delay, n.muteFeed, n.slowStore,
 		n.slowDisk, n.stallDisk, n.dieSlowly, n.dieSlowly, n.fillDisk, n.failDisk, n.moveLeader, n.moveLeader,
-	)
+	}
+	if n.settings.Split {
+		faults = append(faults, n.pause, n.pause, n.killMember)
+	}
+	faults = some(n.r, faults...)
 	for clock.Sleep(ctx, n.duration()) == nil {
 		var m *machine
 		if n.r.IntN(2) == 0 {
@@ -37,7 +42,7 @@ func (n *nemesis) run(ctx context.Context) {
 		fault, lasts, r := pick(n.r, faults...), n.duration(), n.r
 		n.r = rand.New(rand.NewPCG(r.Uint64(), 0))
 		if m == nil {
-			m = n.target()
+			m = n.target().anyDaemon(n.r)
 		}
 		n.struck.Store(m)
 		undo := fault(m)
@@ -95,15 +100,19 @@ func (n *nemesis) kill(m *machine) func() {
 	return n.announce("kill", m, m.hold())
 }
 
+// killMember kills all daemons of m's member.
+func (n *nemesis) killMember(m *machine) func() { return m.daemons.apply(n.kill) }
+
 func (n *nemesis) restart(m *machine) func() {
 	defer m.stop()
 	return n.announce("graceful stop", m, m.hold())
 }
 
-// swapEngine restarts the member with a random --engine. Half of the time, a crash follows within the next changes of files.
+// swapEngine restarts the store with a random --engine. Half of the time, a crash follows within the next changes of files.
 func (n *nemesis) swapEngine(m *machine) func() {
 	const changesMax = 16 // about the number of syncs in a swap
 	engine := pick(n.r, stored.EnginePebble, stored.EnginePebble, stored.EngineBadger, stored.EngineBadger, "")
+	m = m.store
 	m.setEngine(engine)
 	pick(n.r, m.kill, m.stop)()
 	undo := func() {}
@@ -118,13 +127,8 @@ func (n *nemesis) cutPower(m *machine) func() { return n.announce("power cut", m
 // blackout cuts the power of all machines. m returns last.
 func (n *nemesis) blackout(m *machine) func() {
 	undo := n.announce("power cut, also of all other machines", m, m.cutPower())
-	var others []func()
-	for _, other := range n.hosts() {
-		others = append(others, other.cutPower())
-	}
-	for _, restore := range others {
-		restore()
-	}
+	restore := daemonsOf(n.hosts()).apply((*machine).cutPower)
+	restore()
 	return undo
 }
 
@@ -148,15 +152,18 @@ func (n *nemesis) cut(what string, m *machine, matches func(route) bool) func() 
 	return n.announce(what, m, n.network.inject(linkFault{cut: true, matches: func(r route) bool { return r.opener != clientHost && matches(r) }}))
 }
 
-// isolate separates m and perhaps a second machine from all others.
+// isolate separates m from all other machines, perhaps together with the daemons of one member.
 func (n *nemesis) isolate(m *machine) func() {
-	side := []string{m.name, pick(n.r, m, pick(n.r, n.hosts()...)).name}
-	return n.cut("isolation with "+side[1], m, func(r route) bool { return slices.Contains(side, r.from) != slices.Contains(side, r.to) })
+	side := append(machines{m}, pick(n.r, machines{}, pick(n.r, n.hosts()...).daemons)...)
+	inside := func(host string) bool {
+		return slices.ContainsFunc(side, func(m *machine) bool { return m.name == host })
+	}
+	return n.cut(fmt.Sprint("isolation of ", side), m, func(r route) bool { return inside(r.from) != inside(r.to) })
 }
 
 // partition cuts one link. Both ends still reach all other machines.
 func (n *nemesis) partition(m *machine) func() {
-	other := pick(n.r, n.currentMembers()...).name
+	other := pick(n.r, n.currentMembers()...).anyDaemon(n.r).name
 	return n.cut("no link to "+other, m, func(r route) bool { return r.from == m.name && r.to == other || r.from == other && r.to == m.name })
 }
 
@@ -232,7 +239,7 @@ func (n *nemesis) failDisk(m *machine) func() {
 	}}))
 }
 
-// moveLeader passes the leadership to m, and then from one random member to the next.
+// moveLeader passes the leadership to m's member, and then from one random member to the next.
 func (n *nemesis) moveLeader(m *machine) func() {
 	const pauseMax = time.Second
 	ctx, cancel := context.WithCancel(context.Background())
@@ -241,7 +248,7 @@ func (n *nemesis) moveLeader(m *machine) func() {
 			n.transfer(ctx, to)
 			time.Sleep(time.Duration(r.Int64N(int64(pauseMax))))
 		}
-	}(m, n.r)
+	}(m.member, n.r)
 	return n.announce("leadership transfers", m, cancel)
 }
 

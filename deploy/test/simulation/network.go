@@ -60,6 +60,12 @@ func (n *network) inject(f linkFault) (undo func()) {
 	}
 }
 
+func (n *network) isCut(r route) bool {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	return n.isCutLocked(r)
+}
+
 func (n *network) isCutLocked(r route) bool {
 	return slices.ContainsFunc(n.faults, func(f *linkFault) bool { return f.cut && f.matches(r) })
 }

@@ -228,6 +228,6 @@ func (o *operator) removeMember(m *machine) {
 	})
 	o.members.Store(new(without(o.currentMembers(), m)))
 	o.pause()
-	o.spare[m] = m.hold()
-	m.exchange(newVolume(o.dir)).discard()
+	o.spare[m] = m.daemons.holdDown()
+	m.holders("").takeVolumes().discard()
 }

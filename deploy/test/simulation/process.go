@@ -9,6 +9,7 @@ import (
 	"sync/atomic"
 
 	"github.com/prometheus/client_golang/prometheus"
+	"google.golang.org/grpc"
 
 	"github.com/quartet-kv/quartet/consensusd"
 	"github.com/quartet-kv/quartet/deploy/internal/assembly"
@@ -23,8 +24,7 @@ import (
 	"github.com/quartet-kv/quartet/services/inproc"
 )
 
-// process is one run of a member or a separate gateway. A killed process is cut off from everything, and then stops
-// like any other.
+// process is one run of a machine's program. A killed process is cut off from everything, and then stops like any other.
 type process struct {
 	machine *machine
 	log     *slog.Logger
@@ -65,12 +65,16 @@ func (m *machine) newProcessLocked() *process {
 	return p
 }
 
+// run runs the machine's program until it ends.
 func (p *process) run() error {
 	p.log.Info("the process starts")
 	dialer := dial.NewGRPC(p.sockets.dialOptions()...)
 	defer dialer.Close()
-	if p.machine.isGateway {
+	if p.machine.runs == runsGatewayd {
 		return p.runGateway(dialer)
+	}
+	if p.machine.runs != runsMember {
+		return p.runDaemon(dialer)
 	}
 	if backup := p.machine.backup.Load(); backup != nil {
 		if err := p.install(*backup); err != nil {
@@ -80,12 +84,16 @@ func (p *process) run() error {
 	return p.runMember(dialer)
 }
 
+// runGateway runs a gateway in its own process. The gateway of a split member is bound to that member.
 func (p *process) runGateway(dialer dial.Dialer) error {
 	m, w := p.machine, p.machine.world
 	c := gatewayd.DefaultConfig()
 	c.Name, c.ClientListen, c.CacheBytes = m.name, []string{m.clientAddress()}, w.settings.CacheBytes
 	for _, member := range p.listed {
 		c.Consensus = append(c.Consensus, member.peerAddress())
+	}
+	if m.member != m {
+		c.Member = m.member.name
 	}
 	w.settings.configureGateway(&c)
 	c.StalenessMax = w.settings.Staleness
@@ -116,20 +124,27 @@ func (p *process) runMember(dialer dial.Dialer) error {
 		member.Discard()
 		return err
 	}
-	server := daemon.NewServer()
-	defer server.Stop()
 	member.Register(local)
-	member.Register(server)
-	if l, err := p.sockets.Listen(m.peerAddress()); err == nil { // fails only for a killed process
-		go server.Serve(l)
-	}
+	defer p.serve(member.Register)()
 	return member.Run(p.running)
 }
 
+// serve offers services to the other processes until stop is called.
+func (p *process) serve(register func(grpc.ServiceRegistrar)) (stop func()) {
+	server := daemon.NewServer()
+	register(server)
+	l, err := p.sockets.Listen(p.machine.peerAddress())
+	if err == nil { // only a killed process cannot listen
+		go func() { _ = server.Serve(l) }() // Serve fails when the process ends
+	}
+	return server.Stop
+}
+
+// memberConfig returns the configuration of the member to which the process belongs.
 func (p *process) memberConfig() assembly.Config {
-	m := p.machine
+	m := p.machine.member
 	c := assembly.DefaultConfig(p.disk.volume.data())
-	c.Locate(assembly.Location{Name: m.name, Consensus: m.peerAddress(), Store: m.peerAddress()})
+	c.Locate(assembly.Location{Name: m.name, Consensus: m.peerAddress(), Store: m.store.peerAddress()})
 	c.Consensus.Name, c.Consensus.Join = m.name, p.existing
 	c.Store.Engine, c.Gateway.ClientListen = p.engine, []string{m.clientAddress()}
 	listed := p.listed
@@ -139,7 +154,8 @@ func (p *process) memberConfig() assembly.Config {
 	for _, member := range listed {
 		addr := member.peerAddress()
 		c.Consensus.Members = append(c.Consensus.Members, consensusd.Member{
-			Name: member.name, PeerURLs: []string{"http://" + addr}, Consensus: addr, Store: addr, Lease: addr,
+			Name: member.name, PeerURLs: []string{"http://" + addr}, Consensus: addr,
+			Store: member.store.peerAddress(), Lease: member.lessor.peerAddress(),
 		})
 	}
 	m.world.settings.configureMember(&c)
@@ -147,9 +163,10 @@ func (p *process) memberConfig() assembly.Config {
 	return c
 }
 
-// Publish implements bus.Publisher.
+// Publish implements bus.Publisher. The batch is lost if the process is dead, or is a separate store that is cut off.
 func (p *process) Publish(ctx context.Context, b *buspb.Batch) error {
-	if p.killed.Load() {
+	m := p.machine
+	if p.killed.Load() || m.runs == runsStored && m.world.network.isCut(route{m.name, busHost, m.name}) {
 		return nil
 	}
 	return p.machine.world.bus.Publish(ctx, b)
@@ -159,5 +176,5 @@ func (p *process) Publish(ctx context.Context, b *buspb.Batch) error {
 func (p *process) mayEndWith(err error) bool {
 	return p.running.Err() != nil && (err == nil || errors.Is(err, context.Canceled)) || p.diskFailed.Load() ||
 		errors.Is(err, errs.ErrMemberRemoved) || p.sawFullDisk.Load() && err != nil && strings.Contains(err.Error(), "swap the engine") ||
-		p.machine.damaged.Load() && (errors.Is(err, cluster.ErrReplaced) || errors.Is(err, datadir.ErrReplaced))
+		p.machine.member.damaged.Load() && (errors.Is(err, cluster.ErrReplaced) || errors.Is(err, datadir.ErrReplaced))
 }

@@ -28,7 +28,7 @@ func (m *machine) examine(r slog.Record) {
 		if fault == "diverged" && action == "fence" && !w.rolledBack.Load() {
 			w.fail("stores differ: the hash of %s is not that of the majority", m)
 		}
-		explained := m.damaged.Load() || m.diskFailed.Load() && slices.Contains(diskFaults, fault)
+		explained := m.member.damaged.Load() || m.diskFailed.Load() && slices.Contains(diskFaults, fault)
 		if !explained && !slices.Contains(routineFaults, fault) {
 			time.AfterFunc(time.Second, func() { // the daemon logs the details first
 				w.fail("%s needs a repair, although nothing has damaged its files: %s", m, fault)

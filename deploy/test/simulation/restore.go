@@ -22,9 +22,9 @@ import (
 const restoreCrashOdds, restoreCrashesMax = 25, 4
 
 // restoreAll saves a snapshot and takes all volumes. One member installs the snapshot as --restore-from does, with
-// kills and power cuts between the steps, and the others join it.
+// kills and power cuts between the steps, and the others join it. Separate daemons have no such flag.
 func (o *operator) restoreAll() {
-	if !o.settings.SelfHeal {
+	if !o.settings.SelfHeal || o.settings.Split {
 		return
 	}
 	o.waitIntact()

@@ -2,6 +2,7 @@ package simulation
 
 import (
 	"context"
+	"maps"
 	"slices"
 	"time"
 
@@ -9,8 +10,8 @@ import (
 )
 
 const (
-	// snapshotGapMax limits a pause between two snapshots. It is long enough for the members to truncate their logs.
-	snapshotGapMax = 15 * time.Second
+	// gapMax limits a pause between two snapshots, and the delay of a daemon that starts late.
+	gapMax = 15 * time.Second
 	// electionsMax limits the leadership transfers between two snapshots.
 	electionsMax = 6
 	// lateMax limits the time for which a late member waits until the others have acknowledged a write.
@@ -32,16 +33,17 @@ func (o *operator) rollBackAll() {
 	}
 	members := o.shuffled()
 	o.journal.say("all snapshots are restored, and the members start in the order %v", members)
-	starts := o.stopAll(members)
+	starts := o.stopAll(members, o.spareStores(members, snapshots)...)
 	if removed != nil {
 		removed()
 	}
 	o.rolledBack.Store(true)
-	for m, v := range snapshots {
-		m.exchange(v).discard()
-	}
+	snapshots.restore()
 	if o.settings.Extended {
-		o.delayStarts(members, snapshots)
+		o.delayMinority(members, snapshots)
+	}
+	if o.settings.Split {
+		o.delayDaemons(members)
 	}
 	o.resume(starts)
 	if changed != nil {
@@ -50,31 +52,33 @@ func (o *operator) rollBackAll() {
 	o.waitIntact()
 }
 
-// takeSnapshots copies the volumes of some members, one after another. It may add or remove one member in between, and
-// returns that member. After two such changes, the old and the new members could have disjoint quorums.
-func (o *operator) takeSnapshots() (snapshots map[*machine]*volume, changed *machine) {
-	snapshots = map[*machine]*volume{}
-	for i, m := range o.shuffled() {
-		if i > 0 && o.r.IntN(4) == 0 {
-			continue
-		}
+// takeSnapshots copies the volumes of some members, one after another, and often of a bare quorum. It may add or remove
+// one member in between, and returns that member. After two such changes, the old and the new members could have
+// disjoint quorums.
+func (o *operator) takeSnapshots() (snapshots volumes, changed *machine) {
+	snapshots = volumes{}
+	members := o.shuffled()
+	quorum := len(members)/2 + 1
+	count := pick(o.r, quorum, quorum, len(members), 1+o.r.IntN(len(members)))
+	for i, m := range members[:count] {
 		o.journal.say("%s: snapshot", m)
-		snapshots[m] = m.snapshot()
-		if o.settings.Extended {
-			o.deadline = time.Now().Add(faultsLast + serviceWithin)
-			if changed == nil && o.r.IntN(8) == 0 {
-				changed = o.changeMembers(m)
-			}
+		maps.Copy(snapshots, m.holders("").snapshot())
+		o.deadline = time.Now().Add(faultsLast + serviceWithin)
+		if o.settings.Extended && changed == nil && o.r.IntN(8) == 0 {
+			changed = o.changeMembers(m)
+		}
+		if o.settings.Extended && (i == count-1 || o.r.IntN(2) == 0) {
 			o.holdElections()
+			o.outrunLogs()
 		}
 		time.Sleep(o.gap())
 	}
 	return snapshots, changed
 }
 
-// gap returns a time that is often long enough for a truncation of the logs.
+// gap returns a time that is often longer than the timeouts of the daemons.
 func (o *operator) gap() time.Duration {
-	return time.Duration(o.r.Int64N(int64(pick(o.r, time.Second, snapshotGapMax))))
+	return time.Duration(o.r.Int64N(int64(pick(o.r, time.Second, gapMax))))
 }
 
 // changeMembers adds a member or removes the given one. It returns the affected machine, or nil if nothing has changed.
@@ -93,14 +97,50 @@ func (o *operator) changeMembers(m *machine) *machine {
 
 // holdElections raises the term by a random number of leadership transfers.
 func (o *operator) holdElections() {
-	for range pick(o.r, 0, 1, electionsMax) {
+	for range pick(o.r, 0, 1, electionsMax, electionsMax) {
 		o.transfer(context.Background(), pick(o.r, o.currentMembers()...))
 	}
 }
 
-// delayStarts keeps a minority of the stopped members down until the others have acknowledged a write, or for a
+// outrunLogs usually writes more entries than a short log keeps, and waits until the members can have truncated them.
+func (o *operator) outrunLogs() {
+	const writes = 60
+	if o.r.IntN(4) == 0 {
+		return
+	}
+	ctx, cancel := context.WithTimeout(context.Background(), stopWithin)
+	defer cancel()
+	for range writes {
+		_, _ = o.client.Put(ctx, "filler", "") // other faults may prevent it
+	}
+	time.Sleep(2*o.settings.SyncInterval + time.Second)
+}
+
+// spareStores returns some of the separate stores that have no snapshot. They keep running through the rollback.
+func (o *operator) spareStores(members []*machine, snapshots volumes) (spared machines) {
+	for _, m := range members {
+		if m.store != m && snapshots[m.store] == nil && o.r.IntN(2) == 0 {
+			o.journal.say("%s: keeps running", m.store)
+			spared = append(spared, m.store)
+		}
+	}
+	return spared
+}
+
+// delayDaemons lets some daemons start later than the rest of their members.
+func (o *operator) delayDaemons(members []*machine) {
+	for _, m := range daemonsOf(members) {
+		if o.r.IntN(3) == 0 {
+			delay := o.gap()
+			o.journal.say("%s: does not start for %v", m, delay)
+			time.AfterFunc(delay, m.hold())
+		}
+	}
+}
+
+// delayMinority keeps a minority of the members from starting until the others have acknowledged a write, or for a
 // limited time. It prefers the members without a snapshot, which have the most abandoned entries.
-func (o *operator) delayStarts(members []*machine, snapshots map[*machine]*volume) {
+func (o *operator) delayMinority(members []*machine, snapshots volumes) {
 	late := slices.DeleteFunc(slices.Clone(members), func(m *machine) bool { return snapshots[m] != nil })
 	if len(late) == 0 {
 		late = members
@@ -110,7 +150,7 @@ func (o *operator) delayStarts(members []*machine, snapshots map[*machine]*volum
 		if o.r.IntN(4) == 0 {
 			continue
 		}
-		release, limit, delay := m.hold(), pick(o.r, lateMax/6, lateMax), o.duration()
+		release, limit, delay := m.daemons.apply((*machine).hold), pick(o.r, lateMax/10, lateMax), o.duration()
 		o.restarts.Go(func() {
 			select {
 			case <-marked:
@@ -133,6 +173,6 @@ func (o *operator) readmit(m *machine) {
 	})
 	if row == nil {
 		o.journal.say("%s: is no member, and joins with an empty directory", m)
-		m.exchange(newVolume(o.dir)).discard()
+		m.holders("").takeVolumes().discard()
 	}
 }

@@ -28,6 +28,9 @@ type settings struct {
 	Theme theme
 
 	Members, Gateways int
+	// Split runs each daemon of a member on its own machine. With StoresFailOver, such a store reads the log from other
+	// members while its own consensusd is unreachable.
+	Split, StoresFailOver bool
 	// Engines has an entry for each machine that can run a member.
 	Engines  []string
 	SelfHeal bool
@@ -97,9 +100,11 @@ func chooseSettings(r *rand.Rand, extended bool) settings {
 // logs that are truncated early.
 func (s *settings) extend(r *rand.Rand) {
 	s.Extended, s.Theme = true, pick(r, "", rollbacks)
+	s.Split, s.StoresFailOver = r.IntN(3) > 0, r.IntN(2) == 0
 	if s.Theme != "" {
 		s.Members, s.SelfHeal, s.Nemeses = pick(r, 3, 3, 3, 5), true, pick(r, 0, 1, 1, 2)
 		s.LogTailEntries, s.LogLagBytes = pick[int64](r, 0, 20), 0
+		s.SyncInterval, s.BallastBytes, s.Crowd = pick(r, 300*time.Millisecond, time.Second), 2*kib, 0
 	}
 	for len(s.Engines) < s.Members {
 		s.Engines = append(s.Engines, stored.EnginePebble)

@@ -19,13 +19,13 @@ var storeDelays = []time.Duration{300 * time.Millisecond, time.Second, 3 * time.
 // slowStore makes the reads of one store slow.
 func (n *nemesis) slowStore(m *machine) func() {
 	d := pick(n.r, storeDelays...)
-	m.storeDelay.Store(int64(d))
-	return n.announce("each read of the store takes "+d.String(), m, func() { m.storeDelay.Store(0) })
+	m.store.storeDelay.Store(int64(d))
+	return n.announce("each read of the store takes "+d.String(), m.store, func() { m.store.storeDelay.Store(0) })
 }
 
 func (w *world) delayStores(d time.Duration) {
 	for _, m := range w.machines {
-		m.storeDelay.Store(int64(d))
+		m.store.storeDelay.Store(int64(d))
 	}
 }
 
@@ -58,8 +58,8 @@ type slowDialer struct {
 func (d slowDialer) Dial(addr string, class dial.Class) (grpc.ClientConnInterface, error) {
 	conn, err := d.Dialer.Dial(addr, class)
 	for _, m := range d.world.machines {
-		if m.peerAddress() == addr {
-			conn = slowConn{conn, m}
+		if m.store.peerAddress() == addr {
+			conn = slowConn{conn, m.store}
 		}
 	}
 	return conn, err

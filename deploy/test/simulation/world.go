@@ -39,6 +39,8 @@ const (
 	serviceWithin = 2 * time.Minute
 	// clientHost runs the clients and the operator. No fault cuts it off from a running machine.
 	clientHost = "client"
+	// busHost stands for the server of the change feed.
+	busHost = "bus"
 )
 
 // Result is the outcome of one run.
@@ -111,10 +113,12 @@ func newWorld(seed uint64, dir string, out io.Writer) *world {
 	w.journal.say("seed %d: %+v", seed, w.settings)
 	w.network, w.feed = newNetwork(w.settings.Latency), &bustest.Fault{Inner: w.bus, Seed: seed, Percent: w.settings.FeedFaults}
 	for i, engine := range w.settings.Engines {
-		w.machines = append(w.machines, &machine{world: w, name: fmt.Sprint("m", i+1), engine: engine, volume: newVolume(dir)})
+		m := w.newMember(fmt.Sprint("m", i+1))
+		m.store.engine = engine
+		w.machines = append(w.machines, m)
 	}
 	for i := range w.settings.Gateways {
-		w.gateways = append(w.gateways, &machine{world: w, name: fmt.Sprint("g", i+1), isGateway: true, volume: newVolume(dir)})
+		w.gateways = append(w.gateways, w.newMachine(fmt.Sprint("g", i+1), runsGatewayd))
 	}
 	s := &sockets{network: w.network, host: clientHost}
 	w.dialOptions = s.dialOptions()
@@ -155,10 +159,10 @@ func (w *world) newClient(machines ...*machine) *clientv3.Client {
 func (w *world) operate() {
 	o := &operator{world: w, r: w.random(1), spare: map[*machine]func(){}}
 	w.members.Store(new(w.machines[:w.settings.Members]))
-	for _, m := range w.hosts() {
-		if !m.isGateway && !slices.Contains(w.currentMembers(), m) {
-			o.spare[m] = m.hold()
-		}
+	for _, m := range w.machines[w.settings.Members:] {
+		o.spare[m] = m.daemons.holdDown()
+	}
+	for _, m := range daemonsOf(w.hosts()) {
 		go m.supervise()
 	}
 	forming, cancel := context.WithTimeout(context.Background(), pick(o.r, 0, formationFaultsLast))
@@ -208,7 +212,7 @@ func (o *operator) runRound(round int) {
 	o.load.Close()
 	o.checkSlowStores(checking, slices.Concat(members, o.gateways))
 	o.rolledBack.Store(false)
-	for _, m := range o.hosts() {
+	for _, m := range daemonsOf(o.hosts()) {
 		m.damaged.Store(m.corrupted)
 		m.diskFailed.Store(false)
 	}
