@@ -38,12 +38,16 @@ func (o *operator) part() string {
 	return pick(o.r, "", "", "consensus", "store")
 }
 
-// wipe removes the log, the store or both.
+// wipe removes data of a random member.
 func (o *operator) wipe() {
 	m := o.victim()
-	if m == nil {
-		return
+	if m != nil {
+		o.wipeMember(m)
 	}
+}
+
+// wipeMember removes the member's log, its store or both.
+func (o *operator) wipeMember(m *machine) {
 	part := o.part()
 	o.journal.say("%s: loses the directory %q", m, part)
 	for _, holder := range m.holders(part) {

@@ -15,7 +15,7 @@ import (
 const (
 	// restartPause is the time after which a machine's supervisor starts a process again.
 	restartPause = 500 * time.Millisecond
-	// stopWithin is the time in which a process must end when it is asked to. No fault lasts that long.
+	// stopWithin is the time in which a process must end when it is asked to. No fault of a nemesis lasts that long.
 	stopWithin = 30 * time.Second
 )
 
@@ -27,6 +27,10 @@ type machine struct {
 	runs  program
 	// pauses counts the faults that pause the process (pause.go).
 	pauses atomic.Int64
+	// hang, if not nil, stops calls to the process (hang.go).
+	hang atomic.Pointer[hang]
+	// disabled is true during a fault that has no time limit (outage.go).
+	disabled atomic.Bool
 	// id is the member ID in the present log, or nil. led is the last term that the member has led with that log.
 	id  atomic.Pointer[string]
 	led atomic.Uint64
@@ -127,15 +131,20 @@ func (m *machine) running() *process {
 	return m.process
 }
 
-// stop asks the process to end, and waits for that.
+// stop asks the process to end, and waits for that. A disabled process may be unable to end, and is then killed.
 func (m *machine) stop() {
-	if p := m.running(); p != nil {
-		p.stop()
-		select {
-		case <-p.alive.Done():
-		case <-time.After(stopWithin):
+	p, disabled := m.running(), m.disabled.Load()
+	if p == nil {
+		return
+	}
+	p.stop()
+	select {
+	case <-p.alive.Done():
+	case <-time.After(stopWithin):
+		if !disabled && !m.disabled.Load() {
 			m.world.fail("%s has not stopped within %v", m, stopWithin)
 		}
+		m.killProcess(p)
 	}
 }
 

@@ -32,6 +32,9 @@ func (n *nemesis) run(ctx context.Context) {
 	if n.settings.Split {
 		faults = append(faults, n.pause, n.pause, n.killMember)
 	}
+	if n.settings.Extended {
+		faults = append(faults, n.hangCalls)
+	}
 	faults = some(n.r, faults...)
 	for clock.Sleep(ctx, n.duration()) == nil {
 		var m *machine
@@ -160,6 +163,9 @@ func (n *nemesis) isolate(m *machine) func() {
 	}
 	return n.cut(fmt.Sprint("isolation of ", side), m, func(r route) bool { return inside(r.from) != inside(r.to) })
 }
+
+// cutOff separates m from all other machines.
+func (n *nemesis) cutOff(m *machine) func() { return n.cut("isolation", m, m.isOn) }
 
 // partition cuts one link. Both ends still reach all other machines.
 func (n *nemesis) partition(m *machine) func() {

@@ -44,8 +44,13 @@ func (o *operator) work(ctx context.Context) {
 		o.compact, o.defragment, o.add, o.add, o.remove, o.outdateList, o.scaleGateways,
 		o.wipe, o.wipe, o.wipeRunning, o.mountLate, o.rollBackOne, o.damageFile, o.failReads, o.rollBackAll, o.loseMajority, o.restoreAll,
 	)
-	if o.settings.Theme == rollbacks {
+	switch {
+	case o.settings.Theme == rollbacks:
 		actions = []func(){o.rollBackAll}
+	case o.settings.Theme == outages:
+		actions = []func(){o.loseMinority}
+	case o.settings.Extended:
+		actions = append(actions, o.loseMinority)
 	}
 	for o.unnoticed = false; !o.unnoticed && ctx.Err() == nil; {
 		if o.r.IntN(3) > 0 {

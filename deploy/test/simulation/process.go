@@ -131,7 +131,7 @@ func (p *process) runMember(dialer dial.Dialer) error {
 
 // serve offers services to the other processes until stop is called.
 func (p *process) serve(register func(grpc.ServiceRegistrar)) (stop func()) {
-	server := daemon.NewServer()
+	server := daemon.NewServer(p.machine.hangOptions()...)
 	register(server)
 	l, err := p.sockets.Listen(p.machine.peerAddress())
 	if err == nil { // only a killed process cannot listen

@@ -18,7 +18,10 @@ const (
 // theme names an action whose rare interleavings need many attempts.
 type theme string
 
-const rollbacks theme = "rollbacks"
+const (
+	rollbacks theme = "rollbacks"
+	outages   theme = "outages"
+)
 
 // settings are the choices of a seed that hold for a whole run. Small limits make rare paths common.
 type settings struct {
@@ -99,12 +102,15 @@ func chooseSettings(r *rand.Rand, extended bool) settings {
 // extend draws the settings that the fixed seeds omit. A run with a theme has members that can outvote each other, and
 // logs that are truncated early.
 func (s *settings) extend(r *rand.Rand) {
-	s.Extended, s.Theme = true, pick(r, "", rollbacks)
+	s.Extended, s.Theme = true, pick(r, "", rollbacks, outages)
 	s.Split, s.StoresFailOver = r.IntN(3) > 0, r.IntN(2) == 0
 	if s.Theme != "" {
 		s.Members, s.SelfHeal, s.Nemeses = pick(r, 3, 3, 3, 5), true, pick(r, 0, 1, 1, 2)
 		s.LogTailEntries, s.LogLagBytes = pick[int64](r, 0, 20), 0
 		s.SyncInterval, s.BallastBytes, s.Crowd = pick(r, 300*time.Millisecond, time.Second), 2*kib, 0
+	}
+	if s.Theme == outages { // with five members, the failed ones can be in different states
+		s.Members = pick(r, 3, 5, 5, 5)
 	}
 	for len(s.Engines) < s.Members {
 		s.Engines = append(s.Engines, stored.EnginePebble)
