@@ -17,4 +17,6 @@ const (
 	ExpiredTooSoon Fault = "expired-too-soon" // a lease ends when half of its time is over
 	// SkippedAtHandover makes a gateway hand a watcher over as if it had received all events.
 	SkippedAtHandover Fault = "skipped-at-handover"
+	// RenewedWithoutQuorum makes a lessor acknowledge keep-alives without a read index.
+	RenewedWithoutQuorum Fault = "renewed-without-quorum"
 )

@@ -24,7 +24,6 @@ func (o *operator) victim() *machine {
 	}
 	m := pick(o.r, members...)
 	o.waitReady(without(members, m))
-	m.damaged.Store(true)
 	o.focus.Store(m)
 	return m
 }
@@ -50,6 +49,7 @@ func (o *operator) wipe() {
 func (o *operator) wipeMember(m *machine) {
 	part := o.part()
 	o.journal.say("%s: loses the directory %q", m, part)
+	m.suffer(wiped)
 	for _, holder := range m.holders(part) {
 		holder.edit(func(dir string) { check(errors.Join(os.RemoveAll(filepath.Join(dir, part)), os.MkdirAll(dir, 0o700))) })
 	}
@@ -63,6 +63,7 @@ func (o *operator) wipeRunning() {
 	}
 	part := o.part()
 	o.journal.say("%s: loses the directory %q while it runs", m, part)
+	m.suffer(broken(part))
 	o.unnoticed = true
 	for _, holder := range m.holders(part) {
 		holder.pullAway(part, "")
@@ -80,6 +81,7 @@ func (o *operator) mountLate() {
 	}
 	m = pick(o.r, m.holders("")...)
 	o.journal.say("%s: starts without its volume", m)
+	m.suffer(mountedLate)
 	late := m.exchange(newVolume(o.dir))
 	defer late.discard()
 	o.pause()
@@ -105,6 +107,7 @@ func (o *operator) rollBackOne() {
 	o.journal.say("%s: stops for a rollback", m)
 	o.waitAgreed(without(o.currentMembers(), m))
 	o.journal.say("%s: is rolled back", m)
+	m.suffer(rolledBack)
 	for holder, old := range snapshots {
 		holder.edit(func(dir string) {
 			check(errors.Join(os.RemoveAll(filepath.Join(dir, part)), os.Rename(filepath.Join(old.data(), part), filepath.Join(dir, part))))
@@ -147,6 +150,7 @@ func (o *operator) failReads() {
 	part, oneIn := o.part(), pick(o.r, 1, 10)
 	m = pick(o.r, m.holders(part)...)
 	o.journal.say("%s: one in %d reads of %q fails", m, oneIn, part)
+	m.suffer(broken(part))
 	o.unnoticed = true
 	defer m.inject(diskFault{reads: true, strike: func(p *process, _ access, path string) error {
 		if strings.HasPrefix(path, filepath.Join(p.disk.volume.data(), part)) && rand.IntN(oneIn) == 0 {
@@ -167,8 +171,10 @@ func (o *operator) damageFile() {
 		return
 	}
 	o.waitIntact()
-	o.unnoticed, m.corrupted = true, true
 	part, suffix := o.part(), pick(o.r, "", ".seg")
+	o.unnoticed = true
+	m.corrupted |= broken(part)
+	m.suffer(m.corrupted)
 	pick(o.r, m.holders(part)...).edit(func(dir string) {
 		var files []string
 		walk(filepath.Join(dir, part), func(relative string, entry fs.DirEntry) error {

@@ -30,7 +30,7 @@ func (o *operator) stopAll(members []*machine, spared ...*machine) (starts []fun
 	for _, m := range slices.Concat(o.gateways, members) {
 		stopped := slices.DeleteFunc(slices.Clone(m.daemons), func(d *machine) bool { return slices.Contains(spared, d) })
 		starts = append(starts, stopped.holdDown())
-		m.damaged.Store(true)
+		m.suffer(lostWrites)
 	}
 	findings := o.load.Abort()
 	if len(findings) > 0 {

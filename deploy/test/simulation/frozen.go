@@ -117,7 +117,11 @@ func clientCalls() map[string]func(context.Context, pb.KVClient) error {
 func (w *world) getJSON(ctx context.Context, m *machine) error {
 	body := must(json.Marshal(map[string][]byte{"key": frozenPut(0).Key}))
 	client := http.Client{Transport: w.web.Transport}
-	resp, err := client.Do(must(http.NewRequestWithContext(ctx, http.MethodPost, "http://"+m.clientAddress()+"/v3/kv/range", bytes.NewReader(body))))
+	request := must(http.NewRequestWithContext(ctx, http.MethodPost, "http://"+m.clientAddress()+"/v3/kv/range", bytes.NewReader(body)))
+	if w.settings.Auth {
+		request.Header.Set("Authorization", *w.token.Load())
+	}
+	resp, err := client.Do(request)
 	if err != nil {
 		return err
 	}
@@ -136,7 +140,7 @@ func (w *world) connect(m *machine, bytes int) *grpc.ClientConn {
 		return &freezingConn{c, bytes}, err
 	}
 	return must(grpc.NewClient("passthrough:///"+m.clientAddress(),
-		append(s.dialOptions(), grpc.WithContextDialer(dial), grpc.WithTransportCredentials(insecure.NewCredentials()))...))
+		append(slices.Clip(w.dialOptions), grpc.WithContextDialer(dial), grpc.WithTransportCredentials(insecure.NewCredentials()))...))
 }
 
 type freezingConn struct {

@@ -38,13 +38,14 @@ type machine struct {
 	storesOpened atomic.Int64
 	// storeDelay is the time that each read of the store takes (slow.go).
 	storeDelay atomic.Int64
-	// damaged is true once the operator has given the member a reason for a repair, and diskFailed after an I/O error.
-	// Both last until the end of the round.
-	damaged, diskFailed atomic.Bool
+	// lowQuotas counts the faults that lower the store's quota at its next start.
+	lowQuotas atomic.Int64
+	// harms holds the member's harm in this round (harm.go).
+	harms atomic.Uint32
 	// backup, if not nil, is the directory with a restored store and log that the member installs (restore.go).
 	backup atomic.Pointer[string]
-	// corrupted is true once a file was damaged, which may show in any later round. Only the operator uses it.
-	corrupted bool
+	// corrupted is the harm of damaged files, which may show in any later round. Only the operator uses it.
+	corrupted harm
 
 	mu      sync.Mutex
 	volume  *volume
@@ -220,7 +221,7 @@ func (m *machine) pullAway(part, replacement string) {
 	v.commitLocked()
 	v.renameUnsyncedLocked(from, "")
 	if p := m.process; p != nil {
-		p.diskFailed.Store(true)
+		p.lostFiles.Store(true)
 		for f := range p.disk.open {
 			if rest, ok := cutPath(f.path, from); ok {
 				f.path = to + rest
@@ -283,8 +284,12 @@ func (m *machine) admit(p *process, a access, path string) error {
 		if err == nil || p.killed.Load() {
 			continue
 		}
-		p.diskFailed.Store(true)
-		m.diskFailed.Store(true)
+		if a == reads {
+			p.readFailed.Store(true)
+		} else {
+			p.changeFailed.Store(true)
+			m.suffer(failedChange)
+		}
 		if isIndex(path) && (errors.Is(err, syscall.ENOSPC) || errors.Is(err, syscall.EIO)) {
 			p.log.Warn("Pebble ends the process", "err", err) // with os.Exit, which would end the simulation
 			m.killProcess(p)

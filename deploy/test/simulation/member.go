@@ -79,6 +79,11 @@ func daemonsOf(hosts []*machine) (all machines) {
 	return all
 }
 
+// has reports whether a host of the network is one of the machines.
+func (all machines) has(host string) bool {
+	return slices.ContainsFunc(all, func(m *machine) bool { return m.name == host })
+}
+
 // apply starts a fault on each machine, and returns the function that ends them all.
 func (all machines) apply(fault func(*machine) func()) (undo func()) {
 	var undos []func()

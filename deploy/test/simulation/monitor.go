@@ -30,6 +30,9 @@ func (w *world) startMonitors() {
 	for _, m := range w.hosts() {
 		client := w.newClient(m)
 		go repeat(monitorPause, func(ctx context.Context) { w.checkRead(ctx, m, client) })
+		if w.settings.Auth {
+			go w.monitorAuth(m)
+		}
 	}
 	if w.settings.Split { // a separate gateway reports the readiness of its member with a delay
 		return

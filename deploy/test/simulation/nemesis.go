@@ -35,6 +35,9 @@ func (n *nemesis) run(ctx context.Context) {
 	if n.settings.Extended {
 		faults = append(faults, n.hangCalls)
 	}
+	if n.settings.QuotaBytes > 0 {
+		faults = append(faults, n.lowerQuota)
+	}
 	faults = some(n.r, faults...)
 	for clock.Sleep(ctx, n.duration()) == nil {
 		var m *machine
@@ -158,10 +161,7 @@ func (n *nemesis) cut(what string, m *machine, matches func(route) bool) func() 
 // isolate separates m from all other machines, perhaps together with the daemons of one member.
 func (n *nemesis) isolate(m *machine) func() {
 	side := append(machines{m}, pick(n.r, machines{}, pick(n.r, n.hosts()...).daemons)...)
-	inside := func(host string) bool {
-		return slices.ContainsFunc(side, func(m *machine) bool { return m.name == host })
-	}
-	return n.cut(fmt.Sprint("isolation of ", side), m, func(r route) bool { return inside(r.from) != inside(r.to) })
+	return n.cut(fmt.Sprint("isolation of ", side), m, func(r route) bool { return side.has(r.from) != side.has(r.to) })
 }
 
 // cutOff separates m from all other machines.
@@ -233,6 +233,17 @@ func (n *nemesis) fillDisk(m *machine) func() {
 		}
 		return nil
 	}}))
+}
+
+// lowerQuota restarts the store with a quota that the data may exceed. Another restart ends the fault.
+func (n *nemesis) lowerQuota(m *machine) func() {
+	m = m.store
+	m.lowQuotas.Add(1)
+	m.kill()
+	return n.announce("restart with a low quota", m, func() {
+		m.lowQuotas.Add(-1)
+		m.kill()
+	})
 }
 
 func (n *nemesis) failDisk(m *machine) func() {

@@ -17,7 +17,7 @@ import (
 func (o *operator) loseMinority() {
 	members := o.shuffled()
 	tolerated := (len(members) - 1) / 2
-	if tolerated == 0 || slices.ContainsFunc(members, func(m *machine) bool { return m.corrupted }) {
+	if tolerated == 0 || slices.ContainsFunc(members, func(m *machine) bool { return m.corrupted != 0 }) {
 		return
 	}
 	o.waitIntact()

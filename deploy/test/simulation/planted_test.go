@@ -17,12 +17,13 @@ const plantedWithin = 10 * time.Minute
 
 // symptoms identify the planted bugs among the findings.
 var symptoms = map[planted.Fault]*regexp.Regexp{
-	planted.StaleRead:         regexp.MustCompile(`had been seen|not linearizable|without the cluster's data`),
-	planted.LostEvent:         regexp.MustCompile(`as its change \d+, which was|and done at \[\]`),
-	planted.ExpiredTooSoon:    regexp.MustCompile(`ended \S+ before the time`),
-	planted.AppliedTwice:      regexp.MustCompile(`was done \d+ times`),
-	planted.SkippedAtHandover: regexp.MustCompile(`after a hand-over|as its change \d+, which was`),
-	planted.SkippedSync:       regexp.MustCompile(`has led the term|was acknowledged|has lost (entries|its log)`),
+	planted.StaleRead:            regexp.MustCompile(`had been seen|not linearizable|without the cluster's data`),
+	planted.LostEvent:            regexp.MustCompile(`as its change \d+, which was|and done at \[\]`),
+	planted.ExpiredTooSoon:       regexp.MustCompile(`ended \S+ before the time`),
+	planted.AppliedTwice:         regexp.MustCompile(`was done \d+ times`),
+	planted.SkippedAtHandover:    regexp.MustCompile(`after a hand-over|as its change \d+, which was`),
+	planted.RenewedWithoutQuorum: regexp.MustCompile(`renewed a lease without a quorum|ended \S+ before the time`),
+	planted.SkippedSync:          regexp.MustCompile(`has led the term|was acknowledged|has lost (entries|its log)`),
 }
 
 func TestPlantedBugsAreFound(t *testing.T) {

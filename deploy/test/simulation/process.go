@@ -2,10 +2,8 @@ package simulation
 
 import (
 	"context"
-	"errors"
 	"log/slog"
 	"slices"
-	"strings"
 	"sync/atomic"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -15,11 +13,8 @@ import (
 	"github.com/quartet-kv/quartet/deploy/internal/assembly"
 	"github.com/quartet-kv/quartet/gatewayd"
 	"github.com/quartet-kv/quartet/proto/buspb"
-	"github.com/quartet-kv/quartet/services/cluster"
 	"github.com/quartet-kv/quartet/services/daemon"
-	"github.com/quartet-kv/quartet/services/datadir"
 	"github.com/quartet-kv/quartet/services/dial"
-	"github.com/quartet-kv/quartet/services/errs"
 	"github.com/quartet-kv/quartet/services/filesys"
 	"github.com/quartet-kv/quartet/services/inproc"
 )
@@ -39,7 +34,9 @@ type process struct {
 	running, alive context.Context
 	stop, kill     context.CancelFunc
 
-	killed, diskFailed, sawFullDisk, installing atomic.Bool
+	killed, installing atomic.Bool
+	// These fields record the disk faults that the process has met.
+	changeFailed, readFailed, lostFiles, sawFullDisk atomic.Bool
 }
 
 func (m *machine) newProcessLocked() *process {
@@ -96,6 +93,7 @@ func (p *process) runGateway(dialer dial.Dialer) error {
 		c.Member = m.member.name
 	}
 	w.settings.configureGateway(&c)
+	w.configureAuth(&c)
 	c.StalenessMax = w.settings.Staleness
 	deps := gatewayd.Deps{Log: p.log, Dialer: slowDialer{dialer, w}, Network: p.sockets}
 	if w.settings.Bus {
@@ -159,6 +157,10 @@ func (p *process) memberConfig() assembly.Config {
 		})
 	}
 	m.world.settings.configureMember(&c)
+	m.world.configureAuth(c.Gateway)
+	if m.store.lowQuotas.Load() > 0 {
+		c.Store.QuotaBytes = m.world.settings.QuotaBytes
+	}
 	c.Consensus.Join = c.Consensus.Join && (c.Consensus.SelfHeal || len(listed) > 1) // the last member has nobody to join
 	return c
 }
@@ -170,11 +172,4 @@ func (p *process) Publish(ctx context.Context, b *buspb.Batch) error {
 		return nil
 	}
 	return p.machine.world.bus.Publish(ctx, b)
-}
-
-// mayEndWith reports whether the manual gives a reason for this end of the process.
-func (p *process) mayEndWith(err error) bool {
-	return p.running.Err() != nil && (err == nil || errors.Is(err, context.Canceled)) || p.diskFailed.Load() ||
-		errors.Is(err, errs.ErrMemberRemoved) || p.sawFullDisk.Load() && err != nil && strings.Contains(err.Error(), "swap the engine") ||
-		p.machine.member.damaged.Load() && (errors.Is(err, cluster.ErrReplaced) || errors.Is(err, datadir.ErrReplaced))
 }

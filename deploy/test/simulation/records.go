@@ -9,12 +9,6 @@ import (
 
 // The checks in this file read the daemons' log records. They find faults that a repair would hide from the clients.
 
-// routineFaults are the faults of the recovery tables that need no damaged file.
-var routineFaults = []string{"slow start", "truncated log", "the data directory has no Raft log", "the Raft log belongs to a former member"}
-
-// diskFaults can follow an I/O error while the files are opened.
-var diskFaults = []string{"bad index", "the Raft log is corrupt or unreadable"}
-
 // examine checks one record of the machine's process.
 func (m *machine) examine(r slog.Record) {
 	w := m.world
@@ -25,13 +19,12 @@ func (m *machine) examine(r slog.Record) {
 	case "recovery decision":
 		fault, action := valueOf(r, "fault").String(), valueOf(r, "action").String()
 		w.journal.count(fault + ": " + action)
-		if fault == "diverged" && action == "fence" && !w.rolledBack.Load() {
+		if fault == "diverged" && action == "fence" && (w.settings.Extended || !w.rolledBack.Load()) {
 			w.fail("stores differ: the hash of %s is not that of the majority", m)
 		}
-		explained := m.member.damaged.Load() || m.diskFailed.Load() && slices.Contains(diskFaults, fault)
-		if !explained && !slices.Contains(routineFaults, fault) {
+		if !m.explains(causes[fault]) && !slices.Contains(routineFaults, fault) {
 			time.AfterFunc(time.Second, func() { // the daemon logs the details first
-				w.fail("%s needs a repair, although nothing has damaged its files: %s", m, fault)
+				w.fail("%s needs a repair that no damage of its files explains: %s", m, fault)
 			})
 		}
 	case "leader changed": // a leader with a stalled disk is reported only by its followers

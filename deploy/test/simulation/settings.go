@@ -35,8 +35,10 @@ type settings struct {
 	// members while its own consensusd is unreachable.
 	Split, StoresFailOver bool
 	// Engines has an entry for each machine that can run a member.
-	Engines  []string
-	SelfHeal bool
+	Engines        []string
+	SelfHeal, Auth bool
+	// QuotaBytes, unless it is 0, is the quota of a store during the fault lowerQuota. The quota is ample at other times.
+	QuotaBytes int64
 	// Bus is true if the separate gateways use a change feed, which disturbs FeedFaults percent of the batches.
 	Bus        bool
 	FeedFaults int
@@ -104,6 +106,7 @@ func chooseSettings(r *rand.Rand, extended bool) settings {
 func (s *settings) extend(r *rand.Rand) {
 	s.Extended, s.Theme = true, pick(r, "", rollbacks, outages)
 	s.Split, s.StoresFailOver = r.IntN(3) > 0, r.IntN(2) == 0
+	s.Auth, s.QuotaBytes = r.IntN(3) == 0, pick[int64](r, 0, 0, 64*kib, mib)
 	if s.Theme != "" {
 		s.Members, s.SelfHeal, s.Nemeses = pick(r, 3, 3, 3, 5), true, pick(r, 0, 1, 1, 2)
 		s.LogTailEntries, s.LogLagBytes = pick[int64](r, 0, 20), 0
@@ -123,6 +126,7 @@ func (s *settings) configureMember(c *assembly.Config) {
 	cc.LogTailEntries, cc.LogLagBytes = s.LogTailEntries, s.LogLagBytes
 	sc.EngineProfile, sc.RepairsPerDay, sc.ScrubInterval = stored.ProfileSmall, repairsPerDay, 20*time.Second
 	sc.SegmentBytes, sc.SyncInterval, sc.MemoryBudget, sc.ExportBytesPerSecond = s.SegmentBytes, s.SyncInterval, s.MemoryBudget, s.ExportRate
+	sc.QuotaBytes = s.QuotaBytes * kib
 	sc.RingBytesKept = s.WatchRingBytes
 	s.configureGateway(c.Gateway)
 	c.Gateway.Fallback = s.Gateways > 1

@@ -84,6 +84,7 @@ type world struct {
 	findings chan string
 
 	// The clients' connections.
+	token       rootToken
 	dialOptions []grpc.DialOption
 	dialer      *dial.GRPC
 	client      *clientv3.Client
@@ -121,8 +122,9 @@ func newWorld(seed uint64, dir string, out io.Writer) *world {
 		w.gateways = append(w.gateways, w.newMachine(fmt.Sprint("g", i+1), runsGatewayd))
 	}
 	s := &sockets{network: w.network, host: clientHost}
-	w.dialOptions = s.dialOptions()
-	w.dialer, w.client = dial.NewGRPC(w.dialOptions...), w.newClient(w.hosts()...)
+	w.writePasswordFile()
+	w.dialOptions = append(s.dialOptions(), grpc.WithPerRPCCredentials(&w.token))
+	w.dialer, w.client = dial.NewGRPC(s.dialOptions()...), w.newClient(w.hosts()...)
 	w.web = &http.Client{Timeout: callWithin, Transport: &http.Transport{
 		DialContext: func(ctx context.Context, _, addr string) (net.Conn, error) { return s.dial(ctx, addr) },
 	}}
@@ -169,6 +171,9 @@ func (w *world) operate() {
 	defer cancel()
 	o.runNemeses(forming)
 	o.deadline = time.Now().Add(serviceWithin)
+	if w.settings.Auth {
+		o.until("a token", w.logIn)
+	}
 	o.until("the first write", func(ctx context.Context) error {
 		_, err := w.client.Put(ctx, canary, "")
 		return err
@@ -179,6 +184,7 @@ func (w *world) operate() {
 	for round := range rounds {
 		o.runRound(round)
 	}
+	o.checkLessorsWithoutQuorum()
 	o.checkHandover()
 	o.checkFrozenClients()
 }
@@ -212,9 +218,8 @@ func (o *operator) runRound(round int) {
 	o.load.Close()
 	o.checkSlowStores(checking, slices.Concat(members, o.gateways))
 	o.rolledBack.Store(false)
-	for _, m := range daemonsOf(o.hosts()) {
-		m.damaged.Store(m.corrupted)
-		m.diskFailed.Store(false)
+	for _, m := range o.hosts() {
+		m.harms.Store(uint32(m.corrupted))
 	}
 }
 

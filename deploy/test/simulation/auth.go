@@ -1,0 +1,71 @@
+package simulation
+
+import (
+	"context"
+	"os"
+	"path/filepath"
+	"sync/atomic"
+	"time"
+
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	clientv3 "go.etcd.io/etcd/client/v3"
+	"go.uber.org/zap"
+
+	"github.com/quartet-kv/quartet/gatewayd"
+)
+
+const (
+	rootPassword = "simulated"
+	// bcryptCostMin is the lowest cost that bcrypt accepts.
+	bcryptCostMin = 4
+)
+
+// rootToken implements credentials.PerRPCCredentials for all clients of a run. It is empty without auth. The token is
+// issued before the canary is written, so every later state of the cluster must accept it.
+type rootToken struct{ atomic.Pointer[string] }
+
+func (t *rootToken) GetRequestMetadata(context.Context, ...string) (map[string]string, error) {
+	token := t.Load()
+	if token == nil {
+		return map[string]string{}, nil
+	}
+	return map[string]string{rpctypes.TokenFieldNameGRPC: *token}, nil
+}
+
+func (*rootToken) RequireTransportSecurity() bool { return false }
+
+func (w *world) passwordFile() string { return filepath.Join(w.dir, "root-password") }
+
+func (w *world) writePasswordFile() {
+	check(os.WriteFile(w.passwordFile(), []byte(rootPassword), 0o600))
+}
+
+// configureAuth makes a gateway enable auth, if the settings ask for that.
+func (w *world) configureAuth(c *gatewayd.Config) {
+	if w.settings.Auth {
+		c.RootPasswordFile, c.BcryptCost, c.AuthTokenTTL = w.passwordFile(), bcryptCostMin, time.Hour
+	}
+}
+
+// logIn obtains the token of all clients.
+func (w *world) logIn(ctx context.Context) error {
+	resp, err := w.client.Authenticate(ctx, "root", rootPassword)
+	if err == nil {
+		w.token.Store(&resp.Token)
+	}
+	return err
+}
+
+// monitorAuth fails if an endpoint ever serves a read without a token. It never returns.
+func (w *world) monitorAuth(m *machine) {
+	s := &sockets{network: w.network, host: clientHost}
+	client := must(clientv3.New(clientv3.Config{
+		Endpoints: []string{m.clientAddress()}, DialOptions: s.dialOptions(), MaxUnaryRetries: 1, Logger: zap.NewNop(),
+	}))
+	repeat(monitorPause, func(ctx context.Context) {
+		resp, err := client.Get(ctx, canary, clientv3.WithSerializable())
+		if err == nil && len(resp.Kvs) > 0 {
+			w.fail("%s serves revision %d to a client without a token", m, resp.Header.Revision)
+		}
+	})
+}
