@@ -20,8 +20,7 @@ const (
 	bcryptCostMin = 4
 )
 
-// rootToken implements credentials.PerRPCCredentials for all clients of a run. It is empty without auth. The token is
-// issued before the canary is written, so every later state of the cluster must accept it.
+// rootToken implements credentials.PerRPCCredentials for all clients of a run. It is empty without auth.
 type rootToken struct{ atomic.Pointer[string] }
 
 func (t *rootToken) GetRequestMetadata(context.Context, ...string) (map[string]string, error) {

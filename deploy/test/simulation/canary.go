@@ -2,9 +2,11 @@ package simulation
 
 import (
 	"context"
+	"errors"
 	"sync/atomic"
 	"time"
 
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
 )
 
@@ -16,31 +18,25 @@ const canary = "canary"
 type served struct {
 	// revision is that of a recent linearizable read.
 	revision atomic.Int64
-	// mark is the canary's new value. marked is closed when the cluster has acknowledged it.
+	// mark is the canary's new value. marked is true once the cluster has acknowledged it.
 	mark   string
-	marked chan struct{}
+	marked atomic.Bool
 }
 
 func newServed() *served {
-	return &served{mark: time.Now().Format(time.TimeOnly + ".000"), marked: make(chan struct{})}
+	return &served{mark: time.Now().Format(time.TimeOnly + ".000")}
 }
 
-func (s *served) isMarked() bool {
-	select {
-	case <-s.marked:
-		return true
-	default:
-		return false
-	}
-}
-
-// markCanary writes the canary's new value. It must succeed only once after each loss of writes.
+// markCanary writes the canary's new value. Every later linearizable read must return it.
 func (w *world) markCanary(ctx context.Context) error {
 	s := w.served.Load()
 	resp, err := w.client.Put(ctx, canary, s.mark)
+	if errors.Is(err, rpctypes.ErrInvalidAuthToken) { // a restore has created another cluster
+		return errors.Join(err, w.logIn(ctx))
+	}
 	if err == nil {
 		w.journal.say("the first write after the loss has the revision %d", resp.Header.Revision)
-		close(s.marked)
+		s.marked.Store(true)
 	}
 	return err
 }
@@ -49,7 +45,7 @@ func (w *world) markCanary(ctx context.Context) error {
 // an earlier read.
 func (w *world) checkRead(ctx context.Context, m *machine, client *clientv3.Client) {
 	s := w.served.Load()
-	before, marked := s.revision.Load(), s.isMarked()
+	before, marked := s.revision.Load(), s.marked.Load()
 	resp, err := client.Get(ctx, canary)
 	switch {
 	case err != nil:

@@ -1,29 +1,34 @@
 // Package simulation runs whole clusters under overlapping faults, in simulated time. The daemons, gRPC and clientv3
 // are real. They run in one testing/synctest bubble, on a network in memory and on real directories whose unsynced
-// changes are recorded.
+// changes are recorded. A member is either one process, or has a machine for each daemon (member.go, split.go).
 //
 // A seed chooses the settings (settings.go), the workload and the faults. Go's scheduler prevents an exact replay, so a
-// failing seed may need several runs to fail again.
+// failing seed may need several runs to fail again. The fixed seeds omit everything that depends on settings.Extended.
 //
-// A run has several rounds. In each round, up to three nemeses inject the faults that must do no harm (nemesis.go), at
-// random times or during short steps of the daemons (moments.go). At the same time an operator changes the members and
-// gateways (operator.go), destroys the data of one member (damage.go) or causes a loss of acknowledged writes
-// (disaster.go, restore.go). These checks apply:
+// A run has several rounds. In each round, up to three nemeses inject the faults that must do no harm (nemesis.go,
+// pause.go, hang.go), at random times or during short steps of the daemons (moments.go). At the same time an operator
+// changes the members and gateways (operator.go), destroys the data of one member (damage.go), disables a minority
+// (outage.go) or causes a loss of acknowledged writes (rollback.go, disaster.go, restore.go). These checks apply:
 //
-//   - No endpoint serves an empty store or an earlier revision, and no member is ready without a vote or a store (monitor.go).
-//   - No leader forgets its term, and no member needs a repair without a cause (records.go).
-//   - A process ends when it is asked to, and otherwise only for a reason that the manual gives (machine.go, process.go).
+//   - No endpoint serves an empty store or an earlier revision, or lacks a write that was acknowledged after a loss (canary.go).
+//   - No compact member is ready without a vote or a store (monitor.go).
+//   - With auth, no endpoint serves a client without a token (auth.go).
+//   - No leader forgets its term, and no store's hash differs from that of the majority (records.go).
+//   - A process ends when it is asked to (machine.go). Every other exit and every repair has a cause that explains it (harm.go).
+//   - While a minority stays disabled, the other members serve and finish their repairs (outage.go).
 //   - After the last fault of a round, all members become ready voters of one history within serviceWithin.
 //   - A read succeeds although every store is slow (slow.go).
 //   - The checks of package workload then pass. Before a loss of writes, those apply that need no cluster.
 //
-// After the last round, a gateway stops while it has a quiet watcher and a watcher that is behind (handover.go). Then some
-// clients stop reading their responses. Every request of the others must complete (frozen.go).
+// After the last round, the members are separated, and no lessor may renew a lease (lessor.go). A gateway stops while it
+// has a quiet watcher and a watcher that is behind (handover.go). Then some clients stop reading their responses. Every
+// request of the others must complete (frozen.go).
 //
 // # Limits
 //
 // The clock of a bubble stands still while a goroutine waits for a sync.Mutex. A lock that is held during a sync must
 // therefore be a filesys.Mutex, or mayTakeTime must exempt that sync. Badger maps its files, so they are never slow,
-// full or torn. A sync of one directory covers all directories, as on ext4. A member's daemons always stop together and
-// restart in a new process. No process is paused.
+// full or torn. A sync of one directory covers all directories, as on ext4. The goroutines of a paused process keep
+// running. Calls within one process never hang. Every loss of writes restarts all gateways and lessors, and a member's
+// log and store have snapshots of the same moment.
 package simulation

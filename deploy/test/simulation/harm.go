@@ -41,6 +41,8 @@ var causes = map[string]harm{
 	"corrupt":        brokenStore,
 	"removed files":  brokenStore | mountedLate,
 	"mismatch":       lostWrites,
+	// A fenced store that restarts reports a mismatch, and an unreadable record of its fencing, under this name.
+	"diverged": lostWrites | brokenStore,
 
 	"the Raft log is corrupt or unreadable":                             brokenLog | failedChange,
 	"the Raft log has lost entries":                                     brokenLog | rolledBack | mountedLate | lostWrites,
@@ -79,6 +81,7 @@ func (p *process) mayEndWith(err error) bool {
 	}
 	return errors.Is(err, errs.ErrMemberRemoved) ||
 		p.changeFailed.Load() && (says(syscall.EIO.Error()) || says(syscall.ENOSPC.Error())) ||
+		p.readFailed.Load() && says(syscall.EIO.Error()) && says("/consensus/") || // even a new log may be unreadable
 		p.lostFiles.Load() && errors.Is(err, fs.ErrNotExist) ||
 		p.sawFullDisk.Load() && says("swap the engine") ||
 		m.explains(lostWrites) && errors.Is(err, cluster.ErrReplaced) ||

@@ -46,10 +46,11 @@ func build(t *testing.T, flag, value string) string {
 	return program
 }
 
-// expectFinding runs random seeds until a finding matches the symptom.
+// expectFinding runs random seeds until a finding matches the symptom. The seeds have compact members and no theme,
+// because some bugs need an action or a monitor that the other seeds lack.
 func expectFinding(t *testing.T, program string, symptom *regexp.Regexp) {
 	found := false
-	campaign(t, program, plantedWithin, func(seed uint64, r Result, dir string) bool {
+	campaign(t, program, plantedWithin, `Theme: .*Split:false`, func(seed uint64, r Result, dir string) bool {
 		t.Logf("seed %d: %.500s", seed, r.Finding)
 		if found = symptom.MatchString(r.Finding); found {
 			check(os.RemoveAll(dir))

@@ -14,7 +14,7 @@ const (
 	gapMax = 15 * time.Second
 	// electionsMax limits the leadership transfers between two snapshots.
 	electionsMax = 6
-	// lateMax limits the time for which a late member waits until the others have acknowledged a write.
+	// lateMax limits the time for which a late member waits for the others.
 	lateMax = 30 * time.Second
 )
 
@@ -25,7 +25,8 @@ func (o *operator) rollBackAll() {
 		return
 	}
 	o.waitIntact()
-	snapshots, changed := o.takeSnapshots()
+	byAge := o.shuffled()
+	snapshots, changed := o.takeSnapshots(byAge)
 	removed := o.spare[changed]
 	if removed != nil { // the removed member returns with its snapshot
 		o.members.Store(new(append(slices.Clip(o.currentMembers()), changed)))
@@ -40,7 +41,7 @@ func (o *operator) rollBackAll() {
 	o.rolledBack.Store(true)
 	snapshots.restore()
 	if o.settings.Extended {
-		o.delayMinority(members, snapshots)
+		o.delayMinority(byAge)
 	}
 	if o.settings.Split {
 		o.delayDaemons(members)
@@ -52,12 +53,11 @@ func (o *operator) rollBackAll() {
 	o.waitIntact()
 }
 
-// takeSnapshots copies the volumes of some members, one after another, and often of a bare quorum. It may add or remove
-// one member in between, and returns that member. After two such changes, the old and the new members could have
+// takeSnapshots copies the volumes of the first members in their order, and often of a bare quorum. It may add or
+// remove one member in between, and returns that member. After two such changes, the old and the new members could have
 // disjoint quorums.
-func (o *operator) takeSnapshots() (snapshots volumes, changed *machine) {
+func (o *operator) takeSnapshots(members []*machine) (snapshots volumes, changed *machine) {
 	snapshots = volumes{}
-	members := o.shuffled()
 	quorum := len(members)/2 + 1
 	count := pick(o.r, quorum, quorum, len(members), 1+o.r.IntN(len(members)))
 	for i, m := range members[:count] {
@@ -67,7 +67,7 @@ func (o *operator) takeSnapshots() (snapshots volumes, changed *machine) {
 		if o.settings.Extended && changed == nil && o.r.IntN(8) == 0 {
 			changed = o.changeMembers(m)
 		}
-		if o.settings.Extended && (i == count-1 || o.r.IntN(2) == 0) {
+		if o.settings.Extended && (i == count-1 || o.r.IntN(3) > 0) {
 			o.holdElections()
 			o.outrunLogs()
 		}
@@ -97,7 +97,7 @@ func (o *operator) changeMembers(m *machine) *machine {
 
 // holdElections raises the term by a random number of leadership transfers.
 func (o *operator) holdElections() {
-	for range pick(o.r, 0, 1, electionsMax, electionsMax) {
+	for range pick(o.r, 0, 0, 1, electionsMax, electionsMax) {
 		o.transfer(context.Background(), pick(o.r, o.currentMembers()...))
 	}
 }
@@ -130,7 +130,7 @@ func (o *operator) spareStores(members []*machine, snapshots volumes) (spared ma
 // delayDaemons lets some daemons start later than the rest of their members.
 func (o *operator) delayDaemons(members []*machine) {
 	for _, m := range daemonsOf(members) {
-		if o.r.IntN(3) == 0 {
+		if o.r.IntN(4) == 0 {
 			delay := o.gap()
 			o.journal.say("%s: does not start for %v", m, delay)
 			time.AfterFunc(delay, m.hold())
@@ -138,29 +138,31 @@ func (o *operator) delayDaemons(members []*machine) {
 	}
 }
 
-// delayMinority keeps a minority of the members from starting until the others have acknowledged a write, or for a
-// limited time. It prefers the members without a snapshot, which have the most abandoned entries.
-func (o *operator) delayMinority(members []*machine, snapshots volumes) {
-	late := slices.DeleteFunc(slices.Clone(members), func(m *machine) bool { return snapshots[m] != nil })
+// delayMinority keeps the members with the newest data from starting until the others have elected a leader, or have
+// acknowledged a write. byAge lists the members from the oldest data to the newest. A separate store of a new leader
+// fails for a while, so that the late members may have the only stores that respond.
+func (o *operator) delayMinority(byAge []*machine) {
+	tolerated := (len(byAge) - 1) / 2
+	late := machines(byAge[len(byAge)-pick(o.r, 0, min(1, tolerated), tolerated, tolerated, tolerated):])
 	if len(late) == 0 {
-		late = members
+		return
 	}
-	marked := o.served.Load().marked
-	for _, m := range late[:min(len(late), (len(members)-1)/2)] {
-		if o.r.IntN(4) == 0 {
-			continue
+	release, served, delay := daemonsOf(late).apply((*machine).hold), o.served.Load(), o.duration()
+	untilWrite, storeDown := o.r.IntN(2) == 0, pick(o.r, o.gap(), gapMax)
+	o.restarts.Go(func() {
+		var leader *machine
+		for began := time.Now(); time.Since(began) < lateMax && (leader == nil || untilWrite && !served.marked.Load()); {
+			time.Sleep(retryPause)
+			leader = o.leader()
 		}
-		release, limit, delay := m.daemons.apply((*machine).hold), pick(o.r, lateMax/10, lateMax), o.duration()
-		o.restarts.Go(func() {
-			select {
-			case <-marked:
-			case <-time.After(limit):
-			}
-			time.Sleep(delay)
-			o.journal.say("%s: returns late", m)
-			release()
-		})
-	}
+		if leader != nil && leader.store != leader && !untilWrite {
+			o.journal.say("%s: is down for %v", leader.store, storeDown)
+			time.AfterFunc(storeDown, machines{leader.store}.holdDown())
+		}
+		time.Sleep(delay)
+		o.journal.say("%v return late", late)
+		release()
+	})
 }
 
 // readmit empties the directory of a machine that is no member after the rollback, so that the machine joins again.

@@ -74,8 +74,9 @@ func some[T any](r *rand.Rand, choices ...T) []T {
 	return choices[:1+r.IntN(len(choices))]
 }
 
-// chooseSettings draws the settings of a run.
-func chooseSettings(r *rand.Rand, extended bool) settings {
+// chooseSettings draws the settings of a seed.
+func chooseSettings(seed uint64) settings {
+	r := rand.New(rand.NewPCG(seed, 0))
 	s := settings{
 		Members: pick(r, 1, 2, 3, 3, 3, 3, 3, 3, 4, 5), Gateways: pick(r, 0, 0, 1, 3), SelfHeal: r.IntN(6) > 0, Nemeses: pick(r, 1, 2, 2, 3, 3),
 		Bus: r.IntN(2) == 0, FeedFaults: pick(r, 0, 2, 20), Latency: pick(r, 200*time.Microsecond, 2*time.Millisecond, 20*time.Millisecond),
@@ -95,7 +96,7 @@ func chooseSettings(r *rand.Rand, extended bool) settings {
 	}
 	s.UnsentBytes = pick[int64](r, 64*kib, mib, 4*mib, gatewayd.FromBudget)
 	s.Crowd, s.HandoverProgress = pick(r, 0, 8), r.IntN(4) == 0
-	if extended {
+	if seed > fixedSeeds {
 		s.extend(r)
 	}
 	return s
@@ -105,7 +106,7 @@ func chooseSettings(r *rand.Rand, extended bool) settings {
 // logs that are truncated early.
 func (s *settings) extend(r *rand.Rand) {
 	s.Extended, s.Theme = true, pick(r, "", rollbacks, outages)
-	s.Split, s.StoresFailOver = r.IntN(3) > 0, r.IntN(2) == 0
+	s.Split, s.StoresFailOver = r.IntN(4) > 0, r.IntN(2) == 0
 	s.Auth, s.QuotaBytes = r.IntN(3) == 0, pick[int64](r, 0, 0, 64*kib, mib)
 	if s.Theme != "" {
 		s.Members, s.SelfHeal, s.Nemeses = pick(r, 3, 3, 3, 5), true, pick(r, 0, 1, 1, 2)

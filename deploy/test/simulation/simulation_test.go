@@ -28,6 +28,7 @@ import (
 var (
 	lasts    = flag.Duration("for", 0, "real time for which to run random seeds, or to repeat -seed")
 	onlySeed = flag.Uint64("seed", 0, "run only this seed")
+	matching = flag.String("settings", "", "regular expression that the logged settings of a random seed must match")
 	failures = flag.Int("failures", 1, "number of failed runs after which to stop")
 	workers  = flag.Int("workers", runtime.NumCPU(), "number of runs at a time")
 )
@@ -45,7 +46,7 @@ func TestSimulation(t *testing.T) {
 	if seed, err := strconv.ParseUint(os.Getenv(seedVariable), 10, 64); err == nil {
 		simulate(t, seed, os.Getenv(dirVariable))
 	}
-	campaign(t, os.Args[0], *lasts, func(seed uint64, r Result, dir string) bool {
+	campaign(t, os.Args[0], *lasts, *matching, func(seed uint64, r Result, dir string) bool {
 		t.Errorf("seed %d: %s\nschedule:\n  %s\nlog: %s\nagain: go test ./deploy/test/simulation -seed %d -for 10m -timeout 0",
 			seed, r.Finding, strings.Join(r.Schedule, "\n  "), filepath.Join(dir, logName), seed)
 		*failures--
@@ -54,8 +55,8 @@ func TestSimulation(t *testing.T) {
 }
 
 // campaign runs seeds with a test program, and passes each failed run to failed, until that returns false. The run's
-// directory stays. If lasts is 0, campaign runs the fixed seeds.
-func campaign(t *testing.T, program string, lasts time.Duration, failed func(seed uint64, r Result, dir string) bool) {
+// directory stays. If lasts is 0, campaign runs the fixed seeds, and otherwise random seeds whose settings match.
+func campaign(t *testing.T, program string, lasts time.Duration, matching string, failed func(seed uint64, r Result, dir string) bool) {
 	ctx, stop := context.WithCancel(t.Context())
 	defer stop()
 	began, seeds := time.Now(), make(chan uint64)
@@ -87,7 +88,7 @@ func campaign(t *testing.T, program string, lasts time.Duration, failed func(see
 	}
 	for n := uint64(1); ctx.Err() == nil; n++ {
 		if lasts > 0 && time.Since(began) < lasts {
-			seeds <- cmp.Or(*onlySeed, 1+rand.Uint64N(1e9))
+			seeds <- cmp.Or(*onlySeed, randomSeed(t, matching))
 		} else if lasts == 0 && (n == 1 || *onlySeed == 0 && n <= fixedSeeds) {
 			seeds <- cmp.Or(*onlySeed, n)
 		} else {
@@ -102,6 +103,20 @@ func campaign(t *testing.T, program string, lasts time.Duration, failed func(see
 		report += fmt.Sprintf("\n%8d  %s", reached[row], row)
 	}
 	t.Log(report)
+}
+
+// randomSeed returns a seed whose settings match a regular expression.
+func randomSeed(t *testing.T, matching string) uint64 {
+	const attempts = 100_000
+	pattern := regexp.MustCompile(matching)
+	for range attempts {
+		seed := 1 + rand.Uint64N(1e9)
+		if pattern.MatchString(fmt.Sprintf("%+v", chooseSettings(seed))) {
+			return seed
+		}
+	}
+	t.Fatalf("no settings match %q", matching)
+	return 0
 }
 
 var (

@@ -107,7 +107,7 @@ func Run(seed uint64, dir string, out io.Writer) Result {
 
 func newWorld(seed uint64, dir string, out io.Writer) *world {
 	w := &world{seed: seed, dir: dir, journal: newJournal(out), bus: memory.New(bus.QueueLimits{}), findings: make(chan string)}
-	w.settings, w.moments = chooseSettings(w.random(0), seed > fixedSeeds), map[string]chan *machine{}
+	w.settings, w.moments = chooseSettings(seed), map[string]chan *machine{}
 	for _, message := range moments {
 		w.moments[message] = make(chan *machine)
 	}
