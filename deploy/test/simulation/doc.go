@@ -29,6 +29,6 @@
 // The clock of a bubble stands still while a goroutine waits for a sync.Mutex. A lock that is held during a sync must
 // therefore be a filesys.Mutex, or mayTakeTime must exempt that sync. Badger maps its files, so they are never slow,
 // full or torn. A sync of one directory covers all directories, as on ext4. The goroutines of a paused process keep
-// running. Calls within one process never hang. Every loss of writes restarts all gateways and lessors, and a member's
-// log and store have snapshots of the same moment.
+// running. Calls within one process never hang. In a rollback of several members, a member's log and store return to the
+// same moment.
 package simulation

@@ -34,7 +34,7 @@ func (o *operator) rollBackAll() {
 	}
 	members := o.shuffled()
 	o.journal.say("all snapshots are restored, and the members start in the order %v", members)
-	starts := o.stopAll(members, o.spareStores(members, snapshots)...)
+	starts := o.stopAll(members, o.chooseSpared(members, snapshots)...)
 	if removed != nil {
 		removed()
 	}
@@ -116,12 +116,15 @@ func (o *operator) outrunLogs() {
 	time.Sleep(2*o.settings.SyncInterval + time.Second)
 }
 
-// spareStores returns some of the separate stores that have no snapshot. They keep running through the rollback.
-func (o *operator) spareStores(members []*machine, snapshots volumes) (spared machines) {
-	for _, m := range members {
-		if m.store != m && snapshots[m.store] == nil && o.r.IntN(2) == 0 {
-			o.journal.say("%s: keeps running", m.store)
-			spared = append(spared, m.store)
+// chooseSpared returns some separate daemons that keep running through the rollback: stores without a snapshot, and,
+// if the settings allow that, gateways and lessors.
+func (o *operator) chooseSpared(members []*machine, snapshots volumes) (spared machines) {
+	for _, m := range daemonsOf(slices.Concat(members, o.gateways)) {
+		stateless := m.runs == runsGatewayd || m.runs == runsLeased
+		possible := m.runs == runsStored && snapshots[m] == nil || stateless && o.settings.SparesGateways
+		if possible && o.r.IntN(2) == 0 {
+			o.journal.say("%s: keeps running", m)
+			spared = append(spared, m)
 		}
 	}
 	return spared

@@ -34,6 +34,8 @@ type settings struct {
 	// Split runs each daemon of a member on its own machine. With StoresFailOver, such a store reads the log from other
 	// members while its own consensusd is unreachable.
 	Split, StoresFailOver bool
+	// SparesGateways lets separate gateways and lessors run through a rollback.
+	SparesGateways bool
 	// Engines has an entry for each machine that can run a member.
 	Engines        []string
 	SelfHeal, Auth bool
@@ -116,6 +118,7 @@ func (s *settings) extend(r *rand.Rand) {
 	if s.Theme == outages { // with five members, the failed ones can be in different states
 		s.Members = pick(r, 3, 5, 5, 5)
 	}
+	s.SparesGateways = r.IntN(3) == 0
 	for len(s.Engines) < s.Members {
 		s.Engines = append(s.Engines, stored.EnginePebble)
 	}
