@@ -103,6 +103,26 @@ func (d *disk) writeTree(from, to string) error {
 		if entry.IsDir() {
 			return d.MkdirAll(target, filesys.DirMode)
 		}
-		return filesys.WriteFile(d, target, os.O_SYNC, must(os.ReadFile(path)))
+		return d.writeCopy(path, target)
 	})
+}
+
+// writeCopy copies one file to the disk, and syncs it. The copy keeps the holes, which make up most of a new log.
+func (d *disk) writeCopy(from, to string) error {
+	source := must(os.Open(from))
+	defer source.Close()
+	target, err := d.openFile(to, os.O_CREATE)
+	if err != nil {
+		return err
+	}
+	defer target.Close()
+	for _, e := range extents(source) {
+		content := make([]byte, e.bytes)
+		must(source.ReadAt(content, e.offset))
+		_, err = target.WriteAt(content, e.offset)
+		if err != nil {
+			return err
+		}
+	}
+	return errors.Join(target.Truncate(must(source.Stat()).Size()), target.Sync())
 }
