@@ -79,7 +79,7 @@ func (o *operator) mountLate() {
 	if m == nil {
 		return
 	}
-	m = pick(o.r, m.holders("")...)
+	m = m.holders("").oneOf(o.r)
 	o.journal.say("%s: starts without its volume", m)
 	m.suffer(mountedLate)
 	late := m.exchange(newVolume(o.dir))
@@ -148,7 +148,7 @@ func (o *operator) failReads() {
 		return
 	}
 	part, oneIn := o.part(), pick(o.r, 1, 10)
-	m = pick(o.r, m.holders(part)...)
+	m = m.holders(part).oneOf(o.r)
 	o.journal.say("%s: one in %d reads of %q fails", m, oneIn, part)
 	m.suffer(broken(part))
 	o.unnoticed = true
@@ -175,7 +175,7 @@ func (o *operator) damageFile() {
 	o.unnoticed = true
 	m.corrupted |= broken(part)
 	m.suffer(m.corrupted)
-	pick(o.r, m.holders(part)...).edit(func(dir string) {
+	m.holders(part).oneOf(o.r).edit(func(dir string) {
 		var files []string
 		walk(filepath.Join(dir, part), func(relative string, entry fs.DirEntry) error {
 			if !entry.IsDir() && strings.HasSuffix(relative, suffix) {

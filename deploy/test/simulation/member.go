@@ -79,6 +79,14 @@ func daemonsOf(hosts []*machine) (all machines) {
 	return all
 }
 
+// oneOf returns a random machine. It draws a number only if there is a choice.
+func (all machines) oneOf(r *rand.Rand) *machine {
+	if len(all) == 1 {
+		return all[0]
+	}
+	return pick(r, all...)
+}
+
 // has reports whether a host of the network is one of the machines.
 func (all machines) has(host string) bool {
 	return slices.ContainsFunc(all, func(m *machine) bool { return m.name == host })
