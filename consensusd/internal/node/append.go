@@ -31,6 +31,8 @@ type appender struct {
 	since atomic.Int64
 	// members is the index of the membership that is on disk.
 	members atomic.Uint64
+	// metaSaved is closed and replaced after each write of the metadata.
+	metaSaved atomic.Pointer[chan struct{}]
 
 	mu struct {
 		sync.Mutex
@@ -71,10 +73,12 @@ func newAppender(s Storage, stored, send func([]*raftpb.Message), c clock.Clock,
 			disk.OnWrite(o.ObserveWrite)
 		}
 	}
-	return &appender{
+	a := &appender{
 		storage: s, stored: stored, send: send, clock: c, seconds: m.AppendSeconds, entries: m.AppendEntries, wake: make(chan struct{}, 1),
 		term: hs.GetTerm(), vote: hs.GetVote(),
-	}, nil
+	}
+	a.metaSaved.Store(new(make(chan struct{})))
+	return a, nil
 }
 
 // writingFor is how long the storage has been busy with one write.
@@ -240,6 +244,7 @@ func (a *appender) do(c chore) error {
 			return fmt.Errorf("save metadata at %d: %w", c.meta.Applied, err)
 		}
 		a.members.Store(c.meta.State.Index)
+		close(*a.metaSaved.Swap(new(make(chan struct{}))))
 	}
 	if c.truncate != 0 {
 		if err := a.storage.Truncate(c.truncate); err != nil {

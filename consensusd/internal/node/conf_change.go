@@ -3,6 +3,7 @@ package node
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"time"
@@ -41,7 +42,8 @@ type changed struct {
 	err   error
 }
 
-// changeMembers has a change made, and returns the membership after it.
+// changeMembers makes a change, and returns the membership after it. It waits until that membership is on the local disk.
+// An operator may erase a removed member at once, and a survivor that has forgotten the removal would then need its vote.
 func (n *Node) changeMembers(ctx context.Context, p plan) (membership.State, error) {
 	c := &change{plan: p, done: make(chan changed, 1)}
 	if err := n.do(ctx, func() { n.queueChange(c) }); err != nil {
@@ -49,11 +51,35 @@ func (n *Node) changeMembers(ctx context.Context, p plan) (membership.State, err
 	}
 	select {
 	case r := <-c.done:
-		return r.state, r.err
+		if errors.Is(r.err, errs.ErrNotLeader) { // the next leader must be asked, also if this disk has stalled
+			return r.state, r.err
+		}
+		err := n.awaitSaved(ctx, r.state.Index)
+		return r.state, cmp.Or(err, r.err)
 	case <-n.stopped:
 		return membership.State{}, errStopped
 	case <-ctx.Done():
 		return membership.State{}, ctx.Err()
+	}
+}
+
+// awaitSaved waits until the membership of an index is on the local disk.
+func (n *Node) awaitSaved(ctx context.Context, index uint64) error {
+	for stopped := false; ; {
+		saved := *n.appender.metaSaved.Load()
+		switch {
+		case n.appender.members.Load() >= index:
+			return nil
+		case stopped:
+			return errStopped
+		}
+		select {
+		case <-saved:
+		case <-n.stopped:
+			stopped = true
+		case <-ctx.Done():
+			return ctx.Err()
+		}
 	}
 }
 

@@ -154,8 +154,7 @@ func (n *Node) removal(id uint64, again bool) plan {
 	}
 }
 
-// ListMembers returns the membership as of now: whatever was changed before the
-// call is in it.
+// ListMembers returns a membership that has every change from before the call. As in changeMembers, it is on the local disk.
 func (n *Node) ListMembers(ctx context.Context) (membership.State, error) {
 	point, err := n.LeaderReadIndex(ctx)
 	if err != nil {
@@ -169,7 +168,7 @@ func (n *Node) ListMembers(ctx context.Context) (membership.State, error) {
 			return membership.State{}, err
 		}
 		if delivered >= uint64(point.Index) {
-			return state, nil
+			return state, n.awaitSaved(ctx, state.Index)
 		}
 		if err := clock.Sleep(ctx, time.Millisecond); err != nil {
 			return membership.State{}, err
