@@ -3,7 +3,6 @@ package consensusd
 import (
 	"github.com/quartet-kv/quartet/consensusd/internal/node"
 	"github.com/quartet-kv/quartet/proto/consensuspb"
-	"github.com/quartet-kv/quartet/proto/logpb"
 	"github.com/quartet-kv/quartet/services/errs"
 	"github.com/quartet-kv/quartet/services/logid"
 	"github.com/quartet-kv/quartet/services/receive"
@@ -32,8 +31,6 @@ func (s *readIndexes) Stream(stream consensuspb.ReadIndexes_StreamServer) error 
 }
 
 func (c *instance) readIndexResponse(point node.ReadPoint) *consensuspb.ReadIndexResponse {
-	return &consensuspb.ReadIndexResponse{
-		Read: &logpb.LogID{Epoch: c.storage.ID.Epoch, Index: uint64(point.Index), Term: uint64(point.Term)},
-		Term: uint64(point.Term),
-	}
+	at := logid.ID{Epoch: logid.Epoch(c.storage.ID.Epoch), Index: point.Index, Term: point.Term}
+	return &consensuspb.ReadIndexResponse{Read: c.node.Identify(at).Proto(), Term: uint64(point.Term)}
 }

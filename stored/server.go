@@ -265,6 +265,9 @@ func (s *Stored) instanceFor(call context.Context) (*instance, error) {
 	if caller.Differs(v.History) {
 		return nil, errs.ErrOtherHistory
 	}
+	if v.Lineage.Compare(logid.CallerLineage(call)) == logid.Diverged {
+		return nil, errs.ErrNotReady // the cluster has abandoned entries of this store
+	}
 	// Restored data may differ from the other members' data until the local log has confirmed it. A caller
 	// without a history ID may belong to a new bootstrap or a restore. A caller of release 0.1.0 states no epoch.
 	unconfirmed := v.History.ID == 0 && v.Log.IsZero() && v.Stamp != 0

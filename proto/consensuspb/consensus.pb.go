@@ -1587,11 +1587,13 @@ type Status struct {
 	Unconfirmed bool `protobuf:"varint,26,opt,name=unconfirmed,proto3" json:"unconfirmed,omitempty"`
 	// Process is that of InquireResponse.
 	Process uint64 `protobuf:"fixed64,27,opt,name=process,proto3" json:"process,omitempty"`
-	// Lineage describes the log of the member's leader, which continues. Without a leader, it describes the member's committed
-	// entries. It is absent if the leader's log is unknown. In a snapshot and in the metadata, it ends at their index.
-	Lineage       *logpb.Lineage `protobuf:"bytes,28,opt,name=lineage,proto3" json:"lineage,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	// Lineage describes the log of the member's leader, which continues. Without a leader, it describes the member's own
+	// log. It is absent if the leader's log is unknown. In a snapshot and in the metadata, it ends at their index.
+	Lineage *logpb.Lineage `protobuf:"bytes,28,opt,name=lineage,proto3" json:"lineage,omitempty"`
+	// Snapshot_members is the membership of a snapshot that waits for the local store. It may list further sources of a copy.
+	SnapshotMembers []*Member `protobuf:"bytes,29,rep,name=snapshot_members,json=snapshotMembers,proto3" json:"snapshot_members,omitempty"`
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
 }
 
 func (x *Status) Reset() {
@@ -1816,6 +1818,13 @@ func (x *Status) GetProcess() uint64 {
 func (x *Status) GetLineage() *logpb.Lineage {
 	if x != nil {
 		return x.Lineage
+	}
+	return nil
+}
+
+func (x *Status) GetSnapshotMembers() []*Member {
+	if x != nil {
+		return x.SnapshotMembers
 	}
 	return nil
 }
@@ -2195,7 +2204,7 @@ const file_consensuspb_consensus_proto_rawDesc = "" +
 	"\x04term\x18\x02 \x01(\x04R\x04term\x12\x18\n" +
 	"\apayload\x18\x03 \x01(\fR\apayload\"\x10\n" +
 	"\x0eObserveRequest\"\x12\n" +
-	"\x10GetStatusRequest\"\xdb\a\n" +
+	"\x10GetStatusRequest\"\xa4\b\n" +
 	"\x06Status\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\x04R\tclusterId\x12\x1b\n" +
@@ -2226,7 +2235,8 @@ const file_consensuspb_consensus_proto_rawDesc = "" +
 	"\rauto_restored\x18\x19 \x01(\bR\fautoRestored\x12 \n" +
 	"\vunconfirmed\x18\x1a \x01(\bR\vunconfirmed\x12\x18\n" +
 	"\aprocess\x18\x1b \x01(\x06R\aprocess\x121\n" +
-	"\alineage\x18\x1c \x01(\v2\x17.quartet.log.v1.LineageR\alineage\x1a8\n" +
+	"\alineage\x18\x1c \x01(\v2\x17.quartet.log.v1.LineageR\alineage\x12G\n" +
+	"\x10snapshot_members\x18\x1d \x03(\v2\x1c.quartet.consensus.v1.MemberR\x0fsnapshotMembers\x1a8\n" +
 	"\n" +
 	"WaitsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\x04R\x03key\x12\x14\n" +
@@ -2354,41 +2364,42 @@ var file_consensuspb_consensus_proto_depIdxs = []int32{
 	27, // 15: quartet.consensus.v1.Status.members:type_name -> quartet.consensus.v1.Member
 	30, // 16: quartet.consensus.v1.Status.waits:type_name -> quartet.consensus.v1.Status.WaitsEntry
 	33, // 17: quartet.consensus.v1.Status.lineage:type_name -> quartet.log.v1.Lineage
-	14, // 18: quartet.consensus.v1.Consensus.Propose:input_type -> quartet.consensus.v1.ProposeRequest
-	16, // 19: quartet.consensus.v1.Consensus.ReadIndex:input_type -> quartet.consensus.v1.ReadIndexRequest
-	18, // 20: quartet.consensus.v1.Consensus.Deliver:input_type -> quartet.consensus.v1.DeliverRequest
-	24, // 21: quartet.consensus.v1.Consensus.Observe:input_type -> quartet.consensus.v1.ObserveRequest
-	25, // 22: quartet.consensus.v1.Consensus.GetStatus:input_type -> quartet.consensus.v1.GetStatusRequest
-	16, // 23: quartet.consensus.v1.ReadIndexes.Stream:input_type -> quartet.consensus.v1.ReadIndexRequest
-	6,  // 24: quartet.consensus.v1.Members.ListMembers:input_type -> quartet.consensus.v1.ListMembersRequest
-	7,  // 25: quartet.consensus.v1.Members.AddMember:input_type -> quartet.consensus.v1.AddMemberRequest
-	8,  // 26: quartet.consensus.v1.Members.UpdateMember:input_type -> quartet.consensus.v1.UpdateMemberRequest
-	9,  // 27: quartet.consensus.v1.Members.PromoteMember:input_type -> quartet.consensus.v1.PromoteMemberRequest
-	10, // 28: quartet.consensus.v1.Members.RemoveMember:input_type -> quartet.consensus.v1.RemoveMemberRequest
-	12, // 29: quartet.consensus.v1.Members.MoveLeader:input_type -> quartet.consensus.v1.MoveLeaderRequest
-	28, // 30: quartet.consensus.v1.ClientURLs.Record:input_type -> quartet.consensus.v1.RecordClientURLsRequest
-	2,  // 31: quartet.consensus.v1.Recovery.Inquire:input_type -> quartet.consensus.v1.InquireRequest
-	4,  // 32: quartet.consensus.v1.Recovery.Admit:input_type -> quartet.consensus.v1.AdmitRequest
-	15, // 33: quartet.consensus.v1.Consensus.Propose:output_type -> quartet.consensus.v1.ProposeResponse
-	17, // 34: quartet.consensus.v1.Consensus.ReadIndex:output_type -> quartet.consensus.v1.ReadIndexResponse
-	22, // 35: quartet.consensus.v1.Consensus.Deliver:output_type -> quartet.consensus.v1.DeliverResponse
-	26, // 36: quartet.consensus.v1.Consensus.Observe:output_type -> quartet.consensus.v1.Status
-	26, // 37: quartet.consensus.v1.Consensus.GetStatus:output_type -> quartet.consensus.v1.Status
-	17, // 38: quartet.consensus.v1.ReadIndexes.Stream:output_type -> quartet.consensus.v1.ReadIndexResponse
-	11, // 39: quartet.consensus.v1.Members.ListMembers:output_type -> quartet.consensus.v1.MembersResponse
-	11, // 40: quartet.consensus.v1.Members.AddMember:output_type -> quartet.consensus.v1.MembersResponse
-	11, // 41: quartet.consensus.v1.Members.UpdateMember:output_type -> quartet.consensus.v1.MembersResponse
-	11, // 42: quartet.consensus.v1.Members.PromoteMember:output_type -> quartet.consensus.v1.MembersResponse
-	11, // 43: quartet.consensus.v1.Members.RemoveMember:output_type -> quartet.consensus.v1.MembersResponse
-	13, // 44: quartet.consensus.v1.Members.MoveLeader:output_type -> quartet.consensus.v1.MoveLeaderResponse
-	29, // 45: quartet.consensus.v1.ClientURLs.Record:output_type -> quartet.consensus.v1.RecordClientURLsResponse
-	3,  // 46: quartet.consensus.v1.Recovery.Inquire:output_type -> quartet.consensus.v1.InquireResponse
-	5,  // 47: quartet.consensus.v1.Recovery.Admit:output_type -> quartet.consensus.v1.AdmitResponse
-	33, // [33:48] is the sub-list for method output_type
-	18, // [18:33] is the sub-list for method input_type
-	18, // [18:18] is the sub-list for extension type_name
-	18, // [18:18] is the sub-list for extension extendee
-	0,  // [0:18] is the sub-list for field type_name
+	27, // 18: quartet.consensus.v1.Status.snapshot_members:type_name -> quartet.consensus.v1.Member
+	14, // 19: quartet.consensus.v1.Consensus.Propose:input_type -> quartet.consensus.v1.ProposeRequest
+	16, // 20: quartet.consensus.v1.Consensus.ReadIndex:input_type -> quartet.consensus.v1.ReadIndexRequest
+	18, // 21: quartet.consensus.v1.Consensus.Deliver:input_type -> quartet.consensus.v1.DeliverRequest
+	24, // 22: quartet.consensus.v1.Consensus.Observe:input_type -> quartet.consensus.v1.ObserveRequest
+	25, // 23: quartet.consensus.v1.Consensus.GetStatus:input_type -> quartet.consensus.v1.GetStatusRequest
+	16, // 24: quartet.consensus.v1.ReadIndexes.Stream:input_type -> quartet.consensus.v1.ReadIndexRequest
+	6,  // 25: quartet.consensus.v1.Members.ListMembers:input_type -> quartet.consensus.v1.ListMembersRequest
+	7,  // 26: quartet.consensus.v1.Members.AddMember:input_type -> quartet.consensus.v1.AddMemberRequest
+	8,  // 27: quartet.consensus.v1.Members.UpdateMember:input_type -> quartet.consensus.v1.UpdateMemberRequest
+	9,  // 28: quartet.consensus.v1.Members.PromoteMember:input_type -> quartet.consensus.v1.PromoteMemberRequest
+	10, // 29: quartet.consensus.v1.Members.RemoveMember:input_type -> quartet.consensus.v1.RemoveMemberRequest
+	12, // 30: quartet.consensus.v1.Members.MoveLeader:input_type -> quartet.consensus.v1.MoveLeaderRequest
+	28, // 31: quartet.consensus.v1.ClientURLs.Record:input_type -> quartet.consensus.v1.RecordClientURLsRequest
+	2,  // 32: quartet.consensus.v1.Recovery.Inquire:input_type -> quartet.consensus.v1.InquireRequest
+	4,  // 33: quartet.consensus.v1.Recovery.Admit:input_type -> quartet.consensus.v1.AdmitRequest
+	15, // 34: quartet.consensus.v1.Consensus.Propose:output_type -> quartet.consensus.v1.ProposeResponse
+	17, // 35: quartet.consensus.v1.Consensus.ReadIndex:output_type -> quartet.consensus.v1.ReadIndexResponse
+	22, // 36: quartet.consensus.v1.Consensus.Deliver:output_type -> quartet.consensus.v1.DeliverResponse
+	26, // 37: quartet.consensus.v1.Consensus.Observe:output_type -> quartet.consensus.v1.Status
+	26, // 38: quartet.consensus.v1.Consensus.GetStatus:output_type -> quartet.consensus.v1.Status
+	17, // 39: quartet.consensus.v1.ReadIndexes.Stream:output_type -> quartet.consensus.v1.ReadIndexResponse
+	11, // 40: quartet.consensus.v1.Members.ListMembers:output_type -> quartet.consensus.v1.MembersResponse
+	11, // 41: quartet.consensus.v1.Members.AddMember:output_type -> quartet.consensus.v1.MembersResponse
+	11, // 42: quartet.consensus.v1.Members.UpdateMember:output_type -> quartet.consensus.v1.MembersResponse
+	11, // 43: quartet.consensus.v1.Members.PromoteMember:output_type -> quartet.consensus.v1.MembersResponse
+	11, // 44: quartet.consensus.v1.Members.RemoveMember:output_type -> quartet.consensus.v1.MembersResponse
+	13, // 45: quartet.consensus.v1.Members.MoveLeader:output_type -> quartet.consensus.v1.MoveLeaderResponse
+	29, // 46: quartet.consensus.v1.ClientURLs.Record:output_type -> quartet.consensus.v1.RecordClientURLsResponse
+	3,  // 47: quartet.consensus.v1.Recovery.Inquire:output_type -> quartet.consensus.v1.InquireResponse
+	5,  // 48: quartet.consensus.v1.Recovery.Admit:output_type -> quartet.consensus.v1.AdmitResponse
+	34, // [34:49] is the sub-list for method output_type
+	19, // [19:34] is the sub-list for method input_type
+	19, // [19:19] is the sub-list for extension type_name
+	19, // [19:19] is the sub-list for extension extendee
+	0,  // [0:19] is the sub-list for field type_name
 }
 
 func init() { file_consensuspb_consensus_proto_init() }

@@ -124,7 +124,9 @@ type LogID struct {
 	Epoch uint64 `protobuf:"varint,1,opt,name=epoch,proto3" json:"epoch,omitempty"`
 	Index uint64 `protobuf:"varint,2,opt,name=index,proto3" json:"index,omitempty"`
 	// Term is the raft term of the entry at index.
-	Term          uint64 `protobuf:"varint,3,opt,name=term,proto3" json:"term,omitempty"`
+	Term uint64 `protobuf:"varint,3,opt,name=term,proto3" json:"term,omitempty"`
+	// Leadership is the ID of the entry's leadership, or 0 if it is unknown. Only a read index has it.
+	Leadership    uint64 `protobuf:"fixed64,4,opt,name=leadership,proto3" json:"leadership,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -176,6 +178,13 @@ func (x *LogID) GetIndex() uint64 {
 func (x *LogID) GetTerm() uint64 {
 	if x != nil {
 		return x.Term
+	}
+	return 0
+}
+
+func (x *LogID) GetLeadership() uint64 {
+	if x != nil {
+		return x.Leadership
 	}
 	return 0
 }
@@ -1131,11 +1140,14 @@ var File_logpb_log_proto protoreflect.FileDescriptor
 
 const file_logpb_log_proto_rawDesc = "" +
 	"\n" +
-	"\x0flogpb/log.proto\x12\x0equartet.log.v1\"G\n" +
+	"\x0flogpb/log.proto\x12\x0equartet.log.v1\"g\n" +
 	"\x05LogID\x12\x14\n" +
 	"\x05epoch\x18\x01 \x01(\x04R\x05epoch\x12\x14\n" +
 	"\x05index\x18\x02 \x01(\x04R\x05index\x12\x12\n" +
-	"\x04term\x18\x03 \x01(\x04R\x04term\"]\n" +
+	"\x04term\x18\x03 \x01(\x04R\x04term\x12\x1e\n" +
+	"\n" +
+	"leadership\x18\x04 \x01(\x06R\n" +
+	"leadership\"]\n" +
 	"\aLineage\x12\x16\n" +
 	"\x06firsts\x18\x01 \x03(\x04R\x06firsts\x12\x14\n" +
 	"\x05terms\x18\x02 \x03(\x04R\x05terms\x12\x10\n" +

@@ -492,7 +492,9 @@ type ReadBatch struct {
 	MinRevision int64          `protobuf:"varint,3,opt,name=min_revision,json=minRevision,proto3" json:"min_revision,omitempty"`
 	Reads       []*ReadRequest `protobuf:"bytes,4,rep,name=reads,proto3" json:"reads,omitempty"`
 	// Min_term is the term of the entry at min_index; 0 if the caller does not know it.
-	MinTerm       uint64 `protobuf:"varint,5,opt,name=min_term,json=minTerm,proto3" json:"min_term,omitempty"`
+	MinTerm uint64 `protobuf:"varint,5,opt,name=min_term,json=minTerm,proto3" json:"min_term,omitempty"`
+	// Min_leadership is the ID of the leadership of that entry; 0 if the caller does not know it.
+	MinLeadership uint64 `protobuf:"fixed64,6,opt,name=min_leadership,json=minLeadership,proto3" json:"min_leadership,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -558,6 +560,13 @@ func (x *ReadBatch) GetReads() []*ReadRequest {
 func (x *ReadBatch) GetMinTerm() uint64 {
 	if x != nil {
 		return x.MinTerm
+	}
+	return 0
+}
+
+func (x *ReadBatch) GetMinLeadership() uint64 {
+	if x != nil {
+		return x.MinLeadership
 	}
 	return 0
 }
@@ -835,6 +844,7 @@ type ScanRequest struct {
 	Read *ReadRequest `protobuf:"bytes,9,opt,name=read,proto3" json:"read,omitempty"`
 	// Min_term is that of ReadBatch.
 	MinTerm       uint64 `protobuf:"varint,10,opt,name=min_term,json=minTerm,proto3" json:"min_term,omitempty"`
+	MinLeadership uint64 `protobuf:"fixed64,11,opt,name=min_leadership,json=minLeadership,proto3" json:"min_leadership,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -935,6 +945,13 @@ func (x *ScanRequest) GetRead() *ReadRequest {
 func (x *ScanRequest) GetMinTerm() uint64 {
 	if x != nil {
 		return x.MinTerm
+	}
+	return 0
+}
+
+func (x *ScanRequest) GetMinLeadership() uint64 {
+	if x != nil {
+		return x.MinLeadership
 	}
 	return 0
 }
@@ -3094,13 +3111,14 @@ const file_storepb_store_proto_rawDesc = "" +
 	"\x04Fate\x12\v\n" +
 	"\aAPPLIED\x10\x00\x12\b\n" +
 	"\x04LOST\x10\x01\x12\a\n" +
-	"\x03GAP\x10\x02\"\xb1\x01\n" +
+	"\x03GAP\x10\x02\"\xd8\x01\n" +
 	"\tReadBatch\x12\x1b\n" +
 	"\tmin_index\x18\x01 \x01(\x04R\bminIndex\x12\x14\n" +
 	"\x05epoch\x18\x02 \x01(\x04R\x05epoch\x12!\n" +
 	"\fmin_revision\x18\x03 \x01(\x03R\vminRevision\x123\n" +
 	"\x05reads\x18\x04 \x03(\v2\x1d.quartet.store.v1.ReadRequestR\x05reads\x12\x19\n" +
-	"\bmin_term\x18\x05 \x01(\x04R\aminTerm\"\x81\x02\n" +
+	"\bmin_term\x18\x05 \x01(\x04R\aminTerm\x12%\n" +
+	"\x0emin_leadership\x18\x06 \x01(\x06R\rminLeadership\"\x81\x02\n" +
 	"\vReadRequest\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x126\n" +
 	"\x04kind\x18\x02 \x01(\x0e2\".quartet.store.v1.ReadRequest.KindR\x04kind\x12\x12\n" +
@@ -3132,7 +3150,7 @@ const file_storepb_store_proto_rawDesc = "" +
 	"\brevision\x18\x02 \x01(\x03R\brevision\x12\x14\n" +
 	"\x05error\x18\x03 \x01(\tR\x05error\x12\x12\n" +
 	"\x04body\x18\x04 \x01(\fR\x04body\x12\x14\n" +
-	"\x05large\x18\x05 \x01(\bR\x05large\"\xc0\x02\n" +
+	"\x05large\x18\x05 \x01(\bR\x05large\"\xe7\x02\n" +
 	"\vScanRequest\x12\x1b\n" +
 	"\tmin_index\x18\x01 \x01(\x04R\bminIndex\x12\x14\n" +
 	"\x05epoch\x18\x02 \x01(\x04R\x05epoch\x12!\n" +
@@ -3146,7 +3164,8 @@ const file_storepb_store_proto_rawDesc = "" +
 	"first_keys\x18\b \x01(\rR\tfirstKeys\x121\n" +
 	"\x04read\x18\t \x01(\v2\x1d.quartet.store.v1.ReadRequestR\x04read\x12\x19\n" +
 	"\bmin_term\x18\n" +
-	" \x01(\x04R\aminTerm\"\xa8\x01\n" +
+	" \x01(\x04R\aminTerm\x12%\n" +
+	"\x0emin_leadership\x18\v \x01(\x06R\rminLeadership\"\xa8\x01\n" +
 	"\tScanChunk\x12\x10\n" +
 	"\x03kvs\x18\x01 \x01(\fR\x03kvs\x12\x12\n" +
 	"\x04keys\x18\x02 \x01(\rR\x04keys\x12\x1a\n" +

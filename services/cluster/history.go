@@ -104,14 +104,15 @@ func (m *merge) anyReachable() bool {
 	return false
 }
 
-// historyConn states the followed history when it opens a stream. A store or a leader of another
-// history refuses the stream, even if it runs at the address of a member.
+// historyConn states the followed history and the lineage of its log when it opens a stream. A store or a leader of another
+// history refuses the stream, even if it runs at the address of a member. So does a store with abandoned entries.
 type historyConn struct {
 	grpc.ClientConnInterface
 	directory *Directory
 }
 
 func (c historyConn) NewStream(ctx context.Context, desc *grpc.StreamDesc, method string, opts ...grpc.CallOption) (grpc.ClientStream, error) {
+	ctx = c.directory.View().log.Outgoing(ctx)
 	return c.ClientConnInterface.NewStream(c.directory.History().Outgoing(ctx), desc, method, opts...)
 }
 

@@ -191,7 +191,7 @@ func compareAdvance(a, b *consensuspb.Status) int {
 
 // view is the merged state, in structures of its own.
 func (m *merge) view() View {
-	v := View{ClusterID: m.clusterID, Epoch: m.history.Epoch, HistoryID: m.history.ID, Term: m.term}
+	v := View{ClusterID: m.clusterID, Epoch: m.history.Epoch, HistoryID: m.history.ID, Term: m.term, log: m.currentLog()}
 	best := m.advanced()
 	if best == nil {
 		return v

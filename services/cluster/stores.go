@@ -96,6 +96,11 @@ func (all stores) on(b beat, now time.Time) (changed bool) {
 		s.health = silent
 	case b.abandoned:
 		s.health = abandoned
+		if was != abandoned { // a mark may come from this store, and no other would ever reach it
+			for _, other := range all {
+				other.mark = logid.ID{}
+			}
+		}
 	case b.unconfirmed:
 		s.health = unconfirmed
 	case s.applied.Before(s.mark):

@@ -25,6 +25,8 @@ type View struct {
 	Members []Member
 	// MembersIndex is the index of the log entry that last changed Members.
 	MembersIndex uint64
+	// log describes the cluster's log up to the first entry of the latest leader. It is zero while that is unknown.
+	log logid.Lineage
 }
 
 // Member is one member of a View.

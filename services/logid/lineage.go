@@ -51,7 +51,7 @@ func LineageAt(at ID) Lineage {
 	if at.Index == 0 || at.Term == 0 {
 		return Lineage{last: at.Index}
 	}
-	return Lineage{}.Append(at.Index, at.Term, 0)
+	return Lineage{}.Append(at.Index, at.Term, at.Leadership)
 }
 
 // Last returns the index and the term of the last entry. The term is 0 if it is unknown.
@@ -63,6 +63,14 @@ func (l Lineage) TermAt(index Index) Term {
 		return 0
 	}
 	return l.at(index).term
+}
+
+// Identify returns a position with the ID of its leadership, if the lineage has that entry.
+func (l Lineage) Identify(at ID) ID {
+	if l.TermAt(at.Index) == at.Term {
+		at.Leadership = l.at(at.Index).id
+	}
+	return at
 }
 
 // count returns the number of leaderships that have begun at an index or before it.

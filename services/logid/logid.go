@@ -28,16 +28,18 @@ type ID struct {
 	Epoch Epoch
 	Index Index
 	Term  Term
+	// Leadership is the ID of the entry's leadership (see Lineage), or 0 if it is unknown. Only a read index has it.
+	Leadership uint64
 }
 
 // FromProto reads an ID off the wire; nil is the zero ID.
 func FromProto(p *logpb.LogID) ID {
-	return ID{Epoch(p.GetEpoch()), Index(p.GetIndex()), Term(p.GetTerm())}
+	return ID{Epoch(p.GetEpoch()), Index(p.GetIndex()), Term(p.GetTerm()), p.GetLeadership()}
 }
 
 // Proto is the ID as it travels.
 func (id ID) Proto() *logpb.LogID {
-	return &logpb.LogID{Epoch: uint64(id.Epoch), Index: uint64(id.Index), Term: uint64(id.Term)}
+	return &logpb.LogID{Epoch: uint64(id.Epoch), Index: uint64(id.Index), Term: uint64(id.Term), Leadership: id.Leadership}
 }
 
 // IsZero tells whether id is before the first entry of its epoch.

@@ -66,15 +66,19 @@ type Floor struct {
 	Revision int64
 	// Term is the term of the entry at Index, or 0 if it is unknown.
 	Term logid.Term
+	// Leadership is that of logid.ID.
+	Leadership uint64
 }
 
 // FloorAt returns the Floor of a read that must include a log position and a revision.
 func FloorAt(at logid.ID, revision int64) Floor {
-	return Floor{Index: at.Index, Epoch: at.Epoch, Term: at.Term, Revision: revision}
+	return Floor{Index: at.Index, Epoch: at.Epoch, Term: at.Term, Leadership: at.Leadership, Revision: revision}
 }
 
 // Position returns the log position of the Floor.
-func (f Floor) Position() logid.ID { return logid.ID{Epoch: f.Epoch, Index: f.Index, Term: f.Term} }
+func (f Floor) Position() logid.ID {
+	return logid.ID{Epoch: f.Epoch, Index: f.Index, Term: f.Term, Leadership: f.Leadership}
+}
 
 // Result is the answer to one read.
 type Result struct {
@@ -208,6 +212,7 @@ func (r *Reader) retry(ctx context.Context, err error) (bool, error) {
 func (r *Reader) readLarge(ctx context.Context, read *storepb.ReadRequest, floor Floor) (result Result, err error) {
 	var pieces [][]byte
 	req := &storepb.ScanRequest{Read: read, MinIndex: uint64(floor.Index), MinTerm: uint64(floor.Term), Epoch: uint64(floor.Epoch), MinRevision: floor.Revision}
+	req.MinLeadership = floor.Leadership
 	err = r.Scan(ctx, req, func(c *storepb.ScanChunk) error {
 		if pieces = append(pieces, c.Kvs); c.Last {
 			result = Result{ReadResult: &storepb.ReadResult{Revision: c.Revision, Body: slices.Concat(pieces...)}, Term: logid.Term(c.RaftTerm)}
@@ -219,7 +224,7 @@ func (r *Reader) readLarge(ctx context.Context, read *storepb.ReadRequest, floor
 
 // Scan passes one large range to each, chunk by chunk. Until the first chunk it fails over like Read, but a store's
 // heartbeats count as progress. After that it returns any error of the store or of each, because the chunks belong to one
-// store's iterator. The fields MinIndex, MinTerm, Epoch and MinRevision of req are the floor.
+// store's iterator. The fields MinIndex, MinTerm, MinLeadership, Epoch and MinRevision of req are the floor.
 func (r *Reader) Scan(ctx context.Context, req *storepb.ScanRequest, each func(*storepb.ScanChunk) error) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()

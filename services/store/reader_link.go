@@ -348,8 +348,8 @@ func (a *lane) take(c *ReaderConfig) *storepb.ReadBatch {
 		if n == c.BatchReadsMax || n > 0 && (size > c.BatchBytesMax || uint64(q.floor.Epoch) != b.Epoch) {
 			break
 		}
-		if uint64(q.floor.Index) > b.MinIndex { // the store checks that this entry has this term
-			b.MinIndex, b.MinTerm = uint64(q.floor.Index), uint64(q.floor.Term)
+		if uint64(q.floor.Index) > b.MinIndex { // the store checks that it has this very entry
+			b.MinIndex, b.MinTerm, b.MinLeadership = uint64(q.floor.Index), uint64(q.floor.Term), q.floor.Leadership
 		}
 		b.MinRevision = max(b.MinRevision, q.floor.Revision)
 		n++

@@ -10,6 +10,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/quartet-kv/quartet/consensusd/internal/membership"
+	"github.com/quartet-kv/quartet/services/logid"
 )
 
 // Alone is the identity and the metadata with which a log goes on as that of a
@@ -45,7 +46,7 @@ func Alone(s Storage, id membership.Identity) (membership.Identity, Meta, error)
 	id.Epoch, id.Fork, id.AutoRestored = id.Epoch+1, last, false
 	return id, Meta{
 		Applied: last,
-		Lineage: meta.Lineage, // the next start continues it
+		Lineage: meta.Lineage.UpTo(logid.Index(last)), // the next start continues it
 		Conf:    &raftpb.ConfState{Voters: []uint64{id.Member}},
 		State:   membership.State{Members: membership.List{self}, Removed: removed, Index: last, History: self.History},
 	}, nil

@@ -62,6 +62,7 @@ type view struct {
 	// lineage and led are the results of currentLineage.
 	lineage logid.Lineage
 	led     bool
+	awaited uint64        // the index of the last snapshot's membership
 	next    chan struct{} // closed when there is a newer one
 }
 
@@ -72,13 +73,17 @@ func (n *Node) Observe() (*consensuspb.Status, <-chan struct{}) {
 	return v.status, v.next
 }
 
+// Identify returns a position of the current log with the ID of its leadership, if that is known. It does not block.
+func (n *Node) Identify(at logid.ID) logid.ID { return n.view.Load().lineage.Identify(at) }
+
 // updateView publishes the status if it has changed, and tells the stores.
 func (n *Node) updateView() {
 	defer n.hubState()
 	n.confirmed = n.confirmed || n.acknowledgedByLeader && n.knownLeader() != 0
 	old := n.view.Load()
 	lineage, led := n.currentLineage()
-	if old != nil && old.led == led && old.lineage.SameLeaderships(lineage) {
+	awaited := n.snapshots.state
+	if old != nil && old.awaited == awaited.Index && old.led == led && old.lineage.SameLeaderships(lineage) {
 		s := old.status
 		if s.Role == n.statusRole() && s.Term == n.term && s.Leader == n.knownLeader() && s.History == n.history() &&
 			s.Publisher == n.cluster.publisher && s.MembersIndex == n.state.Index && maps.Equal(s.Waits, n.waits) && s.Unconfirmed != n.confirmed {
@@ -90,12 +95,15 @@ func (n *Node) updateView() {
 		Members: n.state.Members, MembersIndex: n.state.Index, Removed: n.state.Removed, History: n.history(),
 		Publisher: n.cluster.publisher, Waits: n.waits, Unconfirmed: !n.confirmed,
 	}
+	if awaited.Index > n.state.Index {
+		status.SnapshotMembers = awaited.Members
+	}
 	end, _ := lineage.Last()
 	if end != 0 || !led {
 		status.Lineage = lineage.Proto()
 	}
 	n.cfg.ID.Describe(status)
-	n.view.Store(&view{status, lineage, led, make(chan struct{})})
+	n.view.Store(&view{status, lineage, led, awaited.Index, make(chan struct{})})
 	if old == nil {
 		return
 	}
@@ -109,7 +117,7 @@ func (n *Node) updateView() {
 
 // history returns the history ID. A log that has none yet uses the ID of a snapshot that it has received,
 // so that the local store copies only a store of that history.
-func (n *Node) history() uint64 { return cmp.Or(n.state.History, n.snapshots.history) }
+func (n *Node) history() uint64 { return cmp.Or(n.state.History, n.snapshots.state.History) }
 
 func (n *Node) statusRole() consensuspb.Status_Role {
 	switch {

@@ -55,11 +55,11 @@ func (n *Node) extendLineage(m *raftpb.Message) {
 }
 
 // currentLineage describes the cluster's log as far as this member knows it. With a leader, that is the leader's log with
-// all its future entries. Without one, it is the committed part of the local log. It is the zero Lineage if the leader runs
+// all its future entries. Without one, it is the local log. It is the zero Lineage if the leader runs
 // release 0.4.0 or older, until the local log has an entry of its term.
 func (n *Node) currentLineage() (l logid.Lineage, led bool) {
 	if n.lead == raft.None {
-		return n.committedLineage(), false
+		return n.lineage, false
 	}
 	for _, l := range [...]logid.Lineage{n.cluster.logs[n.lead].whole, n.lineage} {
 		_, term := l.Last()

@@ -23,8 +23,8 @@ import (
 type snapshots struct {
 	// held waits for the own store; nil is none.
 	held *raftpb.Message
-	// history is the history ID of the last snapshot that was held.
-	history uint64
+	// state is the membership of the last snapshot that was held.
+	state membership.State
 	// sent is, on the leader, how many ticks ago a member was sent one.
 	sent map[uint64]int
 }
@@ -104,7 +104,7 @@ func (n *Node) holdSnapshot(m *raftpb.Message) {
 	if index > n.delivered {
 		n.deps.Log.Info("received a Raft snapshot; waiting for the local store to reach its index", "peer", fmt.Sprintf("%x", m.GetFrom()), "index", index, "delivered", n.delivered)
 		if st := (&consensuspb.Status{}); proto.Unmarshal(m.GetSnapshot().GetData(), st) == nil {
-			n.snapshots.history = membership.StateOf(st).History
+			n.snapshots.state = membership.StateOf(st)
 			n.updateView() // before the store chooses a source
 		}
 		n.deps.Hub.Await(index)

@@ -35,7 +35,17 @@ func NewStores(d *cluster.Directory, member, attached func() uint64) *Stores {
 
 // Follow implements bus.Pull. It returns errs.ErrFollowBehind if a store no longer has the position in memory, and no
 // other store answers soon.
+//
+// Follow waits until the gateway has known a leader. Before that, nothing shows whether the cluster has abandoned a store's
+// entries, and the cache and the watchers would continue from such a store.
 func (s *Stores) Follow(ctx context.Context, after logid.ID) (bus.Feed, error) {
+	for changed := s.directory.Changed(); s.directory.View().Term == 0; changed = s.directory.Changed() {
+		select {
+		case <-changed:
+		case <-ctx.Done():
+			return nil, ctx.Err()
+		}
+	}
 	ctx, cancel := context.WithCancel(ctx)
 	request := cluster.Request{Prefer: s.member(), Stream: true}
 	feed, err := cluster.Ask(ctx, s.directory, request, func(ctx context.Context, member uint64) (*peekedStream, error) {

@@ -126,11 +126,12 @@ func scanRequest(ctx context.Context, encoded []byte, floor store.Floor) *storep
 	caller := auth.CallerOf(ctx, auth.Anonymous)
 	return &storepb.ScanRequest{
 		User: caller.User, AuthRevision: caller.Revision,
-		MinIndex:    uint64(floor.Index),
-		MinTerm:     uint64(floor.Term),
-		Epoch:       uint64(floor.Epoch),
-		MinRevision: floor.Revision,
-		Range:       encoded,
+		MinIndex:      uint64(floor.Index),
+		MinTerm:       uint64(floor.Term),
+		MinLeadership: floor.Leadership,
+		Epoch:         uint64(floor.Epoch),
+		MinRevision:   floor.Revision,
+		Range:         encoded,
 	}
 }
 

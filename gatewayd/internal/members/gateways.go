@@ -93,5 +93,6 @@ func AwaitMemberAt(ctx context.Context, d Directory, member uint64, at logid.ID)
 
 // HasApplied reports whether a store has applied a position of the current log. Any store has the zero position.
 func HasApplied(s *storepb.Status, at logid.ID) bool {
-	return at.IsZero() || !s.Unconfirmed && !logid.FromProto(s.Applied).Before(at)
+	return at.IsZero() || !s.Unconfirmed && !logid.FromProto(s.Applied).Before(at) &&
+		logid.LineageAt(at).Compare(logid.LineageFromProto(s.Lineage)) != logid.Diverged
 }

@@ -75,6 +75,9 @@ func loadLineage(e engine.Reader, pos engine.Position) (none logid.Lineage, err 
 		return none, nil
 	}
 	value, _, err = e.Get(row.LeadershipsKey(), pos.Stamp)
+	if errors.Is(err, engine.ErrNotFound) {
+		return none, nil // the log describes them again
+	}
 	if err != nil {
 		return none, fmt.Errorf("row of the leaderships: %w", err)
 	}

@@ -121,10 +121,10 @@ func (v *View) reached(at logid.ID, revision int64) bool {
 	return (at.IsZero() || !v.Unconfirmed && v.Log.Covers(at) && v.descendsFrom(at)) && v.Revision >= revision
 }
 
-// descendsFrom reports false if the store has applied another entry than at. A later term alone proves nothing, because the
-// cluster may have abandoned that term.
+// descendsFrom reports false if the store has applied another entry than at. Its position alone proves nothing, because
+// the cluster may have abandoned it.
 func (v *View) descendsFrom(at logid.ID) bool {
-	return v.Log.Term == at.Term || logid.LineageAt(at).Compare(v.Lineage) != logid.Diverged
+	return logid.LineageAt(at).Compare(v.Lineage) != logid.Diverged
 }
 
 // Changed is closed when there is a view after v.

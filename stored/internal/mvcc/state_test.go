@@ -35,7 +35,8 @@ func TestLaterTermCoversOnlyItsOwnPast(t *testing.T) {
 	v := View{Lineage: logid.Lineage{}.Append(1, 2, 20).Append(50, 9, 90).Append(200, 9, 0)}
 	v.Log = logid.ID{Epoch: 1, Index: 200, Term: 9}
 	s := New(nil, nil, v)
-	if !s.Reached(logid.ID{Epoch: 1, Index: 40, Term: 2}, 0) || s.Reached(logid.ID{Epoch: 1, Index: 40, Term: 3}, 0) {
-		t.Error("the store must cover entry 40 in term 2, and in no other term")
+	if !s.Reached(logid.ID{Epoch: 1, Index: 40, Term: 2, Leadership: 20}, 0) || s.Reached(logid.ID{Epoch: 1, Index: 40, Term: 3}, 0) ||
+		s.Reached(logid.ID{Epoch: 1, Index: 60, Term: 9, Leadership: 91}, 0) {
+		t.Error("the store must cover its own entries, and none of another term or leadership")
 	}
 }

@@ -116,10 +116,11 @@ type positioned interface {
 	GetEpoch() uint64
 	GetMinIndex() uint64
 	GetMinTerm() uint64
+	GetMinLeadership() uint64
 }
 
 func minPosition(r positioned) logid.ID {
-	return logid.ID{Epoch: logid.Epoch(r.GetEpoch()), Index: logid.Index(r.GetMinIndex()), Term: logid.Term(r.GetMinTerm())}
+	return logid.ID{Epoch: logid.Epoch(r.GetEpoch()), Index: logid.Index(r.GetMinIndex()), Term: logid.Term(r.GetMinTerm()), Leadership: r.GetMinLeadership()}
 }
 
 // answerer answers batches of one stream.

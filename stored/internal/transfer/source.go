@@ -70,15 +70,19 @@ type Peer struct {
 	Status *storepb.Status // as of the call to Peers
 }
 
-// Peers returns the other members' stores that answer and have no different history, and the
-// status of the local member.
+// Peers returns the other members' stores that respond and have no different history, and the status of the local member.
+// If that member waits for a snapshot with a later membership, that membership counts.
 func (r *Receiver) Peers(ctx context.Context) ([]Peer, *consensuspb.Status, error) {
 	c, err := r.Local(ctx) // the other members may have a different history
 	if err != nil {
 		return nil, nil, fmt.Errorf("%s: %w", r.Consensus[0], err)
 	}
+	members := c.Members
+	if len(c.SnapshotMembers) > 0 {
+		members = c.SnapshotMembers
+	}
 	var all []Peer
-	for _, m := range c.Members {
+	for _, m := range members {
 		if m.Id == c.MemberId || m.StoreAddress == "" {
 			continue
 		}
