@@ -159,6 +159,7 @@ func TestStreamsStayIfTheirClientsWouldNotice(t *testing.T) {
 		},
 		"the client would get the event from before its watch": func(f *fleet) {
 			f.put("quiet")
+			time.Sleep(time.Second) // in simulated time; a watcher that precedes the event at its gateway receives it, and may move
 			f.watchers(clients, "quiet")
 		},
 		"the lease is short": func(f *fleet) { f.holders(clients, 5) },
