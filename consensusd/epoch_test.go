@@ -7,6 +7,7 @@ import (
 	"github.com/quartet-kv/quartet/consensusd"
 	"github.com/quartet-kv/quartet/proto/consensuspb"
 	"github.com/quartet-kv/quartet/services/errs"
+	"github.com/quartet-kv/quartet/services/logid"
 )
 
 // What builds on the history of an earlier epoch is not taken in a later one.
@@ -36,6 +37,29 @@ func TestProposalsOfAnotherEpochAreRefused(t *testing.T) {
 			c.eventually("delivery", func() bool { return m.store.has(payload) })
 		} else if _, err := stream.Recv(); !errors.Is(err, want) || m.store.has(payload) {
 			t.Errorf("epoch %d: %v", epoch, err)
+		}
+	}
+}
+
+func TestCallerOfAnotherLeadershipCannotPropose(t *testing.T) {
+	c := newCluster(t, 1)
+	m := c.leader()
+	current := logid.LineageFromProto(m.status().Lineage).Begun()
+	first, term := current.Last()
+	for name, stated := range map[string]struct {
+		log  logid.Lineage
+		want error
+	}{
+		"no lineage":                     {},
+		"the current leadership":         {log: current},
+		"another leadership of the term": {logid.LineageAt(logid.ID{Index: first, Term: term, Leadership: 2}), errs.ErrNotLeader},
+	} {
+		stream, err := m.client().Propose(stated.log.Outgoing(c.ctx))
+		if err == nil {
+			_, err = stream.Recv()
+		}
+		if !errors.Is(err, stated.want) {
+			t.Errorf("%s: %v", name, err)
 		}
 	}
 }

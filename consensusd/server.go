@@ -24,15 +24,15 @@ type server struct {
 	c *instance
 }
 
-// Propose binds a stream to the term that this member leads, and ends it when
-// that is over or a request is refused.
+// Propose binds a stream to the term that this member leads. The stream ends with that term, or when a request is refused.
 func (s *server) Propose(stream consensuspb.Consensus_ProposeServer) error {
 	n := s.c.node
 	lead := n.Leadership()
 	if lead == nil && cluster.WantsRelay(stream.Context()) {
 		return s.relay(stream)
 	}
-	if st, _ := n.Observe(); lead == nil || logid.CallerHistory(stream.Context()).Differs(logid.HistoryOf(st)) {
+	st, _ := n.Observe()
+	if lead == nil || followsOther(stream.Context(), st) {
 		return errs.ErrNotLeader
 	}
 	if err := stream.Send(&consensuspb.ProposeResponse{Term: lead.Term}); err != nil {
@@ -56,6 +56,14 @@ func (s *server) Propose(stream consensuspb.Consensus_ProposeServer) error {
 	case <-n.Stopped():
 		return errs.ErrStopped
 	}
+}
+
+// followsOther reports whether a caller has stated another history or another leadership than the leader's status. Such a
+// caller has not yet checked that the leader's log contains its session.
+func followsOther(call context.Context, leader *consensuspb.Status) bool {
+	stated := logid.CallerLineage(call).Continued()
+	return logid.CallerHistory(call).Differs(logid.HistoryOf(leader)) ||
+		stated.Compare(logid.LineageFromProto(leader.Lineage)) == logid.Diverged
 }
 
 // relay passes the stream of a caller that cannot reach the leader on to the leader.

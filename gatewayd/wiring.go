@@ -91,7 +91,7 @@ func wire(c Config, d Deps, directory *cluster.Directory, fronts []*front, selec
 	edge.CheckCaller, edge.Observers = s.auth.CheckCaller, append(edge.Observers, logs...)
 	changes := feed.New(bus.ReaderConfig{
 		ClusterID: id.ClusterID, History: directory.History, Subscriber: d.Bus, Pull: stores.Follow, Applied: directory.Applied, Log: d.Log,
-	}, &edge.Floor, feed.Consumers{AuthVersion: s.auth.Heard, Cache: s.cache, Hub: s.watch})
+	}, &edge.Floor, feed.Consumers{AuthVersion: s.auth.Heard, DependOn: directory.DependOn, Cache: s.cache, Hub: s.watch})
 	registration := identity.NewRegistration(binding, identity.RegistrationConfig{
 		TTL: c.RegistrationTTL, RequestTimeout: c.requestTimeout(), Session: b.session, Renew: b.renewer.Renew, Log: d.Log,
 		AfterRenewal: s.members.Remember,

@@ -167,7 +167,7 @@ func (s *Stored) newInstance(rows *rowstore.Store) (*instance, error) {
 	in.closed, in.end = context.WithCancel(context.Background())
 	in.hub = outcome.NewHub(int(shares.outcomes), machine.Sessions(), outcome.Metrics{Bytes: m.outcomeBytes, Streams: m.outcomeStreams, Lost: m.outcomesLost})
 	ring := publish.NewRing(s.ringBytesKept(), int(shares.ring), &buspb.Batch{
-		ClusterId: start.ClusterID, History: start.History.ID, At: start.Log.Proto(), PrevIndex: uint64(start.Log.Index), PrevRevision: start.Revision,
+		ClusterId: start.ClusterID, History: start.History.ID, At: start.At().Proto(), PrevIndex: uint64(start.Log.Index), PrevRevision: start.Revision,
 		Revision: start.Revision, CompactRevision: start.Compact, AuthRevision: in.state.Auth().Version, RaftTerm: uint64(start.Term),
 	})
 	in.publish = &publish.Publisher{Ring: ring, Bus: deps.Bus, Clock: deps.Clock, Log: deps.Log, Batches: m.published, Failed: m.publishFailed}

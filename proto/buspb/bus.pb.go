@@ -54,9 +54,11 @@ type Batch struct {
 	PrevTerm uint64 `protobuf:"varint,13,opt,name=prev_term,json=prevTerm,proto3" json:"prev_term,omitempty"`
 	// Omitted is set, together with pull, if the store has not kept the events of the batch. A receiver accepts
 	// such a batch, and reads the events that it needs from the history. Releases before 0.4.0 ignore the field.
-	Omitted       *KeySummary `protobuf:"bytes,14,opt,name=omitted,proto3" json:"omitted,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Omitted *KeySummary `protobuf:"bytes,14,opt,name=omitted,proto3" json:"omitted,omitempty"`
+	// Prev_leadership is the ID of the leadership of the entry at prev_index, if that entry has another term than at.
+	PrevLeadership uint64 `protobuf:"fixed64,15,opt,name=prev_leadership,json=prevLeadership,proto3" json:"prev_leadership,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *Batch) Reset() {
@@ -185,6 +187,13 @@ func (x *Batch) GetOmitted() *KeySummary {
 		return x.Omitted
 	}
 	return nil
+}
+
+func (x *Batch) GetPrevLeadership() uint64 {
+	if x != nil {
+		return x.PrevLeadership
+	}
+	return 0
 }
 
 // KeySummary describes a superset of some keys in bounded space.
@@ -369,7 +378,7 @@ var File_buspb_bus_proto protoreflect.FileDescriptor
 
 const file_buspb_bus_proto_rawDesc = "" +
 	"\n" +
-	"\x0fbuspb/bus.proto\x12\x0equartet.bus.v1\x1a\x0flogpb/log.proto\"\xf8\x03\n" +
+	"\x0fbuspb/bus.proto\x12\x0equartet.bus.v1\x1a\x0flogpb/log.proto\"\xa1\x04\n" +
 	"\x05Batch\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\x04R\tclusterId\x12%\n" +
@@ -387,7 +396,8 @@ const file_buspb_bus_proto_rawDesc = "" +
 	"\x04pull\x18\v \x01(\bR\x04pull\x12\x18\n" +
 	"\ahistory\x18\f \x01(\x04R\ahistory\x12\x1b\n" +
 	"\tprev_term\x18\r \x01(\x04R\bprevTerm\x124\n" +
-	"\aomitted\x18\x0e \x01(\v2\x1a.quartet.bus.v1.KeySummaryR\aomitted\"@\n" +
+	"\aomitted\x18\x0e \x01(\v2\x1a.quartet.bus.v1.KeySummaryR\aomitted\x12'\n" +
+	"\x0fprev_leadership\x18\x0f \x01(\x06R\x0eprevLeadership\"@\n" +
 	"\n" +
 	"KeySummary\x12\x1a\n" +
 	"\bprefixes\x18\x01 \x03(\fR\bprefixes\x12\x16\n" +

@@ -317,7 +317,9 @@ type OutcomeBatch struct {
 	DelayMs uint32 `protobuf:"varint,5,opt,name=delay_ms,json=delayMs,proto3" json:"delay_ms,omitempty"`
 	// Slow, in a batch without outcomes, says that the next one takes a while to
 	// be built or to travel, as it would at any store.
-	Slow          bool `protobuf:"varint,6,opt,name=slow,proto3" json:"slow,omitempty"`
+	Slow bool `protobuf:"varint,6,opt,name=slow,proto3" json:"slow,omitempty"`
+	// At is a position that includes the commands of all outcomes. Releases up to 0.4.0 send none.
+	At            *logpb.LogID `protobuf:"bytes,7,opt,name=at,proto3" json:"at,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -392,6 +394,13 @@ func (x *OutcomeBatch) GetSlow() bool {
 		return x.Slow
 	}
 	return false
+}
+
+func (x *OutcomeBatch) GetAt() *logpb.LogID {
+	if x != nil {
+		return x.At
+	}
+	return nil
 }
 
 type Outcome struct {
@@ -3093,14 +3102,15 @@ const file_storepb_store_proto_rawDesc = "" +
 	"\x0fOutcomesRequest\x12\x18\n" +
 	"\asession\x18\x01 \x01(\x04R\asession\x12\x14\n" +
 	"\x05nonce\x18\x02 \x01(\fR\x05nonce\x12\x1b\n" +
-	"\tafter_seq\x18\x03 \x01(\x04R\bafterSeq\"\xbf\x01\n" +
+	"\tafter_seq\x18\x03 \x01(\x04R\bafterSeq\"\xe6\x01\n" +
 	"\fOutcomeBatch\x12\x18\n" +
 	"\asession\x18\x01 \x01(\x04R\asession\x12\x1b\n" +
 	"\traft_term\x18\x02 \x01(\x04R\braftTerm\x125\n" +
 	"\boutcomes\x18\x03 \x03(\v2\x19.quartet.store.v1.OutcomeR\boutcomes\x12\x12\n" +
 	"\x04last\x18\x04 \x01(\x04R\x04last\x12\x19\n" +
 	"\bdelay_ms\x18\x05 \x01(\rR\adelayMs\x12\x12\n" +
-	"\x04slow\x18\x06 \x01(\bR\x04slow\"\xd3\x01\n" +
+	"\x04slow\x18\x06 \x01(\bR\x04slow\x12%\n" +
+	"\x02at\x18\a \x01(\v2\x15.quartet.log.v1.LogIDR\x02at\"\xd3\x01\n" +
 	"\aOutcome\x12\x10\n" +
 	"\x03seq\x18\x01 \x01(\x04R\x03seq\x122\n" +
 	"\x04fate\x18\x02 \x01(\x0e2\x1e.quartet.store.v1.Outcome.FateR\x04fate\x12\x1a\n" +
@@ -3413,74 +3423,75 @@ var file_storepb_store_proto_goTypes = []any{
 	(*ObserveRequest)(nil),        // 39: quartet.store.v1.ObserveRequest
 	(*Heartbeat)(nil),             // 40: quartet.store.v1.Heartbeat
 	(*TokenExpiries_Token)(nil),   // 41: quartet.store.v1.TokenExpiries.Token
-	(*buspb.Revision)(nil),        // 42: quartet.bus.v1.Revision
-	(*logpb.LogID)(nil),           // 43: quartet.log.v1.LogID
+	(*logpb.LogID)(nil),           // 42: quartet.log.v1.LogID
+	(*buspb.Revision)(nil),        // 43: quartet.bus.v1.Revision
 	(*logpb.Gateway)(nil),         // 44: quartet.log.v1.Gateway
 	(*logpb.Lineage)(nil),         // 45: quartet.log.v1.Lineage
 	(*buspb.Batch)(nil),           // 46: quartet.bus.v1.Batch
 }
 var file_storepb_store_proto_depIdxs = []int32{
 	6,  // 0: quartet.store.v1.OutcomeBatch.outcomes:type_name -> quartet.store.v1.Outcome
-	0,  // 1: quartet.store.v1.Outcome.fate:type_name -> quartet.store.v1.Outcome.Fate
-	8,  // 2: quartet.store.v1.ReadBatch.reads:type_name -> quartet.store.v1.ReadRequest
-	1,  // 3: quartet.store.v1.ReadRequest.kind:type_name -> quartet.store.v1.ReadRequest.Kind
-	41, // 4: quartet.store.v1.TokenExpiries.tokens:type_name -> quartet.store.v1.TokenExpiries.Token
-	11, // 5: quartet.store.v1.ReadResults.results:type_name -> quartet.store.v1.ReadResult
-	8,  // 6: quartet.store.v1.ScanRequest.read:type_name -> quartet.store.v1.ReadRequest
-	42, // 7: quartet.store.v1.HistoryChunk.revisions:type_name -> quartet.bus.v1.Revision
-	43, // 8: quartet.store.v1.FollowRequest.after:type_name -> quartet.log.v1.LogID
-	43, // 9: quartet.store.v1.LeaseChanges.at:type_name -> quartet.log.v1.LogID
-	21, // 10: quartet.store.v1.LeaseChanges.changes:type_name -> quartet.store.v1.LeaseChange
-	43, // 11: quartet.store.v1.LeaseChanges.previewed:type_name -> quartet.log.v1.LogID
-	20, // 12: quartet.store.v1.LeaseChanges.pending:type_name -> quartet.store.v1.PendingChange
-	2,  // 13: quartet.store.v1.PendingChange.op:type_name -> quartet.store.v1.PendingChange.Op
-	3,  // 14: quartet.store.v1.LeaseChange.op:type_name -> quartet.store.v1.LeaseChange.Op
-	23, // 15: quartet.store.v1.ExportRequest.resume:type_name -> quartet.store.v1.ExportResume
-	43, // 16: quartet.store.v1.ExportResume.at:type_name -> quartet.log.v1.LogID
-	43, // 17: quartet.store.v1.ExportChunk.at:type_name -> quartet.log.v1.LogID
-	28, // 18: quartet.store.v1.ExportChunk.rows:type_name -> quartet.store.v1.Row
-	25, // 19: quartet.store.v1.ExportChunk.packed:type_name -> quartet.store.v1.PackedRows
-	43, // 20: quartet.store.v1.Status.applied:type_name -> quartet.log.v1.LogID
-	43, // 21: quartet.store.v1.Status.synced:type_name -> quartet.log.v1.LogID
-	44, // 22: quartet.store.v1.Status.gateways:type_name -> quartet.log.v1.Gateway
-	32, // 23: quartet.store.v1.Status.alarms:type_name -> quartet.store.v1.Alarm
-	31, // 24: quartet.store.v1.Status.repairs:type_name -> quartet.store.v1.Repair
-	45, // 25: quartet.store.v1.Status.lineage:type_name -> quartet.log.v1.Lineage
-	43, // 26: quartet.store.v1.Heartbeat.applied:type_name -> quartet.log.v1.LogID
-	45, // 27: quartet.store.v1.Heartbeat.lineage:type_name -> quartet.log.v1.Lineage
-	4,  // 28: quartet.store.v1.Store.Outcomes:input_type -> quartet.store.v1.OutcomesRequest
-	7,  // 29: quartet.store.v1.Store.Read:input_type -> quartet.store.v1.ReadBatch
-	12, // 30: quartet.store.v1.Store.Scan:input_type -> quartet.store.v1.ScanRequest
-	14, // 31: quartet.store.v1.Store.History:input_type -> quartet.store.v1.HistoryRequest
-	16, // 32: quartet.store.v1.Store.Follow:input_type -> quartet.store.v1.FollowRequest
-	17, // 33: quartet.store.v1.Store.Leases:input_type -> quartet.store.v1.LeasesRequest
-	22, // 34: quartet.store.v1.Store.Export:input_type -> quartet.store.v1.ExportRequest
-	26, // 35: quartet.store.v1.Store.Snapshot:input_type -> quartet.store.v1.SnapshotRequest
-	29, // 36: quartet.store.v1.Store.GetStatus:input_type -> quartet.store.v1.GetStatusRequest
-	39, // 37: quartet.store.v1.Store.Observe:input_type -> quartet.store.v1.ObserveRequest
-	33, // 38: quartet.store.v1.Store.Hash:input_type -> quartet.store.v1.HashRequest
-	35, // 39: quartet.store.v1.Store.Reclaim:input_type -> quartet.store.v1.ReclaimRequest
-	37, // 40: quartet.store.v1.Store.WaitCompacted:input_type -> quartet.store.v1.WaitCompactedRequest
-	18, // 41: quartet.store.v1.LeaseFeed.Subscribe:input_type -> quartet.store.v1.LeaseFeedRequest
-	5,  // 42: quartet.store.v1.Store.Outcomes:output_type -> quartet.store.v1.OutcomeBatch
-	10, // 43: quartet.store.v1.Store.Read:output_type -> quartet.store.v1.ReadResults
-	13, // 44: quartet.store.v1.Store.Scan:output_type -> quartet.store.v1.ScanChunk
-	15, // 45: quartet.store.v1.Store.History:output_type -> quartet.store.v1.HistoryChunk
-	46, // 46: quartet.store.v1.Store.Follow:output_type -> quartet.bus.v1.Batch
-	19, // 47: quartet.store.v1.Store.Leases:output_type -> quartet.store.v1.LeaseChanges
-	24, // 48: quartet.store.v1.Store.Export:output_type -> quartet.store.v1.ExportChunk
-	27, // 49: quartet.store.v1.Store.Snapshot:output_type -> quartet.store.v1.SnapshotChunk
-	30, // 50: quartet.store.v1.Store.GetStatus:output_type -> quartet.store.v1.Status
-	40, // 51: quartet.store.v1.Store.Observe:output_type -> quartet.store.v1.Heartbeat
-	34, // 52: quartet.store.v1.Store.Hash:output_type -> quartet.store.v1.HashResponse
-	36, // 53: quartet.store.v1.Store.Reclaim:output_type -> quartet.store.v1.ReclaimResponse
-	38, // 54: quartet.store.v1.Store.WaitCompacted:output_type -> quartet.store.v1.WaitCompactedResponse
-	19, // 55: quartet.store.v1.LeaseFeed.Subscribe:output_type -> quartet.store.v1.LeaseChanges
-	42, // [42:56] is the sub-list for method output_type
-	28, // [28:42] is the sub-list for method input_type
-	28, // [28:28] is the sub-list for extension type_name
-	28, // [28:28] is the sub-list for extension extendee
-	0,  // [0:28] is the sub-list for field type_name
+	42, // 1: quartet.store.v1.OutcomeBatch.at:type_name -> quartet.log.v1.LogID
+	0,  // 2: quartet.store.v1.Outcome.fate:type_name -> quartet.store.v1.Outcome.Fate
+	8,  // 3: quartet.store.v1.ReadBatch.reads:type_name -> quartet.store.v1.ReadRequest
+	1,  // 4: quartet.store.v1.ReadRequest.kind:type_name -> quartet.store.v1.ReadRequest.Kind
+	41, // 5: quartet.store.v1.TokenExpiries.tokens:type_name -> quartet.store.v1.TokenExpiries.Token
+	11, // 6: quartet.store.v1.ReadResults.results:type_name -> quartet.store.v1.ReadResult
+	8,  // 7: quartet.store.v1.ScanRequest.read:type_name -> quartet.store.v1.ReadRequest
+	43, // 8: quartet.store.v1.HistoryChunk.revisions:type_name -> quartet.bus.v1.Revision
+	42, // 9: quartet.store.v1.FollowRequest.after:type_name -> quartet.log.v1.LogID
+	42, // 10: quartet.store.v1.LeaseChanges.at:type_name -> quartet.log.v1.LogID
+	21, // 11: quartet.store.v1.LeaseChanges.changes:type_name -> quartet.store.v1.LeaseChange
+	42, // 12: quartet.store.v1.LeaseChanges.previewed:type_name -> quartet.log.v1.LogID
+	20, // 13: quartet.store.v1.LeaseChanges.pending:type_name -> quartet.store.v1.PendingChange
+	2,  // 14: quartet.store.v1.PendingChange.op:type_name -> quartet.store.v1.PendingChange.Op
+	3,  // 15: quartet.store.v1.LeaseChange.op:type_name -> quartet.store.v1.LeaseChange.Op
+	23, // 16: quartet.store.v1.ExportRequest.resume:type_name -> quartet.store.v1.ExportResume
+	42, // 17: quartet.store.v1.ExportResume.at:type_name -> quartet.log.v1.LogID
+	42, // 18: quartet.store.v1.ExportChunk.at:type_name -> quartet.log.v1.LogID
+	28, // 19: quartet.store.v1.ExportChunk.rows:type_name -> quartet.store.v1.Row
+	25, // 20: quartet.store.v1.ExportChunk.packed:type_name -> quartet.store.v1.PackedRows
+	42, // 21: quartet.store.v1.Status.applied:type_name -> quartet.log.v1.LogID
+	42, // 22: quartet.store.v1.Status.synced:type_name -> quartet.log.v1.LogID
+	44, // 23: quartet.store.v1.Status.gateways:type_name -> quartet.log.v1.Gateway
+	32, // 24: quartet.store.v1.Status.alarms:type_name -> quartet.store.v1.Alarm
+	31, // 25: quartet.store.v1.Status.repairs:type_name -> quartet.store.v1.Repair
+	45, // 26: quartet.store.v1.Status.lineage:type_name -> quartet.log.v1.Lineage
+	42, // 27: quartet.store.v1.Heartbeat.applied:type_name -> quartet.log.v1.LogID
+	45, // 28: quartet.store.v1.Heartbeat.lineage:type_name -> quartet.log.v1.Lineage
+	4,  // 29: quartet.store.v1.Store.Outcomes:input_type -> quartet.store.v1.OutcomesRequest
+	7,  // 30: quartet.store.v1.Store.Read:input_type -> quartet.store.v1.ReadBatch
+	12, // 31: quartet.store.v1.Store.Scan:input_type -> quartet.store.v1.ScanRequest
+	14, // 32: quartet.store.v1.Store.History:input_type -> quartet.store.v1.HistoryRequest
+	16, // 33: quartet.store.v1.Store.Follow:input_type -> quartet.store.v1.FollowRequest
+	17, // 34: quartet.store.v1.Store.Leases:input_type -> quartet.store.v1.LeasesRequest
+	22, // 35: quartet.store.v1.Store.Export:input_type -> quartet.store.v1.ExportRequest
+	26, // 36: quartet.store.v1.Store.Snapshot:input_type -> quartet.store.v1.SnapshotRequest
+	29, // 37: quartet.store.v1.Store.GetStatus:input_type -> quartet.store.v1.GetStatusRequest
+	39, // 38: quartet.store.v1.Store.Observe:input_type -> quartet.store.v1.ObserveRequest
+	33, // 39: quartet.store.v1.Store.Hash:input_type -> quartet.store.v1.HashRequest
+	35, // 40: quartet.store.v1.Store.Reclaim:input_type -> quartet.store.v1.ReclaimRequest
+	37, // 41: quartet.store.v1.Store.WaitCompacted:input_type -> quartet.store.v1.WaitCompactedRequest
+	18, // 42: quartet.store.v1.LeaseFeed.Subscribe:input_type -> quartet.store.v1.LeaseFeedRequest
+	5,  // 43: quartet.store.v1.Store.Outcomes:output_type -> quartet.store.v1.OutcomeBatch
+	10, // 44: quartet.store.v1.Store.Read:output_type -> quartet.store.v1.ReadResults
+	13, // 45: quartet.store.v1.Store.Scan:output_type -> quartet.store.v1.ScanChunk
+	15, // 46: quartet.store.v1.Store.History:output_type -> quartet.store.v1.HistoryChunk
+	46, // 47: quartet.store.v1.Store.Follow:output_type -> quartet.bus.v1.Batch
+	19, // 48: quartet.store.v1.Store.Leases:output_type -> quartet.store.v1.LeaseChanges
+	24, // 49: quartet.store.v1.Store.Export:output_type -> quartet.store.v1.ExportChunk
+	27, // 50: quartet.store.v1.Store.Snapshot:output_type -> quartet.store.v1.SnapshotChunk
+	30, // 51: quartet.store.v1.Store.GetStatus:output_type -> quartet.store.v1.Status
+	40, // 52: quartet.store.v1.Store.Observe:output_type -> quartet.store.v1.Heartbeat
+	34, // 53: quartet.store.v1.Store.Hash:output_type -> quartet.store.v1.HashResponse
+	36, // 54: quartet.store.v1.Store.Reclaim:output_type -> quartet.store.v1.ReclaimResponse
+	38, // 55: quartet.store.v1.Store.WaitCompacted:output_type -> quartet.store.v1.WaitCompactedResponse
+	19, // 56: quartet.store.v1.LeaseFeed.Subscribe:output_type -> quartet.store.v1.LeaseChanges
+	43, // [43:57] is the sub-list for method output_type
+	29, // [29:43] is the sub-list for method input_type
+	29, // [29:29] is the sub-list for extension type_name
+	29, // [29:29] is the sub-list for extension extendee
+	0,  // [0:29] is the sub-list for field type_name
 }
 
 func init() { file_storepb_store_proto_init() }

@@ -22,6 +22,7 @@ func withoutRevisions(b *buspb.Batch) *buspb.Batch {
 		At:              b.At,
 		PrevIndex:       b.PrevIndex,
 		PrevTerm:        b.PrevTerm,
+		PrevLeadership:  b.PrevLeadership,
 		PrevRevision:    b.PrevRevision,
 		Revision:        b.Revision,
 		CompactRevision: b.CompactRevision,
@@ -61,19 +62,17 @@ func positionAfter(b *buspb.Batch) Position {
 	}
 }
 
-// contradicts reports whether the log from which b comes lacks the entry at. b must be of the same epoch, and
-// must not be of an earlier term. A batch that begins after the entry shows nothing.
+// contradicts reports whether the log from which b comes lacks the entry at. b must be of the same epoch. A batch that
+// begins after the entry shows little.
 func contradicts(b *buspb.Batch, at logid.ID) bool {
-	switch index, term := uint64(at.Index), uint64(at.Term); {
-	case index == 0:
+	end := logid.FromProto(b.At)
+	if end.Continues(at) {
 		return false
-	case b.At.Index <= index:
-		return b.At.Term > term
-	case b.PrevTerm == 0 || b.PrevIndex > index:
-		return false
-	case b.PrevIndex == index:
-		return b.PrevTerm != term
-	default:
-		return b.At.Term != term
 	}
+	log := logid.LineageAt(end)
+	if b.PrevTerm != 0 && b.PrevIndex < b.At.Index {
+		prev := logid.ID{Index: logid.Index(b.PrevIndex), Term: logid.Term(b.PrevTerm), Leadership: b.PrevLeadership}
+		log = logid.LineageAt(prev).Append(prev.Index+1, end.Term, end.Leadership).Append(end.Index, end.Term, 0)
+	}
+	return logid.LineageAt(at).Compare(log) == logid.Diverged
 }

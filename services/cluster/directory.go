@@ -116,8 +116,8 @@ func New(c Config) *Directory {
 	return d
 }
 
-// Run observes the cluster until ctx ends, and returns ctx's error, or
-// ErrReplaced. It is called once.
+// Run observes the cluster until ctx ends, and returns ctx's error. It returns ErrReplaced earlier if the daemon must
+// restart. It may be called once.
 func (d *Directory) Run(ctx context.Context) error {
 	ctx, cancel := context.WithCancel(ctx)
 	var observers sync.WaitGroup
@@ -149,6 +149,15 @@ func (d *Directory) Run(ctx context.Context) error {
 		return nil
 	}
 
+	lowerTerm := make(chan struct{}, 1)
+	tick := func(m *merge) {
+		m.tick()
+		addr, known := m.outdatedLeader()
+		if addr != "" {
+			observers.Go(func() { d.probeTerm(ctx, addr, known, lowerTerm) })
+		}
+	}
+
 	seedsTimeout := time.After(d.config.SilenceMax)
 	ticker := clock.Real().Ticker(d.config.SilenceMax)
 	defer ticker.Stop()
@@ -166,7 +175,9 @@ func (d *Directory) Run(ctx context.Context) error {
 		case <-seedsTimeout:
 			err = update((*merge).onSeedsTimeout)
 		case <-ticker.C():
-			err = update((*merge).tick)
+			err = update(tick)
+		case <-lowerTerm:
+			err = ErrReplaced
 		}
 	}
 	return err

@@ -27,9 +27,6 @@ func (m *merge) tick() {
 	if !m.anyReachable() {
 		m.absentTicks++
 	}
-	if m.lowerTicks++; !m.ledInLowerTerm() {
-		m.lowerTicks = 0
-	}
 	m.choose()
 }
 
@@ -57,7 +54,7 @@ func (m *merge) choose() {
 		return
 	}
 	m.clusterID, m.history, m.term, m.led = next.ClusterId, logid.HistoryOf(next), 0, false
-	m.applied, m.begun, m.elected, m.lowerTicks = logid.ID{}, logid.Lineage{}, nil, 0
+	m.begun, m.dependencies = logid.Lineage{}, nil
 	clear(m.logs)
 	m.record(next)
 	for _, o := range m.at {

@@ -28,14 +28,10 @@ type merge struct {
 	seedsTimedOut bool
 	// absentTicks counts the ticks since a member of the followed history was reachable.
 	absentTicks int
-	// applied is the furthest position that a store has reported within term.
-	applied logid.ID
-	// elected is the first status of the leader with the highest term, or nil.
-	elected *consensuspb.Status
+	// dependencies are the committed entries on which the daemon's state depends, one for each leadership.
+	dependencies []logid.ID
 	// begun describes the log up to the first entry of the leader of term. That entry is committed.
 	begun logid.Lineage
-	// lowerTicks counts the consecutive ticks at which the only reachable leader had a term below term.
-	lowerTicks int
 }
 
 type observed struct {
@@ -92,15 +88,14 @@ func (m *merge) on(e event) error {
 // its term in a crash. The term of an unconfirmed member does not count, because the cluster may have been rolled back.
 func (m *merge) accept(o *observed, s *consensuspb.Status) {
 	o.status, o.reachable, o.other, m.absentTicks = s, true, nil, 0
-	if s.Role == consensuspb.Status_LEADER && s.Term > m.elected.GetTerm() {
-		m.elected = s
-	}
 	if s.Unconfirmed {
 		o.ledTerm = 0
 	} else if s.Leader != 0 {
 		o.ledTerm, m.term, m.led = s.Term, max(m.term, logid.Term(s.Term)), true
 		if m.current(s) && s.Lineage != nil {
 			m.begun = logid.LineageFromProto(s.Lineage).Begun()
+			first, term := m.begun.Last()
+			m.dependOn(m.begun.Identify(logid.ID{Epoch: m.history.Epoch, Index: first, Term: term}))
 		}
 	}
 	m.record(s)

@@ -45,7 +45,8 @@ func WantsRelay(ctx context.Context) bool {
 
 // Relayed returns the context in which an incoming call is passed on.
 func Relayed(ctx context.Context) context.Context {
-	return logid.CallerHistory(ctx).Outgoing(metadata.NewOutgoingContext(ctx, nil))
+	relayed := logid.CallerHistory(ctx).Outgoing(metadata.NewOutgoingContext(ctx, nil))
+	return logid.CallerLineage(ctx).Outgoing(relayed)
 }
 
 // LeaderLessor returns the client of the leading member's leased, without a relay.

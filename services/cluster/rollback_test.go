@@ -8,9 +8,11 @@ import (
 	"time"
 
 	"github.com/quartet-kv/quartet/proto/consensuspb"
+	"github.com/quartet-kv/quartet/proto/logpb"
 	"github.com/quartet-kv/quartet/proto/storepb"
 	"github.com/quartet-kv/quartet/services/cluster"
 	"github.com/quartet-kv/quartet/services/inproc"
+	"github.com/quartet-kv/quartet/services/logid"
 )
 
 // standsAt makes a store report one position.
@@ -43,43 +45,95 @@ func TestTermOfAnUnconfirmedMemberDoesNotHideTheLeader(t *testing.T) {
 	})
 }
 
-// The daemon has seen the index 100 in term 4, when its member reports something else.
+// confirming responds to each request for a read index with one term.
+type confirming struct {
+	consensuspb.UnimplementedReadIndexesServer
+	term uint64
+}
+
+func (c confirming) Stream(stream consensuspb.ReadIndexes_StreamServer) error {
+	_, err := stream.Recv()
+	if err != nil {
+		return err
+	}
+	return stream.Send(&consensuspb.ReadIndexResponse{Read: &logpb.LogID{Epoch: 1, Index: 200, Term: c.term}, Term: c.term})
+}
+
+// leads returns the status of the leader of a log.
+func leads(log logid.Lineage) *consensuspb.Status {
+	last, term := log.Last()
+	s := status(1, uint64(term), 1)
+	s.Last, s.Lineage = uint64(last), log.Continued().Proto()
+	return s
+}
+
+// The daemon depends on the entry 100 of the leadership 44, when its member reports something else.
 func TestDaemonEndsWhenItsEntriesAreLost(t *testing.T) {
-	leads := func(term, last uint64) *consensuspb.Status {
-		s := status(1, term, 1)
-		s.Last = last
+	third := logid.Lineage{}.Append(1, 3, 33)
+	fourth := third.Append(50, 4, 44)
+	withoutLineage := func(s *consensuspb.Status) *consensuspb.Status {
+		s.Lineage = nil
 		return s
 	}
-	again := leads(4, 200)
-	again.Process = 1
+	follower := leads(fourth.Append(100, 5, 55))
+	follower.Role, follower.Leader = consensuspb.Status_FOLLOWER, 2
 	joining := status(5, 0, 0)
 	joining.ClusterId, joining.Epoch, joining.History = 8, 2, 3
 	for name, c := range map[string]struct {
 		next *consensuspb.Status
-		want error
+		// readTerm is the term of the member's read indexes.
+		readTerm uint64
+		lost     bool
 	}{
-		"an election":                         {leads(5, 101), context.DeadlineExceeded},
-		"a leader with a shorter log":         {leads(5, 100), cluster.ErrReplaced},
-		"a second leader of the term":         {again, cluster.ErrReplaced},
-		"a leader of an earlier term":         {leads(3, 200), cluster.ErrReplaced},
-		"the member joins a restored cluster": {joining, cluster.ErrReplaced},
+		"an election":                           {next: leads(fourth.Append(101, 5, 55))},
+		"an election in release 0.4.0":          {next: withoutLineage(leads(fourth.Append(101, 5, 0)))},
+		"a shorter log in release 0.4.0":        {next: withoutLineage(leads(fourth.Append(100, 5, 0))), lost: true},
+		"a log that has grown again":            {next: leads(fourth.Append(100, 5, 55).Append(900, 5, 0)), lost: true},
+		"a follower of such a log":              {next: follower, lost: true},
+		"a second leadership of the term":       {next: leads(third.Append(50, 4, 45)), lost: true},
+		"a quorum confirms an earlier term":     {next: leads(third), readTerm: 3, lost: true},
+		"a deposed leader has not stepped down": {next: leads(third), readTerm: 4},
+		"the member joins a restored cluster":   {next: joining, lost: true},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				f, store := inproc.NewFabric(), &beating{}
-				member, server := tell(t, f, "c1", leads(4, 100)), f.Server("s1")
-				store.has.Store(standsAt(100, 4))
-				storepb.RegisterStoreServer(server, store)
-				t.Cleanup(server.Stop)
-				time.AfterFunc(time.Second, func() { member.say(c.next) })
+				f := inproc.NewFabric()
+				member := tell(t, f, "c1", leads(fourth))
+				consensuspb.RegisterReadIndexesServer(member.server, confirming{term: c.readTerm})
+				d := cluster.New(cluster.Config{Local: "c1", Dialer: f})
+				time.AfterFunc(time.Second, func() {
+					d.DependOn(logid.ID{Epoch: 1, Index: 100, Term: 4, Leadership: 44})
+					member.say(c.next)
+				})
 				ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 				defer cancel()
-				if err := cluster.New(cluster.Config{Local: "c1", Dialer: f}).Run(ctx); !errors.Is(err, c.want) {
-					t.Errorf("Run returned %v, want %v", err, c.want)
+				err := d.Run(ctx)
+				if errors.Is(err, cluster.ErrReplaced) != c.lost {
+					t.Errorf("Run returned %v", err)
+				}
+				if c.lost && d.View().Term > 4 {
+					t.Error("the new leader was published")
 				}
 			})
 		})
 	}
+}
+
+// The change feed has brought a later term while no member was reachable.
+func TestTermOfADependencyCounts(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f := inproc.NewFabric()
+		member := tell(t, f, "c1", leads(logid.Lineage{}.Append(1, 3, 33)))
+		consensuspb.RegisterReadIndexesServer(member.server, confirming{term: 3})
+		d := cluster.New(cluster.Config{Seeds: []string{"c1"}, Dialer: f})
+		time.AfterFunc(5*time.Second, func() { d.DependOn(logid.ID{Epoch: 1, Index: 100, Term: 4}) })
+		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+		defer cancel()
+		err := d.Run(ctx)
+		if !errors.Is(err, cluster.ErrReplaced) {
+			t.Errorf("Run returned %v", err)
+		}
+	})
 }
 
 // A candidate with a stalled disk sends no vote request, and a crash returns it to the leader's term.

@@ -179,7 +179,6 @@ func (d *Directory) onBeat(ctx context.Context, b beat) {
 	if b.lineage.Compare(d.mu.merge.currentLog()) == logid.Diverged {
 		b = beat{store: b.store, abandoned: true}
 	}
-	d.mu.merge.onApplied(b.applied)
 	if d.mu.stores.on(b, time.Now()) {
 		if b.store.health == well {
 			d.penalties.forgive(Stored, b.store.member)

@@ -1,8 +1,8 @@
 // Package logid identifies positions in the Raft log.
 //
 // An ID consists of an epoch, an index and a term. Messages between the daemons carry an ID, so that the
-// receiver can detect gaps and diverged logs. Two IDs denote the same position only if all three parts are
-// equal and both IDs belong to the same History.
+// receiver can detect gaps. IDs are comparable only within one History. After a rollback of disks, two entries can
+// have the same index and term. The ID of the leadership tells them apart, and a Lineage compares whole logs.
 package logid
 
 import (
@@ -28,7 +28,7 @@ type ID struct {
 	Epoch Epoch
 	Index Index
 	Term  Term
-	// Leadership is the ID of the entry's leadership (see Lineage), or 0 if it is unknown. Only a read index has it.
+	// Leadership is the ID of the entry's leadership (see Lineage), or 0 if it is unknown. A store does not save it.
 	Leadership uint64
 }
 
@@ -53,9 +53,17 @@ func (id ID) Before(o ID) bool {
 	return cmp.Or(cmp.Compare(id.Epoch, o.Epoch), cmp.Compare(id.Term, o.Term), cmp.Compare(id.Index, o.Index)) < 0
 }
 
-// Covers reports whether a daemon at id has applied the entry o. The term of o is 0 if it is unknown.
+// Covers reports whether a daemon at id has applied the entry o, provided that both are in one log. The term of o is 0
+// if it is unknown.
 func (id ID) Covers(o ID) bool {
 	return id.Epoch == o.Epoch && id.Term >= o.Term && id.Index >= o.Index
+}
+
+// Continues reports whether id is the entry o, or a later entry of the same leadership. Unlike Covers, it proves that a
+// daemon at id has applied o. Only a Lineage can prove that for an entry of another leadership.
+func (id ID) Continues(o ID) bool {
+	sameLeader := id.Leadership == o.Leadership || id.Leadership == 0 || o.Leadership == 0
+	return id.Covers(o) && (o.Term == 0 || (id.Term == o.Term && sameLeader))
 }
 
 // String is epoch/index@term, as logs show it.

@@ -8,6 +8,7 @@ import (
 
 	"github.com/quartet-kv/quartet/proto/storepb"
 	"github.com/quartet-kv/quartet/services/errs"
+	"github.com/quartet-kv/quartet/services/logid"
 	"github.com/quartet-kv/quartet/services/receive"
 )
 
@@ -50,6 +51,9 @@ var errRefused = errors.New("the store refused a command of a closed session")
 
 // onBatch completes the commands of a batch. Within one process it runs on a goroutine of the store.
 func (f *follower) onBatch(b *storepb.OutcomeBatch) error {
+	if f.who.id == 0 || len(b.Outcomes) > 0 {
+		f.session.directory.DependOn(logid.FromProto(b.At))
+	}
 	if f.who.id == 0 {
 		if b.Session == 0 || !f.session.window.opened(f.who.nonce, b.Session) {
 			return fmt.Errorf("the store reported session %d, which matches no pending open", b.Session)

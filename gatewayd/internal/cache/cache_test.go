@@ -367,6 +367,24 @@ func TestNothingIsAnsweredBelowItsFloor(t *testing.T) {
 	}
 }
 
+func TestAnotherLeadershipDoesNotSatisfyAReadIndex(t *testing.T) {
+	c := loaded(t, Config{Bytes: 1 << 20})
+	err := c.Accept(&buspb.Batch{At: logid.ID{Epoch: 1, Index: 90, Term: 5, Leadership: 55}.Proto(), Revision: 1})
+	if err != nil {
+		t.Fatal(err)
+	}
+	for floor, want := range map[store.Floor]bool{
+		{Epoch: 1, Index: 80, Term: 5, Leadership: 55}: true,
+		{Epoch: 1, Index: 80, Term: 5, Leadership: 56}: false,
+		{Epoch: 1, Index: 80, Term: 4, Leadership: 44}: false,
+	} {
+		got, err := c.Range(t.Context(), &etcdserverpb.RangeRequest{Key: []byte("a")}, floor)
+		if (got != nil) != want || err != nil {
+			t.Errorf("%+v: %v, %v", floor, got, err)
+		}
+	}
+}
+
 func TestRangesComeBackWhenKeysFitAgain(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m, c := newModel(), loaded(t, Config{Bytes: 8 << 10})

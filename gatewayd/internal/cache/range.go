@@ -67,7 +67,7 @@ func (c *Cache) Await(ctx context.Context, at logid.ID) bool {
 	return true
 }
 
-// reach waits, for a moment, until the cache is where a read may be answered.
+// reach returns the position of the cache once it satisfies floor. It returns nil if that takes longer than patience.
 func (c *Cache) reach(ctx context.Context, floor store.Floor) *position {
 	var late <-chan time.Time
 	for {
@@ -78,7 +78,7 @@ func (c *Cache) reach(ctx context.Context, floor store.Floor) *position {
 		if floor.Index != 0 && floor.Epoch != p.at.Epoch {
 			return nil
 		}
-		if p.revision >= p.loaded && p.revision >= floor.Revision && (floor.Index == 0 || p.at.Covers(floor.Position())) {
+		if p.revision >= p.loaded && p.revision >= floor.Revision && (floor.Index == 0 || p.at.Continues(floor.Position())) {
 			return p
 		}
 		if late == nil {

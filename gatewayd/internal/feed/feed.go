@@ -21,6 +21,8 @@ import (
 type Consumers struct {
 	// AuthVersion receives the version of users and roles. It must not block.
 	AuthVersion func(version uint64)
+	// DependOn receives each position of the feed before the other consumers do.
+	DependOn func(logid.ID)
 	// Cache is nil if the cache is disabled.
 	Cache *cache.Cache
 	Hub   *watch.Hub
@@ -66,6 +68,7 @@ type sink struct {
 
 func (s *sink) Accept(ctx context.Context, b *buspb.Batch) error {
 	s.revision = b.Revision
+	s.DependOn(logid.FromProto(b.At))
 	s.AuthVersion(b.AuthRevision)
 	if s.Cache != nil {
 		if err := s.Cache.Accept(b); err != nil {
@@ -81,6 +84,7 @@ func (s *sink) Reset(ctx context.Context, p bus.Position) error {
 		return fmt.Errorf("the cluster continues at revision %d, but this gateway has already served revision %d: %w", p.Revision, floor, cluster.ErrReplaced)
 	}
 	s.epoch, s.revision = p.At.Epoch, p.Revision
+	s.DependOn(p.At)
 	s.AuthVersion(p.AuthRevision)
 	if s.Cache != nil {
 		s.Cache.Reset(p)

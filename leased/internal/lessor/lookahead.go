@@ -65,7 +65,7 @@ func (m *machine) previewed(r *round) bool {
 	if !m.feed.current() {
 		return false
 	}
-	if a.through.Covers(r.read) {
+	if a.through.Continues(r.read) {
 		return true
 	}
 	if a.due = r.asked + lookaheadAfter; m.real >= a.due {

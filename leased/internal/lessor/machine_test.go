@@ -11,6 +11,7 @@ import (
 	"github.com/quartet-kv/quartet/proto/logpb"
 	"github.com/quartet-kv/quartet/proto/storepb"
 	"github.com/quartet-kv/quartet/services/errs"
+	"github.com/quartet-kv/quartet/services/logid"
 )
 
 func TestLeaderClaimsOncePerTerm(t *testing.T) {
@@ -146,6 +147,27 @@ func TestRenewalIsNotAnsweredByAnOldReadIndex(t *testing.T) {
 	}
 	if res := one[answer](t, b.pass(0, b.indexed(again, b.index))).result; res.TTLs[0] != 10 {
 		t.Fatalf("answer %v", res)
+	}
+}
+
+// After a rollback, the local store may be further than the read index, but in entries that the cluster has abandoned.
+func TestRenewalIsNotAnsweredFromAnotherLeadership(t *testing.T) {
+	for name, c := range map[string]struct {
+		feed     logid.ID
+		answered bool
+	}{
+		"the same leadership":            {logid.ID{Epoch: 1, Index: 90, Term: 5, Leadership: 55}, true},
+		"a later term":                   {logid.ID{Epoch: 1, Index: 90, Term: 6, Leadership: 66}, false},
+		"another leadership of the term": {logid.ID{Epoch: 1, Index: 90, Term: 5, Leadership: 56}, false},
+	} {
+		b := primary(t, granted(1, 10))
+		r := one[ask](t, b.pass(0, func(m *machine) { m.onRequest(b.request(Renew, 1)) })).round
+		b.feed.at = c.feed
+		effects := b.pass(0, func(m *machine) { m.onIndex(r, logid.ID{Epoch: 1, Index: 80, Term: 5, Leadership: 55}, 5, nil) })
+		answered, askedAgain := len(find[answer](effects)) == 1, len(find[ask](effects)) == 1
+		if answered != c.answered || askedAgain == c.answered {
+			t.Errorf("%s: answered %t, asked again %t", name, answered, askedAgain)
+		}
 	}
 }
 

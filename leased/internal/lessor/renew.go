@@ -161,7 +161,8 @@ func (m *machine) again(old *round) {
 	m.renewal.arrived = append(kept, m.renewal.arrived...)
 }
 
-// maybeAnswer responds to the rounds whose read index the feed or the look-ahead has reached, in order.
+// maybeAnswer responds to the rounds whose read index the feed or the look-ahead has reached, in order. A round needs a
+// new read index if the feed is in another leadership, because the cluster may have abandoned the entries of the feed.
 func (m *machine) maybeAnswer() {
 	r := &m.renewal
 	m.resumeDeferred()
@@ -174,7 +175,7 @@ func (m *machine) maybeAnswer() {
 			}
 		}
 		switch {
-		case m.real-first.asked > m.cfg.Grace:
+		case m.real-first.asked > m.cfg.Grace, applied && !m.feed.at.Continues(first.read):
 			m.takeBack()
 			return
 		case applied && m.cleared(first):
@@ -190,7 +191,7 @@ func (m *machine) maybeAnswer() {
 	}
 }
 
-// reachedBy reports whether the lease feed includes a read index.
+// reachedBy reports whether the lease feed is at a read index or beyond it.
 func (m *machine) reachedBy(read logid.ID) bool { return m.feed.current() && m.feed.at.Covers(read) }
 
 // current reports whether the feed is open and has sent all its initial records.

@@ -50,7 +50,7 @@ func previewLog(t *testing.T, g *generator, r *rand.Rand) {
 	hub := outcome.NewHub(0, nil, metrics)
 	at := len(g.log) - generatedEntries
 	w.log = g.log[:at]
-	hub.Apply(w.apply().Outcomes, 1)
+	hub.Apply(w.apply().Outcomes, nil, 1)
 	for at < len(g.log) {
 		if r.IntN(50) == 0 {
 			w.checkpoint()
@@ -60,7 +60,7 @@ func previewLog(t *testing.T, g *generator, r *rand.Rand) {
 		from := w.state.View()
 		preview := apply.NewPreview(w.rows, from, w.state.Auth(), hub.Sessions())
 		w.log = g.log[:min(at+1+r.IntN(3), len(g.log))]
-		hub.Apply(w.apply().Outcomes, 1)
+		hub.Apply(w.apply().Outcomes, nil, 1)
 
 		predictable := len(from.Alarms) == 0
 		for i := at; i < min(at+20, len(g.log)); i++ {

@@ -225,7 +225,8 @@ func (f *Feed) take(s *subscriber) (m *storepb.LeaseChanges, view mvcc.View, beh
 	m = message(f.mu.view)
 	m.Changes, s.pending = s.pending, nil
 	if a := s.ahead; a != nil && a.through.Index > f.mu.view.Log.Index {
-		m.Previewed, m.Pending, a.pending = a.through.Proto(), a.pending, nil
+		m.Previewed = f.mu.view.Lineage.Continued().Identify(a.through).Proto()
+		m.Pending, a.pending = a.pending, nil
 	}
 	for _, token := range []chan struct{}{s.changed, s.moved} { // the next message covers both
 		select {
@@ -273,5 +274,5 @@ func (f *Feed) sendRecords(g grpc.ServerStreamingServer[storepb.LeaseChanges], v
 }
 
 func message(v mvcc.View) *storepb.LeaseChanges {
-	return &storepb.LeaseChanges{At: v.Log.Proto(), Revision: v.Revision, Claim: v.Claim, ClaimMember: v.ClaimMember}
+	return &storepb.LeaseChanges{At: v.At().Proto(), Revision: v.Revision, Claim: v.Claim, ClaimMember: v.ClaimMember}
 }

@@ -127,6 +127,9 @@ func (v *View) descendsFrom(at logid.ID) bool {
 	return logid.LineageAt(at).Compare(v.Lineage) != logid.Diverged
 }
 
+// At returns the position of the view, with the ID of its leadership.
+func (v *View) At() logid.ID { return v.Lineage.Identify(v.Log) }
+
 // Changed is closed when there is a view after v.
 func (v *View) Changed() <-chan struct{} { return v.next }
 

@@ -7,6 +7,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
+	"github.com/quartet-kv/quartet/proto/logpb"
 	"github.com/quartet-kv/quartet/services/errs"
 	"github.com/quartet-kv/quartet/services/logid"
 )
@@ -55,6 +56,7 @@ type Hub struct {
 		closed   []uint64 // the oldest first
 		bytes    int
 		streams  int
+		at       *logpb.LogID
 		term     logid.Term
 		opened   chan struct{} // closed and replaced when a session opens
 		stopped  bool
@@ -102,16 +104,16 @@ func NewHub(bytesMax int, open []Effect, m Metrics) *Hub {
 	h.mu.sessions = make(map[uint64]*queue)
 	h.mu.nonces = make(map[string]uint64)
 	h.mu.opened = make(chan struct{})
-	h.Apply(open, 0)
+	h.Apply(open, nil, 0)
 	return h
 }
 
-// Apply adds what a batch of entries did, in order, and the highest raft term.
+// Apply records the effects of a batch of entries, the position after that batch, and the highest Raft term.
 // The caller holds the pipeline's lock.
-func (h *Hub) Apply(effects []Effect, term logid.Term) {
+func (h *Hub) Apply(effects []Effect, at *logpb.LogID, term logid.Term) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	h.mu.term = max(h.mu.term, term)
+	h.mu.at, h.mu.term = at, max(h.mu.term, term)
 	var q *queue
 	for i := range effects {
 		e := &effects[i]

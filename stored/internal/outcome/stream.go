@@ -130,7 +130,7 @@ func (h *Hub) isClosed(q *queue) bool {
 func (h *Hub) next(q *queue, s *stream) (*storepb.OutcomeBatch, []Outcome) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	batch := &storepb.OutcomeBatch{Session: q.id, RaftTerm: uint64(h.mu.term), Last: q.last, DelayMs: uint32(h.delay.Load())}
+	batch := &storepb.OutcomeBatch{Session: q.id, At: h.mu.at, RaftTerm: uint64(h.mu.term), Last: q.last, DelayMs: uint32(h.delay.Load())}
 	var out []Outcome
 	if first := q.first(); s.cursor < first {
 		for ; s.cursor < first && len(out) < batchOutcomesMax; s.cursor++ {
@@ -169,7 +169,9 @@ const (
 // send sends outcomes in as many batches like head as their bodies take.
 func (h *Hub) send(g grpc.ServerStreamingServer[storepb.OutcomeBatch], head *storepb.OutcomeBatch, outcomes []Outcome) error {
 	send := func(built []*storepb.Outcome, slow bool) error {
-		return g.Send(&storepb.OutcomeBatch{Session: head.Session, RaftTerm: head.RaftTerm, Last: head.Last, DelayMs: head.DelayMs, Outcomes: built, Slow: slow})
+		return g.Send(&storepb.OutcomeBatch{
+			Session: head.Session, At: head.At, RaftTerm: head.RaftTerm, Last: head.Last, DelayMs: head.DelayMs, Outcomes: built, Slow: slow,
+		})
 	}
 	announce := func() { _ = send(nil, true) } // the batch itself fails too
 	for {

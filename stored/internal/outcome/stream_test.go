@@ -40,14 +40,14 @@ func TestAwaitedOutcomesOutliveASmallLimit(t *testing.T) {
 			o := Outcome{Seq: seq, Body: make([]byte, seq*limit/4)}
 			effects = append(effects, Effect{Kind: Decided, Session: awaited, Outcome: o}, Effect{Kind: Decided, Session: unattended, Outcome: o})
 		}
-		h.Apply(effects, 1)
+		h.Apply(effects, nil, 1)
 		synctest.Wait()
 		for _, o := range stream.outcomes {
 			if len(o.Body) == 0 {
 				t.Errorf("outcome %d has no body: %v %s", o.Seq, o.Fate, o.Error)
 			}
 		}
-		if h.Apply(nil, 1); len(stream.outcomes) != outcomes || h.mu.bytes > limit {
+		if h.Apply(nil, nil, 1); len(stream.outcomes) != outcomes || h.mu.bytes > limit {
 			t.Errorf("%d outcomes were sent, and %d bytes are kept", len(stream.outcomes), h.mu.bytes)
 		}
 	})
@@ -62,9 +62,9 @@ func TestIdleStreamEndsAfterTheLastOutcomeOfAnEvictedSession(t *testing.T) {
 			ended <- h.Serve(&storepb.OutcomesRequest{Session: 7}, stream, func(context.Context, uint64) error { return nil })
 		}()
 		synctest.Wait()
-		h.Apply([]Effect{{Kind: Decided, Session: 7, Outcome: Outcome{Seq: 1}}, {Kind: Closed, Session: 7}}, 1)
+		h.Apply([]Effect{{Kind: Decided, Session: 7, Outcome: Outcome{Seq: 1}}, {Kind: Closed, Session: 7}}, nil, 1)
 		synctest.Wait()
-		h.Apply([]Effect{{Kind: Refused, Session: 7, Outcome: Outcome{Seq: 2}}}, 1)
+		h.Apply([]Effect{{Kind: Refused, Session: 7, Outcome: Outcome{Seq: 2}}}, nil, 1)
 		time.Sleep(time.Minute) // synctest's clock
 		select {
 		case err := <-ended:

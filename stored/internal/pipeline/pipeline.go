@@ -265,8 +265,8 @@ func (p *Pipeline) publish(r *consensuspb.DeliverResponse, effects *apply.Effect
 		defer close(p.confirmed)
 	}
 	p.backlog.CompareAndSwap(0, r.Commit)
-	p.Hub.Apply(effects.Outcomes, view.Term)
 	batch, batchBytes := batchOf(effects, view, p.State.Auth().Version), effects.Bytes
+	p.Hub.Apply(effects.Outcomes, batch.At, view.Term)
 	if batch.Omitted != nil {
 		batchBytes = bus.SizeOf(batch)
 	}
@@ -305,9 +305,12 @@ func (p *Pipeline) observe(r *consensuspb.DeliverResponse, effects *apply.Effect
 // batchOf returns the batch of the change feed for some effects.
 func batchOf(e *apply.Effects, v *mvcc.View, auth uint64) *buspb.Batch {
 	b := &buspb.Batch{
-		ClusterId: v.ClusterID, History: v.History.ID, At: v.Log.Proto(), PrevIndex: uint64(e.Prev.Index), PrevTerm: uint64(e.Prev.Term),
+		ClusterId: v.ClusterID, History: v.History.ID, At: v.At().Proto(), PrevIndex: uint64(e.Prev.Index), PrevTerm: uint64(e.Prev.Term),
 		PrevRevision: e.PrevRevision, Revision: v.Revision, CompactRevision: v.Compact,
 		AuthRevision: auth, RaftTerm: uint64(v.Term), Revisions: e.Revisions,
+	}
+	if e.Prev.Term != v.Log.Term {
+		b.PrevLeadership = v.Lineage.Identify(e.Prev).Leadership
 	}
 	if e.Omitted != nil {
 		b.Pull, b.Omitted = true, e.Omitted.Summary()
