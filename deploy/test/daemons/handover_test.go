@@ -193,6 +193,31 @@ func TestResumingWatchOutwaitsAnElection(t *testing.T) {
 	})
 }
 
+// A store keeps its notes in memory, so the store of a member that has just restarted has none.
+func TestNoteIsFoundBesideAStoreThatHasLostIt(t *testing.T) {
+	inBubble(t, 3, func(t *testing.T, c *testCluster) {
+		old, ctx := c.gateway(t, func(c *gatewayd.Config) { c.Name = "old" }), asClientv3(testContext(t))
+		conn := old.conn(t)
+		origin := put(t, conn, "origin", "")
+		openWatch(t, ctx, conn, 0)
+		put(t, conn, "other", "")
+		must(etcdserverpb.NewKVClient(conn).Compact(ctx, &etcdserverpb.CompactionRequest{Revision: put(t, conn, "other", "")}))
+		time.Sleep(time.Second)
+		old.stop()
+		c.remove(t, 2)
+		c.rejoin(t, 2)
+		time.Sleep(10 * time.Second)
+		next := c.gateway(t, func(c *gatewayd.Config) { c.Member = "m2" }).conn(t)
+		watch := openWatch(t, ctx, next, origin)
+		put(t, next, "k", "")
+		resp, err := watch.Recv()
+		check(t, err)
+		if len(resp.Events) != 1 {
+			t.Errorf("the watcher got %v", resp)
+		}
+	})
+}
+
 func TestClientv3SurvivesAStopAfterACompaction(t *testing.T) {
 	c, ctx := startCluster(t, 1), testContext(t)
 	old, next := c.gateway(t, nil), c.gateway(t, func(c *gatewayd.Config) { c.Name = "next" })

@@ -3,6 +3,7 @@ package shed
 import (
 	"context"
 	"errors"
+	"fmt"
 	"sync"
 
 	"google.golang.org/grpc/codes"
@@ -10,7 +11,11 @@ import (
 
 	"github.com/quartet-kv/quartet/proto/storepb"
 	"github.com/quartet-kv/quartet/services/cluster"
+	"github.com/quartet-kv/quartet/services/errs"
 )
+
+// errNoNote is a local error for cluster.Ask, which then waits only briefly for the other stores.
+var errNoNote = fmt.Errorf("the store has no such note: %w", errs.ErrFollowBehind)
 
 // Stores makes the calls of the Handover service. It is safe for concurrent use.
 type Stores struct {
@@ -40,7 +45,7 @@ func (s Stores) each(call func(member uint64, board storepb.HandoverClient) erro
 	return errors.Join(failures...)
 }
 
-// LeaveNotes gives notes to all stores, so that the next gateway needs to ask only one.
+// LeaveNotes gives notes to all stores, so that the next gateway can use any of them.
 func (s Stores) LeaveNotes(ctx context.Context, notes []*storepb.WatchNote) error {
 	r := &storepb.LeaveNotesRequest{Notes: notes}
 	return s.each(func(_ uint64, board storepb.HandoverClient) error {
@@ -49,7 +54,8 @@ func (s Stores) LeaveNotes(ctx context.Context, notes []*storepb.WatchNote) erro
 	})
 }
 
-// FindNote returns the note that has a watcher, or an empty note.
+// FindNote returns the note that has a watcher, or an error. A store without that note may have restarted, so the other
+// stores are asked too.
 func (s Stores) FindNote(ctx context.Context, id []byte) (*storepb.WatchNote, error) {
 	return cluster.Ask(ctx, s.Directory, cluster.Request{Prefer: s.Member()}, func(ctx context.Context, member uint64) (*storepb.WatchNote, error) {
 		board, err := s.Directory.Handover(member)
@@ -57,6 +63,9 @@ func (s Stores) FindNote(ctx context.Context, id []byte) (*storepb.WatchNote, er
 			return nil, err
 		}
 		note, err := board.FindNote(ctx, &storepb.FindNoteRequest{Id: id})
+		if err == nil && len(note.Ids) == 0 {
+			return nil, errNoNote
+		}
 		return note, withoutPenalty(err)
 	})
 }

@@ -31,7 +31,7 @@ const (
 type Notes interface {
 	// LeaveNotes returns nil if every gateway will find the notes.
 	LeaveNotes(ctx context.Context, notes []*storepb.WatchNote) error
-	// FindNote returns the note that has a watcher, or an empty note.
+	// FindNote returns the note that has a watcher, or an error.
 	FindNote(ctx context.Context, id []byte) (*storepb.WatchNote, error)
 }
 
@@ -117,7 +117,7 @@ func (s *stream) resume(h *Hub, r *pb.WatchCreateRequest) resumption {
 	if !found && (compacted || !s.note.missed) {
 		ctx, cancel := context.WithTimeout(s.rpc.Context(), findNoteMax)
 		defer cancel()
-		note, _ := h.deps.Notes.FindNote(ctx, id[:]) // without a store there is no note
+		note, _ := h.deps.Notes.FindNote(ctx, id[:]) // after an error, the note is empty
 		s.note = foundNote{through: indexNote(note), at: h.deps.Clock.Now()}
 		through, found = s.note.through[id]
 		s.note.missed = !found
