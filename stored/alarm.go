@@ -17,6 +17,7 @@ import (
 	"github.com/quartet-kv/quartet/services/cluster"
 	"github.com/quartet-kv/quartet/services/dial"
 	"github.com/quartet-kv/quartet/services/errs"
+	"github.com/quartet-kv/quartet/services/logid"
 	"github.com/quartet-kv/quartet/services/session"
 	"github.com/quartet-kv/quartet/services/version"
 	"github.com/quartet-kv/quartet/stored/internal/hashcheck"
@@ -161,7 +162,7 @@ func (s *Stored) announce(ctx context.Context, member uint64, t etcdserverpb.Ala
 // compareTimeout bounds how long another store may take to answer; it may be behind.
 const compareTimeout = 30 * time.Second
 
-// comparer returns the check of an instance's hashes against those of the other stores.
+// comparer returns the check that compares an instance's hashes with those of the other stores of the same log.
 func (s *Stored) comparer(in *instance) *hashcheck.Comparer {
 	return &hashcheck.Comparer{
 		ChainEvery: s.config.CompareInterval, KeysEvery: s.config.CompareKeysInterval, Clock: s.deps.Clock, Log: s.log,
@@ -170,7 +171,8 @@ func (s *Stored) comparer(in *instance) *hashcheck.Comparer {
 			return answer(h, keys), err
 		},
 		Others: func(ctx context.Context, revision int64, keys bool) ([]hashcheck.Answer, int, error) {
-			if v := in.state.View(); v.Log.IsZero() || v.Unconfirmed {
+			v := in.state.View()
+			if v.Log.IsZero() || v.Unconfirmed {
 				return nil, 1, nil // the store's history is not known yet
 			}
 			peers, cluster, err := s.receiver.Peers(ctx)
@@ -181,11 +183,8 @@ func (s *Stored) comparer(in *instance) *hashcheck.Comparer {
 			defer cancel()
 			var all []hashcheck.Answer
 			for _, p := range peers {
-				if p.Status.Unconfirmed {
-					continue
-				}
 				h, err := p.Client.Hash(ctx, &storepb.HashRequest{Revision: revision, ChainOnly: !keys})
-				if err == nil { // else it is behind, or has compacted the revision
+				if err == nil && followsLog(ctx, p.Client, v.Lineage) { // a store that is behind, or has compacted the revision, fails
 					all = append(all, answer(h, keys))
 				}
 			}
@@ -196,6 +195,13 @@ func (s *Stored) comparer(in *instance) *hashcheck.Comparer {
 			return err
 		},
 	}
+}
+
+// followsLog reports whether a store is confirmed and has applied no entry that differs from a log. Stores of different logs
+// have different hashes without any corruption. The call must follow that for the hash, so that it covers the hashed entries.
+func followsLog(ctx context.Context, store storepb.StoreClient, log logid.Lineage) bool {
+	status, err := store.GetStatus(ctx, &storepb.GetStatusRequest{})
+	return err == nil && !status.Unconfirmed && log.Compare(logid.LineageFromProto(status.Lineage)) != logid.Diverged
 }
 
 func answer(h *storepb.HashResponse, keys bool) hashcheck.Answer {
