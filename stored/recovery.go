@@ -181,7 +181,9 @@ func (r *repair) act(ctx context.Context, e *recovery.Evidence, d recovery.Decis
 		}
 		return rows, nil
 	case recovery.Fence:
-		r.note = &datadir.FenceNote{Reason: cmp.Or(d.Reason, reasonOf(r.cause)), Diverged: e.Fault.Contradicted()}
+		r.note = &datadir.FenceNote{
+			Reason: cmp.Or(d.Reason, reasonOf(r.cause)), Diverged: e.Fault.Contradicted(), Abandoned: e.Fault == recovery.Mismatch,
+		}
 		r.fence()
 		return nil, nil
 	case recovery.TakeTurn:

@@ -16,6 +16,7 @@ import (
 	"github.com/quartet-kv/quartet/services/clock"
 	"github.com/quartet-kv/quartet/services/daemon"
 	dirlayout "github.com/quartet-kv/quartet/services/datadir"
+	"github.com/quartet-kv/quartet/services/errs"
 	"github.com/quartet-kv/quartet/services/filesys"
 	"github.com/quartet-kv/quartet/services/keyspace"
 	"github.com/quartet-kv/quartet/stored/internal/apply"
@@ -110,9 +111,13 @@ func (s *Stored) begin() error {
 	if note == nil {
 		return s.beginWith(s.dir.OpenQuickly())
 	}
-	s.broken = fmt.Errorf("%w: %s", engine.ErrCorrupt, note.Reason)
-	if note.Diverged {
+	switch {
+	case note.Abandoned:
+		s.broken = errs.ErrLogMismatch
+	case note.Diverged:
 		s.broken = hashcheck.ErrDiverged
+	default:
+		s.broken = fmt.Errorf("%w: %s", engine.ErrCorrupt, note.Reason)
 	}
 	return s.dir.Tidy() // the files of a killed state transfer take the space that the next one needs
 }

@@ -16,6 +16,8 @@ type FenceNote struct {
 	Reason string
 	// Diverged is true if the store's files are intact, but the majority or the Raft log contradicts them.
 	Diverged bool `json:",omitempty"`
+	// Abandoned is true if it is the Raft log that contradicts them. Releases up to 0.4.0 do not know the field, so Sum omits it.
+	Abandoned bool `json:",omitempty"`
 	// Raised is the index at which the alarm was raised; 0 if it was not yet.
 	Raised uint64
 	// Member and Epoch are those for which Raised holds. Releases 0.1.0 and 0.2.0 leave them and Sum 0.

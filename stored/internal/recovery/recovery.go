@@ -213,7 +213,7 @@ func Decide(e *Evidence) Decision {
 	case !superseded && log.History.Differs(store.History):
 		return refuse("the store and its member's log have a different history, %s and %s; %s: check --member-consensus and --data-dir",
 			store.History, log.History, keptAdvice)
-	case e.Fault == Mismatch && !superseded && log.Members <= 1:
+	case e.Fault == Mismatch && !superseded && !e.Fenced && log.Members <= 1:
 		return refuse("the Raft log has lost entries that the store has applied; %s: quartet log repair continues from the store", keptAdvice)
 	case e.Fault == Mismatch && !superseded && !e.Fenced:
 		return Decision{Action: Fence, Reason: "the store has applied entries that the cluster has abandoned, as after a rollback of the other members' disks"}
@@ -260,22 +260,24 @@ func decideFenced(e *Evidence) Decision {
 	return d
 }
 
-// decideFencedCopy applies rules 5 and 6.
+// decideFencedCopy applies rules 5 and 6. A store with abandoned entries needs only one source, because the log proves
+// which data is current, and the store keeps its files. A rollback can leave most stores with such entries.
 func decideFencedCopy(e *Evidence) Decision {
 	const (
 		salvage = "stop the member and run quartet store salvage, or restore a snapshot"
 		disarm  = "etcdctl alarm disarm makes the store copy another member's data"
 	)
+	backed := e.VotingSources > e.Log.Voters/2 || (e.Fault == Mismatch && e.VotingSources > 0)
 	switch {
 	case e.Disarmed:
 	case e.Log.Members == 1 && e.Repairs >= e.RepairsPerDay:
 		return needOperator("the store has reached its limit, --repairs-per-day=%d; check the disk and raise the limit, or %s", e.RepairsPerDay, salvage)
 	case e.Log.Members == 1:
 		return needOperator("no other member has the data; %s", salvage)
-	case e.VotingSources <= e.Log.Voters/2 && e.Repairs >= e.RepairsPerDay:
+	case !backed && e.Repairs >= e.RepairsPerDay:
 		return wait("the other members are not a healthy quorum, and --repairs-per-day=%d prevents a local repair; start them, or raise the limit. "+
 			"If neither helps, %s", e.RepairsPerDay, salvage)
-	case e.Raised == 0 || e.VotingSources <= e.Log.Voters/2:
+	case e.Raised == 0 || !backed:
 		return wait("the other members are not a healthy quorum; start them. If one store is healthy, %s. If none is, %s", disarm, salvage)
 	case e.Log.OldRelease:
 		return needOperator("a member runs a release without automatic repairs; %s", disarm)
