@@ -152,7 +152,7 @@ func (d *Directory) Run(ctx context.Context) error {
 	lowerTerm := make(chan struct{}, 1)
 	tick := func(m *merge) {
 		m.tick()
-		addr, known := m.outdatedLeader()
+		addr, known := m.inOutdatedTerm()
 		if addr != "" {
 			observers.Go(func() { d.probeTerm(ctx, addr, known, lowerTerm) })
 		}

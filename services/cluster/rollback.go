@@ -85,15 +85,15 @@ func leadersLog(s *consensuspb.Status) logid.Lineage {
 	return logid.LineageFromProto(s.Lineage)
 }
 
-// outdatedLeader returns the address of a reachable member that leads a term before the highest known one, or "".
+// inOutdatedTerm returns the address of a reachable member that names the leader of a term before the highest known one, or "".
 // known has that term and its epoch.
-func (m *merge) outdatedLeader() (addr string, known logid.ID) {
+func (m *merge) inOutdatedTerm() (addr string, known logid.ID) {
 	known = logid.ID{Epoch: m.history.Epoch, Term: m.term}
 	for _, at := range m.dependencies {
 		known.Term = max(known.Term, at.Term)
 	}
 	for addr, o := range m.at {
-		if o.reachable && o.status.Role == consensuspb.Status_LEADER && logid.Term(o.status.Term) < known.Term {
+		if o.reachable && o.status.Leader != 0 && logid.Term(o.status.Term) < known.Term {
 			return addr, known
 		}
 	}

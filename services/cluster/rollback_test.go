@@ -75,8 +75,11 @@ func TestDaemonEndsWhenItsEntriesAreLost(t *testing.T) {
 		s.Lineage = nil
 		return s
 	}
-	follower := leads(fourth.Append(100, 5, 55))
-	follower.Role, follower.Leader = consensuspb.Status_FOLLOWER, 2
+	follows := func(log logid.Lineage) *consensuspb.Status {
+		s := leads(log)
+		s.Role, s.Leader = consensuspb.Status_FOLLOWER, 2
+		return s
+	}
 	joining := status(5, 0, 0)
 	joining.ClusterId, joining.Epoch, joining.History = 8, 2, 3
 	for name, c := range map[string]struct {
@@ -89,7 +92,8 @@ func TestDaemonEndsWhenItsEntriesAreLost(t *testing.T) {
 		"an election in release 0.4.0":          {next: withoutLineage(leads(fourth.Append(101, 5, 0)))},
 		"a shorter log in release 0.4.0":        {next: withoutLineage(leads(fourth.Append(100, 5, 0))), lost: true},
 		"a log that has grown again":            {next: leads(fourth.Append(100, 5, 55).Append(900, 5, 0)), lost: true},
-		"a follower of such a log":              {next: follower, lost: true},
+		"a follower of such a log":              {next: follows(fourth.Append(100, 5, 55)), lost: true},
+		"a follower in an earlier term":         {next: follows(third), readTerm: 3, lost: true},
 		"a second leadership of the term":       {next: leads(third.Append(50, 4, 45)), lost: true},
 		"a quorum confirms an earlier term":     {next: leads(third), readTerm: 3, lost: true},
 		"a deposed leader has not stepped down": {next: leads(third), readTerm: 4},

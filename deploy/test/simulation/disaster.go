@@ -42,7 +42,7 @@ func (o *operator) stopAll(members []*machine, spared ...*machine) (starts []fun
 
 // resume starts the machines one after another. As soon as they have a quorum, it marks the canary and starts a
 // workload. If conflicting logs leave no side a quorum, the operator follows the members' advice.
-func (o *operator) resume(starts []func()) {
+func (o *operator) resume(starts []func(), spared ...*machine) {
 	var delay time.Duration
 	for _, start := range starts {
 		time.AfterFunc(delay, start)
@@ -62,6 +62,11 @@ func (o *operator) resume(starts []func()) {
 		o.journal.count("conflicting logs without a quorum: the operator forces a new cluster")
 		o.forceOneOf(o.shuffled(), nil)
 		return
+	}
+	for _, m := range spared {
+		if m.runs == runsGatewayd {
+			o.awaitCurrent(m)
+		}
 	}
 	o.startWorkload(true)
 }

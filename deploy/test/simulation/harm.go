@@ -41,8 +41,7 @@ var causes = map[string]harm{
 	"corrupt":        brokenStore,
 	"removed files":  brokenStore | mountedLate,
 	"mismatch":       lostWrites,
-	// A fenced store that restarts reports a mismatch, and an unreadable record of its fencing, under this name.
-	"diverged": lostWrites | brokenStore,
+	"diverged":       brokenStore, // a store reports an unreadable record of its fencing under this name
 
 	"the Raft log is corrupt or unreadable":                             brokenLog | failedChange,
 	"the Raft log has lost entries":                                     brokenLog | rolledBack | mountedLate | lostWrites,

@@ -34,7 +34,8 @@ func (o *operator) rollBackAll() {
 	}
 	members := o.shuffled()
 	o.journal.say("all snapshots are restored, and the members start in the order %v", members)
-	starts := o.stopAll(members, o.chooseSpared(members, snapshots)...)
+	spared := o.chooseSpared(members, snapshots)
+	starts := o.stopAll(members, spared...)
 	if removed != nil {
 		removed()
 	}
@@ -46,7 +47,7 @@ func (o *operator) rollBackAll() {
 	if o.settings.Split {
 		o.delayDaemons(members)
 	}
-	o.resume(starts)
+	o.resume(starts, spared...)
 	if changed != nil {
 		o.readmit(changed)
 	}
@@ -128,6 +129,20 @@ func (o *operator) chooseSpared(members []*machine, snapshots volumes) (spared m
 		}
 	}
 	return spared
+}
+
+// awaitCurrent waits until a gateway that has run through a rollback has ended, or follows the new leader. Until then it
+// may report lost revisions to a watcher, as the manual says.
+func (o *operator) awaitCurrent(gateway *machine) {
+	client := o.newClient(gateway)
+	defer client.Close()
+	o.until(gateway.name+" to notice the rollback", func(ctx context.Context) error {
+		if gateway.running() == nil {
+			return nil
+		}
+		_, err := client.Get(ctx, canary)
+		return err
+	})
 }
 
 // delayDaemons lets some daemons start later than the rest of their members.
