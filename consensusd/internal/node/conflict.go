@@ -53,7 +53,17 @@ func (n *Node) refuses(from uint64, messages []*raftpb.Message, report *peerpb.R
 		n.cluster.refusedUntil[from] = n.deps.Clock.Now() + conflictElections*time.Duration(n.cfg.ElectionTicks)*n.cfg.Tick
 	}
 	until, ok := n.cluster.refusedUntil[from]
-	return ok && n.deps.Clock.Now() < until
+	return (ok && n.deps.Clock.Now() < until) || n.mayBeOverwrittenBy(n.cluster.logs[from])
+}
+
+// mayBeOverwrittenBy reports whether this member leads, and a peer has committed entries of a later term whose ancestry is
+// too old to tell. Either this leader was deposed, and steps down for lack of a quorum, or the cluster was rolled back. In
+// the second case the peer sees that a quorum confirms the leader, and gives up its log.
+func (n *Node) mayBeOverwrittenBy(peer peerLog) bool {
+	_, term := peer.committed.Last()
+	described, _ := peer.whole.Last() // release 0.4.0 describes no log
+	return n.role == raft.StateLeader && uint64(term) > n.term && described != 0 &&
+		peer.whole.Compare(n.committedLineage()) == logid.Unknown
 }
 
 // conflicts reports whether a peer's log or one of its messages conflicts with the local log.

@@ -71,6 +71,34 @@ func TestConflictingPeerIsRefused(t *testing.T) {
 	}
 }
 
+// A peer responds to the leader with a later term, in which it has committed entries.
+func TestLeaderYieldsOnlyToAPeerWhoseAncestryIsKnown(t *testing.T) {
+	for name, yields := range map[string]bool{"descends from the log": true, "release 0.4.0": true, "too old to tell": false} {
+		w := newWorld(t, 1, 3)
+		w.listed()
+		lead := w.waitLeader()
+		w.fillLog(5)
+		w.tick()
+		last, term, peer := logid.Index(lead.node.Commit()), lead.term(), lead.id%3+1
+		status, _ := lead.node.Observe()
+		later := logid.ID{Index: last + 100, Term: logid.Term(term + 5), Leadership: 7}
+		report := &peerpb.Report{Self: &consensuspb.Member{}, Committed: later.Proto()}
+		switch name {
+		case "descends from the log":
+			report.Lineage = logid.LineageFromProto(status.Lineage).Append(later.Index, later.Term, later.Leadership).Continued().Proto()
+		case "too old to tell":
+			report.Lineage = logid.LineageAt(later).Continued().Proto()
+		}
+		response := &raftpb.Message{Type: new(raftpb.MsgAppResp), From: &peer, To: &lead.id, Term: new(term + 5)}
+		lead.node.Take(peer, []*raftpb.Message{response}, report)
+		w.tick()
+		yielded := lead.term() > term
+		if yielded != yields {
+			t.Errorf("%s: the leader has yielded: %t", name, yielded)
+		}
+	}
+}
+
 func TestLineageOutlastsTruncationsAndRestarts(t *testing.T) {
 	w := newWorld(t, 1, 3)
 	w.listed()
