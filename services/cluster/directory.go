@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -116,13 +117,13 @@ func New(c Config) *Directory {
 	return d
 }
 
-// Run observes the cluster until ctx ends, and returns ctx's error. It returns ErrReplaced earlier if the daemon must
+// Run observes the cluster until running ends, and returns its error. It returns ErrReplaced earlier if the daemon must
 // restart. It may be called once.
-func (d *Directory) Run(ctx context.Context) error {
-	ctx, cancel := context.WithCancel(ctx)
+func (d *Directory) Run(running context.Context) error {
+	ctx, cancel := context.WithCancelCause(running)
 	var observers sync.WaitGroup
 	defer observers.Wait()
-	defer cancel()
+	defer cancel(nil)
 
 	observe := func(addr string) context.CancelFunc {
 		octx, stop := context.WithCancel(ctx)
@@ -149,12 +150,17 @@ func (d *Directory) Run(ctx context.Context) error {
 		return nil
 	}
 
-	lowerTerm := make(chan struct{}, 1)
+	probe := func(addr string, s *consensuspb.Status) {
+		observers.Go(func() {
+			if d.confirmsLeader(ctx, addr, s) {
+				cancel(ErrReplaced)
+			}
+		})
+	}
 	tick := func(m *merge) {
 		m.tick()
-		addr, known := m.inOutdatedTerm()
-		if addr != "" {
-			observers.Go(func() { d.probeTerm(ctx, addr, known, lowerTerm) })
+		for addr, s := range m.suspects() {
+			probe(addr, s)
 		}
 	}
 
@@ -165,7 +171,7 @@ func (d *Directory) Run(ctx context.Context) error {
 	for err == nil {
 		select {
 		case <-ctx.Done():
-			err = ctx.Err()
+			err = cmp.Or(running.Err(), context.Cause(ctx))
 		case e := <-d.events:
 			err = update(func(m *merge) {
 				if err := m.on(e); err != nil {
@@ -176,8 +182,6 @@ func (d *Directory) Run(ctx context.Context) error {
 			err = update((*merge).onSeedsTimeout)
 		case <-ticker.C():
 			err = update(tick)
-		case <-lowerTerm:
-			err = ErrReplaced
 		}
 	}
 	return err

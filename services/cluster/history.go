@@ -58,7 +58,7 @@ func (m *merge) choose() {
 	clear(m.logs)
 	m.record(next)
 	for _, o := range m.at {
-		o.status, o.reachable, o.usurped, o.ledTerm = nil, false, false, 0
+		o.status, o.refused, o.reachable, o.usurped, o.ledTerm = nil, nil, false, false, 0
 		if o.other != nil && m.foreign(o.other) == nil {
 			m.accept(o, o.other)
 		}

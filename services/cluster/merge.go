@@ -43,6 +43,8 @@ type observed struct {
 	tried bool
 	// other is the current status of an address that is not in the followed history, or nil.
 	other *consensuspb.Status
+	// refused is the current status if it names a leader that lacks a dependency, or nil. The member then counts as unreachable.
+	refused *consensuspb.Status
 	// usurped is set if the address has belonged to the followed history, and now belongs to an established other one.
 	usurped bool
 	// ledTerm is the last term for which the member has named a leader. It is 0 while the member is unconfirmed.
@@ -68,7 +70,7 @@ func (m *merge) on(e event) error {
 	if o == nil {
 		return nil // an observer that was stopped meanwhile
 	}
-	o.reachable, o.usurped, o.tried, o.other = false, false, true, e.status
+	o.reachable, o.usurped, o.tried, o.other, o.refused = false, false, true, e.status, nil
 	if s := e.status; s != nil && m.history.Epoch != 0 && m.foreign(s) == nil {
 		m.accept(o, s)
 	}
@@ -87,7 +89,12 @@ func (m *merge) on(e event) error {
 // accept takes a status of the followed history. A term counts only once it has a leader, because a candidate can lose
 // its term in a crash. The term of an unconfirmed member does not count, because the cluster may have been rolled back.
 func (m *merge) accept(o *observed, s *consensuspb.Status) {
-	o.status, o.reachable, o.other, m.absentTicks = s, true, nil, 0
+	o.other, m.absentTicks = nil, 0
+	if m.lacksDependency(s) {
+		o.refused = s
+		return
+	}
+	o.status, o.reachable = s, true
 	if s.Unconfirmed {
 		o.ledTerm = 0
 	} else if s.Leader != 0 {
@@ -121,12 +128,11 @@ func (m *merge) foreign(s *consensuspb.Status) error {
 	return nil
 }
 
-// replaced reports whether the daemon must restart to follow another history. That is so in three cases:
+// replaced reports whether the daemon must restart to follow another history. That is so in two cases:
 //
 //   - Another history has taken over an address of the followed one, and no member of the followed one is reachable.
 //     The local member needs no such condition, because the daemon follows only its history.
 //   - The history that was chosen at the start never had a leader, and another history of the cluster has one.
-//   - The members were rolled back.
 func (m *merge) replaced() bool {
 	for _, o := range m.at {
 		if o.usurped && (m.local != "" || !m.anyReachable()) {
@@ -136,7 +142,7 @@ func (m *merge) replaced() bool {
 			return true
 		}
 	}
-	return m.rolledBack()
+	return false
 }
 
 // follow starts observers for members that have none, and stops those of

@@ -13,13 +13,14 @@ import (
 
 // If the disks of a quorum are rolled back, the cluster keeps its history ID but loses committed entries. A daemon
 // that has run since before the rollback has a session, a cache or a claim that depends on these entries. The Directory
-// remembers these dependencies, and compares them with the log of each leader before it publishes that leader.
+// remembers these dependencies, and compares them with the log of each leader before it publishes that leader. A leader
+// that lacks one may itself be left over from before a rollback, so only its read index proves the loss.
 
 const (
 	// dependenciesMax limits the leaderships of which the Directory remembers an entry. The oldest give way.
 	dependenciesMax = 8
-	// termProbeMax limits the wait for the read index of a leader whose term is lower than a known one.
-	termProbeMax = 10 * time.Second
+	// probeMax limits the wait for the read index of a suspect leader.
+	probeMax = 10 * time.Second
 )
 
 // DependOn records that the daemon's state depends on a committed entry. Run returns ErrReplaced if the cluster loses that entry.
@@ -59,22 +60,15 @@ func (m *merge) currentLog() logid.Lineage {
 	return m.begun
 }
 
-// rolledBack reports whether the log of a leader lacks a dependency. A leader has all committed entries up to its own
-// term. It may lack those of later terms, because it may have been deposed; probeTerm handles that case.
-func (m *merge) rolledBack() bool {
-	for _, o := range m.at {
-		if !o.reachable || o.ledTerm != o.status.Term || o.status.Leader == 0 {
-			continue
-		}
-		log := leadersLog(o.status)
-		lost := func(at logid.ID) bool {
-			return uint64(at.Term) <= o.ledTerm && logid.LineageAt(at).Compare(log) == logid.Diverged
-		}
-		if slices.ContainsFunc(m.dependencies, lost) {
-			return true
-		}
+// lacksDependency reports whether a status names a leader whose log lacks a dependency of its own term or an earlier one.
+func (m *merge) lacksDependency(s *consensuspb.Status) bool {
+	if s.Leader == 0 {
+		return false
 	}
-	return false
+	log := leadersLog(s)
+	return slices.ContainsFunc(m.dependencies, func(at logid.ID) bool {
+		return uint64(at.Term) <= s.Term && logid.LineageAt(at).Compare(log) == logid.Diverged
+	})
 }
 
 // leadersLog describes the log of the leader that a status names. Release 0.4.0 states only the end of its own log.
@@ -85,40 +79,39 @@ func leadersLog(s *consensuspb.Status) logid.Lineage {
 	return logid.LineageFromProto(s.Lineage)
 }
 
-// inOutdatedTerm returns the address of a reachable member that names the leader of a term before the highest known one, or "".
-// known has that term and its epoch.
-func (m *merge) inOutdatedTerm() (addr string, known logid.ID) {
-	known = logid.ID{Epoch: m.history.Epoch, Term: m.term}
+// suspects returns the statuses, by address, that name a leader which lacks a dependency or precedes a known term.
+func (m *merge) suspects() map[string]*consensuspb.Status {
+	known := m.term
 	for _, at := range m.dependencies {
-		known.Term = max(known.Term, at.Term)
+		known = max(known, at.Term)
 	}
+	found := map[string]*consensuspb.Status{}
 	for addr, o := range m.at {
-		if o.reachable && o.status.Leader != 0 && logid.Term(o.status.Term) < known.Term {
-			return addr, known
+		switch s := o.status; {
+		case o.refused != nil:
+			found[addr] = o.refused
+		case o.reachable && s.Leader != 0 && (logid.Term(s.Term) < known || m.lacksDependency(s)):
+			found[addr] = s
 		}
 	}
-	return "", known
+	return found
 }
 
-// probeTerm signals lower if a member obtains a read index in a term before one that already had a leader. That proves a
-// rollback, because no quorum confirms a deposed leader.
-func (d *Directory) probeTerm(ctx context.Context, addr string, known logid.ID, lower chan<- struct{}) {
-	ctx, cancel := context.WithTimeout(ctx, termProbeMax)
+// confirmsLeader reports whether a member obtains a read index from the leadership that its status has named. For a
+// suspect, that proves a rollback: no quorum confirms a deposed leader, and any other has all committed entries.
+func (d *Directory) confirmsLeader(ctx context.Context, addr string, s *consensuspb.Status) bool {
+	ctx, cancel := context.WithTimeout(ctx, probeMax)
 	defer cancel()
 	conn, err := d.config.Dialer.Dial(addr, dial.Control)
 	if err != nil {
-		return
+		return false
 	}
 	stream, err := consensuspb.NewReadIndexesClient(historyConn{conn, d}).Stream(ctx)
 	if err != nil {
-		return
+		return false
 	}
 	_ = stream.Send(&consensuspb.ReadIndexRequest{}) // Recv returns the error
 	response, err := stream.Recv()
-	if err == nil && logid.Epoch(response.Read.GetEpoch()) == known.Epoch && logid.Term(response.Term) < known.Term {
-		select {
-		case lower <- struct{}{}:
-		default:
-		}
-	}
+	return err == nil && response.Read.GetEpoch() == s.Epoch && response.Term == s.Term &&
+		logid.LineageAt(logid.FromProto(response.Read)).Compare(leadersLog(s)) != logid.Diverged
 }

@@ -1,6 +1,7 @@
 package cluster_test
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"testing"
@@ -84,7 +85,7 @@ func TestDaemonEndsWhenItsEntriesAreLost(t *testing.T) {
 	joining.ClusterId, joining.Epoch, joining.History = 8, 2, 3
 	for name, c := range map[string]struct {
 		next *consensuspb.Status
-		// readTerm is the term of the member's read indexes.
+		// readTerm is the term of the member's read indexes, if it differs from that of next.
 		readTerm uint64
 		lost     bool
 	}{
@@ -93,17 +94,18 @@ func TestDaemonEndsWhenItsEntriesAreLost(t *testing.T) {
 		"a shorter log in release 0.4.0":        {next: withoutLineage(leads(fourth.Append(100, 5, 0))), lost: true},
 		"a log that has grown again":            {next: leads(fourth.Append(100, 5, 55).Append(900, 5, 0)), lost: true},
 		"a follower of such a log":              {next: follows(fourth.Append(100, 5, 55)), lost: true},
-		"a follower in an earlier term":         {next: follows(third), readTerm: 3, lost: true},
+		"a follower in an earlier term":         {next: follows(third), lost: true},
 		"a second leadership of the term":       {next: leads(third.Append(50, 4, 45)), lost: true},
-		"a quorum confirms an earlier term":     {next: leads(third), readTerm: 3, lost: true},
+		"a quorum confirms an earlier term":     {next: leads(third), lost: true},
 		"a deposed leader has not stepped down": {next: leads(third), readTerm: 4},
+		"an abandoned leader has thawed":        {next: leads(third.Append(50, 9, 99)), readTerm: 4},
 		"the member joins a restored cluster":   {next: joining, lost: true},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				f := inproc.NewFabric()
 				member := tell(t, f, "c1", leads(fourth))
-				consensuspb.RegisterReadIndexesServer(member.server, confirming{term: c.readTerm})
+				consensuspb.RegisterReadIndexesServer(member.server, confirming{term: cmp.Or(c.readTerm, c.next.Term)})
 				d := cluster.New(cluster.Config{Local: "c1", Dialer: f})
 				time.AfterFunc(time.Second, func() {
 					d.DependOn(logid.ID{Epoch: 1, Index: 100, Term: 4, Leadership: 44})
@@ -115,7 +117,7 @@ func TestDaemonEndsWhenItsEntriesAreLost(t *testing.T) {
 				if errors.Is(err, cluster.ErrReplaced) != c.lost {
 					t.Errorf("Run returned %v", err)
 				}
-				if c.lost && d.View().Term > 4 {
+				if (c.lost || c.readTerm != 0) && d.View().Term > 4 {
 					t.Error("the new leader was published")
 				}
 			})
