@@ -764,7 +764,9 @@ type ReadResult struct {
 	// Body is the encoded etcd response without its header.
 	Body []byte `protobuf:"bytes,4,opt,name=body,proto3" json:"body,omitempty"`
 	// Large: the answer exceeds what a batch carries, or is much work; ask Scan.
-	Large         bool `protobuf:"varint,5,opt,name=large,proto3" json:"large,omitempty"`
+	Large bool `protobuf:"varint,5,opt,name=large,proto3" json:"large,omitempty"`
+	// At is the store's position. It is set only if the body has users and roles, of which the caller keeps a copy.
+	At            *logpb.LogID `protobuf:"bytes,6,opt,name=at,proto3" json:"at,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -832,6 +834,13 @@ func (x *ReadResult) GetLarge() bool {
 		return x.Large
 	}
 	return false
+}
+
+func (x *ReadResult) GetAt() *logpb.LogID {
+	if x != nil {
+		return x.At
+	}
+	return nil
 }
 
 type ScanRequest struct {
@@ -3153,14 +3162,15 @@ const file_storepb_store_proto_rawDesc = "" +
 	"\tremaining\x18\x03 \x01(\x03R\tremaining\"b\n" +
 	"\vReadResults\x126\n" +
 	"\aresults\x18\x01 \x03(\v2\x1c.quartet.store.v1.ReadResultR\aresults\x12\x1b\n" +
-	"\traft_term\x18\x02 \x01(\x04R\braftTerm\"x\n" +
+	"\traft_term\x18\x02 \x01(\x04R\braftTerm\"\x9f\x01\n" +
 	"\n" +
 	"ReadResult\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x1a\n" +
 	"\brevision\x18\x02 \x01(\x03R\brevision\x12\x14\n" +
 	"\x05error\x18\x03 \x01(\tR\x05error\x12\x12\n" +
 	"\x04body\x18\x04 \x01(\fR\x04body\x12\x14\n" +
-	"\x05large\x18\x05 \x01(\bR\x05large\"\xe7\x02\n" +
+	"\x05large\x18\x05 \x01(\bR\x05large\x12%\n" +
+	"\x02at\x18\x06 \x01(\v2\x15.quartet.log.v1.LogIDR\x02at\"\xe7\x02\n" +
 	"\vScanRequest\x12\x1b\n" +
 	"\tmin_index\x18\x01 \x01(\x04R\bminIndex\x12\x14\n" +
 	"\x05epoch\x18\x02 \x01(\x04R\x05epoch\x12!\n" +
@@ -3437,61 +3447,62 @@ var file_storepb_store_proto_depIdxs = []int32{
 	1,  // 4: quartet.store.v1.ReadRequest.kind:type_name -> quartet.store.v1.ReadRequest.Kind
 	41, // 5: quartet.store.v1.TokenExpiries.tokens:type_name -> quartet.store.v1.TokenExpiries.Token
 	11, // 6: quartet.store.v1.ReadResults.results:type_name -> quartet.store.v1.ReadResult
-	8,  // 7: quartet.store.v1.ScanRequest.read:type_name -> quartet.store.v1.ReadRequest
-	43, // 8: quartet.store.v1.HistoryChunk.revisions:type_name -> quartet.bus.v1.Revision
-	42, // 9: quartet.store.v1.FollowRequest.after:type_name -> quartet.log.v1.LogID
-	42, // 10: quartet.store.v1.LeaseChanges.at:type_name -> quartet.log.v1.LogID
-	21, // 11: quartet.store.v1.LeaseChanges.changes:type_name -> quartet.store.v1.LeaseChange
-	42, // 12: quartet.store.v1.LeaseChanges.previewed:type_name -> quartet.log.v1.LogID
-	20, // 13: quartet.store.v1.LeaseChanges.pending:type_name -> quartet.store.v1.PendingChange
-	2,  // 14: quartet.store.v1.PendingChange.op:type_name -> quartet.store.v1.PendingChange.Op
-	3,  // 15: quartet.store.v1.LeaseChange.op:type_name -> quartet.store.v1.LeaseChange.Op
-	23, // 16: quartet.store.v1.ExportRequest.resume:type_name -> quartet.store.v1.ExportResume
-	42, // 17: quartet.store.v1.ExportResume.at:type_name -> quartet.log.v1.LogID
-	42, // 18: quartet.store.v1.ExportChunk.at:type_name -> quartet.log.v1.LogID
-	28, // 19: quartet.store.v1.ExportChunk.rows:type_name -> quartet.store.v1.Row
-	25, // 20: quartet.store.v1.ExportChunk.packed:type_name -> quartet.store.v1.PackedRows
-	42, // 21: quartet.store.v1.Status.applied:type_name -> quartet.log.v1.LogID
-	42, // 22: quartet.store.v1.Status.synced:type_name -> quartet.log.v1.LogID
-	44, // 23: quartet.store.v1.Status.gateways:type_name -> quartet.log.v1.Gateway
-	32, // 24: quartet.store.v1.Status.alarms:type_name -> quartet.store.v1.Alarm
-	31, // 25: quartet.store.v1.Status.repairs:type_name -> quartet.store.v1.Repair
-	45, // 26: quartet.store.v1.Status.lineage:type_name -> quartet.log.v1.Lineage
-	42, // 27: quartet.store.v1.Heartbeat.applied:type_name -> quartet.log.v1.LogID
-	45, // 28: quartet.store.v1.Heartbeat.lineage:type_name -> quartet.log.v1.Lineage
-	4,  // 29: quartet.store.v1.Store.Outcomes:input_type -> quartet.store.v1.OutcomesRequest
-	7,  // 30: quartet.store.v1.Store.Read:input_type -> quartet.store.v1.ReadBatch
-	12, // 31: quartet.store.v1.Store.Scan:input_type -> quartet.store.v1.ScanRequest
-	14, // 32: quartet.store.v1.Store.History:input_type -> quartet.store.v1.HistoryRequest
-	16, // 33: quartet.store.v1.Store.Follow:input_type -> quartet.store.v1.FollowRequest
-	17, // 34: quartet.store.v1.Store.Leases:input_type -> quartet.store.v1.LeasesRequest
-	22, // 35: quartet.store.v1.Store.Export:input_type -> quartet.store.v1.ExportRequest
-	26, // 36: quartet.store.v1.Store.Snapshot:input_type -> quartet.store.v1.SnapshotRequest
-	29, // 37: quartet.store.v1.Store.GetStatus:input_type -> quartet.store.v1.GetStatusRequest
-	39, // 38: quartet.store.v1.Store.Observe:input_type -> quartet.store.v1.ObserveRequest
-	33, // 39: quartet.store.v1.Store.Hash:input_type -> quartet.store.v1.HashRequest
-	35, // 40: quartet.store.v1.Store.Reclaim:input_type -> quartet.store.v1.ReclaimRequest
-	37, // 41: quartet.store.v1.Store.WaitCompacted:input_type -> quartet.store.v1.WaitCompactedRequest
-	18, // 42: quartet.store.v1.LeaseFeed.Subscribe:input_type -> quartet.store.v1.LeaseFeedRequest
-	5,  // 43: quartet.store.v1.Store.Outcomes:output_type -> quartet.store.v1.OutcomeBatch
-	10, // 44: quartet.store.v1.Store.Read:output_type -> quartet.store.v1.ReadResults
-	13, // 45: quartet.store.v1.Store.Scan:output_type -> quartet.store.v1.ScanChunk
-	15, // 46: quartet.store.v1.Store.History:output_type -> quartet.store.v1.HistoryChunk
-	46, // 47: quartet.store.v1.Store.Follow:output_type -> quartet.bus.v1.Batch
-	19, // 48: quartet.store.v1.Store.Leases:output_type -> quartet.store.v1.LeaseChanges
-	24, // 49: quartet.store.v1.Store.Export:output_type -> quartet.store.v1.ExportChunk
-	27, // 50: quartet.store.v1.Store.Snapshot:output_type -> quartet.store.v1.SnapshotChunk
-	30, // 51: quartet.store.v1.Store.GetStatus:output_type -> quartet.store.v1.Status
-	40, // 52: quartet.store.v1.Store.Observe:output_type -> quartet.store.v1.Heartbeat
-	34, // 53: quartet.store.v1.Store.Hash:output_type -> quartet.store.v1.HashResponse
-	36, // 54: quartet.store.v1.Store.Reclaim:output_type -> quartet.store.v1.ReclaimResponse
-	38, // 55: quartet.store.v1.Store.WaitCompacted:output_type -> quartet.store.v1.WaitCompactedResponse
-	19, // 56: quartet.store.v1.LeaseFeed.Subscribe:output_type -> quartet.store.v1.LeaseChanges
-	43, // [43:57] is the sub-list for method output_type
-	29, // [29:43] is the sub-list for method input_type
-	29, // [29:29] is the sub-list for extension type_name
-	29, // [29:29] is the sub-list for extension extendee
-	0,  // [0:29] is the sub-list for field type_name
+	42, // 7: quartet.store.v1.ReadResult.at:type_name -> quartet.log.v1.LogID
+	8,  // 8: quartet.store.v1.ScanRequest.read:type_name -> quartet.store.v1.ReadRequest
+	43, // 9: quartet.store.v1.HistoryChunk.revisions:type_name -> quartet.bus.v1.Revision
+	42, // 10: quartet.store.v1.FollowRequest.after:type_name -> quartet.log.v1.LogID
+	42, // 11: quartet.store.v1.LeaseChanges.at:type_name -> quartet.log.v1.LogID
+	21, // 12: quartet.store.v1.LeaseChanges.changes:type_name -> quartet.store.v1.LeaseChange
+	42, // 13: quartet.store.v1.LeaseChanges.previewed:type_name -> quartet.log.v1.LogID
+	20, // 14: quartet.store.v1.LeaseChanges.pending:type_name -> quartet.store.v1.PendingChange
+	2,  // 15: quartet.store.v1.PendingChange.op:type_name -> quartet.store.v1.PendingChange.Op
+	3,  // 16: quartet.store.v1.LeaseChange.op:type_name -> quartet.store.v1.LeaseChange.Op
+	23, // 17: quartet.store.v1.ExportRequest.resume:type_name -> quartet.store.v1.ExportResume
+	42, // 18: quartet.store.v1.ExportResume.at:type_name -> quartet.log.v1.LogID
+	42, // 19: quartet.store.v1.ExportChunk.at:type_name -> quartet.log.v1.LogID
+	28, // 20: quartet.store.v1.ExportChunk.rows:type_name -> quartet.store.v1.Row
+	25, // 21: quartet.store.v1.ExportChunk.packed:type_name -> quartet.store.v1.PackedRows
+	42, // 22: quartet.store.v1.Status.applied:type_name -> quartet.log.v1.LogID
+	42, // 23: quartet.store.v1.Status.synced:type_name -> quartet.log.v1.LogID
+	44, // 24: quartet.store.v1.Status.gateways:type_name -> quartet.log.v1.Gateway
+	32, // 25: quartet.store.v1.Status.alarms:type_name -> quartet.store.v1.Alarm
+	31, // 26: quartet.store.v1.Status.repairs:type_name -> quartet.store.v1.Repair
+	45, // 27: quartet.store.v1.Status.lineage:type_name -> quartet.log.v1.Lineage
+	42, // 28: quartet.store.v1.Heartbeat.applied:type_name -> quartet.log.v1.LogID
+	45, // 29: quartet.store.v1.Heartbeat.lineage:type_name -> quartet.log.v1.Lineage
+	4,  // 30: quartet.store.v1.Store.Outcomes:input_type -> quartet.store.v1.OutcomesRequest
+	7,  // 31: quartet.store.v1.Store.Read:input_type -> quartet.store.v1.ReadBatch
+	12, // 32: quartet.store.v1.Store.Scan:input_type -> quartet.store.v1.ScanRequest
+	14, // 33: quartet.store.v1.Store.History:input_type -> quartet.store.v1.HistoryRequest
+	16, // 34: quartet.store.v1.Store.Follow:input_type -> quartet.store.v1.FollowRequest
+	17, // 35: quartet.store.v1.Store.Leases:input_type -> quartet.store.v1.LeasesRequest
+	22, // 36: quartet.store.v1.Store.Export:input_type -> quartet.store.v1.ExportRequest
+	26, // 37: quartet.store.v1.Store.Snapshot:input_type -> quartet.store.v1.SnapshotRequest
+	29, // 38: quartet.store.v1.Store.GetStatus:input_type -> quartet.store.v1.GetStatusRequest
+	39, // 39: quartet.store.v1.Store.Observe:input_type -> quartet.store.v1.ObserveRequest
+	33, // 40: quartet.store.v1.Store.Hash:input_type -> quartet.store.v1.HashRequest
+	35, // 41: quartet.store.v1.Store.Reclaim:input_type -> quartet.store.v1.ReclaimRequest
+	37, // 42: quartet.store.v1.Store.WaitCompacted:input_type -> quartet.store.v1.WaitCompactedRequest
+	18, // 43: quartet.store.v1.LeaseFeed.Subscribe:input_type -> quartet.store.v1.LeaseFeedRequest
+	5,  // 44: quartet.store.v1.Store.Outcomes:output_type -> quartet.store.v1.OutcomeBatch
+	10, // 45: quartet.store.v1.Store.Read:output_type -> quartet.store.v1.ReadResults
+	13, // 46: quartet.store.v1.Store.Scan:output_type -> quartet.store.v1.ScanChunk
+	15, // 47: quartet.store.v1.Store.History:output_type -> quartet.store.v1.HistoryChunk
+	46, // 48: quartet.store.v1.Store.Follow:output_type -> quartet.bus.v1.Batch
+	19, // 49: quartet.store.v1.Store.Leases:output_type -> quartet.store.v1.LeaseChanges
+	24, // 50: quartet.store.v1.Store.Export:output_type -> quartet.store.v1.ExportChunk
+	27, // 51: quartet.store.v1.Store.Snapshot:output_type -> quartet.store.v1.SnapshotChunk
+	30, // 52: quartet.store.v1.Store.GetStatus:output_type -> quartet.store.v1.Status
+	40, // 53: quartet.store.v1.Store.Observe:output_type -> quartet.store.v1.Heartbeat
+	34, // 54: quartet.store.v1.Store.Hash:output_type -> quartet.store.v1.HashResponse
+	36, // 55: quartet.store.v1.Store.Reclaim:output_type -> quartet.store.v1.ReclaimResponse
+	38, // 56: quartet.store.v1.Store.WaitCompacted:output_type -> quartet.store.v1.WaitCompactedResponse
+	19, // 57: quartet.store.v1.LeaseFeed.Subscribe:output_type -> quartet.store.v1.LeaseChanges
+	44, // [44:58] is the sub-list for method output_type
+	30, // [30:44] is the sub-list for method input_type
+	30, // [30:30] is the sub-list for extension type_name
+	30, // [30:30] is the sub-list for extension extendee
+	0,  // [0:30] is the sub-list for field type_name
 }
 
 func init() { file_storepb_store_proto_init() }

@@ -67,6 +67,8 @@ type Deps struct {
 	Index   rpc.ReadIndexer
 	Reader  rpc.Reader
 	Stores  Stores
+	// DependOn receives the position from which each copy of users and roles comes. It may be nil.
+	DependOn func(logid.ID)
 	// LastStoreFenced reports whether the only store is fenced. It may be nil.
 	LastStoreFenced func(context.Context) bool
 	Log             *slog.Logger
@@ -163,7 +165,8 @@ func (g *Guard) Heard(version uint64) {
 	}
 }
 
-// refresh asks a store that has reached the floor.
+// refresh updates the copy from a store that has reached floor. The copy never returns to an earlier version, so the
+// gateway must end if the cluster has abandoned that store's entries.
 func (g *Guard) refresh(ctx context.Context, floor store.Floor) (*auth.State, error) {
 	g.refreshing.Lock()
 	has, epoch := g.state.Load(), g.Edge.Epoch()
@@ -187,6 +190,9 @@ func (g *Guard) refresh(ctx context.Context, floor store.Floor) (*auth.State, er
 	s, err := auth.Decode(result.Body)
 	if err != nil {
 		return nil, err
+	}
+	if g.DependOn != nil {
+		g.DependOn(logid.FromProto(result.At))
 	}
 	return g.keep(s, epoch), nil
 }

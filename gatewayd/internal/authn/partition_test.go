@@ -14,6 +14,7 @@ import (
 	"github.com/quartet-kv/quartet/gatewayd/internal/rpc"
 	"github.com/quartet-kv/quartet/proto/storepb"
 	"github.com/quartet-kv/quartet/services/auth"
+	"github.com/quartet-kv/quartet/services/logid"
 	"github.com/quartet-kv/quartet/services/store"
 )
 
@@ -107,4 +108,30 @@ func TestSerializableReadsWithoutAuthNeedNoQuorum(t *testing.T) {
 			}
 		}
 	})
+}
+
+// positionedStores state one position with every response.
+type positionedStores struct {
+	*members
+	at logid.ID
+}
+
+func (p positionedStores) Read(ctx context.Context, r *storepb.ReadRequest, floor store.Floor) (store.Result, error) {
+	result, err := p.members.Read(ctx, r, floor)
+	if err == nil {
+		result.At = p.at.Proto()
+	}
+	return result, err
+}
+
+// The store may have entries that the cluster has abandoned, and the gateway must then end.
+func TestCopyOfUsersDependsOnTheStoresPosition(t *testing.T) {
+	m := newMembers(true)
+	stores := positionedStores{m, logid.ID{Epoch: 1, Index: 9, Term: 4, Leadership: 44}}
+	var dependency logid.ID
+	g := New(Config{}, Deps{Edge: rpc.New(rpc.Config{Directory: m}), Reader: stores, DependOn: func(at logid.ID) { dependency = at }})
+	_, err := g.refresh(t.Context(), store.Floor{})
+	if err != nil || dependency != stores.at {
+		t.Errorf("the copy depends on %v; %v", dependency, err)
+	}
 }

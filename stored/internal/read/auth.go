@@ -37,7 +37,7 @@ func permittedRange(state *auth.State, caller auth.Caller, body []byte) error {
 	return state.Read(caller, req.Key, req.RangeEnd)
 }
 
-// evaluateAuth answers with the whole state, unless the asker has it.
+// evaluateAuth returns all users and roles and the position of the store, unless the caller has their version.
 func (s *Server) evaluateAuth(body []byte, result *storepb.ReadResult) error {
 	var has logpb.AuthState
 	if err := proto.Unmarshal(body, &has); err != nil {
@@ -45,7 +45,7 @@ func (s *Server) evaluateAuth(body []byte, result *storepb.ReadResult) error {
 	}
 	result.Revision = s.state.View().Revision
 	if state := s.state.Auth(); state.Version != has.Version || has.Revision == 0 {
-		result.Body = state.Encode()
+		result.Body, result.At = state.Encode(), s.state.View().At().Proto()
 	}
 	return nil
 }
