@@ -38,10 +38,22 @@ func Judge(d *Dispute) Fault {
 }
 
 // outvotes reports whether a leader's quorum counts for more than the local member's. Two quorums exist only if one
-// side was rolled back to a time when the cluster was smaller. The local member may still receive the leader's heartbeats.
+// side was rolled back to a time when the cluster was smaller. The larger side then continues, unless the leader's quorum
+// has too many of its voters. The local member may still receive the leader's heartbeats.
 func outvotes(leader, local *consensuspb.Status) bool {
-	theirs, ours := membership.List(leader.Members).Voters(), membership.List(local.Members).Voters()
-	return theirs > ours || theirs == ours && (local.Leader == 0 || local.Leader == leader.MemberId)
+	theirs, ours := membership.List(leader.Members), membership.List(local.Members)
+	if theirs.Voters() > ours.Voters() {
+		return true
+	}
+	taken := theirs.Voters()/2 + 1 // the least number of local voters in the leader's quorum
+	for _, m := range theirs {
+		same := ours.Find(m.Id)
+		if !m.Learner && (same == nil || same.Learner) {
+			taken--
+		}
+	}
+	hopeless := ours.Voters()-taken <= ours.Voters()/2
+	return (theirs.Voters() == ours.Voters() || hopeless) && (local.Leader == 0 || local.Leader == leader.MemberId)
 }
 
 // isJoining reports whether a member has neither a vote nor a complete copy of the data, and so has nothing to lose.

@@ -36,14 +36,17 @@ func TestJudge(t *testing.T) {
 		edits edits
 		want  Fault
 	}{
-		"conflict with a leader":         {edits{conflict}, Abandoned},
-		"conflict, no self-healing":      {edits{conflict, manual}, Abandoned},
-		"conflict, no proof of a quorum": {edits{conflict, func(d *Dispute) { d.PeerLeads = false }}, ""},
-		"conflict with its leader":       {edits{conflict, func(d *Dispute) { d.Local.Leader = 2 }}, Abandoned},
-		"conflict, two leaders":          {edits{conflict, func(d *Dispute) { d.Local.Leader = 3 }}, ""},
-		"conflict, once the only voter":  {edits{conflict, func(d *Dispute) { d.Local = statusOf(1, 1, 1); d.Local.Leader = 1 }}, Abandoned},
-		"conflict with a former single":  {edits{conflict, func(d *Dispute) { d.Peer = statusOf(2, 1, 2) }}, ""},
-		"no conflict":                    {edits{conflict, func(d *Dispute) { d.Conflict = false }}, ""},
+		"conflict with a leader":              {edits{conflict}, Abandoned},
+		"conflict, no self-healing":           {edits{conflict, manual}, Abandoned},
+		"conflict, no proof of a quorum":      {edits{conflict, func(d *Dispute) { d.PeerLeads = false }}, ""},
+		"conflict with its leader":            {edits{conflict, func(d *Dispute) { d.Local.Leader = 2 }}, Abandoned},
+		"conflict, two leaders":               {edits{conflict, func(d *Dispute) { d.Local.Leader = 3 }}, ""},
+		"conflict, once the only voter":       {edits{conflict, func(d *Dispute) { d.Local = statusOf(1, 1, 1); d.Local.Leader = 1 }}, Abandoned},
+		"conflict with a former single":       {edits{conflict, func(d *Dispute) { d.Peer = statusOf(2, 1, 2) }}, ""},
+		"conflict, two of four are left":      {edits{conflict, func(d *Dispute) { d.Local = statusOf(1, 1, 1, 2, 3, 4) }}, Abandoned},
+		"conflict, three of five may be left": {edits{conflict, func(d *Dispute) { d.Local = statusOf(1, 1, 1, 2, 3, 4, 5) }}, ""},
+		"conflict, three of four may be left": {edits{conflict, func(d *Dispute) { d.Local = statusOf(1, 1, 1, 2, 4, 5) }}, ""},
+		"no conflict":                         {edits{conflict, func(d *Dispute) { d.Conflict = false }}, ""},
 
 		"formed from an outdated list":  {edits{second(1)}, SecondCluster},
 		"formed without a listed peer":  {edits{second(1, 2, 3), func(d *Dispute) { d.Local.Members[1].Log = 0 }}, SecondCluster},
