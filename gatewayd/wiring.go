@@ -4,24 +4,16 @@ import (
 	"context"
 	"time"
 
-	"github.com/prometheus/client_golang/prometheus"
-	"github.com/prometheus/client_golang/prometheus/promhttp"
-	"google.golang.org/grpc"
-	healthpb "google.golang.org/grpc/health/grpc_health_v1"
-
 	"go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"github.com/quartet-kv/quartet/gatewayd/internal/authn"
 	"github.com/quartet-kv/quartet/gatewayd/internal/cache"
-	"github.com/quartet-kv/quartet/gatewayd/internal/codec"
-	"github.com/quartet-kv/quartet/gatewayd/internal/console"
 	"github.com/quartet-kv/quartet/gatewayd/internal/feed"
-	"github.com/quartet-kv/quartet/gatewayd/internal/httpapi"
+	"github.com/quartet-kv/quartet/gatewayd/internal/flow"
 	"github.com/quartet-kv/quartet/gatewayd/internal/identity"
 	"github.com/quartet-kv/quartet/gatewayd/internal/kv"
 	"github.com/quartet-kv/quartet/gatewayd/internal/lease"
 	"github.com/quartet-kv/quartet/gatewayd/internal/load"
-	"github.com/quartet-kv/quartet/gatewayd/internal/locks"
 	"github.com/quartet-kv/quartet/gatewayd/internal/maintenance"
 	"github.com/quartet-kv/quartet/gatewayd/internal/members"
 	"github.com/quartet-kv/quartet/gatewayd/internal/overview"
@@ -30,7 +22,6 @@ import (
 	"github.com/quartet-kv/quartet/gatewayd/internal/shed"
 	"github.com/quartet-kv/quartet/gatewayd/internal/usage"
 	"github.com/quartet-kv/quartet/gatewayd/internal/watch"
-	"github.com/quartet-kv/quartet/proto/gatewaypb"
 	"github.com/quartet-kv/quartet/services/auth"
 	"github.com/quartet-kv/quartet/services/bus"
 	"github.com/quartet-kv/quartet/services/cluster"
@@ -59,7 +50,7 @@ type backend struct {
 type services struct {
 	auth        *authn.Guard
 	cache       *cache.Cache // nil if the cache is disabled
-	unsent      *codec.Unsent
+	unsent      *flow.Unsent
 	kv          *kv.Server
 	watch       *watch.Hub
 	lease       *lease.Server
@@ -68,6 +59,7 @@ type services struct {
 	members     *members.Server
 	maintenance *maintenance.Server
 	overview    *overview.Server
+	health      *grpcHealth
 }
 
 // wire constructs a gateway that is bound to id. It starts nothing: the caller runs the returned stages, which
@@ -98,64 +90,49 @@ func wire(c Config, d Deps, directory *cluster.Directory, fronts []*front, selec
 		Watchers:     s.watch.Watchers,
 	})
 
-	serverCodec := codec.NewCodec()
-	self, err := newLoopback(c, edge, serverCodec)
-	if err != nil {
-		return nil, readiness{}, err
-	}
-	monitor := newGRPCHealth(b.indexes, c, d.Log)
-	monitor.afterFailure = func(ctx context.Context, failing time.Duration) {
-		if edge.CutOff() {
-			s.watch.Release(ctx, failing)
-		}
-	}
-	shedder := &shed.Shedder{
-		Name: b.name, Separate: selector.Gateway.Separate, ConnectionAge: c.ConnectionAgeMax,
-		Stores:  shed.Stores{Directory: directory, Member: binding.Member},
-		Watches: shed.Streams{Load: s.watch.Watchers, Shed: s.watch.Shed}, KeepAlives: shed.Streams{Load: s.lease.Streams, Shed: s.lease.Shed},
-		Serves: monitor.quorum.Load, Connections: edge.Connections.Load, Log: d.Log,
-	}
-	server := &clientServer{
-		fronts: fronts, grpc: attachServers(fronts, c, edge, serverCodec), loopback: self,
-		edge: edge, health: monitor.server, waitRegistered: registration.Wait,
-	}
-	server.auth = newInitialAuth(c, d, fronts, s.auth)
-	both := append(servers{self.server}, server.grpc...)
-	registerServices(both, s)
-	locks.Register(both, locks.Deps{Conn: self.conn, Identity: s.auth.Pass, UntilStop: edge.UntilStop})
-	healthpb.RegisterHealthServer(both, monitor.server)
-	calls.Expect(self.server.GetServiceInfo())
-
+	s.health = newGRPCHealth(b.indexes, c, d.Log)
 	probe := readProbe{edge: edge, index: b.indexes, reader: b.reader}
-	checks := &httpHealth{directory: directory, member: binding.Member, configured: c.Member, probe: probe, metrics: newHealthMetrics(d.Metrics)}
-	handlers, err := newHTTPHandlers(c, d, self.conn, checks, s.auth, s.unsent)
+	front, err := wireClients(c, d, fronts, b, s, binding, probe)
 	if err != nil {
 		return nil, readiness{}, err
 	}
+	front.server.waitRegistered = registration.Wait
+	calls.Expect(front.server.loopback.server.GetServiceInfo())
 	rollbacks := rollbackCheck{directory: directory, index: b.indexer, served: edge.Floor.Revision, election: c.ElectionTimeout}
-	background := daemon.Stage{changes.Run, registration.Run, binding.Run, s.load.Run, rollbacks.run}
+	background := append(daemon.Stage{changes.Run, registration.Run, binding.Run, s.load.Run, rollbacks.run}, front.background...)
 	if s.cache != nil {
 		background = append(background, s.cache.Run)
 	}
 	if c.StalenessMax > 0 {
 		background = append(background, func(ctx context.Context) error { return b.staleness.run(ctx, b.indexer, s.cache, c.requestTimeout()) })
 	}
-	if len(c.ConsoleListen) > 0 {
-		handlers.console = newConsole(d.Gatherer, self.conn, s.overview, probe, b.proposals)
-		background = append(background, handlers.console.Run)
-	}
-	handlers.attach(fronts, c)
 
-	gatewayMetrics{directory: directory, floor: &edge.Floor, health: monitor, feed: changes, cache: s.cache, renewer: b.renewer}.register(d.Metrics)
+	gatewayMetrics{directory: directory, floor: &edge.Floor, health: s.health, feed: changes, cache: s.cache, renewer: b.renewer}.register(d.Metrics)
 	d.Metrics.MustRegister(&memberMetrics{
-		directory: directory, edge: edge, proposals: b.proposals, indexer: b.indexer, codec: serverCodec, authRevision: s.auth.Revision,
+		directory: directory, edge: edge, proposals: b.proposals, indexer: b.indexer, codec: front.codec, authRevision: s.auth.Revision,
 	})
 	d.Metrics.MustRegister(newMemberNames(directory))
+	shedder := wireShedding(c, d, b, s, edge, binding)
 	return []daemon.Stage{
 		{b.session.Run, b.indexer.Run, b.reader.Run, b.renewer.Run, b.quorum.Run, edge.Watch, s.auth.Run, s.auth.RunRounds, s.auth.RunSharing},
 		background,
-		{s.watch.Run, server.run, monitor.run, shedder.Run}, // the hub ends its streams while the server waits for them
-	}, readiness{probe: probe, authLoaded: server.auth.loaded(), retry: c.ElectionTimeout / 10}, nil
+		{s.watch.Run, front.server.run, s.health.run, shedder.Run}, // the hub ends its streams while the server waits for them
+	}, readiness{probe: probe, authLoaded: front.server.auth.loaded(), retry: c.ElectionTimeout / 10}, nil
+}
+
+// wireShedding lets streams leave the gateway while it is cut off, or has more than its share.
+func wireShedding(c Config, d Deps, b backend, s services, edge *rpc.Edge, binding *identity.Binding) *shed.Shedder {
+	s.health.afterFailure = func(ctx context.Context, failing time.Duration) {
+		if edge.CutOff() {
+			s.watch.Release(ctx, failing)
+		}
+	}
+	return &shed.Shedder{
+		Name: b.name, Separate: binding.Row().Separate, ConnectionAge: c.ConnectionAgeMax,
+		Stores:  shed.Stores{Directory: b.directory, Member: binding.Member},
+		Watches: shed.Streams{Load: s.watch.Watchers, Shed: s.watch.Shed}, KeepAlives: shed.Streams{Load: s.lease.Streams, Shed: s.lease.Shed},
+		Serves: s.health.quorum.Load, Connections: edge.Connections.Load, Log: d.Log,
+	}
 }
 
 func newBackend(c Config, d Deps, directory *cluster.Directory, name string, member uint64) backend {
@@ -206,7 +183,7 @@ func newServices(c Config, d Deps, b backend, edge *rpc.Edge, binding *identity.
 	if err != nil {
 		return services{}, err
 	}
-	s.unsent = &codec.Unsent{BytesMax: shares.unsent, WaitingBytesMax: shares.waiting / 2, Log: d.Log}
+	s.unsent = &flow.Unsent{BytesMax: shares.unsent, WaitingBytesMax: shares.waiting / 2, Log: d.Log}
 	s.kv = kv.New(kv.Config{RequestBytesMax: c.RequestBytesMax, TxnOpsMax: c.TxnOpsMax, WaitingBytesMax: shares.waiting}, kv.Deps{
 		Edge: edge, Session: b.proposals, Index: b.indexes, Reader: b.reader, Cache: s.cache, Unsent: s.unsent,
 		WaitCompacted: stores.WaitCompacted, Compacted: s.watch.Compacted, IdentifyCaller: s.auth.IdentifyCaller,
@@ -216,51 +193,8 @@ func newServices(c Config, d Deps, b backend, edge *rpc.Edge, binding *identity.
 		Edge: edge, Session: b.proposals, Index: b.indexes, Reader: b.reader, Renewer: b.renewer,
 		Authorize: s.auth.Lease, MayReopen: s.auth.MayReopen, Quorum: b.quorum, Internal: binding.GatewayLeases, Load: meter,
 	}, c.ElectionTimeout)
-	s.members = members.New(members.Deps{Edge: edge, Directory: b.directory, Self: binding.Row, Admin: s.auth.Admin, AdaptURLs: c.AdaptClientURLs})
 	s.load = &load.Server{Name: b.name, Meter: meter, Directory: b.directory, LateWatchers: s.watch.LateWatchers, Log: d.Log}
-	s.overview = &overview.Server{Directory: b.directory, Loads: s.load.GatewayLoads}
+	s.members, s.overview = newClusterServices(c, d, b, s, edge, binding)
 	s.usage = &usage.Server{Directory: b.directory, MinRevision: edge.Floor.Revision}
 	return s, nil
-}
-
-func registerServices(r grpc.ServiceRegistrar, s services) {
-	s.kv.Register(r)
-	etcdserverpb.RegisterWatchServer(r, s.watch)
-	etcdserverpb.RegisterLeaseServer(r, s.lease)
-	etcdserverpb.RegisterClusterServer(r, s.members)
-	etcdserverpb.RegisterMaintenanceServer(r, s.maintenance)
-	etcdserverpb.RegisterAuthServer(r, s.auth)
-	gatewaypb.RegisterOverviewServer(r, s.overview)
-	gatewaypb.RegisterLoadServer(r, s.load)
-	gatewaypb.RegisterUsageServer(r, s.usage)
-}
-
-func newHTTPHandlers(c Config, d Deps, conn *grpc.ClientConn, checks httpapi.Checker, users *authn.Guard, unsent *codec.Unsent) (httpHandlers, error) {
-	deps := httpapi.Deps{
-		Conn:       conn,
-		Health:     checks,
-		Unsent:     unsent,
-		Metrics:    promhttp.InstrumentMetricHandler(d.Metrics, promhttp.HandlerFor(daemon.WithEtcdNames(d.Gatherer), promhttp.HandlerOpts{})),
-		NamesUsers: func() bool { return c.TLS.ClientCertAuth && users.Enabled() },
-	}
-	api, err := httpapi.New(httpapi.Config{
-		WithoutJSON: c.WithoutJSON, Profiles: c.Profiles,
-		BodyBytesMax:   4*int64(c.RequestBytesMax+requestOverheadBytes)/3 + requestOverheadBytes, // base64
-		BodyObjectsMax: 1 + 2*kv.OpsInAllMax(c.TxnOpsMax),
-		CORS:           c.CORS, HostWhitelist: c.HostWhitelist,
-		Version: Version, ClusterVersion: StorageVersion, StorageVersion: StorageVersion,
-	}, deps)
-	return httpHandlers{api: api, metrics: httpapi.NewMetrics(deps)}, err
-}
-
-func newConsole(metrics prometheus.Gatherer, conn *grpc.ClientConn, summary *overview.Server, probe readProbe, proposals *rpc.Proposals) *console.Console {
-	return console.New(console.Deps{
-		Overview: summary, Conn: conn,
-		Requests: func() float64 { return sum(metrics, "grpc_server_started_total") },
-		Read:     func(ctx context.Context) error { return probe.read(ctx, false) },
-		Written: func() console.Written {
-			stats := proposals.Stats()
-			return console.Written{Count: stats.Ended, Took: stats.Took}
-		},
-	})
 }

@@ -116,7 +116,7 @@ func (x LoadSample_Scope) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use LoadSample_Scope.Descriptor instead.
 func (LoadSample_Scope) EnumDescriptor() ([]byte, []int) {
-	return file_gatewaypb_load_proto_rawDescGZIP(), []int{6, 0}
+	return file_gatewaypb_load_proto_rawDescGZIP(), []int{7, 0}
 }
 
 type LoadRequest struct {
@@ -300,9 +300,11 @@ type GatewayLoad struct {
 	Connections int64                  `protobuf:"varint,2,opt,name=connections,proto3" json:"connections,omitempty"`
 	Watchers    int64                  `protobuf:"varint,3,opt,name=watchers,proto3" json:"watchers,omitempty"`
 	// Requests, bytes and events are per second, as in Rates.
-	Requests      float64 `protobuf:"fixed64,4,opt,name=requests,proto3" json:"requests,omitempty"`
-	Bytes         float64 `protobuf:"fixed64,5,opt,name=bytes,proto3" json:"bytes,omitempty"`
-	Events        float64 `protobuf:"fixed64,6,opt,name=events,proto3" json:"events,omitempty"`
+	Requests float64 `protobuf:"fixed64,4,opt,name=requests,proto3" json:"requests,omitempty"`
+	Bytes    float64 `protobuf:"fixed64,5,opt,name=bytes,proto3" json:"bytes,omitempty"`
+	Events   float64 `protobuf:"fixed64,6,opt,name=events,proto3" json:"events,omitempty"`
+	// Cache is absent if the gateway has no cache, or runs release 0.4.0 or older.
+	Cache         *CacheLoad `protobuf:"bytes,7,opt,name=cache,proto3" json:"cache,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -379,6 +381,93 @@ func (x *GatewayLoad) GetEvents() float64 {
 	return 0
 }
 
+func (x *GatewayLoad) GetCache() *CacheLoad {
+	if x != nil {
+		return x.Cache
+	}
+	return nil
+}
+
+// CacheLoad describes the cache of one gateway.
+type CacheLoad struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Hits and misses count reads: per second in a GatewayLoad, and in total in a LoadPeriod.
+	Hits   float64 `protobuf:"fixed64,1,opt,name=hits,proto3" json:"hits,omitempty"`
+	Misses float64 `protobuf:"fixed64,2,opt,name=misses,proto3" json:"misses,omitempty"`
+	// Bytes is the memory in use, and capacity_bytes its limit.
+	Bytes         int64 `protobuf:"varint,3,opt,name=bytes,proto3" json:"bytes,omitempty"`
+	CapacityBytes int64 `protobuf:"varint,4,opt,name=capacity_bytes,json=capacityBytes,proto3" json:"capacity_bytes,omitempty"`
+	// Max_staleness is true if the gateway is meant to serve from its cache without the cluster.
+	MaxStaleness  bool `protobuf:"varint,5,opt,name=max_staleness,json=maxStaleness,proto3" json:"max_staleness,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *CacheLoad) Reset() {
+	*x = CacheLoad{}
+	mi := &file_gatewaypb_load_proto_msgTypes[3]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *CacheLoad) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*CacheLoad) ProtoMessage() {}
+
+func (x *CacheLoad) ProtoReflect() protoreflect.Message {
+	mi := &file_gatewaypb_load_proto_msgTypes[3]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use CacheLoad.ProtoReflect.Descriptor instead.
+func (*CacheLoad) Descriptor() ([]byte, []int) {
+	return file_gatewaypb_load_proto_rawDescGZIP(), []int{3}
+}
+
+func (x *CacheLoad) GetHits() float64 {
+	if x != nil {
+		return x.Hits
+	}
+	return 0
+}
+
+func (x *CacheLoad) GetMisses() float64 {
+	if x != nil {
+		return x.Misses
+	}
+	return 0
+}
+
+func (x *CacheLoad) GetBytes() int64 {
+	if x != nil {
+		return x.Bytes
+	}
+	return 0
+}
+
+func (x *CacheLoad) GetCapacityBytes() int64 {
+	if x != nil {
+		return x.CapacityBytes
+	}
+	return 0
+}
+
+func (x *CacheLoad) GetMaxStaleness() bool {
+	if x != nil {
+		return x.MaxStaleness
+	}
+	return false
+}
+
 // Rates is the load of a prefix, a key, a user or a client address, per second.
 type Rates struct {
 	state    protoimpl.MessageState `protogen:"open.v1"`
@@ -396,7 +485,7 @@ type Rates struct {
 
 func (x *Rates) Reset() {
 	*x = Rates{}
-	mi := &file_gatewaypb_load_proto_msgTypes[3]
+	mi := &file_gatewaypb_load_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -408,7 +497,7 @@ func (x *Rates) String() string {
 func (*Rates) ProtoMessage() {}
 
 func (x *Rates) ProtoReflect() protoreflect.Message {
-	mi := &file_gatewaypb_load_proto_msgTypes[3]
+	mi := &file_gatewaypb_load_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -421,7 +510,7 @@ func (x *Rates) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Rates.ProtoReflect.Descriptor instead.
 func (*Rates) Descriptor() ([]byte, []int) {
-	return file_gatewaypb_load_proto_rawDescGZIP(), []int{3}
+	return file_gatewaypb_load_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *Rates) GetName() []byte {
@@ -483,7 +572,7 @@ type LateWatcher struct {
 
 func (x *LateWatcher) Reset() {
 	*x = LateWatcher{}
-	mi := &file_gatewaypb_load_proto_msgTypes[4]
+	mi := &file_gatewaypb_load_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -495,7 +584,7 @@ func (x *LateWatcher) String() string {
 func (*LateWatcher) ProtoMessage() {}
 
 func (x *LateWatcher) ProtoReflect() protoreflect.Message {
-	mi := &file_gatewaypb_load_proto_msgTypes[4]
+	mi := &file_gatewaypb_load_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -508,7 +597,7 @@ func (x *LateWatcher) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LateWatcher.ProtoReflect.Descriptor instead.
 func (*LateWatcher) Descriptor() ([]byte, []int) {
-	return file_gatewaypb_load_proto_rawDescGZIP(), []int{4}
+	return file_gatewaypb_load_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *LateWatcher) GetGateway() string {
@@ -567,15 +656,16 @@ type LoadPeriod struct {
 	Samples      []*LoadSample          `protobuf:"bytes,2,rep,name=samples,proto3" json:"samples,omitempty"`
 	LateWatchers []*LateWatcher         `protobuf:"bytes,3,rep,name=late_watchers,json=lateWatchers,proto3" json:"late_watchers,omitempty"`
 	// Connections and watchers are counted at the end of the period.
-	Connections   int64 `protobuf:"varint,4,opt,name=connections,proto3" json:"connections,omitempty"`
-	Watchers      int64 `protobuf:"varint,5,opt,name=watchers,proto3" json:"watchers,omitempty"`
+	Connections   int64      `protobuf:"varint,4,opt,name=connections,proto3" json:"connections,omitempty"`
+	Watchers      int64      `protobuf:"varint,5,opt,name=watchers,proto3" json:"watchers,omitempty"`
+	Cache         *CacheLoad `protobuf:"bytes,6,opt,name=cache,proto3" json:"cache,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *LoadPeriod) Reset() {
 	*x = LoadPeriod{}
-	mi := &file_gatewaypb_load_proto_msgTypes[5]
+	mi := &file_gatewaypb_load_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -587,7 +677,7 @@ func (x *LoadPeriod) String() string {
 func (*LoadPeriod) ProtoMessage() {}
 
 func (x *LoadPeriod) ProtoReflect() protoreflect.Message {
-	mi := &file_gatewaypb_load_proto_msgTypes[5]
+	mi := &file_gatewaypb_load_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -600,7 +690,7 @@ func (x *LoadPeriod) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LoadPeriod.ProtoReflect.Descriptor instead.
 func (*LoadPeriod) Descriptor() ([]byte, []int) {
-	return file_gatewaypb_load_proto_rawDescGZIP(), []int{5}
+	return file_gatewaypb_load_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *LoadPeriod) GetSeconds() float64 {
@@ -638,6 +728,13 @@ func (x *LoadPeriod) GetWatchers() int64 {
 	return 0
 }
 
+func (x *LoadPeriod) GetCache() *CacheLoad {
+	if x != nil {
+		return x.Cache
+	}
+	return nil
+}
+
 // LoadSample is a request or a watch response. Its counts include the unsampled load that it represents.
 type LoadSample struct {
 	state    protoimpl.MessageState `protogen:"open.v1"`
@@ -656,7 +753,7 @@ type LoadSample struct {
 
 func (x *LoadSample) Reset() {
 	*x = LoadSample{}
-	mi := &file_gatewaypb_load_proto_msgTypes[6]
+	mi := &file_gatewaypb_load_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -668,7 +765,7 @@ func (x *LoadSample) String() string {
 func (*LoadSample) ProtoMessage() {}
 
 func (x *LoadSample) ProtoReflect() protoreflect.Message {
-	mi := &file_gatewaypb_load_proto_msgTypes[6]
+	mi := &file_gatewaypb_load_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -681,7 +778,7 @@ func (x *LoadSample) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LoadSample.ProtoReflect.Descriptor instead.
 func (*LoadSample) Descriptor() ([]byte, []int) {
-	return file_gatewaypb_load_proto_rawDescGZIP(), []int{6}
+	return file_gatewaypb_load_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *LoadSample) GetClient() string {
@@ -765,14 +862,21 @@ const file_gatewaypb_load_proto_rawDesc = "" +
 	"\aclients\x18\b \x03(\v2\x19.quartet.gateway.v1.RatesR\aclients\x12D\n" +
 	"\rlate_watchers\x18\t \x03(\v2\x1f.quartet.gateway.v1.LateWatcherR\flateWatchers\x12D\n" +
 	"\rgateway_loads\x18\n" +
-	" \x03(\v2\x1f.quartet.gateway.v1.GatewayLoadR\fgatewayLoads\"\xa9\x01\n" +
+	" \x03(\v2\x1f.quartet.gateway.v1.GatewayLoadR\fgatewayLoads\"\xde\x01\n" +
 	"\vGatewayLoad\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12 \n" +
 	"\vconnections\x18\x02 \x01(\x03R\vconnections\x12\x1a\n" +
 	"\bwatchers\x18\x03 \x01(\x03R\bwatchers\x12\x1a\n" +
 	"\brequests\x18\x04 \x01(\x01R\brequests\x12\x14\n" +
 	"\x05bytes\x18\x05 \x01(\x01R\x05bytes\x12\x16\n" +
-	"\x06events\x18\x06 \x01(\x01R\x06events\"\xa0\x01\n" +
+	"\x06events\x18\x06 \x01(\x01R\x06events\x123\n" +
+	"\x05cache\x18\a \x01(\v2\x1d.quartet.gateway.v1.CacheLoadR\x05cache\"\x99\x01\n" +
+	"\tCacheLoad\x12\x12\n" +
+	"\x04hits\x18\x01 \x01(\x01R\x04hits\x12\x16\n" +
+	"\x06misses\x18\x02 \x01(\x01R\x06misses\x12\x14\n" +
+	"\x05bytes\x18\x03 \x01(\x03R\x05bytes\x12%\n" +
+	"\x0ecapacity_bytes\x18\x04 \x01(\x03R\rcapacityBytes\x12#\n" +
+	"\rmax_staleness\x18\x05 \x01(\bR\fmaxStaleness\"\xa0\x01\n" +
 	"\x05Rates\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\fR\x04name\x12\x1a\n" +
 	"\brequests\x18\x02 \x01(\x01R\brequests\x12\x14\n" +
@@ -787,14 +891,15 @@ const file_gatewaypb_load_proto_rawDesc = "" +
 	"\x03key\x18\x04 \x01(\fR\x03key\x12\x1b\n" +
 	"\trange_end\x18\x05 \x01(\fR\brangeEnd\x12)\n" +
 	"\x10revisions_behind\x18\x06 \x01(\x03R\x0frevisionsBehind\x12\x18\n" +
-	"\ablocked\x18\a \x01(\bR\ablocked\"\xe4\x01\n" +
+	"\ablocked\x18\a \x01(\bR\ablocked\"\x99\x02\n" +
 	"\n" +
 	"LoadPeriod\x12\x18\n" +
 	"\aseconds\x18\x01 \x01(\x01R\aseconds\x128\n" +
 	"\asamples\x18\x02 \x03(\v2\x1e.quartet.gateway.v1.LoadSampleR\asamples\x12D\n" +
 	"\rlate_watchers\x18\x03 \x03(\v2\x1f.quartet.gateway.v1.LateWatcherR\flateWatchers\x12 \n" +
 	"\vconnections\x18\x04 \x01(\x03R\vconnections\x12\x1a\n" +
-	"\bwatchers\x18\x05 \x01(\x03R\bwatchers\"\x9a\x02\n" +
+	"\bwatchers\x18\x05 \x01(\x03R\bwatchers\x123\n" +
+	"\x05cache\x18\x06 \x01(\v2\x1d.quartet.gateway.v1.CacheLoadR\x05cache\"\x9a\x02\n" +
 	"\n" +
 	"LoadSample\x12\x16\n" +
 	"\x06client\x18\x01 \x01(\tR\x06client\x12\x12\n" +
@@ -826,37 +931,40 @@ func file_gatewaypb_load_proto_rawDescGZIP() []byte {
 }
 
 var file_gatewaypb_load_proto_enumTypes = make([]protoimpl.EnumInfo, 2)
-var file_gatewaypb_load_proto_msgTypes = make([]protoimpl.MessageInfo, 7)
+var file_gatewaypb_load_proto_msgTypes = make([]protoimpl.MessageInfo, 8)
 var file_gatewaypb_load_proto_goTypes = []any{
 	(LoadRequest_Order)(0), // 0: quartet.gateway.v1.LoadRequest.Order
 	(LoadSample_Scope)(0),  // 1: quartet.gateway.v1.LoadSample.Scope
 	(*LoadRequest)(nil),    // 2: quartet.gateway.v1.LoadRequest
 	(*LoadReport)(nil),     // 3: quartet.gateway.v1.LoadReport
 	(*GatewayLoad)(nil),    // 4: quartet.gateway.v1.GatewayLoad
-	(*Rates)(nil),          // 5: quartet.gateway.v1.Rates
-	(*LateWatcher)(nil),    // 6: quartet.gateway.v1.LateWatcher
-	(*LoadPeriod)(nil),     // 7: quartet.gateway.v1.LoadPeriod
-	(*LoadSample)(nil),     // 8: quartet.gateway.v1.LoadSample
+	(*CacheLoad)(nil),      // 5: quartet.gateway.v1.CacheLoad
+	(*Rates)(nil),          // 6: quartet.gateway.v1.Rates
+	(*LateWatcher)(nil),    // 7: quartet.gateway.v1.LateWatcher
+	(*LoadPeriod)(nil),     // 8: quartet.gateway.v1.LoadPeriod
+	(*LoadSample)(nil),     // 9: quartet.gateway.v1.LoadSample
 }
 var file_gatewaypb_load_proto_depIdxs = []int32{
 	0,  // 0: quartet.gateway.v1.LoadRequest.order:type_name -> quartet.gateway.v1.LoadRequest.Order
-	5,  // 1: quartet.gateway.v1.LoadReport.total:type_name -> quartet.gateway.v1.Rates
-	5,  // 2: quartet.gateway.v1.LoadReport.prefixes:type_name -> quartet.gateway.v1.Rates
-	5,  // 3: quartet.gateway.v1.LoadReport.keys:type_name -> quartet.gateway.v1.Rates
-	5,  // 4: quartet.gateway.v1.LoadReport.users:type_name -> quartet.gateway.v1.Rates
-	5,  // 5: quartet.gateway.v1.LoadReport.clients:type_name -> quartet.gateway.v1.Rates
-	6,  // 6: quartet.gateway.v1.LoadReport.late_watchers:type_name -> quartet.gateway.v1.LateWatcher
+	6,  // 1: quartet.gateway.v1.LoadReport.total:type_name -> quartet.gateway.v1.Rates
+	6,  // 2: quartet.gateway.v1.LoadReport.prefixes:type_name -> quartet.gateway.v1.Rates
+	6,  // 3: quartet.gateway.v1.LoadReport.keys:type_name -> quartet.gateway.v1.Rates
+	6,  // 4: quartet.gateway.v1.LoadReport.users:type_name -> quartet.gateway.v1.Rates
+	6,  // 5: quartet.gateway.v1.LoadReport.clients:type_name -> quartet.gateway.v1.Rates
+	7,  // 6: quartet.gateway.v1.LoadReport.late_watchers:type_name -> quartet.gateway.v1.LateWatcher
 	4,  // 7: quartet.gateway.v1.LoadReport.gateway_loads:type_name -> quartet.gateway.v1.GatewayLoad
-	8,  // 8: quartet.gateway.v1.LoadPeriod.samples:type_name -> quartet.gateway.v1.LoadSample
-	6,  // 9: quartet.gateway.v1.LoadPeriod.late_watchers:type_name -> quartet.gateway.v1.LateWatcher
-	1,  // 10: quartet.gateway.v1.LoadSample.scope:type_name -> quartet.gateway.v1.LoadSample.Scope
-	2,  // 11: quartet.gateway.v1.Load.Get:input_type -> quartet.gateway.v1.LoadRequest
-	3,  // 12: quartet.gateway.v1.Load.Get:output_type -> quartet.gateway.v1.LoadReport
-	12, // [12:13] is the sub-list for method output_type
-	11, // [11:12] is the sub-list for method input_type
-	11, // [11:11] is the sub-list for extension type_name
-	11, // [11:11] is the sub-list for extension extendee
-	0,  // [0:11] is the sub-list for field type_name
+	5,  // 8: quartet.gateway.v1.GatewayLoad.cache:type_name -> quartet.gateway.v1.CacheLoad
+	9,  // 9: quartet.gateway.v1.LoadPeriod.samples:type_name -> quartet.gateway.v1.LoadSample
+	7,  // 10: quartet.gateway.v1.LoadPeriod.late_watchers:type_name -> quartet.gateway.v1.LateWatcher
+	5,  // 11: quartet.gateway.v1.LoadPeriod.cache:type_name -> quartet.gateway.v1.CacheLoad
+	1,  // 12: quartet.gateway.v1.LoadSample.scope:type_name -> quartet.gateway.v1.LoadSample.Scope
+	2,  // 13: quartet.gateway.v1.Load.Get:input_type -> quartet.gateway.v1.LoadRequest
+	3,  // 14: quartet.gateway.v1.Load.Get:output_type -> quartet.gateway.v1.LoadReport
+	14, // [14:15] is the sub-list for method output_type
+	13, // [13:14] is the sub-list for method input_type
+	13, // [13:13] is the sub-list for extension type_name
+	13, // [13:13] is the sub-list for extension extendee
+	0,  // [0:13] is the sub-list for field type_name
 }
 
 func init() { file_gatewaypb_load_proto_init() }
@@ -870,7 +978,7 @@ func file_gatewaypb_load_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_gatewaypb_load_proto_rawDesc), len(file_gatewaypb_load_proto_rawDesc)),
 			NumEnums:      2,
-			NumMessages:   7,
+			NumMessages:   8,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -46,9 +46,9 @@ var reverts = []struct {
 			"q := r.link(id).submit(ctx, read, floor); return q.wait(ctx, q.overdue)"},
 	}},
 	{"frozen-clients-block-reads", `beside \d+ frozen clients`, []edit{
-		{"gatewayd/internal/codec/unsent.go", "return a.small.bytes < allowanceBytes", "return false"},
-		{"gatewayd/internal/codec/unsent.go", "case a.large.bytes == 0 && u.overdraft == nil:", "case false:"},
-		{"gatewayd/internal/codec/stall.go", "return a.stalledTicks >= stallTicks", "return false"},
+		{"gatewayd/internal/flow/unsent.go", "return a.small.bytes < allowanceBytes", "return false"},
+		{"gatewayd/internal/flow/unsent.go", "case a.large.bytes == 0 && u.overdraft == nil:", "case false:"},
+		{"gatewayd/internal/flow/stall.go", "return a.stalledTicks >= stallTicks", "return false"},
 	}},
 	{"forced-while-copying", `without the cluster's data|waited in vain for a (write|quorum)|removed all voters`, []edit{
 		{"consensusd/tools.go", "return ErrIncomplete", "return nil"},

@@ -96,8 +96,14 @@ type Response struct {
 	// Spent says that nobody needs the parts after it was sent, once: large ones are
 	// used again for what is scanned later.
 	Spent bool
+	// Receipt, unless it is nil, learns when gRPC is done with the message.
+	Receipt Receipt
+}
 
-	receipt *receipt // see Unsent
+// Receipt observes the last buffer of a Response.
+type Receipt interface {
+	// Wrap returns the buffer that gRPC gets in place of last.
+	Wrap(last mem.Buffer) mem.Buffer
 }
 
 // Len returns the size of the message, or 0 if r is nil.
@@ -122,9 +128,9 @@ func (r *Response) Buffers() mem.BufferSlice {
 			out = append(out, mem.SliceBuffer(p))
 		}
 	}
-	if r.receipt != nil {
+	if r.Receipt != nil {
 		last := len(out) - 1
-		r.receipt.Buffer, out[last] = out[last], r.receipt
+		out[last] = r.Receipt.Wrap(out[last])
 	}
 	return out
 }

@@ -11,7 +11,4 @@
 //
 // Handlers that take a Request are registered through Unary and Stream instead of the generated code. Clients see
 // no difference.
-//
-// Unsent limits the memory held by responses that clients have not read, over gRPC and JSON. A handler takes a Claim
-// on it for each response.
 package codec

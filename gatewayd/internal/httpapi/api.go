@@ -20,18 +20,18 @@ import (
 	"go.etcd.io/etcd/server/v3/etcdserver/api/v3lock/v3lockpb"
 	lockgw "go.etcd.io/etcd/server/v3/etcdserver/api/v3lock/v3lockpb/gw"
 
-	"github.com/quartet-kv/quartet/gatewayd/internal/codec"
+	"github.com/quartet-kv/quartet/gatewayd/internal/flow"
 )
 
 // newAPI returns a handler that turns JSON requests, streams and WebSockets into calls on conn.
-func newAPI(c Config, conn grpc.ClientConnInterface, unsent *codec.Unsent) (http.Handler, error) {
+func newAPI(c Config, conn grpc.ClientConnInterface, unsent *flow.Unsent) (http.Handler, error) {
 	mux := runtime.NewServeMux(runtime.WithMarshalerOption(runtime.MIMEWildcard, &runtime.HTTPBodyMarshaler{Marshaler: bounded{
 		Marshaler: &sharedEvents{Marshaler: &runtime.JSONPb{
 			MarshalOptions:   protojson.MarshalOptions{UseProtoNames: true},
 			UnmarshalOptions: protojson.UnmarshalOptions{DiscardUnknown: true},
 		}},
 		bytesMax: c.BodyBytesMax, objectsMax: c.BodyObjectsMax,
-	}}), runtime.WithForwardResponseOption(codec.HoldJSON))
+	}}), runtime.WithForwardResponseOption(flow.HoldJSON))
 	ctx := context.Background()
 	err := errors.Join(
 		gw.RegisterKVHandlerClient(ctx, mux, etcdserverpb.NewKVClient(conn)),

@@ -18,7 +18,7 @@ import (
 
 	"google.golang.org/grpc"
 
-	"github.com/quartet-kv/quartet/gatewayd/internal/codec"
+	"github.com/quartet-kv/quartet/gatewayd/internal/flow"
 )
 
 // Config of the HTTP face.
@@ -43,7 +43,7 @@ type Deps struct {
 	Health  Checker
 	Metrics http.Handler
 	// Unsent counts the responses that JSON clients have not read.
-	Unsent *codec.Unsent
+	Unsent *flow.Unsent
 	// NamesUsers tells whether common names of client certificates are users now:
 	// not in this face, which refuses such certificates instead of ignoring them.
 	NamesUsers func() bool

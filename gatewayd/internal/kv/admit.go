@@ -13,6 +13,7 @@ import (
 
 	"github.com/quartet-kv/quartet/gatewayd/internal/admission"
 	"github.com/quartet-kv/quartet/gatewayd/internal/codec"
+	"github.com/quartet-kv/quartet/gatewayd/internal/flow"
 	"github.com/quartet-kv/quartet/gatewayd/internal/listener"
 	"github.com/quartet-kv/quartet/gatewayd/internal/request"
 	"github.com/quartet-kv/quartet/gatewayd/internal/rpc"
@@ -109,8 +110,8 @@ func (s *Server) delay(ctx context.Context, limit time.Duration, wait func(conte
 var errNoRoom = errors.New("too many unread responses")
 
 // respond runs read and counts its response as unread. If the connection has no room, respond drops the response,
-// waits without holding a Ticket, and runs read again. That happens at most once for each size class of codec.Unsent.
-func (s *Server) respond(ctx context.Context, read func(*codec.Claim) (*codec.Response, error)) (r *codec.Response, err error) {
+// waits without holding a Ticket, and runs read again. That happens at most once for each size class of flow.Unsent.
+func (s *Server) respond(ctx context.Context, read func(*flow.Claim) (*codec.Response, error)) (r *codec.Response, err error) {
 	claim := s.Unsent.Claim(ctx)
 	defer func() { claim.Attach(r) }()
 	for {
@@ -124,7 +125,7 @@ func (s *Server) respond(ctx context.Context, read func(*codec.Claim) (*codec.Re
 }
 
 // claimWrite returns the Claim for a write's response. A write that returns values waits for room before it is proposed.
-func (s *Server) claimWrite(ctx context.Context) (*codec.Claim, error) {
+func (s *Server) claimWrite(ctx context.Context) (*flow.Claim, error) {
 	if !returnsValues(request.Of(ctx).Request) {
 		return s.Unsent.Claim(ctx), nil
 	}
@@ -135,7 +136,7 @@ func (s *Server) claimWrite(ctx context.Context) (*codec.Claim, error) {
 	return claim, s.waitForRoom(ctx, claim)
 }
 
-func (s *Server) waitForRoom(ctx context.Context, claim *codec.Claim) error {
+func (s *Server) waitForRoom(ctx context.Context, claim *flow.Claim) error {
 	return s.delay(ctx, roomDelayMax, func(limited context.Context) error { return claim.Wait(limited, heldBytes(request.Of(ctx))) })
 }
 

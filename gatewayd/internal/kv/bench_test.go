@@ -15,6 +15,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"github.com/quartet-kv/quartet/gatewayd/internal/codec"
+	"github.com/quartet-kv/quartet/gatewayd/internal/flow"
 	"github.com/quartet-kv/quartet/gatewayd/internal/kv"
 	"github.com/quartet-kv/quartet/gatewayd/internal/rpc"
 	"github.com/quartet-kv/quartet/proto/logpb"
@@ -59,7 +60,7 @@ func BenchmarkEdge(b *testing.B) {
 	}
 	server := grpc.NewServer(grpc.ForceServerCodecV2(codec.NewCodec()), grpc.UnaryInterceptor(e.Unary))
 	kv.New(kv.Config{RequestBytesMax: 1 << 20, TxnOpsMax: 128, WaitingBytesMax: 1 << 30}, kv.Deps{
-		Unsent: &codec.Unsent{BytesMax: 1 << 30},
+		Unsent: &flow.Unsent{BytesMax: 1 << 30},
 		Edge:   e, Session: c, Index: c, Reader: c, IdentifyCaller: identifyBy(auth.New()),
 	}).Register(server)
 	lis, err := net.Listen("tcp", "127.0.0.1:0")

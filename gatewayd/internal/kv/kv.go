@@ -12,6 +12,7 @@ import (
 
 	"github.com/quartet-kv/quartet/gatewayd/internal/cache"
 	"github.com/quartet-kv/quartet/gatewayd/internal/codec"
+	"github.com/quartet-kv/quartet/gatewayd/internal/flow"
 	"github.com/quartet-kv/quartet/gatewayd/internal/rpc"
 	"github.com/quartet-kv/quartet/proto/logpb"
 	"github.com/quartet-kv/quartet/proto/storepb"
@@ -44,7 +45,7 @@ type Deps struct {
 	// Cache answers ranges before a store is asked; nil is none.
 	Cache *cache.Cache
 	// Unsent counts the responses that clients have not read.
-	Unsent *codec.Unsent
+	Unsent *flow.Unsent
 	// IdentifyCaller authenticates the caller of a range or transaction. It returns a context that names the
 	// caller, and the gateway's copy of users and roles.
 	IdentifyCaller func(ctx context.Context, serializable bool) (context.Context, *auth.State, error)

@@ -29,6 +29,7 @@ import (
 
 	"github.com/quartet-kv/quartet/gatewayd/internal/cache"
 	"github.com/quartet-kv/quartet/gatewayd/internal/codec"
+	"github.com/quartet-kv/quartet/gatewayd/internal/flow"
 	"github.com/quartet-kv/quartet/gatewayd/internal/kv"
 	"github.com/quartet-kv/quartet/gatewayd/internal/listener"
 	"github.com/quartet-kv/quartet/gatewayd/internal/rpc"
@@ -117,7 +118,7 @@ func startWith(t *testing.T, requestTimeout time.Duration, users *auth.State) *g
 	server := grpc.NewServer(grpc.ForceServerCodecV2(codec.NewCodec()), grpc.UnaryInterceptor(g.edge.Unary), grpc.StreamInterceptor(g.edge.Stream),
 		grpc.MaxSendMsgSize(math.MaxInt32), grpc.Creds(listener.Credentials(new(atomic.Int64))))
 	kv.New(kv.Config{RequestBytesMax: requestBytesMax, TxnOpsMax: 8, WaitingBytesMax: 4 << 20}, kv.Deps{
-		Unsent: &codec.Unsent{BytesMax: 4 << 20, WaitingBytesMax: 2 << 20, Log: slog.New(slog.DiscardHandler)},
+		Unsent: &flow.Unsent{BytesMax: 4 << 20, WaitingBytesMax: 2 << 20, Log: slog.New(slog.DiscardHandler)},
 		Edge:   g.edge, Session: g.circle, Index: g.circle, Reader: g.circle, Cache: g.cache, IdentifyCaller: identifyBy(users),
 		WaitCompacted: func(ctx context.Context, revision int64) error { return g.compacted(ctx, revision) },
 		Supports:      func(protocol uint32) bool { return g.members.Load().Supports(protocol) },

@@ -10,6 +10,7 @@ import (
 
 	"github.com/quartet-kv/quartet/gatewayd/internal/admission"
 	"github.com/quartet-kv/quartet/gatewayd/internal/codec"
+	"github.com/quartet-kv/quartet/gatewayd/internal/flow"
 	"github.com/quartet-kv/quartet/gatewayd/internal/rpc"
 	"github.com/quartet-kv/quartet/proto/storepb"
 	"github.com/quartet-kv/quartet/services/auth"
@@ -25,7 +26,7 @@ func (s *Server) rangeKeys(ctx context.Context, r *rangeRequest) (*codec.Respons
 	if err != nil {
 		return nil, err
 	}
-	return s.respond(ctx, func(claim *codec.Claim) (*codec.Response, error) {
+	return s.respond(ctx, func(claim *flow.Claim) (*codec.Response, error) {
 		return outrunCompaction(r.Msg.Revision <= 0, func() (*codec.Response, error) { return s.readRange(ctx, r, claim) })
 	})
 }
@@ -55,7 +56,7 @@ func (s *Server) admitRange(ctx context.Context) (*admission.Ticket, context.Con
 	return ticket, limited, cancel, nil
 }
 
-func (s *Server) readRange(ctx context.Context, r *rangeRequest, claim *codec.Claim) (*codec.Response, error) {
+func (s *Server) readRange(ctx context.Context, r *rangeRequest, claim *flow.Claim) (*codec.Response, error) {
 	limited, cancel := s.Edge.Limit(ctx)
 	defer cancel()
 	floor, err := s.floor(limited, r.Msg.Serializable)
@@ -92,7 +93,7 @@ func (s *Server) readRange(ctx context.Context, r *rangeRequest, claim *codec.Cl
 
 // scan joins the chunks of a large response without copying them. The request timeout does not apply.
 // scan returns errNoRoom as soon as claim cannot grow with the response.
-func (s *Server) scan(ctx context.Context, r *rangeRequest, floor store.Floor, claim *codec.Claim) (*codec.Response, error) {
+func (s *Server) scan(ctx context.Context, r *rangeRequest, floor store.Floor, claim *flow.Claim) (*codec.Response, error) {
 	ticket, err := s.admit(ctx, s.queues.scans, 1, readDelayMax)
 	if err != nil {
 		return nil, rpc.ReadError(ctx, err)

@@ -11,6 +11,7 @@ import (
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 
 	"github.com/quartet-kv/quartet/gatewayd/internal/codec"
+	"github.com/quartet-kv/quartet/gatewayd/internal/flow"
 	"github.com/quartet-kv/quartet/gatewayd/internal/rpc"
 	"github.com/quartet-kv/quartet/proto/storepb"
 	"github.com/quartet-kv/quartet/services/auth"
@@ -92,7 +93,7 @@ func (s *Server) txn(ctx context.Context, r *txnRequest) (*codec.Response, error
 	}
 	past := func(op *etcdserverpb.RequestOp) bool { return op.GetRequestRange().Revision > 0 }
 	present := !slices.ContainsFunc(r.Msg.Success, past) && !slices.ContainsFunc(r.Msg.Failure, past)
-	return s.respond(ctx, func(*codec.Claim) (*codec.Response, error) {
+	return s.respond(ctx, func(*flow.Claim) (*codec.Response, error) {
 		return outrunCompaction(present, func() (*codec.Response, error) { return s.readTxn(ctx, r, serializable) })
 	})
 }

@@ -1,4 +1,4 @@
-package codec
+package flow
 
 import (
 	"container/list"
@@ -8,6 +8,7 @@ import (
 
 	"google.golang.org/grpc/mem"
 
+	"github.com/quartet-kv/quartet/gatewayd/internal/codec"
 	"github.com/quartet-kv/quartet/services/errs"
 )
 
@@ -141,7 +142,7 @@ func (c *Claim) Wait(ctx context.Context, held int64) error {
 
 // Attach counts r in place of c, with or without room, until r is sent or dropped or the connection is closed.
 // The caller must pass r to gRPC, once. If r is nil, Attach only releases c.
-func (c *Claim) Attach(r *Response) {
+func (c *Claim) Attach(r *codec.Response) {
 	bytes := r.Len()
 	if c.account == nil && bytes < unsentBytesMin {
 		return
@@ -161,7 +162,7 @@ func (c *Claim) Attach(r *Response) {
 
 // AttachChunk counts a message of a stream like Attach. Flow control paces a stream, so its messages do not wait
 // for room, and they leave the connection's allowance to other calls.
-func (u *Unsent) AttachChunk(ctx context.Context, r *Response) {
+func (u *Unsent) AttachChunk(ctx context.Context, r *codec.Response) {
 	if r.Len() >= unsentBytesMin {
 		c := u.Claim(ctx)
 		c.lock()
@@ -170,8 +171,8 @@ func (u *Unsent) AttachChunk(ctx context.Context, r *Response) {
 	}
 }
 
-func (c *Claim) sendLocked(r *Response, p *pool) {
-	r.receipt = &receipt{claim: c}
+func (c *Claim) sendLocked(r *codec.Response, p *pool) {
+	r.Receipt = &receipt{claim: c}
 	c.sending = true
 	c.account.sending++
 	c.unsent.setLocked(c, p, r.Len())
@@ -209,6 +210,12 @@ type receipt struct {
 
 	extraRefs atomic.Int32
 	freed     atomic.Bool // at least once
+}
+
+// Wrap implements codec.Receipt.
+func (r *receipt) Wrap(last mem.Buffer) mem.Buffer {
+	r.Buffer = last
+	return r
 }
 
 // Ref implements mem.Buffer.

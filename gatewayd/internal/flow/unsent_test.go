@@ -1,4 +1,4 @@
-package codec
+package flow
 
 import (
 	"context"
@@ -17,6 +17,7 @@ import (
 	"google.golang.org/grpc/peer"
 	"google.golang.org/protobuf/types/known/wrapperspb"
 
+	"github.com/quartet-kv/quartet/gatewayd/internal/codec"
 	"github.com/quartet-kv/quartet/gatewayd/internal/listener"
 	"github.com/quartet-kv/quartet/services/errs"
 )
@@ -33,7 +34,9 @@ func newCall(t *testing.T) (context.Context, net.Conn) {
 	return peer.NewContext(t.Context(), &peer.Peer{AuthInfo: info}), conn
 }
 
-func responseOf(bytes int) *Response { return &Response{Parts: [][]byte{make([]byte, bytes), {1}}} }
+func responseOf(bytes int) *codec.Response {
+	return &codec.Response{Parts: [][]byte{make([]byte, bytes), {1}}}
+}
 
 const limit, largeBytes = 8 << 20, 5 << 20
 

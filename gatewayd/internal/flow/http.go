@@ -1,4 +1,4 @@
-package codec
+package flow
 
 import (
 	"context"

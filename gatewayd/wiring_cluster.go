@@ -1,0 +1,14 @@
+package gatewayd
+
+import (
+	"github.com/quartet-kv/quartet/gatewayd/internal/identity"
+	"github.com/quartet-kv/quartet/gatewayd/internal/members"
+	"github.com/quartet-kv/quartet/gatewayd/internal/overview"
+	"github.com/quartet-kv/quartet/gatewayd/internal/rpc"
+)
+
+// newClusterServices constructs the services that describe the members and the gateways.
+func newClusterServices(c Config, _ Deps, b backend, s services, edge *rpc.Edge, binding *identity.Binding) (*members.Server, *overview.Server) {
+	list := members.New(members.Deps{Edge: edge, Directory: b.directory, Self: binding.Row, Admin: s.auth.Admin, AdaptURLs: c.AdaptClientURLs})
+	return list, &overview.Server{Directory: b.directory, Loads: s.load.GatewayLoads}
+}
