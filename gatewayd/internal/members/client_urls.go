@@ -17,7 +17,10 @@ const recordedURLsMax = 16
 // clientURLs returns the client URLs to list for each member. A member that is down keeps its last URLs, as in
 // etcd, so that a health check of all listed URLs fails. The fallback gateways of voters give way to the separate
 // gateways of voters. Learners do not count, because clientv3's Sync ignores them.
-func (s *Server) clientURLs(ctx context.Context) map[uint64][]string {
+//
+// dependent has the URLs that fail while their member is down: those of a compact member's own gateway, and the last
+// URLs that no gateway has any more.
+func (s *Server) clientURLs(ctx context.Context) (urls, dependent map[uint64][]string) {
 	gateways, _ := s.registered(ctx)
 	view, inUse := s.Directory.View(), slices.Concat(slices.Collect(maps.Values(urlsOf(gateways)))...)
 	own := ownURLs(view, gateways)
@@ -31,14 +34,18 @@ func (s *Server) clientURLs(ctx context.Context) map[uint64][]string {
 			return g.Fallback && m.Reachable && !m.Learner
 		})
 	}
-	urls := urlsOf(gateways)
+	urls, dependent = urlsOf(gateways), make(map[uint64][]string)
 	for _, m := range view.Members {
+		switch {
 		// A compact member is reachable without its gateway only while it starts or stops.
-		if len(own[m.Id]) == 0 && (!m.Reachable || isCompact(m)) {
-			urls[m.Id] = append(urls[m.Id], slices.DeleteFunc(slices.Clone(last[m.Id]), func(u string) bool { return slices.Contains(inUse, u) })...)
+		case len(own[m.Id]) == 0 && (!m.Reachable || isCompact(m)):
+			dependent[m.Id] = slices.DeleteFunc(slices.Clone(last[m.Id]), func(u string) bool { return slices.Contains(inUse, u) })
+			urls[m.Id] = append(urls[m.Id], dependent[m.Id]...)
+		case isCompact(m):
+			dependent[m.Id] = own[m.Id]
 		}
 	}
-	return urls
+	return urls, dependent
 }
 
 // Remember records client URLs in the membership, where they outlive all gateways. A gateway updates the URLs of

@@ -8,6 +8,7 @@ import (
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 
 	"github.com/quartet-kv/quartet/proto/consensuspb"
+	"github.com/quartet-kv/quartet/proto/leasepb"
 	"github.com/quartet-kv/quartet/proto/storepb"
 	"github.com/quartet-kv/quartet/services/clock"
 	"github.com/quartet-kv/quartet/services/cluster"
@@ -21,10 +22,11 @@ type Directory interface {
 	Members(member uint64) (consensuspb.MembersClient, error)
 	ClientURLs(member uint64) (consensuspb.ClientURLsClient, error)
 	Store(member uint64) (storepb.StoreClient, error)
+	Lessor(member uint64) (leasepb.LessorClient, error)
 }
 
 const (
-	// askMax limits a call to the leader that is repeated later.
+	// askMax limits the probes of a member's daemons, and a call to the leader that is repeated later.
 	askMax = time.Second
 	// statusMax limits the wait for the status of any store.
 	statusMax = 5 * time.Second

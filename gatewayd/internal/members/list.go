@@ -61,7 +61,7 @@ func (s *Server) MemberList(ctx context.Context, r *etcdserverpb.MemberListReque
 
 // list returns the members in etcd's form, with the client URLs for the caller.
 func (s *Server) list(ctx context.Context, members []*consensuspb.Member) []*etcdserverpb.Member {
-	urls := s.clientURLs(ctx)
+	urls, dependent := s.clientURLs(ctx)
 	var list []*etcdserverpb.Member
 	for _, m := range members {
 		row := &etcdserverpb.Member{ID: m.Id, PeerURLs: m.PeerUrls}
@@ -75,5 +75,6 @@ func (s *Server) list(ctx context.Context, members []*consensuspb.Member) []*etc
 	if s.AdaptURLs {
 		adaptURLs(list, dialedAddress(ctx))
 	}
+	s.revealFailures(ctx, list, dependent)
 	return list
 }

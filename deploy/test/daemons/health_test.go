@@ -1,0 +1,85 @@
+package daemons
+
+import (
+	"slices"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/quartet-kv/quartet/gatewayd"
+	"github.com/quartet-kv/quartet/proto/leasepb"
+)
+
+// unusableURL is listed for a member that is down.
+const unusableURL = "http://127.0.0.1:0"
+
+func TestMemberWithAFailedDaemonIsListedWithAnUnusableURL(t *testing.T) {
+	inBubble(t, 3, func(t *testing.T, c *testCluster) {
+		const url = "http://balancer:2379"
+		g, id := c.gateway(t, pinnedTo("m1", url)), c.members[1].id
+		client := g.client(t)
+		awaitURLs := func(what string, want ...string) {
+			eventually(t, what, func() bool { return slices.Equal(listed(t, client, id).ClientURLs, want) })
+		}
+		for daemon, calls := range map[string]string{
+			"consensusd": address(1) + "/quartet.consensus.",
+			"stored":     storeAddress(1) + "/",
+			"leased":     address(1) + leasepb.Lessor_GetStatus_FullMethodName,
+		} {
+			g.calls.block(calls, errBlocked)
+			awaitURLs("the list reveals the failure of "+daemon, url, unusableURL)
+			if got := listed(t, client, c.members[2].id).ClientURLs; got != nil {
+				t.Errorf("a healthy member without a gateway is listed with %v", got)
+			}
+			g.calls.unblock()
+			awaitURLs(daemon+" counts as running again", url)
+		}
+	})
+}
+
+// Without the unusable URL, these members would have no URL, or only the address of the balancer.
+func TestDeadMemberFailsBehindABalancer(t *testing.T) {
+	for _, compact := range []bool{false, true} {
+		synctest.Test(t, func(t *testing.T) {
+			c := (&testCluster{bubble: true, compact: compact}).start(t, 5)
+			g := c.gateway(t, func(c *gatewayd.Config) {
+				pinnedTo("m0", "http://quartet:2379")(c)
+				c.AdaptClientURLs = true
+			})
+			own := c.gateway(t, func(c *gatewayd.Config) {
+				pinnedTo("m1", "http://m1:2379")(c)
+				c.LocalConsensus = address(1)
+			})
+			boundMember(t, own.client(t))
+			own.stop()
+			c.members[1].stop()
+			c.members[2].stop()
+			client := newClient(t, g.dial, "forwarded:12379")
+			const dialed = "http://forwarded:12379"
+			for i, want := range [][]string{{dialed}, {dialed, unusableURL}, {unusableURL}, nil} {
+				eventually(t, "the member has the expected URLs", func() bool { return slices.Equal(listed(t, client, c.members[i].id).ClientURLs, want) })
+			}
+		})
+	}
+}
+
+func TestURLOfARemovedMemberMovesToNoOtherMember(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const url = "http://m1:2379"
+		c := (&testCluster{bubble: true, compact: true}).start(t, 3)
+		other := c.gateway(t, pinnedTo("m0")).client(t)
+		own := c.gateway(t, func(c *gatewayd.Config) {
+			c.Name, c.Member, c.LocalConsensus, c.AdvertiseClientURLs = "m1", gatewayd.LocalMember, address(1), []string{url}
+		}).client(t)
+		eventually(t, "the member is listed", func() bool { return slices.Contains(listed(t, other, c.members[1].id).ClientURLs, url) })
+		c.remove(t, 1)
+		eventually(t, "the gateway rebinds", func() bool { return boundMember(t, own) != c.members[1].id })
+		time.Sleep(time.Second) // the gateway registers again
+		substitute := boundMember(t, own)
+		if got := slices.Concat(listed(t, other, substitute).ClientURLs, listed(t, own, substitute).ClientURLs); slices.Contains(got, url) {
+			t.Errorf("another member is listed with %v", got)
+		}
+		c.rejoin(t, 1)
+		eventually(t, "the replacement has the URL", func() bool { return slices.Contains(listed(t, other, c.members[1].id).GetClientURLs(), url) })
+	})
+}
