@@ -42,11 +42,15 @@ func NewBinding(s Selector, e *rpc.Edge, r *store.Reader, electionTimeout time.D
 // Member returns the ID of the member that the gateway is bound to.
 func (b *Binding) Member() uint64 { return b.edge.Identity().MemberID }
 
-// Row returns a new copy of the gateway's entry in the list of gateways.
+// Row returns a new copy of the gateway's entry in the list of gateways. A gateway inside a member lists its URLs only
+// with that member. They belong to the member's machine, which may be deleted as soon as the member is removed.
 func (b *Binding) Row() *logpb.Gateway {
-	g := b.selector.Gateway
+	g, member := b.selector.Gateway, b.Member()
+	if g.Member == Local && member != b.selector.Directory.View().Local {
+		g.ClientURLs = nil
+	}
 	return &logpb.Gateway{
-		Name: g.Name, Member: b.Member(), ClientUrls: slices.Clone(g.ClientURLs), Pinned: g.Member != "", Fallback: g.Fallback, Separate: g.Separate,
+		Name: g.Name, Member: member, ClientUrls: slices.Clone(g.ClientURLs), Pinned: g.Member != "", Fallback: g.Fallback, Separate: g.Separate,
 	}
 }
 
