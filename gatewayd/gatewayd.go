@@ -114,7 +114,7 @@ func New(c Config, d Deps) (*Gatewayd, error) {
 		if err != nil {
 			return nil, errors.Join(fmt.Errorf("--name is required because the host name is unavailable: %w", err), g.close())
 		}
-		g.name = "gatewayd@" + host + "/" + g.fronts[0].Addr().String()
+		g.name = defaultName(host, g.fronts[0].Addr())
 	}
 	for _, addr := range c.Consensus { // or a peer URL, as member lists show it
 		g.seeds = append(g.seeds, strings.TrimPrefix(strings.TrimPrefix(addr, "http://"), "https://"))
