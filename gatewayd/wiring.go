@@ -131,7 +131,7 @@ func wireShedding(c Config, d Deps, b backend, s services, edge *rpc.Edge, bindi
 		Name: b.name, Separate: binding.Row().Separate, ConnectionAge: c.ConnectionAgeMax,
 		Stores:  shed.Stores{Directory: b.directory, Member: binding.Member},
 		Watches: shed.Streams{Load: s.watch.Watchers, Shed: s.watch.Shed}, KeepAlives: shed.Streams{Load: s.lease.Streams, Shed: s.lease.Shed},
-		Serves: s.health.quorum.Load, Connections: edge.Connections.Load, Log: d.Log,
+		Serves: s.health.quorum.Load, Connections: edge.Connections.Load, UnreachableNATS: unreachableNATS(d.Bus), Log: d.Log,
 	}
 }
 

@@ -8,7 +8,9 @@ import (
 )
 
 // newClusterServices constructs the services that describe the members and the gateways.
-func newClusterServices(c Config, _ Deps, b backend, s services, edge *rpc.Edge, binding *identity.Binding) (*members.Server, *overview.Server) {
+func newClusterServices(c Config, d Deps, b backend, s services, edge *rpc.Edge, binding *identity.Binding) (*members.Server, *overview.Server) {
 	list := members.New(members.Deps{Edge: edge, Directory: b.directory, Self: binding.Row, Admin: s.auth.Admin, AdaptURLs: c.AdaptClientURLs})
-	return list, &overview.Server{Directory: b.directory, Loads: s.load.GatewayLoads}
+	summary := &overview.Server{Directory: b.directory, Loads: s.load.GatewayLoads}
+	d.Metrics.MustRegister(newOutageMetric(summary))
+	return list, summary
 }

@@ -38,7 +38,8 @@ func doctorCommand() *cobra.Command {
 		Short: "Check this machine and the cluster for common problems",
 		Long: `Checks this machine: the fsync latency and free space of the disk that holds --data-dir, and the
 limit on open files. Then checks the cluster: the reachability, latency, clock and version of each
-endpoint, the health and placement of the members, and the alarms. Each problem comes with a remedy.
+endpoint, the health and placement of the members, the gateways and their settings, NATS, and the
+alarms. Each problem comes with a remedy.
 
 Run it on every machine of the cluster, with the endpoints of all gateways. The exit status is 1 if
 any check fails.`,

@@ -136,6 +136,7 @@ func judgeCluster(c *gatewaypb.Cluster) (all []finding) {
 			hosts[u.Hostname()] = append(hosts[u.Hostname()], name)
 		}
 	}
+	all = append(all, judgeGateways(c)...)
 	all = append(all, judgeReleases(c.Members))
 	for _, alarm := range c.Alarms {
 		all = append(all, finding{Check: "alarm", Wrong: true, Result: alarm, Remedy: "NOSPACE: compact the history, raise the quota or free disk space, and the alarm clears automatically. " +
@@ -149,6 +150,23 @@ func judgeCluster(c *gatewaypb.Cluster) (all []finding) {
 	for host, names := range hosts {
 		if ip := net.ParseIP(host); len(names) > 1 && host != "localhost" && (ip == nil || !ip.IsLoopback()) {
 			all = append(all, finding{Check: "placement", Wrong: true, Result: strings.Join(names, " and ") + " are on " + host, Remedy: "run each member on a separate machine; members on one machine fail together"})
+		}
+	}
+	return all
+}
+
+// judgeGateways reports the gateways and NATS servers that are down, and the settings in which gateways differ from the members.
+func judgeGateways(c *gatewaypb.Cluster) (all []finding) {
+	remedies := map[string]string{
+		"gatewayd": "restart the gateway, or check its network; a gateway that is permanently gone is forgotten after 10 minutes",
+		"nats":     "restart NATS, or check --nats and the network; until then, the gateways read the change feed from the stores",
+	}
+	for _, o := range c.Outages {
+		all = append(all, finding{Check: o.Process + " " + o.Name, Wrong: true, Result: o.Detail, Remedy: remedies[o.Process]})
+	}
+	for _, g := range c.Gateways {
+		for _, d := range g.Differences {
+			all = append(all, finding{Check: "settings of " + g.Name, Wrong: true, Result: d, Remedy: "give the gateway and all members the same setting"})
 		}
 	}
 	return all

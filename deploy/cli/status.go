@@ -119,14 +119,26 @@ func writeStatus(to io.Writer, c *gatewaypb.Cluster, format string) error {
 			c.Id, c.Term, c.Revision, c.CompactRevision, english.Plural(int(c.Keys), "key", ""), leases)),
 		fitTable(members), fitTable(stores), fitTable(append(gateways, convertEach(c.Gateways, gatewayRow)...)),
 	}
+	caches := cacheRows(c.Gateways)
+	if len(caches) > 0 {
+		sections = append(sections, fitTable(append([]string{"CACHE\tHIT RATE\tUSED\tCAPACITY\tFILL"}, caches...)))
+	}
 	_, err := fmt.Fprintln(to, strings.Join(append(sections, convertEach(notices(c), wrap)...), "\n\n"))
 	return err
 }
 
-// notices returns the alarms, warnings, repairs and advice that follow the tables.
+// notices returns the alarms, outages, warnings, repairs and advice that follow the tables.
 func notices(c *gatewaypb.Cluster) (all []string) {
 	for _, a := range c.Alarms {
 		all = append(all, "ALARM "+a)
+	}
+	for _, o := range c.Outages {
+		all = append(all, "DOWN "+o.Process+" "+o.Name+" "+o.Detail)
+	}
+	for _, g := range c.Gateways {
+		for _, d := range g.Differences {
+			all = append(all, "WARNING gateway "+g.Name+": "+d)
+		}
 	}
 	for _, m := range c.Members {
 		if m.Warning != "" {
@@ -149,7 +161,8 @@ func memberRow(m *gatewaypb.Member) string {
 		state = "ready to be promoted"
 	}
 	raft, behind := fmt.Sprintf("%s\t%d", m.Role, m.Commit), "-"
-	if m.Role == "follower" && strings.TrimPrefix(m.Trouble, "consensusd is ") == "not responding" {
+	// Releases before 0.4.0 do not set RaftRunning.
+	if m.Trouble != "" && !m.RaftRunning && m.Commit == 0 && m.Role != "joining" {
 		raft = "down\t-"
 	}
 	if m.Engine != "" {
@@ -174,6 +187,26 @@ func gatewayRow(g *gatewaypb.Gateway) string {
 		load = fmt.Sprintf("%d\t%s\t%s", l.Connections, formatRate(l.Requests), formatRate(l.Events))
 	}
 	return fmt.Sprintf("%s\t%s\t%d\t%s\t%s", g.Name, g.Member, g.Watchers, load, strings.Join(g.ClientUrls, "\t"))
+}
+
+// cacheRows returns a row for each gateway that has reported a cache. A cache without recent reads has no hit rate.
+func cacheRows(gateways []*gatewaypb.Gateway) (rows []string) {
+	for _, g := range gateways {
+		c := g.Load.GetCache()
+		if c != nil {
+			fill := percent(float64(c.Bytes), float64(c.CapacityBytes))
+			rows = append(rows, strings.Join([]string{g.Name, percent(c.Hits, c.Hits+c.Misses), size(c.Bytes), size(c.CapacityBytes), fill}, "\t"))
+		}
+	}
+	return rows
+}
+
+// percent rounds down, so that 100% means all.
+func percent(part, whole float64) string {
+	if whole <= 0 {
+		return "-"
+	}
+	return fmt.Sprintf("%d%%", int(part/whole*100))
 }
 
 // scrubbed returns the age of the last complete scrub as one word, so that scripts can split the columns.

@@ -20,13 +20,15 @@ func sampleStatus(t *testing.T, name, problem string) string {
 		}
 	}
 	load := &gatewaypb.GatewayLoad{Connections: 4321, Requests: 54321, Events: 654321}
+	load.Cache = &gatewaypb.CacheLoad{Hits: 1999, Misses: 1, Bytes: 123e6, CapacityBytes: 492e6}
 	var out strings.Builder
 	err := writeStatus(&out, &gatewaypb.Cluster{
 		Id: "8e9e05c52164694d", Term: 17, Revision: 9876543210, CompactRevision: 9876000000, Keys: 2500000, Leases: 10000, Advice: problem,
 		Members: []*gatewaypb.Member{member("a", "leader", ""), member(name, "follower", problem)},
+		Outages: []*gatewaypb.Outage{{Process: "gatewayd", Name: name, Detail: problem}},
 		Gateways: []*gatewaypb.Gateway{
 			{Name: "a", Member: "a", Watchers: 7, Load: load, ClientUrls: []string{"http://127.0.0.1:2379"}},
-			{Name: name, Member: name, Watchers: 8, Load: load, ClientUrls: []string{"https://" + name + ":2379", "https://10.0.0.2:2379"}},
+			{Name: name, Member: name, Watchers: 8, Load: load, Differences: []string{problem}, ClientUrls: []string{"https://" + name + ":2379", "https://10.0.0.2:2379"}},
 		},
 	}, "table")
 	if err != nil {
@@ -38,7 +40,7 @@ func sampleStatus(t *testing.T, name, problem string) string {
 func TestStatusFitsTheScreenAndKeepsAllText(t *testing.T) {
 	squeeze := func(s string) string { return strings.Join(strings.Fields(s), "") }
 	short := squeeze(sampleStatus(t, "§", "¶"))
-	usual := regexp.MustCompile(`(?m)^a +0.4.0-dev +leader +1234567890 +12 +healthy$`)
+	usual := regexp.MustCompile(`(?m)^a +0.4.0-dev +leader +1234567890 +12 +healthy$(?s:.*)^a +99% +123 MB +492 MB +25%$`)
 	for _, letter := range []string{"x", "語"} {
 		for length := 1; length < 2*screenWidth; length++ {
 			name := strings.Repeat(letter, length)
@@ -52,7 +54,7 @@ func TestStatusFitsTheScreenAndKeepsAllText(t *testing.T) {
 			if squeeze(status) != strings.NewReplacer("§", name, "¶", squeeze(problem)).Replace(short) {
 				t.Fatalf("text is missing:\n%s", status)
 			}
-			if !usual.MatchString(status) || strings.Count(status, "fenced:") != length/4*3 {
+			if !usual.MatchString(status) || strings.Count(status, "fenced:") != length/4*5 {
 				t.Fatalf("a short row or a short word is broken:\n%s", status)
 			}
 		}

@@ -83,7 +83,8 @@ type Cluster struct {
 	// Advice says what an operator must do if the cluster has no quorum.
 	Advice string `protobuf:"bytes,10,opt,name=advice,proto3" json:"advice,omitempty"`
 	// Collected is the Unix time of this summary on the gateway's clock.
-	Collected     int64 `protobuf:"varint,11,opt,name=collected,proto3" json:"collected,omitempty"`
+	Collected     int64     `protobuf:"varint,11,opt,name=collected,proto3" json:"collected,omitempty"`
+	Outages       []*Outage `protobuf:"bytes,12,rep,name=outages,proto3" json:"outages,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -195,6 +196,77 @@ func (x *Cluster) GetCollected() int64 {
 	return 0
 }
 
+func (x *Cluster) GetOutages() []*Outage {
+	if x != nil {
+		return x.Outages
+	}
+	return nil
+}
+
+// Outage is a failed process that belongs to no member.
+type Outage struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Process is gatewayd or nats.
+	Process string `protobuf:"bytes,1,opt,name=process,proto3" json:"process,omitempty"`
+	// Name is the name of the gateway, or the addresses of the NATS servers.
+	Name string `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`
+	// Detail continues a sentence that begins with the process and its name.
+	Detail        string `protobuf:"bytes,3,opt,name=detail,proto3" json:"detail,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Outage) Reset() {
+	*x = Outage{}
+	mi := &file_gatewaypb_gateway_proto_msgTypes[2]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Outage) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Outage) ProtoMessage() {}
+
+func (x *Outage) ProtoReflect() protoreflect.Message {
+	mi := &file_gatewaypb_gateway_proto_msgTypes[2]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Outage.ProtoReflect.Descriptor instead.
+func (*Outage) Descriptor() ([]byte, []int) {
+	return file_gatewaypb_gateway_proto_rawDescGZIP(), []int{2}
+}
+
+func (x *Outage) GetProcess() string {
+	if x != nil {
+		return x.Process
+	}
+	return ""
+}
+
+func (x *Outage) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *Outage) GetDetail() string {
+	if x != nil {
+		return x.Detail
+	}
+	return ""
+}
+
 type Member struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Id    string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
@@ -248,7 +320,7 @@ type Member struct {
 
 func (x *Member) Reset() {
 	*x = Member{}
-	mi := &file_gatewaypb_gateway_proto_msgTypes[2]
+	mi := &file_gatewaypb_gateway_proto_msgTypes[3]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -260,7 +332,7 @@ func (x *Member) String() string {
 func (*Member) ProtoMessage() {}
 
 func (x *Member) ProtoReflect() protoreflect.Message {
-	mi := &file_gatewaypb_gateway_proto_msgTypes[2]
+	mi := &file_gatewaypb_gateway_proto_msgTypes[3]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -273,7 +345,7 @@ func (x *Member) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Member.ProtoReflect.Descriptor instead.
 func (*Member) Descriptor() ([]byte, []int) {
-	return file_gatewaypb_gateway_proto_rawDescGZIP(), []int{2}
+	return file_gatewaypb_gateway_proto_rawDescGZIP(), []int{3}
 }
 
 func (x *Member) GetId() string {
@@ -476,7 +548,7 @@ type Gateway struct {
 
 func (x *Gateway) Reset() {
 	*x = Gateway{}
-	mi := &file_gatewaypb_gateway_proto_msgTypes[3]
+	mi := &file_gatewaypb_gateway_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -488,7 +560,7 @@ func (x *Gateway) String() string {
 func (*Gateway) ProtoMessage() {}
 
 func (x *Gateway) ProtoReflect() protoreflect.Message {
-	mi := &file_gatewaypb_gateway_proto_msgTypes[3]
+	mi := &file_gatewaypb_gateway_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -501,7 +573,7 @@ func (x *Gateway) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Gateway.ProtoReflect.Descriptor instead.
 func (*Gateway) Descriptor() ([]byte, []int) {
-	return file_gatewaypb_gateway_proto_rawDescGZIP(), []int{3}
+	return file_gatewaypb_gateway_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *Gateway) GetName() string {
@@ -554,7 +626,7 @@ const file_gatewaypb_gateway_proto_rawDesc = "" +
 	"\n" +
 	"GetRequest\x12\x1f\n" +
 	"\vallow_stale\x18\x01 \x01(\bR\n" +
-	"allowStale\"\xdd\x02\n" +
+	"allowStale\"\x93\x03\n" +
 	"\aCluster\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
 	"\x04term\x18\x02 \x01(\x04R\x04term\x12\x1a\n" +
@@ -567,7 +639,12 @@ const file_gatewaypb_gateway_proto_rawDesc = "" +
 	"\x06alarms\x18\t \x03(\tR\x06alarms\x12\x16\n" +
 	"\x06advice\x18\n" +
 	" \x01(\tR\x06advice\x12\x1c\n" +
-	"\tcollected\x18\v \x01(\x03R\tcollected\"\xcb\x05\n" +
+	"\tcollected\x18\v \x01(\x03R\tcollected\x124\n" +
+	"\aoutages\x18\f \x03(\v2\x1a.quartet.gateway.v1.OutageR\aoutages\"N\n" +
+	"\x06Outage\x12\x18\n" +
+	"\aprocess\x18\x01 \x01(\tR\aprocess\x12\x12\n" +
+	"\x04name\x18\x02 \x01(\tR\x04name\x12\x16\n" +
+	"\x06detail\x18\x03 \x01(\tR\x06detail\"\xcb\x05\n" +
 	"\x06Member\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x12\n" +
@@ -623,25 +700,27 @@ func file_gatewaypb_gateway_proto_rawDescGZIP() []byte {
 	return file_gatewaypb_gateway_proto_rawDescData
 }
 
-var file_gatewaypb_gateway_proto_msgTypes = make([]protoimpl.MessageInfo, 4)
+var file_gatewaypb_gateway_proto_msgTypes = make([]protoimpl.MessageInfo, 5)
 var file_gatewaypb_gateway_proto_goTypes = []any{
 	(*GetRequest)(nil),  // 0: quartet.gateway.v1.GetRequest
 	(*Cluster)(nil),     // 1: quartet.gateway.v1.Cluster
-	(*Member)(nil),      // 2: quartet.gateway.v1.Member
-	(*Gateway)(nil),     // 3: quartet.gateway.v1.Gateway
-	(*GatewayLoad)(nil), // 4: quartet.gateway.v1.GatewayLoad
+	(*Outage)(nil),      // 2: quartet.gateway.v1.Outage
+	(*Member)(nil),      // 3: quartet.gateway.v1.Member
+	(*Gateway)(nil),     // 4: quartet.gateway.v1.Gateway
+	(*GatewayLoad)(nil), // 5: quartet.gateway.v1.GatewayLoad
 }
 var file_gatewaypb_gateway_proto_depIdxs = []int32{
-	2, // 0: quartet.gateway.v1.Cluster.members:type_name -> quartet.gateway.v1.Member
-	3, // 1: quartet.gateway.v1.Cluster.gateways:type_name -> quartet.gateway.v1.Gateway
-	4, // 2: quartet.gateway.v1.Gateway.load:type_name -> quartet.gateway.v1.GatewayLoad
-	0, // 3: quartet.gateway.v1.Overview.Get:input_type -> quartet.gateway.v1.GetRequest
-	1, // 4: quartet.gateway.v1.Overview.Get:output_type -> quartet.gateway.v1.Cluster
-	4, // [4:5] is the sub-list for method output_type
-	3, // [3:4] is the sub-list for method input_type
-	3, // [3:3] is the sub-list for extension type_name
-	3, // [3:3] is the sub-list for extension extendee
-	0, // [0:3] is the sub-list for field type_name
+	3, // 0: quartet.gateway.v1.Cluster.members:type_name -> quartet.gateway.v1.Member
+	4, // 1: quartet.gateway.v1.Cluster.gateways:type_name -> quartet.gateway.v1.Gateway
+	2, // 2: quartet.gateway.v1.Cluster.outages:type_name -> quartet.gateway.v1.Outage
+	5, // 3: quartet.gateway.v1.Gateway.load:type_name -> quartet.gateway.v1.GatewayLoad
+	0, // 4: quartet.gateway.v1.Overview.Get:input_type -> quartet.gateway.v1.GetRequest
+	1, // 5: quartet.gateway.v1.Overview.Get:output_type -> quartet.gateway.v1.Cluster
+	5, // [5:6] is the sub-list for method output_type
+	4, // [4:5] is the sub-list for method input_type
+	4, // [4:4] is the sub-list for extension type_name
+	4, // [4:4] is the sub-list for extension extendee
+	0, // [0:4] is the sub-list for field type_name
 }
 
 func init() { file_gatewaypb_gateway_proto_init() }
@@ -656,7 +735,7 @@ func file_gatewaypb_gateway_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_gatewaypb_gateway_proto_rawDesc), len(file_gatewaypb_gateway_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   4,
+			NumMessages:   5,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -37,9 +37,11 @@ type GatewayState struct {
 	Watchers         int64 `protobuf:"varint,7,opt,name=watchers,proto3" json:"watchers,omitempty"`
 	KeepAliveStreams int64 `protobuf:"varint,8,opt,name=keep_alive_streams,json=keepAliveStreams,proto3" json:"keep_alive_streams,omitempty"`
 	// Age_ms is the time since the store has received the report. The store sets it.
-	AgeMs         int64 `protobuf:"varint,9,opt,name=age_ms,json=ageMs,proto3" json:"age_ms,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	AgeMs int64 `protobuf:"varint,9,opt,name=age_ms,json=ageMs,proto3" json:"age_ms,omitempty"`
+	// Unreachable_nats lists the gateway's NATS servers as host:port while it is connected to none of them.
+	UnreachableNats string `protobuf:"bytes,10,opt,name=unreachable_nats,json=unreachableNats,proto3" json:"unreachable_nats,omitempty"`
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
 }
 
 func (x *GatewayState) Reset() {
@@ -133,6 +135,13 @@ func (x *GatewayState) GetAgeMs() int64 {
 		return x.AgeMs
 	}
 	return 0
+}
+
+func (x *GatewayState) GetUnreachableNats() string {
+	if x != nil {
+		return x.UnreachableNats
+	}
+	return ""
 }
 
 type ReportStateResponse struct {
@@ -435,7 +444,7 @@ var File_storepb_handover_proto protoreflect.FileDescriptor
 
 const file_storepb_handover_proto_rawDesc = "" +
 	"\n" +
-	"\x16storepb/handover.proto\x12\x10quartet.store.v1\"\x90\x02\n" +
+	"\x16storepb/handover.proto\x12\x10quartet.store.v1\"\xbb\x02\n" +
 	"\fGatewayState\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x1a\n" +
 	"\bseparate\x18\x02 \x01(\bR\bseparate\x12\x14\n" +
@@ -446,7 +455,9 @@ const file_storepb_handover_proto_rawDesc = "" +
 	"\vconnections\x18\x06 \x01(\x03R\vconnections\x12\x1a\n" +
 	"\bwatchers\x18\a \x01(\x03R\bwatchers\x12,\n" +
 	"\x12keep_alive_streams\x18\b \x01(\x03R\x10keepAliveStreams\x12\x15\n" +
-	"\x06age_ms\x18\t \x01(\x03R\x05ageMs\"\x15\n" +
+	"\x06age_ms\x18\t \x01(\x03R\x05ageMs\x12)\n" +
+	"\x10unreachable_nats\x18\n" +
+	" \x01(\tR\x0funreachableNats\"\x15\n" +
 	"\x13ReportStateResponse\"\x0f\n" +
 	"\rStatesRequest\"H\n" +
 	"\x0eStatesResponse\x126\n" +

@@ -26,6 +26,30 @@ groups:
         annotations:
           summary: "{{ $labels.job }} {{ $labels.instance }} is down"
           action: Restart the process before a second one fails. If its disk is lost, run `quartet member replace`.
+      - alert: QuartetOutage
+        # Gateways report what `up` cannot: NATS is no target, and a dead gateway drops out of service discovery.
+        expr: group by (process, name) (quartet_gatewayd_outage)
+        for: 2m
+        labels: {severity: ticket}
+        annotations:
+          summary: "{{ $labels.process }} {{ $labels.name }} is down or cut off"
+          action: Restart the process, or check its network. quartet status has the details.
+      - alert: QuartetNoGateway
+        expr: max_over_time(up{job="gatewayd"}[1h]) == 1 unless on (job) up == 1
+        for: 1m
+        labels: {severity: page}
+        annotations:
+          summary: "gatewayd {{ $labels.instance }} is down, and no other separate gateway is up"
+          action: Start a gateway.
+      - alert: QuartetGatewayNeedsStores
+        expr: |
+          rate(quartet_gatewayd_serializable_misses_total[5m]) / rate(quartet_gatewayd_serializable_reads_total[5m]) > 0.05
+            and quartet_gatewayd_max_staleness_seconds > 0
+        for: 15m
+        labels: {severity: ticket}
+        annotations:
+          summary: "Gateway {{ $labels.instance }} needs a store for {{ $value | humanizePercentage }} of its serializable reads, which would fail in an outage despite --max-staleness"
+          action: Raise --cache-bytes or the gateway's memory budget, and check that --cache-prefixes covers the keys that clients read.
       - alert: QuartetGatewayWithoutQuorum
         expr: quartet_gatewayd_quorum_healthy == 0
         for: 1m

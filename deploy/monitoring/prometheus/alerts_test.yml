@@ -32,6 +32,50 @@ tests:
         exp_alerts:
           - exp_labels: {severity: page}
             exp_annotations: {summary: "Only 1 of the members are up, which is less than a quorum", action: Restart the members that are down.}
+  - name: NATS fails, and the gateways drop out of service discovery
+    interval: 1m
+    input_series:
+      - {series: 'up{job="gatewayd", instance="a"}', values: '1x9 stale'}
+      - {series: 'up{job="gatewayd", instance="b"}', values: '1x4 stale'}
+      - {series: 'quartet_gatewayd_outage{instance="a", process="nats", name="nats:4222"}', values: '1x4 stale'}
+      - {series: 'quartet_gatewayd_outage{instance="b", process="nats", name="nats:4222"}', values: '1x4 stale'}
+    alert_rule_test:
+      - eval_time: 3m
+        alertname: QuartetOutage
+        exp_alerts:
+          - exp_labels: {severity: ticket, process: nats, name: "nats:4222"}
+            exp_annotations:
+              summary: nats nats:4222 is down or cut off
+              action: Restart the process, or check its network. quartet status has the details.
+      - {eval_time: 9m, alertname: QuartetNoGateway}
+      - eval_time: 12m
+        alertname: QuartetNoGateway
+        exp_alerts:
+          - exp_labels: {severity: page, job: gatewayd, instance: a}
+            exp_annotations: {summary: "gatewayd a is down, and no other separate gateway is up", action: Start a gateway.}
+          - exp_labels: {severity: page, job: gatewayd, instance: b}
+            exp_annotations: {summary: "gatewayd b is down, and no other separate gateway is up", action: Start a gateway.}
+  - name: only a gateway with --max-staleness needs to serve its reads alone
+    interval: 1m
+    input_series:
+      - {series: 'quartet_gatewayd_max_staleness_seconds{instance="small"}', values: '60x20'}
+      - {series: 'quartet_gatewayd_serializable_reads_total{instance="small"}', values: '0+100x20'}
+      - {series: 'quartet_gatewayd_serializable_misses_total{instance="small"}', values: '0+10x20'}
+      - {series: 'quartet_gatewayd_max_staleness_seconds{instance="large"}', values: '60x20'}
+      - {series: 'quartet_gatewayd_serializable_reads_total{instance="large"}', values: '0+100x20'}
+      - {series: 'quartet_gatewayd_serializable_misses_total{instance="large"}', values: '0+4x20'}
+      - {series: 'quartet_gatewayd_max_staleness_seconds{instance="plain"}', values: '0x20'}
+      - {series: 'quartet_gatewayd_serializable_reads_total{instance="plain"}', values: '0+100x20'}
+      - {series: 'quartet_gatewayd_serializable_misses_total{instance="plain"}', values: '0+100x20'}
+    alert_rule_test:
+      - {eval_time: 14m, alertname: QuartetGatewayNeedsStores}
+      - eval_time: 18m
+        alertname: QuartetGatewayNeedsStores
+        exp_alerts:
+          - exp_labels: {severity: ticket, instance: small}
+            exp_annotations:
+              summary: Gateway small needs a store for 10% of its serializable reads, which would fail in an outage despite --max-staleness
+              action: Raise --cache-bytes or the gateway's memory budget, and check that --cache-prefixes covers the keys that clients read.
   - name: two of three compact members are down
     interval: 10s
     input_series:

@@ -31,17 +31,19 @@ func TestAlertsAndDashboardsAskForWhatIsThere(t *testing.T) {
 		t.Skip("a cluster has the same metrics with -short and with the race detector")
 	}
 	for _, kind := range []harness.Kind{harness.Compact, harness.Up, harness.Split} {
-		t.Run(string(kind), func(t *testing.T) { checkExpressions(t, scrape(t, kind)) })
+		t.Run(string(kind), func(t *testing.T) { checkExpressions(t, kind, scrape(t, kind)) })
 	}
 }
 
-// checkExpressions checks that the alerts and dashboards use only the given sample names.
-func checkExpressions(t *testing.T, there map[string]bool) {
+// checkExpressions checks that the alerts and dashboards use only the given sample names. A healthy cluster has no
+// outage, and only a gateway in its own process has a cache.
+func checkExpressions(t *testing.T, kind harness.Kind, there map[string]bool) {
 	asked := 0
 	for from, expr := range expressions(t) {
 		for _, name := range names(expr) {
 			asked++
-			if !there[name] {
+			optional := name == "quartet_gatewayd_outage" || kind != harness.Split && strings.HasPrefix(name, "quartet_gatewayd_cache_")
+			if !there[name] && !optional {
 				t.Errorf("%s asks for %s, which nothing has", from, name)
 			}
 		}

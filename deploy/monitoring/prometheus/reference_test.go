@@ -25,6 +25,7 @@ import (
 	"github.com/quartet-kv/quartet/deploy/internal/backup"
 	"github.com/quartet-kv/quartet/gatewayd"
 	"github.com/quartet-kv/quartet/leased"
+	"github.com/quartet-kv/quartet/proto/storepb"
 	"github.com/quartet-kv/quartet/services/daemon"
 	"github.com/quartet-kv/quartet/services/inproc"
 	"github.com/quartet-kv/quartet/stored"
@@ -240,6 +241,9 @@ func runDaemons(t *testing.T) map[string]*recorder {
 	defer conn.Close()
 	// etcd_debugging_server_alarms is not a vector, and has series only while an alarm is active.
 	_, err = pb.NewMaintenanceClient(conn).Alarm(ctx, &pb.AlarmRequest{Action: pb.AlarmRequest_ACTIVATE, MemberID: 42, Alarm: pb.AlarmType_NOSPACE})
+	must(err)
+	// quartet_gatewayd_outage has series only during an outage.
+	_, err = storepb.NewHandoverClient(server.Conn()).Report(ctx, &storepb.GatewayState{Name: "other", Separate: true, UnreachableNats: "nats:4222"})
 	must(err)
 	return registries
 }

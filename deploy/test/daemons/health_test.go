@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/quartet-kv/quartet/gatewayd"
+	"github.com/quartet-kv/quartet/proto/gatewaypb"
 	"github.com/quartet-kv/quartet/proto/leasepb"
 )
 
@@ -81,5 +82,32 @@ func TestURLOfARemovedMemberMovesToNoOtherMember(t *testing.T) {
 		}
 		c.rejoin(t, 1)
 		eventually(t, "the replacement has the URL", func() bool { return slices.Contains(listed(t, other, c.members[1].id).GetClientURLs(), url) })
+	})
+}
+
+func TestOverviewNamesASilentGatewayButNoStoppedOne(t *testing.T) {
+	inBubble(t, 3, func(t *testing.T, c *testCluster) {
+		overview := gatewaypb.NewOverviewClient(c.gateway(t, pinnedTo("m0")).conn(t))
+		expect := func(want ...string) {
+			t.Helper()
+			time.Sleep(20 * time.Second) // registrations expire
+			summary, err := overview.Get(testContext(t), &gatewaypb.GetRequest{})
+			check(t, err)
+			var got []string
+			for _, o := range summary.Outages {
+				got = append(got, o.Process+" "+o.Name)
+			}
+			if !slices.Equal(got, want) {
+				t.Errorf("the outages are %q, want %q", got, want)
+			}
+		}
+		silent, stopped := c.gateway(t, pinnedTo("m1")), c.gateway(t, pinnedTo("m2"))
+		silent.calls.block(storeAddress(0), errBlocked) // the other stores still receive its state
+		expect()
+		silent.calls.block("/", errBlocked)
+		stopped.stop()
+		expect("gatewayd pinned-m1")
+		silent.calls.unblock()
+		expect()
 	})
 }

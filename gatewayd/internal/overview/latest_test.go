@@ -30,6 +30,7 @@ func (*loneStore) View() cluster.View {
 }
 func (*loneStore) Consensus(uint64) (consensuspb.ConsensusClient, error) { return nil, errDown }
 func (*loneStore) Lessor(uint64) (leasepb.LessorClient, error)           { return nil, errDown }
+func (*loneStore) Handover(uint64) (storepb.HandoverClient, error)       { return nil, errDown }
 func (s *loneStore) Store(uint64) (storepb.StoreClient, error)           { return s, nil }
 
 func (s *loneStore) GetStatus(ctx context.Context, _ *storepb.GetStatusRequest, _ ...grpc.CallOption) (*storepb.Status, error) {

@@ -31,6 +31,7 @@ type Directory interface {
 	Inquire(ctx context.Context, member uint64) (*consensuspb.InquireResponse, error)
 	Store(member uint64) (storepb.StoreClient, error)
 	Lessor(member uint64) (leasepb.LessorClient, error)
+	Handover(member uint64) (storepb.HandoverClient, error)
 }
 
 // Server is the Overview service.
@@ -84,12 +85,15 @@ func (s *Server) collect(ctx context.Context) *gatewaypb.Cluster {
 			}
 		})
 	}
+	var outages []*gatewaypb.Outage
+	asked.Go(func() { outages = s.Outages(ctx) })
 	var loads map[string]*gatewaypb.GatewayLoad
 	if s.Loads != nil {
 		loads = s.Loads(ctx)
 	}
 	asked.Wait()
 	summary := summarize(view, all)
+	summary.Outages = outages
 	for _, g := range summary.Gateways {
 		g.Load = loads[g.Name]
 	}
@@ -176,7 +180,8 @@ func role(m *consensuspb.Member, leader uint64) string {
 	}
 }
 
-// trouble is the worst that is wrong with a member that has started.
+// trouble describes the worst problem of a member that has started. It names each daemon that does not respond,
+// unless none responds or the store has a problem of its own.
 func trouble(m *consensuspb.Member, a answers) string {
 	switch {
 	case a.inquiry.GetWaits() != "":
@@ -185,8 +190,14 @@ func trouble(m *consensuspb.Member, a answers) string {
 		return ""
 	case a.ordered == nil && a.kept == nil && a.lent == nil:
 		return "not responding"
+	case a.ordered == nil && a.kept == nil:
+		return "consensusd and stored are not responding"
+	case a.ordered == nil && a.lent == nil:
+		return "consensusd and leased are not responding"
 	case a.ordered == nil:
 		return "consensusd is not responding"
+	case a.kept == nil && a.lent == nil:
+		return "stored and leased are not responding"
 	case a.kept == nil:
 		return "stored is not responding"
 	case a.kept.Fenced != "":

@@ -39,7 +39,9 @@ type Shedder struct {
 	// Serves reports whether the gateway can serve new streams.
 	Serves      func() bool
 	Connections func() int64
-	Log         *slog.Logger
+	// UnreachableNATS returns the field of that name in the gateway's state.
+	UnreachableNATS func() string
+	Log             *slog.Logger
 
 	servingSince        time.Time
 	watches, keepAlives policy
@@ -70,7 +72,7 @@ func (s *Shedder) Run(ctx context.Context) error {
 
 func (s *Shedder) state() *storepb.GatewayState {
 	state := &storepb.GatewayState{
-		Name: s.Name, Separate: s.Separate, Sheds: s.ConnectionAge > 0,
+		Name: s.Name, Separate: s.Separate, Sheds: s.ConnectionAge > 0, UnreachableNats: s.UnreachableNATS(),
 		Connections: s.Connections(), Watchers: s.Watches.Load(), KeepAliveStreams: s.KeepAlives.Load(),
 	}
 	if !s.Serves() {

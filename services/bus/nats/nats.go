@@ -17,6 +17,7 @@ import (
 	"fmt"
 	"log/slog"
 	"net"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -70,6 +71,8 @@ type Bus struct {
 	options natsgo.Options
 	// conn is replaced, under mu, when the library closes it permanently.
 	conn atomic.Pointer[natsgo.Conn]
+	// connected follows the library's callbacks. The connection's own state is locked during each attempt to reconnect.
+	connected atomic.Bool
 
 	mu struct {
 		sync.Mutex
@@ -109,9 +112,9 @@ func Connect(c Config) (*Bus, error) {
 	o.Timeout = connectTimeout
 	o.CustomDialer = dialer{}
 	o.FlusherTimeout = flushTimeout
-	o.DisconnectedErrCB = func(_ *natsgo.Conn, err error) { b.onLapse("disconnected from NATS; reconnecting", err) }
-	o.ReconnectedCB = func(*natsgo.Conn) { b.onLapse("reconnected to NATS", nil) }
-	o.ConnectedCB = func(*natsgo.Conn) { b.onLapse("connected to NATS", nil) }
+	o.DisconnectedErrCB = func(_ *natsgo.Conn, err error) { b.onConnection(false, "disconnected from NATS; reconnecting", err) }
+	o.ReconnectedCB = func(*natsgo.Conn) { b.onConnection(true, "reconnected to NATS", nil) }
+	o.ConnectedCB = func(*natsgo.Conn) { b.onConnection(true, "connected to NATS", nil) }
 	o.AsyncErrorCB = func(_ *natsgo.Conn, _ *natsgo.Subscription, err error) {
 		b.onLapse("the NATS client reported an error", err)
 	}
@@ -137,7 +140,7 @@ func (b *Bus) onClosed(old *natsgo.Conn) {
 	if !replace {
 		return
 	}
-	b.onLapse("the NATS client closed the connection; reconnecting", old.LastError())
+	b.onConnection(false, "the NATS client closed the connection; reconnecting", old.LastError())
 	time.AfterFunc(reconnectPause, b.reconnect)
 }
 
@@ -247,6 +250,12 @@ func (b *Bus) hear(q *bus.Queue, data []byte) {
 	q.Offer(batch, len(data))
 }
 
+// onConnection records that the connection was established or lost.
+func (b *Bus) onConnection(connected bool, what string, err error) {
+	b.connected.Store(connected)
+	b.onLapse(what, err)
+}
+
 // onLapse tells every subscription that it may have missed something.
 func (b *Bus) onLapse(what string, err error) {
 	b.mu.Lock()
@@ -262,6 +271,24 @@ func (b *Bus) onLapse(what string, err error) {
 
 // Connected tells whether a server is connected now.
 func (b *Bus) Connected() bool { return b.conn.Load().IsConnected() }
+
+// Unreachable returns the configured servers, separated by commas, while the Bus is connected to none. Otherwise it
+// returns "". It omits schemes and credentials, and never waits.
+func (b *Bus) Unreachable() string {
+	if b.connected.Load() {
+		return ""
+	}
+	var servers []string
+	for _, url := range b.config.URLs {
+		address := url[strings.LastIndexByte(url, '@')+1:]
+		_, rest, hasScheme := strings.Cut(address, "://")
+		if hasScheme {
+			address = rest
+		}
+		servers = append(servers, strings.TrimSpace(address))
+	}
+	return strings.Join(servers, ",")
+}
 
 // Close ends the connection and every subscription.
 func (b *Bus) Close() {

@@ -96,9 +96,12 @@ func publishUntilHeard(ctx context.Context, t *testing.T, b *nats.Bus, sub bus.S
 }
 
 func TestConnectDoesNotNeedAServer(t *testing.T) {
-	b := connect(t, "nats://127.0.0.1:1")
+	b := connect(t, "nats://127.0.0.1:1", "nats://token@127.0.0.1:1", "user:password@127.0.0.1:1")
 	if b.Connected() {
 		t.Error("connected to nothing")
+	}
+	if got := b.Unreachable(); got != "127.0.0.1:1,127.0.0.1:1,127.0.0.1:1" {
+		t.Errorf("the unreachable servers are %q", got)
 	}
 	sub, err := b.Subscribe(context.Background())
 	if err != nil {

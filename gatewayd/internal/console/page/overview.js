@@ -31,7 +31,7 @@ export function overviewView(root, _params, signal) {
     refill(summary, banner(cluster))
     refill(totals, clusterFigures(cluster))
     refill(members, cluster.members.toSorted(byName).map(m => memberCard(m, cluster.collected)))
-    refill(gateways, gatewayTable(cluster.gateways))
+    refill(gateways, gatewayTable(cluster.gateways), cluster.gateways.map(differences))
     for (const plot of plots) plot.update(samples)
   }
   status.addEventListener('change', update, { signal })
@@ -48,6 +48,7 @@ function banner(cluster) {
     el('p', meaning),
     el('p', cluster.advice),
     cluster.alarms.map(alarm => el('p', el('strong', `Alarm: ${visible(alarm)}`))),
+    cluster.outages.map(o => el('p', el('strong', `Down: ${o.process} ${visible(o.name)} `), visible(o.detail))),
     cluster.members.filter(m => m.running_repair).map(m => el('p', el('strong', `Repair running on ${visible(m.name)}: `), m.running_repair)))
 }
 
@@ -70,9 +71,10 @@ function lastSeen(member, now) {
 }
 
 function memberCard(m, now) {
-  const down = m.name && Number(m.last_seen) < Number(now)
+  const silent = m.name && Number(m.last_seen) < Number(now)
+  const down = silent || m.trouble && !m.raft_running && m.role !== 'joining' // without its consensusd, a member has no role
   const facts = Object.entries({
-    'Last seen': down && lastSeen(m, now),
+    'Last seen': silent && lastSeen(m, now),
     'ID': m.id,
     'Peer': down && visible(m.peer_urls.join(', ')),
     'Log': m.raft_running && `term ${m.term}, committed ${number(m.commit)}`,
@@ -94,6 +96,17 @@ function memberCard(m, now) {
 
 function gatewayTable(gateways) {
   const load = g => ['connections', 'requests', 'events'].map(figure => g.load ? number(g.load[figure]) : '–')
-  const rows = gateways.map(g => [g.name, g.member, g.client_urls.join(', '), number(g.watchers), ...load(g)].map(visible))
-  return table(['Name', 'Member', 'Client URLs', '>Watchers', '>Connections', '>Requests/s', '>Events/s'], rows, 'No gateway is registered.')
+  const rows = gateways.map(g => [g.name, g.member, g.client_urls.join(', '), number(g.watchers), ...load(g), ...cacheCells(g.load?.cache)].map(visible))
+  const titles = ['Name', 'Member', 'Client URLs', '>Watchers', '>Connections', '>Requests/s', '>Events/s', '>Cache hits', '>Cache fill']
+  return table(titles, rows, 'No gateway is registered.')
 }
+
+// percent rounds down, so that 100% means all.
+const percent = (part, whole) => whole > 0 ? `${Math.floor(part / whole * 100)}%` : '–'
+
+function cacheCells(cache) {
+  if (!cache) return ['–', '–']
+  return [percent(cache.hits, cache.hits + cache.misses), `${percent(cache.bytes, cache.capacity_bytes)} of ${size(cache.capacity_bytes)}`]
+}
+
+const differences = g => g.differences.map(d => el('p.notice.warn', el('strong', `${visible(g.name)}: `), visible(d)))
