@@ -16,9 +16,8 @@ const watchRevisionBytesMin = 8 << 20
 
 // shares are the memory limits of a gateway's parts, in bytes.
 type shares struct {
-	// Every write goes to these two, so they are always full.
-	cache int64 // keys and values
-	ring  int64 // recent events
+	cache int64 // keys and values, which take memory only as the cache fills
+	ring  int64 // recent events, which every write fills
 
 	// These are empty unless clients or the cluster are slow. The gateway refuses or delays requests beyond them.
 	unsent   int64 // large responses that clients have not read
@@ -32,7 +31,7 @@ func (c *Config) shares() shares {
 	const mib = 1 << 20
 	budget := cmp.Or(c.MemoryBudget, defaultMemoryBudget)
 	s := shares{
-		cache:  budget / 16,
+		cache:  budget / 4,
 		ring:   min(max(budget/64, mib), 64*mib),
 		unsent: 2048 * mib, waiting: 1024 * mib, inflight: 32 * mib, watchers: 256 * mib,
 	}

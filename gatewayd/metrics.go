@@ -31,6 +31,7 @@ type gatewayMetrics struct {
 	feed      *feed.Feed
 	cache     *cache.Cache // nil if the cache is disabled
 	renewer   *lease.Renewer
+	staleness time.Duration
 }
 
 func (m gatewayMetrics) register(r prometheus.Registerer) {
@@ -54,12 +55,16 @@ func (m gatewayMetrics) register(r prometheus.Registerer) {
 		counter("cache_hits_total", "Ranges served from the gateway's cache. Absent if the cache is disabled.", func() float64 { return float64(m.cache.Stats().Hits) })
 		counter("cache_misses_total", "Ranges that the cache could not serve and a store served instead. Absent if the cache is disabled.", func() float64 { return float64(m.cache.Stats().Misses) })
 		gauge("cache_bytes", "Memory used by the gateway's cache. Absent if the cache is disabled.", func() float64 { return float64(m.cache.Stats().Bytes) })
+		gauge("cache_capacity_bytes", "Limit of the memory for the gateway's cache. Absent if the cache is disabled.", func() float64 { return float64(m.cache.Stats().CapacityBytes) })
+		counter("serializable_reads_total", "Serializable ranges and read-only transactions. Absent if the cache is disabled.", func() float64 { return float64(m.cache.Stats().SerializableReads) })
+		counter("serializable_misses_total", "Serializable reads that needed a store. Absent if the cache is disabled.", func() float64 { return float64(m.cache.Stats().SerializableMisses) })
 		gauge("cache_lag_revisions", "Revisions by which the cache lags behind the highest revision returned to a client. Absent if the cache is disabled.", func() float64 {
 			return float64(max(0, m.floor.Revision()-m.cache.Stats().Revision))
 		})
 		gauge("cache_complete", "1 if the cache holds all of its keys within --cache-bytes, otherwise 0. Absent if the cache is disabled.", func() float64 { return oneIf(m.cache.Stats().Complete) })
-		gauge("cache_ready", "1 once the cache has finished loading, otherwise 0. Absent if the cache is disabled.", func() float64 { return oneIf(m.cache.Stats().Ready) })
+		gauge("cache_ready", "1 once the cache has loaded all keys or found that they do not fit, otherwise 0. Absent if the cache is disabled.", func() float64 { return oneIf(m.cache.Stats().Ready) })
 	}
+	gauge("max_staleness_seconds", "The value of --max-staleness.", m.staleness.Seconds)
 	counter("keepalive_batches_total", "Batches of lease keep-alives sent to the primary lessor.", func() float64 { return float64(m.renewer.Batches()) })
 }
 

@@ -107,7 +107,9 @@ func wire(c Config, d Deps, directory *cluster.Directory, fronts []*front, selec
 		background = append(background, func(ctx context.Context) error { return b.staleness.run(ctx, b.indexer, s.cache, c.requestTimeout()) })
 	}
 
-	gatewayMetrics{directory: directory, floor: &edge.Floor, health: s.health, feed: changes, cache: s.cache, renewer: b.renewer}.register(d.Metrics)
+	gatewayMetrics{
+		directory: directory, floor: &edge.Floor, health: s.health, feed: changes, cache: s.cache, renewer: b.renewer, staleness: c.StalenessMax,
+	}.register(d.Metrics)
 	d.Metrics.MustRegister(&memberMetrics{
 		directory: directory, edge: edge, proposals: b.proposals, indexer: b.indexer, codec: front.codec, authRevision: s.auth.Revision,
 	})
@@ -167,7 +169,7 @@ func newServices(c Config, d Deps, b backend, edge *rpc.Edge, binding *identity.
 		LastStoreFenced: func(ctx context.Context) bool { return s.maintenance.LastStoreFenced(ctx) != nil },
 	})
 	if shares.cache > 0 {
-		s.cache = cache.New(cache.Config{Bytes: shares.cache, Prefixes: c.CachePrefixes}, cache.Deps{Scan: b.reader.Scan, MayRead: s.auth.MayRead, Log: d.Log})
+		s.cache = cache.New(cache.Config{Bytes: shares.cache, Prefixes: c.CachePrefixes}, cache.Deps{Reader: b.reader, MayRead: s.auth.MayRead, Log: d.Log})
 	}
 	limits := watch.DefaultConfig()
 	limits.RingBytesMax, limits.WatcherBytesMax = int(shares.ring), int(shares.watchers)
@@ -187,13 +189,15 @@ func newServices(c Config, d Deps, b backend, edge *rpc.Edge, binding *identity.
 	s.kv = kv.New(kv.Config{RequestBytesMax: c.RequestBytesMax, TxnOpsMax: c.TxnOpsMax, WaitingBytesMax: shares.waiting}, kv.Deps{
 		Edge: edge, Session: b.proposals, Index: b.indexes, Reader: b.reader, Cache: s.cache, Unsent: s.unsent,
 		WaitCompacted: stores.WaitCompacted, Compacted: s.watch.Compacted, IdentifyCaller: s.auth.IdentifyCaller,
-		Supports: func(protocol uint32) bool { return b.directory.View().Supports(protocol) },
+		StoresRespond: func() bool { return !b.directory.Applied().IsZero() },
+		Supports:      func(protocol uint32) bool { return b.directory.View().Supports(protocol) },
 	})
 	s.lease = lease.New(lease.Deps{
 		Edge: edge, Session: b.proposals, Index: b.indexes, Reader: b.reader, Renewer: b.renewer,
 		Authorize: s.auth.Lease, MayReopen: s.auth.MayReopen, Quorum: b.quorum, Internal: binding.GatewayLeases, Load: meter,
 	}, c.ElectionTimeout)
 	s.load = &load.Server{Name: b.name, Meter: meter, Directory: b.directory, LateWatchers: s.watch.LateWatchers, Log: d.Log}
+	s.load.Cache, s.load.MaxStaleness = s.cache, c.StalenessMax > 0
 	s.members, s.overview = newClusterServices(c, d, b, s, edge, binding)
 	s.usage = &usage.Server{Directory: b.directory, MinRevision: edge.Floor.Revision}
 	return s, nil

@@ -128,10 +128,10 @@ func (c *capacityTrial) saturate(ctx context.Context, cfg Config, perOp int, op 
 	return []float64{perSecond(r.sample) * float64(perOp), micros(c.membersCPU()-before) / 1000 / r.took.Seconds()}
 }
 
-func (c *capacityTrial) membersCPU() (total time.Duration) {
-	cpu, err := c.cluster.CPU()
-	c.err = errors.Join(c.err, err)
-	for _, m := range c.cluster.Members() {
+func (t *trial) membersCPU() (total time.Duration) {
+	cpu, err := t.cluster.CPU()
+	t.err = errors.Join(t.err, err)
+	for _, m := range t.cluster.Members() {
 		total += cpu[m.Name]
 	}
 	return total

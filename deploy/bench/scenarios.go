@@ -26,7 +26,9 @@ type scenario struct {
 	large bool
 	// proxy runs the scenario on etcd 3.7 with its gRPC proxy as well.
 	proxy bool
-	// cgroups runs the scenario only on request, because it needs root. Its targets are gateways and proxies.
+	// fronts restricts the targets to gateways and proxies.
+	fronts bool
+	// cgroups runs the scenario only on request, because it needs root.
 	cgroups bool
 	// membersMin is the smallest cluster on which the scenario runs. The scorecard skips it on a smaller one.
 	membersMin int
@@ -114,7 +116,8 @@ var scenarios = []scenario{
 	}},
 	{name: "fanout", proxy: true, run: runFanOutScenario, figures: fanOutFigures},
 	{name: "fleet", proxy: true, run: runFleetScenario, figures: fleetFigures},
-	{name: "capacity", proxy: true, cgroups: true, run: runCapacityScenario, figures: capacityFigures()},
+	{name: "capacity", proxy: true, fronts: true, cgroups: true, run: runCapacityScenario, figures: capacityFigures()},
+	{name: "hotkeys", proxy: true, fronts: true, run: runHotKeysScenario, figures: hotKeysFigures()},
 	{name: "elasticity", proxy: true, membersMin: elasticServers, run: runElasticityScenario, figures: elasticityFigures},
 	{name: "flood", membersMin: 3, run: runFloodScenario, figures: floodFigures()},
 	{name: "failover", split: true, membersMin: 3, run: runFailoverScenario, figures: []score{
@@ -209,15 +212,18 @@ func loadPods(ctx context.Context, t *trial, keys, valueBytes int) reading {
 	return r
 }
 
-// writePods writes the first keys once each, in transactions.
+// writePods writes the first pods once each.
 func writePods(ctx context.Context, t *trial, keys, valueBytes int) reading {
+	return writeKeys(ctx, t, keys, func(n int) clientv3.Op { return clientv3.OpPut(podKey(n), randomValue(valueBytes)) })
+}
+
+// writeKeys makes the put of each number below keys, in transactions.
+func writeKeys(ctx context.Context, t *trial, keys int, put func(n int) clientv3.Op) reading {
 	var taken atomic.Int64
 	cfg := Config{Conns: loadClients, Clients: loadClients, Total: (keys + loadPutsPerTxn - 1) / loadPutsPerTxn}
 	return t.run(ctx, cfg, func(ctx context.Context, l *load, worker int) error {
 		end := int(taken.Add(loadPutsPerTxn))
-		return putBatch(ctx, l.client(worker), end-loadPutsPerTxn, min(end, keys), func(n int) clientv3.Op {
-			return clientv3.OpPut(podKey(n), randomValue(valueBytes))
-		})
+		return putBatch(ctx, l.client(worker), end-loadPutsPerTxn, min(end, keys), put)
 	})
 }
 

@@ -58,12 +58,13 @@ times a restart, a snapshot, a restore, a compaction and a new member's copy. Al
 size on disk. The copy lasts until the new member serves reads, which a retry in etcd can delay by 7 s.
 The engine scenario also runs only on request. It measures one member with --load-keys keys and --engine.
 
-The fanout, fleet, capacity and elasticity scenarios also run on etcd 3.7 with its gRPC proxy. In fanout,
+The fanout, fleet, capacity, hotkeys and elasticity scenarios also run on etcd 3.7 with its proxy. In fanout,
 each connection has 5 watchers of one prefix. In fleet, there are 20 watchers for each connection, and a
 fifth of the connections are JSON clients with one watcher. The capacity scenario saturates 1, 2 and 4
 gateways that have a fifth of a core each. It creates cgroups, so it needs root and runs only if
 --scenarios names it. The elasticity scenario goes from one gateway to three behind a TCP balancer,
-restarts each and goes back, under compaction.
+restarts each and goes back, under compaction. In hotkeys, 1 and 4 gateways each serve 500 gets and lists
+per second of 50 prefixes. The data is ten times their cache, and 200 puts per second go to all keys.
 
 The flood scenario sends large puts and then large lists to the leader on one connection. Two quiet
 clients each make 50 conditional updates per second, and keep ten leases of 2 s alive.
@@ -133,7 +134,7 @@ func (c *scorecard) contenders(s scenario, bins *harness.Binaries) []contender {
 	}
 	return slices.DeleteFunc(all, func(who contender) bool {
 		return who.kind == harness.Split && !s.split || s.selfHeal && who.column != presentColumn ||
-			s.cgroups && !who.kind.Quartet() && who.column != proxyColumn
+			s.fronts && !who.kind.Quartet() && who.column != proxyColumn
 	})
 }
 

@@ -99,6 +99,18 @@ func TestScalingTheGatewaysSpreadsWatchersAndCancelsNone(t *testing.T) {
 	}
 }
 
+func TestGatewaysServeTheHotKeysOfLargeData(t *testing.T) {
+	tier.Long.Require(t)
+	c := defaultScorecard()
+	c.targets, c.scenarios, c.rounds, c.duration = "compact", []string{"hotkeys"}, 1, 3*time.Second
+	lines, err := runScorecard(t.Context(), c, slog.New(slog.DiscardHandler))
+	must(t, err)
+	lines = slices.DeleteFunc(lines, func(l scoreLine) bool { return !strings.Contains(l.measure, "reach no store") })
+	if len(lines) != 4 || slices.ContainsFunc(lines, func(l scoreLine) bool { return l.values[presentColumn] < 95 }) {
+		t.Errorf("too many reads reach a store: %v", lines)
+	}
+}
+
 func TestRepairTakesAtMost15Seconds(t *testing.T) {
 	tier.Long.Require(t)
 	c := defaultScorecard()

@@ -2,11 +2,11 @@
 // lookups of single keys, such as the previous version, create revision and lease that every put needs. An
 // ordered index serves ranges and counts.
 //
-// A Keyspace is never the source of truth. The backing source (the storage of a store, or a store for a
-// gateway) has all keys and their history. Each query returns either the same result as that source or
+// A Keyspace is never the source of truth. The backing source, which is the storage of a store, has all keys
+// and their history. Each query returns either the same result as that source or
 // "not known". Callers therefore never wait for the cache, and dropping it only costs time.
 //
-// A gateway's keyspace holds whole values. A store's keyspace holds the metadata of its keys, and has a separate
+// Without a value cache, a keyspace holds whole values. A store's keyspace holds the metadata of its keys, and has a separate
 // cache for short values (values.go). The store reads all other values from its files, through the page cache.
 //
 // # States

@@ -214,13 +214,18 @@ func (r *Ranged) AppendItem(b []byte, it *keyspace.Item) []byte {
 	return AppendField(b, FieldKvs, &shown)
 }
 
-// AppendBody appends the encoded RangeResponse, without header.
-func (r *Ranged) AppendBody(b []byte) []byte {
+// Size returns an upper bound of the bytes that AppendBody adds.
+func (r *Ranged) Size() int {
 	size := 16
 	for i := range r.Items {
 		size += r.size(&r.Items[i])
 	}
-	b = slices.Grow(b, size)
+	return size
+}
+
+// AppendBody appends the encoded RangeResponse, without its header.
+func (r *Ranged) AppendBody(b []byte) []byte {
+	b = slices.Grow(b, r.Size())
 	for i := range r.Items {
 		b = r.AppendItem(b, &r.Items[i])
 	}

@@ -3,11 +3,16 @@ package daemons
 import (
 	"context"
 	"errors"
+	"fmt"
+	"io"
+	"math"
 	"net"
 	"net/http"
+	"strings"
 	"testing"
 	"time"
 
+	"google.golang.org/grpc"
 	"google.golang.org/grpc/metadata"
 
 	"go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -86,6 +91,74 @@ func TestDetachedGatewayServesAndContinues(t *testing.T) {
 		}
 		if resp, err := watch.Recv(); len(resp.GetEvents()) != 1 {
 			t.Errorf("the watch from before the cut returned %v, %v", resp, err)
+		}
+	})
+}
+
+// serializableReads makes each kind of serializable read of a prefix, and returns the number of keys that each has found.
+func serializableReads(ctx context.Context, conn *grpc.ClientConn, prefix string) (found [4]int, failures [4]error) {
+	kv, end := etcdserverpb.NewKVClient(conn), []byte(clientv3.GetPrefixRangeEnd(prefix))
+	r := &etcdserverpb.RangeRequest{Key: []byte(prefix), RangeEnd: end, Serializable: true}
+	list, err := kv.Range(ctx, r, grpc.MaxCallRecvMsgSize(math.MaxInt32))
+	found[0], failures[0] = len(list.GetKvs()), err
+
+	exists := &etcdserverpb.Compare{Key: r.Key, RangeEnd: end, Target: etcdserverpb.Compare_VERSION, Result: etcdserverpb.Compare_GREATER}
+	op := &etcdserverpb.RequestOp{Request: &etcdserverpb.RequestOp_RequestRange{RequestRange: r}}
+	txn, err := kv.Txn(ctx, &etcdserverpb.TxnRequest{Compare: []*etcdserverpb.Compare{exists}, Success: []*etcdserverpb.RequestOp{op}})
+	for _, response := range txn.GetResponses() {
+		found[1] += len(response.GetResponseRange().Kvs)
+	}
+	failures[1] = err
+
+	for i, r := range []*etcdserverpb.RangeRequest{r, {Key: r.Key, RangeEnd: end, Serializable: true, CountOnly: true}} {
+		stream, err := kv.RangeStream(ctx, r)
+		for err == nil {
+			var chunk *etcdserverpb.RangeStreamResponse
+			chunk, err = stream.Recv()
+			found[2+i] += len(chunk.GetRangeResponse().GetKvs())
+			if r.CountOnly {
+				found[2+i] += int(chunk.GetRangeResponse().GetCount())
+			}
+		}
+		if !errors.Is(err, io.EOF) {
+			failures[2+i] = err
+		}
+	}
+	return found, failures
+}
+
+// The data exceeds the cache. Clients have read a small and a large prefix, and not the third one.
+func TestDetachedGatewayServesAllKindsOfSerializableReads(t *testing.T) {
+	inBubble(t, 1, func(t *testing.T, c *testCluster) {
+		const keys = 20
+		central, ctx := c.gateway(t, nil).conn(t), t.Context()
+		for prefix, bytes := range map[string]int{"small/": 10, "large/": 80_000, "cold/": 200_000} {
+			for i := range keys {
+				put(t, central, fmt.Sprint(prefix, i), strings.Repeat("v", bytes))
+			}
+		}
+		g := c.gateway(t, func(c *gatewayd.Config) { c.Name, c.StalenessMax, c.CacheBytes = "remote", time.Hour, 3<<20 })
+		conn := g.conn(t)
+		time.Sleep(time.Second)
+		serializableReads(ctx, conn, "small/")
+		serializableReads(ctx, conn, "large/")
+		g.cutLink()
+		for _, prefix := range []string{"small/", "large/"} {
+			found, failures := serializableReads(ctx, conn, prefix)
+			if found != [4]int{keys, keys, keys, keys} {
+				t.Errorf("the reads of %s found %v keys: %v", prefix, found, failures)
+			}
+		}
+		limited, cancel := context.WithTimeout(ctx, time.Minute)
+		defer cancel()
+		_, failures := serializableReads(limited, conn, "cold/")
+		for i, err := range failures {
+			if !errors.Is(err, rpctypes.ErrGRPCTimeout) {
+				t.Errorf("read %d of keys that are not cached returned %v", i, err)
+			}
+		}
+		if g.metric(t, "quartet_gatewayd_serializable_misses_total") < len(failures) {
+			t.Error("the misses are not counted")
 		}
 	})
 }

@@ -1,263 +1,112 @@
 package cache
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
-	"log/slog"
-	"maps"
-	"slices"
+	"runtime"
+	"strings"
 	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
 
-	"google.golang.org/protobuf/proto"
 	"pgregory.net/rapid"
 
 	"go.etcd.io/etcd/api/v3/etcdserverpb"
-	"go.etcd.io/etcd/api/v3/mvccpb"
 
 	"github.com/quartet-kv/quartet/proto/buspb"
-	"github.com/quartet-kv/quartet/proto/logpb"
-	"github.com/quartet-kv/quartet/proto/storepb"
-	"github.com/quartet-kv/quartet/services/bus"
 	"github.com/quartet-kv/quartet/services/logid"
 	"github.com/quartet-kv/quartet/services/store"
 )
 
-// model is a store with all of its history, and the news of it. Each revision is an
-// entry of its own.
-type model struct {
-	states []map[string]*mvccpb.KeyValue // by revision, from 1
-	news   []*buspb.Batch
-	told   int // batches that the cache was given
-}
-
-func newModel() *model { return &model{states: []map[string]*mvccpb.KeyValue{nil, {}}} }
-
-func (m *model) revision() int64 { return int64(len(m.states)) - 1 }
-
-func (m *model) write(key string, del bool) {
-	before, r := m.states[m.revision()], m.revision()+1
-	after := maps.Clone(before)
-	e := &buspb.Event{Key: []byte(key)}
-	old := before[key]
-	e.PrevKv, _ = proto.Marshal(old)
-	switch {
-	case del && old == nil:
-		return
-	case del:
-		e.Delete = true
-		delete(after, key)
-	default:
-		kv := &mvccpb.KeyValue{Key: []byte(key), Value: fmt.Append(nil, r), CreateRevision: r, ModRevision: r, Version: 1}
-		if old != nil {
-			kv.CreateRevision, kv.Version = old.CreateRevision, old.Version+1
-		}
-		after[key] = kv
-		e.Kv, _ = proto.Marshal(kv)
-	}
-	m.states = append(m.states, after)
-	m.news = append(m.news, &buspb.Batch{
-		At: &logpb.LogID{Epoch: 1, Index: uint64(r), Term: 1}, Revision: r, RaftTerm: 1,
-		Revisions: []*buspb.Revision{{Revision: r, Events: []*buspb.Event{e}}},
-	})
-}
-
-// tell gives the next batch to the cache, if there is one.
-func (m *model) tell(c *Cache) error {
-	if m.told == len(m.news) {
-		return nil
-	}
-	m.told++
-	return c.Accept(m.news[m.told-1])
-}
-
-// answer is what a store says at a revision.
-func (m *model) answer(r *etcdserverpb.RangeRequest, revision int64) *etcdserverpb.RangeResponse {
-	resp := &etcdserverpb.RangeResponse{}
-	state := m.states[cmp.Or(r.Revision, revision)]
-	keys := slices.Sorted(maps.Keys(state))
-	if r.SortTarget == etcdserverpb.RangeRequest_MOD {
-		slices.SortFunc(keys, func(a, b string) int { return cmp.Compare(state[a].ModRevision, state[b].ModRevision) })
-	}
-	if r.SortOrder == etcdserverpb.RangeRequest_DESCEND {
-		slices.Reverse(keys)
-	}
-	for _, key := range keys {
-		in := key == string(r.Key)
-		if len(r.RangeEnd) > 0 {
-			in = key >= string(r.Key) && (string(r.RangeEnd) == "\x00" || key < string(r.RangeEnd))
-		}
-		if !in {
-			continue
-		}
-		resp.Count++
-		if r.CountOnly {
-			continue
-		}
-		if r.Limit > 0 && int64(len(resp.Kvs)) == r.Limit {
-			resp.More = true
-			continue
-		}
-		kv := proto.CloneOf(state[key])
-		if r.KeysOnly {
-			kv.Value = nil
-		}
-		resp.Kvs = append(resp.Kvs, kv)
-	}
-	return resp
-}
-
 var errBroken = errors.New("the scan broke off")
 
-// scan reads at the present revision, key by key, while the world goes on.
-func (m *model) scan(t *rapid.T, req *storepb.ScanRequest, each func(*storepb.ScanChunk) error, meanwhile func()) error {
-	var r etcdserverpb.RangeRequest
-	if err := proto.Unmarshal(req.Range, &r); err != nil {
-		return err
-	}
-	revision := m.revision()
-	for _, kv := range m.answer(&r, revision).Kvs {
-		chunk, _ := proto.Marshal(&etcdserverpb.RangeResponse{Kvs: []*mvccpb.KeyValue{kv}})
-		if err := each(&storepb.ScanChunk{Kvs: chunk, Revision: revision}); err != nil {
-			return err
+// checkSegments fails unless the segments are disjoint, hold only their own keys, and are counted correctly.
+func checkSegments(t failer, c *Cache) {
+	all, bytes := c.mu.segments, int64(0)
+	var before *segment
+	for _, g := range all.byKey.Values() {
+		if g.empty() || len(inSpan(g.items, g.span)) != len(g.items) || (before != nil && before.endsAfter(g.lo)) {
+			t.Fatalf("the segment %q after %v has %v", g.span, before, g.items)
 		}
-		meanwhile()
-		if rapid.IntRange(0, 19).Draw(t, "breaks") == 0 {
-			return errBroken
-		}
+		before, bytes = g, bytes+g.cost()
 	}
-	return each(&storepb.ScanChunk{Revision: revision, Last: true})
+	if bytes != all.bytes || all.byUse.Len() != all.byKey.Len() || c.Stats().Bytes > c.config.Bytes {
+		t.Fatalf("%d segments have %d bytes; %d are queued; %+v", all.byKey.Len(), bytes, all.byUse.Len(), c.Stats())
+	}
 }
 
-// TestAnswersAreAStores: whatever the cache answers is what a store answers at the
-// revision that the answer names, which is not below the floor.
+// Whatever the cache returns is what a store returns at the revision of the response.
 func TestAnswersAreAStores(t *testing.T) {
-	keys := []string{"a", "b", "ba", "c", "d", "e"}
+	key := rapid.SampledFrom([]string{"a", "a\x00", "b", "ba", "c", "c0030", "c0064", "c01", "d", "e"})
 	rapid.Check(t, func(t *rapid.T) {
 		m := newModel()
-		key := rapid.SampledFrom(keys)
-		var c *Cache
-		write := func() { m.write(key.Draw(t, "key"), rapid.Bool().Draw(t, "delete")) }
-		step := func() {
-			if rapid.Bool().Draw(t, "write") {
-				write()
-			}
-			if err := m.tell(c); err != nil {
-				t.Fatal(err)
-			}
-		}
-		c = New(Config{
-			Bytes:    rapid.SampledFrom([]int64{1 << 20, 6000, 600}).Draw(t, "budget"),
-			Prefixes: rapid.SliceOfN(key, 0, 3).Draw(t, "prefixes"),
-		}, Deps{
-			Log:     slog.New(slog.DiscardHandler),
-			MayRead: func(context.Context, uint64, []byte, []byte) (bool, error) { return true, nil },
-			Scan: func(_ context.Context, r *storepb.ScanRequest, each func(*storepb.ScanChunk) error) error {
-				return m.scan(t, r, each, step)
-			},
+		m.fill("c", rapid.SampledFrom([]int{0, 3, segmentKeysMax - 1, 150}).Draw(t, "keys"))
+		c := m.open(Config{
+			Bytes:    rapid.SampledFrom([]int64{1 << 20, 30_000, 6000, 600}).Draw(t, "budget"),
+			Prefixes: rapid.SliceOfN(key, 0, 2).Draw(t, "prefixes"),
 		})
-		reset := func(*rapid.T) {
-			m.told = rapid.IntRange(m.told, len(m.news)).Draw(t, "missed")
-			r := int64(m.told) + 1
-			c.Reset(bus.Position{At: logid.ID{Epoch: 1, Index: logid.Index(r), Term: 1}, Revision: r, Term: 1})
+		write := func(*rapid.T) { m.write(key.Draw(t, "key"), rapid.Bool().Draw(t, "delete")) }
+		m.between = func() error {
+			write(t)
+			if rapid.IntRange(0, 19).Draw(t, "breaks") == 0 {
+				return errBroken
+			}
+			return m.tell(c)
 		}
-		for range rapid.IntRange(0, 6).Draw(t, "before") {
-			write()
+		request := func() *etcdserverpb.RangeRequest {
+			r := get(key.Draw(t, "from"))
+			r.RangeEnd = []byte(rapid.SampledFrom([]string{"", "", "\x00", "a\x00\x00", "c", "c0100", "f"}).Draw(t, "end"))
+			return r
 		}
-		reset(t)
 		t.Repeat(map[string]func(*rapid.T){
-			"write": func(*rapid.T) { write() },
-			"tell":  func(*rapid.T) { step() },
-			"reset": reset,
-			"load": func(*rapid.T) {
-				before := m.revision()
-				err := c.load(t.Context())
-				overtaken := errors.Is(err, errScanTooOld) && c.Stats().Revision > before
-				if err != nil && !errors.Is(err, errBroken) && !overtaken {
-					t.Fatal(err)
+			"":      func(t *rapid.T) { checkSegments(t, c) },
+			"write": write,
+			"tell":  func(t *rapid.T) { m.apply(t, c, key.Draw(t, "key"), rapid.Bool().Draw(t, "delete")) },
+			"reset": func(t *rapid.T) {
+				if rapid.IntRange(0, 3).Draw(t, "happens") == 0 {
+					m.reset(c, rapid.IntRange(m.told, len(m.news)).Draw(t, "missed"))
+				}
+			},
+			"preload": func(t *rapid.T) { _ = c.preload(t.Context()) }, // it may fail at any point
+			"load": func(t *rapid.T) {
+				r := request()
+				s := spanOf(r.Key, r.RangeEnd)
+				if !s.empty() {
+					c.loadMissed(t.Context(), load{s, never})
 				}
 			},
 			"read": func(t *rapid.T) {
-				r := &etcdserverpb.RangeRequest{
-					Key: []byte(key.Draw(t, "from")), RangeEnd: []byte(rapid.SampledFrom([]string{"", "\x00", "c", "f"}).Draw(t, "end")),
-					Limit: rapid.Int64Range(0, 3).Draw(t, "limit"), CountOnly: rapid.Bool().Draw(t, "count"), KeysOnly: rapid.Bool().Draw(t, "keys only"),
-					Revision:   max(0, m.revision()-rapid.SampledFrom([]int64{m.revision(), 0, 1, 2, 5}).Draw(t, "back")),
-					SortOrder:  etcdserverpb.RangeRequest_SortOrder(rapid.Int32Range(0, 2).Draw(t, "order")),
-					SortTarget: rapid.SampledFrom([]etcdserverpb.RangeRequest_SortTarget{etcdserverpb.RangeRequest_KEY, etcdserverpb.RangeRequest_MOD}).Draw(t, "target"),
-				}
-				at := c.position.Load()
-				floor := store.Floor{Index: at.at.Index, Epoch: 1, Revision: at.revision}
-				got, err := c.Range(t.Context(), r, floor)
-				if err != nil {
-					t.Fatal(err)
-				}
-				if got == nil {
-					return
-				}
-				var resp etcdserverpb.RangeResponse
-				if err := proto.Unmarshal(got.Body, &resp); err != nil {
-					t.Fatal(err)
-				}
-				if got.Revision < floor.Revision {
-					t.Fatalf("revision %d, floor %d", got.Revision, floor.Revision)
-				}
-				if want := m.answer(r, got.Revision); !proto.Equal(&resp, want) {
-					t.Fatalf("%v at %d:\n got %v\nwant %v", r, got.Revision, &resp, want)
+				for range 5 {
+					r := request()
+					r.Limit, r.CountOnly, r.KeysOnly = rapid.Int64Range(0, 3).Draw(t, "limit"), rapid.Bool().Draw(t, "count"), rapid.Bool().Draw(t, "keys only")
+					r.Revision = max(0, m.revision()-rapid.SampledFrom([]int64{m.revision(), 0, 1, 2, 5}).Draw(t, "back"))
+					r.SortOrder = etcdserverpb.RangeRequest_SortOrder(rapid.Int32Range(0, 2).Draw(t, "order"))
+					m.hits(t, c, r)
 				}
 			},
 		})
 	})
 }
 
-// loaded is the cache of an empty store.
-func loaded(t *testing.T, cfg Config) *Cache {
-	c := New(cfg, Deps{
-		Log:     slog.New(slog.DiscardHandler),
-		MayRead: func(context.Context, uint64, []byte, []byte) (bool, error) { return true, nil },
-		Scan: func(_ context.Context, _ *storepb.ScanRequest, each func(*storepb.ScanChunk) error) error {
-			return each(&storepb.ScanChunk{Revision: 1, Last: true})
-		},
-	})
-	c.Reset(bus.Position{At: logid.ID{Epoch: 1, Index: 1, Term: 1}, Revision: 1, Term: 1})
-	if err := c.load(t.Context()); err != nil {
-		t.Fatal(err)
-	}
-	return c
-}
-
-// TestWhatIsAnsweredFromMemory: a cache that left everything to stores would be right, too.
+// A cache that left everything to the stores would be correct too.
 func TestWhatIsAnsweredFromMemory(t *testing.T) {
-	m, c := newModel(), loaded(t, Config{Bytes: 1 << 20, Prefixes: []string{"a/", "c/"}})
-	for i := range 1000 {
-		m.write(fmt.Sprint("a/", i), false)
-	}
+	m := newModel()
+	m.fill("a/", 1000)
+	c := m.preloaded(t, Config{Bytes: 1 << 20, Prefixes: []string{"a/", "c/"}})
 	past := m.revision()
 	for i := range 90 {
-		m.write(fmt.Sprint("a/", 970+i%60), i%4 == 0)
-	}
-	m.write("b/1", false)
-	for range m.news {
-		if err := m.tell(c); err != nil {
-			t.Fatal(err)
-		}
-	}
-	if it, _, _ := c.keys.Get([]byte("b/1")); it.Exists() {
-		t.Error("a key without one of the prefixes is kept")
+		m.apply(t, c, fmt.Sprintf("a/%04d", 970+i%60), i%4 == 0)
 	}
 	type request = etcdserverpb.RangeRequest
-	check := func(hit bool, r *request) {
+	check := func(want bool, r *request) {
 		t.Helper()
-		got, err := c.Range(t.Context(), r, store.Floor{})
-		if err != nil || hit != (got != nil) {
-			t.Fatalf("%v: answered %t, want %t; %v", r, got != nil, hit, err)
-		}
-		var resp etcdserverpb.RangeResponse
-		if hit && (proto.Unmarshal(got.Body, &resp) != nil || got.Revision != m.revision() || !proto.Equal(&resp, m.answer(r, got.Revision))) {
-			t.Errorf("%v: at %d %v", r, got.Revision, &resp)
+		for range 3 {
+			runLoads(t.Context(), c)
+			if m.hits(t, c, r) != want {
+				t.Fatalf("%v is served: %t", r, !want)
+			}
 		}
 	}
 	from, to := []byte("a/"), []byte("a0")
@@ -265,162 +114,250 @@ func TestWhatIsAnsweredFromMemory(t *testing.T) {
 		check(true, &request{Key: from, RangeEnd: to, Revision: revision})
 		check(true, &request{Key: from, RangeEnd: to, Revision: revision, Limit: 500, KeysOnly: true})
 		check(true, &request{Key: from, RangeEnd: to, Revision: revision, CountOnly: true})
-		check(true, &request{Key: from, RangeEnd: to, Revision: revision, Limit: 3, SortTarget: etcdserverpb.RangeRequest_MOD, SortOrder: etcdserverpb.RangeRequest_DESCEND})
-		for _, key := range []string{"a/1", "a/970", "a/971", "a/1001", "c/never"} {
+		for _, key := range []string{"a/0001", "a/0970", "a/0971", "a/1001", "c/never"} {
 			check(true, &request{Key: []byte(key), Revision: revision})
 		}
 	}
-	check(false, &request{Key: []byte("b/1")})
+	check(false, get("b/1"))
 	check(false, &request{Key: from, RangeEnd: []byte("c0")})
-	check(false, &request{Key: from, RangeEnd: []byte{0}})
-	check(false, &request{Key: from, RangeEnd: to, Revision: 2}) // beyond the ring
+	check(false, &request{Key: from, RangeEnd: to, Revision: past - 1})
 	check(false, &request{Key: from, Revision: m.revision() + 1})
-	if err := c.Accept(&buspb.Batch{Revision: m.revision(), CompactRevision: past + 1}); err != nil {
-		t.Fatal(err)
-	}
+	c.Compacted(past + 1)
 	check(false, &request{Key: from, Revision: past})
 	check(true, &request{Key: from, Revision: past + 1})
 }
 
-// TestFarPastIsLeftToAStore: one get must not cost a walk over all of a large ring.
-func TestFarPastIsLeftToAStore(t *testing.T) {
-	m, c := newModel(), loaded(t, Config{Bytes: 1 << 30})
-	for range walkKeysMax + 1 {
-		m.write("busy", false)
-		if err := m.tell(c); err != nil {
-			t.Fatal(err)
-		}
+// crowded returns a cache that has room for about 1,000 of the model's 10,000 keys.
+func crowded() (*model, *Cache) {
+	m := newModel()
+	m.padding = strings.Repeat("v", 300)
+	for i := range 100 {
+		m.fill(fmt.Sprintf("p%02d/", i), 100)
 	}
-	for revision, hit := range map[int64]bool{1: false, 2: true} {
-		got, err := c.Range(t.Context(), &etcdserverpb.RangeRequest{Key: []byte("absent"), Revision: revision}, store.Floor{})
-		if err != nil || hit != (got != nil) {
-			t.Errorf("at %d: answered %t, want %t; %v", revision, got != nil, hit, err)
+	return m, m.open(Config{Bytes: 640 << 10})
+}
+
+// warm reads a range until it is loaded.
+func (m *model) warm(t *testing.T, c *Cache, r *etcdserverpb.RangeRequest) (cached bool) {
+	m.hits(t, c, r)
+	m.hits(t, c, r)
+	runLoads(t.Context(), c)
+	return m.hits(t, c, r)
+}
+
+func TestScansDoNotEvictTheHotKeys(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		m, c := crowded()
+		if !errors.Is(c.preload(t.Context()), errNoRoom) || c.Stats().Bytes != 0 {
+			t.Fatalf("keys that do not fit were loaded: %+v", c.Stats())
+		}
+		hot := []*etcdserverpb.RangeRequest{list("p10/"), list("p11/"), list("p12/"), get("p50/0001"), get("absent")}
+		for _, r := range hot {
+			m.warm(t, c, r)
+		}
+		time.Sleep(protectedMin / 2)
+		reads := m.reads.Load()
+		for i := range 100 {
+			m.hits(t, c, list(fmt.Sprintf("p%02d/", i)))
+			runLoads(t.Context(), c)
+		}
+		if m.reads.Load() != reads {
+			t.Error("one scan has caused a load")
+		}
+		for _, prefix := range []string{"p", "p7"} { // the second one fits, but only without the hot keys
+			if m.warm(t, c, list(prefix)) {
+				t.Errorf("the scan of %s is cached", prefix)
+			}
+		}
+		for _, r := range hot {
+			if !m.hits(t, c, r) {
+				t.Errorf("%v was evicted", r)
+			}
+		}
+	})
+}
+
+func TestUnusedKeysGiveWay(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		m, c := crowded()
+		m.warm(t, c, list("p10/"))
+		for i := 20; i < 50; i++ {
+			time.Sleep(protectedMin / 2)
+			if !m.hits(t, c, list("p10/")) || !m.warm(t, c, list(fmt.Sprint("p", i, "/"))) {
+				t.Fatalf("after %d prefixes, a range that clients read is not cached", i)
+			}
+		}
+		if m.hits(t, c, list("p20/")) {
+			t.Error("the oldest range is still cached")
+		}
+	})
+}
+
+// The cache begins with all keys. The hot keys then share their segments with keys that nobody reads.
+func TestHotKeysOutlastTheGrowthOfTheData(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		m := newModel()
+		m.padding = strings.Repeat("v", 1000)
+		c, missed := m.preloaded(t, Config{Bytes: 200 << 10}), 0
+		const writes, hotKeys = 1500, 30
+		for i := range writes {
+			time.Sleep(100 * time.Millisecond)
+			m.apply(t, c, fmt.Sprintf("%04d", i*7%writes), false)
+			if !m.hits(t, c, get(fmt.Sprintf("%04d", i%hotKeys*50))) {
+				missed++
+			}
+			runLoads(t.Context(), c)
+		}
+		checkSegments(t, c)
+		if missed > 3*hotKeys || c.Stats().Complete {
+			t.Errorf("%d of %d reads have missed; %+v", missed, writes, c.Stats())
+		}
+	})
+}
+
+func TestLargeDeleteDropsOnlyItsKeys(t *testing.T) {
+	m, c := crowded()
+	m.warm(t, c, list("p10/"))
+	m.warm(t, c, list("p20/"))
+	omitted := &buspb.KeySummary{Length: 3, Prefixes: [][]byte{[]byte("p10")}}
+	err := c.Accept(&buspb.Batch{Revision: m.revision(), Pull: true, Omitted: omitted})
+	if err != nil || m.hits(t, c, list("p10/")) || !m.hits(t, c, list("p20/")) {
+		t.Errorf("%v; %+v", err, c.Stats())
+	}
+}
+
+func TestQueueLeavesNoSegments(t *testing.T) {
+	m := newModel()
+	c := m.preloaded(t, Config{Bytes: 1 << 20})
+	const length = 2 * segmentKeysMax
+	for i := range 10 * length {
+		m.apply(t, c, fmt.Sprintf("%05d", length+i), false)
+		m.apply(t, c, fmt.Sprintf("%05d", i), true)
+	}
+	count := c.mu.segments.byKey.Len()
+	if count > 6 || !c.Stats().Complete {
+		t.Errorf("%d segments; %+v", count, c.Stats())
+	}
+}
+
+// One get must not cost a walk over all of a large ring.
+func TestFarPastIsLeftToAStore(t *testing.T) {
+	m := newModel()
+	c := m.preloaded(t, Config{Bytes: 1 << 30})
+	for range walkKeysMax {
+		m.apply(t, c, "busy", false)
+	}
+	for revision, want := range map[int64]bool{1: false, 2: true} {
+		if m.hits(t, c, &etcdserverpb.RangeRequest{Key: []byte("absent"), Revision: revision}) != want {
+			t.Errorf("revision %d is served: %t", revision, !want)
 		}
 	}
 }
 
-// TestNoAnswerWithoutPermission, by the users and roles of the last news.
-func TestNoAnswerWithoutPermission(t *testing.T) {
-	c := loaded(t, Config{Bytes: 1 << 20})
-	if err := c.Accept(&buspb.Batch{Revision: 1, AuthRevision: 7}); err != nil {
+func TestNoAnswerAndNoLoadWithoutPermission(t *testing.T) {
+	m := newModel()
+	c := m.open(Config{Bytes: 1 << 20})
+	m.warm(t, c, list("a"))
+	err := c.Accept(&buspb.Batch{Revision: 1, AuthRevision: 7})
+	if err != nil {
 		t.Fatal(err)
 	}
 	for known, want := range map[bool]error{true: errors.New("denied"), false: nil} {
-		c.MayRead = func(_ context.Context, version uint64, key, end []byte) (bool, error) {
-			if version != 7 || string(key) != "a" || string(end) != "b" {
-				t.Errorf("asked for [%s, %s) as of %d", key, end, version)
+		c.MayRead = func(_ context.Context, version uint64, key, _ []byte) (bool, error) {
+			if version != 7 {
+				t.Errorf("the permission is checked as of version %d", version)
+			}
+			if string(key) == "a1" {
+				return true, nil
 			}
 			return known, want
 		}
-		got, err := c.Range(t.Context(), &etcdserverpb.RangeRequest{Key: []byte("a"), RangeEnd: []byte("b")}, store.Floor{})
+		got, err := c.Range(t.Context(), list("a"), store.Floor{}, 0)
 		if got != nil || !errors.Is(err, want) {
 			t.Errorf("users known %t: %v, %v", known, got, err)
+		}
+		other := &etcdserverpb.RequestOp{Request: &etcdserverpb.RequestOp_RequestRange{RequestRange: get("a2")}}
+		txn := &etcdserverpb.TxnRequest{Compare: []*etcdserverpb.Compare{{Key: []byte("a1")}}, Failure: []*etcdserverpb.RequestOp{other}}
+		got, err = c.Txn(t.Context(), txn, true, store.Floor{})
+		if got != nil || !errors.Is(err, want) {
+			t.Errorf("users known %t, in the branch that is not chosen: %v, %v", known, got, err)
+		}
+		reads := m.reads.Load()
+		if m.warm(t, c, list("b")) || m.reads.Load() != reads {
+			t.Errorf("users known %t: the keys were loaded", known)
 		}
 	}
 }
 
-// TestReadsBesideNews runs with the race detector.
+// The race detector checks this test.
 func TestReadsBesideNews(t *testing.T) {
 	m := newModel()
-	c := loaded(t, Config{Bytes: 1 << 20})
-	const writes = 2000
-	for i := range writes {
+	c := m.open(Config{Bytes: 1 << 20})
+	for i := range 2000 {
 		m.write(fmt.Sprint(i%7), i%11 == 0)
 	}
-	last := m.revision()
-	var readers sync.WaitGroup
+	ctx, cancel := context.WithCancel(t.Context())
+	var running, readers sync.WaitGroup
+	running.Go(func() { _ = c.Run(ctx) }) // it returns ctx's error
 	for range 4 {
 		readers.Go(func() {
-			floor := store.Floor{Epoch: 1}
-			for floor.Revision < last {
-				a, err := c.Range(t.Context(), &etcdserverpb.RangeRequest{Key: []byte("0"), RangeEnd: []byte{0}}, floor)
-				if err != nil {
-					t.Error(err)
-					return
-				}
-				if a == nil {
-					continue
-				}
-				var resp etcdserverpb.RangeResponse
-				if err := proto.Unmarshal(a.Body, &resp); err != nil || !proto.Equal(&resp, m.answer(&etcdserverpb.RangeRequest{Key: []byte("0"), RangeEnd: []byte{0}}, a.Revision)) {
-					t.Errorf("at %d: %v, %v", a.Revision, &resp, err)
-					return
-				}
-				floor.Revision = a.Revision
+			for hit := false; !hit || c.Stats().Revision < m.revision(); runtime.Gosched() {
+				hit = m.hits(t, c, &etcdserverpb.RangeRequest{Key: []byte("0"), RangeEnd: []byte{0}})
 			}
 		})
 	}
-	for range writes {
-		if err := m.tell(c); err != nil {
+	for range m.news {
+		err := m.tell(c)
+		if err != nil {
 			t.Error(err)
 		}
 	}
 	readers.Wait()
+	cancel()
+	running.Wait()
 }
 
 func TestNothingIsAnsweredBelowItsFloor(t *testing.T) {
-	c := loaded(t, Config{Bytes: 1 << 20})
-	for floor, want := range map[store.Floor]bool{{Epoch: 1, Index: 1, Revision: 1}: true, {Epoch: 1, Index: 2}: false, {Epoch: 2, Index: 1}: false, {Revision: 2}: false} {
-		if got, err := c.Range(t.Context(), &etcdserverpb.RangeRequest{Key: []byte("a")}, floor); (got != nil) != want || err != nil {
-			t.Errorf("%+v: %v, %v", floor, got, err)
-		}
-	}
-}
-
-func TestAnotherLeadershipDoesNotSatisfyAReadIndex(t *testing.T) {
-	c := loaded(t, Config{Bytes: 1 << 20})
+	c := newModel().preloaded(t, Config{Bytes: 1 << 20})
 	err := c.Accept(&buspb.Batch{At: logid.ID{Epoch: 1, Index: 90, Term: 5, Leadership: 55}.Proto(), Revision: 1})
 	if err != nil {
 		t.Fatal(err)
 	}
 	for floor, want := range map[store.Floor]bool{
-		{Epoch: 1, Index: 80, Term: 5, Leadership: 55}: true,
-		{Epoch: 1, Index: 80, Term: 5, Leadership: 56}: false,
-		{Epoch: 1, Index: 80, Term: 4, Leadership: 44}: false,
+		{Epoch: 1, Index: 80, Term: 5, Leadership: 55, Revision: 1}: true,
+		{Epoch: 1, Index: 80, Term: 5, Leadership: 56}:              false,
+		{Epoch: 1, Index: 80, Term: 4, Leadership: 44}:              false,
+		{Epoch: 1, Index: 91}:                                       false,
+		{Epoch: 2, Index: 1}:                                        false,
+		{Revision: 2}:                                               false,
 	} {
-		got, err := c.Range(t.Context(), &etcdserverpb.RangeRequest{Key: []byte("a")}, floor)
+		got, err := c.Range(t.Context(), get("a"), floor, 0)
 		if (got != nil) != want || err != nil {
 			t.Errorf("%+v: %v, %v", floor, got, err)
 		}
 	}
 }
 
-func TestRangesComeBackWhenKeysFitAgain(t *testing.T) {
+func TestAllKeysReturnWhenTheyFitAgain(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		m, c := newModel(), loaded(t, Config{Bytes: 8 << 10})
-		write := func(from, to int, del bool) {
-			for i := from; i < to; i++ {
-				m.write(fmt.Sprint(i), del)
-				if err := m.tell(c); err != nil {
-					t.Fatal(err)
-				}
-			}
+		m := newModel()
+		c := m.open(Config{Bytes: 32 << 10})
+		go func() { _ = c.Run(t.Context()) }() // it returns ctx's error
+		synctest.Wait()
+		for i := range 400 {
+			m.apply(t, c, fmt.Sprint(i), false)
 		}
-		for i := range 100 {
-			write(i, i+1, false)
-			write(i, i+1, true)
+		s := c.Stats()
+		if s.Complete || !s.Ready {
+			t.Fatalf("beyond the capacity: %+v", s)
 		}
-		if !c.Stats().Complete {
-			t.Fatal("keys that are gone have spent the budget")
+		for i := 10; i < 400; i++ {
+			m.apply(t, c, fmt.Sprint(i), true)
 		}
-		time.Sleep(reloadEvery) // synctest's clock
-		write(0, 100, false)
-		if s := c.Stats(); s.Complete || !s.Ready {
-			t.Fatalf("beyond the budget: %+v", s)
-		}
-		write(10, 100, true)
-		all := &etcdserverpb.RangeRequest{Key: []byte{0}, RangeEnd: []byte{0}}
-		want := m.answer(all, m.revision())
-		c.Scan = func(_ context.Context, _ *storepb.ScanRequest, each func(*storepb.ScanChunk) error) error {
-			kvs, _ := proto.Marshal(&etcdserverpb.RangeResponse{Kvs: want.Kvs})
-			return each(&storepb.ScanChunk{Kvs: kvs, Revision: m.revision(), Last: true})
-		}
-		if err := c.load(t.Context()); err != nil {
-			t.Fatal(err)
-		}
-		var got etcdserverpb.RangeResponse
-		if a, err := c.Range(t.Context(), all, store.Floor{}); a == nil || proto.Unmarshal(a.Body, &got) != nil || !proto.Equal(&got, want) {
-			t.Errorf("%v, %v", &got, err)
+		time.Sleep(preloadEvery)
+		synctest.Wait()
+		if !m.hits(t, c, &etcdserverpb.RangeRequest{Key: []byte{0}, RangeEnd: []byte{0}}) || !c.Stats().Complete {
+			t.Errorf("%+v", c.Stats())
 		}
 	})
 }

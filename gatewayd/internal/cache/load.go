@@ -1,10 +1,14 @@
 package cache
 
 import (
-	"bytes"
 	"context"
 	"errors"
+	"math"
+	"slices"
+	"sync"
+	"time"
 
+	"google.golang.org/protobuf/encoding/protowire"
 	"google.golang.org/protobuf/proto"
 
 	"go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -12,75 +16,239 @@ import (
 	"github.com/quartet-kv/quartet/proto/storepb"
 	"github.com/quartet-kv/quartet/services/keyspace"
 	"github.com/quartet-kv/quartet/services/kv"
+	"github.com/quartet-kv/quartet/services/store"
 )
 
-// errSuperseded ends a load that a Reset overtook; another is due.
-var errSuperseded = errors.New("cache: reset while loading")
+const (
+	// Single keys and ranges have their own loaders and queues, because only ranges take a turn at a store.
+	keyLoaders, keyLoadsMax     = 32, 1024
+	rangeLoaders, rangeLoadsMax = 2, 256
+	// loadPause is the least time between two loads of a span, and refusedPause that after a range has found no room.
+	loadPause    = time.Second
+	refusedPause = 15 * time.Second
+	// protectedMin is how long a read protects its segments from loads, even if two clients start the same scan at once.
+	protectedMin = 10 * time.Second
+	// silenceMax ends a load that receives nothing, so that a later one can use another store.
+	silenceMax = time.Minute
+	// sampleKeys is the number of keys from which the size of a range is estimated.
+	sampleKeys = 16
+)
 
-// errScanTooOld means that the keyspace has forgotten changes after the scan's revision. The next load resumes the scan.
-var errScanTooOld = errors.New("cache: too many changes arrived while loading")
+var (
+	errNoRoom = errors.New("cache: the keys do not fit")
+	// errOvertaken means that the recent revisions cannot bring the keys of a load up to date.
+	errOvertaken = errors.New("cache: too many changes arrived during a load")
+)
 
-// load reads the keys from a store, one span after the other.
-func (c *Cache) load(ctx context.Context) error {
-	c.loading.Lock()
-	// A load that broke off left a part: begin at its end.
-	now, begin := c.position.Load(), c.keys.Cursor()
-	c.loading.Unlock()
-	if now.loaded != 0 {
-		return nil // the last load was for two Resets
+// load is a request to cache a span.
+type load struct {
+	span
+	// since protects the segments that were used at that moment or later. The zero moment protects all segments.
+	since moment
+}
+
+// missed records a read of a span that is not cached, and queues a load if it is the second one. A full queue drops the load.
+func (c *Cache) missed(s span, now moment) {
+	last := c.misses.last(s)
+	if last > now || !slices.ContainsFunc(c.eligible, s.within) {
+		return
 	}
-	for i, s := range c.spans {
-		if bytes.Compare(begin, s.key) > 0 {
-			s.key = begin // beyond its end that leaves nothing
+	c.misses.set(s, now)
+	if last == 0 {
+		return
+	}
+	queue := c.rangeLoads
+	if s.single() {
+		queue = c.keyLoads
+	}
+	select {
+	case queue <- load{s, max(1, min(last, now-moment(protectedMin/tick)))}:
+		c.misses.set(s, now+moment(loadPause/tick))
+	default:
+	}
+}
+
+// Run loads keys until ctx ends, and returns its error.
+func (c *Cache) Run(ctx context.Context) error {
+	var loaders sync.WaitGroup
+	for range keyLoaders {
+		loaders.Go(func() { c.runLoader(ctx, c.keyLoads) })
+	}
+	for range rangeLoaders {
+		loaders.Go(func() { c.runLoader(ctx, c.rangeLoads) })
+	}
+	c.runPreloads(ctx)
+	loaders.Wait()
+	return ctx.Err()
+}
+
+func (c *Cache) runLoader(ctx context.Context, queue <-chan load) {
+	for {
+		select {
+		case l := <-queue:
+			c.loadMissed(ctx, l)
+		case <-ctx.Done():
+			return
 		}
-		switch err := c.loadSpan(ctx, now, s, i == len(c.spans)-1); {
-		case errors.Is(err, errSuperseded):
-			return nil
-		case err != nil:
+	}
+}
+
+// loadMissed makes one attempt. After a failure, later misses cause the next one.
+func (c *Cache) loadMissed(ctx context.Context, l load) {
+	c.mu.Lock()
+	wanted := c.mu.resets > 0 && !c.mu.segments.cover(l.span) && c.mu.segments.makeRoom(segmentBytes+itemBytes, l.since)
+	c.mu.Unlock()
+	if !wanted {
+		return
+	}
+	var err error
+	if !l.single() {
+		err = c.checkSize(ctx, l.span)
+	}
+	if err == nil {
+		err = c.load(ctx, l)
+	}
+	if errors.Is(err, errNoRoom) && !l.single() {
+		c.misses.set(l.span, c.now()+moment(refusedPause/tick))
+	}
+	if err != nil {
+		c.Log.Debug("loading keys into the cache failed; stores serve them", "err", err)
+	}
+}
+
+// checkSize returns errNoRoom if a range would exceed the cache even if all its keys were like the smallest of a sample.
+func (c *Cache) checkSize(ctx context.Context, s span) error {
+	at, _ := c.position()
+	r := s.request(0)
+	r.Limit = sampleKeys
+	smallest, count := int64(math.MaxInt32), int64(0)
+	err := c.scan(ctx, r, at, func(items []keyspace.Item, chunk *storepb.ScanChunk) error {
+		for i := range items {
+			smallest = min(smallest, costOf(&items[i]))
+		}
+		count = chunk.Count
+		return nil
+	})
+	if err == nil && smallest*count > c.capacity() {
+		return errNoRoom
+	}
+	return err
+}
+
+// load reads a span at the cache's revision, and installs it chunk by chunk. If the change feed overtakes it, load continues
+// at a later revision for as long as it makes progress.
+func (c *Cache) load(ctx context.Context, l load) error {
+	for {
+		at, _ := c.position()
+		from := l.lo
+		err := c.fetch(ctx, l.span, at, func(items []keyspace.Item, chunk *storepb.ScanChunk) error {
+			part := l
+			if !chunk.Last {
+				if len(items) == 0 {
+					return nil
+				}
+				part.hi = keySpan(items[len(items)-1].Key).hi
+			}
+			if part.empty() { // the previous chunk has ended with the last possible key
+				return nil
+			}
+			err := c.install(part, items, at)
+			if err == nil {
+				l.lo = part.hi
+			}
+			return err
+		})
+		if !errors.Is(err, errOvertaken) || l.lo == from {
 			return err
 		}
 	}
-	return nil
 }
 
-func (c *Cache) loadSpan(ctx context.Context, now *position, s span, last bool) error {
-	all, err := proto.Marshal(&etcdserverpb.RangeRequest{Key: s.key, RangeEnd: s.end, Serializable: true})
+// install brings the keys of a span from an earlier position up to date, and adds them.
+func (c *Cache) install(l load, items []keyspace.Item, at position) error {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	later, ok := c.mu.recent.after(at.revision)
+	if !ok || c.mu.resets != at.resets {
+		return errOvertaken
+	}
+	items, err := patch(items, changesIn(later, l.span, false))
 	if err != nil {
 		return err
 	}
-	return c.Scan(ctx, &storepb.ScanRequest{Range: all, MinRevision: now.revision}, func(chunk *storepb.ScanChunk) error {
-		var r etcdserverpb.RangeResponse
-		if err := proto.Unmarshal(chunk.Kvs, &r); err != nil {
-			return err
-		}
-		items := make([]keyspace.Item, len(r.Kvs))
-		for i, kv := range r.Kvs {
-			items[i] = keyspace.Item{Key: kv.Key, Value: kv.Value, Create: kv.CreateRevision, Mod: kv.ModRevision, Version: kv.Version, Lease: kv.Lease}
-		}
-		return c.fill(now.life, items, chunk.Revision, last && chunk.Last)
+	if !c.mu.segments.makeRoom((&segment{span: l.span, items: items}).cost(), l.since) {
+		return errNoRoom
+	}
+	var used moment
+	if l.since != 0 {
+		used = c.now()
+	}
+	c.mu.segments.replace(l.span, items, used)
+	c.mu.segments.makeRoom(0, never) // the estimate omits the segments into which the keys are split
+	return nil
+}
+
+// receiver takes the keys of one chunk.
+type receiver func([]keyspace.Item, *storepb.ScanChunk) error
+
+// fetch reads a span at the revision of a position. The store must have that very position, so it has no abandoned entries.
+func (c *Cache) fetch(ctx context.Context, s span, at position, receive receiver) error {
+	r := s.request(at.revision)
+	if !s.single() {
+		return c.scan(ctx, r, at, receive)
+	}
+	body, err := proto.Marshal(r)
+	if err != nil {
+		return err
+	}
+	limited, cancel := context.WithTimeout(ctx, silenceMax)
+	defer cancel()
+	result, err := c.Reader.Read(limited, &storepb.ReadRequest{Kind: storepb.ReadRequest_RANGE, Body: body}, store.FloorAt(at.at, at.revision))
+	if err != nil {
+		return err
+	}
+	if result.Large {
+		return c.scan(ctx, r, at, receive)
+	}
+	return receive.chunk(&storepb.ScanChunk{Kvs: result.Body, Last: true})
+}
+
+func (c *Cache) scan(ctx context.Context, r *etcdserverpb.RangeRequest, at position, receive receiver) error {
+	body, err := proto.Marshal(r)
+	if err != nil {
+		return err
+	}
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	silence := time.AfterFunc(silenceMax, cancel)
+	defer silence.Stop()
+	req := &storepb.ScanRequest{
+		Range: body, MinRevision: at.revision,
+		Epoch: uint64(at.at.Epoch), MinIndex: uint64(at.at.Index), MinTerm: uint64(at.at.Term), MinLeadership: at.at.Leadership,
+	}
+	return c.Reader.Scan(ctx, req, func(chunk *storepb.ScanChunk) error {
+		silence.Reset(silenceMax)
+		return receive.chunk(chunk)
 	})
 }
 
-// fill takes a chunk, unless the load is not the current one any more.
-func (c *Cache) fill(life uint64, items []keyspace.Item, revision int64, last bool) error {
-	c.loading.Lock()
-	defer c.loading.Unlock()
-	if life != c.position.Load().life {
-		return errSuperseded
-	}
-	if len(items) > 0 && !c.keys.Fill(items, revision) || last && !c.keys.Filled(revision) {
-		return errScanTooOld
-	}
-	for i := range items {
-		c.need.Add(cost(items[i].Key, kv.Size(&items[i])))
-	}
-	// What was filled holds from its revision on, which batches have yet to reach.
-	c.moveLocked(func(p *position) {
-		if last {
-			p.loaded = max(revision, p.partial)
-		} else {
-			p.partial = max(revision, p.partial)
+// chunk decodes the key-values among the fields of a RangeResponse.
+func (receive receiver) chunk(chunk *storepb.ScanChunk) error {
+	var items []keyspace.Item
+	for fields := chunk.Kvs; len(fields) > 0; {
+		number, _, length := protowire.ConsumeField(fields)
+		if length < 0 {
+			return kv.ErrMalformed
 		}
-	})
-	return nil
+		if number == kv.FieldKvs {
+			encoded, _ := protowire.ConsumeBytes(fields[protowire.SizeTag(number):])
+			it, err := parseCopy(encoded)
+			if err != nil {
+				return err
+			}
+			items = append(items, it)
+		}
+		fields = fields[length:]
+	}
+	return receive(items, chunk)
 }

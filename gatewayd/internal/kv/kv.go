@@ -42,7 +42,9 @@ type Deps struct {
 	WaitCompacted func(ctx context.Context, revision int64) error
 	// Compacted, unless nil, is told of a compaction before its client is.
 	Compacted func(ctx context.Context, revision int64) error
-	// Cache answers ranges before a store is asked; nil is none.
+	// StoresRespond reports whether the heartbeats of any store arrive.
+	StoresRespond func() bool
+	// Cache serves reads without a store. It may be nil.
 	Cache *cache.Cache
 	// Unsent counts the responses that clients have not read.
 	Unsent *flow.Unsent

@@ -113,7 +113,7 @@ func startWith(t *testing.T, requestTimeout time.Duration, users *auth.State) *g
 		Directory: directory{}, RequestTimeout: requestTimeout, ElectionTimeout: time.Second, Metrics: rpc.NewMetrics(nil, false),
 	})
 	g.cache = cache.New(cache.Config{Bytes: 1 << 20}, cache.Deps{
-		Scan: g.Scan, MayRead: func(context.Context, uint64, []byte, []byte) (bool, error) { return true, nil },
+		Reader: g.circle, Log: slog.New(slog.DiscardHandler), MayRead: func(context.Context, uint64, []byte, []byte) (bool, error) { return true, nil },
 	})
 	server := grpc.NewServer(grpc.ForceServerCodecV2(codec.NewCodec()), grpc.UnaryInterceptor(g.edge.Unary), grpc.StreamInterceptor(g.edge.Stream),
 		grpc.MaxSendMsgSize(math.MaxInt32), grpc.Creds(listener.Credentials(new(atomic.Int64))))
@@ -121,6 +121,7 @@ func startWith(t *testing.T, requestTimeout time.Duration, users *auth.State) *g
 		Unsent: &flow.Unsent{BytesMax: 4 << 20, WaitingBytesMax: 2 << 20, Log: slog.New(slog.DiscardHandler)},
 		Edge:   g.edge, Session: g.circle, Index: g.circle, Reader: g.circle, Cache: g.cache, IdentifyCaller: identifyBy(users),
 		WaitCompacted: func(ctx context.Context, revision int64) error { return g.compacted(ctx, revision) },
+		StoresRespond: func() bool { return true },
 		Supports:      func(protocol uint32) bool { return g.members.Load().Supports(protocol) },
 	}).Register(server)
 	lis, err := net.Listen("tcp", "127.0.0.1:0")

@@ -3,6 +3,7 @@ package kv
 import (
 	"context"
 	"errors"
+	"sync/atomic"
 
 	"google.golang.org/protobuf/encoding/protowire"
 
@@ -14,6 +15,7 @@ import (
 	"github.com/quartet-kv/quartet/gatewayd/internal/rpc"
 	"github.com/quartet-kv/quartet/proto/storepb"
 	"github.com/quartet-kv/quartet/services/auth"
+	"github.com/quartet-kv/quartet/services/clock"
 	"github.com/quartet-kv/quartet/services/kv"
 	"github.com/quartet-kv/quartet/services/store"
 )
@@ -26,8 +28,9 @@ func (s *Server) rangeKeys(ctx context.Context, r *rangeRequest) (*codec.Respons
 	if err != nil {
 		return nil, err
 	}
+	call := &rangeCall{r, cacheUse{s.Cache}}
 	return s.respond(ctx, func(claim *flow.Claim) (*codec.Response, error) {
-		return outrunCompaction(r.Msg.Revision <= 0, func() (*codec.Response, error) { return s.readRange(ctx, r, claim) })
+		return outrunCompaction(r.Msg.Revision <= 0, func() (*codec.Response, error) { return s.readRange(ctx, call, claim) })
 	})
 }
 
@@ -56,7 +59,7 @@ func (s *Server) admitRange(ctx context.Context) (*admission.Ticket, context.Con
 	return ticket, limited, cancel, nil
 }
 
-func (s *Server) readRange(ctx context.Context, r *rangeRequest, claim *flow.Claim) (*codec.Response, error) {
+func (s *Server) readRange(ctx context.Context, r *rangeCall, claim *flow.Claim) (*codec.Response, error) {
 	limited, cancel := s.Edge.Limit(ctx)
 	defer cancel()
 	floor, err := s.floor(limited, r.Msg.Serializable)
@@ -71,29 +74,20 @@ func (s *Server) readRange(ctx context.Context, r *rangeRequest, claim *flow.Cla
 		defer cancel()
 	}
 	defer ticket.Release()
-	if s.Cache != nil {
-		answer, err := s.Cache.Range(limited, &r.Msg, floor)
-		if err != nil {
-			return nil, err
-		}
-		if answer != nil {
-			return s.Edge.Answer(answer.Revision, answer.Term, answer.Body), nil
-		}
-	}
-	result, err := s.Reader.Read(limited, rpc.Read(ctx, storepb.ReadRequest_RANGE, r.Raw), floor)
+	result, err := s.readSmall(limited, r, floor)
 	if err != nil {
 		return nil, rpc.ReadError(ctx, err)
 	}
-	if result.Large {
+	if result.large {
 		ticket.Release()
 		return s.scan(ctx, r, floor, claim)
 	}
-	return s.Edge.Answer(result.Revision, uint64(result.Term), result.Body), nil
+	return s.Edge.Answer(result.revision, result.term, result.body), nil
 }
 
 // scan joins the chunks of a large response without copying them. The request timeout does not apply.
 // scan returns errNoRoom as soon as claim cannot grow with the response.
-func (s *Server) scan(ctx context.Context, r *rangeRequest, floor store.Floor, claim *flow.Claim) (*codec.Response, error) {
+func (s *Server) scan(ctx context.Context, r *rangeCall, floor store.Floor, claim *flow.Claim) (*codec.Response, error) {
 	ticket, err := s.admit(ctx, s.queues.scans, 1, readDelayMax)
 	if err != nil {
 		return nil, rpc.ReadError(ctx, err)
@@ -101,7 +95,7 @@ func (s *Server) scan(ctx context.Context, r *rangeRequest, floor store.Floor, c
 	defer ticket.Release()
 	var bytes int64
 	parts := make([][]byte, 1, 16) // the first is for the header
-	err = s.Reader.Scan(ctx, scanRequest(ctx, r.Raw, floor), func(c *storepb.ScanChunk) error {
+	err = s.scanChunks(ctx, r, floor, scanRequest(ctx, r.Raw, floor), func(c *storepb.ScanChunk) error {
 		if len(c.Kvs) > 0 {
 			parts = append(parts, c.Kvs)
 		}
@@ -121,6 +115,35 @@ func (s *Server) scan(ctx context.Context, r *rangeRequest, floor store.Floor, c
 		return nil, rpc.ReadError(ctx, err)
 	}
 	return &codec.Response{Parts: parts, Spent: true}, nil
+}
+
+// scanChunks passes a range to each, from the cache or from a store. A store may take any time, but the scan times out if
+// no chunk arrives within the request timeout while no store responds.
+func (s *Server) scanChunks(ctx context.Context, r *rangeCall, floor store.Floor, req *storepb.ScanRequest, each func(*storepb.ScanChunk) error) error {
+	cached, err := r.cached.rangeKeys(ctx, r.rangeRequest, floor, 0)
+	if err != nil {
+		return err
+	}
+	if cached != nil {
+		return sendChunks(cached, req, each)
+	}
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	var steps atomic.Int64 // odd while each runs
+	go func() {
+		for seen := int64(0); clock.Sleep(ctx, s.Edge.RequestTimeout()) == nil; {
+			now := steps.Load()
+			if now == seen && now%2 == 0 && !s.StoresRespond() {
+				cancel()
+			}
+			seen = now
+		}
+	}()
+	return s.Reader.Scan(ctx, req, func(chunk *storepb.ScanChunk) error {
+		steps.Add(1)
+		defer steps.Add(1)
+		return each(chunk)
+	})
 }
 
 func scanRequest(ctx context.Context, encoded []byte, floor store.Floor) *storepb.ScanRequest {

@@ -30,16 +30,18 @@ func (s *Server) rangeStream(r *rangeRequest, stream grpc.ServerStream) error {
 	if err != nil {
 		return rpc.ReadError(ctx, err)
 	}
+	call := &rangeCall{r, cacheUse{s.Cache}}
 	if r.Msg.CountOnly {
-		if large, err := s.streamCount(ctx, r, stream, floor); !large {
+		large, err := s.streamCount(ctx, call, stream, floor)
+		if !large {
 			return err
 		}
 	}
-	return rpc.ReadError(ctx, s.streamChunks(ctx, r, stream, floor))
+	return rpc.ReadError(ctx, s.streamChunks(ctx, call, stream, floor))
 }
 
 // streamChunks is admitted once for each chunk, so that a client that stops reading delays only its own connection.
-func (s *Server) streamChunks(ctx context.Context, r *rangeRequest, stream grpc.ServerStream, floor store.Floor) error {
+func (s *Server) streamChunks(ctx context.Context, r *rangeCall, stream grpc.ServerStream, floor store.Floor) error {
 	open, err := s.admit(ctx, s.queues.streams, 1, readDelayMax)
 	if err != nil {
 		return err
@@ -53,7 +55,7 @@ func (s *Server) streamChunks(ctx context.Context, r *rangeRequest, stream grpc.
 	req := scanRequest(ctx, r.Raw, floor)
 	req.FirstKeys = streamFirstKeys
 	req.ChunkBytes = uint32(s.config.RequestBytesMax)
-	return s.Reader.Scan(ctx, req, func(c *storepb.ScanChunk) error {
+	return s.scanChunks(ctx, r, floor, req, func(c *storepb.ScanChunk) error {
 		if len(c.Kvs) == 0 && !c.Last {
 			return nil
 		}
@@ -80,20 +82,20 @@ func (s *Server) limitedFloor(ctx context.Context, serializable bool) (store.Flo
 	return s.floor(limited, serializable)
 }
 
-// streamCount answers with a single message, as a small read does, unless that takes a scan.
-func (s *Server) streamCount(ctx context.Context, r *rangeRequest, stream grpc.ServerStream, floor store.Floor) (large bool, err error) {
+// streamCount sends the count in one message. It returns true instead if the count needs a scan.
+func (s *Server) streamCount(ctx context.Context, r *rangeCall, stream grpc.ServerStream, floor store.Floor) (large bool, err error) {
 	ticket, limited, cancel, err := s.admitRange(ctx)
 	if err != nil {
 		return false, err
 	}
 	defer cancel()
-	result, err := s.Reader.Read(limited, rpc.Read(ctx, storepb.ReadRequest_RANGE, r.Raw), floor)
+	result, err := s.readSmall(limited, r, floor)
 	ticket.Release()
-	if err != nil || result.Large {
+	if err != nil || result.large {
 		return err == nil, rpc.ReadError(ctx, err)
 	}
-	head := s.Edge.AppendHeader(nil, result.Revision, uint64(result.Term))
-	return false, stream.SendMsg(streamResponse(head, result.Body, nil))
+	head := s.Edge.AppendHeader(nil, result.revision, result.term)
+	return false, stream.SendMsg(streamResponse(head, result.body, nil))
 }
 
 // streamResponse wraps the parts of a RangeResponse into a RangeStreamResponse,

@@ -93,13 +93,14 @@ func (s *Server) txn(ctx context.Context, r *txnRequest) (*codec.Response, error
 	}
 	past := func(op *etcdserverpb.RequestOp) bool { return op.GetRequestRange().Revision > 0 }
 	present := !slices.ContainsFunc(r.Msg.Success, past) && !slices.ContainsFunc(r.Msg.Failure, past)
-	return s.respond(ctx, func(*flow.Claim) (*codec.Response, error) {
-		return outrunCompaction(present, func() (*codec.Response, error) { return s.readTxn(ctx, r, serializable) })
+	cached := &cacheUse{s.Cache}
+	return s.respond(ctx, func(claim *flow.Claim) (*codec.Response, error) {
+		return outrunCompaction(present, func() (*codec.Response, error) { return s.readTxn(ctx, r, serializable, cached, claim) })
 	})
 }
 
-// readTxn evaluates a transaction of ranges at a store, past the log.
-func (s *Server) readTxn(ctx context.Context, r *txnRequest, serializable bool) (*codec.Response, error) {
+// readTxn serves a transaction of ranges from the cache or from a store, without a log entry.
+func (s *Server) readTxn(ctx context.Context, r *txnRequest, serializable bool, cached *cacheUse, claim *flow.Claim) (*codec.Response, error) {
 	floor, err := s.limitedFloor(ctx, serializable)
 	if err != nil {
 		return nil, rpc.ReadError(ctx, err)
@@ -110,6 +111,13 @@ func (s *Server) readTxn(ctx context.Context, r *txnRequest, serializable bool) 
 	}
 	defer cancel()
 	defer ticket.Release()
+	answer, err := cached.txn(limited, r, serializable, floor)
+	if err != nil {
+		return nil, err
+	}
+	if answer != nil {
+		return s.txnResponse(answer, claim)
+	}
 	result, err := s.Reader.Read(limited, rpc.Read(ctx, storepb.ReadRequest_TXN, r.Raw), floor)
 	if err != nil {
 		return nil, rpc.ReadError(ctx, err)

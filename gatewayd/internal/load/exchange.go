@@ -9,6 +9,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"github.com/quartet-kv/quartet/gatewayd/internal/cache"
 	"github.com/quartet-kv/quartet/proto/gatewaypb"
 	"github.com/quartet-kv/quartet/proto/storepb"
 	"github.com/quartet-kv/quartet/services/clock"
@@ -30,11 +31,20 @@ const (
 // Once the stores have only empty periods, an idle gateway posts one in periodsKept, to show that it is alive.
 func (s *Server) Run(ctx context.Context) error {
 	idle := 0 // consecutive empty periods
+	var counted cache.Stats
 	for began := time.Now(); ; {
 		now, next := time.Now(), clock.Next(period)
 		p := &gatewaypb.LoadPeriod{Seconds: now.Sub(began).Seconds(), Samples: s.Meter.take(), LateWatchers: s.LateWatchers(lateWatchersMax)}
 		began = now
 		p.Connections, p.Watchers = s.Counts()
+		if s.Cache != nil {
+			stats := s.Cache.Stats()
+			p.Cache = &gatewaypb.CacheLoad{
+				Hits: float64(stats.Hits - counted.Hits), Misses: float64(stats.Misses - counted.Misses),
+				Bytes: stats.Bytes, CapacityBytes: stats.CapacityBytes, MaxStaleness: s.MaxStaleness,
+			}
+			counted = stats
+		}
 		if idle++; len(p.Samples)+len(p.LateWatchers) > 0 {
 			idle = 0
 		}

@@ -6,6 +6,8 @@ import (
 	"slices"
 	"strings"
 
+	"google.golang.org/protobuf/proto"
+
 	"github.com/quartet-kv/quartet/proto/gatewaypb"
 )
 
@@ -22,7 +24,7 @@ func summarize(gateways map[string][]*gatewaypb.LoadPeriod, m measure, limit int
 		periods := gateways[name]
 		samples, seconds := perSecond(periods)
 		all.add(samples...)
-		report.GatewayLoads = append(report.GatewayLoads, gatewayLoad(name, periods[len(periods)-1], samples))
+		report.GatewayLoads = append(report.GatewayLoads, gatewayLoad(name, periods, samples))
 		report.Seconds = max(report.Seconds, seconds)
 		for _, w := range periods[len(periods)-1].LateWatchers {
 			w.Gateway, late = name, append(late, w)
@@ -45,14 +47,33 @@ func summarize(gateways map[string][]*gatewaypb.LoadPeriod, m measure, limit int
 }
 
 // gatewayLoad combines the counts of a gateway's last period with the sum of its rates.
-func gatewayLoad(name string, last *gatewaypb.LoadPeriod, samples []*sample) *gatewaypb.GatewayLoad {
+func gatewayLoad(name string, periods []*gatewaypb.LoadPeriod, samples []*sample) *gatewaypb.GatewayLoad {
+	last := periods[len(periods)-1]
 	var total amount
 	for _, s := range samples {
 		total.add(&s.amount)
 	}
 	return &gatewaypb.GatewayLoad{
 		Name: name, Connections: last.Connections, Watchers: last.Watchers, Requests: total[byRequests], Bytes: total[byBytes], Events: total[byEvents],
+		Cache: cacheLoad(periods),
 	}
+}
+
+// cacheLoad returns the latest state of a gateway's cache with the rates of all periods, or nil.
+func cacheLoad(periods []*gatewaypb.LoadPeriod) *gatewaypb.CacheLoad {
+	load := proto.CloneOf(periods[len(periods)-1].Cache)
+	if load == nil {
+		return nil
+	}
+	var hits, misses, seconds float64
+	for _, p := range periods {
+		hits += p.Cache.GetHits()
+		misses += p.Cache.GetMisses()
+		seconds += p.Seconds
+	}
+	seconds = max(seconds, period.Seconds())
+	load.Hits, load.Misses = hits/seconds, misses/seconds
+	return load
 }
 
 // perSecond returns the samples of one gateway as rates, and the duration of its periods.

@@ -8,6 +8,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"github.com/quartet-kv/quartet/gatewayd/internal/cache"
 	"github.com/quartet-kv/quartet/proto/gatewaypb"
 	"github.com/quartet-kv/quartet/proto/storepb"
 	"github.com/quartet-kv/quartet/services/cluster"
@@ -38,7 +39,10 @@ type Server struct {
 	LateWatchers func(limit int) []*gatewaypb.LateWatcher
 	// Counts returns the present numbers of client connections and watchers.
 	Counts func() (connections, watchers int64)
-	Log    *slog.Logger
+	// Cache is nil if the gateway has none. MaxStaleness is that of gatewaypb.CacheLoad.
+	Cache        *cache.Cache
+	MaxStaleness bool
+	Log          *slog.Logger
 }
 
 // GatewayLoads returns the totals of the gateways that have reported their load, by name.
@@ -47,7 +51,7 @@ func (s *Server) GatewayLoads(ctx context.Context) map[string]*gatewaypb.Gateway
 	loads := make(map[string]*gatewaypb.GatewayLoad)
 	for name, periods := range known.periods {
 		samples, _ := perSecond(periods)
-		loads[name] = gatewayLoad(name, periods[len(periods)-1], samples)
+		loads[name] = gatewayLoad(name, periods, samples)
 	}
 	return loads
 }

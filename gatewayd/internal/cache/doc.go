@@ -1,0 +1,29 @@
+// Package cache serves reads from a gateway's memory. It keeps the keys and ranges that clients read, and the change feed
+// keeps them current. It serves a serializable read at once, and a linearizable read when it has reached the read index.
+// It evaluates ranges with the same code as a store (services/kv).
+//
+// # Contents
+//
+// The cache consists of disjoint segments (segments.go). A segment has every key between its bounds, so it also knows
+// which keys do not exist. All segments are at the revision of the change feed. The most recent revisions (recent.go)
+// turn them back for a read of the past, and bring the result of a load up to date.
+//
+//   - If all keys seem to fit, the cache loads them without waiting for a read (preload.go).
+//   - Otherwise it loads a key or a range after the second read that has missed it (misses.go, load.go).
+//   - Writes that exceed the capacity evict the least recently used segments.
+//   - A load evicts only segments that nobody has used since the first of its two misses, nor within protectedMin. So one
+//     scan evicts nothing, and a repeated scan evicts only keys that are read less often.
+//   - A read uses only the segments that lie within its range. A few hot keys therefore keep no large segment alive. They
+//     return in segments of their own.
+//
+// # Invariants
+//
+//  1. A response equals the response of a store at the revision in its header.
+//  2. That revision is never below the minimum that the caller passed.
+//  3. Permissions are checked after the read, against users and roles that are at least as new as the data.
+//
+// # Goroutines
+//
+// The change feed calls Accept and Reset one at a time, and Run loads. Any number of goroutines may read. One RWMutex
+// protects the contents. It is never held during I/O, and a read holds it for at most walkKeysMax keys.
+package cache
