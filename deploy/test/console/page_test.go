@@ -29,13 +29,19 @@ type page struct {
 	url string // of the console
 }
 
-func newPage(t *testing.T) *page {
-	program, err := exec.LookPath("chromium")
+// lookPath returns the path of a program. Without the program, the test is skipped, or fails in CI.
+func lookPath(t *testing.T, name string) string {
+	program, err := exec.LookPath(name)
 	if err != nil && os.Getenv("CI") != "true" {
 		t.Skip(err)
 	} else if err != nil {
 		t.Fatal(err)
 	}
+	return program
+}
+
+func newPage(t *testing.T) *page {
+	program := lookPath(t, "chromium")
 	ctx, cancel := context.WithTimeout(t.Context(), testWithin)
 	t.Cleanup(cancel)
 	ctx, cancel = chromedp.NewExecAllocator(ctx, append(chromedp.DefaultExecAllocatorOptions[:],
