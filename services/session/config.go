@@ -16,7 +16,7 @@ type Config struct {
 	// daemon itself, whom everything is allowed.
 	Caller auth.Caller
 
-	// CommandBytesMax is the largest body of a command; default 8 MiB.
+	// CommandBytesMax is the largest body of a command, except a gateway's registration; default 8 MiB.
 	CommandBytesMax int
 	// PayloadBytesMax and PayloadCommandsMax bound what is sent as one log
 	// entry; a single command may exceed the bytes. Defaults 1 MiB and 2048.

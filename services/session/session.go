@@ -105,7 +105,7 @@ func (s *Session) Propose(ctx context.Context, kind logpb.Command_Kind, body []b
 // ProposeWithin is Propose with a time limit, after which it returns context.DeadlineExceeded. A
 // limit of 0 means none. It costs less than context.WithTimeout, because it reuses its timers.
 func (s *Session) ProposeWithin(ctx context.Context, limit time.Duration, kind logpb.Command_Kind, body []byte) (*storepb.Outcome, error) {
-	if len(body) > s.config.CommandBytesMax {
+	if len(body) > s.config.CommandBytesMax && kind != logpb.Command_GATEWAY {
 		return nil, errs.ErrPayloadTooLarge
 	}
 	if err := ctx.Err(); err != nil {
