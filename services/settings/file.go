@@ -130,6 +130,7 @@ func flatten(all []Entry, key string, node *yaml.Node) []Entry {
 // Set gives a flag the values of an entry.
 func Set(fs *pflag.FlagSet, flag string, values []string) error {
 	if list, ok := fs.Lookup(flag).Value.(pflag.SliceValue); ok && len(values) == 0 {
+		fs.Lookup(flag).Changed = true
 		return list.Replace(nil)
 	}
 	for _, v := range values {

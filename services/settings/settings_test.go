@@ -99,7 +99,7 @@ func TestEveryMistakeIsNamedWithItsLine(t *testing.T) {
 func TestPrintedConfigurationIsAFile(t *testing.T) {
 	f := newFlags()
 	printed, err := f.load(t, "seed: []\n", "--print-config", "--data-dir=/d: #1")
-	if err != nil || !strings.Contains(printed, "command line") || len(*f.seeds) != 0 {
+	if err != nil || !strings.Contains(printed, "command line") || len(*f.seeds) != 0 || !f.fs.Changed("seed") {
 		t.Errorf("%v, seeds %q, printed:\n%s", err, *f.seeds, printed)
 	}
 	again := newFlags()
