@@ -164,6 +164,8 @@ type Consensusd struct {
 	// nil while current is not.
 	store   atomic.Pointer[consensuspb.DeliverStart]
 	inquiry atomic.Pointer[consensuspb.InquireResponse]
+	// clientSettings is immutable while the daemon runs.
+	clientSettings map[string]string
 }
 
 // ErrRestore is returned by Run on one member if all members are empty and Deps.Backup exists. The caller may
@@ -196,6 +198,7 @@ func New(cfg Config, deps Deps) (*Consensusd, error) {
 		metrics: sync.OnceValue(func() metrics { return newMetrics(deps.Metrics) }),
 		peers:   heal.NewPeers(members.Find(id.Member), members, deps.Dialer, deps.Router),
 	}
+	c.PublishSettings(map[string]string{"election-timeout": cfg.ElectionTimeout.String()})
 	verdict, err := c.dir().ReadVerdict()
 	if err != nil {
 		deps.Log.Warn("reading the record of an abandoned Raft log failed; the peers will reveal that log again", "err", err)
@@ -206,6 +209,10 @@ func New(cfg Config, deps Deps) (*Consensusd, error) {
 	}
 	return c, nil
 }
+
+// PublishSettings adds the settings of the member's gateway to its status, from which separate gateways inherit them.
+// Call it before Register and Run.
+func (c *Consensusd) PublishSettings(settings map[string]string) { c.clientSettings = settings }
 
 // Membership returns the ID of this member and the members that its log has applied so far. The rows
 // must not be modified. A member without a usable log has the ID 0 and no rows.

@@ -40,6 +40,8 @@ type instance struct {
 	node      *node.Node
 	transport *transport.Transport
 	lost      sync.Once // reports a lost log
+	// clientSettings points to the field of the Consensusd, which can change between New and Run.
+	clientSettings *map[string]string
 	// openedLast is the last index of the log when it was opened.
 	openedLast uint64
 	// connect closes connected, after which the instance exchanges Raft messages.
@@ -143,7 +145,7 @@ func (c *Consensusd) assemble(store *node.DiskStorage, marker *bootstrap.Marker,
 	log := deps.Log.With("member", fmt.Sprintf("%x", id.Member))
 	in := &instance{cfg: cfg, log: log, metrics: m, dialer: deps.Dialer, storage: store, marker: marker, connected: make(chan struct{})}
 	in.process, in.wasMember, in.verdict, in.peers, in.listed = c.process, &c.wasMember, &c.verdict, c.peers, c.members
-	in.dir, in.checkDirectory = c.dir(), c.checkDirectory
+	in.dir, in.checkDirectory, in.clientSettings = c.dir(), c.checkDirectory, &c.clientSettings
 	in.connect = sync.OnceFunc(func() { close(in.connected) })
 	if in.openedLast, err = store.LastIndex(); err != nil {
 		return err

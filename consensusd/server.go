@@ -172,7 +172,7 @@ func (in *instance) status() (*consensuspb.Status, error) {
 	}
 	progress := in.hub.Progress()
 	st.Commit, st.SelfHeal, st.Unlisted = in.hub.Ready(), in.cfg.SelfHeal, in.unlisted(st)
-	st.Process = in.process
+	st.Process, st.ClientSettings, st.PayloadBytesMax = in.process, *in.clientSettings, int64(in.cfg.PayloadBytesMax)
 	st.Applied, st.Synced, st.StoreMissing = uint64(progress.Applied), uint64(progress.Synced), in.hub.StoreMissing()
 	return st, nil
 }

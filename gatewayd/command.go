@@ -3,11 +3,13 @@ package gatewayd
 import (
 	"cmp"
 	"fmt"
+	"slices"
 	"strings"
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
+	"github.com/quartet-kv/quartet/gatewayd/internal/inherit"
 	"github.com/quartet-kv/quartet/services/bus/nats"
 	"github.com/quartet-kv/quartet/services/daemon"
 )
@@ -15,7 +17,10 @@ import (
 // Command is a gateway's command line.
 func Command() *cobra.Command {
 	cfg := DefaultConfig()
-	cmd := daemon.Command("gatewayd", "Run a gateway that serves the etcd v3 API", &cfg, func(env daemon.Env) (daemon.Service, error) {
+	cfg.Inherit = true
+	var cmd *cobra.Command
+	cmd = daemon.Command("gatewayd", "Run a gateway that serves the etcd v3 API", &cfg, func(env daemon.Env) (daemon.Service, error) {
+		cfg.specified = slices.DeleteFunc(slices.Clone(inherit.Flags), func(name string) bool { return !cmd.Flags().Changed(name) })
 		cfg.MemoryBudget = memoryPolicy.Apply(cfg.MemoryBudget, env.Log)
 		deps := Deps{Log: env.Log, Metrics: env.Metrics, Gatherer: env.Gatherer, Dialer: env.Dialer}
 		if cfg.NATS != "" {
@@ -28,6 +33,9 @@ func Command() *cobra.Command {
 		}
 		return New(cfg, deps)
 	})
+	for _, name := range inherit.Flags {
+		cmd.Flag(name).Usage += "; if not set, the members' value applies"
+	}
 	// Whoever adds a gateway names a cluster, and need not know which daemon answers for it; and may
 	// be used to etcd's names.
 	aliases := map[string]string{"cluster": "consensus", "listen-client-urls": "client-listen", "listen-client-http-urls": "client-http-listen"}

@@ -53,6 +53,11 @@ type Config struct {
 	LearnerWatches bool
 	// NATS is the URL of the bus; empty asks a store instead.
 	NATS string
+	// Inherit takes from the members each setting that clients can notice, if this Config has its default value. It has
+	// no flag. Command sets it, and also keeps a default value that the user has specified.
+	Inherit bool
+	// specified names the inheritable flags that the command line, the environment or the configuration file has set.
+	specified []string
 
 	// RequestBytesMax bounds an encoded command; a message may be 512 KiB
 	// larger.
@@ -82,7 +87,7 @@ type Config struct {
 	AuthToken    string
 	AuthTokenTTL time.Duration
 	BcryptCost   int
-	jwt          *authn.JWT // read by Validate
+	jwt          *authn.JWT // read by Validate, or inherited
 	// RootPasswordFile names a file with a password for the user root. If it is set and auth has never been
 	// enabled, the gateway creates that user and enables auth before it serves clients.
 	RootPasswordFile string

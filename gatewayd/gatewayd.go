@@ -14,8 +14,10 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/quartet-kv/quartet/gatewayd/internal/identity"
+	"github.com/quartet-kv/quartet/gatewayd/internal/inherit"
 	"github.com/quartet-kv/quartet/gatewayd/internal/members"
 	"github.com/quartet-kv/quartet/gatewayd/internal/rpc"
+	"github.com/quartet-kv/quartet/proto/logpb"
 	"github.com/quartet-kv/quartet/services/bus"
 	"github.com/quartet-kv/quartet/services/cluster"
 	"github.com/quartet-kv/quartet/services/daemon"
@@ -153,7 +155,8 @@ func (g *Gatewayd) Run(ctx context.Context) error {
 	return nil
 }
 
-// serve opens the request logs, waits for a member to bind to, constructs the gateway and runs it.
+// serve opens the request logs, waits for a member to bind to, inherits the members' settings, constructs the gateway
+// and runs it.
 func (g *Gatewayd) serve(ctx context.Context) error {
 	logs, closeLogs, err := g.openRequestLogs()
 	if err != nil {
@@ -169,16 +172,22 @@ func (g *Gatewayd) serve(ctx context.Context) error {
 	unbound, endStandby := context.WithCancel(ctx)
 	var standby sync.WaitGroup
 	standby.Go(func() { g.standBy(unbound) })
+	config := make(chan Config, 1)
+	go func() { config <- g.effectiveConfig(ctx) }() // both this and Select wait for unreachable members
 	id, err := selector.Select(ctx)
+	c := <-config
 	endStandby()
 	standby.Wait()
 	if err != nil {
 		return err
 	}
-	stages, ready, err := wire(g.config, g.deps, g.directory, g.fronts, selector, id, logs)
+	self := &logpb.Gateway{Name: g.name, Separate: selector.Gateway.Separate, Settings: inherit.Abbreviate(c.settings())}
+	selector.Gateway.Settings = self.Settings
+	stages, ready, err := wire(c, g.deps, g.directory, g.fronts, selector, id, logs)
 	if err != nil {
 		return err
 	}
+	stages = append(stages, daemon.Stage{inherit.Reporter{Self: self, Directory: g.directory, Log: g.log}.Run})
 	g.log.Info("serving clients", "name", g.name, "addrs", strings.Join(g.Addrs(), ","), "member", fmt.Sprintf("%x", id.MemberID))
 	g.readiness = &ready
 	close(g.serving)

@@ -64,9 +64,6 @@ func (c *Config) checkSecurity() (err error) {
 	if err := audit.CheckPath(c.AuditLogFile); err != nil {
 		all = append(all, invalidFlag("audit-log-file", c.AuditLogFile, err.Error()))
 	}
-	if c.BcryptCost < bcrypt.MinCost || c.BcryptCost > bcrypt.MaxCost {
-		all = append(all, invalidFlag("bcrypt-cost", c.BcryptCost, fmt.Sprintf("use %d to %d", bcrypt.MinCost, bcrypt.MaxCost)))
-	}
 	return errors.Join(all...)
 }
 
@@ -80,6 +77,9 @@ func (c *Config) checkSizes() error {
 		atLeast("watch-ring-bytes", shares.ring, 0),
 		atLeast("unsent-bytes", shares.unsent, 1),
 		atLeast("cache-bytes", shares.cache, 0),
+	}
+	if c.BcryptCost < bcrypt.MinCost || c.BcryptCost > bcrypt.MaxCost {
+		all = append(all, invalidFlag("bcrypt-cost", c.BcryptCost, fmt.Sprintf("use %d to %d", bcrypt.MinCost, bcrypt.MaxCost)))
 	}
 	if c.RequestBytesMax > RequestBytesCeiling {
 		all = append(all, invalidFlag("max-request-bytes", c.RequestBytesMax, fmt.Sprintf("use at most %d", RequestBytesCeiling)))

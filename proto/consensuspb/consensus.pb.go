@@ -1592,6 +1592,11 @@ type Status struct {
 	Lineage *logpb.Lineage `protobuf:"bytes,28,opt,name=lineage,proto3" json:"lineage,omitempty"`
 	// Snapshot_members is the membership of a snapshot that waits for the local store. It may list further sources of a copy.
 	SnapshotMembers []*Member `protobuf:"bytes,29,rep,name=snapshot_members,json=snapshotMembers,proto3" json:"snapshot_members,omitempty"`
+	// Client_settings has the values that clients can notice at this member, by the names of gatewayd's flags. A member
+	// without a gateway has only the election timeout. Release 0.4.0 and older send neither this field nor the next.
+	ClientSettings map[string]string `protobuf:"bytes,30,rep,name=client_settings,json=clientSettings,proto3" json:"client_settings,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
+	// Payload_bytes_max is the largest payload that the member accepts as the leader.
+	PayloadBytesMax int64 `protobuf:"varint,31,opt,name=payload_bytes_max,json=payloadBytesMax,proto3" json:"payload_bytes_max,omitempty"`
 	unknownFields   protoimpl.UnknownFields
 	sizeCache       protoimpl.SizeCache
 }
@@ -1827,6 +1832,20 @@ func (x *Status) GetSnapshotMembers() []*Member {
 		return x.SnapshotMembers
 	}
 	return nil
+}
+
+func (x *Status) GetClientSettings() map[string]string {
+	if x != nil {
+		return x.ClientSettings
+	}
+	return nil
+}
+
+func (x *Status) GetPayloadBytesMax() int64 {
+	if x != nil {
+		return x.PayloadBytesMax
+	}
+	return 0
 }
 
 // Member is one row of the membership, which lives in the log and nowhere else.
@@ -2204,7 +2223,7 @@ const file_consensuspb_consensus_proto_rawDesc = "" +
 	"\x04term\x18\x02 \x01(\x04R\x04term\x12\x18\n" +
 	"\apayload\x18\x03 \x01(\fR\apayload\"\x10\n" +
 	"\x0eObserveRequest\"\x12\n" +
-	"\x10GetStatusRequest\"\xa4\b\n" +
+	"\x10GetStatusRequest\"\xee\t\n" +
 	"\x06Status\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\x04R\tclusterId\x12\x1b\n" +
@@ -2236,10 +2255,15 @@ const file_consensuspb_consensus_proto_rawDesc = "" +
 	"\vunconfirmed\x18\x1a \x01(\bR\vunconfirmed\x12\x18\n" +
 	"\aprocess\x18\x1b \x01(\x06R\aprocess\x121\n" +
 	"\alineage\x18\x1c \x01(\v2\x17.quartet.log.v1.LineageR\alineage\x12G\n" +
-	"\x10snapshot_members\x18\x1d \x03(\v2\x1c.quartet.consensus.v1.MemberR\x0fsnapshotMembers\x1a8\n" +
+	"\x10snapshot_members\x18\x1d \x03(\v2\x1c.quartet.consensus.v1.MemberR\x0fsnapshotMembers\x12Y\n" +
+	"\x0fclient_settings\x18\x1e \x03(\v20.quartet.consensus.v1.Status.ClientSettingsEntryR\x0eclientSettings\x12*\n" +
+	"\x11payload_bytes_max\x18\x1f \x01(\x03R\x0fpayloadBytesMax\x1a8\n" +
 	"\n" +
 	"WaitsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\x04R\x03key\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\x1aA\n" +
+	"\x13ClientSettingsEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"<\n" +
 	"\x04Role\x12\f\n" +
 	"\bFOLLOWER\x10\x00\x12\r\n" +
@@ -2308,7 +2332,7 @@ func file_consensuspb_consensus_proto_rawDescGZIP() []byte {
 }
 
 var file_consensuspb_consensus_proto_enumTypes = make([]protoimpl.EnumInfo, 2)
-var file_consensuspb_consensus_proto_msgTypes = make([]protoimpl.MessageInfo, 29)
+var file_consensuspb_consensus_proto_msgTypes = make([]protoimpl.MessageInfo, 30)
 var file_consensuspb_consensus_proto_goTypes = []any{
 	(InquireResponse_Content)(0),     // 0: quartet.consensus.v1.InquireResponse.Content
 	(Status_Role)(0),                 // 1: quartet.consensus.v1.Status.Role
@@ -2341,65 +2365,67 @@ var file_consensuspb_consensus_proto_goTypes = []any{
 	(*RecordClientURLsRequest)(nil),  // 28: quartet.consensus.v1.RecordClientURLsRequest
 	(*RecordClientURLsResponse)(nil), // 29: quartet.consensus.v1.RecordClientURLsResponse
 	nil,                              // 30: quartet.consensus.v1.Status.WaitsEntry
-	(*logpb.LogID)(nil),              // 31: quartet.log.v1.LogID
-	(*logpb.Fingerprint)(nil),        // 32: quartet.log.v1.Fingerprint
-	(*logpb.Lineage)(nil),            // 33: quartet.log.v1.Lineage
+	nil,                              // 31: quartet.consensus.v1.Status.ClientSettingsEntry
+	(*logpb.LogID)(nil),              // 32: quartet.log.v1.LogID
+	(*logpb.Fingerprint)(nil),        // 33: quartet.log.v1.Fingerprint
+	(*logpb.Lineage)(nil),            // 34: quartet.log.v1.Lineage
 }
 var file_consensuspb_consensus_proto_depIdxs = []int32{
 	0,  // 0: quartet.consensus.v1.InquireResponse.content:type_name -> quartet.consensus.v1.InquireResponse.Content
 	27, // 1: quartet.consensus.v1.AdmitRequest.member:type_name -> quartet.consensus.v1.Member
 	27, // 2: quartet.consensus.v1.MembersResponse.members:type_name -> quartet.consensus.v1.Member
-	31, // 3: quartet.consensus.v1.ReadIndexResponse.read:type_name -> quartet.log.v1.LogID
+	32, // 3: quartet.consensus.v1.ReadIndexResponse.read:type_name -> quartet.log.v1.LogID
 	19, // 4: quartet.consensus.v1.DeliverRequest.start:type_name -> quartet.consensus.v1.DeliverStart
 	21, // 5: quartet.consensus.v1.DeliverRequest.progress:type_name -> quartet.consensus.v1.DeliverProgress
-	31, // 6: quartet.consensus.v1.DeliverStart.after:type_name -> quartet.log.v1.LogID
+	32, // 6: quartet.consensus.v1.DeliverStart.after:type_name -> quartet.log.v1.LogID
 	20, // 7: quartet.consensus.v1.DeliverStart.receipt:type_name -> quartet.consensus.v1.Receipt
-	32, // 8: quartet.consensus.v1.DeliverStart.last_command:type_name -> quartet.log.v1.Fingerprint
-	33, // 9: quartet.consensus.v1.DeliverStart.lineage:type_name -> quartet.log.v1.Lineage
-	31, // 10: quartet.consensus.v1.DeliverProgress.applied:type_name -> quartet.log.v1.LogID
-	31, // 11: quartet.consensus.v1.DeliverProgress.synced:type_name -> quartet.log.v1.LogID
+	33, // 8: quartet.consensus.v1.DeliverStart.last_command:type_name -> quartet.log.v1.Fingerprint
+	34, // 9: quartet.consensus.v1.DeliverStart.lineage:type_name -> quartet.log.v1.Lineage
+	32, // 10: quartet.consensus.v1.DeliverProgress.applied:type_name -> quartet.log.v1.LogID
+	32, // 11: quartet.consensus.v1.DeliverProgress.synced:type_name -> quartet.log.v1.LogID
 	23, // 12: quartet.consensus.v1.DeliverResponse.entries:type_name -> quartet.consensus.v1.Entry
-	33, // 13: quartet.consensus.v1.DeliverResponse.lineage:type_name -> quartet.log.v1.Lineage
+	34, // 13: quartet.consensus.v1.DeliverResponse.lineage:type_name -> quartet.log.v1.Lineage
 	1,  // 14: quartet.consensus.v1.Status.role:type_name -> quartet.consensus.v1.Status.Role
 	27, // 15: quartet.consensus.v1.Status.members:type_name -> quartet.consensus.v1.Member
 	30, // 16: quartet.consensus.v1.Status.waits:type_name -> quartet.consensus.v1.Status.WaitsEntry
-	33, // 17: quartet.consensus.v1.Status.lineage:type_name -> quartet.log.v1.Lineage
+	34, // 17: quartet.consensus.v1.Status.lineage:type_name -> quartet.log.v1.Lineage
 	27, // 18: quartet.consensus.v1.Status.snapshot_members:type_name -> quartet.consensus.v1.Member
-	14, // 19: quartet.consensus.v1.Consensus.Propose:input_type -> quartet.consensus.v1.ProposeRequest
-	16, // 20: quartet.consensus.v1.Consensus.ReadIndex:input_type -> quartet.consensus.v1.ReadIndexRequest
-	18, // 21: quartet.consensus.v1.Consensus.Deliver:input_type -> quartet.consensus.v1.DeliverRequest
-	24, // 22: quartet.consensus.v1.Consensus.Observe:input_type -> quartet.consensus.v1.ObserveRequest
-	25, // 23: quartet.consensus.v1.Consensus.GetStatus:input_type -> quartet.consensus.v1.GetStatusRequest
-	16, // 24: quartet.consensus.v1.ReadIndexes.Stream:input_type -> quartet.consensus.v1.ReadIndexRequest
-	6,  // 25: quartet.consensus.v1.Members.ListMembers:input_type -> quartet.consensus.v1.ListMembersRequest
-	7,  // 26: quartet.consensus.v1.Members.AddMember:input_type -> quartet.consensus.v1.AddMemberRequest
-	8,  // 27: quartet.consensus.v1.Members.UpdateMember:input_type -> quartet.consensus.v1.UpdateMemberRequest
-	9,  // 28: quartet.consensus.v1.Members.PromoteMember:input_type -> quartet.consensus.v1.PromoteMemberRequest
-	10, // 29: quartet.consensus.v1.Members.RemoveMember:input_type -> quartet.consensus.v1.RemoveMemberRequest
-	12, // 30: quartet.consensus.v1.Members.MoveLeader:input_type -> quartet.consensus.v1.MoveLeaderRequest
-	28, // 31: quartet.consensus.v1.ClientURLs.Record:input_type -> quartet.consensus.v1.RecordClientURLsRequest
-	2,  // 32: quartet.consensus.v1.Recovery.Inquire:input_type -> quartet.consensus.v1.InquireRequest
-	4,  // 33: quartet.consensus.v1.Recovery.Admit:input_type -> quartet.consensus.v1.AdmitRequest
-	15, // 34: quartet.consensus.v1.Consensus.Propose:output_type -> quartet.consensus.v1.ProposeResponse
-	17, // 35: quartet.consensus.v1.Consensus.ReadIndex:output_type -> quartet.consensus.v1.ReadIndexResponse
-	22, // 36: quartet.consensus.v1.Consensus.Deliver:output_type -> quartet.consensus.v1.DeliverResponse
-	26, // 37: quartet.consensus.v1.Consensus.Observe:output_type -> quartet.consensus.v1.Status
-	26, // 38: quartet.consensus.v1.Consensus.GetStatus:output_type -> quartet.consensus.v1.Status
-	17, // 39: quartet.consensus.v1.ReadIndexes.Stream:output_type -> quartet.consensus.v1.ReadIndexResponse
-	11, // 40: quartet.consensus.v1.Members.ListMembers:output_type -> quartet.consensus.v1.MembersResponse
-	11, // 41: quartet.consensus.v1.Members.AddMember:output_type -> quartet.consensus.v1.MembersResponse
-	11, // 42: quartet.consensus.v1.Members.UpdateMember:output_type -> quartet.consensus.v1.MembersResponse
-	11, // 43: quartet.consensus.v1.Members.PromoteMember:output_type -> quartet.consensus.v1.MembersResponse
-	11, // 44: quartet.consensus.v1.Members.RemoveMember:output_type -> quartet.consensus.v1.MembersResponse
-	13, // 45: quartet.consensus.v1.Members.MoveLeader:output_type -> quartet.consensus.v1.MoveLeaderResponse
-	29, // 46: quartet.consensus.v1.ClientURLs.Record:output_type -> quartet.consensus.v1.RecordClientURLsResponse
-	3,  // 47: quartet.consensus.v1.Recovery.Inquire:output_type -> quartet.consensus.v1.InquireResponse
-	5,  // 48: quartet.consensus.v1.Recovery.Admit:output_type -> quartet.consensus.v1.AdmitResponse
-	34, // [34:49] is the sub-list for method output_type
-	19, // [19:34] is the sub-list for method input_type
-	19, // [19:19] is the sub-list for extension type_name
-	19, // [19:19] is the sub-list for extension extendee
-	0,  // [0:19] is the sub-list for field type_name
+	31, // 19: quartet.consensus.v1.Status.client_settings:type_name -> quartet.consensus.v1.Status.ClientSettingsEntry
+	14, // 20: quartet.consensus.v1.Consensus.Propose:input_type -> quartet.consensus.v1.ProposeRequest
+	16, // 21: quartet.consensus.v1.Consensus.ReadIndex:input_type -> quartet.consensus.v1.ReadIndexRequest
+	18, // 22: quartet.consensus.v1.Consensus.Deliver:input_type -> quartet.consensus.v1.DeliverRequest
+	24, // 23: quartet.consensus.v1.Consensus.Observe:input_type -> quartet.consensus.v1.ObserveRequest
+	25, // 24: quartet.consensus.v1.Consensus.GetStatus:input_type -> quartet.consensus.v1.GetStatusRequest
+	16, // 25: quartet.consensus.v1.ReadIndexes.Stream:input_type -> quartet.consensus.v1.ReadIndexRequest
+	6,  // 26: quartet.consensus.v1.Members.ListMembers:input_type -> quartet.consensus.v1.ListMembersRequest
+	7,  // 27: quartet.consensus.v1.Members.AddMember:input_type -> quartet.consensus.v1.AddMemberRequest
+	8,  // 28: quartet.consensus.v1.Members.UpdateMember:input_type -> quartet.consensus.v1.UpdateMemberRequest
+	9,  // 29: quartet.consensus.v1.Members.PromoteMember:input_type -> quartet.consensus.v1.PromoteMemberRequest
+	10, // 30: quartet.consensus.v1.Members.RemoveMember:input_type -> quartet.consensus.v1.RemoveMemberRequest
+	12, // 31: quartet.consensus.v1.Members.MoveLeader:input_type -> quartet.consensus.v1.MoveLeaderRequest
+	28, // 32: quartet.consensus.v1.ClientURLs.Record:input_type -> quartet.consensus.v1.RecordClientURLsRequest
+	2,  // 33: quartet.consensus.v1.Recovery.Inquire:input_type -> quartet.consensus.v1.InquireRequest
+	4,  // 34: quartet.consensus.v1.Recovery.Admit:input_type -> quartet.consensus.v1.AdmitRequest
+	15, // 35: quartet.consensus.v1.Consensus.Propose:output_type -> quartet.consensus.v1.ProposeResponse
+	17, // 36: quartet.consensus.v1.Consensus.ReadIndex:output_type -> quartet.consensus.v1.ReadIndexResponse
+	22, // 37: quartet.consensus.v1.Consensus.Deliver:output_type -> quartet.consensus.v1.DeliverResponse
+	26, // 38: quartet.consensus.v1.Consensus.Observe:output_type -> quartet.consensus.v1.Status
+	26, // 39: quartet.consensus.v1.Consensus.GetStatus:output_type -> quartet.consensus.v1.Status
+	17, // 40: quartet.consensus.v1.ReadIndexes.Stream:output_type -> quartet.consensus.v1.ReadIndexResponse
+	11, // 41: quartet.consensus.v1.Members.ListMembers:output_type -> quartet.consensus.v1.MembersResponse
+	11, // 42: quartet.consensus.v1.Members.AddMember:output_type -> quartet.consensus.v1.MembersResponse
+	11, // 43: quartet.consensus.v1.Members.UpdateMember:output_type -> quartet.consensus.v1.MembersResponse
+	11, // 44: quartet.consensus.v1.Members.PromoteMember:output_type -> quartet.consensus.v1.MembersResponse
+	11, // 45: quartet.consensus.v1.Members.RemoveMember:output_type -> quartet.consensus.v1.MembersResponse
+	13, // 46: quartet.consensus.v1.Members.MoveLeader:output_type -> quartet.consensus.v1.MoveLeaderResponse
+	29, // 47: quartet.consensus.v1.ClientURLs.Record:output_type -> quartet.consensus.v1.RecordClientURLsResponse
+	3,  // 48: quartet.consensus.v1.Recovery.Inquire:output_type -> quartet.consensus.v1.InquireResponse
+	5,  // 49: quartet.consensus.v1.Recovery.Admit:output_type -> quartet.consensus.v1.AdmitResponse
+	35, // [35:50] is the sub-list for method output_type
+	20, // [20:35] is the sub-list for method input_type
+	20, // [20:20] is the sub-list for extension type_name
+	20, // [20:20] is the sub-list for extension extendee
+	0,  // [0:20] is the sub-list for field type_name
 }
 
 func init() { file_consensuspb_consensus_proto_init() }
@@ -2413,7 +2439,7 @@ func file_consensuspb_consensus_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_consensuspb_consensus_proto_rawDesc), len(file_consensuspb_consensus_proto_rawDesc)),
 			NumEnums:      2,
-			NumMessages:   29,
+			NumMessages:   30,
 			NumExtensions: 0,
 			NumServices:   5,
 		},

@@ -766,7 +766,10 @@ type Gateway struct {
 	// Fallback marks a member's own gateway whose URLs give way to those of separate gateways in member lists.
 	Fallback bool `protobuf:"varint,8,opt,name=fallback,proto3" json:"fallback,omitempty"`
 	// Separate marks a gateway that is not part of a member. Releases before 0.4.0 do not set it.
-	Separate      bool `protobuf:"varint,9,opt,name=separate,proto3" json:"separate,omitempty"`
+	Separate bool `protobuf:"varint,9,opt,name=separate,proto3" json:"separate,omitempty"`
+	// Settings has the values that clients can notice, by the names of gatewayd's flags. A long value is abbreviated.
+	// Release 0.4.0 and older set none, and their stores keep the field.
+	Settings      map[string]string `protobuf:"bytes,10,rep,name=settings,proto3" json:"settings,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -862,6 +865,13 @@ func (x *Gateway) GetSeparate() bool {
 		return x.Separate
 	}
 	return false
+}
+
+func (x *Gateway) GetSettings() map[string]string {
+	if x != nil {
+		return x.Settings
+	}
+	return nil
 }
 
 // LeaseFence names one life of a lease: the id, and the index of the entry
@@ -1094,7 +1104,7 @@ type LeaseCheckpoint_Remaining struct {
 
 func (x *LeaseCheckpoint_Remaining) Reset() {
 	*x = LeaseCheckpoint_Remaining{}
-	mi := &file_logpb_log_proto_msgTypes[14]
+	mi := &file_logpb_log_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1106,7 +1116,7 @@ func (x *LeaseCheckpoint_Remaining) String() string {
 func (*LeaseCheckpoint_Remaining) ProtoMessage() {}
 
 func (x *LeaseCheckpoint_Remaining) ProtoReflect() protoreflect.Message {
-	mi := &file_logpb_log_proto_msgTypes[14]
+	mi := &file_logpb_log_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1207,7 +1217,7 @@ const file_logpb_log_proto_rawDesc = "" +
 	"generation\"E\n" +
 	"\vSessionOpen\x12\x14\n" +
 	"\x05nonce\x18\x01 \x01(\fR\x05nonce\x12\x14\n" +
-	"\x05owner\x18\x02 \x01(\tR\x05ownerJ\x04\b\x03\x10\x04J\x04\b\x04\x10\x05\"\xea\x01\n" +
+	"\x05owner\x18\x02 \x01(\tR\x05ownerJ\x04\b\x03\x10\x04J\x04\b\x04\x10\x05\"\xea\x02\n" +
 	"\aGateway\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x16\n" +
 	"\x06member\x18\x02 \x01(\x04R\x06member\x12\x1f\n" +
@@ -1218,7 +1228,12 @@ const file_logpb_log_proto_rawDesc = "" +
 	"\bwatchers\x18\x06 \x01(\x03R\bwatchers\x12\x16\n" +
 	"\x06pinned\x18\a \x01(\bR\x06pinned\x12\x1a\n" +
 	"\bfallback\x18\b \x01(\bR\bfallback\x12\x1a\n" +
-	"\bseparate\x18\t \x01(\bR\bseparate\"=\n" +
+	"\bseparate\x18\t \x01(\bR\bseparate\x12A\n" +
+	"\bsettings\x18\n" +
+	" \x03(\v2%.quartet.log.v1.Gateway.SettingsEntryR\bsettings\x1a;\n" +
+	"\rSettingsEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"=\n" +
 	"\n" +
 	"LeaseFence\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x03R\x02id\x12\x1f\n" +
@@ -1250,7 +1265,7 @@ func file_logpb_log_proto_rawDescGZIP() []byte {
 }
 
 var file_logpb_log_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_logpb_log_proto_msgTypes = make([]protoimpl.MessageInfo, 15)
+var file_logpb_log_proto_msgTypes = make([]protoimpl.MessageInfo, 16)
 var file_logpb_log_proto_goTypes = []any{
 	(Command_Kind)(0),                 // 0: quartet.log.v1.Command.Kind
 	(*LogID)(nil),                     // 1: quartet.log.v1.LogID
@@ -1267,21 +1282,23 @@ var file_logpb_log_proto_goTypes = []any{
 	(*LeaseExpire)(nil),               // 12: quartet.log.v1.LeaseExpire
 	(*LeaseCheckpoint)(nil),           // 13: quartet.log.v1.LeaseCheckpoint
 	(*LessorClaim)(nil),               // 14: quartet.log.v1.LessorClaim
-	(*LeaseCheckpoint_Remaining)(nil), // 15: quartet.log.v1.LeaseCheckpoint.Remaining
+	nil,                               // 15: quartet.log.v1.Gateway.SettingsEntry
+	(*LeaseCheckpoint_Remaining)(nil), // 16: quartet.log.v1.LeaseCheckpoint.Remaining
 }
 var file_logpb_log_proto_depIdxs = []int32{
 	1,  // 0: quartet.log.v1.Fingerprint.at:type_name -> quartet.log.v1.LogID
 	5,  // 1: quartet.log.v1.Batch.commands:type_name -> quartet.log.v1.Command
 	0,  // 2: quartet.log.v1.Command.kind:type_name -> quartet.log.v1.Command.Kind
 	8,  // 3: quartet.log.v1.AuthState.users:type_name -> quartet.log.v1.AuthUser
-	11, // 4: quartet.log.v1.LeaseExpire.leases:type_name -> quartet.log.v1.LeaseFence
-	15, // 5: quartet.log.v1.LeaseCheckpoint.leases:type_name -> quartet.log.v1.LeaseCheckpoint.Remaining
-	11, // 6: quartet.log.v1.LeaseCheckpoint.Remaining.lease:type_name -> quartet.log.v1.LeaseFence
-	7,  // [7:7] is the sub-list for method output_type
-	7,  // [7:7] is the sub-list for method input_type
-	7,  // [7:7] is the sub-list for extension type_name
-	7,  // [7:7] is the sub-list for extension extendee
-	0,  // [0:7] is the sub-list for field type_name
+	15, // 4: quartet.log.v1.Gateway.settings:type_name -> quartet.log.v1.Gateway.SettingsEntry
+	11, // 5: quartet.log.v1.LeaseExpire.leases:type_name -> quartet.log.v1.LeaseFence
+	16, // 6: quartet.log.v1.LeaseCheckpoint.leases:type_name -> quartet.log.v1.LeaseCheckpoint.Remaining
+	11, // 7: quartet.log.v1.LeaseCheckpoint.Remaining.lease:type_name -> quartet.log.v1.LeaseFence
+	8,  // [8:8] is the sub-list for method output_type
+	8,  // [8:8] is the sub-list for method input_type
+	8,  // [8:8] is the sub-list for extension type_name
+	8,  // [8:8] is the sub-list for extension extendee
+	0,  // [0:8] is the sub-list for field type_name
 }
 
 func init() { file_logpb_log_proto_init() }
@@ -1295,7 +1312,7 @@ func file_logpb_log_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_logpb_log_proto_rawDesc), len(file_logpb_log_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   15,
+			NumMessages:   16,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

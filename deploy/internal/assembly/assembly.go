@@ -119,13 +119,18 @@ func Open(c Config, d Deps) (*Member, error) {
 		return m, err
 	}
 	m.Services = append(m.Services, lessor)
-	if c.Gateway != nil {
-		m.Gateway, err = gatewayd.New(*c.Gateway, gatewayd.Deps{
-			Log: log("gatewayd"), Metrics: metrics("gatewayd"), Gatherer: d.Gatherer, Dialer: d.Dialer, Network: d.Network,
-			Directory: m.directory,
-		})
+	if c.Gateway == nil {
+		return m, nil
 	}
-	return m, err
+	m.Gateway, err = gatewayd.New(*c.Gateway, gatewayd.Deps{
+		Log: log("gatewayd"), Metrics: metrics("gatewayd"), Gatherer: d.Gatherer, Dialer: d.Dialer, Network: d.Network,
+		Directory: m.directory,
+	})
+	if err != nil {
+		return m, err
+	}
+	consensus.PublishSettings(m.Gateway.Settings())
+	return m, nil
 }
 
 // Register adds the services that the member offers to its own daemons and to other members.

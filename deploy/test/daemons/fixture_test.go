@@ -76,6 +76,8 @@ type testCluster struct {
 	bubble bool
 	// compact lists one address for the consensusd and the store of each member.
 	compact bool
+	// published has the settings of each member's own gateway. If it is nil, the members publish as in the split mode.
+	published []map[string]string
 	// leaseClock replaces the lessors' clock if it is set.
 	leaseClock clock.Clock
 	// linkDelay is the round-trip time to the members for the gateways that start next. It applies to the
@@ -156,6 +158,9 @@ func (c *testCluster) openMember(t *testing.T, i int, join bool) (start func()) 
 	})
 	check(t, err)
 	m.id, _ = daemons.Services[0].(*consensusd.Consensusd).Membership()
+	if c.published != nil {
+		daemons.Services[0].(*consensusd.Consensusd).PublishSettings(c.published[i])
+	}
 	// The lessor runs separately, so that a test can set its clock or stop it.
 	daemons.Services = daemons.Services[:2]
 	m.lessor, err = leased.New(config.Lease, leased.Deps{Dialer: &c.calls, Clock: c.leaseClock})

@@ -2,6 +2,7 @@ package simulation
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"math/rand/v2"
 	"net/http"
@@ -9,6 +10,7 @@ import (
 	"strings"
 	"time"
 
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/quartet-kv/quartet/proto/consensuspb"
@@ -33,6 +35,9 @@ func (w *world) startMonitors() {
 		if w.settings.Auth {
 			go w.monitorAuth(m)
 		}
+		if w.settings.Inherit && !w.settings.Split {
+			go repeat(callWithin, func(ctx context.Context) { w.checkLimit(ctx, m, client) })
+		}
 	}
 	if w.settings.Split { // a separate gateway reports the readiness of its member with a delay
 		return
@@ -48,6 +53,15 @@ func repeat(pause time.Duration, call func(context.Context)) {
 		ctx, cancel := context.WithTimeout(context.Background(), callWithin)
 		call(ctx)
 		cancel()
+	}
+}
+
+// checkLimit fails if an endpoint refuses a transaction that is within the members' limit.
+func (w *world) checkLimit(ctx context.Context, m *machine, client *clientv3.Client) {
+	compares := slices.Repeat([]clientv3.Cmp{clientv3.Compare(clientv3.Version(canary), "=", 0)}, inheritedTxnOps)
+	_, err := client.Txn(ctx).If(compares...).Commit()
+	if errors.Is(err, rpctypes.ErrTooManyOps) {
+		w.fail("%s does not have the members' --max-txn-ops", m)
 	}
 }
 

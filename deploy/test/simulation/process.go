@@ -94,7 +94,7 @@ func (p *process) runGateway(dialer dial.Dialer) error {
 	}
 	w.settings.configureGateway(&c)
 	w.configureAuth(&c)
-	c.StalenessMax = w.settings.Staleness
+	c.StalenessMax, c.Inherit = w.settings.Staleness, w.settings.Inherit
 	deps := gatewayd.Deps{Log: p.log, Dialer: slowDialer{dialer, w}, Network: p.sockets}
 	if w.settings.Bus {
 		deps.Bus = w.feed

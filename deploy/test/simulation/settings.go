@@ -13,6 +13,8 @@ const (
 	kib, mib = 1 << 10, 1 << 20
 	// repairsPerDay is high enough never to apply.
 	repairsPerDay = 10_000
+	// inheritedTxnOps is above the default of --max-txn-ops.
+	inheritedTxnOps = 130
 )
 
 // theme names an action whose rare interleavings need many attempts.
@@ -54,6 +56,8 @@ type settings struct {
 	Crowd int
 	// HandoverProgress is --watch-progress-on-handover.
 	HandoverProgress bool
+	// Inherit raises a limit of the compact members, which the separate gateways must take from them.
+	Inherit bool
 	// Staleness is how long a separate gateway serves from its cache without the cluster.
 	Staleness time.Duration
 	// CallPause is the time between two calls of a client, and BallastBytes the size of the largest value.
@@ -119,6 +123,7 @@ func (s *settings) extend(r *rand.Rand) {
 		s.Members = pick(r, 3, 5, 5, 5)
 	}
 	s.SparesGateways = r.IntN(3) == 0
+	s.Inherit = r.IntN(2) == 0
 	for len(s.Engines) < s.Members {
 		s.Engines = append(s.Engines, stored.EnginePebble)
 	}
@@ -134,6 +139,9 @@ func (s *settings) configureMember(c *assembly.Config) {
 	sc.RingBytesKept = s.WatchRingBytes
 	s.configureGateway(c.Gateway)
 	c.Gateway.Fallback = s.Gateways > 1
+	if s.Inherit {
+		c.Gateway.TxnOpsMax = inheritedTxnOps
+	}
 }
 
 func (s *settings) configureGateway(c *gatewayd.Config) {

@@ -21,6 +21,7 @@
 //
 // As in etcd, each use extends a simple token by the TTL. The gateway keeps the extended expiry in memory and
 // shares it with the other gateways through the stores (extend.go). A JWT is never extended.
+// A gateway that has inherited the public key of the members' JWTs (inherit.go) issues simple tokens in their place.
 //
 // These expiries follow the monotonic clock, so a step of the wall clock ends no simple token. The signed expiry is
 // the fallback for a token that nobody remembers. It is written with the earliest and checked with the latest time

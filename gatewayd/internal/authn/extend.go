@@ -64,7 +64,7 @@ func (g *Guard) extend(t signedToken, shared int64) bool {
 	if now.Steady.Unix() >= max(recorded, shared) && now.Latest().Unix() >= t.expiry {
 		return false
 	}
-	// With JWTs configured, simple tokens are left over from an earlier configuration.
+	// With JWTs configured, a simple token replaces a JWT or is left over from an earlier configuration.
 	if g.JWT == nil && unixCeil(now.Steady.Add(g.TokenTTL)) > recorded {
 		g.renew(t.id, now)
 	}

@@ -19,6 +19,9 @@ type JWT struct {
 	method       jwt.SigningMethod
 	signs, knows any // private and public key; signs is nil if only verifying
 	ttl          time.Duration
+	// membersSign is true if the public key comes from members that have the private key. A login then returns a
+	// simple token with the lifetime of a JWT, which those members accept.
+	membersSign bool
 }
 
 // errVerifyOnly is etcd's answer of a gateway that has no private key.
@@ -26,33 +29,42 @@ var errVerifyOnly = errors.New("auth: token signing attempted with verify-only k
 
 // ParseTokens reads etcd's --auth-token: nil for "simple", else what follows "jwt,".
 func ParseTokens(spec string) (*JWT, error) {
+	j, options, err := parseOptions(spec)
+	if j == nil {
+		return nil, err
+	}
+	return j, j.readKeys(options["priv-key"], options["pub-key"])
+}
+
+// parseOptions returns a JWT without keys, and all options. The JWT is nil for simple tokens and after an error.
+func parseOptions(spec string) (*JWT, map[string]string, error) {
 	kind, rest, _ := strings.Cut(spec, ",")
 	switch kind {
 	case "simple":
-		return nil, nil
+		return nil, nil, nil
 	case "jwt":
 	default:
-		return nil, fmt.Errorf("unknown token type %q; use simple, or jwt followed by its options", kind)
+		return nil, nil, fmt.Errorf("unknown token type %q; use simple, or jwt followed by its options", kind)
 	}
 	options := make(map[string]string)
 	for pair := range strings.SplitSeq(rest, ",") {
 		key, value, ok := strings.Cut(pair, "=")
 		if _, again := options[key]; !ok || again {
-			return nil, fmt.Errorf("invalid option %q; specify each option once, as key=value", pair)
+			return nil, nil, fmt.Errorf("invalid option %q; specify each option once, as key=value", pair)
 		}
 		options[key] = value
 	}
 	j := &JWT{method: jwt.GetSigningMethod(options["sign-method"]), ttl: 5 * time.Minute}
 	if j.method == nil {
-		return nil, fmt.Errorf("sign-method=%s: unknown signing method; use RS256, ES256, EdDSA, HS256 or another algorithm of RFC 7518", options["sign-method"])
+		return nil, nil, fmt.Errorf("sign-method=%s: unknown signing method; use RS256, ES256, EdDSA, HS256 or another algorithm of RFC 7518", options["sign-method"])
 	}
 	if ttl := options["ttl"]; ttl != "" {
 		var err error
 		if j.ttl, err = time.ParseDuration(ttl); err != nil || j.ttl <= 0 {
-			return nil, fmt.Errorf("ttl=%s: invalid duration; use a value such as 5m", ttl)
+			return nil, nil, fmt.Errorf("ttl=%s: invalid duration; use a value such as 5m", ttl)
 		}
 	}
-	return j, j.readKeys(options["priv-key"], options["pub-key"])
+	return j, options, nil
 }
 
 func (j *JWT) readKeys(private, public string) error {

@@ -20,10 +20,10 @@ const (
 // presentedUser returns the user of the token that a caller has sent, even if that token is no longer valid, or "".
 func (g *Guard) presentedUser(ctx context.Context, s *auth.State) string {
 	token, _ := tokenOf(ctx)
-	if g.JWT != nil {
+	t, simple := parseSigned(s, token)
+	if !simple && g.JWT != nil {
 		return peekClaims(token).User
 	}
-	t, _ := parseSigned(s, token)
 	return t.user
 }
 
@@ -34,14 +34,15 @@ func (g *Guard) loginOf(ctx context.Context, s *auth.State, token string, c auth
 	if !rpc.LogsInForStreams(ctx) || c.Revision < s.Revision {
 		return nil
 	}
+	ttl := g.TokenTTL
+	if g.JWT != nil {
+		ttl = g.JWT.ttl
+	}
 	var issued time.Time
-	if g.JWT == nil {
-		t, _ := parseSigned(s, token)
-		if t.renews {
-			issued = time.Unix(t.expiry, 0).Add(-g.TokenTTL)
-		}
+	if t, _ := parseSigned(s, token); t.renews {
+		issued = time.Unix(t.expiry, 0).Add(-ttl)
 	} else if claims := peekClaims(token); claims.Renews {
-		issued = claims.ExpiresAt.Add(-g.JWT.ttl)
+		issued = claims.ExpiresAt.Add(-ttl)
 	}
 	if g.clock.Now().Wall.Sub(issued).Abs() > loginWithin {
 		return nil

@@ -53,12 +53,15 @@ func signature(s *auth.State, claims []byte) []byte {
 // token issues a token to an authenticated user. The token shows whether it renews another one; see loginOf.
 func (g *Guard) token(ctx context.Context, s *auth.State, u *auth.User) (string, error) {
 	renews := g.presentedUser(ctx, s) == string(u.Name)
-	if g.JWT != nil {
+	if g.JWT != nil && !g.JWT.membersSign {
 		return g.JWT.sign(string(u.Name), s.Revision, renews)
 	}
 	now, serial := g.clock.Now(), 2*g.issued.Add(1)
 	if renews {
 		serial++
+	}
+	if g.JWT != nil {
+		return sign(s, u, now.Latest().Add(g.JWT.ttl), serial), nil // like a JWT, this token is never extended
 	}
 	token := sign(s, u, now.Earliest().Add(g.TokenTTL), serial)
 	if t, ok := parseSigned(s, token); ok && g.register(ctx, t.id, now) {

@@ -51,6 +51,7 @@ func (b *Binding) Row() *logpb.Gateway {
 	}
 	return &logpb.Gateway{
 		Name: g.Name, Member: member, ClientUrls: slices.Clone(g.ClientURLs), Pinned: g.Member != "", Fallback: g.Fallback, Separate: g.Separate,
+		Settings: g.Settings,
 	}
 }
 

@@ -29,8 +29,9 @@ type Gateway struct {
 	ClientURLs []string
 	// Member is the name or hexadecimal ID of the configured member; empty lets the gateway choose.
 	Member string
-	// Fallback and Separate are the fields of logpb.Gateway.
+	// Fallback, Separate and Settings are the fields of logpb.Gateway.
 	Fallback, Separate bool
+	Settings           map[string]string
 }
 
 // Selector finds the member that a gateway should bind to.

@@ -13,6 +13,7 @@ import (
 
 	"go.etcd.io/etcd/api/v3/etcdserverpb"
 
+	"github.com/quartet-kv/quartet/gatewayd/internal/inherit"
 	"github.com/quartet-kv/quartet/proto/consensuspb"
 	"github.com/quartet-kv/quartet/proto/gatewaypb"
 	"github.com/quartet-kv/quartet/proto/leasepb"
@@ -136,6 +137,7 @@ func summarize(view cluster.View, all []answers) *gatewaypb.Cluster {
 	c.Leases = max(0, c.Leases-int64(len(furthest.Gateways))) // those that gateways are listed under
 	for _, g := range furthest.Gateways {
 		c.Gateways = append(c.Gateways, &gatewaypb.Gateway{Name: g.Name, Member: names[g.Member], ClientUrls: g.ClientUrls, Watchers: g.Watchers})
+		c.Gateways[len(c.Gateways)-1].Differences = inherit.Differences(view, g, furthest.Gateways)
 	}
 	for _, a := range furthest.Alarms {
 		c.Alarms = append(c.Alarms, fmt.Sprintf("%v on %s", etcdserverpb.AlarmType(a.Type), cmp.Or(names[a.Member], hex(a.Member))))

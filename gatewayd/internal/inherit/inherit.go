@@ -1,0 +1,139 @@
+// Package inherit determines which settings a separate gateway takes from the members, and names the differences that
+// remain. A setting is the text of a flag of gatewayd whose value clients can notice.
+//
+// # Inheritance
+//
+// Each consensusd sends the settings of its member in its status. No gateway can start without such a status, so
+// inheritance needs no quorum, store or registration. A member without a gateway sends only its election timeout and its
+// payload limit. A member of release 0.4.0 or older sends nothing.
+//
+// A gateway inherits once, before it serves clients. If the members disagree, it takes the most common value. Gateways
+// never inherit from each other, because a value would then outlive the flag that has set it.
+//
+// # Differences
+//
+// Each gateway publishes its effective settings in its registration, so that any gateway can report the differences of
+// all. The reference is the last status of each member. A setting that no member has is compared between the gateways.
+package inherit
+
+import (
+	"context"
+	"maps"
+	"slices"
+	"strconv"
+	"time"
+
+	"github.com/quartet-kv/quartet/services/clock"
+	"github.com/quartet-kv/quartet/services/cluster"
+)
+
+// Flags are inherited and compared.
+var Flags = []string{
+	"auth-token", "auth-token-ttl", "bcrypt-cost", "cors", "election-timeout",
+	"grpc-keepalive-interval", "grpc-keepalive-min-time", "grpc-keepalive-timeout", "learner-watches",
+	"max-concurrent-streams", requestBytes, "max-txn-ops",
+	"watch-progress-notify-interval", "watch-progress-on-handover", "without-json",
+}
+
+// ComparedFlags are only compared. The first needs local files, and the second follows from the election timeout.
+var ComparedFlags = []string{"client-cert-auth", "request-timeout"}
+
+const (
+	requestBytes = "max-request-bytes"
+	// entryOverheadBytes is the room that a log entry needs beside a request, mainly for the user's name.
+	entryOverheadBytes = 64 << 10
+	// membersPatience is how long a starting gateway waits for further members after the first has responded.
+	membersPatience = time.Second
+)
+
+// AwaitMembers returns the view from which a gateway inherits. It waits without limit for the first member, and then
+// up to membersPatience for those that could change the result.
+func AwaitMembers(ctx context.Context, d *cluster.Directory) (cluster.View, error) {
+	var first time.Time
+	for {
+		changed := d.Changed()
+		view, wait := d.View(), membersPatience
+		if slices.ContainsFunc(view.Members, responded) {
+			if first.IsZero() {
+				first = time.Now()
+			}
+			wait -= time.Since(first)
+			if wait <= 0 || decided(view) {
+				return view, nil
+			}
+		}
+		err := clock.SleepOrWake(ctx, wait, changed)
+		if err != nil {
+			return view, err
+		}
+	}
+}
+
+func responded(m cluster.Member) bool { return m.Status != nil }
+
+// decided reports whether all members have responded, or a majority has gateways with the same settings.
+func decided(view cluster.View) bool {
+	heard := slices.DeleteFunc(slices.Clone(view.Members), func(m cluster.Member) bool { return !responded(m) })
+	for _, a := range heard {
+		agreeing := 0
+		for _, b := range heard {
+			if maps.Equal(a.Status.ClientSettings, b.Status.ClientSettings) {
+				agreeing++
+			}
+		}
+		if agreeing > len(view.Members)/2 && a.Status.ClientSettings[requestBytes] != "" {
+			return true
+		}
+	}
+	return len(heard) == len(view.Members)
+}
+
+// Offered returns the most common value of each of Flags among the members. If they have no limit for requests and
+// their log cannot take one of requestBytesMax, the result has the largest limit that fits.
+func Offered(view cluster.View, requestBytesMax int) map[string]string {
+	values := make(map[string]string)
+	for _, name := range Flags {
+		if holders := atMembers(view, name); len(holders) > 0 {
+			values[name] = mostCommon(holders)
+		}
+	}
+	if m, room := tightest(view); m != nil && values[requestBytes] == "" && room < requestBytesMax {
+		values[requestBytes] = strconv.Itoa(room)
+	}
+	return values
+}
+
+// holder is a member or a gateway, with its value of one setting.
+type holder struct{ name, value string }
+
+// atMembers returns the members that publish a setting, in the order of their IDs.
+func atMembers(view cluster.View, flag string) (all []holder) {
+	for _, m := range view.Members {
+		if value, ok := m.Status.GetClientSettings()[flag]; ok {
+			all = append(all, holder{m.Name, value})
+		}
+	}
+	return all
+}
+
+// mostCommon prefers the earlier value in a tie, so that all gateways choose the same.
+func mostCommon(holders []holder) string {
+	counts := make(map[string]int)
+	for _, h := range holders {
+		counts[h.value]++
+	}
+	return slices.MaxFunc(holders, func(a, b holder) int { return counts[a.value] - counts[b.value] }).value
+}
+
+// tightest returns the member with the lowest payload limit, and the largest request that it accepts as the leader. The
+// member is nil if none publishes its limit.
+func tightest(view cluster.View) (member *cluster.Member, room int) {
+	for _, m := range view.Members {
+		payload := int(m.Status.GetPayloadBytesMax())
+		fits := payload - min(entryOverheadBytes, payload/2)
+		if payload > 0 && (member == nil || fits < room) {
+			member, room = &m, fits
+		}
+	}
+	return member, room
+}

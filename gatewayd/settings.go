@@ -1,0 +1,88 @@
+package gatewayd
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"strings"
+
+	"github.com/spf13/pflag"
+
+	"github.com/quartet-kv/quartet/gatewayd/internal/authn"
+	"github.com/quartet-kv/quartet/gatewayd/internal/inherit"
+	"github.com/quartet-kv/quartet/services/cluster"
+)
+
+// Settings returns the configured values that clients can notice, by flag name. They contain no secret. A member passes
+// those of its own gateway to its consensusd, from which separate gateways inherit them.
+func (g *Gatewayd) Settings() map[string]string { return g.config.settings() }
+
+// settings returns the same text for values that have the same effect.
+func (c Config) settings() map[string]string {
+	c.AuthToken, c.RequestTimeout = c.jwt.Describe(), c.requestTimeout()
+	flags, values := c.flags(), make(map[string]string)
+	for _, name := range slices.Concat(inherit.Flags, inherit.ComparedFlags) {
+		values[name] = flags.Lookup(name).Value.String()
+	}
+	values["cors"] = strings.Join(slices.Compact(slices.Sorted(slices.Values(c.CORS))), ",")
+	if len(c.CORS) == 0 || slices.Contains(c.CORS, "*") {
+		values["cors"] = "*"
+	}
+	return values
+}
+
+// flags returns a flag set that reads and writes the fields of c.
+func (c *Config) flags() *pflag.FlagSet {
+	flags := pflag.NewFlagSet("", pflag.ContinueOnError)
+	c.AddFlags(flags)
+	return flags
+}
+
+// effectiveConfig returns the configuration with which the gateway serves. With Config.Inherit, it waits for the members.
+func (g *Gatewayd) effectiveConfig(ctx context.Context) Config {
+	if !g.config.Inherit {
+		return g.config
+	}
+	view, err := inherit.AwaitMembers(ctx, g.directory)
+	if err != nil {
+		return g.config // the gateway stops
+	}
+	return g.inheritFrom(view)
+}
+
+// inheritFrom replaces each default value that the user has not specified with the members' value.
+func (g *Gatewayd) inheritFrom(view cluster.View) Config {
+	c, own, defaults := g.config, g.config.settings(), DefaultConfig().settings()
+	offered := inherit.Offered(view, c.RequestBytesMax)
+	if len(offered) == 0 {
+		g.log.Warn("the members publish no settings because they run release 0.4.0 or older; " +
+			"give this gateway their flags, or restart it after their upgrade")
+	}
+	var taken []string
+	for _, name := range inherit.Flags {
+		value, ok := offered[name]
+		if !ok || value == own[name] || own[name] != defaults[name] || slices.Contains(c.specified, name) {
+			continue
+		}
+		next, err := c.with(name, value)
+		if err != nil {
+			g.log.Warn("inheriting a setting failed; using its default", "flag", "--"+name, "err", err)
+			continue
+		}
+		c, taken = next, append(taken, "--"+name+"="+inherit.Brief(value))
+	}
+	if len(taken) > 0 {
+		g.log.Info("inherited settings from the members", "flags", strings.Join(taken, " "))
+	}
+	return c
+}
+
+// with returns a copy of c that has a member's value for one flag.
+func (c Config) with(name, value string) (_ Config, err error) {
+	if name == "auth-token" {
+		c.jwt, err = authn.InheritTokens(value)
+		return c, err
+	}
+	err = c.flags().Set(name, value)
+	return c, errors.Join(err, c.checkSizes(), c.checkDurations())
+}
