@@ -26,6 +26,7 @@ var reverts = []struct {
 	{"abandoned-store-serves", `had been seen|not linearizable|was acknowledged|as its change|ended after revision|has abandoned`, []edit{
 		{"services/logid/logid.go", "cmp.Compare(id.Term, o.Term), ", ""},
 		{"services/logid/logid.go", "id.Term >= o.Term && ", ""},
+		{"services/logid/logid.go", "id.Term == o.Term && sameLeader", "true || sameLeader"},
 		{"services/logid/lineage.go", "prefix, shorter, longer := Same, l, o", "prefix, shorter, longer := Same, l, o; if true { return Same }"},
 		{"stored/run.go", "start.Unconfirmed = true", ""},
 		{"stored/server.go", "return serve(s, g, func(in *instance, g grpc.ServerStreamingServer[T]) error {",
