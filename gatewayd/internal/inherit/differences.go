@@ -80,7 +80,7 @@ func fromMembers(g *logpb.Gateway, flag string, members []holder) string {
 	case strings.HasPrefix(common, "jwt,sign-method=HS"):
 		return text + "; give the gateway the members' flag and shared key"
 	default:
-		return text + "; restart the gateway without this flag"
+		return text + "; a restart adopts that unless the gateway has its own flag"
 	}
 }
 

@@ -60,7 +60,7 @@ func TestRequestsFitTheLowestPayloadLimit(t *testing.T) {
 }
 
 func TestDifferences(t *testing.T) {
-	const flag, restart = "auth-token", "; restart the gateway without this flag"
+	const flag, restart = "auth-token", "; a restart adopts that unless the gateway has its own flag"
 	for _, c := range []struct {
 		members, gateways, want string
 		inMember                bool
