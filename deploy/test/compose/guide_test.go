@@ -2,6 +2,7 @@ package compose
 
 import (
 	"encoding/json"
+	"fmt"
 	"net/http"
 	"os"
 	"path/filepath"
@@ -49,6 +50,10 @@ func TestGuide(t *testing.T) {
 	c.watch("a new leader, and one member down", func(v view) bool {
 		return v.healthy() == 2 && v.member(strings.Replace(leader, "consensusd-", "m", 1)).Trouble != "" &&
 			slices.ContainsFunc(v.Members, func(m member) bool { return m.Role == "leader" && m.Trouble == "" })
+	})
+	c.eventually("the member list has an unusable URL for the dead member", func() bool {
+		list, err := cl.MemberList(c.ctx)
+		return err == nil && strings.Contains(fmt.Sprint(list.Members), "http://"+leader+":0")
 	})
 	c.shell("leader=" + leader + "\n" + kill[1])
 	old := c.watch("three healthy members", func(v view) bool { return v.healthy() == 3 }).member("m2").ID

@@ -26,6 +26,8 @@ import (
 type failure struct {
 	process                        string
 	status, doctor, console, alert string
+	// inMember is true for the daemons of a member, whose failure the member list must reveal too.
+	inMember bool
 }
 
 // TestEveryReportNamesTheFailedProcess kills and freezes each kind of process of a split cluster.
@@ -36,7 +38,7 @@ func TestEveryReportNamesTheFailedProcess(t *testing.T) {
 		trouble := kind + " is not responding"
 		return failure{
 			process: kind + "-3", status: `m3 \S+ ` + role + ` \S+ \S+ ` + trouble, doctor: "^member m3: " + trouble + "$",
-			console: `(?i)m3 (primary lessor )?` + role + " " + trouble, alert: fmt.Sprintf("^%s %[1]s-3 is down$", kind),
+			console: `(?i)m3 (primary lessor )?` + role + " " + trouble, alert: fmt.Sprintf("^%s %[1]s-3 is down$", kind), inMember: true,
 		}
 	}
 	other := func(process, name, detail string) failure {
@@ -132,6 +134,21 @@ func (o *observed) expectFailure(f failure) {
 	o.await("quartet doctor", o.failedChecks, f.doctor)
 	o.sees("#main", f.console)
 	o.await("Prometheus", o.alerts, f.alert)
+	if f.inMember {
+		o.await("the member list", o.syncedEndpoints, `http://127\.0\.0\.1:0\b`)
+	}
+}
+
+// syncedEndpoints returns the endpoints that clientv3's Sync finds, after it has used them.
+func (o *observed) syncedEndpoints() string {
+	client, err := o.cluster.Client(o.cluster.Endpoints()[0])
+	o.must(client, err)
+	defer client.Close()
+	o.must(nil, client.Sync(o.ctx))
+	for range 2 * len(client.Endpoints()) {
+		o.must(client.Get(o.ctx, "k"))
+	}
+	return strings.Join(client.Endpoints(), " ")
 }
 
 // expectHealth waits until no report names a process, so that the next failure starts from a clean state.
