@@ -42,7 +42,7 @@ func checkExpressions(t *testing.T, kind harness.Kind, there map[string]bool) {
 	for from, expr := range expressions(t) {
 		for _, name := range names(expr) {
 			asked++
-			optional := name == "quartet_gatewayd_outage" || kind != harness.Split && strings.HasPrefix(name, "quartet_gatewayd_cache_")
+			optional := name == "quartet_gatewayd_outage" || kind != harness.Split && cacheMetric.MatchString(name)
 			if !there[name] && !optional {
 				t.Errorf("%s asks for %s, which nothing has", from, name)
 			}
@@ -128,8 +128,9 @@ func startBackup(ctx context.Context, t *testing.T, c *harness.Cluster) string {
 }
 
 var (
-	sampleName = regexp.MustCompile(`^[a-z_]+`)
-	metricName = regexp.MustCompile(`\b(quartet|etcd|grpc|process|go)_[a-z_]+\b`)
+	sampleName  = regexp.MustCompile(`^[a-z_]+`)
+	metricName  = regexp.MustCompile(`\b(quartet|etcd|grpc|process|go)_[a-z_]+\b`)
+	cacheMetric = regexp.MustCompile(`^quartet_gatewayd_(cache|serializable)_`)
 	// labels are names too, but not of metrics.
 	labels = regexp.MustCompile(`\{[^}]*\}|\b(by|without|on|ignoring|group_left|group_right) *\([^)]*\)`)
 )
