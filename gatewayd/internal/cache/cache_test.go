@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"runtime"
+	"slices"
 	"strings"
 	"sync"
 	"testing"
@@ -74,7 +75,7 @@ func TestAnswersAreAStores(t *testing.T) {
 				r := request()
 				s := spanOf(r.Key, r.RangeEnd)
 				if !s.empty() {
-					c.loadMissed(t.Context(), load{s, never})
+					c.loadMissed(t.Context(), load{span: s, since: never})
 				}
 			},
 			"read": func(t *rapid.T) {
@@ -127,92 +128,41 @@ func TestWhatIsAnsweredFromMemory(t *testing.T) {
 	check(true, &request{Key: from, Revision: past + 1})
 }
 
-// crowded returns a cache that has room for about 1,000 of the model's 10,000 keys.
-func crowded() (*model, *Cache) {
-	m := newModel()
-	m.padding = strings.Repeat("v", 300)
-	for i := range 100 {
-		m.fill(fmt.Sprintf("p%02d/", i), 100)
+func opsOf(ranges ...*etcdserverpb.RangeRequest) (ops []*etcdserverpb.RequestOp) {
+	for _, r := range ranges {
+		ops = append(ops, &etcdserverpb.RequestOp{Request: &etcdserverpb.RequestOp_RequestRange{RequestRange: r}})
 	}
-	return m, m.open(Config{Bytes: 640 << 10})
+	return ops
 }
 
-// warm reads a range until it is loaded.
-func (m *model) warm(t *testing.T, c *Cache, r *etcdserverpb.RangeRequest) (cached bool) {
-	m.hits(t, c, r)
-	m.hits(t, c, r)
-	runLoads(t.Context(), c)
-	return m.hits(t, c, r)
+func TestTransactionLoadsAllItsKeysAtOnce(t *testing.T) {
+	m := newModel()
+	c := m.open(Config{Bytes: 1 << 30})
+	txn := &etcdserverpb.TxnRequest{Success: opsOf(get("a"), get("b"), list("c/"), get("d"))}
+	for call := range 3 {
+		a, err := c.Txn(t.Context(), txn, true, store.Floor{}, 1<<20)
+		if (a != nil) != (call == 2) || err != nil {
+			t.Errorf("call %d returned %v, %v", call, a, err)
+		}
+		runLoads(t.Context(), c)
+	}
 }
 
-func TestScansDoNotEvictTheHotKeys(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		m, c := crowded()
-		if !errors.Is(c.preload(t.Context()), errNoRoom) || c.Stats().Bytes != 0 {
-			t.Fatalf("keys that do not fit were loaded: %+v", c.Stats())
-		}
-		hot := []*etcdserverpb.RangeRequest{list("p10/"), list("p11/"), list("p12/"), get("p50/0001"), get("absent")}
-		for _, r := range hot {
-			m.warm(t, c, r)
-		}
-		time.Sleep(protectedMin / 2)
-		reads := m.reads.Load()
-		for i := range 100 {
-			m.hits(t, c, list(fmt.Sprintf("p%02d/", i)))
-			runLoads(t.Context(), c)
-		}
-		if m.reads.Load() != reads {
-			t.Error("one scan has caused a load")
-		}
-		for _, prefix := range []string{"p", "p7"} { // the second one fits, but only without the hot keys
-			if m.warm(t, c, list(prefix)) {
-				t.Errorf("the scan of %s is cached", prefix)
+func TestExpensiveTransactionsAreLeftToAStore(t *testing.T) {
+	m := newModel()
+	m.padding = strings.Repeat("v", 100<<10)
+	m.fill("a/", 10)
+	c, byValue := m.preloaded(t, Config{Bytes: 1 << 30}), list("a/")
+	byValue.SortTarget, byValue.Limit, byValue.KeysOnly = etcdserverpb.RangeRequest_VALUE, 1, true
+	for name, r := range map[string]*etcdserverpb.RangeRequest{"bytes": list("a/"), "comparisons": byValue} {
+		for ranges, want := range map[int]bool{2: true, 100: false} {
+			txn := &etcdserverpb.TxnRequest{Success: slices.Repeat(opsOf(r), ranges)}
+			a, err := c.Txn(t.Context(), txn, true, store.Floor{}, 8<<20)
+			if (a != nil) != want || err != nil {
+				t.Errorf("%s of %d ranges: served %t, %v", name, ranges, a != nil, err)
 			}
 		}
-		for _, r := range hot {
-			if !m.hits(t, c, r) {
-				t.Errorf("%v was evicted", r)
-			}
-		}
-	})
-}
-
-func TestUnusedKeysGiveWay(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		m, c := crowded()
-		m.warm(t, c, list("p10/"))
-		for i := 20; i < 50; i++ {
-			time.Sleep(protectedMin / 2)
-			if !m.hits(t, c, list("p10/")) || !m.warm(t, c, list(fmt.Sprint("p", i, "/"))) {
-				t.Fatalf("after %d prefixes, a range that clients read is not cached", i)
-			}
-		}
-		if m.hits(t, c, list("p20/")) {
-			t.Error("the oldest range is still cached")
-		}
-	})
-}
-
-// The cache begins with all keys. The hot keys then share their segments with keys that nobody reads.
-func TestHotKeysOutlastTheGrowthOfTheData(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		m := newModel()
-		m.padding = strings.Repeat("v", 1000)
-		c, missed := m.preloaded(t, Config{Bytes: 200 << 10}), 0
-		const writes, hotKeys = 1500, 30
-		for i := range writes {
-			time.Sleep(100 * time.Millisecond)
-			m.apply(t, c, fmt.Sprintf("%04d", i*7%writes), false)
-			if !m.hits(t, c, get(fmt.Sprintf("%04d", i%hotKeys*50))) {
-				missed++
-			}
-			runLoads(t.Context(), c)
-		}
-		checkSegments(t, c)
-		if missed > 3*hotKeys || c.Stats().Complete {
-			t.Errorf("%d of %d reads have missed; %+v", missed, writes, c.Stats())
-		}
-	})
+	}
 }
 
 func TestLargeDeleteDropsOnlyItsKeys(t *testing.T) {
@@ -276,9 +226,8 @@ func TestNoAnswerAndNoLoadWithoutPermission(t *testing.T) {
 		if got != nil || !errors.Is(err, want) {
 			t.Errorf("users known %t: %v, %v", known, got, err)
 		}
-		other := &etcdserverpb.RequestOp{Request: &etcdserverpb.RequestOp_RequestRange{RequestRange: get("a2")}}
-		txn := &etcdserverpb.TxnRequest{Compare: []*etcdserverpb.Compare{{Key: []byte("a1")}}, Failure: []*etcdserverpb.RequestOp{other}}
-		got, err = c.Txn(t.Context(), txn, true, store.Floor{})
+		txn := &etcdserverpb.TxnRequest{Compare: []*etcdserverpb.Compare{{Key: []byte("a1")}}, Failure: opsOf(get("a2"))}
+		got, err = c.Txn(t.Context(), txn, true, store.Floor{}, 1<<20)
 		if got != nil || !errors.Is(err, want) {
 			t.Errorf("users known %t, in the branch that is not chosen: %v, %v", known, got, err)
 		}

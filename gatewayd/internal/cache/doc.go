@@ -13,8 +13,8 @@
 //   - Writes that exceed the capacity evict the least recently used segments.
 //   - A load evicts only segments that nobody has used since the first of its two misses, nor within protectedMin. So one
 //     scan evicts nothing, and a repeated scan evicts only keys that are read less often.
-//   - A read uses only the segments that lie within its range. A few hot keys therefore keep no large segment alive. They
-//     return in segments of their own.
+//   - A read of a part of a preloaded segment is no use of it. A few hot keys therefore keep no large segment alive that
+//     nobody has asked for. They return in segments of their own.
 //
 // # Invariants
 //

@@ -3,6 +3,7 @@ package cache
 import (
 	"context"
 	"errors"
+	"fmt"
 	"math"
 	"slices"
 	"sync"
@@ -23,9 +24,12 @@ const (
 	// Single keys and ranges have their own loaders and queues, because only ranges take a turn at a store.
 	keyLoaders, keyLoadsMax     = 32, 1024
 	rangeLoaders, rangeLoadsMax = 2, 256
-	// loadPause is the least time between two loads of a span, and refusedPause that after a range has found no room.
-	loadPause    = time.Second
-	refusedPause = 15 * time.Second
+	// boundsBytesMax limits the bounds of a span that is loaded for a miss, and so the memory of the queues.
+	boundsBytesMax = 4 << 10
+	// loadPause is the least time between two loads of a span. The other pauses follow errNoRoom and errTooLarge.
+	loadPause     = time.Second
+	noRoomPause   = 15 * time.Second
+	tooLargePause = time.Minute
 	// protectedMin is how long a read protects its segments from loads, even if two clients start the same scan at once.
 	protectedMin = 10 * time.Second
 	// silenceMax ends a load that receives nothing, so that a later one can use another store.
@@ -35,7 +39,8 @@ const (
 )
 
 var (
-	errNoRoom = errors.New("cache: the keys do not fit")
+	errNoRoom   = errors.New("cache: the keys do not fit")
+	errTooLarge = fmt.Errorf("%w into the empty cache", errNoRoom)
 	// errOvertaken means that the recent revisions cannot bring the keys of a load up to date.
 	errOvertaken = errors.New("cache: too many changes arrived during a load")
 )
@@ -45,24 +50,29 @@ type load struct {
 	span
 	// since protects the segments that were used at that moment or later. The zero moment protects all segments.
 	since moment
+	// keys is the number of keys in the span, or 0 if it is unknown.
+	keys int64
 }
 
 // missed records a read of a span that is not cached, and queues a load if it is the second one. A full queue drops the load.
 func (c *Cache) missed(s span, now moment) {
+	if len(s.lo)+len(s.hi) > boundsBytesMax || !slices.ContainsFunc(c.eligible, s.within) || c.misses.last(s.pages()) > now {
+		return
+	}
 	last := c.misses.last(s)
-	if last > now || !slices.ContainsFunc(c.eligible, s.within) {
+	if last == 0 {
+		c.misses.setFirst(s, now)
+	}
+	if last == 0 || last > now {
 		return
 	}
 	c.misses.set(s, now)
-	if last == 0 {
-		return
-	}
 	queue := c.rangeLoads
 	if s.single() {
 		queue = c.keyLoads
 	}
 	select {
-	case queue <- load{s, max(1, min(last, now-moment(protectedMin/tick)))}:
+	case queue <- load{span: s, since: max(1, min(last, now-moment(protectedMin/tick)))}:
 		c.misses.set(s, now+moment(loadPause/tick))
 	default:
 	}
@@ -96,33 +106,43 @@ func (c *Cache) runLoader(ctx context.Context, queue <-chan load) {
 // loadMissed makes one attempt. After a failure, later misses cause the next one.
 func (c *Cache) loadMissed(ctx context.Context, l load) {
 	c.mu.Lock()
-	wanted := c.mu.resets > 0 && !c.mu.segments.cover(l.span) && c.mu.segments.makeRoom(segmentBytes+itemBytes, l.since)
+	wanted := c.mu.resets > 0 && !c.mu.segments.cover(l.span)
+	wanted = wanted && (!l.single() || c.makeRoomLocked(l, segmentBytes+itemBytes)) // a load that cannot succeed needs no store
 	c.mu.Unlock()
 	if !wanted {
 		return
 	}
 	var err error
 	if !l.single() {
-		err = c.checkSize(ctx, l.span)
+		l.keys, err = c.countKeys(ctx, l.span)
 	}
 	if err == nil {
 		err = c.load(ctx, l)
 	}
-	if errors.Is(err, errNoRoom) && !l.single() {
-		c.misses.set(l.span, c.now()+moment(refusedPause/tick))
+	switch {
+	case err == nil:
+		return
+	case errors.Is(err, errTooLarge):
+		c.misses.set(l.pages(), c.now()+moment(tooLargePause/tick))
+	case errors.Is(err, errNoRoom) && !l.single():
+		c.misses.set(l.span, c.now()+moment(noRoomPause/tick))
 	}
-	if err != nil {
-		c.Log.Debug("loading keys into the cache failed; stores serve them", "err", err)
-	}
+	c.Log.Debug("loading keys into the cache failed; stores serve them", "err", err)
 }
 
-// checkSize returns errNoRoom if a range would exceed the cache even if all its keys were like the smallest of a sample.
-func (c *Cache) checkSize(ctx context.Context, s span) error {
+// makeRoomLocked reports whether some bytes fit in place of the segments within a load's span.
+func (c *Cache) makeRoomLocked(l load, bytes int64) bool {
+	return c.mu.segments.makeRoom(bytes-c.mu.segments.spare(l.span, c.now()), l.since)
+}
+
+// countKeys returns the number of keys in a range. It returns errTooLarge if the range would exceed the cache even if all
+// its keys were like the smallest of a sample.
+func (c *Cache) countKeys(ctx context.Context, s span) (count int64, err error) {
 	at, _ := c.position()
 	r := s.request(0)
 	r.Limit = sampleKeys
-	smallest, count := int64(math.MaxInt32), int64(0)
-	err := c.scan(ctx, r, at, func(items []keyspace.Item, chunk *storepb.ScanChunk) error {
+	smallest := int64(math.MaxInt32)
+	err = c.scan(ctx, r, at, func(items []keyspace.Item, chunk *storepb.ScanChunk) error {
 		for i := range items {
 			smallest = min(smallest, costOf(&items[i]))
 		}
@@ -130,14 +150,15 @@ func (c *Cache) checkSize(ctx context.Context, s span) error {
 		return nil
 	})
 	if err == nil && smallest*count > c.capacity() {
-		return errNoRoom
+		return count, errTooLarge
 	}
-	return err
+	return count, err
 }
 
 // load reads a span at the cache's revision, and installs it chunk by chunk. If the change feed overtakes it, load continues
-// at a later revision for as long as it makes progress.
+// at a later revision for as long as it makes progress. It gives up once the keys so far suggest twice the capacity.
 func (c *Cache) load(ctx context.Context, l load) error {
+	var keys, bytes int64
 	for {
 		at, _ := c.position()
 		from := l.lo
@@ -148,6 +169,11 @@ func (c *Cache) load(ctx context.Context, l load) error {
 					return nil
 				}
 				part.hi = keySpan(items[len(items)-1].Key).hi
+				keys += int64(len(items))
+				bytes += (&segment{items: items}).cost()
+				if bytes/keys*l.keys > 2*c.capacity() {
+					return errTooLarge
+				}
 			}
 			if part.empty() { // the previous chunk has ended with the last possible key
 				return nil
@@ -172,11 +198,11 @@ func (c *Cache) install(l load, items []keyspace.Item, at position) error {
 	if !ok || c.mu.resets != at.resets {
 		return errOvertaken
 	}
-	items, err := patch(items, changesIn(later, l.span, false))
+	items, err := patch(items, changesIn(later, l.span, false), parseCopy)
 	if err != nil {
 		return err
 	}
-	if !c.mu.segments.makeRoom((&segment{span: l.span, items: items}).cost(), l.since) {
+	if !c.makeRoomLocked(l, (&segment{span: l.span, items: items}).cost()) {
 		return errNoRoom
 	}
 	var used moment

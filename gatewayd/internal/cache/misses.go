@@ -2,6 +2,7 @@ package cache
 
 import (
 	"hash/maphash"
+	"math/rand/v2"
 	"sync/atomic"
 )
 
@@ -13,7 +14,7 @@ const (
 	slotBytes  = 8
 )
 
-// misses remembers when reads have last missed some spans. Spans may displace each other, which only delays a load.
+// misses remembers when reads have last missed some spans. Spans may displace each other, which delays a load.
 type misses struct {
 	seed  maphash.Seed
 	slots []atomic.Uint64
@@ -38,6 +39,15 @@ func (m *misses) last(s span) moment {
 		return 0
 	}
 	return moment(at)
+}
+
+// setFirst records a first miss. It displaces another span only half of the time, because two spans that are read in turns
+// would otherwise never have a second miss.
+func (m *misses) setFirst(s span, at moment) {
+	slot, _ := m.slot(s)
+	if slot.Load() == 0 || rand.IntN(2) == 0 {
+		m.set(s, at)
+	}
 }
 
 // set records a miss. A moment in the future suspends the loads of the span until then.

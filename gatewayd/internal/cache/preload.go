@@ -58,6 +58,7 @@ func (c *Cache) preload(ctx context.Context) (result error) {
 }
 
 func (c *Cache) preloadSpan(ctx context.Context, s span) error {
+	var keys int64
 	for checked := false; ; checked = true {
 		c.mu.RLock()
 		gap, found := c.mu.segments.firstGap(s)
@@ -70,14 +71,14 @@ func (c *Cache) preloadSpan(ctx context.Context, s span) error {
 		case full && !checked:
 			return errNoRoom
 		case !checked:
-			err = c.checkSize(ctx, s)
+			keys, err = c.countKeys(ctx, s)
 		}
 		if err == nil {
-			err = c.load(ctx, load{span: gap})
+			err = c.load(ctx, load{span: gap, keys: keys})
 		}
 		if err != nil || gap.hi == s.hi {
 			return err
 		}
-		s.lo = gap.hi
+		s.lo, keys = gap.hi, 0
 	}
 }

@@ -33,9 +33,7 @@ type keyRange interface {
 // query is a range or a transaction.
 type query struct {
 	serializable bool
-	// first is a range that the query reads in any case, or nil.
-	first keyRange
-	// all are the ranges that the caller must be allowed to read.
+	// all are the ranges that the query may read. It is not empty.
 	all      []keyRange
 	evaluate func(*reading, *Answer) error
 }
@@ -44,12 +42,13 @@ type query struct {
 // and that is not 0, the result is Large and does not count as a read.
 func (c *Cache) Range(ctx context.Context, r *etcdserverpb.RangeRequest, floor store.Floor, bytesMax int) (*Answer, error) {
 	evaluate := func(read *reading, a *Answer) error { return a.addRange(read, r, bytesMax) }
-	return c.read(ctx, query{serializable: r.Serializable, first: r, all: []keyRange{r}, evaluate: evaluate}, floor)
+	return c.read(ctx, query{serializable: r.Serializable, all: []keyRange{r}, evaluate: evaluate}, floor)
 }
 
-// Txn is like Range, for a valid transaction whose operations are all ranges.
-func (c *Cache) Txn(ctx context.Context, r *etcdserverpb.TxnRequest, serializable bool, floor store.Floor) (*Answer, error) {
-	q := query{serializable: serializable, evaluate: func(read *reading, a *Answer) error { return a.addTxn(read, r) }}
+// Txn serves a valid transaction whose operations are all ranges. It returns nil without an error if a store must serve
+// it, as for key-values beyond bytesMax.
+func (c *Cache) Txn(ctx context.Context, r *etcdserverpb.TxnRequest, serializable bool, floor store.Floor, bytesMax int) (*Answer, error) {
+	q := query{serializable: serializable, evaluate: func(read *reading, a *Answer) error { return a.addTxn(read, r, bytesMax) }}
 	for _, compare := range r.Compare {
 		q.all = append(q.all, compare)
 	}
@@ -59,7 +58,6 @@ func (c *Cache) Txn(ctx context.Context, r *etcdserverpb.TxnRequest, serializabl
 	if len(q.all) == 0 { // only a store knows whether the caller may send an empty transaction
 		return nil, nil
 	}
-	q.first = q.all[0]
 	return c.read(ctx, q, floor)
 }
 
@@ -68,21 +66,33 @@ func (a *Answer) addRange(read *reading, r *etcdserverpb.RangeRequest, bytesMax 
 	if err != nil {
 		return err
 	}
+	read.comparesValues = r.SortTarget == etcdserverpb.RangeRequest_VALUE
 	ranged, err := kv.Range(keys, r, bytesMax)
 	a.Ranges = append(a.Ranges, ranged)
 	return err
 }
 
-func (a *Answer) addTxn(read *reading, r *etcdserverpb.TxnRequest) (err error) {
+func (a *Answer) addTxn(read *reading, r *etcdserverpb.TxnRequest, bytesMax int) (err error) {
+	read.comparesValues = slices.ContainsFunc(r.Compare, func(c *etcdserverpb.Compare) bool { return c.Target == etcdserverpb.Compare_VALUE })
 	a.Succeeded, err = kv.Holds(snapshot{reading: read}, r.Compare)
+	if err != nil {
+		return err
+	}
 	branch := r.Failure
 	if a.Succeeded {
 		branch = r.Success
 	}
-	for i := 0; i < len(branch) && err == nil; i++ {
-		err = a.addRange(read, branch[i].GetRequestRange(), 0)
+	for i, op := range branch {
+		err = a.addRange(read, op.GetRequestRange(), bytesMax)
+		if err != nil {
+			return err
+		}
+		bytesMax -= a.Ranges[i].Size()
+		if bytesMax <= 0 {
+			return errUnknown
+		}
 	}
-	return err
+	return nil
 }
 
 // read evaluates a query once the cache has reached floor, and counts the result. Only a caller who may read the keys can
@@ -90,25 +100,34 @@ func (a *Answer) addTxn(read *reading, r *etcdserverpb.TxnRequest) (err error) {
 func (c *Cache) read(ctx context.Context, q query, floor store.Floor) (*Answer, error) {
 	read := &reading{cache: c, now: c.now()}
 	answer, at, reached := c.evaluate(read, q, floor)
-	if !reached && c.has(read, q.first) && c.awaitFloor(ctx, floor) {
+	if !reached && !c.lacks(q.all[0]) && c.awaitFloor(ctx, floor) {
 		answer, at, _ = c.evaluate(read, q, floor)
 	}
+	permitted := true
 	for _, r := range q.all {
 		known, err := c.MayRead(ctx, at.authVersion, r.GetKey(), r.GetRangeEnd())
 		if err != nil && answer != nil {
 			return nil, err
 		}
 		if err != nil || !known {
-			answer, read.missing = nil, nil
+			answer, permitted = nil, false
 		}
 	}
-	if read.missing != nil {
-		c.missed(*read.missing, read.now)
+	for _, r := range q.all {
+		if answer == nil && permitted && !isLaterPage(r) && c.lacks(r) {
+			c.missed(spanOf(r.GetKey(), r.GetRangeEnd()), read.now)
+		}
 	}
 	if answer == nil || len(answer.Ranges) != 1 || !answer.Ranges[0].Large {
 		c.counts[countOf(q.serializable, answer != nil)].Add(1)
 	}
 	return answer, nil
+}
+
+// isLaterPage reports whether a range probably continues a list, whose first page has already asked for all its keys.
+func isLaterPage(r keyRange) bool {
+	page, _ := r.(*etcdserverpb.RangeRequest)
+	return page.GetRevision() > 0 && len(page.RangeEnd) > 0
 }
 
 // evaluate returns a nil Answer if the cache has not reached floor, or lacks the keys.
@@ -127,15 +146,12 @@ func (c *Cache) evaluate(read *reading, q query, floor store.Floor) (_ *Answer, 
 	return answer, at, true
 }
 
-// has reports whether a range is cached, and otherwise records it as missing.
-func (c *Cache) has(read *reading, r keyRange) bool {
+// lacks reports whether some keys of a range are not cached.
+func (c *Cache) lacks(r keyRange) bool {
 	s := spanOf(r.GetKey(), r.GetRangeEnd())
 	c.mu.RLock()
 	defer c.mu.RUnlock()
-	if !s.empty() && !c.mu.segments.cover(s) {
-		read.missing = &s
-	}
-	return read.missing == nil
+	return !s.empty() && !c.mu.segments.cover(s)
 }
 
 func (p *position) satisfies(floor store.Floor) bool {

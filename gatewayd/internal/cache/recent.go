@@ -78,8 +78,8 @@ func changesIn(revisions []*buspb.Revision, s span, undo bool) []change {
 	return slices.CompactFunc(all, func(a, b change) bool { return bytes.Equal(a.key, b.key) })
 }
 
-// patch returns ordered items after some changes. It does not modify items.
-func patch(items []keyspace.Item, changes []change) ([]keyspace.Item, error) {
+// patch returns ordered items after some changes. It does not modify items. parse decodes the changed versions.
+func patch(items []keyspace.Item, changes []change, parse func([]byte) (keyspace.Item, error)) ([]keyspace.Item, error) {
 	if len(changes) == 0 {
 		return items, nil
 	}
@@ -94,7 +94,7 @@ func patch(items []keyspace.Item, changes []change) ([]keyspace.Item, error) {
 		if len(c.version) == 0 {
 			continue
 		}
-		it, err := parseCopy(c.version)
+		it, err := parse(c.version)
 		if err != nil {
 			return nil, err
 		}

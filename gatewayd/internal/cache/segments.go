@@ -21,6 +21,8 @@ const (
 	// itemBytes and segmentBytes are the memory of a key and of a segment, without their keys and values.
 	itemBytes    = 160
 	segmentBytes = 192
+	// requeuesMax limits the segments that one call of makeRoom reorders under the lock.
+	requeuesMax = 2048
 )
 
 // moment is a time in ticks. A segment that no read has used has the zero moment.
@@ -40,7 +42,8 @@ type segment struct {
 	queued moment
 }
 
-func costOf(it *keyspace.Item) int64 { return itemBytes + int64(len(it.Key)+len(it.Value)) }
+// costOf returns the memory of an item from parseCopy. The key begins the allocation, which also has the value.
+func costOf(it *keyspace.Item) int64 { return itemBytes + int64(cap(it.Key)) }
 
 func (g *segment) cost() int64 {
 	bytes := segmentBytes + int64(len(g.lo)+len(g.hi))
@@ -147,6 +150,18 @@ func (all *segments) cover(s span) bool {
 	return !found
 }
 
+// spare marks the segments within a span as used, so that makeRoom leaves them to replace. It returns their memory.
+func (all *segments) spare(s span, now moment) (bytes int64) {
+	all.each(s, func(g *segment) bool {
+		if g.within(s) {
+			g.used.Store(int64(now))
+			bytes += g.cost()
+		}
+		return true
+	})
+	return bytes
+}
+
 // replace makes items the keys of a span. Segments that overlap its ends keep their other keys.
 func (all *segments) replace(s span, items []keyspace.Item, used moment) {
 	var overlapping []*segment
@@ -233,16 +248,20 @@ func (all *segments) dropIf(drops func(span) bool) {
 // makeRoom evicts the least recently used segments until some more bytes fit. It returns false if that would evict a
 // segment which was used at the moment since or later.
 func (all *segments) makeRoom(bytes int64, since moment) bool {
-	for all.bytes+bytes > all.capacity {
+	for requeues := 0; all.bytes+bytes > all.capacity; {
 		g, ok := all.byUse.Min()
 		if !ok || g.queued >= since {
 			return false
 		}
 		used := moment(g.used.Load())
-		if used == g.queued {
+		if used == g.queued || (requeues == requeuesMax && used < since) {
 			all.remove(g)
 			continue
 		}
+		if requeues == requeuesMax {
+			return false
+		}
+		requeues++
 		all.byUse.Delete(g)
 		g.queued = used
 		all.byUse.Set(g)

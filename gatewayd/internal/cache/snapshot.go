@@ -6,10 +6,15 @@ import (
 
 	"github.com/quartet-kv/quartet/proto/buspb"
 	"github.com/quartet-kv/quartet/services/keyspace"
+	"github.com/quartet-kv/quartet/services/kv"
 )
 
-// walkKeysMax limits the keys, segments and recent events that one read examines.
-const walkKeysMax = 30_000
+const (
+	// walkKeysMax limits the keys, segments and recent events that one read examines.
+	walkKeysMax = 30_000
+	// comparedBytesPerKey is the length of compared keys and values that counts as one more key.
+	comparedBytesPerKey = 1 << 10
+)
 
 // errUnknown ends a read that a store must serve.
 var errUnknown = errors.New("cache: the requested data is not cached")
@@ -19,8 +24,8 @@ type reading struct {
 	cache  *Cache
 	now    moment
 	walked int
-	// missing is the span whose absence has ended the read, or nil.
-	missing *span
+	// comparesValues is true if the read sorts by value, or has a comparison of values.
+	comparesValues bool
 }
 
 // walk counts some steps, and returns false beyond the limit.
@@ -49,14 +54,14 @@ type snapshot struct {
 	later []*buspb.Revision
 }
 
-// parts calls visit with consecutive parts of the keys of a span, until it returns false.
-func (s snapshot) parts(within span, visit func([]keyspace.Item) bool) (err error) {
+// parts calls visit with consecutive parts of the keys of a span, until it returns false. If uses is true, that counts
+// as a use of their segments, unless it touches only a part of a segment that nobody has asked for.
+func (s snapshot) parts(within span, uses bool, visit func([]keyspace.Item) bool) (err error) {
 	all := s.cache.mu.segments
 	if within.empty() {
-		return errUnknown
+		return nil
 	}
 	if !all.cover(within) {
-		s.missing = new(within)
 		return errUnknown
 	}
 	for _, r := range s.later {
@@ -66,12 +71,13 @@ func (s snapshot) parts(within span, visit func([]keyspace.Item) bool) (err erro
 	}
 	changes := changesIn(s.later, within, true)
 	all.each(within, func(g *segment) bool {
-		if g.within(within) && moment(g.used.Load()) < s.now {
+		used := moment(g.used.Load())
+		if uses && used < s.now && (used != 0 || g.within(within)) {
 			g.used.Store(int64(s.now))
 		}
 		own := sort.Search(len(changes), func(i int) bool { return !g.has(changes[i].key) })
 		var items []keyspace.Item
-		items, err = patch(inSpan(g.items, within), changes[:own])
+		items, err = patch(inSpan(g.items, within), changes[:own], kv.Parse)
 		changes = changes[own:]
 		return err == nil && s.walk(1) && visit(items)
 	})
@@ -83,7 +89,7 @@ func (s snapshot) parts(within span, visit func([]keyspace.Item) bool) (err erro
 
 // Get implements kv.Source.
 func (s snapshot) Get(key []byte) (found keyspace.Item, err error) {
-	err = s.parts(keySpan(key), func(items []keyspace.Item) bool {
+	err = s.parts(keySpan(key), true, func(items []keyspace.Item) bool {
 		if len(items) > 0 {
 			found = items[0]
 		}
@@ -94,9 +100,13 @@ func (s snapshot) Get(key []byte) (found keyspace.Item, err error) {
 
 // Ascend implements kv.Source.
 func (s snapshot) Ascend(lo, hi []byte, _ int, each func(*keyspace.Item) bool) error {
-	return s.parts(span{string(lo), string(hi)}, func(items []keyspace.Item) bool {
+	return s.parts(span{string(lo), string(hi)}, true, func(items []keyspace.Item) bool {
 		for i := range items {
-			if !s.walk(1) || !each(&items[i]) {
+			compared := len(items[i].Key)
+			if s.comparesValues {
+				compared += len(items[i].Value)
+			}
+			if !s.walk(1+compared/comparedBytesPerKey) || !each(&items[i]) {
 				return false
 			}
 		}
@@ -106,7 +116,7 @@ func (s snapshot) Ascend(lo, hi []byte, _ int, each func(*keyspace.Item) bool) e
 
 // Count implements kv.Source.
 func (s snapshot) Count(lo, hi []byte) (count int64, err error) {
-	err = s.parts(span{string(lo), string(hi)}, func(items []keyspace.Item) bool {
+	err = s.parts(span{string(lo), string(hi)}, false, func(items []keyspace.Item) bool {
 		count += int64(len(items))
 		return true
 	})

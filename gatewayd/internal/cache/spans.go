@@ -55,6 +55,9 @@ func (s span) empty() bool { return !s.endsAfter(s.lo) }
 
 func (s span) single() bool { return len(s.hi) == len(s.lo)+1 && s.hi == s.lo+"\x00" }
 
+// pages stands for all ranges that end where s does, as the pages of one list do.
+func (s span) pages() span { return span{hi: s.hi} }
+
 // request returns the request for all keys of s.
 func (s span) request(revision int64) *etcdserverpb.RangeRequest {
 	r := &etcdserverpb.RangeRequest{Key: []byte(s.lo), Revision: revision, Serializable: true}

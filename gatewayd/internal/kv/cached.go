@@ -4,6 +4,8 @@ import (
 	"cmp"
 	"context"
 
+	"google.golang.org/protobuf/encoding/protowire"
+
 	"github.com/quartet-kv/quartet/gatewayd/internal/cache"
 	"github.com/quartet-kv/quartet/gatewayd/internal/codec"
 	"github.com/quartet-kv/quartet/gatewayd/internal/flow"
@@ -13,8 +15,16 @@ import (
 	"github.com/quartet-kv/quartet/services/store"
 )
 
-// cachedBytesMax is the size above which a cached range takes the turn of a scan. It is also the size of its chunks.
-const cachedBytesMax = 1 << 20
+const (
+	// cachedBytesMax is the size above which a cached range takes the turn of a scan. It is also the size of its chunks.
+	cachedBytesMax = 1 << 20
+	// chunkBytesMax is a store's limit for the chunks of a stream.
+	chunkBytesMax = 8 << 20
+	// cachedTxnBytesMax is the size above which a store serves a transaction, because a store limits how many it builds.
+	cachedTxnBytesMax = 8 << 20
+	// opBytesMax is what a transaction adds to the body of each range.
+	opBytesMax = 32
+)
 
 // Field numbers of TxnResponse and ResponseOp.
 const (
@@ -38,7 +48,7 @@ func (u *cacheUse) txn(ctx context.Context, r *txnRequest, serializable bool, fl
 	if u.cache == nil {
 		return nil, nil
 	}
-	return u.record(u.cache.Txn(ctx, &r.Msg, serializable, floor))
+	return u.record(u.cache.Txn(ctx, &r.Msg, serializable, floor, cachedTxnBytesMax))
 }
 
 func (u *cacheUse) record(a *cache.Answer, err error) (*cache.Answer, error) {
@@ -83,16 +93,17 @@ func (s *Server) readSmall(ctx context.Context, r *rangeCall, floor store.Floor)
 // sendChunks passes a range from the cache to each, in the chunks that a store would send for req.
 func sendChunks(a *cache.Answer, req *storepb.ScanRequest, each func(*storepb.ScanChunk) error) error {
 	ranged, chunk := a.Ranges[0], &storepb.ScanChunk{}
+	bytesMax, keysMax := min(cmp.Or(int(req.ChunkBytes), cachedBytesMax), chunkBytesMax), int(req.FirstKeys)
 	for i := range ranged.Items {
 		chunk.Kvs = ranged.AppendItem(chunk.Kvs, &ranged.Items[i])
-		if len(chunk.Kvs) < cmp.Or(int(req.ChunkBytes), cachedBytesMax) && i+1 != int(req.FirstKeys) {
+		if len(chunk.Kvs) < bytesMax && i+1 != keysMax {
 			continue
 		}
 		err := each(chunk)
 		if err != nil {
 			return err
 		}
-		chunk = &storepb.ScanChunk{}
+		chunk, keysMax = &storepb.ScanChunk{}, 0
 	}
 	chunk.Last, chunk.Revision, chunk.RaftTerm, chunk.More, chunk.Count = true, a.Revision, a.Term, ranged.More, ranged.Count
 	return each(chunk)
@@ -107,13 +118,15 @@ func (s *Server) txnResponse(a *cache.Answer, claim *flow.Claim) (*codec.Respons
 	if !claim.Grow(bytes) {
 		return nil, errNoRoom
 	}
-	var body []byte
+	body := make([]byte, 0, bytes+int64(len(a.Ranges)+1)*opBytesMax)
 	if a.Succeeded {
 		body = kv.AppendInt(body, fieldSucceeded, 1)
 	}
 	for _, ranged := range a.Ranges {
 		response := ranged.AppendBody(kv.AppendHeader(nil, a.Revision))
-		body = kv.AppendMessage(body, fieldResponses, kv.AppendMessage(nil, fieldOpRange, response))
+		body = protowire.AppendTag(body, fieldResponses, protowire.BytesType)
+		body = protowire.AppendVarint(body, uint64(protowire.SizeTag(fieldOpRange)+protowire.SizeBytes(len(response))))
+		body = kv.AppendMessage(body, fieldOpRange, response)
 	}
 	return s.Edge.Answer(a.Revision, a.Term, body), nil
 }
