@@ -1,6 +1,7 @@
 package gatewayd
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -19,6 +20,7 @@ import (
 	"go.etcd.io/etcd/client/pkg/v3/tlsutil"
 	"go.etcd.io/etcd/client/pkg/v3/transport"
 
+	"github.com/quartet-kv/quartet/gatewayd/internal/flow"
 	"github.com/quartet-kv/quartet/gatewayd/internal/listener"
 	"github.com/quartet-kv/quartet/services/daemon"
 	"github.com/quartet-kv/quartet/services/socket"
@@ -123,6 +125,9 @@ type front struct {
 	port    *listener.Port
 	web     *http.Server // nil without http
 	server  *grpc.Server // nil without grpc
+	calls   net.Listener // for server
+	// unfinished is shared by all listeners of the gateway.
+	unfinished *flow.Unfinished
 	// accepted is nil until the port runs. It waits until the listener is closed, and returns the port's error.
 	accepted func() error
 }
@@ -185,8 +190,8 @@ func hostIP() net.IP {
 	return found
 }
 
-// open makes the port; the lines of what it does not serve are closed.
-func (f *front) open(t *TLS, log *slog.Logger) error {
+// open creates the port, and closes the lines of the protocols that the listener does not serve.
+func (f *front) open(t *TLS, unfinished *flow.Unfinished, log *slog.Logger) error {
 	config := listener.Config{Plain: f.plain, Log: log}
 	if f.secure {
 		var err error
@@ -196,7 +201,7 @@ func (f *front) open(t *TLS, log *slog.Logger) error {
 		t.ConfigureCRLVerification(config.TLS)
 		config.CAs = trust.NewCAs(t.TrustedCAFile, log)
 	}
-	f.port = listener.New(f.Listener, config)
+	f.port, f.unfinished = listener.New(unfinished.Listener(f.Listener), config), unfinished
 	if !f.grpc {
 		f.port.GRPC.Close()
 	}
@@ -230,6 +235,12 @@ func listenAddress(s string, certificate bool) (addr string, secure bool, err er
 		return "", false, errors.New("TLS key/cert (--cert-file, --key-file) must be provided for a client URL with HTTPS scheme")
 	}
 	return addr, secure, nil
+}
+
+// unfinishedBytesMax returns the limit of flow.Unfinished.
+func (c *Config) unfinishedBytesMax() int64 {
+	const withoutBudget = 4 << 30
+	return cmp.Or(c.UnfinishedBytesMax, c.MemoryBudget/2, withoutBudget)
 }
 
 // listen opens every address of the configuration.
@@ -281,9 +292,10 @@ func (g *Gatewayd) listen() error {
 	if err == nil {
 		g.removeCert, err = g.config.TLS.make(hosts)
 	}
+	unfinished := &flow.Unfinished{BytesMax: g.config.unfinishedBytesMax(), Log: g.log}
 	for _, f := range g.fronts {
 		if err == nil {
-			err = f.open(&g.config.TLS, g.log)
+			err = f.open(&g.config.TLS, unfinished, g.log)
 		}
 	}
 	if err != nil {

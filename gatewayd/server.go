@@ -13,6 +13,7 @@ import (
 	"google.golang.org/grpc/keepalive"
 
 	"github.com/quartet-kv/quartet/gatewayd/internal/codec"
+	"github.com/quartet-kv/quartet/gatewayd/internal/flow"
 	"github.com/quartet-kv/quartet/gatewayd/internal/listener"
 	"github.com/quartet-kv/quartet/gatewayd/internal/rpc"
 )
@@ -48,6 +49,7 @@ func newServer(c Config, e *rpc.Edge, serverCodec codec.Codec, workers uint32) *
 	return grpc.NewServer(
 		grpc.Creds(listener.Credentials(&e.Connections)),
 		grpc.ForceServerCodecV2(serverCodec),
+		grpc.InTapHandle(flow.HoldMetadata),
 		grpc.UnaryInterceptor(e.Unary),
 		grpc.StreamInterceptor(e.Stream),
 		grpc.NumStreamWorkers(workers),
@@ -70,8 +72,10 @@ func newServer(c Config, e *rpc.Edge, serverCodec codec.Codec, workers uint32) *
 // etcd serves a TLS port that gRPC shares with HTTP through net/http, where its --grpc-keepalive flags have no effect.
 // Such listeners therefore get a server that accepts pings at any rate and sends none.
 func attachServers(fronts []*front, c Config, e *rpc.Edge, serverCodec codec.Codec) (all servers) {
+	messageBytesMax := int64(c.RequestBytesMax + requestOverheadBytes)
 	byKind := make(map[bool]*grpc.Server)
 	for _, f := range fronts {
+		f.unfinished.Accommodate(messageBytesMax)
 		if !f.grpc {
 			continue
 		}
@@ -83,7 +87,7 @@ func attachServers(fronts []*front, c Config, e *rpc.Edge, serverCodec codec.Cod
 			byKind[shared] = newServer(config, e, serverCodec, streamWorkers)
 			all = append(all, byKind[shared])
 		}
-		f.server = byKind[shared]
+		f.server, f.calls = byKind[shared], flow.GRPC(f.port.GRPC, metadataBytesMax, messageBytesMax)
 	}
 	return all
 }
@@ -137,10 +141,10 @@ func (s *clientServer) run(ctx context.Context) error {
 		context.AfterFunc(portsCtx, func() { _ = front.Close() })
 		accepting.Go(func() { failed <- fmt.Errorf("accept clients on %s: %w", front.Addr(), front.accepted()) })
 		if front.server != nil {
-			accepting.Go(func() { front.server.Serve(front.port.GRPC) }) // ends when the server stops
+			accepting.Go(func() { front.server.Serve(front.calls) }) // ends when the server stops
 		}
 		if front.web != nil {
-			accepting.Go(func() { front.web.Serve(front.port.HTTP) })
+			accepting.Go(func() { flow.ServeHTTP(front.web, front.port.HTTP) })
 		}
 	}
 	defer s.loopback.server.Stop()

@@ -26,6 +26,7 @@ import (
 	"go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"github.com/quartet-kv/quartet/gatewayd/internal/codec"
+	"github.com/quartet-kv/quartet/gatewayd/internal/flow"
 	"github.com/quartet-kv/quartet/gatewayd/internal/rpc"
 )
 
@@ -87,28 +88,32 @@ func onEachPort(t *testing.T, test func(t *testing.T, f *front, dial func() net.
 }
 
 func serveFront(t *testing.T, f *front) {
+	serveFrontWith(t, f, &flow.Unfinished{BytesMax: 1 << 30}, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if _, err := io.Copy(io.Discard, r.Body); err != nil {
+			w.WriteHeader(http.StatusBadRequest)
+		}
+	}))
+}
+
+func serveFrontWith(t *testing.T, f *front, unfinished *flow.Unfinished, api http.Handler) {
 	c := DefaultConfig()
 	c.TLS.Auto, c.TLS.AutoDir = f.secure, t.TempDir()
 	if _, err := c.TLS.make([]string{"localhost:1"}); err != nil {
 		t.Fatal(err)
 	}
-	if err := f.open(&c.TLS, slog.New(slog.DiscardHandler)); err != nil {
+	if err := f.open(&c.TLS, unfinished, slog.New(slog.DiscardHandler)); err != nil {
 		t.Fatal(err)
 	}
 	attachServers([]*front{f}, c, &rpc.Edge{}, codec.NewCodec())
-	httpHandlers{api: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if _, err := io.Copy(io.Discard, r.Body); err != nil {
-			w.WriteHeader(http.StatusBadRequest)
-		}
-	})}.attach([]*front{f}, c)
+	httpHandlers{api: api}.attach([]*front{f}, c)
 	var running sync.WaitGroup
 	t.Cleanup(running.Wait)
 	t.Cleanup(f.server.Stop)
 	running.Go(func() { f.port.Run(t.Context()) })
-	running.Go(func() { f.server.Serve(f.port.GRPC) })
+	running.Go(func() { f.server.Serve(f.calls) })
 	if f.http {
 		t.Cleanup(func() { f.web.Close() })
-		running.Go(func() { f.web.Serve(f.port.HTTP) })
+		running.Go(func() { flow.ServeHTTP(f.web, f.port.HTTP) })
 	}
 }
 

@@ -12,6 +12,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus/promhttp"
 
+	"github.com/quartet-kv/quartet/gatewayd/internal/flow"
 	"github.com/quartet-kv/quartet/gatewayd/internal/httpapi"
 	"github.com/quartet-kv/quartet/proto/consensuspb"
 	"github.com/quartet-kv/quartet/services/clock"
@@ -94,5 +95,5 @@ func (f *front) serveStandby(ctx context.Context, h http.Handler) {
 	server.WriteTimeout = bodyMax
 	context.AfterFunc(ctx, func() { _ = line.Close() })
 	f.accept()
-	_ = server.Serve(line) // requests in flight finish after the line has closed
+	_ = flow.ServeHTTP(server, line) // requests in flight finish after the line has closed
 }

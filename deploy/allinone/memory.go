@@ -96,6 +96,7 @@ func (m *Memory) configureStore(c *stored.Config, members int) {
 func (m *Memory) configureGateway(c *gatewayd.Config, gateways int) {
 	if m.Budget != 0 {
 		c.MemoryBudget = m.Budget / 4 / int64(gateways)
+		c.UnfinishedBytesMax = cmp.Or(c.UnfinishedBytesMax, m.Budget/2/int64(gateways)) // a bulk load may borrow from the store's part
 		if c.UnsentBytesMax == gatewayd.FromBudget {
 			// Large lists are rare and short-lived, so they may borrow from the garbage collector's headroom.
 			c.UnsentBytesMax = m.Budget / 6 / int64(gateways)

@@ -70,6 +70,8 @@ type settings struct {
 	// WatchRingBytes also limits the batches that a store keeps for gateways that connect later.
 	WatchRingBytes int
 	UnsentBytes    int64
+	// UnfinishedBytes makes connections with large requests take turns if it is small.
+	UnfinishedBytes int64
 }
 
 func pick[T any](r *rand.Rand, choices ...T) T { return choices[r.IntN(len(choices))] }
@@ -124,6 +126,7 @@ func (s *settings) extend(r *rand.Rand) {
 	}
 	s.SparesGateways = r.IntN(3) == 0
 	s.Inherit = r.IntN(2) == 0
+	s.UnfinishedBytes = pick[int64](r, 0, 64*kib)
 	for len(s.Engines) < s.Members {
 		s.Engines = append(s.Engines, stored.EnginePebble)
 	}
@@ -147,5 +150,6 @@ func (s *settings) configureMember(c *assembly.Config) {
 func (s *settings) configureGateway(c *gatewayd.Config) {
 	c.MemoryBudget, c.WatchRingBytesMax, c.ConnectionAgeMax = gatewayd.MemoryBudgetMin, s.WatchRingBytes, s.ConnectionAge
 	c.UnsentBytesMax, c.WatchProgressOnHandover = s.UnsentBytes, s.HandoverProgress
+	c.UnfinishedBytesMax = s.UnfinishedBytes
 	c.WarningApplyDuration, c.WarningUnaryDuration = 0, 0
 }

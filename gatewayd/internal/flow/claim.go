@@ -203,7 +203,7 @@ func (c *Claim) releaseLocked() {
 }
 
 // receipt wraps the last buffer of a counted response, and releases the response's bytes when gRPC is done with
-// that buffer.
+// that buffer. A compressed response counts with its original size until its copy is sent.
 type receipt struct {
 	mem.Buffer
 	claim *Claim
@@ -230,7 +230,13 @@ func (r *receipt) Free() {
 	// first Free comes after queuing and before a call ends normally, so a context error then means cancellation.
 	canceled := !r.freed.Swap(true) && r.claim.call.Err() != nil
 	r.Buffer.Free()
-	if r.extraRefs.Add(-1) < 0 || canceled {
-		r.claim.release()
+	if r.extraRefs.Add(-1) >= 0 && !canceled {
+		return
 	}
+	conn, id := compressedStream(r.claim.call)
+	if conn == nil {
+		r.claim.release()
+		return
+	}
+	conn.afterSent(id, r.claim.release)
 }

@@ -87,7 +87,10 @@ func (a *account) countStall() bool {
 }
 
 // waitsForClient reports whether the connection has responses that only the client can be delaying. The gateway does
-// not read the flow-control messages of a paused connection.
-func (a *account) waitsForClient() bool { return a.sending > 0 && !a.conn.Paused() }
+// not read the flow-control messages of a connection that is paused or waits for a turn in Unfinished.
+func (a *account) waitsForClient() bool {
+	socket := intakeOf(a.conn.NetConn())
+	return a.sending > 0 && !a.conn.Paused() && (socket == nil || socket.delayed.Load() == 0)
+}
 
 func (a *account) held() int64 { return a.small.bytes + a.large.bytes }

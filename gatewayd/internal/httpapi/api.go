@@ -48,6 +48,10 @@ func newAPI(c Config, conn grpc.ClientConnInterface, unsent *flow.Unsent) (http.
 	}
 	counted := unsent.Handler(mux)
 	route := func(w http.ResponseWriter, r *http.Request) {
+		body := flow.NewBody(r.Context(), r.Body, c.BodyBytesMax)
+		defer body.Release()
+		r = r.WithContext(r.Context()) // net/http inspects the body of its own request
+		r.Body = body
 		if strings.HasPrefix(r.URL.Path, "/v3/kv/") { // as over gRPC, only the KV service's responses count
 			counted.ServeHTTP(w, r)
 		} else {
@@ -74,9 +78,14 @@ func (b bounded) NewDecoder(r io.Reader) runtime.Decoder {
 	decoder := b.Marshaler.NewDecoder(budget)
 	return runtime.DecoderFunc(func(v any) error {
 		budget.left, budget.objects = b.bytesMax, b.objectsMax
+		body, ok := r.(*flow.Body)
+		if !ok {
+			return decoder.Decode(v)
+		}
+		body.NextMessage()
 		err := decoder.Decode(v)
-		if socket, ok := r.(*io.PipeReader); ok && err != nil {
-			socket.Close() // nobody reads on, and who writes would not see the client leave
+		if socket, ok := body.ReadCloser.(*io.PipeReader); ok && err != nil {
+			socket.Close() // a blocked writer would not notice that the client has left
 		}
 		return err
 	})

@@ -79,9 +79,15 @@ func NewMetrics(d Deps) http.Handler {
 	return mux
 }
 
+// scrapeBytes estimates the gathered metrics and the gzip compressor, which a scrape holds until its client has read them.
+const scrapeBytes = 3 << 19
+
 func handleRest(mux *http.ServeMux, d Deps) {
 	newChecks(d.Health).handle(mux)
-	mux.Handle("/metrics", d.Metrics)
+	mux.HandleFunc("/metrics", func(w http.ResponseWriter, r *http.Request) {
+		defer flow.Hold(r.Context(), scrapeBytes)()
+		d.Metrics.ServeHTTP(w, r)
+	})
 }
 
 func (c *Config) serveVersion(w http.ResponseWriter, r *http.Request) {

@@ -9,6 +9,8 @@ import (
 	"time"
 
 	"github.com/gorilla/websocket"
+
+	"github.com/quartet-kv/quartet/gatewayd/internal/flow"
 )
 
 // lastWordMax is how long a websocket stays open that is no longer read.
@@ -43,10 +45,7 @@ func (s sockets) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		defer cancel()
 		defer lines.Close()
 		for err := error(nil); err == nil; {
-			var message []byte
-			if _, message, err = conn.ReadMessage(); err == nil {
-				_, err = lines.Write(append(message, '\n'))
-			}
+			err = s.forward(ctx, conn, lines)
 		}
 	}()
 	post := r.WithContext(ctx)
@@ -57,6 +56,22 @@ func (s sockets) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	answer := &messages{conn: conn, header: http.Header{}}
 	s.next.ServeHTTP(answer, post)
 	_, _ = answer.Write([]byte("\n")) // a single answer has none; who has left needs none
+}
+
+// forward writes the next message of conn as one line. The message counts as unfinished until the line is written.
+func (s sockets) forward(ctx context.Context, conn *websocket.Conn, lines io.Writer) error {
+	_, r, err := conn.NextReader()
+	if err != nil {
+		return err
+	}
+	body := flow.NewBody(ctx, io.NopCloser(r), s.bytesMax)
+	defer body.Release()
+	message, err := io.ReadAll(body)
+	if err != nil {
+		return err
+	}
+	_, err = lines.Write(append(message, '\n'))
+	return err
 }
 
 // socketToken is in one of the two places where a browser can put it.

@@ -113,18 +113,16 @@ type client struct {
 
 	mu struct {
 		sync.Mutex
-		header  []byte    // of a frame, as far as it was written
-		payload int       // bytes that are still to come of the frame
-		due     bool      // a GOAWAY is to be sent at the frame's end
-		sent    time.Time // the last GOAWAY, or the connection's begin
+		frames Frames    // that the server has written
+		due    bool      // a GOAWAY is to be sent at the frame's end
+		sent   time.Time // the last GOAWAY, or the connection's begin
 	}
 }
 
 // Sizes and numbers of HTTP/2 (RFC 9113).
 const (
-	frameHeaderBytes = 9
-	frameGoAway      = 7
-	streamMax        = 1<<31 - 1
+	frameGoAway = 7
+	streamMax   = 1<<31 - 1
 )
 
 // goAway is a GOAWAY without error that refuses no stream that there is.
@@ -146,33 +144,15 @@ func (c *client) Write(b []byte) (int, error) {
 	defer c.mu.Unlock()
 	n, err := c.Conn.Write(b)
 	c.control.Written.Add(int64(n))
-	c.followLocked(b[:n])
+	c.mu.frames.Follow(b[:n], func(p Piece) {
+		if p.Type == frameGoAway {
+			c.drain()
+		}
+	})
 	if err == nil && c.mu.due {
 		err = c.maybeSendLocked()
 	}
 	return n, err
-}
-
-// followLocked tracks the frames in the bytes that the server has written.
-func (c *client) followLocked(b []byte) {
-	for len(b) > 0 {
-		if c.mu.payload > 0 {
-			n := min(c.mu.payload, len(b))
-			c.mu.payload -= n
-			b = b[n:]
-			continue
-		}
-		n := min(frameHeaderBytes-len(c.mu.header), len(b))
-		c.mu.header = append(c.mu.header, b[:n]...)
-		b = b[n:]
-		if len(c.mu.header) == frameHeaderBytes {
-			c.mu.payload = int(c.mu.header[0])<<16 | int(c.mu.header[1])<<8 | int(c.mu.header[2])
-			if c.mu.header[3] == frameGoAway {
-				c.drain()
-			}
-			c.mu.header = c.mu.header[:0]
-		}
-	}
 }
 
 func (c *client) sendAway(again time.Duration) {
@@ -185,7 +165,7 @@ func (c *client) sendAway(again time.Duration) {
 }
 
 func (c *client) maybeSendLocked() error {
-	if c.mu.payload > 0 || len(c.mu.header) > 0 {
+	if !c.mu.frames.between() {
 		return nil
 	}
 	c.mu.due = false

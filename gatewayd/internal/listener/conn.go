@@ -39,6 +39,14 @@ func ConnOf(ctx context.Context) *Conn {
 // Address returns the client's address.
 func (c *Conn) Address() string { return c.address }
 
+// NetConn returns the connection for Find, or nil for a nil Conn.
+func (c *Conn) NetConn() net.Conn {
+	if c == nil {
+		return nil
+	}
+	return c.conn
+}
+
 // Delivered estimates the bytes that have reached the client, and is 0 for a nil Conn. Written alone hides the progress
 // of a slow client, because the kernel accepts more only after it has sent a third of a queue of several MiB.
 func (c *Conn) Delivered() int64 {

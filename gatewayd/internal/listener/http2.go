@@ -22,25 +22,6 @@ const (
 	headerTableBytes = 4096
 )
 
-// peeked is a TLS connection that replays the decrypted bytes that classified it.
-type peeked struct {
-	arrival
-	secure *tls.Conn
-}
-
-// tlsConn returns the client's TLS connection behind a connection of a Line, or nil without TLS.
-func tlsConn(conn net.Conn) *tls.Conn {
-	switch c := conn.(type) {
-	case *tls.Conn:
-		return c
-	case *peeked:
-		return c.secure
-	case relayed:
-		return c.client
-	}
-	return nil
-}
-
 // classifyHTTP2 chooses the server for a client that has offered only h2. It writes nothing, so that the chosen
 // server performs the whole HTTP/2 handshake. The line is nil if the client does not begin that handshake.
 func (p *Port) classifyHTTP2(secure *tls.Conn) (net.Conn, *Line) {
@@ -61,7 +42,7 @@ func (p *Port) classifyHTTP2(secure *tls.Conn) (net.Conn, *Line) {
 	if needsHTTP(secure, settings, frames) {
 		line = p.HTTP
 	}
-	return &peeked{arrival{Conn: secure, head: head.Bytes()}, secure}, line
+	return &arrival{Conn: secure, head: head.Bytes()}, line
 }
 
 // needsHTTP reports whether a client may send requests other than gRPC calls.

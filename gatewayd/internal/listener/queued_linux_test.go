@@ -36,7 +36,7 @@ func TestDeliveredFollowsTheClientsReads(t *testing.T) {
 	plain := &arrival{Conn: accepted{Conn: socket}}
 	secure := tls.Server(plain, nil)
 	var control *Conn
-	for _, conn := range []net.Conn{plain, &peeked{secure: secure}, &client{Conn: relayed{client: secure}}} {
+	for _, conn := range []net.Conn{plain, &arrival{Conn: secure}, &client{Conn: relayed{client: secure}}} {
 		control = &Conn{conn: conn}
 		if control.Written.Store(written); control.Delivered() >= written {
 			t.Errorf("%T: all bytes count as delivered before the client has read any", conn)

@@ -30,17 +30,13 @@ const (
 )
 
 // Relay makes an HTTP server pass the gRPC calls that it receives to the port's gRPC server. Call it
-// before the server serves the HTTP line. It sets the server's Protocols, ConnContext and ConnState.
+// before the server serves the HTTP line. It sets the server's ConnContext and ConnState.
+// The server also needs AcceptWrapped, because the port has read the first frames of some connections.
 //
 // The calls travel over an in-memory HTTP/2 connection for each client connection, so the gRPC server
 // applies the same flow control and limits as for other clients. grpc.Server.ServeHTTP would buffer
 // requests without a limit, and does not support a graceful stop.
 func (p *Port) Relay(s *http.Server) {
-	// net/http takes a peeked connection for an unencrypted one. The handler below restores its TLS state.
-	s.Protocols = new(http.Protocols)
-	s.Protocols.SetHTTP1(true)
-	s.Protocols.SetHTTP2(true)
-	s.Protocols.SetUnencryptedHTTP2(true)
 	var relays sync.Map // from net.Conn to *relay
 	s.ConnContext = func(ctx context.Context, conn net.Conn) context.Context {
 		ctx = WithClientAddress(ctx, conn)
@@ -63,10 +59,6 @@ func (p *Port) Relay(s *http.Server) {
 	next, quiet := s.Handler, log.New(io.Discard, "", 0)
 	s.Handler = http.HandlerFunc(func(w http.ResponseWriter, req *http.Request) {
 		r, ok := req.Context().Value(relayKey{}).(*relay)
-		if ok && req.TLS == nil {
-			req = req.WithContext(req.Context())
-			req.TLS = new(r.client.ConnectionState())
-		}
 		if !ok || !isGRPC(req) {
 			next.ServeHTTP(w, req)
 			return

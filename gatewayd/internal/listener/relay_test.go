@@ -60,6 +60,7 @@ func newRelayFixture(t *testing.T, servesHTTP bool, onCall func(context.Context)
 		io.WriteString(w, r.Proto)
 	})}
 	p.Relay(h)
+	listener.AcceptWrapped(h)
 	relay, requests := h.Handler, new(atomic.Int32)
 	h.Handler = http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		requests.Add(1)

@@ -1,0 +1,130 @@
+package compose
+
+import (
+	"bytes"
+	"compress/gzip"
+	"context"
+	"crypto/rand"
+	"encoding/binary"
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"golang.org/x/net/http2"
+	"golang.org/x/net/http2/hpack"
+	"google.golang.org/protobuf/proto"
+
+	"go.etcd.io/etcd/api/v3/etcdserverpb"
+
+	"github.com/quartet-kv/quartet/deploy/test/tier"
+)
+
+// TestSmallContainerSurvivesStoppedClients stops clients in the middle of requests and responses that would take
+// twice the container's memory. The member must serve a slow client with a large request, and small puts beside it.
+func TestSmallContainerSurvivesStoppedClients(t *testing.T) {
+	tier.Memory.Require(t)
+	c, cl := startSmallMember(t)
+	address, value := cl.Endpoints()[0], make([]byte, 1<<20)
+	rand.Read(value)
+	_, err := cl.Put(c.ctx, "large", string(value))
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, crowd := range []struct {
+		name  string
+		conns int
+		sends []byte
+	}{
+		{"headers", 30, calls(1, "padding", strings.Repeat("~", 15<<20), nil)[:15<<20]},
+		{"JSON bodies", 150, []byte("POST /v3/kv/put HTTP/1.1\r\nHost: a\r\nContent-Length: 3000000\r\n\r\n\"" + strings.Repeat("A", 2_900_000))},
+		{"gzip responses", 4, calls(150, "grpc-encoding", "gzip", compressedRange(t, "large"))},
+	} {
+		var conns []net.Conn
+		stop := func(ctx context.Context) error {
+			for range crowd.conns {
+				conn, err := new(net.Dialer).DialContext(ctx, "tcp", address)
+				if err != nil {
+					return err
+				}
+				conns = append(conns, conn)
+				go conn.Write(crowd.sends) // the member may close the connection
+			}
+			return nil
+		}
+		slow, err := http.NewRequestWithContext(c.ctx, http.MethodPost, "http://"+address+"/v3/kv/put",
+			slowReader{strings.NewReader(`{"key":"YQ==","value":"` + strings.Repeat("A", 1_900_000) + `"}`)})
+		if err != nil {
+			t.Fatal(err)
+		}
+		c.runTogether(crowd.name, stop, func(context.Context) error { return send(slow) }, func(ctx context.Context) error {
+			return inParallel(ctx, 1, 1000, func(ctx context.Context, _ int) error {
+				_, err := cl.Put(ctx, "small", crowd.name)
+				return err
+			})
+		})
+		for _, conn := range conns {
+			conn.Close()
+		}
+	}
+}
+
+// slowReader delivers at most 100 KB per second.
+type slowReader struct{ io.Reader }
+
+func (r slowReader) Read(b []byte) (int, error) {
+	time.Sleep(100 * time.Millisecond)
+	return r.Reader.Read(b[:min(len(b), 10_000)])
+}
+
+func send(r *http.Request) error {
+	resp, err := http.DefaultClient.Do(r)
+	if err != nil {
+		return err
+	}
+	defer resp.Body.Close()
+	if resp.StatusCode != http.StatusOK {
+		return fmt.Errorf("%s: %s", r.URL, resp.Status)
+	}
+	return nil
+}
+
+// calls returns the bytes of a connection with n calls of Range, each with an additional header.
+func calls(n int, name, value string, message []byte) []byte {
+	var block bytes.Buffer
+	encoder := hpack.NewEncoder(&block)
+	fields := []string{":method", "POST", ":path", etcdserverpb.KV_Range_FullMethodName, ":authority", "a", "content-type", "application/grpc", name, value}
+	for field := range slices.Chunk(fields, 2) {
+		encoder.WriteField(hpack.HeaderField{Name: field[0], Value: field[1], Sensitive: true})
+	}
+	out := bytes.NewBufferString(http2.ClientPreface)
+	frames := http2.NewFramer(out, nil)
+	frames.WriteSettings()
+	for i := range uint32(n) {
+		id := 2*i + 1
+		frames.WriteHeaders(http2.HeadersFrameParam{StreamID: id})
+		for fragment := range slices.Chunk(block.Bytes(), 16<<10) {
+			frames.WriteContinuation(id, false, fragment)
+		}
+		frames.WriteContinuation(id, true, nil)
+		frames.WriteData(id, true, message)
+	}
+	return out.Bytes()
+}
+
+// compressedRange returns a gRPC message with gzip that requests a key.
+func compressedRange(t *testing.T, key string) []byte {
+	request, err := proto.Marshal(&etcdserverpb.RangeRequest{Key: []byte(key)})
+	if err != nil {
+		t.Fatal(err)
+	}
+	var b bytes.Buffer
+	w := gzip.NewWriter(&b)
+	w.Write(request)
+	w.Close()
+	return append(binary.BigEndian.AppendUint32([]byte{1}, uint32(b.Len())), b.Bytes()...)
+}

@@ -1,0 +1,121 @@
+package gatewayd
+
+import (
+	"bytes"
+	"crypto/tls"
+	"encoding/binary"
+	"io"
+	"log/slog"
+	"net"
+	"net/http"
+	"slices"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"golang.org/x/net/http2"
+	"golang.org/x/net/http2/hpack"
+	"google.golang.org/grpc/test/bufconn"
+
+	"github.com/quartet-kv/quartet/gatewayd/internal/flow"
+	"github.com/quartet-kv/quartet/gatewayd/internal/httpapi"
+)
+
+// TestEachServerLimitsUnfinishedRequests checks that every path into the gateway counts its memory. Of several
+// clients that stop in the middle of a request, some must then be disconnected.
+func TestEachServerLimitsUnfinishedRequests(t *testing.T) {
+	padding := strings.Repeat("~", 300<<10)
+	const post = "POST /v3/kv/put HTTP/1.1\r\nHost: a\r\n"
+	const upgrade = "GET /v3/kv/put HTTP/1.1\r\nHost: a\r\nConnection: Upgrade\r\nUpgrade: websocket\r\n" +
+		"Sec-Websocket-Version: 13\r\nSec-Websocket-Key: dGhlIHNhbXBsZSBub25jZQ==\r\n\r\n"
+	const settingsAck = "\x00\x00\x00\x04\x01\x00\x00\x00\x00"
+	header, body := post+"Padding: "+padding, post+"Content-Length: 1000000\r\n\r\n{\"value\":\""+padding
+	frame := string(binary.BigEndian.AppendUint64([]byte{0x81, 0xff}, 1<<20)) + "mask" + padding
+	call := []string{":method", "POST", ":scheme", "https", ":path", "/v3/kv/put", ":authority", "a", "padding", padding}
+	scrape := []string{":method", "GET", ":scheme", "https", ":path", "/metrics", ":authority", "a"}
+	h1, h2, both := []string{"http/1.1"}, []string{"h2"}, []string{"h2", "http/1.1"}
+	for name, c := range map[string]struct {
+		protocols []string // nil without TLS
+		writes    []string
+	}{
+		"gRPC header":               {nil, []string{headerFrames(call, false)}},
+		"gRPC header with TLS":      {h2, []string{headerFrames(call, false)}},
+		"HTTP/2 header":             {both, []string{headerFrames(call, false)}},
+		"HTTP/2 scrape":             {both, []string{headerFrames(scrape, true), settingsAck}},
+		"HTTP/1 header":             {nil, []string{header}},
+		"HTTP/1 header with TLS":    {h1, []string{header}},
+		"HTTP/1 header before body": {nil, []string{header + "\r\nContent-Length: 2\r\n\r\n", "{"}},
+		"JSON body":                 {nil, []string{body}},
+		"JSON body with TLS":        {h1, []string{body}},
+		"WebSocket message":         {nil, []string{upgrade, frame}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				t.Cleanup(func() { time.Sleep(time.Second) }) // net/http lingers on a connection with an unread body
+				l := bufconn.Listen(bufferBytes)
+				unfinished := &flow.Unfinished{BytesMax: 1 << 20, Log: slog.New(slog.DiscardHandler)}
+				serveFrontWith(t, &front{Listener: socketLike{l}, secure: c.protocols != nil, plain: true, grpc: true, http: true},
+					unfinished, newAPIWithoutBackend(t))
+				var closed atomic.Int32
+				connect := func() net.Conn {
+					conn, err := l.Dial()
+					if err != nil {
+						t.Fatal(err)
+					}
+					t.Cleanup(func() { conn.Close() })
+					if c.protocols == nil {
+						return conn
+					}
+					return tls.Client(conn, &tls.Config{InsecureSkipVerify: true, NextProtos: c.protocols})
+				}
+				for range 8 {
+					conn := connect()
+					go func() {
+						io.Copy(io.Discard, conn)
+						closed.Add(1)
+					}()
+					go func() {
+						for _, b := range c.writes {
+							time.Sleep(time.Millisecond)
+							io.WriteString(conn, b)
+						}
+					}()
+				}
+				time.Sleep(time.Minute)
+				if closed.Load() == 0 || closed.Load() == 8 {
+					t.Errorf("%d of 8 connections were closed", closed.Load())
+				}
+			})
+		})
+	}
+}
+
+func newAPIWithoutBackend(t *testing.T) http.Handler {
+	api, err := httpapi.New(httpapi.Config{BodyBytesMax: 4 << 20, BodyObjectsMax: 1}, httpapi.Deps{
+		Health: &httpHealth{}, Unsent: &flow.Unsent{}, NamesUsers: func() bool { return false },
+		Metrics: http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) { <-r.Context().Done() }),
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	return api
+}
+
+// headerFrames returns the start of an HTTP/2 connection with the given names and values.
+func headerFrames(fields []string, end bool) string {
+	var block, out bytes.Buffer
+	encoder := hpack.NewEncoder(&block)
+	for field := range slices.Chunk(fields, 2) {
+		encoder.WriteField(hpack.HeaderField{Name: field[0], Value: field[1]})
+	}
+	frames := http2.NewFramer(&out, nil)
+	frames.WriteSettings(http2.Setting{ID: http2.SettingEnablePush}) // otherwise the port sets an expired deadline, which bufconn applies late
+	frames.WriteHeaders(http2.HeadersFrameParam{StreamID: 1})
+	for fragment := range slices.Chunk(block.Bytes(), 16<<10) {
+		frames.WriteContinuation(1, false, fragment)
+	}
+	frames.WriteContinuation(1, end, nil)
+	return http2.ClientPreface + out.String()
+}
