@@ -1,3 +1,73 @@
-// Package flow limits the memory held by responses that clients have not read, over gRPC and JSON. A handler takes a Claim
-// on Unsent for each response.
+// Package flow limits the memory that slow or stopped clients hold in a gateway.
+//
+//   - Unfinished counts requests that clients have not finished sending. It delays reads from their sockets.
+//   - Unsent counts responses that clients have not read. A handler takes a Claim for each response, and waits for room.
+//
+// Both close connections as a last resort, because gRPC and net/http cannot drop what they have buffered. The package
+// admission has another job: it shares the cluster's capacity among complete requests, and closes nothing.
+//
+// # The waits of a request
+//
+// The tables list the waits in the order in which a request meets them. The client's own deadline ends every wait of a
+// gRPC call. The request timeout is --request-timeout, by default 5 s plus two election timeouts. Each wait with that
+// limit has all of it, unless the table says "the rest".
+//
+// Before the handler runs:
+//
+//	wait for                                  where                       limit
+//	the first bytes, on a port without TLS    listener.Port               10,000 newer connections
+//	the TLS handshake and classification      listener.Port               2 min
+//	a gateway that has not started            listener.Port               30 s
+//	the HTTP/2 handshake of gRPC              gatewayd.newServer          2 min
+//	a stream, with --max-concurrent-streams   the client                  none
+//	an HTTP/1 header                          gatewayd.newAPIServer       5 min; 30 s on other HTTP listeners
+//	HTTP/2 headers, a message or a body       gRPC, net/http              none; see Unfinished for the memory
+//	a body, on other HTTP listeners           gatewayd.withBodyDeadline   30 s
+//	a turn to send more than 64 KiB           Unfinished                  5 min, then the connection is closed
+//	a connection that admission has paused    listener.Conn.Pause         that of the request that paused it
+//	a leader, for clientv3's streams and      rpc.Edge.outwaitElection    3 election timeouts
+//	logins that require one
+//
+// Authentication:
+//
+//	the gateway's first confirmation          authn.Guard.confirmed       3 s after the gateway's start
+//	a quorum that confirms users and roles    authn.Guard.confirm         1 s; 250 ms for keep-alives, or without auth
+//	then any store, if that fails             authn.Guard.askStore        the same again
+//	a quorum or a store that the call needs   authn.Guard                 the request timeout
+//
+// A write:
+//
+//	room for a response with values           Claim.Wait                  5 min
+//	admission, above 1 KiB                    kv.Server.commit            the request timeout
+//	the delay near the space quota            rpc.Proposals               100 ms
+//	the session's window and the outcome      session.Session             the request timeout
+//	the other gateways, after an auth change  authn                       55 ms; 550 ms after AuthEnable
+//
+// A read:
+//
+//	the read index                            rpc.ReadIndexes             the request timeout
+//	admission of several keys                 kv.Server.admitRange        5 min
+//	a cache that is behind the read index     cache                       10 ms, then a store serves the read
+//	the store                                 store.Reader.Read           the rest; all of it after admission
+//	one of the connection's 8 RangeStreams    kv.Server.streamChunks      5 min
+//	admission of a scan, or of each chunk     kv.Server.admit             5 min
+//	the chunks of a scan                      store.Reader.Scan           none
+//	room for the response                     Claim.Wait                  5 min, then the read starts again
+//
+// Other calls:
+//
+//	a new watch stream, for the change feed   watch.Hub.awaitReady        3 s for clientv3, otherwise none
+//	a resumed watcher, for its note           watch                       5 s
+//	a keep-alive, for the primary lessor      lease.Renewer               the request timeout
+//	a physical compaction                     kv.Server                   none
+//	Lock and Campaign                         locks                       none
+//	Hash and HashKV                           maintenance                 15 min
+//	leases, members, alarms and MoveLeader    rpc.Edge.Limit              the request timeout
+//
+// After the handler:
+//
+//	the client, which reads the response      gRPC, net/http              none; 5 s without progress while Unsent is full
+//
+// A gateway that reaches no quorum for an election timeout refuses writes and linearizable reads without a wait. When a
+// gateway stops, it ends streams, locks and the waits for admission and room at once. Other calls get 1 s.
 package flow
