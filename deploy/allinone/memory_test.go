@@ -60,6 +60,7 @@ func TestSizeFlagsMeanWhatTheDaemonsFlagsMean(t *testing.T) {
 	want := inSeparateProcesses(t, m, 1)
 	m.Budget = 512 * mib
 	want.store.MemoryBudget, want.gateway.MemoryBudget = 384*mib, 128*mib
+	want.gateway.UnfinishedBytesMax = 256 * mib
 	if got := inOneProcess(m, 1); !reflect.DeepEqual(got, want) {
 		t.Errorf("in one process:\n%+v\nin separate processes:\n%+v", got, want)
 	}

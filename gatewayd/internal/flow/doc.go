@@ -51,7 +51,7 @@
 //	the store                                 store.Reader.Read           the rest; all of it after admission
 //	one of the connection's 8 RangeStreams    kv.Server.streamChunks      5 min
 //	admission of a scan, or of each chunk     kv.Server.admit             5 min
-//	the chunks of a scan                      store.Reader.Scan           none
+//	the chunks of a scan                      kv.Server.scanChunks        none while a store responds; else 1 to 2 request timeouts
 //	room for the response                     Claim.Wait                  5 min, then the read starts again
 //
 // Other calls:
