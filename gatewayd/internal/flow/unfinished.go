@@ -364,7 +364,7 @@ func (u *Unfinished) victimLocked() *intake {
 	}
 	mean := others / int64(len(u.intakes)-len(u.readers))
 	large := slices.DeleteFunc(slices.Collect(maps.Keys(u.intakes)), func(c *intake) bool {
-		return c.excess < mean || slices.Contains(u.readers, c)
+		return c.excess < mean/2 || slices.Contains(u.readers, c)
 	})
 	return slices.MaxFunc(large, byAcceptance)
 }

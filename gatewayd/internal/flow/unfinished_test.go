@@ -136,6 +136,24 @@ func TestSlowRequestDelaysNoLargerOne(t *testing.T) {
 	})
 }
 
+func TestBurstBeyondTheLimitSparesAnEarlierSlowRequest(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		u := newCrowded(t)
+		slow := u.request(4*mib, 4*mib, mib, time.Second)
+		time.Sleep(2500 * time.Millisecond)
+		for range 100 { // one read can hold this much if it has many header fields
+			server, _ := net.Pipe()
+			c := &intake{Conn: server, limit: &u.Unfinished, accepted: time.Now()}
+			defer c.Close()
+			c.add(mib)
+		}
+		err := <-slow
+		if err != nil {
+			t.Error(err)
+		}
+	})
+}
+
 func TestLoneRequestMayPauseAndExceedTheLimit(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		u := newCrowded(t)
