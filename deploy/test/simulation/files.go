@@ -52,6 +52,22 @@ func copyTree(from, to string) {
 	})
 }
 
+// indexFiles returns the sizes of the engines' files below root, by path.
+func indexFiles(root string) map[string]int64 {
+	sizes := map[string]int64{}
+	walk(root, func(relative string, entry fs.DirEntry) error {
+		if entry.IsDir() || !isIndex(relative) {
+			return nil
+		}
+		info, err := entry.Info()
+		if err == nil {
+			sizes[relative] = info.Size()
+		}
+		return err
+	})
+	return sizes
+}
+
 // extent is a part of a file that is no hole.
 type extent struct{ offset, bytes int64 }
 

@@ -61,12 +61,21 @@ func (v *volume) relative(path string) string { return strings.TrimPrefix(path, 
 
 func (v *volume) discard() { _ = os.RemoveAll(v.root) } // a killed process may still create files
 
-// clone returns a copy in which the same changes are unsynced.
+// clone returns a copy in which the same changes are unsynced. Badger changes its files without the lock, so the copy is
+// repeated until it shows one moment, as a kill does.
 func (v *volume) clone() *volume {
 	v.mu.Lock()
 	defer v.mu.Unlock()
-	c := newVolume(filepath.Dir(v.root))
-	copyTree(v.root, c.root)
+	var c *volume
+	for {
+		before := indexFiles(v.root)
+		c = newVolume(filepath.Dir(v.root))
+		copyTree(v.root, c.root)
+		if maps.Equal(before, indexFiles(v.root)) {
+			break
+		}
+		c.discard()
+	}
 	c.journal = slices.Clone(v.journal)
 	for path, u := range v.unsynced {
 		c.unsynced[path] = &unsynced{u.size, maps.Clone(u.sectors), maps.Clone(u.failed)}
