@@ -42,7 +42,8 @@ const (
 //  3. The largest connection with a turn is always read, so that some request can finish. The other turns are
 //     suspended while the other connections that do not wait for a turn hold a third of BytesMax.
 //  4. While connections wait, silent connections are closed, the largest first. They may keep an eighth of BytesMax.
-//  5. Beyond BytesMax, connections are closed at once. One request of the maximum size always fits.
+//  5. Beyond BytesMax, connections are closed at once. One request of the maximum size always fits. The largest gRPC
+//     connection counts half, because a client interleaves its concurrent requests, so that none finishes before the others.
 type Unfinished struct {
 	BytesMax int64
 	// Log reports closed connections.
@@ -96,6 +97,8 @@ type intake struct {
 	reading  atomic.Bool  // Read waits for the client
 	delayed  atomic.Int32 // reads that wait for a turn
 	closed   atomic.Bool
+	// interleaves is true for a gRPC connection.
+	interleaves atomic.Bool
 
 	// The mutex of limit guards the remaining fields.
 	excess      int64         // held beyond the allowance
@@ -192,10 +195,24 @@ func (c *intake) recount() {
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	u.countLocked(c)
-	for u.total > max(u.BytesMax, u.requestBytes.Load(), ceilingBytesMin) {
+	for u.exceededLocked() {
 		u.evictLocked(u.victimLocked(), "the limit is exceeded")
 	}
 	u.settleLocked()
+}
+
+// exceededLocked reports whether rule 5 applies.
+func (u *Unfinished) exceededLocked() bool {
+	beyond := u.total - max(u.BytesMax, u.requestBytes.Load(), ceilingBytesMin)
+	if beyond <= 0 {
+		return false
+	}
+	for c := range u.intakes {
+		if c.interleaves.Load() && c.excess/2 >= beyond {
+			return false
+		}
+	}
+	return true
 }
 
 // countLocked updates the excess of c. A smaller excess ends the turn of c.

@@ -26,14 +26,20 @@ const (
 	callsFree = 128
 	// prefixBytes is the size of the prefix of a gRPC message: a flag for compression, and the length.
 	prefixBytes = 5
-	// A gzip message expands to at most gzipFactor times its size beyond gzipOverheadBytes.
-	gzipFactor, gzipOverheadBytes = 1032, 24
+	// trailerBytes is the length of the field at the end of a gzip message that states its original size.
+	trailerBytes = 4
 )
 
 // GRPC returns the listener for a gRPC server with the given limits. It counts the unfinished requests on connections
 // that come from Unfinished.Listener. The server must also use HoldMetadata.
 func GRPC(l net.Listener, headerBytesMax, messageBytesMax int64) net.Listener {
-	return wrapping{l, func(conn net.Conn) net.Conn { return newHTTP2Conn(conn, headerBytesMax, messageBytesMax) }}
+	return wrapping{l, func(conn net.Conn) net.Conn {
+		c := newHTTP2Conn(conn, headerBytesMax, messageBytesMax)
+		if c.intake != nil {
+			c.intake.interleaves.Store(true)
+		}
+		return c
+	}}
 }
 
 // HoldMetadata is a tap.ServerInHandle that counts large metadata until its call ends. The frames do not show that
@@ -92,6 +98,7 @@ type stream struct {
 	complete int64 // memory of the messages since the last response; a unary call holds its message until END_STREAM
 
 	prefix    [prefixBytes]byte
+	trailer   uint32 // the last bytes of the unfinished message, in little-endian order
 	offset    int64  // in the unfinished message, including its prefix
 	afterSent func() // see http2Conn.afterSent
 }
@@ -233,13 +240,16 @@ func (c *http2Conn) receiveDataLocked(s *stream, p listener.Piece) {
 		}
 		length := int64(binary.BigEndian.Uint32(s.prefix[1:]))
 		n := min(prefixBytes+length-s.offset, int64(len(data)))
+		for _, b := range data[max(n-trailerBytes, 0):n] {
+			s.trailer = s.trailer>>8 | uint32(b)<<24
+		}
 		s.offset, data = s.offset+n, data[n:]
 		if s.offset < prefixBytes+length {
 			return
 		}
 		decoded := 2 * length // the server keeps the encoding too
 		if s.prefix[0] != 0 {
-			decoded = max(decoded, (length-gzipOverheadBytes)*gzipFactor)
+			decoded = max(decoded, 2*int64(s.trailer)) // gRPC fails a call whose trailer is wrong
 		}
 		s.complete = min(s.complete+decoded, 2*c.messageBytesMax)
 		s.offset, s.partial = 0, 0

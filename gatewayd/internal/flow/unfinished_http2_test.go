@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"compress/gzip"
 	"context"
+	"crypto/rand"
 	"encoding/binary"
 	"io"
 	"log/slog"
@@ -172,6 +173,22 @@ func TestUnfinishedCallsAreCounted(t *testing.T) {
 			})
 		})
 	}
+}
+
+func TestCompressedMessageCountsWithItsOriginalSize(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const size = 100 << 10
+		c, random := newRawClient(t), message(size)
+		_, _ = rand.Read(random[2*prefixBytes:]) // it never fails
+		c.headers(1, headerBlock("Unary", "grpc-encoding", "gzip"), true)
+		zipped := compressed(random)
+		c.data(1, zipped[:len(zipped)-2], frameBytesMax/2)
+		c.data(1, zipped[len(zipped)-2:], 1) // the trailer spans three frames
+		held := c.held()
+		if held < size || held > 3*size {
+			t.Errorf("%d bytes are counted", held)
+		}
+	})
 }
 
 // compressed returns a gRPC message with gzip.

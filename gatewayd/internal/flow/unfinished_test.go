@@ -170,6 +170,23 @@ func TestLoneRequestMayPauseAndExceedTheLimit(t *testing.T) {
 	})
 }
 
+func TestOneBulkLoadMayHoldTwiceTheLimit(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		u := newCrowded(t)
+		server, _ := net.Pipe()
+		c := &intake{Conn: server, limit: &u.Unfinished}
+		c.interleaves.Store(true)
+		c.add(2 * u.BytesMax)
+		if c.closed.Load() {
+			t.Error("the connection was closed")
+		}
+		c.add(mib)
+		if !c.closed.Load() {
+			t.Error("the connection has no limit")
+		}
+	})
+}
+
 func TestCompleteRequestIsNotSilent(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		u := newCrowded(t)
