@@ -28,6 +28,10 @@ func (c Config) settings() map[string]string {
 	if len(c.CORS) == 0 || slices.Contains(c.CORS, "*") {
 		values["cors"] = "*"
 	}
+	values["host-whitelist"] = "set" // the names differ between machines
+	if len(c.HostWhitelist) == 0 || slices.Contains(c.HostWhitelist, "*") {
+		values["host-whitelist"] = "*"
+	}
 	return values
 }
 
@@ -68,6 +72,9 @@ func (g *Gatewayd) inheritFrom(view cluster.View) Config {
 		if err != nil {
 			g.log.Warn("inheriting a setting failed; using its default", "flag", "--"+name, "err", err)
 			continue
+		}
+		if name == "auth-token" && next.jwt != nil {
+			next.jwt.Withdrawn = func() bool { return inherit.KeyWithdrawn(g.directory.View(), value) }
 		}
 		c, taken = next, append(taken, "--"+name+"="+inherit.Brief(value))
 	}

@@ -45,3 +45,14 @@ func TestOwnValuesStay(t *testing.T) {
 		t.Errorf("got %v, want %v", got.settings(), own.settings())
 	}
 }
+
+func TestOnlyThePresenceOfAHostWhitelistIsCompared(t *testing.T) {
+	value := func(hosts ...string) string {
+		c := DefaultConfig()
+		c.HostWhitelist = hosts
+		return c.settings()["host-whitelist"]
+	}
+	if value("a") != value("b") || value() != value("*") || value() == value("a") {
+		t.Errorf("the values are %q, %q and %q", value(), value("a"), value("b"))
+	}
+}

@@ -9,8 +9,8 @@ import (
 	"github.com/golang-jwt/jwt/v5"
 )
 
-// checkBytes is the length of the value by which gateways compare their shared keys. It is too short to confirm a
-// guess of the key.
+// checkBytes is the length of the value by which gateways compare their shared keys. Like any token, it helps to test
+// guesses of a weak key.
 const checkBytes = 2
 
 // Describe returns the type of tokens in a form that may be published. It has a public key, but no private or shared

@@ -87,3 +87,18 @@ func TestSharedKeyIsComparedButNotInherited(t *testing.T) {
 		t.Error("the gateway would verify tokens without a key")
 	}
 }
+
+func TestWithdrawnKeyVerifiesNoJWT(t *testing.T) {
+	private, _ := keyPair(t)
+	member, gateway := inheritedFrom(t, "jwt,sign-method=ES256,"+private)
+	gateway.JWT.Withdrawn = func() bool { return true }
+	s := users(3)
+	s.Revision = 1
+	for issuer, want := range map[*Guard]bool{member: false, gateway: true} {
+		token, err := issuer.token(t.Context(), s, s.Users["alice"])
+		_, valid := gateway.verify(t.Context(), s, token)
+		if err != nil || valid != want {
+			t.Errorf("%s is valid: %t, %v", token, valid, err)
+		}
+	}
+}

@@ -22,6 +22,8 @@ type JWT struct {
 	// membersSign is true if the public key comes from members that have the private key. A login then returns a
 	// simple token with the lifetime of a JWT, which those members accept.
 	membersSign bool
+	// Withdrawn, unless it is nil, reports whether the members have replaced an inherited key. No JWT is valid then.
+	Withdrawn func() bool
 }
 
 // errVerifyOnly is etcd's answer of a gateway that has no private key.
@@ -161,7 +163,11 @@ func peekClaims(token string) loginClaims {
 	return claims
 }
 
+// verify returns the user of a JWT that is valid at a time.
 func (j *JWT) verify(token string, at time.Time) (auth.Caller, bool) {
+	if j.Withdrawn != nil && j.Withdrawn() {
+		return auth.Caller{}, false
+	}
 	parser := jwt.NewParser(jwt.WithValidMethods([]string{j.method.Alg()}), jwt.WithTimeFunc(func() time.Time { return at }))
 	claims := jwt.MapClaims{}
 	if _, err := parser.ParseWithClaims(token, claims, func(*jwt.Token) (any, error) { return j.knows, nil }); err != nil {

@@ -21,6 +21,7 @@ import (
 	"maps"
 	"slices"
 	"strconv"
+	"strings"
 	"time"
 
 	"github.com/quartet-kv/quartet/services/clock"
@@ -35,8 +36,8 @@ var Flags = []string{
 	"watch-progress-notify-interval", "watch-progress-on-handover", "without-json",
 }
 
-// ComparedFlags are only compared. The first needs local files, and the second follows from the election timeout.
-var ComparedFlags = []string{"client-cert-auth", "request-timeout"}
+// ComparedFlags are only compared. The first two need local files or names, and the last follows from the election timeout.
+var ComparedFlags = []string{"client-cert-auth", "host-whitelist", "request-timeout"}
 
 const (
 	requestBytes = "max-request-bytes"
@@ -101,6 +102,13 @@ func Offered(view cluster.View, requestBytesMax int) map[string]string {
 		values[requestBytes] = strconv.Itoa(room)
 	}
 	return values
+}
+
+// KeyWithdrawn reports whether members publish their tokens, and none has the public key of an inherited --auth-token.
+func KeyWithdrawn(view cluster.View, inherited string) bool {
+	_, key, _ := strings.Cut(inherited, ",pub-key=")
+	holders := atMembers(view, "auth-token")
+	return len(holders) > 0 && !slices.ContainsFunc(holders, func(h holder) bool { return strings.HasSuffix(h.value, ",pub-key="+key) })
 }
 
 // holder is a member or a gateway, with its value of one setting.

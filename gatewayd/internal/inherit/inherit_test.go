@@ -99,3 +99,14 @@ func TestLongValuesStayComparable(t *testing.T) {
 		t.Errorf("the same value gives %q, and another %q", same, other)
 	}
 }
+
+func TestKeyIsWithdrawnOnceNoMemberHasIt(t *testing.T) {
+	const a, b = "jwt,ttl=5m,pub-key=A", "jwt,ttl=5m,pub-key=B"
+	for members, want := range map[string]bool{
+		a + " " + b: false, "jwt,ttl=1h,pub-key=A " + b: false, "old down": false, b + " down": true, "simple simple": true,
+	} {
+		if KeyWithdrawn(viewOf("auth-token", strings.Fields(members)...), a) != want {
+			t.Errorf("with the members %s, the key is withdrawn: %t", members, !want)
+		}
+	}
+}
