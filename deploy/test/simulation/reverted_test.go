@@ -34,7 +34,7 @@ var reverts = []struct {
 		{"consensusd/instance.go", "v.Fed(start)", "false"},
 		{"consensusd/internal/deliver/hub.go", "if h.ReadIndex == nil {", "if true {"},
 	}},
-	{"second-cluster", `without the cluster's data|another history`, []edit{
+	{"second-cluster", `without the cluster's data|acknowledged after the loss|another history`, []edit{
 		{"consensusd/recovery.go", "JoinOnly: c.cfg.Join, ", ""},
 		{"consensusd/internal/heal/judge.go", "case formedBeside(local, peer):", "case false:"},
 	}},
