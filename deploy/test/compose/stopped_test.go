@@ -35,7 +35,7 @@ func TestSmallContainerSurvivesStoppedClients(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	for _, crowd := range []struct {
+	for _, group := range []struct {
 		name  string
 		conns int
 		sends []byte
@@ -46,13 +46,13 @@ func TestSmallContainerSurvivesStoppedClients(t *testing.T) {
 	} {
 		var conns []net.Conn
 		stop := func(ctx context.Context) error {
-			for range crowd.conns {
+			for range group.conns {
 				conn, err := new(net.Dialer).DialContext(ctx, "tcp", address)
 				if err != nil {
 					return err
 				}
 				conns = append(conns, conn)
-				go conn.Write(crowd.sends) // the member may close the connection
+				go conn.Write(group.sends) // the member may close the connection
 			}
 			return nil
 		}
@@ -61,9 +61,9 @@ func TestSmallContainerSurvivesStoppedClients(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		c.runTogether(crowd.name, stop, func(context.Context) error { return send(slow) }, func(ctx context.Context) error {
+		c.runTogether(group.name, stop, func(context.Context) error { return send(slow) }, func(ctx context.Context) error {
 			return inParallel(ctx, 1, 1000, func(ctx context.Context, _ int) error {
-				_, err := cl.Put(ctx, "small", crowd.name)
+				_, err := cl.Put(ctx, "small", group.name)
 				return err
 			})
 		})

@@ -23,7 +23,7 @@ import (
 	"github.com/quartet-kv/quartet/services/store"
 )
 
-// model is a store with all of its history, and the news of it. Each revision is an
+// model is a store with its whole history and its change feed. Each revision is an
 // entry of its own.
 type model struct {
 	states []map[string]*mvccpb.KeyValue // by revision, from 1
