@@ -12,7 +12,6 @@ import (
 	"fmt"
 	"net"
 	"net/http"
-	"net/http/pprof"
 	"slices"
 	"strings"
 
@@ -49,7 +48,7 @@ type Deps struct {
 	NamesUsers func() bool
 }
 
-// New returns the whole face.
+// New returns the handler of all routes.
 func New(c Config, d Deps) (http.Handler, error) {
 	mux := http.NewServeMux()
 	if !c.WithoutJSON {
@@ -60,11 +59,7 @@ func New(c Config, d Deps) (http.Handler, error) {
 		mux.Handle("/v3/", api)
 	}
 	if c.Profiles {
-		mux.HandleFunc("/debug/pprof/", pprof.Index)
-		mux.HandleFunc("/debug/pprof/cmdline", pprof.Cmdline)
-		mux.HandleFunc("/debug/pprof/profile", pprof.Profile)
-		mux.HandleFunc("/debug/pprof/symbol", pprof.Symbol)
-		mux.HandleFunc("/debug/pprof/trace", pprof.Trace)
+		handleProfiles(mux)
 	}
 	handleRest(mux, d)
 	mux.HandleFunc("/version", c.serveVersion)
