@@ -22,6 +22,8 @@ type scenario struct {
 	selfHeal bool
 	// mutualTLS makes clients and peers use certificates.
 	mutualTLS bool
+	// profiled runs the servers with --enable-pprof.
+	profiled bool
 	// large runs the scenario only on request, on one member with space for --pod-bytes.
 	large bool
 	// proxy runs the scenario on etcd 3.7 with its gRPC proxy as well.
@@ -114,6 +116,7 @@ var scenarios = []scenario{
 		{workload: updateTitle, measure: "CPU, µs per update"},
 		{workload: updateTitle, measure: "memory, MiB"},
 	}},
+	{name: "serial", profiled: true, run: runSerialScenario, figures: serialFigures},
 	{name: "fanout", proxy: true, run: runFanOutScenario, figures: fanOutFigures},
 	{name: "fleet", proxy: true, run: runFleetScenario, figures: fleetFigures},
 	{name: "capacity", proxy: true, fronts: true, cgroups: true, run: runCapacityScenario, figures: capacityFigures()},

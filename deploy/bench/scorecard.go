@@ -58,6 +58,10 @@ times a restart, a snapshot, a restore, a compaction and a new member's copy. Al
 size on disk. The copy lasts until the new member serves reads, which a retry in etcd can delay by 7 s.
 The engine scenario also runs only on request. It measures one member with --load-keys keys and --engine.
 
+The serial scenario profiles the leader. It reports the CPU time per operation of the busiest stage that
+runs on one goroutine or under one lock, and logs the other stages. That time limits the rate on any
+number of cores. etcd has no such stage for lists.
+
 The fanout, fleet, capacity, hotkeys and elasticity scenarios also run on etcd 3.7 with its proxy. In fanout,
 each connection has 5 watchers of one prefix. In fleet, there are 20 watchers for each connection, and a
 fifth of the connections are JSON clients with one watcher. The capacity scenario saturates 1, 2 and 4

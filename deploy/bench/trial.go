@@ -39,6 +39,9 @@ func (c *scorecard) trialJob(s scenario, who contender) job[[]float64] {
 	options := c.options(who.kind, who.bins)
 	options.SelfHeal = s.selfHeal
 	options.MutualTLS = s.mutualTLS
+	if s.profiled {
+		options.Args = append(options.Args, "--enable-pprof")
+	}
 	if s.large {
 		options.Members = 1
 		if !who.kind.Quartet() {
