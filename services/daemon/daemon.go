@@ -234,8 +234,8 @@ func NewServer(extra ...grpc.ServerOption) *grpc.Server {
 		grpc.KeepaliveEnforcementPolicy(keepalive.EnforcementPolicy{MinTime: time.Second, PermitWithoutStream: true}),
 		grpc.ReadBufferSize(bufferBytes),
 		grpc.WriteBufferSize(bufferBytes),
-		grpc.StaticStreamWindowSize(dial.StreamWindowBytes),
-		grpc.StaticConnWindowSize(dial.ConnectionWindowBytes),
+		grpc.StaticStreamWindowSize(dial.RequestWindowBytes),
+		grpc.StaticConnWindowSize(dial.RequestWindowBytes),
 	}, extra...)...)
 }
 

@@ -29,8 +29,10 @@ type Class int
 const (
 	// Control is for messages that are small and must be prompt.
 	Control Class = iota
-	// Bulk is for large appends, scans, exports and histories.
+	// Bulk is for large appends, scans, snapshots and histories.
 	Bulk
+	// Transfer is for the state transfer to a store.
+	Transfer
 )
 
 // ErrUnknownAddress is returned by a Dialer that does not serve the address.
@@ -74,11 +76,31 @@ const (
 	// that comes back is found at once.
 	reconnectMax = 500 * time.Millisecond
 	bufferBytes  = 64 << 10
-	// StreamWindowBytes and ConnectionWindowBytes may be under way unread. They are
-	// fixed, since gRPC else finds its own by a ping behind every message.
-	StreamWindowBytes     = 4 << 20
-	ConnectionWindowBytes = 16 << 20
 )
+
+// The HTTP/2 flow-control windows. A window limits the bytes per round trip, and the memory that a slow receiver holds.
+//
+// The windows are static. gRPC's estimator would send a ping behind nearly every small message. It also starts
+// at 64 KiB, takes eight round trips to reach its limit of 16 MiB, and never shrinks a window.
+const (
+	// StreamWindowBytes is the window for the responses of one Bulk stream. A gateway can have many scans
+	// that wait for slow clients.
+	StreamWindowBytes = 4 << 20
+	// ConnectionWindowBytes is the window for the responses of one connection. A stream of another Class may use all of it.
+	ConnectionWindowBytes = 16 << 20
+	// RequestWindowBytes is the window for the requests of a stream and of a connection. The large requests are
+	// proposals and appends, whose senders keep at most 32 MiB in flight by default, and less with a small memory
+	// budget. gRPC returns a window in quarters, so only three quarters of it are always usable.
+	RequestWindowBytes = 48 << 20
+)
+
+// streamWindowBytes returns the window for the responses of one stream.
+func (c Class) streamWindowBytes() int32 {
+	if c == Bulk {
+		return StreamWindowBytes
+	}
+	return ConnectionWindowBytes
+}
 
 // userAgent is how a daemon names itself in each call, with its protocol behind it.
 const userAgent = "quartet/"
@@ -98,7 +120,7 @@ func CheckCaller(ctx context.Context) error {
 
 // GRPC dials over the network. The zero value is not usable; see NewGRPC.
 type GRPC struct {
-	options []grpc.DialOption
+	extra []grpc.DialOption
 
 	mu struct {
 		sync.Mutex
@@ -114,13 +136,13 @@ type connKey struct {
 
 // NewGRPC returns a Dialer over the network; extra options come after its own.
 func NewGRPC(extra ...grpc.DialOption) *GRPC {
-	g := &GRPC{options: append(defaultOptions(), extra...)}
+	g := &GRPC{extra: extra}
 	g.mu.conns = make(map[connKey]*grpc.ClientConn)
 	return g
 }
 
-// defaultOptions are the options of every connection between daemons.
-func defaultOptions() []grpc.DialOption {
+// defaultOptions returns the options of a connection between daemons.
+func defaultOptions(class Class) []grpc.DialOption {
 	return []grpc.DialOption{
 		grpc.WithTransportCredentials(insecure.NewCredentials()),
 		grpc.WithDefaultCallOptions(
@@ -133,7 +155,7 @@ func defaultOptions() []grpc.DialOption {
 		}),
 		grpc.WithReadBufferSize(bufferBytes),
 		grpc.WithWriteBufferSize(bufferBytes),
-		grpc.WithStaticStreamWindowSize(StreamWindowBytes),
+		grpc.WithStaticStreamWindowSize(class.streamWindowBytes()),
 		grpc.WithStaticConnWindowSize(ConnectionWindowBytes),
 		grpc.WithDisableServiceConfig(),
 		grpc.WithNoProxy(),
@@ -159,7 +181,7 @@ func (g *GRPC) Dial(addr string, class Class) (grpc.ClientConnInterface, error) 
 	if len(addr) < 5 || addr[:5] != "unix:" {
 		target = "passthrough:///" + addr
 	}
-	conn, err := grpc.NewClient(target, g.options...)
+	conn, err := grpc.NewClient(target, append(defaultOptions(class), g.extra...)...)
 	if err != nil {
 		return nil, fmt.Errorf("dial %s: %w", addr, err)
 	}

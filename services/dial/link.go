@@ -108,7 +108,7 @@ func (l *link) conn(class Class) (grpc.ClientConnInterface, error) {
 	}
 	r := manual.NewBuilderWithScheme("member")
 	r.InitialState(l.slotState())
-	conn, err := grpc.NewClient("member:///peer", append(defaultOptions(),
+	conn, err := grpc.NewClient("member:///peer", append(defaultOptions(class),
 		grpc.WithResolvers(r), grpc.WithContextDialer(l.connect), grpc.WithIdleTimeout(linkIdleTimeout))...)
 	if err != nil {
 		return nil, fmt.Errorf("dial %s: %w", *l.urls.Load(), err)

@@ -86,7 +86,7 @@ func (r *Receiver) Peers(ctx context.Context) ([]Peer, *consensuspb.Status, erro
 		if m.Id == c.MemberId || m.StoreAddress == "" {
 			continue
 		}
-		conn, err := r.Dialer.Dial(m.StoreAddress, dial.Bulk)
+		conn, err := r.Dialer.Dial(m.StoreAddress, dial.Transfer)
 		if err != nil {
 			r.Log.Warn("connecting to a peer's store failed; skipping it", "member", m.Name, "err", err)
 			continue
