@@ -188,6 +188,7 @@ func newServices(c Config, d Deps, b backend, edge *rpc.Edge, binding *identity.
 	s.unsent = &flow.Unsent{BytesMax: shares.unsent, WaitingBytesMax: shares.waiting / 2, Log: d.Log}
 	s.kv = kv.New(kv.Config{RequestBytesMax: c.RequestBytesMax, TxnOpsMax: c.TxnOpsMax, WaitingBytesMax: shares.waiting}, kv.Deps{
 		Edge: edge, Session: b.proposals, Index: b.indexes, Reader: b.reader, Cache: s.cache, Unsent: s.unsent,
+		WindowBytes:   b.session.WindowBytes,
 		WaitCompacted: stores.WaitCompacted, Compacted: s.watch.Compacted, IdentifyCaller: s.auth.IdentifyCaller,
 		StoresRespond: func() bool { return !b.directory.Applied().IsZero() },
 		Supports:      func(protocol uint32) bool { return b.directory.View().Supports(protocol) },

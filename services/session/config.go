@@ -22,8 +22,8 @@ type Config struct {
 	// entry; a single command may exceed the bytes. Defaults 1 MiB and 2048.
 	PayloadBytesMax    int
 	PayloadCommandsMax int
-	// InflightPayloadsMax bounds the payloads that are sent and not answered:
-	// while that many are under way, commands gather. Default 4.
+	// InflightPayloadsMax is the number of payloads in flight at which further commands are batched. If commits
+	// take long, the session sends more payloads (see Session.WindowBytes). Default 4.
 	InflightPayloadsMax int
 	// InflightCommandsMax and InflightBytesMax bound the commands that are sent
 	// and not answered; a single command may exceed the bytes. Defaults 16384
@@ -35,10 +35,9 @@ type Config struct {
 	QueueCommandsMax int
 	QueueBytesMax    int
 
-	// StallAfter is how long commands in flight may be without any outcome
-	// before the next store is asked; default cluster.Patience. After stallRenewals times
-	// that they are proposed again, on a new stream, and then at doubled
-	// pauses.
+	// StallAfter is how long commands in flight may lack any outcome before the session reads the next store. The
+	// default is cluster.Patience. If commits take long, the session adds the shortest recent commit time. After
+	// stallRenewals such periods, the commands are proposed again on a new stream. Each further pause is twice as long.
 	StallAfter time.Duration
 	// RetryMin and RetryMax bound the pause after a refused stream. Defaults
 	// 10 ms and 500 ms. A change of the directory ends any pause.

@@ -21,7 +21,9 @@
 //     commands and sends them as one payload, which becomes one log entry. The sender holds the commands
 //     back while they are fewer than half of the commands in flight. Batches thus grow with the load. Only
 //     many concurrent callers cause a batching delay (see package pace). If the session is idle, the
-//     caller sends its own command and the sender is not woken.
+//     caller sends its own command and the sender is not woken. If even the quickest commits take 10 ms, a
+//     command waits for a short batching delay instead of an outcome. The bytes in flight are then limited by
+//     a window that follows the commit time (path.go).
 //  3. In flight. The Session keeps the command until its outcome arrives, even if the caller gives up. Each
 //     new stream to a leader starts with the oldest command in flight.
 //  4. Completed. The Session reads outcomes in order from one store, preferably the leader's. It switches

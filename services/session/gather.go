@@ -1,6 +1,8 @@
 package session
 
 import (
+	"time"
+
 	"google.golang.org/protobuf/proto"
 
 	"github.com/quartet-kv/quartet/proto/consensuspb"
@@ -62,8 +64,9 @@ func (w *window) fillLocked(b *logpb.Batch) *logpb.Batch {
 	b.Session, b.Acked = w.mu.identity.id, w.mu.first-1
 	b.FirstSeq = w.mu.first + uint64(w.mu.cursor)
 	b.Commands, b.Needs = b.Commands[:0], 0
+	bytesAhead, now := w.mu.inflightBytes, time.Now()
 	for size := 0; len(b.Commands) < w.config.PayloadCommandsMax; {
-		c := w.nextLocked(w.config.PayloadBytesMax-size, size == 0)
+		c := w.nextLocked(w.config.PayloadBytesMax-size, size == 0, now)
 		if c == nil {
 			break
 		}
@@ -77,28 +80,58 @@ func (w *window) fillLocked(b *logpb.Batch) *logpb.Batch {
 		return nil
 	}
 	w.mu.drained, w.mu.lone = false, len(b.Commands) == 1
-	w.mu.payloads.Push(b.FirstSeq + uint64(len(b.Commands)) - 1)
+	w.mu.path.draining = false
+	w.mu.payloads.Push(payload{
+		last: b.FirstSeq + uint64(len(b.Commands)) - 1, sentAt: w.mu.inflight.At(w.mu.cursor - 1).sentAt,
+		bytesAhead: bytesAhead, bytesInflight: w.mu.inflightBytes,
+	})
 	return b
 }
 
 // holdsBackLocked reports whether the next payload must wait for an outcome, for more commands, or for a
 // caller that is using the stream.
+func (w *window) holdsBackLocked() bool {
+	if w.mu.callerBatch != nil || w.mu.path.draining && w.mu.payloads.Len() > 0 {
+		return true
+	}
+	return w.prefersBatchLocked() && !w.pathHasRoomLocked()
+}
+
+// prefersBatchLocked reports whether the queued commands should wait for more commands.
 //
 // Every payload costs each member a sync and several messages. So new commands are sent behind
 // unanswered ones only when they are at least half as many. The rule never delays a command that
 // has three or fewer ahead of it.
-func (w *window) holdsBackLocked() bool {
-	if w.mu.callerBatch != nil || w.mu.payloads.Len() >= w.config.InflightPayloadsMax {
+func (w *window) prefersBatchLocked() bool {
+	if w.mu.payloads.Len() >= w.config.InflightPayloadsMax {
 		return true
 	}
 	resending := w.mu.cursor < w.mu.inflight.Len()
 	return !resending && w.mu.queue.Len()-w.mu.withdrawn < w.mu.unanswered/2
 }
 
-// nextLocked takes the next command of the stream: one in flight that this
-// stream was not sent yet, else the head of the queue. Nil when there is none or
-// it is larger than room; the first of a payload may be.
-func (w *window) nextLocked(room int, first bool) *logpb.Command {
+// pathHasRoomLocked reports whether the path is long and its window is not full. The wait for an outcome
+// would then cost more than a further payload.
+func (w *window) pathHasRoomLocked() bool {
+	return w.mu.inflightBytes < w.mu.path.windowBytes && w.mu.payloads.Len() < longPayloadsMax
+}
+
+// batchingDelay returns how long the sender should wait for more commands. On a long path, this delay
+// replaces the wait for an outcome. Commands that fill half of a payload are not delayed.
+func (w *window) batchingDelay() time.Duration {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	small := w.mu.queueBytes > 0 && w.mu.queueBytes < w.config.PayloadBytesMax/2
+	if !small || w.mu.payloads.Len() == 0 || !w.pathHasRoomLocked() || !w.prefersBatchLocked() {
+		return 0
+	}
+	previous := w.mu.payloads.At(w.mu.payloads.Len() - 1)
+	return w.mu.path.spacing() - time.Since(previous.sentAt)
+}
+
+// nextLocked takes the next command in flight that the current stream has not carried, or else the head of the queue.
+// It returns nil if there is no such command, or if the command is larger than room and not the first of its payload.
+func (w *window) nextLocked(room int, first bool, now time.Time) *logpb.Command {
 	if w.mu.cursor == w.mu.inflight.Len() && !w.maybeLaunchLocked(room, first) {
 		return nil
 	}
@@ -111,7 +144,10 @@ func (w *window) nextLocked(room int, first bool) *logpb.Command {
 	if cost(s.command) > room && !first {
 		return nil
 	}
-	if s.sends++; s.sends > 1 {
+	s.sends++
+	if s.sends == 1 {
+		s.sentAt = now
+	} else {
 		w.metric.resent.Inc()
 	}
 	w.mu.cursor++

@@ -252,7 +252,7 @@ func (r *reader) watch(ctx context.Context, member uint64, f *follower, ended <-
 				continue
 			}
 			answers := r.stall.answers // as of the previous tick
-			renew, next := r.stall.check(time.Now(), r.window, r.config.StallAfter, view.Via() != 0)
+			renew, next := r.stall.check(time.Now(), r.window, r.window.stallAfter(), view.Via() != 0)
 			if renew {
 				r.renew()
 			}

@@ -140,6 +140,9 @@ func (s *Session) send(ctx context.Context, stream proposeStream, active *sync.M
 		// batches, and without load it returns at once.
 		runtime.Gosched()
 		pacer.Wait(ctx, s.window.queued)
+		if delay := s.window.batchingDelay(); delay > 0 && clock.Sleep(ctx, delay) != nil {
+			return
+		}
 		if batch := s.window.take(&scratch); batch != nil {
 			pacer.Sent(len(batch.Commands))
 			request := s.window.encode(batch)

@@ -57,6 +57,10 @@ func New(c Config, d *cluster.Directory, log *slog.Logger, registerer prometheus
 // last: the quota is nearly taken.
 func (s *Session) Delay() time.Duration { return time.Duration(s.delay.Load()) }
 
+// WindowBytes returns how many bytes of commands the session keeps in flight on a long path to the log, according
+// to the recent commit times. It is at most Config.InflightBytesMax. It is 0 if commits are quick.
+func (s *Session) WindowBytes() int { return s.window.windowBytes() }
+
 // Run opens the session and carries proposals until ctx ends; then it waits at
 // most CloseTimeout for the outcomes that are under way, closes the session and
 // returns ctx's error. It is called once.

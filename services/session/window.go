@@ -49,9 +49,11 @@ type window struct {
 
 		stream   proposeStream // the current stream; nil between streams
 		cursor   int
-		opening  bool               // the current stream has been sent the open
-		payloads fifo.Queue[uint64] // last number of each payload of the current stream
-		waiting  bool               // the sender found nothing to send
+		opening  bool                // the current stream has been sent the open
+		payloads fifo.Queue[payload] // those of the current stream
+		waiting  bool                // the sender found nothing to send
+
+		path path
 
 		drained bool // the leader has read every payload of the current stream
 		lone    bool // the last payload had one command
@@ -120,6 +122,8 @@ type slot struct {
 	call *call
 	// sends counts the payloads that the command went out with.
 	sends int
+	// sentAt is the time of the first of these payloads.
+	sentAt time.Time
 	// refused: its outcome says that the session is unknown.
 	refused bool
 	// unapplied is set if the session was closed before the command was applied.
@@ -380,15 +384,15 @@ func (c *call) answer(o *storepb.Outcome, err error) {
 	}
 }
 
-// advanceLocked moves first beyond what is answered.
+// advanceLocked removes the completed commands and payloads from the start of the window.
 func (w *window) advanceLocked() {
 	for w.mu.inflight.Len() > 0 && w.mu.inflight.At(0).call == nil {
 		w.mu.inflightBytes -= cost(w.mu.inflight.Pop().command)
 		w.mu.first++
 		w.mu.cursor = max(0, w.mu.cursor-1)
 	}
-	for w.mu.payloads.Len() > 0 && *w.mu.payloads.At(0) < w.mu.first {
-		w.mu.payloads.Pop()
+	for w.mu.payloads.Len() > 0 && w.mu.payloads.At(0).last < w.mu.first {
+		w.mu.path.observe(w.mu.payloads.Pop(), time.Now())
 	}
 	if w.mu.emptied != nil && w.emptyLocked() {
 		close(w.mu.emptied)

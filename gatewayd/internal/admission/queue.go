@@ -30,9 +30,8 @@ type Client struct{ User, Connection string }
 // Queue admits waiting requests round-robin by user, then round-robin by connection, then in order of arrival.
 // It is safe for concurrent use.
 type Queue struct {
-	limits Limits
-
 	mu               sync.Mutex
+	limits           Limits
 	shared, reserved int64 // cost in flight; requests wait only while shared is at its limit
 	waitingBytes     int64
 	connections      map[Client]*connection // with requests in flight or waiting
@@ -131,6 +130,18 @@ func (t *Ticket) Release() {
 	if c.inflight == 0 && c.turn == nil {
 		delete(q.connections, c.Client)
 	}
+	q.admitWaiting()
+}
+
+// SetShared changes Limits.Shared, which must be positive before and after. Admitted requests stay in flight.
+func (q *Queue) SetShared(shared int64) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	q.limits.Shared = shared
+	q.admitWaiting()
+}
+
+func (q *Queue) admitWaiting() {
 	for q.shared < q.limits.Shared && q.turns.Len() > 0 {
 		q.admitNext()
 	}

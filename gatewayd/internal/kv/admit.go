@@ -25,8 +25,10 @@ const (
 	// smallWriteBytes is the size up to which a write needs no admission.
 	smallWriteBytes = 1 << 10
 	// writeBytesShared covers the four payloads of 1 MiB that the session keeps in flight, and the two that it batches
-	// behind them. A smaller limit would slow bulk loads where a commit takes long.
+	// behind them. The limit grows with the session's window where a commit takes long.
 	writeBytesShared, writeBytesReserved, writeBytesLight = 6 << 20, 1 << 20, 128 << 10
+	// windowBytesSpare is the part of the session's window that is left for the reserve and for small writes.
+	windowBytesSpare = 2 << 20
 	// A range that is not a scan returns at most 256 KiB from a store, or 1 MiB from the cache.
 	rangesShared, rangesReserved, rangesLight = 32, 256, 4
 	// A scan holds its whole response in memory.
@@ -60,6 +62,12 @@ func newQueues(waitingBytesMax int64) queues {
 		scans:   queue(scansShared, scansReserved, scansLight),
 		streams: queue(0, math.MaxInt64, streamsPerConnection),
 	}
+}
+
+// finishWrite ends an admitted write, and adapts the limit of writes to the session's window.
+func (s *Server) finishWrite(ticket *admission.Ticket) {
+	s.queues.writes.SetShared(int64(max(writeBytesShared, s.WindowBytes()-windowBytesSpare)))
+	ticket.Release()
 }
 
 // heldBytes estimates the memory of a call's request. Admission does not count the call itself, which takes

@@ -84,7 +84,12 @@ func TestUnreadStreamsDoNotBlockScans(t *testing.T) {
 }
 
 func TestWritesWaitForAdmission(t *testing.T) {
-	const sharedBytes, excess = 6 << 20, 200
+	t.Run("quick commits", func(t *testing.T) { testWritesWaitForAdmission(t, 0, 6<<20) })
+	t.Run("slow commits", func(t *testing.T) { testWritesWaitForAdmission(t, 10<<20, 8<<20) })
+}
+
+func testWritesWaitForAdmission(t *testing.T, windowBytes int64, sharedBytes int) {
+	const excess = 200
 	put := &pb.PutRequest{Key: []byte("heavy"), Value: make([]byte, 4000)}
 	size := len(encode(t, put))
 	admitted := (sharedBytes + size - 1) / size
@@ -103,6 +108,10 @@ func TestWritesWaitForAdmission(t *testing.T) {
 		return &storepb.Outcome{}, nil
 	}
 	heavy := g.raw(t)
+	g.windowBytes.Store(windowBytes)
+	if _, err := heavy.Put(ctx, &pb.PutRequest{Key: []byte("b"), Value: put.Value}); err != nil {
+		t.Fatalf("the write after which the limit follows the window: %v", err)
+	}
 	for range admitted + excess {
 		go func() { _, err := heavy.Put(ctx, put); results <- err }()
 	}

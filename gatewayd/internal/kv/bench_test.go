@@ -62,6 +62,7 @@ func BenchmarkEdge(b *testing.B) {
 	kv.New(kv.Config{RequestBytesMax: 1 << 20, TxnOpsMax: 128, WaitingBytesMax: 1 << 30}, kv.Deps{
 		Unsent: &flow.Unsent{BytesMax: 1 << 30},
 		Edge:   e, Session: c, Index: c, Reader: c, IdentifyCaller: identifyBy(auth.New()),
+		WindowBytes: func() int { return 0 },
 	}).Register(server)
 	lis, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {

@@ -37,6 +37,8 @@ type Deps struct {
 	Session Proposer
 	Index   rpc.ReadIndexer
 	Reader  Reader
+	// WindowBytes is session.Session.WindowBytes.
+	WindowBytes func() int
 	// WaitCompacted returns when the space below a compact revision is
 	// reclaimable.
 	WaitCompacted func(ctx context.Context, revision int64) error
@@ -131,7 +133,7 @@ func (s *Server) commit(ctx context.Context, kind logpb.Command_Kind, body []byt
 		if err != nil {
 			return nil, err
 		}
-		defer ticket.Release()
+		defer s.finishWrite(ticket)
 	}
 	return s.Session.ProposeWithin(ctx, limit, kind, body)
 }

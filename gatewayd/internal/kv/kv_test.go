@@ -58,7 +58,8 @@ type circle struct {
 	term    logid.Term
 	indexer error
 
-	members atomic.Pointer[cluster.View]
+	members     atomic.Pointer[cluster.View]
+	windowBytes atomic.Int64
 }
 
 func (c *circle) ProposeWithin(ctx context.Context, limit time.Duration, kind logpb.Command_Kind, body []byte) (*storepb.Outcome, error) {
@@ -121,6 +122,7 @@ func startWith(t *testing.T, requestTimeout time.Duration, users *auth.State) *g
 		Unsent: &flow.Unsent{BytesMax: 4 << 20, WaitingBytesMax: 2 << 20, Log: slog.New(slog.DiscardHandler)},
 		Edge:   g.edge, Session: g.circle, Index: g.circle, Reader: g.circle, Cache: g.cache, IdentifyCaller: identifyBy(users),
 		WaitCompacted: func(ctx context.Context, revision int64) error { return g.compacted(ctx, revision) },
+		WindowBytes:   func() int { return int(g.windowBytes.Load()) },
 		StoresRespond: func() bool { return true },
 		Supports:      func(protocol uint32) bool { return g.members.Load().Supports(protocol) },
 	}).Register(server)
