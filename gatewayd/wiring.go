@@ -49,6 +49,7 @@ type backend struct {
 // services groups the gRPC services while the gateway is constructed.
 type services struct {
 	auth        *authn.Guard
+	authTerms   *identity.AuthTerms
 	cache       *cache.Cache // nil if the cache is disabled
 	unsent      *flow.Unsent
 	kv          *kv.Server
@@ -88,6 +89,7 @@ func wire(c Config, d Deps, directory *cluster.Directory, fronts []*front, selec
 		TTL: c.RegistrationTTL, RequestTimeout: c.requestTimeout(), Session: b.session, Renew: b.renewer.Renew, Log: d.Log,
 		AfterRenewal: s.members.Remember,
 		Watchers:     s.watch.Watchers,
+		Terms:        s.authTerms,
 	})
 
 	s.health = newGRPCHealth(b.indexes, c, d.Log)
@@ -163,8 +165,10 @@ func newServices(c Config, d Deps, b backend, edge *rpc.Edge, binding *identity.
 		Edge: edge, Directory: b.directory, Reader: b.reader, Session: b.proposals, Index: b.indexes, LeaderIndex: b.indexer,
 		Version: Version, StorageVersion: StorageVersion,
 	})
+	s.authTerms = identity.NewAuthTerms(binding)
 	s.auth = authn.New(authn.Config{JWT: c.jwt, TokenTTL: c.AuthTokenTTL, BcryptCost: c.BcryptCost, CertNames: c.TLS.ClientCertAuth}, authn.Deps{
 		Edge: edge, Session: b.proposals, Index: b.indexes, Reader: b.reader, Stores: authn.AllStores{Directory: b.directory}, Log: d.Log,
+		Terms:           s.authTerms,
 		DependOn:        b.directory.DependOn,
 		LastStoreFenced: func(ctx context.Context) bool { return s.maintenance.LastStoreFenced(ctx) != nil },
 	})
@@ -189,7 +193,7 @@ func newServices(c Config, d Deps, b backend, edge *rpc.Edge, binding *identity.
 	s.kv = kv.New(kv.Config{RequestBytesMax: c.RequestBytesMax, TxnOpsMax: c.TxnOpsMax, WaitingBytesMax: shares.waiting}, kv.Deps{
 		Edge: edge, Session: b.proposals, Index: b.indexes, Reader: b.reader, Cache: s.cache, Unsent: s.unsent,
 		WindowBytes:   b.session.WindowBytes,
-		WaitCompacted: stores.WaitCompacted, Compacted: s.watch.Compacted, IdentifyCaller: s.auth.IdentifyCaller,
+		WaitCompacted: stores.WaitCompacted, Compacted: s.watch.Compacted, Callers: s.auth,
 		StoresRespond: func() bool { return !b.directory.Applied().IsZero() },
 		Supports:      func(protocol uint32) bool { return b.directory.View().Supports(protocol) },
 	})

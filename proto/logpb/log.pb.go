@@ -769,7 +769,10 @@ type Gateway struct {
 	Separate bool `protobuf:"varint,9,opt,name=separate,proto3" json:"separate,omitempty"`
 	// Settings has the values that clients can notice, by the names of gatewayd's flags. A long value is abbreviated.
 	// Release 0.4.0 and older set none, and their stores keep the field.
-	Settings      map[string]string `protobuf:"bytes,10,rep,name=settings,proto3" json:"settings,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
+	Settings map[string]string `protobuf:"bytes,10,rep,name=settings,proto3" json:"settings,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
+	// Auth_term is the time in nanoseconds for which the gateway may trust its copy of users and roles, or 0 for the
+	// default. Release 0.4.0 and older do not set it, and acknowledge a change of users or roles after the default.
+	AuthTerm      *int64 `protobuf:"varint,11,opt,name=auth_term,json=authTerm,proto3,oneof" json:"auth_term,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -872,6 +875,13 @@ func (x *Gateway) GetSettings() map[string]string {
 		return x.Settings
 	}
 	return nil
+}
+
+func (x *Gateway) GetAuthTerm() int64 {
+	if x != nil && x.AuthTerm != nil {
+		return *x.AuthTerm
+	}
+	return 0
 }
 
 // LeaseFence names one life of a lease: the id, and the index of the entry
@@ -1217,7 +1227,7 @@ const file_logpb_log_proto_rawDesc = "" +
 	"generation\"E\n" +
 	"\vSessionOpen\x12\x14\n" +
 	"\x05nonce\x18\x01 \x01(\fR\x05nonce\x12\x14\n" +
-	"\x05owner\x18\x02 \x01(\tR\x05ownerJ\x04\b\x03\x10\x04J\x04\b\x04\x10\x05\"\xea\x02\n" +
+	"\x05owner\x18\x02 \x01(\tR\x05ownerJ\x04\b\x03\x10\x04J\x04\b\x04\x10\x05\"\x9a\x03\n" +
 	"\aGateway\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x16\n" +
 	"\x06member\x18\x02 \x01(\x04R\x06member\x12\x1f\n" +
@@ -1230,10 +1240,13 @@ const file_logpb_log_proto_rawDesc = "" +
 	"\bfallback\x18\b \x01(\bR\bfallback\x12\x1a\n" +
 	"\bseparate\x18\t \x01(\bR\bseparate\x12A\n" +
 	"\bsettings\x18\n" +
-	" \x03(\v2%.quartet.log.v1.Gateway.SettingsEntryR\bsettings\x1a;\n" +
+	" \x03(\v2%.quartet.log.v1.Gateway.SettingsEntryR\bsettings\x12 \n" +
+	"\tauth_term\x18\v \x01(\x03H\x00R\bauthTerm\x88\x01\x01\x1a;\n" +
 	"\rSettingsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"=\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01B\f\n" +
+	"\n" +
+	"_auth_term\"=\n" +
 	"\n" +
 	"LeaseFence\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x03R\x02id\x12\x1f\n" +
@@ -1306,6 +1319,7 @@ func file_logpb_log_proto_init() {
 	if File_logpb_log_proto != nil {
 		return
 	}
+	file_logpb_log_proto_msgTypes[9].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{

@@ -19,4 +19,6 @@ const (
 	SkippedAtHandover Fault = "skipped-at-handover"
 	// RenewedWithoutQuorum makes a lessor acknowledge keep-alives without a read index.
 	RenewedWithoutQuorum Fault = "renewed-without-quorum"
+	// ShortAuthTerm makes a gateway acknowledge a change of users after the default term, whatever the terms of others are.
+	ShortAuthTerm Fault = "short-auth-term"
 )

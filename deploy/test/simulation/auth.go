@@ -55,12 +55,17 @@ func (w *world) logIn(ctx context.Context) error {
 	return err
 }
 
-// monitorAuth fails if an endpoint ever serves a read without a token. It never returns.
-func (w *world) monitorAuth(m *machine) {
+// anonymousClient returns a client that sends only the token in a call's context.
+func (w *world) anonymousClient(m *machine) *clientv3.Client {
 	s := &sockets{network: w.network, host: clientHost}
-	client := must(clientv3.New(clientv3.Config{
+	return must(clientv3.New(clientv3.Config{
 		Endpoints: []string{m.clientAddress()}, DialOptions: s.dialOptions(), MaxUnaryRetries: 1, Logger: zap.NewNop(),
 	}))
+}
+
+// monitorAuth fails if an endpoint ever serves a read without a token. It never returns.
+func (w *world) monitorAuth(m *machine) {
+	client := w.anonymousClient(m)
 	repeat(monitorPause, func(ctx context.Context) {
 		resp, err := client.Get(ctx, canary, clientv3.WithSerializable())
 		if err == nil && len(resp.Kvs) > 0 {

@@ -12,7 +12,7 @@
 //
 //   - No endpoint serves an empty store or an earlier revision, or lacks a write that was acknowledged after a loss (canary.go).
 //   - No compact member is ready without a vote or a store (monitor.go).
-//   - With auth, no endpoint serves a client without a token (auth.go).
+//   - With auth, no endpoint serves a client without a token (auth.go), or with a revoked one (password.go).
 //   - A separate gateway has the limit of compact members (monitor.go).
 //   - No leader forgets its term, and no store's hash differs from that of the majority (records.go).
 //   - A process ends when it is asked to (machine.go). Every other exit and every repair has a cause that explains it (harm.go).

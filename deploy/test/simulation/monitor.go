@@ -29,6 +29,9 @@ const (
 // can be relied on.
 func (w *world) startMonitors() {
 	w.served.Store(newServed())
+	if w.settings.Auth {
+		go w.monitorPasswords(w.random(-1))
+	}
 	for _, m := range w.hosts() {
 		client := w.newClient(m)
 		go repeat(monitorPause, func(ctx context.Context) { w.checkRead(ctx, m, client) })

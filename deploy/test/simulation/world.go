@@ -184,6 +184,7 @@ func (w *world) operate() {
 	for round := range rounds {
 		o.runRound(round)
 	}
+	o.checkPasswordChange()
 	o.checkLessorsWithoutQuorum()
 	o.checkHandover()
 	o.checkFrozenClients()

@@ -9,9 +9,14 @@
 //
 // # Freshness of the copy
 //
-// The gateway reloads the copy when the change feed reports a new version. The feed can be late, so the gateway
-// trusts the copy only for a short term after a linearizable read has confirmed it. A change of users or roles is
-// acknowledged only after that term has passed. confirm.go also defines the fallbacks without a quorum.
+// The gateway reloads the copy when the change feed reports a new version. The feed can be late, so a call needs
+// evidence that the copy is current:
+//
+//   - A write or a linearizable read carries the copy's auth revision, and the store or the cache refuses the request
+//     if that revision is outdated (presume.go).
+//   - Any other call trusts the copy for a term after a round has confirmed it. A change of users or roles is
+//     acknowledged only after the longest term of all gateways (term.go). confirm.go runs the rounds, and defines the
+//     fallbacks without a quorum.
 //
 // # Tokens
 //
@@ -68,6 +73,7 @@ type Deps struct {
 	Index   rpc.ReadIndexer
 	Reader  rpc.Reader
 	Stores  Stores
+	Terms   Terms
 	// DependOn receives the position from which each copy of users and roles comes. It may be nil.
 	DependOn func(logid.ID)
 	// LastStoreFenced reports whether the only store is fenced. It may be nil.
@@ -95,7 +101,7 @@ type Guard struct {
 	// refreshing is held while an answer is compared and kept, so that an older one never
 	// replaces a newer one.
 	refreshing sync.Mutex
-	epoch      logid.Epoch   // of the state, under refreshing
+	epoch      atomic.Uint64 // of the state; it is set after the state
 	news       chan uint64   // version that the bus told of
 	announced  atomic.Uint64 // latest version seen on the change feed
 	hashing    chan struct{}
@@ -107,6 +113,8 @@ type Guard struct {
 	// last has ended; renewed is the latest after which another was wanted ahead of time.
 	last, renewed atomic.Pointer[round]
 	storeless     atomic.Bool // no store answered after the last round
+	// needed is the term that the gateway has requested, in nanoseconds.
+	needed atomic.Int64
 	// first is closed by endFirst, when a round was answered or none is waited for any more.
 	first    chan struct{}
 	endFirst func()
@@ -170,9 +178,9 @@ func (g *Guard) Heard(version uint64) {
 // gateway must end if the cluster has abandoned that store's entries.
 func (g *Guard) refresh(ctx context.Context, floor store.Floor) (*auth.State, error) {
 	g.refreshing.Lock()
-	has, epoch := g.state.Load(), g.Edge.Epoch()
+	has, epoch := g.state.Load(), uint64(g.Edge.Epoch())
 	ask := &logpb.AuthState{}
-	if has != nil && epoch == g.epoch {
+	if has != nil && epoch == g.epoch.Load() {
 		ask.Revision, ask.Version = has.Revision, has.Version
 	}
 	g.refreshing.Unlock()
@@ -198,16 +206,19 @@ func (g *Guard) refresh(ctx context.Context, floor store.Floor) (*auth.State, er
 	return g.keep(s, epoch), nil
 }
 
-// keep makes s the copy unless that is newer, and returns the copy.
-func (g *Guard) keep(s *auth.State, epoch logid.Epoch) *auth.State {
+// keep makes s the copy, unless the copy is newer or the epoch of s has ended. It returns the copy.
+func (g *Guard) keep(s *auth.State, epoch uint64) *auth.State {
 	g.refreshing.Lock()
 	defer g.refreshing.Unlock()
 	has := g.state.Load()
-	if has != nil && (epoch == g.epoch && s.Version < has.Version || epoch != g.epoch && epoch != g.Edge.Epoch()) {
+	sameEpoch := epoch == g.epoch.Load()
+	switch {
+	case has == nil:
+	case sameEpoch && s.Version < has.Version, !sameEpoch && epoch != uint64(g.Edge.Epoch()):
 		return has
 	}
-	g.epoch = epoch
 	g.state.Store(s)
+	g.epoch.Store(epoch)
 	if has == nil {
 		close(g.loaded)
 	}
@@ -353,19 +364,13 @@ func (g *Guard) caller(ctx context.Context, s *auth.State) (auth.Caller, error) 
 		}
 		return auth.Anonymous, nil
 	}
-	c, ok := g.verify(ctx, s, token)
-	if !ok {
-		// It may be newer than the copy.
-		fresh, err := g.latest(ctx)
-		if err != nil {
-			return c, err
-		}
-		if c, ok = g.verify(ctx, fresh, token); !ok {
-			return c, rpctypes.ErrGRPCInvalidAuthToken
-		}
+	c, valid := g.verify(ctx, s, token)
+	var err error
+	if !valid { // the token may be newer than the copy
+		c, err = g.verifyByLatest(ctx, token)
 	}
 	request.Of(ctx).SetUser(c.User)
-	return c, nil
+	return c, err
 }
 
 func tokenOf(ctx context.Context) (string, bool) {

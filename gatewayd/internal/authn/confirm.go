@@ -9,23 +9,12 @@ import (
 	"github.com/quartet-kv/quartet/services/store"
 )
 
-// The bus and a store may be late by any time, and a change of users makes no revision that
-// a floor would notice. So the copy is held on a lease (Gray and Cheriton, Leases, 1989): it is
-// good for a term from when a linearizable read of it was asked, and a change is acknowledged
-// a term after it was applied. Who calls after that meets it at every gateway that has a
-// quorum; see requireLevel and confirmRenewal for what is not made to wait.
+// The change feed and a store may be late by any time, and a change of users makes no revision that a read could wait
+// for. The gateway therefore holds its copy on a lease (Gray and Cheriton, Leases, 1989). A round is a linearizable read
+// of the users and roles, and the copy is valid for a term from the beginning of that round.
 //
-// As with read indexes, one question is under way, and the next is for all who came meanwhile.
-// A gateway that nobody calls asks nothing, once it had an answer.
-
-// Terms of the copy; all gateways of a cluster must have the same.
-const (
-	termOn = 50 * time.Millisecond
-	// termOff can be long: only AuthEnable waits for it.
-	termOff = 500 * time.Millisecond
-	// driftShare is the part of a term by which two clocks may differ in it.
-	driftShare = 10
-)
+// One round is in flight at a time, and the next round serves all calls that have arrived since. A gateway near its
+// members starts rounds only for calls. A distant gateway renews its lease all the time, so that no call waits.
 
 // How long calls that need no quorum wait for a round.
 const (
@@ -36,46 +25,65 @@ const (
 	firstPatience = 3 * time.Second
 )
 
-// round is one question.
+// round is one confirmation of the copy.
 type round struct {
 	done chan struct{}
-	// asked is set before the round runs, and the others before done closes.
-	asked, ended time.Time
-	answered     bool
+	// asked and granted are set before the round runs.
+	asked   time.Time
+	granted time.Duration
+	// ended and answered are set before done closes.
+	ended    time.Time
+	answered bool
 }
 
 func newRound() *round { return &round{done: make(chan struct{})} }
 
-// confirm tells whether the copy has every change that was acknowledged before the call. It does
-// not wait while no leader is heard, nor from a round without an answer until one has one.
+// termOf returns the time from a round's beginning within which a call may rely on that round.
+func (g *Guard) termOf(r *round) time.Duration {
+	return max(defaultTerm(g.Enabled()), min(r.granted, time.Duration(g.needed.Load())))
+}
+
+// confirm reports whether the copy has every change that was acknowledged before the call. It waits for a round if the
+// term is over. It does not wait while no leader is reachable, or while the last round has had no answer.
 func (g *Guard) confirm(ctx context.Context, patience time.Duration) bool {
-	if last := g.last.Load(); last != nil {
-		if !last.answered {
+	began := time.Now()
+	covers := func(r *round) bool { return r != nil && began.Sub(r.asked) < g.termOf(r) }
+	for { // the result of a round can shorten its term, so each wait is followed by another check
+		last := g.last.Load()
+		if last != nil && !last.answered {
 			return false
 		}
-		term := termOff
-		if g.Enabled() {
-			term = termOn
-		}
-		if age := time.Since(last.asked); age < term {
-			if age > term/2 && g.renewed.Swap(last) != last { // in time, so that nobody waits under load
-				g.want()
-			}
+		if covers(last) {
+			g.renewInTime(last, began)
 			return true
 		}
+		r := g.running.Load()
+		if !covers(r) {
+			r = g.next.Load()
+			g.want()
+		}
+		if !g.Edge.Led() {
+			return false
+		}
+		select {
+		case <-r.done:
+		case <-time.After(patience - time.Since(began)):
+			return false
+		case <-ctx.Done():
+			return false
+		}
 	}
-	r := g.next.Load()
-	g.want()
-	if !g.Edge.Led() {
-		return false
+}
+
+// renewInTime starts the next round once half of the term is over, so that steady calls do not wait.
+func (g *Guard) renewInTime(last *round, now time.Time) {
+	if now.Sub(last.asked) <= g.termOf(last)/2 {
+		return
 	}
-	select {
-	case <-r.done:
-		return r.answered
-	case <-time.After(patience):
-	case <-ctx.Done():
+	previous := g.renewed.Swap(last)
+	if previous != last {
+		g.want()
 	}
-	return false
 }
 
 func (g *Guard) want() {
@@ -85,9 +93,10 @@ func (g *Guard) want() {
 	}
 }
 
-// RunRounds confirms the copy for those who call, until ctx ends, and returns its error.
+// RunRounds runs the rounds until ctx ends, and returns its error.
 func (g *Guard) RunRounds(ctx context.Context) error {
 	defer time.AfterFunc(firstPatience, g.endFirst).Stop()
+	var measured distance
 	g.want()
 	for again := (<-chan time.Time)(nil); ; {
 		select {
@@ -96,23 +105,42 @@ func (g *Guard) RunRounds(ctx context.Context) error {
 		case <-ctx.Done():
 			return ctx.Err()
 		}
-		r := g.next.Swap(newRound())
-		r.asked = time.Now()
-		g.running.Store(r)
-		limited, cancel := context.WithTimeout(ctx, roundMax)
-		_, err := g.latest(limited)
-		cancel()
-		r.answered, r.ended, again = err == nil, time.Now(), nil
-		g.last.Store(r)
-		g.running.Store(nil)
-		close(r.done)
-		if r.answered {
-			g.endFirst()
-		} else {
+		r := g.runRound(ctx, &measured)
+		switch {
+		case !r.answered:
 			again = time.After(refreshPause - time.Since(r.asked))
+		case measured.noticeable():
+			g.renewed.Store(r) // calls need not ask for the renewal
+			again = time.After(g.termOf(r)/2 - time.Since(r.asked))
+		default:
+			again = nil
 		}
 		g.storeless.Store(!r.answered && !g.askStore(ctx, roundMax))
 	}
+}
+
+// runRound runs the next round, and adjusts the term to the time that the round has taken.
+func (g *Guard) runRound(ctx context.Context, measured *distance) *round {
+	r := g.next.Swap(newRound())
+	r.asked = time.Now()
+	r.granted = g.Terms.Granted()
+	g.running.Store(r)
+	limited, cancel := context.WithTimeout(ctx, roundMax)
+	defer cancel()
+	_, err := g.latest(limited)
+	r.answered, r.ended = err == nil, time.Now()
+	if r.answered {
+		measured.add(r.ended.Sub(r.asked), defaultTerm(g.Enabled()))
+	}
+	g.last.Store(r)
+	g.needed.Store(int64(measured.term)) // the gateway must stop using a term before it gives that term up
+	g.Terms.Request(measured.term)
+	g.running.Store(nil)
+	close(r.done)
+	if r.answered {
+		g.endFirst()
+	}
+	return r
 }
 
 // askStore makes the copy as new as any store's users and roles, and tells whether one answered.

@@ -33,6 +33,7 @@ type members struct {
 	now       atomic.Pointer[auth.State]
 	cutOff    atomic.Bool
 	asked     atomic.Int64
+	terms     registry
 }
 
 func (*members) View() cluster.View {
@@ -80,8 +81,13 @@ func newMembers(enabled bool) *members {
 	return m
 }
 
-func (m *members) gateway(t *testing.T) *Guard {
-	g := New(Config{}, Deps{Edge: rpc.New(rpc.Config{Directory: m, RequestTimeout: 7 * time.Second}), Session: m, Index: m, Reader: m})
+func (m *members) gateway(t *testing.T) *Guard { return m.gatewayAt(t, m, m) }
+
+// gatewayAt returns a running gateway that has its own way to the leader and to the stores.
+func (m *members) gatewayAt(t *testing.T, index rpc.ReadIndexer, stores rpc.Reader) *Guard {
+	t.Helper()
+	edge := rpc.New(rpc.Config{Directory: m, RequestTimeout: 7 * time.Second})
+	g := New(Config{}, Deps{Edge: edge, Session: m, Index: index, Reader: stores, Terms: m.terms.join()})
 	go g.Run(t.Context())
 	go g.RunRounds(t.Context())
 	<-g.Loaded()
@@ -113,7 +119,7 @@ func TestAcknowledgedChangeHoldsAtAnotherGateway(t *testing.T) {
 	}{
 		"watch once auth is on":           {enable, watch, rpctypes.ErrGRPCInvalidAuthToken},
 		"snapshot once auth is on":        {enable, admitted(pb.Maintenance_Snapshot_FullMethodName), rpctypes.ErrGRPCInvalidAuthToken},
-		"put with an old password":        {password, admitted(pb.KV_Put_FullMethodName), rpctypes.ErrGRPCInvalidAuthToken},
+		"grant with an old password":      {password, admitted(pb.Lease_LeaseGrant_FullMethodName), rpctypes.ErrGRPCInvalidAuthToken},
 		"keep-alive with an old password": {password, renew, rpctypes.ErrGRPCInvalidAuthToken},
 		"watch without the role":          {revoke, watch, rpctypes.ErrGRPCPermissionDenied},
 		"member add without the role":     {revoke, (*Guard).Admin, rpctypes.ErrGRPCPermissionDenied},
@@ -220,12 +226,13 @@ func TestKeepAlivesShareASlowRound(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m := newMembers(true)
 		m.roundTrip = 2 * termOn
+		m.terms.refuses.Store(true)
 		g := m.gateway(t)
 		<-g.first
-		time.Sleep(2 * termOn) // synctest's clock: that round's term is over
+		time.Sleep(termOn * 3 / 2) // synctest's clock: neither that round nor the next one covers a call
 		began := time.Now()
 		for range 100 {
-			if err := g.Lease(m.alice(t), 7, true); err != nil || time.Since(began) != m.roundTrip {
+			if err := g.Lease(m.alice(t), 7, true); err != nil || time.Since(began) != termOn/2+m.roundTrip {
 				t.Fatalf("after %v: %v", time.Since(began), err)
 			}
 		}
@@ -235,15 +242,15 @@ func TestKeepAlivesShareASlowRound(t *testing.T) {
 func TestPassOutlastsTheTokenButNotThePassword(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m := newMembers(true)
-		g, put := m.gateway(t), admitted(pb.KV_Put_FullMethodName)
+		g, grant := m.gateway(t), admitted(pb.Lease_LeaseGrant_FullMethodName)
 		md, err := g.Pass(m.alice(t))
 		inner := metadata.NewIncomingContext(t.Context(), md)
 		time.Sleep(2 * time.Hour) // synctest's clock
-		if err = errors.Join(err, put(g, inner)); err != nil {
+		if err = errors.Join(err, grant(g, inner)); err != nil {
 			t.Fatal(err)
 		}
 		_, err = g.UserChangePassword(t.Context(), &pb.AuthUserChangePasswordRequest{Name: "alice", HashedPassword: "bmV3"})
-		if err != nil || !errors.Is(put(g, inner), rpctypes.ErrGRPCInvalidAuthToken) {
+		if err != nil || !errors.Is(grant(g, inner), rpctypes.ErrGRPCInvalidAuthToken) {
 			t.Errorf("it holds with another password: %v", err)
 		}
 	})
@@ -258,7 +265,7 @@ func TestPassOutlastsAJWT(t *testing.T) {
 		token, signing := g.JWT.sign("alice", m.first.Revision, false)
 		md, err := g.Pass(metadata.NewIncomingContext(t.Context(), metadata.Pairs(rpctypes.TokenFieldNameGRPC, token)))
 		time.Sleep(time.Hour) // synctest's clock
-		if err = errors.Join(signing, err, admitted(pb.KV_Put_FullMethodName)(g, metadata.NewIncomingContext(t.Context(), md))); err != nil {
+		if err = errors.Join(signing, err, admitted(pb.Lease_LeaseGrant_FullMethodName)(g, metadata.NewIncomingContext(t.Context(), md))); err != nil {
 			t.Error(err)
 		}
 	})

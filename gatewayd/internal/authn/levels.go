@@ -22,8 +22,8 @@ const (
 var levels = map[string]level{
 	"/etcdserverpb.KV/Range":       later,
 	"/etcdserverpb.KV/RangeStream": later,
-	"/etcdserverpb.KV/Put":         state,
-	"/etcdserverpb.KV/DeleteRange": state,
+	"/etcdserverpb.KV/Put":         later,
+	"/etcdserverpb.KV/DeleteRange": later,
 	"/etcdserverpb.KV/Txn":         later,
 	"/etcdserverpb.KV/Compact":     admin,
 

@@ -37,9 +37,7 @@ func staleGateway(t *testing.T) (*Guard, *partitionedStores) {
 	t.Helper()
 	m := newMembers(false)
 	stores := &partitionedStores{members: m}
-	g := New(Config{}, Deps{Edge: rpc.New(rpc.Config{Directory: m, RequestTimeout: 7 * time.Second}), Session: m, Index: m, Reader: stores})
-	go g.Run(t.Context())
-	go g.RunRounds(t.Context())
+	g := m.gatewayAt(t, m, stores)
 	if err := readAnonymously(t, g); err != nil {
 		t.Fatal(err)
 	}

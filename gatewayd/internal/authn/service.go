@@ -18,12 +18,12 @@ import (
 	"github.com/quartet-kv/quartet/gatewayd/internal/rpc"
 	"github.com/quartet-kv/quartet/proto/logpb"
 	"github.com/quartet-kv/quartet/services/auth"
-	"github.com/quartet-kv/quartet/services/clock"
+	"github.com/quartet-kv/quartet/services/logid"
 )
 
 var errNameTooLong = status.Errorf(codes.InvalidArgument, "quartet: a user or role name must not exceed %d bytes", auth.NameBytesMax)
 
-// change proposes a change of users or roles, and returns when the term of copies without it is over.
+// change proposes a change of users or roles. It returns when no gateway trusts a copy that lacks the change.
 func (g *Guard) change(ctx context.Context, r *etcdserverpb.InternalRaftRequest) (*etcdserverpb.ResponseHeader, error) {
 	request, err := proto.Marshal(r)
 	if err != nil {
@@ -44,21 +44,18 @@ func (g *Guard) change(ctx context.Context, r *etcdserverpb.InternalRaftRequest)
 	if err != nil {
 		return nil, rpc.WriteError(err)
 	}
-	applied, term := time.Now(), termOn
+	applied := time.Now()
 	s, err := g.latest(limited)
 	if err != nil {
 		g.Log.Warn("reloading users and roles after a change failed; the change is applied, and the gateway will reload them later", "err", err)
 	}
-	switch {
-	case r.AuthEnable != nil:
-		term = termOff
-	case err == nil && !s.Enabled && r.AuthDisable == nil:
-		term = 0 // nobody goes by it yet
+	header := g.Edge.Header(outcome.Revision, 0)
+	if err == nil && !s.Enabled && r.AuthEnable == nil && r.AuthDisable == nil {
+		return header, nil // no gateway checks callers yet
 	}
-	if err := clock.Sleep(ctx, term+term/driftShare-time.Since(applied)); err != nil {
-		return nil, rpc.WriteError(err)
-	}
-	return g.Edge.Header(outcome.Revision, 0), nil
+	at := logid.ID{Epoch: g.Edge.Epoch(), Index: logid.Index(outcome.Index)}
+	err = g.outwaitCopies(ctx, at, applied, defaultTerm(r.AuthEnable == nil))
+	return reply(header, rpc.WriteError(err))
 }
 
 // hash is bcrypt at this gateway: no store, and no log, sees a password.

@@ -40,7 +40,9 @@ type RegistrationConfig struct {
 	AfterRenewal func(context.Context)
 	// Watchers returns the gateway's current number of watchers.
 	Watchers func() int64
-	Log      *slog.Logger
+	// Terms has the term that the row publishes.
+	Terms *AuthTerms
+	Log   *slog.Logger
 }
 
 // Registration keeps a gateway in the cluster's list of gateways, under a lease.
@@ -63,11 +65,13 @@ func (r *Registration) Run(ctx context.Context) error {
 	var current int64
 	for ctx.Err() == nil {
 		lease := rand.Int64N(1<<62) + 1
+		began := time.Now()
 		if err := r.register(ctx, lease, 0); err != nil {
 			r.config.Log.Debug("registering the gateway failed; retrying", "err", err)
 			_ = clock.Sleep(ctx, registerRetry) // the loop checks ctx
 			continue
 		}
+		r.config.Terms.extendLease(began, r.config.TTL.Truncate(time.Second))
 		r.config.AfterRenewal(ctx)
 		if current == 0 {
 			close(r.registered)
@@ -87,33 +91,61 @@ func (r *Registration) Wait(ctx context.Context) {
 	_ = clock.SleepOrWake(ctx, r.binding.election, r.registered)
 }
 
+// register proposes the gateway's row.
 func (r *Registration) register(ctx context.Context, lease, watchers int64) error {
+	term := r.config.Terms.beginProposal()
 	row := r.binding.Row()
-	row.Lease, row.Ttl, row.Watchers = lease, int64(r.config.TTL/time.Second), watchers
-	return r.propose(ctx, logpb.Command_GATEWAY, row)
+	row.Lease, row.Ttl = lease, int64(r.config.TTL/time.Second)
+	row.Watchers, row.AuthTerm = watchers, new(int64(term))
+	err := r.propose(ctx, logpb.Command_GATEWAY, row)
+	if err == nil {
+		r.config.Terms.commitProposal(term)
+	}
+	return err
 }
 
 // keepAlive renews the lease until the lease is gone, the gateway rebinds or ctx ends. Gateways do not connect to
-// each other, so the row also publishes the number of watchers. That costs at most one log entry per renewal, and
-// none while the number is unchanged.
+// each other, so the row also publishes the number of watchers and the auth term. A new term costs one log entry. The
+// number of watchers costs at most one log entry per renewal.
 func (r *Registration) keepAlive(ctx context.Context, lease int64) {
+	terms := r.config.Terms
 	for published, next := int64(0), clock.Next(r.config.TTL/3); ; {
 		select {
 		case <-next:
 			next = clock.Next(r.config.TTL / 3)
+			alive := r.renew(ctx, lease)
+			if !alive {
+				return
+			}
+		case <-terms.changed:
 		case <-r.binding.rebound:
 			return
 		case <-ctx.Done():
 			return
 		}
-		if ttl, err := r.config.Renew(ctx, lease); err == nil && ttl == 0 {
-			return
+		watchers := r.config.Watchers()
+		if watchers != published || terms.outdated() {
+			err := r.register(ctx, lease, watchers)
+			if err == nil {
+				published = watchers
+			}
 		}
-		r.config.AfterRenewal(ctx)
-		if now := r.config.Watchers(); now != published && r.register(ctx, lease, now) == nil {
-			published = now
-		}
+		terms.checkGateways(ctx)
 	}
+}
+
+// renew tries to renew the lease. It returns false if the lease no longer exists.
+func (r *Registration) renew(ctx context.Context, lease int64) bool {
+	began := time.Now()
+	ttl, err := r.config.Renew(ctx, lease)
+	if err == nil {
+		r.config.Terms.extendLease(began, time.Duration(ttl)*time.Second)
+	}
+	if err == nil && ttl == 0 {
+		return false
+	}
+	r.config.AfterRenewal(ctx)
+	return true
 }
 
 func (r *Registration) deregister(ctx context.Context, lease int64) {

@@ -11,5 +11,7 @@ func (s *Server) deleteRange(ctx context.Context, r *deleteRequest) (*codec.Resp
 	if err := checkDelete(&r.Msg); err != nil {
 		return nil, err
 	}
-	return s.propose(ctx, logpb.Command_DELETE_RANGE, r.Raw)
+	return s.asCaller(ctx, func(ctx context.Context) (*codec.Response, error) {
+		return s.propose(ctx, logpb.Command_DELETE_RANGE, r.Raw)
+	})
 }

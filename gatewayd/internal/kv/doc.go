@@ -3,7 +3,7 @@
 //
 // # Stages of a write (put.go, delete.go, txn.go, compact.go)
 //
-//  1. Validate what needs no state: required fields, limits and duplicate keys.
+//  1. Validate what needs no state: required fields, limits and duplicate keys. Then authenticate the caller (caller.go).
 //  2. Propose the request's original bytes through the session, which applies them exactly once.
 //  3. Write a complete header in front of the outcome's bytes.
 //

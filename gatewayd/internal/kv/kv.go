@@ -16,7 +16,6 @@ import (
 	"github.com/quartet-kv/quartet/gatewayd/internal/rpc"
 	"github.com/quartet-kv/quartet/proto/logpb"
 	"github.com/quartet-kv/quartet/proto/storepb"
-	"github.com/quartet-kv/quartet/services/auth"
 	"github.com/quartet-kv/quartet/services/store"
 )
 
@@ -50,9 +49,8 @@ type Deps struct {
 	Cache *cache.Cache
 	// Unsent counts the responses that clients have not read.
 	Unsent *flow.Unsent
-	// IdentifyCaller authenticates the caller of a range or transaction. It returns a context that names the
-	// caller, and the gateway's copy of users and roles.
-	IdentifyCaller func(ctx context.Context, serializable bool) (context.Context, *auth.State, error)
+	// Callers authenticates the caller of every method except Compact.
+	Callers Callers
 	// Supports reports whether all members support a protocol version.
 	Supports func(protocol uint32) bool
 }
@@ -146,16 +144,6 @@ func (s *Server) tooLarge(body []byte) bool {
 // commandOverheadBytes is what a command adds to its body: two tags, a kind and
 // a length.
 const commandOverheadBytes = 2 + 1 + 4
-
-// authorizeRange authenticates the caller. For a serializable range it also checks the read permission, because
-// the store that serves the range may not have applied a revocation yet.
-func (s *Server) authorizeRange(ctx context.Context, r *etcdserverpb.RangeRequest) (context.Context, error) {
-	ctx, users, err := s.IdentifyCaller(ctx, r.Serializable)
-	if err == nil && r.Serializable {
-		err = users.Read(auth.CallerOf(ctx, auth.Anonymous), r.Key, r.RangeEnd)
-	}
-	return ctx, err
-}
 
 // floor returns the position and the revision that a read must have reached. A detached gateway requires neither for a
 // serializable read, because the last revision that it has returned may not have reached its cache.

@@ -97,9 +97,18 @@ type gateway struct {
 
 const requestBytesMax = 4096
 
-func identifyBy(users *auth.State) func(context.Context, bool) (context.Context, *auth.State, error) {
-	return func(ctx context.Context, _ bool) (context.Context, *auth.State, error) { return ctx, users, nil }
+// fixedUsers implements Callers for contexts that name their caller already.
+type fixedUsers struct{ users *auth.State }
+
+func (f fixedUsers) IdentifyCaller(ctx context.Context, _ bool) (context.Context, *auth.State, error) {
+	return ctx, f.users, nil
 }
+
+func (fixedUsers) PresumeCaller(ctx context.Context) (context.Context, bool, error) {
+	return ctx, false, nil
+}
+
+func (fixedUsers) ConfirmCaller(ctx context.Context) (context.Context, error) { return ctx, nil }
 
 func start(t *testing.T, requestTimeout time.Duration) *gateway {
 	t.Helper()
@@ -120,7 +129,7 @@ func startWith(t *testing.T, requestTimeout time.Duration, users *auth.State) *g
 		grpc.MaxSendMsgSize(math.MaxInt32), grpc.Creds(listener.Credentials(new(atomic.Int64))))
 	kv.New(kv.Config{RequestBytesMax: requestBytesMax, TxnOpsMax: 8, WaitingBytesMax: 4 << 20}, kv.Deps{
 		Unsent: &flow.Unsent{BytesMax: 4 << 20, WaitingBytesMax: 2 << 20, Log: slog.New(slog.DiscardHandler)},
-		Edge:   g.edge, Session: g.circle, Index: g.circle, Reader: g.circle, Cache: g.cache, IdentifyCaller: identifyBy(users),
+		Edge:   g.edge, Session: g.circle, Index: g.circle, Reader: g.circle, Cache: g.cache, Callers: fixedUsers{users},
 		WaitCompacted: func(ctx context.Context, revision int64) error { return g.compacted(ctx, revision) },
 		WindowBytes:   func() int { return int(g.windowBytes.Load()) },
 		StoresRespond: func() bool { return true },

@@ -24,10 +24,18 @@ func (s *Server) rangeKeys(ctx context.Context, r *rangeRequest) (*codec.Respons
 	if err := kv.CheckRange(&r.Msg); err != nil {
 		return nil, err
 	}
+	if !r.Msg.Serializable {
+		return s.asCaller(ctx, func(ctx context.Context) (*codec.Response, error) { return s.serveRange(ctx, r) })
+	}
 	ctx, err := s.authorizeRange(ctx, &r.Msg)
 	if err != nil {
 		return nil, err
 	}
+	return s.serveRange(ctx, r)
+}
+
+// serveRange serves a valid range to the caller of ctx.
+func (s *Server) serveRange(ctx context.Context, r *rangeRequest) (*codec.Response, error) {
 	call := &rangeCall{r, cacheUse{s.Cache}}
 	return s.respond(ctx, func(claim *flow.Claim) (*codec.Response, error) {
 		return outrunCompaction(r.Msg.Revision <= 0, func() (*codec.Response, error) { return s.readRange(ctx, call, claim) })

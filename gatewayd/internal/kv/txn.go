@@ -14,7 +14,6 @@ import (
 	"github.com/quartet-kv/quartet/gatewayd/internal/flow"
 	"github.com/quartet-kv/quartet/gatewayd/internal/rpc"
 	"github.com/quartet-kv/quartet/proto/storepb"
-	"github.com/quartet-kv/quartet/services/auth"
 )
 
 // OpsInAllMax bounds the compares and operations of a transaction with all that are nested in it.
@@ -81,13 +80,19 @@ func (s *Server) txn(ctx context.Context, r *txnRequest) (*codec.Response, error
 		return nil, err
 	}
 	readOnly, serializable := kindOfTxn(&r.Msg)
-	ctx, users, err := s.IdentifyCaller(ctx, serializable)
-	if err == nil && serializable { // as in authorizeRange
-		err = users.Txn(auth.CallerOf(ctx, auth.Anonymous), &r.Msg, nil)
+	serve := func(ctx context.Context) (*codec.Response, error) { return s.serveTxn(ctx, r, readOnly, serializable) }
+	if !serializable && namesKey(&r.Msg) {
+		return s.asCaller(ctx, serve)
 	}
+	ctx, err := s.authorizeTxn(ctx, &r.Msg, serializable)
 	if err != nil {
 		return nil, err
 	}
+	return serve(ctx)
+}
+
+// serveTxn serves a valid transaction to the caller of ctx. The last two arguments are the results of kindOfTxn.
+func (s *Server) serveTxn(ctx context.Context, r *txnRequest, readOnly, serializable bool) (*codec.Response, error) {
 	if !readOnly {
 		return s.writeTxn(ctx, r)
 	}

@@ -1,0 +1,129 @@
+package identity
+
+import (
+	"context"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/quartet-kv/quartet/gatewayd/internal/members"
+	"github.com/quartet-kv/quartet/proto/logpb"
+	"github.com/quartet-kv/quartet/services/logid"
+)
+
+// leaseDriftShare divides the TTL of a registration. The result allows for a lessor whose clock runs faster.
+const leaseDriftShare = 10
+
+// AuthTerms implements authn.Terms with the gateways' registrations. A Registration publishes the requested term.
+//
+// A term is granted only while every reader of the registrations must see it. The row must therefore be committed, no
+// row with a shorter term may be in flight, and the row's lease must outlast the term.
+type AuthTerms struct {
+	binding *Binding
+	// changed holds a token after another term was requested.
+	changed chan struct{}
+
+	mu struct {
+		sync.Mutex
+		requested time.Duration
+		// listed is the shortest term that the row can have. It is exact unless a proposal is in flight or has failed.
+		listed time.Duration
+		exact  bool
+		// expires is the earliest end of the row's lease.
+		expires time.Time
+		// honoured is true if all gateways read the terms before they acknowledge a change.
+		honoured bool
+	}
+}
+
+// NewAuthTerms returns the AuthTerms of b's gateway.
+func NewAuthTerms(b *Binding) *AuthTerms {
+	return &AuthTerms{binding: b, changed: make(chan struct{}, 1)}
+}
+
+// Request implements authn.Terms.
+func (a *AuthTerms) Request(term time.Duration) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	if term == a.mu.requested {
+		return
+	}
+	a.mu.requested = term
+	select {
+	case a.changed <- struct{}{}:
+	default:
+	}
+}
+
+// Granted implements authn.Terms.
+func (a *AuthTerms) Granted() time.Duration {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	if !a.mu.honoured {
+		return 0
+	}
+	return max(0, min(a.mu.requested, a.mu.listed, time.Until(a.mu.expires)))
+}
+
+// Longest implements authn.Terms.
+func (a *AuthTerms) Longest(ctx context.Context, at logid.ID) (time.Duration, error) {
+	status, err := members.AwaitStoreAt(ctx, a.binding.selector.Directory, at)
+	var longest time.Duration
+	for _, g := range status.GetGateways() {
+		longest = max(longest, time.Duration(g.GetAuthTerm()))
+	}
+	return longest, err
+}
+
+// outdated reports whether the row may have another term than the requested one.
+func (a *AuthTerms) outdated() bool {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	return !a.mu.exact || a.mu.listed != a.mu.requested
+}
+
+// beginProposal returns the term of the next row.
+func (a *AuthTerms) beginProposal() time.Duration {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	a.mu.listed = min(a.mu.listed, a.mu.requested)
+	a.mu.exact = false
+	return a.mu.requested
+}
+
+// commitProposal records that a row with a term has been applied.
+func (a *AuthTerms) commitProposal(term time.Duration) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	a.mu.listed, a.mu.exact = term, true
+}
+
+// extendLease records the TTL that a grant or a renewal has returned. began is the time of the request.
+func (a *AuthTerms) extendLease(began time.Time, ttl time.Duration) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	a.mu.expires = began.Add(ttl - ttl/leaseDriftShare)
+}
+
+// checkGateways looks for gateways of release 0.4.0 or older, which acknowledge a change after the default term.
+// It asks nothing unless the row has a term.
+func (a *AuthTerms) checkGateways(ctx context.Context) {
+	a.mu.Lock()
+	listed := a.mu.listed
+	a.mu.Unlock()
+	if listed == 0 {
+		a.setGateways(nil)
+		return
+	}
+	status, err := members.StoreStatus(ctx, a.binding.selector.Directory, a.binding.Member())
+	if err == nil {
+		a.setGateways(status.Gateways)
+	}
+}
+
+func (a *AuthTerms) setGateways(registered []*logpb.Gateway) {
+	isOld := func(g *logpb.Gateway) bool { return g.AuthTerm == nil }
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	a.mu.honoured = len(registered) > 0 && !slices.ContainsFunc(registered, isOld)
+}

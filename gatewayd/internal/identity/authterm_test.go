@@ -1,0 +1,48 @@
+package identity
+
+import (
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/quartet-kv/quartet/proto/logpb"
+)
+
+func TestAuthTermIsGrantedOnlyWhileEveryGatewayMustSeeIt(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const short, long = time.Second, 2 * time.Second
+		a, current := NewAuthTerms(nil), &logpb.Gateway{AuthTerm: new(int64(0))}
+		expect := func(when string, want time.Duration) {
+			t.Helper()
+			if got := a.Granted(); got != want {
+				t.Errorf("%s: got %v, want %v", when, got, want)
+			}
+		}
+		a.extendLease(time.Now(), 10*time.Second)
+		a.setGateways([]*logpb.Gateway{current})
+		a.Request(long)
+		proposed := a.beginProposal()
+		expect("before the row is applied", 0)
+		a.commitProposal(proposed)
+		expect("after the row is applied", long)
+
+		a.setGateways([]*logpb.Gateway{current, {Name: "release 0.4.0"}})
+		expect("beside an older gateway", 0)
+		a.setGateways([]*logpb.Gateway{current})
+
+		a.Request(short)
+		expect("after a request for less", short)
+		a.beginProposal()
+		a.Request(long)
+		expect("while a row with less may be applied", short)
+		if !a.outdated() {
+			t.Error("the row would not be proposed again")
+		}
+		a.commitProposal(a.beginProposal())
+
+		time.Sleep(8 * time.Second) // synctest's clock
+		expect("shortly before the lease may expire", time.Second)
+		time.Sleep(2 * time.Second) // synctest's clock
+		expect("after the lease may have expired", 0)
+	})
+}
