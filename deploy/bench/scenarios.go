@@ -32,6 +32,8 @@ type scenario struct {
 	fronts bool
 	// cgroups runs the scenario only on request, because it needs root.
 	cgroups bool
+	// distant runs the scenario with distant members and slow syncs. It runs only on request, because it needs strace.
+	distant bool
 	// membersMin is the smallest cluster on which the scenario runs. The scorecard skips it on a smaller one.
 	membersMin int
 	figures    []score
@@ -122,6 +124,7 @@ var scenarios = []scenario{
 	{name: "capacity", proxy: true, fronts: true, cgroups: true, run: runCapacityScenario, figures: capacityFigures()},
 	{name: "hotkeys", proxy: true, fronts: true, run: runHotKeysScenario, figures: hotKeysFigures()},
 	{name: "elasticity", proxy: true, membersMin: elasticServers, run: runElasticityScenario, figures: elasticityFigures},
+	{name: "distance", distant: true, membersMin: 3, run: runDistanceScenario, figures: distanceFigures()},
 	{name: "flood", membersMin: 3, run: runFloodScenario, figures: floodFigures()},
 	{name: "failover", split: true, membersMin: 3, run: runFailoverScenario, figures: []score{
 		{workload: failoverTitle, measure: "longest time without a successful put, s"},
@@ -141,7 +144,7 @@ func scenarioNames() (names []string) {
 
 func defaultScenarioNames() (names []string) {
 	for _, s := range scenarios {
-		if !s.large && !s.cgroups {
+		if !s.large && !s.cgroups && !s.distant {
 			names = append(names, s.name)
 		}
 	}

@@ -70,6 +70,9 @@ gateways that have a fifth of a core each. It creates cgroups, so it needs root 
 restarts each and goes back, under compaction. In hotkeys, 1 and 4 gateways each serve 500 gets and lists
 per second of 50 prefixes. The data is ten times their cache, and 200 puts per second go to all keys.
 
+The distance scenario delays the traffic between members by a round trip of 40 ms, and each sync by 5 ms.
+It measures small requests without and with auth, and large puts. It needs strace, and runs only on request.
+
 The flood scenario sends large puts and then large lists to the leader on one connection. Two quiet
 clients each make 50 conditional updates per second, and keep ten leases of 2 s alive.
 

@@ -42,6 +42,9 @@ func (c *scorecard) trialJob(s scenario, who contender) job[[]float64] {
 	if s.profiled {
 		options.Args = append(options.Args, "--enable-pprof")
 	}
+	if s.distant {
+		options.PeerRoundTrip, options.SyncDelay = distantRoundTrip, distantSyncDelay
+	}
 	if s.large {
 		options.Members = 1
 		if !who.kind.Quartet() {

@@ -119,7 +119,12 @@ func (c *Cluster) planMembers() error {
 	var initial []string
 	for i := range c.opts.Members {
 		name := fmt.Sprintf("m%d", i+1)
-		initial = append(initial, name+"="+c.URL(c.address(name, first+2*i+1)))
+		peer := c.address(name, first+2*i+1)
+		err := c.delay(peer)
+		if err != nil {
+			return err
+		}
+		initial = append(initial, name+"="+c.URL(c.advertised(peer)))
 	}
 	for i := range c.opts.Members {
 		c.addMember(fmt.Sprintf("m%d", i+1), first+2*i, strings.Join(initial, ","), "new")
@@ -136,7 +141,7 @@ func (c *Cluster) addMember(name string, port int, initial, state string) {
 		"--listen-client-urls", c.URL(client),
 		"--advertise-client-urls", c.URL(client),
 		"--listen-peer-urls", c.URL(peer),
-		"--initial-advertise-peer-urls", c.URL(peer),
+		"--initial-advertise-peer-urls", c.URL(c.advertised(peer)),
 		"--initial-cluster", initial,
 		"--initial-cluster-state", state,
 		"--initial-cluster-token", "harness",
@@ -167,5 +172,6 @@ func (c *Cluster) add(name string, argv []string) {
 	if n := c.opts.DescriptorLimit; n > 0 {
 		p.within = slices.Concat(p.within, []string{"sh", "-c", fmt.Sprintf(`ulimit -n %d && exec "$@"`, n), "sh"})
 	}
+	p.within = slices.Concat(p.within, slowSyncCommand(c.opts.SyncDelay))
 	c.mu.procs[name] = p
 }
