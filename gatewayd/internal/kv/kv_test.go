@@ -117,6 +117,11 @@ func start(t *testing.T, requestTimeout time.Duration) *gateway {
 
 func startWith(t *testing.T, requestTimeout time.Duration, users *auth.State) *gateway {
 	t.Helper()
+	return startWithCallers(t, requestTimeout, fixedUsers{users})
+}
+
+func startWithCallers(t *testing.T, requestTimeout time.Duration, callers kv.Callers) *gateway {
+	t.Helper()
 	g := &gateway{circle: &circle{index: logid.ID{Epoch: 3, Index: 40, Term: 6}, term: 6}}
 	g.edge = rpc.New(rpc.Config{
 		Identity:  rpc.Identity{ClusterID: 0xc1, MemberID: 0xe1},
@@ -129,7 +134,7 @@ func startWith(t *testing.T, requestTimeout time.Duration, users *auth.State) *g
 		grpc.MaxSendMsgSize(math.MaxInt32), grpc.Creds(listener.Credentials(new(atomic.Int64))))
 	kv.New(kv.Config{RequestBytesMax: requestBytesMax, TxnOpsMax: 8, WaitingBytesMax: 4 << 20}, kv.Deps{
 		Unsent: &flow.Unsent{BytesMax: 4 << 20, WaitingBytesMax: 2 << 20, Log: slog.New(slog.DiscardHandler)},
-		Edge:   g.edge, Session: g.circle, Index: g.circle, Reader: g.circle, Cache: g.cache, Callers: fixedUsers{users},
+		Edge:   g.edge, Session: g.circle, Index: g.circle, Reader: g.circle, Cache: g.cache, Callers: callers,
 		WaitCompacted: func(ctx context.Context, revision int64) error { return g.compacted(ctx, revision) },
 		WindowBytes:   func() int { return int(g.windowBytes.Load()) },
 		StoresRespond: func() bool { return true },
