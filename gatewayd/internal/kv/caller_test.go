@@ -9,6 +9,7 @@ import (
 
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
+	"go.uber.org/zap"
 
 	"github.com/quartet-kv/quartet/proto/logpb"
 	"github.com/quartet-kv/quartet/proto/storepb"
@@ -54,7 +55,11 @@ func TestRequestUnderAnOutdatedCopyIsServedOnceOrRefused(t *testing.T) {
 	g.read = func(r *storepb.ReadRequest, _ store.Floor) (store.Result, error) {
 		return store.Result{ReadResult: &storepb.ReadResult{}}, serve(r.AuthRevision, true)
 	}
-	client := g.client(t)
+	client, err := clientv3.New(clientv3.Config{Endpoints: []string{g.addr}, MaxUnaryRetries: 1, Logger: zap.NewNop()})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer client.Close()
 	for name, op := range map[string]clientv3.Op{
 		"put":                 clientv3.OpPut("a", ""),
 		"delete":              clientv3.OpDelete("a"),
