@@ -44,10 +44,10 @@
 // Read serves batches of small reads. Each batch names a minimum position and a minimum revision, and the
 // store waits for both as long as the stream is open. The store's own position must reach both the index and the
 // term. A position of an older epoch fails with ErrNotReady.
-// Each read gets one response. A RANGE or TXN is evaluated at a single revision, which the response
+// Each read gets one response, in any order. A RANGE or TXN is evaluated at a single revision, which the response
 // contains. If a response is too large or needs too much work, the store sets Large and the caller must
-// use Scan. Within one process, a store may evaluate a batch inside the caller's Send (see package receive).
-// Send never waits for a position or for the disk.
+// use Scan. Within one process, a store may evaluate reads of single keys inside the caller's Send (see package
+// receive). Send waits for a position or for the disk only if more than 128 batches have unanswered reads.
 //
 // Scan streams a range at one revision, in key order unless the request sets another order. A chunk has at
 // most ChunkBytes, except that a single key may exceed this size. The last chunk contains etcd's fields

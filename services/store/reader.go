@@ -26,8 +26,9 @@ type ReaderConfig struct {
 	// question may exceed the bytes. Defaults 1024 and 1 MiB.
 	BatchReadsMax int
 	BatchBytesMax int
-	// InflightBatchesMax bounds the messages that are not answered, per store
-	// and kind of floor: while that many are under way, reads gather. Default 8.
+	// InflightBatchesMax limits the messages with unanswered reads, for each store and kind of floor. Further reads wait
+	// and are batched. One slow read keeps its message in flight, so a low limit lets a few slow reads delay all others.
+	// The default is 64, with which a store can hold the messages of both kinds.
 	InflightBatchesMax int
 	// PendingReadsMax bounds the reads that wait for an answer, per store;
 	// beyond it Read refuses with errs.ErrTooManyRequests. Default 65536.
@@ -43,7 +44,7 @@ func (c *ReaderConfig) setDefaults() {
 	for _, limit := range []struct {
 		value   *int
 		initial int
-	}{{&c.BatchReadsMax, 1024}, {&c.BatchBytesMax, 1 << 20}, {&c.InflightBatchesMax, 8}, {&c.PendingReadsMax, 65536}} {
+	}{{&c.BatchReadsMax, 1024}, {&c.BatchBytesMax, 1 << 20}, {&c.InflightBatchesMax, 64}, {&c.PendingReadsMax, 65536}} {
 		if *limit.value <= 0 {
 			*limit.value = limit.initial
 		}

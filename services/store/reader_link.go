@@ -22,8 +22,8 @@ const slowTicks = 4
 
 // link is a Reader's stream to one store.
 //
-// A caller that finds the link idle sends its own read. Within one process, the store then evaluates the read
-// and delivers the result on the caller's goroutine (see package receive). All other reads are queued, and
+// A caller that finds the link idle sends its own read. Within one process, the store then evaluates a get from
+// memory and delivers the result on the caller's goroutine (see package receive). All other reads are queued, and
 // the sender goroutine sends them in batches.
 type link struct {
 	reader *Reader

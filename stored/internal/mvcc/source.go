@@ -28,10 +28,14 @@ type Snapshot struct {
 	inMemory bool // reading the row store is not allowed
 	noValues bool // items may lack their values
 	sorting  bool // the items of Ascend may lack their values
+	kept     bool // the caller keeps all items of Ascend, so their bytes count as steps
 	// transient is true if the value of an item is valid only until the next item is read into buffer.
 	transient bool
 	buffer    []byte
 }
+
+// keptBytesPerStep is the length of kept keys and values that counts as one more step.
+const keptBytesPerStep = 512
 
 // ErrLongWalk ends a read of a Snapshot that has used up its steps.
 var ErrLongWalk = errors.New("mvcc: too many keys to scan")
@@ -56,6 +60,7 @@ func (s *Snapshot) InMemory(only bool) *Snapshot {
 func (s *Snapshot) For(r *etcdserverpb.RangeRequest) *Snapshot {
 	byValue := r.SortTarget == etcdserverpb.RangeRequest_VALUE
 	s.noValues, s.sorting = r.CountOnly || r.KeysOnly && !byValue, !kv.InKeyOrder(r) && !byValue
+	s.kept = !kv.InKeyOrder(r)
 	return s
 }
 
@@ -72,6 +77,11 @@ func (s *Snapshot) walk(n int) bool {
 	}
 	*s.steps -= n
 	return *s.steps >= 0
+}
+
+// keep takes the steps for the bytes of an item, if the caller keeps it. It returns false if there were not as many.
+func (s *Snapshot) keep(it *keyspace.Item) bool {
+	return !s.kept || s.walk((len(it.Key)+len(it.Value))/keptBytesPerStep)
 }
 
 // At returns the Snapshot of a revision that exists; 0 is the present one.
@@ -156,6 +166,9 @@ func (s *Snapshot) Ascend(lo, hi []byte, want int, each func(*keyspace.Item) boo
 			if err := s.complete(&it, !s.noValues && !s.sorting); err != nil {
 				return err
 			}
+			if !s.keep(&it) {
+				return ErrLongWalk
+			}
 			if it.Exists() && !each(&it) {
 				return nil
 			}
@@ -236,7 +249,7 @@ func (s *Snapshot) storedAscend(lo, hi []byte, each func(*keyspace.Item) bool) e
 	if err := s.locate(); err != nil {
 		return err
 	}
-	err := StoredAscend(s.state.Rows, lo, hi, s.stamp, func(it *keyspace.Item) bool { return s.walk(1) && each(it) })
+	err := StoredAscend(s.state.Rows, lo, hi, s.stamp, func(it *keyspace.Item) bool { return s.walk(1) && s.keep(it) && each(it) })
 	if err == nil && !s.walk(0) {
 		return ErrLongWalk
 	}

@@ -3,9 +3,9 @@
 //
 // # Path of a small read
 //
-//	ReadBatch ──▶ position applied? ──yes──▶ evaluate each read ──▶ ReadResults
-//	                │ no
-//	                └─▶ a separate goroutine waits, evaluates and responds
+//	ReadBatch ──▶ position applied? ──yes──▶ one key, in memory? ──yes──▶ evaluate ──▶ ReadResults
+//	                │ no                       ▲       │ no                              ▲
+//	                └─▶ a goroutine waits ─────┘       └─▶ queue ──▶ workers evaluate ───┘
 //
 // # Invariants
 //
@@ -15,14 +15,13 @@
 //     too many keys, the result says so and the caller repeats the read with Scan. Scan holds one
 //     chunk at a time of a range in key order.
 //  4. At most half of the cores run scans, and a scan releases its slot while it sends a chunk. In
-//     addition, at most wholeMax large reads of other kinds run at a time.
+//     addition, at most wholeMax large reads of other kinds run at a time, and one long small read for each core.
+//  5. A finished result does not wait for the evaluation of another read on a worker.
 //
 // # Goroutines
 //
-// Each call runs on its gRPC handler's goroutine. A Read stream starts at most waitingMax more
-// goroutines for batches that wait for their position.
-//
-// Within one process, a batch is evaluated on the goroutine of the client that sends it (see package
-// receive). That goroutine reads only the keyspace. From the first read that needs the row store, the batch
-// continues on one of the additional goroutines.
+// Each call runs on its gRPC handler's goroutine. Within one process, a batch instead arrives on the goroutine of the
+// client that sends it (see package receive). The goroutine of a Read stream never waits for the disk, and evaluates no
+// range of several keys and no transaction. The stream starts at most waitingMax goroutines for batches that wait for their
+// position, and at most workersMax workers (workers.go).
 package read

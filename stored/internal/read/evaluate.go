@@ -20,41 +20,75 @@ var (
 	errMalformed = status.Error(codes.InvalidArgument, "quartet: malformed read")
 	errNotARead  = status.Error(codes.InvalidArgument, "quartet: a transaction that writes is not a read")
 	errLarge     = errors.New("quartet: answer is too large")
+	errNotInline = errors.New("quartet: the read needs a worker")
 )
 
 // budget is what one read may take: bytes of its answer, and keys that are walked for it.
 type budget struct {
 	bytes, keys int
-	inMemory    bool // the read must not use the row store
+	inline      bool // the read must not use the row store, or visit more than one key
 }
 
 // snapshot returns the state at a revision, limited by the budget.
 func (s *Server) snapshot(revision int64, b *budget) *mvcc.Snapshot {
-	return s.state.At(revision).Within(&b.keys).InMemory(b.inMemory)
+	return s.state.At(revision).Within(&b.keys).InMemory(b.inline)
 }
 
-// evaluate answers one small read. It returns false if inMemory is set and the read needs the row store.
-func (s *Server) evaluate(ctx context.Context, r *storepb.ReadRequest, result *storepb.ReadResult, inMemory bool) bool {
-	err := s.answerRead(r, &budget{bytes: SmallBytesMax, keys: smallKeysMax, inMemory: inMemory}, result)
-	if errors.Is(err, mvcc.ErrNotInMemory) {
+// evaluateInline evaluates a read that needs at most one key and no disk. It returns false for any other read.
+func (s *Server) evaluateInline(ctx context.Context, r *storepb.ReadRequest, result *storepb.ReadResult) bool {
+	if r.Kind == storepb.ReadRequest_TXN || r.Kind == storepb.ReadRequest_LEASE {
 		return false
 	}
+	err := s.answerRead(r, &budget{bytes: SmallBytesMax, inline: true}, result)
+	if errors.Is(err, errNotInline) || errors.Is(err, mvcc.ErrNotInMemory) {
+		return false
+	}
+	s.finish(ctx, r, result, err)
+	return true
+}
+
+// evaluate evaluates any small read. A read that turns out to be long starts again when it has a slot.
+func (s *Server) evaluate(ctx context.Context, r *storepb.ReadRequest) *storepb.ReadResult {
+	result := &storepb.ReadResult{}
+	err := ctx.Err()
+	if err == nil {
+		err = s.answerRead(r, &budget{bytes: SmallBytesMax, keys: shortKeysMax}, result)
+	}
+	if errors.Is(err, mvcc.ErrLongWalk) {
+		err = s.answerLong(ctx, r, result)
+	}
+	s.finish(ctx, r, result, err)
+	return result
+}
+
+func (s *Server) answerLong(ctx context.Context, r *storepb.ReadRequest, result *storepb.ReadResult) error {
+	select {
+	case s.long <- struct{}{}:
+		defer func() { <-s.long }()
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+	return s.answerRead(r, &budget{bytes: SmallBytesMax, keys: smallKeysMax}, result)
+}
+
+// finish adds the read's ID and the error of its evaluation to a result.
+func (s *Server) finish(ctx context.Context, r *storepb.ReadRequest, result *storepb.ReadResult, err error) {
+	result.Id = r.Id
 	if errors.Is(err, errLarge) || errors.Is(err, mvcc.ErrLongWalk) {
 		result.Large, result.Body = true, nil
-		if r.Kind == storepb.ReadRequest_LEASE { // an older gateway would take it for one without keys
+		if r.Kind == storepb.ReadRequest_LEASE { // an older gateway would report a lease without keys
 			result.Error = errs.Text(errs.ErrAnswerTooLarge)
 		}
-		return true
+		return
 	}
 	if err != nil {
 		err = s.asStatus(err)
 		if code := status.Code(err); code == codes.Internal || code == codes.Unavailable || ctx.Err() != nil {
-			err = errs.ErrNotReady // the store's failure, not the read's: another one is asked
+			err = errs.ErrNotReady // the store has failed, so the gateway asks another store
 		}
 		result.Body, result.Error = nil, errs.Text(err)
 		result.Revision = max(result.Revision, s.state.View().Revision)
 	}
-	return true
 }
 
 // answerRead answers who may ask, as of what was read, or says errLarge.
@@ -91,6 +125,9 @@ func (s *Server) evaluateRange(body []byte, b *budget, result *storepb.ReadResul
 	var req etcdserverpb.RangeRequest
 	if err := proto.Unmarshal(body, &req); err != nil {
 		return errMalformed
+	}
+	if b.inline && len(req.RangeEnd) > 0 {
+		return errNotInline
 	}
 	answer, revision, err := s.ranged(&req, b)
 	if err != nil {
@@ -229,9 +266,6 @@ func (s *Server) evaluateAlarms(body []byte, result *storepb.ReadResult) error {
 // evaluateLease tells what was granted, and the keys. The remaining time is the
 // lessor's to tell: TTL is 0, or -1 when there is no such lease.
 func (s *Server) evaluateLease(body []byte, b *budget, result *storepb.ReadResult) error {
-	if b.inMemory {
-		return mvcc.ErrNotInMemory
-	}
 	var req etcdserverpb.LeaseTimeToLiveRequest
 	if err := proto.Unmarshal(body, &req); err != nil {
 		return errMalformed

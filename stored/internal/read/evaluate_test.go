@@ -30,8 +30,7 @@ func TestFailureOfTheEngineSendsTheAskerToAnotherStore(t *testing.T) {
 		disk.WrapIndex(func(e engine.Engine) engine.Engine { return failingEngine{e, err} })
 		state := mvcc.New(nil, disk.Open(t), mvcc.View{})
 		state.SetAuth(auth.New())
-		var result storepb.ReadResult
-		NewServer(state, slog.New(slog.DiscardHandler), Metrics{}).evaluate(t.Context(), &storepb.ReadRequest{Kind: storepb.ReadRequest_LEASE}, &result, false)
+		result := NewServer(state, slog.New(slog.DiscardHandler), Metrics{}).evaluate(t.Context(), &storepb.ReadRequest{Kind: storepb.ReadRequest_LEASE})
 		if result.Error != errs.Text(errs.ErrNotReady) {
 			t.Errorf("%v is told as %q", err, result.Error)
 		}
