@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"math"
 	"math/rand/v2"
+	"regexp"
 	"slices"
 	"strings"
 	"time"
@@ -30,23 +31,24 @@ var serialFigures = []score{
 // stage is work that a server does on one goroutine or under one lock, so more cores do not speed it up.
 type stage struct {
 	name string
-	// function is a part of the names of the stage's functions.
-	function string
+	// functions matches the names of the stage's functions.
+	functions *regexp.Regexp
 }
 
 // The stages of each program. etcd evaluates a read on the goroutine of its request, so it has no stage for reads.
 var (
-	quartetReadStages  = []stage{{"store link", "/services/store.(*link)."}}
+	quartetReadStages  = []stage{{"store link", regexp.MustCompile(`/services/store\.\(\*link\)\.`)}}
 	quartetWriteStages = []stage{
-		{"session", "/services/session.(*Session).send"},
-		{"Raft", "/consensusd/internal/node.(*Node)."},
-		{"log", "/consensusd/internal/node.(*appender)."},
-		{"apply", "/stored/internal/pipeline.(*Pipeline).apply"},
+		{"session", regexp.MustCompile(`/services/session\.\(\*Session\)\.send`)},
+		{"Raft", regexp.MustCompile(`/consensusd/internal/node\.\(\*Node\)\.`)},
+		{"log", regexp.MustCompile(`/consensusd/internal/node\.\(\*appender\)\.`)},
+		{"apply", regexp.MustCompile(`/stored/internal/pipeline\.\(\*Pipeline\)\.apply`)},
 	}
 	etcdWriteStages = []stage{
-		{"Raft", ".(*node).run"},
-		{"log", "/etcdserver.(*raftNode).start."},
-		{"apply", "/etcdserver.(*EtcdServer).applyAll"},
+		{"Raft", regexp.MustCompile(`\.\(\*node\)\.run$`)},
+		{"log", regexp.MustCompile(`/etcdserver\.\(\*raftNode\)\.start\.`)},
+		// The periodic commit of the backend holds the lock that every write needs.
+		{"apply", regexp.MustCompile(`/etcdserver\.\(\*EtcdServer\)\.applyAll|/backend\.\(\*batchTxBuffered\)\.Commit`)},
 	}
 )
 
@@ -134,7 +136,7 @@ func stageShares(cpu *profile.Profile, stages []stage) []float64 {
 func innermostStage(s *profile.Sample, stages []stage) int {
 	for _, location := range s.Location {
 		for _, line := range location.Line {
-			i := slices.IndexFunc(stages, func(st stage) bool { return strings.Contains(line.Function.Name, st.function) })
+			i := slices.IndexFunc(stages, func(st stage) bool { return st.functions.MatchString(line.Function.Name) })
 			if i >= 0 {
 				return i
 			}

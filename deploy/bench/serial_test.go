@@ -1,6 +1,7 @@
 package bench
 
 import (
+	"regexp"
 	"slices"
 	"testing"
 
@@ -21,7 +22,11 @@ func TestSampleCountsForItsInnermostStage(t *testing.T) {
 		sample(2, "x.apply"),
 		sample(3, "x.worker"),
 	}}
-	got := stageShares(cpu, []stage{{function: "x.send"}, {function: "x.apply"}, {function: "x.idle"}})
+	var stages []stage
+	for _, name := range []string{"send", "apply", "idle"} {
+		stages = append(stages, stage{name, regexp.MustCompile(name)})
+	}
+	got := stageShares(cpu, stages)
 	if want := []float64{0.125, 0.5, 0}; !slices.Equal(got, want) {
 		t.Errorf("got the shares %v, want %v", got, want)
 	}
