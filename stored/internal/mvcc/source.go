@@ -144,12 +144,16 @@ func (s *Snapshot) readValue(it *keyspace.Item) bool {
 	return true
 }
 
+// chunkKeys is the number of keys that Ascend copies under one lock of the keyspace. Each write waits for the readers
+// that hold the lock, and all new readers wait for that write.
+const chunkKeys = 32
+
 // Ascend implements Source.
 func (s *Snapshot) Ascend(lo, hi []byte, want int, each func(*keyspace.Item) bool) error {
-	if want <= 0 || want > keyspace.ChunkMax {
-		want = keyspace.ChunkMax
+	if want <= 0 || want > chunkKeys {
+		want = chunkKeys
 	}
-	items := make([]keyspace.Item, 0, min(want, 16))
+	items := make([]keyspace.Item, 0, want)
 	for {
 		chunk, revision, more, known := s.state.Keyspace.Chunk(lo, hi, s.revision, want, items[:0])
 		if !known {
@@ -177,7 +181,7 @@ func (s *Snapshot) Ascend(lo, hi []byte, want int, each func(*keyspace.Item) boo
 			return nil
 		}
 		lo = after(chunk[len(chunk)-1].Key)
-		items, want = chunk, keyspace.ChunkMax
+		items, want = chunk, chunkKeys
 	}
 }
 
