@@ -37,7 +37,10 @@ type stage struct {
 
 // The stages of each program. etcd evaluates a read on the goroutine of its request, so it has no stage for reads.
 var (
-	quartetReadStages  = []stage{{"store link", regexp.MustCompile(`/services/store\.\(\*link\)\.`)}}
+	quartetReadStages = []stage{
+		{"admission", regexp.MustCompile(`/admission\.\(\*(Queue\)\.|Ticket\)\.Release)`)},
+		{"store link", regexp.MustCompile(`/services/store\.\(\*link\)\.`)},
+	}
 	quartetWriteStages = []stage{
 		{"session", regexp.MustCompile(`/services/session\.\(\*Session\)\.send`)},
 		{"Raft", regexp.MustCompile(`/consensusd/internal/node\.\(\*Node\)\.`)},
