@@ -77,7 +77,18 @@ func frozenPut(i int) *pb.PutRequest {
 	return &pb.PutRequest{Key: fmt.Append(nil, frozenPrefix, i), Value: make([]byte, frozenValueBytes), PrevKv: true}
 }
 
-// clientCalls returns one call for each way in which a gateway counts or delays a response.
+// sortFrozenKeys returns a call that sorts the values of the frozen keys several times in one transaction. A store
+// treats one sort as a long read, and eight sorts as a large read.
+func sortFrozenKeys(sorts int) func(context.Context, pb.KVClient) error {
+	sorted := &pb.RangeRequest{Key: []byte(frozenPrefix), RangeEnd: []byte(frozenPrefixEnd), SortTarget: pb.RangeRequest_VALUE, KeysOnly: true}
+	txn := &pb.TxnRequest{Success: slices.Repeat([]*pb.RequestOp{{Request: &pb.RequestOp_RequestRange{RequestRange: sorted}}}, sorts)}
+	return func(ctx context.Context, kv pb.KVClient) error {
+		_, err := kv.Txn(ctx, txn)
+		return err
+	}
+}
+
+// clientCalls returns one call for each way in which a gateway or a store counts or delays a response.
 func clientCalls() map[string]func(context.Context, pb.KVClient) error {
 	get, list := &pb.RangeRequest{Key: frozenPut(0).Key}, &pb.RangeRequest{Key: []byte(frozenPrefix), RangeEnd: []byte(frozenPrefixEnd)}
 	read := func(r *pb.RangeRequest) func(context.Context, pb.KVClient) error {
@@ -90,6 +101,8 @@ func clientCalls() map[string]func(context.Context, pb.KVClient) error {
 		"get":        read(get),
 		"large list": read(list),
 		"small list": read(&pb.RangeRequest{Key: []byte(canary), RangeEnd: []byte(canary + "0")}),
+		"long sort":  sortFrozenKeys(1),
+		"large sort": sortFrozenKeys(8),
 		"stream": func(ctx context.Context, kv pb.KVClient) error {
 			stream, err := kv.RangeStream(ctx, list)
 			for err == nil {
