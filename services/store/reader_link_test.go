@@ -55,6 +55,17 @@ func usedLink(t *testing.T, reads int, send func(*link, *storepb.ReadBatch)) *li
 	return l
 }
 
+// A gateway admits more than 32 transactions at a time, and each may be slow.
+func TestUnansweredReadsLeaveRoomForAnotherBatch(t *testing.T) {
+	l := usedLink(t, 2, nil)
+	for unanswered := range 48 {
+		l.queueRead(t)
+		if l.gather() == nil {
+			t.Fatalf("a read waits behind %d unanswered reads", unanswered)
+		}
+	}
+}
+
 func TestLoneReadNeedsNoOtherGoroutine(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l := usedLink(t, 1, (*link).respond)
