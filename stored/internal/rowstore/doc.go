@@ -66,5 +66,5 @@
 //
 // Calls of Append and Begin must not overlap. Checkpoints run one at a time, on any goroutine. Readers take
 // an immutable view of the blocks, and hold no lock and no iterator of the engine between calls.
-// An Importer runs its checkpoints and its compression on goroutines of its own.
+// An Importer runs its checkpoints on a goroutine of its own.
 package rowstore

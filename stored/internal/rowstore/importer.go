@@ -17,9 +17,8 @@ const (
 	surveyBytesMax = 32 << 20
 )
 
-// Importer fills a store that has no position yet. It compresses the rows on all cores, and makes the checkpoints
-// that are due in the background, one at a time. Until Finish, all reads and writes must use the Importer. It is
-// not safe for concurrent use.
+// Importer fills a store that has no position yet. It makes the checkpoints that are due in the background, one at
+// a time. Until Finish, all writes must use the Importer. It is not safe for concurrent use.
 type Importer struct {
 	store     *Store
 	loader    *segment.Loader
@@ -35,27 +34,19 @@ func NewImporter(s *Store, checkRoom func() error) *Importer {
 
 // Import adds a version, under the rules of Store.Append.
 func (i *Importer) Import(r engine.Row) error {
-	if err := i.store.Err(); err != nil {
+	if err := i.store.Append(r); err != nil {
 		return err
 	}
-	record, err := recordOf(r)
-	if err == nil {
-		err = i.loader.Append(&record)
-	}
-	if err != nil {
-		return i.store.fail(err)
-	}
-	i.store.noteAppended(r, record.Seq)
 	return i.maybeCheckpoint()
 }
 
 // maybeCheckpoint starts a background checkpoint if one is due.
 func (i *Importer) maybeCheckpoint() error {
 	s := i.store
-	if !s.Full() && s.unsynced-i.loader.SavedBytes < importUnsyncedBytesMax && len(s.buffer.all()) < importRowsMax {
+	if !s.Full() && s.log.UnmarkedBytes() < importUnsyncedBytesMax && len(s.buffer.all()) < importRowsMax {
 		return nil
 	}
-	if err := i.settle(); err != nil {
+	if err := i.Wait(); err != nil {
 		return err
 	}
 	if err := i.checkRoom(); err != nil {
@@ -92,40 +83,19 @@ func (i *Importer) Flush() error { return i.Finish(engine.Position{}) }
 
 // Finish makes a checkpoint of all rows, which amount to pos.
 func (i *Importer) Finish(pos engine.Position) error {
-	if err := i.settle(); err != nil {
+	if err := i.Wait(); err != nil {
 		return err
 	}
 	return i.store.Checkpoint(pos)
 }
 
-// settle prepares the next checkpoint: it passes all rows to the segments, and waits for the running checkpoint.
-func (i *Importer) settle() error {
-	if err := i.makeReadable(); err != nil {
-		return err
-	}
-	i.loader.SavedBytes = 0
-	return i.Wait()
-}
-
-// makeReadable passes all rows to the segments. An error makes the store unusable.
-func (i *Importer) makeReadable() error {
-	if err := i.store.Err(); err != nil {
-		return err
-	}
-	return i.store.fail(i.loader.Flush())
-}
-
 // Get is Store.Get.
 func (i *Importer) Get(key []byte, at engine.Stamp) ([]byte, engine.Stamp, error) {
-	if err := i.makeReadable(); err != nil {
-		return nil, 0, err
-	}
 	return i.store.Get(key, at)
 }
 
 // Iterate is Store.Iterate.
 func (i *Importer) Iterate(opts engine.IterOptions) engine.Iterator {
-	_ = i.makeReadable() // the iterator of an unusable store returns the reason
 	return i.store.Iterate(opts)
 }
 
@@ -133,7 +103,7 @@ func (i *Importer) Iterate(opts engine.IterOptions) engine.Iterator {
 // particular order. It is faster than Iterate, because a row's value may be nil unless needsValue
 // accepts the row's stamp.
 func (i *Importer) Survey(opts engine.IterOptions, needsValue func(engine.Stamp) bool, each func(r engine.Row, size int) error) error {
-	if err := i.makeReadable(); err != nil {
+	if err := i.store.Err(); err != nil {
 		return err
 	}
 	it := iterator{entries: i.store.newCursor(opts)}

@@ -78,9 +78,6 @@ func (s *Store) LoadOrdered(pos engine.Position, chunks Chunks) (err error) {
 	}
 	// Packed blocks leave gaps in the sequence numbers. As after a rewrite, only sealed segments may have
 	// gaps, and the saved index must have passed them (see Replay).
-	if err := importer.makeReadable(); err != nil {
-		return err
-	}
 	if err := s.Seal(); err != nil {
 		return err
 	}

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"math/bits"
 	"slices"
+	"sync/atomic"
 
 	"github.com/klauspost/compress/s2"
 )
@@ -23,49 +24,26 @@ const (
 
 var errNoDictionary = errors.New("the block's dictionary is corrupt or missing")
 
-// compressor compresses the blocks of one writer.
+// compressor decides which blocks of one writer are worth an attempt to compress them. The writer's workers share it.
 type compressor struct {
-	encoder encoder
 	trainer *trainer // nil if the dictionary never changes
-	buf     []byte
 
-	failures, skip int
+	failures, skip atomic.Int64
 }
 
-// compress returns the compressed form of a payload, or nil unless that form saves a third. The result is valid
-// until the next call. The trainer may change the dictionary for that call.
-func (c *compressor) compress(plain []byte) (payload []byte, err error) {
-	if payload = c.try(plain); payload != nil && c.trainer != nil {
-		err = c.trainer.observe(plain, len(payload), &c.encoder)
-	}
-	if !worthwhile(len(payload), len(plain)) {
-		return nil, err
-	}
-	return payload, err
+// promising reports whether the compression of a payload may gain enough.
+func (c *compressor) promising(plain []byte) bool {
+	return len(plain) <= plainBytesMax && !looksRandom(plain) && c.skip.Add(-1) < 0
 }
 
-// try returns the compressed form of a payload, whatever its size. It returns nil if it expects no gain. The
-// result is valid until the next call.
-func (c *compressor) try(plain []byte) (payload []byte) {
-	if len(plain) > plainBytesMax || looksRandom(plain) {
-		return nil
+// noteAttempt takes the sizes of a payload after and before its compression.
+func (c *compressor) noteAttempt(compressed, plain int) {
+	if worthwhile(compressed, plain) {
+		c.failures.Store(0)
+		return
 	}
-	if c.skip > 0 {
-		c.skip--
-		return nil
-	}
-	_, seqBytes := binary.Uvarint(plain)
-	payload = binary.BigEndian.AppendUint32(append(c.buf[:0], plain[:seqBytes]...), uint32(c.encoder.id))
-	if payload = c.encoder.append(payload, plain); cap(payload) <= pendingBytesMax {
-		c.buf = payload
-	}
-	if worthwhile(len(payload), len(plain)) {
-		c.failures = 0
-	} else {
-		c.failures++
-		c.skip = min(c.failures/failuresPerSkip, skipBlocksMax)
-	}
-	return payload
+	failures := c.failures.Add(1)
+	c.skip.Store(min(failures/failuresPerSkip, skipBlocksMax))
 }
 
 func worthwhile(compressed, plain int) bool { return compressed <= plain-plain/3 }
@@ -109,6 +87,18 @@ func (e encoder) append(b, plain []byte) []byte {
 		return append(b, e.dict.Encode(b[len(b):cap(b)], plain)...)
 	}
 	return append(b, e.dict.EncodeBetter(b[len(b):cap(b)], plain)...)
+}
+
+// appendBlock appends the compressed block of a payload, with its header.
+func (e encoder) appendBlock(b, plain []byte) []byte {
+	start := len(b)
+	_, seqBytes := binary.Uvarint(plain)
+	b = append(b, make([]byte, headerBytes)...)
+	b = append(b, plain[:seqBytes]...)
+	b = binary.BigEndian.AppendUint32(b, uint32(e.id))
+	b = e.append(b, plain)
+	fillHeader(b[start:], compressedFlag)
+	return b
 }
 
 // dictionaryOf returns the dictionary of a block, or 0.

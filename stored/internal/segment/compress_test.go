@@ -40,6 +40,7 @@ func appendValues(t testing.TB, l *Log, n uint64, value func(uint64) []byte) flo
 	earlier := len(l.Segments())
 	for i := range n {
 		must(t, l.Append(&Record{Value: value(i)}))
+		awaitWorkers(l) // so that the trainer sees every block
 	}
 	must(t, l.Seal())
 	syncAt(t, l, 1)
@@ -285,7 +286,7 @@ func TestVerifyContinuesIfADictionaryCannotBeHealed(t *testing.T) {
 		}
 		return nil
 	})))
-	must(t, disk.Remove(l.dictionaries.path(l.compressor.encoder.id, 0)))
+	must(t, disk.Remove(l.dictionaries.path(l.encoder.id, 0)))
 	blocks := 0
 	if err := l.Verify(func(int) error { blocks++; return nil }); !errors.Is(err, syscall.ENOSPC) || blocks != 200 {
 		t.Errorf("Verify read %d blocks and returned %v", blocks, err)
@@ -299,7 +300,7 @@ func TestFilesWithValuesArePrivate(t *testing.T) {
 	must(t, err)
 	defer l.Close()
 	appendValues(t, l, 100, pod)
-	id := l.compressor.encoder.id
+	id := l.encoder.id
 	must(t, errors.Join(l.disk.Remove(l.dictionaries.path(id, 0)), l.dictionaries.heal()))
 	for _, path := range []string{l.dictionaries.path(id, 0), l.dictionaries.path(id, 1), l.disk.PathJoin(dir, fileName(1))} {
 		info, err := l.disk.Stat(path)

@@ -137,11 +137,14 @@ func (d *dictionaries) heal() error {
 	return nil
 }
 
-// retain removes all dictionaries except current and those that the segments use.
-func (d *dictionaries) retain(segments []Info, current dictionaryID) error {
+// retain removes all dictionaries except those that the segments use and those that are still used for encoding.
+func (d *dictionaries) retain(segments []Info, encoding []dictionaryID) error {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	used := map[dictionaryID]bool{current: true}
+	used := map[dictionaryID]bool{}
+	for _, id := range encoding {
+		used[id] = true
+	}
 	for _, info := range segments {
 		for _, id := range info.Dictionaries {
 			used[id] = true

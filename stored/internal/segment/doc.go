@@ -44,7 +44,7 @@
 //
 // # Compression
 //
-// A block is compressed when it is finished, if it has a large value and shrinks by a third. Its payload is then:
+// A block is compressed before it is written, if it has a large value and shrinks by a third. Its payload is then:
 //
 //	varint   the first sequence number
 //	uint32   the ID of a dictionary, or 0
@@ -68,7 +68,10 @@
 //
 // # Concurrency
 //
-// One goroutine calls Append and Mark, or uses a Loader. Any goroutine may call the other methods. A Loader
-// compresses on further goroutines, which touch no file. Files are read with pread, so an I/O error is returned
-// and never raises a signal. A Reader holds no file and no lock between calls.
+// One goroutine calls Append and Mark, or uses a Loader. Any goroutine may call the other methods. Files are read with
+// pread, so an I/O error is returned and never raises a signal. A Reader holds no file and no lock between calls.
+//
+// Append only copies a record into a batch of blocks in memory, where readers find it. A worker goroutine compresses
+// each full batch and trains the dictionary (workers.go). Workers touch no file. A later Append writes the finished
+// batches in order, and Mark and Seal wait for all batches.
 package segment

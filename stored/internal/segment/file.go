@@ -1,7 +1,6 @@
 package segment
 
 import (
-	"encoding/binary"
 	"errors"
 	"fmt"
 	"io"
@@ -14,11 +13,7 @@ import (
 
 	"github.com/quartet-kv/quartet/stored/internal/checked"
 	"github.com/quartet-kv/quartet/stored/internal/engine"
-	"github.com/quartet-kv/quartet/stored/internal/row"
 )
-
-// pendingBytesMax is how many bytes of finished blocks a segment keeps before it writes them.
-const pendingBytesMax = 128 << 10
 
 // readAheadBytes is how much a Reader reads at once while it moves forward through a segment.
 const readAheadBytes = 24 << 10
@@ -35,7 +30,8 @@ type Info struct {
 	Records int64
 	// Revision is the revision of the last record.
 	Revision int64
-	// DataBytes is the length of the blocks. FooterBytes is 0 until the segment is sealed.
+	// DataBytes is the length of the blocks. A block counts as uncompressed until it is written.
+	// FooterBytes is 0 until the segment is sealed.
 	DataBytes, FooterBytes int64
 	// SavedBytes is how much longer the blocks would be without compression.
 	SavedBytes int64 `json:",omitempty"`
@@ -65,10 +61,9 @@ type file struct {
 	f       vfs.File    // nil once the segment is retired
 	blocks  []blockInfo // nil until the footer of a sealed segment is read
 	written int64       // bytes in the file
-	pending []byte      // the blocks after them
-	open    bool        // the last pending block takes more records and has no header yet
-	last    numbers     // of the last record in the open block
-	largest int         // the size of the largest value in the open block
+	// batches hold the last blocks, which are not in the file yet. unwritten counts these blocks. They have no offset.
+	batches   []*batch
+	unwritten int
 
 	synced int64 // durable bytes; guarded by Log.manifestMu
 }
@@ -188,140 +183,6 @@ func (s *file) describe() Info {
 	return s.info
 }
 
-// append adds a record, which can be read immediately. It returns the segment's uncompressed length.
-func (s *file) append(r *Record, c *compressor) (int64, error) {
-	if s.open && !fitsBlock(s.openBlock(), r) {
-		if err := s.finishBlock(c); err != nil {
-			return 0, err
-		}
-	}
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if s.f == nil {
-		return 0, engine.ErrClosed
-	}
-	if !s.open && len(s.pending) >= pendingBytesMax {
-		if err := s.writePending(); err != nil {
-			return 0, err
-		}
-	}
-	if !s.open {
-		s.blocks = append(s.blocks, blockInfo{offset: s.info.DataBytes, seq: r.Seq})
-		s.pending = append(s.pending, make([]byte, headerBytes)...)
-		s.open, s.last, s.largest = true, numbers{}, 0
-	}
-	start := len(s.pending)
-	if s.pending = appendRecord(s.pending, r, s.last); r.Kind == row.PrefixHistory {
-		s.info.HistoryBytes += int64(len(s.pending) - start)
-	}
-	s.last, s.largest = r.numbers(), max(s.largest, len(r.Value))
-	s.blocks[len(s.blocks)-1].revision = r.Revision
-	s.info.Next, s.info.Revision, s.info.DataBytes = r.Seq+1, r.Revision, s.written+int64(len(s.pending))
-	s.info.Records++
-	return s.info.PlainBytes(), nil
-}
-
-func (s *file) openBlock() []byte { return s.pending[s.blocks[len(s.blocks)-1].offset-s.written:] }
-
-// finishBlock completes the open block, if there is one. Readers continue while it is compressed.
-func (s *file) finishBlock(c *compressor) (err error) {
-	if !s.open {
-		return nil
-	}
-	block := s.openBlock()
-	var compressed []byte
-	if s.largest >= compressValueBytesMin && s.f != nil {
-		if compressed, err = c.compress(block[headerBytes:]); err != nil {
-			return err
-		}
-	}
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if s.open = false; compressed == nil {
-		fillHeader(block, 0)
-		return nil
-	}
-	size := headerBytes + copy(block[headerBytes:], compressed)
-	fillHeader(block[:size], compressedFlag)
-	saved := len(block) - size
-	s.pending = s.pending[:len(s.pending)-saved]
-	s.info.DataBytes -= int64(saved)
-	s.info.noteCompression(block, saved)
-	return nil
-}
-
-// noteCompression records the dictionary of a finished block and the bytes that its compression has saved.
-func (i *Info) noteCompression(block []byte, saved int) {
-	i.SavedBytes += int64(saved)
-	if id := dictionaryOf(block); id != 0 && !slices.Contains(i.Dictionaries, id) {
-		i.Dictionaries = append(i.Dictionaries, id)
-	}
-}
-
-// appendBlock adds a finished block, whose uncompressed payload is plain. It returns the numbers of the last
-// record and the segment's uncompressed length.
-func (s *file) appendBlock(stored, plain []byte, c *compressor) (last numbers, size int64, err error) {
-	if err := s.finishBlock(c); err != nil {
-		return last, 0, err
-	}
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if s.f == nil {
-		return last, 0, engine.ErrClosed
-	}
-	var r Record
-	for d := (decoder{rest: plain}); len(d.rest) > 0; s.info.Records++ {
-		before := len(d.rest)
-		if err := d.next(&r); err != nil {
-			return last, 0, s.corrupt(s.info.DataBytes, err)
-		}
-		if r.Kind == row.PrefixHistory {
-			s.info.HistoryBytes += int64(before - len(d.rest))
-		}
-	}
-	first, _ := binary.Uvarint(plain)
-	s.blocks = append(s.blocks, blockInfo{offset: s.info.DataBytes, seq: first, revision: r.Revision})
-	s.pending = append(s.pending, stored...)
-	s.info.Next, s.info.Revision, s.info.DataBytes = r.Seq+1, r.Revision, s.written+int64(len(s.pending))
-	s.info.noteCompression(stored, headerBytes+len(plain)-len(stored))
-	if len(s.pending) >= pendingBytesMax {
-		err = s.writePending()
-	}
-	return r.numbers(), s.info.PlainBytes(), err
-}
-
-func (s *file) writePending() error {
-	if _, err := s.f.WriteAt(s.pending, s.written); err != nil {
-		return err
-	}
-	s.written += int64(len(s.pending))
-	if s.pending = s.pending[:0]; cap(s.pending) > 2*pendingBytesMax {
-		s.pending = nil
-	}
-	return nil
-}
-
-// flush writes all records to the file, and the footer too if seal is true.
-func (s *file) flush(seal bool, c *compressor) error {
-	if err := s.finishBlock(c); err != nil {
-		return err
-	}
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if s.f == nil {
-		return engine.ErrClosed
-	}
-	if seal {
-		s.pending = appendFooter(s.pending, s.blocks)
-	}
-	if err := s.writePending(); err != nil || !seal {
-		return err
-	}
-	s.info.FooterBytes = s.written - s.info.DataBytes
-	s.pending, s.blocks = nil, slices.Clone(s.blocks)
-	return nil
-}
-
 // truncate removes the bytes that an earlier process wrote after the last Sync. Overwriting them is not
 // enough: if their write failed, ext4 keeps their blocks marked as unwritten while the pages are cached,
 // and later data in these blocks reads as zeros after a reboot.
@@ -422,15 +283,12 @@ func (s *file) readBlock(seq uint64, b *block, dicts *dictionaries) error {
 		return io.EOF
 	}
 	i := max(0, sort.Search(len(s.blocks), func(i int) bool { return s.blocks[i].seq > seq })-1)
-	info, end := s.blocks[i], blockInfo{offset: s.info.DataBytes, seq: s.info.Next}
+	info, next := s.blocks[i], s.info.Next
 	if i+1 < len(s.blocks) {
-		end = s.blocks[i+1]
-	}
-	if s.damage != nil {
-		end.offset = s.damage.ends[i]
+		next = s.blocks[i+1].seq
 	}
 	b.from, b.to = 0, 0
-	stored, err := s.readStored(info, end.offset, b)
+	stored, err := s.readStored(i, b)
 	if err != nil {
 		return err
 	}
@@ -440,16 +298,37 @@ func (s *file) readBlock(seq uint64, b *block, dicts *dictionaries) error {
 	if err != nil {
 		return s.corrupt(info.offset, err)
 	}
-	b.stored, b.from, b.to = stored, info.seq, end.seq
+	b.stored, b.from, b.to = stored, info.seq, next
 	return nil
 }
 
-// readStored returns a block with its header, within b.buf. It verifies a block that comes from the file.
-func (s *file) readStored(info blockInfo, end int64, b *block) (stored []byte, err error) {
-	if info.offset >= s.written {
-		b.segment, b.buf = 0, append(b.buf[:0], s.pending[info.offset-s.written:end-s.written]...)
+// copyUnwritten appends the unwritten block with index i to buf.
+func (s *file) copyUnwritten(buf []byte, i int) []byte {
+	n := 0
+	for ; i >= len(s.batches[n].blocks); n++ {
+		i -= len(s.batches[n].blocks)
+	}
+	return s.batches[n].copyBlock(buf, i)
+}
+
+// blockEnd returns the offset after the written block with index i.
+func (s *file) blockEnd(i int) int64 {
+	switch {
+	case s.damage != nil:
+		return s.damage.ends[i]
+	case i+1 < len(s.blocks)-s.unwritten:
+		return s.blocks[i+1].offset
+	}
+	return s.written - s.info.FooterBytes
+}
+
+// readStored returns block i with its header, within b.buf. It verifies a block that comes from the file.
+func (s *file) readStored(i int, b *block) (stored []byte, err error) {
+	if written := len(s.blocks) - s.unwritten; i >= written {
+		b.segment, b.buf = 0, s.copyUnwritten(b.buf[:0], i-written)
 		return b.buf, nil
 	}
+	info, end := s.blocks[i], s.blockEnd(i)
 	forward, buffered := b.segment == s.info.ID && info.offset >= b.offset, b.offset+int64(len(b.buf))
 	if !forward || end > buffered {
 		n := end - info.offset

@@ -14,61 +14,6 @@ import (
 	"github.com/quartet-kv/quartet/stored/internal/engine"
 )
 
-func sizeOf(l *Log) (stored, plain int64) {
-	for _, info := range l.Segments() {
-		stored, plain = stored+info.Bytes(), plain+info.PlainBytes()
-	}
-	return stored, plain
-}
-
-// The records exceed the limit of the running batches, and some exceed a batch.
-func TestLoaderWritesWhatAppendWrites(t *testing.T) {
-	const n = 7000
-	want := create(t, vfs.NewMem())
-	appendRecords(t, want, 0, n)
-	syncAt(t, want, 1)
-	_, wantPlain := sizeOf(want)
-	for _, flushEvery := range []uint64{1, 6500} {
-		disk := vfs.NewCrashableMem()
-		l := create(t, disk)
-		w := l.NewLoader()
-		for seq := range uint64(n) {
-			r := recordAt(seq)
-			if must(t, w.Append(&r)); w.runningBytes > runningBytesMax {
-				t.Fatalf("the running batches hold %d bytes", w.runningBytes)
-			}
-			if (seq+1)%flushEvery == 0 {
-				must(t, w.Flush())
-				must(t, l.NewReader().Read(seq, &r))
-			}
-		}
-		must(t, w.Flush())
-		syncAt(t, l, 1)
-		if flushEvery == 1 && !reflect.DeepEqual(l.Segments(), want.Segments()) {
-			t.Error("frequent flushes have changed the blocks")
-		}
-		if stored, plain := sizeOf(l); stored > plain/10 || plain < wantPlain-wantPlain/100 || plain > wantPlain+wantPlain/100 {
-			t.Errorf("%d bytes take %d; Append has counted %d bytes", plain, stored, wantPlain)
-		}
-		wantRecords(t, open(t, disk.CrashClone(vfs.CrashCloneCfg{})), n, all)
-	}
-}
-
-func TestLoaderAdaptsTheDictionary(t *testing.T) {
-	const perFamily = 3 * runningBytesMax / 2300
-	l := create(t, vfs.NewMem())
-	w, value := l.NewLoader(), func(i uint64) []byte { return object(1+i/perFamily, i) }
-	for i := range uint64(2 * perFamily) {
-		must(t, w.Append(&Record{Value: value(i)}))
-	}
-	must(t, w.Flush())
-	wantValues(t, l, 2*perFamily, value)
-	last := l.Segments()[len(l.Segments())-2]
-	if n := len(l.Dictionaries()); n < 2 || n > 3 || last.PlainBytes() < 5*last.Bytes() {
-		t.Errorf("with %d dictionaries, %d bytes take %d", n, last.PlainBytes(), last.Bytes())
-	}
-}
-
 // pack returns the wanted records of a log for a Loader that has the given dictionaries.
 func pack(t testing.TB, l *Log, dictionaries [][]byte, wanted func(uint64) bool) []byte {
 	t.Helper()
@@ -91,10 +36,7 @@ func loadPacked(l *Log, dictionaries [][]byte, blocks []byte) error {
 	for err == nil && len(blocks) > 0 {
 		blocks, err = w.AppendPacked(blocks, func(*Record) error { return nil })
 	}
-	if err != nil {
-		return err
-	}
-	return w.Flush()
+	return err
 }
 
 func TestPackedRecordsKeepTheirNumbers(t *testing.T) {

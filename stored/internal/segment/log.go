@@ -66,10 +66,13 @@ type Log struct {
 	nextID atomic.Uint64
 	closed atomic.Bool
 
-	appendMu   sync.Mutex
-	tail       *file // takes the next record; nil if the last segment is sealed
-	end        Mark
 	compressor compressor
+	unmarked   atomic.Int64 // the bytes that were written since the last Mark
+
+	appendMu sync.Mutex
+	tail     *file // takes the next record; nil if the last segment is sealed
+	end      Mark
+	encoder  encoder // for the next batches
 
 	manifestMu filesys.Mutex // taken before appendMu
 	synced     Mark
@@ -114,7 +117,7 @@ func openLog(disk vfs.FS, dir string, segmentBytes int64, openSegment func(*Log,
 		}
 		for _, id := range info.Dictionaries {
 			if dict, ok := l.dictionaries.all()[id]; ok {
-				l.compressor.encoder = newEncoder(dict.content)
+				l.useEncoder(newEncoder(dict.content))
 			}
 		}
 		if files = append(files, f); !info.sealed() {
@@ -179,11 +182,12 @@ func (l *Log) discardUnlisted(m *manifest, tail *file) error {
 			}
 		}
 	}
-	return l.dictionaries.retain(m.Segments, 0)
+	return l.dictionaries.retain(m.Segments, nil)
 }
 
 // Append adds a record and sets its Seq. A revision below that of the previous record is raised to
-// it. After an error from Append, Mark, Seal or Sync, the caller must close the log.
+// it. The record can be read immediately, and Append does not keep its bytes. A later call writes the record, and
+// returns the error if that fails. After an error from Append, Mark, Seal or Sync, the caller must close the log.
 func (l *Log) Append(r *Record) error {
 	l.appendMu.Lock()
 	defer l.appendMu.Unlock()
@@ -206,26 +210,33 @@ func (l *Log) appendToTail(r *Record) error {
 	if err := l.openTail(r.Seq); err != nil {
 		return err
 	}
-	size, err := l.tail.append(r, &l.compressor)
-	if err != nil {
-		return err
+	if open := l.tail.openBatch(); open != nil && !open.fits(r) {
+		if err := l.makeRoom(open); err != nil {
+			return err
+		}
 	}
-	return l.advance(r.numbers(), size)
+	l.tail.append(r)
+	return l.advance(r.numbers())
 }
 
-// appendBlock adds a finished block whose records a Loader has checked. plain is its uncompressed payload.
-func (l *Log) appendBlock(stored, plain []byte) error {
+// appendPacked adds a compressed block whose records a Loader has checked. plain is its uncompressed payload.
+func (l *Log) appendPacked(stored, plain []byte) error {
 	l.appendMu.Lock()
 	defer l.appendMu.Unlock()
 	first, _ := binary.Uvarint(plain)
 	if err := l.openTail(first); err != nil {
 		return err
 	}
-	last, size, err := l.tail.appendBlock(stored, plain, &l.compressor)
+	if open := l.tail.openBatch(); open != nil {
+		if err := l.makeRoom(open); err != nil {
+			return err
+		}
+	}
+	last, err := l.tail.appendPacked(stored, plain)
 	if err != nil {
 		return err
 	}
-	return l.advance(last, size)
+	return l.advance(last)
 }
 
 // openTail makes sure that a segment can take the record with a sequence number. The caller holds appendMu.
@@ -247,9 +258,9 @@ func (l *Log) openTail(seq uint64) error {
 }
 
 // advance moves the end of the log past a record, and seals the tail if it is full. The caller holds appendMu.
-func (l *Log) advance(last numbers, tailBytes int64) error {
+func (l *Log) advance(last numbers) error {
 	l.end.Next, l.end.Stamp, l.end.Revision = last.seq+1, last.stamp, last.revision
-	if tailBytes < l.segmentBytes {
+	if l.tail.info.PlainBytes() < l.segmentBytes {
 		return nil
 	}
 	return l.sealTail()
@@ -266,24 +277,32 @@ func (l *Log) Seal() error {
 }
 
 func (l *Log) sealTail() error {
-	tail := l.tail
-	if l.tail = nil; tail == nil {
+	if l.tail == nil {
 		return nil
 	}
-	return tail.flush(true, &l.compressor)
+	if err := l.flushTail(); err != nil {
+		return err
+	}
+	tail := l.tail
+	l.tail = nil
+	return tail.seal()
 }
 
-// Mark returns the current end of the log, which amounts to the given position.
+// UnmarkedBytes returns how many bytes of blocks the files have received since the last Mark.
+func (l *Log) UnmarkedBytes() int64 { return l.unmarked.Load() }
+
+// Mark writes all records to the files. It returns the current end of the log, which amounts to the given position.
 func (l *Log) Mark(pos engine.Position) (Mark, error) {
 	l.appendMu.Lock()
 	defer l.appendMu.Unlock()
 	l.end.Position, l.end.tail = pos, Info{}
 	if l.tail != nil {
-		if err := l.tail.flush(false, &l.compressor); err != nil {
+		if err := l.flushTail(); err != nil {
 			return Mark{}, err
 		}
 		l.end.tail = l.tail.describe()
 	}
+	l.unmarked.Store(0)
 	return l.end, nil
 }
 

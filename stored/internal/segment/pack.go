@@ -2,12 +2,7 @@ package segment
 
 import (
 	"errors"
-	"fmt"
 	"slices"
-
-	"github.com/klauspost/compress/s2"
-
-	"github.com/quartet-kv/quartet/stored/internal/engine"
 )
 
 // Dictionaries returns the dictionaries that the segments use, the one with the latest use last. The caller
@@ -129,74 +124,4 @@ func (p *Packer) Take() []byte {
 	blocks := p.blocks
 	p.blocks, p.saved = p.blocks[:0], 0
 	return blocks
-}
-
-// AddDictionaries makes the result of another log's Dictionaries durable in this log.
-func (w *Loader) AddDictionaries(contents [][]byte) error {
-	for _, content := range contents {
-		if err := w.log.prepareWrite(); err != nil {
-			return err
-		}
-		if len(content) < s2.MinDictSize || len(content) > s2.MaxDictSize || len(w.log.dictionaries.all()) >= dictionariesMax {
-			return fmt.Errorf("%w: a dictionary of %d bytes is malformed or one too many", engine.ErrCorrupt, len(content))
-		}
-		if err := w.log.dictionaries.save(content); err != nil {
-			return err
-		}
-		w.useDictionary(idOf(content))
-	}
-	return nil
-}
-
-// useDictionary makes the log compress the next blocks with one of its dictionaries.
-func (w *Loader) useDictionary(id dictionaryID) {
-	if id == 0 {
-		return
-	}
-	if _, ok := w.encoders[id]; !ok {
-		w.encoders[id] = newEncoder(w.log.dictionaries.all()[id].content)
-	}
-	w.log.appendMu.Lock()
-	defer w.log.appendMu.Unlock()
-	w.log.compressor.encoder = w.encoders[id]
-}
-
-// AppendPacked verifies and appends the first of some blocks of a Packer, and returns the others. It calls each with
-// the block's records. They keep their sequence numbers, so the log gets gaps as from a rewrite. A compressed block
-// stays unchanged, and its dictionary also serves for the records after it.
-func (w *Loader) AppendPacked(blocks []byte, each func(*Record) error) (rest []byte, err error) {
-	payload, err := firstPayload(blocks)
-	size := headerBytes + len(payload)
-	if err == nil {
-		payload, err = w.log.dictionaries.records(blocks[:size], &w.plain)
-	}
-	if err != nil {
-		return nil, fmt.Errorf("%w: the packed block at record %d: %w", engine.ErrCorrupt, w.end.seq, err)
-	}
-	return blocks[size:], w.appendPackedBlock(blocks[:size], payload, each)
-}
-
-func (w *Loader) appendPackedBlock(stored, plain []byte, each func(*Record) error) error {
-	unchanged := isCompressed(stored)
-	err := eachRecord(plain, func(r *Record) error {
-		err := w.admit(r)
-		if err == nil {
-			err = each(r)
-		}
-		if err != nil || unchanged {
-			return err
-		}
-		return w.add(r)
-	})
-	if err != nil || !unchanged {
-		return err
-	}
-	if err := w.Flush(); err != nil {
-		return err
-	}
-	if err := w.appendBlock(stored, plain); err != nil {
-		return err
-	}
-	w.useDictionary(dictionaryOf(stored))
-	return nil
 }

@@ -36,7 +36,7 @@ func (l *Log) Rewrite(inputs []Info, room int64, keep func(*Record) (bool, error
 		return 0, err
 	}
 	l.appendMu.Lock()
-	w := rewriter{log: l, reader: l.NewReader(), room: room, keep: keep, newest: l.compressor.encoder}
+	w := rewriter{log: l, reader: l.NewReader(), room: room, keep: keep, newest: l.encoder}
 	l.appendMu.Unlock()
 	for replaced < len(inputs) && w.bytes < l.segmentBytes/2 && err == nil {
 		err = w.copy(inputs[replaced])
@@ -58,7 +58,8 @@ func (l *Log) Rewrite(inputs []Info, room int64, keep func(*Record) (bool, error
 	return replaced, l.replace(inputs[:replaced], outputs)
 }
 
-// rewriter copies records to a new segment.
+// rewriter copies records to a new segment. It uses no workers, because the size of each compressed block
+// determines the dictionary of the next block.
 type rewriter struct {
 	log    *Log
 	reader *Reader
@@ -68,6 +69,7 @@ type rewriter struct {
 	room   int64
 
 	compressor compressor
+	encoder    encoder // for the open block
 	newest     encoder
 	older      map[dictionaryID]encoder
 	inputBytes int64 // the disk space that the records of output took before
@@ -99,25 +101,39 @@ func (w *rewriter) append(r *Record) (err error) {
 			return err
 		}
 	}
-	before, input := w.bytes, &w.reader.block
-	if w.bytes, err = w.output.append(r, &w.compressor); err != nil {
-		return err
+	if open := w.output.openBatch(); open != nil && !open.fits(r) {
+		if err := w.finishBlock(open, w.log.batchBytes()); err != nil {
+			return err
+		}
 	}
-	if w.output.info.DataBytes > w.room {
+	before, input := w.bytes, &w.reader.block
+	w.output.append(r)
+	w.bytes = w.output.info.PlainBytes()
+	open := w.output.openBatch()
+	finishedBytes := w.output.written + int64(len(open.stored()))
+	if finishedBytes+int64(open.blocks[len(open.blocks)-1].plainBytes) > w.room {
 		return ErrNoRoom
 	}
 	if len(r.Value) >= compressValueBytesMin {
-		w.compressor.encoder = w.chooseEncoder(dictionaryOf(input.stored))
+		w.encoder = w.chooseEncoder(dictionaryOf(input.stored), finishedBytes-w.inputBytes)
 	}
 	w.inputBytes += (w.bytes - before) * int64(len(input.stored)) / int64(headerBytes+len(input.payload))
 	return nil
 }
 
-// chooseEncoder returns the encoder for the open block, given the dictionary that its last record had.
-// It prefers the newest dictionary, so that older ones can be removed. That one may not suit older
-// records, so they keep their own while the output is larger than the input.
-func (w *rewriter) chooseEncoder(id dictionaryID) encoder {
-	growth := w.output.info.DataBytes - int64(len(w.output.openBlock())) - w.inputBytes
+// finishBlock finishes the last block of the open batch, and writes the batch if it has at least batchBytes.
+func (w *rewriter) finishBlock(open *batch, batchBytes int) error {
+	open.finish(&w.compressor, w.encoder)
+	if len(open.input) < batchBytes {
+		return nil
+	}
+	return w.output.writeBatch()
+}
+
+// chooseEncoder returns the encoder for the open block, given the dictionary that its last record had and the
+// bytes by which the output exceeds the input. It prefers the newest dictionary, so that older ones can be removed.
+// That one may not suit older records, so they keep their own while the output is larger than the input.
+func (w *rewriter) chooseEncoder(id dictionaryID, growth int64) encoder {
 	dict, ok := w.log.dictionaries.all()[id]
 	if !ok || id == w.newest.id || growth <= w.log.segmentBytes/growthDivisor {
 		return w.newest
@@ -133,7 +149,10 @@ func (w *rewriter) chooseEncoder(id dictionaryID) encoder {
 
 // finish seals the output and syncs its data, so that replace holds its lock only briefly.
 func (w *rewriter) finish() error {
-	if err := w.output.flush(true, &w.compressor); err != nil {
+	if err := w.finishBlock(w.output.openBatch(), 0); err != nil {
+		return err
+	}
+	if err := w.output.seal(); err != nil {
 		return err
 	}
 	return w.output.f.SyncData()
@@ -166,7 +185,7 @@ func (l *Log) replace(inputs []Info, outputs []*file) error {
 	if len(l.dictionaries.all()) == 0 {
 		return nil
 	}
-	return l.dictionaries.retain(l.Segments(), l.compressor.encoder.id)
+	return l.dictionaries.retain(l.Segments(), l.encodingDictionaries())
 }
 
 func (l *Log) remove(files []*file) (err error) {

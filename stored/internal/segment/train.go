@@ -1,6 +1,11 @@
 package segment
 
-import "github.com/klauspost/compress/s2"
+import (
+	"sync"
+	"sync/atomic"
+
+	"github.com/klauspost/compress/s2"
+)
 
 const (
 	// trialsPerSegment is how many blocks of a segment are trials while the log has no dictionary.
@@ -15,12 +20,16 @@ const (
 )
 
 // trainer adapts the dictionary to the data. In each round it concatenates some blocks to a candidate,
-// and tries the previous round's candidate on some blocks. A candidate that saves an eighth is adopted.
+// and tries the previous round's candidate on some blocks. A candidate that saves an eighth is proposed.
 type trainer struct {
 	dictionaries *dictionaries
 	segmentBytes int64
 
-	wait    int64 // bytes until the next trial
+	// current is the ID of the dictionary with which the candidate competes.
+	current atomic.Uint32
+
+	mu      sync.Mutex // guards the fields below
+	wait    int64      // bytes until the next trial
 	trials  int
 	samples []byte
 
@@ -30,8 +39,22 @@ type trainer struct {
 	currentBytes, candidateBytes int
 }
 
-// observe takes a payload and the size to which current has compressed it. It may replace current.
-func (t *trainer) observe(plain []byte, compressed int, current *encoder) error {
+// proposal is a dictionary that the log should adopt.
+type proposal struct {
+	content []byte
+	encoder encoder
+}
+
+// observe takes a payload and the size to which a dictionary has compressed it. It returns a proposal, or nil.
+// It ignores the payload if the dictionary is outdated, or if another worker is using the trainer.
+func (t *trainer) observe(plain []byte, compressed int, id dictionaryID) (better *proposal) {
+	if !t.mu.TryLock() {
+		return nil
+	}
+	defer t.mu.Unlock()
+	if uint32(id) != t.current.Load() {
+		return nil
+	}
 	known := t.dictionaries.all()
 	if t.wait -= int64(len(plain)); t.wait > 0 || len(known) >= dictionariesMax {
 		return nil
@@ -49,14 +72,12 @@ func (t *trainer) observe(plain []byte, compressed int, current *encoder) error 
 		return nil
 	}
 	if _, taken := known[t.encoder.id]; !taken && t.encoder.id != 0 && t.candidateBytes < t.currentBytes-t.currentBytes/8 {
-		if err := t.dictionaries.save(t.candidate); err != nil {
-			return err
-		}
-		*current = t.encoder
+		better = &proposal{t.candidate, t.encoder}
+		t.current.Store(uint32(t.encoder.id))
 	}
 	t.candidate, t.encoder = t.samples, newEncoder(t.samples)
 	t.samples, t.currentBytes, t.candidateBytes = nil, 0, 0
-	return nil
+	return better
 }
 
 // storedBytes is the cost of a block in a trial. Savings beyond a factor of 32 are not worth a dictionary.
