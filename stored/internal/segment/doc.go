@@ -73,5 +73,6 @@
 //
 // Append only copies a record into a batch of blocks in memory, where readers find it. A worker goroutine compresses
 // each full batch and trains the dictionary (workers.go). Workers touch no file. A later Append writes the finished
-// batches in order, and Mark and Seal wait for all batches.
+// batches in order, and Mark and Seal wait for all batches. Another goroutine passes the written bytes to the disk in
+// small steps (writeback.go), so that a Sync does not delay the syncs of the Raft log.
 package segment

@@ -65,7 +65,10 @@ type file struct {
 	batches   []*batch
 	unwritten int
 
-	synced int64 // durable bytes; guarded by Log.manifestMu
+	// Log.manifestMu guards the fields below.
+	synced       int64 // durable bytes
+	writtenBack  int64 // bytes that have been passed to the disk
+	writebackErr error
 }
 
 func fileName(id uint64) string { return fmt.Sprintf("%08d%s", id, extension) }
@@ -199,6 +202,9 @@ func (s *file) truncate() error {
 func (s *file) sync(n int64) error {
 	if n <= s.synced {
 		return nil
+	}
+	if err := s.writeBack(n); err != nil {
+		return err
 	}
 	if err := s.f.SyncData(); err != nil {
 		return err

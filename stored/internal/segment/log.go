@@ -66,13 +66,15 @@ type Log struct {
 	nextID atomic.Uint64
 	closed atomic.Bool
 
-	compressor compressor
-	unmarked   atomic.Int64 // the bytes that were written since the last Mark
+	compressor  compressor
+	unmarked    atomic.Int64 // the bytes that were written since the last Mark
+	writingBack atomic.Bool
 
-	appendMu sync.Mutex
-	tail     *file // takes the next record; nil if the last segment is sealed
-	end      Mark
-	encoder  encoder // for the next batches
+	appendMu   sync.Mutex
+	tail       *file // takes the next record; nil if the last segment is sealed
+	end        Mark
+	encoder    encoder // for the next batches
+	dirtyBytes int64   // written since the last write-back began
 
 	manifestMu filesys.Mutex // taken before appendMu
 	synced     Mark

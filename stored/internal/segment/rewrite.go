@@ -127,7 +127,10 @@ func (w *rewriter) finishBlock(open *batch, batchBytes int) error {
 	if len(open.input) < batchBytes {
 		return nil
 	}
-	return w.output.writeBatch()
+	if err := w.output.writeBatch(); err != nil {
+		return err
+	}
+	return w.output.writeBack(w.output.written)
 }
 
 // chooseEncoder returns the encoder for the open block, given the dictionary that its last record had and the

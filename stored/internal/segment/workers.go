@@ -65,7 +65,7 @@ func (l *Log) writeBatches(keepBytes int64) error {
 		if err := tail.writeBatch(); err != nil {
 			return err
 		}
-		l.unmarked.Add(tail.written - before)
+		l.noteWritten(tail.written - before)
 	}
 	return nil
 }
