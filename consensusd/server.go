@@ -170,6 +170,7 @@ func (in *instance) status() (*consensuspb.Status, error) {
 	if st.Last, err = in.storage.LastIndex(); err != nil {
 		return nil, asStatus(err)
 	}
+	st.SlowestWrite = int64(in.node.SlowestWrite())
 	progress := in.hub.Progress()
 	st.Commit, st.SelfHeal, st.Unlisted = in.hub.Ready(), in.cfg.SelfHeal, in.unlisted(st)
 	st.Process, st.ClientSettings, st.PayloadBytesMax = in.process, *in.clientSettings, int64(in.cfg.PayloadBytesMax)

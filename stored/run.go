@@ -203,7 +203,7 @@ func (s *Stored) newInstance(rows *rowstore.Store) (*instance, error) {
 	in.leases.Preview, in.leases.Log = in.pipeline.Preview, deps.Log
 	machine.Observe = m.observeCommand
 	in.pins = transfer.NewPins(deps.Clock)
-	in.sender = transfer.NewSender(in.state, in.pins, in.pipeline.WaitSynced, cfg.ExportBytesPerSecond, m.exported, deps.Log)
+	in.sender = transfer.NewSender(in.state, in.pins, in.pipeline.WaitSynced, s.receiver.Local, cfg.ExportBytesPerSecond, m.exported, deps.Log)
 	in.compact = compact.New(compact.Deps{
 		State: in.state, Sync: in.pipeline.WaitSynced, Begin: in.pins.Begin, Log: deps.Log, Versions: m.purgedVersions, Metrics: m.compactions,
 		Free: s.freeBytes, AmpleBytes: quota.AmpleBytes(s.reserveBytes()), Clock: deps.Clock,

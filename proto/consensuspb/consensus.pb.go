@@ -1597,8 +1597,10 @@ type Status struct {
 	ClientSettings map[string]string `protobuf:"bytes,30,rep,name=client_settings,json=clientSettings,proto3" json:"client_settings,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
 	// Payload_bytes_max is the largest payload that the member accepts as the leader.
 	PayloadBytesMax int64 `protobuf:"varint,31,opt,name=payload_bytes_max,json=payloadBytesMax,proto3" json:"payload_bytes_max,omitempty"`
-	unknownFields   protoimpl.UnknownFields
-	sizeCache       protoimpl.SizeCache
+	// Slowest_write is the longest recent write to the member's log, in nanoseconds. Release 0.4.0 and older leave it 0.
+	SlowestWrite  int64 `protobuf:"varint,32,opt,name=slowest_write,json=slowestWrite,proto3" json:"slowest_write,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Status) Reset() {
@@ -1844,6 +1846,13 @@ func (x *Status) GetClientSettings() map[string]string {
 func (x *Status) GetPayloadBytesMax() int64 {
 	if x != nil {
 		return x.PayloadBytesMax
+	}
+	return 0
+}
+
+func (x *Status) GetSlowestWrite() int64 {
+	if x != nil {
+		return x.SlowestWrite
 	}
 	return 0
 }
@@ -2223,7 +2232,8 @@ const file_consensuspb_consensus_proto_rawDesc = "" +
 	"\x04term\x18\x02 \x01(\x04R\x04term\x12\x18\n" +
 	"\apayload\x18\x03 \x01(\fR\apayload\"\x10\n" +
 	"\x0eObserveRequest\"\x12\n" +
-	"\x10GetStatusRequest\"\xee\t\n" +
+	"\x10GetStatusRequest\"\x93\n" +
+	"\n" +
 	"\x06Status\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\x04R\tclusterId\x12\x1b\n" +
@@ -2257,7 +2267,8 @@ const file_consensuspb_consensus_proto_rawDesc = "" +
 	"\alineage\x18\x1c \x01(\v2\x17.quartet.log.v1.LineageR\alineage\x12G\n" +
 	"\x10snapshot_members\x18\x1d \x03(\v2\x1c.quartet.consensus.v1.MemberR\x0fsnapshotMembers\x12Y\n" +
 	"\x0fclient_settings\x18\x1e \x03(\v20.quartet.consensus.v1.Status.ClientSettingsEntryR\x0eclientSettings\x12*\n" +
-	"\x11payload_bytes_max\x18\x1f \x01(\x03R\x0fpayloadBytesMax\x1a8\n" +
+	"\x11payload_bytes_max\x18\x1f \x01(\x03R\x0fpayloadBytesMax\x12#\n" +
+	"\rslowest_write\x18  \x01(\x03R\fslowestWrite\x1a8\n" +
 	"\n" +
 	"WaitsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\x04R\x03key\x12\x14\n" +

@@ -133,6 +133,9 @@ func TestLeaderDoesNotYieldToASlowDisk(t *testing.T) {
 	if w.leader() != lead {
 		t.Error("the leader has changed")
 	}
+	if lead.node.SlowestWrite() == 0 {
+		t.Error("the leader reports no slow write")
+	}
 }
 
 func TestLeadershipMovesToTheHighestHealthyPriority(t *testing.T) {

@@ -1,6 +1,7 @@
 package node
 
 import (
+	"sync/atomic"
 	"time"
 
 	"go.etcd.io/raft/v3"
@@ -29,13 +30,18 @@ const (
 type fitness struct {
 	yieldFrom, priorityFrom time.Duration
 	slowWrite, slowWriteAt  time.Duration
+	reportedWrite           atomic.Int64 // slowWrite, for readers without the lock
 }
+
+// SlowestWrite returns the longest recent write to the log that a tick has observed.
+func (n *Node) SlowestWrite() time.Duration { return time.Duration(n.fitness.reportedWrite.Load()) }
 
 // tickFitness samples the disk, the store and the connections of this member.
 func (n *Node) tickFitness() {
 	f, now := &n.fitness, n.deps.Clock.Now()
 	if d := n.appender.writingFor(); d >= f.slowWrite || now-f.slowWriteAt > slowWriteMemory {
 		f.slowWrite, f.slowWriteAt = d, now
+		f.reportedWrite.Store(int64(d))
 	}
 	if n.storeless++; n.deps.Hub.Progress().Attached {
 		n.storeless = 0

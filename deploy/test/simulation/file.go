@@ -142,7 +142,7 @@ func (f *file) Allocate(size int64) error {
 }
 
 func (f *file) SyncData() error                { return f.Sync() }
-func (f *file) SyncTo(int64) (bool, error)     { return false, nil }
+func (f *file) SyncTo(int64) (bool, error)     { return true, f.Sync() }
 func (f *file) Evict() error                   { return nil }
 func (f *file) Preallocate(int64, int64) error { return nil }
 func (f *file) Prefetch(int64, int64) error    { return nil }

@@ -29,7 +29,8 @@
 //  1. The Sender makes a checkpoint and pins its position (send.go, pins.go). A purge that would change
 //     the state at a pinned position waits.
 //  2. It sends the rows at that stamp in chunks of about mvcc.ChunkBytes, within the rate limit. Each chunk
-//     carries a checksum of all rows so far.
+//     carries a checksum of all rows so far. While the local Raft log is slow, the Sender pauses after
+//     each chunk (yield.go).
 //  3. It releases the pin after the last chunk.
 //
 // A pin expires when its transfer has made no progress for Grace, and delays a purge for at most

@@ -32,16 +32,18 @@ type Sender struct {
 	state *mvcc.State
 	pins  *Pins
 	sync  Sync
+	local LocalStatus
 	limit *rate.Limiter
 	bytes prometheus.Counter
 	log   *slog.Logger
 	slots chan struct{}
 }
 
-// NewSender returns a Sender whose transfers together send at most bytesPerSecond.
-func NewSender(state *mvcc.State, pins *Pins, sync Sync, bytesPerSecond int64, sent prometheus.Counter, log *slog.Logger) *Sender {
+// NewSender returns a Sender whose transfers together send at most bytesPerSecond. They send less while local
+// reports slow writes to the Raft log.
+func NewSender(state *mvcc.State, pins *Pins, sync Sync, local LocalStatus, bytesPerSecond int64, sent prometheus.Counter, log *slog.Logger) *Sender {
 	return &Sender{
-		state: state, pins: pins, sync: sync, bytes: sent, log: log,
+		state: state, pins: pins, sync: sync, local: local, bytes: sent, log: log,
 		limit: rate.NewLimiter(rate.Limit(bytesPerSecond), mvcc.ChunkBytes),
 		slots: make(chan struct{}, exportsMax),
 	}
@@ -55,11 +57,12 @@ func (s *Sender) Serve(req *storepb.ExportRequest, g grpc.ServerStreamingServer[
 	default:
 		return errs.ErrTooManyRequests
 	}
-	c := copying{Sender: s, stream: g}
+	c := copying{Sender: s, stream: g, yielder: yielder{local: s.local}}
 	if err := c.begin(req); err != nil {
 		return err
 	}
 	s.log.Info("sending a state transfer", "index", uint64(c.pos.Log.Index), "stamp", uint64(c.pos.Stamp), "resumed", req.Resume != nil)
+	c.yielder.beginRead()
 	send := c.sendInKeyOrder
 	if req.Packed && req.Blocks {
 		send = c.sendBlocks
@@ -85,6 +88,7 @@ type copying struct {
 	floor     engine.Stamp
 	diskBytes int64
 	crc       uint32
+	yielder   yielder
 }
 
 // begin pins the state that is copied.
@@ -176,8 +180,13 @@ func (c *copying) sendInKeyOrder(resume *storepb.ExportResume) error {
 	return c.send(&storepb.ExportChunk{Rows: chunk, Last: true})
 }
 
-// send adds the position and the checksum to a chunk, and sends it within the rate limit.
+// send adds the position and the checksum to a chunk, and sends it within the rate limit. It first yields to a slow
+// Raft log.
 func (c *copying) send(chunk *storepb.ExportChunk) error {
+	if err := c.yielder.endRead(c.stream.Context()); err != nil {
+		return err
+	}
+	defer c.yielder.beginRead()
 	chunk.At, chunk.Stamp, chunk.Bytes = c.pos.Log.Proto(), uint64(c.pos.Stamp), c.diskBytes
 	c.crc = Sum(c.crc, chunk)
 	chunk.Crc = c.crc
