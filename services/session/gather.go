@@ -111,18 +111,26 @@ func (w *window) prefersBatchLocked() bool {
 }
 
 // pathHasRoomLocked reports whether the path is long and its window is not full. The wait for an outcome
-// would then cost more than a further payload.
+// would then cost more than a further payload. Behind a backlog, small commands still wait, because
+// further small payloads would only add to the work of busy members.
 func (w *window) pathHasRoomLocked() bool {
+	if w.mu.path.backlogged && w.queueIsSmallLocked() {
+		return false
+	}
 	return w.mu.inflightBytes < w.mu.path.windowBytes && w.mu.payloads.Len() < longPayloadsMax
 }
 
+// queueIsSmallLocked reports whether commands are queued, and fill less than half of a payload.
+func (w *window) queueIsSmallLocked() bool {
+	return w.mu.queueBytes > 0 && w.mu.queueBytes < w.config.PayloadBytesMax/2
+}
+
 // batchingDelay returns how long the sender should wait for more commands. On a long path, this delay
-// replaces the wait for an outcome. Commands that fill half of a payload are not delayed.
+// replaces the wait for an outcome.
 func (w *window) batchingDelay() time.Duration {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	small := w.mu.queueBytes > 0 && w.mu.queueBytes < w.config.PayloadBytesMax/2
-	if !small || w.mu.payloads.Len() == 0 || !w.pathHasRoomLocked() || !w.prefersBatchLocked() {
+	if !w.queueIsSmallLocked() || w.mu.payloads.Len() == 0 || !w.pathHasRoomLocked() || !w.prefersBatchLocked() {
 		return 0
 	}
 	previous := w.mu.payloads.At(w.mu.payloads.Len() - 1)

@@ -44,6 +44,8 @@ type path struct {
 	baseAt time.Time
 	// draining is set if the base has expired under a constant backlog. The next payload must then be sent alone.
 	draining bool
+	// backlogged is set if the last commit took more than one and a half times the base.
+	backlogged bool
 	// windowBytes is 0 unless the path is long.
 	windowBytes int
 }
@@ -57,6 +59,7 @@ func (p *path) observe(sent payload, now time.Time) {
 		expired = false
 	}
 	p.draining = expired
+	p.backlogged = took > p.base*3/2
 	p.windowBytes = 0
 	if p.long() {
 		growth := min(max(p.base.Seconds()*growthBytesPerSecond, growthBytesMin), growthBytesMax)

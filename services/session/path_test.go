@@ -72,3 +72,28 @@ func TestCommitTimeCountsFromTheFirstSend(t *testing.T) {
 		}
 	})
 }
+
+func TestSmallCommandsAreBatchedBehindABacklog(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		d := newDriven(t)
+		time.Sleep(2 * baseLifetime)
+		for _, c := range []struct {
+			commitTime time.Duration
+			sent       int
+		}{{20 * time.Millisecond, 10}, {40 * time.Millisecond, d.config.InflightPayloadsMax}} {
+			d.propose()
+			d.runSender()
+			time.Sleep(c.commitTime)
+			d.complete()
+			for range 10 {
+				d.propose()
+				d.runSender()
+			}
+			if got := d.mu.payloads.Len(); got != c.sent {
+				t.Errorf("%d payloads in flight after a commit of %v, want %d", got, c.commitTime, c.sent)
+			}
+			time.Sleep(c.commitTime)
+			d.complete()
+		}
+	})
+}
