@@ -81,6 +81,7 @@ func wire(c Config, d Deps, directory *cluster.Directory, fronts []*front, selec
 		return nil, readiness{}, err
 	}
 	s.load.Counts = func() (int64, int64) { return clientConns(fronts), s.watch.Watchers() }
+	s.auth.Clients = func() int64 { return clientConns(fronts) }
 	edge.CheckCaller, edge.Observers = s.auth.CheckCaller, append(edge.Observers, logs...)
 	changes := feed.New(bus.ReaderConfig{
 		ClusterID: id.ClusterID, History: directory.History, Subscriber: d.Bus, Pull: stores.Follow, Applied: directory.Applied, Log: d.Log,

@@ -32,11 +32,16 @@ const NameBytesMax = 32768
 // AnyRevision is the auth revision of a caller whose token holds at any.
 const AnyRevision = math.MaxUint64
 
+// OldestRevision is the auth revision of a new cluster. It is outdated in every State that has a user.
+const OldestRevision = 1
+
 // Caller is who asks, as logpb.Command says it.
 type Caller struct {
 	User string
 	// Revision 0 is a daemon itself.
 	Revision uint64
+	// Epoch, unless it is 0, is the only epoch of the log in which Revision is valid. A restore can lower the auth revision.
+	Epoch uint64
 }
 
 // Anonymous is a client that did not say who it is.

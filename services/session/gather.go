@@ -7,6 +7,7 @@ import (
 
 	"github.com/quartet-kv/quartet/proto/consensuspb"
 	"github.com/quartet-kv/quartet/proto/logpb"
+	"github.com/quartet-kv/quartet/services/auth"
 	"github.com/quartet-kv/quartet/services/version"
 )
 
@@ -162,8 +163,8 @@ func (w *window) nextLocked(room int, first bool, now time.Time) *logpb.Command 
 	return s.command
 }
 
-// maybeLaunchLocked gives the head of the queue the next number, if the limits
-// allow it.
+// maybeLaunchLocked gives the head of the queue the next number, if the limits allow it. An auth revision of another epoch
+// is replaced by one that the stores refuse.
 func (w *window) maybeLaunchLocked(room int, first bool) bool {
 	for w.mu.queue.Len() > 0 && (*w.mu.queue.At(0)).abandoned {
 		w.mu.queue.Pop()
@@ -179,6 +180,9 @@ func (w *window) maybeLaunchLocked(room int, first bool) bool {
 	}
 	if n := w.mu.inflight.Len(); n >= w.config.InflightCommandsMax || n > 0 && w.mu.inflightBytes+size > w.config.InflightBytesMax {
 		return false
+	}
+	if c.callerEpoch != 0 && c.callerEpoch != w.epoch.Load() {
+		c.command.AuthRevision = auth.OldestRevision
 	}
 	w.mu.queue.Pop()
 	w.mu.queueBytes -= size

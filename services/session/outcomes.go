@@ -77,13 +77,13 @@ func (r *reader) onView(v cluster.View) (evicted bool) {
 			r.stall, r.left = stall{}, nil
 		}
 	}
-	known := r.epoch.Load()
+	known := r.window.epoch.Load()
 	evicted = known != 0 && uint64(v.Epoch) > known
 	if evicted {
 		// If the session is not open yet, a response of the earlier epoch must not open it.
 		r.onEvicted(r.window.cancelOpen())
 	}
-	r.epoch.Store(uint64(v.Epoch))
+	r.window.epoch.Store(uint64(v.Epoch))
 	return evicted
 }
 

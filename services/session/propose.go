@@ -134,7 +134,7 @@ func (s *Session) send(ctx context.Context, stream proposeStream, active *sync.M
 	defer active.Unlock()
 	var scratch logpb.Batch
 	var pacer pace.Pacer
-	epoch := s.epoch.Load() // before anything is gathered that may be of a later one
+	epoch := s.window.epoch.Load() // before anything is gathered that may be of a later one
 	for ctx.Err() == nil {
 		// Let those who are about to propose do it now: under load this makes
 		// batches, and without load it returns at once.

@@ -28,9 +28,6 @@ type Session struct {
 	window    *window
 	attached  atomic.Uint64
 	delay     atomic.Int64
-	// epoch is that of the log which the session was opened in, 0 before it is known:
-	// in a later one its id may be another session's.
-	epoch atomic.Uint64
 	// again asks the propose loop for a new stream.
 	again chan struct{}
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"crypto/rand"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
@@ -32,6 +33,8 @@ type window struct {
 	wake chan struct{}
 	// ticker drives the outcome loop's check for a stalled store. It is stopped while the session is unused.
 	ticker *time.Ticker
+	// epoch is the epoch of the session, or 0 while it is unknown. It is set before a session of that epoch opens.
+	epoch atomic.Uint64
 
 	mu struct {
 		sync.Mutex
@@ -80,6 +83,8 @@ type identity struct {
 // call is one command and who waits for it.
 type call struct {
 	command *logpb.Command
+	// callerEpoch is auth.Caller.Epoch.
+	callerEpoch uint64
 	// answered receives once, when outcome and err are set, unless abandoned.
 	answered chan struct{}
 	outcome  *storepb.Outcome
@@ -162,6 +167,7 @@ func newNonce() []byte {
 func (w *window) submit(kind logpb.Command_Kind, body []byte, caller auth.Caller, mark []byte) (*call, error) {
 	c := w.newCall(kind, body)
 	c.command.User, c.command.AuthRevision, c.command.Trace = caller.User, caller.Revision, mark
+	c.callerEpoch = caller.Epoch
 	stream, batch, err := w.enqueue(c)
 	if err != nil {
 		return nil, err

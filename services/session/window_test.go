@@ -174,3 +174,19 @@ func TestOnlyABatchWithANewCommandNeedsItsProtocol(t *testing.T) {
 		d.complete()
 	}
 }
+
+// A restore lowers the auth revision, so the stores would accept the revision of an earlier epoch.
+func TestAuthRevisionIsSentOnlyInItsEpoch(t *testing.T) {
+	for epoch, want := range map[uint64]uint64{0: 9, 1: auth.OldestRevision, 2: 9} {
+		d := newDriven(t)
+		d.epoch.Store(2)
+		c, err := d.submit(logpb.Command_PUT, nil, auth.Caller{User: "alice", Revision: 9, Epoch: epoch}, nil)
+		if err != nil {
+			t.Fatal(err)
+		}
+		d.runSender()
+		if c.place != inflight || c.command.AuthRevision != want {
+			t.Errorf("a caller of epoch %d has the auth revision %d, want %d", epoch, c.command.AuthRevision, want)
+		}
+	}
+}

@@ -74,6 +74,8 @@ type Deps struct {
 	Reader  rpc.Reader
 	Stores  Stores
 	Terms   Terms
+	// Clients returns the number of connected clients.
+	Clients func() int64
 	// DependOn receives the position from which each copy of users and roles comes. It may be nil.
 	DependOn func(logid.ID)
 	// LastStoreFenced reports whether the only store is fenced. It may be nil.
@@ -338,7 +340,8 @@ func (g *Guard) requireLevel(ctx context.Context, level level, need need) (conte
 		return ctx, err
 	}
 	caller, err := g.caller(ctx, s)
-	if err != nil {
+	s = g.state.Load() // an unknown token has refreshed the copy
+	if err != nil || !s.Enabled {
 		return ctx, err
 	}
 	if level == named && caller.User == "" {

@@ -14,7 +14,7 @@ import (
 // of the users and roles, and the copy is valid for a term from the beginning of that round.
 //
 // One round is in flight at a time, and the next round serves all calls that have arrived since. A gateway near its
-// members starts rounds only for calls. A distant gateway renews its lease all the time, so that no call waits.
+// members starts rounds only for calls. A distant gateway renews its lease while clients are connected, so that no call waits.
 
 // How long calls that need no quorum wait for a round.
 const (
@@ -110,8 +110,7 @@ func (g *Guard) RunRounds(ctx context.Context) error {
 		case !r.answered:
 			again = time.After(refreshPause - time.Since(r.asked))
 		case measured.noticeable():
-			g.renewed.Store(r) // calls need not ask for the renewal
-			again = time.After(g.termOf(r)/2 - time.Since(r.asked))
+			again = time.After(measured.renewalAge(g.termOf(r), g.Clients() > 0) - time.Since(r.asked))
 		default:
 			again = nil
 		}

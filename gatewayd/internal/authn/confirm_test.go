@@ -34,10 +34,11 @@ type members struct {
 	cutOff    atomic.Bool
 	asked     atomic.Int64
 	terms     registry
+	clients   atomic.Int64
 }
 
 func (*members) View() cluster.View {
-	return cluster.View{Leader: 1, Members: []cluster.Member{{Member: &consensuspb.Member{Id: 1}, Reachable: true}}}
+	return cluster.View{Epoch: 1, Leader: 1, Members: []cluster.Member{{Member: &consensuspb.Member{Id: 1}, Reachable: true}}}
 }
 
 func (*members) Changed() <-chan struct{} { return nil }
@@ -87,7 +88,7 @@ func (m *members) gateway(t *testing.T) *Guard { return m.gatewayAt(t, m, m) }
 func (m *members) gatewayAt(t *testing.T, index rpc.ReadIndexer, stores rpc.Reader) *Guard {
 	t.Helper()
 	edge := rpc.New(rpc.Config{Directory: m, RequestTimeout: 7 * time.Second})
-	g := New(Config{}, Deps{Edge: edge, Session: m, Index: index, Reader: stores, Terms: m.terms.join()})
+	g := New(Config{}, Deps{Edge: edge, Session: m, Index: index, Reader: stores, Terms: m.terms.join(), Clients: m.clients.Load})
 	go g.Run(t.Context())
 	go g.RunRounds(t.Context())
 	<-g.Loaded()
@@ -226,13 +227,12 @@ func TestKeepAlivesShareASlowRound(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m := newMembers(true)
 		m.roundTrip = 2 * termOn
-		m.terms.refuses.Store(true)
 		g := m.gateway(t)
 		<-g.first
-		time.Sleep(termOn * 3 / 2) // synctest's clock: neither that round nor the next one covers a call
+		time.Sleep(2 * termOn) // synctest's clock: that round's term is over
 		began := time.Now()
 		for range 100 {
-			if err := g.Lease(m.alice(t), 7, true); err != nil || time.Since(began) != termOn/2+m.roundTrip {
+			if err := g.Lease(m.alice(t), 7, true); err != nil || time.Since(began) != m.roundTrip {
 				t.Fatalf("after %v: %v", time.Since(began), err)
 			}
 		}

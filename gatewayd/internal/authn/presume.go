@@ -2,6 +2,7 @@ package authn
 
 import (
 	"context"
+	"errors"
 
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 
@@ -12,32 +13,29 @@ import (
 // PresumeCaller authenticates the caller of a write or a linearizable read without a confirmation of the copy. The request
 // must name a key, because only then does a store or the cache check the caller at the request's position in the log.
 //
-// If presumed is true, the caller has the copy's auth revision. The request then fails with ErrGRPCAuthOldRevision and
-// has no effect if users or roles have changed since. In that case it must be repeated after ConfirmCaller.
-func (g *Guard) PresumeCaller(ctx context.Context) (_ context.Context, presumed bool, err error) {
+// A caller with a simple token gets the copy's auth revision and epoch. If either is outdated, the request fails with
+// ErrGRPCAuthOldRevision and has no effect. It must then be repeated after ConfirmCaller.
+func (g *Guard) PresumeCaller(ctx context.Context) (context.Context, error) {
 	defer request.Of(ctx).Lap(request.Auth)
 	epoch := g.epoch.Load()
 	s := g.state.Load()
-	if s == nil || !s.Enabled || epoch != uint64(g.Edge.Epoch()) { // auth revisions of different epochs are not comparable
-		ctx, err = g.requireLevel(ctx, state, needsQuorum)
-		return ctx, false, err
+	if s == nil || !s.Enabled || epoch == 0 {
+		return g.requireLevel(ctx, state, needsQuorum)
 	}
 	token, ok := tokenOf(ctx)
 	if !ok { // a certificate does not depend on the copy
 		caller, err := g.caller(ctx, s)
-		return auth.WithCaller(ctx, caller), false, err
+		return auth.WithCaller(ctx, caller), err
 	}
 	caller, valid := g.verify(ctx, s, token)
 	if !valid {
-		ctx, err = g.ConfirmCaller(ctx)
-		return ctx, false, err
+		return g.ConfirmCaller(ctx)
 	}
 	request.Of(ctx).SetUser(caller.User)
-	presumed = caller.Revision == auth.AnyRevision // a JWT has a revision of its own
-	if presumed {
-		caller.Revision = s.Revision
+	if caller.Revision == auth.AnyRevision { // a JWT has a revision of its own
+		caller.Revision, caller.Epoch = s.Revision, epoch
 	}
-	return auth.WithCaller(ctx, caller), presumed, nil
+	return auth.WithCaller(ctx, caller), nil
 }
 
 // ConfirmCaller authenticates a caller who has a token by the latest users and roles. It needs a quorum.
@@ -45,7 +43,9 @@ func (g *Guard) ConfirmCaller(ctx context.Context) (context.Context, error) {
 	defer request.Of(ctx).Lap(request.Auth)
 	token, _ := tokenOf(ctx)
 	caller, err := g.verifyByLatest(ctx, token)
-	request.Of(ctx).SetUser(caller.User)
+	if err == nil || errors.Is(err, rpctypes.ErrGRPCInvalidAuthToken) {
+		request.Of(ctx).SetUser(caller.User)
+	}
 	return auth.WithCaller(ctx, caller), err
 }
 

@@ -18,11 +18,11 @@ func (m *members) write(ctx context.Context, g *Guard) error {
 	apply := func(ctx context.Context) error {
 		return m.now.Load().Write(auth.CallerOf(ctx, auth.Anonymous), []byte("a"), nil)
 	}
-	named, presumed, err := g.PresumeCaller(ctx)
+	named, err := g.PresumeCaller(ctx)
 	if err == nil {
 		err = apply(named)
 	}
-	if !presumed || !errors.Is(err, rpctypes.ErrGRPCAuthOldRevision) {
+	if !errors.Is(err, rpctypes.ErrGRPCAuthOldRevision) {
 		return err
 	}
 	named, err = g.ConfirmCaller(ctx)

@@ -21,13 +21,14 @@ const (
 )
 
 const (
-	// roundsPerTerm is the length of a longer term in rounds. A renewal begins after half of the term, so it may take
-	// twice its usual time.
+	// roundsPerTerm is the length of a longer term in rounds.
 	roundsPerTerm = 5
 	// roundsMeasured is the number of recent rounds whose median is the usual time.
 	roundsMeasured = 5
 	// roundNoticeable is the time from which a round is worth keeping out of a client's call.
 	roundNoticeable = 2 * time.Millisecond
+	// remeasureAfter is the time between the rounds of a distant gateway that does not keep its lease.
+	remeasureAfter = 2 * time.Second
 )
 
 // Terms tells the other gateways that this gateway needs more than the default term. A term of 0 is the default.
@@ -77,6 +78,16 @@ func (d *distance) usual() time.Duration {
 
 // noticeable reports whether a call would probably notice its wait for a round.
 func (d *distance) noticeable() bool { return max(d.rounds[0], d.usual()) >= roundNoticeable }
+
+// renewalAge returns the age of a round at which the next one begins. That round may take twice the usual time, or a quarter
+// of the term. Without clients, or if the term is too short for that, rounds only keep the measurement current.
+func (d *distance) renewalAge(term time.Duration, connected bool) time.Duration {
+	lead := max(2*d.usual(), term/4)
+	if !connected || lead >= term {
+		return remeasureAfter
+	}
+	return term - lead
+}
 
 // outwaitCopies returns when no gateway trusts a copy from before a change. The change has the position at, and was
 // applied before the time applied. If no store reports the gateways' terms, it waits for the longest possible term.

@@ -75,6 +75,7 @@ func (l *link) Wait(ctx context.Context) (logid.ID, logid.Term, error) {
 // distantGateway returns a gateway that has had the time to measure its distance.
 func (m *members) distantGateway(t *testing.T, roundTrip time.Duration) (*Guard, *link) {
 	t.Helper()
+	m.clients.Store(1)
 	l := &link{}
 	l.roundTrip.Store(int64(roundTrip))
 	g := m.gatewayAt(t, l, m)
@@ -136,6 +137,25 @@ func TestChangeOutwaitsTheTermOfADistantGateway(t *testing.T) {
 			err = readSerializable(m.alice(t), there)
 			if !errors.Is(err, rpctypes.ErrGRPCInvalidAuthToken) {
 				t.Errorf("%s: a read with the old password: %v", name, err)
+			}
+		})
+	}
+}
+
+func TestDistantGatewayRenewsOnlyALeaseThatHelpsAClient(t *testing.T) {
+	for name, change := range map[string]func(*members){
+		"no clients":     func(m *members) { m.clients.Store(0) },
+		"no longer term": func(m *members) { m.terms.refuses.Store(true) },
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			m := newMembers(true)
+			_, l := m.distantGateway(t, 40*time.Millisecond)
+			change(m)
+			time.Sleep(time.Second) // synctest's clock
+			before := l.rounds.Load()
+			time.Sleep(10 * remeasureAfter) // synctest's clock
+			if n := l.rounds.Load() - before; n != 10 {
+				t.Errorf("%s: %d rounds", name, n)
 			}
 		})
 	}

@@ -20,6 +20,8 @@ const leaseDriftShare = 10
 // row with a shorter term may be in flight, and the row's lease must outlast the term.
 type AuthTerms struct {
 	binding *Binding
+	// epoch returns the epoch of the log. A row does not outlast its epoch.
+	epoch func() logid.Epoch
 	// changed holds a token after another term was requested.
 	changed chan struct{}
 
@@ -27,8 +29,9 @@ type AuthTerms struct {
 		sync.Mutex
 		requested time.Duration
 		// listed is the shortest term that the row can have. It is exact unless a proposal is in flight or has failed.
-		listed time.Duration
-		exact  bool
+		listed   time.Duration
+		exact    bool
+		listedIn logid.Epoch
 		// expires is the earliest end of the row's lease.
 		expires time.Time
 		// honoured is true if all gateways read the terms before they acknowledge a change.
@@ -38,7 +41,7 @@ type AuthTerms struct {
 
 // NewAuthTerms returns the AuthTerms of b's gateway.
 func NewAuthTerms(b *Binding) *AuthTerms {
-	return &AuthTerms{binding: b, changed: make(chan struct{}, 1)}
+	return &AuthTerms{binding: b, epoch: b.edge.Epoch, changed: make(chan struct{}, 1)}
 }
 
 // Request implements authn.Terms.
@@ -59,7 +62,7 @@ func (a *AuthTerms) Request(term time.Duration) {
 func (a *AuthTerms) Granted() time.Duration {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	if !a.mu.honoured {
+	if !a.mu.honoured || a.mu.listedIn != a.epoch() {
 		return 0
 	}
 	return max(0, min(a.mu.requested, a.mu.listed, time.Until(a.mu.expires)))
@@ -79,7 +82,7 @@ func (a *AuthTerms) Longest(ctx context.Context, at logid.ID) (time.Duration, er
 func (a *AuthTerms) outdated() bool {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	return !a.mu.exact || a.mu.listed != a.mu.requested
+	return !a.mu.exact || a.mu.listed != a.mu.requested || a.mu.listedIn != a.epoch()
 }
 
 // beginProposal returns the term of the next row.
@@ -87,6 +90,9 @@ func (a *AuthTerms) beginProposal() time.Duration {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	a.mu.listed = min(a.mu.listed, a.mu.requested)
+	if a.mu.listedIn != a.epoch() {
+		a.mu.listed, a.mu.listedIn = 0, a.epoch()
+	}
 	a.mu.exact = false
 	return a.mu.requested
 }
@@ -115,10 +121,8 @@ func (a *AuthTerms) checkGateways(ctx context.Context) {
 		a.setGateways(nil)
 		return
 	}
-	status, err := members.StoreStatus(ctx, a.binding.selector.Directory, a.binding.Member())
-	if err == nil {
-		a.setGateways(status.Gateways)
-	}
+	status, _ := members.StoreStatus(ctx, a.binding.selector.Directory, a.binding.Member()) // a failure grants no term
+	a.setGateways(status.GetGateways())
 }
 
 func (a *AuthTerms) setGateways(registered []*logpb.Gateway) {

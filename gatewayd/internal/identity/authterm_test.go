@@ -6,12 +6,14 @@ import (
 	"time"
 
 	"github.com/quartet-kv/quartet/proto/logpb"
+	"github.com/quartet-kv/quartet/services/logid"
 )
 
 func TestAuthTermIsGrantedOnlyWhileEveryGatewayMustSeeIt(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const short, long = time.Second, 2 * time.Second
-		a, current := NewAuthTerms(nil), &logpb.Gateway{AuthTerm: new(int64(0))}
+		epoch, current := logid.Epoch(1), &logpb.Gateway{AuthTerm: new(int64(0))}
+		a := &AuthTerms{epoch: func() logid.Epoch { return epoch }}
 		expect := func(when string, want time.Duration) {
 			t.Helper()
 			if got := a.Granted(); got != want {
@@ -39,6 +41,12 @@ func TestAuthTermIsGrantedOnlyWhileEveryGatewayMustSeeIt(t *testing.T) {
 			t.Error("the row would not be proposed again")
 		}
 		a.commitProposal(a.beginProposal())
+
+		epoch++
+		expect("after a restore", 0)
+		proposed = a.beginProposal()
+		expect("before the restored cluster has the row", 0)
+		a.commitProposal(proposed)
 
 		time.Sleep(8 * time.Second) // synctest's clock
 		expect("shortly before the lease may expire", time.Second)

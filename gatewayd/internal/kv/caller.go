@@ -16,8 +16,8 @@ import (
 type Callers interface {
 	// IdentifyCaller uses the gateway's confirmed copy of users and roles, and also returns that copy.
 	IdentifyCaller(ctx context.Context, serializable bool) (context.Context, *auth.State, error)
-	// PresumeCaller uses the copy as it is. If presumed is true, a store refuses the caller unless the copy is current.
-	PresumeCaller(ctx context.Context) (_ context.Context, presumed bool, err error)
+	// PresumeCaller uses the copy as it is. A caller with an Epoch is refused later unless that copy is current.
+	PresumeCaller(ctx context.Context) (context.Context, error)
 	// ConfirmCaller uses the latest users and roles.
 	ConfirmCaller(ctx context.Context) (context.Context, error)
 }
@@ -26,12 +26,12 @@ type Callers interface {
 // in the log confirms the gateway's copy of users and roles. If that copy was outdated, the request has had no effect, and
 // asCaller serves it once more.
 func (s *Server) asCaller(ctx context.Context, serve func(context.Context) (*codec.Response, error)) (*codec.Response, error) {
-	named, presumed, err := s.Callers.PresumeCaller(ctx)
+	named, err := s.Callers.PresumeCaller(ctx)
 	if err != nil {
 		return nil, err
 	}
 	response, err := serve(named)
-	if !presumed || !errors.Is(err, rpctypes.ErrGRPCAuthOldRevision) {
+	if !errors.Is(err, rpctypes.ErrGRPCAuthOldRevision) || auth.CallerOf(named, auth.Anonymous).Epoch == 0 {
 		return response, err
 	}
 	named, err = s.Callers.ConfirmCaller(ctx)

@@ -18,15 +18,18 @@ import (
 )
 
 // outdatedCopy implements kv.Callers for a gateway whose copy lacks a change of the password.
-type outdatedCopy struct{ revoked atomic.Bool }
+type outdatedCopy struct {
+	epoch   uint64
+	revoked atomic.Bool
+}
 
 func (c *outdatedCopy) IdentifyCaller(ctx context.Context, _ bool) (context.Context, *auth.State, error) {
 	ctx, err := c.ConfirmCaller(ctx)
 	return ctx, auth.New(), err
 }
 
-func (*outdatedCopy) PresumeCaller(ctx context.Context) (context.Context, bool, error) {
-	return auth.WithCaller(ctx, auth.Caller{User: "alice", Revision: 1}), true, nil
+func (c *outdatedCopy) PresumeCaller(ctx context.Context) (context.Context, error) {
+	return auth.WithCaller(ctx, auth.Caller{User: "alice", Revision: 9, Epoch: c.epoch}), nil
 }
 
 func (c *outdatedCopy) ConfirmCaller(ctx context.Context) (context.Context, error) {
@@ -37,7 +40,7 @@ func (c *outdatedCopy) ConfirmCaller(ctx context.Context) (context.Context, erro
 }
 
 func TestRequestUnderAnOutdatedCopyIsServedOnceOrRefused(t *testing.T) {
-	callers := &outdatedCopy{}
+	callers := &outdatedCopy{epoch: 3}
 	g := startWithCallers(t, time.Minute, callers)
 	var served atomic.Int64
 	serve := func(revision uint64, namesKey bool) error {
@@ -55,11 +58,7 @@ func TestRequestUnderAnOutdatedCopyIsServedOnceOrRefused(t *testing.T) {
 	g.read = func(r *storepb.ReadRequest, _ store.Floor) (store.Result, error) {
 		return store.Result{ReadResult: &storepb.ReadResult{}}, serve(r.AuthRevision, true)
 	}
-	client, err := clientv3.New(clientv3.Config{Endpoints: []string{g.addr}, MaxUnaryRetries: 1, Logger: zap.NewNop()})
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer client.Close()
+	client := g.clientWithoutRetries(t)
 	for name, op := range map[string]clientv3.Op{
 		"put":                 clientv3.OpPut("a", ""),
 		"delete":              clientv3.OpDelete("a"),
@@ -77,4 +76,28 @@ func TestRequestUnderAnOutdatedCopyIsServedOnceOrRefused(t *testing.T) {
 			t.Errorf("%s was served %d times; with a valid token: %v; with a revoked token: %v", name, served.Load(), valid, revoked)
 		}
 	}
+}
+
+// A restore lowers the auth revision, so the store would accept the caller.
+func TestReadInAnotherEpochConfirmsItsCaller(t *testing.T) {
+	callers := &outdatedCopy{epoch: 2}
+	callers.revoked.Store(true)
+	g := startWithCallers(t, time.Minute, callers)
+	g.read = func(*storepb.ReadRequest, store.Floor) (store.Result, error) {
+		return store.Result{ReadResult: &storepb.ReadResult{}}, nil
+	}
+	_, err := g.clientWithoutRetries(t).Get(t.Context(), "a")
+	if !errors.Is(err, rpctypes.ErrInvalidAuthToken) {
+		t.Error(err)
+	}
+}
+
+func (g *gateway) clientWithoutRetries(t *testing.T) *clientv3.Client {
+	t.Helper()
+	client, err := clientv3.New(clientv3.Config{Endpoints: []string{g.addr}, MaxUnaryRetries: 1, Logger: zap.NewNop()})
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { client.Close() })
+	return client
 }

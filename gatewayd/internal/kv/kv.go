@@ -16,6 +16,7 @@ import (
 	"github.com/quartet-kv/quartet/gatewayd/internal/rpc"
 	"github.com/quartet-kv/quartet/proto/logpb"
 	"github.com/quartet-kv/quartet/proto/storepb"
+	"github.com/quartet-kv/quartet/services/auth"
 	"github.com/quartet-kv/quartet/services/store"
 )
 
@@ -146,7 +147,8 @@ func (s *Server) tooLarge(body []byte) bool {
 const commandOverheadBytes = 2 + 1 + 4
 
 // floor returns the position and the revision that a read must have reached. A detached gateway requires neither for a
-// serializable read, because the last revision that it has returned may not have reached its cache.
+// serializable read, because the last revision that it has returned may not have reached its cache. floor refuses a caller
+// whose auth revision belongs to another epoch than the read index.
 func (s *Server) floor(ctx context.Context, serializable bool) (store.Floor, error) {
 	if serializable && s.Edge.Detached() {
 		return store.Floor{}, nil
@@ -157,6 +159,10 @@ func (s *Server) floor(ctx context.Context, serializable bool) (store.Floor, err
 	at, term, err := s.Index.Wait(ctx)
 	if err != nil {
 		return store.Floor{}, err
+	}
+	epoch := auth.CallerOf(ctx, auth.Anonymous).Epoch
+	if epoch != 0 && epoch != uint64(at.Epoch) {
+		return store.Floor{}, rpctypes.ErrGRPCAuthOldRevision
 	}
 	s.Edge.Floor.RaiseTerm(uint64(term))
 	return store.FloorAt(at, s.Edge.Floor.Revision()), nil

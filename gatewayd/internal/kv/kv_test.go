@@ -104,9 +104,7 @@ func (f fixedUsers) IdentifyCaller(ctx context.Context, _ bool) (context.Context
 	return ctx, f.users, nil
 }
 
-func (fixedUsers) PresumeCaller(ctx context.Context) (context.Context, bool, error) {
-	return ctx, false, nil
-}
+func (fixedUsers) PresumeCaller(ctx context.Context) (context.Context, error) { return ctx, nil }
 
 func (fixedUsers) ConfirmCaller(ctx context.Context) (context.Context, error) { return ctx, nil }
 
