@@ -7,6 +7,8 @@
 // returned. PostgreSQL's group commit does the same with commit_delay and commit_siblings.
 //
 // A lone caller is never delayed, because it may be the only caller that is left after a burst.
+//
+// Over a long distance, the wait for the previous batch costs too much time. Overlap lets several batches be in flight.
 package pace
 
 import (

@@ -21,4 +21,6 @@ const (
 	RenewedWithoutQuorum Fault = "renewed-without-quorum"
 	// ShortAuthTerm makes a gateway acknowledge a change of users after the default term, whatever the terms of others are.
 	ShortAuthTerm Fault = "short-auth-term"
+	// LaterRoundsAnswered makes a member answer all its rounds of read indexes with the response to the oldest one.
+	LaterRoundsAnswered Fault = "later-rounds-answered"
 )

@@ -33,6 +33,12 @@
 // request with its term to the leader. If the sender is a voter, and it forms a quorum with the leader, the
 // leader responds immediately with its commit index. Otherwise the leader first exchanges heartbeats.
 //
+// Over a long distance, several rounds are in flight. pace.Overlap limits their number and spreads them over the round
+// trip. Each round starts with an attempt, whose context is the next value of a counter. An overdue attempt is followed by
+// another one. The response to an attempt answers all requests whose round had started when the attempt was sent, so
+// a later response replaces a lost one. Raft confirms in the same way: it numbers the leader's read requests, and a
+// heartbeat response acknowledges all requests up to the number in the heartbeat.
+//
 // The immediate response is safe for these reasons. Let a read arrive at the voter V at time t, and let the
 // leader L lead the term T.
 //
@@ -53,7 +59,7 @@
 //     does for heartbeat responses. A change adds or removes one voter, and the next one is proposed only
 //     after it has been applied. So every quorum that can elect the next leader overlaps that of V and L.
 //   - The target of a leadership transfer needs the votes of a quorum in a later term, like any candidate.
-//   - V accepts a response only in term T, and only with the context of a request of the current round.
+//   - V accepts a response only in term T, and only for the reads that had arrived when it sent that context.
 //     Contexts start at a random number, so this also holds after a restart of V.
 //
 // # Elections
@@ -155,8 +161,8 @@
 //  4. No leader is reported and no read index is requested before an entry of the current term has been
 //     passed to the Hub. Raft would answer a single voter immediately, although its commit index may be
 //     stale after a restart.
-//  5. Every attempt of a read index round uses a new context, and a round ends with its term or leader.
-//     A request that arrives during a round waits for the next round.
+//  5. A read index answers a request only if its attempt was sent after the request had arrived, in the same term and
+//     under the same leader. Every attempt uses a new context. At most pace.RoundsMax rounds are in flight.
 //  6. A committed entry is on this member's disk before it is passed to the Hub.
 //  7. No entry is truncated before the stores of a quorum have synced it.
 //  8. A snapshot is acknowledged only after the local store has synced its index.

@@ -76,13 +76,13 @@ func (n *Node) OfferIn(term uint64, payloads ...[]byte) error {
 
 // AskRead asks for a read index; the answer comes with later events.
 func (n *Node) AskRead() func() (point ReadPoint, err error, answered bool) {
-	ask := &readAsk{make(chan readAnswer, 1)}
-	n.onReadAsk(ask, false)
+	results := make(chan ReadResult, 1)
+	n.onReadAsk(results, false)
 	n.pass()
 	return func() (ReadPoint, error, bool) {
 		select {
-		case a := <-ask.done:
-			return a.point, a.err, true
+		case result := <-results:
+			return result.Point, result.Err, true
 		default:
 			return ReadPoint{}, nil, false
 		}

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"log/slog"
+	"math"
 	"math/rand/v2"
 	"sync/atomic"
 	"time"
@@ -129,6 +130,7 @@ type Node struct {
 	expelled    chan error    // takes one
 	attached    chan struct{} // a store came or went
 	stopped     chan struct{} // closed when Run has ended
+	readDue     *time.Timer   // fires when the next round of read indexes may start
 
 	appender   *appender
 	leadership atomic.Pointer[Leadership] // nil unless leading, established
@@ -182,7 +184,7 @@ type Node struct {
 	commitTicks int
 
 	lastAck   *raftpb.Message // see repeatsAck
-	round     readRound
+	reads     readRounds
 	election  firstElection
 	preVotes  int // asked of this member, and not answered
 	cluster   clusterView
@@ -207,6 +209,7 @@ func New(cfg Config, deps Deps) (*Node, error) {
 		expelled:    make(chan error, 1),
 		attached:    make(chan struct{}, 1),
 		stopped:     make(chan struct{}),
+		readDue:     time.NewTimer(math.MaxInt64),
 	}
 	n.cluster.reports = make(map[uint64]*peerpb.Report)
 	n.cluster.selves = make(map[uint64]*consensuspb.Member)
@@ -282,6 +285,6 @@ func (n *Node) open() error {
 	status := n.raw.BasicStatus()
 	n.term, n.commit = status.GetTerm(), status.GetCommit()
 	n.lead, n.role = status.Lead, status.RaftState
-	n.savedCommit, n.round.last = n.commit, rand.Uint64()/2
+	n.savedCommit, n.reads.last = n.commit, rand.Uint64()/2
 	return nil
 }

@@ -37,6 +37,7 @@ func TestSimulationSeesWhatIsWrong(t *testing.T) {
 		{"a member acknowledges a leader for another", "before it was asked", func(w *world) { w.forge = w.speakForAnother(raftpb.MsgHeartbeatResp) }},
 		{"a leader takes itself and any asking member for a quorum", "before it was asked", func(w *world) { w.forge = w.answerReadsAtOnce }},
 		{"a member takes an earlier response for its read", "before it was asked", func(w *world) { w.forge = w.reuseReadResponses() }},
+		{"a response also answers later rounds", "before it was asked", func(w *world) { w.forge = w.answerLaterRounds() }},
 		{"a member campaigns in spite of its leader", "with a quorum, and", func(w *world) { w.forge = w.incite }},
 	} {
 		t.Run(c.fault, func(t *testing.T) {
@@ -169,6 +170,30 @@ func (w *world) reuseReadResponses() func(packet) []packet {
 		for _, m := range p.messages {
 			if m.GetType() == raftpb.MsgReadIndexResp {
 				m.Index, previous[p.to] = cmp.Or(previous[p.to], m.Index), m.Index
+			}
+		}
+		return []packet{p}
+	}
+}
+
+// answerLaterRounds gives each response, when it arrives, the context of its receiver's newest request.
+func (w *world) answerLaterRounds() func(packet) []packet {
+	type asker struct {
+		node *node.Node
+		term uint64
+	}
+	newest := map[asker][]*raftpb.Entry{}
+	return func(p packet) []packet {
+		for _, m := range p.messages {
+			if m.GetType() == raftpb.MsgReadIndex {
+				newest[asker{w.find(p.from).node, m.GetTerm()}] = m.Entries
+			}
+			if m.GetType() == raftpb.MsgReadIndexResp {
+				to := asker{w.find(p.to).node, m.GetTerm()}
+				p.accept = func() bool {
+					m.Entries = newest[to]
+					return true
+				}
 			}
 		}
 		return []packet{p}

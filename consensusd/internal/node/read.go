@@ -12,13 +12,15 @@ import (
 
 	"github.com/quartet-kv/quartet/services/errs"
 	"github.com/quartet-kv/quartet/services/logid"
+	"github.com/quartet-kv/quartet/services/pace"
+	"github.com/quartet-kv/quartet/services/planted"
 )
 
 // The package comment explains why the read indexes of this file are safe.
 
 // Limits of read indexes.
 const (
-	// readRetry is how long a round may stay unanswered before its request is sent again.
+	// readRetry is how long the newest attempt may stay unanswered before the next one is sent.
 	readRetry = 500 * time.Millisecond
 	// readAsksMax bounds the requests that wait for the next round.
 	readAsksMax = 10_000
@@ -31,11 +33,10 @@ type ReadPoint struct {
 	Term  logid.Term // the leader's, and the entry's at Index
 }
 
-type readAsk struct{ done chan readAnswer }
-
-type readAnswer struct {
-	point ReadPoint
-	err   error
+// ReadResult is the result of a request for a read index.
+type ReadResult struct {
+	Point ReadPoint
+	Err   error
 }
 
 // ReadIndex returns a point that covers everything acknowledged before the call. A follower or a learner
@@ -50,14 +51,22 @@ func (n *Node) LeaderReadIndex(ctx context.Context) (ReadPoint, error) {
 	return n.readIndex(ctx, true)
 }
 
+// StartReadIndex is like ReadIndex, but does not wait. Unless it returns an error, the node sends one value to results,
+// which must have room for it. The successful results arrive in the order of the calls. No result arrives after Stopped
+// is closed.
+func (n *Node) StartReadIndex(ctx context.Context, results chan<- ReadResult) error {
+	return n.do(ctx, func() { n.onReadAsk(results, false) })
+}
+
 func (n *Node) readIndex(ctx context.Context, leaderOnly bool) (ReadPoint, error) {
-	ask := &readAsk{make(chan readAnswer, 1)}
-	if err := n.do(ctx, func() { n.onReadAsk(ask, leaderOnly) }); err != nil {
+	results := make(chan ReadResult, 1)
+	err := n.do(ctx, func() { n.onReadAsk(results, leaderOnly) })
+	if err != nil {
 		return ReadPoint{}, err
 	}
 	select {
-	case a := <-ask.done:
-		return a.point, a.err
+	case result := <-results:
+		return result.Point, result.Err
 	case <-n.stopped:
 		return ReadPoint{}, errStopped
 	case <-ctx.Done():
@@ -65,18 +74,28 @@ func (n *Node) readIndex(ctx context.Context, leaderOnly bool) (ReadPoint, error
 	}
 }
 
-// readRound holds the requests that share the read index in flight, and those that wait for the next one.
+// readRound is a round in flight.
 type readRound struct {
+	first     uint64 // the context of the attempt that started the round
+	startedAt time.Duration
+	requests  int // that arrived between the start of the previous round and the start of this one
+}
+
+// readRounds holds the requests for read indexes, and the rounds in flight.
+type readRounds struct {
 	// The requests were accepted in this term and under this leader, and fail when either changes.
 	term, lead uint64
 
-	waiting []*readAsk
-	out     []*readAsk // empty if no round is in flight
-	ticks   int        // since the last attempt
+	// requests and inFlight are ordered by age. The newest requests, whose number is waiting, belong to no round yet.
+	requests []chan<- ReadResult
+	waiting  int
+	inFlight []readRound
+	overlap  pace.Overlap
 
-	// first and last are the contexts of the round's attempts. They count up from a random number, so that
-	// a late response to an earlier run of this member matches no round.
-	first, last uint64
+	// last is the context of the newest attempt, which was sent ticks ago. The contexts count up from a random
+	// number, so that a late response to an earlier run of this member matches no round.
+	last  uint64
+	ticks int
 
 	// quickest lists the voters that were first to acknowledge the heartbeat whose context is polled. That
 	// heartbeat went to all followers. Each tick clears both fields.
@@ -84,38 +103,57 @@ type readRound struct {
 	polled   []byte
 }
 
-func (r *readRound) onTick() {
+func (r *readRounds) onTick() {
 	r.ticks++
 	r.quickest, r.polled = r.quickest[:0], nil
 }
 
-func (n *Node) onReadAsk(a *readAsk, leaderOnly bool) {
+func (n *Node) onReadAsk(results chan<- ReadResult, leaderOnly bool) {
 	n.deps.Metrics.Reads.Inc()
 	switch {
 	case n.lead == raft.None, leaderOnly && n.role != raft.StateLeader:
-		a.done <- readAnswer{err: errs.ErrNotLeader}
-	case len(n.round.waiting) >= readAsksMax:
-		a.done <- readAnswer{err: errs.ErrTooManyRequests}
+		results <- ReadResult{Err: errs.ErrNotLeader}
+	case n.reads.waiting >= readAsksMax:
+		results <- ReadResult{Err: errs.ErrTooManyRequests}
 	default:
-		n.round.waiting = append(n.round.waiting, a)
+		n.reads.requests = append(n.reads.requests, results)
+		n.reads.waiting++
 	}
 }
 
-// maybeAskRead starts a round for all waiting requests, or repeats the request of the round in flight.
+// maybeAskRead starts a round for all waiting requests if the rounds in flight allow it. If the round only has to wait
+// for its turn, maybeAskRead sets the timer readDue. It also sends a new attempt if the newest one is overdue.
 func (n *Node) maybeAskRead() {
-	r := &n.round
+	r := &n.reads
 	if n.knownLeader() == raft.None {
 		return // invariant 4
 	}
-	switch {
-	case len(r.out) == 0 && len(r.waiting) > 0:
-		r.out, r.waiting = r.waiting, r.out[:0]
-		r.first = r.last + 1
-		n.deps.Metrics.ReadRounds.Inc()
-	case len(r.out) > 0 && time.Duration(r.ticks)*n.cfg.Tick >= readRetry:
-	default:
-		return
+	if r.waiting > 0 && len(r.inFlight) < r.overlap.Limit() {
+		now := n.deps.Clock.Now()
+		delay := r.overlap.Delay(now, len(r.inFlight))
+		if delay == 0 {
+			n.startReadRound(now)
+			return
+		}
+		n.readDue.Reset(delay)
 	}
+	if len(r.inFlight) > 0 && time.Duration(r.ticks)*n.cfg.Tick >= readRetry {
+		n.sendReadAttempt()
+	}
+}
+
+func (n *Node) startReadRound(now time.Duration) {
+	r := &n.reads
+	r.inFlight = append(r.inFlight, readRound{first: r.last + 1, startedAt: now, requests: r.waiting})
+	r.waiting = 0
+	r.overlap.Started(now)
+	n.deps.Metrics.ReadRounds.Inc()
+	n.sendReadAttempt()
+}
+
+// sendReadAttempt requests a read index with a new context.
+func (n *Node) sendReadAttempt() {
+	r := &n.reads
 	r.last++
 	r.ticks = 0
 	attempt := binary.BigEndian.AppendUint64(nil, r.last)
@@ -151,40 +189,52 @@ func (n *Node) onReadRequest(m *raftpb.Message) {
 
 // onReadResponse handles the leader's response to a request of this member.
 func (n *Node) onReadResponse(m *raftpb.Message) {
-	if m.GetTerm() == n.round.term && len(m.Entries) == 1 {
+	if m.GetTerm() == n.reads.term && len(m.Entries) == 1 {
 		n.onReadState(raft.ReadState{Index: m.GetIndex(), RequestCtx: m.Entries[0].Data})
 	}
 }
 
-// onReadState answers the round. The response to any of its attempts is sufficient, because each attempt
-// was sent after all requests of the round had arrived.
+// onReadState handles the response to an attempt. It answers the rounds that had started when the attempt was sent, even
+// if their own responses were lost. It answers no later round (invariant 5).
 func (n *Node) onReadState(rs raft.ReadState) {
-	r := &n.round
+	r := &n.reads
 	if len(rs.RequestCtx) != 8 {
 		return
 	}
-	if attempt := binary.BigEndian.Uint64(rs.RequestCtx); attempt < r.first || attempt > r.last {
+	attempt := binary.BigEndian.Uint64(rs.RequestCtx)
+	if len(r.inFlight) == 0 || attempt < r.inFlight[0].first || attempt > r.last {
 		return
+	}
+	rounds, requests := 0, 0
+	for _, round := range r.inFlight {
+		if round.first > attempt && !planted.LaterRoundsAnswered.Has() {
+			break
+		}
+		rounds++
+		requests += round.requests
 	}
 	// The index covers the leader's first entry, so its term is the leader's.
 	point := ReadPoint{logid.Index(rs.Index), logid.Term(r.term)}
-	for i, a := range r.out {
-		a.done <- readAnswer{point: point}
-		r.out[i] = nil
+	for _, results := range r.requests[:requests] {
+		results <- ReadResult{Point: point}
 	}
-	r.out = r.out[:0]
+	r.overlap.Finished(r.inFlight[rounds-1].startedAt, n.deps.Clock.Now())
+	r.requests = slices.Delete(r.requests, 0, requests)
+	r.inFlight = slices.Delete(r.inFlight, 0, rounds)
 }
 
 // skipsHeartbeat reports whether a heartbeat can be dropped because quicker followers will confirm its read
 // index. Each tick sends heartbeats to all followers and starts a new ranking. A follower that stops
 // responding can therefore delay a read until the next tick at most.
 func (n *Node) skipsHeartbeat(m *raftpb.Message) bool {
-	r := &n.round
+	r := &n.reads
 	if len(m.Context) == 0 {
 		return false
 	}
 	if len(r.quickest) == 0 || len(r.quickest)+1 < quorum(len(n.conf.GetVoters())) {
-		r.polled = m.Context
+		if r.polled == nil { // a later round can start before the responses arrive
+			r.polled = m.Context
+		}
 		return false
 	}
 	return !slices.Contains(r.quickest, m.GetTo())
@@ -192,7 +242,7 @@ func (n *Node) skipsHeartbeat(m *raftpb.Message) bool {
 
 // rankFollower records the sender of a heartbeat response, if it is among the first to complete a quorum.
 func (n *Node) rankFollower(m *raftpb.Message) {
-	r, voters := &n.round, n.conf.GetVoters()
+	r, voters := &n.reads, n.conf.GetVoters()
 	if r.polled != nil && bytes.Equal(m.Context, r.polled) && len(r.quickest)+1 < quorum(len(voters)) &&
 		slices.Contains(voters, m.GetFrom()) && !slices.Contains(r.quickest, m.GetFrom()) {
 		r.quickest = append(r.quickest, m.GetFrom())
@@ -201,12 +251,12 @@ func (n *Node) rankFollower(m *raftpb.Message) {
 
 // failOutdatedReads fails all requests if the term or the leader has changed since they were accepted.
 func (n *Node) failOutdatedReads() {
-	r := &n.round
+	r := &n.reads
 	if r.term == n.term && r.lead == n.lead {
 		return
 	}
-	for _, a := range slices.Concat(r.out, r.waiting) {
-		a.done <- readAnswer{err: errs.ErrNotLeader}
+	for _, results := range r.requests {
+		results <- ReadResult{Err: errs.ErrNotLeader}
 	}
-	*r = readRound{term: n.term, lead: n.lead, last: r.last}
+	*r = readRounds{term: n.term, lead: n.lead, last: r.last}
 }

@@ -11,6 +11,7 @@ import (
 
 	"github.com/quartet-kv/quartet/consensusd/internal/node"
 	"github.com/quartet-kv/quartet/services/errs"
+	"github.com/quartet-kv/quartet/services/pace"
 )
 
 type messageCounts map[raftpb.MessageType]int
@@ -167,6 +168,75 @@ func TestRestartedFollowerIgnoresAnEarlierResponse(t *testing.T) {
 	if point, err, ok := answer(); !ok || err != nil || int(point.Index) != len(w.history) {
 		t.Fatalf("answered %v, %v (answered: %v), want index %d", point, err, ok, len(w.history))
 	}
+}
+
+// distantFollower returns a follower that has measured a round trip of two ticks. Until the test carries them, the
+// responses to its later requests stay in held.
+func (w *world) distantFollower() (lead, asker *machine, held *[]packet) {
+	lead, others := w.quiet()
+	asker, held = others[0], new([]packet)
+	w.delay = func() int { return 1 }
+	asker.node.AskRead()
+	w.tick()
+	w.tick()
+	w.delay = nil
+	w.forge = func(p packet) []packet {
+		if len(p.messages) == 1 && p.messages[0].GetType() == raftpb.MsgReadIndexResp {
+			*held = append(*held, p)
+			return nil
+		}
+		return []packet{p}
+	}
+	return lead, asker, held
+}
+
+func TestResponseAnswersEarlierRoundsButNoLaterRound(t *testing.T) {
+	w := newWorld(t, 1, 3)
+	lead, asker, held := w.distantFollower()
+	var answers []func() (node.ReadPoint, error, bool)
+	for range 3 {
+		err := lead.node.Offer([]byte("x"))
+		if err != nil {
+			t.Fatal(err)
+		}
+		w.tick()
+		answers = append(answers, asker.node.AskRead())
+		w.settle()
+	}
+	if len(*held) != 3 {
+		t.Fatalf("%d rounds are in flight, want 3", len(*held))
+	}
+	w.carry((*held)[1])
+	w.carry((*held)[0]) // it is late
+	w.settle()
+	for i, answer := range answers[:2] {
+		point, err, ok := answer()
+		if !ok || err != nil || int(point.Index) != len(w.history)-1 {
+			t.Errorf("round %d: got %v, %v (answered: %v), want index %d", i, point, err, ok, len(w.history)-1)
+		}
+	}
+	point, err, ok := answers[2]()
+	if ok {
+		t.Errorf("the last round got %v, %v from the response to an earlier round", point, err)
+	}
+}
+
+func TestRoundsInFlightAreLimited(t *testing.T) {
+	w := newWorld(t, 1, 3)
+	_, asker, held := w.distantFollower()
+	var answer func() (node.ReadPoint, error, bool)
+	for range pace.RoundsMax + 2 {
+		answer = asker.node.AskRead()
+		w.tick()
+	}
+	if len(*held) != pace.RoundsMax {
+		t.Fatalf("%d rounds are in flight, want %d", len(*held), pace.RoundsMax)
+	}
+	w.forge = nil // the held responses are lost
+	w.until("the last read is answered", electionTicks, func() bool {
+		_, err, ok := answer()
+		return ok && err == nil
+	})
 }
 
 func TestCommitIndexIsNotAcknowledged(t *testing.T) {

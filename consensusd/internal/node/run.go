@@ -37,6 +37,8 @@ func (n *Node) loop(ctx, inner context.Context) error {
 			event = func() { n.onDown(peer) }
 		case <-n.attached:
 			event = n.onAttached
+		case <-n.readDue.C:
+			event = n.maybeAskRead
 		case <-done:
 			event, done = n.startHandover, nil
 		case err := <-n.expelled:
@@ -107,7 +109,7 @@ func (n *Node) pass() {
 // tick passes one heartbeat of time.
 func (n *Node) tick() {
 	n.tickRaft()
-	n.round.onTick()
+	n.reads.onTick()
 	n.maybeSaveCommit()
 	n.maybeCampaign()
 	n.tickFailover()

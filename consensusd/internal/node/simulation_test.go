@@ -56,6 +56,7 @@ type simulation struct {
 	reads    []simulatedRead
 	loss     float64 // of packets
 	slow     int     // ticks that a packet travels at most
+	fast     int     // ticks that it travels at least; above 0, rounds of read indexes overlap
 	log      []string
 }
 
@@ -77,6 +78,7 @@ func newSimulation(t testing.TB, seed uint64) *simulation {
 	s := &simulation{world: newWorld(t, seed, 3+2*int(seed%3), shortLog), nextID: 100}
 	s.loss = []float64{0, 0.01, 0.1}[s.rng.IntN(3)]
 	s.slow = s.rng.IntN(4)
+	s.fast = min(s.slow, s.rng.IntN(2))
 	for _, m := range s.machines {
 		m.store.lazy = true
 	}
@@ -94,7 +96,7 @@ func (s *simulation) run() {
 
 // chaos lets anything happen for a while.
 func (s *simulation) chaos(ticks int) {
-	s.delay = func() int { return s.rng.IntN(s.slow + 1) }
+	s.delay = func() int { return max(s.fast, s.rng.IntN(s.slow+1)) }
 	s.cut = func(uint64, uint64) bool { return s.rng.Float64() < s.loss }
 	s.elected = s.maybeCutPower
 	defer func() { s.elected = nil }()
