@@ -422,6 +422,8 @@ func (s *store) payloads() []string {
 type gate struct {
 	dial.Dialer
 	shut atomic.Bool
+	// delay is the time.Duration for which each message is held back. Delayed messages may change their order.
+	delay atomic.Int64
 }
 
 var errShut = status.Error(codes.Unavailable, "shut")
@@ -453,7 +455,12 @@ func (s gatedStream) SendMsg(m any) error {
 	if s.gate.shut.Load() {
 		return errShut
 	}
-	return s.ClientStream.SendMsg(m)
+	delay := time.Duration(s.gate.delay.Load())
+	if delay == 0 {
+		return s.ClientStream.SendMsg(m)
+	}
+	time.AfterFunc(delay, func() { _ = s.ClientStream.SendMsg(m) }) // the receiving side reports a failure
+	return nil
 }
 
 // has tells whether the payload was delivered.

@@ -1,10 +1,13 @@
 package consensusd
 
 import (
+	"context"
+
 	"github.com/quartet-kv/quartet/consensusd/internal/node"
 	"github.com/quartet-kv/quartet/proto/consensuspb"
 	"github.com/quartet-kv/quartet/services/errs"
 	"github.com/quartet-kv/quartet/services/logid"
+	"github.com/quartet-kv/quartet/services/pace"
 	"github.com/quartet-kv/quartet/services/receive"
 )
 
@@ -14,20 +17,61 @@ type readIndexes struct {
 	c *instance
 }
 
-// Stream implements consensuspb.ReadIndexesServer.
+// Stream implements consensuspb.ReadIndexesServer. One goroutine passes the requests to the node, and the handler
+// sends the results. A caller that closes its side of the stream still receives all responses.
 func (s *readIndexes) Stream(stream consensuspb.ReadIndexes_StreamServer) error {
 	ctx := stream.Context()
 	caller := logid.CallerHistory(ctx)
-	return asStatus(withoutEOF(receive.Each(stream, func(*consensuspb.ReadIndexRequest) error {
-		point, err := s.c.node.ReadIndex(ctx)
+	// pending has a token for each request whose result has not been taken, so results always has room.
+	pending := make(chan struct{}, pace.RoundsMax)
+	results := make(chan node.ReadResult, pace.RoundsMax)
+	ended := make(chan error, 1)
+	go func() { // ends with the stream
+		ended <- receive.Each(stream, func(*consensuspb.ReadIndexRequest) error { return s.start(ctx, pending, results) })
+	}()
+	for open := true; open || len(pending) > 0; {
+		var err error
+		select {
+		case result := <-results:
+			<-pending
+			err = s.respond(stream, caller, result)
+		case err = <-ended:
+			open = false
+			err = withoutEOF(err)
+		case <-s.c.node.Stopped():
+			err = errs.ErrStopped
+		case <-ctx.Done():
+			err = ctx.Err()
+		}
 		if err != nil {
-			return err
+			return asStatus(err)
 		}
-		if status, _ := s.c.node.Observe(); caller.Differs(logid.HistoryOf(status)) {
-			return errs.ErrNotLeader
-		}
-		return stream.Send(s.c.readIndexResponse(point))
-	})))
+	}
+	return nil
+}
+
+// start passes a request to the node as soon as pending has room.
+func (s *readIndexes) start(ctx context.Context, pending chan<- struct{}, results chan<- node.ReadResult) error {
+	select {
+	case pending <- struct{}{}:
+		return s.c.node.StartReadIndex(ctx, results)
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+}
+
+// respond sends the response to one request, or returns the error that ends the stream.
+func (s *readIndexes) respond(stream consensuspb.ReadIndexes_StreamServer, caller logid.History, result node.ReadResult) error {
+	if result.Err != nil {
+		return result.Err
+	}
+	status, _ := s.c.node.Observe()
+	if caller.Differs(logid.HistoryOf(status)) {
+		return errs.ErrNotLeader
+	}
+	response := s.c.readIndexResponse(result.Point)
+	response.Concurrent = true
+	return stream.Send(response)
 }
 
 func (c *instance) readIndexResponse(point node.ReadPoint) *consensuspb.ReadIndexResponse {

@@ -57,6 +57,10 @@
 // one response. ErrNotLeader there means that the member knows no leader, that the leader has changed, or
 // that the caller follows another history. An error ends the stream.
 //
+// A caller may send further requests before a response has arrived, and the responses keep their order. A member
+// that sets Concurrent in its responses works on up to pace.RoundsMax requests of a stream at a time. Release 0.4.0
+// and older ones start a request only after they have answered the previous one.
+//
 // # Deliver
 //
 // A store calls Deliver to read the log. Its first message contains its name, the position that it has

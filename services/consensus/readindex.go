@@ -4,7 +4,6 @@ import (
 	"context"
 	"log/slog"
 	"runtime"
-	"sync"
 	"sync/atomic"
 	"time"
 
@@ -14,7 +13,6 @@ import (
 	"github.com/quartet-kv/quartet/proto/consensuspb"
 	"github.com/quartet-kv/quartet/services/clock"
 	"github.com/quartet-kv/quartet/services/cluster"
-	"github.com/quartet-kv/quartet/services/errs"
 	"github.com/quartet-kv/quartet/services/logid"
 	"github.com/quartet-kv/quartet/services/pace"
 	"github.com/quartet-kv/quartet/services/planted"
@@ -27,37 +25,21 @@ const askPause = 10 * time.Millisecond
 // local member if the Directory has one, because the leader can answer a voter without a round of heartbeats.
 // Otherwise, and while that member has a penalty, it asks the leader, or another member if the leader is unreachable.
 //
-// Normally one request is in flight at a time, and its response serves every read that arrived before it was sent.
-// Reads that arrive meanwhile share the next request. A request is sent again when the leader changes, and the reads
-// that arrived meanwhile then join it. A request that is overdue is also sent again, and the first response wins.
+// A response serves every read that arrived before its request was sent. If the round trip is short, one request is in
+// flight at a time, and the reads that arrive in the meantime share the next request. If it is long, several requests are
+// in flight, as pace.Overlap allows. After a failure or a leader change, one new request serves all waiting reads. An
+// overdue request is also sent again, and the first response wins.
 type ReadIndexer struct {
 	directory *cluster.Directory
 	log       *slog.Logger
-	wake      chan struct{}
+	queue     queue
 	slow      atomic.Int64
 	failed    atomic.Int64
 
 	// Only Run uses these fields.
-	pacer  pace.Pacer
-	shared bool  // the last request served several reads
-	link   *link // nil before the first request and after a failure
+	pacer pace.Pacer
 	// oldFollower and oldLeader are the routes, if any, whose member lacks the ReadIndexes service.
 	oldFollower, oldLeader route
-
-	mu struct {
-		sync.Mutex
-		next    *round // of those who wait for the next question
-		stopped bool
-	}
-}
-
-// round is one question and who waits for its answer.
-type round struct {
-	waiters int // guarded by the ReadIndexer; those that have not given up
-	done    chan struct{}
-	read    logid.ID
-	term    logid.Term
-	err     error
 }
 
 // NewReadIndexer returns a ReadIndexer that asks nothing before Run. A nil log
@@ -66,7 +48,7 @@ func NewReadIndexer(d *cluster.Directory, log *slog.Logger) *ReadIndexer {
 	if log == nil {
 		log = slog.New(slog.DiscardHandler)
 	}
-	return &ReadIndexer{directory: d, log: log, wake: make(chan struct{}, 1)}
+	return &ReadIndexer{directory: d, log: log, queue: queue{wake: make(chan struct{}, 1)}}
 }
 
 // Wait returns a position that no write acknowledged before the call exceeds,
@@ -76,37 +58,17 @@ func (r *ReadIndexer) Wait(ctx context.Context) (logid.ID, logid.Term, error) {
 	if planted.StaleRead.Has() {
 		return logid.ID{}, r.directory.View().Term, nil
 	}
-	w, err := r.join()
+	b, err := r.queue.join()
 	if err != nil {
 		return logid.ID{}, 0, err
 	}
 	select {
-	case <-w.done:
-		return w.read, w.term, w.err
+	case <-b.done:
+		return b.read, b.term, b.err
 	case <-ctx.Done():
-		r.mu.Lock()
-		w.waiters--
-		r.mu.Unlock()
+		r.queue.leave(b)
 		return logid.ID{}, 0, ctx.Err()
 	}
-}
-
-// join adds a waiter to the next round.
-func (r *ReadIndexer) join() (*round, error) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	if r.mu.stopped {
-		return nil, errs.ErrStopped
-	}
-	if r.mu.next == nil {
-		r.mu.next = &round{done: make(chan struct{})}
-		select {
-		case r.wake <- struct{}{}:
-		default:
-		}
-	}
-	r.mu.next.waiters++
-	return r.mu.next, nil
 }
 
 // Slow counts the questions that no leader answered in time.
@@ -116,91 +78,57 @@ func (r *ReadIndexer) Slow() int64 { return r.slow.Load() }
 // another member leads.
 func (r *ReadIndexer) Failed() int64 { return r.failed.Load() }
 
-// Run asks until ctx ends, and returns ctx's error. It is called once.
+// Run sends requests until ctx ends, and returns ctx's error. It may be called once.
 func (r *ReadIndexer) Run(ctx context.Context) error {
-	defer r.stop()
-	for {
-		select {
-		case <-r.wake:
-		case <-ctx.Done():
-			return ctx.Err()
-		}
-		if r.shared {
-			runtime.Gosched() // let the callers that are about to read join
-		}
-		r.pacer.Wait(ctx, r.waiters)
-		r.answer(ctx)
-	}
-}
-
-// waiters counts those who wait for the next question.
-func (r *ReadIndexer) waiters() int {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	if r.mu.next == nil {
-		return 0
-	}
-	return r.mu.next.waiters
-}
-
-// answer sends requests until the waiting rounds have a response or ctx ends. After a failed request, it also
-// returns if all their waiters have left.
-func (r *ReadIndexer) answer(ctx context.Context) {
-	var rounds []*round
-	for retry := false; ctx.Err() == nil; retry = true {
-		if rounds = r.gather(rounds); len(rounds) == 0 {
-			return
-		}
+	defer r.queue.stop()
+	retry := false
+	for r.queue.await(ctx) {
 		changed := r.directory.Changed()
 		view := r.directory.View()
 		if view.Via() == 0 {
-			_ = clock.SleepOrWake(ctx, cluster.Patience, changed) // waiters may all be gone by then
+			_ = clock.SleepOrWake(ctx, cluster.Patience, changed) // the loop checks the context
 			continue
 		}
 		to := r.route(view, retry)
-		res, err := r.ask(ctx, to)
+		err := r.sendAlong(ctx, to)
+		retry = err != nil
 		switch {
-		case err == nil:
+		case err == nil, ctx.Err() != nil:
 		case status.Code(err) == codes.Unimplemented && to.member != to.leader:
 			r.oldFollower = to
-			continue
 		case status.Code(err) == codes.Unimplemented && !to.unary:
 			r.oldLeader = to
-			continue
 		default:
-			if r.failed.Add(1); to.usable(r.directory.View()) {
+			r.failed.Add(1)
+			if to.usable(r.directory.View()) {
 				r.directory.Penalties().Add(cluster.Consensusd, to.member)
 			}
 			r.log.Debug("a read index request failed", "member", to.member, "term", uint64(to.term), "err", err)
 			_ = clock.SleepOrWake(ctx, askPause, changed)
-			continue
 		}
-		for _, w := range rounds {
-			w.read, w.term = logid.FromProto(res.Read), logid.Term(res.Term)
-			close(w.done)
-		}
-		return
 	}
-	finish(rounds, errs.ErrStopped)
+	return ctx.Err()
 }
 
-// gather drops rounds that nobody waits for and adds the next one.
-func (r *ReadIndexer) gather(rounds []*round) []*round {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	kept := rounds[:0]
-	for _, w := range rounds {
-		if w.waiters > 0 {
-			kept = append(kept, w)
+// sendAlong sends requests along a route until the link ends or another route is better. It returns an error only if
+// a request has failed.
+func (r *ReadIndexer) sendAlong(ctx context.Context, to route) error {
+	l := newLink(ctx, r.directory, &r.queue, to, r.repeat)
+	for {
+		reads := l.send()
+		r.pacer.Sent(reads)
+		if !l.awaitTurn() {
+			return l.close()
+		}
+		if reads > 1 {
+			runtime.Gosched() // let the callers that are about to read join
+		}
+		r.pacer.Wait(l.ctx, r.queue.unsent)
+		if r.route(r.directory.View(), false) != to {
+			l.awaitIdle()
+			return l.close()
 		}
 	}
-	if w := r.mu.next; w != nil && w.waiters > 0 {
-		r.pacer.Sent(w.waiters)
-		r.shared = w.waiters > 1
-		kept = append(kept, w)
-	}
-	r.mu.next = nil
-	return kept
 }
 
 // route chooses the member to ask under the leader of the view.
@@ -216,19 +144,6 @@ func (r *ReadIndexer) route(v cluster.View, retry bool) route {
 	return to
 }
 
-// ask sends one request along a route. It keeps the link open for the next request.
-func (r *ReadIndexer) ask(ctx context.Context, to route) (*consensuspb.ReadIndexResponse, error) {
-	if r.link == nil || r.link.route != to || r.link.ctx.Err() != nil {
-		r.closeLink()
-		r.link = newLink(ctx, r.directory, to, r.repeat)
-	}
-	res, err := r.link.ask()
-	if err != nil {
-		r.closeLink()
-	}
-	return res, err
-}
-
 // repeatWaitMax limits the wait for a repeated request. The first request has no limit.
 const repeatWaitMax = 16 * cluster.Patience
 
@@ -240,10 +155,10 @@ func (r *ReadIndexer) repeat(ctx context.Context, overdue route) *consensuspb.Re
 		to := overdue
 		to.member, wait = r.directory.View().Via(), min(2*wait, repeatWaitMax)
 		attempt, cancel := context.WithTimeout(ctx, wait)
-		res, err := (&link{route: to, directory: r.directory, ctx: attempt}).call()
+		res, err := to.call(attempt, r.directory)
 		if status.Code(err) == codes.Unimplemented {
 			to.unary = true
-			res, err = (&link{route: to, directory: r.directory, ctx: attempt}).call()
+			res, err = to.call(attempt, r.directory)
 		}
 		if err != nil {
 			<-attempt.Done()
@@ -253,29 +168,4 @@ func (r *ReadIndexer) repeat(ctx context.Context, overdue route) *consensuspb.Re
 		}
 	}
 	return nil
-}
-
-func (r *ReadIndexer) closeLink() {
-	if r.link != nil {
-		r.link.close()
-		r.link = nil
-	}
-}
-
-func (r *ReadIndexer) stop() {
-	r.closeLink()
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	r.mu.stopped = true
-	if r.mu.next != nil {
-		finish([]*round{r.mu.next}, errs.ErrStopped)
-		r.mu.next = nil
-	}
-}
-
-func finish(rounds []*round, err error) {
-	for _, w := range rounds {
-		w.err = err
-		close(w.done)
-	}
 }

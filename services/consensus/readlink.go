@@ -2,13 +2,18 @@ package consensus
 
 import (
 	"context"
+	"errors"
 	"math"
+	"slices"
 	"time"
 
 	"github.com/quartet-kv/quartet/proto/consensuspb"
+	"github.com/quartet-kv/quartet/services/clock"
 	"github.com/quartet-kv/quartet/services/cluster"
 	"github.com/quartet-kv/quartet/services/errs"
 	"github.com/quartet-kv/quartet/services/logid"
+	"github.com/quartet-kv/quartet/services/pace"
+	"github.com/quartet-kv/quartet/services/receive"
 )
 
 // route is the member that is asked for read indexes, under one leader.
@@ -28,27 +33,71 @@ func (r route) usable(v cluster.View) bool {
 	return r.member == r.leader || m.Status.GetLeader() == r.leader && logid.Term(m.Status.GetTerm()) == r.term
 }
 
-// link sends requests along one route, one at a time. It must be closed after an error.
+// call sends a single request along the route, and returns its response. The stream stays open until ctx ends.
+func (r route) call(ctx context.Context, d *cluster.Directory) (*consensuspb.ReadIndexResponse, error) {
+	if r.unary {
+		client, err := d.Consensus(r.member)
+		if err != nil {
+			return nil, err
+		}
+		return client.ReadIndex(ctx, &consensuspb.ReadIndexRequest{})
+	}
+	stream, err := r.openStream(ctx, d)
+	if err != nil {
+		return nil, err
+	}
+	_ = stream.Send(&consensuspb.ReadIndexRequest{}) // Recv returns the reason of a failure
+	return stream.Recv()
+}
+
+func (r route) openStream(ctx context.Context, d *cluster.Directory) (consensuspb.ReadIndexes_StreamClient, error) {
+	client, err := d.ReadIndexes(r.member)
+	if err != nil {
+		return nil, err
+	}
+	return client.Stream(ctx)
+}
+
+var (
+	// errOvertaken ends a link whose overdue request was answered by a repetition.
+	errOvertaken = errors.New("a repeated read index request was answered first")
+	// errUnrequested ends a link that receives more responses than it has sent requests.
+	errUnrequested = errors.New("received a read index without a request")
+)
+
+// repeatFunc obtains the response to an overdue request in another way. It returns nil when its context ends.
+type repeatFunc func(context.Context, route) *consensuspb.ReadIndexResponse
+
+// request is a request in flight.
+type request struct {
+	newest uint64 // the number of the newest batch that was sealed before the request
+	sentAt time.Duration
+}
+
+// link sends the requests of a queue along one route, and passes the responses to the queue. Its context ends with the
+// first failure. One goroutine calls send, awaitTurn, awaitIdle and close.
 type link struct {
 	route
 	directory *cluster.Directory
+	queue     *queue
+	clock     clock.Clock
 	ctx       context.Context
 	cancel    context.CancelCauseFunc
 	stream    consensuspb.ReadIndexes_StreamClient // nil before the first request
-	// overdue fires when a request has had no response for cluster.Patience. Its function sends one value to repeated.
-	overdue  *time.Timer
-	repeated chan *consensuspb.ReadIndexResponse
+	// overdue fires when requests are in flight, and no response has arrived for cluster.Patience.
+	overdue *time.Timer
+
+	// queue.mu guards these fields.
+	inFlight   []request // oldest first
+	overlap    pace.Overlap
+	stopRepeat context.CancelFunc // nil unless a request is being repeated
 }
 
-// newLink returns a link whose requests fail as soon as the route is no longer usable. repeat obtains the response to an
-// overdue request in another way, or returns nil when its context ends.
-func newLink(ctx context.Context, d *cluster.Directory, r route, repeat func(context.Context, route) *consensuspb.ReadIndexResponse) *link {
-	l := &link{route: r, directory: d, repeated: make(chan *consensuspb.ReadIndexResponse, 1)}
+// newLink returns a link that fails as soon as the route is no longer usable.
+func newLink(ctx context.Context, d *cluster.Directory, q *queue, r route, repeat repeatFunc) *link {
+	l := &link{route: r, directory: d, queue: q, clock: clock.Real()}
 	l.ctx, l.cancel = context.WithCancelCause(ctx)
-	l.overdue = time.AfterFunc(math.MaxInt64, func() {
-		l.repeated <- repeat(l.ctx, r)
-		l.cancel(nil)
-	})
+	l.overdue = time.AfterFunc(math.MaxInt64, func() { l.onOverdue(repeat) })
 	go func() {
 		for changed := d.Changed(); r.usable(d.View()); changed = d.Changed() {
 			select {
@@ -62,45 +111,155 @@ func newLink(ctx context.Context, d *cluster.Directory, r route, repeat func(con
 	return l
 }
 
-func (l *link) close() {
-	l.overdue.Stop()
+// close ends the link. It returns the reason if a request has failed, and otherwise nil.
+func (l *link) close() error {
 	l.cancel(nil)
+	l.queue.mu.Lock()
+	defer l.queue.mu.Unlock()
+	l.overdue.Stop()
+	l.queue.full = false
+	err := context.Cause(l.ctx)
+	if len(l.inFlight) == 0 || errors.Is(err, errOvertaken) {
+		return nil
+	}
+	return err
 }
 
-// ask returns the first response to a request or to its repetitions. The link cannot be used after an overdue request.
-func (l *link) ask() (*consensuspb.ReadIndexResponse, error) {
-	l.overdue.Reset(cluster.Patience)
-	res, err := l.call()
-	if !l.overdue.Stop() {
+// awaitTurn waits until the open batch has a read, and its request may be sent. It returns false if the link has ended.
+func (l *link) awaitTurn() bool {
+	for l.ctx.Err() == nil {
+		l.queue.mu.Lock()
+		l.queue.dropAbandonedLocked()
+		ready := l.queue.open != nil && !l.queue.full
+		delay := l.overlap.Delay(l.clock.Now(), len(l.inFlight))
+		l.queue.mu.Unlock()
+		switch {
+		case !ready:
+			l.awaitWake()
+		case delay > 0:
+			_ = clock.SleepOrWake(l.ctx, delay, l.queue.wake) // the loop checks the context
+		default:
+			return true
+		}
+	}
+	return false
+}
+
+// awaitIdle waits until no request is in flight, or the link has ended. The queue must have an open batch, because
+// otherwise a response wakes nobody.
+func (l *link) awaitIdle() {
+	for l.ctx.Err() == nil {
+		l.queue.mu.Lock()
+		idle := len(l.inFlight) == 0
+		l.queue.mu.Unlock()
+		if idle {
+			return
+		}
+		l.awaitWake()
+	}
+}
+
+func (l *link) awaitWake() {
+	select {
+	case <-l.queue.wake:
+	case <-l.ctx.Done():
+	}
+}
+
+// send seals the open batch and sends a request. It returns the number of reads in that batch. Only on a unary route
+// does it wait for the response.
+func (l *link) send() int {
+	l.queue.mu.Lock()
+	reads := l.queue.unsentLocked()
+	newest := l.queue.sealLocked()
+	if len(l.inFlight) == 0 {
+		l.overdue.Reset(cluster.Patience)
+	}
+	now := l.clock.Now()
+	l.inFlight = append(l.inFlight, request{newest: newest, sentAt: now})
+	l.overlap.Started(now)
+	l.queue.full = len(l.inFlight) >= l.overlap.Limit()
+	l.queue.mu.Unlock()
+
+	err := l.transmit()
+	if err != nil {
 		l.cancel(err)
-		if repeated := <-l.repeated; err != nil && repeated != nil {
-			l.directory.Penalties().Add(cluster.Consensusd, l.member)
-			return repeated, nil
-		}
 	}
-	if err != nil && l.ctx.Err() != nil {
-		err = context.Cause(l.ctx)
-	}
-	return res, err
+	return reads
 }
 
-func (l *link) call() (*consensuspb.ReadIndexResponse, error) {
+func (l *link) transmit() error {
 	if l.unary {
-		client, err := l.directory.Consensus(l.member)
+		res, err := l.call(l.ctx, l.directory)
 		if err != nil {
-			return nil, err
+			return err
 		}
-		return client.ReadIndex(l.ctx, &consensuspb.ReadIndexRequest{})
+		return l.onResponse(res)
 	}
 	if l.stream == nil {
-		client, err := l.directory.ReadIndexes(l.member)
+		stream, err := l.openStream(l.ctx, l.directory)
 		if err != nil {
-			return nil, err
+			return err
 		}
-		if l.stream, err = client.Stream(l.ctx); err != nil {
-			return nil, err
-		}
+		l.stream = stream
+		go func() { l.cancel(receive.Each(stream, l.onResponse)) }()
 	}
-	_ = l.stream.Send(&consensuspb.ReadIndexRequest{}) // Recv returns the reason of a failure
-	return l.stream.Recv()
+	_ = l.stream.Send(&consensuspb.ReadIndexRequest{}) // receive.Each returns the reason of a failure
+	return nil
+}
+
+// onResponse answers the batches of the oldest request in flight.
+func (l *link) onResponse(res *consensuspb.ReadIndexResponse) error {
+	l.queue.mu.Lock()
+	defer l.queue.mu.Unlock()
+	if l.ctx.Err() != nil {
+		return l.ctx.Err() // the queue may have another link
+	}
+	if len(l.inFlight) == 0 {
+		return errUnrequested
+	}
+	oldest := l.inFlight[0]
+	l.inFlight = slices.Delete(l.inFlight, 0, 1)
+	// Without a measurement, the limit stays at one request. At an older member, each further request would add a round trip.
+	if res.Concurrent {
+		l.overlap.Finished(oldest.sentAt, l.clock.Now())
+	}
+	if l.stopRepeat != nil {
+		l.stopRepeat()
+		l.stopRepeat = nil
+	}
+	if len(l.inFlight) > 0 {
+		l.overdue.Reset(cluster.Patience)
+	} else {
+		l.overdue.Stop()
+	}
+	l.queue.answerLocked(oldest.newest, res)
+	l.queue.full = len(l.inFlight) >= l.overlap.Limit()
+	l.queue.wakeSenderLocked()
+	return nil
+}
+
+// onOverdue repeats the newest request until the link receives a response. If a repetition is answered first, the
+// member gets a penalty and the link ends.
+func (l *link) onOverdue(repeat repeatFunc) {
+	ctx, stop := context.WithCancel(l.ctx)
+	defer stop()
+	l.queue.mu.Lock()
+	if len(l.inFlight) == 0 || l.stopRepeat != nil {
+		l.queue.mu.Unlock()
+		return
+	}
+	newest := l.inFlight[len(l.inFlight)-1].newest
+	l.stopRepeat = stop
+	l.queue.mu.Unlock()
+
+	res := repeat(ctx, l.route)
+	if res == nil || ctx.Err() != nil {
+		return
+	}
+	l.directory.Penalties().Add(cluster.Consensusd, l.member)
+	l.queue.mu.Lock()
+	defer l.queue.mu.Unlock()
+	l.queue.answerLocked(newest, res)
+	l.cancel(errOvertaken)
 }

@@ -77,7 +77,7 @@ func TestWhichMemberIsAsked(t *testing.T) {
 		{name: "local follower refuses", local: "c2", follower: refuses, index: 1, streams: []int{1, 1}, failed: 1},
 		{name: "local follower hangs", local: "c2", follower: hangs, index: 1, streams: []int{2, 1}, slow: 1},
 		{name: "local follower is tried again", local: "c2", follower: hangs, apart: 11 * time.Second, index: 1, streams: []int{reads, reads}, slow: reads},
-		{name: "all are slow", local: "c2", leader: dawdles, follower: dawdles, index: 2, streams: []int{3 * reads, reads}, slow: 3 * reads},
+		{name: "all are slow", local: "c2", leader: dawdles, follower: dawdles, index: 2, streams: []int{3 * reads, 1}, slow: 3 * reads},
 		{name: "old local follower", local: "c2", follower: lacks, index: 1, streams: []int{1, 1}},
 		{name: "old cluster", local: "c2", leader: lacks, follower: lacks, index: unary, streams: []int{1, 1}},
 	} {

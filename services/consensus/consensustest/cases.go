@@ -3,6 +3,7 @@ package consensustest
 import (
 	"errors"
 	"fmt"
+	"io"
 	"runtime"
 	"slices"
 
@@ -12,6 +13,7 @@ import (
 	"github.com/quartet-kv/quartet/proto/consensuspb"
 	"github.com/quartet-kv/quartet/proto/logpb"
 	"github.com/quartet-kv/quartet/services/errs"
+	"github.com/quartet-kv/quartet/services/pace"
 )
 
 func (s *suite) observeAnswersAtOnce() {
@@ -176,6 +178,29 @@ func (s *suite) readIndexesAtEveryMember() {
 			}
 		}
 	}
+}
+
+// everyReadRequestIsAnswered sends more requests than a member works on at a time, and closes the stream at once.
+func (s *suite) everyReadRequestIsAnswered() {
+	const requests = 4 * pace.RoundsMax
+	leader := s.Members[s.leader()]
+	if leader.ReadIndexes == nil {
+		s.Skip("the implementation has no ReadIndexes service")
+	}
+	reads, err := leader.ReadIndexes.Stream(s.ctx)
+	s.must(err)
+	go func() {
+		for range requests {
+			_ = reads.Send(&consensuspb.ReadIndexRequest{}) // Recv returns the reason of a failure
+		}
+		_ = reads.CloseSend()
+	}()
+	for range requests {
+		_, err = reads.Recv()
+		s.must(err)
+	}
+	_, err = reads.Recv()
+	s.wantErr(err, io.EOF)
 }
 
 func (s *suite) refusedPayloadEnds() {

@@ -53,6 +53,7 @@ func Run(t *testing.T, open func(t *testing.T) Cluster) {
 		{"DeliverNeedsAStart", (*suite).deliverNeedsAStart},
 		{"ReadIndexCoversWhatWasDelivered", (*suite).readIndexCovers},
 		{"ReadIndexesAreServedByEveryMember", (*suite).readIndexesAtEveryMember},
+		{"EveryReadRequestIsAnswered", (*suite).everyReadRequestIsAnswered},
 		{"RefusedPayloadEndsTheStream", (*suite).refusedPayloadEnds},
 		{"StreamEndsWithItsTerm", (*suite).streamEndsWithItsTerm},
 		{"NothingDeliveredIsLostWithTheLeader", (*suite).nothingLost},
