@@ -17,6 +17,9 @@ import (
 // backlog is how many connections a listener holds before they are accepted.
 const backlog = 256
 
+// nearLatency is the travel time of a message on a local network.
+const nearLatency = 200 * time.Microsecond
+
 // route is one direction of a connection. opener is the host that has opened the connection.
 type route struct{ from, to, opener string }
 
@@ -30,6 +33,8 @@ type linkFault struct {
 // network connects the hosts in memory. An address is host:port.
 type network struct {
 	latency time.Duration
+	// nearClients replaces latency with nearLatency on the connections of clientHost.
+	nearClients bool
 
 	mu         sync.Mutex
 	listeners  map[string]*listener
@@ -73,6 +78,9 @@ func (n *network) isCutLocked(r route) bool {
 // delayLocked returns a travel time between half and all of the route's delay.
 func (n *network) delayLocked(r route) time.Duration {
 	delay := n.latency
+	if n.nearClients && r.opener == clientHost {
+		delay = nearLatency
+	}
 	for _, f := range n.faults {
 		if f.matches(r) {
 			delay += f.delay

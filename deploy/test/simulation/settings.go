@@ -48,6 +48,9 @@ type settings struct {
 	FeedFaults int
 	// Latency and SyncTime are the times of a message and of a sync without a fault.
 	Latency, SyncTime time.Duration
+	// Distant puts the clients next to every machine, while the machines are far apart. The calls are frequent, so
+	// several rounds of read indexes are in flight, and a client can learn of a write during a round.
+	Distant bool
 	// Nemeses is the number of faults that can overlap, beside the operator's.
 	Nemeses int
 	// ConnectionAge is the age from which a gateway may shed the streams of a connection; 0 is never.
@@ -127,6 +130,10 @@ func (s *settings) extend(r *rand.Rand) {
 	s.SparesGateways = r.IntN(3) == 0
 	s.Inherit = r.IntN(2) == 0
 	s.UnfinishedBytes = pick[int64](r, 0, 64*kib)
+	s.Distant = r.IntN(4) == 0
+	if s.Distant {
+		s.Latency, s.CallPause = 20*time.Millisecond, 100*time.Millisecond
+	}
 	for len(s.Engines) < s.Members {
 		s.Engines = append(s.Engines, stored.EnginePebble)
 	}

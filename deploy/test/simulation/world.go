@@ -113,6 +113,7 @@ func newWorld(seed uint64, dir string, out io.Writer) *world {
 	}
 	w.journal.say("seed %d: %+v", seed, w.settings)
 	w.network, w.feed = newNetwork(w.settings.Latency), &bustest.Fault{Inner: w.bus, Seed: seed, Percent: w.settings.FeedFaults}
+	w.network.nearClients = w.settings.Distant
 	for i, engine := range w.settings.Engines {
 		m := w.newMember(fmt.Sprint("m", i+1))
 		m.store.engine = engine
