@@ -378,6 +378,7 @@ func (s *Store) Close() error {
 	}
 	_ = s.fail(engine.ErrClosed)
 	s.indexMu.Lock()
-	defer s.indexMu.Unlock()
-	return errors.Join(saved, asIndexError(engine.Protect(s.index.Close)), s.log.Close())
+	closed := asIndexError(engine.Protect(s.index.Close))
+	s.indexMu.Unlock() // readers must not wait while the log waits for its write-back
+	return errors.Join(saved, closed, s.log.Close())
 }

@@ -11,12 +11,12 @@ const (
 	unwrittenBytesMax = 32 * batchBytesMax
 )
 
-// The callers of the methods in this file hold appendMu.
+// The methods in this file require appendMu.
 
 func (l *Log) batchBytes() int { return int(min(batchBytesMax, l.segmentBytes/batchesPerSegmentMin)) }
 
 // makeRoom starts a worker for the tail's open batch if that batch is full. It then writes the batches that are
-// finished. The batch must take no more records for its last block.
+// finished. The last block of the open batch must be complete.
 func (l *Log) makeRoom(open *batch) error {
 	if len(open.input) < l.batchBytes() {
 		return nil
