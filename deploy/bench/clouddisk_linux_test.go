@@ -24,7 +24,7 @@ var cloudTargets = flag.String("cloud-targets", "etcd37,compact,split", "comma-s
 
 const (
 	cloudBytesPerSecond = 125e6
-	// The cluster is one of three that has lost a member, so every put waits for the disk of the copy's source.
+	// With two voters, as after the loss of a third one, every put waits for the disk of the copy's source.
 	cloudMembers = 2
 	cloudPutsPerSecond  = 200
 	// With values of cloudLargeBytes, a store makes a checkpoint of 64 MiB every five seconds.
@@ -33,7 +33,7 @@ const (
 	// The preload is more than the Raft logs of Quartet and etcd retain, so a new member needs a copy.
 	cloudPreloadKeys  = 10_000
 	cloudPreloadBytes = 16 << 10
-	cloudWarmUp       = 2 * time.Second
+	cloudWarmUp       = 3 * time.Second
 	cloudRest         = 3 * time.Second
 )
 
@@ -62,6 +62,9 @@ func TestCloudDisks(t *testing.T) {
 		t.Run(string(kind), func(t *testing.T) {
 			options := (&Clusters{Members: cloudMembers}).options(kind, bins)
 			options.Dir = t.TempDir()
+			if kind.Quartet() {
+				options.Args = append(options.Args, "--log-level=info")
+			}
 			mountCloudDisks(t, options)
 			_, err := job[bool]{options: options, measure: func(ctx context.Context, f *fixture) (bool, error) {
 				measureCloudDisks(ctx, t, f)
