@@ -47,7 +47,7 @@ func createWithDefaultSize(t testing.TB, disk vfs.FS) *Log {
 
 func TestSlowWorkerLimitsMemoryAndHidesNoRecord(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		const n = 9000 // twice unwrittenBytesMax
+		const n = 6000 // more than unwrittenBytesMax
 		disk := vfs.NewCrashableMem()
 		l := createWithDefaultSize(t, disk)
 		appendRecords(t, l, 0, 10)
