@@ -25,8 +25,8 @@ var cloudTargets = flag.String("cloud-targets", "etcd37,compact,split", "comma-s
 const (
 	cloudBytesPerSecond = 125e6
 	// With two voters, as after the loss of a third one, every put waits for the disk of the copy's source.
-	cloudMembers = 2
-	cloudPutsPerSecond  = 200
+	cloudMembers       = 2
+	cloudPutsPerSecond = 200
 	// With values of cloudLargeBytes, a store makes a checkpoint of 64 MiB every five seconds.
 	cloudLargeBytes     = 64 << 10
 	cloudCheckpointTime = 10 * time.Second
