@@ -177,7 +177,7 @@ func (s *Stored) newInstance(rows *rowstore.Store) (*instance, error) {
 	})
 	in.publish = &publish.Publisher{Ring: ring, Bus: deps.Bus, Clock: deps.Clock, Log: deps.Log, Batches: m.published, Failed: m.publishFailed}
 	in.leases = leasefeed.NewFeed(in.state)
-	in.reads = read.NewServer(in.state, deps.Log, read.Metrics{
+	in.reads = read.NewServer(in.state, cmp.Or(cfg.MemoryBudget, defaultMemoryBudget), deps.Log, read.Metrics{
 		Reads: m.reads, Scans: m.scans, Histories: m.histories, Ranges: m.ranges, Txns: m.txns, Waiting: m.readsWaiting,
 	})
 	in.pipeline = pipeline.New(pipeline.Config{

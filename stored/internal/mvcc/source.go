@@ -170,7 +170,8 @@ func (s *Snapshot) Ascend(lo, hi []byte, want int, each func(*keyspace.Item) boo
 			if err := s.complete(&it, !s.noValues && !s.sorting); err != nil {
 				return err
 			}
-			if !s.keep(&it) {
+			fits := s.keep(&it)
+			if !fits {
 				return ErrLongWalk
 			}
 			if it.Exists() && !each(&it) {

@@ -30,7 +30,7 @@ func TestFailureOfTheEngineSendsTheAskerToAnotherStore(t *testing.T) {
 		disk.WrapIndex(func(e engine.Engine) engine.Engine { return failingEngine{e, err} })
 		state := mvcc.New(nil, disk.Open(t), mvcc.View{})
 		state.SetAuth(auth.New())
-		result := NewServer(state, slog.New(slog.DiscardHandler), Metrics{}).evaluate(t.Context(), &storepb.ReadRequest{Kind: storepb.ReadRequest_LEASE})
+		result := NewServer(state, 1<<30, slog.New(slog.DiscardHandler), Metrics{}).evaluate(t.Context(), &storepb.ReadRequest{Kind: storepb.ReadRequest_LEASE})
 		if result.Error != errs.Text(errs.ErrNotReady) {
 			t.Errorf("%v is told as %q", err, result.Error)
 		}

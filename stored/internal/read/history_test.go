@@ -91,7 +91,7 @@ func TestWhoRestsWhileReadingHistory(t *testing.T) {
 				return mvcc.View{Meta: row.Meta{Revision: int64(c.behind) + int64(time.Since(began).Seconds()*float64(c.writesPerSecond))}}
 			}
 			state := mvcc.New(keyspace.New(keyspace.Config{}), rows, view())
-			s := NewServer(state, nil, Metrics{Histories: prometheus.NewCounter(prometheus.CounterOpts{})})
+			s := NewServer(state, 1<<30, nil, Metrics{Histories: prometheus.NewCounter(prometheus.CounterOpts{})})
 			s.scans = make(chan struct{}, c.cores/2)
 			err := s.History(&storepb.HistoryRequest{Key: []byte("a"), From: 1, To: revisions, PrevKv: true}, chunks{each: func(m *storepb.HistoryChunk) {
 				for _, r := range m.Revisions {
@@ -157,7 +157,7 @@ func (s *recorded) compact(revision int64) {
 // read returns the events of the keys in [lo, hi) from a revision on, with their previous values. It
 // calls between after each chunk.
 func (s *recorded) read(lo, hi string, from int64, between func(*storepb.HistoryChunk)) (events []*buspb.Event, err error) {
-	server := NewServer(s.State, slog.New(slog.DiscardHandler), Metrics{Histories: prometheus.NewCounter(prometheus.CounterOpts{})})
+	server := NewServer(s.State, 1<<30, slog.New(slog.DiscardHandler), Metrics{Histories: prometheus.NewCounter(prometheus.CounterOpts{})})
 	req := &storepb.HistoryRequest{Key: []byte(lo), RangeEnd: []byte(hi), From: from, PrevKv: true}
 	err = server.History(req, chunks{each: func(c *storepb.HistoryChunk) {
 		for _, r := range c.Revisions {

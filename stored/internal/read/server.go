@@ -35,9 +35,10 @@ const (
 	resultsBytesMax = 1 << 20
 	// waitingMax limits the batches of one stream that wait for a position or for a worker.
 	waitingMax = 128
-	// A stream has at most workersPerCore workers for each core. That limit is at least workersMin, because
-	// workers also wait for the disk.
-	workersPerCore, workersMin = 2, 64
+	// A stream has one worker for each workerBudgetBytes of the store's memory budget, because a worker can hold several
+	// large values. It has at least workersMin, because workers also wait for the disk, and at most workersMax.
+	workerBudgetBytes      = 16 << 20
+	workersMin, workersMax = 8, 256
 	// ChunkBytesDefault is a chunk of Scan and History, if the caller does not
 	// say: 1 MiB, less some room for the last key.
 	// chunkBytesMax is the most that is taken from a caller.
@@ -69,15 +70,15 @@ type Server struct {
 	tokenClock auth.Clock
 }
 
-// NewServer returns a Server.
-func NewServer(state *mvcc.State, log *slog.Logger, m Metrics) *Server {
+// NewServer returns a Server for a store with a memory budget in bytes.
+func NewServer(state *mvcc.State, budget int64, log *slog.Logger, m Metrics) *Server {
 	cores := runtime.GOMAXPROCS(0)
 	return &Server{
 		state: state, log: log, metrics: m,
 		scans:      make(chan struct{}, max(1, cores/2)),
 		whole:      make(chan struct{}, wholeMax),
 		long:       make(chan struct{}, cores),
-		workersMax: max(workersMin, workersPerCore*cores),
+		workersMax: int(min(max(budget/workerBudgetBytes, workersMin), workersMax)),
 	}
 }
 

@@ -81,7 +81,7 @@ func TestSendWithinOneProcessReadsMemoryAndNeverWaitsForTheDisk(t *testing.T) {
 
 			server := inproc.NewServer()
 			defer server.Stop()
-			storepb.RegisterStoreServer(server, readService{server: NewServer(state, slog.New(slog.DiscardHandler), metrics)})
+			storepb.RegisterStoreServer(server, readService{server: NewServer(state, 1<<30, slog.New(slog.DiscardHandler), metrics)})
 			ctx, cancel := context.WithCancel(t.Context())
 			defer cancel()
 			stream, err := storepb.NewStoreClient(server.Conn()).Read(ctx)

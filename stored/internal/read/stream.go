@@ -105,7 +105,8 @@ func (st *stream) answerInline(reads []*storepb.ReadRequest) (rest []*storepb.Re
 	size := 0
 	for i, r := range reads {
 		result := &rows[i]
-		if !st.server.evaluateInline(st.ctx, r, result) {
+		evaluated := st.server.evaluateInline(st.ctx, r, result)
+		if !evaluated {
 			rest = append(rest, r)
 			continue
 		}

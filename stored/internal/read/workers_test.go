@@ -78,7 +78,7 @@ func openStream(t *testing.T, valueBytes int) *remoteStream {
 		batches: make(chan *storepb.ReadBatch, 1024), results: make(chan *storepb.ReadResult, 1024),
 	}
 	metrics := Metrics{Reads: counter, Ranges: counter, Txns: r.gate, Waiting: prometheus.NewGauge(prometheus.GaugeOpts{})}
-	r.server = NewServer(s.State, slog.New(slog.DiscardHandler), metrics)
+	r.server = NewServer(s.State, 1<<30, slog.New(slog.DiscardHandler), metrics)
 	ctx, cancel := context.WithCancel(t.Context())
 	r.cancel = cancel
 	go func() { _ = r.server.Read(ctx, r) }()
