@@ -163,7 +163,8 @@ func (r *ReadIndexer) repeat(ctx context.Context, overdue route) *consensuspb.Re
 		if err != nil {
 			<-attempt.Done()
 		}
-		if cancel(); err == nil {
+		cancel()
+		if err == nil {
 			return res
 		}
 	}

@@ -78,7 +78,8 @@ const (
 	bufferBytes  = 64 << 10
 )
 
-// The HTTP/2 flow-control windows. A window limits the bytes per round trip, and the memory that a slow receiver holds.
+// The HTTP/2 flow-control windows. A window limits the bytes per round trip. The window of a stream also limits the
+// memory that a slow receiver holds.
 //
 // The windows are static. gRPC's estimator would send a ping behind nearly every small message. It also starts
 // at 64 KiB, takes eight round trips to reach its limit of 16 MiB, and never shrinks a window.

@@ -81,7 +81,6 @@ func (w *window) fillLocked(b *logpb.Batch) *logpb.Batch {
 		return nil
 	}
 	w.mu.drained, w.mu.lone = false, len(b.Commands) == 1
-	w.mu.path.draining = false
 	w.mu.payloads.Push(payload{
 		last: b.FirstSeq + uint64(len(b.Commands)) - 1, sentAt: w.mu.inflight.At(w.mu.cursor - 1).sentAt,
 		bytesAhead: bytesAhead, bytesInflight: w.mu.inflightBytes,

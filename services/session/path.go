@@ -6,7 +6,8 @@ const (
 	// longCommitMin is the base commit time from which a path is long. On a shorter path,
 	// Config.InflightPayloadsMax payloads carry as much as the log can take.
 	longCommitMin = 10 * time.Millisecond
-	// baseLifetime is how long a base commit time is valid. A path gets longer when a near voter fails.
+	// A base commit time expires at the next multiple of baseLifetime, because a path gets longer when a near voter fails.
+	// All sessions then measure at the same time, so that none takes the backlog of the others for its base.
 	baseLifetime = 20 * time.Second
 	// backlogBytesMin is the amount in flight from which a further payload's commit time includes a backlog.
 	backlogBytesMin = 1 << 20
@@ -15,9 +16,10 @@ const (
 	growthBytesPerSecond           = 128 << 20
 	growthBytesMin, growthBytesMax = 4 << 20, 12 << 20
 
-	// On a long path, small payloads are sent spacingsPerCommit times per base commit time, but at least spacingMin apart.
-	spacingsPerCommit = 32
-	spacingMin        = 2 * time.Millisecond
+	// On a long path, small payloads are sent spacingsPerCommit times per base commit time, within these limits. The
+	// upper limit matters after an outage, when a single long commit has become the base.
+	spacingsPerCommit      = 32
+	spacingMin, spacingMax = 2 * time.Millisecond, 25 * time.Millisecond
 	// longPayloadsMax limits the payloads in flight on a long path.
 	longPayloadsMax = 128
 	// stallExtensionMax limits how much later a silent store is left on a long path.
@@ -42,8 +44,10 @@ type payload struct {
 type path struct {
 	base   time.Duration
 	baseAt time.Time
-	// draining is set if the base has expired under a constant backlog. The next payload must then be sent alone.
+	// draining is set if the base has expired under a constant backlog. The next payloads must then be sent alone.
 	draining bool
+	// lastAlone is set if the session had no backlog ahead of the last payload.
+	lastAlone bool
 	// backlogged is set if the last commit took more than one and a half times the base.
 	backlogged bool
 	// windowBytes is 0 unless the path is long.
@@ -53,8 +57,12 @@ type path struct {
 // observe updates the estimate with a payload whose outcomes have arrived.
 func (p *path) observe(sent payload, now time.Time) {
 	took := now.Sub(sent.sentAt)
-	expired := now.Sub(p.baseAt) > baseLifetime
-	if took <= p.base || expired && sent.bytesAhead < backlogBytesMin {
+	expired := now.Truncate(baseLifetime).After(p.baseAt)
+	alone := sent.bytesAhead < backlogBytesMin
+	// The first payload after a backlog can still wait behind the backlog of other sessions.
+	renews := expired && alone && (p.lastAlone || p.baseAt.IsZero())
+	p.lastAlone = alone
+	if took <= p.base || renews {
 		p.base, p.baseAt = took, now
 		expired = false
 	}
@@ -71,7 +79,9 @@ func (p *path) observe(sent payload, now time.Time) {
 func (p *path) long() bool { return p.base >= longCommitMin }
 
 // spacing returns the time between two small payloads on a long path.
-func (p *path) spacing() time.Duration { return max(p.base/spacingsPerCommit, spacingMin) }
+func (p *path) spacing() time.Duration {
+	return min(max(p.base/spacingsPerCommit, spacingMin), spacingMax)
+}
 
 // windowBytes implements Session.WindowBytes.
 func (w *window) windowBytes() int {

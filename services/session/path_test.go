@@ -1,6 +1,7 @@
 package session
 
 import (
+	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -11,20 +12,35 @@ import (
 
 const mib = 1 << 20
 
-// flood keeps a window full of commands of 512 KiB for a time. Each payload commits after its transmission at the given
-// rate and the latency. flood returns the most bytes that were in flight in the second half of the time.
-func (d *driven) flood(latency time.Duration, bytesPerSecond int, duration time.Duration) (inflightMax int) {
+// bottleneck is a link or a disk that transmits the payloads of all sessions one after another.
+type bottleneck struct {
+	latency        time.Duration
+	bytesPerSecond int
+
+	mu   sync.Mutex
+	free time.Time
+}
+
+// commit returns the time at which a payload commits that is sent now.
+func (b *bottleneck) commit(bytes int) time.Time {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	transmission := time.Duration(bytes) * time.Second / time.Duration(b.bytesPerSecond)
+	b.free = time.Now().Add(max(time.Until(b.free), 0) + transmission)
+	return b.free.Add(b.latency)
+}
+
+// flood keeps a window full of commands of 512 KiB for a time. It returns the most bytes that were in flight in the second
+// half of the time.
+func (d *driven) flood(b *bottleneck, duration time.Duration) (inflightMax int) {
 	body := make([]byte, 512<<10)
-	transmission := time.Duration(len(body)) * time.Second / time.Duration(bytesPerSecond)
-	var linkFree time.Time
 	var commits []time.Time
 	for began := time.Now(); time.Since(began) < duration; {
 		for d.queued() < 100 {
 			d.enqueueLocked(d.newCall(logpb.Command_PUT, body))
 		}
 		for range d.runSender() {
-			linkFree = time.Now().Add(max(time.Until(linkFree), 0) + transmission)
-			commits = append(commits, linkFree.Add(latency))
+			commits = append(commits, b.commit(len(body)))
 		}
 		if time.Since(began) > duration/2 {
 			inflightMax = max(inflightMax, d.mu.inflightBytes)
@@ -50,7 +66,7 @@ func TestWindowFollowsThePathAndNotTheBacklog(t *testing.T) {
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			// The first commit of newDriven takes no time, so the path gets longer under a constant backlog.
-			got := newDriven(t).flood(c.latency, c.bytesPerSecond, 6*baseLifetime)
+			got := newDriven(t).flood(&bottleneck{latency: c.latency, bytesPerSecond: c.bytesPerSecond}, 6*baseLifetime)
 			if got < c.least || got > c.most {
 				t.Errorf("%s: %d bytes in flight, want %d to %d", c.name, got, c.least, c.most)
 			}
@@ -96,4 +112,31 @@ func TestSmallCommandsAreBatchedBehindABacklog(t *testing.T) {
 			d.complete()
 		}
 	})
+}
+
+func TestWindowDoesNotFollowTheBacklogOfOtherSessions(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		disk := &bottleneck{latency: time.Millisecond, bytesPerSecond: 50 * mib}
+		var floods sync.WaitGroup
+		for range 3 {
+			d := newDriven(t)
+			floods.Go(func() {
+				got := d.flood(disk, 8*baseLifetime)
+				if got > 8*mib {
+					t.Errorf("%d bytes in flight", got)
+				}
+			})
+			time.Sleep(3 * time.Second) // synctest's clock
+		}
+		floods.Wait()
+	})
+}
+
+func TestCommitAcrossAnOutageHardlyDelaysLaterPayloads(t *testing.T) {
+	var p path
+	now := time.Now()
+	p.observe(payload{sentAt: now.Add(-5 * time.Minute)}, now)
+	if got := p.spacing(); got > 25*time.Millisecond {
+		t.Errorf("payloads are sent %v apart", got)
+	}
 }

@@ -140,8 +140,11 @@ func (s *Session) send(ctx context.Context, stream proposeStream, active *sync.M
 		// batches, and without load it returns at once.
 		runtime.Gosched()
 		pacer.Wait(ctx, s.window.queued)
-		if delay := s.window.batchingDelay(); delay > 0 && clock.Sleep(ctx, delay) != nil {
-			return
+		if delay := s.window.batchingDelay(); delay > 0 {
+			err := clock.Sleep(ctx, delay)
+			if err != nil {
+				return
+			}
 		}
 		if batch := s.window.take(&scratch); batch != nil {
 			pacer.Sent(len(batch.Commands))
