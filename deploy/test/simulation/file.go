@@ -4,6 +4,7 @@ import (
 	"errors"
 	"io"
 	"maps"
+	"math/rand/v2"
 	"os"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
@@ -114,6 +115,14 @@ func (f *file) Sync() error {
 	return nil
 }
 
+// SyncTo behaves at random as on ext4, where it makes nothing durable, or as on a file system that syncs the whole file.
+func (f *file) SyncTo(int64) (bool, error) {
+	if rand.IntN(2) == 0 {
+		return false, nil
+	}
+	return true, f.Sync()
+}
+
 func (f *file) Close() error {
 	f.disk.volume.mu.Lock()
 	defer f.disk.volume.mu.Unlock()
@@ -142,7 +151,6 @@ func (f *file) Allocate(size int64) error {
 }
 
 func (f *file) SyncData() error                { return f.Sync() }
-func (f *file) SyncTo(int64) (bool, error)     { return true, f.Sync() }
 func (f *file) Evict() error                   { return nil }
 func (f *file) Preallocate(int64, int64) error { return nil }
 func (f *file) Prefetch(int64, int64) error    { return nil }

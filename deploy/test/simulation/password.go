@@ -65,7 +65,8 @@ func (w *world) monitorPasswords(r *rand.Rand) {
 func (o *operator) checkPasswordChange() {
 	const user, settlesWithin, cutMax = "checked", 12 * time.Second, 700 * time.Millisecond
 	members := o.currentMembers()
-	if !o.settings.Auth || len(members) < 3 {
+	toleratesStaleness := o.settings.Split && o.settings.Staleness > 0
+	if !o.settings.Auth || len(members) < 3 || toleratesStaleness {
 		return
 	}
 	for i, m := range members {

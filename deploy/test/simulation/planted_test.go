@@ -24,6 +24,7 @@ var symptoms = map[planted.Fault]*regexp.Regexp{
 	planted.SkippedAtHandover:    regexp.MustCompile(`after a hand-over|as its change \d+, which was`),
 	planted.RenewedWithoutQuorum: regexp.MustCompile(`renewed a lease without a quorum|ended \S+ before the time`),
 	planted.LaterRoundsAnswered:  regexp.MustCompile(`had been seen|not linearizable`),
+	planted.ShortAuthTerm:        regexp.MustCompile(`accepts a revoked token for a serializable read`),
 	planted.SkippedSync:          regexp.MustCompile(`has led the term|was acknowledged|has lost (entries|its log)`),
 }
 

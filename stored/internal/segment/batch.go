@@ -82,8 +82,11 @@ func (b *batch) copyBlock(buf []byte, i int) []byte {
 func (b *batch) finish(c *compressor, e encoder) {
 	for ; b.finished < len(b.blocks); b.finished++ {
 		block := &b.blocks[b.finished]
-		if block.largest >= compressValueBytesMin && b.compress(block, c, e) {
-			continue
+		if block.largest >= compressValueBytesMin {
+			compressed := b.compress(block, c, e)
+			if compressed {
+				continue
+			}
 		}
 		unchanged := b.input[block.start:block.end]
 		block.size = len(unchanged)

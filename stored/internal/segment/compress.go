@@ -33,7 +33,11 @@ type compressor struct {
 
 // promising reports whether the compression of a payload may gain enough.
 func (c *compressor) promising(plain []byte) bool {
-	return len(plain) <= plainBytesMax && !looksRandom(plain) && c.skip.Add(-1) < 0
+	if len(plain) > plainBytesMax || looksRandom(plain) {
+		return false
+	}
+	skipsLeft := c.skip.Add(-1)
+	return skipsLeft < 0
 }
 
 // noteAttempt takes the sizes of a payload after and before its compression.
