@@ -32,7 +32,7 @@ const askPause = 10 * time.Millisecond
 type ReadIndexer struct {
 	directory *cluster.Directory
 	log       *slog.Logger
-	queue     queue
+	queue     *queue
 	slow      atomic.Int64
 	failed    atomic.Int64
 
@@ -48,7 +48,7 @@ func NewReadIndexer(d *cluster.Directory, log *slog.Logger) *ReadIndexer {
 	if log == nil {
 		log = slog.New(slog.DiscardHandler)
 	}
-	return &ReadIndexer{directory: d, log: log, queue: queue{wake: make(chan struct{}, 1)}}
+	return &ReadIndexer{directory: d, log: log, queue: &queue{wake: make(chan struct{}, 1)}}
 }
 
 // Wait returns a position that no write acknowledged before the call exceeds,
@@ -113,7 +113,7 @@ func (r *ReadIndexer) Run(ctx context.Context) error {
 // sendAlong sends requests along a route until the link ends or another route is better. It returns an error only if
 // a request has failed.
 func (r *ReadIndexer) sendAlong(ctx context.Context, to route) error {
-	l := newLink(ctx, r.directory, &r.queue, to, r.repeat)
+	l := newLink(ctx, r.directory, r.queue, to, r.repeat)
 	for {
 		reads := l.send()
 		r.pacer.Sent(reads)
