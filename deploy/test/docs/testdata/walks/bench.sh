@@ -12,4 +12,6 @@ quartet() { command quartet "$@" --help >/dev/null; }
 {{performance: bench backup}}
 {{performance: bench counts}}
 {{performance: --scenarios capacity}}
+{{performance: --scenarios distance}}
+{{performance: --scenarios serial}}
 {{performance: bench leases}}
