@@ -50,6 +50,23 @@ func TestRenameSyncsNewParentFirst(t *testing.T) {
 	}
 }
 
+// unopenable is a file system whose directories cannot be opened.
+type unopenable struct {
+	osFS
+	err error
+}
+
+func (u unopenable) OpenDir(string) (*os.File, error) { return nil, u.err }
+
+func TestSyncSkipsOnlyAnUnreadableDirectory(t *testing.T) {
+	for errno, skipped := range map[error]bool{syscall.EACCES: true, syscall.EIO: false, syscall.ENOENT: false} {
+		err := SyncDirIn(unopenable{err: errno}, "parent")
+		if (err == nil) != skipped {
+			t.Errorf("after %q, the sync returned %v", errno, err)
+		}
+	}
+}
+
 func TestWriteAfterCrash(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "f")
 	if err := errors.Join(os.WriteFile(path+TempSuffix, []byte("left behind"), 0o600), WriteFile(path, []byte("new"), 0o600)); err != nil {

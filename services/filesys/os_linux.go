@@ -10,7 +10,7 @@ import (
 
 func (f file) Evict() error {
 	err := unix.Fadvise(int(f.Fd()), 0, 0, unix.FADV_DONTNEED)
-	if errors.Is(err, syscall.ENOSYS) {
+	if Refused(err) {
 		return nil
 	}
 	return os.NewSyscallError("fadvise", err)
@@ -25,16 +25,18 @@ func (f file) SyncData() error {
 	}
 }
 
+// allocateAttemptsMax limits the calls of fallocate(2) that a signal may interrupt. Some file systems start over each time.
+const allocateAttemptsMax = 3
+
 func (f file) Allocate(size int64) error {
-	for {
+	for range allocateAttemptsMax {
 		err := syscall.Fallocate(int(f.Fd()), 0, 0, size)
-		switch {
-		case errors.Is(err, syscall.EINTR):
-		case errors.Is(err, syscall.EOPNOTSUPP), errors.Is(err, syscall.ENOSYS):
-			// Sparse is all that this file system offers.
-			return f.Truncate(size)
-		default:
+		if Refused(err) {
+			break
+		}
+		if !errors.Is(err, syscall.EINTR) {
 			return os.NewSyscallError("fallocate", err)
 		}
 	}
+	return f.Truncate(size) // the file stays sparse
 }

@@ -1,7 +1,6 @@
 package raftlog
 
 import (
-	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -48,12 +47,9 @@ func (s *segment) rewriteTail(synced, end int64) error {
 // syncNames makes the names of the log's files and of its directory durable. The previous process may have
 // been killed between a rename and the sync of the directory.
 func (l *Log) syncNames() error {
-	if err := l.syncDir(l.o.Dir); err != nil {
+	err := l.syncDir(l.o.Dir)
+	if err != nil {
 		return err
 	}
-	// Create needs to read the parent directory, but a later start does not.
-	if err := l.syncDir(filepath.Dir(l.o.Dir)); !errors.Is(err, os.ErrPermission) {
-		return err
-	}
-	return nil
+	return l.syncDir(filepath.Dir(l.o.Dir))
 }

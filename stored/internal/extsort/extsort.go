@@ -44,7 +44,8 @@ type Sorter struct {
 	runBytes int
 	items    []Item
 	bytes    int
-	file     *os.File // nil until the first run is written; it has no name
+	file     *os.File // nil until the first run is written
+	named    bool     // the mount cannot remove an open file, so Close removes it
 	ends     []int64  // of the runs in the file
 }
 
@@ -70,9 +71,8 @@ func (s *Sorter) writeRun() (err error) {
 		if s.file, err = os.CreateTemp(s.dir, "sorted-"); err != nil {
 			return err
 		}
-		if err := os.Remove(s.file.Name()); err != nil {
-			return err
-		}
+		err = os.Remove(s.file.Name())
+		s.named = err != nil
 	}
 	w := bufio.NewWriterSize(s.file, 16*bufferBytes)
 	header := make([]byte, headerBytes)
@@ -123,7 +123,11 @@ func (s *Sorter) Close() error {
 	if s.file == nil {
 		return nil
 	}
-	return s.file.Close()
+	err := s.file.Close()
+	if s.named {
+		return errors.Join(err, os.Remove(s.file.Name()))
+	}
+	return err
 }
 
 // section reads a part of the file once, and releases the disk space behind it.

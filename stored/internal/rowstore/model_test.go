@@ -13,6 +13,7 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 
+	"github.com/quartet-kv/quartet/services/filesys"
 	"github.com/quartet-kv/quartet/services/keyspace"
 	"github.com/quartet-kv/quartet/services/kv"
 	"github.com/quartet-kv/quartet/stored/internal/engine"
@@ -104,7 +105,7 @@ func onPebble(disk vfs.FS) Config {
 }
 
 func onBadger(t testing.TB) Config {
-	return Config{FS: vfs.Default, Dir: t.TempDir(), OpenIndex: func(dir string, _ func(error)) (engine.Engine, error) {
+	return Config{FS: filesys.OS(), Dir: t.TempDir(), OpenIndex: func(dir string, _ func(error)) (engine.Engine, error) {
 		return badger.Open(dir, badger.SmallConfig(), discard)
 	}}
 }

@@ -14,6 +14,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
 
+	"github.com/quartet-kv/quartet/services/filesys"
 	"github.com/quartet-kv/quartet/stored/internal/engine"
 )
 
@@ -295,8 +296,8 @@ func TestVerifyContinuesIfADictionaryCannotBeHealed(t *testing.T) {
 
 func TestFilesWithValuesArePrivate(t *testing.T) {
 	dir := t.TempDir()
-	must(t, Create(vfs.Default, dir))
-	l, err := Open(vfs.Default, dir, testSegmentBytes)
+	must(t, Create(filesys.OS(), dir))
+	l, err := Open(filesys.OS(), dir, testSegmentBytes)
 	must(t, err)
 	defer l.Close()
 	appendValues(t, l, 100, pod)

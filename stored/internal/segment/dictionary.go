@@ -54,16 +54,9 @@ type dictionaries struct {
 	byID atomic.Pointer[map[dictionaryID]dictionary]
 }
 
-// privateFS creates files that only their owner can read.
-type privateFS struct{ vfs.FS }
-
-func (p privateFS) Create(name string, category vfs.DiskWriteCategory) (vfs.File, error) {
-	return private(p.FS.Create(name, category))
-}
-
 // loadDictionaries reads every dictionary in dir that has an intact copy.
 func loadDictionaries(disk vfs.FS, dir string) (*dictionaries, error) {
-	d := &dictionaries{disk: privateFS{disk}, dir: dir}
+	d := &dictionaries{disk: disk, dir: dir}
 	d.byID.Store(&map[dictionaryID]dictionary{})
 	names, err := disk.List(dir)
 	if err != nil {

@@ -73,21 +73,10 @@ type file struct {
 
 func fileName(id uint64) string { return fmt.Sprintf("%08d%s", id, extension) }
 
-// private restricts a new file to its owner. vfs creates files that everybody may read, and segments
-// and dictionaries hold values and password hashes.
-func private(f vfs.File, err error) (vfs.File, error) {
-	if onDisk, ok := f.(interface{ Chmod(fs.FileMode) error }); ok && err == nil {
-		if err := onDisk.Chmod(0o600); err != nil {
-			return nil, errors.Join(err, f.Close())
-		}
-	}
-	return f, err
-}
-
 // createFile creates a segment whose first record will have the given sequence number.
 func createFile(disk vfs.FS, dir string, id, first uint64) (*file, error) {
 	path := disk.PathJoin(dir, fileName(id))
-	f, err := private(disk.OpenReadWrite(path, vfs.WriteCategoryUnspecified))
+	f, err := disk.OpenReadWrite(path, vfs.WriteCategoryUnspecified)
 	if err != nil {
 		return nil, err
 	}

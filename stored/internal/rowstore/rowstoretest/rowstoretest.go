@@ -10,6 +10,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"github.com/quartet-kv/quartet/services/durable"
+	"github.com/quartet-kv/quartet/services/filesys"
 	"github.com/quartet-kv/quartet/stored/internal/engine"
 	"github.com/quartet-kv/quartet/stored/internal/engine/badger"
 	"github.com/quartet-kv/quartet/stored/internal/engine/memory"
@@ -48,7 +49,7 @@ func Pebble(t testing.TB) *Disk {
 
 // Badger returns an empty Disk in a temporary directory, with Badger.
 func Badger(t testing.TB) *Disk {
-	d := newDisk(t, vfs.Default, t.TempDir())
+	d := newDisk(t, filesys.OS(), t.TempDir())
 	d.Config.OpenIndex = func(dir string, fail func(error)) (engine.Engine, error) {
 		return badger.Open(dir, badger.SmallConfig(), slog.New(slog.DiscardHandler))
 	}
