@@ -28,6 +28,15 @@ func (d Deps) WithFreeSpace(free func() int64) Deps {
 	return d
 }
 
+// ReserveBytes returns the free space below which a store with this configuration raises NOSPACE.
+func ReserveBytes(cfg Config, deps Deps) (int64, error) {
+	log := slog.New(slog.DiscardHandler)
+	s := &Stored{config: cfg, deps: deps, log: log, dir: cfg.dir(log)}
+	defer s.close()
+	err := s.adaptToMount("")
+	return s.reserveBytes(), err
+}
+
 // Load writes a state into the data directory of cfg, as a state transfer does.
 func Load(cfg Config, at engine.Position, rows engine.Rows) error {
 	chunks := func() (rowstore.Chunk, error) {

@@ -88,18 +88,19 @@ func New(cfg Config, deps Deps) (*Stored, error) {
 		deps.Bus, s.closeBus = b, b.Close
 	}
 	s.deps = deps
-	if err := s.begin(); err != nil {
+	err = s.adaptToMount(present)
+	if err == nil {
+		err = s.begin()
+	}
+	if err != nil {
 		s.close()
 		return nil, err
 	}
 	return s, nil
 }
 
-// begin locks the data directory, and starts the first instance unless the store is fenced or must swap its engine.
+// begin starts the first instance unless the store is fenced or must swap its engine. The data directory must be locked.
 func (s *Stored) begin() error {
-	if err := s.lockDirectory(); err != nil {
-		return err
-	}
 	s.loadRepairs()
 	note, err := s.dir.Fenced()
 	if err != nil {

@@ -90,6 +90,8 @@ func (d *disk) do(op, path string, f func() error) error {
 
 func (d *disk) MkdirAll(string, fs.FileMode) error { return nil }
 
+func (d *disk) GetDiskUsage(string) (vfs.DiskUsage, error) { return vfs.DiskUsage{}, nil }
+
 func (d *disk) List(string) ([]string, error) {
 	d.mu.Lock()
 	defer d.mu.Unlock()

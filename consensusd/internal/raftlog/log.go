@@ -121,6 +121,7 @@ func prepare(o Options, create bool) (*Log, []string, error) {
 		return nil, nil, fmt.Errorf("raftlog: %w", err)
 	}
 	l.lock = lock
+	l.o.fitDisk()
 	names, err := l.o.FS.List(l.o.Dir)
 	if err == nil && hasSegment(names) == create {
 		err = map[bool]error{true: ErrExist, false: ErrNotExist}[create]
@@ -377,11 +378,12 @@ func (l *Log) Truncate(index uint64, conf *raftpb.ConfState, data []byte) error 
 	return nil
 }
 
-// remove deletes segments that nothing refers to any more. One that cannot be
-// removed is removed by the next recovery.
+// remove deletes segments that the index has dropped. It releases each file first, because some mounts cannot remove an
+// open file. The next recovery removes a file that remains.
 func (l *Log) remove(dropped []*segment) {
 	for _, s := range dropped {
-		if err := errors.Join(l.o.FS.Remove(s.path), s.release()); err != nil {
+		err := errors.Join(s.release(), l.o.FS.Remove(s.path))
+		if err != nil {
 			l.o.Log.Warn("removing a truncated log segment failed; the next start retries", "file", s.path, "err", err)
 		}
 	}

@@ -13,8 +13,8 @@ type Options struct {
 	Dir string
 	// FS is the file system; nil is the operating system's.
 	FS filesys.FS
-	// SegmentBytes is the preallocated size of a segment. A batch larger than
-	// this gets a segment of its own size. Default 64 MiB.
+	// SegmentBytes is the preallocated size of a segment. A larger batch gets a segment of its own size.
+	// The default is 64 MiB. The log lowers the value to a sixteenth of the disk's size.
 	SegmentBytes int64
 	// CacheBytes bounds the entries kept in memory behind the last one, so
 	// that followers which keep up are never read for from disk. Default 16 MiB.
@@ -30,6 +30,8 @@ const (
 	segmentBytesMin     = 4 << 10
 	segmentBytesMax     = 1 << 30
 	cacheBytesDefault   = 16 << 20
+	// segmentsPerDiskMin is the number of segments that must fit on the disk.
+	segmentsPerDiskMin = 16
 	// cacheCommittedBytes is the size above which the cache drops committed entries.
 	cacheCommittedBytes = 1 << 20
 	// batchBytesMax keeps every offset in a segment within 32 bits.
@@ -56,4 +58,10 @@ func (o Options) withDefaults() Options {
 		o.Log = slog.New(slog.DiscardHandler)
 	}
 	return o
+}
+
+// fitDisk shrinks the segments on a small disk, so that their preallocation leaves room for the store. Dir must exist.
+func (o *Options) fitDisk() {
+	size, _, _ := filesys.Space(o.FS, o.Dir) // a disk without a size counts as large
+	o.SegmentBytes = min(o.SegmentBytes, size/segmentsPerDiskMin)
 }

@@ -24,8 +24,8 @@ const (
 	EngineMemory = "memory"
 )
 
-// Dir is the data directory of one store. Its fields are the options, and must not change after the
-// first call.
+// Dir is the data directory of one store. Its fields are the options, and the caller must not change them
+// after it has opened a store.
 type Dir struct {
 	// DataDir is the path of the directory. The memory engine does not use it.
 	DataDir string

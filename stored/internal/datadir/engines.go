@@ -5,10 +5,12 @@ import (
 	"log/slog"
 	"maps"
 	"os"
+	"path/filepath"
 	"regexp"
 	"slices"
 	"sync"
 
+	"github.com/quartet-kv/quartet/services/filesys"
 	"github.com/quartet-kv/quartet/stored/engine"
 	"github.com/quartet-kv/quartet/stored/internal/engine/badger"
 	"github.com/quartet-kv/quartet/stored/internal/engine/format1"
@@ -70,7 +72,7 @@ func (d *Dir) builtIn(name string) (engine.Driver, bool) {
 	case EngineBadger:
 		return badger.Driver(), true
 	case EnginePebble:
-		return pebble.Driver(d.FS), true // without the guard, because a refused write makes Pebble end the process
+		return pebble.Driver(filesys.OrOS(d.FS)), true // without the guard, because a refused write makes Pebble end the process
 	case EngineMemory:
 		return engine.Driver{Open: func(engine.Config) (engine.Engine, error) { return memory.New(), nil }}, true
 	}
@@ -102,6 +104,22 @@ func (d *Dir) driver() (engine.Driver, error) {
 func CheckEngineOptions(name string, options map[string]string) error {
 	_, err := (&Dir{Engine: name, EngineOptions: options}).driver()
 	return err
+}
+
+// AvoidUnusableEngine changes Engine from Badger to Pebble if the mount refuses Badger's system calls. Badger stays
+// if it has options, or if a test has replaced the file system. The caller holds the directory's lock.
+func (d *Dir) AvoidUnusableEngine() {
+	if d.Engine != EngineBadger || len(d.EngineOptions) > 0 || d.FS != nil {
+		return
+	}
+	err := badger.CheckMappings(filepath.Join(d.DataDir, temporaryPrefix+"mapping"))
+	if err == nil {
+		return
+	}
+	if d.Log != nil {
+		d.Log.Warn("the file system refuses the memory mappings that Badger needs; the store uses Pebble instead", "dir", d.DataDir, "err", err)
+	}
+	d.Engine = EnginePebble
 }
 
 // OpenEngine opens the configured engine in dir. The engine reports failures of its background work to fail.

@@ -5,11 +5,12 @@ import (
 	"fmt"
 	"os"
 
+	"github.com/quartet-kv/quartet/stored/internal/diskspace"
 	"github.com/quartet-kv/quartet/stored/internal/rowstore"
 )
 
 // restoreFreeBytes is the free disk space below which a growing restore fails. It covers the rows
-// until the next check and the engine's merges.
+// until the next check and the engine's merges. A small disk has a lower limit.
 const restoreFreeBytes = 64 << 20
 
 // Unfinished is the store in <engine>.restoring. It holds the directory's lock until the first call
@@ -48,10 +49,12 @@ func (u *Unfinished) open(bytes int64) (err error) {
 	if err := errors.Join(d.sweep(), d.CheckRoom(bytes+bytes/2)); err != nil {
 		return err
 	}
+	d.AvoidUnusableEngine()
 	if u.store, err = d.createAndOpen(d.path(restoringSuffix)); err != nil {
 		return err
 	}
-	u.Rows = rowstore.NewImporter(u.store, func() error { return d.CheckRoom(restoreFreeBytes) })
+	keepFree := min(restoreFreeBytes, diskspace.ReserveMax(d.disk(), d.DataDir))
+	u.Rows = rowstore.NewImporter(u.store, func() error { return d.CheckRoom(keepFree) })
 	return nil
 }
 

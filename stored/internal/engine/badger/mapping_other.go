@@ -1,0 +1,6 @@
+//go:build !linux
+
+package badger
+
+// CheckMappings accepts every mount on this system.
+func CheckMappings(string) error { return nil }
