@@ -91,7 +91,10 @@ type Config struct {
 	// RootPasswordFile names a file with a password for the user root. If it is set and auth has never been
 	// enabled, the gateway creates that user and enables auth before it serves clients.
 	RootPasswordFile string
-	rootPassword     string // read by Validate
+	// NewClusterPassword is the value of RootPasswordVariable. It acts like RootPasswordFile, but only in a cluster that
+	// has never stored anything. RootPasswordFile takes precedence.
+	NewClusterPassword string
+	rootPassword       string // read from RootPasswordFile by Validate
 
 	// ConnectionAgeMax is the age at which a client is asked to reconnect; 0 disables that. While the gateway has clearly
 	// more than its share, watches and keep-alives of clientv3 move away from such old connections.

@@ -10,6 +10,7 @@ import (
 
 	"github.com/quartet-kv/quartet/gatewayd/internal/authn"
 	"github.com/quartet-kv/quartet/gatewayd/internal/inherit"
+	"github.com/quartet-kv/quartet/gatewayd/internal/overview"
 	"github.com/quartet-kv/quartet/services/cluster"
 )
 
@@ -31,6 +32,9 @@ func (c Config) settings() map[string]string {
 	values["host-whitelist"] = "set" // the names differ between machines
 	if len(c.HostWhitelist) == 0 || slices.Contains(c.HostWhitelist, "*") {
 		values["host-whitelist"] = "*"
+	}
+	if c.NewClusterPassword != "" {
+		values[overview.ExpectsAuth] = RootPasswordVariable
 	}
 	return values
 }

@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"fmt"
@@ -18,6 +19,8 @@ type finding struct {
 	Check  string `json:"check"`
 	Wrong  bool   `json:"wrong"`
 	Result string `json:"result"`
+	// Warning marks a risk that does not fail the check.
+	Warning bool `json:"warning,omitempty"`
 	// Remedy is what to do. With nothing wrong it is advice.
 	Remedy string `json:"remedy,omitempty"`
 }
@@ -94,7 +97,13 @@ func checkCluster(ctx context.Context, flags *clientFlags) []finding {
 	if err != nil {
 		return append(all, finding{Check: "members", Wrong: true, Result: err.Error(), Remedy: "if auth is enabled, authenticate as a user with the root role"})
 	}
-	return append(all, judgeCluster(now)...)
+	all = append(all, judgeCluster(now)...)
+	for _, m := range now.Members {
+		if m.Warning != "" {
+			all = append(all, finding{Check: "configuration of " + cmp.Or(m.Name, m.Id), Warning: true, Result: m.Warning})
+		}
+	}
+	return all
 }
 
 func writeFindings(to io.Writer, findings []finding, format string) error {
@@ -107,6 +116,8 @@ func writeFindings(to io.Writer, findings []finding, format string) error {
 		mark := "ok"
 		if f.Wrong {
 			mark = "FAIL"
+		} else if f.Warning {
+			mark = "WARN"
 		}
 		fmt.Fprintf(w, "%s\t%s\t%s\t%s\n", mark, f.Check, f.Result, f.Remedy)
 	}

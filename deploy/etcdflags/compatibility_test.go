@@ -68,7 +68,7 @@ func TestInputsMeanWhatTheyMeanToEtcd(t *testing.T) {
 		{input: input{args: "--enable-v2"}, warning: "v2 API"},
 
 		{input: input{env: "ETCD_VERSION=3.5.21"}, warning: "ETCD_VERSION"},
-		{input: input{env: "ETCD_ROOT_PASSWORD=secret ETCD_DISCOVERY_PASSWORD=secret"}, warning: "ETCD_ROOT_PASSWORD"},
+		{input: input{env: "ETCD_OTHER_PASSWORD=secret ETCD_DISCOVERY_PASSWORD=secret"}, warning: "ETCD_OTHER_PASSWORD"},
 		{input: input{env: "ETCD_UNSUPPORTED_ARCH=arm ETCD_NAME= ETCD_PROXY=http://proxy:3128 ETCDCTL_API=3"}},
 		{input: input{env: "ETCD_ENABLE_V2=no"}, warning: "ETCD_ENABLE_V2"},
 		{input: input{env: "ETCD_EXPERIMENTAL_CORRUPT_CHECK_TIME=1h", args: "--corrupt-check-time=2h"}, same: "--corrupt-check-time=2h", warning: "already set"},

@@ -7,6 +7,8 @@ import (
 	"strings"
 
 	"github.com/spf13/pflag"
+
+	"github.com/quartet-kv/quartet/gatewayd"
 )
 
 // variableName returns the name of a flag's environment variable.
@@ -45,6 +47,8 @@ func (f *Flags) ownEnvironment(environ []string) (problems []error) {
 func (f *Flags) etcdEnvironment(environ []string) (warnings []string, problems []error) {
 	env := variables(environ, "ETCD_")
 	delete(env, "ETCD_UNSUPPORTED_ARCH") // only permits etcd to run on this processor
+	delete(env, gatewayd.RootPasswordVariable)
+	delete(env, passwordFileVariable)
 	for _, row := range table {
 		if row.name == "version" { // images and scripts set ETCD_VERSION to a version number
 			continue

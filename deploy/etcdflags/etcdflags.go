@@ -136,6 +136,7 @@ func (f *Flags) Config(environ []string) (Config, error) {
 	problems = append(problems, c.unsupported()...)
 	problems = append(problems, c.cluster()...)
 	c.clients()
+	problems = append(problems, c.rootPassword(variables(environ, gatewayd.RootPasswordVariable)))
 	console := f.fs.Lookup("console-listen")
 	problems = append(problems, c.security(console != nil && console.Changed)...)
 	return c, errors.Join(problems...)

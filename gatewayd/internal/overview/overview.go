@@ -40,6 +40,8 @@ type Server struct {
 	Directory Directory
 	// Loads returns the load of the gateways by name. It may be nil.
 	Loads func(context.Context) map[string]*gatewaypb.GatewayLoad
+	// AuthEnabled reports whether auth is enabled. It may be nil.
+	AuthEnabled func() bool
 	gatewaypb.UnimplementedOverviewServer
 
 	refreshes singleflight.Group
@@ -95,6 +97,9 @@ func (s *Server) collect(ctx context.Context) *gatewaypb.Cluster {
 	asked.Wait()
 	summary := summarize(view, all)
 	summary.Outages = outages
+	if s.AuthEnabled != nil && !s.AuthEnabled() {
+		warnOfOpenCluster(summary.Members, all)
+	}
 	for _, g := range summary.Gateways {
 		g.Load = loads[g.Name]
 	}
