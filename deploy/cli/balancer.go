@@ -41,13 +41,16 @@ balancer's address instead of the client's. A client waits up to 5 seconds for a
 16,384 connections are forwarded at a time.
 
 The program also runs this command if it is invoked as "etcd gateway start".`,
-		Args: cobra.NoArgs,
+		Args: func(cmd *cobra.Command, args []string) error {
+			if len(args) > 0 && args[0] == "start" { // etcd ignores further arguments
+				return nil
+			}
+			return cobra.NoArgs(cmd, args)
+		},
 		RunE: func(cmd *cobra.Command, _ []string) (err error) {
 			config.Endpoints, err = parseEndpoints(endpoints)
-			if config.RetryDelay < 0 {
-				err = errors.Join(err, fmt.Errorf("--retry-delay=%v: must not be negative", config.RetryDelay))
-			}
-			if err = errors.Join(err, logs.Validate()); err != nil {
+			err = errors.Join(err, logs.Validate())
+			if err != nil {
 				return err
 			}
 			ctx, stop := signal.NotifyContext(cmd.Context(), os.Interrupt, syscall.SIGTERM)
@@ -73,7 +76,10 @@ The program also runs this command if it is invoked as "etcd gateway start".`,
 }
 
 func runBalancer(ctx context.Context, c balancer.Config, discovery srvDiscovery) error {
-	c.RetryDelay = cmp.Or(c.RetryDelay, retryDelayDefault)
+	if c.RetryDelay < 0 {
+		c.Log.Warn("--retry-delay is negative; using the default", "default", retryDelayDefault)
+	}
+	c.RetryDelay = cmp.Or(max(0, c.RetryDelay), retryDelayDefault)
 	discovered, err := discovery.endpoints(c.Log)
 	if err != nil {
 		return err

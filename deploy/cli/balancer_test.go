@@ -9,14 +9,23 @@ import (
 )
 
 func TestEtcdGatewayStartIsTheBalancer(t *testing.T) {
-	root := command()
-	cmd, flags, err := root.Find(arguments(root, strings.Fields("/usr/local/bin/etcd gateway start --listen-addr=127.0.0.1:1 --endpoints=a:2"+
-		" --retry-delay=1s --discovery-srv=example.test --discovery-srv-name=a --insecure-discovery --trusted-ca-file=ca.crt")))
-	if err == nil {
-		err = cmd.ParseFlags(flags)
-	}
-	if err != nil || cmd.Name() != "balancer" || cmd.Flags().NArg() > 0 {
-		t.Errorf("the command is %q with %q: %v", cmd.Name(), flags, err)
+	for _, line := range []string{
+		"start --listen-addr=127.0.0.1:1 --endpoints=a:2 --retry-delay=1s --discovery-srv=example.test" +
+			" --discovery-srv-name=a --insecure-discovery --trusted-ca-file=ca.crt",
+		"--endpoints=a:2 --listen-addr=127.0.0.1:1 start",
+		"--discovery-srv-name start --endpoints a:2 start --listen-addr 127.0.0.1:1 ignored",
+	} {
+		root := command()
+		cmd, flags, err := root.Find(arguments(root, strings.Fields("/usr/local/bin/etcd gateway "+line)))
+		if err == nil {
+			err = cmd.ParseFlags(flags)
+		}
+		if err == nil {
+			err = cmd.ValidateArgs(cmd.Flags().Args())
+		}
+		if err != nil || cmd.Name() != "balancer" || cmd.Flag("listen-addr").Value.String() != "127.0.0.1:1" {
+			t.Errorf("%s: the command is %q with %q: %v", line, cmd.Name(), flags, err)
+		}
 	}
 }
 

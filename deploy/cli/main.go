@@ -59,12 +59,12 @@ func isEtcd(program string) bool { return filepath.Base(program) == "etcd" }
 
 // arguments returns the arguments for root, given the program's name and its arguments. Under the
 // name etcd, the program is "quartet member". That command takes its flags in etcd's syntax.
-// "etcd gateway start" is "quartet balancer".
+// "etcd gateway start" is "quartet balancer", and its flags may precede the word start.
 func arguments(root *cobra.Command, argv []string) []string {
 	args := argv[1:]
 	if isEtcd(argv[0]) {
-		if len(args) >= 2 && args[0] == "gateway" && args[1] == "start" {
-			return slices.Concat([]string{"balancer"}, args[2:])
+		if slices.Contains(args, "start") && args[0] == "gateway" {
+			return slices.Concat([]string{"balancer"}, args[1:])
 		}
 		args = slices.Concat([]string{"member"}, args)
 	}
