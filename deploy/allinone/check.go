@@ -18,7 +18,7 @@ import (
 )
 
 // CheckMember reports every reason why a member cannot start that is visible without opening its log and
-// store or contacting other members. It reads etcd's files if a start would import them, and writes nothing.
+// store or contacting other members. It reads etcd's files if a start would import them, and leaves no file behind.
 // It does not check whether ports or the data
 // directory are in use, because the process that the member replaces may still be running.
 func CheckMember(c etcdflags.Config, o Options) error {
@@ -59,10 +59,24 @@ func checkWritable(dataDir string) error {
 	case !info.IsDir():
 		return fmt.Errorf("--data-dir=%s: %s is not a directory", dataDir, dir)
 	}
-	if err := unix.Access(dir, unix.W_OK|unix.X_OK); err != nil {
+	err = checkCreate(dir)
+	if err != nil {
 		return fmt.Errorf("--data-dir=%s: user %d cannot write to %s: %w", dataDir, os.Getuid(), dir, err)
 	}
 	return nil
+}
+
+// checkCreate checks that the process can create files in dir. A refusal by access(2) is confirmed with a temporary
+// file, because that call ignores the capabilities of users other than root, and some mounts do not implement it.
+func checkCreate(dir string) error {
+	if unix.Access(dir, unix.W_OK|unix.X_OK) == nil {
+		return nil
+	}
+	probe, err := os.CreateTemp(dir, ".quartet-probe-")
+	if err != nil {
+		return errors.Unwrap(err)
+	}
+	return errors.Join(probe.Close(), os.Remove(probe.Name()))
 }
 
 // checkPeerTLS reads the certificate files for traffic between members. As in release 0.1.0, the files may be
@@ -144,7 +158,7 @@ func checkListenAddress(addr string) error {
 		if strings.HasPrefix(path, "@") { // an abstract socket has no directory
 			return nil
 		}
-		return unix.Access(filepath.Dir(path), unix.W_OK|unix.X_OK)
+		return checkCreate(filepath.Dir(path))
 	}
 	tcp, err := net.ResolveTCPAddr("tcp", addr)
 	if err != nil || tcp.IP == nil || tcp.IP.IsUnspecified() {

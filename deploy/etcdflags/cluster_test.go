@@ -44,6 +44,13 @@ func TestInitialClusterIsParsedAsInEtcd(t *testing.T) {
 	}
 }
 
+func TestAnotherMemberMayLackAHost(t *testing.T) {
+	c, err := parse(t, nil, "--name=a", "--initial-cluster=a=http://localhost:2380,b=http://:1")
+	if err != nil || len(c.Members) != 2 {
+		t.Errorf("members: %v, error: %v", c.Members, err)
+	}
+}
+
 func TestEmptyNameMatchesAnEmptyNameInTheList(t *testing.T) {
 	c, err := parse(t, nil, "--data-dir="+t.TempDir(), "--name=", "--initial-cluster==http://localhost:2380")
 	if err != nil || len(c.Members) != 1 || c.Members[0].Name != c.Name {

@@ -84,7 +84,7 @@ func (f *Flags) etcdEnvironment(environ []string) (warnings []string, problems [
 // Otherwise some version of etcd treats the flag's variable as unknown, and starts whatever its value.
 func (f flag) inAllVersions() bool {
 	changed := []string{
-		"corrupt-check-time", "debug", "max-learners", "peer-skip-client-san-verification",
+		"corrupt-check-time", "debug", "log-output", "max-learners", "peer-skip-client-san-verification",
 		"snapshot-catchup-entries", "warning-apply-duration", "warning-unary-request-duration", "watch-progress-notify-interval",
 	}
 	return f.kind == used && !slices.Contains(changed, f.name) && !strings.Contains(f.name, "distributed-tracing")

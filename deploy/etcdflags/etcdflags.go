@@ -61,6 +61,8 @@ type Config struct {
 	// Gateway is all that is about clients.
 	Gateway gatewayd.Config
 	values  map[string]string
+	// onCommandLine has the flags whose value comes neither from a variable nor from the file.
+	onCommandLine map[string]bool
 }
 
 // Member is one row of --initial-cluster.
@@ -101,12 +103,12 @@ const experimental = "experimental-"
 // The error wraps a *UsageError if a value on the command line is malformed.
 func (f *Flags) Config(environ []string) (Config, error) {
 	c := Config{values: make(map[string]string), Gateway: gatewayd.DefaultConfig()}
-	onCommandLine := make(map[string]bool)
-	f.fs.Visit(func(set *pflag.Flag) { onCommandLine[set.Name] = true })
+	c.onCommandLine = make(map[string]bool)
+	f.fs.Visit(func(set *pflag.Flag) { c.onCommandLine[set.Name] = true })
 	problems := f.ownEnvironment(environ)
 	warnings, invalid := f.etcdEnvironment(environ)
 	if path := f.fs.Lookup("config-file").Value.String(); path != "" {
-		clear(onCommandLine)
+		clear(c.onCommandLine)
 		problems = append(problems, f.file(path, &c)...)
 	} else {
 		c.Warnings, problems = warnings, append(problems, invalid...)
@@ -115,10 +117,12 @@ func (f *Flags) Config(environ []string) (Config, error) {
 		set := f.fs.Lookup(row.name)
 		v, err := row.canonical(set.Value.String())
 		switch {
-		case err != nil && onCommandLine[row.name]:
+		case err != nil && c.onCommandLine[row.name]:
 			problems = append(problems, &UsageError{err})
-		case err != nil && row.kind == used:
+		case err != nil && row.inAllVersions():
 			problems = append(problems, err)
+		case err != nil && row.kind == used:
+			c.warn("%v; using the default, %s", err, row.value)
 		case row.kind != used && set.Changed:
 			// An invalid value is no error here: some version of etcd ignores this variable or key.
 			c.WithoutEffect = append(c.WithoutEffect, describe(set))
@@ -190,7 +194,11 @@ func (c *Config) timing() (problems []error) {
 // storage reads the limits of the log and the store. The daemons validate them.
 func (c *Config) storage() {
 	c.TailEntries = c.integer("snapshot-catchup-entries")
-	c.LearnersMax = int(min(c.integer("max-learners"), math.MaxInt32))
+	learners := c.integer("max-learners")
+	if learners < 0 {
+		c.warn("--max-learners=%d is negative; using 0", learners)
+	}
+	c.LearnersMax = int(min(max(0, learners), math.MaxInt32))
 	c.QuotaBytes = max(0, c.integer("quota-backend-bytes")) // a negative quota disables the limit
 	c.CorruptCheck = max(0, c.duration("corrupt-check-time"))
 	c.Compaction, c.Retention = c.values["auto-compaction-mode"], c.values["auto-compaction-retention"]

@@ -100,11 +100,14 @@ func (f *Flags) file(path string, c *Config) (problems []error) {
 		case !special && keyOf(name) != name:
 			c.warn("%s: key %s is ignored, as in etcd; the file has this setting under %s", at, e.Key, keyOf(name))
 		case isOwn(set.Name) && set.Changed:
-		case e.Nested:
-			problems = append(problems, fmt.Errorf("%s: %s must be a value or a list of values", at, e.Key))
 		default:
-			if err := f.setFromFile(set, strings.Join(e.Values, ",")); err != nil {
+			err := f.setFromFile(set, e)
+			row, _ := lookup(set.Name)
+			if err != nil && (isOwn(set.Name) || row.inAllVersions()) {
 				problems = append(problems, fmt.Errorf("%s: %w", at, err))
+			} else if err != nil {
+				_ = set.Value.Set(row.value) // a failed Set may have changed the value
+				c.warn("%s: key %s is ignored: %v", at, e.Key, err)
 			}
 		}
 	}
@@ -115,7 +118,11 @@ func (f *Flags) file(path string, c *Config) (problems []error) {
 var yamlBooleans = map[string]string{"y": "true", "yes": "true", "on": "true", "n": "false", "no": "false", "off": "false"}
 
 // setFromFile translates a value of the file to the syntax of its flag and sets the flag.
-func (f *Flags) setFromFile(set *pflag.Flag, v string) error {
+func (f *Flags) setFromFile(set *pflag.Flag, e settings.Entry) error {
+	if e.Nested {
+		return fmt.Errorf("%s must be a value or a list of values", e.Key)
+	}
+	v := strings.Join(e.Values, ",")
 	row, _ := lookup(set.Name)
 	boolean := set.Value.Type() == "bool"
 	switch {
@@ -123,7 +130,7 @@ func (f *Flags) setFromFile(set *pflag.Flag, v string) error {
 		return nil
 	case boolean:
 		v = cmp.Or(yamlBooleans[strings.ToLower(v)], v)
-	case row.isInteger():
+	case row.isInteger(), row.name == "auto-compaction-retention":
 		v = withoutExponent(v)
 		if v == "0" && row.name == "self-signed-cert-validity" {
 			v = row.value // etcd does this only for the file

@@ -64,18 +64,7 @@ func (c *Config) logging() (problems []error) {
 	c.Logs.debug = c.on("debug")
 	c.LogLevel = c.Logs.Level(given.Level)
 
-	outputs := c.list("log-outputs")
-	if old := c.list("log-output"); len(old) > 0 && (len(outputs) == 0 || slices.Equal(outputs, []string{"default"})) {
-		outputs = old
-	}
-	var rotation string
-	if c.on("enable-log-rotation") {
-		rotation = cmp.Or(c.values["log-rotation-config-json"], defaultRotation)
-	}
-	var err error
-	if c.Logs.Outputs, err = logoutput.Parse(outputs, rotation); err != nil {
-		problems = append(problems, err)
-	}
+	problems = append(problems, c.logOutputs())
 
 	// etcd logs JSON by default. Release 0.1.0 logged text on standard error, and its users parse that.
 	format := daemon.LogJSON
@@ -92,4 +81,25 @@ func (c *Config) logging() (problems []error) {
 	}
 	c.Logs.Format = cmp.Or(given.Format, format)
 	return problems
+}
+
+// logOutputs reads the destinations of the log. --log-output counts only if --log-outputs has its default.
+func (c *Config) logOutputs() error {
+	var rotation string
+	if c.on("enable-log-rotation") {
+		rotation = cmp.Or(c.values["log-rotation-config-json"], defaultRotation)
+	}
+	names, old := c.list("log-outputs"), c.list("log-output")
+	usesOld := len(old) > 0 && (len(names) == 0 || slices.Equal(names, []string{"default"}))
+	if usesOld {
+		names = old
+	}
+	outputs, err := logoutput.Parse(names, rotation)
+	if err != nil && usesOld && !c.onCommandLine["log-output"] { // etcd 3.5 ignores the variable and the key
+		c.warn("the setting log-output is ignored: %v", err)
+		outputs, err = logoutput.Parse(nil, rotation)
+	}
+	c.Logs.Outputs = outputs
+	c.Warnings = append(c.Warnings, outputs.Warnings...)
+	return err
 }

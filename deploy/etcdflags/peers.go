@@ -110,7 +110,7 @@ func Address(u string) string {
 		return u
 	}
 	if parsed.Scheme == "unix" || parsed.Scheme == "unixs" {
-		return "unix:" + parsed.Host + parsed.Path
+		return "unix:" + parsed.Opaque + parsed.Host + parsed.Path
 	}
 	return parsed.Host
 }

@@ -26,8 +26,11 @@ func (c *Config) list(flag string) []string {
 func (c *Config) security(console bool) (problems []error) {
 	v := c.values
 	years := min(c.integer("self-signed-cert-validity"), certificateYearsMax)
-	if years == 0 && c.on("peer-auto-tls") {
+	if years == 0 && c.on("peer-auto-tls") && v["peer-cert-file"] == "" {
 		problems = append(problems, errors.New("--self-signed-cert-validity=0: --peer-auto-tls needs a validity of at least 1 year"))
+	}
+	if years == 0 && v["cert-file"] != "" {
+		years = 1 // etcd checks the validity only when it generates a certificate
 	}
 	urls := slices.Concat(c.Gateway.ClientListen, c.Gateway.ClientHTTPListen, c.Gateway.MetricsListen)
 	if !console && !slices.ContainsFunc(urls, isSecure) {

@@ -115,13 +115,14 @@ var table = append([]flag{
 	{"max-snapshots", ignored, false, "5"},
 	{"max-wals", ignored, false, "5"},
 	{"memory-mlock", ignored, true, "false"},
+	{"next-cluster-version-compatible", ignored, true, "false"},
 	{"pre-vote", ignored, true, "true"},
 	{"raft-read-timeout", ignored, false, "5s"},
 	{"raft-write-timeout", ignored, false, "5s"},
 	{"snapshot-count", ignored, false, "10000"},
 	{"socket-reuse-address", ignored, true, "false"},
-	{"socket-reuse-port", ignored, true, "false"},
-	{"unsafe-no-fsync", ignored, true, "false"}, // what is written is synced all the same
+	{"socket-reuse-port", ignored, true, "false"}, // only permits listen URLs that overlap
+	{"unsafe-no-fsync", ignored, true, "false"},   // what is written is synced all the same
 
 	// Flags with --experimental- in front that became feature gates. Stores always
 	// compare what they applied, and no lease is lost or longer for a new leader.

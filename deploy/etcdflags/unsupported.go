@@ -5,7 +5,12 @@ import "fmt"
 // unsupported handles the settings that ask for a feature of etcd which Quartet lacks.
 func (c *Config) unsupported() (problems []error) {
 	v := c.values
-	if v["proxy"] != "off" {
+	switch {
+	case v["proxy"] == "off":
+	case c.HasData() || !c.onCommandLine["proxy"]:
+		// etcd 3.6 ignores the variable and the key. Older versions ignore the flag in a member's directory.
+		c.warn("--proxy=%s is ignored, because Quartet has no v2 proxy; this process runs as a member", v["proxy"])
+	default:
 		problems = append(problems, fmt.Errorf("--proxy=%s: Quartet has no v2 proxy; point the clients at the members, "+
 			"or run `quartet gatewayd` on this machine; to run a member here, remove --proxy", v["proxy"]))
 	}

@@ -17,8 +17,11 @@ const defaultCluster = "default=http://localhost:2380"
 // addresses reads the member's name, directories and URLs.
 func (c *Config) addresses() (problems []error) {
 	v := c.values
-	c.Name, c.Token = cmp.Or(v["name"], "default"), v["initial-cluster-token"]
 	c.DataDir, c.WALDir = cmp.Or(v["data-dir"], v["name"]+".etcd"), v["wal-dir"]
+	for _, flag := range []string{"name", "initial-cluster"} {
+		v[flag] = strings.ToValidUTF8(v[flag], "\uFFFD") // etcd stores names as JSON, which does the same
+	}
+	c.Name, c.Token = cmp.Or(v["name"], "default"), v["initial-cluster-token"]
 	if v["initial-cluster"] == defaultCluster && (c.Name != "default" || v["discovery-srv"] != "") {
 		v["initial-cluster"] = "" // etcd cannot tell this value from no value
 	}
@@ -31,6 +34,9 @@ func (c *Config) addresses() (problems []error) {
 		if err != nil {
 			problems = append(problems, err)
 		}
+		if listen && c.on("socket-reuse-port") {
+			return withoutCovered(urls, addrs)
+		}
 		return urls, addrs
 	}
 	_, c.ListenPeer = read("listen-peer-urls", true)
@@ -39,8 +45,42 @@ func (c *Config) addresses() (problems []error) {
 	g.ClientListen, _ = read("listen-client-urls", true)
 	g.ClientHTTPListen, _ = read("listen-client-http-urls", true)
 	g.MetricsListen, _ = read("listen-metrics-urls", true)
+	if c.on("socket-reuse-port") { // a client URL also serves the metrics
+		g.MetricsListen = slices.DeleteFunc(g.MetricsListen, func(u string) bool {
+			return slices.ContainsFunc(g.ClientListen, func(client string) bool { return covers(client, u) })
+		})
+	}
 	g.AdvertiseClientURLs, _ = read("advertise-client-urls", false)
 	return problems
+}
+
+// withoutCovered drops each listen URL whose connections another URL with the same scheme also accepts. With
+// --socket-reuse-port, etcd can listen on both.
+func withoutCovered(urls, addrs []string) (keptURLs, keptAddrs []string) {
+	for i, u := range urls {
+		covered := false
+		for j, other := range urls {
+			mutual := covers(u, other)
+			if covers(other, u) && (j < i || !mutual) {
+				covered = true
+			}
+		}
+		if !covered {
+			keptURLs = append(keptURLs, u)
+			keptAddrs = append(keptAddrs, addrs[i])
+		}
+	}
+	return keptURLs, keptAddrs
+}
+
+// covers reports whether a listener on the URL a accepts the connections to the URL b.
+func covers(a, b string) bool {
+	x, errX := url.Parse(strings.Replace(a, "//localhost:", "//127.0.0.1:", 1))
+	y, errY := url.Parse(strings.Replace(b, "//localhost:", "//127.0.0.1:", 1))
+	if errX != nil || errY != nil || x.Scheme != y.Scheme || x.Port() != y.Port() || strings.HasPrefix(x.Scheme, "unix") {
+		return false
+	}
+	return x.Host == y.Host || x.Hostname() == "" || net.ParseIP(x.Hostname()).IsUnspecified()
 }
 
 // advertiseDefaultHost applies a rule of etcd: a member that listens on 0.0.0.0 and has the default
@@ -93,7 +133,7 @@ func parseURLs(flag, list string, listen bool) (urls, addrs []string, err error)
 		if err != nil {
 			return nil, nil, fmt.Errorf(`--%s=%s: URL address does not have the form "host:port"`, flag, s)
 		}
-		if !listen && host == "" {
+		if strings.Contains(flag, "advertise") && host == "" {
 			return nil, nil, fmt.Errorf("--%s=%s: an advertised URL must include a host", flag, s)
 		}
 		if listen && host != "localhost" && host != "" && net.ParseIP(host) == nil {

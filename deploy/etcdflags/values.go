@@ -27,7 +27,9 @@ var choices = map[string][]string{
 }
 
 // signedFlags are the integer flags that may be negative.
-var signedFlags = []string{"quota-backend-bytes", "backend-batch-limit", "compaction-batch-limit", "distributed-tracing-sampling-rate"}
+var signedFlags = []string{
+	"quota-backend-bytes", "backend-batch-limit", "compaction-batch-limit", "distributed-tracing-sampling-rate", "max-learners",
+}
 
 // featureGates are the gates of etcd 3.6 and 3.7.
 var featureGates = []string{
@@ -54,6 +56,13 @@ func (f flag) canonical(v string) (string, error) {
 	switch valid := choices[f.name]; {
 	case v == "" && (f.isURLs() || valid != nil || strings.HasPrefix(f.name, "auto-compaction-")):
 		return f.value, nil
+	case f.name == "v2-deprecation" && strings.Contains(v, ","): // etcd takes a list
+		first, rest, _ := strings.Cut(v, ",")
+		_, err = f.canonical(first)
+		if err != nil {
+			return "", err
+		}
+		return f.canonical(rest)
 	case valid != nil && !slices.Contains(valid, v):
 		err = fmt.Errorf("use one of %s", strings.Join(valid, ", "))
 	case f.isInteger():

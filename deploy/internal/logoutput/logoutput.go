@@ -16,11 +16,16 @@ import (
 	"gopkg.in/natefinch/lumberjack.v2"
 )
 
+// rotationMiBMax keeps the size of a rotated file, in bytes, within an int64.
+const rotationMiBMax = 1<<43 - 1
+
 // Outputs are the destinations of a log. The zero value discards the log.
 type Outputs struct {
 	Stdout, Stderr, Journal bool
 	// Files are the paths of the log files.
 	Files []string
+	// Warnings describe the settings that Parse has replaced.
+	Warnings []string
 	// rotation is lumberjack's configuration in JSON, or empty if files are not rotated.
 	rotation string
 }
@@ -36,10 +41,15 @@ func Parse(names []string, rotation string) (Outputs, error) {
 	if err := o.parse(names); err != nil {
 		return Outputs{}, fmt.Errorf("--log-outputs=%s: %w", strings.Join(names, ","), err)
 	}
-	if rotation != "" {
-		if _, err := o.rotated(""); err != nil {
-			return Outputs{}, fmt.Errorf("--log-rotation-config-json=%s: %w", rotation, err)
-		}
+	if rotation == "" {
+		return o, nil
+	}
+	file, err := o.rotated("")
+	if err != nil {
+		return Outputs{}, fmt.Errorf("--log-rotation-config-json=%s: %w", rotation, err)
+	}
+	if file.MaxSize < 0 || int64(file.MaxSize) > rotationMiBMax {
+		o.Warnings = append(o.Warnings, "--log-rotation-config-json has a maxsize that is out of range; using the default, 100")
 	}
 	return o, nil
 }
@@ -75,8 +85,14 @@ func (o *Outputs) parse(names []string) error {
 		return errors.New("can't find journal: journald's socket is not reachable; use stderr or a file")
 	}
 	for _, path := range o.Files {
-		if err := checkWritable(path, o.rotation != ""); err != nil {
+		err := checkWritable(path, o.rotation != "")
+		switch {
+		case err == nil:
+		case o.rotation == "":
 			return fmt.Errorf("cannot write the log file %s: %w", path, err)
+		default: // etcd opens a rotated file only to write a record, and runs if that fails
+			o.Warnings = append(o.Warnings, fmt.Sprintf("cannot write the log file %s: %v; logging to standard error", path, err))
+			o.Files, o.Stderr = nil, true
 		}
 	}
 	return nil
@@ -99,9 +115,6 @@ func (o Outputs) rotated(path string) (*lumberjack.Logger, error) {
 	file := new(lumberjack.Logger)
 	if err := json.Unmarshal([]byte(o.rotation), file); err != nil {
 		return nil, fmt.Errorf("invalid log rotation config: %w", err)
-	}
-	if file.MaxSize < 0 {
-		return nil, errors.New("invalid log rotation config: maxsize must not be negative")
 	}
 	file.Filename = path
 	return file, nil
@@ -157,8 +170,10 @@ func (o Outputs) openFile(path string) (io.WriteCloser, error) {
 	if err != nil {
 		return nil, err
 	}
-	_, err = file.Write(nil)
-	return file, err
+	if file.MaxSize < 0 || int64(file.MaxSize) > rotationMiBMax {
+		file.MaxSize = 0 // selects the default
+	}
+	return file, nil
 }
 
 // writer differs from io.MultiWriter in that a failing output, such as a full disk, does not silence the others.

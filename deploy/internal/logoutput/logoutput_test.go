@@ -28,7 +28,8 @@ func TestParse(t *testing.T) {
 		{"a.log,b.log", "{}", "single file"},
 		{"a.log", "{", "invalid log rotation config"},
 		{"a.log", `{"maxsize": "1"}`, "invalid log rotation config"},
-		{"a.log", `{"maxsize": -1}`, "negative"},
+		{"a.log", `{"maxsize": -1}`, ""},
+		{"/dev/null/a.log", "{}", ""},
 	} {
 		_, err := Parse(strings.Split(c.names, ","), c.rotation)
 		if (err == nil) != (c.refusal == "") || err != nil && !strings.Contains(err.Error(), c.refusal) {
@@ -74,6 +75,15 @@ func TestRotation(t *testing.T) {
 	write(t, []string{filepath.Join(dir, "a.log")}, `{"maxsize": 1}`, nil, record, record)
 	if entries, err := os.ReadDir(dir); len(entries) != 2 {
 		t.Errorf("got %v (%v), want the log and one backup", entries, err)
+	}
+}
+
+func TestRotationIgnoresASizeOutOfRange(t *testing.T) {
+	path := filepath.Join(t.TempDir(), "a.log")
+	write(t, []string{path}, `{"maxsize": -1}`, nil, "1\n")
+	got, err := os.ReadFile(path)
+	if string(got) != "1\n" {
+		t.Errorf("got %q (%v)", got, err)
 	}
 }
 

@@ -17,10 +17,20 @@ func checkWritable(path string, makesDirs bool) error {
 	switch {
 	case err == nil && info.IsDir():
 		return syscall.EISDIR
-	case err == nil:
+	case err == nil && info.Mode().Type() == fs.ModeNamedPipe:
 		return unix.Access(path, unix.W_OK) // opening and closing a named pipe would end its reader
+	case err == nil:
+		file, err := os.OpenFile(path, os.O_WRONLY|os.O_APPEND, 0)
+		if err != nil {
+			return errors.Unwrap(err)
+		}
+		return file.Close()
 	case !errors.Is(err, fs.ErrNotExist):
 		return errors.Unwrap(err)
+	}
+	_, err = os.Readlink(path)
+	if err == nil {
+		return nil // the file will be in the directory of the link's target; Open reports a failure
 	}
 	dir := filepath.Dir(path)
 	for makesDirs && dir != filepath.Dir(dir) {
@@ -34,5 +44,7 @@ func checkWritable(path string, makesDirs bool) error {
 	if err != nil {
 		return errors.Unwrap(err)
 	}
-	return errors.Join(os.Remove(probe.Name()), probe.Close())
+	_ = probe.Close()
+	_ = os.Remove(probe.Name()) // fails in an append-only directory, which can still hold the log
+	return nil
 }
