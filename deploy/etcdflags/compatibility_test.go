@@ -68,7 +68,6 @@ func TestInputsMeanWhatTheyMeanToEtcd(t *testing.T) {
 		{input: input{args: "--enable-v2"}, warning: "v2 API"},
 		{input: input{args: "--name=a\xff --data-dir=b"}, same: "--name=a\uFFFD --data-dir=b"},
 		{input: input{args: "--socket-reuse-port --listen-metrics-urls=http://localhost:2379,http://localhost:1"}, same: "--listen-metrics-urls=http://localhost:1"},
-		{input: input{args: "--max-learners=-1"}, same: "--max-learners=0", warning: "negative"},
 		{input: input{args: "--v2-deprecation=write-only,gone --next-cluster-version-compatible"}},
 		{input: input{args: "--auto-tls --cert-file=a --key-file=b --self-signed-cert-validity=0"}, same: "--auto-tls"},
 		{input: input{args: "--socket-reuse-port --listen-client-urls=http://127.0.0.1:1,http://0.0.0.0:1,http://[::]:1,http://localhost:2,http://127.0.0.1:2"},

@@ -194,11 +194,7 @@ func (c *Config) timing() (problems []error) {
 // storage reads the limits of the log and the store. The daemons validate them.
 func (c *Config) storage() {
 	c.TailEntries = c.integer("snapshot-catchup-entries")
-	learners := c.integer("max-learners")
-	if learners < 0 {
-		c.warn("--max-learners=%d is negative; using 0", learners)
-	}
-	c.LearnersMax = int(min(max(0, learners), math.MaxInt32))
+	c.LearnersMax = int(min(c.integer("max-learners"), math.MaxInt32))
 	c.QuotaBytes = max(0, c.integer("quota-backend-bytes")) // a negative quota disables the limit
 	c.CorruptCheck = max(0, c.duration("corrupt-check-time"))
 	c.Compaction, c.Retention = c.values["auto-compaction-mode"], c.values["auto-compaction-retention"]

@@ -27,9 +27,7 @@ var choices = map[string][]string{
 }
 
 // signedFlags are the integer flags that may be negative.
-var signedFlags = []string{
-	"quota-backend-bytes", "backend-batch-limit", "compaction-batch-limit", "distributed-tracing-sampling-rate", "max-learners",
-}
+var signedFlags = []string{"quota-backend-bytes", "backend-batch-limit", "compaction-batch-limit", "distributed-tracing-sampling-rate"}
 
 // featureGates are the gates of etcd 3.6 and 3.7.
 var featureGates = []string{
