@@ -24,6 +24,13 @@ func Begun(dataDir string) bool {
 	return err == nil
 }
 
+// Unread reports whether no store has read from a log in this data directory, as after a restore. It is false if the
+// directory cannot be read.
+func Unread(dataDir string) bool {
+	marker, err := bootstrap.DirAt(dataDir).ReadMarker()
+	return err == nil && marker.Unread()
+}
+
 // Restored reports whether a data directory was made by a snapshot restore.
 func Restored(dataDir string) bool {
 	_, err := os.Stat(filepath.Join(dataDir, bootstrap.EpochFile))

@@ -6,6 +6,7 @@ import (
 	"log/slog"
 	"math/rand/v2"
 	"os"
+	"path/filepath"
 	"time"
 
 	"go.etcd.io/raft/v3"
@@ -116,7 +117,13 @@ type Repaired struct {
 // The intact part of a corrupt log is kept. If the store is further, or the log is not the one that the
 // store has followed, the new log begins after the store's position. Acknowledged entries that are in
 // neither are lost. As with ForceNewCluster, a later epoch begins and the other members are removed.
+//
+// If dataDir is a symbolic link, the link stays and the repaired log replaces its target.
 func RepairLog(dataDir string, store logid.ID, log *slog.Logger, report progress.Func) (r Repaired, err error) {
+	dataDir, err = filepath.EvalSymlinks(dataDir)
+	if err != nil {
+		return r, err
+	}
 	o, whole := raftlog.Options{Dir: dataDir, Log: log, FS: raftlog.ReportingFS(report)}, dataDir+".repaired"
 	if err := os.RemoveAll(whole); err != nil { // of a repair that was ended
 		return r, err

@@ -4,41 +4,36 @@ import (
 	"context"
 	"errors"
 	"log/slog"
-	"path/filepath"
 
 	"github.com/quartet-kv/quartet/consensusd"
 	"github.com/quartet-kv/quartet/deploy/etcdflags"
 	"github.com/quartet-kv/quartet/deploy/internal/etcddir"
 	"github.com/quartet-kv/quartet/deploy/internal/etcdimport"
 	"github.com/quartet-kv/quartet/deploy/internal/install"
-	"github.com/quartet-kv/quartet/deploy/internal/logoutput"
 	"github.com/quartet-kv/quartet/services/datadir"
 	"github.com/quartet-kv/quartet/services/filesys"
 	"github.com/quartet-kv/quartet/stored"
 )
 
-// MemberDirLayout describes the data directory of one member.
+// MemberDirLayout describes the data directory of one member. As in etcd, an installer can keep its own files there.
 func MemberDirLayout() datadir.Layout {
 	return datadir.Layout{
-		// The fixtures are the certificates of --auto-tls and --peer-auto-tls. The start scripts of Bitnami's
-		// etcd chart write the last three files before they start a member.
-		Scratch: append(install.Scratch(), "fixtures", forcedMarker+"*", "new_member_envs", "member_id", "member_removal.log"),
-		Subdirs: map[string]datadir.Layout{"consensus": consensusd.DirLayout(), "store": stored.DirLayout()},
+		Scratch: install.Scratch(),
+		Subdirs: map[string]datadir.Layout{install.LogDir: consensusd.DirLayout(), install.StoreDir: stored.DirLayout()},
+		Shared:  true,
+		// A snapshot, the files of etcd, and those of a Raft log or a store.
+		Databases: append([]string{"/*.db", "db", "*.wal", "*.snap", "*.seg", "MANIFEST"}, consensusd.DirLayout().State...),
 	}
 }
 
-// installConfig describes the data directory, including the files that flags place in it.
+// installConfig describes the data directory and the place of the Raft log.
 func installConfig(c etcdflags.Config, o Options) install.Config {
 	layout := MemberDirLayout()
-	layout.Scratch = append(layout.Scratch, c.Logs.Outputs.EntriesIn(c.DataDir)...)
-	if o.AuditLogFile != "" {
-		layout.Scratch = append(layout.Scratch, logoutput.Outputs{Files: []string{o.AuditLogFile + "*"}}.EntriesIn(c.DataDir)...)
-	}
-	if wal := filepath.Clean(c.WALDir); filepath.Dir(wal) == filepath.Clean(c.DataDir) {
-		layout.Scratch = append(layout.Scratch, filepath.Base(wal))
+	if c.Existing { // a member that joins cannot serve an empty store
+		layout.Databases = nil
 	}
 	return install.Config{
-		FS: filesys.OS(), Layout: layout, SelfHeal: o.SelfHeal, Backup: o.Backup != nil,
+		FS: filesys.OS(), Layout: layout, SelfHeal: o.SelfHeal, Backup: o.Backup != nil, WALDir: c.WALDir,
 		Etcd: etcddir.Config{DataDir: c.DataDir, WALDir: c.EtcdWALDir(), LearnersMax: c.LearnersMax, ElectionTimeout: c.Election},
 	}
 }
@@ -51,13 +46,18 @@ func adviseEngine(err error, o Options) error {
 	return datadir.AdviseRestore(err, "", "--engine", o.Engine)
 }
 
-// followPlan imports etcd's files, or records them if the member does not use them.
-func followPlan(ctx context.Context, plan install.Plan, c etcdflags.Config, o Options, peers *peerNetwork, log *slog.Logger) error {
-	if plan.Action != install.Import {
-		return plan.RecordEtcd(log)
+// followPlan imports etcd's files, or records them if the member does not use them. It then places the Raft log.
+func followPlan(ctx context.Context, plan install.Plan, c etcdflags.Config, o Options, peers *peerNetwork, log *slog.Logger) (err error) {
+	if plan.Action == install.Import {
+		network := etcdimport.Network{Connect: peers.connect, Listen: peers.listeners}
+		err = etcdimport.Run(ctx, plan, etcdimport.Config{Engine: o.Engine, ForceNewCluster: c.ForceNew, Network: network}, log)
+	} else {
+		err = plan.RecordEtcd(log)
 	}
-	network := etcdimport.Network{Connect: peers.connect, Listen: peers.listeners}
-	return etcdimport.Run(ctx, plan, etcdimport.Config{Engine: o.Engine, ForceNewCluster: c.ForceNew, Network: network}, log)
+	if err != nil {
+		return err
+	}
+	return install.PlaceLog(plan.Config, log)
 }
 
 // dryRun returns what a start would do. It changes nothing, and reads etcd's files if the start would import them.

@@ -11,6 +11,7 @@ import (
 
 	"github.com/quartet-kv/quartet/consensusd"
 	"github.com/quartet-kv/quartet/deploy/bar"
+	"github.com/quartet-kv/quartet/deploy/internal/install"
 	"github.com/quartet-kv/quartet/services/daemon"
 	"github.com/quartet-kv/quartet/services/logid"
 	"github.com/quartet-kv/quartet/stored"
@@ -108,7 +109,9 @@ members are still running, use "quartet member replace" instead.`,
 	return cmd
 }
 
+// addConsensusDir adds --data-dir to a command that needs the member's Raft log.
 func addConsensusDir(cmd *cobra.Command, dir *string) {
+	cmd.PreRunE = func(*cobra.Command, []string) error { return install.CheckLogDisk(*dir) }
 	cmd.Flags().StringVar(dir, "data-dir", "", "data directory of the member, or of its consensusd (required)")
 	_ = cmd.MarkFlagRequired("data-dir") // it was just added
 }

@@ -23,8 +23,9 @@ const (
 	openFilesName = "process_max_fds"
 )
 
+// checkMachine checks the latency of the Raft log's disk, the space in the data directory, and the limit of open files.
 func checkMachine(dir string, heartbeat time.Duration) []finding {
-	times, err := syncTimes(dir)
+	times, err := syncTimes(consensusDir(dir))
 	if err != nil {
 		return []finding{{Check: "disk", Wrong: true, Result: err.Error(), Remedy: "set --data-dir to the member's data directory, and run as a user who can write to it"}}
 	}

@@ -69,7 +69,7 @@ func (o *restoreOptions) addFlags(fs *pflag.FlagSet) {
 	fs.StringVar(&o.membership.Cluster, "initial-cluster", "", "name=URL of every member, separated by commas; the default is this member alone")
 	fs.StringVar(&o.membership.Token, "initial-cluster-token", "etcd-cluster", "token from which the cluster ID and the member IDs are derived")
 	fs.StringVar(&o.membership.PeerURLs, "initial-advertise-peer-urls", "http://localhost:2380", "peer URLs of this member, separated by commas")
-	fs.String("wal-dir", "", "accepted for etcdutl's scripts; the Raft log is always in the data directory")
+	fs.String("wal-dir", "", "accepted for etcdutl's scripts; the first start with --wal-dir moves the Raft log there")
 	fs.Uint64("initial-memory-map-size", 0, "accepted for etcdutl's scripts; it has no effect")
 }
 

@@ -16,6 +16,7 @@ import (
 	"go.etcd.io/etcd/pkg/v3/netutil"
 
 	"github.com/quartet-kv/quartet/consensusd"
+	"github.com/quartet-kv/quartet/deploy/internal/install"
 )
 
 // resolveTimeout bounds the wait for the host names in the local member's peer URLs, as in etcd.
@@ -128,11 +129,12 @@ func (c *Config) checkAdvertisedURLs() error {
 // ConsensusDir is where the member keeps its log, and who the others are.
 func (c *Config) ConsensusDir() string { return filepath.Join(c.DataDir, "consensus") }
 
-// HasData reports whether the member has a log, of Quartet or of etcd. The flags of the first start
-// do not count then.
+// HasData reports whether the member has a log of Quartet or of etcd, or a link to a log on a missing disk. The flags of
+// the first start do not count then.
 func (c *Config) HasData() bool {
 	entries, _ := os.ReadDir(c.EtcdWALDir()) // a directory that cannot be read fails the start later
-	return consensusd.Begun(c.ConsensusDir()) ||
+	return consensusd.Begun(c.ConsensusDir()) || install.CheckLogDisk(c.DataDir) != nil ||
+		(c.WALDir != "" && consensusd.Begun(filepath.Join(c.WALDir, install.LogDir))) ||
 		slices.ContainsFunc(entries, func(e os.DirEntry) bool { return strings.HasSuffix(e.Name(), ".wal") })
 }
 

@@ -32,7 +32,7 @@ import (
 type Config struct {
 	Name          string
 	DataDir       string
-	WALDir        string // etcd's WAL, if it is outside DataDir
+	WALDir        string // the place of etcd's WAL and of a new Raft log, if it is outside DataDir
 	ListenPeer    []string
 	AdvertisePeer []string // URLs
 	Members       []Member

@@ -17,7 +17,7 @@ var topics = []struct {
 	{"Member", "print-config help", map[string]string{
 		"name":        "name of this member",
 		"data-dir":    "data directory; empty selects <name>.etcd",
-		"wal-dir":     "directory of etcd's write-ahead log, which is read when the member starts on etcd's data; Quartet keeps its log in --data-dir",
+		"wal-dir":     "directory for a new Raft log, and of etcd's write-ahead log when the member starts on etcd's data; an existing log stays where it is",
 		"config-file": "configuration file in etcd's format (YAML or JSON); etcd's other flags and variables are then ignored",
 		"version":     "print the version and exit",
 	}},

@@ -345,9 +345,14 @@ type Record struct {
 	Transaction uint64 `protobuf:"varint,1,opt,name=transaction,proto3" json:"transaction,omitempty"`
 	Modified    int64  `protobuf:"varint,2,opt,name=modified,proto3" json:"modified,omitempty"`
 	// Ballot is set once an import has begun. The import is complete when the ballot has a result.
-	Ballot        *Ballot `protobuf:"bytes,3,opt,name=ballot,proto3" json:"ballot,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Ballot *Ballot `protobuf:"bytes,3,opt,name=ballot,proto3" json:"ballot,omitempty"`
+	// The modification times of the database, of the first WAL file and of the directory "member", in Unix nanoseconds.
+	// They reveal a restore that writes no snapshot file. Releases up to 0.4.0 do not set them.
+	DatabaseModified int64 `protobuf:"varint,4,opt,name=database_modified,json=databaseModified,proto3" json:"database_modified,omitempty"`
+	WalModified      int64 `protobuf:"varint,5,opt,name=wal_modified,json=walModified,proto3" json:"wal_modified,omitempty"`
+	DirModified      int64 `protobuf:"varint,6,opt,name=dir_modified,json=dirModified,proto3" json:"dir_modified,omitempty"`
+	unknownFields    protoimpl.UnknownFields
+	sizeCache        protoimpl.SizeCache
 }
 
 func (x *Record) Reset() {
@@ -401,6 +406,27 @@ func (x *Record) GetBallot() *Ballot {
 	return nil
 }
 
+func (x *Record) GetDatabaseModified() int64 {
+	if x != nil {
+		return x.DatabaseModified
+	}
+	return 0
+}
+
+func (x *Record) GetWalModified() int64 {
+	if x != nil {
+		return x.WalModified
+	}
+	return 0
+}
+
+func (x *Record) GetDirModified() int64 {
+	if x != nil {
+		return x.DirModified
+	}
+	return 0
+}
+
 var File_importpb_import_proto protoreflect.FileDescriptor
 
 const file_importpb_import_proto_rawDesc = "" +
@@ -433,11 +459,14 @@ const file_importpb_import_proto_rawDesc = "" +
 	"\tpeer_urls\x18\x03 \x03(\tR\bpeerUrls\x12\x18\n" +
 	"\alearner\x18\x04 \x01(\bR\alearner\x12\x1f\n" +
 	"\vclient_urls\x18\x05 \x03(\tR\n" +
-	"clientUrls\"}\n" +
+	"clientUrls\"\xf0\x01\n" +
 	"\x06Record\x12 \n" +
 	"\vtransaction\x18\x01 \x01(\x04R\vtransaction\x12\x1a\n" +
 	"\bmodified\x18\x02 \x01(\x03R\bmodified\x125\n" +
-	"\x06ballot\x18\x03 \x01(\v2\x1d.quartet.etcdimport.v1.BallotR\x06ballot2]\n" +
+	"\x06ballot\x18\x03 \x01(\v2\x1d.quartet.etcdimport.v1.BallotR\x06ballot\x12+\n" +
+	"\x11database_modified\x18\x04 \x01(\x03R\x10databaseModified\x12!\n" +
+	"\fwal_modified\x18\x05 \x01(\x03R\vwalModified\x12!\n" +
+	"\fdir_modified\x18\x06 \x01(\x03R\vdirModified2]\n" +
 	"\x06Import\x12S\n" +
 	"\tGetBallot\x12'.quartet.etcdimport.v1.GetBallotRequest\x1a\x1d.quartet.etcdimport.v1.BallotB.Z,github.com/quartet-kv/quartet/proto/importpbb\x06proto3"
 

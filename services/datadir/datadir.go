@@ -35,11 +35,15 @@ type Layout struct {
 	Scratch []string
 	// Subdirs holds the layouts of subdirectories. Their entries count as the directory's own.
 	Subdirs map[string]Layout
+	// Shared allows entries of other programs in the directory itself, unless they hold one of the Databases.
+	Shared bool
+	// Databases matches the names of the files that reveal a database in a Shared directory. A pattern that begins
+	// with a slash matches only in the directory itself.
+	Databases []string
 }
 
-// Check returns an error if dir holds unknown entries and no state of the server. It changes
-// nothing, and accepts a directory that does not exist. For a data directory of etcd the error
-// is an *EtcdError.
+// Check returns an error if dir holds no state of the server, and has entries that may be other data. It changes
+// nothing, and accepts a directory that does not exist. For a data directory of etcd the error is an *EtcdError.
 func (l Layout) Check(dir string) error {
 	used, unknown, err := l.scan(dir)
 	if err != nil || used || len(unknown) == 0 {
@@ -52,11 +56,17 @@ func (l Layout) Check(dir string) error {
 		}
 		return &EtcdError{Dir: abs}
 	}
+	if l.Shared {
+		unknown = l.databasesIn(dir, unknown)
+	}
+	if len(unknown) == 0 {
+		return nil
+	}
 	if len(unknown) > listedMax {
 		unknown = append(unknown[:listedMax], "...")
 	}
-	return fmt.Errorf("data directory %s is not empty and holds no data of this command (found %s): "+
-		"check --data-dir, or use an empty directory for a new member", dir, strings.Join(unknown, ", "))
+	return fmt.Errorf("data directory %s holds no data of this command, but files that may be other data (%s): "+
+		"check --data-dir, or move these files away to start a new member", dir, strings.Join(unknown, ", "))
 }
 
 // ErrReplaced ends a server whose data directory has been exchanged, for example by a volume that was mounted late.

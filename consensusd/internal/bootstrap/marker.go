@@ -44,6 +44,13 @@ func (d Dir) ReadMarker() (*Marker, error) {
 // MarkNew records that the log is the first log of a new cluster. It replaces the marker of an earlier log.
 func (d Dir) MarkNew() error { return (&Marker{dir: d}).Create(true) }
 
+// Unread reports whether the member has not begun a log, or its store has yet to read from the first log.
+func (b *Marker) Unread() bool {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	return b.state == "" || b.state == stateNew
+}
+
 // CheckLog returns an error that wraps errs.ErrLogLost if the member must not start.
 func (b *Marker) CheckLog(logExists bool) error {
 	switch {

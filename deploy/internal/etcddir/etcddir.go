@@ -109,13 +109,15 @@ func (d *Dir) followSnapshot() error {
 type Fingerprint struct {
 	// Transaction is the ID of the last transaction of the database. It changes when etcd runs.
 	Transaction uint64
-	// Modified is the modification time of the first snapshot file of term 1, in Unix nanoseconds; 0 if
-	// there is none. A restore writes that file and nothing modifies it, so the time tells two restores
-	// of the same snapshot apart.
+	// Modified is the modification time of the first snapshot file of term 1. The restore of etcd 3.4 to 3.7 writes that
+	// file and nothing modifies it, so the time tells two restores of the same snapshot apart.
 	Modified int64
+	// These are the modification times of the database, of the first WAL file and of the directory "member".
+	DatabaseModified, WALModified, DirModified int64
 }
 
-// ReadFingerprint returns the zero Fingerprint if there is no database. It returns ErrInUse while etcd runs.
+// ReadFingerprint returns the zero Fingerprint if there is no database. It returns ErrInUse while etcd runs. The times
+// are in Unix nanoseconds, and 0 for a missing file.
 func ReadFingerprint(c Config) (f Fingerprint, err error) {
 	defer debug.SetPanicOnFault(debug.SetPanicOnFault(true))
 	defer recoverCorruption(&err)
@@ -126,18 +128,37 @@ func ReadFingerprint(c Config) (f Fingerprint, err error) {
 	if err != nil {
 		return f, err
 	}
-	f.Transaction = db.transaction
-	entries, err := os.ReadDir(datadir.ToSnapDir(c.DataDir))
-	for _, e := range entries {
-		if restored, _ := filepath.Match("0000000000000001-*.snap", e.Name()); restored {
-			info, err := e.Info()
-			if err == nil {
-				f.Modified = info.ModTime().UnixNano()
-			}
-			return f, err
-		}
+	modified := func(dir, pattern string) int64 {
+		nanos, statErr := firstModified(dir, pattern)
+		err = errors.Join(err, statErr)
+		return nanos
+	}
+	snap := datadir.ToSnapDir(c.DataDir)
+	f = Fingerprint{
+		Transaction: db.transaction, Modified: modified(snap, "0000000000000001-*.snap"),
+		DatabaseModified: modified(snap, "db"), WALModified: modified(c.WALDir, "*.wal"), DirModified: modified(c.DataDir, "member"),
 	}
 	return f, err
+}
+
+// firstModified returns the modification time of the first entry of dir that matches pattern, or 0.
+func firstModified(dir, pattern string) (int64, error) {
+	entries, err := os.ReadDir(dir)
+	if errors.Is(err, fs.ErrNotExist) {
+		return 0, nil
+	}
+	for _, e := range entries {
+		match, _ := filepath.Match(pattern, e.Name())
+		if !match {
+			continue
+		}
+		info, err := os.Stat(filepath.Join(dir, e.Name()))
+		if err != nil {
+			return 0, err
+		}
+		return info.ModTime().UnixNano(), nil
+	}
+	return 0, err
 }
 
 // logger makes etcd's packages panic where they would exit the process.

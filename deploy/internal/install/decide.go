@@ -16,7 +16,9 @@ type State struct {
 	Staged, Sealed, SealedData bool
 	// Used reports a store or a log, and Log that the member has begun a Raft log.
 	Used, Log bool
-	// Foreign is the refusal for unknown files in a directory that is not Used.
+	// LogDisk is the refusal for a log whose disk is missing.
+	LogDisk error
+	// Foreign is the refusal for other data in a directory that is not Used.
 	Foreign error
 
 	Record    Record
@@ -57,6 +59,8 @@ func Decide(s State, c Config) (Action, error) {
 		return "", s.RecordErr
 	case errors.Is(s.EtcdErr, etcddir.ErrInUse):
 		return "", fmt.Errorf("%s: %w", dir, s.EtcdErr)
+	case s.LogDisk != nil && !s.Restored:
+		return "", s.LogDisk
 	case s.Used && !r.pending():
 		return decideRestart(s, c)
 	case s.WAL && c.SelfHeal && s.mayBeOutdated():
@@ -97,5 +101,5 @@ func (s State) mayBeOutdated() bool {
 // unchanged reports whether the record describes etcd's present files.
 func (s State) unchanged() bool {
 	r := s.Record
-	return r.Record != nil && r.Transaction == s.Etcd.Transaction && (r.copied || r.Modified == s.Etcd.Modified)
+	return r.Record != nil && r.Transaction == s.Etcd.Transaction && !r.rewritten(s.Etcd)
 }

@@ -34,6 +34,8 @@ func TestDecide(t *testing.T) {
 		"empty":                    {want: Open},
 		"own data":                 {state: State{Used: true, Log: true, Record: noEtcd}, want: Open},
 		"unknown files":            {state: State{Foreign: problem}, refusal: "the problem"},
+		"log disk missing":         {state: State{Used: true, Log: true, LogDisk: problem}, config: heal, refusal: "the problem"},
+		"log disk restored":        {state: State{Used: true, LogDisk: problem, WAL: true, Etcd: touched, Restored: true, Record: done}, want: Import},
 		"unfinished command":       {state: State{Unfinished: problem}, config: heal, refusal: "the problem"},
 		"staged":                   {state: State{Staged: true}, refusal: "start with --restore-from"},
 		"staged, with a backup":    {state: State{Staged: true}, config: Config{Backup: true}, want: Open},
@@ -99,5 +101,31 @@ func TestImportNoticesAnotherProcess(t *testing.T) {
 	must(t, errors.Join(plan.SaveBallot(w, &importpb.Ballot{Result: &importpb.Result{}}, nil), w.Close()))
 	if _, err := plan.StageImport(); err == nil {
 		t.Error("an outdated plan was followed")
+	}
+}
+
+func TestRestoreWithoutASnapshotFileIsRecognized(t *testing.T) {
+	type files = etcddir.Fingerprint
+	record := Record{Record: &importpb.Record{Transaction: 7, DatabaseModified: 1, WalModified: 1, DirModified: 1}}
+	for name, c := range map[string]struct {
+		now  files
+		want bool
+	}{
+		"unchanged":                {now: record.files()},
+		"the same snapshot":        {files{Transaction: 7, DatabaseModified: 2, WALModified: 2, DirModified: 2}, true},
+		"copied over the files":    {files{Transaction: 7, DatabaseModified: 2, WALModified: 2, DirModified: 1}, true},
+		"another snapshot":         {files{Transaction: 9, DatabaseModified: 2, WALModified: 2, DirModified: 2}, true},
+		"an older restore tool":    {files{Transaction: 7, Modified: 2, DatabaseModified: 2, WALModified: 2, DirModified: 2}, true},
+		"etcd ran":                 {now: files{Transaction: 8, DatabaseModified: 2, WALModified: 2, DirModified: 1}},
+		"the WAL was copied":       {now: files{Transaction: 7, DatabaseModified: 1, WALModified: 2, DirModified: 2}},
+		"the database was touched": {now: files{Transaction: 7, DatabaseModified: 2, WALModified: 1, DirModified: 2}},
+	} {
+		if record.rewritten(c.now) != c.want {
+			t.Errorf("%s: want %t", name, c.want)
+		}
+	}
+	ofRelease := Record{Record: &importpb.Record{Transaction: 7}}
+	if ofRelease.rewritten(record.files()) {
+		t.Error("an upgrade from a record without these times looks like a restore")
 	}
 }

@@ -1,13 +1,13 @@
 package install
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"log/slog"
 
 	"google.golang.org/protobuf/proto"
 
-	"github.com/quartet-kv/quartet/deploy/internal/etcddir"
 	"github.com/quartet-kv/quartet/proto/importpb"
 )
 
@@ -60,12 +60,15 @@ func (p Plan) RecordEtcd(log *slog.Logger) error {
 	if ballot == nil && s.Etcd.Transaction != 0 {
 		log.Warn("the data directory also holds data of etcd, which this member does not serve", "dir", p.Config.Etcd.MemberDir())
 	}
-	current := s.unchanged() && !r.copied
+	// Missing files may come back, and must not look like a new restore then.
+	s.Etcd.WALModified = cmp.Or(s.Etcd.WALModified, r.GetWalModified())
 	if r.Record != nil && s.Etcd.Transaction == 0 {
-		// The files may come back, and must not look like a new restore then.
-		s.Etcd, current = etcddir.Fingerprint{Transaction: r.Transaction, Modified: r.Modified}, true
+		s.Etcd, r.copied = r.files(), false
 	}
-	if s.EtcdErr != nil && (s.Used || s.WAL) || current && ballot == r.GetBallot() {
+	if s.EtcdErr != nil && (s.Used || s.WAL) {
+		return nil
+	}
+	if r.Record != nil && !r.copied && r.files() == s.Etcd && ballot == r.GetBallot() {
 		return nil
 	}
 	return writeRecord(p.Config, s.Etcd, ballot)

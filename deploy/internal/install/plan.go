@@ -3,6 +3,7 @@ package install
 import (
 	"fmt"
 	"path/filepath"
+	"slices"
 
 	"github.com/quartet-kv/quartet/consensusd"
 	"github.com/quartet-kv/quartet/deploy/internal/etcddir"
@@ -19,25 +20,42 @@ type Config struct {
 	SelfHeal bool
 	// Backup reports that the member can repeat a Background restore.
 	Backup bool
+	// WALDir is --wal-dir, or empty.
+	WALDir string
 }
 
 func (c Config) path(entry string) string { return filepath.Join(c.Etcd.DataDir, entry) }
 
-// Inspect reads a data directory and changes nothing.
+// Inspect collects the evidence for Decide. It changes nothing.
 func Inspect(c Config) (s State, err error) {
 	dir := c.Etcd.DataDir
-	if s.Unfinished = datadir.CheckFinished(dir); s.Unfinished != nil {
+	s.Unfinished = datadir.CheckFinished(dir)
+	if s.Unfinished != nil {
 		return s, nil
 	}
-	if s.Used, err = c.Layout.Used(dir); err != nil {
+	s.Used, err = c.Layout.Used(dir)
+	if err != nil {
 		return s, err
 	}
-	s.Staged, s.Sealed, s.SealedData = !missing(Background.In(dir)), !missing(sealed.In(dir)), len(present(sealed.In(dir), installed)) > 0
-	s.Log, s.Foreign, s.WAL = consensusd.Begun(c.path(LogDir)), c.Layout.Check(dir), c.Etcd.HasWAL()
+	s.Log = consensusd.Begun(c.path(LogDir))
+	linkErr := CheckLogDisk(dir)
+	if linkErr != nil {
+		s.Used, s.Log = true, true
+	}
+	if !c.logAtTarget() {
+		s.LogDisk = linkErr
+	}
+	s.Staged, s.Sealed = !missing(Background.In(dir)), !missing(sealed.In(dir))
+	s.SealedData = len(present(sealed.In(dir), installed)) > 0
+	if c.walEntry() != "" && c.logTarget() != "" {
+		c.Layout.Scratch = append(slices.Clone(c.Layout.Scratch), c.walEntry())
+	}
+	s.Foreign, s.WAL = c.Layout.Check(dir), c.Etcd.HasWAL()
 	s.Record, s.RecordErr = ReadRecord(dir)
 	s.Etcd, s.EtcdErr = etcddir.ReadFingerprint(c.Etcd)
 	// Reading the WAL takes time, so it needs a sign of a restore.
-	if r := s.Record; s.Used && s.EtcdErr == nil && r.Record != nil && (r.Transaction == 0 || !r.copied && r.Modified != s.Etcd.Modified) {
+	r := s.Record
+	if s.Used && s.EtcdErr == nil && r.Record != nil && (r.Transaction == 0 || r.rewritten(s.Etcd)) {
 		source, err := etcddir.Read(c.Etcd)
 		s.Restored = err == nil && source.Restored
 	}

@@ -1,6 +1,7 @@
 package install
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -22,7 +23,7 @@ const RecordName = "etcd-import.json"
 type Record struct {
 	*importpb.Record
 	// copied reports that the file has lost its modification time, as it does in a plain copy of the
-	// directory. The modification time in the fingerprint then says nothing.
+	// directory. The modification times in the fingerprint then say nothing.
 	copied bool
 }
 
@@ -44,16 +45,48 @@ func ReadRecord(dir string) (Record, error) {
 	if err := (protojson.UnmarshalOptions{DiscardUnknown: true}).Unmarshal(raw, r.Record); err != nil {
 		return Record{}, fmt.Errorf("%s is corrupt: %w", path, err)
 	}
-	r.copied = info.ModTime().UnixNano() != r.Modified
+	r.copied = info.ModTime().UnixNano() != stamp(r.files())
 	return r, nil
+}
+
+// stamp is the modification time that the record of these files has. A copy that rounds or loses the times of etcd's files
+// changes this time too.
+func stamp(files etcddir.Fingerprint) int64 { return cmp.Or(files.Modified, files.DatabaseModified) }
+
+// files returns the fingerprint that the record holds.
+func (r Record) files() etcddir.Fingerprint {
+	return etcddir.Fingerprint{
+		Transaction: r.GetTransaction(), Modified: r.GetModified(),
+		DatabaseModified: r.GetDatabaseModified(), WALModified: r.GetWalModified(), DirModified: r.GetDirModified(),
+	}
+}
+
+// rewritten reports whether etcd's files were written anew since the record. Without a snapshot file it takes two
+// changed times, because etcd, a tool or a copy of one file can change each time alone.
+func (r Record) rewritten(now etcddir.Fingerprint) bool {
+	was := r.files()
+	switch {
+	case r.copied:
+		return false
+	case now.Modified != 0 || was.DatabaseModified == 0:
+		return now.Modified != was.Modified
+	case now.WALModified == was.WALModified:
+		return false
+	case now.Transaction == was.Transaction:
+		return now.DatabaseModified != was.DatabaseModified
+	}
+	return now.DirModified != was.DirModified // etcd itself changes the database and the WAL, but not the directory
 }
 
 // pending reports that an import has begun and is not complete.
 func (r Record) pending() bool { return r.GetBallot() != nil && r.Ballot.Result == nil }
 
-// writeRecord replaces the record atomically. The file gets the modification time of the fingerprint.
+// writeRecord replaces the record atomically, and gives the file its stamp.
 func writeRecord(c Config, files etcddir.Fingerprint, ballot *importpb.Ballot) error {
-	raw, err := protojson.MarshalOptions{Multiline: true}.Marshal(&importpb.Record{Transaction: files.Transaction, Modified: files.Modified, Ballot: ballot})
+	raw, err := protojson.MarshalOptions{Multiline: true}.Marshal(&importpb.Record{
+		Transaction: files.Transaction, Modified: files.Modified, Ballot: ballot,
+		DatabaseModified: files.DatabaseModified, WalModified: files.WALModified, DirModified: files.DirModified,
+	})
 	if err != nil {
 		return err
 	}
@@ -62,6 +95,6 @@ func writeRecord(c Config, files etcddir.Fingerprint, ballot *importpb.Ballot) e
 		return fmt.Errorf("write %s: %w", RecordName, err)
 	}
 	// A record without this time looks copied, which never makes a member replace its data.
-	_ = os.Chtimes(path, time.Time{}, time.Unix(0, files.Modified))
+	_ = os.Chtimes(path, time.Time{}, time.Unix(0, stamp(files)))
 	return nil
 }

@@ -19,6 +19,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"syscall"
 	"time"
 
 	"github.com/quartet-kv/quartet/services/datadir"
@@ -49,9 +50,9 @@ const StoreDir, LogDir = "store", "consensus"
 // installed lists the log last, so that a directory with the new log also has the new store.
 var installed = []string{StoreDir, LogDir}
 
-// Scratch returns the patterns of this package's entries for datadir.Layout.
+// Scratch returns the patterns of the entries that this package creates beside the store and the log.
 func Scratch() []string {
-	return []string{string(Background), string(sealed), restoreAside + "*", "etcd-import.*"}
+	return []string{string(Background), string(sealed), restoreAside + "*", "etcd-import.*", newLink, copiedLog}
 }
 
 // In returns the path of the work directory in a data directory.
@@ -217,4 +218,10 @@ func removeEmpty(fs filesys.FS, dirs ...string) {
 			_ = fs.Remove(dir)
 		}
 	}
+}
+
+// IsFailedWrite reports whether an error is that of a full or failing disk.
+func IsFailedWrite(err error) bool {
+	errno, _ := errors.AsType[syscall.Errno](err)
+	return slices.Contains([]syscall.Errno{syscall.ENOSPC, syscall.EDQUOT, syscall.EFBIG, syscall.EIO}, errno)
 }

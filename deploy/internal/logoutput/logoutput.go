@@ -8,7 +8,6 @@ import (
 	"io"
 	"net/url"
 	"os"
-	"path/filepath"
 	"slices"
 	"strings"
 
@@ -122,23 +121,6 @@ func (o Outputs) rotated(path string) (*lumberjack.Logger, error) {
 
 // OnlyStderr reports whether standard error is the only output.
 func (o Outputs) OnlyStderr() bool { return o.Stderr && !o.Stdout && len(o.Files) == 0 }
-
-// EntriesIn returns filepath.Match patterns for the entries that the log files and their backups create in dir.
-// A data directory that holds only these entries is still new.
-func (o Outputs) EntriesIn(dir string) (patterns []string) {
-	dir, _ = filepath.Abs(dir) // if it fails, so does Rel
-	for _, path := range o.Files {
-		path, _ = filepath.Abs(path)
-		rel, err := filepath.Rel(dir, path)
-		if err != nil || !filepath.IsLocal(rel) {
-			continue
-		}
-		entry, _, _ := strings.Cut(rel, string(filepath.Separator))
-		ext := filepath.Ext(entry)
-		patterns = append(patterns, entry, strings.TrimSuffix(entry, ext)+"-*"+ext+"*")
-	}
-	return patterns
-}
 
 // Open opens the outputs. Each call of Write must pass one record, and calls must not overlap.
 func (o Outputs) Open(stdout, stderr io.Writer) (io.WriteCloser, error) {

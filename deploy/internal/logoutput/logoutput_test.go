@@ -87,13 +87,6 @@ func TestRotationIgnoresASizeOutOfRange(t *testing.T) {
 	}
 }
 
-func TestEntriesIn(t *testing.T) {
-	o := Outputs{Files: []string{"data/etcd.log", "data/logs/a.log", "data.log"}}
-	if got := strings.Join(o.EntriesIn("./data/"), " "); got != "etcd.log etcd-*.log* logs logs-**" {
-		t.Errorf("got %s", got)
-	}
-}
-
 func TestJournalPriorityAndFallback(t *testing.T) {
 	for record, want := range map[string]journal.Priority{
 		`{"level":"warn","msg":"error"}`:                 journal.PriWarning,

@@ -6,7 +6,6 @@ import (
 	"context"
 	"errors"
 	"slices"
-	"syscall"
 
 	"github.com/quartet-kv/quartet/consensusd"
 	"github.com/quartet-kv/quartet/deploy/internal/backup"
@@ -82,7 +81,7 @@ func fillDataDirs(ctx context.Context, dirs []string, fill func([]*install.Work)
 		err = fill(work)
 	}
 	if err != nil {
-		keep := ctx.Err() != nil || isFailedWrite(err)
+		keep := ctx.Err() != nil || install.IsFailedWrite(err)
 		for _, w := range slices.Backward(work) {
 			if err = errors.Join(err, w.Clear()); !keep {
 				w.Withdraw()
@@ -96,9 +95,4 @@ func fillDataDirs(ctx context.Context, dirs []string, fill func([]*install.Work)
 		}
 	}
 	return nil
-}
-
-func isFailedWrite(err error) bool {
-	errno, _ := errors.AsType[syscall.Errno](err)
-	return slices.Contains([]syscall.Errno{syscall.ENOSPC, syscall.EDQUOT, syscall.EFBIG, syscall.EIO}, errno)
 }

@@ -13,6 +13,7 @@ import (
 
 	"go.etcd.io/etcd/api/v3/authpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/quartet-kv/quartet/deploy/harness"
 	"github.com/quartet-kv/quartet/deploy/ports"
@@ -114,7 +115,7 @@ func TestEtcdDataDirectoryIsRefusedWithACommandThatMovesIt(t *testing.T) {
 func TestDirectoryOfUnknownContentIsRefused(t *testing.T) {
 	quartetProgram(t)
 	for _, c := range []struct{ server, entry string }{
-		{"member", "backup.db"}, {"member", ".hidden"}, {"member", "store/notes.txt"}, {"member", "m1/consensus/EPOCH"},
+		{"member", "backup.db"}, {"member", "default/member/snap/db"}, {"member", "badger/segments/MANIFEST"}, {"member", "store/notes.txt"}, {"member", "m1/consensus/EPOCH"},
 		{"up", "backup.db"}, {"up", "consensus/EPOCH"}, {"up", "m1/member/snap/db"},
 		{"consensusd", "backup.db"}, {"consensusd", "consensus/EPOCH"},
 		{"stored", "backup.db"}, {"stored", "consensus/EPOCH"},
@@ -145,7 +146,10 @@ func TestUpRefusesADirectoryRestoredForOtherMembers(t *testing.T) {
 func TestOwnDataDirectoryStarts(t *testing.T) {
 	t.Parallel()
 	quartetProgram(t)
-	member := []string{"lost+found/", "new_member_envs", "fixtures/peer/", "consensus/LOCK", "consensus/0000000000000001.seg.tmp", "store/temporary-1/"}
+	member := []string{
+		"lost+found/", "new_member_envs", "fixtures/peer/", "consensus/LOCK", "consensus/0000000000000001.seg.tmp", "store/temporary-1/",
+		"name", "config", ".bashrc", ".pki/nssdb/cert9.db", "db/", "member/wal/", // of installers
+	}
 	for kind, entries := range map[harness.Kind][]string{
 		harness.Compact: member,
 		harness.Up:      {"lost+found/", "lock", "cluster", "m1/consensus/LOCK"},
@@ -169,6 +173,50 @@ func TestOwnDataDirectoryStarts(t *testing.T) {
 			}
 		})
 	}
+}
+
+func TestWALDirHoldsTheLog(t *testing.T) {
+	t.Parallel()
+	quartet, ctx := quartetProgram(t), patientContext(t)
+	root := t.TempDir()
+	dir, wal := filepath.Join(root, "data"), filepath.Join(root, "wal")
+	tg := startFresh(t, harness.Options{Kind: harness.Compact, Members: 1, Args: []string{"--data-dir=" + dir, "--wal-dir=" + wal}})
+	must := func(err error) {
+		t.Helper()
+		if err != nil {
+			t.Fatal(err)
+		}
+	}
+	restart := func(want string) {
+		t.Helper()
+		must(tg.Launch(ctx))
+		got, err := tg.client.Put(ctx, "a", "later", clientv3.WithPrevKV())
+		must(errors.Join(err, tg.Halt(ctx)))
+		segments, _ := filepath.Glob(filepath.Join(wal, "consensus", "*.seg"))
+		if string(got.PrevKv.Value) != want || len(segments) == 0 {
+			t.Fatalf("got %q, want %q; segments in --wal-dir: %q", got.PrevKv.Value, want, segments)
+		}
+	}
+	_, err := tg.client.Put(ctx, "a", "saved")
+	must(err)
+	file := saveSnapshot(t, tg)
+	must(tg.Halt(ctx))
+
+	must(os.Rename(wal, wal+".unmounted"))
+	out := refusedUnchanged(t, dir, append(serverCommands(t)["member"], "--wal-dir="+wal, "--self-heal"))
+	if !strings.Contains(out, "mount its disk") {
+		t.Error(out)
+	}
+	must(os.Rename(wal+".unmounted", wal))
+	restart("saved")
+
+	must(os.WriteFile(filepath.Join(wal, "consensus", "BEGUN"), []byte("lost"), 0o600))
+	run(t, quartet, "log", "repair", "--accept-loss", "--data-dir", dir)
+	restart("later")
+
+	must(os.Rename(dir, dir+".old"))
+	run(t, quartet, "snapshot", "restore", file, "--data-dir", dir, "--engine", firstEngine())
+	restart("saved")
 }
 
 func TestRestoreIntoAMountPoint(t *testing.T) {

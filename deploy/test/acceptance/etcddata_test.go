@@ -398,15 +398,19 @@ func TestEtcdDataThatARestoreScriptPutsInPlace(t *testing.T) {
 		s.kill("m1", "m2", "m3")
 		s.client.SetEndpoints(s.Endpoints()[0])
 		dir := s.DataDir("m1")
-		for range 2 { // the second restore makes the same bytes as the first
+		for i := range 4 { // each restore makes the same bytes
 			s.restoreWithEtcd(file, s.Members()[0], s.Members()[:1])
+			if i >= 2 && s.Kind() != harness.Etcd34 { // the tool of etcd 3.8 writes no snapshot file
+				snaps, err := filepath.Glob(filepath.Join(dir, "member", "snap", "*.snap"))
+				s.must(errors.Join(err, os.Remove(snaps[0])))
+			}
 			s.start(s.quartet, "m1")
 			s.wantValue("k", "saved")
 			s.put("k", "later")
 			s.kill("m1")
 		}
-		if kept, _ := filepath.Glob(filepath.Join(dir, "etcd-import.replaced-*", "store")); len(kept) != 1 {
-			t.Errorf("the replaced stores are %q, want one", kept)
+		if kept, _ := filepath.Glob(filepath.Join(dir, "etcd-import.replaced-*", "store")); len(kept) != 3 {
+			t.Errorf("the replaced stores are %q, want three", kept)
 		}
 		// Neither a missing WAL nor a change of the database alone is a restore.
 		wal := filepath.Join(dir, "member", "wal")
