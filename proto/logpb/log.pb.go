@@ -557,7 +557,12 @@ type AuthState struct {
 	Secret   []byte      `protobuf:"bytes,4,opt,name=secret,proto3" json:"secret,omitempty"`
 	Users    []*AuthUser `protobuf:"bytes,5,rep,name=users,proto3" json:"users,omitempty"`
 	// Roles are encoded authpb.Role.
-	Roles         [][]byte `protobuf:"bytes,6,rep,name=roles,proto3" json:"roles,omitempty"`
+	Roles [][]byte `protobuf:"bytes,6,rep,name=roles,proto3" json:"roles,omitempty"`
+	// Accepts_changes is true in the request of a caller that can apply changes to its copy. Releases up to 0.4.0
+	// ignore it.
+	AcceptsChanges bool `protobuf:"varint,7,opt,name=accepts_changes,json=acceptsChanges,proto3" json:"accepts_changes,omitempty"`
+	// Changes replace users and roles in the response to such a request. They lead from the caller's version to this one.
+	Changes       []*AuthChange `protobuf:"bytes,8,rep,name=changes,proto3" json:"changes,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -630,6 +635,20 @@ func (x *AuthState) GetUsers() []*AuthUser {
 func (x *AuthState) GetRoles() [][]byte {
 	if x != nil {
 		return x.Roles
+	}
+	return nil
+}
+
+func (x *AuthState) GetAcceptsChanges() bool {
+	if x != nil {
+		return x.AcceptsChanges
+	}
+	return false
+}
+
+func (x *AuthState) GetChanges() []*AuthChange {
+	if x != nil {
+		return x.Changes
 	}
 	return nil
 }
@@ -1212,14 +1231,16 @@ const file_logpb_log_proto_rawDesc = "" +
 	"\n" +
 	"AuthChange\x12\x18\n" +
 	"\arequest\x18\x01 \x01(\fR\arequest\x12\x16\n" +
-	"\x06secret\x18\x02 \x01(\fR\x06secret\"\xb9\x01\n" +
+	"\x06secret\x18\x02 \x01(\fR\x06secret\"\x98\x02\n" +
 	"\tAuthState\x12\x18\n" +
 	"\aenabled\x18\x01 \x01(\bR\aenabled\x12\x1a\n" +
 	"\brevision\x18\x02 \x01(\x04R\brevision\x12\x18\n" +
 	"\aversion\x18\x03 \x01(\x04R\aversion\x12\x16\n" +
 	"\x06secret\x18\x04 \x01(\fR\x06secret\x12.\n" +
 	"\x05users\x18\x05 \x03(\v2\x18.quartet.log.v1.AuthUserR\x05users\x12\x14\n" +
-	"\x05roles\x18\x06 \x03(\fR\x05roles\">\n" +
+	"\x05roles\x18\x06 \x03(\fR\x05roles\x12'\n" +
+	"\x0faccepts_changes\x18\a \x01(\bR\x0eacceptsChanges\x124\n" +
+	"\achanges\x18\b \x03(\v2\x1a.quartet.log.v1.AuthChangeR\achanges\">\n" +
 	"\bAuthUser\x12\x12\n" +
 	"\x04user\x18\x01 \x01(\fR\x04user\x12\x1e\n" +
 	"\n" +
@@ -1303,15 +1324,16 @@ var file_logpb_log_proto_depIdxs = []int32{
 	5,  // 1: quartet.log.v1.Batch.commands:type_name -> quartet.log.v1.Command
 	0,  // 2: quartet.log.v1.Command.kind:type_name -> quartet.log.v1.Command.Kind
 	8,  // 3: quartet.log.v1.AuthState.users:type_name -> quartet.log.v1.AuthUser
-	15, // 4: quartet.log.v1.Gateway.settings:type_name -> quartet.log.v1.Gateway.SettingsEntry
-	11, // 5: quartet.log.v1.LeaseExpire.leases:type_name -> quartet.log.v1.LeaseFence
-	16, // 6: quartet.log.v1.LeaseCheckpoint.leases:type_name -> quartet.log.v1.LeaseCheckpoint.Remaining
-	11, // 7: quartet.log.v1.LeaseCheckpoint.Remaining.lease:type_name -> quartet.log.v1.LeaseFence
-	8,  // [8:8] is the sub-list for method output_type
-	8,  // [8:8] is the sub-list for method input_type
-	8,  // [8:8] is the sub-list for extension type_name
-	8,  // [8:8] is the sub-list for extension extendee
-	0,  // [0:8] is the sub-list for field type_name
+	6,  // 4: quartet.log.v1.AuthState.changes:type_name -> quartet.log.v1.AuthChange
+	15, // 5: quartet.log.v1.Gateway.settings:type_name -> quartet.log.v1.Gateway.SettingsEntry
+	11, // 6: quartet.log.v1.LeaseExpire.leases:type_name -> quartet.log.v1.LeaseFence
+	16, // 7: quartet.log.v1.LeaseCheckpoint.leases:type_name -> quartet.log.v1.LeaseCheckpoint.Remaining
+	11, // 8: quartet.log.v1.LeaseCheckpoint.Remaining.lease:type_name -> quartet.log.v1.LeaseFence
+	9,  // [9:9] is the sub-list for method output_type
+	9,  // [9:9] is the sub-list for method input_type
+	9,  // [9:9] is the sub-list for extension type_name
+	9,  // [9:9] is the sub-list for extension extendee
+	0,  // [0:9] is the sub-list for field type_name
 }
 
 func init() { file_logpb_log_proto_init() }

@@ -72,9 +72,12 @@ type State struct {
 	Version uint64
 	// Secret signs tokens.
 	Secret []byte
-	Users  map[string]*User
-	Roles  map[string]*authpb.Role
+	// Users and Roles are set by New, Decode, Change and WithMaps. They are nil in an indexed state, which is what
+	// the daemons hold. The methods User and Role read both forms.
+	Users map[string]*User
+	Roles map[string]*authpb.Role
 
+	index       *index   // nil if the state has maps
 	permissions sync.Map // name of a user → *ranges
 }
 
@@ -136,12 +139,12 @@ func (s *State) head() *logpb.AuthState {
 // Encode returns the whole state.
 func (s *State) Encode() []byte {
 	all := s.head()
-	for _, name := range Names(s.Users) {
-		u := s.Users[name]
+	for _, name := range s.UserNames() {
+		u := s.User(name)
 		all.Users = append(all.Users, &logpb.AuthUser{User: mustMarshal(u.User), Generation: u.Generation})
 	}
-	for _, name := range Names(s.Roles) {
-		all.Roles = append(all.Roles, mustMarshal(s.Roles[name]))
+	for _, name := range s.RoleNames() {
+		all.Roles = append(all.Roles, mustMarshal(s.Role(name)))
 	}
 	return mustMarshal(all)
 }
@@ -152,6 +155,10 @@ func Decode(b []byte) (*State, error) {
 	if err := proto.Unmarshal(b, &all); err != nil {
 		return nil, fmt.Errorf("auth state: %w", err)
 	}
+	return decode(&all)
+}
+
+func decode(all *logpb.AuthState) (*State, error) {
 	s := New()
 	s.Enabled, s.Revision, s.Version, s.Secret = all.Enabled, all.Revision, all.Version, all.Secret
 	for _, row := range all.Users {

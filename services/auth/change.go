@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"encoding/base64"
 	"errors"
-	"maps"
 	"slices"
 
 	"google.golang.org/protobuf/proto"
@@ -28,9 +27,18 @@ type Changed struct {
 	Users, Roles []string
 }
 
-// Change applies one of the auth requests, the same on every store. It does not
-// ask who wants it. Errors are etcd's, and change nothing.
+// Change is Next with a result that has Users and Roles. It copies both maps.
 func (s *State) Change(r *etcdserverpb.InternalRaftRequest, secret []byte) (Changed, error) {
+	c, err := s.Next(r, secret)
+	if c.State != s {
+		c.State = c.WithMaps()
+	}
+	return c, err
+}
+
+// Next applies an auth request, with the same result on every store and gateway. It checks no permission. Errors are
+// etcd's, and change nothing. A new state is indexed. If s is indexed too, the time depends on the changed users and roles.
+func (s *State) Next(r *etcdserverpb.InternalRaftRequest, secret []byte) (Changed, error) {
 	c := Changed{State: s.clone()}
 	c.Version++
 	var err error
@@ -79,18 +87,19 @@ func (s *State) Change(r *etcdserverpb.InternalRaftRequest, secret []byte) (Chan
 // errNothing says that there is nothing to change, which is fine.
 var errNothing = errors.New("auth: nothing to do")
 
+// clone returns an indexed copy that may be changed.
 func (s *State) clone() *State {
-	return &State{
-		Enabled: s.Enabled, Revision: s.Revision, Version: s.Version, Secret: s.Secret,
-		Users: maps.Clone(s.Users), Roles: maps.Clone(s.Roles),
-	}
+	x := *s.Indexed().index
+	next := stateOf(s.head())
+	next.index = &x
+	return next
 }
 
 func (c *Changed) enable(secret []byte) error {
 	if c.Enabled {
 		return errNothing
 	}
-	root := c.State.Users[Root]
+	root := c.User(Root)
 	if root == nil {
 		return rpctypes.ErrGRPCRootUserNotExist
 	}
@@ -103,7 +112,7 @@ func (c *Changed) enable(secret []byte) error {
 
 // user returns a copy of a user that may be changed.
 func (c *Changed) user(name string) (*User, error) {
-	u := c.State.Users[name]
+	u := c.User(name)
 	if u == nil {
 		return nil, rpctypes.ErrGRPCUserNotFound
 	}
@@ -112,7 +121,7 @@ func (c *Changed) user(name string) (*User, error) {
 }
 
 func (c *Changed) setUser(u *User) {
-	c.State.Users[string(u.Name)] = u
+	c.index.setUser(string(u.Name), u)
 	c.Users = append(c.Users, string(u.Name))
 }
 
@@ -120,7 +129,7 @@ func (c *Changed) addUser(r *etcdserverpb.AuthUserAddRequest) error {
 	if r.Name == "" {
 		return rpctypes.ErrGRPCUserEmpty
 	}
-	if c.State.Users[r.Name] != nil {
+	if c.User(r.Name) != nil {
 		return rpctypes.ErrGRPCUserAlreadyExist
 	}
 	options := r.Options
@@ -142,10 +151,14 @@ func (c *Changed) deleteUser(name string) error {
 	if c.Enabled && name == Root {
 		return rpctypes.ErrGRPCInvalidAuthMgmt
 	}
-	if c.State.Users[name] == nil {
+	u := c.User(name)
+	if u == nil {
 		return rpctypes.ErrGRPCUserNotFound
 	}
-	delete(c.State.Users, name)
+	for _, role := range u.Roles {
+		c.index.removeHolder(role, name)
+	}
+	c.index.setUser(name, nil)
 	c.Users = append(c.Users, name)
 	return nil
 }
@@ -170,13 +183,14 @@ func (c *Changed) grantRole(r *etcdserverpb.AuthUserGrantRoleRequest) error {
 	switch {
 	case err != nil:
 		return err
-	case r.Role != Root && c.State.Roles[r.Role] == nil:
+	case r.Role != Root && c.Role(r.Role) == nil:
 		return rpctypes.ErrGRPCRoleNotFound
 	case u.Role(r.Role):
 		return errNothing
 	}
 	u.Roles = append(u.Roles, r.Role)
 	slices.Sort(u.Roles)
+	c.index.addHolder(r.Role, r.User)
 	c.setUser(u)
 	return nil
 }
@@ -193,12 +207,13 @@ func (c *Changed) revokeRole(r *etcdserverpb.AuthUserRevokeRoleRequest) error {
 		return rpctypes.ErrGRPCRoleNotGranted
 	}
 	u.Roles = slices.DeleteFunc(u.Roles, func(name string) bool { return name == r.Role })
+	c.index.removeHolder(r.Role, r.Name)
 	c.setUser(u)
 	return nil
 }
 
 func (c *Changed) setRole(r *authpb.Role) {
-	c.State.Roles[string(r.Name)] = r
+	c.index.setRole(string(r.Name), r)
 	c.Roles = append(c.Roles, string(r.Name))
 }
 
@@ -206,37 +221,41 @@ func (c *Changed) addRole(name string) error {
 	if name == "" {
 		return rpctypes.ErrGRPCRoleEmpty
 	}
-	if c.State.Roles[name] != nil {
+	if c.Role(name) != nil {
 		return rpctypes.ErrGRPCRoleAlreadyExist
 	}
 	c.setRole(&authpb.Role{Name: []byte(name)})
 	return nil
 }
 
-// deleteRole takes it from all users too.
+// deleteRole deletes a role and revokes it from its users.
 func (c *Changed) deleteRole(name string) error {
 	if c.Enabled && name == Root {
 		return rpctypes.ErrGRPCInvalidAuthMgmt
 	}
-	if c.State.Roles[name] == nil {
+	if c.Role(name) == nil {
 		return rpctypes.ErrGRPCRoleNotFound
 	}
-	delete(c.State.Roles, name)
+	c.index.setRole(name, nil)
 	c.Roles = append(c.Roles, name)
-	for _, user := range Names(c.State.Users) {
-		if err := c.revokeRole(&etcdserverpb.AuthUserRevokeRoleRequest{Name: user, Role: name}); err != nil && !errors.Is(err, rpctypes.ErrGRPCRoleNotGranted) {
+	for _, user := range c.index.holders.get(name).appendNames(nil) {
+		err := c.revokeRole(&etcdserverpb.AuthUserRevokeRoleRequest{Name: user, Role: name})
+		if err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
+// role returns a copy of a role. The copy has its own list, but shares the permissions, which must not be changed.
 func (c *Changed) role(name string) (*authpb.Role, error) {
-	r := c.State.Roles[name]
+	r := c.Role(name)
 	if r == nil {
 		return nil, rpctypes.ErrGRPCRoleNotFound
 	}
-	return proto.CloneOf(r), nil
+	copied := &authpb.Role{Name: r.Name, KeyPermission: slices.Clone(r.KeyPermission)}
+	copied.ProtoReflect().SetUnknown(r.ProtoReflect().GetUnknown())
+	return copied, nil
 }
 
 func (c *Changed) grantPermission(r *etcdserverpb.AuthRoleGrantPermissionRequest) error {
@@ -251,6 +270,7 @@ func (c *Changed) grantPermission(r *etcdserverpb.AuthRoleGrantPermissionRequest
 		return err
 	}
 	if i := findPermission(role, r.Perm.Key, r.Perm.RangeEnd); i >= 0 {
+		role.KeyPermission[i] = proto.CloneOf(role.KeyPermission[i])
 		role.KeyPermission[i].PermType = r.Perm.PermType
 	} else {
 		role.KeyPermission = append(role.KeyPermission, proto.CloneOf(r.Perm))

@@ -24,7 +24,7 @@ func (s *State) Admin(c Caller) error {
 	if c.User == "" {
 		return rpctypes.ErrGRPCUserEmpty
 	}
-	u := s.Users[c.User]
+	u := s.User(c.User)
 	switch {
 	case u == nil:
 		return rpctypes.ErrGRPCUserNotFound
@@ -50,7 +50,7 @@ func (s *State) check(c Caller, key, end []byte, write bool) error {
 	if c.Revision < s.Revision {
 		return rpctypes.ErrGRPCAuthOldRevision
 	}
-	u := s.Users[c.User]
+	u := s.User(c.User)
 	if u == nil {
 		return rpctypes.ErrGRPCPermissionDenied
 	}
@@ -102,7 +102,7 @@ func (s *State) rangesOf(u *User) *ranges {
 	}
 	r := &ranges{}
 	for _, name := range u.Roles {
-		for _, p := range s.Roles[name].GetKeyPermission() {
+		for _, p := range s.Role(name).GetKeyPermission() {
 			granted, both := spanOf(p.Key, p.RangeEnd), p.PermType == authpb.Permission_READWRITE
 			if both || p.PermType == authpb.Permission_READ {
 				r.read = append(r.read, granted)

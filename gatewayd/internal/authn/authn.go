@@ -9,8 +9,8 @@
 //
 // # Freshness of the copy
 //
-// The gateway reloads the copy when the change feed reports a new version. The feed can be late, so a call needs
-// evidence that the copy is current:
+// The gateway updates the copy when the change feed reports a new version. A store sends only the missing changes if it
+// still has them. The feed can be late, so a call needs evidence that the copy is current:
 //
 //   - A write or a linearizable read carries the copy's auth revision, and the store or the cache refuses the request
 //     if that revision is outdated (presume.go).
@@ -41,6 +41,7 @@ package authn
 import (
 	"context"
 	"errors"
+	"fmt"
 	"log/slog"
 	"math/rand/v2"
 	"runtime"
@@ -103,6 +104,7 @@ type Guard struct {
 	// refreshing is held while an answer is compared and kept, so that an older one never
 	// replaces a newer one.
 	refreshing sync.Mutex
+	storeEpoch uint64        // of the store that has sent the state; guarded by refreshing
 	epoch      atomic.Uint64 // of the state; it is set after the state
 	news       chan uint64   // version that the bus told of
 	announced  atomic.Uint64 // latest version seen on the change feed
@@ -179,11 +181,24 @@ func (g *Guard) Heard(version uint64) {
 // refresh updates the copy from a store that has reached floor. The copy never returns to an earlier version, so the
 // gateway must end if the cluster has abandoned that store's entries.
 func (g *Guard) refresh(ctx context.Context, floor store.Floor) (*auth.State, error) {
+	s, err := g.load(ctx, floor, true)
+	if errors.Is(err, errUnusable) {
+		return g.load(ctx, floor, false)
+	}
+	return s, err
+}
+
+var errUnusable = errors.New("the store's users and roles are unusable")
+
+// load is one attempt of refresh. It fails with errUnusable if the response does not fit the copy.
+func (g *Guard) load(ctx context.Context, floor store.Floor, acceptsChanges bool) (*auth.State, error) {
 	g.refreshing.Lock()
 	has, epoch := g.state.Load(), uint64(g.Edge.Epoch())
+	storeEpoch := g.storeEpoch
 	ask := &logpb.AuthState{}
 	if has != nil && epoch == g.epoch.Load() {
 		ask.Revision, ask.Version = has.Revision, has.Version
+		ask.AcceptsChanges = acceptsChanges
 	}
 	g.refreshing.Unlock()
 	body, err := proto.Marshal(ask)
@@ -198,18 +213,21 @@ func (g *Guard) refresh(ctx context.Context, floor store.Floor) (*auth.State, er
 	if len(result.Body) == 0 {
 		return g.state.Load(), nil
 	}
-	s, err := auth.Decode(result.Body)
+	if result.At.GetEpoch() != storeEpoch {
+		has = nil // a restore uses versions again, so the changes of one epoch do not apply to a copy from another
+	}
+	s, err := has.Update(result.Body)
 	if err != nil {
-		return nil, err
+		return nil, fmt.Errorf("%w: %w", errUnusable, err)
 	}
 	if g.DependOn != nil {
 		g.DependOn(logid.FromProto(result.At))
 	}
-	return g.keep(s, epoch), nil
+	return g.keep(s, epoch, result.At.GetEpoch()), nil
 }
 
 // keep makes s the copy, unless the copy is newer or the epoch of s has ended. It returns the copy.
-func (g *Guard) keep(s *auth.State, epoch uint64) *auth.State {
+func (g *Guard) keep(s *auth.State, epoch, storeEpoch uint64) *auth.State {
 	g.refreshing.Lock()
 	defer g.refreshing.Unlock()
 	has := g.state.Load()
@@ -221,14 +239,24 @@ func (g *Guard) keep(s *auth.State, epoch uint64) *auth.State {
 	}
 	g.state.Store(s)
 	g.epoch.Store(epoch)
+	g.storeEpoch = storeEpoch
 	if has == nil {
 		close(g.loaded)
 	}
 	return s
 }
 
-// latest is the state as of now, for what must not miss a change.
+// latest is current with the maps Users and Roles.
 func (g *Guard) latest(ctx context.Context) (*auth.State, error) {
+	s, err := g.current(ctx)
+	if err != nil {
+		return nil, err
+	}
+	return s.WithMaps(), nil
+}
+
+// current returns the copy after a linearizable refresh, for calls that must not miss a change.
+func (g *Guard) current(ctx context.Context) (*auth.State, error) {
 	limited, cancel := g.Edge.Limit(ctx)
 	defer cancel()
 	at, term, err := g.Index.Wait(limited)
@@ -420,7 +448,7 @@ func (g *Guard) Pass(ctx context.Context) (metadata.MD, error) {
 	if err != nil || caller.User == "" {
 		return nil, err
 	}
-	u := s.Users[caller.User]
+	u := s.User(caller.User)
 	if u == nil {
 		return nil, rpctypes.ErrGRPCPermissionDenied
 	}

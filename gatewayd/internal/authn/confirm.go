@@ -126,7 +126,7 @@ func (g *Guard) runRound(ctx context.Context, measured *distance) *round {
 	g.running.Store(r)
 	limited, cancel := context.WithTimeout(ctx, roundMax)
 	defer cancel()
-	_, err := g.latest(limited)
+	_, err := g.current(limited)
 	r.answered, r.ended = err == nil, time.Now()
 	if r.answered {
 		measured.add(r.ended.Sub(r.asked), defaultTerm(g.Enabled()))
@@ -191,7 +191,7 @@ func (g *Guard) confirmed(ctx context.Context, need need) (*auth.State, error) {
 			g.askStore(ctx, patience)
 		}
 		if need == needsQuorum && g.Enabled() {
-			return g.latest(ctx)
+			return g.current(ctx)
 		}
 	}
 	return g.copied(ctx)

@@ -51,7 +51,7 @@ func (g *Guard) ConfirmCaller(ctx context.Context) (context.Context, error) {
 
 // verifyByLatest returns the user of a token by the latest users and roles. With auth disabled, a token is ignored.
 func (g *Guard) verifyByLatest(ctx context.Context, token string) (auth.Caller, error) {
-	s, err := g.latest(ctx)
+	s, err := g.current(ctx)
 	if err != nil || !s.Enabled {
 		return auth.Anonymous, err
 	}

@@ -47,7 +47,7 @@ func (g *Guard) loginOf(ctx context.Context, s *auth.State, token string, c auth
 	if g.clock.Now().Wall.Sub(issued).Abs() > loginWithin {
 		return nil
 	}
-	return s.Users[c.User]
+	return s.User(c.User)
 }
 
 // MayReopen reports whether the client of a stream could open another one. It uses the copy of users and roles, and does
@@ -84,7 +84,7 @@ func (g *Guard) nextUser(ctx context.Context, s *auth.State) string {
 		return ""
 	}
 	if in, _ := ctx.Value(streamKey{}).(*stream); in != nil && in.login != nil {
-		now := s.Users[string(in.login.Name)]
+		now := s.User(string(in.login.Name))
 		if now == nil || now.Generation != in.login.Generation {
 			return "" // the password has changed
 		}

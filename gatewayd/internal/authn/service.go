@@ -45,7 +45,7 @@ func (g *Guard) change(ctx context.Context, r *etcdserverpb.InternalRaftRequest)
 		return nil, rpc.WriteError(err)
 	}
 	applied := time.Now()
-	s, err := g.latest(limited)
+	s, err := g.current(limited)
 	if err != nil {
 		g.Log.Warn("reloading users and roles after a change failed; the change is applied, and the gateway will reload them later", "err", err)
 	}
@@ -166,13 +166,13 @@ func reply[T any](r *T, err error) (*T, error) {
 // read answers from the latest state. Those whom allowed does not let through must
 // be admins.
 func (g *Guard) read(ctx context.Context, allowed func(*auth.User) bool) (*auth.State, *etcdserverpb.ResponseHeader, error) {
-	s, err := g.latest(ctx)
+	s, err := g.current(ctx)
 	if err != nil {
 		return nil, nil, err
 	}
 	caller := auth.CallerOf(ctx, auth.Anonymous)
 	if err := s.Admin(caller); err != nil {
-		if u := s.Users[caller.User]; u == nil || !allowed(u) {
+		if u := s.User(caller.User); u == nil || !allowed(u) {
 			return nil, nil, err
 		}
 	}
@@ -186,7 +186,7 @@ func (g *Guard) UserGet(ctx context.Context, r *etcdserverpb.AuthUserGetRequest)
 	if err != nil {
 		return nil, err
 	}
-	u := s.Users[r.Name]
+	u := s.User(r.Name)
 	if u == nil {
 		return nil, rpctypes.ErrGRPCUserNotFound
 	}
@@ -198,7 +198,7 @@ func (g *Guard) UserList(ctx context.Context, _ *etcdserverpb.AuthUserListReques
 	if err != nil {
 		return nil, err
 	}
-	return &etcdserverpb.AuthUserListResponse{Header: h, Users: auth.Names(s.Users)}, nil
+	return &etcdserverpb.AuthUserListResponse{Header: h, Users: s.UserNames()}, nil
 }
 
 // rootPermission is what RoleGet says of root.
@@ -209,7 +209,7 @@ func (g *Guard) RoleGet(ctx context.Context, r *etcdserverpb.AuthRoleGetRequest)
 	if err != nil {
 		return nil, err
 	}
-	role := s.Roles[r.Role]
+	role := s.Role(r.Role)
 	if role == nil {
 		return nil, rpctypes.ErrGRPCRoleNotFound
 	}
@@ -225,11 +225,11 @@ func (g *Guard) RoleList(ctx context.Context, _ *etcdserverpb.AuthRoleListReques
 	if err != nil {
 		return nil, err
 	}
-	return &etcdserverpb.AuthRoleListResponse{Header: h, Roles: auth.Names(s.Roles)}, nil
+	return &etcdserverpb.AuthRoleListResponse{Header: h, Roles: s.RoleNames()}, nil
 }
 
 func (g *Guard) AuthStatus(ctx context.Context, _ *etcdserverpb.AuthStatusRequest) (*etcdserverpb.AuthStatusResponse, error) {
-	s, err := g.latest(ctx)
+	s, err := g.current(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -238,14 +238,14 @@ func (g *Guard) AuthStatus(ctx context.Context, _ *etcdserverpb.AuthStatusReques
 
 // Authenticate compares the password with the latest state's, and signs a token.
 func (g *Guard) Authenticate(ctx context.Context, r *etcdserverpb.AuthenticateRequest) (*etcdserverpb.AuthenticateResponse, error) {
-	s, err := g.latest(ctx)
+	s, err := g.current(ctx)
 	if err != nil {
 		return nil, err
 	}
 	if !s.Enabled {
 		return nil, rpctypes.ErrGRPCAuthNotEnabled
 	}
-	u := s.Users[r.Name]
+	u := s.User(r.Name)
 	if u == nil {
 		return nil, rpctypes.ErrGRPCAuthFailed
 	}

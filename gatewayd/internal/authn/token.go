@@ -140,7 +140,7 @@ func parseSigned(s *auth.State, token string) (signedToken, bool) {
 		return signedToken{}, false
 	}
 	name := string(claims[n+k:])
-	if u := s.Users[name]; u == nil || u.Generation != generation {
+	if u := s.User(name); u == nil || u.Generation != generation {
 		return signedToken{}, false
 	}
 	padding := n - len(binary.AppendVarint(nil, expiry))

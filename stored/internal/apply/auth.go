@@ -55,32 +55,32 @@ func (m *Machine) applyAuth(body []byte) (result, error) {
 		return refused(errMalformedBody)
 	}
 	before := m.state.Auth()
-	changed, err := before.Change(&req, change.Secret)
+	changed, err := before.Next(&req, change.Secret)
 	if err != nil {
 		return refused(err)
 	}
 	if changed.State == before {
 		return result{}, nil
 	}
-	if size := len(changed.State.Encode()); size > authBytesMax && size > len(before.Encode()) {
+	if size := changed.Size(); size > authBytesMax && size > before.Size() {
 		return refused(errAuthTooLarge)
 	}
 	m.row(row.AuthKey(row.AuthHead, ""), changed.EncodeHead())
 	for _, name := range changed.Users {
 		var value []byte
-		if u := changed.State.Users[name]; u != nil {
+		if u := changed.User(name); u != nil {
 			value = u.Encode()
 		}
 		m.row(row.AuthKey(row.AuthUser, name), value)
 	}
 	for _, name := range changed.Roles {
 		var value []byte
-		if r := changed.State.Roles[name]; r != nil {
+		if r := changed.Role(name); r != nil {
 			value = auth.EncodeRole(r)
 		}
 		m.row(row.AuthKey(row.AuthRole, name), value)
 	}
-	m.state.SetAuth(changed.State)
+	m.state.ChangeAuth(changed.State, &change)
 	return result{}, nil
 }
 

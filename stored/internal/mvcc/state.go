@@ -50,14 +50,14 @@ type State struct {
 	view     atomic.Pointer[View]
 	purging  atomic.Int64 // revisions below it may be gone
 	givenUp  atomic.Int64 // bytes of versions that were purged
-	auth     atomic.Pointer[auth.State]
+	auth     atomic.Pointer[authLog]
 	gateways atomic.Pointer[[]*logpb.Gateway]
 }
 
 // New returns the state that rows hold at a position.
 func New(ks *keyspace.Keyspace, rows *rowstore.Store, start View) *State {
 	s := &State{Keyspace: ks, Rows: rows}
-	s.auth.Store(auth.New())
+	s.SetAuth(auth.New())
 	s.SetGateways(nil)
 	s.Purging(start.Compact) // an earlier process may have begun
 	start.next, start.compacted = make(chan struct{}), make(chan struct{})
@@ -67,14 +67,6 @@ func New(ks *keyspace.Keyspace, rows *rowstore.Store, start View) *State {
 
 // View is the latest.
 func (s *State) View() *View { return s.view.Load() }
-
-// Auth is who may do what now. It changes before anything that was written after
-// the change can be read: who asks for it after reading knows whether the reader
-// might.
-func (s *State) Auth() *auth.State { return s.auth.Load() }
-
-// SetAuth replaces it. The caller holds the pipeline's lock.
-func (s *State) SetAuth(a *auth.State) { s.auth.Store(a) }
 
 // Gateways are those that are listed now, in order of their names. Neither the
 // slice nor what it holds is ever changed.

@@ -37,16 +37,24 @@ func permittedRange(state *auth.State, caller auth.Caller, body []byte) error {
 	return state.Read(caller, req.Key, req.RangeEnd)
 }
 
-// evaluateAuth returns all users and roles and the position of the store, unless the caller has their version.
+// evaluateAuth returns the users and roles and the position of the store, unless the caller has their version.
+// A caller that accepts changes gets only those, if the store still has them.
 func (s *Server) evaluateAuth(body []byte, result *storepb.ReadResult) error {
 	var has logpb.AuthState
 	if err := proto.Unmarshal(body, &has); err != nil {
 		return errMalformed
 	}
 	result.Revision = s.state.View().Revision
-	if state := s.state.Auth(); state.Version != has.Version || has.Revision == 0 {
-		result.Body, result.At = state.Encode(), s.state.View().At().Proto()
+	state, changes := s.state.AuthSince(has.Version)
+	switch {
+	case has.Revision != 0 && has.Version == state.Version:
+		return nil
+	case has.AcceptsChanges && len(changes) > 0:
+		result.Body = state.EncodeChanges(changes)
+	default:
+		result.Body = state.Encode()
 	}
+	result.At = s.state.View().At().Proto()
 	return nil
 }
 
