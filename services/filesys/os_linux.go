@@ -2,6 +2,7 @@ package filesys
 
 import (
 	"errors"
+	"math"
 	"os"
 	"syscall"
 
@@ -39,4 +40,14 @@ func (f file) Allocate(size int64) error {
 		}
 	}
 	return f.Truncate(size) // the file stays sparse
+}
+
+// FileBytesMax returns the limit of the process on the size of a file (RLIMIT_FSIZE).
+func FileBytesMax() int64 {
+	var limit unix.Rlimit
+	err := unix.Getrlimit(unix.RLIMIT_FSIZE, &limit)
+	if err != nil {
+		return math.MaxInt64
+	}
+	return int64(min(limit.Cur, math.MaxInt64))
 }

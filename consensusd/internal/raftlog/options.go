@@ -32,6 +32,9 @@ const (
 	cacheBytesDefault   = 16 << 20
 	// segmentsPerDiskMin is the number of segments that must fit on the disk.
 	segmentsPerDiskMin = 16
+	// fileBytesMin is the lowest limit on the size of a file to which the segments adapt. etcd needs the same. Under a lower
+	// limit the store's files may not fit, so the preallocation fails the start.
+	fileBytesMin = 64_000_000
 	// cacheCommittedBytes is the size above which the cache drops committed entries.
 	cacheCommittedBytes = 1 << 20
 	// batchBytesMax keeps every offset in a segment within 32 bits.
@@ -60,8 +63,9 @@ func (o Options) withDefaults() Options {
 	return o
 }
 
-// fitDisk shrinks the segments on a small disk, so that their preallocation leaves room for the store. Dir must exist.
+// fitDisk shrinks the segments on a small disk, so that their preallocation leaves room for the store. It also keeps
+// them within the limit on the size of a file. Dir must exist.
 func (o *Options) fitDisk() {
 	size, _, _ := filesys.Space(o.FS, o.Dir) // a disk without a size counts as large
-	o.SegmentBytes = min(o.SegmentBytes, size/segmentsPerDiskMin)
+	o.SegmentBytes = min(o.SegmentBytes, size/segmentsPerDiskMin, max(filesys.FileBytesMax(), fileBytesMin))
 }

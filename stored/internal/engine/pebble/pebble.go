@@ -116,7 +116,7 @@ func open(dir string, c Config, log logger) (e *Engine, err error) {
 	}
 	o.Logger = log
 	// On a full disk Pebble would panic in a commit, and repeat a flush without end.
-	o.FS = vfs.OnDiskFull(o.FS, func() { log.stop(fmt.Errorf("pebble: write to %s: %w", dir, syscall.ENOSPC)) })
+	o.FS = vfs.OnDiskFull(measuredFS{o.FS}, func() { log.stop(fmt.Errorf("pebble: write to %s: %w", dir, syscall.ENOSPC)) })
 	e = &Engine{log: log}
 	o.EventListener = &pebble.EventListener{
 		// Whoever reads is told as well; a compaction would try again for ever.
