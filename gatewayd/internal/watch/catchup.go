@@ -48,22 +48,27 @@ func (c *cohort) leave() {
 	}
 }
 
-// maybeRead starts readers for the unsynced watchers, as many as there may be.
+// maybeRead starts readers for the unsynced watchers, up to the limit.
 func (h *Hub) maybeRead() {
 	if len(h.unsynced) == 0 || len(h.cohorts) >= h.cfg.HistoryReadersMax || h.deps.Clock.Now() < h.retryAt {
 		return
 	}
 	for len(h.cohorts) < h.cfg.HistoryReadersMax {
+		if h.burst.defers() && h.burst.waiting == len(h.unsynced) {
+			return
+		}
 		c := h.chooseCohort()
 		if c == nil {
 			return
 		}
+		h.burst.turn = false
 		h.startReader(c)
 	}
 }
 
 // chooseCohort groups the unsynced watchers around a pivot. The pivot alternates between the watcher that is furthest
-// behind and any watcher, so that new watchers from far back cannot starve the others.
+// behind and any watcher, so that new watchers from far back cannot starve the others. Every watcher whose next
+// revision is within the read joins the cohort.
 //
 // Events that do not fit in an outbox are dropped and read again later. So a watcher with a known stride waits until
 // half of its outbox is free, and then reads only what is likely to fit.
@@ -78,7 +83,8 @@ func (h *Hub) chooseCohort() *cohort {
 			h.cancelCompacted(w)
 		case w.next < first && w.stride > 0 && w.stream.out.refuseIfHalfFull():
 			h.becomeVictim(w, w.next)
-		case pivot == nil || h.lowest && w.next < pivot.next:
+		case w.fresh && h.burst.defers():
+		case pivot == nil || (h.lowest && w.next < pivot.next):
 			pivot = w
 		}
 	}
@@ -91,7 +97,7 @@ func (h *Hub) chooseCohort() *cohort {
 	if low < first {
 		// The read extends into the ring, because the ring's tail advances during the read.
 		to = min(first-1+int64(len(h.ring.entries))/ringOverlapShare, low+pivot.nextRead()-1)
-		last = min(to, first-1, low+cohortSpread)
+		last = min(to, first-1)
 	}
 	var members []*watcher
 	for w := range h.unsynced {

@@ -3,6 +3,7 @@ package watch_test
 import (
 	"strings"
 	"testing"
+	"time"
 )
 
 func TestAWatcherWithAFullOutboxDoesNotReadTheHistoryRepeatedly(t *testing.T) {
@@ -23,5 +24,34 @@ func TestAWatcherWithAFullOutboxDoesNotReadTheHistoryRepeatedly(t *testing.T) {
 	})
 	if read > 4*revisions {
 		t.Fatalf("the later reads cover %d revisions of a history of %d", read, revisions)
+	}
+}
+
+func TestABurstOfOldWatchersSharesOneRead(t *testing.T) {
+	const watchers, revisions, readers = 30, 3000, 4
+	w := newWorld(t, ringBytes(0))
+	for range revisions {
+		w.store.write(put("other", "v"))
+	}
+	w.put(put("k", "v"))
+	w.store.set(func(s *memoryStore) { s.applied = 1 }) // the first readers wait
+	c := w.client()
+	for i := range int64(watchers) {
+		request := key("k")
+		request.StartRevision = 2 + i*revisions/watchers
+		c.watch(request)
+	}
+	w.store.set(func(s *memoryStore) { s.applied = 0 })
+	c.events(readers)
+	c.silent()
+	w.put(put("other", "v"))
+	const reads = "quartet_gatewayd_watch_history_reads_total"
+	if got := w.count(reads); got != readers {
+		t.Fatalf("%.0f reads before the tick, want %d", got, readers)
+	}
+	w.clock.Advance(100 * time.Millisecond)
+	c.events(watchers - readers)
+	if got := w.count(reads); got != readers+1 {
+		t.Errorf("%.0f reads, want %d", got, readers+1)
 	}
 }

@@ -43,9 +43,6 @@ const (
 	catchUpRevisionsMax = 1000
 	// catchUpBytesMax ends such a response early, at the end of a revision.
 	catchUpBytesMax = 512 << 10
-	// cohortSpread is how far apart, in revisions, watchers may stand to share
-	// a reader of history.
-	cohortSpread = 1000
 	// readRevisionsMax bounds what a cohort reads before cohorts are formed
 	// anew.
 	readRevisionsMax = 20_000

@@ -27,7 +27,8 @@
 // Catch-up (catchup.go) runs beside these stages. Unsynced watchers at similar revisions form a cohort, which
 // shares one reader (reader.go) of the ring or of a store's history. Every second cohort forms around the watcher that
 // is furthest behind and the others around an arbitrary watcher, so no watcher starves. A cohort's watchers become
-// synced when the reader reaches current.
+// synced when the reader reaches current. While many watchers are created at old revisions, most of their reads are
+// deferred, so that they share them (burst.go).
 //
 // A stream of clientv3 is handed over when the gateway sheds load, is cut off or stops (handover.go). The hub predicts where
 // the client will resume (resume.go), and leaves a note for the next gateway (note.go).

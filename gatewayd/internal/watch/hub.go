@@ -106,6 +106,7 @@ type Hub struct {
 	notified    map[*stream]struct{}   // streams with periodic progress
 	retryAt     dueTime                // no reader starts before
 	failing     bool                   // the last read of history failed
+	burst       burst                  // of new watchers at old revisions
 	lowest      bool                   // chooseCohort's turn
 	rand        *rand.Rand             // jitter of progress
 	connections map[string]*connection // by the client's address
@@ -220,9 +221,10 @@ func (h *Hub) settle() {
 	}
 }
 
-// adjustTicker runs the ticker only while a stream has periodic progress or a watcher waits for a reader.
+// adjustTicker runs the ticker only while a stream has periodic progress, a watcher waits for a reader, or a burst
+// may be in progress.
 func (h *Hub) adjustTicker() {
-	switch needed := len(h.notified) > 0 || len(h.unsynced) > 0; {
+	switch needed := len(h.notified) > 0 || len(h.unsynced) > 0 || h.burst.needsTicks(); {
 	case needed && h.ticker == nil:
 		h.ticker = h.deps.Clock.Ticker(min(tickMax, h.cfg.ProgressInterval/10))
 		select {

@@ -55,6 +55,9 @@ type watcher struct {
 	// through no fault of its client, so a compaction cancels it only if the store has already purged its events.
 	retained bool
 
+	// fresh is true until the watcher is synced or a victim for the first time. A watcher that was handed over is not fresh.
+	fresh bool
+
 	notify bool // wants periodic progress
 	quiet  bool // had no event since the last tick of progress
 
@@ -122,6 +125,7 @@ func (h *Hub) onCreate(s *stream, r *pb.WatchCreateRequest, denied error, resume
 	}
 	if resume.noted {
 		w.next, w.retained, w.want.compacted = resume.next, true, 0
+		w.fresh = false
 	}
 	switch {
 	case w.next < h.compact && resume.next == 0:
@@ -131,6 +135,9 @@ func (h *Hub) onCreate(s *stream, r *pb.WatchCreateRequest, denied error, resume
 	default:
 		h.enter(w, unsynced)
 		h.maybeCatchUpInline(w)
+		if w.state == unsynced && w.fresh {
+			h.countArrival()
+		}
 	}
 }
 
@@ -154,7 +161,7 @@ func (h *Hub) create(s *stream, r *pb.WatchCreateRequest, denied error, revision
 	if denied != nil {
 		return nil, denied.Error()
 	}
-	w := &watcher{stream: s, state: gone, next: r.StartRevision, progressFrom: r.StartRevision, told: revision, notify: r.ProgressNotify, quiet: true}
+	w := &watcher{stream: s, state: gone, next: r.StartRevision, progressFrom: r.StartRevision, told: revision, notify: r.ProgressNotify, quiet: true, fresh: true}
 	w.want = wantOf(r)
 	if w.want.span.empty() {
 		return nil, reasonEmptyRange
@@ -217,6 +224,9 @@ func (h *Hub) enter(w *watcher, to state) {
 		h.unindex(w)
 	case unsynced:
 		delete(h.unsynced, w)
+		if w.fresh {
+			h.burst.waiting--
+		}
 	case reading:
 		w.cohort.leave()
 		w.cohort = nil
@@ -228,8 +238,14 @@ func (h *Hub) enter(w *watcher, to state) {
 	if to != gone {
 		h.states[to]++
 	}
-	if to == unsynced {
+	switch to {
+	case unsynced:
 		h.unsynced[w] = struct{}{}
+		if w.fresh {
+			h.burst.waiting++
+		}
+	case synced, victim:
+		w.fresh = false
 	}
 }
 
