@@ -46,7 +46,8 @@ type load struct {
 	value   string        // of cfg.ValueSize bytes
 	leases  []clientv3.LeaseID
 	watches []clientv3.WatchChan
-	past    int64 // first revision of writePast
+	past    int64   // first revision of writePast
+	last    []int64 // the last revision of each key
 }
 
 func newLoad(cfg Config, clients ...*clientv3.Client) *load {

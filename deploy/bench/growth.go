@@ -17,8 +17,9 @@ import (
 	"github.com/quartet-kv/quartet/services/clock"
 )
 
-// shape is how much a cluster has of everything.
-type shape struct{ keys, valueSize, watchers, gateways, leases, members, revisions int }
+// shape is the size of a cluster in each dimension. If operations is not 0, the workload runs that many operations once,
+// instead of running for a time.
+type shape struct{ keys, valueSize, watchers, gateways, leases, members, revisions, operations int }
 
 // dimension is one way to grow, and the workload that feels it.
 type dimension struct {
@@ -35,7 +36,14 @@ var dimensions = []dimension{
 	{"leases", "keep-alive", []int{1000, 1e4, 1e5}, func(s *shape, n int) { s.leases = n }},
 	{"members", "put", []int{1, 3, 5}, func(s *shape, n int) { s.members = n }},
 	{"revisions", "get", []int{1000, 3e4, 3e5}, func(s *shape, n int) { s.revisions = n }},
+	{"roles", "roles", []int{400, 1600, 16000}, func(s *shape, n int) { s.operations = n }},
+	{"old-watchers", "catch-up", []int{100, 1000, 1e4}, func(s *shape, n int) {
+		s.keys, s.operations, s.revisions = n, n, n*revisionsPerWatcher
+	}},
 }
+
+// revisionsPerWatcher makes the history grow with the number of watchers, so that each watcher has the same work.
+const revisionsPerWatcher = 20
 
 // Growth says in which dimensions clusters grow, one at a time.
 type Growth struct {
@@ -113,6 +121,10 @@ func (c *Growth) measure(ctx context.Context, f *fixture, s shape, d dimension, 
 	cfg.Keys, cfg.KeySize, cfg.ValueSize, cfg.Watchers = s.keys, 16, max(s.valueSize, 16), s.watchers
 	cfg.Clients = min(cfg.Clients, 1+inflightBytesMax/cfg.ValueSize)
 	cfg.Total, cfg.Duration, cfg.WarmUp = 0, c.Last, true
+	if s.operations > 0 {
+		cfg.Total, cfg.Duration, cfg.WarmUp = s.operations, 0, false
+		cfg.Conns = 1 // the cost of more connections would hide that of the small sizes
+	}
 	if err := s.grow(ctx, newLoad(cfg, f.client)); err != nil {
 		return p, fmt.Errorf("grow: %w", err)
 	}

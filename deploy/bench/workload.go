@@ -35,6 +35,9 @@ var workloads = map[string]workload{
 	"watch":            {"watch, one writer, events delivered", openWatches, runWatch},
 	"watch-past":       {"watch of past events with prev_kv, events delivered", writePast, runWatchPast},
 	"keep-alive":       {"lease keep-alive", grantLeases, runKeepAlive},
+	// These need a cluster that "bench growth" has prepared, so --workloads does not offer them.
+	"roles":    {"a role with a permission and a user", nil, runRoles},
+	"catch-up": {"watch of one key from an old revision", readLastRevisions, runCatchUp},
 }
 
 func workloadNames() []string {
