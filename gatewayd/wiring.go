@@ -155,7 +155,7 @@ func newBackend(c Config, d Deps, directory *cluster.Directory, name string, mem
 		reader:  store.NewReader(store.ReaderConfig{Prefer: member}, directory, d.Log),
 		renewer: lease.NewRenewer(directory, c.requestTimeout(), d.Log),
 	}
-	b.proposals = rpc.NewProposals(b.session, b.quorum)
+	b.proposals = rpc.NewProposals(b.session, b.quorum, b.indexer, b.reader)
 	b.indexes = rpc.NewReadIndexes(b.indexer, b.quorum)
 	return b
 }

@@ -45,11 +45,12 @@ func (s *Stored) freeBytes() (int64, error) {
 	return s.deps.freeSpace(s.config.DataDir)
 }
 
-// monitor returns the monitor of an instance's quota and disk space.
+// monitor returns the monitor of an instance's quota and disk space, and lets the instance's reads report the quota.
 func (s *Stored) monitor(in *instance) *quota.Monitor {
 	c := quota.Config{QuotaBytes: s.config.QuotaBytes, ReserveBytes: s.reserveBytes(), KeepAlarm: s.config.KeepAlarm}
-	return &quota.Monitor{
+	m := &quota.Monitor{
 		Config: c, Clock: s.deps.Clock, Log: s.log, Data: in.state.RetainedBytes,
+		Grown:   in.state.Grown.Load,
 		Delay:   in.hub.SetDelay,
 		Free:    s.freeBytes,
 		Ready:   func() bool { return in.pipeline.Member() != 0 && in.pipeline.CaughtUp() },
@@ -62,6 +63,13 @@ func (s *Stored) monitor(in *instance) *quota.Monitor {
 			return err
 		},
 	}
+	in.reads.OverQuota = func() uint64 {
+		if !m.CheckQuota() {
+			return 0
+		}
+		return in.pipeline.Member()
+	}
+	return m
 }
 
 // readIndexWithin limits how long the monitor waits for a read index in one check.

@@ -766,7 +766,10 @@ type ReadResult struct {
 	// Large: the answer exceeds what a batch carries, or is much work; ask Scan.
 	Large bool `protobuf:"varint,5,opt,name=large,proto3" json:"large,omitempty"`
 	// At is the store's position. It is set only if the body has users and roles, of which the caller keeps a copy.
-	At            *logpb.LogID `protobuf:"bytes,6,opt,name=at,proto3" json:"at,omitempty"`
+	At *logpb.LogID `protobuf:"bytes,6,opt,name=at,proto3" json:"at,omitempty"`
+	// Over_quota is the store's member ID if the read is of kind ALARMS and the data exceeds the store's quota.
+	// Releases up to 0.4.0 do not set it.
+	OverQuota     uint64 `protobuf:"varint,7,opt,name=over_quota,json=overQuota,proto3" json:"over_quota,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -841,6 +844,13 @@ func (x *ReadResult) GetAt() *logpb.LogID {
 		return x.At
 	}
 	return nil
+}
+
+func (x *ReadResult) GetOverQuota() uint64 {
+	if x != nil {
+		return x.OverQuota
+	}
+	return 0
 }
 
 type ScanRequest struct {
@@ -3162,7 +3172,7 @@ const file_storepb_store_proto_rawDesc = "" +
 	"\tremaining\x18\x03 \x01(\x03R\tremaining\"b\n" +
 	"\vReadResults\x126\n" +
 	"\aresults\x18\x01 \x03(\v2\x1c.quartet.store.v1.ReadResultR\aresults\x12\x1b\n" +
-	"\traft_term\x18\x02 \x01(\x04R\braftTerm\"\x9f\x01\n" +
+	"\traft_term\x18\x02 \x01(\x04R\braftTerm\"\xbe\x01\n" +
 	"\n" +
 	"ReadResult\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x1a\n" +
@@ -3170,7 +3180,9 @@ const file_storepb_store_proto_rawDesc = "" +
 	"\x05error\x18\x03 \x01(\tR\x05error\x12\x12\n" +
 	"\x04body\x18\x04 \x01(\fR\x04body\x12\x14\n" +
 	"\x05large\x18\x05 \x01(\bR\x05large\x12%\n" +
-	"\x02at\x18\x06 \x01(\v2\x15.quartet.log.v1.LogIDR\x02at\"\xe7\x02\n" +
+	"\x02at\x18\x06 \x01(\v2\x15.quartet.log.v1.LogIDR\x02at\x12\x1d\n" +
+	"\n" +
+	"over_quota\x18\a \x01(\x04R\toverQuota\"\xe7\x02\n" +
 	"\vScanRequest\x12\x1b\n" +
 	"\tmin_index\x18\x01 \x01(\x04R\bminIndex\x12\x14\n" +
 	"\x05epoch\x18\x02 \x01(\x04R\x05epoch\x12!\n" +

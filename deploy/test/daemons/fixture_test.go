@@ -78,6 +78,8 @@ type testCluster struct {
 	compact bool
 	// published has the settings of each member's own gateway. If it is nil, the members publish as in the split mode.
 	published []map[string]string
+	// quota is the space quota of each store, in bytes.
+	quota int64
 	// leaseClock replaces the lessors' clock if it is set.
 	leaseClock clock.Clock
 	// linkDelay is the round-trip time to the members for the gateways that start next. It applies to the
@@ -138,6 +140,7 @@ func (c *testCluster) start(t *testing.T, size int) *testCluster {
 func (c *testCluster) openMember(t *testing.T, i int, join bool) (start func()) {
 	config, m := assembly.DefaultConfig(t.TempDir()), &member{}
 	config.Gateway, config.Store.Engine = nil, stored.EngineMemory
+	config.Store.QuotaBytes = c.quota
 	cc := &config.Consensus
 	cc.Name, cc.Join, cc.SegmentBytes, cc.StrictReconfig = fmt.Sprint("m", i), join, 1<<20, false
 	for peer := range c.members {

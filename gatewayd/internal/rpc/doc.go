@@ -9,7 +9,8 @@
 //     that a learner does not serve; it runs after checkCall for unary calls and before it for streams.
 //  2. The service's handler validates the request and calls the backend within the request timeout. Writes go
 //     through Proposals and linearizable reads through ReadIndexes. Both fail with ErrCutOff while the quorum is
-//     lost (quorum.go). Proposals also delays puts and transactions while the space quota is nearly used up.
+//     lost (quorum.go). Proposals also delays puts and transactions while the space quota is nearly used up,
+//     and refuses them when it is exceeded (quota.go).
 //  3. The handler adds the response header (header.go), either in front of an encoded body or as a field of a typed
 //     response. Writing a header raises the Floor: the highest revision and term that the gateway has returned.
 //  4. WriteError and ReadError (errors.go) translate backend errors to etcd's errors.

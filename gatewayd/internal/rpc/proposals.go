@@ -8,7 +8,6 @@ import (
 	"github.com/quartet-kv/quartet/gatewayd/internal/request"
 	"github.com/quartet-kv/quartet/proto/logpb"
 	"github.com/quartet-kv/quartet/proto/storepb"
-	"github.com/quartet-kv/quartet/services/clock"
 	"github.com/quartet-kv/quartet/services/session"
 )
 
@@ -22,20 +21,24 @@ type Proposer interface {
 type Proposals struct {
 	session *session.Session
 	quorum  *Quorum
+	index   ReadIndexer
+	reader  Reader
 
 	pending, failed, ended, took atomic.Int64 // see ProposalStats
 }
 
-// NewProposals returns a Proposals that writes through s.
-func NewProposals(s *session.Session, q *Quorum) *Proposals { return &Proposals{session: s, quorum: q} }
+// NewProposals returns a Proposals that writes through s. It checks the quota with index and reader.
+func NewProposals(s *session.Session, q *Quorum, index ReadIndexer, reader Reader) *Proposals {
+	return &Proposals{session: s, quorum: q, index: index, reader: reader}
+}
 
 // Propose is ProposeWithin without a time limit.
 func (p *Proposals) Propose(ctx context.Context, kind logpb.Command_Kind, body []byte) (*storepb.Outcome, error) {
 	return p.ProposeWithin(ctx, 0, kind, body)
 }
 
-// ProposeWithin checks the quorum, delays a put or transaction while the quota is nearly used up, and
-// then proposes it. The limit starts with the proposal, so that a delayed write has time for its outcome.
+// ProposeWithin checks the quorum and the space quota, and then proposes a command. The limit starts again with
+// the proposal, so that a delayed write has time for its outcome.
 func (p *Proposals) ProposeWithin(ctx context.Context, limit time.Duration, kind logpb.Command_Kind, body []byte) (*storepb.Outcome, error) {
 	record := request.Of(ctx)
 	record.Lap(request.Serve)
@@ -45,9 +48,10 @@ func (p *Proposals) ProposeWithin(ctx context.Context, limit time.Duration, kind
 	}
 	p.pending.Add(1)
 	defer p.end(time.Now())
-	if d := p.session.Delay(); d > 0 && (kind == logpb.Command_PUT || kind == logpb.Command_TXN) {
-		err := clock.Sleep(ctx, d)
-		if record.Lap(request.Queue); err != nil {
+	if d := p.session.Delay(); d > 0 {
+		err := p.applyQuota(ctx, d, limit, kind, body)
+		record.Lap(request.Queue)
+		if err != nil {
 			return nil, err
 		}
 	}

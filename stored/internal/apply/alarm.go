@@ -38,6 +38,9 @@ func (m *Machine) applyAlarm(body []byte) (result, error) {
 			return result{}, nil
 		}
 		m.meta.Alarms = slices.Delete(slices.Clone(m.meta.Alarms), at, at+1)
+		if req.Alarm == etcdserverpb.AlarmType_NOSPACE {
+			m.state.Grown.Store(false)
+		}
 	default:
 		return refused(errMalformedBody)
 	}

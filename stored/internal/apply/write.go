@@ -276,6 +276,7 @@ func (m *Machine) count(c *change) {
 		m.meta.Keys++
 		m.meta.LiveBytes += int64(len(c.encoded))
 		m.effects.Puts++
+		m.state.Grown.Store(true)
 	} else {
 		m.effects.Deletes++
 	}

@@ -46,6 +46,9 @@ type State struct {
 	Keyspace  *keyspace.Keyspace
 	Rows      *rowstore.Store
 	Retention Retention
+	// Grown is true if a put was applied since the store was opened, and since a NOSPACE alarm was last cleared.
+	// It changes before the view does.
+	Grown atomic.Bool
 
 	view     atomic.Pointer[View]
 	purging  atomic.Int64 // revisions below it may be gone

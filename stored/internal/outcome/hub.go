@@ -63,8 +63,19 @@ type Hub struct {
 	}
 }
 
-// SetDelay has all streams say how long writers should wait.
-func (h *Hub) SetDelay(d time.Duration) { h.delay.Store(d.Milliseconds()) }
+// SetDelay sets how long writers should wait. Every batch carries the delay. When a delay begins, idle streams send an
+// empty batch, so that their gateways check the quota before the next write.
+func (h *Hub) SetDelay(d time.Duration) {
+	before := h.delay.Swap(d.Milliseconds())
+	if before > 0 || d < time.Millisecond {
+		return
+	}
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	for _, q := range h.mu.sessions {
+		q.wake()
+	}
+}
 
 // Sessions returns an Opened effect for each open session, with the session's current state.
 func (h *Hub) Sessions() []Effect {

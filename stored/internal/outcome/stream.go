@@ -46,9 +46,11 @@ func (h *Hub) Serve(req *storepb.OutcomesRequest, g grpc.ServerStreamingServer[s
 	// closed is only set before a call of next, so the stream ends after the last outcome.
 	closed := h.isClosed(q)
 	var linger <-chan time.Time
+	delayed := false // the last batch had a delay
 	for first := true; ; first = false {
 		batch, pending := h.next(q, s)
-		if len(pending) == 0 && !first {
+		delayBegins := batch.DelayMs > 0 && !delayed
+		if len(pending) == 0 && !first && !delayBegins {
 			if closed {
 				return errs.ErrUnknownSession
 			}
@@ -65,6 +67,7 @@ func (h *Hub) Serve(req *storepb.OutcomesRequest, g grpc.ServerStreamingServer[s
 				return ctx.Err()
 			}
 		}
+		delayed = batch.DelayMs > 0
 		if err := h.send(g, batch, pending); err != nil {
 			return err
 		}

@@ -5,6 +5,10 @@
 // free disk space falls below the reserve. The alarm is replicated through the Raft log. While it is
 // raised, the cluster rejects requests that add data, but accepts deletes and compactions.
 //
+// As in etcd, the quota raises the alarm only because of a write. After a disarm or a start, the alarm stays off
+// until a gateway refuses a write (CheckQuota) or the store applies a put. The disk reserve raises the alarm again at
+// once, because a full disk would stop the member.
+//
 // In the last tenth of the quota, the monitor asks proposers to delay each write by up to delayMax.
 // This gives a compaction time to free space before the alarm is raised.
 //
@@ -18,6 +22,7 @@ package quota
 import (
 	"context"
 	"log/slog"
+	"sync/atomic"
 	"time"
 
 	"github.com/quartet-kv/quartet/services/clock"
@@ -59,6 +64,8 @@ type Monitor struct {
 	// Data is what the quota bounds, Free what the disk has left.
 	Data func() int64
 	Free func() (int64, error)
+	// Grown reports whether the store has applied a put since its start and since the last disarm.
+	Grown func() bool
 	// Delay is told how long writers should wait.
 	Delay func(time.Duration)
 	// Ready reports whether the member's ID is known and the store has replayed the local log. Raised reports whether
@@ -80,6 +87,18 @@ type Monitor struct {
 	scarceAt time.Duration
 	// near is true if the disk was within nearBytes of its reserve at the last check.
 	near bool
+	// reported is true if CheckQuota has found the quota exceeded since the last check.
+	reported atomic.Bool
+}
+
+// CheckQuota reports whether the data exceeds the quota. The caller may then raise the member's alarm, which the monitor
+// clears like its own. CheckQuota is safe for concurrent use.
+func (m *Monitor) CheckQuota() bool {
+	if m.QuotaBytes <= 0 || m.Data() <= m.QuotaBytes {
+		return false
+	}
+	m.reported.Store(true)
+	return true
 }
 
 // Run checks the space until ctx ends.
@@ -122,6 +141,7 @@ func (m *Monitor) look(ctx context.Context) error {
 	if !m.begun {
 		if !m.Ready() {
 			m.near = m.ReserveBytes > 0 // writes may begin at any moment
+			m.Delay(m.delay(m.Data()))
 			return nil
 		}
 		m.begun, m.scarceAt = true, m.Clock.Now()
@@ -147,10 +167,16 @@ func (m *Monitor) look(ctx context.Context) error {
 	if !m.ample(data, free) {
 		m.scarceAt = now
 	}
+	reported := m.reported.Swap(false)
+	if reported {
+		m.short, m.scarceAt = true, now
+	}
+	lowDisk := m.ReserveBytes > 0 && free < m.ReserveBytes
+	overQuota := m.QuotaBytes > 0 && data > m.QuotaBytes
 	switch {
-	case m.lacking(data, free):
+	case lowDisk || overQuota:
 		m.short = true
-		if !raised {
+		if !raised && (lowDisk || m.Grown()) {
 			m.Log.Warn("the quota is exceeded or the disk is nearly full; raising the NOSPACE alarm", "data", data, "quota", m.QuotaBytes, "free", free, "reserve", m.ReserveBytes)
 			return m.Announce(ctx, true)
 		}
@@ -165,10 +191,6 @@ func (m *Monitor) look(ctx context.Context) error {
 		m.short = false
 	}
 	return nil
-}
-
-func (m *Monitor) lacking(data, free int64) bool {
-	return m.QuotaBytes > 0 && data > m.QuotaBytes || m.ReserveBytes > 0 && free < m.ReserveBytes
 }
 
 func (m *Monitor) delay(data int64) time.Duration {

@@ -14,12 +14,14 @@ import (
 
 func always(context.Context) bool { return true }
 
+func grown() bool { return true }
+
 func TestAlarmFollowsSpace(t *testing.T) {
 	var data, free int64
 	raised, fail := false, false
 	m := &Monitor{
-		Current: always,
-		Config:  Config{QuotaBytes: 100, ReserveBytes: 10}, Clock: &clock.Manual{}, Log: slog.New(slog.DiscardHandler),
+		Current: always, Grown: grown,
+		Config: Config{QuotaBytes: 100, ReserveBytes: 10}, Clock: &clock.Manual{}, Log: slog.New(slog.DiscardHandler),
 		Data: func() int64 { return data }, Free: func() (int64, error) { return free, nil }, Delay: func(time.Duration) {},
 		Ready: func() bool { return true }, Raised: func() bool { return raised },
 		Announce: func(_ context.Context, raise bool) error {
@@ -74,8 +76,8 @@ func TestAlarmFollowsSpace(t *testing.T) {
 func TestAlarmOfAnEarlierProcess(t *testing.T) {
 	known, raised := false, true
 	m := &Monitor{
-		Current: always,
-		Config:  Config{QuotaBytes: 100}, Clock: &clock.Manual{}, Log: slog.New(slog.DiscardHandler),
+		Current: always, Grown: grown,
+		Config: Config{QuotaBytes: 100}, Clock: &clock.Manual{}, Log: slog.New(slog.DiscardHandler),
 		Data: func() int64 { return 10 }, Delay: func(time.Duration) {}, Ready: func() bool { return known }, Raised: func() bool { return known && raised },
 		Announce: func(_ context.Context, raise bool) error { raised = raise; return nil },
 	}
@@ -136,8 +138,8 @@ func TestAlarmThatIsCommittedJustAfterTheStart(t *testing.T) {
 func TestAlarmOfAStoreThatIsBehind(t *testing.T) {
 	data, inLog, applied := int64(0), false, false
 	m := &Monitor{
-		Current: always,
-		Config:  Config{QuotaBytes: 100}, Clock: &clock.Manual{}, Log: slog.New(slog.DiscardHandler),
+		Current: always, Grown: grown,
+		Config: Config{QuotaBytes: 100}, Clock: &clock.Manual{}, Log: slog.New(slog.DiscardHandler),
 		Data: func() int64 { return data }, Delay: func(time.Duration) {}, Ready: func() bool { return true }, Raised: func() bool { return applied },
 		Announce: func(_ context.Context, raise bool) error { inLog = raise; return nil },
 	}
@@ -170,8 +172,8 @@ func TestWritersSlowDownBeforeTheQuota(t *testing.T) {
 func TestAlarmStaysForTheGracePeriod(t *testing.T) {
 	data, raised, now := int64(0), false, &clock.Manual{}
 	m := &Monitor{
-		Current: always,
-		Config:  Config{QuotaBytes: 100}, Clock: now, Log: slog.New(slog.DiscardHandler),
+		Current: always, Grown: grown,
+		Config: Config{QuotaBytes: 100}, Clock: now, Log: slog.New(slog.DiscardHandler),
 		Data: func() int64 { return data }, Delay: func(time.Duration) {}, Ready: func() bool { return true }, Raised: func() bool { return raised },
 		Announce: func(_ context.Context, raise bool) error { raised = raise; return nil },
 	}
@@ -193,8 +195,8 @@ func TestNearlyFullDiskIsCheckedOften(t *testing.T) {
 		const reserve = 128 << 20
 		var free, checks atomic.Int64
 		m := &Monitor{
-			Current: always,
-			Config:  Config{ReserveBytes: reserve}, Clock: clock.Real(), Log: slog.New(slog.DiscardHandler),
+			Current: always, Grown: grown,
+			Config: Config{ReserveBytes: reserve}, Clock: clock.Real(), Log: slog.New(slog.DiscardHandler),
 			Data: func() int64 { return 0 }, Free: func() (int64, error) { checks.Add(1); return free.Load(), nil },
 			Delay: func(time.Duration) {}, Ready: func() bool { return true }, Raised: func() bool { return false },
 		}
@@ -209,4 +211,41 @@ func TestNearlyFullDiskIsCheckedOften(t *testing.T) {
 			}
 		}
 	})
+}
+
+func TestDisarmedAlarm(t *testing.T) {
+	var data, free int64
+	var raised, put bool
+	now := &clock.Manual{}
+	m := &Monitor{
+		Current: always, Grown: func() bool { return put },
+		Config: Config{QuotaBytes: 100, ReserveBytes: 10}, Clock: now, Log: slog.New(slog.DiscardHandler),
+		Data: func() int64 { return data }, Free: func() (int64, error) { return free, nil }, Delay: func(time.Duration) {},
+		Ready: func() bool { return true }, Raised: func() bool { return raised },
+		Announce: func(_ context.Context, raise bool) error { raised = raise; return nil },
+	}
+	expect := func(want bool, when string) {
+		t.Helper()
+		now.Advance(disarmGrace)
+		err := m.look(t.Context())
+		if err != nil || raised != want {
+			t.Fatalf("%s: raised %t, error %v", when, raised, err)
+		}
+	}
+	data, free = 10, 100
+	expect(false, "with space")
+	data = 101
+	raised = m.CheckQuota()
+	data = 10
+	expect(true, "after a gateway has raised the alarm")
+	expect(false, "after the grace period")
+
+	data = 101
+	expect(false, "over the quota without a put")
+	put = true
+	expect(true, "after a put")
+	raised, put = false, false
+	expect(false, "after a disarm")
+	free = 9
+	expect(true, "below the disk reserve")
 }

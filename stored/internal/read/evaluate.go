@@ -258,6 +258,9 @@ func (s *Server) evaluateAlarms(body []byte, result *storepb.ReadResult) error {
 	}
 	view := s.state.View()
 	result.Revision = view.Revision
+	if s.OverQuota != nil {
+		result.OverQuota = s.OverQuota()
+	}
 	var err error
 	result.Body, err = proto.Marshal(&etcdserverpb.AlarmResponse{Alarms: view.Raised(req.Alarm)})
 	return err

@@ -55,6 +55,9 @@ type Metrics struct {
 
 // Server answers reads from a State.
 type Server struct {
+	// OverQuota returns the member's ID if the data exceeds the quota, and otherwise 0. It may be nil.
+	OverQuota func() uint64
+
 	state   *mvcc.State
 	log     *slog.Logger
 	metrics Metrics
