@@ -38,6 +38,9 @@ func Inspect(c Config) (s State, err error) {
 		return s, err
 	}
 	s.Log = consensusd.Begun(c.path(LogDir))
+	if s.Used && c.logAtTarget() && missing(c.path(LogDir)) { // the operator has moved the log
+		s.Log = consensusd.Begun(c.logTarget())
+	}
 	linkErr := CheckLogDisk(dir)
 	if linkErr != nil {
 		s.Used, s.Log = true, true

@@ -10,6 +10,7 @@ import (
 	"slices"
 	"strings"
 	"syscall"
+	"time"
 
 	"github.com/quartet-kv/quartet/consensusd"
 	"github.com/quartet-kv/quartet/services/durable"
@@ -38,13 +39,14 @@ func CheckLogDisk(dataDir string) error {
 		return nil
 	}
 	return fmt.Errorf("this member's Raft log is in %s, which is missing (%w): mount its disk, or name its new place with --wal-dir. "+
+		"A disk that was mounted after the first start hides the log. "+
 		"If the log is permanently lost, remove the link %s; the member then has to be replaced or repaired", target, errors.Unwrap(err), link)
 }
 
 // walEntry returns the entry of the data directory that contains --wal-dir, "." if the two are the same, or "".
 func (c Config) walEntry() string {
-	data, dataErr := filepath.Abs(c.Etcd.DataDir)
-	wal, walErr := filepath.Abs(c.WALDir)
+	data, dataErr := absolute(c.Etcd.DataDir)
+	wal, walErr := absolute(c.WALDir)
 	rel, err := filepath.Rel(data, wal)
 	if c.WALDir == "" || errors.Join(dataErr, walErr, err) != nil || !filepath.IsLocal(rel) {
 		return ""
@@ -104,7 +106,16 @@ func (c Config) linkLog(log *slog.Logger) error {
 		return nil
 	case linked && !c.logAtTarget(), !linked && !isMovable(local):
 		return fmt.Errorf("%w, because it is not new; the manual says how to move it", errLogStays)
-	case !hasLogFiles(local) && c.logAtTarget():
+	case linked && lastWrite(local).After(lastWrite(target)):
+		return fmt.Errorf("%s leads to a Raft log that was written later than the log in %s: correct --wal-dir, or copy the log again. "+
+			"If the later log belongs to another member, remove the link", local, target)
+	}
+	if c.logAtTarget() && (linked || !hasLogFiles(local)) {
+		lock, err := c.FS.Flock(filepath.Join(target, logLock)) // a link to another member's log would outlast a corrected flag
+		if err != nil {
+			return err
+		}
+		defer lock.Close()
 		log.Warn("this member continues with the Raft log in --wal-dir; a new member needs both directories empty", "log", target)
 	}
 	err = c.createLink()
@@ -115,6 +126,27 @@ func (c Config) linkLog(log *slog.Logger) error {
 		return err
 	}
 	return durable.RenameIn(c.FS, c.path(newLink), local)
+}
+
+// lastWrite returns the latest modification time of a log's segments, in whole seconds because copies may round it.
+func lastWrite(dir string) (last time.Time) {
+	entries, _ := os.ReadDir(dir) // a missing log has no time
+	for _, entry := range entries {
+		info, err := entry.Info()
+		if err == nil && filepath.Ext(entry.Name()) == ".seg" && info.ModTime().After(last) {
+			last = info.ModTime()
+		}
+	}
+	return last.Truncate(time.Second)
+}
+
+// absolute is filepath.Abs without $PWD, whose symbolic links would change the meaning of "..".
+func absolute(path string) (string, error) {
+	if filepath.IsAbs(path) || filepath.IsLocal(path) {
+		return filepath.Abs(path)
+	}
+	dir, err := syscall.Getwd()
+	return filepath.Join(dir, path), err
 }
 
 // isMovable reports whether a log's directory is missing, or holds only the files of a log that no store has read yet.
@@ -128,8 +160,8 @@ func isMovable(dir string) bool {
 
 // createLink creates newLink. The link is relative if the log is inside the data directory, which can then be moved.
 func (c Config) createLink() error {
-	data, dataErr := filepath.Abs(c.Etcd.DataDir)
-	target, err := filepath.Abs(c.logTarget())
+	data, dataErr := absolute(c.Etcd.DataDir)
+	target, err := absolute(c.logTarget())
 	if err == nil && c.walEntry() != "" {
 		target, err = filepath.Rel(data, target)
 	}

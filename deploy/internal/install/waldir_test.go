@@ -10,6 +10,7 @@ import (
 	"syscall"
 	"testing"
 	"testing/fstest"
+	"time"
 
 	"github.com/quartet-kv/quartet/consensusd"
 	"github.com/quartet-kv/quartet/deploy/internal/etcddir"
@@ -133,5 +134,54 @@ func TestRestoreLeavesTheLogOfARunningMember(t *testing.T) {
 	defer lock.Close()
 	if start(c) == nil || missing(filepath.Join(c.WALDir, segment)) {
 		t.Error("the log was moved while it was in use")
+	}
+}
+
+func TestNewMemberDoesNotLinkTheLogOfARunningMember(t *testing.T) {
+	_, c := logDisks(t, map[string]string{"wal/" + segment: "other"})
+	lock, err := c.FS.Flock(filepath.Join(c.logTarget(), logLock))
+	must(t, err)
+	defer lock.Close()
+	if start(c) == nil || !missing(c.path(LogDir)) {
+		t.Error("the member keeps a link to the log of another member")
+	}
+}
+
+func TestOutdatedCopyOfTheLogIsRefused(t *testing.T) {
+	for _, age := range []time.Duration{0, time.Hour} {
+		root, c := logDisks(t, map[string]string{"wal/" + segment: "own", "copy/" + segment: "copy"})
+		must(t, start(c))
+		c.WALDir = filepath.Join(root, "copy")
+		written := time.Now()
+		must(t, os.Chtimes(c.path(segment), written, written))
+		must(t, os.Chtimes(filepath.Join(c.WALDir, segment), written, written.Add(-age)))
+		err := start(c)
+		got, _ := os.ReadFile(c.path(segment))
+		if (err != nil) != (age > 0) || (string(got) == "own") != (age > 0) {
+			t.Errorf("a copy that is %v behind: the member has the log %q, and the error %v", age, got, err)
+		}
+	}
+}
+
+func TestRelativeWALDirInALinkedWorkingDirectory(t *testing.T) {
+	root, c := logDisks(t, map[string]string{"releases/1/etcd": ""})
+	must(t, os.Symlink("releases/1", filepath.Join(root, "current")))
+	t.Chdir(filepath.Join(root, "current"))
+	c.WALDir = "../wal"
+	must(t, start(c))
+	if !sameFile(c.path(LogDir), filepath.Join(root, "releases/wal", LogDir)) {
+		t.Error("the link does not lead to the log")
+	}
+}
+
+func TestMovedLogKeepsTheResultOfTheImport(t *testing.T) {
+	_, c := logDisks(t, map[string]string{"wal/consensus/BEGUN": "followed", "data/" + RecordName: `{"ballot": {"result": {}}}`})
+	c.Layout.State = []string{RecordName} // stands in for the store
+	plan, err := Prepare(c)
+	must(t, err)
+	must(t, plan.RecordEtcd(slog.New(slog.DiscardHandler)))
+	record, err := ReadRecord(c.Etcd.DataDir)
+	if err != nil || record.GetBallot() == nil {
+		t.Errorf("the record is %v, %v", record, err)
 	}
 }
