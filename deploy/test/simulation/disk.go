@@ -31,6 +31,8 @@ type disk struct {
 	admit func(a access, path string) error
 	// isFull reports whether the disk has no free space.
 	isFull func() bool
+	// refusesStatfs makes GetDiskUsage fail.
+	refusesStatfs bool
 	// open holds the files that follow a rename. The volume's mutex guards it.
 	open map[*file]struct{}
 }
@@ -168,6 +170,9 @@ func (d *disk) move(name, to string) error {
 
 func (d *disk) GetDiskUsage(path string) (vfs.DiskUsage, error) {
 	const size = 1 << 40
+	if d.refusesStatfs {
+		return vfs.DiskUsage{}, errors.ErrUnsupported
+	}
 	if _, err := os.Lstat(path); err != nil || d.isFull() {
 		return vfs.DiskUsage{TotalBytes: size, UsedBytes: size}, err
 	}

@@ -49,7 +49,7 @@ func (m *machine) newProcessLocked() *process {
 	p.running, p.stop = context.WithCancel(p.alive)
 	p.log = w.journal.logger(m, &p.killed)
 	p.disk = &disk{
-		FS: filesys.OS(), volume: m.volume, open: map[*file]struct{}{},
+		FS: filesys.OS(), volume: m.volume, open: map[*file]struct{}{}, refusesStatfs: w.settings.RefusesStatfs,
 		admit: func(a access, path string) error { return m.admit(p, a, path) },
 		isFull: func() bool {
 			full := slices.ContainsFunc(m.faultsOf(p), func(f *diskFault) bool { return f.full })

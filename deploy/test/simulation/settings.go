@@ -43,6 +43,8 @@ type settings struct {
 	SelfHeal, Auth bool
 	// QuotaBytes, unless it is 0, is the quota of a store during the fault lowerQuota. The quota is ample at other times.
 	QuotaBytes int64
+	// RefusesStatfs makes the disks refuse to report their space, so that a full disk gives no warning.
+	RefusesStatfs bool
 	// Bus is true if the separate gateways use a change feed, which disturbs FeedFaults percent of the batches.
 	Bus        bool
 	FeedFaults int
@@ -134,6 +136,7 @@ func (s *settings) extend(r *rand.Rand) {
 	if s.Distant {
 		s.Latency, s.CallPause = 20*time.Millisecond, 100*time.Millisecond
 	}
+	s.RefusesStatfs = r.IntN(6) == 0
 	for len(s.Engines) < s.Members {
 		s.Engines = append(s.Engines, stored.EnginePebble)
 	}
