@@ -140,7 +140,7 @@ func (f *Flags) Config(environ []string) (Config, error) {
 	problems = append(problems, c.unsupported()...)
 	problems = append(problems, c.cluster()...)
 	c.clients()
-	problems = append(problems, c.rootPassword(variables(environ, gatewayd.RootPasswordVariable)))
+	problems = append(problems, c.rootPassword(variables(environ, "")))
 	console := f.fs.Lookup("console-listen")
 	problems = append(problems, c.security(console != nil && console.Changed)...)
 	return c, errors.Join(problems...)

@@ -22,8 +22,15 @@ const (
 // beside a configuration file, and a usable password file takes precedence.
 //
 // A member that may form a cluster refuses to start if it has only an unusable file, because the cluster would be open.
+//
+// The start scripts of that image enable auth themselves, and fail or wait for a minute if auth is already enabled. They
+// reveal themselves by two variables that they export.
 func (c *Config) rootPassword(env map[string]string) error {
 	password := env[gatewayd.RootPasswordVariable]
+	if password != "" && env["BITNAMI_ROOT_DIR"] != "" && env["ETCD_DAEMON_USER"] != "" {
+		c.warn("environment variable %s is left to Bitnami's start script, which enables auth", gatewayd.RootPasswordVariable)
+		return nil
+	}
 	if path := env[passwordFileVariable]; path != "" {
 		fromFile, err := readPassword(path)
 		if err != nil && password == "" && !c.HasData() && !c.Existing {

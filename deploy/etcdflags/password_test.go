@@ -18,6 +18,8 @@ func TestRootPasswordVariables(t *testing.T) {
 		{input: input{env: variable + " ALLOW_NONE_AUTHENTICATION=yes"}, want: "secret"},
 		{input: input{env: variable, file: "name: a\n"}, want: "secret"},
 		{input: input{env: variable + file + writeFile(t, "other secret\n")}, want: "other secret"},
+		{input: input{env: variable + " BITNAMI_ROOT_DIR=/opt/bitnami ETCD_DAEMON_USER=etcd"}, warns: true},
+		{input: input{env: variable + " ETCD_DAEMON_USER=etcd"}, want: "secret", warns: true},
 		{input: input{env: variable + long}, want: long, warns: true},
 		{input: input{env: variable + file + "absent"}, want: "secret", warns: true},
 		{input: input{env: file + "absent", args: join}, warns: true},
