@@ -1,6 +1,8 @@
 package install
 
 import (
+	"bytes"
+	"crypto/rand"
 	"errors"
 	"fmt"
 	"io"
@@ -25,6 +27,9 @@ const (
 	logCopy Kind = "consensus.tmp"
 	// newLink is the link before it gets its name, and copiedLog is the original of a copy while it is removed.
 	newLink, copiedLog = "consensus.link", "consensus.copied"
+	// logOwner gets a new random content in --wal-dir when a restore replaces the log. The data directory that the new log
+	// belongs to has a copy.
+	logOwner = "consensus.owner"
 )
 
 // CheckLogDisk returns an error if the data directory has a link to a Raft log that is not there.
@@ -40,7 +45,8 @@ func CheckLogDisk(dataDir string) error {
 	}
 	return fmt.Errorf("this member's Raft log is in %s, which is missing (%w): mount its disk, or name its new place with --wal-dir. "+
 		"A disk that was mounted after the first start hides the log. "+
-		"If the log is permanently lost, remove the link %s; the member then has to be replaced or repaired", target, errors.Unwrap(err), link)
+		"If the log is permanently lost, remove the link %s and start the member, which then has to be replaced or repaired",
+		target, errors.Unwrap(err), link)
 }
 
 // walEntry returns the entry of the data directory that contains --wal-dir, "." if the two are the same, or "".
@@ -103,7 +109,7 @@ func (c Config) linkLog(log *slog.Logger) error {
 	linked := err == nil
 	switch {
 	case sameFile(local, target):
-		return nil
+		return c.checkOwner()
 	case linked && !c.logAtTarget(), !linked && !isMovable(local):
 		return fmt.Errorf("%w, because it is not new; the manual says how to move it", errLogStays)
 	case linked && lastWrite(local).After(lastWrite(target)):
@@ -122,10 +128,36 @@ func (c Config) linkLog(log *slog.Logger) error {
 	if err == nil && !linked {
 		err = c.vacate(log)
 	}
+	if err == nil {
+		err = c.copyOwner()
+	}
 	if err != nil {
 		return err
 	}
 	return durable.RenameIn(c.FS, c.path(newLink), local)
+}
+
+// checkOwner returns an error if the log of a restore has replaced the log that the data directory was linked to.
+func (c Config) checkOwner() error {
+	want, err := os.ReadFile(filepath.Join(c.WALDir, logOwner))
+	if err != nil {
+		return nil // no log was replaced
+	}
+	got, _ := os.ReadFile(c.path(logOwner))
+	if bytes.Equal(got, want) {
+		return nil
+	}
+	return fmt.Errorf("the Raft log there belongs to another, restored data directory. To go back to %s, move its log from %s to %s, and remove %s",
+		c.Etcd.DataDir, filepath.Join(c.WALDir, restoreAside+"*"), c.logTarget(), filepath.Join(c.WALDir, logOwner))
+}
+
+// copyOwner marks the data directory as the owner of the log in --wal-dir.
+func (c Config) copyOwner() error {
+	owner, err := os.ReadFile(filepath.Join(c.WALDir, logOwner))
+	if err != nil {
+		return nil // no log was replaced
+	}
+	return filesys.ReplaceFile(c.FS, c.path(logOwner), owner)
 }
 
 // lastWrite returns the latest modification time of a log's segments, in whole seconds because copies may round it.
@@ -225,6 +257,10 @@ func (c Config) copyLog(log *slog.Logger) error {
 		}
 		defer lock.Close()
 		log.Warn("the restored data has its own Raft log; the previous log is moved aside", "to", filepath.Join(c.WALDir, restoreAside+"*"))
+		err = filesys.ReplaceFile(c.FS, filepath.Join(c.WALDir, logOwner), []byte(rand.Text()))
+		if err != nil {
+			return err
+		}
 	}
 	names, err := c.FS.List(local)
 	if err != nil {

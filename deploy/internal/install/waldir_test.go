@@ -185,3 +185,15 @@ func TestMovedLogKeepsTheResultOfTheImport(t *testing.T) {
 		t.Errorf("the record is %v, %v", record, err)
 	}
 }
+
+func TestPreviousDataDirectoryDoesNotFollowARestoredLog(t *testing.T) {
+	root, previous := logDisks(t, map[string]string{"wal/" + segment: "old", "restored/" + segment: "own", "restored/consensus/BEGUN": "new"})
+	restored := previous
+	restored.Etcd.DataDir = filepath.Join(root, "restored")
+	must(t, errors.Join(start(previous), start(restored), start(restored)))
+	if start(previous) == nil {
+		t.Error("the previous data directory starts with the restored log")
+	}
+	must(t, os.Remove(previous.path(LogDir)))
+	must(t, errors.Join(start(previous), start(previous)))
+}

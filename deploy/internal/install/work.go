@@ -52,7 +52,7 @@ var installed = []string{StoreDir, LogDir}
 
 // Scratch returns the patterns of the entries that this package creates beside the store and the log.
 func Scratch() []string {
-	return []string{string(Background), string(sealed), restoreAside + "*", "etcd-import.*", newLink, copiedLog}
+	return []string{string(Background), string(sealed), restoreAside + "*", "etcd-import.*", newLink, copiedLog, logOwner + "*"}
 }
 
 // In returns the path of the work directory in a data directory.
