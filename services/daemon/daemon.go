@@ -170,6 +170,7 @@ func run(ctx context.Context, log *slog.Logger, p process, build func(Env) (Serv
 		return err
 	}
 	defer dialer.Close()
+	dialer.Log = log
 	registry := NewRegistry()
 	busTLS, err := p.tls.Client()
 	if err != nil {

@@ -6,6 +6,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 	"net"
 	"strconv"
 	"strings"
@@ -121,7 +122,13 @@ func CheckCaller(ctx context.Context) error {
 
 // GRPC dials over the network. The zero value is not usable; see NewGRPC.
 type GRPC struct {
+	// Log, unless nil, receives a warning if connecting fails or is slow. It must be set before the first Dial.
+	Log *slog.Logger
+
 	extra []grpc.DialOption
+	// ctx ends with Close.
+	ctx    context.Context
+	cancel context.CancelFunc
 
 	mu struct {
 		sync.Mutex
@@ -138,6 +145,7 @@ type connKey struct {
 // NewGRPC returns a Dialer over the network; extra options come after its own.
 func NewGRPC(extra ...grpc.DialOption) *GRPC {
 	g := &GRPC{extra: extra}
+	g.ctx, g.cancel = context.WithCancel(context.Background())
 	g.mu.conns = make(map[connKey]*grpc.ClientConn)
 	return g
 }
@@ -152,7 +160,7 @@ func defaultOptions(class Class) []grpc.DialOption {
 		grpc.WithKeepaliveParams(keepalive.ClientParameters{Time: keepaliveTime, Timeout: keepaliveTimeout}),
 		grpc.WithConnectParams(grpc.ConnectParams{
 			Backoff:           backoff.Config{BaseDelay: 20 * time.Millisecond, Multiplier: 1.6, Jitter: 0.2, MaxDelay: reconnectMax},
-			MinConnectTimeout: 2 * time.Second,
+			MinConnectTimeout: connectMax,
 		}),
 		grpc.WithReadBufferSize(bufferBytes),
 		grpc.WithWriteBufferSize(bufferBytes),
@@ -160,9 +168,6 @@ func defaultOptions(class Class) []grpc.DialOption {
 		grpc.WithStaticConnWindowSize(ConnectionWindowBytes),
 		grpc.WithDisableServiceConfig(),
 		grpc.WithNoProxy(),
-		grpc.WithContextDialer(func(ctx context.Context, addr string) (net.Conn, error) {
-			return socket.Dial(ctx, addr, keepaliveTimeout)
-		}),
 		grpc.WithUserAgent(userAgent + strconv.Itoa(int(version.Protocol()))),
 	}
 }
@@ -182,7 +187,16 @@ func (g *GRPC) Dial(addr string, class Class) (grpc.ClientConnInterface, error) 
 	if len(addr) < 5 || addr[:5] != "unix:" {
 		target = "passthrough:///" + addr
 	}
-	conn, err := grpc.NewClient(target, append(defaultOptions(class), g.extra...)...)
+	var failures HandshakeWarnings
+	warn := func(addr string, err error) {
+		if g.Log != nil {
+			failures.logFailure(g.Log, "connecting to a daemon failed; retrying", addr, err)
+		}
+	}
+	// gRPC's credentials make the TLS handshake, so a long attempt covers only the lookup and the TCP handshake.
+	dialer := &slowDialer{ctx: g.ctx, open: openSocket, openSlowly: openSocket, warn: warn}
+	options := append(defaultOptions(class), grpc.WithContextDialer(dialer.dial))
+	conn, err := grpc.NewClient(target, append(options, g.extra...)...)
 	if err != nil {
 		return nil, fmt.Errorf("dial %s: %w", addr, err)
 	}
@@ -190,11 +204,16 @@ func (g *GRPC) Dial(addr string, class Class) (grpc.ClientConnInterface, error) 
 	return conn, nil
 }
 
+func openSocket(ctx context.Context, addr string) (net.Conn, error) {
+	return socket.Dial(ctx, addr, keepaliveTimeout)
+}
+
 // Close closes every connection; Dial fails from then on.
 func (g *GRPC) Close() error {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	g.mu.closed = true
+	g.cancel()
 	var all []error
 	for key, conn := range g.mu.conns {
 		all = append(all, conn.Close())

@@ -22,7 +22,7 @@ import (
 
 	"go.etcd.io/etcd/client/pkg/v3/transport"
 
-	"github.com/quartet-kv/quartet/services/socket"
+	"github.com/quartet-kv/quartet/services/keytext"
 	"github.com/quartet-kv/quartet/services/trust"
 )
 
@@ -33,16 +33,17 @@ const linkIdleTimeout = time.Minute
 //
 // gRPC races the addresses of a connection and keeps the first that completes its handshake. It also
 // closes a connection whose address leaves the list. So gRPC gets slot numbers as addresses, and
-// connect maps a slot to the URL that is current at that time.
+// urlOf maps a slot to the URL that is current at that time.
 //
-// Peers.mu guards all methods but connect.
+// Peers.mu guards the methods that gRPC does not call.
 type link struct {
-	tls      transport.TLSInfo
-	cas      *trust.CAs
-	log      *slog.Logger
-	warnings HandshakeWarnings
-	urls     atomic.Pointer[[]string]
-	sockets  sync.Map // the keys are the open *linkSocket
+	tls transport.TLSInfo
+	cas *trust.CAs
+	log *slog.Logger
+	// warnings reports failed TLS handshakes, and failures reports the other failures to connect.
+	warnings, failures HandshakeWarnings
+	urls               atomic.Pointer[[]string]
+	sockets            sync.Map // the keys are the open *linkSocket
 
 	// The slots are firstSlot to firstSlot+slots-1.
 	firstSlot, slots int
@@ -53,7 +54,8 @@ type link struct {
 
 type linkConn struct {
 	*grpc.ClientConn
-	resolver *manual.Resolver
+	resolver   *manual.Resolver
+	stopDialer context.CancelFunc
 }
 
 func newLink(info transport.TLSInfo, cas *trust.CAs, log *slog.Logger) *link {
@@ -108,32 +110,44 @@ func (l *link) conn(class Class) (grpc.ClientConnInterface, error) {
 	}
 	r := manual.NewBuilderWithScheme("member")
 	r.InitialState(l.slotState())
+	ctx, stop := context.WithCancel(context.Background())
+	dialer := &slowDialer{ctx: ctx, open: l.connect, openSlowly: greeted(l.connect), warn: l.warn}
+	dialSlot := func(ctx context.Context, slot string) (net.Conn, error) { return dialer.dial(ctx, l.urlOf(slot)) }
 	conn, err := grpc.NewClient("member:///peer", append(defaultOptions(class),
-		grpc.WithResolvers(r), grpc.WithContextDialer(l.connect), grpc.WithIdleTimeout(linkIdleTimeout))...)
+		grpc.WithResolvers(r), grpc.WithContextDialer(dialSlot), grpc.WithIdleTimeout(linkIdleTimeout))...)
 	if err != nil {
+		stop()
 		return nil, fmt.Errorf("dial %s: %w", *l.urls.Load(), err)
 	}
-	l.conns[class] = linkConn{conn, r}
+	l.conns[class] = linkConn{conn, r, stop}
 	return conn, nil
 }
 
 func (l *link) close() error {
 	var all []error
 	for _, c := range l.conns {
+		c.stopDialer()
 		all = append(all, c.Close())
 	}
 	clear(l.conns)
 	return errors.Join(all...)
 }
 
-// connect opens a connection to the URL of a slot, with TLS if the URL's scheme requires it.
-func (l *link) connect(ctx context.Context, slot string) (net.Conn, error) {
-	i, err := strconv.Atoi(slot)
-	if err != nil {
-		return nil, err
-	}
+// urlOf returns the current URL of a slot.
+func (l *link) urlOf(slot string) string {
+	i, _ := strconv.Atoi(slot) // slotState has formatted the number
 	urls := *l.urls.Load()
-	u, err := url.Parse(urls[i%len(urls)])
+	return urls[i%len(urls)]
+}
+
+// warn logs a failure to connect to a URL.
+func (l *link) warn(peerURL string, err error) {
+	l.failures.logFailure(l.log, "connecting to a peer failed; retrying", keytext.HidePassword(peerURL), err)
+}
+
+// connect opens a connection to a URL, with TLS if the URL's scheme requires it.
+func (l *link) connect(ctx context.Context, peerURL string) (net.Conn, error) {
+	u, err := url.Parse(peerURL)
 	if err != nil {
 		return nil, err
 	}
@@ -141,7 +155,7 @@ func (l *link) connect(ctx context.Context, slot string) (net.Conn, error) {
 	if u.Scheme == "unix" || u.Scheme == "unixs" {
 		addr = "unix:" + u.Host + u.Path
 	}
-	raw, err := socket.Dial(ctx, addr, keepaliveTimeout)
+	raw, err := openSocket(ctx, addr)
 	if err != nil {
 		return nil, err
 	}

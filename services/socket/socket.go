@@ -32,7 +32,10 @@ import (
 // sent stays unacknowledged for unacknowledgedMax (RFC 5482); 0 leaves that to the system.
 func Dial(ctx context.Context, addr string, unacknowledgedMax time.Duration) (net.Conn, error) {
 	network, addr := split(addr)
-	c, err := new(net.Dialer).DialContext(ctx, network, addr)
+	// Callers of one Resolver share a running lookup. A new attempt must not wait for a query that was lost.
+	resolver := &net.Resolver{PreferGo: net.DefaultResolver.PreferGo, Dial: net.DefaultResolver.Dial}
+	dialer := net.Dialer{Resolver: resolver}
+	c, err := dialer.DialContext(ctx, network, addr)
 	if err != nil {
 		return nil, err
 	}

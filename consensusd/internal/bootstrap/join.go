@@ -1,6 +1,7 @@
 package bootstrap
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -19,10 +20,13 @@ import (
 )
 
 const (
-	// joinMax limits the whole join, and joinTry one request to one member. joinPause separates attempts.
-	joinMax   = 10 * time.Second
-	joinTry   = 2 * time.Second
+	// joinMax limits the requests of a join, and joinTry one request to one member. joinPause separates attempts.
+	// etcd waits 10 s for a connection. Package dial needs up to 5 s more for such a slow connection.
+	joinMax   = 15 * time.Second
+	joinTry   = 5 * time.Second
 	joinPause = 100 * time.Millisecond
+	// resolveMax is etcd's limit for resolving the host names in peer URLs.
+	resolveMax = 30 * time.Second
 )
 
 // Join returns the identity and the membership for the log of a member that was added to a running
@@ -33,7 +37,8 @@ func Join(self *consensuspb.Member, seeds []*consensuspb.Member, d dial.Dialer) 
 	for {
 		st, err := askMembers(ctx, self.Name, seeds, d)
 		if err == nil {
-			if m := memberAt(ctx, st.Members, self.PeerUrls); m != nil {
+			m := memberAt(st.Members, self.PeerUrls)
+			if m != nil {
 				id, meta := joined(st, m.Id)
 				return id, meta, nil
 			}
@@ -104,7 +109,7 @@ func RouteSeeds(router dial.Router, seeds membership.List, self uint64) {
 
 // memberAt returns the member with these peer URLs, in any order, or nil. If no member has exactly
 // these URLs, it compares them after resolving host names, as etcd does.
-func memberAt(ctx context.Context, members []*consensuspb.Member, urls []string) *consensuspb.Member {
+func memberAt(members []*consensuspb.Member, urls []string) *consensuspb.Member {
 	want := slices.Sorted(slices.Values(urls))
 	for _, m := range members {
 		if slices.Equal(slices.Sorted(slices.Values(m.PeerUrls)), want) {
@@ -112,7 +117,7 @@ func memberAt(ctx context.Context, members []*consensuspb.Member, urls []string)
 		}
 	}
 	// The lookups run in parallel, because a name that does not resolve takes the whole timeout.
-	ctx, cancel := context.WithTimeout(ctx, joinTry)
+	ctx, cancel := context.WithTimeout(context.Background(), resolveMax)
 	defer cancel()
 	matches := make(chan *consensuspb.Member, len(members))
 	for _, m := range members {
@@ -125,9 +130,11 @@ func memberAt(ctx context.Context, members []*consensuspb.Member, urls []string)
 	}
 	var found *consensuspb.Member
 	for range members {
-		if m := <-matches; m != nil && (found == nil || m.Log == 0) { // prefer a member that has not started
-			found = m
+		m := <-matches
+		if m != nil && m.Log == 0 {
+			return m // a member that has not started is the best match
 		}
+		found = cmp.Or(found, m)
 	}
 	return found
 }

@@ -3,6 +3,8 @@ package mtls
 import (
 	"context"
 	"crypto/tls"
+	"crypto/x509"
+	"fmt"
 	"log/slog"
 	"net"
 	"time"
@@ -25,7 +27,8 @@ type tlsListener struct {
 	cas       *trust.CAs
 	verifySAN bool
 	log       *slog.Logger
-	warnings  dial.HandshakeWarnings
+	// warnings reports failed handshakes, and delays reports slow ones.
+	warnings, delays dial.HandshakeWarnings
 	// ctx ends when the listener is closed, which aborts pending handshakes.
 	ctx    context.Context
 	cancel context.CancelFunc
@@ -65,10 +68,9 @@ type pendingTLS struct {
 	listener *tlsListener
 }
 
+// handshake completes the TLS handshake. gRPC has set the connection's deadline to HandshakeTimeout.
 func (c *pendingTLS) handshake() (*tls.Conn, error) {
 	l := c.listener
-	ctx, cancel := context.WithTimeout(l.ctx, HandshakeTimeout)
-	defer cancel()
 	config := l.cas.Apply(l.config)
 	config.VerifyConnection = func(state tls.ConnectionState) error {
 		if verify := l.config.VerifyConnection; verify != nil {
@@ -79,12 +81,27 @@ func (c *pendingTLS) handshake() (*tls.Conn, error) {
 		if !l.verifySAN {
 			return nil
 		}
-		return verifySAN(ctx, state.PeerCertificates, c.RemoteAddr())
+		return c.verifyAddress(state.PeerCertificates)
 	}
 	secure := tls.Server(c.Conn, config)
-	if err := secure.HandshakeContext(ctx); err != nil {
+	err := secure.HandshakeContext(l.ctx)
+	if err != nil {
 		l.warnings.Log(l.log, "rejected a peer connection: the TLS handshake failed", c.RemoteAddr().String(), err)
 		return nil, err
 	}
 	return secure, nil
+}
+
+// verifyAddress checks that the caller's certificate covers the caller's address. The time for DNS lookups does
+// not count against HandshakeTimeout.
+func (c *pendingTLS) verifyAddress(certs []*x509.Certificate) error {
+	l, start := c.listener, time.Now()
+	err := verifySAN(l.ctx, net.DefaultResolver, certs, c.RemoteAddr())
+	took := time.Since(start)
+	if err == nil && took >= slowLookups {
+		l.delays.Log(l.log, "slow DNS delays the connections of a peer; add the peer's IP address to its certificate",
+			c.RemoteAddr().String(), fmt.Errorf("the lookups for the names in the certificate took %v", took.Round(time.Millisecond)))
+	}
+	_ = c.SetDeadline(time.Now().Add(HandshakeTimeout)) // a closed connection fails the handshake
+	return err
 }
