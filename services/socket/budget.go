@@ -9,33 +9,36 @@ import (
 )
 
 const (
-	// reserveMax caps the descriptors that are kept free for new files and outgoing connections.
-	reserveMax = 2048
-	// connectionsMin is the lowest limit of a kind, so that a process that is short of descriptors stays reachable.
-	connectionsMin = 8
-	// measureInterval is how often the open descriptors are counted.
-	measureInterval = time.Second
+	// reserveMin and reserveMax bound the descriptors that are kept free for new files and outgoing connections.
+	reserveMin, reserveMax = 64, 2048
+	// measureInterval is the longest time between two counts of the open descriptors, and measureIntervalMin the shortest.
+	measureInterval, measureIntervalMin = time.Second, 10 * time.Millisecond
+	// descriptorTime is the assumed minimum time in which the number of open files grows by one.
+	descriptorTime = 500 * time.Microsecond
 )
 
-// weights divide the descriptors for connections among the kinds that the process listens for.
-var weights = [kinds]int{Client: 12, Peer: 3, Metrics: 1}
+// guarantees are the connections that the other kinds cannot take from a kind: the available descriptors
+// divided by divisor, but no fewer than least. A process that is short of descriptors thus stays reachable.
+var guarantees = [kinds]struct{ divisor, least int }{Client: {2, 8}, Peer: {32, 16}, Metrics: {128, 8}}
 
 // process is the budget of this process. It is global because the descriptor limit is.
 var process budget
 
 // budget keeps accepted connections from using the descriptors that the Raft log and the store need.
 //
-// The descriptors that the process does not use for anything but accepted connections are spare. Half of the
-// spare descriptors, at most reserveMax, are kept free. The rest is divided among the kinds of listeners, so
-// that connections of one kind cannot lock out another kind.
+// The descriptors that the process does not use for anything but accepted connections are spare. A reserve of them
+// is kept free, and the rest is available for connections. Each kind of listener has a guaranteed part, so that
+// connections of one kind cannot lock out another kind. The remainder goes to the kind that asks first.
 //
-// The log and the store open more files as the data grows, which lowers the limits. If half of the reserve is
-// used up that way, the newest connections above the limits are closed.
+// The log and the store open more files as the data grows, which lowers the limits. If a quarter of the reserve
+// is used up that way, the newest connections above the limits are closed. The fewer descriptors are free, the
+// more often they are counted.
 type budget struct {
-	mu    sync.Mutex
-	spare int
-	pools [kinds]pool
-	timer *time.Timer // runs measure; nil while the process has no listener
+	mu sync.Mutex
+	// own, spare and free are the results of the last count. own excludes the accepted connections.
+	own, spare, free int
+	pools            [kinds]pool
+	timer            *time.Timer // runs measure; nil while the process has no listener
 }
 
 // pool holds the accepted connections of one kind.
@@ -50,8 +53,8 @@ func (b *budget) addListener(kind Kind) {
 	defer b.mu.Unlock()
 	b.pools[kind].listeners++
 	if b.timer == nil {
-		b.countSpareLocked()
 		b.timer = time.AfterFunc(measureInterval, b.measure)
+		b.countLocked()
 	}
 }
 
@@ -66,6 +69,9 @@ func (b *budget) removeListener(kind Kind) {
 func (b *budget) admit(a *accepted) (ok bool, limit int, warn bool) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
+	if b.timer != nil && b.spare-b.connsLocked() < b.free*3/4 {
+		b.countLocked() // new connections have used up the margin on which the time of the next count was based
+	}
 	l := a.listener
 	p, limit := &b.pools[l.kind], b.limitLocked(l.kind)
 	if p.conns.Len() < limit {
@@ -84,6 +90,10 @@ func (b *budget) admit(a *accepted) (ok bool, limit int, warn bool) {
 func (b *budget) release(a *accepted) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
+	b.releaseLocked(a)
+}
+
+func (b *budget) releaseLocked(a *accepted) {
 	if a.element != nil {
 		b.pools[a.listener.kind].conns.Remove(a.element)
 		a.element = nil
@@ -103,52 +113,75 @@ func (b *budget) measure() {
 	}
 }
 
-// update counts the descriptors, schedules the next count and returns the connections to close.
+// update counts the descriptors, and releases and returns the connections to close. Clients yield first.
 func (b *budget) update() (excess []*accepted) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	if b.weightLocked() == 0 {
+	if b.timer == nil {
+		return nil
+	}
+	if b.listenersLocked() == 0 {
+		b.timer.Stop()
 		b.timer = nil
 		return nil
 	}
-	b.timer.Reset(clock.UntilNext(measureInterval))
-	b.countSpareLocked()
-	if free := b.spare - b.connsLocked(); free >= b.reserveLocked()/2 {
+	b.countLocked()
+	if b.free >= b.reserveLocked()*3/4 {
 		return nil
 	}
 	for kind := range Kind(kinds) {
 		p := &b.pools[kind]
-		e := p.conns.Back()
 		for range p.conns.Len() - b.limitLocked(kind) {
-			excess = append(excess, e.Value.(*accepted))
+			newest := p.conns.Back().Value.(*accepted)
+			b.releaseLocked(newest)
+			excess = append(excess, newest)
 			p.refused++
-			e = e.Prev()
 		}
 	}
 	return excess
 }
 
-func (b *budget) countSpareLocked() {
-	own := max(0, openDescriptors()-b.connsLocked())
-	b.spare = max(0, descriptorLimit()-own)
-}
-
-func (b *budget) reserveLocked() int { return min(b.spare/2, reserveMax) }
-
-func (b *budget) limitLocked(kind Kind) int {
-	weight := b.weightLocked()
-	if b.pools[kind].listeners == 0 {
-		weight += weights[kind] // its connections outlive its listeners
+// countLocked counts the descriptors. It schedules the next count for a time before files can take the free ones.
+func (b *budget) countLocked() {
+	conns := b.connsLocked()
+	b.own = max(0, openDescriptors()-conns)
+	b.spare = max(0, descriptorLimit()-b.own)
+	b.free = max(0, b.spare-conns)
+	margin := max(time.Duration(b.free)*descriptorTime, measureIntervalMin)
+	if conns == 0 {
+		margin = measureInterval // there is nothing to close
 	}
-	return max(connectionsMin, (b.spare-b.reserveLocked())/weight*weights[kind])
+	b.timer.Reset(min(margin, clock.UntilNext(measureInterval)))
 }
 
-// weightLocked sums the weights of the kinds that have a listener.
-func (b *budget) weightLocked() (sum int) {
-	for kind := range b.pools {
-		if b.pools[kind].listeners > 0 {
-			sum += weights[kind]
+// reserveLocked returns the number of descriptors to keep free. It grows with the number of open files, because
+// a compaction writes new files before it removes the old ones.
+func (b *budget) reserveLocked() int {
+	reserve := max(reserveMin, b.spare/16) + b.own/4
+	return min(reserve, b.spare/2, reserveMax)
+}
+
+// limitLocked returns the number of connections that a kind may have beside those of the other kinds.
+func (b *budget) limitLocked(kind Kind) int {
+	available := b.spare - b.reserveLocked()
+	guaranteed := func(k Kind) int { return max(available/guarantees[k].divisor, guarantees[k].least) }
+	limit := available
+	for other := range Kind(kinds) {
+		if other == kind {
+			continue
 		}
+		taken := b.pools[other].conns.Len()
+		if b.pools[other].listeners > 0 {
+			taken = max(taken, guaranteed(other))
+		}
+		limit -= taken
+	}
+	return max(limit, guaranteed(kind))
+}
+
+func (b *budget) listenersLocked() (sum int) {
+	for kind := range b.pools {
+		sum += b.pools[kind].listeners
 	}
 	return sum
 }

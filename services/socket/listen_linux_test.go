@@ -34,6 +34,7 @@ func connect(t *testing.T, l net.Listener) net.Conn {
 	dialed, err := net.Dial("tcp", l.Addr().String())
 	must(t, err)
 	defer dialed.Close()
+	must(t, l.(*listener).Listener.(*net.TCPListener).SetDeadline(time.Now().Add(10*time.Second))) // Accept skips a refused connection
 	c, err := l.Accept()
 	must(t, err)
 	t.Cleanup(func() { c.Close() })
@@ -53,12 +54,38 @@ func TestOnlyPeerConnectionsHaveUserTimeout(t *testing.T) {
 	}
 }
 
-func TestConnectionsYieldToGrowingNumberOfFiles(t *testing.T) {
-	const descriptors = 256
+func limitDescriptors(t *testing.T, descriptors uint64) {
+	t.Helper()
 	var limit syscall.Rlimit
 	must(t, syscall.Getrlimit(syscall.RLIMIT_NOFILE, &limit))
 	must(t, syscall.Setrlimit(syscall.RLIMIT_NOFILE, &syscall.Rlimit{Cur: descriptors, Max: limit.Max}))
 	t.Cleanup(func() { must(t, syscall.Setrlimit(syscall.RLIMIT_NOFILE, &limit)) })
+}
+
+func TestClientsGetAsManyConnectionsAsInEtcd(t *testing.T) {
+	const etcdLimit = 1024 - 150
+	limitDescriptors(t, 1024)
+	client, peer, metrics := listenFor(t, Client), listenFor(t, Peer), listenFor(t, Metrics)
+	process.measure()
+	limit := Usages()[Client].Limit
+	if limit < etcdLimit {
+		t.Fatalf("the limit is %d, want at least %d", limit, etcdLimit)
+	}
+	for range etcdLimit {
+		connect(t, client)
+	}
+	for range guarantees[Peer].least {
+		connect(t, peer)
+	}
+	connect(t, metrics)
+	free := descriptorLimit() - openDescriptors()
+	if free < reserveMin {
+		t.Errorf("%d descriptors are free, want at least %d", free, reserveMin)
+	}
+}
+
+func TestConnectionsYieldToGrowingNumberOfFiles(t *testing.T) {
+	limitDescriptors(t, 256)
 	l := listenFor(t, Client)
 	process.measure()
 	var conns []net.Conn
