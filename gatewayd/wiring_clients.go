@@ -83,9 +83,10 @@ func newHTTPHandlers(c Config, d Deps, conn *grpc.ClientConn, checks httpapi.Che
 	}
 	api, err := httpapi.New(httpapi.Config{
 		WithoutJSON: c.WithoutJSON, Profiles: c.Profiles,
-		BodyBytesMax:   4*int64(c.RequestBytesMax+requestOverheadBytes)/3 + requestOverheadBytes, // base64
-		BodyObjectsMax: 1 + 2*kv.OpsInAllMax(c.TxnOpsMax),
-		CORS:           c.CORS, HostWhitelist: c.HostWhitelist,
+		BodyBytesMax:    4*int64(c.RequestBytesMax+requestOverheadBytes)/3 + requestOverheadBytes, // base64
+		MessageBytesMax: int64(c.RequestBytesMax + requestOverheadBytes),
+		BodyObjectsMax:  1 + 2*kv.OpsInAllMax(c.TxnOpsMax),
+		CORS:            c.CORS, HostWhitelist: c.HostWhitelist,
 		Version: Version, ClusterVersion: StorageVersion, StorageVersion: StorageVersion,
 	}, deps)
 	return httpHandlers{api: api, metrics: httpapi.NewMetrics(deps)}, err

@@ -5,6 +5,7 @@ import (
 	"bytes"
 	"context"
 	"encoding/base64"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
@@ -19,6 +20,7 @@ import (
 
 	"github.com/gorilla/websocket"
 	"google.golang.org/protobuf/encoding/protowire"
+	"google.golang.org/protobuf/proto"
 
 	"go.etcd.io/etcd/api/v3/etcdserverpb"
 
@@ -77,13 +79,27 @@ func post(t *testing.T, url string, body io.Reader) (int, string) {
 	return resp.StatusCode, string(text)
 }
 
-// TestLargeJSONIsNotHeld: a message is read no further than the largest request.
-func TestLargeJSONIsNotHeld(t *testing.T) {
+// TestLargeJSONGetsTheErrorOfGRPC uses a client that sends the whole request before it reads the response.
+func TestLargeJSONGetsTheErrorOfGRPC(t *testing.T) {
 	g := startCluster(t, 1).gateway(t, func(c *gatewayd.Config) { c.RequestBytesMax = 1 << 10 })
 	url := "http://" + g.Addrs()[0] + "/v3/kv/put"
-	endless := io.MultiReader(strings.NewReader(`{"key":"`), strings.NewReader(strings.Repeat("A", 4<<20)))
-	if code, text := post(t, url, endless); code != http.StatusBadRequest || !strings.Contains(text, "too large") {
-		t.Errorf("%d %s", code, text)
+	put := &etcdserverpb.PutRequest{Key: []byte("k"), Value: make([]byte, 16<<20)}
+	body, err := json.Marshal(put)
+	check(t, err)
+	request, err := http.NewRequest(http.MethodPost, url, bytes.NewReader(body))
+	check(t, err)
+	conn, err := net.Dial("tcp", g.Addrs()[0])
+	check(t, err)
+	defer conn.Close()
+	check(t, request.Write(conn))
+	resp, err := http.ReadResponse(bufio.NewReader(conn), request)
+	check(t, err)
+	defer resp.Body.Close()
+	text, err := io.ReadAll(resp.Body)
+	check(t, err)
+	want := fmt.Sprintf("grpc: received message larger than max (%d vs. 525312)", proto.Size(put))
+	if resp.StatusCode != http.StatusTooManyRequests || !strings.Contains(string(text), want) {
+		t.Errorf("got %d %s, want 429 %s", resp.StatusCode, text, want)
 	}
 	if code, text := post(t, url, strings.NewReader(`{"key":"aw=="}`)); code != http.StatusOK {
 		t.Errorf("%d %s", code, text)

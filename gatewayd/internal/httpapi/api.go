@@ -30,8 +30,8 @@ func newAPI(c Config, conn grpc.ClientConnInterface, unsent *flow.Unsent) (http.
 			MarshalOptions:   protojson.MarshalOptions{UseProtoNames: true},
 			UnmarshalOptions: protojson.UnmarshalOptions{DiscardUnknown: true},
 		}},
-		bytesMax: c.BodyBytesMax, objectsMax: c.BodyObjectsMax,
-	}}), runtime.WithForwardResponseOption(flow.HoldJSON))
+		bytesMax: c.BodyBytesMax, objectsMax: c.BodyObjectsMax, messageBytesMax: c.MessageBytesMax,
+	}}), runtime.WithForwardResponseOption(flow.HoldJSON), runtime.WithErrorHandler(writeError))
 	ctx := context.Background()
 	err := errors.Join(
 		gw.RegisterKVHandlerClient(ctx, mux, etcdserverpb.NewKVClient(conn)),
@@ -70,6 +70,8 @@ type bounded struct {
 	runtime.Marshaler
 	bytesMax   int64
 	objectsMax int
+	// messageBytesMax is the limit of the gRPC server.
+	messageBytesMax int64
 }
 
 // NewDecoder implements runtime.Marshaler.
@@ -78,12 +80,20 @@ func (b bounded) NewDecoder(r io.Reader) runtime.Decoder {
 	decoder := b.Marshaler.NewDecoder(budget)
 	return runtime.DecoderFunc(func(v any) error {
 		budget.left, budget.objects = b.bytesMax, b.objectsMax
+		decode := func() error {
+			err := decoder.Decode(v)
+			if errors.Is(err, errBodyTooLarge) || errors.Is(err, rpctypes.ErrTooManyOps) {
+				head := decoder.(runtime.DecoderWrapper).Buffered()
+				return b.refuse(io.MultiReader(head, budget.r), err)
+			}
+			return err
+		}
 		body, ok := r.(*flow.Body)
 		if !ok {
-			return decoder.Decode(v)
+			return decode()
 		}
 		body.NextMessage()
-		err := decoder.Decode(v)
+		err := decode()
 		if socket, ok := body.ReadCloser.(*io.PipeReader); ok && err != nil {
 			socket.Close() // a blocked writer would not notice that the client has left
 		}
@@ -104,7 +114,8 @@ func (b *budget) Read(p []byte) (int, error) {
 	n, err := b.r.Read(p[:min(int64(len(p)), b.left)])
 	b.left -= int64(n)
 	if b.objects -= bytes.Count(p[:n], []byte("{")); b.objects < 0 {
-		return 0, rpctypes.ErrTooManyOps // only a transaction has many
+		b.r = io.MultiReader(bytes.NewReader(bytes.Clone(p[:n])), b.r) // refuse reads these bytes
+		return 0, rpctypes.ErrTooManyOps                               // only a transaction has many
 	}
 	return n, err
 }

@@ -25,6 +25,8 @@ type Config struct {
 	// BodyBytesMax and BodyObjectsMax bound one JSON message.
 	BodyBytesMax   int64
 	BodyObjectsMax int
+	// MessageBytesMax is the size of the largest request that the gRPC server receives.
+	MessageBytesMax int64
 	// WithoutJSON leaves out /v3; Profiles adds /debug/pprof.
 	WithoutJSON, Profiles bool
 	// CORS are the origins that browsers may call from, HostWhitelist the names that
