@@ -1,12 +1,10 @@
 package gatewayd_test
 
 import (
-	"path/filepath"
 	"strings"
 	"testing"
 
 	"github.com/quartet-kv/quartet/gatewayd"
-	"github.com/quartet-kv/quartet/services/certs"
 )
 
 func TestConfigNamesEveryViolation(t *testing.T) {
@@ -30,13 +28,8 @@ func TestTLSConfigNamesEveryViolation(t *testing.T) {
 	c.Consensus = []string{"127.0.0.1:2380"}
 	c.ClientListen = []string{"https://127.0.0.1:2379"}
 	c.TLS.CipherSuites, c.TLS.MinVersion, c.TLS.MaxVersion, c.TLS.KeyFile = []string{"ROT13"}, "TLS1.1", "SSL3", "k"
-	dir := t.TempDir()
-	if _, err := certs.Open(dir); err != nil {
-		t.Fatal(err)
-	}
-	c.TLS.CRLFile = filepath.Join(dir, "ca.crt")
 	err := c.Validate()
-	for _, text := range []string{"--client-listen", "--cipher-suites=ROT13", "--tls-min-version=TLS1.1", "--tls-max-version=SSL3", "--key-file=k", "--client-crl-file=" + c.TLS.CRLFile} {
+	for _, text := range []string{"--client-listen", "--cipher-suites=ROT13", "--tls-min-version=TLS1.1", "--tls-max-version=SSL3", "--key-file=k"} {
 		if err == nil || !strings.Contains(err.Error(), text) {
 			t.Errorf("%s is not in %v", text, err)
 		}

@@ -80,10 +80,10 @@ func (t *TLS) Validate() error {
 	if (t.CertFile == "") != (t.KeyFile == "") {
 		refuse("--cert-file=%s --key-file=%s: set both flags or neither", t.CertFile, t.KeyFile)
 	}
-	if t.Auto && t.AutoYears == 0 {
+	if t.Auto && t.CertFile == "" && t.AutoYears == 0 {
 		refuse("--self-signed-cert-validity=0: use at least 1 year")
 	}
-	return errors.Join(append(all, daemon.CheckRevocations("client-crl-file", t.CRLFile))...)
+	return errors.Join(all...)
 }
 
 // on tells whether there is, or will be, a certificate.
@@ -245,6 +245,10 @@ func (c *Config) unfinishedBytesMax() int64 {
 
 // listen opens every address of the configuration.
 func (g *Gatewayd) listen() error {
+	err := daemon.CheckRevocations("client-crl-file", g.config.TLS.CRLFile)
+	if err != nil {
+		g.log.Warn("reading the revocation list failed; every client certificate is rejected until the file is valid", "err", err)
+	}
 	var hosts []string
 	open := func(addrs []string, f front) error {
 		opened := make(map[string]*front)
@@ -279,7 +283,7 @@ func (g *Gatewayd) listen() error {
 		return nil
 	}
 	split := len(g.config.ClientHTTPListen) > 0
-	err := open(g.config.ClientListen, front{grpc: true, http: !split})
+	err = open(g.config.ClientListen, front{grpc: true, http: !split})
 	if err == nil {
 		err = open(g.config.ClientHTTPListen, front{http: true})
 	}

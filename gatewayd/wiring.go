@@ -167,6 +167,9 @@ func newServices(c Config, d Deps, b backend, edge *rpc.Edge, binding *identity.
 		Version: Version, StorageVersion: StorageVersion,
 	})
 	s.authTerms = identity.NewAuthTerms(binding)
+	if c.jwt.ExpiresAtOnce() {
+		d.Log.Warn("the ttl of --auth-token is not positive, so every token expires at once; use a value such as ttl=5m")
+	}
 	s.auth = authn.New(authn.Config{JWT: c.jwt, TokenTTL: c.AuthTokenTTL, BcryptCost: c.BcryptCost, CertNames: c.TLS.ClientCertAuth}, authn.Deps{
 		Edge: edge, Session: b.proposals, Index: b.indexes, Reader: b.reader, Stores: authn.AllStores{Directory: b.directory}, Log: d.Log,
 		Terms:           s.authTerms,

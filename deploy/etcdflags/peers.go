@@ -63,13 +63,17 @@ func (c *Config) peerSecurity() (problems []error) {
 	if !listensWithTLS {
 		return nil // a connection to an https URL reports invalid settings
 	}
-	if err := daemon.CheckRevocations("peer-crl-file", c.PeerTLS.CRLFile); err != nil {
-		problems = append(problems, err)
+	if c.PeerTLS.Empty() && c.on("peer-auto-tls") {
+		return problems // as in etcd, the generated certificate replaces the other settings
+	}
+	err := daemon.CheckRevocations("peer-crl-file", c.PeerTLS.CRLFile)
+	if err != nil {
+		c.warn("every peer certificate is rejected until the revocation list is valid: %v", err)
 	}
 	if len(c.PeerTLS.AllowedCNs) > 0 && len(c.PeerTLS.AllowedHostnames) > 0 {
 		problems = append(problems, errors.New("--peer-cert-allowed-cn and --peer-cert-allowed-hostname are mutually exclusive"))
 	}
-	if c.PeerTLS.Empty() && !c.on("peer-auto-tls") {
+	if c.PeerTLS.Empty() {
 		problems = append(problems, errors.New("TLS key/cert (--peer-cert-file, --peer-key-file) must be provided for peer URLs with HTTPS scheme"))
 	}
 	return problems

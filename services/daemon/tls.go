@@ -51,8 +51,8 @@ func (f Front) serverOptions() []grpc.ServerOption {
 	return mtls.Interceptors(f.TLS != nil && f.Roles)
 }
 
-// CheckRevocations refuses a flag's file, if it names one, that is no list of revoked
-// certificates: it would shut everybody out.
+// CheckRevocations returns an error if a flag names a file that is not a revocation list. With such a file, every
+// handshake that presents a certificate fails.
 func CheckRevocations(flag, path string) error {
 	if path == "" {
 		return nil

@@ -1,6 +1,7 @@
 package socket
 
 import (
+	"errors"
 	"net"
 	"os"
 	"testing"
@@ -12,19 +13,25 @@ func TestListenReplacesOnlyStaleSockets(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := os.WriteFile("file", nil, 0o600); err != nil {
+	if err := os.WriteFile("file", []byte("data"), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	for _, path := range []string{"socket", "file"} {
+	err = errors.Join(os.MkdirAll("full/entry", 0o700), os.Mkdir("directory", 0o700), os.WriteFile("empty", nil, 0o600), os.Symlink("gone", "link"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, path := range []string{"socket", "file", "full"} {
 		if _, err := Listen("unix:" + path); err == nil {
 			t.Errorf("%s was replaced", path)
 		}
 	}
 	owner.SetUnlinkOnClose(false)
 	owner.Close()
-	l, err := Listen("unix:socket")
-	if err != nil {
-		t.Fatal(err)
+	for _, path := range []string{"socket", "directory", "empty", "link"} {
+		l, err := Listen("unix:" + path)
+		if err != nil {
+			t.Fatal(err)
+		}
+		l.Close()
 	}
-	l.Close()
 }

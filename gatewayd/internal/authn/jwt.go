@@ -41,11 +41,10 @@ func ParseTokens(spec string) (*JWT, error) {
 // parseOptions returns a JWT without keys, and all options. The JWT is nil for simple tokens and after an error.
 func parseOptions(spec string) (*JWT, map[string]string, error) {
 	kind, rest, _ := strings.Cut(spec, ",")
-	switch kind {
-	case "simple":
+	if kind == "simple" || (kind == "" && rest != "") { // etcd starts with options that lack a type
 		return nil, nil, nil
-	case "jwt":
-	default:
+	}
+	if kind != "jwt" {
 		return nil, nil, fmt.Errorf("unknown token type %q; use simple, or jwt followed by its options", kind)
 	}
 	options := make(map[string]string)
@@ -62,12 +61,16 @@ func parseOptions(spec string) (*JWT, map[string]string, error) {
 	}
 	if ttl := options["ttl"]; ttl != "" {
 		var err error
-		if j.ttl, err = time.ParseDuration(ttl); err != nil || j.ttl <= 0 {
+		j.ttl, err = time.ParseDuration(ttl)
+		if err != nil {
 			return nil, nil, fmt.Errorf("ttl=%s: invalid duration; use a value such as 5m", ttl)
 		}
 	}
 	return j, options, nil
 }
+
+// ExpiresAtOnce reports whether the TTL is not positive, which etcd accepts. It is false for a nil JWT.
+func (j *JWT) ExpiresAtOnce() bool { return j != nil && j.ttl <= 0 }
 
 func (j *JWT) readKeys(private, public string) error {
 	var err error

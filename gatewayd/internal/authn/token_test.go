@@ -123,6 +123,12 @@ func TestJWT(t *testing.T) {
 	} else if _, ok := verifier.verify(forged, time.Now()); ok {
 		t.Error("accepted with a stranger's signature")
 	}
+	for _, spec := range []string{",ttl=5m", "jwt,sign-method=ES256,ttl=0," + private, "jwt,sign-method=ES256,ttl=-1s," + private} {
+		_, err := ParseTokens(spec)
+		if err != nil {
+			t.Errorf("%q, which etcd accepts: %v", spec, err)
+		}
+	}
 	for _, spec := range []string{"", "jwt", "jwt,sign-method=none," + private, "jwt,sign-method=ES256", "jwt,sign-method=ES256,priv-key=/none",
 		"jwt,sign-method=ES256," + private + ",ttl=x", "jwt,sign-method=ES256," + stranger + "," + public, "jwt,sign-method=RS256," + private} {
 		if _, err := ParseTokens(spec); err == nil {
