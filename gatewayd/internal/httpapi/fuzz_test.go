@@ -41,8 +41,9 @@ func FuzzBounded(f *testing.F) {
 		kind := kinds[int(i)%len(kinds)]
 		got, want := kind.New().Interface(), kind.New().Interface()
 		r := bytes.NewReader(b)
-		err := bounded{json, int64(bytesMax), int(bytesMax)}.NewDecoder(r).Decode(got)
-		if read := len(b) - r.Len(); read > int(bytesMax) {
+		err := bounded{json, int64(bytesMax), int(bytesMax), int64(bytesMax)}.NewDecoder(r).Decode(got)
+		read := len(b) - r.Len()
+		if err == nil && read > int(bytesMax) { // a refused message is read to its end
 			t.Fatalf("read %d bytes of %q, want at most %d", read, b, bytesMax)
 		}
 		wantErr := json.NewDecoder(bytes.NewReader(b)).Decode(want)
