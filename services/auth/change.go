@@ -238,7 +238,7 @@ func (c *Changed) deleteRole(name string) error {
 	}
 	c.index.setRole(name, nil)
 	c.Roles = append(c.Roles, name)
-	for _, user := range c.index.holders.get(name).appendNames(nil) {
+	for _, user := range c.index.holders.get(name).names() {
 		err := c.revokeRole(&etcdserverpb.AuthUserRevokeRoleRequest{Name: user, Role: name})
 		if err != nil {
 			return err

@@ -118,7 +118,7 @@ func (s *State) UserNames() []string {
 	if s.index == nil {
 		return Names(s.Users)
 	}
-	return s.index.users.appendNames(nil)
+	return s.index.users.names()
 }
 
 // RoleNames returns the names of all roles in order.
@@ -126,7 +126,7 @@ func (s *State) RoleNames() []string {
 	if s.index == nil {
 		return Names(s.Roles)
 	}
-	return s.index.roles.appendNames(nil)
+	return s.index.roles.names()
 }
 
 // Size returns the length of Encode's result. It takes constant time if the state is indexed.

@@ -246,15 +246,6 @@ func (g *Guard) keep(s *auth.State, epoch, storeEpoch uint64) *auth.State {
 	return s
 }
 
-// latest is current with the maps Users and Roles.
-func (g *Guard) latest(ctx context.Context) (*auth.State, error) {
-	s, err := g.current(ctx)
-	if err != nil {
-		return nil, err
-	}
-	return s.WithMaps(), nil
-}
-
 // current returns the copy after a linearizable refresh, for calls that must not miss a change.
 func (g *Guard) current(ctx context.Context) (*auth.State, error) {
 	limited, cancel := g.Edge.Limit(ctx)

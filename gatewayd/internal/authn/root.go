@@ -132,14 +132,14 @@ func (g *Guard) EnableOnce(ctx context.Context, rootPassword, source string) err
 // enableStep proposes the next change that is missing. The caller is anonymous, so the stores refuse a change that
 // arrives after another gateway has enabled auth.
 func (g *Guard) enableStep(ctx context.Context, password, source string) error {
-	s, err := g.latest(ctx)
+	s, err := g.current(ctx)
 	switch {
 	case err != nil, everEnabled(s):
-	case s.Roles[auth.Root] == nil:
+	case s.Role(auth.Root) == nil:
 		_, err = g.RoleAdd(ctx, &etcdserverpb.AuthRoleAddRequest{Name: auth.Root})
-	case s.Users[auth.Root] == nil:
+	case s.User(auth.Root) == nil:
 		_, err = g.UserAdd(ctx, &etcdserverpb.AuthUserAddRequest{Name: auth.Root, Password: password})
-	case !s.Users[auth.Root].Role(auth.Root):
+	case !s.User(auth.Root).Role(auth.Root):
 		_, err = g.UserGrantRole(ctx, &etcdserverpb.AuthUserGrantRoleRequest{User: auth.Root, Role: auth.Root})
 	default:
 		g.Log.Info("enabling auth because " + source + " is set")
