@@ -17,7 +17,7 @@ import (
 
 // ignored are the entries that file systems, file servers and desktops create in any directory.
 var ignored = []string{
-	"lost+found", "aquota.user", "aquota.group", ".snapshot", ".snapshots", ".zfs", ".nfs*", ".rmtab", ".etab",
+	"lost+found", "aquota.user", "aquota.group", ".snapshot", ".snapshots", ".zfs", ".nfs*", ".fuse_hidden*", ".rmtab", ".etab",
 	"@eaDir", "#recycle", "#snapshot", "$RECYCLE.BIN", "System Volume Information", "Thumbs.db", "desktop.ini",
 	".DS_Store", ".Trash*", ".fseventsd", ".Spotlight-V100", ".keep", ".gitkeep", ".gitignore",
 }
