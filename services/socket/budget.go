@@ -15,6 +15,8 @@ const (
 	measureInterval, measureIntervalMin = time.Second, 10 * time.Millisecond
 	// descriptorTime is the assumed minimum time in which the number of open files grows by one.
 	descriptorTime = 500 * time.Microsecond
+	// peakHold is how long the descriptors of closed files stay unavailable to new connections.
+	peakHold = 30 * time.Second
 )
 
 // guarantees are the connections that the other kinds cannot take from a kind: the available descriptors
@@ -33,12 +35,19 @@ var process budget
 // The log and the store open more files as the data grows, which lowers the limits. If a quarter of the reserve
 // is used up that way, the newest connections above the limits are closed. The fewer descriptors are free, the
 // more often they are counted.
+//
+// A store that reopens its files needs all their descriptors at once, sooner than a count could react. So new
+// connections get the descriptors of closed files only after peakHold.
 type budget struct {
 	mu sync.Mutex
 	// own, spare and free are the results of the last count. own excludes the accepted connections.
 	own, spare, free int
 	pools            [kinds]pool
 	timer            *time.Timer // runs measure; nil while the process has no listener
+
+	// peak is the highest recent value of own, and peakAt is when it was counted.
+	peak   int
+	peakAt time.Time
 }
 
 // pool holds the accepted connections of one kind.
@@ -145,6 +154,9 @@ func (b *budget) update() (excess []*accepted) {
 func (b *budget) countLocked() {
 	conns := b.connsLocked()
 	b.own = max(0, openDescriptors()-conns)
+	if b.own >= b.peak || time.Since(b.peakAt) >= peakHold {
+		b.peak, b.peakAt = b.own, time.Now()
+	}
 	b.spare = max(0, descriptorLimit()-b.own)
 	b.free = max(0, b.spare-conns)
 	margin := max(time.Duration(b.free)*descriptorTime, measureIntervalMin)
@@ -163,7 +175,7 @@ func (b *budget) reserveLocked() int {
 
 // limitLocked returns the number of connections that a kind may have beside those of the other kinds.
 func (b *budget) limitLocked(kind Kind) int {
-	available := b.spare - b.reserveLocked()
+	available := b.spare - b.reserveLocked() - (b.peak - b.own)
 	guaranteed := func(k Kind) int { return max(available/guarantees[k].divisor, guarantees[k].least) }
 	limit := available
 	for other := range Kind(kinds) {

@@ -60,6 +60,9 @@ func limitDescriptors(t *testing.T, descriptors uint64) {
 	must(t, syscall.Getrlimit(syscall.RLIMIT_NOFILE, &limit))
 	must(t, syscall.Setrlimit(syscall.RLIMIT_NOFILE, &syscall.Rlimit{Cur: descriptors, Max: limit.Max}))
 	t.Cleanup(func() { must(t, syscall.Setrlimit(syscall.RLIMIT_NOFILE, &limit)) })
+	process.mu.Lock()
+	defer process.mu.Unlock()
+	process.peak = 0 // forgets the files of earlier tests
 }
 
 func TestClientsGetAsManyConnectionsAsInEtcd(t *testing.T) {
@@ -109,5 +112,36 @@ func TestConnectionsYieldToGrowingNumberOfFiles(t *testing.T) {
 	}
 	if u := Usages()[0]; u.Open != 0 || u.Refused == 0 {
 		t.Errorf("usage after closing all connections: %+v", u)
+	}
+}
+
+// A store closes all its files and opens them again after a state transfer, and during an engine swap.
+func TestConnectionsLeaveRoomForFilesThatAreReopened(t *testing.T) {
+	const files = 300
+	limitDescriptors(t, 512)
+	l := listenFor(t, Client)
+	openAndClose := func() {
+		for range files {
+			f, err := os.Open(os.DevNull)
+			must(t, err)
+			defer f.Close()
+		}
+		process.measure()
+	}
+	openAndClose()
+	process.measure()
+	limit := Usages()[Client].Limit
+	for range limit - 4 { // a count during connect sees its two descriptors as files
+		connect(t, l)
+	}
+	openAndClose()
+
+	process.mu.Lock()
+	process.peakAt = process.peakAt.Add(-peakHold)
+	process.mu.Unlock()
+	process.measure()
+	later := Usages()[Client].Limit
+	if later < limit+files {
+		t.Errorf("the limit is %d long after the files were closed, want at least %d", later, limit+files)
 	}
 }
