@@ -101,6 +101,11 @@ func TestLargeJSONGetsTheErrorOfGRPC(t *testing.T) {
 	if resp.StatusCode != http.StatusTooManyRequests || !strings.Contains(string(text), want) {
 		t.Errorf("got %d %s, want 429 %s", resp.StatusCode, text, want)
 	}
+	watch := `{"create_request":{"key":"` + strings.Repeat("A", 2<<20) + `"}}`
+	code, refusal := post(t, "http://"+g.Addrs()[0]+"/v3/watch", strings.NewReader(watch))
+	if code != http.StatusTooManyRequests || !strings.HasPrefix(refusal, `{"error":`) || !strings.Contains(refusal, "larger than max") {
+		t.Errorf("a watch got %d %s, want 429 and gRPC's error", code, refusal)
+	}
 	if code, text := post(t, url, strings.NewReader(`{"key":"aw=="}`)); code != http.StatusOK {
 		t.Errorf("%d %s", code, text)
 	}

@@ -31,7 +31,7 @@ func newAPI(c Config, conn grpc.ClientConnInterface, unsent *flow.Unsent) (http.
 			UnmarshalOptions: protojson.UnmarshalOptions{DiscardUnknown: true},
 		}},
 		bytesMax: c.BodyBytesMax, objectsMax: c.BodyObjectsMax, messageBytesMax: c.MessageBytesMax,
-	}}), runtime.WithForwardResponseOption(flow.HoldJSON), runtime.WithErrorHandler(writeError))
+	}}), runtime.WithForwardResponseOption(flow.HoldJSON), runtime.WithErrorHandler(writeError), runtime.WithStreamErrorHandler(streamStatus))
 	ctx := context.Background()
 	err := errors.Join(
 		gw.RegisterKVHandlerClient(ctx, mux, etcdserverpb.NewKVClient(conn)),
@@ -50,8 +50,10 @@ func newAPI(c Config, conn grpc.ClientConnInterface, unsent *flow.Unsent) (http.
 	route := func(w http.ResponseWriter, r *http.Request) {
 		body := flow.NewBody(r.Context(), r.Body, c.BodyBytesMax)
 		defer body.Release()
-		r = r.WithContext(r.Context()) // net/http inspects the body of its own request
-		r.Body = body
+		ctx, cancel := context.WithCancelCause(r.Context())
+		defer cancel(nil)
+		r = r.WithContext(ctx) // a copy, because net/http inspects the body of its own request
+		r.Body = requestBody{body, cancel}
 		if strings.HasPrefix(r.URL.Path, "/v3/kv/") { // as over gRPC, only the KV service's responses count
 			counted.ServeHTTP(w, r)
 		} else {
@@ -59,6 +61,12 @@ func newAPI(c Config, conn grpc.ClientConnInterface, unsent *flow.Unsent) (http.
 		}
 	}
 	return sockets{http.HandlerFunc(route), c.BodyBytesMax}, nil
+}
+
+// requestBody is the body of a request, and the function that ends the request's call.
+type requestBody struct {
+	*flow.Body
+	cancel context.CancelCauseFunc
 }
 
 // errBodyTooLarge is what the sender of a message beyond the bound is told.
@@ -88,12 +96,15 @@ func (b bounded) NewDecoder(r io.Reader) runtime.Decoder {
 			}
 			return err
 		}
-		body, ok := r.(*flow.Body)
+		body, ok := r.(requestBody)
 		if !ok {
 			return decode()
 		}
 		body.NextMessage()
 		err := decode()
+		if errors.Is(err, errMessageTooLarge) {
+			body.cancel(err)
+		}
 		if socket, ok := body.ReadCloser.(*io.PipeReader); ok && err != nil {
 			socket.Close() // a blocked writer would not notice that the client has left
 		}

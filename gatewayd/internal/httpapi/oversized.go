@@ -3,10 +3,10 @@ package httpapi
 import (
 	"bufio"
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"net/http"
-	"strings"
 
 	"github.com/grpc-ecosystem/grpc-gateway/v2/runtime"
 	"google.golang.org/grpc/codes"
@@ -14,12 +14,11 @@ import (
 	"google.golang.org/protobuf/encoding/protowire"
 )
 
-const (
-	// skipBytesMax limits how much of a refused message is read.
-	skipBytesMax = 1 << 30
-	// tooLargePrefix begins gRPC's error for a message above the server's limit.
-	tooLargePrefix = "grpc: received message larger than max"
-)
+// skipBytesMax limits how much of a refused message is read.
+const skipBytesMax = 1 << 30
+
+// errMessageTooLarge begins gRPC's error for a message above the server's limit.
+var errMessageTooLarge = errors.New("grpc: received message larger than max")
 
 // refuse discards a JSON message that has exceeded a bound, and returns the error for the client. That is gRPC's error
 // if the request is too large for the server, as in etcd, and otherwise cause.
@@ -29,7 +28,7 @@ const (
 func (b bounded) refuse(message io.Reader, cause error) error {
 	size := skipMessage(bufio.NewReader(io.LimitReader(message, skipBytesMax)))
 	if size > b.messageBytesMax {
-		return fmt.Errorf("%s (%d vs. %d)", tooLargePrefix, size, b.messageBytesMax)
+		return fmt.Errorf("%w (%d vs. %d)", errMessageTooLarge, size, b.messageBytesMax)
 	}
 	return cause
 }
@@ -82,12 +81,22 @@ func skipString(r *bufio.Reader) (length int64) {
 	}
 }
 
-// writeError responds with an error. It restores the code of an error from refuse, because the generated handlers
-// report every error of a decoder as InvalidArgument.
-func writeError(ctx context.Context, mux *runtime.ServeMux, m runtime.Marshaler, w http.ResponseWriter, r *http.Request, err error) {
-	text := status.Convert(err).Message()
-	if strings.HasPrefix(text, tooLargePrefix) {
-		err = status.Error(codes.ResourceExhausted, text)
+// restoreRefusal returns gRPC's error if a message that was too large has ended the call ctx, and otherwise err. The
+// generated handlers report every error of a decoder as InvalidArgument, and ignore it in a stream.
+func restoreRefusal(ctx context.Context, err error) error {
+	cause := context.Cause(ctx)
+	if errors.Is(cause, errMessageTooLarge) {
+		return status.Error(codes.ResourceExhausted, cause.Error())
 	}
-	runtime.DefaultHTTPErrorHandler(ctx, mux, m, w, r, err)
+	return err
+}
+
+// writeError responds with the error of a call.
+func writeError(ctx context.Context, mux *runtime.ServeMux, m runtime.Marshaler, w http.ResponseWriter, r *http.Request, err error) {
+	runtime.DefaultHTTPErrorHandler(ctx, mux, m, w, r, restoreRefusal(ctx, err))
+}
+
+// streamStatus returns the status with which a stream ends after an error.
+func streamStatus(ctx context.Context, err error) *status.Status {
+	return runtime.DefaultStreamErrorHandler(ctx, restoreRefusal(ctx, err))
 }
