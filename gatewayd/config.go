@@ -23,6 +23,8 @@ type Config struct {
 	MetricsListen []string
 	// ConsoleListen are addresses for the page that shows the cluster.
 	ConsoleListen []string
+	// ConsoleWrites lets the console create, change and delete keys. A gateway does not inherit it from the members.
+	ConsoleWrites bool
 	// CORS are the origins that browsers may call from, HostWhitelist the names
 	// that HTTP requests without TLS may be for; empty, as "*", is any.
 	CORS, HostWhitelist []string
@@ -163,6 +165,7 @@ func (c *Config) AddFlags(fs *pflag.FlagSet) {
 	fs.StringSliceVar(&c.ClientHTTPListen, "client-http-listen", c.ClientHTTPListen, "separate addresses for the JSON API and other HTTP routes; if set, --client-listen serves only gRPC")
 	fs.StringSliceVar(&c.MetricsListen, "listen-metrics-urls", c.MetricsListen, "additional addresses that serve only /metrics and the health checks")
 	fs.StringSliceVar(&c.ConsoleListen, "console-listen", c.ConsoleListen, "addresses on which to serve the web console, which shows the cluster's status, keys and events; empty disables the console")
+	fs.BoolVar(&c.ConsoleWrites, "console-writes", c.ConsoleWrites, "let the console create, change and delete keys")
 	fs.StringSliceVar(&c.CORS, "cors", c.CORS, "origins from which browsers may send cross-origin requests; empty allows any origin")
 	fs.StringSliceVar(&c.HostWhitelist, "host-whitelist", c.HostWhitelist, "host names accepted in HTTP requests without TLS; empty accepts any name")
 	c.TLS.addFlags(fs)

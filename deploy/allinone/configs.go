@@ -52,5 +52,6 @@ func (m *member) configureGateway(gc *gatewayd.Config) {
 	gc.LearnerWatches, gc.ConsoleListen, gc.ConnectionAgeMax = m.LearnerWatches, m.ConsoleListen, m.ConnectionAgeMax
 	gc.RootPasswordFile, gc.AuditLogFile, gc.Fallback = m.RootPasswordFile, m.AuditLogFile, m.PreferGateways
 	gc.AdaptClientURLs, gc.WatchProgressOnHandover = m.AdaptClientURLs, m.WatchProgressOnHandover
+	gc.ConsoleWrites = m.ConsoleWrites
 	m.Memory.configureGateway(gc, 1)
 }

@@ -53,6 +53,8 @@ type Options struct {
 	AuditLogFile string
 	// ConsoleListen are addresses for the page that shows the cluster.
 	ConsoleListen []string
+	// ConsoleWrites is gatewayd.Config.ConsoleWrites.
+	ConsoleWrites bool
 	// ConnectionAgeMax is gatewayd's, CheckpointInterval leased's.
 	ConnectionAgeMax, CheckpointInterval time.Duration
 	// ScrubInterval is the pause between two verifications of the store's files; 0 disables them.

@@ -27,7 +27,9 @@ type UpConfig struct {
 	ClientAddrs []string
 	// ConsoleAddr is where the first gateway shows the cluster; empty is nowhere.
 	ConsoleAddr string
-	DataDir     string
+	// ConsoleWrites is gatewayd.Config.ConsoleWrites.
+	ConsoleWrites bool
+	DataDir       string
 	// Engine and EngineOptions are those of stored.Config.
 	Engine        string
 	EngineOptions []string
@@ -64,6 +66,7 @@ func NewUp(c UpConfig) (func(context.Context) error, error) {
 		cfg.Name, cfg.Member, cfg.ClientListen, cfg.Consensus = name, u.members[i%c.Members].Name, []string{addr}, seeds
 		if i == 0 && c.ConsoleAddr != "" {
 			cfg.ConsoleListen = []string{c.ConsoleAddr}
+			cfg.ConsoleWrites = c.ConsoleWrites
 		}
 		c.Memory.configureGateway(&cfg, len(c.ClientAddrs))
 		registry := daemon.NewRegistry()

@@ -77,6 +77,8 @@ The exit status is 0 after SIGTERM or after the member was removed from the clus
 	return cmd
 }
 
+const consoleWritesUsage = "let the console create, change and delete keys"
+
 const exportRateUsage = "maximum total rate of the state transfers that a member sends, in compressed bytes per second; 0 selects the default"
 
 // ownMemberFlags returns the flags that etcd does not have.
@@ -89,6 +91,7 @@ func ownMemberFlags(own *allinone.Options) *pflag.FlagSet {
 	fs.BoolVar(&own.PromoteLearners, "promote-learners", own.PromoteLearners, "promote learners automatically when they have caught up; set it on all members")
 	fs.BoolVar(&own.LearnerWatches, "learner-watches", own.LearnerWatches, "serve watches while this member is a learner; events may be delayed")
 	fs.StringSliceVar(&own.ConsoleListen, "console-listen", nil, "addresses for the web console, which shows the cluster, its keys and events; empty disables the console")
+	fs.BoolVar(&own.ConsoleWrites, "console-writes", false, consoleWritesUsage)
 	fs.BoolVar(&own.PreferGateways, "prefer-gateways", false, "omit this member's client URLs from member lists while it runs and the cluster has a separate gateway")
 	fs.BoolVar(&own.AdaptClientURLs, "adapt-client-urls", false, "adapt member lists to the address that the client has dialed: list either the loopback URLs or the others, or the dialed address if no URL has its host")
 	fs.DurationVar(&own.ConnectionAgeMax, "max-connection-age", 0, "age at which a client is asked to reconnect, to spread clients over members; 0 means no limit")

@@ -51,6 +51,8 @@ type upConfig struct {
 	log        daemon.LogFlags
 	memory     allinone.Memory
 	exportRate int64
+	// consoleWrites lets the console change keys.
+	consoleWrites bool
 	// swaps is true if a store will swap its engine, which takes a time that grows with its data.
 	swaps bool
 }
@@ -84,6 +86,7 @@ output. You can kill, pause and restart these processes manually to test failure
 	fs.IntVar(&c.gateways, "gateways", 0, "number of gateways; 0 starts one for each member")
 	fs.StringVar(&c.clientAddr, "client-addr", clientDefault, "host:port of the first gateway; the other gateways use the following ports")
 	fs.StringVar(&c.console, "console-addr", consoleAuto, "host:port of the web console; auto is "+consoleDefault+" or a free loopback port, and off with --split; empty disables the console")
+	fs.BoolVar(&c.consoleWrites, "console-writes", false, consoleWritesUsage)
 	fs.StringVar(&c.dataDir, "data-dir", "./quartet-data", "data directory of the cluster")
 	stored.AddEngineFlags(fs, &c.engine, &c.options)
 	fs.BoolVar(&c.tls, "tls", false, "with --split, use mutual TLS between the processes; the certificates are generated in --data-dir")
@@ -206,6 +209,9 @@ func (c *upConfig) cluster(dir string, addrs []string, log *slog.Logger) (func(c
 		for _, option := range c.options {
 			flags[daemon.RoleStored] = append(flags[daemon.RoleStored], "--engine-option="+option)
 		}
+		if c.consoleWrites {
+			flags[daemon.RoleGatewayd] = append(flags[daemon.RoleGatewayd], "--console-writes")
+		}
 		return split.New(split.Config{
 			Members: c.members, ClientAddrs: addrs, ConsoleAddr: c.console, DataDir: dir, Engine: c.engine,
 			LogLevel: c.log.Level, LogFormat: c.log.Format, TLS: c.tls, Log: log, Flags: flags,
@@ -213,7 +219,7 @@ func (c *upConfig) cluster(dir string, addrs []string, log *slog.Logger) (func(c
 	}
 	return allinone.NewUp(allinone.UpConfig{
 		Members: c.members, ClientAddrs: addrs, ConsoleAddr: c.console, DataDir: dir, Engine: c.engine, Log: log, Memory: c.memory,
-		EngineOptions: c.options, ExportBytesPerSecond: c.exportRate,
+		EngineOptions: c.options, ExportBytesPerSecond: c.exportRate, ConsoleWrites: c.consoleWrites,
 	})
 }
 

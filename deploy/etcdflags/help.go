@@ -21,7 +21,7 @@ var topics = []struct {
 		"config-file": "configuration file in etcd's format (YAML or JSON); etcd's other flags and variables are then ignored",
 		"version":     "print the version and exit",
 	}},
-	{"Addresses", "console-listen", map[string]string{
+	{"Addresses", "console-listen console-writes", map[string]string{
 		"listen-client-urls":          "comma-separated URLs to listen on for clients",
 		"listen-client-http-urls":     "URLs to listen on for the JSON API and other HTTP requests; if set, --listen-client-urls serves only gRPC",
 		"advertise-client-urls":       "client URLs of this member in the member list",
