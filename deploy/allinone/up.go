@@ -38,6 +38,8 @@ type UpConfig struct {
 	Memory Memory
 	// ExportBytesPerSecond limits the state transfers that each member sends; 0 selects the default.
 	ExportBytesPerSecond int64
+	// AutoCompactionMode and AutoCompactionRetention are those of leased.Config. Empty values disable automatic compaction.
+	AutoCompactionMode, AutoCompactionRetention string
 }
 
 // NewUp opens the cluster's data and returns a function that runs the cluster until its context ends. A nil Log
@@ -100,6 +102,7 @@ func (u *up) member(i int, order, state, time *daemon.Stage) error {
 	c.Consensus.Name, c.Consensus.Members, c.Consensus.SelfHeal, c.Consensus.AllListed = row.Name, u.members, u.Members > 1, true
 	c.Store.Engine, c.Store.EngineOptions = u.Engine, u.EngineOptions
 	c.Store.ExportBytesPerSecond = cmp.Or(u.ExportBytesPerSecond, c.Store.ExportBytesPerSecond)
+	c.Lease.AutoCompactionMode, c.Lease.AutoCompactionRetention = u.AutoCompactionMode, u.AutoCompactionRetention
 	u.Memory.configureConsensus(&c.Consensus, u.Members)
 	u.Memory.configureStore(&c.Store, u.Members)
 	m, err := assembly.Open(c, assembly.Deps{

@@ -20,7 +20,9 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/quartet-kv/quartet/deploy/allinone"
+	"github.com/quartet-kv/quartet/deploy/etcdflags"
 	"github.com/quartet-kv/quartet/deploy/split"
+	"github.com/quartet-kv/quartet/leased"
 	"github.com/quartet-kv/quartet/services/budget"
 	"github.com/quartet-kv/quartet/services/daemon"
 	"github.com/quartet-kv/quartet/services/datadir"
@@ -51,6 +53,7 @@ type upConfig struct {
 	log        daemon.LogFlags
 	memory     allinone.Memory
 	exportRate int64
+	compaction etcdflags.AutoCompaction
 	// consoleWrites lets the console change keys.
 	consoleWrites bool
 	// swaps is true if a store will swap its engine, which takes a time that grows with its data.
@@ -92,6 +95,7 @@ output. You can kill, pause and restart these processes manually to test failure
 	fs.BoolVar(&c.tls, "tls", false, "with --split, use mutual TLS between the processes; the certificates are generated in --data-dir")
 	fs.BoolVar(&c.split, "split", false, "run each daemon and a NATS server as separate processes")
 	fs.Int64Var(&c.exportRate, "export-bytes-per-second", allinone.DefaultOptions().ExportBytesPerSecond, exportRateUsage)
+	c.compaction.AddFlags(fs)
 	c.log.AddFlags(fs, "warn")
 	c.memory.AddFlags(fs)
 	return cmd
@@ -135,7 +139,16 @@ func (c *upConfig) validate() error {
 		all = append(all, fmt.Errorf("--memory-budget=%s: with %d members and %d gateways %w",
 			budget.Format(c.memory.Budget), c.members, c.gatewayCount(), err))
 	}
-	return errors.Join(append(all, c.log.Validate(), c.memory.Validate())...)
+	return errors.Join(append(all, c.log.Validate(), c.memory.Validate(), c.validateCompaction())...)
+}
+
+// validateCompaction applies leased's checks, so that a wrong value fails before any daemon starts.
+func (c *upConfig) validateCompaction() error {
+	compaction, _ := c.compaction.Normalize()
+	lease := leased.DefaultConfig()
+	lease.Consensus, lease.Store = "consensusd-1", "stored-1" // required, but not dialed
+	lease.AutoCompactionMode, lease.AutoCompactionRetention = compaction.Mode, compaction.Retention
+	return lease.Validate()
 }
 
 func (c *upConfig) run(ctx context.Context, log *slog.Logger, out io.Writer) error {
@@ -195,14 +208,22 @@ func (c *upConfig) run(ctx context.Context, log *slog.Logger, out io.Writer) err
 	return g.Wait()
 }
 
-// cluster is what to run: the shape that was asked for, on a directory that
-// was not another shape's.
+// cluster returns a function that runs the cluster in the requested deployment mode. It fails if dir holds a cluster
+// of the other mode.
 func (c *upConfig) cluster(dir string, addrs []string, log *slog.Logger) (func(context.Context) error, error) {
 	if err := c.remember(dir); err != nil {
 		return nil, err
 	}
+	compaction, warning := c.compaction.Normalize()
+	if warning != "" {
+		log.Warn(warning)
+	}
 	if c.split {
 		flags := c.memory.DaemonFlags(c.members, len(addrs))
+		if compaction.Retention != "0" {
+			flags[daemon.RoleLeased] = append(flags[daemon.RoleLeased],
+				"--auto-compaction-mode="+compaction.Mode, "--auto-compaction-retention="+compaction.Retention)
+		}
 		if c.exportRate != 0 {
 			flags[daemon.RoleStored] = append(flags[daemon.RoleStored], fmt.Sprint("--export-bytes-per-second=", c.exportRate))
 		}
@@ -220,6 +241,7 @@ func (c *upConfig) cluster(dir string, addrs []string, log *slog.Logger) (func(c
 	return allinone.NewUp(allinone.UpConfig{
 		Members: c.members, ClientAddrs: addrs, ConsoleAddr: c.console, DataDir: dir, Engine: c.engine, Log: log, Memory: c.memory,
 		EngineOptions: c.options, ExportBytesPerSecond: c.exportRate, ConsoleWrites: c.consoleWrites,
+		AutoCompactionMode: compaction.Mode, AutoCompactionRetention: compaction.Retention,
 	})
 }
 

@@ -16,7 +16,6 @@ import (
 	"fmt"
 	"math"
 	"slices"
-	"strconv"
 	"strings"
 	"time"
 
@@ -197,21 +196,11 @@ func (c *Config) storage() {
 	c.LearnersMax = int(min(c.integer("max-learners"), math.MaxInt32))
 	c.QuotaBytes = max(0, c.integer("quota-backend-bytes")) // a negative quota disables the limit
 	c.CorruptCheck = max(0, c.duration("corrupt-check-time"))
-	c.Compaction, c.Retention = c.values["auto-compaction-mode"], c.values["auto-compaction-retention"]
-	switch d, err := time.ParseDuration(c.Retention); {
-	case err != nil: // a number of hours or revisions
-		const hoursMax = math.MaxInt64 / int64(time.Hour)
-		if n, err := strconv.ParseInt(c.Retention, 10, 64); err == nil && n > hoursMax && c.Compaction == "periodic" {
-			c.Retention = strconv.FormatInt(hoursMax, 10)
-		}
-	case d == 0:
-		c.Retention = "0"
-	case d < 0:
-		c.warn("--auto-compaction-retention=%s is negative; automatic compaction is off", c.Retention)
-		c.Retention = "0"
-	case c.Compaction == "revision":
-		c.warn("--auto-compaction-retention=%s is a duration, but the mode is revision; as in etcd, this keeps %d revisions, one per nanosecond", c.Retention, d)
-		c.Retention = strconv.FormatInt(int64(d), 10)
+	compaction := AutoCompaction{Mode: c.values["auto-compaction-mode"], Retention: c.values["auto-compaction-retention"]}
+	compaction, warning := compaction.Normalize()
+	c.Compaction, c.Retention = compaction.Mode, compaction.Retention
+	if warning != "" {
+		c.warn("%s", warning)
 	}
 }
 

@@ -9,10 +9,12 @@
 package autocompact
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"log/slog"
+	"math"
 	"strconv"
 	"time"
 
@@ -48,9 +50,11 @@ type Policy struct {
 	Revisions int64
 }
 
-// Parse reads etcd's two flags. A retention without a unit is hours in the
-// periodic mode; 0 keeps everything.
+// Parse reads etcd's two flags. In the periodic mode, a retention without a unit is a number of hours.
+// A retention of 0 keeps everything. An empty value selects the flag's default, as in etcd.
 func Parse(mode, retention string) (Policy, error) {
+	const hoursMax = math.MaxInt64 / int64(time.Hour)
+	mode, retention = cmp.Or(mode, Periodic), cmp.Or(retention, "0")
 	n, err := strconv.ParseInt(retention, 10, 64)
 	switch {
 	case mode != Periodic && mode != Revision:
@@ -60,7 +64,7 @@ func Parse(mode, retention string) (Policy, error) {
 	case err == nil && mode == Revision:
 		return Policy{Revisions: n}, nil
 	case err == nil:
-		return Policy{Period: time.Duration(n) * time.Hour}, nil
+		return Policy{Period: time.Duration(min(n, hoursMax)) * time.Hour}, nil
 	case mode == Revision:
 		return Policy{}, fmt.Errorf("auto-compaction retention %q: must be a number of revisions", retention)
 	}

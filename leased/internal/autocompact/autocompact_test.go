@@ -16,6 +16,9 @@ func TestParse(t *testing.T) {
 		{mode: "periodic", retention: "2", want: Policy{Period: 2 * time.Hour}},
 		{mode: "periodic", retention: "30m", want: Policy{Period: 30 * time.Minute}},
 		{mode: "revision", retention: "1000", want: Policy{Revisions: 1000}},
+		{mode: "periodic", retention: "1h", want: Policy{Period: time.Hour}},
+		{mode: "", retention: ""},
+		{mode: "periodic", retention: "5124096", want: Policy{Period: 2562047 * time.Hour}}, // would overflow to 25 minutes
 		{mode: "revision", retention: "1h", bad: true},
 		{mode: "periodic", retention: "-1", bad: true},
 		{mode: "periodic", retention: "soon", bad: true},
