@@ -35,8 +35,8 @@
 // One writer applies changes, one goroutine warms the cache up, and any number of goroutines read. The
 // package starts no goroutines.
 //
-// The entries and the value cache are outside the Go heap. Keys lie in a few large blocks without pointers
-// (slab.go), and readers get copies of them.
+// The entries and the value cache are outside the Go heap, except under the race detector. Keys lie in a few large
+// blocks without pointers (slab.go), and readers get copies of them.
 //
 // Cost returns the share of the budget that a key takes. The fixed-size entry of a deleted key is kept for
 // reuse and is not counted in Bytes. The benchmarks in bench_test.go measure the cost of each operation.

@@ -527,10 +527,13 @@ func TestKeysWithTheSameHash(t *testing.T) {
 	}
 }
 
-// TestReadersSeeWholeCommands has readers check, while a writer moves pairs of
-// keys together, that they never see one without the other.
 func TestReadersSeeWholeCommands(t *testing.T) {
-	k := New(Config{})
+	readDuringWrites(t, New(Config{}))
+	readDuringWrites(t, New(Config{ValueCacheBytes: 1 << 10}))
+}
+
+// readDuringWrites changes keys in pairs, and checks that concurrent readers never see half of a pair.
+func readDuringWrites(t *testing.T, k *Keyspace) {
 	k.Begin().Commit(1)
 	k.Filled(1)
 	const commands, pairs = 3000, 8
@@ -569,7 +572,7 @@ func TestReadersSeeWholeCommands(t *testing.T) {
 				w.Delete(key, rev)
 				continue
 			}
-			w.Put(Item{Key: key, Create: rev, Mod: rev, Version: 1})
+			w.Put(Item{Key: key, Value: key, Create: rev, Mod: rev, Version: 1})
 		}
 		w.Commit(rev)
 	}
