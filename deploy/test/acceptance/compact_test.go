@@ -78,5 +78,5 @@ func TestAutoCompaction(t *testing.T) {
 			}
 			time.Sleep(20 * time.Millisecond)
 		}
-	}, harness.Compact, harness.Etcd34, harness.Etcd37)
+	})
 }
