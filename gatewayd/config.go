@@ -176,7 +176,7 @@ func (c *Config) AddFlags(fs *pflag.FlagSet) {
 	fs.StringVar(&c.Member, "member", c.Member, "name or hexadecimal ID of the member to bind to, whose ID and status this gateway reports; empty selects the voter with the fewest gateways")
 	fs.BoolVar(&c.LearnerWatches, "learner-watches", c.LearnerWatches, "serve watches while bound to a learner, which may lag behind the cluster")
 	fs.StringVar(&c.NATS, "nats", c.NATS, "comma-separated URLs of the NATS servers that carry the change feed; empty reads the change feed directly from a store")
-	fs.IntVar(&c.RequestBytesMax, "max-request-bytes", c.RequestBytesMax, "maximum size of an encoded client request, in bytes")
+	budget.SizeVar(fs, &c.RequestBytesMax, "max-request-bytes", "maximum size of an encoded client request, in bytes")
 	fs.IntVar(&c.TxnOpsMax, "max-txn-ops", c.TxnOpsMax, "maximum number of comparisons, and of operations in each branch, in a transaction")
 	fs.Uint32Var(&c.ConcurrentStreamsMax, "max-concurrent-streams", c.ConcurrentStreamsMax, "maximum number of concurrent gRPC streams on one client connection")
 	fs.BoolVar(&c.ExtensiveMetrics, "extensive-metrics", c.ExtensiveMetrics, "export histograms of gRPC request durations (grpc_server_handling_seconds)")

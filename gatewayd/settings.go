@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"slices"
+	"strconv"
 	"strings"
 
 	"github.com/spf13/pflag"
@@ -25,6 +26,7 @@ func (c Config) settings() map[string]string {
 	for _, name := range slices.Concat(inherit.Flags, inherit.ComparedFlags) {
 		values[name] = flags.Lookup(name).Value.String()
 	}
+	values["max-request-bytes"] = strconv.Itoa(c.RequestBytesMax) // other gateways compare this text and read no unit
 	values["cors"] = strings.Join(slices.Compact(slices.Sorted(slices.Values(c.CORS))), ",")
 	if len(c.CORS) == 0 || slices.Contains(c.CORS, "*") {
 		values["cors"] = "*"

@@ -12,6 +12,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/quartet-kv/quartet/deploy/harness"
+	"github.com/quartet-kv/quartet/services/budget"
 	"github.com/quartet-kv/quartet/services/progress"
 )
 
@@ -120,8 +121,8 @@ func (c *Config) AddFlags(f *pflag.FlagSet) {
 	f.IntVar(&c.Rounds, "rounds", c.Rounds, "number of rounds of each workload; the median is reported")
 	f.BoolVar(&c.WarmUp, "warm-up", c.WarmUp, "run an unmeasured round first, in which the servers allocate their memory")
 	f.IntVar(&c.Keys, "keys", c.Keys, "number of keys that the read workloads use")
-	f.IntVar(&c.KeySize, "key-size", c.KeySize, "size of a key, in bytes")
-	f.IntVar(&c.ValueSize, "value-size", c.ValueSize, "size of a value, in bytes")
+	budget.SizeVar(f, &c.KeySize, "key-size", "size of a key, in bytes")
+	budget.SizeVar(f, &c.ValueSize, "value-size", "size of a value, in bytes")
 	f.IntVar(&c.Watchers, "watchers", c.Watchers, "number of watchers in the watch workloads")
 }
 

@@ -23,6 +23,7 @@ import (
 
 	"github.com/quartet-kv/quartet/deploy/internal/backup"
 	"github.com/quartet-kv/quartet/deploy/internal/follow"
+	"github.com/quartet-kv/quartet/services/budget"
 	"github.com/quartet-kv/quartet/services/daemon"
 )
 
@@ -66,7 +67,8 @@ next process waits 10 seconds before it takes the target over.`,
 	fs.StringVar(&o.to, "to", "", "target of the backup: "+backupURLForms+" (required)")
 	fs.DurationVar(&o.FlushInterval, "flush-interval", time.Second, "interval at which new changes are written to the target")
 	fs.DurationVar(&o.BaseInterval, "base-interval", 6*time.Hour, "age of the newest base at which a new base is taken; 0 disables this limit")
-	fs.Int64Var(&o.BaseBytes, "base-bytes", 256<<20, "compressed bytes of changes after which a new base is taken; 0 disables this limit")
+	o.BaseBytes = 256 << 20
+	budget.SizeVar(fs, &o.BaseBytes, "base-bytes", "compressed bytes of changes after which a new base is taken; 0 disables this limit")
 	fs.DurationVar(&o.Retention, "retention", 7*24*time.Hour, "period that stays restorable; older files are deleted; 0 keeps all files")
 	fs.StringVar(&o.metricsListen, "metrics-listen", "", "address that serves /metrics, /health and /livez over HTTP; empty disables it")
 	fs.StringVar(&o.TempDir, "temp-dir", "", "directory that holds a snapshot and its compressed copy until the upload; the default is $TMPDIR or /tmp")

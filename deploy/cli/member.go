@@ -11,6 +11,7 @@ import (
 
 	"github.com/quartet-kv/quartet/deploy/allinone"
 	"github.com/quartet-kv/quartet/deploy/etcdflags"
+	"github.com/quartet-kv/quartet/services/budget"
 	"github.com/quartet-kv/quartet/stored"
 )
 
@@ -85,9 +86,9 @@ const exportRateUsage = "maximum total rate of the state transfers that a member
 func ownMemberFlags(own *allinone.Options) *pflag.FlagSet {
 	fs := pflag.NewFlagSet("member", pflag.ContinueOnError)
 	stored.AddEngineFlags(fs, &own.Engine, &own.EngineOptions)
-	fs.Int64Var(&own.LogLagBytes, "log-lag-bytes", own.LogLagBytes, "size up to which the Raft log is kept for slow followers, in bytes")
-	fs.Int64Var(&own.DiskReserveBytes, "disk-reserve-bytes", own.DiskReserveBytes, "raise the NOSPACE alarm when free disk space falls below this many bytes; 0 disables the check")
-	fs.Int64Var(&own.ExportBytesPerSecond, "export-bytes-per-second", own.ExportBytesPerSecond, exportRateUsage)
+	budget.SizeVar(fs, &own.LogLagBytes, "log-lag-bytes", "size up to which the Raft log is kept for slow followers, in bytes")
+	budget.SizeVar(fs, &own.DiskReserveBytes, "disk-reserve-bytes", "raise the NOSPACE alarm when free disk space falls below this many bytes; 0 disables the check")
+	budget.SizeVar(fs, &own.ExportBytesPerSecond, "export-bytes-per-second", exportRateUsage)
 	fs.BoolVar(&own.PromoteLearners, "promote-learners", own.PromoteLearners, "promote learners automatically when they have caught up; set it on all members")
 	fs.BoolVar(&own.LearnerWatches, "learner-watches", own.LearnerWatches, "serve watches while this member is a learner; events may be delayed")
 	fs.StringSliceVar(&own.ConsoleListen, "console-listen", nil, "addresses for the web console, which shows the cluster, its keys and events; empty disables the console")

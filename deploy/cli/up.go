@@ -94,7 +94,8 @@ output. You can kill, pause and restart these processes manually to test failure
 	stored.AddEngineFlags(fs, &c.engine, &c.options)
 	fs.BoolVar(&c.tls, "tls", false, "with --split, use mutual TLS between the processes; the certificates are generated in --data-dir")
 	fs.BoolVar(&c.split, "split", false, "run each daemon and a NATS server as separate processes")
-	fs.Int64Var(&c.exportRate, "export-bytes-per-second", allinone.DefaultOptions().ExportBytesPerSecond, exportRateUsage)
+	c.exportRate = allinone.DefaultOptions().ExportBytesPerSecond
+	budget.SizeVar(fs, &c.exportRate, "export-bytes-per-second", exportRateUsage)
 	c.compaction.AddFlags(fs)
 	c.log.AddFlags(fs, "warn")
 	c.memory.AddFlags(fs)

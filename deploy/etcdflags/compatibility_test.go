@@ -61,6 +61,8 @@ func TestInputsMeanWhatTheyMeanToEtcd(t *testing.T) {
 		{input: input{args: "--enable-v2=false --proxy=off --discovery= --discovery-fallback=proxy --discovery-dial-timeout=9s --feature-gates=AllBeta=true,"}},
 		{input: input{args: "--watch-progress-notify-interval=1ms"}, same: "--watch-progress-notify-interval=100ms", warning: "below the minimum"},
 		{input: input{args: "--bcrypt-cost=32"}, warning: "--bcrypt-cost"},
+		{input: input{args: "--quota-backend-bytes=8GiB --max-request-bytes=1.5MB"}, same: "--quota-backend-bytes=8589934592 --max-request-bytes=1500000"},
+		{input: input{file: "quota-backend-bytes: 8GiB\nmax-request-bytes: 1e6\n"}, same: "--quota-backend-bytes=8589934592 --max-request-bytes=1000000"},
 		{input: input{args: "--max-request-bytes=52428800"}, same: "--max-request-bytes=33554432", warning: "are rejected"},
 		{input: input{args: "--heartbeat-interval=1 --election-timeout=5000"}, same: "--heartbeat-interval=5 --election-timeout=5000", warning: "--heartbeat-interval"},
 		{input: input{args: "--auto-compaction-mode=revision --auto-compaction-retention=1s"}, same: "--auto-compaction-mode=revision --auto-compaction-retention=1000000000", warning: "revisions"},

@@ -8,8 +8,11 @@ import (
 	"strconv"
 	"strings"
 	"time"
+	"unicode"
 
 	"go.etcd.io/etcd/client/pkg/v3/types"
+
+	"github.com/quartet-kv/quartet/services/budget"
 )
 
 // UsageError reports a command line that cannot be parsed. etcd exits with status 2 for it.
@@ -65,11 +68,8 @@ func (f flag) canonical(v string) (string, error) {
 		err = fmt.Errorf("use one of %s", strings.Join(valid, ", "))
 	case f.isInteger():
 		var n int64
-		if n, err = parseInteger(v); err != nil {
-			err = errors.New("must be a whole number without a unit")
-		} else if n < 0 && !slices.Contains(signedFlags, f.name) {
-			err = errors.New("must not be negative")
-		} else {
+		n, err = f.number(v)
+		if err == nil {
 			v = strconv.FormatInt(n, 10)
 		}
 	case f.isDuration():
@@ -85,6 +85,23 @@ func (f flag) canonical(v string) (string, error) {
 		return "", fmt.Errorf("--%s=%s: %w", f.name, v, err)
 	}
 	return v, nil
+}
+
+// number reads the value of an integer flag. Unlike etcd, it accepts a unit if the flag counts bytes.
+func (f flag) number(v string) (int64, error) {
+	n, err := parseInteger(v)
+	isSize := strings.HasSuffix(f.name, "-bytes")
+	switch {
+	case err != nil && isSize && strings.ContainsFunc(v, unicode.IsLetter):
+		return budget.ParseSize(v)
+	case err != nil && isSize:
+		return 0, errors.New("must be a whole number of bytes, or a size such as 512MiB")
+	case err != nil:
+		return 0, errors.New("must be a whole number without a unit")
+	case n < 0 && !slices.Contains(signedFlags, f.name):
+		return 0, errors.New("must not be negative")
+	}
+	return n, nil
 }
 
 // parseInteger accepts Go's integer literals, such as 0x10 and 1_000. Unsigned values above

@@ -27,6 +27,7 @@ func TestValuesReachValidManifests(t *testing.T) {
 	for values, want := range map[string]string{
 		"{}":                        "--quota-backend-bytes=1879048192",
 		"persistence: {size: 2.5G}": "--quota-backend-bytes=356564544",
+		"quotaBytes: 2GiB":          "--quota-backend-bytes=2GiB",
 		"quotaBytes: 8589934592":    "--quota-backend-bytes=8589934592",
 		"compaction: {mode: revision, retention: 10000000}": "--auto-compaction-retention=10000000",
 		"tls: {mode: off}": "--listen-peer-urls=http://",
@@ -62,7 +63,7 @@ func TestBadValuesAreRefused(t *testing.T) {
 		"replicaCount: 3":            "replicaCount",
 		"persistence: {size: 1Gi}":   "at least 2G",
 		"engine: memory":             "engine",
-		"quotaBytes: 2Gi":            "quotaBytes",
+		"quotaBytes: much":           "quotaBytes",
 		"backup: {retention: 7d}":    "retention",
 		"fullnameOverride: a.b":      "DNS label",
 		"monitoring: {alerts: true}": "requires monitoring.podMonitor",

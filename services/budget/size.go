@@ -2,6 +2,7 @@ package budget
 
 import (
 	"errors"
+	"math"
 	"strconv"
 	"strings"
 
@@ -9,17 +10,19 @@ import (
 	"github.com/spf13/pflag"
 )
 
+var errNotASize = errors.New("not a size; use a number of bytes, or a unit as in 512MiB or 1.5G")
+
 // SizeVar adds a flag that takes a number of bytes, or a size with a unit such as 512MiB or 1.5G.
 // The default is the present value of bytes.
 func SizeVar[T int | int64](fs *pflag.FlagSet, bytes *T, name, usage string) {
 	fs.Var(size[T]{bytes: bytes}, name, usage)
 }
 
-// Format returns bytes in the largest binary unit that represents the number exactly.
+// Format returns bytes in the largest binary unit that represents the number exactly. A negative number gets no unit.
 func Format(bytes int64) string {
 	unit := ""
 	for _, next := range []string{"KiB", "MiB", "GiB", "TiB"} {
-		if bytes == 0 || bytes%1024 != 0 {
+		if bytes <= 0 || bytes%1024 != 0 {
 			break
 		}
 		bytes, unit = bytes/1024, next
@@ -37,9 +40,9 @@ func (s size[T]) Type() string   { return "size" }
 func (s size[T]) String() string { return Format(int64(*s.bytes)) }
 
 func (s size[T]) Set(text string) error {
-	bytes, ok := parse(text)
-	if !ok || int64(T(bytes)) != bytes {
-		return errors.New("not a size; use a number of bytes, or a unit as in 512MiB or 1.5G")
+	bytes, err := ParseSize(text)
+	if err != nil || int64(T(bytes)) != bytes {
+		return errNotASize
 	}
 	if s.check != nil {
 		if err := s.check(bytes); err != nil {
@@ -50,12 +53,20 @@ func (s size[T]) Set(text string) error {
 	return nil
 }
 
-func parse(text string) (bytes int64, ok bool) {
-	// The size flags of release 0.1.0 were integers in Go's syntax.
-	if n, err := strconv.ParseInt(text, 0, 64); err == nil {
-		return n, true
+// ParseSize reads an integer in Go's syntax, or a size with a unit such as 512MiB or 1.5G. Only an integer can be negative.
+func ParseSize(text string) (bytes int64, err error) {
+	bytes, err = strconv.ParseInt(text, 0, 64)
+	if err == nil {
+		return bytes, nil
 	}
-	// ParseBytes drops commas, and would read 1,5G as 15G.
 	n, err := humanize.ParseBytes(text)
-	return int64(n), err == nil && int64(n) > 0 && !strings.Contains(text, ",")
+	// ParseBytes drops commas, and would read 1,5G as 15G.
+	if err != nil || n > math.MaxInt64 || strings.Contains(text, ",") {
+		return 0, errNotASize
+	}
+	// A fraction of a byte must not become 0, which disables many limits.
+	if n == 0 && strings.ContainsAny(text, "123456789") {
+		return 0, errNotASize
+	}
+	return int64(n), nil
 }

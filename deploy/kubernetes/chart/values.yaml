@@ -19,7 +19,8 @@ selectByRelease: true
 persistence:
   size: 8Gi
   storageClass: ""
-# The limit of the keys and their history, in bytes. "auto" is a quarter of the volume less 1 GiB, and 0 is no limit.
+# The limit of the keys and their history, in bytes or as a size such as 2GiB.
+# "auto" is a quarter of the volume less 1 GiB, and 0 is no limit.
 quotaBytes: auto
 # The storage engine of the members, such as badger or pebble. A change swaps the engine of one member after the other.
 # Empty keeps the engine that each volume has, and is badger for a new volume.

@@ -40,6 +40,8 @@ http{{ if include "quartet.tls" . }}s{{ end }}
 {{- $bytes := mulf (regexFind "^[0-9.]+" $size) (get $units (regexFind "[A-Za-z]+" $size)) | int64 -}}
 {{- if lt $bytes 2000000000 }}{{ fail "persistence.size must be at least 2G, unless quotaBytes is set" }}{{ end -}}
 {{- div (sub $bytes 1073741824) 4 -}}
+{{- else if kindIs "string" .Values.quotaBytes -}}
+{{- .Values.quotaBytes -}}
 {{- else -}}
 {{- int64 .Values.quotaBytes -}}
 {{- end -}}

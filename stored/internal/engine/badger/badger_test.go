@@ -63,7 +63,7 @@ func TestOptions(t *testing.T) {
 			t.Errorf("%s=%s is accepted", name, value)
 		}
 	}
-	options := map[string]string{"memtablesize": "5000000", "nummemtables": "3", "numcompactors": "4", "basetablesize": "300000"}
+	options := map[string]string{"memtablesize": "5MB", "nummemtables": "3", "numcompactors": "4", "basetablesize": "300000"}
 	e, err := Driver().Open(public.Config{Dir: t.TempDir(), Options: options, Log: slog.New(slog.DiscardHandler)})
 	if err != nil {
 		t.Fatal(err)

@@ -3,7 +3,9 @@ package badger
 import (
 	"fmt"
 	"strconv"
+	"strings"
 
+	"github.com/quartet-kv/quartet/services/budget"
 	public "github.com/quartet-kv/quartet/stored/engine"
 )
 
@@ -37,7 +39,10 @@ func ConfigOf(from public.Config) (Config, error) {
 	}
 	c.Fail, c.Fixed = from.Fail, len(from.Options) > 0
 	for name, value := range from.Options {
-		n, err := strconv.ParseInt(value, 10, 32)
+		n, err := strconv.ParseInt(value, 10, 64)
+		if err != nil && strings.HasSuffix(name, "size") {
+			n, err = budget.ParseSize(value)
+		}
 		switch name {
 		case "memtablesize":
 			c.MemtableBytes = n
@@ -50,8 +55,8 @@ func ConfigOf(from public.Config) (Config, error) {
 		default:
 			return c, fmt.Errorf("option %q is not supported: use basetablesize, memtablesize, numcompactors or nummemtables", name)
 		}
-		if err != nil {
-			return c, fmt.Errorf("option %s=%s: the value must be an integer below 2^31", name, value)
+		if err != nil || int64(int32(n)) != n {
+			return c, fmt.Errorf("option %s=%s: the value must be an integer below 2^31; a size may have a unit, as in 16MiB", name, value)
 		}
 	}
 	return c, c.Validate()

@@ -10,6 +10,7 @@ import (
 	"github.com/cockroachdb/pebble/v2"
 	"github.com/cockroachdb/pebble/v2/vfs"
 
+	"github.com/quartet-kv/quartet/services/budget"
 	public "github.com/quartet-kv/quartet/stored/engine"
 )
 
@@ -19,6 +20,9 @@ var optionMinimums = map[string]int64{
 	"cache_size": 1 << 20, "mem_table_size": 1 << 20, "mem_table_stop_writes_threshold": 2, "lbase_max_bytes": 1 << 20,
 	"l0_compaction_threshold": 1, "l0_stop_writes_threshold": 2, "max_open_files": 100, "bytes_per_sync": 4 << 10,
 }
+
+// sizeOptions are the options that count bytes.
+var sizeOptions = []string{"cache_size", "mem_table_size", "lbase_max_bytes", "bytes_per_sync"}
 
 // Driver describes the engine to the store. A nil disk is the operating system's file system.
 func Driver(disk vfs.FS) public.Driver {
@@ -62,10 +66,15 @@ func (c Config) options() (*pebble.Options, error) {
 		if !ok {
 			return nil, fmt.Errorf("option %q is not supported: use one of %s", name, strings.Join(slices.Sorted(maps.Keys(optionMinimums)), ", "))
 		}
-		if n, err := strconv.ParseInt(value, 10, 64); err != nil || n < minimum {
-			return nil, fmt.Errorf("option %s=%s: the value must be an integer of at least %d", name, value, minimum)
+		n, err := strconv.ParseInt(value, 10, 64)
+		if err != nil && slices.Contains(sizeOptions, name) {
+			n, err = budget.ParseSize(value)
 		}
-		if err := o.Parse("[Options]\n"+name+"="+value, nil); err != nil {
+		if err != nil || n < minimum {
+			return nil, fmt.Errorf("option %s=%s: the value must be an integer of at least %d; a size may have a unit, as in 16MiB", name, value, minimum)
+		}
+		err = o.Parse(fmt.Sprintf("[Options]\n%s=%d", name, n), nil)
+		if err != nil {
 			return nil, fmt.Errorf("option %s=%s: %w", name, value, err)
 		}
 	}

@@ -25,7 +25,7 @@ func TestOptions(t *testing.T) {
 		}
 	}
 	c := SmallConfig()
-	c.Options = map[string]string{"cache_size": "3000000", "mem_table_size": "2000000"}
+	c.Options = map[string]string{"cache_size": "3MB", "mem_table_size": "2000000"}
 	if o, err := c.options(); err != nil || o.CacheSize != 3000000 || o.MemTableSize != 2000000 || o.L0CompactionThreshold != 2 {
 		t.Errorf("Pebble has the options %v: %v", o, err)
 	}
