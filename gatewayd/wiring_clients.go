@@ -54,7 +54,7 @@ func wireClients(c Config, d Deps, fronts []*front, b backend, s services, bindi
 		return clientSide{}, err
 	}
 	if len(c.ConsoleListen) > 0 {
-		handlers.console = newConsole(d.Gatherer, self.conn, s.overview, probe, b.proposals)
+		handlers.console = newConsole(c, d.Gatherer, self.conn, s.overview, probe, b.proposals)
 		side.background = daemon.Stage{handlers.console.Run}
 	}
 	handlers.attach(fronts, c)
@@ -92,8 +92,9 @@ func newHTTPHandlers(c Config, d Deps, conn *grpc.ClientConn, checks httpapi.Che
 	return httpHandlers{api: api, metrics: httpapi.NewMetrics(deps)}, err
 }
 
-func newConsole(metrics prometheus.Gatherer, conn *grpc.ClientConn, summary *overview.Server, probe readProbe, proposals *rpc.Proposals) *console.Console {
-	return console.New(console.Deps{
+func newConsole(c Config, metrics prometheus.Gatherer, conn *grpc.ClientConn, summary *overview.Server, probe readProbe, proposals *rpc.Proposals) *console.Console {
+	config := console.Config{Writes: c.ConsoleWrites, ValueBytesMax: int64(c.RequestBytesMax), HostWhitelist: c.HostWhitelist}
+	return console.New(config, console.Deps{
 		Overview: summary, Conn: conn,
 		Requests: func() float64 { return sum(metrics, "grpc_server_started_total") },
 		Read:     func(ctx context.Context) error { return probe.read(ctx, false) },

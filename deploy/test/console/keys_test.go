@@ -74,6 +74,7 @@ func readValues(p *page) {
 		p.sees("#value", key.want)
 	}
 	p.look("value")
+	expectReadOnly(p)
 	p.follow("#value", "YAML")
 	p.sees("pre", "^id: 12345678901234567890 open: true tags: - a - b$")
 	p.open("#/keys?key=missing")

@@ -22,6 +22,11 @@ const (
 	stepWithin = time.Minute
 )
 
+// reboundName resolves to the loopback address in the browser, as another site's name does after DNS rebinding.
+const reboundName = "other.test"
+
+const resolverRules = "MAP " + reboundName + " 127.0.0.1, MAP localhost 127.0.0.1, MAP * ~NOTFOUND, EXCLUDE 127.0.0.1"
+
 // page is a tab of Chromium. Whatever fails in it ends the test.
 type page struct {
 	t   *testing.T
@@ -46,7 +51,7 @@ func newPage(t *testing.T) *page {
 	t.Cleanup(cancel)
 	ctx, cancel = chromedp.NewExecAllocator(ctx, append(chromedp.DefaultExecAllocatorOptions[:],
 		chromedp.ExecPath(program), chromedp.NoSandbox, chromedp.DisableGPU, chromedp.StartTimeout(stepWithin),
-		chromedp.Flag("no-proxy-server", true), chromedp.Flag("host-resolver-rules", "MAP * ~NOTFOUND, EXCLUDE 127.0.0.1"))...)
+		chromedp.Flag("no-proxy-server", true), chromedp.Flag("host-resolver-rules", resolverRules))...)
 	t.Cleanup(cancel)
 	ctx, cancel = chromedp.NewContext(ctx)
 	messages, ended := chromedp.Console(ctx), make(chan struct{})
@@ -54,8 +59,12 @@ func newPage(t *testing.T) *page {
 	go func() {
 		defer close(ended)
 		for m, err := range messages {
-			// Refused requests are logged as errors, and are meant here.
-			if err == nil && (m.IsException() || m.Type == "error" && m.Source != "network") {
+			if err != nil {
+				continue
+			}
+			// The browser logs refused requests as errors, but the tests cause them on purpose.
+			refused := m.Source == "network" || strings.Contains(fmt.Sprint(m), "blocked by CORS policy")
+			if m.IsException() || (m.Type == "error" && !refused) {
 				t.Errorf("the page: %v", m)
 			}
 		}

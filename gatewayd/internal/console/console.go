@@ -1,5 +1,6 @@
-// Package console serves a read-only web page that shows a cluster: its status, its keys with their history and
-// live events, its load and space usage, its leases, and its users and roles.
+// Package console serves a web page that shows a cluster: its status, its keys with their history and
+// live events, its load and space usage, its leases, and its users and roles. The page is read-only unless
+// Config.Writes is set. It can then create, change and delete one key at a time (write.go, origin.go).
 //
 // The folder page holds ES modules that browsers load unchanged. page/console.js selects the view for an address.
 //
@@ -30,8 +31,18 @@ import (
 //go:embed page
 var page embed.FS
 
-// askMax is the timeout of a request, except for events and usage.
+// askMax is the timeout of a request, except for events, usage and writes.
 const askMax = 5 * time.Second
+
+// Config controls the console's writes. The zero value is a read-only console.
+type Config struct {
+	// Writes adds the routes that change keys.
+	Writes bool
+	// ValueBytesMax limits the body of a write. The gRPC server applies its own limit to the whole request.
+	ValueBytesMax int64
+	// HostWhitelist has the names, besides localhost and IP addresses, under which writes are accepted without TLS.
+	HostWhitelist []string
+}
 
 // Deps is what the console asks.
 type Deps struct {
@@ -53,14 +64,15 @@ type Written struct {
 
 // Console serves the page.
 type Console struct {
+	Config
 	Deps
 	http.Handler
 	samples samples
 }
 
-// New returns a Console; it samples nothing before Run.
-func New(d Deps) *Console {
-	c := &Console{Deps: d}
+// New returns a Console. The plots have no samples until Run is called.
+func New(config Config, d Deps) *Console {
+	c := &Console{Config: config, Deps: d}
 	mux := http.NewServeMux()
 	mux.HandleFunc("GET /{$}", serveFile)
 	mux.HandleFunc("GET /{file}", serveFile)
@@ -76,8 +88,20 @@ func New(d Deps) *Console {
 	mux.HandleFunc("GET /api/access", answer(c.access))
 	mux.HandleFunc("GET /api/events", c.events)
 	mux.HandleFunc("POST /api/login", answer(c.login))
+	mux.HandleFunc("GET /api/settings", answer(c.settings))
+	if c.Writes {
+		mux.HandleFunc("PUT /api/key", c.fromOwnPage(answerWithin(writeTimeout, c.put)))
+		mux.HandleFunc("DELETE /api/key", c.fromOwnPage(answerWithin(writeTimeout, c.remove)))
+	}
 	c.Handler = mux
 	return c
+}
+
+type pageSettings struct{ Writes bool }
+
+// settings reports whether the page may offer to create keys. It needs no token.
+func (c *Console) settings(context.Context, *http.Request) (pageSettings, error) {
+	return pageSettings{c.Writes}, nil
 }
 
 func serveFile(w http.ResponseWriter, r *http.Request) {

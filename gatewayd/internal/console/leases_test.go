@@ -29,7 +29,7 @@ func (c counting) Invoke(_ context.Context, _ string, _, reply any, _ ...grpc.Ca
 
 func TestTooManyLeasesAreNotListed(t *testing.T) {
 	for leases, listed := range map[int64]bool{leasesSortedMax: true, leasesSortedMax + 1: false} {
-		_, err := New(Deps{Conn: counting{leases: leases}}).leases(t.Context(), nil)
+		_, err := New(Config{}, Deps{Conn: counting{leases: leases}}).leases(t.Context(), nil)
 		if err == nil || errors.Is(err, errListed) != listed {
 			t.Errorf("%d leases: %v", leases, err)
 		}

@@ -26,8 +26,8 @@ type sample struct {
 	Writes, Requests float64
 	// ReadMillis is how long a linearizable read took.
 	ReadMillis float64
-	// WriteMillis is the mean of clients' writes at this gateway, left out if there were
-	// none: the console makes none of its own.
+	// WriteMillis is the mean latency of the writes at this gateway. It is omitted if there were none, because the
+	// sampler does not write.
 	WriteMillis float64 `json:",omitzero"`
 	// Behind is how many entries the slowest store lags.
 	Behind uint64

@@ -63,7 +63,7 @@ func TestListingsReturnEachEntryOnce(t *testing.T) {
 	for i := range 2500 {
 		many = append(many, fmt.Sprintf("b/%04d", i))
 	}
-	c := New(Deps{Conn: sortedKeys{keys: slices.Concat([]string{"\x00", "a", "a/", "a//", "a/x", "a0"}, many, []string{"\xff/x", "\xff\xff"})}})
+	c := New(Config{}, Deps{Conn: sortedKeys{keys: slices.Concat([]string{"\x00", "a", "a/", "a//", "a/x", "a0"}, many, []string{"\xff/x", "\xff\xff"})}})
 	for path, want := range map[string][]string{
 		"tree?prefix=":              {"\x00", "a", "a/3", "a0", "b/2500", "\xff/1", "\xff\xff"},
 		"tree?prefix=a/":            {"a/", "a//1", "a/x"},
@@ -94,7 +94,7 @@ func TestReadableSpansAreDisjoint(t *testing.T) {
 func TestInvalidParametersAreBadRequests(t *testing.T) {
 	for _, path := range []string{"value", "value?key=a&revision=x", "value?key=a&revision=-1", "load?order=size"} {
 		w := httptest.NewRecorder()
-		New(Deps{}).ServeHTTP(w, httptest.NewRequest(http.MethodGet, "/api/"+path, nil))
+		New(Config{}, Deps{}).ServeHTTP(w, httptest.NewRequest(http.MethodGet, "/api/"+path, nil))
 		if w.Code != http.StatusBadRequest {
 			t.Errorf("%s: status %d", path, w.Code)
 		}

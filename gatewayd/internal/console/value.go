@@ -3,6 +3,7 @@ package console
 import (
 	"cmp"
 	"context"
+	"encoding/base64"
 	"net/http"
 	"strconv"
 
@@ -10,6 +11,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/mvccpb"
 
 	"github.com/quartet-kv/quartet/gatewayd/internal/console/render"
 )
@@ -17,6 +19,9 @@ import (
 type valuePage struct {
 	keyState
 	render.Result
+	// Exact is the whole value in base64, or nil if the console is read-only. The page saves only these bytes or an
+	// edit of them, because a rendering may be cut or reformatted.
+	Exact *string `json:",omitzero"`
 }
 
 // value returns a key's value in every format that applies. Without the parameter "revision" it is the current value.
@@ -33,5 +38,13 @@ func (c *Console) value(ctx context.Context, r *http.Request) (valuePage, error)
 	if len(resp.Kvs) == 0 {
 		return valuePage{}, status.Error(codes.NotFound, "the key does not exist")
 	}
-	return valuePage{shown(resp.Kvs[0]), render.Value(resp.Kvs[0].Value)}, nil
+	return c.valuePageOf(resp.Kvs[0]), nil
+}
+
+func (c *Console) valuePageOf(kv *mvccpb.KeyValue) valuePage {
+	p := valuePage{keyState: shown(kv), Result: render.Value(kv.Value)}
+	if c.Writes {
+		p.Exact = new(base64.StdEncoding.EncodeToString(kv.Value))
+	}
+	return p
 }

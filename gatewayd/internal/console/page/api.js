@@ -1,10 +1,11 @@
 // Requests to the gateway. A failed request throws an Error whose status is the HTTP status, if there was a response.
 
 import { query } from './address.js'
-import { toBytes } from './text.js'
+import { byteArray, toBytes } from './text.js'
 
 const pollMillis = 2000
 const timeoutMillis = 8000 // longer than the gateway's own timeout
+const writeTimeoutMillis = 35000 // likewise
 
 // session emits "end" when the user must sign in again.
 export const session = new EventTarget()
@@ -24,10 +25,10 @@ export async function signIn(credentials) {
   sessionStorage.user = toBytes(credentials.Name)
 }
 
-// request returns a Response, and has no timeout.
-export async function request(path, params, signal) {
+// request returns a Response, and has no timeout. options are those of fetch.
+export async function request(path, params, signal, options) {
   try {
-    return await send(path + query(params), { signal, headers: { Authorization: sessionStorage.token ?? '' } })
+    return await send(path + query(params), { ...options, signal, headers: { Authorization: sessionStorage.token ?? '' } })
   } catch (err) {
     if (err.status === 401) session.dispatchEvent(new Event('end'))
     throw err
@@ -36,6 +37,14 @@ export async function request(path, params, signal) {
 
 export async function get(path, params, signal, timeout = timeoutMillis) {
   const response = await request(path, params, AbortSignal.any([signal, AbortSignal.timeout(timeout)]))
+  return response.json()
+}
+
+// write puts a value, or deletes the key if the value is null. The key's last change must be at revision, which is 0
+// for a new key. The key and the value are byte strings.
+export async function write(key, revision, value) {
+  const options = value === null ? { method: 'DELETE' } : { method: 'PUT', body: byteArray(value) }
+  const response = await request('key', { key, revision: String(revision) }, AbortSignal.timeout(writeTimeoutMillis), options)
   return response.json()
 }
 

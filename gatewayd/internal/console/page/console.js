@@ -12,6 +12,7 @@ import { leasesView } from './leases.js'
 import { loadView } from './load.js'
 import { overviewView } from './overview.js'
 import { usersView } from './users.js'
+import { resumeWrite, suspendWrite } from './write.js'
 
 const views = new Map(Object.entries({ overview: overviewView, keys: keysView, load: loadView, leases: leasesView, users: usersView }))
 const restartView = restartable()
@@ -48,9 +49,11 @@ function start() {
   showSignIn(false)
   watchCluster(restartCluster())
   navigate()
+  resumeWrite()
 }
 
 function signOut() {
+  suspendWrite()
   sessionStorage.clear()
   restartView()
   restartCluster()

@@ -1,18 +1,23 @@
 // The keys view: the tree or the search results, beside the selected key and the live events.
 
 import { address } from './address.js'
+import { get } from './api.js'
 import { el, fill, restartable } from './dom.js'
+import { createKey } from './edit.js'
 import { eventsCard } from './events.js'
 import { searchCard } from './search.js'
 import { forgetUsage } from './space.js'
 import { markSelected, treeCard } from './tree.js'
 import { keyDetails } from './value.js'
 import { breadcrumbs, fillLater, heading, searchForm } from './widgets.js'
+import { writes } from './write.js'
 
 export function keysView(root, params, signal) {
   const { prefix = '', search = '' } = params
   const list = el('div')
   const details = el('div#details.stack')
+  const create = el('button#create', { hidden: true, onclick: () => createKey(prefix) }, 'New key')
+  const written = el('p#written.notice.good', { role: 'status' })
   const restartList = restartable(signal)
   const restartDetails = restartable(signal)
 
@@ -35,14 +40,21 @@ export function keysView(root, params, signal) {
   root.append(
     heading('Keys', breadcrumbs(prefix, prefix => address('keys', { prefix })),
       searchForm(prefix ? 'Search this prefix' : 'Search all keys', search, search => address('keys', { prefix, search })),
-      el('button#refresh', { onclick: refresh }, 'Refresh')),
+      el('button#refresh', { onclick: refresh }, 'Refresh'), create),
+    written,
     el('div#browser', list, details, eventsCard(prefix, signal)))
   showList()
   showDetails()
+  get('settings', {}, signal).then(({ Writes }) => { create.hidden = !Writes }, () => {}) // the list shows the failure
+  writes.addEventListener('done', event => {
+    fill(written, event.detail)
+    showList()
+  }, { signal })
 
   return next => {
     if (next.prefix !== params.prefix || next.search !== params.search) return false
     params = next
+    fill(written)
     showDetails()
     return true
   }

@@ -11,11 +11,14 @@ export const hexByte = byte => byte.charCodeAt(0).toString(16).padStart(2, '0')
 
 export const toBytes = text => Array.from(new TextEncoder().encode(text), byte => String.fromCharCode(byte)).join('')
 
+export const byteArray = bytes => Uint8Array.from(bytes, byte => byte.charCodeAt(0))
+
 // fromBytes decodes UTF-8, and writes each invalid byte as \xNN.
 export function fromBytes(bytes) {
   return bytes.replace(nonASCII, sequence => {
+    if (sequence.length === 1) return '\\x' + hexByte(sequence) // an exception for each byte of a binary value is slow
     try {
-      return utf8.decode(Uint8Array.from(sequence, byte => byte.charCodeAt(0)))
+      return utf8.decode(byteArray(sequence))
     } catch {
       return Array.from(sequence, byte => '\\x' + hexByte(byte)).join('')
     }
@@ -31,11 +34,39 @@ export function visible(text) {
   })
 }
 
+// escapeBytes writes any bytes as one line of printable text.
+export const escapeBytes = bytes => visible(fromBytes(bytes.replaceAll('\\', '\\\\')))
+
+const escapeSequence = /\\(?:x([\da-fA-F]{2})|u([\da-fA-F]{4})|U([\da-fA-F]{8})|([nrt\\]))?/g
+const escapedBytes = { n: '\n', r: '\r', t: '\t', '\\': '\\' }
+
+// unescapeBytes reverses escapeBytes. It throws an Error for an invalid escape sequence.
+export function unescapeBytes(text) {
+  return toBytes(text).replace(escapeSequence, (_, byte, short, long, letter, at, all) => {
+    if (letter) return escapedBytes[letter]
+    if (byte) return String.fromCharCode(parseInt(byte, 16))
+    const code = parseInt(short ?? long, 16)
+    if (code < 0xd800 || (code > 0xdfff && code <= 0x10ffff)) return toBytes(String.fromCodePoint(code))
+    throw new Error(`Invalid escape sequence at “${visible(fromBytes(all.slice(at, at + 10)))}”. Write a backslash as \\\\.`)
+  })
+}
+
+// plainText decodes bytes that a textarea shows and returns unchanged, and returns null for all others.
+// A textarea turns CR into LF, and hides control characters and a byte order mark.
+export function plainText(bytes) {
+  try {
+    const text = utf8.decode(byteArray(bytes))
+    return /(?![\t\n])[\p{Cc}\ufeff]/u.test(text) ? null : text
+  } catch {
+    return null
+  }
+}
+
 const keyBytesMax = 512
 
 // keyText shows a key in the notation of quartet's commands, in which \... marks a cut.
 export function keyText(key) {
-  return visible(fromBytes(key.slice(0, keyBytesMax).replaceAll('\\', '\\\\'))) + (key.length > keyBytesMax ? '\\...' : '')
+  return escapeBytes(key.slice(0, keyBytesMax)) + (key.length > keyBytesMax ? '\\...' : '')
 }
 
 // rangeText describes a key range of etcd's API.

@@ -4,6 +4,7 @@ import { address } from './address.js'
 import { get } from './api.js'
 import { code, diffCode } from './code.js'
 import { el, link } from './dom.js'
+import { deleteKey, editKey, restoreKey } from './edit.js'
 import { number, size } from './format.js'
 import { keyText, toBytes } from './text.js'
 import { card, failure, table, tabs } from './widgets.js'
@@ -11,16 +12,29 @@ import { card, failure, table, tabs } from './widgets.js'
 // keyDetails uses the params key, revision, format and show.
 export async function keyDetails(params, signal) {
   const addressWith = changes => address('keys', { ...params, ...changes })
-  const [content, versions] = await Promise.all([
-    valueContent(params, addressWith, signal).catch(failure),
+  const loading = get('value', { key: params.key, revision: params.revision }, signal)
+  const [value, content, versions] = await Promise.all([
+    loading.catch(() => null),
+    loading.then(value => valueContent(value, params, addressWith, signal)).catch(failure),
     get('key', { key: params.key }, signal),
   ])
-  const title = [el('span.key', keyText(params.key)), params.revision && el('span.soft', link(addressWith({ revision: '', show: '' }), 'Current value'))]
+  const latest = params.revision ? versions[0] : value
+  const title = [
+    el('span.key', keyText(params.key)),
+    value && !latest && el('span.badge.bad', 'deleted'),
+    params.revision && latest && el('span.soft', link(addressWith({ revision: '', show: '' }), 'Current value')),
+    value?.Exact !== undefined && editButtons(params.key, value, latest),
+  ]
   return [card('value', title, content), versions.length > 0 && historyCard(versions, params.revision, addressWith)]
 }
 
-async function valueContent({ key, revision, format, show = 'Value' }, addressWith, signal) {
-  const value = await get('value', { key, revision }, signal)
+// editButtons offers the writes for the shown version. latest is the key's current version, unless the key is deleted.
+function editButtons(key, value, latest) {
+  if (value.Modified !== latest?.Modified) return el('button#restore', { onclick: () => restoreKey(key, value, latest) }, 'Restore this version')
+  return [el('button#edit', { onclick: () => editKey(key, value) }, 'Edit'), el('button#delete', { onclick: () => deleteKey(key, value) }, 'Delete')]
+}
+
+async function valueContent(value, { key, format, show = 'Value' }, addressWith, signal) {
   const previous = show === 'Changes' && await predecessor(key, value, signal)
   const formats = value.Renderings.map(r => r.Format).filter(name => !previous || rendering(previous, name))
   if (!formats.includes(format)) format = formats[0]
