@@ -55,6 +55,8 @@ func (c *Console) put(ctx context.Context, r *http.Request) (writeResult, error)
 		return writeResult{}, badRequest("the value did not arrive completely")
 	}
 	if int64(len(value)) > c.ValueBytesMax {
+		// An unread body resets the connection before the client has the error. The server's deadline for bodies ends the copy.
+		_, _ = io.Copy(io.Discard, r.Body)
 		return writeResult{}, writeError(rpctypes.ErrGRPCRequestTooLarge)
 	}
 	put := &pb.PutRequest{Key: seen.key, Value: value, IgnoreLease: seen.revision > 0}

@@ -91,6 +91,15 @@ func TestInvalidWriteChangesNothing(t *testing.T) {
 	}
 }
 
+// A server that responds during the upload resets the connection, and the client then misses the error.
+func TestOversizedValueIsReadToItsEnd(t *testing.T) {
+	body := strings.NewReader("far beyond the limit")
+	send(writable, &recorder{}, http.MethodPut, "http://localhost/api/key?key=k&revision=1", "http://localhost", body)
+	if body.Len() > 0 {
+		t.Errorf("%d bytes are unread", body.Len())
+	}
+}
+
 // The page signs the user out after 401, and reports an unknown result after 502.
 func TestStatusOfAFailedWrite(t *testing.T) {
 	for err, want := range map[error]int{
