@@ -36,7 +36,8 @@ func backupRestore() *cobra.Command {
 		Use:   "restore",
 		Short: "Create the data directory of a new cluster, or a snapshot, at any revision or time",
 		Long: `Creates the data directory of a new cluster from a backup. Without --to-revision and --to-time, the
-command restores the newest revision. The membership flags are those of "quartet snapshot restore".
+command restores the newest revision. The flags for the directories and the membership are those of
+"quartet snapshot restore".
 Users and roles are those of the newest base at or before the point.
 
 Without --bump-revision, the command adds as many billions to the revision as are needed to exceed
@@ -101,7 +102,7 @@ func (o *backupRestoreOptions) validate(fs *pflag.FlagSet) (err error) {
 	if o.output == "" {
 		return errors.New("--output is empty: specify a file")
 	}
-	for _, name := range append([]string{"data-dir", "members"}, membershipFlags...) {
+	for _, name := range append([]string{"data-dir", "members", "store-dir", "consensus-dir"}, membershipFlags...) {
 		if fs.Changed(name) {
 			return fmt.Errorf("--output writes a snapshot and takes no --%s", name)
 		}
@@ -122,7 +123,7 @@ func (o *backupRestoreOptions) run(ctx context.Context, fs *pflag.FlagSet, out, 
 	if err := o.validate(fs); err != nil {
 		return err
 	}
-	dirs, err := o.resolve(fs)
+	dirs, targets, err := o.resolve(fs)
 	if err != nil {
 		return err
 	}
@@ -140,10 +141,10 @@ func (o *backupRestoreOptions) run(ctx context.Context, fs *pflag.FlagSet, out, 
 			result, err = job.ToSnapshot(ctx, plan, o.output)
 		}
 	} else {
-		if o.members == 0 {
-			job.Member = o.MemberName(o.membership.Name, o.dir)
+		if o.members == 0 && len(o.storeDirs) < 2 {
+			job.Member = o.MemberName(o.membership.Name, dirs[0])
 		}
-		result, err = job.ToDirs(ctx, func() (*backup.Plan, error) { return o.plan(ctx, messages) }, dirs)
+		result, err = job.ToDirs(ctx, func() (*backup.Plan, error) { return o.plan(ctx, messages) }, targets)
 	}
 	b.Clear()
 	if err != nil {

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"os"
 	"path/filepath"
 	"slices"
 
@@ -13,6 +14,7 @@ import (
 
 	"github.com/quartet-kv/quartet/deploy/bar"
 	"github.com/quartet-kv/quartet/deploy/internal/backup"
+	"github.com/quartet-kv/quartet/deploy/internal/install"
 	"github.com/quartet-kv/quartet/deploy/internal/restore"
 	"github.com/quartet-kv/quartet/services/datadir"
 )
@@ -26,6 +28,8 @@ type restoreOptions struct {
 	membership    restore.Membership
 	dir           string
 	members       int
+	storeDirs     []string
+	logDirs       []string
 	markCompacted bool
 }
 
@@ -36,7 +40,8 @@ func snapshotRestore() *cobra.Command {
 		Short: "Create the data directory of a new cluster from a snapshot",
 		Long: `Creates the data directory of a new cluster from a snapshot. It takes the flags of
 "etcdutl snapshot restore". For "quartet member", run it once for each member with the same file.
-For "quartet up", run it once with --members.
+For "quartet up", run it once with --members. For separate daemons, name their directories with
+--store-dir and --consensus-dir, in one command or on each machine. The FILE - is standard input.
 
 With --name or an --initial-* flag, the directory includes the membership, as with etcdutl.
 Without them, the member takes the membership from the flags of its first start.
@@ -49,8 +54,12 @@ Users, roles and permissions are restored. Anyone who has the file can create to
 cluster, until auth is disabled and enabled again.`,
 		Args: cobra.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
+			var input io.Reader
 			o.Store.File = args[0]
-			return o.run(cmd.Context(), cmd.Flags(), cmd.OutOrStdout(), cmd.ErrOrStderr())
+			if args[0] == "-" {
+				input = cmd.InOrStdin()
+			}
+			return o.run(cmd.Context(), cmd.Flags(), input, cmd.OutOrStdout(), cmd.ErrOrStderr())
 		},
 	}
 	o.addFlags(cmd.Flags())
@@ -62,6 +71,9 @@ func (o *restoreOptions) addFlags(fs *pflag.FlagSet) {
 	o.Options = restore.DefaultOptions()
 	fs.StringVar(&o.dir, "data-dir", "quartet-data", "data directory to create; with --name, the default is <name>.etcd")
 	fs.IntVar(&o.members, "members", 0, `number of member directories to create for "quartet up"; 0 creates the directory of one member`)
+	fs.StringArrayVar(&o.storeDirs, "store-dir", nil, "data directory of a separate stored to fill, in place of --data-dir; can be repeated")
+	fs.StringArrayVar(&o.logDirs, "consensus-dir", nil, "data directory of a separate consensusd to fill, in place of --data-dir; can be repeated")
+	fs.BoolVar(&o.Replace, "replace", false, "move the data in each --store-dir and --consensus-dir to its subdirectory restore.replaced-*")
 	fs.StringVar(&o.Store.Engine, "engine", o.Store.Engine, "storage engine that the members will be started with, such as badger or pebble")
 	fs.Int64Var(&o.Store.Bump, "bump-revision", o.Store.Bump, "amount to add to the snapshot's revision; 0 keeps the revision and the history")
 	fs.BoolVar(&o.markCompacted, "mark-compacted", false, "accepted for etcdutl's scripts; a bumped revision is always marked as compacted")
@@ -73,14 +85,14 @@ func (o *restoreOptions) addFlags(fs *pflag.FlagSet) {
 	fs.Uint64("initial-memory-map-size", 0, "accepted for etcdutl's scripts; it has no effect")
 }
 
-func (o *restoreOptions) run(ctx context.Context, fs *pflag.FlagSet, out, progress io.Writer) error {
-	dirs, err := o.resolve(fs)
+func (o *restoreOptions) run(ctx context.Context, fs *pflag.FlagSet, input io.Reader, out, progress io.Writer) error {
+	dirs, targets, err := o.resolve(fs)
 	if err != nil {
 		return err
 	}
 	b := bar.New(progress)
 	o.Progress = b.Report
-	err = o.Snapshot(ctx, dirs)
+	err = o.Snapshot(ctx, input, targets)
 	b.Clear()
 	if err != nil {
 		return err
@@ -95,34 +107,65 @@ func (o *restoreOptions) run(ctx context.Context, fs *pflag.FlagSet, out, progre
 	return nil
 }
 
-// resolve validates the flags, sets the membership, and returns the directories to create.
-func (o *restoreOptions) resolve(fs *pflag.FlagSet) (dirs []string, err error) {
-	if datadir.IsPlaceholder(o.Store.File) {
-		return nil, fmt.Errorf(`%s is a placeholder for start scripts and holds no data; restore a file from "quartet snapshot save"`, o.Store.File)
+// resolve validates the flags, and sets the membership. It returns the directories that the user has named, and their targets.
+func (o *restoreOptions) resolve(fs *pflag.FlagSet) (dirs []string, targets []install.Target, err error) {
+	err = o.validate(fs)
+	if err == nil && slices.ContainsFunc(membershipFlags, fs.Changed) {
+		o.Seed, err = o.membership.Seed()
 	}
-	if o.Store.Bump < 0 {
-		return nil, fmt.Errorf("--bump-revision=%d: must not be negative", o.Store.Bump)
+	if err != nil {
+		return nil, nil, err
 	}
-	if o.markCompacted && o.Store.Bump == 0 {
-		return nil, errors.New("--mark-compacted requires a --bump-revision above 0")
+	for _, dir := range o.storeDirs {
+		targets = append(targets, install.Target{Dir: dir, Part: install.StoreDir})
 	}
-	if slices.ContainsFunc(membershipFlags, fs.Changed) {
-		if o.members > 0 {
-			return nil, errors.New(`--members creates the directories of "quartet up", which takes no --name and no --initial-* flag`)
-		}
-		if o.Seed, err = o.membership.Seed(); err != nil {
-			return nil, err
-		}
+	for _, dir := range o.logDirs {
+		targets = append(targets, install.Target{Dir: dir, Part: install.LogDir})
 	}
-	if o.dir == "" || fs.Changed("name") && !fs.Changed("data-dir") {
+	if len(targets) > 0 {
+		return slices.Concat(o.storeDirs, o.logDirs), targets, nil
+	}
+	if o.dir == "" || (fs.Changed("name") && !fs.Changed("data-dir")) {
 		o.dir = o.membership.Name + ".etcd"
 	}
-	dirs = []string{o.dir}
-	if o.members > 0 {
-		dirs = nil
-		for i := 1; i <= o.members; i++ {
-			dirs = append(dirs, filepath.Join(o.dir, fmt.Sprintf("m%d", i)))
+	if o.members <= 0 {
+		dirs = []string{o.dir}
+	}
+	for i := 1; i <= o.members; i++ {
+		dirs = append(dirs, filepath.Join(o.dir, fmt.Sprintf("m%d", i)))
+	}
+	for _, dir := range dirs {
+		targets = append(targets, install.Targets(dir)...)
+	}
+	return dirs, targets, nil
+}
+
+// validate checks the flags that both restores have.
+func (o *restoreOptions) validate(fs *pflag.FlagSet) error {
+	daemonDirs := slices.Concat(o.storeDirs, o.logDirs)
+	hasMembership := slices.ContainsFunc(membershipFlags, fs.Changed)
+	switch {
+	case datadir.IsPlaceholder(o.Store.File):
+		return fmt.Errorf(`%s is a placeholder for start scripts and holds no data; restore a file from "quartet snapshot save"`, o.Store.File)
+	case o.Store.Bump < 0:
+		return fmt.Errorf("--bump-revision=%d: must not be negative", o.Store.Bump)
+	case o.markCompacted && o.Store.Bump == 0:
+		return errors.New("--mark-compacted requires a --bump-revision above 0")
+	case hasMembership && o.members > 0:
+		return errors.New(`--members creates the directories of "quartet up", which takes no --name and no --initial-* flag`)
+	case len(daemonDirs) > 0 && (hasMembership || fs.Changed("members") || fs.Changed("data-dir")):
+		return errors.New("--store-dir and --consensus-dir take no --data-dir, --members, --name or --initial-* flag; the daemons' flags give the membership")
+	case slices.Contains(daemonDirs, ""):
+		return errors.New("--store-dir or --consensus-dir is empty: specify a directory")
+	case o.Replace && len(daemonDirs) == 0:
+		return errors.New("--replace requires --store-dir or --consensus-dir; move a member's data directory away instead")
+	}
+	for _, variable := range []string{"QUARTET_STORED_DATA_DIR", "QUARTET_CONSENSUSD_DATA_DIR"} {
+		dir := os.Getenv(variable)
+		if dir != "" && filepath.Clean(dir) == filepath.Clean(o.dir) {
+			return fmt.Errorf("--data-dir=%s is the directory of one daemon ($%s), not of a member; use --store-dir and --consensus-dir, "+
+				"or in Compose the service quartet-restore", o.dir, variable)
 		}
 	}
-	return dirs, nil
+	return nil
 }

@@ -105,7 +105,7 @@ func (l Layout) scan(dir string) (used bool, unknown []string, err error) {
 	for _, name := range names {
 		sub, ok := l.subdir(name)
 		if !ok {
-			if !matches(name, l.Scratch...) {
+			if !matches(name, l.Scratch...) && !strings.HasPrefix(name, ReplacedPrefix) {
 				unknown = append(unknown, name)
 			}
 			continue

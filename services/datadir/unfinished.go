@@ -12,6 +12,9 @@ const (
 	UnfinishedMigration = "migrate.unfinished"
 )
 
+// ReplacedPrefix begins the name of a subdirectory with the data that a restore has replaced.
+const ReplacedPrefix = "restore.replaced-"
+
 // CheckFinished returns an error if a restore or a migration has not finished. dir is the data directory of a member,
 // or the directory of a daemon in it.
 func CheckFinished(dir string) error {

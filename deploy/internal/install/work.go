@@ -42,7 +42,7 @@ const (
 )
 
 // The names of the directories with previous data begin with one of these prefixes.
-const restoreAside, importAside = "restore.replaced-", "etcd-import.replaced-"
+const restoreAside, importAside = datadir.ReplacedPrefix, "etcd-import.replaced-"
 
 // The directories of the store and of the Raft log, in a data directory and in a work directory.
 const StoreDir, LogDir = "store", "consensus"
@@ -52,7 +52,7 @@ var installed = []string{StoreDir, LogDir}
 
 // Scratch returns the patterns of the entries that this package creates beside the store and the log.
 func Scratch() []string {
-	return []string{string(Background), string(sealed), restoreAside + "*", "etcd-import.*", newLink, copiedLog, logOwner + "*"}
+	return []string{string(Background), string(sealed), "etcd-import.*", newLink, copiedLog, logOwner + "*"}
 }
 
 // In returns the path of the work directory in a data directory.
@@ -69,6 +69,7 @@ type Work struct {
 	fs      filesys.FS
 	dataDir string
 	kind    Kind
+	part    string   // that of a Target
 	created []string // the directories that Stage has created, children first
 }
 
@@ -81,16 +82,28 @@ func Stage(fs filesys.FS, dataDir string, kind Kind) (*Work, error) {
 	} else if !kind.accepts(entries) {
 		return nil, fmt.Errorf("%s %w", dataDir, ErrNotEmpty)
 	}
-	if err := w.create(); err != nil {
-		return nil, fmt.Errorf("create %s: %w", w.Path(""), err)
-	}
-	if w.Closer, err = durable.Lock(w.Path("")); err != nil {
-		return nil, fmt.Errorf("lock %s, in which another migration, restore or import may be running: %w", dataDir, err)
-	}
-	if err := w.Clear(); err != nil { // Clear fails if the previous holder of the lock has committed
-		return nil, errors.Join(err, w.Close())
+	err = w.begin()
+	if err != nil {
+		return nil, err
 	}
 	return w, nil
+}
+
+// begin creates, locks and empties the work directory.
+func (w *Work) begin() error {
+	err := w.create()
+	if err != nil {
+		return fmt.Errorf("create %s: %w", w.Path(""), err)
+	}
+	w.Closer, err = durable.Lock(w.Path(""))
+	if err != nil {
+		return fmt.Errorf("lock %s, in which another migration, restore or import may be running: %w", w.dataDir, err)
+	}
+	err = w.Clear() // it fails if the previous holder of the lock has committed
+	if err != nil {
+		return errors.Join(err, w.Close())
+	}
+	return nil
 }
 
 // Path returns the path of an entry of the work directory.
@@ -134,8 +147,11 @@ func (w *Work) Require(entries ...string) error {
 }
 
 // Commit moves the staged store and log into the data directory, and removes the work directory. A command must have
-// staged both. For a sealed restore, a second call continues where a crash has stopped the first.
+// staged all that it Installs. For a sealed restore, a second call continues where a crash has stopped the first.
 func (w *Work) Commit() error {
+	if w.part != "" {
+		return w.commitPart()
+	}
 	if w.kind.isCommand() {
 		if err := w.Require(installed...); err != nil {
 			return err

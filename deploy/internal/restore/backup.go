@@ -27,9 +27,9 @@ type Backup struct {
 	advisedBump             int64 // for the restore of the snapshot
 }
 
-// ToDirs restores into each data directory. It stages them before it calls newPlan, whose requests can take long.
-func (o *Backup) ToDirs(ctx context.Context, newPlan func() (*backup.Plan, error), dirs []string) (result backup.Restored, err error) {
-	err = fillDataDirs(ctx, dirs, func(work []*install.Work) error {
+// ToDirs restores into each target. It stages them before it calls newPlan, whose requests can take long.
+func (o *Backup) ToDirs(ctx context.Context, newPlan func() (*backup.Plan, error), targets []install.Target) (result backup.Restored, err error) {
+	err = o.fill(ctx, targets, func(work []*install.Work) error {
 		plan, err := newPlan()
 		if err == nil {
 			result, err = o.writeMembers(ctx, plan, work...)
@@ -69,21 +69,20 @@ func (o Options) Load(ctx context.Context, plan *backup.Plan, dir, tempDir strin
 	return store, result, err
 }
 
-// writeMembers writes a store and a log into each work directory.
+// writeMembers fills the work directories from the same base and revision.
 func (o *Backup) writeMembers(ctx context.Context, plan *backup.Plan, work ...*install.Work) (first backup.Restored, err error) {
-	for i, w := range work {
+	err = o.write(work, func(w *install.Work) (stored.ImportInfo, error) {
 		result, info, err := o.writeStore(ctx, plan, w.Path(install.StoreDir), cmp.Or(o.TempDir, w.Path("")))
-		if err != nil {
-			return first, err
-		}
-		if i == 0 {
+		if w == work[0] {
 			first = result
-		} else if result.Base != first.Base || result.Revision != first.Revision {
-			return first, errors.New("the backup's files changed during the restore, so the members would differ; run the command again")
 		}
-		if err := o.createLog(w, info.SeedID()); err != nil {
-			return first, err
+		if err == nil && (result.Base != first.Base || result.Revision != first.Revision) {
+			err = errors.New("the backup's files changed during the restore, so the members would differ; run the command again")
 		}
+		return info, err
+	})
+	if err != nil {
+		return first, err
 	}
 	o.recordBump(ctx, plan, &first)
 	return first, context.Cause(ctx)

@@ -5,6 +5,8 @@ package restore
 import (
 	"context"
 	"errors"
+	"io"
+	"os"
 	"slices"
 
 	"github.com/quartet-kv/quartet/consensusd"
@@ -26,6 +28,8 @@ type Options struct {
 	// Seed is the membership. If it is nil, the first start creates the log.
 	Seed     *consensusd.Seed
 	Progress progress.Func
+	// Replace allows data in the directories of separate daemons, and moves it aside.
+	Replace bool
 }
 
 // DefaultOptions returns the defaults of all restores.
@@ -33,21 +37,48 @@ func DefaultOptions() Options {
 	return Options{Store: stored.RestoreConfig{Engine: stored.EngineBadger, Epoch: epoch, Bump: backup.BumpStep}}
 }
 
-// Snapshot restores the file Store.File into each data directory.
-func (o Options) Snapshot(ctx context.Context, dirs []string) error {
-	return fillDataDirs(ctx, dirs, func(work []*install.Work) error {
-		for _, w := range work {
-			o.Store.DataDir = w.Path(install.StoreDir)
-			info, err := stored.RestoreWithInfo(o.Store, daemon.NewLog("warn"), o.Progress)
-			if err == nil {
-				err = o.createLog(w, info.SeedID())
-			}
+// Snapshot restores the file Store.File into each target. If input is not nil, it is the file's content.
+func (o Options) Snapshot(ctx context.Context, input io.Reader, targets []install.Target) error {
+	return o.fill(ctx, targets, func(work []*install.Work) error {
+		if input != nil {
+			o.Store.File = work[0].Path("snapshot.db")
+			err := spool(o.Store.File, input)
 			if err != nil {
 				return err
 			}
 		}
-		return nil
+		return o.write(work, func(w *install.Work) (stored.ImportInfo, error) {
+			o.Store.DataDir = w.Path(install.StoreDir)
+			return stored.RestoreWithInfo(o.Store, daemon.NewLog("warn"), o.Progress)
+		})
 	})
+}
+
+// spool copies a stream to a new file, because a snapshot is read at random.
+func spool(path string, input io.Reader) error {
+	file, err := os.OpenFile(path, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
+	if err != nil {
+		return err
+	}
+	_, err = io.Copy(file, input)
+	return errors.Join(err, file.Close())
+}
+
+// write stages the stores and the logs. A log needs the seed ID of a store, so the first work directory always gets a store.
+func (o Options) write(work []*install.Work, writeStore func(*install.Work) (stored.ImportInfo, error)) (err error) {
+	var info stored.ImportInfo
+	for i, w := range work {
+		if i == 0 || w.Installs(install.StoreDir) {
+			info, err = writeStore(w)
+		}
+		if err == nil && w.Installs(install.LogDir) {
+			err = o.createLog(w, info.SeedID())
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // createLog creates the consensus directory for the restored store with the given seed ID.
@@ -64,21 +95,23 @@ func (o Options) createLog(w *install.Work, id uint64) error {
 	return consensusd.SetEpoch(dir, epoch)
 }
 
-// fillDataDirs calls fill with a work directory for each data directory, and then commits all of them. After a kill,
-// an interruption or a failed write, the data directories refuse a start until a restore succeeds. Other failures leave
-// the directories as they were.
-func fillDataDirs(ctx context.Context, dirs []string, fill func([]*install.Work) error) (err error) {
+// fill calls write with a work directory for each target, and then commits all of them. After a kill, an interruption
+// or a failed write, the directories refuse a start until a restore succeeds. Other failures leave the directories as
+// they were.
+func (o Options) fill(ctx context.Context, targets []install.Target, write func([]*install.Work) error) (err error) {
 	var work []*install.Work
-	for _, dir := range dirs {
+	replace := o.Replace || slices.ContainsFunc(targets, install.Target.Unfinished)
+	for _, target := range targets {
 		var w *install.Work
-		if w, err = install.Stage(filesys.OS(), dir, install.Restore); err != nil {
+		w, err = target.Stage(filesys.OS(), replace)
+		if err != nil {
 			break
 		}
 		defer w.Close()
 		work = append(work, w)
 	}
 	if err == nil {
-		err = fill(work)
+		err = write(work)
 	}
 	if err != nil {
 		keep := ctx.Err() != nil || install.IsFailedWrite(err)

@@ -58,7 +58,7 @@ over
 rm -r disks
 for n in 1 2 3; do
   on $n
-  {{operations: snapshot restore}}
+  {{operations: snapshot restore backup.db --data-dir}}
   start $n
 done
 ready
