@@ -3,6 +3,7 @@ package gatewayd
 import (
 	"cmp"
 	"fmt"
+	"os"
 	"slices"
 	"strings"
 
@@ -18,6 +19,7 @@ import (
 func Command() *cobra.Command {
 	cfg := DefaultConfig()
 	cfg.Inherit = true
+	cfg.RootPassword = os.Getenv("QUARTET_GATEWAYD_ROOT_PASSWORD") // no flag, which --print-config and the process list would show
 	var cmd *cobra.Command
 	cmd = daemon.Command("gatewayd", "Run a gateway that serves the etcd v3 API", &cfg, func(env daemon.Env) (daemon.Service, error) {
 		cfg.specified = slices.DeleteFunc(slices.Clone(inherit.Flags), func(name string) bool { return !cmd.Flags().Changed(name) })

@@ -93,6 +93,8 @@ type Config struct {
 	// RootPasswordFile names a file with a password for the user root. If it is set and auth has never been
 	// enabled, the gateway creates that user and enables auth before it serves clients.
 	RootPasswordFile string
+	// RootPassword is used like the content of RootPasswordFile if no file is named.
+	RootPassword string
 	// NewClusterPassword is the value of RootPasswordVariable. It acts like RootPasswordFile, but only in a cluster that
 	// has never stored anything. RootPasswordFile takes precedence.
 	NewClusterPassword string
@@ -169,7 +171,7 @@ func (c *Config) AddFlags(fs *pflag.FlagSet) {
 	fs.StringSliceVar(&c.CORS, "cors", c.CORS, "origins from which browsers may send cross-origin requests; empty allows any origin")
 	fs.StringSliceVar(&c.HostWhitelist, "host-whitelist", c.HostWhitelist, "host names accepted in HTTP requests without TLS; empty accepts any name")
 	c.TLS.addFlags(fs)
-	fs.StringSliceVar(&c.AdvertiseClientURLs, "advertise-client-urls", c.AdvertiseClientURLs, "client URLs of this gateway in the member list; empty derives them from --client-listen")
+	fs.StringSliceVar(&c.AdvertiseClientURLs, "advertise-client-urls", c.AdvertiseClientURLs, "client URLs of this gateway in the member list; host:port gets the scheme of the first --client-listen address; empty derives them from --client-listen")
 	fs.BoolVar(&c.AdaptClientURLs, "adapt-client-urls", c.AdaptClientURLs, "adapt member lists to the address that the client has dialed: list either the loopback URLs or the others, or the dialed address if no URL has its host")
 	fs.StringSliceVar(&c.Consensus, "consensus", c.Consensus, "consensusd addresses or peer URLs of the cluster's members (required); one reachable member is enough to discover the others")
 	fs.StringVar(&c.Name, "name", c.Name, "unique name of this gateway, stable across restarts; empty derives it from the host name and the first --client-listen address")
@@ -186,7 +188,7 @@ func (c *Config) AddFlags(fs *pflag.FlagSet) {
 	fs.StringVar(&c.AuthToken, "auth-token", c.AuthToken, "type of auth tokens: simple, or jwt,sign-method=...,priv-key=...,pub-key=...,ttl=...")
 	fs.DurationVar(&c.AuthTokenTTL, "auth-token-ttl", c.AuthTokenTTL, "time after its last use at which a simple token expires")
 	fs.IntVar(&c.BcryptCost, "bcrypt-cost", c.BcryptCost, "bcrypt cost factor for hashing new passwords, from 4 to 31")
-	fs.StringVar(&c.RootPasswordFile, "root-password-file", c.RootPasswordFile, "file with the password of the user root; if auth has never been enabled, create that user and enable auth before serving clients")
+	fs.StringVar(&c.RootPasswordFile, "root-password-file", c.RootPasswordFile, "file with the password of the user root; if auth has never been enabled, create that user and enable auth before serving clients; $QUARTET_GATEWAYD_ROOT_PASSWORD can hold the password instead")
 	fs.DurationVar(&c.PingIntervalMin, "grpc-keepalive-min-time", c.PingIntervalMin, "minimum interval between a client's keepalive pings; a client that pings more often is disconnected, except on a TLS port that also serves HTTP; 0 selects gRPC's default of 5m")
 	fs.DurationVar(&c.KeepaliveInterval, "grpc-keepalive-interval", c.KeepaliveInterval, "idle time after which the gateway pings a client connection, except on a TLS port that also serves HTTP")
 	fs.DurationVar(&c.KeepaliveTimeout, "grpc-keepalive-timeout", c.KeepaliveTimeout, "time to wait for the response to a ping before closing the connection")

@@ -102,7 +102,13 @@ func New(c Config, d Deps) (*Gatewayd, error) {
 	if err := g.listen(); err != nil {
 		return nil, err
 	}
-	g.urls = c.AdvertiseClientURLs
+	scheme := "http"
+	if g.fronts[0].secure {
+		scheme = "https"
+	}
+	for _, u := range c.AdvertiseClientURLs {
+		g.urls = append(g.urls, withScheme(u, scheme))
+	}
 	if len(g.urls) == 0 {
 		for _, f := range g.fronts {
 			if !f.grpc {

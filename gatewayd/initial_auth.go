@@ -27,8 +27,10 @@ func newInitialAuth(c Config, d Deps, fronts []*front, guard *authn.Guard) *init
 // source names the setting that gives root's password, or returns "" if there is none.
 func (a *initialAuth) source() string {
 	switch {
-	case a.config.rootPassword != "":
+	case a.config.RootPasswordFile != "":
 		return "--root-password-file"
+	case a.config.RootPassword != "":
+		return "the variable for root's password"
 	case a.config.NewClusterPassword != "":
 		return RootPasswordVariable
 	}

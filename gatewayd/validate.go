@@ -1,10 +1,12 @@
 package gatewayd
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"net"
 	"net/url"
+	"strconv"
 	"time"
 
 	"golang.org/x/crypto/bcrypt"
@@ -45,7 +47,7 @@ func (c *Config) checkAddresses() error {
 		all = append(all, c.TLS.checkFiles())
 	}
 	for _, u := range c.AdvertiseClientURLs {
-		if !isClientURL(u) {
+		if !isClientURL(withScheme(u, "http")) {
 			all = append(all, invalidFlag("advertise-client-urls", u, "invalid URL; use http://host:port"))
 		}
 	}
@@ -58,9 +60,12 @@ func (c *Config) checkSecurity() (err error) {
 	if c.jwt, err = authn.ParseTokens(c.AuthToken); err != nil {
 		all = append(all, invalidFlag("auth-token", c.AuthToken, err.Error()))
 	}
-	if c.rootPassword, err = authn.ReadPassword(c.RootPasswordFile); err != nil {
+	c.rootPassword, err = authn.ReadPassword(c.RootPasswordFile)
+	if err != nil {
 		all = append(all, invalidFlag("root-password-file", c.RootPasswordFile, err.Error()))
 	}
+	c.rootPassword = cmp.Or(c.rootPassword, c.RootPassword)
+	all = append(all, authn.CheckPasswordLength(c.rootPassword))
 	if err := audit.CheckPath(c.AuditLogFile); err != nil {
 		all = append(all, invalidFlag("audit-log-file", c.AuditLogFile, err.Error()))
 	}
@@ -152,4 +157,14 @@ func isClientURL(s string) bool {
 		return true
 	}
 	return false
+}
+
+// withScheme turns host:port into a URL, and leaves everything else unchanged.
+func withScheme(addr, scheme string) string {
+	_, port, _ := net.SplitHostPort(addr)
+	_, err := strconv.ParseUint(port, 10, 16)
+	if err != nil || isClientURL(addr) {
+		return addr
+	}
+	return scheme + "://" + addr
 }

@@ -71,6 +71,7 @@ The program also runs this command if it is invoked as "etcd gateway start".`,
 	fs.StringVar(&discovery.caFile, "trusted-ca-file", "", "CA certificates that verify the servers of --discovery-srv")
 	fs.BoolVar(&config.HealthCheck, "health-check", false, "call a server's gRPC health service, without TLS, before each connection, and prefer the healthy servers"+ownFlagSuffix)
 	fs.StringVar(&config.ConsoleListen, "console-listen", "", "host:port whose connections go to the same port at one of the servers, for the console; empty disables it"+ownFlagSuffix)
+	fs.StringVar(&config.HealthListen, "health-listen", "", "like --console-listen, for the port of the servers' --listen-metrics-urls, which --health-check then uses; for servers with TLS"+ownFlagSuffix)
 	logs.AddFlags(fs, "info")
 	return cmd
 }

@@ -101,7 +101,7 @@ func ownMemberFlags(own *allinone.Options) *pflag.FlagSet {
 	fs.DurationVar(&own.ScrubInterval, "scrub-interval", own.ScrubInterval, "pause between background verifications of the store's segments and index; the first runs at startup; 0 disables them")
 	fs.BoolVar(&own.SelfHeal, "self-heal", false, "join the cluster of --initial-cluster automatically if the Raft log is missing or unusable; set it on all members")
 	fs.StringVar(&own.RejoinToken, "rejoin-token", "", "with --self-heal, a removed member joins again if this text differs from the one that it had as a member; empty means never")
-	fs.StringVar(&own.RootPasswordFile, "root-password-file", "", "file with the password of the user root; if auth has never been enabled, create that user and enable auth before serving clients")
+	fs.StringVar(&own.RootPasswordFile, "root-password-file", "", "file with the password of the user root; if auth has never been enabled, create that user and enable auth before serving clients; $QUARTET_MEMBER_ROOT_PASSWORD can hold the password instead")
 	fs.StringVar(&own.AuditLogFile, "audit-log-file", "", "file to which writes and changes of users, roles and members are appended as JSON; - is standard output; empty disables the audit log")
 	fs.IntVar(&own.RepairsPerDay, "repairs-per-day", own.RepairsPerDay, "how often within 24 hours this member may replace its corrupt store, and how often its Raft log; 0 means never")
 	fs.Uint32Var(&own.LeaderPriority, "leader-priority", 0, "the leadership moves to the healthy, caught-up voter with the highest priority; 0 is the lowest")

@@ -18,14 +18,15 @@ const (
 	passwordFileBytesMax = 4096
 )
 
-// rootPassword reads the variables with which Bitnami's image of etcd enables auth. As in that image, they also count
-// beside a configuration file, and a usable password file takes precedence.
+// rootPassword reads the variables that enable auth: Quartet's own, and those of Bitnami's image of etcd. As in that image,
+// they also count beside a configuration file, and a usable password file takes precedence.
 //
 // A member that may form a cluster refuses to start if it has only an unusable file, because the cluster would be open.
 //
 // The start scripts of that image enable auth themselves, and fail or wait for a minute if auth is already enabled. They
 // reveal themselves by two variables that they export.
 func (c *Config) rootPassword(env map[string]string) error {
+	c.Gateway.RootPassword = env["QUARTET_MEMBER_ROOT_PASSWORD"]
 	password := env[gatewayd.RootPasswordVariable]
 	if password != "" && env["BITNAMI_ROOT_DIR"] != "" && env["ETCD_DAEMON_USER"] != "" {
 		c.warn("environment variable %s is left to Bitnami's start script, which enables auth", gatewayd.RootPasswordVariable)

@@ -45,21 +45,26 @@ type Config struct {
 	Listen string
 	// ConsoleListen is an optional host:port. Its connections go to the same port number at one of the servers.
 	ConsoleListen string
-	Endpoints     []Endpoint
+	// HealthListen is like ConsoleListen, for the port at which the servers serve /readyz without TLS.
+	HealthListen string
+	Endpoints    []Endpoint
 	// RetryDelay is how long a server that has failed is tried only after all others.
 	RetryDelay time.Duration
-	// HealthCheck prefers the servers whose gRPC health service, called without TLS, reports SERVING.
+	// HealthCheck prefers the servers that are ready at the port of HealthListen. Without that port, it calls their gRPC
+	// health service without TLS.
 	HealthCheck bool
 	Log         *slog.Logger
 }
 
 // Balancer forwards the connections of its listeners.
 type Balancer struct {
-	config  Config
-	routes  []*route
-	slots   *semaphore.Weighted
-	lookup  func(ctx context.Context, network, host string) ([]netip.Addr, error)
-	running sync.WaitGroup
+	config Config
+	routes []*route
+	// healthPort is the port of HealthListen, or 0.
+	healthPort uint16
+	slots      *semaphore.Weighted
+	lookup     func(ctx context.Context, network, host string) ([]netip.Addr, error)
+	running    sync.WaitGroup
 
 	mu struct {
 		sync.Mutex
@@ -72,8 +77,9 @@ type Balancer struct {
 // route is one listener. Balancer.mu guards turn and current.
 type route struct {
 	net.Listener
-	// console keeps the connections at one server, because each gateway has its own history for the plots.
-	console bool
+	// side marks the routes of the console and of the health checks. Their connections go to the same port at a server.
+	// They stay at one server, because each gateway has its own history for the plots.
+	side    bool
 	turn    int
 	current netip.AddrPort
 }
@@ -88,6 +94,12 @@ func New(ctx context.Context, c Config) (*Balancer, error) {
 	if err == nil && c.ConsoleListen != "" {
 		err = b.listen(c.ConsoleListen, true)
 	}
+	if err == nil && c.HealthListen != "" {
+		err = b.listen(c.HealthListen, true)
+	}
+	if err == nil && c.HealthListen != "" {
+		b.healthPort = b.routes[len(b.routes)-1].addr().Port()
+	}
 	if err == nil {
 		err = b.rejectLoop(ctx)
 	}
@@ -98,7 +110,7 @@ func New(ctx context.Context, c Config) (*Balancer, error) {
 	return b, nil
 }
 
-func (b *Balancer) listen(addr string, console bool) error {
+func (b *Balancer) listen(addr string, side bool) error {
 	if _, err := net.ResolveTCPAddr("tcp", addr); err != nil { // package socket would also accept unix:path
 		return fmt.Errorf("listen on %s: %w", addr, err)
 	}
@@ -106,7 +118,7 @@ func (b *Balancer) listen(addr string, console bool) error {
 	if err != nil {
 		return fmt.Errorf("listen on %s: %w", addr, err)
 	}
-	b.routes = append(b.routes, &route{Listener: l, console: console})
+	b.routes = append(b.routes, &route{Listener: l, side: side})
 	return nil
 }
 

@@ -191,6 +191,23 @@ func TestLowestPriorityIsPreferred(t *testing.T) {
 	f.expect("the preferred one is dead", f.port, map[string]int{"2": 2})
 }
 
+// The gateways' gRPC health services all report SERVING.
+func TestHealthPortReplacesTheHealthService(t *testing.T) {
+	f := start(t, nil)
+	health, err := ports.Free(1)
+	must(t, err)
+	f.healthPort = uint16(health)
+	for n, status := range map[byte]int{2: http.StatusServiceUnavailable, 3: http.StatusOK} {
+		f.gateway(n)
+		l := f.listen(n, f.healthPort)
+		go func() {
+			_ = http.Serve(l, http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(status) }))
+		}()
+	}
+	f.publish(2, 3)
+	f.expect("one is not ready", f.port, map[string]int{"3": 4})
+}
+
 func TestConsoleStaysAtOneGateway(t *testing.T) {
 	f := start(t, nil)
 	f.gateway(2)

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"net"
+	"net/http"
 	"net/netip"
 	"time"
 
@@ -33,7 +34,7 @@ const (
 	warningInterval = 10 * time.Second
 )
 
-var errNotServing = errors.New("the health service does not report SERVING")
+var errNotServing = errors.New("the server reports that it is not ready")
 
 // connect returns a connection to a server, or nil if no server accepts one within holdMax.
 func (b *Balancer) connect(ctx context.Context, r *route) net.Conn {
@@ -123,7 +124,7 @@ func (b *Balancer) race(ctx context.Context, r *route, servers []server) (best a
 // little, because the kernel also accepts connections for a gateway that is starting or frozen.
 func (b *Balancer) attempt(ctx context.Context, r *route, addr netip.AddrPort) attempt {
 	a, target := attempt{addr: addr}, addr
-	if r.console {
+	if r.side {
 		target = netip.AddrPortFrom(addr.Addr(), r.addr().Port())
 	}
 	if b.listensOn(target) {
@@ -132,10 +133,34 @@ func (b *Balancer) attempt(ctx context.Context, r *route, addr netip.AddrPort) a
 	}
 	dialing, cancel := context.WithTimeout(ctx, dialMax)
 	defer cancel()
-	if a.conn, a.err = socket.Dial(dialing, target.String(), unacknowledgedMax); a.err == nil && b.config.HealthCheck {
+	a.conn, a.err = socket.Dial(dialing, target.String(), unacknowledgedMax)
+	switch {
+	case a.err != nil, !b.config.HealthCheck:
+	case b.healthPort != 0:
+		a.err = checkReady(ctx, netip.AddrPortFrom(addr.Addr(), b.healthPort))
+	default:
 		a.err = checkHealth(ctx, addr)
 	}
 	return a
+}
+
+// checkReady asks whether a gateway reaches a quorum. The other checks of /readyz also fail for a fault of one member.
+func checkReady(ctx context.Context, addr netip.AddrPort) error {
+	ctx, cancel := context.WithTimeout(ctx, checkMax)
+	defer cancel()
+	req, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+addr.String()+"/readyz/linearizable_read", nil)
+	if err != nil {
+		return err
+	}
+	resp, err := (&http.Transport{DisableKeepAlives: true}).RoundTrip(req)
+	if err != nil {
+		return err
+	}
+	defer resp.Body.Close()
+	if resp.StatusCode != http.StatusOK {
+		return errNotServing
+	}
+	return nil
 }
 
 func checkHealth(ctx context.Context, addr netip.AddrPort) error {

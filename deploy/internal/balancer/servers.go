@@ -113,7 +113,7 @@ func (b *Balancer) order(r *route, servers []server) []server {
 	}
 	first := r.turn % best
 	r.turn++
-	if r.console {
+	if r.side {
 		first = max(0, slices.IndexFunc(servers[:best], func(s server) bool { return s.addr == r.current }))
 	}
 	return slices.Concat(servers[first:best], servers[:first], servers[best:])

@@ -47,9 +47,17 @@ func ReadPassword(path string) (string, error) {
 	case password == "":
 		return "", errors.New("the password is empty")
 	case len(password) > passwordBytesMax:
-		return "", fmt.Errorf("the password is longer than %d bytes", passwordBytesMax)
+		return "", CheckPasswordLength(password)
 	}
 	return password, nil
+}
+
+// CheckPasswordLength returns an error if bcrypt cannot hash root's password.
+func CheckPasswordLength(password string) error {
+	if len(password) > passwordBytesMax {
+		return fmt.Errorf("the password of root is longer than %d bytes", passwordBytesMax)
+	}
+	return nil
 }
 
 // everEnabled reports whether auth is or has been enabled. Disabling auth keeps the secret.
