@@ -4,7 +4,8 @@
 #   docker compose up --build --detach          (if no base image can be pulled, run deploy/docker/build.sh instead of --build)
 #   etcdctl put /hello world                    (127.0.0.1:2379 on the host, and quartet:2379 in a container)
 #
-# deploy/docs/compose.md describes the variables, the console, and the profiles compact, single, backup and observability.
+# deploy/docs/compose.md describes the variables and the profiles. An application includes deploy/docker/include.yml instead,
+# which "go test ./deploy/test/compose -update" generates from this file.
 
 x-daemon: &daemon
   image: ${QUARTET_IMAGE:-quartet:latest}
@@ -16,13 +17,19 @@ x-daemon: &daemon
   mem_limit: 2g
 
 # Each check starts a process, which is costly. Only the services that clients connect to have one, and it pauses for
-# 30 s after a success. An engine swap can delay the first success, which ends the start period.
+# 30 s after a success. Port 2381 needs neither TLS nor a user. An engine swap can delay the first success, which ends
+# the start period.
 x-ready: &ready
-  test: [CMD, /quartet, health, "http://127.0.0.1:2379/readyz", --success-file=/dev/shm/healthy, --pause=30s]
+  test: [CMD, /quartet, health, "http://127.0.0.1:2381/readyz", --success-file=/dev/shm/healthy, --pause=30s]
   interval: 1s
   timeout: 40s
   retries: 30
   start_period: 1h
+
+# The credentials of the program's own clients, such as "quartet status" and the backup.
+x-client: &client
+  QUARTET_USER: root:${QUARTET_ROOT_PASSWORD:-}
+  QUARTET_CACERT: ${QUARTET_TLS_CA:-}
 
 x-backend: &backend
   <<: *daemon
@@ -33,6 +40,7 @@ x-backend: &backend
 x-consensusd: &consensusd
   <<: *backend
   environment:
+    QUARTET_CONSENSUSD_DATA_DIR: /data
     QUARTET_CONSENSUSD_LISTEN: 0.0.0.0:2480
     QUARTET_CONSENSUSD_METRICS_LISTEN: 0.0.0.0:2490
     QUARTET_CONSENSUSD_LOG_LEVEL: ${QUARTET_LOG_LEVEL:-info}
@@ -45,6 +53,7 @@ x-stored: &stored
   networks: [daemons, bus]
   depends_on: {certs: {condition: service_completed_successfully}, nats: {condition: service_started}}
   environment:
+    QUARTET_STORED_DATA_DIR: /data
     QUARTET_STORED_NATS: nats://nats:4222
     QUARTET_STORED_LISTEN: 0.0.0.0:2481
     QUARTET_STORED_METRICS_LISTEN: 0.0.0.0:2490
@@ -59,6 +68,8 @@ x-leased: &leased
     QUARTET_LEASED_LISTEN: 0.0.0.0:2482
     QUARTET_LEASED_METRICS_LISTEN: 0.0.0.0:2490
     QUARTET_LEASED_LOG_LEVEL: ${QUARTET_LOG_LEVEL:-info}
+    QUARTET_LEASED_AUTO_COMPACTION_MODE: ${QUARTET_AUTO_COMPACTION_MODE:-periodic}
+    QUARTET_LEASED_AUTO_COMPACTION_RETENTION: ${QUARTET_AUTO_COMPACTION_RETENTION:-0}
     QUARTET_LEASED_TLS_CERT: /certs/leased.crt
     QUARTET_LEASED_TLS_KEY: /certs/leased.key
     QUARTET_LEASED_TLS_CA: /certs/ca.crt
@@ -68,6 +79,13 @@ x-member: &member
   profiles: [compact]
   networks: [members]
   healthcheck: *ready
+  environment: &member-environment
+    QUARTET_USER: root:${QUARTET_ROOT_PASSWORD:-}
+    QUARTET_MEMBER_ROOT_PASSWORD: ${QUARTET_ROOT_PASSWORD:-}
+    QUARTET_MEMBER_CONSOLE_WRITES: ${QUARTET_CONSOLE_WRITES:-false}
+    ETCD_LISTEN_METRICS_URLS: http://0.0.0.0:2381
+    ETCD_AUTO_COMPACTION_MODE: ${QUARTET_AUTO_COMPACTION_MODE:-periodic}
+    ETCD_AUTO_COMPACTION_RETENTION: ${QUARTET_AUTO_COMPACTION_RETENTION:-0}
 
 x-flags:
   - &m1 --member=name=m1,peer=https://consensusd-1:2480,store=stored-1:2481,lease=leased-1:2482
@@ -79,29 +97,39 @@ x-flags:
 services:
   quartet:
     <<: *daemon
-    command: [balancer, "--listen-addr=0.0.0.0:2379", "--console-listen=0.0.0.0:2378", "--endpoints=gatewayd:2379", --health-check, --retry-delay=2s, *log-level]
+    command: [balancer, "--listen-addr=0.0.0.0:2379", "--console-listen=0.0.0.0:2378", "--health-listen=0.0.0.0:2381", "--endpoints=gatewayd:2379",
+      --health-check, --retry-delay=2s, *log-level]
+    environment: *client
+    volumes: ["certs:/certs:ro"]
     ports: ["127.0.0.1:${QUARTET_PORTS:-2379}:2379", "127.0.0.1:${QUARTET_CONSOLE_PORT:-2378}:2378"]
     networks: [clients, default]
-    depends_on: [gatewayd]
+    depends_on: {gatewayd: {condition: service_healthy}} # "up --detach" returns when the cluster serves
     healthcheck: *ready
 
   gatewayd:
     <<: *backend
-    command: [gatewayd, "--client-listen=0.0.0.0:2379", "--console-listen=0.0.0.0:2378", "--advertise-client-urls=http://quartet:2379", --adapt-client-urls,
+    command: [gatewayd, "--client-listen=0.0.0.0:2379", "--console-listen=0.0.0.0:2378", "--advertise-client-urls=quartet:2379", --adapt-client-urls,
       "--consensus=consensusd-1:2480,consensusd-2:2480,consensusd-3:2480", "--nats=nats://nats:4222", --unsent-bytes=512MiB, --max-connection-age=2m,
       --tls-cert=/certs/gatewayd.crt, --tls-key=/certs/gatewayd.key, --tls-ca=/certs/ca.crt, *log-level]
+    environment:
+      QUARTET_GATEWAYD_LISTEN_METRICS_URLS: http://0.0.0.0:2381
+      QUARTET_GATEWAYD_ROOT_PASSWORD: ${QUARTET_ROOT_PASSWORD:-}
+      QUARTET_GATEWAYD_CERT_FILE: ${QUARTET_TLS_CERT:-}
+      QUARTET_GATEWAYD_KEY_FILE: ${QUARTET_TLS_KEY:-}
+      QUARTET_GATEWAYD_CONSOLE_WRITES: ${QUARTET_CONSOLE_WRITES:-false}
+    deploy: {replicas: "${QUARTET_GATEWAYS:-1}"}
     ports: ["127.0.0.1::2379", "127.0.0.1::2378"]
     networks: [daemons, bus, clients]
     depends_on: [consensusd-1, consensusd-2, consensusd-3, stored-1, stored-2, stored-3, leased-1, leased-2, leased-3]
-    healthcheck: *ready
+    healthcheck: {<<: *ready, start_period: 2m}
 
   consensusd-1:
     <<: *consensusd
-    command: [consensusd, --self-heal, --name=m1, --data-dir=/data, *m1, *m2, *m3]
+    command: [consensusd, --self-heal, --name=m1, *m1, *m2, *m3]
     volumes: ["consensus-1:/data", "certs:/certs:ro"]
   stored-1:
     <<: *stored
-    command: [stored, --name=stored-1, --data-dir=/data, "--engine=${QUARTET_ENGINE_1:-}", "--member-consensus=consensusd-1:2480,consensusd-2:2480,consensusd-3:2480"]
+    command: [stored, --name=stored-1, "--engine=${QUARTET_ENGINE_1:-}", "--member-consensus=consensusd-1:2480,consensusd-2:2480,consensusd-3:2480"]
     volumes: ["store-1:/data", "certs:/certs:ro"]
   leased-1:
     <<: *leased
@@ -109,11 +137,11 @@ services:
 
   consensusd-2:
     <<: *consensusd
-    command: [consensusd, --self-heal, --name=m2, --data-dir=/data, *m1, *m2, *m3]
+    command: [consensusd, --self-heal, --name=m2, *m1, *m2, *m3]
     volumes: ["consensus-2:/data", "certs:/certs:ro"]
   stored-2:
     <<: *stored
-    command: [stored, --name=stored-2, --data-dir=/data, "--engine=${QUARTET_ENGINE_2:-}", "--member-consensus=consensusd-2:2480,consensusd-1:2480,consensusd-3:2480"]
+    command: [stored, --name=stored-2, "--engine=${QUARTET_ENGINE_2:-}", "--member-consensus=consensusd-2:2480,consensusd-1:2480,consensusd-3:2480"]
     volumes: ["store-2:/data", "certs:/certs:ro"]
   leased-2:
     <<: *leased
@@ -121,11 +149,11 @@ services:
 
   consensusd-3:
     <<: *consensusd
-    command: [consensusd, --self-heal, --name=m3, --data-dir=/data, *m1, *m2, *m3]
+    command: [consensusd, --self-heal, --name=m3, *m1, *m2, *m3]
     volumes: ["consensus-3:/data", "certs:/certs:ro"]
   stored-3:
     <<: *stored
-    command: [stored, --name=stored-3, --data-dir=/data, "--engine=${QUARTET_ENGINE_3:-}", "--member-consensus=consensusd-3:2480,consensusd-1:2480,consensusd-2:2480"]
+    command: [stored, --name=stored-3, "--engine=${QUARTET_ENGINE_3:-}", "--member-consensus=consensusd-3:2480,consensusd-1:2480,consensusd-2:2480"]
     volumes: ["store-3:/data", "certs:/certs:ro"]
   leased-3:
     <<: *leased
@@ -141,7 +169,7 @@ services:
     image: ${QUARTET_IMAGE:-quartet:latest}
     user: "65532:65532"
     build: &build {context: ., dockerfile: deploy/docker/Dockerfile, target: quartet, args: {GO_IMAGE: "${QUARTET_GO_IMAGE:-golang:1.26}"}}
-    command: [certs, --dir=/certs, "--hosts=127.0.0.1,localhost,nats,consensusd-1,consensusd-2,consensusd-3,stored-1,stored-2,stored-3,leased-1,leased-2,leased-3"]
+    command: [certs, --dir=/certs, "--hosts=127.0.0.1,localhost,quartet,gatewayd,nats,consensusd-1,consensusd-2,consensusd-3,stored-1,stored-2,stored-3,leased-1,leased-2,leased-3"]
     volumes: ["certs:/certs"]
     read_only: true
     network_mode: none
@@ -181,6 +209,7 @@ services:
     ports: ["127.0.0.1:${QUARTET_SINGLE_PORT:-2389}:2379", "127.0.0.1::2378"]
     volumes: ["single:/data"]
     networks: [clients]
+    environment: *member-environment
     healthcheck: *ready
 
   # Backs up the cluster continuously to the volume "backups". deploy/docs/backup.md explains the commands.
@@ -188,9 +217,25 @@ services:
     <<: *daemon
     profiles: [backup]
     command: [backup, run, "--endpoints=gatewayd:2379", --to=/data/backups, --temp-dir=/data, "--metrics-listen=0.0.0.0:2490"]
-    volumes: ["backups:/data"]
+    environment: *client
+    volumes: ["backups:/data", "certs:/certs:ro"]
     networks: [clients]
     depends_on: {gatewayd: {condition: service_healthy}}
+    # It is unhealthy while it lags more than 30 s behind the cluster.
+    healthcheck: {test: [CMD, /quartet, health, "http://127.0.0.1:2490/health"], interval: 5s, timeout: 10s, retries: 3, start_period: 30s}
+
+  # Restores all three members of the stopped cluster. The previous data stays in each volume, in restore.replaced-*.
+  quartet-restore:
+    <<: *daemon
+    profiles: [quartet-restore]
+    restart: "no"
+    build: *build
+    entrypoint: [/quartet, --replace=true, --store-dir=/restore/store-1, --store-dir=/restore/store-2, --store-dir=/restore/store-3,
+      --consensus-dir=/restore/consensus-1, --consensus-dir=/restore/consensus-2, --consensus-dir=/restore/consensus-3]
+    command: [backup, restore, --help]
+    volumes: ["store-1:/restore/store-1", "store-2:/restore/store-2", "store-3:/restore/store-3", "backups:/data",
+      "consensus-1:/restore/consensus-1", "consensus-2:/restore/consensus-2", "consensus-3:/restore/consensus-3"]
+    network_mode: none
 
   prometheus:
     image: prom/prometheus:v3.5.2

@@ -8,6 +8,7 @@ WORKDIR /src
 COPY . .
 # An image that was pulled some time ago may have an older Go than go.work asks for.
 RUN GOTOOLCHAIN=auto CGO_ENABLED=0 go build -trimpath -ldflags=-s -o /image/quartet ./deploy/cmd/quartet && \
+    for i in 1 2 3; do mkdir -p /image/restore/store-$i /image/restore/consensus-$i; done && \
     mkdir /image/data /image/certs /image/bin && ln -s /quartet /image/bin/etcd && ln -s /quartet /image/bin/quartet && \
     GOTOOLCHAIN=auto CGO_ENABLED=0 go build -trimpath -ldflags=-s -o /image/bin/etcdctl go.etcd.io/etcd/etcdctl/v3 && \
     cp /etc/ssl/certs/ca-certificates.crt /image
@@ -22,6 +23,7 @@ COPY --from=build /image/ca-certificates.crt /usr/share/quartet/ca-certificates.
 # Volumes take their owner from these.
 COPY --from=build --chown=65532:65532 /image/data /data
 COPY --from=build --chown=65532:65532 /image/certs /certs
+COPY --from=build --chown=65532:65532 /image/restore /restore
 USER 65532:65532
 ENTRYPOINT ["/quartet"]
 CMD ["etcd"]

@@ -6,7 +6,7 @@ cd "$(dirname "$0")/../.."
 image=${1:-quartet:latest}
 context=$(mktemp -d)
 trap 'rm -rf "$context"' EXIT
-mkdir -p "$context"/image/{data,certs,bin}
+mkdir -p "$context"/image/{data,certs,bin,restore/{store,consensus}-{1,2,3}}
 ln -s /quartet "$context/image/bin/etcd"
 ln -s /quartet "$context/image/bin/quartet"
 # The CA bundle of Debian, of Fedora, or of macOS.

@@ -1,10 +1,10 @@
-# Scrapes the cluster of docker-compose.yml. Gateways serve /metrics on their client port, and the other
+# Scrapes the cluster of docker-compose.yml. Gateways serve /metrics at --listen-metrics-urls, and the other
 # daemons at --metrics-listen.
 global: {scrape_interval: 10s, evaluation_interval: 10s}
 rule_files: [alerts.yml]
 scrape_configs:
   - job_name: gatewayd
-    dns_sd_configs: [{names: [gatewayd], type: A, port: 2379}]
+    dns_sd_configs: [{names: [gatewayd], type: A, port: 2381}]
   - job_name: consensusd
     static_configs: [{targets: ["consensusd-1:2490", "consensusd-2:2490", "consensusd-3:2490"]}]
   - job_name: stored

@@ -1,52 +1,116 @@
 package compose
 
 import (
-	"context"
 	"crypto/x509"
+	"errors"
+	"fmt"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"regexp"
+	"strings"
 	"testing"
-	"time"
+
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/quartet-kv/quartet/deploy/test/tier"
-	"github.com/quartet-kv/quartet/services/clock"
 )
 
-const backupPage = "deploy/docs/backup.md"
-
-// TestBackupProfile follows the guide, and restores a write to the cluster into the volume of the profile single.
-func TestBackupProfile(t *testing.T) {
+// TestKeptCluster follows the guide through a backup, both restores, auth and TLS.
+func TestKeptCluster(t *testing.T) {
 	tier.Compose.Require(t)
 	c := newComposed(t)
 	c.run("deploy/docker/build.sh", c.image)
-	c.compose("--profile", "backup", "up", "--detach")
-	c.put(c.client(c.addr(balancerPort)), "backed up")
-	ctx, cancel := context.WithTimeout(c.ctx, writeWithin)
-	defer cancel()
-	for !c.backupHasWrite(ctx) {
-		if clock.Sleep(ctx, 100*time.Millisecond) != nil {
-			t.Fatal("the backup did not store the write")
-		}
-	}
-	c.follow(backupPage)
+	backup, restore := c.blocks("Compact and back up"), c.blocks("Restore")
+	c.shell(backup[0])
+	c.waitHealthy("backup")
 	c.requirePublicCAs("backup")
+	cl := c.client(c.addr(balancerPort))
+	c.put(cl, "in the snapshot")
+	c.shell(backup[1])
+	c.put(cl, "in the backup")
+	c.waitBackedUp(cl)
 
-	c.docker("run", "--rm", "--network=none", "--volume", c.name+"_backups:/certs:ro", "--volume", c.name+"_single:/data",
-		c.image, "backup", "restore", "--from=/certs/backups", "--data-dir=/data")
-	c.compose("up", "--detach", "single")
-	got, err := c.client(c.addr(singlePort)).Get(ctx, "compose")
-	if err != nil || len(got.Kvs) != 1 || string(got.Kvs[0].Value) != "backed up" {
-		t.Errorf("the restored member returned %v, %v", got, err)
+	c.requireRefusal("stop all daemons", "quartet-restore", "backup", "restore", "--from=/data/backups")
+	c.requireRefusal("quartet-restore", "stored-1", "snapshot", "restore", "backup.db", "--data-dir=/data")
+	c.shell(restore[1])
+	c.requireValue("in the snapshot")
+	c.shell(strings.Replace(restore[0], "--from", "--chain 1 --from", 1))
+	c.requireValue("in the backup")
+	c.compose("down")
+	for _, volume := range []string{"store-1", "store-2", "store-3", "consensus-1", "consensus-2", "consensus-3"} {
+		c.docker("volume", "rm", c.name+"_"+volume)
+	}
+	c.shell(strings.Replace(restore[0], "--from", "--chain 1 --from", 1))
+	c.requireValue("in the backup")
+	c.waitHealthy("backup")
+
+	c.shell("etcdctl user add root:change-me; etcdctl user grant-role root root; etcdctl auth enable")
+	c.waitHealth("backup", "unhealthy")
+	c.shell("etcdctl --user root:change-me auth disable")
+	c.shell(restore[1]) // a cluster that has never had auth
+	for _, section := range []string{"Enable auth", "Enable TLS"} {
+		c.shell(c.blocks(section)[0])
+		for _, service := range []string{"gatewayd", "quartet", "backup"} {
+			c.waitHealthy(service)
+		}
+		c.compose("exec", "-T", "quartet", "quartet", "status")
+	}
+	out := c.compose("exec", "-T", "quartet", "etcdctl", "--endpoints=quartet:2379", "--cacert=/certs/ca.crt", "--user=root:change-me", "member", "list")
+	if !strings.Contains(out, "https://quartet:2379") {
+		t.Errorf("the member list with TLS is %s", out)
+	}
+	if !strings.Contains(c.shell("etcdctl --cacert ca.crt get /hello 2>&1 || true"), "user name is empty") {
+		t.Error("a client without a user was not refused")
 	}
 }
 
-// backupHasWrite reports whether the backup is past revision 1, which is that of an empty cluster.
-func (c *composed) backupHasWrite(ctx context.Context) bool {
-	list := exec.CommandContext(ctx, "docker", "exec", c.container("backup"), "/quartet", "backup", "list", "--from=/data/backups", "-w=json")
-	out, _ := list.Output() // it fails until the first base is complete
-	return regexp.MustCompile(`"lastRevision":([2-9]|\d\d)`).Match(out)
+// TestAutomaticCompaction checks that the variables reach the cluster and the profile single.
+func TestAutomaticCompaction(t *testing.T) {
+	tier.Compose.Require(t)
+	c := newComposed(t)
+	c.run("deploy/docker/build.sh", c.image)
+	c.set("QUARTET_AUTO_COMPACTION_RETENTION", "2s")
+	c.compose("up", "--detach", "quartet", "single")
+	for _, port := range []int{balancerPort, singlePort} {
+		cl := c.client(c.addr(port))
+		c.put(cl, "compacted")
+		c.eventually("revision 1 is compacted", func() bool {
+			_, err := cl.Get(c.ctx, "compose", clientv3.WithRev(1))
+			return errors.Is(err, rpctypes.ErrCompacted)
+		})
+	}
+}
+
+// requireRefusal runs a service's command, which must fail with a message.
+func (c *composed) requireRefusal(message string, args ...string) {
+	c.t.Helper()
+	out := c.shell("! docker compose run --rm -T --no-deps " + strings.Join(args, " "))
+	if !strings.Contains(out, message) {
+		c.t.Errorf("%s printed %s", args, out)
+	}
+}
+
+func (c *composed) requireValue(want string) {
+	c.t.Helper()
+	got, err := c.client(c.addr(balancerPort)).Get(c.ctx, "compose")
+	if err != nil || len(got.Kvs) != 1 || string(got.Kvs[0].Value) != want {
+		c.t.Fatalf("got %v, %v; want %q", got, err, want)
+	}
+	c.watch("three healthy members", func(v view) bool { return v.healthy() == 3 })
+}
+
+// waitBackedUp waits until the backup has the cluster's current revision.
+func (c *composed) waitBackedUp(cl *clientv3.Client) {
+	c.t.Helper()
+	got, err := cl.Get(c.ctx, "compose")
+	if err != nil {
+		c.t.Fatal(err)
+	}
+	last := regexp.MustCompile(fmt.Sprintf(`"lastRevision":%d\b`, got.Header.Revision))
+	c.eventually("the backup has the write", func() bool {
+		return last.MatchString(c.docker("exec", c.container("backup"), "quartet", "backup", "list", "--from=/data/backups", "-w=json"))
+	})
 }
 
 // requirePublicCAs checks that a service has a CA bundle where the S3 client looks for it.

@@ -11,6 +11,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"slices"
+	"strconv"
 	"strings"
 	"testing"
 	"time"
@@ -26,7 +27,7 @@ import (
 
 const (
 	startWithin = 5 * time.Minute
-	writeWithin = time.Minute
+	writeWithin = 2 * time.Minute
 	// skipWithin is shorter than the 20 s after which a gRPC client gives up on a silent server.
 	skipWithin  = 15 * time.Second
 	gatewaysMax = 3
@@ -48,6 +49,7 @@ type composed struct {
 	program []string // Compose
 	image   string
 	env     []string
+	dir     string // holds the files that the guide's commands write, such as .env
 	name    string
 	first   int // port
 }
@@ -100,7 +102,8 @@ func TestCompose(t *testing.T) {
 	}
 	// One after the other, so that each speaks for a member that none speaks for.
 	for n := 1; n <= gatewaysMax; n++ {
-		c.compose("up", "--detach", "--scale", fmt.Sprintf("gatewayd=%d", n))
+		c.set("QUARTET_GATEWAYS", strconv.Itoa(n))
+		c.compose("up", "--detach")
 		c.put(cl, fmt.Sprintf("gateways scaled to %d", n))
 		c.waitListed(cl, n)
 	}
@@ -252,10 +255,12 @@ func (c *composed) waitListed(cl *clientv3.Client, gateways int) {
 	}
 }
 
-func (c *composed) waitHealthy(service string) {
+func (c *composed) waitHealthy(service string) { c.waitHealth(service, "healthy") }
+
+func (c *composed) waitHealth(service, want string) {
 	c.t.Helper()
-	c.eventually(service+" is healthy", func() bool {
-		return strings.TrimSpace(c.docker("inspect", "--format", "{{.State.Health.Status}}", c.container(service))) == "healthy"
+	c.eventually(service+" is "+want, func() bool {
+		return strings.TrimSpace(c.docker("inspect", "--format", "{{.State.Health.Status}}", c.container(service))) == want
 	})
 }
 
@@ -301,12 +306,15 @@ func newComposed(t *testing.T) *composed {
 	}
 	c := &composed{t: t, ctx: ctx, program: findCompose(t), name: fmt.Sprintf("quartet%d", first), first: first}
 	c.image = "quartet-test:" + c.name
-	c.env = append(os.Environ(), "QUARTET_IMAGE="+c.image, "QUARTET_ENGINE_3=pebble")
+	c.env, c.dir = os.Environ(), t.TempDir()
+	c.set("QUARTET_IMAGE", c.image)
+	c.set("QUARTET_ENGINE_3", "pebble")
+	c.program = append(c.program, "--project-name", c.name, "--env-file", filepath.Join(c.dir, ".env"))
 	for name, offset := range map[string]int{
 		"PORTS": balancerPort, "CONSOLE_PORT": consolePort, "SINGLE_PORT": singlePort,
 		"COMPACT_PORT_1": compactPort, "COMPACT_PORT_2": compactPort + 1, "COMPACT_PORT_3": compactPort + 2,
 	} {
-		c.env = append(c.env, fmt.Sprintf("QUARTET_%s=%d", name, first+offset))
+		c.set("QUARTET_"+name, strconv.Itoa(first+offset))
 	}
 	t.Cleanup(func() {
 		c.ctx = context.Background() // the test's has ended
@@ -320,7 +328,17 @@ func newComposed(t *testing.T) *composed {
 }
 
 func (c *composed) compose(args ...string) string {
-	return c.run(c.program[0], slices.Concat(c.program[1:], []string{"--project-name", c.name}, args)...)
+	return c.run(c.program[0], slices.Concat(c.program[1:], args)...)
+}
+
+// set appends a variable to the project's .env.
+func (c *composed) set(name, value string) {
+	path := filepath.Join(c.dir, ".env")
+	earlier, _ := os.ReadFile(path) // the first call creates the file
+	err := os.WriteFile(path, fmt.Appendf(earlier, "%s=%s\n", name, value), 0o600)
+	if err != nil {
+		c.t.Fatal(err)
+	}
 }
 
 // containers returns the IDs of a service's containers, the newest first. Their names depend on the version of Compose.

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"net/http"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"regexp"
 	"slices"
@@ -28,7 +29,6 @@ func TestGuide(t *testing.T) {
 	}
 	c.shell(c.blocks("Start")[0])
 	c.watch("three healthy members", func(v view) bool { return v.healthy() == 3 })
-	c.runApplication(c.blocks("Add Quartet to your application")[0])
 
 	c.shell(c.blocks("Scale the gateways")[0])
 	c.watch("three gateways", func(v view) bool { return len(v.Gateways) == 3 })
@@ -39,10 +39,11 @@ func TestGuide(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	swap := c.blocks("Swap an engine")[0]
-	c.env = append(c.env, regexp.MustCompile(`export (\S+)`).FindStringSubmatch(swap)[1])
-	c.shell(swap)
+	c.shell(c.blocks("Swap an engine")[0])
 	c.watch("pebble for m1", func(v view) bool { return v.healthy() == 3 && v.member("m1").Engine == "pebble" })
+	t.Cleanup(func() { _ = exec.Command("docker", "rmi", "--force", c.image+"-own").Run() })
+	c.shell(c.blocks("Use your own engine")[0])
+	c.watch("bbolt for m2", func(v view) bool { return v.healthy() == 3 && v.member("m2").Engine == "bbolt" })
 
 	kill := c.blocks("Kill the leader")
 	killed := strings.Fields(c.shell(kill[0] + "echo $leader"))
@@ -61,10 +62,16 @@ func TestGuide(t *testing.T) {
 	c.shell(c.blocks("Wipe a member")[0])
 	c.watch("m2 under a new ID", func(v view) bool { return v.healthy() == 3 && v.member("m2").ID != old })
 	c.put(cl, "healed")
+	c.watch("still three gateways", func(v view) bool { return len(v.Gateways) == 3 })
 	if got, err := cl.Get(c.ctx, "/hello"); err != nil || got.Count != 1 {
 		t.Fatalf("reading the key from the start: %v, %v", got, err)
 	}
+	c.compose("up", "--detach", "single")
 	c.shell(c.blocks("Stop")[0])
+	left := c.docker("ps", "--all", "--filter=label=com.docker.compose.project="+c.name, "--format={{.Names}}")
+	if left != "" {
+		t.Errorf("containers remain after the stop: %s", left)
+	}
 
 	c.shell(c.blocks("Profiles")[0])
 	c.waitListed(c.client(c.addr(compactPort)), 3)
@@ -111,13 +118,14 @@ func (c *composed) blocks(heading string) (all []string) {
 	return all
 }
 
-// shell runs a block with the project's name and ports, and returns its output.
+// shell runs a block with the project's name, image, ports and directory, and returns its output.
 func (c *composed) shell(block string) string {
 	c.t.Helper()
 	out := c.run("sh", "-ec", strings.NewReplacer(
-		"docker compose", strings.Join(c.program, " ")+" --project-name "+c.name, "quartet_", c.name+"_",
-		"etcdctl put", "etcdctl --command-timeout=1m --endpoints="+c.addr(balancerPort)+" put",
-		"127.0.0.1:2391", c.addr(compactPort)+" --command-timeout=1m",
+		"docker compose", strings.Join(c.program, " "), "quartet_", c.name+"_",
+		"quartet:latest", c.image, "quartet:own", c.image+"-own",
+		"etcdctl --endpoints=127.0.0.1:2391", "etcdctl --endpoints="+c.addr(compactPort), "etcdctl", "etcdctl --endpoints="+c.addr(balancerPort),
+		" .env", " "+c.dir+"/.env", " bin/", " "+c.dir+"/", " backup.db", " "+c.dir+"/backup.db", " ca.crt", " "+c.dir+"/ca.crt",
 	).Replace(block))
 	if c.t.Failed() {
 		c.t.FailNow()
@@ -125,24 +133,42 @@ func (c *composed) shell(block string) string {
 	return out
 }
 
-// runApplication runs the guide's Compose file, with etcdctl as the application.
-func (c *composed) runApplication(file string) {
-	c.t.Helper()
+// TestApplication runs the guide's Compose file, with etcdctl as the application. The application also has services with the
+// plain names of Quartet's.
+func TestApplication(t *testing.T) {
+	tier.Compose.Require(t)
+	c := newComposed(t)
+	c.run("deploy/docker/build.sh", c.image)
+	file, own := c.blocks("Add Quartet to your application")[0], []string{"nats", "backup", "prometheus", "gatewayd"}
+	for _, service := range own {
+		file += "  " + service + ": {image: my-app, command: [nats, '--listen=0.0.0.0:2379']}\n"
+	}
 	root, err := filepath.Abs("../../..")
 	if err != nil {
-		c.t.Fatal(err)
+		t.Fatal(err)
 	}
-	path := filepath.Join(c.t.TempDir(), "compose.yaml")
-	args := []string{"-f", path, "run", "--rm", "-T", "app", "etcdctl", "endpoint", "health", "--cluster"}
 	if strings.HasPrefix(c.compose("version", "--short"), "1.") {
 		_, file, _ = strings.Cut(file, "\n")
-		args = append([]string{"-f", "docker-compose.yml"}, args...)
+		c.program = append(c.program, "-f", includeFile)
 	}
-	if err := os.WriteFile(path, []byte(strings.NewReplacer("my-app", c.image, "[quartet/", "["+root+"/").Replace(file)), 0o600); err != nil {
-		c.t.Fatal(err)
+	path := filepath.Join(c.dir, "compose.yaml")
+	c.program = append(c.program, "-f", path)
+	err = os.WriteFile(path, []byte(strings.NewReplacer("my-app", c.image, "[quartet/", "["+root+"/").Replace(file)), 0o600)
+	if err != nil {
+		t.Fatal(err)
 	}
-	if out := c.compose(args...); !strings.Contains(out, "http://quartet:2379 is healthy") {
-		c.t.Fatalf("the application printed %s", out)
+	c.compose("--profile", "quartet-backup", "up", "--detach", "--scale", "app=0")
+	t.Cleanup(func() { c.program = append(c.program, "--profile", "quartet-backup") })
+	c.waitHealthy("quartet-backup")
+	for _, service := range own {
+		command := c.docker("inspect", "--format={{.Config.Cmd}}", c.container(service))
+		if strings.TrimSpace(command) != "[nats --listen=0.0.0.0:2379]" {
+			t.Errorf("the application's %s runs %s", service, command)
+		}
+	}
+	out := c.compose("run", "--rm", "-T", "app", "etcdctl", "endpoint", "health", "--cluster")
+	if !strings.Contains(out, "http://quartet:2379 is healthy") {
+		t.Fatalf("the application printed %s", out)
 	}
 }
 

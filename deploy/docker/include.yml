@@ -1,0 +1,205 @@
+# Generated from docker-compose.yml by "go test ./deploy/test/compose -update". Do not edit.
+# The names of all services, profiles, networks and volumes begin with "quartet", so an application can include this file.
+
+x-daemon: &daemon
+  image: ${QUARTET_IMAGE:-quartet:latest}
+  user: "65532:65532"
+  restart: unless-stopped
+  read_only: true
+  cap_drop: [ALL]
+  security_opt: ["no-new-privileges:true"]
+  mem_limit: 2g
+# Each check starts a process, which is costly. Only the services that clients connect to have one, and it pauses for
+# 30 s after a success. Port 2381 needs neither TLS nor a user. An engine swap can delay the first success, which ends
+# the start period.
+x-ready: &ready
+  test: [CMD, /quartet, health, "http://127.0.0.1:2381/readyz", --success-file=/dev/shm/healthy, --pause=30s]
+  interval: 1s
+  timeout: 40s
+  retries: 30
+  start_period: 1h
+# The credentials of the program's own clients, such as "quartet status" and the backup.
+x-client: &client
+  QUARTET_USER: root:${QUARTET_ROOT_PASSWORD:-}
+  QUARTET_CACERT: ${QUARTET_TLS_CA:-}
+x-backend: &backend
+  <<: *daemon
+  volumes: ["quartet-certs:/certs:ro"]
+  networks: [quartet-daemons]
+  depends_on: {quartet-certs: {condition: service_completed_successfully}}
+x-consensusd: &consensusd
+  <<: *backend
+  environment:
+    QUARTET_CONSENSUSD_DATA_DIR: /data
+    QUARTET_CONSENSUSD_LISTEN: 0.0.0.0:2480
+    QUARTET_CONSENSUSD_METRICS_LISTEN: 0.0.0.0:2490
+    QUARTET_CONSENSUSD_LOG_LEVEL: ${QUARTET_LOG_LEVEL:-info}
+    QUARTET_CONSENSUSD_TLS_CERT: /certs/consensusd.crt
+    QUARTET_CONSENSUSD_TLS_KEY: /certs/consensusd.key
+    QUARTET_CONSENSUSD_TLS_CA: /certs/ca.crt
+x-stored: &stored
+  <<: *backend
+  networks: [quartet-daemons, quartet-bus]
+  depends_on: {quartet-certs: {condition: service_completed_successfully}, quartet-nats: {condition: service_started}}
+  environment:
+    QUARTET_STORED_DATA_DIR: /data
+    QUARTET_STORED_NATS: nats://quartet-nats:4222
+    QUARTET_STORED_LISTEN: 0.0.0.0:2481
+    QUARTET_STORED_METRICS_LISTEN: 0.0.0.0:2490
+    QUARTET_STORED_LOG_LEVEL: ${QUARTET_LOG_LEVEL:-info}
+    QUARTET_STORED_TLS_CERT: /certs/stored.crt
+    QUARTET_STORED_TLS_KEY: /certs/stored.key
+    QUARTET_STORED_TLS_CA: /certs/ca.crt
+x-leased: &leased
+  <<: *backend
+  environment:
+    QUARTET_LEASED_LISTEN: 0.0.0.0:2482
+    QUARTET_LEASED_METRICS_LISTEN: 0.0.0.0:2490
+    QUARTET_LEASED_LOG_LEVEL: ${QUARTET_LOG_LEVEL:-info}
+    QUARTET_LEASED_AUTO_COMPACTION_MODE: ${QUARTET_AUTO_COMPACTION_MODE:-periodic}
+    QUARTET_LEASED_AUTO_COMPACTION_RETENTION: ${QUARTET_AUTO_COMPACTION_RETENTION:-0}
+    QUARTET_LEASED_TLS_CERT: /certs/leased.crt
+    QUARTET_LEASED_TLS_KEY: /certs/leased.key
+    QUARTET_LEASED_TLS_CA: /certs/ca.crt
+x-member: &member
+  <<: *daemon
+  profiles: [quartet-compact]
+  networks: [quartet-members]
+  healthcheck: *ready
+  environment: &member-environment
+    QUARTET_USER: root:${QUARTET_ROOT_PASSWORD:-}
+    QUARTET_MEMBER_ROOT_PASSWORD: ${QUARTET_ROOT_PASSWORD:-}
+    QUARTET_MEMBER_CONSOLE_WRITES: ${QUARTET_CONSOLE_WRITES:-false}
+    ETCD_LISTEN_METRICS_URLS: http://0.0.0.0:2381
+    ETCD_AUTO_COMPACTION_MODE: ${QUARTET_AUTO_COMPACTION_MODE:-periodic}
+    ETCD_AUTO_COMPACTION_RETENTION: ${QUARTET_AUTO_COMPACTION_RETENTION:-0}
+x-flags:
+  - &m1 --member=name=m1,peer=https://quartet-consensusd-1:2480,store=quartet-stored-1:2481,lease=quartet-leased-1:2482
+  - &m2 --member=name=m2,peer=https://quartet-consensusd-2:2480,store=quartet-stored-2:2481,lease=quartet-leased-2:2482
+  - &m3 --member=name=m3,peer=https://quartet-consensusd-3:2480,store=quartet-stored-3:2481,lease=quartet-leased-3:2482
+  - &initial-cluster --initial-cluster=m1=http://quartet-member-1:2380,m2=http://quartet-member-2:2380,m3=http://quartet-member-3:2380
+  - &log-level --log-level=${QUARTET_LOG_LEVEL:-info}
+services:
+  quartet:
+    <<: *daemon
+    command: [balancer, "--listen-addr=0.0.0.0:2379", "--console-listen=0.0.0.0:2378", "--health-listen=0.0.0.0:2381", "--endpoints=quartet-gatewayd:2379", --health-check, --retry-delay=2s, *log-level]
+    environment: *client
+    volumes: ["quartet-certs:/certs:ro"]
+    ports: ["127.0.0.1:${QUARTET_PORTS:-2379}:2379", "127.0.0.1:${QUARTET_CONSOLE_PORT:-2378}:2378"]
+    networks: [quartet-clients, default]
+    depends_on: {quartet-gatewayd: {condition: service_healthy}} # "up --detach" returns when the cluster serves
+    healthcheck: *ready
+  quartet-gatewayd:
+    <<: *backend
+    command: [gatewayd, "--client-listen=0.0.0.0:2379", "--console-listen=0.0.0.0:2378", "--advertise-client-urls=quartet:2379", --adapt-client-urls, "--consensus=quartet-consensusd-1:2480,quartet-consensusd-2:2480,quartet-consensusd-3:2480", "--nats=nats://quartet-nats:4222", --unsent-bytes=512MiB, --max-connection-age=2m, --tls-cert=/certs/gatewayd.crt, --tls-key=/certs/gatewayd.key, --tls-ca=/certs/ca.crt, *log-level]
+    environment:
+      QUARTET_GATEWAYD_LISTEN_METRICS_URLS: http://0.0.0.0:2381
+      QUARTET_GATEWAYD_ROOT_PASSWORD: ${QUARTET_ROOT_PASSWORD:-}
+      QUARTET_GATEWAYD_CERT_FILE: ${QUARTET_TLS_CERT:-}
+      QUARTET_GATEWAYD_KEY_FILE: ${QUARTET_TLS_KEY:-}
+      QUARTET_GATEWAYD_CONSOLE_WRITES: ${QUARTET_CONSOLE_WRITES:-false}
+    deploy: {replicas: "${QUARTET_GATEWAYS:-1}"}
+    ports: ["127.0.0.1::2379", "127.0.0.1::2378"]
+    networks: [quartet-daemons, quartet-bus, quartet-clients]
+    depends_on: [quartet-consensusd-1, quartet-consensusd-2, quartet-consensusd-3, quartet-stored-1, quartet-stored-2, quartet-stored-3, quartet-leased-1, quartet-leased-2, quartet-leased-3]
+    healthcheck: {<<: *ready, start_period: 2m}
+  quartet-consensusd-1:
+    <<: *consensusd
+    command: [consensusd, --self-heal, --name=m1, *m1, *m2, *m3]
+    volumes: ["quartet-consensus-1:/data", "quartet-certs:/certs:ro"]
+  quartet-stored-1:
+    <<: *stored
+    command: [stored, --name=stored-1, "--engine=${QUARTET_ENGINE_1:-}", "--member-consensus=quartet-consensusd-1:2480,quartet-consensusd-2:2480,quartet-consensusd-3:2480"]
+    volumes: ["quartet-store-1:/data", "quartet-certs:/certs:ro"]
+  quartet-leased-1:
+    <<: *leased
+    command: [leased, "--consensus=quartet-consensusd-1:2480", "--store=quartet-stored-1:2481", "--seed=quartet-consensusd-1:2480,quartet-consensusd-2:2480,quartet-consensusd-3:2480"]
+  quartet-consensusd-2:
+    <<: *consensusd
+    command: [consensusd, --self-heal, --name=m2, *m1, *m2, *m3]
+    volumes: ["quartet-consensus-2:/data", "quartet-certs:/certs:ro"]
+  quartet-stored-2:
+    <<: *stored
+    command: [stored, --name=stored-2, "--engine=${QUARTET_ENGINE_2:-}", "--member-consensus=quartet-consensusd-2:2480,quartet-consensusd-1:2480,quartet-consensusd-3:2480"]
+    volumes: ["quartet-store-2:/data", "quartet-certs:/certs:ro"]
+  quartet-leased-2:
+    <<: *leased
+    command: [leased, "--consensus=quartet-consensusd-2:2480", "--store=quartet-stored-2:2481", "--seed=quartet-consensusd-2:2480,quartet-consensusd-1:2480,quartet-consensusd-3:2480"]
+  quartet-consensusd-3:
+    <<: *consensusd
+    command: [consensusd, --self-heal, --name=m3, *m1, *m2, *m3]
+    volumes: ["quartet-consensus-3:/data", "quartet-certs:/certs:ro"]
+  quartet-stored-3:
+    <<: *stored
+    command: [stored, --name=stored-3, "--engine=${QUARTET_ENGINE_3:-}", "--member-consensus=quartet-consensusd-3:2480,quartet-consensusd-1:2480,quartet-consensusd-2:2480"]
+    volumes: ["quartet-store-3:/data", "quartet-certs:/certs:ro"]
+  quartet-leased-3:
+    <<: *leased
+    command: [leased, "--consensus=quartet-consensusd-3:2480", "--store=quartet-stored-3:2481", "--seed=quartet-consensusd-3:2480,quartet-consensusd-1:2480,quartet-consensusd-2:2480"]
+  quartet-nats:
+    <<: *backend
+    command: [nats, "--listen=0.0.0.0:4222", --tls-cert=/certs/nats.crt, --tls-key=/certs/nats.key, --tls-ca=/certs/ca.crt]
+    networks: [quartet-bus]
+  # Issues a certificate for each daemon's role. Use it only for development: the volume contains the CA's private key.
+  quartet-certs:
+    image: ${QUARTET_IMAGE:-quartet:latest}
+    user: "65532:65532"
+    build: &build {context: ../.., dockerfile: deploy/docker/Dockerfile, target: quartet, args: {GO_IMAGE: "${QUARTET_GO_IMAGE:-golang:1.26}"}}
+    command: [certs, --dir=/certs, "--hosts=127.0.0.1,localhost,quartet,quartet-gatewayd,quartet-nats,quartet-consensusd-1,quartet-consensusd-2,quartet-consensusd-3,quartet-stored-1,quartet-stored-2,quartet-stored-3,quartet-leased-1,quartet-leased-2,quartet-leased-3"]
+    volumes: ["quartet-certs:/certs"]
+    read_only: true
+    network_mode: none
+  # Three members with one container each, without TLS. They are a cluster of their own.
+  quartet-member-1:
+    <<: *member
+    build: *build
+    command: [member, --self-heal, --name=m1, --data-dir=/data, "--engine=${QUARTET_ENGINE_1:-}", *log-level, "--console-listen=0.0.0.0:2378", "--listen-client-urls=http://0.0.0.0:2379", "--advertise-client-urls=http://127.0.0.1:${QUARTET_COMPACT_PORT_1:-2391},http://quartet-member-1:2379", --adapt-client-urls, "--listen-peer-urls=http://0.0.0.0:2380", "--initial-advertise-peer-urls=http://quartet-member-1:2380", *initial-cluster]
+    ports: ["127.0.0.1:${QUARTET_COMPACT_PORT_1:-2391}:2379", "127.0.0.1::2378"]
+    volumes: ["quartet-member-1:/data"]
+  quartet-member-2:
+    <<: *member
+    command: [member, --self-heal, --name=m2, --data-dir=/data, "--engine=${QUARTET_ENGINE_2:-}", *log-level, "--console-listen=0.0.0.0:2378", "--listen-client-urls=http://0.0.0.0:2379", "--advertise-client-urls=http://127.0.0.1:${QUARTET_COMPACT_PORT_2:-2392},http://quartet-member-2:2379", --adapt-client-urls, "--listen-peer-urls=http://0.0.0.0:2380", "--initial-advertise-peer-urls=http://quartet-member-2:2380", *initial-cluster]
+    ports: ["127.0.0.1:${QUARTET_COMPACT_PORT_2:-2392}:2379", "127.0.0.1::2378"]
+    volumes: ["quartet-member-2:/data"]
+  quartet-member-3:
+    <<: *member
+    command: [member, --self-heal, --name=m3, --data-dir=/data, "--engine=${QUARTET_ENGINE_3:-}", *log-level, "--console-listen=0.0.0.0:2378", "--listen-client-urls=http://0.0.0.0:2379", "--advertise-client-urls=http://127.0.0.1:${QUARTET_COMPACT_PORT_3:-2393},http://quartet-member-3:2379", --adapt-client-urls, "--listen-peer-urls=http://0.0.0.0:2380", "--initial-advertise-peer-urls=http://quartet-member-3:2380", *initial-cluster]
+    ports: ["127.0.0.1:${QUARTET_COMPACT_PORT_3:-2393}:2379", "127.0.0.1::2378"]
+    volumes: ["quartet-member-3:/data"]
+  quartet-single:
+    <<: *daemon
+    profiles: [quartet-single]
+    build: *build
+    command: [member, --data-dir=/data, "--engine=${QUARTET_ENGINE_1:-}", *log-level, "--console-listen=0.0.0.0:2378", "--listen-client-urls=http://0.0.0.0:2379", "--advertise-client-urls=http://127.0.0.1:${QUARTET_SINGLE_PORT:-2389},http://quartet-single:2379", --adapt-client-urls]
+    ports: ["127.0.0.1:${QUARTET_SINGLE_PORT:-2389}:2379", "127.0.0.1::2378"]
+    volumes: ["quartet-single:/data"]
+    networks: [quartet-clients]
+    environment: *member-environment
+    healthcheck: *ready
+  # Backs up the cluster continuously to the volume "backups". deploy/docs/backup.md explains the commands.
+  quartet-backup:
+    <<: *daemon
+    profiles: [quartet-backup]
+    command: [backup, run, "--endpoints=quartet-gatewayd:2379", --to=/data/backups, --temp-dir=/data, "--metrics-listen=0.0.0.0:2490"]
+    environment: *client
+    volumes: ["quartet-backups:/data", "quartet-certs:/certs:ro"]
+    networks: [quartet-clients]
+    depends_on: {quartet-gatewayd: {condition: service_healthy}}
+    # It is unhealthy while it lags more than 30 s behind the cluster.
+    healthcheck: {test: [CMD, /quartet, health, "http://127.0.0.1:2490/health"], interval: 5s, timeout: 10s, retries: 3, start_period: 30s}
+  # Restores all three members of the stopped cluster. The previous data stays in each volume, in restore.replaced-*.
+  quartet-restore:
+    <<: *daemon
+    profiles: [quartet-restore]
+    restart: "no"
+    build: *build
+    entrypoint: [/quartet, --replace=true, --store-dir=/restore/store-1, --store-dir=/restore/store-2, --store-dir=/restore/store-3, --consensus-dir=/restore/consensus-1, --consensus-dir=/restore/consensus-2, --consensus-dir=/restore/consensus-3]
+    command: [backup, restore, --help]
+    volumes: ["quartet-store-1:/restore/store-1", "quartet-store-2:/restore/store-2", "quartet-store-3:/restore/store-3", "quartet-backups:/data", "quartet-consensus-1:/restore/consensus-1", "quartet-consensus-2:/restore/consensus-2", "quartet-consensus-3:/restore/consensus-3"]
+    network_mode: none
+networks:
+  quartet-daemons: {internal: true}
+  quartet-bus: {internal: true}
+  quartet-clients: {}
+  quartet-members: {}
+volumes: {quartet-certs: {}, quartet-consensus-1: {}, quartet-consensus-2: {}, quartet-consensus-3: {}, quartet-store-1: {}, quartet-store-2: {}, quartet-store-3: {}, quartet-member-1: {}, quartet-member-2: {}, quartet-member-3: {}, quartet-single: {}, quartet-backups: {}}

@@ -1,0 +1,117 @@
+package compose
+
+import (
+	"bytes"
+	"flag"
+	"os"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+
+	"go.yaml.in/yaml/v3"
+)
+
+var update = flag.Bool("update", false, "write "+includeFile)
+
+const (
+	includeFile   = "deploy/docker/include.yml"
+	includeHeader = `# Generated from docker-compose.yml by "go test ./deploy/test/compose -update". Do not edit.
+# The names of all services, profiles, networks and volumes begin with "quartet", so an application can include this file.
+
+`
+)
+
+// TestIncludeFileIsCurrent generates the file that applications include.
+func TestIncludeFileIsCurrent(t *testing.T) {
+	source, err := os.ReadFile("../../../docker-compose.yml")
+	if err != nil {
+		t.Fatal(err)
+	}
+	var document yaml.Node
+	err = yaml.Unmarshal(source, &document)
+	if err != nil {
+		t.Fatal(err)
+	}
+	prefixNames(document.Content[0])
+	document.HeadComment = ""
+	want := bytes.NewBufferString(includeHeader)
+	encoder := yaml.NewEncoder(want)
+	encoder.SetIndent(2)
+	err = encoder.Encode(&document)
+	if err == nil && *update {
+		err = os.WriteFile("../../../"+includeFile, want.Bytes(), 0o644)
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+	got, err := os.ReadFile("../../../" + includeFile)
+	if err != nil || !bytes.Equal(got, want.Bytes()) {
+		t.Errorf("%s is stale (%v); run go test ./deploy/test/compose -update", includeFile, err)
+	}
+}
+
+// prefixNames renames the services, profiles, networks and volumes of a Compose file, and every reference to them. It drops
+// Prometheus and Grafana, whose configuration files have the plain names.
+func prefixNames(file *yaml.Node) {
+	var hosts []string
+	for i := 0; i < len(file.Content); i += 2 {
+		if file.Content[i].Value != "services" {
+			continue
+		}
+		services := file.Content[i+1]
+		pairs := slices.Collect(slices.Chunk(services.Content, 2))
+		pairs = slices.DeleteFunc(pairs, func(pair []*yaml.Node) bool { return pair[0].Value == "prometheus" || pair[0].Value == "grafana" })
+		services.Content = slices.Concat(pairs...)
+		for _, pair := range pairs {
+			hosts = append(hosts, pair[0].Value)
+		}
+	}
+	names := strings.Join(hosts, "|")
+	renamer{
+		address: regexp.MustCompile(`([=,/])(` + names + `)(:\d)`),
+		host:    regexp.MustCompile(`\b(` + names + `)\b`),
+	}.visit(file, "")
+}
+
+// renamer holds the patterns of a service's name in an address, and in a list of hosts.
+type renamer struct{ address, host *regexp.Regexp }
+
+// visit renames what a node refers to. key is the key whose value contains the node.
+func (r renamer) visit(node *yaml.Node, key string) {
+	isName := slices.Contains([]string{"services", "profiles", "networks", "volumes", "depends_on"}, key)
+	switch {
+	case node.Kind == yaml.MappingNode:
+		for pair := range slices.Chunk(node.Content, 2) {
+			r.visit(pair[1], pair[0].Value)
+			if isName {
+				pair[0].Value = prefixed(pair[0].Value)
+			}
+			if pair[0].Value == "<<" {
+				pair[0].Tag = "" // the encoder would print the tag
+			}
+		}
+	case node.Kind == yaml.SequenceNode:
+		for _, item := range node.Content {
+			r.visit(item, key)
+		}
+	case node.Kind == yaml.AliasNode:
+	case isName:
+		node.Value = prefixed(node.Value)
+	case node.Tag == "!!null":
+		node.Kind, node.Tag = yaml.MappingNode, "!!map" // the encoder would print an empty string
+	case key == "context":
+		node.Value = "../.."
+	case strings.HasPrefix(node.Value, "--hosts="):
+		node.Value = r.host.ReplaceAllStringFunc(node.Value, prefixed)
+	default:
+		node.Value = r.address.ReplaceAllStringFunc(node.Value, func(match string) string { return match[:1] + prefixed(match[1:]) })
+	}
+}
+
+func prefixed(name string) string {
+	if name == "default" || strings.HasPrefix(name, "quartet") {
+		return name
+	}
+	return "quartet-" + name
+}
