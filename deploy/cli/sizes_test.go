@@ -18,9 +18,8 @@ var (
 
 // otherSizeFlags look like size flags, but do not have the shared type.
 var otherSizeFlags = map[string]bool{
-	"cluster-active-size":     true, // counts members, and etcd ignores it
-	"pod-bytes":               true, // takes both forms, and also the commas that releases have accepted
-	"initial-memory-map-size": true, // has no effect
+	"cluster-active-size": true, // counts members, and etcd ignores it
+	"pod-bytes":           true, // takes both forms, and also the commas that releases have accepted
 }
 
 func TestEverySizeFlagTakesAnIntegerAndAUnit(t *testing.T) {

@@ -16,6 +16,7 @@ import (
 	"github.com/quartet-kv/quartet/deploy/internal/backup"
 	"github.com/quartet-kv/quartet/deploy/internal/install"
 	"github.com/quartet-kv/quartet/deploy/internal/restore"
+	"github.com/quartet-kv/quartet/services/budget"
 	"github.com/quartet-kv/quartet/services/datadir"
 )
 
@@ -82,7 +83,7 @@ func (o *restoreOptions) addFlags(fs *pflag.FlagSet) {
 	fs.StringVar(&o.membership.Token, "initial-cluster-token", "etcd-cluster", "token from which the cluster ID and the member IDs are derived")
 	fs.StringVar(&o.membership.PeerURLs, "initial-advertise-peer-urls", "http://localhost:2380", "peer URLs of this member, separated by commas")
 	fs.String("wal-dir", "", "accepted for etcdutl's scripts; the first start with --wal-dir moves the Raft log there")
-	fs.Uint64("initial-memory-map-size", 0, "accepted for etcdutl's scripts; it has no effect")
+	budget.SizeVar(fs, new(int64), "initial-memory-map-size", "accepted for etcdutl's scripts; it has no effect")
 }
 
 func (o *restoreOptions) run(ctx context.Context, fs *pflag.FlagSet, input io.Reader, out, progress io.Writer) error {
