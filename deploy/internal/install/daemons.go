@@ -42,6 +42,7 @@ func Targets(dataDir string) []Target {
 func (t Target) Unfinished() bool { return t.Part != "" && !missing(Restore.In(t.Dir)) }
 
 // Stage begins a restore. With replace, a daemon's directory may hold the data of that daemon, which must be stopped.
+// That data stays usable until Block.
 func (t Target) Stage(fs filesys.FS, replace bool) (*Work, error) {
 	if t.Part == "" {
 		return Stage(fs, t.Dir, Restore)
@@ -59,11 +60,16 @@ func (t Target) Stage(fs filesys.FS, replace bool) (*Work, error) {
 	if err != nil {
 		return nil, err
 	}
+	kind := Restore
+	used, _ := t.layout().Used(t.Dir) // it fails for an unfinished restore, which must go on blocking the daemon
+	if used {
+		kind = Background
+	}
 	daemon, err := t.lockOutDaemon()
 	if err != nil {
 		return nil, fmt.Errorf("%w; stop all daemons before a restore", err)
 	}
-	w := &Work{fs: fs, dataDir: filepath.Clean(t.Dir), kind: Restore, part: t.Part}
+	w := &Work{fs: fs, dataDir: filepath.Clean(t.Dir), kind: kind, part: t.Part}
 	err = w.begin()
 	if err != nil {
 		return nil, errors.Join(err, daemon.Close())
@@ -104,8 +110,25 @@ func (all closers) Close() (err error) {
 // Installs reports whether Commit needs an entry, which is StoreDir or LogDir.
 func (w *Work) Installs(entry string) bool { return w.part == "" || w.part == entry }
 
+// Blocks reports whether the work directory keeps a server from starting.
+func (w *Work) Blocks() bool { return w.kind.isCommand() }
+
+// Block keeps a server from starting until the Commit of a Target's restore has finished.
+func (w *Work) Block() error {
+	if w.Blocks() {
+		return nil
+	}
+	staged := w.Path("")
+	w.kind = Restore
+	return durable.RenameIn(w.fs, staged, w.Path(""))
+}
+
 // commitPart replaces the content of a daemon's directory with that of the staged part.
 func (w *Work) commitPart() error {
+	err := w.Block()
+	if err != nil {
+		return err
+	}
 	staged, err := w.fs.List(w.Path(w.part))
 	if err != nil {
 		return fmt.Errorf("the prepared data is incomplete: %w", err)

@@ -40,7 +40,8 @@ func TestRestoreIntoADaemonsDirectorySurvivesAKillAtEveryStep(t *testing.T) {
 			}
 			return nil
 		}), target) != nil
-		if killed && target.layout().Check(target.Dir) == nil {
+		untouched := len(present(root, []string{segment, "consensus/BEGUN", "consensus/EPOCH"})) == 3
+		if killed && !untouched && target.layout().Check(target.Dir) == nil {
 			t.Fatalf("step %d: a daemon would start on the unfinished restore", step)
 		}
 		must(t, restoreLog(filesys.OS(), target))
@@ -50,6 +51,21 @@ func TestRestoreIntoADaemonsDirectorySurvivesAKillAtEveryStep(t *testing.T) {
 		entries = slices.DeleteFunc(entries, func(name string) bool { return strings.HasPrefix(name, restoreAside) })
 		if !slices.Equal(entries, []string{"EPOCH", "SEED"}) || countFiles(t, root, "old") != 3 {
 			t.Fatalf("step %d: the directory holds %q, or the previous data is gone", step, entries)
+		}
+	}
+}
+
+// A restore can wait for its input, or run out of space. Its end must not lock the daemon out of intact data.
+func TestPreviousDataStaysUsableUntilTheCommit(t *testing.T) {
+	root, _ := logDisks(t, map[string]string{"log/BEGUN": "", "wiped/.keep": ""})
+	for dir, usable := range map[string]bool{"log": true, "wiped": false} {
+		target := Target{filepath.Join(root, dir), LogDir}
+		w, err := target.Stage(filesys.OS(), true)
+		must(t, err)
+		must(t, w.Close())
+		err = target.layout().Check(target.Dir)
+		if (err == nil) != usable {
+			t.Errorf("%s after a kill: %v", dir, err)
 		}
 	}
 }

@@ -35,6 +35,7 @@ const (
 	Restore   Kind = datadir.UnfinishedRestore
 	Migration Kind = datadir.UnfinishedMigration
 	// Background is a restore beside a running, empty member. Seal turns it into sealed, which the next start commits.
+	// A restore beside the data of a stopped daemon also begins as Background, and Block turns it into Restore.
 	Background Kind = "restore.tmp"
 	sealed     Kind = "restore.ready"
 	// etcdImport is repeated by every start until the Record holds its result.

@@ -64,11 +64,11 @@ func spool(path string, input io.Reader) error {
 	return errors.Join(err, file.Close())
 }
 
-// write stages the stores and the logs. A log needs the seed ID of a store, so the first work directory always gets a store.
+// write stages the stores and the logs. A log needs the seed ID of a store, so the first work directory must be a store's.
 func (o Options) write(work []*install.Work, writeStore func(*install.Work) (stored.ImportInfo, error)) (err error) {
 	var info stored.ImportInfo
-	for i, w := range work {
-		if i == 0 || w.Installs(install.StoreDir) {
+	for _, w := range work {
+		if w.Installs(install.StoreDir) {
 			info, err = writeStore(w)
 		}
 		if err == nil && w.Installs(install.LogDir) {
@@ -96,8 +96,8 @@ func (o Options) createLog(w *install.Work, id uint64) error {
 }
 
 // fill calls write with a work directory for each target, and then commits all of them. After a kill, an interruption
-// or a failed write, the directories refuse a start until a restore succeeds. Other failures leave the directories as
-// they were.
+// or a failed write, a directory without data refuses a start until a restore succeeds. Previous data stays usable until
+// all directories are written. Other failures leave the directories as they were.
 func (o Options) fill(ctx context.Context, targets []install.Target, write func([]*install.Work) error) (err error) {
 	var work []*install.Work
 	replace := o.Replace || slices.ContainsFunc(targets, install.Target.Unfinished)
@@ -116,14 +116,23 @@ func (o Options) fill(ctx context.Context, targets []install.Target, write func(
 	if err != nil {
 		keep := ctx.Err() != nil || install.IsFailedWrite(err)
 		for _, w := range slices.Backward(work) {
-			if err = errors.Join(err, w.Clear()); !keep {
+			err = errors.Join(err, w.Clear())
+			if !keep || !w.Blocks() {
 				w.Withdraw()
 			}
 		}
 		return err
 	}
+	// All directories are blocked before the first one changes, so no daemon starts on old data beside new data.
 	for _, w := range work {
-		if err := w.Commit(); err != nil {
+		err = w.Block()
+		if err != nil {
+			return err
+		}
+	}
+	for _, w := range work {
+		err = w.Commit()
+		if err != nil {
 			return err
 		}
 	}
