@@ -8,6 +8,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
@@ -42,7 +43,7 @@ func snapshotRestore() *cobra.Command {
 		Long: `Creates the data directory of a new cluster from a snapshot. It takes the flags of
 "etcdutl snapshot restore". For "quartet member", run it once for each member with the same file.
 For "quartet up", run it once with --members. For separate daemons, name their directories with
---store-dir and --consensus-dir, in one command or on each machine. The FILE - is standard input.
+--store-dir and --consensus-dir, for all members or for one at a time. The FILE - is standard input.
 
 With --name or an --initial-* flag, the directory includes the membership, as with etcdutl.
 Without them, the member takes the membership from the flags of its first start.
@@ -158,6 +159,10 @@ func (o *restoreOptions) validate(fs *pflag.FlagSet) error {
 		return errors.New("--store-dir and --consensus-dir take no --data-dir, --members, --name or --initial-* flag; the daemons' flags give the membership")
 	case slices.Contains(daemonDirs, ""):
 		return errors.New("--store-dir or --consensus-dir is empty: specify a directory")
+	case len(o.storeDirs) != len(o.logDirs):
+		// A restored store does not know its seed ID. It would apply the entries of an older log to the restored keys.
+		return errors.New("a member's store and log must be restored together: specify one --consensus-dir for each --store-dir; " +
+			"if they belong on different machines, move one directory afterwards")
 	case o.Replace && len(daemonDirs) == 0:
 		return errors.New("--replace requires --store-dir or --consensus-dir; move a member's data directory away instead")
 	}
@@ -167,6 +172,25 @@ func (o *restoreOptions) validate(fs *pflag.FlagSet) error {
 			return fmt.Errorf("--data-dir=%s is the directory of one daemon ($%s), not of a member; use --store-dir and --consensus-dir, "+
 				"or in Compose the service quartet-restore", o.dir, variable)
 		}
+	}
+	return checkDisjoint(daemonDirs)
+}
+
+// checkDisjoint returns an error if a directory is named twice, or lies inside another.
+func checkDisjoint(dirs []string) error {
+	var paths []string
+	for _, dir := range dirs {
+		path, err := filepath.Abs(dir)
+		if err != nil {
+			return err
+		}
+		path += string(filepath.Separator)
+		for i, other := range paths {
+			if strings.HasPrefix(path, other) || strings.HasPrefix(other, path) {
+				return fmt.Errorf("%s and %s overlap: each daemon needs its own directory", dirs[i], dir)
+			}
+		}
+		paths = append(paths, path)
 	}
 	return nil
 }
