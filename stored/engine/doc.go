@@ -33,12 +33,13 @@
 //		cli.Main()
 //	}
 //
-// The directory deploy/examples/bbolt of Quartet's repository has a complete engine.
+// The directory deploy/examples/bbolt of Quartet's repository has a complete engine. A sentence of this
+// package with "should" is advice, which enginetest does not check.
 //
 // # Crashes and corruption
 //
 // Only [Engine.Sync] makes changes durable. After a crash or a Close, any subset of the later changes
-// may remain, and the store repeats those that it needs.
+// may remain, within the order that [Engine.Purge] requires. The store repeats the changes that it needs.
 //
 // The store deletes the directory and rebuilds the index in these cases:
 //

@@ -72,7 +72,7 @@ type Engine interface {
 
 	// Size returns the bytes that the engine occupies on disk, and may leave out free space that it will reuse.
 	// The result is part of the database size that the store reports, but not of the space quota. Every
-	// status request calls Size, so it must be fast.
+	// status request calls Size, so it should be fast.
 	Size() int64
 
 	// Close releases the files and stops all goroutines. It need not sync.
@@ -81,8 +81,9 @@ type Engine interface {
 
 // Reclaimer is an optional interface of an Engine that can free the disk space of purged rows on request.
 type Reclaimer interface {
-	// Reclaim returns when the space is free. The store calls it for a defragmentation, and when Size is
-	// far above the size of the rows.
+	// Reclaim frees the space of purged rows, and changes no other row. A few MiB may remain, and the engine
+	// may delete its old files later. The store calls Reclaim for a defragmentation, and when Size is far above
+	// the size of the rows.
 	Reclaim() error
 }
 

@@ -52,7 +52,7 @@ func bounds(s *subject) {
 }
 
 func stamps(s *subject) {
-	all := []engine.Stamp{1 << 32, 0, 255, engine.MaxStamp - 2, 256, 1 << 63, 1}
+	all := []engine.Stamp{1 << 32, 0, 255, engine.MaxStamp - 1, 256, 1 << 63, 1}
 	for _, stamp := range all {
 		s.write(row("a", stamp), row("b", stamp))
 	}
@@ -63,29 +63,42 @@ func stamps(s *subject) {
 			s.checkKey("b", at+1)
 		}
 	})
+	for _, stamp := range slices.Sorted(slices.Values(all)) {
+		s.purge(version("a", stamp))
+		s.checkAll()
+	}
 }
 
 func replace(s *subject) {
 	s.write(row("a", 4), row("a", 5), row("b", 4))
 	s.restart()
-	for _, value := range []string{"longer than before", "x"} {
+	for _, value := range []string{"longer than before", "\x00", "\xff"} {
 		s.write(engine.Row{Key: []byte("a"), Value: []byte(value), Stamp: 4})
 		s.checkAll()
 	}
 	s.always(s.checkAll)
 }
 
-// memory checks that the engine neither keeps nor changes the memory of its arguments.
+// memory checks that the engine neither keeps nor changes the memory of its arguments. The rows and the
+// versions are not sorted, and each slice has capacity beyond its end.
 func memory(s *subject) {
 	const text = "keyvalue and the bytes after them"
 	b := []byte(text)
-	s.write(engine.Row{Key: b[:3], Value: b[3:8], Stamp: 1}, row("key", 2))
+	rows := []engine.Row{
+		{Key: b[3:8], Value: b[:3], Stamp: 1}, {Key: b[:3], Value: b[3:8], Stamp: 1}, {Key: b[:3], Value: b[9:12], Stamp: 2},
+	}
+	versions := []engine.Version{{Key: b[3:7], Stamp: 1}, {Key: b[:3], Stamp: 1}}
+	before := fmt.Sprint(b, rows, versions)
+	s.write(rows...)
 	s.check(b[:2], b[:4], 1)
-	s.purge(engine.Version{Key: b[:2], Stamp: 1})
-	if string(b) != text {
-		s.Fatalf("the engine has changed its arguments to %q", b)
+	s.purge(versions...)
+	after := fmt.Sprint(b, rows, versions)
+	if after != before {
+		s.Fatalf("the engine has changed its arguments\nfrom %s\nto   %s", before, after)
 	}
 	clear(b)
+	clear(rows)
+	clear(versions)
 	s.always(s.checkAll)
 }
 
@@ -106,61 +119,12 @@ func purge(s *subject) {
 	s.checkAll()
 }
 
-// manyVersions purges keys with thousands of versions, which restarts have spread over several files.
-func manyVersions(s *subject) {
-	const files, perFile, last = 5, 700, 5 * 700
-	s.write(row("all\x00", 1), row("most\x00", 1))
-	for file := range engine.Stamp(files) {
-		s.restart()
-		var rows []engine.Row
-		for stamp := file*perFile + 1; stamp <= (file+1)*perFile; stamp++ {
-			rows = append(rows, row("all", stamp), row("most", stamp))
-		}
-		s.write(rows...)
-	}
-	s.check(nil, nil, 1234)
-	s.sync()
-	s.purge(version("all", 1000), version("most", 1000))
-	s.checkAll()
-	s.purge(version("all", last), version("most", last-2))
-	s.always(func() {
-		s.checkAll()
-		s.checkKey("all", last)
-		s.checkKey("most", last-1)
-	})
-}
-
-// largestRows writes more rows of the largest size than the buffers of the small profile hold.
-func largestRows(s *subject) {
-	const n = 2*writeRowsMax + 100
-	noise := rand.NewChaCha8([32]byte{})
-	rows := make([]engine.Row, n)
-	var purged []engine.Version
-	for i := range rows {
-		b := make([]byte, engine.KeyBytesMax+engine.ValueBytesMax)
-		if i > 0 { // the first key has only zero bytes
-			_, _ = noise.Read(b) // it never fails
-		}
-		rows[i] = engine.Row{Key: b[:engine.KeyBytesMax], Value: b[engine.KeyBytesMax:], Stamp: 1}
-		if i%3 == 1 {
-			purged = append(purged, engine.Version{Key: rows[i].Key, Stamp: 1})
-		}
-	}
-	s.write(rows...)
-	s.restart()
-	if size := s.e.Size(); size < n*engine.KeyBytesMax/2 {
-		s.Errorf("Size returned %d for %d random bytes", size, n*engine.KeyBytesMax)
-	}
-	s.purge(purged...)
-	s.always(s.checkAll)
-}
-
-// marks also repeats unsynced writes after a restart, as a store does.
+// marks uses marks that rise, repeat and fall. It also repeats unsynced writes after a restart, as a store does.
 func marks(s *subject) {
-	for i, mark := range []uint64{0, 7, 1 << 40, math.MaxUint64 - 1} {
-		s.mark = mark
-		s.sync()
-		unsynced := row("a", engine.Stamp(i))
+	for i, mark := range []uint64{1, 1 << 40, math.MaxUint64, 7, 7, 0} {
+		s.write(row("synced", engine.Stamp(i)))
+		s.syncMark(mark)
+		unsynced := row("unsynced", engine.Stamp(i))
 		s.write(unsynced)
 		s.checkMark()
 		s.close()

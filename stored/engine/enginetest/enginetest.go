@@ -5,7 +5,10 @@
 // The suite takes some seconds. Also run it with -race, and with -enginetest.full, which takes minutes.
 //
 // The suite kills processes, but cannot cut the power. It therefore does not notice a missing fsync. The
-// power cuts of deploy/test/robustness in Quartet's repository do.
+// power cuts of deploy/test/robustness in Quartet's repository do. A mistake that shows only if a kill comes
+// at one short moment may need the hundreds of kills of -enginetest.full.
+//
+// The file testdata/contract.txt names the test of each sentence of package engine.
 package enginetest
 
 import (
@@ -23,6 +26,7 @@ const kills = 3
 // can kill a process. That process runs the calling test up to the call of Run.
 func Run(t *testing.T, d engine.Driver) {
 	RunInProcess(t, d)
+	runCase(t, d, "Move", move)
 	t.Run("Kill", func(t *testing.T) { filetest.Kill(t, kills, opener(t, d), nil) })
 	t.Run("CorruptFiles", func(t *testing.T) {
 		open := func(dir string) (engine.Engine, error) { return d.Open(config(dir, func(error) {})) }
@@ -44,18 +48,16 @@ func RunInProcess(t *testing.T, d engine.Driver) {
 		{"Replace", replace},
 		{"Memory", memory},
 		{"Purge", purge},
+		{"ManyKeys", manyKeys},
 		{"ManyVersions", manyVersions},
+		{"PurgeOrder", purgeOrder},
 		{"LargestRows", largestRows},
 		{"Marks", marks},
 		{"Concurrency", concurrency},
+		{"Close", closing},
 		{"Random", random},
 	} {
-		t.Run(test.name, func(t *testing.T) {
-			s := &subject{T: t, driver: d, dir: t.TempDir()}
-			s.open()
-			defer s.close()
-			test.run(s)
-		})
+		runCase(t, d, test.name, test.run)
 	}
 	t.Run("Options", func(t *testing.T) {
 		if d.CheckOptions == nil {
@@ -67,6 +69,16 @@ func RunInProcess(t *testing.T, d engine.Driver) {
 		if d.CheckOptions(map[string]string{"no-such-option": "1"}) == nil {
 			t.Error("CheckOptions accepts an unknown option")
 		}
+	})
+}
+
+// runCase runs a subtest on a new engine.
+func runCase(t *testing.T, d engine.Driver, name string, test func(*subject)) {
+	t.Run(name, func(t *testing.T) {
+		s := &subject{T: t, driver: d, dir: t.TempDir()}
+		s.open()
+		defer s.close()
+		test(s)
 	})
 }
 

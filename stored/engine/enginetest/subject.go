@@ -69,7 +69,12 @@ func (s *subject) close() {
 
 func (s *subject) sync() {
 	s.Helper()
-	s.mark++
+	s.syncMark(s.mark + 1)
+}
+
+func (s *subject) syncMark(mark uint64) {
+	s.Helper()
+	s.mark = mark
 	s.must("Sync", s.e.Sync(s.mark))
 	s.checkMark()
 }
@@ -90,13 +95,22 @@ func (s *subject) restart() {
 
 func (s *subject) write(rows ...engine.Row) {
 	s.Helper()
-	var all []engine.Row
-	for _, r := range rows {
-		all = append(all, clone(r))
+	added := make([]engine.Row, len(rows))
+	for i, r := range rows {
+		added[i] = clone(r)
 	}
-	all = append(all, s.rows...)
-	slices.SortStableFunc(all, compare)
-	s.rows = slices.CompactFunc(all, func(a, b engine.Row) bool { return compare(a, b) == 0 })
+	slices.SortFunc(added, compare)
+	old := s.rows
+	s.rows = make([]engine.Row, 0, len(old)+len(added))
+	for _, r := range added {
+		before, replaces := slices.BinarySearchFunc(old, r, compare)
+		s.rows = append(append(s.rows, old[:before]...), r)
+		old = old[before:]
+		if replaces {
+			old = old[1:]
+		}
+	}
+	s.rows = append(s.rows, old...)
 	for some := range slices.Chunk(rows, writeRowsMax) {
 		s.must("Write", s.e.Write(some))
 	}
@@ -117,40 +131,51 @@ func (s *subject) purge(versions ...engine.Version) {
 	s.must("Purge", s.e.Purge(versions))
 }
 
-// check compares a whole Scan with the list, and then a Scan that stops at the first row.
+// check compares a whole Scan with the list. It then checks that a Scan stops at the first row, and in the middle.
 func (s *subject) check(lower, upper []byte, at engine.Stamp) {
 	s.Helper()
-	var want, got []engine.Row
+	want := make([]engine.Row, 0, len(s.rows))
 	for _, r := range s.rows {
-		if bytes.Compare(r.Key, lower) >= 0 && (upper == nil || bytes.Compare(r.Key, upper) < 0) && r.Stamp <= at {
+		belowUpper := upper == nil || bytes.Compare(r.Key, upper) < 0
+		if bytes.Compare(r.Key, lower) >= 0 && belowUpper && r.Stamp <= at {
 			want = append(want, r)
 		}
 	}
 	call := fmt.Sprintf("Scan(%.40q, %.40q, %d)", lower, upper, at)
+	n, got := 0, theEnd
 	s.must(call, s.e.Scan(lower, upper, at, func(r engine.Row) bool {
-		if r.Stamp > at || at >= s.purged[string(r.Key)] { // the other rows are purged, and may remain
-			got = append(got, clone(r))
+		switch {
+		case got != theEnd: // an earlier row was wrong
+		case r.Stamp <= at && at < s.purged[string(r.Key)]: // the row is purged, and may remain
+		case n < len(want) && compare(r, want[n]) == 0 && bytes.Equal(r.Value, want[n].Value):
+			n++
+		default:
+			got = describe(r)
 		}
 		return true
 	}))
-	for i := range max(len(got), len(want)) {
-		if i >= min(len(got), len(want)) || compare(got[i], want[i]) != 0 || !bytes.Equal(got[i].Value, want[i].Value) {
-			s.Fatalf("%s: row %d is %s, want %s", call, i, describe(got, i), describe(want, i))
-		}
+	if n < len(want) {
+		s.Fatalf("%s: row %d is %s, want %s", call, n, got, describe(want[n]))
 	}
-	calls := 0
-	s.must(call, s.e.Scan(lower, upper, at, func(engine.Row) bool { calls++; return false }))
-	if calls > 1 || calls == 0 && len(want) > 0 {
-		s.Fatalf("%s has %d rows, and made %d calls of a function that returns false", call, len(want), calls)
+	if got != theEnd {
+		s.Fatalf("%s: row %d is %s, want %s", call, n, got, theEnd)
+	}
+	for _, last := range slices.Compact([]int{1, 1 + len(want)/2}) {
+		calls := 0
+		s.must(call, s.e.Scan(lower, upper, at, func(engine.Row) bool {
+			calls++
+			return calls < last
+		}))
+		if calls > last || calls < min(last, len(want)) {
+			s.Fatalf("%s has %d rows, and made %d calls of a function that returns false at call %d", call, len(want), calls, last)
+		}
 	}
 }
 
-func describe(rows []engine.Row, i int) string {
-	if i >= len(rows) {
-		return "the end"
-	}
-	return fmt.Sprintf("%.40q@%d=%.40q", rows[i].Key, rows[i].Stamp, rows[i].Value)
-}
+// theEnd describes the place after the last row of a scan.
+const theEnd = "the end"
+
+func describe(r engine.Row) string { return fmt.Sprintf("%.40q@%d=%.40q", r.Key, r.Stamp, r.Value) }
 
 func (s *subject) checkAll() {
 	s.Helper()

@@ -3,93 +3,139 @@ package enginetest_test
 import (
 	"bytes"
 	"errors"
-	"os"
-	"os/exec"
-	"testing"
+	"runtime"
+	"slices"
+	"sync"
+	"sync/atomic"
 
 	"github.com/quartet-kv/quartet/stored/engine"
-	"github.com/quartet-kv/quartet/stored/engine/enginetest"
+	"github.com/quartet-kv/quartet/stored/internal/engine/memory"
 	"github.com/quartet-kv/quartet/stored/internal/engine/pebble"
 )
 
-// wrongVariable names the mistake that a child process of TestSuiteFailsWrongEngines makes.
-const wrongVariable = "QUARTET_TEST_WRONG_ENGINE"
-
-// wrong is Pebble with one mistake.
-type wrong struct {
-	engine.Engine
-	mistake string
-	pending []engine.Row
+// query holds the arguments of a Scan.
+type query struct {
+	lower, upper []byte
+	at           engine.Stamp
+	each         func(engine.Row) bool
 }
 
-func (w *wrong) Write(rows []engine.Row) error {
-	if w.mistake != "writes only in Close" {
-		return w.Engine.Write(rows)
+// wrong is a correct engine, whose methods a bug replaces.
+type wrong struct {
+	base    engine.Engine
+	config  engine.Config
+	openErr error // the result of Open
+
+	write   func([]engine.Row) error
+	scan    func(query) error
+	purge   func([]engine.Version) error
+	sync    func(uint64) error
+	synced  func() uint64
+	size    func() int64
+	reclaim func() error
+	close   func() error
+
+	scans atomic.Int64 // the number of calls of Scan that have returned
+}
+
+func (w *wrong) Write(rows []engine.Row) error         { return w.write(rows) }
+func (w *wrong) Purge(versions []engine.Version) error { return w.purge(versions) }
+func (w *wrong) Sync(mark uint64) error                { return w.sync(mark) }
+func (w *wrong) Synced() uint64                        { return w.synced() }
+func (w *wrong) Size() int64                           { return w.size() }
+func (w *wrong) Reclaim() error                        { return w.reclaim() }
+func (w *wrong) Close() error                          { return w.close() }
+
+func (w *wrong) Scan(lower, upper []byte, at engine.Stamp, each func(engine.Row) bool) error {
+	defer w.scans.Add(1)
+	return w.scan(query{lower, upper, at, each})
+}
+
+// use makes all methods those of a correct engine.
+func (w *wrong) use(e engine.Engine) {
+	w.base = e
+	w.write, w.purge = e.Write, e.Purge
+	w.sync, w.synced = e.Sync, e.Synced
+	w.size, w.close = e.Size, e.Close
+	w.scan = w.baseScan
+	w.reclaim = func() error { return nil }
+}
+
+func (w *wrong) baseScan(q query) error { return w.base.Scan(q.lower, q.upper, q.at, q.each) }
+
+// rowsOf returns the rows at or below a version, newest first.
+func rowsOf(e engine.Engine, v engine.Version) (rows []engine.Row) {
+	must(e.Scan(v.Key, successor(v.Key), v.Stamp, func(r engine.Row) bool {
+		rows = append(rows, clone(r))
+		return true
+	}))
+	return rows
+}
+
+// awaitScans returns after the given number of calls of Scan have returned. It stands for a slow disk, and makes a bug
+// that needs a concurrent Scan independent of the scheduler.
+func (w *wrong) awaitScans(n int64) {
+	for end := w.scans.Load() + n; w.scans.Load() < end; {
+		runtime.Gosched()
 	}
-	for _, r := range rows {
-		w.pending = append(w.pending, engine.Row{Key: bytes.Clone(r.Key), Value: bytes.Clone(r.Value), Stamp: r.Stamp})
+}
+
+func successor(key []byte) []byte { return append(slices.Clip(key), 0) }
+
+func clone(r engine.Row) engine.Row {
+	return engine.Row{Key: bytes.Clone(r.Key), Value: bytes.Clone(r.Value), Stamp: r.Stamp}
+}
+
+func must(err error) {
+	if err != nil {
+		panic(err)
 	}
+}
+
+// volatileDisks opens engines in memory, by their directories.
+type volatileDisks struct{ sync.Map }
+
+// volatile loses its unsynced changes in Close.
+type volatile struct {
+	engine.Engine
+	disk *memory.Disk
+}
+
+func (d *volatileDisks) open(c engine.Config) (engine.Engine, error) {
+	found, _ := d.LoadOrStore(c.Dir, memory.NewDisk())
+	disk := found.(*memory.Disk)
+	e, err := disk.Open()
+	return volatile{e, disk}, err
+}
+
+func (v volatile) Close() error {
+	v.disk.PowerCut(func(engine.Row) bool { return false })
 	return nil
 }
 
-func (w *wrong) Close() error { return errors.Join(w.Engine.Write(w.pending), w.Engine.Close()) }
-
-func (w *wrong) Scan(lower, upper []byte, at engine.Stamp, each func(engine.Row) bool) error {
-	switch w.mistake {
-	case "includes the upper bound":
-		if upper != nil {
-			upper = append(bytes.Clone(upper), 0)
-		}
-	case "ignores the stamp":
-		at = engine.MaxStamp
-	case "does not stop":
-		return w.Engine.Scan(lower, upper, at, func(r engine.Row) bool { return each(r) || true })
+// plantedDriver returns an engine with one bug. It is based on Pebble if it needs files, and otherwise on memory.
+func plantedDriver(bug string, needsFiles bool) engine.Driver {
+	open := new(volatileDisks).open
+	if needsFiles {
+		open = pebble.Driver(nil).Open
 	}
-	return w.Engine.Scan(lower, upper, at, each)
-}
-
-func (w *wrong) Purge(versions []engine.Version) error {
-	if w.mistake == "does not purge" {
-		return nil
-	}
-	return w.Engine.Purge(versions)
-}
-
-func (w *wrong) Sync(mark uint64) error {
-	if w.mistake == "truncates the mark" {
-		mark = uint64(uint32(mark))
-	}
-	return w.Engine.Sync(mark)
-}
-
-// hiding returns an error that does not lead to a rebuild when its files are corrupt.
-type hiding struct{ engine.Engine }
-
-func (hiding) Scan([]byte, []byte, engine.Stamp, func(engine.Row) bool) error {
-	return errors.New("unreadable")
-}
-func (hiding) Synced() uint64 { return 1 }
-func (hiding) Close() error   { return nil }
-
-func TestSuiteFailsWrongEngines(t *testing.T) {
-	if mistake, isChild := os.LookupEnv(wrongVariable); isChild {
-		enginetest.Run(t, engine.Driver{Open: func(c engine.Config) (engine.Engine, error) {
-			e, err := pebble.Driver(nil).Open(c)
-			if err != nil && mistake == "hides corruption" {
-				return hiding{}, nil
+	return engine.Driver{
+		Open: func(c engine.Config) (engine.Engine, error) {
+			w := &wrong{config: c}
+			e, err := open(c)
+			if err != nil {
+				w.openErr, e = err, memory.New()
 			}
-			return &wrong{Engine: e, mistake: mistake}, err
-		}})
-		return
-	}
-	for mistake, subtest := range map[string]string{
-		"includes the upper bound": "Bounds", "ignores the stamp": "Stamps", "does not stop": "Order", "does not purge": "Purge",
-		"truncates the mark": "Marks", "writes only in Close": "Kill", "hides corruption": "CorruptFiles",
-	} {
-		child := exec.Command(os.Args[0], "-test.run=^"+t.Name()+"$/^"+subtest+"$")
-		child.Env = append(os.Environ(), wrongVariable+"="+mistake)
-		if out, _ := child.CombinedOutput(); !bytes.Contains(out, []byte("--- FAIL: "+t.Name()+"/"+subtest)) || bytes.Contains(out, []byte("panic")) {
-			t.Errorf("%s does not fail an engine that %s:\n%s", subtest, mistake, out)
-		}
+			w.use(e)
+			bugs[bug](w)
+			return w, w.openErr
+		},
+		CheckOptions: func(options map[string]string) error {
+			unknown := len(options) > 0 && bug != "accepts every option"
+			if unknown || bug == "refuses the defaults" {
+				return errors.New("wrong options")
+			}
+			return nil
+		},
 	}
 }

@@ -9,6 +9,7 @@ import (
 	"os"
 	"path/filepath"
 	"testing"
+	"time"
 
 	"github.com/quartet-kv/quartet/stored/internal/engine"
 )
@@ -16,28 +17,54 @@ import (
 // lockName is a file that says nothing.
 const lockName = "LOCK"
 
-// Copied is what a power cut leaves of an engine's directory, if nothing is
-// written meanwhile. change may alter a file's bytes; nil leaves it out.
+// Copied returns a copy of an engine's directory, which is what a power cut leaves if nothing is being written.
+// The function change may alter the bytes of a file. If it returns nil, the copy lacks that file.
 func Copied(t testing.TB, from string, change func(name string, data []byte) []byte) string {
 	t.Helper()
 	to := t.TempDir()
 	for _, name := range filesIn(t, from) {
 		data, err := os.ReadFile(filepath.Join(from, name))
 		if errors.Is(err, fs.ErrNotExist) {
-			continue // engines remove what they need no more in their own time
+			continue // an engine can remove a file at any time
 		}
-		if err != nil {
-			t.Fatal(err)
-		}
-		if data = change(name, data); data == nil {
-			continue
-		}
-		must(t, os.MkdirAll(filepath.Dir(filepath.Join(to, name)), 0o700))
-		if err := os.WriteFile(filepath.Join(to, name), data, 0o600); err != nil {
-			t.Fatal(err)
-		}
+		must(t, err)
+		contentOf(change(name, data)).write(t, filepath.Join(to, name))
 	}
 	return to
+}
+
+// content is a file without its trailing zeros, which are most of a preallocated file.
+type content struct {
+	written []byte // nil if the file does not exist
+	size    int
+}
+
+func contentOf(data []byte) content {
+	var zeros [pageBytes]byte
+	end := len(data)
+	for bytes.HasSuffix(data[:end], zeros[:]) {
+		end -= pageBytes
+	}
+	end = len(bytes.TrimRight(data[:end], "\x00"))
+	return content{written: data[:end], size: len(data)}
+}
+
+// whole returns a copy of the file's bytes.
+func (c content) whole() []byte {
+	data := make([]byte, c.size)
+	copy(data, c.written)
+	return data
+}
+
+// write creates the file, with a hole in the place of its trailing zeros.
+func (c content) write(t testing.TB, path string) {
+	t.Helper()
+	if c.written == nil {
+		return
+	}
+	must(t, os.MkdirAll(filepath.Dir(path), 0o700))
+	must(t, os.WriteFile(path, c.written, 0o600))
+	must(t, os.Truncate(path, int64(c.size)))
 }
 
 // filesIn returns the relative paths of the files below dir, without the lock file.
@@ -124,8 +151,8 @@ const (
 // damageOffsetsMin is the number of offsets that Damage corrupts in all files together.
 const damageOffsetsMin = 18
 
-// Damage corrupts every file of a directory from Killed at several offsets and in several ways, and
-// removes each file. The engine must report engine.ErrCorrupt, or else have the rows up to its mark.
+// Damage takes each file of a directory from Killed that has more than zeros. It corrupts the file at several offsets
+// and in several ways, and removes it. The engine must report engine.ErrCorrupt, or else have the rows up to its mark.
 func Damage(t *testing.T, dir string, open OpenFunc, tolerance Tolerance) {
 	files := filesIn(t, dir)
 	if len(files) == 0 {
@@ -135,20 +162,29 @@ func Damage(t *testing.T, dir string, open OpenFunc, tolerance Tolerance) {
 	if *full {
 		offsets = 100
 	}
+	intact := make(map[string]content)
 	for _, file := range files {
+		data, err := os.ReadFile(filepath.Join(dir, file))
+		must(t, err)
+		intact[file] = contentOf(data)
+	}
+	for _, file := range files {
+		written := len(intact[file].written)
+		if written == 0 {
+			continue
+		}
 		ends := make(map[string]int)
 		try := func(h harm, part int) {
-			at := 0
-			damaged := Copied(t, dir, func(name string, data []byte) []byte {
-				if written := bytes.TrimRight(data, "\x00"); name == file && len(written) > 0 {
-					at = part * (len(written) - 1) / (offsets - 1)
-					return h.apply(data, at)
+			at, damaged := part*(written-1)/(offsets-1), t.TempDir()
+			for name, c := range intact {
+				if name == file {
+					c = contentOf(h.apply(c.whole(), at))
 				}
-				return data
-			})
-			end, err := useDamaged(damaged, open, tolerance)
+				c.write(t, filepath.Join(damaged, name))
+			}
+			end, err := useDamagedInTime(damaged, open, tolerance)
 			if err != nil {
-				t.Errorf("%s with %s at byte %d: %v", file, h.name, at, err)
+				t.Fatalf("%s with %s at byte %d: %v", file, h.name, at, err)
 			}
 			ends[end]++
 			if err := os.RemoveAll(damaged); err != nil {
@@ -162,6 +198,26 @@ func Damage(t *testing.T, dir string, open OpenFunc, tolerance Tolerance) {
 			}
 		}
 		t.Logf("%s: %v", file, ends)
+	}
+}
+
+// DamagedUseMax is how long an engine may take to open, read and close a corrupt directory. Only a failing test reaches it.
+var DamagedUseMax = 2 * time.Minute
+
+// useDamagedInTime is useDamaged, but returns an error if the engine blocks.
+func useDamagedInTime(dir string, open OpenFunc, tolerance Tolerance) (string, error) {
+	var outcome string
+	done := make(chan error, 1)
+	go func() {
+		var err error
+		outcome, err = useDamaged(dir, open, tolerance)
+		done <- err
+	}()
+	select {
+	case err := <-done:
+		return outcome, err
+	case <-time.After(DamagedUseMax):
+		return "blocked", fmt.Errorf("the engine has not returned within %v", DamagedUseMax)
 	}
 }
 

@@ -210,17 +210,24 @@ func checkOwn(e engine.Engine, last engine.Stamp) error {
 	return it.Err()
 }
 
-// checkOthers expects the recent versions of the few keys, and no goneKey below the purged stamp.
+// checkOthers expects the recent versions of the few keys, and no goneKey below the purged stamp. A later goneKey
+// must have its newest version, or none.
 func checkOthers(e engine.Engine, synced, purged engine.Stamp) error {
 	for s := synced; s > 0 && s+purgeAfter > synced; s-- {
 		if value, stamp, err := engine.Get(e, []byte(fewKey(s)), s); err != nil || stamp != s || !bytes.Equal(value, valueOf(s)) {
 			return errors.Join(fmt.Errorf("%w: %s@%d", errMissing, fewKey(s), s), err)
 		}
 	}
-	it := engine.Iterate(e, engine.IterOptions{Lower: []byte(goneKey(0)), Upper: []byte(goneKey(purged)), At: synced})
+	it := engine.Iterate(e, engine.IterOptions{Lower: []byte(goneKey(0)), Upper: []byte(ownKey(0)), At: synced})
 	defer it.Close()
-	if it.Next() {
-		return fmt.Errorf("the purge of %s@%d was synced, but the row is back", it.Row().Key, it.Row().Stamp)
+	for it.Next() {
+		r := it.Row()
+		if string(r.Key) < goneKey(purged) {
+			return fmt.Errorf("the purge of %s@%d was synced, but the row is back", r.Key, r.Stamp)
+		}
+		if r.Stamp < synced && goneKey(r.Stamp+1) == string(r.Key) {
+			return fmt.Errorf("%s@%d remains, but a purge has removed the version above it", r.Key, r.Stamp)
+		}
 	}
 	return it.Err()
 }
