@@ -2,6 +2,7 @@ package gatewayd
 
 import (
 	"bytes"
+	"context"
 	"crypto/tls"
 	"encoding/binary"
 	"io"
@@ -17,11 +18,18 @@ import (
 
 	"golang.org/x/net/http2"
 	"golang.org/x/net/http2/hpack"
+	"google.golang.org/grpc"
 	"google.golang.org/grpc/test/bufconn"
 
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/mvccpb"
+
+	"github.com/quartet-kv/quartet/gatewayd/internal/console"
 	"github.com/quartet-kv/quartet/gatewayd/internal/flow"
 	"github.com/quartet-kv/quartet/gatewayd/internal/httpapi"
 )
+
+const consolePut = "PUT /api/key?key=k&revision=0 HTTP/1.1\r\nHost: localhost\r\nOrigin: http://localhost\r\nContent-Length: 1000000\r\n\r\n"
 
 // TestEachServerLimitsUnfinishedRequests checks that every path into the gateway counts its memory. Of several
 // clients that stop in the middle of a request, some must then be disconnected.
@@ -49,6 +57,7 @@ func TestEachServerLimitsUnfinishedRequests(t *testing.T) {
 		"HTTP/1 header before body": {nil, []string{header + "\r\nContent-Length: 2\r\n\r\n", "{"}},
 		"JSON body":                 {nil, []string{body}},
 		"JSON body with TLS":        {h1, []string{body}},
+		"value in the console":      {nil, []string{consolePut + padding}},
 		"WebSocket message":         {nil, []string{upgrade, frame}},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -92,6 +101,45 @@ func TestEachServerLimitsUnfinishedRequests(t *testing.T) {
 	}
 }
 
+// largeValue responds to each range with one value of 1 MiB.
+type largeValue struct{ grpc.ClientConnInterface }
+
+func (largeValue) Invoke(_ context.Context, _ string, _, reply any, _ ...grpc.CallOption) error {
+	reply.(*pb.RangeResponse).Kvs = []*mvccpb.KeyValue{{Value: make([]byte, 1<<20)}}
+	return nil
+}
+
+// A response of the console that its client does not read must give way to uploads that wait for memory.
+func TestUnreadConsoleResponseIsCounted(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		t.Cleanup(func() { time.Sleep(time.Second) }) // net/http lingers on a connection with an unread body
+		page := console.New(console.Config{Writes: true, ValueBytesMax: 4 << 20}, console.Deps{Conn: largeValue{}})
+		var released atomic.Bool
+		l := bufconn.Listen(bufferBytes)
+		serveFrontWith(t, &front{Listener: socketLike{l}, plain: true, grpc: true, http: true},
+			&flow.Unfinished{BytesMax: 1 << 20, Log: slog.New(slog.DiscardHandler)},
+			http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+				page.ServeHTTP(w, r)
+				if r.Method == http.MethodGet {
+					released.Store(true)
+				}
+			}))
+		uploads := slices.Repeat([]string{consolePut + strings.Repeat("~", 300<<10)}, 8)
+		for _, request := range append(uploads, "GET /api/value?key=k HTTP/1.1\r\nHost: a\r\n\r\n") {
+			conn, err := l.Dial()
+			if err != nil {
+				t.Fatal(err)
+			}
+			t.Cleanup(func() { conn.Close() })
+			go io.WriteString(conn, request)
+		}
+		time.Sleep(time.Minute)
+		if !released.Load() {
+			t.Error("the gateway still holds the response")
+		}
+	})
+}
+
 func newAPIWithoutBackend(t *testing.T) http.Handler {
 	api, err := httpapi.New(httpapi.Config{BodyBytesMax: 4 << 20, BodyObjectsMax: 1}, httpapi.Deps{
 		Health: &httpHealth{}, Unsent: &flow.Unsent{}, NamesUsers: func() bool { return false },
@@ -100,7 +148,10 @@ func newAPIWithoutBackend(t *testing.T) http.Handler {
 	if err != nil {
 		t.Fatal(err)
 	}
-	return api
+	mux := http.NewServeMux()
+	mux.Handle("/", api)
+	mux.Handle("/api/", console.New(console.Config{Writes: true, ValueBytesMax: 4 << 20}, console.Deps{}))
+	return mux
 }
 
 // headerFrames returns the start of an HTTP/2 connection with the given names and values.

@@ -24,6 +24,7 @@ import (
 
 	"go.etcd.io/etcd/api/v3/etcdserverpb"
 
+	"github.com/quartet-kv/quartet/gatewayd/internal/flow"
 	"github.com/quartet-kv/quartet/gatewayd/internal/rpc"
 	"github.com/quartet-kv/quartet/proto/gatewaypb"
 )
@@ -124,9 +125,16 @@ func answerWithin[A any](timeout time.Duration, ask func(context.Context, *http.
 			refuse(w, err)
 			return
 		}
+		body, err := json.Marshal(a)
+		if err != nil {
+			refuse(w, err)
+			return
+		}
+		release := flow.Hold(ctx, int64(len(body))) // the client may never read the response
+		defer release()
 		w.Header().Set("Content-Type", "application/json")
 		w.Header().Set("Cache-Control", "no-store")
-		_ = json.NewEncoder(w).Encode(a) // the page has gone if this fails
+		_, _ = w.Write(append(body, '\n')) // only a closed connection fails
 	}
 }
 

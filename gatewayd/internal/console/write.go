@@ -13,6 +13,8 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+
+	"github.com/quartet-kv/quartet/gatewayd/internal/flow"
 )
 
 // writeTimeout limits a write, including the upload of its value.
@@ -50,7 +52,9 @@ func (c *Console) put(ctx context.Context, r *http.Request) (writeResult, error)
 	if err != nil {
 		return writeResult{}, err
 	}
-	value, err := io.ReadAll(io.LimitReader(r.Body, c.ValueBytesMax+1))
+	body := flow.NewBody(ctx, r.Body, c.ValueBytesMax)
+	defer body.Release()
+	value, err := io.ReadAll(io.LimitReader(body, c.ValueBytesMax+1))
 	if err != nil {
 		return writeResult{}, badRequest("the value did not arrive completely")
 	}
