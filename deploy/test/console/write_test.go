@@ -2,12 +2,17 @@ package console
 
 import (
 	"fmt"
+	"io"
+	"log"
 	"net/http"
 	"net/http/httptest"
+	"net/http/httputil"
+	"net/url"
 	"os"
 	"path/filepath"
 	"regexp"
 	"strings"
+	"sync/atomic"
 	"testing"
 
 	"github.com/chromedp/chromedp"
@@ -35,6 +40,7 @@ func TestWrites(t *testing.T) {
 	e.createAndChange()
 	e.resolveConflicts()
 	e.deleteAndRestore()
+	e.loseResponses()
 	e.keepBytes()
 	e.meetLimits()
 	e.refuseOtherSites()
@@ -180,6 +186,46 @@ func (e *editor) deleteAndRestore() {
 	e.holds(key, "unseen\r\n\xff", 0)
 }
 
+// loseResponses writes through a proxy that closes the connection after an applied write, as a dying gateway does.
+// The browser then repeats the request by itself, and the repetition meets the first write as a conflict.
+func (e *editor) loseResponses() {
+	const key = "/app/lost"
+	console, err := url.Parse(e.url)
+	e.must(console, err)
+	var losing atomic.Bool
+	forward := httputil.NewSingleHostReverseProxy(console)
+	forward.ErrorLog = log.New(io.Discard, "", 0)
+	proxy := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if r.Method != http.MethodGet && losing.Swap(false) {
+			forward.ServeHTTP(httptest.NewRecorder(), r)
+			panic(http.ErrAbortHandler)
+		}
+		forward.ServeHTTP(w, r)
+	}))
+	defer proxy.Close()
+	defer proxy.CloseClientConnections()
+	confirm := func(want string) {
+		losing.Store(true)
+		e.click("#confirm")
+		e.sees("dialog", "already|nevertheless|Conflict")
+		if run(e.page, chromedp.Evaluate[bool]("refusal.hasChildNodes()")) {
+			e.click("#confirm") // the browser repeats no request on a new connection
+		}
+		e.sees("#conflict", want)
+		e.click("#cancel")
+	}
+	e.do(chromedp.Navigate(proxy.URL))
+	e.put(key, "old")
+	e.click("#edit")
+	e.write("#text", "new")
+	confirm("^The key already has this value")
+	e.holds(key, "new", 0)
+	e.put(key, "last")
+	e.click("#delete")
+	confirm("^The key is already deleted")
+	e.do(chromedp.Navigate(e.url))
+}
+
 // keepBytes types one letter before values that a textarea or the display would change.
 func (e *editor) keepBytes() {
 	var everyByte []byte
@@ -304,11 +350,11 @@ func (e *editor) writeAsUser() {
 	signIn(e.page, "root", "secret")
 	e.sees("body:not(:has(dialog)) #value", "draft")
 
-	log, err := os.ReadFile(e.auditLog)
-	e.must(log, err)
+	audit, err := os.ReadFile(e.auditLog)
+	e.must(audit, err)
 	for _, want := range []string{`"failed".*"op":"delete","key":"/app/guarded"`, `"ok".*"op":"put","key":"/app/limited"`} {
-		if !regexp.MustCompile(`"client":"127\.0\.0\.1:\d+","user":"app","method":"Txn","result":` + want).Match(log) {
-			e.t.Errorf("the audit log lacks %s:\n%s", want, log)
+		if !regexp.MustCompile(`"client":"127\.0\.0\.1:\d+","user":"app","method":"Txn","result":` + want).Match(audit) {
+			e.t.Errorf("the audit log lacks %s:\n%s", want, audit)
 		}
 	}
 }

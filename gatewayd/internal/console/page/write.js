@@ -37,10 +37,17 @@ export function preview({ Renderings: [rendering] }) {
   return [rendering.Cut && el('p.soft', 'Only the start of the value is shown.'), code(rendering)]
 }
 
-function conflict(version) {
-  const notice = text => el('p#conflict.notice.warn', { role: 'alert' }, el('strong', 'Conflict: nothing was written. '), text)
-  if (!version) return notice('The key was deleted in the meantime.')
-  return [notice(`The key is now at version ${number(version.Version)}, revision ${number(version.Modified)}, with this value:`), preview(version)]
+// conflict explains why the write of bytes, or the deletion if bytes is null, has met another version. That version
+// may be the write's own result, because browsers repeat a request whose connection closes before the response.
+function conflict(version, bytes) {
+  const notice = (title, text) => el('p#conflict.notice.warn', { role: 'alert' }, el('strong', title), ' ', text)
+  if (bytes === (version ? atob(version.Exact) : null)) {
+    const cause = 'Either another client made the same change, or this write was applied and its response was lost.'
+    return version ? [notice('The key already has this value.', cause), preview(version)] : notice('The key is already deleted.', cause)
+  }
+  const title = 'Conflict: nothing was written.'
+  if (!version) return notice(title, 'The key was deleted in the meantime.')
+  return [notice(title, `The key is now at version ${number(version.Version)}, revision ${number(version.Modified)}, with this value:`), preview(version)]
 }
 
 function leaseNote(version, deletes) {
@@ -92,9 +99,9 @@ export function openWrite({ title, verb, content, seen, key, value, isChanged = 
     if (!isChanged() && !form.inert) discard()
   }
 
-  function showConflict(version) {
+  function showConflict(version, bytes) {
     expected = version
-    fill(conflicting, conflict(version))
+    fill(conflicting, conflict(version, bytes))
     fill(lease, leaseNote(version, deletes))
     if (deletes) fill(confirm, 'Delete this version')
     else fill(confirm, version ? `Overwrite version ${number(version.Version)}` : 'Create the key again')
@@ -103,11 +110,11 @@ export function openWrite({ title, verb, content, seen, key, value, isChanged = 
 
   async function send(name, bytes) {
     const result = await write(name, expected?.Modified ?? 0, bytes).catch(err => {
-      if (!err.status || err.status >= 500) err.message += '. If the write was applied nevertheless, another attempt reports a conflict.'
+      if (!err.status || err.status >= 500) err.message += '. If the write was applied nevertheless, another attempt reports that.'
       if (err.status === 401) err.message = 'Nothing was written, because the session had ended. Try again.'
       throw err
     })
-    if (!result.Succeeded) return showConflict(result.Current)
+    if (!result.Succeeded) return showConflict(result.Current, bytes)
     discard()
     showKey(name, deletes && result.Revision - 1)
     writes.dispatchEvent(new CustomEvent('done', { detail: `${deletes ? 'Deleted' : 'Saved'} at revision ${number(result.Revision)}.` }))
