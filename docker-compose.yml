@@ -78,14 +78,16 @@ x-member: &member
   <<: *daemon
   profiles: [compact]
   networks: [members]
-  healthcheck: *ready
+  healthcheck: &member-ready
+    <<: *ready
+    test: [CMD, /quartet, health, "http://127.0.0.1:2379/readyz", --success-file=/dev/shm/healthy, --pause=30s]
+  # A member refuses to start if an ETCD_ variable has a value and its flag is given too, so these are empty by default.
   environment: &member-environment
     QUARTET_USER: root:${QUARTET_ROOT_PASSWORD:-}
     QUARTET_MEMBER_ROOT_PASSWORD: ${QUARTET_ROOT_PASSWORD:-}
     QUARTET_MEMBER_CONSOLE_WRITES: ${QUARTET_CONSOLE_WRITES:-false}
-    ETCD_LISTEN_METRICS_URLS: http://0.0.0.0:2381
-    ETCD_AUTO_COMPACTION_MODE: ${QUARTET_AUTO_COMPACTION_MODE:-periodic}
-    ETCD_AUTO_COMPACTION_RETENTION: ${QUARTET_AUTO_COMPACTION_RETENTION:-0}
+    ETCD_AUTO_COMPACTION_MODE: ${QUARTET_AUTO_COMPACTION_MODE:-}
+    ETCD_AUTO_COMPACTION_RETENTION: ${QUARTET_AUTO_COMPACTION_RETENTION:-}
 
 x-flags:
   - &m1 --member=name=m1,peer=https://consensusd-1:2480,store=stored-1:2481,lease=leased-1:2482
@@ -114,8 +116,9 @@ services:
     environment:
       QUARTET_GATEWAYD_LISTEN_METRICS_URLS: http://0.0.0.0:2381
       QUARTET_GATEWAYD_ROOT_PASSWORD: ${QUARTET_ROOT_PASSWORD:-}
-      QUARTET_GATEWAYD_CERT_FILE: ${QUARTET_TLS_CERT:-}
-      QUARTET_GATEWAYD_KEY_FILE: ${QUARTET_TLS_KEY:-}
+      # These two come from .env, or stay unset. An empty value would turn off the TLS of a configuration file.
+      QUARTET_GATEWAYD_CERT_FILE: null
+      QUARTET_GATEWAYD_KEY_FILE: null
       QUARTET_GATEWAYD_CONSOLE_WRITES: ${QUARTET_CONSOLE_WRITES:-false}
     deploy: {replicas: "${QUARTET_GATEWAYS:-1}"}
     ports: ["127.0.0.1::2379", "127.0.0.1::2378"]
@@ -210,7 +213,7 @@ services:
     volumes: ["single:/data"]
     networks: [clients]
     environment: *member-environment
-    healthcheck: *ready
+    healthcheck: *member-ready
 
   # Backs up the cluster continuously to the volume "backups". deploy/docs/backup.md explains the commands.
   backup:
