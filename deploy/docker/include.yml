@@ -98,8 +98,8 @@ services:
       QUARTET_GATEWAYD_LISTEN_METRICS_URLS: http://0.0.0.0:2381
       QUARTET_GATEWAYD_ROOT_PASSWORD: ${QUARTET_ROOT_PASSWORD:-}
       # These two come from .env, or stay unset. An empty value would turn off the TLS of a configuration file.
-      QUARTET_GATEWAYD_CERT_FILE: {}
-      QUARTET_GATEWAYD_KEY_FILE: {}
+      QUARTET_GATEWAYD_CERT_FILE: null
+      QUARTET_GATEWAYD_KEY_FILE: null
       QUARTET_GATEWAYD_CONSOLE_WRITES: ${QUARTET_CONSOLE_WRITES:-false}
     deploy: {replicas: "${QUARTET_GATEWAYS:-1}"}
     ports: ["127.0.0.1::2379", "127.0.0.1::2378"]

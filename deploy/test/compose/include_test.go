@@ -98,7 +98,7 @@ func (r renamer) visit(node *yaml.Node, key string) {
 	case node.Kind == yaml.AliasNode:
 	case isName:
 		node.Value = prefixed(node.Value)
-	case node.Tag == "!!null":
+	case node.Tag == "!!null" && node.Value == "":
 		node.Kind, node.Tag = yaml.MappingNode, "!!map" // the encoder would print an empty string
 	case key == "context":
 		node.Value = "../.."
