@@ -39,16 +39,17 @@ const configFile = "config.yaml"
 // TestCommandLine checks the recorded commands, flags, variables and keys. It starts no server.
 func TestCommandLine(t *testing.T) {
 	t.Parallel()
-	checked := map[string]bool{} // the releases share most client variables, and each takes a run of the program
-	for _, path := range recorded(t, commandsFile) {
+	checked := map[string]bool{} // the releases share most lines, and the newest release has the most
+	for _, path := range slices.Backward(recorded(t, commandsFile)) {
 		entries := map[string]map[string][]string{} // by command and kind
 		for _, line := range readLines(t, path) {
 			name, rest, _ := strings.Cut(line, ": ")
 			kind, fields, _ := strings.Cut(rest, " ")
-			if kind == kindClientVariable && checked[line] {
+			if checked[line] && kind != kindConfigVariable { // the check of a key needs these variables
 				continue
 			}
-			if checked[line] = true; entries[name] == nil {
+			checked[line] = true
+			if entries[name] == nil {
 				entries[name] = map[string][]string{}
 			}
 			entries[name][kind] = append(entries[name][kind], fields)

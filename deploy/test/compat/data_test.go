@@ -57,7 +57,7 @@ func (f fixture) layout() layout {
 func (f fixture) extract(t *testing.T) *cluster {
 	t.Helper()
 	c := newCluster(t, f.layout())
-	run(t, ".", "tar", "-xzf", f.archive(), "-C", c.dir)
+	extractArchive(t, f.archive(), c.dir)
 	return c
 }
 

@@ -29,15 +29,18 @@ func TestHTTP(t *testing.T) {
 			t.Parallel()
 			c := startForHTTP(t, mode, presentProgram(t))
 			metrics := map[string][][]string{} // by listener
+			var lines []string
 			for _, path := range recorded(t, httpFile) {
-				for _, line := range readLines(t, path) {
-					switch f := strings.Fields(line); {
-					case f[0] != mode:
-					case f[2] == "metric":
-						metrics[f[1]] = append(metrics[f[1]], f[3:])
-					default:
-						checkRoute(t, c, f[1], f[3], f[4], f[5] == "200")
-					}
+				lines = append(lines, readLines(t, path)...)
+			}
+			slices.Sort(lines)
+			for _, line := range slices.Compact(lines) { // the releases share most lines
+				switch f := strings.Fields(line); {
+				case f[0] != mode:
+				case f[2] == "metric":
+					metrics[f[1]] = append(metrics[f[1]], f[3:])
+				default:
+					checkRoute(t, c, f[1], f[3], f[4], f[5] == "200")
 				}
 			}
 			for listener, want := range metrics {
