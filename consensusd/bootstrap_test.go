@@ -76,6 +76,7 @@ func TestOwnStoreTellsThatTheLogIsLost(t *testing.T) {
 // A lone member's store is all that is left of it, and enough: also the next time, when the
 // store is of a later epoch than a new log.
 func TestLostLogGoesOnFromTheStore(t *testing.T) {
+	t.Parallel()
 	c := newCluster(t, 1)
 	m := c.leader()
 	want := []string{"a", "b"}
@@ -135,6 +136,7 @@ func TestDirectoriesWithoutBegun(t *testing.T) {
 
 // A new cluster waits for no store, and takes one that comes later, over a restart, too.
 func TestNewClusterBeginsWithoutStores(t *testing.T) {
+	t.Parallel()
 	c := newCluster(t, 3)
 	for _, m := range c.members {
 		m.halt()
@@ -168,6 +170,7 @@ func TestNewClusterBeginsWithoutStores(t *testing.T) {
 
 // The steps in the refusal of a directory that has lost its segments must lead to a running member.
 func TestAdviceOnMissingSegmentsWorks(t *testing.T) {
+	t.Parallel()
 	c := newCluster(t, 1)
 	m := c.leader()
 	propose(t, m, "a")

@@ -32,6 +32,10 @@ const patience = 60 * time.Second
 // electionTimeout is long enough that a slow disk or a busy machine causes no election.
 const electionTimeout = time.Second
 
+// heartbeatInterval is longer than the pauses of a busy machine. A learner becomes a voter only after it has responded
+// to the heartbeats of a whole election timeout in time.
+const heartbeatInterval = 50 * time.Millisecond
+
 // cluster is members on one fabric, each with a store of its own.
 type cluster struct {
 	t       testing.TB
@@ -65,7 +69,7 @@ func newCluster(t testing.TB, n int, edit ...func(*consensusd.Config)) *cluster 
 	for i := range n {
 		cfg := consensusd.DefaultConfig()
 		cfg.Name, cfg.Members, cfg.DataDir = rows[i].Name, rows, t.TempDir()
-		cfg.HeartbeatInterval, cfg.ElectionTimeout, cfg.DiskStallMax = 10*time.Millisecond, electionTimeout, 2*electionTimeout
+		cfg.HeartbeatInterval, cfg.ElectionTimeout, cfg.DiskStallMax = heartbeatInterval, electionTimeout, 2*electionTimeout
 		cfg.SegmentBytes = 1 << 20
 		for _, e := range edit {
 			e(&cfg)

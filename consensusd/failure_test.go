@@ -16,6 +16,7 @@ import (
 )
 
 func TestKilledLeaderLosesNothing(t *testing.T) {
+	t.Parallel()
 	c := newCluster(t, 3)
 	var want []string
 	for round := range 4 {
@@ -39,6 +40,7 @@ func TestKilledLeaderLosesNothing(t *testing.T) {
 }
 
 func TestRestartOfAllContinues(t *testing.T) {
+	t.Parallel()
 	for name, stop := range map[string]func(*member){"halt": (*member).halt, "kill": (*member).kill} {
 		t.Run(name, func(t *testing.T) {
 			c := newCluster(t, 3)
@@ -100,6 +102,7 @@ func TestLogOfAnotherMemberIsRefused(t *testing.T) {
 }
 
 func TestIsolatedLeaderStepsDown(t *testing.T) {
+	t.Parallel()
 	c := newCluster(t, 3)
 	old := c.leader()
 	stream, err := old.client().Propose(c.ctx)

@@ -27,6 +27,7 @@ func (c *cluster) waitVoter(m *member) {
 }
 
 func TestClusterGrowsAndShrinks(t *testing.T) {
+	t.Parallel()
 	c := newCluster(t, 1)
 	var want []string
 	for i := range 3 {

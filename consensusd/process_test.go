@@ -3,11 +3,13 @@ package consensusd_test
 import (
 	"context"
 	"errors"
+	"flag"
 	"fmt"
 	"math/rand/v2"
 	"os"
 	"os/exec"
 	"path/filepath"
+	"runtime"
 	"strconv"
 	"sync"
 	"testing"
@@ -26,11 +28,15 @@ import (
 // asDaemon makes the test's binary the daemon itself.
 const asDaemon = "CONSENSUSD_TEST_AS_DAEMON"
 
+// parallelMin is the least default of -parallel. The parallel tests wait for elections and promotions, and need little CPU.
+const parallelMin = 4
+
 func TestMain(m *testing.M) {
 	if os.Getenv(asDaemon) != "" {
 		daemon.Main(consensusd.Command())
 		return
 	}
+	_ = flag.Set("test.parallel", strconv.Itoa(max(parallelMin, runtime.GOMAXPROCS(0)))) // the value is valid
 	goleak.VerifyTestMain(m)
 }
 

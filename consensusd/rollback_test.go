@@ -40,6 +40,7 @@ func repairKeepsTheStore(t *testing.T, c *cluster, m *member) {
 }
 
 func TestRolledBackLogStopsTheMember(t *testing.T) {
+	t.Parallel()
 	c, m := rolledBack(t)
 	m.start()
 	if err := <-m.ended; !errors.Is(err, errs.ErrLogLost) {
@@ -51,6 +52,7 @@ func TestRolledBackLogStopsTheMember(t *testing.T) {
 }
 
 func TestRepairFindsARolledBackLog(t *testing.T) {
+	t.Parallel()
 	c, m := rolledBack(t)
 	repairKeepsTheStore(t, c, m)
 }

@@ -15,6 +15,7 @@ import (
 // One of three that is left alone goes on with all that it has; the others are
 // none any more.
 func TestForceNewCluster(t *testing.T) {
+	t.Parallel()
 	c := newCluster(t, 3)
 	propose(t, c.leader(), "a", "b")
 	left := c.members[0]
@@ -52,6 +53,7 @@ func TestForceNewCluster(t *testing.T) {
 }
 
 func TestRepairedLogGoesOn(t *testing.T) {
+	t.Parallel()
 	c := newCluster(t, 1)
 	m := c.leader()
 	payload := strings.Repeat("x", 64<<10)
