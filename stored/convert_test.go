@@ -27,6 +27,7 @@ func TestStoreOnPebble(t *testing.T) {
 }
 
 func TestConvertThereAndBack(t *testing.T) {
+	t.Parallel()
 	c := newCluster(t)
 	log := slog.New(slog.DiscardHandler)
 	cfg := config(stored.EngineBadger, t.TempDir())
@@ -64,6 +65,7 @@ func TestConvertThereAndBack(t *testing.T) {
 
 // TestSnapshotOfAStoppedStore makes a file of a store's directory, and a store of the file.
 func TestSnapshotOfAStoppedStore(t *testing.T) {
+	t.Parallel()
 	log := slog.New(slog.DiscardHandler)
 	for _, engine := range []string{stored.EngineBadger, stored.EnginePebble} {
 		t.Run(engine, func(t *testing.T) {
@@ -102,6 +104,7 @@ const convertDir = "QUARTET_CONVERT_DIR"
 
 // TestConvertKilled kills conversions at any moment: the next one goes on from there.
 func TestConvertKilled(t *testing.T) {
+	t.Parallel()
 	log := slog.New(slog.DiscardHandler)
 	if dir := os.Getenv(convertDir); dir != "" {
 		if _, err := stored.Convert(dir, stored.EngineBadger, stored.EnginePebble, log, nil); err != nil {
@@ -141,6 +144,7 @@ func TestConvertKilled(t *testing.T) {
 
 // A store that was put aside may be the only copy of the data.
 func TestConvertKeepsTheStoreThatWasPutAside(t *testing.T) {
+	t.Parallel()
 	_, cfg, _ := stoppedStore(t, stored.EngineBadger)
 	aside := filepath.Join(cfg.DataDir, "badger.aside")
 	must(t, os.Mkdir(aside, 0o700))
@@ -151,6 +155,7 @@ func TestConvertKeepsTheStoreThatWasPutAside(t *testing.T) {
 }
 
 func TestConvertRefusesAnExistingTarget(t *testing.T) {
+	t.Parallel()
 	log := slog.New(slog.DiscardHandler)
 	_, cfg, _ := stoppedStore(t, stored.EngineBadger)
 	must(t, os.Mkdir(filepath.Join(cfg.DataDir, stored.EnginePebble), 0o700))

@@ -116,6 +116,7 @@ func (c *cluster) astray(cfg stored.Config) {
 }
 
 func TestOddStoreIsFencedAndCured(t *testing.T) {
+	t.Parallel()
 	c, a, _, s := withMajority(t)
 	cfg := config(stored.EngineBadger, t.TempDir())
 
@@ -131,6 +132,7 @@ func TestOddStoreIsFencedAndCured(t *testing.T) {
 
 // TestDamagedStoreIsFenced: the damage is met by whoever reads first.
 func TestDamagedStoreIsFencedAndCured(t *testing.T) {
+	t.Parallel()
 	for _, engine := range []string{stored.EngineBadger, stored.EnginePebble} {
 		t.Run(engine, func(t *testing.T) {
 			c, a, _, s := withMajority(t)

@@ -113,6 +113,7 @@ func (c *cluster) checkEvents(t *testing.T, client storepb.StoreClient, h etcdHi
 }
 
 func TestImportKeepsKeysHistoryAndLeases(t *testing.T) {
+	t.Parallel()
 	const last = 120
 	h := randomHistory(last)
 	for name, c := range map[string]struct {

@@ -124,6 +124,7 @@ func sum[T any](stream grpc.ServerStreamingClient[T], err error, measure func(*T
 }
 
 func TestMissingRowsRebuildTheIndex(t *testing.T) {
+	t.Parallel()
 	for name, read := range map[string]func(*observedStore) (int, error){
 		"range": func(o *observedStore) (int, error) { return o.scan(0) },
 		"page":  func(o *observedStore) (int, error) { return o.scan(1500) },
