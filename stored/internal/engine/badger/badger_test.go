@@ -21,6 +21,7 @@ func mustOpen(t testing.TB, dir string) *Engine {
 }
 
 func TestEngine(t *testing.T) {
+	t.Parallel()
 	enginetest.Run(t, Driver())
 }
 

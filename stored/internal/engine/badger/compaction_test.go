@@ -11,6 +11,7 @@ import (
 
 // TestDiskStaysBounded overwrites a few keys many times, and purges every superseded version.
 func TestDiskStaysBounded(t *testing.T) {
+	t.Parallel()
 	if testing.Short() {
 		t.Skip("writes 43 MB")
 	}

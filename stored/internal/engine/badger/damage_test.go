@@ -112,6 +112,7 @@ func TestOpenRefusesDamagedMarker(t *testing.T) {
 }
 
 func TestDamage(t *testing.T) {
+	t.Parallel()
 	open := opener(SmallConfig())
 	filetest.Damage(t, filetest.Killed(t, open), open, filetest.MissingRows)
 }

@@ -18,6 +18,7 @@ func opener(c Config) filetest.OpenFunc {
 }
 
 func TestSmallerBuffers(t *testing.T) {
+	t.Parallel()
 	large := DefaultConfig()
 	large.MemtableBytes, large.Fixed = 32<<20, true // as in release 0.1.0
 	filetest.SmallerBuffers(t, opener(large), map[string]filetest.OpenFunc{

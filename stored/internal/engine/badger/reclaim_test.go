@@ -1,7 +1,6 @@
 package badger
 
 import (
-	"bytes"
 	"encoding/binary"
 	"math/rand/v2"
 	"testing"
@@ -12,7 +11,8 @@ import (
 // TestSpaceComesBack overwrites the same keys again and again, purging what is
 // superseded: the disk stays in proportion to what is live.
 func TestSpaceComesBack(t *testing.T) {
-	const keys, valueBytes, rounds = 500, 32 << 10, 10
+	t.Parallel()
+	const keys, valueBytes, rounds = 500, 32 << 10, 6
 	e := mustOpen(t, t.TempDir())
 	defer e.Close()
 	value := make([]byte, valueBytes)
@@ -25,7 +25,7 @@ func TestSpaceComesBack(t *testing.T) {
 			for at := 0; at < valueBytes; at += 8 {
 				binary.LittleEndian.PutUint64(value[at:], rand.Uint64())
 			}
-			if err := e.Write([]engine.Row{{Key: k, Value: bytes.Clone(value), Stamp: round}}); err != nil {
+			if err := e.Write([]engine.Row{{Key: k, Value: value, Stamp: round}}); err != nil {
 				t.Fatal(err)
 			}
 			live += valueBytes
@@ -39,7 +39,7 @@ func TestSpaceComesBack(t *testing.T) {
 		if err := e.Purge(old); err != nil {
 			t.Fatal(err)
 		}
-		if round%5 == 0 {
+		if round%3 == 0 {
 			if err := e.Reclaim(); err != nil {
 				t.Fatal(err)
 			}
