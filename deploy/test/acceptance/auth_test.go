@@ -26,8 +26,8 @@ import (
 	"github.com/quartet-kv/quartet/deploy/ports"
 )
 
-// one is one endpoint of one member: every call meets the same state.
-var one = harness.Options{Members: 1, Gateways: 1}
+// one is one endpoint of one member, so every call meets the same state. Its password hashes have the lowest cost.
+var one = harness.Options{Members: 1, Gateways: 1, Env: []string{"ETCD_BCRYPT_COST=4", "QUARTET_GATEWAYD_BCRYPT_COST=4"}}
 
 // slowContext is for tests that hash passwords, and call much.
 func slowContext(t *testing.T) context.Context {

@@ -133,6 +133,7 @@ func TestDirectoryOfUnknownContentIsRefused(t *testing.T) {
 }
 
 func TestUpRefusesADirectoryRestoredForOtherMembers(t *testing.T) {
+	t.Parallel()
 	dir := t.TempDir()
 	file := writeEtcdDB(t, filepath.Join(t.TempDir(), "db"), etcdPut(2, "a", "1"))
 	run(t, quartetProgram(t), "snapshot", "restore", file, "--skip-hash-check", "--data-dir", dir, "--members=3")

@@ -166,6 +166,7 @@ func TestLargestRequestIsWrittenAndWatched(t *testing.T) {
 }
 
 func TestUsersAndRolesHaveABound(t *testing.T) {
+	t.Parallel()
 	onFresh(t, one, func(t *testing.T, tg *target) {
 		u := newUsers(t, tg)
 		u.add("large")

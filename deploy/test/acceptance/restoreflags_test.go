@@ -47,6 +47,7 @@ func TestRestoredMembershipOverridesTheFlagsOfTheStart(t *testing.T) {
 }
 
 func TestRestoreRefusesABadMembershipBeforeItWrites(t *testing.T) {
+	t.Parallel()
 	file := writeEtcdDB(t, filepath.Join(t.TempDir(), "db"), etcdPut(2, "a", "1"))
 	for flags, want := range map[string]string{
 		"--name=a --initial-cluster=b=http://127.0.0.1:2380": `couldn't find local name "a"`,

@@ -129,6 +129,7 @@ func saveSnapshot(t *testing.T, tg *target) string {
 }
 
 func TestRestoreFindsTheRevisionThatEtcdFinds(t *testing.T) {
+	t.Parallel()
 	scheduled := func(r int64) etcdRecord { return etcdRecord{"meta", []byte("scheduledCompactRev"), etcdRevision(r)} }
 	finished := func(r int64) etcdRecord { return etcdRecord{"meta", []byte("finishedCompactRev"), etcdRevision(r)} }
 	// `etcdutl snapshot restore --bump-revision=1000 --mark-compacted` adds this record.
@@ -173,6 +174,7 @@ func TestRestoreFindsTheRevisionThatEtcdFinds(t *testing.T) {
 }
 
 func TestCorruptSnapshotWithoutChecksumIsRefused(t *testing.T) {
+	t.Parallel()
 	quartet := quartetProgram(t)
 	var records []etcdRecord
 	for i := range int64(300) {
@@ -218,6 +220,7 @@ func TestCorruptSnapshotWithoutChecksumIsRefused(t *testing.T) {
 }
 
 func TestRestoreRefusesABumpThatOverflows(t *testing.T) {
+	t.Parallel()
 	file := writeEtcdDB(t, filepath.Join(t.TempDir(), "db"), etcdPut(2, "a", "1"))
 	out := runRefused(t, quartetProgram(t), "snapshot", "restore", file, "--skip-hash-check", "--data-dir", t.TempDir(), "--bump-revision=9223372036854775807")
 	if !strings.Contains(out, "--bump-revision") {

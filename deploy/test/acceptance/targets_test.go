@@ -6,6 +6,7 @@ import (
 	"flag"
 	"fmt"
 	"os"
+	"runtime"
 	"slices"
 	"strings"
 	"sync"
@@ -62,8 +63,17 @@ type suite struct {
 
 var current suite
 
+// compactParallelMin is the least default of -parallel for a run without -targets. Most tests wait for elections or
+// leases, so one test for each core would leave a small machine idle.
+const compactParallelMin = 4
+
 func TestMain(m *testing.M) {
 	flag.Parse()
+	parallelGiven := false
+	flag.Visit(func(f *flag.Flag) { parallelGiven = parallelGiven || f.Name == "test.parallel" })
+	if !parallelGiven && *targetsFlag == "" && !tier.Etcd.Selected() && !harness.Instrumented {
+		_ = flag.Set("test.parallel", fmt.Sprint(max(compactParallelMin, runtime.GOMAXPROCS(0)))) // the value is valid
+	}
 	os.Exit(current.run(m))
 }
 
