@@ -219,7 +219,8 @@ func (r *recovery) judge(s *segment, end, off, size int64, last bool) error {
 	return r.scan(s, end, off, size)
 }
 
-// scan looks for valid records, and for anything but zeros, from end on.
+// scan reads a segment from end on. It measures a torn write, and fails if a valid record proves that off was synced.
+// Most of a preallocated segment is zeros, so it skips such chunks with a vectorized count.
 func (r *recovery) scan(s *segment, end, off, size int64) error {
 	buf := make([]byte, min(readBufferBytes, size-end))
 	for at := end; at < size; at += readBufferBytes {
@@ -227,9 +228,10 @@ func (r *recovery) scan(s *segment, end, off, size int64) error {
 		if n, err := s.file.ReadAt(chunk, at); err != nil && !(errors.Is(err, io.EOF) && n == len(chunk)) {
 			return fmt.Errorf("raftlog: read %s: %w", s.path, err)
 		}
-		if n := len(bytes.TrimRight(chunk, "\x00")); n > 0 {
-			r.torn = at + int64(n) - end
+		if bytes.Count(chunk, []byte{0}) == len(chunk) {
+			continue
 		}
+		r.torn = at + int64(len(bytes.TrimRight(chunk, "\x00"))) - end
 		// A record's magic is in its second eight bytes.
 		for i := 0; i+alignment <= len(chunk); i += alignment {
 			start := at + int64(i) - alignment
