@@ -9,9 +9,11 @@ import (
 
 func TestConfigNamesEveryViolation(t *testing.T) {
 	c := gatewayd.DefaultConfig()
-	c.ClientListen, c.TxnOpsMax, c.RequestBytesMax, c.ElectionTimeout, c.AdvertiseClientURLs = nil, -1, 64<<20, 0, []string{"host:1", "ftp://host:1", "http://host"}
+	c.ClientListen, c.ElectionTimeout = nil, 0
+	c.TxnOpsMax, c.RequestBytesMax = -1, 64<<20
+	c.AdvertiseClientURLs = []string{"host:port", "ftp://host:1", "http://host"}
 	err := c.Validate()
-	for _, flag := range []string{"--client-listen", "--consensus", "--max-txn-ops", "--max-request-bytes", "--election-timeout=0s: use at least 10ms", "--advertise-client-urls=host:1", "--advertise-client-urls=ftp:", "--advertise-client-urls=http://host"} {
+	for _, flag := range []string{"--client-listen", "--consensus", "--max-txn-ops", "--max-request-bytes", "--election-timeout=0s: use at least 10ms", "--advertise-client-urls=host:port", "--advertise-client-urls=ftp:", "--advertise-client-urls=http://host"} {
 		if err == nil || !strings.Contains(err.Error(), flag) {
 			t.Errorf("%s is not in %v", flag, err)
 		}

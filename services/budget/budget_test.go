@@ -37,7 +37,7 @@ func TestFlagTakesSizes(t *testing.T) {
 		}
 	}
 	for want, texts := range map[string][]string{
-		"not a size":            {"", "much", "1,5G", "-1GiB", "50%", "1GiBs", "9EiB", "99999999999999999999"},
+		"not a size":            {"", "much", "1,5G", "1.5", "-1GiB", "50%", "1GiBs", "9EiB", "99999999999999999999"},
 		"the minimum is 128MiB": {"512", "127MiB", "128M", "-1"},
 	} {
 		for _, text := range texts {

@@ -64,8 +64,9 @@ func ParseSize(text string) (bytes int64, err error) {
 	if err != nil || n > math.MaxInt64 || strings.Contains(text, ",") {
 		return 0, errNotASize
 	}
-	// A fraction of a byte must not become 0, which disables many limits.
-	if n == 0 && strings.ContainsAny(text, "123456789") {
+	// A fraction of a byte must not become 0, which disables many limits. A plain fraction lacks its unit.
+	plain, err := strconv.ParseFloat(text, 64)
+	if (n == 0 && strings.ContainsAny(text, "123456789")) || (err == nil && plain != math.Trunc(plain)) {
 		return 0, errNotASize
 	}
 	return int64(n), nil
