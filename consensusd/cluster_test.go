@@ -69,7 +69,8 @@ func newCluster(t testing.TB, n int, edit ...func(*consensusd.Config)) *cluster 
 	for i := range n {
 		cfg := consensusd.DefaultConfig()
 		cfg.Name, cfg.Members, cfg.DataDir = rows[i].Name, rows, t.TempDir()
-		cfg.HeartbeatInterval, cfg.ElectionTimeout, cfg.DiskStallMax = heartbeatInterval, electionTimeout, 2*electionTimeout
+		cfg.HeartbeatInterval, cfg.ElectionTimeout = heartbeatInterval, electionTimeout
+		cfg.DiskStallMax = 2 * electionTimeout
 		cfg.SegmentBytes = 1 << 20
 		for _, e := range edit {
 			e(&cfg)

@@ -12,7 +12,8 @@ import (
 // superseded: the disk stays in proportion to what is live.
 func TestSpaceComesBack(t *testing.T) {
 	t.Parallel()
-	const keys, valueBytes, rounds = 500, 32 << 10, 6
+	const keys, valueBytes = 500, 32 << 10
+	const rounds = 6
 	e := mustOpen(t, t.TempDir())
 	defer e.Close()
 	value := make([]byte, valueBytes)
@@ -25,7 +26,8 @@ func TestSpaceComesBack(t *testing.T) {
 			for at := 0; at < valueBytes; at += 8 {
 				binary.LittleEndian.PutUint64(value[at:], rand.Uint64())
 			}
-			if err := e.Write([]engine.Row{{Key: k, Value: value, Stamp: round}}); err != nil {
+			err := e.Write([]engine.Row{{Key: k, Value: value, Stamp: round}})
+			if err != nil {
 				t.Fatal(err)
 			}
 			live += valueBytes
