@@ -10,7 +10,8 @@ import (
 func TestBackupRefusesBadInputAndCreatesNothing(t *testing.T) {
 	t.Chdir(t.TempDir())
 	t.Setenv("QUARTET_USER", "")
-	if err := os.MkdirAll("full/store", 0o700); err != nil {
+	err := os.MkdirAll("full/store/badger", 0o700)
+	if err != nil {
 		t.Fatal(err)
 	}
 	const members = " --name a --initial-cluster a=http://localhost:2380,b=http://localhost:2381"

@@ -56,14 +56,18 @@ func TestEachRuleCatchesItsViolation(t *testing.T) {
 	}
 }
 
-// TestTestingPageNamesWhatExists checks the tables of etcd's bugs.
+// TestTestingPageNamesWhatExists checks the tests that the page on testing and the tables of etcd's bugs name.
 func TestTestingPageNamesWhatExists(t *testing.T) {
-	record, err := os.ReadFile("../../deploy/docs/testing.md")
-	if err != nil {
-		t.Fatal(err)
+	var record []byte
+	for _, page := range []string{"testing.md", "reference/etcd-bugs.md"} {
+		text, err := os.ReadFile("../../deploy/docs/" + page)
+		if err != nil {
+			t.Fatal(err)
+		}
+		record = append(record, text...)
 	}
 	var tests strings.Builder
-	err = filepath.WalkDir("../..", func(path string, _ os.DirEntry, err error) error {
+	err := filepath.WalkDir("../..", func(path string, _ os.DirEntry, err error) error {
 		if err != nil || !strings.HasSuffix(path, "_test.go") {
 			return err
 		}
