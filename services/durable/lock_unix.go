@@ -46,3 +46,10 @@ func TryLock(f *os.File) error {
 	}
 	return nil
 }
+
+// Release unlocks and closes a locked file. After a plain Close, a child that this process is just starting would keep the
+// lock until it has executed its program.
+func Release(f *os.File) error {
+	_ = syscall.Flock(int(f.Fd()), syscall.LOCK_UN) // Close reports a file that is already closed
+	return f.Close()
+}

@@ -96,8 +96,13 @@ func (osFS) Flock(name string) (io.Closer, error) {
 	if err != nil {
 		return nil, err
 	}
-	return f, nil
+	return lock{f}, nil
 }
+
+// lock is a file that Flock has locked.
+type lock struct{ f *os.File }
+
+func (l lock) Close() error { return durable.Release(l.f) }
 
 type file struct{ *os.File }
 

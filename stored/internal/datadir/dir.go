@@ -112,7 +112,7 @@ func (d *Dir) Lock() (release func(), err error) {
 	if err != nil {
 		return nil, err
 	}
-	return func() { held.Close() }, nil
+	return func() { _ = durable.Release(held) }, nil
 }
 
 // Create creates the data directory if necessary, and locks it. It refuses a directory that holds

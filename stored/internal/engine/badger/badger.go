@@ -131,7 +131,7 @@ func openForReplay(dir string, c, first Config, log *slog.Logger) (e *Engine, en
 	}
 	defer func() {
 		if err != nil {
-			held.Close()
+			_ = durable.Release(held)
 		}
 	}()
 	files, err := Inspect(dir)
@@ -314,7 +314,7 @@ func (e *Engine) Close() error {
 		err = e.unlessStuck(e.closeBadger)
 	}
 	if !e.opened.Load() {
-		e.held.Close()
+		_ = durable.Release(e.held)
 	}
 	return err
 }
