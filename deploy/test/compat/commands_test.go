@@ -10,6 +10,8 @@ import (
 	"testing"
 
 	"go.yaml.in/yaml/v3"
+
+	"github.com/quartet-kv/quartet/deploy/test/tier"
 )
 
 // commandsFile lists the command-line interface. Each line is "COMMAND: KIND FIELDS", with one of
@@ -38,6 +40,7 @@ const configFile = "config.yaml"
 
 // TestCommandLine checks the recorded commands, flags, variables and keys. It starts no server.
 func TestCommandLine(t *testing.T) {
+	tier.Compat.Require(t)
 	t.Parallel()
 	checked := map[string]bool{} // the releases share most lines, and the newest release has the most
 	for _, path := range slices.Backward(recorded(t, commandsFile)) {

@@ -82,6 +82,7 @@ func TestSheddingStopsWhileItDoesNotHelp(t *testing.T) {
 }
 
 func TestNothingIsShedWhileAnEndpointCannotServe(t *testing.T) {
+	t.Parallel() // it mostly waits
 	// Each fault returns the function that ends it.
 	for name, fault := range map[string]func(f *fleet, first *gateway) func(){
 		"a member is unreachable": func(f *fleet, first *gateway) func() {

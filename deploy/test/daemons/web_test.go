@@ -55,6 +55,7 @@ func TestWebsocketWatch(t *testing.T) {
 }
 
 func TestJSONClientsHaveTheirOwnLimitOfWatchers(t *testing.T) {
+	t.Parallel() // it mostly waits
 	// The watchers of one connection may take 16 MiB, and each of these takes 1 MiB.
 	const clients = 18
 	g := startCluster(t, 1).gateway(t, func(c *gatewayd.Config) { c.MemoryBudget = gatewayd.MemoryBudgetMin })
