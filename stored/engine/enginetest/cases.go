@@ -88,11 +88,11 @@ func memory(s *subject) {
 		{Key: b[3:8], Value: b[:3], Stamp: 1}, {Key: b[:3], Value: b[3:8], Stamp: 1}, {Key: b[:3], Value: b[9:12], Stamp: 2},
 	}
 	versions := []engine.Version{{Key: b[3:7], Stamp: 1}, {Key: b[:3], Stamp: 1}}
-	before := fmt.Sprint(b, rows, versions)
+	before := fmt.Sprintf("%v %v %v", b, rows, versions)
 	s.write(rows...)
 	s.check(b[:2], b[:4], 1)
 	s.purge(versions...)
-	after := fmt.Sprint(b, rows, versions)
+	after := fmt.Sprintf("%v %v %v", b, rows, versions)
 	if after != before {
 		s.Fatalf("the engine has changed its arguments\nfrom %s\nto   %s", before, after)
 	}
