@@ -7,6 +7,8 @@ import (
 	"testing"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"github.com/quartet-kv/quartet/deploy/test/tier"
 )
 
 // fixture is the path of an archive without its extension. The expected contents are in a file
@@ -77,11 +79,24 @@ func (f fixture) open(t *testing.T, program string) *cluster {
 	return c
 }
 
-// TestData checks that this build serves the recorded contents from each fixture. It then writes
-// and restarts, because a build that converts the data must also be able to open the result.
 func TestData(t *testing.T) {
 	t.Parallel()
+	checkFixtures(t, true)
+}
+
+func TestDataOfOtherModes(t *testing.T) {
+	tier.Compat.Require(t)
+	t.Parallel()
+	checkFixtures(t, false)
+}
+
+// checkFixtures checks that this build serves the recorded contents from the fixtures of the compact mode, or from all
+// others. It then writes and restarts, because a build that converts the data must also be able to open the result.
+func checkFixtures(t *testing.T, ofCompact bool) {
 	for _, archive := range recorded(t, "data/*"+archiveExtension) {
+		if strings.HasPrefix(filepath.Base(archive), compact) != ofCompact {
+			continue
+		}
 		f := fixture(strings.TrimSuffix(archive, archiveExtension))
 		t.Run(strings.TrimPrefix(string(f), "testdata/"), func(t *testing.T) {
 			t.Parallel()

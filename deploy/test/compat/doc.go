@@ -1,6 +1,7 @@
 // Package compat tests that this build is compatible with releases 0.1.0 to 0.4.0.
 //
 //	TestData                    opens data directories, snapshots and backups that the releases wrote
+//	TestDataOfOtherModes        does so for the split mode and for "quartet up"
 //	TestKillDuringConversion    kills a store while it converts a directory of 0.1.0 to data format 3
 //	TestCommandLine             checks their commands, flags, environment variables and configuration keys
 //	TestHTTP                    checks their HTTP routes and metrics
@@ -9,8 +10,8 @@
 //	TestReleaseAndDataFormats   runs the releases on directories that this build has left
 //	TestProtocolWindow          checks which protocol versions may run in one cluster
 //
-// The first four tests need only the files in testdata. The next three build the releases, so they run
-// only with QUARTET_TESTS=compat, and only with the oldest and the newest release. QUARTET_TESTS=long runs
+// The first five tests need only the files in testdata. The next three build the oldest and the newest release. These
+// three, TestDataOfOtherModes and TestCommandLine run only with QUARTET_TESTS=compat. QUARTET_TESTS=long runs
 // the last test, and variants with the other releases and with more data, engines and modes.
 // The script .ci/compat checks exported Go names and protos.
 //
