@@ -9,7 +9,7 @@ x-daemon: &daemon
   cap_drop: [ALL]
   security_opt: ["no-new-privileges:true"]
   mem_limit: 2g
-# Each check starts a process, which is costly. Only the services that clients connect to have one, and it pauses for
+# Each check starts a process, which is costly. So the backend daemons have none, and this one pauses for
 # 30 s after a success. Port 2381 needs neither TLS nor a user. An engine swap can delay the first success, which ends
 # the start period.
 x-ready: &ready

@@ -45,13 +45,15 @@ func ReadRecord(dir string) (Record, error) {
 	if err := (protojson.UnmarshalOptions{DiscardUnknown: true}).Unmarshal(raw, r.Record); err != nil {
 		return Record{}, fmt.Errorf("%s is corrupt: %w", path, err)
 	}
-	r.copied = info.ModTime().UnixNano() != stamp(r.files())
+	r.copied = info.ModTime().UnixNano() != recordTime(r.files())
 	return r, nil
 }
 
-// stamp is the modification time that the record of these files has. A copy that rounds or loses the times of etcd's files
+// recordTime is the modification time that the record of these files has. A copy that rounds or loses the times of etcd's files
 // changes this time too.
-func stamp(files etcddir.Fingerprint) int64 { return cmp.Or(files.Modified, files.DatabaseModified) }
+func recordTime(files etcddir.Fingerprint) int64 {
+	return cmp.Or(files.Modified, files.DatabaseModified)
+}
 
 // files returns the fingerprint that the record holds.
 func (r Record) files() etcddir.Fingerprint {
@@ -61,8 +63,8 @@ func (r Record) files() etcddir.Fingerprint {
 	}
 }
 
-// rewritten reports whether etcd's files were written anew since the record. Without a snapshot file it takes two
-// changed times, because etcd, a tool or a copy of one file can change each time alone.
+// rewritten reports whether etcd's files were replaced after the record was written. Without a snapshot file, two
+// modification times must differ, because etcd, a tool or a copy of one file can change each time alone.
 func (r Record) rewritten(now etcddir.Fingerprint) bool {
 	was := r.files()
 	switch {
@@ -81,7 +83,7 @@ func (r Record) rewritten(now etcddir.Fingerprint) bool {
 // pending reports that an import has begun and is not complete.
 func (r Record) pending() bool { return r.GetBallot() != nil && r.Ballot.Result == nil }
 
-// writeRecord replaces the record atomically, and gives the file its stamp.
+// writeRecord replaces the record atomically, and sets its modification time to recordTime.
 func writeRecord(c Config, files etcddir.Fingerprint, ballot *importpb.Ballot) error {
 	raw, err := protojson.MarshalOptions{Multiline: true}.Marshal(&importpb.Record{
 		Transaction: files.Transaction, Modified: files.Modified, Ballot: ballot,
@@ -95,6 +97,6 @@ func writeRecord(c Config, files etcddir.Fingerprint, ballot *importpb.Ballot) e
 		return fmt.Errorf("write %s: %w", RecordName, err)
 	}
 	// A record without this time looks copied, which never makes a member replace its data.
-	_ = os.Chtimes(path, time.Time{}, time.Unix(0, stamp(files)))
+	_ = os.Chtimes(path, time.Time{}, time.Unix(0, recordTime(files)))
 	return nil
 }
