@@ -31,11 +31,15 @@ x-client: &client
   QUARTET_USER: root:${QUARTET_ROOT_PASSWORD:-}
   QUARTET_CACERT: ${QUARTET_TLS_CA:-}
 
+x-bucket: &bucket
+  AWS_ACCESS_KEY_ID: ${QUARTET_BACKUP_KEY_ID:-}
+  AWS_SECRET_ACCESS_KEY: ${QUARTET_BACKUP_SECRET:-}
+
 x-backend: &backend
   <<: *daemon
   volumes: ["certs:/certs:ro"]
   networks: [daemons]
-  depends_on: {certs: {condition: service_completed_successfully}}
+  depends_on: {check: {condition: service_completed_successfully}}
 
 x-consensusd: &consensusd
   <<: *backend
@@ -51,7 +55,7 @@ x-consensusd: &consensusd
 x-stored: &stored
   <<: *backend
   networks: [daemons, bus]
-  depends_on: {certs: {condition: service_completed_successfully}, nats: {condition: service_started}}
+  depends_on: {check: {condition: service_completed_successfully}, nats: {condition: service_started}}
   environment:
     QUARTET_STORED_DATA_DIR: /data
     QUARTET_STORED_NATS: nats://nats:4222
@@ -78,6 +82,8 @@ x-member: &member
   <<: *daemon
   profiles: [compact]
   networks: [members]
+  working_dir: /data
+  depends_on: {check: {condition: service_completed_successfully}}
   healthcheck: &member-ready
     <<: *ready
     test: [CMD, /quartet, health, "http://127.0.0.1:2379/readyz", --success-file=/dev/shm/healthy, --pause=30s]
@@ -86,6 +92,7 @@ x-member: &member
     QUARTET_USER: root:${QUARTET_ROOT_PASSWORD:-}
     QUARTET_MEMBER_ROOT_PASSWORD: ${QUARTET_ROOT_PASSWORD:-}
     QUARTET_MEMBER_CONSOLE_WRITES: ${QUARTET_CONSOLE_WRITES:-false}
+    QUARTET_MEMBER_AUDIT_LOG_FILE: ${QUARTET_AUDIT_LOG_FILE:-}
     ETCD_AUTO_COMPACTION_MODE: ${QUARTET_AUTO_COMPACTION_MODE:-}
     ETCD_AUTO_COMPACTION_RETENTION: ${QUARTET_AUTO_COMPACTION_RETENTION:-}
 
@@ -102,11 +109,51 @@ services:
     command: [balancer, "--listen-addr=0.0.0.0:2379", "--console-listen=0.0.0.0:2378", "--health-listen=0.0.0.0:2381", "--endpoints=gatewayd:2379",
       --health-check, --retry-delay=2s, *log-level]
     environment: *client
-    volumes: ["certs:/certs:ro"]
-    ports: ["127.0.0.1:${QUARTET_PORTS:-2379}:2379", "127.0.0.1:${QUARTET_CONSOLE_PORT:-2378}:2378"]
+    volumes: ["certs:/certs:ro", "tmp:/tmp"]
+    working_dir: /tmp # "quartet doctor" measures the disk of this volume
+    ports: ["${QUARTET_BIND:-127.0.0.1}:${QUARTET_PORTS:-2379}:2379", "127.0.0.1:${QUARTET_CONSOLE_PORT:-2378}:2378"]
     networks: [clients, default]
-    depends_on: {gatewayd: {condition: service_healthy}} # "up --detach" returns when the cluster serves
-    healthcheck: *ready
+    depends_on: [gatewayd]
+    healthcheck:
+      <<: *ready
+      test: [CMD, /quartet, health, "http://127.0.0.1:2381/health?exclude=CORRUPT", --success-file=/dev/shm/healthy, --pause=30s]
+
+  # Every "up" runs this service, which fails unless the balancer serves keys and leases. CORRUPT concerns only one member.
+  probe:
+    <<: *daemon
+    restart: "no"
+    command: [health, "http://quartet:2381/health?exclude=CORRUPT", --wait=2m]
+    networks: [clients]
+    depends_on: [quartet]
+
+  # "up --detach" waits for the probe only because this service depends on it. It idles, because an exit would fail "up --wait".
+  ready:
+    <<: *daemon
+    command: [balancer, --log-level=error]
+    network_mode: none
+    depends_on: {probe: {condition: service_completed_successfully}}
+
+  # Validates the variables before any daemon starts.
+  check:
+    <<: *daemon
+    restart: "no"
+    command: [check-env]
+    environment:
+      QUARTET_AUDIT_LOG_FILE: ${QUARTET_AUDIT_LOG_FILE:-}
+      QUARTET_AUTO_COMPACTION_MODE: ${QUARTET_AUTO_COMPACTION_MODE:-}
+      QUARTET_AUTO_COMPACTION_RETENTION: ${QUARTET_AUTO_COMPACTION_RETENTION:-}
+      QUARTET_CONSOLE_WRITES: ${QUARTET_CONSOLE_WRITES:-}
+      QUARTET_ENGINE_1: ${QUARTET_ENGINE_1:-}
+      QUARTET_ENGINE_2: ${QUARTET_ENGINE_2:-}
+      QUARTET_ENGINE_3: ${QUARTET_ENGINE_3:-}
+      QUARTET_GATEWAYD_CERT_FILE: ${QUARTET_GATEWAYD_CERT_FILE:-}
+      QUARTET_GATEWAYD_KEY_FILE: ${QUARTET_GATEWAYD_KEY_FILE:-}
+      QUARTET_GATEWAYD_ROOT_PASSWORD: ${QUARTET_ROOT_PASSWORD:-}
+      QUARTET_LOG_LEVEL: ${QUARTET_LOG_LEVEL:-}
+      QUARTET_TLS_CA: ${QUARTET_TLS_CA:-}
+    volumes: ["certs:/certs:ro"]
+    network_mode: none
+    depends_on: {certs: {condition: service_completed_successfully}}
 
   gatewayd:
     <<: *backend
@@ -116,10 +163,10 @@ services:
     environment:
       QUARTET_GATEWAYD_LISTEN_METRICS_URLS: http://0.0.0.0:2381
       QUARTET_GATEWAYD_ROOT_PASSWORD: ${QUARTET_ROOT_PASSWORD:-}
-      # These two come from .env, or stay unset. An empty value would turn off the TLS of a configuration file.
-      QUARTET_GATEWAYD_CERT_FILE: null
-      QUARTET_GATEWAYD_KEY_FILE: null
+      QUARTET_GATEWAYD_CERT_FILE: ${QUARTET_GATEWAYD_CERT_FILE:-}
+      QUARTET_GATEWAYD_KEY_FILE: ${QUARTET_GATEWAYD_KEY_FILE:-}
       QUARTET_GATEWAYD_CONSOLE_WRITES: ${QUARTET_CONSOLE_WRITES:-false}
+      QUARTET_GATEWAYD_AUDIT_LOG_FILE: ${QUARTET_AUDIT_LOG_FILE:-}
     deploy: {replicas: "${QUARTET_GATEWAYS:-1}"}
     ports: ["127.0.0.1::2379", "127.0.0.1::2378"]
     networks: [daemons, bus, clients]
@@ -172,7 +219,8 @@ services:
     image: ${QUARTET_IMAGE:-quartet:latest}
     user: "65532:65532"
     build: &build {context: ., dockerfile: deploy/docker/Dockerfile, target: quartet, args: {GO_IMAGE: "${QUARTET_GO_IMAGE:-golang:1.26}"}}
-    command: [certs, --dir=/certs, "--hosts=127.0.0.1,localhost,quartet,gatewayd,nats,consensusd-1,consensusd-2,consensusd-3,stored-1,stored-2,stored-3,leased-1,leased-2,leased-3"]
+    command: [certs, --dir=/certs, "--hosts=127.0.0.1,localhost,quartet,gatewayd,nats,consensusd-1,consensusd-2,consensusd-3,stored-1,stored-2,stored-3,leased-1,leased-2,leased-3",
+      "--hosts=${QUARTET_HOSTS:-}"]
     volumes: ["certs:/certs"]
     read_only: true
     network_mode: none
@@ -212,16 +260,21 @@ services:
     ports: ["127.0.0.1:${QUARTET_SINGLE_PORT:-2389}:2379", "127.0.0.1::2378"]
     volumes: ["single:/data"]
     networks: [clients]
+    working_dir: /data
+    depends_on: {check: {condition: service_completed_successfully}}
     environment: *member-environment
     healthcheck: *member-ready
 
-  # Backs up the cluster continuously to the volume "backups". deploy/docs/backup.md explains the commands.
+  # Backs up the cluster continuously. deploy/docs/backup.md explains the commands.
   backup:
     <<: *daemon
     profiles: [backup]
-    command: [backup, run, "--endpoints=gatewayd:2379", --to=/data/backups, --temp-dir=/data, "--metrics-listen=0.0.0.0:2490"]
-    environment: *client
-    volumes: ["backups:/data", "certs:/certs:ro"]
+    command: [backup, run, "--endpoints=gatewayd:2379", "--to=${QUARTET_BACKUP_URL:-/data/backups}", --temp-dir=/data, "--metrics-listen=0.0.0.0:2490"]
+    environment:
+      <<: [*client, *bucket]
+      QUARTET_ENDPOINTS: gatewayd:2379
+    volumes: ["${QUARTET_BACKUP_DIR:-backups}:/data", "certs:/certs:ro", "tmp:/tmp"]
+    working_dir: /tmp
     networks: [clients]
     depends_on: {gatewayd: {condition: service_healthy}}
     # It is unhealthy while it lags more than 30 s behind the cluster.
@@ -236,9 +289,10 @@ services:
     entrypoint: [/quartet, --replace=true, --store-dir=/restore/store-1, --store-dir=/restore/store-2, --store-dir=/restore/store-3,
       --consensus-dir=/restore/consensus-1, --consensus-dir=/restore/consensus-2, --consensus-dir=/restore/consensus-3]
     command: [backup, restore, --help]
-    volumes: ["store-1:/restore/store-1", "store-2:/restore/store-2", "store-3:/restore/store-3", "backups:/data",
+    environment: *bucket
+    volumes: ["store-1:/restore/store-1", "store-2:/restore/store-2", "store-3:/restore/store-3", "${QUARTET_BACKUP_DIR:-backups}:/data",
       "consensus-1:/restore/consensus-1", "consensus-2:/restore/consensus-2", "consensus-3:/restore/consensus-3"]
-    network_mode: none
+    networks: [clients]
 
   prometheus:
     image: prom/prometheus:v3.5.2
@@ -263,4 +317,4 @@ networks:
   clients: {}
   members: {}
 
-volumes: {certs: , consensus-1: , consensus-2: , consensus-3: , store-1: , store-2: , store-3: , member-1: , member-2: , member-3: , single: , backups: }
+volumes: {certs: , consensus-1: , consensus-2: , consensus-3: , store-1: , store-2: , store-3: , member-1: , member-2: , member-3: , single: , backups: , tmp: }

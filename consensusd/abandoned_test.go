@@ -185,3 +185,44 @@ func TestTruncatedLogDoesNotOverwriteARestoredQuorum(t *testing.T) {
 		}
 	}
 }
+
+// The member that returns remembers no leadership of the others' logs. Only the term of their leader proves the rollback.
+func TestRollbackBeyondTheLineagesIsProvenByAQuorum(t *testing.T) {
+	t.Parallel()
+	c := newCluster(t, 3)
+	c.awaitVoters(3)
+	c.replicate("a")
+	old := c.members[0]
+	restored := c.members[1:]
+	var rollBacks []func()
+	for _, m := range restored {
+		rollBacks = append(rollBacks, m.save())
+	}
+	spareTerms := c.leader().status().Term + 10 // the restored members elect their leader in one of these
+	c.eventually("the early leaderships are forgotten", func() bool {
+		leader := c.leader()
+		next := c.members[(slices.Index(c.members, leader)+1)%3]
+		_, _ = leader.operator().MoveLeader(c.ctx, &consensuspb.MoveLeaderRequest{Target: next.status().MemberId}) // repeated anyway
+		terms := old.status().Lineage.GetTerms()
+		return len(terms) > 0 && terms[0] > spareTerms
+	})
+	c.replicate("lost")
+	for _, m := range c.members {
+		m.kill()
+	}
+	for i, m := range restored {
+		rollBacks[i]()
+		m.store = newStore(m)
+		m.start()
+	}
+	propose(t, c.leader(), "b")
+	old.store.doomed.Store(true)
+	old.start()
+	c.eventually("the member ends", func() bool { return len(old.ended) > 0 })
+	err := <-old.ended
+	if err == nil || !strings.Contains(err.Error(), "abandoned") {
+		t.Errorf("Run returned %v", err)
+	}
+	old.clear()
+	propose(t, c.leader(), "c")
+}

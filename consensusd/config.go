@@ -71,9 +71,12 @@ type Config struct {
 	// EntryCacheBytes bounds the newest entries of the log that stay in memory. Older entries are
 	// read from disk. 0 selects a default.
 	EntryCacheBytes int64
-	// LogBytesMax is the hard cap of the log: while any member's has reached it,
-	// proposals are refused, until the stores of a quorum have synced enough to
-	// truncate. What was taken before may exceed it by UncommittedBytesMax.
+	// LogBytesMax is the size at which the log is full. While any member's log is full, proposals are
+	// refused until the stores of a quorum have synced enough to truncate it.
+	//
+	// The room on the log's disk, which is the log's size plus the free space, lowers this limit and the next ones:
+	// LogBytesMax to a half of the room, LogLagBytes to a quarter, and LogTailBytes and SegmentBytes to a sixteenth.
+	// A follower's lack of room refuses no proposals. That follower falls behind instead.
 	LogBytesMax int64
 	// LogLagBytes is up to where the log is kept for members that are behind, or
 	// down. One that needs more is sent a snapshot, and its store is filled by
@@ -142,7 +145,7 @@ func (c *Config) AddFlags(fs *pflag.FlagSet) {
 	fs.BoolVar(&c.SelfHeal, "self-heal", c.SelfHeal, "join the cluster of the --member entries automatically if the Raft log is missing or unusable; set it on all members")
 	fs.IntVar(&c.RepairsPerDay, "repairs-per-day", c.RepairsPerDay, "with --self-heal, how often this member may replace itself within 24 hours; 0 means never")
 	fs.IntVar(&c.LearnersMax, "max-learners", c.LearnersMax, "maximum number of learners, not counting new voters that are still catching up; 0 allows none")
-	fs.BoolVar(&c.PromoteLearners, "promote-learners", c.PromoteLearners, "promote learners to voters automatically once they have caught up")
+	fs.BoolVar(&c.PromoteLearners, "promote-learners", c.PromoteLearners, "promote learners to voters automatically once they have caught up; set it on all members")
 	fs.BoolVar(&c.StrictReconfig, "strict-reconfig-check", c.StrictReconfig, "reject membership changes that could cause a loss of quorum")
 	fs.StringVar(&c.ClusterToken, "cluster-token", c.ClusterToken, "token from which a new cluster derives its IDs; with --self-heal, a member joins only a cluster with its token")
 	fs.Var((*millis)(&c.HeartbeatInterval), "heartbeat-interval", "interval between the leader's heartbeats, in milliseconds")
@@ -151,8 +154,8 @@ func (c *Config) AddFlags(fs *pflag.FlagSet) {
 	budget.SizeVar(fs, &c.UncommittedBytesMax, "uncommitted-bytes-max", "maximum size of the uncommitted entries in the leader's log; further proposals are rejected")
 	budget.SizeVar(fs, &c.InflightBytesMax, "inflight-bytes-max", "maximum size of the entries that one peer has not acknowledged")
 	budget.SizeVar(fs, &c.EntryCacheBytes, "entry-cache-bytes", "memory for the newest entries of the Raft log; older entries are read from disk; 0 selects 16MiB")
-	budget.SizeVar(fs, &c.LogBytesMax, "log-bytes-max", "maximum size of the Raft log, in bytes; proposals are rejected while any member's log is this large")
-	budget.SizeVar(fs, &c.LogLagBytes, "log-lag-bytes", "log size up to which entries are kept for lagging members, in bytes; beyond it they need a state transfer; 0 keeps only the tail")
+	budget.SizeVar(fs, &c.LogBytesMax, "log-bytes-max", "maximum size of the Raft log, in bytes; proposals are rejected while any member's log is this large, or the leader's takes half of the room on its disk")
+	budget.SizeVar(fs, &c.LogLagBytes, "log-lag-bytes", "log size up to which entries are kept for lagging members, in bytes; at most a quarter of the room on the log's disk; beyond it they need a state transfer; 0 keeps only the tail")
 	fs.Int64Var(&c.LogTailEntries, "log-tail-entries", c.LogTailEntries, "maximum number of already synced entries that truncation keeps as a tail for lagging members; 0 keeps none")
 	budget.SizeVar(fs, &c.LogTailBytes, "log-tail-bytes", "maximum size of the tail that truncation keeps for lagging members, in bytes; 0 keeps none")
 	budget.SizeVar(fs, &c.SegmentBytes, "segment-bytes", "size of one segment file of the Raft log, in bytes")

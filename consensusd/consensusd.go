@@ -77,12 +77,13 @@
 // The log of a restored, imported or migrated cluster begins after data that the stores already hold. Such a
 // log has no history ID until a leader is elected, so it also has a seed ID, which is a hash of that data.
 // The seed ID cannot replace the history ID, because two restores of one snapshot diverge as soon as clients
-// write. Two rules keep members with different data apart:
+// write. Three rules keep members with different data apart:
 //
 //   - Members with different seed IDs reject each other's Raft streams, and gateways and lessors treat them as
 //     different histories. A member that joins later takes the seed ID of its cluster.
 //   - A seeded log delivers nothing until a leader has established its history. Until then the local store serves
-//     no gateway, neither starts a state transfer nor is the source of one, and so needs no seed ID itself.
+//     no gateway, neither starts a state transfer nor is the source of one.
+//   - A log rejects a store that began with other data, also if one of the two began empty (logid.Origin).
 //
 // A log that release 0.1.0 or 0.2.0 has seeded has the seed ID 0, which matches any other.
 package consensusd

@@ -14,8 +14,8 @@ import (
 // disputeInterval is the minimum time between two examinations of the same peer.
 const disputeInterval = 250 * time.Millisecond
 
-// settleDisputes examines the peers that cannot exchange Raft messages with the instance, until ctx ends. It stops
-// the instance if heal.Judge finds a fault in the local log.
+// settleDisputes examines the peers that cannot exchange Raft messages with the instance, and the leaders of past
+// terms, until ctx ends. It stops the instance if heal.Judge finds a fault in the local log.
 func (in *instance) settleDisputes(ctx context.Context) {
 	var logged time.Time
 	examined := make(map[uint64]time.Time)
@@ -23,6 +23,7 @@ func (in *instance) settleDisputes(ctx context.Context) {
 		var d transport.Dispute
 		select {
 		case d = <-in.transport.Disputes():
+		case d.Peer = <-in.node.StaleLeaders():
 		case <-ctx.Done():
 			return
 		}
@@ -46,13 +47,20 @@ func (in *instance) settleDisputes(ctx context.Context) {
 	}
 }
 
-// judge returns "" if the member continues. That includes a peer that does not respond.
+// judge examines a peer, and returns the fault of the local log. It returns "" if the member continues, which includes
+// a peer that does not respond.
 func (in *instance) judge(ctx context.Context, d transport.Dispute) heal.Fault {
+	// The term is read first, because the peer may be deposed right after a quorum has confirmed it.
+	committedTerm, _ := in.storage.Term(in.hub.Ready()) // 0 after an error
 	evidence, err := in.peers.Examine(ctx, d.Peer)
-	if err == nil {
-		evidence.Conflict = d.Conflict && evidence.Peer.MemberId == d.Peer.Id
-		evidence.Local, err = in.status()
+	if err != nil {
+		return ""
 	}
+	if evidence.Peer.MemberId == d.Peer.Id {
+		evidence.Conflict = d.Conflict
+		evidence.CommittedTerm = committedTerm
+	}
+	evidence.Local, err = in.status()
 	if err != nil {
 		return ""
 	}

@@ -71,7 +71,9 @@ func (c *Consensusd) configuredLog() (membership.Identity, node.Meta, error) {
 		bootstrap.RouteSeeds(c.deps.Router, c.members, id.Member)
 		seed := id.Seed
 		id, meta, err = bootstrap.Join(c.cfg.self(), c.cfg.rows(), c.deps.Dialer)
-		id.Seed = cmp.Or(seed, id.Seed) // a restored store must match the cluster's seed
+		if id.Origin > 1 {
+			id.Seed = cmp.Or(seed, id.Seed) // only this file identifies a store that release 0.5.0 or older has restored
+		}
 	}
 	return id, meta, err
 }
@@ -200,9 +202,18 @@ func (in *instance) meet(start *consensuspb.DeliverStart) error {
 		return errs.ErrLogMismatch
 	}
 	// A store of a later epoch belongs to this member too: the log of that epoch is gone.
-	if store.Index != 0 && (uint64(store.Epoch) < id.Epoch || start.ClusterId != 0 && start.ClusterId != id.Cluster) {
+	foreign := start.ClusterId != 0 && start.ClusterId != id.Cluster
+	unrelated := uint64(store.Epoch) < id.Epoch || foreign
+	if store.Index == 0 {
+		unrelated = id.Rejects(start)
+	}
+	if unrelated { // such a store proves nothing about this log
 		in.connect()
-		return nil
+		if foreign {
+			return nil
+		}
+		// The store may now copy another store, as an empty store does. Its next position must not count as a lost log.
+		return in.marker.CheckStore(logid.ID{}, true)
 	}
 	err := in.marker.CheckStore(store, in.hub.Ready() > 0)
 	if err == nil && in.lacks(start.Receipt) {

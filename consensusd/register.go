@@ -20,6 +20,7 @@ func (c *Consensusd) Register(r grpc.ServiceRegistrar) {
 	register(c, r, consensuspb.ReadIndexes_ServiceDesc, func(in *instance) *readIndexes { return &readIndexes{c: in} })
 	register(c, r, consensuspb.Members_ServiceDesc, func(in *instance) *members { return &members{c: in} })
 	register(c, r, consensuspb.ClientURLs_ServiceDesc, func(in *instance) *clientURLs { return &clientURLs{c: in} })
+	register(c, r, consensuspb.Gateways_ServiceDesc, func(in *instance) *gateways { return &gateways{c: in} })
 	peerpb.RegisterPeerServer(r, &peerServer{c: c})
 	consensuspb.RegisterRecoveryServer(r, &recoveryServer{c: c})
 }

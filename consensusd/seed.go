@@ -45,6 +45,9 @@ type SeedMember struct {
 	ClientURLs []string
 }
 
+// seedSegmentBytes is small because the first start may copy the log to another disk. That start enlarges the segment.
+const seedSegmentBytes = 1 << 20
+
 // CreateLog creates a log with the seed's identity and membership in dataDir, which must hold no log.
 // The log is complete once Begun reports true.
 func CreateLog(dataDir string, seed Seed, log *slog.Logger) (err error) {
@@ -60,7 +63,7 @@ func CreateLog(dataDir string, seed Seed, log *slog.Logger) (err error) {
 	}
 	id := membership.Identity{Cluster: seed.Cluster, Member: seed.Member, Epoch: seed.Epoch, Origin: seed.Epoch, Seed: seed.ID, Log: rand.Uint64() | 1}
 	id.AutoRestored = seed.AutoRestored
-	l, err := raftlog.Create(raftlog.Options{Dir: dataDir, Log: log}, node.EncodeMeta(id, node.Meta{}))
+	l, err := raftlog.Create(raftlog.Options{Dir: dataDir, SegmentBytes: seedSegmentBytes, Log: log}, node.EncodeMeta(id, node.Meta{}))
 	if err != nil {
 		return err
 	}

@@ -46,3 +46,27 @@ func TestSeedIDSurvivesARestartAndReachesNewMembers(t *testing.T) {
 		}
 	}
 }
+
+// The first start may copy a restored log to a small disk.
+func TestCreateLogPreallocatesLittle(t *testing.T) {
+	dir := t.TempDir()
+	seed := consensusd.Seed{
+		Cluster: 1, Member: 2, Epoch: 2,
+		Members: []consensusd.SeedMember{{ID: 2, Name: "a", PeerURLs: []string{"http://127.0.0.1:2380"}}},
+	}
+	err := consensusd.CreateLog(dir, seed, discard)
+	if err != nil {
+		t.Fatal(err)
+	}
+	segments, err := filepath.Glob(filepath.Join(dir, "*.seg"))
+	if err != nil || len(segments) != 1 {
+		t.Fatalf("the log has the segments %v (%v), want one", segments, err)
+	}
+	info, err := os.Stat(segments[0])
+	if err != nil {
+		t.Fatal(err)
+	}
+	if info.Size() > 1<<20 {
+		t.Errorf("the segment has %d bytes", info.Size())
+	}
+}

@@ -16,6 +16,7 @@ import (
 	"github.com/quartet-kv/quartet/services/errs"
 	"github.com/quartet-kv/quartet/services/logid"
 	"github.com/quartet-kv/quartet/services/receive"
+	"github.com/quartet-kv/quartet/services/trust"
 )
 
 // server is the Consensus service as gRPC wants it.
@@ -155,8 +156,12 @@ func (s *server) Observe(_ *consensuspb.ObserveRequest, stream consensuspb.Conse
 }
 
 // GetStatus implements consensuspb.ConsensusServer.
-func (s *server) GetStatus(context.Context, *consensuspb.GetStatusRequest) (*consensuspb.Status, error) {
-	return s.c.status()
+func (s *server) GetStatus(_ context.Context, r *consensuspb.GetStatusRequest) (*consensuspb.Status, error) {
+	st, err := s.c.status()
+	if err == nil && r.GetWithCertificates() {
+		st.Certificates = trust.Expiries()
+	}
+	return st, err
 }
 
 // status returns the node's view with the current log positions.

@@ -82,3 +82,14 @@ type clientURLs struct {
 func (s *clientURLs) Record(ctx context.Context, r *consensuspb.RecordClientURLsRequest) (*consensuspb.RecordClientURLsResponse, error) {
 	return &consensuspb.RecordClientURLsResponse{}, asStatus(s.c.node.RecordClientURLs(ctx, r.Id, r.ClientUrls))
 }
+
+// gateways implements the Gateways service.
+type gateways struct {
+	consensuspb.UnimplementedGatewaysServer
+	c *instance
+}
+
+// Announce implements consensuspb.GatewaysServer.
+func (s *gateways) Announce(ctx context.Context, r *consensuspb.AnnounceGatewayRequest) (*consensuspb.AnnounceGatewayResponse, error) {
+	return &consensuspb.AnnounceGatewayResponse{}, asStatus(s.c.node.AnnounceGateway(ctx, r.Member, r.Gateway))
+}

@@ -91,7 +91,7 @@ func checkComplete(d *node.DiskStorage, store *consensuspb.DeliverStart) error {
 	st.Last, _ = d.LastIndex()
 	sameEpoch := uint64(at.Epoch) == id.Epoch
 	switch {
-	case store.GetClusterId() != 0 && store.ClusterId != id.Cluster, uint64(at.Epoch) > id.Epoch,
+	case store.GetClusterId() != 0 && store.ClusterId != id.Cluster, uint64(at.Epoch) > id.Epoch, id.Rejects(store),
 		sameEpoch && (logid.History{ID: store.GetHistory()}).Differs(logid.HistoryOf(st)):
 		return errors.New("the member's store has a different history than its log; check the store's directory")
 	case sameEpoch && uint64(at.Index) > st.Last:
@@ -180,9 +180,9 @@ func checkRollback(l *raftlog.Log, store logid.ID) error {
 	return nil
 }
 
-// restart makes a log that was cut that of a cluster of one, which goes on after its
-// end or after the store's position, whichever is further. Of a log that is not the
-// one that the store has followed, only the membership is kept.
+// restart turns a truncated log into that of a single-member cluster. The log continues after its end or after the store's
+// position, whichever is later. foreign is true if the store has followed another log. Only the membership is then kept, and
+// the log's origin becomes unknown.
 func restart(l *raftlog.Log, store logid.ID, foreign bool) (last uint64, err error) {
 	id, meta, err := node.DecodeMeta(l.Meta())
 	if err != nil {
@@ -206,6 +206,10 @@ func restart(l *raftlog.Log, store logid.ID, foreign bool) (last uint64, err err
 	meta.State.Index = max(meta.State.Index, known.State.Index)
 	alone.Epoch, alone.Log = max(alone.Epoch, uint64(store.Epoch)+1), rand.Uint64()
 	meta.State.Members[0].Log = alone.Log
+	if foreign {
+		alone.Origin = 0
+		alone.Seed = 0
+	}
 	if uint64(store.Index) > last || foreign {
 		last = uint64(store.Index)
 		meta.State.Index = min(meta.State.Index, last)

@@ -14,16 +14,20 @@ const defaultMemoryBudget = 256 << 20
 // watchRevisionBytesMin is the size up to which a revision is one watch response with any budget.
 const watchRevisionBytesMin = 8 << 20
 
+// requestOverheadBytes is how much larger than a request its gRPC message may be, as in etcd.
+const requestOverheadBytes = 512 << 10
+
 // shares are the memory limits of a gateway's parts, in bytes.
 type shares struct {
 	cache int64 // keys and values, which take memory only as the cache fills
 	ring  int64 // recent events, which every write fills
 
 	// These are empty unless clients or the cluster are slow. The gateway refuses or delays requests beyond them.
-	unsent   int64 // large responses that clients have not read
-	waiting  int64 // requests that wait in one admission queue
-	inflight int64 // writes that are proposed and not applied
-	watchers int64 // the watchers of one connection
+	unsent     int64 // large responses that clients have not read
+	waiting    int64 // requests that wait in one admission queue
+	inflight   int64 // writes that are proposed and not applied
+	watchers   int64 // the watchers of one connection
+	unfinished int64 // requests that clients have not finished sending
 }
 
 // shares divides the memory budget. A size that the configuration names replaces its share.
@@ -34,6 +38,7 @@ func (c *Config) shares() shares {
 		cache:  budget / 4,
 		ring:   min(max(budget/64, mib), 64*mib),
 		unsent: 2048 * mib, waiting: 1024 * mib, inflight: 32 * mib, watchers: 256 * mib,
+		unfinished: cmp.Or(c.UnfinishedBytesMax, c.MemoryBudget/2, 4096*mib),
 	}
 	// The default budget is not a limit, and so no reason to refuse requests.
 	if c.MemoryBudget != 0 {

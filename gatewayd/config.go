@@ -9,6 +9,7 @@ import (
 
 	"github.com/quartet-kv/quartet/gatewayd/internal/authn"
 	"github.com/quartet-kv/quartet/services/budget"
+	"github.com/quartet-kv/quartet/services/settings"
 )
 
 // Config is the configuration of a gateway. DefaultConfig has the defaults.
@@ -53,7 +54,7 @@ type Config struct {
 	// LearnerWatches lets clients watch at a gateway that speaks for a learner. etcd
 	// refuses that. Whatever such a gateway answers has FromLearner in its metadata.
 	LearnerWatches bool
-	// NATS is the URL of the bus; empty asks a store instead.
+	// NATS lists the URLs of the NATS servers, separated by commas. If it is empty, the gateway follows a store.
 	NATS string
 	// Inherit takes from the members each setting that clients can notice, if this Config has its default value. It has
 	// no flag. Command sets it, and also keeps a default value that the user has specified.
@@ -98,10 +99,10 @@ type Config struct {
 	// NewClusterPassword is the value of RootPasswordVariable. It acts like RootPasswordFile, but only in a cluster that
 	// has never stored anything. RootPasswordFile takes precedence.
 	NewClusterPassword string
-	rootPassword       string // read from RootPasswordFile by Validate
+	rootPassword       settings.Secret // read from RootPasswordFile by Validate
 
-	// ConnectionAgeMax is the age at which a client is asked to reconnect; 0 disables that. While the gateway has clearly
-	// more than its share, watches and keep-alives of clientv3 move away from such old connections.
+	// ConnectionAgeMax is the age at which clientv3 is asked to reconnect; 0 disables that. Other clients keep their
+	// connections. While the gateway has clearly more than its share, watches and keep-alives move away from such old connections.
 	ConnectionAgeMax time.Duration
 	// WatchProgressOnHandover sends a progress notification to every quiet watcher of clientv3 before its stream moves or
 	// the gateway stops, even if the watcher has not asked for progress.
@@ -110,7 +111,7 @@ type Config struct {
 	// ElectionTimeout is that of consensusd. It sets the least TTL of a lease,
 	// and how long a leader may be missing before streams that require one end.
 	ElectionTimeout time.Duration
-	// RegistrationTTL is how long a dead gateway stays in member lists; 0 is 15 s.
+	// RegistrationTTL is how long a dead gateway counts as running; 0 is 15 s. Member lists keep its URLs for some minutes.
 	RegistrationTTL time.Duration
 	// RequestTimeout bounds a request; 0 is 5 s and two election timeouts.
 	RequestTimeout time.Duration
@@ -194,10 +195,10 @@ func (c *Config) AddFlags(fs *pflag.FlagSet) {
 	fs.DurationVar(&c.KeepaliveTimeout, "grpc-keepalive-timeout", c.KeepaliveTimeout, "time to wait for the response to a ping before closing the connection")
 	fs.BoolVar(&c.WithoutJSON, "without-json", c.WithoutJSON, "disable the JSON API under /v3")
 	fs.BoolVar(&c.Profiles, "enable-pprof", c.Profiles, "serve Go runtime profiles under /debug/pprof, without authentication")
-	fs.DurationVar(&c.ConnectionAgeMax, "max-connection-age", c.ConnectionAgeMax, "connection age at which a client is asked to reconnect, which spreads clients over new gateways; 0 disables the limit")
+	fs.DurationVar(&c.ConnectionAgeMax, "max-connection-age", c.ConnectionAgeMax, "connection age at which etcd's Go client is asked to reconnect, which spreads it over new gateways; other clients keep their connections; 0 disables the limit")
 	fs.BoolVar(&c.WatchProgressOnHandover, "watch-progress-on-handover", c.WatchProgressOnHandover, "send a progress notification to every quiet watcher of clientv3 before its stream moves or the gateway stops; programs must then accept watch responses without events")
 	fs.DurationVar(&c.ElectionTimeout, "election-timeout", c.ElectionTimeout, "the cluster's election timeout; determines the minimum lease TTL and how long the gateway tolerates a missing leader or quorum")
-	fs.DurationVar(&c.RegistrationTTL, "registration-ttl", c.RegistrationTTL, "TTL of the lease that keeps this gateway's URLs in member lists, in whole seconds; 0 means 15s")
+	fs.DurationVar(&c.RegistrationTTL, "registration-ttl", c.RegistrationTTL, "TTL of the lease under which this gateway is registered as running, in whole seconds; 0 means 15s")
 	fs.DurationVar(&c.RequestTimeout, "request-timeout", c.RequestTimeout, "maximum duration of a request; 0 means 5s plus two election timeouts")
 	fs.DurationVar(&c.WatchProgressInterval, "watch-progress-notify-interval", c.WatchProgressInterval, "interval between progress notifications to watchers that request them")
 	memoryPolicy.AddFlag(fs, &c.MemoryBudget)
@@ -216,4 +217,15 @@ func (c Config) requestTimeout() time.Duration {
 		return c.RequestTimeout
 	}
 	return 5*time.Second + 2*c.ElectionTimeout
+}
+
+// initialPassword returns root's password from the setting that takes precedence.
+func (c Config) initialPassword() authn.InitialPassword {
+	switch {
+	case c.RootPasswordFile != "":
+		return authn.InitialPassword{Password: c.rootPassword.Text, File: c.rootPassword.Raw, Source: "--root-password-file"}
+	case c.RootPassword != "":
+		return authn.InitialPassword{Password: c.RootPassword, Source: "the variable for root's password"}
+	}
+	return authn.InitialPassword{Password: c.NewClusterPassword, Source: RootPasswordVariable, OnlyIfNew: true}
 }

@@ -1,6 +1,8 @@
 package gatewayd_test
 
 import (
+	"os"
+	"path/filepath"
 	"strings"
 	"testing"
 
@@ -34,6 +36,23 @@ func TestTLSConfigNamesEveryViolation(t *testing.T) {
 	for _, text := range []string{"--client-listen", "--cipher-suites=ROT13", "--tls-min-version=TLS1.1", "--tls-max-version=SSL3", "--key-file=k"} {
 		if err == nil || !strings.Contains(err.Error(), text) {
 			t.Errorf("%s is not in %v", text, err)
+		}
+	}
+}
+
+func TestRootPasswordFileHas1To72Bytes(t *testing.T) {
+	c := gatewayd.DefaultConfig()
+	c.Consensus = []string{"127.0.0.1:2380"}
+	c.RootPasswordFile = filepath.Join(t.TempDir(), "password")
+	longest := strings.Repeat("x", 72)
+	for content, valid := range map[string]bool{"a": true, "\ufeff" + longest + "\r\n": true, "": false, "\ufeff\r\n": false, longest + "x": false} {
+		err := os.WriteFile(c.RootPasswordFile, []byte(content), 0o600)
+		if err != nil {
+			t.Fatal(err)
+		}
+		err = c.Validate()
+		if (err == nil) != valid {
+			t.Errorf("%q: got %v", content, err)
 		}
 	}
 }

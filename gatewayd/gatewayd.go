@@ -13,11 +13,16 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"google.golang.org/grpc"
 
+	"github.com/quartet-kv/quartet/gatewayd/internal/audit"
+	"github.com/quartet-kv/quartet/gatewayd/internal/httpapi"
 	"github.com/quartet-kv/quartet/gatewayd/internal/identity"
 	"github.com/quartet-kv/quartet/gatewayd/internal/inherit"
 	"github.com/quartet-kv/quartet/gatewayd/internal/members"
+	"github.com/quartet-kv/quartet/gatewayd/internal/metrics"
+	"github.com/quartet-kv/quartet/gatewayd/internal/request"
 	"github.com/quartet-kv/quartet/gatewayd/internal/rpc"
-	"github.com/quartet-kv/quartet/proto/logpb"
+	"github.com/quartet-kv/quartet/gatewayd/internal/server"
+	"github.com/quartet-kv/quartet/gatewayd/internal/slowlog"
 	"github.com/quartet-kv/quartet/services/bus"
 	"github.com/quartet-kv/quartet/services/cluster"
 	"github.com/quartet-kv/quartet/services/daemon"
@@ -39,6 +44,16 @@ const AutoPromote = members.AutoPromote
 // FromLearner is the key in the metadata of answers from a gateway that speaks for a
 // learner: they may be behind.
 const FromLearner = rpc.FromLearner
+
+// MemberMetric has one series for each member, with the labels member_id and member_name. Unlike MemberList, it is
+// available to a caller that cannot log in because the cluster has no quorum.
+const MemberMetric = metrics.MemberInfo
+
+// RootPasswordVariable is the environment variable with which Bitnami's image of etcd enables auth.
+const RootPasswordVariable = "ETCD_ROOT_PASSWORD"
+
+// WaitingHeader marks an HTTP response whose body says why the gateway's members wait for a Raft log.
+const WaitingHeader = httpapi.WaitingHeader
 
 // LocalMember, as Config.Member, binds the gateway to the member at Config.LocalConsensus, also after that
 // member has replaced itself.
@@ -74,14 +89,12 @@ type Gatewayd struct {
 	name      string
 	urls      []string
 	seeds     []string
-	fronts    []*front
+	listeners *server.Listeners
 	directory *cluster.Directory
-	// removeCert removes a certificate that was made for this run.
-	removeCert func() error
 
-	// serving closes when readiness is set.
-	serving   chan struct{}
-	readiness *readiness
+	// serving closes when ready is set.
+	serving chan struct{}
+	ready   func(context.Context) error
 }
 
 // New returns a gateway that listens already and accepts nobody before Run.
@@ -99,30 +112,28 @@ func New(c Config, d Deps) (*Gatewayd, error) {
 		d.Gatherer = prometheus.NewRegistry()
 	}
 	g := &Gatewayd{config: c, deps: d, log: d.Log, serving: make(chan struct{})}
-	if err := g.listen(); err != nil {
+	var err error
+	g.listeners, err = listen(&g.config, d)
+	if err != nil {
 		return nil, err
 	}
+	first, secure := g.listeners.First()
 	scheme := "http"
-	if g.fronts[0].secure {
+	if secure {
 		scheme = "https"
 	}
 	for _, u := range c.AdvertiseClientURLs {
 		g.urls = append(g.urls, withScheme(u, scheme))
 	}
 	if len(g.urls) == 0 {
-		for _, f := range g.fronts {
-			if !f.grpc {
-				continue
-			}
-			g.urls = append(g.urls, f.url())
-		}
+		_, g.urls = g.listeners.GRPC()
 	}
 	if g.name = c.Name; g.name == "" {
 		host, err := os.Hostname()
 		if err != nil {
-			return nil, errors.Join(fmt.Errorf("--name is required because the host name is unavailable: %w", err), g.close())
+			return nil, errors.Join(fmt.Errorf("--name is required because the host name is unavailable: %w", err), g.listeners.Close())
 		}
-		g.name = defaultName(host, g.fronts[0].Addr())
+		g.name = defaultName(host, first)
 	}
 	for _, addr := range c.Consensus { // or a peer URL, as member lists show it
 		g.seeds = append(g.seeds, strings.TrimPrefix(strings.TrimPrefix(addr, "http://"), "https://"))
@@ -135,13 +146,8 @@ func New(c Config, d Deps) (*Gatewayd, error) {
 
 // Addrs are the addresses that gRPC clients can connect to.
 func (g *Gatewayd) Addrs() []string {
-	var all []string
-	for _, f := range g.fronts {
-		if f.grpc {
-			all = append(all, f.Addr().String())
-		}
-	}
-	return all
+	addrs, _ := g.listeners.GRPC()
+	return addrs
 }
 
 // Register implements daemon.Service. A gateway serves nothing to other daemons.
@@ -150,7 +156,7 @@ func (g *Gatewayd) Register(grpc.ServiceRegistrar) {}
 // Run serves clients until ctx ends; then it lets calls under way end, for a
 // moment, and returns nil.
 func (g *Gatewayd) Run(ctx context.Context) error {
-	defer g.close()
+	defer g.listeners.Close()
 	var observe daemon.Stage
 	if g.deps.Directory == nil {
 		observe = daemon.Stage{g.directory.Run}
@@ -164,11 +170,16 @@ func (g *Gatewayd) Run(ctx context.Context) error {
 // serve opens the request logs, waits for a member to bind to, inherits the members' settings, constructs the gateway
 // and runs it.
 func (g *Gatewayd) serve(ctx context.Context) error {
-	logs, closeLogs, err := g.openRequestLogs()
-	if err != nil {
-		return err
+	slow := slowlog.New(slowlog.Thresholds{Apply: g.config.WarningApplyDuration, Unary: g.config.WarningUnaryDuration}, g.log, g.deps.Metrics)
+	logs, lost := []request.Observer{slow.Observe}, audit.NewLostCounter(g.deps.Metrics)
+	if g.config.AuditLogFile != "" {
+		writes, err := audit.Open(g.config.AuditLogFile, g.name, g.log, lost)
+		if err != nil {
+			return fmt.Errorf("--audit-log-file: %w", err)
+		}
+		defer writes.Close()
+		logs = append(logs, writes.Observe)
 	}
-	defer closeLogs()
 	selector := identity.Selector{
 		Gateway: identity.Gateway{
 			Name: g.name, ClientURLs: g.urls, Member: g.config.Member, Fallback: g.config.Fallback, Separate: g.config.LocalConsensus == "",
@@ -177,7 +188,7 @@ func (g *Gatewayd) serve(ctx context.Context) error {
 	}
 	unbound, endStandby := context.WithCancel(ctx)
 	var standby sync.WaitGroup
-	standby.Go(func() { g.standBy(unbound) })
+	standby.Go(func() { newStandby(g.config, g.deps, g.listeners).RunUnbound(unbound, g.deps.Dialer, g.seeds) })
 	config := make(chan Config, 1)
 	go func() { config <- g.effectiveConfig(ctx) }() // both this and Select wait for unreachable members
 	id, err := selector.Select(ctx)
@@ -187,15 +198,13 @@ func (g *Gatewayd) serve(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	self := &logpb.Gateway{Name: g.name, Separate: selector.Gateway.Separate, Settings: inherit.Abbreviate(c.settings())}
-	selector.Gateway.Settings = self.Settings
-	stages, ready, err := wire(c, g.deps, g.directory, g.fronts, selector, id, logs)
+	selector.Gateway.Settings = inherit.Abbreviate(c.settings())
+	stages, ready, err := wire(c, g.deps, g.directory, g.listeners, selector, id, logs)
 	if err != nil {
 		return err
 	}
-	stages = append(stages, daemon.Stage{inherit.Reporter{Self: self, Directory: g.directory, Log: g.log}.Run})
 	g.log.Info("serving clients", "name", g.name, "addrs", strings.Join(g.Addrs(), ","), "member", fmt.Sprintf("%x", id.MemberID))
-	g.readiness = &ready
+	g.ready = ready
 	close(g.serving)
 	return daemon.RunStages(ctx, stages...)
 }
@@ -205,7 +214,7 @@ func (g *Gatewayd) serve(ctx context.Context) error {
 func (g *Gatewayd) Ready(ctx context.Context) error {
 	select {
 	case <-g.serving:
-		return g.readiness.wait(ctx)
+		return g.ready(ctx)
 	case <-ctx.Done():
 		return fmt.Errorf("gateway %s has not connected to any member at %s: %w", g.name, strings.Join(g.config.Consensus, ","), ctx.Err())
 	}

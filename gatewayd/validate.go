@@ -15,6 +15,9 @@ import (
 
 	"github.com/quartet-kv/quartet/gatewayd/internal/audit"
 	"github.com/quartet-kv/quartet/gatewayd/internal/authn"
+	"github.com/quartet-kv/quartet/gatewayd/internal/health"
+	"github.com/quartet-kv/quartet/gatewayd/internal/server"
+	"github.com/quartet-kv/quartet/services/settings"
 )
 
 // Validate implements daemon.Config. It reports every invalid setting, and reads the files that auth needs.
@@ -36,7 +39,7 @@ func (c *Config) checkAddresses() error {
 		"listen-metrics-urls": c.MetricsListen, "console-listen": c.ConsoleListen,
 	} {
 		for _, a := range addrs {
-			_, secure, err := listenAddress(a, c.TLS.on())
+			_, secure, err := server.ParseAddress(a, c.TLS.on())
 			if err != nil {
 				all = append(all, invalidFlag(flag, a, err.Error()))
 			}
@@ -60,12 +63,13 @@ func (c *Config) checkSecurity() (err error) {
 	if c.jwt, err = authn.ParseTokens(c.AuthToken); err != nil {
 		all = append(all, invalidFlag("auth-token", c.AuthToken, err.Error()))
 	}
-	c.rootPassword, err = authn.ReadPassword(c.RootPasswordFile)
-	if err != nil {
-		all = append(all, invalidFlag("root-password-file", c.RootPasswordFile, err.Error()))
+	if c.RootPasswordFile != "" {
+		c.rootPassword, err = settings.ReadSecret(c.RootPasswordFile)
+		if c.rootPassword.Text == "" {
+			all = append(all, invalidFlag("root-password-file", c.RootPasswordFile, cmp.Or(err, errors.New("the password is empty")).Error()))
+		}
 	}
-	c.rootPassword = cmp.Or(c.rootPassword, c.RootPassword)
-	all = append(all, authn.CheckPasswordLength(c.rootPassword))
+	all = append(all, authn.CheckPasswordLength(cmp.Or(c.rootPassword.Text, c.RootPassword)))
 	if err := audit.CheckPath(c.AuditLogFile); err != nil {
 		all = append(all, invalidFlag("audit-log-file", c.AuditLogFile, err.Error()))
 	}
@@ -106,7 +110,7 @@ func (c *Config) checkDurations() error {
 		atLeast("watch-progress-notify-interval", c.WatchProgressInterval, 100*time.Millisecond),
 	}
 	if c.StalenessMax != 0 {
-		all = append(all, atLeast("max-staleness", c.StalenessMax, stalenessMin))
+		all = append(all, atLeast("max-staleness", c.StalenessMax, health.StalenessMin))
 		if c.shares().cache == 0 {
 			all = append(all, invalidFlag("max-staleness", c.StalenessMax, "the gateway needs a cache; remove --cache-bytes=0"))
 		}

@@ -9,19 +9,25 @@ import (
 	"github.com/quartet-kv/quartet/gatewayd/internal/authn"
 	"github.com/quartet-kv/quartet/gatewayd/internal/cache"
 	"github.com/quartet-kv/quartet/gatewayd/internal/feed"
+	"github.com/quartet-kv/quartet/gatewayd/internal/fleet"
 	"github.com/quartet-kv/quartet/gatewayd/internal/flow"
+	"github.com/quartet-kv/quartet/gatewayd/internal/health"
 	"github.com/quartet-kv/quartet/gatewayd/internal/identity"
+	"github.com/quartet-kv/quartet/gatewayd/internal/inherit"
 	"github.com/quartet-kv/quartet/gatewayd/internal/kv"
 	"github.com/quartet-kv/quartet/gatewayd/internal/lease"
 	"github.com/quartet-kv/quartet/gatewayd/internal/load"
 	"github.com/quartet-kv/quartet/gatewayd/internal/maintenance"
 	"github.com/quartet-kv/quartet/gatewayd/internal/members"
+	"github.com/quartet-kv/quartet/gatewayd/internal/metrics"
 	"github.com/quartet-kv/quartet/gatewayd/internal/overview"
 	"github.com/quartet-kv/quartet/gatewayd/internal/request"
 	"github.com/quartet-kv/quartet/gatewayd/internal/rpc"
+	"github.com/quartet-kv/quartet/gatewayd/internal/server"
 	"github.com/quartet-kv/quartet/gatewayd/internal/shed"
 	"github.com/quartet-kv/quartet/gatewayd/internal/usage"
 	"github.com/quartet-kv/quartet/gatewayd/internal/watch"
+	"github.com/quartet-kv/quartet/proto/storepb"
 	"github.com/quartet-kv/quartet/services/auth"
 	"github.com/quartet-kv/quartet/services/bus"
 	"github.com/quartet-kv/quartet/services/cluster"
@@ -29,12 +35,12 @@ import (
 	"github.com/quartet-kv/quartet/services/daemon"
 	"github.com/quartet-kv/quartet/services/session"
 	"github.com/quartet-kv/quartet/services/store"
+	"github.com/quartet-kv/quartet/services/trust"
 )
 
 // backend groups the clients of the other daemons while the gateway is constructed. Each component receives only
 // the clients that it uses.
 type backend struct {
-	name      string // of this gateway
 	directory *cluster.Directory
 	quorum    *rpc.Quorum
 	session   *session.Session
@@ -43,7 +49,7 @@ type backend struct {
 	indexes   *rpc.ReadIndexes // the indexer, for client reads
 	reader    *store.Reader
 	renewer   *lease.Renewer
-	staleness *staleness
+	staleness *health.Staleness
 }
 
 // services groups the gRPC services while the gateway is constructed.
@@ -60,93 +66,114 @@ type services struct {
 	members     *members.Server
 	maintenance *maintenance.Server
 	overview    *overview.Server
-	health      *grpcHealth
+	health      *health.Monitor
+	fleet       *fleet.Exchange
 }
 
 // wire constructs a gateway that is bound to id. It starts nothing: the caller runs the returned stages, which
 // stop in reverse order.
-func wire(c Config, d Deps, directory *cluster.Directory, fronts []*front, selector identity.Selector, id rpc.Identity,
+func wire(c Config, d Deps, directory *cluster.Directory, listeners *server.Listeners, selector identity.Selector, id rpc.Identity,
 	logs []request.Observer,
-) ([]daemon.Stage, readiness, error) {
+) (stages []daemon.Stage, ready func(context.Context) error, err error) {
 	b := newBackend(c, d, directory, selector.Gateway.Name, id.MemberID)
 	calls := rpc.NewMetrics(d.Metrics, c.ExtensiveMetrics)
 	edge := rpc.New(rpc.Config{
-		Identity: id, Directory: directory, Quorum: b.quorum, Metrics: calls, StaleTolerable: b.staleness.tolerable,
+		Identity: id, Directory: directory, Quorum: b.quorum, Metrics: calls, StaleTolerable: b.staleness.Tolerable,
 		RequestTimeout: c.requestTimeout(), ElectionTimeout: c.ElectionTimeout, LearnerWatches: c.LearnerWatches,
 	})
 	binding := identity.NewBinding(selector, edge, b.reader, c.ElectionTimeout)
 	stores := feed.NewStores(directory, binding.Member, b.session.Attached)
-	s, err := newServices(c, d, b, edge, binding, stores)
-	if err != nil {
-		return nil, readiness{}, err
-	}
-	s.load.Counts = func() (int64, int64) { return clientConns(fronts), s.watch.Watchers() }
-	s.auth.Clients = func() int64 { return clientConns(fronts) }
+	s := newServices(c, d, b, edge, binding, stores)
+	s.load.Counts = func() (int64, int64) { return listeners.ClientConns(), s.watch.Watchers() }
+	s.auth.Clients = listeners.ClientConns
 	edge.CheckCaller, edge.Observers = s.auth.CheckCaller, append(edge.Observers, logs...)
 	changes := feed.New(bus.ReaderConfig{
-		ClusterID: id.ClusterID, History: directory.History, Subscriber: d.Bus, Pull: stores.Follow, Applied: directory.Applied, Log: d.Log,
+		ClusterID: id.ClusterID, History: directory.History, Subscriber: d.Bus, Applied: directory.Applied, Log: d.Log,
+		Pull: stores.Follow, Bridge: stores.Bridge, Publishing: stores.Publishing,
 	}, &edge.Floor, feed.Consumers{AuthVersion: s.auth.Heard, DependOn: directory.DependOn, Cache: s.cache, Hub: s.watch})
 	registration := identity.NewRegistration(binding, identity.RegistrationConfig{
 		TTL: c.RegistrationTTL, RequestTimeout: c.requestTimeout(), Session: b.session, Renew: b.renewer.Renew, Log: d.Log,
-		AfterRenewal: s.members.Remember,
+		AfterRenewal: s.members.Announce,
 		Watchers:     s.watch.Watchers,
 		Terms:        s.authTerms,
 	})
 
-	s.health = newGRPCHealth(b.indexes, c, d.Log)
-	probe := readProbe{edge: edge, index: b.indexes, reader: b.reader}
-	front, err := wireClients(c, d, fronts, b, s, binding, probe)
+	s.health = newMonitor(c, d, b, s, edge)
+	front, err := wireClients(c, d, listeners, b, s, edge, registration.Wait)
 	if err != nil {
-		return nil, readiness{}, err
+		return nil, nil, err
 	}
-	front.server.waitRegistered = registration.Wait
-	calls.Expect(front.server.loopback.server.GetServiceInfo())
-	rollbacks := rollbackCheck{directory: directory, index: b.indexer, served: edge.Floor.Revision, election: c.ElectionTimeout}
-	background := append(daemon.Stage{changes.Run, registration.Run, binding.Run, s.load.Run, rollbacks.run}, front.background...)
+	calls.Expect(front.server.Services())
+	rollbacks := func(ctx context.Context) error { return s.health.DetectRollback(ctx, directory) }
+	background := append(daemon.Stage{changes.Run, registration.Run, binding.Run, rollbacks}, front.background...)
 	if s.cache != nil {
 		background = append(background, s.cache.Run)
 	}
 	if c.StalenessMax > 0 {
-		background = append(background, func(ctx context.Context) error { return b.staleness.run(ctx, b.indexer, s.cache, c.requestTimeout()) })
+		background = append(background, func(ctx context.Context) error { return b.staleness.Follow(ctx, s.health, s.cache.Await) })
 	}
 
-	gatewayMetrics{
-		directory: directory, floor: &edge.Floor, health: s.health, feed: changes, cache: s.cache, renewer: b.renewer, staleness: c.StalenessMax,
-	}.register(d.Metrics)
-	d.Metrics.MustRegister(&memberMetrics{
-		directory: directory, edge: edge, proposals: b.proposals, indexer: b.indexer, codec: front.codec, authRevision: s.auth.Revision,
-	})
-	d.Metrics.MustRegister(newMemberNames(directory))
-	shedder := wireShedding(c, d, b, s, edge, binding)
+	metrics.Sources{
+		Directory: directory, Edge: edge, Proposals: b.proposals, Indexer: b.indexer, Codec: front.codec, Feed: changes, Cache: s.cache,
+		Renewer: b.renewer, ReachesQuorum: s.health.ReachesQuorum, AuthRevision: s.auth.Revision, Outages: s.overview.Outages,
+		StalenessMax: c.StalenessMax, Version: Version, StorageVersion: StorageVersion,
+	}.Register(d.Metrics)
+	exchange := wireExchange(c, d, s, edge, binding, changes)
 	return []daemon.Stage{
 		{b.session.Run, b.indexer.Run, b.reader.Run, b.renewer.Run, b.quorum.Run, edge.Watch, s.auth.Run, s.auth.RunRounds, s.auth.RunSharing},
 		background,
-		{s.watch.Run, front.server.run, s.health.run, shedder.Run}, // the hub ends its streams while the server waits for them
-	}, readiness{probe: probe, authLoaded: front.server.auth.loaded(), retry: c.ElectionTimeout / 10}, nil
+		{s.watch.Run, front.server.Run, s.health.Run, exchange}, // the hub ends its streams while the server waits for them
+	}, front.ready, nil
 }
 
-// wireShedding lets streams leave the gateway while it is cut off, or has more than its share.
-func wireShedding(c Config, d Deps, b backend, s services, edge *rpc.Edge, binding *identity.Binding) *shed.Shedder {
-	s.health.afterFailure = func(ctx context.Context, failing time.Duration) {
-		if edge.CutOff() {
-			s.watch.Release(ctx, failing)
-		}
+// newMonitor returns the check of the quorum, which lets watch streams leave a gateway that is cut off.
+func newMonitor(c Config, d Deps, b backend, s services, edge *rpc.Edge) *health.Monitor {
+	period := c.ElectionTimeout
+	if c.StalenessMax > 0 {
+		period = min(period, health.StalenessPeriodMax)
 	}
-	return &shed.Shedder{
-		Name: b.name, Separate: binding.Row().Separate, ConnectionAge: c.ConnectionAgeMax,
-		Stores:  shed.Stores{Directory: b.directory, Member: binding.Member},
+	return health.NewMonitor(health.Config{
+		Edge: edge, Index: b.indexes, Election: c.ElectionTimeout, Period: period, InMember: c.Member == LocalMember, Log: d.Log,
+		AfterFailure: func(ctx context.Context, failing time.Duration) {
+			if edge.CutOff() {
+				s.watch.Release(ctx, failing)
+			}
+		},
+	})
+}
+
+// wireExchange returns the loop that reports the gateway's state and load, and acts on the other gateways.
+func wireExchange(c Config, d Deps, s services, edge *rpc.Edge, binding *identity.Binding, changes *feed.Feed) func(context.Context) error {
+	self := binding.Row()
+	differences := inherit.Reporter{Self: self, Log: d.Log}
+	shedder := &shed.Shedder{
+		Name: self.Name, Separate: self.Separate, ConnectionAge: c.ConnectionAgeMax, Fleet: s.fleet,
 		Watches: shed.Streams{Load: s.watch.Watchers, Shed: s.watch.Shed}, KeepAlives: shed.Streams{Load: s.lease.Streams, Shed: s.lease.Shed},
-		Serves: s.health.quorum.Load, Connections: edge.Connections.Load, UnreachableNATS: unreachableNATS(d.Bus), Log: d.Log,
+		Serves: s.health.ReachesQuorum, Connections: edge.Connections.Load, UnreachableNATS: changes.UnreachableNATS, Log: d.Log,
 	}
+	state := func() *storepb.GatewayState {
+		state := shedder.State()
+		state.Load = s.load.EndPeriod()
+		if state.Separate {
+			state.Certificates = trust.Expiries()
+		}
+		return state
+	}
+	follow := func(ctx context.Context, round fleet.Round) {
+		binding.Offer(round.Registered)
+		s.authTerms.SetGateways(round.Registered)
+		differences.Compare(s.fleet.Directory.View(), round.Registered)
+		shedder.Follow(ctx, round)
+	}
+	return func(ctx context.Context) error { return s.fleet.Run(ctx, state, follow) }
 }
 
 func newBackend(c Config, d Deps, directory *cluster.Directory, name string, member uint64) backend {
 	shares := c.shares()
 	b := backend{
-		name:      name,
 		directory: directory,
-		staleness: &staleness{limit: c.StalenessMax},
-		quorum:    rpc.NewQuorum(directory, c.ElectionTimeout),
+		staleness: &health.Staleness{Limit: c.StalenessMax},
+		quorum:    rpc.NewQuorum(directory, c.ElectionTimeout, c.requestTimeout()),
 		session: session.New(session.Config{
 			Owner: name, Caller: auth.Anonymous,
 			CommandBytesMax: c.RequestBytesMax, InflightBytesMax: int(shares.inflight),
@@ -160,12 +187,13 @@ func newBackend(c Config, d Deps, directory *cluster.Directory, name string, mem
 	return b
 }
 
-func newServices(c Config, d Deps, b backend, edge *rpc.Edge, binding *identity.Binding, stores *feed.Stores) (s services, err error) {
+func newServices(c Config, d Deps, b backend, edge *rpc.Edge, binding *identity.Binding, stores *feed.Stores) (s services) {
 	shares := c.shares()
 	s.maintenance = maintenance.New(maintenance.Deps{
 		Edge: edge, Directory: b.directory, Reader: b.reader, Session: b.proposals, Index: b.indexes, LeaderIndex: b.indexer,
 		Version: Version, StorageVersion: StorageVersion,
 	})
+	s.fleet = &fleet.Exchange{Directory: b.directory, Member: binding.Member, Log: d.Log}
 	s.authTerms = identity.NewAuthTerms(binding)
 	if c.jwt.ExpiresAtOnce() {
 		d.Log.Warn("the ttl of --auth-token is not positive, so every token expires at once; use a value such as ttl=5m")
@@ -177,7 +205,8 @@ func newServices(c Config, d Deps, b backend, edge *rpc.Edge, binding *identity.
 		LastStoreFenced: func(ctx context.Context) bool { return s.maintenance.LastStoreFenced(ctx) != nil },
 	})
 	if shares.cache > 0 {
-		s.cache = cache.New(cache.Config{Bytes: shares.cache, Prefixes: c.CachePrefixes}, cache.Deps{Reader: b.reader, MayRead: s.auth.MayRead, Log: d.Log})
+		keep := cache.Config{Bytes: shares.cache, Prefixes: c.CachePrefixes, Preload: c.StalenessMax > 0}
+		s.cache = cache.New(keep, cache.Deps{Reader: b.reader, MayRead: s.auth.MayRead, Log: d.Log})
 	}
 	limits := watch.DefaultConfig()
 	limits.RingBytesMax, limits.WatcherBytesMax = int(shares.ring), int(shares.watchers)
@@ -185,14 +214,11 @@ func newServices(c Config, d Deps, b backend, edge *rpc.Edge, binding *identity.
 	limits.ProgressInterval, limits.ProgressOnHandover, limits.RequestBytesMax = c.WatchProgressInterval, c.WatchProgressOnHandover, c.RequestBytesMax
 	meter := &load.Meter{}
 	edge.Observers = append(edge.Observers, meter.Observe)
-	s.watch, err = watch.New(limits, watch.Deps{
+	s.watch = watch.New(limits, watch.Deps{
 		Log: d.Log, Metrics: d.Metrics, Floor: edge.Floor.Revision, History: stores.History, Authorize: s.auth.Watch, Load: meter,
-		MayReopen: s.auth.MayWatchAgain, Notes: shed.Stores{Directory: b.directory, Member: binding.Member},
+		MayReopen: s.auth.MayWatchAgain, Notes: s.fleet,
 		Header: func(revision int64) *etcdserverpb.ResponseHeader { return edge.Header(revision, 0) },
 	})
-	if err != nil {
-		return services{}, err
-	}
 	s.unsent = &flow.Unsent{BytesMax: shares.unsent, WaitingBytesMax: shares.waiting / 2, Log: d.Log}
 	s.kv = kv.New(kv.Config{RequestBytesMax: c.RequestBytesMax, TxnOpsMax: c.TxnOpsMax, WaitingBytesMax: shares.waiting}, kv.Deps{
 		Edge: edge, Session: b.proposals, Index: b.indexes, Reader: b.reader, Cache: s.cache, Unsent: s.unsent,
@@ -205,9 +231,10 @@ func newServices(c Config, d Deps, b backend, edge *rpc.Edge, binding *identity.
 		Edge: edge, Session: b.proposals, Index: b.indexes, Reader: b.reader, Renewer: b.renewer,
 		Authorize: s.auth.Lease, MayReopen: s.auth.MayReopen, Quorum: b.quorum, Internal: binding.GatewayLeases, Load: meter,
 	}, c.ElectionTimeout)
-	s.load = &load.Server{Name: b.name, Meter: meter, Directory: b.directory, LateWatchers: s.watch.LateWatchers, Log: d.Log}
+	s.load = &load.Server{Meter: meter, Fleet: s.fleet, LateWatchers: s.watch.LateWatchers, Log: d.Log}
 	s.load.Cache, s.load.MaxStaleness = s.cache, c.StalenessMax > 0
-	s.members, s.overview = newClusterServices(c, d, b, s, edge, binding)
+	s.members = members.New(members.Deps{Edge: edge, Directory: b.directory, Self: binding.Row, Admin: s.auth.Admin, AdaptURLs: c.AdaptClientURLs})
+	s.overview = &overview.Server{Directory: b.directory, Reports: s.fleet.Read, AuthEnabled: s.auth.Enabled, AwaitLessor: b.renewer.AwaitPrimary}
 	s.usage = &usage.Server{Directory: b.directory, MinRevision: edge.Floor.Revision}
-	return s, nil
+	return s
 }

@@ -2,8 +2,10 @@ package gatewayd
 
 import (
 	"context"
+	"fmt"
+	"net"
+	"net/http"
 
-	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/promhttp"
 	"google.golang.org/grpc"
 	healthpb "google.golang.org/grpc/health/grpc_health_v1"
@@ -14,50 +16,104 @@ import (
 	"github.com/quartet-kv/quartet/gatewayd/internal/codec"
 	"github.com/quartet-kv/quartet/gatewayd/internal/console"
 	"github.com/quartet-kv/quartet/gatewayd/internal/flow"
+	"github.com/quartet-kv/quartet/gatewayd/internal/health"
 	"github.com/quartet-kv/quartet/gatewayd/internal/httpapi"
-	"github.com/quartet-kv/quartet/gatewayd/internal/identity"
 	"github.com/quartet-kv/quartet/gatewayd/internal/kv"
 	"github.com/quartet-kv/quartet/gatewayd/internal/locks"
-	"github.com/quartet-kv/quartet/gatewayd/internal/overview"
 	"github.com/quartet-kv/quartet/gatewayd/internal/rpc"
+	"github.com/quartet-kv/quartet/gatewayd/internal/server"
 	"github.com/quartet-kv/quartet/proto/gatewaypb"
 	"github.com/quartet-kv/quartet/services/daemon"
+	"github.com/quartet-kv/quartet/services/socket"
 )
 
 // clientSide is the part of a gateway that accepts clients.
 type clientSide struct {
-	server *clientServer
+	server *server.Server
 	codec  codec.Codec
 	// background runs beside the change feed.
 	background daemon.Stage
+	// ready returns when users and roles are loaded and a linearizable read succeeds.
+	ready func(context.Context) error
 }
 
-// wireClients attaches the gRPC services and the HTTP routes to the listeners.
-func wireClients(c Config, d Deps, fronts []*front, b backend, s services, binding *identity.Binding, probe readProbe) (clientSide, error) {
-	side, edge := clientSide{codec: codec.NewCodec()}, probe.edge
-	self, err := newLoopback(c, edge, side.codec)
+// listen opens the addresses of c. With --auto-tls, it sets the certificate in c.
+func listen(c *Config, d Deps) (*server.Listeners, error) {
+	err := daemon.CheckRevocations("client-crl-file", c.TLS.CRLFile)
 	if err != nil {
-		return clientSide{}, err
+		d.Log.Warn("reading the revocation list failed; every client certificate is rejected until the file is valid", "err", err)
 	}
-	side.server = &clientServer{
-		fronts: fronts, grpc: attachServers(fronts, c, edge, side.codec), loopback: self, edge: edge, health: s.health.server,
-	}
-	side.server.auth = newInitialAuth(c, d, fronts, s.auth)
-	both := append(servers{self.server}, side.server.grpc...)
-	registerServices(both, s)
-	locks.Register(both, locks.Deps{Conn: self.conn, Identity: s.auth.Pass, UntilStop: edge.UntilStop})
-	healthpb.RegisterHealthServer(both, s.health.server)
+	return server.Listen(server.ListenConfig{
+		Clients: c.ClientListen, ClientsHTTP: c.ClientHTTPListen, Metrics: c.MetricsListen, Console: c.ConsoleListen,
+		HasCertificate: c.TLS.on(), TLS: &c.TLS.TLSInfo, MakeCertificate: c.TLS.make,
+		UnfinishedBytesMax: c.shares().unfinished, Log: d.Log,
+		Listen: func(kind socket.Kind, addr string) (net.Listener, error) {
+			if d.Network != nil {
+				return d.Network.Listen(addr)
+			}
+			return daemon.ListenFor(kind, addr, d.Log)
+		},
+	})
+}
 
-	checks := &httpHealth{directory: b.directory, member: binding.Member, configured: c.Member, probe: probe, metrics: newHealthMetrics(d.Metrics)}
-	handlers, err := newHTTPHandlers(c, d, self.conn, checks, s.auth, s.unsent)
+func newStandby(c Config, d Deps, listeners *server.Listeners) server.Standby {
+	return server.Standby{Listeners: listeners, CORS: c.CORS, HostWhitelist: c.HostWhitelist, Gatherer: d.Gatherer}
+}
+
+// wireClients attaches the gRPC services and the HTTP routes to the listeners. The first client waits until the initial
+// password is applied and waitRegistered has returned.
+func wireClients(c Config, d Deps, listeners *server.Listeners, b backend, s services, edge *rpc.Edge,
+	waitRegistered func(context.Context),
+) (clientSide, error) {
+	side := clientSide{codec: codec.NewCodec()}
+	srv, err := server.New(server.Config{
+		MessageBytesMax: c.RequestBytesMax + requestOverheadBytes, ConcurrentStreamsMax: c.ConcurrentStreamsMax, ConnectionAgeMax: c.ConnectionAgeMax,
+		PingIntervalMin: c.PingIntervalMin, KeepaliveInterval: c.KeepaliveInterval, KeepaliveTimeout: c.KeepaliveTimeout,
+		Edge: edge, Codec: side.codec,
+	}, listeners)
 	if err != nil {
 		return clientSide{}, err
 	}
-	if len(c.ConsoleListen) > 0 {
-		handlers.console = newConsole(c, d.Gatherer, self.conn, s.overview, probe, b.proposals)
-		side.background = daemon.Stage{handlers.console.Run}
+	side.server = srv
+	authEnabled := make(chan struct{})
+	srv.Prepare = func(ctx context.Context) error {
+		err := s.auth.ApplyInitial(ctx, c.initialPassword(), newStandby(c, d, listeners).Run)
+		if err == nil {
+			close(authEnabled)
+			waitRegistered(ctx)
+		}
+		return err
 	}
-	handlers.attach(fronts, c)
+	srv.OnStop = s.health.Server.Shutdown
+	registerServices(srv, s)
+	locks.Register(srv, locks.Deps{Conn: srv.Conn(), Identity: s.auth.Pass, UntilStop: edge.UntilStop})
+	healthpb.RegisterHealthServer(srv, s.health.Server)
+
+	checks := &health.Checks{
+		Counters: health.NewCounters(d.Metrics), Directory: b.directory, Edge: edge, Index: b.indexes, Reader: b.reader,
+		AwaitLessor: b.renewer.AwaitPrimary, Configured: c.Member,
+	}
+	side.ready = func(ctx context.Context) error {
+		for _, step := range []<-chan struct{}{s.auth.Loaded(), authEnabled} {
+			select {
+			case <-step:
+			case <-ctx.Done():
+				return fmt.Errorf("users and roles have not been loaded from a store yet: %w", ctx.Err())
+			}
+		}
+		return checks.AwaitRead(ctx, c.ElectionTimeout/10)
+	}
+	api, probes, err := newHTTPHandlers(c, d, srv.Conn(), checks, s.auth, s.unsent)
+	if err != nil {
+		return clientSide{}, err
+	}
+	var page *console.Console
+	if len(c.ConsoleListen) > 0 {
+		config := console.Config{Writes: c.ConsoleWrites, ValueBytesMax: int64(c.RequestBytesMax), HostWhitelist: c.HostWhitelist}
+		page = console.New(config, console.Deps{Overview: s.overview, Conn: srv.Conn()})
+		side.background = daemon.Stage{page.Run}
+	}
+	srv.Route(api, probes, page)
 	return side, nil
 }
 
@@ -73,7 +129,7 @@ func registerServices(r grpc.ServiceRegistrar, s services) {
 	gatewaypb.RegisterUsageServer(r, s.usage)
 }
 
-func newHTTPHandlers(c Config, d Deps, conn *grpc.ClientConn, checks httpapi.Checker, users *authn.Guard, unsent *flow.Unsent) (httpHandlers, error) {
+func newHTTPHandlers(c Config, d Deps, conn *grpc.ClientConn, checks httpapi.Checker, users *authn.Guard, unsent *flow.Unsent) (api, probes http.Handler, err error) {
 	deps := httpapi.Deps{
 		Conn:       conn,
 		Health:     checks,
@@ -81,7 +137,7 @@ func newHTTPHandlers(c Config, d Deps, conn *grpc.ClientConn, checks httpapi.Che
 		Metrics:    promhttp.InstrumentMetricHandler(d.Metrics, promhttp.HandlerFor(daemon.WithEtcdNames(d.Gatherer), promhttp.HandlerOpts{})),
 		NamesUsers: func() bool { return c.TLS.ClientCertAuth && users.Enabled() },
 	}
-	api, err := httpapi.New(httpapi.Config{
+	api, err = httpapi.New(httpapi.Config{
 		WithoutJSON: c.WithoutJSON, Profiles: c.Profiles,
 		BodyBytesMax:    4*int64(c.RequestBytesMax+requestOverheadBytes)/3 + requestOverheadBytes, // base64
 		MessageBytesMax: int64(c.RequestBytesMax + requestOverheadBytes),
@@ -89,18 +145,5 @@ func newHTTPHandlers(c Config, d Deps, conn *grpc.ClientConn, checks httpapi.Che
 		CORS:            c.CORS, HostWhitelist: c.HostWhitelist,
 		Version: Version, ClusterVersion: StorageVersion, StorageVersion: StorageVersion,
 	}, deps)
-	return httpHandlers{api: api, metrics: httpapi.NewMetrics(deps)}, err
-}
-
-func newConsole(c Config, metrics prometheus.Gatherer, conn *grpc.ClientConn, summary *overview.Server, probe readProbe, proposals *rpc.Proposals) *console.Console {
-	config := console.Config{Writes: c.ConsoleWrites, ValueBytesMax: int64(c.RequestBytesMax), HostWhitelist: c.HostWhitelist}
-	return console.New(config, console.Deps{
-		Overview: summary, Conn: conn,
-		Requests: func() float64 { return sum(metrics, "grpc_server_started_total") },
-		Read:     func(ctx context.Context) error { return probe.read(ctx, false) },
-		Written: func() console.Written {
-			stats := proposals.Stats()
-			return console.Written{Count: stats.Ended, Took: stats.Took}
-		},
-	})
+	return api, httpapi.NewMetrics(deps), err
 }

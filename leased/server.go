@@ -14,6 +14,7 @@ import (
 	"github.com/quartet-kv/quartet/services/clock"
 	"github.com/quartet-kv/quartet/services/cluster"
 	"github.com/quartet-kv/quartet/services/trace"
+	"github.com/quartet-kv/quartet/services/trust"
 )
 
 // Limits of the service.
@@ -155,6 +156,9 @@ func (s *server) GetStatus(ctx context.Context, r *leasepb.GetStatusRequest) (*l
 		return to.GetStatus(cluster.Relayed(ctx), r)
 	}
 	res, err := s.lessor.Status(ctx)
+	if err == nil && r.GetWithCertificates() {
+		res.Certificates = trust.Expiries()
+	}
 	return res, toStatus(err)
 }
 

@@ -12,15 +12,12 @@ import (
 
 	"github.com/quartet-kv/quartet/proto/consensuspb"
 	"github.com/quartet-kv/quartet/proto/logpb"
-	"github.com/quartet-kv/quartet/proto/storepb"
 	"github.com/quartet-kv/quartet/services/clock"
 	"github.com/quartet-kv/quartet/services/cluster"
 	"github.com/quartet-kv/quartet/services/dial"
 	"github.com/quartet-kv/quartet/services/errs"
-	"github.com/quartet-kv/quartet/services/logid"
 	"github.com/quartet-kv/quartet/services/session"
 	"github.com/quartet-kv/quartet/services/version"
-	"github.com/quartet-kv/quartet/stored/internal/hashcheck"
 	"github.com/quartet-kv/quartet/stored/internal/mvcc"
 	"github.com/quartet-kv/quartet/stored/internal/quota"
 	"github.com/quartet-kv/quartet/stored/internal/row"
@@ -165,58 +162,6 @@ func (s *Stored) announce(ctx context.Context, member uint64, t etcdserverpb.Ala
 	defer func() { stop(); <-closed; leave(); <-found }()
 	outcome, err := way.Propose(ctx, logpb.Command_ALARM, body)
 	return outcome.GetIndex(), err
-}
-
-// compareTimeout bounds how long another store may take to answer; it may be behind.
-const compareTimeout = 30 * time.Second
-
-// comparer returns the check that compares an instance's hashes with those of the other stores of the same log.
-func (s *Stored) comparer(in *instance) *hashcheck.Comparer {
-	return &hashcheck.Comparer{
-		ChainEvery: s.config.CompareInterval, KeysEvery: s.config.CompareKeysInterval, Clock: s.deps.Clock, Log: s.log,
-		Own: func(ctx context.Context, keys bool) (hashcheck.Answer, error) {
-			h, err := in.reads.Hash(ctx, &storepb.HashRequest{ChainOnly: !keys})
-			return answer(h, keys), err
-		},
-		Others: func(ctx context.Context, revision int64, keys bool) ([]hashcheck.Answer, int, error) {
-			v := in.state.View()
-			if v.Log.IsZero() || v.Unconfirmed {
-				return nil, 1, nil // the store's history is not known yet
-			}
-			peers, cluster, err := s.receiver.Peers(ctx)
-			if err != nil {
-				return nil, 0, err
-			}
-			ctx, cancel := context.WithTimeout(ctx, compareTimeout)
-			defer cancel()
-			var all []hashcheck.Answer
-			for _, p := range peers {
-				h, err := p.Client.Hash(ctx, &storepb.HashRequest{Revision: revision, ChainOnly: !keys})
-				if err == nil && followsLog(ctx, p.Client, v.Lineage) { // a store that is behind, or has compacted the revision, fails
-					all = append(all, answer(h, keys))
-				}
-			}
-			return all, max(len(cluster.Members), len(peers)+1), nil
-		},
-		Undecided: func(ctx context.Context) error {
-			_, err := s.announce(ctx, in.pipeline.Member(), etcdserverpb.AlarmType_CORRUPT, true)
-			return err
-		},
-	}
-}
-
-// followsLog reports whether a store is confirmed and has applied no entry that differs from a log. Stores of different logs
-// have different hashes without any corruption. The call must follow that for the hash, so that it covers the hashed entries.
-func followsLog(ctx context.Context, store storepb.StoreClient, log logid.Lineage) bool {
-	status, err := store.GetStatus(ctx, &storepb.GetStatusRequest{})
-	return err == nil && !status.Unconfirmed && log.Compare(logid.LineageFromProto(status.Lineage)) != logid.Diverged
-}
-
-func answer(h *storepb.HashResponse, keys bool) hashcheck.Answer {
-	if keys {
-		return hashcheck.Answer{Epoch: h.GetEpoch(), Revision: h.GetHashRevision(), Compact: h.GetCompactRevision(), Hash: uint64(h.GetHash())}
-	}
-	return hashcheck.Answer{Epoch: h.GetEpoch(), Revision: h.GetHashRevision(), Hash: h.GetChain()}
 }
 
 // hasOldRelease reports whether a member that has started runs a release without automatic repairs.

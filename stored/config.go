@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"slices"
 	"strings"
 	"time"
 
@@ -33,8 +34,8 @@ type Config struct {
 	// MemberConsensus are addresses of consensusd: the own member's first, then
 	// those to follow while that one does not answer.
 	MemberConsensus []string
-	// NATS is the URL of the bus that the store publishes on while it is told
-	// to; empty is none. Deps.Bus goes before it.
+	// NATS lists the URLs of the NATS servers, separated by commas. The store publishes the change feed on one of them
+	// while it is the publisher. If NATS is empty, gateways follow the stores directly.
 	NATS string
 
 	// MemoryBudget is the memory in bytes that the store plans with; 0 selects a default. It
@@ -57,8 +58,7 @@ type Config struct {
 	// RingBytesKept, if not 0, limits the recent batches that all connected followers have received. It has no
 	// flag, and no effect on a store with a bus.
 	RingBytesKept int
-	// ExportBytesPerSecond bounds what other stores are filled with, all
-	// together.
+	// ExportBytesPerSecond limits the total rate of the state transfers to other stores; 0 selects the default.
 	ExportBytesPerSecond int64
 
 	// CompareInterval is how often the store asks the others whether they applied
@@ -94,6 +94,9 @@ const (
 // MemoryBudgetMin is the smallest value of --memory-budget, in bytes.
 const MemoryBudgetMin = 64 << 20
 
+// defaultExportRate applies when Config.ExportBytesPerSecond is 0.
+const defaultExportRate = 256 << 20
+
 var memoryPolicy = budget.Policy{Min: MemoryBudgetMin, Default: defaultMemoryBudget}
 
 // DefaultConfig returns a Config that lacks DataDir and MemberConsensus.
@@ -103,7 +106,7 @@ func DefaultConfig() Config {
 		SyncInterval:  5 * time.Second,
 		SyncBytes:     64 << 20,
 
-		ExportBytesPerSecond: 256 << 20,
+		ExportBytesPerSecond: defaultExportRate,
 		DiskReserveBytes:     128 << 20,
 		CompareInterval:      10 * time.Second,
 		CompareKeysInterval:  24 * time.Hour,
@@ -119,7 +122,7 @@ func (c *Config) AddFlags(fs *pflag.FlagSet) {
 	AddEngineFlags(fs, &c.Engine, &c.EngineOptions)
 	fs.StringVar(&c.EngineProfile, "engine-profile", c.EngineProfile, "size of the storage engine's buffers: default or small")
 	fs.StringSliceVar(&c.MemberConsensus, "member-consensus", c.MemberConsensus, "addresses of consensusd: the local member first, then other members to read the log from while it is unreachable")
-	fs.StringVar(&c.NATS, "nats", c.NATS, "URL of the NATS server that carries the change feed; if empty, gateways read the changes directly from the stores")
+	fs.StringVar(&c.NATS, "nats", c.NATS, "comma-separated URLs of the NATS servers that carry the change feed; if empty, gateways read the changes directly from the stores")
 	memoryPolicy.AddFlag(fs, &c.MemoryBudget)
 	budget.SizeVar(fs, &c.KeyspaceBytes, "keyspace-bytes", "memory in bytes for the keys and short values of the current revision; 0 selects a share of --memory-budget")
 	fs.DurationVar(&c.SyncInterval, "sync-interval", c.SyncInterval, "maximum interval between two checkpoints of the store; after a crash, the store replays the Raft log from its last checkpoint")
@@ -127,7 +130,7 @@ func (c *Config) AddFlags(fs *pflag.FlagSet) {
 	budget.SizeVar(fs, &c.BatchBytesMax, "batch-bytes-max", "memory in bytes for the write buffer of the index; 0 selects a share of --memory-budget")
 	budget.SizeVar(fs, &c.OutcomeBytesMax, "outcome-bytes-max", "memory in bytes for command results (outcomes) that gateways have not acknowledged; 0 selects a share of --memory-budget")
 	budget.SizeVar(fs, &c.RingBytesMax, "ring-bytes-max", "memory in bytes for recent batches of the change feed, which gateways can request again; 0 selects a share of --memory-budget")
-	budget.SizeVar(fs, &c.ExportBytesPerSecond, "export-bytes-per-second", "maximum total rate, in compressed bytes per second, of state transfers to other members' stores")
+	budget.SizeVar(fs, &c.ExportBytesPerSecond, "export-bytes-per-second", "maximum total rate, in compressed bytes per second, of state transfers to other members' stores; 0 selects the default")
 	fs.DurationVar(&c.CompareInterval, "compare-interval", c.CompareInterval, "interval between comparisons of the hash of all applied commands with the other members' stores; 0 disables them")
 	fs.DurationVar(&c.CompareKeysInterval, "compare-keys-interval", c.CompareKeysInterval, "interval between comparisons of the hash of all keys with the other members' stores, which read the whole store; 0 disables them")
 	fs.DurationVar(&c.ScrubInterval, "scrub-interval", c.ScrubInterval, "pause between two scrubs, which verify the segments and the index; the first scrub runs at startup; 0 disables them")
@@ -156,8 +159,13 @@ func (c *Config) Validate() error {
 			bad("data-dir", c.DataDir, "a data directory is required")
 		}
 	}
-	if _, err := parseEngineOptions(c.EngineOptions); err != nil {
-		all = append(all, err)
+	options, err := parseEngineOptions(c.EngineOptions)
+	all = append(all, err)
+	if slices.Contains(datadir.DurableEngines(), c.Engine) { // without a name, the data directory determines the engine
+		err = datadir.CheckEngineOptions(c.Engine, options)
+		if err != nil {
+			all = append(all, fmt.Errorf("--engine-option: %w", err))
+		}
 	}
 	if c.EngineProfile != ProfileDefault && c.EngineProfile != ProfileSmall {
 		bad("engine-profile", c.EngineProfile, "choose default or small")
@@ -180,7 +188,7 @@ func (c *Config) Validate() error {
 		{"batch-bytes-max", shares.writeBuffer, 1 << 20},
 		{"outcome-bytes-max", shares.outcomes, 1 << 20},
 		{"ring-bytes-max", shares.ring, 1 << 20},
-		{"export-bytes-per-second", c.ExportBytesPerSecond, 1 << 20},
+		{"export-bytes-per-second", cmp.Or(c.ExportBytesPerSecond, defaultExportRate), 1 << 20},
 		{"repairs-per-day", int64(c.RepairsPerDay), 0},
 		{"quota-bytes", c.QuotaBytes, 0},
 		{"compare-interval", int64(c.CompareInterval), 0},

@@ -9,6 +9,9 @@ import (
 	"github.com/quartet-kv/quartet/stored/internal/datadir"
 )
 
+// DurableEngines returns the names of this program's durable engines, in alphabetical order.
+func DurableEngines() []string { return datadir.DurableEngines() }
+
 // CheckDurableEngine returns an error unless this program has a durable engine of the given name. It accepts the empty
 // name, which selects the engine that a directory has, or Badger for a new directory.
 func CheckDurableEngine(name string) error {

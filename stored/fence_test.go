@@ -148,7 +148,8 @@ func TestDamagedStoreIsFencedAndCured(t *testing.T) {
 	}
 }
 
-// damage flips a bit in every file that matches a pattern.
+// damage flips a bit in every file that matches a pattern. It writes only that byte, so a running store
+// never sees a truncated file.
 func damage(t *testing.T, pattern string) {
 	t.Helper()
 	files, err := filepath.Glob(pattern)
@@ -160,10 +161,12 @@ func damage(t *testing.T, pattern string) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		raw[len(raw)*2/3] ^= 1
-		if err := os.WriteFile(path, raw, 0o600); err != nil {
-			t.Fatal(err)
-		}
+		file, err := os.OpenFile(path, os.O_WRONLY, 0)
+		must(t, err)
+		offset := len(raw) * 2 / 3
+		_, err = file.WriteAt([]byte{raw[offset] ^ 1}, int64(offset))
+		must(t, err)
+		must(t, file.Close())
 	}
 }
 

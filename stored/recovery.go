@@ -73,7 +73,7 @@ func (s *Stored) recover(ctx context.Context, last *instance, cause error) (rows
 	r.polls = clock.NewBackoff(recoveryPollMin, recoveryPoll)
 	if last != nil {
 		v := last.state.View()
-		r.last, r.empty = recovery.Store{Cluster: v.ClusterID, History: v.History, Index: v.Log.Index}, v.Stamp == 0
+		r.last, r.empty = recovery.Store{Cluster: v.ClusterID, History: v.History, Origin: v.Origin, Index: v.Log.Index}, v.Stamp == 0
 	}
 	if r.note, err = s.dir.Fenced(); r.note != nil {
 		r.fence()
@@ -126,7 +126,7 @@ func (r *repair) look(ctx context.Context, fault recovery.Fault) *recovery.Evide
 		return e
 	}
 	e.Log = &recovery.Log{Cluster: local.ClusterId, History: logid.HistoryOf(local), First: logid.Index(local.First)}
-	e.Log.Last, e.Log.Restored = logid.Index(local.Last), local.Origin > 1
+	e.Log.Last, e.Log.Origin = logid.Index(local.Last), logid.OriginOfLog(local)
 	e.Log.Members, e.Log.OldRelease = len(local.Members), hasOldRelease(local)
 	for _, m := range local.Members {
 		if votes(m) {
@@ -246,7 +246,7 @@ func (r *repair) copy(ctx context.Context, e *recovery.Evidence, d recovery.Deci
 	r.waiting.Store(nil)
 	r.blocked.Store(r.failed) // transfers that keep failing must not reset the alert
 	if !r.empty && !e.Fenced {
-		r.log.Warn("the store cannot catch up from the Raft log and replaces its state", "index", uint64(e.Store.Index), "err", r.cause)
+		r.log.Warn("the store cannot catch up from the Raft log and replaces its state", "index", uint64(e.Store.Index), "err", cmp.Or(d.Reason, r.cause.Error()))
 	}
 	start := r.deps.Clock.Now()
 	r.log.Info("state transfer started", "from", c.From, "index", uint64(c.Position.Log.Index), "bytes", c.Bytes)

@@ -26,6 +26,7 @@ import (
 	"github.com/quartet-kv/quartet/services/inproc"
 	"github.com/quartet-kv/quartet/services/store/storetest"
 	"github.com/quartet-kv/quartet/stored"
+	"github.com/quartet-kv/quartet/stored/internal/row"
 	"github.com/quartet-kv/quartet/stored/internal/rowstore/rowstoretest"
 )
 
@@ -104,6 +105,9 @@ func (c *cluster) rows(client storepb.StoreClient) []string {
 			c.t.Fatalf("export: %v", err)
 		}
 		for _, r := range chunk.Rows {
+			if slices.Equal(r.Key, row.OriginKey()) {
+				continue // this log states no origin, so only a store that has followed its first epoch knows it
+			}
 			if r.Key[0] != 'k' && r.Key[0] != 'h' {
 				r.Stamp = 0
 			}

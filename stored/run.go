@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"log/slog"
 	"os"
+	"strings"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/spf13/cobra"
@@ -70,7 +71,7 @@ func New(cfg Config, deps Deps) (*Stored, error) {
 	}
 	cfg.Engine = chosen
 	s := &Stored{config: cfg, log: deps.Log, dir: cfg.dir(deps.Log), snapshotTurns: make(chan struct{}, snapshotsRunningMax)}
-	s.handovers = &handover.Board{Moving: s.delayPurge}
+	s.handovers = &handover.Board{Moving: s.delayPurge, Registered: s.registeredGateways}
 	s.setHealth = func(bool) {}
 	s.dir.Memory, s.dir.WrapIndex, s.dir.FreeSpace = deps.memory, deps.wrapIndex, deps.freeSpace
 	s.dir.FS, s.dir.Guard = deps.FS, s.checkDirectory
@@ -81,7 +82,7 @@ func New(cfg Config, deps Deps) (*Stored, error) {
 	s.metrics = newMetrics(deps.Metrics, s.status, s.keyspaceBytes, s.keyspaceComplete, s.rowStats)
 	s.scrubber.Interval, s.scrubber.Log, s.scrubber.Bytes = cfg.ScrubInterval, s.log, s.metrics.scrubbed
 	if deps.Bus == nil && cfg.NATS != "" {
-		b, err := nats.Connect(nats.Config{URLs: []string{cfg.NATS}, Name: "stored " + cfg.name(), TLS: deps.BusTLS, CAs: deps.BusCAs, Log: deps.Log})
+		b, err := nats.Connect(nats.Config{URLs: strings.Split(cfg.NATS, ","), Name: "stored " + cfg.name(), TLS: deps.BusTLS, CAs: deps.BusCAs, Log: deps.Log})
 		if err != nil {
 			return nil, err
 		}
@@ -176,11 +177,13 @@ func (s *Stored) newInstance(rows *rowstore.Store) (*instance, error) {
 		ClusterId: start.ClusterID, History: start.History.ID, At: start.At().Proto(), PrevIndex: uint64(start.Log.Index), PrevRevision: start.Revision,
 		Revision: start.Revision, CompactRevision: start.Compact, AuthRevision: in.state.Auth().Version, RaftTerm: uint64(start.Term),
 	})
-	in.publish = &publish.Publisher{Ring: ring, Bus: deps.Bus, Clock: deps.Clock, Log: deps.Log, Batches: m.published, Failed: m.publishFailed}
 	in.leases = leasefeed.NewFeed(in.state)
 	in.reads = read.NewServer(in.state, cmp.Or(cfg.MemoryBudget, defaultMemoryBudget), deps.Log, read.Metrics{
 		Reads: m.reads, Scans: m.scans, Histories: m.histories, Ranges: m.ranges, Txns: m.txns, Waiting: m.readsWaiting,
 	})
+	in.publish = &publish.Publisher{
+		Ring: ring, Bus: deps.Bus, Clock: deps.Clock, Log: deps.Log, Batches: m.published, Failed: m.publishFailed, ChangedKeys: in.reads.ChangedKeys,
+	}
 	in.pipeline = pipeline.New(pipeline.Config{
 		Consensus: cfg.MemberConsensus, Store: cfg.name(),
 		SyncEvery: cfg.SyncInterval, SyncBytes: cfg.SyncBytes, SavedReceipt: s.dir.Receipt(),
@@ -204,7 +207,7 @@ func (s *Stored) newInstance(rows *rowstore.Store) (*instance, error) {
 	in.leases.Preview, in.leases.Log = in.pipeline.Preview, deps.Log
 	machine.Observe = m.observeCommand
 	in.pins = transfer.NewPins(deps.Clock)
-	in.sender = transfer.NewSender(in.state, in.pins, in.pipeline.WaitSynced, s.receiver.Local, cfg.ExportBytesPerSecond, m.exported, deps.Log)
+	in.sender = transfer.NewSender(in.state, in.pins, in.pipeline.WaitSynced, s.receiver.Local, cmp.Or(cfg.ExportBytesPerSecond, defaultExportRate), m.exported, deps.Log)
 	in.compact = compact.New(compact.Deps{
 		State: in.state, Sync: in.pipeline.WaitSynced, Begin: in.pins.Begin, Log: deps.Log, Versions: m.purgedVersions, Metrics: m.compactions,
 		Free: s.freeBytes, AmpleBytes: quota.AmpleBytes(s.reserveBytes()), Clock: deps.Clock,

@@ -8,10 +8,12 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/quartet-kv/quartet/proto/buspb"
+	"github.com/quartet-kv/quartet/proto/logpb"
 	"github.com/quartet-kv/quartet/proto/storepb"
 	"github.com/quartet-kv/quartet/services/cluster"
 	"github.com/quartet-kv/quartet/services/errs"
 	"github.com/quartet-kv/quartet/services/logid"
+	"github.com/quartet-kv/quartet/services/trust"
 	"github.com/quartet-kv/quartet/stored/internal/mvcc"
 )
 
@@ -171,8 +173,12 @@ func (s *Stored) Observe(_ *storepb.ObserveRequest, g grpc.ServerStreamingServer
 }
 
 // GetStatus implements storepb.StoreServer.
-func (s *Stored) GetStatus(context.Context, *storepb.GetStatusRequest) (*storepb.Status, error) {
-	return s.status(), nil
+func (s *Stored) GetStatus(_ context.Context, r *storepb.GetStatusRequest) (*storepb.Status, error) {
+	status := s.status()
+	if r.GetWithCertificates() {
+		status.Certificates = trust.Expiries()
+	}
+	return status, nil
 }
 
 func (s *Stored) status() *storepb.Status {
@@ -203,7 +209,7 @@ func (s *Stored) serving(in *instance) *storepb.Status {
 		}
 	}
 	return &storepb.Status{
-		ClusterId: v.ClusterID, History: v.History.ID, MemberId: in.pipeline.Member(),
+		ClusterId: v.ClusterID, History: v.History.ID, MemberId: in.pipeline.Member(), Origin: v.Origin.Proto(), Chain: v.Hash,
 		Applied: v.Log.Proto(), Synced: in.rows.Synced().Log.Proto(), Unconfirmed: v.Unconfirmed, Lineage: v.Lineage.Proto(),
 		Revision: v.Revision, CompactRevision: v.Compact, RaftTerm: uint64(v.Term), Stamp: uint64(v.Stamp),
 		DiskBytes: sizes.Disk, LiveBytes: v.LiveBytes, Keys: v.Keys,
@@ -265,8 +271,8 @@ func (s *Stored) instanceFor(call context.Context) (*instance, error) {
 	if caller.Differs(v.History) {
 		return nil, errs.ErrOtherHistory
 	}
-	if v.Lineage.Compare(logid.CallerLineage(call)) == logid.Diverged {
-		return nil, errs.ErrNotReady // the cluster has abandoned entries of this store
+	if v.Lineage.Strays(logid.CallerLineage(call)) {
+		return nil, errs.ErrNotReady // the cluster may have abandoned entries of this store
 	}
 	// Restored data may differ from the other members' data until the local log has confirmed it. A caller
 	// without a history ID may belong to a new bootstrap or a restore. A caller of release 0.1.0 states no epoch.
@@ -308,10 +314,19 @@ func (s *Stored) delayPurge(through int64) {
 	}
 }
 
+// registeredGateways returns false while the store does not serve.
+func (s *Stored) registeredGateways() ([]*logpb.Gateway, bool) {
+	in := s.current.Load()
+	if in == nil {
+		return nil, false
+	}
+	return in.state.Gateways(), true
+}
+
 // Register adds the store's gRPC services.
 func (s *Stored) Register(r grpc.ServiceRegistrar) {
 	storepb.RegisterStoreServer(r, s)
-	storepb.RegisterLoadBoardServer(r, &s.loads)
+	storepb.RegisterLoadBoardServer(r, &s.handovers.Loads)
 	storepb.RegisterHandoverServer(r, s.handovers)
 	storepb.RegisterUsageServer(r, usageServer{stored: s, turn: make(chan struct{}, 1)})
 	storepb.RegisterLeaseFeedServer(r, leaseFeedServer{stored: s})

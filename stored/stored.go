@@ -56,7 +56,6 @@ import (
 	"github.com/quartet-kv/quartet/stored/internal/datadir"
 	"github.com/quartet-kv/quartet/stored/internal/engine"
 	"github.com/quartet-kv/quartet/stored/internal/handover"
-	"github.com/quartet-kv/quartet/stored/internal/loadboard"
 	"github.com/quartet-kv/quartet/stored/internal/rowstore"
 	"github.com/quartet-kv/quartet/stored/internal/scrub"
 	"github.com/quartet-kv/quartet/stored/internal/transfer"
@@ -125,7 +124,6 @@ type Stored struct {
 
 	storepb.UnimplementedStoreServer
 
-	loads     loadboard.Board
 	handovers *handover.Board
 }
 

@@ -155,6 +155,37 @@ func TestPublishesWhenTold(t *testing.T) {
 	}
 }
 
+func TestStoreTriesEachOfItsNATSServers(t *testing.T) {
+	var urls []string
+	var called [2]chan struct{}
+	for i := range called {
+		server, err := net.Listen("tcp", "127.0.0.1:0")
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer server.Close()
+		urls = append(urls, "nats://"+server.Addr().String())
+		called[i] = make(chan struct{})
+		go func() {
+			conn, err := server.Accept()
+			if err == nil {
+				conn.Close()
+				close(called[i])
+			}
+		}()
+	}
+	cfg := config(stored.EngineMemory, "")
+	cfg.NATS = strings.Join(urls, ",")
+	start(t, storetest.NewLog(), cfg, inprocServer)
+	for i := range called {
+		select {
+		case <-called[i]:
+		case <-time.After(time.Minute):
+			t.Fatalf("the store has not connected to %s", urls[i])
+		}
+	}
+}
+
 // published is a bus that is heard by one.
 type published chan *buspb.Batch
 

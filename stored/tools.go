@@ -2,8 +2,6 @@ package stored
 
 import (
 	"cmp"
-	"crypto/sha256"
-	"encoding/binary"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -174,17 +172,14 @@ type ImportInfo struct {
 }
 
 // SeedID returns the value for consensusd.Seed.ID. It is equal for stores that can form one cluster, and never 0.
-// Members may be restored by different releases, so the formula must not change.
-func (i ImportInfo) SeedID() uint64 {
-	sum := sha256.Sum256(fmt.Appendf(nil, "%d %s", i.Revision, i.Digest))
-	return max(binary.BigEndian.Uint64(sum[:]), 1)
-}
+// The store records it, and applies no log with another seed ID.
+func (i ImportInfo) SeedID() uint64 { return etcdfile.Result(i).SeedID() }
 
 // ErrCorrupt is wrapped by the error of Position for a store that is fenced or has corrupt segments.
 var ErrCorrupt = engine.ErrCorrupt
 
-// Position returns the cluster, the history and the log position of a stopped store, which are zero if the directory
-// holds no store. It detects the engine.
+// Position returns the cluster, the history, the origin and the log position of a stopped store, which are zero if the
+// directory holds no store. It detects the engine.
 func Position(dataDir string, log *slog.Logger) (*consensuspb.DeliverStart, error) {
 	dir, err := toolDir(dataDir, "", log)
 	if err != nil {
@@ -194,5 +189,5 @@ func Position(dataDir string, log *slog.Logger) (*consensuspb.DeliverStart, erro
 	if errors.Is(err, offline.ErrNoStore) {
 		return &consensuspb.DeliverStart{}, nil
 	}
-	return &consensuspb.DeliverStart{After: v.Log.Proto(), ClusterId: v.ClusterID, History: v.History.ID}, err
+	return &consensuspb.DeliverStart{After: v.Log.Proto(), ClusterId: v.ClusterID, History: v.History.ID, Origin: v.Origin.Proto()}, err
 }

@@ -25,6 +25,7 @@ func CheckMember(c etcdflags.Config, o Options) error {
 	const self = "local" // no daemon is dialed
 	config := (&member{Config: c, Options: o}).config()
 	config.Locate(assembly.Location{Name: c.Name, Consensus: self, Store: self})
+	flags := config.ApplyFlags()
 	consensus := config.Consensus
 	var join error
 	if consensus.Join && !consensus.SelfHeal && len(consensus.Members) < 2 {
@@ -41,8 +42,8 @@ func CheckMember(c etcdflags.Config, o Options) error {
 	if store == nil && dataDir == nil {
 		_, _, store = config.Store.ChooseEngine()
 	}
-	return errors.Join(dataDir, join, consensus.Validate(), store, config.Lease.Validate(), config.Gateway.Validate(),
-		checkPeerTLS(c), checkListeners(c, o))
+	return c.Origins.Explain(errors.Join(flags, dataDir, join, consensus.Validate(), store, config.Lease.Validate(), config.Gateway.Validate(),
+		checkPeerTLS(c), checkListeners(c, o)))
 }
 
 // checkWritable checks that the data directory can be written, or created if it is missing.

@@ -1,8 +1,6 @@
 package allinone
 
 import (
-	"cmp"
-
 	"github.com/quartet-kv/quartet/consensusd"
 	"github.com/quartet-kv/quartet/deploy/etcdflags"
 	"github.com/quartet-kv/quartet/deploy/internal/assembly"
@@ -18,6 +16,7 @@ func (m *member) config() assembly.Config {
 	c.Lease.Grace, c.Lease.CheckpointInterval = m.Election, m.CheckpointInterval
 	c.Lease.AutoCompactionMode, c.Lease.AutoCompactionRetention = m.Compaction, m.Retention
 	m.configureGateway(c.Gateway)
+	c.Flags = m.Flags
 	return c
 }
 
@@ -40,7 +39,7 @@ func (m *member) configureStore(sc *stored.Config) {
 	sc.Engine, sc.EngineOptions = m.Engine, m.EngineOptions
 	sc.QuotaBytes, sc.DiskReserveBytes, sc.CompareKeysInterval = m.QuotaBytes, m.DiskReserveBytes, m.CorruptCheck
 	sc.ScrubInterval, sc.RepairsPerDay = m.ScrubInterval, m.RepairsPerDay
-	sc.ExportBytesPerSecond = cmp.Or(m.ExportBytesPerSecond, sc.ExportBytesPerSecond)
+	sc.ExportBytesPerSecond = m.ExportBytesPerSecond
 	m.Memory.configureStore(sc, 1)
 	if sc.RingBytesMax == 0 {
 		sc.RingBytesKept = memberRingBytes

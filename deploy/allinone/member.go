@@ -73,6 +73,9 @@ type Options struct {
 	Memory Memory
 	// ExportBytesPerSecond limits the state transfers that the member sends; 0 selects the default.
 	ExportBytesPerSecond int64
+	// Flags holds further flags by the daemon's name, such as "gatewayd": {"--console-writes"}. They override the other
+	// fields. A new option of a daemon needs no field here.
+	Flags map[string][]string
 }
 
 // DefaultOptions are the daemons' own.
@@ -141,9 +144,12 @@ type member struct {
 	self    string
 	fabric  *inproc.Fabric
 	network *peerNetwork
+	// wrongLog is the result of checkMembership.
+	wrongLog error
 }
 
-// open opens the daemons. It repeats the discovery of the members where the first result cannot be used.
+// open opens the daemons, unless the log is another member's. It repeats the discovery of the members where the first
+// result cannot be used.
 func (m *member) open() (daemons *assembly.Member, err error) {
 	if err := m.forceNewCluster(); err != nil {
 		return nil, err
@@ -164,16 +170,40 @@ func (m *member) open() (daemons *assembly.Member, err error) {
 			daemons, err = assembly.Open(m.config(), deps)
 		}
 	}
+	if err == nil && m.wrongLog != nil {
+		daemons.Discard()
+		return nil, m.wrongLog
+	}
 	return daemons, err
 }
 
-// identify sets self from the log, and returns the member's Location. With SelfHeal the member ID can be unknown or
+// checkMembership returns an error if the log is another member's, and lists this member's name and peer URL under a
+// different ID. A new name alone is a rename, and a new peer URL alone is a move.
+func (m *member) checkMembership(self uint64, rows []*consensuspb.Member) error {
+	var owner, listed *consensuspb.Member
+	for _, row := range rows {
+		switch {
+		case row.Id == self:
+			owner = row
+		case row.Name == m.Name && slices.Contains(row.PeerUrls, m.AdvertisePeer[0]):
+			listed = row
+		}
+	}
+	if listed == nil || owner.GetName() == "" || owner.Name == m.Name {
+		return nil
+	}
+	return fmt.Errorf("the log in %s belongs to member %s (%x), not to %s (%x), which is another member: check --name and --data-dir",
+		m.ConsensusDir(), owner.Name, owner.Id, listed.Name, listed.Id)
+}
+
+// identify sets self and wrongLog from the log, and returns the member's Location. With SelfHeal the member ID can be unknown or
 // can change, so the peer address takes its place.
 //
 // etcd lets members share a name, but gateways or stores with the same name close each other's sessions.
 // So the name has the ID as a suffix if another member has the name or may be taking it right now,
 // which is possible for a new name and for the default name.
 func (m *member) identify(self uint64, rows []*consensuspb.Member) assembly.Location {
+	m.wrongLog = m.checkMembership(self, rows)
 	id := strconv.FormatUint(self, 16)
 	if m.SelfHeal {
 		id = etcdflags.Address(m.AdvertisePeer[0])

@@ -40,6 +40,8 @@ type UpConfig struct {
 	ExportBytesPerSecond int64
 	// AutoCompactionMode and AutoCompactionRetention are those of leased.Config. Empty values disable automatic compaction.
 	AutoCompactionMode, AutoCompactionRetention string
+	// Flags is like Options.Flags.
+	Flags map[string][]string
 }
 
 // NewUp opens the cluster's data and returns a function that runs the cluster until its context ends. A nil Log
@@ -64,15 +66,21 @@ func NewUp(c UpConfig) (func(context.Context) error, error) {
 	}
 	for i, addr := range c.ClientAddrs {
 		name := fmt.Sprintf("gatewayd-%d", i+1)
-		cfg := gatewayd.DefaultConfig()
+		daemons := assembly.DefaultConfig("")
+		daemons.Flags = c.Flags
+		cfg := daemons.Gateway
 		cfg.Name, cfg.Member, cfg.ClientListen, cfg.Consensus = name, u.members[i%c.Members].Name, []string{addr}, seeds
 		if i == 0 && c.ConsoleAddr != "" {
 			cfg.ConsoleListen = []string{c.ConsoleAddr}
 			cfg.ConsoleWrites = c.ConsoleWrites
 		}
-		c.Memory.configureGateway(&cfg, len(c.ClientAddrs))
+		c.Memory.configureGateway(cfg, len(c.ClientAddrs))
+		err := daemons.ApplyFlags()
+		if err != nil {
+			return nil, err
+		}
 		registry := daemon.NewRegistry()
-		g, err := gatewayd.New(cfg, gatewayd.Deps{Log: c.Log.With("daemon", name), Metrics: registry, Gatherer: u.gatherer(i, registry), Dialer: u.fabric, Bus: u.bus})
+		g, err := gatewayd.New(*cfg, gatewayd.Deps{Log: c.Log.With("daemon", name), Metrics: registry, Gatherer: u.gatherer(i, registry), Dialer: u.fabric, Bus: u.bus})
 		if err != nil {
 			return nil, err
 		}
@@ -101,7 +109,8 @@ func (u *up) member(i int, order, state, time *daemon.Stage) error {
 	c.Locate(assembly.Location{Name: row.Store, Consensus: row.Consensus, Store: row.Store})
 	c.Consensus.Name, c.Consensus.Members, c.Consensus.SelfHeal, c.Consensus.AllListed = row.Name, u.members, u.Members > 1, true
 	c.Store.Engine, c.Store.EngineOptions = u.Engine, u.EngineOptions
-	c.Store.ExportBytesPerSecond = cmp.Or(u.ExportBytesPerSecond, c.Store.ExportBytesPerSecond)
+	c.Store.ExportBytesPerSecond = u.ExportBytesPerSecond
+	c.Flags = u.Flags
 	c.Lease.AutoCompactionMode, c.Lease.AutoCompactionRetention = u.AutoCompactionMode, u.AutoCompactionRetention
 	u.Memory.configureConsensus(&c.Consensus, u.Members)
 	u.Memory.configureStore(&c.Store, u.Members)

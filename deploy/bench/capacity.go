@@ -17,12 +17,13 @@ const (
 	// capacityCores is the CPU limit of each gateway. It lets four gateways, the members and the clients share two cores.
 	capacityCores = 0.2
 	capacityKeys  = 10_000
+	// capacityWarmPasses is how often each key is read to fill a gateway's cache.
+	capacityWarmPasses = 4
 	// Each gateway has capacityReaders concurrent gets on capacityReadConns connections.
 	capacityReaders   = 400
 	capacityReadConns = 4
-	// Each gateway has capacityWatchConns connections, each with one watcher of each of capacityPrefixes prefixes.
+	// Each gateway has capacityWatchConns connections, each with one watcher of that gateway's prefix.
 	capacityWatchConns = 1000
-	capacityPrefixes   = 4
 )
 
 var capacityGateways = []int{1, 2, 4}
@@ -43,17 +44,15 @@ func capacityFigures() (figures []score) {
 type capacityTrial struct {
 	*trial
 	readers   [][]*grpc.ClientConn // by gateway
-	audiences []*audience
+	audiences []*audience          // by gateway
 }
 
 // runCapacityScenario adds gateways with a CPU limit, and saturates them with gets and then with events.
-// Every gateway brings the same number of clients.
+// Every gateway brings the same number of clients, and one writer that waits until all its watchers have the last event.
+// So each event is one write to a socket, however the writers coincide.
 func runCapacityScenario(ctx context.Context, t *trial) (values []float64) {
 	loadPods(ctx, t, capacityKeys, podValueBytes)
 	c := &capacityTrial{trial: t}
-	for n := range capacityPrefixes {
-		c.audiences = append(c.audiences, newAudience(fmt.Sprintf("%s%d/", fleetPrefix, n)))
-	}
 	for _, gateways := range capacityGateways {
 		for t.err == nil && len(c.readers) < gateways {
 			t.err = c.addGateway(ctx)
@@ -65,7 +64,7 @@ func runCapacityScenario(ctx context.Context, t *trial) (values []float64) {
 			values = append(values, math.NaN(), math.NaN())
 			continue
 		}
-		values = append(values, c.saturate(ctx, Config{Conns: 1, Clients: capacityPrefixes}, gateways*capacityWatchConns,
+		values = append(values, c.saturate(ctx, Config{Conns: 1, Clients: gateways}, capacityWatchConns,
 			func(ctx context.Context, l *load, worker int) error {
 				return c.audiences[worker].publish(ctx, l.client(worker), randomValue(podValueBytes))
 			})...)
@@ -79,27 +78,26 @@ func (c *capacityTrial) addGateway(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	watchers := newAudience(fmt.Sprintf("%s%d/", fleetPrefix, len(c.audiences)))
+	c.audiences = append(c.audiences, watchers)
 	conns := make([]*grpc.ClientConn, capacityWatchConns)
 	err = times(ctx, len(conns), fleetDialers, func(_ context.Context, n int) (err error) {
 		if conns[n], err = dialUndecoded(ctx, f.endpoint); err != nil {
 			return err
 		}
-		for _, a := range c.audiences {
-			stream, err := a.openStream(ctx, conns[n])
-			if err != nil {
-				return err
-			}
-			if err := stream.addWatcher(); err != nil {
-				return err
-			}
+		stream, err := watchers.openStream(ctx, conns[n])
+		if err != nil {
+			return err
 		}
-		return nil
+		return stream.addWatcher()
 	})
 	if err != nil {
 		return err
 	}
 	c.readers = append(c.readers, conns[:capacityReadConns])
-	err = times(ctx, capacityKeys, capacityReaders, func(ctx context.Context, n int) error { return getUndecoded(ctx, conns[0], n, true) })
+	err = times(ctx, capacityWarmPasses*capacityKeys, capacityReaders, func(ctx context.Context, n int) error {
+		return getUndecoded(ctx, conns[0], n%capacityKeys, true)
+	})
 	return errors.Join(err, c.cluster.LimitCPU(f.process, capacityCores))
 }
 

@@ -1,43 +1,35 @@
 package cli
 
 import (
-	"bytes"
 	"errors"
 	"fmt"
-	"io"
-	"os"
 	"strings"
 
 	"filippo.io/age"
 
 	"github.com/quartet-kv/quartet/deploy/internal/backup"
+	"github.com/quartet-kv/quartet/services/settings"
 )
 
 const (
-	keyFileBytesMax   = 1 << 20
 	privateKeyPrefix  = "AGE-SECRET-KEY-"
 	identityFileUsage = "file with the age private keys that decrypt the backup"
 )
 
-// readKeyFile returns the text of a key file without a byte order mark and without spaces around its lines.
+// readKeyFile returns the text of a key file without spaces around its lines.
 func readKeyFile(path string) (string, error) {
 	if strings.Contains(strings.ToUpper(path), privateKeyPrefix) {
 		return "", errors.New("the value is a private key, which must stay in its file")
 	}
-	f, err := os.Open(path)
+	file, err := settings.ReadSecret(path)
 	if err != nil {
-		return "", err
-	}
-	defer f.Close()
-	data, err := io.ReadAll(io.LimitReader(f, keyFileBytesMax+1))
-	if len(data) > keyFileBytesMax {
-		return "", fmt.Errorf("%s is larger than %d bytes", path, keyFileBytesMax)
+		return "", fmt.Errorf("read %s: %w", path, err)
 	}
 	var text strings.Builder
-	for line := range bytes.Lines(bytes.TrimPrefix(data, []byte("\ufeff"))) {
-		fmt.Fprintf(&text, "%s\n", bytes.TrimSpace(line))
+	for line := range strings.Lines(file.Text) {
+		fmt.Fprintln(&text, strings.TrimSpace(line))
 	}
-	return text.String(), err
+	return text.String(), nil
 }
 
 // loadRecipients parses the values of --encrypt-to. Each is a public key or a file of public keys.

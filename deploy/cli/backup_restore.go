@@ -36,12 +36,13 @@ func backupRestore() *cobra.Command {
 		Use:   "restore",
 		Short: "Create the data directory of a new cluster, or a snapshot, at any revision or time",
 		Long: `Creates the data directory of a new cluster from a backup. Without --to-revision and --to-time, the
-command restores the newest revision. The flags for the directories and the membership are those of
+command restores the newest revision. If the newest chain does not continue an older one, the command
+lists these chains and requires --chain. The flags for the directories and the membership are those of
 "quartet snapshot restore".
 Users and roles are those of the newest base at or before the point.
 
 Without --bump-revision, the command adds as many billions to the revision as are needed to exceed
-every chain and every earlier restore. It records the result in the backup.
+every chain, every earlier restore and the data of --replace. It records the result in the backup.
 
 All members of a cluster must be restored to the same revision, from the same base. The command prints
 both. An --initial-cluster of several members therefore requires --to-revision or --to-time.
@@ -132,7 +133,7 @@ func (o *backupRestoreOptions) run(ctx context.Context, fs *pflag.FlagSet, out, 
 	}
 	b := bar.New(messages)
 	o.Progress = b.Report
-	job := restore.Backup{Options: o.Options, TempDir: o.tempDir, BumpGiven: fs.Changed("bump-revision")}
+	job := restore.Backup{Options: o.Options, TempDir: o.tempDir}
 	var result backup.Restored
 	if o.output != "" {
 		dirs = []string{o.output}

@@ -19,12 +19,14 @@ import (
 	"github.com/prometheus/client_golang/prometheus/promhttp"
 	"github.com/spf13/cobra"
 
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/quartet-kv/quartet/deploy/internal/backup"
 	"github.com/quartet-kv/quartet/deploy/internal/follow"
 	"github.com/quartet-kv/quartet/services/budget"
 	"github.com/quartet-kv/quartet/services/daemon"
+	"github.com/quartet-kv/quartet/services/trust"
 )
 
 // flushIntervalMin limits the number of files that a backup creates.
@@ -140,8 +142,13 @@ func (o *backupRunOptions) run(ctx context.Context, logOutput io.Writer) error {
 	}
 	log := o.log.New(ctx, logOutput, nil)
 	unreachable := func(err error) error {
+		if errors.Is(rpctypes.Error(err), rpctypes.ErrAuthFailed) {
+			return fmt.Errorf("log in as %s: %w: the cluster has another password, or no such user; a changed setting does not change "+
+				"root's password: give the backup the old one, or run `etcdctl user passwd root`", config.Username, rpctypes.ErrAuthFailed)
+		}
 		return fmt.Errorf("connect to %s: %w", strings.Join(config.Endpoints, ","), withRemedy(err))
 	}
+	trust.Track(o.client.tls)
 	o.client.reloadCAs(&config, log)
 	source, err := follow.New(config, log)
 	if err != nil {

@@ -159,14 +159,10 @@ func (o *backupRestoreOptions) loadPoint(ctx context.Context, dir string, messag
 	return store, result, nil
 }
 
+// withUndoRemedy adds the next step to the error of a call to the cluster of --into.
 func withUndoRemedy(err error) error {
-	switch {
-	case errors.Is(err, rpctypes.ErrUserEmpty), errors.Is(err, rpctypes.ErrPermissionDenied), errors.Is(err, rpctypes.ErrAuthFailed):
-		return fmt.Errorf("%w: authenticate as a user who may read and write the prefix, with --user or with --cert and --key", err)
-	case errors.Is(err, rpctypes.ErrNoSpace):
+	if errors.Is(err, rpctypes.ErrNoSpace) {
 		return fmt.Errorf("%w: free space or raise the quota, and run the command again when the NOSPACE alarm is cleared", err)
-	case errors.Is(err, context.DeadlineExceeded):
-		return fmt.Errorf("%w: check --into, and with TLS --cacert, --cert and --key", err)
 	}
-	return err
+	return withRemedy(err)
 }

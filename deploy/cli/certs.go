@@ -27,6 +27,7 @@ func certsCommand() *cobra.Command {
               for separate daemons; each certificate names its role (--tls-cert, --tls-key)
   user-NAME   for clients; the common name is the user name
 
+The certificates expire with the CA, and a new CA lasts 100 years.
 The CA's private key is stored in the same directory, so use these certificates only for development.`,
 		Args:          cobra.NoArgs,
 		SilenceUsage:  true,

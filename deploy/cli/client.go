@@ -1,7 +1,6 @@
 package cli
 
 import (
-	"context"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -13,10 +12,7 @@ import (
 	"github.com/spf13/pflag"
 	"go.uber.org/zap"
 	"google.golang.org/grpc"
-	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/status"
 
-	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"go.etcd.io/etcd/client/pkg/v3/transport"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
@@ -46,7 +42,7 @@ func addClientFlags(fs *pflag.FlagSet) *clientFlags {
 	fs.StringVar(&f.tls.TrustedCAFile, "cacert", "", "CA certificates that the server's certificate is verified against")
 	fs.StringVar(&f.tls.CertFile, "cert", "", "client certificate for TLS")
 	fs.StringVar(&f.tls.KeyFile, "key", "", "private key of --cert")
-	fs.StringVar(&f.user, "user", "", "user to authenticate as, in the form name:password")
+	fs.StringVar(&f.user, "user", "", "user to authenticate as: name:password, or only the name to be prompted for the password")
 	f.fs = fs
 	for name, variable := range clientVariables {
 		fs.Lookup(name).Usage += " ($" + variable + ")"
@@ -80,7 +76,7 @@ func (f *clientFlags) config() (clientv3.Config, error) {
 	if f.user != "" {
 		name, password, ok := strings.Cut(f.user, ":")
 		if !ok {
-			return c, fmt.Errorf("--user=%s: use the form name:password", f.user)
+			return c, fmt.Errorf("--user=%s: use the form name:password; only --user on a terminal prompts for the password", f.user)
 		}
 		c.Username, c.Password = name, password
 	}
@@ -109,25 +105,10 @@ func (f *clientFlags) connect() (*clientv3.Client, error) {
 	if err := checkWaiting(c); err != nil {
 		return nil, err
 	}
+	c.DialOptions = append(c.DialOptions, grpc.WithChainUnaryInterceptor(keepConnectionError))
 	client, err := clientv3.New(c)
 	if err != nil {
 		return nil, fmt.Errorf("connect to %s: %w", strings.Join(f.endpoints, ","), withRemedy(err))
 	}
 	return client, nil
-}
-
-// errCutOff is the response of a gateway without a quorum. Its text makes clientv3 try another endpoint.
-var errCutOff = status.Error(codes.Unavailable, "there is no connection available")
-
-// withRemedy adds the next step to the error of a call, if the cause is known.
-func withRemedy(err error) error {
-	switch known := rpctypes.Error(err); {
-	case errors.Is(known, rpctypes.ErrUserEmpty), errors.Is(known, rpctypes.ErrPermissionDenied), errors.Is(known, rpctypes.ErrAuthFailed):
-		return fmt.Errorf("%w: authenticate as a user with the root role, with --user or with --cert and --key", known)
-	case errors.Is(err, errCutOff):
-		return fmt.Errorf("the gateway cannot reach a quorum: %w: start the members that are down, or check the network between them", err)
-	case errors.Is(err, context.DeadlineExceeded), status.Code(err) == codes.DeadlineExceeded, status.Code(err) == codes.Unavailable:
-		return fmt.Errorf("%w: check --endpoints, and with TLS --cacert, --cert and --key; run quartet doctor for details", err)
-	}
-	return err
 }

@@ -9,6 +9,7 @@ import (
 	"github.com/quartet-kv/quartet/deploy/bench"
 	"github.com/quartet-kv/quartet/gatewayd"
 	"github.com/quartet-kv/quartet/leased"
+	"github.com/quartet-kv/quartet/services/settings"
 	"github.com/quartet-kv/quartet/stored"
 )
 
@@ -28,7 +29,16 @@ func addCommands(root *cobra.Command) {
 	group("daemon", "Separate Daemon Commands:", consensusd.CommandWithBackup(openRestoreSource), stored.Command(), leased.Command(), gatewayd.Command(), natsCommand(), balancerCommand())
 	group("diagnosis", "Diagnostic Commands:", statusCommand(), topCommand(), usageCommand(), doctorCommand(), healthCommand(), bench.Command())
 	group("data", "Backup and Repair Commands:", snapshotCommand(), backupCommand(), storeCommand(), logCommand())
-	root.AddCommand(certsCommand(), manCommand(), versionCommand())
+	root.AddCommand(certsCommand(), checkEnvCommand(), manCommand(), versionCommand())
+	acceptSpellings(root)
+}
+
+// acceptSpellings applies settings.AcceptSpellings to cmd and all commands below it.
+func acceptSpellings(cmd *cobra.Command) {
+	settings.AcceptSpellings(cmd.Flags())
+	for _, sub := range cmd.Commands() {
+		acceptSpellings(sub)
+	}
 }
 
 func versionCommand() *cobra.Command {

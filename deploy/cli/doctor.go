@@ -41,8 +41,8 @@ func doctorCommand() *cobra.Command {
 		Short: "Check this machine and the cluster for common problems",
 		Long: `Checks this machine: the fsync latency and free space of the disk that holds --data-dir, and the
 limit on open files. Then checks the cluster: the reachability, latency, clock and version of each
-endpoint, the health and placement of the members, the gateways and their settings, NATS, and the
-alarms. Each problem comes with a remedy.
+endpoint, the health and placement of the members, the gateways and their settings, NATS, the
+certificates and the alarms. Each problem comes with a remedy.
 
 Run it on every machine of the cluster, with the endpoints of all gateways. The exit status is 1 if
 any check fails.`,
@@ -98,6 +98,11 @@ func checkCluster(ctx context.Context, flags *clientFlags) []finding {
 		return append(all, finding{Check: "members", Wrong: true, Result: err.Error(), Remedy: "if auth is enabled, authenticate as a user with the root role"})
 	}
 	all = append(all, judgeCluster(now)...)
+	if now.CertificatesExpire != 0 {
+		end := time.Unix(now.CertificatesExpire, 0).UTC()
+		all = append(all, finding{Check: "certificates", Result: "valid until " + end.Format(time.RFC3339)}.
+			or(time.Now().After(end), "replace the expired certificates that the warnings name, or remove an unused CA from its file"))
+	}
 	for _, m := range now.Members {
 		if m.Warning != "" {
 			all = append(all, finding{Check: "configuration of " + cmp.Or(m.Name, m.Id), Warning: true, Result: m.Warning})

@@ -155,11 +155,12 @@ func judgeCluster(c *gatewaypb.Cluster) (all []finding) {
 	return all
 }
 
-// judgeGateways reports the gateways and NATS servers that are down, and the settings in which gateways differ from the members.
+// judgeGateways reports the outages of gateways, NATS and the lessors, and the settings in which gateways differ from the members.
 func judgeGateways(c *gatewaypb.Cluster) (all []finding) {
 	remedies := map[string]string{
 		"gatewayd": "restart the gateway, or check its network; a gateway that is permanently gone is forgotten after 10 minutes",
-		"nats":     "restart NATS, or check --nats and the network; until then, the gateways read the change feed from the stores",
+		"leased":   "start a leased process; if it exits, its log names the cause",
+		"nats":     "restart NATS, or check its permissions, the network and each --nats; until then, the gateways read the change feed from the stores",
 	}
 	for _, o := range c.Outages {
 		all = append(all, finding{Check: o.Process + " " + o.Name, Wrong: true, Result: o.Detail, Remedy: remedies[o.Process]})

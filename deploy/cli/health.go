@@ -5,6 +5,7 @@ import (
 	"crypto/tls"
 	"errors"
 	"fmt"
+	"io"
 	"net/http"
 	"os"
 	"strings"
@@ -20,10 +21,18 @@ import (
 	"go.etcd.io/etcd/client/pkg/v3/transport"
 )
 
-// healthCommand is the health check of containers, whose image has no shell or curl.
+const (
+	// healthRetryPause separates the checks of --wait.
+	healthRetryPause = 200 * time.Millisecond
+	// healthReasonBytesMax limits the part of an HTTP response that an error quotes.
+	healthReasonBytesMax = 1024
+)
+
+// healthCommand checks a daemon, or waits for it. Containers need it, because their image has no shell or curl.
 func healthCommand() *cobra.Command {
 	var files transport.TLSInfo
 	var successFile string
+	var wait time.Duration
 	timeout, pause := 3*time.Second, 30*time.Second
 	cmd := &cobra.Command{
 		Use:   "health ADDRESS",
@@ -38,18 +47,31 @@ The exit status is 0 if the server is serving, and 1 otherwise.`,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			check := func() error { return checkServer(cmd.Context(), args[0], files, timeout) }
 			if successFile == "" {
-				return check()
+				return checkWithin(wait, check)
 			}
-			return checkPaced(successFile, pause, check)
+			return checkPaced(successFile, pause, func() error { return checkWithin(wait, check) })
 		},
 	}
 	cmd.Flags().DurationVar(&timeout, "timeout", timeout, "maximum time to wait for a response")
+	cmd.Flags().DurationVar(&wait, "wait", 0, "time for which a failed check is repeated; 0 checks once")
 	cmd.Flags().StringVar(&files.CertFile, "tls-cert", "", "client certificate; empty disables TLS")
 	cmd.Flags().StringVar(&files.KeyFile, "tls-key", "", "private key of --tls-cert")
 	cmd.Flags().StringVar(&files.TrustedCAFile, "tls-ca", "", "CA certificates that the daemon's certificate is verified against")
 	cmd.Flags().StringVar(&successFile, "success-file", "", "file that is created after a successful check and removed after a failed one; empty disables --pause")
 	cmd.Flags().DurationVar(&pause, "pause", pause, "time to wait before the check if --success-file exists, which makes frequent checks of a healthy container cheap")
 	return cmd
+}
+
+// checkWithin repeats check until it succeeds or wait has passed, and returns its last result.
+func checkWithin(wait time.Duration, check func() error) error {
+	end := time.Now().Add(wait)
+	for {
+		err := check()
+		if err == nil || !time.Now().Before(end) {
+			return err
+		}
+		time.Sleep(healthRetryPause)
+	}
 }
 
 // checkPaced runs check, after a pause if the previous check has succeeded. Docker waits for one check before it
@@ -111,7 +133,8 @@ func checkHTTP(ctx context.Context, url string) error {
 	}
 	defer resp.Body.Close()
 	if resp.StatusCode != http.StatusOK {
-		return errors.New("the server responds with the status " + resp.Status)
+		reason, _ := io.ReadAll(io.LimitReader(resp.Body, healthReasonBytesMax)) // the status alone is an answer
+		return fmt.Errorf("the server responds with the status %s: %#q", resp.Status, strings.TrimSpace(string(reason)))
 	}
 	return nil
 }

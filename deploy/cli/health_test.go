@@ -31,3 +31,20 @@ func TestHealthCheckPausesOnlyAfterASuccess(t *testing.T) {
 		t.Error("a file with data was overwritten")
 	}
 }
+
+func TestHealthCheckWaits(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		for wait, want := range map[time.Duration]error{0: io.EOF, time.Second: io.EOF, time.Hour: nil} {
+			began := time.Now()
+			err := checkWithin(wait, func() error {
+				if time.Since(began) < time.Minute {
+					return io.EOF
+				}
+				return nil
+			})
+			if !errors.Is(err, want) || time.Since(began) != min(wait, time.Minute) {
+				t.Errorf("--wait=%v returned %v after %v", wait, err, time.Since(began))
+			}
+		}
+	})
+}

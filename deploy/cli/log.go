@@ -111,7 +111,7 @@ members are still running, use "quartet member replace" instead.`,
 
 // addConsensusDir adds --data-dir to a command that needs the member's Raft log.
 func addConsensusDir(cmd *cobra.Command, dir *string) {
-	cmd.PreRunE = func(*cobra.Command, []string) error { return install.CheckLogDisk(*dir) }
+	cmd.PreRunE = func(*cobra.Command, []string) error { return install.CheckLog(*dir) }
 	cmd.Flags().StringVar(dir, "data-dir", "", "data directory of the member, or of its consensusd (required)")
 	_ = cmd.MarkFlagRequired("data-dir") // it was just added
 }

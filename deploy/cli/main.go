@@ -105,10 +105,14 @@ To replace an etcd member, run "quartet member" with etcd's flags.`,
 		SilenceUsage:  true,
 		SilenceErrors: true,
 		Version:       versionText(),
+
+		PersistentPreRunE: promptForPassword,
 	}
 	root.SetVersionTemplate("{{.Version}}")
 	addCommands(root)
 	addExamples(root)
+	addCompletions(root)
+	root.SetHelpFunc(printHelp)
 	root.InitDefaultCompletionCmd()
 	root.InitDefaultHelpCmd()
 	for _, cmd := range root.Commands() { // cobra checks the root's own subcommands

@@ -72,7 +72,7 @@ func (t *memberTool) members(ctx context.Context) ([]*pb.Member, error) {
 	defer cancel()
 	resp, err := t.client.MemberList(ctx)
 	if err != nil {
-		return nil, fmt.Errorf("list the members at %s: %w", strings.Join(t.client.Endpoints(), ","), withRemedy(err))
+		return nil, fmt.Errorf("list the members at %s: %w", strings.Join(t.client.Endpoints(), ","), err)
 	}
 	return resp.Members, nil
 }

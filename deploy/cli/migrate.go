@@ -13,7 +13,6 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
-	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/quartet-kv/quartet/deploy/bar"
@@ -80,7 +79,7 @@ func runMigration(cmd *cobra.Command, source *clientFlags, o restoreOptions, cha
 	if err != nil && ctx.Err() != nil {
 		return fmt.Errorf("interrupted: %s is unfinished; run the command again", o.dir)
 	} else if err != nil {
-		return withSourceRemedy(err)
+		return err
 	}
 	fmt.Fprintf(out, "finished at revision %d: %d keys, %d leases, digest %s, cluster ID %x\n",
 		result.Revision, result.Keys, result.Leases, result.Digest, result.ClusterID)
@@ -156,7 +155,7 @@ func sourceCommand(cmd *cobra.Command, run func(ctx context.Context, source clie
 		}
 		ctx, stop := signal.NotifyContext(cmd.Context(), os.Interrupt, syscall.SIGTERM)
 		defer stop()
-		return withSourceRemedy(run(ctx, config, cmd.OutOrStdout(), cmd.ErrOrStderr()))
+		return run(ctx, config, cmd.OutOrStdout(), cmd.ErrOrStderr())
 	}
 	return cmd
 }
@@ -182,18 +181,6 @@ func sourceConfig(f *clientFlags) (clientv3.Config, error) {
 		return clientv3.Config{}, errors.New("--from-endpoints is required: specify the client addresses of the source")
 	}
 	return f.config()
-}
-
-// withSourceRemedy names the flags that can fix a failed call. Unlike withRemedy, it keeps the text of err, which
-// can say that the source is frozen.
-func withSourceRemedy(err error) error {
-	if migrate.IsUnavailable(err) {
-		return fmt.Errorf("%w: check --from-endpoints, and with TLS --cacert, --cert and --key", err)
-	}
-	if errors.Is(err, rpctypes.ErrUserEmpty) || errors.Is(err, rpctypes.ErrPermissionDenied) || errors.Is(err, rpctypes.ErrAuthFailed) {
-		return fmt.Errorf("%w: authenticate as a user with the root role, with --user or with --cert and --key", err)
-	}
-	return err
 }
 
 // barClearingWriter clears a progress bar before each write.

@@ -2,9 +2,6 @@ package cli
 
 import (
 	"context"
-	"errors"
-	"fmt"
-	"strings"
 
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
@@ -33,16 +30,5 @@ func getReport[R any](ctx context.Context, client *clientv3.Client, get func(*gr
 		}
 		_ = conn.Close() // the call is complete
 	}
-	return report, reportError(failure)
-}
-
-// reportError explains the failure of a service that only this release and later ones have.
-func reportError(err error) error {
-	if status.Code(err) == codes.Unimplemented {
-		return fmt.Errorf("the server is etcd or an older release of Quartet: %w", err)
-	}
-	if reason, ok := strings.CutPrefix(status.Convert(err).Message(), "quartet: "); ok {
-		return errors.New(reason) // a gateway has responded, so the connection flags are correct
-	}
-	return withRemedy(err)
+	return report, withRemedy(failure)
 }

@@ -50,7 +50,8 @@ Without them, the member takes the membership from the flags of its first start.
 
 By default the revision continues one billion above the snapshot's, and all earlier revisions are
 compacted. A client that watched the old cluster therefore gets an error and lists again. With
---bump-revision=0, the revisions and the history are those of the snapshot, as with etcdutl.
+--replace, it continues above the replaced data too. With --bump-revision=0, the revisions and the
+history are those of the snapshot, as with etcdutl.
 
 Users, roles and permissions are restored. Anyone who has the file can create tokens for the new
 cluster, until auth is disabled and enabled again.`,
@@ -94,7 +95,7 @@ func (o *restoreOptions) run(ctx context.Context, fs *pflag.FlagSet, input io.Re
 	}
 	b := bar.New(progress)
 	o.Progress = b.Report
-	err = o.Snapshot(ctx, input, targets)
+	revisions, err := o.Snapshot(ctx, input, targets)
 	b.Clear()
 	if err != nil {
 		return err
@@ -102,15 +103,23 @@ func (o *restoreOptions) run(ctx context.Context, fs *pflag.FlagSet, input io.Re
 	for _, dir := range dirs {
 		fmt.Fprintln(out, "restored", dir)
 	}
-	if !fs.Changed("bump-revision") {
-		fmt.Fprintf(progress, "warning: if this cluster was already restored after the snapshot was taken, watchers can miss changes; "+
-			"restore again with a --bump-revision that is %d higher for each such restore\n", backup.BumpStep)
+	if !o.BumpGiven && revisions.Bump > backup.BumpStep {
+		fmt.Fprintf(out, "the revision is bumped to %d, above the replaced data; all members need --bump-revision=%d\n", revisions.Restored, revisions.Bump)
+	}
+	switch {
+	case revisions.Replaced > revisions.Restored:
+		fmt.Fprintf(progress, "warning: the replaced data reached revision %d, so its watchers can miss changes; restore again with --bump-revision=%d\n",
+			revisions.Replaced, backup.BumpAbove(revisions.Restored-revisions.Bump, revisions.Replaced))
+	case revisions.Replaced == 0 && !o.BumpGiven:
+		fmt.Fprintf(progress, "warning: the previous data is not at hand. If this cluster was already restored after the snapshot was taken, "+
+			"watchers can miss changes; restore again with a --bump-revision that is %d higher for each such restore\n", backup.BumpStep)
 	}
 	return nil
 }
 
-// resolve validates the flags, and sets the membership. It returns the directories that the user has named, and their targets.
+// resolve validates the flags, and completes the options. It returns the directories that the user has named, and their targets.
 func (o *restoreOptions) resolve(fs *pflag.FlagSet) (dirs []string, targets []install.Target, err error) {
+	o.BumpGiven = fs.Changed("bump-revision")
 	err = o.validate(fs)
 	if err == nil && slices.ContainsFunc(membershipFlags, fs.Changed) {
 		o.Seed, err = o.membership.Seed()
@@ -160,7 +169,7 @@ func (o *restoreOptions) validate(fs *pflag.FlagSet) error {
 	case slices.Contains(daemonDirs, ""):
 		return errors.New("--store-dir or --consensus-dir is empty: specify a directory")
 	case len(o.storeDirs) != len(o.logDirs):
-		// A restored store does not know its seed ID. It would apply the entries of an older log to the restored keys.
+		// A restored store and an older log would refuse each other.
 		return errors.New("a member's store and log must be restored together: specify one --consensus-dir for each --store-dir; " +
 			"if they belong on different machines, move one directory afterwards")
 	case o.Replace && len(daemonDirs) == 0:

@@ -48,7 +48,7 @@ var startCases = []startCase{
 
 	{oracle: harness.Etcd37, args: "-no-such-flag", status: 2},
 	{oracle: harness.Etcd37, args: "--name", status: 2},
-	{oracle: harness.Etcd37, args: "--enable-pprof=yes", status: 2},
+	{oracle: harness.Etcd37, args: "--enable-pprof=maybe", status: 2},
 	{oracle: harness.Etcd37, args: "--heartbeat-interval=100ms", status: 2},
 	{oracle: harness.Etcd37, args: "--snapshot-count=-1", status: 2},
 	{oracle: harness.Etcd37, args: "--grpc-keepalive-interval=5", status: 2},
@@ -61,7 +61,7 @@ var startCases = []startCase{
 	{oracle: harness.Etcd37, file: "heartbeat-interval: 100ms\n", status: 1},
 	{oracle: harness.Etcd37, args: "--enable-pprof true", status: 1},
 	{oracle: harness.Etcd37, args: "--heartbeat-interval=0", status: 1},
-	{oracle: harness.Etcd37, args: "--auto-compaction-retention=2d", status: 1},
+	{oracle: harness.Etcd37, args: "--auto-compaction-retention=2x", status: 1},
 	{oracle: harness.Etcd37, args: "--auth-token=none", status: 1},
 	{oracle: harness.Etcd37, args: "--auth-token=jwt,sign-method=RS256,priv-key=absent", status: 1},
 	{oracle: harness.Etcd37, args: "--initial-cluster-state=existing", status: 1},

@@ -13,6 +13,7 @@ import (
 
 	"github.com/quartet-kv/quartet/consensusd"
 	"github.com/quartet-kv/quartet/deploy/bar"
+	"github.com/quartet-kv/quartet/deploy/internal/install"
 	"github.com/quartet-kv/quartet/proto/logpb"
 	"github.com/quartet-kv/quartet/services/daemon"
 	"github.com/quartet-kv/quartet/stored"
@@ -81,8 +82,11 @@ Keep the old directory. Restore to a new one, with the member's --name and --ini
 // listLogged lists the writes that the Raft log in dir has after an index. They are not applied, because
 // their results can depend on lost keys.
 func listLogged(out io.Writer, dir string, after uint64) {
-	err := fmt.Errorf("%s holds no Raft log", dir)
-	if consensusd.Begun(dir) {
+	err := install.CheckLog(dir)
+	if err == nil && !consensusd.Begun(dir) {
+		err = fmt.Errorf("%s holds no Raft log", dir)
+	}
+	if err == nil {
 		err = consensusd.ReadLog(dir, after, daemon.NewLog("warn"), func(payload []byte) error { return listBatch(out, payload) })
 	}
 	if err != nil {
@@ -103,7 +107,7 @@ func listBatch(out io.Writer, payload []byte) error {
 			err = proto.Unmarshal(c.Body, put)
 		case logpb.Command_DELETE_RANGE:
 			err = proto.Unmarshal(c.Body, del)
-		case logpb.Command_TXN, logpb.Command_COMPACTOR_TXN:
+		case logpb.Command_TXN, logpb.Command_COMPACTOR_TXN, logpb.Command_TXN_V2:
 			err = proto.Unmarshal(c.Body, txn)
 		case logpb.Command_AUTH:
 			fmt.Fprintln(out, "logged change of users, roles or authentication")

@@ -21,8 +21,8 @@ import (
 
 	"github.com/quartet-kv/quartet/deploy/allinone"
 	"github.com/quartet-kv/quartet/deploy/etcdflags"
+	"github.com/quartet-kv/quartet/deploy/internal/assembly"
 	"github.com/quartet-kv/quartet/deploy/split"
-	"github.com/quartet-kv/quartet/leased"
 	"github.com/quartet-kv/quartet/services/budget"
 	"github.com/quartet-kv/quartet/services/daemon"
 	"github.com/quartet-kv/quartet/services/datadir"
@@ -52,10 +52,9 @@ type upConfig struct {
 	tls        bool
 	log        daemon.LogFlags
 	memory     allinone.Memory
-	exportRate int64
 	compaction etcdflags.AutoCompaction
-	// consoleWrites lets the console change keys.
-	consoleWrites bool
+	// offered returns the flags that the daemons get unchanged.
+	offered func() map[string][]string
 	// swaps is true if a store will swap its engine, which takes a time that grows with its data.
 	swaps bool
 }
@@ -73,7 +72,7 @@ Ctrl-C stops the cluster.
 With --split, each daemon and a NATS server run as separate processes. The file processes.tsv in the
 data directory lists the name, PID, address and command line of each process, and logs/ holds their
 output. You can kill, pause and restart these processes manually to test failures.`,
-		Args: cobra.NoArgs,
+		Args: cobra.NoArgs, SuggestFor: []string{"start", "run", "serve", "server"},
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if done, err := source.Load(cmd.OutOrStdout(), c.validate); done || err != nil {
 				return err
@@ -89,13 +88,11 @@ output. You can kill, pause and restart these processes manually to test failure
 	fs.IntVar(&c.gateways, "gateways", 0, "number of gateways; 0 starts one for each member")
 	fs.StringVar(&c.clientAddr, "client-addr", clientDefault, "host:port of the first gateway; the other gateways use the following ports")
 	fs.StringVar(&c.console, "console-addr", consoleAuto, "host:port of the web console; auto is "+consoleDefault+" or a free loopback port, and off with --split; empty disables the console")
-	fs.BoolVar(&c.consoleWrites, "console-writes", false, consoleWritesUsage)
 	fs.StringVar(&c.dataDir, "data-dir", "./quartet-data", "data directory of the cluster")
 	stored.AddEngineFlags(fs, &c.engine, &c.options)
 	fs.BoolVar(&c.tls, "tls", false, "with --split, use mutual TLS between the processes; the certificates are generated in --data-dir")
 	fs.BoolVar(&c.split, "split", false, "run each daemon and a NATS server as separate processes")
-	c.exportRate = allinone.DefaultOptions().ExportBytesPerSecond
-	budget.SizeVar(fs, &c.exportRate, "export-bytes-per-second", exportRateUsage)
+	c.offered = assembly.OfferFlags(fs, "engine-option", "export-bytes-per-second", "console-writes", "audit-log-file")
 	c.compaction.AddFlags(fs)
 	c.log.AddFlags(fs, "warn")
 	c.memory.AddFlags(fs)
@@ -127,29 +124,31 @@ func (c *upConfig) validate() error {
 	if _, err := allinone.ClientAddresses(c.clientAddr, min(max(c.gatewayCount(), 1), gatewaysMax)); err != nil {
 		all = append(all, fmt.Errorf("--client-addr=%s: %w; use host:port", c.clientAddr, err))
 	}
-	if c.exportRate != 0 && c.exportRate < 1<<20 {
-		all = append(all, fmt.Errorf("--export-bytes-per-second=%d: use at least %d", c.exportRate, 1<<20))
-	}
 	if c.dataDir == "" {
 		all = append(all, errors.New("--data-dir is empty: specify a directory"))
-	}
-	if c.engine != stored.EngineMemory {
-		all = append(all, stored.CheckDurableEngine(c.engine))
 	}
 	if err := c.memoryPolicy().Check(c.memory.Budget); err != nil {
 		all = append(all, fmt.Errorf("--memory-budget=%s: with %d members and %d gateways %w",
 			budget.Format(c.memory.Budget), c.members, c.gatewayCount(), err))
 	}
-	return errors.Join(append(all, c.log.Validate(), c.memory.Validate(), c.validateCompaction())...)
+	return errors.Join(append(all, c.log.Validate(), c.memory.Validate(), c.validateDaemons())...)
 }
 
-// validateCompaction applies leased's checks, so that a wrong value fails before any daemon starts.
-func (c *upConfig) validateCompaction() error {
+// validateDaemons applies the daemons' own checks, so that a wrong value fails before any daemon starts.
+func (c *upConfig) validateDaemons() error {
+	d := assembly.DefaultConfig(c.dataDir)
+	d.Locate(assembly.Location{Consensus: "local", Store: "local"}) // required, but not dialed
+	d.Store.Engine = c.engine
+	d.Flags = c.daemonFlags()
+	return errors.Join(d.ApplyFlags(), d.Store.Validate(), d.Lease.Validate(), d.Gateway.Validate())
+}
+
+// daemonFlags returns the flags that the daemons get in both deployment modes.
+func (c *upConfig) daemonFlags() map[string][]string {
 	compaction, _ := c.compaction.Normalize()
-	lease := leased.DefaultConfig()
-	lease.Consensus, lease.Store = "consensusd-1", "stored-1" // required, but not dialed
-	lease.AutoCompactionMode, lease.AutoCompactionRetention = compaction.Mode, compaction.Retention
-	return lease.Validate()
+	flags := c.offered()
+	flags[daemon.RoleLeased] = append(flags[daemon.RoleLeased], "--auto-compaction-mode="+compaction.Mode, "--auto-compaction-retention="+compaction.Retention)
+	return flags
 }
 
 func (c *upConfig) run(ctx context.Context, log *slog.Logger, out io.Writer) error {
@@ -215,24 +214,14 @@ func (c *upConfig) cluster(dir string, addrs []string, log *slog.Logger) (func(c
 	if err := c.remember(dir); err != nil {
 		return nil, err
 	}
-	compaction, warning := c.compaction.Normalize()
+	_, warning := c.compaction.Normalize()
 	if warning != "" {
 		log.Warn(warning)
 	}
+	flags := c.daemonFlags()
 	if c.split {
-		flags := c.memory.DaemonFlags(c.members, len(addrs))
-		if compaction.Retention != "0" {
-			flags[daemon.RoleLeased] = append(flags[daemon.RoleLeased],
-				"--auto-compaction-mode="+compaction.Mode, "--auto-compaction-retention="+compaction.Retention)
-		}
-		if c.exportRate != 0 {
-			flags[daemon.RoleStored] = append(flags[daemon.RoleStored], fmt.Sprint("--export-bytes-per-second=", c.exportRate))
-		}
-		for _, option := range c.options {
-			flags[daemon.RoleStored] = append(flags[daemon.RoleStored], "--engine-option="+option)
-		}
-		if c.consoleWrites {
-			flags[daemon.RoleGatewayd] = append(flags[daemon.RoleGatewayd], "--console-writes")
+		for role, memory := range c.memory.DaemonFlags(c.members, len(addrs)) {
+			flags[role] = append(flags[role], memory...)
 		}
 		return split.New(split.Config{
 			Members: c.members, ClientAddrs: addrs, ConsoleAddr: c.console, DataDir: dir, Engine: c.engine,
@@ -240,9 +229,7 @@ func (c *upConfig) cluster(dir string, addrs []string, log *slog.Logger) (func(c
 		})
 	}
 	return allinone.NewUp(allinone.UpConfig{
-		Members: c.members, ClientAddrs: addrs, ConsoleAddr: c.console, DataDir: dir, Engine: c.engine, Log: log, Memory: c.memory,
-		EngineOptions: c.options, ExportBytesPerSecond: c.exportRate, ConsoleWrites: c.consoleWrites,
-		AutoCompactionMode: compaction.Mode, AutoCompactionRetention: compaction.Retention,
+		Members: c.members, ClientAddrs: addrs, ConsoleAddr: c.console, DataDir: dir, Engine: c.engine, Log: log, Memory: c.memory, Flags: flags,
 	})
 }
 

@@ -46,6 +46,7 @@ One store reads its index, but no values. If auth is enabled, the command requir
 	return cmd
 }
 
+// run prints the report. A prefix that looks like an address gets a hint, unless the cluster has such keys.
 func (o *usageOptions) run(cmd *cobra.Command, escaped string) error {
 	if o.format != "table" && o.format != "json" {
 		return fmt.Errorf("--write-out=%s: use table or json", o.format)
@@ -54,6 +55,13 @@ func (o *usageOptions) run(cmd *cobra.Command, escaped string) error {
 	if err != nil {
 		return err
 	}
+	found := false
+	mistaken := isEndpoints(escaped) && !cmd.Flags().Changed("endpoints")
+	defer func() {
+		if mistaken && !found {
+			fmt.Fprintf(cmd.ErrOrStderr(), "hint: the argument is a key prefix; did you mean --endpoints=%s?\n", keytext.HidePasswords(escaped))
+		}
+	}()
 	client, err := o.client.connect()
 	if err != nil {
 		return err
@@ -68,6 +76,7 @@ func (o *usageOptions) run(cmd *cobra.Command, escaped string) error {
 	if err != nil {
 		return fmt.Errorf("get the usage from %s: %w", strings.Join(client.Endpoints(), ","), err)
 	}
+	found = r.Total.GetVersions() > 0
 	report := usageReport{r.Revision, r.CompactRevision, newUsageRow(r.Total), convertEach(r.LargestKeys, newUsageRow), convertEach(r.MostVersions, newUsageRow)}
 	if o.format == "json" {
 		return json.NewEncoder(cmd.OutOrStdout()).Encode(report)

@@ -9,6 +9,7 @@ COPY . .
 # An image that was pulled some time ago may have an older Go than go.work asks for.
 RUN GOTOOLCHAIN=auto CGO_ENABLED=0 go build -trimpath -ldflags=-s -o /image/quartet ./deploy/cmd/quartet && \
     for i in 1 2 3; do mkdir -p /image/restore/store-$i /image/restore/consensus-$i; done && \
+    mkdir -p -m 1777 /image/root/tmp && \
     mkdir /image/data /image/certs /image/bin && ln -s /quartet /image/bin/etcd && ln -s /quartet /image/bin/quartet && \
     GOTOOLCHAIN=auto CGO_ENABLED=0 go build -trimpath -ldflags=-s -o /image/bin/etcdctl go.etcd.io/etcd/etcdctl/v3 && \
     cp /etc/ssl/certs/ca-certificates.crt /image
@@ -24,14 +25,14 @@ COPY --from=build /image/ca-certificates.crt /usr/share/quartet/ca-certificates.
 COPY --from=build --chown=65532:65532 /image/data /data
 COPY --from=build --chown=65532:65532 /image/certs /certs
 COPY --from=build --chown=65532:65532 /image/restore /restore
+# COPY keeps the mode of /tmp only as part of its parent directory.
+COPY --from=build /image/root /
 USER 65532:65532
 ENTRYPOINT ["/quartet"]
 CMD ["etcd"]
 
 FROM quartet AS etcd
 USER 0:0
-# Each WORKDIR creates its directory.
-WORKDIR /tmp
 WORKDIR /var/lib/etcd
 EXPOSE 2379 2380
 

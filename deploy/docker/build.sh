@@ -6,7 +6,8 @@ cd "$(dirname "$0")/../.."
 image=${1:-quartet:latest}
 context=$(mktemp -d)
 trap 'rm -rf "$context"' EXIT
-mkdir -p "$context"/image/{data,certs,bin,restore/{store,consensus}-{1,2,3}}
+mkdir -p "$context"/image/{data,certs,root/tmp,bin,restore/{store,consensus}-{1,2,3}}
+chmod 1777 "$context/image/root/tmp"
 ln -s /quartet "$context/image/bin/etcd"
 ln -s /quartet "$context/image/bin/quartet"
 # The CA bundle of Debian, of Fedora, or of macOS.

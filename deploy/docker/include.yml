@@ -22,11 +22,14 @@ x-ready: &ready
 x-client: &client
   QUARTET_USER: root:${QUARTET_ROOT_PASSWORD:-}
   QUARTET_CACERT: ${QUARTET_TLS_CA:-}
+x-bucket: &bucket
+  AWS_ACCESS_KEY_ID: ${QUARTET_BACKUP_KEY_ID:-}
+  AWS_SECRET_ACCESS_KEY: ${QUARTET_BACKUP_SECRET:-}
 x-backend: &backend
   <<: *daemon
   volumes: ["quartet-certs:/certs:ro"]
   networks: [quartet-daemons]
-  depends_on: {quartet-certs: {condition: service_completed_successfully}}
+  depends_on: {quartet-check: {condition: service_completed_successfully}}
 x-consensusd: &consensusd
   <<: *backend
   environment:
@@ -40,7 +43,7 @@ x-consensusd: &consensusd
 x-stored: &stored
   <<: *backend
   networks: [quartet-daemons, quartet-bus]
-  depends_on: {quartet-certs: {condition: service_completed_successfully}, quartet-nats: {condition: service_started}}
+  depends_on: {quartet-check: {condition: service_completed_successfully}, quartet-nats: {condition: service_started}}
   environment:
     QUARTET_STORED_DATA_DIR: /data
     QUARTET_STORED_NATS: nats://quartet-nats:4222
@@ -65,6 +68,8 @@ x-member: &member
   <<: *daemon
   profiles: [quartet-compact]
   networks: [quartet-members]
+  working_dir: /data
+  depends_on: {quartet-check: {condition: service_completed_successfully}}
   healthcheck: &member-ready
     <<: *ready
     test: [CMD, /quartet, health, "http://127.0.0.1:2379/readyz", --success-file=/dev/shm/healthy, --pause=30s]
@@ -73,6 +78,7 @@ x-member: &member
     QUARTET_USER: root:${QUARTET_ROOT_PASSWORD:-}
     QUARTET_MEMBER_ROOT_PASSWORD: ${QUARTET_ROOT_PASSWORD:-}
     QUARTET_MEMBER_CONSOLE_WRITES: ${QUARTET_CONSOLE_WRITES:-false}
+    QUARTET_MEMBER_AUDIT_LOG_FILE: ${QUARTET_AUDIT_LOG_FILE:-}
     ETCD_AUTO_COMPACTION_MODE: ${QUARTET_AUTO_COMPACTION_MODE:-}
     ETCD_AUTO_COMPACTION_RETENTION: ${QUARTET_AUTO_COMPACTION_RETENTION:-}
 x-flags:
@@ -86,21 +92,58 @@ services:
     <<: *daemon
     command: [balancer, "--listen-addr=0.0.0.0:2379", "--console-listen=0.0.0.0:2378", "--health-listen=0.0.0.0:2381", "--endpoints=quartet-gatewayd:2379", --health-check, --retry-delay=2s, *log-level]
     environment: *client
-    volumes: ["quartet-certs:/certs:ro"]
-    ports: ["127.0.0.1:${QUARTET_PORTS:-2379}:2379", "127.0.0.1:${QUARTET_CONSOLE_PORT:-2378}:2378"]
+    volumes: ["quartet-certs:/certs:ro", "quartet-tmp:/tmp"]
+    working_dir: /tmp # "quartet doctor" measures the disk of this volume
+    ports: ["${QUARTET_BIND:-127.0.0.1}:${QUARTET_PORTS:-2379}:2379", "127.0.0.1:${QUARTET_CONSOLE_PORT:-2378}:2378"]
     networks: [quartet-clients, default]
-    depends_on: {quartet-gatewayd: {condition: service_healthy}} # "up --detach" returns when the cluster serves
-    healthcheck: *ready
+    depends_on: [quartet-gatewayd]
+    healthcheck:
+      <<: *ready
+      test: [CMD, /quartet, health, "http://127.0.0.1:2381/health?exclude=CORRUPT", --success-file=/dev/shm/healthy, --pause=30s]
+  # Every "up" runs this service, which fails unless the balancer serves keys and leases. CORRUPT concerns only one member.
+  quartet-probe:
+    <<: *daemon
+    restart: "no"
+    command: [health, "http://quartet:2381/health?exclude=CORRUPT", --wait=2m]
+    networks: [quartet-clients]
+    depends_on: [quartet]
+  # "up --detach" waits for the probe only because this service depends on it. It idles, because an exit would fail "up --wait".
+  quartet-ready:
+    <<: *daemon
+    command: [balancer, --log-level=error]
+    network_mode: none
+    depends_on: {quartet-probe: {condition: service_completed_successfully}}
+  # Validates the variables before any daemon starts.
+  quartet-check:
+    <<: *daemon
+    restart: "no"
+    command: [check-env]
+    environment:
+      QUARTET_AUDIT_LOG_FILE: ${QUARTET_AUDIT_LOG_FILE:-}
+      QUARTET_AUTO_COMPACTION_MODE: ${QUARTET_AUTO_COMPACTION_MODE:-}
+      QUARTET_AUTO_COMPACTION_RETENTION: ${QUARTET_AUTO_COMPACTION_RETENTION:-}
+      QUARTET_CONSOLE_WRITES: ${QUARTET_CONSOLE_WRITES:-}
+      QUARTET_ENGINE_1: ${QUARTET_ENGINE_1:-}
+      QUARTET_ENGINE_2: ${QUARTET_ENGINE_2:-}
+      QUARTET_ENGINE_3: ${QUARTET_ENGINE_3:-}
+      QUARTET_GATEWAYD_CERT_FILE: ${QUARTET_GATEWAYD_CERT_FILE:-}
+      QUARTET_GATEWAYD_KEY_FILE: ${QUARTET_GATEWAYD_KEY_FILE:-}
+      QUARTET_GATEWAYD_ROOT_PASSWORD: ${QUARTET_ROOT_PASSWORD:-}
+      QUARTET_LOG_LEVEL: ${QUARTET_LOG_LEVEL:-}
+      QUARTET_TLS_CA: ${QUARTET_TLS_CA:-}
+    volumes: ["quartet-certs:/certs:ro"]
+    network_mode: none
+    depends_on: {quartet-certs: {condition: service_completed_successfully}}
   quartet-gatewayd:
     <<: *backend
     command: [gatewayd, "--client-listen=0.0.0.0:2379", "--console-listen=0.0.0.0:2378", "--advertise-client-urls=quartet:2379", --adapt-client-urls, "--consensus=quartet-consensusd-1:2480,quartet-consensusd-2:2480,quartet-consensusd-3:2480", "--nats=nats://quartet-nats:4222", --unsent-bytes=512MiB, --max-connection-age=2m, --tls-cert=/certs/gatewayd.crt, --tls-key=/certs/gatewayd.key, --tls-ca=/certs/ca.crt, *log-level]
     environment:
       QUARTET_GATEWAYD_LISTEN_METRICS_URLS: http://0.0.0.0:2381
       QUARTET_GATEWAYD_ROOT_PASSWORD: ${QUARTET_ROOT_PASSWORD:-}
-      # These two come from .env, or stay unset. An empty value would turn off the TLS of a configuration file.
-      QUARTET_GATEWAYD_CERT_FILE: null
-      QUARTET_GATEWAYD_KEY_FILE: null
+      QUARTET_GATEWAYD_CERT_FILE: ${QUARTET_GATEWAYD_CERT_FILE:-}
+      QUARTET_GATEWAYD_KEY_FILE: ${QUARTET_GATEWAYD_KEY_FILE:-}
       QUARTET_GATEWAYD_CONSOLE_WRITES: ${QUARTET_CONSOLE_WRITES:-false}
+      QUARTET_GATEWAYD_AUDIT_LOG_FILE: ${QUARTET_AUDIT_LOG_FILE:-}
     deploy: {replicas: "${QUARTET_GATEWAYS:-1}"}
     ports: ["127.0.0.1::2379", "127.0.0.1::2378"]
     networks: [quartet-daemons, quartet-bus, quartet-clients]
@@ -148,7 +191,7 @@ services:
     image: ${QUARTET_IMAGE:-quartet:latest}
     user: "65532:65532"
     build: &build {context: ../.., dockerfile: deploy/docker/Dockerfile, target: quartet, args: {GO_IMAGE: "${QUARTET_GO_IMAGE:-golang:1.26}"}}
-    command: [certs, --dir=/certs, "--hosts=127.0.0.1,localhost,quartet,quartet-gatewayd,quartet-nats,quartet-consensusd-1,quartet-consensusd-2,quartet-consensusd-3,quartet-stored-1,quartet-stored-2,quartet-stored-3,quartet-leased-1,quartet-leased-2,quartet-leased-3"]
+    command: [certs, --dir=/certs, "--hosts=127.0.0.1,localhost,quartet,quartet-gatewayd,quartet-nats,quartet-consensusd-1,quartet-consensusd-2,quartet-consensusd-3,quartet-stored-1,quartet-stored-2,quartet-stored-3,quartet-leased-1,quartet-leased-2,quartet-leased-3", "--hosts=${QUARTET_HOSTS:-}"]
     volumes: ["quartet-certs:/certs"]
     read_only: true
     network_mode: none
@@ -177,15 +220,20 @@ services:
     ports: ["127.0.0.1:${QUARTET_SINGLE_PORT:-2389}:2379", "127.0.0.1::2378"]
     volumes: ["quartet-single:/data"]
     networks: [quartet-clients]
+    working_dir: /data
+    depends_on: {quartet-check: {condition: service_completed_successfully}}
     environment: *member-environment
     healthcheck: *member-ready
-  # Backs up the cluster continuously to the volume "backups". deploy/docs/backup.md explains the commands.
+  # Backs up the cluster continuously. deploy/docs/backup.md explains the commands.
   quartet-backup:
     <<: *daemon
     profiles: [quartet-backup]
-    command: [backup, run, "--endpoints=quartet-gatewayd:2379", --to=/data/backups, --temp-dir=/data, "--metrics-listen=0.0.0.0:2490"]
-    environment: *client
-    volumes: ["quartet-backups:/data", "quartet-certs:/certs:ro"]
+    command: [backup, run, "--endpoints=quartet-gatewayd:2379", "--to=${QUARTET_BACKUP_URL:-/data/backups}", --temp-dir=/data, "--metrics-listen=0.0.0.0:2490"]
+    environment:
+      <<: [*client, *bucket]
+      QUARTET_ENDPOINTS: gatewayd:2379
+    volumes: ["${QUARTET_BACKUP_DIR:-quartet-backups}:/data", "quartet-certs:/certs:ro", "quartet-tmp:/tmp"]
+    working_dir: /tmp
     networks: [quartet-clients]
     depends_on: {quartet-gatewayd: {condition: service_healthy}}
     # It is unhealthy while it lags more than 30 s behind the cluster.
@@ -198,11 +246,12 @@ services:
     build: *build
     entrypoint: [/quartet, --replace=true, --store-dir=/restore/store-1, --store-dir=/restore/store-2, --store-dir=/restore/store-3, --consensus-dir=/restore/consensus-1, --consensus-dir=/restore/consensus-2, --consensus-dir=/restore/consensus-3]
     command: [backup, restore, --help]
-    volumes: ["quartet-store-1:/restore/store-1", "quartet-store-2:/restore/store-2", "quartet-store-3:/restore/store-3", "quartet-backups:/data", "quartet-consensus-1:/restore/consensus-1", "quartet-consensus-2:/restore/consensus-2", "quartet-consensus-3:/restore/consensus-3"]
-    network_mode: none
+    environment: *bucket
+    volumes: ["quartet-store-1:/restore/store-1", "quartet-store-2:/restore/store-2", "quartet-store-3:/restore/store-3", "${QUARTET_BACKUP_DIR:-quartet-backups}:/data", "quartet-consensus-1:/restore/consensus-1", "quartet-consensus-2:/restore/consensus-2", "quartet-consensus-3:/restore/consensus-3"]
+    networks: [quartet-clients]
 networks:
   quartet-daemons: {internal: true}
   quartet-bus: {internal: true}
   quartet-clients: {}
   quartet-members: {}
-volumes: {quartet-certs: {}, quartet-consensus-1: {}, quartet-consensus-2: {}, quartet-consensus-3: {}, quartet-store-1: {}, quartet-store-2: {}, quartet-store-3: {}, quartet-member-1: {}, quartet-member-2: {}, quartet-member-3: {}, quartet-single: {}, quartet-backups: {}}
+volumes: {quartet-certs: {}, quartet-consensus-1: {}, quartet-consensus-2: {}, quartet-consensus-3: {}, quartet-store-1: {}, quartet-store-2: {}, quartet-store-3: {}, quartet-member-1: {}, quartet-member-2: {}, quartet-member-3: {}, quartet-single: {}, quartet-backups: {}, quartet-tmp: {}}

@@ -32,6 +32,7 @@ func (in input) parse(t *testing.T) (etcdflags.Config, error) {
 // exported returns the settings of c, without its messages.
 func exported(c etcdflags.Config) map[string]any {
 	c.Warnings, c.WithoutEffect = nil, nil
+	c.Origins = nil
 	fields := map[string]any{}
 	for field, value := range reflect.ValueOf(c).Fields() {
 		if field.IsExported() {
@@ -78,7 +79,9 @@ func TestInputsMeanWhatTheyMeanToEtcd(t *testing.T) {
 		{input: input{env: "ETCD_VERSION=3.5.21"}, warning: "ETCD_VERSION"},
 		{input: input{env: "ETCD_OTHER_PASSWORD=secret ETCD_DISCOVERY_PASSWORD=secret"}, warning: "ETCD_OTHER_PASSWORD"},
 		{input: input{env: "ETCD_UNSUPPORTED_ARCH=arm ETCD_NAME= ETCD_PROXY=http://proxy:3128 ETCDCTL_API=3"}},
-		{input: input{env: "ETCD_ENABLE_V2=no"}, warning: "ETCD_ENABLE_V2"},
+		{input: input{env: "ETCD_ENABLE_V2=maybe"}, warning: "ETCD_ENABLE_V2"},
+		{input: input{env: "ETCD_ENABLE_PPROF=Yes ETCD_CORRUPT_CHECK_TIME=1d ETCD_AUTO_COMPACTION_MODE=Revision ETCD_LOG_FORMAT=JSON"},
+			same: "--enable-pprof --corrupt-check-time=24h --auto-compaction-mode=revision --log-format=json"},
 		{input: input{env: "ETCD_PROXY=on"}, warning: "runs as a member"},
 		{input: input{env: "ETCD_EXPERIMENTAL_WATCH_PROGRESS_NOTIFY_INTERVAL=5"}, warning: "using the default"},
 		{input: input{env: "ETCD_LOG_OUTPUT=absent/a.log"}, warning: "log-output is ignored"},

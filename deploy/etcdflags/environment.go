@@ -1,51 +1,30 @@
 package etcdflags
 
 import (
+	"errors"
 	"fmt"
 	"maps"
 	"slices"
 	"strings"
 
-	"github.com/spf13/pflag"
-
 	"github.com/quartet-kv/quartet/gatewayd"
+	"github.com/quartet-kv/quartet/services/settings"
 )
 
-// variableName returns the name of a flag's environment variable.
-func variableName(prefix, flag string) string {
-	return prefix + strings.ToUpper(strings.ReplaceAll(flag, "-", "_"))
-}
-
-// variables returns the variables with a prefix. As in etcd, an empty variable is unset.
-func variables(environ []string, prefix string) map[string]string {
-	env := make(map[string]string)
-	for _, assignment := range environ {
-		if name, v, _ := strings.Cut(assignment, "="); v != "" && strings.HasPrefix(name, prefix) {
-			env[name] = v
-		}
-	}
-	return env
-}
-
 // ownEnvironment sets those of Quartet's own flags that are not on the command line from QUARTET_MEMBER_*.
-func (f *Flags) ownEnvironment(environ []string) (problems []error) {
+func (f *Flags) ownEnvironment(environ []string, origins settings.Origins) error {
 	const prefix = "QUARTET_MEMBER_"
-	env := variables(environ, prefix)
-	f.fs.VisitAll(func(set *pflag.Flag) {
-		name := variableName(prefix, set.Name)
-		if v, ok := env[name]; ok && isOwn(set.Name) && !set.Changed {
-			if err := f.fs.Set(set.Name, v); err != nil {
-				problems = append(problems, fmt.Errorf("%s=%s: %w", name, v, err))
-			}
-		}
-	})
-	return problems
+	env := settings.Variables(environ, prefix)
+	for _, row := range table {
+		delete(env, settings.VariableName(prefix, row.name))
+	}
+	return origins.SetFromVariables(f.fs, prefix, env)
 }
 
 // etcdEnvironment sets etcd's flags from ETCD_*. Warnings never show a value, because the variables
 // of other programs may hold passwords.
-func (f *Flags) etcdEnvironment(environ []string) (warnings []string, problems []error) {
-	env := variables(environ, "ETCD_")
+func (f *Flags) etcdEnvironment(environ []string, origins settings.Origins) (warnings []string, problems []error) {
+	env := settings.Variables(environ, "ETCD_")
 	delete(env, "ETCD_UNSUPPORTED_ARCH") // only permits etcd to run on this processor
 	delete(env, gatewayd.RootPasswordVariable)
 	delete(env, passwordFileVariable)
@@ -54,7 +33,7 @@ func (f *Flags) etcdEnvironment(environ []string) (warnings []string, problems [
 			continue
 		}
 		for _, spelling := range []string{row.name, experimental + row.name} {
-			name := variableName("ETCD_", spelling)
+			name := settings.VariableName("ETCD_", spelling)
 			v, ok := env[name]
 			if !ok {
 				continue
@@ -66,8 +45,9 @@ func (f *Flags) etcdEnvironment(environ []string) (warnings []string, problems [
 			case shadowed:
 				warnings = append(warnings, fmt.Sprintf("environment variable %s is ignored, because --%s is already set", name, row.name))
 			default:
+				origins[row.name] = name
 				if err := f.fs.Set(row.name, v); err != nil && row.inAllVersions() {
-					problems = append(problems, fmt.Errorf("%s=%s: %w", name, v, err))
+					problems = append(problems, fmt.Errorf("%s=%s: %w", name, v, errors.Unwrap(err)))
 				} else if err != nil {
 					warnings = append(warnings, fmt.Sprintf("environment variable %s is ignored, because it is neither true nor false", name))
 				}

@@ -24,6 +24,7 @@ import (
 	"go.etcd.io/etcd/client/pkg/v3/transport"
 
 	"github.com/quartet-kv/quartet/gatewayd"
+	"github.com/quartet-kv/quartet/services/settings"
 	"github.com/quartet-kv/quartet/services/trace"
 )
 
@@ -59,6 +60,8 @@ type Config struct {
 	Trace trace.Config
 	// Gateway is all that is about clients.
 	Gateway gatewayd.Config
+	// Origins names the variable or the line of the file that has set a flag.
+	Origins settings.Origins
 	values  map[string]string
 	// onCommandLine has the flags whose value comes neither from a variable nor from the file.
 	onCommandLine map[string]bool
@@ -88,6 +91,7 @@ func Register(fs *pflag.FlagSet) *Flags {
 			set.NoOptDefVal = "true"
 		}
 	}
+	settings.AcceptSpellings(fs)
 	fs.SetNormalizeFunc(func(_ *pflag.FlagSet, name string) pflag.NormalizedName {
 		return pflag.NormalizedName(strings.TrimPrefix(name, experimental))
 	})
@@ -101,11 +105,11 @@ const experimental = "experimental-"
 // gives it), or the configuration file. It returns every violation at once.
 // The error wraps a *UsageError if a value on the command line is malformed.
 func (f *Flags) Config(environ []string) (Config, error) {
-	c := Config{values: make(map[string]string), Gateway: gatewayd.DefaultConfig()}
+	c := Config{values: make(map[string]string), Origins: settings.Origins{}, Gateway: gatewayd.DefaultConfig()}
 	c.onCommandLine = make(map[string]bool)
 	f.fs.Visit(func(set *pflag.Flag) { c.onCommandLine[set.Name] = true })
-	problems := f.ownEnvironment(environ)
-	warnings, invalid := f.etcdEnvironment(environ)
+	problems := []error{f.ownEnvironment(environ, c.Origins)}
+	warnings, invalid := f.etcdEnvironment(environ, c.Origins)
 	if path := f.fs.Lookup("config-file").Value.String(); path != "" {
 		clear(c.onCommandLine)
 		problems = append(problems, f.file(path, &c)...)
@@ -139,10 +143,10 @@ func (f *Flags) Config(environ []string) (Config, error) {
 	problems = append(problems, c.unsupported()...)
 	problems = append(problems, c.cluster()...)
 	c.clients()
-	problems = append(problems, c.rootPassword(variables(environ, "")))
+	problems = append(problems, c.rootPassword(settings.Variables(environ, "")))
 	console := f.fs.Lookup("console-listen")
 	problems = append(problems, c.security(console != nil && console.Changed)...)
-	return c, errors.Join(problems...)
+	return c, c.Origins.Explain(errors.Join(problems...))
 }
 
 // describe returns a flag with its value for the log, without secrets.

@@ -1,7 +1,6 @@
 package etcdflags
 
 import (
-	"cmp"
 	"fmt"
 	"io"
 	"math"
@@ -81,6 +80,7 @@ func (f *Flags) file(path string, c *Config) (problems []error) {
 			c.WithoutEffect = append(c.WithoutEffect, describe(set)+" beside --config-file")
 			_ = set.Value.Set(row.value) // the default is valid
 			set.Changed = false
+			delete(c.Origins, row.name)
 		}
 	}
 	for _, e := range entries {
@@ -101,6 +101,7 @@ func (f *Flags) file(path string, c *Config) (problems []error) {
 			c.warn("%s: key %s is ignored, as in etcd; the file has this setting under %s", at, e.Key, keyOf(name))
 		case isOwn(set.Name) && set.Changed:
 		default:
+			c.Origins[set.Name] = at
 			err := f.setFromFile(set, e)
 			row, _ := lookup(set.Name)
 			if err != nil && (isOwn(set.Name) || row.inAllVersions()) {
@@ -114,9 +115,6 @@ func (f *Flags) file(path string, c *Config) (problems []error) {
 	return problems
 }
 
-// yamlBooleans are the spellings that YAML 1.1, which etcd reads, has in addition to true and false.
-var yamlBooleans = map[string]string{"y": "true", "yes": "true", "on": "true", "n": "false", "no": "false", "off": "false"}
-
 // setFromFile translates a value of the file to the syntax of its flag and sets the flag.
 func (f *Flags) setFromFile(set *pflag.Flag, e settings.Entry) error {
 	if e.Nested {
@@ -124,12 +122,9 @@ func (f *Flags) setFromFile(set *pflag.Flag, e settings.Entry) error {
 	}
 	v := strings.Join(e.Values, ",")
 	row, _ := lookup(set.Name)
-	boolean := set.Value.Type() == "bool"
 	switch {
-	case v == "" && (boolean || row.isInteger() || row.isDuration()):
+	case v == "" && (set.Value.Type() == "bool" || row.isInteger() || row.isDuration()):
 		return nil
-	case boolean:
-		v = cmp.Or(yamlBooleans[strings.ToLower(v)], v)
 	case row.isInteger(), row.name == "auto-compaction-retention":
 		v = withoutExponent(v)
 		if v == "0" && row.name == "self-signed-cert-validity" {

@@ -22,31 +22,6 @@ type Logs struct {
 
 const defaultRotation = `{"maxsize": 100, "maxage": 0, "maxbackups": 0, "localtime": false, "compress": false}`
 
-var logFlags = []flag{
-	{"log-level", used, false, "info"},
-	{"enable-log-rotation", used, true, "false"},
-	{"log-format", used, false, ""},
-	{"log-outputs", used, false, "default"},
-	{"log-rotation-config-json", used, false, defaultRotation},
-	{"logger", used, false, ""},
-
-	// Flags of etcd 3.4.
-	{"debug", used, true, "false"},
-	{"log-output", used, false, ""},
-	{"log-package-levels", ignored, false, ""},
-}
-
-var logUsages = map[string]string{
-	"log-level":                "lowest level that is logged: debug, info, warn, error, panic or fatal",
-	"log-format":               "json, console or text; if empty, text on standard error, and json on other outputs or under the program name etcd",
-	"log-outputs":              "comma-separated log destinations: stderr, stdout and file paths; or one of default (stderr) and systemd/journal",
-	"enable-log-rotation":      "rotate the log file; --log-outputs must name exactly one file",
-	"log-rotation-config-json": "rotation settings: maxsize (MiB), maxage (days), maxbackups, localtime, compress; an age or count of 0 keeps all files",
-	"logger":                   "log format if --log-format is empty: zap selects json, capnslog selects text",
-	"debug":                    "log at debug level in place of info (etcd 3.4)",
-	"log-output":               "older name of --log-outputs (etcd 3.4)",
-}
-
 // Level returns the level to log at for a value of --log-level.
 func (l Logs) Level(value string) string {
 	level := cmp.Or(strings.ToLower(value), "info")

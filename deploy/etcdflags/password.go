@@ -4,18 +4,15 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
-	"io"
-	"os"
-	"strings"
 
 	"github.com/quartet-kv/quartet/gatewayd"
+	"github.com/quartet-kv/quartet/services/settings"
 )
 
 const (
 	passwordFileVariable = gatewayd.RootPasswordVariable + "_FILE"
-	// passwordBytesMax is the part of a password that bcrypt uses. passwordFileBytesMax limits what is read of a file.
-	passwordBytesMax     = 72
-	passwordFileBytesMax = 4096
+	// passwordBytesMax is the part of a password that bcrypt uses.
+	passwordBytesMax = 72
 )
 
 // rootPassword reads the variables that enable auth: Quartet's own, and those of Bitnami's image of etcd. As in that image,
@@ -33,14 +30,17 @@ func (c *Config) rootPassword(env map[string]string) error {
 		return nil
 	}
 	if path := env[passwordFileVariable]; path != "" {
-		fromFile, err := readPassword(path)
+		file, err := settings.ReadSecret(path)
+		if err == nil && file.Text == "" {
+			err = errors.New("the file is empty")
+		}
 		if err != nil && password == "" && !c.HasData() && !c.Existing {
 			return fmt.Errorf("%s: %w; a new cluster would have no auth", passwordFileVariable, err)
 		}
 		if err != nil {
 			c.warn("environment variable %s is ignored: %v", passwordFileVariable, err)
 		}
-		password = cmp.Or(fromFile, password)
+		password = cmp.Or(file.Text, password)
 	}
 	if len(password) > passwordBytesMax {
 		c.warn("only the first %d bytes of %s count", passwordBytesMax, gatewayd.RootPasswordVariable)
@@ -48,23 +48,4 @@ func (c *Config) rootPassword(env map[string]string) error {
 	}
 	c.Gateway.NewClusterPassword = password
 	return nil
-}
-
-// readPassword returns the content of a file without its trailing line breaks. Its errors omit the path, which may be
-// a password in the wrong variable.
-func readPassword(path string) (string, error) {
-	f, err := os.Open(path)
-	if err != nil {
-		return "", errors.Unwrap(err)
-	}
-	defer f.Close()
-	raw, err := io.ReadAll(io.LimitReader(f, passwordFileBytesMax))
-	if err != nil {
-		return "", errors.Unwrap(err)
-	}
-	password := strings.TrimRight(string(raw), "\r\n")
-	if password == "" {
-		return "", errors.New("the file is empty")
-	}
-	return password, nil
 }

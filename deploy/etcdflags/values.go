@@ -13,6 +13,7 @@ import (
 	"go.etcd.io/etcd/client/pkg/v3/types"
 
 	"github.com/quartet-kv/quartet/services/budget"
+	"github.com/quartet-kv/quartet/services/settings"
 )
 
 // UsageError reports a command line that cannot be parsed. etcd exits with status 2 for it.
@@ -73,9 +74,7 @@ func (f flag) canonical(v string) (string, error) {
 			v = strconv.FormatInt(n, 10)
 		}
 	case f.isDuration():
-		if _, err = time.ParseDuration(v); err != nil {
-			err = errors.New("must be a duration with a unit, such as 500ms, 30s or 2h")
-		}
+		_, err = settings.ParseDuration(v)
 	case f.isURLs():
 		_, err = types.NewURLs(strings.Split(v, ","))
 	case f.name == "feature-gates":
@@ -142,6 +141,6 @@ func (c *Config) units(flag string, unit time.Duration) time.Duration {
 
 // duration returns the value of a duration flag.
 func (c *Config) duration(flag string) time.Duration {
-	d, _ := time.ParseDuration(c.values[flag]) // checked by canonical
+	d, _ := settings.ParseDuration(c.values[flag]) // checked by canonical
 	return d
 }

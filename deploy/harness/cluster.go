@@ -46,7 +46,7 @@ type Options struct {
 	// ElectionTimeout replaces the default of 1 s, and the heartbeat interval becomes a tenth of it.
 	// A cluster of kind Up keeps the default.
 	ElectionTimeout time.Duration
-	// GatewayTTL replaces the time for which a dead gateway of a Split cluster stays in member lists.
+	// GatewayTTL replaces the time for which a dead gateway of a Split cluster counts as running.
 	GatewayTTL time.Duration
 	// Env is added to the environment of every process, as KEY=value.
 	Env []string

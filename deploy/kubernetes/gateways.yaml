@@ -77,7 +77,7 @@ spec:
             - --consensus=quartet-0.quartet-members:2380,quartet-1.quartet-members:2380,quartet-2.quartet-members:2380
             - --client-listen=https://0.0.0.0:2379
             - --advertise-client-urls=https://quartet.$(POD_NAMESPACE).svc:2379
-            # Clients reconnect periodically, which spreads them over new gateways.
+            # etcd's Go clients reconnect periodically, which spreads them over new gateways.
             - --max-connection-age=2m
             - --listen-metrics-urls=http://0.0.0.0:2381
             - --cert-file=/certs/server/tls.crt

@@ -1063,7 +1063,9 @@ type DeliverStart struct {
 	// of the stores. Releases before 0.4.0 take it for the stream of another member's store.
 	Preview bool `protobuf:"varint,8,opt,name=preview,proto3" json:"preview,omitempty"`
 	// Lineage describes the entries that the store has applied. It may end before after.
-	Lineage       *logpb.Lineage `protobuf:"bytes,9,opt,name=lineage,proto3" json:"lineage,omitempty"`
+	Lineage *logpb.Lineage `protobuf:"bytes,9,opt,name=lineage,proto3" json:"lineage,omitempty"`
+	// Origin is that of the store's data. The member refuses a store whose origin differs from the log's.
+	Origin        *logpb.Origin `protobuf:"bytes,10,opt,name=origin,proto3" json:"origin,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1157,6 +1159,13 @@ func (x *DeliverStart) GetPreview() bool {
 func (x *DeliverStart) GetLineage() *logpb.Lineage {
 	if x != nil {
 		return x.Lineage
+	}
+	return nil
+}
+
+func (x *DeliverStart) GetOrigin() *logpb.Origin {
+	if x != nil {
+		return x.Origin
 	}
 	return nil
 }
@@ -1305,7 +1314,9 @@ type DeliverResponse struct {
 	// have continued without the entries of such a log. Releases before 0.4.0 send false.
 	Unconfirmed bool `protobuf:"varint,9,opt,name=unconfirmed,proto3" json:"unconfirmed,omitempty"`
 	// Lineage describes the log, also beyond commit. It is set in the first response, and in the first after a change.
-	Lineage       *logpb.Lineage `protobuf:"bytes,10,opt,name=lineage,proto3" json:"lineage,omitempty"`
+	Lineage *logpb.Lineage `protobuf:"bytes,10,opt,name=lineage,proto3" json:"lineage,omitempty"`
+	// Origin is that of the log. It is set in the first response.
+	Origin        *logpb.Origin `protobuf:"bytes,11,opt,name=origin,proto3" json:"origin,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1410,6 +1421,13 @@ func (x *DeliverResponse) GetLineage() *logpb.Lineage {
 	return nil
 }
 
+func (x *DeliverResponse) GetOrigin() *logpb.Origin {
+	if x != nil {
+		return x.Origin
+	}
+	return nil
+}
+
 type Entry struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Index         uint64                 `protobuf:"varint,1,opt,name=index,proto3" json:"index,omitempty"`
@@ -1507,9 +1525,11 @@ func (*ObserveRequest) Descriptor() ([]byte, []int) {
 }
 
 type GetStatusRequest struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// With_certificates requests Status.certificates. Releases up to 0.5.0 ignore it.
+	WithCertificates bool `protobuf:"varint,1,opt,name=with_certificates,json=withCertificates,proto3" json:"with_certificates,omitempty"`
+	unknownFields    protoimpl.UnknownFields
+	sizeCache        protoimpl.SizeCache
 }
 
 func (x *GetStatusRequest) Reset() {
@@ -1542,6 +1562,13 @@ func (*GetStatusRequest) Descriptor() ([]byte, []int) {
 	return file_consensuspb_consensus_proto_rawDescGZIP(), []int{23}
 }
 
+func (x *GetStatusRequest) GetWithCertificates() bool {
+	if x != nil {
+		return x.WithCertificates
+	}
+	return false
+}
+
 type Status struct {
 	state     protoimpl.MessageState `protogen:"open.v1"`
 	ClusterId uint64                 `protobuf:"varint,1,opt,name=cluster_id,json=clusterId,proto3" json:"cluster_id,omitempty"`
@@ -1572,7 +1599,7 @@ type Status struct {
 	// Fork is the last index that the log has of earlier epochs; 0: none.
 	Fork uint64 `protobuf:"varint,17,opt,name=fork,proto3" json:"fork,omitempty"`
 	// Origin is the epoch in which the log began. Above 1 it began with a restored
-	// state, which an empty store lacks.
+	// state, which an empty store lacks. It is 0 if a repair has replaced the log with the position of a store.
 	Origin uint64 `protobuf:"varint,18,opt,name=origin,proto3" json:"origin,omitempty"`
 	// Waits is told by the leader: for each learner, by its id, what it lacks to be a
 	// voter, empty when it is ready; and for each voter that it has not heard for an
@@ -1608,7 +1635,9 @@ type Status struct {
 	// Payload_bytes_max is the largest payload that the member accepts as the leader.
 	PayloadBytesMax int64 `protobuf:"varint,31,opt,name=payload_bytes_max,json=payloadBytesMax,proto3" json:"payload_bytes_max,omitempty"`
 	// Slowest_write is the longest recent write to the member's log, in nanoseconds. Release 0.4.0 and older leave it 0.
-	SlowestWrite  int64 `protobuf:"varint,32,opt,name=slowest_write,json=slowestWrite,proto3" json:"slowest_write,omitempty"`
+	SlowestWrite int64 `protobuf:"varint,32,opt,name=slowest_write,json=slowestWrite,proto3" json:"slowest_write,omitempty"`
+	// Certificates has the Unix time at which each certificate of the process expires, by file or server.
+	Certificates  map[string]int64 `protobuf:"bytes,33,rep,name=certificates,proto3" json:"certificates,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1867,6 +1896,13 @@ func (x *Status) GetSlowestWrite() int64 {
 	return 0
 }
 
+func (x *Status) GetCertificates() map[string]int64 {
+	if x != nil {
+		return x.Certificates
+	}
+	return nil
+}
+
 // Member is one row of the membership, which lives in the log and nowhere else.
 type Member struct {
 	state    protoimpl.MessageState `protogen:"open.v1"`
@@ -1897,11 +1933,14 @@ type Member struct {
 	// 24 hours before it, in ascending order. Replace_cause is the cause of the latest.
 	Replaced     []int64 `protobuf:"varint,14,rep,packed,name=replaced,proto3" json:"replaced,omitempty"`
 	ReplaceCause string  `protobuf:"bytes,15,opt,name=replace_cause,json=replaceCause,proto3" json:"replace_cause,omitempty"`
-	// Client_urls are the last known URLs of the member's gateways. Releases 0.1.0 and 0.2.0 store and
-	// forward them as an unknown field.
+	// Client_urls are the last known URLs of the gateway inside the member. Releases 0.1.0 and 0.2.0 store and
+	// forward them as an unknown field. Releases 0.3.0 to 0.5.0 also set them for a member of separate daemons.
 	ClientUrls []string `protobuf:"bytes,16,rep,name=client_urls,json=clientUrls,proto3" json:"client_urls,omitempty"`
 	// Token is a hash of the cluster token with which the member runs. It is 0 for releases before 0.4.0.
-	Token         uint64 `protobuf:"fixed64,17,opt,name=token,proto3" json:"token,omitempty"`
+	Token uint64 `protobuf:"fixed64,17,opt,name=token,proto3" json:"token,omitempty"`
+	// Gateways are the separate gateways that are bound to the member, or were until some minutes ago. Releases up to
+	// 0.5.0 store and forward them as an unknown field.
+	Gateways      []*AnnouncedGateway `protobuf:"bytes,18,rep,name=gateways,proto3" json:"gateways,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2055,6 +2094,153 @@ func (x *Member) GetToken() uint64 {
 	return 0
 }
 
+func (x *Member) GetGateways() []*AnnouncedGateway {
+	if x != nil {
+		return x.Gateways
+	}
+	return nil
+}
+
+type AnnouncedGateway struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	ClientUrls    []string               `protobuf:"bytes,2,rep,name=client_urls,json=clientUrls,proto3" json:"client_urls,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *AnnouncedGateway) Reset() {
+	*x = AnnouncedGateway{}
+	mi := &file_consensuspb_consensus_proto_msgTypes[26]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *AnnouncedGateway) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*AnnouncedGateway) ProtoMessage() {}
+
+func (x *AnnouncedGateway) ProtoReflect() protoreflect.Message {
+	mi := &file_consensuspb_consensus_proto_msgTypes[26]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use AnnouncedGateway.ProtoReflect.Descriptor instead.
+func (*AnnouncedGateway) Descriptor() ([]byte, []int) {
+	return file_consensuspb_consensus_proto_rawDescGZIP(), []int{26}
+}
+
+func (x *AnnouncedGateway) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *AnnouncedGateway) GetClientUrls() []string {
+	if x != nil {
+		return x.ClientUrls
+	}
+	return nil
+}
+
+type AnnounceGatewayRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Member        uint64                 `protobuf:"varint,1,opt,name=member,proto3" json:"member,omitempty"`
+	Gateway       *AnnouncedGateway      `protobuf:"bytes,2,opt,name=gateway,proto3" json:"gateway,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *AnnounceGatewayRequest) Reset() {
+	*x = AnnounceGatewayRequest{}
+	mi := &file_consensuspb_consensus_proto_msgTypes[27]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *AnnounceGatewayRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*AnnounceGatewayRequest) ProtoMessage() {}
+
+func (x *AnnounceGatewayRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_consensuspb_consensus_proto_msgTypes[27]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use AnnounceGatewayRequest.ProtoReflect.Descriptor instead.
+func (*AnnounceGatewayRequest) Descriptor() ([]byte, []int) {
+	return file_consensuspb_consensus_proto_rawDescGZIP(), []int{27}
+}
+
+func (x *AnnounceGatewayRequest) GetMember() uint64 {
+	if x != nil {
+		return x.Member
+	}
+	return 0
+}
+
+func (x *AnnounceGatewayRequest) GetGateway() *AnnouncedGateway {
+	if x != nil {
+		return x.Gateway
+	}
+	return nil
+}
+
+type AnnounceGatewayResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *AnnounceGatewayResponse) Reset() {
+	*x = AnnounceGatewayResponse{}
+	mi := &file_consensuspb_consensus_proto_msgTypes[28]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *AnnounceGatewayResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*AnnounceGatewayResponse) ProtoMessage() {}
+
+func (x *AnnounceGatewayResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_consensuspb_consensus_proto_msgTypes[28]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use AnnounceGatewayResponse.ProtoReflect.Descriptor instead.
+func (*AnnounceGatewayResponse) Descriptor() ([]byte, []int) {
+	return file_consensuspb_consensus_proto_rawDescGZIP(), []int{28}
+}
+
 type RecordClientURLsRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Id            uint64                 `protobuf:"varint,1,opt,name=id,proto3" json:"id,omitempty"`
@@ -2065,7 +2251,7 @@ type RecordClientURLsRequest struct {
 
 func (x *RecordClientURLsRequest) Reset() {
 	*x = RecordClientURLsRequest{}
-	mi := &file_consensuspb_consensus_proto_msgTypes[26]
+	mi := &file_consensuspb_consensus_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2077,7 +2263,7 @@ func (x *RecordClientURLsRequest) String() string {
 func (*RecordClientURLsRequest) ProtoMessage() {}
 
 func (x *RecordClientURLsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_consensuspb_consensus_proto_msgTypes[26]
+	mi := &file_consensuspb_consensus_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2090,7 +2276,7 @@ func (x *RecordClientURLsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RecordClientURLsRequest.ProtoReflect.Descriptor instead.
 func (*RecordClientURLsRequest) Descriptor() ([]byte, []int) {
-	return file_consensuspb_consensus_proto_rawDescGZIP(), []int{26}
+	return file_consensuspb_consensus_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *RecordClientURLsRequest) GetId() uint64 {
@@ -2115,7 +2301,7 @@ type RecordClientURLsResponse struct {
 
 func (x *RecordClientURLsResponse) Reset() {
 	*x = RecordClientURLsResponse{}
-	mi := &file_consensuspb_consensus_proto_msgTypes[27]
+	mi := &file_consensuspb_consensus_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2127,7 +2313,7 @@ func (x *RecordClientURLsResponse) String() string {
 func (*RecordClientURLsResponse) ProtoMessage() {}
 
 func (x *RecordClientURLsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_consensuspb_consensus_proto_msgTypes[27]
+	mi := &file_consensuspb_consensus_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2140,7 +2326,7 @@ func (x *RecordClientURLsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RecordClientURLsResponse.ProtoReflect.Descriptor instead.
 func (*RecordClientURLsResponse) Descriptor() ([]byte, []int) {
-	return file_consensuspb_consensus_proto_rawDescGZIP(), []int{27}
+	return file_consensuspb_consensus_proto_rawDescGZIP(), []int{30}
 }
 
 var File_consensuspb_consensus_proto protoreflect.FileDescriptor
@@ -2207,7 +2393,7 @@ const file_consensuspb_consensus_proto_rawDesc = "" +
 	"concurrent\"\x8d\x01\n" +
 	"\x0eDeliverRequest\x128\n" +
 	"\x05start\x18\x01 \x01(\v2\".quartet.consensus.v1.DeliverStartR\x05start\x12A\n" +
-	"\bprogress\x18\x02 \x01(\v2%.quartet.consensus.v1.DeliverProgressR\bprogress\"\xe2\x02\n" +
+	"\bprogress\x18\x02 \x01(\v2%.quartet.consensus.v1.DeliverProgressR\bprogress\"\x92\x03\n" +
 	"\fDeliverStart\x12+\n" +
 	"\x05after\x18\x01 \x01(\v2\x15.quartet.log.v1.LogIDR\x05after\x12\x14\n" +
 	"\x05store\x18\x02 \x01(\tR\x05store\x12\x1d\n" +
@@ -2218,7 +2404,9 @@ const file_consensuspb_consensus_proto_rawDesc = "" +
 	"\areceipt\x18\x06 \x01(\v2\x1d.quartet.consensus.v1.ReceiptR\areceipt\x12>\n" +
 	"\flast_command\x18\a \x01(\v2\x1b.quartet.log.v1.FingerprintR\vlastCommand\x12\x18\n" +
 	"\apreview\x18\b \x01(\bR\apreview\x121\n" +
-	"\alineage\x18\t \x01(\v2\x17.quartet.log.v1.LineageR\alineage\"l\n" +
+	"\alineage\x18\t \x01(\v2\x17.quartet.log.v1.LineageR\alineage\x12.\n" +
+	"\x06origin\x18\n" +
+	" \x01(\v2\x16.quartet.log.v1.OriginR\x06origin\"l\n" +
 	"\aReceipt\x12\x1b\n" +
 	"\tmember_id\x18\x01 \x01(\x04R\bmemberId\x12\x14\n" +
 	"\x05epoch\x18\x02 \x01(\x04R\x05epoch\x12\x18\n" +
@@ -2226,7 +2414,7 @@ const file_consensuspb_consensus_proto_rawDesc = "" +
 	"\x05index\x18\x04 \x01(\x04R\x05index\"q\n" +
 	"\x0fDeliverProgress\x12/\n" +
 	"\aapplied\x18\x01 \x01(\v2\x15.quartet.log.v1.LogIDR\aapplied\x12-\n" +
-	"\x06synced\x18\x02 \x01(\v2\x15.quartet.log.v1.LogIDR\x06synced\"\xcf\x02\n" +
+	"\x06synced\x18\x02 \x01(\v2\x15.quartet.log.v1.LogIDR\x06synced\"\xff\x02\n" +
 	"\x0fDeliverResponse\x12\x14\n" +
 	"\x05epoch\x18\x01 \x01(\x04R\x05epoch\x12\x1d\n" +
 	"\n" +
@@ -2239,14 +2427,15 @@ const file_consensuspb_consensus_proto_rawDesc = "" +
 	"\ahistory\x18\b \x01(\x04R\ahistory\x12 \n" +
 	"\vunconfirmed\x18\t \x01(\bR\vunconfirmed\x121\n" +
 	"\alineage\x18\n" +
-	" \x01(\v2\x17.quartet.log.v1.LineageR\alineage\"K\n" +
+	" \x01(\v2\x17.quartet.log.v1.LineageR\alineage\x12.\n" +
+	"\x06origin\x18\v \x01(\v2\x16.quartet.log.v1.OriginR\x06origin\"K\n" +
 	"\x05Entry\x12\x14\n" +
 	"\x05index\x18\x01 \x01(\x04R\x05index\x12\x12\n" +
 	"\x04term\x18\x02 \x01(\x04R\x04term\x12\x18\n" +
 	"\apayload\x18\x03 \x01(\fR\apayload\"\x10\n" +
-	"\x0eObserveRequest\"\x12\n" +
-	"\x10GetStatusRequest\"\x93\n" +
-	"\n" +
+	"\x0eObserveRequest\"?\n" +
+	"\x10GetStatusRequest\x12+\n" +
+	"\x11with_certificates\x18\x01 \x01(\bR\x10withCertificates\"\xa8\v\n" +
 	"\x06Status\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\x04R\tclusterId\x12\x1b\n" +
@@ -2281,20 +2470,24 @@ const file_consensuspb_consensus_proto_rawDesc = "" +
 	"\x10snapshot_members\x18\x1d \x03(\v2\x1c.quartet.consensus.v1.MemberR\x0fsnapshotMembers\x12Y\n" +
 	"\x0fclient_settings\x18\x1e \x03(\v20.quartet.consensus.v1.Status.ClientSettingsEntryR\x0eclientSettings\x12*\n" +
 	"\x11payload_bytes_max\x18\x1f \x01(\x03R\x0fpayloadBytesMax\x12#\n" +
-	"\rslowest_write\x18  \x01(\x03R\fslowestWrite\x1a8\n" +
+	"\rslowest_write\x18  \x01(\x03R\fslowestWrite\x12R\n" +
+	"\fcertificates\x18! \x03(\v2..quartet.consensus.v1.Status.CertificatesEntryR\fcertificates\x1a8\n" +
 	"\n" +
 	"WaitsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\x04R\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\x1aA\n" +
 	"\x13ClientSettingsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"<\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\x1a?\n" +
+	"\x11CertificatesEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\x03R\x05value:\x028\x01\"<\n" +
 	"\x04Role\x12\f\n" +
 	"\bFOLLOWER\x10\x00\x12\r\n" +
 	"\tCANDIDATE\x10\x01\x12\n" +
 	"\n" +
 	"\x06LEADER\x10\x02\x12\v\n" +
-	"\aLEARNER\x10\x03\"\xfc\x03\n" +
+	"\aLEARNER\x10\x03\"\xc0\x04\n" +
 	"\x06Member\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x1b\n" +
@@ -2314,7 +2507,16 @@ const file_consensuspb_consensus_proto_rawDesc = "" +
 	"\rreplace_cause\x18\x0f \x01(\tR\freplaceCause\x12\x1f\n" +
 	"\vclient_urls\x18\x10 \x03(\tR\n" +
 	"clientUrls\x12\x14\n" +
-	"\x05token\x18\x11 \x01(\x06R\x05token\"J\n" +
+	"\x05token\x18\x11 \x01(\x06R\x05token\x12B\n" +
+	"\bgateways\x18\x12 \x03(\v2&.quartet.consensus.v1.AnnouncedGatewayR\bgateways\"G\n" +
+	"\x10AnnouncedGateway\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x12\x1f\n" +
+	"\vclient_urls\x18\x02 \x03(\tR\n" +
+	"clientUrls\"r\n" +
+	"\x16AnnounceGatewayRequest\x12\x16\n" +
+	"\x06member\x18\x01 \x01(\x04R\x06member\x12@\n" +
+	"\agateway\x18\x02 \x01(\v2&.quartet.consensus.v1.AnnouncedGatewayR\agateway\"\x19\n" +
+	"\x17AnnounceGatewayResponse\"J\n" +
 	"\x17RecordClientURLsRequest\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x1f\n" +
 	"\vclient_urls\x18\x02 \x03(\tR\n" +
@@ -2338,7 +2540,9 @@ const file_consensuspb_consensus_proto_rawDesc = "" +
 	"MoveLeader\x12'.quartet.consensus.v1.MoveLeaderRequest\x1a(.quartet.consensus.v1.MoveLeaderResponse2u\n" +
 	"\n" +
 	"ClientURLs\x12g\n" +
-	"\x06Record\x12-.quartet.consensus.v1.RecordClientURLsRequest\x1a..quartet.consensus.v1.RecordClientURLsResponse2\xb4\x01\n" +
+	"\x06Record\x12-.quartet.consensus.v1.RecordClientURLsRequest\x1a..quartet.consensus.v1.RecordClientURLsResponse2s\n" +
+	"\bGateways\x12g\n" +
+	"\bAnnounce\x12,.quartet.consensus.v1.AnnounceGatewayRequest\x1a-.quartet.consensus.v1.AnnounceGatewayResponse2\xb4\x01\n" +
 	"\bRecovery\x12V\n" +
 	"\aInquire\x12$.quartet.consensus.v1.InquireRequest\x1a%.quartet.consensus.v1.InquireResponse\x12P\n" +
 	"\x05Admit\x12\".quartet.consensus.v1.AdmitRequest\x1a#.quartet.consensus.v1.AdmitResponseB1Z/github.com/quartet-kv/quartet/proto/consensuspbb\x06proto3"
@@ -2356,7 +2560,7 @@ func file_consensuspb_consensus_proto_rawDescGZIP() []byte {
 }
 
 var file_consensuspb_consensus_proto_enumTypes = make([]protoimpl.EnumInfo, 2)
-var file_consensuspb_consensus_proto_msgTypes = make([]protoimpl.MessageInfo, 30)
+var file_consensuspb_consensus_proto_msgTypes = make([]protoimpl.MessageInfo, 34)
 var file_consensuspb_consensus_proto_goTypes = []any{
 	(InquireResponse_Content)(0),     // 0: quartet.consensus.v1.InquireResponse.Content
 	(Status_Role)(0),                 // 1: quartet.consensus.v1.Status.Role
@@ -2386,70 +2590,82 @@ var file_consensuspb_consensus_proto_goTypes = []any{
 	(*GetStatusRequest)(nil),         // 25: quartet.consensus.v1.GetStatusRequest
 	(*Status)(nil),                   // 26: quartet.consensus.v1.Status
 	(*Member)(nil),                   // 27: quartet.consensus.v1.Member
-	(*RecordClientURLsRequest)(nil),  // 28: quartet.consensus.v1.RecordClientURLsRequest
-	(*RecordClientURLsResponse)(nil), // 29: quartet.consensus.v1.RecordClientURLsResponse
-	nil,                              // 30: quartet.consensus.v1.Status.WaitsEntry
-	nil,                              // 31: quartet.consensus.v1.Status.ClientSettingsEntry
-	(*logpb.LogID)(nil),              // 32: quartet.log.v1.LogID
-	(*logpb.Fingerprint)(nil),        // 33: quartet.log.v1.Fingerprint
-	(*logpb.Lineage)(nil),            // 34: quartet.log.v1.Lineage
+	(*AnnouncedGateway)(nil),         // 28: quartet.consensus.v1.AnnouncedGateway
+	(*AnnounceGatewayRequest)(nil),   // 29: quartet.consensus.v1.AnnounceGatewayRequest
+	(*AnnounceGatewayResponse)(nil),  // 30: quartet.consensus.v1.AnnounceGatewayResponse
+	(*RecordClientURLsRequest)(nil),  // 31: quartet.consensus.v1.RecordClientURLsRequest
+	(*RecordClientURLsResponse)(nil), // 32: quartet.consensus.v1.RecordClientURLsResponse
+	nil,                              // 33: quartet.consensus.v1.Status.WaitsEntry
+	nil,                              // 34: quartet.consensus.v1.Status.ClientSettingsEntry
+	nil,                              // 35: quartet.consensus.v1.Status.CertificatesEntry
+	(*logpb.LogID)(nil),              // 36: quartet.log.v1.LogID
+	(*logpb.Fingerprint)(nil),        // 37: quartet.log.v1.Fingerprint
+	(*logpb.Lineage)(nil),            // 38: quartet.log.v1.Lineage
+	(*logpb.Origin)(nil),             // 39: quartet.log.v1.Origin
 }
 var file_consensuspb_consensus_proto_depIdxs = []int32{
 	0,  // 0: quartet.consensus.v1.InquireResponse.content:type_name -> quartet.consensus.v1.InquireResponse.Content
 	27, // 1: quartet.consensus.v1.AdmitRequest.member:type_name -> quartet.consensus.v1.Member
 	27, // 2: quartet.consensus.v1.MembersResponse.members:type_name -> quartet.consensus.v1.Member
-	32, // 3: quartet.consensus.v1.ReadIndexResponse.read:type_name -> quartet.log.v1.LogID
+	36, // 3: quartet.consensus.v1.ReadIndexResponse.read:type_name -> quartet.log.v1.LogID
 	19, // 4: quartet.consensus.v1.DeliverRequest.start:type_name -> quartet.consensus.v1.DeliverStart
 	21, // 5: quartet.consensus.v1.DeliverRequest.progress:type_name -> quartet.consensus.v1.DeliverProgress
-	32, // 6: quartet.consensus.v1.DeliverStart.after:type_name -> quartet.log.v1.LogID
+	36, // 6: quartet.consensus.v1.DeliverStart.after:type_name -> quartet.log.v1.LogID
 	20, // 7: quartet.consensus.v1.DeliverStart.receipt:type_name -> quartet.consensus.v1.Receipt
-	33, // 8: quartet.consensus.v1.DeliverStart.last_command:type_name -> quartet.log.v1.Fingerprint
-	34, // 9: quartet.consensus.v1.DeliverStart.lineage:type_name -> quartet.log.v1.Lineage
-	32, // 10: quartet.consensus.v1.DeliverProgress.applied:type_name -> quartet.log.v1.LogID
-	32, // 11: quartet.consensus.v1.DeliverProgress.synced:type_name -> quartet.log.v1.LogID
-	23, // 12: quartet.consensus.v1.DeliverResponse.entries:type_name -> quartet.consensus.v1.Entry
-	34, // 13: quartet.consensus.v1.DeliverResponse.lineage:type_name -> quartet.log.v1.Lineage
-	1,  // 14: quartet.consensus.v1.Status.role:type_name -> quartet.consensus.v1.Status.Role
-	27, // 15: quartet.consensus.v1.Status.members:type_name -> quartet.consensus.v1.Member
-	30, // 16: quartet.consensus.v1.Status.waits:type_name -> quartet.consensus.v1.Status.WaitsEntry
-	34, // 17: quartet.consensus.v1.Status.lineage:type_name -> quartet.log.v1.Lineage
-	27, // 18: quartet.consensus.v1.Status.snapshot_members:type_name -> quartet.consensus.v1.Member
-	31, // 19: quartet.consensus.v1.Status.client_settings:type_name -> quartet.consensus.v1.Status.ClientSettingsEntry
-	14, // 20: quartet.consensus.v1.Consensus.Propose:input_type -> quartet.consensus.v1.ProposeRequest
-	16, // 21: quartet.consensus.v1.Consensus.ReadIndex:input_type -> quartet.consensus.v1.ReadIndexRequest
-	18, // 22: quartet.consensus.v1.Consensus.Deliver:input_type -> quartet.consensus.v1.DeliverRequest
-	24, // 23: quartet.consensus.v1.Consensus.Observe:input_type -> quartet.consensus.v1.ObserveRequest
-	25, // 24: quartet.consensus.v1.Consensus.GetStatus:input_type -> quartet.consensus.v1.GetStatusRequest
-	16, // 25: quartet.consensus.v1.ReadIndexes.Stream:input_type -> quartet.consensus.v1.ReadIndexRequest
-	6,  // 26: quartet.consensus.v1.Members.ListMembers:input_type -> quartet.consensus.v1.ListMembersRequest
-	7,  // 27: quartet.consensus.v1.Members.AddMember:input_type -> quartet.consensus.v1.AddMemberRequest
-	8,  // 28: quartet.consensus.v1.Members.UpdateMember:input_type -> quartet.consensus.v1.UpdateMemberRequest
-	9,  // 29: quartet.consensus.v1.Members.PromoteMember:input_type -> quartet.consensus.v1.PromoteMemberRequest
-	10, // 30: quartet.consensus.v1.Members.RemoveMember:input_type -> quartet.consensus.v1.RemoveMemberRequest
-	12, // 31: quartet.consensus.v1.Members.MoveLeader:input_type -> quartet.consensus.v1.MoveLeaderRequest
-	28, // 32: quartet.consensus.v1.ClientURLs.Record:input_type -> quartet.consensus.v1.RecordClientURLsRequest
-	2,  // 33: quartet.consensus.v1.Recovery.Inquire:input_type -> quartet.consensus.v1.InquireRequest
-	4,  // 34: quartet.consensus.v1.Recovery.Admit:input_type -> quartet.consensus.v1.AdmitRequest
-	15, // 35: quartet.consensus.v1.Consensus.Propose:output_type -> quartet.consensus.v1.ProposeResponse
-	17, // 36: quartet.consensus.v1.Consensus.ReadIndex:output_type -> quartet.consensus.v1.ReadIndexResponse
-	22, // 37: quartet.consensus.v1.Consensus.Deliver:output_type -> quartet.consensus.v1.DeliverResponse
-	26, // 38: quartet.consensus.v1.Consensus.Observe:output_type -> quartet.consensus.v1.Status
-	26, // 39: quartet.consensus.v1.Consensus.GetStatus:output_type -> quartet.consensus.v1.Status
-	17, // 40: quartet.consensus.v1.ReadIndexes.Stream:output_type -> quartet.consensus.v1.ReadIndexResponse
-	11, // 41: quartet.consensus.v1.Members.ListMembers:output_type -> quartet.consensus.v1.MembersResponse
-	11, // 42: quartet.consensus.v1.Members.AddMember:output_type -> quartet.consensus.v1.MembersResponse
-	11, // 43: quartet.consensus.v1.Members.UpdateMember:output_type -> quartet.consensus.v1.MembersResponse
-	11, // 44: quartet.consensus.v1.Members.PromoteMember:output_type -> quartet.consensus.v1.MembersResponse
-	11, // 45: quartet.consensus.v1.Members.RemoveMember:output_type -> quartet.consensus.v1.MembersResponse
-	13, // 46: quartet.consensus.v1.Members.MoveLeader:output_type -> quartet.consensus.v1.MoveLeaderResponse
-	29, // 47: quartet.consensus.v1.ClientURLs.Record:output_type -> quartet.consensus.v1.RecordClientURLsResponse
-	3,  // 48: quartet.consensus.v1.Recovery.Inquire:output_type -> quartet.consensus.v1.InquireResponse
-	5,  // 49: quartet.consensus.v1.Recovery.Admit:output_type -> quartet.consensus.v1.AdmitResponse
-	35, // [35:50] is the sub-list for method output_type
-	20, // [20:35] is the sub-list for method input_type
-	20, // [20:20] is the sub-list for extension type_name
-	20, // [20:20] is the sub-list for extension extendee
-	0,  // [0:20] is the sub-list for field type_name
+	37, // 8: quartet.consensus.v1.DeliverStart.last_command:type_name -> quartet.log.v1.Fingerprint
+	38, // 9: quartet.consensus.v1.DeliverStart.lineage:type_name -> quartet.log.v1.Lineage
+	39, // 10: quartet.consensus.v1.DeliverStart.origin:type_name -> quartet.log.v1.Origin
+	36, // 11: quartet.consensus.v1.DeliverProgress.applied:type_name -> quartet.log.v1.LogID
+	36, // 12: quartet.consensus.v1.DeliverProgress.synced:type_name -> quartet.log.v1.LogID
+	23, // 13: quartet.consensus.v1.DeliverResponse.entries:type_name -> quartet.consensus.v1.Entry
+	38, // 14: quartet.consensus.v1.DeliverResponse.lineage:type_name -> quartet.log.v1.Lineage
+	39, // 15: quartet.consensus.v1.DeliverResponse.origin:type_name -> quartet.log.v1.Origin
+	1,  // 16: quartet.consensus.v1.Status.role:type_name -> quartet.consensus.v1.Status.Role
+	27, // 17: quartet.consensus.v1.Status.members:type_name -> quartet.consensus.v1.Member
+	33, // 18: quartet.consensus.v1.Status.waits:type_name -> quartet.consensus.v1.Status.WaitsEntry
+	38, // 19: quartet.consensus.v1.Status.lineage:type_name -> quartet.log.v1.Lineage
+	27, // 20: quartet.consensus.v1.Status.snapshot_members:type_name -> quartet.consensus.v1.Member
+	34, // 21: quartet.consensus.v1.Status.client_settings:type_name -> quartet.consensus.v1.Status.ClientSettingsEntry
+	35, // 22: quartet.consensus.v1.Status.certificates:type_name -> quartet.consensus.v1.Status.CertificatesEntry
+	28, // 23: quartet.consensus.v1.Member.gateways:type_name -> quartet.consensus.v1.AnnouncedGateway
+	28, // 24: quartet.consensus.v1.AnnounceGatewayRequest.gateway:type_name -> quartet.consensus.v1.AnnouncedGateway
+	14, // 25: quartet.consensus.v1.Consensus.Propose:input_type -> quartet.consensus.v1.ProposeRequest
+	16, // 26: quartet.consensus.v1.Consensus.ReadIndex:input_type -> quartet.consensus.v1.ReadIndexRequest
+	18, // 27: quartet.consensus.v1.Consensus.Deliver:input_type -> quartet.consensus.v1.DeliverRequest
+	24, // 28: quartet.consensus.v1.Consensus.Observe:input_type -> quartet.consensus.v1.ObserveRequest
+	25, // 29: quartet.consensus.v1.Consensus.GetStatus:input_type -> quartet.consensus.v1.GetStatusRequest
+	16, // 30: quartet.consensus.v1.ReadIndexes.Stream:input_type -> quartet.consensus.v1.ReadIndexRequest
+	6,  // 31: quartet.consensus.v1.Members.ListMembers:input_type -> quartet.consensus.v1.ListMembersRequest
+	7,  // 32: quartet.consensus.v1.Members.AddMember:input_type -> quartet.consensus.v1.AddMemberRequest
+	8,  // 33: quartet.consensus.v1.Members.UpdateMember:input_type -> quartet.consensus.v1.UpdateMemberRequest
+	9,  // 34: quartet.consensus.v1.Members.PromoteMember:input_type -> quartet.consensus.v1.PromoteMemberRequest
+	10, // 35: quartet.consensus.v1.Members.RemoveMember:input_type -> quartet.consensus.v1.RemoveMemberRequest
+	12, // 36: quartet.consensus.v1.Members.MoveLeader:input_type -> quartet.consensus.v1.MoveLeaderRequest
+	31, // 37: quartet.consensus.v1.ClientURLs.Record:input_type -> quartet.consensus.v1.RecordClientURLsRequest
+	29, // 38: quartet.consensus.v1.Gateways.Announce:input_type -> quartet.consensus.v1.AnnounceGatewayRequest
+	2,  // 39: quartet.consensus.v1.Recovery.Inquire:input_type -> quartet.consensus.v1.InquireRequest
+	4,  // 40: quartet.consensus.v1.Recovery.Admit:input_type -> quartet.consensus.v1.AdmitRequest
+	15, // 41: quartet.consensus.v1.Consensus.Propose:output_type -> quartet.consensus.v1.ProposeResponse
+	17, // 42: quartet.consensus.v1.Consensus.ReadIndex:output_type -> quartet.consensus.v1.ReadIndexResponse
+	22, // 43: quartet.consensus.v1.Consensus.Deliver:output_type -> quartet.consensus.v1.DeliverResponse
+	26, // 44: quartet.consensus.v1.Consensus.Observe:output_type -> quartet.consensus.v1.Status
+	26, // 45: quartet.consensus.v1.Consensus.GetStatus:output_type -> quartet.consensus.v1.Status
+	17, // 46: quartet.consensus.v1.ReadIndexes.Stream:output_type -> quartet.consensus.v1.ReadIndexResponse
+	11, // 47: quartet.consensus.v1.Members.ListMembers:output_type -> quartet.consensus.v1.MembersResponse
+	11, // 48: quartet.consensus.v1.Members.AddMember:output_type -> quartet.consensus.v1.MembersResponse
+	11, // 49: quartet.consensus.v1.Members.UpdateMember:output_type -> quartet.consensus.v1.MembersResponse
+	11, // 50: quartet.consensus.v1.Members.PromoteMember:output_type -> quartet.consensus.v1.MembersResponse
+	11, // 51: quartet.consensus.v1.Members.RemoveMember:output_type -> quartet.consensus.v1.MembersResponse
+	13, // 52: quartet.consensus.v1.Members.MoveLeader:output_type -> quartet.consensus.v1.MoveLeaderResponse
+	32, // 53: quartet.consensus.v1.ClientURLs.Record:output_type -> quartet.consensus.v1.RecordClientURLsResponse
+	30, // 54: quartet.consensus.v1.Gateways.Announce:output_type -> quartet.consensus.v1.AnnounceGatewayResponse
+	3,  // 55: quartet.consensus.v1.Recovery.Inquire:output_type -> quartet.consensus.v1.InquireResponse
+	5,  // 56: quartet.consensus.v1.Recovery.Admit:output_type -> quartet.consensus.v1.AdmitResponse
+	41, // [41:57] is the sub-list for method output_type
+	25, // [25:41] is the sub-list for method input_type
+	25, // [25:25] is the sub-list for extension type_name
+	25, // [25:25] is the sub-list for extension extendee
+	0,  // [0:25] is the sub-list for field type_name
 }
 
 func init() { file_consensuspb_consensus_proto_init() }
@@ -2463,9 +2679,9 @@ func file_consensuspb_consensus_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_consensuspb_consensus_proto_rawDesc), len(file_consensuspb_consensus_proto_rawDesc)),
 			NumEnums:      2,
-			NumMessages:   30,
+			NumMessages:   34,
 			NumExtensions: 0,
-			NumServices:   5,
+			NumServices:   6,
 		},
 		GoTypes:           file_consensuspb_consensus_proto_goTypes,
 		DependencyIndexes: file_consensuspb_consensus_proto_depIdxs,

@@ -816,6 +816,114 @@ var ClientURLs_ServiceDesc = grpc.ServiceDesc{
 }
 
 const (
+	Gateways_Announce_FullMethodName = "/quartet.consensus.v1.Gateways/Announce"
+)
+
+// GatewaysClient is the client API for Gateways service.
+//
+// For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
+//
+// Gateways keeps separate gateways in the membership. Releases up to 0.5.0 lack this service.
+type GatewaysClient interface {
+	// Announce keeps a gateway in the row of its member for some minutes. Only the leader accepts the call.
+	Announce(ctx context.Context, in *AnnounceGatewayRequest, opts ...grpc.CallOption) (*AnnounceGatewayResponse, error)
+}
+
+type gatewaysClient struct {
+	cc grpc.ClientConnInterface
+}
+
+func NewGatewaysClient(cc grpc.ClientConnInterface) GatewaysClient {
+	return &gatewaysClient{cc}
+}
+
+func (c *gatewaysClient) Announce(ctx context.Context, in *AnnounceGatewayRequest, opts ...grpc.CallOption) (*AnnounceGatewayResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(AnnounceGatewayResponse)
+	err := c.cc.Invoke(ctx, Gateways_Announce_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+// GatewaysServer is the server API for Gateways service.
+// All implementations must embed UnimplementedGatewaysServer
+// for forward compatibility.
+//
+// Gateways keeps separate gateways in the membership. Releases up to 0.5.0 lack this service.
+type GatewaysServer interface {
+	// Announce keeps a gateway in the row of its member for some minutes. Only the leader accepts the call.
+	Announce(context.Context, *AnnounceGatewayRequest) (*AnnounceGatewayResponse, error)
+	mustEmbedUnimplementedGatewaysServer()
+}
+
+// UnimplementedGatewaysServer must be embedded to have
+// forward compatible implementations.
+//
+// NOTE: this should be embedded by value instead of pointer to avoid a nil
+// pointer dereference when methods are called.
+type UnimplementedGatewaysServer struct{}
+
+func (UnimplementedGatewaysServer) Announce(context.Context, *AnnounceGatewayRequest) (*AnnounceGatewayResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method Announce not implemented")
+}
+func (UnimplementedGatewaysServer) mustEmbedUnimplementedGatewaysServer() {}
+func (UnimplementedGatewaysServer) testEmbeddedByValue()                  {}
+
+// UnsafeGatewaysServer may be embedded to opt out of forward compatibility for this service.
+// Use of this interface is not recommended, as added methods to GatewaysServer will
+// result in compilation errors.
+type UnsafeGatewaysServer interface {
+	mustEmbedUnimplementedGatewaysServer()
+}
+
+func RegisterGatewaysServer(s grpc.ServiceRegistrar, srv GatewaysServer) {
+	// If the following call panics, it indicates UnimplementedGatewaysServer was
+	// embedded by pointer and is nil.  This will cause panics if an
+	// unimplemented method is ever invoked, so we test this at initialization
+	// time to prevent it from happening at runtime later due to I/O.
+	if t, ok := srv.(interface{ testEmbeddedByValue() }); ok {
+		t.testEmbeddedByValue()
+	}
+	s.RegisterService(&Gateways_ServiceDesc, srv)
+}
+
+func _Gateways_Announce_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(AnnounceGatewayRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(GatewaysServer).Announce(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Gateways_Announce_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(GatewaysServer).Announce(ctx, req.(*AnnounceGatewayRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+// Gateways_ServiceDesc is the grpc.ServiceDesc for Gateways service.
+// It's only intended for direct use with grpc.RegisterService,
+// and not to be introspected or modified (even as a copy)
+var Gateways_ServiceDesc = grpc.ServiceDesc{
+	ServiceName: "quartet.consensus.v1.Gateways",
+	HandlerType: (*GatewaysServer)(nil),
+	Methods: []grpc.MethodDesc{
+		{
+			MethodName: "Announce",
+			Handler:    _Gateways_Announce_Handler,
+		},
+	},
+	Streams:  []grpc.StreamDesc{},
+	Metadata: "consensuspb/consensus.proto",
+}
+
+const (
 	Recovery_Inquire_FullMethodName = "/quartet.consensus.v1.Recovery/Inquire"
 	Recovery_Admit_FullMethodName   = "/quartet.consensus.v1.Recovery/Admit"
 )

@@ -83,10 +83,12 @@ type Cluster struct {
 	// Advice says what an operator must do if the cluster has no quorum.
 	Advice string `protobuf:"bytes,10,opt,name=advice,proto3" json:"advice,omitempty"`
 	// Collected is the Unix time of this summary on the gateway's clock.
-	Collected     int64     `protobuf:"varint,11,opt,name=collected,proto3" json:"collected,omitempty"`
-	Outages       []*Outage `protobuf:"bytes,12,rep,name=outages,proto3" json:"outages,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Collected int64     `protobuf:"varint,11,opt,name=collected,proto3" json:"collected,omitempty"`
+	Outages   []*Outage `protobuf:"bytes,12,rep,name=outages,proto3" json:"outages,omitempty"`
+	// Certificates_expire is the Unix time at which the first certificate in use expires; 0 if no daemon reports one.
+	CertificatesExpire int64 `protobuf:"varint,13,opt,name=certificates_expire,json=certificatesExpire,proto3" json:"certificates_expire,omitempty"`
+	unknownFields      protoimpl.UnknownFields
+	sizeCache          protoimpl.SizeCache
 }
 
 func (x *Cluster) Reset() {
@@ -203,12 +205,19 @@ func (x *Cluster) GetOutages() []*Outage {
 	return nil
 }
 
-// Outage is a failed process that belongs to no member.
+func (x *Cluster) GetCertificatesExpire() int64 {
+	if x != nil {
+		return x.CertificatesExpire
+	}
+	return 0
+}
+
+// Outage is a failed process that belongs to no member, or the lack of a primary lessor.
 type Outage struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Process is gatewayd or nats.
+	// Process is gatewayd, nats or leased.
 	Process string `protobuf:"bytes,1,opt,name=process,proto3" json:"process,omitempty"`
-	// Name is the name of the gateway, or the addresses of the NATS servers.
+	// Name is the name of the gateway, the addresses of the NATS servers, or the role of the leased.
 	Name string `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`
 	// Detail continues a sentence that begins with the process and its name.
 	Detail        string `protobuf:"bytes,3,opt,name=detail,proto3" json:"detail,omitempty"`
@@ -626,7 +635,7 @@ const file_gatewaypb_gateway_proto_rawDesc = "" +
 	"\n" +
 	"GetRequest\x12\x1f\n" +
 	"\vallow_stale\x18\x01 \x01(\bR\n" +
-	"allowStale\"\x93\x03\n" +
+	"allowStale\"\xc4\x03\n" +
 	"\aCluster\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
 	"\x04term\x18\x02 \x01(\x04R\x04term\x12\x1a\n" +
@@ -640,7 +649,8 @@ const file_gatewaypb_gateway_proto_rawDesc = "" +
 	"\x06advice\x18\n" +
 	" \x01(\tR\x06advice\x12\x1c\n" +
 	"\tcollected\x18\v \x01(\x03R\tcollected\x124\n" +
-	"\aoutages\x18\f \x03(\v2\x1a.quartet.gateway.v1.OutageR\aoutages\"N\n" +
+	"\aoutages\x18\f \x03(\v2\x1a.quartet.gateway.v1.OutageR\aoutages\x12/\n" +
+	"\x13certificates_expire\x18\r \x01(\x03R\x12certificatesExpire\"N\n" +
 	"\x06Outage\x12\x18\n" +
 	"\aprocess\x18\x01 \x01(\tR\aprocess\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x16\n" +

@@ -116,7 +116,7 @@ func (x LoadSample_Scope) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use LoadSample_Scope.Descriptor instead.
 func (LoadSample_Scope) EnumDescriptor() ([]byte, []int) {
-	return file_gatewaypb_load_proto_rawDescGZIP(), []int{7, 0}
+	return file_gatewaypb_load_proto_rawDescGZIP(), []int{8, 0}
 }
 
 type LoadRequest struct {
@@ -304,7 +304,9 @@ type GatewayLoad struct {
 	Bytes    float64 `protobuf:"fixed64,5,opt,name=bytes,proto3" json:"bytes,omitempty"`
 	Events   float64 `protobuf:"fixed64,6,opt,name=events,proto3" json:"events,omitempty"`
 	// Cache is absent if the gateway has no cache, or runs release 0.4.0 or older.
-	Cache         *CacheLoad `protobuf:"bytes,7,opt,name=cache,proto3" json:"cache,omitempty"`
+	Cache *CacheLoad `protobuf:"bytes,7,opt,name=cache,proto3" json:"cache,omitempty"`
+	// Latency is that of the last few seconds. Release 0.5.0 and older report none.
+	Latency       *Latency `protobuf:"bytes,8,opt,name=latency,proto3" json:"latency,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -388,6 +390,82 @@ func (x *GatewayLoad) GetCache() *CacheLoad {
 	return nil
 }
 
+func (x *GatewayLoad) GetLatency() *Latency {
+	if x != nil {
+		return x.Latency
+	}
+	return nil
+}
+
+// Latency has the number and the total duration of the requests for keys that a gateway has finished, also of failed ones.
+type Latency struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Reads         int64                  `protobuf:"varint,1,opt,name=reads,proto3" json:"reads,omitempty"`
+	ReadSeconds   float64                `protobuf:"fixed64,2,opt,name=read_seconds,json=readSeconds,proto3" json:"read_seconds,omitempty"`
+	Writes        int64                  `protobuf:"varint,3,opt,name=writes,proto3" json:"writes,omitempty"`
+	WriteSeconds  float64                `protobuf:"fixed64,4,opt,name=write_seconds,json=writeSeconds,proto3" json:"write_seconds,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Latency) Reset() {
+	*x = Latency{}
+	mi := &file_gatewaypb_load_proto_msgTypes[3]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Latency) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Latency) ProtoMessage() {}
+
+func (x *Latency) ProtoReflect() protoreflect.Message {
+	mi := &file_gatewaypb_load_proto_msgTypes[3]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Latency.ProtoReflect.Descriptor instead.
+func (*Latency) Descriptor() ([]byte, []int) {
+	return file_gatewaypb_load_proto_rawDescGZIP(), []int{3}
+}
+
+func (x *Latency) GetReads() int64 {
+	if x != nil {
+		return x.Reads
+	}
+	return 0
+}
+
+func (x *Latency) GetReadSeconds() float64 {
+	if x != nil {
+		return x.ReadSeconds
+	}
+	return 0
+}
+
+func (x *Latency) GetWrites() int64 {
+	if x != nil {
+		return x.Writes
+	}
+	return 0
+}
+
+func (x *Latency) GetWriteSeconds() float64 {
+	if x != nil {
+		return x.WriteSeconds
+	}
+	return 0
+}
+
 // CacheLoad describes the cache of one gateway.
 type CacheLoad struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -405,7 +483,7 @@ type CacheLoad struct {
 
 func (x *CacheLoad) Reset() {
 	*x = CacheLoad{}
-	mi := &file_gatewaypb_load_proto_msgTypes[3]
+	mi := &file_gatewaypb_load_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -417,7 +495,7 @@ func (x *CacheLoad) String() string {
 func (*CacheLoad) ProtoMessage() {}
 
 func (x *CacheLoad) ProtoReflect() protoreflect.Message {
-	mi := &file_gatewaypb_load_proto_msgTypes[3]
+	mi := &file_gatewaypb_load_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -430,7 +508,7 @@ func (x *CacheLoad) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CacheLoad.ProtoReflect.Descriptor instead.
 func (*CacheLoad) Descriptor() ([]byte, []int) {
-	return file_gatewaypb_load_proto_rawDescGZIP(), []int{3}
+	return file_gatewaypb_load_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *CacheLoad) GetHits() float64 {
@@ -485,7 +563,7 @@ type Rates struct {
 
 func (x *Rates) Reset() {
 	*x = Rates{}
-	mi := &file_gatewaypb_load_proto_msgTypes[4]
+	mi := &file_gatewaypb_load_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -497,7 +575,7 @@ func (x *Rates) String() string {
 func (*Rates) ProtoMessage() {}
 
 func (x *Rates) ProtoReflect() protoreflect.Message {
-	mi := &file_gatewaypb_load_proto_msgTypes[4]
+	mi := &file_gatewaypb_load_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -510,7 +588,7 @@ func (x *Rates) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Rates.ProtoReflect.Descriptor instead.
 func (*Rates) Descriptor() ([]byte, []int) {
-	return file_gatewaypb_load_proto_rawDescGZIP(), []int{4}
+	return file_gatewaypb_load_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *Rates) GetName() []byte {
@@ -572,7 +650,7 @@ type LateWatcher struct {
 
 func (x *LateWatcher) Reset() {
 	*x = LateWatcher{}
-	mi := &file_gatewaypb_load_proto_msgTypes[5]
+	mi := &file_gatewaypb_load_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -584,7 +662,7 @@ func (x *LateWatcher) String() string {
 func (*LateWatcher) ProtoMessage() {}
 
 func (x *LateWatcher) ProtoReflect() protoreflect.Message {
-	mi := &file_gatewaypb_load_proto_msgTypes[5]
+	mi := &file_gatewaypb_load_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -597,7 +675,7 @@ func (x *LateWatcher) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LateWatcher.ProtoReflect.Descriptor instead.
 func (*LateWatcher) Descriptor() ([]byte, []int) {
-	return file_gatewaypb_load_proto_rawDescGZIP(), []int{5}
+	return file_gatewaypb_load_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *LateWatcher) GetGateway() string {
@@ -659,13 +737,14 @@ type LoadPeriod struct {
 	Connections   int64      `protobuf:"varint,4,opt,name=connections,proto3" json:"connections,omitempty"`
 	Watchers      int64      `protobuf:"varint,5,opt,name=watchers,proto3" json:"watchers,omitempty"`
 	Cache         *CacheLoad `protobuf:"bytes,6,opt,name=cache,proto3" json:"cache,omitempty"`
+	Latency       *Latency   `protobuf:"bytes,7,opt,name=latency,proto3" json:"latency,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *LoadPeriod) Reset() {
 	*x = LoadPeriod{}
-	mi := &file_gatewaypb_load_proto_msgTypes[6]
+	mi := &file_gatewaypb_load_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -677,7 +756,7 @@ func (x *LoadPeriod) String() string {
 func (*LoadPeriod) ProtoMessage() {}
 
 func (x *LoadPeriod) ProtoReflect() protoreflect.Message {
-	mi := &file_gatewaypb_load_proto_msgTypes[6]
+	mi := &file_gatewaypb_load_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -690,7 +769,7 @@ func (x *LoadPeriod) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LoadPeriod.ProtoReflect.Descriptor instead.
 func (*LoadPeriod) Descriptor() ([]byte, []int) {
-	return file_gatewaypb_load_proto_rawDescGZIP(), []int{6}
+	return file_gatewaypb_load_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *LoadPeriod) GetSeconds() float64 {
@@ -735,6 +814,13 @@ func (x *LoadPeriod) GetCache() *CacheLoad {
 	return nil
 }
 
+func (x *LoadPeriod) GetLatency() *Latency {
+	if x != nil {
+		return x.Latency
+	}
+	return nil
+}
+
 // LoadSample is a request or a watch response. Its counts include the unsampled load that it represents.
 type LoadSample struct {
 	state    protoimpl.MessageState `protogen:"open.v1"`
@@ -753,7 +839,7 @@ type LoadSample struct {
 
 func (x *LoadSample) Reset() {
 	*x = LoadSample{}
-	mi := &file_gatewaypb_load_proto_msgTypes[7]
+	mi := &file_gatewaypb_load_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -765,7 +851,7 @@ func (x *LoadSample) String() string {
 func (*LoadSample) ProtoMessage() {}
 
 func (x *LoadSample) ProtoReflect() protoreflect.Message {
-	mi := &file_gatewaypb_load_proto_msgTypes[7]
+	mi := &file_gatewaypb_load_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -778,7 +864,7 @@ func (x *LoadSample) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LoadSample.ProtoReflect.Descriptor instead.
 func (*LoadSample) Descriptor() ([]byte, []int) {
-	return file_gatewaypb_load_proto_rawDescGZIP(), []int{7}
+	return file_gatewaypb_load_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *LoadSample) GetClient() string {
@@ -862,7 +948,7 @@ const file_gatewaypb_load_proto_rawDesc = "" +
 	"\aclients\x18\b \x03(\v2\x19.quartet.gateway.v1.RatesR\aclients\x12D\n" +
 	"\rlate_watchers\x18\t \x03(\v2\x1f.quartet.gateway.v1.LateWatcherR\flateWatchers\x12D\n" +
 	"\rgateway_loads\x18\n" +
-	" \x03(\v2\x1f.quartet.gateway.v1.GatewayLoadR\fgatewayLoads\"\xde\x01\n" +
+	" \x03(\v2\x1f.quartet.gateway.v1.GatewayLoadR\fgatewayLoads\"\x95\x02\n" +
 	"\vGatewayLoad\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12 \n" +
 	"\vconnections\x18\x02 \x01(\x03R\vconnections\x12\x1a\n" +
@@ -870,7 +956,13 @@ const file_gatewaypb_load_proto_rawDesc = "" +
 	"\brequests\x18\x04 \x01(\x01R\brequests\x12\x14\n" +
 	"\x05bytes\x18\x05 \x01(\x01R\x05bytes\x12\x16\n" +
 	"\x06events\x18\x06 \x01(\x01R\x06events\x123\n" +
-	"\x05cache\x18\a \x01(\v2\x1d.quartet.gateway.v1.CacheLoadR\x05cache\"\x99\x01\n" +
+	"\x05cache\x18\a \x01(\v2\x1d.quartet.gateway.v1.CacheLoadR\x05cache\x125\n" +
+	"\alatency\x18\b \x01(\v2\x1b.quartet.gateway.v1.LatencyR\alatency\"\x7f\n" +
+	"\aLatency\x12\x14\n" +
+	"\x05reads\x18\x01 \x01(\x03R\x05reads\x12!\n" +
+	"\fread_seconds\x18\x02 \x01(\x01R\vreadSeconds\x12\x16\n" +
+	"\x06writes\x18\x03 \x01(\x03R\x06writes\x12#\n" +
+	"\rwrite_seconds\x18\x04 \x01(\x01R\fwriteSeconds\"\x99\x01\n" +
 	"\tCacheLoad\x12\x12\n" +
 	"\x04hits\x18\x01 \x01(\x01R\x04hits\x12\x16\n" +
 	"\x06misses\x18\x02 \x01(\x01R\x06misses\x12\x14\n" +
@@ -891,7 +983,7 @@ const file_gatewaypb_load_proto_rawDesc = "" +
 	"\x03key\x18\x04 \x01(\fR\x03key\x12\x1b\n" +
 	"\trange_end\x18\x05 \x01(\fR\brangeEnd\x12)\n" +
 	"\x10revisions_behind\x18\x06 \x01(\x03R\x0frevisionsBehind\x12\x18\n" +
-	"\ablocked\x18\a \x01(\bR\ablocked\"\x99\x02\n" +
+	"\ablocked\x18\a \x01(\bR\ablocked\"\xd0\x02\n" +
 	"\n" +
 	"LoadPeriod\x12\x18\n" +
 	"\aseconds\x18\x01 \x01(\x01R\aseconds\x128\n" +
@@ -899,7 +991,8 @@ const file_gatewaypb_load_proto_rawDesc = "" +
 	"\rlate_watchers\x18\x03 \x03(\v2\x1f.quartet.gateway.v1.LateWatcherR\flateWatchers\x12 \n" +
 	"\vconnections\x18\x04 \x01(\x03R\vconnections\x12\x1a\n" +
 	"\bwatchers\x18\x05 \x01(\x03R\bwatchers\x123\n" +
-	"\x05cache\x18\x06 \x01(\v2\x1d.quartet.gateway.v1.CacheLoadR\x05cache\"\x9a\x02\n" +
+	"\x05cache\x18\x06 \x01(\v2\x1d.quartet.gateway.v1.CacheLoadR\x05cache\x125\n" +
+	"\alatency\x18\a \x01(\v2\x1b.quartet.gateway.v1.LatencyR\alatency\"\x9a\x02\n" +
 	"\n" +
 	"LoadSample\x12\x16\n" +
 	"\x06client\x18\x01 \x01(\tR\x06client\x12\x12\n" +
@@ -931,40 +1024,43 @@ func file_gatewaypb_load_proto_rawDescGZIP() []byte {
 }
 
 var file_gatewaypb_load_proto_enumTypes = make([]protoimpl.EnumInfo, 2)
-var file_gatewaypb_load_proto_msgTypes = make([]protoimpl.MessageInfo, 8)
+var file_gatewaypb_load_proto_msgTypes = make([]protoimpl.MessageInfo, 9)
 var file_gatewaypb_load_proto_goTypes = []any{
 	(LoadRequest_Order)(0), // 0: quartet.gateway.v1.LoadRequest.Order
 	(LoadSample_Scope)(0),  // 1: quartet.gateway.v1.LoadSample.Scope
 	(*LoadRequest)(nil),    // 2: quartet.gateway.v1.LoadRequest
 	(*LoadReport)(nil),     // 3: quartet.gateway.v1.LoadReport
 	(*GatewayLoad)(nil),    // 4: quartet.gateway.v1.GatewayLoad
-	(*CacheLoad)(nil),      // 5: quartet.gateway.v1.CacheLoad
-	(*Rates)(nil),          // 6: quartet.gateway.v1.Rates
-	(*LateWatcher)(nil),    // 7: quartet.gateway.v1.LateWatcher
-	(*LoadPeriod)(nil),     // 8: quartet.gateway.v1.LoadPeriod
-	(*LoadSample)(nil),     // 9: quartet.gateway.v1.LoadSample
+	(*Latency)(nil),        // 5: quartet.gateway.v1.Latency
+	(*CacheLoad)(nil),      // 6: quartet.gateway.v1.CacheLoad
+	(*Rates)(nil),          // 7: quartet.gateway.v1.Rates
+	(*LateWatcher)(nil),    // 8: quartet.gateway.v1.LateWatcher
+	(*LoadPeriod)(nil),     // 9: quartet.gateway.v1.LoadPeriod
+	(*LoadSample)(nil),     // 10: quartet.gateway.v1.LoadSample
 }
 var file_gatewaypb_load_proto_depIdxs = []int32{
 	0,  // 0: quartet.gateway.v1.LoadRequest.order:type_name -> quartet.gateway.v1.LoadRequest.Order
-	6,  // 1: quartet.gateway.v1.LoadReport.total:type_name -> quartet.gateway.v1.Rates
-	6,  // 2: quartet.gateway.v1.LoadReport.prefixes:type_name -> quartet.gateway.v1.Rates
-	6,  // 3: quartet.gateway.v1.LoadReport.keys:type_name -> quartet.gateway.v1.Rates
-	6,  // 4: quartet.gateway.v1.LoadReport.users:type_name -> quartet.gateway.v1.Rates
-	6,  // 5: quartet.gateway.v1.LoadReport.clients:type_name -> quartet.gateway.v1.Rates
-	7,  // 6: quartet.gateway.v1.LoadReport.late_watchers:type_name -> quartet.gateway.v1.LateWatcher
+	7,  // 1: quartet.gateway.v1.LoadReport.total:type_name -> quartet.gateway.v1.Rates
+	7,  // 2: quartet.gateway.v1.LoadReport.prefixes:type_name -> quartet.gateway.v1.Rates
+	7,  // 3: quartet.gateway.v1.LoadReport.keys:type_name -> quartet.gateway.v1.Rates
+	7,  // 4: quartet.gateway.v1.LoadReport.users:type_name -> quartet.gateway.v1.Rates
+	7,  // 5: quartet.gateway.v1.LoadReport.clients:type_name -> quartet.gateway.v1.Rates
+	8,  // 6: quartet.gateway.v1.LoadReport.late_watchers:type_name -> quartet.gateway.v1.LateWatcher
 	4,  // 7: quartet.gateway.v1.LoadReport.gateway_loads:type_name -> quartet.gateway.v1.GatewayLoad
-	5,  // 8: quartet.gateway.v1.GatewayLoad.cache:type_name -> quartet.gateway.v1.CacheLoad
-	9,  // 9: quartet.gateway.v1.LoadPeriod.samples:type_name -> quartet.gateway.v1.LoadSample
-	7,  // 10: quartet.gateway.v1.LoadPeriod.late_watchers:type_name -> quartet.gateway.v1.LateWatcher
-	5,  // 11: quartet.gateway.v1.LoadPeriod.cache:type_name -> quartet.gateway.v1.CacheLoad
-	1,  // 12: quartet.gateway.v1.LoadSample.scope:type_name -> quartet.gateway.v1.LoadSample.Scope
-	2,  // 13: quartet.gateway.v1.Load.Get:input_type -> quartet.gateway.v1.LoadRequest
-	3,  // 14: quartet.gateway.v1.Load.Get:output_type -> quartet.gateway.v1.LoadReport
-	14, // [14:15] is the sub-list for method output_type
-	13, // [13:14] is the sub-list for method input_type
-	13, // [13:13] is the sub-list for extension type_name
-	13, // [13:13] is the sub-list for extension extendee
-	0,  // [0:13] is the sub-list for field type_name
+	6,  // 8: quartet.gateway.v1.GatewayLoad.cache:type_name -> quartet.gateway.v1.CacheLoad
+	5,  // 9: quartet.gateway.v1.GatewayLoad.latency:type_name -> quartet.gateway.v1.Latency
+	10, // 10: quartet.gateway.v1.LoadPeriod.samples:type_name -> quartet.gateway.v1.LoadSample
+	8,  // 11: quartet.gateway.v1.LoadPeriod.late_watchers:type_name -> quartet.gateway.v1.LateWatcher
+	6,  // 12: quartet.gateway.v1.LoadPeriod.cache:type_name -> quartet.gateway.v1.CacheLoad
+	5,  // 13: quartet.gateway.v1.LoadPeriod.latency:type_name -> quartet.gateway.v1.Latency
+	1,  // 14: quartet.gateway.v1.LoadSample.scope:type_name -> quartet.gateway.v1.LoadSample.Scope
+	2,  // 15: quartet.gateway.v1.Load.Get:input_type -> quartet.gateway.v1.LoadRequest
+	3,  // 16: quartet.gateway.v1.Load.Get:output_type -> quartet.gateway.v1.LoadReport
+	16, // [16:17] is the sub-list for method output_type
+	15, // [15:16] is the sub-list for method input_type
+	15, // [15:15] is the sub-list for extension type_name
+	15, // [15:15] is the sub-list for extension extendee
+	0,  // [0:15] is the sub-list for field type_name
 }
 
 func init() { file_gatewaypb_load_proto_init() }
@@ -978,7 +1074,7 @@ func file_gatewaypb_load_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_gatewaypb_load_proto_rawDesc), len(file_gatewaypb_load_proto_rawDesc)),
 			NumEnums:      2,
-			NumMessages:   8,
+			NumMessages:   9,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

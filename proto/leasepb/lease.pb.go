@@ -363,9 +363,11 @@ func (x *ListResponse) GetIds() []int64 {
 }
 
 type GetStatusRequest struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// With_certificates requests Status.certificates. Releases up to 0.5.0 ignore it.
+	WithCertificates bool `protobuf:"varint,1,opt,name=with_certificates,json=withCertificates,proto3" json:"with_certificates,omitempty"`
+	unknownFields    protoimpl.UnknownFields
+	sizeCache        protoimpl.SizeCache
 }
 
 func (x *GetStatusRequest) Reset() {
@@ -398,6 +400,13 @@ func (*GetStatusRequest) Descriptor() ([]byte, []int) {
 	return file_leasepb_lease_proto_rawDescGZIP(), []int{7}
 }
 
+func (x *GetStatusRequest) GetWithCertificates() bool {
+	if x != nil {
+		return x.WithCertificates
+	}
+	return false
+}
+
 type Status struct {
 	state       protoimpl.MessageState `protogen:"open.v1"`
 	MemberId    uint64                 `protobuf:"varint,1,opt,name=member_id,json=memberId,proto3" json:"member_id,omitempty"`
@@ -410,7 +419,9 @@ type Status struct {
 	// Index is where in the log that is; 0 if it is not told.
 	Index uint64 `protobuf:"varint,7,opt,name=index,proto3" json:"index,omitempty"`
 	// Store_lost is true while the lessor has no connection to its store.
-	StoreLost     bool `protobuf:"varint,8,opt,name=store_lost,json=storeLost,proto3" json:"store_lost,omitempty"`
+	StoreLost bool `protobuf:"varint,8,opt,name=store_lost,json=storeLost,proto3" json:"store_lost,omitempty"`
+	// Certificates has the Unix time at which each certificate of the process expires, by file or server.
+	Certificates  map[string]int64 `protobuf:"bytes,9,rep,name=certificates,proto3" json:"certificates,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -501,6 +512,13 @@ func (x *Status) GetStoreLost() bool {
 	return false
 }
 
+func (x *Status) GetCertificates() map[string]int64 {
+	if x != nil {
+		return x.Certificates
+	}
+	return nil
+}
+
 var File_leasepb_lease_proto protoreflect.FileDescriptor
 
 const file_leasepb_lease_proto_rawDesc = "" +
@@ -523,8 +541,9 @@ const file_leasepb_lease_proto_rawDesc = "" +
 	"\agranted\x18\x02 \x03(\x03R\agranted\"\r\n" +
 	"\vListRequest\" \n" +
 	"\fListResponse\x12\x10\n" +
-	"\x03ids\x18\x01 \x03(\x03R\x03ids\"\x12\n" +
-	"\x10GetStatusRequest\"\xe1\x01\n" +
+	"\x03ids\x18\x01 \x03(\x03R\x03ids\"?\n" +
+	"\x10GetStatusRequest\x12+\n" +
+	"\x11with_certificates\x18\x01 \x01(\bR\x10withCertificates\"\xf2\x02\n" +
 	"\x06Status\x12\x1b\n" +
 	"\tmember_id\x18\x01 \x01(\x04R\bmemberId\x12\x18\n" +
 	"\aprimary\x18\x02 \x01(\bR\aprimary\x12\x14\n" +
@@ -534,7 +553,11 @@ const file_leasepb_lease_proto_rawDesc = "" +
 	"\brevision\x18\x06 \x01(\x03R\brevision\x12\x14\n" +
 	"\x05index\x18\a \x01(\x04R\x05index\x12\x1d\n" +
 	"\n" +
-	"store_lost\x18\b \x01(\bR\tstoreLost2\xca\x02\n" +
+	"store_lost\x18\b \x01(\bR\tstoreLost\x12N\n" +
+	"\fcertificates\x18\t \x03(\v2*.quartet.lease.v1.Status.CertificatesEntryR\fcertificates\x1a?\n" +
+	"\x11CertificatesEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\x03R\x05value:\x028\x012\xca\x02\n" +
 	"\x06Lessor\x12U\n" +
 	"\tKeepAlive\x12 .quartet.lease.v1.KeepAliveBatch\x1a\".quartet.lease.v1.KeepAliveResults(\x010\x01\x12W\n" +
 	"\n" +
@@ -556,7 +579,7 @@ func file_leasepb_lease_proto_rawDescGZIP() []byte {
 	return file_leasepb_lease_proto_rawDescData
 }
 
-var file_leasepb_lease_proto_msgTypes = make([]protoimpl.MessageInfo, 9)
+var file_leasepb_lease_proto_msgTypes = make([]protoimpl.MessageInfo, 10)
 var file_leasepb_lease_proto_goTypes = []any{
 	(*ObserveRequest)(nil),     // 0: quartet.lease.v1.ObserveRequest
 	(*KeepAliveBatch)(nil),     // 1: quartet.lease.v1.KeepAliveBatch
@@ -567,23 +590,25 @@ var file_leasepb_lease_proto_goTypes = []any{
 	(*ListResponse)(nil),       // 6: quartet.lease.v1.ListResponse
 	(*GetStatusRequest)(nil),   // 7: quartet.lease.v1.GetStatusRequest
 	(*Status)(nil),             // 8: quartet.lease.v1.Status
+	nil,                        // 9: quartet.lease.v1.Status.CertificatesEntry
 }
 var file_leasepb_lease_proto_depIdxs = []int32{
-	1, // 0: quartet.lease.v1.Lessor.KeepAlive:input_type -> quartet.lease.v1.KeepAliveBatch
-	3, // 1: quartet.lease.v1.Lessor.TimeToLive:input_type -> quartet.lease.v1.TimeToLiveRequest
-	5, // 2: quartet.lease.v1.Lessor.List:input_type -> quartet.lease.v1.ListRequest
-	7, // 3: quartet.lease.v1.Lessor.GetStatus:input_type -> quartet.lease.v1.GetStatusRequest
-	0, // 4: quartet.lease.v1.Statuses.Observe:input_type -> quartet.lease.v1.ObserveRequest
-	2, // 5: quartet.lease.v1.Lessor.KeepAlive:output_type -> quartet.lease.v1.KeepAliveResults
-	4, // 6: quartet.lease.v1.Lessor.TimeToLive:output_type -> quartet.lease.v1.TimeToLiveResponse
-	6, // 7: quartet.lease.v1.Lessor.List:output_type -> quartet.lease.v1.ListResponse
-	8, // 8: quartet.lease.v1.Lessor.GetStatus:output_type -> quartet.lease.v1.Status
-	8, // 9: quartet.lease.v1.Statuses.Observe:output_type -> quartet.lease.v1.Status
-	5, // [5:10] is the sub-list for method output_type
-	0, // [0:5] is the sub-list for method input_type
-	0, // [0:0] is the sub-list for extension type_name
-	0, // [0:0] is the sub-list for extension extendee
-	0, // [0:0] is the sub-list for field type_name
+	9, // 0: quartet.lease.v1.Status.certificates:type_name -> quartet.lease.v1.Status.CertificatesEntry
+	1, // 1: quartet.lease.v1.Lessor.KeepAlive:input_type -> quartet.lease.v1.KeepAliveBatch
+	3, // 2: quartet.lease.v1.Lessor.TimeToLive:input_type -> quartet.lease.v1.TimeToLiveRequest
+	5, // 3: quartet.lease.v1.Lessor.List:input_type -> quartet.lease.v1.ListRequest
+	7, // 4: quartet.lease.v1.Lessor.GetStatus:input_type -> quartet.lease.v1.GetStatusRequest
+	0, // 5: quartet.lease.v1.Statuses.Observe:input_type -> quartet.lease.v1.ObserveRequest
+	2, // 6: quartet.lease.v1.Lessor.KeepAlive:output_type -> quartet.lease.v1.KeepAliveResults
+	4, // 7: quartet.lease.v1.Lessor.TimeToLive:output_type -> quartet.lease.v1.TimeToLiveResponse
+	6, // 8: quartet.lease.v1.Lessor.List:output_type -> quartet.lease.v1.ListResponse
+	8, // 9: quartet.lease.v1.Lessor.GetStatus:output_type -> quartet.lease.v1.Status
+	8, // 10: quartet.lease.v1.Statuses.Observe:output_type -> quartet.lease.v1.Status
+	6, // [6:11] is the sub-list for method output_type
+	1, // [1:6] is the sub-list for method input_type
+	1, // [1:1] is the sub-list for extension type_name
+	1, // [1:1] is the sub-list for extension extendee
+	0, // [0:1] is the sub-list for field type_name
 }
 
 func init() { file_leasepb_lease_proto_init() }
@@ -597,7 +622,7 @@ func file_leasepb_lease_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_leasepb_lease_proto_rawDesc), len(file_leasepb_lease_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   9,
+			NumMessages:   10,
 			NumExtensions: 0,
 			NumServices:   2,
 		},

@@ -45,6 +45,11 @@ const (
 	// A TXN that NOSPACE does not refuse if it is the transaction of Kubernetes'
 	// compactor. It is refused as unknown unless its batch needs protocol 2.
 	Command_COMPACTOR_TXN Command_Kind = 15
+	// A TXN that may change a key several times, and whose ranges may fail for a
+	// negative revision, as in etcd. Its batch needs protocol 3.
+	Command_TXN_V2 Command_Kind = 16
+	// A LEASE_EXPIRE that gives each lease its own revision. Its batch needs protocol 3.
+	Command_LEASE_EXPIRE_V2 Command_Kind = 17
 )
 
 // Enum value maps for Command_Kind.
@@ -66,6 +71,8 @@ var (
 		13: "AUTH",
 		14: "GATEWAY",
 		15: "COMPACTOR_TXN",
+		16: "TXN_V2",
+		17: "LEASE_EXPIRE_V2",
 	}
 	Command_Kind_value = map[string]int32{
 		"KIND_UNSPECIFIED": 0,
@@ -84,6 +91,8 @@ var (
 		"AUTH":             13,
 		"GATEWAY":          14,
 		"COMPACTOR_TXN":    15,
+		"TXN_V2":           16,
+		"LEASE_EXPIRE_V2":  17,
 	}
 )
 
@@ -111,7 +120,7 @@ func (x Command_Kind) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Command_Kind.Descriptor instead.
 func (Command_Kind) EnumDescriptor() ([]byte, []int) {
-	return file_logpb_log_proto_rawDescGZIP(), []int{4, 0}
+	return file_logpb_log_proto_rawDescGZIP(), []int{5, 0}
 }
 
 // LogID names a position in the log. Two positions are the same history only
@@ -260,6 +269,59 @@ func (x *Lineage) GetLast() uint64 {
 	return 0
 }
 
+// Origin describes the data that precedes the first entry of a log; see logid.Origin. Releases up to 0.5.0 send none.
+type Origin struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Epoch         uint64                 `protobuf:"varint,1,opt,name=epoch,proto3" json:"epoch,omitempty"`
+	Seed          uint64                 `protobuf:"fixed64,2,opt,name=seed,proto3" json:"seed,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Origin) Reset() {
+	*x = Origin{}
+	mi := &file_logpb_log_proto_msgTypes[2]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Origin) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Origin) ProtoMessage() {}
+
+func (x *Origin) ProtoReflect() protoreflect.Message {
+	mi := &file_logpb_log_proto_msgTypes[2]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Origin.ProtoReflect.Descriptor instead.
+func (*Origin) Descriptor() ([]byte, []int) {
+	return file_logpb_log_proto_rawDescGZIP(), []int{2}
+}
+
+func (x *Origin) GetEpoch() uint64 {
+	if x != nil {
+		return x.Epoch
+	}
+	return 0
+}
+
+func (x *Origin) GetSeed() uint64 {
+	if x != nil {
+		return x.Seed
+	}
+	return 0
+}
+
 // Fingerprint identifies a log entry by a checksum. Only release 0.4.0 uses it.
 type Fingerprint struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -272,7 +334,7 @@ type Fingerprint struct {
 
 func (x *Fingerprint) Reset() {
 	*x = Fingerprint{}
-	mi := &file_logpb_log_proto_msgTypes[2]
+	mi := &file_logpb_log_proto_msgTypes[3]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -284,7 +346,7 @@ func (x *Fingerprint) String() string {
 func (*Fingerprint) ProtoMessage() {}
 
 func (x *Fingerprint) ProtoReflect() protoreflect.Message {
-	mi := &file_logpb_log_proto_msgTypes[2]
+	mi := &file_logpb_log_proto_msgTypes[3]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -297,7 +359,7 @@ func (x *Fingerprint) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Fingerprint.ProtoReflect.Descriptor instead.
 func (*Fingerprint) Descriptor() ([]byte, []int) {
-	return file_logpb_log_proto_rawDescGZIP(), []int{2}
+	return file_logpb_log_proto_rawDescGZIP(), []int{3}
 }
 
 func (x *Fingerprint) GetAt() *LogID {
@@ -337,7 +399,7 @@ type Batch struct {
 
 func (x *Batch) Reset() {
 	*x = Batch{}
-	mi := &file_logpb_log_proto_msgTypes[3]
+	mi := &file_logpb_log_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -349,7 +411,7 @@ func (x *Batch) String() string {
 func (*Batch) ProtoMessage() {}
 
 func (x *Batch) ProtoReflect() protoreflect.Message {
-	mi := &file_logpb_log_proto_msgTypes[3]
+	mi := &file_logpb_log_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -362,7 +424,7 @@ func (x *Batch) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Batch.ProtoReflect.Descriptor instead.
 func (*Batch) Descriptor() ([]byte, []int) {
-	return file_logpb_log_proto_rawDescGZIP(), []int{3}
+	return file_logpb_log_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *Batch) GetSession() uint64 {
@@ -428,7 +490,7 @@ type Command struct {
 
 func (x *Command) Reset() {
 	*x = Command{}
-	mi := &file_logpb_log_proto_msgTypes[4]
+	mi := &file_logpb_log_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -440,7 +502,7 @@ func (x *Command) String() string {
 func (*Command) ProtoMessage() {}
 
 func (x *Command) ProtoReflect() protoreflect.Message {
-	mi := &file_logpb_log_proto_msgTypes[4]
+	mi := &file_logpb_log_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -453,7 +515,7 @@ func (x *Command) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Command.ProtoReflect.Descriptor instead.
 func (*Command) Descriptor() ([]byte, []int) {
-	return file_logpb_log_proto_rawDescGZIP(), []int{4}
+	return file_logpb_log_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *Command) GetKind() Command_Kind {
@@ -505,7 +567,7 @@ type AuthChange struct {
 
 func (x *AuthChange) Reset() {
 	*x = AuthChange{}
-	mi := &file_logpb_log_proto_msgTypes[5]
+	mi := &file_logpb_log_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -517,7 +579,7 @@ func (x *AuthChange) String() string {
 func (*AuthChange) ProtoMessage() {}
 
 func (x *AuthChange) ProtoReflect() protoreflect.Message {
-	mi := &file_logpb_log_proto_msgTypes[5]
+	mi := &file_logpb_log_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -530,7 +592,7 @@ func (x *AuthChange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AuthChange.ProtoReflect.Descriptor instead.
 func (*AuthChange) Descriptor() ([]byte, []int) {
-	return file_logpb_log_proto_rawDescGZIP(), []int{5}
+	return file_logpb_log_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *AuthChange) GetRequest() []byte {
@@ -569,7 +631,7 @@ type AuthState struct {
 
 func (x *AuthState) Reset() {
 	*x = AuthState{}
-	mi := &file_logpb_log_proto_msgTypes[6]
+	mi := &file_logpb_log_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -581,7 +643,7 @@ func (x *AuthState) String() string {
 func (*AuthState) ProtoMessage() {}
 
 func (x *AuthState) ProtoReflect() protoreflect.Message {
-	mi := &file_logpb_log_proto_msgTypes[6]
+	mi := &file_logpb_log_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -594,7 +656,7 @@ func (x *AuthState) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AuthState.ProtoReflect.Descriptor instead.
 func (*AuthState) Descriptor() ([]byte, []int) {
-	return file_logpb_log_proto_rawDescGZIP(), []int{6}
+	return file_logpb_log_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *AuthState) GetEnabled() bool {
@@ -666,7 +728,7 @@ type AuthUser struct {
 
 func (x *AuthUser) Reset() {
 	*x = AuthUser{}
-	mi := &file_logpb_log_proto_msgTypes[7]
+	mi := &file_logpb_log_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -678,7 +740,7 @@ func (x *AuthUser) String() string {
 func (*AuthUser) ProtoMessage() {}
 
 func (x *AuthUser) ProtoReflect() protoreflect.Message {
-	mi := &file_logpb_log_proto_msgTypes[7]
+	mi := &file_logpb_log_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -691,7 +753,7 @@ func (x *AuthUser) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AuthUser.ProtoReflect.Descriptor instead.
 func (*AuthUser) Descriptor() ([]byte, []int) {
-	return file_logpb_log_proto_rawDescGZIP(), []int{7}
+	return file_logpb_log_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *AuthUser) GetUser() []byte {
@@ -723,7 +785,7 @@ type SessionOpen struct {
 
 func (x *SessionOpen) Reset() {
 	*x = SessionOpen{}
-	mi := &file_logpb_log_proto_msgTypes[8]
+	mi := &file_logpb_log_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -735,7 +797,7 @@ func (x *SessionOpen) String() string {
 func (*SessionOpen) ProtoMessage() {}
 
 func (x *SessionOpen) ProtoReflect() protoreflect.Message {
-	mi := &file_logpb_log_proto_msgTypes[8]
+	mi := &file_logpb_log_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -748,7 +810,7 @@ func (x *SessionOpen) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SessionOpen.ProtoReflect.Descriptor instead.
 func (*SessionOpen) Descriptor() ([]byte, []int) {
-	return file_logpb_log_proto_rawDescGZIP(), []int{8}
+	return file_logpb_log_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *SessionOpen) GetNonce() []byte {
@@ -798,7 +860,7 @@ type Gateway struct {
 
 func (x *Gateway) Reset() {
 	*x = Gateway{}
-	mi := &file_logpb_log_proto_msgTypes[9]
+	mi := &file_logpb_log_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -810,7 +872,7 @@ func (x *Gateway) String() string {
 func (*Gateway) ProtoMessage() {}
 
 func (x *Gateway) ProtoReflect() protoreflect.Message {
-	mi := &file_logpb_log_proto_msgTypes[9]
+	mi := &file_logpb_log_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -823,7 +885,7 @@ func (x *Gateway) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Gateway.ProtoReflect.Descriptor instead.
 func (*Gateway) Descriptor() ([]byte, []int) {
-	return file_logpb_log_proto_rawDescGZIP(), []int{9}
+	return file_logpb_log_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *Gateway) GetName() string {
@@ -915,7 +977,7 @@ type LeaseFence struct {
 
 func (x *LeaseFence) Reset() {
 	*x = LeaseFence{}
-	mi := &file_logpb_log_proto_msgTypes[10]
+	mi := &file_logpb_log_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -927,7 +989,7 @@ func (x *LeaseFence) String() string {
 func (*LeaseFence) ProtoMessage() {}
 
 func (x *LeaseFence) ProtoReflect() protoreflect.Message {
-	mi := &file_logpb_log_proto_msgTypes[10]
+	mi := &file_logpb_log_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -940,7 +1002,7 @@ func (x *LeaseFence) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LeaseFence.ProtoReflect.Descriptor instead.
 func (*LeaseFence) Descriptor() ([]byte, []int) {
-	return file_logpb_log_proto_rawDescGZIP(), []int{10}
+	return file_logpb_log_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *LeaseFence) GetId() int64 {
@@ -970,7 +1032,7 @@ type LeaseExpire struct {
 
 func (x *LeaseExpire) Reset() {
 	*x = LeaseExpire{}
-	mi := &file_logpb_log_proto_msgTypes[11]
+	mi := &file_logpb_log_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -982,7 +1044,7 @@ func (x *LeaseExpire) String() string {
 func (*LeaseExpire) ProtoMessage() {}
 
 func (x *LeaseExpire) ProtoReflect() protoreflect.Message {
-	mi := &file_logpb_log_proto_msgTypes[11]
+	mi := &file_logpb_log_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -995,7 +1057,7 @@ func (x *LeaseExpire) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LeaseExpire.ProtoReflect.Descriptor instead.
 func (*LeaseExpire) Descriptor() ([]byte, []int) {
-	return file_logpb_log_proto_rawDescGZIP(), []int{11}
+	return file_logpb_log_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *LeaseExpire) GetClaim() uint64 {
@@ -1024,7 +1086,7 @@ type LeaseCheckpoint struct {
 
 func (x *LeaseCheckpoint) Reset() {
 	*x = LeaseCheckpoint{}
-	mi := &file_logpb_log_proto_msgTypes[12]
+	mi := &file_logpb_log_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1036,7 +1098,7 @@ func (x *LeaseCheckpoint) String() string {
 func (*LeaseCheckpoint) ProtoMessage() {}
 
 func (x *LeaseCheckpoint) ProtoReflect() protoreflect.Message {
-	mi := &file_logpb_log_proto_msgTypes[12]
+	mi := &file_logpb_log_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1049,7 +1111,7 @@ func (x *LeaseCheckpoint) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LeaseCheckpoint.ProtoReflect.Descriptor instead.
 func (*LeaseCheckpoint) Descriptor() ([]byte, []int) {
-	return file_logpb_log_proto_rawDescGZIP(), []int{12}
+	return file_logpb_log_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *LeaseCheckpoint) GetClaim() uint64 {
@@ -1080,7 +1142,7 @@ type LessorClaim struct {
 
 func (x *LessorClaim) Reset() {
 	*x = LessorClaim{}
-	mi := &file_logpb_log_proto_msgTypes[13]
+	mi := &file_logpb_log_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1092,7 +1154,7 @@ func (x *LessorClaim) String() string {
 func (*LessorClaim) ProtoMessage() {}
 
 func (x *LessorClaim) ProtoReflect() protoreflect.Message {
-	mi := &file_logpb_log_proto_msgTypes[13]
+	mi := &file_logpb_log_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1105,7 +1167,7 @@ func (x *LessorClaim) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LessorClaim.ProtoReflect.Descriptor instead.
 func (*LessorClaim) Descriptor() ([]byte, []int) {
-	return file_logpb_log_proto_rawDescGZIP(), []int{13}
+	return file_logpb_log_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *LessorClaim) GetMember() uint64 {
@@ -1133,7 +1195,7 @@ type LeaseCheckpoint_Remaining struct {
 
 func (x *LeaseCheckpoint_Remaining) Reset() {
 	*x = LeaseCheckpoint_Remaining{}
-	mi := &file_logpb_log_proto_msgTypes[15]
+	mi := &file_logpb_log_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1145,7 +1207,7 @@ func (x *LeaseCheckpoint_Remaining) String() string {
 func (*LeaseCheckpoint_Remaining) ProtoMessage() {}
 
 func (x *LeaseCheckpoint_Remaining) ProtoReflect() protoreflect.Message {
-	mi := &file_logpb_log_proto_msgTypes[15]
+	mi := &file_logpb_log_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1158,7 +1220,7 @@ func (x *LeaseCheckpoint_Remaining) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LeaseCheckpoint_Remaining.ProtoReflect.Descriptor instead.
 func (*LeaseCheckpoint_Remaining) Descriptor() ([]byte, []int) {
-	return file_logpb_log_proto_rawDescGZIP(), []int{12, 0}
+	return file_logpb_log_proto_rawDescGZIP(), []int{13, 0}
 }
 
 func (x *LeaseCheckpoint_Remaining) GetLease() *LeaseFence {
@@ -1191,7 +1253,10 @@ const file_logpb_log_proto_rawDesc = "" +
 	"\x06firsts\x18\x01 \x03(\x04R\x06firsts\x12\x14\n" +
 	"\x05terms\x18\x02 \x03(\x04R\x05terms\x12\x10\n" +
 	"\x03ids\x18\x03 \x03(\x06R\x03ids\x12\x12\n" +
-	"\x04last\x18\x04 \x01(\x04R\x04last\"F\n" +
+	"\x04last\x18\x04 \x01(\x04R\x04last\"2\n" +
+	"\x06Origin\x12\x14\n" +
+	"\x05epoch\x18\x01 \x01(\x04R\x05epoch\x12\x12\n" +
+	"\x04seed\x18\x02 \x01(\x06R\x04seed\"F\n" +
 	"\vFingerprint\x12%\n" +
 	"\x02at\x18\x01 \x01(\v2\x15.quartet.log.v1.LogIDR\x02at\x12\x10\n" +
 	"\x03sum\x18\x02 \x01(\aR\x03sum\"\xbf\x01\n" +
@@ -1203,13 +1268,13 @@ const file_logpb_log_proto_rawDesc = "" +
 	"\x05needs\x18\x05 \x01(\rR\x05needs\x12\x1e\n" +
 	"\n" +
 	"leadership\x18\x06 \x01(\x06R\n" +
-	"leadership\"\xa5\x03\n" +
+	"leadership\"\xc6\x03\n" +
 	"\aCommand\x120\n" +
 	"\x04kind\x18\x01 \x01(\x0e2\x1c.quartet.log.v1.Command.KindR\x04kind\x12\x12\n" +
 	"\x04body\x18\x02 \x01(\fR\x04body\x12\x12\n" +
 	"\x04user\x18\x03 \x01(\tR\x04user\x12#\n" +
 	"\rauth_revision\x18\x04 \x01(\x04R\fauthRevision\x12\x14\n" +
-	"\x05trace\x18\x05 \x01(\fR\x05trace\"\x84\x02\n" +
+	"\x05trace\x18\x05 \x01(\fR\x05trace\"\xa5\x02\n" +
 	"\x04Kind\x12\x14\n" +
 	"\x10KIND_UNSPECIFIED\x10\x00\x12\x10\n" +
 	"\fSESSION_OPEN\x10\x01\x12\x11\n" +
@@ -1227,7 +1292,10 @@ const file_logpb_log_proto_rawDesc = "" +
 	"\x05ALARM\x10\f\x12\b\n" +
 	"\x04AUTH\x10\r\x12\v\n" +
 	"\aGATEWAY\x10\x0e\x12\x11\n" +
-	"\rCOMPACTOR_TXN\x10\x0f\">\n" +
+	"\rCOMPACTOR_TXN\x10\x0f\x12\n" +
+	"\n" +
+	"\x06TXN_V2\x10\x10\x12\x13\n" +
+	"\x0fLEASE_EXPIRE_V2\x10\x11\">\n" +
 	"\n" +
 	"AuthChange\x12\x18\n" +
 	"\arequest\x18\x01 \x01(\fR\arequest\x12\x16\n" +
@@ -1299,36 +1367,37 @@ func file_logpb_log_proto_rawDescGZIP() []byte {
 }
 
 var file_logpb_log_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_logpb_log_proto_msgTypes = make([]protoimpl.MessageInfo, 16)
+var file_logpb_log_proto_msgTypes = make([]protoimpl.MessageInfo, 17)
 var file_logpb_log_proto_goTypes = []any{
 	(Command_Kind)(0),                 // 0: quartet.log.v1.Command.Kind
 	(*LogID)(nil),                     // 1: quartet.log.v1.LogID
 	(*Lineage)(nil),                   // 2: quartet.log.v1.Lineage
-	(*Fingerprint)(nil),               // 3: quartet.log.v1.Fingerprint
-	(*Batch)(nil),                     // 4: quartet.log.v1.Batch
-	(*Command)(nil),                   // 5: quartet.log.v1.Command
-	(*AuthChange)(nil),                // 6: quartet.log.v1.AuthChange
-	(*AuthState)(nil),                 // 7: quartet.log.v1.AuthState
-	(*AuthUser)(nil),                  // 8: quartet.log.v1.AuthUser
-	(*SessionOpen)(nil),               // 9: quartet.log.v1.SessionOpen
-	(*Gateway)(nil),                   // 10: quartet.log.v1.Gateway
-	(*LeaseFence)(nil),                // 11: quartet.log.v1.LeaseFence
-	(*LeaseExpire)(nil),               // 12: quartet.log.v1.LeaseExpire
-	(*LeaseCheckpoint)(nil),           // 13: quartet.log.v1.LeaseCheckpoint
-	(*LessorClaim)(nil),               // 14: quartet.log.v1.LessorClaim
-	nil,                               // 15: quartet.log.v1.Gateway.SettingsEntry
-	(*LeaseCheckpoint_Remaining)(nil), // 16: quartet.log.v1.LeaseCheckpoint.Remaining
+	(*Origin)(nil),                    // 3: quartet.log.v1.Origin
+	(*Fingerprint)(nil),               // 4: quartet.log.v1.Fingerprint
+	(*Batch)(nil),                     // 5: quartet.log.v1.Batch
+	(*Command)(nil),                   // 6: quartet.log.v1.Command
+	(*AuthChange)(nil),                // 7: quartet.log.v1.AuthChange
+	(*AuthState)(nil),                 // 8: quartet.log.v1.AuthState
+	(*AuthUser)(nil),                  // 9: quartet.log.v1.AuthUser
+	(*SessionOpen)(nil),               // 10: quartet.log.v1.SessionOpen
+	(*Gateway)(nil),                   // 11: quartet.log.v1.Gateway
+	(*LeaseFence)(nil),                // 12: quartet.log.v1.LeaseFence
+	(*LeaseExpire)(nil),               // 13: quartet.log.v1.LeaseExpire
+	(*LeaseCheckpoint)(nil),           // 14: quartet.log.v1.LeaseCheckpoint
+	(*LessorClaim)(nil),               // 15: quartet.log.v1.LessorClaim
+	nil,                               // 16: quartet.log.v1.Gateway.SettingsEntry
+	(*LeaseCheckpoint_Remaining)(nil), // 17: quartet.log.v1.LeaseCheckpoint.Remaining
 }
 var file_logpb_log_proto_depIdxs = []int32{
 	1,  // 0: quartet.log.v1.Fingerprint.at:type_name -> quartet.log.v1.LogID
-	5,  // 1: quartet.log.v1.Batch.commands:type_name -> quartet.log.v1.Command
+	6,  // 1: quartet.log.v1.Batch.commands:type_name -> quartet.log.v1.Command
 	0,  // 2: quartet.log.v1.Command.kind:type_name -> quartet.log.v1.Command.Kind
-	8,  // 3: quartet.log.v1.AuthState.users:type_name -> quartet.log.v1.AuthUser
-	6,  // 4: quartet.log.v1.AuthState.changes:type_name -> quartet.log.v1.AuthChange
-	15, // 5: quartet.log.v1.Gateway.settings:type_name -> quartet.log.v1.Gateway.SettingsEntry
-	11, // 6: quartet.log.v1.LeaseExpire.leases:type_name -> quartet.log.v1.LeaseFence
-	16, // 7: quartet.log.v1.LeaseCheckpoint.leases:type_name -> quartet.log.v1.LeaseCheckpoint.Remaining
-	11, // 8: quartet.log.v1.LeaseCheckpoint.Remaining.lease:type_name -> quartet.log.v1.LeaseFence
+	9,  // 3: quartet.log.v1.AuthState.users:type_name -> quartet.log.v1.AuthUser
+	7,  // 4: quartet.log.v1.AuthState.changes:type_name -> quartet.log.v1.AuthChange
+	16, // 5: quartet.log.v1.Gateway.settings:type_name -> quartet.log.v1.Gateway.SettingsEntry
+	12, // 6: quartet.log.v1.LeaseExpire.leases:type_name -> quartet.log.v1.LeaseFence
+	17, // 7: quartet.log.v1.LeaseCheckpoint.leases:type_name -> quartet.log.v1.LeaseCheckpoint.Remaining
+	12, // 8: quartet.log.v1.LeaseCheckpoint.Remaining.lease:type_name -> quartet.log.v1.LeaseFence
 	9,  // [9:9] is the sub-list for method output_type
 	9,  // [9:9] is the sub-list for method input_type
 	9,  // [9:9] is the sub-list for extension type_name
@@ -1341,14 +1410,14 @@ func file_logpb_log_proto_init() {
 	if File_logpb_log_proto != nil {
 		return
 	}
-	file_logpb_log_proto_msgTypes[9].OneofWrappers = []any{}
+	file_logpb_log_proto_msgTypes[10].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_logpb_log_proto_rawDesc), len(file_logpb_log_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   16,
+			NumMessages:   17,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

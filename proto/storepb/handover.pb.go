@@ -38,10 +38,14 @@ type GatewayState struct {
 	KeepAliveStreams int64 `protobuf:"varint,8,opt,name=keep_alive_streams,json=keepAliveStreams,proto3" json:"keep_alive_streams,omitempty"`
 	// Age_ms is the time since the store has received the report. The store sets it.
 	AgeMs int64 `protobuf:"varint,9,opt,name=age_ms,json=ageMs,proto3" json:"age_ms,omitempty"`
-	// Unreachable_nats lists the gateway's NATS servers as host:port while it is connected to none of them.
+	// Unreachable_nats lists the gateway's NATS servers as host:port while they deliver no batches to it.
 	UnreachableNats string `protobuf:"bytes,10,opt,name=unreachable_nats,json=unreachableNats,proto3" json:"unreachable_nats,omitempty"`
-	unknownFields   protoimpl.UnknownFields
-	sizeCache       protoimpl.SizeCache
+	// Load is passed to LoadBoard.Post under the gateway's name, and is not kept with the state. Release 0.5.0 keeps it.
+	Load *PostLoadRequest `protobuf:"bytes,11,opt,name=load,proto3" json:"load,omitempty"`
+	// Certificates is like Status.certificates. Only a separate gateway sets it.
+	Certificates  map[string]int64 `protobuf:"bytes,12,rep,name=certificates,proto3" json:"certificates,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *GatewayState) Reset() {
@@ -144,8 +148,25 @@ func (x *GatewayState) GetUnreachableNats() string {
 	return ""
 }
 
+func (x *GatewayState) GetLoad() *PostLoadRequest {
+	if x != nil {
+		return x.Load
+	}
+	return nil
+}
+
+func (x *GatewayState) GetCertificates() map[string]int64 {
+	if x != nil {
+		return x.Certificates
+	}
+	return nil
+}
+
 type ReportStateResponse struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Registrations is the sum of the lease IDs of the registered gateways, modulo 2^64. A gateway takes a new random ID when
+	// it starts or rebinds. The field is absent while the store does not serve, and in release 0.5.0.
+	Registrations *uint64 `protobuf:"fixed64,1,opt,name=registrations,proto3,oneof" json:"registrations,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -180,8 +201,17 @@ func (*ReportStateResponse) Descriptor() ([]byte, []int) {
 	return file_storepb_handover_proto_rawDescGZIP(), []int{1}
 }
 
+func (x *ReportStateResponse) GetRegistrations() uint64 {
+	if x != nil && x.Registrations != nil {
+		return *x.Registrations
+	}
+	return 0
+}
+
 type StatesRequest struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// With_loads requests the field loads. Release 0.5.0 ignores it.
+	WithLoads     bool `protobuf:"varint,1,opt,name=with_loads,json=withLoads,proto3" json:"with_loads,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -216,9 +246,17 @@ func (*StatesRequest) Descriptor() ([]byte, []int) {
 	return file_storepb_handover_proto_rawDescGZIP(), []int{2}
 }
 
+func (x *StatesRequest) GetWithLoads() bool {
+	if x != nil {
+		return x.WithLoads
+	}
+	return false
+}
+
 type StatesResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	States        []*GatewayState        `protobuf:"bytes,1,rep,name=states,proto3" json:"states,omitempty"`
+	Loads         *ListLoadResponse      `protobuf:"bytes,2,opt,name=loads,proto3" json:"loads,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -256,6 +294,13 @@ func (*StatesResponse) Descriptor() ([]byte, []int) {
 func (x *StatesResponse) GetStates() []*GatewayState {
 	if x != nil {
 		return x.States
+	}
+	return nil
+}
+
+func (x *StatesResponse) GetLoads() *ListLoadResponse {
+	if x != nil {
+		return x.Loads
 	}
 	return nil
 }
@@ -444,7 +489,7 @@ var File_storepb_handover_proto protoreflect.FileDescriptor
 
 const file_storepb_handover_proto_rawDesc = "" +
 	"\n" +
-	"\x16storepb/handover.proto\x12\x10quartet.store.v1\"\xbb\x02\n" +
+	"\x16storepb/handover.proto\x12\x10quartet.store.v1\x1a\x17storepb/loadboard.proto\"\x89\x04\n" +
 	"\fGatewayState\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x1a\n" +
 	"\bseparate\x18\x02 \x01(\bR\bseparate\x12\x14\n" +
@@ -457,11 +502,21 @@ const file_storepb_handover_proto_rawDesc = "" +
 	"\x12keep_alive_streams\x18\b \x01(\x03R\x10keepAliveStreams\x12\x15\n" +
 	"\x06age_ms\x18\t \x01(\x03R\x05ageMs\x12)\n" +
 	"\x10unreachable_nats\x18\n" +
-	" \x01(\tR\x0funreachableNats\"\x15\n" +
-	"\x13ReportStateResponse\"\x0f\n" +
-	"\rStatesRequest\"H\n" +
+	" \x01(\tR\x0funreachableNats\x125\n" +
+	"\x04load\x18\v \x01(\v2!.quartet.store.v1.PostLoadRequestR\x04load\x12T\n" +
+	"\fcertificates\x18\f \x03(\v20.quartet.store.v1.GatewayState.CertificatesEntryR\fcertificates\x1a?\n" +
+	"\x11CertificatesEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\x03R\x05value:\x028\x01\"R\n" +
+	"\x13ReportStateResponse\x12)\n" +
+	"\rregistrations\x18\x01 \x01(\x06H\x00R\rregistrations\x88\x01\x01B\x10\n" +
+	"\x0e_registrations\".\n" +
+	"\rStatesRequest\x12\x1d\n" +
+	"\n" +
+	"with_loads\x18\x01 \x01(\bR\twithLoads\"\x82\x01\n" +
 	"\x0eStatesResponse\x126\n" +
-	"\x06states\x18\x01 \x03(\v2\x1e.quartet.store.v1.GatewayStateR\x06states\"7\n" +
+	"\x06states\x18\x01 \x03(\v2\x1e.quartet.store.v1.GatewayStateR\x06states\x128\n" +
+	"\x05loads\x18\x02 \x01(\v2\".quartet.store.v1.ListLoadResponseR\x05loads\"7\n" +
 	"\tWatchNote\x12\x10\n" +
 	"\x03ids\x18\x01 \x01(\fR\x03ids\x12\x18\n" +
 	"\athrough\x18\x02 \x03(\x03R\athrough\"F\n" +
@@ -489,7 +544,7 @@ func file_storepb_handover_proto_rawDescGZIP() []byte {
 	return file_storepb_handover_proto_rawDescData
 }
 
-var file_storepb_handover_proto_msgTypes = make([]protoimpl.MessageInfo, 8)
+var file_storepb_handover_proto_msgTypes = make([]protoimpl.MessageInfo, 9)
 var file_storepb_handover_proto_goTypes = []any{
 	(*GatewayState)(nil),        // 0: quartet.store.v1.GatewayState
 	(*ReportStateResponse)(nil), // 1: quartet.store.v1.ReportStateResponse
@@ -499,23 +554,29 @@ var file_storepb_handover_proto_goTypes = []any{
 	(*LeaveNotesRequest)(nil),   // 5: quartet.store.v1.LeaveNotesRequest
 	(*LeaveNotesResponse)(nil),  // 6: quartet.store.v1.LeaveNotesResponse
 	(*FindNoteRequest)(nil),     // 7: quartet.store.v1.FindNoteRequest
+	nil,                         // 8: quartet.store.v1.GatewayState.CertificatesEntry
+	(*PostLoadRequest)(nil),     // 9: quartet.store.v1.PostLoadRequest
+	(*ListLoadResponse)(nil),    // 10: quartet.store.v1.ListLoadResponse
 }
 var file_storepb_handover_proto_depIdxs = []int32{
-	0, // 0: quartet.store.v1.StatesResponse.states:type_name -> quartet.store.v1.GatewayState
-	4, // 1: quartet.store.v1.LeaveNotesRequest.notes:type_name -> quartet.store.v1.WatchNote
-	0, // 2: quartet.store.v1.Handover.Report:input_type -> quartet.store.v1.GatewayState
-	2, // 3: quartet.store.v1.Handover.States:input_type -> quartet.store.v1.StatesRequest
-	5, // 4: quartet.store.v1.Handover.LeaveNotes:input_type -> quartet.store.v1.LeaveNotesRequest
-	7, // 5: quartet.store.v1.Handover.FindNote:input_type -> quartet.store.v1.FindNoteRequest
-	1, // 6: quartet.store.v1.Handover.Report:output_type -> quartet.store.v1.ReportStateResponse
-	3, // 7: quartet.store.v1.Handover.States:output_type -> quartet.store.v1.StatesResponse
-	6, // 8: quartet.store.v1.Handover.LeaveNotes:output_type -> quartet.store.v1.LeaveNotesResponse
-	4, // 9: quartet.store.v1.Handover.FindNote:output_type -> quartet.store.v1.WatchNote
-	6, // [6:10] is the sub-list for method output_type
-	2, // [2:6] is the sub-list for method input_type
-	2, // [2:2] is the sub-list for extension type_name
-	2, // [2:2] is the sub-list for extension extendee
-	0, // [0:2] is the sub-list for field type_name
+	9,  // 0: quartet.store.v1.GatewayState.load:type_name -> quartet.store.v1.PostLoadRequest
+	8,  // 1: quartet.store.v1.GatewayState.certificates:type_name -> quartet.store.v1.GatewayState.CertificatesEntry
+	0,  // 2: quartet.store.v1.StatesResponse.states:type_name -> quartet.store.v1.GatewayState
+	10, // 3: quartet.store.v1.StatesResponse.loads:type_name -> quartet.store.v1.ListLoadResponse
+	4,  // 4: quartet.store.v1.LeaveNotesRequest.notes:type_name -> quartet.store.v1.WatchNote
+	0,  // 5: quartet.store.v1.Handover.Report:input_type -> quartet.store.v1.GatewayState
+	2,  // 6: quartet.store.v1.Handover.States:input_type -> quartet.store.v1.StatesRequest
+	5,  // 7: quartet.store.v1.Handover.LeaveNotes:input_type -> quartet.store.v1.LeaveNotesRequest
+	7,  // 8: quartet.store.v1.Handover.FindNote:input_type -> quartet.store.v1.FindNoteRequest
+	1,  // 9: quartet.store.v1.Handover.Report:output_type -> quartet.store.v1.ReportStateResponse
+	3,  // 10: quartet.store.v1.Handover.States:output_type -> quartet.store.v1.StatesResponse
+	6,  // 11: quartet.store.v1.Handover.LeaveNotes:output_type -> quartet.store.v1.LeaveNotesResponse
+	4,  // 12: quartet.store.v1.Handover.FindNote:output_type -> quartet.store.v1.WatchNote
+	9,  // [9:13] is the sub-list for method output_type
+	5,  // [5:9] is the sub-list for method input_type
+	5,  // [5:5] is the sub-list for extension type_name
+	5,  // [5:5] is the sub-list for extension extendee
+	0,  // [0:5] is the sub-list for field type_name
 }
 
 func init() { file_storepb_handover_proto_init() }
@@ -523,13 +584,15 @@ func file_storepb_handover_proto_init() {
 	if File_storepb_handover_proto != nil {
 		return
 	}
+	file_storepb_loadboard_proto_init()
+	file_storepb_handover_proto_msgTypes[1].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_storepb_handover_proto_rawDesc), len(file_storepb_handover_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   8,
+			NumMessages:   9,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

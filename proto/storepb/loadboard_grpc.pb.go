@@ -28,7 +28,8 @@ const (
 // For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
 //
 // LoadBoard passes load reports between gateways, which have no connections to each other.
-// A store keeps the reports only in memory, and does not decode them.
+// A store keeps the reports only in memory, and does not decode them. Gateways after release 0.5.0 reach the same reports
+// through the Handover service.
 type LoadBoardClient interface {
 	// Post adds a gateway's newest report.
 	Post(ctx context.Context, in *PostLoadRequest, opts ...grpc.CallOption) (*PostLoadResponse, error)
@@ -69,7 +70,8 @@ func (c *loadBoardClient) List(ctx context.Context, in *ListLoadRequest, opts ..
 // for forward compatibility.
 //
 // LoadBoard passes load reports between gateways, which have no connections to each other.
-// A store keeps the reports only in memory, and does not decode them.
+// A store keeps the reports only in memory, and does not decode them. Gateways after release 0.5.0 reach the same reports
+// through the Handover service.
 type LoadBoardServer interface {
 	// Post adds a gateway's newest report.
 	Post(context.Context, *PostLoadRequest) (*PostLoadResponse, error)

@@ -504,6 +504,9 @@ type ReadBatch struct {
 	MinTerm uint64 `protobuf:"varint,5,opt,name=min_term,json=minTerm,proto3" json:"min_term,omitempty"`
 	// Min_leadership is the ID of the leadership of that entry; 0 if the caller does not know it.
 	MinLeadership uint64 `protobuf:"fixed64,6,opt,name=min_leadership,json=minLeadership,proto3" json:"min_leadership,omitempty"`
+	// Canceled has the IDs of earlier reads whose callers have left. The store may
+	// stop them, and still sends a result for each. Stores up to 0.5.0 ignore it.
+	Canceled      []uint64 `protobuf:"varint,7,rep,packed,name=canceled,proto3" json:"canceled,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -578,6 +581,13 @@ func (x *ReadBatch) GetMinLeadership() uint64 {
 		return x.MinLeadership
 	}
 	return 0
+}
+
+func (x *ReadBatch) GetCanceled() []uint64 {
+	if x != nil {
+		return x.Canceled
+	}
+	return nil
 }
 
 type ReadRequest struct {
@@ -1251,7 +1261,12 @@ type FollowRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	After *logpb.LogID           `protobuf:"bytes,1,opt,name=after,proto3" json:"after,omitempty"`
 	// Summaries is true if the caller accepts batches whose events are omitted. Otherwise such a batch ends the call.
-	Summaries     bool `protobuf:"varint,2,opt,name=summaries,proto3" json:"summaries,omitempty"`
+	Summaries bool `protobuf:"varint,2,opt,name=summaries,proto3" json:"summaries,omitempty"`
+	// Since and since_revision are the position of a caller that no store can serve from memory. After must be unset.
+	// If the store's log contains since and its history still has the later revisions, the first batch begins at since
+	// and has a summary of the changed keys. Otherwise it is a heartbeat. Releases before 0.6.0 ignore both fields.
+	Since         *logpb.LogID `protobuf:"bytes,3,opt,name=since,proto3" json:"since,omitempty"`
+	SinceRevision int64        `protobuf:"varint,4,opt,name=since_revision,json=sinceRevision,proto3" json:"since_revision,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1298,6 +1313,20 @@ func (x *FollowRequest) GetSummaries() bool {
 		return x.Summaries
 	}
 	return false
+}
+
+func (x *FollowRequest) GetSince() *logpb.LogID {
+	if x != nil {
+		return x.Since
+	}
+	return nil
+}
+
+func (x *FollowRequest) GetSinceRevision() int64 {
+	if x != nil {
+		return x.SinceRevision
+	}
+	return 0
 }
 
 type LeasesRequest struct {
@@ -2149,9 +2178,11 @@ func (x *Row) GetValue() []byte {
 }
 
 type GetStatusRequest struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// With_certificates requests Status.certificates. Releases up to 0.5.0 ignore it.
+	WithCertificates bool `protobuf:"varint,1,opt,name=with_certificates,json=withCertificates,proto3" json:"with_certificates,omitempty"`
+	unknownFields    protoimpl.UnknownFields
+	sizeCache        protoimpl.SizeCache
 }
 
 func (x *GetStatusRequest) Reset() {
@@ -2182,6 +2213,13 @@ func (x *GetStatusRequest) ProtoReflect() protoreflect.Message {
 // Deprecated: Use GetStatusRequest.ProtoReflect.Descriptor instead.
 func (*GetStatusRequest) Descriptor() ([]byte, []int) {
 	return file_storepb_store_proto_rawDescGZIP(), []int{25}
+}
+
+func (x *GetStatusRequest) GetWithCertificates() bool {
+	if x != nil {
+		return x.WithCertificates
+	}
+	return false
 }
 
 type Status struct {
@@ -2245,7 +2283,13 @@ type Status struct {
 	// Unconfirmed is that of Heartbeat.
 	Unconfirmed bool `protobuf:"varint,35,opt,name=unconfirmed,proto3" json:"unconfirmed,omitempty"`
 	// Lineage describes the entries that the store has applied. It may end before applied.
-	Lineage       *logpb.Lineage `protobuf:"bytes,36,opt,name=lineage,proto3" json:"lineage,omitempty"`
+	Lineage *logpb.Lineage `protobuf:"bytes,36,opt,name=lineage,proto3" json:"lineage,omitempty"`
+	// Origin is that of the store's data.
+	Origin *logpb.Origin `protobuf:"bytes,37,opt,name=origin,proto3" json:"origin,omitempty"`
+	// Chain is the chained hash of all commands up to applied. Releases up to 0.5.0 send 0.
+	Chain uint64 `protobuf:"fixed64,38,opt,name=chain,proto3" json:"chain,omitempty"`
+	// Certificates has the Unix time at which each certificate of the process expires, by file or server.
+	Certificates  map[string]int64 `protobuf:"bytes,39,rep,name=certificates,proto3" json:"certificates,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2528,6 +2572,27 @@ func (x *Status) GetUnconfirmed() bool {
 func (x *Status) GetLineage() *logpb.Lineage {
 	if x != nil {
 		return x.Lineage
+	}
+	return nil
+}
+
+func (x *Status) GetOrigin() *logpb.Origin {
+	if x != nil {
+		return x.Origin
+	}
+	return nil
+}
+
+func (x *Status) GetChain() uint64 {
+	if x != nil {
+		return x.Chain
+	}
+	return 0
+}
+
+func (x *Status) GetCertificates() map[string]int64 {
+	if x != nil {
+		return x.Certificates
 	}
 	return nil
 }
@@ -3140,14 +3205,15 @@ const file_storepb_store_proto_rawDesc = "" +
 	"\x04Fate\x12\v\n" +
 	"\aAPPLIED\x10\x00\x12\b\n" +
 	"\x04LOST\x10\x01\x12\a\n" +
-	"\x03GAP\x10\x02\"\xd8\x01\n" +
+	"\x03GAP\x10\x02\"\xf4\x01\n" +
 	"\tReadBatch\x12\x1b\n" +
 	"\tmin_index\x18\x01 \x01(\x04R\bminIndex\x12\x14\n" +
 	"\x05epoch\x18\x02 \x01(\x04R\x05epoch\x12!\n" +
 	"\fmin_revision\x18\x03 \x01(\x03R\vminRevision\x123\n" +
 	"\x05reads\x18\x04 \x03(\v2\x1d.quartet.store.v1.ReadRequestR\x05reads\x12\x19\n" +
 	"\bmin_term\x18\x05 \x01(\x04R\aminTerm\x12%\n" +
-	"\x0emin_leadership\x18\x06 \x01(\x06R\rminLeadership\"\x81\x02\n" +
+	"\x0emin_leadership\x18\x06 \x01(\x06R\rminLeadership\x12\x1a\n" +
+	"\bcanceled\x18\a \x03(\x04R\bcanceled\"\x81\x02\n" +
 	"\vReadRequest\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x126\n" +
 	"\x04kind\x18\x02 \x01(\x0e2\".quartet.store.v1.ReadRequest.KindR\x04kind\x12\x12\n" +
@@ -3218,10 +3284,12 @@ const file_storepb_store_proto_rawDesc = "" +
 	"\trevisions\x18\x01 \x03(\v2\x18.quartet.bus.v1.RevisionR\trevisions\x12\x18\n" +
 	"\athrough\x18\x02 \x01(\x03R\athrough\x12)\n" +
 	"\x10compact_revision\x18\x03 \x01(\x03R\x0fcompactRevision\x12\x1a\n" +
-	"\brevision\x18\x04 \x01(\x03R\brevision\"Z\n" +
+	"\brevision\x18\x04 \x01(\x03R\brevision\"\xae\x01\n" +
 	"\rFollowRequest\x12+\n" +
 	"\x05after\x18\x01 \x01(\v2\x15.quartet.log.v1.LogIDR\x05after\x12\x1c\n" +
-	"\tsummaries\x18\x02 \x01(\bR\tsummaries\"\x0f\n" +
+	"\tsummaries\x18\x02 \x01(\bR\tsummaries\x12+\n" +
+	"\x05since\x18\x03 \x01(\v2\x15.quartet.log.v1.LogIDR\x05since\x12%\n" +
+	"\x0esince_revision\x18\x04 \x01(\x03R\rsinceRevision\"\x0f\n" +
 	"\rLeasesRequest\"\x81\x01\n" +
 	"\x10LeaseFeedRequest\x12!\n" +
 	"\fwanted_index\x18\x01 \x01(\x04R\vwantedIndex\x12+\n" +
@@ -3295,8 +3363,9 @@ const file_storepb_store_proto_rawDesc = "" +
 	"\x03Row\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\fR\x03key\x12\x14\n" +
 	"\x05stamp\x18\x02 \x01(\x04R\x05stamp\x12\x14\n" +
-	"\x05value\x18\x03 \x01(\fR\x05value\"\x12\n" +
-	"\x10GetStatusRequest\"\xba\t\n" +
+	"\x05value\x18\x03 \x01(\fR\x05value\"?\n" +
+	"\x10GetStatusRequest\x12+\n" +
+	"\x11with_certificates\x18\x01 \x01(\bR\x10withCertificates\"\x91\v\n" +
 	"\x06Status\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\x04R\tclusterId\x12\x1b\n" +
@@ -3340,7 +3409,13 @@ const file_storepb_store_proto_rawDesc = "" +
 	"\x04kept\x18! \x03(\tR\x04kept\x12*\n" +
 	"\x11packed_copy_bytes\x18\" \x01(\x03R\x0fpackedCopyBytes\x12 \n" +
 	"\vunconfirmed\x18# \x01(\bR\vunconfirmed\x121\n" +
-	"\alineage\x18$ \x01(\v2\x17.quartet.log.v1.LineageR\alineage\"2\n" +
+	"\alineage\x18$ \x01(\v2\x17.quartet.log.v1.LineageR\alineage\x12.\n" +
+	"\x06origin\x18% \x01(\v2\x16.quartet.log.v1.OriginR\x06origin\x12\x14\n" +
+	"\x05chain\x18& \x01(\x06R\x05chain\x12N\n" +
+	"\fcertificates\x18' \x03(\v2*.quartet.store.v1.Status.CertificatesEntryR\fcertificates\x1a?\n" +
+	"\x11CertificatesEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\x03R\x05value:\x028\x01\"2\n" +
 	"\x06Repair\x12\x12\n" +
 	"\x04time\x18\x01 \x01(\x03R\x04time\x12\x14\n" +
 	"\x05cause\x18\x02 \x01(\tR\x05cause\"3\n" +
@@ -3401,7 +3476,7 @@ func file_storepb_store_proto_rawDescGZIP() []byte {
 }
 
 var file_storepb_store_proto_enumTypes = make([]protoimpl.EnumInfo, 4)
-var file_storepb_store_proto_msgTypes = make([]protoimpl.MessageInfo, 38)
+var file_storepb_store_proto_msgTypes = make([]protoimpl.MessageInfo, 39)
 var file_storepb_store_proto_goTypes = []any{
 	(Outcome_Fate)(0),             // 0: quartet.store.v1.Outcome.Fate
 	(ReadRequest_Kind)(0),         // 1: quartet.store.v1.ReadRequest.Kind
@@ -3445,76 +3520,81 @@ var file_storepb_store_proto_goTypes = []any{
 	(*ObserveRequest)(nil),        // 39: quartet.store.v1.ObserveRequest
 	(*Heartbeat)(nil),             // 40: quartet.store.v1.Heartbeat
 	(*TokenExpiries_Token)(nil),   // 41: quartet.store.v1.TokenExpiries.Token
-	(*logpb.LogID)(nil),           // 42: quartet.log.v1.LogID
-	(*buspb.Revision)(nil),        // 43: quartet.bus.v1.Revision
-	(*logpb.Gateway)(nil),         // 44: quartet.log.v1.Gateway
-	(*logpb.Lineage)(nil),         // 45: quartet.log.v1.Lineage
-	(*buspb.Batch)(nil),           // 46: quartet.bus.v1.Batch
+	nil,                           // 42: quartet.store.v1.Status.CertificatesEntry
+	(*logpb.LogID)(nil),           // 43: quartet.log.v1.LogID
+	(*buspb.Revision)(nil),        // 44: quartet.bus.v1.Revision
+	(*logpb.Gateway)(nil),         // 45: quartet.log.v1.Gateway
+	(*logpb.Lineage)(nil),         // 46: quartet.log.v1.Lineage
+	(*logpb.Origin)(nil),          // 47: quartet.log.v1.Origin
+	(*buspb.Batch)(nil),           // 48: quartet.bus.v1.Batch
 }
 var file_storepb_store_proto_depIdxs = []int32{
 	6,  // 0: quartet.store.v1.OutcomeBatch.outcomes:type_name -> quartet.store.v1.Outcome
-	42, // 1: quartet.store.v1.OutcomeBatch.at:type_name -> quartet.log.v1.LogID
+	43, // 1: quartet.store.v1.OutcomeBatch.at:type_name -> quartet.log.v1.LogID
 	0,  // 2: quartet.store.v1.Outcome.fate:type_name -> quartet.store.v1.Outcome.Fate
 	8,  // 3: quartet.store.v1.ReadBatch.reads:type_name -> quartet.store.v1.ReadRequest
 	1,  // 4: quartet.store.v1.ReadRequest.kind:type_name -> quartet.store.v1.ReadRequest.Kind
 	41, // 5: quartet.store.v1.TokenExpiries.tokens:type_name -> quartet.store.v1.TokenExpiries.Token
 	11, // 6: quartet.store.v1.ReadResults.results:type_name -> quartet.store.v1.ReadResult
-	42, // 7: quartet.store.v1.ReadResult.at:type_name -> quartet.log.v1.LogID
+	43, // 7: quartet.store.v1.ReadResult.at:type_name -> quartet.log.v1.LogID
 	8,  // 8: quartet.store.v1.ScanRequest.read:type_name -> quartet.store.v1.ReadRequest
-	43, // 9: quartet.store.v1.HistoryChunk.revisions:type_name -> quartet.bus.v1.Revision
-	42, // 10: quartet.store.v1.FollowRequest.after:type_name -> quartet.log.v1.LogID
-	42, // 11: quartet.store.v1.LeaseChanges.at:type_name -> quartet.log.v1.LogID
-	21, // 12: quartet.store.v1.LeaseChanges.changes:type_name -> quartet.store.v1.LeaseChange
-	42, // 13: quartet.store.v1.LeaseChanges.previewed:type_name -> quartet.log.v1.LogID
-	20, // 14: quartet.store.v1.LeaseChanges.pending:type_name -> quartet.store.v1.PendingChange
-	2,  // 15: quartet.store.v1.PendingChange.op:type_name -> quartet.store.v1.PendingChange.Op
-	3,  // 16: quartet.store.v1.LeaseChange.op:type_name -> quartet.store.v1.LeaseChange.Op
-	23, // 17: quartet.store.v1.ExportRequest.resume:type_name -> quartet.store.v1.ExportResume
-	42, // 18: quartet.store.v1.ExportResume.at:type_name -> quartet.log.v1.LogID
-	42, // 19: quartet.store.v1.ExportChunk.at:type_name -> quartet.log.v1.LogID
-	28, // 20: quartet.store.v1.ExportChunk.rows:type_name -> quartet.store.v1.Row
-	25, // 21: quartet.store.v1.ExportChunk.packed:type_name -> quartet.store.v1.PackedRows
-	42, // 22: quartet.store.v1.Status.applied:type_name -> quartet.log.v1.LogID
-	42, // 23: quartet.store.v1.Status.synced:type_name -> quartet.log.v1.LogID
-	44, // 24: quartet.store.v1.Status.gateways:type_name -> quartet.log.v1.Gateway
-	32, // 25: quartet.store.v1.Status.alarms:type_name -> quartet.store.v1.Alarm
-	31, // 26: quartet.store.v1.Status.repairs:type_name -> quartet.store.v1.Repair
-	45, // 27: quartet.store.v1.Status.lineage:type_name -> quartet.log.v1.Lineage
-	42, // 28: quartet.store.v1.Heartbeat.applied:type_name -> quartet.log.v1.LogID
-	45, // 29: quartet.store.v1.Heartbeat.lineage:type_name -> quartet.log.v1.Lineage
-	4,  // 30: quartet.store.v1.Store.Outcomes:input_type -> quartet.store.v1.OutcomesRequest
-	7,  // 31: quartet.store.v1.Store.Read:input_type -> quartet.store.v1.ReadBatch
-	12, // 32: quartet.store.v1.Store.Scan:input_type -> quartet.store.v1.ScanRequest
-	14, // 33: quartet.store.v1.Store.History:input_type -> quartet.store.v1.HistoryRequest
-	16, // 34: quartet.store.v1.Store.Follow:input_type -> quartet.store.v1.FollowRequest
-	17, // 35: quartet.store.v1.Store.Leases:input_type -> quartet.store.v1.LeasesRequest
-	22, // 36: quartet.store.v1.Store.Export:input_type -> quartet.store.v1.ExportRequest
-	26, // 37: quartet.store.v1.Store.Snapshot:input_type -> quartet.store.v1.SnapshotRequest
-	29, // 38: quartet.store.v1.Store.GetStatus:input_type -> quartet.store.v1.GetStatusRequest
-	39, // 39: quartet.store.v1.Store.Observe:input_type -> quartet.store.v1.ObserveRequest
-	33, // 40: quartet.store.v1.Store.Hash:input_type -> quartet.store.v1.HashRequest
-	35, // 41: quartet.store.v1.Store.Reclaim:input_type -> quartet.store.v1.ReclaimRequest
-	37, // 42: quartet.store.v1.Store.WaitCompacted:input_type -> quartet.store.v1.WaitCompactedRequest
-	18, // 43: quartet.store.v1.LeaseFeed.Subscribe:input_type -> quartet.store.v1.LeaseFeedRequest
-	5,  // 44: quartet.store.v1.Store.Outcomes:output_type -> quartet.store.v1.OutcomeBatch
-	10, // 45: quartet.store.v1.Store.Read:output_type -> quartet.store.v1.ReadResults
-	13, // 46: quartet.store.v1.Store.Scan:output_type -> quartet.store.v1.ScanChunk
-	15, // 47: quartet.store.v1.Store.History:output_type -> quartet.store.v1.HistoryChunk
-	46, // 48: quartet.store.v1.Store.Follow:output_type -> quartet.bus.v1.Batch
-	19, // 49: quartet.store.v1.Store.Leases:output_type -> quartet.store.v1.LeaseChanges
-	24, // 50: quartet.store.v1.Store.Export:output_type -> quartet.store.v1.ExportChunk
-	27, // 51: quartet.store.v1.Store.Snapshot:output_type -> quartet.store.v1.SnapshotChunk
-	30, // 52: quartet.store.v1.Store.GetStatus:output_type -> quartet.store.v1.Status
-	40, // 53: quartet.store.v1.Store.Observe:output_type -> quartet.store.v1.Heartbeat
-	34, // 54: quartet.store.v1.Store.Hash:output_type -> quartet.store.v1.HashResponse
-	36, // 55: quartet.store.v1.Store.Reclaim:output_type -> quartet.store.v1.ReclaimResponse
-	38, // 56: quartet.store.v1.Store.WaitCompacted:output_type -> quartet.store.v1.WaitCompactedResponse
-	19, // 57: quartet.store.v1.LeaseFeed.Subscribe:output_type -> quartet.store.v1.LeaseChanges
-	44, // [44:58] is the sub-list for method output_type
-	30, // [30:44] is the sub-list for method input_type
-	30, // [30:30] is the sub-list for extension type_name
-	30, // [30:30] is the sub-list for extension extendee
-	0,  // [0:30] is the sub-list for field type_name
+	44, // 9: quartet.store.v1.HistoryChunk.revisions:type_name -> quartet.bus.v1.Revision
+	43, // 10: quartet.store.v1.FollowRequest.after:type_name -> quartet.log.v1.LogID
+	43, // 11: quartet.store.v1.FollowRequest.since:type_name -> quartet.log.v1.LogID
+	43, // 12: quartet.store.v1.LeaseChanges.at:type_name -> quartet.log.v1.LogID
+	21, // 13: quartet.store.v1.LeaseChanges.changes:type_name -> quartet.store.v1.LeaseChange
+	43, // 14: quartet.store.v1.LeaseChanges.previewed:type_name -> quartet.log.v1.LogID
+	20, // 15: quartet.store.v1.LeaseChanges.pending:type_name -> quartet.store.v1.PendingChange
+	2,  // 16: quartet.store.v1.PendingChange.op:type_name -> quartet.store.v1.PendingChange.Op
+	3,  // 17: quartet.store.v1.LeaseChange.op:type_name -> quartet.store.v1.LeaseChange.Op
+	23, // 18: quartet.store.v1.ExportRequest.resume:type_name -> quartet.store.v1.ExportResume
+	43, // 19: quartet.store.v1.ExportResume.at:type_name -> quartet.log.v1.LogID
+	43, // 20: quartet.store.v1.ExportChunk.at:type_name -> quartet.log.v1.LogID
+	28, // 21: quartet.store.v1.ExportChunk.rows:type_name -> quartet.store.v1.Row
+	25, // 22: quartet.store.v1.ExportChunk.packed:type_name -> quartet.store.v1.PackedRows
+	43, // 23: quartet.store.v1.Status.applied:type_name -> quartet.log.v1.LogID
+	43, // 24: quartet.store.v1.Status.synced:type_name -> quartet.log.v1.LogID
+	45, // 25: quartet.store.v1.Status.gateways:type_name -> quartet.log.v1.Gateway
+	32, // 26: quartet.store.v1.Status.alarms:type_name -> quartet.store.v1.Alarm
+	31, // 27: quartet.store.v1.Status.repairs:type_name -> quartet.store.v1.Repair
+	46, // 28: quartet.store.v1.Status.lineage:type_name -> quartet.log.v1.Lineage
+	47, // 29: quartet.store.v1.Status.origin:type_name -> quartet.log.v1.Origin
+	42, // 30: quartet.store.v1.Status.certificates:type_name -> quartet.store.v1.Status.CertificatesEntry
+	43, // 31: quartet.store.v1.Heartbeat.applied:type_name -> quartet.log.v1.LogID
+	46, // 32: quartet.store.v1.Heartbeat.lineage:type_name -> quartet.log.v1.Lineage
+	4,  // 33: quartet.store.v1.Store.Outcomes:input_type -> quartet.store.v1.OutcomesRequest
+	7,  // 34: quartet.store.v1.Store.Read:input_type -> quartet.store.v1.ReadBatch
+	12, // 35: quartet.store.v1.Store.Scan:input_type -> quartet.store.v1.ScanRequest
+	14, // 36: quartet.store.v1.Store.History:input_type -> quartet.store.v1.HistoryRequest
+	16, // 37: quartet.store.v1.Store.Follow:input_type -> quartet.store.v1.FollowRequest
+	17, // 38: quartet.store.v1.Store.Leases:input_type -> quartet.store.v1.LeasesRequest
+	22, // 39: quartet.store.v1.Store.Export:input_type -> quartet.store.v1.ExportRequest
+	26, // 40: quartet.store.v1.Store.Snapshot:input_type -> quartet.store.v1.SnapshotRequest
+	29, // 41: quartet.store.v1.Store.GetStatus:input_type -> quartet.store.v1.GetStatusRequest
+	39, // 42: quartet.store.v1.Store.Observe:input_type -> quartet.store.v1.ObserveRequest
+	33, // 43: quartet.store.v1.Store.Hash:input_type -> quartet.store.v1.HashRequest
+	35, // 44: quartet.store.v1.Store.Reclaim:input_type -> quartet.store.v1.ReclaimRequest
+	37, // 45: quartet.store.v1.Store.WaitCompacted:input_type -> quartet.store.v1.WaitCompactedRequest
+	18, // 46: quartet.store.v1.LeaseFeed.Subscribe:input_type -> quartet.store.v1.LeaseFeedRequest
+	5,  // 47: quartet.store.v1.Store.Outcomes:output_type -> quartet.store.v1.OutcomeBatch
+	10, // 48: quartet.store.v1.Store.Read:output_type -> quartet.store.v1.ReadResults
+	13, // 49: quartet.store.v1.Store.Scan:output_type -> quartet.store.v1.ScanChunk
+	15, // 50: quartet.store.v1.Store.History:output_type -> quartet.store.v1.HistoryChunk
+	48, // 51: quartet.store.v1.Store.Follow:output_type -> quartet.bus.v1.Batch
+	19, // 52: quartet.store.v1.Store.Leases:output_type -> quartet.store.v1.LeaseChanges
+	24, // 53: quartet.store.v1.Store.Export:output_type -> quartet.store.v1.ExportChunk
+	27, // 54: quartet.store.v1.Store.Snapshot:output_type -> quartet.store.v1.SnapshotChunk
+	30, // 55: quartet.store.v1.Store.GetStatus:output_type -> quartet.store.v1.Status
+	40, // 56: quartet.store.v1.Store.Observe:output_type -> quartet.store.v1.Heartbeat
+	34, // 57: quartet.store.v1.Store.Hash:output_type -> quartet.store.v1.HashResponse
+	36, // 58: quartet.store.v1.Store.Reclaim:output_type -> quartet.store.v1.ReclaimResponse
+	38, // 59: quartet.store.v1.Store.WaitCompacted:output_type -> quartet.store.v1.WaitCompactedResponse
+	19, // 60: quartet.store.v1.LeaseFeed.Subscribe:output_type -> quartet.store.v1.LeaseChanges
+	47, // [47:61] is the sub-list for method output_type
+	33, // [33:47] is the sub-list for method input_type
+	33, // [33:33] is the sub-list for extension type_name
+	33, // [33:33] is the sub-list for extension extendee
+	0,  // [0:33] is the sub-list for field type_name
 }
 
 func init() { file_storepb_store_proto_init() }
@@ -3528,7 +3608,7 @@ func file_storepb_store_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_storepb_store_proto_rawDesc), len(file_storepb_store_proto_rawDesc)),
 			NumEnums:      4,
-			NumMessages:   38,
+			NumMessages:   39,
 			NumExtensions: 0,
 			NumServices:   2,
 		},

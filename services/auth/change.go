@@ -11,6 +11,8 @@ import (
 	"go.etcd.io/etcd/api/v3/authpb"
 	"go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+
+	"github.com/quartet-kv/quartet/services/kv"
 )
 
 // ErrNoPassword is etcd's answer where a password is needed and none is there.
@@ -300,8 +302,7 @@ func findPermission(r *authpb.Role, key, end []byte) int {
 	})
 }
 
-// validPermission: a key, and an end after it or open.
+// validPermission reports whether a permission has a key and a range that is not empty.
 func validPermission(p *authpb.Permission) bool {
-	s := spanOf(p.Key, p.RangeEnd)
-	return len(p.Key) > 0 && (s.end == nil || bytes.Compare(s.begin, s.end) < 0)
+	return len(p.Key) > 0 && !kv.SpanOf(p.Key, p.RangeEnd).Empty()
 }

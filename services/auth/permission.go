@@ -1,20 +1,19 @@
 package auth
 
 import (
-	"bytes"
 	"slices"
+	"sort"
 
 	"go.etcd.io/etcd/api/v3/authpb"
 	"go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
-)
 
-// span is keys from begin up to end; a nil end is open.
-type span struct{ begin, end []byte }
+	"github.com/quartet-kv/quartet/services/kv"
+)
 
 // ranges are what a user may read and write: disjoint, in order, and merged
 // where they touch, so that one of them covers whatever is covered.
-type ranges struct{ read, write []span }
+type ranges struct{ read, write []kv.Span }
 
 // Admin is etcd's check of who may manage a cluster.
 func (s *State) Admin(c Caller) error {
@@ -62,38 +61,21 @@ func (s *State) check(c Caller, key, end []byte, write bool) error {
 	if write {
 		spans = granted.write
 	}
-	if !covered(spans, spanOf(key, end)) {
+	if !covered(spans, key, end) {
 		return rpctypes.ErrGRPCPermissionDenied
 	}
 	return nil
 }
 
-// spanOf reads a range as requests and permissions have it.
-func spanOf(key, end []byte) span {
-	switch {
-	case len(end) == 0:
-		return span{key, append(bytes.Clone(key), 0)}
-	case len(end) == 1 && end[0] == 0:
-		return span{key, nil}
-	}
-	return span{key, end}
-}
-
-func covered(spans []span, asked span) bool {
-	i, _ := slices.BinarySearchFunc(spans, asked.begin, func(s span, key []byte) int {
-		if bytes.Compare(s.begin, key) <= 0 {
-			return -1
-		}
-		return 1
-	})
-	if i == 0 {
+// covered reports whether one of some disjoint, ordered spans contains the range of a request. It does not allocate.
+func covered(spans []kv.Span, key, end []byte) bool {
+	i := sort.Search(len(spans), func(i int) bool { return spans[i].Lo > string(key) })
+	if i == 0 || !spans[i-1].Contains(key) {
 		return false
 	}
-	s := spans[i-1] // the last that does not begin after it
-	if s.end == nil {
-		return true
-	}
-	return bytes.Compare(asked.begin, s.end) < 0 && asked.end != nil && bytes.Compare(asked.end, s.end) <= 0
+	granted := spans[i-1]
+	_, hi, single := kv.Bounds(key, end)
+	return single || granted.Hi == "" || (hi != nil && string(hi) <= granted.Hi)
 }
 
 func (s *State) rangesOf(u *User) *ranges {
@@ -103,7 +85,7 @@ func (s *State) rangesOf(u *User) *ranges {
 	r := &ranges{}
 	for _, name := range u.Roles {
 		for _, p := range s.Role(name).GetKeyPermission() {
-			granted, both := spanOf(p.Key, p.RangeEnd), p.PermType == authpb.Permission_READWRITE
+			granted, both := kv.SpanOf(p.Key, p.RangeEnd), p.PermType == authpb.Permission_READWRITE
 			if both || p.PermType == authpb.Permission_READ {
 				r.read = append(r.read, granted)
 			}
@@ -112,24 +94,9 @@ func (s *State) rangesOf(u *User) *ranges {
 			}
 		}
 	}
-	r.read, r.write = merge(r.read), merge(r.write)
+	r.read, r.write = kv.Union(r.read), kv.Union(r.write)
 	s.permissions.Store(string(u.Name), r)
 	return r
-}
-
-func merge(spans []span) []span {
-	slices.SortFunc(spans, func(a, b span) int { return bytes.Compare(a.begin, b.begin) })
-	merged := spans[:0]
-	for _, s := range spans {
-		if n := len(merged); n > 0 && (merged[n-1].end == nil || bytes.Compare(s.begin, merged[n-1].end) <= 0) {
-			if last := &merged[n-1]; last.end != nil && (s.end == nil || bytes.Compare(s.end, last.end) > 0) {
-				last.end = s.end
-			}
-			continue
-		}
-		merged = append(merged, s)
-	}
-	return merged
 }
 
 // Lease tells whether a caller may write all keys that are attached to a lease.

@@ -20,8 +20,9 @@
 //     that it has already delivered, and passes the batch to its Sink.
 //  4. Pull. After a gap, ErrLapsed or silence, or when the transport lags behind the stores, the Reader
 //     also reads directly from a store. It stops when the transport continues at its position again.
-//  5. Reset. If no store has the missing batches in memory, or if the history has been replaced, the Reader
-//     resets the Sink. The Sink must then read the state from a store.
+//  5. Bridge. If no store has the missing batches in memory, a store summarizes their keys from its history.
+//  6. Reset. If the store cannot do that, or if the history has been replaced, the Reader resets the Sink.
+//     The Sink must then read the state from a store.
 //
 // A store does not keep the events of a very large batch. It publishes a summary of the changed keys instead
 // (summary.go). The Reader passes that batch on like any other, and the Sink reads the events that it needs from

@@ -77,9 +77,16 @@ type ReaderConfig struct {
 	Start      Position
 	Subscriber Subscriber
 	Pull       Pull
+	// Bridge opens a Feed when no store has the batches after since in memory. Its first batch either begins at since
+	// and has a summary of the changed keys, or is a heartbeat, which resets the Sink. If Bridge is nil, every such gap
+	// resets the Sink. A Reader without a position passes the zero Position.
+	Bridge func(ctx context.Context, since Position) (Feed, error)
 	// Applied is a position that some store is known to have, by other means than the bus.
 	// Without it, a bus that is late but not silent goes unnoticed.
 	Applied func() logid.ID
+	// Publishing reports whether a working store is chosen to publish. Only then does silence count against the bus.
+	// If it is nil, Reader.Silent is always false.
+	Publishing func() bool
 	// Log; nil discards.
 	Log *slog.Logger
 
@@ -101,6 +108,12 @@ type ReaderConfig struct {
 func (c *ReaderConfig) setDefaults() {
 	if c.Log == nil {
 		c.Log = slog.New(slog.DiscardHandler)
+	}
+	if c.Bridge == nil {
+		c.Bridge = func(ctx context.Context, _ Position) (Feed, error) { return c.Pull(ctx, logid.ID{}) }
+	}
+	if c.Publishing == nil {
+		c.Publishing = func() bool { return false }
 	}
 	if c.Applied == nil {
 		c.Applied = func() logid.ID { return logid.ID{} }
@@ -133,6 +146,8 @@ type Reader struct {
 	config ReaderConfig
 	log    *slog.Logger
 	pulls  atomic.Int64
+	// silences counts the consecutive periods of SilenceMax in which a store was publishing and no batch arrived.
+	silences atomic.Int64
 }
 
 // NewReader returns a Reader that reads nothing before Run.
@@ -143,6 +158,14 @@ func NewReader(c ReaderConfig) *Reader {
 
 // Pulls is how many times a store was asked since the start.
 func (r *Reader) Pulls() int64 { return r.pulls.Load() }
+
+// silencesMax is about five seconds with the default SilenceMax, which outlasts a change of the publisher or of the
+// NATS server. Periods are counted instead of time, so that a pause of this process is no evidence.
+const silencesMax = 15
+
+// Silent reports whether the bus has delivered no batch of this cluster for a long time, although a store was
+// publishing. A publisher sends heartbeats while it is idle.
+func (r *Reader) Silent() bool { return r.silences.Load() >= silencesMax }
 
 // Run reads until ctx ends or the Sink returns an error. It returns cluster.ErrReplaced if a store shows that
 // the Sink has received entries which the cluster has lost. It may be called once.
@@ -156,7 +179,7 @@ func (r *Reader) Run(ctx context.Context, sink Sink) error {
 	s.wg.Go(func() {
 		r.listen(ctx,
 			func(b *buspb.Batch) { s.do(ctx, func() error { return s.onBus(ctx, b) }) },
-			func() { s.do(ctx, func() error { s.onLapse(ctx); return nil }) })
+			func() { s.do(ctx, func() error { s.startPull(ctx); return nil }) })
 	})
 	s.runTimers(ctx)
 	s.wg.Wait()

@@ -34,7 +34,7 @@ type sequence struct {
 	aheadBytes int
 
 	// stopPull ends the feed of a store, and is nil while the bus alone is enough.
-	// If rebase is set, the first batch of that feed is the position to reset to.
+	// If rebase is set, that feed comes from Bridge, and onBase handles its first batch.
 	stopPull context.CancelFunc
 	rebase   bool
 	retry    *clock.Backoff
@@ -89,7 +89,7 @@ func (s *sequence) runTimers(ctx context.Context) {
 		case <-ctx.Done():
 			return
 		case <-s.silence.C:
-			s.do(ctx, func() error { s.startPull(ctx); return nil })
+			s.do(ctx, func() error { s.onSilence(ctx); return nil })
 		case <-s.quiet.C:
 			s.do(ctx, func() error { s.restartPull(ctx); return nil })
 		case <-s.retryAt.C:
@@ -113,15 +113,24 @@ func (s *sequence) quietMax() time.Duration {
 	return pullQuietTimes * s.config.SilenceMax << min(s.restarts, quietDoublingsMax)
 }
 
-// onLapse reads the batches that the bus may have missed from a store.
-func (s *sequence) onLapse(ctx context.Context) {
+// onSilence runs after each SilenceMax without a batch from the bus, and reads from a store instead.
+func (s *sequence) onSilence(ctx context.Context) {
 	s.silence.Reset(s.config.SilenceMax)
+	if s.config.Publishing() {
+		s.reader.silences.Add(1)
+	} else {
+		s.reader.silences.Store(0)
+	}
 	s.startPull(ctx)
 }
 
-// onBus handles a batch from the bus.
+// onBus handles a batch from the bus. The batches of other clusters do not end a silence.
 func (s *sequence) onBus(ctx context.Context, b *buspb.Batch) error {
+	if !s.ours(b) {
+		return nil
+	}
 	s.silence.Reset(s.config.SilenceMax)
+	s.reader.silences.Store(0)
 	joined, err := s.consider(ctx, b, fromBus)
 	switch {
 	case s.lags():
@@ -159,7 +168,7 @@ func (s *sequence) onStore(ctx context.Context, b *buspb.Batch) error {
 func (s *sequence) onPullEnd(err error) {
 	s.endPull()
 	if behind(err) {
-		s.reader.log.Info("no store has the missing changes in memory; resetting the change feed", "index", uint64(s.position.At.Index), "revision", s.position.Revision)
+		s.reader.log.Info("no store has the missing changes in memory; asking for a summary of their keys", "index", uint64(s.position.At.Index), "revision", s.position.Revision)
 		s.rebase = true
 	} else {
 		s.reader.log.Debug("reading the change feed from a store ended; retrying", "err", err)
@@ -168,22 +177,25 @@ func (s *sequence) onPullEnd(err error) {
 	s.retryAt.Reset(s.retry.Next())
 }
 
-// onBase resets the Sink to a store's current position, unless that position is not beyond the Sink's.
+// onBase handles the first batch of Bridge. It resets the Sink to the store's position, unless the batch bridges the gap
+// or does not lead beyond the Sink's position.
 func (s *sequence) onBase(ctx context.Context, b *buspb.Batch) error {
 	if !s.ours(b) {
 		return nil
 	}
 	p, at := positionAfter(b), s.position.At
-	if s.known && (!at.Before(p.At) || p.At.Epoch == at.Epoch && p.At.Index <= at.Index) {
+	// The store has only checked the position of the request, and the bus may have advanced the Sink since then.
+	bridges := b.Omitted != nil && (b.PrevIndex == uint64(at.Index) || p.At.Continues(at))
+	if s.known && (bridges || !at.Before(p.At) || (p.At.Epoch == at.Epoch && p.At.Index <= at.Index)) {
 		s.rebase = false
-		_, err := s.consider(ctx, b, fromStore) // it may catch up, and has told our term at least
+		_, err := s.consider(ctx, b, fromStore)
 		return err
 	}
 	return s.reset(ctx, p)
 }
 
 func (s *sequence) reset(ctx context.Context, p Position) error {
-	s.reader.log.Info("reset the change feed to a new position", "from", s.position.At.String(), "to", p.At.String(), "revision", p.Revision)
+	s.reader.log.Info("resetting the change feed to a new position", "from", s.position.At.String(), "to", p.At.String(), "revision", p.Revision)
 	if err := s.sink.Reset(ctx, p); err != nil {
 		return err
 	}
@@ -321,15 +333,15 @@ func (s *sequence) drain(ctx context.Context) error {
 	return nil
 }
 
-// startPull follows a store from the position on, unless one is followed.
+// startPull follows a store from the Sink's position, unless a pull is running or waits for its retry.
 func (s *sequence) startPull(ctx context.Context) {
 	if s.stopPull != nil || s.retrying {
 		return
 	}
-	after := s.position.At
-	if !s.known || s.rebase {
-		s.rebase = true
-		after = logid.ID{}
+	s.rebase = s.rebase || !s.known
+	since, open := s.position, s.config.Bridge
+	if !s.rebase {
+		open = func(ctx context.Context, p Position) (Feed, error) { return s.config.Pull(ctx, p.At) }
 	}
 	pull, stop := context.WithCancel(ctx)
 	s.stopPull = stop
@@ -337,7 +349,7 @@ func (s *sequence) startPull(ctx context.Context) {
 	s.reader.pulls.Add(1)
 	s.wg.Go(func() {
 		// The steps depend on the pull's context, so a pull that was ended has no further effect.
-		feed, err := s.config.Pull(pull, after)
+		feed, err := open(pull, since)
 		if err == nil {
 			err = Each(feed, func(b *buspb.Batch) { s.do(pull, func() error { return s.onStore(ctx, b) }) })
 		}
@@ -352,8 +364,6 @@ func (s *sequence) endPull() {
 	s.stopPull()
 	s.stopPull = nil
 	s.quiet.Stop()
-	// Silence may have passed unheeded while the store was followed.
-	s.silence.Reset(s.config.SilenceMax)
 }
 
 func (s *sequence) restartPull(ctx context.Context) {

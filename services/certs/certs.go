@@ -21,11 +21,11 @@ import (
 	"github.com/quartet-kv/quartet/services/durable"
 )
 
-// Lifetimes, from a little before now, since clocks differ.
 const (
-	authorityYears = 10
-	leafYears      = 1
-	clockSkew      = time.Hour
+	// authorityYears is the lifetime of a new CA. Its certificates end with it, because nothing renews them.
+	authorityYears = 100
+	// clockSkew is how long a certificate is valid before its creation.
+	clockSkew = time.Hour
 )
 
 // authorityName is the base name of the authority's files.
@@ -71,7 +71,7 @@ func (a *Authority) create() error {
 	if err := os.MkdirAll(a.dir, 0o700); err != nil {
 		return err
 	}
-	template, err := template(pkix.Name{CommonName: "Quartet development CA"}, authorityYears)
+	template, err := template(pkix.Name{CommonName: "Quartet development CA"}, time.Now().AddDate(authorityYears, 0, 0))
 	if err != nil {
 		return err
 	}
@@ -102,11 +102,13 @@ type Request struct {
 	Hosts []string
 }
 
-// Issue makes a certificate and its key, <File>.crt and <File>.key in the
-// authority's directory, in place of those that are there. It serves as a
-// server's and as a client's.
+// Issue creates or replaces <File>.crt and <File>.key in the CA's directory. The certificate is valid for servers and
+// clients, and expires with the CA.
 func (a *Authority) Issue(r Request) (*x509.Certificate, error) {
-	template, err := template(pkix.Name{CommonName: r.CommonName, OrganizationalUnit: r.Roles}, leafYears)
+	if time.Now().After(a.cert.NotAfter) {
+		return nil, fmt.Errorf("%s has expired; move it and ca.key away to create a new CA", a.path(authorityName, ".crt"))
+	}
+	template, err := template(pkix.Name{CommonName: r.CommonName, OrganizationalUnit: r.Roles}, a.cert.NotAfter)
 	if err != nil {
 		return nil, err
 	}
@@ -137,7 +139,7 @@ func (a *Authority) Issue(r Request) (*x509.Certificate, error) {
 // etcd reads it.
 func (a *Authority) Revoke(path string, revoked ...*x509.Certificate) error {
 	now := time.Now()
-	list := &x509.RevocationList{Number: big.NewInt(now.UnixNano()), ThisUpdate: now.Add(-clockSkew), NextUpdate: now.AddDate(leafYears, 0, 0)}
+	list := &x509.RevocationList{Number: big.NewInt(now.UnixNano()), ThisUpdate: now.Add(-clockSkew), NextUpdate: a.cert.NotAfter}
 	for _, c := range revoked {
 		list.RevokedCertificateEntries = append(list.RevokedCertificateEntries, x509.RevocationListEntry{SerialNumber: c.SerialNumber, RevocationTime: now})
 	}
@@ -148,13 +150,12 @@ func (a *Authority) Revoke(path string, revoked ...*x509.Certificate) error {
 	return durable.WriteFile(path, der, 0o644)
 }
 
-func template(subject pkix.Name, years int) (*x509.Certificate, error) {
+func template(subject pkix.Name, end time.Time) (*x509.Certificate, error) {
 	serial, err := rand.Int(rand.Reader, new(big.Int).Lsh(big.NewInt(1), 127))
 	if err != nil {
 		return nil, err
 	}
-	now := time.Now()
-	return &x509.Certificate{SerialNumber: serial, Subject: subject, NotBefore: now.Add(-clockSkew), NotAfter: now.AddDate(years, 0, 0)}, nil
+	return &x509.Certificate{SerialNumber: serial, Subject: subject, NotBefore: time.Now().Add(-clockSkew), NotAfter: end}, nil
 }
 
 func (a *Authority) path(file, suffix string) string { return filepath.Join(a.dir, file+suffix) }

@@ -275,6 +275,15 @@ func (d *Directory) ClientURLs(member uint64) (consensuspb.ClientURLsClient, err
 	return consensuspb.NewClientURLsClient(conn), nil
 }
 
+// Gateways returns the client through which a member, if it leads, keeps separate gateways in the membership.
+func (d *Directory) Gateways(member uint64) (consensuspb.GatewaysClient, error) {
+	conn, err := d.dial(member, dial.Control, (*consensuspb.Member).GetConsensusAddress)
+	if err != nil {
+		return nil, err
+	}
+	return consensuspb.NewGatewaysClient(conn), nil
+}
+
 // Store is the client of a member's stored, on the connection for small and
 // prompt messages.
 func (d *Directory) Store(member uint64) (storepb.StoreClient, error) {

@@ -334,17 +334,36 @@ func TestLaterEpochIsFollowedOnlyWhenTheKnownHistoryIsGone(t *testing.T) {
 }
 
 func TestRunEndsWhenItStartedWithALeaderlessHistory(t *testing.T) {
-	f := inproc.NewFabric()
-	restored := status(1, 1, 0)
-	restored.Epoch = 2
-	tell(t, f, "c1", restored)
-	d := cluster.New(cluster.Config{Seeds: []string{"c1", "c2"}, Dialer: f})
-	ended := make(chan error, 1)
-	go func() { ended <- d.Run(t.Context()) }()
-	until(t, d, "the only member", func(v cluster.View) bool { return v.Epoch == 2 })
-	tell(t, f, "c2", status(2, 4, 2))
-	if err := <-ended; !errors.Is(err, cluster.ErrReplaced) {
-		t.Error(err)
+	for name, c := range map[string]struct {
+		first, configured uint64 // the cluster of the first member that answers, and that of the Config
+		members           int    // the size of the cluster that has a leader; only its third member is at c3
+		want              error
+	}{
+		"the same cluster":       {7, 0, 3, cluster.ErrReplaced},
+		"another cluster":        {8, 0, 3, cluster.ErrReplaced},
+		"the configured cluster": {8, 8, 3, context.DeadlineExceeded},
+		"an unrelated cluster":   {8, 0, 2, context.DeadlineExceeded},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+			defer cancel()
+			f := inproc.NewFabric()
+			restored := status(3, 1, 0)
+			restored.Epoch = 2
+			restored.ClusterId = c.first
+			tell(t, f, "c3", restored)
+			d := cluster.New(cluster.Config{Seeds: []string{"c3", "c1"}, ClusterID: c.configured, Dialer: f})
+			ended := make(chan error, 1)
+			go func() { ended <- d.Run(ctx) }()
+			until(t, d, "the only member", func(v cluster.View) bool { return v.Epoch == 2 })
+			led := status(1, 4, 1)
+			led.Members = members[:c.members]
+			tell(t, f, "c1", led)
+			err := <-ended
+			if !errors.Is(err, c.want) {
+				t.Errorf("%s: Run returned %v, want %v", name, err, c.want)
+			}
+		})
 	}
 }
 

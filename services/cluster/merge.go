@@ -12,9 +12,11 @@ import (
 // merge holds the last status of each address, and combines these statuses into a View.
 type merge struct {
 	clusterID uint64
-	seeds     []string
-	local     string // Config.Local
-	at        map[string]*observed
+	// configured is set if clusterID is Config.ClusterID.
+	configured bool
+	seeds      []string
+	local      string // Config.Local
+	at         map[string]*observed
 	// history is the followed one, zero until choose has selected it. Its epoch never goes down,
 	// nor does term within an epoch, so that a View's do not.
 	history logid.History
@@ -52,7 +54,10 @@ type observed struct {
 }
 
 func newMerge(c Config) *merge {
-	return &merge{clusterID: c.ClusterID, seeds: c.Seeds, local: c.Local, at: make(map[string]*observed), logs: make(map[uint64]uint64)}
+	return &merge{
+		clusterID: c.ClusterID, configured: c.ClusterID != 0, seeds: c.Seeds, local: c.Local,
+		at: make(map[string]*observed), logs: make(map[uint64]uint64),
+	}
 }
 
 // observeSeeds starts one observer for each seed.
@@ -138,11 +143,21 @@ func (m *merge) replaced() bool {
 		if o.usurped && (m.local != "" || !m.anyReachable()) {
 			return true
 		}
-		if m.local == "" && m.history.Epoch != 0 && !m.led && o.other.GetLeader() != 0 && o.other.ClusterId == m.clusterID {
+		if m.local == "" && m.history.Epoch != 0 && !m.led && m.leadsInstead(o.other) {
 			return true
 		}
 	}
 	return false
+}
+
+// leadsInstead reports whether s, which may be nil, names a leader of the cluster that the daemon is meant for. A wrongly
+// restored member can have its own cluster ID, but it runs at an address that this cluster lists.
+func (m *merge) leadsInstead(s *consensuspb.Status) bool {
+	isFollowed := func(member *consensuspb.Member) bool {
+		o := m.at[member.ConsensusAddress]
+		return o != nil && o.reachable
+	}
+	return s.GetLeader() != 0 && (s.ClusterId == m.clusterID || (!m.configured && slices.ContainsFunc(s.Members, isFollowed)))
 }
 
 // follow starts observers for members that have none, and stops those of

@@ -176,7 +176,7 @@ func (d *Directory) onBeat(ctx context.Context, b beat) {
 	if d.mu.merge.history.Differs(logid.History{Epoch: b.applied.Epoch}) {
 		b = beat{store: b.store, err: errOtherHistory}
 	}
-	if b.lineage.Compare(d.mu.merge.currentLog()) == logid.Diverged {
+	if b.lineage.Strays(d.mu.merge.currentLog()) {
 		b = beat{store: b.store, abandoned: true}
 	}
 	if d.mu.stores.on(b, time.Now()) {

@@ -185,6 +185,9 @@ func TestStoreWithAbandonedEntriesIsEjected(t *testing.T) {
 		"it has continued an earlier term":    {at(shared, 100), 1, true},
 		"it has a later term of its own":      {at(shared.Append(90, 9, 90), 200), 1, true},
 		"it has another leadership of a term": {at(shared.Append(100, 4, 41), 200), 1, true},
+		"its lineage begins after the leader": {at(logid.Lineage{}.Append(150, 9, 90), 200), 1, true},
+		"its lineage begins within the term":  {at(logid.Lineage{}.Append(150, 4, 0), 200), 1, false},
+		"its lineage begins with a rival":     {at(logid.Lineage{}.Append(150, 4, 41), 200), 1, true},
 		"the leader has committed nothing":    {at(shared, 100), 0, true},
 	} {
 		synctest.Test(t, func(t *testing.T) {

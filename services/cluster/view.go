@@ -58,10 +58,13 @@ func (v View) Led() bool {
 	return ok && m.Reachable
 }
 
-// Supports reports whether the members are known, and all of them run a build with that protocol
-// version or a later one. A member that has never started does not.
+// Supports reports whether some members have started, and all of these run a build with that protocol version or a
+// later one. A member that has never started does not count. Like a member that is added later, it must not run an
+// older release than all other members.
 func (v View) Supports(protocol uint32) bool {
-	return len(v.Members) > 0 && !slices.ContainsFunc(v.Members, func(m Member) bool { return m.Protocol < protocol })
+	started := func(m Member) bool { return m.Protocol != 0 }
+	older := func(m Member) bool { return started(m) && m.Protocol < protocol }
+	return slices.ContainsFunc(v.Members, started) && !slices.ContainsFunc(v.Members, older)
 }
 
 // StoreEjected is the member's; false for one that is not known.

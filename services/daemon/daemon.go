@@ -143,6 +143,7 @@ SIGHUP reloads the log level from that file.`,
 	source = settings.New(name, cmd.Flags())
 	p.addFlags(cmd.Flags())
 	cfg.AddFlags(cmd.Flags())
+	settings.AcceptSpellings(cmd.Flags())
 	return cmd
 }
 
@@ -175,6 +176,9 @@ func run(ctx context.Context, log *slog.Logger, p process, build func(Env) (Serv
 	busTLS, err := p.tls.Client()
 	if err != nil {
 		return err
+	}
+	if busTLS != nil {
+		busTLS.VerifyConnection = trust.TrackServer("NATS")
 	}
 	svc, err := build(Env{BusTLS: busTLS, BusCAs: trust.NewCAs(p.tls.ca, log), Log: log, Metrics: registry, Gatherer: registry, Dialer: dialer})
 	if err != nil {
@@ -221,6 +225,7 @@ func StopTracing(stop func(context.Context) error) {
 func NewRegistry() *prometheus.Registry {
 	r := prometheus.NewRegistry()
 	r.MustRegister(collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}), newConnectionMetrics(), newLogMetric())
+	r.MustRegister(prometheus.CollectorFunc(collectCertificates))
 	return r
 }
 

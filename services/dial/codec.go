@@ -8,6 +8,9 @@ import (
 	grpcproto "google.golang.org/grpc/encoding/proto"
 	"google.golang.org/grpc/mem"
 	"google.golang.org/protobuf/proto"
+
+	"github.com/quartet-kv/quartet/proto/buspb"
+	"github.com/quartet-kv/quartet/services/internal/batchwire"
 )
 
 // Codec returns the protobuf codec for both ends of a connection between daemons. Its wire format
@@ -55,6 +58,10 @@ func (c codec) Marshal(v any) (mem.BufferSlice, error) {
 
 // Unmarshal implements encoding.CodecV2.
 func (c codec) Unmarshal(data mem.BufferSlice, v any) error {
+	batch, ok := v.(*buspb.Batch)
+	if ok {
+		return batchwire.Unmarshal(data.Materialize(), batch)
+	}
 	m, ok := v.(proto.Message)
 	if !ok {
 		return fmt.Errorf("dial: cannot decode %T: not a protobuf message", v)

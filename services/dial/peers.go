@@ -59,6 +59,7 @@ type Peers struct {
 // NewPeers returns Peers without routes. It uses info for https and unixs URLs, and logs failed TLS
 // handshakes to log.
 func NewPeers(info transport.TLSInfo, log *slog.Logger) *Peers {
+	trust.Track(info)
 	p := &Peers{tls: info, cas: trust.NewCAs(info.TrustedCAFile, log), log: log}
 	p.tls.TrustedCAFile = "" // only cas reads the file, so that a broken file fails no handshake
 	p.mu.links, p.mu.addresses = make(map[string]*link), make(map[string]*link)

@@ -5,8 +5,8 @@
 // equal encodings: zero fields are omitted and the other fields are in field number order, as the protobuf
 // library writes them.
 //
-// Range evaluates a range request over any Source of key-values. Stores and the gateways' caches both use
-// it, so they return the same responses.
+// Range and ReadTxn evaluate requests over any Source of key-values. Stores and the gateways' caches both use
+// them, so they return the same responses.
 package kv
 
 import (

@@ -11,8 +11,8 @@ import (
 	"github.com/quartet-kv/quartet/services/keyspace"
 )
 
-// Source is the keys as of one moment: a revision, or the state that a command
-// being applied sees.
+// Source is the keys as of one moment: a revision, or the state that a command being applied sees. If a Source also has a
+// method Err() error, a sort ends as soon as that returns an error.
 type Source interface {
 	// Get returns the key; one that does not exist has Version 0.
 	Get(key []byte) (keyspace.Item, error)
@@ -155,12 +155,9 @@ func (r *Ranged) sort(src Source, req *etcdserverpb.RangeRequest, lo, hi []byte,
 	if err != nil {
 		return err
 	}
-	compare := comparer(req.SortTarget)
-	switch {
-	case req.SortOrder == etcdserverpb.RangeRequest_DESCEND:
-		slices.SortFunc(r.Items, func(a, b keyspace.Item) int { return compare(&b, &a) })
-	case req.SortTarget != etcdserverpb.RangeRequest_KEY:
-		slices.SortFunc(r.Items, func(a, b keyspace.Item) int { return compare(&a, &b) })
+	err = sortItems(src, req, r.Items)
+	if err != nil {
+		return err
 	}
 	if req.Limit > 0 && int64(len(r.Items)) > req.Limit {
 		r.Items, r.More = r.Items[:req.Limit], true
@@ -173,6 +170,29 @@ func (r *Ranged) sort(src Source, req *etcdserverpb.RangeRequest, lo, hi []byte,
 		size += r.size(it)
 		r.Large = bytesMax > 0 && size > bytesMax
 	}
+	return err
+}
+
+// sortItems brings items from key order into the requested order, unless src reports an error first.
+func sortItems(src Source, req *etcdserverpb.RangeRequest, items []keyspace.Item) (err error) {
+	descending := req.SortOrder == etcdserverpb.RangeRequest_DESCEND
+	if !descending && req.SortTarget == etcdserverpb.RangeRequest_KEY {
+		return nil
+	}
+	compare := comparer(req.SortTarget)
+	ending, canEnd := src.(interface{ Err() error })
+	slices.SortFunc(items, func(a, b keyspace.Item) int {
+		if canEnd && err == nil {
+			err = ending.Err()
+		}
+		switch {
+		case err != nil:
+			return 0 // equal items need one more pass at most
+		case descending:
+			return compare(&b, &a)
+		}
+		return compare(&a, &b)
+	})
 	return err
 }
 

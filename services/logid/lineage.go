@@ -9,7 +9,8 @@ import (
 )
 
 // leadershipsMax limits a Lineage. The oldest leaderships give way.
-const leadershipsMax = 256
+// The cluster simulation lowers it.
+var leadershipsMax = 256
 
 // Lineage describes a log by the leaderships that have written it.
 //
@@ -142,6 +143,15 @@ func (l Lineage) Compare(o Lineage) Relation {
 		index = max(a.first, b.first) - 1
 	}
 	return prefix
+}
+
+// Strays reports whether a store with the lineage l must not serve a caller that follows a log. That is so if they
+// have diverged, or if l has forgotten the log's last leadership and may therefore precede a rollback. Unlike Diverged,
+// it is no proof: a caller that is merely out of date is served once it knows a later leader.
+func (l Lineage) Strays(log Lineage) bool {
+	_, term := log.Last()
+	forgotten := term != 0 && len(l.leaderships) > 0 && term < l.leaderships[0].term
+	return forgotten || l.RepeatsTerm(log) || l.Compare(log) == Diverged
 }
 
 // RepeatsTerm reports whether l and o have different leaderships of one term.

@@ -9,12 +9,12 @@ import (
 	"github.com/quartet-kv/quartet/proto/logpb"
 )
 
-const (
-	// lineageKey is the key of the gRPC metadata in which a caller describes the log that it follows.
-	lineageKey = "quartet-lineage-bin"
-	// statedMax limits the leaderships in that metadata, which every stream carries.
-	statedMax = 16
-)
+// lineageKey is the key of the gRPC metadata in which a caller describes the log that it follows.
+const lineageKey = "quartet-lineage-bin"
+
+// statedMax limits the leaderships in that metadata, which every stream carries.
+// The cluster simulation lowers it.
+var statedMax = 16
 
 // Outgoing returns a context whose calls state the latest leaderships of l.
 func (l Lineage) Outgoing(ctx context.Context) context.Context {

@@ -73,9 +73,7 @@ func (w *window) fillLocked(b *logpb.Batch) *logpb.Batch {
 		}
 		size += cost(c)
 		b.Commands = append(b.Commands, c)
-		if c.Kind == logpb.Command_COMPACTOR_TXN {
-			b.Needs = version.CompactorTxn
-		}
+		b.Needs = max(b.Needs, protocolOf(c.Kind))
 	}
 	if len(b.Commands) == 0 {
 		return nil
@@ -86,6 +84,18 @@ func (w *window) fillLocked(b *logpb.Batch) *logpb.Batch {
 		bytesAhead: bytesAhead, bytesInflight: w.mu.inflightBytes,
 	})
 	return b
+}
+
+// protocolOf returns the protocol version that a store needs for a kind of command, or 0 if every store knows the kind.
+func protocolOf(kind logpb.Command_Kind) uint32 {
+	switch kind {
+	case logpb.Command_COMPACTOR_TXN:
+		return version.CompactorTxn
+	case logpb.Command_TXN_V2, logpb.Command_LEASE_EXPIRE_V2:
+		return version.CommandsV2
+	default:
+		return 0
+	}
 }
 
 // holdsBackLocked reports whether the next payload must wait for an outcome, for more commands, or for a

@@ -1,6 +1,7 @@
 package settings_test
 
 import (
+	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -132,5 +133,52 @@ func TestOneFlagIsReadAgain(t *testing.T) {
 	}
 	if f.source.Again("limit") != nil {
 		t.Error("the command line said the limit, the file has no say in it")
+	}
+}
+
+func TestEmptyVariableIsUnset(t *testing.T) {
+	t.Setenv("QUARTET_STORED_LIMIT", "")
+	t.Setenv("QUARTET_STORED_LOG_LEVEL", "")
+	f := newFlags()
+	_, err := f.load(t, "limit: 3\n")
+	if err != nil || *f.limit != 3 || *f.log != "info" {
+		t.Errorf("limit %d, level %q, %v", *f.limit, *f.log, err)
+	}
+	kept := settings.Variables([]string{"QUARTET_UP_CONSOLE_ADDR=", "QUARTET_CONSENSUSD_CLUSTER_TOKEN="}, "QUARTET_")
+	if len(kept) != 2 {
+		t.Errorf("of the variables whose empty value has a meaning, only these count: %v", kept)
+	}
+}
+
+func TestFailedCheckNamesTheVariable(t *testing.T) {
+	t.Setenv("QUARTET_STORED_LIMIT", "5")
+	t.Setenv("QUARTET_STORED_DATA_DIR", "/data")
+	_, err := newFlags().source.Load(nil, func() error { return errors.New("--limit=5: too high for --seed; lower --limit") })
+	const want = "--limit=5: too high for --seed; lower --limit\n--limit is set by QUARTET_STORED_LIMIT"
+	if fmt.Sprint(err) != want {
+		t.Errorf("got %v", err)
+	}
+}
+
+func TestSpellings(t *testing.T) {
+	fs := pflag.NewFlagSet("stored", pflag.ContinueOnError)
+	fs.Bool("switch", false, "")
+	fs.Duration("age", 0, "")
+	fs.String("engine", "", "")
+	fs.String("name", "", "")
+	fs.String("tls-min-version", "", "")
+	settings.AcceptSpellings(fs)
+	for assignment, want := range map[string]string{ // an empty result is a refusal
+		"switch=Yes": "true", "switch=OFF": "false", "switch=1": "true", "switch=maybe": "", "switch=": "",
+		"age=7d": "168h0m0s", "age=1.5D": "36h0m0s", "age=1d12h": "36h0m0s", "age=-1d": "-24h0m0s", "age=1ns": "1ns", "age=0": "0s",
+		"age=7": "", "age=d": "", "age=1.2.3d": "", "age=7days": "", "age=1M": "", "age=999999d": "",
+		"engine=Pebble": "pebble", "name=Pebble": "Pebble", "tls-min-version=Tls1.3": "TLS1.3",
+	} {
+		name, value, _ := strings.Cut(assignment, "=")
+		err := fs.Set(name, value)
+		got := fs.Lookup(name).Value.String()
+		if (err != nil) != (want == "") || (err == nil && got != want) {
+			t.Errorf("%s: got %q, %v", assignment, got, err)
+		}
 	}
 }

@@ -26,30 +26,27 @@ type Source struct {
 	fs      *pflag.FlagSet
 	file    string
 	print   bool
-	// from says where each flag that is not at its default is from.
-	from map[string]string
+	from    Origins
 }
 
 // New adds --config-file and --print-config to the flags of a command, one of
 // Commands.
 func New(command string, fs *pflag.FlagSet) *Source {
-	s := &Source{command: command, fs: fs, from: make(map[string]string)}
+	s := &Source{command: command, fs: fs, from: Origins{}}
 	fs.StringVar(&s.file, fileFlag, "", "YAML file that sets flags by name, optionally in one section per command; empty reads no file")
 	fs.BoolVar(&s.print, printFlag, false, "print each setting and its source, validate the configuration, and exit")
 	return s
 }
 
-// Load fills all flags that were not given on the command line, checks them, and
-// reports every violation. With --print-config it writes the configuration to out
-// and says that nothing is left to do.
+// Load sets the flags that are not on the command line, runs the checks, and reports every violation with the origin
+// of its value. With --print-config it writes the configuration to out, and done is true.
 func (s *Source) Load(out io.Writer, checks ...func() error) (done bool, err error) {
-	s.fs.Visit(func(f *pflag.Flag) { s.from[f.Name] = "command line" })
-	err = s.fromEnvironment()
+	err = s.from.SetFromVariables(s.fs, "QUARTET_"+s.command+"_", Variables(os.Environ(), "QUARTET_"))
 	if s.file != "" {
 		err = errors.Join(err, s.fromFile())
 	}
 	for _, check := range checks {
-		err = errors.Join(err, check())
+		err = errors.Join(err, s.from.Explain(check()))
 	}
 	if s.print {
 		err = errors.Join(err, s.write(out))
@@ -62,26 +59,18 @@ func (s *Source) write(out io.Writer) error {
 	var rows []Row
 	s.fs.VisitAll(func(f *pflag.Flag) {
 		if f.Name != fileFlag && f.Name != printFlag && f.Name != "help" {
-			rows = append(rows, Row{Key: s.command + "." + f.Name, Flag: f, Comment: s.from[f.Name]})
+			rows = append(rows, Row{Key: s.command + "." + f.Name, Flag: f, Comment: s.origin(f.Name)})
 		}
 	})
 	return Write(out, rows)
 }
 
-func (s *Source) fromEnvironment() error {
-	var all []error
-	s.fs.VisitAll(func(f *pflag.Flag) {
-		key := strings.ToUpper(strings.ReplaceAll("QUARTET_"+s.command+"_"+f.Name, "-", "_"))
-		v, ok := os.LookupEnv(key)
-		if !ok || s.from[f.Name] != "" {
-			return
-		}
-		s.from[f.Name] = key
-		if err := s.fs.Set(f.Name, v); err != nil {
-			all = append(all, fmt.Errorf("%s=%s: %w", key, v, err))
-		}
-	})
-	return errors.Join(all...)
+// origin returns what has set a flag, or "" if nothing has.
+func (s *Source) origin(flag string) string {
+	if s.from[flag] == "" && s.fs.Changed(flag) {
+		return "command line"
+	}
+	return s.from[flag]
 }
 
 func (s *Source) fromFile() error {
@@ -91,7 +80,7 @@ func (s *Source) fromFile() error {
 	}
 	var all []error
 	for _, e := range entries {
-		if s.from[e.Key] != "" {
+		if s.origin(e.Key) != "" {
 			continue
 		}
 		at := fmt.Sprintf("%s:%d", s.file, e.Line)
@@ -129,7 +118,7 @@ func (s *Source) entries() ([]Entry, error) {
 // Again returns what reads the value of one flag from the file anew, or nil if
 // the file has no say in it.
 func (s *Source) Again(flag string) func() (string, error) {
-	if s.file == "" || s.from[flag] != "" && !strings.HasPrefix(s.from[flag], s.file+":") {
+	if s.file == "" || (s.origin(flag) != "" && !strings.HasPrefix(s.from[flag], s.file+":")) {
 		return nil
 	}
 	return func() (string, error) {

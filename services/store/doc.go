@@ -66,9 +66,9 @@
 //
 // Follow streams the change feed (see package bus) after a position, in order and without gaps. An idle
 // stream carries a heartbeat every 100 ms. For the zero position, the store sends a heartbeat with its
-// current position. The call fails with ErrFollowBehind if the next batch is no longer in memory. A batch
-// that is too large for one message comes as a summary of its keys if the caller accepts summaries, and otherwise
-// fails the call in the same way.
+// current position, or a summary of the keys that have changed after the position Since. The call fails with
+// ErrFollowBehind if the next batch is no longer in memory. A batch that is too large to keep comes as a summary
+// of its keys if the caller accepts summaries, and otherwise fails the call in the same way.
 //
 // Leases streams all leases as of one position, and then every change in order. The position advances with
 // each applied batch, even if no lease has changed. The call fails with ErrFollowBehind if the caller does
@@ -120,8 +120,9 @@
 // Rebuilding. A store that rebuilds its index or converts its data format behaves as during a state
 // transfer. GetStatus also names the work in Activity.
 //
-// Fenced. A store is fenced if it is corrupt or if its hash differs from the majority. GetStatus reports
-// the reason in Fenced. The store stays fenced until it has repaired itself, and then clears its CORRUPT alarm.
+// Fenced. A store is fenced if it is corrupt or if its hash or revision differs from the majority. GetStatus
+// reports the reason in Fenced. The store stays fenced until it has repaired itself, and then clears its
+// CORRUPT alarm.
 //
 // # What is not guaranteed
 //

@@ -39,8 +39,10 @@ type link struct {
 		id      uint64
 		pending map[uint64]*question // sent and queued
 		lanes   [2]lane
-		tick    int
-		waiting bool // the sender found nothing to send
+		// canceled has the IDs of sent reads that were withdrawn, until the sender reports them to the store.
+		canceled []uint64
+		tick     int
+		waiting  bool // the sender found nothing to send
 
 		stream        storepb.Store_ReadClient // nil while no sender runs
 		lone          bool                     // the last batch of the current stream had one read
@@ -189,11 +191,13 @@ func (l *link) withdraw(id uint64) bool {
 	return true
 }
 
-// dropLocked takes a question out of the queue, or leaves a stand-in for it in
-// its message.
+// dropLocked takes a question out of the queue. If the question was sent, dropLocked leaves a stand-in for it in its
+// message, and cancels it at the store.
 func (l *link) dropLocked(id uint64, q *question) {
 	if q.batch != nil {
 		l.mu.pending[id] = &question{batch: q.batch, lane: q.lane, tick: q.tick}
+		l.mu.canceled = append(l.mu.canceled, id)
+		l.wakeIfSendableLocked()
 		return
 	}
 	delete(l.mu.pending, id)
@@ -218,9 +222,12 @@ func (l *link) sendableLocked() *lane {
 	return nil
 }
 
+// cancelsLocked reports whether the sender can send cancellations now.
+func (l *link) cancelsLocked() bool { return len(l.mu.canceled) > 0 && !l.mu.callerSending }
+
 // wakeIfSendableLocked wakes the sender if it waits and would find something to send.
 func (l *link) wakeIfSendableLocked() {
-	if !l.mu.waiting || l.sendableLocked() == nil {
+	if !l.mu.waiting || (l.sendableLocked() == nil && !l.cancelsLocked()) {
 		return
 	}
 	l.mu.waiting = false
@@ -325,12 +332,18 @@ func (l *link) send(ctx context.Context, stream storepb.Store_ReadClient) {
 	}
 }
 
-// gather takes the next message of questions, nil when there is none to send.
+// gather returns the next message of cancellations or of reads, or nil if there is nothing to send.
 func (l *link) gather() *storepb.ReadBatch {
 	l.mu.Lock()
 	defer l.mu.Unlock()
+	if l.cancelsLocked() {
+		batch := &storepb.ReadBatch{Canceled: l.mu.canceled}
+		l.mu.canceled, l.mu.waiting = nil, false
+		return batch
+	}
 	a := l.sendableLocked()
-	if l.mu.waiting = a == nil; a == nil {
+	l.mu.waiting = a == nil
+	if a == nil {
 		return nil
 	}
 	batch := a.take(&l.reader.config)
@@ -429,7 +442,7 @@ func (l *link) failAll(err error) {
 		q.answer(Result{}, err)
 	}
 	clear(l.mu.pending)
-	l.mu.lanes = [2]lane{}
+	l.mu.lanes, l.mu.canceled = [2]lane{}, nil
 }
 
 func (l *link) stop() {

@@ -138,3 +138,20 @@ func TestTickerRunsOnlyWhileTheLinkIsUsed(t *testing.T) {
 		}
 	})
 }
+
+func TestWithdrawnReadIsCanceledAtTheStore(t *testing.T) {
+	ctx, cancel := context.WithCancel(t.Context())
+	var id uint64
+	l := usedLink(t, 1, func(_ *link, b *storepb.ReadBatch) {
+		id = b.Reads[0].Id
+		cancel()
+	})
+	_, err := l.ask(ctx, &storepb.ReadRequest{}, Floor{})
+	if !errors.Is(err, context.Canceled) || len(l.wake) != 1 {
+		t.Fatalf("the sender has %d wake-ups: %v", len(l.wake), err)
+	}
+	canceled := l.gather().GetCanceled()
+	if len(canceled) != 1 || canceled[0] != id || l.gather() != nil {
+		t.Errorf("the sender cancels %v, want %d once", canceled, id)
+	}
+}

@@ -1,4 +1,5 @@
-// Package trust reloads a file of trusted CAs, so that a CA can be rotated without a restart.
+// Package trust reloads a file of trusted CAs, so that a CA can be rotated without a restart. It also reports when
+// the certificates of the process expire (expiry.go).
 //
 // The file is read by its path for each handshake, like certificates and keys. That covers every way to replace it,
 // including the swap of a symbolic link by which Kubernetes updates a Secret. The package only supplies the pool:

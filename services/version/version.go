@@ -15,10 +15,10 @@ import (
 )
 
 // Release is what people call this build.
-var Release = "0.5.0-dev"
+var Release = "0.6.0-dev"
 
 // They are text so that a linker can set them (-X), as tests of upgrades do.
-var protocol, oldest = "2", "1"
+var protocol, oldest = "3", "1"
 
 // CompactorTxn is the protocol version that added the command logpb.Command_COMPACTOR_TXN.
 const CompactorTxn = 2
@@ -28,6 +28,9 @@ const SelfHeal = 2
 
 // Failover is the protocol version from which a member relays calls to the leader, and reports the speed of its disk.
 const Failover = 2
+
+// CommandsV2 is the protocol version that added logpb.Command_TXN_V2 and logpb.Command_LEASE_EXPIRE_V2.
+const CommandsV2 = 3
 
 // Protocol is this build's.
 func Protocol() uint32 { return number(protocol) }

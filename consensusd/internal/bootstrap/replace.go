@@ -36,7 +36,7 @@ func Replace(o raftlog.Options, leader *consensuspb.Status, member uint64, keep 
 	}
 	id, meta := joined(leader, member)
 	store, err := create(o, id, meta)
-	if errors.Is(err, syscall.ENOSPC) && dir.asideBytes() >= o.SegmentBytes && dir.RemoveAside() == nil {
+	if errors.Is(err, syscall.ENOSPC) && dir.asideBytes() >= min(o.SegmentBytes, raftlog.FittedBytesMin) && dir.RemoveAside() == nil {
 		store, err = create(o, id, meta)
 	}
 	if err != nil {

@@ -67,3 +67,16 @@ func TestInterruptedFirstJoinIsNoLostLog(t *testing.T) {
 		t.Errorf("the marker is %+v, %v", marker, err)
 	}
 }
+
+// On a small disk, the whole old log is smaller than the configured size of a segment.
+func TestReplaceOnASmallFullDisk(t *testing.T) {
+	o := raftlog.Options{Dir: t.TempDir(), SegmentBytes: 64 << 20, FS: tightDisk{filesys.OS()}}
+	err := os.WriteFile(filepath.Join(o.Dir, "0000000000000001.seg"), make([]byte, 4<<20), 0o600)
+	if err != nil {
+		t.Fatal(err)
+	}
+	err = Replace(o, &consensuspb.Status{}, 1, false)
+	if err != nil {
+		t.Error(err)
+	}
+}

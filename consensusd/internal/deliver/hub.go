@@ -325,7 +325,7 @@ func (h *Hub) locate(ctx context.Context, id logid.ID, cluster uint64) error {
 			return err
 		}
 	}
-	if id.Index == 0 && h.id.Origin > 1 && (uint64(id.Epoch) < h.id.Origin || uint64(id.Epoch) > h.id.Epoch) {
+	if id.Index == 0 && id.Epoch == 0 && h.id.Origin > 1 {
 		// The log of a restored cluster begins where the snapshot ended. Only a restored store has that state.
 		return errs.ErrLogTruncated
 	}

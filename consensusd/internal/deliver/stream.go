@@ -10,6 +10,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/quartet-kv/quartet/proto/consensuspb"
+	"github.com/quartet-kv/quartet/proto/logpb"
 	"github.com/quartet-kv/quartet/services/errs"
 	"github.com/quartet-kv/quartet/services/logid"
 	"github.com/quartet-kv/quartet/services/receive"
@@ -60,7 +61,7 @@ func (h *Hub) Serve(g consensuspb.Consensus_DeliverServer, stop <-chan struct{})
 	// Where the store is may be what its position waits for.
 	gone := make(chan error, 1)
 	go func() { gone <- s.receive() }()
-	if h.diverged(start) {
+	if h.id.Rejects(start) || h.diverged(start) {
 		return errs.ErrLogMismatch
 	}
 	if err := h.locate(ctx, after, start.ClusterId); err != nil {
@@ -108,8 +109,7 @@ func stopped(stop <-chan struct{}, err error) error {
 	}
 }
 
-// send delivers what comes after pos until the store is gone. The first
-// response goes out at once, so that the store learns whom it follows.
+// send delivers the entries after pos until the store leaves. The first response is sent at once, and identifies the log.
 func (s *stream) send(ctx context.Context, pos uint64, gone <-chan error) error {
 	var told State
 	for first := true; ; first = false {
@@ -137,6 +137,9 @@ func (s *stream) send(ctx context.Context, pos uint64, gone <-chan error) error 
 		response := s.hub.response(entries, state)
 		if state.Lineage != told.Lineage {
 			response.Lineage = state.Lineage
+		}
+		if first {
+			response.Origin = &logpb.Origin{Epoch: s.hub.id.Origin, Seed: s.hub.id.Seed}
 		}
 		err = s.grpc.Send(response)
 		if err != nil {

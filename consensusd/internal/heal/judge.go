@@ -14,6 +14,8 @@ type Dispute struct {
 	Local, Peer *consensuspb.Status
 	// Conflict is true if the two logs have different committed entries.
 	Conflict bool
+	// CommittedTerm is the term of an entry that the local member had committed before it asked the peer, or 0.
+	CommittedTerm uint64
 	// PeerLeads is true if the peer leads, and a quorum has just confirmed that.
 	PeerLeads bool
 }
@@ -25,7 +27,7 @@ func Judge(d *Dispute) Fault {
 	sameCluster := local.ClusterId == peer.ClusterId
 	switch differ := logid.HistoryOf(local).Differs(logid.HistoryOf(peer)); {
 	case sameCluster && !differ:
-		if d.Conflict && d.PeerLeads && outvotes(peer, local) {
+		if d.PeerLeads && (d.Conflict || d.precedesCommit()) && outvotes(peer, local) {
 			return Abandoned
 		}
 	case !local.SelfHeal:
@@ -35,6 +37,12 @@ func Judge(d *Dispute) Fault {
 		return SecondCluster
 	}
 	return ""
+}
+
+// precedesCommit reports whether the peer has the local history, and a term before that of a committed entry. A quorum
+// has left that term, so a quorum that confirms the peer as its leader proves a rollback without any lineage.
+func (d *Dispute) precedesCommit() bool {
+	return d.Peer.History != 0 && d.Peer.History == d.Local.History && d.Peer.Term < d.CommittedTerm
 }
 
 // outvotes reports whether a leader's quorum counts for more than the local member's. Two quorums exist only if one

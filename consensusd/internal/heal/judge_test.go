@@ -28,6 +28,13 @@ func TestJudge(t *testing.T) {
 		d.Local, d.Peer, d.PeerLeads = statusOf(1, 1, 1, 2, 3), statusOf(2, 2, 2), true
 		d.Peer.Epoch, d.Peer.Removed = 2, []uint64{1, 3}
 	}
+	// stale makes the peer a leader of term 4, although the local member has committed an entry of term 5.
+	stale := func(d *Dispute) {
+		conflict(d)
+		d.Conflict = false
+		d.Peer.Term = 4
+		d.CommittedTerm = 5
+	}
 	manual := func(d *Dispute) { d.Local.SelfHeal = false }
 	laterEpoch := func(d *Dispute) { d.Local.Epoch = 2 }
 	otherID := func(d *Dispute) { d.Local.ClusterId++ }
@@ -47,6 +54,11 @@ func TestJudge(t *testing.T) {
 		"conflict, three of five may be left": {edits{conflict, func(d *Dispute) { d.Local = statusOf(1, 1, 1, 2, 3, 4, 5) }}, ""},
 		"conflict, three of four may be left": {edits{conflict, func(d *Dispute) { d.Local = statusOf(1, 1, 1, 2, 4, 5) }}, ""},
 		"no conflict":                         {edits{conflict, func(d *Dispute) { d.Conflict = false }}, ""},
+
+		"a confirmed leader of a past term": {edits{stale}, Abandoned},
+		"a deposed leader":                  {edits{stale, func(d *Dispute) { d.PeerLeads = false }}, ""},
+		"the leader of the committed term":  {edits{stale, func(d *Dispute) { d.Peer.Term = 5 }}, ""},
+		"a past term of an unknown history": {edits{stale, func(d *Dispute) { d.Peer.History = 0 }}, ""},
 
 		"formed from an outdated list":  {edits{second(1)}, SecondCluster},
 		"formed without a listed peer":  {edits{second(1, 2, 3), func(d *Dispute) { d.Local.Members[1].Log = 0 }}, SecondCluster},

@@ -24,6 +24,7 @@ import (
 	"strings"
 
 	"github.com/quartet-kv/quartet/proto/consensuspb"
+	"github.com/quartet-kv/quartet/services/logid"
 )
 
 // MemberID is the id of a member with these peer URLs in a cluster that starts
@@ -83,12 +84,21 @@ type Identity struct {
 	Log uint64
 	// Fork is the last index that the log has in common with earlier epochs.
 	Fork uint64
-	// Origin is the epoch that the log began with: above 1 with a restored state.
+	// Origin is the epoch that the log began with: above 1 with a restored state, and 0 if it is unknown.
 	Origin uint64
 	// Seed identifies that restored state; see logid.History.
 	Seed uint64
 	// AutoRestored is true if empty members began this epoch from a backup, without an operator.
 	AutoRestored bool
+}
+
+// Rejects reports whether a store's data is known to begin with other data than the log.
+func (id Identity) Rejects(store *consensuspb.DeliverStart) bool {
+	at := logid.FromProto(store.GetAfter())
+	if id.Origin == 0 { // the log begins after a store's position, so it continues no restore
+		return at.Index == 0 && at.Epoch > 1
+	}
+	return logid.OriginOfStore(store.GetOrigin(), at).Differs(logid.Origin{Epoch: logid.Epoch(id.Origin), Seed: id.Seed})
 }
 
 // Describe writes the identity into a status. IdentityOf is the reverse.

@@ -17,6 +17,8 @@ import (
 // Log implements node.Storage. The zero value is not usable; see New.
 type Log struct {
 	*raft.MemoryStorage
+	// DiskBytes is the result of Room. It must not change while a node uses the log.
+	DiskBytes uint64
 
 	mu struct {
 		sync.Mutex
@@ -27,7 +29,7 @@ type Log struct {
 }
 
 // New returns an empty log.
-func New() *Log { return &Log{MemoryStorage: raft.NewMemoryStorage()} }
+func New() *Log { return &Log{MemoryStorage: raft.NewMemoryStorage(), DiskBytes: math.MaxInt64} }
 
 // Clone returns an independent copy of the log. No write may run at the same time.
 func (l *Log) Clone() (*Log, error) {
@@ -182,3 +184,6 @@ func (l *Log) Size() uint64 {
 	defer l.mu.Unlock()
 	return l.mu.size
 }
+
+// Room implements node.Storage.
+func (l *Log) Room() uint64 { return l.DiskBytes }

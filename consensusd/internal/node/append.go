@@ -29,6 +29,8 @@ type appender struct {
 
 	// since is when the write that is under way began, plus 1; 0: there is none.
 	since atomic.Int64
+	// queued is the storedBytes of the entries that have been pushed and not yet written.
+	queued atomic.Int64
 	// members is the index of the membership that is on disk.
 	members atomic.Uint64
 	// metaSaved is closed and replaced after each write of the metadata.
@@ -99,6 +101,7 @@ func (a *appender) begin() (end func()) {
 // push queues a MsgStorageAppend. A message that nothing waits for holds only a hard state. It does not wake
 // the appender, and is written with the next message or by saveCommit.
 func (a *appender) push(m *raftpb.Message) {
+	a.queued.Add(int64(storedBytes(m.Entries)))
 	a.mu.Lock()
 	a.mu.queue = append(a.mu.queue, m)
 	a.mu.Unlock()
@@ -172,8 +175,10 @@ func (a *appender) write(queue []*raftpb.Message) error {
 	}
 	var entries []*raftpb.Entry
 	var snap *raftpb.Snapshot
+	var bytes uint64
 	sync := false
 	for _, m := range queue {
+		bytes += storedBytes(m.Entries)
 		if s := m.GetSnapshot(); s != nil && !raft.IsEmptySnap(s) {
 			snap, entries = s, nil
 		}
@@ -188,6 +193,7 @@ func (a *appender) write(queue []*raftpb.Message) error {
 			return err
 		}
 	}
+	a.queued.Add(-int64(bytes))
 	a.acknowledge(queue)
 	return nil
 }

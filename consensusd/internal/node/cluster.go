@@ -13,10 +13,12 @@ import (
 	"github.com/quartet-kv/quartet/proto/consensuspb"
 	"github.com/quartet-kv/quartet/proto/logpb"
 	"github.com/quartet-kv/quartet/proto/peerpb"
+	"github.com/quartet-kv/quartet/services/logid"
 )
 
 // truncateMin keeps truncation from being asked for a handful of entries.
-const truncateMin = 100
+// The cluster simulation lowers it.
+var truncateMin uint64 = 100
 
 // clusterView is what members have told each other about their stores.
 type clusterView struct {
@@ -52,9 +54,6 @@ func (n *Node) onReport(from uint64, r *peerpb.Report) {
 	if r.FlappingFor > 0 {
 		n.flapping.reported = max(n.flapping.reported, n.deps.Clock.Now()+time.Duration(r.FlappingFor))
 	}
-	if r.Self != nil {
-		n.cluster.selves[from], n.cluster.listed = r.Self, false
-	}
 	if from != n.lead || n.role == raft.StateLeader {
 		return
 	}
@@ -78,22 +77,30 @@ func (n *Node) onUnreachable(peer uint64) {
 // may be truncated and whether they may grow. It runs at each tick, and when a store attaches or detaches.
 func (n *Node) updateCluster() {
 	own, size := n.deps.Hub.Progress(), n.deps.Storage.Size()
+	if size >= n.logLimits().full && uint64(own.OwnSynced) > n.delivered {
+		// A state transfer has taken the store ahead. It attaches only when the log has caught up, and the log needs room for that.
+		own.Synced = logid.Index(n.delivered)
+	}
 	report := &peerpb.Report{
 		StoreAttached: own.Attached, Applied: uint64(own.Applied), Synced: uint64(own.Synced), Leader: n.lead,
-		LogFull: size >= n.cfg.LogBytesMax, Members: n.appender.members.Load(), Acknowledged: n.acknowledgements(),
+		LogFull: n.needsPause(size), Members: n.appender.members.Load(), Acknowledged: n.acknowledgements(),
 		SlowestWrite: int64(n.fitness.slowWrite), Priority: n.priority(), FlappingFor: int64(max(n.flapping.local-n.deps.Clock.Now(), 0)),
 	}
 	if m := n.snapshots.held; m != nil {
 		report.Snapshot = m.GetSnapshot().GetMetadata().GetIndex()
+	}
+	if n.role == raft.StateLeader { // a follower may have to truncate before it can take the first entry of the term
+		n.cluster.quorumSynced = min(n.quorumSynced(own), n.delivered)
+		report.QuorumSynced = n.cluster.quorumSynced
 	}
 	if n.leads() {
 		if p := n.choosePublisher(own); p != n.cluster.publisher {
 			n.cluster.publisher = p
 			n.updateView()
 		}
-		n.cluster.quorumSynced = min(n.quorumSynced(own), n.delivered)
 		n.cluster.truncate = n.truncatable(own, size)
-		report.Publisher, report.Truncate, report.QuorumSynced = n.cluster.publisher, n.cluster.truncate, n.cluster.quorumSynced
+		report.Publisher = n.cluster.publisher
+		report.Truncate = n.cluster.truncate
 		report.Dismiss = n.settled()
 		n.dismiss(report.Dismiss)
 	}
@@ -177,29 +184,33 @@ func (n *Node) quorumSynced(own deliver.Progress) uint64 {
 	return synced[len(synced)-quorum(len(synced))]
 }
 
-// withTail is an index at or below least that leaves a tail for those who come
-// back, bounded in entries and in bytes. A start reads the whole log, so that
-// the bytes bound it too. Only a log of twice the bytes is looked through.
+// withTail returns an index at or below least that leaves a tail for members that return. The tail is limited in entries
+// and in bytes. Its bytes are counted only if the log has twice the limit, because that visits every entry of the tail.
 func (n *Node) withTail(least uint64) uint64 {
 	from := least - min(least, n.cfg.LogTailEntries)
-	if n.deps.Storage.Size() > 2*n.cfg.LogTailBytes {
-		from = max(from, min(least, n.deps.Storage.TailStart(n.cfg.LogTailBytes)))
+	tail := n.logLimits().tail
+	if n.deps.Storage.Size() > 2*tail {
+		from = max(from, min(least, n.deps.Storage.TailStart(tail)))
 	}
 	return from
 }
 
-// maybeTruncate lets go of what the leader allows and the own store has synced. A
-// log that nears its cap also loses what only a quorum of other stores has; the own
-// one is filled then. This begins before the cap is reached, since at the cap every
-// proposal in the cluster is refused.
+// maybeTruncate drops the entries that the leader has released and the local store has synced. The larger the log is, the
+// more it drops besides, but never an entry that the stores of a quorum have not synced.
 func (n *Node) maybeTruncate(own deliver.Progress, size uint64) {
-	below := min(n.cluster.truncate, uint64(own.Synced))
-	if size >= n.cfg.LogBytesMax-n.cfg.LogBytesMax/8 {
-		below = max(below, n.withTail(n.cluster.quorumSynced))
+	limits := n.logLimits()
+	synced := min(n.cluster.quorumSynced, n.delivered)
+	below := min(n.cluster.truncate, uint64(own.Synced), n.delivered)
+	switch {
+	case size >= limits.full: // even one entry could keep a large segment, and with it the log full
+		below = max(below, synced+1)
+	case size >= limits.full-limits.full/8: // a slow local store must not stop the cluster's writes
+		below = max(below, n.withTail(synced))
+	case size >= limits.lending:
+		below = max(below, min(n.withTail(synced), uint64(own.Synced)))
 	}
-	below = min(below, n.delivered)
 	step := max(n.cfg.LogTailEntries/4, truncateMin)
-	if size > 2*n.cfg.LogTailBytes {
+	if size > 2*limits.tail {
 		step = 1
 	}
 	if below < n.cluster.truncated+step {
@@ -207,6 +218,17 @@ func (n *Node) maybeTruncate(own deliver.Progress, size uint64) {
 	}
 	n.cluster.truncated = below
 	n.saveMeta(below)
+}
+
+// needsPause reports whether the leader must reject proposals for the sake of the local log. A pause does not help a member
+// that waits for a state transfer or for a stalled disk, and would last as long as that wait. A follower that only
+// lacks room on its disk falls behind instead, so that one small disk does not slow down the cluster.
+func (n *Node) needsPause(size uint64) bool {
+	limit := n.cfg.LogBytesMax
+	if n.role == raft.StateLeader {
+		limit = n.logLimits().full
+	}
+	return size >= limit && n.snapshots.held == nil && n.appender.writingFor() < n.cfg.DiskStallMax
 }
 
 // measureLogs finds, on the leader, whether any member's log is at its cap. A member
@@ -219,9 +241,9 @@ func (n *Node) measureLogs(own bool) {
 		}
 	}
 	if full = full && n.leads(); full != n.cluster.full {
-		msg := "a member's Raft log has reached --log-bytes-max; rejecting proposals until the stores have synced enough to truncate it"
+		msg := "a member's Raft log has reached --log-bytes-max, or the leader's takes half of the room on its disk; rejecting proposals until the stores have synced enough to truncate it"
 		if !full {
-			msg = "this member no longer rejects proposals because of --log-bytes-max"
+			msg = "this member no longer rejects proposals because of a full Raft log"
 		}
 		n.deps.Log.Warn(msg, "full", full, "peer", fmt.Sprintf("%x", by), "synced", n.cluster.quorumSynced)
 		n.cluster.full = full

@@ -6,6 +6,7 @@ import (
 	"go.etcd.io/raft/v3"
 	"go.etcd.io/raft/v3/raftpb"
 
+	"github.com/quartet-kv/quartet/proto/consensuspb"
 	"github.com/quartet-kv/quartet/proto/peerpb"
 	"github.com/quartet-kv/quartet/services/logid"
 )
@@ -44,7 +45,7 @@ func (n *Node) learnLog(from uint64, r *peerpb.Report) {
 	n.cluster.logs[from] = p
 }
 
-// refuses reports whether a peer's batch must not reach Raft.
+// refuses reports whether a peer's log is proven to conflict with the local one, by this batch or by a recent one.
 func (n *Node) refuses(from uint64, messages []*raftpb.Message, report *peerpb.Report) bool {
 	if report != nil {
 		n.learnLog(from, report)
@@ -53,17 +54,34 @@ func (n *Node) refuses(from uint64, messages []*raftpb.Message, report *peerpb.R
 		n.cluster.refusedUntil[from] = n.deps.Clock.Now() + conflictElections*time.Duration(n.cfg.ElectionTicks)*n.cfg.Tick
 	}
 	until, ok := n.cluster.refusedUntil[from]
-	return (ok && n.deps.Clock.Now() < until) || n.mayBeOverwrittenBy(n.cluster.logs[from])
+	return ok && n.deps.Clock.Now() < until
 }
 
 // mayBeOverwrittenBy reports whether this member leads, and a peer has committed entries of a later term whose ancestry is
-// too old to tell. Either this leader was deposed, and steps down for lack of a quorum, or the cluster was rolled back. In
-// the second case the peer sees that a quorum confirms the leader, and gives up its log.
+// too old to tell. That is no conflict, so the leader only ignores the peer. A deposed leader then steps down for lack of
+// a quorum, and follows. A leader of a rolled-back cluster keeps its quorum, which proves the rollback to the peer (see
+// StaleLeaders).
 func (n *Node) mayBeOverwrittenBy(peer peerLog) bool {
 	_, term := peer.committed.Last()
 	described, _ := peer.whole.Last() // release 0.4.0 describes no log
 	return n.role == raft.StateLeader && uint64(term) > n.term && described != 0 &&
 		peer.whole.Compare(n.committedLineage()) == logid.Unknown
+}
+
+// StaleLeaders returns the members that have sent a heartbeat of a term before that of a committed entry. Such a leader
+// was deposed, unless the cluster was rolled back. A report is dropped while another one waits.
+func (n *Node) StaleLeaders() <-chan *consensuspb.Member { return n.staleLeaders }
+
+// noteStaleLeader reports the sender of a heartbeat to StaleLeaders.
+func (n *Node) noteStaleLeader(from uint64) {
+	member := n.state.Members.Find(from)
+	if member == nil {
+		return
+	}
+	select {
+	case n.staleLeaders <- member:
+	default:
+	}
 }
 
 // conflicts reports whether a peer's log or one of its messages conflicts with the local log.

@@ -90,11 +90,47 @@ func TestLeaderYieldsOnlyToAPeerWhoseAncestryIsKnown(t *testing.T) {
 			report.Lineage = logid.LineageAt(later).Continued().Proto()
 		}
 		response := &raftpb.Message{Type: new(raftpb.MsgAppResp), From: &peer, To: &lead.id, Term: new(term + 5)}
-		lead.node.Take(peer, []*raftpb.Message{response}, report)
+		err := lead.node.Receive(t.Context(), peer, []*raftpb.Message{response}, report)
+		if err != nil {
+			t.Errorf("%s: the leader has ended the stream: %v", name, err)
+		}
 		w.tick()
 		yielded := lead.term() > term
 		if yielded != yields {
 			t.Errorf("%s: the leader has yielded: %t", name, yielded)
+		}
+	}
+}
+
+func TestLeaderThatWasPausedBeyondTheLineagesFollows(t *testing.T) {
+	w := newWorld(t, 1, 3)
+	w.listed()
+	old := w.waitLeader()
+	others := w.followers(old)
+	old.paused = true
+	w.cut = func(from, to uint64) bool { return from == old.id || to == old.id }
+	w.until("another member leads", 10*electionTicks, func() bool { return others[0].node.Elected()+others[1].node.Elected() != 0 })
+	for i := 0; others[0].node.Lineage().Compare(old.node.Lineage()) != logid.Unknown; i++ {
+		if i == 2000 {
+			t.Fatal("the lineages still reach the paused leader's log")
+		}
+		_ = others[i%2].node.Move(others[(i+1)%2].id) // only the leader succeeds
+		w.tick()
+	}
+	w.run(2)
+	old.paused = false
+	w.cut = nil
+	for _, m := range others {
+		err := old.node.Receive(t.Context(), m.id, nil, m.report)
+		if err != nil {
+			t.Errorf("the paused leader refuses member %d: %v", m.id, err)
+		}
+	}
+	commit := others[0].node.Commit()
+	w.until("the paused leader has caught up", 10*electionTicks, func() bool { return old.node.Commit() >= commit })
+	for _, m := range others {
+		if m.node.Refused(old.id) || old.node.Refused(m.id) {
+			t.Errorf("member %d and the paused leader have a conflict", m.id)
 		}
 	}
 }

@@ -72,6 +72,9 @@ func (l *DiskStorage) Meta() (Meta, error) {
 // Size implements Storage.
 func (l *DiskStorage) Size() uint64 { return uint64(l.Bytes()) }
 
+// Room implements Storage.
+func (l *DiskStorage) Room() uint64 { return uint64(l.Log.Room()) }
+
 // TailStart implements Storage.
 func (l *DiskStorage) TailStart(bytes uint64) uint64 { return l.Log.TailStart(int64(bytes)) }
 

@@ -108,11 +108,20 @@
 // of a quorum have synced, so the loss of a minority of disks loses no data. A tail below that index is kept
 // for members that return. The tail is limited in entries and in bytes, because a start reads the whole log.
 //
-// While the log is smaller than LogLagBytes, it also keeps the entries that lagging or stopped members need.
-// A member keeps the entries that its local store has not synced, until its log reaches 7/8 of LogBytesMax.
-// It then drops those that a quorum of other stores has, and the local store needs a state transfer. If the
-// log of any reachable member still reaches LogBytesMax, the leader rejects proposals with
-// ErrTooManyRequests.
+// While the leader's log is smaller than LogLagBytes, the logs also keep the entries that lagging or stopped members need.
+// The entries after a snapshot are kept longer, for as long as its receiver responds.
+//
+// Each member also limits its log by the room on its own disk, which is the log's size plus the free space (room.go).
+// The log is full at half of the room, or at LogBytesMax if that is less. As the log grows, the member acts in this order:
+//
+//  1. At a quarter of the room, it keeps only the tail for other members. A member that needs more gets a snapshot, even if
+//     it is still copying the state for an earlier one.
+//  2. At 7/8 of a full log, it also drops the entries that only a quorum of other stores has synced. The local store needs
+//     a state transfer if it has not applied them.
+//  3. With a full log, it drops the tail too. The leader rejects proposals with ErrTooManyRequests while its own log is
+//     full, or the log of a reachable member has LogBytesMax.
+//  4. At three quarters of the room, a follower ignores further entries. It gets there if it catches up with a longer log,
+//     or if its disk has less room than the leader's.
 //
 // # Snapshots
 //
@@ -150,7 +159,7 @@
 // A member that has lost its log can ask the leader for a new ID (admit.go). The members remind each other of the
 // entries that each has acknowledged, which reveals a log that was rolled back (rollback.go). Each member keeps the
 // leaderships of its log, also beyond a truncation (lineage.go). Members whose logs have different committed entries refuse
-// each other's messages (conflict.go).
+// each other's messages (conflict.go). An ancestry that is too old to tell is no conflict.
 //
 // # Invariants
 //

@@ -37,7 +37,7 @@ type Config struct {
 	InflightBytesMax    uint64 // sent to a peer and not acknowledged
 	InflightMessagesMax int
 	UncommittedBytesMax uint64 // of proposals
-	LogBytesMax         uint64 // the hard cap: when any member's log reaches it proposals are refused
+	LogBytesMax         uint64 // proposals are refused while a log has this size; logLimits may lower it
 	LogLagBytes         uint64 // up to here the log is kept for members that are behind
 	LogTailEntries      uint64 // kept below what every store has synced
 	LogTailBytes        uint64 // the same; the smaller of the two tails is kept
@@ -132,6 +132,8 @@ type Node struct {
 	stopped     chan struct{} // closed when Run has ended
 	readDue     *time.Timer   // fires when the next round of read indexes may start
 
+	staleLeaders chan *consensuspb.Member // see StaleLeaders
+
 	appender   *appender
 	leadership atomic.Pointer[Leadership] // nil unless leading, established
 	view       atomic.Pointer[view]
@@ -175,6 +177,8 @@ type Node struct {
 	sinceChange int               // ticks since the quorum changed
 	storeless   int               // ticks without an attached store
 	farewell    int               // ticks since this member was removed
+	// silentSince has, on the leader, the time of the first tick after each gateway's last announcement.
+	silentSince map[boundGateway]time.Duration
 
 	// quorumWarningIn is the time until a lost quorum is logged; 0 or less if no warning is due.
 	quorumWarningIn time.Duration
@@ -182,6 +186,9 @@ type Node struct {
 	// savedCommit is the commit index that the appender was last told to write, commitTicks ticks ago.
 	savedCommit uint64
 	commitTicks int
+
+	// steppedBytes is the storedBytes of the entries that Raft has received since its last Ready.
+	steppedBytes uint64
 
 	lastAck   *raftpb.Message // see repeatsAck
 	reads     readRounds
@@ -211,6 +218,7 @@ func New(cfg Config, deps Deps) (*Node, error) {
 		stopped:     make(chan struct{}),
 		readDue:     time.NewTimer(math.MaxInt64),
 	}
+	n.staleLeaders = make(chan *consensuspb.Member, 1)
 	n.cluster.reports = make(map[uint64]*peerpb.Report)
 	n.cluster.selves = make(map[uint64]*consensuspb.Member)
 	n.cluster.heard = make(map[uint64]time.Duration)

@@ -43,12 +43,13 @@ func (n *Node) propose(term uint64, payloads, traces [][]byte) error {
 	return errs.ErrTooManyRequests
 }
 
-// refusal is why nothing may be proposed in a term now.
+// refusal returns why nothing may be proposed in a term now. It measures the local log itself, because a small disk can
+// fill up between two ticks.
 func (n *Node) refusal(term uint64) error {
 	switch {
 	case n.role != raft.StateLeader || n.term != term || !n.leads() || n.handover.begun:
 		return errs.ErrNotLeader
-	case n.cluster.full:
+	case n.cluster.full || n.logBytes() >= n.logLimits().full:
 		return errs.ErrTooManyRequests
 	}
 	return nil

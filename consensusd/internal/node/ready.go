@@ -30,6 +30,7 @@ func (n *Node) ready() {
 	// Raft has answered by now, or never will.
 	n.countPreVotes("refused", n.preVotes)
 	n.preVotes = 0
+	n.steppedBytes = 0
 }
 
 // note records the state that Raft reports.

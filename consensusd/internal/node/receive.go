@@ -30,8 +30,16 @@ func (n *Node) Receive(ctx context.Context, from uint64, messages []*raftpb.Mess
 	return cmp.Or(err, conflict)
 }
 
-// onPeer handles one batch of a peer. It stops the member if the batch shows that the log has lost entries.
+// onPeer handles one batch of a peer whose log has no conflict with the local one. It stops the member if the batch
+// shows that the log has lost entries.
 func (n *Node) onPeer(from uint64, messages []*raftpb.Message, report *peerpb.Report) {
+	if report.GetSelf() != nil { // a stream carries this only once
+		n.cluster.selves[from] = report.Self
+		n.cluster.listed = false
+	}
+	if n.mayBeOverwrittenBy(n.cluster.logs[from]) {
+		return
+	}
 	n.cluster.heard[from] = n.deps.Clock.Now()
 	if report != nil {
 		// Once a leader has accepted this log, a peer with another leader may remember entries that the cluster has abandoned.
@@ -47,8 +55,13 @@ func (n *Node) onPeer(from uint64, messages []*raftpb.Message, report *peerpb.Re
 			n.lastAck = nil
 		}
 		switch t := m.GetType(); {
+		case t == raftpb.MsgApp:
+			n.onAppend(m)
 		case t == raftpb.MsgSnap:
 			n.holdSnapshot(m)
+		case t == raftpb.MsgHeartbeat && m.GetTerm() < n.deliveredTerm:
+			n.noteStaleLeader(from)
+			n.step(m)
 		case t == raftpb.MsgHeartbeat && m.GetCommit() > n.last && m.GetTerm() >= n.term:
 			// A heartbeat commits only what this member has acknowledged.
 			n.onLogLost()

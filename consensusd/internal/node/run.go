@@ -119,6 +119,7 @@ func (n *Node) tick() {
 	n.maybeUrge()
 	n.maybeList()
 	n.maybePromote()
+	n.maybeForgetGateway()
 	n.maybeCancelReplacement()
 	n.checkSnapshots()
 	n.updateCluster()

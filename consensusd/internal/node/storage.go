@@ -73,6 +73,8 @@ type Storage interface {
 	Meta() (Meta, error)
 	// Size is the bytes that the log takes.
 	Size() uint64
+	// Room is the size that the log could reach on its disk. A fully truncated log takes less than half of it.
+	Room() uint64
 	// TailStart is the lowest index from which on the entries' data take at most
 	// bytes.
 	TailStart(bytes uint64) uint64

@@ -24,6 +24,7 @@ type worldStore struct {
 	fills   int
 	gone    bool
 	lazy    bool // syncs only when told
+	waits   bool // is not attached while it is ahead of the log, like a real store
 }
 
 // Advance implements node.Hub.
@@ -54,6 +55,9 @@ func (s *worldStore) Progress() deliver.Progress {
 		return deliver.Progress{}
 	}
 	applied, synced := logid.Index(len(s.entries)), logid.Index(s.synced)
+	if s.waits && uint64(applied) > s.ready {
+		return deliver.Progress{Own: true, OwnSynced: synced}
+	}
 	return deliver.Progress{Attached: true, Applied: applied, Synced: synced, Own: true, OwnSynced: synced}
 }
 

@@ -7,6 +7,7 @@ import (
 	"io"
 	"path/filepath"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"go.etcd.io/raft/v3"
@@ -34,6 +35,7 @@ import (
 type Log struct {
 	o    Options
 	lock io.Closer
+	room atomic.Int64 // see Room
 
 	onWrite func(bytes int, write, sync time.Duration) // see OnWrite; may be nil
 
@@ -49,6 +51,8 @@ type Log struct {
 		pos     int64   // end of the active segment
 		synced  int64   // durable up to here
 		scratch []byte
+
+		segmentBytes int64 // preallocated size of the active segment
 
 		watermark    filesys.File // nil until the log is writable
 		watermarkBuf [watermarkBytes]byte
@@ -121,7 +125,10 @@ func prepare(o Options, create bool) (*Log, []string, error) {
 		return nil, nil, fmt.Errorf("raftlog: %w", err)
 	}
 	l.lock = lock
-	l.o.fitDisk()
+	_, _, err = filesys.Space(l.o.FS, l.o.Dir)
+	if err != nil {
+		l.o.Log.Warn("measuring the disk of the Raft log failed; only the flags limit the log, and the disk must have room for it", "dir", l.o.Dir, "err", err)
+	}
 	names, err := l.o.FS.List(l.o.Dir)
 	if err == nil && hasSegment(names) == create {
 		err = map[bool]error{true: ErrExist, false: ErrNotExist}[create]

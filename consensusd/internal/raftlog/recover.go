@@ -405,8 +405,9 @@ func (r *recovery) settle(end int64) error {
 		err = s.file.Truncate(end)
 		size = end
 	}
-	if err == nil && size < r.l.o.SegmentBytes {
-		err = s.file.Allocate(r.l.o.SegmentBytes)
+	r.l.fitDisk(size)
+	if err == nil && size < r.l.w.segmentBytes {
+		err = s.file.Allocate(r.l.w.segmentBytes)
 	}
 	if err == nil {
 		err = s.rewriteTail(r.synced, end)

@@ -11,7 +11,7 @@ import (
 // renamed only when the seal is durable. So a sealed segment without a
 // successor under either name has lost it.
 func (l *Log) maybeRotate(size int64) error {
-	if l.w.pos+size+markBytes+sealBytes <= l.o.SegmentBytes || !l.hasBatches() {
+	if l.w.pos+size+markBytes+sealBytes <= l.w.segmentBytes || !l.hasBatches() {
 		return nil
 	}
 	old := l.active()
@@ -61,7 +61,9 @@ func (l *Log) writeAside(seq uint64) (*segment, int64, error) {
 	if s.file, err = l.createFile(s.path + tmpSuffix); err != nil {
 		return nil, 0, err
 	}
-	if err = s.file.Allocate(l.o.SegmentBytes); err == nil {
+	l.fitDisk(0)
+	err = s.file.Allocate(l.w.segmentBytes)
+	if err == nil {
 		_, err = s.file.WriteAt(b, 0)
 	}
 	if err == nil {

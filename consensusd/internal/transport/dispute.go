@@ -8,7 +8,8 @@ import (
 )
 
 // disputesMax limits the disputes that wait. Further ones are dropped, because the next refused stream repeats them.
-const disputesMax = 16
+// The cluster simulation lowers it.
+var disputesMax = 16
 
 // Dispute is a stream that one of its ends has refused because of the other end's log.
 type Dispute struct {

@@ -88,7 +88,8 @@ func (s *sender) run(ctx context.Context) {
 		previous := foreign
 		if foreign = otherCluster(err); foreign != 0 && foreign != previous && s.class == dial.Control {
 			// Start scripts wait for this error of etcd.
-			log.Warn("a peer belongs to another cluster; retrying", "peer-cluster", fmt.Sprintf("%x", foreign), "err", "cluster ID mismatch")
+			log.Warn("a peer belongs to another cluster; retrying. Check the member list. A member that joins a running cluster must start "+
+				"with empty directories, not with restored ones", "peer-cluster", fmt.Sprintf("%x", foreign), "err", "cluster ID mismatch")
 		}
 		if errors.Is(err, errs.ErrTooOld) {
 			s.transport.tooFar(s.peer.id, true)

@@ -29,12 +29,14 @@ type Config struct {
 	Lease     leased.Config
 	// Gateway is nil if the member has no gateway of its own.
 	Gateway *gatewayd.Config
+	// Flags holds arguments by the daemon's name. Open applies them to the other fields.
+	Flags map[string][]string
 }
 
 // DefaultConfig returns the defaults of a member with a data directory. The caller must set the name and the
 // members of Consensus, and either call Locate or set Deps.Identify.
 func DefaultConfig(dataDir string) Config {
-	c := Config{consensusd.DefaultConfig(), stored.DefaultConfig(), leased.DefaultConfig(), new(gatewayd.DefaultConfig())}
+	c := Config{Consensus: consensusd.DefaultConfig(), Store: stored.DefaultConfig(), Lease: leased.DefaultConfig(), Gateway: new(gatewayd.DefaultConfig())}
 	c.Consensus.DataDir, c.Store.DataDir = filepath.Join(dataDir, "consensus"), filepath.Join(dataDir, "store")
 	c.Gateway.CacheBytes = 0 // a store in the same process responds as quickly as a cache
 	return c
@@ -96,6 +98,10 @@ func Open(c Config, d Deps) (*Member, error) {
 		return prometheus.WrapRegistererWith(prometheus.Labels{daemon.DaemonLabel: kind}, d.Metrics)
 	}
 	m := &Member{}
+	err := c.ApplyFlags()
+	if err != nil {
+		return m, err
+	}
 	consensus, err := consensusd.New(c.Consensus, consensusd.Deps{
 		Log: log("consensusd"), Metrics: metrics("consensusd"), Dialer: d.Dialer, Router: d.Router, Backup: d.Backup, Owner: d.Owner, FS: d.FS,
 	})

@@ -53,11 +53,20 @@ func (p *Plan) ChooseBump(ctx context.Context, r Restored, member string) (b Bum
 	}
 	// A bump that a user gave may be too small.
 	b.Shared = b.Shared && b.Highest >= p.highest+unseenRevisionsMax
-	if b.Amount = b.Highest - r.Revision; !b.Shared {
-		b.Amount = ((b.Amount+unseenRevisionsMax)/BumpStep + 1) * BumpStep
+	b.Amount = BumpAbove(r.Revision, b.Highest)
+	if b.Shared {
+		b.Amount = b.Highest - r.Revision
 	}
 	return b, err
 }
+
+// BumpAbove returns the least bump in whole steps that lifts a revision safely above highest. It is at least one step.
+func BumpAbove(revision, highest int64) int64 {
+	return ((max(highest-revision, 0)+unseenRevisionsMax)/BumpStep + 1) * BumpStep
+}
+
+// Exceed makes ChooseBump exceed a revision that was served, but that the backup may not know.
+func (p *Plan) Exceed(revision int64) { p.highest = max(p.highest, revision) }
 
 // RecordBump tells later restores at which revision a member starts. The record's name holds all information.
 func (p *Plan) RecordBump(ctx context.Context, r Restored, member string, amount int64) error {

@@ -37,6 +37,9 @@ func (p Point) String() string {
 type Plan struct {
 	// Warnings describe files that are missing or corrupt and do not prevent the restore.
 	Warnings []error
+	// Candidates is not empty if the point asks for the latest state, and several chains may hold that state. It then
+	// has their ends, oldest first.
+	Candidates []*Plan
 	// Identities decrypt the chain. The caller sets them before Restore.
 	Identities Identities
 
@@ -46,11 +49,11 @@ type Plan struct {
 	// end and endTime are the end of the chain, including revisions whose files are missing.
 	end     int64
 	endTime time.Time
-	// highest is the highest revision of all chains.
+	// highest is the highest revision of all chains, or the argument of Exceed.
 	highest int64
 }
 
-// NewPlan finds the chain that holds the point.
+// NewPlan finds the chain that holds the point. The caller must check Candidates before it restores a cluster.
 func NewPlan(ctx context.Context, target objects.Store, point Point) (*Plan, error) {
 	cat, err := loadCatalog(ctx, target)
 	if err != nil {
@@ -83,25 +86,42 @@ func NewPlan(ctx context.Context, target objects.Store, point Point) (*Plan, err
 			plan.Warnings = append(plan.Warnings, fmt.Errorf("%w; the loss of the chain's newest files would go unnoticed", problem))
 		}
 	}
-	if point.Chain == "" && point.Revision == 0 && point.Time.IsZero() {
-		if older := replacedChain(cat.chains, plan.end); older != nil {
-			plan.Warnings = append(plan.Warnings, fmt.Errorf(
-				"%s reached revision %d, and the newest chain ends at revision %d: the source was replaced or restored; --chain selects the older chain",
-				older.name, older.head.Revision, plan.end))
-		}
+	if point.Chain == "" && point.Revision == 0 && (point.Time.IsZero() || plan.beyondEnd()) {
+		plan.Candidates, err = candidates(ctx, target, cat.chains, plan.chain)
 	}
-	return plan, nil
+	return plan, err
 }
 
-// replacedChain returns the last chain that reached a higher revision than end, where the newest chain ends, or nil.
-func replacedChain(chains []*chain, end int64) *chain {
-	for _, c := range slices.Backward(chains[:len(chains)-1]) {
-		if c.head.Revision > end {
-			return c
+// candidates returns plans for the end of a chain, and for the ends of the older chains that it does not continue. It returns
+// nil if there are no such chains. A chain begins below the end of an older one only if the source has lost revisions.
+func candidates(ctx context.Context, target objects.Store, chains []*chain, chosen *chain) ([]*Plan, error) {
+	var plans []*Plan
+	for _, c := range chains[:slices.Index(chains, chosen)+1] {
+		if len(c.bases) == 0 {
+			continue
+		}
+		p, err := planChain(ctx, target, c, Point{})
+		if err != nil {
+			return nil, err
+		}
+		if c == chosen || p.end > chosen.start() {
+			plans = append(plans, p)
 		}
 	}
-	return nil
+	if len(plans) == 1 {
+		return nil, nil
+	}
+	return plans, nil
 }
+
+// String describes the extent of the plan's chain.
+func (p *Plan) String() string {
+	c := p.chain
+	return fmt.Sprintf("%s: revisions %d to %d, times %s to %s", c.name, c.start(), p.end, FormatTime(c.bases[0].time), FormatTime(p.endTime))
+}
+
+// BaseBytes returns the size of the chain's newest base.
+func (p *Plan) BaseBytes() int64 { return p.chain.bases[len(p.chain.bases)-1].size }
 
 func choose(ctx context.Context, target objects.Store, chains []*chain, point Point) (*Plan, error) {
 	var holding, earlier []*Plan // newest first
@@ -115,8 +135,7 @@ func choose(ctx context.Context, target objects.Store, chains []*chain, point Po
 		if err != nil {
 			return nil, err
 		}
-		extents = append(extents, fmt.Sprintf("%s: revisions %d to %d, times %s to %s",
-			c.name, c.start(), p.end, FormatTime(c.bases[0].time), FormatTime(p.endTime)))
+		extents = append(extents, p.String())
 		switch {
 		case !p.includes(c.start(), c.bases[0].time):
 		case p.beyondEnd():

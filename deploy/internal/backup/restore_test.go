@@ -239,24 +239,35 @@ func TestRestoreWarnsOfATimeInAnOutage(t *testing.T) {
 }
 
 // After the loss of a cluster, the writer backs up the empty cluster that replaces it.
-func TestDefaultPointWarnsOfAReplacedSource(t *testing.T) {
+func TestLatestStateOfAReplacedSourceHasSeveralCandidates(t *testing.T) {
 	simulate(t, func(f *fixture) {
 		f.record(8)
 		first := f.wantComplete().Chain
-		warnings := func(point Point) error {
+		want := func(point Point, ends ...int64) {
+			f.Helper()
 			plan, err := NewPlan(f.Context(), f.target, point)
 			f.must(err)
-			return errors.Join(plan.Warnings...)
+			var got []int64
+			for _, c := range plan.Candidates {
+				got = append(got, c.end)
+			}
+			if !slices.Equal(got, ends) {
+				f.Fatalf("%+v: the candidates end at the revisions %v, want %v", point, got, ends)
+			}
 		}
 		f.load(2)
 		f.source.compacted = 11
 		f.record(0)
-		f.must(warnings(Point{}))
+		want(Point{})
 		f.source.restoreTo(1)
 		f.source.compacted = 0
 		f.record(1)
-		f.wantError(warnings(Point{}), "--chain", "revision 11")
-		f.must(warnings(Point{Chain: "3"}))
-		f.must(warnings(Point{Chain: first}))
+		want(Point{}, 9, 11, 2)
+		f.record(20)
+		want(Point{}, 9, 11, 22)
+		want(Point{Time: time.Now().Add(time.Hour), AcceptEarlier: true}, 9, 11, 22)
+		want(Point{Revision: 22})
+		want(Point{Chain: "3"})
+		want(Point{Chain: first})
 	})
 }

@@ -75,8 +75,12 @@ type Plan struct {
 // NewPlan inspects a data directory and decides. It changes nothing.
 func NewPlan(c Config) (p Plan, err error) {
 	p.Config = c
-	if p.State, err = Inspect(c); err == nil {
+	p.State, err = Inspect(c)
+	if err == nil {
 		p.Action, err = Decide(p.State, c)
+	}
+	if p.Action == Open { // the other actions install a new log
+		err = c.checkLog()
 	}
 	return p, err
 }

@@ -1,7 +1,6 @@
 package install
 
 import (
-	"bytes"
 	"crypto/rand"
 	"errors"
 	"fmt"
@@ -27,9 +26,6 @@ const (
 	logCopy Kind = "consensus.tmp"
 	// newLink is the link before it gets its name, and copiedLog is the original of a copy while it is removed.
 	newLink, copiedLog = "consensus.link", "consensus.copied"
-	// logOwner gets a new random content in --wal-dir when a restore replaces the log. The data directory that the new log
-	// belongs to has a copy.
-	logOwner = "consensus.owner"
 )
 
 // CheckLogDisk returns an error if the data directory has a link to a Raft log that is not there.
@@ -82,14 +78,15 @@ func hasLogFiles(dir string) bool {
 	return used || err != nil // the next use of an unreadable directory fails
 }
 
-// PlaceLog carries out --wal-dir before the member opens its log. A log that has been in use never moves, and a log that is
-// already in --wal-dir is adopted, as in etcd. The next call completes an interrupted one.
+// PlaceLog carries out --wal-dir before the member opens its log, and records the owner of a linked log. A log that has
+// been in use never moves. A log that is already in --wal-dir is adopted, as in etcd, so Prepare must have accepted the
+// directory. The next call completes an interrupted one.
 func PlaceLog(c Config, log *slog.Logger) error {
 	local, target := c.path(LogDir), c.logTarget()
-	if target == "" {
-		return nil
+	var err error
+	if target != "" && !sameFile(local, target) {
+		err = c.linkLog(log)
 	}
-	err := c.linkLog(log)
 	stays := errors.Is(err, errLogStays) && (hasLogFiles(local) || !c.logAtTarget())
 	if err != nil && !stays {
 		return fmt.Errorf("place the Raft log in --wal-dir=%s: %w", c.WALDir, err)
@@ -97,67 +94,48 @@ func PlaceLog(c Config, log *slog.Logger) error {
 	if stays {
 		log.Warn("--wal-dir is not used", "log", local, "reason", err)
 	}
+	linked := c.linkedLog()
+	if linked != "" {
+		err = c.recordOwner(local, linked, log)
+		if err != nil {
+			return fmt.Errorf("record the owner of the Raft log in %s: %w", linked, err)
+		}
+	}
+	if target == "" {
+		return nil
+	}
 	return errors.Join(c.FS.RemoveAll(c.path(newLink)), c.FS.RemoveAll(c.path(copiedLog)))
 }
 
 var errLogStays = errors.New("the Raft log stays where it is")
 
-// linkLog makes LogDir a link to the target.
+// linkLog makes LogDir a link to the target. The owner is recorded first, so a link never leads to a log that another
+// process uses.
 func (c Config) linkLog(log *slog.Logger) error {
 	local, target := c.path(LogDir), c.logTarget()
-	_, err := os.Readlink(local)
-	linked := err == nil
+	linked := isLink(local)
 	switch {
-	case sameFile(local, target):
-		return c.checkOwner()
 	case linked && !c.logAtTarget(), !linked && !isMovable(local):
 		return fmt.Errorf("%w, because it is not new; the manual says how to move it", errLogStays)
-	case linked && lastWrite(local).After(lastWrite(target)):
+	case linked && lastWrite(local).After(lastWrite(target)) && !c.isCopy():
 		return fmt.Errorf("%s leads to a Raft log that was written later than the log in %s: correct --wal-dir, or copy the log again. "+
 			"If the later log belongs to another member, remove the link", local, target)
 	}
-	if c.logAtTarget() && (linked || !hasLogFiles(local)) {
-		lock, err := c.FS.Flock(filepath.Join(target, logLock)) // a link to another member's log would outlast a corrected flag
-		if err != nil {
-			return err
-		}
-		defer lock.Close()
-		log.Warn("this member continues with the Raft log in --wal-dir; a new member needs both directories empty", "log", target)
-	}
-	err = c.createLink()
+	adopts := c.logAtTarget() && (linked || !hasLogFiles(local))
+	err := c.createLink()
 	if err == nil && !linked {
 		err = c.vacate(log)
 	}
 	if err == nil {
-		err = c.copyOwner()
+		err = c.recordOwner(c.path(newLink), target, log)
 	}
 	if err != nil {
 		return err
 	}
+	if adopts {
+		log.Warn("this member continues with the Raft log in --wal-dir; a new member needs both directories empty", "log", target)
+	}
 	return durable.RenameIn(c.FS, c.path(newLink), local)
-}
-
-// checkOwner returns an error if the log of a restore has replaced the log that the data directory was linked to.
-func (c Config) checkOwner() error {
-	want, err := os.ReadFile(filepath.Join(c.WALDir, logOwner))
-	if err != nil {
-		return nil // no log was replaced
-	}
-	got, _ := os.ReadFile(c.path(logOwner))
-	if bytes.Equal(got, want) {
-		return nil
-	}
-	return fmt.Errorf("the Raft log there belongs to another, restored data directory. To go back to %s, move its log from %s to %s, and remove %s",
-		c.Etcd.DataDir, filepath.Join(c.WALDir, restoreAside+"*"), c.logTarget(), filepath.Join(c.WALDir, logOwner))
-}
-
-// copyOwner marks the data directory as the owner of the log in --wal-dir.
-func (c Config) copyOwner() error {
-	owner, err := os.ReadFile(filepath.Join(c.WALDir, logOwner))
-	if err != nil {
-		return nil // no log was replaced
-	}
-	return filesys.ReplaceFile(c.FS, c.path(logOwner), owner)
 }
 
 // lastWrite returns the latest modification time of a log's segments, in whole seconds because copies may round it.
@@ -247,7 +225,8 @@ func (c Config) createTarget() error {
 	return c.installLog(func(string) error { return nil })
 }
 
-// copyLog copies the log that a restore or an import has made. An earlier log in --wal-dir is moved aside.
+// copyLog copies the log that a restore or an import has made. An earlier log in --wal-dir is moved aside. Its data
+// directory first ceases to be the owner, because that directory's link will lead to the new log.
 func (c Config) copyLog(log *slog.Logger) error {
 	local, target := c.path(LogDir), c.logTarget()
 	if !missing(target) {
@@ -257,7 +236,7 @@ func (c Config) copyLog(log *slog.Logger) error {
 		}
 		defer lock.Close()
 		log.Warn("the restored data has its own Raft log; the previous log is moved aside", "to", filepath.Join(c.WALDir, restoreAside+"*"))
-		err = filesys.ReplaceFile(c.FS, filepath.Join(c.WALDir, logOwner), []byte(rand.Text()))
+		err = filesys.ReplaceFile(c.FS, ownerFile(target), []byte(rand.Text()))
 		if err != nil {
 			return err
 		}

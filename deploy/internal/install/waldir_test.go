@@ -194,6 +194,13 @@ func TestPreviousDataDirectoryDoesNotFollowARestoredLog(t *testing.T) {
 	if start(previous) == nil {
 		t.Error("the previous data directory starts with the restored log")
 	}
-	must(t, os.Remove(previous.path(LogDir)))
+	aside, err := filepath.Glob(filepath.Join(previous.WALDir, restoreAside+"*", LogDir))
+	must(t, err)
+	must(t, os.RemoveAll(previous.logTarget()))
+	must(t, os.Rename(aside[0], previous.logTarget()))
+	must(t, os.Remove(ownerFile(previous.logTarget())))
 	must(t, errors.Join(start(previous), start(previous)))
+	if start(restored) == nil {
+		t.Error("the restored data directory starts with the previous log")
+	}
 }

@@ -20,8 +20,6 @@ type Backup struct {
 	TempDir string
 	// Member distinguishes this restore from those of the cluster's other members. It is empty if there are none.
 	Member string
-	// BumpGiven keeps Store.Bump. Otherwise the restore chooses a bump that exceeds every known history.
-	BumpGiven bool
 
 	toSnapshot, bumpSettled bool
 	advisedBump             int64 // for the restore of the snapshot
@@ -29,9 +27,11 @@ type Backup struct {
 
 // ToDirs restores into each target. It stages them before it calls newPlan, whose requests can take long.
 func (o *Backup) ToDirs(ctx context.Context, newPlan func() (*backup.Plan, error), targets []install.Target) (result backup.Restored, err error) {
+	replaced := o.replacedRevision(targets)
 	err = o.fill(ctx, targets, func(work []*install.Work) error {
 		plan, err := newPlan()
 		if err == nil {
+			plan.Exceed(replaced)
 			result, err = o.writeMembers(ctx, plan, work...)
 		}
 		return err
@@ -88,13 +88,17 @@ func (o *Backup) writeMembers(ctx context.Context, plan *backup.Plan, work ...*i
 	return first, context.Cause(ctx)
 }
 
-// writeStore carries out the plan in a new store in dir.
+// writeStore carries out the plan in a new store in dir, unless the choice of its chain is doubtful.
 func (o *Backup) writeStore(ctx context.Context, plan *backup.Plan, dir, tempDir string) (result backup.Restored, info stored.ImportInfo, err error) {
 	temp, err := os.MkdirTemp(tempDir, "quartet-restore-")
 	if err != nil {
 		return result, info, err
 	}
 	defer os.RemoveAll(temp)
+	err = o.checkChoice(ctx, plan, temp)
+	if err != nil {
+		return result, info, err
+	}
 	store, result, err := o.Load(ctx, plan, dir, temp)
 	if err != nil {
 		return result, info, err

@@ -30,6 +30,8 @@ type Options struct {
 	Progress progress.Func
 	// Replace allows data in the directories of separate daemons, and moves it aside.
 	Replace bool
+	// BumpGiven keeps Store.Bump. Otherwise the restore chooses a bump that exceeds every known history.
+	BumpGiven bool
 }
 
 // DefaultOptions returns the defaults of all restores.
@@ -37,9 +39,18 @@ func DefaultOptions() Options {
 	return Options{Store: stored.RestoreConfig{Engine: stored.EngineBadger, Epoch: epoch, Bump: backup.BumpStep}}
 }
 
+// Revisions describes a restored snapshot.
+type Revisions struct {
+	// Restored is the revision of the new stores, which includes Bump.
+	Restored, Bump int64
+	// Replaced is the highest revision that the replaced stores have served, or 0 if it is unknown.
+	Replaced int64
+}
+
 // Snapshot restores the file Store.File into each target. If input is not nil, it is the file's content.
-func (o Options) Snapshot(ctx context.Context, input io.Reader, targets []install.Target) error {
-	return o.fill(ctx, targets, func(work []*install.Work) error {
+func (o Options) Snapshot(ctx context.Context, input io.Reader, targets []install.Target) (r Revisions, err error) {
+	r.Replaced = o.replacedRevision(targets)
+	err = o.fill(ctx, targets, func(work []*install.Work) error {
 		if input != nil {
 			o.Store.File = work[0].Path("snapshot.db")
 			err := spool(o.Store.File, input)
@@ -47,11 +58,25 @@ func (o Options) Snapshot(ctx context.Context, input io.Reader, targets []instal
 				return err
 			}
 		}
+		if r.Replaced > 0 && !o.BumpGiven {
+			info, err := stored.InspectSnapshot(o.Store.File, o.Store.Unchecked, o.Progress)
+			if err != nil {
+				return err
+			}
+			o.Store.Bump = backup.BumpAbove(info.Revision, r.Replaced)
+			if o.Store.Bump == backup.BumpStep && !slices.ContainsFunc(targets, mayHaveServed) {
+				r.Replaced = 0 // the previous restore may have ignored the data that it replaced, or failed to read it
+			}
+		}
+		r.Bump = o.Store.Bump
 		return o.write(work, func(w *install.Work) (stored.ImportInfo, error) {
 			o.Store.DataDir = w.Path(install.StoreDir)
-			return stored.RestoreWithInfo(o.Store, daemon.NewLog("warn"), o.Progress)
+			info, err := stored.RestoreWithInfo(o.Store, daemon.NewLog("warn"), o.Progress)
+			r.Restored = info.Revision
+			return info, err
 		})
 	})
+	return r, err
 }
 
 // spool copies a stream to a new file, because a snapshot is read at random.
@@ -99,6 +124,14 @@ func (o Options) createLog(w *install.Work, id uint64) error {
 // or a failed write, a directory without data refuses a start until a restore succeeds. Previous data stays usable until
 // all directories are written. Other failures leave the directories as they were.
 func (o Options) fill(ctx context.Context, targets []install.Target, write func([]*install.Work) error) (err error) {
+	for _, target := range targets {
+		if target.Part == install.LogDir {
+			err = install.CheckLog(target.Dir) // the link in a copy of a data directory leads to the original's log
+		}
+		if err != nil {
+			return err
+		}
+	}
 	var work []*install.Work
 	replace := o.Replace || slices.ContainsFunc(targets, install.Target.Unfinished)
 	for _, target := range targets {

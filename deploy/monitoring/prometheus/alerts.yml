@@ -132,12 +132,20 @@ groups:
           summary: "{{ $value | humanizePercentage }} of the space quota is in use; writes are rejected when the quota is reached"
           action: Compact old revisions, delete keys, or raise the quota.
       - alert: QuartetNoPrimaryLessor
-        expr: sum(quartet_leased_is_primary) < 1
+        # The sum is absent if all lessors are down.
+        expr: sum(quartet_leased_is_primary) < 1 or max(up{job="leased"}) == 0
         for: 1m
         labels: {severity: page}
         annotations:
           summary: There is no primary lessor, so keep-alives block and no lease expires
           action: Restart the leased processes that are down.
+      - alert: QuartetCertificateExpires
+        expr: quartet_certificate_expiry_timestamp_seconds - time() < 28 * 24 * 3600
+        for: 1h
+        labels: {severity: ticket}
+        annotations:
+          summary: "A certificate of {{ $labels.source }} at {{ $labels.instance }} has expired, or expires within 28 days"
+          action: Replace the certificate. New connections fail after its end. If the source is NATS, restart NATS afterwards.
       - alert: QuartetWritesLeftOpen
         expr: increase(quartet_session_lost_commands_total[15m]) > 0
         labels: {severity: ticket}

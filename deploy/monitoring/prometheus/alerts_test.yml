@@ -266,3 +266,31 @@ tests:
             exp_annotations:
               summary: c has repaired itself
               action: quartet status gives the cause. Check the disk and the memory of the machine. Remove the files of a kept store when you no longer need them.
+  - name: all lessors are down
+    interval: 1m
+    input_series:
+      - {series: 'up{job="leased", instance="a"}', values: '1x4 0x5'}
+      - {series: 'quartet_leased_is_primary{instance="a"}', values: '1x4 stale'}
+    alert_rule_test:
+      - {eval_time: 4m, alertname: QuartetNoPrimaryLessor}
+      - eval_time: 7m
+        alertname: QuartetNoPrimaryLessor
+        exp_alerts:
+          - exp_labels: {severity: page}
+            exp_annotations:
+              summary: There is no primary lessor, so keep-alives block and no lease expires
+              action: Restart the leased processes that are down.
+  - name: a certificate has 28 days and 3 hours left, and is renewed after 5 hours
+    interval: 5m
+    input_series:
+      - {series: 'quartet_certificate_expiry_timestamp_seconds{instance="a", source="s.crt"}', values: '2430000x60 99999999x12'}
+    alert_rule_test:
+      - {eval_time: 2h, alertname: QuartetCertificateExpires}
+      - eval_time: 5h
+        alertname: QuartetCertificateExpires
+        exp_alerts:
+          - exp_labels: {severity: ticket, instance: a, source: s.crt}
+            exp_annotations:
+              summary: A certificate of s.crt at a has expired, or expires within 28 days
+              action: Replace the certificate. New connections fail after its end. If the source is NATS, restart NATS afterwards.
+      - {eval_time: 6h, alertname: QuartetCertificateExpires}

@@ -18,6 +18,7 @@ import (
 
 	prom "github.com/prometheus/client_golang/prometheus"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/client/pkg/v3/transport"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials/insecure"
 
@@ -26,8 +27,10 @@ import (
 	"github.com/quartet-kv/quartet/gatewayd"
 	"github.com/quartet-kv/quartet/leased"
 	"github.com/quartet-kv/quartet/proto/storepb"
+	"github.com/quartet-kv/quartet/services/certs"
 	"github.com/quartet-kv/quartet/services/daemon"
 	"github.com/quartet-kv/quartet/services/inproc"
+	"github.com/quartet-kv/quartet/services/trust"
 	"github.com/quartet-kv/quartet/stored"
 )
 
@@ -200,6 +203,10 @@ func runDaemons(t *testing.T) map[string]*recorder {
 		return registries[name]
 	}
 	dir, fabric, log := t.TempDir(), inproc.NewFabric(), slog.New(slog.DiscardHandler)
+	// quartet_certificate_expiry_timestamp_seconds has series only with TLS.
+	_, err := certs.Open(dir)
+	must(err)
+	trust.Track(transport.TLSInfo{TrustedCAFile: filepath.Join(dir, "ca.crt")})
 	backup.NewWriter(backup.Config{}, nil, nil, log, registry("backup"))
 
 	cc := consensusd.DefaultConfig()

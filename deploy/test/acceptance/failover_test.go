@@ -7,14 +7,15 @@ import (
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	"google.golang.org/grpc/metadata"
 
 	"github.com/quartet-kv/quartet/deploy/harness"
 	"github.com/quartet-kv/quartet/deploy/test/tier"
 )
 
-// TestStuckMembersAreLeft: processes that stand still keep their connections, and yet a
-// gateway that has no quorum but them says so soon, and goes on when they do. A watch
-// and serializable reads live on meanwhile.
+// TestStuckMembersAreLeft pauses two of three members, which keeps their connections open. The third member must refuse
+// the reads of clientv3 until the others resume. It keeps serving a watch and serializable reads.
 func TestStuckMembersAreLeft(t *testing.T) {
 	t.Parallel()
 	onFresh(t, harness.Options{Members: 3}, func(t *testing.T, tg *target) {
@@ -28,7 +29,7 @@ func TestStuckMembersAreLeft(t *testing.T) {
 		until := func(what string, is func(error) bool) {
 			t.Helper()
 			for begun := time.Now(); ; {
-				limited, cancel := context.WithTimeout(ctx, time.Second)
+				limited, cancel := context.WithTimeout(metadata.AppendToOutgoingContext(ctx, rpctypes.MetadataClientAPIVersionKey, "3.7"), time.Second)
 				_, err := kv.Range(limited, &pb.RangeRequest{Key: []byte("k")})
 				cancel()
 				if is(err) {

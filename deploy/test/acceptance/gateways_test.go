@@ -18,46 +18,28 @@ import (
 	"github.com/quartet-kv/quartet/deploy/test/tier"
 )
 
-// TestDeadGatewaysLeaveTheList: lists name those that serve, and clients that ask
-// for endpoints find no dead ones for long.
-func TestDeadGatewaysLeaveTheList(t *testing.T) {
-	t.Parallel() // it mostly waits
+// A client that calls Sync once must learn the gateways that are stopped, also after a restart of the whole cluster.
+func TestSyncFindsAStoppedGateway(t *testing.T) {
+	t.Parallel()
 	onFresh(t, harness.Options{Members: 1, Gateways: 2, GatewayTTL: 3 * time.Second}, func(t *testing.T, tg *target) {
-		ctx := slowContext(t)
-		listed := func() (urls []string) {
-			list, err := tg.client.MemberList(ctx)
-			if err != nil {
-				t.Fatal(err)
-			}
-			for _, m := range list.Members {
-				urls = append(urls, m.ClientURLs...)
-			}
-			slices.Sort(urls)
-			return urls
+		ctx, must := slowContext(t), newUsers(t, tg).must
+		must(nil, tg.Terminate(ctx, "gatewayd-2"))
+		others := []string{"gatewayd-1", "stored-1", "consensusd-1"}
+		for _, name := range others {
+			must(nil, tg.Kill(ctx, name))
 		}
-		if urls := listed(); len(urls) != 2 {
-			t.Fatalf("listed %v", urls)
+		for _, name := range others {
+			must(nil, tg.Restart(name))
 		}
 		found, err := clientv3.NewFromURL(tg.Endpoints()[0])
-		if err != nil {
-			t.Fatal(err)
-		}
+		must(nil, err)
 		defer found.Close()
-		if err := found.Sync(ctx); err != nil || len(found.Endpoints()) != 2 {
-			t.Fatalf("a client of one gateway finds %v, %v", found.Endpoints(), err)
+		err = found.Sync(ctx)
+		want := []string{"http://" + tg.Endpoints()[0], "http://" + tg.Endpoints()[1]}
+		if err != nil || !slices.Equal(found.Endpoints(), want) {
+			t.Fatalf("Sync found %v, %v; want %v", found.Endpoints(), err, want)
 		}
-		if err := tg.Kill(ctx, "gatewayd-2"); err != nil {
-			t.Fatal(err)
-		}
-		want := []string{"http://" + tg.Endpoints()[0]}
-		for !slices.Equal(listed(), want) {
-			select {
-			case <-time.After(200 * time.Millisecond):
-			case <-ctx.Done():
-				t.Fatalf("still listed: %v", listed())
-			}
-		}
-		leases, err := tg.client.Leases(ctx)
+		leases, err := found.Leases(ctx)
 		if err != nil || len(leases.Leases) != 0 {
 			t.Errorf("leases of a cluster without any: %v, %v", leases, err)
 		}

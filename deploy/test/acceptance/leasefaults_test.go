@@ -11,10 +11,8 @@ import (
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
-	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.etcd.io/etcd/client/v3/concurrency"
-	"google.golang.org/grpc/codes"
 
 	"github.com/quartet-kv/quartet/deploy/harness"
 	"github.com/quartet-kv/quartet/deploy/test/tier"
@@ -129,8 +127,8 @@ func count(ctx context.Context, cl *clientv3.Client, held *atomic.Int64, elected
 	return release(ctx)
 }
 
-// TestWithoutLessors: with every leased gone, reads and writes go on, keep-alives
-// fail at once and nothing expires; with them back, time goes on.
+// TestWithoutLessors kills every leased. Reads and writes must continue, keep-alives must wait, and no lease may expire
+// until the lessors return.
 func TestWithoutLessors(t *testing.T) {
 	t.Parallel() // it mostly waits
 	onFaultTargets(t, func(t *testing.T, tg *target) {
@@ -162,13 +160,15 @@ func TestWithoutLessors(t *testing.T) {
 			}
 			t.Skip("killing the lessors took longer than the lease's TTL")
 		}
-		began := time.Now()
-		_, err = cl.KeepAliveOnce(ctx, lease.ID)
-		if refused := (rpctypes.EtcdError{}); !errors.As(err, &refused) || refused.Code() != codes.Unavailable {
-			t.Errorf("keep-alive: %v", err)
+		// clientv3 repeats the keep-alive until its deadline, which is long after the lease would have expired.
+		beyondTTL, cancel := context.WithTimeout(ctx, 2*time.Duration(lease.TTL)*time.Second)
+		defer cancel()
+		_, err = cl.KeepAliveOnce(beyondTTL, lease.ID)
+		// The server can end the call at the deadline before the timer of the context has fired.
+		deadline, _ := beyondTTL.Deadline()
+		if err == nil || time.Now().Before(deadline) {
+			t.Errorf("the keep-alive ended before its deadline: %v", err)
 		}
-		t.Logf("keep-alive refused after %v", time.Since(began).Round(time.Millisecond))
-		time.Sleep(time.Until(began.Add(2 * time.Duration(lease.TTL) * time.Second))) // what must not happen takes time
 		if resp, err := cl.Get(ctx, key); err != nil || len(resp.Kvs) == 0 {
 			t.Errorf("the key is gone without a lessor: %v", err)
 		}

@@ -60,12 +60,13 @@ func TestSourceRestoredFromOlderState(t *testing.T) {
 				}
 				f.catchUp()
 				f.write(10)
-				f.checkRestore(f.catchUp(), unbumped)
+				newest := f.catchUp()
 
 				chains := f.chains()
 				if len(chains) != 2 {
 					f.t.Fatalf("the backup has the chains %v, want two", chains)
 				}
+				f.checkRestore(newest, unbumped, "--chain="+chains[1])
 				f.model = lostModel
 				f.checkRestore(lost, "--chain="+chains[0])
 			})

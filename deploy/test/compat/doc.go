@@ -1,4 +1,4 @@
-// Package compat tests that this build is compatible with releases 0.1.0 to 0.4.0.
+// Package compat tests that this build is compatible with releases 0.1.0 to 0.5.0.
 //
 //	TestData                    opens data directories, snapshots and backups that the releases wrote
 //	TestDataOfOtherModes        does so for the split mode and for "quartet up"
@@ -10,7 +10,9 @@
 //	TestReleaseAndDataFormats   runs the releases on directories that this build has left
 //	TestProtocolWindow          checks which protocol versions may run in one cluster
 //
-// The first five tests need only the files in testdata. The next three build the oldest and the newest release. These
+// TestCommandsOfProtocol3WaitForTheLastMember runs a member of 0.5.0 beside this build, with QUARTET_TESTS=long.
+//
+// The first five tests of the list need only the files in testdata. The next three build the oldest and the newest release. These
 // three, TestDataOfOtherModes and TestCommandLine run only with QUARTET_TESTS=compat. QUARTET_TESTS=long runs
 // the last test, and variants with the other releases and with more data, engines and modes.
 // The script .ci/compat checks exported Go names and protos.
@@ -20,7 +22,7 @@
 // Each directory in testdata was recorded from the program of one commit, which the recorder
 // builds from the Git history. The recorder needs GNU tar.
 //
-//	go test ./deploy/test/compat -run TestRecord -record=0.4.0 -commit=d2808193
+//	go test ./deploy/test/compat -run TestRecord -record=0.5.0 -commit=a05d44b7
 //
 // The tests read every directory in testdata. After a release or a change of the data format,
 // record a new directory and keep the old ones. Do not edit recorded files to make a test pass.

@@ -28,7 +28,8 @@ var (
 	release2 = &release{name: "0.2.0", commit: "75aa4d6", format: 2, transferDone: "state transfer finished"}
 	release3 = &release{name: "0.3.0", commit: "8527d71", format: 3, transferDone: "state transfer finished"}
 	release4 = &release{name: "0.4.0", commit: "d2808193", format: 3, transferDone: "state transfer finished"}
-	releases = []*release{release1, release2, release3, release4} // oldest first
+	release5 = &release{name: "0.5.0", commit: "a05d44b7", format: 3, transferDone: "state transfer finished"}
+	releases = []*release{release1, release2, release3, release4, release5} // oldest first
 
 	oldestRelease, newestRelease = releases[0], releases[len(releases)-1]
 )

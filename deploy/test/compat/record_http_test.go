@@ -21,6 +21,7 @@ var getPaths = []string{
 	"/debug/pprof/profile?seconds=1", "/debug/pprof/trace?seconds=0.01",
 	"/", "/console.css", "/console.js", "/api/cluster", "/api/leases", "/api/keys", "/api/key?key=key", "/api/events",
 	"/api/tree", "/api/search?search=key", "/api/value?key=key", "/api/load", "/api/usage", "/api/access",
+	"/api/settings",
 }
 
 var gatewayPath = regexp.MustCompile(`WithHTTPPathPattern\("(/v3/[^"]+)"\)`)

@@ -29,7 +29,7 @@ func TestKeptCluster(t *testing.T) {
 	c.put(cl, "in the snapshot")
 	c.shell(backup[1])
 	c.put(cl, "in the backup")
-	c.waitBackedUp(cl)
+	c.waitBackedUp(cl, "/data/backups")
 
 	c.requireRefusal("stop all daemons", "quartet-restore", "backup", "restore", "--from=/data/backups")
 	c.requireRefusal("quartet-restore", "stored-1", "snapshot", "restore", "backup.db", "--data-dir=/data")
@@ -100,8 +100,8 @@ func (c *composed) requireValue(want string) {
 	c.watch("three healthy members", func(v view) bool { return v.healthy() == 3 })
 }
 
-// waitBackedUp waits until the backup has the cluster's current revision.
-func (c *composed) waitBackedUp(cl *clientv3.Client) {
+// waitBackedUp waits until the backup at a location has the cluster's current revision.
+func (c *composed) waitBackedUp(cl *clientv3.Client, location string) {
 	c.t.Helper()
 	got, err := cl.Get(c.ctx, "compose")
 	if err != nil {
@@ -109,7 +109,7 @@ func (c *composed) waitBackedUp(cl *clientv3.Client) {
 	}
 	last := regexp.MustCompile(fmt.Sprintf(`"lastRevision":%d\b`, got.Header.Revision))
 	c.eventually("the backup has the write", func() bool {
-		return last.MatchString(c.docker("exec", c.container("backup"), "quartet", "backup", "list", "--from=/data/backups", "-w=json"))
+		return last.MatchString(c.docker("exec", c.container("backup"), "quartet", "backup", "list", "--from="+location, "-w=json"))
 	})
 }
 

@@ -26,7 +26,7 @@ func TestFirstStart(t *testing.T) {
 	}()
 	c.env = append(c.env, "QUARTET_GO_IMAGE="+base)
 	c.shell(c.blocks("Start")[0])
-	c.shell(c.blocks("Stop")[0])
+	c.shell(c.blocks("Stop")[1])
 	c.compose("up", "--detach", "single")
 	c.put(c.client(c.addr(singlePort)), "the single member started")
 	if running := c.compose("ps", "--services", "--filter=status=running"); strings.TrimSpace(running) != "single" {

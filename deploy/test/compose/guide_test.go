@@ -54,7 +54,7 @@ func TestGuide(t *testing.T) {
 	})
 	c.eventually("the member list has an unusable URL for the dead member", func() bool {
 		list, err := cl.MemberList(c.ctx)
-		return err == nil && strings.Contains(fmt.Sprint(list.Members), "http://"+leader+":0")
+		return err == nil && strings.Contains(fmt.Sprint(list.Members), "http://"+leader+":1")
 	})
 	c.shell("leader=" + leader + "\n" + kill[1])
 	old := c.watch("three healthy members", func(v view) bool { return v.healthy() == 3 }).member("m2").ID
@@ -67,7 +67,7 @@ func TestGuide(t *testing.T) {
 		t.Fatalf("reading the key from the start: %v, %v", got, err)
 	}
 	c.compose("up", "--detach", "single")
-	c.shell(c.blocks("Stop")[0])
+	c.shell(c.blocks("Stop")[1])
 	left := c.docker("ps", "--all", "--filter=label=com.docker.compose.project="+c.name, "--format={{.Names}}")
 	if left != "" {
 		t.Errorf("containers remain after the stop: %s", left)
@@ -124,6 +124,7 @@ func (c *composed) shell(block string) string {
 	out := c.run("sh", "-ec", strings.NewReplacer(
 		"docker compose", strings.Join(c.program, " "), "quartet_", c.name+"_",
 		"quartet:latest", c.image, "quartet:own", c.image+"-own",
+		"rescue etcdctl", "rescue etcdctl", "etcdctl --endpoints=https", "etcdctl --endpoints=https", // these keep their endpoints
 		"etcdctl --endpoints=127.0.0.1:2391", "etcdctl --endpoints="+c.addr(compactPort), "etcdctl", "etcdctl --endpoints="+c.addr(balancerPort),
 		" .env", " "+c.dir+"/.env", " bin/", " "+c.dir+"/", " backup.db", " "+c.dir+"/backup.db", " ca.crt", " "+c.dir+"/ca.crt",
 	).Replace(block))
@@ -133,13 +134,13 @@ func (c *composed) shell(block string) string {
 	return out
 }
 
-// TestApplication runs the guide's Compose file, with etcdctl as the application. The application also has services with the
-// plain names of Quartet's.
+// TestApplication runs the guide's Compose file, with etcdctl as the application. The settings of the clone enable auth
+// and TLS. The application mounts only the CA's certificate, and has services with the plain names of Quartet's.
 func TestApplication(t *testing.T) {
 	tier.Compose.Require(t)
 	c := newComposed(t)
 	c.run("deploy/docker/build.sh", c.image)
-	file, own := c.blocks("Add Quartet to your application")[0], []string{"nats", "backup", "prometheus", "gatewayd"}
+	file, own := c.blocks("Add Quartet to your application")[0], []string{"nats", "backup", "prometheus", "gatewayd", "check"}
 	for _, service := range own {
 		file += "  " + service + ": {image: my-app, command: [nats, '--listen=0.0.0.0:2379']}\n"
 	}
@@ -147,13 +148,18 @@ func TestApplication(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+	c.set("QUARTET_ROOT_PASSWORD", "change-me")
+	settings, _, _ := strings.Cut(c.blocks("Enable TLS")[0], "\n")
+	c.shell(settings)
 	if strings.HasPrefix(c.compose("version", "--short"), "1.") {
 		_, file, _ = strings.Cut(file, "\n")
 		c.program = append(c.program, "-f", includeFile)
+	} else {
+		c.program[slices.Index(c.program, "--env-file")+1] = os.DevNull // only the include names the settings
 	}
-	path := filepath.Join(c.dir, "compose.yaml")
+	path := filepath.Join(t.TempDir(), "compose.yaml")
 	c.program = append(c.program, "-f", path)
-	err = os.WriteFile(path, []byte(strings.NewReplacer("my-app", c.image, "[quartet/", "["+root+"/").Replace(file)), 0o600)
+	err = os.WriteFile(path, []byte(strings.NewReplacer("my-app", c.image, "quartet/deploy", root+"/deploy", "quartet/.env", c.dir+"/.env").Replace(file)), 0o600)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -166,8 +172,13 @@ func TestApplication(t *testing.T) {
 			t.Errorf("the application's %s runs %s", service, command)
 		}
 	}
-	out := c.compose("run", "--rm", "-T", "app", "etcdctl", "endpoint", "health", "--cluster")
-	if !strings.Contains(out, "http://quartet:2379 is healthy") {
+	ca := filepath.Join(c.dir, "ca.crt")
+	c.docker("cp", c.container("quartet")+":/certs/ca.crt", ca)
+	if !strings.Contains(c.shell("! etcdctl --cacert ca.crt get /hello"), "user name is empty") {
+		t.Error("a client without a user was not refused")
+	}
+	out := c.compose("run", "--rm", "-T", "-v", ca+":/ca.crt:ro", "app", "etcdctl", "--cacert=/ca.crt", "--user=root:change-me", "endpoint", "health", "--cluster")
+	if !strings.Contains(out, "https://quartet:2379 is healthy") {
 		t.Fatalf("the application printed %s", out)
 	}
 }

@@ -96,6 +96,9 @@ func (r renamer) visit(node *yaml.Node, key string) {
 			r.visit(item, key)
 		}
 	case node.Kind == yaml.AliasNode:
+	case isName && strings.HasPrefix(node.Value, "${"):
+		variable, name, _ := strings.Cut(node.Value, ":-")
+		node.Value = variable + ":-" + prefixed(name)
 	case isName:
 		node.Value = prefixed(node.Value)
 	case node.Tag == "!!null" && node.Value == "":

@@ -40,9 +40,10 @@ func TestSmallContainerSurvivesStoppedClients(t *testing.T) {
 		conns int
 		sends []byte
 	}{
-		{"headers", 30, calls(1, "padding", strings.Repeat("~", 15<<20), nil)[:15<<20]},
+		{"HTTP/1 headers", 400, []byte("POST /v3/kv/put HTTP/1.1\r\n" + shortLines(10_000))},
+		{"gRPC messages", 6, calls(100, "padding", "", append([]byte{0, 0, 0x10, 0, 0}, value[:900<<10]...), false)},
 		{"JSON bodies", 150, []byte("POST /v3/kv/put HTTP/1.1\r\nHost: a\r\nContent-Length: 3000000\r\n\r\n\"" + strings.Repeat("A", 2_900_000))},
-		{"gzip responses", 4, calls(150, "grpc-encoding", "gzip", compressedRange(t, "large"))},
+		{"gzip responses", 4, calls(150, "grpc-encoding", "gzip", compressedRange(t, "large"), true)},
 	} {
 		var conns []net.Conn
 		stop := func(ctx context.Context) error {
@@ -94,7 +95,7 @@ func send(r *http.Request) error {
 }
 
 // calls returns the bytes of a connection with n calls of Range, each with an additional header.
-func calls(n int, name, value string, message []byte) []byte {
+func calls(n int, name, value string, message []byte, end bool) []byte {
 	var block bytes.Buffer
 	encoder := hpack.NewEncoder(&block)
 	fields := []string{":method", "POST", ":path", etcdserverpb.KV_Range_FullMethodName, ":authority", "a", "content-type", "application/grpc", name, value}
@@ -111,9 +112,21 @@ func calls(n int, name, value string, message []byte) []byte {
 			frames.WriteContinuation(id, false, fragment)
 		}
 		frames.WriteContinuation(id, true, nil)
-		frames.WriteData(id, true, message)
+		for frame := range slices.Chunk(message, 16<<10) {
+			frames.WriteData(id, false, frame)
+		}
+		frames.WriteData(id, end, nil)
 	}
 	return out.Bytes()
+}
+
+// shortLines returns n lines of an HTTP/1 header, each with another name.
+func shortLines(n int) string {
+	var b strings.Builder
+	for i := range n {
+		fmt.Fprintf(&b, "%x:\n", i)
+	}
+	return b.String()
 }
 
 // compressedRange returns a gRPC message with gzip that requests a key.

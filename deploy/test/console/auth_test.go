@@ -54,8 +54,13 @@ func browseAsUser(p *page) {
 	p.sees("#main", "This is your account.* 1 user .* 1 role ")
 	expectRefusal(p, run(p, chromedp.Evaluate[string]("sessionStorage.token")),
 		"cluster", "leases", "load", "usage", "value?key=/jobs/001", "tree?user=root", "access?user=root")
-	p.follow("#views", "Overview")
-	p.follow("#main", "Browse the keys that you may read")
+	p.sees("header", "^Quartet Keys Users and roles Signed in as shop Sign out$")
+	p.open("#/leases")
+	p.sees("#main", "requires the root role")
+	p.click("#sign-out")
+	p.sees("header", "^Quartet$")
+	p.open("")
+	signIn(p, "shop", "secret")
 	p.sees("#keys", "^8 keys Only .* jobs/ 1 key shop/ 7 keys$")
 	p.click("#watch")
 	p.sees("#live", "Permission denied")
@@ -72,6 +77,7 @@ func browseAsUser(p *page) {
 func browseAsRoot(p *page) {
 	signIn(p, "root", "secret")
 	p.sees("#count", "matches so far")
+	p.sees("header", "^Quartet Overview .* Signed in as root")
 	p.follow("#views", "Users")
 	p.sees("#roles", "^2 roles .* root all keys read, write shop /jobs/007 read prefix /shop/ read, write prefix /workers/ write$")
 	p.look("users")

@@ -38,6 +38,7 @@ func TestConsole(t *testing.T) {
 	seeLeases(p, c)
 	seeLoad(p, c)
 	seeUsage(p)
+	seePlots(p, cluster)
 	seeOverview(p)
 	judgeStores(p)
 	readLargeValues(p, c)
@@ -68,10 +69,10 @@ func seeOverview(p *page) {
 	p.sees("#members", `^(m\d .*(leader|follower).*term \d+, committed \d.*applied \S+ 0 behind.*){3}`)
 	p.sees("#gateways", `m1 \S+ 3 [1-9]\d* [\d.,]+ [\d.,]+`)
 	p.sees(".time-axis", `^(\d\d:\d\d:\d\d ?){3}$`)
-	p.press(".plot:first-child .area", kb.ArrowLeft)
-	p.sees(".plot:first-child output", `^\d\d:\d\d:\d\d \S+/s$`)
-	p.click(".plot:nth-child(2) .area")
-	p.sees(".plot:nth-child(2) output", `^\d\d:\d\d:\d\d \S+/s$`)
+	p.press(".plot:first-of-type .area", kb.ArrowLeft)
+	p.sees(".plot:first-of-type output", `^\d\d:\d\d:\d\d \S+/s$`)
+	p.click(".plot:nth-of-type(2) .area")
+	p.sees(".plot:nth-of-type(2) output", `^\d\d:\d\d:\d\d \S+/s$`)
 	p.look("overview")
 }
 

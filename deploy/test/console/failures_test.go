@@ -34,6 +34,7 @@ type failure struct {
 func TestEveryReportNamesTheFailedProcess(t *testing.T) {
 	tier.Browser.Require(t)
 	o := startObserved(t)
+	seePlots(o.page, o.cluster)
 	daemon := func(kind, role string) failure {
 		trouble := kind + " is not responding"
 		return failure{
@@ -53,7 +54,7 @@ func TestEveryReportNamesTheFailedProcess(t *testing.T) {
 	for _, f := range []failure{
 		daemon("consensusd", "down"), daemon("stored", "(leader|follower)"), daemon("leased", "(leader|follower)"),
 		other("gatewayd-2", "gatewayd gatewayd-2", `has not reported for \w+`),
-		other("nats", "nats "+nats.Address, "is not responding to gatewayd-1, gatewayd-2"),
+		other("nats", "nats "+nats.Address, "delivers no changes to gatewayd-1, gatewayd-2"),
 	} {
 		o.expectHealth()
 		t.Log("killing", f.process)
@@ -69,6 +70,18 @@ func TestEveryReportNamesTheFailedProcess(t *testing.T) {
 		o.must(nil, o.cluster.Resume(f.process))
 	}
 	o.expectHealth()
+	o.loseLessors()
+}
+
+func (o *observed) loseLessors() {
+	for _, process := range []string{"leased-1", "leased-2", "leased-3"} {
+		o.must(nil, o.cluster.Kill(o.ctx, process))
+	}
+	o.sees("#health .bad", "^Locks no longer expire: 3 of 3 members.* Down: leased")
+	o.look("no-lessor")
+	o.follow("#views", "Leases")
+	o.sees("#state", "^Locks no longer expire$")
+	o.sees("#main", "no primary lessor, so leases and locks no longer expire$")
 }
 
 // observed is a split cluster with a console and a Prometheus server. All reports come from gatewayd-1.
@@ -135,7 +148,7 @@ func (o *observed) expectFailure(f failure) {
 	o.sees("#main", f.console)
 	o.await("Prometheus", o.alerts, f.alert)
 	if f.inMember {
-		o.await("the member list", o.syncedEndpoints, `http://127\.0\.0\.1:0\b`)
+		o.await("the member list", o.syncedEndpoints, `http://127\.0\.0\.1:1\b`)
 	}
 }
 

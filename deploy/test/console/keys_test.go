@@ -37,12 +37,21 @@ func putKeys(p *page, c *clientv3.Client) {
 	p.must(c.Put(p.ctx, "/shop/\xff\u202e\n<i>&+%", "<img src=x>\x1b\u202e", clientv3.WithLease(lease.ID)))
 }
 
+// shortListings cuts each listing of the tree after 30 entries until the next reload, as a slow gateway does.
+const shortListings = `(original => window.fetch = async (url, options) => {
+	const response = await original(url, options)
+	if (!url.startsWith('api/tree')) return response
+	const page = await response.json()
+	return Response.json({ ...page, Entries: page.Entries.slice(0, 30), Next: page.Entries[30]?.Name ?? page.Next })
+})(fetch), true`
+
 func browseTree(p *page) {
 	p.follow("#views", "Keys")
 	p.sees("#keys", `^607 keys \S+ MB .* jobs/ 300 keys \S+ kB registry/ 300 keys \S+ MB shop/ 7 keys \S+ kB$`)
 	p.press(`[aria-label="/registry/"]`, kb.Enter)
 	p.sees("#keys", `pods/ 300 keys \S+ MB \S+/ \d+ keys? \S+ kB`)
 	p.look("tree")
+	run(p, chromedp.Evaluate[bool](shortListings))
 	p.follow("#keys", "jobs/")
 	p.sees("#keys", "^300 keys.* 099 6 B Show more$")
 	p.click(".more")

@@ -7,6 +7,7 @@ import (
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 
+	"github.com/quartet-kv/quartet/deploy/harness"
 	"github.com/quartet-kv/quartet/services/clock"
 )
 
@@ -27,6 +28,37 @@ func seeLoad(p *page, c *clientv3.Client) {
 	p.follow("#main", "Events")
 	p.sees("[aria-label=Order] [aria-current]", "Events")
 	p.sees("#prefixes tbody", "^/jobs/")
+}
+
+// seePlots reads and writes at the last gateway, which has no console. It first waits until earlier load has left the plots.
+func seePlots(p *page, cluster *harness.Cluster) {
+	const requests = ".plot:nth-of-type(2) output"
+	const writeLatency = ".plot:nth-of-type(3) output"
+	const readLatency = ".plot:nth-of-type(4) output"
+	endpoints := cluster.Endpoints()
+	c, err := cluster.Client(endpoints[len(endpoints)-1])
+	p.must(c, err)
+	defer c.Close()
+	p.follow("#views", "Overview")
+	p.sees("#plots", "^Activity of the whole cluster")
+	p.sees(writeLatency, "^–$")
+	p.sees(requests, `^\d(\.\d+)?/s$`)
+
+	ctx, cancel := context.WithCancel(p.ctx)
+	var client sync.WaitGroup
+	defer client.Wait()
+	defer cancel()
+	client.Go(func() {
+		for clock.Sleep(ctx, 5*time.Millisecond) == nil {
+			_, _ = c.Put(ctx, "/jobs/007", "running") // failures show as missing load
+			for range 10 {
+				_, _ = c.Get(ctx, "/jobs/007", clientv3.WithSerializable())
+			}
+		}
+	})
+	p.sees(requests, `^[\d,]{2,}/s$`)
+	p.sees(writeLatency, `\d ms$`)
+	p.sees(readLatency, `\d ms$`)
 }
 
 func seeUsage(p *page) {

@@ -66,6 +66,8 @@ func newPage(t *testing.T) *page {
 			refused := m.Source == "network" || strings.Contains(fmt.Sprint(m), "blocked by CORS policy")
 			if m.IsException() || (m.Type == "error" && !refused) {
 				t.Errorf("the page: %v", m)
+			} else if strings.Contains(fmt.Sprint(m), "net::") {
+				t.Logf("the page: %v", m) // explains a blank page: Chromium aborts requests when the host's interfaces change
 			}
 		}
 	}()

@@ -1,6 +1,7 @@
 package console
 
 import (
+	"encoding/json"
 	"fmt"
 	"io"
 	"log"
@@ -39,6 +40,7 @@ func TestWrites(t *testing.T) {
 	e := startEditor(t)
 	e.createAndChange()
 	e.resolveConflicts()
+	e.editJSON()
 	e.deleteAndRestore()
 	e.loseResponses()
 	e.keepBytes()
@@ -133,8 +135,8 @@ func (e *editor) resolveConflicts() {
 	e.keepsText(`{"open":false}`)
 	e.write("#text", mine)
 	e.click("#confirm")
-	e.sees("dialog", "keeps its lease .* Conflict: nothing was written.* <b>theirs</b> Cancel Overwrite version 2$")
-	e.look("conflict")
+	e.sees("dialog", "keeps its lease .* Conflict: nothing was written.* <b>theirs</b> { \"open\": true } Keep version 2 Overwrite version 2$")
+	e.sees("dialog .primary", "^Keep version 2$")
 	e.keepsText(mine)
 	e.holds(key, "<b>theirs</b>", lease.ID)
 	e.save()
@@ -146,7 +148,7 @@ func (e *editor) resolveConflicts() {
 	e.look("restore")
 	e.must(e.client.Put(e.ctx, key, "newer", clientv3.WithLease(lease.ID)))
 	e.click("#confirm")
-	e.sees("#current", "^Conflict.* newer$")
+	e.sees("#changes del", "^newer$")
 	e.save()
 	e.holds(key, `{"open":false}`, lease.ID)
 
@@ -167,6 +169,36 @@ func (e *editor) resolveConflicts() {
 	e.holds(key+"2", "", 0)
 }
 
+// editJSON meets a conflict in a long line of JSON, and then breaks the JSON.
+func (e *editor) editJSON() {
+	const key, document = "/app/shop.json", `{"id":12345678901234567890,"note":"a \"{b}\", c","tags":[],"open":%t,"replicas":%d}`
+	e.put(key, fmt.Sprintf(document, false, 1))
+	e.click("#edit")
+	e.write("#text", fmt.Sprintf(document, true, 1))
+	theirs := fmt.Sprintf(document, false, 3)
+	e.must(e.client.Put(e.ctx, key, theirs))
+	e.click("#confirm")
+	e.sees("#changes pre", regexp.QuoteMeta(`890, "note": "a \"{b}\", c", "tags": [], "open": false, "replicas": 3 "open": true, "replicas": 1 }`))
+	e.look("conflict")
+	e.write("#text", fmt.Sprintf(document, true, 3))
+	e.sees("#changes pre", `"open": false, "open": true, "replicas": 3 }$`)
+	e.click("dialog .primary")
+	e.sees("#value", `Version 2 .*"replicas": 3`)
+	e.holds(key, theirs, 0)
+
+	e.click("#edit")
+	for _, invalid := range []string{`{"open":true,}`, `{"open":`} { // an edit renews the warning
+		e.write("#text", invalid)
+		e.sees("dialog .primary", "^Save$")
+		e.click("#confirm")
+		e.sees("dialog:not(:has(.primary))", "Not saved: the key holds valid JSON.* Save with invalid JSON$")
+		e.holds(key, theirs, 0)
+	}
+	e.look("invalid-json")
+	e.save()
+	e.holds(key, `{"open":`, 0)
+}
+
 func (e *editor) deleteAndRestore() {
 	const key = "/app/config"
 	e.put(key, "seen")
@@ -174,7 +206,8 @@ func (e *editor) deleteAndRestore() {
 	e.look("delete")
 	e.must(e.client.Put(e.ctx, key, "unseen\r\n\xff"))
 	e.click("#confirm")
-	e.sees("dialog", "Conflict.*unseen.* Delete this version$")
+	e.sees("dialog", "Conflict.* seen unseen.* Delete this version$")
+	e.sees("dialog .primary", "^Keep version")
 	e.holds(key, "unseen\r\n\xff", 0)
 	e.click("#confirm")
 	e.sees("#main", "Deleted at revision .* /app/config deleted Restore")
@@ -247,6 +280,10 @@ func (e *editor) keepBytes() {
 		}
 		if value == "a\r\nb\r\n" {
 			e.look("escaped")
+		}
+		if json.Valid([]byte(value)) {
+			e.click("#confirm")
+			e.sees("#invalid", "not valid JSON")
 		}
 		e.save()
 		e.holds("/app/bytes", "x"+value, 0)
@@ -324,8 +361,14 @@ func (e *editor) writeAsUser() {
 	e.must(c.RoleGrantPermission(e.ctx, "app", "/app/limited", "", clientv3.PermissionType(clientv3.PermReadWrite)))
 	e.must(c.AuthEnable(e.ctx))
 	signIn(e.page, "app", "secret")
-	e.click("#delete")
-	e.click("#confirm")
+	e.sees("#value h2", "^/app/guarded read-only for you$")
+	e.look("read-only-key")
+	e.open("#/keys?prefix=/app/g&key=/app/guarded")
+	e.sees("#main", "^Keys All keys.*g Search Refresh 1 key.* read-only for you")
+	e.open("#/keys?prefix=/app/")
+	e.sees("#create", "New key")
+	e.click("#create")
+	e.press("#name", "forbidden"+kb.Enter)
 	e.sees("#refusal", "^Permission denied$")
 	e.click("#cancel")
 
@@ -352,7 +395,7 @@ func (e *editor) writeAsUser() {
 
 	audit, err := os.ReadFile(e.auditLog)
 	e.must(audit, err)
-	for _, want := range []string{`"failed".*"op":"delete","key":"/app/guarded"`, `"ok".*"op":"put","key":"/app/limited"`} {
+	for _, want := range []string{`"failed".*"op":"put","key":"/app/forbidden"`, `"ok".*"op":"put","key":"/app/limited"`} {
 		if !regexp.MustCompile(`"client":"127\.0\.0\.1:\d+","user":"app","method":"Txn","result":` + want).Match(audit) {
 			e.t.Errorf("the audit log lacks %s:\n%s", want, audit)
 		}

@@ -60,7 +60,7 @@ func TestMemberIsListedOnlyWithoutOtherGatewaysOrWhenItIsDown(t *testing.T) {
 		c.members[2].stop()
 		expect("http://g:1", "http://m2:1")
 		separate.stop()
-		expect("http://m0:1", "http://m1:1", "http://m2:1")
+		expect("http://g:1", "http://m0:1", "http://m1:1", "http://m2:1")
 	})
 }
 

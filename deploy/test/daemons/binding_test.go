@@ -53,7 +53,7 @@ func listed(t *testing.T, client *clientv3.Client, id uint64) *etcdserverpb.Memb
 
 func TestMembersAreListedWithTheirGateways(t *testing.T) {
 	inBubble(t, 3, func(t *testing.T, c *testCluster) {
-		c.calls.block(consensuspb.ClientURLs_Record_FullMethodName, errBlocked) // only the gateways remember URLs
+		c.calls.block(consensuspb.Gateways_Announce_FullMethodName, errBlocked) // like a leader of release 0.5.0
 		urls, id := [][]string{{"http://one:2379"}, {"http://two:2379", "http://two:4001"}, nil}, c.members[1].id
 		client := c.gateway(t, pinnedTo("m0", urls[0]...)).client(t)
 		second := c.gateway(t, pinnedTo(fmt.Sprintf("%x", id), urls[1]...))
@@ -68,7 +68,7 @@ func TestMembersAreListedWithTheirGateways(t *testing.T) {
 		second.stop()
 		eventually(t, "a running member without a gateway has no URLs", func() bool { return len(listed(t, client, id).ClientURLs) == 0 })
 		c.members[1].stop()
-		eventually(t, "a dead member has its last URLs", func() bool { return slices.Equal(listed(t, client, id).ClientURLs, urls[1]) })
+		eventually(t, "a dead member has an unusable URL", func() bool { return slices.Equal(listed(t, client, id).ClientURLs, []string{unusableURL}) })
 	})
 }
 

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
 	healthpb "google.golang.org/grpc/health/grpc_health_v1"
 	"google.golang.org/grpc/peer"
 	"google.golang.org/grpc/status"
@@ -55,7 +56,8 @@ func TestWithoutALeader(t *testing.T) {
 		if _, err := kv.Range(ctx, &etcdserverpb.RangeRequest{Key: key}); !errors.Is(err, rpctypes.ErrGRPCTimeout) {
 			t.Errorf("linearizable read: %v", err)
 		}
-		if _, err := kv.Put(ctx, &etcdserverpb.PutRequest{Key: []byte("other")}); !errors.Is(err, rpctypes.ErrGRPCTimeout) {
+		_, err = kv.Put(ctx, &etcdserverpb.PutRequest{Key: []byte("other")})
+		if status.Code(err) != codes.DeadlineExceeded {
 			t.Errorf("put: %v", err)
 		}
 		s, err := etcdserverpb.NewMaintenanceClient(conn).Status(ctx, &etcdserverpb.StatusRequest{})
@@ -90,7 +92,7 @@ func TestCutOffGatewaySendsClientsAway(t *testing.T) {
 
 		gateways["cut"].calls.block("", errBlocked)
 		eventually(t, "the gateway refuses reads and the client reconnects", func() bool {
-			try, cancel := context.WithTimeout(ctx, 100*time.Millisecond)
+			try, cancel := context.WithTimeout(asClientv3(ctx), 100*time.Millisecond)
 			defer cancel()
 			_, err := etcdserverpb.NewKVClient(conn).Range(try, &etcdserverpb.RangeRequest{Key: []byte("k")})
 			return status.Convert(err).Message() == cutOff && dials.Load() > 1
@@ -99,7 +101,8 @@ func TestCutOffGatewaySendsClientsAway(t *testing.T) {
 		if resp, err := watch.Recv(); !resp.GetCanceled() {
 			t.Errorf("watch on the old connection: %v, %v", resp, err)
 		}
-		if _, err := etcdserverpb.NewClusterClient(conn).MemberRemove(ctx, &etcdserverpb.MemberRemoveRequest{ID: 3}); status.Convert(err).Message() != cutOff {
+		_, err := etcdserverpb.NewClusterClient(conn).MemberRemove(asClientv3(ctx), &etcdserverpb.MemberRemoveRequest{ID: 3})
+		if status.Convert(err).Message() != cutOff {
 			t.Errorf("member remove: %v", err)
 		}
 		stream, err := etcdserverpb.NewLeaseClient(conn).LeaseKeepAlive(asClientv3(ctx))

@@ -1,6 +1,7 @@
 package daemons
 
 import (
+	"fmt"
 	"slices"
 	"strings"
 	"testing"
@@ -50,5 +51,48 @@ func TestFeedReturnsToTheLocalStore(t *testing.T) {
 			return slices.Equal(g.followedStores(), []string{storeAddress(0)})
 		})
 		wantEvent("local")
+	})
+}
+
+func TestGapBeyondTheRingKeepsUnchangedKeysCached(t *testing.T) {
+	inBubble(t, 1, func(t *testing.T, c *testCluster) {
+		ctx := testContext(t)
+		g := c.gateway(t, func(c *gatewayd.Config) { c.CachePrefixes = []string{"k", "unchanged"} })
+		conn := g.conn(t)
+		kv := etcdserverpb.NewKVClient(conn)
+		get := func(key string) (value string, cached bool) {
+			hits := g.metric(t, "quartet_gatewayd_cache_hits_total")
+			value, err := staleGet(ctx, kv, key)
+			check(t, err)
+			return value, g.metric(t, "quartet_gatewayd_cache_hits_total") > hits
+		}
+		for _, key := range []string{"k", "unchanged"} {
+			put(t, conn, key, "old")
+			eventually(t, "the key is cached", func() bool {
+				_, cached := get(key)
+				return cached
+			})
+		}
+		watch := openWatch(t, ctx, conn, 0)
+
+		g.calls.block(storepb.Store_Follow_FullMethodName, errBlocked)
+		put(t, conn, "k", "new")
+		for i := range 40 { // more than any ring holds
+			put(t, conn, fmt.Sprint("large", i), strings.Repeat("x", 1<<20))
+		}
+		g.calls.block(storepb.Store_Scan_FullMethodName, errBlocked) // the feed continues, but the cache cannot load its prefixes again
+
+		event, err := watch.Recv()
+		if err != nil || len(event.Events) != 1 || string(event.Events[0].Kv.Value) != "new" {
+			t.Fatalf("the watch returned %v, %v", event, err)
+		}
+		value, cached := get("unchanged")
+		if value != "old" || !cached {
+			t.Errorf("the unchanged key has the value %q; from the cache: %v", value, cached)
+		}
+		value, _ = get("k")
+		if value != "new" {
+			t.Errorf("the changed key has the value %q", value)
+		}
 	})
 }

@@ -2,9 +2,12 @@ package daemons
 
 import (
 	"slices"
+	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
+
+	healthpb "google.golang.org/grpc/health/grpc_health_v1"
 
 	"github.com/quartet-kv/quartet/gatewayd"
 	"github.com/quartet-kv/quartet/proto/gatewaypb"
@@ -12,7 +15,7 @@ import (
 )
 
 // unusableURL is listed for a member that is down.
-const unusableURL = "http://127.0.0.1:0"
+const unusableURL = "http://127.0.0.1:1"
 
 func TestMemberWithAFailedDaemonIsListedWithAnUnusableURL(t *testing.T) {
 	inBubble(t, 3, func(t *testing.T, c *testCluster) {
@@ -57,7 +60,11 @@ func TestDeadMemberFailsBehindABalancer(t *testing.T) {
 			c.members[2].stop()
 			client := newClient(t, g.dial, "forwarded:12379")
 			const dialed = "http://forwarded:12379"
-			for i, want := range [][]string{{dialed}, {dialed, unusableURL}, {unusableURL}, nil} {
+			stopped := []string{unusableURL}
+			if compact {
+				stopped = []string{dialed, unusableURL}
+			}
+			for i, want := range [][]string{{dialed}, stopped, {unusableURL}, nil} {
 				eventually(t, "the member has the expected URLs", func() bool { return slices.Equal(listed(t, client, c.members[i].id).ClientURLs, want) })
 			}
 		})
@@ -109,5 +116,53 @@ func TestOverviewNamesASilentGatewayButNoStoppedOne(t *testing.T) {
 		expect("gatewayd pinned-m1")
 		silent.calls.unblock()
 		expect()
+	})
+}
+
+func TestOnlyHealthAndOverviewReportTheLackOfALessor(t *testing.T) {
+	inBubble(t, 3, func(t *testing.T, c *testCluster) {
+		g := c.gateway(t, pinnedTo("m0"))
+		conn := g.conn(t)
+		expect := func(when string, healthy bool) {
+			t.Helper()
+			summary, err := gatewaypb.NewOverviewClient(conn).Get(testContext(t), &gatewaypb.GetRequest{})
+			check(t, err)
+			reported := len(summary.Outages) == 1 && strings.Contains(summary.Outages[0].Detail, "locks no longer expire")
+			if reported == healthy {
+				t.Errorf("%s, the outages are %v", when, summary.Outages)
+			}
+			if g.passes(t, "/health") != healthy {
+				t.Errorf("%s, /health passes: %t", when, !healthy)
+			}
+		}
+		put(t, conn, "k", "v")
+		expect("after the start", true)
+		c.moveLeader(t, 1)
+		expect("after a leader change", true)
+		c.members[1].stopLessor()
+		if !g.passes(t, "/health") {
+			t.Error("/health fails during a failover")
+		}
+		var primaries []int
+		eventually(t, "one lessor is primary", func() bool {
+			primaries = c.primaries(t)
+			return len(primaries) == 1
+		})
+		primary := primaries[0]
+		c.members[primary].stopLessor()
+		expect("during a failover", true)
+		c.members[2-primary].stopLessor()
+		expect("without a lessor", false)
+
+		put(t, conn, "k", "w")
+		for _, path := range []string{"/livez", "/readyz", "/health?serializable=true", "/health?exclude=NOLESSOR"} {
+			if !g.passes(t, path) {
+				t.Errorf("%s fails without a lessor", path)
+			}
+		}
+		state, err := healthpb.NewHealthClient(conn).Check(testContext(t), &healthpb.HealthCheckRequest{})
+		if state.GetStatus() != healthpb.HealthCheckResponse_SERVING {
+			t.Errorf("the gRPC health is %v, %v", state, err)
+		}
 	})
 }

@@ -32,9 +32,9 @@ func TestHostileClients(t *testing.T) {
 			t.Errorf("%s: %v", name, err)
 		}
 	}
-	padded := metadata.AppendToOutgoingContext(testContext(t), "padding", strings.Repeat("x", 16<<20))
+	padded := metadata.AppendToOutgoingContext(testContext(t), "padding", strings.Repeat("x", 64<<10))
 	if _, err := kv.Range(padded, &etcdserverpb.RangeRequest{Key: []byte("k")}); !strings.Contains(status.Convert(err).Message(), "header list size") {
-		t.Errorf("16 MiB of metadata: %v", err)
+		t.Errorf("64 KiB of metadata: %v", err)
 	}
 	t.Run("too many pings", func(t *testing.T) { pingTooOften(t, g) })
 	t.Run("garbage", func(t *testing.T) { sendGarbage(t, g) })

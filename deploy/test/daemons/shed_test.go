@@ -101,6 +101,10 @@ func TestNothingIsShedWhileAnEndpointCannotServe(t *testing.T) {
 			f.calls.block(storepb.Handover_ServiceDesc.ServiceName, status.Error(codes.Unimplemented, "unknown service"))
 			return f.calls.unblock
 		},
+		"the stores run release 0.5.0": func(_ *fleet, first *gateway) func() {
+			first.calls.observe(withoutDigest)
+			return func() { first.calls.observe(func(any) {}) }
+		},
 		"a store takes no notes": func(f *fleet, _ *gateway) func() {
 			f.calls.block(storeAddress(2)+storepb.Handover_LeaveNotes_FullMethodName, errBlocked)
 			return f.calls.unblock

@@ -39,7 +39,8 @@ func TestKeepAliveOutlastsALostQuorumUnlessItsClientFailsOver(t *testing.T) {
 		began, request := time.Now(), &etcdserverpb.LeaseKeepAliveRequest{ID: lease.ID}
 		check(t, held.Send(request))
 		check(t, refused.Send(request))
-		if _, err := refused.Recv(); err == nil || time.Since(began) > 0 {
+		_, err = refused.Recv()
+		if err == nil || time.Since(began) > 100*time.Millisecond {
 			t.Errorf("the stream of clientv3 returned %v after %v", err, time.Since(began))
 		}
 		time.AfterFunc(4*time.Second, g.calls.unblock)

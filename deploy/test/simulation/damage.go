@@ -46,12 +46,19 @@ func (o *operator) wipe() {
 }
 
 // wipeMember removes the member's log, its store or both.
-func (o *operator) wipeMember(m *machine) {
-	part := o.part()
+func (o *operator) wipeMember(m *machine) { o.wipePart(m, o.part()) }
+
+// wipePart kills the daemons that use a part of the member's data, and removes that part.
+func (o *operator) wipePart(m *machine, part string) {
 	o.journal.say("%s: loses the directory %q", m, part)
 	m.suffer(wiped)
 	for _, holder := range m.holders(part) {
-		holder.edit(func(dir string) { check(errors.Join(os.RemoveAll(filepath.Join(dir, part)), os.MkdirAll(dir, 0o700))) })
+		holder.edit(func(v *volume) {
+			for _, dir := range v.directories(part) {
+				check(os.RemoveAll(dir))
+			}
+			check(os.MkdirAll(v.data(), 0o700))
+		})
 	}
 }
 
@@ -62,6 +69,9 @@ func (o *operator) wipeRunning() {
 		return
 	}
 	part := o.part()
+	if o.settings.WALDir { // the log would stay
+		part = "store"
+	}
 	o.journal.say("%s: loses the directory %q while it runs", m, part)
 	m.suffer(broken(part))
 	o.unnoticed = true
@@ -72,7 +82,7 @@ func (o *operator) wipeRunning() {
 
 // mountLate starts a process on an empty directory, and later puts its volume in that place.
 func (o *operator) mountLate() {
-	if !o.settings.SelfHeal {
+	if !o.settings.SelfHeal || o.settings.WALDir {
 		return
 	}
 	m := o.victim()
@@ -109,8 +119,10 @@ func (o *operator) rollBackOne() {
 	o.journal.say("%s: is rolled back", m)
 	m.suffer(rolledBack)
 	for holder, old := range snapshots {
-		holder.edit(func(dir string) {
-			check(errors.Join(os.RemoveAll(filepath.Join(dir, part)), os.Rename(filepath.Join(old.data(), part), filepath.Join(dir, part))))
+		holder.edit(func(v *volume) {
+			for i, dir := range v.directories(part) {
+				check(errors.Join(os.RemoveAll(dir), ignoreMissing(os.Rename(old.directories(part)[i], dir))))
+			}
 		})
 	}
 }
@@ -164,7 +176,8 @@ func (o *operator) failReads() {
 	o.journal.say("%s: can read again", m)
 }
 
-// damageFile flips a bit in any file of a stopped member. It may instead shorten a file, or remove it.
+// damageFile flips a bit in a file of a stopped member. It may instead shorten a file, or remove it. It spares the file
+// ownerName, whose damage needs an operator.
 func (o *operator) damageFile() {
 	m := o.victim()
 	if m == nil {
@@ -175,19 +188,21 @@ func (o *operator) damageFile() {
 	o.unnoticed = true
 	m.corrupted |= broken(part)
 	m.suffer(m.corrupted)
-	m.holders(part).oneOf(o.r).edit(func(dir string) {
+	m.holders(part).oneOf(o.r).edit(func(v *volume) {
 		var files []string
-		walk(filepath.Join(dir, part), func(relative string, entry fs.DirEntry) error {
-			if !entry.IsDir() && strings.HasSuffix(relative, suffix) {
-				files = append(files, filepath.Join(part, relative))
-			}
-			return nil
-		})
+		for _, dir := range v.directories(part) {
+			walk(dir, func(relative string, entry fs.DirEntry) error {
+				if entry.Type().IsRegular() && entry.Name() != ownerName && strings.HasSuffix(relative, suffix) {
+					files = append(files, v.relative(dir+relative))
+				}
+				return nil
+			})
+		}
 		if len(files) == 0 {
 			return
 		}
 		name := pick(o.r, files...)
-		f := must(os.OpenFile(filepath.Join(dir, name), os.O_RDWR, 0))
+		f := must(os.OpenFile(v.path(name), os.O_RDWR, 0))
 		defer f.Close()
 		kind, all := o.r.IntN(4), extents(f)
 		if kind == 0 || len(all) == 0 {

@@ -1,8 +1,10 @@
 package simulation
 
 import (
+	"bytes"
 	"context"
 	"errors"
+	"os"
 	"path/filepath"
 	"slices"
 	"sync/atomic"
@@ -110,6 +112,20 @@ func (o *operator) force(m *machine) (agreed bool) {
 	if consensusd.Begun(log) {
 		_, err = allinone.ForceNewCluster(log, store, o.journal.logger(m, new(atomic.Bool)))
 	}
+	if err == nil && o.settings.LogDiskBytes != 0 {
+		shrinkSegments(log)
+	}
 	o.journal.say("%s: is forced into a new cluster: %v", m, err)
 	return err == nil
+}
+
+// shrinkSegments cuts most of the preallocated zeros from the segments of a log. ForceNewCluster sizes a segment for the
+// host's disk, because it does not see the simulated one.
+func shrinkSegments(log string) {
+	const zerosKept = 64 * kib
+	for _, segment := range must(filepath.Glob(filepath.Join(log, "*.seg"))) {
+		content := must(os.ReadFile(segment))
+		used := len(bytes.TrimRight(content, "\x00"))
+		check(os.Truncate(segment, int64(min(len(content), used+zerosKept))))
+	}
 }

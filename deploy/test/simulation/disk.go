@@ -20,6 +20,7 @@ const (
 	overwrites access = "overwrite"
 	reads      access = "read"
 	syncs      access = "sync"
+	writesBack access = "write-back"
 	renames    access = "rename" // or a removal
 )
 
@@ -33,6 +34,11 @@ type disk struct {
 	isFull func() bool
 	// refusesStatfs makes GetDiskUsage fail.
 	refusesStatfs bool
+	// logDisk, unless it is empty, is the relative path of a directory with a disk of logDiskBytes.
+	logDisk      string
+	logDiskBytes int64
+	// writeBack, if not nil, is called for each write-back of a part of a file. Its error fails the write-back.
+	writeBack func(path string) error
 	// open holds the files that follow a rename. The volume's mutex guards it.
 	open map[*file]struct{}
 }
@@ -141,6 +147,9 @@ func (d *disk) RemoveAll(name string) error {
 	}
 	// A kill can strike between the entries of a directory.
 	entries, _ := os.ReadDir(name) // a file has none
+	if isLink(name) {
+		entries = nil
+	}
 	for _, e := range entries {
 		if err := d.RemoveAll(filepath.Join(name, e.Name())); err != nil {
 			return err
@@ -168,15 +177,26 @@ func (d *disk) move(name, to string) error {
 	})
 }
 
+// space returns the size and the free space of the disk that holds a path. Only the log's disk can run out of space.
+func (d *disk) space(path string) (size, free int64) {
+	const ample = 1 << 40
+	_, onLogDisk := cutPath(d.volume.relative(path+"/"), d.logDisk)
+	if d.logDisk == "" || !onLogDisk {
+		return ample, ample
+	}
+	return d.logDiskBytes, max(0, d.logDiskBytes-sizeOf(d.volume.path(d.logDisk)))
+}
+
 func (d *disk) GetDiskUsage(path string) (vfs.DiskUsage, error) {
-	const size = 1 << 40
 	if d.refusesStatfs {
 		return vfs.DiskUsage{}, errors.ErrUnsupported
 	}
-	if _, err := os.Lstat(path); err != nil || d.isFull() {
-		return vfs.DiskUsage{TotalBytes: size, UsedBytes: size}, err
+	size, free := d.space(path)
+	_, err := os.Lstat(path)
+	if err != nil || d.isFull() {
+		free = 0
 	}
-	return vfs.DiskUsage{TotalBytes: size, AvailBytes: size}, nil
+	return vfs.DiskUsage{TotalBytes: uint64(size), UsedBytes: uint64(size - free), AvailBytes: uint64(free)}, err
 }
 
 type directory struct {

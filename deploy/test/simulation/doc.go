@@ -4,17 +4,20 @@
 //
 // A seed chooses the settings (settings.go), the workload and the faults. Go's scheduler prevents an exact replay, so a
 // failing seed may need several runs to fail again. The fixed seeds omit everything that depends on settings.Extended.
+// The settings also lower limits of the daemons that have no flag (bounds_test.go).
 //
 // A run has several rounds. In each round, up to three nemeses inject the faults that must do no harm (nemesis.go,
 // pause.go, hang.go), at random times or during short steps of the daemons (moments.go). At the same time an operator
 // changes the members and gateways (operator.go), destroys the data of one member (damage.go), disables a minority
-// (outage.go) or causes a loss of acknowledged writes (rollback.go, disaster.go, restore.go). These checks apply:
+// (outage.go), makes a mistake (mistakes.go) or causes a loss of acknowledged writes (rollback.go, disaster.go,
+// restore.go). These checks apply:
 //
 //   - No endpoint serves an empty store or an earlier revision, or lacks a write that was acknowledged after a loss (canary.go).
 //   - No compact member is ready without a vote or a store (monitor.go).
 //   - With auth, no endpoint serves a client without a token (auth.go), or with a revoked one (password.go).
 //   - A separate gateway has the limit of compact members (monitor.go).
 //   - No leader forgets its term, and no store's hash differs from that of the majority (records.go).
+//   - No member reports a conflict of logs, unless writes were lost (records.go).
 //   - A process ends when it is asked to (machine.go). Every other exit and every repair has a cause that explains it (harm.go).
 //   - While a minority stays disabled, the other members serve and finish their repairs (outage.go).
 //   - After the last fault of a round, all members become ready voters of one history within serviceWithin.
@@ -31,5 +34,6 @@
 // therefore be a filesys.Mutex, or mayTakeTime must exempt that sync. Badger maps its files, so they are never slow,
 // full or torn. A sync of one directory covers all directories, as on ext4. The goroutines of a paused process keep
 // running. Calls within one process never hang. In a rollback of several members, a member's log and store return to the
-// same moment.
+// same moment. Only the disk of a Raft log has a size. --wal-dir shares the faults and the power cuts of its member's
+// volume, and is never mounted late or removed from a running member.
 package simulation

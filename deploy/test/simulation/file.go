@@ -6,6 +6,7 @@ import (
 	"maps"
 	"math/rand/v2"
 	"os"
+	"syscall"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
@@ -41,6 +42,10 @@ func (f *file) Write(p []byte) (int, error) {
 
 func (f *file) WriteAt(p []byte, offset int64) (n int, err error) {
 	err = f.disk.change(f.accessUpTo(offset+int64(len(p))), f.Name(), func() (err error) {
+		err = f.checkSpace(offset + int64(len(p)))
+		if err != nil {
+			return err
+		}
 		f.rememberLocked(offset, offset+int64(len(p)))
 		n, err = f.File.WriteAt(p, offset)
 		return err
@@ -54,11 +59,28 @@ func (f *file) Truncate(size int64) error {
 
 func (f *file) truncateLocked(size int64) error {
 	before, err := f.Size()
+	if err == nil {
+		err = f.checkSpace(size)
+	}
 	if err != nil {
 		return err
 	}
 	f.rememberLocked(size, before)
 	return f.File.Truncate(size)
+}
+
+// checkSpace returns an error if the file cannot grow to a size. No fault explains this error, because the daemon has
+// filled the disk itself.
+func (f *file) checkSpace(size int64) error {
+	before, _ := f.Size() // the operation itself reports a closed file
+	if size <= before {
+		return nil
+	}
+	_, free := f.disk.space(f.Name())
+	if size-before > free {
+		return &os.PathError{Op: string(grows), Path: f.Name(), Err: syscall.ENOSPC}
+	}
+	return nil
 }
 
 func (f *file) accessUpTo(end int64) access {
@@ -116,11 +138,35 @@ func (f *file) Sync() error {
 }
 
 // SyncTo behaves at random as on ext4, where it makes nothing durable, or as on a file system that syncs the whole file.
-func (f *file) SyncTo(int64) (bool, error) {
+// As on Linux, a failed write-back reports its error once, and no later sync writes the affected sectors.
+func (f *file) SyncTo(length int64) (bool, error) {
+	if f.disk.writeBack != nil && !isIndex(f.Name()) {
+		err := f.disk.writeBack(f.Name())
+		if err != nil {
+			f.failSectors(length)
+			return false, &os.PathError{Op: string(writesBack), Path: f.Name(), Err: err}
+		}
+	}
 	if rand.IntN(2) == 0 {
 		return false, nil
 	}
 	return true, f.Sync()
+}
+
+// failSectors marks the unsynced sectors below an offset as failed.
+func (f *file) failSectors(end int64) {
+	v := f.disk.volume
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	u := v.unsynced[f.path]
+	if u == nil {
+		return
+	}
+	for offset := range u.sectors {
+		if offset < end {
+			u.failed[offset] = true
+		}
+	}
 }
 
 func (f *file) Close() error {

@@ -33,11 +33,39 @@ func walk(root string, each func(relative string, entry fs.DirEntry) error) {
 	}))
 }
 
+func isLink(path string) bool {
+	_, err := os.Readlink(path)
+	return err == nil
+}
+
+// sizeOf returns the space that the files below root take. The preallocation of a file counts up to the size of a log's
+// segment, because an offline tool does not see the simulated disk, and preallocates for the real one.
+func sizeOf(root string) (bytes int64) {
+	const preallocatedMax = mib
+	walk(root, func(relative string, entry fs.DirEntry) error {
+		var stat unix.Stat_t
+		err := unix.Lstat(root+relative, &stat)
+		if err == nil && entry.Type().IsRegular() {
+			bytes += min(stat.Size, max(stat.Blocks*sectorBytes, preallocatedMax))
+		}
+		return err
+	})
+	return bytes
+}
+
 // copyTree copies a directory. The copies of sparse files are sparse, because Badger's files have gigabytes of holes.
+// A link to a file of the tree becomes relative, so that it leads to the copy of that file.
 func copyTree(from, to string) {
 	walk(from, func(relative string, entry fs.DirEntry) error {
 		if entry.IsDir() {
 			return os.MkdirAll(to+relative, 0o700)
+		}
+		link, err := os.Readlink(from + relative)
+		if err == nil {
+			if strings.HasPrefix(link, from+"/") {
+				link = must(filepath.Rel(filepath.Dir(from+relative), link))
+			}
+			return os.Symlink(link, to+relative)
 		}
 		source, err := os.Open(from + relative)
 		if err != nil {

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"io/fs"
+	"slices"
 	"strings"
 	"syscall"
 
@@ -29,6 +30,8 @@ const (
 	lostWrites
 	// failedChange means that a write, a sync or a rename has failed.
 	failedChange
+	// mixedUp means that the operator has given the member a directory that does not belong to it.
+	mixedUp
 )
 
 // routineFaults are the faults of the recovery tables that need no harm.
@@ -40,11 +43,11 @@ var causes = map[string]harm{
 	"stale manifest": brokenStore,
 	"corrupt":        brokenStore,
 	"removed files":  brokenStore | mountedLate,
-	"mismatch":       lostWrites,
+	"mismatch":       lostWrites | mixedUp,
 	"diverged":       brokenStore, // a store reports an unreadable record of its fencing under this name
 
 	"the Raft log is corrupt or unreadable":                             brokenLog | failedChange,
-	"the Raft log has lost entries":                                     brokenLog | rolledBack | mountedLate | lostWrites,
+	"the Raft log has lost entries":                                     brokenLog | rolledBack | mountedLate | lostWrites | mixedUp,
 	"the Raft log has committed entries that the cluster has abandoned": lostWrites,
 	"the cluster was recovered while this member was joining it":        lostWrites,
 }
@@ -55,7 +58,12 @@ func broken(part string) harm {
 }
 
 // suffer records a harm of the machine's member until the end of the round.
-func (m *machine) suffer(h harm) { m.member.harms.Or(uint32(h)) }
+func (m *machine) suffer(h harm) {
+	m.member.harms.Or(uint32(h))
+	if h&lostWrites != 0 {
+		m.world.mayConflict.Store(true)
+	}
+}
 
 // explains reports whether the machine's member has suffered one of the harms. For the fixed seeds, any action of the
 // operator explains everything.
@@ -64,6 +72,13 @@ func (m *machine) explains(h harm) bool {
 		h |= ^failedChange
 	}
 	return harm(m.member.harms.Load())&h != 0
+}
+
+// mayFollowIsolatedMember reports whether the machine runs a separate gateway, which chooses among its seeds, in a round in
+// which a member has had a wrong directory.
+func (m *machine) mayFollowIsolatedMember() bool {
+	isMixedUp := func(host *machine) bool { return harm(host.harms.Load())&mixedUp != 0 }
+	return m.runs == runsGatewayd && slices.ContainsFunc(m.world.machines, isMixedUp)
 }
 
 // mayEndWith reports whether the manual gives a reason for this end of the process.
@@ -77,12 +92,14 @@ func (p *process) mayEndWith(err error) bool {
 		return true
 	case err == nil:
 		return false
+	case m.member.mayRefuse.Load():
+		return true
 	}
 	return errors.Is(err, errs.ErrMemberRemoved) ||
-		p.changeFailed.Load() && (says(syscall.EIO.Error()) || says(syscall.ENOSPC.Error())) ||
-		p.readFailed.Load() && says(syscall.EIO.Error()) && says("/consensus/") || // even a new log may be unreadable
-		p.lostFiles.Load() && errors.Is(err, fs.ErrNotExist) ||
-		p.sawFullDisk.Load() && says("swap the engine") ||
-		m.explains(lostWrites) && errors.Is(err, cluster.ErrReplaced) ||
-		m.explains(mountedLate) && errors.Is(err, datadir.ErrReplaced)
+		(p.changeFailed.Load() && (says(syscall.EIO.Error()) || says(syscall.ENOSPC.Error()))) ||
+		(p.readFailed.Load() && says(syscall.EIO.Error()) && says("/consensus/")) || // even a new log may be unreadable
+		(p.lostFiles.Load() && errors.Is(err, fs.ErrNotExist)) ||
+		(p.sawFullDisk.Load() && says("swap the engine")) ||
+		((m.explains(lostWrites|mixedUp) || m.mayFollowIsolatedMember()) && errors.Is(err, cluster.ErrReplaced)) ||
+		(m.explains(mountedLate) && errors.Is(err, datadir.ErrReplaced))
 }

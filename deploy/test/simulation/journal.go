@@ -43,7 +43,7 @@ func (j *journal) say(format string, args ...any) {
 	slog.New(j.text).Warn(">>> " + fmt.Sprintf(format, args...))
 }
 
-// count records that a row of the recovery tables was reached.
+// count records that a row of the recovery tables or a rare event was reached.
 func (j *journal) count(row string) {
 	j.mu.Lock()
 	defer j.mu.Unlock()

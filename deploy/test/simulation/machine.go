@@ -31,6 +31,8 @@ type machine struct {
 	hang atomic.Pointer[hang]
 	// disabled is true during a fault that has no time limit (outage.go).
 	disabled atomic.Bool
+	// mayRefuse is true while the member has a directory that does not belong to it (mistakes.go).
+	mayRefuse atomic.Bool
 	// id is the member ID in the present log, or nil. led is the last term that the member has led with that log.
 	id  atomic.Pointer[string]
 	led atomic.Uint64
@@ -201,11 +203,11 @@ func (m *machine) exchange(v *volume) *volume {
 	return v
 }
 
-// edit kills the process, and calls change with the data directory before the next process starts.
-func (m *machine) edit(change func(dir string)) {
+// edit kills the process, and calls change with the volume before the next process starts.
+func (m *machine) edit(change func(*volume)) {
 	defer m.hold()()
 	v := m.exchange(newVolume(m.world.dir))
-	change(v.data())
+	change(v)
 	m.exchange(v).discard()
 }
 

@@ -33,7 +33,7 @@ func (n *nemesis) run(ctx context.Context) {
 		faults = append(faults, n.pause, n.pause, n.killMember)
 	}
 	if n.settings.Extended {
-		faults = append(faults, n.hangCalls)
+		faults = append(faults, n.hangCalls, n.failWriteBack)
 	}
 	if n.settings.QuotaBytes > 0 {
 		faults = append(faults, n.lowerQuota)
@@ -250,6 +250,17 @@ func (n *nemesis) failDisk(m *machine) func() {
 	oneIn := pick(n.r, 1, 10, 100)
 	return n.announce("failing disk", m, m.inject(diskFault{strike: func(*process, access, string) error {
 		if rand.IntN(oneIn) == 0 {
+			return syscall.EIO
+		}
+		return nil
+	}}))
+}
+
+// failWriteBack fails the next write-back of the store. The disk reports no other error.
+func (n *nemesis) failWriteBack(m *machine) func() {
+	var failed atomic.Bool
+	return n.announce("failing write-back", m.store, m.store.inject(diskFault{strike: func(_ *process, a access, _ string) error {
+		if a == writesBack && !failed.Swap(true) {
 			return syscall.EIO
 		}
 		return nil

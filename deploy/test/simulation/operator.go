@@ -19,8 +19,8 @@ import (
 // retryPause is the time between two attempts of the operator.
 const retryPause = 200 * time.Millisecond
 
-// operator changes the membership and destroys data, one action at a time. It does only what the manual allows, and
-// relies on /readyz to know when the next member may go.
+// operator changes the membership and destroys data, one action at a time. Except for its mistakes (mistakes.go), it does
+// only what the manual allows. It relies on /readyz to know when the next member may go.
 type operator struct {
 	*world
 	r *rand.Rand
@@ -37,7 +37,7 @@ type operator struct {
 	workloads int
 }
 
-// work runs random actions until ctx ends, or only the action of the run's theme. An action that is impossible with the
+// work runs random actions until ctx ends, or only the actions of the run's theme. An action that is impossible with the
 // settings or the members returns at once.
 func (o *operator) work(ctx context.Context) {
 	actions := some(o.r,
@@ -49,8 +49,10 @@ func (o *operator) work(ctx context.Context) {
 		actions = []func(){o.rollBackAll}
 	case o.settings.Theme == outages:
 		actions = []func(){o.loseMinority}
+	case o.settings.Theme == mistakes:
+		actions = some(o.r, o.mistakes()...)
 	case o.settings.Extended:
-		actions = append(actions, o.loseMinority)
+		actions = append(actions, o.loseMinority, pick(o.r, o.mistakes()...))
 	}
 	for o.unnoticed = false; !o.unnoticed && ctx.Err() == nil; {
 		if o.r.IntN(3) > 0 {
@@ -107,6 +109,10 @@ func (o *operator) waitIntact() {
 			case !votes(st) || len(st.Members) != len(members) || logid.HistoryOf(st) != logid.HistoryOf(first):
 				return fmt.Errorf("%s has other members or another history", m)
 			}
+		}
+		limit := o.settings.Bounds.Leaderships
+		if limit > 0 && len(first.GetLineage().GetFirsts()) == limit {
+			o.journal.count("a lineage is full")
 		}
 		return nil
 	})
@@ -185,17 +191,30 @@ func (o *operator) row(ctx context.Context, m *machine) (*etcdserverpb.Member, e
 	return nil, nil
 }
 
-// add starts a new member. Without self-healing, the operator adds it through etcd's API first.
-func (o *operator) add() {
-	members := o.currentMembers()
-	i := slices.IndexFunc(o.machines, func(m *machine) bool { return o.spare[m] != nil })
-	if i < 0 {
-		return
+// spareMachine returns a machine that can become a member, or nil.
+func (o *operator) spareMachine() *machine {
+	for _, m := range o.machines {
+		if o.spare[m] != nil {
+			return m
+		}
 	}
-	m := o.machines[i]
-	o.waitReady(members)
+	return nil
+}
+
+// add starts a new member, if there is a machine for it.
+func (o *operator) add() {
+	m := o.spareMachine()
+	if m != nil {
+		o.waitReady(o.currentMembers())
+		o.join(m, !o.settings.SelfHeal)
+	}
+}
+
+// join starts a spare machine as a member. With announce, the operator adds it through etcd's API first.
+func (o *operator) join(m *machine, announce bool) {
+	members := o.currentMembers()
 	o.journal.say("%s: becomes a member", m)
-	if !o.settings.SelfHeal {
+	if announce {
 		o.until("a new member", func(ctx context.Context) error {
 			row, err := o.row(ctx, m)
 			if row == nil && err == nil {
@@ -205,7 +224,7 @@ func (o *operator) add() {
 		})
 	}
 	o.members.Store(new(append(slices.Clip(members), m)))
-	m.configure(nil, !o.settings.SelfHeal)
+	m.configure(nil, announce)
 	o.focus.Store(m)
 	o.spare[m]()
 	delete(o.spare, m)
@@ -219,9 +238,14 @@ func (o *operator) remove() {
 	}
 }
 
-// removeMember removes a member through etcd's API. After a pause, it stops the member and empties its directory.
+// removeMember removes a member from an intact cluster.
 func (o *operator) removeMember(m *machine) {
 	o.waitIntact()
+	o.expel(m)
+}
+
+// expel removes a member through etcd's API. After a pause, it stops the member and empties its directory.
+func (o *operator) expel(m *machine) {
 	o.journal.say("%s: is removed", m)
 	o.until("the removal of a member", func(ctx context.Context) error {
 		row, err := o.row(ctx, m)

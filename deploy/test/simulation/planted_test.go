@@ -15,6 +15,9 @@ import (
 // plantedWithin is the real time in which random seeds must find a planted bug.
 const plantedWithin = 10 * time.Minute
 
+// plainSeeds have compact members and no theme. Some bugs need an action or a monitor that the other seeds lack.
+const plainSeeds = `Theme: .*Split:false`
+
 // symptoms identify the planted bugs among the findings.
 var symptoms = map[planted.Fault]*regexp.Regexp{
 	planted.StaleRead:            regexp.MustCompile(`had been seen|not linearizable|without the cluster's data`),
@@ -34,7 +37,7 @@ func TestPlantedBugsAreFound(t *testing.T) {
 	for bug, symptom := range symptoms {
 		t.Run(string(bug), func(t *testing.T) {
 			t.Setenv("QUARTET_PLANTED", string(bug))
-			expectFinding(t, program, symptom)
+			expectFinding(t, program, plainSeeds, symptom)
 		})
 	}
 }
@@ -48,11 +51,10 @@ func build(t *testing.T, flag, value string) string {
 	return program
 }
 
-// expectFinding runs random seeds until a finding matches the symptom. The seeds have compact members and no theme,
-// because some bugs need an action or a monitor that the other seeds lack.
-func expectFinding(t *testing.T, program string, symptom *regexp.Regexp) {
+// expectFinding runs random seeds with matching settings until a finding matches the symptom.
+func expectFinding(t *testing.T, program, matching string, symptom *regexp.Regexp) {
 	found := false
-	campaign(t, program, plantedWithin, `Theme: .*Split:false`, func(seed uint64, r Result, dir string) bool {
+	campaign(t, program, plantedWithin, matching, func(seed uint64, r Result, dir string) bool {
 		t.Logf("seed %d: %.500s", seed, r.Finding)
 		if found = symptom.MatchString(r.Finding); found {
 			check(os.RemoveAll(dir))

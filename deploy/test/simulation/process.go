@@ -10,7 +10,10 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/quartet-kv/quartet/consensusd"
+	"github.com/quartet-kv/quartet/deploy/allinone"
 	"github.com/quartet-kv/quartet/deploy/internal/assembly"
+	"github.com/quartet-kv/quartet/deploy/internal/etcddir"
+	"github.com/quartet-kv/quartet/deploy/internal/install"
 	"github.com/quartet-kv/quartet/gatewayd"
 	"github.com/quartet-kv/quartet/proto/buspb"
 	"github.com/quartet-kv/quartet/services/daemon"
@@ -59,7 +62,29 @@ func (m *machine) newProcessLocked() *process {
 			return full
 		},
 	}
+	if w.settings.Extended {
+		p.disk.writeBack = p.writeBack
+	}
+	p.disk.logDiskBytes = w.settings.LogDiskBytes
+	switch {
+	case w.settings.LogDiskBytes == 0:
+	case m.runs == runsMember:
+		p.disk.logDisk = walName
+	case m.runs == runsConsensusd:
+		p.disk.logDisk = dataName
+	}
 	return p
+}
+
+// writeBack applies the disk faults to a write-back, and counts it.
+func (p *process) writeBack(path string) error {
+	journal := p.machine.world.journal
+	journal.count("a write-back")
+	err := p.machine.admit(p, writesBack, path)
+	if err != nil {
+		journal.count("a write-back fails")
+	}
+	return err
 }
 
 // run runs the machine's program until it ends.
@@ -78,7 +103,25 @@ func (p *process) run() error {
 			return err
 		}
 	}
+	if p.machine.world.settings.WALDir {
+		err := placeLog(p.disk, p.disk.volume.data(), p.disk.volume.path(walName), p.machine.world.settings.SelfHeal, p.log)
+		if err != nil {
+			return err
+		}
+	}
 	return p.runMember(dialer)
+}
+
+// placeLog checks a data directory and carries out --wal-dir, as the command member does.
+func placeLog(fs filesys.FS, dataDir, walDir string, selfHeal bool, log *slog.Logger) error {
+	c := install.Config{
+		FS: fs, Etcd: etcddir.Config{DataDir: dataDir, WALDir: walDir}, WALDir: walDir, Layout: allinone.MemberDirLayout(), SelfHeal: selfHeal,
+	}
+	_, err := install.Prepare(c)
+	if err != nil {
+		return err
+	}
+	return install.PlaceLog(c, log)
 }
 
 // runGateway runs a gateway in its own process. The gateway of a split member is bound to that member.

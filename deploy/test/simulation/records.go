@@ -14,6 +14,9 @@ func (m *machine) examine(r slog.Record) {
 	w := m.world
 	if strings.Contains(r.Message, "have different committed entries") {
 		w.conflicted.Store(true)
+		if w.settings.Extended && !w.mayConflict.Load() {
+			w.fail("%s reports different committed entries, although no log has gone back in time", m)
+		}
 	}
 	switch r.Message {
 	case "recovery decision":

@@ -35,7 +35,8 @@ func (o *operator) restoreAll() {
 	options.Seed = must(restore.Membership{Name: m.name, Token: temp, PeerURLs: "http://" + m.peerAddress()}.Seed())
 	options.Seed.AutoRestored = true
 	o.until("a snapshot", func(context.Context) error { return o.saveSnapshot(options.Store.File) })
-	check(options.Snapshot(context.Background(), nil, install.Targets(restored)))
+	_, err := options.Snapshot(context.Background(), nil, install.Targets(restored))
+	check(err)
 
 	o.journal.say("all members lose their volumes, and %s restores a snapshot", m)
 	starts := o.stopAll(members)

@@ -39,7 +39,7 @@ var reverts = []struct {
 		{"consensusd/internal/heal/judge.go", "case formedBeside(local, peer):", "case false:"},
 	}},
 	{"ready-before-it-votes", `is ready, but`, []edit{
-		{"gatewayd/health.go", `if h.configured == "" {`, "if true {"},
+		{"gatewayd/internal/health/checks.go", `if h.Configured == "" {`, "if true {"},
 	}},
 	{"slow-read-abandoned", `while each read of a store took`, []edit{
 		{"services/store/reader.go", "return q.wait(ctx, nil)", "return q.wait(ctx, q.overdue)"},
@@ -60,7 +60,35 @@ func TestRevertedFixesAreFound(t *testing.T) {
 	tier.Seeded.Require(t)
 	for _, r := range reverts {
 		t.Run(r.name, func(t *testing.T) {
-			expectFinding(t, build(t, "-overlay", writeOverlay(t, r.edits)), regexp.MustCompile(r.symptom))
+			expectFinding(t, build(t, "-overlay", writeOverlay(t, r.edits)), plainSeeds, regexp.MustCompile(r.symptom))
+		})
+	}
+}
+
+// mistakeReverts bring back bugs that need one of the operator's mistakes, and certain settings.
+var mistakeReverts = []struct {
+	name, settings, symptom string
+	edits                   []edit
+}{
+	{"restored-store-accepts-any-log", `LogTailEntries:10000`, `had been seen|not linearizable|stores differ`, []edit{
+		{"services/logid/origin.go", "return History{Epoch: o.Epoch,", "return false && History{Epoch: o.Epoch,"},
+		{"stored/internal/apply/machine.go", "if m.pos.Log.Epoch != 0 && logid.Epoch(r.Epoch)", "if m.pos.Log.Index != 0 && logid.Epoch(r.Epoch)"},
+	}},
+	{"log-fills-its-disk", `LogLagBytes:536870912.*LogDiskBytes:1.*LogBytesMax:0`, `has ended: .*no space left`, []edit{
+		{"consensusd/internal/node/room.go", "room := n.deps.Storage.Room()", "room := uint64(1 << 40)"},
+	}},
+	{"old-ancestry-conflicts", `Split:true.*\{Leaderships:4`, `reports different committed entries|has abandoned`, []edit{
+		{"consensusd/internal/node/conflict.go", "return ok && n.deps.Clock.Now() < until",
+			"return (ok && n.deps.Clock.Now() < until) || n.mayBeOverwrittenBy(n.cluster.logs[from])"},
+	}},
+}
+
+func TestRevertedFixesAreFoundByMistakes(t *testing.T) {
+	tier.Seeded.Require(t)
+	for _, r := range mistakeReverts {
+		t.Run(r.name, func(t *testing.T) {
+			program := build(t, "-overlay", writeOverlay(t, r.edits))
+			expectFinding(t, program, "Theme:mistakes.*"+r.settings, regexp.MustCompile(r.symptom))
 		})
 	}
 }

@@ -15,21 +15,26 @@ const (
 	repairsPerDay = 10_000
 	// inheritedTxnOps is above the default of --max-txn-ops.
 	inheritedTxnOps = 130
+	// ampleQuotaFactor turns a low quota into one that no run reaches.
+	ampleQuotaFactor = 16 * kib
+	// smallDiskBytes is the smallest size of a disk that the daemons believe.
+	smallDiskBytes = 16 * mib
 )
 
-// theme names an action whose rare interleavings need many attempts.
+// theme names actions whose rare interleavings need many attempts.
 type theme string
 
 const (
 	rollbacks theme = "rollbacks"
 	outages   theme = "outages"
+	mistakes  theme = "mistakes"
 )
 
 // settings are the choices of a seed that hold for a whole run. Small limits make rare paths common.
 type settings struct {
 	// Extended enables the faults, settings and checks that the fixed seeds omit, because those must never fail by chance.
 	Extended bool
-	// Theme, unless it is empty, is the only action of the operator.
+	// Theme, unless it is empty, selects the only actions of the operator.
 	Theme theme
 
 	Members, Gateways int
@@ -75,8 +80,23 @@ type settings struct {
 	// WatchRingBytes also limits the batches that a store keeps for gateways that connect later.
 	WatchRingBytes int
 	UnsentBytes    int64
-	// UnfinishedBytes makes connections with large requests take turns if it is small.
+	// UnfinishedBytes selects the smallest limit on unfinished requests if it is not 0.
 	UnfinishedBytes int64
+
+	// WALDir gives compact members a second directory, which they use as --wal-dir.
+	WALDir bool
+	// LogDiskBytes, unless it is 0, is the size of the disk of a Raft log that has a disk of its own.
+	LogDiskBytes int64
+	// LogBytesMax, unless it is 0, is --log-bytes-max. The other limits of the Raft log are then as low as they can be.
+	LogBytesMax int64
+	Bounds      bounds
+}
+
+// bounds replace limits that have no flag (bounds_test.go). A limit keeps its value if its field is 0.
+type bounds struct {
+	Leaderships, StatedLeaderships, Disputes, PreviewChanges int
+	WritebackBytes, CacheCommittedBytes                      int64
+	TruncateEntries                                          uint64
 }
 
 func pick[T any](r *rand.Rand, choices ...T) T { return choices[r.IntN(len(choices))] }
@@ -115,13 +135,13 @@ func chooseSettings(seed uint64) settings {
 	return s
 }
 
-// extend draws the settings that the fixed seeds omit. A run with a theme has members that can outvote each other, and
-// logs that are truncated early.
+// extend draws the settings that the fixed seeds omit. A run with rollbacks or outages has members that can outvote each
+// other, and logs that are truncated early.
 func (s *settings) extend(r *rand.Rand) {
-	s.Extended, s.Theme = true, pick(r, "", rollbacks, outages)
+	s.Extended, s.Theme = true, pick(r, "", rollbacks, outages, mistakes)
 	s.Split, s.StoresFailOver = r.IntN(4) > 0, r.IntN(2) == 0
 	s.Auth, s.QuotaBytes = r.IntN(3) == 0, pick[int64](r, 0, 0, 64*kib, mib)
-	if s.Theme != "" {
+	if s.Theme == rollbacks || s.Theme == outages {
 		s.Members, s.SelfHeal, s.Nemeses = pick(r, 3, 3, 3, 5), true, pick(r, 0, 1, 1, 2)
 		s.LogTailEntries, s.LogLagBytes = pick[int64](r, 0, 20), 0
 		s.SyncInterval, s.BallastBytes, s.Crowd = pick(r, 300*time.Millisecond, time.Second), 2*kib, 0
@@ -137,8 +157,29 @@ func (s *settings) extend(r *rand.Rand) {
 		s.Latency, s.CallPause = 20*time.Millisecond, 100*time.Millisecond
 	}
 	s.RefusesStatfs = r.IntN(6) == 0
-	for len(s.Engines) < s.Members {
+	machines := s.Members
+	if s.Theme == mistakes {
+		s.Members = 3
+		s.Nemeses = pick(r, 0, 1, 1, 2)
+		s.Split = r.IntN(2) == 0
+		machines = s.Members + 1
+	}
+	for len(s.Engines) < machines {
 		s.Engines = append(s.Engines, stored.EnginePebble)
+	}
+	s.chooseLimits(r)
+}
+
+// chooseLimits draws the disk of the Raft log, its limits and the bounds.
+func (s *settings) chooseLimits(r *rand.Rand) {
+	s.WALDir = !s.Split && r.IntN(2) == 0
+	if (s.Split || s.WALDir) && !s.RefusesStatfs {
+		s.LogDiskBytes = pick[int64](r, 0, smallDiskBytes)
+	}
+	s.LogBytesMax = pick[int64](r, 0, 0, 4*mib)
+	s.Bounds = bounds{
+		Leaderships: pick(r, 0, 4, 8, 16), StatedLeaderships: pick(r, 0, 2), Disputes: pick(r, 0, 1), PreviewChanges: pick(r, 0, 1),
+		WritebackBytes: pick[int64](r, 0, 512, 4*kib, 4*kib), CacheCommittedBytes: pick[int64](r, 0, kib), TruncateEntries: pick[uint64](r, 0, 1),
 	}
 }
 
@@ -146,9 +187,15 @@ func (s *settings) configureMember(c *assembly.Config) {
 	cc, sc := &c.Consensus, &c.Store
 	cc.SelfHeal, cc.RepairsPerDay, cc.SegmentBytes, cc.EntryCacheBytes = s.SelfHeal, repairsPerDay, mib, 64*kib
 	cc.LogTailEntries, cc.LogLagBytes = s.LogTailEntries, s.LogLagBytes
+	if s.LogBytesMax > 0 {
+		cc.LogBytesMax = s.LogBytesMax
+		cc.LogTailBytes = 64 * kib
+		cc.UncommittedBytesMax = mib
+		cc.InflightBytesMax = mib
+	}
 	sc.EngineProfile, sc.RepairsPerDay, sc.ScrubInterval = stored.ProfileSmall, repairsPerDay, 20*time.Second
 	sc.SegmentBytes, sc.SyncInterval, sc.MemoryBudget, sc.ExportBytesPerSecond = s.SegmentBytes, s.SyncInterval, s.MemoryBudget, s.ExportRate
-	sc.QuotaBytes = s.QuotaBytes * kib
+	sc.QuotaBytes = s.QuotaBytes * ampleQuotaFactor
 	sc.RingBytesKept = s.WatchRingBytes
 	s.configureGateway(c.Gateway)
 	c.Gateway.Fallback = s.Gateways > 1

@@ -66,6 +66,7 @@ func campaign(t *testing.T, program string, lasts time.Duration, matching string
 		runs      int
 		simulated time.Duration
 		reached   = map[string]int{}
+		reachedBy = map[string]int{} // the number of runs
 	)
 	for range *workers {
 		running.Go(func() {
@@ -76,6 +77,7 @@ func campaign(t *testing.T, program string, lasts time.Duration, matching string
 				runs, simulated = runs+1, simulated+r.Simulated
 				for row, n := range r.Reached {
 					reached[row] += n
+					reachedBy[row]++
 				}
 				if r.Finding == "" || ctx.Err() != nil {
 					check(os.RemoveAll(dir))
@@ -97,10 +99,10 @@ func campaign(t *testing.T, program string, lasts time.Duration, matching string
 	}
 	close(seeds)
 	running.Wait()
-	report := fmt.Sprintf("%d runs in %v, %.2f simulated hours per minute; recovery decisions:",
+	report := fmt.Sprintf("%d runs in %v, %.2f simulated hours per minute\n    runs    times  recovery decision or event",
 		runs, time.Since(began).Round(time.Second), simulated.Hours()/time.Since(began).Minutes())
 	for _, row := range slices.Sorted(maps.Keys(reached)) {
-		report += fmt.Sprintf("\n%8d  %s", reached[row], row)
+		report += fmt.Sprintf("\n%8d %8d  %s", reachedBy[row], reached[row], row)
 	}
 	t.Log(report)
 }
@@ -150,6 +152,7 @@ var neverDone chan struct{}
 
 // simulate runs one seed and ends the process.
 func simulate(t *testing.T, seed uint64, dir string) {
+	chooseSettings(seed).Bounds.apply()
 	var ticks atomic.Int64
 	go func() {
 		for seen := int64(-1); ticks.Load() != seen; time.Sleep(standstillMax) {

@@ -17,6 +17,10 @@ const (
 	// sectorBytes is the unit in which a power cut keeps or drops data.
 	sectorBytes = 512
 	dataName    = "data"
+	// walName is --wal-dir, and logDirName the directory of the Raft log in it or in the data directory.
+	walName, logDirName = "wal", "consensus"
+	// ownerName is the file in both directories that ties the log in --wal-dir to its data directory.
+	ownerName = "consensus.owner"
 	// trashName holds the removed files that a power cut can bring back.
 	trashName = "trash"
 )
@@ -57,7 +61,28 @@ func (v *volume) data() string { return v.path(dataName) }
 
 func (v *volume) path(relative string) string { return filepath.Join(v.root, relative) }
 
-func (v *volume) relative(path string) string { return strings.TrimPrefix(path, v.root+"/") }
+// relative returns a path relative to the root. It follows the link to a log in --wal-dir, so that a file has one name.
+func (v *volume) relative(path string) string {
+	path = strings.TrimPrefix(path, v.root+"/")
+	link := filepath.Join(dataName, logDirName)
+	rest, inLog := strings.CutPrefix(path, link+"/")
+	if inLog && isLink(v.path(link)) {
+		return filepath.Join(walName, logDirName, rest)
+	}
+	return path
+}
+
+// directories returns the paths that hold a part of a member's data: "consensus", "store", or "" for both.
+func (v *volume) directories(part string) []string {
+	inData := filepath.Join(v.data(), part)
+	switch part {
+	case "store":
+		return []string{inData}
+	case "consensus":
+		return []string{inData, filepath.Join(v.data(), ownerName), v.path(walName)}
+	}
+	return []string{inData, v.path(walName)}
+}
 
 func (v *volume) discard() { _ = os.RemoveAll(v.root) } // a killed process may still create files
 

@@ -50,7 +50,7 @@ type Result struct {
 	// Schedule is filled in from the log.
 	Schedule  []string
 	Simulated time.Duration
-	// Reached counts the decisions of the recovery tables, by fault and action.
+	// Reached counts the decisions of the recovery tables, by fault and action, and the rare events.
 	Reached map[string]int
 }
 
@@ -75,6 +75,8 @@ type world struct {
 	served atomic.Pointer[served]
 	// conflicted is set when a member reports a peer with other committed entries.
 	conflicted atomic.Bool
+	// mayConflict is true if the cluster has lost writes in this round.
+	mayConflict atomic.Bool
 	// rolledBack is true if all volumes were rolled back in this round.
 	rolledBack atomic.Bool
 	// moments has a channel for each message of the list of that name.
@@ -220,6 +222,7 @@ func (o *operator) runRound(round int) {
 	o.load.Close()
 	o.checkSlowStores(checking, slices.Concat(members, o.gateways))
 	o.rolledBack.Store(false)
+	o.mayConflict.Store(false)
 	for _, m := range o.hosts() {
 		m.harms.Store(uint32(m.corrupted))
 	}

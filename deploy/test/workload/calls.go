@@ -9,8 +9,11 @@ import (
 	"time"
 
 	"github.com/anishathalye/porcupine"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	"go.etcd.io/etcd/api/v3/version"
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"google.golang.org/grpc"
+	"google.golang.org/grpc/metadata"
 
 	"github.com/quartet-kv/quartet/services/clock"
 )
@@ -62,6 +65,8 @@ func (w *Workload) startCalls(ctx context.Context, all []*clientv3.Client) {
 
 // user is one of the clients.
 type user struct {
+	asClientv3 bool // describes the latest call
+
 	*load
 	id   int
 	conn *grpc.ClientConn
@@ -130,9 +135,14 @@ func (u *user) conditions() (all []condition) {
 	return all
 }
 
+// call makes a call and records it. Every second call claims to be clientv3's, which a gateway without a quorum refuses.
 func (u *user) call(c call) {
 	ctx, cancel := context.WithTimeout(context.Background(), callWithin)
 	defer cancel()
+	u.asClientv3 = !u.asClientv3
+	if u.asClientv3 {
+		ctx = metadata.AppendToOutgoingContext(ctx, rpctypes.MetadataClientAPIVersionKey, version.APIVersion)
+	}
 	began := time.Since(u.began).Nanoseconds()
 	a := do(ctx, u.conn, c)
 	ended := time.Since(u.began).Nanoseconds()

@@ -23,7 +23,7 @@ const (
 // The endpoints must cover the given number of members. A drawing of a history that is not linearizable goes to dir.
 func (w *Workload) Check(ctx context.Context, endpoints []string, members int, dir string) []string {
 	defer context.AfterFunc(ctx, func() { w.stopWatchers(ctx.Err()) })()
-	findings := slices.Concat(w.EarlyExpiries(), w.leasesEnd(ctx))
+	findings := slices.Concat(w.EarlyExpiries(), w.lister.firstFindings(), w.leasesEnd(ctx))
 	end, err := w.put(ctx, w.lastKey())
 	if err != nil {
 		return append(findings, err.Error())

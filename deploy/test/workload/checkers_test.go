@@ -183,7 +183,13 @@ func TestWatcherCatches(t *testing.T) {
 				e.PrevKv = &mvccpb.KeyValue{Value: []byte(c.prev)}
 			}
 			resp.Events = append(resp.Events, e)
+			resp.Header = &pb.ResponseHeader{Revision: c.revision}
 		}
+		return resp
+	}
+	under := func(header int64, changes ...change) clientv3.WatchResponse {
+		resp := events(changes...)
+		resp.Header.Revision = header
 		return resp
 	}
 	progress := func(revision int64) clientv3.WatchResponse {
@@ -199,6 +205,9 @@ func TestWatcherCatches(t *testing.T) {
 		"an event twice":                  {[]clientv3.WatchResponse{events(h[0]), events(h[0]), events(h[1:]...)}, "got revision 2 after 2"},
 		"events in another order":         {[]clientv3.WatchResponse{events(h[1]), events(h[0], h[2], h[3])}, "got revision 2 after 3"},
 		"progress ahead of events":        {[]clientv3.WatchResponse{events(h[:2]...), progress(4), events(h[2:]...)}, "everything up to 4"},
+		"a header ahead of events":        {[]clientv3.WatchResponse{under(4, h[:2]...), events(h[2:]...)}, "after a response with the header 4"},
+		"a header behind its events":      {[]clientv3.WatchResponse{under(3, h...)}, "under the header 3"},
+		"a header after the last event":   {[]clientv3.WatchResponse{under(9, h...)}, ""},
 		"progress that falls":             {[]clientv3.WatchResponse{events(h...), progress(5), progress(4)}, "went back"},
 		"an event without previous value": {[]clientv3.WatchResponse{events(h[0], h[1], change{"a", "2", "", 4}, h[3])}, "as its change 2"},
 	} {
@@ -207,6 +216,16 @@ func TestWatcherCatches(t *testing.T) {
 			w.note(resp)
 		}
 		expect(t, name, truthOf(h).watched(w), c.find)
+	}
+	var backlog []change
+	for revision := range int64(backlogRevisions + 1) {
+		backlog = append(backlog, change{key: "a", value: "v", revision: revision + 1})
+	}
+	for split, find := range map[int]string{backlogRevisions: "", backlogRevisions - 1: "after a response with the header"} {
+		w := &watcher{name: "a watcher"}
+		w.note(under(backlogRevisions+1, backlog[:split]...))
+		w.note(events(backlog[split:]...))
+		expect(t, "a split backlog", w.findings, find)
 	}
 }
 

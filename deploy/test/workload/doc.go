@@ -16,6 +16,8 @@
 //   - Every read, including serializable and historical reads, returned the state at its revision.
 //   - Every watcher received the whole history exactly once, in order, in complete revisions, and with
 //     correct previous values. No progress notification overtook an event.
+//   - Every watch response carried all events up to the revision of its header. As in etcd, a response with 1,000
+//     revisions is exempt. One client also starts a short watch after each of its lists.
 //   - No lease expired before the TTL that its client received, and no lease remains at the end.
 //   - The stores of all members have the same contents.
 package workload

@@ -3,6 +3,7 @@ package workload
 import (
 	"context"
 	"errors"
+	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/mvccpb"
@@ -28,6 +29,10 @@ func do(ctx context.Context, conn *grpc.ClientConn, c call) answer {
 		ask = request
 	}
 	a, err := ask(ctx, conn, c)
+	deadline, _ := ctx.Deadline()
+	if status.Code(err) == codes.DeadlineExceeded && time.Until(deadline) > time.Second {
+		return answer{outcome: refused} // the server's timeout, after which clientv3 sends writes again
+	}
 	if err != nil {
 		return answer{outcome: outcomeOf(err)}
 	}

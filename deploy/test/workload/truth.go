@@ -58,7 +58,7 @@ func (t *truth) watched(w *watcher) []string {
 	if i := firstDifference(w.changes, t.changes); i >= 0 {
 		w.finding("got %s as its change %d, which was %s", nth(w.changes, i), i, nth(t.changes, i))
 	}
-	return w.findings[:min(len(w.findings), findingsMax)]
+	return w.firstFindings()
 }
 
 func firstDifference(a, b []change) int {

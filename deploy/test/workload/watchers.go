@@ -17,6 +17,11 @@ const (
 	// askProgressEvery is how often a watcher asks how far it is.
 	askProgressEvery = 500 * time.Millisecond
 	crowdGathers     = time.Second
+	// backlogRevisions is the number of revisions after which etcd splits a backlog. Only the header of such a
+	// response may be ahead of the events.
+	backlogRevisions = 1000
+	// listerResponses is the number of responses that a watch after a list waits for.
+	listerResponses = 3
 )
 
 // change is an event, as a watcher sees it.
@@ -36,6 +41,7 @@ type watcher struct {
 	last             string // key whose change ends it
 	changes          []change
 	progress         int64 // it was told that it has everything up to here
+	header           int64 // the highest revision that a header has covered, apart from those of a split backlog
 	findings         []string
 	reached          atomic.Int64 // revision of the newest change, for anybody
 }
@@ -94,11 +100,32 @@ func (w *watcher) follow(ctx context.Context, cl *clientv3.Client, from int64) {
 	}
 }
 
+// listAndWatch repeatedly reads the current revision, watches from the next one, and checks the first headers, until ctx
+// ends. Such a watch often starts before the change feed has reached its gateway. Errors are no findings.
+func (w *Workload) listAndWatch(ctx context.Context, cl *clientv3.Client) {
+	w.lister.name = "a watcher after a list"
+	for w.pause(ctx) == nil {
+		call, cancel := context.WithTimeout(ctx, callWithin)
+		list, err := cl.Get(call, w.prefix(), clientv3.WithPrefix(), clientv3.WithCountOnly())
+		if err == nil {
+			w.lister.header = list.Header.Revision
+			responses := cl.Watch(call, w.prefix(), clientv3.WithPrefix(), clientv3.WithRev(list.Header.Revision+1))
+			for range listerResponses {
+				w.lister.checkHeader(<-responses)
+			}
+		}
+		cancel()
+	}
+}
+
+// firstFindings returns at most findingsMax findings.
+func (w *watcher) firstFindings() []string { return w.findings[:min(len(w.findings), findingsMax)] }
+
 func (w *watcher) finding(format string, args ...any) {
 	w.findings = append(w.findings, w.name+" "+fmt.Sprintf(format, args...))
 }
 
-// note keeps what came, and tells whether it was the end.
+// note records a response and checks its order. It reports whether the response has the change of the last key.
 func (w *watcher) note(resp clientv3.WatchResponse) (ended bool) {
 	if resp.IsProgressNotify() {
 		if w.silent && !w.tolerant {
@@ -110,6 +137,7 @@ func (w *watcher) note(resp clientv3.WatchResponse) (ended bool) {
 		w.progress = resp.Header.Revision
 		return false
 	}
+	w.checkHeader(resp)
 	for i, e := range resp.Events {
 		rev := e.Kv.ModRevision
 		if rev <= w.progress {
@@ -129,4 +157,23 @@ func (w *watcher) note(resp clientv3.WatchResponse) (ended bool) {
 		}
 	}
 	return false
+}
+
+// checkHeader checks that a response carries all events up to its header, and no later event.
+func (w *watcher) checkHeader(resp clientv3.WatchResponse) {
+	header := resp.Header.GetRevision()
+	revisions := make(map[int64]bool)
+	for _, e := range resp.Events {
+		revision := e.Kv.ModRevision
+		revisions[revision] = true
+		if revision <= w.header {
+			w.finding("got revision %d after a response with the header %d", revision, w.header)
+		}
+		if revision > header {
+			w.finding("got revision %d under the header %d", revision, header)
+		}
+	}
+	if len(revisions) != backlogRevisions {
+		w.header = max(w.header, header)
+	}
 }

@@ -53,6 +53,8 @@ type Workload struct {
 	holding  *holding
 	watchers []*watcher
 	watching sync.WaitGroup
+	// lister has the findings about the short watches that follow a list.
+	lister watcher
 	// compacted is the newest revision that may have been compacted, and confirmed the newest that has been.
 	compacted, confirmed int64
 
@@ -86,6 +88,7 @@ func Start(ctx context.Context, c Config) (*Workload, error) {
 	w.startCrowd(ctx, w.clients[len(w.clients)-c.Crowd:])
 	ctx, w.stopCalls = context.WithCancel(ctx)
 	w.startCalls(ctx, others[:clients])
+	w.load.clients.Go(func() { w.listAndWatch(ctx, w.clients[0]) })
 	w.startLeases(ctx, others[clients:])
 	return w, nil
 }
@@ -164,7 +167,7 @@ func (w *Workload) EarlyExpiries() []string { return slices.Clone(w.holding.find
 // Abort is like Close, and returns the findings that need no cluster. It replaces Check when writes are about to be lost.
 func (w *Workload) Abort() []string {
 	w.Close()
-	findings := slices.Concat(w.EarlyExpiries(), inOrder(w.load.history))
+	findings := slices.Concat(w.EarlyExpiries(), w.lister.firstFindings(), inOrder(w.load.history))
 	furthest := slices.MaxFunc(w.watchers, func(a, b *watcher) int { return len(a.changes) - len(b.changes) })
 	for _, one := range w.watchers {
 		findings = append(findings, truthOf(furthest.changes[:len(one.changes)]).watched(one)...)

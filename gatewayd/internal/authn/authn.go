@@ -109,6 +109,7 @@ type Guard struct {
 	news       chan uint64   // version that the bus told of
 	announced  atomic.Uint64 // latest version seen on the change feed
 	hashing    chan struct{}
+	misread    atomic.Pointer[misreadPassword] // see compareInitial
 	// next is the round that has not been asked yet; wanted has a token if somebody waits for it.
 	next   atomic.Pointer[round]
 	wanted chan struct{}

@@ -4,13 +4,13 @@ import (
 	"crypto"
 	"errors"
 	"fmt"
-	"os"
 	"strings"
 	"time"
 
 	"github.com/golang-jwt/jwt/v5"
 
 	"github.com/quartet-kv/quartet/services/auth"
+	"github.com/quartet-kv/quartet/services/settings"
 )
 
 // JWT gives out and takes tokens as RFC 7519 has them, with etcd's claims. They hold
@@ -72,40 +72,36 @@ func parseOptions(spec string) (*JWT, map[string]string, error) {
 // ExpiresAtOnce reports whether the TTL is not positive, which etcd accepts. It is false for a nil JWT.
 func (j *JWT) ExpiresAtOnce() bool { return j != nil && j.ttl <= 0 }
 
+// readKeys loads the keys of the signing method. A shared key is the file's exact bytes, as in etcd.
 func (j *JWT) readKeys(private, public string) error {
-	var err error
-	read := func(path string) []byte {
-		if path == "" || err != nil {
-			return nil
-		}
-		var b []byte
-		b, err = os.ReadFile(path)
-		return b
-	}
-	priv, pub := read(private), read(public)
+	privateFile, privateErr := readKey("priv-key", private)
+	publicFile, publicErr := readKey("pub-key", public)
+	err := errors.Join(privateErr, publicErr)
 	if err != nil {
 		return err
 	}
-	if len(priv) == 0 && len(pub) == 0 {
+	if len(privateFile.Raw) == 0 && len(publicFile.Raw) == 0 {
 		return errors.New("priv-key or pub-key must name a file")
 	}
 	if _, ok := j.method.(*jwt.SigningMethodHMAC); ok {
-		if len(priv) == 0 {
+		if len(privateFile.Raw) == 0 {
 			return errors.New("priv-key must name the file that contains the shared key")
 		}
-		j.signs, j.knows = priv, priv
+		j.signs = privateFile.Raw
+		j.knows = privateFile.Raw
 		return nil
 	}
-	if len(priv) > 0 {
-		if j.signs, err = parsePrivate(j.method, priv); err != nil {
+	if len(privateFile.Raw) > 0 {
+		j.signs, err = parsePrivate(j.method, []byte(privateFile.Text))
+		if err != nil {
 			return fmt.Errorf("priv-key=%s: %w", private, err)
 		}
 		j.knows = j.signs.(crypto.Signer).Public()
 	}
-	if len(pub) == 0 {
+	if len(publicFile.Raw) == 0 {
 		return nil
 	}
-	known, err := parsePublic(j.method, pub)
+	known, err := parsePublic(j.method, []byte(publicFile.Text))
 	if err != nil {
 		return fmt.Errorf("pub-key=%s: %w", public, err)
 	}
@@ -114,6 +110,18 @@ func (j *JWT) readKeys(private, public string) error {
 	}
 	j.knows = known
 	return nil
+}
+
+// readKey reads the file of an option. An empty path gives an empty key.
+func readKey(option, path string) (settings.Secret, error) {
+	if path == "" {
+		return settings.Secret{}, nil
+	}
+	file, err := settings.ReadSecret(path)
+	if err != nil {
+		err = fmt.Errorf("%s=%s: %w", option, path, err)
+	}
+	return file, err
 }
 
 func parsePrivate(m jwt.SigningMethod, b []byte) (any, error) {

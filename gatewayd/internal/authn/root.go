@@ -4,11 +4,10 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
-	"os"
 	"strings"
 	"sync"
 	"time"
+	"unicode/utf8"
 
 	"go.etcd.io/etcd/api/v3/authpb"
 	"go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -20,37 +19,13 @@ import (
 )
 
 const (
-	// passwordBytesMax is the limit of bcrypt, and passwordFileBytesMax limits what ReadPassword reads.
-	passwordBytesMax     = 72
-	passwordFileBytesMax = 4096
+	// passwordBytesMax is the limit of bcrypt.
+	passwordBytesMax = 72
 	// enableLogInterval is the pause between two warnings of EnableOnce.
 	enableLogInterval = 10 * time.Second
 	// quorumPatience is how long UsedWithoutAuth waits for a read index before it reads a store again.
 	quorumPatience = 5 * time.Second
 )
-
-// ReadPassword returns the content of a file without its trailing line breaks, or "" if path is empty.
-func ReadPassword(path string) (string, error) {
-	if path == "" {
-		return "", nil
-	}
-	f, err := os.Open(path)
-	if err != nil {
-		return "", err
-	}
-	defer f.Close()
-	raw, err := io.ReadAll(io.LimitReader(f, passwordFileBytesMax))
-	password := strings.TrimRight(string(raw), "\r\n")
-	switch {
-	case err != nil:
-		return "", err
-	case password == "":
-		return "", errors.New("the password is empty")
-	case len(password) > passwordBytesMax:
-		return "", CheckPasswordLength(password)
-	}
-	return password, nil
-}
 
 // CheckPasswordLength returns an error if bcrypt cannot hash root's password.
 func CheckPasswordLength(password string) error {
@@ -143,6 +118,8 @@ func (g *Guard) enableStep(ctx context.Context, password, source string) error {
 	s, err := g.current(ctx)
 	switch {
 	case err != nil, everEnabled(s):
+	case !utf8.ValidString(password) || strings.ContainsRune(password, 0):
+		err = errors.New(source + " is not text that a client can send; save the password as UTF-8")
 	case s.Role(auth.Root) == nil:
 		_, err = g.RoleAdd(ctx, &etcdserverpb.AuthRoleAddRequest{Name: auth.Root})
 	case s.User(auth.Root) == nil:

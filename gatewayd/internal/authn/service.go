@@ -254,7 +254,7 @@ func (g *Guard) Authenticate(ctx context.Context, r *etcdserverpb.AuthenticateRe
 	}
 	matches := false
 	if err := g.costly(ctx, func() error {
-		matches = bcrypt.CompareHashAndPassword(u.Password, []byte(r.Password)) == nil
+		matches = bcrypt.CompareHashAndPassword(u.Password, g.hashedForm(u, r.Password)) == nil
 		return nil
 	}); err != nil {
 		return nil, err

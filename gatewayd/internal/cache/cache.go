@@ -2,6 +2,7 @@ package cache
 
 import (
 	"context"
+	"hash/maphash"
 	"log/slog"
 	"slices"
 	"sync"
@@ -11,6 +12,7 @@ import (
 	"github.com/quartet-kv/quartet/proto/buspb"
 	"github.com/quartet-kv/quartet/proto/storepb"
 	"github.com/quartet-kv/quartet/services/bus"
+	"github.com/quartet-kv/quartet/services/kv"
 	"github.com/quartet-kv/quartet/services/logid"
 	"github.com/quartet-kv/quartet/services/store"
 )
@@ -39,21 +41,30 @@ type Config struct {
 	Bytes int64
 	// Prefixes, unless it is empty, restricts the cache to the keys with these prefixes.
 	Prefixes []string
+	// Preload makes the cache keep all keys that fit, also those that nobody reads.
+	Preload bool
 }
 
-// Cache is safe for concurrent use.
+// Cache is safe for concurrent use. Range and Txn of a nil Cache leave every read to a store.
 type Cache struct {
 	Deps
 	config Config
 	// eligible are the keys that may be cached.
-	eligible []span
+	eligible []kv.Span
 	began    time.Time
-	misses   *misses
-	// keyLoads and rangeLoads queue the loads that misses have caused. emptied has a token after a Reset.
-	keyLoads, rangeLoads chan load
-	emptied              chan struct{}
+	// smallLoads and otherLoads queue the loads that misses have caused. emptied has a token after a Reset.
+	smallLoads, otherLoads chan *load
+	emptied                chan struct{}
 	// counts is indexed by countOf.
 	counts [4]atomic.Int64
+	// balance is the bytes of all misses less those of the loads that they have caused.
+	balance atomic.Int64
+
+	misses struct {
+		sync.Mutex
+		seed maphash.Seed
+		byID map[uint64]miss
+	}
 
 	mu struct {
 		sync.RWMutex
@@ -71,23 +82,22 @@ type position struct {
 	at                logid.ID
 	term, authVersion uint64
 	revision, compact int64
-	// preloaded is true once the attempt to load all keys has ended.
+	// preloaded is true once the attempt to load all keys has ended, or if none is made.
 	preloaded bool
 }
 
 // New returns an empty Cache. It loads nothing without Run.
 func New(cfg Config, d Deps) *Cache {
 	c := &Cache{
-		Deps: d, config: cfg, eligible: spansOf(cfg.Prefixes), began: time.Now(), misses: newMisses(cfg.Bytes),
-		keyLoads: make(chan load, keyLoadsMax), rangeLoads: make(chan load, rangeLoadsMax), emptied: make(chan struct{}, 1),
+		Deps: d, config: cfg, eligible: spansOf(cfg.Prefixes), began: time.Now(), emptied: make(chan struct{}, 1),
+		smallLoads: make(chan *load, queuedLoadsMax), otherLoads: make(chan *load, queuedLoadsMax),
 	}
+	c.misses.seed, c.misses.byID = maphash.MakeSeed(), map[uint64]miss{}
 	c.mu.recent.bytesMax = min(cfg.Bytes/8, recentBytesMax)
-	c.mu.segments, c.mu.moved = newSegments(c.capacity()), make(chan struct{})
+	c.mu.segments = newSegments(cfg.Bytes - c.mu.recent.bytesMax - cfg.Bytes/cacheBytesPerMiss*missBytes)
+	c.mu.moved = make(chan struct{})
 	return c
 }
-
-// capacity returns the memory for the segments.
-func (c *Cache) capacity() int64 { return c.config.Bytes - c.mu.recent.bytesMax - c.misses.bytes() }
 
 // now returns the present time, which is after the zero moment.
 func (c *Cache) now() moment { return 1 + moment(time.Since(c.began)/tick) }
@@ -107,18 +117,24 @@ func (c *Cache) announceLocked() {
 func (c *Cache) Accept(b *buspb.Batch) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
+	var idleBefore moment
+	if !c.config.Preload {
+		idleBefore = c.mu.segments.idleBefore(c.now())
+	}
 	for _, r := range b.Revisions {
 		c.mu.recent.add(r)
 		for _, e := range r.Events {
-			err := c.mu.segments.apply(e)
+			err := c.mu.segments.apply(e, idleBefore)
 			if err != nil {
 				return err
 			}
 		}
 	}
-	if b.Omitted != nil {
+	if b.Omitted != nil || c.mu.segments.bytes+c.mu.segments.reserved == 0 { // an empty cache needs no past
 		c.mu.recent.reset(b.Revision)
-		c.mu.segments.dropIf(func(s span) bool { return bus.MayHold(b.Omitted, []byte(s.lo), []byte(s.hi)) })
+	}
+	if b.Omitted != nil {
+		c.mu.segments.dropIf(func(s kv.Span) bool { return bus.MayHold(b.Omitted, []byte(s.Lo), []byte(s.Hi)) })
 		c.preloadSoon()
 	}
 	c.mu.segments.makeRoom(0, never)
@@ -143,9 +159,10 @@ func (c *Cache) Reset(p bus.Position) {
 	defer c.mu.Unlock()
 	c.mu.position = position{
 		resets: c.mu.resets + 1, at: p.At, term: uint64(p.Term), authVersion: p.AuthRevision, revision: p.Revision, compact: p.CompactRevision,
+		preloaded: !c.config.Preload,
 	}
 	c.mu.recent.reset(p.Revision)
-	c.mu.segments = newSegments(c.capacity())
+	c.mu.segments.dropIf(func(kv.Span) bool { return true })
 	c.announceLocked()
 	c.preloadSoon()
 }
@@ -157,7 +174,7 @@ type Stats struct {
 	SerializableReads, SerializableMisses int64
 	Bytes, CapacityBytes                  int64
 	Revision                              int64
-	// Ready is true once the cache has loaded all keys, or has found that they do not fit. Complete is true while it has them all.
+	// Ready is true once the cache follows the change feed and any preload has ended. Complete is true while it has all keys.
 	Ready, Complete bool
 }
 
@@ -181,6 +198,6 @@ func (c *Cache) Stats() Stats {
 	defer c.mu.RUnlock()
 	s.Bytes, s.Revision = c.mu.segments.bytes+c.mu.recent.bytes, c.mu.revision
 	s.Ready = c.mu.preloaded
-	s.Complete = !slices.ContainsFunc(c.eligible, func(all span) bool { return !c.mu.segments.cover(all) })
+	s.Complete = !slices.ContainsFunc(c.eligible, func(all kv.Span) bool { return !c.mu.segments.cover(all) })
 	return s
 }

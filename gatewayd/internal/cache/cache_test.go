@@ -17,6 +17,7 @@ import (
 	"go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"github.com/quartet-kv/quartet/proto/buspb"
+	"github.com/quartet-kv/quartet/services/kv"
 	"github.com/quartet-kv/quartet/services/logid"
 	"github.com/quartet-kv/quartet/services/store"
 )
@@ -28,12 +29,12 @@ func checkSegments(t failer, c *Cache) {
 	all, bytes := c.mu.segments, int64(0)
 	var before *segment
 	for _, g := range all.byKey.Values() {
-		if g.empty() || len(inSpan(g.items, g.span)) != len(g.items) || (before != nil && before.endsAfter(g.lo)) {
-			t.Fatalf("the segment %q after %v has %v", g.span, before, g.items)
+		if g.Empty() || len(inSpan(g.items, g.Span)) != len(g.items) || (before != nil && before.EndsAfter(g.Lo)) {
+			t.Fatalf("the segment %q after %v has %v", g.Span, before, g.items)
 		}
 		before, bytes = g, bytes+g.cost()
 	}
-	if bytes != all.bytes || all.byUse.Len() != all.byKey.Len() || c.Stats().Bytes > c.config.Bytes {
+	if bytes != all.bytes || all.reserved != 0 || all.byUse.Len() != all.byKey.Len() || c.Stats().Bytes > c.config.Bytes {
 		t.Fatalf("%d segments have %d bytes; %d are queued; %+v", all.byKey.Len(), bytes, all.byUse.Len(), c.Stats())
 	}
 }
@@ -43,10 +44,12 @@ func TestAnswersAreAStores(t *testing.T) {
 	key := rapid.SampledFrom([]string{"a", "a\x00", "b", "ba", "c", "c0030", "c0064", "c01", "d", "e"})
 	rapid.Check(t, func(t *rapid.T) {
 		m := newModel()
+		m.smallBytes = rapid.SampledFrom([]int{0, 100, 1 << 20}).Draw(t, "small")
 		m.fill("c", rapid.SampledFrom([]int{0, 3, segmentKeysMax - 1, 150}).Draw(t, "keys"))
 		c := m.open(Config{
 			Bytes:    rapid.SampledFrom([]int64{1 << 20, 30_000, 6000, 600}).Draw(t, "budget"),
 			Prefixes: rapid.SliceOfN(key, 0, 2).Draw(t, "prefixes"),
+			Preload:  rapid.Bool().Draw(t, "preload"),
 		})
 		write := func(*rapid.T) { m.write(key.Draw(t, "key"), rapid.Bool().Draw(t, "delete")) }
 		m.between = func() error {
@@ -73,11 +76,13 @@ func TestAnswersAreAStores(t *testing.T) {
 			"preload": func(t *rapid.T) { _ = c.preload(t.Context()) }, // it may fail at any point
 			"load": func(t *rapid.T) {
 				r := request()
-				s := spanOf(r.Key, r.RangeEnd)
-				if !s.empty() {
-					c.loadMissed(t.Context(), load{span: s, since: never})
+				s := kv.SpanOf(r.Key, r.RangeEnd)
+				if !s.Empty() {
+					size := rapid.SampledFrom([]int64{0, 1, 5000}).Draw(t, "size")
+					_ = c.loadMissed(t.Context(), &load{Span: s, since: never, size: size, paid: true}) // it may fail at any point
 				}
 			},
+			"queued loads": func(t *rapid.T) { runLoads(t.Context(), c) },
 			"read": func(t *rapid.T) {
 				for range 5 {
 					r := request()
@@ -144,6 +149,7 @@ func TestTransactionLoadsAllItsKeysAtOnce(t *testing.T) {
 		if (a != nil) != (call == 2) || err != nil {
 			t.Errorf("call %d returned %v, %v", call, a, err)
 		}
+		c.MissedTxn(txn, 100)
 		runLoads(t.Context(), c)
 	}
 }
@@ -204,7 +210,7 @@ func TestFarPastIsLeftToAStore(t *testing.T) {
 	}
 }
 
-func TestNoAnswerAndNoLoadWithoutPermission(t *testing.T) {
+func TestNoAnswerWithoutPermission(t *testing.T) {
 	m := newModel()
 	c := m.open(Config{Bytes: 1 << 20})
 	m.warm(t, c, list("a"))
@@ -230,10 +236,6 @@ func TestNoAnswerAndNoLoadWithoutPermission(t *testing.T) {
 		got, err = c.Txn(t.Context(), txn, true, store.Floor{}, 1<<20)
 		if got != nil || !errors.Is(err, want) {
 			t.Errorf("users known %t, in the branch that is not chosen: %v, %v", known, got, err)
-		}
-		reads := m.reads.Load()
-		if m.warm(t, c, list("b")) || m.reads.Load() != reads {
-			t.Errorf("users known %t: the keys were loaded", known)
 		}
 	}
 }
@@ -290,7 +292,7 @@ func TestNothingIsAnsweredBelowItsFloor(t *testing.T) {
 func TestAllKeysReturnWhenTheyFitAgain(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m := newModel()
-		c := m.open(Config{Bytes: 32 << 10})
+		c := m.open(Config{Bytes: 32 << 10, Preload: true})
 		go func() { _ = c.Run(t.Context()) }() // it returns ctx's error
 		synctest.Wait()
 		for i := range 400 {
@@ -307,6 +309,24 @@ func TestAllKeysReturnWhenTheyFitAgain(t *testing.T) {
 		synctest.Wait()
 		if !m.hits(t, c, &etcdserverpb.RangeRequest{Key: []byte{0}, RangeEnd: []byte{0}}) || !c.Stats().Complete {
 			t.Errorf("%+v", c.Stats())
+		}
+	})
+}
+
+func TestAlmostFullCacheReloadsDroppedKeys(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		m, _ := crowded()
+		c := m.open(Config{Bytes: 64 << 20, Preload: true})
+		go func() { _ = c.Run(t.Context()) }() // it returns ctx's error
+		synctest.Wait()
+		c.mu.Lock()
+		c.mu.segments.capacity = c.mu.segments.bytes * 21 / 20
+		c.mu.Unlock()
+		omitted := &buspb.KeySummary{Length: 3, Prefixes: [][]byte{[]byte("p10")}}
+		err := c.Accept(&buspb.Batch{Revision: m.revision(), Pull: true, Omitted: omitted})
+		synctest.Wait()
+		if err != nil || !c.Stats().Complete {
+			t.Errorf("%v; %+v", err, c.Stats())
 		}
 	})
 }

@@ -8,8 +8,20 @@
 // which keys do not exist. All segments are at the revision of the change feed. The most recent revisions (recent.go)
 // turn them back for a read of the past, and bring the result of a load up to date.
 //
-//   - If all keys seem to fit, the cache loads them without waiting for a read (preload.go).
-//   - Otherwise it loads a key or a range after the second read that has missed it (misses.go, load.go).
+// # Loads
+//
+// The second miss of a span loads it (misses.go, load.go). Loads read at most about as many bytes as misses:
+//
+//   - A miss that has returned all key-values of its span has paid for the load, and shows the span's size (cost.go).
+//   - Any other load waits while the loads so far have read more than the misses. The pages of the previous list may show
+//     its size. If the size is unknown, the load takes only what a store sends without a scan.
+//   - A load reserves the room of a known size first. If the span does not fit, the load evicts nothing.
+//
+// With Config.Preload, the cache also loads all keys that fit into its free room (preload.go).
+//
+// # Eviction
+//
+//   - Without Config.Preload, a write drops a segment that reads have stopped using.
 //   - Writes that exceed the capacity evict the least recently used segments.
 //   - A load evicts only segments that nobody has used since the first of its two misses, nor within protectedMin. So one
 //     scan evicts nothing, and a repeated scan evicts only keys that are read less often.

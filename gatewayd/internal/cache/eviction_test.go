@@ -1,7 +1,6 @@
 package cache
 
 import (
-	"errors"
 	"fmt"
 	"strings"
 	"testing"
@@ -11,8 +10,10 @@ import (
 	"go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"github.com/quartet-kv/quartet/services/keyspace"
-	"github.com/quartet-kv/quartet/services/store"
+	"github.com/quartet-kv/quartet/services/kv"
 )
+
+const protectedTime = time.Duration(protectedMin) * tick
 
 // crowded returns a cache that has room for about 1,000 of the model's 10,000 keys.
 func crowded() (*model, *Cache) {
@@ -26,9 +27,8 @@ func crowded() (*model, *Cache) {
 
 // warm reads a range until it is loaded.
 func (m *model) warm(t *testing.T, c *Cache, r *etcdserverpb.RangeRequest) (cached bool) {
-	for range 40 { // another span may be in the way of the first miss
-		_, _ = c.Range(t.Context(), r, store.Floor{}, 1) // the last read checks the result
-	}
+	m.hits(t, c, r)
+	m.hits(t, c, r)
 	runLoads(t.Context(), c)
 	return m.hits(t, c, r)
 }
@@ -36,14 +36,11 @@ func (m *model) warm(t *testing.T, c *Cache, r *etcdserverpb.RangeRequest) (cach
 func TestScansDoNotEvictTheHotKeys(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m, c := crowded()
-		if !errors.Is(c.preload(t.Context()), errNoRoom) || c.Stats().Bytes != 0 {
-			t.Fatalf("keys that do not fit were loaded: %+v", c.Stats())
-		}
 		hot := []*etcdserverpb.RangeRequest{list("p10/"), list("p11/"), list("p12/"), get("p50/0001"), get("absent")}
 		for _, r := range hot {
 			m.warm(t, c, r)
 		}
-		time.Sleep(protectedMin / 2)
+		time.Sleep(protectedTime / 2)
 		reads := m.reads.Load()
 		for i := range 100 {
 			m.hits(t, c, list(fmt.Sprintf("p%02d/", i)))
@@ -70,7 +67,7 @@ func TestUnusedKeysGiveWay(t *testing.T) {
 		m, c := crowded()
 		m.warm(t, c, list("p10/"))
 		for i := 20; i < 50; i++ {
-			time.Sleep(protectedMin / 2)
+			time.Sleep(protectedTime / 2)
 			if !m.hits(t, c, list("p10/")) || !m.warm(t, c, list(fmt.Sprint("p", i, "/"))) {
 				t.Fatalf("after %d prefixes, a range that clients read is not cached", i)
 			}
@@ -103,22 +100,19 @@ func TestHotKeysOutlastTheGrowthOfTheData(t *testing.T) {
 	})
 }
 
-// Some of the keys share a slot in the table of misses.
+// The keys are more than the cache remembers as missed.
 func TestKeysThatAreReadInTurnsAreCached(t *testing.T) {
-	_, c := crowded()
-	const keys, rounds = 700, 20
+	m := newModel()
+	c := m.open(Config{Bytes: 640 << 10})
+	const keys, passes = 800, 4
 	missed := 0
-	for range rounds {
+	for range passes {
 		missed = 0
 		for i := range keys {
-			s := keySpan(fmt.Append(nil, "absent", i))
-			if !c.mu.segments.cover(s) {
+			if !m.hits(t, c, get(fmt.Sprint("absent", i))) {
 				missed++
-				c.missed(s, c.now())
 			}
-			for len(c.keyLoads) > 0 {
-				c.mu.segments.add((<-c.keyLoads).span, nil, c.now())
-			}
+			runLoads(t.Context(), c)
 		}
 	}
 	if missed > keys/20 {
@@ -131,7 +125,7 @@ func TestGetsKeepAListedRange(t *testing.T) {
 		m, c := crowded()
 		m.warm(t, c, list("p10/"))
 		for i := 20; i < 40; i++ {
-			time.Sleep(protectedMin / 2)
+			time.Sleep(protectedTime / 2)
 			if !m.hits(t, c, get("p10/0001")) {
 				t.Fatal("the key was evicted")
 			}
@@ -143,11 +137,12 @@ func TestGetsKeepAListedRange(t *testing.T) {
 func TestCountsKeepNoRange(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m, c := crowded()
-		count := &etcdserverpb.RangeRequest{Key: []byte("p10/"), RangeEnd: []byte("p19/"), CountOnly: true}
-		if !m.warm(t, c, count) {
+		count := &etcdserverpb.RangeRequest{Key: []byte("p10/"), RangeEnd: []byte("p18/"), CountOnly: true}
+		m.warm(t, c, &etcdserverpb.RangeRequest{Key: count.Key, RangeEnd: count.RangeEnd})
+		if !m.hits(t, c, count) {
 			t.Fatal("the count is not cached")
 		}
-		time.Sleep(2 * protectedMin)
+		time.Sleep(2 * protectedTime)
 		m.hits(t, c, count)
 		if !m.warm(t, c, &etcdserverpb.RangeRequest{Key: []byte("p50/"), RangeEnd: []byte("p55/")}) {
 			t.Error("the counted keys keep a list out")
@@ -159,31 +154,69 @@ func TestListReplacesItsCachedKeys(t *testing.T) {
 	m, c := crowded()
 	for i := range 700 {
 		key := fmt.Sprintf("p%02d/%04d", 10+i/100, i%100)
-		items := []keyspace.Item{{Key: append(make([]byte, 0, 350), key...)}}
-		c.mu.segments.add(keySpan([]byte(key)), items, c.now())
+		items := []keyspace.Item{{Key: []byte(key), Value: []byte(m.padding)}}
+		c.mu.segments.add(kv.SpanOf([]byte(key), nil), items, c.now())
 	}
-	if !m.warm(t, c, &etcdserverpb.RangeRequest{Key: []byte("p10/"), RangeEnd: []byte("p19/")}) {
+	if !m.warm(t, c, &etcdserverpb.RangeRequest{Key: []byte("p10/"), RangeEnd: []byte("p18/")}) {
 		t.Errorf("the list is not cached: %+v", c.Stats())
 	}
 }
 
-// The first keys are small, so the sample suggests that the range fits.
-func TestRangeThatIsTooLargeIsTriedOnceForAllItsPages(t *testing.T) {
-	m := newModel()
-	m.padding = strings.Repeat("v", 5000)
-	m.fill("q/", 1000)
-	m.padding = ""
-	m.fill("q/", sampleKeys)
-	c := m.open(Config{Bytes: 640 << 10})
-	m.warm(t, c, list("q/"))
-	reads := m.reads.Load()
-	for page := range 10 {
-		r := list("q/")
-		r.Key, r.Limit = fmt.Appendf(nil, "q/%04d", 100*page+1), 100
-		m.warm(t, c, r)
+// listInPages reads a prefix as Kubernetes does, and reports whether the cache has served all pages.
+func (m *model) listInPages(t failer, c *Cache, prefix string, limit int64) (cached bool) {
+	r := list(prefix)
+	r.Limit = limit
+	for cached = true; ; r.Revision = m.revision() {
+		cached = m.hits(t, c, r) && cached
+		runLoads(t.Context(), c)
+		page := m.answer(r, m.revision())
+		if !page.More {
+			return cached
+		}
+		r.Key = fmt.Appendf(nil, "%s\x00", page.Kvs[limit-1].Key)
 	}
-	if c.Stats().Bytes != 0 || m.reads.Load() != reads {
-		t.Errorf("%d more reads at the store; %+v", m.reads.Load()-reads, c.Stats())
+}
+
+func TestPagesRevealTheSizeOfAList(t *testing.T) {
+	m, c := crowded()
+	for pass, want := range []bool{false, false, true} {
+		if m.listInPages(t, c, "p10/", 7) != want {
+			t.Errorf("pass %d is cached: %t", pass, !want)
+		}
+	}
+}
+
+// The first keys of each range are small, and the hot keys have lost their protection whenever the range is read.
+func TestRangeWithoutRoomEvictsNothing(t *testing.T) {
+	for name, keys := range map[string]int{"beyond the capacity": 110, "beside the protected keys": 85} {
+		synctest.Test(t, func(t *testing.T) {
+			m, c := crowded()
+			m.padding = strings.Repeat("v", 5000)
+			m.fill("q/", keys)
+			m.padding = ""
+			m.fill("q/", 10)
+			m.reset(c, len(m.news))
+			m.warm(t, c, list("p10/"))
+			m.warm(t, c, list("p11/"))
+			m.warm(t, c, list("p12/"))
+			count := list("q/")
+			count.CountOnly = true
+			for _, read := range []func(){
+				func() { m.warm(t, c, count) },
+				func() { m.warm(t, c, list("q/")) },
+				func() { m.listInPages(t, c, "q/", 10); m.listInPages(t, c, "q/", 10) },
+			} {
+				time.Sleep(2 * time.Duration(noRoomPause) * tick)
+				m.hits(t, c, list("p11/"))
+				m.hits(t, c, list("p12/"))
+				loaded := m.sent.Load() - m.uncached.Load()
+				read()
+				loaded = m.sent.Load() - m.uncached.Load() - loaded
+				if !m.hits(t, c, list("p10/")) || loaded > 100 {
+					t.Fatalf("%s: loads have read %d bytes; %+v", name, loaded, c.Stats())
+				}
+			}
+		})
 	}
 }
 

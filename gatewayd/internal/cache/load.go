@@ -3,13 +3,9 @@ package cache
 import (
 	"context"
 	"errors"
-	"fmt"
-	"math"
-	"slices"
-	"sync"
 	"time"
 
-	"google.golang.org/protobuf/encoding/protowire"
+	"golang.org/x/sync/errgroup"
 	"google.golang.org/protobuf/proto"
 
 	"go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -21,226 +17,103 @@ import (
 )
 
 const (
-	// Single keys and ranges have their own loaders and queues, because only ranges take a turn at a store.
-	keyLoaders, keyLoadsMax     = 32, 1024
-	rangeLoaders, rangeLoadsMax = 2, 256
-	// boundsBytesMax limits the bounds of a span that is loaded for a miss, and so the memory of the queues.
-	boundsBytesMax = 4 << 10
-	// loadPause is the least time between two loads of a span. The other pauses follow errNoRoom and errTooLarge.
-	loadPause     = time.Second
-	noRoomPause   = 15 * time.Second
-	tooLargePause = time.Minute
-	// protectedMin is how long a read protects its segments from loads, even if two clients start the same scan at once.
-	protectedMin = 10 * time.Second
+	// A paid load of at most smallLoadBytes needs one batched read, so many of them run at once. Other loads may need a
+	// store's turn to scan, or may overdraw the balance. Each kind has a queue of queuedLoadsMax.
+	smallLoadBytes               = 256 << 10
+	smallLoadsMax, otherLoadsMax = 1024, 4
+	queuedLoadsMax               = 8192
 	// silenceMax ends a load that receives nothing, so that a later one can use another store.
 	silenceMax = time.Minute
-	// sampleKeys is the number of keys from which the size of a range is estimated.
-	sampleKeys = 16
 )
 
 var (
-	errNoRoom   = errors.New("cache: the keys do not fit")
-	errTooLarge = fmt.Errorf("%w into the empty cache", errNoRoom)
+	errNoRoom = errors.New("cache: the keys do not fit")
+	errUnpaid = errors.New("cache: the misses have not paid for the keys")
 	// errOvertaken means that the recent revisions cannot bring the keys of a load up to date.
 	errOvertaken = errors.New("cache: too many changes arrived during a load")
 )
 
-// load is a request to cache a span.
+// load is an attempt to cache a span. Its lower bound advances as the keys are installed.
 type load struct {
-	span
-	// since protects the segments that were used at that moment or later. The zero moment protects all segments.
+	kv.Span
+	// since protects the segments that were used at that moment or later. It is 0 for a preload, which evicts nothing.
 	since moment
-	// keys is the number of keys in the span, or 0 if it is unknown.
-	keys int64
-}
-
-// missed records a read of a span that is not cached, and queues a load if it is the second one. A full queue drops the load.
-func (c *Cache) missed(s span, now moment) {
-	if len(s.lo)+len(s.hi) > boundsBytesMax || !slices.ContainsFunc(c.eligible, s.within) || c.misses.last(s.pages()) > now {
-		return
-	}
-	last := c.misses.last(s)
-	if last == 0 {
-		c.misses.setFirst(s, now)
-	}
-	if last == 0 || last > now {
-		return
-	}
-	c.misses.set(s, now)
-	queue := c.rangeLoads
-	if s.single() {
-		queue = c.keyLoads
-	}
-	select {
-	case queue <- load{span: s, since: max(1, min(last, now-moment(protectedMin/tick)))}:
-		c.misses.set(s, now+moment(loadPause/tick))
-	default:
-	}
+	// size is the room that the span needs, or 0 if that is unknown. reserved is the room that the load holds unfilled.
+	size, reserved int64
+	// paid is true if the miss that caused the load has cost as much as the load will.
+	paid bool
+	read Cost
 }
 
 // Run loads keys until ctx ends, and returns its error.
 func (c *Cache) Run(ctx context.Context) error {
-	var loaders sync.WaitGroup
-	for range keyLoaders {
-		loaders.Go(func() { c.runLoader(ctx, c.keyLoads) })
+	var running errgroup.Group
+	running.Go(func() error { return c.runLoads(ctx, c.smallLoads, smallLoadsMax) })
+	running.Go(func() error { return c.runLoads(ctx, c.otherLoads, otherLoadsMax) })
+	if c.config.Preload {
+		c.runPreloads(ctx)
 	}
-	for range rangeLoaders {
-		loaders.Go(func() { c.runLoader(ctx, c.rangeLoads) })
-	}
-	c.runPreloads(ctx)
-	loaders.Wait()
-	return ctx.Err()
+	return running.Wait()
 }
 
-func (c *Cache) runLoader(ctx context.Context, queue <-chan load) {
+func (c *Cache) runLoads(ctx context.Context, queue <-chan *load, limit int) error {
+	var loads errgroup.Group
+	loads.SetLimit(limit)
 	for {
 		select {
 		case l := <-queue:
-			c.loadMissed(ctx, l)
+			loads.Go(func() error { return c.loadMissed(ctx, l) })
 		case <-ctx.Done():
-			return
+			_ = loads.Wait() // each load has logged its error
+			return ctx.Err()
 		}
 	}
 }
 
-// loadMissed makes one attempt. After a failure, later misses cause the next one.
-func (c *Cache) loadMissed(ctx context.Context, l load) {
+// load reserves the room of a span, reads the span at the cache's revision, and installs it chunk by chunk. If the change
+// feed overtakes it, load continues at a later revision for as long as it makes progress.
+func (c *Cache) load(ctx context.Context, l *load) error {
 	c.mu.Lock()
-	wanted := c.mu.resets > 0 && !c.mu.segments.cover(l.span)
-	wanted = wanted && (!l.single() || c.makeRoomLocked(l, segmentBytes+itemBytes)) // a load that cannot succeed needs no store
+	bytes := l.size
+	if bytes > 0 && bytes <= c.mu.segments.capacity {
+		bytes -= c.mu.segments.spare(l.Span, c.now())
+	}
+	fits := c.mu.resets > 0 && c.reserveLocked(l, max(bytes, segmentBytes), l.since)
 	c.mu.Unlock()
-	if !wanted {
-		return
-	}
-	var err error
-	if !l.single() {
-		l.keys, err = c.countKeys(ctx, l.span)
-	}
-	if err == nil {
-		err = c.load(ctx, l)
-	}
-	switch {
-	case err == nil:
-		return
-	case errors.Is(err, errTooLarge):
-		c.misses.set(l.pages(), c.now()+moment(tooLargePause/tick))
-	case errors.Is(err, errNoRoom) && !l.single():
-		c.misses.set(l.span, c.now()+moment(noRoomPause/tick))
-	}
-	c.Log.Debug("loading keys into the cache failed; stores serve them", "err", err)
-}
-
-// makeRoomLocked reports whether some bytes fit in place of the segments within a load's span.
-func (c *Cache) makeRoomLocked(l load, bytes int64) bool {
-	return c.mu.segments.makeRoom(bytes-c.mu.segments.spare(l.span, c.now()), l.since)
-}
-
-// countKeys returns the number of keys in a range. It returns errTooLarge if the range would exceed the cache even if all
-// its keys were like the smallest of a sample.
-func (c *Cache) countKeys(ctx context.Context, s span) (count int64, err error) {
-	at, _ := c.position()
-	r := s.request(0)
-	r.Limit = sampleKeys
-	smallest := int64(math.MaxInt32)
-	err = c.scan(ctx, r, at, func(items []keyspace.Item, chunk *storepb.ScanChunk) error {
-		for i := range items {
-			smallest = min(smallest, costOf(&items[i]))
-		}
-		count = chunk.Count
-		return nil
-	})
-	if err == nil && smallest*count > c.capacity() {
-		return count, errTooLarge
-	}
-	return count, err
-}
-
-// load reads a span at the cache's revision, and installs it chunk by chunk. If the change feed overtakes it, load continues
-// at a later revision for as long as it makes progress. It gives up once the keys so far suggest twice the capacity.
-func (c *Cache) load(ctx context.Context, l load) error {
-	var keys, bytes int64
-	for {
-		at, _ := c.position()
-		from := l.lo
-		err := c.fetch(ctx, l.span, at, func(items []keyspace.Item, chunk *storepb.ScanChunk) error {
-			part := l
-			if !chunk.Last {
-				if len(items) == 0 {
-					return nil
-				}
-				part.hi = keySpan(items[len(items)-1].Key).hi
-				keys += int64(len(items))
-				bytes += (&segment{items: items}).cost()
-				if bytes/keys*l.keys > 2*c.capacity() {
-					return errTooLarge
-				}
-			}
-			if part.empty() { // the previous chunk has ended with the last possible key
-				return nil
-			}
-			err := c.install(part, items, at)
-			if err == nil {
-				l.lo = part.hi
-			}
-			return err
-		})
-		if !errors.Is(err, errOvertaken) || l.lo == from {
-			return err
-		}
-	}
-}
-
-// install brings the keys of a span from an earlier position up to date, and adds them.
-func (c *Cache) install(l load, items []keyspace.Item, at position) error {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	later, ok := c.mu.recent.after(at.revision)
-	if !ok || c.mu.resets != at.resets {
-		return errOvertaken
-	}
-	items, err := patch(items, changesIn(later, l.span, false), parseCopy)
-	if err != nil {
-		return err
-	}
-	if !c.makeRoomLocked(l, (&segment{span: l.span, items: items}).cost()) {
+	if !fits {
 		return errNoRoom
 	}
-	var used moment
-	if l.since != 0 {
-		used = c.now()
+	defer func() {
+		c.mu.Lock()
+		defer c.mu.Unlock()
+		c.mu.segments.reserved -= l.reserved
+	}()
+	for {
+		at, _ := c.position()
+		from := l.Lo
+		err := c.fetch(ctx, l, at)
+		if !errors.Is(err, errOvertaken) || l.Lo == from {
+			return err
+		}
 	}
-	c.mu.segments.replace(l.span, items, used)
-	c.mu.segments.makeRoom(0, never) // the estimate omits the segments into which the keys are split
-	return nil
 }
 
-// receiver takes the keys of one chunk.
-type receiver func([]keyspace.Item, *storepb.ScanChunk) error
+// reserveLocked raises the room that a load holds to some bytes. If they do not fit, it evicts nothing and returns false.
+func (c *Cache) reserveLocked(l *load, bytes int64, since moment) bool {
+	more := max(0, bytes-l.reserved)
+	if !c.mu.segments.makeRoom(more, since) {
+		return false
+	}
+	l.reserved += more
+	c.mu.segments.reserved += more
+	return true
+}
 
 // fetch reads a span at the revision of a position. The store must have that very position, so it has no abandoned entries.
-func (c *Cache) fetch(ctx context.Context, s span, at position, receive receiver) error {
-	r := s.request(at.revision)
-	if !s.single() {
-		return c.scan(ctx, r, at, receive)
-	}
-	body, err := proto.Marshal(r)
-	if err != nil {
-		return err
-	}
-	limited, cancel := context.WithTimeout(ctx, silenceMax)
-	defer cancel()
-	result, err := c.Reader.Read(limited, &storepb.ReadRequest{Kind: storepb.ReadRequest_RANGE, Body: body}, store.FloorAt(at.at, at.revision))
-	if err != nil {
-		return err
-	}
-	if result.Large {
-		return c.scan(ctx, r, at, receive)
-	}
-	return receive.chunk(&storepb.ScanChunk{Kvs: result.Body, Last: true})
-}
-
-func (c *Cache) scan(ctx context.Context, r *etcdserverpb.RangeRequest, at position, receive receiver) error {
-	body, err := proto.Marshal(r)
+// Except for a preload, a scan needs a known size, and ends beyond twice that size.
+func (c *Cache) fetch(ctx context.Context, l *load, at position) error {
+	key, end := l.Wire()
+	body, err := proto.Marshal(&etcdserverpb.RangeRequest{Key: key, RangeEnd: end, Revision: at.revision, Serializable: true})
 	if err != nil {
 		return err
 	}
@@ -248,33 +121,80 @@ func (c *Cache) scan(ctx context.Context, r *etcdserverpb.RangeRequest, at posit
 	defer cancel()
 	silence := time.AfterFunc(silenceMax, cancel)
 	defer silence.Stop()
+	result, err := c.Reader.Read(ctx, &storepb.ReadRequest{Kind: storepb.ReadRequest_RANGE, Body: body}, store.FloorAt(at.at, at.revision))
+	switch {
+	case err != nil:
+		return err
+	case !result.Large:
+		return c.receive(l, &storepb.ScanChunk{Kvs: result.Body, Last: true}, at)
+	case l.size == 0 && l.since != 0:
+		return errNoRoom
+	}
 	req := &storepb.ScanRequest{
 		Range: body, MinRevision: at.revision,
 		Epoch: uint64(at.at.Epoch), MinIndex: uint64(at.at.Index), MinTerm: uint64(at.at.Term), MinLeadership: at.at.Leadership,
 	}
 	return c.Reader.Scan(ctx, req, func(chunk *storepb.ScanChunk) error {
 		silence.Reset(silenceMax)
-		return receive.chunk(chunk)
+		if l.since != 0 && l.read.bytes > 2*l.size {
+			return errNoRoom
+		}
+		return c.receive(l, chunk, at)
 	})
 }
 
-// chunk decodes the key-values among the fields of a RangeResponse.
-func (receive receiver) chunk(chunk *storepb.ScanChunk) error {
-	var items []keyspace.Item
-	for fields := chunk.Kvs; len(fields) > 0; {
-		number, _, length := protowire.ConsumeField(fields)
-		if length < 0 {
-			return kv.ErrMalformed
-		}
-		if number == kv.FieldKvs {
-			encoded, _ := protowire.ConsumeBytes(fields[protowire.SizeTag(number):])
-			it, err := parseCopy(encoded)
-			if err != nil {
-				return err
-			}
-			items = append(items, it)
-		}
-		fields = fields[length:]
+// receive decodes and installs the next chunk of a load.
+func (c *Cache) receive(l *load, chunk *storepb.ScanChunk, at position) error {
+	kvs, err := l.read.Add(chunk)
+	if err != nil || (len(kvs) == 0 && !chunk.Last) {
+		return err
 	}
-	return receive(items, chunk)
+	items := make([]keyspace.Item, len(kvs))
+	for i := range kvs {
+		items[i], err = parseCopy(kvs[i])
+		if err != nil {
+			return err
+		}
+	}
+	part := l.Span
+	if !chunk.Last {
+		part.Hi = kv.SpanOf(items[len(items)-1].Key, nil).Hi
+	}
+	if part.Empty() { // the previous chunk has ended with the last possible key
+		return nil
+	}
+	return c.install(l, part, items, at)
+}
+
+// install brings the next part of a load from an earlier position up to date, and adds it. Only the last part may evict
+// beyond the reserved room, because it completes the span.
+func (c *Cache) install(l *load, part kv.Span, items []keyspace.Item, at position) error {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	later, ok := c.mu.recent.after(at.revision)
+	if !ok || c.mu.resets != at.resets {
+		return errOvertaken
+	}
+	items, err := patch(items, changesIn(later, part, false), parseCopy)
+	if err != nil {
+		return err
+	}
+	var used, since moment
+	if l.since != 0 {
+		used = c.now()
+	}
+	if part.Hi == l.Hi {
+		since = l.since
+	}
+	all := c.mu.segments
+	bytes := (&segment{Span: part, items: items}).cost() - all.spare(part, c.now())
+	if !c.reserveLocked(l, bytes, since) {
+		return errNoRoom
+	}
+	l.reserved -= bytes
+	all.reserved -= bytes
+	l.Lo = part.Hi
+	all.replace(part, items, used)
+	all.makeRoom(0, never) // bytes omits the segments into which the keys are split
+	return nil
 }

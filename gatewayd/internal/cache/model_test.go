@@ -34,9 +34,15 @@ type model struct {
 	// reads counts the reads at the store, and padding is appended to each value.
 	reads   atomic.Int64
 	padding string
+	// smallBytes is the size above which a range needs a scan.
+	smallBytes int
+	// sent counts the bytes for misses and loads, with all of an abandoned scan. uncached counts those of all reads.
+	sent, uncached atomic.Int64
 }
 
-func newModel() *model { return &model{states: []map[string]*mvccpb.KeyValue{nil, {}}} }
+func newModel() *model {
+	return &model{states: []map[string]*mvccpb.KeyValue{nil, {}}, smallBytes: 16 << 10}
+}
 
 func (m *model) revision() int64 { return int64(len(m.states)) - 1 }
 
@@ -80,7 +86,17 @@ func (m *model) tell(c *Cache) error {
 func (m *model) answer(r *etcdserverpb.RangeRequest, revision int64) *etcdserverpb.RangeResponse {
 	resp := &etcdserverpb.RangeResponse{}
 	state := m.states[cmp.Or(r.Revision, revision)]
-	keys := slices.Sorted(maps.Keys(state))
+	var keys []string
+	for key := range state {
+		in := key == string(r.Key)
+		if len(r.RangeEnd) > 0 {
+			in = key >= string(r.Key) && (string(r.RangeEnd) == "\x00" || key < string(r.RangeEnd))
+		}
+		if in {
+			keys = append(keys, key)
+		}
+	}
+	slices.Sort(keys)
 	if r.SortTarget == etcdserverpb.RangeRequest_MOD {
 		slices.SortFunc(keys, func(a, b string) int { return cmp.Compare(state[a].ModRevision, state[b].ModRevision) })
 	}
@@ -88,13 +104,6 @@ func (m *model) answer(r *etcdserverpb.RangeRequest, revision int64) *etcdserver
 		slices.Reverse(keys)
 	}
 	for _, key := range keys {
-		in := key == string(r.Key)
-		if len(r.RangeEnd) > 0 {
-			in = key >= string(r.Key) && (string(r.RangeEnd) == "\x00" || key < string(r.RangeEnd))
-		}
-		if !in {
-			continue
-		}
 		resp.Count++
 		if r.CountOnly {
 			continue
@@ -121,6 +130,11 @@ func (m *model) Read(_ context.Context, read *storepb.ReadRequest, _ store.Floor
 		return store.Result{}, err
 	}
 	body, err := proto.Marshal(m.answer(r, m.revision()))
+	if len(body) > m.smallBytes {
+		m.sent.Add(chunkBytes)
+		return store.Result{ReadResult: &storepb.ReadResult{Large: true}}, err
+	}
+	m.sent.Add(int64(len(body)) + chunkBytes)
 	if err == nil && m.between != nil {
 		err = m.between()
 	}
@@ -136,6 +150,7 @@ func (m *model) Scan(_ context.Context, req *storepb.ScanRequest, each func(*sto
 		return err
 	}
 	all := m.answer(r, m.revision())
+	m.sent.Add(int64(proto.Size(all)) + chunkBytes)
 	for kvs := range slices.Chunk(all.Kvs, 1+len(all.Kvs)/10) {
 		chunk, _ := proto.Marshal(&etcdserverpb.RangeResponse{Kvs: kvs})
 		err = each(&storepb.ScanChunk{Kvs: chunk})
@@ -177,9 +192,9 @@ func (m *model) fill(prefix string, count int) {
 
 // runLoads makes the loads that are queued.
 func runLoads(ctx context.Context, c *Cache) {
-	for _, queue := range []chan load{c.keyLoads, c.rangeLoads} {
+	for _, queue := range []chan *load{c.smallLoads, c.otherLoads} {
 		for len(queue) > 0 {
-			c.loadMissed(ctx, <-queue)
+			_ = c.loadMissed(ctx, <-queue) // later reads show the result
 		}
 	}
 }
@@ -195,13 +210,15 @@ type failer interface {
 	Fatalf(format string, args ...any)
 }
 
-// hits reports whether the cache serves a range, and checks the response against the model.
+// hits reports whether the cache serves a range, and checks the response against the model. Otherwise the
+// model serves the range, and the cache learns the cost.
 func (m *model) hits(t failer, c *Cache, r *etcdserverpb.RangeRequest) bool {
 	a, err := c.Range(t.Context(), r, store.Floor{}, 0)
 	if err != nil {
 		t.Fatalf("%v: %v", r, err)
 	}
 	if a == nil {
+		m.serve(t, c, r)
 		return false
 	}
 	got := &etcdserverpb.RangeResponse{}
@@ -210,7 +227,24 @@ func (m *model) hits(t failer, c *Cache, r *etcdserverpb.RangeRequest) bool {
 	if err != nil || !proto.Equal(got, want) {
 		t.Fatalf("%v at %d: %v\n got %v\nwant %v", r, a.Revision, err, got, want)
 	}
+	m.uncached.Add(int64(proto.Size(want)) + chunkBytes)
 	return true
+}
+
+// serve serves a range that has missed the cache.
+func (m *model) serve(t failer, c *Cache, r *etcdserverpb.RangeRequest) {
+	if r.Revision > m.revision() {
+		return
+	}
+	body, _ := proto.Marshal(m.answer(r, m.revision()))
+	var cost Cost
+	_, err := cost.Add(&storepb.ScanChunk{Kvs: body})
+	if err != nil {
+		t.Fatalf("%v: %v", r, err)
+	}
+	m.sent.Add(cost.bytes)
+	m.uncached.Add(cost.bytes)
+	c.Missed(r, cost)
 }
 
 // apply writes a key, and gives the cache all batches.
@@ -226,6 +260,7 @@ func (m *model) apply(t failer, c *Cache, key string, del bool) {
 
 // preloaded returns a cache that has all keys of the model.
 func (m *model) preloaded(t failer, cfg Config) *Cache {
+	cfg.Preload = true
 	c := m.open(cfg)
 	err := c.preload(t.Context())
 	if err != nil {

@@ -1,7 +1,6 @@
 package cache
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"time"
@@ -9,8 +8,8 @@ import (
 	"github.com/quartet-kv/quartet/services/clock"
 )
 
-// preloadEvery is the time between two checks whether all keys fit again.
-const preloadEvery = time.Minute
+// preloadEvery is the time between two checks whether all keys fit again. preloadRetryPause follows a failure.
+const preloadEvery, preloadRetryPause = time.Minute, time.Second
 
 func (c *Cache) preloadSoon() {
 	select {
@@ -19,19 +18,21 @@ func (c *Cache) preloadSoon() {
 	}
 }
 
-// runPreloads loads all keys whenever they fit, until ctx ends. A gateway without its cluster can then serve keys that
-// nobody has read before.
+// runPreloads loads all keys as far as they fit, until ctx ends. A gateway without its cluster can then serve keys that
+// nobody has read before. If the keys did not fit, the next attempt waits until an eighth of the cache is free.
 func (c *Cache) runPreloads(ctx context.Context) {
 	fitted := true
 	for pause := preloadEvery; clock.SleepOrWake(ctx, pause, c.emptied) == nil; {
-		at, _ := c.position()
-		if at.resets == 0 {
+		c.mu.RLock()
+		at, full := c.mu.position, c.mu.segments.bytes > c.mu.segments.capacity/8*7
+		c.mu.RUnlock()
+		if at.resets == 0 || (full && !fitted && at.preloaded) {
 			continue
 		}
 		err := c.preload(ctx)
 		if err != nil && !errors.Is(err, errNoRoom) {
 			c.Log.Debug("loading all keys into the cache failed; retrying", "err", err)
-			pause = loadPause
+			pause = preloadRetryPause
 			continue
 		}
 		if fitted && err != nil {
@@ -45,40 +46,22 @@ func (c *Cache) runPreloads(ctx context.Context) {
 	}
 }
 
-// preload loads the gaps of each eligible span that may fit. It evicts nothing, and returns errNoRoom if keys are left out.
-func (c *Cache) preload(ctx context.Context) (result error) {
+// preload loads the gaps of the eligible spans. It evicts nothing, and returns errNoRoom if keys are left out.
+func (c *Cache) preload(ctx context.Context) error {
 	for _, s := range c.eligible {
-		err := c.preloadSpan(ctx, s)
-		if err != nil && !errors.Is(err, errNoRoom) {
-			return err
+		for more := true; more; {
+			c.mu.RLock()
+			gap, found := c.mu.segments.firstGap(s)
+			c.mu.RUnlock()
+			if !found {
+				break
+			}
+			err := c.load(ctx, &load{Span: gap})
+			if err != nil {
+				return err
+			}
+			s.Lo, more = gap.Hi, gap.Hi != s.Hi
 		}
-		result = cmp.Or(result, err)
 	}
-	return result
-}
-
-func (c *Cache) preloadSpan(ctx context.Context, s span) error {
-	var keys int64
-	for checked := false; ; checked = true {
-		c.mu.RLock()
-		gap, found := c.mu.segments.firstGap(s)
-		full := c.mu.segments.bytes > c.capacity()/8*7
-		c.mu.RUnlock()
-		var err error
-		switch {
-		case !found:
-			return nil
-		case full && !checked:
-			return errNoRoom
-		case !checked:
-			keys, err = c.countKeys(ctx, s)
-		}
-		if err == nil {
-			err = c.load(ctx, load{span: gap, keys: keys})
-		}
-		if err != nil || gap.hi == s.hi {
-			return err
-		}
-		s.lo, keys = gap.hi, 0
-	}
+	return nil
 }

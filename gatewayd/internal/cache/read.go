@@ -19,9 +19,8 @@ const patience = 10 * time.Millisecond
 type Answer struct {
 	Revision int64
 	Term     uint64
-	// Ranges has the result of a range, or the results of a transaction's ranges.
-	Ranges    []*kv.Ranged
-	Succeeded bool
+	// TxnResult has the result of a transaction. The result of a range is the only element of its Ranges.
+	kv.TxnResult
 }
 
 // keyRange is the part of a request that names keys.
@@ -41,6 +40,9 @@ type query struct {
 // Range serves a valid range. It returns nil without an error if a store must serve it. If the key-values exceed bytesMax,
 // and that is not 0, the result is Large and does not count as a read.
 func (c *Cache) Range(ctx context.Context, r *etcdserverpb.RangeRequest, floor store.Floor, bytesMax int) (*Answer, error) {
+	if c == nil {
+		return nil, nil
+	}
 	evaluate := func(read *reading, a *Answer) error { return a.addRange(read, r, bytesMax) }
 	return c.read(ctx, query{serializable: r.Serializable, all: []keyRange{r}, evaluate: evaluate}, floor)
 }
@@ -48,25 +50,30 @@ func (c *Cache) Range(ctx context.Context, r *etcdserverpb.RangeRequest, floor s
 // Txn serves a valid transaction whose operations are all ranges. It returns nil without an error if a store must serve
 // it, as for key-values beyond bytesMax.
 func (c *Cache) Txn(ctx context.Context, r *etcdserverpb.TxnRequest, serializable bool, floor store.Floor, bytesMax int) (*Answer, error) {
-	q := query{serializable: serializable, evaluate: func(read *reading, a *Answer) error { return a.addTxn(read, r, bytesMax) }}
-	for _, compare := range r.Compare {
-		q.all = append(q.all, compare)
-	}
-	for _, op := range slices.Concat(r.Success, r.Failure) {
-		q.all = append(q.all, op.GetRequestRange())
-	}
-	if len(q.all) == 0 { // only a store knows whether the caller may send an empty transaction
+	evaluate := func(read *reading, a *Answer) error { return a.addTxn(read, r, bytesMax) }
+	q := query{serializable: serializable, all: rangesOf(r), evaluate: evaluate}
+	if c == nil || len(q.all) == 0 { // only a store knows whether the caller may send an empty transaction
 		return nil, nil
 	}
 	return c.read(ctx, q, floor)
 }
 
+// rangesOf returns the ranges of all comparisons and operations of a transaction.
+func rangesOf(r *etcdserverpb.TxnRequest) (all []keyRange) {
+	for _, compare := range r.Compare {
+		all = append(all, compare)
+	}
+	for _, op := range slices.Concat(r.Success, r.Failure) {
+		all = append(all, op.GetRequestRange())
+	}
+	return all
+}
+
 func (a *Answer) addRange(read *reading, r *etcdserverpb.RangeRequest, bytesMax int) error {
-	keys, err := read.at(r.Revision)
+	keys, err := read.sourceFor(r)
 	if err != nil {
 		return err
 	}
-	read.comparesValues = r.SortTarget == etcdserverpb.RangeRequest_VALUE
 	ranged, err := kv.Range(keys, r, bytesMax)
 	a.Ranges = append(a.Ranges, ranged)
 	return err
@@ -74,60 +81,38 @@ func (a *Answer) addRange(read *reading, r *etcdserverpb.RangeRequest, bytesMax 
 
 func (a *Answer) addTxn(read *reading, r *etcdserverpb.TxnRequest, bytesMax int) (err error) {
 	read.comparesValues = slices.ContainsFunc(r.Compare, func(c *etcdserverpb.Compare) bool { return c.Target == etcdserverpb.Compare_VALUE })
-	a.Succeeded, err = kv.Holds(snapshot{reading: read}, r.Compare)
-	if err != nil {
-		return err
-	}
-	branch := r.Failure
-	if a.Succeeded {
-		branch = r.Success
-	}
-	for i, op := range branch {
-		err = a.addRange(read, op.GetRequestRange(), bytesMax)
-		if err != nil {
-			return err
+	a.TxnResult, err = kv.ReadTxn(snapshot{reading: read}, r, bytesMax, func(r *etcdserverpb.RangeRequest) (kv.Source, error) {
+		if r.Revision < 0 { // a store decides whether that revision is compacted
+			return nil, errUnknown
 		}
-		bytesMax -= a.Ranges[i].Size()
-		if bytesMax <= 0 {
-			return errUnknown
-		}
+		return read.sourceFor(r)
+	})
+	if a.Large {
+		return errUnknown
 	}
-	return nil
+	return err
 }
 
-// read evaluates a query once the cache has reached floor, and counts the result. Only a caller who may read the keys can
-// cause a load.
+// read evaluates a query once the cache has reached floor, and counts the result.
 func (c *Cache) read(ctx context.Context, q query, floor store.Floor) (*Answer, error) {
 	read := &reading{cache: c, now: c.now()}
 	answer, at, reached := c.evaluate(read, q, floor)
 	if !reached && !c.lacks(q.all[0]) && c.awaitFloor(ctx, floor) {
 		answer, at, _ = c.evaluate(read, q, floor)
 	}
-	permitted := true
 	for _, r := range q.all {
 		known, err := c.MayRead(ctx, at.authVersion, r.GetKey(), r.GetRangeEnd())
 		if err != nil && answer != nil {
 			return nil, err
 		}
 		if err != nil || !known {
-			answer, permitted = nil, false
-		}
-	}
-	for _, r := range q.all {
-		if answer == nil && permitted && !isLaterPage(r) && c.lacks(r) {
-			c.missed(spanOf(r.GetKey(), r.GetRangeEnd()), read.now)
+			answer = nil
 		}
 	}
 	if answer == nil || len(answer.Ranges) != 1 || !answer.Ranges[0].Large {
 		c.counts[countOf(q.serializable, answer != nil)].Add(1)
 	}
 	return answer, nil
-}
-
-// isLaterPage reports whether a range probably continues a list, whose first page has already asked for all its keys.
-func isLaterPage(r keyRange) bool {
-	page, _ := r.(*etcdserverpb.RangeRequest)
-	return page.GetRevision() > 0 && len(page.RangeEnd) > 0
 }
 
 // evaluate returns a nil Answer if the cache has not reached floor, or lacks the keys.
@@ -148,10 +133,10 @@ func (c *Cache) evaluate(read *reading, q query, floor store.Floor) (_ *Answer, 
 
 // lacks reports whether some keys of a range are not cached.
 func (c *Cache) lacks(r keyRange) bool {
-	s := spanOf(r.GetKey(), r.GetRangeEnd())
+	s := kv.SpanOf(r.GetKey(), r.GetRangeEnd())
 	c.mu.RLock()
 	defer c.mu.RUnlock()
-	return !s.empty() && !c.mu.segments.cover(s)
+	return !s.Empty() && !c.mu.segments.cover(s)
 }
 
 func (p *position) satisfies(floor store.Floor) bool {

@@ -6,6 +6,7 @@ import (
 
 	"github.com/quartet-kv/quartet/proto/buspb"
 	"github.com/quartet-kv/quartet/services/keyspace"
+	"github.com/quartet-kv/quartet/services/kv"
 )
 
 // eventBytes is the memory of an event without its keys and values.
@@ -56,12 +57,12 @@ type change struct {
 
 // changesIn returns one change for each key of a span that the revisions have written, in the order of the keys. The changes
 // undo the revisions, or else repeat them.
-func changesIn(revisions []*buspb.Revision, s span, undo bool) []change {
+func changesIn(revisions []*buspb.Revision, s kv.Span, undo bool) []change {
 	var all []change
 	for _, r := range revisions {
 		for _, e := range r.Events {
 			switch {
-			case !s.has(e.Key):
+			case !s.Contains(e.Key):
 			case undo:
 				all = append(all, change{e.Key, e.PrevKv})
 			case e.Delete:

@@ -4,6 +4,8 @@ import (
 	"errors"
 	"sort"
 
+	"go.etcd.io/etcd/api/v3/etcdserverpb"
+
 	"github.com/quartet-kv/quartet/proto/buspb"
 	"github.com/quartet-kv/quartet/services/keyspace"
 	"github.com/quartet-kv/quartet/services/kv"
@@ -26,6 +28,8 @@ type reading struct {
 	walked int
 	// comparesValues is true if the read sorts by value, or has a comparison of values.
 	comparesValues bool
+	// lists is true once the read has walked over keys. A count is a use of its segments only as a part of such a read.
+	lists bool
 }
 
 // walk counts some steps, and returns false beyond the limit.
@@ -34,14 +38,15 @@ func (r *reading) walk(steps int) bool {
 	return r.walked <= walkKeysMax
 }
 
-// at returns the keys at a revision, or the present keys if that is not positive.
-func (r *reading) at(revision int64) (snapshot, error) {
+// sourceFor returns the keys at a range's revision, or the present keys if that is not positive.
+func (r *reading) sourceFor(req *etcdserverpb.RangeRequest) (snapshot, error) {
+	r.comparesValues = req.SortTarget == etcdserverpb.RangeRequest_VALUE
 	state := &r.cache.mu
-	if revision <= 0 {
+	if req.Revision <= 0 {
 		return snapshot{reading: r}, nil
 	}
-	later, ok := state.recent.after(revision)
-	if !ok || revision < state.compact { // a store has the revision, or returns the error
+	later, ok := state.recent.after(req.Revision)
+	if !ok || req.Revision < state.compact { // a store has the revision, or returns the error
 		return snapshot{}, errUnknown
 	}
 	return snapshot{r, later}, nil
@@ -56,9 +61,9 @@ type snapshot struct {
 
 // parts calls visit with consecutive parts of the keys of a span, until it returns false. If uses is true, that counts
 // as a use of their segments, unless it touches only a part of a segment that nobody has asked for.
-func (s snapshot) parts(within span, uses bool, visit func([]keyspace.Item) bool) (err error) {
+func (s snapshot) parts(within kv.Span, uses bool, visit func([]keyspace.Item) bool) (err error) {
 	all := s.cache.mu.segments
-	if within.empty() {
+	if within.Empty() {
 		return nil
 	}
 	if !all.cover(within) {
@@ -72,10 +77,10 @@ func (s snapshot) parts(within span, uses bool, visit func([]keyspace.Item) bool
 	changes := changesIn(s.later, within, true)
 	all.each(within, func(g *segment) bool {
 		used := moment(g.used.Load())
-		if uses && used < s.now && (used != 0 || g.within(within)) {
+		if uses && used < s.now && (used != 0 || g.Within(within)) {
 			g.used.Store(int64(s.now))
 		}
-		own := sort.Search(len(changes), func(i int) bool { return !g.has(changes[i].key) })
+		own := sort.Search(len(changes), func(i int) bool { return !g.Contains(changes[i].key) })
 		var items []keyspace.Item
 		items, err = patch(inSpan(g.items, within), changes[:own], kv.Parse)
 		changes = changes[own:]
@@ -89,7 +94,7 @@ func (s snapshot) parts(within span, uses bool, visit func([]keyspace.Item) bool
 
 // Get implements kv.Source.
 func (s snapshot) Get(key []byte) (found keyspace.Item, err error) {
-	err = s.parts(keySpan(key), true, func(items []keyspace.Item) bool {
+	err = s.parts(kv.SpanOf(key, nil), true, func(items []keyspace.Item) bool {
 		if len(items) > 0 {
 			found = items[0]
 		}
@@ -100,7 +105,8 @@ func (s snapshot) Get(key []byte) (found keyspace.Item, err error) {
 
 // Ascend implements kv.Source.
 func (s snapshot) Ascend(lo, hi []byte, _ int, each func(*keyspace.Item) bool) error {
-	return s.parts(span{string(lo), string(hi)}, true, func(items []keyspace.Item) bool {
+	s.lists = true
+	return s.parts(kv.Span{Lo: string(lo), Hi: string(hi)}, true, func(items []keyspace.Item) bool {
 		for i := range items {
 			compared := len(items[i].Key)
 			if s.comparesValues {
@@ -116,7 +122,7 @@ func (s snapshot) Ascend(lo, hi []byte, _ int, each func(*keyspace.Item) bool) e
 
 // Count implements kv.Source.
 func (s snapshot) Count(lo, hi []byte) (count int64, err error) {
-	err = s.parts(span{string(lo), string(hi)}, false, func(items []keyspace.Item) bool {
+	err = s.parts(kv.Span{Lo: string(lo), Hi: string(hi)}, s.lists, func(items []keyspace.Item) bool {
 		count += int64(len(items))
 		return true
 	})

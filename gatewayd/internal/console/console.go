@@ -23,6 +23,8 @@ import (
 	"google.golang.org/grpc/status"
 
 	"go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	"go.etcd.io/etcd/api/v3/version"
 
 	"github.com/quartet-kv/quartet/gatewayd/internal/flow"
 	"github.com/quartet-kv/quartet/gatewayd/internal/rpc"
@@ -32,7 +34,7 @@ import (
 //go:embed page
 var page embed.FS
 
-// askMax is the timeout of a request, except for events, usage and writes.
+// askMax is the timeout of a request, except for events, leases, usage and writes.
 const askMax = 5 * time.Second
 
 // Config controls the console's writes. The zero value is a read-only console.
@@ -47,20 +49,10 @@ type Config struct {
 
 // Deps is what the console asks.
 type Deps struct {
-	// Overview is sampled for the plots, with the number of Requests that the gateway
-	// has taken, the time of one linearizable Read, and what it has Written.
+	// Overview is sampled for the plots.
 	Overview gatewaypb.OverviewServer
-	Requests func() float64
-	Read     func(context.Context) error
-	Written  func() Written
 	// Conn leads to the gateway's own gRPC server.
 	Conn grpc.ClientConnInterface
-}
-
-// Written is the writes that a gateway has ended since its start, and their time together.
-type Written struct {
-	Count int64
-	Took  time.Duration
 }
 
 // Console serves the page.
@@ -78,7 +70,7 @@ func New(config Config, d Deps) *Console {
 	mux.HandleFunc("GET /{$}", serveFile)
 	mux.HandleFunc("GET /{file}", serveFile)
 	mux.HandleFunc("GET /api/cluster", answer(c.cluster))
-	mux.HandleFunc("GET /api/leases", answer(c.leases))
+	mux.HandleFunc("GET /api/leases", answerWithin(leasesTimeout, c.leases))
 	mux.HandleFunc("GET /api/keys", answer(c.keys))
 	mux.HandleFunc("GET /api/key", answer(c.key))
 	mux.HandleFunc("GET /api/tree", answer(c.tree))
@@ -116,10 +108,12 @@ func answer[A any](ask func(context.Context, *http.Request) (A, error)) http.Han
 }
 
 // answerWithin returns a handler that responds with the result of ask as JSON. The context carries the caller's token.
+// It also names a version of clientv3, so that a gateway without a quorum refuses the call and the page can say why.
 func answerWithin[A any](timeout time.Duration, ask func(context.Context, *http.Request) (A, error)) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		ctx, cancel := context.WithTimeout(caller(r), timeout)
 		defer cancel()
+		ctx = metadata.AppendToOutgoingContext(ctx, rpctypes.MetadataClientAPIVersionKey, version.APIVersion)
 		a, err := ask(ctx, r)
 		if err != nil {
 			refuse(w, err)
@@ -148,10 +142,13 @@ func caller(r *http.Request) context.Context {
 // badRequest reports an invalid parameter. It avoids InvalidArgument, which etcd returns for a missing user.
 func badRequest(message string) error { return status.Error(codes.OutOfRange, message) }
 
-// refuse translates a gRPC error to an HTTP error. The page responds to 401 with the sign-in form.
+// refuse translates a gRPC error to an HTTP error with a text for the user. The page responds to 401 with the sign-in form.
 func refuse(w http.ResponseWriter, err error) {
 	if errors.Is(err, rpc.ErrCutOff) { // its text is meant for etcd's client library
 		err = errors.New("the gateway cannot reach a quorum of the members")
+	}
+	if status.Code(err) == codes.DeadlineExceeded || errors.Is(err, rpctypes.ErrGRPCTimeout) {
+		err = errors.New("the cluster has not responded in time; it may be overloaded")
 	}
 	code := http.StatusBadGateway
 	switch status.Code(err) {

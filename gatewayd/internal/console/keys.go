@@ -81,18 +81,6 @@ func (c *Console) keys(ctx context.Context, r *http.Request) (keyPage, error) {
 	return p, nil
 }
 
-// prefixEnd is the first key after all that begin with prefix.
-func prefixEnd(prefix string) []byte {
-	end := []byte(prefix)
-	for i := len(end) - 1; i >= 0; i-- {
-		if end[i] < 0xff {
-			end[i]++
-			return end[:i+1]
-		}
-	}
-	return []byte{0}
-}
-
 // key returns the latest versions of a key, newest first. It stops at a deletion or at the compact revision.
 func (c *Console) key(ctx context.Context, r *http.Request) ([]keyState, error) {
 	client := etcdserverpb.NewKVClient(c.Conn)

@@ -2,9 +2,14 @@ package console
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"net/http"
+	"slices"
 	"strconv"
+	"time"
+
+	"golang.org/x/sync/errgroup"
 
 	"go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/mvccpb"
@@ -19,6 +24,7 @@ const (
 	// leasesSortedMax bounds what a look at the page costs: the API lists all leases or
 	// none, and the lessor renews none while it sorts them.
 	leasesSortedMax = 50_000
+	leasesTimeout   = 30 * time.Second
 )
 
 type leaseState struct {
@@ -34,11 +40,15 @@ type leasePage struct {
 	Count  int
 }
 
-// leases are those that expire first. Like the members, they take the role root.
+// leases returns the leases that expire first. It requires the role root.
+// The details of these leases are requested together, so they share read indexes and messages to the store.
 func (c *Console) leases(ctx context.Context, _ *http.Request) (leasePage, error) {
 	now, err := gatewaypb.NewOverviewClient(c.Conn).Get(ctx, &gatewaypb.GetRequest{AllowStale: true})
 	if err != nil {
 		return leasePage{}, err
+	}
+	if slices.ContainsFunc(now.Outages, func(o *gatewaypb.Outage) bool { return o.Process == "leased" }) {
+		return leasePage{}, errors.New("the cluster has no primary lessor, so leases and locks no longer expire")
 	}
 	if now.Leases > leasesSortedMax {
 		return leasePage{}, fmt.Errorf("the console cannot list more than %d leases; use etcdctl lease list", leasesSortedMax)
@@ -48,13 +58,21 @@ func (c *Console) leases(ctx context.Context, _ *http.Request) (leasePage, error
 	if err != nil {
 		return leasePage{}, err
 	}
+	details := make([]*etcdserverpb.LeaseTimeToLiveResponse, min(len(list.Leases), leasesMax))
+	var calls errgroup.Group
+	for i := range details {
+		calls.Go(func() (err error) {
+			details[i], err = client.LeaseTimeToLive(ctx, &etcdserverpb.LeaseTimeToLiveRequest{ID: list.Leases[i].ID, Keys: true})
+			return err
+		})
+	}
+	err = calls.Wait()
+	if err != nil {
+		return leasePage{}, err
+	}
 	p := leasePage{Leases: []leaseState{}, Count: len(list.Leases)}
-	for _, l := range list.Leases[:min(p.Count, leasesMax)] {
-		resp, err := client.LeaseTimeToLive(ctx, &etcdserverpb.LeaseTimeToLiveRequest{ID: l.ID, Keys: true})
-		if err != nil {
-			return leasePage{}, err
-		}
-		if resp.TTL < 0 { // it has ended meanwhile
+	for _, resp := range details {
+		if resp.TTL < 0 { // the lease has ended since it was listed
 			p.Count--
 			continue
 		}

@@ -6,6 +6,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/quartet-kv/quartet/gatewayd/internal/load"
 	"github.com/quartet-kv/quartet/proto/gatewaypb"
 	"github.com/quartet-kv/quartet/services/clock"
 )
@@ -16,30 +17,26 @@ const (
 	sampleFirst = 500 * time.Millisecond
 	sampleEvery = 10 * time.Second
 	samplesKept = time.Hour
+	// pausePerGateway lengthens the pause in a large cluster. Each sample reads the reports of all gateways, and every
+	// gateway may have a console. With a fixed pause, idle traffic would grow with the square of the gateways.
+	pausePerGateway = time.Second
 )
 
-// sample is one point of the plots.
+// sample is one point of the plots. It describes the whole cluster.
 type sample struct {
 	Unix int64
-	// Writes are the cluster's revisions a second since the sample before, Requests the
-	// gateway's calls.
+	// Writes is the rate of new revisions since the previous sample. Requests is the recent rate at all gateways.
 	Writes, Requests float64
-	// ReadMillis is how long a linearizable read took.
-	ReadMillis float64
-	// WriteMillis is the mean latency of the writes at this gateway. It is omitted if there were none, because the
-	// sampler does not write.
-	WriteMillis float64 `json:",omitzero"`
+	// ReadMillis and WriteMillis are the recent mean latencies at all gateways. They are omitted without such requests.
+	ReadMillis, WriteMillis float64 `json:",omitzero"`
 	// Behind is how many entries the slowest store lags.
 	Behind uint64
 }
 
-// reading is what is seen at one moment; two in a row make a sample.
+// reading is a summary of the cluster, and its time.
 type reading struct {
-	at       time.Time
-	cluster  *gatewaypb.Cluster
-	requests float64
-	read     time.Duration
-	written  Written
+	at      time.Time
+	cluster *gatewaypb.Cluster
 }
 
 type samples struct {
@@ -54,45 +51,37 @@ func (s *samples) all() []sample {
 	return append([]sample(nil), s.list...)
 }
 
-// Run samples until ctx ends, and returns ctx's error.
+// Run collects samples until ctx ends, and returns ctx's error.
 func (c *Console) Run(ctx context.Context) error {
-	for pauses := clock.NewBackoff(sampleFirst, sampleEvery); pauses.Wait(ctx) == nil; {
-		read := c.timeRead(ctx)
-		if now, err := c.Overview.Get(ctx, &gatewaypb.GetRequest{}); err == nil && now.Revision > 0 {
-			c.samples.add(reading{time.Now(), now, c.Requests(), read, c.Written()})
+	pauses := clock.NewBackoff(sampleFirst, sampleEvery)
+	for pauses.Wait(ctx) == nil {
+		now, _ := c.Overview.Get(ctx, &gatewaypb.GetRequest{}) // a failure leaves out this sample
+		if now.GetRevision() > 0 {
+			c.samples.add(reading{time.Now(), now})
+			_ = clock.Sleep(ctx, time.Duration(len(now.Gateways))*pausePerGateway-sampleEvery) // Wait reports the end of ctx
 		}
 	}
 	return ctx.Err()
-}
-
-// timeRead is askMax for a read that fails: that must not look like a fast one.
-func (c *Console) timeRead(ctx context.Context) time.Duration {
-	ctx, cancel := context.WithTimeout(ctx, askMax)
-	defer cancel()
-	begun := time.Now()
-	if c.Read(ctx) != nil {
-		return askMax
-	}
-	return time.Since(begun)
 }
 
 func (s *samples) add(now reading) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	before := s.last
-	if s.last = now; before.cluster == nil {
+	s.last = now
+	if before.cluster == nil {
 		return
 	}
 	seconds := now.at.Sub(before.at).Seconds()
-	one := sample{
-		Unix:       now.at.Unix(),
-		Writes:     float64(max(0, now.cluster.Revision-before.cluster.Revision)) / seconds,
-		Requests:   (now.requests - before.requests) / seconds,
-		ReadMillis: now.read.Seconds() * 1000,
+	one := sample{Unix: now.at.Unix(), Writes: float64(max(0, now.cluster.Revision-before.cluster.Revision)) / seconds}
+	var loads []*gatewaypb.GatewayLoad
+	for _, g := range now.cluster.Gateways {
+		one.Requests += g.Load.GetRequests()
+		loads = append(loads, g.Load)
 	}
-	if n := now.written.Count - before.written.Count; n > 0 {
-		one.WriteMillis = (now.written.Took - before.written.Took).Seconds() * 1000 / float64(n)
-	}
+	latency := load.TotalLatency(loads)
+	one.ReadMillis = 1000 * latency.ReadSeconds / float64(max(latency.Reads, 1))
+	one.WriteMillis = 1000 * latency.WriteSeconds / float64(max(latency.Writes, 1))
 	for _, m := range now.cluster.Members {
 		if m.Applied > 0 { // its store answers
 			one.Behind = max(one.Behind, m.Behind)

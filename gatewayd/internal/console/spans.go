@@ -2,43 +2,40 @@ package console
 
 import (
 	"cmp"
-	"slices"
 
 	"go.etcd.io/etcd/api/v3/authpb"
 	"go.etcd.io/etcd/api/v3/etcdserverpb"
+	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"github.com/quartet-kv/quartet/services/kv"
 )
 
-// As in etcd's API, a zero byte is both the lowest key and the end of a range without an upper bound.
-const (
-	lowestKey = "\x00"
-	unbounded = "\x00"
-)
+// lowestKey is the first key that etcd's API allows.
+const lowestKey = "\x00"
 
-// span is the range of keys from start up to, but excluding, end.
-type span struct{ start, end string }
+func prefixEnd(prefix string) []byte { return []byte(clientv3.GetPrefixRangeEnd(prefix)) }
 
-func prefixSpan(prefix string) span {
-	return span{cmp.Or(prefix, lowestKey), string(prefixEnd(prefix))}
+func prefixSpan(prefix string) kv.Span {
+	return kv.SpanOf([]byte(cmp.Or(prefix, lowestKey)), prefixEnd(prefix))
 }
 
-func (s span) endsAfter(key string) bool { return s.end == unbounded || key < s.end }
-
-// request returns a read of the span. It is serializable, so that browsing works without a quorum.
-func (s span) request() *etcdserverpb.RangeRequest {
-	return &etcdserverpb.RangeRequest{Key: []byte(s.start), RangeEnd: []byte(s.end), Serializable: true}
+// requestFor returns a read of a span. It is serializable, so that browsing works without a quorum.
+func requestFor(s kv.Span) *etcdserverpb.RangeRequest {
+	key, end := s.Wire()
+	return &etcdserverpb.RangeRequest{Key: key, RangeEnd: end, Serializable: true}
 }
 
 // spans are sorted, disjoint and not empty.
-type spans []span
+type spans []kv.Span
 
 // within returns the intersection with bounds.
-func (all spans) within(bounds span) (inside spans) {
+func (all spans) within(bounds kv.Span) (inside spans) {
 	for _, s := range all {
-		s.start = max(s.start, bounds.start)
-		if bounds.end != unbounded && s.endsAfter(bounds.end) {
-			s.end = bounds.end
+		s.Lo = max(s.Lo, bounds.Lo)
+		if bounds.Hi != "" && s.EndsAfter(bounds.Hi) {
+			s.Hi = bounds.Hi
 		}
-		if s.endsAfter(s.start) {
+		if !s.Empty() {
 			inside = append(inside, s)
 		}
 	}
@@ -46,32 +43,22 @@ func (all spans) within(bounds span) (inside spans) {
 }
 
 // after returns the keys that follow s.
-func (all spans) after(s span) spans {
-	if s.end == unbounded {
+func (all spans) after(s kv.Span) spans {
+	if s.Hi == "" {
 		return nil
 	}
-	return all.within(span{s.end, unbounded})
+	return all.within(kv.Span{Lo: s.Hi})
 }
 
-func keySpan(key []byte) span { return span{string(key), string(key) + "\x00"} }
-
 // readableSpans returns the union of the roles' read permissions.
-func readableSpans(roles []role) (union spans) {
-	var granted []span
+func readableSpans(roles []role) spans {
+	var granted []kv.Span
 	for _, r := range roles {
 		for _, p := range r.Permissions {
 			if p.PermType != authpb.Permission_WRITE {
-				granted = append(granted, span{string(p.Key), cmp.Or(string(p.RangeEnd), keySpan(p.Key).end)})
+				granted = append(granted, kv.SpanOf(p.Key, p.RangeEnd))
 			}
 		}
 	}
-	slices.SortFunc(granted, func(a, b span) int { return cmp.Compare(a.start, b.start) })
-	for _, s := range granted {
-		uncovered := spans{s}
-		if len(union) > 0 {
-			uncovered = uncovered.after(union[len(union)-1])
-		}
-		union = append(union, uncovered...)
-	}
-	return union
+	return kv.Union(granted)
 }

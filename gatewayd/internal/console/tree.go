@@ -10,6 +10,8 @@ import (
 	"google.golang.org/grpc/status"
 
 	"go.etcd.io/etcd/api/v3/etcdserverpb"
+
+	"github.com/quartet-kv/quartet/services/kv"
 )
 
 const (
@@ -48,7 +50,7 @@ func (c *Console) list(ctx context.Context, r *http.Request, step func(*listing)
 	}
 	for start := time.Now(); len(l.unread) > 0; {
 		if len(l.Entries) == keysMax || time.Since(start) > listingTime {
-			l.Next = []byte(l.unread[0].start)
+			l.Next = []byte(l.unread[0].Lo)
 			break
 		}
 		if err := step(l); err != nil {
@@ -62,7 +64,7 @@ func (c *Console) list(ctx context.Context, r *http.Request, step func(*listing)
 // readable, so the range is then narrowed to the permissions of the parameter "user". The API still checks each read.
 func (c *Console) newListing(ctx context.Context, r *http.Request) (l *listing, err error) {
 	bounds := prefixSpan(r.FormValue("prefix"))
-	l = &listing{Entries: []entry{}, unread: spans{{r.FormValue("from"), unbounded}}.within(bounds)}
+	l = &listing{Entries: []entry{}, unread: spans{{Lo: r.FormValue("from")}}.within(bounds)}
 	if l.Count, err = c.count(ctx, l.unread); status.Code(err) != codes.PermissionDenied {
 		return l, err
 	}
@@ -77,7 +79,7 @@ func (c *Console) newListing(ctx context.Context, r *http.Request) (l *listing, 
 
 func (c *Console) count(ctx context.Context, all spans) (keys int64, _ error) {
 	for _, s := range all {
-		request := s.request()
+		request := requestFor(s)
 		request.CountOnly = true
 		resp, err := etcdserverpb.NewKVClient(c.Conn).Range(ctx, request)
 		if err != nil {
@@ -92,16 +94,16 @@ func (c *Console) count(ctx context.Context, all spans) (keys int64, _ error) {
 func (c *Console) tree(ctx context.Context, r *http.Request) (*listing, error) {
 	depth := len(r.FormValue("prefix"))
 	return c.list(ctx, r, func(l *listing) error {
-		request := l.unread[0].request()
+		request := requestFor(l.unread[0])
 		request.Limit = 1
 		resp, err := etcdserverpb.NewKVClient(c.Conn).Range(ctx, request)
 		if len(resp.GetKvs()) == 0 {
 			l.unread = l.unread[1:]
 			return err
 		}
-		kv := resp.Kvs[0]
-		found, covered := entry{Name: bytes.Clone(kv.Key), ValueSize: len(kv.Value)}, keySpan(kv.Key)
-		if slash := bytes.IndexByte(kv.Key[depth:], '/'); slash >= 0 {
+		item := resp.Kvs[0]
+		found, covered := entry{Name: bytes.Clone(item.Key), ValueSize: len(item.Value)}, kv.SpanOf(item.Key, nil)
+		if slash := bytes.IndexByte(item.Key[depth:], '/'); slash >= 0 {
 			found = entry{Name: found.Name[:depth+slash+1], IsPrefix: true}
 			covered = prefixSpan(string(found.Name))
 			found.Keys, err = c.count(ctx, l.unread.within(covered))
@@ -116,16 +118,16 @@ func (c *Console) search(ctx context.Context, r *http.Request) (*listing, error)
 	wanted := []byte(r.FormValue("search"))
 	return c.list(ctx, r, func(l *listing) error {
 		searched := l.unread[0]
-		request := searched.request()
+		request := requestFor(searched)
 		request.Limit, request.KeysOnly = searchBatch, true
 		resp, err := etcdserverpb.NewKVClient(c.Conn).Range(ctx, request)
-		for i, kv := range resp.GetKvs() {
-			if bytes.Contains(kv.Key, wanted) {
-				l.Entries = append(l.Entries, entry{Name: bytes.Clone(kv.Key)})
+		for i, item := range resp.GetKvs() {
+			if bytes.Contains(item.Key, wanted) {
+				l.Entries = append(l.Entries, entry{Name: bytes.Clone(item.Key)})
 			}
 			last := i == len(resp.Kvs)-1
 			if last && resp.More || !last && len(l.Entries) == keysMax {
-				searched = keySpan(kv.Key)
+				searched = kv.SpanOf(item.Key, nil)
 				break
 			}
 		}

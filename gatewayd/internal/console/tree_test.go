@@ -27,7 +27,7 @@ func (s sortedKeys) Invoke(_ context.Context, _ string, request, reply any, _ ..
 	r, resp := request.(*etcdserverpb.RangeRequest), reply.(*etcdserverpb.RangeResponse)
 	first, _ := slices.BinarySearch(s.keys, string(r.Key))
 	end, _ := slices.BinarySearch(s.keys, string(r.RangeEnd))
-	if string(r.RangeEnd) == unbounded {
+	if string(r.RangeEnd) == "\x00" {
 		end = len(s.keys)
 	}
 	resp.Count, resp.More = int64(end-first), int64(end-first) > r.Limit
@@ -82,10 +82,10 @@ func TestListingsReturnEachEntryOnce(t *testing.T) {
 
 func TestReadableSpansAreDisjoint(t *testing.T) {
 	r := role{Permissions: []*authpb.Permission{{PermType: authpb.Permission_WRITE, Key: []byte("w")}}}
-	for _, s := range []span{{"x", unbounded}, {"a", "d"}, {"b", "c"}, {"c", "f"}, {"k", ""}, {"y", "z"}} {
-		r.Permissions = append(r.Permissions, &authpb.Permission{Key: []byte(s.start), RangeEnd: []byte(s.end)})
+	for _, s := range [][2]string{{"x", "\x00"}, {"a", "d"}, {"b", "c"}, {"c", "f"}, {"k", ""}, {"y", "z"}} {
+		r.Permissions = append(r.Permissions, &authpb.Permission{Key: []byte(s[0]), RangeEnd: []byte(s[1])})
 	}
-	want := spans{{"a", "d"}, {"d", "f"}, {"k", "k\x00"}, {"x", unbounded}}
+	want := spans{{Lo: "a", Hi: "f"}, {Lo: "k", Hi: "k\x00"}, {Lo: "x"}}
 	if got := readableSpans([]role{r, r}); !slices.Equal(got, want) {
 		t.Errorf("got %q, want %q", got, want)
 	}

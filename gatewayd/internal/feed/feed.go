@@ -13,6 +13,7 @@ import (
 	"github.com/quartet-kv/quartet/proto/buspb"
 	"github.com/quartet-kv/quartet/services/bus"
 	"github.com/quartet-kv/quartet/services/bus/follow"
+	"github.com/quartet-kv/quartet/services/bus/nats"
 	"github.com/quartet-kv/quartet/services/cluster"
 	"github.com/quartet-kv/quartet/services/logid"
 )
@@ -32,6 +33,7 @@ type Consumers struct {
 type Feed struct {
 	reader *bus.Reader
 	sink   sink
+	nats   *nats.Bus // nil without NATS
 }
 
 // New returns a Feed that reads as c specifies. If c has no Subscriber, the Feed follows a store through c.Pull.
@@ -40,7 +42,8 @@ func New(c bus.ReaderConfig, floor *rpc.Floor, to Consumers) *Feed {
 	if c.Subscriber == nil {
 		c.Subscriber = follow.New(c.Pull, bus.QueueLimits{})
 	}
-	return &Feed{reader: bus.NewReader(c), sink: sink{Consumers: to, floor: floor}}
+	broker, _ := c.Subscriber.(*nats.Bus)
+	return &Feed{reader: bus.NewReader(c), sink: sink{Consumers: to, floor: floor}, nats: broker}
 }
 
 // Run delivers batches until ctx ends or the feed fails.
@@ -57,6 +60,14 @@ func (f *Feed) Run(ctx context.Context) error {
 
 // Pulls returns how often missing batches were fetched from a store.
 func (f *Feed) Pulls() int64 { return f.reader.Pulls() }
+
+// UnreachableNATS returns the addresses of the NATS servers while they deliver no batches, and otherwise "".
+func (f *Feed) UnreachableNATS() string {
+	if f.nats == nil || !f.reader.Silent() {
+		return ""
+	}
+	return f.nats.Servers()
+}
 
 // sink implements bus.Sink.
 type sink struct {

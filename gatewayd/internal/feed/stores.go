@@ -35,10 +35,24 @@ func NewStores(d *cluster.Directory, member, attached func() uint64) *Stores {
 
 // Follow implements bus.Pull. It returns errs.ErrFollowBehind if a store no longer has the position in memory, and no
 // other store answers soon.
-//
-// Follow waits until the gateway has known a leader. Before that, nothing shows whether the cluster has abandoned a store's
-// entries, and the cache and the watchers would continue from such a store.
 func (s *Stores) Follow(ctx context.Context, after logid.ID) (bus.Feed, error) {
+	return s.follow(ctx, &storepb.FollowRequest{After: after.Proto(), Summaries: true})
+}
+
+// Bridge implements the field of that name in bus.ReaderConfig.
+func (s *Stores) Bridge(ctx context.Context, since bus.Position) (bus.Feed, error) {
+	return s.follow(ctx, &storepb.FollowRequest{Since: since.At.Proto(), SinceRevision: since.Revision, Summaries: true})
+}
+
+// Publishing reports whether the leader has chosen a publisher, and that store responds.
+func (s *Stores) Publishing() bool {
+	v := s.directory.View()
+	return v.Led() && v.Publisher != 0 && !v.StoreEjected(v.Publisher)
+}
+
+// follow opens a change feed, which ends with ctx. It waits until the gateway has known a leader. Before that, nothing
+// shows whether the cluster has abandoned a store's entries, and the cache and the watchers would continue from such a store.
+func (s *Stores) follow(ctx context.Context, r *storepb.FollowRequest) (bus.Feed, error) {
 	for changed := s.directory.Changed(); s.directory.View().Term == 0; changed = s.directory.Changed() {
 		select {
 		case <-changed:
@@ -46,33 +60,26 @@ func (s *Stores) Follow(ctx context.Context, after logid.ID) (bus.Feed, error) {
 			return nil, ctx.Err()
 		}
 	}
-	ctx, cancel := context.WithCancel(ctx)
-	request := cluster.Request{Prefer: s.member(), Stream: true}
-	feed, err := cluster.Ask(ctx, s.directory, request, func(ctx context.Context, member uint64) (*peekedStream, error) {
-		return s.followOne(ctx, member, after)
-	})
-	if err != nil {
-		cancel()
-		return nil, err
-	}
-	feed.cancel = cancel
-	return feed, nil
+	return cluster.Ask(ctx, s.directory, cluster.Request{Prefer: s.member(), Stream: true},
+		func(ctx context.Context, member uint64) (bus.Feed, error) { return s.followOne(ctx, member, r) })
 }
 
 // followOne opens the change feed of one store and waits for the first batch, which shows that the store can serve
 // it. The stream ends with ctx, or when the directory prefers another store.
-func (s *Stores) followOne(ctx context.Context, member uint64, after logid.ID) (*peekedStream, error) {
+func (s *Stores) followOne(ctx context.Context, member uint64, r *storepb.FollowRequest) (bus.Feed, error) {
 	client, err := s.directory.StoreBulk(member)
 	if err != nil {
 		return nil, err
 	}
 	ctx, leave := s.directory.AtStore(ctx, member, s.member())
 	feed := &peekedStream{}
-	if feed.stream, err = client.Follow(ctx, &storepb.FollowRequest{After: after.Proto(), Summaries: true}); err == nil {
+	feed.stream, err = client.Follow(ctx, r)
+	if err == nil {
 		feed.first, err = feed.stream.Recv()
 	}
 	// A stream with a position fills a gap and then ends. Any other stream stays open.
-	if local := s.directory.View().Local; err == nil && after.IsZero() && local != 0 && local != member {
+	local := s.directory.View().Local
+	if err == nil && r.After.GetIndex() == 0 && local != 0 && local != member {
 		go s.leaveForLocal(ctx, leave)
 	}
 	return feed, err
@@ -92,7 +99,6 @@ func (s *Stores) leaveForLocal(ctx context.Context, leave context.CancelFunc) {
 // peekedStream is a Follow stream whose first batch has already been received.
 type peekedStream struct {
 	stream storepb.Store_FollowClient
-	cancel context.CancelFunc
 	first  *buspb.Batch
 }
 
@@ -101,16 +107,11 @@ func (f *peekedStream) Recv() (*buspb.Batch, error) {
 		f.first = nil
 		return b, nil
 	}
-	b, err := f.stream.Recv()
-	if err != nil {
-		f.cancel()
-	}
-	return b, err
+	return f.stream.Recv()
 }
 
 // Each is called by bus.Each. It lets a store in the same process run handle.
 func (f *peekedStream) Each(handle func(*buspb.Batch)) error {
-	defer f.cancel()
 	if b := f.first; b != nil {
 		f.first = nil
 		handle(b)
@@ -123,7 +124,7 @@ func (f *peekedStream) Each(handle func(*buspb.Batch)) error {
 
 // History opens the event history of a key range at a store. Each store purges at its own time, so a Retained read
 // looks for a store that still has the events and their previous values. If the stream fails later, the watch hub calls
-// History again, and the store has a penalty by then.
+// History again, and the store has a penalty by then. The stream may begin one revision before r.From.
 func (s *Stores) History(ctx context.Context, r *storepb.HistoryRequest) (watch.HistoryStream, error) {
 	if !r.Retained || !r.PrevKv {
 		return s.openHistory(ctx, r)
@@ -136,10 +137,7 @@ func (s *Stores) History(ctx context.Context, r *storepb.HistoryRequest) (watch.
 	if errors.Is(err, rpctypes.ErrGRPCCompacted) {
 		return s.openHistory(ctx, r)
 	}
-	if err != nil {
-		return nil, err
-	}
-	return trimmedHistory{stream: stream, from: r.From}, nil
+	return stream, err
 }
 
 func (s *Stores) openHistory(ctx context.Context, r *storepb.HistoryRequest) (watch.HistoryStream, error) {
@@ -147,23 +145,6 @@ func (s *Stores) openHistory(ctx context.Context, r *storepb.HistoryRequest) (wa
 		func(ctx context.Context, c storepb.StoreClient) (storepb.Store_HistoryClient, error) {
 			return c.History(ctx, r)
 		})
-}
-
-// trimmedHistory is a history without the revisions before from.
-type trimmedHistory struct {
-	stream watch.HistoryStream
-	from   int64
-}
-
-func (h trimmedHistory) Recv() (*storepb.HistoryChunk, error) {
-	chunk, err := h.stream.Recv()
-	if err != nil {
-		return nil, err
-	}
-	for len(chunk.Revisions) > 0 && chunk.Revisions[0].Revision < h.from {
-		chunk.Revisions = chunk.Revisions[1:]
-	}
-	return chunk, nil
 }
 
 // compactedRetry is the pause after all stores have failed a WaitCompacted request.

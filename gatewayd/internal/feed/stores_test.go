@@ -92,7 +92,7 @@ func startStores(t *testing.T, stores [3]fakeStore) *Stores {
 	return NewStores(directory, first, first)
 }
 
-// readHistory returns the revision and the previous value of each event.
+// readHistory returns the revision and the previous value of each requested event.
 func readHistory(ctx context.Context, s *Stores, r *storepb.HistoryRequest) (string, error) {
 	stream, err := s.History(ctx, r)
 	if err != nil {
@@ -108,7 +108,9 @@ func readHistory(ctx context.Context, s *Stores, r *storepb.HistoryRequest) (str
 			return "", err
 		}
 		for _, revision := range chunk.Revisions {
-			events = append(events, fmt.Sprintf("%d%s", revision.Revision, revision.Events[0].PrevKv))
+			if revision.Revision >= r.From {
+				events = append(events, fmt.Sprintf("%d%s", revision.Revision, revision.Events[0].PrevKv))
+			}
 		}
 	}
 }

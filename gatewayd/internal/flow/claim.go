@@ -6,6 +6,8 @@ import (
 	"sync/atomic"
 	"time"
 
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/encoding"
 	"google.golang.org/grpc/mem"
 
 	"github.com/quartet-kv/quartet/gatewayd/internal/codec"
@@ -157,12 +159,14 @@ func (c *Claim) Attach(r *codec.Response) {
 		c.releaseLocked()
 		return
 	}
+	sendUncompressed(c.call)
 	c.sendLocked(r, c.poolFor(bytes))
 }
 
 // AttachChunk counts a message of a stream like Attach. Flow control paces a stream, so its messages do not wait
 // for room, and they leave the connection's allowance to other calls.
 func (u *Unsent) AttachChunk(ctx context.Context, r *codec.Response) {
+	sendUncompressed(ctx)
 	if r.Len() >= unsentBytesMin {
 		c := u.Claim(ctx)
 		c.lock()
@@ -203,7 +207,7 @@ func (c *Claim) releaseLocked() {
 }
 
 // receipt wraps the last buffer of a counted response, and releases the response's bytes when gRPC is done with
-// that buffer. A compressed response counts with its original size until its copy is sent.
+// that buffer.
 type receipt struct {
 	mem.Buffer
 	claim *Claim
@@ -230,13 +234,14 @@ func (r *receipt) Free() {
 	// first Free comes after queuing and before a call ends normally, so a context error then means cancellation.
 	canceled := !r.freed.Swap(true) && r.claim.call.Err() != nil
 	r.Buffer.Free()
-	if r.extraRefs.Add(-1) >= 0 && !canceled {
-		return
-	}
-	conn, id := compressedStream(r.claim.call)
-	if conn == nil {
+	refs := r.extraRefs.Add(-1)
+	if refs < 0 || canceled {
 		r.claim.release()
-		return
 	}
-	conn.afterSent(id, r.claim.release)
+}
+
+// sendUncompressed turns off the compression of a call's responses. gRPC frees a response when it has queued a compressed
+// copy, and does not report when that copy is sent.
+func sendUncompressed(ctx context.Context) {
+	_ = grpc.SetSendCompressor(ctx, encoding.Identity) // it fails after a stream's first message
 }

@@ -1,6 +1,6 @@
 // Package flow limits the memory that slow or stopped clients hold in a gateway.
 //
-//   - Unfinished counts requests that clients have not finished sending. It delays reads from their sockets.
+//   - Unfinished counts requests that clients have not finished sending.
 //   - Unsent counts responses that clients have not read. A handler takes a Claim for each response, and waits for room.
 //
 // Both close connections as a last resort, because gRPC and net/http cannot drop what they have buffered. The package
@@ -18,12 +18,11 @@
 //	the first bytes, on a port without TLS    listener.Port               10,000 newer connections
 //	the TLS handshake and classification      listener.Port               2 min
 //	a gateway that has not started            listener.Port               30 s
-//	the HTTP/2 handshake of gRPC              gatewayd.newServer          2 min
+//	the HTTP/2 handshake of gRPC              server.newGRPCServer        2 min
 //	a stream, with --max-concurrent-streams   the client                  none
-//	an HTTP/1 header                          gatewayd.newAPIServer       5 min; 30 s on other HTTP listeners
+//	an HTTP/1 header                          server.newAPIServer         5 min; 30 s on other HTTP listeners
 //	HTTP/2 headers, a message or a body       gRPC, net/http              none; see Unfinished for the memory
-//	a body, on other HTTP listeners           gatewayd.withBodyDeadline   30 s
-//	a turn to send more than 64 KiB           Unfinished                  5 min, then the connection is closed
+//	a body, on other HTTP listeners           server.withBodyDeadline     30 s
 //	a connection that admission has paused    listener.Conn.Pause         that of the request that paused it
 //	a leader, for clientv3's streams and      rpc.Edge.outwaitElection    3 election timeouts
 //	logins that require one

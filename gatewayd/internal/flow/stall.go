@@ -87,10 +87,9 @@ func (a *account) countStall() bool {
 }
 
 // waitsForClient reports whether the connection has responses that only the client can be delaying. The gateway does
-// not read the flow-control messages of a connection that is paused or waits for a turn in Unfinished.
+// not read the flow-control messages of a connection that is paused.
 func (a *account) waitsForClient() bool {
-	socket := intakeOf(a.conn.NetConn())
-	return a.sending > 0 && !a.conn.Paused() && (socket == nil || socket.delayed.Load() == 0)
+	return a.sending > 0 && !a.conn.Paused()
 }
 
 func (a *account) held() int64 { return a.small.bytes + a.large.bytes }

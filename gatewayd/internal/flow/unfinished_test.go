@@ -1,11 +1,11 @@
 package flow
 
 import (
+	"bytes"
 	"io"
 	"log/slog"
 	"net"
-	"sync"
-	"sync/atomic"
+	"slices"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -13,199 +13,101 @@ import (
 
 const mib = 1 << 20
 
-// crowded is an Unfinished whose server holds each byte that it reads, at scale times its size.
-type crowded struct {
-	Unfinished
-	t    *testing.T
-	peak atomic.Int64
+func newUnfinished(bytesMax int64) *Unfinished {
+	return &Unfinished{BytesMax: bytesMax, Log: slog.New(slog.DiscardHandler)}
 }
 
-const scale = 256
-
-func newCrowded(t *testing.T) *crowded {
-	return &crowded{Unfinished: Unfinished{BytesMax: ceilingBytesMin, Log: slog.New(slog.DiscardHandler)}, t: t}
-}
-
-// request opens a connection whose server waits for a request that takes the given memory. The client sends a piece
-// after each pause, until it has sent all or stops at sendMax. The channel receives the result of the server.
-func (u *crowded) request(bytes, sendMax, piece int, pause time.Duration) <-chan error {
+// holder opens a connection that holds the given memory. Its client sends bytesPerSecond.
+func holder(t *testing.T, u *Unfinished, held int64, bytesPerSecond int) *intake {
 	server, client := net.Pipe()
-	c, result := &intake{Conn: server, limit: &u.Unfinished, accepted: time.Now()}, make(chan error, 1)
-	u.t.Cleanup(func() { c.Close() })
+	c := &intake{Conn: server, limit: u}
+	t.Cleanup(func() { c.Close() })
+	go io.Copy(io.Discard, c)
 	go func() {
-		b := make([]byte, piece/scale)
-		for sent := 0; sent < sendMax; sent += piece {
-			_, err := client.Write(b)
-			if err != nil {
-				return
-			}
+		for {
 			select {
-			case <-time.After(pause):
-			case <-u.t.Context().Done():
+			case <-time.After(time.Second):
+				client.Write(make([]byte, bytesPerSecond))
+			case <-t.Context().Done():
 				return
 			}
 		}
 	}()
-	go func() {
-		b := make([]byte, readBytesMax/scale)
-		for c.held.Load() < int64(bytes) {
-			n, err := c.Read(b)
-			if err != nil {
-				result <- err
-				return
+	c.add(held)
+	return c
+}
+
+func TestSilentConnectionsAreClosedFirstAndLargestFirst(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		u := newUnfinished(10 * mib)
+		slow, trickle := holder(t, u, 4*mib, silentBytesMax), holder(t, u, 3*mib, 17)
+		stopped, small := holder(t, u, 2*mib, 0), holder(t, u, intakeAllowanceBytes, 0)
+		time.Sleep(10 * time.Minute)
+		var closed []*intake
+		for _, next := range []*intake{nil, trickle, stopped, slow} {
+			switch next {
+			case trickle, stopped:
+				holder(t, u, 3*mib, mib)
+			case slow:
+				holder(t, u, 3*mib+mib/2, mib)
 			}
-			c.add(int64(n * scale))
-			u.mu.Lock()
-			u.peak.Store(max(u.peak.Load(), u.total))
-			u.mu.Unlock()
-		}
-		c.add(-c.held.Load())
-		result <- nil
-	}()
-	return result
-}
-
-func TestStoppedRequestsAreBoundedAndDelayOthersBriefly(t *testing.T) {
-	for name, c := range map[string]struct{ conns, bytes int }{
-		"a few large requests": {10, 50 * mib},
-		"many requests":        {100, 3 * mib},
-	} {
-		t.Run(name, func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
-				u := newCrowded(t)
-				slow := u.request(4*mib, 4*mib, 256<<10, time.Second)
-				time.Sleep(time.Millisecond)
-				for range c.conns {
-					u.request(c.bytes+1, c.bytes, mib, 0)
+			closed = append(closed, next)
+			for name, c := range map[string]*intake{"slow": slow, "trickling": trickle, "stopped": stopped, "small": small} {
+				if c.closed.Load() != slices.Contains(closed, c) {
+					t.Fatalf("step %d: the %s connection: closed is %t", len(closed), name, c.closed.Load())
 				}
-				for range 5 {
-					time.Sleep(time.Second)
-					began := time.Now()
-					err := <-u.request(intakeAllowanceBytes, intakeAllowanceBytes, 1<<10, 0)
-					if err != nil || time.Since(began) > 0 {
-						t.Errorf("a small request: %v after %v", err, time.Since(began))
-					}
-					err = <-u.request(2*mib, 2*mib, mib, 0)
-					if err != nil || time.Since(began) > 15*time.Second { // in order of arrival it takes twice as long
-						t.Errorf("a large request: %v after %v", err, time.Since(began))
-					}
-				}
-				err := <-slow
-				if err != nil {
-					t.Errorf("a slow request: %v", err)
-				}
-				if u.peak.Load() > u.BytesMax {
-					t.Errorf("the requests have held %d bytes", u.peak.Load())
-				}
-			})
-		})
-	}
-}
-
-func TestOverloadDelaysRequestsWithoutClosingThem(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		u := newCrowded(t)
-		var clients sync.WaitGroup
-		for range 100 {
-			clients.Go(func() {
-				err := <-u.request(3*mib, 3*mib, 256<<10, 300*time.Millisecond)
-				if err != nil {
-					t.Error(err)
-				}
-			})
-		}
-		clients.Wait()
-		synctest.Wait()
-		if u.total != 0 || u.waitingBytes != 0 || len(u.intakes)+len(u.readers)+len(u.waiting) > 0 {
-			t.Errorf("%d bytes of %d connections remain", u.total, len(u.intakes))
+			}
 		}
 	})
 }
 
-func TestSlowRequestDelaysNoLargerOne(t *testing.T) {
+func TestNewRequestOnAnIdleConnectionIsNotSilent(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		u := newCrowded(t)
-		u.request(25*mib+1, 25*mib, mib, 0) // makes the others take turns
-		u.request(4*mib, 4*mib, 32<<10, 100*time.Millisecond)
-		time.Sleep(time.Second)
-		began := time.Now()
-		err := <-u.request(50*mib, 50*mib, mib, 0)
-		if err != nil || time.Since(began) > 0 {
-			t.Errorf("got %v after %v", err, time.Since(began))
+		u := newUnfinished(4 * mib)
+		scraper, stopped := holder(t, u, 0, 0), holder(t, u, 2*mib, 0)
+		time.Sleep(time.Hour)
+		scraper.add(3 * mib)
+		if scraper.closed.Load() || !stopped.closed.Load() {
+			t.Errorf("closed is %t for the new request, and %t for the stopped one", scraper.closed.Load(), stopped.closed.Load())
 		}
 	})
 }
 
-func TestBurstBeyondTheLimitSparesAnEarlierSlowRequest(t *testing.T) {
+func TestPausedConnectionIsNotSilent(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		u := newCrowded(t)
-		slow := u.request(4*mib, 4*mib, mib, time.Second)
-		time.Sleep(2500 * time.Millisecond)
-		for range 100 { // one read can hold this much if it has many header fields
-			server, _ := net.Pipe()
-			c := &intake{Conn: server, limit: &u.Unfinished, accepted: time.Now()}
-			defer c.Close()
-			c.add(mib)
-		}
-		err := <-slow
-		if err != nil {
-			t.Error(err)
-		}
-	})
-}
-
-func TestLoneRequestMayPauseAndExceedTheLimit(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		u := newCrowded(t)
-		u.BytesMax = mib
-		u.Accommodate(32 * mib)
-		err := <-u.request(120*mib, 120*mib, 10*mib, time.Hour)
-		if err != nil {
-			t.Errorf("the largest request: %v", err)
-		}
-		err = <-u.request(200*mib, 200*mib, 10*mib, 0)
-		if err == nil {
-			t.Error("a connection has held more than the largest request")
+		u := newUnfinished(10 * mib)
+		server, _ := net.Pipe()
+		paused := &intake{Conn: server, limit: u} // nobody reads from it
+		paused.add(12 * mib)
+		time.Sleep(time.Minute)
+		holder(t, u, mib, mib)
+		if paused.closed.Load() {
+			t.Error("the connection was closed")
 		}
 	})
 }
 
 func TestOneBulkLoadMayHoldTwiceTheLimit(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		u := newCrowded(t)
-		server, _ := net.Pipe()
-		c := &intake{Conn: server, limit: &u.Unfinished}
-		c.interleaves.Store(true)
-		c.add(2 * u.BytesMax)
+		u := newUnfinished(10 * mib)
+		c := holder(t, u, 2*u.BytesMax, mib)
 		if c.closed.Load() {
 			t.Error("the connection was closed")
 		}
 		c.add(mib)
-		if !c.closed.Load() {
-			t.Error("the connection has no limit")
+		if !c.closed.Load() || u.total != 0 {
+			t.Errorf("closed is %t, and %d bytes remain", c.closed.Load(), u.total)
 		}
 	})
 }
 
-func TestCompleteRequestIsNotSilent(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		u := newCrowded(t)
-		server, _ := net.Pipe()
-		c := &intake{Conn: server, limit: &u.Unfinished}
-		defer c.Close()
-		go io.Copy(io.Discard, c) // net/http reads while a handler runs
-		body := &Body{ReadCloser: io.NopCloser(io.LimitReader(zeros{}, 8*mib)), intake: c, bytesMax: 8 * mib}
-		io.Copy(io.Discard, body)
-		for range 30 {
-			u.request(3*mib+1, 3*mib, mib, 0)
-		}
-		time.Sleep(time.Minute)
-		if c.closed.Load() {
-			t.Error("a connection was closed while its client waited for the response")
-		}
-	})
+func TestCompleteBodyIsNotCounted(t *testing.T) {
+	c := &intake{limit: newUnfinished(100 * mib)}
+	body := &Body{ReadCloser: io.NopCloser(bytes.NewReader(make([]byte, mib))), intake: c, bytesMax: mib}
+	io.CopyN(io.Discard, body, mib-1)
+	partial := c.held.Load()
+	io.Copy(io.Discard, body)
+	if partial < mib || partial > 2*mib || c.held.Load() != 0 {
+		t.Errorf("the body counts %d bytes before its end, and %d after it", partial, c.held.Load())
+	}
 }
-
-type zeros struct{}
-
-func (zeros) Read(b []byte) (int, error) { return len(b), nil }

@@ -26,7 +26,7 @@ import (
 func newCall(t *testing.T) (context.Context, net.Conn) {
 	raw, client := net.Pipe()
 	go io.Copy(io.Discard, client)
-	conn, info, err := listener.Credentials(new(atomic.Int64)).ServerHandshake(raw)
+	conn, info, err := listener.Credentials(new(atomic.Int64), 0).ServerHandshake(raw)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -279,7 +279,7 @@ func TestUnsentBytesAreReleased(t *testing.T) {
 // callFrom returns the context of a gRPC call on a new connection from a port.
 func callFrom(t *testing.T, port int) context.Context {
 	raw, _ := net.Pipe()
-	conn, info, err := listener.Credentials(new(atomic.Int64)).ServerHandshake(addressed{raw, port})
+	conn, info, err := listener.Credentials(new(atomic.Int64), 0).ServerHandshake(addressed{raw, port})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -25,6 +25,8 @@ type Checker interface {
 	// CaughtUp returns an error unless the cluster can rely on the member in place of another one. The member must
 	// not be a pending voter, and its store must have all acknowledged writes.
 	CaughtUp(context.Context) error
+	// HasLessor reports whether a primary lessor responds within the time of a request.
+	HasLessor(context.Context) bool
 	// Read reads a key, linearizably or not, within the time of a request.
 	Read(ctx context.Context, serializable bool) error
 	// Count is told of every check: kind is health, livez or readyz.
@@ -150,7 +152,8 @@ func writeHealth(w http.ResponseWriter, reason string) {
 }
 
 // unhealthy returns the first reason why /health fails, or "". The serializable form is a liveness probe, so it
-// passes if a restart would do harm.
+// passes if a restart would do harm. Only the other form needs a lessor. /readyz needs none, because a gateway
+// without a lessor still serves keys.
 func (c *checks) unhealthy(ctx context.Context, excluded []string, serializable bool) string {
 	if serializable && c.MustKeepRunning(ctx) {
 		return ""
@@ -170,10 +173,14 @@ func (c *checks) unhealthy(ctx context.Context, excluded []string, serializable 
 	if err := c.Read(ctx, serializable); err != nil {
 		return fmt.Sprintf("RANGE ERROR:%s", err)
 	}
-	if !serializable {
-		if err := c.CaughtUp(ctx); err != nil {
-			return "NOT CAUGHT UP:" + err.Error()
-		}
+	if serializable {
+		return ""
+	}
+	if err := c.CaughtUp(ctx); err != nil {
+		return "NOT CAUGHT UP:" + err.Error()
+	}
+	if !slices.Contains(excluded, "NOLESSOR") && !c.HasLessor(ctx) {
+		return "NOLESSOR:keep-alives fail, and leases and locks do not expire"
 	}
 	return ""
 }

@@ -21,6 +21,7 @@ func (s memberState) CaughtUp(context.Context) error                            
 func (s memberState) Read(context.Context, bool) error                          { return s.read }
 func (memberState) Alarms(context.Context) ([]*etcdserverpb.AlarmMember, error) { return nil, nil }
 func (memberState) HasLeader() bool                                             { return true }
+func (memberState) HasLessor(context.Context) bool                              { return true }
 func (memberState) IsLearner() bool                                             { return false }
 func (memberState) Count(string, string, bool)                                  {}
 

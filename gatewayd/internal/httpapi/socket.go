@@ -70,6 +70,7 @@ func (s sockets) forward(ctx context.Context, conn *websocket.Conn, lines io.Wri
 	if err != nil {
 		return err
 	}
+	defer flow.Hold(ctx, int64(cap(message)))()
 	_, err = lines.Write(append(message, '\n'))
 	return err
 }

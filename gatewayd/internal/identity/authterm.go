@@ -111,21 +111,9 @@ func (a *AuthTerms) extendLease(began time.Time, ttl time.Duration) {
 	a.mu.expires = began.Add(ttl - ttl/leaseDriftShare)
 }
 
-// checkGateways looks for gateways of release 0.4.0 or older, which acknowledge a change after the default term.
-// It asks nothing unless the row has a term.
-func (a *AuthTerms) checkGateways(ctx context.Context) {
-	a.mu.Lock()
-	listed := a.mu.listed
-	a.mu.Unlock()
-	if listed == 0 {
-		a.setGateways(nil)
-		return
-	}
-	status, _ := members.StoreStatus(ctx, a.binding.selector.Directory, a.binding.Member()) // a failure grants no term
-	a.setGateways(status.GetGateways())
-}
-
-func (a *AuthTerms) setGateways(registered []*logpb.Gateway) {
+// SetGateways looks for gateways of release 0.4.0 or older, which acknowledge a change after the default term. No term is
+// granted while there is such a gateway, or while the gateways are unknown.
+func (a *AuthTerms) SetGateways(registered []*logpb.Gateway) {
 	isOld := func(g *logpb.Gateway) bool { return g.AuthTerm == nil }
 	a.mu.Lock()
 	defer a.mu.Unlock()

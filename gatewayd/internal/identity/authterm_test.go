@@ -21,16 +21,16 @@ func TestAuthTermIsGrantedOnlyWhileEveryGatewayMustSeeIt(t *testing.T) {
 			}
 		}
 		a.extendLease(time.Now(), 10*time.Second)
-		a.setGateways([]*logpb.Gateway{current})
+		a.SetGateways([]*logpb.Gateway{current})
 		a.Request(long)
 		proposed := a.beginProposal()
 		expect("before the row is applied", 0)
 		a.commitProposal(proposed)
 		expect("after the row is applied", long)
 
-		a.setGateways([]*logpb.Gateway{current, {Name: "release 0.4.0"}})
+		a.SetGateways([]*logpb.Gateway{current, {Name: "release 0.4.0"}})
 		expect("beside an older gateway", 0)
-		a.setGateways([]*logpb.Gateway{current})
+		a.SetGateways([]*logpb.Gateway{current})
 
 		a.Request(short)
 		expect("after a request for less", short)

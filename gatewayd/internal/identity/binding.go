@@ -14,21 +14,13 @@ import (
 	"github.com/quartet-kv/quartet/services/store"
 )
 
-// A gateway without a configured member looks for a voter that has no gateway. The first checks are frequent,
-// because gateways that start together may have chosen the same member.
-const (
-	rebalanceEarlyChecks = 6
-	rebalanceEarlyPause  = 500 * time.Millisecond
-	// rebalanceElections is the pause between later checks, in election timeouts.
-	rebalanceElections = 5
-)
-
 // Binding keeps a running gateway bound to a member.
 type Binding struct {
 	selector Selector
 	edge     *rpc.Edge
 	reader   *store.Reader
 	election time.Duration
+	offered  chan []*logpb.Gateway
 	// rebound holds a token after the member has changed. The Registration consumes it.
 	rebound chan struct{}
 }
@@ -36,7 +28,7 @@ type Binding struct {
 // NewBinding returns a Binding that starts with the identity of e. When the member changes, the Binding updates
 // the headers that e writes and the store that r prefers.
 func NewBinding(s Selector, e *rpc.Edge, r *store.Reader, electionTimeout time.Duration) *Binding {
-	return &Binding{selector: s, edge: e, reader: r, election: electionTimeout, rebound: make(chan struct{}, 1)}
+	return &Binding{selector: s, edge: e, reader: r, election: electionTimeout, offered: make(chan []*logpb.Gateway), rebound: make(chan struct{}, 1)}
 }
 
 // Member returns the ID of the member that the gateway is bound to.
@@ -59,11 +51,7 @@ func (b *Binding) Row() *logpb.Gateway {
 // has no gateway. It returns ctx's error when ctx ends.
 func (b *Binding) Run(ctx context.Context) error {
 	directory := b.selector.Directory
-	var check <-chan time.Time
-	if b.selector.Gateway.Member == "" {
-		check = time.After(rebalanceEarlyPause)
-	}
-	for checks := 0; ; {
+	for {
 		changed := directory.Changed()
 		if view := directory.View(); view.Leader != 0 && b.mustRebind(view) {
 			id, err := b.selector.reselect(ctx)
@@ -75,13 +63,8 @@ func (b *Binding) Run(ctx context.Context) error {
 		}
 		select {
 		case <-changed:
-		case <-check:
-			b.rebalance(ctx)
-			pause := rebalanceEarlyPause
-			if checks++; checks >= rebalanceEarlyChecks {
-				pause = rebalanceElections * b.election
-			}
-			check = time.After(pause)
+		case registered := <-b.offered:
+			b.rebalance(registered)
 		case <-ctx.Done():
 			return ctx.Err()
 		}
@@ -101,14 +84,21 @@ func (b *Binding) mustRebind(view cluster.View) bool {
 	return err == nil && id != current.Id && !wanted.Learner
 }
 
-// rebalance binds to a voter without a gateway if Neglected assigns one to this gateway.
-func (b *Binding) rebalance(ctx context.Context) {
-	id := b.edge.Identity()
-	status, err := members.StoreStatus(ctx, b.selector.Directory, id.MemberID)
-	if err != nil {
-		return
+// Offer lets a gateway without a configured member look for a voter that has no gateway. A busy Binding ignores the offer.
+func (b *Binding) Offer(registered []*logpb.Gateway) {
+	if b.selector.Gateway.Member == "" {
+		select {
+		case b.offered <- registered:
+		default:
+		}
 	}
-	if to := Neglected(b.selector.Directory.View(), status.Gateways, b.selector.Gateway.Name); to != 0 && to != id.MemberID {
+}
+
+// rebalance binds to a voter without a gateway if Neglected assigns one to this gateway.
+func (b *Binding) rebalance(registered []*logpb.Gateway) {
+	id := b.edge.Identity()
+	to := Neglected(b.selector.Directory.View(), registered, b.selector.Gateway.Name)
+	if to != 0 && to != id.MemberID {
 		b.selector.Log.Info("binding to a member that has no gateway", "member", fmt.Sprintf("%x", to))
 		id.MemberID = to
 		b.bind(id)

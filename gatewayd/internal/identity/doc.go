@@ -12,13 +12,13 @@
 //   - The gateway's member is removed.
 //   - The configured member is a voter again.
 //   - No member is configured, the gateway shares its member with another gateway, and a reachable voter has no
-//     gateway. Binding checks for this case every five election timeouts, and more often after startup.
+//     gateway. Binding checks for this case in each round of package fleet.
 //
 // # Registration
 //
 // Registration writes the gateway's name, member and client URLs to the replicated state, under a lease.
-// MemberList takes each member's client URLs from these rows. A gateway that stops revokes the lease, and the row
-// of a gateway that crashes expires with the lease.
+// MemberList takes the URLs of the running gateways from these rows. A gateway that stops revokes the lease, and the
+// row of a gateway that crashes expires with the lease.
 //
 // # Goroutines
 //

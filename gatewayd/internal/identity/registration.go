@@ -130,7 +130,6 @@ func (r *Registration) keepAlive(ctx context.Context, lease int64) {
 				published = watchers
 			}
 		}
-		terms.checkGateways(ctx)
 	}
 }
 

@@ -12,8 +12,8 @@
 //  1. Validate the request and authenticate the caller. For a serializable read, also check the permission.
 //  2. Determine the minimum position. Every read must reach the highest revision that the gateway has returned,
 //     and a linearizable read must also reach a read index.
-//  3. Read from the cache, or from a store that has reached that position. A large result is requested again as
-//     a scan, and its chunks are joined without copying.
+//  3. Read from the cache, or from a store that has reached that position. A store's large result is requested again
+//     as a scan, and its chunks are joined without copying. A stream reads the cache one page at a time.
 //  4. Write a complete header in front of the result's bytes.
 //
 // # Invariants

@@ -130,7 +130,7 @@ func (s *Server) commit(ctx context.Context, kind logpb.Command_Kind, body []byt
 	if len(body) > smallWriteBytes {
 		ticket, err := s.admit(ctx, s.queues.writes, len(body), limit)
 		if err != nil {
-			return nil, err
+			return nil, rpc.NotProposed(err)
 		}
 		defer s.finishWrite(ticket)
 	}

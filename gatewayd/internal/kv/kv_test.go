@@ -125,11 +125,11 @@ func startWithCallers(t *testing.T, requestTimeout time.Duration, callers kv.Cal
 		Identity:  rpc.Identity{ClusterID: 0xc1, MemberID: 0xe1},
 		Directory: directory{}, RequestTimeout: requestTimeout, ElectionTimeout: time.Second, Metrics: rpc.NewMetrics(nil, false),
 	})
-	g.cache = cache.New(cache.Config{Bytes: 1 << 20}, cache.Deps{
+	g.cache = cache.New(cache.Config{Bytes: 1 << 20, Preload: true}, cache.Deps{
 		Reader: g.circle, Log: slog.New(slog.DiscardHandler), MayRead: func(context.Context, uint64, []byte, []byte) (bool, error) { return true, nil },
 	})
 	server := grpc.NewServer(grpc.ForceServerCodecV2(codec.NewCodec()), grpc.UnaryInterceptor(g.edge.Unary), grpc.StreamInterceptor(g.edge.Stream),
-		grpc.MaxSendMsgSize(math.MaxInt32), grpc.Creds(listener.Credentials(new(atomic.Int64))))
+		grpc.MaxSendMsgSize(math.MaxInt32), grpc.Creds(listener.Credentials(new(atomic.Int64), 0)))
 	kv.New(kv.Config{RequestBytesMax: requestBytesMax, TxnOpsMax: 8, WaitingBytesMax: 4 << 20}, kv.Deps{
 		Unsent: &flow.Unsent{BytesMax: 4 << 20, WaitingBytesMax: 2 << 20, Log: slog.New(slog.DiscardHandler)},
 		Edge:   g.edge, Session: g.circle, Index: g.circle, Reader: g.circle, Cache: g.cache, Callers: callers,
@@ -297,10 +297,10 @@ func TestCacheKnowsOfACompactionBeforeItsNews(t *testing.T) {
 		return &storepb.Outcome{Revision: 2}, nil
 	}
 	g.read = func(*storepb.ReadRequest, store.Floor) (store.Result, error) {
+		if !g.cache.Stats().Ready {
+			return store.Result{ReadResult: &storepb.ReadResult{Revision: 1}}, nil
+		}
 		return store.Result{}, rpctypes.ErrGRPCCompacted
-	}
-	g.scan = func(_ *storepb.ScanRequest, each func(*storepb.ScanChunk) error) error {
-		return each(&storepb.ScanChunk{Revision: 1, Last: true})
 	}
 	g.cache.Reset(bus.Position{Revision: 1})
 	go g.cache.Run(t.Context())
@@ -495,8 +495,8 @@ func TestRangeStream(t *testing.T) {
 
 func TestRangeStreamOfACount(t *testing.T) {
 	g := start(t, time.Second)
-	g.read = func(*storepb.ReadRequest, store.Floor) (store.Result, error) {
-		return store.Result{ReadResult: &storepb.ReadResult{Revision: 5, Body: encode(t, &pb.RangeResponse{Count: 12})}}, nil
+	g.scan = func(_ *storepb.ScanRequest, each func(*storepb.ScanChunk) error) error {
+		return each(&storepb.ScanChunk{Last: true, Revision: 5, Count: 12})
 	}
 	got, err := receive(t, g.raw(t), &pb.RangeRequest{Key: []byte("k"), CountOnly: true})
 	if err != nil || len(got) != 1 || got[0].Count != 12 || got[0].Header.GetRevision() != 5 {

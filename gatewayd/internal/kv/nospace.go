@@ -13,8 +13,6 @@ import (
 	"github.com/quartet-kv/quartet/gatewayd/internal/rpc"
 	"github.com/quartet-kv/quartet/proto/logpb"
 	"github.com/quartet-kv/quartet/proto/storepb"
-	"github.com/quartet-kv/quartet/services/kv"
-	"github.com/quartet-kv/quartet/services/version"
 )
 
 // proposePut proposes a command that NOSPACE refuses. A refused command still takes space in the Raft log,
@@ -58,18 +56,4 @@ func (s *Server) readNoSpace(ctx context.Context) (bool, error) {
 	var listed etcdserverpb.AlarmResponse
 	err = proto.Unmarshal(result.Body, &listed)
 	return len(listed.Alarms) > 0, err
-}
-
-// writeTxn proposes a transaction. If NOSPACE refuses the transaction that precedes a compaction by
-// Kubernetes, writeTxn proposes it as a command that the alarm allows. An older store would stop at that
-// command, so it enters the log only when it is needed and all members support it.
-func (s *Server) writeTxn(ctx context.Context, r *txnRequest) (*codec.Response, error) {
-	if !kv.MayPut(&r.Msg) {
-		return s.propose(ctx, logpb.Command_TXN, r.Raw)
-	}
-	response, err := s.proposePut(ctx, logpb.Command_TXN, r.Raw)
-	if errors.Is(err, rpctypes.ErrGRPCNoSpace) && kv.IsCompactorTxn(&r.Msg) && s.Supports(version.CompactorTxn) {
-		return s.propose(ctx, logpb.Command_COMPACTOR_TXN, r.Raw)
-	}
-	return response, err
 }

@@ -86,7 +86,8 @@ func TestCompactorTxnIsProposedOnlyIfAllMembersSupportIt(t *testing.T) {
 	}{
 		{"compact_rev_key", []uint32{2, 3, 2}, nil},
 		{"compact_rev_key", []uint32{2, 1, 2}, rpctypes.ErrNoSpace},
-		{"compact_rev_key", []uint32{2, 0}, rpctypes.ErrNoSpace},
+		{"compact_rev_key", []uint32{2, 0}, nil},
+		{"compact_rev_key", []uint32{0, 0}, rpctypes.ErrNoSpace},
 		{"compact_rev_key", nil, rpctypes.ErrNoSpace},
 		{"other", []uint32{2}, rpctypes.ErrNoSpace},
 	} {

@@ -3,8 +3,9 @@ package kv
 import (
 	"go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	"go.etcd.io/etcd/pkg/v3/adt"
 
-	"github.com/quartet-kv/quartet/gatewayd/internal/interval"
+	"github.com/quartet-kv/quartet/services/kv"
 )
 
 // checkOverlaps refuses a transaction in one branch of which a key would be put
@@ -12,8 +13,8 @@ import (
 // transaction's two branches may coincide, since one of them is not taken; both
 // count against everything around it.
 //
-// As in etcd, the puts of a nested transaction are compared with the deletes of
-// its parent and of the nested ones before it, not of those after it.
+// The check overlooks the same two cases as etcd's: a put within an open-ended delete, and a
+// nested put whose key a later nested transaction deletes. Clients such as Dapr depend on that.
 func checkOverlaps(r *etcdserverpb.TxnRequest) error {
 	for _, branch := range [2][]*etcdserverpb.RequestOp{r.Success, r.Failure} {
 		if !mayOverlap(branch) {
@@ -34,26 +35,22 @@ func mayOverlap(ops []*etcdserverpb.RequestOp) bool {
 // changes are the keys that operations put and the spans that they delete.
 type changes struct {
 	puts    map[string]bool
-	deletes []span
+	deletes []kv.Span
 }
-
-type span struct{ lo, hi string }
 
 // changesOf collects what a branch may change, nested transactions included.
 func changesOf(ops []*etcdserverpb.RequestOp) (changes, error) {
 	c := changes{puts: make(map[string]bool)}
-	var deleted interval.Tree[bool]
-	remove := func(spans ...span) {
+	deleted := adt.NewIntervalTree()
+	remove := func(spans ...kv.Span) {
 		for _, s := range spans {
-			deleted.Set(s.lo, s.hi, true)
+			deleted.Insert(adt.NewStringAffineInterval(s.Lo, s.Hi), nil)
 		}
 		c.deletes = append(c.deletes, spans...)
 	}
 	// put refuses a key unless it was put by a branch that excludes this one.
 	put := func(key string, excluded map[string]bool) error {
-		hit := c.puts[key] && !excluded[key]
-		deleted.Stab([]byte(key), func(bool) { hit = true })
-		if hit {
+		if (c.puts[key] && !excluded[key]) || deleted.Intersects(adt.NewStringAffinePoint(key)) {
 			return rpctypes.ErrGRPCDuplicateKey
 		}
 		c.puts[key] = true
@@ -82,7 +79,7 @@ func changesOf(ops []*etcdserverpb.RequestOp) (changes, error) {
 	return c, nil
 }
 
-func nestedChanges(r *etcdserverpb.TxnRequest, put func(string, map[string]bool) error, remove func(...span)) error {
+func nestedChanges(r *etcdserverpb.TxnRequest, put func(string, map[string]bool) error, remove func(...kv.Span)) error {
 	success, err := changesOf(r.Success)
 	if err != nil {
 		return err
@@ -106,14 +103,11 @@ func nestedChanges(r *etcdserverpb.TxnRequest, put func(string, map[string]bool)
 	return nil
 }
 
-// spanOf is the half-open span that a delete covers. hi "" has no upper bound.
-func spanOf(r *etcdserverpb.DeleteRangeRequest) span {
-	lo, hi := string(r.Key), string(r.RangeEnd)
-	switch hi {
-	case "":
-		return span{lo, lo + "\x00"}
-	case "\x00":
-		return span{lo, ""}
+// spanOf returns the half-open span that etcd's check assumes for a delete. The check takes the range end "\x00"
+// literally, so the span of an open-ended delete is empty.
+func spanOf(r *etcdserverpb.DeleteRangeRequest) kv.Span {
+	if len(r.RangeEnd) == 0 {
+		return kv.SpanOf(r.Key, nil)
 	}
-	return span{lo, hi}
+	return kv.Span{Lo: string(r.Key), Hi: string(r.RangeEnd)}
 }

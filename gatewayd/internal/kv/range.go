@@ -5,11 +5,11 @@ import (
 	"errors"
 	"sync/atomic"
 
-	"google.golang.org/protobuf/encoding/protowire"
-
+	"go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 
 	"github.com/quartet-kv/quartet/gatewayd/internal/admission"
+	"github.com/quartet-kv/quartet/gatewayd/internal/cache"
 	"github.com/quartet-kv/quartet/gatewayd/internal/codec"
 	"github.com/quartet-kv/quartet/gatewayd/internal/flow"
 	"github.com/quartet-kv/quartet/gatewayd/internal/rpc"
@@ -36,9 +36,8 @@ func (s *Server) rangeKeys(ctx context.Context, r *rangeRequest) (*codec.Respons
 
 // serveRange serves a valid range to the caller of ctx.
 func (s *Server) serveRange(ctx context.Context, r *rangeRequest) (*codec.Response, error) {
-	call := &rangeCall{r, cacheUse{s.Cache}}
 	return s.respond(ctx, func(claim *flow.Claim) (*codec.Response, error) {
-		return outrunCompaction(r.Msg.Revision <= 0, func() (*codec.Response, error) { return s.readRange(ctx, call, claim) })
+		return outrunCompaction(r.Msg.Revision <= 0, func() (*codec.Response, error) { return s.readRange(ctx, r, claim) })
 	})
 }
 
@@ -67,7 +66,7 @@ func (s *Server) admitRange(ctx context.Context) (*admission.Ticket, context.Con
 	return ticket, limited, cancel, nil
 }
 
-func (s *Server) readRange(ctx context.Context, r *rangeCall, claim *flow.Claim) (*codec.Response, error) {
+func (s *Server) readRange(ctx context.Context, r *rangeRequest, claim *flow.Claim) (*codec.Response, error) {
 	limited, cancel := s.Edge.Limit(ctx)
 	defer cancel()
 	floor, err := s.floor(limited, r.Msg.Serializable)
@@ -82,28 +81,50 @@ func (s *Server) readRange(ctx context.Context, r *rangeCall, claim *flow.Claim)
 		defer cancel()
 	}
 	defer ticket.Release()
-	result, err := s.readSmall(limited, r, floor)
+	cached, err := s.Cache.Range(limited, &r.Msg, floor, cachedBytesMax)
 	if err != nil {
 		return nil, rpc.ReadError(ctx, err)
 	}
-	if result.large {
-		ticket.Release()
-		return s.scan(ctx, r, floor, claim)
+	if cached == nil {
+		result, err := s.Reader.Read(limited, rpc.Read(ctx, storepb.ReadRequest_RANGE, r.Raw), floor)
+		if err != nil {
+			return nil, rpc.ReadError(ctx, err)
+		}
+		if !result.Large {
+			s.chargeMiss(&r.Msg)(&storepb.ScanChunk{Kvs: result.Body, Last: true})
+			return s.Edge.Answer(result.Revision, uint64(result.Term), result.Body), nil
+		}
+	} else if !cached.Ranges[0].Large {
+		return s.Edge.Answer(cached.Revision, cached.Term, cached.Ranges[0].AppendBody(nil)), nil
 	}
-	return s.Edge.Answer(result.revision, result.term, result.body), nil
+	ticket.Release()
+	return s.scan(ctx, r, floor, claim, cached != nil)
 }
 
-// scan joins the chunks of a large response without copying them. The request timeout does not apply.
-// scan returns errNoRoom as soon as claim cannot grow with the response.
-func (s *Server) scan(ctx context.Context, r *rangeCall, floor store.Floor, claim *flow.Claim) (*codec.Response, error) {
+// scan serves a large range from the cache, or joins a store's chunks without copying them. The request timeout does not
+// apply. scan returns errNoRoom as soon as claim cannot grow with the response.
+func (s *Server) scan(ctx context.Context, r *rangeRequest, floor store.Floor, claim *flow.Claim, inCache bool) (*codec.Response, error) {
 	ticket, err := s.admit(ctx, s.queues.scans, 1, readDelayMax)
 	if err != nil {
 		return nil, rpc.ReadError(ctx, err)
 	}
 	defer ticket.Release()
+	var cached *cache.Answer
+	if inCache {
+		cached, err = s.Cache.Range(ctx, &r.Msg, floor, 0)
+	}
+	switch {
+	case err != nil:
+		return nil, rpc.ReadError(ctx, err)
+	case cached == nil:
+	case !claim.Grow(int64(cached.Ranges[0].Size())):
+		return nil, errNoRoom
+	default:
+		return s.Edge.Answer(cached.Revision, cached.Term, cached.Ranges[0].AppendBody(nil)), nil
+	}
 	var bytes int64
 	parts := make([][]byte, 1, 16) // the first is for the header
-	err = s.scanChunks(ctx, r, floor, scanRequest(ctx, r.Raw, floor), func(c *storepb.ScanChunk) error {
+	err = s.scanChunks(ctx, &r.Msg, scanRequest(ctx, r.Raw, floor), func(c *storepb.ScanChunk) error {
 		if len(c.Kvs) > 0 {
 			parts = append(parts, c.Kvs)
 		}
@@ -125,16 +146,9 @@ func (s *Server) scan(ctx context.Context, r *rangeCall, floor store.Floor, clai
 	return &codec.Response{Parts: parts, Spent: true}, nil
 }
 
-// scanChunks passes a range to each, from the cache or from a store. A store may take any time, but the scan times out if
-// no chunk arrives within the request timeout while no store responds.
-func (s *Server) scanChunks(ctx context.Context, r *rangeCall, floor store.Floor, req *storepb.ScanRequest, each func(*storepb.ScanChunk) error) error {
-	cached, err := r.cached.rangeKeys(ctx, r.rangeRequest, floor, 0)
-	if err != nil {
-		return err
-	}
-	if cached != nil {
-		return sendChunks(cached, req, each)
-	}
+// scanChunks passes a range from a store to each. A store may take any time, but the scan times out if no chunk arrives
+// within the request timeout while no store responds.
+func (s *Server) scanChunks(ctx context.Context, r *etcdserverpb.RangeRequest, req *storepb.ScanRequest, each func(*storepb.ScanChunk) error) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	var steps atomic.Int64 // odd while each runs
@@ -147,9 +161,11 @@ func (s *Server) scanChunks(ctx context.Context, r *rangeCall, floor store.Floor
 			seen = now
 		}
 	}()
+	charge := s.chargeMiss(r)
 	return s.Reader.Scan(ctx, req, func(chunk *storepb.ScanChunk) error {
 		steps.Add(1)
 		defer steps.Add(1)
+		charge(chunk)
 		return each(chunk)
 	})
 }
@@ -176,10 +192,7 @@ const (
 // appendRangeEnd appends the fields that follow the key-values.
 func appendRangeEnd(b []byte, last *storepb.ScanChunk) []byte {
 	if last.More {
-		b = protowire.AppendVarint(protowire.AppendTag(b, fieldMore, protowire.VarintType), 1)
+		b = kv.AppendInt(b, fieldMore, 1)
 	}
-	if last.Count != 0 {
-		b = protowire.AppendVarint(protowire.AppendTag(b, fieldCount, protowire.VarintType), uint64(last.Count))
-	}
-	return b
+	return kv.AppendInt(b, fieldCount, last.Count)
 }

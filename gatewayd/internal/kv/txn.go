@@ -2,6 +2,7 @@ package kv
 
 import (
 	"context"
+	"errors"
 	"iter"
 	"slices"
 
@@ -13,7 +14,10 @@ import (
 	"github.com/quartet-kv/quartet/gatewayd/internal/codec"
 	"github.com/quartet-kv/quartet/gatewayd/internal/flow"
 	"github.com/quartet-kv/quartet/gatewayd/internal/rpc"
+	"github.com/quartet-kv/quartet/proto/logpb"
 	"github.com/quartet-kv/quartet/proto/storepb"
+	"github.com/quartet-kv/quartet/services/kv"
+	"github.com/quartet-kv/quartet/services/version"
 )
 
 // OpsInAllMax bounds the compares and operations of a transaction with all that are nested in it.
@@ -96,16 +100,46 @@ func (s *Server) serveTxn(ctx context.Context, r *txnRequest, readOnly, serializ
 	if !readOnly {
 		return s.writeTxn(ctx, r)
 	}
-	past := func(op *etcdserverpb.RequestOp) bool { return op.GetRequestRange().Revision > 0 }
+	past := func(op *etcdserverpb.RequestOp) bool { return op.GetRequestRange().Revision != 0 }
 	present := !slices.ContainsFunc(r.Msg.Success, past) && !slices.ContainsFunc(r.Msg.Failure, past)
-	cached := &cacheUse{s.Cache}
 	return s.respond(ctx, func(claim *flow.Claim) (*codec.Response, error) {
-		return outrunCompaction(present, func() (*codec.Response, error) { return s.readTxn(ctx, r, serializable, cached, claim) })
+		return outrunCompaction(present, func() (*codec.Response, error) { return s.readTxn(ctx, r, serializable, claim) })
 	})
 }
 
+// writeTxn proposes a transaction. An older store would stop at the newer kinds of command, so writeTxn uses them only
+// if the transaction needs them and all members support them:
+//
+//   - TXN_V2, if a range has a negative revision, or if a store has refused the second change of a key.
+//   - COMPACTOR_TXN, if NOSPACE has refused the transaction that precedes a compaction by Kubernetes.
+func (s *Server) writeTxn(ctx context.Context, r *txnRequest) (*codec.Response, error) {
+	propose := s.propose
+	if kv.MayPut(&r.Msg) {
+		propose = s.proposePut
+	}
+	if hasNegativeRevision(&r.Msg) && s.Supports(version.CommandsV2) {
+		return propose(ctx, logpb.Command_TXN_V2, r.Raw)
+	}
+	response, err := propose(ctx, logpb.Command_TXN, r.Raw)
+	switch {
+	case errors.Is(err, rpctypes.ErrGRPCDuplicateKey) && s.Supports(version.CommandsV2):
+		return propose(ctx, logpb.Command_TXN_V2, r.Raw)
+	case errors.Is(err, rpctypes.ErrGRPCNoSpace) && kv.IsCompactorTxn(&r.Msg) && s.Supports(version.CompactorTxn):
+		return s.propose(ctx, logpb.Command_COMPACTOR_TXN, r.Raw)
+	}
+	return response, err
+}
+
+// hasNegativeRevision reports whether any range of a transaction or of its nested transactions has a negative revision.
+func hasNegativeRevision(r *etcdserverpb.TxnRequest) bool {
+	negative := func(op *etcdserverpb.RequestOp) bool {
+		return op.GetRequestRange().GetRevision() < 0 || hasNegativeRevision(op.GetRequestTxn())
+	}
+	return slices.ContainsFunc(r.GetSuccess(), negative) || slices.ContainsFunc(r.GetFailure(), negative)
+}
+
 // readTxn serves a transaction of ranges from the cache or from a store, without a log entry.
-func (s *Server) readTxn(ctx context.Context, r *txnRequest, serializable bool, cached *cacheUse, claim *flow.Claim) (*codec.Response, error) {
+func (s *Server) readTxn(ctx context.Context, r *txnRequest, serializable bool, claim *flow.Claim) (*codec.Response, error) {
 	floor, err := s.limitedFloor(ctx, serializable)
 	if err != nil {
 		return nil, rpc.ReadError(ctx, err)
@@ -116,16 +150,22 @@ func (s *Server) readTxn(ctx context.Context, r *txnRequest, serializable bool, 
 	}
 	defer cancel()
 	defer ticket.Release()
-	answer, err := cached.txn(limited, r, serializable, floor)
+	answer, err := s.Cache.Txn(limited, &r.Msg, serializable, floor, cachedTxnBytesMax)
 	if err != nil {
 		return nil, err
 	}
 	if answer != nil {
-		return s.txnResponse(answer, claim)
+		if !claim.Grow(int64(answer.Size())) {
+			return nil, errNoRoom
+		}
+		return s.Edge.Answer(answer.Revision, answer.Term, answer.Encode(answer.Revision)), nil
 	}
 	result, err := s.Reader.Read(limited, rpc.Read(ctx, storepb.ReadRequest_TXN, r.Raw), floor)
 	if err != nil {
 		return nil, rpc.ReadError(ctx, err)
+	}
+	if s.Cache != nil {
+		s.Cache.MissedTxn(&r.Msg, len(result.Body))
 	}
 	return s.Edge.Answer(result.Revision, uint64(result.Term), result.Body), nil
 }

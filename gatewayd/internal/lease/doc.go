@@ -11,10 +11,11 @@
 //
 // # Finding the primary lessor (primary.go)
 //
-// The gateway fails over as package cluster describes, and prefers the lessor that responded last. A lessor that is
-// not primary rejects the request. The gateway keeps trying, with pauses, until the request times out, because a lessor
-// is about to claim the role. If no lessor is reachable, the request fails at once with Unavailable, so that the client
-// tries another endpoint. Keep-alives of clients other than clientv3 wait for the request timeout even then.
+// The gateway fails over as package cluster describes, and prefers the lessor that responded last. An error of one
+// lessor sends the request to the next. A lessor that is not primary rejects the request. The gateway keeps trying,
+// with pauses, until the request times out, because a lessor is about to claim the role. If no lessor is reachable, the
+// request fails at once with Unavailable, so that the client tries another endpoint. Keep-alives of clients other than
+// clientv3 wait for the request timeout even then.
 //
 // # Invariants
 //

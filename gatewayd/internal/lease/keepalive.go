@@ -58,12 +58,9 @@ func ended(err error) error {
 	return err
 }
 
-// admitKeepAlive checks a keep-alive, and then counts it, because the check identifies the user. Only clientv3 is refused
-// for lack of a quorum. Other clients may never open a second stream, so their keep-alives are held, as in etcd.
-func (s *Server) admitKeepAlive(ctx context.Context, id int64, held bool) (err error) {
-	if !held {
-		err = s.Quorum.CheckLease(ctx)
-	}
+// admitKeepAlive checks a keep-alive, and then counts it, because the check identifies the user.
+func (s *Server) admitKeepAlive(ctx context.Context, id int64) error {
+	err := s.Quorum.CheckKeepAlive(ctx)
 	if err == nil {
 		err = s.Authorize(ctx, id, true)
 	}
@@ -73,11 +70,11 @@ func (s *Server) admitKeepAlive(ctx context.Context, id int64, held bool) (err e
 
 func (s *Server) once(stream etcdserverpb.Lease_LeaseKeepAliveServer, id int64) error {
 	ctx := stream.Context()
-	held := !rpc.Resumes(ctx)
-	if err := s.admitKeepAlive(ctx, id, held); err != nil {
+	err := s.admitKeepAlive(ctx, id)
+	if err != nil {
 		return err
 	}
-	r, err := s.Renewer.renewOne(ctx, id, held)
+	r, err := s.Renewer.renewOne(ctx, id, !rpc.Resumes(ctx))
 	if err != nil {
 		return rpc.ReadError(ctx, err)
 	}
@@ -116,8 +113,8 @@ func (s *Server) many(stream etcdserverpb.Lease_LeaseKeepAliveServer, next *etcd
 	return end
 }
 
-// ask hands a client stream's requests to the Renewer until the client sends no
-// more.
+// ask passes the requests of a stream to the Renewer until the client sends no more. Clients other than clientv3 may
+// never open a second stream, so their keep-alives are held even while no lessor runs.
 func (s *Server) ask(ctx context.Context, stream etcdserverpb.Lease_LeaseKeepAliveServer, c caller, next *etcdserverpb.LeaseKeepAliveRequest) error {
 	for held := !rpc.Resumes(ctx); ; next = nil {
 		if next == nil {
@@ -126,7 +123,8 @@ func (s *Server) ask(ctx context.Context, stream etcdserverpb.Lease_LeaseKeepAli
 				return ended(err)
 			}
 		}
-		if err := s.admitKeepAlive(ctx, next.ID, held); err != nil {
+		err := s.admitKeepAlive(ctx, next.ID)
+		if err != nil {
 			return err
 		}
 		select {
@@ -143,7 +141,7 @@ func (s *Server) ask(ctx context.Context, stream etcdserverpb.Lease_LeaseKeepAli
 
 func (s *Server) answer(ctx context.Context, stream etcdserverpb.Lease_LeaseKeepAliveServer, r *renewal) error {
 	if r.err != nil {
-		return rpc.ReadError(ctx, r.err)
+		return s.lessorError(ctx, r.err)
 	}
 	const fieldID, fieldTTL = 2, 3 // of LeaseKeepAliveResponse
 	body := make([]byte, 0, 2*(1+binary.MaxVarintLen64))

@@ -2,6 +2,7 @@ package lease
 
 import (
 	"context"
+	"errors"
 	"math"
 	"math/rand/v2"
 	"slices"
@@ -12,6 +13,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 
 	"github.com/quartet-kv/quartet/gatewayd/internal/load"
 	"github.com/quartet-kv/quartet/gatewayd/internal/rpc"
@@ -106,18 +108,21 @@ func (s *Server) propose(ctx context.Context, kind logpb.Command_Kind, m proto.M
 	return outcome, rpc.WriteError(err)
 }
 
-// checkAccess checks the quorum, and then the caller's permission to read all keys of a lease.
-func (s *Server) checkAccess(ctx context.Context, id int64) error {
-	if err := s.Quorum.CheckLease(ctx); err != nil {
-		return err
+// lessorError translates the error of a request to the primary lessor. As in etcd, a timeout without a leader is
+// reported as "no leader".
+func (s *Server) lessorError(ctx context.Context, err error) error {
+	err = rpc.ReadError(ctx, err)
+	if errors.Is(err, rpctypes.ErrGRPCTimeout) && !s.Edge.Led() {
+		return rpctypes.ErrGRPCNoLeader
 	}
-	return s.Authorize(ctx, id, false)
+	return err
 }
 
-// LeaseTimeToLive answers -1 for a lease that does not exist.
+// LeaseTimeToLive returns the TTL -1 for a lease that does not exist.
 func (s *Server) LeaseTimeToLive(ctx context.Context, r *etcdserverpb.LeaseTimeToLiveRequest) (*etcdserverpb.LeaseTimeToLiveResponse, error) {
 	if r.Keys {
-		if err := s.checkAccess(ctx, r.ID); err != nil {
+		err := s.Authorize(ctx, r.ID, false)
+		if err != nil {
 			return nil, err
 		}
 	}
@@ -125,10 +130,11 @@ func (s *Server) LeaseTimeToLive(ctx context.Context, r *etcdserverpb.LeaseTimeT
 	defer cancel()
 	resp, err := s.timeToLive(limited, r)
 	if err != nil {
-		return nil, rpc.ReadError(ctx, err)
+		return nil, s.lessorError(ctx, err)
 	}
-	if len(resp.Keys) > 0 { // again, at a store that has them: the first may have been behind
-		if err := s.checkAccess(ctx, r.ID); err != nil {
+	if len(resp.Keys) > 0 { // the store of the first check may not have had these keys yet
+		err := s.Authorize(ctx, r.ID, false)
+		if err != nil {
 			return nil, err
 		}
 	}
@@ -240,7 +246,8 @@ func (s *Server) authorizeAll(ctx context.Context, ids []int64) error {
 	for some := range slices.Chunk(ids, len(ids)/authorizingMax+1) {
 		all.Go(func() error {
 			for _, id := range some {
-				if err := s.checkAccess(ctx, id); err != nil {
+				err := s.Authorize(ctx, id, false)
+				if err != nil {
 					return err
 				}
 			}

@@ -1,6 +1,7 @@
 package lease_test
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -48,6 +49,8 @@ type lessor struct {
 	streams int
 	// hold, when set, keeps every answer back until it closes.
 	hold chan struct{}
+	// broken, when set, is the error of every call while the lessor is not primary.
+	broken error
 }
 
 func (l *lessor) KeepAlive(stream leasepb.Lessor_KeepAliveServer) error {
@@ -83,7 +86,7 @@ func (l *lessor) renew(ids []int64) (*leasepb.KeepAliveResults, error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if !l.primary {
-		return nil, errs.ErrNotPrimary
+		return nil, cmp.Or(l.broken, errs.ErrNotPrimary)
 	}
 	l.batches = append(l.batches, ids)
 	res := &leasepb.KeepAliveResults{Revision: 20, RaftTerm: 4}
@@ -97,7 +100,7 @@ func (l *lessor) TimeToLive(_ context.Context, r *leasepb.TimeToLiveRequest) (*l
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if !l.primary {
-		return nil, errs.ErrNotPrimary
+		return nil, cmp.Or(l.broken, errs.ErrNotPrimary)
 	}
 	resp := &leasepb.TimeToLiveResponse{}
 	for _, id := range r.Ids {
@@ -114,7 +117,7 @@ func (l *lessor) List(context.Context, *leasepb.ListRequest) (*leasepb.ListRespo
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if !l.primary {
-		return nil, errs.ErrNotPrimary
+		return nil, cmp.Or(l.broken, errs.ErrNotPrimary)
 	}
 	return &leasepb.ListResponse{Ids: []int64{9, 3, -5}}, nil
 }
@@ -242,7 +245,7 @@ func start(t testing.TB, n int, patience time.Duration) *gateway {
 	e := rpc.New(rpc.Config{Directory: g.members, RequestTimeout: patience, ElectionTimeout: time.Second, Metrics: rpc.NewMetrics(nil, false)})
 	renewer := lease.NewRenewer(g.members, patience, slog.New(slog.DiscardHandler))
 	server := grpc.NewServer(grpc.ForceServerCodecV2(codec.NewCodec()), grpc.UnaryInterceptor(e.Unary), grpc.StreamInterceptor(e.Stream))
-	pb.RegisterLeaseServer(server, lease.New(lease.Deps{Edge: e, Quorum: rpc.NewQuorum(g.members, time.Second), Session: g.circle, Index: g.circle, Reader: g.circle, Renewer: renewer, Authorize: func(context.Context, int64, bool) error { return nil }, Internal: func(context.Context, logid.ID) ([]int64, error) { return nil, nil }}, time.Second))
+	pb.RegisterLeaseServer(server, lease.New(lease.Deps{Edge: e, Quorum: rpc.NewQuorum(g.members, time.Second, time.Minute), Session: g.circle, Index: g.circle, Reader: g.circle, Renewer: renewer, Authorize: func(context.Context, int64, bool) error { return nil }, Internal: func(context.Context, logid.ID) ([]int64, error) { return nil, nil }}, time.Second))
 	lis, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
@@ -482,6 +485,34 @@ func TestStuckLessorIsLeftWithinASecond(t *testing.T) {
 	}
 }
 
+func TestErrorOfOneLessorFailsNoRequest(t *testing.T) {
+	for _, broken := range []error{errs.ErrTooManyRequests, errs.ErrTooOld, status.Error(codes.Unknown, "broken")} {
+		synctest.Test(t, func(t *testing.T) {
+			m := newMembers(2)
+			defer m.stop()
+			m.lessors[0].broken = broken
+			r := lease.NewRenewer(m, time.Minute, slog.New(slog.DiscardHandler))
+			go r.Run(t.Context())
+			var requests sync.WaitGroup
+			requests.Go(func() {
+				ttl, err := r.Renew(t.Context(), 1)
+				if ttl != 10 || err != nil {
+					t.Errorf("%v: the keep-alive returned %d, %v", broken, ttl, err)
+				}
+			})
+			requests.Go(func() {
+				_, err := r.TimeToLive(t.Context(), 1)
+				if err != nil {
+					t.Errorf("%v: TimeToLive returned %v", broken, err)
+				}
+			})
+			synctest.Wait()
+			m.lessors[1].set(true)
+			requests.Wait()
+		})
+	}
+}
+
 func TestKeepAliveFollowsThePrimary(t *testing.T) {
 	g := start(t, 3, 5*time.Second)
 	g.lessors[0].set(true)
@@ -541,11 +572,11 @@ func TestKeepAliveGivesUpWithoutPrimary(t *testing.T) {
 		t.Fatal(err)
 	}
 	_, err := s.Recv()
-	if s := status.Convert(err); s.Code() != codes.Unavailable || s.Message() != "etcdserver: request timed out" {
+	if !errors.Is(err, rpctypes.ErrGRPCNoLeader) {
 		t.Fatalf("ended with %v", err)
 	}
 	_, err = g.client.LeaseTimeToLive(t.Context(), &pb.LeaseTimeToLiveRequest{ID: 2})
-	if s := status.Convert(err); s.Code() != codes.Unavailable || s.Message() != "etcdserver: request timed out" {
+	if !errors.Is(err, rpctypes.ErrGRPCNoLeader) {
 		t.Fatalf("time to live: %v", err)
 	}
 }

@@ -40,7 +40,7 @@ func TestListHidesGatewaysThatRegisterOrLeave(t *testing.T) {
 	members.lessors[0].set(true)
 	server := lease.New(lease.Deps{
 		Edge:  rpc.New(rpc.Config{Directory: members, RequestTimeout: time.Minute, Metrics: rpc.NewMetrics(nil, false)}),
-		Index: backend, Reader: backend, Internal: backend.gatewayLeases, Quorum: rpc.NewQuorum(members, time.Second),
+		Index: backend, Reader: backend, Internal: backend.gatewayLeases, Quorum: rpc.NewQuorum(members, time.Second, time.Minute),
 		Renewer:   lease.NewRenewer(members, time.Minute, slog.New(slog.DiscardHandler)),
 		Authorize: func(context.Context, int64, bool) error { return nil },
 	}, time.Second)

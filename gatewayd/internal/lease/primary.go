@@ -49,20 +49,17 @@ func atPrimary[T any](ctx context.Context, r *Renewer, overdue uint64, call func
 			r.primary.Store(got.member)
 		case ctx.Err() != nil:
 			err = ctx.Err()
-		case !passing(err):
-		case !running.Load():
-			err = errNoLessor
-		default:
-			if err = clock.Sleep(ctx, cluster.RetryPause); err == nil {
+		case running.Load():
+			err = clock.Sleep(ctx, cluster.RetryPause)
+			if err == nil {
 				continue
 			}
+		case cluster.Failed(err):
+			err = errNoLessor
 		}
 		return got.value, err
 	}
 }
-
-// passing reports whether another lessor, or a later call, may succeed after an error.
-func passing(err error) bool { return errors.Is(err, errs.ErrNotPrimary) || cluster.Failed(err) }
 
 // errOvertaken ends a keep-alive stream on which a request is overdue, when a later request has had an answer.
 var errOvertaken = errors.New("lease: the primary lessor has answered on another stream")
@@ -80,6 +77,13 @@ func (r *Renewer) doubt(ctx context.Context, member uint64, leave context.Cancel
 		}
 	})
 	return func() { search.Stop(); cancel() }
+}
+
+// AwaitPrimary returns when the primary lessor has acknowledged an empty batch of keep-alives. It waits through a
+// failover, and fails immediately if no lessor accepts calls.
+func (r *Renewer) AwaitPrimary(ctx context.Context) error {
+	_, err := atPrimary(ctx, r, 0, renewNothing)
+	return err
 }
 
 func renewNothing(ctx context.Context, c leasepb.LessorClient) (*leasepb.KeepAliveResults, error) {

@@ -15,6 +15,7 @@ import (
 
 	"go.etcd.io/etcd/api/v3/etcdserverpb"
 
+	"github.com/quartet-kv/quartet/gatewayd/internal/rpc"
 	"github.com/quartet-kv/quartet/proto/leasepb"
 	"github.com/quartet-kv/quartet/services/clock"
 	"github.com/quartet-kv/quartet/services/cluster"
@@ -119,7 +120,8 @@ func (r *Renewer) Run(ctx context.Context) error {
 	u := &upstream{Renewer: r, pacer: pace.Pacer{Patient: true}}
 	defer func() {
 		close(r.stopped)
-		u.failAll(errs.ErrStopped)
+		u.gather()
+		u.fail(errs.ErrStopped, func(*renewal) bool { return true })
 	}()
 	for {
 		if len(u.waiting) == 0 {
@@ -145,8 +147,9 @@ type upstream struct {
 	pacer    pace.Pacer
 }
 
-// pass tries each lessor once, and returns when the stream to a primary has ended. If no lessor runs, it fails the
-// keep-alives that are not held, so that their clients try another gateway.
+// pass tries each lessor once, and returns when the stream to a primary has ended. A lessor's error describes only that
+// lessor, so the keep-alives go to the next one. If no lessor runs, pass refuses the keep-alives that are not held. The
+// refusal is the only error after which clientv3 also repeats a KeepAliveOnce.
 func (u *upstream) pass(ctx context.Context) {
 	running, penalties := false, u.directory.Penalties()
 	for _, member := range penalties.Order(u.directory.View(), cluster.Leased, u.primary.Load()) {
@@ -161,17 +164,16 @@ func (u *upstream) pass(ctx context.Context) {
 			return
 		case errors.Is(err, errs.ErrNotPrimary), errors.Is(err, context.DeadlineExceeded):
 			running = true
-		case passing(err):
-			penalties.Add(cluster.Leased, member)
 		default:
-			u.failAll(err)
+			penalties.Add(cluster.Leased, member)
 		}
 		if answered || len(u.waiting) == 0 {
 			return
 		}
 	}
-	if u.gather(); !running {
-		u.fail(errNoLessor, func(r *renewal) bool { return !r.held })
+	u.gather()
+	if !running {
+		u.fail(rpc.ErrCutOff, func(r *renewal) bool { return !r.held })
 	}
 	_ = clock.Sleep(ctx, cluster.RetryPause) // Run checks ctx
 }
@@ -308,12 +310,6 @@ func (u *upstream) takeBack() {
 func (u *upstream) expire() {
 	now := time.Now()
 	u.fail(context.DeadlineExceeded, func(r *renewal) bool { return now.After(r.until) })
-}
-
-// failAll fails the keep-alives that wait or are queued.
-func (u *upstream) failAll(err error) {
-	u.gather()
-	u.fail(err, func(*renewal) bool { return true })
 }
 
 // fail ends the waiting keep-alives that match.

@@ -7,7 +7,6 @@ import (
 	"sync/atomic"
 
 	"google.golang.org/grpc/metadata"
-	"google.golang.org/grpc/peer"
 )
 
 const (
@@ -42,23 +41,14 @@ func WithClientAddress(ctx context.Context, conn net.Conn) context.Context {
 // ClientAddress returns the address of the client of a gRPC call or an HTTP request. If the gateway has called itself,
 // that is the client for which it has done so, or "".
 func ClientAddress(ctx context.Context) string {
-	p, ok := peer.FromContext(ctx)
-	if !ok {
-		if c := ConnOf(ctx); c != nil {
-			return c.address
-		}
+	if c := ConnOf(ctx); c != nil {
+		return c.address
+	}
+	forwarded := metadata.ValueFromIncomingContext(ctx, forwardedKey)
+	if infoOf(ctx).client == nil || len(forwarded) == 0 {
 		return ""
 	}
-	known, ok := p.AuthInfo.(clientInfo)
-	if !ok {
-		return ""
-	}
-	if known.client.address == "" {
-		if forwarded := metadata.ValueFromIncomingContext(ctx, forwardedKey); len(forwarded) > 0 {
-			return forwarded[0]
-		}
-	}
-	return known.client.address
+	return forwarded[0]
 }
 
 // Forward returns the context for a call of the gateway to itself. It replaces any address that the client has sent.

@@ -16,14 +16,15 @@ import (
 )
 
 // Credentials returns the credentials of a gRPC server behind a Port, which TLSOf and SendAway need. They keep the number of
-// the server's connections in open.
-func Credentials(open *atomic.Int64) credentials.TransportCredentials {
-	return creds{daemon.Handshaken(), open}
+// the server's connections in open. Clients are asked to reconnect at ageMax, unless it is 0 or NoteCall has exempted them.
+func Credentials(open *atomic.Int64, ageMax time.Duration) credentials.TransportCredentials {
+	return creds{daemon.Handshaken(), open, ageMax}
 }
 
 type creds struct {
 	credentials.TransportCredentials
-	open *atomic.Int64
+	open   *atomic.Int64
+	ageMax time.Duration
 }
 
 func (c creds) Clone() credentials.TransportCredentials { return c }
@@ -44,6 +45,9 @@ func (c creds) ServerHandshake(conn net.Conn) (net.Conn, credentials.AuthInfo, e
 	known.mu.sent = time.Now()
 	c.open.Add(1)
 	context.AfterFunc(known.ctx, func() { c.open.Add(-1) })
+	if c.ageMax > 0 {
+		known.limitAge(c.ageMax)
+	}
 	return known, clientInfo{info, known}, nil
 }
 
@@ -52,38 +56,37 @@ type clientInfo struct {
 	client *client
 }
 
-// TLSOf is the state of the connection that a call came by.
-func TLSOf(ctx context.Context) (tls.ConnectionState, bool) {
+// infoOf returns what Credentials has recorded for the connection of a gRPC call. Its client is nil for any other ctx.
+func infoOf(ctx context.Context) (info clientInfo) {
 	p, ok := peer.FromContext(ctx)
-	if !ok {
-		return tls.ConnectionState{}, false
+	if ok {
+		info, _ = p.AuthInfo.(clientInfo)
 	}
-	known, ok := p.AuthInfo.(clientInfo)
-	if !ok {
-		return tls.ConnectionState{}, false
-	}
-	info, ok := known.AuthInfo.(credentials.TLSInfo)
+	return info
+}
+
+// TLSOf returns the TLS state of the connection of the call ctx.
+func TLSOf(ctx context.Context) (tls.ConnectionState, bool) {
+	info, ok := infoOf(ctx).AuthInfo.(credentials.TLSInfo)
 	return info.State, ok
 }
 
 // ConnContext returns a context that is canceled when the connection of the call ctx is closed. All calls on one
 // connection get the same value. Calls to a server without Credentials get context.Background.
 func ConnContext(ctx context.Context) context.Context {
-	if p, ok := peer.FromContext(ctx); ok {
-		if known, ok := p.AuthInfo.(clientInfo); ok {
-			return known.client.ctx
-		}
+	c := infoOf(ctx).client
+	if c != nil {
+		return c.ctx
 	}
 	return context.Background()
 }
 
-// Draining returns a context that is canceled when the gRPC server has sent a GOAWAY on the connection of the call ctx.
-// The server does that at the maximum age of a connection. The client then opens its next streams on another one.
+// Draining returns a context that is canceled when the connection of the call ctx has got a GOAWAY at its maximum age, or
+// from the gRPC server. The client then opens its next streams on another one.
 func Draining(ctx context.Context) context.Context {
-	if p, ok := peer.FromContext(ctx); ok {
-		if known, ok := p.AuthInfo.(clientInfo); ok {
-			return known.client.draining
-		}
+	c := infoOf(ctx).client
+	if c != nil {
+		return c.draining
 	}
 	return context.Background()
 }
@@ -92,10 +95,9 @@ func Draining(ctx context.Context) context.Context {
 // connection. Calls under way go on. A connection that is younger than again is left
 // alone: its client has come back, having nowhere else to go.
 func SendAway(ctx context.Context, again time.Duration) {
-	if p, ok := peer.FromContext(ctx); ok {
-		if known, ok := p.AuthInfo.(clientInfo); ok {
-			known.client.sendAway(again)
-		}
+	c := infoOf(ctx).client
+	if c != nil {
+		c.sendAway(again)
 	}
 }
 
@@ -110,10 +112,11 @@ type client struct {
 	draining context.Context // see Draining
 	drain    context.CancelFunc
 	control  Conn // see ConnOf
+	callers  callers
 
 	mu struct {
 		sync.Mutex
-		frames Frames    // that the server has written
+		frames frames    // that the server has written
 		due    bool      // a GOAWAY is to be sent at the frame's end
 		sent   time.Time // the last GOAWAY, or the connection's begin
 	}
@@ -144,24 +147,27 @@ func (c *client) Write(b []byte) (int, error) {
 	defer c.mu.Unlock()
 	n, err := c.Conn.Write(b)
 	c.control.Written.Add(int64(n))
-	c.mu.frames.Follow(b[:n], func(p Piece) {
-		if p.Type == frameGoAway {
-			c.drain()
-		}
-	})
+	goesAway := c.mu.frames.follow(b[:n])
+	if goesAway {
+		c.drain()
+	}
 	if err == nil && c.mu.due {
 		err = c.maybeSendLocked()
 	}
 	return n, err
 }
 
+// sendAway implements SendAway. It skips a draining connection, because a GOAWAY must not accept more streams than the
+// server's earlier one.
 func (c *client) sendAway(again time.Duration) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if now := time.Now(); !c.mu.due && now.Sub(c.mu.sent) >= again {
-		c.mu.due, c.mu.sent = true, now
-		_ = c.maybeSendLocked() // a broken connection is the server's to find
+	if c.mu.due || c.draining.Err() != nil || time.Since(c.mu.sent) < again {
+		return
 	}
+	c.mu.due = true
+	c.mu.sent = time.Now()
+	_ = c.maybeSendLocked() // the server notices a broken connection
 }
 
 func (c *client) maybeSendLocked() error {

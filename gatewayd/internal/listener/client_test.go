@@ -26,7 +26,7 @@ func TestSendAway(t *testing.T) {
 	}
 	from := make(chan string, 100)
 	again := time.Duration(0)
-	server := grpc.NewServer(grpc.Creds(listener.Credentials(new(atomic.Int64))), grpc.UnaryInterceptor(func(ctx context.Context, req any, _ *grpc.UnaryServerInfo, handler grpc.UnaryHandler) (any, error) {
+	server := grpc.NewServer(grpc.Creds(listener.Credentials(new(atomic.Int64), 0)), grpc.UnaryInterceptor(func(ctx context.Context, req any, _ *grpc.UnaryServerInfo, handler grpc.UnaryHandler) (any, error) {
 		p, _ := peer.FromContext(ctx)
 		from <- p.Addr.String()
 		listener.SendAway(ctx, again)

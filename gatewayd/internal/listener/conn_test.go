@@ -14,7 +14,7 @@ import (
 func TestPausedConnectionIsReadAfterTheLastResume(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		raw, client := net.Pipe()
-		conn, info, err := listener.Credentials(new(atomic.Int64)).ServerHandshake(raw)
+		conn, info, err := listener.Credentials(new(atomic.Int64), 0).ServerHandshake(raw)
 		if err != nil {
 			t.Fatal(err)
 		}

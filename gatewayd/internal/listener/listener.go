@@ -155,13 +155,15 @@ func (p *Port) arrive(ctx context.Context, conn net.Conn) bool {
 	}
 	ctx, cancel := context.WithTimeout(ctx, holdMax)
 	defer cancel()
-	if standby := p.standby.Load(); standby != nil && line == p.HTTP && !negotiatedHTTP2(found) && standby.hand(ctx, found) {
+	standby := p.standby.Load()
+	if standby != nil && line == p.HTTP && !NegotiatedHTTP2(found) && standby.hand(ctx, found) {
 		return true
 	}
 	return line.hand(ctx, found)
 }
 
-func negotiatedHTTP2(conn net.Conn) bool {
+// NegotiatedHTTP2 reports whether a connection of a Line has selected HTTP/2 in a TLS handshake.
+func NegotiatedHTTP2(conn net.Conn) bool {
 	secure := tlsConn(conn)
 	return secure != nil && secure.ConnectionState().NegotiatedProtocol == "h2"
 }
@@ -194,7 +196,7 @@ func (p *Port) handshake(ctx context.Context, a *arrival) (net.Conn, *Line) {
 		return nil, nil
 	}
 	switch {
-	case !negotiatedHTTP2(secure):
+	case !NegotiatedHTTP2(secure):
 		return secure, p.HTTP
 	case p.HTTP.closed():
 		return secure, p.GRPC

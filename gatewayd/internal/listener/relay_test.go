@@ -47,7 +47,7 @@ func newRelayFixture(t *testing.T, servesHTTP bool, onCall func(context.Context)
 	}
 	serverTLS, clientTLS := certificate(t)
 	p := listener.New(l, listener.Config{TLS: serverTLS})
-	g := grpc.NewServer(append(options, grpc.Creds(listener.Credentials(new(atomic.Int64))), grpc.UnaryInterceptor(func(ctx context.Context, req any, _ *grpc.UnaryServerInfo, handler grpc.UnaryHandler) (any, error) {
+	g := grpc.NewServer(append(options, grpc.Creds(listener.Credentials(new(atomic.Int64), 0)), grpc.UnaryInterceptor(func(ctx context.Context, req any, _ *grpc.UnaryServerInfo, handler grpc.UnaryHandler) (any, error) {
 		onCall(ctx)
 		return handler(ctx, req)
 	}))...)

@@ -5,6 +5,9 @@ import (
 	"math/rand/v2"
 	"strings"
 	"sync"
+	"time"
+
+	"google.golang.org/protobuf/proto"
 
 	"github.com/quartet-kv/quartet/gatewayd/internal/request"
 	"github.com/quartet-kv/quartet/proto/gatewaypb"
@@ -21,22 +24,45 @@ const (
 type Meter struct {
 	mu      sync.Mutex
 	current reservoir
+	latency gatewaypb.Latency
 }
 
 // Observe is a request.Observer. It attributes a transaction to the key of its first operation.
+// A transaction with a write in either branch counts as a write.
 func (m *Meter) Observe(r *request.Record) {
 	var first request.Op
-	for first = range r.Ops {
-		break
+	var writes bool
+	for op := range r.Ops {
+		if first.Kind == "" {
+			first = op
+		}
+		writes = writes || op.Writes()
 	}
 	Caller{m, r}.Request(first.Key, first.RangeEnd, r.RequestBytes+r.ResponseBytes)
+	if first.Kind != "" {
+		m.addLatency(writes, r.Took()-r.Spent(request.Send))
+	}
 }
 
-// take ends a period, and returns its samples.
-func (m *Meter) take() []*gatewaypb.LoadSample {
+func (m *Meter) addLatency(writes bool, took time.Duration) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if writes {
+		m.latency.Writes++
+		m.latency.WriteSeconds += took.Seconds()
+	} else {
+		m.latency.Reads++
+		m.latency.ReadSeconds += took.Seconds()
+	}
+}
+
+// take ends a period, and returns its samples and its latency.
+func (m *Meter) take() *gatewaypb.LoadPeriod {
 	m.mu.Lock()
 	ended := m.current
 	m.current = reservoir{samples: make([]sample, 0, len(ended.samples))}
+	latency := proto.CloneOf(&m.latency)
+	m.latency.Reset()
 	m.mu.Unlock()
 	samples := make([]*gatewaypb.LoadSample, len(ended.samples))
 	for i, s := range ended.finish() {
@@ -45,7 +71,7 @@ func (m *Meter) take() []*gatewaypb.LoadSample {
 			Requests: s.amount[byRequests], Bytes: s.amount[byBytes], Events: s.amount[byEvents],
 		}
 	}
-	return samples
+	return &gatewaypb.LoadPeriod{Samples: samples, Latency: latency}
 }
 
 // Caller counts the load of one RPC. The zero Caller counts nothing.

@@ -24,7 +24,7 @@ func summarize(gateways map[string][]*gatewaypb.LoadPeriod, m measure, limit int
 		periods := gateways[name]
 		samples, seconds := perSecond(periods)
 		all.add(samples...)
-		report.GatewayLoads = append(report.GatewayLoads, gatewayLoad(name, periods, samples))
+		report.GatewayLoads = append(report.GatewayLoads, Totals(name, periods))
 		report.Seconds = max(report.Seconds, seconds)
 		for _, w := range periods[len(periods)-1].LateWatchers {
 			w.Gateway, late = name, append(late, w)
@@ -46,8 +46,12 @@ func summarize(gateways map[string][]*gatewaypb.LoadPeriod, m measure, limit int
 	return report
 }
 
-// gatewayLoad combines the counts of a gateway's last period with the sum of its rates.
-func gatewayLoad(name string, periods []*gatewaypb.LoadPeriod, samples []*sample) *gatewaypb.GatewayLoad {
+// Totals combines the counts of a gateway's last period with the rates and the latency of all periods. It returns nil without a period.
+func Totals(name string, periods []*gatewaypb.LoadPeriod) *gatewaypb.GatewayLoad {
+	if len(periods) == 0 {
+		return nil
+	}
+	samples, _ := perSecond(periods)
 	last := periods[len(periods)-1]
 	var total amount
 	for _, s := range samples {
@@ -55,8 +59,21 @@ func gatewayLoad(name string, periods []*gatewaypb.LoadPeriod, samples []*sample
 	}
 	return &gatewaypb.GatewayLoad{
 		Name: name, Connections: last.Connections, Watchers: last.Watchers, Requests: total[byRequests], Bytes: total[byBytes], Events: total[byEvents],
-		Cache: cacheLoad(periods),
+		Cache: cacheLoad(periods), Latency: TotalLatency(periods),
 	}
+}
+
+// TotalLatency adds up the latencies of periods or of gateways.
+func TotalLatency[P interface{ GetLatency() *gatewaypb.Latency }](parts []P) *gatewaypb.Latency {
+	total := &gatewaypb.Latency{}
+	for _, part := range parts {
+		l := part.GetLatency()
+		total.Reads += l.GetReads()
+		total.ReadSeconds += l.GetReadSeconds()
+		total.Writes += l.GetWrites()
+		total.WriteSeconds += l.GetWriteSeconds()
+	}
+	return total
 }
 
 // cacheLoad returns the latest state of a gateway's cache with the rates of all periods, or nil.

@@ -6,6 +6,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"testing/synctest"
+	"time"
 
 	"google.golang.org/protobuf/proto"
 
@@ -27,7 +29,7 @@ func reportOf(order measure, perSecond int, step func(m *Meter, i int)) *gateway
 		for i := range perSecond {
 			step(&m, p*perSecond+i)
 		}
-		periods = append(periods, &gatewaypb.LoadPeriod{Seconds: 1, Samples: m.take()})
+		periods = append(periods, &gatewaypb.LoadPeriod{Seconds: 1, Samples: m.take().Samples})
 	}
 	return summarize(map[string][]*gatewaypb.LoadPeriod{"g": periods}, order, limitDefault)
 }
@@ -51,6 +53,33 @@ func TestLowRatesAreExact(t *testing.T) {
 	wantNames(t, r.Keys, "/a/0", "/a/1")
 	wantNear(t, r.Keys[0].Requests, 600, 0)
 	wantNear(t, r.Keys[1].Bytes, 3000, 0)
+}
+
+func TestLatencyCountsReadsAndWritesOfKeys(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var m Meter
+		serve := func(message proto.Message, took time.Duration) {
+			_, r := request.Begin(t.Context(), "", "")
+			r.Request = message
+			time.Sleep(took)
+			r.Lap(request.Serve)
+			time.Sleep(time.Minute) // a slow client
+			r.Lap(request.Send)
+			m.Observe(r)
+		}
+		read := &pb.RequestOp{Request: &pb.RequestOp_RequestRange{}}
+		put := &pb.RequestOp{Request: &pb.RequestOp_RequestPut{}}
+		serve(&pb.RangeRequest{}, time.Second)
+		serve(&pb.PutRequest{}, 2*time.Second)
+		first := m.take()
+		serve(&pb.TxnRequest{Success: []*pb.RequestOp{read, put}}, 4*time.Second)
+		serve(&pb.DefragmentRequest{}, time.Hour)
+		got := Totals("g", []*gatewaypb.LoadPeriod{first, m.take()}).Latency
+		want := &gatewaypb.Latency{Reads: 1, ReadSeconds: 1, Writes: 2, WriteSeconds: 6}
+		if !proto.Equal(got, want) {
+			t.Errorf("got %v, want %v", got, want)
+		}
+	})
 }
 
 func TestFloodLeadsToItsPrefixAndHost(t *testing.T) {
@@ -108,7 +137,8 @@ func TestPeriodIsBounded(t *testing.T) {
 	for r.RequestBytes = range 100 * samplesMax {
 		m.Observe(r)
 	}
-	if encoded, err := proto.Marshal(&gatewaypb.LoadPeriod{Samples: m.take()}); err != nil || len(encoded) > 512<<10 {
+	encoded, err := proto.Marshal(m.take())
+	if err != nil || len(encoded) > 512<<10 {
 		t.Errorf("%d bytes, %v", len(encoded), err)
 	}
 }
@@ -124,7 +154,7 @@ func BenchmarkObserve(b *testing.B) {
 			for i := 1; b.Loop(); i++ {
 				r.ResponseBytes = 100 + i%1024
 				if m.Observe(r); i%(perSecond*int(period.Seconds())) == 0 {
-					_, _ = proto.Marshal(&gatewaypb.LoadPeriod{Samples: m.take()})
+					_, _ = proto.Marshal(m.take())
 				}
 			}
 		})

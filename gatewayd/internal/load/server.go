@@ -4,14 +4,14 @@ import (
 	"cmp"
 	"context"
 	"log/slog"
+	"time"
 
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
 	"github.com/quartet-kv/quartet/gatewayd/internal/cache"
+	"github.com/quartet-kv/quartet/gatewayd/internal/fleet"
 	"github.com/quartet-kv/quartet/proto/gatewaypb"
-	"github.com/quartet-kv/quartet/proto/storepb"
-	"github.com/quartet-kv/quartet/services/cluster"
 )
 
 // The default and the maximum length of each list in a report.
@@ -20,21 +20,12 @@ const (
 	limitMax     = 1000
 )
 
-// Directory is the part of cluster.Directory that a Server uses.
-type Directory interface {
-	View() cluster.View
-	Store(member uint64) (storepb.StoreClient, error)
-	LoadBoard(member uint64) (storepb.LoadBoardClient, error)
-}
-
-// Server implements the Load service, and shares the local load with the other gateways.
+// Server implements the Load service, and measures the periods of the local gateway.
 type Server struct {
 	gatewaypb.UnimplementedLoadServer
 
-	// Name is the name under which the gateway is registered.
-	Name      string
-	Meter     *Meter
-	Directory Directory
+	Meter *Meter
+	Fleet *fleet.Exchange
 	// LateWatchers returns the watchers that are furthest behind.
 	LateWatchers func(limit int) []*gatewaypb.LateWatcher
 	// Counts returns the present numbers of client connections and watchers.
@@ -43,17 +34,10 @@ type Server struct {
 	Cache        *cache.Cache
 	MaxStaleness bool
 	Log          *slog.Logger
-}
 
-// GatewayLoads returns the totals of the gateways that have reported their load, by name.
-func (s *Server) GatewayLoads(ctx context.Context) map[string]*gatewaypb.GatewayLoad {
-	known, _ := s.collect(ctx) // without a store, no gateway has reported
-	loads := make(map[string]*gatewaypb.GatewayLoad)
-	for name, periods := range known.periods {
-		samples, _ := perSecond(periods)
-		loads[name] = gatewayLoad(name, periods, samples)
-	}
-	return loads
+	// began is the start of the current period, and counted has the cache's figures of that time.
+	began   time.Time
+	counted cache.Stats
 }
 
 // Get returns the recent load of all gateways. It needs one store, and no quorum.
@@ -61,11 +45,15 @@ func (s *Server) Get(ctx context.Context, r *gatewaypb.LoadRequest) (*gatewaypb.
 	if r.Order < 0 || r.Order >= measures {
 		return nil, status.Errorf(codes.InvalidArgument, "quartet: unknown order %d", r.Order)
 	}
-	known, err := s.collect(ctx)
-	if err != nil {
+	known, err := s.Fleet.Read(ctx, true)
+	if err != nil && len(known.States) == 0 {
 		return nil, status.Errorf(codes.Unavailable, "quartet: no store has returned the load reports: %v", err)
 	}
-	report := summarize(known.periods, r.Order, int(min(cmp.Or(r.Limit, limitDefault), limitMax)))
-	report.MissingGateways = known.missing()
+	report := summarize(known.Loads, r.Order, int(min(cmp.Or(r.Limit, limitDefault), limitMax)))
+	for _, g := range s.Fleet.Registered() {
+		if known.Loads[g.Name] == nil {
+			report.MissingGateways = append(report.MissingGateways, g.Name)
+		}
+	}
 	return report, nil
 }

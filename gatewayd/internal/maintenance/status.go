@@ -14,6 +14,10 @@ import (
 	"github.com/quartet-kv/quartet/proto/storepb"
 )
 
+// noQuotaBytes is the quota that Status reports if there is none. etcd never reports 0, and scripts divide by the quota.
+// The value exceeds any store, and a script can multiply it by a percentage without an overflow.
+const noQuotaBytes = 1 << 50
+
 // askMax bounds each of the two questions behind a Status, so that it answers
 // soon about a member that is down.
 const askMax = time.Second
@@ -67,6 +71,9 @@ func (s *Server) fill(resp *etcdserverpb.StatusResponse, ordered *consensuspb.St
 	// Compressed files can be smaller than the usage, but etcd's users compare this size with the quota.
 	resp.DbSize = max(kept.GetDiskBytes(), resp.DbSizeInUse)
 	resp.DbSizeQuota = kept.GetQuotaBytes()
+	if resp.DbSizeQuota <= 0 {
+		resp.DbSizeQuota = noQuotaBytes
+	}
 	for _, a := range kept.GetAlarms() {
 		resp.Errors = append(resp.Errors, fmt.Sprintf("memberID:%d alarm:%s", a.Member, etcdserverpb.AlarmType(a.Type)))
 	}

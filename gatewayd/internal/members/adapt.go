@@ -27,13 +27,14 @@ func dialedAddress(ctx context.Context) string {
 // If a listed URL has the dialed host, a client that has dialed a loopback address gets the loopback URLs, and any
 // other client gets the other URLs. Otherwise the client has come through a forwarded port or a balancer, and gets
 // the dialed address instead of each URL. The list stays unchanged if dialed is not a host:port. It also stays unchanged
-// for an unusableURL, which some clients send because they name their first endpoint on every connection.
+// for an unusableURL, which some clients send because they name their first endpoint on every connection. The
+// unusableURL of release 0.5.0 has port 0.
 //
 // A member without a suitable URL keeps its URLs. A health check of the cluster would otherwise skip that member, and
 // Sync could leave a client without endpoints.
 func adaptURLs(list []*etcdserverpb.Member, dialed string) {
 	host, port, err := net.SplitHostPort(dialed)
-	if err != nil || host == "" || port == "" || port == "0" {
+	if err != nil || host == "" || port == "" || port == "0" || port == unusablePort {
 		return
 	}
 	local := isLoopback(host)

@@ -18,6 +18,7 @@ func TestURLsAreAdaptedToTheDialedAddress(t *testing.T) {
 		{balanced, "127.0.0.1:12379", "[http://127.0.0.1:12379][]"},
 		{balanced, "[::1]:2379", "[http://[::1]:2379][]"},
 		{balanced, "consensusd-1:0", "[http://quartet:2379][]"},
+		{balanced, "consensusd-1:1", "[http://quartet:2379][]"},
 		{balanced, "etcd", "[http://quartet:2379][]"},
 		{compact, "localhost:2392", "[http://127.0.0.1:2391][http://127.0.0.1:2392]"},
 		{compact, "m2:2379", "[http://m1:2379][http://m2:2379]"},

@@ -16,6 +16,10 @@ import (
 	"github.com/quartet-kv/quartet/services/cluster"
 )
 
+// unusablePort is reserved for tcpmux, an obsolete service. Port 0 would not do, because Python replaces it with the
+// scheme's default port. The peer port would lead clients to the consensusd after the member's return.
+const unusablePort = "1"
+
 // revealFailures makes a health check of all listed URLs fail for each member that is down, as it does in etcd.
 //
 // A separate gateway or a balancer works without the member that it is listed with. Its URL must stay in the list, because
@@ -70,8 +74,7 @@ func (s *Server) probeStore(ctx context.Context, member uint64) error {
 	return err
 }
 
-// unusableURL returns the member's host with port 0, at which no server can listen. The peer port would not do: a client
-// that still knew it after the member's return would send requests to the consensusd.
+// unusableURL returns a URL with the member's host and unusablePort.
 func unusableURL(scheme string, peerURLs []string) string {
 	host := "localhost"
 	for _, s := range peerURLs {
@@ -81,7 +84,7 @@ func unusableURL(scheme string, peerURLs []string) string {
 			break
 		}
 	}
-	return (&url.URL{Scheme: scheme, Host: net.JoinHostPort(host, "0")}).String()
+	return (&url.URL{Scheme: scheme, Host: net.JoinHostPort(host, unusablePort)}).String()
 }
 
 // listedScheme returns https if a listed URL has that scheme, and otherwise http. Some clients refuse a mix of both.

@@ -21,6 +21,7 @@ type Directory interface {
 	AtLeader(ctx context.Context, member uint64) (context.Context, context.CancelFunc)
 	Members(member uint64) (consensuspb.MembersClient, error)
 	ClientURLs(member uint64) (consensuspb.ClientURLsClient, error)
+	Gateways(member uint64) (consensuspb.GatewaysClient, error)
 	Store(member uint64) (storepb.StoreClient, error)
 	Lessor(member uint64) (leasepb.LessorClient, error)
 }
@@ -96,5 +97,5 @@ func AwaitMemberAt(ctx context.Context, d Directory, member uint64, at logid.ID)
 // HasApplied reports whether a store has applied a position of the current log. Any store has the zero position.
 func HasApplied(s *storepb.Status, at logid.ID) bool {
 	return at.IsZero() || !s.Unconfirmed && !logid.FromProto(s.Applied).Before(at) &&
-		logid.LineageAt(at).Compare(logid.LineageFromProto(s.Lineage)) != logid.Diverged
+		!logid.LineageFromProto(s.Lineage).Strays(logid.LineageAt(at))
 }

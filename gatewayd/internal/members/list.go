@@ -2,7 +2,6 @@ package members
 
 import (
 	"context"
-	"sync"
 
 	"go.etcd.io/etcd/api/v3/etcdserverpb"
 
@@ -27,11 +26,6 @@ type Deps struct {
 type Server struct {
 	Deps
 	etcdserverpb.UnimplementedClusterServer
-
-	mu struct {
-		sync.Mutex
-		last map[uint64][]string // the URLs that each member had when it last had any
-	}
 }
 
 // New returns the service.

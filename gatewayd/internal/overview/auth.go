@@ -10,13 +10,9 @@ const ExpectsAuth = "expects-auth"
 func warnOfOpenCluster(members []*gatewaypb.Member, all []answers) {
 	for i, m := range members {
 		variable := all[i].ordered.GetClientSettings()[ExpectsAuth]
-		if variable == "" {
-			continue
+		if variable != "" {
+			addWarning(m, "has "+oneLine(variable)+", but auth is not enabled and every client has full access; "+
+				"enable auth with etcdctl, or remove the variable")
 		}
-		if m.Warning != "" {
-			m.Warning += "; it also "
-		}
-		m.Warning += "has " + oneLine(variable) + ", but auth is not enabled and every client has full access; " +
-			"enable auth with etcdctl, or remove the variable"
 	}
 }

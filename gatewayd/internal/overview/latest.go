@@ -31,9 +31,14 @@ func (s *Server) previous() *gatewaypb.Cluster {
 	return s.latest
 }
 
-// refresh collects and stores a summary. Members that do not respond keep their previous LastSeen.
+// refresh collects a summary, adds the outage of the lessors, and stores the result.
+// Members that do not respond keep their previous LastSeen.
 func (s *Server) refresh(ctx context.Context) *gatewaypb.Cluster {
 	summary := s.collect(ctx)
+	if s.lacksLessor(ctx, summary.Members) {
+		detail := "is missing, so keep-alives fail, and leases and locks no longer expire"
+		summary.Outages = append(summary.Outages, &gatewaypb.Outage{Process: "leased", Name: "(the primary lessor)", Detail: detail})
+	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	lastSeen := make(map[string]int64)

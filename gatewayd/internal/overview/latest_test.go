@@ -9,6 +9,7 @@ import (
 
 	"google.golang.org/grpc"
 
+	"github.com/quartet-kv/quartet/gatewayd/internal/fleet"
 	"github.com/quartet-kv/quartet/proto/consensuspb"
 	"github.com/quartet-kv/quartet/proto/gatewaypb"
 	"github.com/quartet-kv/quartet/proto/leasepb"
@@ -30,7 +31,6 @@ func (*loneStore) View() cluster.View {
 }
 func (*loneStore) Consensus(uint64) (consensuspb.ConsensusClient, error) { return nil, errDown }
 func (*loneStore) Lessor(uint64) (leasepb.LessorClient, error)           { return nil, errDown }
-func (*loneStore) Handover(uint64) (storepb.HandoverClient, error)       { return nil, errDown }
 func (s *loneStore) Store(uint64) (storepb.StoreClient, error)           { return s, nil }
 
 func (s *loneStore) GetStatus(ctx context.Context, _ *storepb.GetStatusRequest, _ ...grpc.CallOption) (*storepb.Status, error) {
@@ -45,6 +45,7 @@ func TestFrozenMemberDoesNotDelayStaleSummary(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		store := &loneStore{}
 		s, request := &Server{Directory: store}, &gatewaypb.GetRequest{AllowStale: true}
+		s.Reports = func(context.Context, bool) (fleet.Reports, error) { return fleet.Reports{}, errDown }
 		first, _ := s.Get(t.Context(), request)
 		store.frozen = true
 		if got, _ := s.Get(t.Context(), request); got != first {

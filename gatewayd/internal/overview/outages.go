@@ -6,7 +6,6 @@ import (
 	"maps"
 	"slices"
 	"strings"
-	"sync"
 	"time"
 
 	"github.com/quartet-kv/quartet/proto/gatewaypb"
@@ -18,13 +17,28 @@ const silenceMax = 10 * time.Second
 
 // Outages returns the failed processes that belong to no member: separate gateways and NATS.
 //
-// The source is the state that each gateway reports to the stores (package shed). The registrations would not do, because
+// The source is the state that each gateway reports to the stores (package fleet). The registrations would not do, because
 // that of a killed gateway expires and leaves no trace. A store keeps a state for 10 minutes, and a gateway that stops
 // says so in its last state.
 func (s *Server) Outages(ctx context.Context) []*gatewaypb.Outage {
-	var outages []*gatewaypb.Outage
-	states := s.gatewayStates(ctx)
-	cutOff := make(map[string][]string) // gateways, by the NATS servers that they cannot reach
+	reports, _ := s.Reports(ctx, false) // one store is enough
+	return outagesOf(reports.States)
+}
+
+// lacksLessor reports whether the cluster has a leader but no primary lessor. It waits for askMax, so that a failover
+// is not reported as an outage.
+func (s *Server) lacksLessor(ctx context.Context, members []*gatewaypb.Member) bool {
+	leads := func(m *gatewaypb.Member) bool { return m.Role == "leader" && m.RaftRunning }
+	if !slices.ContainsFunc(members, leads) || slices.ContainsFunc(members, (*gatewaypb.Member).GetLessor) {
+		return false
+	}
+	ctx, cancel := context.WithTimeout(ctx, askMax)
+	defer cancel()
+	return s.AwaitLessor(ctx) != nil
+}
+
+func outagesOf(states map[string]*storepb.GatewayState) (outages []*gatewaypb.Outage) {
+	cutOff := make(map[string][]string) // gateways, by the NATS servers from which they receive nothing
 	for _, name := range slices.Sorted(maps.Keys(states)) {
 		state := states[name]
 		age := time.Duration(state.AgeMs) * time.Millisecond
@@ -38,33 +52,8 @@ func (s *Server) Outages(ctx context.Context) []*gatewaypb.Outage {
 		}
 	}
 	for _, servers := range slices.Sorted(maps.Keys(cutOff)) {
-		detail := "is not responding to " + strings.Join(cutOff[servers], ", ")
+		detail := "delivers no changes to " + strings.Join(cutOff[servers], ", ")
 		outages = append(outages, &gatewaypb.Outage{Process: "nats", Name: oneLine(servers), Detail: detail})
 	}
 	return outages
-}
-
-// gatewayStates returns the newest state of each gateway, by name. It skips ejected stores, because gateways send
-// them no states.
-func (s *Server) gatewayStates(ctx context.Context) map[string]*storepb.GatewayState {
-	members := s.Directory.View().Members
-	responses := make([]*storepb.StatesResponse, len(members))
-	var calls sync.WaitGroup
-	for i, m := range members {
-		board, err := s.Directory.Handover(m.Id)
-		if err == nil && !m.StoreEjected {
-			calls.Go(func() { responses[i], _ = board.States(ctx, &storepb.StatesRequest{}) }) // one store is enough
-		}
-	}
-	calls.Wait()
-	newest := make(map[string]*storepb.GatewayState)
-	for _, r := range responses {
-		for _, state := range r.GetStates() {
-			known := newest[state.Name]
-			if known == nil || state.AgeMs < known.AgeMs {
-				newest[state.Name] = state
-			}
-		}
-	}
-	return newest
 }

@@ -13,7 +13,9 @@ import (
 
 	"go.etcd.io/etcd/api/v3/etcdserverpb"
 
+	"github.com/quartet-kv/quartet/gatewayd/internal/fleet"
 	"github.com/quartet-kv/quartet/gatewayd/internal/inherit"
+	"github.com/quartet-kv/quartet/gatewayd/internal/load"
 	"github.com/quartet-kv/quartet/proto/consensuspb"
 	"github.com/quartet-kv/quartet/proto/gatewaypb"
 	"github.com/quartet-kv/quartet/proto/leasepb"
@@ -32,16 +34,17 @@ type Directory interface {
 	Inquire(ctx context.Context, member uint64) (*consensuspb.InquireResponse, error)
 	Store(member uint64) (storepb.StoreClient, error)
 	Lessor(member uint64) (leasepb.LessorClient, error)
-	Handover(member uint64) (storepb.HandoverClient, error)
 }
 
 // Server is the Overview service.
 type Server struct {
 	Directory Directory
-	// Loads returns the load of the gateways by name. It may be nil.
-	Loads func(context.Context) map[string]*gatewaypb.GatewayLoad
+	// Reports is the Read method of fleet.Exchange.
+	Reports func(ctx context.Context, withLoads bool) (fleet.Reports, error)
 	// AuthEnabled reports whether auth is enabled. It may be nil.
 	AuthEnabled func() bool
+	// AwaitLessor is the AwaitPrimary method of lease.Renewer.
+	AwaitLessor func(context.Context) error
 	gatewaypb.UnimplementedOverviewServer
 
 	refreshes singleflight.Group
@@ -68,7 +71,7 @@ func (s *Server) collect(ctx context.Context) *gatewaypb.Cluster {
 	for i, m := range view.Members {
 		asked.Go(func() {
 			if c, err := s.Directory.Consensus(m.Id); err == nil {
-				st, _ := c.GetStatus(ctx, &consensuspb.GetStatusRequest{})
+				st, _ := c.GetStatus(ctx, &consensuspb.GetStatusRequest{WithCertificates: true})
 				// One that was added with a wrong address may be another cluster's.
 				if st.GetClusterId() == view.ClusterID && st.GetMemberId() == m.Id {
 					all[i].ordered = st
@@ -79,29 +82,25 @@ func (s *Server) collect(ctx context.Context) *gatewaypb.Cluster {
 		})
 		asked.Go(func() {
 			if c, err := s.Directory.Store(m.Id); err == nil {
-				all[i].kept, _ = c.GetStatus(ctx, &storepb.GetStatusRequest{})
+				all[i].kept, _ = c.GetStatus(ctx, &storepb.GetStatusRequest{WithCertificates: true})
 			}
 		})
 		asked.Go(func() {
 			if c, err := s.Directory.Lessor(m.Id); err == nil {
-				all[i].lent, _ = c.GetStatus(ctx, &leasepb.GetStatusRequest{})
+				all[i].lent, _ = c.GetStatus(ctx, &leasepb.GetStatusRequest{WithCertificates: true})
 			}
 		})
 	}
-	var outages []*gatewaypb.Outage
-	asked.Go(func() { outages = s.Outages(ctx) })
-	var loads map[string]*gatewaypb.GatewayLoad
-	if s.Loads != nil {
-		loads = s.Loads(ctx)
-	}
+	reports, _ := s.Reports(ctx, true) // one store is enough
 	asked.Wait()
 	summary := summarize(view, all)
-	summary.Outages = outages
+	summary.Outages = outagesOf(reports.States)
+	reportCertificates(summary, all, reports.States)
 	if s.AuthEnabled != nil && !s.AuthEnabled() {
 		warnOfOpenCluster(summary.Members, all)
 	}
 	for _, g := range summary.Gateways {
-		g.Load = loads[g.Name]
+		g.Load = load.Totals(g.Name, reports.Loads[g.Name])
 	}
 	return summary
 }

@@ -9,6 +9,7 @@ import (
 	"unicode"
 
 	"github.com/quartet-kv/quartet/proto/consensuspb"
+	"github.com/quartet-kv/quartet/proto/gatewaypb"
 	"github.com/quartet-kv/quartet/proto/storepb"
 	"github.com/quartet-kv/quartet/services/cluster"
 	"github.com/quartet-kv/quartet/services/consensus"
@@ -53,6 +54,14 @@ func warning(st *consensuspb.Status) string {
 	}
 	return fmt.Sprintf("lacks %s in --initial-cluster (consensusd: --member), and may form a second cluster if it loses its data",
 		oneLine(strings.Join(st.Unlisted, ", ")))
+}
+
+// addWarning appends a text that continues a sentence about the member.
+func addWarning(m *gatewaypb.Member, text string) {
+	if m.Warning != "" {
+		m.Warning += "; it also "
+	}
+	m.Warning += text
 }
 
 // advice says what to do if the voters that respond with a Raft log are not a quorum.

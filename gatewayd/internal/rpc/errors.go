@@ -12,21 +12,33 @@ import (
 	"github.com/quartet-kv/quartet/services/errs"
 )
 
-// ErrCutOff is the answer of a gateway that cannot reach a quorum to what needs
-// one. It has the text on which clientv3 makes even a write again elsewhere: it
-// says that the call was never sent.
+// ErrCutOff refuses a request of clientv3 at a gateway that reaches no quorum. Its text tells clientv3 that the request
+// was never sent, so the client repeats even a write. No other client understands it.
 var ErrCutOff = status.Error(codes.Unavailable, "there is no connection available")
 
-// WriteError is what the client of a proposal sees.
+// errNotProposed is the timeout of a write that was never proposed. As in etcd, the client gets DeadlineExceeded.
+// clientv3 repeats such a write until its own deadline, so the error must never describe a write that may be applied.
+var errNotProposed = errors.New("the write timed out before it was proposed")
+
+// NotProposed marks the error of a wait that precedes a proposal, so that WriteError does not report an unknown result.
+func NotProposed(err error) error {
+	if isDeadline(err) {
+		return errNotProposed
+	}
+	return err
+}
+
+// WriteError translates the error of a write for its client.
 func WriteError(err error) error {
 	switch {
 	case err == nil:
 		return nil
+	case errors.Is(err, errNotProposed):
+		return status.FromContextError(context.DeadlineExceeded).Err()
 	case isCanceled(err):
 		return rpctypes.ErrGRPCCanceled
 	case isDeadline(err):
-		// The fate is unknown: Unavailable with a text that no client retries a
-		// mutation on.
+		// The write may be applied, and no client repeats a write after this error.
 		return rpctypes.ErrGRPCTimeout
 	}
 	return serviceError(err)

@@ -6,6 +6,7 @@ import (
 	"go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"github.com/quartet-kv/quartet/gatewayd/internal/codec"
+	"github.com/quartet-kv/quartet/services/kv"
 )
 
 // Identity is the cluster and the member that a gateway is bound to.
@@ -30,10 +31,7 @@ func (e *Edge) Header(revision int64, term uint64) *etcdserverpb.ResponseHeader 
 
 // appendLeader appends leader_id, which is field 5 of the header since etcd 3.8, if a leader is known.
 func (e *Edge) appendLeader(b []byte) []byte {
-	if leader := e.directory.View().Leader; leader != 0 {
-		b = protowire.AppendVarint(protowire.AppendTag(b, 5, protowire.VarintType), leader)
-	}
-	return b
+	return kv.AppendInt(b, 5, int64(e.directory.View().Leader))
 }
 
 // Answer puts a complete header in front of an encoded response without one.
@@ -45,21 +43,17 @@ func (e *Edge) Answer(revision int64, term uint64, body []byte) *codec.Response 
 // and five varints with tags.
 const headerBytesMax = 2 + 5*11
 
-// AppendHeader appends field 1 of an etcd response, the header, complete.
+// AppendHeader appends the header, which is field 1 of an etcd response.
 func (e *Edge) AppendHeader(b []byte, revision int64, term uint64) []byte {
 	term = e.raise(revision, term)
 	b = protowire.AppendTag(b, 1, protowire.BytesType)
 	at := len(b)
 	b = append(b, 0) // the length, below 128
-	b = append(b, e.bound.Load().prefix...)
-	if revision != 0 {
-		b = protowire.AppendTag(b, 3, protowire.VarintType)
-		b = protowire.AppendVarint(b, uint64(revision))
-	}
-	if term != 0 {
-		b = protowire.AppendTag(b, 4, protowire.VarintType)
-		b = protowire.AppendVarint(b, term)
-	}
+	id := e.Identity()
+	b = kv.AppendInt(b, 1, int64(id.ClusterID))
+	b = kv.AppendInt(b, 2, int64(id.MemberID))
+	b = kv.AppendInt(b, 3, revision)
+	b = kv.AppendInt(b, 4, int64(term))
 	b = e.appendLeader(b)
 	b[at] = byte(len(b) - at - 1)
 	return b
@@ -72,16 +66,4 @@ func (e *Edge) raise(revision int64, term uint64) uint64 {
 		term = uint64(e.directory.View().Term)
 	}
 	return e.Floor.Raise(revision, term)
-}
-
-// headerPrefix encodes the header fields that depend only on the identity.
-func headerPrefix(id Identity) []byte {
-	var b []byte
-	if id.ClusterID != 0 {
-		b = protowire.AppendVarint(protowire.AppendTag(b, 1, protowire.VarintType), id.ClusterID)
-	}
-	if id.MemberID != 0 {
-		b = protowire.AppendVarint(protowire.AppendTag(b, 2, protowire.VarintType), id.MemberID)
-	}
-	return b
 }

@@ -30,8 +30,11 @@ func (e *Edge) Unary(ctx context.Context, req any, info *grpc.UnaryServerInfo, h
 	if info.FullMethod == etcdserverpb.Auth_Authenticate_FullMethodName {
 		_ = e.outwaitElection(ctx) // checkCall fails if there is still no leader
 	}
-	if ctx, _, err = e.checkCall(ctx, info.FullMethod, kindUnary); err == nil {
+	ctx, _, err = e.checkCall(ctx, info.FullMethod, kindUnary)
+	if err == nil {
 		err = e.checkLearner(ctx, info.FullMethod, req)
+	} else if errors.Is(err, rpctypes.ErrGRPCTimeout) && Resumes(ctx) {
+		err = WriteError(errNotProposed) // the handler has not run, so clientv3 may repeat even a write
 	}
 	if record.Lap(request.Auth); err == nil {
 		resp, err = handler(ctx, req)
@@ -104,8 +107,13 @@ func (e *Edge) untilEnded(ctx context.Context, leaderRequired bool, call func(co
 	return err
 }
 
-// Stop ends every stream, and every one that comes after.
-func (e *Edge) Stop() { e.streams.end(rpctypes.ErrGRPCStopped, false) }
+// Stop ends all current and future streams. It also refuses the requests of clientv3 that wait for a leader.
+func (e *Edge) Stop() {
+	e.streams.end(rpctypes.ErrGRPCStopped, false)
+	if e.config.Quorum != nil {
+		e.config.Quorum.stop()
+	}
+}
 
 // checkCall runs the checks that do not depend on the request message: the client's API version, the
 // require-leader metadata, the quorum for methods that bypass the log, and the caller.
@@ -120,7 +128,8 @@ func (e *Edge) checkCall(ctx context.Context, method, kind string) (_ context.Co
 		return ctx, true, rpctypes.ErrGRPCNoLeader
 	}
 	if q := e.config.Quorum; q != nil {
-		if err := q.checkMethod(ctx, method); err != nil {
+		err = q.awaitLeaderFor(ctx, method)
+		if err != nil {
 			return ctx, leaderRequired, err
 		}
 	}

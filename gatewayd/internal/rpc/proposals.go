@@ -8,6 +8,7 @@ import (
 	"github.com/quartet-kv/quartet/gatewayd/internal/request"
 	"github.com/quartet-kv/quartet/proto/logpb"
 	"github.com/quartet-kv/quartet/proto/storepb"
+	"github.com/quartet-kv/quartet/services/errs"
 	"github.com/quartet-kv/quartet/services/session"
 )
 
@@ -16,7 +17,7 @@ type Proposer interface {
 	Propose(ctx context.Context, kind logpb.Command_Kind, body []byte) (*storepb.Outcome, error)
 }
 
-// Proposals is the Proposer for client writes. It checks the quorum, applies back-pressure near the space quota
+// Proposals is the Proposer for client writes. It waits for a leader, applies back-pressure near the space quota
 // and counts the writes.
 type Proposals struct {
 	session *session.Session
@@ -24,7 +25,8 @@ type Proposals struct {
 	index   ReadIndexer
 	reader  Reader
 
-	pending, failed, ended, took atomic.Int64 // see ProposalStats
+	held            atomic.Int64 // writes that wait for a leader
+	pending, failed atomic.Int64 // see ProposalStats
 }
 
 // NewProposals returns a Proposals that writes through s. It checks the quota with index and reader.
@@ -37,17 +39,19 @@ func (p *Proposals) Propose(ctx context.Context, kind logpb.Command_Kind, body [
 	return p.ProposeWithin(ctx, 0, kind, body)
 }
 
-// ProposeWithin checks the quorum and the space quota, and then proposes a command. The limit starts again with
-// the proposal, so that a delayed write has time for its outcome.
+// ProposeWithin waits for a leader, checks the space quota, and proposes a command. The limit starts with the proposal,
+// so that a delayed write has time for its outcome.
 func (p *Proposals) ProposeWithin(ctx context.Context, limit time.Duration, kind logpb.Command_Kind, body []byte) (*storepb.Outcome, error) {
 	record := request.Of(ctx)
 	record.Lap(request.Serve)
 	defer record.Lap(request.Commit)
-	if err := p.quorum.check(ctx); err != nil {
+	err := p.awaitLeader(ctx)
+	if err != nil {
+		p.failed.Add(1)
 		return nil, err
 	}
 	p.pending.Add(1)
-	defer p.end(time.Now())
+	defer p.pending.Add(-1)
 	if d := p.session.Delay(); d > 0 {
 		err := p.applyQuota(ctx, d, limit, kind, body)
 		record.Lap(request.Queue)
@@ -62,21 +66,29 @@ func (p *Proposals) ProposeWithin(ctx context.Context, limit time.Duration, kind
 	return outcome, err
 }
 
-func (p *Proposals) end(start time.Time) {
-	p.pending.Add(-1)
-	p.took.Add(int64(time.Since(start)))
-	p.ended.Add(1)
+// heldWritesMax limits the writes that wait for a leader. The session's queue has the same limit.
+const heldWritesMax = 65536
+
+// awaitLeader keeps a write out of the session while there is no leader. The write is then certainly not applied if it fails.
+func (p *Proposals) awaitLeader(ctx context.Context) error {
+	if p.quorum.led() {
+		return nil
+	}
+	held := p.held.Add(1)
+	defer p.held.Add(-1)
+	if held > heldWritesMax {
+		return errs.ErrTooManyRequests
+	}
+	return NotProposed(p.quorum.awaitLeader(ctx))
 }
 
-// ProposalStats counts the writes that passed the quorum check.
+// ProposalStats counts the writes of clients.
 type ProposalStats struct {
-	Pending int64         // in flight
-	Failed  int64         // proposed, but ended without an outcome
-	Ended   int64         // ended, with or without an outcome
-	Took    time.Duration // total duration of the ended writes
+	Pending int64 // in flight
+	Failed  int64 // ended without an outcome, also for lack of a leader
 }
 
 // Stats returns the current counts.
 func (p *Proposals) Stats() ProposalStats {
-	return ProposalStats{Pending: p.pending.Load(), Failed: p.failed.Load(), Ended: p.ended.Load(), Took: time.Duration(p.took.Load())}
+	return ProposalStats{Pending: p.pending.Load(), Failed: p.failed.Load()}
 }

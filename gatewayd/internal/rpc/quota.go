@@ -20,7 +20,7 @@ import (
 // applyQuota runs while a store reports that its quota is nearly used up. It delays puts and transactions, and then
 // refuses a command that adds data if the quota is exceeded.
 func (p *Proposals) applyQuota(ctx context.Context, delay, limit time.Duration, kind logpb.Command_Kind, body []byte) error {
-	if kind == logpb.Command_PUT || kind == logpb.Command_TXN {
+	if kind == logpb.Command_PUT || isTxn(kind) {
 		err := clock.Sleep(ctx, delay)
 		if err != nil {
 			return err
@@ -37,9 +37,14 @@ func (p *Proposals) applyQuota(ctx context.Context, delay, limit time.Duration, 
 	return p.checkQuota(ctx)
 }
 
+// isTxn reports whether a command is a transaction to which the quota applies.
+func isTxn(kind logpb.Command_Kind) bool {
+	return kind == logpb.Command_TXN || kind == logpb.Command_TXN_V2
+}
+
 // addsData reports whether etcd checks a command against its quota.
 func addsData(kind logpb.Command_Kind, body []byte) bool {
-	if kind != logpb.Command_TXN {
+	if !isTxn(kind) {
 		return kind == logpb.Command_PUT || kind == logpb.Command_LEASE_GRANT
 	}
 	var txn etcdserverpb.TxnRequest

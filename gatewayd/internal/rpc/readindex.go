@@ -12,7 +12,7 @@ type ReadIndexer interface {
 	Wait(ctx context.Context) (logid.ID, logid.Term, error)
 }
 
-// ReadIndexes is the ReadIndexer for client reads. It checks the quorum before it waits for the leader.
+// ReadIndexes is the ReadIndexer for client reads. While there is no leader, the rules of Quorum apply.
 type ReadIndexes struct {
 	indexer ReadIndexer
 	quorum  *Quorum
@@ -26,7 +26,8 @@ func NewReadIndexes(indexer ReadIndexer, q *Quorum) *ReadIndexes {
 // Wait implements ReadIndexer.
 func (r *ReadIndexes) Wait(ctx context.Context) (logid.ID, logid.Term, error) {
 	defer request.Of(ctx).Lap(request.ReadIndex)
-	if err := r.quorum.check(ctx); err != nil {
+	err := r.quorum.awaitLeader(ctx)
+	if err != nil {
 		return logid.ID{}, 0, err
 	}
 	return r.indexer.Wait(ctx)

@@ -50,7 +50,7 @@ type Edge struct {
 	// Observers receive each finished request. Set them before the first call.
 	Observers []request.Observer
 
-	bound     atomic.Pointer[binding]
+	bound     atomic.Pointer[Identity]
 	config    Config
 	streams   streams
 	changes   atomic.Int64
@@ -66,17 +66,11 @@ func New(c Config) *Edge {
 	return e
 }
 
-// binding is an identity and its encoded header fields.
-type binding struct {
-	Identity
-	prefix []byte
-}
-
 // Bind changes the identity that response headers report.
-func (e *Edge) Bind(id Identity) { e.bound.Store(&binding{id, headerPrefix(id)}) }
+func (e *Edge) Bind(id Identity) { e.bound.Store(&id) }
 
 // Identity returns the member that the gateway is bound to.
-func (e *Edge) Identity() Identity { return e.bound.Load().Identity }
+func (e *Edge) Identity() Identity { return *e.bound.Load() }
 
 // RequestTimeout is the time that Limit allows.
 func (e *Edge) RequestTimeout() time.Duration { return e.config.RequestTimeout }
@@ -112,7 +106,7 @@ func (e *Edge) Detached() bool {
 }
 
 // CutOff reports whether the gateway reaches neither a majority nor a leader, and may not serve from its cache either.
-func (e *Edge) CutOff() bool { return e.config.Quorum.lost.Load() && !e.Led() && !e.StaleTolerable() }
+func (e *Edge) CutOff() bool { return e.config.Quorum.cutOff() && !e.StaleTolerable() }
 
 // leaderless reports whether the calls that require a leader must fail.
 func (e *Edge) leaderless() bool { return e.directory.View().Leader == 0 && !e.Detached() }

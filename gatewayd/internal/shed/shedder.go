@@ -6,19 +6,12 @@ import (
 	"log/slog"
 	"time"
 
+	"github.com/quartet-kv/quartet/gatewayd/internal/fleet"
 	"github.com/quartet-kv/quartet/proto/storepb"
-	"github.com/quartet-kv/quartet/services/clock"
 )
 
-const (
-	// period is the time between two rounds. All gateways report at the multiples of it.
-	period = 2 * time.Second
-	// surveyDelay lets the reports of the other gateways arrive.
-	surveyDelay = period / 8
-	// stepMax limits each step of a round, and lastReportMax the report of a gateway that stops.
-	stepMax       = period * 3 / 4
-	lastReportMax = 500 * time.Millisecond
-)
+// surveyDelay lets the reports of the other gateways arrive.
+const surveyDelay = fleet.Period / 8
 
 // Streams is a service whose streams can move.
 type Streams struct {
@@ -28,13 +21,13 @@ type Streams struct {
 	Shed func(ctx context.Context, q *Quota) int
 }
 
-// Shedder reports the state of one gateway, and sheds its streams.
+// Shedder describes one gateway, and sheds its streams. Only the goroutine of the exchange uses it.
 type Shedder struct {
 	Name     string
 	Separate bool
-	// ConnectionAge is the age at which clients are asked to reconnect. Nothing is shed if it is 0.
+	// ConnectionAge is the age at which clientv3 is asked to reconnect. Nothing is shed if it is 0.
 	ConnectionAge       time.Duration
-	Stores              Stores
+	Fleet               *fleet.Exchange
 	Watches, KeepAlives Streams
 	// Serves reports whether the gateway can serve new streams.
 	Serves      func() bool
@@ -50,27 +43,8 @@ type Shedder struct {
 	obstacle string
 }
 
-// Run runs rounds until ctx ends, and returns its error.
-func (s *Shedder) Run(ctx context.Context) error {
-	if !s.Separate && s.ConnectionAge == 0 {
-		<-ctx.Done()
-		return ctx.Err()
-	}
-	for ctx.Err() == nil {
-		state := s.state()
-		s.report(ctx, stepMax, state)
-		if s.ConnectionAge > 0 && max(state.Watchers, state.KeepAliveStreams) > slack {
-			s.round(ctx)
-		} else {
-			s.forget()
-		}
-		_ = clock.Sleep(ctx, clock.UntilNext(period)) // the loop checks ctx
-	}
-	s.report(context.WithoutCancel(ctx), lastReportMax, &storepb.GatewayState{Name: s.Name, Stopped: true})
-	return ctx.Err()
-}
-
-func (s *Shedder) state() *storepb.GatewayState {
+// State returns the gateway's state for its next report.
+func (s *Shedder) State() *storepb.GatewayState {
 	state := &storepb.GatewayState{
 		Name: s.Name, Separate: s.Separate, Sheds: s.ConnectionAge > 0, UnreachableNats: s.UnreachableNATS(),
 		Connections: s.Connections(), Watchers: s.Watches.Load(), KeepAliveStreams: s.KeepAlives.Load(),
@@ -86,29 +60,17 @@ func (s *Shedder) state() *storepb.GatewayState {
 	return state
 }
 
-func (s *Shedder) report(ctx context.Context, limit time.Duration, state *storepb.GatewayState) {
-	ctx, cancel := context.WithTimeout(ctx, limit)
-	defer cancel()
-	err := s.Stores.report(ctx, state)
-	if err != nil {
-		s.Log.Debug("reporting the gateway's state to a store failed", "err", err)
-	}
-}
-
-// round sheds what the policies allow, if all endpoints can serve.
-func (s *Shedder) round(ctx context.Context) {
-	_ = clock.Sleep(ctx, surveyDelay) // the calls below check ctx
-	ctx, cancel := context.WithTimeout(ctx, stepMax)
-	defer cancel()
-	found := s.Stores.survey(ctx)
-	// A client opens its next stream on its newest connection, which may be older than a new gateway. gRPC adds up to a
-	// tenth to the age.
-	pool, err := found.pool(s.ConnectionAge + s.ConnectionAge/10)
-	if errors.Is(err, errLate) {
+// Follow sheds what the policies allow after a report, if all endpoints can serve.
+func (s *Shedder) Follow(ctx context.Context, round fleet.Round) {
+	if s.ConnectionAge == 0 || max(round.State.Watchers, round.State.KeepAliveStreams) <= slack {
+		s.forget()
 		return
 	}
-	if err == nil {
-		err = found.checkMembers()
+	ctx, cancel := context.WithTimeout(ctx, surveyDelay+fleet.StepMax)
+	defer cancel()
+	pool, err := s.survey(ctx, round)
+	if errors.Is(err, errLate) {
+		return
 	}
 	if err != nil {
 		s.forget()

@@ -22,11 +22,12 @@ func (h *Hub) accept(b *buspb.Batch) {
 	case b.Revision <= h.current:
 	case b.PrevRevision > h.current:
 		h.skip(b.Revision, nil)
-	case b.Pull || !contiguous(revisions, h.current, b.Revision):
+	case b.Pull:
 		h.skip(b.Revision, b.Omitted)
 	default:
 		h.take(revisions)
 	}
+	h.startEarly()
 	if b.CompactRevision > h.compact {
 		h.compactTo(b.CompactRevision)
 	}
@@ -47,16 +48,6 @@ func (h *Hub) take(revisions []*buspb.Revision) {
 			bytes = 0
 		}
 	}
-}
-
-// contiguous tells whether the revisions are all those after current up to last.
-func contiguous(revisions []*buspb.Revision, current, last int64) bool {
-	for _, r := range revisions {
-		if current++; r.Revision != current {
-			return false
-		}
-	}
-	return current == last
 }
 
 // begin starts at a revision, in an epoch. Streams of an earlier epoch watched a
@@ -81,8 +72,8 @@ func (h *Hub) skip(revision int64, changed *buspb.KeySummary) {
 			if w.state != synced {
 				continue
 			}
-			keys := w.want.span.widened()
-			if next := max(w.next, h.current+1); next <= revision && bus.MayHold(changed, []byte(keys.key), []byte(keys.end)) {
+			keys := w.want.span
+			if next := max(w.next, h.current+1); next <= revision && bus.MayHold(changed, []byte(keys.Lo), []byte(keys.Hi)) {
 				h.enter(w, unsynced)
 				w.next, w.retained = next, true
 			}

@@ -4,21 +4,21 @@ import (
 	"context"
 	"errors"
 
-	"google.golang.org/grpc/mem"
-
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+
+	"github.com/quartet-kv/quartet/services/kv"
 )
 
 // cohort is watchers that catch up together: one reader reads [from, to] for all
 // of them. Watchers that want the same from the same revision on are one group
 // and share what is made for them.
 //
-// Groups and bounds do not change once a reader has the cohort; who is still a
-// member (watcher.cohort) is the hub's to know.
+// The groups and bounds do not change while a reader has the cohort. Only the hub knows
+// which watchers are still members (watcher.cohort).
 type cohort struct {
 	groups   []*group
 	index    *index[*group] // nil for few groups
-	span     span           // the least that covers all
+	span     kv.Span        // the least that covers all
 	prev     bool           // some group wants prev_kv
 	retained bool           // some member is retained
 	from, to int64
@@ -146,7 +146,7 @@ func (h *Hub) newCohort(members []*watcher, from, to int64) *cohort {
 			g = &group{want: w.want, next: w.next}
 			groups[k] = g
 			c.groups = append(c.groups, g)
-			c.span = c.span.hull(w.want.span)
+			c.span = hull(c.span, w.want.span)
 			c.prev = c.prev || w.want.prev
 		}
 		g.watchers = append(g.watchers, w)
@@ -179,12 +179,11 @@ func (h *Hub) startReader(c *cohort) {
 	})
 }
 
-// onResult gives the cohort's members what their reader found, and ends the
-// cohort after the last.
+// onResult gives a cohort's members the responses that their reader has found, and handles the end of the reader.
 func (h *Hub) onResult(r result) {
 	c := r.cohort
 	if r.matched != nil {
-		h.giveMatched(c, r.matched, r.through)
+		h.giveMatched(c, r.matched)
 	}
 	if !r.done {
 		return
@@ -229,20 +228,34 @@ func (h *Hub) onReadFailed(c *cohort, err error) {
 	}
 }
 
-// joinSynced makes members that have read up to c.to synced, after the few
-// entries that came meanwhile; if they are many or not in the ring, the members
-// wait for another reader.
+// joinSynced continues a cohort that has gathered its events up to c.to. The hub itself adds a few entries of the ring,
+// and the members then become synced. After a read of the history, many entries get a reader, which continues the same
+// responses. In all other cases the members wait for another cohort.
 func (h *Hub) joinSynced(c *cohort) {
-	entries, ok := h.ring.from(c.to+1, h.current)
-	ok = ok && len(entries) <= inlineEntriesMax
-	if ok && len(entries) > 0 {
-		h.giveMatched(c, c.match(entries), h.current)
+	entries, inRing := h.ring.from(c.to+1, h.current)
+	reached := inRing && len(entries) <= inlineEntriesMax
+	switch {
+	case reached:
+		c.gather(entries)
+		c.to = h.current
+	case inRing && c.entries == nil && c.members > 0:
+		c.entries = entries
+		c.to = h.current
+		h.startReader(c)
+		return
 	}
+	for _, g := range c.groups {
+		// The next cohort reads the rest of a split backlog again, so that its responses stay as long as etcd's.
+		if reached || !g.gather.split {
+			g.gather.cut(c.to, c.joins(g))
+		}
+	}
+	h.giveMatched(c, c.take(c.to))
 	for _, g := range c.groups {
 		for _, w := range g.watchers {
 			switch {
 			case w.cohort != c:
-			case ok:
+			case reached:
 				h.becomeSynced(w)
 			default:
 				h.enter(w, unsynced)
@@ -251,24 +264,20 @@ func (h *Hub) joinSynced(c *cohort) {
 	}
 }
 
-// giveMatched offers each member the events of its group up to a revision, and updates its stride.
-// As in etcd, the header has the current revision.
-func (h *Hub) giveMatched(c *cohort, matched [][]catchUp, through int64) {
-	var header mem.Buffer
+// giveMatched offers each member the responses of its group, and updates its stride.
+func (h *Hub) giveMatched(c *cohort, matched []match) {
 	for i, g := range c.groups {
-		stride := h.strideOf(matched[i], through)
-		for _, w := range g.watchers {
-			w.stride = stride
+		m := matched[i]
+		for _, found := range m.found {
+			h.giveGroup(c, g, found)
 		}
-		for _, found := range matched[i] {
-			if header == nil {
-				header = headerField(h.deps.Header(h.current))
+		stride := h.strideOf(m.found, m.through)
+		for _, w := range g.watchers {
+			if len(m.found) > 0 || !m.unfinished {
+				w.stride = stride
 			}
-			h.giveGroup(c, g, found, header)
-		}
-		for _, w := range g.watchers {
 			if w.cohort == c {
-				w.next = max(w.next, through+1)
+				w.next = max(w.next, m.through+1)
 			}
 		}
 	}
@@ -288,8 +297,14 @@ func (h *Hub) strideOf(found []catchUp, through int64) int64 {
 	return min(max((through-found[0].first+1)*room/bytes, 1), readRevisionsMax)
 }
 
-// giveGroup offers one response of a catch-up to the watchers of a group.
-func (h *Hub) giveGroup(c *cohort, g *group, found catchUp, header mem.Buffer) {
+// giveGroup offers one response of a catch-up to the watchers of a group. The response has all events up to the revision
+// of its header. The exception is etcd's: a response that ends at catchUpRevisionsMax has the current revision.
+func (h *Hub) giveGroup(c *cohort, g *group, found catchUp) {
+	revision := found.through
+	if found.revisions == catchUpRevisionsMax {
+		revision = h.current
+	}
+	header := headerField(h.deps.Header(revision))
 	var made response
 	var madeFor *watcher // if others of its id may have it too
 	given := 0
@@ -299,9 +314,7 @@ func (h *Hub) giveGroup(c *cohort, g *group, found catchUp, header mem.Buffer) {
 		}
 		switch {
 		case found.streamed:
-			made = h.streamedResponse(w, found.first)
-		case w.told > h.current:
-			made, madeFor = respond(headerField(h.deps.Header(w.told)), w.idField, found.events, h.fragmentBytes(w)), nil
+			made = streamedResponse(w, found.first, header)
 		case madeFor == nil || madeFor.id != w.id:
 			made, madeFor = respond(header, w.idField, found.events, h.fragmentBytes(w)), w
 		}

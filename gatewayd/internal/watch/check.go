@@ -41,6 +41,8 @@ func (h *Hub) checkWatcher(w *watcher) {
 	case reading:
 		// What a reader gave last may be all there is.
 		invariant.Check(w.next <= w.cohort.to+1 && w.next <= h.current+1, "watcher %d reads revision %d of %d, current %d", w.id, w.next, w.cohort.to, h.current)
+	case early:
+		invariant.Check(w.told > h.current, "watcher %d waits for the change feed to reach revision %d, current %d", w.id, w.told, h.current)
 	case gone:
 		invariant.Check(false, "watcher %d is canceled but still registered", w.id)
 	}

@@ -1,10 +1,6 @@
 package watch
 
-import (
-	"errors"
-	"fmt"
-	"time"
-)
+import "time"
 
 // Config bounds the service. DefaultConfig has the defaults.
 type Config struct {
@@ -55,8 +51,6 @@ const (
 	readyWaitMax = 3 * time.Second
 	// tickMax is the pace of the hub's timers.
 	tickMax = 100 * time.Millisecond
-
-	progressIntervalMin = 100 * time.Millisecond
 )
 
 // DefaultConfig returns the defaults.
@@ -71,27 +65,4 @@ func DefaultConfig() Config {
 		ProgressInterval:  10 * time.Minute,
 		RequestBytesMax:   1536 << 10,
 	}
-}
-
-// Validate returns every violation at once.
-func (c Config) Validate() error {
-	var all []error
-	least := func(name string, value, min int64) {
-		if value < min {
-			all = append(all, fmt.Errorf("watch: %s is %d, must be at least %d", name, value, min))
-		}
-	}
-	least("ring bytes", int64(c.RingBytesMax), 0)
-	least("outbox bytes", int64(c.OutboxBytesMax), 1)
-	least("watcher bytes", int64(c.WatcherBytesMax), 1)
-	least("history readers", int64(c.HistoryReadersMax), 1)
-	least("revision bytes", int64(c.RevisionBytesMax), 1)
-	least("request bytes", int64(c.RequestBytesMax), 1)
-	if c.HistoryRetry <= 0 {
-		all = append(all, errors.New("watch: history retry must be positive"))
-	}
-	if c.ProgressInterval < progressIntervalMin {
-		all = append(all, fmt.Errorf("watch: progress interval is %v, must be at least %v", c.ProgressInterval, progressIntervalMin))
-	}
-	return errors.Join(all...)
 }

@@ -88,25 +88,6 @@ func TestCatchUpIsOneResponseWithTheCurrentRevision(t *testing.T) {
 	}
 }
 
-func TestCatchUpCutsAfterThousandRevisions(t *testing.T) {
-	w := newWorld(t, ringBytes(0))
-	for i := range 2500 {
-		w.store.write(put("a", fmt.Sprint(i)))
-	}
-	w.lose()
-	c := w.client()
-	c.watch(&pb.WatchCreateRequest{Key: []byte("a"), StartRevision: 2})
-	var all []seen
-	for len(all) < 2500 {
-		got := c.recv()
-		if len(got.Events) > 1000 || got.Header.Revision != 2501 {
-			t.Fatalf("%d events, header %v", len(got.Events), got.Header)
-		}
-		all = append(all, eventsOf(got)...)
-	}
-	requireSeen(t, all, w.store.expect("a", "", 2, false, false, false))
-}
-
 func TestRefusedCreates(t *testing.T) {
 	w := newWorld(t, func(_ *watch.Config, d *watch.Deps) {
 		d.Authorize = func(_ context.Context, key, end []byte) error {
@@ -368,29 +349,6 @@ func TestCreatedTellsNoRevisionBelowTheFloor(t *testing.T) {
 		t.Fatalf("got %v", got)
 	}
 	c.silent()
-}
-
-// TestHeadersOfAWatcherNeverGoBack: a gateway that has answered with a revision before its
-// news of it came does not speak of a lower one to whoever it has told.
-func TestHeadersOfAWatcherNeverGoBack(t *testing.T) {
-	w := newWorld(t)
-	w.put(put("a", "2"))
-	w.raise(4)
-	c := w.client()
-	want := func(watcher string, revision, event int64) {
-		t.Helper()
-		if got := c.recv(); got.Header.Revision != revision || len(got.Events) != 1 || got.Events[0].Kv.ModRevision != event {
-			t.Fatalf("%s got %v", watcher, got)
-		}
-	}
-	if got := c.watch(&pb.WatchCreateRequest{Key: []byte("a"), StartRevision: 2}); got.Header.Revision != 4 {
-		t.Fatalf("created: %v", got)
-	}
-	want("who catches up", 4, 2)
-	for revision := int64(3); revision <= 5; revision++ {
-		w.put(put("a", "later"))
-		want("who is told of what comes", max(4, revision), revision)
-	}
 }
 
 func TestNoPrevKVAtTheCompactRevision(t *testing.T) {

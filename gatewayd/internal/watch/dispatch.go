@@ -44,7 +44,7 @@ func (h *Hub) dispatchEntry(e *entry) {
 func (h *Hub) dispatchOne(e *entry, b *bucket[*watcher]) {
 	for _, w := range b.items {
 		if w.next <= e.revision && w.want.takes(e.events[0]) {
-			h.give(w, e, e.buffers(w.want.prevAt(e.revision)), len(b.items) >= crowdMin)
+			h.give(w, e, e.buffers(w.want.prevAt(e.revision)))
 		}
 	}
 }
@@ -67,7 +67,7 @@ func (h *Hub) dispatchMany(e *entry) {
 		})
 	}
 	for _, w := range d.touched {
-		h.give(w, e, w.matched, false)
+		h.give(w, e, w.matched)
 		w.matched = reuse(w.matched)
 	}
 }
@@ -83,8 +83,8 @@ func reuse[T any](scratch []T) []T {
 	return scratch[:0]
 }
 
-// give offers a synced watcher its events of one revision. The response to a member of a crowd may be held back.
-func (h *Hub) give(w *watcher, e *entry, events []mem.Buffer, crowd bool) {
+// give offers a synced watcher its events of one revision.
+func (h *Hub) give(w *watcher, e *entry, events []mem.Buffer) {
 	d := &h.dispatch
 	if w.stream.full {
 		d.refused = append(d.refused, w)
@@ -95,7 +95,7 @@ func (h *Hub) give(w *watcher, e *entry, events []mem.Buffer, crowd bool) {
 	}
 	r := h.responseOf(w, e, events)
 	if len(e.events) == 1 {
-		r.watcher, r.crowd = w, crowd
+		r.watcher = w
 	}
 	if !h.offer(w.stream, r) {
 		w.stream.full = true
@@ -115,9 +115,6 @@ func (h *Hub) give(w *watcher, e *entry, events []mem.Buffer, crowd bool) {
 // stream's watcher of the same id.
 func (h *Hub) responseOf(w *watcher, e *entry, events []mem.Buffer) response {
 	d := &h.dispatch
-	if w.told > e.revision {
-		return respond(headerField(h.deps.Header(w.told)), w.idField, events, h.fragmentBytes(w))
-	}
 	if len(events) < len(e.events) || w.want.fragment || w.id < 0 || w.id >= sharedIDsMax {
 		return respond(d.header, w.idField, events, h.fragmentBytes(w))
 	}

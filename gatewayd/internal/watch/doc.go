@@ -8,6 +8,10 @@
 // not fit in memory (streamed.go). If that is impossible, the watcher is canceled as compacted or its stream ends.
 // A client that does not read delays no other client.
 //
+// A response with events has all of the watcher's events up to the revision of its header. The only exception is etcd's:
+// a backlog is split after 1,000 revisions, and such a response has the current revision. A backlog is also split at the
+// limits of memory and of a read, and the header is then below the next event.
+//
 // # Stages
 //
 //  1. Accept (accept.go): the hub appends each revision of a batch to the ring and advances current, the newest
@@ -19,10 +23,9 @@
 //  3. Offer (outbox.go): the hub adds the response to the bounded outbox of the client's stream. If the response
 //     does not fit, the watcher becomes a victim.
 //  4. Wake (wake.go): after several revisions the hub wakes the senders. It wakes the senders of one connection
-//     together, so that their responses need few writes. If hundreds of watchers share a frequently changed key,
-//     several revisions are coalesced into each response (crowd.go).
-//  5. Send (stream.go): the stream's goroutine writes the responses to the client. If many are waiting, it merges
-//     the consecutive ones of a watcher.
+//     together, so that their responses need few writes.
+//  5. Send (stream.go): the stream's goroutine writes the responses to the client. If more are waiting than
+//     etcd would queue, it merges the consecutive ones of a watcher (coalesce.go).
 //
 // Catch-up (catchup.go) runs beside these stages. Unsynced watchers at similar revisions form a cohort, which
 // shares one reader (reader.go) of the ring or of a store's history. Every second cohort forms around the watcher that
@@ -44,15 +47,18 @@
 //	   ▼  │ reader failed or ended early   │ outbox full     │
 //	reading ─────────────────────────────────────────────────┘
 //
+// The created response may have a revision that the gateway has served, but that the change feed has not delivered yet.
+// A watcher that starts at or before that revision is early until current reaches it, and then becomes unsynced.
+//
 // # Invariants
 //
 //  1. A watcher's next field is the lowest revision whose events it has not been given. All earlier events are in
 //     its stream's outbox or have been sent, and no later event is. For a synced watcher, next is current+1, or
 //     the start revision if that is higher.
 //  2. The ring holds every revision from its first revision to current.
-//  3. A stream sends responses in the order in which the hub produced them, except that coalescing may reorder the
-//     events of different watchers. The created response precedes all events, and no event follows the canceled
-//     response. A progress response at revision R follows all events up to R. Fragments are never interleaved.
+//  3. A stream sends responses in the order in which the hub produced them. The created response precedes all events,
+//     and no event follows the canceled response. A progress response at revision R follows all events up to R.
+//     Fragments are never interleaved.
 //  4. A progress response reports a revision below the watcher's next, so it never runs ahead of events.
 //  5. Encoded data is shared and never modified.
 //

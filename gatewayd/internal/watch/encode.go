@@ -155,10 +155,8 @@ type response struct {
 	streamed *streamed
 	bytes    int
 	events   int
-	// watcher is set if the response has one event and may be merged with the watcher's next ones (crowd.go).
+	// watcher is set if the response has one event and may be merged with the watcher's next ones (coalesce.go).
 	watcher *watcher
-	// crowd is true if the watcher belongs to a crowd. The response may then be held back.
-	crowd bool
 }
 
 // respond makes a response of encoded events, in pieces if they may be cut and

@@ -130,7 +130,7 @@ func (h *Hub) mayRepeat(s *stream) bool {
 func (h *Hub) mayReopen(s *stream) bool {
 	return h.deps.MayReopen == nil || h.deps.MayReopen(s.rpc.Context(), func(yield func(key, end []byte) bool) {
 		for w := range s.active() {
-			if !yield(w.want.span.wire()) {
+			if !yield(w.want.span.Wire()) {
 				return
 			}
 		}

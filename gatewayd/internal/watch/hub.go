@@ -2,7 +2,6 @@ package watch
 
 import (
 	"context"
-	"fmt"
 	"io"
 	"iter"
 	"log/slog"
@@ -100,6 +99,7 @@ type Hub struct {
 	streams     map[*stream]struct{}
 	index       *index[*watcher]       // the synced watchers
 	unsynced    map[*watcher]struct{}  // those that wait for a reader
+	early       map[*watcher]struct{}  // those that wait for the change feed
 	states      [stateCount]int        // watchers by state
 	cohorts     map[*cohort]struct{}   // those that have a reader
 	waiting     map[*stream]struct{}   // manual progress to be answered later
@@ -111,7 +111,6 @@ type Hub struct {
 	rand        *rand.Rand             // jitter of progress
 	connections map[string]*connection // by the client's address
 	toWake      []*connection          // have senders to wake
-	crowds      crowds                 // have senders to wake later
 	dispatch    dispatchState          // memory that dispatch reuses
 	runCtx      context.Context        // of the readers
 	ticker      clock.Ticker           // nil while no progress notification or retry is pending
@@ -141,14 +140,8 @@ type request struct {
 	id     int64
 }
 
-// New returns a hub that serves nothing before Run.
-func New(cfg Config, deps Deps) (*Hub, error) {
-	if err := cfg.Validate(); err != nil {
-		return nil, err
-	}
-	if deps.Header == nil || deps.Floor == nil || deps.History == nil {
-		return nil, fmt.Errorf("watch: Header, Floor and History are required")
-	}
+// New returns a hub that serves nothing before Run. The caller has validated the flags from which cfg comes.
+func New(cfg Config, deps Deps) *Hub {
 	if deps.Log == nil {
 		deps.Log = slog.New(slog.NewTextHandler(io.Discard, nil))
 	}
@@ -163,10 +156,10 @@ func New(cfg Config, deps Deps) (*Hub, error) {
 		origins: origins{pending: make(map[int64]map[*watcher]struct{})},
 		streams: make(map[*stream]struct{}), index: newIndex[*watcher](), unsynced: make(map[*watcher]struct{}),
 		cohorts: make(map[*cohort]struct{}), waiting: make(map[*stream]struct{}), notified: make(map[*stream]struct{}),
+		early:       make(map[*watcher]struct{}),
 		connections: make(map[string]*connection),
-		crowds:      crowds{due: time.NewTimer(0)},
 		rand:        rand.New(rand.NewPCG(rand.Uint64(), rand.Uint64())),
-	}, nil
+	}
 }
 
 // Accept takes the next batch of the bus. It waits while the hub is busy; what
@@ -212,7 +205,6 @@ func (h *Hub) update(ctx context.Context, change func()) error {
 func (h *Hub) settle() {
 	h.maybeRead()
 	h.examineOrigins()
-	h.maybeRelease()
 	h.wake()
 	h.adjustTicker()
 	h.metrics.observe(h)
@@ -284,7 +276,6 @@ func (h *Hub) serveNext(ctx context.Context) {
 	case <-tick:
 		handle = func() { h.onTick(h.deps.Clock.Now()) }
 	case <-h.tickerStarted:
-	case <-h.crowds.due.C:
 	case <-ctx.Done():
 	}
 	h.mu.Lock()

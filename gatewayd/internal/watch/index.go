@@ -1,66 +1,18 @@
 package watch
 
-import "github.com/quartet-kv/quartet/gatewayd/internal/interval"
+import (
+	"go.etcd.io/etcd/pkg/v3/adt"
 
-// span is what a watcher watches: one key, or [key, end), or [key, ∞).
-type span struct {
-	key string
-	// end is meaningful if the span is a range; "" is no bound.
-	end    string
-	single bool
-}
+	"github.com/quartet-kv/quartet/services/kv"
+)
 
-// spanOf reads a span off the wire: an empty end is the key alone, "\0" is
-// everything from it on.
-func spanOf(key, end []byte) span {
-	switch {
-	case len(end) == 0:
-		return span{key: string(key), single: true}
-	case len(end) == 1 && end[0] == 0:
-		return span{key: string(key)}
+// hull returns the least span that covers two spans.
+func hull(a, b kv.Span) kv.Span {
+	both := kv.Span{Lo: min(a.Lo, b.Lo)}
+	if a.Hi != "" && b.Hi != "" {
+		both.Hi = max(a.Hi, b.Hi)
 	}
-	return span{key: string(key), end: string(end)}
-}
-
-func (s span) empty() bool { return !s.single && s.end != "" && s.key >= s.end }
-
-func (s span) holds(key []byte) bool {
-	if s.single {
-		return string(key) == s.key
-	}
-	return string(key) >= s.key && (s.end == "" || string(key) < s.end)
-}
-
-// wire is the inverse of spanOf.
-func (s span) wire() (key, end []byte) {
-	switch {
-	case s.single:
-		return []byte(s.key), nil
-	case s.end == "":
-		return []byte(s.key), []byte{0}
-	}
-	return []byte(s.key), []byte(s.end)
-}
-
-// hull is the least span that covers both.
-func (s span) hull(o span) span {
-	if s == o {
-		return s
-	}
-	s, o = s.widened(), o.widened()
-	h := span{key: min(s.key, o.key)}
-	if s.end != "" && o.end != "" {
-		h.end = max(s.end, o.end)
-	}
-	return h
-}
-
-// widened is the span as a range.
-func (s span) widened() span {
-	if s.single {
-		return span{key: s.key, end: s.key + "\x00"}
-	}
-	return s
+	return both
 }
 
 // index finds who watches a key. Those of one span share a bucket, so a key's
@@ -68,42 +20,46 @@ func (s span) widened() span {
 // watchers there are.
 type index[E any] struct {
 	keys   map[string]*bucket[E]
-	ranges interval.Tree[*bucket[E]]
+	ranges adt.IntervalTree // of *bucket[E]
 }
 
 // bucket holds the elements of one span, in no order.
 type bucket[E any] struct {
-	span  span
+	span  kv.Span
 	items []E
 }
 
-func newIndex[E any]() *index[E] { return &index[E]{keys: make(map[string]*bucket[E])} }
+func newIndex[E any]() *index[E] {
+	return &index[E]{keys: make(map[string]*bucket[E]), ranges: adt.NewIntervalTree()}
+}
 
 // bucket finds the span's bucket or makes an empty one.
-func (x *index[E]) bucket(s span) *bucket[E] {
-	if s.single {
-		b, ok := x.keys[s.key]
+func (x *index[E]) bucket(s kv.Span) *bucket[E] {
+	if s.Single() {
+		b, ok := x.keys[s.Lo]
 		if !ok {
 			b = &bucket[E]{span: s}
-			x.keys[s.key] = b
+			x.keys[s.Lo] = b
 		}
 		return b
 	}
-	b, ok := x.ranges.Get(s.key, s.end)
-	if !ok {
-		b = &bucket[E]{span: s}
-		x.ranges.Set(s.key, s.end, b)
+	bounds := adt.NewStringAffineInterval(s.Lo, s.Hi)
+	found := x.ranges.Find(bounds)
+	if found != nil {
+		return found.Val.(*bucket[E])
 	}
+	b := &bucket[E]{span: s}
+	x.ranges.Insert(bounds, b)
 	return b
 }
 
 // drop forgets a bucket that has become empty.
 func (x *index[E]) drop(b *bucket[E]) {
-	if b.span.single {
-		delete(x.keys, b.span.key)
+	if b.span.Single() {
+		delete(x.keys, b.span.Lo)
 		return
 	}
-	x.ranges.Delete(b.span.key, b.span.end)
+	x.ranges.Delete(adt.NewStringAffineInterval(b.span.Lo, b.span.Hi))
 }
 
 // visit calls f for each bucket whose span holds the key. Buckets must not be
@@ -113,6 +69,9 @@ func (x *index[E]) visit(key []byte, f func(*bucket[E])) {
 		f(b)
 	}
 	if x.ranges.Len() > 0 {
-		x.ranges.Stab(key, f)
+		x.ranges.Visit(adt.NewStringAffinePoint(string(key)), func(found *adt.IntervalValue) bool {
+			f(found.Val.(*bucket[E]))
+			return true
+		})
 	}
 }

@@ -5,11 +5,12 @@ import (
 	"slices"
 
 	"github.com/quartet-kv/quartet/proto/gatewaypb"
+	"github.com/quartet-kv/quartet/services/kv"
 )
 
 // countEvents attributes events to the watched range. It is for responses whose events may have different keys.
-func (s *stream) countEvents(watched span, events, bytes int) {
-	key, end := watched.wire()
+func (s *stream) countEvents(watched kv.Span, events, bytes int) {
+	key, end := watched.Wire()
 	s.caller.Events(key, end, events, bytes)
 }
 
@@ -17,7 +18,7 @@ func (s *stream) countEvents(watched span, events, bytes int) {
 func (h *Hub) Watchers() int64 {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	return int64(h.states[synced] + h.states[unsynced] + h.states[reading] + h.states[victim])
+	return int64(h.states[synced] + h.states[unsynced] + h.states[reading] + h.states[victim] + h.states[early])
 }
 
 // LateWatchers returns at most limit watchers that are not synced. The watcher that is furthest behind is first.
@@ -39,7 +40,7 @@ func (h *Hub) LateWatchers(limit int) []*gatewaypb.LateWatcher {
 	}
 	late := make([]*gatewaypb.LateWatcher, len(furthest))
 	for i, w := range furthest {
-		key, end := w.want.span.wire()
+		key, end := w.want.span.Wire()
 		late[i] = w.stream.caller.LateWatcher(key, end, h.current-w.next+1, w.state == victim)
 	}
 	return late

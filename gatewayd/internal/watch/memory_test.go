@@ -9,6 +9,7 @@ import (
 	"google.golang.org/grpc/mem"
 
 	"github.com/quartet-kv/quartet/proto/buspb"
+	"github.com/quartet-kv/quartet/services/kv"
 )
 
 func entryOf(revision int64, valueBytes int) *entry {
@@ -139,12 +140,15 @@ func TestWatchersThatResumeApartShareEvents(t *testing.T) {
 	var c cohort
 	for revision := range int64(500) {
 		entries = append(entries, entryOf(revision+1, 900))
-		c.groups = append(c.groups, &group{want: want{span: spanOf([]byte("a"), nil)}, next: revision + 1})
+		c.groups = append(c.groups, &group{want: want{span: kv.SpanOf([]byte("a"), nil)}, next: revision + 1})
 	}
 	before := heapBytes()
-	matched := c.match(entries)
-	if held := heapBytes() - before; held > 10<<20 || matched[0][0].count != len(entries) {
-		t.Errorf("%d events of the first watcher; all hold %d MB", matched[0][0].count, held>>20)
+	c.gather(entries)
+	c.finish(500)
+	matched := c.take(500)
+	held := heapBytes() - before
+	if held > 10<<20 || matched[0].found[0].count != len(entries) {
+		t.Errorf("%d events of the first watcher; all hold %d MB", matched[0].found[0].count, held>>20)
 	}
 	runtime.KeepAlive(matched)
 }

@@ -54,16 +54,18 @@ func newMetrics(r prometheus.Registerer) *metrics {
 	return m
 }
 
-// observe copies the hub's sizes.
+// observe copies the hub's sizes. An early watcher counts as unsynced.
 func (m *metrics) observe(h *Hub) {
 	m.streams.Set(float64(len(h.streams)))
 	m.ringBytes.Set(float64(h.ring.bytes))
 	m.ringRevisions.Set(float64(len(h.ring.entries)))
+	states := h.states
+	states[unsynced] += states[early]
 	all := 0
 	for s, g := range m.watchers {
 		if g != nil {
-			g.Set(float64(h.states[s]))
-			all += h.states[s]
+			g.Set(float64(states[s]))
+			all += states[s]
 		}
 	}
 	m.etcdStreams.Set(float64(len(h.streams)))

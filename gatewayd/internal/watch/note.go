@@ -39,7 +39,11 @@ type Notes interface {
 type noteID [noteIDBytes]byte
 
 func noteIDOf(epoch logid.Epoch, w want, start int64) noteID {
-	sum := sha256.Sum256(fmt.Appendf(nil, "%d %d %t %t %t %q %q", epoch, start, w.noPut, w.noDelete, w.span.single, w.span.key, w.span.end))
+	key, end := w.span.Lo, w.span.Hi
+	if w.span.Single() {
+		end = ""
+	}
+	sum := sha256.Sum256(fmt.Appendf(nil, "%d %d %t %t %t %q %q", epoch, start, w.noPut, w.noDelete, w.span.Single(), key, end))
 	return noteID(sum[:noteIDBytes])
 }
 

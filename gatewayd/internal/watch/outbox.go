@@ -77,7 +77,7 @@ func (o *outbox) putLocked(r response) (wake bool) {
 	}
 	o.mu.waiting = append(o.mu.waiting, r)
 	o.mu.bytes += r.bytes
-	if o.mu.woken || r.crowd && o.mu.bytes < o.bytesMax/4 {
+	if o.mu.woken {
 		return false
 	}
 	o.mu.woken = true

@@ -193,7 +193,7 @@ type watched struct {
 	promises []promise
 }
 
-// promise is a progress response: every event up to revision was among the
+// promise is the header of a response: every event up to revision was among the
 // first events.
 type promise struct {
 	revision int64
@@ -271,6 +271,9 @@ func (r *reader) take(got *pb.WatchResponse) {
 		}
 		w.open = got.Fragment
 		w.got = append(w.got, events...)
+		if !got.Fragment { // no run has a backlog of 1,000 revisions
+			w.promises = append(w.promises, promise{got.Header.Revision, len(w.got)})
+		}
 	}
 }
 
@@ -342,7 +345,7 @@ func (r *reader) checkWatch(w *watched) error {
 	want := r.w.store.expect(string(w.request.Key), string(w.request.RangeEnd), w.from, noPut, noDelete, w.request.PrevKv)
 	for i, p := range w.promises {
 		if p.events < len(want) && want[p.events].revision <= p.revision {
-			return fmt.Errorf("progress %d at %d ran ahead of %v", i, p.revision, want[p.events])
+			return fmt.Errorf("response %d with the header %d ran ahead of %v", i, p.revision, want[p.events])
 		}
 	}
 	if w.canceled && len(w.got) <= len(want) {

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"slices"
 	"sort"
 
 	"google.golang.org/grpc/mem"
@@ -12,38 +13,54 @@ import (
 	"github.com/quartet-kv/quartet/proto/storepb"
 )
 
-// readEntriesMax bounds the entries of the ring that a reader matches before it
-// hands over what it found.
-const readEntriesMax = 2000
+const (
+	// readEntriesMax limits the entries of the ring that a reader matches before it passes on the finished responses.
+	readEntriesMax = 2000
+	// unfinishedBytesMax limits the unfinished responses that a cohort keeps between two chunks.
+	unfinishedBytesMax = 8 << 20
+)
 
-// result is what a reader hands to the hub.
+// result is what a reader passes to the hub.
 type result struct {
 	cohort *cohort
-	// matched is what was found up to through, per group; nil in a result that
-	// only ends the cohort.
-	matched [][]catchUp
-	through int64
-	done    bool
-	err     error // with done: nothing after through was read
+	// matched has an element for each group. It is nil if done is true.
+	matched []match
+	// done is true once the reader has ended. The groups then belong to the hub.
+	done bool
+	err  error
 }
 
-// catchUp is the events of one response to a watcher that is behind: whole
-// revisions, from first to last.
+// match is the finished responses of one group. The group has no other event up to the revision through.
+type match struct {
+	found   []catchUp
+	through int64
+	// unfinished is true if the group has begun another response.
+	unfinished bool
+}
+
+// catchUp is one response to a watcher that is behind. It has all events of the revisions from first to last.
 type catchUp struct {
 	first, last int64
-	events      []mem.Buffer // perhaps joined into one
-	count       int
+	// through is at least last. The watcher has no event between the two.
+	through   int64
+	revisions int          // those with events
+	events    []mem.Buffer // perhaps joined into one
+	count     int
 	// streamed is true for one revision whose events were too large to keep; see streamed.go.
 	streamed bool
 }
 
-// gather is what is being found for one group.
+// gather collects the responses of one group. The embedded response is unfinished.
 type gather struct {
 	found []catchUp
 	catchUp
-	revisions int
-	bytes     int
+	bytes int
+	// split is true if the previous response has ended at catchUpRevisionsMax.
+	split bool
 }
+
+// held returns the memory of the unfinished response.
+func (g *gather) held() int { return g.bytes + len(g.events)*gatheredEventBytes }
 
 // read reads for a cohort until its end, and says so.
 func (h *Hub) read(ctx context.Context, c *cohort) {
@@ -69,31 +86,38 @@ func (h *Hub) handOver(ctx context.Context, r result) error {
 	}
 }
 
+// readRing reads a cohort's entries of the ring.
 func (h *Hub) readRing(ctx context.Context, c *cohort) error {
-	for entries := c.entries; len(entries) > 0; {
-		n := min(readEntriesMax, len(entries))
-		r := result{cohort: c, matched: c.match(entries[:n]), through: entries[n-1].revision}
-		if err := h.handOver(ctx, r); err != nil {
+	for entries := range slices.Chunk(c.entries, readEntriesMax) {
+		c.gather(entries)
+		err := h.handOver(ctx, result{cohort: c, matched: c.take(entries[len(entries)-1].revision)})
+		if err != nil {
 			return err
 		}
-		entries = entries[n:]
 	}
 	return nil
 }
 
-// readHistory reads a cohort's revisions from a store. A store may send a large revision in several chunks.
-// The groups keep their events of such a revision until it is complete.
+// readHistory reads a cohort's revisions from a store. A response continues across the store's chunks. It ends early
+// before a revision that spans several chunks, and when the read fails.
 func (h *Hub) readHistory(ctx context.Context, c *cohort) error {
-	key, end := c.span.wire()
+	key, end := c.span.Wire()
 	request := &storepb.HistoryRequest{Key: key, RangeEnd: end, From: c.from, To: c.to, PrevKv: c.prev, MinRevision: c.to, Retained: c.retained}
-	incomplete := c.from // nothing is handed over until the store has sent all of this revision
-	return h.eachChunk(ctx, request, func(entries []*entry, through int64) error {
+	incomplete := c.from // nothing is passed on until the store has sent all of this revision
+	complete := c.from - 1
+	err := h.eachChunk(ctx, request, func(entries []*entry, through int64) error {
+		complete = through
 		if through >= incomplete {
 			n := sort.Search(len(entries), func(i int) bool { return entries[i].revision > through })
-			if err := h.handOver(ctx, result{cohort: c, matched: c.match(entries[:n]), through: through}); err != nil {
+			c.gather(entries[:n])
+			entries = entries[n:]
+			if len(entries) > 0 {
+				c.finish(through)
+			}
+			err := h.handOver(ctx, result{cohort: c, matched: c.take(through)})
+			if err != nil {
 				return err
 			}
-			entries = entries[n:]
 		}
 		if len(entries) > 0 {
 			incomplete = entries[len(entries)-1].revision
@@ -102,10 +126,15 @@ func (h *Hub) readHistory(ctx context.Context, c *cohort) error {
 		}
 		return nil
 	})
+	if err != nil && complete >= incomplete {
+		c.finish(complete)
+		_ = h.handOver(ctx, result{cohort: c, matched: c.take(complete)}) // it fails only if no member is left
+	}
+	return err
 }
 
 // eachChunk calls each with every chunk of a store's history, and with the revision up to which the history is
-// complete.
+// complete. It ignores the revisions outside the request.
 func (h *Hub) eachChunk(ctx context.Context, r *storepb.HistoryRequest, each func(entries []*entry, through int64) error) error {
 	h.metrics.historyReads.Inc()
 	ctx, cancel := context.WithCancel(ctx)
@@ -121,6 +150,9 @@ func (h *Hub) eachChunk(ctx context.Context, r *storepb.HistoryRequest, each fun
 		}
 		var entries []*entry
 		for _, revision := range chunk.Revisions {
+			if revision.Revision < r.From {
+				continue
+			}
 			if revision.Revision < lowest {
 				return fmt.Errorf("watch: the event history is out of order at revision %d", revision.Revision)
 			}
@@ -159,14 +191,30 @@ func (c *cohort) gather(entries []*entry) {
 	}
 }
 
-// match gathers some entries, and returns the responses of each group. The last revision must be complete.
-func (c *cohort) match(entries []*entry) [][]catchUp {
-	c.gather(entries)
-	matched := make([][]catchUp, len(c.groups))
+// finish ends the unfinished response of each group. The groups must have gathered exactly the events up to through.
+func (c *cohort) finish(through int64) {
+	for _, g := range c.groups {
+		g.gather.cut(through, c.joins(g))
+	}
+}
+
+// take removes the finished responses from the groups, which have gathered the events up to through. It first finishes
+// all responses if they exceed unfinishedBytesMax.
+func (c *cohort) take(through int64) []match {
+	held := 0
+	for _, g := range c.groups {
+		held += g.gather.held()
+	}
+	if held > unfinishedBytesMax {
+		c.finish(through)
+	}
+	matched := make([]match, len(c.groups))
 	for i, g := range c.groups {
-		g.gather.cut(c.joins(g))
-		matched[i] = g.gather.found
-		g.gather = gather{}
+		matched[i] = match{found: g.gather.found, through: through, unfinished: g.gather.count > 0}
+		if matched[i].unfinished {
+			matched[i].through = g.gather.first - 1
+		}
+		g.gather.found = nil
 	}
 	return matched
 }
@@ -190,7 +238,7 @@ func (c *cohort) visit(key []byte, f func(*group)) {
 		return
 	}
 	for _, g := range c.groups {
-		if g.want.span.holds(key) {
+		if g.want.span.Contains(key) {
 			f(g)
 		}
 	}
@@ -201,7 +249,7 @@ func (c *cohort) visit(key []byte, f func(*group)) {
 func (g *gather) add(revision int64, ev mem.Buffer, joins bool) {
 	if revision != g.last {
 		if g.streamed || g.revisions == catchUpRevisionsMax || g.bytes >= catchUpBytesMax {
-			g.cut(joins)
+			g.cut(revision-1, joins)
 		}
 		if g.count == 0 {
 			g.first = revision
@@ -215,14 +263,14 @@ func (g *gather) add(revision int64, ev mem.Buffer, joins bool) {
 	}
 }
 
-// cut ends the response that is being gathered.
-func (g *gather) cut(joins bool) {
+// cut finishes the response, if it has events. The group must have no further event up to through.
+func (g *gather) cut(through int64, joins bool) {
 	if g.count == 0 {
 		return
 	}
 	if joins && !g.streamed && g.bytes <= g.count*joinedEventBytesMax {
 		g.events = append(g.events[:0], join(g.events))
 	}
-	g.found = append(g.found, g.catchUp)
-	*g = gather{found: g.found}
+	g.through = through
+	*g = gather{found: append(g.found, g.catchUp), split: g.revisions == catchUpRevisionsMax}
 }

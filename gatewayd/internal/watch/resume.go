@@ -54,7 +54,7 @@ type origin struct {
 }
 
 func (o origin) matches(w *watcher) bool {
-	return !o.known || slices.ContainsFunc(o.events, func(ev *buspb.Event) bool { return w.want.span.holds(ev.Key) && w.want.takes(ev) })
+	return !o.known || slices.ContainsFunc(o.events, func(ev *buspb.Event) bool { return w.want.span.Contains(ev.Key) && w.want.takes(ev) })
 }
 
 // addOrigin assumes that the origin of a new watcher matches, until examineOrigins has looked at it.

@@ -154,8 +154,12 @@ func (s *memoryStore) history(ctx context.Context, r *storepb.HistoryRequest) (w
 	if r.From < s.lowest(r) {
 		return nil, rpctypes.ErrGRPCCompacted
 	}
+	from := r.From
+	if r.Retained && r.PrevKv && s.breakAfter == 0 { // as feed.Stores does
+		from = max(from-1, s.lowest(r))
+	}
 	// Revision 1 is the empty store.
-	return &memoryHistory{store: s, ctx: ctx, request: r, next: max(r.From, 2), left: s.breakAfter}, nil
+	return &memoryHistory{store: s, ctx: ctx, request: r, next: max(from, 2), left: s.breakAfter}, nil
 }
 
 type memoryHistory struct {

@@ -40,7 +40,6 @@ type stream struct {
 	openedAt   dueTime
 	createdAt  dueTime // of the newest watcher
 	closed     bool
-	held       bool // among the hub's crowds
 	// full is true from a refused response until the outbox has drained, and while Shed has paused the stream.
 	full, paused bool
 	// progressAt is when the periodic progress is due; 0 while no watcher of the

@@ -2,6 +2,7 @@ package watch
 
 import (
 	"cmp"
+	"errors"
 	"slices"
 
 	"google.golang.org/grpc/codes"
@@ -11,6 +12,7 @@ import (
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 
 	"github.com/quartet-kv/quartet/proto/storepb"
+	"github.com/quartet-kv/quartet/services/clock"
 )
 
 const (
@@ -18,6 +20,8 @@ const (
 	gatheredEventBytes = 64
 	// streamedBytes is what a streamed revision counts in an outbox.
 	streamedBytes = 1 << 10
+	// streamedFailuresMax limits the consecutive reads of a streamed revision that fail without a new event.
+	streamedFailuresMax = 10
 )
 
 // errStreamedRevision ends a stream in the middle of a revision. clientv3 discards the fragments that it has
@@ -38,34 +42,34 @@ type streamed struct {
 // shed keeps the events that the groups hold of an incomplete revision within a limit. The groups with the most
 // events drop them first, and get the revision as a streamed response.
 func (c *cohort) shed(bytesMax int) {
-	held := func(g *group) int { return g.gather.bytes + len(g.gather.events)*gatheredEventBytes }
 	var holding []*group
 	total := 0
 	for _, g := range c.groups {
 		if g.gather.revisions == 1 {
-			holding, total = append(holding, g), total+held(g)
+			holding, total = append(holding, g), total+g.gather.held()
 		}
 	}
 	if total <= bytesMax {
 		return
 	}
-	slices.SortFunc(holding, func(a, b *group) int { return cmp.Compare(held(b), held(a)) })
+	slices.SortFunc(holding, func(a, b *group) int { return cmp.Compare(b.gather.held(), a.gather.held()) })
 	for ; total > bytesMax; holding = holding[1:] {
 		g := holding[0]
-		total -= held(g)
+		total -= g.gather.held()
 		g.gather.events, g.gather.bytes, g.gather.streamed = nil, 0, true
 	}
 }
 
-func (h *Hub) streamedResponse(w *watcher, revision int64) response {
-	header := headerField(h.deps.Header(max(h.current, w.told)))
+// streamedResponse returns the response to a watcher for a revision that does not fit in memory.
+func streamedResponse(w *watcher, revision int64, header mem.Buffer) response {
 	r := &streamed{revision: revision, want: w.want, retained: w.retained, header: header, id: w.idField}
 	return response{streamed: r, bytes: streamedBytes}
 }
 
-// writeStreamed reads the events of a streamed revision and sends them. An error ends the stream.
+// writeStreamed reads the events of a streamed revision and sends them. If a store fails, it reads the revision again and
+// skips the events that it has taken, because all stores have them in the same order. An error ends the stream.
 func (s *stream) writeStreamed(h *Hub, r *streamed) error {
-	key, end := r.want.span.wire()
+	key, end := r.want.span.Wire()
 	prev := r.want.prevAt(r.revision)
 	request := &storepb.HistoryRequest{
 		Key: key, RangeEnd: end, From: r.revision, To: r.revision, PrevKv: prev, MinRevision: r.revision, Retained: r.retained,
@@ -76,15 +80,21 @@ func (s *stream) writeStreamed(h *Hub, r *streamed) error {
 	}
 	var fragment []mem.Buffer
 	var sendErr error
-	bytes := 0
-	err := h.eachChunk(s.rpc.Context(), request, func(entries []*entry, _ int64) error {
+	var bytes, read, taken, failures int
+	take := func(entries []*entry, _ int64) error {
 		for _, e := range entries {
 			for i, encoded := range e.buffers(prev) {
-				if ev := e.events[i]; !r.want.span.holds(ev.Key) || !r.want.takes(ev) {
+				if ev := e.events[i]; !r.want.span.Contains(ev.Key) || !r.want.takes(ev) {
 					continue
 				}
+				read++
+				if read <= taken {
+					continue
+				}
+				taken, failures = read, 0
 				if len(fragment) > 0 && bytes+encoded.Len() >= room {
-					if sendErr = s.sendFragment(h, r, fragment, true); sendErr != nil {
+					sendErr = s.sendFragment(h, r, fragment, true)
+					if sendErr != nil {
 						return sendErr
 					}
 					fragment, bytes = nil, 0
@@ -93,25 +103,37 @@ func (s *stream) writeStreamed(h *Hub, r *streamed) error {
 			}
 		}
 		return nil
-	})
-	switch {
-	case err == nil:
-		return s.sendFragment(h, r, fragment, false)
-	case sendErr != nil || s.rpc.Context().Err() != nil:
-		return err
 	}
-	h.metrics.historyFailures.Inc()
-	h.deps.Log.Warn("reading a large revision for a watcher failed; its client must resume the watch", "revision", r.revision, "err", err)
-	return errStreamedRevision
+	for ctx := s.rpc.Context(); ; read = 0 {
+		err := h.eachChunk(ctx, request, take)
+		switch {
+		case err == nil:
+			return s.sendFragment(h, r, fragment, false)
+		case sendErr != nil || ctx.Err() != nil:
+			return err
+		}
+		h.metrics.historyFailures.Inc()
+		failures++
+		if failures == streamedFailuresMax || errors.Is(err, rpctypes.ErrGRPCCompacted) {
+			h.deps.Log.Warn("reading a large revision for a watcher failed; its client must resume the watch", "revision", r.revision, "err", err)
+			return errStreamedRevision
+		}
+		_ = clock.Sleep(ctx, h.cfg.HistoryRetry) // the next read fails if ctx has ended
+	}
 }
 
-// sendFragment sends some events of a streamed revision, unless the hub has stopped.
+// sendFragment sends some events of a streamed revision, unless the hub has stopped. A client that does not expect
+// fragments may continue from any header, so only its last fragment has a header that covers the revision.
 func (s *stream) sendFragment(h *Hub, r *streamed, events []mem.Buffer, more bool) error {
 	select {
 	case <-h.stopping:
 		return rpctypes.ErrGRPCStopped
 	default:
-		s.countEvents(r.want.span, len(events), size(events))
-		return s.rpc.SendMsg(newMessage(r.header, r.id, more, []mem.Buffer{join(events)}))
 	}
+	s.countEvents(r.want.span, len(events), size(events))
+	header := r.header
+	if more && !r.want.fragment && !s.resumes {
+		header = headerField(h.deps.Header(r.revision - 1))
+	}
+	return s.rpc.SendMsg(newMessage(header, r.id, more, []mem.Buffer{join(events)}))
 }

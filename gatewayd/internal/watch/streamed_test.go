@@ -5,8 +5,10 @@ import (
 	"fmt"
 	"strings"
 	"testing"
+	"time"
 
 	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
 
@@ -72,43 +74,87 @@ func TestRevisionBeyondTheMemoryLimitComesInFragments(t *testing.T) {
 	}
 }
 
+func TestHeadersOfFragmentsThatWereNotRequested(t *testing.T) {
+	w, deletes := streamingWorld(t)
+	joining := w.clientOf(metadata.AppendToOutgoingContext(w.ctx, rpctypes.MetadataClientAPIVersionKey, "3.7"))
+	other := w.client()
+	for _, c := range []*client{joining, other} {
+		c.watch(&pb.WatchCreateRequest{Key: []byte("k"), RangeEnd: []byte("l"), PrevKv: true})
+	}
+	revision := w.store.write(deletes...)
+	w.lose()
+	// clientv3 keeps the header of the first fragment.
+	for c, want := range map[*client]int64{joining: revision, other: revision - 1} {
+		r := c.recv()
+		for ; r.Fragment; r = c.recv() {
+			if r.Header.Revision != want {
+				t.Fatalf("a fragment has the header %d, want %d", r.Header.Revision, want)
+			}
+		}
+		if r.Header.Revision != revision || len(r.Events) == streamedKeys {
+			t.Errorf("the last fragment has %d events and the header %d, want %d", len(r.Events), r.Header.Revision, revision)
+		}
+	}
+}
+
 // breakingHistory fails after some chunks.
 type breakingHistory struct {
 	watch.HistoryStream
 	left int
+	err  error
 }
 
 func (h *breakingHistory) Recv() (*storepb.HistoryChunk, error) {
-	if h.left--; h.left < 0 {
-		return nil, rpctypes.ErrGRPCCompacted
+	h.left--
+	if h.left < 0 {
+		return nil, h.err
 	}
 	return h.HistoryStream.Recv()
 }
 
-func TestFailureWithinAStreamedRevisionEndsTheStream(t *testing.T) {
-	reads := 0 // the second read is that of the stream's sender
-	w, deletes := streamingWorld(t, func(_ *watch.Config, d *watch.Deps) {
-		history := d.History
-		d.History = func(ctx context.Context, r *storepb.HistoryRequest) (watch.HistoryStream, error) {
-			stream, err := history(ctx, r)
-			if reads++; reads == 2 && err == nil {
-				stream = &breakingHistory{HistoryStream: stream, left: 8}
+func TestStoreFailsWithinAStreamedRevision(t *testing.T) {
+	const all = streamedKeys
+	for name, c := range map[string]struct {
+		// chunks returns how many chunks the sender's read with that number receives before err.
+		chunks func(read int) int
+		err    error
+		ends   bool
+	}{
+		"one store dies":            {chunks: func(read int) int { return 8 + read*all }, err: rpctypes.ErrGRPCStopped},
+		"each read gets further":    {chunks: func(read int) int { return read }, err: rpctypes.ErrGRPCStopped},
+		"no read gets further":      {chunks: func(int) int { return 8 }, err: rpctypes.ErrGRPCStopped, ends: true},
+		"the revision is compacted": {chunks: func(read int) int { return 8 + read*all }, err: rpctypes.ErrGRPCCompacted, ends: true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			read := -2 // the cohort reads once before the stream's sender
+			w, deletes := streamingWorld(t, func(cfg *watch.Config, d *watch.Deps) {
+				cfg.HistoryRetry = time.Millisecond
+				history := d.History
+				d.History = func(ctx context.Context, r *storepb.HistoryRequest) (watch.HistoryStream, error) {
+					stream, err := history(ctx, r)
+					read++
+					if read >= 0 && err == nil {
+						stream = &breakingHistory{HistoryStream: stream, left: c.chunks(read), err: c.err}
+					}
+					return stream, err
+				}
+			})
+			client := w.client()
+			client.watch(&pb.WatchCreateRequest{Key: []byte("k"), RangeEnd: []byte("l"), PrevKv: true})
+			revision := w.store.write(deletes...)
+			w.lose()
+			var got []seen
+			for more := true; more; {
+				r, err := client.stream.Recv()
+				if c.ends && status.Code(err) == codes.Unavailable && len(got) > 0 {
+					return
+				}
+				if err != nil || (c.ends && !r.Fragment) {
+					t.Fatalf("after %d events: %d more, and the error %v", len(got), len(r.GetEvents()), err)
+				}
+				got, more = append(got, eventsOf(r)...), r.Fragment
 			}
-			return stream, err
-		}
-	})
-	c := w.client()
-	c.watch(&pb.WatchCreateRequest{Key: []byte("k"), RangeEnd: []byte("l"), PrevKv: true})
-	w.store.write(deletes...)
-	w.lose()
-	for received := 0; ; received++ {
-		r, err := c.stream.Recv()
-		if err == nil && r.Fragment {
-			continue
-		}
-		if status.Code(err) != codes.Unavailable || received == 0 {
-			t.Fatalf("after %d fragments: %d events, %v", received, len(r.GetEvents()), err)
-		}
-		return
+			requireSeen(t, got, w.store.expect("k", "l", revision, false, false, true))
+		})
 	}
 }

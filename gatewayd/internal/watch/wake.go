@@ -73,8 +73,6 @@ func (h *Hub) offer(s *stream, r response) bool {
 	fits, wake := s.out.offer(r)
 	if wake {
 		h.wakeLater(s)
-	} else if fits && r.crowd {
-		h.crowds.hold(s)
 	}
 	return fits
 }

@@ -9,6 +9,7 @@ import (
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 
 	"github.com/quartet-kv/quartet/proto/buspb"
+	"github.com/quartet-kv/quartet/services/kv"
 )
 
 type state int
@@ -18,6 +19,7 @@ const (
 	unsynced               // waits for a reader
 	reading                // belongs to a cohort
 	victim                 // waits for its stream's outbox to drain
+	early                  // starts at or before the revision of its created response, and waits for the change feed to reach it
 	compacted              // canceled by a compaction; keeps its ID until the client cancels it too
 	gone
 	stateCount
@@ -37,8 +39,7 @@ type watcher struct {
 	// progressFrom is the least revision that a progress response may speak of:
 	// the start that was asked for, or what the created response said.
 	progressFrom int64
-	// told is the revision of the created response's header. Later ones speak of none
-	// below, though their events may be older.
+	// told is the revision of the created response's header.
 	told int64
 	// lastEvent is the revision of the last event that the watcher was given.
 	lastEvent int64
@@ -65,21 +66,23 @@ type watcher struct {
 	slot   int               // in bucket
 	cohort *cohort           // while reading
 
-	// merging is the index of the watcher's last response in coalesce. It belongs to the stream's sender.
-	merging int
-
 	matched []mem.Buffer // scratch of dispatch: this revision's events
 }
 
 // watcherOverhead is about what a watcher and its place in the index take.
 const watcherOverhead = 512
 
-func (w *watcher) bytes() int { return watcherOverhead + len(w.want.span.key) + len(w.want.span.end) }
+func (w *watcher) bytes() int {
+	if w.want.span.Single() { // both bounds share their memory
+		return watcherOverhead + len(w.want.span.Lo)
+	}
+	return watcherOverhead + len(w.want.span.Lo) + len(w.want.span.Hi)
+}
 
 // want is what a watcher wants to see; watchers that want the same share the
 // work of finding it.
 type want struct {
-	span     span
+	span     kv.Span
 	noPut    bool
 	noDelete bool
 	prev     bool
@@ -130,13 +133,31 @@ func (h *Hub) onCreate(s *stream, r *pb.WatchCreateRequest, denied error, resume
 	switch {
 	case w.next < h.compact && resume.next == 0:
 		h.cancelCompacted(w)
-	case w.next > h.current:
+	case w.next > w.told:
 		h.becomeSynced(w)
+	case w.told > h.current:
+		h.enter(w, early)
+		w.retained = w.retained || w.next >= h.ring.first(h.current) // only a gap could take its events from the ring
 	default:
-		h.enter(w, unsynced)
-		h.maybeCatchUpInline(w)
-		if w.state == unsynced && w.fresh {
-			h.countArrival()
+		h.catchUp(w)
+	}
+}
+
+// catchUp starts the catch-up of a new watcher.
+func (h *Hub) catchUp(w *watcher) {
+	h.enter(w, unsynced)
+	h.maybeCatchUpInline(w)
+	if w.state == unsynced && w.fresh {
+		h.countArrival()
+	}
+}
+
+// startEarly starts the early watchers whose backlog is complete. As in etcd, the first response of such a watcher then
+// has all events up to the revision of its created response.
+func (h *Hub) startEarly() {
+	for w := range h.early {
+		if w.told <= h.current {
+			h.catchUp(w)
 		}
 	}
 }
@@ -148,7 +169,7 @@ func wantOf(r *pb.WatchCreateRequest) want {
 		key = []byte{0}
 	}
 	return want{
-		span: spanOf(key, r.RangeEnd), prev: r.PrevKv, fragment: r.Fragment,
+		span: kv.SpanOf(key, r.RangeEnd), prev: r.PrevKv, fragment: r.Fragment,
 		noPut: slices.Contains(r.Filters, pb.WatchCreateRequest_NOPUT), noDelete: slices.Contains(r.Filters, pb.WatchCreateRequest_NODELETE),
 	}
 }
@@ -163,7 +184,7 @@ func (h *Hub) create(s *stream, r *pb.WatchCreateRequest, denied error, revision
 	}
 	w := &watcher{stream: s, state: gone, next: r.StartRevision, progressFrom: r.StartRevision, told: revision, notify: r.ProgressNotify, quiet: true, fresh: true}
 	w.want = wantOf(r)
-	if w.want.span.empty() {
+	if w.want.span.Empty() {
 		return nil, reasonEmptyRange
 	}
 	if _, used := s.watchers[r.WatchId]; used && r.WatchId != 0 {
@@ -230,6 +251,8 @@ func (h *Hub) enter(w *watcher, to state) {
 	case reading:
 		w.cohort.leave()
 		w.cohort = nil
+	case early:
+		delete(h.early, w)
 	}
 	if w.state != gone {
 		h.states[w.state]--
@@ -244,6 +267,8 @@ func (h *Hub) enter(w *watcher, to state) {
 		if w.fresh {
 			h.burst.waiting++
 		}
+	case early:
+		h.early[w] = struct{}{}
 	case synced, victim:
 		w.fresh = false
 	}

@@ -75,9 +75,7 @@ func newWorldWith(t testing.TB, extra grpc.ServerOption, options ...option) *wor
 	for _, o := range options {
 		o(&cfg, &deps)
 	}
-	var err error
-	w.hub, err = watch.New(cfg, deps)
-	must(err)
+	w.hub = watch.New(cfg, deps)
 
 	ctx, cancel := context.WithTimeout(context.Background(), 60*time.Second)
 	w.ctx = ctx
@@ -92,6 +90,7 @@ func newWorldWith(t testing.TB, extra grpc.ServerOption, options ...option) *wor
 	hubEnded, served := make(chan struct{}), make(chan struct{})
 	go func() { defer close(hubEnded); _ = w.hub.Run(hubCtx) }()
 	go func() { defer close(served); _ = server.Serve(listener) }()
+	var err error
 	w.conn, err = grpc.NewClient("passthrough:///world", grpc.WithTransportCredentials(insecure.NewCredentials()),
 		grpc.WithContextDialer(func(ctx context.Context, _ string) (net.Conn, error) { return listener.DialContext(ctx) }),
 		grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(1<<30)))

@@ -26,6 +26,7 @@ import (
 	"github.com/quartet-kv/quartet/proto/logpb"
 	"github.com/quartet-kv/quartet/proto/storepb"
 	"github.com/quartet-kv/quartet/services/clock"
+	"github.com/quartet-kv/quartet/services/settings"
 )
 
 // Modes of etcd.
@@ -58,19 +59,19 @@ func Parse(mode, retention string) (Policy, error) {
 	n, err := strconv.ParseInt(retention, 10, 64)
 	switch {
 	case mode != Periodic && mode != Revision:
-		return Policy{}, fmt.Errorf("auto-compaction mode %q: use %s or %s", mode, Periodic, Revision)
+		return Policy{}, fmt.Errorf("--auto-compaction-mode=%s: use %s or %s", mode, Periodic, Revision)
 	case err == nil && n < 0:
-		return Policy{}, fmt.Errorf("auto-compaction retention %q: must not be negative", retention)
+		return Policy{}, fmt.Errorf("--auto-compaction-retention=%s: must not be negative", retention)
 	case err == nil && mode == Revision:
 		return Policy{Revisions: n}, nil
 	case err == nil:
 		return Policy{Period: time.Duration(min(n, hoursMax)) * time.Hour}, nil
 	case mode == Revision:
-		return Policy{}, fmt.Errorf("auto-compaction retention %q: must be a number of revisions", retention)
+		return Policy{}, fmt.Errorf("--auto-compaction-retention=%s: must be a number of revisions", retention)
 	}
-	d, err := time.ParseDuration(retention)
+	d, err := settings.ParseDuration(retention)
 	if err != nil || d < 0 {
-		return Policy{}, fmt.Errorf("auto-compaction retention %q: use hours, or a duration such as 30m", retention)
+		return Policy{}, fmt.Errorf("--auto-compaction-retention=%s: use hours, or a duration such as 30m or 7d", retention)
 	}
 	return Policy{Period: d}, nil
 }

@@ -20,8 +20,8 @@
 //  4. Renewal (renew.go). The lessor requests a read index, waits until the feed has reached it, clears the
 //     checkpoints of the leases, and responds to whole messages in the order of their arrival. A renewal
 //     writes to the log only if it must clear a checkpoint. If the store is slow, a look-ahead replaces the wait.
-//  5. Expiry (expire.go). The lessor proposes LEASE_EXPIRE for leases that are due, and forgets them when
-//     the feed shows their removal.
+//  5. Expiry (expire.go). The lessor proposes LEASE_EXPIRE for each lease that is due, or LEASE_EXPIRE_V2
+//     for many. It forgets the leases when the feed shows their removal.
 //
 // # Who claims
 //

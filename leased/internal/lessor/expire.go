@@ -32,6 +32,9 @@ const (
 	// expireEveryMax is the slowest pace.
 	expireEveryMax  = 25 * time.Microsecond
 	expireLeasesMin = 256
+	// expireV2LeasesMin is the least number of leases in a LEASE_EXPIRE_V2. Release 0.5.0 stops at that command, so
+	// a downgrade stays possible while only a few leases expire at a time.
+	expireV2LeasesMin = 16
 	// expireLeasesSpaced is how large commands grow to leave pauses between them.
 	expireLeasesSpaced = 1024
 	expireLeasesMax    = 2048
@@ -73,9 +76,9 @@ func (e *expirations) room() int {
 // maybeExpire proposes the leases that are due, once the previous proposals have finished. Each
 // lease comes due again after retryPause, in case its proposal is lost.
 //
-// A store gives all leases of a command the same revision, whereas etcd gives each lease its own.
-// So every lease gets its own command, except in a mass expiry. A mass expiry begins when
-// expireLeasesMin leases are due at once, and ends with the first command that is not full.
+// Each lease gets its own revision, as in etcd. The exception is a mass expiry while a member lacks protocol 3, because
+// the leases of a LEASE_EXPIRE share revisions. A mass expiry begins when expireLeasesMin leases are due at once, and ends
+// with the first command that is not full.
 func (m *machine) maybeExpire() {
 	if !m.primary || m.expire.underWay > 0 || m.real < m.expire.resume || !m.feed.attached || !m.view.led {
 		return
@@ -92,18 +95,21 @@ func (m *machine) maybeExpire() {
 	if e.paced -= len(named); !full {
 		e.every, e.paced, e.takes = 0, 0, 0
 	}
-	perCommand := 1
-	if mass {
+	e.sent = m.real
+	kind, perCommand := logpb.Command_LEASE_EXPIRE, 1
+	switch {
+	case m.view.expireV2 && len(named) >= expireV2LeasesMin:
+		kind, perCommand = logpb.Command_LEASE_EXPIRE_V2, expireLeasesMax
+	case !m.view.expireV2 && mass:
 		perCommand = expireLeasesMax
 	}
-	e.sent = m.real
 	for leases := range slices.Chunk(named, perCommand) {
-		m.proposeExpiry(leases)
+		m.proposeExpiry(kind, leases)
 	}
 }
 
 // proposeExpiry proposes one command that expires the given leases.
-func (m *machine) proposeExpiry(named []*lease) {
+func (m *machine) proposeExpiry(kind logpb.Command_Kind, named []*lease) {
 	command := &logpb.LeaseExpire{Claim: m.mine}
 	for _, l := range named {
 		l.expiring = m.mine
@@ -113,7 +119,7 @@ func (m *machine) proposeExpiry(named []*lease) {
 	m.expire.underWay++
 	claim := m.mine
 	m.emit(propose{
-		kind: logpb.Command_LEASE_EXPIRE,
+		kind: kind,
 		body: command,
 		done: func(m *machine, _ uint64, err error) {
 			m.onRefused(claim, err)

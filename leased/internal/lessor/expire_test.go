@@ -9,6 +9,36 @@ import (
 	"github.com/quartet-kv/quartet/proto/storepb"
 )
 
+func TestExpireV2IsProposedOnlyForManyLeasesAndIfAllMembersSupportIt(t *testing.T) {
+	for _, c := range []struct {
+		leases    int64
+		supported bool
+		want      logpb.Command_Kind
+	}{
+		{expireLeasesMin, true, logpb.Command_LEASE_EXPIRE_V2},
+		{expireLeasesMin, false, logpb.Command_LEASE_EXPIRE},
+		{expireV2LeasesMin, true, logpb.Command_LEASE_EXPIRE_V2},
+		{expireV2LeasesMin - 1, true, logpb.Command_LEASE_EXPIRE},
+	} {
+		m := newMachine(testConfig(), testMetrics())
+		m.feed.attached, m.primary = true, true
+		m.view, m.mine = view{led: true, expireV2: c.supported}, 1
+		for id := range c.leases {
+			m.onChange(granted(id+1, 2))
+		}
+		var proposed []logpb.Command_Kind
+		for end := m.real + time.Minute; len(proposed) == 0 && m.real < end; m.advance(m.real + tick) {
+			m.maybeExpire()
+			for _, e := range m.take() {
+				proposed = append(proposed, e.(propose).kind)
+			}
+		}
+		if !slices.Equal(slices.Compact(proposed), []logpb.Command_Kind{c.want}) {
+			t.Errorf("%+v: proposed %v", c, proposed)
+		}
+	}
+}
+
 func TestLeasesShareCommandsOnlyInMassExpiry(t *testing.T) {
 	m := newMachine(testConfig(), testMetrics())
 	m.feed.attached, m.view.led, m.primary, m.mine = true, true, true, 1

@@ -18,6 +18,7 @@ import (
 	"github.com/quartet-kv/quartet/services/errs"
 	"github.com/quartet-kv/quartet/services/logid"
 	"github.com/quartet-kv/quartet/services/planted"
+	"github.com/quartet-kv/quartet/services/version"
 )
 
 // Proposer puts a command into the log, once, and waits for its outcome.
@@ -186,7 +187,7 @@ func (l *Lessor) view() view {
 			rank++
 		}
 	}
-	return view{led: v.Led(), leader: v.Leader, term: v.Term, rank: rank}
+	return view{led: v.Led(), leader: v.Leader, term: v.Term, rank: rank, expireV2: v.Supports(version.CommandsV2)}
 }
 
 // post hands a message to the loop; false when ctx ended first.

@@ -48,13 +48,16 @@ func (s *Subscriber) Subscribe(ctx context.Context) (bus.Subscription, error) {
 func (s *Subscriber) Listen(ctx context.Context, onBatch func(*buspb.Batch), onLapse func()) {
 	retry := clock.NewBackoff(retryMin, retryMax)
 	for ctx.Err() == nil {
-		if feed, err := s.pull(ctx, logid.ID{}); err == nil {
+		following, cancel := context.WithCancel(ctx)
+		feed, err := s.pull(following, logid.ID{})
+		if err == nil {
 			_ = bus.Each(feed, func(b *buspb.Batch) { // every error is a lapse
 				onBatch(b)
 				retry.Reset()
 			})
 			onLapse()
 		}
+		cancel()
 		if retry.Wait(ctx) != nil {
 			return
 		}

@@ -14,6 +14,7 @@ import (
 	"context"
 	"crypto/tls"
 	"crypto/x509"
+	"errors"
 	"fmt"
 	"log/slog"
 	"net"
@@ -27,6 +28,7 @@ import (
 
 	"github.com/quartet-kv/quartet/proto/buspb"
 	"github.com/quartet-kv/quartet/services/bus"
+	"github.com/quartet-kv/quartet/services/internal/batchwire"
 	"github.com/quartet-kv/quartet/services/socket"
 	"github.com/quartet-kv/quartet/services/trust"
 )
@@ -39,6 +41,8 @@ const (
 	reconnectJitter = 50 * time.Millisecond
 	connectTimeout  = 2 * time.Second
 	flushTimeout    = 2 * time.Second
+	// denialLasts is how long publications count as failed after the server has denied one.
+	denialLasts = time.Second
 	// pendingMax bounds what the NATS library itself queues for a subscription;
 	// its callback never blocks, so that it stays empty.
 	pendingMessagesMax = 65536
@@ -73,6 +77,8 @@ type Bus struct {
 	conn atomic.Pointer[natsgo.Conn]
 	// connected follows the library's callbacks. The connection's own state is locked during each attempt to reconnect.
 	connected atomic.Bool
+	// denial is the server's latest refusal of a permission, or nil.
+	denial atomic.Pointer[denial]
 
 	mu struct {
 		sync.Mutex
@@ -81,6 +87,11 @@ type Bus struct {
 		// lastReport is the latest log message. It keeps a repeated error from flooding the log.
 		lastReport string
 	}
+}
+
+type denial struct {
+	err error
+	at  time.Time
 }
 
 // Connect returns a Bus at once, connected or not: it connects, and connects
@@ -116,6 +127,9 @@ func Connect(c Config) (*Bus, error) {
 	o.ReconnectedCB = func(*natsgo.Conn) { b.onConnection(true, "reconnected to NATS", nil) }
 	o.ConnectedCB = func(*natsgo.Conn) { b.onConnection(true, "connected to NATS", nil) }
 	o.AsyncErrorCB = func(_ *natsgo.Conn, _ *natsgo.Subscription, err error) {
+		if errors.Is(err, natsgo.ErrPermissionViolation) {
+			b.denial.Store(&denial{err, time.Now()})
+		}
 		b.onLapse("the NATS client reported an error", err)
 	}
 	o.ClosedCB = b.onClosed
@@ -176,9 +190,8 @@ func (dialer) Dial(_, addr string) (net.Conn, error) {
 	return socket.Dial(ctx, addr, 0)
 }
 
-// Publish implements bus.Publisher. A batch that is larger than the server takes
-// goes out without its revisions, marked to be pulled. Without a connection it
-// fails at once.
+// Publish implements bus.Publisher. It sends only the position of a batch that exceeds the server's limit (bus.ToPull).
+// It fails at once without a connection. A server denies a publication asynchronously, so later calls return that error.
 func (b *Bus) Publish(_ context.Context, batch *buspb.Batch) error {
 	conn := b.conn.Load()
 	if !conn.IsConnected() {
@@ -190,6 +203,10 @@ func (b *Bus) Publish(_ context.Context, batch *buspb.Batch) error {
 	}
 	if err := conn.Publish(b.config.Subject, data); err != nil {
 		return fmt.Errorf("publish %d bytes: %w", len(data), err)
+	}
+	d := b.denial.Load()
+	if d != nil && time.Since(d.at) < denialLasts {
+		return d.err
 	}
 	return nil
 }
@@ -242,7 +259,8 @@ func (b *Bus) subscribeLocked(q *bus.Queue) error {
 
 func (b *Bus) hear(q *bus.Queue, data []byte) {
 	batch := &buspb.Batch{}
-	if err := proto.Unmarshal(data, batch); err != nil {
+	err := batchwire.Unmarshal(data, batch)
+	if err != nil {
 		b.log.Warn("decoding a change feed message failed; dropping the message", "subject", b.config.Subject, "bytes", len(data), "err", err)
 		q.Lapse()
 		return
@@ -272,12 +290,16 @@ func (b *Bus) onLapse(what string, err error) {
 // Connected tells whether a server is connected now.
 func (b *Bus) Connected() bool { return b.conn.Load().IsConnected() }
 
-// Unreachable returns the configured servers, separated by commas, while the Bus is connected to none. Otherwise it
-// returns "". It omits schemes and credentials, and never waits.
+// Unreachable returns Servers while the Bus is connected to none of them, and otherwise "". It never waits.
 func (b *Bus) Unreachable() string {
 	if b.connected.Load() {
 		return ""
 	}
+	return b.Servers()
+}
+
+// Servers returns the configured servers without schemes and credentials, separated by commas.
+func (b *Bus) Servers() string {
 	var servers []string
 	for _, url := range b.config.URLs {
 		address := url[strings.LastIndexByte(url, '@')+1:]

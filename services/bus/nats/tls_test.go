@@ -55,7 +55,8 @@ func TestOnlyStoresPublishAndOnlyGatewaysListen(t *testing.T) {
 	defer cancel()
 	publishUntilHeard(ctx, t, store, sub, 9)
 	for range 100 {
-		if err := gateway.Publish(ctx, bustest.Batch(1)); err != nil {
+		err := gateway.Publish(ctx, bustest.Batch(1))
+		if err != nil && !errors.Is(err, natsgo.ErrPermissionViolation) {
 			t.Fatal(err)
 		}
 	}

@@ -41,6 +41,7 @@ func NewListener(lis net.Listener, info *transport.TLSInfo, log *slog.Logger) (n
 		return nil, err
 	}
 	info.ConfigureCRLVerification(config)
+	trust.Track(*info)
 	ctx, cancel := context.WithCancel(context.Background())
 	return &tlsListener{
 		Listener: lis, config: config, cas: trust.NewCAs(info.TrustedCAFile, log),

@@ -40,6 +40,7 @@ var callers = map[string][]string{
 	"quartet.consensus.v1.ReadIndexes":         {RoleGatewayd, RoleLeased, RoleStored},
 	"quartet.consensus.v1.Members":             {RoleGatewayd},
 	"quartet.consensus.v1.ClientURLs":          {RoleGatewayd},
+	"quartet.consensus.v1.Gateways":            {RoleGatewayd},
 	"quartet.consensus.v1.Recovery":            {RoleConsensusd},
 	"quartet.consensus.v1.Recovery/Inquire":    {RoleConsensusd, RoleGatewayd},
 	"quartet.store.v1.LoadBoard":               {RoleGatewayd},

@@ -132,7 +132,7 @@ func (e entryResult) endsOfLeases() (allowed, byDaemons map[int64]int, expired m
 			if c.AuthRevision == 0 {
 				byDaemons[r.ID]++
 			}
-		case logpb.Command_LEASE_EXPIRE:
+		case logpb.Command_LEASE_EXPIRE, logpb.Command_LEASE_EXPIRE_V2:
 			var r logpb.LeaseExpire
 			_ = proto.Unmarshal(c.Body, &r)
 			expired[r.Leases[0].Id] = true

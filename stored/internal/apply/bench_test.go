@@ -12,6 +12,7 @@ import (
 
 	"github.com/quartet-kv/quartet/proto/consensuspb"
 	"github.com/quartet-kv/quartet/proto/logpb"
+	"github.com/quartet-kv/quartet/services/version"
 	"github.com/quartet-kv/quartet/stored/internal/apply"
 	"github.com/quartet-kv/quartet/stored/internal/mvcc"
 	"github.com/quartet-kv/quartet/stored/internal/rowstore/rowstoretest"
@@ -48,7 +49,7 @@ func (s *benched) entry(batch *logpb.Batch) *consensuspb.Entry {
 
 // commands is an entry of the session's next commands.
 func (s *benched) commands(commands ...*logpb.Command) *consensuspb.Entry {
-	e := s.entry(&logpb.Batch{Session: 1, FirstSeq: s.seq + 1, Acked: s.seq, Commands: commands})
+	e := s.entry(&logpb.Batch{Session: 1, FirstSeq: s.seq + 1, Acked: s.seq, Needs: version.CommandsV2, Commands: commands})
 	s.seq += uint64(len(commands))
 	return e
 }
@@ -117,7 +118,7 @@ func benchmarkExpire(b *testing.B, disk *rowstoretest.Disk, then func(*benched))
 	rand.New(rand.NewPCG(1, 1)).Shuffle(len(fences), reflect.Swapper(fences))
 	var expiries []*consensuspb.Entry
 	for some := range slices.Chunk(fences, perEntry) {
-		expiries = append(expiries, s.commands(&logpb.Command{Kind: logpb.Command_LEASE_EXPIRE, Body: encode(&logpb.LeaseExpire{Claim: claim, Leases: some})}))
+		expiries = append(expiries, s.commands(&logpb.Command{Kind: logpb.Command_LEASE_EXPIRE_V2, Body: encode(&logpb.LeaseExpire{Claim: claim, Leases: some})}))
 	}
 	// Between two commands a member does other things, which leave nothing in the caches.
 	other := make([]byte, 16<<20)

@@ -1,7 +1,6 @@
 package apply
 
 import (
-	"bytes"
 	"slices"
 
 	"go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -10,41 +9,23 @@ import (
 
 	"github.com/quartet-kv/quartet/services/keyspace"
 	"github.com/quartet-kv/quartet/services/kv"
-	"github.com/quartet-kv/quartet/stored/internal/mvcc"
 )
 
 // walk calls each with some existing keys in order, until each returns false. It can be repeated.
 type walk func(each func(*keyspace.Item) bool) error
 
-// keyRange is the keys of [lo, hi), or the key lo if single is true. A nil hi is no bound.
-type keyRange struct {
-	lo, hi []byte
-	single bool
-}
-
-func rangeOf(req *etcdserverpb.DeleteRangeRequest) keyRange {
+// walkOf returns the walk over the keys of a delete that exist in src after some changes.
+func walkOf(req *etcdserverpb.DeleteRangeRequest, src kv.Source, over []change) walk {
 	lo, hi, single := kv.Bounds(req.Key, req.RangeEnd)
-	return keyRange{lo, hi, single}
-}
-
-func (r keyRange) holds(key []byte) bool {
-	if r.single {
-		return bytes.Equal(key, r.lo)
-	}
-	return mvcc.Within(key, r.lo, r.hi)
-}
-
-// walk returns the walk over the keys of the range that exist in src after some changes.
-func (r keyRange) walk(src kv.Source, over []change) walk {
 	return func(each func(*keyspace.Item) bool) error {
 		src := src
 		if len(over) > 0 {
 			src = &overlaid{base: src, over: over}
 		}
-		if !r.single {
-			return src.Ascend(r.lo, r.hi, 0, each)
+		if !single {
+			return src.Ascend(lo, hi, 0, each)
 		}
-		it, err := src.Get(r.lo)
+		it, err := src.Get(lo)
 		if err == nil && it.Exists() {
 			each(&it)
 		}
@@ -61,7 +42,7 @@ func (m *Machine) applyDeleteRange(body []byte) (result, error) {
 		return refused(rpctypes.ErrGRPCEmptyKey)
 	}
 	m.write.begin()
-	op, err := m.gatherDelete(rangeOf(&req), req.PrevKv)
+	op, err := m.gatherDelete(&req)
 	if err != nil {
 		return result{}, err
 	}
@@ -73,21 +54,22 @@ func (m *Machine) applyDeleteRange(body []byte) (result, error) {
 
 // gatherDelete adds the deletes of the keys of a range that exist after the command's earlier changes, and returns
 // the response.
-func (m *Machine) gatherDelete(r keyRange, prevKV bool) (opResponse, error) {
+func (m *Machine) gatherDelete(req *etcdserverpb.DeleteRangeRequest) (opResponse, error) {
 	w := &m.write
 	earlier := slices.Clip(w.changes)
-	s, err := m.gatherWalk(r.walk(present{m}, earlier))
+	s, err := m.gatherWalk(walkOf(req, present{m}, earlier))
 	op := opResponse{kind: fieldOpDelete}
 	if s != nil {
-		s.keyRange = r
-		op.swept = &sweptResponse{sweep: s, state: m.state, prevKV: prevKV}
-		if prevKV {
+		s.span = kv.SpanOf(req.Key, req.RangeEnd)
+		op.swept = &sweptResponse{sweep: s, state: m.state, req: req}
+		if req.PrevKv {
 			op.swept.revision, op.swept.over, w.kept = m.meta.Revision, earlier, true
 		}
 		return op, err
 	}
 	deletes := w.changes[len(earlier):]
-	if op.deleted = int64(len(deletes)); prevKV {
+	op.deleted = int64(len(deletes))
+	if req.PrevKv {
 		op.prev = make([]keyspace.Item, len(deletes))
 		for i := range deletes {
 			op.prev[i] = deletes[i].prev

@@ -33,10 +33,12 @@
 //  4. All stores compute the same result for any payload. A payload that cannot be decoded counts as
 //     an entry without commands, and a command whose body cannot be decoded is rejected. An entry that
 //     needs a newer protocol stops the store, because skipping it would produce a different state.
-//  5. Leases that expire in one command share a revision, up to expireBytesMax of deleted keys. Each
-//     further revision of that command takes another stamp.
+//  5. Each lease of a LEASE_EXPIRE_V2 has its own revision. The leases of a LEASE_EXPIRE share a revision,
+//     up to expireBytesMax of deleted keys. Each further revision of a command takes another stamp.
 //  6. The limits on the state, such as the number of sessions and gateways, affect results. They are
 //     therefore constants instead of flags, and changing one requires a new epoch.
+//  7. A revision has one change for each key. If a transaction changes a key several times, its responses
+//     show every change, but the rows and the events have only the last one.
 //
 // # Memory
 //

@@ -28,6 +28,8 @@ type generator struct {
 	// open has the open sessions, the quietest first. closed has the others, in the order of their closing.
 	open, closed []uint64
 	grantIndex   map[int64]uint64
+	// v2 is true if the log also has the commands of protocol 3.
+	v2 bool
 	// results has one element for each entry of the log.
 	results []entryResult
 }
@@ -44,9 +46,11 @@ type decidedCommand struct {
 	refusal string
 }
 
-// generate returns a generator that has written its log. Every fourth seed reaches the limit on sessions.
+// generate returns a generator that has written its log. Every fourth seed reaches the limit on sessions. The seeds
+// from 8 on also use protocol 3.
 func generate(t *testing.T, seed uint64) *generator {
 	g := &generator{world: newWorld(t, true), r: rand.New(rand.NewPCG(seed, 6)), grantIndex: make(map[int64]uint64)}
+	g.v2 = seed >= 8
 	g.openSession("first", "")
 	g.add(&logpb.Batch{Session: 1, FirstSeq: 1, Commands: []*logpb.Command{
 		authChange(&pb.InternalRaftRequest{AuthUserAdd: &pb.AuthUserAddRequest{Name: "root"}}),
@@ -128,6 +132,9 @@ func (g *generator) batch() *logpb.Batch {
 			c.AuthRevision = pick(g.r, auth.AnyRevision, auth.AnyRevision, g.state.Auth().Revision, 1)
 		}
 		b.Commands = append(b.Commands, c)
+	}
+	if g.v2 && g.r.IntN(2) == 0 {
+		useV2(b)
 	}
 	return b
 }

@@ -57,6 +57,10 @@ var kinds = [...]kind{
 		protocol: version.CompactorTxn, permit: (*Machine).permitTxn, apply: (*Machine).applyCompactorTxn, preview: (*Preview).txn,
 		despiteNoSpace: true, keysOnly: true, op: "Txn",
 	},
+	logpb.Command_TXN_V2: {
+		protocol: version.CommandsV2, permit: (*Machine).permitTxn, apply: (*Machine).applyTxnV2, preview: (*Preview).txn,
+		despiteNoSpace: true, keysOnly: true, op: "Txn",
+	},
 	logpb.Command_COMPACT: {
 		protocol: 1, permit: (*Machine).permitAdmin, apply: (*Machine).applyCompact, preview: previewNothing,
 		despiteNoSpace: true, op: "Compaction",
@@ -71,6 +75,10 @@ var kinds = [...]kind{
 	},
 	logpb.Command_LEASE_EXPIRE: { // only the primary lessor's expiries succeed, and it needs no preview of them
 		protocol: 1, permit: permitAll, apply: (*Machine).applyExpire, preview: previewNothing,
+		despiteNoSpace: true, op: "LeaseRevoke",
+	},
+	logpb.Command_LEASE_EXPIRE_V2: {
+		protocol: version.CommandsV2, permit: permitAll, apply: (*Machine).applyExpireV2, preview: previewNothing,
 		despiteNoSpace: true, op: "LeaseRevoke",
 	},
 	logpb.Command_LEASE_CHECKPOINT: {

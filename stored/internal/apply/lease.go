@@ -150,6 +150,39 @@ func (m *Machine) end(id int64, l row.Lease) {
 	m.leaseChanged(storepb.LeaseChange_REVOKED, id, l)
 }
 
+// applyExpireV2 ends leases, and deletes the keys of each lease in a separate revision, as etcd does.
+func (m *Machine) applyExpireV2(body []byte) (result, error) {
+	req := &m.expire
+	err := req.decode(body)
+	if err != nil {
+		return refused(errMalformedBody)
+	}
+	if req.claim != m.meta.Claim {
+		return refused(errs.ErrStaleClaim)
+	}
+	revision := m.meta.Revision
+	for _, fence := range req.fences {
+		l, ok, err := m.fenced(fence)
+		if err != nil {
+			return result{}, err
+		}
+		if !ok {
+			continue
+		}
+		if m.meta.Revision > revision { // each revision has its own stamp
+			revision = m.meta.Revision
+			m.pos.Stamp++
+		}
+		err = m.revoke(fence.id, l)
+		if err != nil {
+			return result{}, err
+		}
+	}
+	return result{}, nil
+}
+
+// applyExpire ends leases, and deletes their keys in shared revisions. A lessor names several leases in this kind of
+// command only while a member lacks protocol 3.
 func (m *Machine) applyExpire(body []byte) (result, error) {
 	req := &m.expire
 	if err := req.decode(body); err != nil {
@@ -158,8 +191,6 @@ func (m *Machine) applyExpire(body []byte) (result, error) {
 	if req.claim != m.meta.Claim {
 		return refused(errs.ErrStaleClaim)
 	}
-	// Leases that expire together share revisions, because each revision costs a history row and a response
-	// to every watcher.
 	e := expiry{keys: m.expired[:0]}
 	for _, fence := range req.fences {
 		l, ok, err := m.fenced(fence)

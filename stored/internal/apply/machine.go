@@ -34,6 +34,9 @@ type Machine struct {
 	state *mvcc.State
 	// history is that of the followed log. savedHistory is the last one written to a row.
 	history, savedHistory logid.History
+	// origin is that of the store, and logOrigin that of the followed log. savedOrigin is the last row that this machine wrote.
+	origin, logOrigin logid.Origin
+	savedOrigin       row.Origin
 	// followed describes the log, and lineage its applied entries. savedLineage is the last one written to a row.
 	followed, lineage, savedLineage logid.Lineage
 
@@ -95,6 +98,7 @@ func Load(state *mvcc.State, view mvcc.View) (*Machine, error) {
 		state:        state,
 		history:      view.History,
 		savedHistory: view.History,
+		origin:       view.Origin,
 		lineage:      view.Lineage,
 		savedLineage: view.Lineage,
 		pos:          view.Position,
@@ -134,9 +138,9 @@ func (m *Machine) Sessions() []outcome.Effect { return m.sessions.effects() }
 // Apply applies one response of Deliver. An error is fatal: the store and the
 // log do not fit together, or the rows cannot be read or written.
 func (m *Machine) Apply(r *consensuspb.DeliverResponse) (*Effects, error) {
-	// A later epoch continues an earlier one where consensusd found the store's
-	// position in it.
-	if m.pos.Log.Index != 0 && logid.Epoch(r.Epoch) < m.history.Epoch {
+	// A store with data never returns to an earlier epoch. A consensusd of release 0.5.0 or older does not check that for a
+	// restored store.
+	if m.pos.Log.Epoch != 0 && logid.Epoch(r.Epoch) < m.history.Epoch {
 		return nil, fmt.Errorf("%w: the log has epoch %d, but the store has epoch %d", errs.ErrLogMismatch, r.Epoch, m.history.Epoch)
 	}
 	if m.meta.ClusterID != 0 && r.ClusterId != m.meta.ClusterID {
@@ -161,6 +165,7 @@ func (m *Machine) Apply(r *consensuspb.DeliverResponse) (*Effects, error) {
 		}
 	}
 	m.followLineage(r.Lineage)
+	m.followOrigin(r.Origin)
 	m.effects.At = m.pos.Log
 	m.write.begin() // the last command's changes must not stay in memory
 	m.learn()
@@ -179,6 +184,17 @@ func (m *Machine) followLineage(changed *logpb.Lineage) {
 	}
 }
 
+// followOrigin completes the store's origin with that of the log, once the store has applied an entry. consensusd has
+// checked that the two do not differ. sent is nil except in the first response of a stream.
+func (m *Machine) followOrigin(sent *logpb.Origin) {
+	if sent != nil {
+		m.logOrigin = logid.OriginFromProto(sent)
+	}
+	if m.pos.Log.Index != 0 {
+		m.origin = m.logOrigin.Or(m.origin).Or(logid.OriginOfStore(nil, m.pos.Log))
+	}
+}
+
 // reuseOutcomes returns the emptied Outcomes of the previous call of Apply.
 func (m *Machine) reuseOutcomes() []outcome.Effect {
 	if m.effects == nil || cap(m.effects.Outcomes) > scratchMax {
@@ -190,7 +206,7 @@ func (m *Machine) reuseOutcomes() []outcome.Effect {
 
 // View is the state after what was applied.
 func (m *Machine) View() mvcc.View {
-	return mvcc.View{Position: m.pos, Meta: m.meta, Term: m.term, History: m.history, Lineage: m.lineage}
+	return mvcc.View{Position: m.pos, Meta: m.meta, Term: m.term, History: m.history, Origin: m.origin, Lineage: m.lineage}
 }
 
 // Seal writes the rows that are written once for each checkpoint, and returns the position at which
@@ -210,6 +226,10 @@ func (m *Machine) Seal() (engine.Position, error) {
 	if m.history.ID != 0 && m.history != m.savedHistory {
 		m.appendRow(row.HistoryIDKey(), row.EncodeHistoryID(m.history))
 		m.savedHistory = m.history
+	}
+	if origin := (row.Origin{Origin: m.origin, Written: m.pos.Log.Epoch}); origin.Epoch != 0 && origin != m.savedOrigin {
+		m.appendRow(row.OriginKey(), origin.Encode())
+		m.savedOrigin = origin
 	}
 	if !m.lineage.SameLeaderships(m.savedLineage) {
 		value, _ := proto.Marshal(m.lineage.Proto()) // the message has no strings

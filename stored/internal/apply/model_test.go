@@ -15,6 +15,7 @@ import (
 
 	"github.com/quartet-kv/quartet/proto/logpb"
 	"github.com/quartet-kv/quartet/services/kv"
+	"github.com/quartet-kv/quartet/services/version"
 	"github.com/quartet-kv/quartet/stored/internal/apply"
 )
 
@@ -193,6 +194,6 @@ func inOrder(t *rapid.T, r *etcdserverpb.RangeRequest, kvs []*mvccpb.KeyValue) {
 // do applies one command of session 1.
 func (w *world) do(kind logpb.Command_Kind, m proto.Message) *apply.Effects {
 	w.next[1]++
-	w.append(&logpb.Batch{Session: 1, FirstSeq: w.next[1], Commands: []*logpb.Command{{Kind: kind, Body: encode(m)}}})
+	w.append(&logpb.Batch{Session: 1, FirstSeq: w.next[1], Needs: version.CommandsV2, Commands: []*logpb.Command{{Kind: kind, Body: encode(m)}}})
 	return w.apply()
 }

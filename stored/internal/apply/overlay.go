@@ -15,10 +15,15 @@ type overlaid struct {
 	over []change
 }
 
+// shows reports whether a change is the last one of its key among the changes of the overlay.
+func (s *overlaid) shows(c *change) bool {
+	return c.sweep == nil && (c.replacedBy == 0 || c.replacedBy >= len(s.over))
+}
+
 // Get implements kv.Source.
 func (s *overlaid) Get(key []byte) (keyspace.Item, error) {
 	for i := range s.over {
-		if c := &s.over[i]; c.sweep == nil && bytes.Equal(c.key, key) {
+		if c := &s.over[i]; s.shows(c) && bytes.Equal(c.key, key) {
 			return c.item, nil
 		}
 	}
@@ -35,48 +40,45 @@ func (s *overlaid) Ascend(lo, hi []byte, want int, each func(*keyspace.Item) boo
 		want = 0
 	}
 	return mvcc.Overlay(func(each func(*keyspace.Item) bool) (err error) {
-		more := true
-		for _, r := range s.unswept(lo, hi) {
-			if err == nil && more {
-				err = s.base.Ascend(r.lo, r.hi, want, func(it *keyspace.Item) bool {
-					more = each(it)
-					return more
-				})
-			}
-		}
+		s.unswept(lo, hi, func(lo, hi []byte) bool {
+			more := true
+			err = s.base.Ascend(lo, hi, want, func(it *keyspace.Item) bool {
+				more = each(it)
+				return more
+			})
+			return err == nil && more
+		})
 		return err
 	}, over, each)
 }
 
 // Count implements kv.Source.
 func (s *overlaid) Count(lo, hi []byte) (n int64, err error) {
-	visible := s.unswept(lo, hi)
-	for _, r := range visible {
-		part, err := s.base.Count(r.lo, r.hi)
-		if err != nil {
-			return 0, err
-		}
+	s.unswept(lo, hi, func(lo, hi []byte) bool {
+		var part int64
+		part, err = s.base.Count(lo, hi)
 		n += part
-	}
+		return err == nil
+	})
 	for i := range s.over {
 		c := &s.over[i]
-		if c.sweep != nil || !mvcc.Within(c.key, lo, hi) {
+		if !s.shows(c) || !mvcc.Within(c.key, lo, hi) {
 			continue
 		}
 		if c.item.Exists() {
 			n++
 		}
-		if c.prev.Exists() && slices.ContainsFunc(visible, func(r keyRange) bool { return r.holds(c.key) }) {
+		if c.prev.Exists() && !swept(s.over, c.key) {
 			n--
 		}
 	}
-	return n, nil
+	return n, err
 }
 
 // sortedWithin returns the changed keys of [lo, hi) in order, without those of sweeps.
 func (s *overlaid) sortedWithin(lo, hi []byte) (sorted []keyspace.Item) {
 	for i := range s.over {
-		if c := &s.over[i]; c.sweep == nil && mvcc.Within(c.key, lo, hi) {
+		if c := &s.over[i]; s.shows(c) && mvcc.Within(c.key, lo, hi) {
 			it := c.item
 			it.Key = c.key
 			sorted = append(sorted, it)
@@ -86,42 +88,32 @@ func (s *overlaid) sortedWithin(lo, hi []byte) (sorted []keyspace.Item) {
 	return sorted
 }
 
-// unswept returns the parts of [lo, hi) that no sweep hides, in order.
-func (s *overlaid) unswept(lo, hi []byte) (parts []keyRange) {
-	var hidden []keyRange
+// unswept calls each with the parts of [lo, hi) that no sweep hides, in order, until it returns false.
+func (s *overlaid) unswept(lo, hi []byte, each func(lo, hi []byte) bool) {
+	var hidden []kv.Span
 	for i := range s.over {
 		if sweep := s.over[i].sweep; sweep != nil {
-			hidden = append(hidden, sweep.keyRange)
+			hidden = append(hidden, sweep.span)
 		}
 	}
-	slices.SortFunc(hidden, func(a, b keyRange) int { return bytes.Compare(a.lo, b.lo) })
-	for _, h := range hidden {
-		if h.single {
-			h.hi = append(slices.Clip(h.lo), 0)
-		}
-		if hi != nil && bytes.Compare(h.lo, hi) >= 0 {
+	for _, h := range kv.Union(hidden) {
+		if hi != nil && h.Lo >= string(hi) {
 			break
 		}
-		if bytes.Compare(lo, h.lo) < 0 {
-			parts = append(parts, keyRange{lo: lo, hi: h.lo})
+		if (string(lo) < h.Lo && !each(lo, []byte(h.Lo))) || h.Hi == "" {
+			return
 		}
-		if h.hi == nil {
-			return parts
-		}
-		if bytes.Compare(lo, h.hi) < 0 {
-			lo = h.hi
-		}
+		lo = []byte(max(string(lo), h.Hi))
 	}
 	if hi == nil || bytes.Compare(lo, hi) < 0 {
-		parts = append(parts, keyRange{lo: lo, hi: hi})
+		each(lo, hi)
 	}
-	return parts
 }
 
 // swept reports whether a key is in the range of a sweep among some changes.
 func swept(changes []change, key []byte) bool {
 	for i := range changes {
-		if s := changes[i].sweep; s != nil && s.keyRange.holds(key) {
+		if s := changes[i].sweep; s != nil && s.span.Contains(key) {
 			return true
 		}
 	}

@@ -39,6 +39,9 @@ func TestReplayIsDeterministic(t *testing.T) {
 	for seed := range seeds {
 		t.Run(fmt.Sprintf("seed=%d", seed), func(t *testing.T) {
 			log := randomLog(rand.New(rand.NewPCG(seed, 1)), 300)
+			if seed%8 >= 4 {
+				useV2InLog(log)
+			}
 			want := replay(t, log, rowstoretest.Memory(t), false, rand.New(rand.NewPCG(seed, 2)))
 			compare(t, "memory with power cuts", want, replay(t, log, rowstoretest.Memory(t), true, rand.New(rand.NewPCG(seed, 3))))
 			compare(t, "pebble with power cuts", want, replay(t, log, rowstoretest.Pebble(t), true, rand.New(rand.NewPCG(seed, 5))))

@@ -148,14 +148,14 @@ func (o *opResponse) appendDelete(b []byte) []byte {
 type sweptResponse struct {
 	*sweep
 	state    *mvcc.State
-	prevKV   bool
+	req      *etcdserverpb.DeleteRangeRequest
 	revision int64    // before the command
 	over     []change // the earlier changes of the transaction
 }
 
 // Bytes implements outcome.Lazy. It includes the body, so that the hub refuses a body beyond its limit.
 func (r *sweptResponse) Bytes() int {
-	if !r.prevKV {
+	if !r.req.PrevKv {
 		return 0
 	}
 	return r.fieldBytes
@@ -168,7 +168,8 @@ func (r *sweptResponse) Build(context.Context) ([]byte, error) {
 
 // append appends the DeleteRangeResponse without its header. It fails if b would exceed room bytes.
 func (r *sweptResponse) append(b []byte, room int) ([]byte, error) {
-	if b = kv.AppendInt(b, fieldDeleted, r.keys); !r.prevKV {
+	b = kv.AppendInt(b, fieldDeleted, r.keys)
+	if !r.req.PrevKv {
 		return b, nil
 	}
 	if len(b)+r.fieldBytes > room {
@@ -176,7 +177,7 @@ func (r *sweptResponse) append(b []byte, room int) ([]byte, error) {
 	}
 	const followingBytes = 64 << 10 // the rest of a transaction's response should not cause a copy
 	b = slices.Grow(b, r.fieldBytes+min(r.fieldBytes, followingBytes))
-	err := r.keyRange.walk(r.state.At(r.revision), r.over)(func(it *keyspace.Item) bool {
+	err := walkOf(r.req, r.state.At(r.revision), r.over)(func(it *keyspace.Item) bool {
 		b = kv.AppendField(b, fieldDeletePrevKVs, it)
 		return true
 	})

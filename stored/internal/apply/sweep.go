@@ -20,8 +20,8 @@ const stepBytes = 64 << 10
 // at least one key.
 type sweep struct {
 	walk walk // nil after the commit
-	// keyRange hides the keys from later operations of a transaction. The sweep of a lease has none.
-	keyRange keyRange
+	// span hides the keys from later operations of a transaction. The sweep of a lease has none.
+	span kv.Span
 
 	// The commit sets the number of keys, the length of their keys and values, and their size in a response.
 	keys              int64
@@ -35,10 +35,14 @@ func (m *Machine) commitSweeps(changes []change) error {
 	rows := m.state.Rows
 	from, d := rows.End(), m.digest()
 	for i := range changes {
-		if c := &changes[i]; c.sweep == nil {
+		switch c := &changes[i]; {
+		case c.sweep != nil:
+			err := m.sweepRows(i, d)
+			if err != nil {
+				return err
+			}
+		case c.replacedBy == 0:
 			m.toRow(c, d)
-		} else if err := m.sweepRows(c.sweep, d); err != nil {
-			return err
 		}
 	}
 	to := rows.End()
@@ -55,11 +59,20 @@ func (m *Machine) commitSweeps(changes []change) error {
 	return m.rowsToKeyspace(from, to)
 }
 
-// sweepRows appends the tombstones of a sweep.
-func (m *Machine) sweepRows(s *sweep, d *xxhash.Digest) error {
+// sweepRows appends the tombstones of the sweep at an index of the command's changes. It skips the keys that the
+// command changes again later.
+func (m *Machine) sweepRows(index int, d *xxhash.Digest) error {
+	w := &m.write
+	s := w.changes[index].sweep
 	err := s.walk(func(it *keyspace.Item) bool {
 		c := deletion(it, m.meta.Revision)
-		m.toRow(&c, d)
+		last, changed := w.find(it.Key)
+		if changed {
+			c.follow(&w.changes[last])
+		}
+		if !changed || last < index {
+			m.toRow(&c, d)
+		}
 		s.keys++
 		s.bytes += len(it.Key) + len(it.Value)
 		s.fieldBytes += kv.FieldSize(it)
@@ -81,11 +94,8 @@ func (m *Machine) rowsToKeyspace(from, to rowstore.Appended) error {
 	step := func() *keyspace.Writer {
 		w := m.state.Keyspace.Begin()
 		for i := range items {
-			if items[i].Exists() {
-				w.Put(items[i])
-			} else {
-				w.Delete(items[i].Key, m.meta.Revision)
-			}
+			last, changed := m.write.find(items[i].Key)
+			m.setKey(w, items[i].Key, &items[i], !changed || m.write.changes[last].prev.Exists())
 		}
 		return w
 	}

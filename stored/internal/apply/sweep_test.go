@@ -99,6 +99,7 @@ func TestLargeDeletesAreTheSameWithSweeps(t *testing.T) {
 		{logpb.Command_DELETE_RANGE, everything, 1},
 		{logpb.Command_LEASE_REVOKE, &etcdserverpb.LeaseRevokeRequest{ID: large}, 1},
 		{logpb.Command_LEASE_EXPIRE, expire, 2},
+		{logpb.Command_LEASE_EXPIRE_V2, expire, 3},
 	} {
 		t.Run(c.kind.String(), func(t *testing.T) {
 			run := func(heldMax int) (summary, *apply.Effects, int64) {

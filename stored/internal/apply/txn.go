@@ -1,12 +1,14 @@
 package apply
 
 import (
+	"cmp"
 	"context"
 
 	"go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/quartet-kv/quartet/proto/logpb"
 	"github.com/quartet-kv/quartet/services/errs"
 	"github.com/quartet-kv/quartet/services/keyspace"
 	"github.com/quartet-kv/quartet/services/kv"
@@ -22,31 +24,42 @@ type txn struct {
 	m     *Machine
 	src   kv.Source // the state before it
 	bytes int       // what keeping its response costs
+	// v2 is true for a TXN_V2. The other kinds refuse a second change of a key, and accept every negative revision.
+	v2 bool
 	// swept are the sweeps that the responses include. Their sizes are known after the commit.
 	swept []*sweep
 
 	ops, ranges int // that ran, in nested transactions too
 }
 
-func (m *Machine) applyClientTxn(body []byte) (result, error)    { return m.applyTxn(body, false) }
-func (m *Machine) applyCompactorTxn(body []byte) (result, error) { return m.applyTxn(body, true) }
+func (m *Machine) applyClientTxn(body []byte) (result, error) {
+	return m.applyTxn(logpb.Command_TXN, body)
+}
 
-// applyTxn applies a transaction. Under NOSPACE it refuses one that contains a put, unless compactor is
-// true and the transaction is that of Kubernetes' compactor.
-func (m *Machine) applyTxn(body []byte, compactor bool) (result, error) {
+func (m *Machine) applyCompactorTxn(body []byte) (result, error) {
+	return m.applyTxn(logpb.Command_COMPACTOR_TXN, body)
+}
+
+func (m *Machine) applyTxnV2(body []byte) (result, error) {
+	return m.applyTxn(logpb.Command_TXN_V2, body)
+}
+
+// applyTxn applies a transaction. Under NOSPACE it refuses a transaction that contains a put, except for a
+// COMPACTOR_TXN that is the transaction of Kubernetes' compactor.
+func (m *Machine) applyTxn(id logpb.Command_Kind, body []byte) (result, error) {
 	var req etcdserverpb.TxnRequest
 	if err := proto.Unmarshal(body, &req); err != nil {
 		return refused(errMalformedBody)
 	}
+	compactor := id == logpb.Command_COMPACTOR_TXN
 	if raised(m.meta.Alarms, etcdserverpb.AlarmType_NOSPACE) && kv.MayPut(&req) && (!compactor || !kv.IsCompactorTxn(&req)) {
 		return refused(rpctypes.ErrGRPCNoSpace)
 	}
-	t := txn{m: m, src: present{m}}
+	t := txn{m: m, src: present{m}, v2: id == logpb.Command_TXN_V2}
 	choices, err := mvcc.Choose(t.src, &req)
 	if err != nil {
 		return result{}, err
 	}
-	// Everything that can be refused is refused before anything is gathered.
 	if reason, err := t.check(&req, choices); err != nil || reason != nil {
 		return result{refused: reason}, err
 	}
@@ -72,9 +85,7 @@ func (t *txn) check(req *etcdserverpb.TxnRequest, c *mvcc.Choices) (reason, err 
 	for _, op := range c.Branch(req) {
 		switch r := op.GetRequest().(type) {
 		case *etcdserverpb.RequestOp_RequestRange:
-			if reason = kv.CheckRange(r.RequestRange); reason == nil {
-				reason = mvcc.CheckRevision(r.RequestRange.Revision, t.m.meta.Revision, t.m.meta.Compact)
-			}
+			reason = t.checkRange(r.RequestRange)
 		case *etcdserverpb.RequestOp_RequestPut:
 			put := t.m.put.of(r.RequestPut)
 			reason, err = t.m.checkPut(t.src, put)
@@ -93,9 +104,16 @@ func (t *txn) check(req *etcdserverpb.TxnRequest, c *mvcc.Choices) (reason, err 
 	return nil, nil
 }
 
-// gather runs the operations of the chosen branches. A key that is put where
-// the transaction changed it before is refused: gateways do not let that
-// through, and one key has one change in a revision.
+// checkRange returns why a range is refused.
+func (t *txn) checkRange(req *etcdserverpb.RangeRequest) error {
+	revision := req.Revision
+	if !t.v2 {
+		revision = max(revision, 0)
+	}
+	return cmp.Or(kv.CheckRange(req), mvcc.CheckTxnRevision(revision, t.m.meta.Revision, t.m.meta.Compact))
+}
+
+// gather runs the operations of the chosen branches. It writes nothing, so it may still refuse the transaction.
 func (t *txn) gather(req *etcdserverpb.TxnRequest, c *mvcc.Choices) (_ *txnResponse, reason, err error) {
 	branch, nested := c.Branch(req), c.Nested
 	response := &txnResponse{succeeded: c.Succeeded, ops: make([]opResponse, len(branch))}
@@ -149,18 +167,19 @@ func (t *txn) keep(items []keyspace.Item) []keyspace.Item {
 	return items
 }
 
-// gatherPut adds a put, unless the transaction has already changed its key.
+// gatherPut adds a put. Only a TXN_V2 may put a key that it has deleted, and no transaction may put a key twice.
 func (t *txn) gatherPut(o *opResponse, put *putRequest) (reason, err error) {
 	w := &t.m.write
-	if _, changed := w.find(put.key); changed {
+	earlier, changed := w.find(put.key)
+	if changed && (!t.v2 || w.changes[earlier].puts()) {
 		return rpctypes.ErrGRPCDuplicateKey, nil
 	}
 	prev, err := t.src.Get(put.key)
 	if err != nil {
 		return nil, err
 	}
-	if w.sweeps > 0 && prev.Exists() && swept(w.changes, put.key) {
-		return rpctypes.ErrGRPCDuplicateKey, nil
+	if changed || (w.sweeps > 0 && prev.Exists() && swept(w.changes, put.key)) {
+		return t.recreate(put, prev), nil
 	}
 	t.m.gatherPut(put, prev)
 	if put.prevKV && prev.Exists() {
@@ -169,18 +188,55 @@ func (t *txn) gatherPut(o *opResponse, put *putRequest) (reason, err error) {
 	return nil, nil
 }
 
-// gatherDelete deletes the keys of a range that exist after the transaction's earlier changes. It refuses a range
-// in which the transaction has put a key.
+// recreate adds the put of a key that the transaction has deleted, or returns why it is refused. stored is the
+// version of the key before the transaction. The change keeps only what its rows need of that version, because commit
+// omits the events.
+func (t *txn) recreate(put *putRequest, stored keyspace.Item) error {
+	if !t.v2 {
+		return rpctypes.ErrGRPCDuplicateKey
+	}
+	if put.ignoreValue || put.ignoreLease {
+		return rpctypes.ErrGRPCKeyNotFound // etcd panics
+	}
+	w := &t.m.write
+	earlier, changed := w.find(put.key)
+	t.m.gatherPut(put, keyspace.Item{})
+	last := len(w.changes) - 1
+	if changed && w.changes[earlier].replacedBy == 0 {
+		w.changes[earlier].replacedBy = last
+	}
+	w.changes[last].prev = keyspace.Item{Version: stored.Version, Lease: stored.Lease}
+	w.changes[last].prevBytes = kv.Size(&stored)
+	w.recreated = w.recreated || stored.Exists()
+	return nil
+}
+
+// gatherDelete deletes the keys of a range that exist after the transaction's earlier changes. Only a TXN_V2 may
+// delete a key that it has put.
 func (t *txn) gatherDelete(o *opResponse, req *etcdserverpb.DeleteRangeRequest) (reason, err error) {
 	w := &t.m.write
-	r := rangeOf(req)
+	span := kv.SpanOf(req.Key, req.RangeEnd)
+	var puts []int
 	for i := range w.changes {
-		if c := &w.changes[i]; c.item.Exists() && r.holds(c.key) {
-			return rpctypes.ErrGRPCDuplicateKey, nil
+		if c := &w.changes[i]; c.puts() && span.Contains(c.key) {
+			puts = append(puts, i)
 		}
 	}
-	if *o, err = t.m.gatherDelete(r, req.PrevKv); err != nil {
+	if len(puts) > 0 && !t.v2 {
+		return rpctypes.ErrGRPCDuplicateKey, nil
+	}
+	*o, err = t.m.gatherDelete(req)
+	if err != nil {
 		return nil, err
+	}
+	for _, put := range puts {
+		c := &w.changes[put]
+		if o.swept != nil {
+			c.replacedBy = len(w.changes) - 1
+			continue
+		}
+		c.replacedBy, _ = w.find(c.key)
+		w.changes[c.replacedBy].follow(c)
 	}
 	if o.prev = t.keep(o.prev); o.swept != nil && req.PrevKv {
 		t.swept = append(t.swept, o.swept.sweep)
@@ -210,7 +266,8 @@ func (t *txn) gatherRange(o *opResponse, req *etcdserverpb.RangeRequest) error {
 	return err
 }
 
-// evaluate reads the range, after the transaction was applied.
+// evaluate reads the range after the transaction was applied. A range that has begun outlasts ctx, because the client
+// cannot repeat a write to get its response.
 func (p *pendingRange) evaluate(ctx context.Context, state *mvcc.State, room int) (*kv.Ranged, error) {
 	if ctx.Err() != nil {
 		return nil, context.Cause(ctx)

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"encoding/binary"
 	"iter"
+	"slices"
 
 	"github.com/cespare/xxhash/v2"
 
@@ -33,6 +34,8 @@ type write struct {
 	bytes int
 	// sweeps counts the changes that are sweeps.
 	sweeps int
+	// recreated is true if the command has deleted a stored key and put it again.
+	recreated bool
 	// kept is true if a response refers to changes, so that the next command must not reuse them.
 	kept bool
 	// index finds the changes of long commands by key.
@@ -43,7 +46,8 @@ type write struct {
 	digest       xxhash.Digest
 }
 
-// change is the put or the delete of one key, or a sweep. The item of a delete has Version 0.
+// change is the put or the delete of one key, or a sweep. The item of a delete has Version 0. prev is the version
+// before the command. It may not exist even for a delete, if the command has created the key.
 type change struct {
 	key        []byte
 	item, prev keyspace.Item
@@ -51,7 +55,16 @@ type change struct {
 	// prevBytes is the encoded size of prev, whose value is dropped if no event needs it.
 	prevBytes int
 	sweep     *sweep // if set, the other fields are empty
+	// replacedBy is the index of the next change of the same key, or 0. A revision has only the last change of each
+	// key. The earlier changes stay in the list for the ranges between them.
+	replacedBy int
 }
+
+// puts reports whether the change is a put that no later change has replaced.
+func (c *change) puts() bool { return c.item.Exists() && c.replacedBy == 0 }
+
+// follow gives a change the previous version of the change that it replaces.
+func (c *change) follow(replaced *change) { c.prev, c.prevBytes = replaced.prev, replaced.prevBytes }
 
 // heldBytes is the memory that the change of an existing key takes until its event is published.
 func heldBytes(prev *keyspace.Item) int { return 2*kv.Size(prev) + changeOverheadBytes }
@@ -70,9 +83,12 @@ func (w *write) begin() {
 		clear(w.changes)
 		w.changes = w.changes[:0]
 	}
-	w.kept, w.index, w.bytes, w.sweeps = false, nil, 0, 0
+	w.kept, w.recreated = false, false
+	w.bytes, w.sweeps = 0, 0
+	w.index = nil
 }
 
+// find returns the index of the last change of a key. It ignores sweeps.
 func (w *write) find(key []byte) (int, bool) {
 	if len(w.changes) > indexAbove {
 		if w.index == nil {
@@ -84,7 +100,7 @@ func (w *write) find(key []byte) (int, bool) {
 		i, ok := w.index[string(key)]
 		return i, ok
 	}
-	for i := range w.changes {
+	for i := len(w.changes) - 1; i >= 0; i-- {
 		if string(w.changes[i].key) == string(key) {
 			return i, true
 		}
@@ -136,13 +152,16 @@ func (m *Machine) commit() {
 	}
 	m.meta.Revision++
 	m.effects.RevisionCount++
-	if m.write.sweeps > 0 || m.room() < 0 {
+	// A gateway's cache needs the previous version of a recreated key, but watchers must not get it with an event
+	// that creates the key. Without the events, the cache drops the key and the watchers read the history.
+	if m.write.sweeps > 0 || m.write.recreated || m.room() < 0 {
 		m.omitEvents()
 	}
 	// The rows come first, because a reader of the keyspace may turn to the rows of its revision.
 	if m.write.sweeps > 0 {
 		m.failed = cmp.Or(m.failed, m.commitSweeps(changes))
 	} else {
+		changes = lastChanges(changes)
 		m.toRows(changes)
 		m.toKeyspace(changes)
 	}
@@ -151,6 +170,16 @@ func (m *Machine) commit() {
 	} else if m.toEvents(changes); m.effects.Bytes > m.heldMax { // room does not count new values
 		m.omitEvents()
 	}
+}
+
+// lastChanges returns the changes that no later change has replaced. It does not modify its argument.
+func lastChanges(changes []change) []change {
+	for i := range changes {
+		if changes[i].replacedBy != 0 {
+			return slices.DeleteFunc(slices.Clone(changes), func(c change) bool { return c.replacedBy != 0 })
+		}
+	}
+	return changes
 }
 
 // omitEvents replaces the events of this call of Apply by a summary of their keys. toRow adds the later keys.
@@ -172,13 +201,21 @@ func (m *Machine) omitEvents() {
 func (m *Machine) toKeyspace(changes []change) {
 	w := m.state.Keyspace.Begin()
 	for i := range changes {
-		if c := &changes[i]; c.item.Exists() {
-			w.Put(c.item)
-		} else {
-			w.Delete(c.key, m.meta.Revision)
-		}
+		c := &changes[i]
+		m.setKey(w, c.key, &c.item, c.prev.Exists())
 	}
 	w.Commit(m.meta.Revision)
+}
+
+// setKey gives a key its new version in the keyspace. The keyspace counts keys by their creations and deletes, so it
+// gets the delete of a recreated key, and no delete of a key that did not exist before the command.
+func (m *Machine) setKey(w *keyspace.Writer, key []byte, it *keyspace.Item, existed bool) {
+	if existed && it.Version <= 1 {
+		w.Delete(key, m.meta.Revision)
+	}
+	if it.Exists() {
+		w.Put(*it)
+	}
 }
 
 // toRows writes the rows of changes without a sweep, and then the revision's history.

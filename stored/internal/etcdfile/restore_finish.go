@@ -41,6 +41,13 @@ type Result struct {
 	Digest string
 }
 
+// SeedID identifies the restored data. It is never 0. Members may be restored by different releases, so the formula must
+// not change.
+func (r Result) SeedID() uint64 {
+	sum := sha256.Sum256(fmt.Appendf(nil, "%d %s", r.Revision, r.Digest))
+	return max(binary.BigEndian.Uint64(sum[:]), 1)
+}
+
 // ReplaceAuth replaces the users, the roles and the authentication settings with those of a snapshot.
 func (r *Restorer) ReplaceAuth(f *File) error {
 	if r.err != nil {
@@ -147,13 +154,19 @@ func (r *Restorer) finish(o FinishOptions) (result Result, err error) {
 	if err == nil {
 		err = r.writeHistory(last)
 	}
+	result = Result{Revision: m.Revision, Keys: m.Keys, Leases: int64(len(r.leases.granted)), Digest: hex.EncodeToString(sum[:digestBytes])}
+	epoch := logid.Epoch(o.Epoch)
+	if err == nil {
+		origin := row.Origin{Origin: logid.Origin{Epoch: epoch, Seed: result.SeedID()}, Written: epoch}
+		err = r.write(row.OriginKey(), origin.Encode())
+	}
 	if err == nil {
 		err = r.write(row.MetaKey(), m.Encode())
 	}
 	if err == nil {
-		err = r.rows.Finish(engine.Position{Log: logid.ID{Epoch: logid.Epoch(o.Epoch)}, Stamp: engine.Stamp(m.Revision)})
+		err = r.rows.Finish(engine.Position{Log: logid.ID{Epoch: epoch}, Stamp: engine.Stamp(m.Revision)})
 	}
-	return Result{Revision: m.Revision, Keys: m.Keys, Leases: int64(len(r.leases.granted)), Digest: hex.EncodeToString(sum[:digestBytes])}, err
+	return result, err
 }
 
 // meta returns the meta row without its hash. The chained hash covers the whole row, so with Shared

@@ -10,6 +10,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"github.com/quartet-kv/quartet/proto/logpb"
 	"github.com/quartet-kv/quartet/proto/storepb"
 )
 
@@ -63,7 +64,7 @@ func TestNotesAreBoundedAndExpire(t *testing.T) {
 
 func TestStatesAreBoundedAndExpire(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		var b Board
+		b := Board{Registered: func() ([]*logpb.Gateway, bool) { return nil, false }}
 		for i := range statesMax + 1 {
 			_, _ = b.Report(t.Context(), &storepb.GatewayState{Name: fmt.Sprint(i)})
 			time.Sleep(time.Millisecond)

@@ -11,7 +11,9 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"github.com/quartet-kv/quartet/proto/logpb"
 	"github.com/quartet-kv/quartet/proto/storepb"
+	"github.com/quartet-kv/quartet/stored/internal/loadboard"
 )
 
 const (
@@ -21,12 +23,16 @@ const (
 	statesMax = 1024
 )
 
-// Board implements the Handover service. The zero value is an empty board.
+// Board implements the Handover service. Report needs Registered.
 type Board struct {
 	storepb.UnimplementedHandoverServer
 
 	// Moving is called with the revision after which moving watchers need their events, unless it is nil.
 	Moving func(through int64)
+	// Registered returns the registered gateways, and false while the store does not serve.
+	Registered func() ([]*logpb.Gateway, bool)
+	// Loads keeps the loads of the reports.
+	Loads loadboard.Board
 
 	mu      sync.Mutex
 	reports map[string]report
@@ -38,8 +44,27 @@ type report struct {
 	received time.Time
 }
 
-// Report replaces the state of one gateway.
-func (b *Board) Report(_ context.Context, state *storepb.GatewayState) (*storepb.ReportStateResponse, error) {
+// Report replaces the state of one gateway, adds its load, and returns the digest of the registrations.
+func (b *Board) Report(ctx context.Context, state *storepb.GatewayState) (*storepb.ReportStateResponse, error) {
+	state = proto.CloneOf(state) // a caller in this process shares the message
+	if state.Load != nil {
+		state.Load.Gateway = state.Name
+		_, _ = b.Loads.Post(ctx, state.Load) // a refused load is missing from quartet top, and the state still counts
+		state.Load = nil
+	}
+	b.keep(state)
+	registered, serves := b.Registered()
+	if !serves {
+		return &storepb.ReportStateResponse{}, nil
+	}
+	var digest uint64
+	for _, g := range registered {
+		digest += uint64(g.Lease)
+	}
+	return &storepb.ReportStateResponse{Registrations: &digest}, nil
+}
+
+func (b *Board) keep(state *storepb.GatewayState) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	if b.reports == nil {
@@ -50,11 +75,10 @@ func (b *Board) Report(_ context.Context, state *storepb.GatewayState) (*storepb
 		oldest := slices.MinFunc(slices.Collect(maps.Values(b.reports)), func(x, y report) int { return x.received.Compare(y.received) })
 		delete(b.reports, oldest.state.Name)
 	}
-	return &storepb.ReportStateResponse{}, nil
 }
 
-// States returns the states that have not expired, each with its age.
-func (b *Board) States(context.Context, *storepb.StatesRequest) (*storepb.StatesResponse, error) {
+// States returns the states that have not expired, each with its age, and the loads on request.
+func (b *Board) States(ctx context.Context, req *storepb.StatesRequest) (_ *storepb.StatesResponse, err error) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	maps.DeleteFunc(b.reports, func(_ string, r report) bool { return time.Since(r.received) > stateTTL })
@@ -64,5 +88,8 @@ func (b *Board) States(context.Context, *storepb.StatesRequest) (*storepb.States
 		state.AgeMs = time.Since(r.received).Milliseconds()
 		resp.States = append(resp.States, state)
 	}
-	return resp, nil
+	if req.GetWithLoads() {
+		resp.Loads, err = b.Loads.List(ctx, &storepb.ListLoadRequest{})
+	}
+	return resp, err
 }

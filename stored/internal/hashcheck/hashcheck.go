@@ -1,16 +1,19 @@
 // Package hashcheck detects a store whose state differs from that of the other members.
 //
-// It compares two hashes, each at its own interval:
+// A comparison covers the positions of the stores and one hash.
 //
-//   - The chained hash. Each revision's hash covers the previous hash and the effects of all commands
-//     since. If two stores have the same hash at a revision, they have applied the whole log up to that
-//     revision identically.
-//   - The hash of all keys. It also detects rows that changed after they were written. Computing it
-//     reads the whole store, so its interval is longer.
+//   - At one log index, all stores have the same revision, compact revision and chained hash. Neither revision ever
+//     decreases, so stores at different indexes can disagree too.
+//   - The chained hash of a revision covers the previous hash and the effects of all commands since. If two stores have
+//     the same hash at a revision, they have applied the whole log up to that revision identically.
+//   - The hash of all keys also detects keys that changed after they were written. Computing it reads the whole store,
+//     so it replaces the chained hash only at a longer interval.
 //
-// Each store requests the hashes of its peers and decides only about itself. If a majority of all
-// members agrees on a different hash, Run returns ErrDiverged, and the store fences itself. If all
-// members respond and no majority agrees, the correct state is unknown, and Run calls Undecided.
+// No hash detects a lease, user or role that changed after it was written, until it affects a command.
+//
+// Each store queries its peers and decides only about itself. If a majority of all members contradicts the store, Run
+// returns ErrDiverged, and the store fences itself. If all members respond and no majority agrees, the correct state is
+// unknown, and Run calls Undecided.
 //
 // The package starts no goroutine.
 package hashcheck
@@ -19,33 +22,74 @@ import (
 	"context"
 	"errors"
 	"log/slog"
+	"slices"
 	"time"
 
 	"github.com/quartet-kv/quartet/services/clock"
 )
 
 // ErrDiverged is returned by Run for a store that a majority contradicts.
-var ErrDiverged = errors.New("the store's hash differs from that of the majority of members")
+var ErrDiverged = errors.New("the store's hash or revision differs from that of the majority of members")
 
-// Answer is what a store says about a revision.
-type Answer struct {
-	Epoch    uint64
-	Revision int64
-	// Compact is part of what is compared when keys are.
-	Compact int64
-	Hash    uint64
+// Position is the state of a store after a log entry.
+type Position struct {
+	Index             uint64
+	Revision, Compact int64
+	// Chain is the chained hash of all commands up to Index. It is 0 for a store of release 0.5.0 or older.
+	Chain uint64
 }
 
-// Comparer of one store.
+// contradicts reports whether p and o cannot result from the same log.
+func (p Position) contradicts(o Position) bool {
+	if p.Index > o.Index {
+		p, o = o, p
+	}
+	if p.Index < o.Index {
+		return p.Revision > o.Revision || p.Compact > o.Compact
+	}
+	return p.Revision != o.Revision || p.Compact != o.Compact || (p.Chain != o.Chain && p.Chain != 0 && o.Chain != 0)
+}
+
+// Hash is the hash of one revision. It is zero if the store has not reached that revision, or has compacted it.
+type Hash struct {
+	Revision int64
+	// Compact is the compact revision if the hash covers it, and 0 otherwise.
+	Compact int64
+	Sum     uint64
+}
+
+// Answer is one store's part of a comparison. All answers belong to the same log.
+type Answer struct {
+	// Positions has one position of a peer. For the local store it has one from before the peers were asked, and one from
+	// afterwards. Together they bound the revision of a peer at any index between them.
+	Positions []Position
+	Hash      Hash
+}
+
+// contradicts reports whether a and o prove that their stores differ.
+func (a Answer) contradicts(o Answer) bool {
+	if a.Hash.Revision == o.Hash.Revision && a.Hash.Compact == o.Hash.Compact && a.Hash.Sum != o.Hash.Sum {
+		return true
+	}
+	return slices.ContainsFunc(a.Positions, func(p Position) bool { return slices.ContainsFunc(o.Positions, p.contradicts) })
+}
+
+// Round holds the answers of one comparison.
+type Round struct {
+	Own Answer
+	// Others omits the stores that do not respond or do not serve. Members counts all members.
+	Others  []Answer
+	Members int
+}
+
+// Comparer compares one store with its peers.
 type Comparer struct {
 	// ChainEvery and KeysEvery are the intervals of the two comparisons; 0 is never.
 	ChainEvery, KeysEvery time.Duration
 	Clock                 clock.Clock
 	Log                   *slog.Logger
-	// Own answers for the latest revision, and Others for the same one; those that
-	// cannot are left out. Members counts all, the own one too.
-	Own    func(ctx context.Context, keys bool) (Answer, error)
-	Others func(ctx context.Context, revision int64, keys bool) (answers []Answer, members int, err error)
+	// Collect queries all stores for the hash of the local store's latest revision. keys selects the hash of all keys.
+	Collect func(ctx context.Context, keys bool) (Round, error)
 	// Undecided is called when no majority agrees.
 	Undecided func(ctx context.Context) error
 }
@@ -82,20 +126,16 @@ func (c *Comparer) ticker(d time.Duration) (<-chan time.Time, func()) {
 }
 
 func (c *Comparer) compare(ctx context.Context, keys bool) error {
-	own, err := c.Own(ctx, keys)
+	r, err := c.Collect(ctx, keys)
 	if err != nil {
 		return err
 	}
-	others, members, err := c.Others(ctx, own.Revision, keys)
-	if err != nil {
-		return err
-	}
-	switch judge(own, others, members) {
+	switch judge(r) {
 	case diverged:
-		c.Log.Error("store hash differs from the majority; fencing the store", "revision", own.Revision, "hash", own.Hash, "others", others)
+		c.Log.Error("store hash differs from the majority; fencing the store", "own", r.Own, "others", r.Others)
 		return ErrDiverged
 	case undecided:
-		c.Log.Error("store hashes differ and no majority agrees; raising the CORRUPT alarm, which blocks all writes", "revision", own.Revision, "hash", own.Hash, "others", others)
+		c.Log.Error("store hashes differ and no majority agrees; raising the CORRUPT alarm, which blocks all writes", "own", r.Own, "others", r.Others)
 		return c.Undecided(ctx)
 	}
 	return nil
@@ -109,29 +149,29 @@ const (
 	undecided
 )
 
-// judge looks at what stores say about one revision.
-func judge(own Answer, others []Answer, members int) verdict {
-	votes := map[uint64]int{own.Hash: 1}
-	heard := 1
-	for _, o := range others {
-		if o.Epoch == own.Epoch && o.Revision == own.Revision && o.Compact == own.Compact {
-			votes[o.Hash]++
-			heard++
+// judge decides about the local store. Only a proven contradiction counts against a store.
+func judge(r Round) verdict {
+	var dissenters []Answer
+	for _, a := range r.Others {
+		if a.contradicts(r.Own) {
+			dissenters = append(dissenters, a)
 		}
 	}
-	if len(votes) == 1 {
+	all := append(slices.Clip(r.Others), r.Own)
+	switch {
+	case len(dissenters) == 0:
+		return unsuspicious
+	case hasMajority(dissenters, r.Members):
+		return diverged
+	case len(all) < r.Members, hasMajority(all, r.Members): // a silent member, the other stores or a later round decides
 		return unsuspicious
 	}
-	for hash, n := range votes {
-		if n > members/2 {
-			if hash == own.Hash {
-				return unsuspicious // the others find out for themselves
-			}
-			return diverged
-		}
-	}
-	if heard < members {
-		return unsuspicious // who is missing may decide it
-	}
 	return undecided
+}
+
+// hasMajority reports whether one of the answers is consistent with so many of them that they are a majority of the members.
+func hasMajority(answers []Answer, members int) bool {
+	return slices.ContainsFunc(answers, func(a Answer) bool {
+		return len(slices.DeleteFunc(slices.Clone(answers), a.contradicts)) > members/2
+	})
 }

@@ -9,7 +9,8 @@ import (
 )
 
 // previewChangesMax limits the pending changes of one look-ahead. Beyond it the lessor waits for the store.
-const previewChangesMax = 1 << 18
+// The cluster simulation lowers it.
+var previewChangesMax = 1 << 18
 
 // Preview reads the committed entries after a view. It calls report with each position that it reaches and with the
 // pending changes since the previous call, until report returns false or ctx ends.

@@ -24,6 +24,10 @@ func LoadView(e engine.Reader) (View, error) {
 	if err != nil {
 		return v, err
 	}
+	v.Origin, err = loadOrigin(e, pos)
+	if err != nil {
+		return v, err
+	}
 	value, _, err := e.Get(row.MetaKey(), pos.Stamp)
 	switch {
 	case errors.Is(err, engine.ErrNotFound) && pos.Stamp == 0:
@@ -56,6 +60,26 @@ func loadHistory(e engine.Reader, pos engine.Position) (logid.History, error) {
 		return unknown, nil
 	}
 	return h, nil
+}
+
+// loadOrigin returns the recorded origin, or else the part of it that the position reveals.
+func loadOrigin(e engine.Reader, pos engine.Position) (logid.Origin, error) {
+	implied := logid.OriginOfStore(nil, pos.Log)
+	value, _, err := e.Get(row.OriginKey(), pos.Stamp)
+	if errors.Is(err, engine.ErrNotFound) {
+		return implied, nil
+	}
+	if err != nil {
+		return implied, fmt.Errorf("origin row: %w", err)
+	}
+	recorded, err := row.DecodeOrigin(value)
+	if err != nil {
+		return implied, fmt.Errorf("%w: %w", engine.ErrCorrupt, err)
+	}
+	if recorded.Written != pos.Log.Epoch {
+		return implied, nil
+	}
+	return recorded.Origin, nil
 }
 
 // loadLineage returns the zero Lineage if the store has none of its epoch.

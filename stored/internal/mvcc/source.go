@@ -2,6 +2,8 @@ package mvcc
 
 import (
 	"bytes"
+	"cmp"
+	"context"
 	"errors"
 	"fmt"
 	"math"
@@ -21,7 +23,8 @@ import (
 // and holds nothing between calls.
 type Snapshot struct {
 	state    *State
-	revision int64 // 0 until it is fixed
+	ctx      context.Context // nil if nothing cancels the reads
+	revision int64           // 0 until it is fixed
 	stamp    engine.Stamp
 	stamped  bool
 	steps    *int // keys that may still be walked; nil is any number
@@ -44,6 +47,23 @@ var ErrLongWalk = errors.New("mvcc: too many keys to scan")
 func (s *Snapshot) Within(steps *int) *Snapshot {
 	s.steps = steps
 	return s
+}
+
+// Until ends the Snapshot's reads with ctx.
+func (s *Snapshot) Until(ctx context.Context) *Snapshot {
+	s.ctx = ctx
+	return s
+}
+
+// Err returns the error that ends the Snapshot's reads, or nil if they may continue. It also ends a sort in kv.Range.
+func (s *Snapshot) Err() error {
+	if s.steps != nil && *s.steps < 0 {
+		return ErrLongWalk
+	}
+	if s.ctx == nil {
+		return nil
+	}
+	return s.ctx.Err()
 }
 
 // ErrNotInMemory ends a read that needs the row store, if the Snapshot is restricted to memory.
@@ -70,16 +90,15 @@ func (s *Snapshot) Transient() *Snapshot {
 	return s
 }
 
-// walk takes n steps; false if there were not as many.
+// walk takes n steps, and reports whether the walk may continue. Otherwise Err has the reason.
 func (s *Snapshot) walk(n int) bool {
-	if s.steps == nil {
-		return true
+	if s.steps != nil {
+		*s.steps -= n
 	}
-	*s.steps -= n
-	return *s.steps >= 0
+	return s.Err() == nil
 }
 
-// keep takes the steps for the bytes of an item, if the caller keeps it. It returns false if there were not as many.
+// keep takes the steps for the bytes of an item, if the caller keeps it. It returns false like walk.
 func (s *Snapshot) keep(it *keyspace.Item) bool {
 	return !s.kept || s.walk((len(it.Key)+len(it.Value))/keptBytesPerStep)
 }
@@ -103,6 +122,10 @@ func (s *Snapshot) fix() {
 
 // Get implements kv.Source.
 func (s *Snapshot) Get(key []byte) (keyspace.Item, error) {
+	err := s.Err()
+	if err != nil {
+		return keyspace.Item{}, err
+	}
 	it, revision, known := s.state.Keyspace.Get(key)
 	if known && s.revision == 0 {
 		s.revision = revision
@@ -111,7 +134,7 @@ func (s *Snapshot) Get(key []byte) (keyspace.Item, error) {
 	if !known || revision != s.revision && it.Mod == 0 {
 		return s.storedGet(key)
 	}
-	err := s.complete(&it, !s.noValues)
+	err = s.complete(&it, !s.noValues)
 	return it, err
 }
 
@@ -163,7 +186,7 @@ func (s *Snapshot) Ascend(lo, hi []byte, want int, each func(*keyspace.Item) boo
 			s.revision = revision
 		}
 		if !s.walk(len(chunk)) {
-			return ErrLongWalk
+			return s.Err()
 		}
 		var it keyspace.Item // a copy, so that the chunk does not keep the values in memory
 		for _, it = range chunk {
@@ -172,7 +195,7 @@ func (s *Snapshot) Ascend(lo, hi []byte, want int, each func(*keyspace.Item) boo
 			}
 			fits := s.keep(&it)
 			if !fits {
-				return ErrLongWalk
+				return s.Err()
 			}
 			if it.Exists() && !each(&it) {
 				return nil
@@ -222,10 +245,7 @@ func (s *Snapshot) walkCount(lo, hi []byte) (n int64, err error) {
 		return 0, err
 	}
 	err = StoredCount(s.state.Rows, lo, hi, s.stamp, func() bool { n++; return s.walk(1) })
-	if err == nil && !s.walk(0) {
-		err = ErrLongWalk
-	}
-	return n, err
+	return n, cmp.Or(err, s.Err())
 }
 
 // locate finds the stamp of the revision. It precedes every read of the row store.
@@ -255,10 +275,7 @@ func (s *Snapshot) storedAscend(lo, hi []byte, each func(*keyspace.Item) bool) e
 		return err
 	}
 	err := StoredAscend(s.state.Rows, lo, hi, s.stamp, func(it *keyspace.Item) bool { return s.walk(1) && s.keep(it) && each(it) })
-	if err == nil && !s.walk(0) {
-		return ErrLongWalk
-	}
-	return err
+	return cmp.Or(err, s.Err())
 }
 
 // StoredGet returns a key as the row store holds it at a stamp.

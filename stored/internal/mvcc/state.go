@@ -34,6 +34,8 @@ type View struct {
 	compacted chan struct{}
 	// History is the history that the position belongs to.
 	History logid.History
+	// Origin is the data with which the store began. It is zero for an empty store.
+	Origin logid.Origin
 	// Lineage describes the applied entries. It may end before the position until the store follows a log.
 	Lineage logid.Lineage
 	// Unconfirmed is true until the position is known to be in the cluster's current log. The store then covers
@@ -91,14 +93,14 @@ func (s *State) Publish(v View) {
 }
 
 // Wait returns a view that covers a log position and a revision. The zero position requires nothing. Wait returns
-// errs.ErrNotReady when ctx ends, or at once if the position is of an earlier epoch.
+// errs.ErrNotReady when ctx ends, or at once if the position is of an earlier epoch or the store has passed it on another path.
 func (s *State) Wait(ctx context.Context, at logid.ID, revision int64) (*View, error) {
 	for {
 		v := s.View()
 		if v.reached(at, revision) {
 			return v, nil
 		}
-		if !at.IsZero() && v.Log.Epoch > at.Epoch {
+		if !at.IsZero() && (v.Log.Epoch > at.Epoch || (v.Log.Covers(at) && !v.descendsFrom(at))) {
 			return nil, errs.ErrNotReady
 		}
 		select {
@@ -116,10 +118,10 @@ func (v *View) reached(at logid.ID, revision int64) bool {
 	return (at.IsZero() || !v.Unconfirmed && v.Log.Covers(at) && v.descendsFrom(at)) && v.Revision >= revision
 }
 
-// descendsFrom reports false if the store has applied another entry than at. Its position alone proves nothing, because
+// descendsFrom reports false if the store may have applied another entry than at. Its position alone proves nothing, because
 // the cluster may have abandoned it.
 func (v *View) descendsFrom(at logid.ID) bool {
-	return logid.LineageAt(at).Compare(v.Lineage) != logid.Diverged
+	return !v.Lineage.Strays(logid.LineageAt(at))
 }
 
 // At returns the position of the view, with the ID of its leadership.
@@ -235,6 +237,15 @@ func (s *State) Intact(revision int64) error {
 // and below ask for the present one.
 func (v *View) CheckRevision(revision int64) error {
 	return CheckRevision(revision, v.Revision, v.Compact)
+}
+
+// CheckTxnRevision is CheckRevision for a range in a transaction. There etcd also compares a negative revision with the
+// compact revision, which is -1 before the first compaction.
+func CheckTxnRevision(asked, present, compact int64) error {
+	if asked < 0 && asked < compact {
+		return rpctypes.ErrGRPCCompacted
+	}
+	return CheckRevision(asked, present, compact)
 }
 
 // CheckRevision compares an asked revision with the present and the compact

@@ -1,8 +1,10 @@
 package mvcc
 
 import (
+	"errors"
 	"testing"
 
+	"github.com/quartet-kv/quartet/services/errs"
 	"github.com/quartet-kv/quartet/services/logid"
 	"github.com/quartet-kv/quartet/stored/internal/row"
 )
@@ -38,5 +40,23 @@ func TestLaterTermCoversOnlyItsOwnPast(t *testing.T) {
 	if !s.Reached(logid.ID{Epoch: 1, Index: 40, Term: 2, Leadership: 20}, 0) || s.Reached(logid.ID{Epoch: 1, Index: 40, Term: 3}, 0) ||
 		s.Reached(logid.ID{Epoch: 1, Index: 60, Term: 9, Leadership: 91}, 0) {
 		t.Error("the store must cover its own entries, and none of another term or leadership")
+	}
+}
+
+// After a rollback, a store that has kept running is ahead of every read index, in both its index and its term.
+func TestWaitRefusesAPositionBeforeTheLineage(t *testing.T) {
+	v := View{Lineage: logid.Lineage{}.Append(150, 9, 90).Append(200, 9, 90)}
+	v.Log = logid.ID{Epoch: 1, Index: 200, Term: 9}
+	s := New(nil, nil, v)
+	for at, want := range map[logid.ID]error{
+		{Epoch: 1, Index: 100, Term: 4, Leadership: 40}: errs.ErrNotReady,
+		{Epoch: 1, Index: 100, Term: 9, Leadership: 91}: errs.ErrNotReady,
+		{Epoch: 1, Index: 100, Term: 9, Leadership: 90}: nil,
+		{Epoch: 1, Index: 100}:                          nil,
+	} {
+		_, err := s.Wait(t.Context(), at, 0)
+		if !errors.Is(err, want) {
+			t.Errorf("Wait for %+v returned %v, want %v", at, err, want)
+		}
 	}
 }

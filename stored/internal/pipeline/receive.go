@@ -95,7 +95,8 @@ func (r *receiver) follow(running context.Context, at int) (got bool, err error)
 		return false, err
 	}
 	start := &consensuspb.DeliverStart{After: r.after.Proto(), Store: r.Store, ClusterId: r.cluster, Own: at == 0}
-	start.Lineage = r.State.View().Lineage.Proto()
+	view := r.State.View()
+	start.Lineage, start.Origin = view.Lineage.Proto(), view.Origin.Proto()
 	if r.history.Epoch == r.after.Epoch {
 		start.History = r.history.ID
 	}

@@ -31,6 +31,8 @@ type Publisher struct {
 	Log     *slog.Logger
 	Batches prometheus.Counter // published
 	Failed  prometheus.Counter // and those that went nowhere
+	// ChangedKeys summarizes the keys that have changed after a position, up to a revision.
+	ChangedKeys func(ctx context.Context, since bus.Position, through int64) (*buspb.KeySummary, error)
 }
 
 // Run publishes to the bus while the store is told to, until ctx ends. What was
@@ -113,8 +115,7 @@ func (p *Publisher) publish(ctx context.Context, b *buspb.Batch, o *outage) {
 	}
 }
 
-// Follow sends every batch after the caller's position. A caller without a position first receives the
-// current state.
+// Follow sends every batch after the position req.After. Without that position, it begins with firstBatch.
 func (p *Publisher) Follow(req *storepb.FollowRequest, g grpc.ServerStreamingServer[buspb.Batch]) error {
 	ctx := g.Context()
 	after := logid.FromProto(req.After)
@@ -123,7 +124,8 @@ func (p *Publisher) Follow(req *storepb.FollowRequest, g grpc.ServerStreamingSer
 	v := p.Ring.after(after.Index)
 	if after.IsZero() {
 		after = logid.FromProto(v.end.At)
-		if err := g.Send(v.end); err != nil {
+		err := g.Send(p.firstBatch(ctx, req, v.end))
+		if err != nil {
 			return err
 		}
 	}
@@ -161,4 +163,22 @@ func (p *Publisher) Follow(req *storepb.FollowRequest, g grpc.ServerStreamingSer
 			return ctx.Err()
 		}
 	}
+}
+
+// firstBatch returns a batch that leads from req.Since to the heartbeat end, with a summary of the keys in between. If
+// the caller has not asked for that, or the history cannot provide it, firstBatch returns end.
+func (p *Publisher) firstBatch(ctx context.Context, req *storepb.FollowRequest, end *buspb.Batch) *buspb.Batch {
+	since := bus.Position{At: logid.FromProto(req.Since), Revision: req.SinceRevision}
+	if since.At.IsZero() || uint64(since.At.Index) >= end.At.GetIndex() {
+		return end
+	}
+	keys, err := p.ChangedKeys(ctx, since, end.Revision)
+	if err != nil {
+		p.Log.Debug("summarizing a gap in a gateway's change feed failed; the gateway resets its feed", "revision", since.Revision, "err", err)
+		return end
+	}
+	b := bus.ToPull(end)
+	b.PrevIndex, b.PrevRevision = uint64(since.At.Index), since.Revision
+	b.Omitted = keys
+	return b
 }

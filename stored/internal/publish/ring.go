@@ -5,6 +5,7 @@ import (
 	"sync/atomic"
 
 	"github.com/quartet-kv/quartet/proto/buspb"
+	"github.com/quartet-kv/quartet/services/bus"
 	"github.com/quartet-kv/quartet/services/invariant"
 	"github.com/quartet-kv/quartet/services/logid"
 )
@@ -86,7 +87,8 @@ func (r *Ring) join(index logid.Index) (received *atomic.Uint64, leave func()) {
 	}
 }
 
-// trimLocked drops the oldest batches that exceed a limit. It keeps the last batch.
+// trimLocked drops the oldest batches that exceed a limit, but keeps the last batch. A batch that fills half of the ring
+// may be dropped before any gateway has fetched it, so it first shrinks to a summary.
 func (r *Ring) trimLocked() {
 	received := r.mu.end.At.GetIndex()
 	for follower := range r.mu.followers {
@@ -94,14 +96,33 @@ func (r *Ring) trimLocked() {
 	}
 	cut := 0
 	for r.mu.bytes > r.bytesKept && cut < len(r.mu.entries)-1 {
-		if r.mu.bytes <= r.bytesMax && r.mu.entries[cut].batch.At.Index > received {
+		oldest := &r.mu.entries[cut]
+		if r.mu.bytes <= r.bytesMax && oldest.batch.At.Index > received {
 			break
 		}
-		r.mu.bytes -= r.mu.entries[cut].bytes
-		r.mu.entries[cut] = ringEntry{}
+		r.mu.bytes -= oldest.bytes
+		if oldest.bytes > r.bytesMax/2 && oldest.batch.Omitted == nil {
+			*oldest = summarize(oldest.batch)
+			r.mu.bytes += oldest.bytes
+			continue
+		}
+		*oldest = ringEntry{}
 		cut++
 	}
 	r.mu.entries = r.mu.entries[cut:]
+}
+
+// summarize returns an entry for a copy of b that has a summary of the keys in place of the events.
+func summarize(b *buspb.Batch) ringEntry {
+	keys := bus.NewSummarizer()
+	for _, r := range b.Revisions {
+		for _, e := range r.Events {
+			keys.Add(e.Key)
+		}
+	}
+	summary := bus.ToPull(b)
+	summary.Omitted = keys.Summary()
+	return ringEntry{summary, bus.SizeOf(summary) + batchOverheadBytes}
 }
 
 // heartbeat says the state after b, and nothing else.

@@ -17,6 +17,7 @@
 //  4. At most half of the cores run scans, and a scan releases its slot while it sends a chunk. In
 //     addition, at most wholeMax large reads of other kinds run at a time, and one long small read for each core.
 //  5. A finished result does not wait for the evaluation of another read on a worker.
+//  6. A read ends with its caller: a scan with its call, and a queued or running small read when a batch cancels it.
 //
 // # Goroutines
 //

@@ -1,6 +1,7 @@
 package read
 
 import (
+	"cmp"
 	"context"
 	"errors"
 
@@ -23,15 +24,16 @@ var (
 	errNotInline = errors.New("quartet: the read needs a worker")
 )
 
-// budget is what one read may take: bytes of its answer, and keys that are walked for it.
+// budget limits one read: its duration, the bytes of its result, and the keys that it visits.
 type budget struct {
+	ctx         context.Context
 	bytes, keys int
 	inline      bool // the read must not use the row store, or visit more than one key
 }
 
 // snapshot returns the state at a revision, limited by the budget.
 func (s *Server) snapshot(revision int64, b *budget) *mvcc.Snapshot {
-	return s.state.At(revision).Within(&b.keys).InMemory(b.inline)
+	return s.state.At(revision).Until(b.ctx).Within(&b.keys).InMemory(b.inline)
 }
 
 // evaluateInline evaluates a read that needs at most one key and no disk. It returns false for any other read.
@@ -39,7 +41,7 @@ func (s *Server) evaluateInline(ctx context.Context, r *storepb.ReadRequest, res
 	if r.Kind == storepb.ReadRequest_TXN || r.Kind == storepb.ReadRequest_LEASE {
 		return false
 	}
-	err := s.answerRead(r, &budget{bytes: SmallBytesMax, inline: true}, result)
+	err := s.answerRead(r, &budget{ctx: ctx, bytes: SmallBytesMax, inline: true}, result)
 	if errors.Is(err, errNotInline) || errors.Is(err, mvcc.ErrNotInMemory) {
 		return false
 	}
@@ -52,7 +54,7 @@ func (s *Server) evaluate(ctx context.Context, r *storepb.ReadRequest) *storepb.
 	result := &storepb.ReadResult{}
 	err := ctx.Err()
 	if err == nil {
-		err = s.answerRead(r, &budget{bytes: SmallBytesMax, keys: shortKeysMax}, result)
+		err = s.answerRead(r, &budget{ctx: ctx, bytes: SmallBytesMax, keys: shortKeysMax}, result)
 	}
 	if errors.Is(err, mvcc.ErrLongWalk) {
 		err = s.answerLong(ctx, r, result)
@@ -68,7 +70,7 @@ func (s *Server) answerLong(ctx context.Context, r *storepb.ReadRequest, result 
 	case <-ctx.Done():
 		return ctx.Err()
 	}
-	return s.answerRead(r, &budget{bytes: SmallBytesMax, keys: smallKeysMax}, result)
+	return s.answerRead(r, &budget{ctx: ctx, bytes: SmallBytesMax, keys: smallKeysMax}, result)
 }
 
 // finish adds the read's ID and the error of its evaluation to a result.
@@ -170,84 +172,46 @@ func (s *Server) ranged(req *etcdserverpb.RangeRequest, b *budget) (*kv.Ranged, 
 
 // Numbers of fields of the responses that are put together here.
 const (
-	fieldOpRange        = 1 // of ResponseOp
-	fieldTxnSucceeded   = 2
-	fieldTxnResponses   = 3
-	fieldLeaseID        = 2
-	fieldLeaseTTL       = 3
-	fieldLeaseGranted   = 4
-	fieldLeaseKeys      = 5
-	ttlOfNone           = -1
-	opAndHeaderBytesMax = 64
+	fieldLeaseID      = 2
+	fieldLeaseTTL     = 3
+	fieldLeaseGranted = 4
+	fieldLeaseKeys    = 5
+	ttlOfNone         = -1
 )
 
-// evaluateTxn answers a transaction of ranges, all at one revision.
+// evaluateTxn evaluates a transaction of ranges. Its comparisons and its ranges without a revision read one revision.
 func (s *Server) evaluateTxn(body []byte, b *budget, result *storepb.ReadResult) error {
 	var req etcdserverpb.TxnRequest
 	if err := proto.Unmarshal(body, &req); err != nil {
 		return errMalformed
 	}
-	snapshot := s.snapshot(0, b)
-	result.Revision = snapshot.Revision()
-	choices, err := mvcc.Choose(snapshot, &req)
-	if err == nil {
-		err = s.state.Intact(result.Revision)
-	}
-	if err != nil {
-		return err
-	}
-	ranges, err := s.checkRanges(choices.Branch(&req), result.Revision)
-	if err != nil {
-		return err
-	}
-	var out []byte
-	if choices.Succeeded {
-		out = kv.AppendInt(out, fieldTxnSucceeded, 1)
-	}
-	for _, r := range ranges {
-		src := snapshot
-		if r.Revision > 0 {
-			src = s.snapshot(r.Revision, b)
-		}
-		answer, err := kv.Range(src.For(r), r, max(b.bytes-len(out), 1))
-		if err == nil {
-			err = s.state.Intact(src.Revision())
-		}
-		if err != nil {
-			return err
-		}
-		if answer.Large {
-			return errLarge
-		}
-		response := answer.AppendBody(kv.AppendHeader(nil, result.Revision))
-		op := kv.AppendMessage(make([]byte, 0, len(response)+opAndHeaderBytesMax), fieldOpRange, response)
-		out = kv.AppendMessage(out, fieldTxnResponses, op)
-	}
-	result.Body = out
-	s.metrics.Ranges.Add(float64(len(ranges)))
-	if len(ranges) > 1 {
-		s.metrics.Txns.Inc()
-	}
-	return nil
-}
-
-// checkRanges returns the operations of the chosen branch.
-func (s *Server) checkRanges(ops []*etcdserverpb.RequestOp, revision int64) ([]*etcdserverpb.RangeRequest, error) {
-	ranges := make([]*etcdserverpb.RangeRequest, 0, len(ops))
-	for _, op := range ops {
-		r := op.GetRequestRange()
+	present := s.snapshot(0, b)
+	result.Revision = present.Revision()
+	oldest := result.Revision
+	txn, err := kv.ReadTxn(present, &req, b.bytes, func(r *etcdserverpb.RangeRequest) (kv.Source, error) {
 		if r == nil {
 			return nil, errNotARead
 		}
-		if err := kv.CheckRange(r); err != nil {
-			return nil, err
+		src := present
+		if r.Revision > 0 {
+			src = s.snapshot(r.Revision, b)
+			oldest = min(oldest, r.Revision)
 		}
-		if err := mvcc.CheckRevision(r.Revision, revision, s.state.View().Compact); err != nil {
-			return nil, err
-		}
-		ranges = append(ranges, r)
+		return src.For(r), cmp.Or(kv.CheckRange(r), mvcc.CheckTxnRevision(r.Revision, result.Revision, s.state.View().Compact))
+	})
+	err = cmp.Or(err, s.state.Intact(oldest))
+	if err != nil {
+		return err
 	}
-	return ranges, nil
+	if txn.Large {
+		return errLarge
+	}
+	result.Body = txn.Encode(result.Revision)
+	s.metrics.Ranges.Add(float64(len(txn.Ranges)))
+	if len(txn.Ranges) > 1 {
+		s.metrics.Txns.Inc()
+	}
+	return nil
 }
 
 // evaluateAlarms lists the raised alarms of the asked type.

@@ -62,9 +62,11 @@ func (s *Server) sendWhole(r *storepb.ReadRequest, g grpc.ServerStreamingServer[
 		return g.Context().Err()
 	}
 	var result storepb.ReadResult
-	if err := s.answerRead(r, &budget{bytes: wholeBytesMax, keys: math.MaxInt}, &result); errors.Is(err, errLarge) {
+	err := s.answerRead(r, &budget{ctx: g.Context(), bytes: wholeBytesMax, keys: math.MaxInt}, &result)
+	if errors.Is(err, errLarge) {
 		return errs.ErrAnswerTooLarge
-	} else if err != nil {
+	}
+	if err != nil {
 		return err
 	}
 	for piece := range slices.Chunk(result.Body, ChunkBytesDefault) {
@@ -105,7 +107,7 @@ type chunker struct {
 }
 
 func (c *chunker) run(r *etcdserverpb.RangeRequest) error {
-	c.src = c.server.state.At(max(0, r.Revision)).For(r)
+	c.src = c.server.state.At(max(0, r.Revision)).Until(c.ctx).For(r)
 	if r.Revision <= 0 {
 		c.revision = c.src.Revision()
 	}

@@ -30,6 +30,7 @@ func (s *Server) Read(ctx context.Context, g storepb.Store_ReadServer) error {
 	ctx, cancel := context.WithCancel(ctx)
 	st := &stream{server: s, ctx: ctx, cancel: cancel, grpc: g, waiting: make(chan struct{}, waitingMax)}
 	st.workers.stream = st
+	st.workers.mu.cancels = make(map[uint64]context.CancelFunc)
 	defer st.goroutines.Wait()
 	defer cancel()
 	err := receive.Each(g, st.onBatch)
@@ -45,6 +46,9 @@ func (s *Server) Read(ctx context.Context, g storepb.Store_ReadServer) error {
 func (st *stream) onBatch(batch *storepb.ReadBatch) error {
 	if err := st.ctx.Err(); err != nil {
 		return err
+	}
+	for _, id := range batch.Canceled {
+		st.workers.cancel(id)
 	}
 	if !st.server.state.Reached(minPosition(batch), batch.MinRevision) {
 		err := st.beginWaiting()

@@ -1,6 +1,7 @@
 package read
 
 import (
+	"context"
 	"sync"
 
 	"github.com/quartet-kv/quartet/proto/storepb"
@@ -20,6 +21,8 @@ type workers struct {
 		queue    [][]*storepb.ReadRequest
 		count    int  // workers, including the one that is starting
 		starting bool // a worker has not begun to run
+		// cancels has an entry for each queued or running read that is not canceled. It is nil while the read is queued.
+		cancels map[uint64]context.CancelFunc
 
 		results     []*storepb.ReadResult // not sent yet
 		resultBytes int
@@ -30,7 +33,20 @@ type workers struct {
 func (w *workers) add(reads []*storepb.ReadRequest) {
 	w.mu.Lock()
 	w.mu.queue = append(w.mu.queue, reads)
+	for _, r := range reads {
+		w.mu.cancels[r.Id] = nil
+	}
 	w.unlockAndGrow()
+}
+
+// cancel ends a queued or running read. It ignores any other ID.
+func (w *workers) cancel(id uint64) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if cancel := w.mu.cancels[id]; cancel != nil {
+		cancel()
+	}
+	delete(w.mu.cancels, id)
 }
 
 // unlockAndGrow releases the lock, and starts a worker if queued reads need one.
@@ -88,9 +104,16 @@ func (w *workers) evaluateLocked() {
 		w.mu.queue = w.mu.queue[1:]
 		w.stream.endWaiting()
 	}
+	ctx, cancel := context.WithCancel(w.stream.ctx)
+	defer cancel()
+	if _, wanted := w.mu.cancels[reads[0].Id]; !wanted {
+		cancel()
+	}
+	w.mu.cancels[reads[0].Id] = cancel
 	w.unlockAndGrow()
-	result := w.stream.server.evaluate(w.stream.ctx, reads[0])
+	result := w.stream.server.evaluate(ctx, reads[0])
 	w.mu.Lock()
+	delete(w.mu.cancels, reads[0].Id)
 	w.mu.results = append(w.mu.results, result)
 	w.mu.resultBytes += len(result.Body)
 }

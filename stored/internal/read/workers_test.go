@@ -2,6 +2,7 @@ package read
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"log/slog"
 	"strings"
@@ -41,6 +42,7 @@ type remoteStream struct {
 	server  *Server
 	gate    *gate
 	cancel  context.CancelFunc
+	lastID  uint64
 	batches chan *storepb.ReadBatch
 	results chan *storepb.ReadResult
 }
@@ -95,7 +97,8 @@ func (r *remoteStream) send(reads ...proto.Message) []*storepb.ReadResult {
 		if _, ok := m.(*etcdserverpb.TxnRequest); ok {
 			kind = storepb.ReadRequest_TXN
 		}
-		batch.Reads = append(batch.Reads, &storepb.ReadRequest{Kind: kind, Body: body})
+		r.lastID++
+		batch.Reads = append(batch.Reads, &storepb.ReadRequest{Id: r.lastID, Kind: kind, Body: body})
 	}
 	r.batches <- batch
 	return r.receive()
@@ -227,4 +230,85 @@ func TestSortOfManyBytesIsNotASmallRead(t *testing.T) {
 			t.Error("the store sorted 256 MiB in a small read")
 		}
 	})
+}
+
+func TestCanceledReadsEndWhileTheyWait(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := openStream(t, 64<<10)
+		r.server.long = make(chan struct{}) // every long read waits for a slot
+		reads := r.server.workersMax + 2
+		for range reads {
+			r.send(txnOf(sortByValue, 2))
+		}
+		r.batches <- &storepb.ReadBatch{Canceled: []uint64{r.lastID, r.lastID - 1, 1, r.lastID + 1}}
+		results := r.receive()
+		if len(results) != 3 || results[0].Error == "" {
+			t.Errorf("got %v, want errors for one running and two queued reads", results)
+		}
+		results = r.send(listLong)
+		if len(results) != 1 || results[0].Error != "" {
+			t.Errorf("a later read with a canceled ID returned %v", results)
+		}
+		r.cancel()
+	})
+}
+
+// leavingCaller is a context that reports a cancellation once it has been checked some times.
+type leavingCaller struct {
+	context.Context
+	checks, chunks int
+}
+
+func (c *leavingCaller) Err() error {
+	c.checks--
+	if c.checks < 0 {
+		return context.Canceled
+	}
+	return nil
+}
+
+type leavingStream struct {
+	grpc.ServerStream
+	caller *leavingCaller
+}
+
+func (s leavingStream) Context() context.Context { return s.caller }
+
+func (s leavingStream) Send(*storepb.ScanChunk) error {
+	s.caller.chunks++
+	return nil
+}
+
+func TestScanEndsWithItsCaller(t *testing.T) {
+	encode := func(m proto.Message) []byte {
+		body, err := proto.Marshal(m)
+		must(t, err)
+		return body
+	}
+	whole := func(txn *etcdserverpb.TxnRequest) *storepb.ScanRequest {
+		return &storepb.ScanRequest{Read: &storepb.ReadRequest{Kind: storepb.ReadRequest_TXN, Body: encode(txn)}}
+	}
+	compare := &etcdserverpb.Compare{Key: listLong.Key, RangeEnd: listLong.RangeEnd, Result: etcdserverpb.Compare_GREATER}
+	for name, c := range map[string]struct {
+		scan   *storepb.ScanRequest
+		checks int
+	}{
+		"get":         {&storepb.ScanRequest{Range: encode(getLong)}, 0},
+		"list":        {&storepb.ScanRequest{Range: encode(listLong)}, 0},
+		"walk":        {&storepb.ScanRequest{Range: encode(sortByValue)}, 10},
+		"sort":        {&storepb.ScanRequest{Range: encode(sortByValue)}, 45}, // the walk checks once for each key
+		"transaction": {whole(txnOf(sortByValue, 128)), 500},
+		"comparison":  {whole(&etcdserverpb.TxnRequest{Compare: []*etcdserverpb.Compare{compare}}), 0},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			r := openStream(t, 1)
+			close(r.gate.open)
+			r.server.metrics.Scans = r.server.metrics.Reads
+			caller := &leavingCaller{Context: t.Context(), checks: c.checks}
+			err := r.server.Scan(c.scan, leavingStream{caller: caller})
+			if !errors.Is(err, context.Canceled) || caller.chunks > 0 {
+				t.Errorf("%s: the scan sent %d chunks and returned %v", name, caller.chunks, err)
+			}
+		})
+	}
 }

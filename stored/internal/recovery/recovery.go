@@ -16,6 +16,8 @@
 //  7. A corrupt store prefers a copy to a replay of the log, because a replay leaves old files for an operator.
 //  8. A store that conflicts with committed entries is fenced and copies another store. The only member of a cluster
 //     refuses to start instead, because its store is then the newest copy.
+//  9. A store that began with other data than its log is in the wrong place, and is not fenced. It copies another store
+//     if a quorum of other members has the log's data, and keeps its files.
 package recovery
 
 import (
@@ -66,6 +68,7 @@ func (f Fault) NeedsCluster(fenced bool) bool {
 type Store struct {
 	Cluster uint64
 	History logid.History
+	Origin  logid.Origin
 	Index   logid.Index
 }
 
@@ -75,8 +78,8 @@ type Log struct {
 	History logid.History
 	// First and Last are the bounds of the entries that the log has.
 	First, Last logid.Index
-	// Restored is true if the log began with data that is in none of its entries.
-	Restored bool
+	// Origin is the data that precedes the log's entries.
+	Origin logid.Origin
 	// Members counts all members, and Voters those that vote.
 	Members, Voters int
 	// OldRelease is true if a member runs a release without automatic repairs.
@@ -181,7 +184,7 @@ type Decision struct {
 	Action Action
 	// Keep is true if the files of the replaced store must stay on the disk.
 	Keep bool
-	// Reason explains Wait and Refuse to an operator. For Fence it replaces the text of the fault, unless it is empty.
+	// Reason explains Wait and Refuse to an operator. For Fence and Copy it replaces the text of the fault, unless it is empty.
 	Reason string
 	// NeedsOperator marks a Wait that the other members cannot end. Queued marks a Wait for another repair.
 	NeedsOperator, Queued bool
@@ -206,11 +209,14 @@ func Decide(e *Evidence) Decision {
 	store, log := &e.Store, e.Log
 	// Only an operator starts a later epoch.
 	superseded := log.History.Epoch > store.History.Epoch
+	otherHistory := !superseded && log.History.Differs(store.History)
 	switch {
 	case store.Cluster != 0 && log.Cluster != 0 && store.Cluster != log.Cluster:
 		return refuse("the store belongs to cluster %x, but the Raft log belongs to cluster %x; %s: check --member-consensus and --data-dir",
 			store.Cluster, log.Cluster, keptAdvice)
-	case !superseded && log.History.Differs(store.History):
+	case e.Fault == Mismatch && store.Origin.Differs(log.Origin) && (store.Index == 0 || !otherHistory):
+		return decideOtherOrigin(e)
+	case otherHistory:
 		return refuse("the store and its member's log have a different history, %s and %s; %s: check --member-consensus and --data-dir",
 			store.History, log.History, keptAdvice)
 	case e.Fault == Mismatch && !superseded && !e.Fenced && log.Members <= 1:
@@ -227,6 +233,24 @@ func Decide(e *Evidence) Decision {
 		return decideFenced(e)
 	}
 	return decideCopy(e)
+}
+
+// decideOtherOrigin applies rule 9.
+func decideOtherOrigin(e *Evidence) Decision {
+	const remedy = "%s; %s. To continue with the log's data, put back the store that belongs to the log, or move this store away if " +
+		"another member has that data. To continue from a snapshot or a backup, restore the store and the log of every member, with --replace"
+	found := fmt.Sprintf("the store began with %s, but its member's Raft log began with %s", e.Store.Origin, e.Log.Origin)
+	switch {
+	case e.Log.Members == 1:
+		return refuse(remedy, found, keptAdvice)
+	case e.VotingSources <= e.Log.Voters/2:
+		return wait(remedy, found+", and the other members are not a healthy quorum", keptAdvice)
+	}
+	d := decideCopy(e)
+	if d.Action == Copy {
+		d.Reason = found
+	}
+	return d
 }
 
 // decideFenced chooses between the local repairs and a copy.
@@ -251,7 +275,7 @@ func decideFenced(e *Evidence) Decision {
 	case reached == 0 || reached > log.Last: // the log may lack entries that the store has applied
 	case damage.Resume.Epoch == log.History.Epoch && log.First <= damage.Resume.Index+1 && untried(Rewind):
 		return Decision{Action: Rewind, Keep: true}
-	case e.Store.History == log.History && log.First == 1 && !log.Restored && untried(Replay):
+	case e.Store.History == log.History && log.First == 1 && log.Origin.Epoch <= 1 && untried(Replay):
 		return Decision{Action: Replay, Keep: true}
 	}
 	if damage.Failure != "" {

@@ -23,6 +23,15 @@ func TestDecide(t *testing.T) {
 	obsolete := func(e *Evidence) { e.Damage.Obsolete = true }
 	covered := func(e *Evidence) { e.Damage.Resume, e.Log.First = logid.ID{Epoch: 1, Index: 50}, 51 }
 	tried := func(a ...Action) func(*Evidence) { return func(e *Evidence) { e.Damage.Tried = a } }
+	// restored is a store that has applied no entry, beside a log that began with other data.
+	restored := func(log logid.Origin) func(*Evidence) {
+		return func(e *Evidence) {
+			e.Store = Store{History: logid.History{Epoch: 2}, Origin: logid.Origin{Epoch: 2, Seed: 5}}
+			e.Log.Origin, e.Log.History.Epoch = log, log.Epoch
+		}
+	}
+	besideEmpty, besideOther := restored(logid.Origin{Epoch: 1}), restored(logid.Origin{Epoch: 2, Seed: 6})
+	beforeRestore := func(e *Evidence) { e.Store.Origin.Epoch, e.Log.Origin.Epoch = 1, 2 }
 	type changes = []func(*Evidence)
 	for name, c := range map[string]struct {
 		fault   Fault
@@ -31,6 +40,14 @@ func TestDecide(t *testing.T) {
 		keep    bool
 		reason  string
 	}{
+		"restored, log began empty":         {Mismatch, changes{besideEmpty}, Copy, true, "began with no data"},
+		"restored, alone":                   {Mismatch, changes{besideEmpty, alone}, Refuse, false, "--replace"},
+		"restored, no quorum":               {Mismatch, changes{besideEmpty, minority}, Wait, false, "move this store away"},
+		"restored, room for one":            {Mismatch, changes{besideEmpty, free(200)}, Wait, false, "too small"},
+		"another restore":                   {Mismatch, changes{besideOther, first(1)}, Copy, true, "seed ID 6"},
+		"another restore, alone":            {Mismatch, changes{besideOther, alone}, Refuse, false, "seed ID 5"},
+		"store from before the restore":     {Mismatch, changes{later, beforeRestore, first(1)}, Copy, true, "restored data"},
+		"from before the restore, alone":    {Mismatch, changes{later, beforeRestore, first(1), alone}, Refuse, false, "put back"},
 		"slow start":                        {SlowStart, changes{silent}, Open, false, ""},
 		"bad index":                         {BadIndex, changes{silent}, Rebuild, false, ""},
 		"corrupt":                           {Corrupt, changes{silent}, Fence, false, ""},
@@ -48,7 +65,7 @@ func TestDecide(t *testing.T) {
 		"covered, short log":                {Corrupt, changes{fenced, covered, alone, func(e *Evidence) { e.Damage.Reached = 401 }}, Wait, false, "salvage"},
 		"whole log":                         {Corrupt, changes{fenced, alone, first(1)}, Replay, true, ""},
 		"whole log, all failed":             {Corrupt, changes{fenced, covered, alone, first(1), tried(Rewind, Replay)}, Wait, false, "salvage"},
-		"whole log, restored":               {Corrupt, changes{fenced, alone, first(1), func(e *Evidence) { e.Log.Restored = true }}, Wait, false, "salvage"},
+		"whole log, restored":               {Corrupt, changes{fenced, alone, first(1), func(e *Evidence) { e.Log.Origin.Epoch = 2 }}, Wait, false, "salvage"},
 		"whole log, unknown history":        {Corrupt, changes{fenced, alone, first(1), func(e *Evidence) { e.Store.History.ID = 0 }}, Wait, false, "salvage"},
 		"whole log, diverged":               {Diverged, changes{fenced, alone, first(1)}, Wait, false, "salvage"},
 		"intact again, alone":               {Corrupt, changes{fenced, alone, func(e *Evidence) { e.Damage.Intact = true }}, Verify, false, ""},

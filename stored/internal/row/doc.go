@@ -4,6 +4,7 @@
 //	m                        meta: the revision and the totals of the state
 //	mc                       the latest compaction; see Compaction
 //	mh                       the epoch and the history ID of the followed log
+//	mo                       the origin: the data from which the followed log began
 //	k <key>                  an encoded mvccpb.KeyValue
 //	h <revision>             history: the revision's stamp, the chained hash, and the
 //	                         changed keys in order

@@ -167,6 +167,32 @@ func DecodeLineageEnd(b []byte) (logid.Epoch, logid.Index, error) {
 	return epoch, index, r.end("end of the lineage")
 }
 
+// OriginKey is the key of the row that holds the store's logid.Origin. See HistoryIDKey for why it is a separate row.
+func OriginKey() []byte { return []byte{PrefixMeta, 'o'} }
+
+// Origin is the value of the row at OriginKey.
+type Origin struct {
+	logid.Origin
+	// Written is the store's epoch when it wrote the row. Releases up to 0.5.0 enter a later epoch without checking the
+	// origin, so the row is valid only in this epoch.
+	Written logid.Epoch
+}
+
+// Encode returns the value of the row.
+func (o Origin) Encode() []byte {
+	b := binary.AppendUvarint(nil, uint64(o.Written))
+	b = binary.AppendUvarint(b, uint64(o.Epoch))
+	return binary.AppendUvarint(b, o.Seed)
+}
+
+// DecodeOrigin reads the value of the row at OriginKey.
+func DecodeOrigin(b []byte) (Origin, error) {
+	r := reader{b: b}
+	o := Origin{Written: logid.Epoch(r.uvarint())}
+	o.Origin = logid.Origin{Epoch: logid.Epoch(r.uvarint()), Seed: r.uvarint()}
+	return o, r.end("origin")
+}
+
 // MetaKey is the key of the only meta row.
 func MetaKey() []byte { return []byte{PrefixMeta} }
 

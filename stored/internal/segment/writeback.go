@@ -2,7 +2,8 @@ package segment
 
 // writebackBytes is how much of a segment goes to the disk at once. A sync of the Raft log waits behind these bytes,
 // which take 4 ms at 125 MB/s.
-const writebackBytes = 512 << 10
+// The cluster simulation lowers it.
+var writebackBytes int64 = 512 << 10
 
 // noteWritten counts bytes that the tail's file has received. It starts a write-back in the background if one is due
 // and none is running. The caller holds appendMu.

@@ -63,7 +63,7 @@ func (f *slowFile) SyncData() error {
 
 // appendNoise appends eight times writebackBytes, and pauses after each value.
 func appendNoise(t *testing.T, l *Log, pause time.Duration) {
-	value := noise(1, writebackBytes/8)
+	value := noise(1, int(writebackBytes/8))
 	for range 64 {
 		must(t, l.Append(&Record{Value: value}))
 		time.Sleep(pause)

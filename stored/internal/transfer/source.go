@@ -149,8 +149,8 @@ func askStore(ctx context.Context, client storepb.StoreClient) (*storepb.Status,
 	return client.GetStatus(ctx, &storepb.GetStatusRequest{})
 }
 
-// foreign returns an error if a store belongs to another cluster or history than the member c. That is also
-// possible for a restored store that has not applied an entry yet.
+// foreign returns an error if a store belongs to another cluster, history or origin than the member c. That is
+// also possible for a restored store that has not applied an entry yet.
 func foreign(s *storepb.Status, c *consensuspb.Status) error {
 	if s.Applied.GetEpoch() > 1 && s.Applied.GetIndex() == 0 {
 		return errors.New("the store has not applied a log entry yet")
@@ -160,6 +160,10 @@ func foreign(s *storepb.Status, c *consensuspb.Status) error {
 	}
 	if h := (logid.History{Epoch: logid.Epoch(s.Applied.GetEpoch()), ID: s.History}); h.Differs(logid.HistoryOf(c)) {
 		return fmt.Errorf("the store has a different history: %s, not %s", h, logid.HistoryOf(c))
+	}
+	origin := logid.OriginFromProto(s.Origin)
+	if origin.Differs(logid.OriginOfLog(c)) {
+		return fmt.Errorf("the store began with %s, but the log began with %s", origin, logid.OriginOfLog(c))
 	}
 	return nil
 }

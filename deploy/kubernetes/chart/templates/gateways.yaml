@@ -20,7 +20,7 @@ spec:
             - --consensus={{ regexReplaceAll "[^,]*://" (include "quartet.initialCluster" .) "" }}
             - --client-listen={{ include "quartet.scheme" . }}://0.0.0.0:2379
             - --advertise-client-urls={{ include "quartet.podURL" . }}
-            # Clients reconnect periodically, which spreads them over new gateways.
+            # etcd's Go clients reconnect periodically, which spreads them over new gateways.
             - --max-connection-age=2m
             {{- include "quartet.serverArgs" . }}
             {{- if include "quartet.tls" . }}

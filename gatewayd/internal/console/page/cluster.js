@@ -17,8 +17,8 @@ export function watchCluster(signal) {
   publish({ cluster: null, error: null }, '', '')
   poll(signal, async () => {
     const { Cluster, Samples } = await get('cluster', {}, signal)
-    const { level, members } = health(Cluster)
-    publish({ cluster: Cluster, samples: Samples ?? [], error: null }, level, members)
+    const { level, title, members } = health(Cluster)
+    publish({ cluster: Cluster, samples: Samples ?? [], error: null }, level, level === 'bad' ? title : members)
   }, error => {
     if (error.status === 403) publish({ cluster: null, error }, '', '')
     else publish({ error }, 'bad', error.status ? 'Status unavailable' : 'Not responding')

@@ -5,12 +5,13 @@
 
 import { current } from './address.js'
 import { session, signIn } from './api.js'
-import { watchCluster } from './cluster.js'
-import { byID, el, link, restartable } from './dom.js'
+import { status, watchCluster } from './cluster.js'
+import { byID, el, fill, link, restartable } from './dom.js'
 import { keysView } from './keys.js'
 import { leasesView } from './leases.js'
 import { loadView } from './load.js'
 import { overviewView } from './overview.js'
+import { fromBytes, visible } from './text.js'
 import { usersView } from './users.js'
 import { resumeWrite, suspendWrite } from './write.js'
 
@@ -39,10 +40,21 @@ function navigate() {
   }
 }
 
-function showSignIn(visible) {
-  byID('sign-in').hidden = !visible
-  for (const id of ['main', 'views', 'state']) byID(id).hidden = visible
-  byID('sign-out').hidden = !sessionStorage.token
+function showSignIn(signingIn) {
+  const { token, user } = sessionStorage
+  byID('sign-in').hidden = !signingIn
+  for (const id of ['main', 'views', 'state']) byID(id).hidden = signingIn
+  byID('sign-out').hidden = !token
+  fill(byID('user'), token && [el('span.wide-only', 'Signed in as '), el('strong', visible(fromBytes(user)))])
+}
+
+// limitViews hides the views that require the role root from other users, and leads these users to their keys.
+function limitViews() {
+  const limited = status.error?.status === 403
+  for (const tab of byID('views').querySelectorAll('[data-root]')) {
+    tab.hidden = limited
+    if (limited && tab.hash === `#/${current().view}`) location.replace('#/keys')
+  }
 }
 
 function start() {
@@ -76,5 +88,6 @@ byID('sign-in').onsubmit = async event => {
 }
 byID('sign-out').onclick = () => session.dispatchEvent(new Event('end'))
 session.addEventListener('end', signOut)
+status.addEventListener('change', limitViews)
 addEventListener('hashchange', navigate)
 start()

@@ -29,6 +29,7 @@ export function health(cluster) {
     ? `The cluster has a quorum, and tolerates the failure of ${count(tolerated, 'member')}.`
     : `The cluster has a quorum, but ${running.length > quorum ? 'only one store is serving' : 'the next failure of a member stops all writes'}.`
   if (cluster.alarms.length) return result('bad', 'Alarm', meaning)
+  if (cluster.outages?.some(o => o.process === 'leased')) return result('bad', 'Locks no longer expire', meaning)
   const degraded = running.length < expected || cluster.members.some(trouble) || cluster.outages?.length > 0
   return degraded ? result('warn', 'Degraded', meaning) : result('good', 'Healthy', meaning)
 }

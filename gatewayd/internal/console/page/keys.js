@@ -1,10 +1,10 @@
 // The keys view: the tree or the search results, beside the selected key and the live events.
 
 import { address } from './address.js'
-import { get } from './api.js'
 import { el, fill, restartable } from './dom.js'
 import { createKey } from './edit.js'
 import { eventsCard } from './events.js'
+import { loadRights } from './rights.js'
 import { searchCard } from './search.js'
 import { forgetUsage } from './space.js'
 import { markSelected, treeCard } from './tree.js'
@@ -20,6 +20,7 @@ export function keysView(root, params, signal) {
   const written = el('p#written.notice.good', { role: 'status' })
   const restartList = restartable(signal)
   const restartDetails = restartable(signal)
+  let rights
 
   const showList = () => fill(list, search ? searchCard(prefix, search, restartList()) : treeCard(prefix, restartList()))
 
@@ -27,14 +28,20 @@ export function keysView(root, params, signal) {
     const signal = restartDetails()
     markSelected(list)
     const hint = el('p.card.empty.wide-only', 'Select a key to see its value and its history.')
-    await fillLater(details, signal, params.key ? keyDetails(params, signal) : Promise.resolve(hint))
+    await fillLater(details, signal, params.key ? keyDetails(params, rights, signal) : Promise.resolve(hint))
     if (params.key && !signal.aborted) details.querySelector('h2, p').scrollIntoView({ block: 'nearest' })
+  }
+
+  function show() {
+    rights = loadRights(signal)
+    rights.then(({ mayWriteUnder }) => { create.hidden = !mayWriteUnder(prefix) })
+    showList()
+    showDetails()
   }
 
   function refresh() {
     forgetUsage()
-    showList()
-    showDetails()
+    show()
   }
 
   root.append(
@@ -43,9 +50,7 @@ export function keysView(root, params, signal) {
       el('button#refresh', { onclick: refresh }, 'Refresh'), create),
     written,
     el('div#browser', list, details, eventsCard(prefix, signal)))
-  showList()
-  showDetails()
-  get('settings', {}, signal).then(({ Writes }) => { create.hidden = !Writes }, () => {}) // the list shows the failure
+  show()
   writes.addEventListener('done', event => {
     fill(written, event.detail)
     showList()

@@ -6,12 +6,14 @@ import { el, restartable } from './dom.js'
 import { count, number, time } from './format.js'
 import { bar, card, fillLater, heading, keyLink, rootFailure, table } from './widgets.js'
 
+const timeoutMillis = 35000 // longer than the gateway's own timeout
+
 export function leasesView(root, _params, viewSignal) {
   const content = el('div')
   const restart = restartable(viewSignal)
   function refresh() {
     const signal = restart()
-    fillLater(content, signal, get('leases', {}, signal).then(leasesCard), rootFailure)
+    fillLater(content, signal, get('leases', {}, signal, timeoutMillis).then(leasesCard), rootFailure)
   }
   root.append(heading('Leases', 'Next to expire first', el('button#refresh', { onclick: refresh }, 'Refresh')), content)
   refresh()

@@ -10,16 +10,17 @@ import { card, figures, rootFailure, table } from './widgets.js'
 
 const series = [
   { field: 'Writes', name: 'Writes', unit: '/s', help: 'New revisions per second in the cluster' },
-  { field: 'Requests', name: 'Gateway requests', unit: '/s', help: 'Requests per second at this gateway' },
-  { field: 'WriteMillis', name: 'Write latency', unit: ' ms', help: 'Mean latency of the writes through this gateway' },
-  { field: 'ReadMillis', name: 'Read latency', unit: ' ms', help: 'Latency of one linearizable read per sample' },
+  { field: 'Requests', name: 'Requests', unit: '/s', help: 'Requests per second at all gateways' },
+  { field: 'WriteMillis', name: 'Write latency', unit: ' ms', help: 'Mean latency of the writes at all gateways' },
+  { field: 'ReadMillis', name: 'Read latency', unit: ' ms', help: 'Mean latency of the reads at all gateways' },
   { field: 'Behind', name: 'Store lag', unit: '', help: 'Committed log entries that the slowest store has not applied' },
 ]
 
 export function overviewView(root, _params, signal) {
   const [problem, summary, totals, members, gateways] = ['div#problem', 'div#health', 'div#figures', 'div#members.grid', 'div'].map(s => el(s))
   const plots = series.map(s => new Plot(s))
-  const content = el('div.stack', summary, totals, members, el('div#plots', plots.map(p => p.element)), card('gateways', 'Gateways', gateways))
+  const scope = el('h2', 'Activity of the whole cluster')
+  const content = el('div.stack', summary, totals, members, el('div#plots', scope, plots.map(p => p.element)), card('gateways', 'Gateways', gateways))
   root.append(problem, content)
 
   function update() {

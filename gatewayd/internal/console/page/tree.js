@@ -9,6 +9,7 @@ import { keyText } from './text.js'
 import { card, failure, keyLink } from './widgets.js'
 
 const autoOpenDepthMax = 8
+const pageEntries = 100 // as in the gateway
 
 export function treeCard(prefix, signal) {
   const total = el('span#count', 'Loading…')
@@ -52,23 +53,26 @@ export function moreRow(label, load) {
   return row
 }
 
-// loadPage appends a page to level.list, and returns the page unless the request failed.
-async function loadPage(level, from) {
+// loadPage appends a page to level.list, and returns the page unless the request failed. A slow gateway responds with a
+// part of a page, so loadPage continues until it has the wanted number of entries.
+async function loadPage(level, from, wanted = pageEntries) {
   const { root, prefix, list, signal } = level
   const page = await get('tree', { prefix, from, user: sessionStorage.user }, signal).catch(err => list.append(el('li', failure(err))))
   if (!page) return
   const sizeCells = new Map([[prefix, level.bytes]])
-  for (const entry of page.Entries) {
+  const next = page.Entries[wanted]?.Name ?? page.Next
+  for (const entry of page.Entries.slice(0, wanted)) {
     const name = atob(entry.Name)
     if (entry.IsPrefix) {
       sizeCells.set(name, el('span.size'))
-      list.append(prefixRow(level, name, entry.Keys, sizeCells.get(name), page.Entries.length === 1))
+      list.append(prefixRow(level, name, entry.Keys, sizeCells.get(name), !from && !next && page.Entries.length === 1))
     } else {
       list.append(keyRow({ prefix: root, key: name }, keyText(name.slice(prefix.lastIndexOf('/') + 1) || name), size(entry.ValueSize)))
     }
   }
+  if (next && page.Entries.length < wanted) await loadPage(level, atob(next), wanted - page.Entries.length)
+  else if (next) list.append(moreRow('Show more', () => loadPage(level, atob(next))))
   if (!from) revealSelected(list)
-  if (page.Next) list.append(moreRow('Show more', () => loadPage(level, atob(page.Next))))
   if (!list.children.length) list.append(el('li.empty', 'No keys have this prefix.'))
   else if (!page.Restricted) showSizes(level, sizeCells)
   return page

@@ -3,14 +3,14 @@
 import { address } from './address.js'
 import { get } from './api.js'
 import { code, diffCode } from './code.js'
-import { el, link } from './dom.js'
+import { el, fill, link } from './dom.js'
 import { deleteKey, editKey, restoreKey } from './edit.js'
 import { number, size } from './format.js'
 import { keyText, toBytes } from './text.js'
 import { card, failure, table, tabs } from './widgets.js'
 
-// keyDetails uses the params key, revision, format and show.
-export async function keyDetails(params, signal) {
+// keyDetails uses the params key, revision, format and show. The buttons appear when the promise rights resolves.
+export async function keyDetails(params, rights, signal) {
   const addressWith = changes => address('keys', { ...params, ...changes })
   const loading = get('value', { key: params.key, revision: params.revision }, signal)
   const [value, content, versions] = await Promise.all([
@@ -19,11 +19,14 @@ export async function keyDetails(params, signal) {
     get('key', { key: params.key }, signal),
   ])
   const latest = params.revision ? versions[0] : value
+  const actions = el('span#actions')
+  const readOnly = el('span.badge', 'read-only for you')
+  if (value?.Exact !== undefined) rights.then(({ mayWrite }) => fill(actions, mayWrite(params.key) ? editButtons(params.key, value, latest) : readOnly))
   const title = [
     el('span.key', keyText(params.key)),
     value && !latest && el('span.badge.bad', 'deleted'),
     params.revision && latest && el('span.soft', link(addressWith({ revision: '', show: '' }), 'Current value')),
-    value?.Exact !== undefined && editButtons(params.key, value, latest),
+    actions,
   ]
   return [card('value', title, content), versions.length > 0 && historyCard(versions, params.revision, addressWith)]
 }

@@ -3,9 +3,11 @@
 
 import { address, current } from './address.js'
 import { write } from './api.js'
-import { code } from './code.js'
+import { code, diffCode } from './code.js'
 import { el, fill } from './dom.js'
 import { number } from './format.js'
+import { indent, isJSON, jsonError } from './json.js'
+import { fromBytes, visible } from './text.js'
 import { failure } from './widgets.js'
 
 // writes emits "done" after a successful write. The event's detail is a message for the user.
@@ -37,17 +39,32 @@ export function preview({ Renderings: [rendering] }) {
   return [rendering.Cut && el('p.soft', 'Only the start of the value is shown.'), code(rendering)]
 }
 
+const warning = (id, title, text) => el(`p#${id}.notice.warn`, { role: 'alert' }, el('strong', title), ' ', text)
+
+// difference compares two values. JSON is compared element by element, unless only its white space differs.
+function difference(before, after) {
+  const indented = isJSON(before) && isJSON(after) && indent(before) !== indent(after)
+  const rendering = bytes => ({ Format: indented ? 'JSON' : 'Text', Text: fromBytes(indented ? indent(bytes) : bytes) })
+  return diffCode(rendering(before), rendering(after))
+}
+
 // conflict explains why the write of bytes, or the deletion if bytes is null, has met another version. That version
 // may be the write's own result, because browsers repeat a request whose connection closes before the response.
 function conflict(version, bytes) {
-  const notice = (title, text) => el('p#conflict.notice.warn', { role: 'alert' }, el('strong', title), ' ', text)
   if (bytes === (version ? atob(version.Exact) : null)) {
     const cause = 'Either another client made the same change, or this write was applied and its response was lost.'
-    return version ? [notice('The key already has this value.', cause), preview(version)] : notice('The key is already deleted.', cause)
+    return warning('conflict', version ? 'The key already has this value.' : 'The key is already deleted.', cause)
   }
-  const title = 'Conflict: nothing was written.'
-  if (!version) return notice(title, 'The key was deleted in the meantime.')
-  return [notice(title, `The key is now at version ${number(version.Version)}, revision ${number(version.Modified)}, with this value:`), preview(version)]
+  const state = version ? `The key is now at version ${number(version.Version)}, revision ${number(version.Modified)}.` : 'The key was deleted in the meantime.'
+  return warning('conflict', 'Conflict: nothing was written.', state)
+}
+
+// comparison shows what the write of bytes would change in a conflicting version. For a deletion, it shows what has
+// changed since the version seen.
+function comparison(version, bytes, seen) {
+  const theirs = `version ${number(version.Version)}`
+  if (bytes === null) return [el('p.soft', `Changes from the version that you saw (−) to ${theirs} (+):`), difference(atob(seen.Exact), atob(version.Exact))]
+  return [el('p.soft', `Overwriting would replace these lines of ${theirs} (−) with yours (+):`), difference(atob(version.Exact), bytes)]
 }
 
 function leaseNote(version, deletes) {
@@ -71,22 +88,56 @@ function showKey(key, revision) {
 export function openWrite({ title, verb, content, seen, key, value, isChanged = () => false }) {
   const deletes = !value
   const conflicting = el('div#current.stack')
+  const changes = el('div#changes.stack')
   const problem = el('div#refusal.stack')
   const lease = el('p#lease.soft', leaseNote(seen, deletes))
-  const cancel = el('button#cancel', { type: 'button', onclick: discard }, 'Cancel')
-  const confirm = el(`button#confirm.${deletes ? 'bad' : 'accent'}`, verb)
-  const form = el('form.stack', { onsubmit, oninput }, el('h1', title), content, lease, conflicting, problem, el('div.actions', cancel, confirm))
+  const cancel = el('button#cancel', { type: 'button', onclick: close })
+  const confirm = el('button#confirm')
+  const form = el('form.stack', { onsubmit, oninput }, el('h1', title), content, lease, conflicting, changes, problem, el('div.actions', cancel, confirm))
   const dialog = el('dialog', { ariaLabel: title, closedBy: 'none', onkeydown, oncancel }, form)
   let expected = seen
+  let conflictingKey = null
+  let warnedOfJSON = false
+
+  // showButtons makes the write the primary button, unless it would replace an unseen version or valid JSON.
+  function showButtons() {
+    const conflicts = conflictingKey !== null
+    let action = verb
+    if (conflicts && deletes) action = 'Delete this version'
+    else if (conflicts) action = expected ? `Overwrite version ${number(expected.Version)}` : 'Create the key again'
+    fill(confirm, action, warnedOfJSON && ' with invalid JSON')
+    fill(cancel, conflicts && expected ? `Keep version ${number(expected.Version)}` : 'Cancel')
+    confirm.hidden = conflicts && deletes && !expected
+    confirm.className = conflicts || warnedOfJSON ? 'bad' : `primary ${deletes ? 'bad' : 'accent'}`
+    cancel.className = conflicts ? 'primary accent' : ''
+  }
+
+  // close shows the version that has caused a conflict, because the view behind the dialog is outdated.
+  function close() {
+    discard()
+    if (conflictingKey !== null) showKey(conflictingKey)
+  }
 
   // An edit clears the last error. Another key name also clears a conflict, which permits overwriting only its own key.
   function oninput(event) {
     fill(problem)
-    if (event.target.name !== 'key') return
-    expected = seen
-    fill(conflicting)
-    fill(confirm, verb)
-    fill(lease, leaseNote(seen, deletes))
+    warnedOfJSON = false
+    if (event.target.name === 'key') {
+      expected = seen
+      conflictingKey = null
+      fill(conflicting)
+      fill(lease, leaseNote(seen, deletes))
+    }
+    showChanges()
+    showButtons()
+  }
+
+  function showChanges() {
+    try {
+      fill(changes, conflictingKey !== null && expected && comparison(expected, deletes ? null : value(), seen))
+    } catch (err) {
+      fill(changes, el('p.bad', err.message))
+    }
   }
 
   // Escape never discards text. Browsers without closedBy let a second Escape override oncancel, so the key is stopped.
@@ -96,16 +147,25 @@ export function openWrite({ title, verb, content, seen, key, value, isChanged = 
 
   function oncancel(event) {
     event.preventDefault()
-    if (!isChanged() && !form.inert) discard()
+    if (!isChanged() && !form.inert) close()
   }
 
-  function showConflict(version, bytes) {
+  function showConflict(name, version, bytes) {
     expected = version
+    conflictingKey = name
+    warnedOfJSON = false
     fill(conflicting, conflict(version, bytes))
     fill(lease, leaseNote(version, deletes))
-    if (deletes) fill(confirm, 'Delete this version')
-    else fill(confirm, version ? `Overwrite version ${number(version.Version)}` : 'Create the key again')
-    confirm.hidden = deletes && !version
+    showChanges()
+  }
+
+  // submit sends the write. If invalid JSON would replace valid JSON, the first call only warns.
+  // A version from the history has no Exact, so a restore is checked only after a conflict.
+  async function submit(name, bytes) {
+    const error = !deletes && !warnedOfJSON && expected?.Exact && isJSON(atob(expected.Exact)) && jsonError(bytes)
+    if (!error) return send(name, bytes)
+    warnedOfJSON = true
+    fill(problem, warning('invalid', 'Not saved: the key holds valid JSON, and this value is not valid JSON.', visible(error)))
   }
 
   async function send(name, bytes) {
@@ -114,7 +174,7 @@ export function openWrite({ title, verb, content, seen, key, value, isChanged = 
       if (err.status === 401) err.message = 'Nothing was written, because the session had ended. Try again.'
       throw err
     })
-    if (!result.Succeeded) return showConflict(result.Current, bytes)
+    if (!result.Succeeded) return showConflict(name, result.Current, bytes)
     discard()
     showKey(name, deletes && result.Revision - 1)
     writes.dispatchEvent(new CustomEvent('done', { detail: `${deletes ? 'Deleted' : 'Saved'} at revision ${number(result.Revision)}.` }))
@@ -126,10 +186,11 @@ export function openWrite({ title, verb, content, seen, key, value, isChanged = 
     form.inert = true
     form.ariaBusy = 'true'
     try {
-      await send(key(), deletes ? null : value())
+      await submit(key(), deletes ? null : value())
     } catch (err) {
       fill(problem, failure(err))
     }
+    showButtons()
     form.inert = false
     form.ariaBusy = null
     cancel.scrollIntoView({ block: 'nearest' })
@@ -137,11 +198,12 @@ export function openWrite({ title, verb, content, seen, key, value, isChanged = 
     safe.focus({ preventScroll: true })
   }
 
-  // The second click of a double click may arrive after a conflict has changed the button.
+  // The second click of a double click may arrive after a warning has changed the button.
   confirm.onclick = event => {
     if (event.detail > 1) event.preventDefault()
   }
 
+  showButtons()
   discard()
   pending = { dialog, user: sessionStorage.user, isChanged }
   document.body.append(dialog)

@@ -1,0 +1,70 @@
+package cli
+
+import (
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"strings"
+
+	"github.com/spf13/cobra"
+)
+
+// composeChecks are command lines that use the variables of docker-compose.yml. The addresses only satisfy required flags.
+var composeChecks = []string{
+	"leased --consensus=c:1 --store=s:1 --log-level=$QUARTET_LOG_LEVEL " +
+		"--auto-compaction-mode=$QUARTET_AUTO_COMPACTION_MODE --auto-compaction-retention=$QUARTET_AUTO_COMPACTION_RETENTION",
+	"stored --member-consensus=c:1 --data-dir=/data --engine=$QUARTET_ENGINE_1",
+	"stored --member-consensus=c:1 --data-dir=/data --engine=$QUARTET_ENGINE_2",
+	"stored --member-consensus=c:1 --data-dir=/data --engine=$QUARTET_ENGINE_3",
+	"gatewayd --consensus=c:1 --console-writes=$QUARTET_CONSOLE_WRITES --audit-log-file=$QUARTET_AUDIT_LOG_FILE " +
+		"--cert-file=$QUARTET_GATEWAYD_CERT_FILE --key-file=$QUARTET_GATEWAYD_KEY_FILE",
+	"gatewayd --consensus=c:1 --auto-tls --trusted-ca-file=$QUARTET_TLS_CA",
+}
+
+// checkEnvCommand is the service "check" of docker-compose.yml. One container validates the settings of all daemons.
+func checkEnvCommand() *cobra.Command {
+	return &cobra.Command{
+		Use:    "check-env",
+		Short:  "Validate the variables of docker-compose.yml",
+		Hidden: true,
+		Args:   cobra.NoArgs,
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			var err error
+			for _, line := range composeChecks {
+				err = errors.Join(err, checkCommandLine(line))
+			}
+			if err == nil {
+				fmt.Fprintln(cmd.OutOrStdout(), "the settings are valid")
+			}
+			return err
+		},
+	}
+}
+
+// checkCommandLine runs a line of composeChecks with --print-config. It omits the flags whose variables are empty. The
+// error names the variables in place of the flags.
+func checkCommandLine(line string) error {
+	var args []string
+	names := []string{"the password of root", "QUARTET_ROOT_PASSWORD"} // the gateway reads it without a flag
+	for arg := range strings.FieldsSeq(line) {
+		flag, variable, found := strings.Cut(arg, "=$")
+		if !found {
+			args = append(args, arg)
+			continue
+		}
+		names = append(names, flag, variable)
+		value := os.Getenv(variable)
+		if value != "" {
+			args = append(args, flag+"="+value)
+		}
+	}
+	root := command()
+	root.SetOut(io.Discard)
+	root.SetArgs(append(args, "--print-config"))
+	err := root.Execute()
+	if err != nil {
+		return errors.New(strings.NewReplacer(names...).Replace(err.Error()))
+	}
+	return nil
+}

@@ -1,0 +1,81 @@
+package cli
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"regexp"
+	"strings"
+
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+
+	"github.com/quartet-kv/quartet/deploy/internal/migrate"
+)
+
+// remedies has the next step for each cause in the text of an error. gRPC reports a failed connection only as text.
+// The first match applies.
+var remedies = []struct{ cause, remedy string }{
+	{"etcdserver: user name is empty", "auth is enabled: authenticate with --user, or with --cert and --key"},
+	{"etcdserver: authentication failed", "check the name and the password of --user"},
+	{"etcdserver: permission denied", "authenticate as a user who has the permission, such as root, with --user or with --cert and --key"},
+	{"code = Unimplemented", "the server is etcd or an older release of Quartet, or the port is not its client port"},
+	{"connection refused", "nothing listens there: start the cluster, or correct the address"},
+	{"name resolver error", "the host name is unknown: correct the address"},
+	{"does not look like a TLS handshake", "the server does not use TLS: omit https://, --cacert, --cert and --key"},
+	{"signed by unknown authority", "give the CA of the server's certificate with --cacert"},
+	{"remote error: tls:", "give a client certificate that the server trusts with --cert and --key"},
+	{"error reading server preface", "if the server uses TLS, give --cacert, and --cert and --key if it requires them"},
+}
+
+// grpcFraming matches the text that gRPC puts around a cause.
+var grpcFraming = regexp.MustCompile(`rpc error: code = \w+ desc = (?:quartet: )?|(?:latest balancer|last connection) error: |` +
+	`connection error: desc = "(?:transport: [\w ]+: )?((?:[^"\\]|\\.)*)"`)
+
+// explainedError replaces the text of the error that it wraps.
+type explainedError struct {
+	text string
+	err  error
+}
+
+func (e explainedError) Error() string { return e.text }
+func (e explainedError) Unwrap() error { return e.err }
+
+// withRemedy removes gRPC's framing from the error of a call to the cluster, and adds the next step if it is known.
+// It returns other errors, and its own results, unchanged.
+func withRemedy(err error) error {
+	err = rpctypes.Error(err)
+	_, explained := errors.AsType[explainedError](err)
+	_, fromEtcd := errors.AsType[rpctypes.EtcdError](err)
+	_, fromGRPC := status.FromError(err)
+	if err == nil || explained || (!fromEtcd && !fromGRPC && !errors.Is(err, context.DeadlineExceeded)) {
+		return err
+	}
+	text := grpcFraming.ReplaceAllString(err.Error(), "$1")
+	if strings.Contains(err.Error(), "desc = quartet: ") { // a gateway has responded, so the connection flags are correct
+		return explainedError{text, err}
+	}
+	for _, r := range remedies {
+		if strings.Contains(err.Error(), r.cause) {
+			return explainedError{text + "; " + r.remedy, err}
+		}
+	}
+	if migrate.IsUnavailable(err) {
+		text += "; check the address, with TLS also --cacert, --cert and --key, and that a quorum of the members runs; run quartet doctor for details"
+	}
+	return explainedError{text, err}
+}
+
+// keepConnectionError keeps the cause of a call that has timed out without a connection. etcd's client would replace
+// the gRPC status with the error of the context.
+func keepConnectionError(ctx context.Context, method string, req, reply any, conn *grpc.ClientConn, invoke grpc.UnaryInvoker, opts ...grpc.CallOption) error {
+	err := invoke(ctx, method, req, reply, conn, opts...)
+	s := status.Convert(err)
+	if s.Code() == codes.DeadlineExceeded && strings.HasPrefix(s.Message(), "latest balancer error") {
+		return fmt.Errorf("%w: %s", context.DeadlineExceeded, s.Message())
+	}
+	return err
+}

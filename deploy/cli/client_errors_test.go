@@ -1,0 +1,98 @@
+package cli
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"log"
+	"net/http"
+	"net/http/httptest"
+	"strings"
+	"testing"
+	"time"
+
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+
+	"github.com/quartet-kv/quartet/deploy/ports"
+)
+
+// closedAddress returns a loopback address at which nothing listens.
+func closedAddress(t *testing.T) string {
+	port, err := ports.Free(1)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return ports.Loopback(port)
+}
+
+// The errors come from real connections, because the remedies depend on gRPC's wording.
+func TestFailedConnectionsGetRemedies(t *testing.T) {
+	plain := httptest.NewServer(http.NotFoundHandler())
+	defer plain.Close()
+	secure := httptest.NewUnstartedServer(http.NotFoundHandler())
+	secure.EnableHTTP2 = true
+	secure.Config.ErrorLog = log.New(io.Discard, "", 0)
+	secure.StartTLS()
+	defer secure.Close()
+	for endpoint, want := range map[string]string{
+		closedAddress(t): "nothing listens there",
+		"https://" + plain.Listener.Addr().String(): "does not use TLS",
+		secure.Listener.Addr().String():             "--cacert",
+		secure.URL:                                  "give the CA",
+	} {
+		_, got := execute(t.Context(), "quartet", "status", endpoint)
+		if !strings.Contains(got, want) || strings.Contains(got, "desc =") {
+			t.Errorf("%s: got %s, want %s without gRPC's framing", endpoint, got, want)
+		}
+	}
+}
+
+func TestTimeoutKeepsTheConnectionError(t *testing.T) {
+	flags := addClientFlags(command().Flags())
+	err := flags.fs.Set("endpoints", closedAddress(t))
+	if err != nil {
+		t.Fatal(err)
+	}
+	client, err := flags.connect()
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer client.Close()
+	// This call does not wait for a connection, so it returns when the first attempt has failed.
+	_ = client.ActiveConnection().Invoke(t.Context(), "/none/None", nil, nil, grpc.WaitForReady(false))
+	ctx, cancel := context.WithTimeout(t.Context(), 3*time.Second)
+	defer cancel()
+	_, err = client.MemberList(ctx)
+	if err == nil || !strings.Contains(withRemedy(err).Error(), "nothing listens there") {
+		t.Errorf("got %v", err)
+	}
+}
+
+func TestRefusedCallsGetOneRemedy(t *testing.T) {
+	cmd, _, _ := command().Find([]string{"member", "list"})
+	for err, want := range map[error]string{
+		rpctypes.ErrUserEmpty: "auth is enabled: authenticate with --user, or with --cert and --key",
+		fmt.Errorf("save: %w", rpctypes.ErrGRPCPermissionDenied):       "such as root, with --user or with --cert and --key",
+		fmt.Errorf("connect: %w", withRemedy(rpctypes.ErrAuthFailed)):  "invalid user ID or password; check the name and the password of --user",
+		status.Error(codes.Unavailable, "quartet: connection refused"): "connection refused",
+	} {
+		got := withHint(cmd, nil, err).Error()
+		if !strings.HasSuffix(got, want) || strings.Count(got, ";") > 1 || strings.Contains(got, "desc =") {
+			t.Errorf("got %s, want the end %s", got, want)
+		}
+	}
+}
+
+func TestUsageHintsAtEndpoints(t *testing.T) {
+	t.Setenv("QUARTET_ENDPOINTS", closedAddress(t))
+	for args, want := range map[string]bool{"db1:2379": true, "/db1": false, "db1:2379 --endpoints=" + closedAddress(t): false} {
+		_, out := execute(t.Context(), strings.Fields("quartet usage "+args)...)
+		if strings.Contains(out, "did you mean --endpoints=") != want {
+			t.Errorf("%s: %s", args, out)
+		}
+	}
+}

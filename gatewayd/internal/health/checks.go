@@ -1,0 +1,142 @@
+package health
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"go.etcd.io/etcd/api/v3/etcdserverpb"
+
+	"github.com/quartet-kv/quartet/gatewayd/internal/identity"
+	"github.com/quartet-kv/quartet/gatewayd/internal/members"
+	"github.com/quartet-kv/quartet/gatewayd/internal/rpc"
+	"github.com/quartet-kv/quartet/proto/consensuspb"
+	"github.com/quartet-kv/quartet/services/clock"
+	"github.com/quartet-kv/quartet/services/cluster"
+	"github.com/quartet-kv/quartet/services/logid"
+)
+
+// Checks implements httpapi.Checker for /health, /livez and /readyz. It needs no permission.
+type Checks struct {
+	*Counters
+	Directory *cluster.Directory
+	Edge      *rpc.Edge
+	Index     rpc.ReadIndexer
+	Reader    rpc.Reader
+	// AwaitLessor is the AwaitPrimary method of lease.Renewer.
+	AwaitLessor func(context.Context) error
+	// Configured is the value of --member.
+	Configured string
+}
+
+// Read implements httpapi.Checker.
+func (h *Checks) Read(ctx context.Context, serializable bool) (err error) {
+	ctx, cancel := h.Edge.Limit(ctx)
+	defer cancel()
+	var at logid.ID
+	if !serializable {
+		at, _, err = h.Index.Wait(ctx)
+	}
+	if err == nil {
+		err = h.Edge.Reach(ctx, h.Reader, at)
+	}
+	if err != nil && errors.Is(ctx.Err(), context.DeadlineExceeded) {
+		return ctx.Err()
+	}
+	return err
+}
+
+// AwaitRead returns when a linearizable read succeeds, or with the last error when ctx ends.
+func (h *Checks) AwaitRead(ctx context.Context, retry time.Duration) error {
+	for {
+		err := h.Read(ctx, false)
+		if err == nil {
+			return nil
+		}
+		if clock.Sleep(ctx, retry) != nil {
+			return fmt.Errorf("no linearizable read has succeeded yet: %w", err)
+		}
+	}
+}
+
+// Alarms implements httpapi.Checker.
+func (h *Checks) Alarms(ctx context.Context) ([]*etcdserverpb.AlarmMember, error) {
+	status, err := members.StoreStatus(ctx, h.Directory, h.Edge.Identity().MemberID)
+	if err != nil {
+		return nil, err
+	}
+	var alarms []*etcdserverpb.AlarmMember
+	for _, a := range status.Alarms {
+		alarms = append(alarms, &etcdserverpb.AlarmMember{MemberID: a.Member, Alarm: etcdserverpb.AlarmType(a.Type)})
+	}
+	return alarms, nil
+}
+
+// repairCheckMax keeps a stalled store from delaying /livez.
+const repairCheckMax = 250 * time.Millisecond
+
+// MustKeepRunning implements httpapi.Checker.
+func (h *Checks) MustKeepRunning(ctx context.Context) bool {
+	if h.Edge.StaleTolerable() {
+		return true
+	}
+	ctx, cancel := context.WithTimeout(ctx, repairCheckMax)
+	defer cancel()
+	status, err := members.StoreStatus(ctx, h.Directory, h.Edge.Identity().MemberID)
+	return err == nil && (status.Fenced != "" || status.Filling)
+}
+
+// CaughtUp implements httpapi.Checker. A gateway that has chosen its member does not depend on that member.
+func (h *Checks) CaughtUp(ctx context.Context) error {
+	if h.Configured == "" {
+		return nil
+	}
+	id, err := h.configuredVoter()
+	if err != nil {
+		return err
+	}
+	ctx, cancel := h.Edge.Limit(ctx)
+	defer cancel()
+	at, _, err := h.Index.Wait(ctx)
+	if err != nil {
+		return err
+	}
+	err = members.AwaitMemberAt(ctx, h.Directory, id, at)
+	if err != nil {
+		return fmt.Errorf("the member's store has not caught up: %w", err)
+	}
+	_, err = h.configuredVoter() // the store may have caught up only because the member has replaced itself
+	return err
+}
+
+// configuredVoter returns the ID of the configured member, or an error if that member does not vote.
+func (h *Checks) configuredVoter() (uint64, error) {
+	view := h.Directory.View()
+	id, _ := identity.Choose(view, nil, "", h.Configured) // no member has the ID 0
+	m, _ := view.Member(id)
+	if !m.Reachable {
+		return 0, errors.New("the member has no usable Raft log, or its consensusd does not respond")
+	}
+	// The member must know of its promotion too, because a learner does not campaign.
+	if m.PendingVoter || (m.Status.GetRole() == consensuspb.Status_LEARNER && !m.Learner) {
+		return 0, errors.New("the member does not vote yet")
+	}
+	return id, nil
+}
+
+// HasLeader implements httpapi.Checker.
+func (h *Checks) HasLeader() bool { return h.Directory.View().Leader != 0 }
+
+// HasLessor implements httpapi.Checker.
+func (h *Checks) HasLessor(ctx context.Context) bool {
+	ctx, cancel := h.Edge.Limit(ctx)
+	defer cancel()
+	return h.AwaitLessor(ctx) == nil
+}
+
+// IsLearner implements httpapi.Checker.
+func (h *Checks) IsLearner() bool {
+	m, ok := h.Directory.View().Member(h.Edge.Identity().MemberID)
+	return ok && m.Learner && !m.PendingVoter
+}

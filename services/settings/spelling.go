@@ -1,0 +1,79 @@
+package settings
+
+import (
+	"errors"
+	"regexp"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/spf13/pflag"
+)
+
+// AcceptSpellings makes the flags of fs accept what people plainly mean: yes, no, on and off for a Boolean, days in
+// a duration, and any letter case in a name. Call it after the flags have been added.
+func AcceptSpellings(fs *pflag.FlagSet) {
+	fs.VisitAll(func(f *pflag.Flag) {
+		switch f.Value.Type() {
+		case "bool":
+			f.Value = respelled{f.Value, spellBoolean}
+		case "duration":
+			f.Value = respelled{f.Value, spellDuration}
+		}
+		switch f.Name {
+		case "engine", "engine-profile", "log-level", "log-format", "logger", "auto-compaction-mode", "initial-cluster-state", "metrics", "write-out":
+			f.Value = respelled{f.Value, func(v string) (string, error) { return strings.ToLower(v), nil }}
+		case "tls-min-version", "tls-max-version":
+			f.Value = respelled{f.Value, func(v string) (string, error) { return strings.Replace(strings.ToLower(v), "tls", "TLS", 1), nil }}
+		}
+	})
+}
+
+// respelled is a flag's value that converts its input to the standard spelling.
+type respelled struct {
+	pflag.Value
+	spell func(string) (string, error)
+}
+
+func (r respelled) Set(v string) error {
+	standard, err := r.spell(strings.TrimSpace(v))
+	if err != nil {
+		return err
+	}
+	return r.Value.Set(standard)
+}
+
+// IsBoolFlag makes pflag's help show a Boolean flag as such.
+func (r respelled) IsBoolFlag() bool { return r.Type() == "bool" }
+
+func spellBoolean(v string) (string, error) {
+	switch strings.ToLower(v) {
+	case "true", "t", "1", "yes", "y", "on":
+		return "true", nil
+	case "false", "f", "0", "no", "n", "off":
+		return "false", nil
+	}
+	return "", errors.New("must be true or false, yes or no, or on or off")
+}
+
+func spellDuration(v string) (string, error) {
+	d, err := ParseDuration(v)
+	return d.String(), err
+}
+
+var days = regexp.MustCompile(`[0-9.]+[dD]`)
+
+// ParseDuration is time.ParseDuration with the additional unit d, which is 24 hours.
+func ParseDuration(v string) (time.Duration, error) {
+	d, err := time.ParseDuration(days.ReplaceAllStringFunc(v, func(part string) string {
+		n, err := strconv.ParseFloat(part[:len(part)-1], 64)
+		if err != nil {
+			return part
+		}
+		return strconv.FormatFloat(n*24, 'f', -1, 64) + "h"
+	}))
+	if err != nil {
+		return 0, errors.New("must be a duration with a unit, such as 500ms, 30s, 2h or 7d")
+	}
+	return d, nil
+}

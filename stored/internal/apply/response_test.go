@@ -1,0 +1,43 @@
+package apply_test
+
+import (
+	"context"
+	"errors"
+	"testing"
+
+	"go.etcd.io/etcd/api/v3/etcdserverpb"
+
+	"github.com/quartet-kv/quartet/proto/logpb"
+	"github.com/quartet-kv/quartet/services/errs"
+)
+
+// endsAfterCheck is a context that ends right after the first call of Err.
+type endsAfterCheck struct {
+	context.Context
+	end context.CancelCauseFunc
+}
+
+func (c endsAfterCheck) Err() error {
+	defer c.end(errs.ErrOutcomeTooLarge)
+	return c.Context.Err()
+}
+
+func TestTimeLimitWithinARangeLosesNoOutcome(t *testing.T) {
+	w := openWorld(t, true, neverSweep)
+	put := &etcdserverpb.RequestOp{Request: &etcdserverpb.RequestOp_RequestPut{RequestPut: &etcdserverpb.PutRequest{Key: []byte("k")}}}
+	list := &etcdserverpb.RequestOp{Request: &etcdserverpb.RequestOp_RequestRange{
+		RequestRange: &etcdserverpb.RangeRequest{Key: []byte("a"), RangeEnd: []byte("z")},
+	}}
+	expect := func(want error, ops ...*etcdserverpb.RequestOp) {
+		t.Helper()
+		outcomes := w.do(logpb.Command_TXN, &etcdserverpb.TxnRequest{Success: ops}).Outcomes
+		ctx, end := context.WithCancelCause(t.Context())
+		defer end(nil)
+		_, err := outcomes[len(outcomes)-1].Outcome.Lazy.Build(endsAfterCheck{ctx, end})
+		if !errors.Is(err, want) {
+			t.Errorf("%d operations: got %v, want %v", len(ops), err, want)
+		}
+	}
+	expect(nil, put, list)
+	expect(errs.ErrOutcomeTooLarge, put, list, list)
+}
