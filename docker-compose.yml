@@ -139,9 +139,12 @@ services:
     restart: "no"
     command: [check-env]
     environment:
+      <<: *bucket
       QUARTET_AUDIT_LOG_FILE: ${QUARTET_AUDIT_LOG_FILE:-}
       QUARTET_AUTO_COMPACTION_MODE: ${QUARTET_AUTO_COMPACTION_MODE:-}
       QUARTET_AUTO_COMPACTION_RETENTION: ${QUARTET_AUTO_COMPACTION_RETENTION:-}
+      QUARTET_BACKUP_DIR: /data
+      QUARTET_BACKUP_URL: ${QUARTET_BACKUP_URL:-}
       QUARTET_CONSOLE_WRITES: ${QUARTET_CONSOLE_WRITES:-}
       QUARTET_ENGINE_1: ${QUARTET_ENGINE_1:-}
       QUARTET_ENGINE_2: ${QUARTET_ENGINE_2:-}
@@ -151,7 +154,7 @@ services:
       QUARTET_GATEWAYD_ROOT_PASSWORD: ${QUARTET_ROOT_PASSWORD:-}
       QUARTET_LOG_LEVEL: ${QUARTET_LOG_LEVEL:-}
       QUARTET_TLS_CA: ${QUARTET_TLS_CA:-}
-    volumes: ["certs:/certs:ro"]
+    volumes: ["certs:/certs:ro", "${QUARTET_BACKUP_DIR:-backups}:/data"]
     network_mode: none
     depends_on: {certs: {condition: service_completed_successfully}}
 

@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"github.com/spf13/cobra"
+	"golang.org/x/sys/unix"
 )
 
 // composeChecks are command lines that use the variables of docker-compose.yml. The addresses only satisfy required flags.
@@ -17,8 +18,7 @@ var composeChecks = []string{
 	"stored --member-consensus=c:1 --data-dir=/data --engine=$QUARTET_ENGINE_1",
 	"stored --member-consensus=c:1 --data-dir=/data --engine=$QUARTET_ENGINE_2",
 	"stored --member-consensus=c:1 --data-dir=/data --engine=$QUARTET_ENGINE_3",
-	"gatewayd --consensus=c:1 --console-writes=$QUARTET_CONSOLE_WRITES --audit-log-file=$QUARTET_AUDIT_LOG_FILE " +
-		"--cert-file=$QUARTET_GATEWAYD_CERT_FILE --key-file=$QUARTET_GATEWAYD_KEY_FILE",
+	"gatewayd --consensus=c:1 --console-writes=$QUARTET_CONSOLE_WRITES --cert-file=$QUARTET_GATEWAYD_CERT_FILE --key-file=$QUARTET_GATEWAYD_KEY_FILE",
 	"gatewayd --consensus=c:1 --auto-tls --trusted-ca-file=$QUARTET_TLS_CA",
 }
 
@@ -30,7 +30,7 @@ func checkEnvCommand() *cobra.Command {
 		Hidden: true,
 		Args:   cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			var err error
+			err := checkOutputs()
 			for _, line := range composeChecks {
 				err = errors.Join(err, checkCommandLine(line))
 			}
@@ -40,6 +40,31 @@ func checkEnvCommand() *cobra.Command {
 			return err
 		},
 	}
+}
+
+// checkOutputs validates the places of the audit log and of the backup. It does not contact a bucket. The containers are
+// read-only outside their volumes, and a restore mounts only the volume of QUARTET_BACKUP_DIR.
+func checkOutputs() (err error) {
+	audit, dir := os.Getenv("QUARTET_AUDIT_LOG_FILE"), os.Getenv("QUARTET_BACKUP_DIR")
+	if audit != "" && audit != "-" {
+		err = fmt.Errorf(`QUARTET_AUDIT_LOG_FILE=%s: must be "-" or empty, because a gateway's container is read-only`, audit)
+	}
+	if dir != "" && unix.Access(dir, unix.W_OK) != nil {
+		err = errors.Join(err, fmt.Errorf("QUARTET_BACKUP_DIR: must be a directory that user %d can write", os.Getuid()))
+	}
+	url := os.Getenv("QUARTET_BACKUP_URL")
+	if url == "" {
+		return err
+	}
+	if !strings.HasPrefix(url, "s3://") {
+		return errors.Join(err, errors.New("QUARTET_BACKUP_URL: must begin with s3://; for a directory, set QUARTET_BACKUP_DIR"))
+	}
+	_, refusal := openBackup("QUARTET_BACKUP_URL", url)
+	if refusal == nil {
+		return err
+	}
+	names := strings.NewReplacer("AWS_ACCESS_KEY_ID", "QUARTET_BACKUP_KEY_ID", "AWS_SECRET_ACCESS_KEY", "QUARTET_BACKUP_SECRET")
+	return errors.Join(err, errors.New(names.Replace(refusal.Error())))
 }
 
 // checkCommandLine runs a line of composeChecks with --print-config. It omits the flags whose variables are empty. The

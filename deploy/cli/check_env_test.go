@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"fmt"
 	"io"
 	"os"
 	"regexp"
@@ -36,6 +37,38 @@ func TestCheckEnvNamesEachBadVariable(t *testing.T) {
 			err := checkEnv()
 			if err == nil || !strings.Contains(err.Error(), names[2]) {
 				t.Errorf("got %v", err)
+			}
+		})
+	}
+}
+
+func TestCheckEnvOutputs(t *testing.T) {
+	const bucket = "s3://backups/production?endpoint=http://127.0.0.1:1"
+	for _, test := range []struct{ name, settings, want string }{
+		{"bucket", "QUARTET_BACKUP_URL=" + bucket + " AWS_ACCESS_KEY_ID=id AWS_SECRET_ACCESS_KEY=secret", ""},
+		{"bucket without secret", "QUARTET_BACKUP_URL=" + bucket + " AWS_ACCESS_KEY_ID=id", "QUARTET_BACKUP_SECRET"},
+		{"bucket without credentials", "QUARTET_BACKUP_URL=" + bucket, "QUARTET_BACKUP_KEY_ID"},
+		{"misspelled parameter", "QUARTET_BACKUP_URL=" + bucket + "&regoin=eu", "QUARTET_BACKUP_URL"},
+		{"URL without scheme", "QUARTET_BACKUP_URL=backups/production", "QUARTET_BACKUP_URL"},
+		{"writable directory", "QUARTET_BACKUP_DIR=.", ""},
+		{"unusable directory", "QUARTET_BACKUP_DIR=missing", "QUARTET_BACKUP_DIR"},
+		{"audit log in the output", "QUARTET_AUDIT_LOG_FILE=-", ""},
+		{"audit log in a file", "QUARTET_AUDIT_LOG_FILE=audit.log", "QUARTET_AUDIT_LOG_FILE"},
+	} {
+		t.Run(test.name, func(t *testing.T) {
+			t.Chdir(t.TempDir())
+			t.Setenv("AWS_SHARED_CREDENTIALS_FILE", os.DevNull)
+			t.Setenv("AWS_CONFIG_FILE", os.DevNull)
+			for _, name := range []string{"AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY", "AWS_ACCESS_KEY", "AWS_SECRET_KEY"} {
+				t.Setenv(name, "")
+			}
+			for setting := range strings.FieldsSeq(test.settings) {
+				name, value, _ := strings.Cut(setting, "=")
+				t.Setenv(name, value)
+			}
+			err := checkEnv()
+			if (err == nil) != (test.want == "") || !strings.Contains(fmt.Sprint(err), test.want) {
+				t.Errorf("got %v, want %q", err, test.want)
 			}
 		})
 	}

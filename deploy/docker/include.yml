@@ -119,9 +119,12 @@ services:
     restart: "no"
     command: [check-env]
     environment:
+      <<: *bucket
       QUARTET_AUDIT_LOG_FILE: ${QUARTET_AUDIT_LOG_FILE:-}
       QUARTET_AUTO_COMPACTION_MODE: ${QUARTET_AUTO_COMPACTION_MODE:-}
       QUARTET_AUTO_COMPACTION_RETENTION: ${QUARTET_AUTO_COMPACTION_RETENTION:-}
+      QUARTET_BACKUP_DIR: /data
+      QUARTET_BACKUP_URL: ${QUARTET_BACKUP_URL:-}
       QUARTET_CONSOLE_WRITES: ${QUARTET_CONSOLE_WRITES:-}
       QUARTET_ENGINE_1: ${QUARTET_ENGINE_1:-}
       QUARTET_ENGINE_2: ${QUARTET_ENGINE_2:-}
@@ -131,7 +134,7 @@ services:
       QUARTET_GATEWAYD_ROOT_PASSWORD: ${QUARTET_ROOT_PASSWORD:-}
       QUARTET_LOG_LEVEL: ${QUARTET_LOG_LEVEL:-}
       QUARTET_TLS_CA: ${QUARTET_TLS_CA:-}
-    volumes: ["quartet-certs:/certs:ro"]
+    volumes: ["quartet-certs:/certs:ro", "${QUARTET_BACKUP_DIR:-quartet-backups}:/data"]
     network_mode: none
     depends_on: {quartet-certs: {condition: service_completed_successfully}}
   quartet-gatewayd:

@@ -38,6 +38,7 @@ func (c *composed) refuseBadSettings() {
 	check := c.blocks("Check the settings")[0]
 	settings := [][3]string{
 		{"QUARTET_AUTO_COMPACTION_RETENTION", "weekly", "7d"}, {"QUARTET_ENGINE_3", "peble", "Pebble"}, {"QUARTET_CONSOLE_WRITES", "maybe", "yes"},
+		{"QUARTET_BACKUP_DIR", c.t.TempDir(), ""}, // user 65532 does not own it
 	}
 	for _, s := range settings {
 		c.set(s[0], s[1])
