@@ -29,7 +29,7 @@ func Command() *cobra.Command {
 			// Open as long as the process.
 			subscriber, err := nats.Connect(nats.Config{URLs: strings.Split(cfg.NATS, ","), Name: "gatewayd", TLS: env.BusTLS, CAs: env.BusCAs, Log: env.Log})
 			if err != nil {
-				return nil, fmt.Errorf("--nats=%s: %w", cfg.NATS, err)
+				return nil, fmt.Errorf("--nats: %w", err)
 			}
 			deps.Bus = subscriber
 		}

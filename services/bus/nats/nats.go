@@ -18,6 +18,7 @@ import (
 	"fmt"
 	"log/slog"
 	"net"
+	"net/url"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -138,8 +139,11 @@ func Connect(c Config) (*Bus, error) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	conn, err := o.Connect()
+	if errors.As(err, new(*url.Error)) { // its text quotes the URL, and may quote a part of the password again
+		err = errors.New("a URL is malformed; check its port, and percent-encode special characters in its password")
+	}
 	if err != nil {
-		return nil, fmt.Errorf("connect to NATS %v: %w", c.URLs, err)
+		return nil, fmt.Errorf("connect to NATS at %s: %w", b.Servers(), err)
 	}
 	b.conn.Store(conn)
 	return b, nil
@@ -301,8 +305,8 @@ func (b *Bus) Unreachable() string {
 // Servers returns the configured servers without schemes and credentials, separated by commas.
 func (b *Bus) Servers() string {
 	var servers []string
-	for _, url := range b.config.URLs {
-		address := url[strings.LastIndexByte(url, '@')+1:]
+	for _, server := range b.config.URLs {
+		address := server[strings.LastIndexByte(server, '@')+1:]
 		_, rest, hasScheme := strings.Cut(address, "://")
 		if hasScheme {
 			address = rest

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"net/url"
 	"strconv"
+	"strings"
 	"testing"
 	"time"
 
@@ -110,5 +111,18 @@ func TestConnectDoesNotNeedAServer(t *testing.T) {
 	sub.Close()
 	if err := b.Publish(context.Background(), bustest.Batch(1)); err == nil {
 		t.Error("publish without a server succeeded")
+	}
+}
+
+func TestConnectErrorOmitsCredentials(t *testing.T) {
+	for _, urls := range []string{
+		"nats://user:secret/@127.0.0.1:1", // the parser takes the password for a port, and quotes it
+		"nats://secret@127.0.0.1:port",    // a token
+		"nats://user:secret@127.0.0.1:1,ws://127.0.0.1:2",
+	} {
+		_, err := nats.Connect(nats.Config{URLs: strings.Split(urls, ",")})
+		if err == nil || strings.Contains(err.Error(), "secret") || !strings.Contains(err.Error(), "127.0.0.1") {
+			t.Errorf("%s: got %v", urls, err)
+		}
 	}
 }
