@@ -224,8 +224,10 @@ func (c Config) initialPassword() authn.InitialPassword {
 	switch {
 	case c.RootPasswordFile != "":
 		return authn.InitialPassword{Password: c.rootPassword.Text, File: c.rootPassword.Raw, Source: "--root-password-file"}
+	case c.RootPassword != "" && c.Member == LocalMember:
+		return authn.InitialPassword{Password: c.RootPassword, Source: "QUARTET_MEMBER_ROOT_PASSWORD"}
 	case c.RootPassword != "":
-		return authn.InitialPassword{Password: c.RootPassword, Source: "the variable for root's password"}
+		return authn.InitialPassword{Password: c.RootPassword, Source: "QUARTET_GATEWAYD_ROOT_PASSWORD"}
 	}
 	return authn.InitialPassword{Password: c.NewClusterPassword, Source: RootPasswordVariable, OnlyIfNew: true}
 }

@@ -56,3 +56,12 @@ func TestOnlyThePresenceOfAHostWhitelistIsCompared(t *testing.T) {
 		t.Errorf("the values are %q, %q and %q", value(), value("a"), value("b"))
 	}
 }
+
+func TestWarningsNameTheVariableOfThePassword(t *testing.T) {
+	for member, want := range map[string]string{LocalMember: "QUARTET_MEMBER_ROOT_PASSWORD", "m1": "QUARTET_GATEWAYD_ROOT_PASSWORD"} {
+		got := Config{Member: member, RootPassword: "a"}.initialPassword().Source
+		if got != want {
+			t.Errorf("the source is %q, want %s", got, want)
+		}
+	}
+}
