@@ -36,7 +36,10 @@ func (m *Meter) Observe(r *request.Record) {
 		if first.Kind == "" {
 			first = op
 		}
-		writes = writes || op.Writes()
+		writes = op.Writes()
+		if writes {
+			break
+		}
 	}
 	Caller{m, r}.Request(first.Key, first.RangeEnd, r.RequestBytes+r.ResponseBytes)
 	if first.Kind != "" {
