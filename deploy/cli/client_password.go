@@ -32,7 +32,8 @@ func promptForPassword(cmd *cobra.Command, _ []string) error {
 		io.Writer
 	}{keyboard, cmd.ErrOrStderr()}, "").ReadPassword("Password: ")
 	if err != nil {
-		return fmt.Errorf("no password was entered for --user=%s: %w", user.Value, err)
+		fmt.Fprint(cmd.ErrOrStderr(), "\r\n") // only Enter ends the line of the prompt
+		return fmt.Errorf("no password was entered for --user=%s", user.Value)
 	}
 	return user.Value.Set(user.Value.String() + ":" + password)
 }

@@ -39,8 +39,8 @@ func TestPasswordPrompt(t *testing.T) {
 			t.Fatal(err)
 		}
 		shown, _ := screen.ReadString('$')
-		if strings.Contains(shown, "se") {
-			t.Errorf("the terminal shows %q", shown)
+		if strings.TrimSpace(shown) != "$" || !strings.Contains(shown, "\n") {
+			t.Errorf("after the prompt the terminal shows %q, want only a line break", shown)
 		}
 	}
 }
