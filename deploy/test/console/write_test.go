@@ -167,6 +167,14 @@ func (e *editor) resolveConflicts() {
 	e.sees("dialog", "no lease. Cancel Create$")
 	e.save()
 	e.holds(key+"2", "", 0)
+
+	e.put(key, `\xff`)
+	e.click("#edit")
+	e.must(e.client.Put(e.ctx, key, "\xff"))
+	e.click("#confirm")
+	e.sees("#changes pre", "^"+regexp.QuoteMeta(`\xff \\xff`)+"$") // the byte differs from its escape sequence
+	e.click("#cancel")
+	e.sees("#value", "Version 3 ")
 }
 
 // editJSON meets a conflict in a long line of JSON, and then breaks the JSON.

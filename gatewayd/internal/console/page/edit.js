@@ -2,7 +2,7 @@
 
 import { el, fill } from './dom.js'
 import { number } from './format.js'
-import { escapeBytes, keyText, plainText, toBytes, unescapeBytes } from './text.js'
+import { escapeBytes, escapeLines, keyText, plainText, toBytes, unescapeBytes } from './text.js'
 import { openWrite, preview } from './write.js'
 
 const verbatim = { autocapitalize: 'off', autocomplete: 'off', autocorrect: false, spellcheck: false }
@@ -23,7 +23,7 @@ function valueEditor(initial) {
   function show(value, preferPlain) {
     const text = preferPlain ? plainText(value) : null
     isEscaped = text === null
-    area.value = text ?? value.split('\n').map(escapeBytes).join('\n')
+    area.value = text ?? escapeLines(value)
     area.setSelectionRange(0, 0)
     fill(hint, isEscaped && [preferPlain && 'This value has bytes that plain text would change or hide. ', escapeHint])
     markNotation()

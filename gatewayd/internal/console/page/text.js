@@ -37,6 +37,9 @@ export function visible(text) {
 // escapeBytes writes any bytes as one line of printable text.
 export const escapeBytes = bytes => visible(fromBytes(bytes.replaceAll('\\', '\\\\')))
 
+// escapeLines is like escapeBytes, but keeps the line breaks.
+export const escapeLines = bytes => bytes.split('\n').map(escapeBytes).join('\n')
+
 const escapeSequence = /\\(?:x([\da-fA-F]{2})|u([\da-fA-F]{4})|U([\da-fA-F]{8})|([nrt\\]))?/g
 const escapedBytes = { n: '\n', r: '\r', t: '\t', '\\': '\\' }
 

@@ -7,7 +7,7 @@ import { code, diffCode } from './code.js'
 import { el, fill } from './dom.js'
 import { number } from './format.js'
 import { indent, isJSON, jsonError } from './json.js'
-import { fromBytes, visible } from './text.js'
+import { escapeLines, fromBytes, plainText, visible } from './text.js'
 import { failure } from './widgets.js'
 
 // writes emits "done" after a successful write. The event's detail is a message for the user.
@@ -42,9 +42,11 @@ export function preview({ Renderings: [rendering] }) {
 const warning = (id, title, text) => el(`p#${id}.notice.warn`, { role: 'alert' }, el('strong', title), ' ', text)
 
 // difference compares two values. JSON is compared element by element, unless only its white space differs.
+// Binary values are escaped as in the editor. That is unambiguous, and needs no element for each escape.
 function difference(before, after) {
   const indented = isJSON(before) && isJSON(after) && indent(before) !== indent(after)
-  const rendering = bytes => ({ Format: indented ? 'JSON' : 'Text', Text: fromBytes(indented ? indent(bytes) : bytes) })
+  const text = plainText(before) === null || plainText(after) === null ? escapeLines : fromBytes
+  const rendering = bytes => indented ? { Format: 'JSON', Text: fromBytes(indent(bytes)) } : { Format: 'Text', Text: text(bytes) }
   return diffCode(rendering(before), rendering(after))
 }
 
