@@ -31,11 +31,13 @@ type block struct {
 	walked     bool
 }
 
-// readBlocks returns the command blocks of the README and the guides.
+// readBlocks returns the command blocks of the README, the guides and the pages for contributors.
 func readBlocks(t *testing.T) (all []*block) {
 	t.Helper()
-	guides, _ := filepath.Glob(repository + "/deploy/docs/*.md") // the pattern is well formed
-	for _, path := range append(guides, repository+"/README.md", repository+"/deploy/kubernetes/README.md") {
+	pages := slices.DeleteFunc(findFiles(t, repository+"/deploy/docs", ".md"), func(path string) bool {
+		return filepath.Base(filepath.Dir(path)) == "reference"
+	})
+	for _, path := range append(pages, repository+"/README.md", repository+"/deploy/kubernetes/README.md") {
 		for _, m := range fence.FindAllStringSubmatch(readText(t, path), -1) {
 			indent, language, text := m[1], m[2], m[3]
 			if language == "" || language == "sh" {
