@@ -1,17 +1,21 @@
 # The measurements of the docs in short form: of two flags the later one counts.
 mkdir -p deploy/docs
 short="--targets compact --members 1 --rounds 1 --total 20 --conns 2 --clients 2 --keys 20 --watchers 2"
-{{performance: --svg}} $short | grep '^| txn'
+{{benchmarks: --svg}} $short | grep '^| txn'
 grep -q '<svg' deploy/docs/figures.svg
 {{performance: cmd/quartet bench scorecard}} --targets compact --members 1 --rounds 1 --scenarios load --load-keys 100 --duration 200ms | grep '^| bulk load'
+{{benchmarks: --scenarios engine}} --load-keys 100 --duration 200ms | grep "restart after a kill"
 quartet bench growth --targets compact --of keys --sizes 1000 --last 200ms --svg growth.svg | grep '^| keys'
 grep -q '<svg' growth.svg
 # These commands take long even in short form, so they are only parsed.
 quartet() { command quartet "$@" --help >/dev/null; }
-{{performance: fanout,fleet}}
-{{performance: bench backup}}
-{{performance: bench counts}}
+{{benchmarks: fanout,fleet}}
+{{benchmarks: bench backup}}
+{{benchmarks: bench counts}}
 {{performance: --scenarios capacity}}
-{{performance: --scenarios distance}}
-{{performance: --scenarios serial}}
-{{performance: bench leases}}
+{{benchmarks: --scenarios distance}}
+{{benchmarks: --scenarios serial}}
+{{benchmarks: bench leases}}
+{{benchmarks: --scenarios load,get}}
+{{benchmarks: --scenarios hotkeys}}
+{{benchmarks: --scenarios elasticity}}

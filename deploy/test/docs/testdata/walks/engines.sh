@@ -8,4 +8,3 @@ over
 ready
 holds kept yes
 test -d quartet-data/m3/store/pebble
-{{engines: bench scorecard}} --load-keys 100 --duration 200ms | grep "restart after a kill"
