@@ -59,7 +59,7 @@ func TestEachRuleCatchesItsViolation(t *testing.T) {
 // TestTestingPageNamesWhatExists checks the tests that the page on testing and the tables of etcd's bugs name.
 func TestTestingPageNamesWhatExists(t *testing.T) {
 	var record []byte
-	for _, page := range []string{"testing.md", "reference/etcd-bugs.md"} {
+	for _, page := range []string{"contributing/testing.md", "reference/etcd-bugs.md"} {
 		text, err := os.ReadFile("../../deploy/docs/" + page)
 		if err != nil {
 			t.Fatal(err)
