@@ -15,3 +15,6 @@ for daemon in consensusd stored leased gatewayd; do quartet $daemon --config-fil
 ready
 holds /state saved
 test -d store/restore.replaced-*/badger
+
+{{operations: go install}}
+{{operations: quartet help}}
