@@ -21,8 +21,8 @@ func TestLimitsThatAreKnown(t *testing.T) {
 }
 
 func TestDocsHaveThisTable(t *testing.T) {
-	text, err := os.ReadFile("../../docs/scaling.md")
+	text, err := os.ReadFile("README.md")
 	if want := table(); err != nil || !strings.Contains(string(text), want) {
-		t.Errorf("scaling.md (%v) lacks\n%s", err, want)
+		t.Errorf("README.md (%v) lacks\n%s", err, want)
 	}
 }

@@ -1,5 +1,5 @@
 // Command simulate estimates the write throughput of one Raft group with a model, for hardware on which
-// Quartet has not been measured. It prints a Markdown table for the manual, with the utilization of the
+// Quartet has not been measured. It prints the Markdown table of README.md, with the utilization of the
 // CPU, the disk and the network in each scenario.
 package main
 
@@ -13,7 +13,7 @@ import (
 func main() { fmt.Print(table()) }
 
 // usual is the baseline that each row modifies. Only the CPU time of a put is measured; the other values are
-// assumptions (see deploy/docs/scaling.md).
+// assumptions (see README.md).
 var usual = group{
 	members: 3, clients: 4000, valueBytes: 256,
 	cpuSeconds: 26e-6, cores: 2,
