@@ -18,6 +18,7 @@
 //     refuses to start instead, because its store is then the newest copy.
 //  9. A store that began with other data than its log is in the wrong place, and is not fenced. It copies another store
 //     if a quorum of other members has the log's data, and keeps its files.
+//  10. The local repairs of a corrupt segment lose no data. They are tried in the order Excise, Verify, Rewind, Replay.
 package recovery
 
 import (

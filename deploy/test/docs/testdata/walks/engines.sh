@@ -1,6 +1,7 @@
-quartet up &
+{{memory: quartet up}} &
 ready
 etcdctl put kept yes
+{{storage: quartet status}}
 over
 {
 {{engines: quartet up}}
