@@ -70,7 +70,7 @@
 //
 // If the disks of a quorum are rolled back, the history ID stays, and the cluster replaces committed entries. A member
 // that still has them gives up its log once the other side proves a quorum. Its store is rejected and needs a state
-// transfer. Both keep their files.
+// transfer. Both keep their files. No store copies that store, and gateways that know the leader do not use it.
 //
 // # Seeds
 //

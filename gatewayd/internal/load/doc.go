@@ -6,4 +6,6 @@
 //
 // A table of counters would cost a lookup for each level of each key. With samples, most requests cost one random
 // number, and the grouping runs only when somebody asks. A sample also links a client to its user and its keys.
+//
+// With samples, the standard error is up to 3 % for a row with half of a gateway's load, and 28 % for a hundredth.
 package load

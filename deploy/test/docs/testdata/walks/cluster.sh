@@ -48,6 +48,7 @@ over
 {{troubleshooting: store verify}}
 {{troubleshooting: store rebuild}}
 {{troubleshooting: store snapshot}}
+{{troubleshooting: store salvage}}
 {{troubleshooting: log repair}}
 {{engines: store convert}}
 start 2

@@ -7,5 +7,5 @@ eventually stored 2
 time=$(date -u +%FT%T.%NZ)
 etcdctl del /shop/k
 eventually stored 3
-{{undo: --dry-run}}
+{{backup: --dry-run}}
 holds /shop/k wanted
