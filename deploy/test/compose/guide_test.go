@@ -118,20 +118,25 @@ func (c *composed) blocks(heading string) (all []string) {
 	return all
 }
 
-// shell runs a block with the project's name, image, ports and directory, and returns its output.
+// shell runs a block, and returns its output.
 func (c *composed) shell(block string) string {
 	c.t.Helper()
-	out := c.run("sh", "-ec", strings.NewReplacer(
+	out := c.run("sh", "-ec", c.adapt(block))
+	if c.t.Failed() {
+		c.t.FailNow()
+	}
+	return out
+}
+
+// adapt gives a block the project's name, image, ports and directory.
+func (c *composed) adapt(block string) string {
+	return strings.NewReplacer(
 		"docker compose", strings.Join(c.program, " "), "quartet_", c.name+"_",
 		"quartet:latest", c.image, "quartet:own", c.image+"-own",
 		"rescue etcdctl", "rescue etcdctl", "etcdctl --endpoints=https", "etcdctl --endpoints=https", // these keep their endpoints
 		"etcdctl --endpoints=127.0.0.1:2391", "etcdctl --endpoints="+c.addr(compactPort), "etcdctl", "etcdctl --endpoints="+c.addr(balancerPort),
 		" .env", " "+c.dir+"/.env", " bin/", " "+c.dir+"/", " backup.db", " "+c.dir+"/backup.db", " ca.crt", " "+c.dir+"/ca.crt",
-	).Replace(block))
-	if c.t.Failed() {
-		c.t.FailNow()
-	}
-	return out
+	).Replace(block)
 }
 
 // TestApplication runs the guide's Compose file, with etcdctl as the application. The settings of the clone enable auth

@@ -1,0 +1,149 @@
+package compose
+
+import (
+	"fmt"
+	"io"
+	"net/http"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+	"syscall"
+	"testing"
+
+	"github.com/quartet-kv/quartet/deploy/test/tier"
+)
+
+var (
+	// tutorialStep matches a block of commands, a block of output, or the edit in the console.
+	tutorialStep = regexp.MustCompile("(?s)```(sh|text)\n(.*?)```|replace the value with `(\\w+)`")
+	workerLine   = regexp.MustCompile(`(?m)^(alpha|beta): .*$`)
+)
+
+// TestTutorial types the tutorial's commands into one shell, and waits for each output that the page shows.
+// The workers must print nothing else.
+func TestTutorial(t *testing.T) {
+	tier.Compose.Require(t)
+	c := newComposed(t)
+	c.run("deploy/docker/build.sh", c.image)
+	c.set("QUARTET_ENGINE_3", "badger")
+	page := c.read("deploy/docs/tutorial.md")
+	term := c.openTerminal()
+	var began int // where the output of the last step begins
+	for _, step := range tutorialStep.FindAllStringSubmatch(page, -1) {
+		switch step[1] {
+		case "sh":
+			began = len(term.screen())
+			term.enter(c.adapt(strings.ReplaceAll("\n"+step[2], "\nbin/", "\nETCDCTL_ENDPOINTS="+c.addr(balancerPort)+" bin/")))
+		case "text":
+			c.eventually("the step prints\n"+step[2], func() bool { return shows(term.screen()[began:], step[2]) })
+		default:
+			began = len(term.screen())
+			c.editInConsole("/config/greeting", step[3])
+		}
+	}
+	got := slices.Sorted(slices.Values(workerLine.FindAllString(term.screen(), -1)))
+	want := slices.Sorted(slices.Values(workerLine.FindAllString(page, -1)))
+	if len(want) == 0 || !slices.Equal(got, want) {
+		t.Errorf("the workers printed %q, and the tutorial shows %q", got, want)
+	}
+	if strings.Contains(term.screen(), `"logger":"etcd-client"`) {
+		t.Error("a client has logged a failed call")
+	}
+}
+
+// shows reports whether output has a line of its own for each line of sample, in any order.
+func shows(output, sample string) bool {
+	lines := strings.Split(output, "\n")
+	for line := range strings.Lines(sample) {
+		words := strings.Fields(regexp.QuoteMeta(line))
+		pattern := regexp.MustCompile("^" + strings.ReplaceAll(strings.Join(words, " +"), "…", ".*") + `\s*$`)
+		i := slices.IndexFunc(lines, pattern.MatchString)
+		if i < 0 {
+			return false
+		}
+		lines = slices.Delete(lines, i, i+1)
+	}
+	return true
+}
+
+// editInConsole sends the request of the console's button Save.
+func (c *composed) editInConsole(key, value string) {
+	seen, err := c.client(c.addr(balancerPort)).Get(c.ctx, key)
+	if err != nil || seen.Count != 1 {
+		c.t.Fatalf("reading %s: %v, %v", key, seen, err)
+	}
+	origin := "http://" + c.addr(consolePort)
+	url := fmt.Sprintf("%s/api/key?key=%s&revision=%d", origin, key, seen.Kvs[0].ModRevision)
+	request, err := http.NewRequestWithContext(c.ctx, http.MethodPut, url, strings.NewReader(value))
+	if err != nil {
+		c.t.Fatal(err)
+	}
+	request.Header.Set("Origin", origin)
+	resp, err := http.DefaultClient.Do(request)
+	if err != nil {
+		c.t.Fatal(err)
+	}
+	defer resp.Body.Close()
+	if resp.StatusCode != http.StatusOK {
+		c.t.Fatalf("saving %s in the console: %s", key, resp.Status)
+	}
+}
+
+// terminal is a shell that keeps its variables and its background jobs between commands.
+type terminal struct {
+	c       *composed
+	input   io.Writer
+	output  string // path
+	entered int
+}
+
+func (c *composed) openTerminal() *terminal {
+	output, err := os.Create(filepath.Join(c.dir, "screen"))
+	if err != nil {
+		c.t.Fatal(err)
+	}
+	defer output.Close()
+	cmd := exec.Command("bash", "-e")
+	cmd.Dir = "../../.."
+	cmd.Env = c.env
+	cmd.Stdout = output
+	cmd.Stderr = output
+	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
+	input, err := cmd.StdinPipe()
+	if err != nil {
+		c.t.Fatal(err)
+	}
+	err = cmd.Start()
+	if err != nil {
+		c.t.Fatal(err)
+	}
+	term := &terminal{c: c, input: input, output: output.Name()}
+	c.t.Cleanup(func() {
+		_ = syscall.Kill(-cmd.Process.Pid, syscall.SIGKILL) // the shell and its jobs may have ended
+		_ = cmd.Wait()
+		c.t.Log(term.screen())
+	})
+	return term
+}
+
+// enter runs commands, and waits until they have succeeded.
+func (term *terminal) enter(commands string) {
+	term.entered++
+	prompt := fmt.Sprintf("[block %d is done]", term.entered)
+	_, err := fmt.Fprintf(term.input, "{ %s} </dev/null\necho '%s'\n", commands, prompt)
+	if err != nil {
+		term.c.t.Fatal(err)
+	}
+	term.c.eventually("these commands succeed:"+commands, func() bool { return strings.Contains(term.screen(), prompt) })
+}
+
+func (term *terminal) screen() string {
+	text, err := os.ReadFile(term.output)
+	if err != nil {
+		term.c.t.Fatal(err)
+	}
+	return string(text)
+}
