@@ -30,7 +30,7 @@ func checkEnvCommand() *cobra.Command {
 		Hidden: true,
 		Args:   cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			err := checkOutputs()
+			err := errors.Join(checkTLS(), checkOutputs())
 			for _, line := range composeChecks {
 				err = errors.Join(err, checkCommandLine(line))
 			}
@@ -40,6 +40,14 @@ func checkEnvCommand() *cobra.Command {
 			return err
 		},
 	}
+}
+
+// checkTLS refuses half of the TLS settings. The backup and "quartet status" use TLS only if they have the CA.
+func checkTLS() error {
+	if (os.Getenv("QUARTET_GATEWAYD_CERT_FILE") == "") != (os.Getenv("QUARTET_TLS_CA") == "") {
+		return errors.New("QUARTET_GATEWAYD_CERT_FILE and QUARTET_TLS_CA: set both for TLS, or neither")
+	}
+	return nil
 }
 
 // checkOutputs validates the places of the audit log and of the backup. It does not contact a bucket. The containers are

@@ -42,6 +42,21 @@ func TestCheckEnvNamesEachBadVariable(t *testing.T) {
 	}
 }
 
+func TestCheckEnvWantsCertificateAndCATogether(t *testing.T) {
+	for set, missing := range map[string]string{
+		"QUARTET_GATEWAYD_CERT_FILE": "QUARTET_TLS_CA",
+		"QUARTET_TLS_CA":             "QUARTET_GATEWAYD_CERT_FILE",
+	} {
+		t.Run(set, func(t *testing.T) {
+			t.Setenv(set, "some.crt")
+			err := checkEnv()
+			if !strings.Contains(fmt.Sprint(err), missing) {
+				t.Errorf("got %v, want an error that names %s", err, missing)
+			}
+		})
+	}
+}
+
 func TestCheckEnvOutputs(t *testing.T) {
 	const bucket = "s3://backups/production?endpoint=http://127.0.0.1:1"
 	for _, test := range []struct{ name, settings, want string }{
