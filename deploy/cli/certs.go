@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"crypto/tls"
 	"errors"
 	"fmt"
 	"io"
@@ -12,7 +13,7 @@ import (
 	"github.com/quartet-kv/quartet/services/daemon"
 )
 
-// certsCommand makes what a cluster with TLS needs.
+// certsCommand returns the command that creates or renews the certificates of a cluster.
 func certsCommand() *cobra.Command {
 	dir, hosts, users := "./quartet-certs", []string{"127.0.0.1", "::1", "localhost"}, []string{"root"}
 	cmd := &cobra.Command{
@@ -28,11 +29,15 @@ func certsCommand() *cobra.Command {
   user-NAME   for clients; the common name is the user name
 
 The certificates expire with the CA, and a new CA lasts 100 years.
+Without --hosts, they keep the names of an existing server certificate.
 The CA's private key is stored in the same directory, so use these certificates only for development.`,
 		Args:          cobra.NoArgs,
 		SilenceUsage:  true,
 		SilenceErrors: true,
 		RunE: func(cmd *cobra.Command, _ []string) error {
+			if !cmd.Flags().Changed("hosts") {
+				hosts = issuedHosts(dir, hosts)
+			}
 			if len(hosts) == 0 {
 				return errors.New("--hosts is empty: list the host names and IP addresses for the certificates")
 			}
@@ -43,6 +48,20 @@ The CA's private key is stored in the same directory, so use these certificates 
 	cmd.Flags().StringSliceVar(&hosts, "hosts", hosts, "comma-separated host names and IP addresses for which the certificates are valid")
 	cmd.Flags().StringSliceVar(&users, "users", users, "comma-separated users for which client certificates are issued")
 	return cmd
+}
+
+// issuedHosts returns the names of the server certificate in dir, or fallback if it cannot be read. Running servers
+// reload their certificates, so a renewal with fewer names would lock out their clients and peers.
+func issuedHosts(dir string, fallback []string) []string {
+	pair, err := tls.LoadX509KeyPair(filepath.Join(dir, "server.crt"), filepath.Join(dir, "server.key"))
+	if err != nil {
+		return fallback
+	}
+	hosts := pair.Leaf.DNSNames
+	for _, ip := range pair.Leaf.IPAddresses {
+		hosts = append(hosts, ip.String())
+	}
+	return hosts
 }
 
 func makeCerts(out io.Writer, dir string, hosts, users []string) error {
