@@ -129,7 +129,8 @@ func judgeCluster(c *gatewaypb.Cluster) (all []finding) {
 				all = append(all, finding{Check: "gateway of " + name, Result: "no gateway is bound to this member", Remedy: "start another gateway; until then, `etcdctl endpoint --cluster` omits this member"})
 			}
 			if m.Trouble == "" && m.Waits != "" {
-				all = append(all, finding{Check: "network to " + name, Wrong: true, Result: m.Waits, Remedy: "allow connections between the members' peer URLs in both directions"})
+				all = append(all, finding{Check: "network to " + name, Wrong: true, Result: m.Waits, Remedy: "allow connections between the members' peer URLs in both directions; " +
+					"if the member has a different history, keep its directory, and restore it like the others or replace it"})
 			}
 		}
 		if u, err := url.Parse(strings.Join(m.PeerUrls[:min(1, len(m.PeerUrls))], "")); err == nil {
