@@ -60,6 +60,8 @@ func TestFullLogsWaitForAQuorumOfStores(t *testing.T) {
 		}
 	}
 	// Two of three are a quorum, and the third one's member goes on without it.
+	// The logs do not wait for the third store, so it may also fall behind them.
+	c.members[2].store.doomed.Store(true)
 	c.members[0].store.unstick()
 	c.members[1].store.unstick()
 	c.eventually("three times the cap is taken", func() bool {
