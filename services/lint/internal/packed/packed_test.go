@@ -36,12 +36,16 @@ func TestRules(t *testing.T) {
 
 		"if i := slices.IndexFunc(s, func(v T) bool { return v.f() }); i > 0 {}": "",
 
-		"a, b, c = 1, 2, 3":     assignmentsMessage,
-		"a, b, c := 1, 2, 3":    assignmentsMessage,
-		"var a, b, c = 1, 2, 3": assignmentsMessage,
-		"a, b = b, a":           "",
-		"a, b, c := f()":        "",
-		"var a, b, c int":       "",
+		"a, b, c = 1, 2, 3":       assignmentsMessage,
+		"a, b := f(), g()":        assignmentsMessage,
+		"var a, b = 1, 2":         assignmentsMessage,
+		"a, b = b, nil":           assignmentsMessage,
+		"a, b := b, a":            assignmentsMessage,
+		"s[i], s[j] = s[j], s[i]": "",
+		"v, ok := m[k]":           "",
+		"a, b = b, a":             "",
+		"a, b, c := f()":          "",
+		"var a, b, c int":         "",
 
 		"x = a && b || c":   mixedMessage,
 		"x = a || b && c":   mixedMessage,

@@ -9,12 +9,9 @@ import (
 
 const (
 	sideEffectMessage  = "the header of this if may have a side effect; move the statement to its own line"
-	assignmentsMessage = "three or more assignments in one statement; split the statement"
+	assignmentsMessage = "several assignments in one statement that is not a swap; split the statement"
 	mixedMessage       = "&& is mixed with ||; add parentheses"
 )
-
-// assignmentsMax is the largest number of values that one statement may assign.
-const assignmentsMax = 2
 
 // pureFunction matches the functions that the header of an if may call. Syntax cannot show that any other call is
 // free of side effects.
@@ -35,11 +32,11 @@ func violations(file *ast.File) (all []violation) {
 				all = append(all, violation{n.Init.Pos(), sideEffectMessage})
 			}
 		case *ast.AssignStmt:
-			if len(n.Rhs) > assignmentsMax {
+			if len(n.Rhs) > 1 && !isSwap(n) {
 				all = append(all, violation{n.Pos(), assignmentsMessage})
 			}
 		case *ast.ValueSpec:
-			if len(n.Values) > assignmentsMax {
+			if len(n.Values) > 1 {
 				all = append(all, violation{n.Pos(), assignmentsMessage})
 			}
 		case *ast.BinaryExpr:
@@ -53,6 +50,12 @@ func violations(file *ast.File) (all []violation) {
 		return true
 	})
 	return all
+}
+
+// isSwap reports whether a statement exchanges two values.
+func isSwap(s *ast.AssignStmt) bool {
+	text := types.ExprString
+	return s.Tok == token.ASSIGN && len(s.Lhs) == 2 && text(s.Lhs[0]) == text(s.Rhs[1]) && text(s.Lhs[1]) == text(s.Rhs[0])
 }
 
 // isLookup reports whether a statement only declares variables, without a receive or a call of an impure function.
