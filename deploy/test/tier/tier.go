@@ -35,6 +35,8 @@ const (
 	Compose Group = "compose"
 	// Memory tests need Docker, and load a member in a container with a memory limit.
 	Memory Group = "memory"
+	// Soak tests need Docker, and keep a cluster under load to find resources that grow.
+	Soak Group = "soak"
 	// Browser tests need Chromium.
 	Browser Group = "browser"
 	// Prometheus tests need Prometheus.
