@@ -3,6 +3,7 @@ package workload
 import (
 	"cmp"
 	"context"
+	"crypto/tls"
 	"errors"
 	"fmt"
 	"slices"
@@ -30,7 +31,10 @@ var errClosed = errors.New("the workload is closed")
 type Config struct {
 	Endpoints   []string
 	DialOptions []grpc.DialOption
-	Seed        uint64
+	// TLS, Username and Password are clientv3's settings. With a Username, Start needs a cluster that serves.
+	TLS                *tls.Config
+	Username, Password string
+	Seed               uint64
 	// Number keeps the keys and leases of several workloads on one cluster apart.
 	Number int
 	// After is a revision that the cluster has reached. The watchers begin after it.
@@ -96,6 +100,7 @@ func Start(ctx context.Context, c Config) (*Workload, error) {
 func (w *Workload) addClient(endpoints []string) error {
 	cl, err := clientv3.New(clientv3.Config{
 		Endpoints: endpoints, DialOptions: w.config.DialOptions, MaxUnaryRetries: 1, Logger: zap.NewNop(),
+		TLS: w.config.TLS, Username: w.config.Username, Password: w.config.Password,
 	})
 	if err == nil {
 		w.clients = append(w.clients, cl)
